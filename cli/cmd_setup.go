@@ -182,10 +182,7 @@ func (q interview) policy(path string) (zone string, err error) {
 		return "", err
 	}
 	// A running node must never see the file empty, which sells everything.
-	if err := os.WriteFile(path+".new", text, 0o600); err != nil {
-		return "", err
-	}
-	return p.Zone.String(), os.Rename(path+".new", path)
+	return p.Zone.String(), localnode.WriteFile(path, text)
 }
 
 // localZone is the name of this machine's time zone, empty where it has none.

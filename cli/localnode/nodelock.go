@@ -5,12 +5,12 @@ import (
 	"errors"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/durable"
 )
 
 // A NodeLock is the right to run one of this home's nodes, which one process has at a
@@ -105,15 +105,4 @@ func LockPID(base string) int {
 }
 
 // WriteFile writes a file whole or not at all, for its owner alone.
-func WriteFile(path string, b []byte) error {
-	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-*")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(f.Name())
-	_, err = f.Write(b)
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), path)
-}
+func WriteFile(path string, b []byte) error { return durable.WriteFile(path, b) }

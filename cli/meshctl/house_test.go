@@ -19,6 +19,7 @@ const module = "idlemesh"
 // here is a commit of its own, with the reason.
 const house = `
 0 ledger/record     |
+0 mesh/durable      |
 0 mesh/pool         |
 0 mesh/stripe       |
 0 gpu/kernel        |
@@ -38,9 +39,9 @@ const house = `
 2 sandbox           | ledger/record sandbox/wasmbin sandbox/frame sandbox/transcript sandbox/snapshot
 1 sandbox/guest     | gpu/kernel
 1 mesh              | ledger/record
-1 mesh/address      | ledger/record
-1 mesh/identity     | ledger/record
-1 mesh/blob         | ledger/record mesh/stripe
+1 mesh/address      | ledger/record mesh/durable
+1 mesh/identity     | ledger/record mesh/durable
+1 mesh/blob         | ledger/record mesh/stripe mesh/durable
 1 mesh/market       | ledger/record
 1 mesh/plan         | ledger/record
 1 mesh/policy       | ledger/record
@@ -56,14 +57,14 @@ const house = `
 3 sandbox/engine    | gpu/kernel sandbox sandbox/wasmbin sandbox/transcript sandbox/snapshot
 2 ledger            | ledger/record ledger/account ledger/tree
 
-3 mesh/provider     | ledger/record ledger/account ledger/tree gpu/kernel gpu/nvml sandbox sandbox/frame mesh/identity mesh/wire mesh/blob mesh/policy mesh/history
+3 mesh/provider     | ledger/record ledger/account ledger/tree gpu/kernel gpu/nvml sandbox sandbox/frame mesh/identity mesh/wire mesh/blob mesh/policy mesh/history mesh/durable
 3 mesh/keeper       | ledger/record ledger/account ledger/tree ledger mesh/wire
 3 mesh/author       | ledger/record mesh/wire
 3 ledger/quorum     | ledger/record ledger/tree ledger
 3 gpu               | gpu/kernel gpu/cpu gpu/cuda gpu/simgpu
 
 4 mesh/gateway      | ledger/record ledger/account mesh/identity mesh/wire mesh/author mesh/blob mesh/market mesh/plan mesh/verify mesh/auction mesh/pool
-4 mesh/auditor      | ledger/record ledger/tree sandbox sandbox/transcript mesh/identity mesh/wire mesh/author mesh/blob
+4 mesh/auditor      | ledger/record ledger/tree sandbox sandbox/transcript mesh/identity mesh/wire mesh/author mesh/blob mesh/durable
 4 mesh/client       | ledger/record ledger/tree mesh mesh/address mesh/identity mesh/wire mesh/author mesh/blob ledger/sales
 4 sandbox/worker    | sandbox sandbox/wasmbin sandbox/frame sandbox/engine gpu gpu/kernel
 
@@ -78,7 +79,7 @@ const house = `
 5 cli/alert         | cli/term ledger/account ledger/record mesh/history mesh/wire
 4 cli/term          | ledger ledger/record ledger/tree mesh/identity mesh/wire
 6 cli/jobspec       | cli/fetch cli/model cli/project cli/term ledger/record mesh/client mesh/wire sandbox mesh/pool
-6 cli/localnode     | cli/term gpu/cuda gpu/nvml gpu/simgpu ledger/record mesh/address mesh/client mesh/identity mesh/node mesh/policy mesh/provider mesh/wire sandbox sandbox/frame cli/alert mesh/history cli/kube
+6 cli/localnode     | cli/term gpu/cuda gpu/nvml gpu/simgpu ledger/record mesh/address mesh/client mesh/identity mesh/node mesh/policy mesh/provider mesh/wire sandbox sandbox/frame cli/alert mesh/history cli/kube mesh/durable
 7 cli/ledgercmd     | cli/jobspec cli/localnode cli/term ledger ledger/account ledger/books ledger/record ledger/tree mesh/client mesh/identity mesh/keeper mesh/wire
 7 cli/marketcmd     | cli/jobspec cli/localnode cli/term ledger/record ledger/sales mesh/client mesh/identity mesh/market mesh/wire cli/alert mesh/earnings mesh/history mesh/marketsim mesh/policy ledger/account mesh/auction mesh/explain
 7 cli/apikey        | cli/localnode ledger/record

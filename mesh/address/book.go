@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"reflect"
 	"slices"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/durable"
 )
 
 // Max is how many addresses a node tells of itself.
@@ -101,13 +101,9 @@ func (b Book) change(id record.NodeID, edit func(*page)) error {
 		return nil
 	}
 	pages[id] = p
-	f, err := os.CreateTemp(filepath.Dir(string(b)), ".addresses-*")
+	text, err := json.Marshal(pages)
 	if err == nil {
-		defer os.Remove(f.Name())
-		err = errors.Join(json.NewEncoder(f).Encode(pages), f.Sync(), f.Close())
-	}
-	if err == nil {
-		err = os.Rename(f.Name(), string(b))
+		err = durable.WriteFile(string(b), append(text, '\n'))
 	}
 	if err != nil {
 		return fmt.Errorf("keep addresses: %w", err)

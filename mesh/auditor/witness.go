@@ -10,12 +10,12 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"time"
 
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/tree"
 	"idlemesh/mesh/author"
+	"idlemesh/mesh/durable"
 	"idlemesh/mesh/wire"
 )
 
@@ -175,7 +175,7 @@ func (w *Witness) head(ctx context.Context, keeper record.NodeID, size uint64) (
 // that this witness may forget.
 func (w *Witness) cosign(ctx context.Context, head tree.Head) (Verdict, error) {
 	if head.Size > w.last.Size || w.last.Note == "" {
-		if err := keep(w.cfg.File, head.Note); err != nil {
+		if err := durable.WriteFile(w.cfg.File, []byte(head.Note)); err != nil {
 			return 0, fmt.Errorf("keep the last head: %w", err)
 		}
 		w.last = head
@@ -212,20 +212,4 @@ func (w *Witness) accuse(ctx context.Context, head tree.Head) (Verdict, error) {
 		}
 	}
 	return Forked, nil
-}
-
-// keep makes a small file durable, whole or not at all.
-func keep(name, text string) error {
-	f, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*")
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteString(text)
-	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
-		err = os.Rename(f.Name(), name)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
-	}
-	return nil
 }

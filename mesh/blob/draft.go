@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/durable"
 )
 
 // A draft is a blob that is being written: its groups, then its leaves, all in one
@@ -134,7 +135,7 @@ func (d *draft) publish(ref record.Ref, leaves []leaf) error {
 	if err := d.insert(ref); err != nil {
 		return err
 	}
-	return syncDir(filepath.Dir(d.s.largePath(ref))) // else a power cut could take the name back
+	return durable.SyncDir(filepath.Dir(d.s.largePath(ref))) // else a power cut could take the name back
 }
 
 func (d *draft) insert(ref record.Ref) error {
@@ -174,7 +175,7 @@ func (d *draft) seal(ref record.Ref, leaves []leaf) error {
 // makeDir makes a folder that outlives a power cut, unless it is there.
 func makeDir(dir string) error {
 	if err := os.Mkdir(dir, 0o700); err == nil {
-		return syncDir(filepath.Dir(dir))
+		return durable.SyncDir(filepath.Dir(dir))
 	} else if !errors.Is(err, os.ErrExist) {
 		return err
 	}

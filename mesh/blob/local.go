@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/durable"
 )
 
 // Peers on one machine need no network. A transfer goes through a Unix socket that is made
@@ -115,7 +116,7 @@ func (s *Store) share(ctx context.Context, ref record.Ref, size int64, from reco
 	if i, err := os.Lstat(theirs); err != nil || !i.Mode().IsRegular() || !ownFile(i) || sizeOf(i.Size()) != size || s.reserve(e.cost()) != nil {
 		return false
 	}
-	if makeDir(filepath.Dir(ours)) != nil || os.Link(theirs, ours) != nil || syncDir(filepath.Dir(ours)) != nil {
+	if makeDir(filepath.Dir(ours)) != nil || os.Link(theirs, ours) != nil || durable.SyncDir(filepath.Dir(ours)) != nil {
 		s.release(e.cost())
 		return false
 	}

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/durable"
 )
 
 // A segment file is a head (magic, random salt) and records one after another. The
@@ -230,7 +231,7 @@ func (j *journal) rollLocked() error {
 	}
 	seg.f = f
 	_, err = j.write(f, append([]byte(segMagic), seg.salt...), 0)
-	if err = errors.Join(err, syncDir(j.dir)); err != nil {
+	if err = errors.Join(err, durable.SyncDir(j.dir)); err != nil {
 		f.Close()
 		remove(f.Name())
 		return err

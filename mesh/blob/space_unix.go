@@ -14,14 +14,6 @@ func isNoSpace(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || errors.Is(err, syscall.EFBIG)
 }
 
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
-}
-
 // FreeSpace is how many bytes this user may still write in dir's file system.
 func FreeSpace(dir string) (uint64, error) {
 	var s unix.Statfs_t

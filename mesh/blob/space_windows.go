@@ -14,9 +14,6 @@ func isNoSpace(err error) bool {
 	return errors.As(err, &no) && (no == 112 || no == 39)
 }
 
-// syncDir does nothing: such systems cannot, and their renames are durable.
-func syncDir(string) error { return nil }
-
 // FreeSpace is how many bytes this user may still write in dir's file system.
 func FreeSpace(dir string) (free uint64, err error) {
 	p, err := windows.UTF16PtrFromString(dir)

@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/fxamacker/cbor/v2"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/durable"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/frame"
@@ -47,16 +47,7 @@ func Measure(ctx context.Context, pool *sandbox.Pool, key crypto.Signer, limit t
 
 // StoreBench keeps b in a file, for providers that run or start later.
 func StoreBench(path string, b record.Signed[record.Bench]) error {
-	f, err := os.CreateTemp(filepath.Dir(path), ".bench-*")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(f.Name())
-	_, err = f.Write(b.Raw())
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), path)
+	return durable.WriteFile(path, b.Raw())
 }
 
 // benchState is what workers have found out about the device. Only Run writes it.

@@ -13,6 +13,7 @@ import (
 	"sync"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/durable"
 )
 
 // A note is what a provider must know of a lease after a restart.
@@ -72,7 +73,7 @@ func openJournal(dir string) (*journal, map[record.Ref]note, error) {
 	}
 	f, err := os.OpenFile(j.newer(), os.O_RDWR|os.O_CREATE, 0o600)
 	if err == nil {
-		err = errors.Join(f.Truncate(j.size), syncDir(dir))
+		err = errors.Join(f.Truncate(j.size), durable.SyncDir(dir))
 	}
 	j.f = f
 	return j, notes, err
@@ -191,7 +192,7 @@ func (j *journal) turnLocked() error {
 		return err
 	}
 	j.f, j.size = f, 0
-	return syncDir(j.dir)
+	return durable.SyncDir(j.dir)
 }
 
 func (j *journal) close() error {
