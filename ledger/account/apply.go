@@ -169,11 +169,11 @@ func keys(t origin, e record.Entry) (Effects, error) {
 // check reports whether e has a version, an idempotency key and exactly the body
 // that its kind names.
 func check(e record.Entry) error {
-	switch {
+	switch body := e.CheckBody(); {
 	case e.V != 1:
 		return refuse(ErrEntry, "version %d, this ledger speaks 1", e.V)
-	case !e.HasBody():
-		return refuse(ErrEntry, "its body is not that of a %v", e.Kind)
+	case body != nil:
+		return refuse(ErrEntry, "%v", body)
 	case e.Idem == record.Ref{}:
 		return refuse(ErrEntry, "no idempotency key")
 	case len(e.Approvals) > 0 && e.Deposit == nil && e.Reward == nil && e.Change == nil && e.Resolve == nil:

@@ -6,7 +6,7 @@ import (
 )
 
 // OpenEntries opens many entries as Open does each, and verifies their signatures
-// together, those of the records inside too: by the same rule, in a third of the time.
+// together, those of the records inside too: by the same rule, at less cost.
 // A result is valid where its error is nil, and keeps its bytes of raws: nobody may change
 // them. Afresh verifies even what this process has made or verified before, byte for byte.
 func OpenEntries(raws []Raw, afresh bool) ([]Signed[Entry], []error) {

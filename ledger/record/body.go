@@ -1,6 +1,9 @@
 package record
 
-import "fmt"
+import (
+	"cmp"
+	"fmt"
+)
 
 // HasBody reports whether the body that e's kind names is set, and no other.
 func (e Entry) HasBody() bool {
@@ -26,11 +29,19 @@ func (e Entry) HasBody() bool {
 	return set == 1 && int(e.Kind) < len(bodies) && bodies[e.Kind]
 }
 
+// CheckBody is HasBody with the reason for a refusal.
+func (e Entry) CheckBody() error {
+	if !e.HasBody() {
+		return fmt.Errorf("its body is not that of a %v", e.Kind)
+	}
+	return nil
+}
+
 // OpenEntry is Open for an entry of a log that another party keeps: it has its body too.
 func OpenEntry(raw Raw) (Signed[Entry], error) {
 	e, err := Open[Entry](raw)
-	if err == nil && !e.Value.HasBody() {
-		return Signed[Entry]{}, fmt.Errorf("its body is not that of a %v", e.Value.Kind)
+	if err = cmp.Or(err, e.Value.CheckBody()); err != nil {
+		return Signed[Entry]{}, err
 	}
-	return e, err
+	return e, nil
 }

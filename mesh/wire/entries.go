@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"fmt"
 	"iter"
 
@@ -15,10 +16,8 @@ func (r Row) Open(kind record.EntryType) (record.Signed[record.Entry], error) {
 }
 
 func (r Row) accept(kind record.EntryType, e record.Signed[record.Entry], err error) (record.Signed[record.Entry], error) {
-	switch {
+	switch err = cmp.Or(err, e.Value.CheckBody()); {
 	case err != nil:
-	case !e.Value.HasBody():
-		err = fmt.Errorf("its body is not that of a %v", e.Value.Kind)
 	case kind != 0 && e.Value.Kind != kind:
 		err = fmt.Errorf("it is a %v, not a %v", e.Value.Kind, kind)
 	default:
@@ -37,8 +36,8 @@ type OpenRow struct {
 // openAtOnce is how many rows have their signatures checked together.
 const openAtOnce = 128
 
-// OpenRows opens the answer to q as Row.Open does each row, in a third of the time. It ends
-// with the first error, after all rows before it.
+// OpenRows opens the answer to q as Row.Open does each row, but verifies signatures together.
+// It ends with the first error, after all rows before it.
 func OpenRows(q QueryRequest, rows iter.Seq2[Row, error]) iter.Seq2[OpenRow, error] {
 	return func(yield func(OpenRow, error) bool) {
 		var batch []Row
