@@ -32,14 +32,3 @@ func newCounters(reg prometheus.Registerer) counters {
 	}
 	return c
 }
-
-var endNames = [...]string{Exited: "exited", Trapped: "trapped", OverLimit: "over-limit", TimedOut: "timed-out",
-	Cancelled: "cancelled", BadModule: "bad-module", NodeLost: "node-lost", Diverged: "diverged"}
-
-// String returns the end's name.
-func (e End) String() string {
-	if e == 0 || int(e) >= len(endNames) {
-		return "unknown"
-	}
-	return endNames[e]
-}

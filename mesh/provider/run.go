@@ -289,7 +289,7 @@ func (p *Provider) manifest(r *run, l *lease, gateway record.NodeID, res sandbox
 		if math.IsNaN(x.Value) || math.IsInf(x.Value, 0) {
 			continue // no number, and no gateway takes it
 		}
-		m.Metrics = append(m.Metrics, record.Metric{Name: x.Name, Value: x.Value})
+		m.Metrics = append(m.Metrics, record.Metric(x))
 	}
 	plain, err := record.Encode(m)
 	if err != nil {
