@@ -31,7 +31,9 @@ const (
 type Journal struct {
 	Dir string
 
-	mu sync.Mutex // among writers
+	mu   sync.Mutex // among writers
+	file *os.File   // that was written last, or nil
+	hour string     // its name
 }
 
 // Add appends a record.
@@ -50,15 +52,31 @@ func (j *Journal) Add(r Record) error {
 	line = base64.StdEncoding.AppendEncode(append(line, '\t'), b)
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if err := os.MkdirAll(j.Dir, 0o700); err != nil {
-		return err
+	if hour := hourOf(r.Time); j.file == nil || hour != j.hour {
+		if err := errors.Join(j.closeLocked(), os.MkdirAll(j.Dir, 0o700)); err != nil {
+			return err
+		}
+		if j.file, err = os.OpenFile(filepath.Join(j.Dir, hour), os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600); err != nil {
+			return err
+		}
+		j.hour = hour
 	}
-	f, err := os.OpenFile(filepath.Join(j.Dir, hourOf(r.Time)), os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
-	if err != nil {
-		return err
+	_, err = j.file.Write(line)
+	return err
+}
+
+// Close closes the file that Add keeps open. A later Add opens it again.
+func (j *Journal) Close() error {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.closeLocked()
+}
+
+func (j *Journal) closeLocked() (err error) {
+	if j.file != nil {
+		err, j.file = j.file.Close(), nil
 	}
-	_, err = f.Write(line)
-	return errors.Join(err, f.Close())
+	return err
 }
 
 func hourOf(t record.Millis) string { return t.Time().UTC().Format(hourFile) }
@@ -104,7 +122,10 @@ func scan(ctx context.Context, from io.Reader, name []byte, yield func(Record, e
 }
 
 // Expire removes the hours that are too old or too many.
-func (j *Journal) Expire(now record.Millis) (err error) {
+func (j *Journal) Expire(now record.Millis) error {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	err := j.closeLocked() // it may be among them
 	files, _ := os.ReadDir(j.Dir)
 	var size int64
 	for i := len(files) - 1; i >= 0; i-- {

@@ -36,3 +36,11 @@ func FuzzJournal(f *testing.F) {
 		}
 	})
 }
+
+func TestAddAfterItsFileExpired(t *testing.T) {
+	j, r := &Journal{Dir: t.TempDir()}, Record{Job: record.Ref{1}, Time: noon}
+	err := errors.Join(j.Add(r), j.Expire(2*noon), j.Add(r), j.Close(), j.Add(r), j.Close())
+	if n := count(t, j, r.Job.JobID(), 0); n != 2 || err != nil {
+		t.Errorf("found %d records, want the last 2: %v", n, err)
+	}
+}

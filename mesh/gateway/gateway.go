@@ -163,6 +163,7 @@ func (g *Gateway) await(ctx context.Context) error {
 
 // Run follows the log and places tasks until ctx ends; then it waits for those in hand.
 func (g *Gateway) Run(ctx context.Context) error {
+	defer g.journal.Close()
 	g.work.open(ctx)
 	defer g.work.close()
 	if err := retry(ctx, isUnavailable, func() error { return g.log.sync(ctx) }); ctx.Err() != nil {
