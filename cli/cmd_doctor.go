@@ -381,12 +381,12 @@ func compare(before, after time.Time, ledger record.Millis) finding {
 	if off < 0 {
 		off, way = -off, "behind"
 	}
-	doubt := after.Sub(before) / 2
-	text := fmt.Sprintf("%s; %.1f s %s the ledger's time, give or take %.1f s", after.UTC().Format(time.RFC3339), off.Seconds(), way, doubt.Seconds())
+	margin := after.Sub(before) / 2
+	text := fmt.Sprintf("%s; %.1f s %s the ledger's time, give or take %.1f s", after.UTC().Format(time.RFC3339), off.Seconds(), way, margin.Seconds())
 	switch {
-	case off-doubt > mostOff:
+	case off-margin > mostOff:
 		return fail(setClock+"; jobs may expire before they begin", "%s", text)
-	case off-doubt > mostOff/6:
+	case off-margin > mostOff/6:
 		return warn(setClock, "%s", text)
 	}
 	return ok("%s", text)

@@ -258,7 +258,7 @@ func attemptText(v liveTask) string {
 func (t commands) jobWait(ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo) error {
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
-	return t.follow(ctx, c, cl, scr, following{job: info.Job})
+	return t.follow(ctx, c, cl, scr, followOptions{job: info.Job})
 }
 
 func (t commands) jobResult(ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo) error {

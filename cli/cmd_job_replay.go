@@ -145,7 +145,7 @@ func (t commands) replayTask(ctx context.Context, c *cli.Context, cl *client.Cli
 }
 
 // fetchCase brings what the replay needs: body, module and transcript.
-func fetchCase(ctx context.Context, c *cli.Context, cl *client.Client, scr *term.Screen, task *auditor.Case, tape record.Blob) (err error) {
+func fetchCase(ctx context.Context, c *cli.Context, cl *client.Client, scr *term.Screen, task *auditor.Case, recorded record.Blob) (err error) {
 	if task.Body, err = cl.Body(ctx, task.Terms); err != nil {
 		return err
 	}
@@ -154,10 +154,10 @@ func fetchCase(ctx context.Context, c *cli.Context, cl *client.Client, scr *term
 		err := cl.Read(ctx, b, 0, &buf, func(n int64) { scr.At(what, uint64(n), b.Size, "") })
 		return buf.Bytes(), err
 	}
-	if tape.Size > transcript.Max {
-		return wire.Refuse(wire.Unverified, fmt.Sprintf("a transcript of %d bytes: at most %d are allowed", tape.Size, transcript.Max))
+	if recorded.Size > transcript.Max {
+		return wire.Refuse(wire.Unverified, fmt.Sprintf("a transcript of %d bytes: at most %d are allowed", recorded.Size, transcript.Max))
 	}
-	if task.Tape, err = read("transcript", tape); err != nil {
+	if task.Tape, err = read("transcript", recorded); err != nil {
 		return err
 	}
 	for _, text := range c.StringSlice("secret") {

@@ -62,21 +62,21 @@ func (t commands) keeperCommands() []*cli.Command {
 			Name: "add", Usage: "make a keeper that the mesh file names a member; run it at a keeper's home", ArgsUsage: "NODE",
 			Description: "meshctl mesh keeper add NODE",
 			Action: func(c *cli.Context) error {
-				return t.changeKeepers(c, 1, func(ids []record.NodeID) []seating { return []seating{{ids[0], false}} })
+				return t.changeKeepers(c, 1, func(ids []record.NodeID) []memberChange { return []memberChange{{ids[0], false}} })
 			},
 		},
 		{
 			Name: "remove", Usage: "end a keeper's membership; run it at a keeper's home", ArgsUsage: "NODE",
 			Description: "meshctl mesh keeper remove NODE",
 			Action: func(c *cli.Context) error {
-				return t.changeKeepers(c, 1, func(ids []record.NodeID) []seating { return []seating{{ids[0], true}} })
+				return t.changeKeepers(c, 1, func(ids []record.NodeID) []memberChange { return []memberChange{{ids[0], true}} })
 			},
 		},
 		{
 			Name: "replace", Usage: "add a keeper, wait until it has the whole ledger, and remove another", ArgsUsage: "OLD NEW",
 			Description: "meshctl mesh keeper replace OLD NEW",
 			Action: func(c *cli.Context) error {
-				return t.changeKeepers(c, 2, func(ids []record.NodeID) []seating { return []seating{{ids[1], false}, {ids[0], true}} })
+				return t.changeKeepers(c, 2, func(ids []record.NodeID) []memberChange { return []memberChange{{ids[1], false}, {ids[0], true}} })
 			},
 		},
 	}
@@ -148,14 +148,14 @@ func (t commands) withKeepers(c *cli.Context, u localnode.User, use localnode.Us
 	return errors.Join(use(c.Context, cl), cl.Close())
 }
 
-// A seating is one change of the members.
-type seating struct {
+// A memberChange is one change of the members.
+type memberChange struct {
 	id     record.NodeID
 	remove bool
 }
 
 // changeKeepers makes changes by the order of this home's node, which must be a keeper.
-func (t commands) changeKeepers(c *cli.Context, n int, plan func([]record.NodeID) []seating) error {
+func (t commands) changeKeepers(c *cli.Context, n int, plan func([]record.NodeID) []memberChange) error {
 	args, err := term.Operands(c, n, n)
 	if err != nil {
 		return err
@@ -190,7 +190,7 @@ func (t commands) changeKeepers(c *cli.Context, n int, plan func([]record.NodeID
 }
 
 // seated waits until a change has come true.
-func (t commands) seated(ctx context.Context, cl *client.Client, s seating) error {
+func (t commands) seated(ctx context.Context, cl *client.Client, s memberChange) error {
 	said := false
 	for {
 		all, err := keepers(ctx, cl)

@@ -190,7 +190,7 @@ func (t commands) runMember(c *cli.Context, u localnode.User, m localnode.Signed
 	return t.serve(c, r, cfg, 0)
 }
 
-// await takes a seat. With idle, it waits for it: whoever has it now may end soon.
+// await takes the node's lock. With idle, it waits for it: whoever has it now may end soon.
 func await(ctx context.Context, base string, idle time.Duration) (*localnode.NodeLock, error) {
 	for end := time.Now().Add(idle); ; {
 		s, err := localnode.TakeNodeLock(base)
@@ -272,7 +272,7 @@ func (t commands) wishCommands() []*cli.Command {
 	var all []*cli.Command
 	for _, w := range []struct {
 		name, usage string
-		wish        policy.Wish
+		wish        policy.OwnerCommand
 	}{
 		{"pause", "take the device back now: what runs is ended and placed elsewhere, unpaid", policy.Pause},
 		{"drain", "let what runs end, and begin nothing new", policy.Drain},
@@ -287,7 +287,7 @@ func (t commands) wishCommands() []*cli.Command {
 	return all
 }
 
-func (t commands) wish(c *cli.Context, w policy.Wish) error {
+func (t commands) wish(c *cli.Context, w policy.OwnerCommand) error {
 	dir, err := localnode.Home(c)
 	if err != nil {
 		return err

@@ -170,7 +170,7 @@ func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client,
 		})
 	}
 	scr.Say("job", a.Job.JobID()+" · Ctrl-C leaves it running · back with: meshctl job wait "+a.Job.JobID())
-	return t.follow(ctx, c, cl, scr, following{job: a.Job, settings: s.settings})
+	return t.follow(ctx, c, cl, scr, followOptions{job: a.Job, settings: s.settings})
 }
 
 type admittedView struct {

@@ -16,18 +16,18 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// patience is how long a job is watched without a word from its gateway.
-const patience = time.Minute
+// watchTimeout is how long a job is watched without a word from its gateway.
+const watchTimeout = time.Minute
 
-// following says what to follow and what to leave behind.
-type following struct {
+// followOptions says what to follow and what to leave behind.
+type followOptions struct {
 	job      record.Ref
 	settings []jobspec.Setting // for job.yaml; nil where they are not known
 }
 
 // follow waits for a job's end while the module's words come out, and prints what
 // came of it.
-func (t commands) follow(ctx context.Context, c *cli.Context, cl *client.Client, scr *term.Screen, w following) error {
+func (t commands) follow(ctx context.Context, c *cli.Context, cl *client.Client, scr *term.Screen, w followOptions) error {
 	var info wire.JobInfo
 	err := localnode.Again(ctx, func() (err error) {
 		info, err = jobOf(ctx, cl, w.job)
@@ -109,8 +109,8 @@ func (f *follower) watch(ctx context.Context, cl *client.Client, job record.Ref)
 		case heard:
 			last = time.Now()
 		}
-		if time.Since(last) > patience {
-			return &term.Refusal{Status: 1, Text: fmt.Sprintf("%s: no word from the gateway for %v: %v", job.JobID(), patience, err),
+		if time.Since(last) > watchTimeout {
+			return &term.Refusal{Status: 1, Text: fmt.Sprintf("%s: no word from the gateway for %v: %v", job.JobID(), watchTimeout, err),
 				Next: "meshctl job wait " + job.JobID()}
 		}
 		select {

@@ -157,7 +157,7 @@ func reader(cl *client.Client) func(context.Context, record.Blob, *tail) error {
 
 // conclude writes the outputs, prints the data and the bill, and says how the job
 // ended.
-func (t commands) conclude(ctx context.Context, c *cli.Context, cl *client.Client, o outcome, w following) error {
+func (t commands) conclude(ctx context.Context, c *cli.Context, cl *client.Client, o outcome, w followOptions) error {
 	dir := c.String("output-dir")
 	var unsaved error
 	if dir != "" {

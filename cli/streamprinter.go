@@ -47,17 +47,17 @@ func (s *streamPrinter) finish(ctx context.Context, b record.Blob, read func(con
 	if b.Size == s.n && s.n == 0 {
 		return true, nil
 	}
-	tail := &tail{spout: s, skip: s.n, sum: sha256.New()}
+	tail := &tail{printer: s, skip: s.n, sum: sha256.New()}
 	if err := read(ctx, b, tail); err != nil {
 		return true, err
 	}
 	return tail.skip == 0 && !tail.differs, nil
 }
 
-// A tail passes on a stream behind what its spout has printed, as long as the
+// A tail passes on a stream behind what its printer has printed, as long as the
 // stream starts like it.
 type tail struct {
-	spout   *streamPrinter
+	printer *streamPrinter
 	skip    uint64
 	sum     hash.Hash
 	differs bool
@@ -71,13 +71,13 @@ func (t *tail) Write(b []byte) (int, error) {
 		t.skip -= m
 		b = b[m:]
 		if t.skip == 0 {
-			t.differs = string(t.sum.Sum(nil)) != string(t.spout.sum.Sum(nil))
+			t.differs = string(t.sum.Sum(nil)) != string(t.printer.sum.Sum(nil))
 		}
 	}
 	if len(b) == 0 || t.differs {
 		return n, nil
 	}
-	return n, t.spout.print(b)
+	return n, t.printer.print(b)
 }
 
 // A lineWatch knows whether the module has left a line open on one of its streams.

@@ -12,14 +12,14 @@ import (
 // and follow from at most 4 entries each. What is stored is the tree over groups of 8
 // entries, in the order that tlog gives the hashes of a log with a group for an entry.
 const (
-	bare  = 3 // levels that are not stored
-	group = 1 << bare
+	unstoredLevels = 3 // levels that are not stored
+	group          = 1 << unstoredLevels
 )
 
 // deriveTree writes the hashes that a leaf adds to the tree.
 func deriveTree(to writer, p placed, e *tree.Edge) {
 	for level, h := range e.Add(p.index, p.leaf) {
-		if level >= bare {
+		if level >= unstoredLevels {
 			to.list([]byte(keyHash), p, h[:]...)
 		}
 	}
@@ -34,7 +34,7 @@ func (v view) ReadHashes(at []int64) (out []tlog.Hash, err error) {
 	)
 	for i, n := range at {
 		level, of := tlog.SplitStoredHashIndex(n)
-		if level < bare {
+		if level < unstoredLevels {
 			if out[i], err = v.hash(level, of); err != nil {
 				return nil, err
 			}
@@ -48,7 +48,7 @@ func (v view) ReadHashes(at []int64) (out []tlog.Hash, err error) {
 			}
 		}
 		first := tlog.StoredHashIndex(0, int64(last*run/group))
-		p := list[min(len(list), int(tlog.StoredHashIndex(level-bare, of)-first)*tlog.HashSize):]
+		p := list[min(len(list), int(tlog.StoredHashIndex(level-unstoredLevels, of)-first)*tlog.HashSize):]
 		if len(p) < tlog.HashSize {
 			return nil, fmt.Errorf("%w: a tree hash at %d is missing", ErrCorrupt, leaf)
 		}

@@ -141,7 +141,7 @@ func (l *Ledger) openToWrite(dir string, lock *pebble.Lock, s stored, best keptH
 func (l *Ledger) claim(store string) (*pebble.Lock, error) {
 	lock, err := pebble.LockDirectory(store, l.cfg.FS)
 	if l.key == nil && errors.Is(err, syscall.EROFS) {
-		return pebble.LockDirectory(store, lockless{l.cfg.FS})
+		return pebble.LockDirectory(store, noLockFS{l.cfg.FS})
 	}
 	var file *os.PathError
 	if err != nil && !errors.As(err, &file) { // the file is there, and another has its lock
@@ -150,10 +150,10 @@ func (l *Ledger) claim(store string) (*pebble.Lock, error) {
 	return lock, err
 }
 
-// lockless is a file system that gives its locks to everybody.
-type lockless struct{ vfs.FS }
+// noLockFS is a file system that gives its locks to everybody.
+type noLockFS struct{ vfs.FS }
 
-func (lockless) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }
+func (noLockFS) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }
 
 // The unborn file is there from before the store is made until its head has been kept.
 // A crash in between leaves a store that Pebble may refuse and that never took an

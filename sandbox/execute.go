@@ -89,7 +89,7 @@ func (p *Pool) counted(r Result, err error) (Result, error) {
 func (p *Pool) serve(ctx context.Context, w *worker, s Spec, h Host, body []byte) (Result, error) {
 	r := &runSession{mailbox: mailbox{wake: make(chan struct{}, 1)}, w: w, h: h, limits: s.Limits, sent: make(chan struct{}),
 		replay: s.Replay.Size > 0,
-		out:    outputs{h: h, left: s.Limits.Output, tape: s.transcript(), saves: s.Every > 0}, began: time.Now(), grace: p.cfg.Grace}
+		out:    outputs{h: h, left: s.Limits.Output, transcript: s.transcript(), saves: s.Every > 0}, began: time.Now(), grace: p.cfg.Grace}
 	w.add(r)
 	defer r.out.abandon()
 	r.after(TimedOut, s.MayTake()+p.cfg.Grace)

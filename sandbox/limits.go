@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// slower is how much longer a replay may take than the run that was recorded: its machine may be
+// replaySlowdown is how much longer a replay may take than the run that was recorded: its machine may be
 // slower.
-const slower = 10
+const replaySlowdown = 10
 
 // MayTake is how long the run may take.
 func (s Spec) MayTake() time.Duration {
 	wall := min(s.Limits.Wall, 1<<40)
 	if s.Replay.Size > 0 {
-		wall *= slower
+		wall *= replaySlowdown
 	}
 	return time.Duration(wall) * time.Millisecond
 }

@@ -9,18 +9,18 @@ import (
 	"idlemesh/sandbox/frame"
 )
 
-// A measurement may take patience times as long as it was asked to, and leastPatience
+// A measurement may take measureSlowdown times as long as it was asked to, and measureGrace
 // besides: the least that there is to compute takes long where others compute too.
 const (
-	patience      = 4
-	leastPatience = 3 * time.Minute
+	measureSlowdown = 4
+	measureGrace    = 3 * time.Minute
 )
 
 // Measure lets a worker of its own measure the device, in about limit, and returns what
 // it says of itself and what it measured: kernel.Measured, CBOR. report is told of each
 // step before it begins. Ending ctx ends it.
 func (p *Pool) Measure(ctx context.Context, limit time.Duration, report func(frame.Measured)) (frame.Hello, []byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, leastPatience+patience*limit)
+	ctx, cancel := context.WithTimeout(ctx, measureGrace+measureSlowdown*limit)
 	defer cancel()
 	ms := max(uint32(limit.Milliseconds()), 1)
 	hello, end, err := p.ask(ctx, frame.Measure{Limit: ms}, report)

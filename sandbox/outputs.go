@@ -14,17 +14,17 @@ import (
 
 // outputs are what a run has written so far, counted again on the agent's side.
 type outputs struct {
-	h      Host
-	left   uint64 // bytes
-	tape   uint64 // bytes that the transcript may still have
-	saves  bool   // there may be snapshots,
-	saved  uint64 // and this is what the one being written has, in bytes
-	whole  bool   // one is complete that was not told of
-	open   map[string]io.WriteCloser
-	file   string // the last under out/
-	files  int
-	lines  int
-	logged int // bytes
+	h          Host
+	left       uint64 // bytes
+	transcript uint64 // bytes that the transcript may still have
+	saves      bool   // there may be snapshots,
+	saved      uint64 // and this is what the one being written has, in bytes
+	whole      bool   // one is complete that was not told of
+	open       map[string]io.WriteCloser
+	file       string // the last under out/
+	files      int
+	lines      int
+	logged     int // bytes
 }
 
 // Bounds of what one run may hand over; the engine keeps to the same.
@@ -39,7 +39,7 @@ func (o *outputs) write(w frame.Write) error {
 	left := &o.left
 	switch {
 	case w.Name == Transcript:
-		left = &o.tape
+		left = &o.transcript
 	case w.Name == Snapshot && o.saves:
 		if o.open[Snapshot] == nil {
 			o.saved, o.whole = snapshot.Max, false
@@ -82,7 +82,7 @@ func (o *outputs) say(w frame.Write) {
 
 // admit lets a name in: a stream, the file being written, or the next in order.
 func (o *outputs) admit(name string) error {
-	if name == "stdout" || name == "stderr" || name == Transcript && o.tape > 0 || name == Snapshot && o.saves || o.open[name] != nil {
+	if name == "stdout" || name == "stderr" || name == Transcript && o.transcript > 0 || name == Snapshot && o.saves || o.open[name] != nil {
 		return nil
 	}
 	path, ok := strings.CutPrefix(name, "out/")

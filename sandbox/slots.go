@@ -13,11 +13,11 @@ type slots struct {
 	mu      sync.Mutex
 	free    int // zero while anybody waits
 	begun   uint64
-	tenants map[string]*turns
+	tenants map[string]*tenantQueue
 }
 
-// turns are one tenant's.
-type turns struct {
+// A tenantQueue has one tenant's runs.
+type tenantQueue struct {
 	runs    int
 	last    uint64          // by slots.begun
 	waiting []chan struct{} // each closed when its turn comes
@@ -28,7 +28,7 @@ func (s *slots) take(ctx context.Context, tenant string) bool {
 	s.mu.Lock()
 	t := s.tenants[tenant]
 	if t == nil {
-		t = &turns{}
+		t = &tenantQueue{}
 		s.tenants[tenant] = t
 	}
 	if s.free > 0 {
@@ -56,7 +56,7 @@ func (s *slots) take(ctx context.Context, tenant string) bool {
 	return false
 }
 
-func (s *slots) beginLocked(t *turns) {
+func (s *slots) beginLocked(t *tenantQueue) {
 	s.begun++
 	t.runs, t.last = t.runs+1, s.begun
 }
@@ -69,7 +69,7 @@ func (s *slots) give(tenant string) {
 
 func (s *slots) giveLocked(tenant string) {
 	s.tenants[tenant].runs--
-	var next *turns
+	var next *tenantQueue
 	for _, t := range s.tenants {
 		if len(t.waiting) > 0 && (next == nil || t.runs < next.runs || t.runs == next.runs && t.last < next.last) {
 			next = t

@@ -10,7 +10,7 @@ import (
 // TestSlotsAreShared lets one tenant wait for ten thousand runs, and others come later.
 func TestSlotsAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := slots{free: 2, tenants: map[string]*turns{}}
+		s := slots{free: 2, tenants: map[string]*tenantQueue{}}
 		began := make(chan string, 2)
 		ctx, cancel := context.WithCancel(t.Context())
 		wait := func(tenant string, runs int) {

@@ -67,7 +67,7 @@ func (w *Watcher) lookAtPayouts(ctx context.Context, m Mesh, node record.NodeID,
 			p.Leases, p.Paid = p.Leases+1, p.Paid+e.Settle.Voucher.Value.Amount
 		}
 		if node == w.Node && row.Time > w.State.Idle.Since { // a short task falls between two samples
-			w.State.Idle = spell{}
+			w.State.Idle = lastingCondition{}
 		}
 	})
 	if err == nil && p.Paid > 0 && now-p.Told >= record.Span(w.Config.PayoutEvery) {

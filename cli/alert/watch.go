@@ -34,10 +34,10 @@ type State struct {
 	Began   record.Millis `json:"began_ms"`
 	Notices []Notice      `json:"alerts"`
 
-	History record.Millis              `json:"history_ms"` // lines before it were seen
-	Idle    spell                      `json:"idle"`
-	Offline map[record.NodeID]*spell   `json:"offline"` // those that were ever online
-	Payouts map[record.NodeID]*payouts `json:"payouts"`
+	History record.Millis                       `json:"history_ms"` // lines before it were seen
+	Idle    lastingCondition                    `json:"idle"`
+	Offline map[record.NodeID]*lastingCondition `json:"offline"` // those that were ever online
+	Payouts map[record.NodeID]*payouts          `json:"payouts"`
 
 	Next         uint64                            `json:"next_entry"`   // of the account's
 	Jobs         map[record.Ref]*spending          `json:"jobs"`         // that have not ended
@@ -46,15 +46,15 @@ type State struct {
 	Spent        spending                          `json:"spent"` // in that month
 }
 
-// A spell is a condition that is told once, when it has lasted.
-type spell struct {
+// A lastingCondition is a condition that is told once, when it has lasted.
+type lastingCondition struct {
 	Since record.Millis `json:"since_ms"`
 	Told  bool          `json:"told"`
 }
 
-func (s *spell) due(holds bool, now record.Millis, after time.Duration) bool {
+func (s *lastingCondition) due(holds bool, now record.Millis, after time.Duration) bool {
 	if !holds {
-		*s = spell{}
+		*s = lastingCondition{}
 		return false
 	}
 	s.Since = cmp.Or(s.Since, now)
@@ -68,7 +68,7 @@ func (w *Watcher) begin(now record.Millis) {
 	s.Began, s.History = cmp.Or(s.Began, now), cmp.Or(s.History, now)
 	if s.Offline == nil || s.Payouts == nil || s.Jobs == nil || s.Reservations == nil {
 		s.Reservations = map[record.Ref]record.Reservation{}
-		s.Offline, s.Payouts, s.Jobs = map[record.NodeID]*spell{}, map[record.NodeID]*payouts{}, map[record.Ref]*spending{}
+		s.Offline, s.Payouts, s.Jobs = map[record.NodeID]*lastingCondition{}, map[record.NodeID]*payouts{}, map[record.Ref]*spending{}
 	}
 }
 
@@ -126,7 +126,7 @@ func (w *Watcher) connected(id record.NodeID, online bool, now record.Millis, wh
 		if !online && !slices.Contains(w.Config.Nodes, id) {
 			return // this home does not sell
 		}
-		s = &spell{}
+		s = &lastingCondition{}
 		w.State.Offline[id] = s
 	}
 	if s.due(!online, now, w.Config.OfflineAfter) {

@@ -95,7 +95,7 @@ func (d *Dashboard) estimate(r *http.Request, cl *client.Client) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	patience := prompt
+	patience := staleWait
 	if had, err := d.market.peek(); had.Value == nil || err != nil {
 		patience = time.Hour
 	}

@@ -97,12 +97,12 @@ func (d *Dashboard) mount(s *web.Server) {
 		},
 
 		"GET /provider": d.page("provider", part{"now", 2 * tick, d.now}, part{"income", tick, d.online(d.earned)},
-			part{"idle", tick, d.online(d.whyIdle)}, part{"device", seldom, d.device}, part{"calendar", once, d.calendar}, part{"estimate", once, d.online(d.estimate)}),
+			part{"idle", tick, d.online(d.whyIdle)}, part{"device", slowRefresh, d.device}, part{"calendar", once, d.calendar}, part{"estimate", once, d.online(d.estimate)}),
 		"POST /provider/wish":   d.action(d.wish),
 		"POST /provider/policy": d.action(d.savePolicy),
 
-		"GET /tenant":                    d.page("tenant", part{"jobs", often, d.online(jobs)}, part{"funds", seldom, d.online(funds)}, part{"costs", tick, d.online(d.costsByLabel)}),
-		"GET /tenant/jobs/{job}":         d.page("job", part{"tasks", tick, d.online(tasks)}, part{"results", seldom, d.online(results)}, part{"story", often, d.online(story)}),
+		"GET /tenant":                    d.page("tenant", part{"jobs", fastRefresh, d.online(jobs)}, part{"funds", slowRefresh, d.online(funds)}, part{"costs", tick, d.online(d.costsByLabel)}),
+		"GET /tenant/jobs/{job}":         d.page("job", part{"tasks", tick, d.online(tasks)}, part{"results", slowRefresh, d.online(results)}, part{"story", fastRefresh, d.online(story)}),
 		"GET /tenant/jobs/{job}/log":     d.withClient(followLog),
 		"GET /tenant/jobs/{job}/file":    d.withClient(sendFile),
 		"GET /tenant/jobs.csv":           d.withClient(sendJobs),
@@ -115,8 +115,8 @@ func (d *Dashboard) mount(s *web.Server) {
 		"GET /auditor/statement":             d.withClient(sendStatement),
 		"POST /auditor/check":                d.withClient(d.check),
 
-		"GET /operator": d.page("operator", part{"nodes", often, d.online(nodes)}, part{"gateways", often, d.online(gateways)},
-			part{"keepers", often, d.online(keepers)}, part{"refused", often, d.refused}),
+		"GET /operator": d.page("operator", part{"nodes", fastRefresh, d.online(nodes)}, part{"gateways", fastRefresh, d.online(gateways)},
+			part{"keepers", fastRefresh, d.online(keepers)}, part{"refused", fastRefresh, d.refused}),
 	} {
 		s.Handle(pattern, web.Owner, h)
 	}
@@ -150,8 +150,8 @@ func (d *Dashboard) connect(ctx context.Context) error {
 
 func (d *Dashboard) share(ctx context.Context, cl *client.Client) error {
 	d.link.Store(&link{client: cl})
-	for sleep(ctx, often) {
-		if _, err := status(ctx, cl, cl.Gateway(), often); err != nil {
+	for sleep(ctx, fastRefresh) {
+		if _, err := status(ctx, cl, cl.Gateway(), fastRefresh); err != nil {
 			return err
 		}
 	}

@@ -54,7 +54,7 @@ func (m *memo[T]) refresh(d *Dashboard, r *http.Request, compute func(context.Co
 	defer m.mu.Unlock()
 	age := time.Since(m.last.At.Time())
 	changed := size != m.size || m.err != nil
-	due := age > rest*m.took && (changed || age > max(often, 4*rest*m.took))
+	due := age > refreshBackoff*m.took && (changed || age > max(fastRefresh, 4*refreshBackoff*m.took))
 	if m.running != nil || !m.stale.Swap(false) && !due && (!changed || live(r)) {
 		return m.running
 	}

@@ -23,17 +23,17 @@ import (
 
 // How often a part of an open page is made again while the ledger does not grow.
 const (
-	once   = 0
-	tick   = 2 * time.Second
-	often  = 10 * time.Second
-	seldom = time.Minute
+	once        = 0
+	tick        = 2 * time.Second
+	fastRefresh = 10 * time.Second
+	slowRefresh = time.Minute
 )
 
 const (
-	// prompt is how long a page waits for a new sum before it shows the last.
-	prompt = 50 * time.Millisecond
-	// rest is how many times as long as some work took an open page waits to repeat it.
-	rest = 100
+	// staleWait is how long a page waits for a new sum before it shows the last.
+	staleWait = 50 * time.Millisecond
+	// refreshBackoff is how many times as long as some work took an open page waits to repeat it.
+	refreshBackoff = 100
 )
 
 // A part is a piece of a page: the template of that name, filled with what load returns.
@@ -68,8 +68,8 @@ func (d *Dashboard) render(r *http.Request, p part) template.HTML {
 	return template.HTML(b.String())
 }
 
-// A visit is what the template of a page sees.
-type visit struct {
+// A pageData is what the template of a page sees.
+type pageData struct {
 	*http.Request
 	Problem string
 	w       http.ResponseWriter
@@ -77,10 +77,10 @@ type visit struct {
 }
 
 // Section is the first word of the path.
-func (v visit) Section() string { return strings.Split(v.URL.Path, "/")[1] }
+func (v pageData) Section() string { return strings.Split(v.URL.Path, "/")[1] }
 
 // Part sends what stands above a part, and waits for it.
-func (v visit) Part(name string) template.HTML {
+func (v pageData) Part(name string) template.HTML {
 	_ = http.NewResponseController(v.w).Flush() // the next write fails too
 	return <-v.parts[name]
 }
@@ -100,7 +100,7 @@ func (d *Dashboard) page(name string, parts ...part) http.HandlerFunc {
 			fmt.Fprint(w, d.render(r, parts[i]))
 			return
 		}
-		v := visit{Request: r, w: w, parts: map[string]chan template.HTML{}}
+		v := pageData{Request: r, w: w, parts: map[string]chan template.HTML{}}
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		for _, p := range parts {
@@ -125,7 +125,7 @@ func (d *Dashboard) follow(w http.ResponseWriter, r *http.Request, parts []part)
 		size := d.ledgerSize(r.Context())
 		for i, p := range parts {
 			last, now := sent[i], time.Now()
-			if age := now.Sub(last.at); p.every == once || age < p.every && (size == last.size || age < rest*last.took) {
+			if age := now.Sub(last.at); p.every == once || age < p.every && (size == last.size || age < refreshBackoff*last.took) {
 				continue
 			}
 			html := d.render(r, p)
@@ -166,7 +166,7 @@ func (d *Dashboard) action(do func(http.ResponseWriter, *http.Request) error) ht
 			return
 		}
 		w.WriteHeader(code)
-		_ = d.templates.ExecuteTemplate(w, "failure", visit{Request: r, Problem: message(err)})
+		_ = d.templates.ExecuteTemplate(w, "failure", pageData{Request: r, Problem: message(err)})
 	}
 }
 

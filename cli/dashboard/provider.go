@@ -88,7 +88,7 @@ type incomeView struct {
 }
 
 func (d *Dashboard) earned(r *http.Request, cl *client.Client) (any, error) {
-	return d.income.get(d, r, prompt, func(ctx context.Context) (v incomeView, _ error) {
+	return d.income.get(d, r, staleWait, func(ctx context.Context) (v incomeView, _ error) {
 		id, err := d.nodeID()
 		if err != nil {
 			return v, err
@@ -111,7 +111,7 @@ func (d *Dashboard) earned(r *http.Request, cl *client.Client) (any, error) {
 }
 
 func (d *Dashboard) whyIdle(r *http.Request, cl *client.Client) (any, error) {
-	return d.idle.get(d, r, prompt, func(ctx context.Context) (n explain.Node, _ error) {
+	return d.idle.get(d, r, staleWait, func(ctx context.Context) (n explain.Node, _ error) {
 		id, err := d.nodeID()
 		if err != nil {
 			return n, err

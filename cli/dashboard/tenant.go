@@ -77,7 +77,7 @@ func labels(j wire.JobInfo) (list []string) {
 }
 
 func (d *Dashboard) costsByLabel(r *http.Request, cl *client.Client) (any, error) {
-	return d.costs.get(d, r, prompt, func(ctx context.Context) (v costsView, _ error) {
+	return d.costs.get(d, r, staleWait, func(ctx context.Context) (v costsView, _ error) {
 		since, spent := daysAgo(30), map[string]record.Amount{}
 		for j, err := range cl.Jobs(ctx, wire.JobsRequest{Limit: math.MaxUint32}) {
 			if err != nil {

@@ -26,8 +26,8 @@ var (
 
 var errPlain = errors.New("anybody on the way can change what comes by http: use https, or add #sha256=HASH")
 
-// patience is how long a server may be silent.
-const patience = 30 * time.Second
+// idleTimeout is how long a server may be silent.
+const idleTimeout = 30 * time.Second
 
 // IsURL reports whether text names a download and not a file.
 func IsURL(text string) bool {
@@ -71,7 +71,7 @@ func (s Source) String() string { return s.url.Scheme + "://" + s.url.Host + s.u
 func (s Source) Get(ctx context.Context, limit int64, report func(done, total uint64)) ([]byte, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silence := time.AfterFunc(patience, func() { cancel(fmt.Errorf("the server sent nothing for %v", patience)) })
+	silence := time.AfterFunc(idleTimeout, func() { cancel(fmt.Errorf("the server sent nothing for %v", idleTimeout)) })
 	defer silence.Stop()
 	r, err := s.open(ctx)
 	if err != nil {
@@ -84,7 +84,7 @@ func (s Source) Get(ctx context.Context, limit int64, report func(done, total ui
 		if file = append(file, part[:n]...); max(int64(len(file)), r.ContentLength) > limit {
 			return nil, fmt.Errorf("%w: more than %d bytes", ErrSize, limit)
 		}
-		silence.Reset(patience)
+		silence.Reset(idleTimeout)
 		report(uint64(len(file)), uint64(max(r.ContentLength, 0)))
 	}
 	if err != io.EOF {

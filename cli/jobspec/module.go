@@ -24,7 +24,7 @@ import (
 // maxModule bounds what is read before the scan says what it thinks of the size.
 const maxModule = 256 << 20
 
-// module puts the module's name and bytes into the draft: a file, stdin, a URL, or a folder
+// module puts the module's name and bytes into the options: a file, stdin, a URL, or a folder
 // with a Go main package, which it builds. The bytes have passed the scan that every
 // node makes.
 func LoadModule(ctx context.Context, t term.Terminal, d *Options) error {

@@ -113,7 +113,7 @@ func Merge(file, flags []Setting) []Setting {
 	return append(out, flags...)
 }
 
-// Read makes a draft of settings.
+// Read makes a job's options of settings.
 func Read(settings []Setting) (*Options, error) {
 	d := &Options{Request: client.Request{Retries: 3, Preemptions: 2}}
 	for _, s := range settings {

@@ -132,14 +132,14 @@ func (s *Screen) Say(label, text string) {
 
 // Words returns a writer for what the module says to w. Where w is a terminal too,
 // its whole lines go above the bars; half a line takes the terminal for good.
-func (s *Screen) Words(w io.Writer) io.Writer { return speech{s, w} }
+func (s *Screen) Words(w io.Writer) io.Writer { return screenWriter{s, w} }
 
-type speech struct {
+type screenWriter struct {
 	s *Screen
 	w io.Writer
 }
 
-func (v speech) Write(b []byte) (int, error) {
+func (v screenWriter) Write(b []byte) (int, error) {
 	if v.s.all == nil || !IsTerminal(v.w) {
 		return v.w.Write(b)
 	}

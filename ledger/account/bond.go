@@ -118,7 +118,7 @@ func stake(t origin, e record.Stake) (Effects, error) {
 		return Effects{}, refuse(ErrEntry, "a stake needs an amount")
 	}
 	f := Effects{}
-	f.move(Post, purse(t.who, e.Earned), ID{Stake, t.who}, e.Amount)
+	f.move(Post, payingAccount(t.who, e.Earned), ID{Stake, t.who}, e.Amount)
 	return f, nil
 }
 

@@ -105,11 +105,11 @@ func (d *Dispute) against(t origin, l Lease) (err error) {
 	if err != nil {
 		return err
 	}
-	his, err := payee(t, d.Provider)
+	theirs, err := payee(t, d.Provider)
 	if err != nil {
 		return err
 	}
-	if mine == his || mine == d.Payee {
+	if mine == theirs || mine == d.Payee {
 		return refuse(ErrAuthor, "nobody challenges his own owner group")
 	}
 	left := l.Paid

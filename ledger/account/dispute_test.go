@@ -41,7 +41,7 @@ func paidFor(t *testing.T, change func(*record.Job, *record.Receipt)) (*maps, re
 	full.Root = r.Root
 	act(t, m,
 		step{"deposit", now, mint, deposit(1000, "x"), nil}, step{"to the gateway", now, tenant, transfer(gateway, 50, false), nil},
-		step{"to the provider", now, tenant, transfer(provider, 100, false), nil}, step{"his bond", now, provider, stake(100, false), nil},
+		step{"to the provider", now, tenant, transfer(provider, 100, false), nil}, step{"its bond", now, provider, stake(100, false), nil},
 		step{"job", now, tenant, opening, nil}, step{"lease", now, gateway, l, nil}, step{"settle", now, gateway, settle(full, v, false), nil},
 		step{"the rest is not wanted", now, gateway, record.Entry{Kind: record.TypeClose, Close: &record.Close{Job: opening.Job.Ref(), Why: record.Expired}}, nil})
 	return m, l.Lease.Ref()
@@ -108,10 +108,10 @@ func TestAnswer(t *testing.T) {
 		step{"too late", now + day + 1, provider, answer(l), account.ErrClosed},
 		step{"a verdict before the answer", now, keeper, yes(record.Upheld), account.ErrEntry},
 		step{"silence too early", now + day, gateway, resolve(l, record.Upheld), account.ErrEntry},
-		step{"silence for him", now + day + 1, provider, resolve(l, record.Dismissed), account.ErrEntry},
+		step{"silence for it", now + day + 1, provider, resolve(l, record.Dismissed), account.ErrEntry},
 		step{"answer", now + day, provider, answer(l), nil},
 		step{"again", now + day, provider, answer(l), account.ErrOnce},
-		step{"silence, but he spoke", now + 2*day, gateway, resolve(l, record.Upheld), account.ErrAuthor},
+		step{"silence, but it spoke", now + 2*day, gateway, resolve(l, record.Upheld), account.ErrAuthor},
 		step{"by one keeper", now + 2*day, keeper, approve(m, resolve(l, record.Upheld), keeper), account.ErrAuthor},
 		step{"the consent to another verdict", now + 2*day, keeper, record.Entry{Kind: record.TypeResolve, Approvals: yes(record.Dismissed).Approvals, Resolve: resolve(l, record.Upheld).Resolve}, account.ErrEntry},
 		step{"no verdict", now + 2*day, keeper, yes(0), account.ErrEntry},

@@ -102,7 +102,7 @@ func TestRegister(t *testing.T) {
 	r, v := result(l)
 	act(t, busy,
 		step{"the lease ends", now, gateway, settle(r, v, false), nil},
-		step{"then he may", now, provider, register(provider, recovery), nil},
+		step{"then it may", now, provider, register(provider, recovery), nil},
 		step{"the tenant ends the job", now, tenant, record.Entry{Kind: record.TypeClose, Close: &record.Close{Job: l.Value.Job, Why: record.ByTenant}}, nil},
 	)
 	if got := busy.free(account.Tenant, named(tenant, recovery)); got != 980 {

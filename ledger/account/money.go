@@ -6,8 +6,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// purse is where a party pays from: what it may spend, or what it has earned.
-func purse(of record.NodeID, earned bool) ID {
+// payingAccount is where a party pays from: what it may spend, or what it has earned.
+func payingAccount(of record.NodeID, earned bool) ID {
 	if earned {
 		return ID{Provider, of}
 	}
@@ -26,7 +26,7 @@ func transfer(t origin, e record.Transfer) (Effects, error) {
 		return Effects{}, refuse(ErrEntry, "a transfer to oneself moves only what was earned")
 	}
 	f := Effects{Parties: []Party{{to, Payer}}}
-	f.move(Post, purse(t.who, e.Earned), ID{Tenant, to}, e.Amount)
+	f.move(Post, payingAccount(t.who, e.Earned), ID{Tenant, to}, e.Amount)
 	return f, nil
 }
 
@@ -39,7 +39,7 @@ func withdraw(t origin, e record.Entry) (Effects, error) {
 	case w.External == "" || len(w.External) > maxText:
 		return Effects{}, refuse(ErrEntry, "external reference of %d bytes: want 1 to %d", len(w.External), maxText)
 	}
-	from := purse(t.who, w.Earned)
+	from := payingAccount(t.who, w.Earned)
 	f := Effects{}
 	f.move(Reserve, from, ID{Kind: Mint}, w.Amount)
 	f.remember(FactWithdrawal, e.Name(t.by), Withdrawal{From: from, Amount: w.Amount})

@@ -2,8 +2,8 @@ package account
 
 import "idlemesh/ledger/record"
 
-// notice is how far ahead a change of parameters is at least, in ledger time.
-const notice = dayMillis
+// changeNotice is how far ahead a change of parameters is at least, in ledger time.
+const changeNotice = dayMillis
 
 // A Schedule is how the mesh's parameters have changed.
 type Schedule struct {
@@ -30,13 +30,13 @@ func (c Schedule) After(at record.Millis, file record.Params, x record.Change) S
 	return Schedule{N: x.N, Now: &now, Next: x.Params, From: x.From}
 }
 
-// A ruled is a state whose mesh has the parameters that are in force.
-type ruled struct {
+// A stateWithParams is a state whose mesh has the parameters that are in force.
+type stateWithParams struct {
 	State
 	mesh record.Mesh
 }
 
-func (r ruled) Mesh() record.Mesh { return r.mesh }
+func (r stateWithParams) Mesh() record.Mesh { return r.mesh }
 
 // inForce puts the parameters of a time into a state.
 func inForce(s State, now record.Millis) (State, error) {
@@ -46,7 +46,7 @@ func inForce(s State, now record.Millis) (State, error) {
 	}
 	m := s.Mesh()
 	m.Params = c.At(m.Params, now)
-	return ruled{s, m}, nil
+	return stateWithParams{s, m}, nil
 }
 
 // change gives the mesh other parameters, with notice and a quorum of keepers. One that
@@ -66,7 +66,7 @@ func change(t origin, e record.Entry) (Effects, error) {
 		return Effects{}, refuse(ErrOnce, "change %d has been made", c.N)
 	case c.N != s.N+1:
 		return Effects{}, refuse(ErrEntry, "change %d where %d is next", c.N, s.N+1)
-	case c.From < t.now+notice:
+	case c.From < t.now+changeNotice:
 		return Effects{}, refuse(ErrEntry, "a change comes into force a day ahead at the soonest")
 	case p.FLOPS == 0 || p.Bandwidth == 0 || p.GuestDiv == 0 || p.Reserve == 0:
 		return Effects{}, refuse(ErrEntry, "the reference GPU and the reserve are above 0")
@@ -80,7 +80,7 @@ func change(t origin, e record.Entry) (Effects, error) {
 
 // file is the mesh as its file has it, which is what keepers approve changes of.
 func (t origin) file() record.Mesh {
-	if r, ok := t.State.(ruled); ok {
+	if r, ok := t.State.(stateWithParams); ok {
 		return r.State.Mesh()
 	}
 	return t.Mesh()

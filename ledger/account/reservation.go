@@ -90,7 +90,7 @@ func book(t origin, e record.Booking) (Effects, error) {
 	if tenant == node {
 		return Effects{}, refuse(ErrEntry, "a node does not reserve itself")
 	}
-	b := booking{Terms: r, Payer: ID{Tenant, tenant}, Payee: ID{Provider, paid}, Guarantor: purse(node, earned.Free() >= r.Guarantee)}
+	b := booking{Terms: r, Payer: ID{Tenant, tenant}, Payee: ID{Provider, paid}, Guarantor: payingAccount(node, earned.Free() >= r.Guarantee)}
 	f := b.effects(Reserve)
 	f.remember(FactBooking, e.Node.Ref(), b)
 	f.remember(FactCalendar, r.Node, append(calendar, r.Window))

@@ -33,7 +33,7 @@ func (m *Member) fresh(ctx context.Context) (uint64, error) {
 	if !errors.As(err, &follows) {
 		return 0, err
 	}
-	rep, err := call[ask, readReply](ctx, m, follows.Leader, forRead, ask{})
+	rep, err := call[emptyRequest, readReply](ctx, m, follows.Leader, forRead, emptyRequest{})
 	if err == nil && rep.Why != "" {
 		err = errors.New(rep.Why)
 	}

@@ -13,8 +13,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// An ask has no content.
-type ask struct{}
+// An emptyRequest has no content.
+type emptyRequest struct{}
 
 // A state is what a keeper says of itself.
 type state struct {
@@ -207,16 +207,16 @@ func (m *Member) tend(ctx context.Context) {
 	}
 }
 
-// near is how many batches a keeper may be behind and still get its vote.
-const near = 64
+// maxVoterLag is how many batches a keeper may be behind and still get its vote.
+const maxVoterLag = 64
 
 func (m *Member) promote(ctx context.Context, r *raft.Raft, s raft.Server) {
 	n, err := parseName(string(s.ID))
 	if err != nil {
 		return
 	}
-	st, err := call[ask, state](ctx, m, n.id, forAsk, ask{})
-	if err != nil || st.Name != n.String() || st.Last+near < r.CommitIndex() || st.Size == 0 && m.cfg.Ledger.Head().Size > 0 {
+	st, err := call[emptyRequest, state](ctx, m, n.id, forAsk, emptyRequest{})
+	if err != nil || st.Name != n.String() || st.Last+maxVoterLag < r.CommitIndex() || st.Size == 0 && m.cfg.Ledger.Head().Size > 0 {
 		return
 	}
 	if err := r.AddVoter(s.ID, s.Address, 0, changeTime).Error(); err != nil {
@@ -235,7 +235,7 @@ func (m *Member) Add(ctx context.Context, id record.NodeID) error {
 	if _, ok := m.cfg.Mesh.Value.Keeper(id); !ok {
 		return fmt.Errorf("%w: the mesh file does not name %s as a keeper", ErrMember, id.Short())
 	}
-	st, err := call[ask, state](ctx, m, id, forAsk, ask{})
+	st, err := call[emptyRequest, state](ctx, m, id, forAsk, emptyRequest{})
 	if err != nil {
 		return fmt.Errorf("%w: keeper %s does not answer, start it first: %w", ErrMember, id.Short(), err)
 	}
@@ -339,5 +339,5 @@ func (m *Member) stateOf(ctx context.Context, id record.NodeID) (state, error) {
 	if id == m.id {
 		return m.state(), nil
 	}
-	return call[ask, state](ctx, m, id, forAsk, ask{})
+	return call[emptyRequest, state](ctx, m, id, forAsk, emptyRequest{})
 }

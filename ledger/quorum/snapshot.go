@@ -32,31 +32,31 @@ type snapshots struct {
 	head   func(context.Context) tree.Head // that a quorum has signed
 
 	mu    sync.Mutex
-	line  *line
+	line  *snapshotMeta
 	fresh string // ID of a copy that has just been put in place
 }
 
-// A line is what raft wants to know of a snapshot.
-type line struct {
+// A snapshotMeta is what raft wants to know of a snapshot.
+type snapshotMeta struct {
 	Index  uint64 `cbor:"1,keyasint"`
 	Term   uint64 `cbor:"2,keyasint"`
 	Config []byte `cbor:"3,keyasint"`
 	Since  uint64 `cbor:"4,keyasint"` // index of Config
 }
 
-func (l line) id() string { return fmt.Sprintf("%d-%d", l.Term, l.Index) }
+func (l snapshotMeta) id() string { return fmt.Sprintf("%d-%d", l.Term, l.Index) }
 
-func (l line) meta() *raft.SnapshotMeta {
+func (l snapshotMeta) meta() *raft.SnapshotMeta {
 	return &raft.SnapshotMeta{Version: raft.SnapshotVersionMax, ID: l.id(), Index: l.Index, Term: l.Term,
 		Configuration: raft.DecodeConfiguration(l.Config), ConfigurationIndex: l.Since}
 }
 
-// lines is the file: a copy that comes in is announced before it takes the ledger's
+// metaFile is the file: a copy that comes in is announced before it takes the ledger's
 // place, and counts once it has.
-type lines struct {
-	Line *line  `cbor:"1,keyasint,omitempty"`
-	Next *line  `cbor:"2,keyasint,omitempty"`
-	Mark uint64 `cbor:"3,keyasint,omitempty"` // of the ledger once Next counts
+type metaFile struct {
+	Line *snapshotMeta `cbor:"1,keyasint,omitempty"`
+	Next *snapshotMeta `cbor:"2,keyasint,omitempty"`
+	Mark uint64        `cbor:"3,keyasint,omitempty"` // of the ledger once Next counts
 }
 
 func openSnapshots(c Config, dir string, head func(context.Context) tree.Head) (*snapshots, error) {
@@ -73,7 +73,7 @@ func openSnapshots(c Config, dir string, head func(context.Context) tree.Head) (
 	if err != nil {
 		return nil, err
 	}
-	var l lines
+	var l metaFile
 	if err := record.Decode(b, &l); err != nil {
 		return nil, fmt.Errorf("%w: %s: %w", ledger.ErrCorrupt, s.path("snapshot"), err)
 	}
@@ -107,11 +107,11 @@ func (s *snapshots) List() ([]*raft.SnapshotMeta, error) {
 // Create implements raft.SnapshotStore, for a snapshot of ours, to which nothing is
 // written, and for a copy that comes in.
 func (s *snapshots) Create(_ raft.SnapshotVersion, index, term uint64, c raft.Configuration, since uint64, _ raft.Transport) (raft.SnapshotSink, error) {
-	return &sink{s: s, line: line{index, term, raft.EncodeConfiguration(c), since}}, nil
+	return &sink{s: s, line: snapshotMeta{index, term, raft.EncodeConfiguration(c), since}}, nil
 }
 
 // write makes l durable.
-func (s *snapshots) write(l lines) error {
+func (s *snapshots) write(l metaFile) error {
 	b, err := record.Encode(l)
 	if err != nil {
 		return err
@@ -138,7 +138,7 @@ func writeFile(fs vfs.FS, dir, name string, b []byte) error {
 // A sink takes one snapshot.
 type sink struct {
 	s    *snapshots
-	line line
+	line snapshotMeta
 	in   *incoming // where something was written
 }
 
@@ -172,7 +172,7 @@ func (k *sink) Close() error {
 			return fmt.Errorf("copy of the ledger: %w", err)
 		}
 		if mark > k.s.ledger.Mark() { // else there is nothing in it
-			if err := k.s.write(lines{Line: prior, Next: &k.line, Mark: mark}); err != nil {
+			if err := k.s.write(metaFile{Line: prior, Next: &k.line, Mark: mark}); err != nil {
 				return err
 			}
 			if err := k.s.ledger.Replace(k.s.path("incoming"), head); err != nil {
@@ -183,7 +183,7 @@ func (k *sink) Close() error {
 			return err
 		}
 	}
-	if err := k.s.write(lines{Line: &k.line}); err != nil {
+	if err := k.s.write(metaFile{Line: &k.line}); err != nil {
 		return err
 	}
 	k.s.mu.Lock()
@@ -399,14 +399,14 @@ func (f file) write(fs vfs.FS, dir string, r io.Reader) error {
 	return errors.Join(err, out.Sync(), out.Close())
 }
 
-const maxLines = 1 << 20
+const maxMetaFile = 1 << 20
 
 func readFile(fs vfs.FS, name string) ([]byte, error) {
 	f, err := fs.Open(name)
 	if err != nil {
 		return nil, err
 	}
-	b, err := io.ReadAll(io.LimitReader(f, maxLines))
+	b, err := io.ReadAll(io.LimitReader(f, maxMetaFile))
 	return b, errors.Join(err, f.Close())
 }
 

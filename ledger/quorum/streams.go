@@ -340,13 +340,13 @@ func (m *Member) Serve(ctx context.Context, from record.NodeID, s io.ReadWriteCl
 		c.deadline(time.Time{})
 		m.layer.serve(ctx, c)
 	case forAsk:
-		answer(c, func(ask) state { return m.state() })
+		answer(c, func(emptyRequest) state { return m.state() })
 	case forSign:
 		answer(c, func(q signRequest) signReply { return m.sign(ctx, q) })
 	case forJoin:
 		answer(c, func(q joinRequest) joinReply { return m.admit(from, q) })
 	case forRead:
-		answer(c, func(ask) readReply { return m.read(ctx) })
+		answer(c, func(emptyRequest) readReply { return m.read(ctx) })
 	}
 }
 

@@ -43,20 +43,20 @@ func Forks(a, b string, mesh record.Signed[record.Mesh]) ([]record.Evidence, err
 
 // signedBy returns a keeper's signature of a head, once it has been verified.
 func signedBy(h Head, mesh record.Signed[record.Mesh], key record.PublicKey) (s record.HeadSign, ok bool) {
-	k := catcher{keeper: keeper{Origin(mesh.Ref()), key}}
+	k := recordingVerifier{keeper: keeper{Origin(mesh.Ref()), key}}
 	if _, err := note.Open([]byte(h.Note), note.VerifierList(&k)); err != nil || k.sig == nil {
 		return s, false
 	}
 	return record.HeadSign{Root: h.Root, Sign: k.sig}, true
 }
 
-// A catcher is a keeper's verifier that keeps the signature it verified.
-type catcher struct {
+// A recordingVerifier is a keeper's verifier that keeps the signature it verified.
+type recordingVerifier struct {
 	keeper
 	sig []byte
 }
 
-func (c *catcher) Verify(msg, sig []byte) bool {
+func (c *recordingVerifier) Verify(msg, sig []byte) bool {
 	ok := c.keeper.Verify(msg, sig)
 	if ok {
 		c.sig = bytes.Clone(sig)

@@ -54,7 +54,7 @@ var errHere = errors.New("it cannot be replayed here")
 // Replay runs the task again in a pool of Device, and checks transcript, terms and bill up
 // to the first thing that does not hold. An error says that this could not be looked at.
 func (c *Case) Replay(ctx context.Context, pool *sandbox.Pool) (ok bool, found []wire.Finding, err error) {
-	c.host = &replayHost{module: c.Module, tape: c.Tape, out: map[string]*replayOutput{}, input: c.input, inputs: map[string]io.ReaderAt{}}
+	c.host = &replayHost{module: c.Module, transcript: c.Tape, out: map[string]*replayOutput{}, input: c.input, inputs: map[string]io.ReaderAt{}}
 	for _, s := range []step{
 		{"transcript", c.root}, {"module", c.ran}, {"terms", c.asked},
 		{"replay", func() (string, error) { return c.replay(ctx, pool) }},

@@ -16,11 +16,11 @@ import (
 
 // A replayHost has a module and a transcript, and sums up what a run leaves.
 type replayHost struct {
-	name         string // of the module
-	module, tape []byte
-	out          map[string]*replayOutput
-	input        func(name string) (io.ReaderAt, error)
-	inputs       map[string]io.ReaderAt // those that were asked for
+	name               string // of the module
+	module, transcript []byte
+	out                map[string]*replayOutput
+	input              func(name string) (io.ReaderAt, error)
+	inputs             map[string]io.ReaderAt // those that were asked for
 }
 
 // tapeName is the transcript's.
@@ -35,7 +35,7 @@ func (replayOutput) Close() error { return nil }
 func (h *replayHost) Open(name string) (io.ReaderAt, error) {
 	switch name {
 	case tapeName:
-		return bytes.NewReader(h.tape), nil
+		return bytes.NewReader(h.transcript), nil
 	case h.name:
 		return bytes.NewReader(h.module), nil
 	}

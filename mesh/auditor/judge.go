@@ -278,7 +278,7 @@ func (j *Judge) look(ctx context.Context, d dispute) (record.Verdict, error) {
 	if now < j.again[d.lease] {
 		return 0, errLater
 	}
-	late := now > d.deadline-record.Judging+patience
+	late := now > d.deadline-record.Judging+evidenceTimeout
 	x, gateway, err := j.entered(ctx, d.lease)
 	if err != nil {
 		return 0, err
@@ -293,7 +293,7 @@ func (j *Judge) look(ctx context.Context, d dispute) (record.Verdict, error) {
 		}
 		return 0, err
 	}
-	if err := j.tape(ctx, x, *d.answer, d.by, gateway); err != nil {
+	if err := j.fetchTranscript(ctx, x, *d.answer, d.by, gateway); err != nil {
 		if late {
 			j.cfg.Log.Warn("judge: the provider shows no transcript", "lease", d.lease, "err", err)
 			return record.Upheld, nil
@@ -312,8 +312,8 @@ func (j *Judge) look(ctx context.Context, d dispute) (record.Verdict, error) {
 	return record.Upheld, nil
 }
 
-// patience is how long each side may fail, after the answer, to show its part.
-const patience = 24 * 3_600_000
+// evidenceTimeout is how long each side may fail, after the answer, to show its part.
+const evidenceTimeout = 24 * 3_600_000
 
 // entered brings what the log has of a task, and who supervised it.
 func (j *Judge) entered(ctx context.Context, lease record.Ref) (x *Case, gateway record.NodeID, err error) {
@@ -338,8 +338,8 @@ func (j *Judge) work(ctx context.Context, x *Case, gateway record.NodeID) (err e
 	return err
 }
 
-// tape brings the transcript that an answer leads to.
-func (j *Judge) tape(ctx context.Context, x *Case, a record.Answer, from ...record.NodeID) (err error) {
+// fetchTranscript brings the transcript that an answer leads to.
+func (j *Judge) fetchTranscript(ctx context.Context, x *Case, a record.Answer, from ...record.NodeID) (err error) {
 	var m record.Manifest
 	if err := j.sealed(ctx, a.Opening, wire.SealManifest, &m, from...); err != nil {
 		return fmt.Errorf("opening: %w", err)

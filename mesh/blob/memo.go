@@ -19,9 +19,9 @@ type memo struct {
 // memoLife is how long a memo is kept.
 const memoLife = 30 * 24 * time.Hour
 
-func (s *Store) memoPath(l *loan) string { return filepath.Join(s.dir, "memo", l.memo.String()) }
+func (s *Store) memoPath(l *lazyBlob) string { return filepath.Join(s.dir, "memo", l.memo.String()) }
 
-func (s *Store) recall(l *loan) (m memo, ok bool) {
+func (s *Store) recall(l *lazyBlob) (m memo, ok bool) {
 	if s.dir == "" || l.Stamp == "" {
 		return m, false
 	}
@@ -31,14 +31,14 @@ func (s *Store) recall(l *loan) (m memo, ok bool) {
 	return m, ok && int64(len(m.Leaves)) == groupsOf(l.Size)
 }
 
-func (s *Store) remember(l *loan, m memo) {
+func (s *Store) remember(l *lazyBlob, m memo) {
 	if b, err := record.Encode(m); err == nil && s.dir != "" && l.Stamp != "" {
 		sum := Sum(b)
 		_ = os.WriteFile(s.memoPath(l), append(sum[:], b...), 0o600)
 	}
 }
 
-func (s *Store) forget(l *loan) {
+func (s *Store) forget(l *lazyBlob) {
 	if s.dir != "" {
 		remove(s.memoPath(l))
 	}

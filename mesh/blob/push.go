@@ -78,7 +78,7 @@ func readAnswer(c io.Reader, a *answer) error {
 	return a.Status.err(a.Text)
 }
 
-func (s *Store) sendWanted(c *link, offers []offer, fates []fate, progress func(int64)) (int64, error) {
+func (s *Store) sendWanted(c *link, offers []offer, fates []offerReply, progress func(int64)) (int64, error) {
 	var done int64
 	sent := false
 	for i, o := range offers {

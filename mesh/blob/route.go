@@ -21,8 +21,8 @@ type Network interface {
 	OpenLane(context.Context, record.NodeID) (io.ReadWriteCloser, error)
 }
 
-// far is the round trip from which lost packets cost more than lanes do.
-const far = 5 * time.Millisecond
+// stripeRTT is the round trip from which lost packets cost more than lanes do.
+const stripeRTT = 5 * time.Millisecond
 
 func (s *Store) local(peer record.NodeID) bool {
 	n, ok := s.opener.(Network)
@@ -41,7 +41,7 @@ func (s *Store) dialFor(ctx context.Context, to record.NodeID, size int64) (*lin
 	rand.Read(token[:])
 	var better io.ReadWriteCloser
 	switch rtt, _ := n.RTT(to); {
-	case rtt >= far:
+	case rtt >= stripeRTT:
 		better, err = s.dialStripes(l, n, to, token, rtt)
 	case n.Local(to):
 		better, err = dialSocket(l, token)

@@ -74,7 +74,7 @@ func (s *Store) serveGet(from record.NodeID, l *link, o offer) {
 func (s *Store) servePut(ctx context.Context, from record.NodeID, l *link, offers []offer) {
 	p := intake{s: s, l: l}
 	defer p.end()
-	a := answer{Fates: make([]fate, len(offers))}
+	a := answer{Fates: make([]offerReply, len(offers))}
 	for i, o := range offers {
 		f, err := p.admit(ctx, from, o)
 		if err != nil {
@@ -112,28 +112,28 @@ type intake struct {
 }
 
 // admit decides about one offer.
-func (p *intake) admit(ctx context.Context, from record.NodeID, o offer) (fate, error) {
+func (p *intake) admit(ctx context.Context, from record.NodeID, o offer) (offerReply, error) {
 	s := p.s
 	switch {
 	case !s.cfg.May(from, o.Ref, true):
-		return fate{Status: denied}, nil
+		return offerReply{Status: denied}, nil
 	case o.Size > s.cfg.MaxBlob:
-		return fate{Status: noRoom}, nil
+		return offerReply{Status: noRoom}, nil
 	case p.ends[o.Ref] != nil: // named twice
-		return fate{}, nil
+		return offerReply{}, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Stall)
 	defer cancel()
 	for {
 		if s.holds(o.Ref) {
-			return fate{}, nil
+			return offerReply{}, nil
 		}
 		if o.Size <= small {
 			break // so little may as well come twice
 		}
 		end, err := s.begin(ctx, o.Ref)
 		if err != nil {
-			return fate{}, errors.New("another is sending this blob; try again")
+			return offerReply{}, errors.New("another is sending this blob; try again")
 		}
 		if end != nil {
 			if p.ends == nil {
@@ -145,13 +145,13 @@ func (p *intake) admit(ctx context.Context, from record.NodeID, o offer) (fate, 
 		}
 	}
 	if o.Size > small && s.Space(max(o.Size-o.From*group, 0)) != nil {
-		return fate{Status: noRoom}, nil
+		return offerReply{Status: noRoom}, nil
 	}
 	if !s.cfg.Room(from, o.Ref, o.Size) {
-		return fate{Status: overQuota}, nil
+		return offerReply{Status: overQuota}, nil
 	}
 	p.want = append(p.want, o)
-	return fate{wanted, o.From}, nil
+	return offerReply{wanted, o.From}, nil
 }
 
 func (p *intake) end() {

@@ -30,8 +30,8 @@ type Content interface {
 // ErrChanged is returned for a Source whose content is not what it was.
 var ErrChanged = errors.New("it changed while it was read")
 
-// A loan is a blob that is made of its source whenever a peer wants it.
-type loan struct {
+// A lazyBlob is a blob that is made of its source whenever a peer wants it.
+type lazyBlob struct {
 	Source
 	key    [32]byte
 	leaves []leaf
@@ -45,7 +45,7 @@ func (s *Store) Lend(ctx context.Context, secret []byte, src Source, progress fu
 	if progress == nil {
 		progress = ignore
 	}
-	l := &loan{Source: src, memo: Sum(fmt.Appendf(nil, "%x %d %s", secret, src.Size, src.Stamp))}
+	l := &lazyBlob{Source: src, memo: Sum(fmt.Appendf(nil, "%x %d %s", secret, src.Size, src.Stamp))}
 	m, known := s.recall(l)
 	if !known {
 		var err error
@@ -115,7 +115,7 @@ func (s *Store) Return(refs ...record.Ref) {
 	}
 }
 
-func (s *Store) loanOf(ref record.Ref) *loan {
+func (s *Store) loanOf(ref record.Ref) *lazyBlob {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if list := s.loans[ref]; len(list) > 0 {
@@ -126,7 +126,7 @@ func (s *Store) loanOf(ref record.Ref) *loan {
 
 // sendLoan is send for a loan. Each group is checked before it leaves, since two contents
 // under one key would give both away.
-func (s *Store) sendLoan(w io.Writer, l *loan, from int64, progress func(int64)) error {
+func (s *Store) sendLoan(w io.Writer, l *lazyBlob, from int64, progress func(int64)) error {
 	c, err := l.Open()
 	if err != nil {
 		return err

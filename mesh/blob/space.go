@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// stale is how long a blob without a pin must have lain unused to give way on a full disk.
+// evictAfter is how long a blob without a pin must have lain unused to give way on a full disk.
 // Younger ones may be uploads whose job is still to come, or inputs of a task that runs.
-const stale = time.Hour
+const evictAfter = time.Hour
 
 // Space returns ErrFull unless the disk takes n bytes more beside Config.Reserve. Blobs that
 // are only cached make room. The log is told when the disk fills, and when it has room again.
@@ -40,7 +40,7 @@ func (s *Store) dropStale(n int64) bool {
 	defer s.mu.Unlock()
 	var list []*entry
 	for at := s.lru.Back(); n > 0; at = at.Prev() {
-		if at == nil || s.cfg.Now().Sub(at.Value.(*entry).used) < stale {
+		if at == nil || s.cfg.Now().Sub(at.Value.(*entry).used) < evictAfter {
 			return false
 		}
 		if e := at.Value.(*entry); e.seg == nil {

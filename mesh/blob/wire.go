@@ -47,14 +47,14 @@ type offer struct {
 }
 
 type answer struct {
-	Status status `cbor:"1,keyasint"`
-	Size   int64  `cbor:"2,keyasint"`           // of a get
-	Fates  []fate `cbor:"3,keyasint,omitempty"` // of a put
-	Text   string `cbor:"4,keyasint,omitempty"`
+	Status status       `cbor:"1,keyasint"`
+	Size   int64        `cbor:"2,keyasint"`           // of a get
+	Fates  []offerReply `cbor:"3,keyasint,omitempty"` // of a put
+	Text   string       `cbor:"4,keyasint,omitempty"`
 }
 
-// A fate says what the receiver does with an offered blob.
-type fate struct {
+// An offerReply says what the receiver does with an offered blob.
+type offerReply struct {
 	Status status `cbor:"1,keyasint"`
 	From   int64  `cbor:"2,keyasint"` // the group to begin with, when wanted
 }

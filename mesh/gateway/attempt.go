@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	silence = 10 * time.Second // after which a provider is lost
+	providerTimeout = 10 * time.Second // after which a provider is lost
 	// comeBack is how long a restarted gateway waits for a provider's next advert: it
 	// may be that only the provider can dial.
 	comeBack = 16 * time.Second
@@ -64,7 +64,7 @@ func (a *attempt) taskLocked() (_ plan.Task, running bool) {
 // where its receipt would not count, under another gateway's lease, or could not be checked.
 func (g *Gateway) resumeLocked(j *job, lease record.Signed[record.Lease]) {
 	a := j.newAttemptLocked(lease, g.now())
-	a.resumed, a.begin, a.heard = true, j.state.Tasks[lease.Value.Shard].Since-skew, time.Now().Add(comeBack-silence)
+	a.resumed, a.begin, a.heard = true, j.state.Tasks[lease.Value.Shard].Since-skew, time.Now().Add(comeBack-providerTimeout)
 	run := g.runAttempt
 	if lease.Value.Epoch != j.state.Epoch || j.body.Module.Ref == (record.Ref{}) {
 		g.halt(lease)
@@ -169,7 +169,7 @@ func (g *Gateway) runTask(ctx context.Context, a *attempt) (end wire.LeaseEvent,
 	if a.body.Pool {
 		g.work.Go(func(context.Context) { g.linkRank(ctx, a) })
 	}
-	err = retry(ctx, func(err error) bool { return isUnavailable(err) && time.Since(a.heard) < silence }, func() error {
+	err = retry(ctx, func(err error) bool { return isUnavailable(err) && time.Since(a.heard) < providerTimeout }, func() error {
 		end, err = g.listen(ctx, a, req)
 		return err
 	})
@@ -196,7 +196,7 @@ func (g *Gateway) startRequest(a *attempt) (req wire.StartRequest, err error) {
 func (g *Gateway) listen(ctx context.Context, a *attempt, req wire.StartRequest) (wire.LeaseEvent, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	watch := time.AfterFunc(silence-time.Since(a.heard), func() { cancel(wire.Refuse(wire.Unavailable, "the provider is silent")) })
+	watch := time.AfterFunc(providerTimeout-time.Since(a.heard), func() { cancel(wire.Refuse(wire.Unavailable, "the provider is silent")) })
 	defer watch.Stop()
 	var stopped time.Time
 	for e, err := range wire.Stream(ctx, g.cfg.Open, a.provider(), wire.Start, req) {
@@ -207,7 +207,7 @@ func (g *Gateway) listen(ctx context.Context, a *attempt, req wire.StartRequest)
 			return e, err
 		}
 		a.heard = time.Now()
-		watch.Reset(silence)
+		watch.Reset(providerTimeout)
 		if len(e.Saved) > 0 {
 			g.saveSnapshot(a, e.Saved)
 		}
@@ -227,7 +227,7 @@ func (g *Gateway) listen(ctx context.Context, a *attempt, req wire.StartRequest)
 		if err := a.pace.wait(ctx); err != nil {
 			return e, err
 		}
-		if by := record.Millis(a.leaveBy.Load()); by != 0 && g.now() > by+record.Span(silence) {
+		if by := record.Millis(a.leaveBy.Load()); by != 0 && g.now() > by+record.Span(providerTimeout) {
 			return e, wire.Refuse(wire.Internal, "the provider does not let go of a run that had to make room")
 		}
 		if a.job.unwanted() && time.Since(stopped) > time.Second { // the last Stop may have come before the Start
@@ -260,7 +260,7 @@ func (g *Gateway) halt(lease record.Signed[record.Lease]) {
 
 // stop tells a provider that a run is to end, now or after a notice.
 func (g *Gateway) stop(ctx context.Context, lease record.Signed[record.Lease], notice record.Millis) error {
-	ctx, cancel := context.WithTimeout(ctx, silence)
+	ctx, cancel := context.WithTimeout(ctx, providerTimeout)
 	defer cancel()
 	_, err := wire.Call(ctx, g.cfg.Open, lease.Value.Bid.By(), wire.Stop, wire.StopRequest{Lease: lease.Ref(), Notice: notice})
 	if err != nil && !wire.Is(err, wire.NotFound) {

@@ -308,7 +308,7 @@ func TestBrokenStream(t *testing.T) {
 	}
 }
 
-// TestClosedByTenant: a tenant may close his job himself, and hides it in his own
+// TestClosedByTenant: a tenant may close its job itself, and hides it in its own
 // stream. No provider may work for it again and again.
 func TestClosedByTenant(t *testing.T) {
 	c := newTown(t)

@@ -27,7 +27,7 @@ type job struct {
 	// What there is to see.
 	tasks  []task
 	feed   feed
-	served served
+	served serviceStats
 }
 
 // logged is what the log says of a job beside its plan.

@@ -94,7 +94,7 @@ func (f *follower) follow(ctx context.Context) {
 func (f *follower) sync(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silent := time.AfterFunc(silence, func() { cancel(wire.Refuse(wire.Unavailable, "the keepers do not answer")) })
+	silent := time.AfterFunc(providerTimeout, func() { cancel(wire.Refuse(wire.Unavailable, "the keepers do not answer")) })
 	defer silent.Stop()
 	from, _ := f.position()
 	for e, err := range f.query(ctx, wire.QueryRequest{From: from}) {
@@ -102,7 +102,7 @@ func (f *follower) sync(ctx context.Context) error {
 			return err
 		}
 		f.take(e)
-		silent.Reset(silence)
+		silent.Reset(providerTimeout)
 	}
 	return nil
 }

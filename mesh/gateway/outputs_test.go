@@ -112,7 +112,7 @@ func TestFlood(t *testing.T) {
 		if _, last := c.end(q); last.Reason != record.Finished {
 			t.Errorf("ended with %v, %v", last.Reason, last.Err)
 		}
-		if least := (events - burst - 10) * beat; took < least {
+		if least := (events - burst - 10) * eventInterval; took < least {
 			t.Errorf("%d events in %v, want no less than %v", events, took, least)
 		}
 	})

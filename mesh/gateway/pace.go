@@ -11,17 +11,17 @@ import (
 type pace struct{ next time.Time }
 
 const (
-	burst = 1024                 // events; more than wait at an honest provider
-	beat  = 5 * time.Millisecond // between events in the long run
+	burst         = 1024                 // events; more than wait at an honest provider
+	eventInterval = 5 * time.Millisecond // between events in the long run
 )
 
 // wait returns once another event may pass.
 func (p *pace) wait(ctx context.Context) error {
 	now := time.Now()
-	if first := now.Add(-burst * beat); p.next.Before(first) {
+	if first := now.Add(-burst * eventInterval); p.next.Before(first) {
 		p.next = first
 	}
-	p.next = p.next.Add(beat)
+	p.next = p.next.Add(eventInterval)
 	if !p.next.After(now) {
 		return nil
 	}

@@ -91,7 +91,7 @@ func (g *Gateway) sendVoucher(to record.NodeID, v record.Signed[record.Voucher])
 	}
 	g.work.Go(func(ctx context.Context) {
 		for due := p.take(to); due != nil; due = p.take(to) {
-			short, cancel := context.WithTimeout(ctx, silence)
+			short, cancel := context.WithTimeout(ctx, providerTimeout)
 			if _, err := wire.Call(short, g.cfg.Open, to, wire.Pay, wire.PayRequest{Vouchers: due}); err != nil {
 				g.cfg.Log.Debug("pay", "node", to.Short(), "err", err)
 			}

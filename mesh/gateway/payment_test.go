@@ -15,7 +15,7 @@ import (
 )
 
 // TestPaysForProgress: a provider gets a voucher for each claim that can be true, and none
-// for standing still, for more than his device can do, or for silence.
+// for standing still, for more than its device can do, or for silence.
 func TestPaysForProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := &villain{ask: 1000}
@@ -64,7 +64,7 @@ func TestPaysForProgress(t *testing.T) {
 			t.Errorf("paid for %v, want %v", works, want)
 		}
 		if v.earned(v.key.ID()) != 0 {
-			t.Error("he is paid for a run that he gave up within a minute")
+			t.Error("it is paid for a run that it gave up within a minute")
 		}
 	})
 }

@@ -46,7 +46,7 @@ func TestQuota(t *testing.T) {
 	}
 }
 
-// TestProviderHandsOver: a provider sends beside his share what his leases leave, and
+// TestProviderHandsOver: a provider sends beside its share what its leases leave, and
 // what a job has left is its tenant's from then on.
 func TestProviderHandsOver(t *testing.T) {
 	c := newTown(t)
@@ -59,7 +59,7 @@ func TestProviderHandsOver(t *testing.T) {
 	g.jobs.beginLease(j, entry{Entry: record.Entry{Lease: &lease}})
 	out := record.Blob{Ref: record.Ref{2}, Size: outputOverhead + 5500}
 	if !g.MayStore(v, out.Ref, int64(out.Size)) || g.MayStore(v, record.Ref{3}, 501) {
-		t.Error("his leases' outputs are not what he may send more")
+		t.Error("its leases' outputs are not what it may send more")
 	}
 	g.grantOutputs(pendingFetch{job: j, from: v, until: g.now() + day}, record.Manifest{Stdout: out})
 	a, b := g.storage.quotas[v].bytes, g.storage.quotas[me].bytes
@@ -67,7 +67,7 @@ func TestProviderHandsOver(t *testing.T) {
 		t.Errorf("the provider has %d bytes, the tenant %d", a, b)
 	}
 	if g.MayStore(me, record.Ref{4}, 1) {
-		t.Error("a tenant whose outputs fill his share sends more")
+		t.Error("a tenant whose outputs fill its share sends more")
 	}
 }
 

@@ -22,12 +22,12 @@ type evidence struct {
 
 // Bounds of what a receipt may claim.
 const (
-	// slack is how many times faster a device may be than it says: its speed is that
+	// speedTolerance is how many times faster a device may be than it says: its speed is that
 	// of large products, and small ones may lie in a cache.
-	slack = 8
-	// least is the speed that every device is believed to have, in thousandths of the
+	speedTolerance = 8
+	// minSpeed is the speed that every device is believed to have, in thousandths of the
 	// reference GPU: that of a large processor, whatever it was measured at.
-	least = 1000 / slack
+	minSpeed = 1000 / speedTolerance
 	// clockTolerance is what clocks and a start may differ by, in milliseconds.
 	clockTolerance = 100
 	// grace is how long after its limit a run may end, in milliseconds.
@@ -74,7 +74,7 @@ func (c evidence) mostWork() record.Work {
 	if wall := c.terms.Limits.Wall; wall > 0 {
 		ms = min(ms, wall+grace)
 	}
-	speed := slack * max(uint64(c.lease.Value.Bid.Value.Device.Speed), least)
+	speed := speedTolerance * max(uint64(c.lease.Value.Bid.Value.Device.Speed), minSpeed)
 	hi, work := bits.Mul64(ms+clockTolerance, speed*1000) // a millisecond at 1000 is 1e6 ns
 	if hi != 0 {
 		return math.MaxUint64

@@ -153,7 +153,7 @@ func TestHostileEvent(t *testing.T) {
 	}
 }
 
-// TestSlowWatcher: what waits for him is bounded in bytes, and what he reads makes room.
+// TestSlowWatcher: what waits for it is bounded in bytes, and what it reads makes room.
 func TestSlowWatcher(t *testing.T) {
 	e := &subscriber{queue: make(chan *wire.JobEvent, maxQueued)}
 	for range 100 {

@@ -134,7 +134,7 @@ func (g *Gateway) cancel(ctx context.Context, _ wire.Caller, q wire.CancelReques
 	case j.unwanted():
 		return wire.Ack{}, nil
 	}
-	ctx, stop := context.WithTimeoutCause(ctx, silence, &wire.Error{Code: wire.Unavailable,
+	ctx, stop := context.WithTimeoutCause(ctx, providerTimeout, &wire.Error{Code: wire.Unavailable,
 		Text: "cancel: the ledger does not answer, and the job goes on", Next: "try again"})
 	defer stop()
 	err = g.log.write(ctx, record.Entry{Kind: record.TypeCancel, Stream: ref, Idem: idem("cancel", ref), Cancel: &q.Cancel})

@@ -8,15 +8,15 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// served is how a job that is a service has answered.
-type served struct {
+// serviceStats is how a job that is a service has answered.
+type serviceStats struct {
 	calls uint64
 	last  []uint64 // microseconds, of the last maxServed, in a ring
 }
 
 const maxServed = 1000
 
-func (s *served) add(took time.Duration) {
+func (s *serviceStats) add(took time.Duration) {
 	us := uint64(took.Microseconds())
 	if len(s.last) < maxServed {
 		s.last = append(s.last, us)
@@ -27,7 +27,7 @@ func (s *served) add(took time.Duration) {
 }
 
 // sum is nil for a job that nobody has asked.
-func (s *served) sum() *wire.Served {
+func (s *serviceStats) sum() *wire.Served {
 	if s.calls == 0 {
 		return nil
 	}

@@ -16,9 +16,9 @@ import (
 
 const (
 	// Folder is the name of the history in a provider's folder.
-	Folder = "history"
-	keep   = 400 * 86_400_000 // ms
-	suffix = ".jsonl"
+	Folder    = "history"
+	retention = 400 * 86_400_000 // ms
+	suffix    = ".jsonl"
 )
 
 func fileName(at record.Millis) string { return at.Time().UTC().Format(time.DateOnly) + suffix }
@@ -27,7 +27,7 @@ func fileName(at record.Millis) string { return at.Time().UTC().Format(time.Date
 func Append(dir string, l Line) error {
 	path := filepath.Join(dir, fileName(l.At))
 	if _, err := os.Stat(path); err != nil {
-		if err := errors.Join(os.MkdirAll(dir, 0o700), prune(dir, fileName(l.At-keep))); err != nil {
+		if err := errors.Join(os.MkdirAll(dir, 0o700), prune(dir, fileName(l.At-retention))); err != nil {
 			return fmt.Errorf("history: %w", err)
 		}
 	}

@@ -58,7 +58,7 @@ type HandBack struct {
 
 const (
 	lineEvery  = 60_000        // ms
-	asleep     = 10_000        // ms between two sights, above which the time between is not counted
+	maxGap     = 10_000        // ms between two sights, above which the time between is not counted
 	coolAfter  = 3_600_000     // ms without too much heat, after which it is news again
 	hotCelsius = 90            // where the policy has no cap
 	kWh        = 3_600_000_000 // millijoules
@@ -79,7 +79,7 @@ type Recorder struct {
 func (r *Recorder) Observe(p policy.Policy, s policy.Sight, c policy.Claim, running uint32) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if passed := s.At - r.seen; passed < 0 || passed > asleep {
+	if passed := s.At - r.seen; passed < 0 || passed > maxGap {
 		r.endLineLocked()
 	} else if running > 0 {
 		watts := uint64(cmp.Or(max(s.Watts, 0), int(p.Price.Watts)))

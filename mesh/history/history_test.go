@@ -43,12 +43,12 @@ func TestRecorder(t *testing.T) {
 
 func TestTornLinesAndOldDays(t *testing.T) {
 	dir := t.TempDir()
-	for at, text := range map[record.Millis]string{start - 2*keep: `{"at_ms":5}`, start: "{\"at_ms\":1800000000000,\"sold_ms\":7}\n{\"at_ms\":18"} {
+	for at, text := range map[record.Millis]string{start - 2*retention: `{"at_ms":5}`, start: "{\"at_ms\":1800000000000,\"sold_ms\":7}\n{\"at_ms\":18"} {
 		if err := os.WriteFile(filepath.Join(dir, fileName(at)), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	want := []Line{{At: start, Use: Use{Sold: 7}}, {At: start + 1, Hot: 91}, {At: start + keep/2, Hot: 92}}
+	want := []Line{{At: start, Use: Use{Sold: 7}}, {At: start + 1, Hot: 91}, {At: start + retention/2, Hot: 92}}
 	for _, l := range want[1:] {
 		if err := Append(dir, l); err != nil {
 			t.Fatal(err)

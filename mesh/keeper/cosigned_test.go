@@ -16,13 +16,13 @@ import (
 
 // A pair is a quorum whose other keeper signs whatever root it is shown.
 type pair struct {
-	alone
+	soloQuorum
 	other ed25519.PrivateKey
 	mesh  record.Ref
 }
 
 func (p pair) HeadAt(ctx context.Context, size uint64) (tree.Head, error) {
-	own, err := p.alone.HeadAt(ctx, size)
+	own, err := p.soloQuorum.HeadAt(ctx, size)
 	if err != nil {
 		return own, err
 	}
@@ -56,7 +56,7 @@ func TestCosign(t *testing.T) {
 	}
 	defer l.Close()
 	id := members[0].Key.ID()
-	k := New(l, Config{ID: id, Key: me, Mesh: mesh, Quorum: pair{alone{l, id}, liar, mesh.Ref()}})
+	k := New(l, Config{ID: id, Key: me, Mesh: mesh, Quorum: pair{soloQuorum{l, id}, liar, mesh.Ref()}})
 	first, err := record.Sign(me, record.Entry{V: 1, Kind: record.TypeDeposit, Idem: record.Ref{1}, Deposit: &record.Deposit{To: id, Amount: 1, External: "x"}})
 	if err != nil {
 		t.Fatal(err)

@@ -11,7 +11,7 @@ import (
 
 // An election is a quorum that somebody leads after a while.
 type election struct {
-	alone
+	soloQuorum
 	over time.Time
 }
 
@@ -25,7 +25,7 @@ func (e election) Fresh(context.Context) error {
 // TestReadsWaitForALeader: who reads while keepers elect a leader misses nothing that was
 // acknowledged, and is not kept waiting where they cannot.
 func TestReadsWaitForALeader(t *testing.T) {
-	for takes, want := range map[time.Duration]time.Duration{0: 0, 15 * again: 15 * again, time.Hour: fresh} {
+	for takes, want := range map[time.Duration]time.Duration{0: 0, 15 * retryDelay: 15 * retryDelay, time.Hour: catchUpTimeout} {
 		synctest.Test(t, func(t *testing.T) {
 			begin := time.Now()
 			k := &Keeper{cfg: Config{Quorum: election{over: begin.Add(takes)}}}

@@ -43,7 +43,7 @@ type Config struct {
 // New returns a keeper of l.
 func New(l *ledger.Ledger, c Config) *Keeper {
 	if c.Quorum == nil {
-		c.Quorum = alone{l, c.ID}
+		c.Quorum = soloQuorum{l, c.ID}
 	}
 	return &Keeper{cfg: c, ledger: l, commit: ledger.NewCommitter(c.Quorum, 0)}
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // TestPromise: who appends gets the keeper's word for what was taken and for nothing
-// else, and the proof that he gets later is as promised.
+// else, and the proof that it gets later is as promised.
 func TestPromise(t *testing.T) {
 	_, key, err := ed25519.GenerateKey(nil)
 	if err != nil {

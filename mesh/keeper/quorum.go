@@ -28,24 +28,24 @@ type Quorum interface {
 	Prove(context.Context, uint64) (tree.Proof, error)
 }
 
-// alone is the quorum of a mesh with one keeper: its ledger.
-type alone struct {
+// soloQuorum is the quorum of a mesh with one keeper: its ledger.
+type soloQuorum struct {
 	*ledger.Ledger
 	id record.NodeID
 }
 
-func (a alone) Leader() (record.NodeID, bool)  { return a.id, true }
-func (a alone) Fresh(context.Context) error    { return nil }
-func (a alone) Head(context.Context) tree.Head { return a.Ledger.Head() }
-func (a alone) HeadAt(_ context.Context, size uint64) (tree.Head, error) {
+func (a soloQuorum) Leader() (record.NodeID, bool)  { return a.id, true }
+func (a soloQuorum) Fresh(context.Context) error    { return nil }
+func (a soloQuorum) Head(context.Context) tree.Head { return a.Ledger.Head() }
+func (a soloQuorum) HeadAt(_ context.Context, size uint64) (tree.Head, error) {
 	return a.Ledger.HeadAt(size)
 }
-func (a alone) Prove(_ context.Context, i uint64) (tree.Proof, error) {
+func (a soloQuorum) Prove(_ context.Context, i uint64) (tree.Proof, error) {
 	return a.Ledger.Prove(i)
 }
 
-// promised is how long a keeper gives itself until a tree head that counts is there.
-const promised = 60_000
+// maxMergeDelay is how long a keeper gives itself until a tree head that counts is there.
+const maxMergeDelay = 60_000
 
 // promise gives this keeper's word for the entries that were just taken.
 func (k *Keeper) promise(entries []record.Raw, rep wire.Appended) (record.Raw, error) {
@@ -53,7 +53,7 @@ func (k *Keeper) promise(entries []record.Raw, rep wire.Appended) (record.Raw, e
 	for i, r := range rep.Results {
 		if r.Err == nil && !r.Known { // what was there already may have had another number
 			p.Entries = append(p.Entries, tree.Promised{Entry: sha256.Sum256(entries[i]), Index: r.Index})
-			p.Deadline = max(p.Deadline, r.Time+promised)
+			p.Deadline = max(p.Deadline, r.Time+maxMergeDelay)
 		}
 	}
 	if k.cfg.Key == nil || len(p.Entries) == 0 {
@@ -64,18 +64,18 @@ func (k *Keeper) promise(entries []record.Raw, rep wire.Appended) (record.Raw, e
 }
 
 const (
-	// patience is how long an append waits for somebody to lead. It is shorter than what
+	// leaderTimeout is how long an append waits for somebody to lead. It is shorter than what
 	// callers give a keeper, so that they hear of it.
-	patience = 4 * time.Second
-	// fresh is how long a reader waits for what others have; then it gets what is here.
-	fresh = time.Second
-	again = 20 * time.Millisecond
+	leaderTimeout = 4 * time.Second
+	// catchUpTimeout is how long a reader waits for what others have; then it gets what is here.
+	catchUpTimeout = time.Second
+	retryDelay     = 20 * time.Millisecond
 )
 
 // order has the entries ordered by whoever leads, here or elsewhere. When a leader is
 // lost under them, they go to the next: their idempotency keys let them stand once.
 func (k *Keeper) order(ctx context.Context, from record.NodeID, q wire.AppendRequest) (rep wire.Appended, err error) {
-	late := time.NewTimer(patience)
+	late := time.NewTimer(leaderTimeout)
 	defer late.Stop()
 	for {
 		leader, ok := k.cfg.Quorum.Leader()
@@ -91,7 +91,7 @@ func (k *Keeper) order(ctx context.Context, from record.NodeID, q wire.AppendReq
 			return rep, err
 		}
 		select {
-		case <-time.After(again):
+		case <-time.After(retryDelay):
 		case <-late.C:
 			return rep, err
 		case <-ctx.Done():
@@ -103,7 +103,7 @@ func (k *Keeper) order(ctx context.Context, from record.NodeID, q wire.AppendReq
 // passOn asks the leader, and answers once this keeper has what it acknowledged: who
 // writes here reads here.
 func (k *Keeper) passOn(ctx context.Context, leader record.NodeID, q wire.AppendRequest) (wire.Appended, error) {
-	one, cancel := context.WithTimeoutCause(ctx, patience/2, wire.Refuse(wire.Unavailable, "append: the leader is silent"))
+	one, cancel := context.WithTimeoutCause(ctx, leaderTimeout/2, wire.Refuse(wire.Unavailable, "append: the leader is silent"))
 	defer cancel()
 	one, lost := context.WithCancelCause(one)
 	watched := make(chan struct{})
@@ -129,7 +129,7 @@ func (k *Keeper) watch(ctx context.Context, leader record.NodeID, lost context.C
 			return
 		}
 		select {
-		case <-time.After(again):
+		case <-time.After(retryDelay):
 		case <-ctx.Done():
 		}
 	}
@@ -138,11 +138,11 @@ func (k *Keeper) watch(ctx context.Context, leader record.NodeID, lost context.C
 // catchUp waits until what is read here is as new as anywhere, for the next leader too. Where
 // nobody comes to lead, the reader gets what this keeper has: a log that once was.
 func (k *Keeper) catchUp(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, fresh)
+	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
 	for errors.Is(k.cfg.Quorum.Fresh(ctx), ledger.ErrUnordered) {
 		select {
-		case <-time.After(again):
+		case <-time.After(retryDelay):
 		case <-ctx.Done():
 			return
 		}

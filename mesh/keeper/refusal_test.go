@@ -12,8 +12,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// TestRefusal: an author must tell a verdict on his entry from trouble in the store,
-// after which he asks again.
+// TestRefusal: an author must tell a verdict on its entry from trouble in the store,
+// after which it asks again.
 func TestRefusal(t *testing.T) {
 	for name, tc := range map[string]struct {
 		err       error
@@ -26,7 +26,7 @@ func TestRefusal(t *testing.T) {
 		"damage":           {ledger.ErrCorrupt, wire.Internal, wire.Internal},
 		"poor":             {&account.OverdraftError{}, wire.Invalid, wire.Funds},
 		"full":             {ledger.ErrFull, wire.Internal, wire.Funds},
-		"not his":          {account.ErrAuthor, wire.Invalid, wire.Denied},
+		"not its own":      {account.ErrAuthor, wire.Invalid, wire.Denied},
 		"no such job":      {account.ErrUnknown, wire.Invalid, wire.NotFound},
 		"a bad signature":  {record.ErrSignature, wire.Invalid, wire.Unverified},
 		"closing":          {ledger.ErrClosed, wire.Internal, wire.Unavailable},

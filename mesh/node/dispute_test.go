@@ -55,7 +55,7 @@ func challenge(t *testing.T, c *client.Client, lease record.Ref) {
 }
 
 // TestDispute: where the keepers may see a task, a false receipt is challenged by the job's
-// gateway, answered by its provider, replayed by two of three keepers, and the tenant has his
+// gateway, answered by its provider, replayed by two of three keepers, and the tenant has its
 // money back: all by themselves. Who challenges a true one pays for it.
 func TestDispute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -194,7 +194,7 @@ func reliability(t *testing.T, m *meshtest.Mesh, gateway, of *meshtest.Node) uin
 	return 0
 }
 
-// TestReputation: a payout that was taken back costs its provider his reliability, at the gateway
+// TestReputation: a payout that was taken back costs its provider its reliability, at the gateway
 // whose job it was and at another, and also after a restart.
 func TestReputation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

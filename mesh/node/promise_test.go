@@ -199,7 +199,7 @@ func TestExpiry(t *testing.T) {
 	})
 }
 
-// TestGivenUp: when every attempt was lost the tenant has his money back.
+// TestGivenUp: when every attempt was lost the tenant has its money back.
 func TestGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 0), seller(30, 0))
@@ -305,7 +305,7 @@ func TestStrangers(t *testing.T) {
 			denied(t, who+" lists tasks", drain(x.Tasks(t.Context(), ref)))
 			denied(t, who+" cancels", x.Cancel(t.Context(), ref))
 			for range x.Jobs(t.Context(), wire.JobsRequest{}) {
-				t.Errorf("a %s sees a job in his list", who)
+				t.Errorf("a %s sees a job in its list", who)
 			}
 		}
 		settled := first(until(t, c, ref, wire.Ended), wire.Settled)
@@ -346,8 +346,8 @@ func bytesInput(name string, b []byte) client.Input {
 	return client.Input{Name: name, Open: func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(b)), nil }}
 }
 
-// TestUploadQuota: a tenant who has filled his share of a gateway is told so and what
-// helps; another is not in his way.
+// TestUploadQuota: a tenant who has filled its share of a gateway is told so and what
+// helps; another is not in its way.
 func TestUploadQuota(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0))

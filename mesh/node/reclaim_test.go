@@ -80,19 +80,19 @@ func TestPause(t *testing.T) {
 		owner, one := meshtest.NewKey(t), seller(10, 0)
 		one.Config.Operator = owner.ID()
 		m := meshtest.New(t, one)
-		c, his, other := m.Rich(), m.Client(owner, one), m.Client(meshtest.NewKey(t), one)
+		c, owners, other := m.Rich(), m.Client(owner, one), m.Client(meshtest.NewKey(t), one)
 		job := submit(t, c, steps(30))
 		until(t, c, job, wire.Progress)
 		_, err := other.Wish(t.Context(), one.Key.ID(), uint8(policy.Pause))
 		denied(t, "pauses a node", err)
 		begin := time.Now()
-		o, err := his.Wish(t.Context(), one.Key.ID(), uint8(policy.Pause))
+		o, err := owners.Wish(t.Context(), one.Key.ID(), uint8(policy.Pause))
 		if err != nil || o.State != "reclaimed" || o.Why == "" || o.Leases != 0 || o.Open || time.Since(begin) > time.Second {
 			t.Errorf("paused: %+v, %v after %v", o, err, time.Since(begin))
 		}
 		until(t, c, job, wire.Lost)
 		time.Sleep(5 * time.Minute)
-		if o, err := his.Wish(t.Context(), one.Key.ID(), uint8(policy.Sell)); err != nil || o.State != "free" || !o.Open {
+		if o, err := owners.Wish(t.Context(), one.Key.ID(), uint8(policy.Sell)); err != nil || o.State != "free" || !o.Open {
 			t.Errorf("resumed: %+v, %v", o, err)
 		}
 		settled := first(until(t, c, job, wire.Ended), wire.Settled)
@@ -110,10 +110,10 @@ func TestDrain(t *testing.T) {
 		owner, cheap := meshtest.NewKey(t), seller(10, 0)
 		cheap.Config.Operator = owner.ID()
 		m := meshtest.New(t, cheap, seller(20, 0))
-		c, his := m.Rich(), m.Client(owner, cheap)
+		c, owners := m.Rich(), m.Client(owner, cheap)
 		runs := submit(t, c, steps(30))
 		until(t, c, runs, wire.Progress)
-		if o, err := his.Wish(t.Context(), cheap.Key.ID(), uint8(policy.Drain)); err != nil || o.State != "draining" || o.Leases != 1 {
+		if o, err := owners.Wish(t.Context(), cheap.Key.ID(), uint8(policy.Drain)); err != nil || o.State != "draining" || o.Leases != 1 {
 			t.Errorf("drains: %+v, %v", o, err)
 		}
 		if now := first(until(t, c, submit(t, c, steps(1)), wire.Leased), wire.Leased); now.Node != m.Sellers[1].Key.ID() {

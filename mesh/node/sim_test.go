@@ -62,11 +62,11 @@ func first(all []wire.JobEvent, kind wire.Kind) (e wire.JobEvent) {
 	return e
 }
 
-// money checks that the tenant has paid, and each provider earned, what he should.
+// money checks that the tenant has paid, and each provider earned, what it should.
 func money(t *testing.T, m *meshtest.Mesh, c *client.Client, paid record.Amount, earned map[*meshtest.Node]record.Amount) {
 	t.Helper()
 	if b, err := c.Balance(t.Context(), c.ID()); err != nil || b.Free+paid != 5*meshtest.Price {
-		t.Errorf("the tenant has %v after he paid %v, %v", b.Free, paid, err)
+		t.Errorf("the tenant has %v after it paid %v, %v", b.Free, paid, err)
 	}
 	for _, s := range m.Sellers {
 		if b, err := c.Balance(t.Context(), s.Key.ID()); err != nil || b.Earned != earned[s] {

@@ -78,16 +78,16 @@ type State struct {
 	Closed record.Reason // zero while the job lives
 
 	cancelled bool
-	stopped   bool                   // a task ended because it was
-	count     [4]int                 // tasks by phase
-	shard     map[record.Ref]uint32  // of live leases
-	vouchers  map[record.Ref]uint32  // the highest posted of each of them
-	added     map[record.Ref]bool    // top-ups, by key: nothing else tells one seen before
-	cuts      map[record.Ref]severed // leases that were cut
+	stopped   bool                    // a task ended because it was
+	count     [4]int                  // tasks by phase
+	shard     map[record.Ref]uint32   // of live leases
+	vouchers  map[record.Ref]uint32   // the highest posted of each of them
+	added     map[record.Ref]bool     // top-ups, by key: nothing else tells one seen before
+	cuts      map[record.Ref]cutLease // leases that were cut
 }
 
-// A severed lease was cut: of which task, and what it was paid.
-type severed struct {
+// A cutLease is a lease that was cut: of which task, and what it was paid.
+type cutLease struct {
 	shard uint32
 	paid  record.Amount
 }
@@ -132,7 +132,7 @@ func (s *State) open(at record.Millis, j record.Signed[record.Job]) error {
 		return fmt.Errorf("%d shards, want 1 to %d", n, MaxShards)
 	}
 	*s = State{ID: j.Ref(), Job: j, Free: j.Value.MaxTotal, Tasks: make([]Task, j.Value.Shards),
-		shard: map[record.Ref]uint32{}, vouchers: map[record.Ref]uint32{}, added: map[record.Ref]bool{}, cuts: map[record.Ref]severed{}, cancelled: s.cancelled}
+		shard: map[record.Ref]uint32{}, vouchers: map[record.Ref]uint32{}, added: map[record.Ref]bool{}, cuts: map[record.Ref]cutLease{}, cancelled: s.cancelled}
 	for i := range s.Tasks {
 		s.Tasks[i].Since = at
 	}
@@ -207,7 +207,7 @@ func (s *State) cut(at record.Millis, c record.Cut) error {
 		return ErrOrder
 	}
 	t := &s.Tasks[i]
-	s.cuts[c.Lease] = severed{i, t.Vouched}
+	s.cuts[c.Lease] = cutLease{i, t.Vouched}
 	s.ended(t, t.Vouched)
 	if c.Preempted { // nobody has failed
 		t.Preempted, t.NotTill = t.Preempted+1, at

@@ -59,7 +59,7 @@ func (s *State) Posted(lease record.Ref) uint32 { return s.vouchers[lease] }
 func (s *State) vouch(v record.Voucher) error {
 	if c, cut := s.cuts[v.Lease]; cut && v.Amount > c.paid && s.Closed == 0 {
 		more := v.Amount - c.paid
-		s.cuts[v.Lease] = severed{c.shard, v.Amount}
+		s.cuts[v.Lease] = cutLease{c.shard, v.Amount}
 		s.Free -= min(more, s.Free)
 		s.Spent += more
 		s.Tasks[c.shard].Spent += more

@@ -17,8 +17,8 @@ type Price struct {
 
 const (
 	million = 1_000_000
-	// swing is how long the ask would take from floor to ceiling with the fill 100 points above its aim.
-	swing = 20 * 60_000 // ms
+	// askRampTime is how long the ask would take from floor to ceiling with the fill 100 points above its aim.
+	askRampTime = 20 * 60_000 // ms
 	// maxStep is the most time that one look counts for, as after a machine has slept.
 	maxStep = 10_000 // ms
 )
@@ -49,7 +49,7 @@ func (p Policy) Learn(d *Demand, s Sight, busy uint32) {
 	hour, level := p.level(*d, s.At)
 	step, slots := int64(min(max(s.At-d.At, 0), maxStep)), max(p.Slots, 1)
 	excess := int64(min(busy, slots))*million/int64(slots) - int64(cmp.Or(p.Price.Fill, 70))*million/100
-	d.At, d.Level = s.At, min(max(level+excess*step/swing, 0), million)
+	d.At, d.Level = s.At, min(max(level+excess*step/askRampTime, 0), million)
 	if d.Levels == nil {
 		d.Levels = map[int]int64{}
 	}

@@ -58,7 +58,7 @@ func (l *lease) relay(ctx context.Context, events chan *wire.LeaseEvent, send fu
 			if l.feed.last != nil && l.feed.last != sent { // it came too soon after another
 				e, sent = *l.feed.last, l.feed.last
 			}
-			e.Work, e.Paid, e.Spent = l.payment.work, l.payment.tab.Paid.N, l.payment.stand == account.Spent
+			e.Work, e.Paid, e.Spent = l.payment.work, l.payment.claims.Paid.N, l.payment.stand == account.Spent
 			l.mu.Unlock()
 			err = send(e)
 			if s := l.unheard(saved); s != nil && err == nil {

@@ -158,7 +158,7 @@ func (p *Provider) terms(q wire.TenderRequest) (record.Reservation, error) {
 		return r, err
 	case slices.ContainsFunc(p.owner.held.bookings, func(b wire.Booked) bool { return b.Value.Window.Overlaps(q.Window) }):
 		return r, errors.New("is reserved then")
-	case p.owner.wish != policy.Sell || !p.vacantLocked() && p.cfg.Policy.OpenAt(now) && q.Window.From < now+3_600_000:
+	case p.owner.command != policy.Sell || !p.vacantLocked() && p.cfg.Policy.OpenAt(now) && q.Window.From < now+3_600_000:
 		return r, errors.New("is with its owner")
 	}
 	for _, l := range p.leases.all {

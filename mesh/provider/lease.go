@@ -251,7 +251,7 @@ func (p *Provider) work(ctx context.Context, l *lease, q wire.StartRequest, gate
 // ledger alone says: the task may have gone to another node while this one was cut off.
 func (l *lease) logEnd(log *slog.Logger, end wire.LeaseEvent, err error) {
 	l.mu.Lock()
-	vouched := l.payment.tab.Paid.Amount
+	vouched := l.payment.claims.Paid.Amount
 	l.mu.Unlock()
 	if err != nil {
 		log.Debug("lease ended without a receipt", "why", err, "vouched", vouched)

@@ -11,7 +11,7 @@ import (
 
 func TestLogNamesOnlyVouchedMoney(t *testing.T) {
 	var l lease
-	l.signed.Value.Rate, l.signed.Value.Reserve, l.payment.tab.Paid.Amount = 777, 777, 5
+	l.signed.Value.Rate, l.signed.Value.Reserve, l.payment.claims.Paid.Amount = 777, 777, 5
 	var receipt record.Signed[record.Receipt]
 	receipt.Value.End, receipt.Value.Usage.Work = record.Cancelled, 3600e9
 	for _, err := range []error{nil, errReclaimed} {

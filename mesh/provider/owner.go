@@ -21,7 +21,7 @@ type Sensor interface {
 // ownerState is who has the device, why, and what it costs.
 type ownerState struct {
 	held        holders
-	wish        policy.OwnerCommand
+	command     policy.OwnerCommand
 	seen        policy.Sight
 	claim       policy.Claim
 	price       priceState
@@ -72,7 +72,7 @@ func (p *Provider) keepHistory(last bool) {
 func (p *Provider) look() {
 	p.mu.Lock()
 	was, s := p.owner.claim, p.owner.seen
-	s.At, s.Wish = p.now(), p.owner.wish
+	s.At, s.Wish = p.now(), p.owner.command
 	p.owner.claim = p.nextClaimLocked(was, s)
 	is := p.owner.claim
 	if is.State == policy.Free && p.cfg.Policy.Price != (policy.Price{}) {
@@ -134,15 +134,15 @@ func (p *Provider) advertiseSoon() {
 
 // obey does what the owner asks by hand. A pause is answered once nothing runs any more.
 func (p *Provider) obey(ctx context.Context, _ wire.Caller, q wire.WishRequest) (wire.Offer, error) {
-	wish := policy.OwnerCommand(q.Wish)
-	if wish > policy.Pause {
+	command := policy.OwnerCommand(q.Wish)
+	if command > policy.Pause {
 		return wire.Offer{}, wire.Refuse(wire.Invalid, fmt.Sprintf("wish: %d is none", q.Wish))
 	}
 	p.mu.Lock()
-	p.owner.wish = wish
+	p.owner.command = command
 	p.mu.Unlock()
 	p.look()
-	for wish == policy.Pause && p.busy() {
+	for command == policy.Pause && p.busy() {
 		select {
 		case <-ctx.Done():
 			return wire.Offer{}, ctx.Err()

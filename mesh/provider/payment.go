@@ -14,7 +14,7 @@ import (
 
 // A payment is how a run is paid as it goes on. Its lease's mu guards it.
 type payment struct {
-	tab     account.Tab
+	claims  account.Tab
 	voucher record.Signed[record.Voucher] // the last one accepted
 	posted  uint32                        // number of the highest that this node has posted
 	reserve record.Amount                 // the lease's, and what it was topped up by
@@ -27,7 +27,7 @@ type payment struct {
 const (
 	interval     = 5_000       // milliseconds within which a gateway pays that listens
 	onCredit     = 15 * 60_000 // that a run goes on unpaid whose gateway is away
-	standing     = 10 * 60_000 // that a run stands still before it is ended
+	maxStall     = 10 * 60_000 // that a run stands still before it is ended
 	paymentEvery = 2 * time.Second
 	maxVouched   = 4096 // vouchers that come together
 )
@@ -41,7 +41,7 @@ var (
 )
 
 func newPayment(l record.Signed[record.Lease]) payment {
-	return payment{reserve: l.Value.Reserve, tab: account.Tab{Paid: record.Voucher{Lease: l.Ref(), Epoch: l.Value.Epoch}}}
+	return payment{reserve: l.Value.Reserve, claims: account.Tab{Paid: record.Voucher{Lease: l.Ref(), Epoch: l.Value.Epoch}}}
 }
 
 // paceLocked is how the lease is paid now.
@@ -68,11 +68,11 @@ func (p *Provider) meter(l *lease, work record.Work) bool {
 	defer l.mu.Unlock()
 	t := &l.payment
 	t.work = work
-	t.tab.Claim(now, work)
-	if is := t.tab.Stand(l.paceLocked(), now, work); is != t.stand {
+	t.claims.Claim(now, work)
+	if is := t.claims.Stand(l.paceLocked(), now, work); is != t.stand {
 		t.stand, t.since = is, now
 	}
-	if t.stand != account.Go && now-t.since > standing {
+	if t.stand != account.Go && now-t.since > maxStall {
 		why := errOwed
 		if t.stand == account.Spent {
 			why = errSpent
@@ -115,9 +115,9 @@ func (p *Provider) accept(v record.Signed[record.Voucher]) error {
 	defer l.mu.Unlock()
 	t := &l.payment
 	t.short = t.short || v.Value.Amount > t.reserve
-	if !t.tab.Take(l.paceLocked(), v.Value) {
+	if !t.claims.Take(l.paceLocked(), v.Value) {
 		return fmt.Errorf("voucher %d of %v for %v ms of work does not follow number %d of %v for %v ms",
-			v.Value.N, v.Value.Amount, v.Value.Work, t.tab.Paid.N, t.tab.Paid.Amount, t.tab.Paid.Work)
+			v.Value.N, v.Value.Amount, v.Value.Work, t.claims.Paid.N, t.claims.Paid.Amount, t.claims.Paid.Work)
 	}
 	t.voucher = v
 	return nil
@@ -140,7 +140,7 @@ func (p *Provider) watchPayment(ctx context.Context, l *lease) {
 		if t.stand == account.Spent || t.short {
 			p.noted(l, p.raise(ctx, l))
 		}
-		if (away || t.stand == account.Unpaid) && t.tab.Paid.N > t.posted {
+		if (away || t.stand == account.Unpaid) && t.claims.Paid.N > t.posted {
 			p.noted(l, p.post(ctx, l, t.voucher))
 		}
 	}

@@ -61,7 +61,7 @@ func (c *counter) pay(by identity.Key, v record.Voucher) error {
 }
 
 // TestOwedRunStandsStill: a guest stands still once its payer owes an interval's work, goes on when
-// he pays, and is ended when he does not.
+// it pays, and is ended when it does not.
 func TestOwedRunStandsStill(t *testing.T) {
 	c := newCounter(t)
 	if n := c.run(30); n != interval/1000+2 {
@@ -95,7 +95,7 @@ func TestOwedRunStandsStill(t *testing.T) {
 	if c.ended != nil {
 		t.Errorf("ended: %v", c.ended)
 	}
-	if c.run(standing/1000 + 1); c.ended != errOwed {
+	if c.run(maxStall/1000 + 1); c.ended != errOwed {
 		t.Errorf("ended: %v", c.ended)
 	}
 }
@@ -119,7 +119,7 @@ func TestTopUpIsProven(t *testing.T) {
 	if err := c.pay(c.payer, record.Voucher{N: 1, Work: 3e9, Amount: 4 * record.Credit}); !wire.Is(err, wire.Invalid) || !c.l.payment.short {
 		t.Errorf("more than is reserved: %v", err)
 	}
-	if n := c.run(standing / 1000); n != 0 || c.ended != errSpent {
+	if n := c.run(maxStall / 1000); n != 0 || c.ended != errSpent {
 		t.Errorf("it worked for %d s, and ended: %v", n, c.ended)
 	}
 }

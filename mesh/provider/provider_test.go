@@ -241,9 +241,9 @@ func TestLateListener(t *testing.T) {
 	}
 }
 
-// TestPaidHisAsk holds that a winner who is paid just what he asks starts the run, also where
-// his speed does not divide the ask, and that one who is paid less does not.
-func TestPaidHisAsk(t *testing.T) {
+// TestPaidItsAsk holds that a winner who is paid just what it asks starts the run, also where
+// its speed does not divide the ask, and that one who is paid less does not.
+func TestPaidItsAsk(t *testing.T) {
 	p := start(t, 1)
 	job := signed(t, record.Job{Shards: 1})
 	for _, speed := range []uint32{0, 1, 3, 7, 1000, 1111, 2999} {

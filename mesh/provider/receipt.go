@@ -21,16 +21,16 @@ func (r *run) refs() []record.Ref {
 	return refs
 }
 
-// fleeting is how short a run is, with all that it had to fetch, that a restart repeats: to note its
+// shortRun is how short a run is, with all that it had to fetch, that a restart repeats: to note its
 // receipt would take longer.
-const fleeting = 50 // ms
+const shortRun = 50 // ms
 
 // deliver hands over what a run came to and returns its receipt. All that a restart
 // would need is on disk first, in syncs beside each other: nobody is told of a receipt
 // that a crash could take back, but for that of a fleeting run.
 func (p *Provider) deliver(ctx context.Context, l *lease, gateway record.NodeID, r record.Receipt, outputs []record.Ref, sealed []byte) (wire.LeaseEvent, error) {
 	ran, until := p.now(), (p.now() + l.job.Value.Retention).WholeHour()
-	notes := r.Phases.Stage+r.Phases.Run >= fleeting
+	notes := r.Phases.Stage+r.Phases.Run >= shortRun
 	var (
 		wg            sync.WaitGroup
 		noted, pinned error

@@ -10,7 +10,7 @@ import (
 	"idlemesh/sandbox"
 )
 
-// TestSecretsAreOneTenants: a box that a tenant sealed opens on its node, for his jobs, and not
+// TestSecretsAreOneTenants: a box that a tenant sealed opens on its node, for its jobs, and not
 // for those of somebody who copied it.
 func TestSecretsAreOneTenants(t *testing.T) {
 	node, err := identity.New()

@@ -81,25 +81,25 @@ func handle[Q, R any](m *Mux, v Verb[Q, R], f func(ctx context.Context, c Caller
 // Bounds of the memory that requests take together. Strangers open a thousand streams
 // a connection, and a large request may take its time.
 const (
-	large   = 64 << 10
-	maxHeld = 256 << 20
+	largeMessage = 64 << 10
+	maxHeld      = 256 << 20
 )
 
 const (
-	patience = 10 * time.Second // that a stream may take to bring a request
-	// rest is how long a stream may wait for its next request. Callers give it up long
+	requestTimeout = 10 * time.Second // that a stream may take to bring a request
+	// idleTimeout is how long a stream may wait for its next request. Callers give it up long
 	// before, so that none is lost for it.
-	rest = 2 * time.Minute
+	idleTimeout = 2 * time.Minute
 )
 
 // Serve answers the requests of one stream, one after the other; it is a mesh.Handler.
 func (m *Mux) Serve(ctx context.Context, from record.NodeID, s io.ReadWriteCloser) {
 	defer s.Close()
-	late := time.AfterFunc(patience, func() { hurry(s) })
+	late := time.AfterFunc(requestTimeout, func() { hurry(s) })
 	defer late.Stop()
 	head := make([]byte, 1)
 	for n, _ := s.Read(head); n == 1 && m.answer(ctx, from, s, head, late); {
-		late.Reset(patience)
+		late.Reset(requestTimeout)
 	}
 }
 
@@ -112,7 +112,7 @@ func (m *Mux) answer(ctx context.Context, from record.NodeID, s io.ReadWriter, h
 		return false
 	}
 	n, err := readLength(s)
-	if n > large {
+	if n > largeMessage {
 		defer m.held.Add(-int64(n))
 		if m.held.Add(int64(n)) > maxHeld {
 			writeFrame(s, nil, reply{Err: &Error{Code: Unavailable, Text: "this node has too many large requests in hand", Next: "try again"}})
@@ -135,7 +135,7 @@ func (m *Mux) answer(ctx context.Context, from record.NodeID, s io.ReadWriter, h
 		next <- n
 	}()
 	m.reply(ctx, from, req, s)
-	late.Reset(rest)
+	late.Reset(idleTimeout)
 	return <-next == 1
 }
 

@@ -47,11 +47,11 @@ func (r *run) pause(d time.Duration) {
 	}
 }
 
-// chance is what a guest reads when it asks for random bytes. Many of them take time,
+// randomReader is what a guest reads when it asks for random bytes. Many of them take time,
 // so it looks now and then whether the run was stopped.
-type chance struct{ r *run }
+type randomReader struct{ r *run }
 
-func (c chance) Read(p []byte) (int, error) {
+func (c randomReader) Read(p []byte) (int, error) {
 	c.r.checkpoint()
 	n, err := c.r.sys.random.Read(p[:min(len(p), 1<<16)])
 	c.r.sys.moved += uint64(n)

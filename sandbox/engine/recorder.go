@@ -162,15 +162,15 @@ func (t *recorder) keep(e transcript.Event, data []byte, nums ...uint64) (transc
 		return e, t.r.lose(err)
 	}
 	if e.Err != "" {
-		return e, answered(e.Err)
+		return e, recordedError(e.Err)
 	}
 	return e, nil
 }
 
-// answered is a refusal of the device's, as it was written.
-type answered string
+// recordedError is a refusal of the device's, as it was written.
+type recordedError string
 
-func (a answered) Error() string { return string(a) }
+func (a recordedError) Error() string { return string(a) }
 
 func (t *recorder) asked(op transcript.Op, data []byte, nums []uint64) (half [16]byte) {
 	b := append(t.num[:0], byte(op))
@@ -352,21 +352,21 @@ func (t *recorder) Close() error { return t.acc.Close() }
 // Open implements sandbox.Host.
 func (t *recorder) Open(name string) (io.ReaderAt, error) {
 	if t.from != nil && !t.does {
-		return heard{t, name, nil}, nil
+		return recordedBlob{t, name, nil}, nil
 	}
 	at, err := t.Host.Open(name)
-	return heard{t, name, at}, err
+	return recordedBlob{t, name, at}, err
 }
 
-// heard is a blob that is recorded or replayed.
-type heard struct {
+// recordedBlob is a blob that is recorded or replayed.
+type recordedBlob struct {
 	t    *recorder
 	name string
 	at   io.ReaderAt
 }
 
 // ReadAt implements io.ReaderAt.
-func (h heard) ReadAt(p []byte, off int64) (n int, err error) {
+func (h recordedBlob) ReadAt(p []byte, off int64) (n int, err error) {
 	e := transcript.Event{Op: transcript.Input}
 	if h.at != nil {
 		if n, err = h.at.ReadAt(p, off); err != nil && !errors.Is(err, io.EOF) {

@@ -309,7 +309,7 @@ func (r *run) config() (wazero.ModuleConfig, error) {
 		WithFSConfig(mount.WithSysFSMount(r.sys.fs, "/")).
 		WithWalltime(r.wall, sys.ClockResolution(tick)).
 		WithNanotime(r.monotonic, sys.ClockResolution(tick)).
-		WithNanosleep(r.sleep).WithRandSource(chance{r})
+		WithNanosleep(r.sleep).WithRandSource(randomReader{r})
 	env := maps.Clone(r.spec.Env)
 	if _, ok := env["PWD"]; !ok { // Go's runtime takes its working directory from here
 		cfg = cfg.WithEnv("PWD", "/")

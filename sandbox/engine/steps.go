@@ -60,7 +60,7 @@ func (r *run) between(ctx context.Context, m *module, g api.Module, took time.Du
 		return err
 	}
 	by := r.leaves()
-	last := !by.IsZero() && r.task.save != nil && r.task.save.why == "" && time.Until(by) < 2*took+parting
+	last := !by.IsZero() && r.task.save != nil && r.task.save.why == "" && time.Until(by) < 2*took+lastSaveMargin
 	if !last && !r.task.save.due(r) {
 		return nil
 	}
@@ -71,9 +71,9 @@ func (r *run) between(ctx context.Context, m *module, g api.Module, took time.Du
 	return r.lose(errLeft)
 }
 
-// parting is how long before it has to be gone a run is saved for the last time, beside the
+// lastSaveMargin is how long before it has to be gone a run is saved for the last time, beside the
 // time that two steps may take.
-const parting = 5 * time.Second
+const lastSaveMargin = 5 * time.Second
 
 // errLeft ends a run that another node goes on with.
 var errLeft = errors.New("it has left this node, and was saved before")

@@ -46,7 +46,7 @@ func (w *rewriter) function(i int, out asm) asm {
 	if w.keeps = !f.calls; w.keeps || slices.Contains(f.quiet, true) {
 		w.fuelLocal = extra.add(0x7e)
 	}
-	w.loop, w.hush, w.jumps.stage = 0, 0, noDispatch
+	w.loop, w.quietDepth, w.jumps.stage = 0, 0, noDispatch
 	w.regions.begin(entryCheck(f))
 	w.frames = append(w.frames[:0], frame{code: opBlock, results: sig.results})
 	for w.err == nil && len(w.frames) > 0 {
@@ -136,8 +136,8 @@ func (w *rewriter) afterCopy(out *asm, in instr, extra *extraLocals) {
 	case opEnd:
 		w.frames = w.frames[:len(w.frames)-1]
 	}
-	if w.hush > 0 && len(w.frames) == w.hush {
-		w.hush, w.keeps = 0, false
+	if w.quietDepth > 0 && len(w.frames) == w.quietDepth {
+		w.quietDepth, w.keeps = 0, false
 	}
 	w.flow(in)
 }
@@ -146,7 +146,7 @@ func (w *rewriter) afterCopy(out *asm, in instr, extra *extraLocals) {
 // functions that call nothing.
 func (w *rewriter) quieten(out *asm, f *function) {
 	if !w.keeps && f.quiet[w.loop] {
-		w.keeps, w.hush = true, len(w.frames)
+		w.keeps, w.quietDepth = true, len(w.frames)
 		w.reload(out)
 	}
 	w.loop++

@@ -69,7 +69,7 @@ type rewriter struct {
 	depthLocal uint32 // where it keeps how deep it is
 	fuelLocal  uint32
 	loop       int // how many there were in the function
-	hush       int // blocks that were open before the quiet loop that this is in, or 0
+	quietDepth int // blocks that were open before the quiet loop that this is in, or 0
 	jumps      dispatch
 	regions
 	nans
