@@ -46,8 +46,9 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// modules are what scripts run, made once: probe.wasm does what it is told, and hello.wasm, which
-// prints hello, is compiled at once, as is long.wasm, which works for minutes.
+// modules are what scripts run, made once. probe.wasm does what it is told, but each home takes
+// seconds to compile it. The others start at once: hello.wasm prints hello, work.wasm does enough
+// to be paid, sleep.wasm takes 15 seconds, long.wasm works for minutes and spin.wasm without a pause.
 var modules = sync.OnceValues(func() (fs.FS, error) {
 	source, err := os.ReadFile("testdata/probe.src")
 	if err != nil {
@@ -69,7 +70,10 @@ var modules = sync.OnceValues(func() (fs.FS, error) {
 	}
 	probe, err := os.ReadFile(out)
 	return fstest.MapFS{"probe.wasm": {Data: probe}, "hello.wasm": {Data: meshtest.Guest{Says: "hello\n"}.Wasm()},
-		"long.wasm": {Data: meshtest.Guest{Steps: 1000, Pause: 300 * time.Millisecond, Spin: 100_000_000}.Wasm()}}, err
+		"work.wasm":  {Data: meshtest.Guest{Steps: 3, Spin: 100_000_000}.Wasm()},
+		"spin.wasm":  {Data: meshtest.Guest{Steps: 1000, Spin: 1_000_000_000}.Wasm()},
+		"sleep.wasm": {Data: meshtest.Guest{Steps: 15, Pause: time.Second, Says: "slept\n"}.Wasm()},
+		"long.wasm":  {Data: meshtest.Guest{Steps: 1000, Pause: 300 * time.Millisecond, Spin: 100_000_000}.Wasm()}}, err
 })
 
 // addModules copies them into a script's folder.
