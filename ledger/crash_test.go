@@ -87,6 +87,15 @@ func (w *world) check(t *testing.T, fs vfs.FS, h *history, what string) {
 	apply(t, l, next.Raw())
 }
 
+// unsyncedShares is how many percent of what was not synced are on disk, in one crash after
+// another. Short tests crash once, with half.
+func unsyncedShares(all ...int) []int {
+	if testing.Short() {
+		return []int{50}
+	}
+	return all
+}
+
 // TestCrash stops the machine at each file operation of a run, with none, half and all
 // of what was not synced on disk. IDLEMESH_LONG=1 takes 500 appends, not 16.
 func TestCrash(t *testing.T) {
@@ -106,7 +115,7 @@ func TestCrash(t *testing.T) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		ops++
-		for _, kept := range []int{0, 50, 100} {
+		for _, kept := range unsyncedShares(0, 50, 100) {
 			left := mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: kept, RNG: rng})
 			w.check(t, left, &h, op.Path)
 		}

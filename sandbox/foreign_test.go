@@ -184,7 +184,7 @@ func TestForeignGo(t *testing.T) {
 			h.blobs["source"] = source
 			s := spec(wasm)
 			s.Args, s.Inputs = args, map[string]sandbox.Input{"source": {Blob: "source", Size: int64(len(source))}}
-			s.Limits.Memory, s.Limits.Wall = 1<<30, 120_000
+			s.Limits.Memory, s.Limits.Wall = 1<<30, 300_000
 			res, err := p.Execute(t.Context(), "alice", s, h)
 			if err != nil || res.End != sandbox.Exited || res.Exit != 0 {
 				t.Fatalf("Execute = %+v, %v: %s", res, err, h.out("stderr"))

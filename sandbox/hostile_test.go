@@ -49,6 +49,9 @@ func TestHostilePointers(t *testing.T) {
 		return sandbox.Reexec(ctx)
 	}})
 	values := []int64{0, 1, 3, 65_530, 1 << 20, 1<<31 - 1, -1, -1 << 31, -1 << 63}
+	if testing.Short() {
+		values = []int64{0, 65_530, -1}
+	}
 	for _, f := range everyImport() {
 		for first, a := range values {
 			for _, b := range values[first%3:] {

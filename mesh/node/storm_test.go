@@ -22,6 +22,9 @@ func TestStorm(t *testing.T) {
 	storms, err := strconv.Atoi(os.Getenv("IDLEMESH_STORMS"))
 	if err != nil {
 		storms = 2
+		if testing.Short() {
+			storms = 1
+		}
 	}
 	for seed := range storms {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
