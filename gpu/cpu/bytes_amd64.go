@@ -6,11 +6,11 @@ func (o *call) blockRow(sums []float32, a, b []uint32, t kernel.DType) {
 	switch blocks := len(a) / kernel.Q8.BlockWords(); {
 	case !o.vectors:
 		blockRow(sums, a, b, t)
-	case t == kernel.Q4 && o.avx512:
+	case t == kernel.Q4 && o.vnni:
 		quickDotQ4(len(sums), blocks, &a[0], &b[0], &sums[0])
 	case t == kernel.Q4:
 		dotQ4(len(sums), blocks, &a[0], &b[0], &sums[0])
-	case o.avx512:
+	case o.vnni:
 		quickDotQ8(len(sums), blocks, &a[0], &b[0], &sums[0])
 	default:
 		dotQ8(len(sums), blocks, &a[0], &b[0], &sums[0])

@@ -171,7 +171,7 @@ func TestBundlesDoNotShow(t *testing.T) {
 	for _, window := range []int{400, pos + m} {
 		c := kernel.Command{Op: kernel.Attention, Flags: kernel.Causal, M: m, N: heads, K: dim, L: kv, C: kernel.Operand{Buffer: 4},
 			Params: [10]uint32{pos, pos + m, math.Float32bits(0.3), uint32(window)}}
-		got := compute(t, c, in, hasVectors(), hasAVX512())
+		got := compute(t, c, in, vnni)
 		for q := range m * heads {
 			end := pos + q/heads + 1
 			e, want := make([]float32, min(end, window)), make([]float32, dim)

@@ -19,16 +19,16 @@ func foldBand(n int, lanes *float32, sums *float32)
 func unpackBF16(k int, b *byte, to *float32)
 
 //go:noescape
-func bandWideBF16(rows int, n int, k int, a *uint32, b *byte, stride int, lanes *float32)
-
-//go:noescape
 func dotBF16(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func tileNumbers(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
+func dotWideBF16(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func dotWideBF16(n int, k int, a *uint32, b *byte, sums *float32)
+func bandWideBF16(rows int, n int, k int, a *uint32, b *byte, stride int, lanes *float32)
+
+//go:noescape
+func tileNumbers(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
 func tileWideNumbers(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
@@ -37,190 +37,286 @@ func tileWideNumbers(groups int, a *uint32, b *float32, apart int, sums *float32
 func unpackF16(k int, b *byte, to *float32)
 
 //go:noescape
-func bandWideF16(rows int, n int, k int, a *uint32, b *byte, stride int, lanes *float32)
-
-//go:noescape
 func dotF16(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
 func dotWideF16(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func unpackQ40(k int, b *byte, to *float32)
+func bandWideF16(rows int, n int, k int, a *uint32, b *byte, stride int, lanes *float32)
 
 //go:noescape
-func bandWideQ40(rows int, n int, k int, a *uint32, b *byte, stride int, lanes *float32)
+func unpackQ40(k int, b *byte, to *float32)
 
 //go:noescape
 func dotQ40(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
+func dotVNNIQ40(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func stripQ40(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+
+//go:noescape
 func tile32Short(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
-func dotWideQ40(n int, k int, a *uint32, b *byte, sums *float32)
+func stripWideQ40(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
 
 //go:noescape
-func tileWide32(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
+func tileWide32Short(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
+
+//go:noescape
+func stripVNNIQ40(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+
+//go:noescape
+func tileVNNI32(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
 func unpackQ41(k int, b *byte, to *float32)
 
 //go:noescape
-func bandWideQ41(rows int, n int, k int, a *uint32, b *byte, stride int, lanes *float32)
+func dotQ41(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func dotQ41(n int, k int, a *uint32, b *byte, sums *float32)
+func dotVNNIQ41(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func stripQ41(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
 
 //go:noescape
 func tile32MinShort(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
-func dotWideQ41(n int, k int, a *uint32, b *byte, sums *float32)
+func stripWideQ41(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
 
 //go:noescape
-func tileWide32Min(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
+func tileWide32MinShort(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
+
+//go:noescape
+func stripVNNIQ41(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+
+//go:noescape
+func tileVNNI32Min(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
 func unpackQ50(k int, b *byte, to *float32)
 
 //go:noescape
-func bandWideQ50(rows int, n int, k int, a *uint32, b *byte, stride int, lanes *float32)
+func dotQ50(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func dotQ50(n int, k int, a *uint32, b *byte, sums *float32)
+func dotVNNIQ50(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func stripQ50(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
 
 //go:noescape
 func tile32(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
-func dotWideQ50(n int, k int, a *uint32, b *byte, sums *float32)
+func stripWideQ50(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+
+//go:noescape
+func tileWide32(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
+
+//go:noescape
+func stripVNNIQ50(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
 
 //go:noescape
 func unpackQ51(k int, b *byte, to *float32)
 
 //go:noescape
-func bandWideQ51(rows int, n int, k int, a *uint32, b *byte, stride int, lanes *float32)
+func dotQ51(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func dotQ51(n int, k int, a *uint32, b *byte, sums *float32)
+func dotVNNIQ51(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func stripQ51(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
 
 //go:noescape
 func tile32Min(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
-func dotWideQ51(n int, k int, a *uint32, b *byte, sums *float32)
+func stripWideQ51(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+
+//go:noescape
+func tileWide32Min(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
+
+//go:noescape
+func stripVNNIQ51(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
 
 //go:noescape
 func unpackQ80(k int, b *byte, to *float32)
 
 //go:noescape
-func bandWideQ80(rows int, n int, k int, a *uint32, b *byte, stride int, lanes *float32)
+func dotQ80(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func dotQ80(n int, k int, a *uint32, b *byte, sums *float32)
+func dotVNNIQ80(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func stripQ80(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
 
 //go:noescape
 func tile32Signed(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
-func dotWideQ80(n int, k int, a *uint32, b *byte, sums *float32)
+func stripWideQ80(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+
+//go:noescape
+func tileWide32Signed(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
+
+//go:noescape
+func stripVNNIQ80(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
 
 //go:noescape
 func unpackIQ4NL(k int, b *byte, to *float32)
 
 //go:noescape
-func bandWideIQ4NL(rows int, n int, k int, a *uint32, b *byte, stride int, lanes *float32)
-
-//go:noescape
 func dotIQ4NL(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func dotWideIQ4NL(n int, k int, a *uint32, b *byte, sums *float32)
+func dotVNNIIQ4NL(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func stripIQ4NL(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+
+//go:noescape
+func stripWideIQ4NL(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+
+//go:noescape
+func stripVNNIIQ4NL(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
 
 //go:noescape
 func unpackQ2K(k int, b *byte, to *float32)
 
 //go:noescape
-func bandWideQ2K(rows int, n int, k int, a *uint32, b *byte, stride int, lanes *float32)
+func dotQ2K(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func dotQ2K(n int, k int, a *uint32, b *byte, sums *float32)
+func dotVNNIQ2K(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func stripQ2K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
 
 //go:noescape
 func tile16MinShort(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
-func dotWideQ2K(n int, k int, a *uint32, b *byte, sums *float32)
+func stripWideQ2K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
 
 //go:noescape
-func tileWide16Min(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
+func tileWide16MinShort(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
+
+//go:noescape
+func stripVNNIQ2K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+
+//go:noescape
+func tileVNNI16Min(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
 func unpackQ3K(k int, b *byte, to *float32)
 
 //go:noescape
-func bandWideQ3K(rows int, n int, k int, a *uint32, b *byte, stride int, lanes *float32)
+func dotQ3K(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func dotQ3K(n int, k int, a *uint32, b *byte, sums *float32)
+func dotVNNIQ3K(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func stripQ3K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
 
 //go:noescape
 func tile16Short(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
-func dotWideQ3K(n int, k int, a *uint32, b *byte, sums *float32)
+func stripWideQ3K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
 
 //go:noescape
-func tileWide16(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
+func tileWide16Short(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
+
+//go:noescape
+func stripVNNIQ3K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+
+//go:noescape
+func tileVNNI16(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
 func unpackQ4K(k int, b *byte, to *float32)
 
 //go:noescape
-func bandWideQ4K(rows int, n int, k int, a *uint32, b *byte, stride int, lanes *float32)
-
-//go:noescape
 func dotQ4K(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func dotWideQ4K(n int, k int, a *uint32, b *byte, sums *float32)
+func dotVNNIQ4K(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func stripQ4K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+
+//go:noescape
+func stripWideQ4K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+
+//go:noescape
+func stripVNNIQ4K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
 
 //go:noescape
 func unpackQ5K(k int, b *byte, to *float32)
 
 //go:noescape
-func bandWideQ5K(rows int, n int, k int, a *uint32, b *byte, stride int, lanes *float32)
-
-//go:noescape
 func dotQ5K(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func dotWideQ5K(n int, k int, a *uint32, b *byte, sums *float32)
+func dotVNNIQ5K(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func stripQ5K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+
+//go:noescape
+func stripWideQ5K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+
+//go:noescape
+func stripVNNIQ5K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
 
 //go:noescape
 func unpackQ6K(k int, b *byte, to *float32)
 
 //go:noescape
-func bandWideQ6K(rows int, n int, k int, a *uint32, b *byte, stride int, lanes *float32)
+func dotQ6K(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func dotQ6K(n int, k int, a *uint32, b *byte, sums *float32)
+func dotVNNIQ6K(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func stripQ6K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
 
 //go:noescape
 func tile16(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
-func dotWideQ6K(n int, k int, a *uint32, b *byte, sums *float32)
+func stripWideQ6K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+
+//go:noescape
+func tileWide16(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
+
+//go:noescape
+func stripVNNIQ6K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
 
 //go:noescape
 func unpackIQ4XS(k int, b *byte, to *float32)
 
 //go:noescape
-func bandWideIQ4XS(rows int, n int, k int, a *uint32, b *byte, stride int, lanes *float32)
-
-//go:noescape
 func dotIQ4XS(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func dotWideIQ4XS(n int, k int, a *uint32, b *byte, sums *float32)
+func dotVNNIIQ4XS(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func stripIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+
+//go:noescape
+func stripWideIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+
+//go:noescape
+func stripVNNIIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)

@@ -12,12 +12,11 @@ import (
 // the steps of the plain Go for several sums at once, and so make the same bits.
 func hasVectors() bool { return cpu.X86.HasAVX2 && cpu.X86.HasFMA }
 
-// hasAVX512 says whether it also runs those for vectors of 512 bits, some of which multiply
-// bytes: nearly all do that have such vectors.
-func hasAVX512() bool { return hasBands() && cpu.X86.HasAVX512VNNI }
+// hasVNNI says whether it runs those that sum products of bytes in one instruction.
+func hasVNNI() bool { return hasAVX512() && cpu.X86.HasAVX512VNNI }
 
-// hasBands says the same of those that need no VNNI.
-func hasBands() bool {
+// hasAVX512 says whether it runs the others for vectors of 512 bits.
+func hasAVX512() bool {
 	x := &cpu.X86
 	return hasVectors() && x.HasAVX512F && x.HasAVX512BW && x.HasAVX512DQ && x.HasAVX512VL && x.HasBMI2
 }

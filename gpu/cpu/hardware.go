@@ -17,8 +17,10 @@ func (b *Backend) Hardware() string {
 // there is, why.
 func How() string {
 	switch {
-	case hasAVX512():
+	case hasVNNI():
 		return "in assembly for AVX-512, AVX2 and FMA"
+	case hasAVX512():
+		return "in assembly for AVX-512 without VNNI, AVX2 and FMA"
 	case hasVectors():
 		return "in assembly for AVX2 and FMA"
 	case runtime.GOARCH == "amd64":

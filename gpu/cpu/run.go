@@ -10,15 +10,15 @@ import (
 // A call is one command with its operands at hand: dst, a, b and d begin where the
 // command's Dst, A, B and C do. It is used again for the next one.
 type call struct {
-	c             *kernel.Command
-	dst, a, b, d  []uint32
-	stop          <-chan struct{}
-	vectors       bool
-	avx512, bands bool
-	threads       int
-	team          *team
-	scratch       *sync.Pool
-	volley        *volley // that it belongs to
+	c            *kernel.Command
+	dst, a, b, d []uint32
+	stop         <-chan struct{}
+	vectors      bool
+	avx512, vnni bool
+	threads      int
+	team         *team
+	scratch      *sync.Pool
+	volley       *volley // that it belongs to
 
 	split
 	grid  grid

@@ -7,9 +7,9 @@ import "idlemesh/gpu/kernel"
 // hasVectors says that plain Go is all there is.
 func hasVectors() bool { return false }
 
-func hasBands() bool { return false }
-
 func hasAVX512() bool { return false }
+
+func hasVNNI() bool { return false }
 
 func (o *call) tasks(_, _, _, _ int) grid { return grid{} }
 

@@ -68,17 +68,17 @@ func TestVectorsMakeTheSameBits(t *testing.T) {
 				for j, n := range words(&c) {
 					in[j] = numbers(r, n, special)
 				}
-				want := compute(t, c, in, false, false)
+				want := compute(t, c, in, plainGo)
 				runtime.GOMAXPROCS(1 + r.IntN(3))
-				for _, avx512 := range []bool{false, true} {
-					got, at := compute(t, c, in, true, avx512), 0
+				for set := avx2; set <= vnni; set++ {
+					got, at := compute(t, c, in, set), 0
 					if slices.Equal(got, want) {
 						continue
 					}
 					for got[at] == want[at] {
 						at++
 					}
-					t.Fatalf("case %d, %+v, AVX-512 %t: word %d is %#x, want %#x", i, c, avx512, at, got[at], want[at])
+					t.Fatalf("case %d, %+v, instruction set %d: word %d is %#x, want %#x", i, c, set, at, got[at], want[at])
 				}
 			}
 		})
@@ -170,11 +170,19 @@ func numbers(r *rand.Rand, n int, special bool) []float32 {
 	return v
 }
 
+// Instruction sets, each used where the processor has it.
+const (
+	plainGo = iota
+	avx2
+	avx512
+	vnni
+)
+
 // compute runs a command on Dst, A, B and C, and returns the words of Dst.
-func compute(t testing.TB, c kernel.Command, in [4][]float32, vectors, avx512 bool) []uint32 {
+func compute(t testing.TB, c kernel.Command, in [4][]float32, set int) []uint32 {
 	t.Helper()
 	d := New(0)
-	d.vectors, d.avx512, d.bands = vectors, avx512 && hasAVX512(), avx512 && hasBands()
+	d.vectors, d.avx512, d.vnni = d.vectors && set >= avx2, d.avx512 && set >= avx512, d.vnni && set >= vnni
 	for i, o := range []*kernel.Operand{&c.Dst, &c.A, &c.B, &c.C} {
 		if i < 3 || o.Buffer != 0 {
 			o.Buffer, _ = d.Alloc(uint64(4 * len(in[i])))
@@ -195,11 +203,11 @@ func TestWeightsMakeTheSameBits(t *testing.T) {
 	}
 	r := rand.New(rand.NewPCG(8, 9))
 	for _, typ := range kernel.WeightTypes() {
-		for i := range 24 {
+		for i := range 60 {
 			f := typ.Format()
-			m, n, k := []int{1, 4, 5, 14}[i%4], 1+r.IntN(pick(i == 6, 3000, 70)), f.Elements*(1+r.IntN(6))
-			if i == 10 || i == 19 { // several bands
-				n, k = 11, 2048+max(64, f.Elements)
+			m, n, k := []int{1, 4, 7, 26}[i%4], 1+r.IntN(pick(i == 6 || i == 8, 1500, 50)), f.Elements*(1+r.IntN(6))
+			if i == 10 || i == 14 || i == 19 { // A is made ready in pieces
+				n, k = 17, 2048+max(64, f.Elements)
 			}
 			c := kernel.Command{Op: kernel.GemmGGUF, M: uint32(m), N: uint32(n), K: uint32(k), B: kernel.Operand{Type: typ}}
 			c.Flags = []uint16{0, kernel.Lanes, kernel.Chain}[i%3]
@@ -207,13 +215,13 @@ func TestWeightsMakeTheSameBits(t *testing.T) {
 			for j := range in[2] {
 				bitsOf(in[2])[j] = []uint32{r.Uint32(), r.Uint32() & 0xbfffbfff, 0xbfffbfff, r.Uint32() & 0xfbfffbff, 0x80808080}[i%5]
 			}
-			if i%5 == 2 {
+			if i%5 == 2 || i%10 == 4 {
 				in[1] = slices.Repeat([]float32{-1}, m*k)
 			}
-			want := compute(t, c, in, false, false)
-			for _, avx512 := range []bool{false, true} {
-				if !slices.Equal(compute(t, c, in, true, avx512), want) {
-					t.Errorf("%s, case %d, %d×%d×%d, AVX-512 %t: other bits than in plain Go", f.Name, i, m, n, k, avx512)
+			want := compute(t, c, in, plainGo)
+			for set := avx2; set <= vnni; set++ {
+				if !slices.Equal(compute(t, c, in, set), want) {
+					t.Errorf("%s, case %d, %d×%d×%d, instruction set %d: other bits than in plain Go", f.Name, i, m, n, k, set)
 				}
 			}
 		}
@@ -227,7 +235,7 @@ func BenchmarkWeights(b *testing.B) {
 		for _, m := range []int{1, 8, slab} {
 			b.Run(fmt.Sprint(typ.Format().Name, "/rows=", m), func(b *testing.B) {
 				d, size := New(0), typ.Format().Size(n*k)
-				c := kernel.Command{Op: kernel.GemmGGUF, M: uint32(m), N: n, K: k, B: kernel.Operand{Type: typ}, Flags: uint16(pick(m == 8, kernel.Lanes, 0))}
+				c := kernel.Command{Op: kernel.GemmGGUF, M: uint32(m), N: n, K: k, B: kernel.Operand{Type: typ}, Flags: uint16(pick(m < slab && typ.Format().Group == 0, kernel.Lanes, kernel.Chain))}
 				for o, size := range map[*kernel.Operand]int{&c.Dst: 4 * m * n, &c.A: 4 * m * k, &c.B: size} {
 					o.Buffer, _ = d.Alloc(uint64(size))
 					copy(d.bufs[o.Buffer], slices.Repeat([]uint32{0x3c013c02}, size/4))

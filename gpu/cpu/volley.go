@@ -26,7 +26,7 @@ func (v *volley) count(cmds []kernel.Command) int {
 	most := min(len(cmds), len(v.calls))
 	for n := range most {
 		c := &cmds[n]
-		if c.Op >= kernel.RMSNorm || c.M != 1 || c.Flags&kernel.Chain != 0 || c.L > 1 || uint64(c.N)*uint64(c.K) <= grain {
+		if c.Op >= kernel.RMSNorm || c.M != 1 || c.L > 1 || uint64(c.N)*uint64(c.K) <= grain {
 			return max(n, 1)
 		}
 		for i := range n {

@@ -12,30 +12,29 @@ import (
 // weightKernels are those of one type of weights, for AVX2 and for AVX-512.
 type weightKernels struct {
 	// dot sets n sums to the products of n rows of k weights and a row as spreadQ8 leaves it, or of numbers.
+	// Of quantised weights dotWide needs VNNI.
 	dot, dotWide func(n, k int, a *uint32, b *byte, sums *float32)
 	// unpack writes k weights as groups: integers without a sign, a scale and a minimum; or four numbers.
 	unpack func(k int, b *byte, to *float32)
 	// tile sets 6 rows of 8 sums, or of 32 from two panels that lie words apart.
-	tile, tileWide func(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
-	// band adds to 32 lanes for each of 8 rows and n columns, whose weights lie stride bytes apart.
-	band func(rows, n, k int, a *uint32, b *byte, stride int, lanes *float32)
+	tile, tileWide, tileVNNI func(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 }
 
 var kernelsOf = [...]weightKernels{
-	kernel.F16:   {dotF16, dotWideF16, unpackF16, tileNumbers, tileWideNumbers, bandWideF16},
-	kernel.BF16:  {dotBF16, dotWideBF16, unpackBF16, tileNumbers, tileWideNumbers, bandWideBF16},
-	kernel.Q40:   {dotQ40, dotWideQ40, unpackQ40, tile32Short, tileWide32, bandWideQ40},
-	kernel.Q41:   {dotQ41, dotWideQ41, unpackQ41, tile32MinShort, tileWide32Min, bandWideQ41},
-	kernel.Q50:   {dotQ50, dotWideQ50, unpackQ50, tile32, tileWide32, bandWideQ50},
-	kernel.Q51:   {dotQ51, dotWideQ51, unpackQ51, tile32Min, tileWide32Min, bandWideQ51},
-	kernel.Q80:   {dotQ80, dotWideQ80, unpackQ80, tile32Signed, tileWide32, bandWideQ80},
-	kernel.IQ4NL: {dotIQ4NL, dotWideIQ4NL, unpackIQ4NL, tile32Signed, tileWide32, bandWideIQ4NL},
-	kernel.Q2K:   {dotQ2K, dotWideQ2K, unpackQ2K, tile16MinShort, tileWide16Min, bandWideQ2K},
-	kernel.Q3K:   {dotQ3K, dotWideQ3K, unpackQ3K, tile16Short, tileWide16, bandWideQ3K},
-	kernel.Q4K:   {dotQ4K, dotWideQ4K, unpackQ4K, tile32MinShort, tileWide32Min, bandWideQ4K},
-	kernel.Q5K:   {dotQ5K, dotWideQ5K, unpackQ5K, tile32Min, tileWide32Min, bandWideQ5K},
-	kernel.Q6K:   {dotQ6K, dotWideQ6K, unpackQ6K, tile16, tileWide16, bandWideQ6K},
-	kernel.IQ4XS: {dotIQ4XS, dotWideIQ4XS, unpackIQ4XS, tile32Signed, tileWide32, bandWideIQ4XS},
+	kernel.F16:   {dotF16, dotWideF16, unpackF16, tileNumbers, tileWideNumbers, tileWideNumbers},
+	kernel.BF16:  {dotBF16, dotWideBF16, unpackBF16, tileNumbers, tileWideNumbers, tileWideNumbers},
+	kernel.Q40:   {dotQ40, dotVNNIQ40, unpackQ40, tile32Short, tileWide32Short, tileVNNI32},
+	kernel.Q41:   {dotQ41, dotVNNIQ41, unpackQ41, tile32MinShort, tileWide32MinShort, tileVNNI32Min},
+	kernel.Q50:   {dotQ50, dotVNNIQ50, unpackQ50, tile32, tileWide32, tileVNNI32},
+	kernel.Q51:   {dotQ51, dotVNNIQ51, unpackQ51, tile32Min, tileWide32Min, tileVNNI32Min},
+	kernel.Q80:   {dotQ80, dotVNNIQ80, unpackQ80, tile32Signed, tileWide32Signed, tileVNNI32},
+	kernel.IQ4NL: {dotIQ4NL, dotVNNIIQ4NL, unpackIQ4NL, tile32Signed, tileWide32Signed, tileVNNI32},
+	kernel.Q2K:   {dotQ2K, dotVNNIQ2K, unpackQ2K, tile16MinShort, tileWide16MinShort, tileVNNI16Min},
+	kernel.Q3K:   {dotQ3K, dotVNNIQ3K, unpackQ3K, tile16Short, tileWide16Short, tileVNNI16},
+	kernel.Q4K:   {dotQ4K, dotVNNIQ4K, unpackQ4K, tile32MinShort, tileWide32MinShort, tileVNNI32Min},
+	kernel.Q5K:   {dotQ5K, dotVNNIQ5K, unpackQ5K, tile32Min, tileWide32Min, tileVNNI32Min},
+	kernel.Q6K:   {dotQ6K, dotVNNIQ6K, unpackQ6K, tile16, tileWide16, tileVNNI16},
+	kernel.IQ4XS: {dotIQ4XS, dotVNNIIQ4XS, unpackIQ4XS, tile32Signed, tileWide32Signed, tileVNNI32},
 }
 
 // quickWeights computes o.p with vectors, if there are any.
@@ -44,14 +43,17 @@ func (o *call) quickWeights() bool {
 	switch {
 	case !o.vectors:
 		return false
+	case !o.c.InLanes() && f.Group > 0 && p.n >= wide && p.m <= stripRows:
+		o.multiplyStrips()
+		return true
 	case !o.c.InLanes():
 		groups, words := groupsOf(f, p.k)
 		p.a = matrix{v: o.volley.room(pieces(p.m, low) * low * groups * words), down: groups * words}
-		o.blocks(pieces(p.m, low), (*call).interleave)
+		o.prepare(pieces(p.m, low), (*call).interleave)
 		o.grid.broad = pick(p.k <= 2048 && p.n >= 512*o.threads, 8*wide, 2*wide)
 		o.blocks(pieces(p.n, o.grid.broad), (*call).weightTiles)
 		return true
-	case o.bands && p.m > 1 && p.k%64 == 0:
+	case f.Group == 0 && o.avx512 && p.m > 1:
 		o.multiplyBands()
 		return true
 	case f.Group == 0:
@@ -68,11 +70,20 @@ func (o *call) quickWeights() bool {
 	return true
 }
 
+// prepare makes n pieces of A ready. That of a single row cannot wait for its volley.
+func (o *call) prepare(n int, do func(o *call, i int)) {
+	if n == 1 {
+		do(o, 0)
+	} else {
+		o.blocks(n, do)
+	}
+}
+
 // weightDots computes some columns of few rows, straight from the blocks.
 func (o *call) weightDots(i int) {
 	p, t := &o.p, o.c.B.Type
 	dot := kernelsOf[t].dot
-	if o.avx512 && p.k%64 == 0 {
+	if (o.vnni || o.avx512 && t.Format().Group == 0) && p.k%64 == 0 {
 		dot = kernelsOf[t].dotWide
 	}
 	s := o.borrow()
@@ -95,7 +106,7 @@ func groupsOf(f kernel.Format, k int) (groups, words int) {
 	return k / f.Group, f.Group/4 + 2
 }
 
-// interleave lays the groups of the i-th six rows of A side by side: integers, scale and bias.
+// interleave lays the groups of the i-th six rows of A side by side.
 // The last row stands in for those that are missing.
 func (o *call) interleave(i int) {
 	p, f := &o.p, o.c.B.Type.Format()
@@ -112,17 +123,22 @@ func (o *call) interleave(i int) {
 			continue
 		}
 		o.toQ8(s.a, a)
-		for at, q := 0, bitsOf(s.a); len(q) > 0; at, q = at+low*words, q[9:] {
-			sum := moveBytes(to[at:], q[1:])
-			if f.Group == kernel.Block {
-				sum += moveBytes(to[at+4:], q[5:])
-			} else {
-				to[at+4], to[at+5] = q[0], bias(sum, f.Zero)
-				at += low * words
-				sum = moveBytes(to[at:], q[5:])
-			}
-			to[at+words-2], to[at+words-1] = q[0], bias(sum, f.Zero)
+		layGroups(to, low*words, bitsOf(s.a), f)
+	}
+}
+
+// layGroups writes blocks of Q8 as groups that lie words apart: integers, scale and bias.
+func layGroups(to []uint32, apart int, q []uint32, f kernel.Format) {
+	for at := 0; len(q) > 0; at, q = at+apart, q[9:] {
+		sum := moveBytes(to[at:], q[1:])
+		if f.Group == kernel.Block {
+			sum += moveBytes(to[at+4:], q[5:])
+		} else {
+			to[at+4], to[at+5] = q[0], bias(sum, f.Zero)
+			at += apart
+			sum = moveBytes(to[at:], q[5:])
 		}
+		to[at+f.Group/4], to[at+f.Group/4+1] = q[0], bias(sum, f.Zero)
 	}
 }
 
@@ -163,7 +179,9 @@ func (o *call) weightTiles(i int) {
 		pack16(long, &s.a[0], apart, &s.b[j*long])
 	}
 	tile, step := use.tile, wide/2
-	if o.avx512 {
+	if o.vnni {
+		tile, step = use.tileVNNI, 2*wide
+	} else if o.avx512 {
 		tile, step = use.tileWide, 2*wide
 	}
 	for r := 0; r < p.m; r += low {

@@ -15,12 +15,12 @@ import (
 // Elements are counted in runs of 32: a vector of AVX2 holds one, a wide one two.
 type reader struct {
 	kernel.Format
-	t       kernel.DType
-	wide    bool
-	crowded bool // no register is left for constants
-	b       reg.Register
-	tables  map[[16]uint32]Mem // of the whole file
-	held    []Mem              // those that stay in registers, from the last register down
+	t      kernel.DType
+	wide   bool
+	vnni   bool // and products of bytes are summed in one instruction
+	b      reg.Register
+	tables map[[16]uint32]Mem // of the whole file
+	held   []Mem              // those that stay in registers, from the last register down
 }
 
 func (r *reader) vector() reg.VecVirtual {
@@ -74,7 +74,7 @@ func holder(i int) reg.Register { return reg.Vector.Lookup(reg.Index(31-i), reg.
 // constant is a table, in a register where there are enough of them.
 func (r *reader) constant(word func(lane int) int) Op {
 	m := r.table(word)
-	if !r.wide || r.crowded {
+	if !r.wide {
 		return m
 	}
 	for i, h := range r.held {
@@ -88,11 +88,6 @@ func (r *reader) constant(word func(lane int) int) Op {
 
 // loaded is a constant in a register.
 func (r *reader) loaded(word func(lane int) int) Op {
-	if r.crowded {
-		v := ZMM()
-		VMOVUPS(r.table(word), v)
-		return v
-	}
 	if r.wide {
 		return r.constant(word)
 	}
@@ -101,11 +96,47 @@ func (r *reader) loaded(word func(lane int) int) Op {
 	return v
 }
 
-// field returns so many bits of each byte of a run, moved to bit to.
-func (r *reader) field(run, bits, to int, place func(run int) (offset, shift int)) reg.VecVirtual {
-	v := r.vector()
-	offset, shift := place(run)
-	next, nextShift := place(run + 1)
+// constants fills their registers and goes to a label. They are known only when the rest is written,
+// so a function begins with a jump to here.
+func (r *reader) constants(then string) {
+	Label("constants")
+	for i, m := range r.held {
+		VMOVUPS(m, holder(i))
+	}
+	JMP(LabelRef(then))
+}
+
+// A field is some bits of each of 32 bytes, which go to a bit of a run's integers.
+type field struct {
+	bits, to int
+	place    func(run int) (offset, shift int)
+}
+
+func (f field) mask() int { return (1<<f.bits - 1) << f.to * 0x01010101 }
+
+// packed is a field whose runs fill the bytes from an offset on, low bits first.
+func packed(offset, bits, to int) field {
+	return field{bits, to, func(run int) (int, int) { return offset + run*bits/8*32, run * bits % 8 }}
+}
+
+var fieldsOf = map[kernel.DType][]field{
+	kernel.Q2K: {packed(16, 2, 0)},
+	kernel.Q3K: {packed(32, 2, 0), packed(0, 1, 2)},
+	kernel.Q4K: {packed(16, 4, 0)},
+	kernel.Q5K: {packed(48, 4, 0), packed(16, 1, 4)},
+	kernel.Q6K: {{4, 0, func(i int) (int, int) { return i/4*64 + i%2*32, i / 2 % 2 * 4 }}, packed(128, 2, 4)},
+}
+
+// both returns the bits of two vectors, of which the first may be nil.
+func (r *reader) both(low, high reg.VecVirtual) reg.VecVirtual {
+	return join(func(v ...Op) { r.op(VPOR, VPORD, v[0], v[1], v[2]) }, low, high)
+}
+
+// field returns a field of a run.
+func (r *reader) field(run int, f field) reg.VecVirtual {
+	v, to := r.vector(), f.to
+	offset, shift := f.place(run)
+	next, nextShift := f.place(run + 1)
 	if r.wide && next == offset {
 		VBROADCASTI64X4(r.at(offset), v)
 	} else {
@@ -119,7 +150,7 @@ func (r *reader) field(run, bits, to int, place func(run int) (offset, shift int
 	case shift < to:
 		VPSLLD(U8(to-shift), v, v)
 	}
-	r.op(VPAND, VPANDD, r.constant(eachByte((1<<bits-1)<<to)), v, v)
+	r.op(VPAND, VPANDD, r.constant(all(f.mask())), v, v)
 	return v
 }
 
@@ -164,7 +195,7 @@ func (r *reader) levels(v reg.VecVirtual) reg.VecVirtual {
 		for i := range 4 {
 			word |= int(uint8(kernel.Levels()[lane%4*4+i])) << (8 * i)
 		}
-		if r.wide {
+		if r.vnni {
 			word ^= 0x80808080
 		}
 		return word
@@ -172,29 +203,15 @@ func (r *reader) levels(v reg.VecVirtual) reg.VecVirtual {
 	return v
 }
 
-// integers returns those of a run plus Zero; signed ones of AVX2 as they are.
-func (r *reader) integers(run int) reg.VecVirtual {
-	twos := func(from int) func(int) (int, int) {
-		return func(i int) (int, int) { return from + i/4*32, i % 4 * 2 }
+// integers returns those of a run plus Zero; without VNNI signed ones as they are.
+func (r *reader) integers(run int) (v reg.VecVirtual) {
+	for _, f := range fieldsOf[r.t] {
+		v = r.both(v, r.field(run, f))
 	}
-	fours := func(from int) func(int) (int, int) {
-		return func(i int) (int, int) { return from + i/2*32, i % 2 * 4 }
-	}
-	both := func(low, high reg.VecVirtual) reg.VecVirtual {
-		r.op(VPOR, VPORD, high, low, low)
-		return low
+	if v != nil {
+		return v
 	}
 	switch r.t {
-	case kernel.Q2K:
-		return r.field(run, 2, 0, twos(16))
-	case kernel.Q3K:
-		return both(r.field(run, 2, 0, twos(32)), r.field(run, 1, 2, func(i int) (int, int) { return 0, i }))
-	case kernel.Q4K:
-		return r.field(run, 4, 0, fours(16))
-	case kernel.Q5K:
-		return both(r.field(run, 4, 0, fours(48)), r.field(run, 1, 4, func(i int) (int, int) { return 16, i }))
-	case kernel.Q6K:
-		return both(r.field(run, 4, 0, func(i int) (int, int) { return i/4*64 + i%2*32, i / 2 % 2 * 4 }), r.field(run, 2, 4, twos(128)))
 	case kernel.IQ4XS:
 		return r.levels(r.nibbles(8+16*run, 16))
 	case kernel.IQ4NL:
@@ -208,7 +225,7 @@ func (r *reader) integers(run int) reg.VecVirtual {
 		}
 		return v
 	}
-	v := r.nibbles(r.Bytes-16, r.Bytes)
+	v = r.nibbles(r.Bytes-16, r.Bytes)
 	if r.t == kernel.Q50 || r.t == kernel.Q51 {
 		r.fifth(r.Bytes-20, v)
 	}

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"fmt"
 	"strings"
 
 	. "github.com/mmcloughlin/avo/build"
@@ -20,21 +19,32 @@ func weights() {
 	(&reader{tables: tables}).spread()
 	(&reader{}).foldBand()
 	for _, t := range kernel.WeightTypes() {
-		(&reader{Format: t.Format(), t: t, tables: tables}).unpack()
-		(&reader{Format: t.Format(), t: t, wide: true, crowded: true, tables: tables}).band()
-		for _, wide := range []bool{false, true} {
-			r := &reader{Format: t.Format(), t: t, wide: wide, tables: tables}
-			r.dot()
-			if name := r.tileName(); !tiles[name] {
-				tiles[name] = true
-				r.tile(name)
+		of := func(wide, vnni bool) *reader {
+			return &reader{Format: t.Format(), t: t, wide: wide, vnni: vnni, tables: tables}
+		}
+		quantised := t.Format().Group > 0
+		of(false, false).unpack()
+		of(false, false).dot()
+		of(true, quantised).dot()
+		if !quantised {
+			of(true, false).band()
+		}
+		for _, set := range [][2]bool{{false, false}, {true, false}, {true, quantised}} {
+			if quantised {
+				of(set[0], set[1]).strip()
+			}
+			if r := of(set[0], set[1]); !tiles[r.tileName()] {
+				tiles[r.tileName()] = true
+				r.tile()
 			}
 		}
 	}
 }
 
 func (r *reader) name(kind, of string) string {
-	if r.wide {
+	if r.vnni {
+		kind += "VNNI"
+	} else if r.wide {
 		kind += "Wide"
 	}
 	return kind + strings.ReplaceAll(of, "_", "")
@@ -80,7 +90,11 @@ func (r *reader) dot() {
 	n, k, first := Load(Param("n"), GP64()), Load(Param("k"), GP64()), Load(Param("a"), GP64())
 	sums, a, left := Load(Param("sums"), GP64()), GP64(), GP64()
 	r.b = Load(Param("b"), GP64())
-	JMP(LabelRef("constants")) // which are known only when the rest is written
+	if r.wide {
+		MOVL(U32(0xff00), left.As32())
+		KMOVW(left.As32(), reg.K1) // the lanes of the second run
+	}
+	JMP(LabelRef("constants"))
 	Label("row")
 	MOVQ(first, a)
 	MOVQ(k, left)
@@ -106,15 +120,7 @@ func (r *reader) dot() {
 	DECQ(n)
 	JNZ(LabelRef("row"))
 	finish()
-	Label("constants")
-	for i, m := range r.held {
-		VMOVUPS(m, holder(i))
-	}
-	if r.wide {
-		MOVL(U32(0xff00), left.As32())
-		KMOVW(left.As32(), reg.K1) // the lanes of the second run
-	}
-	JMP(LabelRef("row"))
+	r.constants("row")
 }
 
 // step adds the products of so many elements to the lanes, and moves a on.
@@ -143,7 +149,7 @@ func (r *reader) step(a, k reg.Register, elements int, lanes func(vector int) re
 func (r *reader) products(ints reg.VecVirtual, a, bias Mem) reg.VecVirtual {
 	d := r.vector()
 	switch {
-	case r.wide:
+	case r.vnni:
 		if r.Zero == 0 {
 			VPXORD(d, d, d)
 		} else {
@@ -159,7 +165,7 @@ func (r *reader) products(ints reg.VecVirtual, a, bias Mem) reg.VecVirtual {
 	default:
 		VPMADDUBSW(a, ints, d)
 	}
-	VPMADDWD(r.table(all(0x10001)), d, d)
+	r.widened(d)
 	if r.Zero != 0 && !r.signed() {
 		VPADDD(bias, d, d)
 	}
@@ -223,163 +229,4 @@ func (r *reader) unpack() {
 	SUBQ(U32(r.Elements), k)
 	JNZ(LabelRef("block"))
 	finish()
-}
-
-// short says that a whole group's products fit AVX2's sums of 16 bits.
-func (r *reader) short() bool { return !r.wide && !r.signed() && 8*r.Bytes <= 5*r.Elements }
-
-// tileName tells apart the types that are not alike once they are unpacked.
-func (r *reader) tileName() string {
-	of := fmt.Sprint(r.Group)
-	switch {
-	case r.Group == 0:
-		return r.name("tile", "Numbers")
-	case r.Zero == 0:
-		of += "Min"
-	case r.signed() && !r.wide:
-		of += "Signed"
-	}
-	if r.short() {
-		of += "Short"
-	}
-	return r.name("tile", of)
-}
-
-const tileRows = 6
-
-// A tile is sums of rows of A and columns of B, a column in each lane: of AVX2 eight, else two panels of 16.
-type tile struct {
-	*reader
-	a      reg.Register
-	panels []Mem
-	words  int // of a group
-}
-
-func (r *reader) tile(name string) {
-	function(name, "func(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)")
-	groups, b := Load(Param("groups"), GP64()), Load(Param("b"), GP64())
-	t := tile{r, Load(Param("a"), GP64()), []Mem{{Base: b}}, r.Group/4 + 2}
-	if r.wide {
-		t.panels = append(t.panels, Mem{Base: b, Index: Load(Param("apart"), GP64()), Scale: 4})
-	}
-	acc := t.zeros()
-	Label("group")
-	if r.Group == 0 {
-		t.words = 4
-		t.walk(t.words, func(i int, a, b, _ reg.VecVirtual) { VFMADD231PS(a, b, acc[i]) })
-	} else {
-		t.scale(t.sums(), acc)
-	}
-	ADDQ(U32(4*tileRows*t.words), t.a)
-	ADDQ(U32(64*t.words), b)
-	DECQ(groups)
-	JNZ(LabelRef("group"))
-	sums, stride := Load(Param("sums"), GP64()), Load(Param("stride"), GP64())
-	for i := range tileRows {
-		for j := range t.panels {
-			VMOVUPS(acc[i*len(t.panels)+j], at(sums, 16*j))
-		}
-		LEAQ(Mem{Base: sums, Index: stride, Scale: 4}, sums)
-	}
-	finish()
-}
-
-func (t tile) zeros() (v []reg.VecVirtual) {
-	for range tileRows * len(t.panels) {
-		v = append(v, t.zero())
-	}
-	return v
-}
-
-// word returns one of a row's group in all lanes.
-func (t tile) word(row, w int) reg.VecVirtual {
-	v := t.vector()
-	VBROADCASTSS(at(t.a, row*t.words+w), v)
-	return v
-}
-
-// columns returns a word of each column's group.
-func (t tile) columns(w int) (b []reg.VecVirtual) {
-	for j, p := range t.panels {
-		b = append(b, t.vector())
-		VMOVUPS(p.Offset(64*w), b[j])
-	}
-	return b
-}
-
-// walk calls add for each sum and each of the first words of a group.
-func (t tile) walk(words int, add func(sum int, a, b, magnitude reg.VecVirtual)) {
-	for w := range words {
-		b, magnitude := t.columns(w), YMM()
-		if t.signed() && !t.wide {
-			VPXOR(t.table(eachByte(128)), b[0], b[0])
-			VPABSB(b[0], magnitude)
-		}
-		for i := range tileRows {
-			a := t.word(i, w)
-			for j := range b {
-				add(i*len(b)+j, a, b[j], magnitude)
-			}
-		}
-	}
-}
-
-// sums returns the integer sums of a group.
-func (t tile) sums() (d []reg.VecVirtual) {
-	biased := t.Zero != 0 && (t.wide || !t.signed())
-	if biased && !t.short() {
-		for i := range tileRows * len(t.panels) {
-			d = append(d, t.word(i/len(t.panels), t.words-1))
-		}
-	} else {
-		d = t.zeros()
-	}
-	t.walk(t.words-2, func(i int, a, b, magnitude reg.VecVirtual) {
-		switch {
-		case t.wide:
-			VPDPBUSD(a, b, d[i])
-		case t.short():
-			VPMADDUBSW(a, b, a)
-			VPADDW(a, d[i], d[i])
-		case t.signed():
-			VPSIGNB(b, a, a)
-			b = magnitude
-			fallthrough
-		default:
-			VPMADDUBSW(a, b, a)
-			VPMADDWD(t.table(all(0x10001)), a, a)
-			VPADDD(a, d[i], d[i])
-		}
-	})
-	for i := 0; t.short() && i < len(d); i++ {
-		VPMADDWD(t.table(all(0x10001)), d[i], d[i])
-		if biased {
-			VPADDD(t.word(i, t.words-1), d[i], d[i])
-		}
-	}
-	return d
-}
-
-// scale adds what a group's integer sums stand for to acc.
-func (t tile) scale(d, acc []reg.VecVirtual) {
-	n, scales := len(t.panels), t.columns(t.words-2)
-	for i, v := range d {
-		VCVTDQ2PS(v, v)
-		VMULPS(scales[i%n], v, v)
-	}
-	if t.Zero == 0 {
-		mins := t.columns(t.words - 1)
-		for i := range tileRows {
-			bias := t.word(i, t.words-1)
-			for j := range n {
-				VFMADD231PS(bias, mins[j], d[i*n+j])
-			}
-		}
-	}
-	for i := range tileRows {
-		scale := t.word(i, t.words-2)
-		for j := range n {
-			VFMADD231PS(scale, d[i*n+j], acc[i*n+j])
-		}
-	}
 }

@@ -71,9 +71,9 @@ func (b *Batch) note(err error) { b.Err = cmp.Or(b.Err, err) }
 // Rows is how many tokens Forward takes, which is one of each text at least.
 func (b *Batch) Rows() int { return b.batch }
 
-// Forward puts runs into the cache, and leaves a row for each that is Last. Tokens of prompts are
-// summed in the order that is fastest for many, and those that the model wrote in that for few, so
-// a token must come as the same kind whenever it is computed.
+// Forward puts runs into the cache, and leaves a row for each that is Last. With weights of 16 bits
+// tokens of prompts are summed in the order that is fastest for many, and those that the model wrote
+// in that for few, so a token must come as the same kind whenever it is computed.
 func (b *Batch) Forward(runs []Run, prompts bool) {
 	var tokens, tables []int32
 	for _, r := range runs {

@@ -234,6 +234,9 @@ func (m *Model) linear(src kernel.Buffer, n uint32, onTop bool, all ...to) {
 			c.Op, c.Flags, c.A, beta = kernel.GemmQ8, 0, bytes, &c.Params[0]
 		default:
 			c.Op, c.Flags, beta = kernel.GemmGGUF, m.order, &c.Params[0]
+			if c.B.Type.Format().Group > 0 {
+				c.Flags = kernel.Chain // of quantised weights the fastest for any number of rows
+			}
 		}
 		if onTop {
 			*beta = math.Float32bits(1)

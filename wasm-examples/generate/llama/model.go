@@ -136,7 +136,7 @@ type Model struct {
 	batch           int // tokens at once
 	pos             int // tokens seen
 	cmds            []kernel.Command
-	order           uint16             // flags of products with weights
+	order           uint16             // flags of products with weights of 16 bits
 	single          [][]kernel.Command // the lists of the last token, where it came alone
 	wrote           int32              // the token that was chosen last
 }

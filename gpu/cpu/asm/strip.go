@@ -1,0 +1,204 @@
+package main
+
+import (
+	"fmt"
+
+	. "github.com/mmcloughlin/avo/build"
+	. "github.com/mmcloughlin/avo/operand"
+	"github.com/mmcloughlin/avo/reg"
+)
+
+// As package cpu has them: the words from one row of sums to the next, and of room for a block.
+const stripSums, stripRoom = 272, 1024
+
+// strip makes the sums of tile straight from the blocks, for any number of rows: a group of weights
+// stays in registers while the rows pass. It asks for the bytes ahead in the order of their addresses.
+func (r *reader) strip() {
+	function(r.name("strip", r.Name), "func(rows, k int, a *uint32, b *byte, stride, ahead int, sums, room *float32)")
+	c := columns{reader: r, stride: Load(Param("stride"), GP64()), thrice: GP64(), turned: map[int]Mem{}, halves: map[int]Mem{}}
+	c.room, c.fours = Mem{Base: Load(Param("room"), GP64())}, []reg.Register{Load(Param("b"), GP64())}
+	LEAQ(Mem{Base: c.stride, Index: c.stride, Scale: 2}, c.thrice)
+	for i := 1; i < r.size()/16; i++ {
+		c.fours = append(c.fours, GP64())
+		LEAQ(Mem{Base: c.fours[i-1], Index: c.stride, Scale: 4}, c.fours[i])
+	}
+	k, a, ahead := Load(Param("k"), GP64()), Load(Param("a"), GP64()), Load(Param("ahead"), GP64())
+	ADDQ(c.fours[0], ahead)
+	JMP(LabelRef("constants"))
+	Label("block")
+	c.block(a, ahead)
+	for _, b := range c.fours {
+		ADDQ(U32(r.Bytes), b)
+	}
+	SUBQ(U32(r.Elements), k)
+	JNZ(LabelRef("block"))
+	finish()
+	r.constants("block")
+}
+
+// A group is weights of all columns in registers.
+type group struct {
+	*reader
+	ints         []reg.VecVirtual
+	scale, least reg.VecVirtual
+	a, sums      reg.Register
+}
+
+// block takes one group after another apart. All go to the same instructions for the rows, and come
+// back by their number: written out for each, those would not fit the cache of decoded instructions.
+func (c *columns) block(a, ahead reg.Register) {
+	g := group{reader: c.reader, scale: c.vector(), least: c.vector(), a: a}
+	for range c.Group / 4 {
+		g.ints = append(g.ints, c.vector())
+	}
+	groups, bytes, line, next := c.Elements/c.Group, c.Bytes*c.size()/4, 0, GP32()
+	for i := range groups {
+		Label(fmt.Sprint("group", i))
+		for ; line < (i+1)*bytes/groups; line += 64 {
+			PREFETCHT1(Mem{Base: ahead, Disp: line})
+		}
+		scale, least := c.scales(i)
+		if VMOVUPS(scale, g.scale); least != nil {
+			VMOVUPS(least, g.least)
+		}
+		for w, v := range g.ints {
+			c.integers(i*c.Group+4*w, v)
+		}
+		MOVL(U32(i+1), next)
+		JMP(LabelRef("rows"))
+	}
+	Label("rows")
+	g.rows()
+	goToGroup(next, 1, groups)
+	Label(fmt.Sprint("group", groups))
+	ADDQ(U32(bytes), ahead)
+}
+
+// goToGroup jumps by a number from first to last.
+func goToGroup(number reg.Register, first, last int) {
+	if first == last {
+		JMP(LabelRef(fmt.Sprint("group", first)))
+		return
+	}
+	middle := (first + last) / 2
+	CMPL(number, U8(middle))
+	if first == middle {
+		JLE(LabelRef(fmt.Sprint("group", first)))
+	} else {
+		JG(LabelRef(fmt.Sprint("above", middle)))
+		goToGroup(number, first, middle)
+		Label(fmt.Sprint("above", middle))
+	}
+	goToGroup(number, middle+1, last)
+}
+
+// rows adds the group's products to each row's sums, and moves a on.
+func (g group) rows() {
+	g.sums = Load(Param("sums"), GP64())
+	rows := Load(Param("rows"), GP64())
+	for _, n := range []int{g.size() / 16, 1} {
+		again, end := fmt.Sprint("by", n), fmt.Sprint("after", n)
+		CMPQ(rows, U8(n))
+		JL(LabelRef(end))
+		Label(again)
+		g.add(n)
+		SUBQ(U8(n), rows)
+		CMPQ(rows, U8(n))
+		JGE(LabelRef(again))
+		Label(end)
+	}
+}
+
+// word is one of a row's group: integers, scale, bias and, beside magnitudes, signs.
+func (g group) word(row, w int) Mem {
+	words := len(g.ints) + 2
+	if g.signed() && !g.vnni {
+		words += len(g.ints)
+	}
+	return at(g.a, row*words+w)
+}
+
+// add takes so many rows through each step abreast, as a step waits for the one before.
+func (g group) add(rows int) {
+	d, n := g.products(rows), len(g.ints)
+	each := func(wanted bool, step func(row int, d Op)) {
+		for row := 0; wanted && row < rows; row++ {
+			step(row, d[row])
+		}
+	}
+	each(g.Zero != 0, func(row int, d Op) { g.with(g.word(row, n+1), VPADDD, VPADDD_BCST, d, d) })
+	each(true, func(_ int, d Op) { VCVTDQ2PS(d, d) })
+	each(true, func(_ int, d Op) { VMULPS(g.scale, d, d) })
+	each(g.Zero == 0, func(row int, d Op) { g.with(g.word(row, n+1), VFMADD231PS, VFMADD231PS_BCST, g.least, d) })
+	each(true, func(row int, d Op) { VFMADD213PS(at(g.sums, row*stripSums), g.broadcast(g.word(row, n)), d) })
+	each(true, func(row int, d Op) { VMOVUPS(d, at(g.sums, row*stripSums)) })
+	LEAQ(g.word(rows, 0), g.a)
+	LEAQ(at(g.sums, rows*stripSums), g.sums)
+}
+
+func (r *reader) broadcast(m Mem) reg.VecVirtual {
+	v := r.vector()
+	VBROADCASTSS(m, v)
+	return v
+}
+
+// with writes an instruction whose first operand is a word in all lanes.
+func (r *reader) with(word Mem, narrow, wide func(...Op), b, c Op) {
+	if r.wide {
+		wide(word, b, c)
+	} else {
+		narrow(r.broadcast(word), b, c)
+	}
+}
+
+// products returns the integer sums of so many rows.
+func (g group) products(rows int) []reg.VecVirtual {
+	d, short := make([]reg.VecVirtual, rows), make([]reg.VecVirtual, rows)
+	for i, w := range g.ints {
+		for row := range rows {
+			if !g.vnni {
+				short[row] = join(VPADDW, short[row], g.pair(row, i))
+				continue
+			}
+			if i == 0 {
+				d[row] = g.zero()
+			}
+			VPDPBUSD_BCST(g.word(row, i), w, d[row])
+		}
+		for row := 0; !g.vnni && (i+1)%min(g.pairs(), len(g.ints)) == 0 && row < rows; row++ {
+			d[row], short[row] = join(VPADDD, d[row], g.widened(short[row])), nil
+		}
+	}
+	return d
+}
+
+// pair returns the sums of pairs of products of a row's i-th word, in 16 bits.
+func (g group) pair(row, i int) reg.VecVirtual {
+	v := g.broadcast(g.word(row, i))
+	if !g.signed() {
+		VPMADDUBSW(v, g.ints[i], v)
+		return v
+	}
+	turned := g.vector()
+	g.with(g.word(row, len(g.ints)+2+i), VXORPS, VPXORD_BCST, g.ints[i], turned)
+	VPMADDUBSW(turned, v, v)
+	return v
+}
+
+// pairs is how many pairs of products a sum of 16 bits holds. Of the bits that a weight takes
+// in its block, at most one is not of its integer.
+func (r *reader) pairs() int {
+	if r.signed() {
+		return 1
+	}
+	return 128 >> ((8*r.Bytes - 1) / r.Elements)
+}
+
+// join adds v to a sum, or begins one.
+func join(add func(...Op), sum, v reg.VecVirtual) reg.VecVirtual {
+	if sum == nil {
+		return v
+	}
+	add(v, sum, sum)
+	return sum
+}
