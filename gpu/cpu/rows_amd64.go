@@ -127,6 +127,15 @@ func (o *call) mul(dst, a, b []float32) {
 	mul(dst[n:], a[n:], b[n:])
 }
 
+func (o *call) rotate(x, y, cos, sin []float32) {
+	n := 0
+	if o.vectors && len(x) >= 8 {
+		n = len(x) &^ 7
+		rotate8(n, &x[0], &y[0], &cos[0], &sin[0])
+	}
+	rotate(x[n:], y[n:], cos[n:], sin[n:])
+}
+
 func (o *call) scores(e, q, keys []float32, width int, scale float32) {
 	if !o.vectors || len(q)%8 != 0 {
 		scores(e, q, keys, width, scale)

@@ -3,6 +3,7 @@ package cpu
 import (
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"idlemesh/gpu/kernel"
 )
@@ -30,10 +31,11 @@ type call struct {
 
 // A split is how rows or spans share out a kernel.
 type split struct {
-	each func(o *call, i int)      // of rows
-	span func(o *call, lo, hi int) // of spans
-	n    int                       // rows or elements, for these
-	size int                       // how many of them make a block
+	each  func(o *call, i int)      // of rows
+	span  func(o *call, lo, hi int) // of spans
+	n     int                       // rows or elements, for these
+	size  int                       // how many of them make a block
+	taken atomic.Int64              // by blocks that help themselves
 }
 
 func (o *call) run() error {

@@ -51,16 +51,31 @@ func (o *call) rope(i int) {
 	dst, a := row(o.dst, i, heads*dim), row(o.a, i, heads*dim)
 	copy(dst, a)
 	out := floats(dst)
-	for p, f := range freq {
-		sin, cos := sincos(float64(float64(uint64(c.Params[0])+uint64(i)) * float64(f)))
-		if c.Flags&kernel.Back != 0 {
-			sin = -sin
+	var x, y, cos, sin [64]float32
+	for first := 0; first < len(freq); first += len(x) {
+		n := min(len(x), len(freq)-first)
+		for p, f := range freq[first:][:n] {
+			sin[p], cos[p] = sincos(float64(float64(uint64(c.Params[0])+uint64(i)) * float64(f)))
+			if c.Flags&kernel.Back != 0 {
+				sin[p] = -sin[p]
+			}
 		}
-		for at := p * near; at < len(out); at += dim {
-			x, y := out[at], out[at+far]
-			out[at] = canon(fma(x, cos, -float32(y*sin)))
-			out[at+far] = canon(fma(x, sin, float32(y*cos)))
+		for at := first * near; at < len(out); at += dim {
+			for p := range n {
+				x[p], y[p] = out[at+p*near], out[at+p*near+far]
+			}
+			o.rotate(x[:n], y[:n], cos[:n], sin[:n])
+			for p := range n {
+				out[at+p*near], out[at+p*near+far] = canon(x[p]), canon(y[p])
+			}
 		}
+	}
+}
+
+// rotate turns pairs of x and y.
+func rotate(x, y, cos, sin []float32) {
+	for p := range x {
+		x[p], y[p] = fma(x[p], cos[p], -float32(y[p]*sin[p])), fma(x[p], sin[p], float32(y[p]*cos[p]))
 	}
 }
 

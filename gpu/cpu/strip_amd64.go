@@ -9,10 +9,9 @@ import (
 // A strip is as many columns of quantised weights as a vector has lanes. It makes the sums of tiles
 // straight from the blocks, for a model that writes one text or several.
 const (
-	stripRows    = 24                  // with more it pays to unpack the weights for tiles
-	stripColumns = 256                 // whose sums are kept together
-	stripSums    = stripColumns + wide // from row to row; rows that are whole pages apart push one another out
-	stripRoom    = 64 * wide           // words for one block of each column
+	stripRows    = 24        // with more it pays to unpack the weights for tiles
+	stripColumns = 32        // that a thread takes at once
+	stripRoom    = 64 * wide // words for one block of each column
 )
 
 // A stripKernel adds to the sums of rows of A, whose groups lie side by side, and columns that lie stride
@@ -44,7 +43,8 @@ func (o *call) multiplyStrips() {
 	p.a = matrix{v: o.volley.room(groups * p.m * words), down: words, right: p.m * words}
 	o.size = pick(p.m == 1, p.k, 512)
 	o.prepare(pieces(p.k, o.size), (*call).layRows)
-	o.blocks(pieces(p.n, o.grid.broad), (*call).weightStrips)
+	o.taken.Store(0)
+	o.blocks(min(o.threads, pieces(p.n, o.grid.broad)), (*call).weightStrips)
 }
 
 // layRows lays the groups of the i-th piece of all rows side by side.
@@ -84,8 +84,9 @@ func laySigns(to []uint32, apart int, q []uint32) {
 	}
 }
 
-// weightStrips computes some columns.
-func (o *call) weightStrips(i int) {
+// weightStrips computes columns until all are taken. It takes few at a time, so that all threads end
+// together, and takes them a strip early, so that their weights are on their way.
+func (o *call) weightStrips(int) {
 	p, use, stride := &o.p, stripsOf[o.c.B.Type], o.c.B.Type.Format().Size(o.p.k)
 	strip, lanes := use.narrow, wide/2
 	if o.vnni {
@@ -95,22 +96,21 @@ func (o *call) weightStrips(i int) {
 	}
 	s := o.borrow()
 	defer o.scratch.Put(s)
-	s.sums = room(s.sums, stripRoom+p.m*stripSums+15)
+	s.sums = room(s.sums, stripRoom+p.m*stripColumns+15)
 	free := aligned(s.sums)
 	sums := free[stripRoom:]
-	for lo, end := i*o.grid.broad, min(p.n, (i+1)*o.grid.broad); lo < end; {
-		n := min(stripColumns, end-lo)
-		if n > lanes {
-			n -= n % lanes
-		}
-		first := min(lo, p.n-lanes) // the last strip overlaps the one before it
+	take := func() int { return int(o.taken.Add(stripColumns)) - stripColumns }
+	for lo, next := take(), 0; lo < p.n && !stopped(o.stop); lo = next {
+		first := min(lo, p.n-stripColumns) // the last columns overlap those before them
 		clear(sums)
-		for j := 0; j < n; j += lanes {
-			strip(p.m, p.k, &bitsOf(p.a.v)[0], &bytes(o.b)[(first+j)*stride], stride, lanes*stride, &sums[j], &free[0])
+		for j := first; j < first+stripColumns; j += lanes {
+			if next = j + lanes; next == first+stripColumns {
+				next = take()
+			}
+			strip(p.m, p.k, &bitsOf(p.a.v)[0], &bytes(o.b)[j*stride], stride, (next-j)*stride, &sums[j-first], &free[0])
 		}
 		for r := range p.m {
-			p.keep(r, lo, sums[r*stripSums+lo-first:][:n])
+			p.keep(r, lo, sums[r*stripColumns:][lo-first:stripColumns])
 		}
-		lo += n
 	}
 }

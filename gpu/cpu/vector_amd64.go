@@ -121,6 +121,11 @@ func mul8(n int, dst *float32, a *float32, b *float32)
 //go:noescape
 func scores8(n int, dim int, q *float32, keys *float32, width int, scale float32, out *float32)
 
+// rotate8 turns n pairs of x and y, a multiple of 8.
+//
+//go:noescape
+func rotate8(n int, x *float32, y *float32, cos *float32, sin *float32)
+
 // dotQ8 sets n sums to the products of a row of blocks of Q8 and n rows of b.
 //
 //go:noescape

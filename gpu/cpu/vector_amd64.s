@@ -3236,6 +3236,37 @@ end:
 	VZEROUPPER
 	RET
 
+// func rotate8(n int, x *float32, y *float32, cos *float32, sin *float32)
+// Requires: AVX, FMA3
+TEXT ·rotate8(SB), NOSPLIT, $0-40
+	MOVQ n+0(FP), AX
+	MOVQ x+8(FP), CX
+	MOVQ y+16(FP), DX
+	MOVQ cos+24(FP), BX
+	MOVQ sin+32(FP), SI
+
+loop:
+	TESTQ       AX, AX
+	JZ          done
+	VMOVUPS     (CX), Y0
+	VMOVUPS     (DX), Y1
+	VMULPS      (SI), Y1, Y2
+	VFMSUB231PS (BX), Y0, Y2
+	VMOVUPS     Y2, (CX)
+	VMULPS      (BX), Y1, Y2
+	VFMADD231PS (SI), Y0, Y2
+	VMOVUPS     Y2, (DX)
+	ADDQ        $0x20, CX
+	ADDQ        $0x20, DX
+	ADDQ        $0x20, BX
+	ADDQ        $0x20, SI
+	SUBQ        $0x08, AX
+	JMP         loop
+
+done:
+	VZEROUPPER
+	RET
+
 // func dotQ8(n int, blocks int, a *uint32, b *uint32, sums *float32)
 // Requires: AVX, AVX2, CMOV, FMA3, MMX+
 TEXT ·dotQ8(SB), NOSPLIT, $0-40

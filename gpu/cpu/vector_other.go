@@ -54,3 +54,5 @@ func (o *call) scores(e, q, keys []float32, width int, scale float32) {
 }
 
 func (o *call) quickWeights() bool { return false }
+
+func (o *call) rotate(x, y, cos, sin []float32) { rotate(x, y, cos, sin) }

@@ -50,6 +50,9 @@ func TestVectorsMakeTheSameBits(t *testing.T) {
 			}
 			return c
 		},
+		"rope": func(r *rand.Rand) kernel.Command {
+			return kernel.Command{Op: kernel.RoPE, Flags: uint16(r.IntN(4)), M: 2, N: 3, K: 2 + 2*r.Uint32N(150), Params: [10]uint32{r.Uint32N(50)}}
+		},
 		"attention": func(r *rand.Rand) kernel.Command {
 			c := kernel.Command{Op: kernel.Attention, M: 1 + r.Uint32N(3), N: 4, K: 1 + r.Uint32N(80), L: 2}
 			c.Flags = kernel.Causal * uint16(r.IntN(2))
@@ -136,6 +139,8 @@ func words(c *kernel.Command) [4]int {
 		return [4]int{m * n * k, m * n * k, rows * l * k, rows * l * k}
 	}
 	switch c.Op {
+	case kernel.RoPE:
+		return [4]int{m * n * k, m * n * k, k / 2, 0}
 	case kernel.AdamW:
 		return [4]int{m * n, m * n, 0, 2 * m * n}
 	case kernel.AttentionBack:
@@ -205,9 +210,9 @@ func TestWeightsMakeTheSameBits(t *testing.T) {
 	for _, typ := range kernel.WeightTypes() {
 		for i := range 60 {
 			f := typ.Format()
-			m, n, k := []int{1, 4, 7, 26}[i%4], 1+r.IntN(pick(i == 6 || i == 8, 1500, 50)), f.Elements*(1+r.IntN(6))
+			m, n, k := []int{1, 4, 7, 26}[i%4], pick(i%11 == 0, 1, 32)+r.IntN(pick(i == 6 || i == 8, 1500, 35)), f.Elements*(1+r.IntN(6))
 			if i == 10 || i == 14 || i == 19 { // A is made ready in pieces
-				n, k = 17, 2048+max(64, f.Elements)
+				n, k = 33, 2048+max(64, f.Elements)
 			}
 			c := kernel.Command{Op: kernel.GemmGGUF, M: uint32(m), N: uint32(n), K: uint32(k), B: kernel.Operand{Type: typ}}
 			c.Flags = []uint16{0, kernel.Lanes, kernel.Chain}[i%3]

@@ -4,7 +4,7 @@ import "idlemesh/gpu/kernel"
 
 // A volley is commands that run side by side: products of one row that are worth several threads, of
 // which a model that writes one token after another has some in turn. Each alone would be over
-// before memory has got into its stride.
+// before memory has got into its stride. Or the draws of several texts, none of which can be divided.
 type volley struct {
 	calls   [4]call
 	gathers bool
@@ -26,7 +26,7 @@ func (v *volley) count(cmds []kernel.Command) int {
 	most := min(len(cmds), len(v.calls))
 	for n := range most {
 		c := &cmds[n]
-		if c.Op >= kernel.RMSNorm || c.M != 1 || c.L > 1 || uint64(c.N)*uint64(c.K) <= grain {
+		if worth := c.Op == kernel.Sample || c.Op < kernel.RMSNorm && uint64(c.N)*uint64(c.K) > grain; !worth || c.M != 1 || c.L > 1 {
 			return max(n, 1)
 		}
 		for i := range n {
@@ -41,7 +41,8 @@ func (v *volley) count(cmds []kernel.Command) int {
 // writes reports whether a writes to a buffer that b uses.
 func writes(a, b *kernel.Command) bool {
 	d := a.Dst.Buffer
-	return d == b.Dst.Buffer || d == b.A.Buffer || d == b.B.Buffer || d == b.C.Buffer
+	apart := a.Op == kernel.Sample && b.Op == kernel.Sample && a.Dst.Offset != b.Dst.Offset // a word each
+	return d == b.Dst.Buffer && !apart || d == b.A.Buffer || d == b.B.Buffer || d == b.C.Buffer
 }
 
 // run carries out the commands that the first n calls are bound to.

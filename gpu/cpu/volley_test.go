@@ -10,7 +10,7 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// TestVolley runs lists of products of one row in one launch, some of which need what others make,
+// TestVolley runs lists of products and draws of one row in one launch, some of which need what others make,
 // and each by itself: the results are the same.
 func TestVolley(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
@@ -34,7 +34,7 @@ func TestVolley(t *testing.T) {
 		return d
 	}
 	most := 0
-	for range 200 {
+	for round := range 200 {
 		var cmds []kernel.Command
 		for range 6 {
 			of := func() kernel.Operand { return kernel.Operand{Buffer: kernel.Buffer(1 + r.IntN(buffers))} }
@@ -49,6 +49,10 @@ func TestVolley(t *testing.T) {
 				c.C = kernel.Operand{}
 			}
 			c.Params[7] = math.Float32bits(float32(r.IntN(2)))
+			if round%2 == 1 && r.IntN(4) > 0 {
+				c = kernel.Command{Op: kernel.Sample, M: 1, N: n, Dst: c.Dst, A: c.A, Params: [10]uint32{r.Uint32(), 4: math.Float32bits(1)}}
+				c.Dst.Offset = 4 * r.Uint64N(3)
+			}
 			cmds = append(cmds, c)
 		}
 		var v volley

@@ -43,7 +43,7 @@ func (o *call) quickWeights() bool {
 	switch {
 	case !o.vectors:
 		return false
-	case !o.c.InLanes() && f.Group > 0 && p.n >= wide && p.m <= stripRows:
+	case !o.c.InLanes() && f.Group > 0 && p.n >= stripColumns && p.m <= stripRows:
 		o.multiplyStrips()
 		return true
 	case !o.c.InLanes():

@@ -76,3 +76,22 @@ func registerPairs() (lo, hi [4]reg.VecVirtual) {
 	}
 	return lo, hi
 }
+
+func rotate() {
+	function("rotate8", "func(n int, x, y, cos, sin *float32)")
+	Doc("rotate8 turns n pairs of x and y, a multiple of 8.")
+	n, xs, ys := Load(Param("n"), GP64()), Load(Param("x"), GP64()), Load(Param("y"), GP64())
+	cos, sin := Load(Param("cos"), GP64()), Load(Param("sin"), GP64())
+	x, y, v := YMM(), YMM(), YMM()
+	each(n, func() {
+		VMOVUPS(at(xs, 0), x)
+		VMOVUPS(at(ys, 0), y)
+		VMULPS(at(sin, 0), y, v)
+		VFMSUB231PS(at(cos, 0), x, v)
+		VMOVUPS(v, at(xs, 0))
+		VMULPS(at(cos, 0), y, v)
+		VFMADD231PS(at(sin, 0), x, v)
+		VMOVUPS(v, at(ys, 0))
+	}, xs, ys, cos, sin)
+	finish()
+}

@@ -36,6 +36,7 @@ func main() {
 	largest()
 	pairs()
 	scores()
+	rotate()
 	bytes()
 	adamw()
 	e := newExponential()

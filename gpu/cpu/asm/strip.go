@@ -9,7 +9,7 @@ import (
 )
 
 // As package cpu has them: the words from one row of sums to the next, and of room for a block.
-const stripSums, stripRoom = 272, 1024
+const stripColumns, stripRoom = 32, 1024
 
 // strip makes the sums of tile straight from the blocks, for any number of rows: a group of weights
 // stays in registers while the rows pass. It asks for the bytes ahead in the order of their addresses.
@@ -130,10 +130,10 @@ func (g group) add(rows int) {
 	each(true, func(_ int, d Op) { VCVTDQ2PS(d, d) })
 	each(true, func(_ int, d Op) { VMULPS(g.scale, d, d) })
 	each(g.Zero == 0, func(row int, d Op) { g.with(g.word(row, n+1), VFMADD231PS, VFMADD231PS_BCST, g.least, d) })
-	each(true, func(row int, d Op) { VFMADD213PS(at(g.sums, row*stripSums), g.broadcast(g.word(row, n)), d) })
-	each(true, func(row int, d Op) { VMOVUPS(d, at(g.sums, row*stripSums)) })
+	each(true, func(row int, d Op) { VFMADD213PS(at(g.sums, row*stripColumns), g.broadcast(g.word(row, n)), d) })
+	each(true, func(row int, d Op) { VMOVUPS(d, at(g.sums, row*stripColumns)) })
 	LEAQ(g.word(rows, 0), g.a)
-	LEAQ(at(g.sums, rows*stripSums), g.sums)
+	LEAQ(at(g.sums, rows*stripColumns), g.sums)
 }
 
 func (r *reader) broadcast(m Mem) reg.VecVirtual {
