@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -43,9 +44,19 @@ type Template struct {
 // plain lets a model without a template go on with what was said.
 const plain = `{% for m in messages %}{% if not loop.first and m.role != 'assistant' %}{{ '\n' }}{% endif %}{{ m.content }}{% endfor %}`
 
+// indentedJSON is how Llama 3 is shown its tools. For that the library sorts keys and escapes < and &,
+// which no model has learnt; the versions in which that is mended need Go 1.27.
+var indentedJSON = regexp.MustCompile(`\|\s*tojson\(\s*indent\s*=\s*(\d)\s*(?:,\s*ensure_ascii\s*=\s*[Ff]alse\s*)?\)`)
+
+func indentJSON(args []jinja.Value, _ map[string]jinja.Value) (jinja.Value, error) {
+	var b bytes.Buffer
+	err := json.Indent(&b, []byte(args[0].AsString()), "", strings.Repeat(" ", int(args[1].AsInt())))
+	return jinja.NewString(b.String()), err
+}
+
 // New compiles the template of t. What is wrong with it, Prompt says.
 func New(t *vocab.Tokenizer) Template {
-	compiled, err := jinja.Compile(cmp.Or(t.Template, plain))
+	compiled, err := jinja.Compile(indentedJSON.ReplaceAllString(cmp.Or(t.Template, plain), "| tojson | indent_json($1)"))
 	return Template{t, compiled, err}
 }
 
@@ -106,6 +117,7 @@ func (t Template) render(values map[string]jinja.Value) (text string, err error)
 	}()
 	begin, end := t.vocab.Borders()
 	values["add_generation_prompt"], values["bos_token"], values["eos_token"] = jinja.NewBool(true), jinja.NewString(begin), jinja.NewString(end)
+	values["indent_json"] = jinja.NewCallable("indent_json", indentJSON)
 	if err = t.err; err == nil {
 		text, err = t.compiled.RenderValues(values)
 	}

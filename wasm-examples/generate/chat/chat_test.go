@@ -43,3 +43,11 @@ func TestConversationKeepsOrderAndDate(t *testing.T) {
 		t.Errorf("%q, %v; want %q", got, err, want)
 	}
 }
+
+func TestIndentedToolsAreAsPythonWritesThem(t *testing.T) {
+	template := chat.New(&vocab.Tokenizer{Template: `{{ tools[0] | tojson(indent=2) }}`})
+	got, err := template.Prompt([]byte(`[]`), []byte(`[{"z":"<&>","a":[]}]`), time.Time{})
+	if want := "{\n  \"z\": \"<&>\",\n  \"a\": []\n}"; got != want {
+		t.Errorf("%q, %v; want %q", got, err, want)
+	}
+}
