@@ -200,6 +200,7 @@ const (
 	cased      = `(?:` + lead + `U*W+|` + lead + `U+W*)`
 
 	qwenWords  = shortForms + `|` + lead + `\p{L}+|\p{N}` + signs
+	smolWords  = `'s|'t|'re|'ve|'m|'ll|'d| ?\p{L}+|\p{N}| ?[^S\p{L}\p{N}]+|[S]+`
 	llamaWords = shortForms + `|` + lead + `\p{L}+|\p{N}{1,3}` + signs
 )
 
@@ -211,6 +212,7 @@ var cuts = map[string]struct {
 	"qwen2": {qwenWords, false}, "deepseek-r1-qwen": {qwenWords, false},
 	"llama-bpe": {llamaWords, true}, "llama3": {llamaWords, true}, "llama-v3": {llamaWords, true},
 	"dbrx": {llamaWords, false}, "smaug-bpe": {llamaWords, false},
+	"smollm": {smolWords, false}, "starcoder": {smolWords, false}, "refact": {smolWords, false},
 	"tekken": {cased + `|\p{N}` + slashes, true},
 	"gpt-4o": {cased + shortForms + `?|\p{N}{1,3}` + slashes, false},
 }
@@ -233,6 +235,7 @@ func (t *Tokenizer) ofBytes(f *gguf.File, pieces []string) error {
 		return fmt.Errorf("tokenizer: %w: it cuts text as %q does, want one of %v", gguf.ErrFormat, name, slices.Sorted(maps.Keys(cuts)))
 	}
 	t.words, t.whole, t.pieces, t.spelled = expression(cut.words), cut.whole, pieces, map[rune]byte{}
+	t.digits = cut.words == smolWords
 	for id := len(pieces) - 1; id >= 0; id-- {
 		t.ids[pieces[id]] = int32(id)
 	}

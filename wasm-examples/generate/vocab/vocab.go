@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 )
 
@@ -40,6 +41,7 @@ type Tokenizer struct {
 	spelled map[rune]byte    // what the characters of pieces stand for then
 	words   *regexp.Regexp   // between which nothing is joined
 	whole   bool             // a word that is a piece is not put together
+	digits  bool             // spaces stay together before a digit, and not up to a line's end
 	spaced  bool             // a text begins with a space that is not written
 }
 
@@ -120,7 +122,12 @@ func (t *Tokenizer) word(text string) int {
 	}
 	// Of spaces before a word the last belongs to it. The expression cannot look ahead.
 	last, size := utf8.DecodeLastRuneInString(text[:n])
-	if n < len(text) && n > size && last != '\n' && last != '\r' && strings.TrimSpace(text[:n]) == "" {
+	together := last == '\n' || last == '\r'
+	if t.digits {
+		next, _ := utf8.DecodeRuneInString(text[n:])
+		together = unicode.IsNumber(next)
+	}
+	if n < len(text) && n > size && !together && strings.TrimSpace(text[:n]) == "" {
 		return n - size
 	}
 	return n

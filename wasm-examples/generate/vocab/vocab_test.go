@@ -64,6 +64,8 @@ func TestPairs(t *testing.T) {
 		"a capital begins a word":       {"tekken", "aB aB", "a|B| |a|B"},
 		"a capital does not":            {"qwen2", "aB", "aB"},
 		"lines":                         {"qwen2", "he\n\nhe", "he|\n\n|he"},
+		"the last of lines":             {"smollm", "he\n\nhe", "he|\n|\n|he"},
+		"spaces before a digit":         {"smollm", "he  12", "he|  |1|2"},
 		"a short form":                  {"qwen2", "he's", "he|'s"},
 		"characters of several bytes":   {"qwen2", "ü", "ü"},
 		"marks":                         {"qwen2", "<|start|>he<|end|>", "<|start|>|he|<|end|>"},
