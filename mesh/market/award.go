@@ -72,8 +72,8 @@ func Decide(tasks []Task, bids []Bid, of func(record.NodeID) Candidate, beacon r
 			return Result{}, ErrMixed
 		}
 	}
-	a := auction{t: tasks[0], limit: Ceiling(tasks[0], p), k: len(tasks)}
-	a.rank(bids, of, beacon)
+	a := auction{t: tasks[0], limit: Ceiling(tasks[0], p), k: len(tasks), beacon: beacon}
+	a.rank(bids, of)
 	if beacon == (record.Ref{}) && a.tied() {
 		return Result{}, ErrTie
 	}
@@ -81,7 +81,7 @@ func Decide(tasks []Task, bids []Bid, of func(record.NodeID) Candidate, beacon r
 	res := Result{Unplaced: tasks[len(won):]}
 	rates := a.rates(len(won))
 	for i, b := range won {
-		res.Awards = append(res.Awards, Award{Task: tasks[i], Bid: b.Bid, Rate: rates[i], Cost: a.t.amount(b.score)})
+		res.Awards = append(res.Awards, Award{Task: tasks[i], Bid: *b.Bid, Rate: rates[i], Cost: a.t.amount(b.score)})
 	}
 	res.Lost = a.losses(len(won))
 	return res, nil
@@ -92,33 +92,32 @@ type auction struct {
 	t      Task
 	limit  record.Amount
 	k      int
-	ranked []ranked // that may win, cheapest first
-	dear   []ranked // above R
-	lost   []Loss   // that were never offers
+	beacon record.Ref
+	ranked []*ranked // that may win, cheapest first
+	dear   []*ranked // above R
+	lost   []Loss    // that were never offers
 }
 
 type ranked struct {
-	Bid
+	*Bid
 	owner    record.NodeID
 	score, q record.Amount
 	filled   record.Millis
-	lot      [32]byte
+	lot      [32]byte // zero until it is needed
 }
 
 // compare is what decides before the lot does.
-func (r ranked) compare(s ranked) int {
+func (r *ranked) compare(s *ranked) int {
 	return cmp.Or(cmp.Compare(r.score, s.score), cmp.Compare(r.filled, s.filled))
 }
 
-func (a *auction) rank(bids []Bid, of func(record.NodeID) Candidate, beacon record.Ref) {
-	a.ranked = make([]ranked, 0, len(bids))
-	seed := slices.Concat(a.t.Job[:], new(record.NodeID)[:], beacon[:])
-	for _, b := range bids {
-		c := of(b.By)
-		r := ranked{Bid: b, owner: c.owner(), q: penalty(&a.t, &c, a.limit), filled: c.Standing.Filled}
+func (a *auction) rank(bids []Bid, of func(record.NodeID) Candidate) {
+	all := make([]ranked, len(bids))
+	a.ranked = make([]*ranked, 0, len(bids))
+	for i := range bids {
+		b, r, c := &bids[i], &all[i], of(bids[i].By)
+		*r = ranked{Bid: b, owner: c.owner(), q: penalty(&a.t, &c, a.limit), filled: c.Standing.Filled}
 		r.score = add(c.Advert.Device.Rate(b.Ask), r.q)
-		copy(seed[len(a.t.Job):], b.By[:])
-		r.lot = sha256.Sum256(seed)
 		switch {
 		case b.Job != a.t.Job || !c.advertises(b):
 			a.lost = append(a.lost, Loss{ID: b.By, Why: OtherOffer})
@@ -128,10 +127,10 @@ func (a *auction) rank(bids []Bid, of func(record.NodeID) Candidate, beacon reco
 			a.ranked = append(a.ranked, r)
 		}
 	}
-	slices.SortFunc(a.ranked, order)
+	slices.SortFunc(a.ranked, a.order)
 	// A bid counts once, at its lowest, however often it is sent.
 	seen := make(map[bidKey]bool, len(bids))
-	a.ranked = slices.DeleteFunc(a.ranked, func(r ranked) bool {
+	a.ranked = slices.DeleteFunc(a.ranked, func(r *ranked) bool {
 		k := bidKey{r.By, r.Nonce}
 		was := seen[k]
 		seen[k] = true
@@ -144,12 +143,21 @@ type bidKey struct {
 	nonce uint64
 }
 
+// lot is drawn only for bids that are otherwise equal: it takes longer than their scores.
+func (a *auction) lot(r *ranked) []byte {
+	if r.lot == [32]byte{} {
+		seed := append(make([]byte, 0, 96), a.t.Job[:]...)
+		r.lot = sha256.Sum256(append(append(seed, r.By[:]...), a.beacon[:]...))
+	}
+	return r.lot[:]
+}
+
 // order is total but for bids that are equal in all that an award shows.
-func order(r, s ranked) int {
+func (a *auction) order(r, s *ranked) int {
 	if c := r.compare(s); c != 0 {
 		return c
 	}
-	return cmp.Or(bytes.Compare(r.lot[:], s.lot[:]), bytes.Compare(r.By[:], s.By[:]),
+	return cmp.Or(bytes.Compare(a.lot(r), a.lot(s)), bytes.Compare(r.By[:], s.By[:]),
 		cmp.Compare(r.Nonce, s.Nonce), cmp.Compare(r.Ask, s.Ask), cmp.Compare(r.Window.From, s.Window.From),
 		cmp.Compare(r.Window.Until, s.Window.Until), cmp.Compare(r.Expires, s.Expires), cmp.Compare(r.HandBack, s.HandBack))
 }
@@ -210,13 +218,16 @@ func (a *auction) replacement(owner record.NodeID, n, m int) (sum record.Amount)
 func (a *auction) losses(n int) []Loss {
 	lost := slices.Grow(a.lost, len(a.ranked)-n+len(a.dear))
 	for _, b := range a.ranked[n:] {
-		lost = append(lost, Loss{ID: b.By, WinsAt: a.winsAt(b, n)})
+		lost = append(lost, Loss{ID: b.By, WinsAt: a.winsAt(*b, n)})
 	}
 	for _, b := range a.dear {
-		lost = append(lost, Loss{ID: b.By, WinsAt: a.winsAt(b, n), Why: TooDear})
+		lost = append(lost, Loss{ID: b.By, WinsAt: a.winsAt(*b, n), Why: TooDear})
 	}
 	slices.SortFunc(lost, func(x, y Loss) int {
-		return cmp.Or(cmp.Compare(x.Why, y.Why), cmp.Compare(y.WinsAt, x.WinsAt), bytes.Compare(x.ID[:], y.ID[:]))
+		if c := cmp.Or(cmp.Compare(x.Why, y.Why), cmp.Compare(y.WinsAt, x.WinsAt)); c != 0 {
+			return c
+		}
+		return bytes.Compare(x.ID[:], y.ID[:])
 	})
 	return lost
 }
@@ -225,23 +236,20 @@ func (a *auction) losses(n int) []Loss {
 // where a task is left.
 func (a *auction) winsAt(b ranked, n int) record.Amount {
 	if n < a.k {
-		return a.ask(b.Bid, a.limit, b.q)
+		return highestAsk(b.Device, a.limit, b.q)
 	}
 	last := a.ranked[n-1]
-	top := last.score
-	if b.score = top; order(b, last) > 0 {
-		if top == 0 {
-			return 0
-		}
-		top--
+	level, below := highestAsk(b.Device, last.score, b.q), highestAsk(b.Device, last.score, b.q+1)
+	if b.score = last.score; level == below || a.order(&b, last) > 0 {
+		return below
 	}
-	return a.ask(b.Bid, top, b.q)
+	return level
 }
 
-// ask is the highest ask of b's device whose score is at most top.
-func (a *auction) ask(b Bid, top, q record.Amount) record.Amount {
+// highestAsk is the highest ask for a device whose score is at most top.
+func highestAsk(d record.Device, top, q record.Amount) record.Amount {
 	if top < q {
 		return 0
 	}
-	return askFor(top-q, b.Device.Speed)
+	return askFor(top-q, d.Speed)
 }

@@ -239,7 +239,11 @@ func (b *Book) Candidate(now record.Millis, id record.NodeID) Candidate {
 	if n == nil {
 		return Candidate{}
 	}
-	c := Candidate{ID: id, Owner: n.owner, Advert: n.advert, Standing: n.standing.on(now), Age: now - n.since, RTT: n.rtt, Busy: n.busy}
+	return n.candidate(now)
+}
+
+func (n *node) candidate(now record.Millis) Candidate {
+	c := Candidate{ID: n.id, Owner: n.owner, Advert: n.advert, Standing: n.standing.on(now), Age: now - n.since, RTT: n.rtt, Busy: n.busy}
 	if max(n.quiet, n.barred, n.kept, n.gathered) > now {
 		c.Busy = max(c.Busy, c.Advert.Slots)
 	}
@@ -249,9 +253,9 @@ func (b *Book) Candidate(now record.Millis, id record.NodeID) Candidate {
 // candidates are the nodes that advertise, or did lately.
 func (b *Book) candidates(now record.Millis) []Candidate {
 	all := make([]Candidate, 0, len(b.nodes))
-	for id, n := range b.nodes {
+	for _, n := range b.nodes {
 		if n.advert.Expires+forget > now {
-			all = append(all, b.Candidate(now, id))
+			all = append(all, n.candidate(now))
 		}
 	}
 	return all
@@ -263,9 +267,9 @@ func (b *Book) census(now record.Millis, t Task, all []Candidate, declined map[r
 	n.fits = make([]fit, 0, min(len(all), 32))
 	for i := range all {
 		c := &all[i]
-		bad := misfits(&t, c, now, b.params)
+		bad, score := assess(&t, c, now, b.params)
 		bad.add(Declined, declined[c.ID])
-		n.add(c, bad)
+		n.add(fit{c, score}, bad)
 	}
 	if len(n.fits) == 0 && n.busy == 0 {
 		n.fits = n.avoided

@@ -67,23 +67,29 @@ const passing = set(1<<Avoided | 1<<Busy | 1<<Later)
 // Meets reports whether a node has what is needed in that tier: by its advert, round trip and
 // reliability, whatever it asks and however busy it is.
 func Meets(need record.Needs, tier record.Tier, a record.Advert, rtt record.Millis, reliability uint32) bool {
-	return unmet(&need, tier, &a, rtt, reliability) == 0
+	return unmet(&need, tier, &a, rtt) == 0 && reliability >= need.Reliability
 }
 
-func unmet(need *record.Needs, tier record.Tier, a *record.Advert, rtt record.Millis, reliability uint32) (s set) {
+func unmet(need *record.Needs, tier record.Tier, a *record.Advert, rtt record.Millis) (s set) {
 	s.add(WrongRegion, !within(a.Region, need.Region))
 	s.add(WrongTier, !slices.Contains(a.Tiers, tier))
 	s.add(WrongModel, !isModel(a.Device.Model, need.Model))
 	s.add(TooSmall, a.Device.VRAM < need.VRAM)
 	s.add(TooFar, need.MaxRTT > 0 && (rtt < 0 || rtt > need.MaxRTT))
-	s.add(Unreliable, reliability < need.Reliability)
 	return s
 }
 
 // misfits returns every reason why c cannot serve t at now.
-func misfits(t *Task, c *Candidate, now record.Millis, p record.Params) (s set) {
-	need, a, limit := &t.Terms.Needs, &c.Advert, Ceiling(*t, p)
-	s = unmet(need, t.Terms.Tier, a, c.RTT, c.Standing.Reliability())
+func misfits(t *Task, c *Candidate, now record.Millis, p record.Params) set {
+	s, _ := assess(t, c, now, p)
+	return s
+}
+
+// assess returns c's misfits, and its score at the ask that it advertises.
+func assess(t *Task, c *Candidate, now record.Millis, p record.Params) (s set, cost record.Amount) {
+	need, a, limit := &t.Terms.Needs, &c.Advert, t.ceiling(p.Reserve)
+	s, cost = unmet(need, t.Terms.Tier, a, c.RTT), score(t, c, a.Ask, limit)
+	s.add(Unreliable, need.Reliability > 0 && c.Standing.Reliability() < need.Reliability)
 	s.add(Stale, a.Expires <= now)
 	only := need.Node != record.NodeID{}
 	s.add(WrongNode, only && c.ID != need.Node)
@@ -91,15 +97,15 @@ func misfits(t *Task, c *Candidate, now record.Millis, p record.Params) (s set) 
 	start, ever := earliest(t, c, now)
 	s.add(NoWindow, !ever)
 	s.add(Later, start > now)
-	s.add(TooDear, score(t, c, a.Ask, limit) > limit)
+	s.add(TooDear, cost > limit)
 	s.add(Avoided, !only && slices.Contains(t.Avoid, c.ID))
 	s.add(Busy, c.free() == 0)
-	return s
+	return s, cost
 }
 
 // free is how many tasks c can take. The advert's own count lags behind the leases
 // that this gateway made since; it is believed when it tells of somebody else's.
-func (c Candidate) free() uint32 {
+func (c *Candidate) free() uint32 {
 	if c.Busy >= c.Advert.Slots || c.Busy == 0 && c.Advert.Free == 0 {
 		return 0
 	}

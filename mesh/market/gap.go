@@ -31,12 +31,12 @@ func (p Past) work() record.Work {
 // the notice, and as much again of work.
 const leastGap = 180_000
 
-// gap returns how much of a window t needs on c. Reservations and owners' hours are fixed, and
+// gap returns how much of a window t needs at that speed. Reservations and owners' hours are fixed, and
 // a task goes before them only if it is out of their way in time (EASY backfill).
-func (t *Task) gap(c *Candidate) record.Millis {
-	need := t.span(c)
+func (t *Task) gap(speed uint32) record.Millis {
+	need := span(t.work(), t.Terms.Limits.Wall, speed)
 	if t.Past.Took > 0 {
-		need = min(need, t.Past.on(c.Advert.Device.Speed))
+		need = min(need, t.Past.on(speed))
 	}
 	if t.Past.Saves {
 		need = min(need, leastGap)
@@ -46,7 +46,7 @@ func (t *Task) gap(c *Candidate) record.Millis {
 
 // earliest returns when c's windows let t start, if they do before its job expires.
 func earliest(t *Task, c *Candidate, now record.Millis) (start record.Millis, ever bool) {
-	need := t.gap(c)
+	need := t.gap(c.Advert.Device.Speed)
 	for _, w := range c.Advert.Windows {
 		at := max(now, w.From)
 		if holds(w, at, need) && (at == now || at < t.Terms.Expires) && (!ever || at < start) {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"slices"
+	"strings"
 
 	"idlemesh/ledger/record"
 )
@@ -17,6 +18,7 @@ type index struct {
 	day     record.Millis // that reliabilities are decayed to
 	buckets map[class]*bucket
 	changed map[*node]bool // since they were filed
+	found   []Candidate    // empty: memory for the result of a search
 }
 
 type class struct {
@@ -27,6 +29,7 @@ type class struct {
 // A bucket has its cheapest entries last, where it costs least to take one out.
 type bucket struct {
 	class
+	name    string // of the model, as it is compared
 	entries []entry
 }
 
@@ -86,12 +89,12 @@ func (b *Book) reindex(now record.Millis) {
 // assign gives n its bucket and returns its entry, unless it has nothing to sell.
 func (x *index) assign(now record.Millis, n *node) (entry, bool) {
 	a := &n.advert
-	if n.bucket = nil; a.Expires <= now || (Candidate{Advert: *a, Busy: n.busy}).free() == 0 {
+	if n.bucket = nil; a.Expires <= now || (&Candidate{Advert: *a, Busy: n.busy}).free() == 0 {
 		return entry{}, false
 	}
 	c := class{a.Region, a.Device.Model, a.Device.VRAM}
 	if x.buckets[c] == nil {
-		x.buckets[c] = &bucket{class: c}
+		x.buckets[c] = &bucket{class: c, name: normal(c.model)}
 	}
 	n.bucket, n.filedAt = x.buckets[c], a.Device.Rate(a.Ask)
 	q := n.standing.on(now).Reliability()
@@ -133,9 +136,9 @@ func (x *index) lowest(now record.Millis, t *Task, ceiling record.Amount, most i
 		}
 	}
 	// The cheapest few of every class come first: they bring top down soonest.
-	rests := make([][]entry, 0, 64)
+	rests, model := make([][]entry, 0, 64), normal(need.Model)
 	for _, k := range x.buckets {
-		if k.meets(need) {
+		if k.vram >= need.VRAM && strings.Contains(k.name, model) && within(k.region, need.Region) {
 			cut := max(len(k.entries)-2, 0)
 			scan(k.entries[cut:])
 			rests = append(rests, k.entries[:cut])
@@ -147,22 +150,19 @@ func (x *index) lowest(now record.Millis, t *Task, ceiling record.Amount, most i
 	return best
 }
 
-func (c class) meets(need record.Needs) bool {
-	return c.vram >= need.VRAM && within(c.region, need.Region) && isModel(c.model, need.Model)
-}
-
 // cheapest returns the first of what a census of all nodes finds fit for q, enough to draw so many.
-// It returns none where too many of the cheap ones do not fit.
+// It returns none where too many of the cheap ones do not fit. The next call overwrites them.
 func (b *Book) cheapest(now record.Millis, q *queue, most int) []Candidate {
 	t := q.tasks[0]
+	b.index.found = slices.Grow(b.index.found, most)
 	for look := most; look <= 4*indexAbove; look *= 4 {
 		low := []scored{{node: b.nodes[t.Terms.Needs.Node]}}
 		if low[0].node == nil {
 			low = b.index.lowest(now, t, Ceiling(*t, b.params), look)
 		}
-		fits, seats := make([]Candidate, 0, most), seats{}
+		fits, seats := b.index.found, seats{}
 		for _, s := range low {
-			c := b.Candidate(now, s.node.id)
+			c := s.node.candidate(now)
 			switch bad := misfits(t, &c, now, b.params); {
 			case bad.has(Stale):
 				b.index.touch(s.node)

@@ -57,7 +57,7 @@ type Candidate struct {
 	Missing  uint64        // bytes of input that are not there yet
 }
 
-func (c Candidate) owner() record.NodeID { return cmp.Or(c.Owner, c.ID) }
+func (c *Candidate) owner() record.NodeID { return cmp.Or(c.Owner, c.ID) }
 
 // askFor is the highest ask whose rate, by record.Device, is at most rate.
 func askFor(rate record.Amount, speed uint32) record.Amount {
@@ -91,9 +91,11 @@ func CanStart(t Task, c Candidate, now record.Millis, p record.Params) bool {
 
 // Ceiling returns the most that t may be paid per hour of reference-GPU work: what
 // the tenant offers, the class reserve, and the task's even share of MaxTotal.
-func Ceiling(t Task, p record.Params) record.Amount {
+func Ceiling(t Task, p record.Params) record.Amount { return t.ceiling(p.Reserve) }
+
+func (t *Task) ceiling(reserve record.Amount) record.Amount {
 	share := t.Terms.MaxTotal / record.Amount(max(t.Terms.Shards, 1))
-	return min(t.Terms.MaxPrice, p.Reserve, record.Amount(record.MulDiv(uint64(share), hour, uint64(t.work()))), maxRate)
+	return min(t.Terms.MaxPrice, reserve, record.Amount(record.MulDiv(uint64(share), hour, uint64(t.work()))), maxRate)
 }
 
 // amount is what t comes to at a rate.

@@ -60,14 +60,14 @@ type fit struct {
 	score record.Amount
 }
 
-func (n *census) add(c *Candidate, bad set) {
+func (n *census) add(c fit, bad set) {
 	n.nodes++
 	lasting := bad &^ passing
 	switch {
 	case bad == 0:
-		n.fits = append(n.fits, fit{c, score(&n.t, c, c.Advert.Ask, Ceiling(n.t, n.p))})
+		n.fits = append(n.fits, c)
 	case bad == 1<<Avoided:
-		n.avoided = append(n.avoided, fit{c, score(&n.t, c, c.Advert.Ask, Ceiling(n.t, n.p))})
+		n.avoided = append(n.avoided, c)
 	case lasting == 0:
 		n.busy++
 	case lasting == 1<<Stale:
@@ -78,7 +78,7 @@ func (n *census) add(c *Candidate, bad set) {
 	}
 	n.counts[bad.first()]++
 	if lasting&(lasting-1) == 0 && lasting != 0 {
-		n.single[lasting.first()] = append(n.single[lasting.first()], *c)
+		n.single[lasting.first()] = append(n.single[lasting.first()], *c.Candidate)
 	}
 }
 

@@ -29,12 +29,12 @@ func (b *Book) OffersFor(now record.Millis, t Task) []Offer {
 	scores := map[record.NodeID]record.Amount{}
 	for _, c := range b.candidates(now) {
 		o := Offer{Node: c.ID, Device: c.Advert.Device, Rate: c.Advert.Device.Rate(c.Advert.Ask), Time: Span(Task{}, c)}
-		bad := misfits(&t, &c, now, b.params)
+		bad, score := assess(&t, &c, now, b.params)
 		bad.add(Declined, b.jobs[t.Job] != nil && b.jobs[t.Job].declined[c.ID])
 		for ; bad != 0; bad &= bad - 1 {
 			o.Why = append(o.Why, bad.first())
 		}
-		offers, scores[c.ID] = append(offers, o), score(&t, &c, c.Advert.Ask, Ceiling(t, b.params))
+		offers, scores[c.ID] = append(offers, o), score
 	}
 	slices.SortFunc(offers, func(x, y Offer) int {
 		return cmp.Or(len(x.Why)-len(y.Why), cmp.Compare(scores[x.Node], scores[y.Node]), bytes.Compare(x.Node[:], y.Node[:]))
@@ -57,8 +57,8 @@ type Row struct {
 }
 
 // void reports whether a bid takes no part in the step's auction.
-func (s Step) void(x Bid, c Candidate, now record.Millis) bool {
-	return x.Expires <= now || !slices.Contains(s.Ask, x.By) || !holds(x.Window, now, s.Tasks[0].gap(&c))
+func (s Step) void(x *Bid, now record.Millis) bool {
+	return x.Expires <= now || !slices.Contains(s.Ask, x.By) || !holds(x.Window, now, s.Tasks[0].gap(x.Device.Speed))
 }
 
 // Rows tells of each bid what Decide has just made of it.
@@ -75,13 +75,13 @@ func (b *Book) Rows(now record.Millis, s Step, bids []Bid, res Result) []Row {
 		c, r := b.Candidate(now, x.By), &rows[i]
 		r.Score = score(&t, &c, x.Ask, Ceiling(t, b.params))
 		if r.Rate, r.Won = won[x]; !r.Won {
-			r.Void, r.WinsAt = s.void(x, c, now) || !c.advertises(x), winsAt[x.By]
+			r.Void, r.WinsAt = s.void(&x, now) || !c.advertises(&x), winsAt[x.By]
 		}
 	}
 	return rows
 }
 
-func (c Candidate) advertises(x Bid) bool {
+func (c *Candidate) advertises(x *Bid) bool {
 	return c.ID == x.By && x.Device == c.Advert.Device && x.Ask <= c.Advert.Ask
 }
 
@@ -89,7 +89,7 @@ func (c Candidate) advertises(x Bid) bool {
 // and scores at most top.
 func (b *Book) FitsAt(now record.Millis, t Task, id record.NodeID, top record.Amount) record.Amount {
 	c, limit := b.Candidate(now, id), Ceiling(t, b.params)
-	return new(auction).ask(Bid{Bid: record.Bid{Device: c.Advert.Device}}, min(top, limit), penalty(&t, &c, limit))
+	return highestAsk(c.Advert.Device, min(top, limit), penalty(&t, &c, limit))
 }
 
 // Params returns the parameters that the book goes by.

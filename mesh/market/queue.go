@@ -3,7 +3,6 @@ package market
 import (
 	"bytes"
 	"cmp"
-	"crypto/sha256"
 	"slices"
 
 	"idlemesh/ledger/record"
@@ -95,8 +94,8 @@ func (b *Book) Next(now record.Millis) []Step {
 	}
 	all := b.contenders(now, waiting)
 	places := uint32(0)
-	for _, c := range all {
-		places += c.free()
+	for i := range all {
+		places += all[i].free()
 	}
 	var steps []Step
 	var asking []*want
@@ -171,11 +170,12 @@ func (q *queue) responseRatio(now record.Millis) uint64 {
 // farther than it must, for it is asked of every job at every turn.
 func (b *Book) waits(now record.Millis, q *queue, all []Candidate, full bool) bool {
 	later := false
-	for _, c := range all {
+	for i := range all {
+		c := &all[i]
 		if later && (full || c.free() == 0) || q.declined[c.ID] {
 			continue
 		}
-		switch bad := misfits(q.tasks[0], &c, now, b.params); {
+		switch bad := misfits(q.tasks[0], c, now, b.params); {
 		case bad == 0 && !full:
 			return false
 		case bad&^(1<<Busy|1<<Stale) == 0:
@@ -288,7 +288,7 @@ func (b *Book) grant(now record.Millis, w *want) bool {
 	if w.got == len(w.group) {
 		return false
 	}
-	for w.at < len(w.fits) && b.Candidate(now, w.fits[w.at].ID).free() == 0 {
+	for w.at < len(w.fits) && new(b.Candidate(now, w.fits[w.at].ID)).free() == 0 {
 		w.at++
 	}
 	if w.at == len(w.fits) {
@@ -315,84 +315,6 @@ func (b *Book) step(w *want) Step {
 	return s
 }
 
-// near is ε: candidates whose cost is within so many ppm of R of the best are equal
-// enough to draw among.
-const near = 50_000
-
-// bidders is how many nodes are asked for k tasks.
-func bidders(k int) int { return max(20, 3*k) }
-
-// shortlist returns whom to ask for k tasks. Were it always the cheapest, gateways
-// with the same adverts would all ask the same few, and find them taken.
-func (n *census) shortlist(k int, beacon record.Ref) []record.NodeID {
-	most := bidders(k)
-	if len(n.fits) <= most {
-		return ids(n.fits)
-	}
-	top := n.fits[0].score + record.Amount(record.MulDiv(uint64(Ceiling(n.t, n.p)), near, ppm))
-	pool := slices.IndexFunc(n.fits, func(f fit) bool { return f.score > top })
-	if pool < 0 {
-		pool = len(n.fits)
-	}
-	// Were the cheapest all of one owner, nobody would be asked who sets its price.
-	least := 0
-	for seats := (seats{}); least < len(n.fits) && seats.taken < most; least++ {
-		seats.offer(n.fits[least].Owner)
-	}
-	return draw(n.fits[:max(pool, least)], most, n.t.Job, beacon)
-}
-
-// perOwner is how many nodes of one owner a draw takes.
-const perOwner = 2
-
-// seats counts the nodes that a draw could take.
-type seats struct {
-	taken int
-	of    map[record.NodeID]int
-}
-
-func (s *seats) offer(owner record.NodeID) {
-	if owner != (record.NodeID{}) {
-		if s.of == nil {
-			s.of = map[record.NodeID]int{}
-		}
-		s.of[owner]++
-	}
-	if s.of[owner] <= perOwner {
-		s.taken++
-	}
-}
-
-// draw picks owner groups by beacon, at most two nodes of each, until there are most.
-func draw(pool []fit, most int, job, beacon record.Ref) []record.NodeID {
-	type ticket struct {
-		lot [32]byte // of its owner
-		at  int
-	}
-	salt := sha256.Sum256(slices.Concat(job[:], beacon[:]))
-	tickets, seed := make([]ticket, len(pool)), append(make([]byte, 0, 48), salt[:16]...) // with an owner, one block of the hash
-	for i := range pool {
-		owner := pool[i].owner()
-		tickets[i] = ticket{sha256.Sum256(append(seed, owner[:]...)), i}
-	}
-	slices.SortFunc(tickets, func(x, y ticket) int { return cmp.Or(bytes.Compare(x.lot[:], y.lot[:]), x.at-y.at) })
-	drawn := make([]record.NodeID, 0, most)
-	for i, t := range tickets {
-		if len(drawn) < most && (i < perOwner || tickets[i-perOwner].lot != t.lot) {
-			drawn = append(drawn, pool[t.at].ID)
-		}
-	}
-	return drawn
-}
-
-func ids(fits []fit) []record.NodeID {
-	out := make([]record.NodeID, len(fits))
-	for i, f := range fits {
-		out[i] = f.ID
-	}
-	return out
-}
-
 // Decide closes the auction of a step. Winners' places are kept until their bids
 // expire or the lease entry is observed; unplaced tasks wait again; who was asked and
 // neither bid nor declined counts as busy for a second. Bids that have expired or
@@ -403,16 +325,16 @@ func (b *Book) Decide(now record.Millis, s Step, bids []Bid, beacon record.Ref) 
 		return Result{}, nil
 	}
 	of := func(id record.NodeID) Candidate { return b.Candidate(now, id) }
-	bid := make(map[record.NodeID]bool, len(bids))
+	live, bid := bids, make(map[record.NodeID]bool, len(bids))
 	var late []Loss
-	live := slices.DeleteFunc(slices.Clone(bids), func(x Bid) bool {
-		bid[x.By] = true
-		bad := s.void(x, of(x.By), now)
-		if bad {
+	for _, x := range bids {
+		if bid[x.By] = true; s.void(&x, now) {
 			late = append(late, Loss{ID: x.By, Why: OtherOffer})
 		}
-		return bad
-	})
+	}
+	if len(late) > 0 {
+		live = slices.DeleteFunc(slices.Clone(bids), func(x Bid) bool { return s.void(&x, now) })
+	}
 	res, err := Decide(s.Tasks, live, of, beacon, b.params)
 	if err != nil {
 		return res, err
