@@ -155,6 +155,7 @@ func (t Commands) printSimulation(c *cli.Context, v simulation) error {
 		{Head: "load", Cell: func(r row) string { return fmt.Sprint(r.Load) }},
 		intervalColumn("cost", 3, func(r row) marketsim.Interval { return r.Cost }),
 		intervalColumn("of easy's", 3, func(r row) marketsim.Interval { return r.CostRatio }),
+		intervalColumn("bound", 3, func(r row) marketsim.Interval { return r.BoundRatio }),
 		intervalColumn("paid", 3, func(r row) marketsim.Interval { return r.Paid }),
 		intervalColumn("p50 wait", 0, func(r row) marketsim.Interval { return r.P50 }),
 		intervalColumn("p95 wait", 0, func(r row) marketsim.Interval { return r.P95 }),
@@ -164,7 +165,8 @@ func (t Commands) printSimulation(c *cli.Context, v simulation) error {
 	if err != nil || c.String("output") == "name" {
 		return err
 	}
-	fmt.Fprint(t.Out, "\nCost is the owners' asks for the time their devices were held; paid is the tenants' bill.\nBoth are credits per useful GPU-hour. Waits are seconds.\n\n")
+	fmt.Fprint(t.Out, "\nCost is the owners' asks for the time their devices were held; paid is the tenants' bill.\nBoth are credits per useful GPU-hour. Waits are seconds.\n"+
+		"No schedule that ends as soon costs less than bound, as a share of easy's.\n\n")
 	if v.Forecast == nil {
 		_, err := fmt.Fprintln(t.Out, "To test the forecast takes two weeks of jobs.")
 		return err

@@ -31,7 +31,7 @@ type Interval struct {
 	Margin float64 `json:"margin"`
 }
 
-// A Row is one scheduler at one load; Outcome says what its figures are. CostRatio and
+// A Row is one scheduler at one load; Outcome says what its figures are. CostRatio, BoundRatio and
 // P95Longer compare with EasyHRRN seed by seed.
 type Row struct {
 	Load       float64   `json:"load"`
@@ -43,6 +43,7 @@ type Row struct {
 	P95        Interval  `json:"p95_wait_seconds"`
 	P95Longer  Interval  `json:"p95_longer_seconds"`
 	Unfinished int       `json:"unfinished_tasks"`
+	BoundRatio Interval  `json:"bound_ratio"`
 }
 
 // Compare runs every scheduler on the same scenarios.
@@ -68,12 +69,13 @@ func (e Experiment) Compare(ctx context.Context, load float64) (rows []Row, _ er
 			return interval(seeds, func(m map[Scheduler]Outcome) float64 { return f(m[by], m[EasyHRRN]) })
 		}
 		r := Row{Load: load, Scheduler: by,
-			Cost:      of(func(o, _ Outcome) float64 { return o.Cost }),
-			CostRatio: of(func(o, easy Outcome) float64 { return o.Cost / max(easy.Cost, 1e-9) }),
-			Paid:      of(func(o, _ Outcome) float64 { return o.Paid }),
-			P50:       of(func(o, _ Outcome) float64 { return o.P50 }),
-			P95:       of(func(o, _ Outcome) float64 { return o.P95 }),
-			P95Longer: of(func(o, easy Outcome) float64 { return o.P95 - easy.P95 }),
+			Cost:       of(func(o, _ Outcome) float64 { return o.Cost }),
+			CostRatio:  of(func(o, easy Outcome) float64 { return o.Cost / max(easy.Cost, 1e-9) }),
+			BoundRatio: of(func(o, easy Outcome) float64 { return o.Bound / max(easy.Cost, 1e-9) }),
+			Paid:       of(func(o, _ Outcome) float64 { return o.Paid }),
+			P50:        of(func(o, _ Outcome) float64 { return o.P50 }),
+			P95:        of(func(o, _ Outcome) float64 { return o.P95 }),
+			P95Longer:  of(func(o, easy Outcome) float64 { return o.P95 - easy.P95 }),
 		}
 		for _, m := range seeds {
 			r.Unfinished += m[by].Unfinished

@@ -71,6 +71,30 @@ func TestAllWorkIsSoldOnceAndRunsRepeat(t *testing.T) {
 	}
 }
 
+func TestBound(t *testing.T) {
+	nodes := []machine{idle(1, 300_000, 0, day), idle(2, 100_000, 0, 3*hour)}
+	for name, tc := range map[string]struct {
+		comes, until record.Millis
+		want         float64
+	}{
+		"the cheap node does all": {0, day, .1},
+		"both are needed in time": {0, hour, .2},
+		"work comes late for it":  {150 * minute, day, .25},
+	} {
+		s := Scenario{Epoch, nodes, []arrival{job(1, tc.comes, 2*hour)}}
+		if got := s.leastCost(2, Epoch+tc.until); math.Abs(got-tc.want) > 1e-9 {
+			t.Errorf("%s: %v, want %v", name, got, tc.want)
+		}
+	}
+	trace := Synthetic()
+	trace.Jobs = trace.Jobs[:50]
+	for seed := range uint64(10) {
+		if o := must(must(trace.Draw(1000+seed, 3, .9)).Run(t.Context(), CheapestFirst)); o.Bound > o.Cost || o.Bound < o.Cost/2 {
+			t.Errorf("seed %d: a cost of %v with a bound of %v", seed, o.Cost, o.Bound)
+		}
+	}
+}
+
 func TestInterval(t *testing.T) {
 	v := interval([]float64{1, 2, 3, 4, 5, 6}, func(x float64) float64 { return x })
 	if v.Mean != 3.5 || math.Abs(v.Margin-1.963) > .005 || math.Abs(student(19)-2.093) > .001 {

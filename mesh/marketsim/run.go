@@ -27,6 +27,8 @@ type Outcome struct {
 	P50, P95   float64
 	Unfinished int // tasks; they count as waiting to the end
 	Sales      []sales.Sale
+	// Bound is a Cost that no schedule undercuts which has done as much by the time that this one ends.
+	Bound float64
 }
 
 type task struct {
@@ -87,7 +89,7 @@ func (s Scenario) Run(ctx context.Context, by Scheduler) (Outcome, error) {
 			w.now = min(w.now, jobs[0].At)
 		}
 	}
-	return w.outcome(), nil
+	return w.outcome(s), nil
 }
 
 func (w *world) up(n *node) bool   { return len(n.windows) > 0 && n.windows[0].From <= w.now }
@@ -169,7 +171,7 @@ func (w *world) advance(n *node) {
 	}
 }
 
-func (w *world) outcome() Outcome {
+func (w *world) outcome(of Scenario) Outcome {
 	o, useful := Outcome{Sales: w.sales}, 0.0
 	for _, s := range w.sales {
 		o.Cost += float64(s.Ask) * float64(s.Until-s.From) / float64(hour)
@@ -177,6 +179,7 @@ func (w *world) outcome() Outcome {
 		useful += float64(s.Work) / 1e6 / float64(hour)
 	}
 	if useful > 0 {
+		o.Bound = of.leastCost(useful, w.sales[len(w.sales)-1].Until)
 		o.Cost, o.Paid = o.Cost/useful/float64(record.Credit), o.Paid/useful/float64(record.Credit)
 	}
 	var waits []float64

@@ -111,7 +111,7 @@ func (m machine) offered(until record.Millis) (work float64) {
 	for _, w := range m.windows {
 		work += float64(max(min(w.Until, until)-w.From, 0))
 	}
-	return work * float64(m.device.Speed) / 1000
+	return work * m.speed()
 }
 
 func (s Scenario) timeToOffer(work float64) record.Millis {
