@@ -114,6 +114,17 @@ func TakeCensus(b *market.Book, now record.Millis, t market.Task, round *Round) 
 	return c
 }
 
+// Losers lists each node's bids that have not won.
+func (r *Round) Losers() map[record.NodeID][]record.Ref {
+	lost := map[record.NodeID][]record.Ref{}
+	for _, b := range r.Bids {
+		if !b.Result.Won {
+			lost[b.Signed.By()] = append(lost[b.Signed.By()], b.Signed.Ref())
+		}
+	}
+	return lost
+}
+
 // toBeat returns the highest score with which one more bid would have won.
 func (r *Round) toBeat() record.Amount {
 	if r == nil {

@@ -108,6 +108,9 @@ func (g *Gateway) award(j *job, r round) error {
 		return err
 	}
 	if len(res.Awards) > 0 {
+		for id, bids := range rec.Round.Losers() {
+			g.work.Go(func(ctx context.Context) { g.releaseBids(ctx, id, bids) })
+		}
 		g.record(rec)
 		j.placing.recordedWait = false
 	}
@@ -139,6 +142,16 @@ func (g *Gateway) award(j *job, r round) error {
 		j.feed.keep(g.now(), wire.JobEvent{Kind: wire.Auctioned, Auction: &a})
 	}
 	return err
+}
+
+// releaseBids lets a loser bid again at once. One that does not hear it waits until its bids expire.
+func (g *Gateway) releaseBids(ctx context.Context, id record.NodeID, bids []record.Ref) {
+	ctx, cancel := context.WithTimeout(ctx, bidTime)
+	defer cancel()
+	if _, err := wire.Call(ctx, g.cfg.Open, id, wire.Release, wire.ReleaseRequest{Bids: bids}); err == nil {
+		g.market.use(func(b *market.Book) { b.Freed(id) })
+		g.market.wake()
+	}
 }
 
 // wantsLocked reports whether a task still waits for a provider.

@@ -196,7 +196,16 @@ func (b *Book) end(at record.Millis, ref record.Ref, e record.Entry) {
 	delete(b.leases, ref)
 	n := b.node(l.node)
 	n.busy, n.quiet = n.busy-1, 0
+	if e.Settle != nil && e.Settle.Receipt.Value.End.Paid() {
+		b.Freed(l.node)
+	}
 	b.learn(at, l.node, e)
+}
+
+// Freed notes that a node has a place again, which its adverts will say only in a while.
+func (b *Book) Freed(id record.NodeID) {
+	n := b.node(id)
+	n.advert.Free, n.quiet = max(n.advert.Free, 1), 0
 }
 
 func (b *Book) learn(at record.Millis, id record.NodeID, e record.Entry) {

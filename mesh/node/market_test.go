@@ -111,6 +111,22 @@ func TestWarmData(t *testing.T) {
 	})
 }
 
+// TestJobsInARow: who has just lost an auction, or ended a task, bids in the next and keeps its price down.
+func TestJobsInARow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cheap, dear := seller(10, 0), seller(20, 0)
+		cheap.Config.Policy.Slots, dear.Config.Policy.Slots = 1, 1
+		c := meshtest.New(t, cheap, dear).Rich()
+		for i, seconds := range []int{0, 0, 15, 0} {
+			job := submit(t, c, steps(seconds))
+			until(t, c, job, wire.Ended)
+			if bids := got(explain.OfJob(t.Context(), c, job))(t).Auctions[0].Bids; len(bids) != 2 {
+				t.Errorf("job %d: bids %+v", i, bids)
+			}
+		}
+	})
+}
+
 // reserved books the mesh's first seller, at a credit a second.
 func reserved(t *testing.T, m *meshtest.Mesh, c *client.Client, in, length time.Duration) record.Window {
 	n := m.Sellers[0]

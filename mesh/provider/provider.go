@@ -139,6 +139,7 @@ func (p *Provider) Sell(s policy.Policy) {
 // Register answers a provider's verbs.
 func (p *Provider) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Solicit, p.bid)
+	wire.Handle(m, wire.Release, p.releaseBids)
 	wire.Handle(m, wire.Claim, p.claim)
 	wire.Handle(m, wire.Tender, p.tender)
 	wire.Handle(m, wire.Attend, p.attend)

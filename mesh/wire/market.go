@@ -18,6 +18,11 @@ type AuctionRecord struct {
 	Record record.Raw `cbor:"1,keyasint"`
 }
 
+// A ReleaseRequest tells a provider which of its bids have lost.
+type ReleaseRequest struct {
+	Bids []record.Ref `cbor:"1,keyasint"`
+}
+
 // A TierOutlook is an estimate of how a job would fare in one tier.
 type TierOutlook struct {
 	Tier   record.Tier   `cbor:"1,keyasint" json:"tier"`

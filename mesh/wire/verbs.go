@@ -32,6 +32,7 @@ var (
 
 	// A provider answers the gateways.
 	Solicit = Verb[Solicitation, BidReply]{"solicit", Gateway}
+	Release = Verb[ReleaseRequest, Ack]{"release", Gateway}
 	Start   = Verb[StartRequest, LeaseEvent]{"start", Gateway}
 	Stop    = Verb[StopRequest, Ack]{"stop", Gateway}
 	Serve   = Verb[TaskRequest, ServiceReply]{"serve", Gateway}
