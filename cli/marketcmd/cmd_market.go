@@ -159,7 +159,11 @@ func (t Commands) marketPrice(c *cli.Context) error {
 	}
 	byDevice, rows := map[string][]sales.Sale{}, []priceView{}
 	for _, s := range list {
-		byDevice[term.Device(s.Device)] = append(byDevice[term.Device(s.Device)], s)
+		name := term.Device(s.Device)
+		if isReservation(s) {
+			name += ", reserved"
+		}
+		byDevice[name] = append(byDevice[name], s)
 	}
 	for name, own := range byDevice {
 		rows = append(rows, priceView{name, sales.Total(own), sales.By(own, hourOfWeek)})
@@ -173,8 +177,11 @@ func (t Commands) marketPrice(c *cli.Context) error {
 		{Head: "median per gpu-h", Cell: func(v priceView) string { return term.Credits(v.Median) }},
 		{Head: "high", Cell: func(v priceView) string { return term.Credits(v.High) }},
 	})
-	return cmp.Or(err, t.drawWeek(c, "median price per GPU-hour", list, func(s sales.Sum) record.Amount { return s.Median }))
+	return cmp.Or(err, t.drawWeek(c, "median price per GPU-hour", slices.DeleteFunc(list, isReservation), func(s sales.Sum) record.Amount { return s.Median }))
 }
+
+// isReservation tells the sales whose price no auction has set.
+func isReservation(s sales.Sale) bool { return s.Job == record.Ref{} }
 
 func daysFlag(days uint) cli.Flag {
 	return &cli.UintFlag{Name: "days", Value: days, Usage: "count the leases that began in the last `N` days, today included"}

@@ -12,6 +12,7 @@ import (
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/market"
 	"idlemesh/mesh/wire"
 )
 
@@ -48,7 +49,7 @@ func (t Commands) DryRun(ctx context.Context, c *cli.Context, cl *client.Client,
 			if v.Fit == 0 {
 				return ""
 			}
-			return fmt.Sprintf("%s to %s cr per GPU-hour of work", term.Credits(v.Low), term.Credits(v.High))
+			return priceRange(v.Low, v.High) + " cr per GPU-hour of work"
 		}},
 		{Head: "at most", Cell: func(v quoteView) string {
 			if v.Most == 0 {
@@ -61,10 +62,21 @@ func (t Commands) DryRun(ctx context.Context, c *cli.Context, cl *client.Client,
 		fmt.Fprintln(t.Out)
 		err = cmp.Or(term.List(t.Terminal, c, offers, offerColumns[:]), section(t, c, "estimates for a task of a GPU-minute, or of --timeout if that is shorter", tiers, tierColumns[:]))
 	}
-	if err == nil && q.Err != nil {
-		err = q.Err
+	switch {
+	case err != nil:
+		return err
+	case q.Err != nil:
+		return q.Err
+	case r.Pool && v.Fit < r.Shards:
+		return wire.Refuse(wire.NoMatch, market.TooFewForPool(int(r.Shards), int(v.Fit), int(v.Nodes)))
+	case r.Overflow < 0:
+		t.State("overflow", "never: the job waits for a node that you own or have reserved, and takes none of the others")
 	}
-	return err
+	return nil
+}
+
+func priceRange(low, high record.Amount) string {
+	return strings.Join(slices.Compact([]string{term.Credits(low), term.Credits(high)}), " to ")
 }
 
 var offerColumns = [...]term.Column[wire.NodeOffer]{
@@ -84,7 +96,10 @@ var tierColumns = [...]term.Column[wire.TierOutlook]{
 	{Head: "tier", Cell: func(o wire.TierOutlook) string { return o.Tier.String() }},
 	{Head: "nodes", Cell: func(o wire.TierOutlook) string { return fmt.Sprint(o.Fit) }},
 	{Head: "cr/gpu-h", Cell: func(o wire.TierOutlook) string {
-		return strings.Join(slices.Compact([]string{creditsIf(o.Fit > 0, o.Low), creditsIf(o.Fit > 0, o.High)}), " to ")
+		if o.Fit == 0 {
+			return ""
+		}
+		return priceRange(o.Low, o.High)
 	}},
 	{Head: "wait", Cell: func(o wire.TierOutlook) string {
 		switch {

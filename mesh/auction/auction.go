@@ -97,6 +97,9 @@ func (r Record) nodes() (list []record.NodeID) {
 // maxOut is how many nodes a census names.
 const maxOut = 20
 
+// SomeFit reports whether a node is known not to have fallen out.
+func (c *Census) SomeFit() bool { return len(c.Out) < min(c.Nodes, maxOut) }
+
 // TakeCensus looks at every node of a book for t, but those that bid in the round, if there is one.
 func TakeCensus(b *market.Book, now record.Millis, t market.Task, round *Round) *Census {
 	top, bidders := round.toBeat(), Record{Round: round}.nodes()

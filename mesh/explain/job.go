@@ -77,7 +77,7 @@ func OfJob(ctx context.Context, c *client.Client, job record.Ref) (Job, error) {
 	if err != nil {
 		return Job{}, err
 	}
-	s := story{Job: Job{Job: job.JobID(), Auctions: []Auction{}, Out: []Out{}, Relax: []Relaxation{}},
+	s := story{Job: Job{Job: job.JobID(), Auctions: []Auction{}, Out: []Out{}, Relax: []Relaxation{}}, ceiling: c.Mesh().Value.Params.Reserve,
 		rounds: map[record.Ref]auction.Record{}, losses: map[record.Ref]string{}, running: map[record.Ref]entry{}, waiting: map[uint32]record.Millis{}}
 	for _, r := range list {
 		s.addRecord(r.Value)
@@ -96,6 +96,7 @@ type story struct {
 	losses  map[record.Ref]string         // by lease
 	running map[record.Ref]entry          // leases
 	waiting map[uint32]record.Millis      // tasks, since
+	ceiling record.Amount                 // the lower of the job's and the mesh file's
 }
 
 func (s *story) say(at record.Millis, format string, a ...any) {
@@ -122,8 +123,8 @@ func (s *story) addRecord(r auction.Record) {
 		s.say(r.Time, "waits for a node of its tenant's own; see --overflow")
 	case r.Census.Nodes == 0:
 		s.say(r.Time, "finds no node: none is connected")
-	case len(s.Out) == 0:
-		s.say(r.Time, "waits for its turn")
+	case len(s.Out) == 0 || r.Census.SomeFit():
+		s.say(r.Time, "waits for its turn, or for a bid that holds")
 	default:
 		s.say(r.Time, "finds no node among %d: the nearest, %s, %s", r.Census.Nodes, s.Out[0].Node.Short(), s.Out[0].Why)
 	}
@@ -151,6 +152,7 @@ func (s *story) addEntry(e entry) {
 	switch {
 	case e.Job != nil:
 		t := e.Job.Value
+		s.ceiling = min(s.ceiling, t.MaxPrice)
 		s.Events = slices.Insert(s.Events, 0, Event{e.time, fmt.Sprintf("submitted as %s, for at most %v cr per GPU-hour", t.Tier, t.MaxPrice)})
 		for i := range min(t.Shards, account.MaxShards) {
 			s.waiting[i] = e.time
@@ -182,6 +184,8 @@ func (s *story) addLease(e entry) {
 		switch n := len(r.Round.Bids); {
 		case r.Round.Own:
 			how = "at no price: its tenant owns or has reserved it"
+		case r.Round.MaxPrice < s.ceiling:
+			how += fmt.Sprintf(", below the %v that its tenant's own node asks or the mesh allows", r.Round.MaxPrice+1)
 		case n <= len(r.Round.Tasks):
 			how += ", near the ceiling: no other bid was left to set the price"
 		default:

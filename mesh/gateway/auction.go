@@ -30,7 +30,7 @@ func (g *Gateway) auction(ctx context.Context, r round) {
 		g.giveUp(j, r.Step)
 		return
 	}
-	r.begin = g.now()
+	r.begin, r.offered = g.now(), j.signed.Value.MaxPrice
 	r.bids = g.solicit(ctx, j, r)
 	err := g.award(j, r)
 	if errors.Is(err, market.ErrTie) {
@@ -47,11 +47,12 @@ func (g *Gateway) auction(ctx context.Context, r round) {
 // A round is one call for bids, and what came of it.
 type round struct {
 	market.Step
-	begin  record.Millis
-	bids   map[bidKey]record.Signed[record.Bid]
-	beacon record.Ref
-	own    bool // the step is of a market.Claim
-	pool   bool // or of Assemble
+	begin   record.Millis
+	bids    map[bidKey]record.Signed[record.Bid]
+	beacon  record.Ref
+	offered record.Amount // by the job; its tasks offer less while an own node would take them
+	own     bool          // the step is of a market.Claim
+	pool    bool          // or of Assemble
 }
 
 type bidKey struct {

@@ -130,10 +130,13 @@ func (g *Gateway) listOffers(_ context.Context, c wire.Caller, q wire.QuoteReque
 }
 
 // outlook estimates how a job would fare in each tier.
-func (g *Gateway) outlook(_ context.Context, _ wire.Caller, q wire.QuoteRequest, send func(wire.TierOutlook) error) error {
+func (g *Gateway) outlook(_ context.Context, c wire.Caller, q wire.QuoteRequest, send func(wire.TierOutlook) error) error {
 	for q.Terms.Tier = record.Bronze; q.Terms.Tier <= record.Gold; q.Terms.Tier++ {
 		var o market.Outlook
 		g.market.use(func(b *market.Book) { o = b.Outlook(g.now(), q.Terms, g.market.leaseTime) })
+		if held := g.heldOffers(c.ID, q.Terms); len(held) > 0 {
+			o = o.WithHeld(len(held))
+		}
 		if err := send(wire.TierOutlook{Tier: q.Terms.Tier, Fit: uint32(o.Fits + o.Busy), Low: o.Low, High: o.High, Wait: o.Wait, Chance: o.Chance}); err != nil {
 			return err
 		}

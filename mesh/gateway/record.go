@@ -42,6 +42,7 @@ func (x *exchange) decide(now record.Millis, r round, census bool) (res market.R
 	}
 	rec := auction.Record{Job: first.Job, Time: now, Round: held}
 	if census && !r.own && len(res.Awards) > 0 {
+		first.Terms.MaxPrice = r.offered
 		rec.Census = auction.TakeCensus(x.book, now, first, held)
 	}
 	return res, rec, nil

@@ -43,6 +43,16 @@ func (b *Book) Outlook(now record.Millis, terms record.Job, lease record.Millis)
 	return o
 }
 
+// WithHeld returns the outlook of a tenant for whom so many nodes would start now at no price.
+// Where no other node fits, their chance is taken to be a newcomer's.
+func (o Outlook) WithHeld(nodes int) Outlook {
+	o.Fits, o.Low, o.Wait = max(o.Fits, nodes-o.Busy), 0, 0
+	if o.Chance == 0 {
+		o.Chance = uint32(survival(0, span(DefaultWork, 0, 1000)))
+	}
+	return o
+}
+
 func (o *Outlook) sooner(wait record.Millis) {
 	if o.Wait < 0 || wait < o.Wait {
 		o.Wait = wait

@@ -31,7 +31,7 @@ func (b *Book) Assemble(now record.Millis, tasks []Task, refused []record.NodeID
 	n := b.census(now, t, all, declined)
 	if ever := len(n.fits) + n.busy + n.gone; ever < len(tasks) {
 		err := n.noMatch()
-		err.text = fmt.Sprintf("a pool of %d wants as many nodes, and %d of %d fit", len(tasks), ever, n.nodes)
+		err.text = TooFewForPool(len(tasks), ever, n.nodes)
 		return Step{Tasks: tasks, Err: err}, now >= b.born+b.patience
 	}
 	if len(n.fits) < len(tasks) {
@@ -46,6 +46,11 @@ func (b *Book) Assemble(now record.Millis, tasks []Task, refused []record.NodeID
 		b.keep(place{t.Job, t.Shard}, n.fits[i].ID, now+stepHold)
 	}
 	return Step{Tasks: tasks, Ask: ids(n.fits[:min(len(n.fits), bidders(len(tasks)))])}, true
+}
+
+// TooFewForPool says why a pool of that size cannot start.
+func TooFewForPool(size, fit, nodes int) string {
+	return fmt.Sprintf("a pool of %d wants as many nodes, and %d of %d fit", size, fit, nodes)
 }
 
 // DecideAll is Decide for a pool, given at most one bid of each node: it places all or none.

@@ -88,6 +88,9 @@ func TestOwnNodesFirst(t *testing.T) {
 			t.Errorf("one that is cheaper elsewhere, after %v: %+v", waited, at)
 		}
 		checkAudit(t, c, long, spilled, cheaper)
+		if j := got(explain.OfJob(t.Context(), c, cheaper))(t); len(j.Relax) > 0 || !strings.Contains(j.Events[1].Text, "own node asks") {
+			t.Errorf("its story: %+v", j)
+		}
 		m.Verify()
 	})
 }
@@ -173,6 +176,9 @@ func TestReservationKept(t *testing.T) {
 		eye.show(policy.Sight{}, nil)
 		if o := got(c.Offers(t.Context(), steps(1)))(t); len(o) != 1 || o[0].Rate != 0 || len(o[0].Why) > 0 {
 			t.Errorf("offers: %+v", o)
+		}
+		if o := got(c.Outlook(t.Context(), steps(1)))(t)[0]; o.Fit != 1 || o.Low != 0 || o.Wait != 0 {
+			t.Errorf("outlook: %+v", o)
 		}
 		leaves := steps(90)
 		leaves.Preemptions = 2
