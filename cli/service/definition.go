@@ -24,11 +24,11 @@ func (s Service) Definition() string {
 func (s Service) File() string {
 	switch runtime.GOOS {
 	case "darwin":
-		return s.place("/Library/LaunchDaemons", "Library/LaunchAgents", Name+".plist")
+		return s.pathFor("/Library/LaunchDaemons", "Library/LaunchAgents", Name+".plist")
 	case "windows":
 		return ""
 	}
-	return s.place("/etc/systemd/system", ".config/systemd/user", Name+".service")
+	return s.pathFor("/etc/systemd/system", ".config/systemd/user", Name+".service")
 }
 
 // Logs says how to read what the node logs.
@@ -44,9 +44,9 @@ func (s Service) Logs() string {
 	return "journalctl --user -u " + Name
 }
 
-func (s Service) logFile() string { return s.place("/Library/Logs", "Library/Logs", Name+".log") }
+func (s Service) logFile() string { return s.pathFor("/Library/Logs", "Library/Logs", Name+".log") }
 
-func (s Service) place(system, user, name string) string {
+func (s Service) pathFor(system, user, name string) string {
 	if s.System {
 		return filepath.Join(system, name)
 	}

@@ -12,16 +12,16 @@ import (
 
 // slots count what adverts, bids and runs have of the device.
 type slots struct {
-	reserved      map[record.Ref]hold // by bid
-	bidding       uint32              // of bids that are being signed
+	reserved      map[record.Ref]slotReservation // by bid
+	bidding       uint32                         // of bids that are being signed
 	running       uint32
 	vram          uint64 // bytes that leases have, and bids that are being signed
 	advert, nonce uint64 // the numbers of the last advert and bid
 	saidFull      bool   // the last advert did
 }
 
-// A hold keeps a slot for a bid until it expires.
-type hold struct {
+// A slotReservation keeps a slot for a bid until it expires.
+type slotReservation struct {
 	job     record.Signed[record.Job]
 	gateway record.NodeID // that asked, and supervises the job
 	expires record.Millis
@@ -64,7 +64,7 @@ func (p *Provider) signBids(gateway record.NodeID, q wire.Solicitation, u use) (
 		p.slots.bidding--
 		p.slots.vram -= each
 		if e == nil {
-			p.slots.reserved[s.Ref()] = hold{job: q.Job, gateway: gateway, expires: b.Expires, vram: each}
+			p.slots.reserved[s.Ref()] = slotReservation{job: q.Job, gateway: gateway, expires: b.Expires, vram: each}
 			rep.Bids = append(rep.Bids, s)
 		}
 		p.mu.Unlock()
@@ -122,7 +122,7 @@ func (p *Provider) termsLocked(now record.Millis, u use) (_ record.Window, ask r
 	return p.windowsLocked(now)[0], ask, true
 }
 
-// reservedLocked counts the holds that stand, and drops the others.
+// reservedLocked counts the reservations that stand, and drops the others.
 func (p *Provider) reservedLocked(now record.Millis) uint32 {
 	for ref, h := range p.slots.reserved {
 		if h.expires < now {

@@ -140,7 +140,7 @@ func (p *Provider) beginLocked(signed record.Signed[record.Lease], job record.Si
 }
 
 // refuseLocked says why a lease of a held bid is not run.
-func (p *Provider) refuseLocked(l record.Signed[record.Lease], h hold) error {
+func (p *Provider) refuseLocked(l record.Signed[record.Lease], h slotReservation) error {
 	v := l.Value
 	switch {
 	case v.Bid.By() != p.cfg.Key.ID():

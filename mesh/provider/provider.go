@@ -108,7 +108,7 @@ func New(c Config) (*Provider, error) {
 		return nil, fmt.Errorf("provider: journal of leases: %w", err)
 	}
 	p := &Provider{cfg: c, journal: j, sealer: identity.NewSealer(), opener: opener, again: make(chan struct{}, 1),
-		owner: ownerState{seen: unseen}, slots: slots{reserved: map[record.Ref]hold{}},
+		owner: ownerState{seen: unseen}, slots: slots{reserved: map[record.Ref]slotReservation{}},
 		leases: leaseTable{all: map[record.Ref]*lease{}, notes: notes, shown: map[record.Ref]record.Millis{}}}
 	p.loadDemand()
 	return p, nil

@@ -252,7 +252,7 @@ func TestPaidItsAsk(t *testing.T) {
 			t.Fatal(err)
 		}
 		l := record.Lease{Bid: bid, Job: job.Ref(), Reserve: 1, Rate: bid.Value.Device.Rate(bid.Value.Ask)}
-		h := hold{job: job, expires: p.now() + 60_000}
+		h := slotReservation{job: job, expires: p.now() + 60_000}
 		if err := p.refuseLocked(signed(t, l), h); err != nil {
 			t.Errorf("speed %d: %v", speed, err)
 		}
