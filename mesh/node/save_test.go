@@ -108,7 +108,7 @@ func TestKilledWithGateway(t *testing.T) {
 		t.Fatal(err)
 	}
 	g := slow
-	g.Saves, g.Spin = true, 40_000_000 // so that ten steps are worth more than checkPaidOnce overlooks
+	g.Steps, g.Saves, g.Spin = 30, true, 40_000_000 // so that ten steps are worth more than checkPaidOnce overlooks
 	wasm := g.Wasm()
 	in, err := c.Submit(t.Context(), client.Request{Module: wasm, Retries: 10, MaxTotal: record.Credit, Record: true})
 	if err != nil {
