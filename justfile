@@ -29,6 +29,14 @@ compare:
 lint:
     .ci/lint
 
+# the race detector, also on the simulations that CI runs only without it
+race:
+    IDLEMESH_RACE_ALL=1 .ci/race
+
+# examples compiled and interpreted, on one processor and on two, more often than in CI
+deterministic:
+    IDLEMESH_RUNS=3 go test -count=1 -run TestDeterministic ./sandbox
+
 # ten seconds of each fuzz test
 fuzz:
     .ci/fuzz
