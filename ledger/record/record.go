@@ -46,7 +46,7 @@ func ParseNodeID(s string) (id NodeID, err error) { return id, parse(id[:], "nod
 func (id NodeID) String() string { return letters(id[:]) }
 
 // Short returns the 12-letter form that people read.
-func (id NodeID) Short() string { return id.String()[:12] }
+func (id NodeID) Short() string { return letters(id[:8])[:12] }
 
 // MarshalText returns the 52-letter form.
 func (id NodeID) MarshalText() ([]byte, error) { return []byte(id.String()), nil }

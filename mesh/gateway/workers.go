@@ -13,13 +13,14 @@ type workers struct {
 	running sync.WaitGroup
 
 	mu   sync.Mutex
-	life context.Context // Run's; nil before and after it
+	life context.Context            // Run's; nil before and after it
+	idle chan func(context.Context) // to a worker that has nothing to do
 }
 
 func (w *workers) open(ctx context.Context) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.life = ctx
+	w.life, w.idle = ctx, make(chan func(context.Context))
 }
 
 func (w *workers) close() {
@@ -33,8 +34,29 @@ func (w *workers) close() {
 func (w *workers) Go(f func(context.Context)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if ctx := w.life; ctx != nil && ctx.Err() == nil {
-		w.running.Go(func() { f(ctx) })
+	ctx, idle := w.life, w.idle
+	if ctx == nil || ctx.Err() != nil {
+		return
+	}
+	select {
+	case idle <- f:
+	default:
+		w.running.Go(func() { runWorker(ctx, f, idle) })
+	}
+}
+
+// runWorker runs f and what follows within a second: a new goroutine would have to grow its
+// stack again, which takes as long as to decide an auction.
+func runWorker(ctx context.Context, f func(context.Context), next <-chan func(context.Context)) {
+	for {
+		f(ctx)
+		select {
+		case f = <-next:
+		case <-time.After(time.Second):
+			return
+		case <-ctx.Done():
+			return
+		}
 	}
 }
 
