@@ -44,8 +44,12 @@ type Warmth struct {
 
 // Warmth returns which nodes have had these blobs within a day.
 func (b *Book) Warmth(now record.Millis, blobs []record.Blob) Warmth {
-	w := Warmth{has: map[record.NodeID]uint64{}}
+	w, seen := Warmth{has: map[record.NodeID]uint64{}}, map[record.Ref]bool{}
 	for _, blob := range blobs {
+		if blob.Size < leastWarm || seen[blob.Ref] {
+			continue
+		}
+		seen[blob.Ref] = true
 		for _, h := range b.holders[blob.Ref] {
 			if h.until > now {
 				w.has[h.node] += blob.Size
@@ -54,6 +58,34 @@ func (b *Book) Warmth(now record.Millis, blobs []record.Blob) Warmth {
 		}
 	}
 	return w
+}
+
+// dropWarmth leaves data out of q's scores, and says so, if nobody can start it and data alone lifts
+// some node above the ceiling. With onlyFree that must be a node with a free place.
+func (b *Book) dropWarmth(now record.Millis, q *queue, all []Candidate, onlyFree bool) (dropped bool) {
+	if q.tasks[0].Warm.most == 0 {
+		return false
+	}
+	cold := *q.tasks[0]
+	cold.Warm = Warmth{}
+	for i := range all {
+		c := &all[i]
+		if onlyFree && c.free() == 0 || q.declined[c.ID] {
+			continue
+		}
+		switch bad := misfits(q.tasks[0], c, now, b.params); {
+		case bad == 0:
+			return false
+		case bad&^(passing|1<<Stale) == 1<<TooDear:
+			dropped = dropped || !misfits(&cold, c, now, b.params).has(TooDear)
+		}
+	}
+	if dropped {
+		for _, t := range q.tasks {
+			t.Warm = Warmth{}
+		}
+	}
+	return dropped
 }
 
 // Distance returns how far c counts as being from t: its round trip, and the bytes that it would have

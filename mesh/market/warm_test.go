@@ -61,3 +61,55 @@ func TestShortlistIsEvenButForWarmNodes(t *testing.T) {
 		t.Errorf("asked %v times, want the first always and the others about 200 times", asked)
 	}
 }
+
+func TestBlobNamedTwiceCountsOnce(t *testing.T) {
+	b := NewBook(record.DefaultParams(), 0)
+	b.Staged(now, id(1), halves)
+	if w := b.Warmth(now, []record.Blob{halves[0], halves[1], halves[0]}); w.most != 400e6 {
+		t.Errorf("%d bytes, want 400 MB", w.most)
+	}
+}
+
+// TestWarmthPricesNoJobOut: a node that asks just what the job offers gets it, though another has the data.
+func TestWarmthPricesNoJobOut(t *testing.T) {
+	setUp := func(t *testing.T) (w *world, ks []Task, warm, cold record.NodeID) {
+		w, ids := newWorld(t, 1, 1)
+		ks, warm, cold = tasks(2), ids[0], ids[1]
+		a := w.Candidate(now, cold).Advert
+		a.Seq, a.Ask = a.Seq+1, w.FitsAt(now, ks[0], cold, maxRate)
+		w.advertise(now, cold, a)
+		w.Staged(now, warm, halves)
+		for i := range ks {
+			ks[i].Warm = w.Warmth(now, halves)
+		}
+		return w, ks, warm, cold
+	}
+	goesTo := func(w *world, want record.NodeID) {
+		s := w.one()
+		if res := w.decide(s, w.bids(s)); len(res.Awards) != 1 || res.Awards[0].Bid.By != want {
+			w.Errorf("%+v, want one award to %s", res, want.Short())
+		}
+	}
+	t.Run("the other is busy", func(t *testing.T) {
+		w, ks, warm, cold := setUp(t)
+		w.Want(now, ks...)
+		goesTo(w, warm)
+		goesTo(w, cold)
+	})
+	t.Run("the other does not fit", func(t *testing.T) {
+		w, ks, _, cold := setUp(t)
+		ks[0].Terms.Needs.Node = cold
+		w.Leased(now, record.Ref{9}, cold, ks[1])
+		w.Want(now, ks[0])
+		w.none("its node is busy")
+		w.Ended(now, record.Ref{9}, false)
+		goesTo(w, cold)
+	})
+	t.Run("a pool needs both", func(t *testing.T) {
+		w, ks, _, _ := setUp(t)
+		s, _ := w.Assemble(now, ks, nil)
+		if res, err := w.DecideAll(now, s, w.bids(s), record.Ref{1}); len(res.Awards) != 2 {
+			t.Errorf("%d awards: %v, %v", len(res.Awards), s.Err, err)
+		}
+	})
+}
