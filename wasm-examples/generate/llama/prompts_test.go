@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"idlemesh/wasm-examples/generate/llama"
+	"idlemesh/wasm-examples/lines"
 )
 
 func TestReadPrompts(t *testing.T) {
@@ -37,13 +38,14 @@ func TestReadPrompts(t *testing.T) {
 
 func FuzzReadPrompts(f *testing.F) {
 	f.Add([]byte("One\n\ntwo\r\n"))
+	f.Add([]byte("\xfe\xff\xff\x18")) // UTF-16
 	f.Fuzz(func(t *testing.T, b []byte) {
 		prompts, err := llama.ReadPrompts(bytes.NewReader(b))
 		if err != nil && prompts != nil {
 			t.Error("prompts beside an error")
 		}
 		for _, p := range prompts {
-			if p == "" || strings.Contains(p, "\n") || !bytes.Contains(b, []byte(p)) {
+			if p == "" || strings.Contains(p, "\n") || !bytes.Contains(lines.Plain(b), []byte(p)) {
 				t.Errorf("prompt %q is not a line of the file", p)
 			}
 		}
