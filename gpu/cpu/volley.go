@@ -26,7 +26,8 @@ func (v *volley) count(cmds []kernel.Command) int {
 	most := min(len(cmds), len(v.calls))
 	for n := range most {
 		c := &cmds[n]
-		if worth := c.Op == kernel.Sample || c.Op < kernel.RMSNorm && uint64(c.N)*uint64(c.K) > grain; !worth || c.M != 1 || c.L > 1 {
+		product := c.Op <= kernel.GemmGGUF // these call blocks once; a convolution has steps that wait for each other
+		if worth := c.Op == kernel.Sample || product && uint64(c.N)*uint64(c.K) > grain; !worth || c.M != 1 || c.L > 1 {
 			return max(n, 1)
 		}
 		for i := range n {

@@ -95,10 +95,41 @@ func TestVolleyFails(t *testing.T) {
 	}
 	l := &launch{team: team{running: &d.helpers}}
 	d.idle.New = func() any { return l }
-	if err := d.Launch(nil, []kernel.Command{product(kernel.Gemm, b[1]), product(15, b[2])}); err == nil {
-		t.Error("there is a kernel 15")
+	if err := d.Launch(nil, []kernel.Command{product(kernel.Gemm, b[1]), product(0, b[2])}); err == nil {
+		t.Error("there is a kernel 0")
 	}
 	if err := d.Launch(nil, []kernel.Command{product(kernel.Gemm, b[1])}); err != nil || floats(d.bufs[b[1]])[0] != n {
 		t.Errorf("the next launch: %v, %v", floats(d.bufs[b[1]])[0], err)
+	}
+}
+
+// TestConvolutionsInOneLaunch has two of one image that need nothing of each other, as a network's branches are.
+func TestConvolutionsInOneLaunch(t *testing.T) {
+	const n, side, one = 256, 4, 1 | 1<<16
+	for _, flags := range []uint16{0, kernel.ReLU} {
+		d := New(0)
+		ones := func(words int) kernel.Operand {
+			b, _ := d.Alloc(uint64(4 * words))
+			for i := range words {
+				floats(d.bufs[b])[i] = 1
+			}
+			return kernel.Operand{Buffer: b}
+		}
+		cmds := make([]kernel.Command, 2)
+		for i := range cmds {
+			cmds[i] = kernel.Command{Op: kernel.Conv2D, Flags: flags, M: 1, N: n, K: n, Dst: ones(n * side * side), A: ones(n * side * side), B: ones(n * n),
+				Params: [10]uint32{side, side, side, side, one, one}}
+			if _, err := kernel.Check(&cmds[i], func(b kernel.Buffer) uint64 { return uint64(4 * len(d.bufs[b])) }); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := d.Launch(nil, cmds); err != nil {
+			t.Fatal(err)
+		}
+		for _, c := range cmds {
+			if v := floats(d.bufs[c.Dst.Buffer]); slices.Min(v) != n || slices.Max(v) != n {
+				t.Errorf("flags %d: sums from %v to %v, want %d", flags, slices.Min(v), slices.Max(v), n)
+			}
+		}
 	}
 }
