@@ -49,7 +49,7 @@ func (t Commands) audit(c *cli.Context, args []string) error {
 				Next: "meshctl ledger prove " + fmt.Sprint(found[i].Entry) + " shows the lease to others; gateways keep auctions for 30 days"}
 		}
 		t.State("checked", fmt.Sprintf("%d %s, against all %d entries under the keepers' signed tree head", len(found), term.Plural(len(found), "lease"), head.Size))
-		t.State("believed", "the gateway's signed word on round trips, warm data, uptimes and ties, and that it left no bid out")
+		t.State("believed", "the gateway's signed word on round trips, uptimes and ties, and that it left no bid out")
 		return nil
 	})
 }

@@ -63,7 +63,7 @@ func (t Commands) ExplainJob(ctx context.Context, c *cli.Context, cl *client.Cli
 			if !wide {
 				a.Bids = a.Bids[:min(len(a.Bids), brief)]
 			}
-			title := fmt.Sprintf("auction %d of %d, in cr per GPU-hour (score: the ask, plus risk and distance; distance: round trip and inputs to fetch)", i+1, len(j.Auctions))
+			title := fmt.Sprintf("auction %d of %d, in cr per GPU-hour (score: the ask, plus risk and distance)", i+1, len(j.Auctions))
 			err = cmp.Or(err, section(t, c, title, a.Bids, bidColumns()))
 		}
 	}
@@ -84,12 +84,6 @@ func bidColumns() []term.Column[explain.Bid] {
 		{Head: "device", Cell: func(b explain.Bid) string { return term.Device(b.Device) }},
 		{Head: "ask", Cell: func(b explain.Bid) string { return term.Credits(b.Ask) }},
 		{Head: "reliable", Cell: func(b explain.Bid) string { return term.Share(b.Reliability) }},
-		{Head: "distance", Cell: func(b explain.Bid) string {
-			if b.RTT < 0 {
-				return "unknown"
-			}
-			return fmt.Sprintf("%d ms", b.RTT)
-		}},
 		{Head: "score", Cell: func(b explain.Bid) string { return term.Credits(b.Score) }},
 		{Head: "result", Cell: func(b explain.Bid) string { return b.Result }},
 		{Head: "paid", Cell: func(b explain.Bid) string { return creditsIf(b.Result == explain.Won, b.Paid) }},

@@ -47,7 +47,7 @@ type Bid struct {
 	Owner    record.NodeID             `cbor:"2,keyasint,omitzero"`
 	Standing market.Standing           `cbor:"3,keyasint"`
 	Age      record.Millis             `cbor:"4,keyasint"`
-	RTT      record.Millis             `cbor:"5,keyasint"` // its market.Distance
+	RTT      record.Millis             `cbor:"5,keyasint"`
 	Result   market.Row                `cbor:"6,keyasint"`
 }
 

@@ -24,7 +24,7 @@ type Finding struct {
 }
 
 // An Audit reads the whole log in order, and checks each lease of one job against the round
-// that its gateway signed. Owners and reliabilities must be the log's. Distances, the ages of
+// that its gateway signed. Owners and reliabilities must be the log's. Round trips, the ages of
 // adverts, and that no bid was left out, are the gateway's word.
 type Audit struct {
 	Findings []Finding

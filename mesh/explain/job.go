@@ -42,7 +42,7 @@ type Bid struct {
 	Device      record.Device `json:"device"`
 	Ask         record.Amount `json:"ask_ucr_per_gpu_hour"`
 	Reliability uint32        `json:"reliability_ppm"`
-	RTT         record.Millis `json:"rtt_ms"` // as scored: with the inputs that the node lacks
+	RTT         record.Millis `json:"rtt_ms"`
 	Score       record.Amount `json:"score_ucr_per_gpu_hour"`
 	Result      string        `json:"result"` // won, lost or void
 	Paid        record.Amount `json:"paid_ucr_per_gpu_hour"`

@@ -129,7 +129,6 @@ func (g *Gateway) award(j *job, r round) error {
 			continue
 		}
 		won++
-		g.market.use(func(b *market.Book) { b.Staged(g.now(), w.Bid.By, j.body.Blobs()) })
 		a := j.newAttemptLocked(lease, g.now())
 		a.from = j.resumePointLocked(w.Task.Shard)
 		g.work.Go(func(ctx context.Context) { g.endAttempt(ctx, a, g.runAttempt(ctx, a)) })

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"sync"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/market"
@@ -28,10 +27,6 @@ func (j *job) refusedBy(id record.NodeID) {
 // waitingLocked returns the first tasks that want a node; the others follow when these have theirs.
 func (g *Gateway) waitingLocked(j *job, now record.Millis) (tasks []market.Task) {
 	past := g.market.pastOf(program{j.signed.By(), j.body.Module.Ref})
-	warm := sync.OnceValue(func() (w market.Warmth) {
-		g.market.use(func(b *market.Book) { w = b.Warmth(now, j.body.Blobs()) })
-		return w
-	})
 	for w := range j.state.Todo(now) {
 		if len(tasks) == window {
 			break
@@ -40,7 +35,7 @@ func (g *Gateway) waitingLocked(j *job, now record.Millis) (tasks []market.Task)
 			continue
 		}
 		t := market.Task{Job: j.ref, Terms: j.signed.Value, Tenant: j.signed.By(), Shard: w.Shard, Attempt: w.Attempt, Since: w.Since, Avoid: w.Avoid}
-		if t.Warm = warm(); w.Attempt == 1 && !j.body.Service { // a task that was cut off may be longer than its module's others
+		if w.Attempt == 1 && !j.body.Service { // a task that was cut off may be longer than its module's others
 			t.Past = past
 		}
 		t.Past.Saves = (t.Past.Saves || j.tasks[w.Shard].snapshot != nil) && j.state.Tasks[w.Shard].Preempted < t.Terms.Preemptions

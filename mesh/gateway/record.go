@@ -37,8 +37,7 @@ func (x *exchange) decide(now record.Millis, r round, census bool) (res market.R
 	}
 	for i, row := range x.book.Rows(now, r.Step, bids, res) {
 		c := x.book.Candidate(now, bids[i].By)
-		held.Bids = append(held.Bids, auction.Bid{Signed: r.bids[bidKey{bids[i].By, bids[i].Nonce}], Owner: c.Owner, Standing: c.Standing, Age: c.Age,
-			RTT: market.Distance(first, c), Result: row})
+		held.Bids = append(held.Bids, auction.Bid{Signed: r.bids[bidKey{bids[i].By, bids[i].Nonce}], Owner: c.Owner, Standing: c.Standing, Age: c.Age, RTT: c.RTT, Result: row})
 	}
 	rec := auction.Record{Job: first.Job, Time: now, Round: held}
 	if census && !r.own && len(res.Awards) > 0 {

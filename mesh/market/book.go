@@ -45,7 +45,6 @@ type Book struct {
 	owned    map[record.NodeID][]record.NodeID // nodes by owner
 	holds    map[place]hold
 	leases   map[record.Ref]lease
-	holders  map[record.Ref][]holder // of blobs, the latest last
 	index    index
 }
 
@@ -87,7 +86,7 @@ type lease struct {
 // waited so long while no node at all advertises: adverts may be on their way.
 func NewBook(p record.Params, patience record.Millis) *Book {
 	return &Book{params: p, patience: patience, nodes: map[record.NodeID]*node{}, jobs: map[record.Ref]*queue{}, served: map[record.NodeID]uint64{},
-		owned: map[record.NodeID][]record.NodeID{}, holds: map[place]hold{}, leases: map[record.Ref]lease{}, holders: map[record.Ref][]holder{}}
+		owned: map[record.NodeID][]record.NodeID{}, holds: map[place]hold{}, leases: map[record.Ref]lease{}}
 }
 
 // Suspend gives a node no tasks until then.

@@ -114,42 +114,30 @@ func (s scored) compare(r scored) int {
 	return cmp.Or(cmp.Compare(s.node.standing.Filled, r.node.standing.Filled), bytes.Compare(s.node.id[:], r.node.id[:]))
 }
 
-// lowest returns the nodes of lowest score for t in the classes that it can use, in order. The index
-// knows nothing of data, so the few nodes that have some are scored apart.
-func (b *Book) lowest(now record.Millis, t *Task, most int) []scored {
-	need, near, work, ceiling := t.Terms.Needs, t.near(), t.work(), t.ceiling(b.params.Reserve)
+// lowest returns the nodes of lowest score for t in the classes that it can use, in order.
+func (x *index) lowest(now record.Millis, t *Task, ceiling record.Amount, most int) []scored {
+	need, near, work := t.Terms.Needs, t.near(), t.work()
 	best, top := make([]scored, 0, most+1), ceiling
-	take := func(s scored) {
-		at, _ := slices.BinarySearchFunc(best, s, scored.compare)
-		if best = slices.Insert(best, at, s); len(best) >= most {
-			best, top = best[:most], best[most-1].score
-		}
-	}
-	for id := range t.Warm.has {
-		if n := b.nodes[id]; n != nil {
-			if bad, score := assess(t, new(n.candidate(now)), now, b.params); bad == 0 {
-				take(scored{score, n})
-			}
-		}
-	}
-	cold := ceiling * record.Amount(distance(near, t.farther(0, t.Warm.most))) / ppm // the least Q of the others
 	scan := func(entries []entry) {
-		for i := len(entries) - 1; i >= 0 && entries[i].rate+cold <= top; i-- {
+		for i := len(entries) - 1; i >= 0 && entries[i].rate <= top; i-- {
 			e := &entries[i]
 			if e.rate+ceiling*record.Amount(e.least)/ppm > top || e.reliability < need.Reliability {
 				continue
 			}
-			share := risk(e.reliability, now-e.since, span(work, t.Terms.Limits.Wall, e.speed)) +
-				distance(near, t.farther(record.Millis(e.rtt), t.Warm.most))
+			share := risk(e.reliability, now-e.since, span(work, t.Terms.Limits.Wall, e.speed)) + distance(near, record.Millis(e.rtt))
 			s := scored{e.rate + ceiling*record.Amount(share)/ppm, e.node}
-			if s.score <= top && t.Warm.has[e.node.id] == 0 {
-				take(s)
+			if s.score > top {
+				continue
+			}
+			at, _ := slices.BinarySearchFunc(best, s, scored.compare)
+			if best = slices.Insert(best, at, s); len(best) >= most {
+				best, top = best[:most], best[most-1].score
 			}
 		}
 	}
 	// The cheapest few of every class come first: they bring top down soonest.
 	rests, model := make([][]entry, 0, 64), normal(need.Model)
-	for _, k := range b.index.buckets {
+	for _, k := range x.buckets {
 		if k.vram >= need.VRAM && strings.Contains(k.name, model) && within(k.region, need.Region) {
 			cut := max(len(k.entries)-2, 0)
 			scan(k.entries[cut:])
@@ -170,7 +158,7 @@ func (b *Book) cheapest(now record.Millis, q *queue, most int) []Candidate {
 	for look := most; look <= 4*indexAbove; look *= 4 {
 		low := []scored{{node: b.nodes[t.Terms.Needs.Node]}}
 		if low[0].node == nil {
-			low = b.lowest(now, t, look)
+			low = b.index.lowest(now, t, Ceiling(*t, b.params), look)
 		}
 		fits, seats := b.index.found, seats{}
 		for _, s := range low {

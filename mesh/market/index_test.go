@@ -50,8 +50,6 @@ func TestIndexEqualsLinearScan(t *testing.T) {
 		k.Work, k.Terms.MaxPrice = record.Work(r.Int64N(3*hour)), record.Amount(100_000+r.IntN(400_000))
 		k.Terms.Needs = []record.Needs{{}, {Region: "EU"}, {Model: "rtx", VRAM: 20 << 30}, {Near: id(1), MaxRTT: 60},
 			{Reliability: 950_000}, {Node: wideID(r.IntN(nodes))}}[r.IntN(6)]
-		b.Staged(at, wideID(r.IntN(nodes)), halves[r.IntN(2):])
-		k.Warm = b.Warmth(at, halves[r.IntN(3):])
 		q, most := &queue{tasks: []*Task{&k}, declined: map[record.NodeID]bool{wideID(r.IntN(nodes)): true}}, 1+r.IntN(60)
 		want := ids(b.census(at, k, b.candidates(at), q.declined).fits)
 		want = want[:min(most, len(want))]

@@ -43,7 +43,6 @@ type Task struct {
 	Work    record.Work     // estimated; zero means DefaultWork
 	Avoid   []record.NodeID // lost it before: asked only when nobody else fits
 	Past    Past            // of its module
-	Warm    Warmth          // of its blobs
 }
 
 // A Candidate is a provider as one gateway sees it.
@@ -55,7 +54,7 @@ type Candidate struct {
 	Age      record.Millis // advertised without a break for so long
 	RTT      record.Millis // measured by this gateway; negative is unknown
 	Busy     uint32        // leases and holds that this gateway knows of
-	Missing  uint64        // bytes of input that are not there yet, where Task.Warm does not tell
+	Missing  uint64        // bytes of input that are not there yet
 }
 
 func (c *Candidate) owner() record.NodeID { return cmp.Or(c.Owner, c.ID) }
@@ -119,14 +118,21 @@ const (
 	rttCap     = 50_000
 	nearWeight = 10_000 // λl a ms, for a job with Near
 	nearCap    = 500_000
+	dataPrice  = 1000 // e: µcredits for a GB to stage
+	dataCap    = 100_000
 	ppm        = 1_000_000
 )
 
-// penalty is Q per hour of reference-GPU work, (1 − q·S)·L + λl·(Distance − free).
+// penalty is Q per hour of reference-GPU work, (1 − q·S)·L + λl·(rtt − free) + e·D.
 // It depends on nothing that the node asks, else asking high could pay.
 func penalty(t *Task, c *Candidate, ceiling record.Amount) record.Amount {
-	share := risk(c.Standing.Reliability(), c.Age, t.span(c)) + distance(t.near(), t.distanceTo(c))
-	return record.Amount(record.MulDiv(uint64(ceiling), share, ppm))
+	share := risk(c.Standing.Reliability(), c.Age, t.span(c)) + distance(t.near(), c.RTT)
+	var data uint64
+	if c.Missing > 0 {
+		data = record.MulDiv(record.MulDiv(c.Missing, dataPrice, 1e9), hour, uint64(t.work()))
+		data = min(data, record.MulDiv(uint64(ceiling), dataCap, ppm))
+	}
+	return record.Amount(record.MulDiv(uint64(ceiling), share, ppm) + data)
 }
 
 // risk is (1 − q·S)·L in ppm of the ceiling.

@@ -2,7 +2,6 @@ package market
 
 import (
 	"fmt"
-	"slices"
 
 	"idlemesh/ledger/record"
 )
@@ -30,13 +29,6 @@ func (b *Book) Assemble(now record.Millis, tasks []Task, refused []record.NodeID
 		declined[id] = true
 	}
 	n := b.census(now, t, all, declined)
-	if len(n.fits) < len(tasks) && t.Warm.most > 0 { // data may be all that lifts the others above the ceiling
-		tasks = slices.Clone(tasks)
-		for i := range tasks {
-			tasks[i].Warm = Warmth{}
-		}
-		n = b.census(now, tasks[0], all, declined)
-	}
 	if ever := len(n.fits) + n.busy + n.gone; ever < len(tasks) {
 		err := n.noMatch()
 		err.text = TooFewForPool(len(tasks), ever, n.nodes)

@@ -103,11 +103,7 @@ func (b *Book) Next(now record.Millis) []Step {
 		// Each of those before gets a place: what is left for this one, if anything,
 		// is for a later call.
 		full := uint32(len(asking)) >= places
-		waits := now <= q.terms.Expires && b.waits(now, q, all, full)
-		if waits && full {
-			continue
-		}
-		if dropped := b.dropWarmth(now, q, all, waits); waits && !dropped {
+		if now <= q.terms.Expires && b.waits(now, q, all, full) {
 			continue
 		}
 		n, err := b.look(now, q, all)

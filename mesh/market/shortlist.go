@@ -34,7 +34,7 @@ func (n *census) shortlist(k int, beacon record.Ref) []record.NodeID {
 	for seats := (seats{}); least < len(n.fits) && seats.taken < most; least++ {
 		seats.offer(n.fits[least].Owner)
 	}
-	return draw(n.fits[:max(pool, least)], most, &n.t, beacon)
+	return draw(n.fits[:max(pool, least)], most, n.t.Job, beacon)
 }
 
 // perOwner is how many nodes of one owner a draw takes.
@@ -58,31 +58,21 @@ func (s *seats) offer(owner record.NodeID) {
 	}
 }
 
-// draw picks owner groups by beacon, at most two nodes of each, until there are most. Some that
-// have the data come first: no other gateway has a reason to prefer the same.
-func draw(pool []fit, most int, t *Task, beacon record.Ref) []record.NodeID {
+// draw picks owner groups by beacon, at most two nodes of each, until there are most.
+func draw(pool []fit, most int, job, beacon record.Ref) []record.NodeID {
 	type ticket struct {
 		lot uint64 // of its owner
 		at  int
 	}
-	salt, tickets := sha256.Sum256(slices.Concat(t.Job[:], beacon[:])), make([]ticket, len(pool))
-	var warm []record.NodeID // owners
-	for _, f := range pool {
-		if len(warm) < most/4 && t.Warm.has[f.ID] > 0 {
-			warm = append(warm, f.owner())
-		}
-	}
+	salt, tickets := sha256.Sum256(slices.Concat(job[:], beacon[:])), make([]ticket, len(pool))
 	for i, f := range pool {
 		tickets[i] = ticket{drawLot(salt, f.owner()), i}
-		if at := slices.Index(warm, f.owner()); at >= 0 {
-			tickets[i].lot = uint64(at)
-		}
 	}
 	slices.SortFunc(tickets, func(x, y ticket) int { return cmp.Or(cmp.Compare(x.lot, y.lot), x.at-y.at) })
 	drawn := make([]record.NodeID, 0, most)
-	for i, x := range tickets {
-		if len(drawn) < most && (i < perOwner || tickets[i-perOwner].lot != x.lot) {
-			drawn = append(drawn, pool[x.at].ID)
+	for i, t := range tickets {
+		if len(drawn) < most && (i < perOwner || tickets[i-perOwner].lot != t.lot) {
+			drawn = append(drawn, pool[t.at].ID)
 		}
 	}
 	return drawn

@@ -95,25 +95,6 @@ func TestOwnNodesFirst(t *testing.T) {
 	})
 }
 
-// TestWarmData: of two equal nodes the one that has the input wins, though it is the other's turn.
-func TestWarmData(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		warm, cold := seller(10, 0), seller(10, 0)
-		m := meshtest.New(t, warm, cold)
-		c, large, small := m.Rich(), steps(1), steps(1)
-		large.Inputs = []client.Input{bytesInput("in", make([]byte, 8<<20))}
-		small.Needs.Node, large.Needs.Node = cold.Key.ID(), warm.Key.ID()
-		until(t, c, submit(t, c, small), wire.Ended)
-		until(t, c, submit(t, c, large), wire.Ended)
-		large.Needs.Node = record.NodeID{}
-		job, at, _ := placed(t, c, large)
-		checkAudit(t, c, job)
-		if bids := got(explain.OfJob(t.Context(), c, job))(t).Auctions[0].Bids; at.Node != warm.Key.ID() || len(bids) != 2 || bids[1].RTT < bids[0].RTT+4 {
-			t.Errorf("went to %s, from %+v", at.Node.Short(), bids)
-		}
-	})
-}
-
 // TestJobsInARow: who has just lost an auction, or ended a task, bids in the next and keeps its price down.
 func TestJobsInARow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
