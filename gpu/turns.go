@@ -7,7 +7,7 @@ import (
 )
 
 // turns decides whose piece of work a device runs next: the share that has had least of
-// its time. Who was idle does not save up: he begins where those who waited are. A run
+// its time. An idle share does not save up: it begins where those that waited are. A run
 // has one list on its way at a time, so between two it is not in the queue; if it came
 // back soon the last time, and has had less than all who wait, its turn is kept for it for
 // as long. Else who has long lists would have as many turns as who has short ones.

@@ -54,8 +54,8 @@ func (s *Session) Load(name string, size uint64, fill func(off uint64, p []byte)
 	return s.addLocked(buffer{b: w.b, size: size, w: w}), nil
 }
 
-// take returns the weights of that name, in use once more. Who comes first fills them, and
-// the others wait for him.
+// take returns the weights of that name, in use once more. The first run fills them, and
+// the others wait for it.
 func (d *Device) take(stop <-chan struct{}, name string, size uint64, fill func(uint64, []byte) error) (*weights, error) {
 	for {
 		d.mu.Lock()
@@ -78,7 +78,7 @@ func (d *Device) take(stop <-chan struct{}, name string, size uint64, fill func(
 		case <-w.ready:
 			if w.err == nil {
 				return w, nil
-			} // who filled it could not, which may be his own fault
+			} // the run that was filling it failed, which may be its own fault
 		case <-stop:
 			d.release(w)
 			return nil, ErrClosed

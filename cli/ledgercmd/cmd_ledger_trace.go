@@ -208,7 +208,7 @@ func (tr *tracer) posted(ctx context.Context, lease record.Ref, size uint64) (mo
 func (tr *tracer) terms(job record.Signed[record.Job], lease record.Signed[record.Lease], gateway record.NodeID) {
 	l, bid := lease.Value, lease.Value.Bid
 	tr.check("lease's signer", lease.By() == job.By() || lease.By() == gateway,
-		"%s; the tenant is %s, his gateway %s", lease.By().Short(), job.By().Short(), gateway.Short())
+		"%s; the tenant is %s, their gateway %s", lease.By().Short(), job.By().Short(), gateway.Short())
 	tr.check("lease is of the job", l.Job == job.Ref() && l.Shard < job.Value.Shards, "%s, task %d of %d, attempt %d", l.Job.JobID(), l.Shard, job.Value.Shards, l.Attempt)
 	tr.check("bid is for the job", bid.Value.Job == job.Ref(), "by %s: %s an hour of %s; bids that lost are not in the log",
 		bid.By().Short(), bid.Value.Ask, bid.Value.Device.Model)

@@ -35,7 +35,7 @@ func (o Owner) Read([]int) ([]nvml.Sample, error) {
 	if now == nil {
 		now = time.Now
 	}
-	busy := now().Sub(o.Since)%o.Every - (o.Every - o.Works) // negative while he does nothing
+	busy := now().Sub(o.Since)%o.Every - (o.Every - o.Works) // negative while the owner does nothing
 	x := nvml.Sample{Model: "simulated", Memory: nvml.Unknown, Used: nvml.Unknown, PowerLimit: nvml.Unknown, Energy: nvml.Unknown,
 		ECC: nvml.Unknown, MIG: nvml.Unknown, Display: nvml.Unknown, Celsius: cool, Milliwatts: 30_000}
 	if busy >= 0 {

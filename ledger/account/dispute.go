@@ -110,7 +110,7 @@ func (d *Dispute) against(t origin, l Lease) (err error) {
 		return err
 	}
 	if mine == theirs || mine == d.Payee {
-		return refuse(ErrAuthor, "nobody challenges his own owner group")
+		return refuse(ErrAuthor, "nobody challenges their own owner group")
 	}
 	left := l.Paid
 	for _, x := range [...]struct {

@@ -276,7 +276,7 @@ func ownNode(t origin, o record.Own) (Effects, error) {
 	case node == t.who:
 		return Effects{}, refuse(ErrEntry, "an account does not own itself")
 	case has != node:
-		return Effects{}, refuse(ErrOnce, "the node has an owner: he must let it go first")
+		return Effects{}, refuse(ErrOnce, "the node has an owner, who must let it go first")
 	case over != t.who:
 		return Effects{}, refuse(ErrEntry, "who has an owner owns nothing")
 	}

@@ -184,7 +184,7 @@ func spends(t origin, job Job, key record.NodeID, what string) error {
 	if tenant, err := AccountOf(t, job.Tenant); err != nil || who == tenant {
 		return err
 	}
-	return refuse(ErrAuthor, "%s is signed by the tenant or his delegate", what)
+	return refuse(ErrAuthor, "%s is signed by the tenant or their delegate", what)
 }
 
 // attempt reports whether it is this lease's turn.
