@@ -138,9 +138,6 @@ func (x sample) repeat(t *testing.T, runs int) {
 		e := newEngine(t, way == "interpreted")
 		for i := range 2 * runs {
 			procs := 1 + i%2
-			if way == "interpreted" && i == 0 {
-				continue // the slowest way, on one processor, is left to a second run
-			}
 			runtime.GOMAXPROCS(procs)
 			got := x.run(t, e, wasm)
 			if first.outs == nil {
