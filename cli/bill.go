@@ -9,6 +9,7 @@ import (
 
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/humanize"
 )
 
 // bill says on stderr what a job came to: the price and how to check it always, the
@@ -17,9 +18,9 @@ func (t commands) bill(m record.Mesh, o outcome, dir string, again bool) {
 	id := o.info.Job.JobID()
 	t.Hint("done", o.doneText())
 	if n, bytes := o.outputs(); n > 0 && dir != "" {
-		t.Hint("outputs", fmt.Sprintf("%s · %d %s, %s · hashes match", dir, n, term.Plural(n, "file"), term.Size(bytes)))
+		t.Hint("outputs", fmt.Sprintf("%s · %d %s, %s · hashes match", dir, n, humanize.Plural(n, "file"), humanize.Size(bytes)))
 	} else if n > 0 {
-		t.Hint("outputs", fmt.Sprintf("%d %s, %s · fetch them with: meshctl job result %s --output-dir DIR", n, term.Plural(n, "file"), term.Size(bytes), id))
+		t.Hint("outputs", fmt.Sprintf("%d %s, %s · fetch them with: meshctl job result %s --output-dir DIR", n, humanize.Plural(n, "file"), humanize.Size(bytes), id))
 	}
 	t.State("bill", o.billText())
 	x, ok := o.last()
@@ -54,9 +55,9 @@ func (o outcome) last() (last taskOutcome, ok bool) {
 func (o outcome) doneText() string {
 	took := o.info.Ended - o.info.Created
 	if o.info.Terms.Shards == 1 {
-		return fmt.Sprintf("%s in %s", o.state(), term.Span(took))
+		return fmt.Sprintf("%s in %s", o.state(), humanize.Span(took))
 	}
-	return fmt.Sprintf("%s: %d of %d tasks in %s", o.state(), o.info.Done, o.info.Terms.Shards, term.Span(took))
+	return fmt.Sprintf("%s: %d of %d tasks in %s", o.state(), o.info.Done, o.info.Terms.Shards, humanize.Span(took))
 }
 
 func (o outcome) outputs() (n int, bytes uint64) {
@@ -95,17 +96,17 @@ func (o outcome) billText() string {
 		}
 	}
 	if len(where) == 0 {
-		return fmt.Sprintf("%s cr · nothing ran · refunded %s", term.Credits(o.spent()), term.Credits(o.refund()))
+		return fmt.Sprintf("%s cr · nothing ran · refunded %s", humanize.Credits(o.spent()), humanize.Credits(o.refund()))
 	}
-	rate := term.Credits(low)
+	rate := humanize.Credits(low)
 	if high != low {
-		rate += " to " + term.Credits(high)
+		rate += " to " + humanize.Credits(high)
 	}
 	if len(where) > 3 {
 		where = append(where[:3], fmt.Sprintf("%d more", len(where)-3))
 	}
 	return fmt.Sprintf("%s cr for %s at %s cr/GPU-h (work by %s) · refunded %s · %s",
-		term.Credits(o.spent()), workText(work), rate, strings.Join(slices.Sorted(maps.Keys(meter)), " and "), term.Credits(o.refund()), strings.Join(where, ", "))
+		humanize.Credits(o.spent()), workText(work), rate, strings.Join(slices.Sorted(maps.Keys(meter)), " and "), humanize.Credits(o.refund()), strings.Join(where, ", "))
 }
 
 // workText renders work as time of the reference GPU.
@@ -134,10 +135,10 @@ func trustText(o outcome) string {
 		s = fmt.Sprintf("%d receipts signed by their providers", n)
 	}
 	if again > 0 {
-		s += fmt.Sprintf(" · %d %s after a node was lost", again, term.Plural(again, "new attempt"))
+		s += fmt.Sprintf(" · %d %s after a node was lost", again, humanize.Plural(again, "new attempt"))
 	}
 	if preempted > 0 {
-		s += fmt.Sprintf(" · made room %d %s for a better tier", preempted, term.Plural(preempted, "time"))
+		s += fmt.Sprintf(" · made room %d %s for a better tier", preempted, humanize.Plural(preempted, "time"))
 	}
 	return s
 }

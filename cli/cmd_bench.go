@@ -15,6 +15,7 @@ import (
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/node"
 	"idlemesh/mesh/provider"
@@ -128,17 +129,17 @@ func (t commands) printBench(c *cli.Context, v benchView, p record.Params) error
 	b := v.Bench
 	err := term.List(t.Terminal, c, []figure{
 		{"products, binary32", fmt.Sprintf("%.1f GFLOP/s", float64(b.FLOPS)/1e9), of(b.FLOPS, p.FLOPS)},
-		{"device memory, read", term.Size(b.Bandwidth) + "/s", of(b.Bandwidth, p.Bandwidth)},
+		{"device memory, read", humanize.Size(b.Bandwidth) + "/s", of(b.Bandwidth, p.Bandwidth)},
 		{"tokens, 1.1e9 weights in 8 bits", fmt.Sprintf("%.1f tokens/s", float64(b.Tokens)/1000), ""},
-		{"host to device", term.Size(b.Write) + "/s", ""},
-		{"device to host", term.Size(b.Read) + "/s", ""},
+		{"host to device", humanize.Size(b.Write) + "/s", ""},
+		{"device to host", humanize.Size(b.Read) + "/s", ""},
 		{"speed in adverts", "", fmt.Sprintf("%d ‰", v.Speed)},
 	}, []term.Column[figure]{
 		{Head: "measured", Cell: func(f figure) string { return f.name }},
 		{Head: "rate", Cell: func(f figure) string { return f.rate }},
 		{Head: "of the reference GPU", Cell: func(f figure) string { return f.share }},
 	})
-	fmt.Fprintf(t.Err, "%s, in %s\n", term.Clean(b.Hardware), term.Span(b.Took))
+	fmt.Fprintf(t.Err, "%s, in %s\n", term.Clean(b.Hardware), humanize.Span(b.Took))
 	if v.Simulated {
 		fmt.Fprintf(t.Err, "%s is simulated: these figures are the processor's, and its adverts name the model's own speed\n", term.Clean(b.Model))
 	}

@@ -17,6 +17,7 @@ import (
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/wire"
 )
@@ -214,8 +215,8 @@ func (t commands) devTable(c *cli.Context, d *devMesh, nodes []wire.NodeInfo) er
 		{Head: "pid", Cell: func(v devView) string { return fmt.Sprint(v.PID) }},
 		{Head: "node", Cell: func(v devView) string { return v.Node.Short() }},
 		{Head: "gpu", Cell: func(v devView) string { return term.Device(v.Device) }},
-		{Head: "vram", Cell: func(v devView) string { return term.Size(v.Device.VRAM) }},
-		{Head: "ask/h", Cell: func(v devView) string { return term.Credits(v.Ask) }},
+		{Head: "vram", Cell: func(v devView) string { return humanize.Size(v.Device.VRAM) }},
+		{Head: "ask/h", Cell: func(v devView) string { return humanize.Credits(v.Ask) }},
 		{Head: "speed", Cell: func(v devView) string { return fmt.Sprintf("%d ‰", v.Device.Speed) }},
 		{Head: "region", Cell: func(v devView) string { return v.Region }},
 		{Head: "roles", Cell: func(v devView) string { return v.Roles }},

@@ -25,6 +25,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/node"
 	"idlemesh/mesh/wire"
@@ -244,11 +245,11 @@ func (h *health) disk() finding {
 	case err != nil:
 		return warn("", "free space is unknown: %v", err)
 	case free < 64<<20:
-		return fail("make room", "%s free: the ledger takes no entries below 67.1 MB", term.Size(free))
+		return fail("make room", "%s free: the ledger takes no entries below 67.1 MB", humanize.Size(free))
 	case free < 2<<30:
-		return warn("make room", "%s free", term.Size(free))
+		return warn("make room", "%s free", humanize.Size(free))
 	}
-	return ok("%s free", term.Size(free))
+	return ok("%s free", humanize.Size(free))
 }
 
 // ledger opens the ledger for reading, which needs that no node runs.

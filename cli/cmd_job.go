@@ -17,6 +17,7 @@ import (
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/wire"
 )
 
@@ -124,11 +125,11 @@ var jobColumns = [...]term.Column[jobView]{
 	{Head: "module", Cell: func(v jobView) string { return v.Name }},
 	{Head: "state", Cell: func(v jobView) string { return v.State }},
 	{Head: "tasks", Cell: func(v jobView) string { return fmt.Sprintf("%d/%d", v.Done, v.Shards) }},
-	{Head: "spent", Cell: func(v jobView) string { return term.Credits(v.Spent) }},
+	{Head: "spent", Cell: func(v jobView) string { return humanize.Credits(v.Spent) }},
 	{Head: "created", Cell: func(v jobView) string { return v.Created.String() }},
 	{Head: "why", Cell: func(v jobView) string { return v.Error }, Wide: true},
 	{Head: "tier", Cell: func(v jobView) string { return v.Tier.String() }, Wide: true},
-	{Head: "at most", Cell: func(v jobView) string { return term.Credits(v.MaxTotal) }, Wide: true},
+	{Head: "at most", Cell: func(v jobView) string { return humanize.Credits(v.MaxTotal) }, Wide: true},
 	{Head: "labels", Cell: func(v jobView) string { return labelText(v.Labels) }, Wide: true},
 	{Head: "ref", Cell: func(v jobView) string { return v.Ref.String() }, Wide: true},
 }
@@ -229,7 +230,7 @@ func (t commands) jobGet(ctx context.Context, c *cli.Context, cl *client.Client,
 			return term.Device(*v.Device)
 		}},
 		{Head: "progress", Cell: func(v liveTask) string { return progressText(v.Done, v.Total, v.Text) }},
-		{Head: "cost", Cell: func(v liveTask) string { return term.Credits(v.Price) }},
+		{Head: "cost", Cell: func(v liveTask) string { return humanize.Credits(v.Price) }},
 		{Head: "entry", Cell: func(v liveTask) string { return fmt.Sprint(v.Entry) }, Wide: true},
 		{Head: "audit", Cell: func(v liveTask) string { return v.Audit }, Wide: true},
 	})
@@ -291,7 +292,7 @@ func (t commands) jobResult(ctx context.Context, c *cli.Context, cl *client.Clie
 	return term.List(t.Terminal, c, rows, []term.Column[savedOutput]{
 		{Head: "name", Cell: func(v savedOutput) string { return v.Name }},
 		{Head: "task", Cell: func(v savedOutput) string { return fmt.Sprint(v.shard) }},
-		{Head: "size", Cell: func(v savedOutput) string { return term.Size(v.Blob.Size) }},
+		{Head: "size", Cell: func(v savedOutput) string { return humanize.Size(v.Blob.Size) }},
 		{Head: "ref", Cell: func(v savedOutput) string { return v.Blob.Ref.String() }, Wide: true},
 	})
 }

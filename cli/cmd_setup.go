@@ -16,6 +16,8 @@ import (
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/service"
 	"idlemesh/cli/term"
+	"idlemesh/mesh/durable"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/policy"
 )
 
@@ -167,7 +169,7 @@ func (q interview) policy(path string) (zone string, err error) {
 	if err := amend("zone", policy.Change{Zone: q.c.String("zone")}); err != nil {
 		return "", err
 	}
-	err = q.ask("floor", fmt.Sprintf("The least you take for an hour, in credits? 0 takes what the market gives. [%s]", term.Credits(p.Floor)),
+	err = q.ask("floor", fmt.Sprintf("The least you take for an hour, in credits? 0 takes what the market gives. [%s]", humanize.Credits(p.Floor)),
 		func(s string) error { return amend("floor", policy.Change{Floor: s}) })
 	if err != nil {
 		return "", err
@@ -182,7 +184,7 @@ func (q interview) policy(path string) (zone string, err error) {
 		return "", err
 	}
 	// A running node must never see the file empty, which sells everything.
-	return p.Zone.String(), localnode.WriteFile(path, text)
+	return p.Zone.String(), durable.WriteFile(path, text)
 }
 
 // localZone is the name of this machine's time zone, empty where it has none.

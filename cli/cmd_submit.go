@@ -14,6 +14,7 @@ import (
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/humanize"
 )
 
 func (t commands) submitCommand() *cli.Command {
@@ -191,12 +192,12 @@ func (t commands) greet(ctx context.Context, cl *client.Client, s submission) {
 			nodes++
 		}
 	}
-	line += fmt.Sprintf(" · %d %s", nodes, term.Plural(nodes, "node"))
+	line += fmt.Sprintf(" · %d %s", nodes, humanize.Plural(nodes, "node"))
 	if b, err := cl.Balance(ctx, cl.ID()); err == nil {
-		line += " · balance " + term.Credits(b.Free) + " cr"
+		line += " · balance " + humanize.Credits(b.Free) + " cr"
 	}
 	t.Hint("mesh", line)
-	t.Hint("module", fmt.Sprintf("%s %s · ok", s.Name, term.Size(uint64(len(s.Module)))))
+	t.Hint("module", fmt.Sprintf("%s %s · ok", s.Name, humanize.Size(uint64(len(s.Module)))))
 	if len(s.Inputs) > 0 {
 		var names []string
 		for _, in := range s.Inputs {

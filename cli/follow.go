@@ -9,10 +9,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/jobspec"
-	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/wire"
 )
 
@@ -29,7 +29,7 @@ type followOptions struct {
 // came of it.
 func (t commands) follow(ctx context.Context, c *cli.Context, cl *client.Client, scr *term.Screen, w followOptions) error {
 	var info wire.JobInfo
-	err := localnode.Again(ctx, func() (err error) {
+	err := client.Retry(ctx, func() (err error) {
 		info, err = jobOf(ctx, cl, w.job)
 		return err
 	})
@@ -145,7 +145,7 @@ func (f *follower) take(e wire.JobEvent) error {
 	switch e.Kind {
 	case wire.Auctioned:
 		if a := e.Auction; a != nil {
-			f.say("auction", fmt.Sprintf("%s · %d won · %s", term.Fit(*a), a.Won, term.Span(a.Took)))
+			f.say("auction", fmt.Sprintf("%s · %d won · %s", term.Fit(*a), a.Won, humanize.Span(a.Took)))
 		}
 	case wire.Waiting:
 		text := "all who fit are busy"

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"idlemesh/cli/term"
+	"idlemesh/mesh/humanize"
 )
 
 // buffers looks at how large a UDP socket's buffers may be: bulk transfers lose packets
@@ -20,7 +20,7 @@ func buffers() finding {
 		}
 		n, err := strconv.ParseUint(strings.TrimSpace(string(b)), 10, 64)
 		if err == nil && n < want {
-			small += " " + name + " " + term.Size(n)
+			small += " " + name + " " + humanize.Size(n)
 		}
 	}
 	if small != "" {

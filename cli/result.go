@@ -9,7 +9,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/ledgercmd"
-	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/tree"
@@ -38,7 +37,7 @@ type taskOutcome struct {
 // gather collects a job's results. Receipts are checked when they are decoded, blobs
 // when they are read; that the log has each receipt is checked here.
 func gather(ctx context.Context, cl *client.Client, job record.Ref, end wire.JobEvent) (o outcome, err error) {
-	err = localnode.Again(ctx, func() error {
+	err = client.Retry(ctx, func() error {
 		o, err = gatherOnce(ctx, cl, job, end)
 		return err
 	})

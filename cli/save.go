@@ -19,6 +19,7 @@ import (
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/humanize"
 )
 
 const (
@@ -87,7 +88,7 @@ func unsaved(o outcome, errs []error) error {
 	}
 	r := &term.Refusal{Status: term.Status(errs[0]), Text: "output-dir: " + errs[0].Error()}
 	if n := len(errs) - 1; n > 0 {
-		r.Text += fmt.Sprintf(" (and %d more %s)", n, term.Plural(n, "file"))
+		r.Text += fmt.Sprintf(" (and %d more %s)", n, humanize.Plural(n, "file"))
 	}
 	r.Next = "meshctl job result " + o.info.Job.JobID() + " --output-dir DIR"
 	return r

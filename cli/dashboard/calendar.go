@@ -18,6 +18,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/sales"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/durable"
 	"idlemesh/mesh/earnings"
 	"idlemesh/mesh/policy"
 )
@@ -120,5 +121,5 @@ func (d *Dashboard) savePolicy(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	target, _ := filepath.EvalSymlinks(d.cfg.Policy) // a link stays one
-	return redirect(w, r, "/provider?saved=1#hours", localnode.WriteFile(cmp.Or(target, d.cfg.Policy), p.file))
+	return redirect(w, r, "/provider?saved=1#hours", durable.WriteFile(cmp.Or(target, d.cfg.Policy), p.file))
 }

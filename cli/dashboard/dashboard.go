@@ -18,11 +18,11 @@ import (
 	"time"
 
 	"idlemesh/cli/localnode"
-	"idlemesh/cli/web"
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/sales"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/explain"
+	"idlemesh/mesh/serving/web"
 	"idlemesh/mesh/wire"
 )
 

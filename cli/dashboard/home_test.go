@@ -16,10 +16,10 @@ import (
 	"time"
 
 	"idlemesh/cli/localnode"
-	"idlemesh/cli/web"
 	"idlemesh/ledger"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/identity"
+	"idlemesh/mesh/serving/web"
 )
 
 func must[T any](v T, err error) T {

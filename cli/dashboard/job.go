@@ -11,10 +11,10 @@ import (
 	"strings"
 
 	"idlemesh/cli/jobspec"
-	"idlemesh/cli/web"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/explain"
+	"idlemesh/mesh/serving/web"
 	"idlemesh/mesh/wire"
 )
 

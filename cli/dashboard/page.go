@@ -15,10 +15,11 @@ import (
 	"time"
 
 	"idlemesh/cli/term"
-	"idlemesh/cli/web"
 	"idlemesh/ledger/books"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/humanize"
+	"idlemesh/mesh/serving/web"
 )
 
 // How often a part of an open page is made again while the ledger does not grow.
@@ -204,7 +205,7 @@ func message(err error) string {
 
 func parseTemplates() *template.Template {
 	return template.Must(template.New("").Funcs(template.FuncMap{
-		"credits": term.Credits, "signed": books.Credits, "span": term.Span, "size": term.Size, "device": term.Device, "share": term.Share,
+		"credits": humanize.Credits, "signed": books.Credits, "span": humanize.Span, "size": humanize.Size, "device": term.Device, "share": term.Share,
 		"state": term.JobState, "nonce": rand.Text, "words": strings.Fields, "base64": base64.StdEncoding.EncodeToString, "kinds": entryKinds,
 		"title": func(s string) string { return strings.ToUpper(s[:1]) + s[1:] },
 		"when":  func(t record.Millis) string { return t.Time().Local().Format("2 Jan 15:04:05") },

@@ -12,6 +12,7 @@ import (
 
 	"idlemesh/cli/term"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/humanize"
 )
 
 // maxPiped bounds what is read from stdin, since it is kept in memory.
@@ -69,7 +70,7 @@ func Links(t term.Terminal, inputs []client.Input) {
 		})
 		if n := len(found); n > 0 {
 			t.State("input", fmt.Sprintf("%s: %d %s left out, first %s: give what is needed of them by an --input of its own, or a copy by cp -rL",
-				in.Name, n, term.Plural(n, "link"), found[0]))
+				in.Name, n, humanize.Plural(n, "link"), found[0]))
 		}
 	}
 }

@@ -13,10 +13,11 @@ import (
 	"time"
 
 	"idlemesh/cli/fetch"
-	"idlemesh/cli/model"
 	"idlemesh/cli/project"
 	"idlemesh/cli/term"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/humanize"
+	"idlemesh/mesh/serving/preflight"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
 )
@@ -59,7 +60,9 @@ func fetchModule(ctx context.Context, t term.Terminal, url string) (string, []by
 	scr := term.NewScreen(t)
 	defer scr.Close()
 	scr.At("fetch", 0, 0, term.Clean(source.String()))
-	b, err := source.Get(ctx, maxModule, func(done, total uint64) { scr.At("fetch", done, total, term.Clean(source.Name())+" "+term.Size(done)) })
+	b, err := source.Get(ctx, maxModule, func(done, total uint64) {
+		scr.At("fetch", done, total, term.Clean(source.Name())+" "+humanize.Size(done))
+	})
 	if err == nil || ctx.Err() != nil {
 		return source.Name(), b, err
 	}
@@ -170,7 +173,7 @@ func goBuild(ctx context.Context, goTool, dir, out string) (*exec.Cmd, error) {
 // FitModel refuses a language model that cannot be run, or that no node has the memory for, before
 // it is sent. A tenant who names the memory may wait for a node that has it.
 func FitModel(ctx context.Context, cl *client.Client, r *client.Request) error {
-	need, err := model.Prepare(r)
+	need, err := preflight.Prepare(r)
 	if err != nil {
 		return term.Usage("a file of a family and type that docs/reference/models.md lists, with all its parts", "submit: %s", term.Clean(err.Error()))
 	}
@@ -194,6 +197,6 @@ func FitModel(ctx context.Context, cl *client.Client, r *client.Request) error {
 		return nil
 	}
 	return &term.Refusal{Status: term.Codes[wire.NoMatch],
-		Text: fmt.Sprintf("submit: the model and its cache take %s of device memory, and the largest node has %s: nothing was sent", term.Size(need), term.Size(most)),
+		Text: fmt.Sprintf("submit: the model and its cache take %s of device memory, and the largest node has %s: nothing was sent", humanize.Size(need), humanize.Size(most)),
 		Next: fmt.Sprintf("fewer -steps, a smaller quantisation, or --min-vram %dMiB to wait for a larger node", need>>20)}
 }

@@ -10,6 +10,7 @@ import (
 
 	"idlemesh/cli/term"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/wire"
 )
 
@@ -41,7 +42,7 @@ func AddSecret(to *map[string][]byte, dir, text string) error {
 		all += len(other)
 	}
 	if all > maxSecrets {
-		return fmt.Errorf("%s: secrets take more than %s: make large data an input", path, term.Size(maxSecrets))
+		return fmt.Errorf("%s: secrets take more than %s: make large data an input", path, humanize.Size(maxSecrets))
 	}
 	if *to == nil {
 		*to = map[string][]byte{}

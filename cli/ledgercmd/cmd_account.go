@@ -14,6 +14,7 @@ import (
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/wire"
 )
@@ -68,7 +69,7 @@ func (t Commands) deposit(c *cli.Context, args []string) error {
 		}
 		return term.Show(t.Terminal, c, depositView{to, amount, external, place.Index}, []term.Column[depositView]{
 			{Head: "account", Cell: func(v depositView) string { return v.Account.String() }},
-			{Head: "amount", Cell: func(v depositView) string { return term.Credits(v.Amount) + " cr" }},
+			{Head: "amount", Cell: func(v depositView) string { return humanize.Credits(v.Amount) + " cr" }},
 			{Head: "external", Cell: func(v depositView) string { return v.External }},
 			{Head: "entry", Cell: func(v depositView) string { return fmt.Sprint(v.Entry) }},
 		})
@@ -296,7 +297,7 @@ func (t Commands) postAs(c *cli.Context, e record.Entry, ready readyFunc) error 
 // send writes an entry that key signs, and shows it.
 func (t Commands) send(ctx context.Context, c *cli.Context, cl *client.Client, key identity.Key, e record.Entry) error {
 	var at uint64
-	err := localnode.Again(ctx, func() (err error) {
+	err := client.Retry(ctx, func() (err error) {
 		at, err = cl.AppendAs(ctx, key, e)
 		return err
 	})
@@ -370,7 +371,7 @@ func some(a record.Amount) string {
 	if a == 0 {
 		return ""
 	}
-	return term.Credits(a) + " cr"
+	return humanize.Credits(a) + " cr"
 }
 
 // money fills in what an entry that moves an account's own credits has; false where it is

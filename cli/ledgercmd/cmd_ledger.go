@@ -14,6 +14,7 @@ import (
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/wire"
 )
 
@@ -271,9 +272,9 @@ func (t Commands) balance(c *cli.Context, args []string) (err error) {
 		}
 		return term.Show(t.Terminal, c, b, []term.Column[wire.BalanceReply]{
 			{Head: "account", Cell: func(v wire.BalanceReply) string { return v.Account.String() }},
-			{Head: "free", Cell: func(v wire.BalanceReply) string { return term.Credits(v.Free) + " cr" }},
-			{Head: "earned", Cell: func(v wire.BalanceReply) string { return term.Credits(v.Earned) + " cr" }},
-			{Head: "held back", Cell: func(v wire.BalanceReply) string { return term.Credits(v.Held) + " cr" }},
+			{Head: "free", Cell: func(v wire.BalanceReply) string { return humanize.Credits(v.Free) + " cr" }},
+			{Head: "earned", Cell: func(v wire.BalanceReply) string { return humanize.Credits(v.Earned) + " cr" }},
+			{Head: "held back", Cell: func(v wire.BalanceReply) string { return humanize.Credits(v.Held) + " cr" }},
 			{Head: "bond", Cell: func(v wire.BalanceReply) string { return some(v.Staked) }},
 			{Head: "on its way out", Cell: func(v wire.BalanceReply) string { return some(v.Pending) }},
 		})

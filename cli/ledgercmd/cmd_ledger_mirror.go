@@ -16,6 +16,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/tree"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/durable"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/wire"
 )
@@ -117,7 +118,7 @@ func openMirror(dir string, mesh record.Signed[record.Mesh]) (*Replay, error) {
 		return nil, fmt.Errorf("ledger mirror: %w", err)
 	}
 	r.now, r.next = r.Ledger.Time(), r.Ledger.Head().Size
-	if err := localnode.WriteFile(filepath.Join(dir, "mesh.cbor"), mesh.Raw()); err != nil {
+	if err := durable.WriteFile(filepath.Join(dir, "mesh.cbor"), mesh.Raw()); err != nil {
 		r.Ledger.Close()
 		return nil, fmt.Errorf("ledger mirror: %w", term.PlainError(err))
 	}

@@ -6,6 +6,7 @@ import (
 
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/wire"
 )
 
@@ -149,7 +150,7 @@ var entryColumns = [...]term.Column[EntryView]{
 		if v.Amount == 0 && v.Work == 0 && v.Rec == nil {
 			return "" // the entry does not say what it moves
 		}
-		return term.Credits(v.Amount)
+		return humanize.Credits(v.Amount)
 	}},
 	{Head: "seq", Cell: func(v EntryView) string { return fmt.Sprint(v.Seq) }, Wide: true},
 	{Head: "hash", Cell: func(v EntryView) string { return v.Hash.String() }, Wide: true},

@@ -14,10 +14,11 @@ import (
 	"sync"
 	"time"
 
-	"idlemesh/cli/alert"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/alert"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/durable"
 	"idlemesh/mesh/history"
 	"idlemesh/mesh/identity"
 )
@@ -134,7 +135,7 @@ func LookForAlerts(ctx context.Context, home string, w *alert.Watcher) error {
 			return err
 		}
 		saved = b
-		return WriteFile(alertStateFile(home, m), b)
+		return durable.WriteFile(alertStateFile(home, m), b)
 	}
 	// The device first: its alerts do not wait for a gateway that is silent.
 	return errors.Join(w.LookAtDevice(historyDir(base), record.At(time.Now())), w.Deliver(ctx, time.Now(), save),

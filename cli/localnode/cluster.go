@@ -6,10 +6,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"idlemesh/cli/kube"
 	"idlemesh/cli/term"
 	"idlemesh/mesh/node"
 	"idlemesh/mesh/provider"
+	"idlemesh/mesh/provider/kube"
 )
 
 // ClusterFlags are those that ReadCluster reads.

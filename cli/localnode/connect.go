@@ -282,22 +282,6 @@ func (u User) takeOverNode(ctx context.Context, h Holder) error {
 	}
 }
 
-// Again repeats f, which must be safe to repeat, while its gateway is away. One that is
-// started anew, or whose place another command takes, is back within seconds.
-func Again(ctx context.Context, f func() error) error {
-	for end := time.Now().Add(2 * answerTime); ; {
-		err := f()
-		if !wire.Is(err, wire.Unavailable) || time.Now().After(end) {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return err
-		case <-time.After(LookAgain):
-		}
-	}
-}
-
 func NotRunning() error {
 	return &term.Refusal{Status: 1, Text: "this home's node does not run", Next: "meshctl node run"}
 }
@@ -351,14 +335,14 @@ func OwnOffer(ctx context.Context, c *cli.Context, m SignedMesh) (offer *wire.Of
 // Submit uploads a job and hands it over. However often that takes, it is one job.
 func Submit(ctx context.Context, cl *client.Client, r client.Request) (a wire.Admitted, err error) {
 	var job client.Signed
-	err = Again(ctx, func() (err error) {
+	err = client.Retry(ctx, func() (err error) {
 		job, err = cl.Prepare(ctx, r)
 		return err
 	})
 	if err != nil {
 		return a, fmt.Errorf("submit: %w", err)
 	}
-	err = Again(ctx, func() (err error) {
+	err = client.Retry(ctx, func() (err error) {
 		a, err = cl.Send(ctx, job)
 		return err
 	})

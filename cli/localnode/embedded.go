@@ -17,6 +17,7 @@ import (
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/durable"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/node"
 	"idlemesh/mesh/policy"
@@ -120,7 +121,7 @@ func (u User) solo(key, mint identity.Key) (SignedMesh, error) {
 		if m, err = node.Solo(key, mint.PublicKey(), time.Now()); err != nil {
 			return m, err
 		}
-		return m, WriteFile(path, m.Raw())
+		return m, durable.WriteFile(path, m.Raw())
 	}
 	if _, ours := m.Value.Gateway(key.ID()); err == nil && !ours {
 		err = &term.Refusal{Status: 2, Text: fmt.Sprintf("%s and %s do not belong together: the mesh file is another node's", path, NodeKeyFile(u.Home)),

@@ -16,6 +16,7 @@ import (
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/address"
+	"idlemesh/mesh/durable"
 	"idlemesh/mesh/identity"
 )
 
@@ -138,7 +139,7 @@ func StoreMesh(home string, m SignedMesh) error {
 		return term.Usage("", "this home belongs to mesh %s (%s) already: use another --home, or move %s away",
 			old.Value.Name, old.Ref(), MeshFile(home))
 	}
-	return WriteFile(MeshFile(home), m.Raw())
+	return durable.WriteFile(MeshFile(home), m.Raw())
 }
 
 // CurrentMesh is the file of the mesh that commands of this home use.

@@ -66,7 +66,7 @@ func (s *NodeLock) Announce(h Holder) error {
 	if err != nil {
 		return err
 	}
-	return WriteFile(s.base+".addr", b)
+	return durable.WriteFile(s.base+".addr", b)
 }
 
 // Release gives the node lock up.
@@ -103,6 +103,3 @@ func LockPID(base string) int {
 	}
 	return pid
 }
-
-// WriteFile writes a file whole or not at all, for its owner alone.
-func WriteFile(path string, b []byte) error { return durable.WriteFile(path, b) }

@@ -16,6 +16,7 @@ import (
 	"idlemesh/gpu/cuda"
 	"idlemesh/gpu/nvml"
 	"idlemesh/gpu/simgpu"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/provider"
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/frame"
@@ -116,7 +117,7 @@ func Cards() (found []string, err error) {
 func card(x nvml.Sample) string {
 	text := x.Model
 	if x.Memory > 0 {
-		text += " " + term.Size(uint64(x.Memory))
+		text += " " + humanize.Size(uint64(x.Memory))
 	}
 	if x.Celsius != nvml.Unknown {
 		text += fmt.Sprintf(", %d °C", x.Celsius)

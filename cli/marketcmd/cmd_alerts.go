@@ -9,9 +9,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"idlemesh/cli/alert"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
+	"idlemesh/mesh/alert"
 )
 
 // AlertsCommand is `alerts`.

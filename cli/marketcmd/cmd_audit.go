@@ -15,6 +15,7 @@ import (
 	"idlemesh/mesh/auction"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/explain"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/wire"
 )
 
@@ -48,7 +49,7 @@ func (t Commands) audit(c *cli.Context, args []string) error {
 			return &wire.Error{Code: wire.Unverified, Text: fmt.Sprintf("market audit: the lease in entry %d: %s", found[i].Entry, found[i].Fault),
 				Next: "meshctl ledger prove " + fmt.Sprint(found[i].Entry) + " shows the lease to others; gateways keep auctions for 30 days"}
 		}
-		t.State("checked", fmt.Sprintf("%d %s, against all %d entries under the keepers' signed tree head", len(found), term.Plural(len(found), "lease"), head.Size))
+		t.State("checked", fmt.Sprintf("%d %s, against all %d entries under the keepers' signed tree head", len(found), humanize.Plural(len(found), "lease"), head.Size))
 		t.State("believed", "the gateway's signed word on round trips, uptimes and ties, and that it left no bid out")
 		return nil
 	})
@@ -61,8 +62,8 @@ func findingColumns() []term.Column[auction.Finding] {
 		{Head: "node", Cell: func(f auction.Finding) string { return f.Node.Short() }},
 		{Head: "bids", Cell: func(f auction.Finding) string { return fmt.Sprint(f.Bids) }},
 		{Head: "void", Cell: func(f auction.Finding) string { return fmt.Sprint(f.Void) }},
-		{Head: "rate", Cell: func(f auction.Finding) string { return term.Credits(f.Rate) }},
-		{Head: "computed", Cell: func(f auction.Finding) string { return term.Credits(f.Computed) }},
+		{Head: "rate", Cell: func(f auction.Finding) string { return humanize.Credits(f.Rate) }},
+		{Head: "computed", Cell: func(f auction.Finding) string { return humanize.Credits(f.Computed) }},
 		{Head: "result", Cell: func(f auction.Finding) string { return cmp.Or(f.Fault, "ok") }},
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/earnings"
 	"idlemesh/mesh/history"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/policy"
 )
@@ -135,12 +136,12 @@ func (t Commands) printDays(c *cli.Context, r earnings.Report) error {
 		{Head: "day", Cell: func(d day) string { return d.Day }},
 		{Head: "leases", Cell: func(d day) string { return fmt.Sprint(d.Leases) }},
 		{Head: "lost", Cell: func(d day) string { return fmt.Sprint(d.Lost) }},
-		{Head: "busy", Cell: func(d day) string { return term.Span(d.Busy) }},
-		{Head: "offered", Wide: true, Cell: func(d day) string { return term.Span(d.Use.Offered) }},
+		{Head: "busy", Cell: func(d day) string { return humanize.Span(d.Busy) }},
+		{Head: "offered", Wide: true, Cell: func(d day) string { return humanize.Span(d.Use.Offered) }},
 		{Head: "fill", Wide: true, Cell: func(d day) string { return fmt.Sprintf("%.0f %%", 100*d.Use.Fill()) }},
 		{Head: "hand-backs", Wide: true, Cell: func(d day) string { return fmt.Sprint(d.HandBacks) }},
-		{Head: "electricity", Wide: true, Cell: func(d day) string { return term.Credits(d.Use.Electricity) }},
-		{Head: "paid", Cell: func(d day) string { return term.Credits(d.Paid) }},
+		{Head: "electricity", Wide: true, Cell: func(d day) string { return humanize.Credits(d.Use.Electricity) }},
+		{Head: "paid", Cell: func(d day) string { return humanize.Credits(d.Paid) }},
 		{Head: "", Cell: func(d day) string { return term.Bar(d.Paid, best) }},
 	})
 }
@@ -153,10 +154,10 @@ func (v earningsView) pictures() string {
 	for hour, sum := range v.ByHour {
 		hours[hour] = sum.Paid
 	}
-	text := fmt.Sprintf("\n%s cr before fees, by hour of the week (%s)\n%s\nby tier and length\n", term.Credits(v.Total.Paid), time.Now().Format("MST"), term.Week(hours))
+	text := fmt.Sprintf("\n%s cr before fees, by hour of the week (%s)\n%s\nby tier and length\n", humanize.Credits(v.Total.Paid), time.Now().Format("MST"), term.Week(hours))
 	for _, class := range slices.Sorted(maps.Keys(v.ByClass)) {
 		s := v.ByClass[class]
-		text += fmt.Sprintf("%-16s %5d %-6s %10s cr  %s\n", class, s.Leases, term.Plural(s.Leases, "lease"), term.Credits(s.Paid), term.Bar(s.Paid, v.Total.Paid))
+		text += fmt.Sprintf("%-16s %5d %-6s %10s cr  %s\n", class, s.Leases, humanize.Plural(s.Leases, "lease"), humanize.Credits(s.Paid), term.Bar(s.Paid, v.Total.Paid))
 	}
 	return text
 }
@@ -165,19 +166,19 @@ func (v earningsView) summary() string {
 	var b strings.Builder
 	say := func(label, format string, a ...any) { fmt.Fprintf(&b, "\n%-13s%s", label, fmt.Sprintf(format, a...)) }
 	if u := v.Use; u.Offered > 0 {
-		say("sold", "%s of %s offered · fill %.0f %%", term.Span(u.Sold), term.Span(u.Offered), 100*u.Fill())
+		say("sold", "%s of %s offered · fill %.0f %%", humanize.Span(u.Sold), humanize.Span(u.Offered), 100*u.Fill())
 		say("electricity", "%s", electricityText(u, v.Total.Paid))
 	}
 	if median, longest, late := v.HandBackTimes(); len(v.HandBacks) > 0 {
-		say("hand-backs", "%d · median %s, longest %s · %d late", len(v.HandBacks), term.Span(median), term.Span(longest), late)
+		say("hand-backs", "%d · median %s, longest %s · %d late", len(v.HandBacks), humanize.Span(median), humanize.Span(longest), late)
 	}
 	say("next week", "%s", forecastText(v.Forecast))
 	if f := v.Forecast; f != nil && f.Past != nil {
-		say("last week", "%s cr · the forecast was off by %s, and by %s in an hour (RMS)", term.Credits(f.Past.Paid), term.Credits(f.Past.Forecast.Week), term.Credits(f.Past.Forecast.RMS))
-		say("", "repeating the week before was off by %s and %s", term.Credits(f.Past.Naive.Week), term.Credits(f.Past.Naive.RMS))
+		say("last week", "%s cr · the forecast was off by %s, and by %s in an hour (RMS)", humanize.Credits(f.Past.Paid), humanize.Credits(f.Past.Forecast.Week), humanize.Credits(f.Past.Forecast.RMS))
+		say("", "repeating the week before was off by %s and %s", humanize.Credits(f.Past.Naive.Week), humanize.Credits(f.Past.Naive.RMS))
 	}
 	if e := v.WithPolicy; e != nil {
-		say("with policy", "simulated: %d %s, %s cr in these days, had you never taken the device back", e.Total.Leases, term.Plural(e.Total.Leases, "lease"), term.Credits(e.Total.Paid))
+		say("with policy", "simulated: %d %s, %s cr in these days, had you never taken the device back", e.Total.Leases, humanize.Plural(e.Total.Leases, "lease"), humanize.Credits(e.Total.Paid))
 		say("", "next week: %s", forecastText(e.Forecast))
 	}
 	return b.String() + "\n"
@@ -190,9 +191,9 @@ func electricityText(u history.Use, paid record.Amount) string {
 	case u.Electricity == 0:
 		return fmt.Sprintf("%.3f kWh · its cost takes price.electricity in policy.yaml", u.KWh())
 	case u.Electricity > paid:
-		return fmt.Sprintf("%.3f kWh, %s cr · a loss of %s cr", u.KWh(), term.Credits(u.Electricity), term.Credits(u.Electricity-paid))
+		return fmt.Sprintf("%.3f kWh, %s cr · a loss of %s cr", u.KWh(), humanize.Credits(u.Electricity), humanize.Credits(u.Electricity-paid))
 	}
-	return fmt.Sprintf("%.3f kWh, %s cr · leaves %s cr", u.KWh(), term.Credits(u.Electricity), term.Credits(paid-u.Electricity))
+	return fmt.Sprintf("%.3f kWh, %s cr · leaves %s cr", u.KWh(), humanize.Credits(u.Electricity), humanize.Credits(paid-u.Electricity))
 }
 
 func forecastText(f *earnings.Forecast) string {
@@ -200,9 +201,9 @@ func forecastText(f *earnings.Forecast) string {
 	case f == nil:
 		return "no forecast before a day of selling"
 	case f.Past == nil:
-		return fmt.Sprintf("about %s cr, from only %d %s; its error is known after 14", term.Credits(f.Paid), f.Days, term.Plural(f.Days, "day"))
+		return fmt.Sprintf("about %s cr, from only %d %s; its error is known after 14", humanize.Credits(f.Paid), f.Days, humanize.Plural(f.Days, "day"))
 	}
-	return fmt.Sprintf("about %s cr, from %d days", term.Credits(f.Paid), f.Days)
+	return fmt.Sprintf("about %s cr, from %d days", humanize.Credits(f.Paid), f.Days)
 }
 
 func nodeOrOwn(c *cli.Context, args []string) (id record.NodeID, err error) {

@@ -17,6 +17,7 @@ import (
 	"idlemesh/mesh/auction"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/explain"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/wire"
 )
 
@@ -41,7 +42,7 @@ func creditsIf(known bool, a record.Amount) string {
 	if !known {
 		return ""
 	}
-	return term.Credits(a)
+	return humanize.Credits(a)
 }
 
 // ExplainJob is `job explain`.
@@ -74,7 +75,7 @@ func (t Commands) ExplainJob(ctx context.Context, c *cli.Context, cl *client.Cli
 	}), section(t, c, "more nodes would fit", j.Relax, []term.Column[explain.Relaxation]{
 		{Head: "with", Cell: func(r explain.Relaxation) string { return r.Flags }},
 		{Head: "nodes", Cell: func(r explain.Relaxation) string { return fmt.Sprint(r.Nodes) }},
-		{Head: "from cr/gpu-h", Cell: func(r explain.Relaxation) string { return term.Credits(r.Ask) }},
+		{Head: "from cr/gpu-h", Cell: func(r explain.Relaxation) string { return humanize.Credits(r.Ask) }},
 	}), t.drawTime(c, j.Time))
 }
 
@@ -82,9 +83,9 @@ func bidColumns() []term.Column[explain.Bid] {
 	return []term.Column[explain.Bid]{
 		{Head: "node", Cell: func(b explain.Bid) string { return b.Node.Short() }},
 		{Head: "device", Cell: func(b explain.Bid) string { return term.Device(b.Device) }},
-		{Head: "ask", Cell: func(b explain.Bid) string { return term.Credits(b.Ask) }},
+		{Head: "ask", Cell: func(b explain.Bid) string { return humanize.Credits(b.Ask) }},
 		{Head: "reliable", Cell: func(b explain.Bid) string { return term.Share(b.Reliability) }},
-		{Head: "score", Cell: func(b explain.Bid) string { return term.Credits(b.Score) }},
+		{Head: "score", Cell: func(b explain.Bid) string { return humanize.Credits(b.Score) }},
 		{Head: "result", Cell: func(b explain.Bid) string { return b.Result }},
 		{Head: "paid", Cell: func(b explain.Bid) string { return creditsIf(b.Result == explain.Won, b.Paid) }},
 	}
@@ -99,7 +100,7 @@ func (t Commands) drawTime(c *cli.Context, spent explain.Time) error {
 	longest := max(spent.Waiting, spent.Cut, spent.Staging, spent.Running, spent.Returning)
 	return section(t, c, "where the tasks' time went", slices.DeleteFunc(rows, func(p phase) bool { return p.took <= 0 }), []term.Column[phase]{
 		{Head: "phase", Cell: func(p phase) string { return p.name }},
-		{Head: "time", Cell: func(p phase) string { return term.Span(p.took) }},
+		{Head: "time", Cell: func(p phase) string { return humanize.Span(p.took) }},
 		{Head: "", Cell: func(p phase) string { return term.Bar(record.Amount(p.took), record.Amount(longest)) }},
 	})
 }
@@ -158,8 +159,8 @@ func (t Commands) printNode(c *cli.Context, n explain.Node) error {
 		{Head: "wins at", Cell: func(x explain.Chance) string { return creditsIf(x.WinsAt > 0, x.WinsAt) }},
 		{Head: "result", Cell: func(x explain.Chance) string { return strings.TrimSuffix(x.Result+": "+x.Why, ": ") }},
 	}), section(t, c, "with a lower floor, had the node been free each time", n.Floors, []term.Column[explain.Floor]{
-		{Head: "floor", Cell: func(f explain.Floor) string { return term.Credits(f.Floor) }},
+		{Head: "floor", Cell: func(f explain.Floor) string { return humanize.Credits(f.Floor) }},
 		{Head: "more won", Cell: func(f explain.Floor) string { return fmt.Sprint(f.Auctions) }},
-		{Head: "more earned", Cell: func(f explain.Floor) string { return term.Credits(f.Earned) }},
+		{Head: "more earned", Cell: func(f explain.Floor) string { return humanize.Credits(f.Earned) }},
 	}))
 }

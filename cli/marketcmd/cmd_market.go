@@ -19,6 +19,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/sales"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/market"
 	"idlemesh/mesh/wire"
 )
@@ -135,14 +136,14 @@ func (t Commands) marketOffers(c *cli.Context) error {
 			return cmp.Or(cmp.Compare(a.Rate, b.Rate), bytes.Compare(a.ID[:], b.ID[:]))
 		})
 		if len(rows) == 0 {
-			t.State("offers", fmt.Sprintf("none of %d %s · meshctl submit --dry-run says why one does not fit a job", all, term.Plural(all, "node")))
+			t.State("offers", fmt.Sprintf("none of %d %s · meshctl submit --dry-run says why one does not fit a job", all, humanize.Plural(all, "node")))
 		}
 		var cols []term.Column[marketOffer]
 		for _, col := range term.NodeColumns() {
 			cols = append(cols, term.Column[marketOffer]{Head: col.Head, Wide: col.Wide, Cell: func(o marketOffer) string { return col.Cell(o.NodeInfo) }})
 		}
 		return term.List(t.Terminal, c, rows, slices.Insert(cols, 3,
-			term.Column[marketOffer]{Head: "per gpu-h", Cell: func(o marketOffer) string { return term.Credits(o.Rate) }}))
+			term.Column[marketOffer]{Head: "per gpu-h", Cell: func(o marketOffer) string { return humanize.Credits(o.Rate) }}))
 	})
 }
 
@@ -172,10 +173,10 @@ func (t Commands) marketPrice(c *cli.Context) error {
 	err = term.List(t.Terminal, c, rows, []term.Column[priceView]{
 		{Head: "device", Cell: func(v priceView) string { return v.Device }},
 		{Head: "leases", Cell: func(v priceView) string { return fmt.Sprint(v.Leases) }},
-		{Head: "paid", Cell: func(v priceView) string { return term.Credits(v.Paid) }},
-		{Head: "low", Cell: func(v priceView) string { return term.Credits(v.Low) }},
-		{Head: "median per gpu-h", Cell: func(v priceView) string { return term.Credits(v.Median) }},
-		{Head: "high", Cell: func(v priceView) string { return term.Credits(v.High) }},
+		{Head: "paid", Cell: func(v priceView) string { return humanize.Credits(v.Paid) }},
+		{Head: "low", Cell: func(v priceView) string { return humanize.Credits(v.Low) }},
+		{Head: "median per gpu-h", Cell: func(v priceView) string { return humanize.Credits(v.Median) }},
+		{Head: "high", Cell: func(v priceView) string { return humanize.Credits(v.High) }},
 	})
 	return cmp.Or(err, t.drawWeek(c, "median price per GPU-hour", slices.DeleteFunc(list, isReservation), func(s sales.Sum) record.Amount { return s.Median }))
 }

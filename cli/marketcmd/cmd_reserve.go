@@ -16,6 +16,7 @@ import (
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/wire"
 )
 
@@ -89,15 +90,15 @@ func (t Commands) reserve(c *cli.Context) error {
 			return err
 		}
 		best := offers[0]
-		again := "the same command with --max-total " + term.Credits(best.Price)
+		again := "the same command with --max-total " + humanize.Credits(best.Price)
 		switch {
 		case wanted.MaxTotal == 0:
 			defer t.State("to book", again)
 			return term.List(t.Terminal, c, offers, reservationColumns()[1:])
 		case best.Price > wanted.MaxTotal:
-			return &wire.Error{Code: wire.NoMatch, Text: fmt.Sprintf("market reserve: the cheapest costs %s cr", term.Credits(best.Price)), Next: again}
+			return &wire.Error{Code: wire.NoMatch, Text: fmt.Sprintf("market reserve: the cheapest costs %s cr", humanize.Credits(best.Price)), Next: again}
 		}
-		if err := localnode.Again(ctx, func() error { return cl.Reserve(ctx, best.signed) }); err != nil {
+		if err := client.Retry(ctx, func() error { return cl.Reserve(ctx, best.signed) }); err != nil {
 			return err
 		}
 		return term.Show(t.Terminal, c, viewReservation(wire.Booked{Signed: best.signed}), reservationColumns())
@@ -156,9 +157,9 @@ func objectivesText(o *record.Objectives) string {
 	if o == nil {
 		return ""
 	}
-	s := fmt.Sprintf("%g %% up, starts in %s", float64(o.Availability/100)/100, term.Span(o.StartWithin))
+	s := fmt.Sprintf("%g %% up, starts in %s", float64(o.Availability/100)/100, humanize.Span(o.StartWithin))
 	if o.P95 > 0 {
-		s += ", p95 " + term.Span(o.P95)
+		s += ", p95 " + humanize.Span(o.P95)
 	}
 	return s
 }
@@ -167,7 +168,7 @@ func (v reservationView) stateText() string {
 	if v.Bill == nil {
 		return v.State
 	}
-	s := strings.TrimSpace(v.State+" "+strings.Join(v.Bill.Missed, ", ")) + ": paid " + term.Credits(v.Bill.Paid)
+	s := strings.TrimSpace(v.State+" "+strings.Join(v.Bill.Missed, ", ")) + ": paid " + humanize.Credits(v.Bill.Paid)
 	if v.Bill.Forfeited > 0 {
 		s += ", and the tenant got the guarantee"
 	}
@@ -180,9 +181,9 @@ func reservationColumns() []term.Column[reservationView] {
 		{Head: "node", Cell: func(v reservationView) string { return v.Node.Short() }},
 		{Head: "device", Cell: func(v reservationView) string { return term.Device(v.Device) }},
 		{Head: "from", Cell: func(v reservationView) string { return clock(v.Window.From) }},
-		{Head: "for", Cell: func(v reservationView) string { return term.Span(v.Window.Until - v.Window.From) }},
-		{Head: "price", Cell: func(v reservationView) string { return term.Credits(v.Price) }},
-		{Head: "guarantee", Cell: func(v reservationView) string { return term.Credits(v.Guarantee) }},
+		{Head: "for", Cell: func(v reservationView) string { return humanize.Span(v.Window.Until - v.Window.From) }},
+		{Head: "price", Cell: func(v reservationView) string { return humanize.Credits(v.Price) }},
+		{Head: "guarantee", Cell: func(v reservationView) string { return humanize.Credits(v.Guarantee) }},
 		{Head: "promised", Cell: func(v reservationView) string { return objectivesText(&v.Promised) }},
 		{Head: "measured", Cell: func(v reservationView) string { return objectivesText(v.Measured) }, Wide: true},
 		{Head: "state", Cell: reservationView.stateText},

@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/term"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/marketsim"
 )
 
@@ -102,7 +103,7 @@ func (v *simulation) readTrace(jobs, windows string) (marketsim.Trace, error) {
 		trace.Machines = append(trace.Machines, a)
 	}
 	n := len(trace.Machines)
-	if v.Windows = fmt.Sprintf("of %d %s", n, term.Plural(n, "machine")); n == 0 {
+	if v.Windows = fmt.Sprintf("of %d %s", n, humanize.Plural(n, "machine")); n == 0 {
 		return trace, badSimulation("--windows: %s has no .json file", windows)
 	}
 	return trace, nil

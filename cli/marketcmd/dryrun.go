@@ -12,6 +12,7 @@ import (
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/market"
 	"idlemesh/mesh/wire"
 )
@@ -55,7 +56,7 @@ func (t Commands) DryRun(ctx context.Context, c *cli.Context, cl *client.Client,
 			if v.Most == 0 {
 				return ""
 			}
-			return term.Credits(v.Most) + " cr"
+			return humanize.Credits(v.Most) + " cr"
 		}},
 	})
 	if err == nil && len(offers) > 0 && term.ForPeople(c) {
@@ -76,14 +77,14 @@ func (t Commands) DryRun(ctx context.Context, c *cli.Context, cl *client.Client,
 }
 
 func priceRange(low, high record.Amount) string {
-	return strings.Join(slices.Compact([]string{term.Credits(low), term.Credits(high)}), " to ")
+	return strings.Join(slices.Compact([]string{humanize.Credits(low), humanize.Credits(high)}), " to ")
 }
 
 var offerColumns = [...]term.Column[wire.NodeOffer]{
 	{Head: "node", Cell: func(o wire.NodeOffer) string { return o.Node.Short() }},
 	{Head: "device", Cell: func(o wire.NodeOffer) string { return term.Device(o.Device) }},
-	{Head: "asks", Cell: func(o wire.NodeOffer) string { return term.Credits(o.Rate) + " cr/GPU-h" }},
-	{Head: "time per gpu-minute", Cell: func(o wire.NodeOffer) string { return term.Span(o.Time) }},
+	{Head: "asks", Cell: func(o wire.NodeOffer) string { return humanize.Credits(o.Rate) + " cr/GPU-h" }},
+	{Head: "time per gpu-minute", Cell: func(o wire.NodeOffer) string { return humanize.Span(o.Time) }},
 	{Head: "fits", Cell: func(o wire.NodeOffer) string {
 		if len(o.Why) == 0 {
 			return "yes"
@@ -108,7 +109,7 @@ var tierColumns = [...]term.Column[wire.TierOutlook]{
 		case o.Wait == 0:
 			return "none"
 		}
-		return "about " + term.Span(o.Wait)
+		return "about " + humanize.Span(o.Wait)
 	}},
 	{Head: "ends at first try", Cell: func(o wire.TierOutlook) string { return fmt.Sprintf("%d %%", o.Chance/10_000) }},
 }

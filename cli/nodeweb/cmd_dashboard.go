@@ -9,17 +9,18 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/dashboard"
+	"idlemesh/cli/internal/httpflags"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
-	"idlemesh/cli/web"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/serving/web"
 )
 
 // DashboardCommand is meshctl dashboard.
 func DashboardCommand(t term.Terminal) *cli.Command {
 	return &cli.Command{
 		Name: "dashboard", Usage: "show your machine, your jobs, the ledger and the mesh in a browser",
-		Flags: append(web.Flags("the pages", "127.0.0.1:7118"),
+		Flags: append(httpflags.Flags("the pages", "127.0.0.1:7118"),
 			&cli.StringFlag{Name: "policy", Usage: "let the calendar edit `FILE` (the home's policy.yaml)"},
 			&cli.StringFlag{Name: "link", Usage: "only print the link to the pages that node run --http serves at `URL`"}),
 		Description: "meshctl dashboard\nmeshctl dashboard --link http://127.0.0.1:9100",
@@ -44,7 +45,7 @@ func runDashboard(c *cli.Context, t term.Terminal) error {
 	if err != nil {
 		return err
 	}
-	s, err := web.Open(c, web.Config{Log: slog.New(term.NewEventLog(t.Err))})
+	s, err := httpflags.Open(c, web.Config{Log: slog.New(term.NewEventLog(t.Err))})
 	if err != nil {
 		return err
 	}

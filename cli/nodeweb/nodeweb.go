@@ -10,14 +10,15 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/dashboard"
+	"idlemesh/cli/internal/httpflags"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
-	"idlemesh/cli/web"
 	"idlemesh/mesh/node"
+	"idlemesh/mesh/serving/web"
 )
 
 // Flags are those that Start reads.
-func Flags() []cli.Flag { return web.Flags("the dashboard, /healthz, /readyz and /metrics", "") }
+func Flags() []cli.Flag { return httpflags.Flags("the dashboard, /healthz, /readyz and /metrics", "") }
 
 // Start serves, if the flags say so, for the node that will run in home with cfg, until stop.
 func Start(c *cli.Context, home string, cfg *node.Config) (stop func(), err error) {
@@ -30,7 +31,7 @@ func Start(c *cli.Context, home string, cfg *node.Config) (stop func(), err erro
 	}
 	metrics, log := prometheus.NewRegistry(), cfg.Log
 	cfg.Network.Metrics, cfg.Ledger.Metrics, cfg.Workers.Metrics = metrics, metrics, metrics
-	s, err := web.Open(c, web.Config{Metrics: metrics, Log: log, Ready: func(context.Context) error { return ready(home) }})
+	s, err := httpflags.Open(c, web.Config{Metrics: metrics, Log: log, Ready: func(context.Context) error { return ready(home) }})
 	if err != nil {
 		return nil, err
 	}

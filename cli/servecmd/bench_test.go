@@ -7,8 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"idlemesh/wasm-examples/chat/protocol"
-	"idlemesh/wasm-examples/generate/gguf"
+	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/modeltest"
+	"idlemesh/gpu/model/protocol"
 	"idlemesh/wasm-examples/trial"
 )
 
@@ -20,7 +21,7 @@ func BenchmarkStreams(b *testing.B) {
 		b.Run(typ.String(), func(b *testing.B) {
 			const tokens = 48
 			m := newMesh(b, 1)
-			m.add("m", trial.Model{Family: "llama", Dim: 2048, Hidden: 8192, Layers: 4, Heads: 32, KVHeads: 8, Head: 64, Vocab: 32000, Type: typ, Mixed: typ == gguf.Q4K, Shared: true})
+			m.add("m", modeltest.Model{Family: "llama", Dim: 2048, Hidden: 8192, Layers: 4, Heads: 32, KVHeads: 8, Head: 64, Vocab: 32000, Type: typ, Mixed: typ == gguf.Q4K, Shared: true})
 			m.serve("1")
 			speed := func(streams int) float64 {
 				var all sync.WaitGroup

@@ -11,9 +11,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"idlemesh/cli/openai"
 	"idlemesh/cli/term"
-	"idlemesh/cli/web"
+	"idlemesh/mesh/serving/openai"
+	"idlemesh/mesh/serving/web"
 )
 
 func (t Commands) askCommand() *cli.Command {

@@ -9,12 +9,13 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"idlemesh/cli/apikey"
-	"idlemesh/cli/catalogue"
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/humanize"
+	"idlemesh/mesh/serving/apikey"
+	"idlemesh/mesh/serving/catalogue"
 )
 
 // WithAPIKeys adds api to the command key.
@@ -129,7 +130,7 @@ func keyColumns() []term.Column[keyView] {
 			if v.Cap == 0 {
 				return "none"
 			}
-			return term.Credits(v.Cap) + " cr"
+			return humanize.Credits(v.Cap) + " cr"
 		}},
 		{Head: "spent", Cell: func(v keyView) string { return fmt.Sprintf("%.9f cr", v.Spent.Credits()) }},
 	}

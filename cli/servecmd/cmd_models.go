@@ -10,11 +10,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"idlemesh/cli/catalogue"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
+	"idlemesh/gpu/model/llm"
 	"idlemesh/mesh/client"
-	"idlemesh/wasm-examples/generate/llama"
+	"idlemesh/mesh/humanize"
+	"idlemesh/mesh/serving/catalogue"
 )
 
 // ModelsCommand is meshctl models.
@@ -45,7 +46,7 @@ func catalogueOf(c *cli.Context) (catalogue.Catalogue, error) {
 }
 
 func (t Commands) addModel(c *cli.Context, args []string) error {
-	room := llama.Room{Texts: c.Int("batch"), Context: c.Int("context"), Cache: cmp.Or(c.Int("cache"), 2*c.Int("context"))}
+	room := llm.Room{Texts: c.Int("batch"), Context: c.Int("context"), Cache: cmp.Or(c.Int("cache"), 2*c.Int("context"))}
 	if room.Texts < 1 || room.Texts > 64 || room.Context < 2 || room.Cache < room.Context || room.Cache > 1<<22 {
 		return term.Usage("", "models add: want --batch from 1 to 64, --context of at least 2, and --cache from that to %d", 1<<22)
 	}
@@ -72,7 +73,7 @@ func (t Commands) addModel(c *cli.Context, args []string) error {
 }
 
 // describe makes the entry of a file, which it may have to fetch.
-func (t Commands) describe(ctx context.Context, cat catalogue.Catalogue, source string, room llama.Room) (e catalogue.Entry, err error) {
+func (t Commands) describe(ctx context.Context, cat catalogue.Catalogue, source string, room llm.Room) (e catalogue.Entry, err error) {
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
 	path, licence := source, ""
@@ -226,7 +227,7 @@ func entryColumns() []term.Column[modelView] {
 		{Head: "name", Cell: func(v modelView) string { return v.Name }},
 		{Head: "family", Cell: func(v modelView) string { return v.Family }},
 		{Head: "type", Cell: func(v modelView) string { return v.Quantisation }},
-		{Head: "memory", Cell: func(v modelView) string { return term.Size(v.Memory) }},
+		{Head: "memory", Cell: func(v modelView) string { return humanize.Size(v.Memory) }},
 		{Head: "licence", Cell: func(v modelView) string { return cmp.Or(v.Licence, "unknown") }},
 		{Head: "context", Cell: func(v modelView) string {
 			return fmt.Sprintf("%d tokens · %d answers at once in a cache of %d", v.Context, v.Batch, v.Cache)

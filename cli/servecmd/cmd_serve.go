@@ -16,16 +16,17 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/urfave/cli/v2"
 
-	"idlemesh/cli/apikey"
-	"idlemesh/cli/catalogue"
+	"idlemesh/cli/internal/httpflags"
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/localnode"
-	"idlemesh/cli/openai"
-	"idlemesh/cli/replica"
 	"idlemesh/cli/term"
-	"idlemesh/cli/web"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/serving/apikey"
+	"idlemesh/mesh/serving/catalogue"
+	"idlemesh/mesh/serving/openai"
+	"idlemesh/mesh/serving/replica"
+	"idlemesh/mesh/serving/web"
 )
 
 // Commands makes the commands, which print to its terminal.
@@ -38,7 +39,7 @@ var jobOptions = []string{"tier", "max-price", "max-total", "gpu", "region", "mi
 
 // ServeCommand is meshctl serve.
 func (t Commands) ServeCommand() *cli.Command {
-	flags := append(web.Flags("the API and the playground", defaultAddr),
+	flags := append(httpflags.Flags("the API and the playground", defaultAddr),
 		&cli.IntFlag{Name: "min-replicas", Usage: "keep `N` replicas of each model loaded, each on another node"},
 		&cli.IntFlag{Name: "max-replicas", Value: 4, Usage: "start up to `N` of each as requests queue"},
 		&cli.IntFlag{Name: "queue", Value: 64, Usage: "refuse a key that has `N` requests waiting for a model"},
@@ -83,7 +84,7 @@ func (t Commands) serve(c *cli.Context) (err error) {
 		return err
 	}
 	defer lock.Release()
-	if s.http, err = web.Open(c, web.Config{Metrics: metrics, Ready: s.ready, Drain: 30 * time.Second, Log: log}); err != nil {
+	if s.http, err = httpflags.Open(c, web.Config{Metrics: metrics, Ready: s.ready, Drain: 30 * time.Second, Log: log}); err != nil {
 		return err
 	}
 	defer s.http.Close()

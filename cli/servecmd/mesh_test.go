@@ -16,9 +16,9 @@ import (
 	"testing"
 	"time"
 
-	"idlemesh/cli/openai"
-	"idlemesh/wasm-examples/generate/gguf"
-	"idlemesh/wasm-examples/trial"
+	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/modeltest"
+	"idlemesh/mesh/serving/openai"
 )
 
 // A mesh is processes of the meshctl that IDLEMESH_MESHCTL names: a gateway, whose home serves, and providers.
@@ -112,13 +112,13 @@ func (m *mesh) provide(i int) {
 	m.providers[i] = m.start(m.command(i, "node", "run", "--join", m.join, "--device", "cpu", "--cpu-memory", "4GiB", "--slots", "4", "--floor", "0.0002"))
 }
 
-func small(typ gguf.Type) trial.Model {
-	m := trial.Small("llama", typ)
+func small(typ gguf.Type) modeltest.Model {
+	m := modeltest.Small("llama", typ)
 	m.Values = map[string]any{"tokenizer.chat_template": "{% if tools %}{{ tools | tojson }}{% endif %}{% for m in messages %}{{ m.content }};{% endfor %}"}
 	return m
 }
 
-func (m *mesh) add(name string, model trial.Model) (path string) {
+func (m *mesh) add(name string, model modeltest.Model) (path string) {
 	f, err := os.CreateTemp(m.dir, "*.gguf")
 	m.check(err)
 	m.check(model.Write(f))

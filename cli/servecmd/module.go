@@ -10,7 +10,7 @@ import (
 
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/term"
-	"idlemesh/wasm-examples/chat/protocol"
+	"idlemesh/gpu/model/protocol"
 )
 
 // modulePlaces are where the chat module may be: installed with meshctl, or in the sources that

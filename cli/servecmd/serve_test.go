@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"idlemesh/cli/catalogue"
-	"idlemesh/cli/openai"
-	"idlemesh/wasm-examples/generate/gguf"
+	"idlemesh/gpu/model/gguf"
+	"idlemesh/mesh/serving/catalogue"
+	"idlemesh/mesh/serving/openai"
 )
 
 var losses = flag.Int("losses", 2, "how often TestServe takes a replica away")

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/humanize"
 )
 
 // Bar draws an amount beside the largest. Only nothing has no length.
@@ -31,6 +32,6 @@ func Week(hours map[int]record.Amount) string {
 			b.WriteString("· ")
 		}
 	}
-	fmt.Fprintf(&b, "\n     %s %s %s   · nothing sold\n", Credits(low), strings.Join(shades, ""), Credits(high))
+	fmt.Fprintf(&b, "\n     %s %s %s   · nothing sold\n", humanize.Credits(low), strings.Join(shades, ""), humanize.Credits(high))
 	return b.String()
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+
+	"idlemesh/mesh/humanize"
 )
 
 // StdinName stands for stdin where a path is wanted.
@@ -13,7 +15,7 @@ const StdinName = "-"
 func ReadAll(r io.Reader, most int64) ([]byte, error) {
 	b, err := io.ReadAll(io.LimitReader(r, most+1))
 	if err == nil && int64(len(b)) > most {
-		err = fmt.Errorf("more than %s", Size(uint64(most)))
+		err = fmt.Errorf("more than %s", humanize.Size(uint64(most)))
 	}
 	return b, err
 }

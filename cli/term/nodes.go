@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/wire"
 )
 
@@ -28,8 +29,8 @@ func NodeColumns() []Column[wire.NodeInfo] {
 	return []Column[wire.NodeInfo]{
 		{Head: "node", Cell: func(n wire.NodeInfo) string { return n.ID.Short() }},
 		{Head: "device", Cell: func(n wire.NodeInfo) string { return Device(n.Offer.Device) }},
-		{Head: "vram", Cell: func(n wire.NodeInfo) string { return Size(n.Offer.Device.VRAM) }},
-		{Head: "ask/h", Cell: func(n wire.NodeInfo) string { return Credits(n.Offer.Ask) }},
+		{Head: "vram", Cell: func(n wire.NodeInfo) string { return humanize.Size(n.Offer.Device.VRAM) }},
+		{Head: "ask/h", Cell: func(n wire.NodeInfo) string { return humanize.Credits(n.Offer.Ask) }},
 		{Head: "rtt", Cell: func(n wire.NodeInfo) string {
 			if n.RTT < 0 {
 				return "unknown"
@@ -54,7 +55,7 @@ func Device(d record.Device) string {
 
 // Fit says how many nodes fit and why others do not.
 func Fit(a wire.Auction) string {
-	s := fmt.Sprintf("%d of %d %s", a.Fit, a.Nodes, Plural(int(a.Nodes), "node"))
+	s := fmt.Sprintf("%d of %d %s", a.Fit, a.Nodes, humanize.Plural(int(a.Nodes), "node"))
 	var why []string
 	for _, x := range a.Others {
 		why = append(why, fmt.Sprintf("%d %s", x.N, x.Why))

@@ -173,43 +173,6 @@ func (s Stamp) String() string {
 	return record.Millis(s).Time().Format(time.RFC3339Nano)
 }
 
-// Credits renders an amount for people: three decimals, more where they say
-// something.
-func Credits(a record.Amount) string {
-	s := a.String()
-	for strings.HasSuffix(s, "0") && len(s)-strings.IndexByte(s, '.') > 4 {
-		s = s[:len(s)-1]
-	}
-	return s
-}
-
-// Size renders bytes.
-func Size(n uint64) string {
-	units := [...]string{"B", "kB", "MB", "GB", "TB", "PB", "EB"}
-	f, i := float64(n), 0
-	for ; f >= 1000 && i < len(units)-1; i++ {
-		f /= 1000
-	}
-	if i == 0 || f >= 100 {
-		return fmt.Sprintf("%.0f %s", f, units[i])
-	}
-	return fmt.Sprintf("%.1f %s", f, units[i])
-}
-
-// Span renders a time that passed.
-func Span(ms record.Millis) string {
-	d := ms.Duration()
-	switch {
-	case d < time.Second:
-		return fmt.Sprintf("%d ms", ms)
-	case d < time.Minute:
-		return fmt.Sprintf("%.1f s", d.Seconds())
-	case d < time.Hour:
-		return fmt.Sprintf("%d min %d s", int(d.Minutes()), int(d.Seconds())%60)
-	}
-	return fmt.Sprintf("%d h %d min", int(d.Hours()), int(d.Minutes())%60)
-}
-
 // tablePage is how many rows are laid out together: so many are held, however long the
 // list is.
 const tablePage = 500

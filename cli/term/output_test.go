@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/humanize"
 )
 
 type fruit struct {
@@ -19,7 +20,7 @@ type fruit struct {
 
 var fruits = []Column[fruit]{
 	{Head: "name", Cell: func(f fruit) string { return f.Name }},
-	{Head: "cost", Cell: func(f fruit) string { return Credits(f.Cost) }},
+	{Head: "cost", Cell: func(f fruit) string { return humanize.Credits(f.Cost) }},
 	{Head: "code", Cell: func(f fruit) string { return f.Code }, Wide: true},
 }
 
@@ -70,9 +71,9 @@ func TestShow(t *testing.T) {
 
 func TestForPeople(t *testing.T) {
 	for got, want := range map[string]string{
-		Size(0): "0 B", Size(999): "999 B", Size(1000): "1.0 kB", Size(2_100_000): "2.1 MB", Size(123_456_789): "123 MB", Size(1 << 63): "9.2 EB",
-		Span(7): "7 ms", Span(1450): "1.4 s", Span(61_000): "1 min 1 s", Span(2_700_000): "45 min 0 s", Span(7_260_000): "2 h 1 min",
-		Credits(400_000): "0.400", Credits(1_240_000): "1.240", Credits(1): "0.000001", Credits(123_450): "0.12345",
+		humanize.Size(0): "0 B", humanize.Size(999): "999 B", humanize.Size(1000): "1.0 kB", humanize.Size(2_100_000): "2.1 MB", humanize.Size(123_456_789): "123 MB", humanize.Size(1 << 63): "9.2 EB",
+		humanize.Span(7): "7 ms", humanize.Span(1450): "1.4 s", humanize.Span(61_000): "1 min 1 s", humanize.Span(2_700_000): "45 min 0 s", humanize.Span(7_260_000): "2 h 1 min",
+		humanize.Credits(400_000): "0.400", humanize.Credits(1_240_000): "1.240", humanize.Credits(1): "0.000001", humanize.Credits(123_450): "0.12345",
 		Stamp(0).String(): "", Stamp(1_764_500_000_001).String(): "2025-11-30T10:53:20.001Z",
 	} {
 		if got != want {

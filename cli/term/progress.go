@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"idlemesh/mesh/humanize"
+
 	"github.com/vbauerster/mpb/v8"
 	"github.com/vbauerster/mpb/v8/decor"
 )
@@ -81,7 +83,7 @@ func (s *Screen) add(name string) *bar {
 
 // Moved sets the bar of a transfer, with its rate and the time left.
 func (s *Screen) Moved(name string, done, total int64) {
-	text := fmt.Sprintf("%s of %s", Size(uint64(done)), Size(uint64(total)))
+	text := fmt.Sprintf("%s of %s", humanize.Size(uint64(done)), humanize.Size(uint64(total)))
 	if b := s.bars[name]; b != nil {
 		text += b.pace.text(time.Now(), done, total)
 	}
@@ -104,7 +106,7 @@ func (p *pace) text(now time.Time, done, total int64) string {
 		return ""
 	}
 	rate := float64(done-first.done) / now.Sub(first.at).Seconds()
-	return fmt.Sprintf(" · %s/s · %v left", Size(uint64(rate)), time.Duration(math.Ceil(float64(total-done)/rate))*time.Second)
+	return fmt.Sprintf(" · %s/s · %v left", humanize.Size(uint64(rate)), time.Duration(math.Ceil(float64(total-done)/rate))*time.Second)
 }
 
 // Done takes one bar away.

@@ -3,6 +3,8 @@ package term
 import (
 	"testing"
 	"time"
+
+	"idlemesh/mesh/humanize"
 )
 
 func TestPaceFollowsTheLastSeconds(t *testing.T) {
@@ -13,7 +15,7 @@ func TestPaceFollowsTheLastSeconds(t *testing.T) {
 		done += map[bool]int64{true: 10e6, false: 2e6}[second < 30]
 		got = p.text(time.Unix(int64(second), 0), done, 1000e6)
 	}
-	if want := " · " + Size(2e6) + "/s · 1m10s left"; got != want {
+	if want := " · " + humanize.Size(2e6) + "/s · 1m10s left"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 }

@@ -60,10 +60,3 @@ func Distance(a, b string) int {
 	}
 	return rows[(len(a)+1)%3][len(b)]
 }
-
-func Plural(n int, what string) string {
-	if n == 1 {
-		return what
-	}
-	return what + "s"
-}

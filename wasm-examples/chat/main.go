@@ -12,16 +12,16 @@ import (
 	"time"
 
 	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/batching"
+	"idlemesh/gpu/model/llm"
+	"idlemesh/gpu/model/protocol"
 	"idlemesh/sandbox/guest"
-	"idlemesh/wasm-examples/chat/engine"
-	"idlemesh/wasm-examples/chat/protocol"
-	"idlemesh/wasm-examples/generate/llama"
 )
 
 func main() {
 	debug.SetGCPercent(300)         // a vocabulary is many small things that stay
 	debug.SetMemoryLimit(768 << 20) // of a job's 1 GiB
-	var room llama.Room
+	var room llm.Room
 	var reference kernel.Reference
 	set := flag.NewFlagSet(protocol.Signature, flag.ExitOnError)
 	set.IntVar(&room.Texts, "batch", 16, "answers at once")
@@ -32,11 +32,11 @@ func main() {
 	fuel := set.Uint64("fuel", 50, "that is a nanosecond of work")
 	_ = set.Parse(os.Args[1:]) // exits
 
-	model, err := llama.OpenBatch(guest.Device{}, "/in/model", open, room)
+	model, err := llm.OpenBatch(guest.Device{}, "/in/model", open, room)
 	check(err)
 	model.Reference = reference
 	began := time.Now() // a guest's clock counts its fuel
-	e := engine.New(model, func() uint64 { return uint64(time.Since(began)) / max(*fuel, 1) })
+	e := batching.New(model, func() uint64 { return uint64(time.Since(began)) / max(*fuel, 1) })
 	guest.Serve(func(b []byte) []byte {
 		call, err := protocol.Decode[protocol.Call](b)
 		if err != nil {

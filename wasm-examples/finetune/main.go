@@ -12,13 +12,13 @@ import (
 	"fmt"
 	"os"
 
+	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/huggingface"
+	"idlemesh/gpu/model/tokenizer"
+	"idlemesh/gpu/model/train/dataset"
+	"idlemesh/gpu/model/train/transformer"
+	"idlemesh/gpu/model/train/weights"
 	"idlemesh/sandbox/guest"
-	"idlemesh/wasm-examples/finetune/hub"
-	"idlemesh/wasm-examples/finetune/lessons"
-	"idlemesh/wasm-examples/generate/gguf"
-	"idlemesh/wasm-examples/generate/vocab"
-	"idlemesh/wasm-examples/train/transformer"
-	"idlemesh/wasm-examples/train/weights"
 )
 
 // A plan is what flags say.
@@ -68,7 +68,7 @@ func run(p plan) error {
 	if err != nil {
 		return err
 	}
-	tok, err := vocab.Of(file, n.Vocab)
+	tok, err := tokenizer.Of(file, n.Vocab)
 	if err != nil {
 		return err
 	}
@@ -92,26 +92,26 @@ func readModel(f *os.File) (*gguf.File, error) {
 	if err := cmp.Or(err, missing); err != nil {
 		return nil, fmt.Errorf("%w: a model that is not GGUF needs --input config=config.json and --input tokenizer=tokenizer.json", err)
 	}
-	return hub.Read(f, st.Size(), config, tokenizer)
+	return huggingface.Read(f, st.Size(), config, tokenizer)
 }
 
-func readLessons() ([]lessons.Lesson, error) {
+func readLessons() ([]dataset.Lesson, error) {
 	f, err := os.Open("/in/data")
 	if err != nil {
 		return nil, fmt.Errorf("%w: submit it with --input data=FILE", err)
 	}
 	defer f.Close()
-	return lessons.Read(f)
+	return dataset.Read(f)
 }
 
-func teach(n *transformer.Network, tok *vocab.Tokenizer, all []lessons.Lesson, p plan) error {
+func teach(n *transformer.Network, tok *tokenizer.Tokenizer, all []dataset.Lesson, p plan) error {
 	var sequences []transformer.Sequence
 	for _, l := range all {
 		sequences = append(sequences, l.Sequence(tok, p.length))
 	}
 	first, last, tokens := 0.0, 0.0, 0
 	for step := range p.steps {
-		batch := lessons.Batch(sequences, p.batch, step, p.thin.Seed)
+		batch := dataset.Batch(sequences, p.batch, step, p.thin.Seed)
 		loss, err := n.Learn(batch, weights.Rule{Rate: p.rate * min(1, float64(step+1)/10), Decay: 0.01, Clip: 1})
 		if err != nil {
 			return err

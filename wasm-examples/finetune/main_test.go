@@ -4,15 +4,16 @@ import (
 	"strings"
 	"testing"
 
-	"idlemesh/wasm-examples/generate/adapter"
-	"idlemesh/wasm-examples/generate/gguf"
+	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/lora"
+	"idlemesh/gpu/model/modeltest"
 	"idlemesh/wasm-examples/trial"
 )
 
 // TestFinetune runs the example as a module, on a model that knows nothing yet. What is learnt
 // does not depend on how the model came.
 func TestFinetune(t *testing.T) {
-	file, folder := trial.Both(t, gguf.F32)
+	file, folder := modeltest.Both(t, gguf.F32)
 	learn := func(inputs map[string]string) string {
 		inputs["data"] = `{"prompt": "a", "completion": "b abc"}`
 		left := trial.Run(t, "exe", inputs, "-steps", "5", "-rank", "2")
@@ -22,7 +23,7 @@ func TestFinetune(t *testing.T) {
 		return left.Outputs["out/adapter.safetensors"]
 	}
 	learnt := learn(map[string]string{"model": string(file)})
-	if a, err := adapter.Read(strings.NewReader(learnt)); err != nil || len(a.Tensors) != 2*14 {
+	if a, err := lora.Read(strings.NewReader(learnt)); err != nil || len(a.Tensors) != 2*14 {
 		t.Errorf("it leaves %+v, %v", a, err)
 	}
 	if learn(folder) != learnt {

@@ -16,17 +16,17 @@ import (
 	"path/filepath"
 	"runtime/debug"
 
+	"idlemesh/gpu/model/chattemplate"
+	"idlemesh/gpu/model/llm"
+	"idlemesh/gpu/model/lora"
+	"idlemesh/gpu/model/tokenizer"
 	"idlemesh/sandbox/guest"
-	"idlemesh/wasm-examples/generate/adapter"
-	"idlemesh/wasm-examples/generate/chat"
-	"idlemesh/wasm-examples/generate/llama"
-	"idlemesh/wasm-examples/generate/vocab"
 )
 
 func main() {
 	// A vocabulary is many small things that stay: to collect often while it is read would only take time.
 	debug.SetGCPercent(300)
-	o, err := llama.ParseOptions(flag.NewFlagSet(llama.Signature, flag.ExitOnError), os.Args[1:])
+	o, err := llm.ParseOptions(flag.NewFlagSet(llm.Signature, flag.ExitOnError), os.Args[1:])
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "generate: %v: -h lists them\n", err)
 		os.Exit(2)
@@ -37,7 +37,7 @@ func main() {
 	}
 }
 
-func run(o llama.Options) error {
+func run(o llm.Options) error {
 	prompts, steps := o.Prompts, o.Steps
 	more, err := readPrompts("/in/prompts")
 	if err != nil {
@@ -82,10 +82,10 @@ func run(o llama.Options) error {
 }
 
 // write prints one text, and returns how many of its tokens are the model's.
-func write(m *llama.Model, tok *vocab.Tokenizer, prompt string, o llama.Options, progress func(done int)) (wrote int, err error) {
+func write(m *llm.Model, tok *tokenizer.Tokenizer, prompt string, o llm.Options, progress func(done int)) (wrote int, err error) {
 	steps, hidden := o.Steps, 0
 	if o.Chat {
-		if prompt, err = chat.Prompt(tok, o.System, prompt); err != nil {
+		if prompt, err = chattemplate.Prompt(tok, o.System, prompt); err != nil {
 			return 0, err
 		}
 		if hidden = len(tok.Encode(prompt)); hidden >= steps {
@@ -93,7 +93,7 @@ func write(m *llama.Model, tok *vocab.Tokenizer, prompt string, o llama.Options,
 		}
 	}
 	m.Forget()
-	wrote, err = llama.Generate(m, tok, prompt, steps, o.Choice, func(piece string, done int) error {
+	wrote, err = llm.Generate(m, tok, prompt, steps, o.Choice, func(piece string, done int) error {
 		if done%8 == 0 || done == steps {
 			progress(done)
 		}
@@ -120,17 +120,17 @@ func readPrompts(path string) ([]string, error) {
 		return nil, err
 	}
 	defer f.Close()
-	return llama.ReadPrompts(f)
+	return llm.ReadPrompts(f)
 }
 
-func loadModel(path string, steps int) (*llama.Model, error) {
+func loadModel(path string, steps int) (*llm.Model, error) {
 	var files []*os.File
 	defer func() {
 		for _, f := range files {
 			f.Close()
 		}
 	}()
-	return llama.Open(guest.Device{}, path, func(path string) (*io.SectionReader, error) {
+	return llm.Open(guest.Device{}, path, func(path string) (*io.SectionReader, error) {
 		f, err := os.Open(path)
 		if err != nil {
 			return nil, fmt.Errorf("%w: submit it with --input %s=FILE", err, filepath.Base(path))
@@ -142,7 +142,7 @@ func loadModel(path string, steps int) (*llama.Model, error) {
 }
 
 // adapt applies the adapter at path, if there is one.
-func adapt(m *llama.Model, path string) error {
+func adapt(m *llm.Model, path string) error {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -151,18 +151,18 @@ func adapt(m *llama.Model, path string) error {
 		return err
 	}
 	defer f.Close()
-	a, err := adapter.Read(f)
+	a, err := lora.Read(f)
 	if err != nil {
 		return err
 	}
 	return m.Adapt(a)
 }
 
-func loadTokenizer(path string, pieces int) (*vocab.Tokenizer, error) {
+func loadTokenizer(path string, pieces int) (*tokenizer.Tokenizer, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, fmt.Errorf("%w: submit it with --input tokenizer=FILE", err)
 	}
 	defer f.Close()
-	return vocab.Read(f, pieces)
+	return tokenizer.Read(f, pieces)
 }

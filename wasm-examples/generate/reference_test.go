@@ -15,9 +15,9 @@ import (
 	"strings"
 	"testing"
 
-	"idlemesh/wasm-examples/generate/gguf"
-	"idlemesh/wasm-examples/generate/llama"
-	"idlemesh/wasm-examples/trial"
+	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/llm"
+	"idlemesh/gpu/model/modeltest"
 )
 
 var (
@@ -63,7 +63,7 @@ func ask(t *testing.T, q request) (a answer) {
 	return a
 }
 
-func fileOf(t *testing.T, m trial.Model) string {
+func fileOf(t *testing.T, m modeltest.Model) string {
 	f := must(os.Create(filepath.Join(t.TempDir(), "model.gguf")))
 	defer f.Close()
 	if err := m.Write(f); err != nil {
@@ -81,14 +81,14 @@ func tokens(n int) (ids []int32) {
 
 // references are a model of each type, and of each family and way to scale positions. Caps and
 // windows are small, so that they show.
-func references() map[string]trial.Model {
-	all := map[string]trial.Model{}
+func references() map[string]modeltest.Model {
+	all := map[string]modeltest.Model{}
 	for _, typ := range gguf.Types() {
-		all[typ.String()] = trial.Small("llama", typ)
+		all[typ.String()] = modeltest.Small("llama", typ)
 	}
 	type values = map[string]any
 	factors := map[string]int{"rope_factors_long.weight": 24, "rope_factors_short.weight": 24}
-	for name, more := range map[string]trial.Model{
+	for name, more := range map[string]modeltest.Model{
 		"llama-3":    {Values: values{".rope.freq_base": 5e5}, Vectors: map[string]int{"rope_freqs.weight": 32}},
 		"qwen2":      {},
 		"qwen3":      {},
@@ -99,7 +99,7 @@ func references() map[string]trial.Model {
 		"phi3-long":  {Vectors: factors, Values: values{".rope.dimension_count": 48, ".rope.scaling.original_context_length": 64}},
 	} {
 		family, _, _ := strings.Cut(name, "-")
-		m := trial.Small(family, gguf.F32)
+		m := modeltest.Small(family, gguf.F32)
 		m.Layers, m.Shared, m.Values, m.Vectors = m.Layers+more.Layers, more.Shared, more.Values, more.Vectors
 		all[name] = m
 	}
@@ -143,8 +143,8 @@ func greedy(t *testing.T, path string) (line string, logits [][]float32) {
 	return line, logits
 }
 
-func load(t *testing.T, b []byte) *llama.Model {
-	return must(llama.LoadInput(trial.NewDevice(t, b), "model", io.NewSectionReader(bytes.NewReader(b), 0, int64(len(b))), 100))
+func load(t *testing.T, b []byte) *llm.Model {
+	return must(llm.LoadInput(modeltest.NewDevice(t, b), "model", io.NewSectionReader(bytes.NewReader(b), 0, int64(len(b))), 100))
 }
 
 // expanded returns a file with the same weights as F32, and whether they were not before.
@@ -152,7 +152,7 @@ func expanded(t *testing.T, b []byte) (_ []byte, packed bool) {
 	f := must(gguf.Read(bytes.NewReader(b), int64(len(b))))
 	var parts []gguf.Part
 	for name, x := range f.Tensors {
-		parts = append(parts, gguf.Part{Name: name, Shape: x.Shape, Data: trial.Pack(gguf.F32, must(f.Floats(x)))})
+		parts = append(parts, gguf.Part{Name: name, Shape: x.Shape, Data: modeltest.Pack(gguf.F32, must(f.Floats(x)))})
 		packed = packed || x.Type != gguf.F32
 	}
 	var out bytes.Buffer
@@ -187,14 +187,14 @@ func follow(t *testing.T, path, line string, live [][]float32) {
 		var token int32
 		var first, second float64
 		must(fmt.Fscan(want, &token, &first, &second))
-		if must(m.Next(next, llama.Choice{})) == token {
+		if must(m.Next(next, llm.Choice{})) == token {
 			same++
 		} else {
 			margin = max(margin, (first-second)/1000)
 		}
 		logits := must(m.Logits())
 		if apart = max(apart, math.Abs(float64(logits[token])-first/1000)); live != nil {
-			must(exact.Next(next, llama.Choice{}))
+			must(exact.Next(next, llm.Choice{}))
 			right := must(exact.Logits())
 			apart, ours, theirs = max(apart, distance(logits, live[step])), max(ours, distance(logits, right)), max(theirs, distance(live[step], right))
 		}

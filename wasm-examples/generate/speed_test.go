@@ -12,7 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"idlemesh/wasm-examples/generate/gguf"
+	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/modeltest"
 	"idlemesh/wasm-examples/trial"
 )
 
@@ -28,7 +29,7 @@ func TestSpeed(t *testing.T) {
 	const prompt, steps = 512, 64
 	for _, typ := range []gguf.Type{gguf.Q4K, gguf.Q8} {
 		t.Run(typ.String(), func(t *testing.T) {
-			path := fileOf(t, trial.Model{Family: "llama", Dim: 2048, Hidden: 8192, Layers: 12, Heads: 32, KVHeads: 8, Head: 64, Vocab: 128256,
+			path := fileOf(t, modeltest.Model{Family: "llama", Dim: 2048, Hidden: 8192, Layers: 12, Heads: 32, KVHeads: 8, Head: 64, Vocab: 128256,
 				Type: typ, Mixed: typ == gguf.Q4K, Shared: true})
 			b := must(os.ReadFile(path))
 			run := trial.Prepare(t, "exe", map[string]string{"model": string(b)})

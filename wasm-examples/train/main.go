@@ -13,13 +13,13 @@ import (
 	"io/fs"
 	"os"
 
+	"idlemesh/gpu/model/train/trainer"
 	"idlemesh/sandbox/guest"
-	"idlemesh/wasm-examples/train/course"
 )
 
 // A lesson is all that the program knows from one step to the next.
 type lesson struct {
-	*course.Course
+	*trainer.Course
 	done, steps int // in this run
 }
 
@@ -60,7 +60,7 @@ func advance() (more bool, err error) {
 	return true, err
 }
 
-func readFlags() (p course.Plan, steps int) {
+func readFlags() (p trainer.Plan, steps int) {
 	flag.IntVar(&steps, "steps", 300, "steps to take in this run")
 	flag.IntVar(&p.Dim, "width", 64, "numbers that stand for a byte")
 	flag.IntVar(&p.Layers, "layers", 2, "layers of the model")
@@ -123,14 +123,14 @@ func (l *lesson) leave() error {
 }
 
 // begin starts anew or where a checkpoint ends.
-func begin(p course.Plan, steps int) (*lesson, error) {
+func begin(p trainer.Plan, steps int) (*lesson, error) {
 	text, err := os.ReadFile("/in/text")
 	if err != nil {
 		return nil, fmt.Errorf("%w: submit it with --input text=FILE", err)
 	}
 	f, err := os.Open("/in/checkpoint")
 	if errors.Is(err, fs.ErrNotExist) {
-		c, err := course.New(guest.Device{}, text, p)
+		c, err := trainer.New(guest.Device{}, text, p)
 		return &lesson{Course: c, steps: steps}, err
 	}
 	if err != nil {
@@ -141,7 +141,7 @@ func begin(p course.Plan, steps int) (*lesson, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := course.Resume(guest.Device{}, text, f, st.Size())
+	c, err := trainer.Resume(guest.Device{}, text, f, st.Size())
 	return &lesson{Course: c, steps: steps}, err
 }
 

@@ -10,8 +10,8 @@ import (
 	"math/rand/v2"
 
 	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/train/weights"
 	"idlemesh/wasm-examples/digits/samples"
-	"idlemesh/wasm-examples/train/weights"
 )
 
 const (

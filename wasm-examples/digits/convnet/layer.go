@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 
 	"idlemesh/gpu/kernel"
-	"idlemesh/wasm-examples/train/weights"
+	"idlemesh/gpu/model/train/weights"
 )
 
 // A layer puts filters on every second place of an image, in both directions. What each place

@@ -5,7 +5,7 @@ import (
 	"math"
 
 	"idlemesh/gpu/kernel"
-	"idlemesh/wasm-examples/train/weights"
+	"idlemesh/gpu/model/train/weights"
 )
 
 // learn takes step t by the images at those places, and returns their mean loss.

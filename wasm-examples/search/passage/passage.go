@@ -8,7 +8,7 @@ package passage
 import (
 	"bytes"
 
-	"idlemesh/wasm-examples/lines"
+	"idlemesh/gpu/model/lines"
 )
 
 // A Passage is a few lines of a file that belong together.

@@ -1,0 +1,29 @@
+package main
+
+import (
+	"flag"
+	"os"
+	"testing"
+
+	"github.com/rogpeppe/go-internal/diff"
+)
+
+var update = flag.Bool("update", false, "rewrite generated files instead of checking them")
+
+// checkGenerated fails unless the file at path contains want. With -update, it writes the file instead.
+func checkGenerated(t *testing.T, path, want string) {
+	t.Helper()
+	if *update {
+		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	got, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if string(got) != want {
+		t.Errorf("%s is out of date; if the change is intended, run go test ./cli/meshctl -run %s -update\n%s",
+			path, t.Name(), diff.Diff("committed", got, "generated", []byte(want)))
+	}
+}

@@ -1,0 +1,205 @@
+package main
+
+import (
+	"fmt"
+	"go/doc"
+	"go/parser"
+	"go/token"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+const (
+	module   = "idlemesh"
+	repoRoot = "../.."
+	examples = "wasm-examples"
+)
+
+// layers lists the top-level directories. A package imports only from its own directory and from later ones.
+var layers = []string{examples, "cli", "mesh", "sandbox", "gpu", "ledger"}
+
+// forbidden lists the packages that a package must not depend on, even indirectly.
+var forbidden = map[string][]string{
+	// The node process never runs a guest or opens a device; its workers do.
+	"mesh/node":   {"gpu", "gpu/cuda", "sandbox/engine", "sandbox/worker"},
+	"mesh/client": {"ledger", "sandbox", "mesh/node"},
+	"mesh/market": {"mesh/wire", "mesh", "ledger"},
+}
+
+// libraryOwners maps a library to the only packages that may import it directly.
+var libraryOwners = map[string]string{
+	"github.com/tetratelabs/wazero":       "sandbox/engine",
+	"github.com/quic-go/quic-go":          "mesh mesh/meshtest",
+	"github.com/cockroachdb/pebble/v2":    "ledger ledger/quorum mesh/meshtest",
+	"github.com/hashicorp/raft":           "ledger/quorum",
+	"github.com/NVIDIA/go-nvml":           "gpu/nvml",
+	"github.com/landlock-lsm/go-landlock": "sandbox/worker",
+	"github.com/elastic/go-seccomp-bpf":   "sandbox/worker",
+	"github.com/ardanlabs/jinja":          "gpu/model/chattemplate",
+	"github.com/kardianos/service":        "cli/service",
+	"github.com/mmcloughlin/avo":          "", // Only gpu/cpu/asm, a separate module, uses avo.
+	"github.com/urfave/cli/v2": "cli cli/internal/httpflags cli/ledgercmd cli/localnode cli/marketcmd cli/nodeweb " +
+		"cli/servecmd cli/term",
+	"C":       "gpu/cuda",
+	"testing": "gpu/kerneltest gpu/kerneltest/onnx gpu/model/modeltest mesh/meshtest wasm-examples/trial",
+	"os/exec": "sandbox mesh/alert cli cli/internal/modules cli/localnode cli/service wasm-examples/trial",
+}
+
+// A sourcePackage describes one package of this module, without its tests and deprecated aliases.
+type sourcePackage struct {
+	imports map[string]string // import path → a file that imports it
+	docs    []string          // package comments
+}
+
+type importGraph map[string]*sourcePackage
+
+// dependencies returns the packages of this module that name imports directly, sorted.
+func (g importGraph) dependencies(name string) (deps []string) {
+	for _, path := range slices.Sorted(maps.Keys(g[name].imports)) {
+		if dep, ours := strings.CutPrefix(path, module+"/"); ours {
+			deps = append(deps, dep)
+		}
+	}
+	return deps
+}
+
+// firstHop returns the direct import through which from depends on to, or "" if it does not.
+func (g importGraph) firstHop(from, to string) string {
+	for _, dep := range g.dependencies(from) {
+		if dep == to || g[dep] != nil && g.firstHop(dep, to) != "" {
+			return dep
+		}
+	}
+	return ""
+}
+
+func layerOf(name string) string {
+	top, _, _ := strings.Cut(name, "/")
+	return top
+}
+
+func TestImportRules(t *testing.T) {
+	graph := loadImportGraph(t)
+	for name, p := range graph {
+		if len(p.docs) != 1 {
+			t.Errorf("%s has %d package comments, want 1", name, len(p.docs))
+		}
+		for _, dep := range graph.dependencies(name) {
+			switch {
+			case graph[dep] == nil:
+				t.Errorf("%s imports the deprecated package %s", name, dep)
+			case dep == examples: // This package only embeds the sources of the examples.
+			case slices.Index(layers, layerOf(dep)) < slices.Index(layers, layerOf(name)):
+				t.Errorf("%s imports %s from a higher layer", name, dep)
+			}
+		}
+		for _, target := range forbidden[name] {
+			if via := graph.firstHop(name, target); via != "" {
+				t.Errorf("%s depends on %s through %s", name, target, via)
+			}
+		}
+		for path, file := range p.imports {
+			for library, owners := range libraryOwners {
+				if strings.HasPrefix(path+"/", library+"/") && !slices.Contains(strings.Fields(owners), name) {
+					t.Errorf("%s: only %q may import %s", file, owners, library)
+				}
+			}
+		}
+	}
+}
+
+// TestImportGraph pins every import between our packages, so that a new dependency is visible in review.
+func TestImportGraph(t *testing.T) {
+	graph := loadImportGraph(t)
+	var text strings.Builder
+	for _, name := range slices.Sorted(maps.Keys(graph)) {
+		fmt.Fprintln(&text, strings.Join(append([]string{name + ":"}, graph.dependencies(name)...), " "))
+	}
+	checkGenerated(t, "testdata/imports.txt", text.String())
+}
+
+// TestPackageMap keeps the package map in docs/architecture.md equal to the package comments.
+func TestPackageMap(t *testing.T) {
+	const path, begin, end = repoRoot + "/docs/architecture.md", "<!-- package map -->\n", "<!-- end of package map -->"
+	graph := loadImportGraph(t)
+	var text strings.Builder
+	for _, layer := range layers[1:] {
+		var rows string
+		var below []string
+		for _, name := range slices.Sorted(maps.Keys(graph)) {
+			if layerOf(name) != layer {
+				continue
+			}
+			words := strings.Fields(new(doc.Package).Synopsis(strings.Join(graph[name].docs, "")))
+			summary := strings.Join(words[min(2, len(words)):], " ") // The first two words are "Package NAME".
+			rows += fmt.Sprintf("- `%s` %s\n", name, summary)
+			for _, dep := range graph.dependencies(name) {
+				if top := layerOf(dep); top != layer && !slices.Contains(below, top) {
+					below = append(below, top)
+				}
+			}
+		}
+		fmt.Fprintf(&text, "\n### %s\n\n", layer)
+		if slices.Sort(below); len(below) > 0 {
+			fmt.Fprintf(&text, "Imports from `%s`.\n\n", strings.Join(below, "`, `"))
+		}
+		text.WriteString(rows)
+	}
+	page, err := os.ReadFile(path)
+	before, rest, _ := strings.Cut(string(page), begin)
+	_, after, found := strings.Cut(rest, end)
+	if err != nil || !found {
+		t.Fatalf("%s has no package map markers (read error: %v)", path, err)
+	}
+	checkGenerated(t, path, before+begin+text.String()+"\n"+end+after)
+}
+
+// loadImportGraph parses the sources itself, so that build tags hide no import and the test cache sees every edit.
+func loadImportGraph(t *testing.T) importGraph {
+	graph := importGraph{}
+	err := filepath.WalkDir(repoRoot, func(path string, d fs.DirEntry, err error) error {
+		if err == nil && d.IsDir() && path != repoRoot && outsideModule(path) {
+			return filepath.SkipDir
+		}
+		if err != nil || filepath.Ext(path) != ".go" || strings.HasSuffix(path, "_test.go") || d.Name() == "deprecated.go" {
+			return err
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.ImportsOnly|parser.ParseComments)
+		if err != nil {
+			return err
+		}
+		dir, _ := filepath.Rel(repoRoot, filepath.Dir(path))
+		name := filepath.ToSlash(dir)
+		if !slices.Contains(layers, layerOf(name)) {
+			t.Errorf("%s is outside the directories %q", path, layers)
+		}
+		if graph[name] == nil {
+			graph[name] = &sourcePackage{imports: map[string]string{}}
+		}
+		if file.Doc != nil {
+			graph[name].docs = append(graph[name].docs, file.Doc.Text())
+		}
+		for _, spec := range file.Imports {
+			imported, _ := strconv.Unquote(spec.Path.Value)
+			graph[name].imports[imported] = path
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return graph
+}
+
+// outsideModule reports whether the go command would ignore dir: it is hidden, test data or another module.
+func outsideModule(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, "go.mod"))
+	base := filepath.Base(dir)
+	return strings.HasPrefix(base, ".") || base == "testdata" || err == nil
+}

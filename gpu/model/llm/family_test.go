@@ -1,0 +1,110 @@
+package llm_test
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"math"
+	"testing"
+
+	"idlemesh/gpu"
+	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/llm"
+	"idlemesh/gpu/model/modeltest"
+)
+
+func bytesOf(t testing.TB, m modeltest.Model) []byte {
+	var b bytes.Buffer
+	if err := m.Write(&b); err != nil {
+		t.Fatal(err)
+	}
+	return b.Bytes()
+}
+
+func narrow(family string, typ gguf.Type) modeltest.Model {
+	return modeltest.Model{Family: family, Dim: 32, Hidden: 32, Layers: 2, Heads: 2, KVHeads: 1, Head: 16, Vocab: 260, Type: typ}
+}
+
+// TestBatches: a prompt gives the same logits at once as token by token, also where one is left over.
+func TestBatches(t *testing.T) {
+	b, prompt := bytesOf(t, narrow("gemma2", gguf.F32)), make([]int32, 1+2*264+1)
+	for i := range prompt {
+		prompt[i] = int32(i * i % 260)
+	}
+	var logits [2][]float32
+	for i, step := range []int{1, len(prompt) - 1} {
+		m, err := loadFile(t, b, len(prompt))
+		for from, to := 0, 1; err == nil && from < len(prompt); from, to = to, to+step {
+			_, err = m.Next(prompt[from:to], llm.Choice{})
+		}
+		if err == nil {
+			logits[i], err = m.Logits()
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	for i, want := range logits[0] {
+		if got := logits[1][i]; !(math.Abs(float64(got-want)) < 1e-4) {
+			t.Fatalf("logit %d is %v, want %v", i, got, want)
+		}
+	}
+}
+
+// checked loads a model on a device that checks commands and computes nothing.
+func checked(t *testing.T, b []byte, steps int) (*llm.Model, error) {
+	d, err := gpu.Open(gpu.Replay, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	dev := modeltest.Device{Session: d.Session(0, kernel.Reference{}), Input: b}
+	return llm.LoadInput(dev, "model", io.NewSectionReader(bytes.NewReader(b), 0, int64(len(b))), steps)
+}
+
+// TestLongLists: more commands and more work than one list may have are submitted in parts.
+func TestLongLists(t *testing.T) {
+	deep := narrow("llama", gguf.Q4)
+	deep.Layers, deep.Heads = 300, 32
+	m, err := checked(t, bytesOf(t, deep), 0)
+	for _, n := range []int{1, 1, 1000, 1} {
+		if err == nil {
+			_, err = m.Next(make([]int32, n), llm.Choice{})
+		}
+	}
+	if err != nil {
+		t.Error(err)
+	}
+}
+
+// TestConfigOf: what trains by a Config would learn nonsense of models that have more to them.
+func TestConfigOf(t *testing.T) {
+	scaled := narrow("llama", gguf.Q4)
+	scaled.Values = map[string]any{".rope.scaling.factor": 2.0}
+	for _, m := range []modeltest.Model{scaled, narrow("gemma3", gguf.Q4), narrow("phi3", gguf.Q4)} {
+		b := bytesOf(t, m)
+		f, err := gguf.Read(bytes.NewReader(b), int64(len(b)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := llm.ConfigOf(f); !errors.Is(err, llm.ErrFormat) {
+			t.Errorf("%s: %v, want ErrFormat", m.Family, err)
+		}
+	}
+}
+
+// FuzzFamilies changes bytes of good files: they run or are refused, and nothing panics.
+func FuzzFamilies(f *testing.F) {
+	var files [][]byte
+	for i, family := range []string{"llama", "gemma2", "gemma3", "phi3", "qwen2"} {
+		files = append(files, bytesOf(f, narrow(family, gguf.Q50)))
+		f.Add(uint8(i), uint16(100*i), []byte{1})
+	}
+	f.Fuzz(func(t *testing.T, file uint8, at uint16, patch []byte) {
+		b := bytes.Clone(files[int(file)%len(files)])
+		copy(b[int(at)%len(b):], patch)
+		if m, err := checked(t, b, 8); err == nil {
+			_, _ = m.Next(m.Tokenizer.Encode("a b"), llm.Choice{})
+		}
+	})
+}

@@ -1,0 +1,73 @@
+package tokenizer
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+)
+
+// TestJoin holds join to its definition: look for the best pair in all of the text, join it,
+// and look again.
+func TestJoin(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	for range 300 {
+		tok := &Tokenizer{ids: map[string]int32{}}
+		for _, p := range []string{"a", "b", "c"} {
+			tok.add(p)
+		}
+		for range 25 {
+			tok.add(tok.pieces[r.IntN(len(tok.pieces))] + tok.pieces[r.IntN(len(tok.pieces))])
+		}
+		for range tok.pieces {
+			tok.scores = append(tok.scores, float32(r.IntN(6)))
+		}
+		text := make([]int32, r.IntN(60))
+		for i := range text {
+			text[i] = r.Int32N(3)
+		}
+		want := slices.Clone(text)
+		for {
+			at, best, into := -1, float32(-1), int32(0)
+			for i := range len(want) - 1 {
+				if id, score, ok := tok.joint(want[i], want[i+1]); ok && score > best {
+					at, best, into = i, score, id
+				}
+			}
+			if at < 0 {
+				break
+			}
+			want[at] = into
+			want = slices.Delete(want, at+1, at+2)
+		}
+		if got := tok.join(slices.Clone(text)); !slices.Equal(got, want) {
+			t.Fatalf("%v of %v is %v, want %v", text, tok.pieces, got, want)
+		}
+	}
+}
+
+// TestWords cuts text as the expression does that Qwen's own files have, which looks ahead.
+func TestWords(t *testing.T) {
+	tok := &Tokenizer{words: expression(qwenWords)}
+	text, got := "Hello world's 12345 test!!\n\n  x", []string(nil)
+	for text != "" {
+		n := tok.word(text)
+		got, text = append(got, text[:n]), text[n:]
+	}
+	if want := []string{"Hello", " world", "'s", " ", "1", "2", "3", "4", "5", " test", "!!\n\n", " ", " x"}; !slices.Equal(got, want) {
+		t.Errorf("%q\nwant %q", got, want)
+	}
+}
+
+func BenchmarkEncode(b *testing.B) {
+	tok := &Tokenizer{ids: map[string]int32{}, scores: []float32{0, 0, 1, 2, 3}}
+	for _, p := range []string{"a", "b", "ab", "abab", "ba"} {
+		tok.add(p)
+	}
+	text := make([]byte, 1<<16)
+	for i := range text {
+		text[i] = 'a' + byte(i*i%3%2)
+	}
+	for b.Loop() {
+		tok.Encode(string(text))
+	}
+}

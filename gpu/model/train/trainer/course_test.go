@@ -1,0 +1,133 @@
+package trainer_test
+
+import (
+	"bytes"
+	"encoding/xml"
+	"errors"
+	"io"
+	"strings"
+	"testing"
+
+	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/llm"
+	"idlemesh/gpu/model/modeltest"
+	"idlemesh/gpu/model/train/trainer"
+)
+
+const verse = "The owl sleeps by day.\nThe fox sleeps by night.\nThe mill turns by water.\n"
+
+var (
+	text = []byte(strings.Repeat(verse, 20))
+	plan = trainer.Plan{Dim: 32, Layers: 1, Heads: 2, Length: 32, Batch: 4, Rate: 0.01, Seed: 7}
+)
+
+func take(t *testing.T, c *trainer.Course, steps int) {
+	t.Helper()
+	for range steps {
+		if err := c.Step(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func written(t *testing.T, write func(io.Writer) error) []byte {
+	t.Helper()
+	var b bytes.Buffer
+	if err := write(&b); err != nil {
+		t.Fatal(err)
+	}
+	return b.Bytes()
+}
+
+// TestGenerateReads: the model says the text that it was taught, in the program that runs
+// models.
+func TestGenerateReads(t *testing.T) {
+	c, err := trainer.New(modeltest.NewDevice(t, nil), text, plan)
+	if err != nil {
+		t.Fatal(err)
+	}
+	take(t, c, 250)
+	if loss, err := c.Check(); err != nil || loss > 0.3 || c.Losses[0] < 4.5 {
+		t.Errorf("the loss went from %.3f to %.3f, %v", c.Losses[0], loss, err)
+	}
+	b := written(t, c.WriteModel)
+	m, err := llm.LoadInput(modeltest.NewDevice(t, b), "model", io.NewSectionReader(bytes.NewReader(b), 0, int64(len(b))), 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got strings.Builder
+	if _, err := llm.Generate(m, m.Tokenizer, "The fox", 32, llm.Choice{}, func(piece string, _ int) error {
+		got.WriteString(piece)
+		return nil
+	}); err != nil || !strings.Contains(verse, got.String()) {
+		t.Errorf("it says %q, %v", got.String(), err)
+	}
+}
+
+// TestResume: a course that was stopped comes to the same bits.
+func TestResume(t *testing.T) {
+	whole, err := trainer.New(modeltest.NewDevice(t, nil), text, plan)
+	if err != nil {
+		t.Fatal(err)
+	}
+	take(t, whole, 12)
+	half := written(t, whole.WriteCheckpoint)
+	take(t, whole, 12)
+	c, err := trainer.Resume(modeltest.NewDevice(t, nil), text, bytes.NewReader(half), int64(len(half)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c.Plan != whole.Plan {
+		t.Errorf("it goes on as %+v, was %+v", c.Plan, whole.Plan)
+	}
+	take(t, c, 12)
+	for name, write := range map[string][2]func(io.Writer) error{
+		"checkpoint": {whole.WriteCheckpoint, c.WriteCheckpoint}, "picture": {whole.DrawLosses, c.DrawLosses},
+	} {
+		if a, b := written(t, write[0]), written(t, write[1]); !bytes.Equal(a, b) {
+			t.Errorf("the %s differs after a stop", name)
+		}
+	}
+}
+
+func TestRefuses(t *testing.T) {
+	for name, change := range map[string]func(p *trainer.Plan){
+		"no layers":         func(p *trainer.Plan) { p.Layers = 0 },
+		"heads that differ": func(p *trainer.Plan) { p.Heads = 3 },
+		"a short text":      func(p *trainer.Plan) { p.Length = 1000 },
+	} {
+		p := plan
+		change(&p)
+		if _, err := trainer.New(modeltest.NewDevice(t, nil), text, p); err == nil {
+			t.Errorf("%s: no error", name)
+		}
+	}
+	c, err := trainer.New(modeltest.NewDevice(t, nil), text, plan)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := written(t, c.WriteModel)
+	if _, err := trainer.Resume(modeltest.NewDevice(t, nil), text, bytes.NewReader(b), int64(len(b))); !errors.Is(err, gguf.ErrFormat) {
+		t.Errorf("a model without its checkpoint goes on: %v", err)
+	}
+}
+
+func TestPicture(t *testing.T) {
+	for steps, want := range map[int]int{0: 0, 1: 1, 5: 5, 1000: 280} {
+		c := trainer.Course{Losses: make([]float64, steps)}
+		for i := range c.Losses {
+			c.Losses[i] = 5 / float64(i+1)
+		}
+		var svg struct {
+			Line struct {
+				Points string `xml:"points,attr"`
+			} `xml:"polyline"`
+		}
+		if err := xml.Unmarshal(written(t, c.DrawLosses), &svg); err != nil {
+			t.Fatal(err)
+		}
+		if got := len(strings.Fields(svg.Line.Points)); got != want {
+			t.Errorf("%d steps have %d points, want %d", steps, got, want)
+		}
+	}
+}

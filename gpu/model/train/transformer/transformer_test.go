@@ -1,0 +1,191 @@
+package transformer
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"strings"
+	"testing"
+
+	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/llm"
+	"idlemesh/gpu/model/modeltest"
+	"idlemesh/gpu/model/train/weights"
+)
+
+var small = llm.Config{Dim: 24, Hidden: 40, Layers: 2, Heads: 4, KVHeads: 2, Head: 6, Vocab: 30, Context: 16, Epsilon: 1e-5, Base: 100}
+
+func batch(r *rand.Rand, n, length int) []Sequence {
+	var all []Sequence
+	for i := range n {
+		s := Sequence{make([]int32, length-i), make([]int32, length-i)}
+		for j := range s.Tokens {
+			s.Tokens[j], s.Next[j] = r.Int32N(30), r.Int32N(31)-1
+		}
+		all = append(all, s)
+	}
+	return all
+}
+
+func numbers(t *testing.T, n *Network, o kernel.Operand, count uint64) []float32 {
+	t.Helper()
+	p, v := make([]byte, 4*count), make([]float32, count)
+	if err := n.dev.Read(o.Buffer, o.Offset, p); err != nil {
+		t.Fatal(err)
+	}
+	binary.Decode(p, binary.LittleEndian, v)
+	return v
+}
+
+// TestSlopes: moving a tensor along its slope changes the loss as the slope says.
+func TestSlopes(t *testing.T) {
+	n, err := New(modeltest.NewDevice(t, nil), small, 12, 2, 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	checkSlopes(t, n)
+}
+
+// TestAdapters does the same with those of every family.
+func TestAdapters(t *testing.T) {
+	for _, family := range []string{"llama", "qwen2", "qwen3"} {
+		t.Run(family, func(t *testing.T) {
+			file := base(t, family)
+			f, err := gguf.Read(bytes.NewReader(file), int64(len(file)))
+			if err != nil {
+				t.Fatal(err)
+			}
+			n, err := Adapt(Base{Device: modeltest.NewDevice(t, file), File: f}, 12, 2, Thin{Rank: 3, Alpha: 6, Seed: 2})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := n.learnt.Draw(3, 0.5, 0.1); err != nil { // at zero, where they begin, half of them have no slope
+				t.Fatal(err)
+			}
+			checkSlopes(t, n)
+		})
+	}
+}
+
+// base is a file with a model of that family.
+func base(t *testing.T, family string) []byte {
+	n, err := New(modeltest.NewDevice(t, nil), small, 12, 2, 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	parts, err := n.Parts(false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	more := func(name string, size int) {
+		v := make([]float32, size)
+		for i := range v {
+			v[i] = 1 + 0.1*float32(i%5)
+		}
+		p, _ := binary.Append(nil, binary.LittleEndian, v)
+		parts = append(parts, gguf.Part{Name: name, Shape: []uint64{uint64(size)}, Data: p})
+	}
+	for l := range small.Layers {
+		switch at := fmt.Sprintf("blk.%d.attn_", l); family {
+		case "qwen2":
+			more(at+"q.bias", 24)
+			more(at+"k.bias", 12)
+			more(at+"v.bias", 12)
+		case "qwen3":
+			more(at+"q_norm.weight", 6)
+			more(at+"k_norm.weight", 6)
+		}
+	}
+	values := map[string]any{}
+	for name, v := range n.Values() {
+		values[strings.Replace(name, "llama.", family+".", 1)] = v
+	}
+	values["general.architecture"] = family
+	var b bytes.Buffer
+	if err := gguf.Write(&b, values, parts); err != nil {
+		t.Fatal(err)
+	}
+	return b.Bytes()
+}
+
+func checkSlopes(t *testing.T, n *Network) {
+	t.Helper()
+	seqs := batch(rand.New(rand.NewPCG(1, 2)), 2, 12)
+	count, err := n.load(seqs)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, s := range seqs {
+		n.forward(i, len(s.Tokens))
+		n.backward(i, len(s.Tokens), 1/float64(count))
+	}
+	if err := n.submit(); err != nil {
+		t.Fatal(err)
+	}
+	for _, p := range n.learnt.Tensors {
+		checkSlope(t, n, p, seqs)
+	}
+}
+
+func checkSlope(t *testing.T, n *Network, p weights.Tensor, seqs []Sequence) {
+	t.Helper()
+	w, size := n.learnt.Find(p.Name), p.Size()
+	was, slope := numbers(t, n, w.Value, size), numbers(t, n, w.Slope, size)
+	put := func(v []float32) {
+		b, err := binary.Append(nil, binary.LittleEndian, v)
+		if err == nil {
+			err = n.learnt.Write(p, 0, b)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	square := 0.0
+	for _, v := range slope {
+		square += float64(v) * float64(v)
+	}
+	var losses [2]float64
+	const step = 0.02
+	for i, sign := range []float64{-1, 1} {
+		moved := make([]float32, size)
+		for j, v := range was {
+			moved[j] = v + float32(sign*step*float64(slope[j])/math.Sqrt(square))
+		}
+		put(moved)
+		var err error
+		if losses[i], err = n.Loss(seqs); err != nil {
+			t.Fatal(err)
+		}
+	}
+	put(was)
+	got, want := (losses[1]-losses[0])/(2*step), math.Sqrt(square)
+	if !(math.Abs(got-want) < 0.02*want+1e-4) || want == 0 {
+		t.Errorf("%s: the loss changes by %.5f, its slope says %.5f", p.Name, got, want)
+	}
+}
+
+// TestLearns: a sequence that repeats is soon known by heart.
+func TestLearns(t *testing.T) {
+	n, err := New(modeltest.NewDevice(t, nil), small, 12, 3, 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	seqs := batch(rand.New(rand.NewPCG(1, 2)), 3, 12)
+	first, last := 0.0, 0.0
+	for i := range 150 {
+		loss, err := n.Learn(seqs, weights.Rule{Rate: 0.01, Decay: 0.01, Clip: 1})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if i == 0 {
+			first = loss
+		}
+		last = loss
+	}
+	if math.Abs(first-math.Log(30)) > 0.7 || last > 0.1 {
+		t.Errorf("the loss went from %.3f to %.3f", first, last)
+	}
+}

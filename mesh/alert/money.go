@@ -1,0 +1,176 @@
+package alert
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"idlemesh/ledger/account"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/humanize"
+	"idlemesh/mesh/wire"
+)
+
+// lookBack is how much of the ledger a new Watcher reads, for this month's spending and the jobs that run.
+const lookBack = 32 * 86_400_000 // ms
+
+// payouts are those of a node that were not told yet.
+type payouts struct {
+	Next   uint64        `json:"next_entry"`
+	Leases int           `json:"leases"`
+	Paid   record.Amount `json:"paid_ucr"`
+	Told   record.Millis `json:"told_ms"`
+}
+
+type spending struct {
+	Budget record.Amount `json:"budget_ucr"`
+	Spent  record.Amount `json:"spent_ucr"`
+	Told   uint64        `json:"told_percent"`
+	Failed int           `json:"failed_tasks,omitempty"`
+}
+
+// passed returns the highest mark that was reached since the last call, or 0. A larger budget
+// lets marks be reached again.
+func (s *spending) passed() uint64 {
+	was := s.Told
+	s.Told = 0
+	for _, mark := range []uint64{50, 80, 100} {
+		if s.Budget > 0 && record.MulDiv(uint64(s.Spent), 100, uint64(s.Budget)) >= mark {
+			s.Told = mark
+		}
+	}
+	if s.Told > was {
+		return s.Told
+	}
+	return 0
+}
+
+func each(ctx context.Context, m Mesh, q wire.QueryRequest, do func(wire.Row, record.Entry)) error {
+	for row, err := range m.Query(ctx, q) {
+		if err != nil {
+			return err
+		}
+		e, err := row.Open(q.Kind)
+		if err != nil {
+			return err
+		}
+		do(row, e.Value)
+	}
+	return nil
+}
+
+func (w *Watcher) lookAtPayouts(ctx context.Context, m Mesh, node record.NodeID, now record.Millis) error {
+	p := cmp.Or(w.State.Payouts[node], &payouts{})
+	w.State.Payouts[node] = p
+	err := each(ctx, m, wire.QueryRequest{Node: node, Kind: record.TypeSettle, Since: w.State.Began, From: p.Next}, func(row wire.Row, e record.Entry) {
+		if p.Next = row.Index + 1; e.Settle != nil && e.Settle.Receipt.Value.End.Paid() {
+			p.Leases, p.Paid = p.Leases+1, p.Paid+e.Settle.Voucher.Value.Amount
+		}
+		if node == w.Node && row.Time > w.State.Idle.Since { // a short task falls between two samples
+			w.State.Idle = lastingCondition{}
+		}
+	})
+	if err == nil && p.Paid > 0 && now-p.Told >= record.Span(w.Config.PayoutEvery) {
+		w.raise(Payout, node, now, "node %s was paid %s cr for %d finished %s, before fees · meshctl node earnings",
+			node.Short(), humanize.Credits(p.Paid), p.Leases, humanize.Plural(p.Leases, "task"))
+		*p = payouts{Next: p.Next, Told: now}
+	}
+	return err
+}
+
+func (w *Watcher) lookAtJobs(ctx context.Context, m Mesh) error {
+	s := &w.State
+	err := each(ctx, m, wire.QueryRequest{Account: w.Account, Whole: true, Since: s.Began - lookBack, From: s.Next}, func(row wire.Row, e record.Entry) {
+		switch s.Next = row.Index + 1; {
+		case !row.Pays:
+		case e.Booking != nil:
+			s.Reservations[e.Booking.Node.Ref()] = e.Booking.Node.Value
+		case e.BookingEnd != nil:
+			w.reservationEnded(*e.BookingEnd, row.Time)
+		default:
+			w.jobEntry(row, e)
+		}
+	})
+	for job, j := range s.Jobs {
+		// An end that refunds nothing is not among the account's entries.
+		if err == nil && j.Spent >= j.Budget {
+			err = each(ctx, m, wire.QueryRequest{Job: job, Reverse: true, Limit: 1}, func(row wire.Row, e record.Entry) { w.ended(job, row.Time, e) })
+		}
+	}
+	return err
+}
+
+// moved is what an entry gave to, and took from, the account of a kind.
+func moved(row wire.Row, kind account.Kind) (credit, debit record.Amount) {
+	for _, m := range row.Moves {
+		if strings.HasPrefix(m.Account, kind.String()+":") {
+			credit, debit = credit+m.Credit, debit+m.Debit
+		}
+	}
+	return credit, debit
+}
+
+// ending is why an entry ends its job; zero if it does not.
+func ending(e record.Entry) record.Reason {
+	switch {
+	case e.Close != nil:
+		return e.Close.Why
+	case e.Settle != nil && e.Settle.Last:
+		return record.Finished
+	}
+	return 0
+}
+
+func (w *Watcher) jobEntry(row wire.Row, e record.Entry) {
+	got, _ := moved(row, account.Tenant)
+	in, out := moved(row, account.Escrow)
+	refund := min(got, out)
+	w.spend(row.Time, out-refund)
+	if e.Job != nil {
+		w.State.Jobs[row.Job] = &spending{}
+	}
+	j := w.State.Jobs[row.Job]
+	if j == nil {
+		return
+	}
+	if s := e.Settle; s != nil && s.Receipt.Value.End.Paid() && (s.Receipt.Value.End != record.Exited || s.Receipt.Value.Exit != 0) {
+		j.Failed++
+	}
+	j.Budget, j.Spent = j.Budget+in, j.Spent+out-refund
+	if mark := j.passed(); mark > 0 {
+		w.raise(Budget, row.Job, row.Time, "job %s has reached %d %% of its budget: %s of %s cr", row.Job.JobID(), mark, humanize.Credits(j.Spent), humanize.Credits(j.Budget))
+	}
+	w.ended(row.Job, row.Time, e)
+}
+
+func (w *Watcher) ended(job record.Ref, at record.Millis, e record.Entry) {
+	if why, j := ending(e), w.State.Jobs[job]; why != 0 {
+		w.raise(JobEnded, job, at, "job %s ended (%s) for %s cr; %d %s failed or stopped · meshctl job explain %[1]s",
+			job.JobID(), why, humanize.Credits(j.Spent), j.Failed, humanize.Plural(j.Failed, "task"))
+		delete(w.State.Jobs, job)
+	}
+}
+
+func (w *Watcher) reservationEnded(e record.BookingEnd, at record.Millis) {
+	r := w.State.Reservations[e.Reservation]
+	delete(w.State.Reservations, e.Reservation)
+	bill := account.BillReservation(r, e.Measured, at)
+	if len(bill.Missed) > 0 {
+		w.raise(ObjectiveMissed, e.Reservation, at, "reservation %s missed %s: you paid %s of %s cr, and got %s cr from the node",
+			e.Reservation.ReservationID(), strings.Join(bill.Missed, " and "), humanize.Credits(bill.Paid), humanize.Credits(r.Price), humanize.Credits(bill.Forfeited))
+	}
+	w.spend(at, bill.Paid)
+}
+
+func (w *Watcher) spend(at record.Millis, amount record.Amount) {
+	s := &w.State.Spent
+	if month := at.Time().Local().Format("2006-01"); month > w.State.Month {
+		w.State.Month, *s = month, spending{}
+	}
+	if s.Budget, s.Spent = w.Config.Budget, s.Spent+amount; at < w.State.Began {
+		return // its mark is told with the next spending
+	}
+	if mark := s.passed(); mark > 0 {
+		w.raise(Budget, w.Account, at, "you have reached %d %% of the budget for %s: %s of %s cr", mark, w.State.Month, humanize.Credits(s.Spent), humanize.Credits(s.Budget))
+	}
+}

@@ -1,0 +1,135 @@
+package alert
+
+import (
+	"cmp"
+	"context"
+	"iter"
+	"slices"
+	"time"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/history"
+	"idlemesh/mesh/humanize"
+	"idlemesh/mesh/wire"
+)
+
+// A Mesh is what a Watcher asks; a client.Client is one.
+type Mesh interface {
+	Query(context.Context, wire.QueryRequest) iter.Seq2[wire.Row, error]
+	Nodes(context.Context) iter.Seq2[wire.NodeInfo, error]
+}
+
+// A Watcher raises the alerts of one home. It is for one goroutine.
+type Watcher struct {
+	Config        Config
+	State         State
+	Account, Node record.NodeID
+
+	failures map[string]failure
+}
+
+// State is what a Watcher must know after a restart. With the zero value, it tells nothing of what
+// came before its first look.
+type State struct {
+	Began   record.Millis `json:"began_ms"`
+	Notices []Notice      `json:"alerts"`
+
+	History record.Millis                       `json:"history_ms"` // lines before it were seen
+	Idle    lastingCondition                    `json:"idle"`
+	Offline map[record.NodeID]*lastingCondition `json:"offline"` // those that were ever online
+	Payouts map[record.NodeID]*payouts          `json:"payouts"`
+
+	Next         uint64                            `json:"next_entry"`   // of the account's
+	Jobs         map[record.Ref]*spending          `json:"jobs"`         // that have not ended
+	Reservations map[record.Ref]record.Reservation `json:"reservations"` // the same
+	Month        string                            `json:"month"`
+	Spent        spending                          `json:"spent"` // in that month
+}
+
+// A lastingCondition is a condition that is told once, when it has lasted.
+type lastingCondition struct {
+	Since record.Millis `json:"since_ms"`
+	Told  bool          `json:"told"`
+}
+
+func (s *lastingCondition) due(holds bool, now record.Millis, after time.Duration) bool {
+	if !holds {
+		*s = lastingCondition{}
+		return false
+	}
+	s.Since = cmp.Or(s.Since, now)
+	due := !s.Told && now-s.Since >= record.Span(after)
+	s.Told = s.Told || due
+	return due
+}
+
+func (w *Watcher) begin(now record.Millis) {
+	s := &w.State
+	s.Began, s.History = cmp.Or(s.Began, now), cmp.Or(s.History, now)
+	if s.Offline == nil || s.Payouts == nil || s.Jobs == nil || s.Reservations == nil {
+		s.Reservations = map[record.Ref]record.Reservation{}
+		s.Offline, s.Payouts, s.Jobs = map[record.NodeID]*lastingCondition{}, map[record.NodeID]*payouts{}, map[record.Ref]*spending{}
+	}
+}
+
+// LookAtDevice raises what follows from the node's history in dir.
+func (w *Watcher) LookAtDevice(dir string, now record.Millis) error {
+	w.begin(now)
+	lines, err := history.Read(dir, w.State.History)
+	for _, l := range lines {
+		w.State.History = max(w.State.History, l.At+1)
+		if l.Hot > 0 {
+			w.raise(TooHot, w.Node, l.At, "node %s is too hot: %d °C · meshctl node status", w.Node.Short(), l.Hot)
+		}
+		if l.Overdue > 0 {
+			w.raise(HandBackLate, w.Node, l.At, "node %s did not hand its device back within %s · meshctl node status", w.Node.Short(), humanize.Span(l.Overdue))
+		}
+		if l.Offered > 0 && w.State.Idle.due(l.Sold == 0, l.At, w.Config.IdleAfter) {
+			w.raise(Idle, w.Node, l.At, "node %s has sold nothing for %s · meshctl node explain", w.Node.Short(), humanize.Span(l.At-w.State.Idle.Since))
+		}
+	}
+	return err
+}
+
+// LookAtMesh raises what follows from the ledger, and from who is connected.
+func (w *Watcher) LookAtMesh(ctx context.Context, m Mesh, now record.Millis) error {
+	w.begin(now)
+	online := map[record.NodeID]bool{}
+	for n, err := range m.Nodes(ctx) {
+		if err != nil {
+			return err
+		}
+		online[n.ID] = true
+	}
+	for _, id := range w.nodes() {
+		w.connected(id, online[id], now, "its gateway has not heard from it")
+	}
+	for _, id := range w.nodes() {
+		if err := w.lookAtPayouts(ctx, m, id, now); err != nil {
+			return err
+		}
+	}
+	return w.lookAtJobs(ctx, m)
+}
+
+// Unreachable notes that no gateway answers, which says nothing of nodes elsewhere.
+func (w *Watcher) Unreachable(now record.Millis) {
+	w.begin(now)
+	w.connected(w.Node, false, now, "this machine has reached no gateway")
+}
+
+func (w *Watcher) nodes() []record.NodeID { return append([]record.NodeID{w.Node}, w.Config.Nodes...) }
+
+func (w *Watcher) connected(id record.NodeID, online bool, now record.Millis, why string) {
+	s := w.State.Offline[id]
+	if s == nil {
+		if !online && !slices.Contains(w.Config.Nodes, id) {
+			return // this home does not sell
+		}
+		s = &lastingCondition{}
+		w.State.Offline[id] = s
+	}
+	if s.due(!online, now, w.Config.OfflineAfter) {
+		w.raise(Offline, id, now, "node %s is offline: %s for %s · meshctl doctor", id.Short(), why, humanize.Span(now-s.Since))
+	}
+}

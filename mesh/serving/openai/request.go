@@ -1,0 +1,132 @@
+package openai
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"idlemesh/gpu/model/protocol"
+	"idlemesh/mesh/serving/web"
+)
+
+const (
+	maxBody    = 4 << 20
+	maxChoices = 16
+)
+
+// read decodes a body. Fields that it does not know are passed over, as clients keep gaining some.
+func read(w http.ResponseWriter, r *http.Request, v any) error {
+	c := http.NewResponseController(w)
+	_ = c.SetReadDeadline(time.Now().Add(time.Minute)) // recorders have none
+	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
+	if errors.As(err, new(*http.MaxBytesError)) {
+		return &web.Error{Status: 413, Code: "request_too_large", Message: "a request has at most 4 MiB: send it in parts"}
+	} else if err != nil {
+		return invalid("", "the body cannot be read: %v", err)
+	}
+	_ = c.SetReadDeadline(time.Time{})
+	if !utf8.Valid(b) {
+		return invalid("", "the body is not in UTF-8")
+	}
+	err = json.Unmarshal(bytes.TrimPrefix(b, []byte("\ufeff")), v)
+	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && wrong.Field != "" {
+		return invalid(wrong.Field[strings.LastIndex(wrong.Field, ".")+1:], "cannot be a JSON %.40s: see /openapi.yaml", wrong.Value)
+	} else if ok {
+		return invalid("", "the body is a JSON %.40s: want an object", wrong.Value)
+	} else if err != nil {
+		return invalid("", "the body is not JSON: %v", err)
+	}
+	return nil
+}
+
+// oneOrMany reads a value as a list of one.
+type oneOrMany[T any] []T
+
+func (l *oneOrMany[T]) UnmarshalJSON(b []byte) error {
+	var one T
+	if string(b) != "null" && json.Unmarshal(b, &one) == nil {
+		*l = []T{one}
+		return nil
+	}
+	return json.Unmarshal(b, (*[]T)(l))
+}
+
+// A prompt is text or tokens.
+type prompt struct {
+	text   string
+	tokens []int32
+}
+
+func (p *prompt) UnmarshalJSON(b []byte) error {
+	if b[0] == '[' {
+		return json.Unmarshal(b, &p.tokens)
+	}
+	return json.Unmarshal(b, &p.text)
+}
+
+// options are those of both kinds of completion.
+type options struct {
+	Model         string            `json:"model"`
+	MaxTokens     *int              `json:"max_tokens"`
+	N             int               `json:"n"`
+	Seed          int64             `json:"seed"`
+	Temperature   float32           `json:"temperature"`
+	TopP          float32           `json:"top_p"`
+	TopK          int               `json:"top_k"`
+	Presence      float32           `json:"presence_penalty"`
+	Frequency     float32           `json:"frequency_penalty"`
+	Bias          map[int32]float32 `json:"logit_bias"`
+	Stop          oneOrMany[string] `json:"stop"`
+	Stream        bool              `json:"stream"`
+	StreamOptions struct {
+		Usage      bool `json:"include_usage"`
+		Continuous bool `json:"continuous_usage_stats"`
+	} `json:"stream_options"`
+}
+
+func defaults() options { return options{N: 1, Seed: rand.Int64(), Temperature: 1, TopP: 1} }
+
+func within[T int | float32](param string, v, least, most T) error {
+	if v < least || v > most {
+		return invalid(param, "want from %v to %v, not %v", least, most, v)
+	}
+	return nil
+}
+
+func (o options) check(prompts int) error {
+	err := cmp.Or(within("n", o.N, 1, maxChoices/prompts), within("temperature", o.Temperature, 0, 2), within("top_p", o.TopP, 0, 1),
+		within("top_k", o.TopK, -1, 1<<20), within("presence_penalty", o.Presence, -2, 2), within("frequency_penalty", o.Frequency, -2, 2))
+	for _, v := range o.Bias {
+		err = cmp.Or(err, within("logit_bias", v, -100, 100))
+	}
+	if o.MaxTokens != nil && *o.MaxTokens < 1 {
+		return invalid("max_tokens", "want at least 1")
+	}
+	if len(o.Stop) > 16 || slices.ContainsFunc(o.Stop, func(s string) bool { return len(s) > 256 }) {
+		return invalid("stop", "want at most 16 texts of at most 256 bytes")
+	}
+	return err
+}
+
+// requests returns N for each prompt.
+func (o options) requests(prompts []protocol.Request) (all []protocol.Request) {
+	for _, r := range prompts {
+		if o.MaxTokens != nil {
+			r.MaxTokens = *o.MaxTokens
+		}
+		for i := range uint64(o.N) {
+			r.Sampling = protocol.Sampling{Seed: uint64(o.Seed) + i<<48, Temperature: o.Temperature, TopP: max(o.TopP, 1e-9), TopK: o.TopK,
+				Presence: o.Presence, Frequency: o.Frequency, Bias: o.Bias}
+			all = append(all, r)
+		}
+	}
+	return all
+}

@@ -1,0 +1,156 @@
+package openai
+
+import (
+	"bytes"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"idlemesh/gpu/model/protocol"
+)
+
+type toolOptions struct {
+	Tools      []json.RawMessage `json:"tools"`
+	ToolChoice any               `json:"tool_choice"`
+	Parallel   bool              `json:"parallel_tool_calls"`
+}
+
+type toolCall struct {
+	Index    int      `json:"index"`
+	ID       string   `json:"id"`
+	Type     string   `json:"type"`
+	Function function `json:"function"`
+}
+
+type function struct {
+	Name       string          `json:"name"`
+	Arguments  json.RawMessage `json:"arguments,omitempty"`
+	Parameters json.RawMessage `json:"parameters,omitempty"`
+}
+
+// tools are those that an answer may call.
+type tools struct {
+	names    []string
+	parallel bool
+}
+
+// callMarks come before the JSON of a call: of Qwen and Hermes, of Mistral, of Llama 3. The last may
+// also begin its answer with the JSON, as every model does that is made to call.
+var callMarks = []string{"<tool_call>", "[TOOL_CALLS]", "<|python_tag|>"}
+
+const callEnd = "</tool_call>"
+
+// offer puts the tools into r, if tools are known to the model, and holds it to a call where one is required.
+func (o toolOptions) offer(known bool, r *protocol.Request) (*tools, error) {
+	named, _ := o.ToolChoice.(object)
+	wanted, _ := named["function"].(object)
+	free := o.ToolChoice == nil || o.ToolChoice == "auto"
+	switch {
+	case o.ToolChoice == "none", free && len(o.Tools) == 0:
+		return nil, nil
+	case !known:
+		return nil, invalid("tools", "this model's chat template has none: take another model, or use response_format")
+	}
+	t := &tools{parallel: o.Parallel}
+	var schemas []json.RawMessage
+	for i, raw := range o.Tools {
+		var tool struct{ Function function }
+		if json.Unmarshal(raw, &tool) != nil || tool.Function.Name == "" {
+			return nil, invalid("tools", "tool %d: want a function with a name", i)
+		}
+		if f := tool.Function; free || o.ToolChoice == "required" || wanted["name"] == f.Name {
+			t.names, schemas = append(t.names, f.Name), append(schemas, f.schema())
+		}
+	}
+	if len(schemas) == 0 {
+		return nil, invalid("tool_choice", "want none, auto, required, or a function that is among the tools")
+	}
+	if free && r.Schema != nil {
+		schemas = append(schemas, nested(r.Schema))
+	}
+	if r.Tools = encode(o.Tools); !free || r.Schema != nil {
+		r.Schema = encode(object{"anyOf": schemas})
+	}
+	return t, nil
+}
+
+// schema is that of a call of f.
+func (f function) schema() json.RawMessage {
+	return fmt.Appendf(nil, `{"properties":{"name":{"const":%s},"arguments":%s},"required":["name","arguments"]}`, encode(f.Name), nested(f.Parameters))
+}
+
+// nested lets the references of an object's schema hold inside another.
+func nested(schema json.RawMessage) json.RawMessage {
+	var keywords map[string]json.RawMessage
+	if json.Unmarshal(schema, &keywords) != nil || len(keywords) == 0 {
+		return []byte(`{"const":{}}`)
+	}
+	keywords["$id"] = encode("nested")
+	return encode(keywords)
+}
+
+// start returns from where on text is, or may become, calls.
+func (t *tools) start(text []byte) int {
+	if rest := bytes.TrimSpace(text); len(rest) == 0 || rest[0] == '{' {
+		return 0
+	}
+	at := len(text)
+	for _, mark := range callMarks {
+		if i := bytes.Index(text, []byte(mark)); i >= 0 {
+			at = min(at, i)
+		}
+		at = min(at, begins(text, mark))
+	}
+	return at
+}
+
+// parse returns the calls that text is, or nil if it is anything else.
+func (t *tools) parse(text []byte) (calls []toolCall) {
+	for {
+		for _, mark := range append([]string{callEnd, ";"}, callMarks...) {
+			text = bytes.TrimSpace(bytes.TrimPrefix(bytes.TrimSpace(text), []byte(mark)))
+		}
+		if len(text) == 0 {
+			return calls
+		}
+		var called []function
+		if called, text = t.next(text); called == nil {
+			return nil
+		}
+		for _, f := range called {
+			if f.Arguments == nil {
+				f.Arguments = f.Parameters
+			}
+			if !slices.Contains(t.names, f.Name) || f.Arguments == nil {
+				return nil
+			}
+			if t.parallel || calls == nil { // Mistral's template wants ids of nine characters
+				calls = append(calls, toolCall{len(calls), rand.Text()[:9], "function", function{Name: f.Name, Arguments: encode(string(unquoted(f.Arguments)))}})
+			}
+		}
+	}
+}
+
+// next reads the JSON of calls, or NAME[ARGS] and that of arguments, as newer Mistral models write.
+func (t *tools) next(text []byte) (called oneOrMany[function], rest []byte) {
+	into := any(&called)
+	if name, after, ok := bytes.Cut(text, []byte("[ARGS]")); ok && slices.Contains(t.names, string(name)) {
+		called = []function{{Name: string(name)}}
+		into, text = &called[0].Arguments, after
+	}
+	d := json.NewDecoder(bytes.NewReader(text))
+	if d.Decode(into) != nil {
+		return nil, nil
+	}
+	return called, text[d.InputOffset():]
+}
+
+// unquoted returns the JSON inside a string, or else v.
+func unquoted(v json.RawMessage) json.RawMessage {
+	var s string
+	if json.Unmarshal(v, &s) == nil && json.Valid([]byte(s)) {
+		return []byte(s)
+	}
+	return v
+}

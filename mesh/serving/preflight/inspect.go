@@ -1,0 +1,65 @@
+package preflight
+
+import (
+	"cmp"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/llm"
+	"idlemesh/mesh/client"
+)
+
+// Facts are what a GGUF file says of itself, and what serving it takes.
+type Facts struct {
+	Family       string `json:"family"`
+	Quantisation string `json:"quantisation"` // the type that most weights have
+	Licence      string `json:"licence"`
+	Template     string `json:"template"`
+	Weights      uint64 `json:"weights"`
+	Memory       uint64 `json:"memory"` // bytes of the device
+	Batch        int    `json:"batch"`
+	Context      int    `json:"context"`
+	Cache        int    `json:"cache"`
+}
+
+// HasTools reports whether the template tells the model of tools.
+func (f Facts) HasTools() bool { return strings.Contains(f.Template, "tools") }
+
+// Inspect loads a file as the module chat will, and returns the paths of its parts too.
+func Inspect(path string, room llm.Room) (facts Facts, paths []string, err error) {
+	in := inputs{Request: &client.Request{Inputs: []client.Input{{Name: input, Open: func() (io.ReadCloser, error) { return os.Open(path) }}}}}
+	defer in.close()
+	if _, err := in.open(input); err != nil {
+		return facts, nil, err
+	}
+	var dev counter
+	b, err := llm.OpenBatch(&dev, input, in.part, room)
+	if err != nil {
+		return facts, nil, err
+	}
+	for _, f := range in.files[1:] {
+		paths = append(paths, f.Name())
+	}
+	f, err := gguf.ReadSplit(func(part int) (*io.SectionReader, error) { return in.open(llm.PartPath(input, part)) })
+	if err != nil {
+		return facts, nil, err
+	}
+	facts = Facts{Template: b.Tokenizer.Template, Memory: dev.rounded(), Batch: b.Room.Texts, Context: b.Room.Context, Cache: b.Room.Cache}
+	facts.Family, _ = f.Values["general.architecture"].(string)
+	facts.Licence, _ = f.Values["general.license"].(string)
+	weights := map[gguf.Type]uint64{}
+	for _, t := range f.Tensors {
+		n := uint64(1)
+		for _, d := range t.Shape {
+			n *= d
+		}
+		weights[t.Type] += n
+		facts.Weights += n
+	}
+	facts.Quantisation = slices.MaxFunc(slices.Sorted(maps.Keys(weights)), func(a, b gguf.Type) int { return cmp.Compare(weights[a], weights[b]) }).String()
+	return facts, paths, nil
+}

@@ -1,0 +1,195 @@
+package replica
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"idlemesh/gpu/model/protocol"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/serving/catalogue"
+	"idlemesh/mesh/wire"
+)
+
+const (
+	// lifetime ends a replica that nobody stops.
+	lifetime = time.Hour
+	// leaseWait is how long a node that seemed free may take to be leased.
+	leaseWait   = 10 * time.Second
+	serverLabel = "serve"
+)
+
+// A Mesh runs replicas as jobs.
+type Mesh struct {
+	Client *client.Client
+	// Terms are what every replica's job starts from: the module, its price and where it may run.
+	Terms client.Request
+	// Server tells this server's jobs from the account's others, also after a restart.
+	Server string
+	Log    *slog.Logger
+}
+
+// Sweep cancels the replicas that an earlier run has left.
+func (m Mesh) Sweep(ctx context.Context) error {
+	for job, err := range m.Client.Jobs(ctx, wire.JobsRequest{Labels: map[string]string{serverLabel: m.Server}}) {
+		if err != nil {
+			return err
+		}
+		if job.Ended == 0 {
+			m.Log.Info("cancels a replica of the last run", "job", job.Job.JobID())
+			m.stop(ctx, job.Job)
+		}
+	}
+	return nil
+}
+
+// Launch is a Launcher. A job that has failed names its node, if it had one.
+func (m Mesh) Launch(ctx context.Context, model *catalogue.Entry, avoid []record.NodeID) (Job, error) {
+	r, err := m.request(ctx, model, avoid)
+	if err != nil {
+		return Job{}, err
+	}
+	m.Log.Info("replica starts", "model", model.Name)
+	signed, err := m.Client.Prepare(ctx, r)
+	if err != nil {
+		return Job{}, err
+	}
+	ref := signed.Job.Ref()
+	job := Job{Name: ref.JobID(), Node: r.Needs.Node, Escrow: signed.Job.Value.MaxTotal, Renew: time.Now().Add(lifetime * 3 / 4),
+		Call: func(ctx context.Context, b []byte) ([]byte, error) { return m.Client.Call(ctx, ref, b) },
+		Wait: func(ctx context.Context) error { _, err := m.await(ctx, ref, 0); return err },
+		Stop: func() { m.stop(ctx, ref) }}
+	err = client.Retry(ctx, func() error { _, err := m.Client.Send(ctx, signed); return err })
+	if err == nil {
+		// Time to fetch the model at a megabyte a second: a node that never answers holds up every request.
+		loading, cancel := context.WithTimeoutCause(ctx, 5*time.Minute+time.Duration(model.Memory>>20)*time.Second, errors.New("its node has not loaded it in time"))
+		defer cancel()
+		err = m.load(loading, ref, &job)
+	}
+	if err != nil {
+		job.Stop()
+	}
+	return job, err
+}
+
+func (m Mesh) request(ctx context.Context, model *catalogue.Entry, avoid []record.NodeID) (r client.Request, err error) {
+	r, p := m.Terms, m.Client.Mesh().Value.Params
+	r.Name, r.Service, r.Labels = model.Name, true, map[string]string{catalogue.Label: model.Hash, serverLabel: m.Server}
+	r.MaxPrice = cmp.Or(r.MaxPrice, record.Credit/2)
+	r.MaxTotal = cmp.Or(r.MaxTotal, min(r.MaxPrice, p.Reserve)) // before place lowers the price
+	r.Retries, r.Preemptions, r.Needs.VRAM, r.Limits.Wall = 0, 1, model.Memory, uint64(lifetime.Milliseconds())
+	r.Args = strings.Fields(fmt.Sprintf("-batch %d -context %d -cache %d -flops %d -bandwidth %d -fuel %d", model.Batch, model.Context, model.Cache, p.FLOPS, p.Bandwidth, p.GuestDiv))
+	var mu sync.Mutex
+	told := time.Now()
+	r.Progress = func(what string, done, total int64) {
+		mu.Lock()
+		defer mu.Unlock()
+		if time.Since(told) > 2*time.Second {
+			told = time.Now()
+			m.Log.Info("replica starts", "model", model.Name, what, fmt.Sprint(100*done/max(total, 1), "%"))
+		}
+	}
+	if err = m.place(ctx, &r, avoid); err == nil {
+		r.Inputs, err = model.Inputs(ctx)
+	}
+	return r, err
+}
+
+// place leaves the choice to the auction, unless there are nodes to avoid: then it names the best of the others.
+func (m Mesh) place(ctx context.Context, r *client.Request, avoid []record.NodeID) error {
+	offers, err := m.Client.Offers(ctx, *r)
+	if err != nil {
+		return err
+	}
+	all := slices.Clone(offers)
+	offers = slices.DeleteFunc(offers, func(o wire.NodeOffer) bool { return slices.Contains(avoid, o.Node) })
+	switch {
+	case len(offers) == 0 && len(avoid) == 0:
+		err = fmt.Errorf("%w: none is for sale", ErrNoNode)
+	case len(offers) == 0:
+		err = fmt.Errorf("%w: each has a replica already, or has just failed to start one", ErrNoNode)
+	case offers[0].Device.VRAM < r.Needs.VRAM:
+		err = fmt.Errorf("%w: it takes %d MiB of device memory and the best has %d: add it with a smaller --context or --cache", ErrNoNode, r.Needs.VRAM>>20, offers[0].Device.VRAM>>20)
+	case len(offers[0].Why) > 0:
+		err = fmt.Errorf("%w: the best %s", ErrNoNode, strings.Join(offers[0].Why, " and "))
+	case len(avoid) > 0:
+		r.Needs.Node, r.MaxPrice = offers[0].Node, min(secondPrice(offers[0], all), r.MaxPrice)
+	}
+	return err
+}
+
+// secondPrice stands in for the auction, which pays a node that is named the most that a job allows.
+// It is the lowest ask of the others, but above the node's own by what the auction may hold against it.
+func secondPrice(named wire.NodeOffer, offers []wire.NodeOffer) record.Amount {
+	price := record.Amount(math.MaxUint64)
+	for _, o := range offers {
+		if o.Node != named.Node && len(o.Why) == 0 {
+			price = min(price, o.Rate)
+		}
+	}
+	return max(price, named.Rate+named.Rate/2+1)
+}
+
+// load waits until a job has a node and its model, and measures how far it is.
+func (m Mesh) load(ctx context.Context, ref record.Ref, job *Job) error {
+	short, cancel := context.WithTimeoutCause(ctx, leaseWait, fmt.Errorf("%w: none has bid", ErrNoNode))
+	defer cancel()
+	lease, err := m.await(short, ref, wire.Leased)
+	if err != nil {
+		return err
+	}
+	job.Node, job.Rate, job.Memory, job.RoundTrip = lease.Node, lease.Rate, cmp.Or(lease.Device, &record.Device{}).VRAM, time.Hour
+	ctx, end := context.WithCancelCause(ctx)
+	var watch sync.WaitGroup
+	defer watch.Wait()
+	defer end(nil)
+	watch.Go(func() { end(job.Wait(ctx)) })
+	for answers := 0; answers < 4 && ctx.Err() == nil; {
+		began := time.Now()
+		if _, err := job.Call(ctx, protocol.Encode(protocol.Call{})); err != nil {
+			pause(ctx, 20*time.Millisecond) // the node may not have heard of its lease yet
+			continue
+		}
+		job.RoundTrip, answers = min(job.RoundTrip, time.Since(began)), answers+1
+	}
+	return context.Cause(ctx)
+}
+
+// await returns a job's first event of a kind, or why it serves no more.
+func (m Mesh) await(ctx context.Context, ref record.Ref, kind wire.Kind) (wire.JobEvent, error) {
+	for ; ctx.Err() == nil; pause(ctx, retryPause) {
+		for ev, err := range m.Client.Watch(ctx, ref, false) {
+			switch {
+			case wire.Is(err, wire.Unavailable), ctx.Err() != nil:
+			case err != nil, ev.Kind == kind:
+				return ev, err
+			case ev.Kind == wire.Lost, ev.Kind == wire.Preempted:
+				return ev, errors.New("its node has left")
+			case ev.Kind == wire.Paused:
+				return ev, errors.New("it has used up its --max-total")
+			case ev.Kind == wire.Ended:
+				return ev, fmt.Errorf("%w: meshctl job logs %s", cmp.Or(ev.Err, &wire.Error{Text: "its job has ended"}), ref.JobID())
+			}
+		}
+	}
+	return wire.JobEvent{}, context.Cause(ctx)
+}
+
+// stop cancels a job, and gives it a moment to be settled.
+func (m Mesh) stop(ctx context.Context, ref record.Ref) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+	defer cancel()
+	if err := client.Retry(ctx, func() error { return m.Client.Cancel(ctx, ref) }); err == nil {
+		_, _ = m.await(ctx, ref, wire.Ended) // the gateway sees to it in any case
+	} else if !wire.Is(err, wire.NotFound) {
+		m.Log.Warn("replica is left to its time limit", "job", ref.JobID(), "why", err)
+	}
+}

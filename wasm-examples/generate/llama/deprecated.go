@@ -1,0 +1,68 @@
+// Package llama keeps an old import path working.
+//
+// Deprecated: Use [idlemesh/gpu/model/llm].
+package llama
+
+import (
+	"flag"
+	"io"
+
+	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/llm"
+	"idlemesh/gpu/model/tokenizer"
+)
+
+const Signature = llm.Signature
+
+var (
+	ErrFormat = llm.ErrFormat
+	ErrFull   = llm.ErrFull
+)
+
+type (
+	Batch       = llm.Batch
+	Choice      = llm.Choice
+	Config      = llm.Config
+	Device      = llm.Device
+	Draw        = llm.Draw
+	InputDevice = llm.InputDevice
+	Model       = llm.Model
+	Opener      = llm.Opener
+	Options     = llm.Options
+	Room        = llm.Room
+	Run         = llm.Run
+)
+
+func ConfigOf(f *gguf.File) (llm.Config, error) { return llm.ConfigOf(f) }
+
+func Factors(f *gguf.File, c llm.Config) ([]float32, error) { return llm.Factors(f, c) }
+
+func Generate(m *llm.Model, t *tokenizer.Tokenizer, prompt string, steps int, how llm.Choice, emit func(piece string, done int) error) (int, error) {
+	return llm.Generate(m, t, prompt, steps, how, emit)
+}
+
+func Load(dev llm.Device, r io.Reader, size int64, steps int) (*llm.Model, error) {
+	return llm.Load(dev, r, size, steps)
+}
+
+func LoadInput(dev llm.InputDevice, path string, r *io.SectionReader, steps int) (*llm.Model, error) {
+	return llm.LoadInput(dev, path, r, steps)
+}
+
+func Open(dev llm.InputDevice, path string, open llm.Opener, steps int) (*llm.Model, error) {
+	return llm.Open(dev, path, open, steps)
+}
+
+func OpenBatch(dev llm.InputDevice, path string, open llm.Opener, r llm.Room) (*llm.Batch, error) {
+	return llm.OpenBatch(dev, path, open, r)
+}
+
+func Pages(tokens int) int { return llm.Pages(tokens) }
+
+func ParseOptions(set *flag.FlagSet, args []string) (llm.Options, error) {
+	return llm.ParseOptions(set, args)
+}
+
+func PartPath(path string, part int) string { return llm.PartPath(path, part) }
+
+func ReadPrompts(r io.Reader) ([]string, error) { return llm.ReadPrompts(r) }

@@ -1,0 +1,24 @@
+// Package course keeps an old import path working.
+//
+// Deprecated: Use [idlemesh/gpu/model/train/trainer].
+package course
+
+import (
+	"io"
+
+	"idlemesh/gpu/model/llm"
+	"idlemesh/gpu/model/train/trainer"
+)
+
+type (
+	Course = trainer.Course
+	Plan   = trainer.Plan
+)
+
+func New(dev llm.Device, text []byte, p trainer.Plan) (*trainer.Course, error) {
+	return trainer.New(dev, text, p)
+}
+
+func Resume(dev llm.Device, text []byte, r io.ReaderAt, size int64) (*trainer.Course, error) {
+	return trainer.Resume(dev, text, r, size)
+}

@@ -1,0 +1,18 @@
+// Package weights keeps an old import path working.
+//
+// Deprecated: Use [idlemesh/gpu/model/train/weights].
+package weights
+
+import "idlemesh/gpu/model/train/weights"
+
+type (
+	Device = weights.Device
+	Rule   = weights.Rule
+	Set    = weights.Set
+	Tensor = weights.Tensor
+	Weight = weights.Weight
+)
+
+func New(dev weights.Device, all []weights.Tensor) (*weights.Set, error) {
+	return weights.New(dev, all)
+}
