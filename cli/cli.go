@@ -82,15 +82,20 @@ func (t commands) app() *cli.App {
 		},
 		Before: term.CheckFormat,
 	}
-	settle(app.Commands)
+	applyConventions(app.Commands)
 	return app
 }
 
-// settle gives every command what it would otherwise get from urfave: help in its
-// own words, and help for a flag it cannot read.
-func settle(cmds []*cli.Command) {
+// synonyms maps a command name to the other spelling that is accepted wherever the command appears.
+var synonyms = map[string]string{"ls": "list", "list": "ls", "rm": "remove", "remove": "rm"}
+
+// applyConventions replaces urfave/cli's help and flag errors with ours, and adds the synonyms of each command.
+func applyConventions(cmds []*cli.Command) {
 	for _, c := range cmds {
 		c.HideHelp, c.OnUsageError = true, term.BadFlag
-		settle(c.Subcommands)
+		if synonym, ok := synonyms[c.Name]; ok {
+			c.Aliases = append(c.Aliases, synonym)
+		}
+		applyConventions(c.Subcommands)
 	}
 }

@@ -1,13 +1,16 @@
 package cli
 
 import (
-	"fmt"
 	"io"
-	"strings"
+	"os"
+	"path/filepath"
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/bundled"
+	"idlemesh/cli/jobspec"
 	"idlemesh/cli/service"
+	"idlemesh/cli/term"
 )
 
 // packagingCommand prints the files that packages bring, so that they cannot differ from
@@ -23,44 +26,22 @@ func (t commands) packagingCommand() *cli.Command {
 	s.System, s.Account = true, service.Name
 	return &cli.Command{Name: "packaging", Usage: "print files for packages", Hidden: true, Subcommands: []*cli.Command{
 		file("man", "print the man page", func() string { return manual(t.app()) }),
+		file("markdown", "Print the command reference in Markdown", func() string { return markdownReference(t.app()) }),
+		{Name: "modules", Usage: "Write every bundled module to a directory", ArgsUsage: "DIR",
+			Action: term.WithOperands(1, 1, t.writeBundledModules)},
 		file("unit", "print the systemd unit", s.Unit),
 	}}
 }
 
-// manual is the help of every command as a man page.
-func manual(app *cli.App) string {
-	var b strings.Builder
-	fmt.Fprintf(&b, ".TH MESHCTL 1 \"\" Idlemesh\n.SH NAME\nmeshctl \\- %s\n.SH SYNOPSIS\n.B meshctl\nCOMMAND [flags]\n.SH OPTIONS\n", roff(app.Usage))
-	manualFlags(&b, app.VisibleFlags())
-	b.WriteString(".SH COMMANDS\n")
-	manualCommands(&b, app.Name, app.Commands)
-	b.WriteString(".SH FILES\n.TP\n.I ~/.local/share/idlemesh\nThe home: keys, policy.yaml, ledger and blobs.\n")
-	return b.String()
-}
-
-func manualCommands(b *strings.Builder, parent string, cmds []*cli.Command) {
-	for _, c := range cmds {
-		if c.Hidden {
-			continue
+func (t commands) writeBundledModules(c *cli.Context, args []string) error {
+	for _, name := range bundled.Names() {
+		wasm, err := jobspec.LoadBundled(c.Context, t.Terminal, name)
+		if err != nil {
+			return err
 		}
-		name := parent + " " + c.Name
-		fmt.Fprintf(b, ".SS\n%s\n%s\n", roff(name+" "+c.ArgsUsage), roff(c.Usage))
-		manualFlags(b, c.VisibleFlags())
-		if c.Description != "" {
-			fmt.Fprintf(b, ".PP\n.EX\n%s\n.EE\n", roff(c.Description))
+		if err := os.WriteFile(filepath.Join(args[0], name+".wasm"), wasm, 0o644); err != nil {
+			return err
 		}
-		manualCommands(b, name, c.Subcommands)
 	}
-}
-
-func manualFlags(b *strings.Builder, flags []cli.Flag) {
-	for _, f := range flags {
-		name, usage, _ := strings.Cut(flagHelp(f), "\t")
-		fmt.Fprintf(b, ".TP\n\\fB%s\\fR\n%s\n", roff(name), roff(usage))
-	}
-}
-
-// roff keeps text from being read as requests.
-func roff(text string) string {
-	return `\&` + strings.NewReplacer(`\`, `\e`, "-", `\-`, "'", `\(aq`, "~", `\(ti`, "…", "...", "\n", "\n\\&").Replace(strings.TrimSpace(text))
+	return nil
 }

@@ -38,7 +38,8 @@ func (t commands) submitCommand() *cli.Command {
 	}
 	return &cli.Command{
 		Name: "submit", Usage: "run a Wasm module on the mesh", ArgsUsage: "MODULE [-- ARG…]", Flags: flags,
-		Description: `meshctl submit hello.wasm
+		Description: `meshctl submit hello
+meshctl submit module.wasm
 meshctl submit https://example.org/hello.wasm#sha256=HASH
 meshctl submit ./wasm-examples/search --input corpus=./docs -- how are jobs paid
 meshctl submit train.wasm --input data=d.bin --shards 8 --min-vram 16GiB --max-price 0.40 --output-dir out
@@ -93,7 +94,7 @@ func (t commands) readSubmission(c *cli.Context) (submission, error) {
 	}
 	s.Service = c.Bool("service")
 	if s.Source.Text == "" {
-		return s, term.Usage("meshctl submit --help", "submit: want a module: a .wasm file, a folder with a Go main package, or - for stdin")
+		return s, term.Usage("meshctl submit --help", "submit: a module is required: %s", jobspec.ModuleForms())
 	}
 	if err := jobspec.LoadModule(c.Context, t.Terminal, s.Options); err != nil {
 		return s, err

@@ -73,7 +73,7 @@ func (p *permuter) enter(cmds []*cli.Command, name string) error {
 	i := slices.IndexFunc(cmds, func(c *cli.Command) bool { return c.HasName(name) })
 	if i < 0 {
 		next := p.line.name + " --help"
-		if s := cmp.Or(below(cmds, name), term.Nearest(name, commandNames(cmds))); s != "" {
+		if s := cmp.Or(below(cmds, name), suggest(name, commandNames(cmds))); s != "" {
 			next = p.line.name + " " + s
 		}
 		return term.Usage(next, "%sunknown command %q", term.Prefix(p.line.name), name)
@@ -109,7 +109,7 @@ func (p *permuter) flag(a []string) (int, error) {
 		if p.line.cmd == nil {
 			known = append(known, "version")
 		}
-		if s := term.Nearest(name, known); s != "" {
+		if s := suggest(name, known); s != "" {
 			next = p.line.name + " --" + s
 		}
 		return 0, term.Usage(next, "%sunknown flag %s", term.Prefix(p.line.name), dashed)
@@ -155,9 +155,25 @@ func words(cmds []*cli.Command) string { return strings.Join(commandNames(cmds),
 // below finds a command that was typed without its group, such as status.
 func below(groups []*cli.Command, name string) string {
 	for _, g := range groups {
-		if !g.Hidden && slices.Contains(commandNames(g.Subcommands), name) {
+		if sub := g.Command(name); !g.Hidden && sub != nil && !sub.Hidden {
 			return g.Name + " " + name
 		}
+	}
+	return ""
+}
+
+// destructive lists the commands and flags that delete data, stop work, move credits or cannot be undone.
+var destructive = []string{
+	"accuse", "cancel", "challenge", "confirm", "deposit", "disown", "drain", "force", "pause", "remove", "replace",
+	"resolve", "restore", "revoke", "reward", "rm", "rotate", "stake", "top-up", "transfer", "uninstall", "unstake",
+	"veto", "withdraw",
+}
+
+// suggest returns the name that was probably meant, or "". It never returns a destructive name, because users run
+// suggestions without reading them closely.
+func suggest(typed string, names []string) string {
+	if name := term.Nearest(typed, names); !slices.Contains(destructive, name) {
+		return name
 	}
 	return ""
 }

@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"errors"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 
@@ -144,6 +146,57 @@ func checkExample(t *testing.T, app *cli.App, line string) {
 		}
 		if _, err := permute(app, strings.Fields(args)); err != nil {
 			t.Errorf("example %q: %v", line, err)
+		}
+	}
+}
+
+// walkCommands calls visit for every command of meshctl with the arguments that select its parent.
+func walkCommands(visit func(app *cli.App, parent []string, c *cli.Command)) {
+	app := commands{}.app()
+	var walk func(parent []string, cmds []*cli.Command)
+	walk = func(parent []string, cmds []*cli.Command) {
+		for _, c := range cmds {
+			visit(app, slices.Clip(parent), c)
+			walk(append(slices.Clip(parent), c.Name), c.Subcommands)
+		}
+	}
+	walk(nil, app.Commands)
+}
+
+func TestListAndRemoveHaveBothSpellings(t *testing.T) {
+	found := 0
+	walkCommands(func(app *cli.App, parent []string, c *cli.Command) {
+		for _, spellings := range [][]string{{"ls", "list"}, {"rm", "remove"}} {
+			if !slices.Contains(spellings, c.Name) {
+				continue
+			}
+			found++
+			for _, name := range spellings {
+				if l, err := permute(app, append(parent, name)); err != nil || l.cmd != c {
+					t.Errorf("%q %s does not select %s: %v", parent, name, c.Name, err)
+				}
+			}
+		}
+	})
+	if found < 8 {
+		t.Errorf("found %d list and remove commands, want at least 8", found)
+	}
+}
+
+func TestTypoNeverSuggestsDestructiveCommand(t *testing.T) {
+	for typed, want := range map[string]string{
+		"models run":                "meshctl models --help",
+		"job cancle":                "meshctl job --help",
+		"node unistall":             "meshctl node --help",
+		"key revok":                 "meshctl key --help",
+		"mesh keeper remov":         "meshctl mesh keeper --help",
+		"ledger restore --replac":   "meshctl ledger restore --help",
+		"models shwo":               "meshctl models show",
+		"ledger restore --outpt=ls": "meshctl ledger restore --output",
+	} {
+		var refusal *term.Refusal
+		if _, err := permute(commands{}.app(), strings.Fields(typed)); !errors.As(err, &refusal) || refusal.Next != want {
+			t.Errorf("%s: got %#v, want the hint %q", typed, err, want)
 		}
 	}
 }

@@ -15,9 +15,9 @@ func help(app *cli.App, l line) string {
 	w := tabwriter.NewWriter(&b, 0, 8, 3, ' ', 0)
 	var flags []cli.Flag
 	if l.cmd == nil {
-		fmt.Fprintf(w, "%s: %s\n\n  %[1]s COMMAND [flags]\n", app.Name, app.Usage)
+		fmt.Fprintf(w, "%s\n\nUsage:\n  %s COMMAND [flags]\n", app.Usage, app.Name)
 	} else {
-		fmt.Fprintf(w, "%s: %s\n\n  %[1]s", l.name, l.cmd.Usage)
+		fmt.Fprintf(w, "%s\n\nUsage:\n  %s", l.cmd.Usage, l.name)
 		if flags = l.cmd.VisibleFlags(); len(flags) > 0 {
 			fmt.Fprint(w, " [flags]")
 		}
@@ -26,16 +26,16 @@ func help(app *cli.App, l line) string {
 		}
 		fmt.Fprintln(w, strings.TrimRight(" "+l.cmd.ArgsUsage, " "))
 	}
-	section(w, "commands", l.commands(app), func(c *cli.Command) string {
+	section(w, "Commands:", l.commands(app), func(c *cli.Command) string {
 		if c.Hidden {
 			return ""
 		}
-		return fmt.Sprintf("  %s\t%s\n", c.Name, c.Usage)
+		return fmt.Sprintf("  %s\t%s\n", strings.Join(c.Names(), ", "), c.Usage)
 	})
-	section(w, "flags", flags, flagHelp)
-	section(w, "flags of every command", app.VisibleFlags(), flagHelp)
+	section(w, "Flags:", flags, flagHelp)
+	section(w, "Global flags:", app.VisibleFlags(), flagHelp)
 	if l.cmd != nil && l.cmd.Description != "" {
-		fmt.Fprintf(w, "\nexamples\n%s\n", indent(l.cmd.Description))
+		fmt.Fprintf(w, "\nExamples:\n%s\n", indent(l.cmd.Description))
 	}
 	w.Flush()
 	return b.String()
@@ -70,7 +70,7 @@ func flagHelp(f cli.Flag) string {
 		left += " " + value
 	}
 	if d := doc.GetDefaultText(); !isBool && d != "" && d != `""` && d != "0" {
-		usage += " (" + strings.Trim(d, `"`) + ")"
+		usage += " (default: " + strings.Trim(d, `"`) + ")"
 	}
 	if env := doc.GetEnvVars(); len(env) > 0 {
 		usage += " [$" + env[0] + "]"

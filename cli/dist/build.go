@@ -124,13 +124,11 @@ func (r release) commonFiles() (all []file, err error) {
 		}
 		all = append(all, file{printed[0], 0o644, text})
 	}
-	for _, name := range []string{"hello", "search", "chat"} {
-		if err := goBuild(target{"wasip1", "wasm"}, nil, "-o", filepath.Join(r.scratch, name+".wasm"), "./wasm-examples/"+name); err != nil {
-			return nil, err
-		}
+	if _, err := r.meshctl("packaging", "modules", r.scratch); err != nil {
+		return nil, err
 	}
 	const doc = "share/doc/idlemesh"
-	for _, read := range [][3]string{{r.scratch, "*.wasm", "share/meshctl"}, {".", "LICENSE", doc}, {".", "README.md", doc}, {".", "docs/*.md", doc}, {".", "docs/reference/*.md", doc}} {
+	for _, read := range [][3]string{{r.scratch, "*.wasm", "share/meshctl"}, {".", "LICENSE", doc}, {".", "README.md", doc}, {".", "SECURITY.md", doc}, {".", "docs/*.svg", doc}, {".", "docs/*.md", doc}, {".", "docs/reference/*.md", doc}} {
 		files, err := readFiles(read[0], read[1], read[2])
 		if err != nil {
 			return nil, err

@@ -169,7 +169,7 @@ func WriteJobFile(w io.Writer, settings []Setting) error {
 // absolute is the text with paths made so.
 func (s Setting) absolute() string {
 	switch {
-	case s.Option == "module" && s.Text != term.StdinName && !fetch.IsURL(s.Text):
+	case s.Option == "module" && s.Text != term.StdinName && !fetch.IsURL(s.Text) && !s.isBundled():
 		return from(s.dir, s.Text)
 	case s.Option == "input" || s.Option == "secret":
 		k, path, _ := strings.Cut(s.Text, "=")

@@ -1,19 +1,17 @@
 package jobspec
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"time"
 
 	"idlemesh/cli/fetch"
-	"idlemesh/cli/project"
+	"idlemesh/cli/internal/bundled"
 	"idlemesh/cli/term"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
@@ -25,9 +23,8 @@ import (
 // maxModule bounds what is read before the scan says what it thinks of the size.
 const maxModule = 256 << 20
 
-// module puts the module's name and bytes into the options: a file, stdin, a URL, or a folder
-// with a Go main package, which it builds. The bytes have passed the scan that every
-// node makes.
+// LoadModule sets d.Name and d.Module from d.Source: a file, stdin, a URL, a directory with a Go main package, or
+// the name of a bundled module. It rejects a module that a node's admission scan would reject.
 func LoadModule(ctx context.Context, t term.Terminal, d *Options) error {
 	path := d.Source.Text
 	name, b, err := "stdin", []byte(nil), error(nil)
@@ -38,6 +35,9 @@ func LoadModule(ctx context.Context, t term.Terminal, d *Options) error {
 		b, err = term.ReadAll(t.In, maxModule)
 	} else if fetch.IsURL(path) {
 		name, b, err = fetchModule(ctx, t, path)
+	} else if d.Source.isBundled() {
+		name = path + ".wasm"
+		b, err = LoadBundled(ctx, t, path)
 	} else {
 		path = from(d.Source.dir, path)
 		name, b, err = readModule(ctx, t, path)
@@ -50,6 +50,21 @@ func LoadModule(ctx context.Context, t term.Terminal, d *Options) error {
 	}
 	d.Name, d.Module = name, b
 	return nil
+}
+
+// ModuleForms lists the ways to specify a module, for help and error messages.
+func ModuleForms() string {
+	return "a .wasm file, a URL, a directory with a Go main package, - for stdin, or a bundled module (" +
+		strings.Join(bundled.Names(), ", ") + ")"
+}
+
+// isBundled reports whether the setting names a bundled module. A file or directory of that name takes precedence.
+func (s Setting) isBundled() bool {
+	if !bundled.Has(s.Text) {
+		return false
+	}
+	_, err := os.Lstat(from(s.dir, s.Text))
+	return errors.Is(err, fs.ErrNotExist)
 }
 
 func fetchModule(ctx context.Context, t term.Terminal, url string) (string, []byte, error) {
@@ -80,11 +95,11 @@ func readModule(ctx context.Context, t term.Terminal, path string) (string, []by
 	info, err := os.Stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return "", nil, term.Usage("", "submit: %s: no such file: give a .wasm file, a folder with a Go main package, or - for stdin", path)
+		return "", nil, term.Usage("", "submit: %s: no such file; specify %s", path, ModuleForms())
 	case err != nil:
 		return "", nil, fmt.Errorf("submit: %w", term.PlainError(err))
 	case info.IsDir():
-		b, err := build(ctx, t, path)
+		b, err := buildDirectory(ctx, t, path)
 		return filepath.Base(path) + ".wasm", b, err
 	case !info.Mode().IsRegular():
 		return "", nil, term.Usage("", "submit: %s: neither a file nor a folder", path)
@@ -99,75 +114,6 @@ func readModule(ctx context.Context, t term.Terminal, path string) (string, []by
 		return "", nil, term.Usage("", "submit: %s: %v", path, term.PlainError(err))
 	}
 	return filepath.Base(path), b, nil
-}
-
-// build compiles the Go main package in dir for WASI. The same sources give the same
-// bytes, which are then uploaded once.
-func build(ctx context.Context, t term.Terminal, dir string) ([]byte, error) {
-	sources, _ := fs.Glob(os.DirFS(dir), "*.go")
-	if _, err := os.Stat(filepath.Join(dir, "Makefile")); err == nil && len(sources) == 0 {
-		return nil, term.Usage("make -C "+term.ShellWord(dir), "submit: %s has no Go files, and only Go is built for you: make it, and submit the .wasm file", dir)
-	}
-	goTool, err := exec.LookPath("go")
-	if err != nil {
-		return nil, term.Usage("", "submit: %s is a folder, and building it wants the go command, which is not in PATH: "+
-			"install it from https://go.dev/dl or give a .wasm file", dir)
-	}
-	tmp, err := os.MkdirTemp("", "meshctl-")
-	if err != nil {
-		return nil, fmt.Errorf("submit: build: %w", err)
-	}
-	defer os.RemoveAll(tmp)
-	t.Hint("module", "building "+dir)
-	out := filepath.Join(tmp, "module.wasm")
-	cmd, err := goBuild(ctx, goTool, dir, out)
-	if err != nil {
-		return nil, fmt.Errorf("submit: build: %w", err)
-	}
-	cmd.Stdout, cmd.Stderr = t.Err, t.Err
-	if err := cmd.Run(); err != nil {
-		if s := cmd.ProcessState; s != nil && !s.Exited() { // Ctrl-C ends it too, perhaps before this process has heard of it
-			select {
-			case <-ctx.Done():
-			case <-time.After(time.Second):
-				return nil, fmt.Errorf("submit: go build in %s: %w", dir, err)
-			}
-		}
-		if ctx.Err() != nil {
-			return nil, ctx.Err()
-		}
-		return nil, term.Usage("", "submit: go build in %s: %v: mend what the compiler says above", dir, err)
-	}
-	b, err := os.ReadFile(out)
-	if err != nil {
-		return nil, fmt.Errorf("submit: build: %w", err)
-	}
-	if bytes.HasPrefix(b, []byte("!<arch>")) {
-		return nil, term.Usage("", "submit: %s is a Go package but not a main package, so there is nothing to run", dir)
-	}
-	return b, nil
-}
-
-// goBuild is the command that builds dir into the file out. A folder that is in no Go module
-// is lent one, with the guest package, from out's folder: nothing is written to it.
-func goBuild(ctx context.Context, goTool, dir, out string) (*exec.Cmd, error) {
-	dir, err := filepath.Abs(dir)
-	if err == nil {
-		dir, err = filepath.EvalSymlinks(dir)
-	}
-	if err != nil {
-		return nil, err
-	}
-	cmd := exec.CommandContext(ctx, goTool, "build", "-trimpath", "-buildvcs=false", "-o", out)
-	ask := exec.CommandContext(ctx, goTool, "env", "GOMOD")
-	cmd.Dir, ask.Dir = dir, dir
-	cmd.Env = append(cmd.Environ(), "GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0")
-	if module, _ := ask.Output(); strings.TrimSpace(string(module)) != os.DevNull { // the build says what is wrong
-		return cmd, nil
-	}
-	overlay, err := project.Overlay(dir, filepath.Dir(out))
-	cmd.Args, cmd.Env = append(cmd.Args, "-overlay", overlay), append(cmd.Env, "GOWORK=off")
-	return cmd, err
 }
 
 // FitModel refuses a language model that cannot be run, or that no node has the memory for, before

@@ -3,9 +3,12 @@ package main
 import (
 	"flag"
 	"os"
+	"strings"
 	"testing"
 
 	"github.com/rogpeppe/go-internal/diff"
+
+	"idlemesh/cli"
 )
 
 var update = flag.Bool("update", false, "rewrite generated files instead of checking them")
@@ -26,4 +29,12 @@ func checkGenerated(t *testing.T, path, want string) {
 		t.Errorf("%s is out of date; if the change is intended, run go test ./cli/meshctl -run %s -update\n%s",
 			path, t.Name(), diff.Diff("committed", got, "generated", []byte(want)))
 	}
+}
+
+func TestCommandReference(t *testing.T) {
+	var out, stderr strings.Builder
+	if status := cli.Run(t.Context(), []string{"meshctl", "packaging", "markdown"}, nil, &out, &stderr); status != 0 {
+		t.Fatalf("exit status %d: %s", status, &stderr)
+	}
+	checkGenerated(t, repoRoot+"/docs/reference/cli.md", out.String())
 }

@@ -48,7 +48,7 @@ var libraryOwners = map[string]string{
 		"cli/servecmd cli/term",
 	"C":       "gpu/cuda",
 	"testing": "gpu/kerneltest gpu/kerneltest/onnx gpu/model/modeltest mesh/meshtest wasm-examples/trial",
-	"os/exec": "sandbox mesh/alert cli cli/internal/modules cli/localnode cli/service wasm-examples/trial",
+	"os/exec": "sandbox mesh/alert cli cli/jobspec cli/localnode cli/service wasm-examples/trial",
 }
 
 // A sourcePackage describes one package of this module, without its tests and deprecated aliases.

@@ -2,9 +2,6 @@ package servecmd
 
 import (
 	"bytes"
-	"os"
-	"path/filepath"
-	"runtime"
 
 	"github.com/urfave/cli/v2"
 
@@ -13,38 +10,19 @@ import (
 	"idlemesh/gpu/model/protocol"
 )
 
-// modulePlaces are where the chat module may be: installed with meshctl, or in the sources that
-// meshctl was built from.
-func modulePlaces() (places []string) {
-	if exe, err := os.Executable(); err == nil {
-		if target, err := filepath.EvalSymlinks(exe); err == nil {
-			exe = target
-		}
-		for _, path := range []string{"chat.wasm", "../share/meshctl/chat.wasm", "../wasm-examples/chat"} {
-			places = append(places, filepath.Join(filepath.Dir(exe), path))
-		}
-	}
-	if _, source, _, _ := runtime.Caller(0); filepath.IsAbs(source) {
-		places = append(places, filepath.Join(source, "../../../wasm-examples/chat"))
-	}
-	return places
-}
-
-func (t Commands) loadModule(c *cli.Context, job *jobspec.Options) error {
-	const next = "meshctl serve --module FILE, with share/meshctl/chat.wasm of the archive that this meshctl came in"
-	places := modulePlaces()
+// loadModule loads the module that replicas run: the bundled chat module, or the one named by --module. Unlike
+// submit, it ignores a file named chat in the working directory.
+func (t Commands) loadModule(c *cli.Context, job *jobspec.Options) (err error) {
 	if c.IsSet("module") {
-		places = []string{c.String("module")}
+		job.Source.Text = c.String("module")
+		err = jobspec.LoadModule(c.Context, t.Terminal, job)
+	} else {
+		job.Name = "chat.wasm"
+		job.Module, err = jobspec.LoadBundled(c.Context, t.Terminal, "chat")
 	}
-	for _, job.Source.Text = range places {
-		if _, err := os.Stat(job.Source.Text); err != nil {
-			continue
-		}
-		err := jobspec.LoadModule(c.Context, t.Terminal, job)
-		if err == nil && !bytes.Contains(job.Module, []byte(protocol.Signature)) {
-			return term.Usage(next, "serve: %s is not the chat module of this version", job.Source.Text)
-		}
-		return err
+	if err == nil && !bytes.Contains(job.Module, []byte(protocol.Signature)) {
+		return term.Usage("omit --module, or reinstall meshctl",
+			"serve: %s is not the chat module of this version of meshctl", job.Name)
 	}
-	return term.Usage(next, "serve: the chat module is not at %q", places)
+	return err
 }

@@ -1,0 +1,76 @@
+package bundled
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestEveryGoExampleIsBundled(t *testing.T) {
+	mains, _ := filepath.Glob("../../../wasm-examples/*/main.go")
+	for i, path := range mains {
+		mains[i] = filepath.Base(filepath.Dir(path))
+	}
+	if !slices.Equal(mains, Names()) {
+		t.Errorf("Names() = %q, want %q", Names(), mains)
+	}
+}
+
+func TestLibrariesMatchGoMod(t *testing.T) {
+	goMod, err := os.ReadFile("../../../go.mod")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(libraries) {
+		library, _, _ := strings.Cut(line, " h1:")
+		if !strings.Contains(string(goMod), strings.TrimSuffix(library, "/go.mod")) {
+			t.Errorf("go.mod does not require %s; copy the current lines from go.sum to libraries.sum", library)
+		}
+	}
+}
+
+func TestEmbeddedSourcesCompileOutsideTheRepository(t *testing.T) {
+	tree, err := sourceTree()
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	if err := tree.write(dir); err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.Command("go", "build", "-trimpath", "-mod=readonly")
+	for _, name := range Names() {
+		cmd.Args = append(cmd.Args, "./wasm-examples/"+name)
+	}
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "GOWORK=off")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+}
+
+func TestLoadBuildsOnceAndDropsOlderVersions(t *testing.T) {
+	for _, name := range []string{"HOME", "XDG_CACHE_HOME", "LocalAppData"} {
+		t.Setenv(name, t.TempDir())
+	}
+	stale := cachePath("hello", "0123")
+	store(stale, "hello", []byte("stale"))
+	builds := 0
+	build := func(dir string, _ ...string) ([]byte, error) {
+		builds++
+		return os.ReadFile(filepath.Join(dir, "main.go"))
+	}
+	for range 2 {
+		if got, err := Load("hello", build); err != nil || !strings.Contains(string(got), "package main") {
+			t.Fatalf("Load = %q, %v; want the result of the build", got, err)
+		}
+	}
+	if builds != 1 {
+		t.Errorf("the module was built %d times, want once", builds)
+	}
+	if _, err := os.Stat(stale); !os.IsNotExist(err) {
+		t.Errorf("the older version is still cached: %v", err)
+	}
+}

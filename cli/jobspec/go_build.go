@@ -1,0 +1,112 @@
+package jobspec
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"idlemesh/cli/internal/bundled"
+	"idlemesh/cli/project"
+	"idlemesh/cli/term"
+)
+
+// LoadBundled returns the bundled module with the given name, building it on first use if it is not installed.
+func LoadBundled(ctx context.Context, t term.Terminal, name string) ([]byte, error) {
+	return bundled.Load(name, func(dir string, flags ...string) ([]byte, error) {
+		if _, err := exec.LookPath("go"); err != nil {
+			return nil, term.Usage("install Go from https://go.dev/dl, or install meshctl from a release archive or package",
+				"module %q is not installed, and building it requires the go command, which is not in PATH", name)
+		}
+		t.State("module", "building "+name+" (first use only)")
+		// The user's workspace and flags apply to their own code, not to the embedded module.
+		return compile(ctx, t, dir, []string{"GOWORK=off", "GOFLAGS=-mod=readonly"}, flags...)
+	})
+}
+
+// buildDirectory compiles the user's Go main package in dir.
+func buildDirectory(ctx context.Context, t term.Terminal, dir string) ([]byte, error) {
+	if sources, _ := fs.Glob(os.DirFS(dir), "*.go"); len(sources) == 0 {
+		if _, err := os.Stat(filepath.Join(dir, "Makefile")); err == nil {
+			return nil, term.Usage("make -C "+term.ShellWord(dir),
+				"submit: %s has no Go files, and only Go is built automatically; build it and submit the .wasm file", dir)
+		}
+		if name := filepath.Base(dir); bundled.Has(name) {
+			return nil, term.Usage("run the command from another directory",
+				"submit: directory %s has no Go files, and takes precedence over the bundled module %q", dir, name)
+		}
+	}
+	if _, err := exec.LookPath("go"); err != nil {
+		return nil, term.Usage("", "submit: building directory %s requires the go command, which is not in PATH; "+
+			"install it from https://go.dev/dl or submit a .wasm file", dir)
+	}
+	t.Hint("module", "building "+dir)
+	return compile(ctx, t, dir, nil)
+}
+
+// compile builds the Go main package in dir for wasip1. The build is reproducible, so unchanged sources are not
+// uploaded again.
+func compile(ctx context.Context, t term.Terminal, dir string, env []string, flags ...string) ([]byte, error) {
+	tmp, err := os.MkdirTemp("", "meshctl-")
+	if err != nil {
+		return nil, fmt.Errorf("submit: build: %w", err)
+	}
+	defer os.RemoveAll(tmp)
+	out := filepath.Join(tmp, "module.wasm")
+	cmd, err := goBuildCommand(ctx, dir, out)
+	if err != nil {
+		return nil, fmt.Errorf("submit: build: %w", err)
+	}
+	cmd.Args, cmd.Env = append(cmd.Args, flags...), append(cmd.Env, env...)
+	cmd.Stdout, cmd.Stderr = t.Err, t.Err
+	if err := cmd.Run(); err != nil {
+		// Ctrl-C also kills the compiler, possibly before the signal has cancelled ctx.
+		if s := cmd.ProcessState; s != nil && !s.Exited() {
+			select {
+			case <-ctx.Done():
+			case <-time.After(time.Second):
+				return nil, fmt.Errorf("submit: go build in %s: %w", dir, err)
+			}
+		}
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		return nil, term.Usage("", "submit: go build in %s: %v; fix the errors above", dir, err)
+	}
+	b, err := os.ReadFile(out)
+	if err != nil {
+		return nil, fmt.Errorf("submit: build: %w", err)
+	}
+	if bytes.HasPrefix(b, []byte("!<arch>")) {
+		return nil, term.Usage("", "submit: %s is a Go package but not a main package, so there is nothing to run", dir)
+	}
+	return b, nil
+}
+
+// goBuildCommand returns the command that builds dir into the file out. If dir is not in a Go module, an overlay
+// next to out supplies a go.mod and the guest package, so nothing is written to dir.
+func goBuildCommand(ctx context.Context, dir, out string) (*exec.Cmd, error) {
+	dir, err := filepath.Abs(dir)
+	if err == nil {
+		dir, err = filepath.EvalSymlinks(dir)
+	}
+	if err != nil {
+		return nil, err
+	}
+	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-o", out)
+	findModule := exec.CommandContext(ctx, "go", "env", "GOMOD")
+	cmd.Dir, findModule.Dir = dir, dir
+	cmd.Env = append(cmd.Environ(), "GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0")
+	// If go env fails, the build reports the same problem.
+	if module, _ := findModule.Output(); strings.TrimSpace(string(module)) != os.DevNull {
+		return cmd, nil
+	}
+	overlay, err := project.Overlay(dir, filepath.Dir(out))
+	cmd.Args, cmd.Env = append(cmd.Args, "-overlay", overlay), append(cmd.Env, "GOWORK=off")
+	return cmd, err
+}

@@ -1,0 +1,67 @@
+package cli
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+)
+
+// manual is the help of every command as a man page.
+func manual(app *cli.App) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, ".TH MESHCTL 1 \"\" Idlemesh\n.SH NAME\nmeshctl \\- %s\n.SH SYNOPSIS\n.B meshctl\nCOMMAND [flags]\n.SH OPTIONS\n", roff(app.Usage))
+	manualFlags(&b, app.VisibleFlags())
+	b.WriteString(".SH COMMANDS\n")
+	manualCommands(&b, app.Name, app.Commands)
+	b.WriteString(".SH FILES\n.TP\n.I ~/.local/share/idlemesh\nThe home: keys, policy.yaml, ledger and blobs.\n")
+	return b.String()
+}
+
+func manualCommands(b *strings.Builder, parent string, cmds []*cli.Command) {
+	for _, c := range cmds {
+		if c.Hidden {
+			continue
+		}
+		name := parent + " " + c.Name
+		fmt.Fprintf(b, ".SS\n%s\n%s\n", roff(name+" "+c.ArgsUsage), roff(c.Usage))
+		manualFlags(b, c.VisibleFlags())
+		if c.Description != "" {
+			fmt.Fprintf(b, ".PP\n.EX\n%s\n.EE\n", roff(c.Description))
+		}
+		manualCommands(b, name, c.Subcommands)
+	}
+}
+
+func manualFlags(b *strings.Builder, flags []cli.Flag) {
+	for _, f := range flags {
+		name, usage, _ := strings.Cut(flagHelp(f), "\t")
+		fmt.Fprintf(b, ".TP\n\\fB%s\\fR\n%s\n", roff(name), roff(usage))
+	}
+}
+
+// roff keeps text from being read as requests.
+func roff(text string) string {
+	return `\&` + strings.NewReplacer(`\`, `\e`, "-", `\-`, "'", `\(aq`, "~", `\(ti`, "…", "...", "\n", "\n\\&").Replace(strings.TrimSpace(text))
+}
+
+// markdownReference renders the help of every command as docs/reference/cli.md.
+func markdownReference(app *cli.App) string {
+	var b strings.Builder
+	b.WriteString("# meshctl reference\n\nThis page is generated from `meshctl COMMAND --help`.\n")
+	var write func(l line)
+	write = func(l line) {
+		text := help(app, l)
+		if l.cmd != nil { // Only the first section lists the global flags.
+			text = help(&cli.App{}, l)
+		}
+		fmt.Fprintf(&b, "\n## %s\n\n```text\n%s```\n", l.name, text)
+		for _, c := range l.commands(app) {
+			if !c.Hidden {
+				write(line{cmd: c, name: l.name + " " + c.Name})
+			}
+		}
+	}
+	write(line{name: app.Name})
+	return b.String()
+}

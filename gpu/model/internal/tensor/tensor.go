@@ -1,0 +1,2 @@
+// Package tensor x.
+package tensor

@@ -1,0 +1,10 @@
+// Package examples embeds the Go sources of the example modules, so that meshctl can build them without a clone.
+package examples
+
+import "embed"
+
+//go:embed */*.go digits/convnet/*.go digits/samples/*.go search/passage/*.go sweep/classifier/*.go
+var source embed.FS
+
+// Source returns the Go files of the examples, with paths relative to this directory.
+func Source() embed.FS { return source }
