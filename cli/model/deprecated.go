@@ -11,7 +11,7 @@ import (
 
 type Facts = preflight.Facts
 
-func Inspect(path string, room llm.Room) (preflight.Facts, []string, error) {
+func Inspect(path string, room llm.BatchLimits) (preflight.Facts, []string, error) {
 	return preflight.Inspect(path, room)
 }
 

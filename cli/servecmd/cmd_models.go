@@ -46,7 +46,7 @@ func catalogueOf(c *cli.Context) (catalogue.Catalogue, error) {
 }
 
 func (t Commands) addModel(c *cli.Context, args []string) error {
-	room := llm.Room{Texts: c.Int("batch"), Context: c.Int("context"), Cache: cmp.Or(c.Int("cache"), 2*c.Int("context"))}
+	room := llm.BatchLimits{Texts: c.Int("batch"), Context: c.Int("context"), Cache: cmp.Or(c.Int("cache"), 2*c.Int("context"))}
 	if room.Texts < 1 || room.Texts > 64 || room.Context < 2 || room.Cache < room.Context || room.Cache > 1<<22 {
 		return term.Usage("", "models add: want --batch from 1 to 64, --context of at least 2, and --cache from that to %d", 1<<22)
 	}
@@ -73,7 +73,7 @@ func (t Commands) addModel(c *cli.Context, args []string) error {
 }
 
 // describe makes the entry of a file, which it may have to fetch.
-func (t Commands) describe(ctx context.Context, cat catalogue.Catalogue, source string, room llm.Room) (e catalogue.Entry, err error) {
+func (t Commands) describe(ctx context.Context, cat catalogue.Catalogue, source string, room llm.BatchLimits) (e catalogue.Entry, err error) {
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
 	path, licence := source, ""

@@ -21,7 +21,7 @@ import (
 func main() {
 	debug.SetGCPercent(300)         // a vocabulary is many small things that stay
 	debug.SetMemoryLimit(768 << 20) // of a job's 1 GiB
-	var room llm.Room
+	var room llm.BatchLimits
 	var reference kernel.Reference
 	set := flag.NewFlagSet(protocol.Signature, flag.ExitOnError)
 	set.IntVar(&room.Texts, "batch", 16, "answers at once")

@@ -68,7 +68,7 @@ func run(p plan) error {
 	if err != nil {
 		return err
 	}
-	tok, err := tokenizer.Of(file, n.Vocab)
+	tok, err := tokenizer.FromGGUF(file, n.Vocab)
 	if err != nil {
 		return err
 	}

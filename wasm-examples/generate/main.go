@@ -92,7 +92,7 @@ func write(m *llm.Model, tok *tokenizer.Tokenizer, prompt string, o llm.Options,
 			return 0, fmt.Errorf("the question takes %d tokens of %d: raise -steps, up to %d", hidden, steps, m.Context)
 		}
 	}
-	m.Forget()
+	m.Reset()
 	wrote, err = llm.Generate(m, tok, prompt, steps, o.Choice, func(piece string, done int) error {
 		if done%8 == 0 || done == steps {
 			progress(done)

@@ -187,14 +187,14 @@ func follow(t *testing.T, path, line string, live [][]float32) {
 		var token int32
 		var first, second float64
 		must(fmt.Fscan(want, &token, &first, &second))
-		if must(m.Next(next, llm.Choice{})) == token {
+		if must(m.Next(next, llm.SamplingParams{})) == token {
 			same++
 		} else {
 			margin = max(margin, (first-second)/1000)
 		}
 		logits := must(m.Logits())
 		if apart = max(apart, math.Abs(float64(logits[token])-first/1000)); live != nil {
-			must(exact.Next(next, llm.Choice{}))
+			must(exact.Next(next, llm.SamplingParams{}))
 			right := must(exact.Logits())
 			apart, ours, theirs = max(apart, distance(logits, live[step])), max(ours, distance(logits, right)), max(theirs, distance(live[step], right))
 		}

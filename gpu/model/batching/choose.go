@@ -9,13 +9,13 @@ import (
 
 // choose goes on with answers by the rows that the model has left for them.
 func (e *Engine) choose(answers []*answer) {
-	draws := make([]llm.Draw, len(answers))
+	draws := make([]llm.SampleRequest, len(answers))
 	for row, a := range answers {
 		if tokens, by := a.bias(); len(tokens) > 0 {
 			e.model.Bias(row, tokens, by)
 		}
 		s := a.Sampling
-		draws[row] = llm.Draw{Choice: llm.Choice{Temperature: s.Temperature, TopP: s.TopP, Seed: s.Seed}, Row: row, Position: len(a.tokens), TopK: s.TopK}
+		draws[row] = llm.SampleRequest{Choice: llm.SamplingParams{Temperature: s.Temperature, TopP: s.TopP, Seed: s.Seed}, Row: row, Position: len(a.tokens), TopK: s.TopK}
 	}
 	tokens := e.model.Sample(draws...)
 	each := e.work() / uint64(len(answers))
@@ -42,7 +42,7 @@ func (a *answer) bias() (tokens []int32, by []float32) {
 }
 
 // next makes of the token that was drawn an answer's next event.
-func (e *Engine) next(a *answer, d llm.Draw, token int32) protocol.Event {
+func (e *Engine) next(a *answer, d llm.SampleRequest, token int32) protocol.Event {
 	if a.Embed {
 		return protocol.Event{Kind: protocol.Embedded, Vector: e.model.Hidden(d.Row)}
 	}

@@ -126,10 +126,10 @@ func (e *Engine) forward(answers []*answer, rows int, prompts bool) {
 		return
 	}
 	slices.SortStableFunc(answers, func(a, b *answer) int { return a.unseen() - b.unseen() })
-	runs, used := make([]llm.Run, len(answers)), 0
+	runs, used := make([]llm.Chunk, len(answers)), 0
 	for i, a := range answers {
 		n := min(a.unseen(), max(1, (rows-used)/(len(answers)-i)))
-		runs[i] = llm.Run{Tokens: a.tokens[a.seen:][:n], Position: a.seen, Pages: a.pages, Last: a.seen+n == len(a.tokens)}
+		runs[i] = llm.Chunk{Tokens: a.tokens[a.seen:][:n], Position: a.seen, Pages: a.pages, Last: a.seen+n == len(a.tokens)}
 		used += n
 	}
 	e.model.Forward(runs, prompts)

@@ -29,7 +29,7 @@ func load(t testing.TB, m modeltest.Model) (modeltest.Device, llm.Opener) {
 
 func engineOf(t testing.TB, m modeltest.Model, cache int) *Engine {
 	dev, open := load(t, m)
-	b, err := llm.OpenBatch(dev, "model", open, llm.Room{Texts: 8, Context: 160, Cache: cache})
+	b, err := llm.OpenBatch(dev, "model", open, llm.BatchLimits{Texts: 8, Context: 160, Cache: cache})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -114,7 +114,7 @@ func TestWritesWhatGenerateDoes(t *testing.T) {
 		feed := slices.Repeat([]int32{7, 300, 41}, 9)
 		got := finish(t, engineOf(t, m, 160), 1, ask(protocol.Request{Tokens: feed, MaxTokens: 12, Sampling: protocol.Sampling{Seed: 5, Temperature: 1}}))[0]
 		for i := range 12 {
-			want, err := single.Next(feed, llm.Choice{Seed: 5, Temperature: 1})
+			want, err := single.Next(feed, llm.SamplingParams{Seed: 5, Temperature: 1})
 			if feed = []int32{want}; err != nil || got.tokens[i] != want {
 				t.Fatalf("%s: token %d is %d, want %d, %v", family, i, got.tokens[i], want, err)
 			}

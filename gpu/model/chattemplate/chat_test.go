@@ -23,7 +23,7 @@ func TestPrompt(t *testing.T) {
 		"it refuses":          {template: "{{ raise_exception('no such role') }}", err: "no such role"},
 		"it is broken":        {template: "{% for %}", err: "without -chat"},
 	} {
-		tok, err := tokenizer.Of(gguf.New(nil, map[string]any{"tokenizer.chat_template": tc.template, "tokenizer.ggml.add_bos_token": tc.begins,
+		tok, err := tokenizer.FromGGUF(gguf.New(nil, map[string]any{"tokenizer.chat_template": tc.template, "tokenizer.ggml.add_bos_token": tc.begins,
 			"tokenizer.ggml.model": "llama", "tokenizer.ggml.tokens": []string{"<s>", "</s>"}, "tokenizer.ggml.scores": []float64{0, 0},
 			"tokenizer.ggml.bos_token_id": int64(0), "tokenizer.ggml.eos_token_id": int64(1)}, nil), 2)
 		if err != nil {

@@ -38,8 +38,8 @@ func TestRead(t *testing.T) {
 			if b, wrong := llm.ConfigOf(want); err != nil || wrong != nil || a != b {
 				t.Errorf("config %+v, %v\n  want %+v, %v", a, err, b, wrong)
 			}
-			x, err := tokenizer.Of(got, a.Vocab)
-			y, wrong := tokenizer.Of(want, a.Vocab)
+			x, err := tokenizer.FromGGUF(got, a.Vocab)
+			y, wrong := tokenizer.FromGGUF(want, a.Vocab)
 			if err != nil || wrong != nil {
 				t.Fatal(err, wrong)
 			}
@@ -124,7 +124,7 @@ func FuzzRead(f *testing.F) {
 			return
 		}
 		if c, err := llm.ConfigOf(file); err == nil {
-			if tok, err := tokenizer.Of(file, c.Vocab); err == nil {
+			if tok, err := tokenizer.FromGGUF(file, c.Vocab); err == nil {
 				tok.Encode("a <s>ü")
 			}
 		}

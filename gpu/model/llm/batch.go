@@ -2,201 +2,205 @@ package llm
 
 import (
 	"cmp"
-	"encoding/binary"
 	"fmt"
 	"math"
 
 	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/internal/tensor"
 )
 
-// Room is what a Batch holds at once.
-type Room struct {
-	Texts   int
-	Context int // tokens of one text
-	Cache   int // tokens of all
+// BatchLimits give the capacity of a Batch.
+type BatchLimits struct {
+	Texts   int // concurrent sequences
+	Context int // tokens in one sequence
+	Cache   int // tokens in the KV cache, over all sequences
 }
 
-// Pages returns how many pages hold so many tokens.
+// Pages returns the number of KV cache pages that hold the given number of tokens.
 func Pages(tokens int) int { return (tokens + kernel.PageRows - 1) / kernel.PageRows }
 
-// A Batch is a model that goes on with many texts in one reading of its weights. Its cache is pages,
-// which the caller deals out. What it computes for a text does not depend on the others, nor on how the
-// text is cut into runs.
+// A Batch advances many sequences in one pass over the weights. It has a paged KV cache, whose pages the caller
+// assigns. It is batch-invariant: the results for a sequence depend neither on the other sequences nor on how its
+// tokens are divided into chunks.
 //
-// After a failure of the device its results are zero, and Err says why.
+// After a device error, all results are zero and Err holds the error.
 type Batch struct {
 	*Model
-	Room Room
-	// Reference is what Picos are counted by: the work so far, as the job pays for it.
+	// Room holds the limits in effect.
+	Room BatchLimits
+	// Reference is the reference GPU by which work is metered.
 	Reference kernel.Reference
-	Picos     uint64
-	Err       error
+	// Picos is the billable work so far, in picoseconds of the reference GPU.
+	Picos uint64
+	Err   error
 
-	pool, tables     kernel.Buffer
-	numbers, indices kernel.Buffer // of one row of logits
-	checker          kernel.Checker
+	pages      tensor.Tensor // paged KV cache, with one row for each layer and page
+	pageTables tensor.Tensor // page numbers of the chunks in the current pass
+	values     tensor.Tensor // scratch space for two rows of logits
+	indices    tensor.Tensor // scratch space for one row of token IDs
+	checker    kernel.Checker
 }
 
-// A Run is the next tokens of one text.
-type Run struct {
+// A Chunk is a run of consecutive tokens of one sequence.
+type Chunk struct {
 	Tokens   []int32
-	Position int     // of the first
-	Pages    []int32 // of the text, up to the last token at least
-	Last     bool    // the text has no more: what follows is wanted
+	Position int     // position of the first token
+	Pages    []int32 // page table of the sequence, covering at least these tokens
+	Last     bool    // whether the chunk ends the sequence so far, and needs logits
 }
 
-// OpenBatch loads a GGUF file.
-func OpenBatch(dev InputDevice, path string, open Opener, r Room) (*Batch, error) {
-	if r.Texts < 1 || r.Context < 2 || r.Cache < r.Context {
-		return nil, fmt.Errorf("model: no room for %d texts of %d tokens in a cache of %d", r.Texts, r.Context, r.Cache)
+// OpenBatch loads a GGUF model for batched inference.
+func OpenBatch(dev InputDevice, path string, open Opener, limits BatchLimits) (*Batch, error) {
+	if limits.Texts < 1 || limits.Context < 2 || limits.Cache < limits.Context {
+		return nil, fmt.Errorf("model: invalid batch limits: %d sequences of %d tokens with a KV cache of %d tokens",
+			limits.Texts, limits.Context, limits.Cache)
 	}
-	m, err := loadGGUF(dev, path, open, r.Context, r.Texts)
+	m, err := loadGGUF(dev, path, open, limits.Context, limits.Texts)
 	if err != nil {
 		return nil, err
 	}
-	r.Context = m.rows
-	b := &Batch{Model: m, Room: r, checker: kernel.Checker{Size: func(kernel.Buffer) uint64 { return math.MaxInt64 }}}
-	room := func(words int) kernel.Buffer {
-		buffer, err := dev.Alloc(4 * uint64(words))
-		b.note(err)
-		return buffer
+	limits.Context = m.maxTokens
+	alloc := &tensor.Allocator{Device: dev}
+	b := &Batch{
+		Model:      m,
+		Room:       limits,
+		pages:      alloc.New(m.Layers*Pages(limits.Cache), 2*kernel.PageRows*m.kvDim()),
+		pageTables: alloc.New(limits.Texts*Pages(limits.Context), 1).As(kernel.I32),
+		values:     alloc.New(2, m.Vocab),
+		indices:    alloc.New(m.Vocab, 1).As(kernel.I32),
+		checker:    kernel.Checker{Size: func(kernel.Buffer) uint64 { return math.MaxInt64 }},
 	}
-	b.pool, b.tables = room(m.Layers*Pages(r.Cache)*2*kernel.PageRows*m.width()), room(r.Texts*Pages(r.Context))
-	b.numbers, b.indices = room(2*m.Vocab), room(m.Vocab)
+	b.Err = alloc.Err
 	return b, b.Err
 }
 
-func (b *Batch) note(err error) { b.Err = cmp.Or(b.Err, err) }
+func (b *Batch) keepError(err error) { b.Err = cmp.Or(b.Err, err) }
 
-// Rows is how many tokens Forward takes, which is one of each text at least.
-func (b *Batch) Rows() int { return b.batch }
+// Rows returns the maximum number of tokens in one call of Forward. It is at least the number of sequences.
+func (b *Batch) Rows() int { return b.maxBatch }
 
-// Forward puts runs into the cache, and leaves a row for each that is Last. With weights of 16 bits
-// tokens of prompts are summed in the order that is fastest for many, and those that the model wrote
-// in that for few, so a token must come as the same kind whenever it is computed.
-func (b *Batch) Forward(runs []Run, prompts bool) {
-	var tokens, tables []int32
-	for _, r := range runs {
-		tokens, tables = append(tokens, r.Tokens...), append(tables, r.Pages...)
+// Forward appends the chunks to the KV cache, and computes one row of logits for each chunk that has Last set.
+//
+// With 16-bit weights, prefill and decode use different summation orders, each the fastest for its batch size. For
+// reproducible results, a token that is recomputed must therefore have the same value of prefill as the first time.
+func (b *Batch) Forward(chunks []Chunk, prefill bool) {
+	var tokens, pageTables []int32
+	for _, c := range chunks {
+		tokens, pageTables = append(tokens, c.Tokens...), append(pageTables, c.Pages...)
 	}
-	if b.order = kernel.Lanes; prompts {
-		b.order = kernel.Chain
+	if b.sumOrder = kernel.Lanes; prefill {
+		b.sumOrder = kernel.Chain
 	}
-	b.note(write(b.dev, b.tables, tables))
-	b.note(b.embed(tokens))
-	n := u(len(tokens))
+	b.keepError(tensor.Write(b.dev, b.pageTables, pageTables))
+	x, err := b.embed(tokens)
+	b.keepError(err)
 	for l := range b.layers {
-		w := &b.layers[l]
-		b.project(l, n, runs...)
-		b.attendPages(l, runs)
-		b.residual(b.buf.xb, n, &w.o, w.afterAtt)
-		b.transform(w, n)
+		q, k, v := b.projectQKV(l, x, chunks...)
+		b.finishLayer(l, x, b.pagedAttention(l, q, k, v, chunks))
 	}
-	end, left := 0, 0
-	for _, r := range runs {
-		if end += len(r.Tokens); r.Last {
-			b.add(kernel.Command{Op: kernel.RMSNorm, M: 1, N: u(b.Dim), Params: b.epsilon(),
-				Dst: rowOf(b.buf.xb, left, b.Dim), A: rowOf(b.buf.x, end-1, b.Dim), B: b.norm})
-			left++
+	end, outputs := 0, 0
+	for _, c := range chunks {
+		if end += len(c.Tokens); c.Last {
+			b.ops.RMSNorm(b.buf.normed.Row(outputs), x.Row(end-1), b.outputNorm, b.Epsilon)
+			outputs++
 		}
 	}
-	if b.order = kernel.Lanes; left > 0 {
-		b.classify(u(left))
+	if b.sumOrder = kernel.Lanes; outputs > 0 {
+		b.computeLogits(b.buf.normed.Slice(0, outputs))
 	}
 	b.flush()
 }
 
-// attendPages writes each run's keys and values of layer l to its pages, and what it finds there to xb.
-func (b *Batch) attendPages(l int, runs []Run) {
-	const rows = kernel.PageRows
-	pages, width, row, table := Pages(b.Room.Cache), b.width(), 0, integers(b.tables)
-	for _, r := range runs {
-		for i, n := 0, 0; i < len(r.Tokens); i += n {
-			pos := r.Position + i
-			page := 2 * (l*pages + int(r.Pages[pos/rows]))
-			n = min(len(r.Tokens)-i, rows-pos%rows)
-			b.add(kernel.Command{Op: kernel.KVAppend, M: u(n), N: u(width), K: rows, Params: [10]uint32{u(pos % rows)},
-				Dst: rowOf(b.pool, page, rows*width), C: rowOf(b.pool, page+1, rows*width), A: rowOf(b.buf.k, row+i, width), B: rowOf(b.buf.v, row+i, width)})
+// pagedAttention stores the keys and values of layer l in each chunk's pages, and returns the attention output.
+func (b *Batch) pagedAttention(l int, q, k, v tensor.Tensor, chunks []Chunk) tensor.Tensor {
+	const pageSize = kernel.PageRows
+	pages := b.pages.Slice(l*Pages(b.Room.Cache), Pages(b.Room.Cache))
+	attended, row, tableStart := b.buf.attended.Slice(0, q.Rows), 0, 0
+	for _, c := range chunks {
+		for i, n := 0, 0; i < len(c.Tokens); i += n {
+			pos := c.Position + i
+			n = min(len(c.Tokens)-i, pageSize-pos%pageSize)
+			page := pages.Row(int(c.Pages[pos/pageSize])).Reshape(b.kvDim())
+			keys, values := page.Slice(0, pageSize), page.Slice(pageSize, pageSize)
+			b.ops.AppendKV(keys, values, k.Slice(row+i, n), v.Slice(row+i, n), pos%pageSize)
 		}
-		c := b.attention(l, u(r.Position), u(len(r.Tokens)))
-		c.Op, c.Params[5], c.B, c.C = kernel.AttentionPaged, u(pages), rowOf(b.pool, 2*l*pages, rows*width), table
-		c.Dst, c.A = rowOf(b.buf.xb, row, b.Heads*b.Head), rowOf(b.buf.q, row, b.Heads*b.Head)
-		b.add(c)
-		row, table.Offset = row+len(r.Tokens), table.Offset+uint64(4*len(r.Pages))
+		n, pageTable := len(c.Tokens), b.pageTables.Slice(tableStart, len(c.Pages))
+		b.ops.PagedAttention(attended.Slice(row, n), q.Slice(row, n), pages, pageTable, c.Position, b.attentionOptions(l))
+		row, tableStart = row+n, tableStart+len(c.Pages)
 	}
+	return attended
 }
 
-func (b *Batch) flush() {
-	b.launch(b.cmds)
-	b.cmds = b.cmds[:0]
-}
+func (b *Batch) flush() { b.submitMetered(b.ops.Take()) }
 
-// launch halves what is too much for one list.
-func (b *Batch) launch(cmds []kernel.Command) {
+// submitMetered submits commands and adds their cost to Picos. It halves a list that exceeds the device's limits.
+func (b *Batch) submitMetered(cmds []kernel.Command) {
 	if len(cmds) == 0 || b.Err != nil {
 		return
 	}
 	_, picos, err := b.checker.List(cmds, b.Reference)
 	if half := len(cmds) / 2; err != nil && half > 0 {
-		b.launch(cmds[:half])
-		b.launch(cmds[half:])
+		b.submitMetered(cmds[:half])
+		b.submitMetered(cmds[half:])
 		return
 	}
 	b.Picos += picos
 	_, b.Err = b.dev.Submit(cmds)
 }
 
-func read[T int32 | float32](b *Batch, from kernel.Operand, n int) []T {
+// read runs the pending commands and returns the elements of t.
+func read[T int32 | float32](b *Batch, t tensor.Tensor) []T {
 	b.flush()
-	p, v := make([]byte, 4*n), make([]T, n)
-	b.note(b.dev.Read(from.Buffer, from.Offset, p))
-	_, _ = binary.Decode(p, binary.LittleEndian, v) // of that size
-	return v
+	values, err := tensor.Read[T](b.dev, t)
+	b.keepError(err)
+	return values
 }
 
-// Hidden returns the state that a row's logits were made of.
-func (b *Batch) Hidden(row int) []float32 {
-	return read[float32](b, rowOf(b.buf.xb, row, b.Dim), b.Dim)
-}
+// Hidden returns the final hidden state from which a row of logits was computed.
+func (b *Batch) Hidden(row int) []float32 { return read[float32](b, b.buf.normed.Row(row)) }
 
-func (b *Batch) logits(row int) kernel.Operand { return rowOf(b.buf.logits, row, b.Vocab) }
-
-// Bias adds to a row's logits of distinct tokens; with no tokens, to all in order.
-func (b *Batch) Bias(row int, tokens []int32, by []float32) {
-	c := kernel.Command{Op: kernel.Add, M: 1, N: u(b.Vocab), Dst: b.logits(row), A: b.logits(row), B: at(b.numbers, 0)}
-	if tokens != nil {
-		b.note(write(b.dev, b.indices, tokens))
-		c = kernel.Command{Op: kernel.GetRowsBack, M: u(len(tokens)), N: 1, K: u(b.Vocab), Dst: b.logits(row), A: at(b.numbers, 0), B: integers(b.indices)}
+// Bias adds bias[i] to the logit of tokens[i] in a row. The tokens must be distinct. If tokens is nil, bias covers
+// the whole vocabulary.
+func (b *Batch) Bias(row int, tokens []int32, bias []float32) {
+	logits := b.buf.logits.Row(row)
+	if tokens == nil {
+		b.ops.Add(logits, b.values)
+	} else {
+		b.keepError(tensor.Write(b.dev, b.indices, tokens))
+		b.ops.ScatterAdd(logits.Reshape(1), b.values.Reshape(1).Slice(0, len(tokens)), b.indices)
 	}
-	b.note(write(b.dev, b.numbers, by))
-	b.add(c)
+	b.keepError(tensor.Write(b.dev, b.values, bias))
 	b.flush()
 }
 
-// A Draw chooses a token by a row's logits. Its chance follows from Seed and Position alone.
-type Draw struct {
+// Choice is the name under which SampleRequest embeds SamplingParams.
+type Choice = SamplingParams
+
+// A SampleRequest asks for one token from a row of logits. Its random number depends only on Seed and Position.
+type SampleRequest struct {
 	Choice
 	Row, Position, TopK int
 }
 
-// Sample returns the token of each draw.
-func (b *Batch) Sample(draws ...Draw) []int32 {
-	to := integers(b.buf.ids)
-	for _, d := range draws {
-		b.add(kernel.Command{Op: kernel.Sample, M: 1, N: u(b.Vocab), K: u(min(max(d.TopK, 0), b.Vocab)), Dst: to, A: b.logits(d.Row), Params: d.at(d.Position)})
-		to.Offset += 4
+// Sample returns one token for each request.
+func (b *Batch) Sample(requests ...SampleRequest) []int32 {
+	for i, r := range requests {
+		s := r.at(r.Position)
+		s.TopK = min(max(r.TopK, 0), b.Vocab)
+		b.ops.Sample(b.buf.tokens.Row(i), b.buf.logits.Row(r.Row), s)
 	}
-	return read[int32](b, at(b.buf.ids, 0), len(draws))
+	return read[int32](b, b.buf.tokens.Slice(0, len(requests)))
 }
 
-// Logprobs returns a token and then a row's k likeliest, with the logarithms of their odds.
-func (b *Batch) Logprobs(row int, token int32, k int) (tokens []int32, logs []float32) {
-	all, top := at(b.numbers, 0), rowOf(b.numbers, 1, b.Vocab)
-	b.add(kernel.Command{Op: kernel.LogSoftmax, M: 1, N: u(b.Vocab), Dst: all, A: b.logits(row)})
-	tokens, logs = []int32{token}, read[float32](b, rowOf(b.numbers, int(token), 1), 1)
+// Logprobs returns token followed by the k most likely tokens of a row, with the log probability of each.
+func (b *Batch) Logprobs(row int, token int32, k int) (tokens []int32, logprobs []float32) {
+	all := b.values.Row(0)
+	b.ops.LogSoftmax(all, b.buf.logits.Row(row))
+	tokens, logprobs = []int32{token}, read[float32](b, all.Reshape(1).Row(int(token)))
 	if k = min(k, b.Vocab); k <= 0 {
-		return tokens, logs
+		return tokens, logprobs
 	}
-	b.add(kernel.Command{Op: kernel.TopK, M: 1, N: u(b.Vocab), K: u(k), Dst: top, A: all, C: integers(b.indices)})
-	return append(tokens, read[int32](b, at(b.indices, 0), k)...), append(logs, read[float32](b, top, k)...)
+	top := tensor.Tensor{Operand: b.values.Row(1).Operand, Rows: 1, Cols: k}
+	b.ops.TopK(top, b.indices, all)
+	return append(tokens, read[int32](b, b.indices.Slice(0, k))...), append(logprobs, read[float32](b, top)...)
 }

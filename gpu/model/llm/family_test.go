@@ -36,7 +36,7 @@ func TestBatches(t *testing.T) {
 	for i, step := range []int{1, len(prompt) - 1} {
 		m, err := loadFile(t, b, len(prompt))
 		for from, to := 0, 1; err == nil && from < len(prompt); from, to = to, to+step {
-			_, err = m.Next(prompt[from:to], llm.Choice{})
+			_, err = m.Next(prompt[from:to], llm.SamplingParams{})
 		}
 		if err == nil {
 			logits[i], err = m.Logits()
@@ -69,7 +69,7 @@ func TestLongLists(t *testing.T) {
 	m, err := checked(t, bytesOf(t, deep), 0)
 	for _, n := range []int{1, 1, 1000, 1} {
 		if err == nil {
-			_, err = m.Next(make([]int32, n), llm.Choice{})
+			_, err = m.Next(make([]int32, n), llm.SamplingParams{})
 		}
 	}
 	if err != nil {
@@ -104,7 +104,7 @@ func FuzzFamilies(f *testing.F) {
 		b := bytes.Clone(files[int(file)%len(files)])
 		copy(b[int(at)%len(b):], patch)
 		if m, err := checked(t, b, 8); err == nil {
-			_, _ = m.Next(m.Tokenizer.Encode("a b"), llm.Choice{})
+			_, _ = m.Next(m.Tokenizer.Encode("a b"), llm.SamplingParams{})
 		}
 	})
 }

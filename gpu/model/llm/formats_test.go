@@ -16,13 +16,13 @@ import (
 
 var small = Config{Dim: 64, Head: 16, Hidden: 96, Layers: 2, Heads: 4, KVHeads: 2, Vocab: 70, Context: 40}
 
-// weights are those of a model in the order of version 1, tensor by tensor.
-func weights(c Config) [][]float32 {
+// randomWeights are those of a model in the order of version 1, tensor by tensor.
+func randomWeights(c Config) [][]float32 {
 	c.Version = 1
 	r := rand.New(rand.NewPCG(3, 4))
 	var all [][]float32
 	for _, t := range c.layout().tensors {
-		v := make([]float32, t.n)
+		v := make([]float32, t.elements)
 		for i := range v {
 			v[i] = float32(r.NormFloat64() / 4)
 		}
@@ -56,10 +56,10 @@ func file(c Config, version, group int, w [][]float32) []byte {
 		b, _ = binary.Append(b, binary.LittleEndian, w[len(w)-1])
 		return b
 	}
-	b, _ := binary.Append(nil, binary.LittleEndian, append([]int32{magic, int32(version)}, head...))
+	b, _ := binary.Append(nil, binary.LittleEndian, append([]int32{llama2cMagic, int32(version)}, head...))
 	b = append(b, 0)
 	b, _ = binary.Append(b, binary.LittleEndian, int32(group))
-	b = append(b, make([]byte, longHeader-len(b))...)
+	b = append(b, make([]byte, headerSize-len(b))...)
 	for i, v := range w {
 		if version == 1 || i < 3 {
 			b, _ = binary.Append(b, binary.LittleEndian, v)
@@ -93,11 +93,11 @@ func logits(t *testing.T, b []byte, tokens []int32) []float32 {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := m.Next(tokens, Choice{}); err != nil {
+	if _, err := m.Next(tokens, SamplingParams{}); err != nil {
 		t.Fatal(err)
 	}
 	p, v := make([]byte, 4*m.Vocab), make([]float32, m.Vocab)
-	if err := s.Read(m.buf.logits, 0, p); err != nil {
+	if err := s.Read(m.buf.logits.Buffer, 0, p); err != nil {
 		t.Fatal(err)
 	}
 	binary.Decode(p, binary.LittleEndian, v)
@@ -108,7 +108,7 @@ func logits(t *testing.T, b []byte, tokens []int32) []float32 {
 // the numbers that they stand for give, but for the rounding of activations.
 func TestVersions(t *testing.T) {
 	tokens := []int32{1, 17, 4, 69}
-	w := weights(small)
+	w := randomWeights(small)
 	old := logits(t, file(small, 0, 0, w), tokens)
 	for i, v := range logits(t, file(small, 1, 0, w), tokens) {
 		if v != old[i] {
@@ -116,7 +116,7 @@ func TestVersions(t *testing.T) {
 		}
 	}
 	for _, group := range []int{32, 64} {
-		w := weights(small)
+		w := randomWeights(small)
 		got := logits(t, file(small, 2, group, w), tokens)
 		want := logits(t, file(small, 1, 0, w), tokens)
 		var off, size float64
@@ -130,7 +130,7 @@ func TestVersions(t *testing.T) {
 }
 
 func TestRefusesVersions(t *testing.T) {
-	good := file(small, 2, 32, weights(small))
+	good := file(small, 2, 32, randomWeights(small))
 	for name, tc := range map[string]struct {
 		change func(b []byte) []byte
 		want   string

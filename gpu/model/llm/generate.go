@@ -9,9 +9,9 @@ import (
 // Generate continues prompt until steps tokens are written, prompt included, or the
 // model ends its text. It calls emit with each piece of text, in order, and the
 // number of tokens written so far, and returns how many the model wrote itself.
-func Generate(m *Model, t *tokenizer.Tokenizer, prompt string, steps int, how Choice, emit func(piece string, done int) error) (int, error) {
-	if steps <= 0 || steps > m.rows {
-		steps = m.rows
+func Generate(m *Model, t *tokenizer.Tokenizer, prompt string, steps int, params SamplingParams, emit func(piece string, done int) error) (int, error) {
+	if steps <= 0 || steps > m.maxTokens {
+		steps = m.maxTokens
 	}
 	given := t.Encode(prompt)
 	given = given[:min(len(given), steps)]
@@ -31,7 +31,7 @@ func Generate(m *Model, t *tokenizer.Tokenizer, prompt string, steps int, how Ch
 	}
 	wrote := 0
 	for done := len(given); done < steps; {
-		token, err := m.Next(feed, how)
+		token, err := m.Next(feed, params)
 		if err != nil || t.Ends(token) {
 			return wrote, err
 		}

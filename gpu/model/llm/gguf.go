@@ -8,13 +8,11 @@ import (
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/internal/tensor"
 	"idlemesh/gpu/model/tokenizer"
 )
 
-// An Opener returns the input at a path.
-type Opener func(path string) (*io.SectionReader, error)
-
-// PartPath is where a part, counted from 0, of the model at path is: model, model.2, model.3.
+// PartPath returns the input path of one part of a split model: model, model.2, model.3 for parts 0, 1 and 2.
 func PartPath(path string, part int) string {
 	if part == 0 {
 		return path
@@ -22,142 +20,145 @@ func PartPath(path string, part int) string {
 	return fmt.Sprint(path, ".", part+1)
 }
 
-// loadGGUF puts the tensors of a GGUF file and its further parts on the device.
-func loadGGUF(dev InputDevice, path string, open Opener, steps, texts int) (*Model, error) {
-	x := taker{dev: dev}
+// loadGGUF loads a GGUF model, which may be split over several inputs.
+func loadGGUF(dev InputDevice, path string, open Opener, steps, sequences int) (*Model, error) {
+	ld := ggufLoader{dev: dev}
 	f, err := gguf.ReadSplit(func(part int) (*io.SectionReader, error) {
 		r, err := open(PartPath(path, part))
 		if err == nil {
-			x.files = append(x.files, input{path: PartPath(path, part), size: uint64(r.Size())})
+			ld.parts = append(ld.parts, ggufPart{path: PartPath(path, part), size: uint64(r.Size())})
 		}
 		return r, err
 	})
 	if err != nil {
 		return nil, err
 	}
-	c, d, err := describe(f)
+	c, v, err := readArchitecture(f)
 	if err != nil {
 		return nil, err
 	}
-	tok, err := tokenizer.Of(f, c.Vocab)
+	tok, err := tokenizer.FromGGUF(f, c.Vocab)
 	if err != nil {
 		return nil, err
 	}
-	x.f = f
-	classifier, norm := x.matrix("token_embd", c.Dim, c.Vocab), x.take("output_norm.weight", c.Dim)
-	embedding := classifier.Operand
-	if !c.Shared {
-		classifier = x.matrix("output", c.Dim, c.Vocab)
-	}
-	var layers []layer
-	for i := 0; i < c.Layers && x.err == nil; i++ {
-		layers = append(layers, x.layer(c, d, fmt.Sprintf("blk.%d.", i)))
-	}
-	if err = cmp.Or(x.err, d.rope.readFactors(f, c.Head, c.rowsFor(steps))); err != nil {
+	ld.file = f
+	w := ld.weights(c, v)
+	if err = cmp.Or(ld.err, v.rope.readFactors(f, c.Head, c.contextFor(steps))); err != nil {
 		return nil, fmt.Errorf("model: %w", err)
 	}
-	m, err := newModel(dev, c, d, steps, texts)
+	m, err := newModel(dev, c, v, steps, sequences)
 	if err != nil {
 		return nil, err
 	}
-	m.Tokenizer, m.embedding, m.norm, m.classifier, m.layers = tok, embedding, norm, classifier, layers
+	m.Tokenizer, m.weights = tok, w
 	return m, nil
 }
 
-// A taker puts tensors on the device and remembers the first error.
-type taker struct {
-	f     *gguf.File
+// A ggufLoader loads tensors onto the device. After the first error it loads nothing more.
+type ggufLoader struct {
+	file  *gguf.File
 	dev   InputDevice
-	files []input
+	parts []ggufPart
 	err   error
 }
 
-// An input goes to the device as a whole, when the first of its tensors is wanted.
-type input struct {
+// A ggufPart is one file of a model. It is loaded as a single buffer when the first of its tensors is needed.
+type ggufPart struct {
 	path   string
 	size   uint64
 	buffer kernel.Buffer
 }
 
-func (x *taker) layer(c Config, d design, name string) layer {
-	heads := c.Heads * c.Head
-	l := layer{
-		normAtt: x.take(name+"attn_norm.weight", c.Dim), normFFN: x.take(name+"ffn_norm.weight", c.Dim),
-		normQ: x.perhaps(name+"attn_q_norm.weight", c.Head), normK: x.perhaps(name+"attn_k_norm.weight", c.Head),
+func (ld *ggufLoader) weights(c Config, v variant) weights {
+	w := weights{lmHead: ld.linear("token_embd", c.Dim, c.Vocab), outputNorm: ld.vector("output_norm.weight", c.Dim)}
+	w.embedding = w.lmHead.weight
+	if !c.Shared {
+		w.lmHead = ld.linear("output", c.Dim, c.Vocab)
 	}
-	if _, fused := x.f.Tensors[name+"attn_qkv.weight"]; fused {
-		w := x.matrix(name+"attn_qkv", c.Dim, heads+2*c.width())
-		l.q, l.k, l.v = w.rows(0, heads), w.rows(heads, c.width()), w.rows(heads+c.width(), c.width())
-	} else {
-		l.q, l.k, l.v = x.matrix(name+"attn_q", c.Dim, heads), x.matrix(name+"attn_k", c.Dim, c.width()), x.matrix(name+"attn_v", c.Dim, c.width())
-	}
-	if d.fused {
-		w := x.matrix(name+"ffn_up", c.Dim, 2*c.Hidden)
-		l.gate, l.up = w.rows(0, c.Hidden), w.rows(c.Hidden, c.Hidden)
-	} else {
-		l.gate, l.up = x.matrix(name+"ffn_gate", c.Dim, c.Hidden), x.matrix(name+"ffn_up", c.Dim, c.Hidden)
-	}
-	l.o, l.down = x.matrix(name+"attn_output", heads, c.Dim), x.matrix(name+"ffn_down", c.Hidden, c.Dim)
-	if d.gemma {
-		l.afterAtt, l.afterFFN = x.take(name+"post_attention_norm.weight", c.Dim), x.take(name+"post_ffw_norm.weight", c.Dim)
-	}
-	return l
-}
-
-func (x *taker) matrix(name string, in, out int) matrix {
-	return matrix{Operand: x.take(name+".weight", in, out), out: u(out), in: u(in), bias: x.perhaps(name+".bias", out)}
-}
-
-// rows returns n of a file's matrix.
-func (w matrix) rows(first, n int) matrix {
-	size := 4 * int(w.in)
-	if w.Type != kernel.F32 {
-		size = w.Type.Format().Size(int(w.in))
-	}
-	w.Offset, w.out = w.Offset+uint64(first*size), u(n)
-	if w.bias.Buffer != 0 {
-		w.bias.Offset += uint64(4 * first)
+	for i := 0; i < c.Layers && ld.err == nil; i++ {
+		w.layers = append(w.layers, ld.layer(c, v, fmt.Sprintf("blk.%d.", i)))
 	}
 	return w
 }
 
-// perhaps takes a tensor of numbers that not every model has.
-func (x *taker) perhaps(name string, n int) kernel.Operand {
-	if _, ok := x.f.Tensors[name]; !ok {
-		return kernel.Operand{}
+func (ld *ggufLoader) layer(c Config, v variant, prefix string) layer {
+	qDim, kvDim := c.qDim(), c.kvDim()
+	l := layer{
+		attnNorm: ld.vector(prefix+"attn_norm.weight", c.Dim),
+		ffnNorm:  ld.vector(prefix+"ffn_norm.weight", c.Dim),
+		qNorm:    ld.optionalVector(prefix+"attn_q_norm.weight", c.Head),
+		kNorm:    ld.optionalVector(prefix+"attn_k_norm.weight", c.Head),
 	}
-	return x.take(name, n)
+	if _, fused := ld.file.Tensors[prefix+"attn_qkv.weight"]; fused {
+		qkv := ld.linear(prefix+"attn_qkv", c.Dim, qDim+2*kvDim)
+		l.q, l.k, l.v = qkv.slice(0, qDim), qkv.slice(qDim, kvDim), qkv.slice(qDim+kvDim, kvDim)
+	} else {
+		l.q = ld.linear(prefix+"attn_q", c.Dim, qDim)
+		l.k = ld.linear(prefix+"attn_k", c.Dim, kvDim)
+		l.v = ld.linear(prefix+"attn_v", c.Dim, kvDim)
+	}
+	if v.fusedGateUp {
+		gateUp := ld.linear(prefix+"ffn_up", c.Dim, 2*c.Hidden)
+		l.gate, l.up = gateUp.slice(0, c.Hidden), gateUp.slice(c.Hidden, c.Hidden)
+	} else {
+		l.gate, l.up = ld.linear(prefix+"ffn_gate", c.Dim, c.Hidden), ld.linear(prefix+"ffn_up", c.Dim, c.Hidden)
+	}
+	l.out, l.down = ld.linear(prefix+"attn_output", qDim, c.Dim), ld.linear(prefix+"ffn_down", c.Hidden, c.Dim)
+	if v.gemma {
+		l.postAttnNorm = ld.vector(prefix+"post_attention_norm.weight", c.Dim)
+		l.postFFNNorm = ld.vector(prefix+"post_ffw_norm.weight", c.Dim)
+	}
+	return l
 }
 
-// take finds a tensor of that shape on the device. The rare ones that kernels cannot read as they
-// lie are copied as F32.
-func (x *taker) take(name string, shape ...int) (o kernel.Operand) {
-	t, ok := x.f.Tensors[name]
-	if x.err != nil {
+func (ld *ggufLoader) linear(name string, in, out int) linear {
+	return linear{
+		weight: tensor.Tensor{Operand: ld.load(name+".weight", in, out), Rows: out, Cols: in},
+		bias:   ld.optionalVector(name+".bias", out).Reshape(1),
+	}
+}
+
+func (ld *ggufLoader) vector(name string, n int) tensor.Tensor {
+	return tensor.Tensor{Operand: ld.load(name, n), Rows: 1, Cols: n}
+}
+
+func (ld *ggufLoader) optionalVector(name string, n int) tensor.Tensor {
+	if _, ok := ld.file.Tensors[name]; !ok {
+		return tensor.Tensor{}
+	}
+	return ld.vector(name, n)
+}
+
+// load returns the device location of a tensor with the given GGUF shape. Kernels read most tensors in place; one
+// with an unsupported alignment or row length is converted to a float32 copy.
+func (ld *ggufLoader) load(name string, shape ...int) (o kernel.Operand) {
+	t, ok := ld.file.Tensors[name]
+	if ld.err != nil {
 		return o
 	}
 	if !ok || !slices.EqualFunc(t.Shape, shape, func(a uint64, b int) bool { return a == uint64(b) }) {
-		x.err = fmt.Errorf("%w: its tensor %s has shape %d, want %d", ErrFormat, name, t.Shape, shape)
+		ld.err = fmt.Errorf("%w: tensor %s has shape %d, want %d", ErrFormat, name, t.Shape, shape)
 		return o
 	}
-	as, err := t.Type.Kernel()
+	dtype, err := t.Type.Kernel()
 	if err != nil {
-		x.err = fmt.Errorf("tensor %s: %w", name, err)
+		ld.err = fmt.Errorf("tensor %s: %w", name, err)
 		return o
 	}
-	in := &x.files[t.Split]
-	if t.Offset%4 == 0 && t.Offset+t.Size <= in.size&^3 && (as == kernel.F32 || len(shape) > 1 && shape[0]%kernel.Block == 0) {
-		if in.buffer == 0 {
-			in.buffer, x.err = x.dev.FromInput(in.path, 0, in.size)
+	part := &ld.parts[t.Split]
+	aligned := t.Offset%4 == 0 && t.Offset+t.Size <= part.size&^3
+	if aligned && (dtype == kernel.F32 || len(shape) > 1 && shape[0]%kernel.Block == 0) {
+		if part.buffer == 0 {
+			part.buffer, ld.err = ld.dev.FromInput(part.path, 0, part.size)
 		}
-		return kernel.Operand{Buffer: in.buffer, Type: as, Offset: t.Offset}
+		return kernel.Operand{Buffer: part.buffer, Type: dtype, Offset: t.Offset}
 	}
 	size := uint64(4)
 	for _, d := range t.Shape {
 		size *= d
 	}
-	if o.Buffer, x.err = x.dev.Alloc(size); x.err == nil {
-		x.err = x.f.Stream(t, kernel.F32, func(off uint64, p []byte) error { return x.dev.Write(o.Buffer, off, p) })
+	if o.Buffer, ld.err = ld.dev.Alloc(size); ld.err == nil {
+		ld.err = ld.file.Stream(t, kernel.F32, func(off uint64, p []byte) error { return ld.dev.Write(o.Buffer, off, p) })
 	}
 	return o
 }

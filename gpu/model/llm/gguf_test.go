@@ -39,7 +39,7 @@ func TestGGUF(t *testing.T) {
 			t.Fatal(err)
 		}
 		var got strings.Builder
-		if _, err := llm.Generate(m, m.Tokenizer, strings.TrimSuffix(string(prompt), "\n"), 200, llm.Choice{}, func(piece string, _ int) error {
+		if _, err := llm.Generate(m, m.Tokenizer, strings.TrimSuffix(string(prompt), "\n"), 200, llm.SamplingParams{}, func(piece string, _ int) error {
 			got.WriteString(piece)
 			return nil
 		}); err != nil || got.String()+"\n" != string(want) {
@@ -65,7 +65,7 @@ func agreement(t *testing.T, b []byte, text string) float64 {
 	tokens := m.Tokenizer.Encode(text)
 	same, before := 0, m.Tokenizer.Begin
 	for _, want := range tokens {
-		got, err := m.Next([]int32{before}, llm.Choice{})
+		got, err := m.Next([]int32{before}, llm.SamplingParams{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -184,7 +184,7 @@ func TestFamilies(t *testing.T) {
 				p.head = 16
 			}
 			for token := int32('a'); len(p.keys) < 40; {
-				got, err := m.Next([]int32{token}, llm.Choice{})
+				got, err := m.Next([]int32{token}, llm.SamplingParams{})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -215,7 +215,7 @@ func TestAdapt(t *testing.T) {
 			}
 		}
 		for id := int32(1); len(ids) < 10; ids = append(ids, id) {
-			if id, err = m.Next([]int32{id}, llm.Choice{}); err != nil {
+			if id, err = m.Next([]int32{id}, llm.SamplingParams{}); err != nil {
 				t.Fatal(err)
 			}
 		}

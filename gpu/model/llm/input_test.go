@@ -29,7 +29,7 @@ func (d *inputs) FromInput(_ string, off, size uint64) (kernel.Buffer, error) {
 // that is read, in every format; the weights of the next are there already.
 func TestLoadInput(t *testing.T) {
 	for version, group := range []int{0, 0, 32} {
-		w := weights(small)
+		w := randomWeights(small)
 		b := file(small, version, group, w)
 		dev := gpu.New(cpu.New(0), 0)
 		var want []int32
@@ -54,7 +54,7 @@ func TestLoadInput(t *testing.T) {
 			}
 			id := int32(1)
 			for i := range 8 {
-				if id, err = m.Next([]int32{id}, Choice{}); err != nil {
+				if id, err = m.Next([]int32{id}, SamplingParams{}); err != nil {
 					t.Fatal(err)
 				}
 				if run == 0 {

@@ -19,7 +19,7 @@ import (
 	"idlemesh/gpu/model/tokenizer"
 )
 
-var _ llm.Device = (*gpu.Session)(nil)
+var _ kernel.Device = (*gpu.Session)(nil)
 
 func session(t testing.TB) *gpu.Session {
 	s := gpu.New(cpu.New(0), 0).Session(0, kernel.Reference{FLOPS: 1e12, Bandwidth: 1e12})
@@ -72,7 +72,7 @@ func TestGreedy(t *testing.T) {
 			}
 			m, tok := load(t, dir, 200)
 			var got strings.Builder
-			wrote, err := llm.Generate(m, tok, strings.TrimSuffix(string(prompt), "\n"), 200, llm.Choice{}, func(piece string, _ int) error {
+			wrote, err := llm.Generate(m, tok, strings.TrimSuffix(string(prompt), "\n"), 200, llm.SamplingParams{}, func(piece string, _ int) error {
 				got.WriteString(piece)
 				return nil
 			})
@@ -89,7 +89,7 @@ func TestSeedsRepeatAndDiffer(t *testing.T) {
 	write := func(seed uint64) string {
 		m, tok := load(t, dir, 40)
 		var got strings.Builder
-		llm.Generate(m, tok, "Once", 40, llm.Choice{Temperature: 1, TopP: 0.9, Seed: seed}, func(piece string, _ int) error {
+		llm.Generate(m, tok, "Once", 40, llm.SamplingParams{Temperature: 1, TopP: 0.9, Seed: seed}, func(piece string, _ int) error {
 			got.WriteString(piece)
 			return nil
 		})
@@ -125,20 +125,20 @@ func TestPromptsInBatchesOrOneByOne(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want, err := together.Next(prompt, llm.Choice{})
+	want, err := together.Next(prompt, llm.SamplingParams{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	var got int32
 	for _, token := range prompt {
-		if got, err = single.Next([]int32{token}, llm.Choice{}); err != nil {
+		if got, err = single.Next([]int32{token}, llm.SamplingParams{}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if got != want {
 		t.Errorf("one by one the next token is %d, in batches %d", got, want)
 	}
-	if _, err := single.Next(make([]int32, 19), llm.Choice{}); !errors.Is(err, llm.ErrFull) {
+	if _, err := single.Next(make([]int32, 19), llm.SamplingParams{}); !errors.Is(err, llm.ErrFull) {
 		t.Errorf("beyond the context: %v, want ErrFull", err)
 	}
 }
@@ -176,10 +176,10 @@ func FuzzFiles(f *testing.F) {
 		s := gpu.New(cpu.New(1<<20), 0).Session(0, kernel.Reference{})
 		defer s.Close()
 		if m, err := llm.Load(s, bytes.NewReader(b), int64(len(b)), 3); err == nil {
-			m.Next([]int32{1}, llm.Choice{})
+			m.Next([]int32{1}, llm.SamplingParams{})
 		}
 		if m, err := llm.LoadInput(modeltest.Device{Session: s, Input: b}, "model", io.NewSectionReader(bytes.NewReader(b), 0, int64(len(b))), 3); err == nil {
-			m.Next([]int32{1}, llm.Choice{})
+			m.Next([]int32{1}, llm.SamplingParams{})
 		}
 		tok, err := tokenizer.Read(bytes.NewReader(b), 40)
 		if err != nil {
@@ -196,7 +196,7 @@ func BenchmarkGenerate(b *testing.B) {
 	tokens := 0
 	for b.Loop() {
 		m, tok := load(b, dir, 200)
-		n, err := llm.Generate(m, tok, "The dog", 200, llm.Choice{}, func(string, int) error { return nil })
+		n, err := llm.Generate(m, tok, "The dog", 200, llm.SamplingParams{}, func(string, int) error { return nil })
 		if err != nil {
 			b.Fatal(err)
 		}

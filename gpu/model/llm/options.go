@@ -17,7 +17,7 @@ type Options struct {
 	Steps   int
 	Chat    bool
 	System  string
-	Choice  Choice
+	Choice  SamplingParams
 }
 
 // ParseOptions defines the flags in set and reads args.
@@ -34,7 +34,7 @@ func ParseOptions(set *flag.FlagSet, args []string) (o Options, err error) {
 	if err = set.Parse(args); err == nil && (set.NArg() > 0 || o.Steps < 0 || *temperature < 0) {
 		err = errors.New("takes flags only, and none below 0")
 	}
-	o.Chat, o.Choice = o.Chat || o.System != "", Choice{Temperature: float32(*temperature), TopP: 0.9, Seed: *seed}
+	o.Chat, o.Choice = o.Chat || o.System != "", SamplingParams{Temperature: float32(*temperature), TopP: 0.9, Seed: *seed}
 	return o, err
 }
 

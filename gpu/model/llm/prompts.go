@@ -27,6 +27,3 @@ func ReadPrompts(r io.Reader) ([]string, error) {
 	}
 	return prompts, nil
 }
-
-// Forget makes the model begin a new text; its weights stay where they are.
-func (m *Model) Forget() { m.pos, m.cmds, m.single = 0, m.cmds[:0], nil }

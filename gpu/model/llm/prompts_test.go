@@ -62,19 +62,19 @@ func TestForget(t *testing.T) {
 	write := func(first int32) (ids []int32) {
 		t.Helper()
 		for id := first; len(ids) < 19; ids = append(ids, id) {
-			if id, err = m.Next([]int32{id}, llm.Choice{Temperature: 1, Seed: 5}); err != nil {
+			if id, err = m.Next([]int32{id}, llm.SamplingParams{Temperature: 1, Seed: 5}); err != nil {
 				t.Fatal(err)
 			}
 		}
 		return ids
 	}
 	alone := write(1)
-	m.Forget()
+	m.Reset()
 	other := write(9)
-	if _, err := m.Next([]int32{1, 2}, llm.Choice{}); err != llm.ErrFull {
+	if _, err := m.Next([]int32{1, 2}, llm.SamplingParams{}); err != llm.ErrFull {
 		t.Fatalf("Next = %v past the cache, want ErrFull", err)
 	}
-	m.Forget()
+	m.Reset()
 	if again := write(1); !slices.Equal(again, alone) || slices.Equal(other, alone) {
 		t.Errorf("wrote %v, after another text %v\nthe other %v", alone, again, other)
 	}

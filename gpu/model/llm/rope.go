@@ -8,39 +8,43 @@ import (
 	"idlemesh/gpu/model/gguf"
 )
 
-// A rope says how positions turn a head, where the context is longer than the model first learnt.
-type rope struct {
-	rest     int       // elements at the end of a head that do not turn
-	original int       // the context that it first learnt
-	stretch  float64   // divides frequencies
-	yarn     bool      // but only the low ones
-	factors  []float32 // divide each frequency
-	gain     float64   // multiplies what is turned
+// A ropeConfig describes a model's rotary position embedding (RoPE), including its context extension.
+type ropeConfig struct {
+	unrotated       int       // elements at the end of each head that RoPE leaves unchanged
+	originalContext int       // context length in pretraining
+	scale           float64   // linear scaling factor, which divides the frequencies
+	yarn            bool      // YaRN applies scale only to the low frequencies
+	factors         []float32 // per-frequency divisors of Llama 3 and LongRoPE
+	attnFactor      float64   // multiplies the rotated elements of queries and keys
 }
 
-func (s settings) rope(c Config) (rope, error) {
-	turned := s.size("rope.dimension_count", c.Head)
-	r := rope{rest: c.Head - turned, original: s.size("rope.scaling.original_context_length", c.Context),
-		stretch: cmp.Or(s.number("rope.scaling.factor", s.number("rope.scale_linear", 0)), 1), gain: s.number("rope.scaling.attn_factor", 1)}
-	if turned == 0 || turned%2 != 0 || r.rest < 0 {
-		return r, fmt.Errorf("model: %w: positions turn %d of %d elements of a head", ErrFormat, turned, c.Head)
+func (md metadata) rope(c Config) (ropeConfig, error) {
+	rotated := md.int("rope.dimension_count", c.Head)
+	r := ropeConfig{
+		unrotated:       c.Head - rotated,
+		originalContext: md.int("rope.scaling.original_context_length", c.Context),
+		scale:           cmp.Or(md.float("rope.scaling.factor", md.float("rope.scale_linear", 0)), 1),
+		attnFactor:      md.float("rope.scaling.attn_factor", 1),
 	}
-	switch kind, _ := s.f.Values[s.name+".rope.scaling.type"].(string); kind {
+	if rotated == 0 || rotated%2 != 0 || r.unrotated < 0 {
+		return r, fmt.Errorf("model: %w: invalid RoPE dimension %d for heads of size %d", ErrFormat, rotated, c.Head)
+	}
+	switch kind, _ := md.f.Values[md.arch+".rope.scaling.type"].(string); kind {
 	case "", "linear", "longrope":
 	case "none":
-		r.stretch = 1
+		r.scale = 1
 	case "yarn":
-		r.yarn, r.gain = true, r.gain*(1+0.1*math.Log(max(r.stretch, 1)))
+		r.yarn, r.attnFactor = true, r.attnFactor*(1+0.1*math.Log(max(r.scale, 1)))
 	default:
-		return r, fmt.Errorf("model: %w: it scales positions by %q, want linear, yarn or longrope", ErrFormat, kind)
+		return r, fmt.Errorf("model: %w: its RoPE scaling is %q, want linear, yarn or longrope", ErrFormat, kind)
 	}
 	return r, nil
 }
 
-// readFactors reads those for a context of so many tokens.
-func (r *rope) readFactors(f *gguf.File, head, tokens int) (err error) {
+// readFactors reads the frequency divisors, if the file has any. LongRoPE selects them by the context length.
+func (r *ropeConfig) readFactors(f *gguf.File, headDim, context int) (err error) {
 	name := "rope_factors_short.weight"
-	if tokens > r.original {
+	if context > r.originalContext {
 		name = "rope_factors_long.weight"
 	}
 	t, ok := f.Tensors["rope_freqs.weight"]
@@ -49,39 +53,39 @@ func (r *rope) readFactors(f *gguf.File, head, tokens int) (err error) {
 			return nil
 		}
 	}
-	if pairs := (head - r.rest) / 2; t.Type != gguf.F32 || len(t.Shape) != 1 || t.Shape[0] != uint64(pairs) {
-		return fmt.Errorf("%w: its frequencies have shape %d, want %d", ErrFormat, t.Shape, pairs)
+	if pairs := (headDim - r.unrotated) / 2; t.Type != gguf.F32 || len(t.Shape) != 1 || t.Shape[0] != uint64(pairs) {
+		return fmt.Errorf("%w: its RoPE frequencies have shape %d, want %d", ErrFormat, t.Shape, pairs)
 	}
 	r.factors, err = f.Floats(t)
 	return err
 }
 
-// Factors returns what the frequencies by which pairs of a head turn are divided by, nil for
-// nothing.
-func Factors(f *gguf.File, c Config) ([]float32, error) {
-	var r rope
+// RoPEFactors returns the divisors of a model's RoPE frequencies, or nil if it has none.
+func RoPEFactors(f *gguf.File, c Config) ([]float32, error) {
+	var r ropeConfig
 	err := r.readFactors(f, c.Head, 0)
 	return r.factors, err
 }
 
-// frequencies returns by how much each pair turns from one token to the next.
-func (r rope) frequencies(head int, base float64) []float32 {
-	freq := make([]float32, (head-r.rest)/2)
-	pairs := float64(len(freq))
-	// YaRN keeps pairs that go round 32 times in the original context, and stretches those that do once.
-	pair := func(rounds float64) float64 {
-		return pairs * math.Log(float64(r.original)/(2*math.Pi*rounds)) / math.Log(base)
+// frequencies returns the rotation of each pair of a head, in radians per token.
+func (r ropeConfig) frequencies(headDim int, base float64) []float32 {
+	freqs := make([]float32, (headDim-r.unrotated)/2)
+	pairs := float64(len(freqs))
+	// YaRN leaves pairs unscaled that complete 32 or more rotations in the original context, fully scales those that
+	// complete at most one, and interpolates in between.
+	pairWith := func(rotations float64) float64 {
+		return pairs * math.Log(float64(r.originalContext)/(2*math.Pi*rotations)) / math.Log(base)
 	}
-	first, last := max(0, math.Floor(pair(32))), min(2*pairs-1, math.Ceil(pair(1)))
-	for i := range freq {
-		share := 1.0
+	first, last := max(0, math.Floor(pairWith(32))), min(2*pairs-1, math.Ceil(pairWith(1)))
+	for i := range freqs {
+		ramp := 1.0
 		if r.yarn {
-			share = min(max((float64(i)-first)/max(last-first, 0.001), 0), 1)
+			ramp = min(max((float64(i)-first)/max(last-first, 0.001), 0), 1)
 		}
-		freq[i] = float32((1 - share + share/cmp.Or(r.stretch, 1)) / math.Pow(base, float64(i)/pairs))
+		freqs[i] = float32((1 - ramp + ramp/cmp.Or(r.scale, 1)) / math.Pow(base, float64(i)/pairs))
 		if r.factors != nil {
-			freq[i] /= r.factors[i]
+			freqs[i] /= r.factors[i]
 		}
 	}
-	return freq
+	return freqs
 }

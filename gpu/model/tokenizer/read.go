@@ -77,7 +77,7 @@ const (
 )
 
 // Of returns the vocabulary in a model's file, which must have n pieces.
-func Of(f *gguf.File, n int) (*Tokenizer, error) {
+func FromGGUF(f *gguf.File, n int) (*Tokenizer, error) {
 	kind, err := gguf.Get[string](f, "tokenizer.ggml.model")
 	if err != nil {
 		return nil, err

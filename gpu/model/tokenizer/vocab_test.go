@@ -23,7 +23,7 @@ func of(values map[string]any) (*tokenizer.Tokenizer, error) {
 		return nil, err
 	}
 	pieces, _ := f.Values["tokenizer.ggml.tokens"].([]string)
-	return tokenizer.Of(f, len(pieces))
+	return tokenizer.FromGGUF(f, len(pieces))
 }
 
 // pairs is a vocabulary of bytes, of what merges make, and of two marks.
@@ -196,7 +196,7 @@ func FuzzOf(f *testing.F) {
 			return
 		}
 		pieces, _ := file.Values["tokenizer.ggml.tokens"].([]string)
-		tok, err := tokenizer.Of(file, len(pieces))
+		tok, err := tokenizer.FromGGUF(file, len(pieces))
 		if err != nil {
 			return
 		}

@@ -66,7 +66,7 @@ func (e *Entry) Size() (n uint64) {
 type Progress func(what string, done, total int64)
 
 // Describe makes the entry of a GGUF file, but for its name.
-func Describe(ctx context.Context, path string, room llm.Room, progress Progress) (e Entry, err error) {
+func Describe(ctx context.Context, path string, room llm.BatchLimits, progress Progress) (e Entry, err error) {
 	if path, err = filepath.Abs(path); err != nil {
 		return e, err
 	}

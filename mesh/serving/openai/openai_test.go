@@ -65,7 +65,7 @@ func launcher(t testing.TB) replica.Launcher {
 	m.Write(&file)
 	b := must(llm.OpenBatch(modeltest.NewDevice(t, file.Bytes()), "model", func(string) (*io.SectionReader, error) {
 		return io.NewSectionReader(bytes.NewReader(file.Bytes()), 0, int64(file.Len())), nil
-	}, llm.Room{Texts: 4, Context: 200, Cache: 800}))
+	}, llm.BatchLimits{Texts: 4, Context: 200, Cache: 800}))
 	b.Reference = kernel.Reference{FLOPS: 1e10}
 	e, wait := batching.New(b, func() uint64 { return 0 }), func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 	return func(ctx context.Context, m *catalogue.Entry, _ []record.NodeID) (replica.Job, error) {

@@ -30,7 +30,7 @@ type Facts struct {
 func (f Facts) HasTools() bool { return strings.Contains(f.Template, "tools") }
 
 // Inspect loads a file as the module chat will, and returns the paths of its parts too.
-func Inspect(path string, room llm.Room) (facts Facts, paths []string, err error) {
+func Inspect(path string, room llm.BatchLimits) (facts Facts, paths []string, err error) {
 	in := inputs{Request: &client.Request{Inputs: []client.Input{{Name: input, Open: func() (io.ReadCloser, error) { return os.Open(path) }}}}}
 	defer in.close()
 	if _, err := in.open(input); err != nil {

@@ -33,7 +33,7 @@ func (r Result) Accuracy() float64 { return float64(r.Right) / float64(max(1, r.
 
 // Train shows the network a batch a step, all but the last sixth of the samples in turn, and
 // then asks it for these. It calls each with the steps done and the loss of the last, in nats.
-func Train(dev weights.Device, s samples.Set, steps int, seed uint64, each func(done int, loss float64)) (Result, error) {
+func Train(dev kernel.Device, s samples.Set, steps int, seed uint64, each func(done int, loss float64)) (Result, error) {
 	kept := len(s.Digits) / 6
 	if kept == 0 {
 		return Result{}, fmt.Errorf("%d images are too few", len(s.Digits))
@@ -59,7 +59,7 @@ func Train(dev weights.Device, s samples.Set, steps int, seed uint64, each func(
 
 // A network is on the device, with all images.
 type network struct {
-	dev                      weights.Device
+	dev                      kernel.Device
 	digits                   []byte
 	learnt                   *weights.Set
 	first, second            layer
@@ -69,7 +69,7 @@ type network struct {
 	places, answers          kernel.Operand
 }
 
-func prepare(dev weights.Device, s samples.Set, seed uint64) (*network, error) {
+func prepare(dev kernel.Device, s samples.Set, seed uint64) (*network, error) {
 	const few, many, far, near = 12, 24, 5, 3 // filters and their sides
 	height, width := (s.Height+1)/2, (s.Width+1)/2
 	end := (height + 1) / 2 * ((width + 1) / 2) * many

@@ -7,6 +7,7 @@ import (
 	"flag"
 	"io"
 
+	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/llm"
 	"idlemesh/gpu/model/tokenizer"
@@ -21,27 +22,27 @@ var (
 
 type (
 	Batch       = llm.Batch
-	Choice      = llm.Choice
+	Choice      = llm.SamplingParams
 	Config      = llm.Config
-	Device      = llm.Device
-	Draw        = llm.Draw
+	Device      = kernel.Device
+	Draw        = llm.SampleRequest
 	InputDevice = llm.InputDevice
 	Model       = llm.Model
 	Opener      = llm.Opener
 	Options     = llm.Options
-	Room        = llm.Room
-	Run         = llm.Run
+	Room        = llm.BatchLimits
+	Run         = llm.Chunk
 )
 
 func ConfigOf(f *gguf.File) (llm.Config, error) { return llm.ConfigOf(f) }
 
-func Factors(f *gguf.File, c llm.Config) ([]float32, error) { return llm.Factors(f, c) }
+func Factors(f *gguf.File, c llm.Config) ([]float32, error) { return llm.RoPEFactors(f, c) }
 
-func Generate(m *llm.Model, t *tokenizer.Tokenizer, prompt string, steps int, how llm.Choice, emit func(piece string, done int) error) (int, error) {
+func Generate(m *llm.Model, t *tokenizer.Tokenizer, prompt string, steps int, how llm.SamplingParams, emit func(piece string, done int) error) (int, error) {
 	return llm.Generate(m, t, prompt, steps, how, emit)
 }
 
-func Load(dev llm.Device, r io.Reader, size int64, steps int) (*llm.Model, error) {
+func Load(dev kernel.Device, r io.Reader, size int64, steps int) (*llm.Model, error) {
 	return llm.Load(dev, r, size, steps)
 }
 
@@ -53,7 +54,7 @@ func Open(dev llm.InputDevice, path string, open llm.Opener, steps int) (*llm.Mo
 	return llm.Open(dev, path, open, steps)
 }
 
-func OpenBatch(dev llm.InputDevice, path string, open llm.Opener, r llm.Room) (*llm.Batch, error) {
+func OpenBatch(dev llm.InputDevice, path string, open llm.Opener, r llm.BatchLimits) (*llm.Batch, error) {
 	return llm.OpenBatch(dev, path, open, r)
 }
 

@@ -16,6 +16,6 @@ type Tokenizer = tokenizer.Tokenizer
 
 func Bytes() []string { return tokenizer.Bytes() }
 
-func Of(f *gguf.File, n int) (*tokenizer.Tokenizer, error) { return tokenizer.Of(f, n) }
+func Of(f *gguf.File, n int) (*tokenizer.Tokenizer, error) { return tokenizer.FromGGUF(f, n) }
 
 func Read(r io.Reader, n int) (*tokenizer.Tokenizer, error) { return tokenizer.Read(r, n) }

@@ -8,14 +8,6 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// A Device is where vectors are compared; guest.Device is one.
-type Device interface {
-	Alloc(size uint64) (kernel.Buffer, error)
-	Write(b kernel.Buffer, off uint64, p []byte) error
-	Read(b kernel.Buffer, off uint64, p []byte) error
-	Submit(cmds []kernel.Command) (kernel.Event, error)
-}
-
 // A Hit is a passage and how near it is to the question, from 0 to about 1.
 type Hit struct {
 	Passage
@@ -30,7 +22,7 @@ const (
 
 // Search returns the k passages nearest to the question, nearest first. It calls each
 // with the number of passages compared so far.
-func (x *Index) Search(dev Device, question string, k int, each func(done int)) ([]Hit, error) {
+func (x *Index) Search(dev kernel.Device, question string, k int, each func(done int)) ([]Hit, error) {
 	q := x.question(question)
 	if k <= 0 || len(q.weight) == 0 {
 		return nil, nil
@@ -74,7 +66,7 @@ func put(row []byte, f feature, weight float32) {
 
 // searcher holds the buffers of one search.
 type searcher struct {
-	dev                             Device
+	dev                             kernel.Device
 	n, k                            int // passages, candidates
 	question, rows, scores, top, id kernel.Buffer
 }

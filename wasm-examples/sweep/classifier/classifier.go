@@ -14,14 +14,6 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// A Device is where training happens; guest.Device is one.
-type Device interface {
-	Alloc(size uint64) (kernel.Buffer, error)
-	Write(b kernel.Buffer, off uint64, p []byte) error
-	Read(b kernel.Buffer, off uint64, p []byte) error
-	Submit(cmds []kernel.Command) (kernel.Event, error)
-}
-
 const (
 	points   = 1024 // to learn from, and as many to test with
 	features = 24   // of a point, the last of which is 1
@@ -38,7 +30,7 @@ type Result struct {
 
 // Train takes steps of gradient descent at the given rate and calls each after every
 // few with the number of steps done.
-func Train(dev Device, rate float32, steps int, each func(done int)) (Result, error) {
+func Train(dev kernel.Device, rate float32, steps int, each func(done int)) (Result, error) {
 	t := trainer{dev: dev, rate: rate}
 	if err := t.prepare(); err != nil {
 		return Result{}, fmt.Errorf("train: %w", err)
@@ -59,7 +51,7 @@ func Train(dev Device, rate float32, steps int, each func(done int)) (Result, er
 }
 
 type trainer struct {
-	dev  Device
+	dev  kernel.Device
 	rate float32
 	// seen are the points and what of them is subtracted from the odds to get the
 	// gradient: minus one in the column of their class.

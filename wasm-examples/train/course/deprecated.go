@@ -6,7 +6,7 @@ package course
 import (
 	"io"
 
-	"idlemesh/gpu/model/llm"
+	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/train/trainer"
 )
 
@@ -15,10 +15,10 @@ type (
 	Plan   = trainer.Plan
 )
 
-func New(dev llm.Device, text []byte, p trainer.Plan) (*trainer.Course, error) {
+func New(dev kernel.Device, text []byte, p trainer.Plan) (*trainer.Course, error) {
 	return trainer.New(dev, text, p)
 }
 
-func Resume(dev llm.Device, text []byte, r io.ReaderAt, size int64) (*trainer.Course, error) {
+func Resume(dev kernel.Device, text []byte, r io.ReaderAt, size int64) (*trainer.Course, error) {
 	return trainer.Resume(dev, text, r, size)
 }

@@ -4,6 +4,7 @@
 package transformer
 
 import (
+	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/llm"
 	"idlemesh/gpu/model/train/transformer"
@@ -21,10 +22,10 @@ func Adapt(b transformer.Base, length int, batch int, thin transformer.Thin) (*t
 	return transformer.Adapt(b, length, batch, thin)
 }
 
-func New(dev llm.Device, c llm.Config, length int, batch int, seed uint64) (*transformer.Network, error) {
+func New(dev kernel.Device, c llm.Config, length int, batch int, seed uint64) (*transformer.Network, error) {
 	return transformer.New(dev, c, length, batch, seed)
 }
 
-func Resume(dev llm.Device, f *gguf.File, length int, batch int, steps int) (*transformer.Network, error) {
+func Resume(dev kernel.Device, f *gguf.File, length int, batch int, steps int) (*transformer.Network, error) {
 	return transformer.Resume(dev, f, length, batch, steps)
 }

@@ -3,16 +3,17 @@
 // Deprecated: Use [idlemesh/gpu/model/train/weights].
 package weights
 
-import "idlemesh/gpu/model/train/weights"
+import (
+	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/train/weights"
+)
 
 type (
-	Device = weights.Device
+	Device = kernel.Device
 	Rule   = weights.Rule
 	Set    = weights.Set
 	Tensor = weights.Tensor
 	Weight = weights.Weight
 )
 
-func New(dev weights.Device, all []weights.Tensor) (*weights.Set, error) {
-	return weights.New(dev, all)
-}
+func New(dev kernel.Device, all []weights.Tensor) (*weights.Set, error) { return weights.New(dev, all) }

@@ -85,7 +85,7 @@ func TestTeaches(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tok, err := tokenizer.Of(f, 512)
+	tok, err := tokenizer.FromGGUF(f, 512)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -142,7 +142,7 @@ func says(t *testing.T, model []byte, a *lora.Adapter, prompt string) string {
 		t.Fatal(err)
 	}
 	var got strings.Builder
-	if _, err := llm.Generate(m, m.Tokenizer, prompt, 40, llm.Choice{}, func(piece string, _ int) error {
+	if _, err := llm.Generate(m, m.Tokenizer, prompt, 40, llm.SamplingParams{}, func(piece string, _ int) error {
 		got.WriteString(piece)
 		return nil
 	}); err != nil {
@@ -165,7 +165,7 @@ func TestSequence(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tok, err := tokenizer.Of(f, len(pieces))
+	tok, err := tokenizer.FromGGUF(f, len(pieces))
 	if err != nil {
 		t.Fatal(err)
 	}

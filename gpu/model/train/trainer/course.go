@@ -9,6 +9,7 @@ import (
 	"io"
 	"math/rand/v2"
 
+	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/llm"
 	"idlemesh/gpu/model/tokenizer"
@@ -41,7 +42,7 @@ type Course struct {
 const warm = 20
 
 // New begins a course on text, the last tenth of which is kept for Check.
-func New(dev llm.Device, text []byte, p Plan) (*Course, error) {
+func New(dev kernel.Device, text []byte, p Plan) (*Course, error) {
 	for _, v := range [...]int{p.Dim, p.Layers, p.Heads, p.Length, p.Batch} {
 		if v <= 0 || v > 1<<16 {
 			return nil, fmt.Errorf("a size of %d: %+v", v, p)
@@ -63,7 +64,7 @@ func New(dev llm.Device, text []byte, p Plan) (*Course, error) {
 
 // Resume goes on from a checkpoint with the same text. It comes to the same as if it had never
 // stopped, to the last bit.
-func Resume(dev llm.Device, text []byte, r io.ReaderAt, size int64) (*Course, error) {
+func Resume(dev kernel.Device, text []byte, r io.ReaderAt, size int64) (*Course, error) {
 	f, err := gguf.Read(r, size)
 	if err != nil {
 		return nil, err

@@ -56,7 +56,7 @@ func TestGenerateReads(t *testing.T) {
 		t.Fatal(err)
 	}
 	var got strings.Builder
-	if _, err := llm.Generate(m, m.Tokenizer, "The fox", 32, llm.Choice{}, func(piece string, _ int) error {
+	if _, err := llm.Generate(m, m.Tokenizer, "The fox", 32, llm.SamplingParams{}, func(piece string, _ int) error {
 		got.WriteString(piece)
 		return nil
 	}); err != nil || !strings.Contains(verse, got.String()) {

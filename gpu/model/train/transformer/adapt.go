@@ -41,7 +41,7 @@ func Adapt(b Base, length, batch int, thin Thin) (*Network, error) {
 		return nil, fmt.Errorf("an adapter of rank %d for a model of width %d", thin.Rank, c.Dim)
 	}
 	n := &Network{Config: c, dev: b.Device, length: length, batch: batch, thin: thin}
-	if n.factors, err = llm.Factors(b.File, c); err != nil {
+	if n.factors, err = llm.RoPEFactors(b.File, c); err != nil {
 		return nil, err
 	}
 	var failed error

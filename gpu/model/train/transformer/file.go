@@ -47,7 +47,7 @@ func (n *Network) Parts(checkpoint bool) ([]gguf.Part, error) {
 }
 
 // Resume returns the network of a checkpoint, after steps.
-func Resume(dev llm.Device, f *gguf.File, length, batch, steps int) (*Network, error) {
+func Resume(dev kernel.Device, f *gguf.File, length, batch, steps int) (*Network, error) {
 	c, err := llm.ConfigOf(f)
 	if err != nil {
 		return nil, err

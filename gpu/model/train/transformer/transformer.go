@@ -22,7 +22,7 @@ type Network struct {
 	// Steps is how many were taken.
 	Steps int
 
-	dev                 llm.Device
+	dev                 kernel.Device
 	length, batch       int
 	learnt              *weights.Set
 	embedding, norm     weights.Weight
@@ -66,7 +66,7 @@ type matrix struct {
 
 // New returns a network for batches of so many sequences of at most length tokens, its
 // weights drawn by seed. Its classifier is its embedding.
-func New(dev llm.Device, c llm.Config, length, batch int, seed uint64) (*Network, error) {
+func New(dev kernel.Device, c llm.Config, length, batch int, seed uint64) (*Network, error) {
 	c.Shared = true
 	set, err := weights.New(dev, tensorsOf(c))
 	if err != nil {

@@ -13,14 +13,6 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// A Device is where training happens; guest.Device is one.
-type Device interface {
-	Alloc(size uint64) (kernel.Buffer, error)
-	Write(b kernel.Buffer, off uint64, p []byte) error
-	Read(b kernel.Buffer, off uint64, p []byte) error
-	Submit(cmds []kernel.Command) (kernel.Event, error)
-}
-
 // A Tensor has Out rows of In numbers.
 type Tensor struct {
 	Name    string
@@ -41,13 +33,13 @@ type Weight struct{ Value, Slope kernel.Operand }
 type Set struct {
 	Tensors []Tensor
 
-	dev                          Device
+	dev                          kernel.Device
 	decay, size                  uint64 // elements
 	values, slopes, means, total kernel.Buffer
 }
 
 // New takes room for tensors, all zero.
-func New(dev Device, all []Tensor) (*Set, error) {
+func New(dev kernel.Device, all []Tensor) (*Set, error) {
 	s := &Set{dev: dev}
 	for _, plain := range []bool{false, true} {
 		for _, t := range all {

@@ -1,0 +1,39 @@
+package tensor
+
+import (
+	"math"
+
+	"idlemesh/gpu/kernel"
+)
+
+// Split divides commands into the fewest lists that stay within the limits of one Submit call.
+func Split(cmds []kernel.Command) (lists [][]kernel.Command) {
+	var sum kernel.Cost
+	start := 0
+	for i := range cmds {
+		// The device reports an invalid command when the list is submitted.
+		cost, _ := kernel.Check(&cmds[i], func(kernel.Buffer) uint64 { return math.MaxInt64 })
+		sum = sum.Add(cost)
+		if i > start && (sum.FLOP > kernel.MaxFLOP || sum.Bytes > kernel.MaxBytes || i-start == kernel.MaxCommands) {
+			lists, start, sum = append(lists, cmds[start:i]), i, cost
+		}
+	}
+	if start < len(cmds) {
+		lists = append(lists, cmds[start:])
+	}
+	return lists
+}
+
+// Reposition updates the recorded commands of a single token so that they compute the token at pos and sample with s.
+func Reposition(cmds []kernel.Command, pos int, s Sampling) {
+	for i := range cmds {
+		switch c := &cmds[i]; c.Op {
+		case kernel.RoPE, kernel.KVAppend:
+			c.Params[0] = uint32(pos)
+		case kernel.Attention:
+			c.Params[0], c.Params[1] = uint32(pos), uint32(pos+1)
+		case kernel.Sample:
+			c.Params = s.params()
+		}
+	}
+}

@@ -1,0 +1,135 @@
+package llm
+
+import (
+	"encoding/binary"
+	"errors"
+	"slices"
+
+	"idlemesh/gpu/model/internal/tensor"
+)
+
+// ErrFull is returned when the KV cache has no space for another token.
+var ErrFull = errors.New("the model's context is full")
+
+// SamplingParams control how the next token is sampled.
+type SamplingParams struct {
+	// Temperature divides the logits. Zero selects greedy decoding.
+	Temperature float32
+	// TopP is the probability mass of nucleus sampling. Zero disables it.
+	TopP float32
+	// Seed makes sampling reproducible: the same seed and prompt give the same tokens.
+	Seed uint64
+}
+
+func (p SamplingParams) at(pos int) tensor.Sampling {
+	return tensor.Sampling{Seed: p.Seed, Position: pos, Temperature: p.Temperature, TopP: p.TopP}
+}
+
+// Next appends tokens to the sequence and samples the token that follows them.
+func (m *Model) Next(tokens []int32, params SamplingParams) (int32, error) {
+	for ; len(tokens) > m.maxBatch; tokens = tokens[m.maxBatch:] {
+		if _, err := m.prefill(tokens[:m.maxBatch]); err != nil {
+			return 0, err
+		}
+	}
+	if len(tokens) == 1 && m.decodeLists != nil && len(m.ops.Commands) == 0 {
+		return m.decodeStep(tokens[0], params)
+	}
+	x, err := m.prefill(tokens)
+	if err != nil {
+		return 0, err
+	}
+	logits := m.computeLogits(m.rmsNorm(x, m.outputNorm))
+	m.ops.Sample(m.buf.tokens.Row(0), logits, params.at(m.pos))
+	if len(tokens) == 1 {
+		m.saveDecodeCommands()
+	}
+	if err := m.submit(); err != nil {
+		return 0, err
+	}
+	return m.readSampled()
+}
+
+// prefill records a forward pass over at most maxBatch tokens and returns the hidden state of the last one. The
+// commands stay unsubmitted, so that sampling can join the same list.
+func (m *Model) prefill(tokens []int32) (x tensor.Tensor, err error) {
+	if len(tokens) == 0 || m.pos+len(tokens) > m.maxTokens {
+		return x, ErrFull
+	}
+	if err := m.submit(); err != nil {
+		return x, err
+	}
+	if x, err = m.embed(tokens); err != nil {
+		return x, err
+	}
+	for l := range m.layers {
+		pos := m.pos
+		keys, values := m.buf.keys.Slice(l*m.maxTokens, m.maxTokens), m.buf.values.Slice(l*m.maxTokens, m.maxTokens)
+		q, k, v := m.projectQKV(l, x, Chunk{Tokens: tokens, Position: pos})
+		m.ops.AppendKV(keys, values, k, v, pos)
+		// The output of the final layer is needed only for the last token.
+		if last := x.Rows - 1; l == len(m.layers)-1 && last > 0 {
+			m.ops.Copy(x.Row(0), x.Row(last))
+			x, q, pos = x.Row(0), q.Row(last), pos+last
+		}
+		attended := m.buf.attended.Slice(0, x.Rows)
+		m.ops.Attention(attended, q, keys, values, pos, m.attentionOptions(l))
+		m.finishLayer(l, x, attended)
+	}
+	m.pos += len(tokens)
+	return x, nil
+}
+
+// decodeStep computes one token by resubmitting the commands of the previous one with new positions. For a small
+// model, recording the commands in Wasm takes longer than running them on the device.
+func (m *Model) decodeStep(token int32, params SamplingParams) (int32, error) {
+	if m.pos == m.maxTokens {
+		return 0, ErrFull
+	}
+	if token != m.sampled {
+		if err := tensor.Write(m.dev, m.buf.tokens, []int32{token}); err != nil {
+			return 0, err
+		}
+	}
+	m.pos++
+	for _, list := range m.decodeLists {
+		tensor.Reposition(list, m.pos-1, params.at(m.pos))
+		if _, err := m.dev.Submit(list); err != nil {
+			return 0, err
+		}
+	}
+	return m.readSampled()
+}
+
+// saveDecodeCommands keeps the recorded commands for decodeStep. It splits them for the last position, where
+// attention costs the most, so that the lists stay within the device's limits at every position.
+func (m *Model) saveDecodeCommands() {
+	cmds := slices.Clone(m.ops.Commands)
+	tensor.Reposition(cmds, m.maxTokens-1, tensor.Sampling{})
+	m.decodeLists = tensor.Split(cmds)
+}
+
+func (m *Model) submit() error {
+	for _, list := range tensor.Split(m.ops.Take()) {
+		if _, err := m.dev.Submit(list); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (m *Model) readSampled() (int32, error) {
+	var id [4]byte
+	err := m.dev.Read(m.buf.tokens.Buffer, 0, id[:])
+	m.sampled = int32(binary.LittleEndian.Uint32(id[:]))
+	return m.sampled, err
+}
+
+// Logits returns the logits from which the last token was sampled.
+func (m *Model) Logits() ([]float32, error) { return tensor.Read[float32](m.dev, m.buf.logits.Row(0)) }
+
+// Reset empties the KV cache to start a new sequence. The weights stay on the device.
+func (m *Model) Reset() {
+	m.pos, m.decodeLists = 0, nil
+	m.ops.Take()
+}

@@ -1,0 +1,4 @@
+package llm
+
+// Deprecated: Use [Model.Reset].
+func (m *Model) Forget() { m.Reset() }

@@ -1,0 +1,6 @@
+package passage
+
+import "idlemesh/gpu/kernel"
+
+// Deprecated: Use [kernel.Device].
+type Device = kernel.Device
