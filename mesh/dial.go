@@ -15,18 +15,17 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A dial is one that others wait for.
-type dial struct {
+// A pendingDial is a dial in progress. Other callers that need the same peer wait for its result.
+type pendingDial struct {
 	done chan struct{}
 	conn *quic.Conn
 	err  error
 }
 
-// head is how long an address has before the next is tried beside it, as RFC 8305 has it.
-const head = 250 * time.Millisecond
+// attemptDelay is how long one address is tried before the next is dialled in parallel (Happy Eyeballs, RFC 8305).
+const attemptDelay = 250 * time.Millisecond
 
-// conn returns a live connection with the peer. Callers that need one at the same
-// time share one dial.
+// conn returns a live connection to the peer, dialling if necessary. Concurrent callers share one dial.
 func (e *Endpoint) conn(ctx context.Context, p peer) (*quic.Conn, error) {
 	for {
 		e.mu.Lock()
@@ -40,7 +39,7 @@ func (e *Endpoint) conn(ctx context.Context, p peer) (*quic.Conn, error) {
 		}
 		d := e.dials[p]
 		if d == nil {
-			d = &dial{done: make(chan struct{})}
+			d = &pendingDial{done: make(chan struct{})}
 			e.dials[p] = d
 			addrs := e.routes[p.id].addrs
 			e.mu.Unlock()
@@ -57,7 +56,7 @@ func (e *Endpoint) conn(ctx context.Context, p peer) (*quic.Conn, error) {
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		}
-		// Whoever dialled may have given up for reasons of its own.
+		// If the shared dial failed only because the dialling caller's context ended, loop and dial again.
 		if d.err == nil || !errors.Is(d.err, context.Canceled) && !errors.Is(d.err, context.DeadlineExceeded) {
 			return d.conn, d.err
 		}
@@ -68,52 +67,56 @@ func (e *Endpoint) dial(ctx context.Context, p peer, addrs []net.Addr) (*quic.Co
 	if len(addrs) == 0 {
 		return nil, fmt.Errorf("%w: it is not connected and has no known address", ErrNoPath)
 	}
-	f, err := e.reach(ctx, p, e.clientTLS(p), addrs)
-	e.dialled(err)
+	f, err := e.dialAny(ctx, p, e.clientTLS(p), addrs)
+	e.countDial(err)
 	if ctx.Err() == nil && p.proto != Lane {
-		e.learned(p.id, f, err)
+		e.recordDial(p.id, f, err)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return f.conn, e.adopt(p, f.conn)
+	return f.conn, e.addConn(p, f.conn)
 }
 
-// A route is what is known of the way to a peer.
-type route struct {
-	addrs []net.Addr // the best guess first
-	noUDP time.Time  // when UDP was last tried in vain while TCP worked; zero once it answers
-	err   error      // of the last dial
+// A peerRoute holds a peer's known addresses and the outcome of the last dial.
+type peerRoute struct {
+	addrs       []net.Addr // most promising address first
+	udpFailedAt time.Time  // when UDP last failed while TCP worked; zero once UDP works again
+	err         error      // error of the last dial
 }
 
-// learned remembers what came of a dial.
-func (e *Endpoint) learned(id record.NodeID, f found, err error) {
+// recordDial updates the peer's route with the outcome of a dial.
+func (e *Endpoint) recordDial(id record.NodeID, f dialResult, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	r := e.routes[id]
 	if r.err = err; err == nil {
-		r.addrs, r.noUDP = prefer(f.addr, r.addrs), time.Time{}
+		r.addrs, r.udpFailedAt = moveToFront(f.addr, r.addrs), time.Time{}
 		if tunnelOf(f.conn) != nil {
-			r.noUDP = time.Now()
+			r.udpFailedAt = time.Now()
 		}
 	}
 	e.routes[id] = r
 }
 
-// A found is a connection, and the address among those that were given that led to it.
-type found struct {
+// A dialResult is an established connection and the candidate address that produced it.
+type dialResult struct {
 	conn *quic.Conn
 	addr net.Addr
 }
 
-// reach connects with whoever answers first at one of the addresses: over UDP or, where
-// that stays silent, over TCP.
-func (e *Endpoint) reach(ctx context.Context, p peer, conf *tls.Config, addrs []net.Addr) (found, error) {
-	short, cancel := context.WithTimeoutCause(ctx, handshakeTime, errSilent)
+// dialAny returns the first connection that succeeds at any of the addresses. It tries UDP first and falls back to
+// TCP if UDP gets no response.
+func (e *Endpoint) dialAny(ctx context.Context, p peer, conf *tls.Config, addrs []net.Addr) (dialResult, error) {
+	short, cancel := context.WithTimeoutCause(ctx, handshakeTimeout, errHandshakeTimeout)
 	defer cancel()
-	f, err := race(short, e.headOf(p.id), []attempt{
-		func(ctx context.Context) (found, error) { return race(ctx, head, e.udpAttempts(p, conf, addrs)) },
-		func(ctx context.Context) (found, error) { return race(ctx, head, e.tcpAttempts(p, conf, addrs)) },
+	f, err := race(short, e.udpHeadStartFor(p.id), []attempt{
+		func(ctx context.Context) (dialResult, error) {
+			return race(ctx, attemptDelay, e.udpAttempts(p, conf, addrs))
+		},
+		func(ctx context.Context) (dialResult, error) {
+			return race(ctx, attemptDelay, e.tcpAttempts(p, conf, addrs))
+		},
 	})
 	if err != nil && ctx.Err() != nil {
 		err = context.Cause(ctx)
@@ -123,34 +126,34 @@ func (e *Endpoint) reach(ctx context.Context, p peer, conf *tls.Config, addrs []
 
 func (e *Endpoint) udpAttempts(p peer, conf *tls.Config, addrs []net.Addr) (tries []attempt) {
 	for _, addr := range addrs {
-		tries = append(tries, func(ctx context.Context) (found, error) {
-			conn, err := e.overUDP(ctx, p, conf, addr)
-			return found{conn, addr}, err
+		tries = append(tries, func(ctx context.Context) (dialResult, error) {
+			conn, err := e.dialUDP(ctx, p, conf, addr)
+			return dialResult{conn, addr}, err
 		})
 	}
 	return tries
 }
 
-// overUDP dials one address, or what its name stands for now.
-func (e *Endpoint) overUDP(ctx context.Context, p peer, conf *tls.Config, addr net.Addr) (*quic.Conn, error) {
+// dialUDP dials one address over UDP. A host name is resolved first and all of its IP addresses are raced.
+func (e *Endpoint) dialUDP(ctx context.Context, p peer, conf *tls.Config, addr net.Addr) (*quic.Conn, error) {
 	list := []net.Addr{addr}
 	if h, ok := addr.(Host); ok {
 		var err error
 		if list, err = lookUp(ctx, h); err != nil {
-			return nil, failed("udp", string(h), noPath{err})
+			return nil, newDialError("udp", string(h), noPathError{err})
 		}
 	}
 	var tries []attempt
 	for _, a := range list {
-		tries = append(tries, func(ctx context.Context) (found, error) {
+		tries = append(tries, func(ctx context.Context) (dialResult, error) {
 			conn, err := e.tr.Dial(ctx, a, conf, quicConfig())
 			if err != nil {
-				err = failed("udp", a.String(), explain(ctx, p, err))
+				err = newDialError("udp", a.String(), describeDialError(ctx, p, err))
 			}
-			return found{conn, a}, err
+			return dialResult{conn, a}, err
 		})
 	}
-	f, err := race(ctx, head, tries)
+	f, err := race(ctx, attemptDelay, tries)
 	return f.conn, err
 }
 
@@ -174,7 +177,8 @@ func lookUp(ctx context.Context, h Host) ([]net.Addr, error) {
 	return list, nil
 }
 
-// interleave lets IPv6 and IPv4 take turns, so that a family that is broken costs one head start.
+// interleave alternates IPv6 and IPv4 addresses, so that a broken address family delays the dial by only one
+// attemptDelay.
 func interleave(ips []netip.Addr) []netip.Addr {
 	for i := 1; i < len(ips); i++ {
 		other := func(ip netip.Addr) bool { return ip.Unmap().Is4() != ips[i-1].Unmap().Is4() }

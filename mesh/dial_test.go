@@ -18,8 +18,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-func TestExplain(t *testing.T) {
-	silent, cancel := context.WithTimeoutCause(t.Context(), 0, errSilent)
+func TestDescribeDialError(t *testing.T) {
+	silent, cancel := context.WithTimeoutCause(t.Context(), 0, errHandshakeTimeout)
 	defer cancel()
 	for name, tc := range map[string]struct {
 		ctx  context.Context
@@ -28,7 +28,7 @@ func TestExplain(t *testing.T) {
 		path bool
 	}{
 		"protocol":  {t.Context(), &quic.TransportError{ErrorCode: alertNoProtocol, Remote: true}, "does not speak idlemesh/1", false},
-		"version":   {t.Context(), &quic.VersionNegotiationError{Theirs: []quic.Version{7}}, "other versions of QUIC", false},
+		"version":   {t.Context(), &quic.VersionNegotiationError{Theirs: []quic.Version{7}}, "other QUIC versions", false},
 		"handshake": {t.Context(), &quic.HandshakeTimeoutError{}, "no answer within 5s", true},
 		"idle":      {t.Context(), &quic.IdleTimeoutError{}, "no answer within 5s", true},
 		"too late":  {silent, context.DeadlineExceeded, "no answer within 5s", true},
@@ -36,15 +36,15 @@ func TestExplain(t *testing.T) {
 		"alert":     {t.Context(), &quic.TransportError{ErrorCode: 0x12a, Remote: true, ErrorMessage: "bad certificate"}, "bad certificate", false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			err := explain(tc.ctx, peer{proto: Control}, tc.err)
+			err := describeDialError(tc.ctx, peer{proto: Control}, tc.err)
 			if !strings.Contains(err.Error(), tc.want) || errors.Is(err, ErrNoPath) != tc.path {
-				t.Errorf("explain = %v; want %q, ErrNoPath %v", err, tc.want, tc.path)
+				t.Errorf("describeDialError = %v; want %q, ErrNoPath %v", err, tc.want, tc.path)
 			}
 		})
 	}
 }
 
-func TestSmallOrder(t *testing.T) {
+func TestSmallOrderKeysAreDetected(t *testing.T) {
 	pub, _, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		t.Fatal(err)
@@ -73,13 +73,13 @@ func TestSmallOrder(t *testing.T) {
 	}
 }
 
-func TestHandshakesProveTheirAddressWhenMany(t *testing.T) {
+func TestAddressValidationAboveHandshakeRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var b bucket
+		var b handshakeLimiter
 		for range 3 {
-			for i := range 2 * easyRate {
-				if got := b.busy(nil); got != (i >= easyRate) {
-					t.Fatalf("handshake %d of a second: busy = %v", i, got)
+			for i := range 2 * unverifiedHandshakeRate {
+				if got := b.overLimit(nil); got != (i >= unverifiedHandshakeRate) {
+					t.Fatalf("handshake %d within one second: overLimit = %v", i, got)
 				}
 			}
 			time.Sleep(time.Second)
@@ -88,7 +88,7 @@ func TestHandshakesProveTheirAddressWhenMany(t *testing.T) {
 }
 
 func TestAddressesAreBounded(t *testing.T) {
-	e := &Endpoint{routes: map[record.NodeID]route{}}
+	e := &Endpoint{routes: map[record.NodeID]peerRoute{}}
 	for i := range 100 {
 		e.Learn(record.NodeID{}, &net.UDPAddr{Port: i})
 		e.Learn(record.NodeID{}, &net.UDPAddr{Port: 5})
@@ -99,21 +99,21 @@ func TestAddressesAreBounded(t *testing.T) {
 	}
 }
 
-func TestDiagnosis(t *testing.T) {
+func TestDiagnosisNamesLikeliestCause(t *testing.T) {
 	for want, causes := range map[string][2]error{
-		"DNS":                {&net.DNSError{}, &net.DNSError{}},
-		"a firewall drops":   {&net.DNSError{}, errSilent},
-		"no node runs there": {errSilent, syscall.ECONNREFUSED},
-		"no route":           {syscall.ENETUNREACH, syscall.ENETUNREACH},
+		"DNS":                        {&net.DNSError{}, &net.DNSError{}},
+		"a firewall drops":           {&net.DNSError{}, errHandshakeTimeout},
+		"no node is listening there": {errHandshakeTimeout, syscall.ECONNREFUSED},
+		"no route":                   {syscall.ENETUNREACH, syscall.ENETUNREACH},
 	} {
-		list := failures{{"udp", "a:1", noPath{causes[0]}}, {"tcp", "a:1", noPath{causes[1]}}}
+		list := dialErrors{{"udp", "a:1", noPathError{causes[0]}}, {"tcp", "a:1", noPathError{causes[1]}}}
 		if got := list.diagnosis(); !strings.Contains(got, want) {
 			t.Errorf("%v: %q, want %q", causes, got, want)
 		}
 	}
 }
 
-func TestFamiliesTakeTurns(t *testing.T) {
+func TestInterleaveAlternatesAddressFamilies(t *testing.T) {
 	ip := netip.MustParseAddr
 	got := interleave([]netip.Addr{ip("::1"), ip("::2"), ip("::3"), ip("127.0.0.1")})
 	if got[0] != ip("::1") || got[1] != ip("127.0.0.1") {
@@ -121,7 +121,8 @@ func TestFamiliesTakeTurns(t *testing.T) {
 	}
 }
 
-// FuzzTunnel feeds a tunnel a stranger's bytes: it hands on no more than came, and ends.
+// FuzzTunnel feeds arbitrary bytes to a tunnel. The tunnel must never deliver more bytes than it received, and must
+// close when its input ends.
 func FuzzTunnel(f *testing.F) {
 	f.Add([]byte{0, 1, 7, 0, 0, 255, 255, 1})
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -137,7 +138,7 @@ func FuzzTunnel(f *testing.F) {
 			select {
 			case p := <-s.in:
 				if got += 2 + len(p.data); got > len(b) || len(p.data) > maxPacket {
-					t.Fatalf("a packet of %d bytes, %d of %d in all", len(p.data), got, len(b))
+					t.Fatalf("got a packet of %d bytes and %d bytes in total from %d bytes of input", len(p.data), got, len(b))
 				}
 			case <-tun.done:
 				return

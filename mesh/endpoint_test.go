@@ -28,19 +28,19 @@ import (
 	"idlemesh/mesh/identity"
 )
 
-// echoing answers five bytes on each stream.
-var echoing = map[string]mesh.Handler{mesh.Control: func(_ context.Context, _ record.NodeID, s io.ReadWriteCloser) {
+// echoHandlers echoes the first five bytes of each stream.
+var echoHandlers = map[string]mesh.Handler{mesh.Control: func(_ context.Context, _ record.NodeID, s io.ReadWriteCloser) {
 	io.CopyN(s, s, 5)
 	s.Close()
 }}
 
 func TestReverseStream(t *testing.T) {
-	home, gate := start(t, echoing), start(t, echoing)
-	home.Learn(gate.ID(), gate.Addr())
-	echo(t, home, gate.ID()) // the node behind a NAT dials
-	echo(t, gate, home.ID()) // the gateway comes back over the same connection
-	echo(t, gate, gate.ID()) // a node speaks to itself
-	for e, want := range map[*mesh.Endpoint]string{home: "direct", gate: "direct self"} {
+	provider, gateway := start(t, echoHandlers), start(t, echoHandlers)
+	provider.Learn(gateway.ID(), gateway.Addr())
+	echo(t, provider, gateway.ID()) // the node behind a NAT dials
+	echo(t, gateway, provider.ID()) // the gateway opens a stream back over the same connection
+	echo(t, gateway, gateway.ID())  // a node can dial itself
+	for e, want := range map[*mesh.Endpoint]string{provider: "direct", gateway: "direct self"} {
 		paths := map[string]bool{}
 		for _, p := range e.Peers() {
 			paths[p.Path] = true
@@ -54,31 +54,31 @@ func TestReverseStream(t *testing.T) {
 			}
 		}
 	}
-	if _, err := gate.Open(t.Context(), record.NodeID{1}, mesh.Control); !errors.Is(err, mesh.ErrNoPath) {
-		t.Errorf("opened a stream to nobody: %v", err)
+	if _, err := gateway.Open(t.Context(), record.NodeID{1}, mesh.Control); !errors.Is(err, mesh.ErrNoPath) {
+		t.Errorf("Open of an unknown peer = %v, want ErrNoPath", err)
 	}
-	if _, ok := gate.RTT(record.NodeID{1}); ok {
-		t.Error("round trip to nobody")
+	if _, ok := gateway.RTT(record.NodeID{1}); ok {
+		t.Error("RTT of an unknown peer is reported as known")
 	}
 }
 
 func TestEndpointWithoutServe(t *testing.T) {
-	gate := start(t, echoing)
+	gateway := start(t, echoHandlers)
 	e := client(t)
-	e.Learn(gate.ID(), mesh.Host("localhost:"+strings.Split(gate.Addr().String(), ":")[1]))
-	echo(t, e, gate.ID())
+	e.Learn(gateway.ID(), mesh.Host("localhost:"+strings.Split(gateway.Addr().String(), ":")[1]))
+	echo(t, e, gateway.ID())
 	for range 2 {
 		if err := e.Close(); err != nil {
 			t.Errorf("Close = %v", err)
 		}
 	}
-	if _, err := e.Open(t.Context(), gate.ID(), mesh.Control); !errors.Is(err, mesh.ErrClosed) {
+	if _, err := e.Open(t.Context(), gateway.ID(), mesh.Control); !errors.Is(err, mesh.ErrClosed) {
 		t.Errorf("Open of a closed endpoint = %v", err)
 	}
 }
 
-func TestRefusals(t *testing.T) {
-	gate := start(t, echoing)
+func TestOpenErrors(t *testing.T) {
+	gateway := start(t, echoHandlers)
 	silent, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
 		t.Fatal(err)
@@ -90,8 +90,8 @@ func TestRefusals(t *testing.T) {
 		proto string
 		want  string
 	}{
-		"other protocol": {gate.ID(), gate.Addr(), "idlemesh/9", "does not speak idlemesh/9"},
-		"other node":     {record.NodeID{1}, gate.Addr(), mesh.Control, "another node answers there: " + gate.ID().Short()},
+		"other protocol": {gateway.ID(), gateway.Addr(), "idlemesh/9", "does not speak idlemesh/9"},
+		"other node":     {record.NodeID{1}, gateway.Addr(), mesh.Control, "another node answers there: " + gateway.ID().Short()},
 		"no such name":   {record.NodeID{1}, mesh.Host("no-port"), mesh.Control, "no path to peer"},
 		"bad port":       {record.NodeID{1}, mesh.Host("127.0.0.1:99999999"), mesh.Control, "no path to peer"},
 	} {
@@ -114,9 +114,9 @@ func TestRefusals(t *testing.T) {
 	})
 }
 
-// TestOtherKeys dials with certificates that no node has.
-func TestOtherKeys(t *testing.T) {
-	gate := start(t, echoing)
+// TestInvalidCertificatesAreRejected dials with an ECDSA certificate, two certificates and no certificate.
+func TestInvalidCertificatesAreRejected(t *testing.T) {
+	gateway := start(t, echoHandlers)
 	ec, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
@@ -134,32 +134,32 @@ func TestOtherKeys(t *testing.T) {
 			pc := socket(t)
 			if e, err := mesh.New(pc, cert, mesh.Config{}); err == nil {
 				e.Close()
-				t.Error("New accepts it")
+				t.Error("New accepted an invalid certificate")
 			}
 			c := &tls.Config{InsecureSkipVerify: true, NextProtos: []string{mesh.Control}}
 			if cert.PrivateKey != nil {
 				c.Certificates = []tls.Certificate{cert}
 			}
-			conn, err := quic.DialAddr(t.Context(), gate.Addr().String(), c, nil)
-			if err == nil { // a client finishes its side before the server looks
+			conn, err := quic.DialAddr(t.Context(), gateway.Addr().String(), c, nil)
+			if err == nil { // in TLS 1.3 the client finishes before the server checks its certificate
 				<-conn.Context().Done()
 			}
-			if len(gate.Peers()) != 0 {
-				t.Errorf("it is a peer: %v", gate.Peers())
+			if len(gateway.Peers()) != 0 {
+				t.Errorf("client with an invalid certificate became a peer: %v", gateway.Peers())
 			}
 		})
 	}
 }
 
 func TestDialsAreShared(t *testing.T) {
-	gate, e := start(t, echoing), client(t)
-	e.Learn(gate.ID(), gate.Addr())
+	gateway, e := start(t, echoHandlers), client(t)
+	e.Learn(gateway.ID(), gateway.Addr())
 	reg := prometheus.NewRegistry()
 	counted := client(t, mesh.Config{Metrics: reg})
-	counted.Learn(gate.ID(), gate.Addr())
+	counted.Learn(gateway.ID(), gateway.Addr())
 	var wg sync.WaitGroup
 	for range 50 {
-		wg.Go(func() { echo(t, counted, gate.ID()) })
+		wg.Go(func() { echo(t, counted, gateway.ID()) })
 	}
 	wg.Wait()
 	got := map[string]float64{}
@@ -191,12 +191,12 @@ func TestRestartedPeerIsDialledAgain(t *testing.T) {
 	addr := pc.LocalAddr().(*net.UDPAddr)
 	e := client(t)
 	for range 3 {
-		gate, stop := serve(t, pc, cert, mesh.Config{}, echoing)
-		e.Learn(gate.ID(), addr)
-		echo(t, e, gate.ID())
-		echo(t, e, gate.ID())
+		gateway, stop := serve(t, pc, cert, mesh.Config{}, echoHandlers)
+		e.Learn(gateway.ID(), addr)
+		echo(t, e, gateway.ID())
+		echo(t, e, gateway.ID())
 		stop()
-		for len(e.Peers()) > 0 { // until it has heard
+		for len(e.Peers()) > 0 { // wait until the client sees the connection close
 			runtime.Gosched()
 		}
 		var err error
@@ -209,19 +209,19 @@ func TestRestartedPeerIsDialledAgain(t *testing.T) {
 
 func TestHandlerContextEndsWithItsStream(t *testing.T) {
 	var entered, ended = make(chan bool), make(chan bool)
-	gate := start(t, map[string]mesh.Handler{mesh.Control: func(ctx context.Context, _ record.NodeID, s io.ReadWriteCloser) {
+	gateway := start(t, map[string]mesh.Handler{mesh.Control: func(ctx context.Context, _ record.NodeID, s io.ReadWriteCloser) {
 		entered <- true
 		<-ctx.Done()
 		s.Close()
 		ended <- true
 	}})
 	e := client(t)
-	e.Learn(gate.ID(), gate.Addr())
+	e.Learn(gateway.ID(), gateway.Addr())
 	for _, leave := range []func(io.Closer){
 		func(s io.Closer) { s.Close() },
 		func(io.Closer) { e.Close() },
 	} {
-		s, err := e.Open(t.Context(), gate.ID(), mesh.Control)
+		s, err := e.Open(t.Context(), gateway.ID(), mesh.Control)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -232,28 +232,28 @@ func TestHandlerContextEndsWithItsStream(t *testing.T) {
 	}
 }
 
-func TestStreamsWaitForTheirTurn(t *testing.T) {
+func TestStreamConcurrencyLimit(t *testing.T) {
 	var mu sync.Mutex
-	var now, most int
-	leave := make(chan bool)
-	gate := start(t, map[string]mesh.Handler{mesh.Control: func(_ context.Context, _ record.NodeID, s io.ReadWriteCloser) {
+	var active, peak int
+	release := make(chan bool)
+	gateway := start(t, map[string]mesh.Handler{mesh.Control: func(_ context.Context, _ record.NodeID, s io.ReadWriteCloser) {
 		mu.Lock()
-		now++
-		most = max(most, now)
+		active++
+		peak = max(peak, active)
 		mu.Unlock()
-		<-leave
+		<-release
 		mu.Lock()
-		now--
+		active--
 		mu.Unlock()
 		s.Write([]byte{1})
 		s.Close()
 	}}, mesh.Config{Streams: 3})
 	e := client(t)
-	e.Learn(gate.ID(), gate.Addr())
+	e.Learn(gateway.ID(), gateway.Addr())
 	var wg sync.WaitGroup
 	for range 20 {
 		wg.Go(func() {
-			s, err := e.Open(t.Context(), gate.ID(), mesh.Control)
+			s, err := e.Open(t.Context(), gateway.ID(), mesh.Control)
 			if err != nil {
 				t.Error(err)
 				return
@@ -266,24 +266,24 @@ func TestStreamsWaitForTheirTurn(t *testing.T) {
 		})
 	}
 	for range 20 {
-		leave <- true
+		release <- true
 	}
 	wg.Wait()
-	if most > 3 {
-		t.Errorf("%d streams of one peer were served at once, want at most 3", most)
+	if peak > 3 {
+		t.Errorf("%d streams of one peer were served at once, want at most 3", peak)
 	}
 }
 
-// TestConnectionsOfOnePeer opens more than a peer may have.
-func TestConnectionsOfOnePeer(t *testing.T) {
+// TestConnectionLimitClosesOldest opens more connections than one peer is allowed.
+func TestConnectionLimitClosesOldest(t *testing.T) {
 	reg := prometheus.NewRegistry()
-	gate := start(t, echoing, mesh.Config{Metrics: reg})
+	gateway := start(t, echoHandlers, mesh.Config{Metrics: reg})
 	tr := &quic.Transport{Conn: socket(t)}
 	defer tr.Close()
 	c := &tls.Config{InsecureSkipVerify: true, NextProtos: []string{mesh.Control}, Certificates: []tls.Certificate{certificate(t)}}
 	var conns []*quic.Conn
 	for range 40 {
-		conn, err := tr.Dial(t.Context(), gate.Addr(), c, nil)
+		conn, err := tr.Dial(t.Context(), gateway.Addr(), c, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -309,22 +309,22 @@ func TestConnectionsOfOnePeer(t *testing.T) {
 	}
 }
 
-func TestNothingIsLeft(t *testing.T) {
+func TestCloseLeaksNoGoroutines(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
-	a, stopA := serve(t, socket(t), certificate(t), mesh.Config{}, echoing)
-	b, stopB := serve(t, socket(t), certificate(t), mesh.Config{}, echoing)
+	a, stopA := serve(t, socket(t), certificate(t), mesh.Config{}, echoHandlers)
+	b, stopB := serve(t, socket(t), certificate(t), mesh.Config{}, echoHandlers)
 	a.Learn(b.ID(), b.Addr())
 	echo(t, a, b.ID())
 	echo(t, b, b.ID())
-	s, err := b.Open(t.Context(), a.ID(), mesh.Control) // left open
+	s, err := b.Open(t.Context(), a.ID(), mesh.Control) // this stream is deliberately left open
 	if err != nil {
 		t.Fatal(err)
 	}
 	s.Write([]byte("x"))
 	stopA()
 	stopB()
-	if err := a.Serve(t.Context(), echoing); err == nil {
-		t.Error("a closed endpoint serves")
+	if err := a.Serve(t.Context(), echoHandlers); err == nil {
+		t.Error("Serve succeeded on a closed endpoint")
 	}
 }
 
@@ -336,13 +336,13 @@ func Example() {
 		e, _ := mesh.New(pc, cert, mesh.Config{})
 		return e
 	}
-	home, gate := listen(), listen()
+	provider, gateway := listen(), listen()
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	var wg sync.WaitGroup
-	wg.Go(func() { gate.Serve(ctx, echoing) })
-	home.Learn(gate.ID(), gate.Addr())
-	s, err := home.Open(ctx, gate.ID(), mesh.Control)
+	wg.Go(func() { gateway.Serve(ctx, echoHandlers) })
+	provider.Learn(gateway.ID(), gateway.Addr())
+	s, err := provider.Open(ctx, gateway.ID(), mesh.Control)
 	if err != nil {
 		fmt.Println(err)
 		return
@@ -350,7 +350,7 @@ func Example() {
 	io.WriteString(s, "hello")
 	io.CopyN(io.Discard, io.TeeReader(s, writer(func(p []byte) { fmt.Printf("%s\n", p) })), 5)
 	s.Close()
-	home.Close()
+	provider.Close()
 	cancel()
 	wg.Wait()
 	// Output: hello
@@ -361,7 +361,7 @@ type writer func(p []byte)
 func (w writer) Write(p []byte) (int, error) { w(p); return len(p), nil }
 
 func BenchmarkStream(b *testing.B) {
-	one, other := start(b, echoing), start(b, echoing)
+	one, other := start(b, echoHandlers), start(b, echoHandlers)
 	one.Learn(other.ID(), other.Addr())
 	for name, to := range map[string]*mesh.Endpoint{"self": one, "peer": other} {
 		b.Run(name, func(b *testing.B) {

@@ -2,11 +2,11 @@ package mesh
 
 import "idlemesh/ledger/record"
 
-// AgeRoute lets the time pass after which UDP is tried again.
+// AgeRoute backdates the peer's last UDP failure, so that the next Open retries UDP.
 func (e *Endpoint) AgeRoute(id record.NodeID) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	r := e.routes[id]
-	r.noUDP = r.noUDP.Add(-udpAgain)
+	r.udpFailedAt = r.udpFailedAt.Add(-udpRetryInterval)
 	e.routes[id] = r
 }

@@ -6,13 +6,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// A meter counts what an endpoint does.
-type meter struct {
-	opened, served  prometheus.Counter
-	dialOK, dialBad prometheus.Counter
+// metrics holds an endpoint's Prometheus counters.
+type metrics struct {
+	opened, served     prometheus.Counter
+	dialOK, dialFailed prometheus.Counter
 }
 
-func newMeter(e *Endpoint, r prometheus.Registerer) (meter, error) {
+func newMetrics(e *Endpoint, r prometheus.Registerer) (metrics, error) {
 	streams := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "idlemesh_mesh_streams_total", Help: "Streams opened here or by peers.",
 	}, []string{"by"})
@@ -21,8 +21,8 @@ func newMeter(e *Endpoint, r prometheus.Registerer) (meter, error) {
 	}, []string{"result"})
 	conns := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "idlemesh_mesh_connections", Help: "Connections that are open.",
-	}, e.count)
-	m := meter{
+	}, e.connCount)
+	m := metrics{
 		streams.WithLabelValues("self"), streams.WithLabelValues("peer"),
 		dials.WithLabelValues("ok"), dials.WithLabelValues("failed"),
 	}
@@ -32,15 +32,15 @@ func newMeter(e *Endpoint, r prometheus.Registerer) (meter, error) {
 	return m, errors.Join(r.Register(streams), r.Register(dials), r.Register(conns))
 }
 
-func (m meter) dialled(err error) {
+func (m metrics) countDial(err error) {
 	if err != nil {
-		m.dialBad.Inc()
+		m.dialFailed.Inc()
 		return
 	}
 	m.dialOK.Inc()
 }
 
-func (e *Endpoint) count() float64 {
+func (e *Endpoint) connCount() float64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	n := 0

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/net/proxy"
 )
 
-// dialTCP connects with addr, through the proxy that the configuration names for it.
+// dialTCP opens a TCP connection to addr, through a proxy if Config.Proxy selects one.
 func (e *Endpoint) dialTCP(ctx context.Context, addr string) (c net.Conn, through string, err error) {
 	var u *url.URL
 	if e.cfg.Proxy != nil {
@@ -27,7 +27,7 @@ func (e *Endpoint) dialTCP(ctx context.Context, addr string) (c net.Conn, throug
 	var d net.Dialer
 	if u == nil {
 		c, err = d.DialContext(ctx, "tcp", addr)
-		return c, "", brief(err)
+		return c, "", trimNetError(err)
 	}
 	switch u.Scheme {
 	case "http", "https":
@@ -39,12 +39,12 @@ func (e *Endpoint) dialTCP(ctx context.Context, addr string) (c net.Conn, throug
 		}
 	}
 	if err != nil {
-		err = fmt.Errorf("%w %s: %w", errProxy, u.Host, brief(err))
+		err = fmt.Errorf("%w %s: %w", errProxy, u.Host, trimNetError(err))
 	}
 	return c, u.Host, err
 }
 
-// connectThrough asks an HTTP proxy for a connection with addr, as RFC 9110 has it.
+// connectThrough connects to addr through an HTTP proxy using the CONNECT method (RFC 9110).
 func connectThrough(ctx context.Context, u *url.URL, addr string) (net.Conn, error) {
 	port := u.Port()
 	if port == "" {
@@ -61,14 +61,14 @@ func connectThrough(ctx context.Context, u *url.URL, addr string) (net.Conn, err
 	if u.Scheme == "https" {
 		c = tls.Client(c, &tls.Config{ServerName: u.Hostname(), NextProtos: []string{"http/1.1"}})
 	}
-	if err := askConnect(c, u.User, addr); err != nil {
+	if err := sendConnect(c, u.User, addr); err != nil {
 		c.Close()
 		return nil, err
 	}
 	return c, nil
 }
 
-func askConnect(c net.Conn, user *url.Userinfo, addr string) error {
+func sendConnect(c net.Conn, user *url.Userinfo, addr string) error {
 	q := &http.Request{Method: http.MethodConnect, URL: &url.URL{Opaque: addr}, Host: addr, Header: http.Header{}}
 	if user != nil {
 		password, _ := user.Password()
@@ -83,9 +83,9 @@ func askConnect(c net.Conn, user *url.Userinfo, addr string) error {
 	case err != nil:
 		return err
 	case a.StatusCode/100 != 2:
-		return fmt.Errorf("it refuses the connection: %s", a.Status)
+		return fmt.Errorf("connection refused by proxy: %s", a.Status)
 	case r.Buffered() > 0:
-		return errors.New("it says more than was asked")
+		return errors.New("unexpected data after the CONNECT response")
 	}
 	return nil
 }

@@ -17,29 +17,29 @@ import (
 	"idlemesh/mesh"
 )
 
-// A fabric is a simulated network that can be cut in two.
-type fabric struct {
+// A partitionRouter is a simulated network that can be partitioned.
+type partitionRouter struct {
 	simnet.PerfectRouter
-	cut  atomic.Bool
-	join sync.RWMutex // no packet reaches a link that has not started
+	partitioned atomic.Bool
+	join        sync.RWMutex // keeps packets from reaching a link that has not started yet
 }
 
-func (f *fabric) SendPacket(p simnet.Packet) error {
-	if f.cut.Load() {
-		return nil // lost
+func (f *partitionRouter) SendPacket(p simnet.Packet) error {
+	if f.partitioned.Load() {
+		return nil // drop the packet
 	}
 	f.join.RLock()
 	defer f.join.RUnlock()
-	_ = f.PerfectRouter.SendPacket(p) // who has no such address never answers
+	_ = f.PerfectRouter.SendPacket(p) // packets to unknown addresses are dropped
 	return nil
 }
 
-// inSim calls test in virtual time with two sockets, 20 ms apart.
-func inSim(t *testing.T, test func(t *testing.T, f *fabric, socket func(host byte) net.PacketConn)) {
+// inSim runs test in virtual time on a simulated network with a 20 ms round trip between sockets.
+func inSim(t *testing.T, test func(t *testing.T, f *partitionRouter, socket func(host byte) net.PacketConn)) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fabric{}
+		f := &partitionRouter{}
 		test(t, f, func(host byte) net.PacketConn {
-			n := &simnet.Simnet{Router: f} // of its own, since it starts its links all at once
+			n := &simnet.Simnet{Router: f} // one Simnet per socket, because a Simnet starts all of its links at once
 			f.join.Lock()
 			c := n.NewEndpoint(&net.UDPAddr{IP: net.IPv4(10, 0, 0, host).To4(), Port: 7}, simnet.NodeBiDiLinkSettings{Latency: 10 * time.Millisecond})
 			err := n.Start()
@@ -68,21 +68,21 @@ func ask(ctx context.Context, from *mesh.Endpoint, to record.NodeID) error {
 }
 
 func TestPartitionHeals(t *testing.T) {
-	inSim(t, func(t *testing.T, f *fabric, socket func(byte) net.PacketConn) {
-		gate, stop := serve(t, socket(1), certificate(t), mesh.Config{}, echoing)
+	inSim(t, func(t *testing.T, f *partitionRouter, socket func(byte) net.PacketConn) {
+		gateway, stop := serve(t, socket(1), certificate(t), mesh.Config{}, echoHandlers)
 		defer stop()
-		home, stop := serve(t, socket(2), certificate(t), mesh.Config{}, echoing)
+		provider, stop := serve(t, socket(2), certificate(t), mesh.Config{}, echoHandlers)
 		defer stop()
-		home.Learn(gate.ID(), gate.Addr())
-		if err := ask(t.Context(), home, gate.ID()); err != nil {
+		provider.Learn(gateway.ID(), gateway.Addr())
+		if err := ask(t.Context(), provider, gateway.ID()); err != nil {
 			t.Fatal(err)
 		}
-		if rtt, ok := home.RTT(gate.ID()); !ok || rtt != 20*time.Millisecond {
+		if rtt, ok := provider.RTT(gateway.ID()); !ok || rtt != 20*time.Millisecond {
 			t.Errorf("round trip = %v, want 20ms", rtt)
 		}
-		f.cut.Store(true)
+		f.partitioned.Store(true)
 		start := time.Now()
-		s, err := home.Open(t.Context(), gate.ID(), mesh.Control)
+		s, err := provider.Open(t.Context(), gateway.ID(), mesh.Control)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -91,65 +91,66 @@ func TestPartitionHeals(t *testing.T) {
 			t.Errorf("a dead path is noticed after %v: %v", time.Since(start), err)
 		}
 		start = time.Now()
-		if err := ask(t.Context(), home, gate.ID()); !errors.Is(err, mesh.ErrNoPath) || time.Since(start) > 5*time.Second {
+		if err := ask(t.Context(), provider, gateway.ID()); !errors.Is(err, mesh.ErrNoPath) || time.Since(start) > 5*time.Second {
 			t.Errorf("Open in a partition = %v after %v", err, time.Since(start))
 		}
-		if len(home.Peers()) != 0 {
-			t.Errorf("peers in a partition: %v", home.Peers())
+		if len(provider.Peers()) != 0 {
+			t.Errorf("peers in a partition: %v", provider.Peers())
 		}
-		f.cut.Store(false)
-		if err := ask(t.Context(), home, gate.ID()); err != nil {
+		f.partitioned.Store(false)
+		if err := ask(t.Context(), provider, gateway.ID()); err != nil {
 			t.Errorf("after the partition: %v", err)
 		}
-		if err := ask(t.Context(), gate, home.ID()); err != nil {
+		if err := ask(t.Context(), gateway, provider.ID()); err != nil {
 			t.Errorf("back over the new connection: %v", err)
 		}
 	})
 }
 
-// TestCrashIsNoticed lets a node come back that has forgotten its connections.
-func TestCrashIsNoticed(t *testing.T) {
-	inSim(t, func(t *testing.T, f *fabric, socket func(byte) net.PacketConn) {
+// TestStatelessResetAfterCrash restarts a node without closing its connections. Its peer must reconnect within a
+// second.
+func TestStatelessResetAfterCrash(t *testing.T) {
+	inSim(t, func(t *testing.T, f *partitionRouter, socket func(byte) net.PacketConn) {
 		cert := certificate(t)
-		gate, stop := serve(t, socket(1), cert, mesh.Config{}, echoing)
-		home, stopHome := serve(t, socket(2), certificate(t), mesh.Config{}, echoing)
+		gateway, stop := serve(t, socket(1), cert, mesh.Config{}, echoHandlers)
+		provider, stopHome := serve(t, socket(2), certificate(t), mesh.Config{}, echoHandlers)
 		defer stopHome()
-		gateID := gate.ID()
-		home.Learn(gateID, gate.Addr())
-		if err := ask(t.Context(), home, gateID); err != nil {
+		gateID := gateway.ID()
+		provider.Learn(gateID, gateway.Addr())
+		if err := ask(t.Context(), provider, gateID); err != nil {
 			t.Fatal(err)
 		}
-		f.cut.Store(true) // so that it cannot say goodbye
+		f.partitioned.Store(true) // drop the packets that would announce the shutdown
 		stop()
-		f.cut.Store(false)
-		_, stop = serve(t, socket(1), cert, mesh.Config{}, echoing)
+		f.partitioned.Store(false)
+		_, stop = serve(t, socket(1), cert, mesh.Config{}, echoHandlers)
 		defer stop()
 		start := time.Now()
-		if err := ask(t.Context(), home, gateID); err == nil {
+		if err := ask(t.Context(), provider, gateID); err == nil {
 			t.Error("the old connection still works")
 		}
-		if err := ask(t.Context(), home, gateID); err != nil {
+		if err := ask(t.Context(), provider, gateID); err != nil {
 			t.Errorf("after the crash: %v", err)
 		}
 		if d := time.Since(start); d > time.Second {
-			t.Errorf("a crash costs %v", d)
+			t.Errorf("reconnecting after a crash took %v, want at most 1s", d)
 		}
 	})
 }
 
-// TestOneAddressOfManyAnswers has the good one behind seven that are silent.
+// TestOneAddressOfManyAnswers puts the working address behind seven unresponsive ones.
 func TestOneAddressOfManyAnswers(t *testing.T) {
-	inSim(t, func(t *testing.T, f *fabric, socket func(byte) net.PacketConn) {
-		gate, stop := serve(t, socket(1), certificate(t), mesh.Config{}, echoing)
+	inSim(t, func(t *testing.T, f *partitionRouter, socket func(byte) net.PacketConn) {
+		gateway, stop := serve(t, socket(1), certificate(t), mesh.Config{}, echoHandlers)
 		defer stop()
-		home, stop := serve(t, socket(2), certificate(t), mesh.Config{}, echoing)
+		provider, stop := serve(t, socket(2), certificate(t), mesh.Config{}, echoHandlers)
 		defer stop()
-		home.Learn(gate.ID(), mesh.Host("10.0.0.1:7"))
+		provider.Learn(gateway.ID(), mesh.Host("10.0.0.1:7"))
 		for i := range 7 {
-			home.Learn(gate.ID(), &net.UDPAddr{IP: net.IPv4(10, 0, 0, 100+byte(i)).To4(), Port: 7})
+			provider.Learn(gateway.ID(), &net.UDPAddr{IP: net.IPv4(10, 0, 0, 100+byte(i)).To4(), Port: 7})
 		}
 		start := time.Now()
-		if err := ask(t.Context(), home, gate.ID()); err != nil || time.Since(start) > 2*time.Second {
+		if err := ask(t.Context(), provider, gateway.ID()); err != nil || time.Since(start) > 2*time.Second {
 			t.Errorf("Open = %v after %v", err, time.Since(start))
 		}
 	})

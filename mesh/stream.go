@@ -13,7 +13,7 @@ import (
 
 type stream struct{ *quic.Stream }
 
-// Close ends both directions; quic's own ends only ours.
+// Close closes both directions of the stream. quic.Stream.Close closes only the sending side.
 func (s stream) Close() error {
 	s.CancelRead(0)
 	return s.Stream.Close()
@@ -27,66 +27,65 @@ type outgoing struct {
 	conn *quic.Conn
 }
 
-// A keptStream waits for its next use.
-type keptStream struct {
+// An idleStream is an open stream that waits to be reused by Open.
+type idleStream struct {
 	outgoing
 	since time.Time
 }
 
 const (
-	maxKept = 32               // streams to one peer, for one protocol
-	keepFor = 30 * time.Second // less than those who serve them wait
+	maxIdleStreams    = 32               // idle streams per peer and protocol
+	idleStreamTimeout = 30 * time.Second // shorter than the server's idle timeout
 )
 
-// Keep leaves the stream to a later Open for the same peer and protocol, in place of
-// closing it: most of what a short exchange costs is a stream's beginning and end. Both
-// sides must be done with it, and the other must expect more.
+// Keep returns the stream to the idle pool instead of closing it, so that a later Open for the same peer and protocol
+// can reuse it. Opening and closing a stream costs more packets than a short exchange. Both sides must have finished
+// the exchange, and the peer must expect further requests.
 func (s outgoing) Keep() {
 	e := s.e
 	e.mu.Lock()
-	list := append(e.kept[s.p], keptStream{s, time.Now()})
-	var old []keptStream
-	for len(list) > maxKept || time.Since(list[0].since) > keepFor {
+	list := append(e.idle[s.p], idleStream{s, time.Now()})
+	var old []idleStream
+	for len(list) > maxIdleStreams || time.Since(list[0].since) > idleStreamTimeout {
 		old, list = append(old, list[0]), list[1:]
 	}
-	e.kept[s.p] = list
+	e.idle[s.p] = list
 	e.mu.Unlock()
 	for _, s := range old {
 		s.Close()
 	}
 }
 
-// resume returns the stream to p that was kept last, if one can still be used.
-func (e *Endpoint) resume(p peer) (s outgoing, ok bool) {
+// takeIdleStream returns the most recently used idle stream to p that is still usable, if there is one.
+func (e *Endpoint) takeIdleStream(p peer) (s outgoing, ok bool) {
 	for {
 		e.mu.Lock()
 		e.retryUDPLocked(p)
 		newest := e.liveLocked(p)
-		list := e.kept[p]
+		list := e.idle[p]
 		if len(list) == 0 {
 			e.mu.Unlock()
 			return s, false
 		}
 		last := list[len(list)-1]
-		e.kept[p] = list[:len(list)-1]
+		e.idle[p] = list[:len(list)-1]
 		e.mu.Unlock()
 		detour := last.conn != newest && tunnelOf(last.conn) != nil
-		if !detour && last.Context().Err() == nil && time.Since(last.since) <= keepFor {
+		if !detour && last.Context().Err() == nil && time.Since(last.since) <= idleStreamTimeout {
 			return last.outgoing, true
 		}
 		last.Close()
 	}
 }
 
-// OpenLane opens a stream of protocol Lane on a connection of its own, which ends with it.
-// Each connection slows down by itself when it loses a packet, so that several carry more
-// than one over a path that loses some.
+// OpenLane opens a Lane stream on a new, dedicated connection. Closing the stream closes the connection. Each
+// connection has its own congestion control, so several lanes achieve more throughput than one on a lossy path.
 func (e *Endpoint) OpenLane(ctx context.Context, to record.NodeID) (io.ReadWriteCloser, error) {
 	e.mu.Lock()
 	addrs := e.routes[to].addrs
 	e.mu.Unlock()
 	p := peer{to, Lane}
-	conn, err := e.dial(ctx, p, addrs[:min(1, len(addrs))]) // the one that has worked
+	conn, err := e.dial(ctx, p, addrs[:min(1, len(addrs))]) // the first address is the one that last worked
 	if err != nil {
 		return nil, fmt.Errorf("open lane to %s: %w", to.Short(), err)
 	}
@@ -101,8 +100,8 @@ func (e *Endpoint) OpenLane(ctx context.Context, to record.NodeID) (io.ReadWrite
 
 type lane struct{ outgoing }
 
-// Close ends the connection at once: what is still under way is lost.
+// Close closes the lane's connection immediately. Data still in flight is lost.
 func (l lane) Close() error {
-	l.e.drop(l.p, l.conn)
+	l.e.removeConn(l.p, l.conn)
 	return l.conn.CloseWithError(0, "")
 }

@@ -12,8 +12,8 @@ import (
 	"idlemesh/mesh"
 )
 
-// parrots counts the streams that it serves, and answers every five bytes on each.
-func parrots(n *atomic.Int32) map[string]mesh.Handler {
+// countingEchoHandlers counts incoming streams in n and echoes their data five bytes at a time.
+func countingEchoHandlers(n *atomic.Int32) map[string]mesh.Handler {
 	return map[string]mesh.Handler{mesh.Control: func(_ context.Context, _ record.NodeID, s io.ReadWriteCloser) {
 		defer s.Close()
 		n.Add(1)
@@ -25,7 +25,7 @@ func parrots(n *atomic.Int32) map[string]mesh.Handler {
 	}}
 }
 
-// exchange asks once and keeps the stream.
+// exchange performs one echo and returns the stream to the idle pool.
 func exchange(t *testing.T, from *mesh.Endpoint, to record.NodeID) {
 	t.Helper()
 	s := begin(t, from, to)
@@ -45,10 +45,10 @@ func begin(t *testing.T, from *mesh.Endpoint, to record.NodeID) io.ReadWriteClos
 	return s
 }
 
-// TestKeptStreams: a stream that was kept serves the next exchange, unless it is too old
-// or its peer is another process by now; and no more are kept than a few.
-func TestKeptStreams(t *testing.T) {
-	inSim(t, func(t *testing.T, f *fabric, socket func(byte) net.PacketConn) {
+// TestIdleStreamsAreReused checks that Open reuses an idle stream unless it is too old or the peer has restarted, and
+// that the idle pool is bounded.
+func TestIdleStreamsAreReused(t *testing.T) {
+	inSim(t, func(t *testing.T, f *partitionRouter, socket func(byte) net.PacketConn) {
 		var n atomic.Int32
 		served := func(want int32, when string) {
 			t.Helper()
@@ -57,37 +57,37 @@ func TestKeptStreams(t *testing.T) {
 			}
 		}
 		cert := certificate(t)
-		gate, stop := serve(t, socket(1), cert, mesh.Config{}, parrots(&n))
-		home, halt := serve(t, socket(2), certificate(t), mesh.Config{}, parrots(&n))
+		gateway, stop := serve(t, socket(1), cert, mesh.Config{}, countingEchoHandlers(&n))
+		provider, halt := serve(t, socket(2), certificate(t), mesh.Config{}, countingEchoHandlers(&n))
 		defer halt()
-		home.Learn(gate.ID(), gate.Addr())
+		provider.Learn(gateway.ID(), gateway.Addr())
 		for range 10 {
-			exchange(t, home, gate.ID())
+			exchange(t, provider, gateway.ID())
 		}
 		served(1, "one after the other")
 		var open []io.ReadWriteCloser
 		for range 40 {
-			open = append(open, begin(t, home, gate.ID()))
+			open = append(open, begin(t, provider, gateway.ID()))
 		}
 		for _, s := range open {
 			s.(interface{ Keep() }).Keep()
 		}
 		served(39, "side by side")
 		for range 40 {
-			begin(t, home, gate.ID())
+			begin(t, provider, gateway.ID())
 		}
 		served(8, "again")
-		exchange(t, home, gate.ID())
+		exchange(t, provider, gateway.ID())
 		time.Sleep(time.Minute)
 		served(1, "one more")
-		exchange(t, home, gate.ID())
+		exchange(t, provider, gateway.ID())
 		served(1, "a minute later")
 		stop()
-		time.Sleep(time.Second) // the news is on its way
-		gate, stop = serve(t, socket(3), cert, mesh.Config{}, parrots(&n))
+		time.Sleep(time.Second) // let the connection close reach the client
+		gateway, stop = serve(t, socket(3), cert, mesh.Config{}, countingEchoHandlers(&n))
 		defer stop()
-		home.Learn(gate.ID(), gate.Addr())
-		exchange(t, home, gate.ID())
+		provider.Learn(gateway.ID(), gateway.Addr())
+		exchange(t, provider, gateway.ID())
 		served(1, "after a restart")
 	})
 }

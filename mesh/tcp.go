@@ -14,28 +14,28 @@ import (
 )
 
 const (
-	udpHead      = 500 * time.Millisecond // that UDP has before TCP is tried beside it
-	shortUDPHead = 50 * time.Millisecond  // where it was silent the last time
-	udpAgain     = time.Minute            // between two tries to leave TCP
+	udpHeadStart      = 500 * time.Millisecond // how long UDP is tried alone before TCP is dialled too
+	shortUDPHeadStart = 50 * time.Millisecond  // used instead if UDP failed last time
+	udpRetryInterval  = time.Minute            // interval between attempts to switch from TCP back to UDP
 )
 
-func (e *Endpoint) headOf(id record.NodeID) time.Duration {
+func (e *Endpoint) udpHeadStartFor(id record.NodeID) time.Duration {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.routes[id].noUDP.IsZero() {
-		return udpHead
+	if e.routes[id].udpFailedAt.IsZero() {
+		return udpHeadStart
 	}
-	return shortUDPHead
+	return shortUDPHeadStart
 }
 
-// retryUDPLocked looks now and then whether a peer that is reached over TCP answers UDP again.
-// New streams then take that way.
+// retryUDPLocked periodically probes whether a peer that is reached over TCP responds to UDP again. If so, new
+// streams use UDP.
 func (e *Endpoint) retryUDPLocked(p peer) {
 	r := e.routes[p.id]
-	if r.noUDP.IsZero() || time.Since(r.noUDP) < udpAgain || e.closed {
+	if r.udpFailedAt.IsZero() || time.Since(r.udpFailedAt) < udpRetryInterval || e.closed {
 		return
 	}
-	r.noUDP = time.Now()
+	r.udpFailedAt = time.Now()
 	e.routes[p.id] = r
 	var tunnelled []peer
 	for _, proto := range e.cfg.Protocols {
@@ -44,12 +44,12 @@ func (e *Endpoint) retryUDPLocked(p peer) {
 		}
 	}
 	for _, p := range tunnelled {
-		e.serving.Go(func() { // closing the endpoint ends its dials
-			ctx, cancel := context.WithTimeout(context.Background(), handshakeTime)
+		e.serving.Go(func() { // closing the endpoint aborts this dial
+			ctx, cancel := context.WithTimeout(context.Background(), handshakeTimeout)
 			defer cancel()
-			f, err := race(ctx, head, e.udpAttempts(p, e.clientTLS(p), r.addrs))
-			if err == nil && e.adopt(p, f.conn) == nil {
-				e.learned(p.id, f, nil)
+			f, err := race(ctx, attemptDelay, e.udpAttempts(p, e.clientTLS(p), r.addrs))
+			if err == nil && e.addConn(p, f.conn) == nil {
+				e.recordDial(p.id, f, nil)
 			}
 		})
 	}
@@ -64,17 +64,17 @@ func tunnelOf(conn *quic.Conn) *tunnel {
 func (e *Endpoint) tcpAttempts(p peer, conf *tls.Config, addrs []net.Addr) (tries []attempt) {
 	for _, addr := range addrs {
 		for _, at := range e.tcpAddrs(addr) {
-			tries = append(tries, func(ctx context.Context) (found, error) {
-				conn, err := e.overTCP(ctx, p, conf, at)
-				return found{conn, addr}, failed("tcp", at, err)
+			tries = append(tries, func(ctx context.Context) (dialResult, error) {
+				conn, err := e.dialTunnel(ctx, p, conf, at)
+				return dialResult{conn, addr}, newDialError("tcp", at, err)
 			})
 		}
 	}
 	return tries
 }
 
-// tcpAddrs are where a peer with that UDP address may take packets over TCP: at the same
-// port, or at the one that networks let through for the web. A simulated network has none.
+// tcpAddrs returns the TCP addresses to try for a peer's UDP address: the same port, and port 443, which most
+// firewalls allow. It returns nil on a simulated network.
 func (e *Endpoint) tcpAddrs(addr net.Addr) []string {
 	host, port, err := net.SplitHostPort(addr.String())
 	if _, real := e.tr.Conn.(*net.UDPConn); !real || err != nil {
@@ -87,16 +87,16 @@ func (e *Endpoint) tcpAddrs(addr net.Addr) []string {
 	return list
 }
 
-// overTCP connects through a tunnel to addr.
-func (e *Endpoint) overTCP(ctx context.Context, p peer, conf *tls.Config, addr string) (*quic.Conn, error) {
+// dialTunnel opens a TCP tunnel to addr and establishes a QUIC connection through it.
+func (e *Endpoint) dialTunnel(ctx context.Context, p peer, conf *tls.Config, addr string) (*quic.Conn, error) {
 	t, err := e.tunnelTo(ctx, addr)
 	if err != nil {
-		return nil, noPath{err}
+		return nil, noPathError{err}
 	}
 	conn, err := e.tcp.Dial(ctx, t, conf, tunnelConfig())
 	if err != nil {
 		t.end()
-		return nil, explain(ctx, p, err)
+		return nil, describeDialError(ctx, p, err)
 	}
 	return conn, nil
 }
@@ -117,17 +117,17 @@ func (e *Endpoint) tunnelTo(ctx context.Context, addr string) (*tunnel, error) {
 		return nil, err
 	}
 	c := tls.Client(raw, &tls.Config{
-		InsecureSkipVerify: true, // the peer proves its key inside
+		InsecureSkipVerify: true, // the inner QUIC handshake authenticates the peer
 		ServerName:         host, NextProtos: []string{tunnelProtocol}, MinVersion: tls.VersionTLS13,
 	})
 	if err := c.HandshakeContext(ctx); err != nil {
 		raw.Close()
-		return nil, fmt.Errorf("what answers there is not a node: %w", brief(err))
+		return nil, fmt.Errorf("the server at that address is not a node: %w", trimNetError(err))
 	}
 	return e.tunnels.add(c, tunnel{to: addr, proxy: through})
 }
 
-// serveTCP takes tunnels from l until it is closed.
+// serveTCP accepts tunnels from l until l is closed.
 func (e *Endpoint) serveTCP(l net.Listener) {
 	conf := &tls.Config{Certificates: []tls.Certificate{e.cert}, NextProtos: []string{tunnelProtocol}, MinVersion: tls.VersionTLS13, SessionTicketsDisabled: true}
 	slots := make(chan struct{}, maxHandshakes)
@@ -138,21 +138,22 @@ func (e *Endpoint) serveTCP(l net.Listener) {
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
-		if err != nil { // such as too many open files
-			time.Sleep(head)
+		if err != nil { // for example, too many open files
+			time.Sleep(attemptDelay)
 			continue
 		}
 		slots <- struct{}{}
 		e.serving.Go(func() {
 			defer func() { <-slots }()
-			ctx, cancel := context.WithTimeout(open, handshakeTime)
+			ctx, cancel := context.WithTimeout(open, handshakeTimeout)
 			defer cancel()
 			c := tls.Server(raw, conf)
 			if c.HandshakeContext(ctx) != nil {
 				raw.Close()
 				return
 			}
-			_, _ = e.tunnels.add(c, tunnel{to: raw.RemoteAddr().String()}) // one too many is closed
+			// add closes the connection if there are too many tunnels
+			_, _ = e.tunnels.add(c, tunnel{to: raw.RemoteAddr().String()})
 		})
 	}
 }

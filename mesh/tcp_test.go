@@ -16,7 +16,7 @@ import (
 	"idlemesh/mesh"
 )
 
-// A firewall drops what comes in while it is shut.
+// A firewall drops incoming packets unless open is set.
 type firewall struct {
 	net.PacketConn
 	open atomic.Bool
@@ -30,12 +30,12 @@ func (f *firewall) ReadFrom(b []byte) (int, net.Addr, error) {
 	}
 }
 
-// behindFirewall starts an endpoint that gets no UDP, and takes TCP at the same port.
+// behindFirewall starts an endpoint that receives no UDP but accepts TCP on the same port.
 func behindFirewall(t *testing.T) (*mesh.Endpoint, *firewall) {
 	for {
 		f := &firewall{PacketConn: socket(t)}
 		if l, err := net.Listen("tcp", f.LocalAddr().String()); err == nil {
-			e, stop := serve(t, f, certificate(t), mesh.Config{TCP: []net.Listener{l}}, echoing)
+			e, stop := serve(t, f, certificate(t), mesh.Config{TCP: []net.Listener{l}}, echoHandlers)
 			t.Cleanup(stop)
 			return e, f
 		}
@@ -43,25 +43,25 @@ func behindFirewall(t *testing.T) (*mesh.Endpoint, *firewall) {
 	}
 }
 
-func TestOverTCP(t *testing.T) {
-	gate, wall := behindFirewall(t)
-	home := start(t, echoing)
-	home.Learn(gate.ID(), gate.Addr())
-	echo(t, home, gate.ID())
-	echo(t, gate, home.ID())
-	if p := home.Path(gate.ID()); p.Way != "tcp" || p.Why == "" || p.Addr != gate.Addr().String() {
+func TestFallsBackToTCPAndReturnsToUDP(t *testing.T) {
+	gateway, fw := behindFirewall(t)
+	provider := start(t, echoHandlers)
+	provider.Learn(gateway.ID(), gateway.Addr())
+	echo(t, provider, gateway.ID())
+	echo(t, gateway, provider.ID())
+	if p := provider.Path(gateway.ID()); p.Way != "tcp" || p.Why == "" || p.Addr != gateway.Addr().String() {
 		t.Errorf("path = %+v", p)
 	}
-	wall.open.Store(true)
-	home.AgeRoute(gate.ID())
-	for end := time.Now().Add(time.Minute); home.Path(gate.ID()).Way != "udp"; echo(t, home, gate.ID()) {
+	fw.open.Store(true)
+	provider.AgeRoute(gateway.ID())
+	for end := time.Now().Add(time.Minute); provider.Path(gateway.ID()).Way != "udp"; echo(t, provider, gateway.ID()) {
 		if time.Now().After(end) {
-			t.Fatal("it stays on TCP though UDP answers")
+			t.Fatal("the path is still TCP although UDP works again")
 		}
 	}
 }
 
-// connectProxy serves CONNECT to one address, for user a with password b.
+// connectProxy starts an HTTP CONNECT proxy for one target address, with user "a" and password "b".
 func connectProxy(t *testing.T, to string) *url.URL {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodConnect || r.Host != to || r.Header.Get("Proxy-Authorization") != "Basic YTpi" {
@@ -85,35 +85,35 @@ func connectProxy(t *testing.T, to string) *url.URL {
 
 func TestThroughProxy(t *testing.T) {
 	t.Parallel()
-	gate, _ := behindFirewall(t)
-	proxy := connectProxy(t, gate.Addr().String())
-	home := start(t, echoing, mesh.Config{Proxy: http.ProxyURL(proxy)})
-	home.Learn(gate.ID(), gate.Addr())
-	echo(t, home, gate.ID())
-	if p := home.Path(gate.ID()); p.Way != "tcp" || p.Proxy != proxy.Host {
+	gateway, _ := behindFirewall(t)
+	proxy := connectProxy(t, gateway.Addr().String())
+	provider := start(t, echoHandlers, mesh.Config{Proxy: http.ProxyURL(proxy)})
+	provider.Learn(gateway.ID(), gateway.Addr())
+	echo(t, provider, gateway.ID())
+	if p := provider.Path(gateway.ID()); p.Way != "tcp" || p.Proxy != proxy.Host {
 		t.Errorf("path = %+v", p)
 	}
 	proxy.User = url.UserPassword("a", "hidden")
-	_, err := home.Open(t.Context(), gate.ID(), mesh.Blob)
-	if s := fmt.Sprint(err); !strings.Contains(s, "the proxy gives no connection") || !strings.Contains(s, "407") || strings.Contains(s, "hidden") {
+	_, err := provider.Open(t.Context(), gateway.ID(), mesh.Blob)
+	if s := fmt.Sprint(err); !strings.Contains(s, "the proxy connection failed") || !strings.Contains(s, "407") || strings.Contains(s, "hidden") {
 		t.Errorf("with a wrong password: %v", err)
 	}
 }
 
-func TestKeyIsProvedInsideTheTunnel(t *testing.T) {
+func TestPeerIsAuthenticatedInsideTunnel(t *testing.T) {
 	t.Parallel()
-	gate, _ := behindFirewall(t)
-	home := client(t)
-	home.Learn(record.NodeID{1}, gate.Addr())
-	if _, err := home.Open(t.Context(), record.NodeID{1}, mesh.Control); !strings.Contains(fmt.Sprint(err), "another node answers there") {
+	gateway, _ := behindFirewall(t)
+	provider := client(t)
+	provider.Learn(record.NodeID{1}, gateway.Addr())
+	if _, err := provider.Open(t.Context(), record.NodeID{1}, mesh.Control); !strings.Contains(fmt.Sprint(err), "another node answers there") {
 		t.Errorf("Open = %v", err)
 	}
 }
 
-// A narrow socket loses what IPv6 at an MTU of 1280 does not carry.
-type narrow struct{ net.PacketConn }
+// A smallMTUConn drops packets that would not fit an IPv6 path with an MTU of 1280.
+type smallMTUConn struct{ net.PacketConn }
 
-func (n narrow) WriteTo(b []byte, to net.Addr) (int, error) {
+func (n smallMTUConn) WriteTo(b []byte, to net.Addr) (int, error) {
 	if len(b) > 1280-48 {
 		return len(b), nil
 	}
@@ -121,10 +121,10 @@ func (n narrow) WriteTo(b []byte, to net.Addr) (int, error) {
 }
 
 func TestSmallMTU(t *testing.T) {
-	gate, stop := serve(t, narrow{socket(t)}, certificate(t), mesh.Config{}, echoing)
+	gateway, stop := serve(t, smallMTUConn{socket(t)}, certificate(t), mesh.Config{}, echoHandlers)
 	defer stop()
-	home, stop := serve(t, narrow{socket(t)}, certificate(t), mesh.Config{}, echoing)
+	provider, stop := serve(t, smallMTUConn{socket(t)}, certificate(t), mesh.Config{}, echoHandlers)
 	defer stop()
-	home.Learn(gate.ID(), gate.Addr())
-	echo(t, home, gate.ID())
+	provider.Learn(gateway.ID(), gateway.Addr())
+	echo(t, provider, gateway.ID())
 }

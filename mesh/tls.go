@@ -21,8 +21,9 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// serverTLS accepts whoever proves an Ed25519 key. Sessions are not resumed: a
-// handshake is cheap beside a connection's life, and each proves the key anew.
+// serverTLS returns a configuration that accepts any client with an Ed25519 certificate. Session resumption is
+// disabled, so every connection proves possession of its key; handshakes are cheap relative to a connection's
+// lifetime.
 func (e *Endpoint) serverTLS() *tls.Config {
 	return &tls.Config{
 		Certificates:           []tls.Certificate{e.cert},
@@ -40,7 +41,7 @@ func (e *Endpoint) serverTLS() *tls.Config {
 func (e *Endpoint) clientTLS(p peer) *tls.Config {
 	return &tls.Config{
 		Certificates:       []tls.Certificate{e.cert},
-		InsecureSkipVerify: true, // no authority vouches for keys: the peer's name is the hash of its own
+		InsecureSkipVerify: true, // there is no CA: VerifyConnection checks that the key hashes to the node ID
 		ServerName:         p.id.String(),
 		NextProtos:         []string{p.proto},
 		MinVersion:         tls.VersionTLS13,
@@ -66,7 +67,8 @@ func idOfRaw(raw [][]byte) (record.NodeID, error) {
 	return idOf(certs)
 }
 
-// idOf names the holder of a certificate's key. TLS has checked that it holds it.
+// idOf returns the node ID for the key in a peer's certificate. TLS has already verified that the peer holds the
+// private key.
 func idOf(certs []*x509.Certificate) (record.NodeID, error) {
 	if len(certs) != 1 {
 		return record.NodeID{}, fmt.Errorf("%d certificates: want one", len(certs))
@@ -95,13 +97,13 @@ func smallOrder(pub ed25519.PublicKey) bool {
 	return p.IsSmallOrder()
 }
 
-// resetKey derives the key by which a restarted node tells its peers that it has
-// forgotten their connections. Ed25519 signatures are deterministic, so any signer
-// will do, and the key never leaves it.
+// resetKey derives the QUIC stateless reset key, with which a restarted node tells peers that their old connections
+// are gone. The key is derived from a deterministic Ed25519 signature, so it is stable across restarts and needs no
+// access to the raw private key.
 func resetKey(cert tls.Certificate) (*quic.StatelessResetKey, error) {
 	signer, ok := cert.PrivateKey.(crypto.Signer)
 	if !ok {
-		return nil, errors.New("certificate without its private key")
+		return nil, errors.New("certificate has no private key")
 	}
 	sig, err := signer.Sign(rand.Reader, []byte("idlemesh stateless reset key, never sent"), crypto.Hash(0))
 	if err != nil {
@@ -114,19 +116,20 @@ func resetKey(cert tls.Certificate) (*quic.StatelessResetKey, error) {
 	return (*quic.StatelessResetKey)(b), nil
 }
 
-// quiet keeps quic-go from printing a hint about UDP buffers on standard error, which
-// belongs to cli. It has no other switch.
-func quiet() { _ = os.Setenv("QUIC_GO_DISABLE_RECEIVE_BUFFER_WARNING", "true") }
+// disableBufferWarning stops quic-go from printing a UDP buffer size warning to standard error, which is reserved for
+// the CLI. The environment variable is the only way to turn it off.
+func disableBufferWarning() { _ = os.Setenv("QUIC_GO_DISABLE_RECEIVE_BUFFER_WARNING", "true") }
 
-// A bucket counts handshakes in each second.
-type bucket struct {
+// A handshakeLimiter counts handshakes in fixed one-second windows.
+type handshakeLimiter struct {
 	mu     sync.Mutex
 	second int64
 	n      int
 }
 
-// busy reports whether a caller has to prove its address first.
-func (b *bucket) busy(net.Addr) bool {
+// overLimit counts a handshake and reports whether the rate is so high that the client must validate its address
+// first (QUIC Retry).
+func (b *handshakeLimiter) overLimit(net.Addr) bool {
 	now := time.Now().Unix()
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -134,5 +137,5 @@ func (b *bucket) busy(net.Addr) bool {
 		b.second, b.n = now, 0
 	}
 	b.n++
-	return b.n > easyRate
+	return b.n > unverifiedHandshakeRate
 }

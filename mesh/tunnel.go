@@ -15,16 +15,16 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// Where a network lets no UDP through, the same packets travel in a TLS connection over
-// TCP, each behind its length in two bytes. The TLS around them only makes them pass: who
-// is at the other end is proved inside, as it is over UDP.
+// Where a network blocks UDP, QUIC packets are tunnelled through TLS over TCP, each with a two-byte length prefix.
+// The outer TLS only gets the traffic through firewalls. Peers are authenticated by the inner QUIC handshake, as over
+// UDP.
 
 const (
-	tunnelProtocol = "idlemesh-packets/1" // the ALPN of the TLS around packets
-	maxPacket      = 1452                 // bytes; QUIC's packets are not larger here
-	maxTunnels     = 4096                 // of one endpoint
-	tunnelQueue    = 64                   // packets that wait for a slow tunnel, so that it delays little
-	tunnelPatience = 200 * time.Millisecond
+	tunnelProtocol     = "idlemesh-packets/1" // ALPN of the outer TLS connection
+	maxPacket          = 1452                 // largest QUIC packet in a tunnel, in bytes
+	maxTunnels         = 4096                 // tunnels per endpoint
+	tunnelQueue        = 64                   // queued packets per tunnel; small to limit queueing delay
+	tunnelWriteTimeout = 200 * time.Millisecond
 )
 
 var (
@@ -32,16 +32,16 @@ var (
 	errNoTunnel   = errors.New("not the address of a tunnel")
 )
 
-// A tunnel is one such connection, and the address of whoever is at its other end. It carries
-// one QUIC connection.
+// A tunnel is a TLS-over-TCP connection that carries the packets of one QUIC connection. It also serves as the
+// net.Addr of the remote end.
 type tunnel struct {
-	conn   net.Conn
-	to     string // host:port
-	proxy  string // that it goes through, or empty
-	out    chan []byte
-	done   chan struct{}
-	end    func()
-	unused *time.Timer // ends it, unless a handshake succeeds inside
+	conn           net.Conn
+	to             string // remote host:port
+	proxy          string // proxy in use, or empty
+	out            chan []byte
+	done           chan struct{}
+	end            func()
+	handshakeTimer *time.Timer // closes the tunnel unless a QUIC handshake completes in time
 }
 
 // Network implements net.Addr.
@@ -50,9 +50,9 @@ func (*tunnel) Network() string { return "tcp" }
 // String implements net.Addr.
 func (t *tunnel) String() string { return t.to }
 
-// carry returns once the tunnel or conn has ended, and ends the other.
-func (t *tunnel) carry(conn *quic.Conn) {
-	t.unused.Stop()
+// bindLifetime blocks until either the tunnel or conn ends, and then closes the other.
+func (t *tunnel) bindLifetime(conn *quic.Conn) {
+	t.handshakeTimer.Stop()
 	select {
 	case <-conn.Context().Done():
 		t.end()
@@ -66,11 +66,11 @@ type tunnelPacket struct {
 	data []byte
 }
 
-// tunnels are all of one endpoint's, as a net.PacketConn.
+// tunnels multiplexes all tunnels of an endpoint into one net.PacketConn.
 type tunnels struct {
 	local   net.Addr
 	in      chan tunnelPacket
-	expired chan struct{} // closed by a read deadline: quic-go sets one to stop reading
+	expired chan struct{} // closed by SetReadDeadline, which quic-go calls to stop reading
 	expire  func()
 	running sync.WaitGroup
 
@@ -85,13 +85,13 @@ func newTunnels(local net.Addr) *tunnels {
 	return s
 }
 
-// add carries packets over conn, until it fails or is silent for longer than a QUIC
-// connection may be.
+// add starts a tunnel over conn. The tunnel runs until conn fails or stays idle for longer than the QUIC idle
+// timeout.
 func (s *tunnels) add(conn net.Conn, t tunnel) (*tunnel, error) {
 	t.conn, t.out, t.done = conn, make(chan []byte, tunnelQueue), make(chan struct{})
 	t.end = sync.OnceFunc(func() {
 		close(t.done)
-		_ = conn.SetWriteDeadline(time.Now().Add(tunnelPatience)) // of a write that waits
+		_ = conn.SetWriteDeadline(time.Now().Add(tunnelWriteTimeout)) // unblock a pending write
 		s.mu.Lock()
 		delete(s.open, &t)
 		s.mu.Unlock()
@@ -104,7 +104,7 @@ func (s *tunnels) add(conn net.Conn, t tunnel) (*tunnel, error) {
 	case len(s.open) >= maxTunnels:
 		return nil, errors.Join(errTunnelFull, conn.Close())
 	}
-	s.open[&t], t.unused = true, time.AfterFunc(2*handshakeTime, t.end)
+	s.open[&t], t.handshakeTimer = true, time.AfterFunc(2*handshakeTimeout, t.end)
 	s.running.Go(func() { s.read(&t) })
 	s.running.Go(t.write)
 	return &t, nil
@@ -113,7 +113,7 @@ func (s *tunnels) add(conn net.Conn, t tunnel) (*tunnel, error) {
 func (s *tunnels) read(t *tunnel) {
 	defer t.end()
 	r := bufio.NewReaderSize(t.conn, 16<<10)
-	for t.conn.SetReadDeadline(time.Now().Add(2*idleTime)) == nil {
+	for t.conn.SetReadDeadline(time.Now().Add(2*idleTimeout)) == nil {
 		var head [2]byte
 		if _, err := io.ReadFull(r, head[:]); err != nil {
 			return
@@ -134,29 +134,29 @@ func (s *tunnels) read(t *tunnel) {
 	}
 }
 
-// write sends what is queued, and at the end what is left: the last packet tells the peer
-// that the connection is over.
+// write sends queued packets. When the tunnel ends it drains the queue, because the last packet tells the peer that
+// the QUIC connection is closed.
 func (t *tunnel) write() {
 	defer t.conn.Close()
-	defer t.unused.Stop()
+	defer t.handshakeTimer.Stop()
 	defer t.end()
 	w := bufio.NewWriterSize(t.conn, 16<<10)
 	for {
 		select {
 		case p := <-t.out:
-			if t.put(w, p, idleTime) != nil {
+			if t.writePacket(w, p, idleTimeout) != nil {
 				return
 			}
 		case <-t.done:
-			for len(t.out) > 0 && t.put(w, <-t.out, tunnelPatience) == nil {
+			for len(t.out) > 0 && t.writePacket(w, <-t.out, tunnelWriteTimeout) == nil {
 			}
 			return
 		}
 	}
 }
 
-// put writes a packet, and sends all that was written once nothing more waits.
-func (t *tunnel) put(w *bufio.Writer, p []byte, within time.Duration) error {
+// writePacket buffers a packet and flushes if the queue is empty.
+func (t *tunnel) writePacket(w *bufio.Writer, p []byte, within time.Duration) error {
 	err := t.conn.SetWriteDeadline(time.Now().Add(within))
 	if err == nil {
 		_, err = w.Write(p)
@@ -177,8 +177,8 @@ func (s *tunnels) ReadFrom(b []byte) (int, net.Addr, error) {
 	}
 }
 
-// WriteTo implements net.PacketConn. A tunnel that is full for long loses packets, as a
-// router would: so QUIC hears that it sends too fast, and others do not wait for long.
+// WriteTo implements net.PacketConn. If a tunnel's queue stays full, the packet is dropped, as a router would do.
+// QUIC's congestion control then slows down, and other tunnels are not blocked for long.
 func (s *tunnels) WriteTo(b []byte, to net.Addr) (int, error) {
 	t, ok := to.(*tunnel)
 	if !ok {
@@ -192,7 +192,7 @@ func (s *tunnels) WriteTo(b []byte, to net.Addr) (int, error) {
 		return 0, net.ErrClosed
 	default:
 	}
-	late := time.NewTimer(tunnelPatience)
+	late := time.NewTimer(tunnelWriteTimeout)
 	defer late.Stop()
 	select {
 	case t.out <- p:
@@ -220,7 +220,8 @@ func (s *tunnels) Close() error {
 // LocalAddr implements net.PacketConn.
 func (s *tunnels) LocalAddr() net.Addr { return s.local }
 
-// SetReadDeadline implements net.PacketConn, as far as quic-go uses it: to stop reading.
+// SetReadDeadline implements net.PacketConn only as far as quic-go needs: any non-zero deadline stops reading
+// permanently.
 func (s *tunnels) SetReadDeadline(t time.Time) error {
 	if !t.IsZero() {
 		s.expire()
@@ -228,7 +229,7 @@ func (s *tunnels) SetReadDeadline(t time.Time) error {
 	return nil
 }
 
-// SetWriteDeadline implements net.PacketConn: no write waits for long.
+// SetWriteDeadline implements net.PacketConn. It does nothing, because WriteTo blocks only briefly.
 func (s *tunnels) SetWriteDeadline(time.Time) error { return nil }
 
 // SetDeadline implements net.PacketConn.

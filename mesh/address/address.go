@@ -1,7 +1,7 @@
-// Package address reads addresses as people type them, finds those of this machine, and
-// keeps those that are known of a mesh's nodes.
+// Package address parses user-supplied addresses, lists this machine's addresses, and stores the known addresses of a
+// mesh's nodes. The package has no in-memory state and is safe for concurrent use.
 //
-// An address is only a hint: whoever answers there must prove the node's key.
+// An address is only a hint. The node that responds there must still authenticate with its key.
 package address
 
 import (
@@ -15,13 +15,12 @@ import (
 	"strings"
 )
 
-// Port is what an address without a port means.
+// Port is the default port for addresses that do not specify one.
 const Port = "7117"
 
 var hostName = regexp.MustCompile(`^[a-zA-Z0-9_][a-zA-Z0-9_.-]{0,253}$`)
 
-// Parse returns HOST or HOST:PORT as host:port. An IPv6 address needs its brackets only
-// before a port.
+// Parse normalises HOST or HOST:PORT to host:port. An IPv6 address needs brackets only if a port follows.
 func Parse(s string) (string, error) {
 	text := strings.TrimSpace(s)
 	host, port, err := net.SplitHostPort(text)
@@ -36,17 +35,17 @@ func Parse(s string) (string, error) {
 	return net.JoinHostPort(host, port), nil
 }
 
-// A Scope is from where an address can be reached.
+// A Scope describes from where an address is reachable.
 type Scope int
 
-// Scopes, the widest first.
+// Scopes, from widest to narrowest.
 const (
-	Internet Scope = iota // names count as this
-	Network               // a private one, or a VPN
+	Internet Scope = iota // public IP addresses and host names
+	Network               // a private network or VPN
 	Machine
 )
 
-// shared is the range of carriers' NATs and of some VPNs (RFC 6598).
+// shared is the address range used by carrier-grade NAT and some VPNs (RFC 6598).
 var shared = netip.MustParsePrefix("100.64.0.0/10")
 
 // ScopeOf returns the scope of host:port.
@@ -62,15 +61,14 @@ func ScopeOf(addr string) Scope {
 	return Internet
 }
 
-// bridges start the names of interfaces that lead only to this machine's own guests.
+// bridges matches the names of interfaces that lead only to local containers and virtual machines.
 var bridges = regexp.MustCompile(`^(docker|br-|virbr|cni|podman|lxcbr|lxdbr|vmnet|vboxnet)`)
 
-// Local returns this machine's addresses, the one that others most likely reach first:
-// IPv4, which nearly everybody has, before IPv6, and public before private ones. Loopback
-// stands in where there is none.
+// Local returns this machine's addresses, ordered by how likely other machines are to reach them: IPv4 before IPv6,
+// and public before private. It returns the loopback address if there is no other.
 func Local() []string {
 	var list []string
-	interfaces, _ := net.Interfaces() // none, where they cannot be read
+	interfaces, _ := net.Interfaces() // on error, fall back to loopback
 	for _, i := range interfaces {
 		addrs, _ := i.Addrs()
 		for _, a := range addrs {

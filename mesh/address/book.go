@@ -12,41 +12,41 @@ import (
 	"idlemesh/mesh/durable"
 )
 
-// Max is how many addresses a node tells of itself.
+// Max is the maximum number of addresses that a node announces for itself.
 const Max = 5
 
-// maxJoined is how many are kept that a node was joined by. With those it tells and that of
-// the mesh file they are the eight that an endpoint tries.
+// maxJoined is the number of addresses kept per node that were used to join the mesh. Together with the announced
+// addresses and the one in the mesh file, they make up the eight that an endpoint tries.
 const maxJoined = 2
 
-// A Book is the path of a JSON file with addresses beside those of the mesh file, which
-// cannot change. The empty Book keeps none. Processes may share one: the last to write wins.
+// A Book is the path of a JSON address book that supplements the addresses in the immutable mesh file. An empty Book
+// stores nothing. Processes may share a Book; the last writer wins.
 type Book string
 
-type page struct {
-	Joined []string `json:"joined_by,omitempty"` // they have worked from here
-	Told   []string `json:"told,omitempty"`      // by the node's operator
+type nodeAddrs struct {
+	Joined []string `json:"joined_by,omitempty"` // addresses that have worked from this machine
+	Told   []string `json:"told,omitempty"`      // addresses announced by the node's operator
 }
 
-// read takes a file that is missing or damaged for an empty one: it is filled again.
-func (b Book) read() map[record.NodeID]page {
-	var pages map[record.NodeID]page
+// read loads the book. A missing or corrupt file counts as empty, because its contents will be learned again.
+func (b Book) read() map[record.NodeID]nodeAddrs {
+	var pages map[record.NodeID]nodeAddrs
 	if raw, err := os.ReadFile(string(b)); err != nil || json.Unmarshal(raw, &pages) != nil || pages == nil {
-		return map[record.NodeID]page{}
+		return map[record.NodeID]nodeAddrs{}
 	}
 	return pages
 }
 
-// All returns every address of every node, the best first.
+// All returns all known addresses of every node, best first.
 func (b Book) All() map[record.NodeID][]string {
 	all := map[record.NodeID][]string{}
 	for id, p := range b.read() {
-		all[id] = tidy(slices.Concat(p.Joined, p.Told), maxJoined+Max)
+		all[id] = normalize(slices.Concat(p.Joined, p.Told), maxJoined+Max)
 	}
 	return all
 }
 
-// Told returns the addresses that nodes have told of themselves, which may be passed on.
+// Told returns the addresses that nodes have announced for themselves. These may be forwarded to other nodes.
 func (b Book) Told() map[record.NodeID][]string {
 	all := map[record.NodeID][]string{}
 	for id, p := range b.read() {
@@ -57,18 +57,18 @@ func (b Book) Told() map[record.NodeID][]string {
 	return all
 }
 
-// Joined notes an address at which a node has answered.
+// Joined records an address at which the node has responded.
 func (b Book) Joined(id record.NodeID, addr string) error {
-	return b.change(id, func(p *page) { p.Joined = tidy(append([]string{addr}, p.Joined...), maxJoined) })
+	return b.update(id, func(p *nodeAddrs) { p.Joined = normalize(append([]string{addr}, p.Joined...), maxJoined) })
 }
 
-// Tell replaces what a node has told of itself.
+// Tell replaces the addresses that the node has announced for itself.
 func (b Book) Tell(id record.NodeID, addrs []string) error {
-	return b.change(id, func(p *page) { p.Told = tidy(addrs, Max) })
+	return b.update(id, func(p *nodeAddrs) { p.Told = normalize(addrs, Max) })
 }
 
-// Hear takes what a gateway or keeper of m passes on. It has the last word on itself; of
-// the others it only fills gaps, since what it knows may be older.
+// Merge stores addresses received from a gateway or keeper of m. The sender is authoritative for its own addresses.
+// Addresses of other nodes are stored only if none are known yet, because the sender's copy may be stale.
 func (b Book) Hear(m record.Mesh, from record.NodeID, told map[record.NodeID][]string) error {
 	members := slices.Concat(m.Gateways, m.Keepers)
 	if !slices.ContainsFunc(members, func(x record.Member) bool { return x.Key.ID() == from }) {
@@ -84,17 +84,17 @@ func (b Book) Hear(m record.Mesh, from record.NodeID, told map[record.NodeID][]s
 	return errors.Join(errs...)
 }
 
-// tidy returns the first addresses that can be read, each once.
-func tidy(addrs []string, most int) (list []string) {
+// normalize returns the first valid, distinct addresses in addrs, up to limit.
+func normalize(addrs []string, limit int) (list []string) {
 	for _, s := range addrs {
-		if addr, err := Parse(s); err == nil && len(list) < most && !slices.Contains(list, addr) {
+		if addr, err := Parse(s); err == nil && len(list) < limit && !slices.Contains(list, addr) {
 			list = append(list, addr)
 		}
 	}
 	return list
 }
 
-func (b Book) change(id record.NodeID, edit func(*page)) error {
+func (b Book) update(id record.NodeID, edit func(*nodeAddrs)) error {
 	pages := b.read()
 	p := pages[id]
 	if edit(&p); b == "" || reflect.DeepEqual(p, pages[id]) {
@@ -106,7 +106,7 @@ func (b Book) change(id record.NodeID, edit func(*page)) error {
 		err = durable.WriteFile(string(b), append(text, '\n'))
 	}
 	if err != nil {
-		return fmt.Errorf("keep addresses: %w", err)
+		return fmt.Errorf("save addresses: %w", err)
 	}
 	return nil
 }

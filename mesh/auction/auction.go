@@ -1,7 +1,8 @@
-// Package auction is a gateway's account of how it placed tasks: the records, the journal that
-// keeps them, and the audit that computes each award again from the ledger and the signed bids.
+// Package auction records how a gateway placed tasks. It defines the auction records, the journal that stores them,
+// and the audit that recomputes each award from the ledger and the signed bids. A Journal is safe for concurrent use;
+// an Audit is not.
 //
-// Records are public, as adverts and the ledger are: they say nothing of what a job runs.
+// Records are public, like adverts and the ledger. They reveal nothing about what a job runs.
 package auction
 
 import (
@@ -12,11 +13,11 @@ import (
 	"idlemesh/mesh/market"
 )
 
-// A Record is one thing that happened to a job on the market. Its gateway signs it when it
-// hands it out. One with only a Census tells why tasks found no node.
+// A Record is one market event of a job. The gateway signs it when serving it. A record with only a Census explains
+// why tasks found no node.
 type Record struct {
 	Job    record.Ref    `cbor:"1,keyasint"`
-	Time   record.Millis `cbor:"2,keyasint"` // by the gateway's clock
+	Time   record.Millis `cbor:"2,keyasint"` // gateway's clock
 	Round  *Round        `cbor:"3,keyasint,omitempty"`
 	Census *Census       `cbor:"4,keyasint,omitempty"`
 	Loss   *Loss         `cbor:"5,keyasint,omitempty"`
@@ -25,23 +26,25 @@ type Record struct {
 // Type implements record.Record.
 func (Record) Type() record.Type { return "idlemesh/auction" }
 
-// A Round is one call for bids: all that the award depends on beside the job's terms.
+// A Round is one call for bids. Together with the job's terms it holds every input of the award.
 type Round struct {
-	Entries  uint64        `cbor:"1,keyasint"` // of the log, that the gateway had applied
-	MaxPrice record.Amount `cbor:"2,keyasint"` // the job's, the mesh's, or what the tenant's own nodes cost: the least
+	Entries uint64 `cbor:"1,keyasint"` // number of log entries that the gateway had applied
+	// lowest of the job's limit, the mesh's limit and the ask of the tenant's own nodes
+	MaxPrice record.Amount `cbor:"2,keyasint"`
 	Beacon   record.Ref    `cbor:"3,keyasint,omitzero"`
 	Tasks    []Attempt     `cbor:"4,keyasint"`
 	Bids     []Bid         `cbor:"5,keyasint"`
-	Own      bool          `cbor:"6,keyasint,omitempty"` // only a node that the tenant owns or has reserved was asked
+	// only a node that the tenant owns or has reserved was asked to bid
+	Own bool `cbor:"6,keyasint,omitempty"`
 }
 
-// An Attempt names one try at a task.
+// An Attempt identifies one attempt to run a task.
 type Attempt struct {
 	Shard   uint32 `cbor:"1,keyasint" json:"task"`
 	Attempt uint32 `cbor:"2,keyasint" json:"attempt"`
 }
 
-// A Bid is a node's signed bid, what the gateway knew of the node, and what came of it.
+// A Bid holds a node's signed bid, what the gateway knew about the node, and the bid's result.
 type Bid struct {
 	Signed   record.Signed[record.Bid] `cbor:"1,keyasint"`
 	Owner    record.NodeID             `cbor:"2,keyasint,omitzero"`
@@ -51,22 +54,23 @@ type Bid struct {
 	Result   market.Row                `cbor:"6,keyasint"`
 }
 
-// A Census is the nodes that could not start a task, and what would let more of them.
+// A Census lists the nodes that could not start a task, and the changes to the job that would make more nodes
+// eligible.
 type Census struct {
-	Nodes int                 `cbor:"1,keyasint"` // all that were known
-	Out   []Out               `cbor:"2,keyasint"` // those with the fewest reasons
+	Nodes int                 `cbor:"1,keyasint"` // number of known nodes
+	Out   []Out               `cbor:"2,keyasint"` // the excluded nodes with the fewest reasons
 	Relax []market.Relaxation `cbor:"3,keyasint"`
 	Own   bool                `cbor:"4,keyasint,omitempty"` // tasks were waiting for their tenant's own nodes
 }
 
-// An Out is a node that fell out before the auction.
+// An Exclusion describes a node that was filtered out before the auction.
 type Out struct {
 	Node   record.NodeID   `cbor:"1,keyasint"`
 	Device record.Device   `cbor:"2,keyasint"`
-	Ask    record.Amount   `cbor:"3,keyasint"` // per hour of the device
-	FitsAt record.Amount   `cbor:"4,keyasint"` // the highest ask that would have won, were price its only reason
+	Ask    record.Amount   `cbor:"3,keyasint"` // price per device-hour
+	FitsAt record.Amount   `cbor:"4,keyasint"` // highest ask that would have won if price were the only obstacle
 	Why    []market.Reason `cbor:"5,keyasint"`
-	Away   bool            `cbor:"6,keyasint,omitempty"` // busy, but not with this gateway's tasks
+	Away   bool            `cbor:"6,keyasint,omitempty"` // busy with work that this gateway did not assign
 }
 
 // A Loss says why an attempt ended without a receipt.
@@ -76,7 +80,7 @@ type Loss struct {
 	Why   string        `cbor:"3,keyasint"`
 }
 
-// nodes lists those that the record names.
+// nodes returns the IDs of all nodes that the record mentions.
 func (r Record) nodes() (list []record.NodeID) {
 	if r.Round != nil {
 		for _, b := range r.Round.Bids {
@@ -94,19 +98,19 @@ func (r Record) nodes() (list []record.NodeID) {
 	return list
 }
 
-// maxOut is how many nodes a census names.
-const maxOut = 20
+// maxExclusions is the maximum number of nodes listed in a census.
+const maxExclusions = 20
 
-// SomeFit reports whether a node is known not to have fallen out.
-func (c *Census) SomeFit() bool { return len(c.Out) < min(c.Nodes, maxOut) }
+// SomeFit reports whether at least one node is known not to have been excluded.
+func (c *Census) SomeFit() bool { return len(c.Out) < min(c.Nodes, maxExclusions) }
 
-// TakeCensus looks at every node of a book for t, but those that bid in the round, if there is one.
+// TakeCensus checks every node in the book against t. It omits the bidders of round, which may be nil.
 func TakeCensus(b *market.Book, now record.Millis, t market.Task, round *Round) *Census {
-	top, bidders := round.toBeat(), Record{Round: round}.nodes()
+	top, bidders := round.maxWinningScore(), Record{Round: round}.nodes()
 	offers := b.OffersFor(now, t)
 	c := &Census{Nodes: len(offers)}
 	for _, o := range offers {
-		if len(o.Why) > 0 && len(c.Out) < maxOut && !slices.Contains(bidders, o.Node) {
+		if len(o.Why) > 0 && len(c.Out) < maxExclusions && !slices.Contains(bidders, o.Node) {
 			n := b.Candidate(now, o.Node)
 			c.Out = append(c.Out, Out{o.Node, o.Device, n.Advert.Ask, b.FitsAt(now, t, o.Node, top), o.Why, b.Away(o.Node)})
 		}
@@ -117,7 +121,7 @@ func TakeCensus(b *market.Book, now record.Millis, t market.Task, round *Round) 
 	return c
 }
 
-// Losers lists each node's bids that have not won.
+// Losers returns the losing bids of each node.
 func (r *Round) Losers() map[record.NodeID][]record.Ref {
 	lost := map[record.NodeID][]record.Ref{}
 	for _, b := range r.Bids {
@@ -128,8 +132,8 @@ func (r *Round) Losers() map[record.NodeID][]record.Ref {
 	return lost
 }
 
-// toBeat returns the highest score with which one more bid would have won.
-func (r *Round) toBeat() record.Amount {
+// maxWinningScore returns the highest score with which an additional bid would have won.
+func (r *Round) maxWinningScore() record.Amount {
 	if r == nil {
 		return math.MaxUint64
 	}

@@ -11,31 +11,31 @@ import (
 	"idlemesh/mesh/market"
 )
 
-// A Finding is what an audit says of one lease.
+// A Finding is the audit result for one lease.
 type Finding struct {
 	Attempt
 	Entry    uint64        `json:"entry"`
 	Node     record.NodeID `json:"node"`
 	Bids     int           `json:"bids"`
-	Void     int           `json:"void_bids"` // by the gateway's word
+	Void     int           `json:"void_bids"` // bids that the gateway declared void; not verifiable
 	Rate     record.Amount `json:"rate_ucr_per_gpu_hour"`
 	Computed record.Amount `json:"computed_ucr_per_gpu_hour"`
 	Fault    string        `json:"fault,omitempty"`
 }
 
-// An Audit reads the whole log in order, and checks each lease of one job against the round
-// that its gateway signed. Owners and reliabilities must be the log's. Round trips, the ages of
-// adverts, and that no bid was left out, are the gateway's word.
+// An Audit reads the whole log in order and checks each lease of one job against the auction round that the gateway
+// signed. Each bidder's owner and reliability must match the log. Round-trip times, advert ages and the completeness
+// of the bid list cannot be verified and are taken on trust from the gateway.
 type Audit struct {
 	Findings []Finding
 
 	mesh    record.Mesh
 	job     record.Ref
 	terms   *record.Job
-	due     []record.Signed[Record] // by Round.Entries
+	pending []record.Signed[Record] // rounds not yet replayed, sorted by Round.Entries
 	rounds  map[wonBid]Finding
 	owners  account.Owners
-	history history
+	history reputations
 }
 
 type wonBid struct {
@@ -44,18 +44,18 @@ type wonBid struct {
 	bid, beacon record.Ref
 }
 
-// NewAudit begins the audit of a job, given its records.
+// NewAudit starts the audit of a job from its auction records.
 func NewAudit(m record.Mesh, job record.Ref, records []record.Signed[Record]) *Audit {
 	due := slices.DeleteFunc(slices.Clone(records), func(r record.Signed[Record]) bool { return r.Value.Round == nil || r.Value.Job != job })
 	slices.SortStableFunc(due, func(x, y record.Signed[Record]) int { return cmp.Compare(x.Value.Round.Entries, y.Value.Round.Entries) })
-	return &Audit{mesh: m, job: job, due: due, rounds: map[wonBid]Finding{}, history: history{
-		admitted: map[record.Ref]bool{}, leases: map[record.Ref]record.NodeID{}, standing: map[record.NodeID]market.Standing{}, convicted: map[record.NodeID]record.Millis{}}}
+	return &Audit{mesh: m, job: job, pending: due, rounds: map[wonBid]Finding{}, history: reputations{
+		admitted: map[record.Ref]bool{}, leases: map[record.Ref]record.NodeID{}, byNode: map[record.NodeID]market.Standing{}, convicted: map[record.NodeID]record.Millis{}}}
 }
 
-// Add takes the next entry of the log.
+// Add processes the next log entry.
 func (a *Audit) Add(index uint64, at record.Millis, signed record.Signed[record.Entry]) {
-	for ; a.terms != nil && len(a.due) > 0 && a.due[0].Value.Round.Entries <= index; a.due = a.due[1:] {
-		a.decide(a.due[0])
+	for ; a.terms != nil && len(a.pending) > 0 && a.pending[0].Value.Round.Entries <= index; a.pending = a.pending[1:] {
+		a.replayRound(a.pending[0])
 	}
 	e := signed.Value
 	_, byGateway := a.mesh.Gateway(signed.By())
@@ -69,17 +69,17 @@ func (a *Audit) Add(index uint64, at record.Millis, signed record.Signed[record.
 		task := Attempt{l.Shard, l.Attempt}
 		f, won := a.rounds[wonBid{e.Lease.By(), task, l.Bid.Ref(), l.Beacon}]
 		if !won {
-			f.Fault = "its bid wins in no auction that the gateway shows"
+			f.Fault = "its bid did not win any auction recorded by the gateway"
 		} else if f.Computed != l.Rate {
-			f.Fault = cmp.Or(f.Fault, fmt.Sprintf("the bids come to a rate of %v", f.Computed))
+			f.Fault = cmp.Or(f.Fault, fmt.Sprintf("the bids give a rate of %v", f.Computed))
 		}
 		f.Attempt, f.Entry, f.Node, f.Rate = task, index, l.Bid.By(), l.Rate
 		a.Findings = append(a.Findings, f)
 	}
 }
 
-// decide holds a round again, and notes who wins it at what rate.
-func (a *Audit) decide(signed record.Signed[Record]) {
+// replayRound reruns a recorded auction and stores its winners and their rates.
+func (a *Audit) replayRound(signed record.Signed[Record]) {
 	r, f := signed.Value.Round, Finding{}
 	var bids []market.Bid
 	nodes, refs := map[record.NodeID]market.Candidate{}, map[market.Bid]record.Ref{}
@@ -89,7 +89,7 @@ func (a *Audit) decide(signed record.Signed[Record]) {
 			continue
 		}
 		x := market.Bid{By: b.Signed.By(), Bid: b.Signed.Value}
-		if err := a.agrees(b, signed.Value.Time); err != nil {
+		if err := a.checkBidder(b, signed.Value.Time); err != nil {
 			f.Fault = fmt.Sprintf("node %s: %v", x.By.Short(), err)
 		}
 		nodes[x.By] = market.Candidate{ID: x.By, Owner: b.Owner, Standing: b.Standing, Age: b.Age, RTT: b.RTT,
@@ -101,7 +101,7 @@ func (a *Audit) decide(signed record.Signed[Record]) {
 		tasks[i] = market.Task{Job: a.job, Terms: *a.terms, Shard: t.Shard, Attempt: t.Attempt}
 	}
 	res := market.Assign(tasks, bids)
-	if !r.Own { // a round that fails has no winner
+	if !r.Own { // if Decide fails, the round has no winner
 		res, _ = market.Decide(tasks, bids, func(id record.NodeID) market.Candidate { return nodes[id] }, r.Beacon, record.Params{Reserve: r.MaxPrice})
 	}
 	for _, w := range res.Awards {
@@ -111,32 +111,32 @@ func (a *Audit) decide(signed record.Signed[Record]) {
 }
 
 const (
-	rounding     = 100     // ppm by which reliabilities differ that were folded in another order
-	verdictDelay = 180_000 // ms within which a gateway counts a verdict
+	reliabilityTolerance = 100     // ppm; rounding differs when entries are applied in another order
+	verdictDelay         = 180_000 // ms that a gateway may take to apply a dispute verdict
 )
 
-// agrees reports whether what a gateway says of a bidder is what the log says.
-func (a *Audit) agrees(b Bid, at record.Millis) error {
+// checkBidder returns an error if the gateway's record of a bidder's owner or reliability contradicts the log.
+func (a *Audit) checkBidder(b Bid, at record.Millis) error {
 	id := b.Signed.By()
-	said, is := b.Standing.Reliability(), a.history.standing[id].After(at, record.Entry{}).Reliability()
+	claimed, actual := b.Standing.Reliability(), a.history.byNode[id].After(at, record.Entry{}).Reliability()
 	switch {
 	case b.Owner != a.owners.Of(id):
-		return errors.New("the ledger has another owner")
-	case said+rounding < is || said > is+rounding && at > a.history.convicted[id]+verdictDelay:
-		return fmt.Errorf("a reliability of %d ppm, where the ledger has %d", said, is)
+		return errors.New("the ledger records a different owner")
+	case claimed+reliabilityTolerance < actual || claimed > actual+reliabilityTolerance && at > a.history.convicted[id]+verdictDelay:
+		return fmt.Errorf("recorded reliability is %d ppm, but the ledger gives %d", claimed, actual)
 	}
 	return nil
 }
 
-// history folds standings as gateways do: from the jobs that one of them has admitted.
-type history struct {
+// reputations recomputes node reputations as gateways do, counting only jobs that a gateway admitted.
+type reputations struct {
 	admitted  map[record.Ref]bool
 	leases    map[record.Ref]record.NodeID
-	standing  map[record.NodeID]market.Standing
+	byNode    map[record.NodeID]market.Standing
 	convicted map[record.NodeID]record.Millis
 }
 
-func (h history) add(at record.Millis, e record.Entry, byGateway bool) {
+func (h reputations) add(at record.Millis, e record.Entry, byGateway bool) {
 	var lease record.Ref
 	switch {
 	case e.Job != nil && byGateway:
@@ -152,6 +152,6 @@ func (h history) add(at record.Millis, e record.Entry, byGateway bool) {
 		h.convicted[h.leases[lease]] = at
 	}
 	if id, known := h.leases[lease]; known {
-		h.standing[id] = h.standing[id].After(at, e)
+		h.byNode[id] = h.byNode[id].After(at, e)
 	}
 }

@@ -17,23 +17,23 @@ import (
 )
 
 const (
-	// Kept is how long a journal keeps records.
+	// Retention is how long a journal keeps records.
 	Kept = 30 * 24 * time.Hour
 
-	maxJournal = 4 << 30 // bytes; the oldest hours go first
-	maxRecord  = 3 << 20 // bytes, which one message carries
+	maxJournal = 4 << 30 // total size in bytes; the oldest files are deleted first
+	maxRecord  = 3 << 20 // size in bytes; a record must fit in one RPC message
 	hourFile   = "2006-01-02T15"
 )
 
-// A Journal keeps records in a folder: a file an hour, a line a record, which begins with the
-// short names of its job and nodes. It is not synced, for no money depends on it. It is safe for
-// concurrent use, and without a folder it keeps nothing.
+// A Journal stores records in a directory, with one file per hour and one line per record. Each line starts with the
+// short IDs of its job and nodes. Files are not synced, because no payment depends on them. A Journal is safe for
+// concurrent use. If Dir is empty, it stores nothing.
 type Journal struct {
 	Dir string
 
-	mu   sync.Mutex // among writers
-	file *os.File   // that was written last, or nil
-	hour string     // its name
+	mu   sync.Mutex // serialises writers
+	file *os.File   // file written last, or nil
+	hour string     // name of that file
 }
 
 // Add appends a record.
@@ -43,9 +43,10 @@ func (j *Journal) Add(r Record) error {
 	}
 	b, err := record.Encode(r)
 	if err != nil || len(b) > maxRecord {
-		return errors.Join(err, errors.New("the record of an auction cannot be kept"))
+		return errors.Join(err, errors.New("cannot store auction record"))
 	}
-	line := []byte("\n" + r.Job.JobID()) // in front, so that a torn line spoils no other
+	// The newline comes first, so that a torn write does not corrupt the next line.
+	line := []byte("\n" + r.Job.JobID())
 	for _, id := range r.nodes() {
 		line = append(append(line, ' '), id.Short()...)
 	}
@@ -81,17 +82,17 @@ func (j *Journal) closeLocked() (err error) {
 
 func hourOf(t record.Millis) string { return t.Time().UTC().Format(hourFile) }
 
-// Find yields, oldest first, the records of a window that have the short name of a job or a node.
+// Find yields the records in the time window that mention the given short job or node ID, oldest first.
 func (j *Journal) Find(ctx context.Context, name string, in record.Window) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
-		files, _ := os.ReadDir(j.Dir) // there is none before the first record
+		files, _ := os.ReadDir(j.Dir) // the directory does not exist before the first record
 		for _, file := range files {
 			if file.Name() < hourOf(in.From) || file.Name() > hourOf(in.Until) {
 				continue
 			}
 			f, err := os.Open(filepath.Join(j.Dir, file.Name()))
 			if err != nil {
-				continue // it has just expired
+				continue // Expire has just deleted the file
 			}
 			more := scan(ctx, f, []byte(name), func(r Record, err error) bool { return err == nil && !in.Has(r.Time) || yield(r, err) })
 			if f.Close(); !more {
@@ -121,11 +122,11 @@ func scan(ctx context.Context, from io.Reader, name []byte, yield func(Record, e
 	return err == nil
 }
 
-// Expire removes the hours that are too old or too many.
+// Expire deletes the hourly files that exceed the retention time or the size limit.
 func (j *Journal) Expire(now record.Millis) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	err := j.closeLocked() // it may be among them
+	err := j.closeLocked() // the open file may be deleted below
 	files, _ := os.ReadDir(j.Dir)
 	var size int64
 	for i := len(files) - 1; i >= 0; i-- {

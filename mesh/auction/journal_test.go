@@ -20,7 +20,7 @@ func count(t *testing.T, j *Journal, name string, from record.Millis) (n int) {
 	return n
 }
 
-// FuzzJournal: whatever a crash leaves in a file, the records after it are found until they expire.
+// FuzzJournal checks that records appended after arbitrary crash debris can be found until they expire.
 func FuzzJournal(f *testing.F) {
 	job, node := record.Ref{0xff}, record.NodeID{0xee}
 	f.Add([]byte("\n" + job.JobID() + "\tpAFY"))

@@ -1,9 +1,10 @@
-// Package author writes one party's entries to the keepers: numbered without gaps in
-// each stream, in order, and each exactly once whatever becomes of a reply.
+// Package author appends one party's entries to the ledger. It numbers the entries of each stream without gaps, sends
+// them in order, and makes sure that each is stored exactly once even if replies are lost. An Author is safe for
+// concurrent use.
 //
-// A ledger refuses an author's entries out of order, so whoever finds nobody
-// writing numbers, signs and sends for all that wait. Where the keeper is, in this
-// process or far away, makes no difference: an entry always goes by wire.Append.
+// The ledger rejects entries that arrive out of order, so appends use group commit: the first caller to take the
+// write lock numbers, signs and sends all queued entries. Entries always go through wire.Append, whether the keeper
+// (ledger replica) is in this process or remote.
 package author
 
 import (
@@ -18,21 +19,21 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// An Author is safe for concurrent use.
+// An Author signs and appends entries with one key. It is safe for concurrent use.
 type Author struct {
-	key     crypto.Signer
-	keepers *wire.Keepers
-	turn    chan struct{} // holds one token: whoever has put it in writes
+	key       crypto.Signer
+	keepers   *wire.Keepers
+	writeLock chan struct{} // channel used as a mutex; the holder sends the batch
 
-	// next is the number that a stream goes on with, as far as is known; guarded by
-	// turn. A keeper corrects a wrong one.
+	// next holds the expected next sequence number of each stream. It is guarded by writeLock. If a number is wrong,
+	// the keeper replies with the right one.
 	next map[record.Ref]uint64
 
 	mu    sync.Mutex
-	queue []*draft
+	queue []*pendingEntry
 }
 
-type draft struct {
+type pendingEntry struct {
 	entry record.Entry
 	tries int
 	done  chan outcome
@@ -43,42 +44,43 @@ type outcome struct {
 	err error
 }
 
-// A Place is where an entry stands.
+// A Position describes where an entry is stored in the log.
 type Place struct {
 	Index uint64
 	Time  record.Millis // ledger time
-	Known bool          // it stood there already
-	Size  uint64        // of the log when it answered
-	Root  record.Ref    // of its tree
-	// Promise is the keeper's word for it, a record.Signed[tree.Promise] not yet verified.
+	Known bool          // the entry was already in the log
+	Size  uint64        // log size when the keeper replied
+	Root  record.Ref    // Merkle root at that size
+	// Promise is the keeper's signed commitment to include the entry, an unverified record.Signed[tree.Promise].
 	Promise record.Raw
 }
 
 const (
-	answer = 10 * time.Second // that the keepers have
+	appendTimeout = 10 * time.Second // time limit for one append request
 
-	maxBatch  = 256  // entries in one request
-	maxTries  = 8    // corrections of one entry's number
-	maxStream = 4096 // streams whose number is remembered
+	maxBatch   = 256  // entries per request
+	maxTries   = 8    // sequence number corrections per entry
+	maxStreams = 4096 // streams whose next sequence number is cached
 )
 
 func idOf(key crypto.Signer) record.NodeID {
 	pub, ok := key.Public().(ed25519.PublicKey)
 	if !ok {
-		return record.NodeID{} // signing says so
+		return record.NodeID{} // record.Sign reports the wrong key type later
 	}
 	return record.IDOf(pub)
 }
 
-// New returns an author that signs with key and writes to a keeper of m.
+// New returns an Author that signs with key and appends through the keepers of m.
 func New(key crypto.Signer, o wire.Opener, m record.Mesh) *Author {
-	return &Author{key: key, keepers: wire.KeepersOf(m, o, idOf(key)), turn: make(chan struct{}, 1), next: map[record.Ref]uint64{}}
+	return &Author{key: key, keepers: wire.KeepersOf(m, o, idOf(key)), writeLock: make(chan struct{}, 1), next: map[record.Ref]uint64{}}
 }
 
-// Append returns where e stands once it is durable. The author fills in V and Seq;
-// e.Idem makes a second Append of the same entry the same entry. A refusal is a
-// *wire.Error; after wire.Unavailable, or when ctx ended, the entry's fate is unknown:
-// append it again.
+// Append appends e and returns its position once it is durable. It fills in e.V and e.Seq. e.Idem is the idempotency
+// key, so repeating an Append does not add a second entry.
+//
+// A rejection is a *wire.Error. After wire.Unavailable or cancellation of ctx, the entry may or may not have been
+// stored, and the caller should append it again.
 func (a *Author) Append(ctx context.Context, e record.Entry) (Place, error) {
 	at, err := a.AppendAll(ctx, e)
 	if err != nil {
@@ -87,13 +89,13 @@ func (a *Author) Append(ctx context.Context, e record.Entry) (Place, error) {
 	return at[0], nil
 }
 
-// AppendAll is Append of entries that follow from each other, in one commit. After a refusal
-// it returns where those before it stand.
+// AppendAll appends a sequence of dependent entries in one commit. If an entry is rejected, it returns the positions
+// of the entries before it.
 func (a *Author) AppendAll(ctx context.Context, list ...record.Entry) (at []Place, err error) {
-	drafts := make([]*draft, len(list))
+	drafts := make([]*pendingEntry, len(list))
 	for i, e := range list {
 		e.V = 1
-		drafts[i] = &draft{entry: e, done: make(chan outcome, 1)}
+		drafts[i] = &pendingEntry{entry: e, done: make(chan outcome, 1)}
 	}
 	a.mu.Lock()
 	a.queue = append(a.queue, drafts...)
@@ -108,13 +110,13 @@ func (a *Author) AppendAll(ctx context.Context, list ...record.Entry) (at []Plac
 	return at, nil
 }
 
-// await writes for all until d has its outcome.
-func (a *Author) await(ctx context.Context, d *draft) outcome {
+// await waits for the outcome of d. Whenever it gets the write lock, it sends the queued entries of all callers.
+func (a *Author) await(ctx context.Context, d *pendingEntry) outcome {
 	for {
 		select {
-		case a.turn <- struct{}{}:
+		case a.writeLock <- struct{}{}:
 			a.write(context.WithoutCancel(ctx))
-			<-a.turn
+			<-a.writeLock
 		case o := <-d.done:
 			return o
 		case <-ctx.Done():
@@ -123,7 +125,7 @@ func (a *Author) await(ctx context.Context, d *draft) outcome {
 	}
 }
 
-// write sends what waits, and again what a keeper asked to be renumbered.
+// write sends one batch of queued entries and resends those that the keeper rejected for their sequence number.
 func (a *Author) write(ctx context.Context) {
 	a.mu.Lock()
 	drafts := a.queue[:min(len(a.queue), maxBatch)]
@@ -137,12 +139,12 @@ func (a *Author) write(ctx context.Context) {
 			}
 			return
 		}
-		drafts = a.tell(drafts, rep)
+		drafts = a.deliver(drafts, rep)
 	}
 }
 
-func (a *Author) send(ctx context.Context, drafts []*draft) (rep wire.Appended, err error) {
-	if len(a.next) > maxStream {
+func (a *Author) send(ctx context.Context, drafts []*pendingEntry) (rep wire.Appended, err error) {
+	if len(a.next) > maxStreams {
 		clear(a.next)
 	}
 	ahead := map[record.Ref]uint64{}
@@ -156,21 +158,21 @@ func (a *Author) send(ctx context.Context, drafts []*draft) (rep wire.Appended, 
 	}
 	rep, err = a.call(ctx, req)
 	if err == nil && len(rep.Results) != len(drafts) {
-		err = errors.New("append: the keeper answered for other entries")
+		err = errors.New("append: the keeper returned the wrong number of results")
 	}
 	return rep, err
 }
 
-// call gives the keepers so long for an answer: those who wait behind must not wait for
-// one that is gone. An entry that two of them got stands once, by its key.
+// call sends the request with a timeout, so that a dead keeper does not block the queue. If two keepers receive the
+// same entry, its idempotency key prevents a duplicate.
 func (a *Author) call(ctx context.Context, req wire.AppendRequest) (wire.Appended, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, answer, wire.Refuse(wire.Unavailable, "append: the keepers do not answer"))
+	ctx, cancel := context.WithTimeoutCause(ctx, appendTimeout, wire.Refuse(wire.Unavailable, "append: the keepers do not answer"))
 	defer cancel()
 	return wire.Ask(ctx, a.keepers, wire.Append, req)
 }
 
-// sign fills raws in parallel: a signature costs as much as everything else here.
-func (a *Author) sign(drafts []*draft, raws []record.Raw) error {
+// sign signs the entries into raws in parallel, because signing costs as much as the rest of an append.
+func (a *Author) sign(drafts []*pendingEntry, raws []record.Raw) error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(drafts))
 	for i, d := range drafts {
@@ -188,12 +190,12 @@ func (a *Author) sign(drafts []*draft, raws []record.Raw) error {
 	return errors.Join(errs...)
 }
 
-// tell gives each draft its outcome and returns those to be numbered anew.
-func (a *Author) tell(drafts []*draft, rep wire.Appended) (again []*draft) {
+// deliver reports each entry's outcome to its caller and returns the entries that must be renumbered and resent.
+func (a *Author) deliver(drafts []*pendingEntry, rep wire.Appended) (again []*pendingEntry) {
 	seen := map[record.Ref]bool{}
 	for i, d := range drafts {
 		r, stream := rep.Results[i], d.entry.Stream
-		if !seen[stream] { // those behind it may be wrong for its sake alone
+		if !seen[stream] { // Count a try only for a stream's first entry; later entries may fail just because it did.
 			d.tries++
 			seen[stream] = true
 		}

@@ -13,14 +13,15 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// keeper numbers entries as a ledger does: gapless by stream, one an idem.
+// keeper is a fake ledger. It requires gapless sequence numbers per stream and deduplicates entries by idempotency
+// key.
 type keeper struct {
 	mu     sync.Mutex
 	next   map[record.Ref]uint64
 	byIdem map[record.Ref]uint64
 	size   uint64
 	calls  int
-	lose   int // so many answers are lost after they were carried out
+	lose   int // number of replies to drop after their requests were applied
 }
 
 func (k *keeper) append(_ context.Context, _ wire.Caller, q wire.AppendRequest) (wire.Appended, error) {
@@ -29,7 +30,7 @@ func (k *keeper) append(_ context.Context, _ wire.Caller, q wire.AppendRequest) 
 	k.calls++
 	var rep wire.Appended
 	for _, raw := range q.Entries {
-		rep.Results = append(rep.Results, k.one(raw))
+		rep.Results = append(rep.Results, k.appendOne(raw))
 	}
 	if k.lose > 0 {
 		k.lose--
@@ -38,7 +39,7 @@ func (k *keeper) append(_ context.Context, _ wire.Caller, q wire.AppendRequest) 
 	return rep, nil
 }
 
-func (k *keeper) one(raw record.Raw) wire.AppendResult {
+func (k *keeper) appendOne(raw record.Raw) wire.AppendResult {
 	e, err := record.Open[record.Entry](raw)
 	if err != nil {
 		return wire.AppendResult{Err: wire.Refuse(wire.Unverified, err.Error())}
@@ -81,9 +82,9 @@ func deposit(i int) record.Entry {
 		Deposit: &record.Deposit{Amount: record.Amount(i)}}
 }
 
-// TestManyAtOnce appends from many goroutines, some entries malformed, some twice:
-// each good one stands once, and no stream has a gap.
-func TestManyAtOnce(t *testing.T) {
+// TestConcurrentAppends appends from many goroutines, including malformed and duplicate entries. Each valid entry
+// must be stored once, and no stream may have a gap.
+func TestConcurrentAppends(t *testing.T) {
 	k := &keeper{}
 	a := start(t, k)
 	var wg sync.WaitGroup
@@ -106,11 +107,11 @@ func TestManyAtOnce(t *testing.T) {
 		}
 	}
 	if int(k.size) != len(want) {
-		t.Errorf("%d entries stand, want %d", k.size, len(want))
+		t.Errorf("the log has %d entries, want %d", k.size, len(want))
 	}
 }
 
-func TestLostAnswer(t *testing.T) {
+func TestRetryAfterLostReplyIsIdempotent(t *testing.T) {
 	k := &keeper{lose: 1}
 	a := start(t, k)
 	if _, err := a.Append(t.Context(), deposit(1)); !wire.Is(err, wire.Unavailable) {
@@ -125,9 +126,9 @@ func TestLostAnswer(t *testing.T) {
 	}
 }
 
-// TestTogether appends entries that follow from each other by one request, up to the one
-// that is refused.
-func TestTogether(t *testing.T) {
+// TestAppendAllUsesOneRequest checks that dependent entries are sent in one request, and that those before a rejected
+// entry are still reported.
+func TestAppendAllUsesOneRequest(t *testing.T) {
 	k := &keeper{}
 	a := start(t, k)
 	at, err := a.AppendAll(t.Context(), deposit(0), deposit(3), deposit(6))

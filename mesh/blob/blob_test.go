@@ -19,7 +19,7 @@ import (
 	"idlemesh/mesh/blob"
 )
 
-// content returns n bytes that depend on seed.
+// content returns n pseudo-random bytes determined by seed.
 func content(n int, seed byte) []byte {
 	b := make([]byte, n)
 	rand.NewChaCha8([32]byte{seed}).Read(b)
@@ -125,7 +125,7 @@ func TestReadAt(t *testing.T) {
 	}
 }
 
-func TestPutStopsWithItsReader(t *testing.T) {
+func TestFailedPutLeavesNoFiles(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir, blob.Config{})
 	bad := errors.New("bad reader")
@@ -189,7 +189,7 @@ func TestFlippedBytesAreFound(t *testing.T) {
 					t.Errorf("byte %d flipped: %v; want ErrMissing with the name", at, err)
 				}
 				if s.Has(ref) {
-					t.Errorf("byte %d flipped: still here", at)
+					t.Errorf("byte %d flipped: the corrupt blob was not deleted", at)
 				}
 				if again := put(t, s, want); again != ref {
 					t.Errorf("put again as %s", again)
@@ -203,7 +203,7 @@ func TestFlippedBytesAreFound(t *testing.T) {
 	}
 }
 
-// TestPutRepairs puts a blob whose stored bytes have rotten since the last Open.
+// TestPutRepairs checks that Put replaces a stored blob that was corrupted while the store was closed.
 func TestPutRepairs(t *testing.T) {
 	for _, n := range []int{1000, 100_000} {
 		dir := t.TempDir()
@@ -223,7 +223,7 @@ func TestPutRepairs(t *testing.T) {
 	}
 }
 
-func TestTornTail(t *testing.T) {
+func TestRecoveryFromTornSegmentTail(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir, blob.Config{})
 	var refs []record.Ref
@@ -258,7 +258,7 @@ func TestTornTail(t *testing.T) {
 	}
 }
 
-func TestPinsKeep(t *testing.T) {
+func TestPinnedBlobsAreNotEvicted(t *testing.T) {
 	for name, dir := range map[string]string{"memory": "", "disk": t.TempDir()} {
 		t.Run(name, func(t *testing.T) {
 			s := open(t, dir, blob.Config{Size: 3 << 20})
@@ -273,16 +273,16 @@ func TestPinsKeep(t *testing.T) {
 				t.Fatal(err)
 			}
 			later := blob.Sum(content(200, 3))
-			if err := s.Pin(later, 2000); err != nil { // before it comes
+			if err := s.Pin(later, 2000); err != nil { // pin a blob that has not arrived yet
 				t.Fatal(err)
 			}
-			if err := s.Pin(later, 500); err != nil { // changes nothing
+			if err := s.Pin(later, 500); err != nil { // an earlier expiry must not shorten the pin
 				t.Fatal(err)
 			}
 			put(t, s, content(200, 3))
 			kept = append(kept, later)
 			reopen()
-			for i := range 20 { // 10 MB of others
+			for i := range 20 { // add 10 MB of unpinned blobs to force eviction
 				put(t, s, content(500_000, byte(100+i)))
 				put(t, s, content(1000, byte(100+i)))
 			}
@@ -308,7 +308,7 @@ func TestPinsKeep(t *testing.T) {
 	}
 }
 
-func TestFull(t *testing.T) {
+func TestPutIntoFullStore(t *testing.T) {
 	for name, dir := range map[string]string{"memory": "", "disk": t.TempDir()} {
 		t.Run(name, func(t *testing.T) {
 			s := open(t, dir, blob.Config{Size: 1 << 20})
@@ -320,19 +320,19 @@ func TestFull(t *testing.T) {
 					t.Errorf("Put of %d bytes = %v, want ErrFull", n, err)
 				}
 				if s.Has(blob.Sum(content(n, 2))) {
-					t.Error("half a blob is visible")
+					t.Error("a partially written blob is visible")
 				}
 			}
-			put(t, s, content(300_000, 3)) // nothing of the failed ones takes room
-			put(t, s, content(300_000, 4)) // the last one goes, it is not pinned
+			put(t, s, content(300_000, 3)) // fits only if the failed puts released their space
+			put(t, s, content(300_000, 4)) // evicts the previous blob, which is not pinned
 			if s.Has(blob.Sum(content(300_000, 3))) || !s.Has(blob.Sum(content(600_000, 1))) {
-				t.Error("the wrong blob went")
+				t.Error("the wrong blob was evicted")
 			}
 		})
 	}
 }
 
-func TestConcurrently(t *testing.T) {
+func TestConcurrentPutGetSweep(t *testing.T) {
 	s := open(t, t.TempDir(), blob.Config{Size: 2 << 20})
 	var wg sync.WaitGroup
 	for i := range 8 {

@@ -11,9 +11,9 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// ContentKey returns the key for the one content whose BLAKE3 hash is plain: HMAC
-// under its owner's secret. Equal content of one owner has equal keys, so that it is
-// stored once; of two owners it looks unrelated.
+// ContentKey derives the encryption key for the content whose BLAKE3 hash is plain, as an HMAC under the owner's
+// secret. This is convergent encryption per owner: one owner's identical content is deduplicated, while the same
+// content of two owners looks unrelated.
 func ContentKey(secret []byte, plain record.Ref) [32]byte {
 	m := hmac.New(sha256.New, secret)
 	m.Write([]byte("idlemesh blob content key"))
@@ -21,14 +21,14 @@ func ContentKey(secret []byte, plain record.Ref) [32]byte {
 	return [32]byte(m.Sum(nil))
 }
 
-// Encrypt returns a writer that writes to w what it is given under AES-256-CTR from
-// counter zero. A key must be used for one content only (ContentKey): with a second
-// one, both could be read. A blob's name authenticates it, so there is no tag.
+// Encrypt returns a writer that encrypts to w with AES-256-CTR, starting at counter zero. A key must encrypt only one
+// plaintext (see ContentKey), because reusing the keystream would expose both. There is no authentication tag, since
+// the blob's hash authenticates the ciphertext.
 func Encrypt(key [32]byte, w io.Writer) io.Writer {
 	return &cipher.StreamWriter{S: cipher.NewCTR(block(key), make([]byte, aes.BlockSize)), W: w}
 }
 
-// Decrypt returns the plain bytes of r, at any offset.
+// Decrypt returns a reader that decrypts r with random access.
 func Decrypt(r io.ReaderAt, key [32]byte) io.ReaderAt { return decrypter{r, block(key)} }
 
 type decrypter struct {
@@ -53,7 +53,7 @@ func (d decrypter) ReadAt(p []byte, off int64) (int, error) {
 func block(key [32]byte) cipher.Block {
 	b, err := aes.NewCipher(key[:])
 	if err != nil {
-		panic(err) // 32 bytes are a key
+		panic(err) // unreachable: 32 bytes is a valid AES key size
 	}
 	return b
 }

@@ -9,23 +9,24 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Fetch brings a blob of that size here, unless it is here; -1 is any size up to
-// Config.MaxBlob. It asks the holders in turn, goes on where a transfer was cut, with
-// the same holder or the next, now or in a later Fetch, and believes none of them:
-// each group of 1 MiB is checked as it comes. progress, which may be nil, is called
-// with the bytes that are here so far. Fetches of one blob at a time share one transfer.
+// Fetch downloads a blob of the given size unless the store already has it. A size of -1 accepts any size up to
+// Config.MaxBlob.
+//
+// Fetch tries the holders in order and verifies each 1 MiB group as it arrives, so holders need not be trusted. An
+// interrupted transfer resumes where it stopped, from any holder, in this call or a later one. Concurrent fetches of
+// one blob share a transfer. If progress is not nil, it is called with the number of bytes received so far.
 func (s *Store) Fetch(ctx context.Context, ref record.Ref, size int64, progress func(int64), holders ...record.NodeID) error {
 	if progress == nil {
-		progress = ignore
+		progress = noProgress
 	}
 	if size > s.cfg.MaxBlob {
 		return fmt.Errorf("fetch blob: %w", errTooLarge(s.cfg.MaxBlob))
 	}
 	for {
-		if s.holds(ref) {
+		if s.hasIntact(ref) {
 			return nil
 		}
-		end, err := s.begin(ctx, ref)
+		end, err := s.claimTransfer(ctx, ref)
 		if err != nil {
 			return fmt.Errorf("fetch blob: %w", err)
 		}
@@ -41,16 +42,15 @@ func (s *Store) Fetch(ctx context.Context, ref record.Ref, size int64, progress 
 	}
 }
 
-// fetchAny asks one holder after the other, and all of them again as long as the
-// blob grows.
+// fetchAny tries each holder in order, and starts over from the first whenever an attempt makes progress.
 func (s *Store) fetchAny(ctx context.Context, ref record.Ref, size int64, progress func(int64), holders []record.NodeID) error {
-	if s.holds(ref) { // another's transfer ended in between
+	if s.hasIntact(ref) { // a concurrent transfer has just completed
 		return nil
 	}
 	var failed []error
 	holders = slices.Clone(holders)
 	for i := 0; i < len(holders); {
-		before := s.partOf(ref)
+		before := s.partialSize(ref)
 		err := s.fetchFrom(ctx, ref, size, progress, holders[i])
 		switch {
 		case err == nil:
@@ -61,12 +61,12 @@ func (s *Store) fetchAny(ctx context.Context, ref record.Ref, size int64, progre
 			return err
 		}
 		failed = append(failed, fmt.Errorf("holder %s: %w", holders[i].Short(), err))
-		if i++; errors.Is(err, errBytes) {
+		if i++; errors.Is(err, errHashMismatch) {
 			i--
-			holders = slices.Delete(holders, i, i+1) // not asked again
+			holders = slices.Delete(holders, i, i+1) // do not retry a holder that sent corrupt data
 		}
-		// It grew; or it shrank, since what came before was damaged here.
-		if s.partOf(ref) != before {
+		// Start over if the partial blob grew, or if it shrank because local data was found corrupt.
+		if s.partialSize(ref) != before {
 			i, failed = 0, failed[:0]
 		}
 	}
@@ -76,17 +76,17 @@ func (s *Store) fetchAny(ctx context.Context, ref record.Ref, size int64, progre
 	return errors.Join(failed...)
 }
 
-func (s *Store) partOf(ref record.Ref) int64 {
+func (s *Store) partialSize(ref record.Ref) int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if p := s.parts[ref]; p != nil {
-		return p.have
+		return p.size
 	}
 	return 0
 }
 
 func (s *Store) fetchFrom(ctx context.Context, ref record.Ref, size int64, progress func(int64), from record.NodeID) error {
-	if s.share(ctx, ref, size, from) {
+	if s.hardLinkFrom(ctx, ref, size, from) {
 		progress(size)
 		return nil
 	}
@@ -95,11 +95,11 @@ func (s *Store) fetchFrom(ctx context.Context, ref record.Ref, size int64, progr
 		return err
 	}
 	defer c.Close()
-	have := s.partOf(ref) / group
+	have := s.partialSize(ref) / groupBytes
 	if err := writeFrame(c, request{version, opGet, []offer{{ref, size, have}}}); err != nil {
 		return err
 	}
-	var a answer
+	var a response
 	if err := readFrame(c, &a); err != nil {
 		return err
 	}
@@ -109,14 +109,14 @@ func (s *Store) fetchFrom(ctx context.Context, ref record.Ref, size int64, progr
 	if a.Size < 0 || size >= 0 && a.Size != size || a.Size > s.cfg.MaxBlob {
 		return fmt.Errorf("holder has a blob of %d bytes, want %d", a.Size, size)
 	}
-	if a.Size <= small {
+	if a.Size <= maxSmallBlob {
 		b, err := receiveSmall(c, ref, a.Size)
 		if err != nil {
 			return err
 		}
-		// No sync: after a crash it is fetched again, unless a pin has synced it since.
-		if err := s.putSmall([]rec{{ref: ref, data: b}}, false); err != nil {
-			return full(err)
+		// Skip the sync: the blob can be fetched again after a crash, and pinning it later syncs it.
+		if err := s.putSmall([]segRecord{{ref: ref, data: b}}, false); err != nil {
+			return wrapDiskFull(err)
 		}
 		progress(a.Size)
 		return nil
@@ -124,19 +124,19 @@ func (s *Store) fetchFrom(ctx context.Context, ref record.Ref, size int64, progr
 	return s.fetchLarge(c, ref, a.Size, progress)
 }
 
-func (s *Store) fetchLarge(c *link, ref record.Ref, size int64, progress func(int64)) error {
+func (s *Store) fetchLarge(c *timeoutConn, ref record.Ref, size int64, progress func(int64)) error {
 	leaves, err := receiveLeaves(c, ref, size)
 	if err != nil {
 		return err
 	}
 	d, err := s.resume(ref, size)
 	if err != nil {
-		return full(err)
+		return wrapDiskFull(err)
 	}
 	defer d.discard()
 	if err := s.trim(d, leaves); err != nil {
-		return err // the next round begins where the good groups end
+		return err // the next attempt resumes after the last valid group
 	}
-	progress(d.have)
+	progress(d.written)
 	return s.receive(c, d, leaves, size, progress)
 }

@@ -26,7 +26,7 @@ func FuzzServe(f *testing.F) {
 	})
 }
 
-// FuzzFetch is answered by any bytes.
+// FuzzFetch feeds arbitrary response bytes to Fetch, which must never accept them as the blob.
 func FuzzFetch(f *testing.F) {
 	f.Add([]byte("\x00\x00\x00\x05\xa2\x01\x00\x02\x03abc"))
 	f.Add([]byte("\x00\x00\x00\x09\xa2\x01\x00\x02\x1a\x00\x20\x00\x00"))
@@ -36,7 +36,7 @@ func FuzzFetch(f *testing.F) {
 			t.Fatal(err)
 		}
 		if err := s.Fetch(t.Context(), record.Ref{1}, -1, nil, record.NodeID{2}); err == nil || s.Has(record.Ref{1}) {
-			t.Errorf("Fetch believes %x", b)
+			t.Errorf("Fetch accepted the invalid response %x", b)
 		}
 	})
 }

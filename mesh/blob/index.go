@@ -9,23 +9,23 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A pin keeps a blob until then; its record stands in seg.
+// A pin protects a blob from eviction until the given time. Its record is stored in seg.
 type pin struct {
 	until record.Millis
 	seg   *segment
 }
 
-// A part is what came of a blob before its transfer was cut.
-type part struct {
-	have int64 // bytes, whole groups
-	mem  []byte
-	cut  time.Time
+// A partialBlob is the data received before a transfer was interrupted.
+type partialBlob struct {
+	size          int64 // size in bytes, a multiple of groupBytes
+	mem           []byte
+	interruptedAt time.Time
 }
 
-// cost is what an entry takes of the store's size.
-func (e *entry) cost() int64 { return e.size + recHead }
+// cost returns the number of bytes that the entry counts against Config.Size.
+func (e *entry) cost() int64 { return e.size + recHeaderSize }
 
-// reserve makes room for n bytes, or returns ErrFull.
+// reserve reserves n bytes, evicting partial and unpinned blobs as needed. It returns ErrFull if that is not enough.
 func (s *Store) reserve(n int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -50,10 +50,10 @@ func (s *Store) release(n int64) {
 	s.used -= n
 }
 
-// dropPartLocked drops some part that nobody is working on.
+// dropPartLocked deletes one partial blob that has no transfer in progress, and reports whether there was one.
 func (s *Store) dropPartLocked() bool {
 	for ref, p := range s.parts {
-		if s.moving[ref] == nil {
+		if s.inflight[ref] == nil {
 			s.forgetPartLocked(ref, p)
 			return true
 		}
@@ -61,15 +61,15 @@ func (s *Store) dropPartLocked() bool {
 	return false
 }
 
-func (s *Store) forgetPartLocked(ref record.Ref, p *part) {
+func (s *Store) forgetPartLocked(ref record.Ref, p *partialBlob) {
 	delete(s.parts, ref)
-	s.used -= p.have
+	s.used -= p.size
 	if s.dir != "" {
 		remove(s.partPath(ref))
 	}
 }
 
-// insertLocked takes an entry whose room is reserved, in place of an older one.
+// insertLocked adds an entry to the index, replacing any older one. Its space must already be reserved.
 func (s *Store) insertLocked(e *entry) {
 	if old := s.blobs[e.ref]; old != nil {
 		s.forgetLocked(old)
@@ -109,10 +109,10 @@ func (s *Store) pinLocked(ref record.Ref, until record.Millis, seg *segment) {
 		return
 	}
 	if old.seg != nil {
-		old.seg.live -= recHead
+		old.seg.live -= recHeaderSize
 	}
 	if seg != nil {
-		seg.live += recHead
+		seg.live += recHeaderSize
 	}
 	s.pins[ref] = pin{until, seg}
 	if e := s.blobs[ref]; e != nil && e.elem != nil {
@@ -137,9 +137,9 @@ func (s *Store) lookupLocked(ref record.Ref) (*entry, bool) {
 	return e, ok
 }
 
-// holds reports whether the blob is here and its bytes are what was written. Only
-// the first question after Open reads them.
-func (s *Store) holds(ref record.Ref) bool {
+// hasIntact reports whether the store has the blob and its bytes match its hash. The bytes are read only on the first
+// call after Open.
+func (s *Store) hasIntact(ref record.Ref) bool {
 	s.mu.Lock()
 	e, ok := s.lookupLocked(ref)
 	checked := ok && e.checked
@@ -156,7 +156,7 @@ func (s *Store) holds(ref record.Ref) bool {
 	return true
 }
 
-// check reads all of a blob.
+// check reads and verifies a whole blob.
 func (s *Store) check(ref record.Ref) error {
 	r, err := s.Get(ref)
 	if err != nil {
@@ -164,25 +164,25 @@ func (s *Store) check(ref record.Ref) error {
 	}
 	defer r.Close()
 	if r.f == nil {
-		return nil // Get has checked it
+		return nil // Get has already verified the in-memory copy
 	}
-	return s.run(pipeline{work: func(i int64, b []byte) error { return r.verify(b, i) }}, r.size, 0)
+	return s.runPipeline(pipeline{work: func(i int64, b []byte) error { return r.verify(b, i) }}, r.size, 0)
 }
 
-// damaged drops a blob whose bytes are not those that its name promises.
-func (s *Store) damaged(e *entry, why string) error {
+// dropCorrupt deletes a blob whose bytes do not match its hash, logs that, and returns an ErrMissing.
+func (s *Store) dropCorrupt(e *entry, why string) error {
 	s.mu.Lock()
 	if s.blobs[e.ref] == e {
 		s.dropLocked(e)
 	}
 	s.mu.Unlock()
-	s.cfg.Log.Warn("blob was damaged and is dropped", "ref", e.ref, "size", e.size, "why", why)
-	return fmt.Errorf("%w: %s was damaged on disk (%s) and is dropped; fetch it again", ErrMissing, e.ref, why)
+	s.cfg.Log.Warn("deleted corrupt blob", "ref", e.ref, "size", e.size, "why", why)
+	return fmt.Errorf("%w: %s was damaged on disk (%s) and has been deleted; fetch it again", ErrMissing, e.ref, why)
 }
 
-// putSmall writes records whose data, if any, is small or kept in memory.
-func (s *Store) putSmall(recs []rec, durable bool) error {
-	recs, cost := s.needed(recs)
+// putSmall stores pin records and small blobs. In an in-memory store the blobs may have any size.
+func (s *Store) putSmall(recs []segRecord, durable bool) error {
+	recs, cost := s.filterNew(recs)
 	if len(recs) == 0 {
 		return nil
 	}
@@ -199,15 +199,16 @@ func (s *Store) putSmall(recs []rec, durable bool) error {
 		return b.err
 	}
 	s.insertAll(recs, b.seg, b.offs[at:])
-	b.seg.late.Add(-int64(len(recs)))
+	b.seg.unindexed.Add(-int64(len(recs)))
 	return nil
 }
 
-// needed leaves out what the store has already, and sums what the rest takes.
-func (s *Store) needed(recs []rec) (need []rec, cost int64) {
+// filterNew removes the blobs and pins that the store already has, and returns the remaining records and their total
+// size.
+func (s *Store) filterNew(recs []segRecord) (need []segRecord, cost int64) {
 	for _, r := range recs {
-		if !r.pin && s.holds(r.ref) {
-			r = rec{ref: r.ref, until: r.until, pin: true}
+		if !r.pin && s.hasIntact(r.ref) {
+			r = segRecord{ref: r.ref, until: r.until, pin: true}
 		}
 		s.mu.Lock()
 		pinned := r.until <= s.pins[r.ref].until
@@ -223,7 +224,7 @@ func (s *Store) needed(recs []rec) (need []rec, cost int64) {
 	return need, cost
 }
 
-func (s *Store) insertAll(recs []rec, seg *segment, offs []int64) {
+func (s *Store) insertAll(recs []segRecord, seg *segment, offs []int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i, r := range recs {
@@ -241,23 +242,23 @@ func (s *Store) insertAll(recs []rec, seg *segment, offs []int64) {
 	}
 }
 
-// Pin keeps a blob until then at least, whether it is here already or comes later. A
-// pin never ends sooner than one that was given before, and outlives the process.
+// Pin protects a blob from eviction until at least the given time, even if the blob has not arrived yet. Pins survive
+// restarts, and a later call never shortens an earlier pin.
 func (s *Store) Pin(ref record.Ref, until record.Millis) error { return s.PinAll(until, ref) }
 
 // PinAll pins blobs as Pin does, with one sync for all.
 func (s *Store) PinAll(until record.Millis, refs ...record.Ref) error {
-	recs := make([]rec, len(refs))
+	recs := make([]segRecord, len(refs))
 	for i, ref := range refs {
-		recs[i] = rec{ref: ref, until: until, pin: true}
+		recs[i] = segRecord{ref: ref, until: until, pin: true}
 	}
 	if err := s.putSmall(recs, true); err != nil {
-		return fmt.Errorf("pin blobs: %w", full(err))
+		return fmt.Errorf("pin blobs: %w", wrapDiskFull(err))
 	}
 	return nil
 }
 
-// Size returns how long a blob that is here is, in bytes.
+// Size returns the blob's size in bytes and whether the store has it.
 func (s *Store) Size(ref record.Ref) (int64, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -11,10 +11,10 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// load finds what an earlier process left in the folder.
+// load rebuilds the index from the files in the store's directory.
 func (s *Store) load() error {
 	s.log = &journal{dir: filepath.Join(s.dir, "small"), write: (*os.File).WriteAt, sync: syncData, all: map[*segment]bool{}}
-	// What stands in tmp belongs to puts that never ended.
+	// Files in tmp were left by interrupted puts.
 	if err := os.RemoveAll(filepath.Join(s.dir, "tmp")); err != nil {
 		return err
 	}
@@ -26,7 +26,7 @@ func (s *Store) load() error {
 	if err := errors.Join(s.loadLarge(), s.loadParts()); err != nil {
 		return err
 	}
-	s.dropOldMemos()
+	s.expireHashCache()
 	return s.loadSegments()
 }
 
@@ -37,7 +37,7 @@ func (s *Store) loadLarge() error {
 		}
 		ref, err := record.ParseRef(d.Name())
 		if err != nil || path != s.largePath(ref) {
-			return nil // not ours
+			return nil // not a blob file
 		}
 		i, err := d.Info()
 		if err != nil {
@@ -54,11 +54,10 @@ func (s *Store) loadLarge() error {
 	})
 }
 
-// sizeOf returns the size of the blob in a file of that size, which ends with a leaf
-// for each group.
+// sizeOf returns the blob size for a given file size. The file ends with one leaf hash per group.
 func sizeOf(file int64) int64 {
 	const l = int64(len(leaf{}))
-	return file - (file+group+l-1)/(group+l)*l
+	return file - (file+groupBytes+l-1)/(groupBytes+l)*l
 }
 
 func (s *Store) loadParts() error {
@@ -75,12 +74,12 @@ func (s *Store) loadParts() error {
 		if err != nil {
 			return err
 		}
-		p := &part{have: i.Size() - i.Size()%group, cut: i.ModTime()}
-		if p.have == 0 {
+		p := &partialBlob{size: i.Size() - i.Size()%groupBytes, interruptedAt: i.ModTime()}
+		if p.size == 0 {
 			remove(s.partPath(ref))
 			continue
 		}
-		s.used += p.have
+		s.used += p.size
 		s.parts[ref] = p
 	}
 	return nil
@@ -105,8 +104,8 @@ func (s *Store) loadSegments() error {
 	return nil
 }
 
-// loadSegment indexes a segment. What a crash left half-written at the end of the
-// last is cut off, and it is written on.
+// loadSegment indexes a segment file. If it is the last segment and not full, a torn record at its end is truncated
+// and it becomes the active segment.
 func (s *Store) loadSegment(path string, id uint32, last bool) error {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
@@ -118,7 +117,7 @@ func (s *Store) loadSegment(path string, id uint32, last bool) error {
 		return err
 	}
 	seg := &segment{f: f, id: id}
-	salt, end, err := scan(f, i.Size(), func(r rec, off, n int64) {
+	salt, end, err := scan(f, i.Size(), func(r segRecord, off, n int64) {
 		s.pinLocked(r.ref, r.until, seg)
 		if !r.pin {
 			e := &entry{ref: r.ref, size: n, seg: seg, off: off}
@@ -127,8 +126,8 @@ func (s *Store) loadSegment(path string, id uint32, last bool) error {
 		}
 	})
 	if salt == nil {
-		// Its head never came to disk, or is damaged: nothing in it can be told apart.
-		s.cfg.Log.Warn("blob segment is damaged and left out", "file", path, "err", err)
+		// The header is missing or corrupt. Without its salt, no record in the segment can be validated.
+		s.cfg.Log.Warn("skipping corrupt blob segment", "file", path, "err", err)
 		f.Close()
 		return os.Rename(path, path+".damaged")
 	}

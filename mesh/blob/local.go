@@ -15,23 +15,24 @@ import (
 	"idlemesh/mesh/durable"
 )
 
-// Peers on one machine need no network. A transfer goes through a Unix socket that is made
-// for it, and stores on one disk share a blob's file.
+// Peers on the same machine bypass the network. A transfer uses a dedicated Unix socket, and stores on the same file
+// system share a blob through a hard link.
 
-// socketWait is how long a socket waits for the peer that asked for it.
+// socketWait is how long a Unix socket listens for the peer that requested it.
 const socketWait = 5 * time.Second
 
-// socketOf follows from the token that the peer sent in secret, so that neither side can
-// point the other to a socket of somebody else's, and the name gives the token to nobody.
+// socketOf derives the socket address from the hash of the peer's secret token. Neither side can redirect the other
+// to an unrelated socket, and the address does not reveal the token.
 func socketOf(token record.Ref) *net.UnixAddr {
 	name := "idlemesh-" + Sum(token[:]).String()[:26]
 	if runtime.GOOS == "linux" {
-		return &net.UnixAddr{Net: "unix", Name: "@" + name} // no file, so that services with a /tmp of their own have it too
+		// An abstract socket also works for services that have a private /tmp.
+		return &net.UnixAddr{Net: "unix", Name: "@" + name}
 	}
 	return &net.UnixAddr{Net: "unix", Name: filepath.Join(os.TempDir(), name)}
 }
 
-// A socket ends with the stream that asked for it.
+// A socket is a Unix connection that, when closed, also closes the QUIC stream that negotiated it.
 type socket struct {
 	*net.UnixConn
 	stream io.Closer
@@ -39,8 +40,8 @@ type socket struct {
 
 func (s socket) Close() error { return errors.Join(s.UnixConn.Close(), s.stream.Close()) }
 
-func dialSocket(l *link, token record.Ref) (io.ReadWriteCloser, error) {
-	if _, err := ask(l, opSocket, token); err != nil {
+func dialSocket(l *timeoutConn, token record.Ref) (io.ReadWriteCloser, error) {
+	if _, err := roundTrip(l, opSocket, token); err != nil {
 		return nil, err
 	}
 	c, err := net.DialUnix("unix", nil, socketOf(token))
@@ -51,23 +52,23 @@ func dialSocket(l *link, token record.Ref) (io.ReadWriteCloser, error) {
 		c.Close()
 		return nil, err
 	}
-	_ = c.SetWriteBuffer(group) // a smaller one is only slower
+	_ = c.SetWriteBuffer(groupBytes) // on error, the smaller default buffer only costs speed
 	l.release()
 	return socket{c, l}, nil
 }
 
-// serveSocket serves one request of whoever brings the token to its socket.
-func (s *Store) serveSocket(ctx context.Context, from record.NodeID, l *link, token record.Ref) {
+// serveSocket listens on the token's Unix socket and serves one request if the client presents the token.
+func (s *Store) serveSocket(ctx context.Context, from record.NodeID, l *timeoutConn, token record.Ref) {
 	ln, err := net.ListenUnix("unix", socketOf(token))
 	if err != nil {
-		refuse(l, "no socket")
+		refuse(l, "cannot listen on a Unix socket")
 		return
 	}
 	defer ln.Close()
 	short, cancel := context.WithTimeout(ctx, socketWait)
 	defer cancel()
 	context.AfterFunc(short, func() { ln.Close() })
-	if writeFrame(l, answer{}) != nil {
+	if writeFrame(l, response{}) != nil {
 		return
 	}
 	c, err := ln.AcceptUnix()
@@ -83,20 +84,20 @@ func (s *Store) serveSocket(ctx context.Context, from record.NodeID, l *link, to
 	}
 }
 
-// serveFolder tells a peer that may read a blob where this store is.
-func (s *Store) serveFolder(from record.NodeID, l *link, ref record.Ref) {
+// serveStoreDir sends the store's directory to a peer that is allowed to read the blob.
+func (s *Store) serveStoreDir(from record.NodeID, l *timeoutConn, ref record.Ref) {
 	dir, err := filepath.Abs(s.dir)
 	if err != nil || s.dir == "" || !s.cfg.May(from, ref, false) {
-		refuse(l, "no folder")
+		refuse(l, "store directory is not available")
 		return
 	}
-	_ = writeFrame(l, answer{Text: dir}) // it may be gone
+	_ = writeFrame(l, response{Text: dir}) // the peer may have disconnected
 }
 
-// share makes a holder's file of a blob this store's too, and reports whether the blob is here
-// then. The file system allows that for one user on one disk. The bytes are checked like any.
-func (s *Store) share(ctx context.Context, ref record.Ref, size int64, from record.NodeID) bool {
-	if _, ok := s.opener.(Network); !ok || s.dir == "" || size <= group {
+// hardLinkFrom tries to hard-link a local holder's blob file into this store, and reports whether the store then has
+// the blob. This works only for the same user and file system. The linked file is verified like any other.
+func (s *Store) hardLinkFrom(ctx context.Context, ref record.Ref, size int64, from record.NodeID) bool {
+	if _, ok := s.opener.(Network); !ok || s.dir == "" || size <= groupBytes {
 		return false
 	}
 	l, err := s.dial(ctx, from)
@@ -107,7 +108,7 @@ func (s *Store) share(ctx context.Context, ref record.Ref, size int64, from reco
 	if !s.local(from) {
 		return false
 	}
-	a, err := ask(l, opFolder, ref)
+	a, err := roundTrip(l, opStoreDir, ref)
 	if err != nil {
 		return false
 	}
@@ -123,5 +124,5 @@ func (s *Store) share(ctx context.Context, ref record.Ref, size int64, from reco
 	s.mu.Lock()
 	s.insertLocked(e)
 	s.mu.Unlock()
-	return s.holds(ref)
+	return s.hasIntact(ref)
 }

@@ -7,24 +7,24 @@ import (
 	"sync/atomic"
 )
 
-// maxWorkers bounds the groups of one blob that are in memory at once.
+// maxWorkers limits how many groups of one blob are in memory at once.
 const maxWorkers = 8
 
-// A step does something with group i, whose bytes are in b.
+// A step processes group i of a blob, whose bytes are in b.
 type step func(i int64, b []byte) error
 
-// A pipeline takes the groups of a blob through up to three steps. first and last see one
-// group at a time, in order; work runs on all cores.
+// A pipeline passes each group of a blob through up to three steps. The first and last steps run sequentially in
+// group order, and work runs in parallel on all cores.
 type pipeline struct{ first, work, last step }
 
-// run passes the groups of a blob of that size through p, beginning with group from. After
-// an error, last has seen exactly the groups before the one that failed.
-func (s *Store) run(p pipeline, size, from int64) error {
+// runPipeline passes the groups of a blob of the given size through p, starting at group from. After an error, p.last
+// has been called for exactly the groups before the failed one.
+func (s *Store) runPipeline(p pipeline, size, from int64) error {
 	n := groupsOf(size)
 	var (
-		taking  = make(chan struct{}, 1) // held while a worker takes a group, which may wait for a peer
+		taking  = make(chan struct{}, 1) // mutex held during p.first, which may block on a peer
 		next    = from
-		before  = make(chan error, 1) // tells what came of all groups before next
+		before  = make(chan error, 1) // delivers the combined result of all groups before next
 		failed  atomic.Bool
 		workers sync.WaitGroup
 	)
@@ -39,8 +39,8 @@ func (s *Store) run(p pipeline, size, from int64) error {
 	}
 	for range min(n-from, int64(runtime.GOMAXPROCS(0)), maxWorkers) {
 		workers.Go(func() {
-			buf := s.groups.Get().(*[group]byte)
-			defer s.groups.Put(buf)
+			buf := s.buffers.Get().(*[groupBytes]byte)
+			defer s.buffers.Put(buf)
 			for taking <- struct{}{}; next < n && !failed.Load(); taking <- struct{}{} {
 				i, earlier, done := next, before, make(chan error, 1)
 				next, before = next+1, done

@@ -9,18 +9,18 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Push sends a blob to a peer, unless the peer says that it has it. progress, which
-// may be nil, is called with the bytes that are there so far. The peer has it on disk
-// when Push returns; a Push that was cut goes on where it was when it is called again.
+// Push uploads a blob to a peer unless the peer already has it. The blob is on the peer's disk when Push returns.
+// Calling Push again resumes an interrupted upload. If progress is not nil, it is called with the number of bytes
+// that the peer has so far.
 func (s *Store) Push(ctx context.Context, ref record.Ref, to record.NodeID, progress func(int64)) error {
 	return s.PushAll(ctx, []record.Ref{ref}, to, progress)
 }
 
-// PushAll pushes blobs in one stream, which saves round trips and syncs when they are
-// small. progress gets the bytes of all of them.
+// PushAll uploads several blobs over one stream, which saves round trips and syncs for small blobs. progress receives
+// the total bytes across all blobs.
 func (s *Store) PushAll(ctx context.Context, refs []record.Ref, to record.NodeID, progress func(int64)) error {
 	if progress == nil {
-		progress = ignore
+		progress = noProgress
 	}
 	var before int64
 	for len(refs) > 0 {
@@ -38,7 +38,7 @@ func (s *Store) PushAll(ctx context.Context, refs []record.Ref, to record.NodeID
 	return nil
 }
 
-// pushBatch returns the blobs' size.
+// pushBatch uploads up to maxOffer blobs in one request and returns their total size.
 func (s *Store) pushBatch(ctx context.Context, refs []record.Ref, to record.NodeID, progress func(int64)) (int64, error) {
 	q := request{Version: version, Op: opPut}
 	var total int64
@@ -61,39 +61,39 @@ func (s *Store) pushBatch(ctx context.Context, refs []record.Ref, to record.Node
 	if err := writeFrame(c, q); err != nil {
 		return 0, err
 	}
-	var a answer
-	if err := readAnswer(c, &a); err != nil {
+	var a response
+	if err := readResponse(c, &a); err != nil {
 		return 0, err
 	}
 	if len(a.Fates) != len(refs) {
-		return 0, fmt.Errorf("peer answers %d offers, %d were made", len(a.Fates), len(refs))
+		return 0, fmt.Errorf("peer replied to %d offers, want %d", len(a.Fates), len(refs))
 	}
 	return s.sendWanted(c, q.Offers, a.Fates, progress)
 }
 
-func readAnswer(c io.Reader, a *answer) error {
+func readResponse(c io.Reader, a *response) error {
 	if err := readFrame(c, a); err != nil {
 		return err
 	}
 	return a.Status.err(a.Text)
 }
 
-func (s *Store) sendWanted(c *link, offers []offer, fates []offerReply, progress func(int64)) (int64, error) {
+func (s *Store) sendWanted(c *timeoutConn, offers []offer, replies []offerReply, progress func(int64)) (int64, error) {
 	var done int64
 	sent := false
 	for i, o := range offers {
-		f := fates[i]
+		f := replies[i]
 		if err := f.Status.err(""); err != nil {
 			return 0, fmt.Errorf("%d bytes: %w", o.Size, err)
 		}
-		if f.Status == wanted {
+		if f.Status == statusWanted {
 			if f.From < 0 || f.From > groupsOf(o.Size) {
 				return 0, fmt.Errorf("peer wants group %d of %d", f.From, groupsOf(o.Size))
 			}
 			sent = true
 			if err := s.sendOne(c, o, f.From, func(n int64) { progress(done + n) }); err != nil {
-				var a answer
-				if c.broken && readFrame(c, &a) == nil { // the peer said why before it hung up
+				var a response
+				if c.broken && readFrame(c, &a) == nil { // the peer may have sent an error before closing the stream
 					err = cmp.Or(a.Status.err(a.Text), err)
 				}
 				return 0, err
@@ -105,14 +105,14 @@ func (s *Store) sendWanted(c *link, offers []offer, fates []offerReply, progress
 	if !sent {
 		return done, nil
 	}
-	var a answer
-	if err := readAnswer(c, &a); err != nil {
+	var a response
+	if err := readResponse(c, &a); err != nil {
 		return 0, err
 	}
 	return done, nil
 }
 
-func (s *Store) sendOne(c *link, o offer, from int64, progress func(int64)) error {
+func (s *Store) sendOne(c *timeoutConn, o offer, from int64, progress func(int64)) error {
 	r, err := s.Get(o.Ref)
 	if l := s.loanOf(o.Ref); err != nil && l != nil {
 		return s.sendLoan(c, l, from, progress)

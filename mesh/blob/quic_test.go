@@ -14,20 +14,20 @@ import (
 )
 
 // node starts an endpoint that serves a store.
-func node(t testing.TB, dir string, way func(*mesh.Endpoint) blob.Opener) (*blob.Store, *mesh.Endpoint) {
+func node(t testing.TB, dir string, transport func(*mesh.Endpoint) blob.Opener) (*blob.Store, *mesh.Endpoint) {
 	t.Helper()
 	pc, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return nodeOn(t, pc, dir, way)
+	return nodeOn(t, pc, dir, transport)
 }
 
-// plain hides all ways but one stream, and best none.
-func plain(e *mesh.Endpoint) blob.Opener { return struct{ blob.Opener }{e} }
-func best(e *mesh.Endpoint) blob.Opener  { return e }
+// streamOnly limits a store to plain QUIC streams. allTransports also enables lanes and local sockets.
+func streamOnly(e *mesh.Endpoint) blob.Opener    { return struct{ blob.Opener }{e} }
+func allTransports(e *mesh.Endpoint) blob.Opener { return e }
 
-func nodeOn(t testing.TB, pc net.PacketConn, dir string, way func(*mesh.Endpoint) blob.Opener) (*blob.Store, *mesh.Endpoint) {
+func nodeOn(t testing.TB, pc net.PacketConn, dir string, transport func(*mesh.Endpoint) blob.Opener) (*blob.Store, *mesh.Endpoint) {
 	t.Helper()
 	key, err := identity.New()
 	if err != nil {
@@ -41,7 +41,7 @@ func nodeOn(t testing.TB, pc net.PacketConn, dir string, way func(*mesh.Endpoint
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := blob.Open(dir, way(e), blob.Config{May: allow})
+	s, err := blob.Open(dir, transport(e), blob.Config{May: allow})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,8 +53,8 @@ func nodeOn(t testing.TB, pc net.PacketConn, dir string, way func(*mesh.Endpoint
 }
 
 func TestOverQUIC(t *testing.T) {
-	here, a := node(t, t.TempDir(), plain)
-	there, b := node(t, t.TempDir(), plain)
+	here, a := node(t, t.TempDir(), streamOnly)
+	there, b := node(t, t.TempDir(), streamOnly)
 	a.Learn(b.ID(), b.Addr())
 	for _, n := range []int{0, 100, 5<<20 + 3} {
 		want := content(n, 7)
@@ -65,7 +65,8 @@ func TestOverQUIC(t *testing.T) {
 		wantBlob(t, here, ref, want)
 		want = content(n, 8)
 		ref = put(t, there, want)
-		if err := there.Push(t.Context(), ref, a.ID(), nil); err != nil { // over the connection that a dialled
+		// reuses the connection that endpoint a dialled
+		if err := there.Push(t.Context(), ref, a.ID(), nil); err != nil {
 			t.Fatal(err)
 		}
 		wantBlob(t, here, ref, want)
@@ -76,8 +77,8 @@ func TestOverQUIC(t *testing.T) {
 }
 
 func BenchmarkOverQUIC(b *testing.B) {
-	here, a := node(b, b.TempDir(), plain)
-	there, c := node(b, "", plain)
+	here, a := node(b, b.TempDir(), streamOnly)
+	there, c := node(b, "", streamOnly)
 	a.Learn(c.ID(), c.Addr())
 	data := content(64<<20, 1)
 	b.Run("fetch", func(b *testing.B) {
@@ -93,7 +94,7 @@ func BenchmarkOverQUIC(b *testing.B) {
 		}
 	})
 	c.Learn(a.ID(), a.Addr())
-	b.Run("push4", func(b *testing.B) { // four small ones, in one stream and one sync
+	b.Run("push4", func(b *testing.B) { // four small blobs, which share one stream and one sync
 		b.ReportAllocs()
 		for i := uint32(0); b.Loop(); i++ {
 			tag := []byte{byte(i), byte(i >> 8), byte(i >> 16), byte(i >> 24)}

@@ -10,21 +10,21 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A Reader reads a blob. ReadAt may be called concurrently, Read may not. What a
-// Reader hands out has been checked; when the bytes on disk turn out to be others it
-// returns ErrMissing and the blob is gone. It reads on when the blob is deleted.
+// A Reader reads a blob and returns only verified bytes. If the data on disk is corrupt, it deletes the blob and
+// returns ErrMissing. An open Reader keeps working after the blob is evicted. ReadAt is safe for concurrent use; Read
+// is not.
 type Reader struct {
 	s      *Store
 	e      *entry
 	size   int64
-	mem    []byte   // the whole blob, or:
-	f      *os.File // its file
+	mem    []byte   // the whole blob, if f is nil
+	f      *os.File // file of a large blob
 	leaves []leaf
-	good   []atomic.Bool // groups found to be right
-	off    int64         // of Read
+	good   []atomic.Bool // which groups have been verified
+	off    int64         // offset for Read
 }
 
-// Get returns a reader of a blob that is here, or ErrMissing. Close it.
+// Get returns a Reader for the blob, or ErrMissing. The caller must close the Reader.
 func (s *Store) Get(ref record.Ref) (*Reader, error) {
 	s.mu.Lock()
 	e, ok := s.lookupLocked(ref)
@@ -35,7 +35,7 @@ func (s *Store) Get(ref record.Ref) (*Reader, error) {
 	r := &Reader{s: s, e: e, size: e.size, mem: e.mem}
 	seg, off := e.seg, e.off
 	if seg != nil {
-		seg.use.RLock() // so that compaction lets it be
+		seg.inUse.RLock() // prevents compaction from deleting the segment
 	}
 	s.mu.Unlock()
 	var err error
@@ -51,7 +51,7 @@ func (s *Store) Get(ref record.Ref) (*Reader, error) {
 	return r, nil
 }
 
-// Bytes returns a blob of at most max bytes.
+// Bytes returns the contents of a blob. It fails if the blob is larger than max bytes.
 func (s *Store) Bytes(ref record.Ref, max int64) ([]byte, error) {
 	r, err := s.Get(ref)
 	if err != nil {
@@ -69,23 +69,23 @@ func (s *Store) Bytes(ref record.Ref, max int64) ([]byte, error) {
 }
 
 func (r *Reader) load(seg *segment, off int64) error {
-	defer seg.use.RUnlock()
+	defer seg.inUse.RUnlock()
 	b := make([]byte, r.size)
 	if _, err := seg.f.ReadAt(b, off); err != nil && err != io.EOF {
 		return err
 	}
 	if Sum(b) != r.e.ref {
-		return r.s.damaged(r.e, "its hash is another")
+		return r.s.dropCorrupt(r.e, "hash mismatch")
 	}
 	r.mem = b
 	return nil
 }
 
-// open reads the leaves, which the blob's name authenticates.
+// open opens the blob's file and verifies its leaf hashes against the blob's name.
 func (r *Reader) open() error {
 	f, err := os.Open(r.s.largePath(r.e.ref))
 	if errors.Is(err, os.ErrNotExist) {
-		return r.s.damaged(r.e, "its file is gone")
+		return r.s.dropCorrupt(r.e, "file not found")
 	}
 	if err != nil {
 		return err
@@ -99,7 +99,7 @@ func (r *Reader) open() error {
 	}
 	if err != nil && err != io.EOF || root(r.leaves) != r.e.ref {
 		f.Close()
-		return r.s.damaged(r.e, "its tree is another")
+		return r.s.dropCorrupt(r.e, "hash tree mismatch")
 	}
 	r.f = f
 	return nil
@@ -126,15 +126,14 @@ func (r *Reader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// ReadAt implements io.ReaderAt. It reads and checks the whole group of 1 MiB that it
-// touches first.
+// ReadAt implements io.ReaderAt. The first access to a 1 MiB group reads and verifies the whole group.
 func (r *Reader) ReadAt(p []byte, off int64) (n int, err error) {
 	if off < 0 {
 		return 0, errors.New("read blob: negative offset")
 	}
 	for n < len(p) && off < r.size {
-		i := off / group
-		end := min(r.size, (i+1)*group)
+		i := off / groupBytes
+		end := min(r.size, (i+1)*groupBytes)
 		m, err := r.readGroup(p[n:min(int64(len(p)), int64(n)+end-off)], off, i)
 		n += m
 		off += int64(m)
@@ -148,7 +147,7 @@ func (r *Reader) ReadAt(p []byte, off int64) (n int, err error) {
 	return n, err
 }
 
-// readGroup reads bytes that lie in group i.
+// readGroup reads a range that lies entirely within group i.
 func (r *Reader) readGroup(p []byte, off, i int64) (int, error) {
 	switch {
 	case r.f == nil:
@@ -162,23 +161,23 @@ func (r *Reader) readGroup(p []byte, off, i int64) (int, error) {
 	case len(p) == groupSize(r.size, i):
 		return len(p), r.verify(p, i)
 	}
-	buf := r.s.groups.Get().(*[group]byte)
-	defer r.s.groups.Put(buf)
+	buf := r.s.buffers.Get().(*[groupBytes]byte)
+	defer r.s.buffers.Put(buf)
 	b := buf[:groupSize(r.size, i)]
 	if err := r.verify(b, i); err != nil {
 		return 0, err
 	}
-	return copy(p, b[off-i*group:]), nil
+	return copy(p, b[off-i*groupBytes:]), nil
 }
 
 // verify fills b with group i and checks it.
 func (r *Reader) verify(b []byte, i int64) error {
-	if _, err := r.f.ReadAt(b, i*group); err != nil && err != io.EOF {
+	if _, err := r.f.ReadAt(b, i*groupBytes); err != nil && err != io.EOF {
 		return err
 	}
 	if !checkGroup(r.leaves, i, b) {
 		clear(b)
-		return r.s.damaged(r.e, fmt.Sprintf("bytes %d to %d", i*group, i*group+int64(len(b))))
+		return r.s.dropCorrupt(r.e, fmt.Sprintf("bytes %d to %d", i*groupBytes, i*groupBytes+int64(len(b))))
 	}
 	r.good[i].Store(true)
 	return nil

@@ -18,33 +18,32 @@ import (
 	"idlemesh/mesh/durable"
 )
 
-// A segment file is a head (magic, random salt) and records one after another. The
-// salt enters every record's check, so bytes inside a blob cannot pass for a record
-// when a scan looks for the next one after damage.
+// A segment file consists of a header (magic and random salt) followed by records. The salt is part of every record's
+// checksum, so blob contents cannot be mistaken for a record when a scan resynchronises after corruption.
 const (
-	segMagic   = "idmblob1"
-	segHead    = len(segMagic) + 16
-	segSize    = 64 << 20 // a new file is begun beyond it
-	recHead    = 56
-	recMagic   = "rec"
-	kindBlob   = 'B'
-	kindPin    = 'P'
-	checkBytes = 8
+	segMagic      = "idmblob1"
+	segHeaderSize = len(segMagic) + 16
+	segSize       = 64 << 20 // size at which a new segment is started
+	recHeaderSize = 56
+	recMagic      = "rec"
+	kindBlob      = 'B'
+	kindPin       = 'P'
+	checkBytes    = 8
 )
 
-// A rec is one record: a small blob, perhaps pinned, or a pin alone.
-type rec struct {
+// A segRecord is one record in a segment: either a small blob with an optional pin, or just a pin.
+type segRecord struct {
 	ref   record.Ref
 	until record.Millis
 	pin   bool
 	data  []byte
 }
 
-func (r rec) size() int64 { return recHead + int64(len(r.data)) }
+func (r segRecord) size() int64 { return recHeaderSize + int64(len(r.data)) }
 
-// appendTo appends the record: kind, magic, length, until, ref, check, data. The
-// data is checked by its name when it is read.
-func (r rec) appendTo(b []byte, salt []byte) []byte {
+// appendTo encodes the record as kind, magic, length, until, ref, checksum and data. The checksum covers only the
+// header; the data is verified against ref when it is read.
+func (r segRecord) appendTo(b []byte, salt []byte) []byte {
 	start, kind := len(b), byte(kindBlob)
 	if r.pin {
 		kind = kindPin
@@ -53,54 +52,53 @@ func (r rec) appendTo(b []byte, salt []byte) []byte {
 	b = binary.BigEndian.AppendUint32(b, uint32(len(r.data)))
 	b = binary.BigEndian.AppendUint64(b, uint64(r.until))
 	b = append(b, r.ref[:]...)
-	sum := checkOf(salt, b[start:])
+	sum := checksum(salt, b[start:])
 	return append(append(b, sum[:]...), r.data...)
 }
 
-func checkOf(salt, head []byte) [checkBytes]byte {
-	var b [16 + recHead]byte
+func checksum(salt, head []byte) [checkBytes]byte {
+	var b [16 + recHeaderSize]byte
 	n := copy(b[:], salt)
 	n += copy(b[n:], head)
 	sum := sha256.Sum256(b[:n])
 	return [checkBytes]byte(sum[:])
 }
 
-// parseHead reads a record's head and its data's length.
-func parseHead(salt, b []byte) (r rec, n int, ok bool) {
+// parseHeader decodes a record header and returns the length of the data that follows.
+func parseHeader(salt, b []byte) (r segRecord, n int, ok bool) {
 	if string(b[1:4]) != recMagic || b[0] != kindBlob && b[0] != kindPin {
-		return rec{}, 0, false
+		return segRecord{}, 0, false
 	}
 	r.pin = b[0] == kindPin
 	length := binary.BigEndian.Uint32(b[4:])
 	r.until = record.Millis(binary.BigEndian.Uint64(b[8:]))
 	copy(r.ref[:], b[16:])
-	sum := checkOf(salt, b[:recHead-checkBytes])
-	if length > small || !bytes.Equal(sum[:], b[recHead-checkBytes:recHead]) {
-		return rec{}, 0, false
+	sum := checksum(salt, b[:recHeaderSize-checkBytes])
+	if length > maxSmallBlob || !bytes.Equal(sum[:], b[recHeaderSize-checkBytes:recHeaderSize]) {
+		return segRecord{}, 0, false
 	}
 	return r, int(length), true
 }
 
-// scan calls each with every record of a segment of that size, its data left out,
-// and the offset of its data; it skips what is damaged and returns where the last
-// whole record ends.
-func scan(f io.Reader, size int64, each func(r rec, off, n int64)) (salt []byte, end int64, err error) {
+// scan reads a segment of the given size and calls each with every record's header, data offset and data length. It
+// skips corrupt bytes and returns the offset at which the last complete record ends.
+func scan(f io.Reader, size int64, each func(r segRecord, off, n int64)) (salt []byte, end int64, err error) {
 	br := bufio.NewReaderSize(f, 256<<10)
-	head := make([]byte, segHead)
+	head := make([]byte, segHeaderSize)
 	if _, err := io.ReadFull(br, head); err != nil || string(head[:len(segMagic)]) != segMagic {
 		return nil, 0, errors.Join(errors.New("not a segment"), err)
 	}
-	salt, end = head[len(segMagic):], int64(segHead)
+	salt, end = head[len(segMagic):], int64(segHeaderSize)
 	for pos := end; ; {
-		b, err := br.Peek(recHead)
+		b, err := br.Peek(recHeaderSize)
 		if err != nil {
 			if err == io.EOF {
 				err = nil
 			}
 			return salt, end, err
 		}
-		r, n, ok := parseHead(salt, b)
-		step := recHead + n
+		r, n, ok := parseHeader(salt, b)
+		step := recHeaderSize + n
 		if ok = ok && pos+int64(step) <= size; !ok {
 			step = 1
 		}
@@ -108,54 +106,54 @@ func scan(f io.Reader, size int64, each func(r rec, off, n int64)) (salt []byte,
 			return salt, end, nil
 		}
 		if ok {
-			each(r, pos+recHead, int64(n))
+			each(r, pos+recHeaderSize, int64(n))
 			end = pos + int64(step)
 		}
 		pos += int64(step)
 	}
 }
 
-// A segment is one open file. Who reads from it holds use for reading.
+// A segment is an open segment file. Readers hold inUse for reading.
 type segment struct {
-	use  sync.RWMutex
-	f    *os.File
-	id   uint32
-	salt []byte
-	size int64        // bytes of the file; journal.io guards it until another is active
-	live int64        // bytes of records that are needed; Store.mu guards it
-	late atomic.Int64 // records written that the index does not have yet
+	inUse     sync.RWMutex
+	f         *os.File
+	id        uint32
+	salt      []byte
+	size      int64        // file size in bytes; guarded by journal.io while the segment is active
+	live      int64        // bytes in records that are still needed; guarded by Store.mu
+	unindexed atomic.Int64 // records that are written but not yet in the index
 }
 
-// A journal appends records to segments; many callers share one write and one sync.
+// A journal appends records to segments with group commit: concurrent callers share one write and one sync.
 type journal struct {
 	dir   string
-	write func(f *os.File, b []byte, off int64) (int, error) // WriteAt, but in tests of a full disk
+	write func(f *os.File, b []byte, off int64) (int, error) // WriteAt; tests replace it to simulate a full disk
 	sync  func(f *os.File) error
 
 	mu   sync.Mutex
-	next *batch // not yet being written
+	next *batch // batch that is still collecting records
 	all  map[*segment]bool
 
 	io     sync.Mutex
 	active *segment
-	last   uint32 // id given
+	last   uint32 // highest segment ID assigned
 }
 
 type batch struct {
-	recs []rec
+	recs []segRecord
 	sync bool
 	done chan struct{}
 
-	// Set before done is closed.
+	// The following fields are set before done is closed.
 	seg  *segment
-	offs []int64 // of each record's data
+	offs []int64 // file offset of each record's data
 	err  error
 }
 
-// append writes the records, and syncs them when asked. The first to come after a
-// write has begun writes for all who come until it ends. It returns the batch and
-// where the caller's records stand in it.
-func (j *journal) append(recs []rec, durable bool) (*batch, int) {
+// append writes the records and syncs them if durable is set. The first caller to join a batch becomes its leader and
+// writes it as soon as the previous write ends. append returns the batch and the index of the caller's first record
+// in it.
+func (j *journal) append(recs []segRecord, durable bool) (*batch, int) {
 	j.mu.Lock()
 	b := j.next
 	lead := b == nil
@@ -195,7 +193,7 @@ func (j *journal) commitLocked(b *batch) error {
 	}
 	buf := make([]byte, 0, n)
 	for i, r := range b.recs {
-		b.offs[i] = seg.size + int64(len(buf)) + recHead
+		b.offs[i] = seg.size + int64(len(buf)) + recHeaderSize
 		buf = r.appendTo(buf, seg.salt)
 	}
 	if _, err := j.write(seg.f, buf, seg.size); err != nil {
@@ -203,19 +201,19 @@ func (j *journal) commitLocked(b *batch) error {
 	}
 	if b.sync {
 		if err := j.sync(seg.f); err != nil {
-			// What the disk holds now is unknown: nothing is appended to it again.
+			// After a failed sync the file's contents are unknown, so never append to this segment again.
 			seg.size += n
 			j.active = nil
 			return err
 		}
 	}
 	seg.size += n
-	seg.late.Add(int64(len(b.recs)))
+	seg.unindexed.Add(int64(len(b.recs)))
 	return nil
 }
 
-// rollLocked begins a new segment. The old one is synced first: a later pin may
-// promise to keep what stands there.
+// rollLocked starts a new segment. It syncs the old one first, because a later pin syncs only the active segment but
+// must also make its blob durable.
 func (j *journal) rollLocked() error {
 	if j.active != nil {
 		if err := j.sync(j.active.f); err != nil {
@@ -223,7 +221,7 @@ func (j *journal) rollLocked() error {
 		}
 		j.active = nil
 	}
-	seg := &segment{id: j.last + 1, salt: make([]byte, 16), size: int64(segHead)}
+	seg := &segment{id: j.last + 1, salt: make([]byte, 16), size: int64(segHeaderSize)}
 	rand.Read(seg.salt)
 	f, err := os.OpenFile(j.path(seg.id), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {

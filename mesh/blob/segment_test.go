@@ -25,7 +25,7 @@ func openDisk(t *testing.T, dir string) *Store {
 	return s
 }
 
-// TestDiskFull lets every write end half-way.
+// TestDiskFull makes every write fail with ENOSPC after half of its bytes.
 func TestDiskFull(t *testing.T) {
 	dir := t.TempDir()
 	s := openDisk(t, dir)
@@ -57,7 +57,7 @@ func TestDiskFull(t *testing.T) {
 	if left, _ := os.ReadDir(filepath.Join(dir, "tmp")); len(left) != 0 {
 		t.Errorf("left in tmp: %v", left)
 	}
-	if s.used != 2*recHead+int64(len("before")+len("after")) {
+	if s.used != 2*recHeaderSize+int64(len("before")+len("after")) {
 		t.Errorf("%d bytes counted", s.used)
 	}
 	s.Close()
@@ -67,8 +67,7 @@ func TestDiskFull(t *testing.T) {
 	}
 }
 
-// TestFailedSync must not ack, nor write on a file of which the disk holds who knows
-// what.
+// TestFailedSync checks that a put fails when its sync does, and that the affected segment is not written to again.
 func TestFailedSync(t *testing.T) {
 	s := openDisk(t, t.TempDir())
 	s.log.sync = func(*os.File) error { return syscall.EIO }
@@ -82,9 +81,9 @@ func TestFailedSync(t *testing.T) {
 	}
 }
 
-func TestSyncIsShared(t *testing.T) {
+func TestConcurrentPutsShareSync(t *testing.T) {
 	s := openDisk(t, t.TempDir())
-	var syncs int // the journal's lock guards it
+	var syncs int // guarded by the journal's io lock
 	first, gate := make(chan bool), make(chan bool)
 	s.log.sync = func(f *os.File) error {
 		if syncs++; syncs == 1 {
@@ -114,7 +113,7 @@ func TestSyncIsShared(t *testing.T) {
 	gate <- true
 	wg.Wait()
 	if syncs != 2 {
-		t.Errorf("%d syncs for 99 puts during another's, want 2 in all", syncs)
+		t.Errorf("got %d syncs, want 2: the 99 puts that arrived during the first sync should share one", syncs)
 	}
 }
 
@@ -160,7 +159,7 @@ func TestCompaction(t *testing.T) {
 		for seg := range s.log.all {
 			live += seg.live
 		}
-		if want := int64(30*(300+2*recHead) + recHead); live != want {
+		if want := int64(30*(300+2*recHeaderSize) + recHeaderSize); live != want {
 			t.Errorf("%d bytes live, want %d", live, want)
 		}
 	}
@@ -173,8 +172,8 @@ func TestCompaction(t *testing.T) {
 func TestScanFindsWhatFollowsDamage(t *testing.T) {
 	dir := t.TempDir()
 	s := openDisk(t, dir)
-	// A blob that holds a record of its own, without knowing the salt.
-	forged := rec{ref: record.Ref{1}, until: 1 << 40, pin: true}.appendTo(nil, make([]byte, 16))
+	// The first blob contains a forged record, built without the segment's salt.
+	forged := segRecord{ref: record.Ref{1}, until: 1 << 40, pin: true}.appendTo(nil, make([]byte, 16))
 	refs, err := s.PutAll(0, forged, []byte("second"), []byte("third"))
 	if err != nil {
 		t.Fatal(err)
@@ -185,7 +184,7 @@ func TestScanFindsWhatFollowsDamage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b[segHead+5] ^= 1 // the head of the first record
+	b[segHeaderSize+5] ^= 1 // corrupt the header of the first record
 	if err := os.WriteFile(name, b, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -211,21 +210,21 @@ func TestDamagedSegmentHead(t *testing.T) {
 		t.Fatal(err)
 	}
 	if list, _ := filepath.Glob(filepath.Join(dir, "small", "*")); len(list) != 2 || !strings.HasSuffix(list[0], ".damaged") {
-		t.Errorf("folder holds %v", list)
+		t.Errorf("directory contains %v, want a .damaged file and a new segment", list)
 	}
 }
 
-func TestCutPartIsFoundDamaged(t *testing.T) {
+func TestCorruptPartialBlobIsTrimmed(t *testing.T) {
 	dir := t.TempDir()
 	s := openDisk(t, dir)
 	data := bytes.Repeat([]byte{1, 2, 3, 4}, 3<<18)
 	var tr tree
 	for i := range 3 {
-		tr.add(data[i*group : (i+1)*group])
+		tr.add(data[i*groupBytes : (i+1)*groupBytes])
 	}
 	ref, leaves := tr.sum()
-	bad := bytes.Clone(data[:2*group])
-	bad[group+5] ^= 1
+	bad := bytes.Clone(data[:2*groupBytes])
+	bad[groupBytes+5] ^= 1
 	if err := os.WriteFile(s.partPath(ref), bad, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -235,10 +234,10 @@ func TestCutPartIsFoundDamaged(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.trim(d, leaves); err == nil || d.have != group {
-		t.Fatalf("trim = %v, %d bytes left, want 1 MiB", err, d.have)
+	if err := s.trim(d, leaves); err == nil || d.written != groupBytes {
+		t.Fatalf("trim = %v, %d bytes left, want 1 MiB", err, d.written)
 	}
-	if err := s.receive(bytes.NewReader(data[group:]), d, leaves, int64(len(data)), ignore); err != nil || !s.holds(ref) {
+	if err := s.receive(bytes.NewReader(data[groupBytes:]), d, leaves, int64(len(data)), noProgress); err != nil || !s.hasIntact(ref) {
 		t.Errorf("receive = %v", err)
 	}
 }
@@ -246,15 +245,15 @@ func TestCutPartIsFoundDamaged(t *testing.T) {
 func FuzzScan(f *testing.F) {
 	salt := []byte("0123456789abcdef")
 	b := append([]byte(segMagic), salt...)
-	b = rec{ref: Sum([]byte("x")), until: 5, data: []byte("x")}.appendTo(b, salt)
-	b = rec{ref: record.Ref{1}, until: 7, pin: true}.appendTo(b, salt)
+	b = segRecord{ref: Sum([]byte("x")), until: 5, data: []byte("x")}.appendTo(b, salt)
+	b = segRecord{ref: record.Ref{1}, until: 7, pin: true}.appendTo(b, salt)
 	f.Add(b)
 	f.Add(b[:len(b)-3])
-	f.Add(append(b[:segHead+3:segHead+3], b[segHead:]...))
+	f.Add(append(b[:segHeaderSize+3:segHeaderSize+3], b[segHeaderSize:]...))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var last int64
-		_, end, err := scan(bytes.NewReader(b), int64(len(b)), func(r rec, off, n int64) {
-			if off < last+recHead || n < 0 || n > small || off+n > int64(len(b)) {
+		_, end, err := scan(bytes.NewReader(b), int64(len(b)), func(r segRecord, off, n int64) {
+			if off < last+recHeaderSize || n < 0 || n > maxSmallBlob || off+n > int64(len(b)) {
 				t.Fatalf("record of %d bytes at %d, after %d, in %d", n, off, last, len(b))
 			}
 			last = off + n

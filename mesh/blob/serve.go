@@ -10,15 +10,15 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Serve answers one stream or lane; it is a mesh.Handler. A peer reads and writes what
-// Config.May allows; whether a blob is here it learns only if it may read it.
+// Serve is the mesh.Handler for blob streams and lanes. A peer may read and write only what Config.May allows, and
+// learns whether a blob exists only if it may read that blob.
 func (s *Store) Serve(ctx context.Context, from record.NodeID, c io.ReadWriteCloser) {
 	s.serve(ctx, from, c, true)
 }
 
-// serve answers one request; only that on a plain stream may ask for another way.
+// serve handles one request. Only a request on a plain QUIC stream may negotiate a different transport.
 func (s *Store) serve(ctx context.Context, from record.NodeID, c io.ReadWriteCloser, plain bool) {
-	l := newLink(ctx, c, s.cfg.Stall)
+	l := newTimeoutConn(ctx, c, s.cfg.Stall)
 	defer l.Close()
 	switch q, err := readRequest(l); {
 	case errors.Is(err, io.EOF):
@@ -31,54 +31,54 @@ func (s *Store) serve(ctx context.Context, from record.NodeID, c io.ReadWriteClo
 	case !plain:
 		refuse(l, "want a get or a put")
 	case q.Op == opStripe:
-		s.serveStripes(ctx, l, stripeName{from, q.Offers[0].Ref})
+		s.serveStripes(ctx, l, stripeKey{from, q.Offers[0].Ref})
 	case q.Op == opLane:
-		s.serveLane(l, stripeName{from, q.Offers[0].Ref})
+		s.serveLane(l, stripeKey{from, q.Offers[0].Ref})
 	case !s.local(from):
 		refuse(l, "not on this machine")
 	case q.Op == opSocket:
 		s.serveSocket(ctx, from, l, q.Offers[0].Ref)
-	case q.Op == opFolder:
-		s.serveFolder(from, l, q.Offers[0].Ref)
+	case q.Op == opStoreDir:
+		s.serveStoreDir(from, l, q.Offers[0].Ref)
 	}
 }
 
-func refuse(l *link, why string) {
-	_ = writeFrame(l, answer{Status: refused, Text: why}) // the peer may be gone
+func refuse(l *timeoutConn, why string) {
+	_ = writeFrame(l, response{Status: statusRefused, Text: why}) // the peer may have disconnected
 }
 
-func (s *Store) serveGet(from record.NodeID, l *link, o offer) {
+func (s *Store) serveGet(from record.NodeID, l *timeoutConn, o offer) {
 	if !s.cfg.May(from, o.Ref, false) {
-		_ = writeFrame(l, answer{Status: denied})
+		_ = writeFrame(l, response{Status: statusDenied})
 		return
 	}
 	r, err := s.Get(o.Ref)
 	if err != nil {
-		_ = writeFrame(l, answer{Status: statusOf(err)})
+		_ = writeFrame(l, response{Status: statusOf(err)})
 		return
 	}
 	defer r.Close()
 	if o.From > groupsOf(r.size) {
-		_ = writeFrame(l, answer{Status: refused, Text: fmt.Sprintf("no group %d in a blob of %d bytes", o.From, r.size)})
+		_ = writeFrame(l, response{Status: statusRefused, Text: fmt.Sprintf("no group %d in a blob of %d bytes", o.From, r.size)})
 		return
 	}
-	if err := writeFrame(l, answer{Size: r.size}); err != nil {
+	if err := writeFrame(l, response{Size: r.size}); err != nil {
 		return
 	}
-	// A peer who sees the stream end early asks again, or asks another.
-	_ = send(l, r, o.From, ignore)
+	// Ignore send errors: the peer sees the stream end early and retries here or with another holder.
+	_ = send(l, r, o.From, noProgress)
 }
 
-// servePut takes what is offered and not here. Transfers of one blob at a time: who
-// offers a second waits for the first, as long as a stream may stand still.
-func (s *Store) servePut(ctx context.Context, from record.NodeID, l *link, offers []offer) {
-	p := intake{s: s, l: l}
+// servePut receives the offered blobs that the store lacks. Only one transfer of a blob runs at a time; a second
+// sender waits up to Config.Stall for the first.
+func (s *Store) servePut(ctx context.Context, from record.NodeID, l *timeoutConn, offers []offer) {
+	p := upload{s: s, l: l}
 	defer p.end()
-	a := answer{Fates: make([]offerReply, len(offers))}
+	a := response{Fates: make([]offerReply, len(offers))}
 	for i, o := range offers {
 		f, err := p.admit(ctx, from, o)
 		if err != nil {
-			_ = writeFrame(l, answer{Status: statusOf(err), Text: err.Error()})
+			_ = writeFrame(l, response{Status: statusOf(err), Text: err.Error()})
 			return
 		}
 		a.Fates[i] = f
@@ -86,85 +86,85 @@ func (s *Store) servePut(ctx context.Context, from record.NodeID, l *link, offer
 	if err := writeFrame(l, a); err != nil || len(p.want) == 0 {
 		return
 	}
-	if err := p.take(); err != nil {
-		_ = writeFrame(l, answer{Status: statusOf(err), Text: text(err)})
+	if err := p.receiveAll(); err != nil {
+		_ = writeFrame(l, response{Status: statusOf(err), Text: publicErrorText(err)})
 		return
 	}
-	_ = writeFrame(l, answer{})
+	_ = writeFrame(l, response{})
 }
 
-// text is what a stranger is told of an error: nothing of this machine.
-func text(err error) string {
-	if errors.Is(err, errBytes) {
-		return errBytes.Error()
+// publicErrorText returns the error text sent to a peer. It reveals no details of this machine.
+func publicErrorText(err error) string {
+	if errors.Is(err, errHashMismatch) {
+		return errHashMismatch.Error()
 	}
 	return "the blobs could not be stored"
 }
 
-// An intake is what comes of one put.
-type intake struct {
+// An upload holds the receiver's state for one put request.
+type upload struct {
 	s    *Store
-	l    *link
+	l    *timeoutConn
 	want []offer
 	ends map[record.Ref]func()
-	recs []rec // small blobs, not yet written
-	n    int64 // their bytes
+	recs []segRecord // small blobs not yet written
+	n    int64       // total size of recs in bytes
 }
 
-// admit decides about one offer.
-func (p *intake) admit(ctx context.Context, from record.NodeID, o offer) (offerReply, error) {
+// admit decides whether to accept an offered blob, and from which group.
+func (p *upload) admit(ctx context.Context, from record.NodeID, o offer) (offerReply, error) {
 	s := p.s
 	switch {
 	case !s.cfg.May(from, o.Ref, true):
-		return offerReply{Status: denied}, nil
+		return offerReply{Status: statusDenied}, nil
 	case o.Size > s.cfg.MaxBlob:
-		return offerReply{Status: noRoom}, nil
-	case p.ends[o.Ref] != nil: // named twice
+		return offerReply{Status: statusFull}, nil
+	case p.ends[o.Ref] != nil: // duplicate offer in this request
 		return offerReply{}, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Stall)
 	defer cancel()
 	for {
-		if s.holds(o.Ref) {
+		if s.hasIntact(o.Ref) {
 			return offerReply{}, nil
 		}
-		if o.Size <= small {
-			break // so little may as well come twice
+		if o.Size <= maxSmallBlob {
+			break // receiving a small blob twice is cheaper than coordinating
 		}
-		end, err := s.begin(ctx, o.Ref)
+		end, err := s.claimTransfer(ctx, o.Ref)
 		if err != nil {
-			return offerReply{}, errors.New("another is sending this blob; try again")
+			return offerReply{}, errors.New("another peer is uploading this blob; try again")
 		}
 		if end != nil {
 			if p.ends == nil {
 				p.ends = map[record.Ref]func(){}
 			}
 			p.ends[o.Ref] = end
-			o.From = s.partOf(o.Ref) / group
+			o.From = s.partialSize(o.Ref) / groupBytes
 			break
 		}
 	}
-	if o.Size > small && s.Space(max(o.Size-o.From*group, 0)) != nil {
-		return offerReply{Status: noRoom}, nil
+	if o.Size > maxSmallBlob && s.Space(max(o.Size-o.From*groupBytes, 0)) != nil {
+		return offerReply{Status: statusFull}, nil
 	}
 	if !s.cfg.Room(from, o.Ref, o.Size) {
-		return offerReply{Status: overQuota}, nil
+		return offerReply{Status: statusOverQuota}, nil
 	}
 	p.want = append(p.want, o)
-	return offerReply{wanted, o.From}, nil
+	return offerReply{statusWanted, o.From}, nil
 }
 
-func (p *intake) end() {
+func (p *upload) end() {
 	for _, end := range p.ends {
 		end()
 	}
 }
 
-// take stores what was wanted, in its order; small blobs share a sync.
-func (p *intake) take() error {
+// receiveAll receives and stores the accepted blobs in order. Small blobs share a sync.
+func (p *upload) receiveAll() error {
 	for _, o := range p.want {
-		if o.Size > small {
-			if err := p.takeLarge(o); err != nil {
+		if o.Size > maxSmallBlob {
+			if err := p.receiveLarge(o); err != nil {
 				return err
 			}
 			continue
@@ -173,8 +173,8 @@ func (p *intake) take() error {
 		if err != nil {
 			return err
 		}
-		p.recs = append(p.recs, rec{ref: o.Ref, data: b})
-		if p.n += o.Size + recHead; p.n >= group {
+		p.recs = append(p.recs, segRecord{ref: o.Ref, data: b})
+		if p.n += o.Size + recHeaderSize; p.n >= groupBytes {
 			if err := p.flush(); err != nil {
 				return err
 			}
@@ -183,18 +183,18 @@ func (p *intake) take() error {
 	return p.flush()
 }
 
-func (p *intake) flush() error {
+func (p *upload) flush() error {
 	err := p.s.putSmall(p.recs, true)
 	p.recs, p.n = nil, 0
 	return err
 }
 
-func (p *intake) takeLarge(o offer) error {
-	select { // each holds some groups in memory
-	case p.s.intakes <- struct{}{}:
-		defer func() { <-p.s.intakes }()
+func (p *upload) receiveLarge(o offer) error {
+	select { // limit concurrency, since each upload buffers several groups
+	case p.s.uploadSlots <- struct{}{}:
+		defer func() { <-p.s.uploadSlots }()
 	case <-time.After(p.s.cfg.Stall):
-		return errors.New("too many are sending")
+		return errors.New("too many concurrent uploads")
 	}
 	leaves, err := receiveLeaves(p.l, o.Ref, o.Size)
 	if err != nil {
@@ -206,10 +206,10 @@ func (p *intake) takeLarge(o offer) error {
 	}
 	defer d.discard()
 	if err := p.s.trim(d, leaves); err != nil {
-		return err // the next push begins where the good groups end
+		return err // the next push resumes after the last valid group
 	}
-	if d.have/group != o.From {
-		return fmt.Errorf("what came before was dropped; push again")
+	if d.written/groupBytes != o.From {
+		return fmt.Errorf("the partial upload was deleted; push again")
 	}
-	return p.s.receive(p.l, d, leaves, o.Size, ignore)
+	return p.s.receive(p.l, d, leaves, o.Size, noProgress)
 }

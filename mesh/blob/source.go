@@ -11,48 +11,48 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A Source is content that lies outside the store, such as a tenant's file.
+// A Source is content stored outside the blob store, such as a tenant's file.
 type Source struct {
-	Size int64 // bytes
-	// Stamp is another whenever the content is. What a stamp stands for is remembered, so that
-	// the content is not read again. Empty means that nothing is remembered.
+	Size int64 // size in bytes
+	// Stamp is a version tag that must change whenever the content changes. Hashes are cached by Stamp, so unchanged
+	// content is not read again. An empty Stamp disables the cache.
 	Stamp string
 	// Open is called for each pass over the content. Close may return ErrChanged.
 	Open func() (Content, error)
 }
 
-// Content is read at several offsets at once.
+// Content is an opened Source. It must support concurrent ReadAt calls.
 type Content interface {
 	io.ReaderAt
 	io.Closer
 }
 
-// ErrChanged is returned for a Source whose content is not what it was.
+// ErrChanged is returned when a Source's content changes after or during hashing.
 var ErrChanged = errors.New("it changed while it was read")
 
-// A lazyBlob is a blob that is made of its source whenever a peer wants it.
+// A lazyBlob is a blob that is not stored, but is encrypted from its source each time it is pushed.
 type lazyBlob struct {
 	Source
-	key    [32]byte
-	leaves []leaf
-	memo   record.Ref // the name of what is remembered
+	key      [32]byte
+	leaves   []leaf
+	cacheKey record.Ref // name of the hashCache file
 }
 
-// Lend returns the blob that src is when it is encrypted under ContentKey, and lets Push
-// send it without a copy in the store, until Return. progress, which may be nil, is told
-// how far reading has come, up to src.Size.
+// Lend returns the blob that results from encrypting src under its ContentKey, and makes it available to Push without
+// copying it into the store, until Return is called. If progress is not nil, it is called with values up to src.Size
+// while the source is hashed.
 func (s *Store) Lend(ctx context.Context, secret []byte, src Source, progress func(int64)) (record.Blob, error) {
 	if progress == nil {
-		progress = ignore
+		progress = noProgress
 	}
-	l := &lazyBlob{Source: src, memo: Sum(fmt.Appendf(nil, "%x %d %s", secret, src.Size, src.Stamp))}
-	m, known := s.recall(l)
+	l := &lazyBlob{Source: src, cacheKey: Sum(fmt.Appendf(nil, "%x %d %s", secret, src.Size, src.Stamp))}
+	m, known := s.loadHashes(l)
 	if !known {
 		var err error
-		if m, err = s.study(ctx, secret, src, progress); err != nil {
+		if m, err = s.hashSource(ctx, secret, src, progress); err != nil {
 			return record.Blob{}, err
 		}
-		s.remember(l, m)
+		s.saveHashes(l, m)
 	}
 	l.key, l.leaves = ContentKey(secret, m.Plain), m.Leaves
 	s.mu.Lock()
@@ -61,8 +61,9 @@ func (s *Store) Lend(ctx context.Context, secret []byte, src Source, progress fu
 	return record.Blob{Ref: m.Ref, Size: uint64(src.Size), Key: l.key[:]}, nil
 }
 
-// study reads a source twice: for its key, and for its name under that key.
-func (s *Store) study(ctx context.Context, secret []byte, src Source, progress func(int64)) (m memo, err error) {
+// hashSource reads the source twice: once to hash the plaintext, which determines the key, and once to hash the
+// ciphertext, which gives the blob's name.
+func (s *Store) hashSource(ctx context.Context, secret []byte, src Source, progress func(int64)) (m hashCache, err error) {
 	c, err := src.Open()
 	if err != nil {
 		return m, err
@@ -70,14 +71,14 @@ func (s *Store) study(ctx context.Context, secret []byte, src Source, progress f
 	defer func() { err = cmp.Or(err, c.Close()) }()
 	m.Leaves = make([]leaf, groupsOf(src.Size))
 	hash := func(r io.ReaderAt, done int64) error {
-		return s.run(pipeline{
+		return s.runPipeline(pipeline{
 			work: func(i int64, b []byte) error {
 				err := readSource(r, i, b)
 				m.Leaves[i] = leafOf(len(m.Leaves), i, b)
 				return err
 			},
 			last: func(i int64, b []byte) error {
-				progress((done + i*group + int64(len(b))) / 2)
+				progress((done + i*groupBytes + int64(len(b))) / 2)
 				return ctx.Err()
 			},
 		}, src.Size, 0)
@@ -86,13 +87,14 @@ func (s *Store) study(ctx context.Context, secret []byte, src Source, progress f
 		return m, err
 	}
 	m.Plain = root(m.Leaves)
-	err = hash(Decrypt(c, ContentKey(secret, m.Plain)), src.Size) // CTR is its own inverse
+	// in CTR mode, decrypting and encrypting are the same operation
+	err = hash(Decrypt(c, ContentKey(secret, m.Plain)), src.Size)
 	m.Ref = root(m.Leaves)
 	return m, err
 }
 
 func readSource(r io.ReaderAt, i int64, b []byte) error {
-	switch n, err := r.ReadAt(b, i*group); {
+	switch n, err := r.ReadAt(b, i*groupBytes); {
 	case n == len(b):
 		return nil
 	case err == io.EOF:
@@ -102,7 +104,7 @@ func readSource(r io.ReaderAt, i int64, b []byte) error {
 	}
 }
 
-// Return ends one Lend of each blob.
+// Return undoes one Lend call for each of the blobs.
 func (s *Store) Return(refs ...record.Ref) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -124,8 +126,8 @@ func (s *Store) loanOf(ref record.Ref) *lazyBlob {
 	return nil
 }
 
-// sendLoan is send for a loan. Each group is checked before it leaves, since two contents
-// under one key would give both away.
+// sendLoan is like send for a blob registered with Lend. It verifies each group before sending it, because encrypting
+// changed content under the same key would expose both versions.
 func (s *Store) sendLoan(w io.Writer, l *lazyBlob, from int64, progress func(int64)) error {
 	c, err := l.Open()
 	if err != nil {
@@ -136,17 +138,17 @@ func (s *Store) sendLoan(w io.Writer, l *lazyBlob, from int64, progress func(int
 		return err
 	}
 	r := Decrypt(c, l.key)
-	return s.run(pipeline{
+	return s.runPipeline(pipeline{
 		work: func(i int64, b []byte) error {
 			err := readSource(r, i, b)
 			if err == nil && !checkGroup(l.leaves, i, b) {
-				s.forget(l)
+				s.deleteHashes(l)
 				return ErrChanged
 			}
 			return err
 		},
 		last: func(i int64, b []byte) error {
-			off := i * group
+			off := i * groupBytes
 			for part := range slices.Chunk(b, 256<<10) {
 				if _, err := w.Write(part); err != nil {
 					return err

@@ -26,7 +26,7 @@ func TestLend(t *testing.T) {
 		}}
 		var want bytes.Buffer
 		blob.Encrypt(blob.ContentKey(secret, blob.Sum(plain)), &want).Write(plain)
-		for range 2 { // as two commands do
+		for range 2 { // the second round reopens the store and must use the cached hashes
 			here, _ := l.join(1, dir, blob.Config{})
 			b, err := here.Lend(t.Context(), secret, src, nil)
 			if err := errors.Join(err, here.Push(t.Context(), b.Ref, to, nil)); err != nil || here.Has(b.Ref) || opened != 2 {
@@ -34,13 +34,13 @@ func TestLend(t *testing.T) {
 			}
 			wantBlob(t, there, b.Ref, want.Bytes())
 			if here.Return(b.Ref); !errors.Is(here.Push(t.Context(), b.Ref, to, nil), blob.ErrMissing) {
-				t.Error("the loan outlives its return")
+				t.Error("Push still finds the blob after Return")
 			}
 		}
 	}
 }
 
-func TestLoanThatChanged(t *testing.T) {
+func TestPushDetectsChangedSource(t *testing.T) {
 	l, plain := newLAN(t), content(3<<20, 1)
 	here, _ := l.join(1, t.TempDir(), blob.Config{})
 	_, to := l.join(2, "", blob.Config{May: allow})
@@ -51,7 +51,7 @@ func TestLoanThatChanged(t *testing.T) {
 		t.Errorf("Push = %v", err)
 	}
 	if second, err := here.Lend(t.Context(), nil, src, nil); err != nil || second.Ref == first.Ref {
-		t.Errorf("the old content is still remembered: %v", err)
+		t.Errorf("Lend still returns the cached hash of the old content: %v", err)
 	}
 }
 
@@ -70,7 +70,7 @@ func TestReserve(t *testing.T) {
 	}
 }
 
-func TestRefusalKeepsTheCache(t *testing.T) {
+func TestFailedSpaceCheckEvictsNothing(t *testing.T) {
 	now := time.Now()
 	s, _ := newLAN(t).join(1, t.TempDir(), blob.Config{Now: func() time.Time { return now }})
 	ref := put(t, s, content(1<<20, 1))

@@ -5,20 +5,20 @@ import (
 	"time"
 )
 
-// evictAfter is how long a blob without a pin must have lain unused to give way on a full disk.
-// Younger ones may be uploads whose job is still to come, or inputs of a task that runs.
+// evictAfter is how long an unpinned blob must be unused before it may be evicted from a full disk. More recently
+// used blobs may be uploads for a job not yet submitted, or inputs of a running task.
 const evictAfter = time.Hour
 
-// Space returns ErrFull unless the disk takes n bytes more beside Config.Reserve. Blobs that
-// are only cached make room. The log is told when the disk fills, and when it has room again.
+// Space returns ErrFull unless the disk has n free bytes in addition to Config.Reserve. It evicts stale cached blobs
+// if that frees enough. It logs when the disk becomes full and when space is available again.
 func (s *Store) Space(n int64) error {
 	if s.dir == "" {
 		return nil
 	}
 	for {
 		free, err := FreeSpace(s.dir)
-		if err != nil || free >= uint64(n+s.cfg.Reserve) { // where it is unknown, writing will tell
-			if wanted := s.wanted.Load(); wanted > 0 && free >= uint64(wanted) && s.wanted.CompareAndSwap(wanted, 0) {
+		if err != nil || free >= uint64(n+s.cfg.Reserve) { // if free space is unknown, let the write itself fail
+			if wanted := s.spaceNeeded.Load(); wanted > 0 && free >= uint64(wanted) && s.spaceNeeded.CompareAndSwap(wanted, 0) {
 				s.cfg.Log.Info("the disk has room for blobs again")
 			}
 			return nil
@@ -27,14 +27,14 @@ func (s *Store) Space(n int64) error {
 			continue
 		}
 		err = fmt.Errorf("%w: the disk is full: %d MB are free in %s, %d MB are needed", ErrFull, free/1e6, s.dir, (n+s.cfg.Reserve)/1e6+1)
-		if before := s.wanted.Swap(n + s.cfg.Reserve); before == 0 || n+s.cfg.Reserve < before {
+		if before := s.spaceNeeded.Swap(n + s.cfg.Reserve); before == 0 || n+s.cfg.Reserve < before {
 			s.cfg.Log.Warn("new data is refused until there is room", "err", err)
 		}
 		return err
 	}
 }
 
-// dropStale drops stale blobs of n bytes in all, or none where there are not so many.
+// dropStale evicts stale blobs totalling at least n bytes. If there are not enough, it evicts none and returns false.
 func (s *Store) dropStale(n int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -14,7 +14,7 @@ func isNoSpace(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || errors.Is(err, syscall.EFBIG)
 }
 
-// FreeSpace is how many bytes this user may still write in dir's file system.
+// FreeSpace returns the number of bytes available to this user on dir's file system.
 func FreeSpace(dir string) (uint64, error) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(dir, &s); err != nil {
@@ -23,7 +23,7 @@ func FreeSpace(dir string) (uint64, error) {
 	return uint64(s.Bavail) * uint64(s.Bsize), nil
 }
 
-// ownFile reports whether a file is this user's, so that no other can change it.
+// ownFile reports whether the current user owns the file, so that other users cannot modify it.
 func ownFile(i os.FileInfo) bool {
 	st, ok := i.Sys().(*syscall.Stat_t)
 	return ok && int(st.Uid) == os.Geteuid()

@@ -8,13 +8,13 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// isNoSpace knows ERROR_DISK_FULL and ERROR_HANDLE_DISK_FULL.
+// isNoSpace reports whether err is ERROR_DISK_FULL or ERROR_HANDLE_DISK_FULL.
 func isNoSpace(err error) bool {
 	var no syscall.Errno
 	return errors.As(err, &no) && (no == 112 || no == 39)
 }
 
-// FreeSpace is how many bytes this user may still write in dir's file system.
+// FreeSpace returns the number of bytes available to this user on dir's file system.
 func FreeSpace(dir string) (free uint64, err error) {
 	p, err := windows.UTF16PtrFromString(dir)
 	if err != nil {
@@ -24,5 +24,5 @@ func FreeSpace(dir string) (free uint64, err error) {
 	return free, err
 }
 
-// ownFile says no, so that stores share no file: one that is open cannot be deleted here.
+// ownFile always returns false, which disables hard links between stores, because Windows cannot delete an open file.
 func ownFile(os.FileInfo) bool { return false }

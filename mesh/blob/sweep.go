@@ -9,13 +9,12 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// partLife is how long what came of a cut transfer waits for the rest.
-const partLife = 24 * time.Hour
+// partialTTL is how long the data of an interrupted transfer is kept for resuming.
+const partialTTL = 24 * time.Hour
 
-// Sweep deletes the blobs whose pins have ended by now, and what came of transfers
-// that nobody went on with for a day, and gives back the disk space of small blobs
-// that are gone. Blobs that were never pinned stay as long as there is room. Call it
-// each minute or so.
+// Sweep deletes blobs whose pins have expired and partial blobs older than a day, and compacts segments to reclaim
+// the space of deleted small blobs. Blobs that were never pinned stay until they are evicted. Call Sweep about once a
+// minute.
 func (s *Store) Sweep(now record.Millis) error {
 	s.expire(now)
 	if s.log == nil {
@@ -24,14 +23,14 @@ func (s *Store) Sweep(now record.Millis) error {
 	var errs []error
 	for _, seg := range s.log.sealed() {
 		s.mu.Lock()
-		spare := seg.live <= (seg.size-int64(segHead))/2
+		spare := seg.live <= (seg.size-int64(segHeaderSize))/2
 		s.mu.Unlock()
 		if spare {
 			errs = append(errs, s.compact(seg))
 		}
 	}
 	if err := errors.Join(errs...); err != nil {
-		return fmt.Errorf("sweep blobs: %w", full(err))
+		return fmt.Errorf("sweep blobs: %w", wrapDiskFull(err))
 	}
 	return nil
 }
@@ -45,20 +44,20 @@ func (s *Store) expire(now record.Millis) {
 		}
 		delete(s.pins, ref)
 		if p.seg != nil {
-			p.seg.live -= recHead
+			p.seg.live -= recHeaderSize
 		}
 		if e := s.blobs[ref]; e != nil {
 			s.dropLocked(e)
 		}
 	}
 	for ref, p := range s.parts {
-		if s.moving[ref] == nil && record.At(p.cut.Add(partLife)) <= now {
+		if s.inflight[ref] == nil && record.At(p.interruptedAt.Add(partialTTL)) <= now {
 			s.forgetPartLocked(ref, p)
 		}
 	}
 }
 
-// sealed lists the segments that nothing is written to any more.
+// sealed returns the segments that are no longer written to and are fully indexed.
 func (j *journal) sealed() []*segment {
 	j.io.Lock()
 	defer j.io.Unlock()
@@ -66,16 +65,16 @@ func (j *journal) sealed() []*segment {
 	defer j.mu.Unlock()
 	var list []*segment
 	for seg := range j.all {
-		if seg != j.active && seg.late.Load() == 0 {
+		if seg != j.active && seg.unindexed.Load() == 0 {
 			list = append(list, seg)
 		}
 	}
 	return list
 }
 
-// compact writes what is needed of a segment to the active one and deletes it.
+// compact copies the live records of seg to the active segment and deletes seg.
 func (s *Store) compact(seg *segment) error {
-	var batch []moved
+	var batch []movedRecord
 	var n int64
 	var failed error
 	flush := func() {
@@ -84,10 +83,10 @@ func (s *Store) compact(seg *segment) error {
 		}
 		batch, n = nil, 0
 	}
-	_, _, err := scan(io.NewSectionReader(seg.f, 0, seg.size), seg.size, func(r rec, off, size int64) {
-		if m, ok := s.keep(seg, r, off, size); ok && failed == nil {
+	_, _, err := scan(io.NewSectionReader(seg.f, 0, seg.size), seg.size, func(r segRecord, off, size int64) {
+		if m, ok := s.liveRecord(seg, r, off, size); ok && failed == nil {
 			batch = append(batch, m)
-			if n += m.size(); n >= group {
+			if n += m.size(); n >= groupBytes {
 				flush()
 			}
 		}
@@ -96,8 +95,8 @@ func (s *Store) compact(seg *segment) error {
 	if err := errors.Join(err, failed); err != nil {
 		return err
 	}
-	seg.use.Lock() // until those who read from it are done
-	defer seg.use.Unlock()
+	seg.inUse.Lock() // wait for readers of the segment to finish
+	defer seg.inUse.Unlock()
 	s.log.mu.Lock()
 	delete(s.log.all, seg)
 	s.log.mu.Unlock()
@@ -105,13 +104,13 @@ func (s *Store) compact(seg *segment) error {
 	return seg.f.Close()
 }
 
-type moved struct {
-	rec
+type movedRecord struct {
+	segRecord
 	e *entry
 }
 
-// keep reports what of a record is still needed.
-func (s *Store) keep(seg *segment, r rec, off, size int64) (moved, bool) {
+// liveRecord returns the part of a record (data, pin or both) that is still needed, and whether there is any.
+func (s *Store) liveRecord(seg *segment, r segRecord, off, size int64) (movedRecord, bool) {
 	s.mu.Lock()
 	p := s.pins[r.ref]
 	e := s.blobs[r.ref]
@@ -121,22 +120,22 @@ func (s *Store) keep(seg *segment, r rec, off, size int64) (moved, bool) {
 	}
 	if r.pin || e == nil || e.seg != seg || e.off != off {
 		r.pin = true
-		return moved{r, nil}, r.until != 0
+		return movedRecord{r, nil}, r.until != 0
 	}
 	r.data = make([]byte, size)
 	if _, err := seg.f.ReadAt(r.data, off); err != nil || Sum(r.data) != r.ref {
-		_ = s.damaged(e, "found when its segment was compacted") // it logs
-		return moved{rec{ref: r.ref, until: r.until, pin: true}, nil}, r.until != 0
+		_ = s.dropCorrupt(e, "found when its segment was compacted") // dropCorrupt logs the error
+		return movedRecord{segRecord{ref: r.ref, until: r.until, pin: true}, nil}, r.until != 0
 	}
-	return moved{r, e}, true
+	return movedRecord{r, e}, true
 }
 
-// move appends records again and points the index at them. It syncs, since the next
-// thing may be that their first copies are deleted.
-func (s *Store) move(seg *segment, batch []moved) error {
-	recs := make([]rec, len(batch))
+// move appends the records to the active segment and updates the index. It syncs them, because the originals may be
+// deleted next.
+func (s *Store) move(seg *segment, batch []movedRecord) error {
+	recs := make([]segRecord, len(batch))
 	for i, m := range batch {
-		recs[i] = m.rec
+		recs[i] = m.segRecord
 	}
 	b, at := s.log.append(recs, true)
 	if b.err != nil {
@@ -145,8 +144,8 @@ func (s *Store) move(seg *segment, batch []moved) error {
 	s.mu.Lock()
 	for i, m := range batch {
 		if p := s.pins[m.ref]; m.until != 0 && p.seg == seg && p.until == m.until {
-			seg.live -= recHead
-			b.seg.live += recHead
+			seg.live -= recHeaderSize
+			b.seg.live += recHeaderSize
 			s.pins[m.ref] = pin{p.until, b.seg}
 		}
 		if m.e != nil && s.blobs[m.ref] == m.e && m.e.seg == seg {
@@ -156,6 +155,6 @@ func (s *Store) move(seg *segment, batch []moved) error {
 		}
 	}
 	s.mu.Unlock()
-	b.seg.late.Add(-int64(len(recs)))
+	b.seg.unindexed.Add(-int64(len(recs)))
 	return nil
 }

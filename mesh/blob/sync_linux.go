@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// syncData leaves out the times of the file, which nobody needs after a crash.
+// syncData calls fdatasync, which skips file timestamps. They are not needed after a crash.
 func syncData(f *os.File) error {
 	for {
 		if err := syscall.Fdatasync(int(f.Fd())); err != syscall.EINTR {
@@ -16,7 +16,7 @@ func syncData(f *os.File) error {
 	}
 }
 
-// writeBack has the disk begin with what was written, so that little is left for the sync.
+// writeBack starts asynchronous writeback of a range, so that the final sync has little left to do.
 func writeBack(f *os.File, off, n int64) {
-	_ = unix.SyncFileRange(int(f.Fd()), off, n, unix.SYNC_FILE_RANGE_WRITE) // the sync tells of errors
+	_ = unix.SyncFileRange(int(f.Fd()), off, n, unix.SYNC_FILE_RANGE_WRITE) // the final sync reports any error
 }

@@ -9,21 +9,21 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// errBytes is returned when a peer sends other bytes than the name promises.
-var errBytes = errors.New("peer sent other bytes than the blob's name promises")
+// errHashMismatch is returned when the bytes from a peer do not match the blob's hash.
+var errHashMismatch = errors.New("data from the peer does not match the blob's hash")
 
-// begin claims the transfer of a blob to here and returns how to end it, or waits for
-// one that goes on and returns nil.
-func (s *Store) begin(ctx context.Context, ref record.Ref) (end func(), err error) {
+// claimTransfer claims the exclusive right to receive a blob and returns a function that releases it. If another
+// transfer is in progress, it waits for that one to end and returns a nil function.
+func (s *Store) claimTransfer(ctx context.Context, ref record.Ref) (end func(), err error) {
 	s.mu.Lock()
-	busy := s.moving[ref]
+	busy := s.inflight[ref]
 	if busy == nil {
 		done := make(chan struct{})
-		s.moving[ref] = done
+		s.inflight[ref] = done
 		s.mu.Unlock()
 		return func() {
 			s.mu.Lock()
-			delete(s.moving, ref)
+			delete(s.inflight, ref)
 			s.mu.Unlock()
 			close(done)
 		}, nil
@@ -37,16 +37,16 @@ func (s *Store) begin(ctx context.Context, ref record.Ref) (end func(), err erro
 	}
 }
 
-// send writes a blob from that group on. Leaves come first, all of them.
+// send writes all of a blob's leaf hashes, followed by its data starting at group from.
 func send(w io.Writer, r *Reader, from int64, progress func(int64)) error {
-	if r.size > group {
+	if r.size > groupBytes {
 		if err := sendLeaves(w, r.tree()); err != nil {
 			return err
 		}
 	}
-	// A peer may make us wait here, so little memory waits with us.
+	// Use a small buffer, because a slow peer can block this loop for a long time.
 	buf := make([]byte, min(r.size, 64<<10))
-	for off := from * group; off < r.size; {
+	for off := from * groupBytes; off < r.size; {
 		n, err := r.ReadAt(buf, off)
 		if err != nil && err != io.EOF {
 			return err
@@ -60,7 +60,7 @@ func send(w io.Writer, r *Reader, from int64, progress func(int64)) error {
 	return nil
 }
 
-// sendLeaves writes nothing for a blob of one group, whose leaf is its name.
+// sendLeaves writes the leaf hashes. It writes nothing for a single-group blob, whose only leaf equals its name.
 func sendLeaves(w io.Writer, leaves []leaf) (err error) {
 	if len(leaves) > 1 {
 		_, err = w.Write(flatten(leaves))
@@ -76,26 +76,26 @@ func flatten(leaves []leaf) []byte {
 	return b
 }
 
-// tree returns the leaves; a blob in memory has none yet.
+// tree returns the blob's leaf hashes, computing them if the blob is in memory.
 func (r *Reader) tree() []leaf {
 	if r.f != nil {
 		return r.leaves
 	}
 	var t tree
-	for b := r.mem; len(b) > 0; b = b[min(len(b), group):] {
-		t.add(b[:min(len(b), group)])
+	for b := r.mem; len(b) > 0; b = b[min(len(b), groupBytes):] {
+		t.add(b[:min(len(b), groupBytes)])
 	}
 	_, leaves := t.sum()
 	return leaves
 }
 
-// receiveLeaves reads what send writes first.
+// receiveLeaves reads the leaf hashes written by send and verifies them against ref.
 func receiveLeaves(c io.Reader, ref record.Ref, size int64) ([]leaf, error) {
 	n := groupsOf(size)
 	if n == 1 {
 		return []leaf{leaf(ref)}, nil
 	}
-	var leaves []leaf // grows with what comes, not with what was announced
+	var leaves []leaf // grow as data arrives; do not trust the announced size
 	var buf [128]leaf
 	for int64(len(leaves)) < n {
 		part := buf[:min(int64(len(buf)), n-int64(len(leaves)))]
@@ -107,59 +107,59 @@ func receiveLeaves(c io.Reader, ref record.Ref, size int64) ([]leaf, error) {
 		leaves = append(leaves, part...)
 	}
 	if root(leaves) != ref {
-		return nil, errBytes
+		return nil, errHashMismatch
 	}
 	return leaves, nil
 }
 
-// receive reads the groups that the draft lacks, and publishes the blob.
-func (s *Store) receive(c io.Reader, d *draft, leaves []leaf, size int64, progress func(int64)) error {
-	err := s.run(pipeline{
+// receive reads and verifies the groups that d still lacks, and publishes the blob.
+func (s *Store) receive(c io.Reader, d *blobWriter, leaves []leaf, size int64, progress func(int64)) error {
+	err := s.runPipeline(pipeline{
 		first: func(_ int64, b []byte) error {
 			_, err := io.ReadFull(c, b)
 			return err
 		},
 		work: func(i int64, b []byte) error {
 			if !checkGroup(leaves, i, b) {
-				return errBytes
+				return errHashMismatch
 			}
 			return nil
 		},
 		last: func(_ int64, b []byte) error {
 			err := d.write(b)
-			progress(d.have)
+			progress(d.written)
 			return err
 		},
-	}, size, d.have/group)
+	}, size, d.written/groupBytes)
 	if err == nil {
 		err = d.publish(d.ref, leaves)
 	}
-	return full(err)
+	return wrapDiskFull(err)
 }
 
-// receiveSmall reads a blob that shares a segment.
+// receiveSmall reads and verifies a blob of at most maxSmallBlob bytes.
 func receiveSmall(c io.Reader, ref record.Ref, size int64) ([]byte, error) {
 	b := make([]byte, size)
 	if _, err := io.ReadFull(c, b); err != nil {
 		return nil, err
 	}
 	if Sum(b) != ref {
-		return nil, errBytes
+		return nil, errHashMismatch
 	}
 	return b, nil
 }
 
-// trim cuts a draft back to the groups that are right.
-func (s *Store) trim(d *draft, leaves []leaf) error {
-	buf := s.groups.Get().(*[group]byte)
-	defer s.groups.Put(buf)
-	for i := range d.have / group {
-		if err := d.readAt(buf[:], i*group); err != nil || i >= int64(len(leaves)) || !checkGroup(leaves, i, buf[:]) {
-			d.have = i * group
-			return fmt.Errorf("group %d of what came before is damaged", i)
+// trim verifies the data already in d. At the first corrupt group it truncates d and returns an error.
+func (s *Store) trim(d *blobWriter, leaves []leaf) error {
+	buf := s.buffers.Get().(*[groupBytes]byte)
+	defer s.buffers.Put(buf)
+	for i := range d.written / groupBytes {
+		if err := d.readAt(buf[:], i*groupBytes); err != nil || i >= int64(len(leaves)) || !checkGroup(leaves, i, buf[:]) {
+			d.written = i * groupBytes
+			return fmt.Errorf("group %d of the partial blob is damaged", i)
 		}
 	}
 	return nil
 }
 
-func ignore(int64) {}
+func noProgress(int64) {}

@@ -17,8 +17,8 @@ import (
 	"idlemesh/mesh/blob"
 )
 
-// A lan connects stores by pipes; cut, when set, says after how many bytes from the
-// peer a stream breaks.
+// A lan connects stores with in-memory pipes. If cut is set, it returns the number of bytes that can be read from a
+// peer before the stream breaks.
 type lan struct {
 	t      testing.TB
 	me     record.NodeID
@@ -42,19 +42,19 @@ func (l *lan) Open(ctx context.Context, to record.NodeID, proto string) (io.Read
 	l.opened.Add(1)
 	near, far := net.Pipe()
 	l.wg.Go(func() { h(context.Background(), l.me, far) })
-	c := &cable{Conn: near, left: 1 << 40}
+	c := &truncatedConn{Conn: near, left: 1 << 40}
 	if l.cut != nil {
 		c.left = l.cut(to)
 	}
 	return c, nil
 }
 
-type cable struct {
+type truncatedConn struct {
 	net.Conn
 	left int64
 }
 
-func (c *cable) Read(p []byte) (int, error) {
+func (c *truncatedConn) Read(p []byte) (int, error) {
 	if c.left <= 0 {
 		c.Close()
 		return 0, io.ErrUnexpectedEOF
@@ -66,7 +66,7 @@ func (c *cable) Read(p []byte) (int, error) {
 
 func allow(record.NodeID, record.Ref, bool) bool { return true }
 
-// join opens a store that the lan knows by that name.
+// join opens a store and registers it on the lan under the given name.
 func (l *lan) join(name byte, dir string, c blob.Config) (*blob.Store, record.NodeID) {
 	l.t.Helper()
 	s, err := blob.Open(dir, l, c)
@@ -122,8 +122,8 @@ func TestFetchOfUnknownSize(t *testing.T) {
 	}
 }
 
-// TestResume cuts each stream after 1.5 MiB.
-func TestResume(t *testing.T) {
+// TestFetchResumes breaks each stream after 1.5 MiB.
+func TestFetchResumes(t *testing.T) {
 	want := content(4<<20+100, 1)
 	for name, disk := range map[string]bool{"memory": false, "disk": true} {
 		t.Run(name, func(t *testing.T) {
@@ -156,7 +156,8 @@ func TestResumeAfterRestart(t *testing.T) {
 	there, to := l.join(2, "", blob.Config{May: allow})
 	ref := put(t, there, want)
 	here, _ := l.join(1, dir, blob.Config{})
-	l.cut = func(record.NodeID) int64 { return 5<<19 - 2<<20*(l.opened.Load()/2) } // 2.5 MiB, then 0.5
+	// break the first stream after 2.5 MiB and later ones after 0.5 MiB
+	l.cut = func(record.NodeID) int64 { return 5<<19 - 2<<20*(l.opened.Load()/2) }
 	if err := here.Fetch(t.Context(), ref, int64(len(want)), nil, to); err == nil {
 		t.Fatal("fetched through cut streams")
 	}
@@ -171,12 +172,12 @@ func TestResumeAfterRestart(t *testing.T) {
 		}
 	}
 	if err := here.Fetch(t.Context(), ref, int64(len(want)), progress, to); err != nil || first != 2<<20 {
-		t.Errorf("Fetch = %v, went on at %d; want at 2 MiB", err, first)
+		t.Errorf("Fetch = %v, resumed at %d; want 2 MiB", err, first)
 	}
 	wantBlob(t, here, ref, want)
 }
 
-// flipping serves another's blobs with one byte changed, far from the start.
+// flipping wraps a handler so that one bit of its output, at byte offset at, is flipped.
 func flipping(h mesh.Handler, at int) mesh.Handler {
 	return func(ctx context.Context, from record.NodeID, s io.ReadWriteCloser) {
 		h(ctx, from, &flipper{s, at})
@@ -221,15 +222,15 @@ func TestWrongBytesAreRefused(t *testing.T) {
 	}
 }
 
-func TestMay(t *testing.T) {
+func TestAccessControl(t *testing.T) {
 	b := content(100_000, 1)
 	for name, tc := range map[string]struct {
 		may func(record.NodeID, record.Ref, bool) bool
 		err error
 	}{
-		"nil allows nobody": {nil, blob.ErrDenied},
-		"another peer":      {func(p record.NodeID, _ record.Ref, _ bool) bool { return p == record.NodeID{8} }, blob.ErrDenied},
-		"the peer":          {func(p record.NodeID, _ record.Ref, _ bool) bool { return p == record.NodeID{9} }, nil},
+		"nil denies all": {nil, blob.ErrDenied},
+		"another peer":   {func(p record.NodeID, _ record.Ref, _ bool) bool { return p == record.NodeID{8} }, blob.ErrDenied},
+		"the peer":       {func(p record.NodeID, _ record.Ref, _ bool) bool { return p == record.NodeID{9} }, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newLAN(t)
@@ -246,7 +247,7 @@ func TestMay(t *testing.T) {
 				return
 			}
 			if err := here.Fetch(t.Context(), record.Ref{1}, -1, nil, to); !errors.Is(err, blob.ErrDenied) {
-				t.Errorf("a stranger learns that a blob is missing: %v", err)
+				t.Errorf("an unauthorised peer learned that a blob is missing: %v", err)
 			}
 		})
 	}
@@ -258,7 +259,7 @@ func TestFetchRefuses(t *testing.T) {
 	there, to := l.join(2, "", blob.Config{May: allow})
 	ref := put(t, there, content(2<<20, 1))
 	if err := here.Fetch(t.Context(), record.Ref{1}, -1, nil, to, record.NodeID{7}); !errors.Is(err, blob.ErrMissing) {
-		t.Errorf("nobody has it: %v", err)
+		t.Errorf("no holder has the blob: got %v, want ErrMissing", err)
 	}
 	if err := here.Fetch(t.Context(), record.Ref{1}, -1, nil); !errors.Is(err, blob.ErrMissing) {
 		t.Errorf("no holder: %v", err)
@@ -280,7 +281,7 @@ func TestFetchRefuses(t *testing.T) {
 	}
 }
 
-func TestPushIsAskedFirst(t *testing.T) {
+func TestPushSkipsBlobThatPeerHas(t *testing.T) {
 	l := newLAN(t)
 	here, _ := l.join(1, "", blob.Config{})
 	there, to := l.join(2, "", blob.Config{May: allow})
@@ -296,7 +297,7 @@ func TestPushIsAskedFirst(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n := got.n.Load(); n > 200 {
-		t.Errorf("%d bytes sent of a blob that is there", n)
+		t.Errorf("sent %d bytes for a blob that the peer already has", n)
 	}
 }
 
@@ -340,11 +341,11 @@ func TestPushAll(t *testing.T) {
 		t.Errorf("%d bytes of %d reported, in %d streams, want 2", last, total, l.opened.Load())
 	}
 	if err := here.PushAll(t.Context(), []record.Ref{{1}}, to, nil); !errors.Is(err, blob.ErrMissing) {
-		t.Errorf("pushed what is not here: %v", err)
+		t.Errorf("PushAll of a missing blob = %v, want ErrMissing", err)
 	}
 }
 
-func TestPushGoesOn(t *testing.T) {
+func TestPushResumes(t *testing.T) {
 	l := newLAN(t)
 	here, _ := l.join(1, "", blob.Config{})
 	there, to := l.join(2, t.TempDir(), blob.Config{May: allow})
@@ -367,7 +368,7 @@ func TestPushGoesOn(t *testing.T) {
 		}
 	})
 	if err != nil || first <= 2<<20 {
-		t.Errorf("Push = %v, went on at %d; want beyond 2 MiB", err, first)
+		t.Errorf("Push = %v, resumed at %d; want beyond 2 MiB", err, first)
 	}
 	wantBlob(t, there, ref, want)
 }
@@ -391,8 +392,8 @@ func TestFetchesShareOneTransfer(t *testing.T) {
 	}
 }
 
-// TestStall is held up by a peer that sends nothing, and one that reads nothing.
-func TestStall(t *testing.T) {
+// TestStalledTransfersTimeOut uses peers that stop sending or stop reading.
+func TestStalledTransfersTimeOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLAN(t)
 		here, _ := l.join(1, "", blob.Config{Stall: time.Minute, May: allow})

@@ -9,16 +9,17 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// group is what is checked at once: an aligned subtree of BLAKE3's tree.
-const group = 1 << 20
+// groupBytes is the size of a group, the unit of verification. Each group is an aligned subtree of the BLAKE3 hash
+// tree.
+const groupBytes = 1 << 20
 
 // Sum returns the name of a blob: its BLAKE3 hash.
 func Sum(b []byte) record.Ref { return rootOf(subtree(b, 0)) }
 
-// SumReader returns the name and the size of what r yields.
+// SumReader returns the BLAKE3 hash and the size of the contents of r.
 func SumReader(r io.Reader) (record.Ref, int64, error) {
 	var t tree
-	buf := make([]byte, group)
+	buf := make([]byte, groupBytes)
 	for {
 		n, err := io.ReadFull(r, buf)
 		if n > 0 || len(t.leaves) == 0 {
@@ -34,14 +35,14 @@ func SumReader(r io.Reader) (record.Ref, int64, error) {
 	}
 }
 
-// A tree grows with its blob, group by group.
+// A tree computes a blob's BLAKE3 hash tree incrementally, one group at a time.
 type tree struct {
 	size   int64
 	leaves []leaf
-	first  record.Ref // the blob's name, should it end after its first group
+	first  record.Ref // the blob's hash if it has only one group
 }
 
-// add takes the next group; only the last may be short.
+// add hashes the next group. Only the last group may be shorter than groupBytes.
 func (t *tree) add(b []byte) {
 	n := subtree(b, uint64(t.size/guts.ChunkSize))
 	if t.size == 0 {
@@ -51,7 +52,7 @@ func (t *tree) add(b []byte) {
 	t.size += int64(len(b))
 }
 
-// sum returns the blob's name and its leaves.
+// sum returns the blob's root hash and leaf hashes.
 func (t *tree) sum() (record.Ref, []leaf) {
 	if len(t.leaves) == 1 {
 		return t.first, []leaf{leaf(t.first)}
@@ -59,34 +60,34 @@ func (t *tree) sum() (record.Ref, []leaf) {
 	return root(t.leaves), t.leaves
 }
 
-// A leaf is the chaining value of one group. Of a blob with one group, where BLAKE3
-// has none, it is the blob's name.
+// A leaf is the BLAKE3 chaining value of one group. For a single-group blob, which has no chaining value, it is the
+// root hash.
 type leaf [32]byte
 
-// groupsOf is how many groups a blob of that size has.
-func groupsOf(size int64) int64 { return max(1, (size+group-1)/group) }
+// groupsOf returns the number of groups in a blob of the given size.
+func groupsOf(size int64) int64 { return max(1, (size+groupBytes-1)/groupBytes) }
 
-// groupSize is the size of group i of a blob.
-func groupSize(size, i int64) int { return int(min(group, size-i*group)) }
+// groupSize returns the length in bytes of group i in a blob of the given size.
+func groupSize(size, i int64) int { return int(min(groupBytes, size-i*groupBytes)) }
 
 // checkGroup reports whether b is group i of a blob with these leaves.
 func checkGroup(leaves []leaf, i int64, b []byte) bool { return leaves[i] == leafOf(len(leaves), i, b) }
 
-// leafOf returns the leaf of b, which is group i of n.
+// leafOf returns the leaf hash of b, which is group i of a blob with n groups.
 func leafOf(n int, i int64, b []byte) leaf {
 	if n == 1 {
 		return leaf(Sum(b))
 	}
-	return leafBytes(guts.ChainingValue(subtree(b, uint64(i)*group/guts.ChunkSize)))
+	return leafBytes(guts.ChainingValue(subtree(b, uint64(i)*groupBytes/guts.ChunkSize)))
 }
 
-// root returns the name of a blob with these leaves.
+// root computes a blob's root hash from its leaf hashes.
 func root(leaves []leaf) record.Ref {
 	if len(leaves) == 1 {
 		return record.Ref(leaves[0])
 	}
 	k := split(len(leaves))
-	return rootOf(guts.ParentNode(join(leaves[:k]), join(leaves[k:]), &guts.IV, 0))
+	return rootOf(guts.ParentNode(chainingValue(leaves[:k]), chainingValue(leaves[k:]), &guts.IV, 0))
 }
 
 func rootOf(n guts.Node) record.Ref {
@@ -95,29 +96,29 @@ func rootOf(n guts.Node) record.Ref {
 	return record.Ref(words[:32])
 }
 
-func join(leaves []leaf) [8]uint32 {
+func chainingValue(leaves []leaf) [8]uint32 {
 	if len(leaves) == 1 {
 		return leafWords(leaves[0])
 	}
 	k := split(len(leaves))
-	return guts.ChainingValue(guts.ParentNode(join(leaves[:k]), join(leaves[k:]), &guts.IV, 0))
+	return guts.ChainingValue(guts.ParentNode(chainingValue(leaves[:k]), chainingValue(leaves[k:]), &guts.IV, 0))
 }
 
-// split is the largest power of two below n: BLAKE3's left subtrees are full.
+// split returns the largest power of two below n, which is the size of the left subtree in BLAKE3.
 func split(n int) int { return 1 << (bits.Len(uint(n-1)) - 1) }
 
-const lanes = guts.MaxSIMD * guts.ChunkSize
+const simdBytes = guts.MaxSIMD * guts.ChunkSize
 
-// subtree returns the node over b, which starts at that chunk of its blob. The
-// package's own Sum256 is several times slower at these sizes.
+// subtree returns the BLAKE3 tree node for b, which starts at the given chunk index of its blob. The blake3 package's
+// Sum256 is several times slower at these sizes.
 func subtree(b []byte, chunk uint64) guts.Node {
-	if len(b) == lanes {
-		return guts.CompressBuffer((*[lanes]byte)(b), lanes, &guts.IV, chunk, 0)
+	if len(b) == simdBytes {
+		return guts.CompressBuffer((*[simdBytes]byte)(b), simdBytes, &guts.IV, chunk, 0)
 	}
 	if len(b) <= guts.ChunkSize {
 		return guts.CompressChunk(b, &guts.IV, chunk, 0)
 	}
-	if len(b) < lanes {
+	if len(b) < simdBytes {
 		return padded(b, chunk)
 	}
 	k := split((len(b)+guts.ChunkSize-1)/guts.ChunkSize) * guts.ChunkSize
@@ -126,12 +127,12 @@ func subtree(b []byte, chunk uint64) guts.Node {
 	return guts.ParentNode(left, right, &guts.IV, 0)
 }
 
-// padded is subtree for less than all lanes. It is apart, and never inlined, since its frame would
-// have every new goroutine that names a small blob grow its stack.
+// padded handles inputs shorter than simdBytes for subtree. It is a separate, non-inlined function because its large
+// frame would force a stack growth in every new goroutine that hashes a small blob.
 //
 //go:noinline
 func padded(b []byte, chunk uint64) guts.Node {
-	var buf [lanes]byte
+	var buf [simdBytes]byte
 	copy(buf[:], b)
 	return guts.CompressBuffer(&buf, len(b), &guts.IV, chunk, 0)
 }

@@ -12,93 +12,93 @@ import (
 	"idlemesh/mesh/stripe"
 )
 
-// A stream carries one request. Frames are a length of four bytes and canonical
-// CBOR; leaves and blobs' bytes follow them bare, since both sides know how many.
+// Each stream carries one request. A frame is a four-byte length followed by canonical CBOR. Leaf hashes and blob
+// data follow unframed, since both sides know their length.
 //
-//	get:  request → answer{size} leaves bytes
-//	put:  request → answer{an offer's fate each} → per wanted blob: leaves bytes → answer
+//	get:  request → response{size}, leaves, data
+//	put:  request → response{one reply per offer} → leaves and data of each wanted blob → response
 //
-// The other requests ask for a better way, and a peer that refuses them is asked plainly.
+// The other operations negotiate a faster transport. If the peer refuses, the client falls back to a plain stream.
 const (
 	version  = 1
 	maxFrame = 256 << 10
-	maxOffer = 4096 // blobs in one put
+	maxOffer = 4096 // blobs per put request
 )
 
 const (
-	opGet    = 1
-	opPut    = 2
-	opStripe = 3 // this stream is the first lane of stripes, which carry a get or put; the offer's Ref is their token
-	opLane   = 4 // this stream is another lane of the stripes with that token
-	opSocket = 5 // a get or put follows on the Unix socket of that token
-	opFolder = 6 // where the store with that blob lies, in the answer's Text
+	opGet      = 1
+	opPut      = 2
+	opStripe   = 3 // make this stream the first lane of a striped get or put; the offer's Ref is a token
+	opLane     = 4 // add this stream as a lane to the striped stream with that token
+	opSocket   = 5 // continue with a get or put on the Unix socket for that token
+	opStoreDir = 6 // return the store's directory in response.Text
 )
 
 type request struct {
 	Version uint8   `cbor:"1,keyasint"`
 	Op      uint8   `cbor:"2,keyasint"`
-	Offers  []offer `cbor:"3,keyasint"` // of a get, the one that is wanted
+	Offers  []offer `cbor:"3,keyasint"` // a get has exactly one
 }
 
 type offer struct {
 	Ref  record.Ref `cbor:"1,keyasint"`
-	Size int64      `cbor:"2,keyasint"` // of a get, -1 when unknown
-	From int64      `cbor:"3,keyasint"` // of a get, the group to begin with
+	Size int64      `cbor:"2,keyasint"` // in a get, -1 if unknown
+	From int64      `cbor:"3,keyasint"` // in a get, the first group to send
 }
 
-type answer struct {
+type response struct {
 	Status status       `cbor:"1,keyasint"`
-	Size   int64        `cbor:"2,keyasint"`           // of a get
-	Fates  []offerReply `cbor:"3,keyasint,omitempty"` // of a put
+	Size   int64        `cbor:"2,keyasint"`           // blob size, in response to a get
+	Fates  []offerReply `cbor:"3,keyasint,omitempty"` // one reply per offer, in response to a put
 	Text   string       `cbor:"4,keyasint,omitempty"`
 }
 
-// An offerReply says what the receiver does with an offered blob.
+// An offerReply tells the sender whether the receiver wants an offered blob.
 type offerReply struct {
 	Status status `cbor:"1,keyasint"`
-	From   int64  `cbor:"2,keyasint"` // the group to begin with, when wanted
+	From   int64  `cbor:"2,keyasint"` // first group to send, if the blob is wanted
 }
 
 type status uint8
 
 const (
-	fine    status = iota // the peer has it
-	wanted                // send it
-	missing               // the peer has it not
-	denied
-	noRoom
-	refused // for the reason in the text
-	overQuota
+	statusOK      status = iota // success; for an offer, the receiver already has the blob
+	statusWanted                // the receiver wants the blob
+	statusMissing               // the peer does not have the blob
+	statusDenied
+	statusFull
+	statusRefused // response.Text gives the reason
+	statusOverQuota
 )
 
-// err returns what the caller may branch on.
+// err converts the status to the matching sentinel error, or nil.
 func (s status) err(text string) error {
 	switch s {
-	case fine, wanted:
+	case statusOK, statusWanted:
 		return nil
-	case missing:
+	case statusMissing:
 		return ErrMissing
-	case denied:
+	case statusDenied:
 		return ErrDenied
-	case noRoom:
+	case statusFull:
 		return fmt.Errorf("%w: the peer's disk is full, or its store", ErrFull)
-	case overQuota:
+	case statusOverQuota:
 		return ErrQuota
 	}
 	return fmt.Errorf("peer refuses: %q", text)
 }
 
-// statusOf is what a peer is told of an error.
+// statusOf converts an error to the status sent to the peer.
 func statusOf(err error) status {
 	switch {
 	case err == nil:
-		return fine
+		return statusOK
 	case errors.Is(err, ErrMissing):
-		return missing
+		return statusMissing
 	case errors.Is(err, ErrFull), isNoSpace(err):
-		return noRoom
+		return statusFull
 	}
-	return refused
+	return statusRefused
 }
 
 func writeFrame(w io.Writer, v any) error {
@@ -117,7 +117,7 @@ func readFrame(r io.Reader, v any) error {
 	}
 	n := binary.BigEndian.Uint32(head[:])
 	if n > maxFrame {
-		return fmt.Errorf("frame of %d bytes, the most is %d", n, maxFrame)
+		return fmt.Errorf("frame of %d bytes exceeds the limit of %d", n, maxFrame)
 	}
 	b := make([]byte, n)
 	if _, err := io.ReadFull(r, b); err != nil {
@@ -134,10 +134,10 @@ func readRequest(r io.Reader) (request, error) {
 	switch {
 	case q.Version != version:
 		return q, fmt.Errorf("version %d, this node speaks %d", q.Version, version)
-	case q.Op < opGet || q.Op > opFolder:
+	case q.Op < opGet || q.Op > opStoreDir:
 		return q, fmt.Errorf("unknown request %d", q.Op)
 	case len(q.Offers) == 0, q.Op != opPut && len(q.Offers) > 1, len(q.Offers) > maxOffer:
-		return q, fmt.Errorf("%d blobs in a request, the most is %d", len(q.Offers), maxOffer)
+		return q, fmt.Errorf("request has %d blobs, the limit is %d", len(q.Offers), maxOffer)
 	}
 	for _, o := range q.Offers {
 		if o.Size < 0 && q.Op == opPut || o.From < 0 || o.From > groupsOf(o.Size) && o.Size >= 0 {
@@ -147,8 +147,9 @@ func readRequest(r io.Reader) (request, error) {
 	return q, nil
 }
 
-// A link is a stream that breaks when it stands still, or when its context ends.
-type link struct {
+// A timeoutConn wraps a stream and aborts it when it makes no progress for the stall timeout, or when its context is
+// cancelled.
+type timeoutConn struct {
 	io.ReadWriteCloser
 	stall  time.Duration
 	timer  *time.Timer
@@ -156,8 +157,8 @@ type link struct {
 	broken bool // a Write has failed
 }
 
-func newLink(ctx context.Context, c io.ReadWriteCloser, stall time.Duration) *link {
-	// A stream of QUIC must not be closed while it is written to; its deadline may be set.
+func newTimeoutConn(ctx context.Context, c io.ReadWriteCloser, stall time.Duration) *timeoutConn {
+	// A QUIC stream must not be closed during a Write, so abort it with a deadline where possible.
 	cut := func() { c.Close() }
 	switch c := c.(type) {
 	case *stripe.Stream:
@@ -165,17 +166,18 @@ func newLink(ctx context.Context, c io.ReadWriteCloser, stall time.Duration) *li
 	case stripe.Lane:
 		cut = func() { _ = c.SetDeadline(time.Unix(1, 0)) }
 	}
-	return &link{ReadWriteCloser: c, stall: stall, timer: time.AfterFunc(stall, cut), stop: context.AfterFunc(ctx, cut)}
+	return &timeoutConn{ReadWriteCloser: c, stall: stall, timer: time.AfterFunc(stall, cut), stop: context.AfterFunc(ctx, cut)}
 }
 
-func (l *link) Read(p []byte) (int, error) {
+func (l *timeoutConn) Read(p []byte) (int, error) {
 	n, err := l.ReadWriteCloser.Read(p)
 	l.timer.Reset(l.stall)
 	return n, err
 }
 
-// Write moves at most 64 KiB at once, so that a slow peer is not taken for a dead one.
-func (l *link) Write(p []byte) (n int, err error) {
+// Write writes at most 64 KiB at a time and resets the stall timer in between, so that a slow peer is not mistaken
+// for a dead one.
+func (l *timeoutConn) Write(p []byte) (n int, err error) {
 	for n < len(p) && err == nil {
 		var m int
 		m, err = l.ReadWriteCloser.Write(p[n:min(len(p), n+64<<10)])
@@ -186,19 +188,19 @@ func (l *link) Write(p []byte) (n int, err error) {
 	return n, err
 }
 
-// release leaves the stream to another's care.
-func (l *link) release() {
+// release disables the stall timer and context cancellation, so that another owner can take over the stream.
+func (l *timeoutConn) release() {
 	l.timer.Stop()
 	l.stop()
 }
 
-func (l *link) Close() error {
+func (l *timeoutConn) Close() error {
 	l.release()
 	return l.ReadWriteCloser.Close()
 }
 
 // dial opens a stream to a peer.
-func (s *Store) dial(ctx context.Context, to record.NodeID) (*link, error) {
+func (s *Store) dial(ctx context.Context, to record.NodeID) (*timeoutConn, error) {
 	if s.opener == nil {
 		return nil, errors.New("this store cannot reach other nodes")
 	}
@@ -206,5 +208,5 @@ func (s *Store) dial(ctx context.Context, to record.NodeID) (*link, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newLink(ctx, c, s.cfg.Stall), nil
+	return newTimeoutConn(ctx, c, s.cfg.Stall), nil
 }

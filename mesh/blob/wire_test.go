@@ -28,7 +28,7 @@ func TestReadRequest(t *testing.T) {
 		"unknown":              {request{version, 99, []offer{{}}}, "unknown request 99"},
 		"nothing":              {get(), "0 blobs"},
 		"get of two":           {get(offer{}, offer{}), "2 blobs"},
-		"put of too many":      {put(make([]offer, maxOffer+1)...), "the most is 4096"},
+		"put of too many":      {put(make([]offer, maxOffer+1)...), "the limit is 4096"},
 		"put of unknown size":  {put(offer{Size: -1}), "-1 bytes"},
 		"get before the start": {get(offer{From: -1}), "group -1"},
 		"get after the end":    {get(offer{Size: 5, From: 2}), "group 2"},
@@ -68,48 +68,48 @@ func mustEncode(t *testing.T, q request) []byte {
 type neverRead struct{ t *testing.T }
 
 func (r neverRead) Read([]byte) (int, error) {
-	r.t.Error("went on reading")
+	r.t.Error("read the body of an oversized frame")
 	return 0, io.EOF
 }
 
-// offering opens the near end of a stream that the store serves.
-func offering(t *testing.T, s *Store, q request) (net.Conn, answer) {
+// sendRequest sends q to the store over a pipe, and returns the client end and the first response.
+func sendRequest(t *testing.T, s *Store, q request) (net.Conn, response) {
 	t.Helper()
 	near, far := net.Pipe()
 	go s.Serve(context.Background(), record.NodeID{1}, far)
 	if err := writeFrame(near, q); err != nil {
 		t.Fatal(err)
 	}
-	var a answer
+	var a response
 	if err := readFrame(near, &a); err != nil {
 		t.Fatal(err)
 	}
 	return near, a
 }
 
-// TestIntakesAreBounded has more peers begin a large push than there is memory for.
-func TestIntakesAreBounded(t *testing.T) {
+// TestConcurrentUploadsAreBounded starts more large uploads than the store has upload slots.
+func TestConcurrentUploadsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, err := Open("", nil, Config{May: func(record.NodeID, record.Ref, bool) bool { return true }, Stall: time.Minute})
 		if err != nil {
 			t.Fatal(err)
 		}
 		var last net.Conn
-		for i := range cap(s.intakes) + 1 {
-			c, a := offering(t, s, request{version, opPut, []offer{{Ref: record.Ref{byte(i)}, Size: group}}})
-			if a.Status != fine || a.Fates[0].Status != wanted {
+		for i := range cap(s.uploadSlots) + 1 {
+			c, a := sendRequest(t, s, request{version, opPut, []offer{{Ref: record.Ref{byte(i)}, Size: groupBytes}}})
+			if a.Status != statusOK || a.Fates[0].Status != statusWanted {
 				t.Fatalf("push %d: %+v", i, a)
 			}
 			defer c.Close()
 			last = c
 			synctest.Wait()
 		}
-		if n := len(s.intakes); n != cap(s.intakes) {
-			t.Errorf("%d intakes, want %d", n, cap(s.intakes))
+		if n := len(s.uploadSlots); n != cap(s.uploadSlots) {
+			t.Errorf("%d upload slots in use, want %d", n, cap(s.uploadSlots))
 		}
-		var a answer
-		if err := readFrame(last, &a); err == nil && a.Status != refused {
-			t.Errorf("the surplus peer is told %+v", a)
+		var a response
+		if err := readFrame(last, &a); err == nil && a.Status != statusRefused {
+			t.Errorf("the upload over the limit got %+v, want statusRefused", a)
 		}
 		synctest.Wait()
 		if s.used != 0 {
@@ -123,22 +123,22 @@ func TestPushIsBounded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, a := offering(t, s, request{version, opPut, []offer{{Size: 1<<20 + 1}}})
+	c, a := sendRequest(t, s, request{version, opPut, []offer{{Size: 1<<20 + 1}}})
 	c.Close()
 	if err := a.Fates[0].Status.err(""); !errors.Is(err, ErrFull) {
 		t.Errorf("a blob that is too large: %v", err)
 	}
 	var refs []record.Ref
-	for i := range 4 { // two fit
+	for i := range 4 { // only two of the four blobs fit
 		b := bytes.Repeat([]byte{byte(i)}, 900_000)
 		ref := Sum(b)
 		refs = append(refs, ref)
 		if err := s.Pin(ref, 1); err != nil {
 			t.Fatal(err)
 		}
-		c, _ := offering(t, s, request{version, opPut, []offer{{Ref: ref, Size: int64(len(b))}}})
+		c, _ := sendRequest(t, s, request{version, opPut, []offer{{Ref: ref, Size: int64(len(b))}}})
 		go c.Write(b)
-		var a answer
+		var a response
 		if err := readFrame(c, &a); err != nil || (a.Status.err("") != nil) != (i > 1) || i > 1 && !errors.Is(a.Status.err(""), ErrFull) {
 			t.Errorf("push %d = %+v, %v", i, a, err)
 		}

@@ -1,4 +1,5 @@
-// Package durable writes files so that a crash leaves no half of one.
+// Package durable writes files atomically, so that a crash never leaves a partial file. Its functions are safe for
+// concurrent use.
 package durable
 
 import (
@@ -8,7 +9,7 @@ import (
 	"runtime"
 )
 
-// WriteFile writes a file whole or not at all, for its owner alone.
+// WriteFile atomically replaces the file at path with b. The file is readable only by its owner.
 func WriteFile(path string, b []byte) error {
 	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-*")
 	if err != nil {
@@ -22,9 +23,9 @@ func WriteFile(path string, b []byte) error {
 	return os.Rename(f.Name(), path)
 }
 
-// SyncDir makes the names in a folder outlast a power cut.
+// SyncDir flushes a directory, so that its entries survive a power failure.
 func SyncDir(dir string) error {
-	if runtime.GOOS == "windows" { // which cannot sync a folder
+	if runtime.GOOS == "windows" { // Windows cannot sync a directory
 		return nil
 	}
 	d, err := os.Open(dir)

@@ -18,13 +18,13 @@ var (
 	monday    = time.Date(2026, 3, 9, 0, 0, 0, 0, time.UTC)
 )
 
-// sale is half an hour, asked at 0.20 an hour and paid at 0.30.
+// sale returns a half-hour sale with an ask of 0.20 an hour and a paid rate of 0.30.
 func sale(node record.NodeID, at time.Time) sales.Sale {
 	return sales.Sale{Node: node, Job: record.Ref{1}, Terms: &record.Job{Tier: record.Silver, MaxPrice: 500_000}, Device: device,
 		Ask: 200_000, Rate: 300_000, Paid: 150_000, Work: 1800e9, From: record.At(at), Until: record.At(at) + hour/2}
 }
 
-func TestAHabitIsForecastAcrossAChangeOfClocks(t *testing.T) {
+func TestWeeklyPatternIsForecastAcrossDST(t *testing.T) {
 	zone, _ := time.LoadLocation("Europe/Berlin")
 	var list []sales.Sale
 	for w := range 4 {
@@ -35,16 +35,16 @@ func TestAHabitIsForecastAcrossAChangeOfClocks(t *testing.T) {
 	if f.Paid != 150_000 || f.ByHour[24+20] != 75_000 || f.ByHour[24+21] != 75_000 || *f.Past != (Backtest{Paid: 150_000}) {
 		t.Errorf("%+v, %+v", f, f.Past)
 	}
-	// A week that breaks the habit is not known to its own forecast.
+	// The backtest must not see the week that it forecasts, so a week without the usual sale is a full miss.
 	if f := Predict(list[:3], since, now, zone); f.Past.Forecast.Week != 150_000 || f.Past.Naive != f.Past.Forecast {
 		t.Errorf("%+v", f.Past)
 	}
 	if Predict(list, since, since+23*hour, zone) != nil || Predict(list, since, since+72*hour, zone).Past != nil {
-		t.Error("a forecast or its error from too little")
+		t.Error("got a forecast or backtest from too little history")
 	}
 }
 
-func TestNoiseIsNotTakenForAHabit(t *testing.T) {
+func TestForecastDoesNotOverfitNoise(t *testing.T) {
 	r, list := rand.New(rand.NewPCG(1, 1)), []sales.Sale{}
 	for range 500 {
 		list = append(list, sale(me, monday.Add(time.Duration(r.Int64N(int64(Memory.Duration()))))))
@@ -57,12 +57,13 @@ func TestNoiseIsNotTakenForAHabit(t *testing.T) {
 func TestReplay(t *testing.T) {
 	mesh := []sales.Sale{sale(me, monday.Add(time.Hour)), sale(rival, monday.Add(12*time.Hour)), sale(rival, monday.Add(12*time.Hour+time.Minute))}
 	for text, want := range map[string]record.Amount{
-		`floor: "0.10"`:                         150_000 + 100_000, // at the rival's ask, and then it is busy
+		// wins the first rival sale at the rival's ask, and is busy for the second
+		`floor: "0.10"`:                         150_000 + 100_000,
 		`floor: "0.25"`:                         150_000,
 		`floor: "0.31"`:                         0,
 		`tiers: [bronze]`:                       0,
 		`price: {electricity: "1", watts: 250}`: 150_000,
-		`price: {ceiling: "0.40"}`:              250_000, // idle hours have brought it down
+		`price: {ceiling: "0.40"}`:              250_000, // idle hours have lowered the dynamic price to the floor
 		`windows: [{days: mon, from: "08:00", until: "18:00"}]`: 100_000,
 		`windows: [{days: mon, from: "08:00", until: "12:20"}]`: 0,
 	} {
@@ -74,7 +75,7 @@ func TestReplay(t *testing.T) {
 }
 
 func TestSummarize(t *testing.T) {
-	at := record.At(monday) + hour // Sunday evening in that zone
+	at := record.At(monday) + hour // Sunday evening in the report's UTC-5 zone
 	lines := []history.Line{{At: at - 99*hour, Use: history.Use{Offered: hour}},
 		{At: at, Use: history.Use{Offered: 2 * hour, Sold: hour / 2, Filled: hour / 4, Energy: 36e7, Electricity: 30_000}, HandBack: &history.HandBack{Took: 7000, Late: true}}}
 	r := Summarize([]sales.Sale{sale(me, monday.AddDate(0, 0, -3)), sale(me, at.Time())}, lines, monday.Add(20*time.Hour).In(time.FixedZone("", -5*3600)), 2)

@@ -10,36 +10,36 @@ import (
 
 const (
 	hour record.Millis = 3_600_000
-	week               = 7 * 24 // hours
-	// Memory is how far back Predict looks: four weeks, and one to test them on.
+	week               = 7 * 24 // hours in a week
+	// Lookback is how much history Predict uses: four weeks to fit the model, plus one for the backtest.
 	Memory = (weeks + 1) * week * hour
 	weeks  = 4
 )
 
-// A Forecast is what a node can expect of the next seven days, before fees.
+// A Forecast is a node's expected earnings over the next seven days, before fees.
 type Forecast struct {
 	Paid   record.Amount         `json:"paid_ucr"`
-	ByHour map[int]record.Amount `json:"by_hour_of_week_ucr"` // from Monday
-	Days   int                   `json:"from_days"`           // that it rests on
-	Past   *Backtest             `json:"last_week"`           // nil before there are two weeks
+	ByHour map[int]record.Amount `json:"by_hour_of_week_ucr"` // hour 0 is Monday 00:00
+	Days   int                   `json:"from_days"`           // days of history used
+	Past   *Backtest             `json:"last_week"`           // nil with less than two weeks of history
 }
 
-// A Backtest is how the forecast for the last seven days did, made from what came before them.
+// A Backtest measures the error of a forecast for the last seven days that used only earlier data.
 type Backtest struct {
 	Paid     record.Amount `json:"paid_ucr"`
 	Forecast Miss          `json:"forecast_error"`
-	Naive    Miss          `json:"naive_error"` // of the same hour a week before
+	Naive    Miss          `json:"naive_error"` // baseline that repeats the same hour of the previous week
 }
 
-// A Miss is how far a forecast was off: in an hour, and in the week's sum.
+// A ForecastError holds a forecast's hourly RMS error, hourly mean absolute error, and error in the weekly total.
 type Miss struct {
 	RMS  record.Amount `json:"hourly_rms_ucr"`
 	Mean record.Amount `json:"hourly_mean_ucr"`
 	Week record.Amount `json:"week_ucr"`
 }
 
-// Predict forecasts the week after now from a node's sales since it began to sell. It returns
-// nil before a whole day has passed.
+// Predict forecasts earnings for the week after now from the sales of a node that began selling at since. It returns
+// nil with less than a full day of history.
 func Predict(list []sales.Sale, since, now record.Millis, zone *time.Location) *Forecast {
 	past := hourly(list, max(since, now-Memory), now, zone)
 	if len(past) < 24 {
@@ -51,13 +51,13 @@ func Predict(list []sales.Sale, since, now record.Millis, zone *time.Location) *
 		f.Paid += amount(paid)
 	}
 	if n := len(past) - week; n >= week {
-		f.Past = &Backtest{amount(mean(past[n:]) * week), miss(nextWeek(past[:n]), past[n:]), miss(past[n-week:n], past[n:])}
+		f.Past = &Backtest{amount(mean(past[n:]) * week), forecastError(nextWeek(past[:n]), past[n:]), forecastError(past[n-week:n], past[n:])}
 	}
 	return f
 }
 
-// hourly spreads what was paid over the whole hours of the wall clock, which owners and
-// tenants keep to when it is put forward or back.
+// hourly distributes payments over the hours of the local wall clock, because owners and tenants follow that clock
+// across daylight saving changes.
 func hourly(list []sales.Sale, since, now record.Millis, zone *time.Location) []float64 {
 	wall := func(at record.Millis) record.Millis {
 		_, offset := at.Time().In(zone).Zone()
@@ -74,9 +74,10 @@ func hourly(list []sales.Sale, since, now record.Millis, zone *time.Location) []
 	return paid
 }
 
-// nextWeek is the mean, plus as much of the daily and the weekly pattern as stands out from noise.
+// nextWeek predicts hourly earnings as the mean plus the daily and weekly seasonal patterns, shrunk according to
+// their noise.
 func nextWeek(past []float64) []float64 {
-	whole := week // so that no day counts more than another
+	whole := week // use whole weeks or days, so that all days have equal weight
 	if len(past) < week {
 		whole = 24
 	}
@@ -90,8 +91,8 @@ func nextWeek(past []float64) []float64 {
 	return fitted[len(past):]
 }
 
-// addPattern moves fitted towards the means of the hours that are a period apart, by the share
-// of their variance that chance does not explain (James–Stein).
+// addPattern adds a seasonal pattern with the given period to fitted. It moves each value towards the mean of its
+// hour in the period, scaled by the share of variance that noise does not explain (James–Stein shrinkage).
 func addPattern(fitted, past []float64, period int) {
 	n := float64(len(past) / period)
 	if n < 2 {
@@ -113,7 +114,7 @@ func addPattern(fitted, past []float64, period int) {
 	}
 }
 
-func miss(forecast, paid []float64) Miss {
+func forecastError(forecast, paid []float64) Miss {
 	var squares, sizes, sum float64
 	for i := range paid {
 		d := forecast[i] - paid[i]

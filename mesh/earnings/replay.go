@@ -13,37 +13,40 @@ import (
 	"idlemesh/mesh/policy"
 )
 
-// A Seller is a node as it might have been.
+// A Seller is a node with a hypothetical device and policy, used for what-if estimates.
 type Seller struct {
 	Node   record.NodeID
 	Device record.Device
 	Policy policy.Policy
 }
 
-// An Estimate is what a Seller would have earned, and could then expect.
+// An Estimate holds what a Seller would have earned, and the forecast that would follow.
 type Estimate struct {
 	Total    sales.Sum `json:"total"`
 	Forecast *Forecast `json:"forecast"`
 }
 
-// Estimate replays the sales of a whole mesh, and sums up so many days to now.
+// Estimate replays the sales of the whole mesh and totals the seller's earnings over the given number of days up to
+// now.
 func (s Seller) Estimate(mesh []sales.Sale, p record.Params, now time.Time, days int) Estimate {
 	won := s.Replay(mesh, p)
 	return Estimate{Summarize(won, nil, now, days).Total, Predict(won, earliest(mesh, record.At(now)), record.At(now), now.Location())}
 }
 
-// Replay holds the auctions behind a mesh's sales again, and returns what the seller would have sold.
+// Replay reruns the auctions behind a mesh's sales and returns the sales that the seller would have won.
 //
-// Its rival in each is the bid that won or, where that was its own, the price that others made.
-// It is taken to be as near and as reliable as that rival, to run one task at a time, and to be
-// left alone by its owner during its windows. Jobs that found nobody are not in the ledger's sales.
+// In each auction the seller competes with the winning bid or, if it was the winner itself, with the price set by the
+// other bids. The model assumes that the seller is as close and as reliable as its competitor, runs one task at a
+// time, and is never reclaimed by its owner during its windows. Jobs that found no provider are not in the ledger's
+// sales and are ignored.
 func (s Seller) Replay(mesh []sales.Sale, p record.Params) (won []sales.Sale) {
 	var demand policy.Demand
 	var busyTo record.Millis
 	s.Policy.Slots = 1
 	for _, sale := range slices.SortedStableFunc(slices.Values(mesh), func(a, b sales.Sale) int { return cmp.Compare(a.From, b.From) }) {
-		s.learn(&demand, busyTo, sale.From)
-		// Its own leases did run side by side. What was free or reserved had no auction.
+		s.adjustPrice(&demand, busyTo, sale.From)
+		// Skip sales while the seller is busy, except its own, which really did overlap. Also skip free and reserved
+		// work, which had no auction.
 		if sale.From < busyTo && sale.Node != s.Node || sale.Work == 0 || sale.Rate == 0 || sale.Terms == nil || s.Policy.Admit(sale.Tenant, *sale.Terms, sale.From) != nil {
 			continue
 		}
@@ -54,9 +57,9 @@ func (s Seller) Replay(mesh []sales.Sale, p record.Params) (won []sales.Sale) {
 	return won
 }
 
-// learn lets a price that moves follow the fill until now.
-func (s Seller) learn(d *policy.Demand, busyTo, now record.Millis) {
-	const step = 10_000 // ms, the most that Learn counts
+// adjustPrice simulates dynamic pricing up to now, given that the node is busy until busyTo.
+func (s Seller) adjustPrice(d *policy.Demand, busyTo, now record.Millis) {
+	const step = 10_000 // ms; the longest interval that one Learn call accounts for
 	if d.At = cmp.Or(d.At, now); s.Policy.Price.Ceiling == 0 {
 		return
 	}
@@ -73,13 +76,13 @@ func (s Seller) learn(d *policy.Demand, busyTo, now record.Millis) {
 
 func (s Seller) bid(sale sales.Sale, ask record.Amount, p record.Params) (sales.Sale, bool) {
 	now, t := sale.From, market.Task{Job: sale.Job, Terms: *sale.Terms, Work: sale.Work}
-	t.Terms.Needs.Reliability, t.Terms.MaxTotal = 0, math.MaxUint64 // the sale has met both
+	t.Terms.Needs.Reliability, t.Terms.MaxTotal = 0, math.MaxUint64 // the original sale already satisfied both
 	me := market.Candidate{ID: s.Node, Advert: record.Advert{Expires: now + 1, Ask: ask, Region: s.Policy.Region, Device: s.Device,
 		Slots: 1, Free: 1, Windows: s.Policy.Open(now, now+24*hour), Tiers: s.Policy.Sells()}}
 	if !market.CanStart(t, me, now, p) {
 		return sale, false
 	}
-	if sale.Node == s.Node { // a winner's ask does not move its price
+	if sale.Node == s.Node { // in a second-price auction the winner's ask does not affect its price
 		sale.Ask = ask
 		return sale, sale.Device.Rate(ask) <= sale.Rate
 	}

@@ -1,7 +1,8 @@
-// Package earnings says what a node earned, what it can expect, and what another policy would
-// have brought.
+// Package earnings reports what a node earned, forecasts its future earnings, and estimates what another policy would
+// have earned.
 //
-// It is pure: sales and the node's history in, figures out. Amounts are before fees and disputes.
+// All functions are pure computations over sales and the node's history, and are safe for concurrent use. Amounts are
+// before fees and disputes.
 package earnings
 
 import (
@@ -17,18 +18,18 @@ import (
 	"idlemesh/mesh/history"
 )
 
-// A Report is what a node's last days came to.
+// A Report summarises a node's earnings and usage over recent days.
 type Report struct {
 	Total     sales.Sum            `json:"total"`
 	Days      []Day                `json:"days"`
-	ByHour    map[int]sales.Sum    `json:"by_hour_of_week"` // from Monday
+	ByHour    map[int]sales.Sum    `json:"by_hour_of_week"` // hour 0 is Monday 00:00
 	ByClass   map[string]sales.Sum `json:"by_class"`
 	Use       history.Use          `json:"use"`
 	HandBacks []history.HandBack   `json:"hand_backs"`
 	Forecast  *Forecast            `json:"forecast"`
 }
 
-// A Day has the leases that began on it.
+// A Day summarises the leases that began on one calendar day.
 type Day struct {
 	Day string `json:"day"`
 	sales.Sum
@@ -36,12 +37,13 @@ type Day struct {
 	HandBacks int         `json:"hand_backs"`
 }
 
-// Since is from when on Summarize wants sales and history for a report of so many days.
+// Since returns the earliest time for which Summarize needs sales and history to report on the given number of days.
 func Since(now time.Time, days int) record.Millis {
 	return record.At(now) - max(Memory, record.Millis(days)*24*hour) - 2*hour
 }
 
-// Summarize reports on so many days up to now, in its zone. Lines are nil for another's node.
+// Summarize reports on the given number of days up to now, in now's time zone. lines is nil for a remote node, whose
+// history is not available.
 func Summarize(list []sales.Sale, lines []history.Line, now time.Time, days int) Report {
 	local := func(at record.Millis) time.Time { return at.Time().In(now.Location()) }
 	dayOf := func(s sales.Sale) string { return local(s.From).Format(time.DateOnly) }
@@ -70,7 +72,7 @@ func Summarize(list []sales.Sale, lines []history.Line, now time.Time, days int)
 	return r
 }
 
-// earliest is when the first of some sales began, or now.
+// earliest returns the start time of the earliest sale, or now if there is none.
 func earliest(list []sales.Sale, now record.Millis) record.Millis {
 	for _, s := range list {
 		now = min(now, s.From)
@@ -78,7 +80,7 @@ func earliest(list []sales.Sale, now record.Millis) record.Millis {
 	return now
 }
 
-// class is tier and length: what a job runs is its tenant's secret.
+// class categorises a sale by tier and duration. The workload itself is private to the tenant.
 func class(s sales.Sale) string {
 	length := "hours"
 	if took := s.Until - s.From; took < hour/60 {
@@ -89,7 +91,8 @@ func class(s sales.Sale) string {
 	return cmp.Or(s.Terms, &record.Job{}).Tier.String() + ", " + length
 }
 
-// HandBackTimes returns the median and the longest, and how many broke the promise.
+// HandBackTimes returns the median and maximum time taken to return the device to its owner, and how often the
+// deadline was missed.
 func (r Report) HandBackTimes() (median, longest record.Millis, late int) {
 	var took []record.Millis
 	for _, h := range r.HandBacks {
@@ -103,7 +106,7 @@ func (r Report) HandBackTimes() (median, longest record.Millis, late int) {
 	return took[len(took)/2], took[len(took)-1], late
 }
 
-// WriteCSV writes the days; if wide, with the columns of the node's own history.
+// WriteCSV writes one row per day. If wide is set, it includes the columns from the node's local history.
 func (r Report) WriteCSV(w io.Writer, wide bool) error {
 	seconds := func(ms record.Millis) string { return fmt.Sprintf("%.3f", ms.Duration().Seconds()) }
 	rows := [][]string{{"day", "leases", "lost", "busy_seconds", "paid_credits", "offered_seconds", "sold_seconds", "fill", "hand_backs", "kwh", "electricity_credits"}}

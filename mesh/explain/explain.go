@@ -1,6 +1,6 @@
-// Package explain tells a tenant what happened to a job on the market, a provider why its node
-// is idle, and an auditor whether the awards were right. It reads the ledger and the gateways'
-// records through a client, and returns values for commands and pages to show.
+// Package explain reports what happened to a job on the market, why a provider's node is idle, and whether a job's
+// auction awards were correct. It reads the ledger and the gateways' auction records through a client, and returns
+// values for the CLI and web pages to display. It keeps no state and is safe for concurrent use.
 package explain
 
 import (
@@ -18,16 +18,17 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// skew is by how many milliseconds a gateway's clock may differ from the ledger's.
-const skew = 120_000
+// maxClockSkew is the tolerated difference in milliseconds between a gateway's clock and ledger time.
+const maxClockSkew = 120_000
 
-// records asks gateways, and returns what they have by time. It fails when none answers.
+// records fetches auction records from the gateways and returns them sorted by time. It tolerates unreachable
+// gateways as long as one responds.
 func records(ctx context.Context, c *client.Client, gateways []record.NodeID, q wire.AuctionsRequest) (all []record.Signed[auction.Record], _ error) {
-	silent := 0
+	failed := 0
 	for _, id := range gateways {
 		list, err := c.Auctions(ctx, id, q)
 		if err != nil {
-			if silent++; silent == len(gateways) {
+			if failed++; failed == len(gateways) {
 				return nil, err
 			}
 		}
@@ -50,7 +51,7 @@ type entry struct {
 	time record.Millis
 }
 
-// readJob returns a job's entries, and the records of the gateways that have supervised it.
+// readJob returns a job's ledger entries and the auction records of every gateway that supervised it.
 func readJob(ctx context.Context, c *client.Client, job record.Ref) (entries []entry, _ []record.Signed[auction.Record], _ error) {
 	var gateways []record.NodeID
 	q := wire.AuctionsRequest{Job: job}
@@ -64,11 +65,11 @@ func readJob(ctx context.Context, c *client.Client, job record.Ref) (entries []e
 		}
 		switch e := signed.Value; {
 		case e.Job != nil:
-			gateways, q.Window.From = append(gateways, e.Job.Value.Delegate), row.Time-skew
+			gateways, q.Window.From = append(gateways, e.Job.Value.Delegate), row.Time-maxClockSkew
 		case e.Adopt != nil && !slices.Contains(gateways, signed.By()):
 			gateways = append(gateways, signed.By())
 		case e.Close != nil || e.Settle != nil && e.Settle.Last:
-			q.Window.Until = row.Time + skew
+			q.Window.Until = row.Time + maxClockSkew
 		}
 		entries = append(entries, entry{signed.Value, row.Time})
 	}
@@ -79,8 +80,8 @@ func readJob(ctx context.Context, c *client.Client, job record.Ref) (entries []e
 	return entries, list, err
 }
 
-// Audit computes each award of a job again from the signed bids and the whole log, which it checks
-// against the tree head that it returns. Progress is told of each entry.
+// Audit recomputes each award of a job from the signed bids and the whole log. It verifies the log against the
+// returned tree head and calls progress after each entry.
 func Audit(ctx context.Context, c *client.Client, job record.Ref, progress func(done, total uint64)) ([]auction.Finding, tree.Head, error) {
 	entries, list, err := readJob(ctx, c, job)
 	if err != nil {
@@ -97,8 +98,8 @@ func Audit(ctx context.Context, c *client.Client, job record.Ref, progress func(
 	return a.Findings, head, err
 }
 
-// whyOut says of a node why it was not asked.
-func whyOut(o auction.Out) string {
+// exclusionText describes why a node was not asked to bid.
+func exclusionText(o auction.Out) string {
 	var why []string
 	for _, r := range o.Why {
 		if r == market.Busy && o.Away {

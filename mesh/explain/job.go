@@ -13,30 +13,30 @@ import (
 	"idlemesh/mesh/client"
 )
 
-// A Job is the story of a job on the market.
+// A Job is the history of a job on the market.
 type Job struct {
 	Job      string       `json:"job"`
 	Events   []Event      `json:"events"`
 	Auctions []Auction    `json:"auctions"`
-	Out      []Out        `json:"fell_out"` // when the gateway last looked
+	Out      []Out        `json:"fell_out"` // nodes excluded in the gateway's latest census
 	Relax    []Relaxation `json:"relax"`
 	Time     Time         `json:"time"`
 }
 
-// An Event is one line of the story.
+// An Event is one line in a job's timeline.
 type Event struct {
 	Time record.Millis `json:"unix_ms"`
 	Text string        `json:"text"`
 }
 
-// An Auction is the table of one round, the lowest score first.
+// An Auction lists the bids of one round, lowest score first.
 type Auction struct {
 	Time  record.Millis     `json:"unix_ms"`
 	Tasks []auction.Attempt `json:"tasks"`
 	Bids  []Bid             `json:"bids"`
 }
 
-// A Bid is a row of that table. Amounts are per hour of reference-GPU work.
+// A Bid is one bid in an Auction. Amounts are per hour of reference-GPU work.
 type Bid struct {
 	Node        record.NodeID `json:"node"`
 	Device      record.Device `json:"device"`
@@ -48,36 +48,37 @@ type Bid struct {
 	Paid        record.Amount `json:"paid_ucr_per_gpu_hour"`
 }
 
-// An Out is a node that was not asked, and why.
+// An Out is a node that was not asked to bid, with the reason.
 type Out struct {
 	Node   record.NodeID `json:"node"`
 	Device record.Device `json:"device"`
 	Why    string        `json:"why"`
 }
 
-// A Relaxation is flags of submit that would let more nodes fit, and what the cheapest asks.
+// A Relaxation gives `meshctl submit` flags that would make more nodes eligible, and the lowest ask among those
+// nodes.
 type Relaxation struct {
 	Flags string        `json:"flags"`
 	Nodes int           `json:"nodes"`
 	Ask   record.Amount `json:"ask_ucr_per_gpu_hour"`
 }
 
-// Time is where the time went, summed over the tasks.
+// Time breaks down a job's elapsed time by phase, summed over its tasks.
 type Time struct {
 	Waiting   record.Millis `json:"waiting_ms"`
-	Cut       record.Millis `json:"cut_ms"` // in attempts without a receipt
+	Cut       record.Millis `json:"cut_ms"` // time in attempts that ended without a receipt
 	Staging   record.Millis `json:"staging_ms"`
 	Running   record.Millis `json:"running_ms"`
 	Returning record.Millis `json:"returning_ms"`
 }
 
-// OfJob explains a job, anybody's: all of it is public.
+// OfJob explains a job. It works for any tenant's job, because it uses only public data.
 func OfJob(ctx context.Context, c *client.Client, job record.Ref) (Job, error) {
 	entries, list, err := readJob(ctx, c, job)
 	if err != nil {
 		return Job{}, err
 	}
-	s := story{Job: Job{Job: job.JobID(), Auctions: []Auction{}, Out: []Out{}, Relax: []Relaxation{}}, ceiling: c.Mesh().Value.Params.Reserve,
+	s := timeline{Job: Job{Job: job.JobID(), Auctions: []Auction{}, Out: []Out{}, Relax: []Relaxation{}}, ceiling: c.Mesh().Value.Params.Reserve,
 		rounds: map[record.Ref]auction.Record{}, losses: map[record.Ref]string{}, running: map[record.Ref]entry{}, waiting: map[uint32]record.Millis{}}
 	for _, r := range list {
 		s.addRecord(r.Value)
@@ -85,29 +86,29 @@ func OfJob(ctx context.Context, c *client.Client, job record.Ref) (Job, error) {
 	for _, e := range entries {
 		s.addEntry(e)
 	}
-	s.stop(record.At(time.Now()))
+	s.closeIntervals(record.At(time.Now()))
 	slices.SortStableFunc(s.Events, func(x, y Event) int { return cmp.Compare(x.Time, y.Time) })
 	return s.Job, nil
 }
 
-type story struct {
+type timeline struct {
 	Job
-	rounds  map[record.Ref]auction.Record // by bid
-	losses  map[record.Ref]string         // by lease
-	running map[record.Ref]entry          // leases
-	waiting map[uint32]record.Millis      // tasks, since
-	ceiling record.Amount                 // the lower of the job's and the mesh file's
+	rounds  map[record.Ref]auction.Record // auction records by bid
+	losses  map[record.Ref]string         // loss reasons by lease
+	running map[record.Ref]entry          // entries of the running leases
+	waiting map[uint32]record.Millis      // when each waiting task began to wait
+	ceiling record.Amount                 // the lower of the job's and the mesh's price limit
 }
 
-func (s *story) say(at record.Millis, format string, a ...any) {
+func (s *timeline) addEvent(at record.Millis, format string, a ...any) {
 	s.Events = append(s.Events, Event{at, fmt.Sprintf(format, a...)})
 }
 
-func (s *story) addRecord(r auction.Record) {
+func (s *timeline) addRecord(r auction.Record) {
 	if c := r.Census; c != nil {
 		s.Out, s.Relax = []Out{}, []Relaxation{}
 		for _, o := range c.Out {
-			s.Out = append(s.Out, Out{o.Node, o.Device, whyOut(o)})
+			s.Out = append(s.Out, Out{o.Node, o.Device, exclusionText(o)})
 		}
 		for _, x := range c.Relax {
 			s.Relax = append(s.Relax, Relaxation{x.Flags, x.Fits, x.Price})
@@ -120,17 +121,17 @@ func (s *story) addRecord(r auction.Record) {
 		s.addRound(r)
 	case r.Census == nil:
 	case r.Census.Own:
-		s.say(r.Time, "waits for a node of its tenant's own; see --overflow")
+		s.addEvent(r.Time, "waits for a node of its tenant's own; see --overflow")
 	case r.Census.Nodes == 0:
-		s.say(r.Time, "finds no node: none is connected")
+		s.addEvent(r.Time, "finds no node: none is connected")
 	case len(s.Out) == 0 || r.Census.SomeFit():
-		s.say(r.Time, "waits for its turn, or for a bid that holds")
+		s.addEvent(r.Time, "waits for its turn, or for a bid that holds")
 	default:
-		s.say(r.Time, "finds no node among %d: the nearest, %s, %s", r.Census.Nodes, s.Out[0].Node.Short(), s.Out[0].Why)
+		s.addEvent(r.Time, "finds no node among %d: the nearest, %s, %s", r.Census.Nodes, s.Out[0].Node.Short(), s.Out[0].Why)
 	}
 }
 
-func (s *story) addRound(r auction.Record) {
+func (s *timeline) addRound(r auction.Record) {
 	a := Auction{Time: r.Time, Tasks: r.Round.Tasks}
 	for _, b := range r.Round.Bids {
 		v, result := b.Signed.Value, "lost"
@@ -148,7 +149,7 @@ func (s *story) addRound(r auction.Record) {
 	}
 }
 
-func (s *story) addEntry(e entry) {
+func (s *timeline) addEntry(e entry) {
 	switch {
 	case e.Job != nil:
 		t := e.Job.Value
@@ -160,27 +161,28 @@ func (s *story) addEntry(e entry) {
 	case e.Lease != nil:
 		s.addLease(e)
 	case e.Cut != nil:
-		s.lose(e.time, e.Cut.Lease)
+		s.addLostLease(e.time, e.Cut.Lease)
 	case e.Settle != nil && !e.Settle.Receipt.Value.End.Paid():
-		s.lose(e.time, e.Settle.Receipt.Value.Lease)
+		s.addLostLease(e.time, e.Settle.Receipt.Value.Lease)
 	case e.Settle != nil:
 		r := e.Settle.Receipt.Value
-		s.say(e.time, "task %d ended on %s (%s, exit code %d) and cost %v cr", r.Shard, e.Settle.Receipt.By().Short(), r.End, r.ExitCode(), e.Settle.Voucher.Value.Amount)
+		s.addEvent(e.time, "task %d ended on %s (%s, exit code %d) and cost %v cr", r.Shard, e.Settle.Receipt.By().Short(), r.End, r.ExitCode(), e.Settle.Voucher.Value.Amount)
 		s.Time.Staging += r.Phases.Stage + r.Phases.Start
 		s.Time.Running += r.Phases.Run
 		s.Time.Returning += r.Phases.Return
 		delete(s.running, r.Lease)
 	case e.Close != nil:
-		s.say(e.time, "the job ended: %s", e.Close.Why)
-		s.stop(e.time)
+		s.addEvent(e.time, "the job ended: %s", e.Close.Why)
+		s.closeIntervals(e.time)
 	}
 }
 
-func (s *story) addLease(e entry) {
+func (s *timeline) addLease(e entry) {
 	l := e.Lease.Value
 	how := fmt.Sprintf("at %v cr per GPU-hour", l.Rate)
 	if r, known := s.rounds[l.Bid.Ref()]; known {
-		e.time = min(e.time, max(r.Time, s.waiting[l.Shard])) // the log hears of a lease late
+		// the lease reaches the log after the auction, so prefer the auction's time
+		e.time = min(e.time, max(r.Time, s.waiting[l.Shard]))
 		switch n := len(r.Round.Bids); {
 		case r.Round.Own:
 			how = "at no price: its tenant owns or has reserved it"
@@ -192,23 +194,23 @@ func (s *story) addLease(e entry) {
 			how += fmt.Sprintf(", from %d bids", n)
 		}
 	}
-	s.say(e.time, "task %d went to %s %s", l.Shard, l.Bid.By().Short(), how)
+	s.addEvent(e.time, "task %d went to %s %s", l.Shard, l.Bid.By().Short(), how)
 	s.Time.Waiting += e.time - s.waiting[l.Shard]
 	s.running[e.Lease.Ref()] = e
 	delete(s.waiting, l.Shard)
 }
 
-func (s *story) lose(at record.Millis, lease record.Ref) {
+func (s *timeline) addLostLease(at record.Millis, lease record.Ref) {
 	if e, runs := s.running[lease]; runs {
-		s.say(at, "task %d left %s%s", e.Lease.Value.Shard, e.Lease.Value.Bid.By().Short(), s.losses[lease])
+		s.addEvent(at, "task %d left %s%s", e.Lease.Value.Shard, e.Lease.Value.Bid.By().Short(), s.losses[lease])
 		s.Time.Cut += at - e.time
 		s.waiting[e.Lease.Value.Shard] = at
 		delete(s.running, lease)
 	}
 }
 
-// stop counts the time of the tasks that still wait or run.
-func (s *story) stop(at record.Millis) {
+// closeIntervals adds the time accrued by tasks that are still waiting or running.
+func (s *timeline) closeIntervals(at record.Millis) {
 	for _, since := range s.waiting {
 		s.Time.Waiting += max(at-since, 0)
 	}

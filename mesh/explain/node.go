@@ -15,15 +15,15 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A Node is how a provider has fared on the market.
+// A Node describes a provider's recent results on the market.
 type Node struct {
 	Node    record.NodeID `json:"node"`
-	Now     string        `json:"now"` // what it does, or why nothing
+	Now     string        `json:"now"` // current activity, or why the node is idle
 	Chances []Chance      `json:"chances"`
-	Floors  []Floor       `json:"floors"` // the highest first
+	Floors  []Floor       `json:"floors"` // highest floor first
 }
 
-// What became of a Chance.
+// Values of Opportunity.Result.
 const (
 	Won     = "won"
 	Outbid  = "outbid"
@@ -31,7 +31,7 @@ const (
 	GaveUp  = "gave up"
 )
 
-// A Chance is work that a node had, or might have had. Asks are per hour of its device.
+// An Opportunity is an auction that a node won or could have taken part in. Asks are per device-hour.
 type Chance struct {
 	Time   record.Millis `json:"unix_ms"`
 	Job    record.Ref    `json:"job"`
@@ -39,22 +39,22 @@ type Chance struct {
 	Why    string        `json:"why,omitempty"`
 	Ask    record.Amount `json:"ask_ucr"`
 	WinsAt record.Amount `json:"wins_at_ucr"` // the highest ask that would have won; zero if none
-	// Missed is what one task of the job would have paid at WinsAt, by the work that its tasks took.
+	// Missed estimates what one task would have paid at WinsAt, based on the mean work of the job's tasks.
 	Missed record.Amount `json:"missed_ucr"`
 
 	device record.Device
 }
 
-// A Floor is what a lower ask would have brought, had the node been free each time. What it won
-// anyway pays the same, as winners do not set their own price.
+// A Floor estimates the extra earnings from a lower ask, assuming that the node was free each time. Auctions that it
+// already won would pay the same, because a winner's ask does not set its price.
 type Floor struct {
 	Floor    record.Amount `json:"floor_ucr"`
 	Auctions int           `json:"more_auctions"`
 	Earned   record.Amount `json:"more_earned_ucr"`
 }
 
-// OfNode explains what has happened to a node since then. Own is what the node itself says, nil
-// for one that cannot be asked.
+// OfNode explains a node's market results since the given time. own is the offer reported by the node itself, or nil
+// if the node cannot be queried.
 func OfNode(ctx context.Context, c *client.Client, id record.NodeID, own *wire.Offer, since record.Millis) (Node, error) {
 	var gateways []record.NodeID
 	for _, g := range c.Mesh().Value.Gateways {
@@ -66,18 +66,18 @@ func OfNode(ctx context.Context, c *client.Client, id record.NodeID, own *wire.O
 	}
 	n := Node{Node: id, Chances: []Chance{}, Floors: []Floor{}}
 	for _, r := range list {
-		if x := chanceIn(r.Value, id); x.Result != "" {
+		if x := opportunityIn(r.Value, id); x.Result != "" {
 			n.Chances = append(n.Chances, x)
 		}
 	}
-	if err := n.price(ctx, c, since); err != nil {
+	if err := n.estimateMissed(ctx, c, since); err != nil {
 		return n, err
 	}
 	n.Now, err = n.state(ctx, c, own)
 	return n, err
 }
 
-func chanceIn(r auction.Record, id record.NodeID) Chance {
+func opportunityIn(r auction.Record, id record.NodeID) Chance {
 	x := Chance{Time: r.Time, Job: r.Job}
 	if r.Loss != nil && r.Loss.Node == id {
 		x.Result, x.Why = GaveUp, r.Loss.Why
@@ -85,7 +85,7 @@ func chanceIn(r auction.Record, id record.NodeID) Chance {
 	if r.Census != nil {
 		if i := slices.IndexFunc(r.Census.Out, func(o auction.Out) bool { return o.Node == id }); i >= 0 {
 			o := r.Census.Out[i]
-			x.Result, x.Why, x.Ask, x.device = LeftOut, whyOut(o), o.Ask, o.Device
+			x.Result, x.Why, x.Ask, x.device = LeftOut, exclusionText(o), o.Ask, o.Device
 			if slices.Equal(o.Why, []market.Reason{market.TooDear}) {
 				x.WinsAt = o.FitsAt
 			}
@@ -114,8 +114,8 @@ func chanceIn(r auction.Record, id record.NodeID) Chance {
 	return x
 }
 
-// price fills in what was missed, and the floors.
-func (n *Node) price(ctx context.Context, c *client.Client, since record.Millis) error {
+// estimateMissed fills in Missed for each lost auction and computes the floors.
+func (n *Node) estimateMissed(ctx context.Context, c *client.Client, since record.Millis) error {
 	var lost []*Chance
 	for i, x := range n.Chances {
 		if x.WinsAt > 0 {
@@ -138,7 +138,7 @@ func (n *Node) price(ctx context.Context, c *client.Client, since record.Millis)
 	var f Floor
 	counted := map[record.Ref]record.Work{}
 	for i, x := range lost {
-		if counted[x.Job]++; counted[x.Job] <= tasks[x.Job] { // a task that was auctioned twice pays once
+		if counted[x.Job]++; counted[x.Job] <= tasks[x.Job] { // a task that was auctioned twice pays only once
 			x.Missed = account.Charge(x.device.Rate(x.WinsAt), work[x.Job]/tasks[x.Job])
 		}
 		f = Floor{x.WinsAt, f.Auctions + 1, f.Earned + x.Missed}
@@ -149,7 +149,7 @@ func (n *Node) price(ctx context.Context, c *client.Client, since record.Millis)
 	return nil
 }
 
-// state says what the node does now.
+// state describes what the node is currently doing.
 func (n *Node) state(ctx context.Context, c *client.Client, own *wire.Offer) (string, error) {
 	var offer *wire.Offer
 	for x, err := range c.Nodes(ctx) {
@@ -174,11 +174,11 @@ func (n *Node) state(ctx context.Context, c *client.Client, own *wire.Offer) (st
 	case !offer.Open:
 		return "not for sale, or reserved, for the next 24 hours", nil
 	case len(n.Chances) == 0:
-		return "idle: for sale, and no job has come its way", nil
+		return "idle: for sale, but it has not been considered for any job", nil
 	}
 	last := n.Chances[len(n.Chances)-1]
 	if last.Result == Won {
-		return "idle: for sale, and it has won the last job that came its way", nil
+		return "idle: for sale; it won the last job it was considered for", nil
 	}
-	return fmt.Sprintf("idle: for sale; its last chance was %s (%s: %s)", last.Job.JobID(), last.Result, last.Why), nil
+	return fmt.Sprintf("idle: for sale; last considered for %s (%s: %s)", last.Job.JobID(), last.Result, last.Why), nil
 }

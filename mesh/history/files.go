@@ -15,15 +15,15 @@ import (
 )
 
 const (
-	// Folder is the name of the history in a provider's folder.
+	// DirName is the name of the history directory inside a provider's data directory.
 	Folder    = "history"
-	retention = 400 * 86_400_000 // ms
+	retention = 400 * 86_400_000 // 400 days in ms
 	suffix    = ".jsonl"
 )
 
 func fileName(at record.Millis) string { return at.Time().UTC().Format(time.DateOnly) + suffix }
 
-// Append adds a line to the history in dir. With a day's first, days older than 400 go.
+// Append adds a line to the history in dir. The first line of each day also deletes files older than 400 days.
 func Append(dir string, l Line) error {
 	path := filepath.Join(dir, fileName(l.At))
 	if _, err := os.Stat(path); err != nil {
@@ -39,7 +39,7 @@ func Append(dir string, l Line) error {
 	if err != nil {
 		return fmt.Errorf("history: %w", err)
 	}
-	_, err = fmt.Fprintf(f, "\n%s", b) // so that a torn line does not spoil the next
+	_, err = fmt.Fprintf(f, "\n%s", b) // the leading newline keeps a torn line from corrupting this one
 	return errors.Join(err, f.Close())
 }
 
@@ -53,8 +53,8 @@ func prune(dir, oldest string) error {
 	return err
 }
 
-// Read returns the lines in dir from since on, without those that a crash has torn. A node may
-// write meanwhile.
+// Read returns the lines in dir recorded at or after since, skipping lines torn by a crash. It is safe to call while
+// a node is writing.
 func Read(dir string, since record.Millis) (lines []Line, _ error) {
 	files, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -1,7 +1,8 @@
-// Package history keeps what only a node knows of its device: when it was for sale, how full it
-// was, what it drew, and how soon its owner had it back.
+// Package history records device statistics that only the node itself knows: when the device was for sale, its
+// utilisation and power draw, and how quickly it was handed back to its owner.
 //
-// It is a file of JSON lines for each UTC day. A crash loses the last minute.
+// The history is one JSON Lines file per UTC day. A crash loses at most the last minute. A Recorder is safe for
+// concurrent use.
 package history
 
 import (
@@ -12,43 +13,43 @@ import (
 	"idlemesh/mesh/policy"
 )
 
-// A Line is what happened since the line before.
+// A Line summarises the interval since the previous line.
 type Line struct {
 	At record.Millis `json:"at_ms"`
 	Use
 	HandBack *HandBack `json:"hand_back,omitempty"`
-	// Overdue is the promise, in the line where a hand-back has just passed it.
+	// Overdue is the hand-back deadline. It is set only in the line in which a hand-back first exceeds it.
 	Overdue record.Millis `json:"overdue_ms,omitempty"`
-	// Hot is the temperature, in the line where the device has become too hot.
+	// Hot is the temperature in °C. It is set only in the line in which the device starts to overheat.
 	Hot int `json:"hot_celsius,omitempty"`
-	// Celsius and Watts are the highest that sensors showed.
+	// Celsius and Watts are the highest sensor readings in the interval.
 	Celsius int `json:"celsius,omitempty"`
 	Watts   int `json:"watts,omitempty"`
 }
 
-// Use is how a device spent some time, sampled about once a second.
+// Use is a device's usage over an interval, sampled about once a second.
 type Use struct {
-	Offered record.Millis `json:"offered_ms,omitempty"` // for sale or at work
-	Sold    record.Millis `json:"sold_ms,omitempty"`    // with a task or several
-	Filled  record.Millis `json:"filled_ms,omitempty"`  // times the share of slots that were busy
-	// Energy is what it drew while sold, and Electricity what that cost by the policy of the time.
+	Offered record.Millis `json:"offered_ms,omitempty"` // time for sale or running tasks
+	Sold    record.Millis `json:"sold_ms,omitempty"`    // time with at least one task running
+	Filled  record.Millis `json:"filled_ms,omitempty"`  // Sold, weighted by the fraction of busy slots
+	// Energy is the energy used while tasks ran. Electricity is its cost at the price configured at that time.
 	Energy      uint64        `json:"millijoules,omitempty"`
 	Electricity record.Amount `json:"electricity_ucr,omitempty"`
 }
 
-// Add counts v in.
+// Add adds v to u.
 func (u *Use) Add(v Use) {
 	*u = Use{u.Offered + v.Offered, u.Sold + v.Sold, u.Filled + v.Filled, u.Energy + v.Energy, u.Electricity + v.Electricity}
 }
 
-// Fill is the share of the slots on offer that were busy.
+// Fill returns the utilisation: the fraction of offered slot time that was busy.
 func (u Use) Fill() float64 { return float64(u.Filled) / float64(max(u.Offered, 1)) }
 
 // KWh is the energy in kilowatt-hours.
 func (u Use) KWh() float64 { return float64(u.Energy) / kWh }
 
-// A HandBack is a device taken from running tasks. It lasts from when the node saw the reason
-// until it saw that none ran.
+// A HandBack records the return of a device from running tasks to its owner. Took runs from when the node detected
+// the reason until it saw that no task was running.
 type HandBack struct {
 	At   record.Millis `json:"at_ms"`
 	Took record.Millis `json:"took_ms"`
@@ -57,25 +58,25 @@ type HandBack struct {
 }
 
 const (
-	lineEvery  = 60_000        // ms
-	maxGap     = 10_000        // ms between two sights, above which the time between is not counted
-	coolAfter  = 3_600_000     // ms without too much heat, after which it is news again
-	hotCelsius = 90            // where the policy has no cap
-	kWh        = 3_600_000_000 // millijoules
+	lineEvery  = 60_000        // ms between lines
+	maxGap     = 10_000        // ms; longer gaps between readings are not counted
+	coolAfter  = 3_600_000     // ms without overheating before it is reported again
+	hotCelsius = 90            // threshold if the policy sets no temperature cap
+	kWh        = 3_600_000_000 // millijoules per kWh
 )
 
-// A Recorder turns sights into lines. The zero value is ready, and safe for concurrent use.
+// A Recorder aggregates sensor readings into lines. The zero value is ready to use and is safe for concurrent use.
 type Recorder struct {
-	mu       sync.Mutex
-	seen     record.Millis
-	line     Line   // At is when it began
-	owed     uint64 // µcredits times kWh that rounding has left
-	handBack *HandBack
-	hot      record.Millis
-	done     []Line
+	mu            sync.Mutex
+	seen          record.Millis
+	line          Line   // line in progress; At is its start time
+	costRemainder uint64 // rounding remainder of the electricity cost, in µcredits times the kWh constant
+	handBack      *HandBack
+	hot           record.Millis
+	done          []Line
 }
 
-// Observe takes a sight of a device with so many tasks running. It does not wait for the disk.
+// Observe records a sensor reading and the number of running tasks. It does no disk I/O.
 func (r *Recorder) Observe(p policy.Policy, s policy.Sight, c policy.Claim, running uint32) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -83,9 +84,9 @@ func (r *Recorder) Observe(p policy.Policy, s policy.Sight, c policy.Claim, runn
 		r.endLineLocked()
 	} else if running > 0 {
 		watts := uint64(cmp.Or(max(s.Watts, 0), int(p.Price.Watts)))
-		r.owed += watts * uint64(passed) * uint64(p.Price.Electricity)
-		r.line.Add(Use{passed, passed, passed * record.Millis(running) / record.Millis(max(p.Slots, running)), watts * uint64(passed), record.Amount(r.owed / kWh)})
-		r.owed %= kWh
+		r.costRemainder += watts * uint64(passed) * uint64(p.Price.Electricity)
+		r.line.Add(Use{passed, passed, passed * record.Millis(running) / record.Millis(max(p.Slots, running)), watts * uint64(passed), record.Amount(r.costRemainder / kWh)})
+		r.costRemainder %= kWh
 	} else if c.State == policy.Free {
 		r.line.Offered += passed
 	}
@@ -103,7 +104,7 @@ func (r *Recorder) Observe(p policy.Policy, s policy.Sight, c policy.Claim, runn
 	}
 }
 
-func (r *Recorder) timeHandBackLocked(promise record.Millis, c policy.Claim, running uint32) {
+func (r *Recorder) timeHandBackLocked(deadline record.Millis, c policy.Claim, running uint32) {
 	waits, h := c.State == policy.Reclaimed && running > 0, r.handBack
 	if h == nil {
 		if waits {
@@ -111,8 +112,8 @@ func (r *Recorder) timeHandBackLocked(promise record.Millis, c policy.Claim, run
 		}
 		return
 	}
-	if h.Took = max(r.seen-h.At, 0); h.Took > promise && !h.Late {
-		h.Late, r.line.Overdue = true, promise
+	if h.Took = max(r.seen-h.At, 0); h.Took > deadline && !h.Late {
+		h.Late, r.line.Overdue = true, deadline
 	}
 	if !waits {
 		r.line.HandBack, r.handBack = h, nil
@@ -126,7 +127,7 @@ func (r *Recorder) endLineLocked() {
 	r.line = Line{}
 }
 
-// Take returns the lines that were ended since the last call; with last, the one that has begun too.
+// Take returns the lines completed since the last call. If last is set, it also ends and returns the current line.
 func (r *Recorder) Take(last bool) (lines []Line) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

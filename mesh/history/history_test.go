@@ -25,8 +25,8 @@ func TestRecorder(t *testing.T) {
 	pass(3592, policy.Free, 1, 70)
 	pass(8, policy.Reclaimed, 1, 95)
 	pass(600, policy.Reclaimed, 0, 60)
-	pass(5, policy.Reclaimed, 0, 96) // the same heat
-	now += 9 * 3_600_000             // asleep
+	pass(5, policy.Reclaimed, 0, 96) // overheating again within the hour is not reported again
+	now += 9 * 3_600_000             // the machine is suspended for nine hours
 	pass(1801, policy.Free, 0, 40)
 	var sum Line
 	for _, l := range r.Take(true) {
@@ -41,7 +41,7 @@ func TestRecorder(t *testing.T) {
 	}
 }
 
-func TestTornLinesAndOldDays(t *testing.T) {
+func TestTornLinesAreSkippedAndOldDaysPruned(t *testing.T) {
 	dir := t.TempDir()
 	for at, text := range map[record.Millis]string{start - 2*retention: `{"at_ms":5}`, start: "{\"at_ms\":1800000000000,\"sold_ms\":7}\n{\"at_ms\":18"} {
 		if err := os.WriteFile(filepath.Join(dir, fileName(at)), []byte(text), 0o600); err != nil {

@@ -15,16 +15,15 @@ import (
 	"idlemesh/mesh/durable"
 )
 
-// ErrReadable is returned for a key file that others than its owner may read or
-// write; the error's text has the command that mends it.
+// ErrReadable is returned for a key file that users other than its owner can read or write. The error text includes
+// the chmod command that fixes it.
 var ErrReadable = errors.New("others may read the key file")
 
 // maxFile bounds a key file in bytes.
 const maxFile = 4 << 10
 
-// Open reads the key file at path (PEM, PKCS #8) and creates it with mode 0600, and its
-// folder, when there is none. Of several processes that create it at once all get
-// the one key that stays.
+// Open reads the PEM-encoded PKCS #8 key file at path. If the file does not exist, Open creates it with mode 0600,
+// along with its directory. Processes that race to create it all get the same key.
 func Open(path string) (Key, error) {
 	k, err := read(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -39,7 +38,7 @@ func Open(path string) (Key, error) {
 }
 
 func read(path string) (Key, error) {
-	// Opening a pipe would wait for its writer.
+	// Check the file type first, because opening a named pipe would block.
 	if i, err := os.Stat(path); err != nil {
 		return Key{}, err
 	} else if !i.Mode().IsRegular() {
@@ -50,7 +49,7 @@ func read(path string) (Key, error) {
 		return Key{}, err
 	}
 	defer f.Close()
-	if err := private(f); err != nil {
+	if err := checkPermissions(f); err != nil {
 		return Key{}, err
 	}
 	b, err := io.ReadAll(io.LimitReader(f, maxFile))
@@ -60,12 +59,12 @@ func read(path string) (Key, error) {
 	return parse(path, b)
 }
 
-func private(f *os.File) error {
+func checkPermissions(f *os.File) error {
 	i, err := f.Stat()
 	if err != nil {
 		return err
 	}
-	// Windows has no such bits; there the profile folder keeps others out.
+	// Windows has no Unix permission bits. The user's profile directory restricts access there.
 	if i.Mode().Perm()&0o077 != 0 && runtime.GOOS != "windows" {
 		return fmt.Errorf("%w %s (mode %04o): run chmod 600 %[2]s", ErrReadable, f.Name(), i.Mode().Perm())
 	}
@@ -88,9 +87,8 @@ func parse(path string, b []byte) (Key, error) {
 	return keyOf(priv), nil
 }
 
-// create makes the file whole under another name and links it, so that no reader
-// sees half of it and the first of several creators wins: a rename would let the last
-// one win, after the others have used theirs.
+// create writes a new key to a temporary file and hard-links it into place. Readers never see a partial file, and the
+// first of several racing processes wins. With a rename, the last would overwrite a key that others already use.
 func create(path string) error {
 	k, err := New()
 	if err != nil {
@@ -104,7 +102,7 @@ func create(path string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(dir, ".key-*") // O_EXCL, mode 0600
+	f, err := os.CreateTemp(dir, ".key-*") // opened with O_EXCL and mode 0600
 	if err != nil {
 		return err
 	}

@@ -47,7 +47,7 @@ func TestOpenCreatesOnce(t *testing.T) {
 		t.Errorf("key file has mode %v, %v; want 0600", i.Mode(), err)
 	}
 	if left, _ := os.ReadDir(filepath.Dir(path)); len(left) != 1 {
-		t.Errorf("folder holds %v, want the key alone", left)
+		t.Errorf("directory contains %v, want only the key file", left)
 	}
 }
 
@@ -87,7 +87,7 @@ func TestOpenRefuses(t *testing.T) {
 		})
 	}
 	if _, err := identity.Open(t.TempDir()); err == nil {
-		t.Error("opened a folder")
+		t.Error("Open succeeded on a directory")
 	}
 }
 
@@ -151,12 +151,12 @@ func TestCertificate(t *testing.T) {
 	}
 	b, _ := k.Certificate()
 	if a.Leaf != b.Leaf {
-		t.Error("made twice")
+		t.Error("the certificate was not cached")
 	}
 	if err := a.Leaf.VerifyHostname(k.ID().String()); err != nil {
 		t.Error(err)
 	}
 	if one, again := k.Secret("a"), k.Secret("a"); one == k.Secret("b") || one != again {
-		t.Error("a secret is not a function of its purpose")
+		t.Error("Secret must be deterministic and differ between purposes")
 	}
 }

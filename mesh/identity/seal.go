@@ -23,15 +23,14 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Sealed is a document that only its recipients can read.
+// Sealed is an encrypted document that only its recipients can read.
 type Sealed struct {
-	// Wrap is an age file that holds the 32-byte secret of a session for exactly the
-	// recipients, each named by the X25519 form of its Ed25519 key.
+	// Wrap is the 32-byte session secret, encrypted with age to the X25519 form of each recipient's Ed25519 key.
 	Wrap []byte `cbor:"1,keyasint"`
-	// Nonce is random, 24 bytes.
+	// Nonce is 24 random bytes.
 	Nonce []byte `cbor:"2,keyasint"`
-	// Box is the document under XChaCha20-Poly1305; the hash of Wrap and the context
-	// are its associated data.
+	// Box is the document encrypted with XChaCha20-Poly1305. The associated data is the hash of Wrap and the context
+	// string.
 	Box []byte `cbor:"3,keyasint"`
 }
 
@@ -43,42 +42,41 @@ const (
 	maxSealed     = maxDoc + maxWrap + 128
 )
 
-// ErrSealed is returned for bytes that do not open: sealed for others, for another
-// context, or changed on the way.
+// ErrSealed is returned when a document cannot be decrypted because it was sealed for other recipients or another
+// context, or was modified.
 var ErrSealed = errors.New("sealed for another key or context, or damaged")
 
 const (
-	sessionLife = time.Hour
-	sessionUses = 1 << 20
-	sessions    = 1024 // a Sealer's, and an Opener's
+	sessionTTL       = time.Hour
+	sessionUses      = 1 << 20
+	sessionCacheSize = 1024 // sessions cached by each Sealer and Opener
 )
 
-// A Sealer seals documents. Documents for the same recipients share a session, which
-// makes all but the first cheap; whoever can open one of them could have opened the
-// others too. A session ends after an hour or 2^20 documents.
+// A Sealer encrypts documents for sets of recipients. Documents for the same set share a session key, because
+// creating an age header costs about a hundred times as much as encrypting a body. This exposes nothing, since every
+// recipient may read all of those documents. A session expires after an hour or 2^20 documents.
 type Sealer struct {
 	mu   sync.Mutex
-	live cache[string, *session]
+	live lruCache[string, *session]
 }
 
 type session struct {
-	wrap  []byte
-	hash  [32]byte
-	aead  cipher.AEAD
-	until time.Time
-	left  int
+	wrap     []byte
+	hash     [32]byte
+	aead     cipher.AEAD
+	until    time.Time
+	usesLeft int
 }
 
-// NewSealer returns a Sealer without sessions.
-func NewSealer() *Sealer { return &Sealer{live: newCache[string, *session](sessions)} }
+// NewSealer returns a Sealer with an empty session cache.
+func NewSealer() *Sealer { return &Sealer{live: newLRUCache[string, *session](sessionCacheSize)} }
 
-// Seal returns the canonical CBOR of doc, sealed for the given parties and for
-// nobody else, the caller included. It opens only with the same context, which says
-// what the document is and is not part of it. A document has at most 4 MiB and 64
-// recipients.
+// Seal encrypts doc for the given recipients and returns a Sealed in canonical CBOR. The caller can read it only if
+// it is a recipient. The context string names the document's purpose; it is not stored, and Open must be given the
+// same one. The limits are 4 MiB and 64 recipients.
 func (s *Sealer) Seal(doc []byte, context string, to ...record.PublicKey) ([]byte, error) {
 	if len(doc) > maxDoc {
-		return nil, fmt.Errorf("seal: document has %d bytes, the most is %d: store it as a blob", len(doc), maxDoc)
+		return nil, fmt.Errorf("seal: document has %d bytes, the limit is %d: store it as a blob", len(doc), maxDoc)
 	}
 	ses, err := s.session(to)
 	if err != nil {
@@ -86,13 +84,13 @@ func (s *Sealer) Seal(doc []byte, context string, to ...record.PublicKey) ([]byt
 	}
 	nonce := make([]byte, chacha20poly1305.NonceSizeX)
 	rand.Read(nonce)
-	box := ses.aead.Seal(make([]byte, 0, len(doc)+ses.aead.Overhead()), nonce, doc, associated(ses.hash, context))
+	box := ses.aead.Seal(make([]byte, 0, len(doc)+ses.aead.Overhead()), nonce, doc, associatedData(ses.hash, context))
 	return record.Encode(Sealed{Wrap: ses.wrap, Nonce: nonce, Box: box})
 }
 
 // session returns the recipients' session and counts one use.
 func (s *Sealer) session(to []record.PublicKey) (*session, error) {
-	name, to, err := setOf(to)
+	name, to, err := canonicalRecipients(to)
 	if err != nil {
 		return nil, err
 	}
@@ -100,19 +98,19 @@ func (s *Sealer) session(to []record.PublicKey) (*session, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	ses, ok := s.live.get(name)
-	if !ok || ses.left == 0 || now.After(ses.until) {
+	if !ok || ses.usesLeft == 0 || now.After(ses.until) {
 		if ses, err = newSession(to); err != nil {
 			return nil, err
 		}
-		ses.until, ses.left = now.Add(sessionLife), sessionUses
+		ses.until, ses.usesLeft = now.Add(sessionTTL), sessionUses
 		s.live.put(name, ses)
 	}
-	ses.left--
+	ses.usesLeft--
 	return ses, nil
 }
 
-// setOf sorts the recipients, drops those named twice, and names the set.
-func setOf(to []record.PublicKey) (string, []record.PublicKey, error) {
+// canonicalRecipients sorts and deduplicates the recipients. It also returns a cache key for the set.
+func canonicalRecipients(to []record.PublicKey) (string, []record.PublicKey, error) {
 	to = slices.Clone(to)
 	slices.SortFunc(to, func(a, b record.PublicKey) int { return bytes.Compare(a[:], b[:]) })
 	to = slices.Compact(to)
@@ -168,33 +166,33 @@ func boxKey(secret []byte) (cipher.AEAD, error) {
 	return chacha20poly1305.NewX(k)
 }
 
-// associated binds a box to its wrap, whose recipients it is for, and to its use.
-func associated(wrap [32]byte, context string) []byte {
+// associatedData returns the AEAD associated data, which binds a ciphertext to its recipients and its context.
+func associatedData(wrap [32]byte, context string) []byte {
 	b := make([]byte, 0, len(wrap)+8+len(context))
 	b = append(b, wrap[:]...)
 	b = binary.BigEndian.AppendUint64(b, uint64(len(context)))
 	return append(b, context...)
 }
 
-// An Opener opens what was sealed for one key. It remembers the sessions it met
-// last, which makes a session's further documents cheap.
+// An Opener decrypts documents sealed for one key. It caches recent session keys, so further documents of a session
+// are cheap to open.
 type Opener struct {
-	me age.Identity
+	identity age.Identity
 
-	mu  sync.Mutex
-	met cache[[32]byte, cipher.AEAD]
+	mu       sync.Mutex
+	sessions lruCache[[32]byte, cipher.AEAD]
 }
 
-// NewOpener returns the Opener of k's owner.
+// NewOpener returns an Opener for documents sealed for k.
 func NewOpener(k Key) (*Opener, error) {
 	me, err := agessh.NewEd25519Identity(k.priv)
 	if err != nil {
 		return nil, fmt.Errorf("new opener: %w", err)
 	}
-	return &Opener{me: me, met: newCache[[32]byte, cipher.AEAD](sessions)}, nil
+	return &Opener{identity: me, sessions: newLRUCache[[32]byte, cipher.AEAD](sessionCacheSize)}, nil
 }
 
-// Open returns the document in sealed, or ErrSealed.
+// Open decrypts a sealed document, or returns ErrSealed.
 func (o *Opener) Open(sealed []byte, context string) ([]byte, error) {
 	doc, err := o.open(sealed, context)
 	if err != nil {
@@ -205,7 +203,7 @@ func (o *Opener) Open(sealed []byte, context string) ([]byte, error) {
 
 func (o *Opener) open(sealed []byte, context string) ([]byte, error) {
 	if len(sealed) > maxSealed {
-		return nil, fmt.Errorf("sealed document has %d bytes, the most is %d", len(sealed), maxSealed)
+		return nil, fmt.Errorf("sealed document has %d bytes, the limit is %d", len(sealed), maxSealed)
 	}
 	var s Sealed
 	if err := record.Decode(sealed, &s); err != nil {
@@ -219,7 +217,7 @@ func (o *Opener) open(sealed []byte, context string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	doc, err := aead.Open(nil, s.Nonce, s.Box, associated(hash, context))
+	doc, err := aead.Open(nil, s.Nonce, s.Box, associatedData(hash, context))
 	if err != nil {
 		return nil, ErrSealed
 	}
@@ -228,12 +226,12 @@ func (o *Opener) open(sealed []byte, context string) ([]byte, error) {
 
 func (o *Opener) unwrap(hash [32]byte, wrap []byte) (cipher.AEAD, error) {
 	o.mu.Lock()
-	aead, ok := o.met.get(hash)
+	aead, ok := o.sessions.get(hash)
 	o.mu.Unlock()
 	if ok {
 		return aead, nil
 	}
-	r, err := age.Decrypt(bytes.NewReader(wrap), o.me)
+	r, err := age.Decrypt(bytes.NewReader(wrap), o.identity)
 	if err != nil {
 		return nil, ErrSealed
 	}
@@ -246,6 +244,6 @@ func (o *Opener) unwrap(hash [32]byte, wrap []byte) (cipher.AEAD, error) {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.met.put(hash, aead)
+	o.sessions.put(hash, aead)
 	return aead, nil
 }

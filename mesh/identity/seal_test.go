@@ -54,13 +54,13 @@ func TestSeal(t *testing.T) {
 			}
 		})
 	}
-	// A session of one set must not open for another: same sealer, fewer recipients.
+	// The same Sealer must not reuse a session for a smaller set of recipients.
 	alone, err := s.Seal(doc, "job", a.PublicKey())
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := openB.Open(alone, "job"); !errors.Is(err, identity.ErrSealed) {
-		t.Errorf("who is no longer a recipient: Open = %v", err)
+		t.Errorf("removed recipient: Open = %v, want ErrSealed", err)
 	}
 }
 
@@ -98,7 +98,7 @@ func TestSealRefuses(t *testing.T) {
 		doc []byte
 		to  []record.PublicKey
 	}{
-		"nobody":            {nil, nil},
+		"no recipients":     {nil, nil},
 		"too many":          {nil, many},
 		"too large":         {make([]byte, 4<<20+1), []record.PublicKey{k.PublicKey()}},
 		"small-order key":   {nil, []record.PublicKey{{}}},
@@ -123,7 +123,7 @@ func TestSealRefuses(t *testing.T) {
 	}
 }
 
-// wrap returns the session of a sealed document.
+// wrap returns the wrapped session key of a sealed document, which identifies its session.
 func wrap(t *testing.T, sealed []byte) string {
 	t.Helper()
 	var s identity.Sealed
@@ -133,7 +133,7 @@ func wrap(t *testing.T, sealed []byte) string {
 	return string(s.Wrap)
 }
 
-func TestSessionsEnd(t *testing.T) {
+func TestSessionExpiresAfterOneHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k, o := party(t)
 		s := identity.NewSealer()

@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// TestSignatures: a key signs as the standard library does, byte for byte, and takes no
-// hashes in place of messages.
-func TestSignatures(t *testing.T) {
+// TestSignaturesMatchStandardLibrary checks that signatures equal those of crypto/ed25519 byte for byte, and that
+// pre-hashed messages are rejected.
+func TestSignaturesMatchStandardLibrary(t *testing.T) {
 	for n := range 200 {
 		k, err := New()
 		if err != nil {
@@ -23,7 +23,7 @@ func TestSignatures(t *testing.T) {
 			t.Fatalf("%d bytes: signature %x, %v; want %x", n, got, err, want)
 		}
 		if _, err := k.Sign(rand.Reader, msg, crypto.SHA256); err == nil {
-			t.Fatalf("%d bytes: signed as a hash", n)
+			t.Fatalf("%d bytes: Sign accepted a pre-hashed message", n)
 		}
 	}
 }

@@ -10,59 +10,57 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A Bid is a live bid and whose it is. Signatures are checked before and kept by
-// whoever asks: a simulator has none.
+// A Bid is a live bid and its bidder. It has no signature, so that the simulator can create bids; the gateway
+// verifies and keeps the signatures itself.
 type Bid struct {
 	By record.NodeID
 	record.Bid
 }
 
-// An Award places one task.
+// An Award assigns one task to a winning bid.
 type Award struct {
 	Task Task
 	Bid  Bid
-	Rate record.Amount // paid per hour of reference-GPU work
-	Cost record.Amount // C of the bid, µcredits
+	Rate record.Amount // price paid per hour of reference-GPU work
+	Cost record.Amount // the bid's score applied to the task's work, in µcredits
 }
 
 // A Loss tells a bidder why it lost.
 type Loss struct {
 	ID record.NodeID
-	// WinsAt is the highest ask, per hour of its device, at which this bid would
-	// have won; zero when no ask above zero would.
+	// WinsAt is the highest ask per device-hour at which this bid would have won, or zero if no positive ask would
+	// have.
 	WinsAt record.Amount
-	Why    Reason // zero: others were cheaper
+	Why    Reason // zero means that the bid was outbid
 }
 
-// A Result is the outcome of one auction. Awards come cheapest first, and place the
-// tasks in their order.
+// A Result is the outcome of one auction. Awards are sorted by score, lowest first, and take the tasks in their given
+// order.
 type Result struct {
 	Awards   []Award
 	Lost     []Loss
 	Unplaced []Task
 }
 
-// ErrTie says that equal bids wait for a beacon: call Decide again with one that nobody
-// could know before the bids closed.
+// ErrTie means that breaking a tie needs a random beacon. Call Decide again with a beacon that was unpredictable
+// until bidding closed.
 var ErrTie = errors.New("equal bids need a beacon from after the bids closed")
 
-// ErrMixed refuses tasks that one auction cannot place: of two jobs, or of unequal
-// work.
+// ErrMixed is returned when the tasks of one auction belong to different jobs or differ in estimated work.
 var ErrMixed = errors.New("one auction places tasks of one job and of equal work")
 
-// Decide places tasks, all of one job and of equal work, on the bids of lowest cost.
+// Decide runs a VCG auction that assigns tasks to the bids with the lowest scores. The tasks must belong to one job
+// and have equal work. A bid's score is its rate plus a penalty for risk and distance.
 //
-// An owner who wins m tasks gets for them the m lowest scores among other owners'
-// bids that did not win, R for each that is missing, less the Q of its own winners:
-// what the tenant would have paid without it. So asking anything but one's cost,
-// holding devices back or posing as several owners gains nothing. Each lease is paid
-// its part of the sum, to the last µcredit an hour; no part is below its own
-// ask or above Ceiling.
+// An owner who wins m tasks is paid what the tenant would have paid without that owner: the m lowest scores among
+// other owners' losing bids, with the price ceiling filling in for missing bids, minus the penalties of the owner's
+// winning bids. Bidding anything but the true cost, withholding devices or posing as several owners therefore gains
+// nothing. The sum is divided exactly among the leases, and no lease's rate is below its ask or above Ceiling.
 //
-// Bids of nodes that of knows nothing of, above their adverts, for other devices, or
-// above R are lost. Ties go to the longest since its last lease, then by
-// SHA-256(job‖node‖beacon); ErrTie asks for a beacon when it matters and is zero.
-// Equal arguments in any order of bids give equal results.
+// A bid is rejected if the function of does not know its node, if it exceeds the advertised ask or names another
+// device, or if its score exceeds the ceiling. Ties go to the node whose last lease is oldest, then by
+// SHA-256(job‖node‖beacon). Decide returns ErrTie if it needs the beacon and beacon is zero. The result does not
+// depend on the order of bids.
 func Decide(tasks []Task, bids []Bid, of func(record.NodeID) Candidate, beacon record.Ref, p record.Params) (Result, error) {
 	if len(tasks) == 0 {
 		return Result{}, nil
@@ -87,50 +85,50 @@ func Decide(tasks []Task, bids []Bid, of func(record.NodeID) Candidate, beacon r
 	return res, nil
 }
 
-// An auction ranks the bids for k tasks like t.
+// An auction ranks the bids for k tasks that are equivalent to t.
 type auction struct {
-	t      Task
-	limit  record.Amount
-	k      int
-	beacon record.Ref
-	ranked []*ranked // that may win, cheapest first
-	dear   []*ranked // above R
-	lost   []Loss    // that were never offers
+	t         Task
+	limit     record.Amount
+	k         int
+	beacon    record.Ref
+	ranked    []*rankedBid // eligible bids, lowest score first
+	overLimit []*rankedBid // bids whose score exceeds the price ceiling
+	lost      []Loss       // invalid bids
 }
 
-type ranked struct {
+type rankedBid struct {
 	*Bid
-	owner    record.NodeID
-	score, q record.Amount
-	filled   record.Millis
-	lot      [32]byte // zero until it is needed
+	owner          record.NodeID
+	score, penalty record.Amount
+	lastLease      record.Millis
+	tieBreak       [32]byte // tie-break hash, computed lazily
 }
 
-// compare is what decides before the lot does.
-func (r *ranked) compare(s *ranked) int {
-	return cmp.Or(cmp.Compare(r.score, s.score), cmp.Compare(r.filled, s.filled))
+// compare orders bids by score and then by the time of the node's last lease, without the random tie-break.
+func (r *rankedBid) compare(s *rankedBid) int {
+	return cmp.Or(cmp.Compare(r.score, s.score), cmp.Compare(r.lastLease, s.lastLease))
 }
 
 func (a *auction) rank(bids []Bid, of func(record.NodeID) Candidate) {
-	all := make([]ranked, len(bids))
-	a.ranked = make([]*ranked, 0, len(bids))
+	all := make([]rankedBid, len(bids))
+	a.ranked = make([]*rankedBid, 0, len(bids))
 	for i := range bids {
 		b, r, c := &bids[i], &all[i], of(bids[i].By)
-		*r = ranked{Bid: b, owner: c.owner(), q: penalty(&a.t, &c, a.limit), filled: c.Standing.Filled}
-		r.score = add(c.Advert.Device.Rate(b.Ask), r.q)
+		*r = rankedBid{Bid: b, owner: c.owner(), penalty: penalty(&a.t, &c, a.limit), lastLease: c.Standing.Filled}
+		r.score = saturatingAdd(c.Advert.Device.Rate(b.Ask), r.penalty)
 		switch {
 		case b.Job != a.t.Job || !c.advertises(b):
 			a.lost = append(a.lost, Loss{ID: b.By, Why: OtherOffer})
 		case r.score > a.limit:
-			a.dear = append(a.dear, r)
+			a.overLimit = append(a.overLimit, r)
 		default:
 			a.ranked = append(a.ranked, r)
 		}
 	}
 	slices.SortFunc(a.ranked, a.order)
-	// A bid counts once, at its lowest, however often it is sent.
+	// Remove duplicate bids, keeping the one with the lowest score.
 	seen := make(map[bidKey]bool, len(bids))
-	a.ranked = slices.DeleteFunc(a.ranked, func(r *ranked) bool {
+	a.ranked = slices.DeleteFunc(a.ranked, func(r *rankedBid) bool {
 		k := bidKey{r.By, r.Nonce}
 		was := seen[k]
 		seen[k] = true
@@ -143,26 +141,27 @@ type bidKey struct {
 	nonce uint64
 }
 
-// lot is drawn only for bids that are otherwise equal: it takes longer than their scores.
-func (a *auction) lot(r *ranked) []byte {
-	if r.lot == [32]byte{} {
+// tieBreak returns the bid's random tie-break hash. It is computed only for tied bids, because hashing costs more
+// than scoring.
+func (a *auction) tieBreak(r *rankedBid) []byte {
+	if r.tieBreak == [32]byte{} {
 		seed := append(make([]byte, 0, 96), a.t.Job[:]...)
-		r.lot = sha256.Sum256(append(append(seed, r.By[:]...), a.beacon[:]...))
+		r.tieBreak = sha256.Sum256(append(append(seed, r.By[:]...), a.beacon[:]...))
 	}
-	return r.lot[:]
+	return r.tieBreak[:]
 }
 
-// order is total but for bids that are equal in all that an award shows.
-func (a *auction) order(r, s *ranked) int {
+// order is a total order on bids, except that bids which would produce identical awards compare equal.
+func (a *auction) order(r, s *rankedBid) int {
 	if c := r.compare(s); c != 0 {
 		return c
 	}
-	return cmp.Or(bytes.Compare(a.lot(r), a.lot(s)), bytes.Compare(r.By[:], s.By[:]),
+	return cmp.Or(bytes.Compare(a.tieBreak(r), a.tieBreak(s)), bytes.Compare(r.By[:], s.By[:]),
 		cmp.Compare(r.Nonce, s.Nonce), cmp.Compare(r.Ask, s.Ask), cmp.Compare(r.Window.From, s.Window.From),
 		cmp.Compare(r.Window.Until, s.Window.Until), cmp.Compare(r.Expires, s.Expires), cmp.Compare(r.HandBack, s.HandBack))
 }
 
-// tied reports whether only the lot says which node gets the last task.
+// tied reports whether the random tie-break decides which node gets the last task.
 func (a *auction) tied() bool {
 	if len(a.ranked) <= a.k {
 		return false
@@ -179,9 +178,9 @@ func (a *auction) tied() bool {
 	return false
 }
 
-// rates are what the first n of ranked are paid per hour of work. An owner's sum is
-// split evenly, a remainder goes to its first winners: each of the scores in it is at
-// least that of every winner, so no part falls below its own.
+// rates returns the VCG payment per hour of work for each of the first n ranked bids. An owner's total is split
+// evenly, and the remainder goes to its best-ranked bids. Every score in the total is at least that of any winner, so
+// no rate falls below its bid's ask.
 func (a *auction) rates(n int) []record.Amount {
 	rates := make([]record.Amount, n)
 	mine := map[record.NodeID][]int{}
@@ -189,9 +188,9 @@ func (a *auction) rates(n int) []record.Amount {
 		mine[r.owner] = append(mine[r.owner], i)
 	}
 	for owner, wins := range mine {
-		sum, m := a.replacement(owner, n, len(wins)), record.Amount(len(wins))
+		sum, m := a.replacementCost(owner, n, len(wins)), record.Amount(len(wins))
 		for j, i := range wins {
-			rates[i] = sum/m - a.ranked[i].q
+			rates[i] = sum/m - a.ranked[i].penalty
 			if record.Amount(j) < sum%m {
 				rates[i]++
 			}
@@ -200,8 +199,9 @@ func (a *auction) rates(n int) []record.Amount {
 	return rates
 }
 
-// replacement sums the m lowest scores that others would have filled in with.
-func (a *auction) replacement(owner record.NodeID, n, m int) (sum record.Amount) {
+// replacementCost sums the m lowest scores among the losing bids of other owners. The price ceiling fills in for
+// missing bids.
+func (a *auction) replacementCost(owner record.NodeID, n, m int) (sum record.Amount) {
 	for _, r := range a.ranked[n:] {
 		if m == 0 {
 			break
@@ -214,13 +214,13 @@ func (a *auction) replacement(owner record.NodeID, n, m int) (sum record.Amount)
 	return sum + record.Amount(m)*a.limit
 }
 
-// losses tells every bid but the first n of ranked why it lost.
+// losses returns a Loss for every bid except the first n ranked ones.
 func (a *auction) losses(n int) []Loss {
-	lost := slices.Grow(a.lost, len(a.ranked)-n+len(a.dear))
+	lost := slices.Grow(a.lost, len(a.ranked)-n+len(a.overLimit))
 	for _, b := range a.ranked[n:] {
 		lost = append(lost, Loss{ID: b.By, WinsAt: a.winsAt(*b, n)})
 	}
-	for _, b := range a.dear {
+	for _, b := range a.overLimit {
 		lost = append(lost, Loss{ID: b.By, WinsAt: a.winsAt(*b, n), Why: TooDear})
 	}
 	slices.SortFunc(lost, func(x, y Loss) int {
@@ -232,21 +232,21 @@ func (a *auction) losses(n int) []Loss {
 	return lost
 }
 
-// winsAt is the highest ask at which b would be among the n winners, or one more
-// where a task is left.
-func (a *auction) winsAt(b ranked, n int) record.Amount {
+// winsAt returns the highest ask at which b would have displaced the last of the n winners, or would have won a task
+// that was left unplaced.
+func (a *auction) winsAt(b rankedBid, n int) record.Amount {
 	if n < a.k {
-		return highestAsk(b.Device, a.limit, b.q)
+		return highestAsk(b.Device, a.limit, b.penalty)
 	}
 	last := a.ranked[n-1]
-	level, below := highestAsk(b.Device, last.score, b.q), highestAsk(b.Device, last.score, b.q+1)
+	level, below := highestAsk(b.Device, last.score, b.penalty), highestAsk(b.Device, last.score, b.penalty+1)
 	if b.score = last.score; level == below || a.order(&b, last) > 0 {
 		return below
 	}
 	return level
 }
 
-// highestAsk is the highest ask for a device whose score is at most top.
+// highestAsk returns the highest ask for device d whose score, including the penalty q, is at most top.
 func highestAsk(d record.Device, top, q record.Amount) record.Amount {
 	if top < q {
 		return 0

@@ -15,7 +15,7 @@ const now record.Millis = 1_800_000_000_000
 
 func id(n int) record.NodeID { return record.NodeID{byte(n), byte(n >> 8), 1} }
 
-// good is a candidate that fits the job of good terms.
+// good returns a candidate that is eligible for the task returned by task().
 func good(n int) Candidate {
 	return Candidate{ID: id(n), RTT: 1, Standing: Standing{Good: 50 * ppm}, Age: 4 * 3_600_000,
 		Advert: record.Advert{Expires: now + 30_000, Ask: 200_000, Region: "eu-de", Slots: 1, Free: 1,
@@ -38,7 +38,7 @@ func tasks(k int) []Task {
 	return ts
 }
 
-// market is candidates by node and a bid of each at its advert's ask.
+// market returns a lookup function for the candidates, and one bid per candidate at its advertised ask.
 func market(cs ...Candidate) (func(record.NodeID) Candidate, []Bid) {
 	known := map[record.NodeID]Candidate{}
 	var bids []Bid
@@ -67,16 +67,16 @@ func TestDecide(t *testing.T) {
 		k      int
 		nodes  []Candidate
 		beacon record.Ref
-		want   []int           // winners
-		rates  []record.Amount // theirs
+		want   []int           // winning nodes
+		rates  []record.Amount // rates paid to the winners
 		wins   record.Amount   // WinsAt of the first loser
 		why    Reason
 		err    error
 	}{
-		"a lone bidder gets R less his Q": {k: 1, nodes: []Candidate{asking(1, 100_000)}, want: []int{1}, rates: []record.Amount{500_000 - q}},
-		"the cheapest is paid what the next asks": {k: 1, nodes: []Candidate{asking(1, 300_000), asking(2, 100_000)},
+		"a lone bidder is paid the ceiling minus its penalty": {k: 1, nodes: []Candidate{asking(1, 100_000)}, want: []int{1}, rates: []record.Amount{500_000 - q}},
+		"the cheapest bid is paid the second price": {k: 1, nodes: []Candidate{asking(1, 300_000), asking(2, 100_000)},
 			want: []int{2}, rates: []record.Amount{300_000}, wins: 99_999},
-		"k tasks, the price is the first loser's": {k: 2, nodes: []Candidate{asking(1, 100_000), asking(2, 150_000), asking(3, 250_000)},
+		"with k tasks the first losing bid sets the price": {k: 2, nodes: []Candidate{asking(1, 100_000), asking(2, 150_000), asking(3, 250_000)},
 			want: []int{1, 2}, rates: []record.Amount{250_000, 250_000}, wins: 149_999},
 		"fewer bids than tasks": {k: 3, nodes: []Candidate{asking(1, 100_000)}, want: []int{1}, rates: []record.Amount{500_000 - q}},
 		"an owner's two nodes do not set each other's price": {k: 1, nodes: []Candidate{
@@ -86,15 +86,15 @@ func TestDecide(t *testing.T) {
 			with(asking(1, 50_000), func(c *Candidate) { c.Advert.Device.Speed = 250 }), asking(2, 250_000)},
 			want: []int{1}, rates: []record.Amount{250_000 - (penalty(new(task()), new(with(good(1), func(c *Candidate) { c.Advert.Device.Speed = 250 })), 500_000) - q)},
 			wins: 200_000 + penalty(new(task()), new(with(good(1), func(c *Candidate) { c.Advert.Device.Speed = 250 })), 500_000) - q},
-		"above R": {k: 1, nodes: []Candidate{asking(1, 500_000)}, why: TooDear, wins: 500_000 - q},
-		"longest since its last lease": {k: 1, nodes: []Candidate{
+		"score above the ceiling": {k: 1, nodes: []Candidate{asking(1, 500_000)}, why: TooDear, wins: 500_000 - q},
+		"a tie goes to the node with the oldest last lease": {k: 1, nodes: []Candidate{
 			with(asking(1, 100_000), func(c *Candidate) { c.Standing.Filled = 9 }), with(asking(2, 100_000), func(c *Candidate) { c.Standing.Filled = 5 })},
 			want: []int{2}, rates: []record.Amount{100_000}, wins: 99_999},
-		"a tie needs a beacon":             {k: 1, nodes: []Candidate{asking(1, 100_000), asking(2, 100_000)}, err: ErrTie},
-		"a tie of winners needs none":      {k: 2, nodes: []Candidate{asking(1, 100_000), asking(2, 100_000)}, want: []int{1, 2}, rates: []record.Amount{500_000 - q, 500_000 - q}},
-		"a beacon breaks a tie":            {k: 1, nodes: []Candidate{asking(1, 100_000), asking(2, 100_000)}, beacon: record.Ref{1}, want: []int{2}, rates: []record.Amount{100_000}, wins: 99_999},
-		"another beacon, another way":      {k: 1, nodes: []Candidate{asking(1, 100_000), asking(2, 100_000)}, beacon: record.Ref{3}, want: []int{1}, rates: []record.Amount{100_000}, wins: 99_999},
-		"who bids nothing wins at nothing": {k: 1, nodes: []Candidate{asking(1, 0), asking(2, 0)}, beacon: record.Ref{1}, want: []int{2}, rates: []record.Amount{0}},
+		"a tie needs a beacon":                {k: 1, nodes: []Candidate{asking(1, 100_000), asking(2, 100_000)}, err: ErrTie},
+		"a tie among winners needs no beacon": {k: 2, nodes: []Candidate{asking(1, 100_000), asking(2, 100_000)}, want: []int{1, 2}, rates: []record.Amount{500_000 - q, 500_000 - q}},
+		"a beacon breaks a tie":               {k: 1, nodes: []Candidate{asking(1, 100_000), asking(2, 100_000)}, beacon: record.Ref{1}, want: []int{2}, rates: []record.Amount{100_000}, wins: 99_999},
+		"another beacon picks the other node": {k: 1, nodes: []Candidate{asking(1, 100_000), asking(2, 100_000)}, beacon: record.Ref{3}, want: []int{1}, rates: []record.Amount{100_000}, wins: 99_999},
+		"zero asks give a zero rate":          {k: 1, nodes: []Candidate{asking(1, 0), asking(2, 0)}, beacon: record.Ref{1}, want: []int{2}, rates: []record.Amount{0}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			of, bids := market(tc.nodes...)
@@ -157,8 +157,9 @@ func TestDecideRefusesBids(t *testing.T) {
 	}
 }
 
-// What a loser is told is true: at WinsAt he wins, at one more he does not.
-func TestWinsAtIsTheEdge(t *testing.T) {
+// TestWinsAtIsExactThreshold checks that a losing bid wins when it asks WinsAt, and loses when it asks one µcredit
+// more.
+func TestWinsAtIsExactThreshold(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 2000 {
 		cs, k := randomNodes(r), 1+r.IntN(3)
@@ -185,7 +186,7 @@ func TestWinsAtIsTheEdge(t *testing.T) {
 	}
 }
 
-// randomNodes are up to 18 nodes of up to 6 owners; few values, so that ties occur.
+// randomNodes returns up to 18 nodes of up to 6 owners. It uses few distinct values, so that ties occur.
 func randomNodes(r *rand.Rand) (cs []Candidate) {
 	for owner := range 1 + r.IntN(6) {
 		for range 1 + r.IntN(3) {
@@ -200,9 +201,8 @@ func randomNodes(r *rand.Rand) (cs []Candidate) {
 	return cs
 }
 
-// income is what an owner earns per hour of work, in exact
-// µcredits an hour: rate less that of what the device truly costs.
-func income(res Result, mine map[record.NodeID]record.Amount) (sum int64) {
+// profit returns an owner's profit in µcredits per hour of work: the rates paid minus the true costs given in mine.
+func profit(res Result, mine map[record.NodeID]record.Amount) (sum int64) {
 	for _, a := range res.Awards {
 		if cost, ok := mine[a.Bid.By]; ok {
 			sum += int64(a.Rate) - int64(a.Bid.Device.Rate(cost))
@@ -211,11 +211,10 @@ func income(res Result, mine map[record.NodeID]record.Amount) (sum int64) {
 	return sum
 }
 
-// Random markets: no owner gains by asking another price, by holding nodes back or by
-// posing as several owners; nobody is paid below his ask or above R; the order of
-// bids does not matter. Rates and scores are integers and an owner's sum is split
-// without a rest, so the rounding tolerance is zero µcredits an hour.
-func TestRandomMarkets(t *testing.T) {
+// TestAuctionIsTruthful checks the VCG properties on random markets. No owner gains by misreporting its price,
+// withholding nodes or posing as several owners. No winner is paid less than its ask or more than the ceiling, and
+// the order of bids does not matter. All arithmetic is exact, so the tolerance is zero.
+func TestAuctionIsTruthful(t *testing.T) {
 	const markets, tolerance = 20_000, 0
 	seed := uint64(time.Now().UnixNano())
 	r := rand.New(rand.NewPCG(seed, 0))
@@ -245,7 +244,7 @@ func TestRandomMarkets(t *testing.T) {
 				t.Fatalf("market %d: rate %v for an ask of %v, ceiling %v", m, a.Rate, a.Bid.Ask, limit)
 			}
 		}
-		honest := income(res, mine)
+		honest := profit(res, mine)
 		if honest < 0 {
 			t.Fatalf("market %d: honest owner loses %d", m, -honest)
 		}
@@ -254,7 +253,8 @@ func TestRandomMarkets(t *testing.T) {
 		if again := decide(t, ts, shuffled, of, beacon); !reflect.DeepEqual(again, res) {
 			t.Fatalf("market %d: another order of bids, another result:\n%+v\n%+v", m, res, again)
 		}
-		// The lie: adverts carry the asks of liars too, so that no bid exceeds one.
+		// Let the owner misreport its prices and withhold some nodes. Its adverts change too, so that no bid exceeds
+		// its advert.
 		lied := slices.Clone(cs)
 		var lies []Bid
 		for i, c := range lied {
@@ -267,8 +267,8 @@ func TestRandomMarkets(t *testing.T) {
 			lies = append(lies, bid(lied[i], lied[i].Advert.Ask))
 		}
 		of2, _ := market(lied...)
-		if got := income(decide(t, ts, lies, of2, beacon), mine); got > honest+tolerance {
-			t.Fatalf("market %d: a lie earns %d, the truth %d", m, got, honest)
+		if got := profit(decide(t, ts, lies, of2, beacon), mine); got > honest+tolerance {
+			t.Fatalf("market %d: misreporting earns %d, bidding truthfully %d", m, got, honest)
 		}
 		split := slices.Clone(cs)
 		for i, c := range split {
@@ -277,7 +277,7 @@ func TestRandomMarkets(t *testing.T) {
 			}
 		}
 		of3, _ := market(split...)
-		if got := income(decide(t, ts, bids, of3, beacon), mine); got > honest+tolerance {
+		if got := profit(decide(t, ts, bids, of3, beacon), mine); got > honest+tolerance {
 			t.Fatalf("market %d: posing as several owners earns %d, one %d", m, got, honest)
 		}
 		if honest > 0 {
@@ -285,7 +285,7 @@ func TestRandomMarkets(t *testing.T) {
 		}
 	}
 	if gains < markets/10 {
-		t.Errorf("only in %d of %d markets there was anything to gain", gains, markets)
+		t.Errorf("the owner made a profit in only %d of %d markets; the test is too weak", gains, markets)
 	}
 }
 

@@ -6,7 +6,7 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A whole auction of one task among a hundred nodes, as a gateway runs it.
+// BenchmarkAuction measures a complete auction of one task among a hundred nodes, as a gateway runs it.
 func BenchmarkAuction(b *testing.B) {
 	book := NewBook(record.DefaultParams(), 0)
 	for i := range 100 {
@@ -33,7 +33,7 @@ func BenchmarkAuction(b *testing.B) {
 	}
 }
 
-// What a wake-up costs while a thousand jobs wait for a hundred busy nodes.
+// BenchmarkNextWhileBusy measures a call of Next while a thousand jobs wait for a hundred busy nodes.
 func BenchmarkNextWhileBusy(b *testing.B) {
 	book := NewBook(record.DefaultParams(), 0)
 	for i := range 100 {
@@ -42,7 +42,7 @@ func BenchmarkNextWhileBusy(b *testing.B) {
 			b.Fatal(err)
 		}
 		book.Measured(c.ID, 1)
-		book.keep(place{record.Ref{1}, uint32(i)}, c.ID, now+stepHold)
+		book.holdSlot(taskKey{record.Ref{1}, uint32(i)}, c.ID, now+slotHoldTimeout)
 	}
 	for i := range 1000 {
 		t := task()

@@ -11,105 +11,106 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Bounds of what a Book believes and keeps.
+// Limits on the adverts that a Book accepts and the state that it keeps.
 const (
-	maxNodes   = 1 << 16
-	maxServed  = 1 << 16 // tenants whose last turn is remembered
-	maxWindows = 64
-	maxText    = 128
-	maxSlots   = 4096    // of one node: the sum of all fits 32 bits, whatever strangers claim
-	advertLife = 35_000  // ms: 30 s, and clocks differ
-	forget     = 300_000 // ms after which an expired advert is no longer counted
-	stepHold   = 5_000   // ms: a Step keeps its places until Decide, at most so long
-	quiet      = 1_000   // ms: who was asked and did not bid counts as busy
-	asleep     = 5_000   // ms without a Next after which the holder must have been suspended
+	maxNodes          = 1 << 16
+	maxTenantsTracked = 1 << 16 // tenants whose last scheduling step is remembered
+	maxWindows        = 64
+	maxText           = 128
+	maxSlots          = 4096    // per node; keeps the sum over untrusted adverts within 32 bits
+	maxAdvertTTL      = 35_000  // ms: 30 s plus an allowance for clock skew
+	advertRetention   = 300_000 // ms after expiry until a node's advert is ignored entirely
+	slotHoldTimeout   = 5_000   // ms that a Step holds its slots while waiting for Decide
+	noBidBackoff      = 1_000   // ms that a node counts as busy after not answering a call for bids
+	suspendThreshold  = 5_000   // a gap of this many ms between Next calls means the process was suspended
 )
 
-// ErrAdvert refuses an advert that is malformed, expired, older than the one known,
-// or lasts too long.
+// ErrAdvert is returned for an advert that is malformed, expired, older than the stored one, or valid for too long.
 var ErrAdvert = errors.New("advert refused")
 
-// A Book is the state of one market. Its methods take the time and change nothing
-// but the Book; Next says what the holder must do. It is not safe for concurrent
-// use.
+// A Book is the order book of one market: the known providers and the waiting tasks. Its methods take the current
+// time as an argument and have no effects outside the Book; Next returns the actions that the caller must perform. A
+// Book is not safe for concurrent use.
 type Book struct {
-	params   record.Params
-	patience record.Millis
-	born     record.Millis // first call that knows the time, or that after a suspension
-	seen     record.Millis // last Next
-	beacon   record.Ref    // draws shortlists; moves with the ledger
-	turn     uint64
-	nodes    map[record.NodeID]*node
-	jobs     map[record.Ref]*queue
-	served   map[record.NodeID]uint64          // turn of a tenant's last step
-	owned    map[record.NodeID][]record.NodeID // nodes by owner
-	holds    map[place]hold
-	leases   map[record.Ref]lease
-	index    index
+	params      record.Params
+	gracePeriod record.Millis
+	startedAt   record.Millis // time of the first call, or of the first call after a suspension
+	lastNext    record.Millis // time of the last Next call
+	beacon      record.Ref    // random seed for shortlists; changes with each observed ledger entry
+	stepSeq     uint64
+	nodes       map[record.NodeID]*node
+	jobs        map[record.Ref]*queue
+	lastServed  map[record.NodeID]uint64          // stepSeq of each tenant's last step
+	owned       map[record.NodeID][]record.NodeID // nodes by owner
+	holds       map[taskKey]hold
+	leases      map[record.Ref]lease
+	index       index
 }
 
-// A node is a provider; those known from the ledger only have no advert.
+// A node is the book's state for one provider. A node known only from the ledger has no advert.
 type node struct {
-	id       record.NodeID
-	advert   record.Advert
-	since    record.Millis // advertised without a break
-	rtt      record.Millis
-	owner    record.NodeID
-	kept     record.Millis // until then it is busy for all but a Claim
-	gathered record.Millis // or a pool
-	standing Standing
-	busy     uint32
-	quiet    record.Millis // until then it counts as busy, unless it advertises again
-	barred   record.Millis // until then it counts as busy, whatever it says
-	bucket   *bucket       // of the index; nil when it is not in it
-	filedAt  record.Amount // its rate there
+	id             record.NodeID
+	advert         record.Advert
+	since          record.Millis // start of the current uninterrupted run of adverts
+	rtt            record.Millis
+	owner          record.NodeID
+	claimedUntil   record.Millis // until this time, only Claim may use the node
+	poolHeldUntil  record.Millis // until this time, only a pool may use the node
+	reputation     Standing
+	busy           uint32
+	backoffUntil   record.Millis // counts as busy until this time or its next advert
+	suspendedUntil record.Millis // counts as busy until this time, regardless of adverts
+	bucket         *bucket       // index bucket, or nil if the node is not indexed
+	indexedRate    record.Amount // rate under which the node is sorted in its bucket
 }
 
-type place struct {
+type taskKey struct {
 	job   record.Ref
 	shard uint32
 }
 
-// A hold keeps a place of a node between the question and the lease entry.
+// A hold reserves a node's slot from the call for bids until the lease appears in the ledger.
 type hold struct {
 	node  record.NodeID
 	until record.Millis
 }
 
 type lease struct {
-	node  record.NodeID
-	place place
+	node record.NodeID
+	task taskKey
 }
 
-// NewBook returns an empty book under params p. Nobody is told that no provider
-// fits before the book is patience old, has been so long back from a suspension, or has
-// waited so long while no node at all advertises: adverts may be on their way.
-func NewBook(p record.Params, patience record.Millis) *Book {
-	return &Book{params: p, patience: patience, nodes: map[record.NodeID]*node{}, jobs: map[record.Ref]*queue{}, served: map[record.NodeID]uint64{},
-		owned: map[record.NodeID][]record.NodeID{}, holds: map[place]hold{}, leases: map[record.Ref]lease{}}
+// NewBook returns an empty book with the parameters p.
+//
+// Adverts take time to arrive, so the book does not fail a job for lack of providers during gracePeriod. The period
+// runs from the book's first use, from the end of a process suspension, and, while no node advertises at all, from
+// when the job was enqueued.
+func NewBook(p record.Params, gracePeriod record.Millis) *Book {
+	return &Book{params: p, gracePeriod: gracePeriod, nodes: map[record.NodeID]*node{}, jobs: map[record.Ref]*queue{}, lastServed: map[record.NodeID]uint64{},
+		owned: map[record.NodeID][]record.NodeID{}, holds: map[taskKey]hold{}, leases: map[record.Ref]lease{}}
 }
 
-// Suspend gives a node no tasks until then.
+// Suspend stops assigning tasks to the node until the given time.
 func (b *Book) Suspend(id record.NodeID, until record.Millis) {
 	n := b.node(id)
-	n.barred = max(n.barred, until)
+	n.suspendedUntil = max(n.suspendedUntil, until)
 }
 
-// Rule lets the book go by other parameters from now on.
+// SetParams replaces the market parameters.
 func (b *Book) Rule(p record.Params) { b.params = p }
 
-// Advert takes a provider's newest advert. It wakes what waits: call Next.
+// Advert stores a provider's latest advert. Call Next afterwards, since waiting tasks may now be placeable.
 func (b *Book) Advert(now record.Millis, id record.NodeID, a record.Advert) error {
-	b.birth(now)
+	b.markStarted(now)
 	switch n := b.nodes[id]; {
-	case a.Expires <= now || a.Expires > now+advertLife:
+	case a.Expires <= now || a.Expires > now+maxAdvertTTL:
 		return fmt.Errorf("%w: expires in %d ms, want at most 30 s", ErrAdvert, a.Expires-now)
 	case a.Slots == 0 || a.Slots > maxSlots || a.Free > a.Slots || len(a.Windows) > maxWindows:
 		return fmt.Errorf("%w: %d of %d slots free (at most %d), %d windows (at most %d)", ErrAdvert, a.Free, a.Slots, maxSlots, len(a.Windows), maxWindows)
 	case len(a.Region) > maxText || len(a.Device.Model) > maxText || len(a.Device.Backend) > maxText || len(a.Tiers) > maxText:
-		return fmt.Errorf("%w: a text or list of more than %d", ErrAdvert, maxText)
+		return fmt.Errorf("%w: a string or list is longer than %d", ErrAdvert, maxText)
 	case n != nil && n.advert.Expires > now && a.Seq <= n.advert.Seq:
-		return fmt.Errorf("%w: number %d after %d", ErrAdvert, a.Seq, n.advert.Seq)
+		return fmt.Errorf("%w: sequence number %d is not above %d", ErrAdvert, a.Seq, n.advert.Seq)
 	case n == nil && len(b.nodes) >= maxNodes && !b.purge(now):
 		return fmt.Errorf("%w: this gateway knows %d nodes already; join another", ErrAdvert, len(b.nodes))
 	}
@@ -117,15 +118,16 @@ func (b *Book) Advert(now record.Millis, id record.NodeID, a record.Advert) erro
 	if n.advert.Expires <= now {
 		n.since = now
 	}
-	n.advert, n.quiet = a, 0
+	n.advert, n.backoffUntil = a, 0
 	return nil
 }
 
-// purge drops nodes that nobody would miss, and reports whether there were any.
+// purge removes idle nodes that have a long-expired advert, no suspension and no reputation. It reports whether it
+// removed any.
 func (b *Book) purge(now record.Millis) bool {
 	was := len(b.nodes)
 	for id, n := range b.nodes {
-		if n.advert.Expires+forget <= now && n.busy == 0 && n.barred <= now && n.standing == (Standing{}) {
+		if n.advert.Expires+advertRetention <= now && n.busy == 0 && n.suspendedUntil <= now && n.reputation == (Standing{}) {
 			delete(b.nodes, id)
 			b.index = index{}
 		}
@@ -133,22 +135,22 @@ func (b *Book) purge(now record.Millis) bool {
 	return len(b.nodes) < was
 }
 
-// Measured takes a round-trip time that the holder measured on its own connection.
+// SetRTT records the round-trip time that the caller measured to the node.
 func (b *Book) Measured(id record.NodeID, rtt record.Millis) {
 	if n := b.nodes[id]; n != nil {
 		n.rtt = rtt
-		b.index.touch(n)
+		b.index.markDirty(n)
 	}
 }
 
-// Observe folds a ledger entry and the ledger's time of it into standings and into
-// what is in use: a lease takes a place, its settlement or cut gives it back. It may
-// wake what waits: call Next. An entry seen twice changes nothing.
+// Observe applies a ledger entry with its ledger time to the reputations and slot counts. A lease occupies a slot,
+// and its settlement or cut frees the slot. Observing an entry twice has no effect. Call Next afterwards, since
+// waiting tasks may now be placeable.
 func (b *Book) Observe(at record.Millis, e record.Entry) {
 	switch {
 	case e.Kind == record.TypeLease && e.Lease != nil:
 		v := e.Lease.Value
-		b.begin(at, e.Lease.Ref(), lease{v.Bid.By(), place{v.Job, v.Shard}}, e)
+		b.begin(at, e.Lease.Ref(), lease{v.Bid.By(), taskKey{v.Job, v.Shard}}, e)
 	case e.Kind == record.TypeSettle && e.Settle != nil:
 		b.end(at, e.Settle.Receipt.Value.Lease, e)
 	case e.Kind == record.TypeCut && e.Cut != nil:
@@ -156,19 +158,22 @@ func (b *Book) Observe(at record.Millis, e record.Entry) {
 	}
 }
 
-// Resolved folds the end of a dispute about a payout of the node's. Observe cannot: it knows
-// no lease that has ended.
-func (b *Book) Resolved(at record.Millis, id record.NodeID, e record.Entry) { b.learn(at, id, e) }
-
-// AdvertisedSince stands for the adverts that a simulator leaves out while nothing happens.
-func (b *Book) AdvertisedSince(id record.NodeID, since record.Millis) { b.node(id).since = since }
-
-// Leased is Observe of a lease, for a simulator, which signs nothing.
-func (b *Book) Leased(at record.Millis, ref record.Ref, id record.NodeID, t Task) {
-	b.begin(at, ref, lease{id, place{t.Job, t.Shard}}, record.Entry{Kind: record.TypeLease, Idem: ref})
+// Resolved applies the verdict of a dispute to the node's reputation. Observe cannot do this, because the book no
+// longer knows which node held a finished lease.
+func (b *Book) Resolved(at record.Millis, id record.NodeID, e record.Entry) {
+	b.updateReputation(at, id, e)
 }
 
-// Ended is Observe of the end of such a lease, which its node has lost or honoured.
+// AdvertisedSince sets the time since which the node has advertised continuously. The simulator uses it because it
+// skips periodic adverts.
+func (b *Book) AdvertisedSince(id record.NodeID, since record.Millis) { b.node(id).since = since }
+
+// Leased is the simulator's equivalent of calling Observe with a lease entry. It needs no signed records.
+func (b *Book) Leased(at record.Millis, ref record.Ref, id record.NodeID, t Task) {
+	b.begin(at, ref, lease{id, taskKey{t.Job, t.Shard}}, record.Entry{Kind: record.TypeLease, Idem: ref})
+}
+
+// Ended ends a lease that was started with Leased, as either lost or completed.
 func (b *Book) Ended(at record.Millis, ref record.Ref, lost bool) {
 	var s record.Settle
 	if s.Receipt.Value.End = record.Exited; lost {
@@ -181,10 +186,10 @@ func (b *Book) begin(at record.Millis, ref record.Ref, l lease, e record.Entry) 
 	if _, known := b.leases[ref]; known {
 		return
 	}
-	b.release(l.place)
+	b.release(l.task)
 	b.leases[ref] = l
 	b.node(l.node).busy++
-	b.learn(at, l.node, e)
+	b.updateReputation(at, l.node, e)
 }
 
 func (b *Book) end(at record.Millis, ref record.Ref, e record.Entry) {
@@ -194,55 +199,53 @@ func (b *Book) end(at record.Millis, ref record.Ref, e record.Entry) {
 	}
 	delete(b.leases, ref)
 	n := b.node(l.node)
-	n.busy, n.quiet = n.busy-1, 0
+	n.busy, n.backoffUntil = n.busy-1, 0
 	if e.Settle != nil && e.Settle.Receipt.Value.End.Paid() {
 		b.Freed(l.node)
 	}
-	b.learn(at, l.node, e)
+	b.updateReputation(at, l.node, e)
 }
 
-// Freed notes that a node has a place again, which its adverts will say only in a while.
+// Freed marks the node as having a free slot, without waiting for its next advert to say so.
 func (b *Book) Freed(id record.NodeID) {
 	n := b.node(id)
-	n.advert.Free, n.quiet = max(n.advert.Free, 1), 0
+	n.advert.Free, n.backoffUntil = max(n.advert.Free, 1), 0
 }
 
-func (b *Book) learn(at record.Millis, id record.NodeID, e record.Entry) {
+func (b *Book) updateReputation(at record.Millis, id record.NodeID, e record.Entry) {
 	n := b.node(id)
-	n.standing = n.standing.After(at, e)
+	n.reputation = n.reputation.After(at, e)
 	b.beacon = sha256.Sum256(slices.Concat(b.beacon[:], e.Idem[:]))
 }
 
-// Release gives back the place that an award or a step kept for a task, when no
-// lease came of it.
-func (b *Book) Release(t Task) { b.release(place{t.Job, t.Shard}) }
+// Release frees the slot that an award or step holds for t. Call it if no lease resulted.
+func (b *Book) Release(t Task) { b.release(taskKey{t.Job, t.Shard}) }
 
-func (b *Book) release(p place) {
+func (b *Book) release(p taskKey) {
 	if h, ok := b.holds[p]; ok {
 		delete(b.holds, p)
 		b.node(h.node).busy--
 	}
 }
 
-func (b *Book) keep(p place, id record.NodeID, until record.Millis) {
+func (b *Book) holdSlot(p taskKey, id record.NodeID, until record.Millis) {
 	b.release(p)
 	b.holds[p] = hold{id, until}
 	b.node(id).busy++
 }
 
-// node returns a node to be changed.
+// node returns the node for modification, creating it if necessary and marking it for reindexing.
 func (b *Book) node(id record.NodeID) *node {
 	n := b.nodes[id]
 	if n == nil {
 		n = &node{id: id, rtt: -1}
 		b.nodes[id] = n
 	}
-	b.index.touch(n)
+	b.index.markDirty(n)
 	return n
 }
 
-// Candidate returns what the book knows of a node at now; the zero Candidate when it
-// never heard of it.
+// Candidate returns the book's view of a node at now, or the zero Candidate if the node is unknown.
 func (b *Book) Candidate(now record.Millis, id record.NodeID) Candidate {
 	n := b.nodes[id]
 	if n == nil {
@@ -252,25 +255,25 @@ func (b *Book) Candidate(now record.Millis, id record.NodeID) Candidate {
 }
 
 func (n *node) candidate(now record.Millis) Candidate {
-	c := Candidate{ID: n.id, Owner: n.owner, Advert: n.advert, Standing: n.standing.on(now), Age: now - n.since, RTT: n.rtt, Busy: n.busy}
-	if max(n.quiet, n.barred, n.kept, n.gathered) > now {
+	c := Candidate{ID: n.id, Owner: n.owner, Advert: n.advert, Standing: n.reputation.decayedTo(now), Age: now - n.since, RTT: n.rtt, Busy: n.busy}
+	if max(n.backoffUntil, n.suspendedUntil, n.claimedUntil, n.poolHeldUntil) > now {
 		c.Busy = max(c.Busy, c.Advert.Slots)
 	}
 	return c
 }
 
-// candidates are the nodes that advertise, or did lately.
+// candidates returns the nodes whose advert is valid or expired only recently.
 func (b *Book) candidates(now record.Millis) []Candidate {
 	all := make([]Candidate, 0, len(b.nodes))
 	for _, n := range b.nodes {
-		if n.advert.Expires+forget > now {
+		if n.advert.Expires+advertRetention > now {
 			all = append(all, n.candidate(now))
 		}
 	}
 	return all
 }
 
-// census looks at all candidates for t, an entry of declined being a lasting no.
+// census classifies all candidates by whether they can run t. Nodes in declined are permanently ineligible.
 func (b *Book) census(now record.Millis, t Task, all []Candidate, declined map[record.NodeID]bool) *census {
 	n := &census{t: t, now: now, p: b.params, counts: map[Reason]int{}, single: map[Reason][]Candidate{}}
 	n.fits = make([]fit, 0, min(len(all), 32))
@@ -292,41 +295,40 @@ func (b *Book) census(now record.Millis, t Task, all []Candidate, declined map[r
 	return n
 }
 
-func (b *Book) birth(now record.Millis) {
-	if b.born == 0 {
-		b.born = now
+func (b *Book) markStarted(now record.Millis) {
+	if b.startedAt == 0 {
+		b.startedAt = now
 	}
 }
 
-// wakes notes a call of Next. After a suspension all adverts have expired at once, and
-// the first new ones take a while.
-func (b *Book) wakes(now record.Millis) {
-	b.birth(now)
-	if b.seen != 0 && now-b.seen > asleep {
-		b.born = now
+// detectSuspend records a call of Next and restarts the grace period if the process was suspended. After a suspension
+// all adverts have expired, and new ones take a while to arrive.
+func (b *Book) detectSuspend(now record.Millis) {
+	b.markStarted(now)
+	if b.lastNext != 0 && now-b.lastNext > suspendThreshold {
+		b.startedAt = now
 	}
-	b.seen = now
+	b.lastNext = now
 }
 
-// A Quote is what a job would meet now.
+// A Quote describes the providers and prices that a job would get if it were submitted now.
 type Quote struct {
 	Nodes     int
-	Fits      int            // that could start a task now
-	Busy      int            // that fit, later
-	Counts    map[Reason]int // the others, by reason
-	Low, High record.Amount  // expected rates, per hour of reference-GPU work; 0 when nobody fits
-	Ceiling   record.Amount  // R as a rate
-	NoMatch   *NoMatchError  // when nobody ever fits
+	Fits      int            // nodes that could start a task now
+	Busy      int            // nodes that could start a task later
+	Counts    map[Reason]int // nodes that cannot start now, by reason
+	Low, High record.Amount  // expected rates per hour of reference-GPU work; 0 if no node fits
+	Ceiling   record.Amount  // highest rate that the job may pay
+	NoMatch   *NoMatchError  // set if no node can ever fit
 }
 
-// Quote asks what a job of these terms would meet at now, with every node bidding
-// what it advertises. Work is a task's estimate; zero means DefaultWork. It changes
-// nothing.
+// Quote simulates an auction for a job with these terms, in which every node bids its advertised ask. work is the
+// estimate per task; zero means DefaultWork. Quote does not modify the book.
 func (b *Book) Quote(now record.Millis, terms record.Job, work record.Work) Quote {
 	t := Task{Terms: terms, Work: work}
 	n := b.census(now, t, b.candidates(now), nil)
 	q := Quote{Nodes: n.nodes, Fits: len(n.fits), Busy: n.busy, Counts: n.counts, Ceiling: Ceiling(t, b.params)}
-	if n.never() {
+	if n.neverFits() {
 		q.NoMatch = n.noMatch()
 		return q
 	}

@@ -12,15 +12,15 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A world is a book with nodes that answer, and their keys.
-type world struct {
+// A testBook is a Book with simulated bidders and their signing keys.
+type testBook struct {
 	*testing.T
 	*Book
 	keys map[record.NodeID]ed25519.PrivateKey
 }
 
-func newWorld(t *testing.T, slots ...uint32) (*world, []record.NodeID) {
-	w := &world{t, NewBook(record.DefaultParams(), 0), map[record.NodeID]ed25519.PrivateKey{}}
+func newTestBook(t *testing.T, slots ...uint32) (*testBook, []record.NodeID) {
+	w := &testBook{t, NewBook(record.DefaultParams(), 0), map[record.NodeID]ed25519.PrivateKey{}}
 	var ids []record.NodeID
 	for i, n := range slots {
 		key := ed25519.NewKeyFromSeed(append(make([]byte, 31), byte(i+1)))
@@ -34,7 +34,7 @@ func newWorld(t *testing.T, slots ...uint32) (*world, []record.NodeID) {
 	return w, ids
 }
 
-func (w *world) advertise(at record.Millis, id record.NodeID, a record.Advert) {
+func (w *testBook) advertise(at record.Millis, id record.NodeID, a record.Advert) {
 	w.Helper()
 	if err := w.Advert(at, id, a); err != nil {
 		w.Fatal(err)
@@ -42,8 +42,8 @@ func (w *world) advertise(at record.Millis, id record.NodeID, a record.Advert) {
 	w.Measured(id, 1)
 }
 
-// bids are as many of each node asked as there are tasks, or slots.
-func (w *world) bids(s Step) (bids []Bid) {
+// bids returns one bid per task from each node in the step, limited by the node's slots.
+func (w *testBook) bids(s Step) (bids []Bid) {
 	for _, id := range s.Ask {
 		c := w.Candidate(now, id)
 		for i := range min(uint32(len(s.Tasks)), c.Advert.Slots) {
@@ -55,7 +55,7 @@ func (w *world) bids(s Step) (bids []Bid) {
 	return bids
 }
 
-func (w *world) lease(a Award) record.Entry {
+func (w *testBook) lease(a Award) record.Entry {
 	w.Helper()
 	signed, err := record.Sign(w.keys[a.Bid.By], a.Bid.Bid)
 	if err != nil {
@@ -68,7 +68,7 @@ func (w *world) lease(a Award) record.Entry {
 	return record.Entry{Kind: record.TypeLease, Lease: &l}
 }
 
-func (w *world) settle(lease record.Entry, end record.End) record.Entry {
+func (w *testBook) settle(lease record.Entry, end record.End) record.Entry {
 	w.Helper()
 	r, err := record.Sign(w.keys[lease.Lease.Value.Bid.By()], record.Receipt{Lease: lease.Lease.Ref(), Outcome: record.Outcome{Job: lease.Lease.Value.Job, End: end}})
 	if err != nil {
@@ -77,7 +77,7 @@ func (w *world) settle(lease record.Entry, end record.End) record.Entry {
 	return record.Entry{Kind: record.TypeSettle, Settle: &record.Settle{Receipt: r}}
 }
 
-func (w *world) decide(s Step, bids []Bid) Result {
+func (w *testBook) decide(s Step, bids []Bid) Result {
 	w.Helper()
 	res, err := w.Decide(now, s, bids, record.Ref{1})
 	if err != nil {
@@ -86,7 +86,7 @@ func (w *world) decide(s Step, bids []Bid) Result {
 	return res
 }
 
-func (w *world) one() Step {
+func (w *testBook) wantOneStep() Step {
 	w.Helper()
 	steps := w.Next(now)
 	if len(steps) != 1 || steps[0].Err != nil {
@@ -95,7 +95,7 @@ func (w *world) one() Step {
 	return steps[0]
 }
 
-func (w *world) none(why string) {
+func (w *testBook) wantNoSteps(why string) {
 	w.Helper()
 	if steps := w.Next(now); len(steps) != 0 {
 		w.Fatalf("%s: Next = %+v, want nothing", why, steps)
@@ -103,19 +103,19 @@ func (w *world) none(why string) {
 }
 
 func TestBookPlacesWaitsAndFrees(t *testing.T) {
-	w, ids := newWorld(t, 1, 1)
+	w, ids := newTestBook(t, 1, 1)
 	w.Want(now, tasks(3)...)
-	s := w.one()
+	s := w.wantOneStep()
 	if len(s.Tasks) != 2 || len(s.Ask) != 2 {
-		t.Fatalf("%d tasks to %d nodes, want the two that have places", len(s.Tasks), len(s.Ask))
+		t.Fatalf("got %d tasks and %d nodes, want 2 of each for the two free slots", len(s.Tasks), len(s.Ask))
 	}
 	w.Want(now, tasks(3)...)
-	w.none("asked already")
+	w.wantNoSteps("asked already")
 	res := w.decide(s, w.bids(s))
 	if len(res.Awards) != 2 {
 		t.Fatalf("%d awards, want 2", len(res.Awards))
 	}
-	w.none("places are held")
+	w.wantNoSteps("slots are held")
 	if err := w.Explain(now, task().Job); err == nil || err.Error() != "no provider is free: 2 are busy" {
 		t.Errorf("Explain: %v", err)
 	}
@@ -126,10 +126,10 @@ func TestBookPlacesWaitsAndFrees(t *testing.T) {
 		w.Observe(now, leases[len(leases)-1])
 	}
 	if steps := w.Next(now + 10_000); len(steps) != 0 {
-		t.Fatalf("leases hold without end, Next = %+v", steps)
+		t.Fatalf("leased slots were freed by a timeout: Next = %+v", steps)
 	}
 	if got := w.Candidate(now, leases[0].Lease.Value.Bid.By()); got.Busy != 2 && got.Busy != 1 || got.Standing.Filled != now {
-		t.Errorf("candidate %+v, want it busy and filled now", got)
+		t.Errorf("candidate %+v, want it busy and its last lease at now", got)
 	}
 	end := w.settle(leases[0], record.Exited)
 	w.Observe(now, end)
@@ -138,71 +138,71 @@ func TestBookPlacesWaitsAndFrees(t *testing.T) {
 	good := w.Candidate(now, leases[0].Lease.Value.Bid.By()).Standing
 	bad := w.Candidate(now, leases[1].Lease.Value.Bid.By()).Standing
 	if good.Good+bad.Good != ppm || good.Bad+bad.Bad != ppm {
-		t.Errorf("standings %+v and %+v, want one good and one bad", good, bad)
+		t.Errorf("reputations %+v and %+v, want one good and one bad", good, bad)
 	}
 	for _, id := range ids {
 		if c := w.Candidate(now, id); c.Busy != 0 {
 			t.Errorf("%d in use, want none", c.Busy)
 		}
 	}
-	if s := w.one(); len(s.Tasks) != 1 || s.Tasks[0].Shard != 2 {
+	if s := w.wantOneStep(); len(s.Tasks) != 1 || s.Tasks[0].Shard != 2 {
 		t.Errorf("Next places %+v, want shard 2", s.Tasks)
 	}
 }
 
 func TestBookWaits(t *testing.T) {
-	t.Run("who does not bid is left alone for a second", func(t *testing.T) {
-		w, _ := newWorld(t, 1)
+	t.Run("a node that does not bid is skipped for a second", func(t *testing.T) {
+		w, _ := newTestBook(t, 1)
 		w.Want(now, task())
-		if res := w.decide(w.one(), nil); len(res.Unplaced) != 1 {
+		if res := w.decide(w.wantOneStep(), nil); len(res.Unplaced) != 1 {
 			t.Fatalf("%+v, want the task unplaced", res)
 		}
-		w.none("quiet")
-		if steps := w.Next(now + quiet); len(steps) != 1 || len(steps[0].Ask) != 1 {
+		w.wantNoSteps("quiet")
+		if steps := w.Next(now + noBidBackoff); len(steps) != 1 || len(steps[0].Ask) != 1 {
 			t.Errorf("after a second %+v, want it asked again", steps)
 		}
 	})
-	t.Run("who is suspended, whatever it advertises", func(t *testing.T) {
-		w, ids := newWorld(t, 1)
+	t.Run("a suspended node is skipped even if it advertises", func(t *testing.T) {
+		w, ids := newTestBook(t, 1)
 		w.Suspend(ids[0], now+10_000)
 		a := w.nodes[ids[0]].advert
 		a.Seq++
 		w.advertise(now, ids[0], a)
 		w.Want(now, task())
-		w.none("suspended")
+		w.wantNoSteps("suspended")
 		if steps := w.Next(now + 10_000); len(steps) != 1 || len(steps[0].Ask) != 1 {
-			t.Errorf("after its time %+v, want it asked again", steps)
+			t.Errorf("after the suspension got %+v, want the node asked again", steps)
 		}
 	})
-	t.Run("a lost step gives its places back", func(t *testing.T) {
-		w, _ := newWorld(t, 1)
+	t.Run("an undecided step releases its slots after a timeout", func(t *testing.T) {
+		w, _ := newTestBook(t, 1)
 		w.Want(now, task())
-		w.one()
+		w.wantOneStep()
 		other := task()
 		other.Job = record.Ref{8}
 		w.Want(now, other)
-		w.none("held")
-		if steps := w.Next(now + stepHold); len(steps) != 1 {
+		w.wantNoSteps("held")
+		if steps := w.Next(now + slotHoldTimeout); len(steps) != 1 {
 			t.Errorf("%+v, want the other job's step", steps)
 		}
 	})
-	t.Run("a released award", func(t *testing.T) {
-		w, _ := newWorld(t, 1)
+	t.Run("Release frees an award's slot", func(t *testing.T) {
+		w, _ := newTestBook(t, 1)
 		w.Want(now, task())
-		s := w.one()
+		s := w.wantOneStep()
 		a := w.decide(s, w.bids(s)).Awards[0]
 		w.Want(now, a.Task)
-		w.none("held")
+		w.wantNoSteps("held")
 		w.Release(a.Task)
-		w.one()
+		w.wantOneStep()
 	})
 	t.Run("a tie changes nothing", func(t *testing.T) {
-		w, ids := newWorld(t, 1, 1)
+		w, ids := newTestBook(t, 1, 1)
 		a := w.nodes[ids[0]].advert
 		a.Seq = 1
 		w.advertise(now, ids[1], a)
 		w.Want(now, task())
-		s := w.one()
+		s := w.wantOneStep()
 		if _, err := w.Decide(now, s, w.bids(s), record.Ref{}); !errors.Is(err, ErrTie) {
 			t.Fatalf("Decide: %v, want ErrTie", err)
 		}
@@ -210,36 +210,36 @@ func TestBookWaits(t *testing.T) {
 			t.Errorf("with a beacon %+v, want an award", res)
 		}
 	})
-	t.Run("expired bids, short windows and strangers are lost", func(t *testing.T) {
-		w, _ := newWorld(t, 1)
+	t.Run("expired, short-window and unsolicited bids lose", func(t *testing.T) {
+		w, _ := newTestBook(t, 1)
 		w.Want(now, task())
-		s := w.one()
+		s := w.wantOneStep()
 		bids := slices.Repeat(w.bids(s), 3)
 		bids[0].Expires, bids[1].Window.Until, bids[2].By = now, now+1000, id(77)
 		if res := w.decide(s, bids); len(res.Awards) != 0 || len(res.Lost) != 3 {
 			t.Errorf("%+v, want all three lost", res)
 		}
 	})
-	t.Run("a node that lost the task is asked when nobody else fits", func(t *testing.T) {
-		w, ids := newWorld(t, 1, 1)
+	t.Run("a node that lost the task is asked only if no other fits", func(t *testing.T) {
+		w, ids := newTestBook(t, 1, 1)
 		k := task()
 		k.Avoid = ids[:1]
 		w.Want(now, k)
-		s := w.one()
+		s := w.wantOneStep()
 		if !slices.Equal(s.Ask, ids[1:]) {
 			t.Fatalf("asks %v, want the other", s.Ask)
 		}
 		w.Drop(k.Job)
 		k.Avoid = ids
 		w.Want(now, k)
-		if s := w.one(); len(s.Ask) != 2 {
+		if s := w.wantOneStep(); len(s.Ask) != 2 {
 			t.Errorf("asks %v, want both", s.Ask)
 		}
 	})
-	t.Run("a job that everybody declines has no match", func(t *testing.T) {
-		w, ids := newWorld(t, 1)
+	t.Run("a job that all nodes decline has no match", func(t *testing.T) {
+		w, ids := newTestBook(t, 1)
 		w.Want(now, task())
-		s := w.one()
+		s := w.wantOneStep()
 		w.Decline(task().Job, ids[0])
 		w.decide(s, nil)
 		var e *NoMatchError
@@ -248,7 +248,7 @@ func TestBookWaits(t *testing.T) {
 		}
 	})
 	t.Run("an expired job", func(t *testing.T) {
-		w, _ := newWorld(t, 1)
+		w, _ := newTestBook(t, 1)
 		w.Want(now, tasks(2)...)
 		steps := w.Next(now + 600_001)
 		if len(steps) != 1 || !errors.Is(steps[0].Err, ErrExpired) || len(steps[0].Tasks) != 2 {
@@ -258,18 +258,18 @@ func TestBookWaits(t *testing.T) {
 			t.Errorf("%d queues are left", len(w.jobs))
 		}
 	})
-	t.Run("one that has gone silent may come back, for five minutes", func(t *testing.T) {
-		w, ids := newWorld(t, 1)
+	t.Run("a job waits five minutes for a node whose advert expired", func(t *testing.T) {
+		w, ids := newTestBook(t, 1)
 		late := w.nodes[ids[0]].advert.Expires
 		k := task()
-		k.Terms.Expires = late + 2*forget
+		k.Terms.Expires = late + 2*advertRetention
 		w.Want(late, k)
-		for at := late; at < late+forget; at += 1000 {
+		for at := late; at < late+advertRetention; at += 1000 {
 			if steps := w.Next(at); len(steps) != 0 {
 				t.Fatalf("%+v, %d ms after the advert's end", steps, at-late)
 			}
 		}
-		if steps := w.Next(late + forget); len(steps) != 1 || steps[0].Err == nil {
+		if steps := w.Next(late + advertRetention); len(steps) != 1 || steps[0].Err == nil {
 			t.Errorf("%+v, want no match", steps)
 		}
 	})
@@ -277,23 +277,23 @@ func TestBookWaits(t *testing.T) {
 		b := NewBook(record.DefaultParams(), 3000)
 		b.Want(now, task())
 		if steps := b.Next(now + 2999); len(steps) != 0 {
-			t.Errorf("%+v before its patience ends", steps)
+			t.Errorf("got %+v before the grace period ended, want no steps", steps)
 		}
 		if steps := b.Next(now + 3000); len(steps) != 1 || steps[0].Err == nil {
 			t.Errorf("%+v, want no match", steps)
 		}
 		b.Want(now+7000, task())
 		if steps := b.Next(now + 7001); len(steps) != 0 {
-			t.Errorf("%+v at once though no node is known", steps)
+			t.Errorf("got %+v, want a new grace period while no node is known", steps)
 		}
 		if steps := b.Next(now + 12_002); len(steps) != 0 {
-			t.Errorf("%+v at once after a suspension", steps)
+			t.Errorf("got %+v, want a new grace period after a suspension", steps)
 		}
 	})
 }
 
 func TestBookIsFair(t *testing.T) {
-	w, _ := newWorld(t, 2, 2)
+	w, _ := newTestBook(t, 2, 2)
 	many := tasks(50)
 	few := task()
 	few.Job, few.Since = record.Ref{8}, now+1
@@ -301,7 +301,7 @@ func TestBookIsFair(t *testing.T) {
 	w.Want(now, few)
 	steps := w.Next(now)
 	if len(steps) != 2 || len(steps[0].Tasks) != 3 || len(steps[1].Tasks) != 1 {
-		t.Fatalf("%d steps, want 3 places for the many and 1 for the few", len(steps))
+		t.Fatalf("got %d steps, want 3 slots for the large job and 1 for the small one", len(steps))
 	}
 	for _, s := range steps {
 		w.decide(s, nil)
@@ -321,16 +321,16 @@ func TestBookIsFair(t *testing.T) {
 
 func TestAdvertRefused(t *testing.T) {
 	for name, change := range map[string]func(*record.Advert){
-		"expired":          func(a *record.Advert) { a.Expires = now },
-		"lasts too long":   func(a *record.Advert) { a.Expires = now + advertLife + 1 },
-		"no slots":         func(a *record.Advert) { a.Slots = 0 },
-		"sum that wraps":   func(a *record.Advert) { a.Slots = 1 << 31 },
-		"more free":        func(a *record.Advert) { a.Free = a.Slots + 1 },
-		"older":            func(a *record.Advert) { a.Seq = 4 },
-		"the same again":   func(a *record.Advert) { a.Seq = 5 },
-		"a long region":    func(a *record.Advert) { a.Region = strings.Repeat("x", maxText+1) },
-		"a long model":     func(a *record.Advert) { a.Device.Model = strings.Repeat("x", maxText+1) },
-		"too many windows": func(a *record.Advert) { a.Windows = make([]record.Window, maxWindows+1) },
+		"expired":                          func(a *record.Advert) { a.Expires = now },
+		"lasts too long":                   func(a *record.Advert) { a.Expires = now + maxAdvertTTL + 1 },
+		"no slots":                         func(a *record.Advert) { a.Slots = 0 },
+		"so many slots that sums overflow": func(a *record.Advert) { a.Slots = 1 << 31 },
+		"more free slots than slots":       func(a *record.Advert) { a.Free = a.Slots + 1 },
+		"older":                            func(a *record.Advert) { a.Seq = 4 },
+		"the same again":                   func(a *record.Advert) { a.Seq = 5 },
+		"a long region":                    func(a *record.Advert) { a.Region = strings.Repeat("x", maxText+1) },
+		"a long model":                     func(a *record.Advert) { a.Device.Model = strings.Repeat("x", maxText+1) },
+		"too many windows":                 func(a *record.Advert) { a.Windows = make([]record.Window, maxWindows+1) },
 	} {
 		b := NewBook(record.DefaultParams(), 0)
 		a := good(1).Advert
@@ -355,10 +355,10 @@ func TestAdvertRefused(t *testing.T) {
 		t.Errorf("one node too many: %v, want ErrAdvert", err)
 	}
 	a := good(1).Advert
-	a.Expires = now + 2*forget
-	later := now + 2*forget - 1000
+	a.Expires = now + 2*advertRetention
+	later := now + 2*advertRetention - 1000
 	if err := b.Advert(later, stranger, a); err != nil {
-		t.Errorf("after the others are forgotten: %v", err)
+		t.Errorf("after the other adverts expired: %v", err)
 	}
 }
 
@@ -383,16 +383,16 @@ func TestShortlist(t *testing.T) {
 		}
 	}
 	if slices.Equal(first, n.shortlist(1, record.Ref{2})) {
-		t.Error("another beacon draws the same")
+		t.Error("a different beacon gave the same shortlist")
 	}
 	n.fits = n.fits[:20]
 	if got := n.shortlist(1, record.Ref{}); len(got) != 20 {
-		t.Errorf("of twenty %d are asked, want all", len(got))
+		t.Errorf("%d of 20 nodes are asked, want all", len(got))
 	}
 }
 
 func TestQuote(t *testing.T) {
-	w, _ := newWorld(t, 1, 2)
+	w, _ := newTestBook(t, 1, 2)
 	terms := task().Terms
 	q := w.Quote(now, terms, 0)
 	if q.Nodes != 2 || q.Fits != 2 || q.Low == 0 || q.Low > q.High || q.High > q.Ceiling || q.Ceiling != 500_000 || q.NoMatch != nil {
@@ -409,7 +409,7 @@ func TestQuote(t *testing.T) {
 }
 
 func ExampleDecide() {
-	// Two nodes bid for one task: a dear fast one and a cheap slow one.
+	// Two nodes bid for one task: a fast, expensive one and a slow, cheap one.
 	device := func(speed uint32) record.Device { return record.Device{Model: "sim", Speed: speed} }
 	nodes := map[record.NodeID]Candidate{
 		{1}: {ID: record.NodeID{1}, Advert: record.Advert{Ask: 300_000, Device: device(1000)}},
@@ -432,7 +432,7 @@ func ExampleDecide() {
 }
 
 func TestOffers(t *testing.T) {
-	w, _ := newWorld(t, 1, 2)
+	w, _ := newTestBook(t, 1, 2)
 	terms := task().Terms
 	all := w.Offers(now, terms)
 	if len(all) != 2 || all[1].Why != nil || all[0].Rate > all[1].Rate || all[0].Time != 60_000_000/record.Millis(all[0].Device.Speed) {
@@ -441,6 +441,6 @@ func TestOffers(t *testing.T) {
 	terms.Needs.Node, terms.Needs.VRAM = all[1].Node, math.MaxUint64
 	got := w.Offers(now, terms)
 	if got[0].Node != all[1].Node || !slices.Equal(got[0].Why, []Reason{TooSmall}) || !slices.Equal(got[1].Why, []Reason{WrongNode, TooSmall}) {
-		t.Errorf("%+v, want the nearest first, with every reason", got)
+		t.Errorf("got %+v, want the node with the fewest reasons first and all reasons listed", got)
 	}
 }

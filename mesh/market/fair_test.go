@@ -7,10 +7,10 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// TestTenantsTakeTurns: who has ten thousand jobs in the queue waits for them himself. Somebody
-// else's next task has the next place, and of many that are free each tenant has his part.
-func TestTenantsTakeTurns(t *testing.T) {
-	w, ids := newWorld(t, 1)
+// TestTenantsAreServedRoundRobin checks that a tenant with ten thousand queued jobs does not delay another tenant.
+// The tenants alternate on a single slot and split several free slots evenly.
+func TestTenantsAreServedRoundRobin(t *testing.T) {
+	w, ids := newTestBook(t, 1)
 	alice, bob := record.NodeID{1}, record.NodeID{2}
 	jobs := uint32(0)
 	submit := func(tenant record.NodeID, at record.Millis, shards int) {
@@ -24,7 +24,7 @@ func TestTenantsTakeTurns(t *testing.T) {
 	for range 10_000 {
 		submit(alice, now-5000, 1)
 	}
-	// serve runs the tasks of one call of Next to their end, and counts them by tenant.
+	// serve completes the tasks from one call of Next and counts them by tenant.
 	serve := func() (by map[record.NodeID]int) {
 		by = map[record.NodeID]int{}
 		for _, s := range w.Next(now) {
@@ -38,12 +38,12 @@ func TestTenantsTakeTurns(t *testing.T) {
 		return by
 	}
 	if by := serve(); by[alice] != 1 {
-		t.Fatalf("%v are served, want alice, who is alone", by)
+		t.Fatalf("served %v, want one task of alice, the only tenant", by)
 	}
 	submit(bob, now, 3)
 	for i, want := range []record.NodeID{bob, alice, bob, alice, bob, alice, alice} {
 		if by := serve(); by[want] != 1 || len(by) != 1 {
-			t.Errorf("turn %d is %v's, want %v", i, by, want)
+			t.Errorf("round %d served %v, want %v", i, by, want)
 		}
 	}
 	a := w.Candidate(now, ids[0]).Advert
@@ -51,6 +51,6 @@ func TestTenantsTakeTurns(t *testing.T) {
 	w.advertise(now, ids[0], a)
 	submit(bob, now, 100)
 	if by := serve(); by[bob] < 5 || by[bob] > 6 || by[alice]+by[bob] != 11 {
-		t.Errorf("of 11 places %v are given, want halves", by)
+		t.Errorf("11 slots were divided as %v, want an even split", by)
 	}
 }

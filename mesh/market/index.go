@@ -9,96 +9,96 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// indexAbove is the number of nodes up to which a Book looks at every one.
-const indexAbove = 1024
+// indexThreshold is the number of nodes up to which a Book scans all nodes instead of using the index.
+const indexThreshold = 1024
 
-// An index has the nodes with a free place, by class and rate. A score is never below the
-// rate, so a search leaves a class at the first rate above the scores that it has.
+// An index holds the nodes with a free slot, grouped by device class and sorted by rate. A score is never below its
+// rate, so a search can stop scanning a class at the first rate above the worst score it has kept.
 type index struct {
-	day     record.Millis // that reliabilities are decayed to
-	buckets map[class]*bucket
-	changed map[*node]bool // since they were filed
-	found   []Candidate    // empty: memory for the result of a search
+	day     record.Millis // day to which the reliabilities are decayed
+	buckets map[deviceClass]*bucket
+	dirty   map[*node]bool // nodes changed since they were indexed
+	found   []Candidate    // scratch buffer for search results
 }
 
-type class struct {
+type deviceClass struct {
 	region, model string
 	vram          uint64
 }
 
-// A bucket has its cheapest entries last, where it costs least to take one out.
+// A bucket holds the nodes of one device class. The cheapest entries come last, where removal is fastest.
 type bucket struct {
-	class
-	name    string // of the model, as it is compared
-	entries []entry
+	deviceClass
+	name    string // normalised model name
+	entries []indexEntry
 }
 
-// An entry is what a score follows from, so that a search reads memory in order.
-type entry struct {
+// An indexEntry copies the inputs of a node's score, so that a search reads memory sequentially.
+type indexEntry struct {
 	rate        record.Amount
 	since       record.Millis
 	node        *node
-	least       uint32 // ppm of the ceiling that Q is for any task
+	minPenalty  uint32 // lower bound on the penalty for any task, in ppm of the ceiling
 	reliability uint32
 	speed       uint32
 	rtt         int32
 }
 
-func dearer(x, y entry) int {
+func byRateDescending(x, y indexEntry) int {
 	if x.rate != y.rate {
 		return cmp.Compare(y.rate, x.rate)
 	}
 	return bytes.Compare(y.node.id[:], x.node.id[:])
 }
 
-// touch has n filed again before the next search.
-func (x *index) touch(n *node) {
+// markDirty schedules n for reindexing before the next search.
+func (x *index) markDirty(n *node) {
 	if x.buckets != nil {
-		x.changed[n] = true
+		x.dirty[n] = true
 	}
 }
 
 func (b *Book) reindex(now record.Millis) {
 	x := &b.index
 	if x.buckets == nil || x.day != now/day {
-		*x = index{day: now / day, buckets: map[class]*bucket{}}
+		*x = index{day: now / day, buckets: map[deviceClass]*bucket{}}
 		for _, n := range b.nodes {
 			if e, ok := x.assign(now, n); ok {
 				n.bucket.entries = append(n.bucket.entries, e)
 			}
 		}
 		for _, k := range x.buckets {
-			slices.SortFunc(k.entries, dearer)
+			slices.SortFunc(k.entries, byRateDescending)
 		}
 	}
-	for n := range x.changed {
+	for n := range x.dirty {
 		if k := n.bucket; k != nil {
-			at, _ := slices.BinarySearchFunc(k.entries, entry{rate: n.filedAt, node: n}, dearer)
+			at, _ := slices.BinarySearchFunc(k.entries, indexEntry{rate: n.indexedRate, node: n}, byRateDescending)
 			if k.entries = slices.Delete(k.entries, at, at+1); len(k.entries) == 0 {
-				delete(x.buckets, k.class)
+				delete(x.buckets, k.deviceClass)
 			}
 		}
 		if e, ok := x.assign(now, n); ok {
-			at, _ := slices.BinarySearchFunc(n.bucket.entries, e, dearer)
+			at, _ := slices.BinarySearchFunc(n.bucket.entries, e, byRateDescending)
 			n.bucket.entries = slices.Insert(n.bucket.entries, at, e)
 		}
 	}
-	x.changed = map[*node]bool{}
+	x.dirty = map[*node]bool{}
 }
 
-// assign gives n its bucket and returns its entry, unless it has nothing to sell.
-func (x *index) assign(now record.Millis, n *node) (entry, bool) {
+// assign sets n's bucket and returns its entry. It returns false if n has no valid advert or no free slot.
+func (x *index) assign(now record.Millis, n *node) (indexEntry, bool) {
 	a := &n.advert
 	if n.bucket = nil; a.Expires <= now || (&Candidate{Advert: *a, Busy: n.busy}).free() == 0 {
-		return entry{}, false
+		return indexEntry{}, false
 	}
-	c := class{a.Region, a.Device.Model, a.Device.VRAM}
+	c := deviceClass{a.Region, a.Device.Model, a.Device.VRAM}
 	if x.buckets[c] == nil {
-		x.buckets[c] = &bucket{class: c, name: normal(c.model)}
+		x.buckets[c] = &bucket{deviceClass: c, name: normalizeModel(c.model)}
 	}
-	n.bucket, n.filedAt = x.buckets[c], a.Device.Rate(a.Ask)
-	q := n.standing.on(now).Reliability()
-	return entry{rate: n.filedAt, since: n.since, node: n, least: uint32(risk(q, 0, 0) + distance(false, n.rtt)),
+	n.bucket, n.indexedRate = x.buckets[c], a.Device.Rate(a.Ask)
+	q := n.reputation.decayedTo(now).Reliability()
+	return indexEntry{rate: n.indexedRate, since: n.since, node: n, minPenalty: uint32(riskPenalty(q, 0, 0) + latencyPenalty(false, n.rtt)),
 		reliability: q, speed: a.Device.Speed, rtt: int32(min(max(n.rtt, -1), 1<<30))}, true
 }
 
@@ -111,20 +111,20 @@ func (s scored) compare(r scored) int {
 	if s.score != r.score {
 		return cmp.Compare(s.score, r.score)
 	}
-	return cmp.Or(cmp.Compare(s.node.standing.Filled, r.node.standing.Filled), bytes.Compare(s.node.id[:], r.node.id[:]))
+	return cmp.Or(cmp.Compare(s.node.reputation.Filled, r.node.reputation.Filled), bytes.Compare(s.node.id[:], r.node.id[:]))
 }
 
-// lowest returns the nodes of lowest score for t in the classes that it can use, in order.
+// lowest returns the nodes with the lowest scores for t among the matching device classes, in ascending order.
 func (x *index) lowest(now record.Millis, t *Task, ceiling record.Amount, most int) []scored {
 	need, near, work := t.Terms.Needs, t.near(), t.work()
 	best, top := make([]scored, 0, most+1), ceiling
-	scan := func(entries []entry) {
+	scan := func(entries []indexEntry) {
 		for i := len(entries) - 1; i >= 0 && entries[i].rate <= top; i-- {
 			e := &entries[i]
-			if e.rate+ceiling*record.Amount(e.least)/ppm > top || e.reliability < need.Reliability {
+			if e.rate+ceiling*record.Amount(e.minPenalty)/ppm > top || e.reliability < need.Reliability {
 				continue
 			}
-			share := risk(e.reliability, now-e.since, span(work, t.Terms.Limits.Wall, e.speed)) + distance(near, record.Millis(e.rtt))
+			share := riskPenalty(e.reliability, now-e.since, span(work, t.Terms.Limits.Wall, e.speed)) + latencyPenalty(near, record.Millis(e.rtt))
 			s := scored{e.rate + ceiling*record.Amount(share)/ppm, e.node}
 			if s.score > top {
 				continue
@@ -135,10 +135,10 @@ func (x *index) lowest(now record.Millis, t *Task, ceiling record.Amount, most i
 			}
 		}
 	}
-	// The cheapest few of every class come first: they bring top down soonest.
-	rests, model := make([][]entry, 0, 64), normal(need.Model)
+	// Scan the two cheapest nodes of every class first, because they lower the cut-off score top most quickly.
+	rests, model := make([][]indexEntry, 0, 64), normalizeModel(need.Model)
 	for _, k := range x.buckets {
-		if k.vram >= need.VRAM && strings.Contains(k.name, model) && within(k.region, need.Region) {
+		if k.vram >= need.VRAM && strings.Contains(k.name, model) && inRegion(k.region, need.Region) {
 			cut := max(len(k.entries)-2, 0)
 			scan(k.entries[cut:])
 			rests = append(rests, k.entries[:cut])
@@ -150,25 +150,26 @@ func (x *index) lowest(now record.Millis, t *Task, ceiling record.Amount, most i
 	return best
 }
 
-// cheapest returns the first of what a census of all nodes finds fit for q, enough to draw so many.
-// It returns none where too many of the cheap ones do not fit. The next call overwrites them.
+// cheapest uses the index to return the lowest-scoring eligible nodes for q, enough for a shortlist of the given
+// size. The result is a prefix of what a full census would find. It is nil if too many cheap nodes are ineligible.
+// The next call overwrites the result.
 func (b *Book) cheapest(now record.Millis, q *queue, most int) []Candidate {
 	t := q.tasks[0]
 	b.index.found = slices.Grow(b.index.found, most)
-	for look := most; look <= 4*indexAbove; look *= 4 {
+	for look := most; look <= 4*indexThreshold; look *= 4 {
 		low := []scored{{node: b.nodes[t.Terms.Needs.Node]}}
 		if low[0].node == nil {
 			low = b.index.lowest(now, t, Ceiling(*t, b.params), look)
 		}
-		fits, seats := b.index.found, seats{}
+		fits, seats := b.index.found, ownerQuota{}
 		for _, s := range low {
 			c := s.node.candidate(now)
 			switch bad := misfits(t, &c, now, b.params); {
 			case bad.has(Stale):
-				b.index.touch(s.node)
+				b.index.markDirty(s.node)
 			case bad == 0 && !q.declined[c.ID]:
 				fits = append(fits, c)
-				if seats.offer(c.Owner); seats.taken == most {
+				if seats.add(c.Owner); seats.taken == most {
 					return fits
 				}
 			}
@@ -180,15 +181,15 @@ func (b *Book) cheapest(now record.Millis, q *queue, most int) []Candidate {
 	return nil
 }
 
-// contenders returns the nodes that Next looks at. In a large book they are the cheapest for
-// each job, half as many again as would be asked. To say why nobody fits takes all.
+// contenders returns the nodes that Next considers. In a large book these are the cheapest nodes for each job, 1.5
+// times the shortlist size. If a job has no eligible node, it returns all nodes, so that the reasons can be reported.
 func (b *Book) contenders(now record.Millis, waiting []*queue) (some []Candidate) {
 	tasks := 0
 	for _, q := range waiting {
 		tasks += len(q.tasks)
 	}
-	most := bidders(tasks) * 3 / 2
-	if len(b.nodes) <= max(indexAbove, most*len(waiting)) {
+	most := shortlistSize(tasks) * 3 / 2
+	if len(b.nodes) <= max(indexThreshold, most*len(waiting)) {
 		return b.candidates(now)
 	}
 	b.reindex(now)

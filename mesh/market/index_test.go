@@ -18,16 +18,17 @@ var (
 
 func wideID(i int) record.NodeID { return record.NodeID{byte(i), byte(i >> 8), byte(i >> 16), 1} }
 
-// advertiseRandom advertises at a log-normal rate in multiples of step. A third have no free place.
+// advertiseRandom posts an advert with a log-normal rate that is a multiple of step. A third of the adverts have no
+// free slot.
 func advertiseRandom(t testing.TB, b *Book, r *rand.Rand, at record.Millis, i int, step record.Amount) {
-	a, n := good(0).Advert, b.node(wideID(i)) // known already, so that maxNodes does not refuse it
+	a, n := good(0).Advert, b.node(wideID(i)) // create the node first, to bypass the maxNodes limit
 	a.Seq, a.Expires, a.Free = n.advert.Seq+1, at+30_000, uint32(min(r.IntN(3), 1))
 	a.Region, a.Device, a.Windows[0].Until = regions[r.IntN(len(regions))], devices[r.IntN(len(devices))], at+record.Millis(r.IntN(day))
 	a.Ask = record.Amount(200_000*math.Exp(.35*r.NormFloat64())) / step * step * record.Amount(a.Device.Speed) / 1000
 	if err := b.Advert(at, n.id, a); err != nil {
 		t.Fatal(err)
 	}
-	n.standing = Standing{Good: r.Uint64N(5) * 40 * ppm, Bad: r.Uint64N(3) * ppm, Day: int64(at / day), Filled: record.Millis(r.IntN(3))}
+	n.reputation = Standing{Good: r.Uint64N(5) * 40 * ppm, Bad: r.Uint64N(3) * ppm, Day: int64(at / day), Filled: record.Millis(r.IntN(3))}
 	n.since -= record.Millis(r.IntN(4)) * 5 * 3_600_000
 	b.Measured(n.id, record.Millis(r.IntN(8)*25-1))
 }
@@ -35,7 +36,8 @@ func advertiseRandom(t testing.TB, b *Book, r *rand.Rand, at record.Millis, i in
 func TestIndexEqualsLinearScan(t *testing.T) {
 	const nodes, rounds = 2000, 400
 	r, b := rand.New(rand.NewPCG(3, 4)), NewBook(record.DefaultParams(), 0)
-	at, found := now/day*day+day-20_000, 0 // a day ends meanwhile, and adverts expire
+	// start just before midnight, so that the day changes and adverts expire during the test
+	at, found := now/day*day+day-20_000, 0
 	for i := range nodes {
 		advertiseRandom(t, b, r, at, i, 20_000)
 	}
@@ -55,7 +57,7 @@ func TestIndexEqualsLinearScan(t *testing.T) {
 		want = want[:min(most, len(want))]
 		b.reindex(at)
 		if got := b.cheapest(at, q, most); !slices.EqualFunc(got, want, func(c Candidate, id record.NodeID) bool { return c.ID == id }) {
-			t.Fatalf("round %d, %+v: the index finds %d nodes, a scan %d, or others", round, k.Terms.Needs, len(got), len(want))
+			t.Fatalf("round %d, %+v: the index (%d nodes) and a linear scan (%d nodes) disagree", round, k.Terms.Needs, len(got), len(want))
 		}
 		if len(want) > 0 {
 			found++
@@ -68,8 +70,8 @@ func TestIndexEqualsLinearScan(t *testing.T) {
 	}
 }
 
-// auctions holds those that are due, with everybody bidding as advertised.
-func auctions(t testing.TB, b *Book) (awards []Award) {
+// runAuctions runs all pending auctions, with every node bidding its advertised ask.
+func runAuctions(t testing.TB, b *Book) (awards []Award) {
 	for _, s := range b.Next(now) {
 		bids := make([]Bid, 0, len(s.Ask))
 		for _, id := range s.Ask {
@@ -99,7 +101,7 @@ func TestLargeBook(t *testing.T) {
 	b, other := largeBook(t, 3000), task()
 	other.Job = record.Ref{8}
 	b.Want(now, append(tasks(5), other)...)
-	if got := auctions(t, b); len(got) != 6 || b.index.buckets == nil {
+	if got := runAuctions(t, b); len(got) != 6 || b.index.buckets == nil {
 		t.Errorf("%d awards, want 6 by the index", len(got))
 	}
 	other.Terms.Needs.Region = "moon"
@@ -109,7 +111,7 @@ func TestLargeBook(t *testing.T) {
 	}
 }
 
-func TestALargeOwnerMeetsARival(t *testing.T) {
+func TestShortlistIncludesCompetitorOfLargeOwner(t *testing.T) {
 	n := &census{t: task(), p: record.DefaultParams()}
 	for i := range 50 {
 		n.fits = append(n.fits, fit{&Candidate{ID: id(i), Owner: id(999)}, 100_000})
@@ -130,17 +132,18 @@ func TestShortTasksOvertakeUntilLongOnesHaveWaited(t *testing.T) {
 	}
 }
 
-func TestAJobThatHasBegunKeepsItsPlace(t *testing.T) {
-	w, _ := newWorld(t, 1)
+func TestStartedJobKeepsQueuePosition(t *testing.T) {
+	w, _ := newTestBook(t, 1)
 	old, newer := tasks(2), task()
 	old[0].Since, old[1].Since, newer.Job, newer.Since = now-60_000, now-60_000, record.Ref{8}, now-1000
 	w.Want(now, append(old, newer)...)
-	if w.one(); w.order(now)[0].job != old[0].Job {
-		t.Error("its second task waits behind a newer job")
+	if w.wantOneStep(); w.order(now)[0].job != old[0].Job {
+		t.Error("the job's second task is queued behind a newer job")
 	}
 }
 
-// From a task's arrival to its award: search, shortlist, 20 bids, price.
+// BenchmarkMillionAdverts measures the time from a task's arrival to its award: index search, shortlist, 20 bids and
+// pricing.
 func BenchmarkMillionAdverts(b *testing.B) {
 	book := largeBook(b, 1_000_000)
 	book.reindex(now)
@@ -149,7 +152,7 @@ func BenchmarkMillionAdverts(b *testing.B) {
 			t := task()
 			t.Terms.Needs = need
 			for b.Loop() {
-				if book.Want(now, t); len(auctions(b, book)) != 1 {
+				if book.Want(now, t); len(runAuctions(b, book)) != 1 {
 					b.Fatal("no award")
 				}
 				book.Release(t)

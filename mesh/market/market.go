@@ -1,12 +1,12 @@
-// Package market holds the rules of the market: who can serve a task, what each
-// would cost, who wins, what it is paid and who waits.
+// Package market implements the market rules: which providers can run a task, how their bids are scored, who wins the
+// VCG auction and at what price, and in which order jobs wait.
 //
-// It knows no network, clock or disk. Time is an argument; what is known of a
-// provider's past is folded from ledger entries by Standing; windows come concrete
-// in adverts. A Book holds the state of one market and says what to do next; the
-// gateway and the simulator do it. All numbers are integers: µcredits,
-// milliseconds, ppm, nanoseconds of work, rounded down after a 128-bit product, so
-// that equal arguments give equal awards on every machine.
+// The package uses no network, clock or disk. Time is an argument, reputations are computed from ledger entries, and
+// adverts carry concrete availability windows. A Book holds the state of one market and returns the actions that the
+// gateway or simulator must perform. A Book is not safe for concurrent use.
+//
+// All arithmetic uses integers (µcredits, milliseconds, ppm and nanoseconds of work) and rounds down after a 128-bit
+// product, so equal inputs give equal awards on every machine.
 package market
 
 import (
@@ -18,54 +18,52 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// DefaultWork is what a task is taken to be when nothing is known of it: one minute
-// of the reference GPU.
+// DefaultWork is the work assumed for a task without an estimate: one minute on the reference GPU.
 const DefaultWork record.Work = 60e9
 
-// hour is one hour of reference-GPU work: rates are µcredits for so much.
+// hour is one hour of reference-GPU work in nanoseconds. Rates are in µcredits per such hour.
 const hour = 3_600_000_000_000
 
-// maxRate bounds every rate, a million credits an hour, so that sums over all the
-// tasks of a job cannot overflow.
+// maxRate caps every rate at about a million credits an hour, so that sums over all tasks of a job cannot overflow.
 const maxRate record.Amount = 1 << 40
 
 // ErrExpired says that a task found no provider before its job expired.
 var ErrExpired = errors.New("the job expired before a provider was found; submit it again with a later --timeout")
 
-// A Task is one shard of a job that wants a provider.
+// A Task is one shard of a job that needs a provider.
 type Task struct {
-	Job     record.Ref // of the signed job
+	Job     record.Ref // hash of the signed job
 	Terms   record.Job
-	Tenant  record.NodeID // whose it is: tenants share what is free, however many jobs each has
+	Tenant  record.NodeID // free slots are shared fairly among tenants, not among jobs
 	Shard   uint32
 	Attempt uint32
-	Since   record.Millis   // it waits since then
-	Work    record.Work     // estimated; zero means DefaultWork
-	Avoid   []record.NodeID // lost it before: asked only when nobody else fits
-	Past    Past            // of its module
+	Since   record.Millis   // when the task began to wait
+	Work    record.Work     // estimated work; zero means DefaultWork
+	Avoid   []record.NodeID // nodes that lost this task; used only if no other node fits
+	Past    Past            // earlier runs of the same module
 }
 
 // A Candidate is a provider as one gateway sees it.
 type Candidate struct {
 	ID       record.NodeID
-	Owner    record.NodeID // of the owner group; zero means that the node is its own
+	Owner    record.NodeID // owning account; zero means that the node owns itself
 	Advert   record.Advert
 	Standing Standing
-	Age      record.Millis // advertised without a break for so long
-	RTT      record.Millis // measured by this gateway; negative is unknown
-	Busy     uint32        // leases and holds that this gateway knows of
-	Missing  uint64        // bytes of input that are not there yet
+	Age      record.Millis // how long the node has advertised without interruption
+	RTT      record.Millis // measured by this gateway; negative if unknown
+	Busy     uint32        // slots taken by leases and holds known to this gateway
+	Missing  uint64        // bytes of input that the node does not have yet
 }
 
 func (c *Candidate) owner() record.NodeID { return cmp.Or(c.Owner, c.ID) }
 
-// askFor is the highest ask whose rate, by record.Device, is at most rate.
+// askFor is the inverse of record.Device.Rate: it returns the highest ask per device-hour whose rate is at most rate.
 func askFor(rate record.Amount, speed uint32) record.Amount {
 	return record.Amount((record.MulDiv(uint64(rate)+1, uint64(max(speed, 1)), 1) - 1) / 1000)
 }
 
-// Span returns how long t runs on c at most: its work at the device's speed, or the
-// job's wall limit.
+// Span returns the expected run time of t on c: its work divided by the device's speed, capped by the job's wall-time
+// limit.
 func Span(t Task, c Candidate) record.Millis { return t.span(&c) }
 
 func (t *Task) span(c *Candidate) record.Millis {
@@ -84,13 +82,13 @@ func (t *Task) work() record.Work { return cmp.Or(t.Work, DefaultWork) }
 
 func (t *Task) near() bool { return t.Terms.Needs.Near != record.NodeID{} }
 
-// CanStart reports whether c passes every hard filter for t at now, and has a free place.
+// CanStart reports whether c passes every hard filter for t at now and has a free slot.
 func CanStart(t Task, c Candidate, now record.Millis, p record.Params) bool {
 	return misfits(&t, &c, now, p) == 0
 }
 
-// Ceiling returns the most that t may be paid per hour of reference-GPU work: what
-// the tenant offers, the class reserve, and the task's even share of MaxTotal.
+// Ceiling returns the highest price per hour of reference-GPU work that t may pay. It is the lowest of the job's
+// MaxPrice, the mesh's reserve price, and the task's equal share of MaxTotal.
 func Ceiling(t Task, p record.Params) record.Amount { return t.ceiling(p.Reserve) }
 
 func (t *Task) ceiling(reserve record.Amount) record.Amount {
@@ -98,35 +96,36 @@ func (t *Task) ceiling(reserve record.Amount) record.Amount {
 	return min(t.Terms.MaxPrice, reserve, record.Amount(record.MulDiv(uint64(share), hour, uint64(t.work()))), maxRate)
 }
 
-// amount is what t comes to at a rate.
+// amount returns the total cost of t's estimated work at the given rate.
 func (t *Task) amount(rate record.Amount) record.Amount {
 	return record.Amount(record.MulDiv(uint64(rate), uint64(t.work()), hour))
 }
 
-// score is C per hour of reference-GPU work. The tasks of one auction are of equal
-// work, so the order is that of C, and rates come out exact where C is a few µcredits.
+// score returns a bid's rate plus its penalty, per hour of reference-GPU work. The tasks of one auction have equal
+// work, so this ranks bids like their total cost does, but avoids rounding errors for tasks that cost only a few
+// µcredits.
 func score(t *Task, c *Candidate, ask, ceiling record.Amount) record.Amount {
-	return add(c.Advert.Device.Rate(ask), penalty(t, c, ceiling))
+	return saturatingAdd(c.Advert.Device.Rate(ask), penalty(t, c, ceiling))
 }
 
-// Weights of Q, in ppm of the ceiling, which is what the tenant says the work is
-// worth. Their caps sum to less than the whole: some price always buys.
+// Weights of the score penalty, in ppm of the price ceiling, which represents the work's value to the tenant. The
+// caps add up to less than 100 %, so a low enough ask is always eligible.
 const (
-	lossWeight = 100_000 // L: a failure wastes so much of the work's value
-	rttFree    = 2       // ms that cost nothing
-	rttWeight  = 100     // λl a ms
+	lossWeight = 100_000 // share of the work's value that a failure wastes
+	rttFree    = 2       // ms of round-trip time without penalty
+	rttWeight  = 100     // penalty per ms of round-trip time
 	rttCap     = 50_000
-	nearWeight = 10_000 // λl a ms, for a job with Near
+	nearWeight = 10_000 // penalty per ms for a job with Needs.Near
 	nearCap    = 500_000
-	dataPrice  = 1000 // e: µcredits for a GB to stage
+	dataPrice  = 1000 // µcredits per GB of input to transfer
 	dataCap    = 100_000
 	ppm        = 1_000_000
 )
 
-// penalty is Q per hour of reference-GPU work, (1 − q·S)·L + λl·(rtt − free) + e·D.
-// It depends on nothing that the node asks, else asking high could pay.
+// penalty returns the part of a score that accounts for failure risk, latency and missing input data, per hour of
+// reference-GPU work. It must not depend on the node's ask, or overbidding could be profitable.
 func penalty(t *Task, c *Candidate, ceiling record.Amount) record.Amount {
-	share := risk(c.Standing.Reliability(), c.Age, t.span(c)) + distance(t.near(), c.RTT)
+	share := riskPenalty(c.Standing.Reliability(), c.Age, t.span(c)) + latencyPenalty(t.near(), c.RTT)
 	var data uint64
 	if c.Missing > 0 {
 		data = record.MulDiv(record.MulDiv(c.Missing, dataPrice, 1e9), hour, uint64(t.work()))
@@ -135,12 +134,13 @@ func penalty(t *Task, c *Candidate, ceiling record.Amount) record.Amount {
 	return record.Amount(record.MulDiv(uint64(ceiling), share, ppm) + data)
 }
 
-// risk is (1 − q·S)·L in ppm of the ceiling.
-func risk(reliability uint32, age, span record.Millis) uint64 {
+// riskPenalty returns the expected loss from a node failure, (1 − reliability·survival)·lossWeight, in ppm of the
+// ceiling.
+func riskPenalty(reliability uint32, age, span record.Millis) uint64 {
 	return (ppm - uint64(reliability)*survival(age, span)/ppm) * lossWeight / ppm
 }
 
-func distance(near bool, rtt record.Millis) uint64 {
+func latencyPenalty(near bool, rtt record.Millis) uint64 {
 	weight, most := uint64(rttWeight), uint64(rttCap)
 	if near {
 		weight, most = nearWeight, nearCap
@@ -151,18 +151,18 @@ func distance(near bool, rtt record.Millis) uint64 {
 	return min(min(uint64(max(rtt-rttFree, 0)), most)*weight, most)
 }
 
-// ages are measured on owners' real idle windows: the chance, in ppm, that one which
-// has lasted so long lasts another hour.
-var ages = [...]struct {
+// survivalByAge gives the probability, in ppm, that an idle period of a given age lasts another hour. The values were
+// measured on real machines.
+var survivalByAge = [...]struct {
 	age   record.Millis
 	lives uint64
 }{{0, 370_000}, {3_600_000, 660_000}, {4 * 3_600_000, 820_000}, {12 * 3_600_000, 890_000}}
 
-// survival is S: the chance in ppm that a window of that age survives the span.
+// survival returns the probability, in ppm, that a node which has been idle for age stays available for span.
 func survival(age, span record.Millis) uint64 {
-	lives := ages[0].lives
-	for i := 1; i < len(ages) && age > 0; i++ {
-		lo, hi := ages[i-1], ages[i]
+	lives := survivalByAge[0].lives
+	for i := 1; i < len(survivalByAge) && age > 0; i++ {
+		lo, hi := survivalByAge[i-1], survivalByAge[i]
 		if lives = hi.lives; age < hi.age {
 			lives = lo.lives + (hi.lives-lo.lives)*uint64(age-lo.age)/uint64(hi.age-lo.age)
 			break
@@ -171,7 +171,7 @@ func survival(age, span record.Millis) uint64 {
 	return ppm - (ppm-lives)*uint64(min(max(span, 0), 3_600_000))/3_600_000
 }
 
-func add(a, b record.Amount) record.Amount {
+func saturatingAdd(a, b record.Amount) record.Amount {
 	sum, carry := bits.Add64(uint64(a), uint64(b), 0)
 	if carry > 0 {
 		return math.MaxUint64

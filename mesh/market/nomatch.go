@@ -13,27 +13,27 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A NoMatchError says why nobody can serve a task, ever or (from Explain) now, and
-// what would help.
+// A NoMatchError explains why no provider can run a task and suggests changes to the job. The condition is permanent,
+// unless the error comes from Book.Explain.
 type NoMatchError struct {
-	Counts  map[Reason]int // nodes by the first reason that each has
-	Nodes   int            // that advertise, or did lately
-	Nearest []Relaxation   // that one change would bring, most nodes first
+	Counts  map[Reason]int // number of nodes by their first exclusion reason
+	Nodes   int            // nodes with a valid or recently expired advert
+	Nearest []Relaxation   // single changes that would help, most effective first
 	text    string
 }
 
 // A Relaxation is one change to a job that makes nodes fit.
 type Relaxation struct {
 	Reason Reason
-	Flags  string        // of submit, such as --max-price 0.40
+	Flags  string        // flags for `meshctl submit`, such as --max-price 0.40
 	Fits   int           // nodes that would fit
-	Price  record.Amount // rate that the cheapest of them asks, per hour of reference-GPU work
+	Price  record.Amount // lowest ask among those nodes, per hour of reference-GPU work
 }
 
-// Error counts the reasons.
+// Error lists how many nodes each reason excludes.
 func (e *NoMatchError) Error() string { return e.text }
 
-// Next returns the flags that help most, or nothing.
+// Next returns the flags that would make the most nodes eligible, or an empty string.
 func (e *NoMatchError) Next() string {
 	if len(e.Nearest) == 0 {
 		return ""
@@ -41,18 +41,18 @@ func (e *NoMatchError) Next() string {
 	return e.Nearest[0].Flags
 }
 
-// A census sorts candidates by whether they can serve t.
+// A census classifies candidates by whether they can run t.
 type census struct {
 	t       Task
 	now     record.Millis
 	p       record.Params
-	fits    []fit // now, cheapest first
-	avoided []fit // would, had they not lost t before
-	busy    int   // would, when a lease ends
-	gone    int   // would, had their adverts not expired: they may come back
+	fits    []fit // nodes that can start t now, lowest score first
+	avoided []fit // nodes that fit but lost an earlier attempt of t
+	busy    int   // nodes that fit once a slot or window opens
+	expired int   // nodes that fit except for an expired advert; they may return
 	nodes   int
 	counts  map[Reason]int
-	single  map[Reason][]Candidate // that only one lasting reason keeps away
+	single  map[Reason][]Candidate // nodes excluded by exactly one permanent reason
 }
 
 type fit struct {
@@ -60,9 +60,9 @@ type fit struct {
 	score record.Amount
 }
 
-func (n *census) add(c fit, bad set) {
+func (n *census) add(c fit, bad reasonSet) {
 	n.nodes++
-	lasting := bad &^ passing
+	lasting := bad &^ transientReasons
 	switch {
 	case bad == 0:
 		n.fits = append(n.fits, c)
@@ -71,7 +71,7 @@ func (n *census) add(c fit, bad set) {
 	case lasting == 0:
 		n.busy++
 	case lasting == 1<<Stale:
-		n.gone++
+		n.expired++
 	}
 	if bad == 0 {
 		return
@@ -82,8 +82,8 @@ func (n *census) add(c fit, bad set) {
 	}
 }
 
-// never reports whether nobody fits, not even later.
-func (n *census) never() bool { return len(n.fits)+len(n.avoided)+n.busy == 0 }
+// neverFits reports whether no node can run the task, now or later.
+func (n *census) neverFits() bool { return len(n.fits)+len(n.avoided)+n.busy == 0 }
 
 func (n *census) noMatch() *NoMatchError {
 	e := &NoMatchError{Counts: n.counts, Nodes: n.nodes}
@@ -95,10 +95,10 @@ func (n *census) noMatch() *NoMatchError {
 	slices.SortStableFunc(e.Nearest, func(a, b Relaxation) int { return b.Fits - a.Fits })
 	var parts []string
 	for _, r := range slices.Sorted(maps.Keys(n.counts)) {
-		parts = append(parts, n.phrase(r))
+		parts = append(parts, n.describeReason(r))
 	}
 	e.text = "no provider fits: " + strings.Join(parts, ", ")
-	if !n.never() {
+	if !n.neverFits() {
 		e.text = "no provider is free: " + strings.Join(parts, ", ")
 	}
 	if n.nodes == 0 {
@@ -107,8 +107,8 @@ func (n *census) noMatch() *NoMatchError {
 	return e
 }
 
-// phrase says how many nodes a reason keeps away, and how far off the nearest is.
-func (n *census) phrase(r Reason) string {
+// describeReason says how many nodes r excludes, for example "2 are outside region eu".
+func (n *census) describeReason(r Reason) string {
 	need, many := n.t.Terms.Needs, n.counts[r]
 	one := func(single, plural string) string {
 		if many == 1 {
@@ -128,7 +128,7 @@ func (n *census) phrase(r Reason) string {
 	case WrongModel:
 		return one("is", "are") + " not of model " + need.Model
 	case TooSmall:
-		return one("has", "have") + " less than " + size(need.VRAM) + " VRAM"
+		return one("has", "have") + " less than " + formatBytes(need.VRAM) + " VRAM"
 	case Simulated:
 		return one("is", "are") + " simulated, which this mesh does not let earn"
 	case NoWindow:
@@ -136,14 +136,14 @@ func (n *census) phrase(r Reason) string {
 	case TooFar:
 		return one("is", "are") + fmt.Sprintf(" farther than %d ms", need.MaxRTT)
 	case Unreliable:
-		return one("is", "are") + fmt.Sprintf(" less reliable than %s", share(need.Reliability))
+		return one("is", "are") + fmt.Sprintf(" less reliable than %s", formatPPM(need.Reliability))
 	case TooDear:
 		most := Ceiling(n.t, n.p)
 		whose := ""
 		if most == n.p.Reserve {
 			whose = ", the highest price of this mesh"
 		}
-		return one("asks", "ask") + " more than " + credits(most) + " cr/GPU-h" + whose + n.nearestAsk()
+		return one("asks", "ask") + " more than " + formatCredits(most) + " cr/GPU-h" + whose + n.nearestAsk()
 	case Later:
 		return one("has", "have") + " a window long enough later"
 	case Declined:
@@ -153,11 +153,11 @@ func (n *census) phrase(r Reason) string {
 }
 
 func (n *census) nearestAsk() string {
-	dear := n.single[TooDear]
-	if len(dear) == 0 {
+	expensive := n.single[TooDear]
+	if len(expensive) == 0 {
 		return ""
 	}
-	return " (nearest asks " + credits(cheapest(dear)) + ")"
+	return " (nearest asks " + formatCredits(cheapest(expensive)) + ")"
 }
 
 func cheapest(cs []Candidate) record.Amount {
@@ -168,7 +168,7 @@ func cheapest(cs []Candidate) record.Amount {
 	return best
 }
 
-// relax returns the least change to the constraint behind r that lets one of cs fit.
+// relax returns the smallest change to the constraint behind r that makes one of cs eligible.
 func (n *census) relax(r Reason, cs []Candidate) (Relaxation, bool) {
 	slices.SortFunc(cs, func(a, b Candidate) int {
 		return cmp.Or(cmp.Compare(a.Advert.Device.Rate(a.Advert.Ask), b.Advert.Device.Rate(b.Advert.Ask)),
@@ -177,35 +177,35 @@ func (n *census) relax(r Reason, cs []Candidate) (Relaxation, bool) {
 	first := cs[0].Advert
 	switch r {
 	case WrongRegion:
-		return n.with(r, "--region "+word(first.Region), cs, func(t *Task) { t.Terms.Needs.Region = first.Region })
+		return n.tryRelaxation(r, "--region "+shellQuote(first.Region), cs, func(t *Task) { t.Terms.Needs.Region = first.Region })
 	case WrongModel:
-		return n.with(r, "--gpu "+word(first.Device.Model), cs, func(t *Task) { t.Terms.Needs.Model = first.Device.Model })
+		return n.tryRelaxation(r, "--gpu "+shellQuote(first.Device.Model), cs, func(t *Task) { t.Terms.Needs.Model = first.Device.Model })
 	case WrongTier:
 		for tier := record.Bronze; tier <= record.Gold; tier++ {
-			if x, ok := n.with(r, "--tier "+tier.String(), cs, func(t *Task) { t.Terms.Tier = tier }); ok {
+			if x, ok := n.tryRelaxation(r, "--tier "+tier.String(), cs, func(t *Task) { t.Terms.Tier = tier }); ok {
 				return x, true
 			}
 		}
 	case TooSmall:
 		most := slices.MaxFunc(cs, func(a, b Candidate) int { return cmp.Compare(a.Advert.Device.VRAM, b.Advert.Device.VRAM) }).Advert.Device.VRAM
-		flag := "--min-vram " + strings.ReplaceAll(size(most), " ", "")
-		return n.with(r, flag, cs, func(t *Task) { t.Terms.Needs.VRAM = most })
+		flag := "--min-vram " + strings.ReplaceAll(formatBytes(most), " ", "")
+		return n.tryRelaxation(r, flag, cs, func(t *Task) { t.Terms.Needs.VRAM = most })
 	case TooFar:
-		return n.nearer(cs)
+		return n.relaxRTT(cs)
 	case Unreliable:
 		most := uint32(0)
 		for _, c := range cs {
 			most = max(most, c.Standing.Reliability())
 		}
-		return n.with(r, "--min-reliability "+share(most), cs, func(t *Task) { t.Terms.Needs.Reliability = most })
+		return n.tryRelaxation(r, "--min-reliability "+formatPPM(most), cs, func(t *Task) { t.Terms.Needs.Reliability = most })
 	case TooDear:
-		return n.dearer(cs)
+		return n.relaxPrice(cs)
 	}
 	return Relaxation{}, false
 }
 
-// nearer is the distance of the nearest, of those whose distance is known.
-func (n *census) nearer(cs []Candidate) (Relaxation, bool) {
+// relaxRTT suggests raising --max-rtt to the lowest known round-trip time among cs.
+func (n *census) relaxRTT(cs []Candidate) (Relaxation, bool) {
 	least := record.Millis(-1)
 	for _, c := range cs {
 		if c.RTT >= 0 && (least < 0 || c.RTT < least) {
@@ -215,58 +215,59 @@ func (n *census) nearer(cs []Candidate) (Relaxation, bool) {
 	if least < 0 {
 		return Relaxation{}, false
 	}
-	return n.with(TooFar, fmt.Sprintf("--max-rtt %dms", least), cs, func(t *Task) { t.Terms.Needs.MaxRTT = least })
+	return n.tryRelaxation(TooFar, fmt.Sprintf("--max-rtt %dms", least), cs, func(t *Task) { t.Terms.Needs.MaxRTT = least })
 }
 
-// with counts whom a change lets in.
-func (n *census) with(r Reason, flags string, cs []Candidate, change func(*Task)) (Relaxation, bool) {
+// tryRelaxation applies change to a copy of the task and counts the candidates that become eligible.
+func (n *census) tryRelaxation(r Reason, flags string, cs []Candidate, change func(*Task)) (Relaxation, bool) {
 	t := n.t
 	change(&t)
 	var in []Candidate
 	for _, c := range cs {
-		if s := misfits(&t, &c, n.now, n.p) &^ passing; !s.has(r) && !s.has(TooDear) {
+		if s := misfits(&t, &c, n.now, n.p) &^ transientReasons; !s.has(r) && !s.has(TooDear) {
 			in = append(in, c)
 		}
 	}
 	return Relaxation{Reason: r, Flags: flags, Fits: len(in), Price: cheapest(in)}, len(in) > 0
 }
 
-// dearer finds what the tenant must offer: a ceiling of the price, of the total, or
-// both. Nothing helps against the class reserve.
-func (n *census) dearer(cs []Candidate) (Relaxation, bool) {
+// relaxPrice suggests the --max-price and --max-total at which the cheapest of cs becomes eligible. It returns false
+// if that exceeds the mesh's reserve price.
+func (n *census) relaxPrice(cs []Candidate) (Relaxation, bool) {
 	low := maxRate
 	for _, c := range cs {
-		low = min(low, offer(n.t, c))
+		low = min(low, minCeiling(n.t, c))
 	}
 	if low > n.p.Reserve || low == maxRate {
 		return Relaxation{}, false
 	}
 	if cent := (low + 9_999) / 10_000 * 10_000; cent <= n.p.Reserve {
-		low = cent // two decimals read better
+		low = cent // round up to two decimals for readability
 	}
 	var flags []string
 	t := n.t
 	if t.Terms.MaxPrice < low {
 		t.Terms.MaxPrice = low
-		flags = append(flags, "--max-price "+credits(low))
+		flags = append(flags, "--max-price "+formatCredits(low))
 	}
 	if Ceiling(t, n.p) < low {
 		each := record.MulDiv(uint64(low), uint64(t.work()), hour) + 1
 		t.Terms.MaxTotal = record.Amount(each) * record.Amount(max(t.Terms.Shards, 1))
-		flags = append(flags, "--max-total "+credits(t.Terms.MaxTotal))
+		flags = append(flags, "--max-total "+formatCredits(t.Terms.MaxTotal))
 	}
-	return n.with(TooDear, strings.Join(flags, " "), cs, func(u *Task) { u.Terms = t.Terms })
+	return n.tryRelaxation(TooDear, strings.Join(flags, " "), cs, func(u *Task) { u.Terms = t.Terms })
 }
 
-// offer is the lowest ceiling at which c fits: Q grows with the ceiling, by less.
-func offer(t Task, c Candidate) record.Amount {
+// minCeiling returns the lowest price ceiling at which c is eligible. Binary search works because the penalty grows
+// more slowly than the ceiling.
+func minCeiling(t Task, c Candidate) record.Amount {
 	ask := c.Advert.Device.Rate(c.Advert.Ask)
 	if ask >= maxRate {
 		return maxRate
 	}
 	low, high := ask, maxRate
 	for low < high {
-		if mid := low + (high-low)/2; add(ask, penalty(&t, &c, mid)) <= mid {
+		if mid := low + (high-low)/2; saturatingAdd(ask, penalty(&t, &c, mid)) <= mid {
 			high = mid
 		} else {
 			low = mid + 1
@@ -275,8 +276,8 @@ func offer(t Task, c Candidate) record.Amount {
 	return low
 }
 
-// credits shows an amount with as few decimals as are true, at least two.
-func credits(a record.Amount) string {
+// formatCredits formats an amount without trailing zeros, but with at least two decimals.
+func formatCredits(a record.Amount) string {
 	s := a.String()
 	for strings.HasSuffix(s, "0") && len(s)-strings.IndexByte(s, '.') > 3 {
 		s = s[:len(s)-1]
@@ -284,8 +285,8 @@ func credits(a record.Amount) string {
 	return s
 }
 
-// word quotes what a stranger wrote where a shell or a terminal could stumble on it.
-func word(s string) string {
+// shellQuote quotes an untrusted string if it has characters that a shell or terminal might interpret.
+func shellQuote(s string) string {
 	for _, r := range s {
 		if !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '-' {
 			return strconv.Quote(s)
@@ -294,10 +295,10 @@ func word(s string) string {
 	return cmp.Or(s, `""`)
 }
 
-// share shows ppm as a share of one, as flags take it.
-func share(ppm uint32) string { return credits(record.Amount(ppm)) }
+// formatPPM formats parts per million as a decimal fraction, the form that flags accept.
+func formatPPM(ppm uint32) string { return formatCredits(record.Amount(ppm)) }
 
-func size(b uint64) string {
+func formatBytes(b uint64) string {
 	for _, u := range []struct {
 		of   uint64
 		name string

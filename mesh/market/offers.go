@@ -8,22 +8,22 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// An Offer is what one node would do for a job.
+// An Offer is one node's price and eligibility for a job.
 type Offer struct {
 	Node   record.NodeID
 	Device record.Device
-	Rate   record.Amount // that it asks, per hour of reference-GPU work
-	Time   record.Millis // that DefaultWork takes on it
-	Why    []Reason      // it cannot start a task now; none where it can
+	Rate   record.Amount // ask per hour of reference-GPU work
+	Time   record.Millis // run time of DefaultWork on this node
+	Why    []Reason      // why the node cannot start a task now; empty if it can
 }
 
-// Offers lists every node for a job of these terms: those that could start it, as an auction
-// would rank them, then the others, those with the fewest reasons first. It changes nothing.
+// Offers lists every node for a job with these terms. Eligible nodes come first, in auction order, followed by the
+// others in order of their number of reasons. It does not modify the book.
 func (b *Book) Offers(now record.Millis, terms record.Job) []Offer {
 	return b.OffersFor(now, Task{Terms: terms})
 }
 
-// OffersFor is Offers for a task of a job that has been admitted.
+// OffersFor is like Offers for a task of an admitted job.
 func (b *Book) OffersFor(now record.Millis, t Task) []Offer {
 	var offers []Offer
 	scores := map[record.NodeID]record.Amount{}
@@ -47,21 +47,22 @@ func (b *Book) Relaxations(now record.Millis, t Task) []Relaxation {
 	return b.census(now, t, b.candidates(now), nil).noMatch().Nearest
 }
 
-// A Row is what became of one bid of an auction.
+// A Row is the outcome of one bid in an auction.
 type Row struct {
-	Void   bool          // late, not asked for, or not what its node advertises
-	Score  record.Amount // its rate and what its risk and distance cost, per hour of reference-GPU work
+	Void   bool          // the bid was late, unsolicited or inconsistent with the advert
+	Score  record.Amount // rate plus risk and latency penalties, per hour of reference-GPU work
 	Won    bool
-	Rate   record.Amount // that it is paid
-	WinsAt record.Amount // see Loss
+	Rate   record.Amount // rate paid, if the bid won
+	WinsAt record.Amount // highest ask that would have won; see Loss
 }
 
-// void reports whether a bid takes no part in the step's auction.
+// void reports whether the bid is excluded from the step's auction because it is expired, unsolicited or has too
+// short a window.
 func (s Step) void(x *Bid, now record.Millis) bool {
-	return x.Expires <= now || !slices.Contains(s.Ask, x.By) || !holds(x.Window, now, s.Tasks[0].gap(x.Device.Speed))
+	return x.Expires <= now || !slices.Contains(s.Ask, x.By) || !fitsWindow(x.Window, now, s.Tasks[0].requiredWindow(x.Device.Speed))
 }
 
-// Rows tells of each bid what Decide has just made of it.
+// Rows returns the outcome of each bid, given the result that Decide just returned.
 func (b *Book) Rows(now record.Millis, s Step, bids []Bid, res Result) []Row {
 	won, winsAt := map[Bid]record.Amount{}, map[record.NodeID]record.Amount{}
 	for _, a := range res.Awards {
@@ -85,14 +86,14 @@ func (c *Candidate) advertises(x *Bid) bool {
 	return c.ID == x.By && x.Device == c.Advert.Device && x.Ask <= c.Advert.Ask
 }
 
-// FitsAt returns the highest ask, per hour of its device, at which a node is not too dear for t
-// and scores at most top.
+// FitsAt returns the highest ask per device-hour at which the node's score for t exceeds neither top nor t's price
+// ceiling.
 func (b *Book) FitsAt(now record.Millis, t Task, id record.NodeID, top record.Amount) record.Amount {
 	c, limit := b.Candidate(now, id), Ceiling(t, b.params)
 	return highestAsk(c.Advert.Device, min(top, limit), penalty(&t, &c, limit))
 }
 
-// Params returns the parameters that the book goes by.
+// Params returns the current market parameters.
 func (b *Book) Params() record.Params { return b.params }
 
 var explanations = [...]string{Stale: "no longer answers", WrongNode: "is not the node of --node", WrongRegion: "is outside --region",
@@ -102,7 +103,7 @@ var explanations = [...]string{Stale: "no longer answers", WrongNode: "is not th
 	Declined: "declines this job", OtherOffer: "bids other than it advertises", Avoided: "lost this task before", Busy: "is busy now",
 	Later: "has a window that is long enough later"}
 
-// Explain says of a node what the reason means.
+// Explain describes the reason as a phrase about a node, such as "is busy now".
 func (r Reason) Explain() string {
 	if int(r) >= len(explanations) {
 		return r.String()
@@ -110,9 +111,9 @@ func (r Reason) Explain() string {
 	return explanations[r]
 }
 
-// Away reports whether a node takes no task though it has none from this book: its owner has the
-// device, or another gateway.
+// Away reports whether a node is unavailable although this book has given it no task. That means its owner or another
+// gateway is using the device.
 func (b *Book) Away(id record.NodeID) bool {
 	n := b.nodes[id]
-	return n != nil && n.busy == 0 && (n.advert.Free == 0 || n.quiet != 0)
+	return n != nil && n.busy == 0 && (n.advert.Free == 0 || n.backoffUntil != 0)
 }

@@ -6,22 +6,24 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// gatherEvery is of how many periods of lateAfter a pool keeps free nodes from others in one.
-// Without that it would never start on a busy mesh; more would leave them idle, and unpaid.
-const gatherEvery = 5
+// poolHoldCycle controls gang scheduling: a waiting pool withholds free nodes from other jobs during one in every
+// poolHoldCycle periods of preemptAfter. Without this a pool would never start on a busy mesh, and holding longer
+// would leave nodes idle and unpaid.
+const poolHoldCycle = 5
 
-// Assemble is Want and Next for the tasks of a pool, which start at once on a node each. It
-// returns a Step for DecideAll when so many are free, or one that says why they never will be.
+// Assemble gang-schedules the tasks of a pool, which must start together on separate nodes. It replaces Enqueue and
+// Next for them. It returns a Step for DecideAll once enough nodes are free, or a Step with Err if there will never
+// be enough.
 func (b *Book) Assemble(now record.Millis, tasks []Task, refused []record.NodeID) (_ Step, ready bool) {
-	b.birth(now)
+	b.markStarted(now)
 	t := tasks[0]
-	if _, asked := b.holds[place{t.Job, t.Shard}]; asked {
+	if _, asked := b.holds[taskKey{t.Job, t.Shard}]; asked {
 		return Step{}, false
 	}
 	all := b.candidates(now)
 	for i, c := range all {
-		if n := b.nodes[c.ID]; max(n.quiet, n.barred, n.kept) <= now {
-			all[i].Busy = n.busy // what was gathered is free for pools
+		if n := b.nodes[c.ID]; max(n.backoffUntil, n.suspendedUntil, n.claimedUntil) <= now {
+			all[i].Busy = n.busy // nodes held for pools are available here
 		}
 	}
 	declined := map[record.NodeID]bool{}
@@ -29,31 +31,31 @@ func (b *Book) Assemble(now record.Millis, tasks []Task, refused []record.NodeID
 		declined[id] = true
 	}
 	n := b.census(now, t, all, declined)
-	if ever := len(n.fits) + n.busy + n.gone; ever < len(tasks) {
+	if ever := len(n.fits) + n.busy + n.expired; ever < len(tasks) {
 		err := n.noMatch()
 		err.text = TooFewForPool(len(tasks), ever, n.nodes)
-		return Step{Tasks: tasks, Err: err}, now >= b.born+b.patience
+		return Step{Tasks: tasks, Err: err}, now >= b.startedAt+b.gracePeriod
 	}
 	if len(n.fits) < len(tasks) {
 		for _, f := range n.fits {
-			if (now-t.Since)/lateAfter%gatherEvery == 1 {
-				b.node(f.ID).gathered = now + keptFor
+			if (now-t.Since)/preemptAfter%poolHoldCycle == 1 {
+				b.node(f.ID).poolHeldUntil = now + claimHold
 			}
 		}
 		return Step{}, false
 	}
 	for i, t := range tasks {
-		b.keep(place{t.Job, t.Shard}, n.fits[i].ID, now+stepHold)
+		b.holdSlot(taskKey{t.Job, t.Shard}, n.fits[i].ID, now+slotHoldTimeout)
 	}
-	return Step{Tasks: tasks, Ask: ids(n.fits[:min(len(n.fits), bidders(len(tasks)))])}, true
+	return Step{Tasks: tasks, Ask: ids(n.fits[:min(len(n.fits), shortlistSize(len(tasks)))])}, true
 }
 
-// TooFewForPool says why a pool of that size cannot start.
+// TooFewForPool returns the message for a pool that has too few eligible nodes.
 func TooFewForPool(size, fit, nodes int) string {
 	return fmt.Sprintf("a pool of %d wants as many nodes, and %d of %d fit", size, fit, nodes)
 }
 
-// DecideAll is Decide for a pool, given at most one bid of each node: it places all or none.
+// DecideAll is like Decide for a pool, but places either all tasks or none. bids must have at most one bid per node.
 func (b *Book) DecideAll(now record.Millis, s Step, bids []Bid, beacon record.Ref) (Result, error) {
 	res, err := b.Decide(now, s, bids, beacon)
 	if err != nil || len(res.Unplaced) == 0 {

@@ -8,18 +8,17 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// What keeps preemption rare, and bearable for who has to make room.
+// These limits keep preemption rare and bound its cost for the preempted job.
 const (
-	lateAfter    = 120_000       // ms that a task waits before others make room for it
-	settledFor   = 120_000       // ms that a run has its place at least
-	matureAfter  = 2 * 3_600_000 // ms after its job began, a task stays where it is
-	maxPreempted = 2             // times that a task makes room
-	bronzeShare  = 4             // of so many places, one is never taken from bronze
-	maxLate      = 64            // tasks that others make room for at once
+	preemptAfter     = 120_000       // ms that a task must wait before it may preempt another
+	minRunTime       = 120_000       // ms that a run is safe from preemption after it starts
+	preemptMaxJobAge = 2 * 3_600_000 // job age in ms after which its tasks are no longer preempted
+	maxPreempted     = 2             // preemptions per task
+	bronzeShare      = 4             // bronze tasks keep at least one in this many slots
+	maxPreemptors    = 64            // waiting tasks considered for preemption per call
 )
 
-// Notice returns how long, in milliseconds, a run of a tier may still stay where it has to make
-// room.
+// Notice returns the grace period, in milliseconds, that a preempted run of the given tier gets before it must stop.
 func Notice(t record.Tier) record.Millis {
 	if t == record.Bronze {
 		return 30_000
@@ -32,28 +31,27 @@ type Run struct {
 	Lease     record.Ref
 	Node      record.NodeID
 	Tier      record.Tier
-	Opened    record.Millis // when its job began
-	Since     record.Millis // it has this provider since then
-	Preempted uint32        // times that it has made room before
-	Most      uint32        // times that its job allows
-	Saved     bool          // it would go on elsewhere from where it is, about
-	Leaving   bool          // it was told to make room
+	Opened    record.Millis // when the job was admitted
+	Since     record.Millis // when the task started on this provider
+	Preempted uint32        // times that the task has been preempted
+	Most      uint32        // preemptions that the job allows
+	Saved     bool          // has a recent checkpoint to resume from elsewhere
+	Leaving   bool          // has already been given notice of preemption
 }
 
-// yields reports whether r may have to make room for a task of that tier.
-func (r Run) yields(to record.Tier, now record.Millis) bool {
-	return r.Saved && !r.Leaving && r.Tier < to && now-r.Since > settledFor && now-r.Opened < matureAfter &&
+// preemptibleBy reports whether a task of tier to may preempt r.
+func (r Run) preemptibleBy(to record.Tier, now record.Millis) bool {
+	return r.Saved && !r.Leaving && r.Tier < to && now-r.Since > minRunTime && now-r.Opened < preemptMaxJobAge &&
 		r.Preempted < min(r.Most, maxPreempted)
 }
 
-// Preempt returns which of runs have to make room at now for the tasks that wait, one for each
-// at most, beside those that leave already. A task is worth that when it is of a better tier, has
-// waited for two minutes, and every provider who could serve it is full. The lowest tiers make
-// room first, and among them who came last.
-func Preempt(now record.Millis, waiting []Task, runs []Run, all []Candidate, p record.Params) (leave []Run) {
-	var places, bronze uint32
+// Preempt selects the runs to preempt for the waiting tasks, at most one per task, counting runs that are already
+// being preempted. A task may preempt a run of a lower tier once it has waited two minutes and all of its eligible
+// providers are full. The lowest tier is preempted first, and within a tier the most recently started run.
+func Preempt(now record.Millis, waiting []Task, runs []Run, all []Candidate, p record.Params) (victims []Run) {
+	var slots, bronze uint32
 	for _, c := range all {
-		places += c.Advert.Slots
+		slots += c.Advert.Slots
 	}
 	for _, r := range runs {
 		if r.Tier == record.Bronze && !r.Leaving {
@@ -64,33 +62,33 @@ func Preempt(now record.Millis, waiting []Task, runs []Run, all []Candidate, p r
 		return cmp.Or(cmp.Compare(x.Tier, y.Tier), cmp.Compare(y.Since, x.Since), bytes.Compare(x.Lease[:], y.Lease[:]))
 	})
 	for _, t := range waiting {
-		if t.Terms.Tier == record.Bronze || now-t.Since < lateAfter {
+		if t.Terms.Tier == record.Bronze || now-t.Since < preemptAfter {
 			continue
 		}
-		full := full(now, t, all, p)
-		i := slices.IndexFunc(runs, func(r Run) bool { return r.Leaving && full[r.Node] })
+		candidates := fullNodes(now, t, all, p)
+		i := slices.IndexFunc(runs, func(r Run) bool { return r.Leaving && candidates[r.Node] })
 		if i < 0 {
 			i = slices.IndexFunc(runs, func(r Run) bool {
-				return full[r.Node] && r.yields(t.Terms.Tier, now) && (r.Tier != record.Bronze || bronze > places/bronzeShare)
+				return candidates[r.Node] && r.preemptibleBy(t.Terms.Tier, now) && (r.Tier != record.Bronze || bronze > slots/bronzeShare)
 			})
 		}
 		if i < 0 {
 			continue
 		}
 		if !runs[i].Leaving {
-			leave = append(leave, runs[i])
+			victims = append(victims, runs[i])
 			if runs[i].Tier == record.Bronze {
 				bronze--
 			}
 		}
-		runs = slices.Delete(runs, i, i+1) // its place is spoken for
+		runs = slices.Delete(runs, i, i+1) // this run's slot now belongs to t
 	}
-	return leave
+	return victims
 }
 
-// full returns the providers who could serve t if a lease of theirs ended; none when somebody can
-// serve it now.
-func full(now record.Millis, t Task, all []Candidate, p record.Params) map[record.NodeID]bool {
+// fullNodes returns the providers that could run t if they had a free slot. It returns nil if any provider can run t
+// now.
+func fullNodes(now record.Millis, t Task, all []Candidate, p record.Params) map[record.NodeID]bool {
 	nodes := map[record.NodeID]bool{}
 	for _, c := range all {
 		switch misfits(&t, &c, now, p) {
@@ -103,14 +101,13 @@ func full(now record.Millis, t Task, all []Candidate, p record.Params) map[recor
 	return nodes
 }
 
-// Preempt returns which of runs have to make room at now for the tasks that wait longest in the
-// book, by the rules of the function of that name.
+// Preempt applies the package-level Preempt function to the longest-waiting tasks in the book.
 func (b *Book) Preempt(now record.Millis, runs []Run) []Run {
 	var late []Task
 	for _, q := range b.order(now) {
 		for _, t := range q.tasks {
-			if q.terms.Tier == record.Bronze || now-t.Since < lateAfter || len(late) == maxLate {
-				break // its tasks come by Since
+			if q.terms.Tier == record.Bronze || now-t.Since < preemptAfter || len(late) == maxPreemptors {
+				break // tasks are sorted by Since, so the rest do not qualify either
 			}
 			late = append(late, *t)
 			for id := range q.declined {

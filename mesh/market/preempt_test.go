@@ -34,29 +34,29 @@ func TestPreempt(t *testing.T) {
 	for name, tc := range map[string]struct {
 		waiting []Task
 		runs    []Run
-		nodes   []Candidate // zero means one node with one slot, which is taken
-		want    []byte      // leases
+		nodes   []Candidate // nil means one node whose only slot is busy
+		want    []byte      // leases that should be preempted
 	}{
-		"silver for bronze":               {waiting: []Task{silver}, runs: one, want: []byte{1}},
-		"gold for bronze":                 {waiting: []Task{waits(record.Gold, 1e6)}, runs: one, want: []byte{1}},
-		"gold for silver":                 {waiting: []Task{waits(record.Gold, 1e6)}, runs: []Run{run(1, func(r *Run) { r.Tier = record.Silver })}, want: []byte{1}},
-		"silver not for silver":           {waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Tier = record.Silver })}},
-		"bronze for nobody":               {waiting: []Task{waits(record.Bronze, 1e6)}, runs: one},
-		"nobody waits":                    {runs: one},
-		"it has not waited long":          {waiting: []Task{waits(record.Silver, 119_999)}, runs: one},
-		"the run has just begun":          {waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Since++ })}},
-		"the job is two hours old":        {waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Opened-- })}},
-		"twice before":                    {waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Preempted, r.Most = 2, 9 })}},
-		"as often as its job allows":      {waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Most = 1 })}},
-		"it would begin anew":             {waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Saved = false })}},
-		"somebody is free":                {waiting: []Task{silver}, runs: one, nodes: []Candidate{slots(1, 0), idle}},
-		"the run's node does not fit":     {waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Node = good(2).ID })}},
-		"another one leaves already":      {waiting: []Task{silver}, runs: []Run{run(1, nil), run(2, func(r *Run) { r.Leaving = true })}, nodes: []Candidate{slots(2, 0)}},
-		"one leaves, and two wait":        {waiting: []Task{silver, silver}, runs: []Run{run(1, nil), run(2, func(r *Run) { r.Leaving = true })}, nodes: []Candidate{slots(2, 0)}, want: []byte{1}},
-		"bronze before silver":            {waiting: []Task{waits(record.Gold, 1e6)}, runs: []Run{run(1, func(r *Run) { r.Tier = record.Silver }), run(2, nil)}, nodes: []Candidate{slots(2, 0)}, want: []byte{2}},
-		"who came last":                   {waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Since -= 5 }), run(2, nil), run(3, func(r *Run) { r.Since-- })}, nodes: []Candidate{slots(3, 0)}, want: []byte{2}},
-		"bronze keeps a quarter":          {waiting: []Task{silver, silver, silver}, runs: []Run{run(1, nil), run(2, nil), run(3, nil)}, nodes: []Candidate{slots(4, 0)}, want: []byte{1, 2}},
-		"of which those leaving are none": {waiting: []Task{silver, silver}, runs: []Run{run(1, nil), run(2, func(r *Run) { r.Leaving = true })}, nodes: []Candidate{slots(4, 0)}},
+		"silver preempts bronze":                                 {waiting: []Task{silver}, runs: one, want: []byte{1}},
+		"gold preempts bronze":                                   {waiting: []Task{waits(record.Gold, 1e6)}, runs: one, want: []byte{1}},
+		"gold preempts silver":                                   {waiting: []Task{waits(record.Gold, 1e6)}, runs: []Run{run(1, func(r *Run) { r.Tier = record.Silver })}, want: []byte{1}},
+		"silver does not preempt silver":                         {waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Tier = record.Silver })}},
+		"bronze never preempts":                                  {waiting: []Task{waits(record.Bronze, 1e6)}, runs: one},
+		"no task is waiting":                                     {runs: one},
+		"the task has not waited long enough":                    {waiting: []Task{waits(record.Silver, 119_999)}, runs: one},
+		"the run has just begun":                                 {waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Since++ })}},
+		"the job is two hours old":                               {waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Opened-- })}},
+		"already preempted twice":                                {waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Preempted, r.Most = 2, 9 })}},
+		"the job's preemption limit is reached":                  {waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Most = 1 })}},
+		"the run has no checkpoint":                              {waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Saved = false })}},
+		"another node is free":                                   {waiting: []Task{silver}, runs: one, nodes: []Candidate{slots(1, 0), idle}},
+		"the run's node does not fit":                            {waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Node = good(2).ID })}},
+		"another run is already being preempted":                 {waiting: []Task{silver}, runs: []Run{run(1, nil), run(2, func(r *Run) { r.Leaving = true })}, nodes: []Candidate{slots(2, 0)}},
+		"one run is being preempted and two tasks wait":          {waiting: []Task{silver, silver}, runs: []Run{run(1, nil), run(2, func(r *Run) { r.Leaving = true })}, nodes: []Candidate{slots(2, 0)}, want: []byte{1}},
+		"bronze is preempted before silver":                      {waiting: []Task{waits(record.Gold, 1e6)}, runs: []Run{run(1, func(r *Run) { r.Tier = record.Silver }), run(2, nil)}, nodes: []Candidate{slots(2, 0)}, want: []byte{2}},
+		"the most recently started run is preempted":             {waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Since -= 5 }), run(2, nil), run(3, func(r *Run) { r.Since-- })}, nodes: []Candidate{slots(3, 0)}, want: []byte{2}},
+		"bronze keeps a quarter of the slots":                    {waiting: []Task{silver, silver, silver}, runs: []Run{run(1, nil), run(2, nil), run(3, nil)}, nodes: []Candidate{slots(4, 0)}, want: []byte{1, 2}},
+		"runs being preempted do not count towards that quarter": {waiting: []Task{silver, silver}, runs: []Run{run(1, nil), run(2, func(r *Run) { r.Leaving = true })}, nodes: []Candidate{slots(4, 0)}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if tc.nodes == nil {
@@ -73,14 +73,14 @@ func TestPreempt(t *testing.T) {
 	}
 }
 
-// TestBookPreempts: the book asks for room for what waits in it, and not on nodes that declined.
+// TestBookPreempts checks that the book preempts runs for its waiting tasks, but not on nodes that declined the job.
 func TestBookPreempts(t *testing.T) {
-	w, ids := newWorld(t, 1)
+	w, ids := newTestBook(t, 1)
 	a := w.Candidate(now, ids[0]).Advert
 	a.Seq, a.Tiers = a.Seq+1, []record.Tier{record.Bronze, record.Silver}
 	w.advertise(now, ids[0], a)
 	w.Want(now, task())
-	s := w.one()
+	s := w.wantOneStep()
 	lease := w.lease(w.decide(s, w.bids(s)).Awards[0])
 	w.Observe(now, lease)
 	waits := task()

@@ -8,39 +8,37 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A Step is something the holder of a Book must do: tell Err, or ask each of Ask for
-// as many live bids as there are Tasks and call Decide, even with no bids.
+// A Step is an action that the Book's caller must perform. If Err is set, the caller reports it. Otherwise it asks
+// each node in Ask for up to len(Tasks) bids and then calls Decide, even if there are no bids.
 type Step struct {
-	Tasks []Task // of one job, of equal work
+	Tasks []Task // tasks of one job, with equal work
 	Ask   []record.NodeID
-	// Err is why the tasks cannot be served: a *NoMatchError, or ErrExpired. The
-	// Book has forgotten them.
+	// Err is why the tasks cannot be placed: a *NoMatchError or ErrExpired. The Book has already removed them.
 	Err error
 }
 
-// A queue is what waits of one job.
+// A queue holds the waiting tasks of one job.
 type queue struct {
-	job      record.Ref
-	terms    record.Job
-	tenant   record.NodeID
-	tasks    []*Task         // by Since, then shard
-	asked    map[uint32]bool // shards that wait (false) or are in a step (true)
-	steps    int             // not yet decided
-	declined map[record.NodeID]bool
-	wanted   record.Millis
-	turn     uint64 // of its last step: of equal ratios, who was served longest ago comes first
-	place    int    // among its tenant's jobs of the tier, as order has them
-	ratio    uint64 // as order has it
+	job          record.Ref
+	terms        record.Job
+	tenant       record.NodeID
+	tasks        []*Task         // sorted by Since, then by shard
+	asked        map[uint32]bool // known shards: false if waiting, true if in a step
+	steps        int             // steps awaiting Decide
+	declined     map[record.NodeID]bool
+	enqueuedAt   record.Millis
+	lastStep     uint64 // stepSeq of the job's last step; breaks ties in favour of the least recently served
+	rankInTenant int    // rank among the tenant's jobs in this tier; set by Book.order
+	ratio        uint64 // response ratio; set by Book.order
 }
 
-// Want adds tasks that want a provider. A task that waits already, or is in a Step,
-// is not added again.
+// Enqueue adds tasks that need a provider. It ignores tasks that are already waiting or in a Step.
 func (b *Book) Want(now record.Millis, tasks ...Task) {
-	b.birth(now)
+	b.markStarted(now)
 	for _, t := range tasks {
 		q := b.jobs[t.Job]
 		if q == nil {
-			q = &queue{job: t.Job, terms: t.Terms, tenant: t.Tenant, asked: map[uint32]bool{}, declined: map[record.NodeID]bool{}, wanted: now}
+			q = &queue{job: t.Job, terms: t.Terms, tenant: t.Tenant, asked: map[uint32]bool{}, declined: map[record.NodeID]bool{}, enqueuedAt: now}
 			b.jobs[t.Job] = q
 		}
 		q.put(t)
@@ -58,7 +56,7 @@ func (q *queue) put(t Task) {
 	q.asked[t.Shard] = false
 }
 
-// Drop forgets what waits of a job, which was cancelled or has ended.
+// Drop removes the waiting tasks and slot holds of a job that was cancelled or has ended.
 func (b *Book) Drop(job record.Ref) {
 	delete(b.jobs, job)
 	for p, h := range b.holds {
@@ -69,20 +67,21 @@ func (b *Book) Drop(job record.Ref) {
 	}
 }
 
-// Decline notes that a node's owner does not take a job: it is not asked again.
+// Decline records that a node's policy rejects the job, so that the node is not asked to bid on it again.
 func (b *Book) Decline(job record.Ref, id record.NodeID) {
 	if q := b.jobs[job]; q != nil {
 		q.declined[id] = true
 	}
 }
 
-// Next returns what must be done at now. Best tiers come first; within a tier the
-// free places go round the tenants, one task each at a time, and each tenant's round its jobs,
-// starting with the tenant who was served longest ago and its job of the highest response ratio: neither
-// ten thousand jobs nor one of as many tasks starve anybody else's. Call it again after
-// every Want, Advert and Observe, and at least each second while something waits.
+// Next returns the steps to perform at now. Call it after every Enqueue, Advert and Observe, and at least once a
+// second while tasks are waiting.
+//
+// Higher tiers are served first. Within a tier, free slots go round-robin to tenants, one task at a time, starting
+// with the least recently served tenant. Each tenant's slots go round-robin to its jobs, starting with the highest
+// response ratio. A tenant therefore cannot starve others with many jobs or with one large job.
 func (b *Book) Next(now record.Millis) []Step {
-	b.wakes(now)
+	b.detectSuspend(now)
 	for p, h := range b.holds {
 		if h.until <= now {
 			b.release(p)
@@ -93,33 +92,33 @@ func (b *Book) Next(now record.Millis) []Step {
 		return nil
 	}
 	all := b.contenders(now, waiting)
-	places := uint32(0)
+	slots := uint32(0)
 	for i := range all {
-		places += all[i].free()
+		slots += all[i].free()
 	}
 	var steps []Step
-	var asking []*want
+	var asking []*allocation
 	for _, q := range waiting {
-		// Each of those before gets a place: what is left for this one, if anything,
-		// is for a later call.
-		full := uint32(len(asking)) >= places
-		if now <= q.terms.Expires && b.waits(now, q, all, full) {
+		// Every job ahead of this one gets at least one slot. If that uses up all slots, this job waits for a later
+		// call.
+		full := uint32(len(asking)) >= slots
+		if now <= q.terms.Expires && b.mustWait(now, q, all, full) {
 			continue
 		}
-		n, err := b.look(now, q, all)
+		n, err := b.match(now, q, all)
 		if err != nil {
-			steps = append(steps, q.give(err))
-			b.tidy(q)
+			steps = append(steps, q.drain(err))
+			b.removeIfEmpty(q)
 		} else if len(n.fits) > 0 && !full {
-			asking = append(asking, &want{queue: q, census: n, group: q.group(n.places())})
+			asking = append(asking, &allocation{queue: q, census: n, group: q.group(n.freeSlots())})
 		}
 	}
 	for len(asking) > 0 {
-		tier := slices.IndexFunc(asking, func(w *want) bool { return w.terms.Tier != asking[0].terms.Tier })
+		tier := slices.IndexFunc(asking, func(w *allocation) bool { return w.terms.Tier != asking[0].terms.Tier })
 		if tier < 0 {
 			tier = len(asking)
 		}
-		b.share(now, asking[:tier])
+		b.allocateSlots(now, asking[:tier])
 		for _, w := range asking[:tier] {
 			if w.got > 0 {
 				steps = append(steps, b.step(w))
@@ -130,7 +129,7 @@ func (b *Book) Next(now record.Millis) []Step {
 	return steps
 }
 
-// order is the jobs that wait, in the order in which they are served.
+// order returns the jobs that have waiting tasks, in scheduling order.
 func (b *Book) order(now record.Millis) []*queue {
 	var qs []*queue
 	for _, q := range b.jobs {
@@ -140,7 +139,7 @@ func (b *Book) order(now record.Millis) []*queue {
 		}
 	}
 	slices.SortFunc(qs, func(x, y *queue) int {
-		return cmp.Or(cmp.Compare(y.terms.Tier, x.terms.Tier), cmp.Compare(y.ratio, x.ratio), cmp.Compare(x.turn, y.turn),
+		return cmp.Or(cmp.Compare(y.terms.Tier, x.terms.Tier), cmp.Compare(y.ratio, x.ratio), cmp.Compare(x.lastStep, y.lastStep),
 			cmp.Compare(x.tasks[0].Since, y.tasks[0].Since), bytes.Compare(x.job[:], y.job[:]))
 	})
 	type lane struct {
@@ -150,25 +149,25 @@ func (b *Book) order(now record.Millis) []*queue {
 	jobs := map[lane]int{}
 	for _, q := range qs {
 		l := lane{q.tenant, q.terms.Tier}
-		q.place = jobs[l]
+		q.rankInTenant = jobs[l]
 		jobs[l]++
 	}
 	slices.SortStableFunc(qs, func(x, y *queue) int {
-		return cmp.Or(cmp.Compare(y.terms.Tier, x.terms.Tier), cmp.Compare(x.place, y.place), cmp.Compare(b.served[x.tenant], b.served[y.tenant]))
+		return cmp.Or(cmp.Compare(y.terms.Tier, x.terms.Tier), cmp.Compare(x.rankInTenant, y.rankInTenant), cmp.Compare(b.lastServed[x.tenant], b.lastServed[y.tenant]))
 	})
 	return qs
 }
 
-// responseRatio is q's wait in proportion to the work that waits. Highest first (HRRN), small jobs
-// overtake large ones until those have waited as many times longer.
+// responseRatio returns the job's waiting time divided by its waiting work. Under highest response ratio next (HRRN),
+// small jobs overtake large ones until the large ones have waited proportionally longer.
 func (q *queue) responseRatio(now record.Millis) uint64 {
 	t := q.tasks[0]
 	return record.MulDiv(uint64(max(now-t.Since, 0)), hour*1000/uint64(len(q.tasks)), uint64(cmp.Or(t.Past.work(), t.work())))
 }
 
-// waits reports whether q can only wait: somebody fits, but not now. It looks no
-// farther than it must, for it is asked of every job at every turn.
-func (b *Book) waits(now record.Millis, q *queue, all []Candidate, full bool) bool {
+// mustWait reports whether q has an eligible node but none that is available now. It stops as early as possible,
+// because Next calls it for every job.
+func (b *Book) mustWait(now record.Millis, q *queue, all []Candidate, full bool) bool {
 	later := false
 	for i := range all {
 		c := &all[i]
@@ -187,24 +186,23 @@ func (b *Book) waits(now record.Millis, q *queue, all []Candidate, full bool) bo
 	return later
 }
 
-// look returns who fits the first group of a queue, or why nobody ever will.
-func (b *Book) look(now record.Millis, q *queue, all []Candidate) (*census, error) {
+// match returns the census for the first task in q, or an error if the job has expired or no node can ever run it.
+func (b *Book) match(now record.Millis, q *queue, all []Candidate) (*census, error) {
 	if now > q.terms.Expires {
 		return nil, ErrExpired
 	}
 	n := b.census(now, *q.tasks[0], all, q.declined)
-	heard := b.born
+	since := b.startedAt
 	if n.nodes == 0 {
-		heard = max(heard, q.wanted)
+		since = max(since, q.enqueuedAt)
 	}
-	if n.never() && n.gone == 0 && now >= heard+b.patience {
+	if n.neverFits() && n.expired == 0 && now >= since+b.gracePeriod {
 		return nil, n.noMatch()
 	}
 	return n, nil
 }
 
-// Explain returns why tasks of a job wait at now: nil when somebody could start one,
-// a *NoMatchError that counts the reasons otherwise.
+// Explain returns a *NoMatchError that says why the job's tasks are waiting, or nil if a node could start one now.
 func (b *Book) Explain(now record.Millis, job record.Ref) error {
 	q := b.jobs[job]
 	if q == nil || len(q.tasks) == 0 {
@@ -216,17 +214,17 @@ func (b *Book) Explain(now record.Millis, job record.Ref) error {
 	return nil
 }
 
-// A want is a queue whose first group can be placed.
-type want struct {
+// An allocation tracks the slots granted to one job during a call of Next.
+type allocation struct {
 	*queue
 	*census
 	group []Task
 	got   int
-	at    int // in fits: those before are full
+	at    int // index into fits; all earlier nodes are full
 }
 
-// group is the oldest tasks, at most so many, that one auction can place: of equal
-// work, kept from the same nodes.
+// group returns the oldest tasks, up to the given number, that can share an auction because they have the same work,
+// run history, price limit and avoided nodes.
 func (q *queue) group(most int) []Task {
 	first := q.tasks[0]
 	var g []Task
@@ -238,8 +236,8 @@ func (q *queue) group(most int) []Task {
 	return g
 }
 
-// give hands all tasks back with err.
-func (q *queue) give(err error) Step {
+// drain removes all waiting tasks and returns them in a Step with err.
+func (q *queue) drain(err error) Step {
 	s := Step{Err: err}
 	for _, t := range q.tasks {
 		delete(q.asked, t.Shard)
@@ -249,17 +247,17 @@ func (q *queue) give(err error) Step {
 	return s
 }
 
-// places is how many tasks those that fit can take.
-func (n *census) places() (sum int) {
+// freeSlots returns the total number of free slots on the eligible nodes.
+func (n *census) freeSlots() (sum int) {
 	for _, f := range n.fits {
 		sum += int(f.free())
 	}
 	return sum
 }
 
-// share gives free places to jobs of one tier, round after round of their tenants, and keeps them.
-func (b *Book) share(now record.Millis, ws []*want) {
-	var tenants [][]*want // the jobs of each that may get more, the next in front
+// allocateSlots distributes free slots among the jobs of one tier, round-robin by tenant, and holds those slots.
+func (b *Book) allocateSlots(now record.Millis, ws []*allocation) {
+	var tenants [][]*allocation // per tenant, the jobs that may get more slots, next job first
 	of := map[record.NodeID]int{}
 	for _, w := range ws {
 		i, known := of[w.tenant]
@@ -283,8 +281,8 @@ func (b *Book) share(now record.Millis, ws []*want) {
 	}
 }
 
-// grant keeps one more free place for a job, and reports whether there was one that it can use.
-func (b *Book) grant(now record.Millis, w *want) bool {
+// grant holds one more slot for the job and reports whether an eligible slot was free.
+func (b *Book) grant(now record.Millis, w *allocation) bool {
 	if w.got == len(w.group) {
 		return false
 	}
@@ -294,32 +292,31 @@ func (b *Book) grant(now record.Millis, w *want) bool {
 	if w.at == len(w.fits) {
 		return false
 	}
-	b.keep(place{w.job, w.group[w.got].Shard}, w.fits[w.at].ID, now+stepHold)
+	b.holdSlot(taskKey{w.job, w.group[w.got].Shard}, w.fits[w.at].ID, now+slotHoldTimeout)
 	w.got++
 	return true
 }
 
-func (b *Book) step(w *want) Step {
+func (b *Book) step(w *allocation) Step {
 	s := Step{Tasks: w.group[:w.got], Ask: w.shortlist(w.got, b.beacon)}
 	for _, t := range s.Tasks {
 		w.asked[t.Shard] = true
 	}
 	w.tasks = slices.DeleteFunc(w.tasks, func(t *Task) bool { return w.asked[t.Shard] })
 	w.steps++
-	b.turn++
-	w.turn = b.turn
-	if len(b.served) >= maxServed {
-		clear(b.served)
+	b.stepSeq++
+	w.lastStep = b.stepSeq
+	if len(b.lastServed) >= maxTenantsTracked {
+		clear(b.lastServed)
 	}
-	b.served[w.tenant] = b.turn
+	b.lastServed[w.tenant] = b.stepSeq
 	return s
 }
 
-// Decide closes the auction of a step. Winners' places are kept until their bids
-// expire or the lease entry is observed; unplaced tasks wait again; who was asked and
-// neither bid nor declined counts as busy for a second. Bids that have expired or
-// whose window is too short are lost. On ErrTie nothing has changed: call it again
-// with a beacon.
+// Decide runs the auction for a step. Winners' slots stay held until their bids expire or the lease is observed, and
+// unplaced tasks return to the queue. A node that was asked but neither bid nor declined counts as busy for a second.
+// Bids that have expired or whose window is too short lose. If Decide returns ErrTie, the book is unchanged; call it
+// again with a beacon.
 func (b *Book) Decide(now record.Millis, s Step, bids []Bid, beacon record.Ref) (Result, error) {
 	if len(s.Tasks) == 0 {
 		return Result{}, nil
@@ -348,11 +345,11 @@ func (b *Book) Decide(now record.Millis, s Step, bids []Bid, beacon record.Ref) 
 		}
 	}
 	for _, a := range res.Awards {
-		b.keep(place{a.Task.Job, a.Task.Shard}, a.Bid.By, a.Bid.Expires)
+		b.holdSlot(taskKey{a.Task.Job, a.Task.Shard}, a.Bid.By, a.Bid.Expires)
 	}
 	for _, id := range s.Ask {
 		if n := b.nodes[id]; n != nil && !bid[id] && (q == nil || !q.declined[id]) {
-			n.quiet = now + quiet
+			n.backoffUntil = now + noBidBackoff
 		}
 	}
 	if q != nil {
@@ -360,13 +357,13 @@ func (b *Book) Decide(now record.Millis, s Step, bids []Bid, beacon record.Ref) 
 		for _, t := range res.Unplaced {
 			q.put(t)
 		}
-		b.tidy(q)
+		b.removeIfEmpty(q)
 	}
 	return res, nil
 }
 
-// tidy forgets a queue of which nothing waits or is asked for.
-func (b *Book) tidy(q *queue) {
+// removeIfEmpty deletes a queue that has no waiting tasks and no undecided steps.
+func (b *Book) removeIfEmpty(q *queue) {
 	if len(q.tasks) == 0 && q.steps <= 0 {
 		delete(b.jobs, q.job)
 	}

@@ -10,43 +10,44 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// near is ε: candidates whose cost is within so many ppm of R of the best are equal
-// enough to draw among.
-const near = 50_000
+// shortlistMargin is the score margin, in ppm of the price ceiling, within which candidates count as equal to the
+// best and are sampled at random.
+const shortlistMargin = 50_000
 
-// bidders is how many nodes are asked for k tasks.
-func bidders(k int) int { return max(20, 3*k) }
+// shortlistSize returns how many nodes are asked to bid for k tasks.
+func shortlistSize(k int) int { return max(20, 3*k) }
 
-// shortlist returns whom to ask for k tasks. Were it always the cheapest, gateways
-// with the same adverts would all ask the same few, and find them taken.
+// shortlist selects the nodes to ask for bids on k tasks. It samples among nearly equal candidates, because otherwise
+// all gateways would ask the same few cheapest nodes and find them taken.
 func (n *census) shortlist(k int, beacon record.Ref) []record.NodeID {
-	most := bidders(k)
+	most := shortlistSize(k)
 	if len(n.fits) <= most {
 		return ids(n.fits)
 	}
-	top := n.fits[0].score + record.Amount(record.MulDiv(uint64(Ceiling(n.t, n.p)), near, ppm))
+	top := n.fits[0].score + record.Amount(record.MulDiv(uint64(Ceiling(n.t, n.p)), shortlistMargin, ppm))
 	pool := slices.IndexFunc(n.fits, func(f fit) bool { return f.score > top })
 	if pool < 0 {
 		pool = len(n.fits)
 	}
-	// Were the cheapest all of one owner, nobody would be asked who sets its price.
+	// Widen the pool until it has enough distinct owners. If one owner had all the cheapest nodes, no competing bid
+	// would set the price.
 	least := 0
-	for seats := (seats{}); least < len(n.fits) && seats.taken < most; least++ {
-		seats.offer(n.fits[least].Owner)
+	for seats := (ownerQuota{}); least < len(n.fits) && seats.taken < most; least++ {
+		seats.add(n.fits[least].Owner)
 	}
-	return draw(n.fits[:max(pool, least)], most, n.t.Job, beacon)
+	return sampleOwners(n.fits[:max(pool, least)], most, n.t.Job, beacon)
 }
 
-// perOwner is how many nodes of one owner a draw takes.
+// perOwner is the maximum number of nodes of one owner in a shortlist.
 const perOwner = 2
 
-// seats counts the nodes that a draw could take.
-type seats struct {
+// An ownerQuota counts the nodes that a shortlist could include under the perOwner limit.
+type ownerQuota struct {
 	taken int
 	of    map[record.NodeID]int
 }
 
-func (s *seats) offer(owner record.NodeID) {
+func (s *ownerQuota) add(owner record.NodeID) {
 	if owner != (record.NodeID{}) {
 		if s.of == nil {
 			s.of = map[record.NodeID]int{}
@@ -58,15 +59,16 @@ func (s *seats) offer(owner record.NodeID) {
 	}
 }
 
-// draw picks owner groups by beacon, at most two nodes of each, until there are most.
-func draw(pool []fit, most int, job, beacon record.Ref) []record.NodeID {
+// sampleOwners picks owners in a random order derived from the beacon and takes up to perOwner nodes from each, until
+// the shortlist is full.
+func sampleOwners(pool []fit, most int, job, beacon record.Ref) []record.NodeID {
 	type ticket struct {
-		lot uint64 // of its owner
+		lot uint64 // lottery key of the node's owner
 		at  int
 	}
 	salt, tickets := sha256.Sum256(slices.Concat(job[:], beacon[:])), make([]ticket, len(pool))
 	for i, f := range pool {
-		tickets[i] = ticket{drawLot(salt, f.owner()), i}
+		tickets[i] = ticket{lotteryKey(salt, f.owner()), i}
 	}
 	slices.SortFunc(tickets, func(x, y ticket) int { return cmp.Or(cmp.Compare(x.lot, y.lot), x.at-y.at) })
 	drawn := make([]record.NodeID, 0, most)
@@ -78,8 +80,9 @@ func draw(pool []fit, most int, job, beacon record.Ref) []record.NodeID {
 	return drawn
 }
 
-// drawLot mixes two hashes. Nobody knows the salt when choosing a key, so a cheap mix is enough.
-func drawLot(salt [32]byte, owner record.NodeID) uint64 {
+// lotteryKey mixes the salt and the owner's ID into a sort key. A non-cryptographic mix is enough, because owners
+// choose their keys before the salt is known.
+func lotteryKey(salt [32]byte, owner record.NodeID) uint64 {
 	word := func(at int) uint64 { return binary.BigEndian.Uint64(salt[at:]) ^ binary.BigEndian.Uint64(owner[at:]) }
 	return rand.NewPCG(word(0)+word(16), word(8)+word(24)).Uint64()
 }

@@ -7,19 +7,19 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A change is a job that comes, or a window that opens or closes.
+// A change is a job arrival, or the opening or closing of a node's window.
 type change struct {
 	at    record.Millis
-	work  float64 // ms of the reference GPU
-	speed float64 // gained or lost, in reference GPUs
-	rank  int     // of the node, by rate
+	work  float64 // arriving work, in ms on the reference GPU
+	speed float64 // capacity gained or lost, in reference GPUs
+	rank  int     // the node's position when sorted by rate
 }
 
-// leastCost is a lower bound on Outcome.Cost for every schedule that does so many hours of work
-// until then, even one that knows the future, and splits and moves tasks for nothing.
+// leastCost returns a lower bound on Outcome.Cost for any schedule that completes the given hours of work by until.
+// The bound holds even for a schedule that knows the future and can split and migrate tasks for free.
 //
-// No schedule has more done by the k cheapest nodes than they do by never idling while any work has
-// come. So none is cheaper than one that reaches this for every k at once.
+// The k cheapest nodes do the most work if they never idle while work is waiting. No schedule is cheaper than one
+// that achieves this for every k at once.
 func (s Scenario) leastCost(hours float64, until record.Millis) float64 {
 	nodes := slices.SortedFunc(slices.Values(s.nodes), func(x, y machine) int { return cmp.Compare(x.rate(), y.rate()) })
 	var changes []change
@@ -42,7 +42,7 @@ func (s Scenario) leastCost(hours float64, until record.Millis) float64 {
 	return cost / hours
 }
 
-// mostWork is the hours of work that the nodes up to a rank can do.
+// mostWork returns the maximum hours of work that the nodes up to the given rank can complete.
 func mostWork(changes []change, rank int) float64 {
 	var waiting, speed, done float64
 	last := Epoch
@@ -57,5 +57,5 @@ func mostWork(changes []change, rank int) float64 {
 
 func (m machine) speed() float64 { return float64(m.device.Speed) / 1000 }
 
-// rate is m's ask in credits for an hour of work, not rounded.
+// rate returns m's ask in credits per hour of reference-GPU work, without rounding.
 func (m machine) rate() float64 { return float64(m.ask) / float64(record.Credit) / m.speed() }

@@ -15,24 +15,24 @@ import (
 	"idlemesh/mesh/earnings"
 )
 
-// An Experiment is a trace played with several seeds.
+// An Experiment simulates one trace with several random seeds.
 type Experiment struct {
 	Trace Trace
 	Nodes int
 	Seeds int // at least 2
 	First uint64
-	// Progress is called after each seed, never twice at once. Nil tells nobody.
+	// Progress, if not nil, is called after each seed. Calls are never concurrent.
 	Progress func()
 }
 
-// An Interval is a mean over seeds, give or take Margin with 95 % confidence.
+// An Interval is a mean over seeds with the half-width of its 95 % confidence interval.
 type Interval struct {
 	Mean   float64 `json:"mean"`
 	Margin float64 `json:"margin"`
 }
 
-// A Row is one scheduler at one load; Outcome says what its figures are. CostRatio, BoundRatio and
-// P95Longer compare with EasyHRRN seed by seed.
+// A Row holds the results of one scheduler at one load; see Outcome for the metrics. CostRatio, BoundRatio and
+// P95Longer are paired comparisons with EasyHRRN on the same seeds.
 type Row struct {
 	Load       float64   `json:"load"`
 	Scheduler  Scheduler `json:"scheduler"`
@@ -85,7 +85,7 @@ func (e Experiment) Compare(ctx context.Context, load float64) (rows []Row, _ er
 	return rows, nil
 }
 
-// A ForecastRow is the mean earnings.Miss of the nodes that earned anything, in credits.
+// A ForecastRow is the mean earnings.ForecastError, in credits, over the nodes that earned anything.
 type ForecastRow struct {
 	Method string   `json:"method"`
 	RMS    Interval `json:"hourly_rms_credits"`
@@ -93,8 +93,8 @@ type ForecastRow struct {
 	Week   Interval `json:"week_credits"`
 }
 
-// Backtest runs the market at the trace's own pace, and forecasts each node's last week from
-// those before. It returns nothing for a trace shorter than two weeks.
+// Backtest simulates the market with the trace's original arrival times and forecasts each node's last week from the
+// weeks before. It returns nil for a trace shorter than two weeks.
 func (e Experiment) Backtest(ctx context.Context) ([]ForecastRow, error) {
 	seeds, err := eachSeed(ctx, e, 0, func(s Scenario) (tests []earnings.Backtest, _ error) {
 		o, err := s.Run(ctx, Market)
@@ -157,16 +157,17 @@ func interval[T any](samples []T, of func(T) float64) (v Interval) {
 		squares += (of(s) - v.Mean) * (of(s) - v.Mean)
 	}
 	if n > 1 {
-		v.Margin = student(len(samples)-1) * math.Sqrt(squares/(n-1)/n)
+		v.Margin = studentT(len(samples)-1) * math.Sqrt(squares/(n-1)/n)
 	}
 	return v
 }
 
-// student is the 97.5th percentile of Student's t, by Fisher's expansion where that is close.
-func student(freedom int) float64 {
-	if few := []float64{12.706, 4.303, 3.182, 2.776}; freedom <= len(few) {
-		return few[freedom-1]
+// studentT returns the 97.5th percentile of Student's t distribution. It uses a table for few degrees of freedom and
+// Fisher's expansion otherwise.
+func studentT(degrees int) float64 {
+	if few := []float64{12.706, 4.303, 3.182, 2.776}; degrees <= len(few) {
+		return few[degrees-1]
 	}
-	f := float64(freedom)
+	f := float64(degrees)
 	return 1.96 + (2.372+(2.823+2.556/f)/f)/f
 }

@@ -26,10 +26,10 @@ func job(id byte, at, takes record.Millis) arrival {
 	return arrival{Job{Epoch + at, takes, 1}, record.Ref{id}, record.Work(takes) * 1e6}
 }
 
-func TestByHand(t *testing.T) {
-	const held = 3610.0 / 3600 // hours for an hour's work
+func TestSmallScenariosMatchExpectedResults(t *testing.T) {
+	const held = 3610.0 / 3600 // hours that a device is occupied for one hour of work, including staging
 	two := Scenario{Epoch, []machine{idle(1, 300_000, 0, day), idle(2, 100_000, 0, day)}, []arrival{job(1, 0, hour)}}
-	// The owner comes after 1,800 s, of which 1,740 are saved.
+	// The owner reclaims the device after 1,800 s, of which 1,740 s of work are checkpointed.
 	cut := Scenario{Epoch, []machine{idle(1, 100_000, 0, hour/2), idle(2, 100_000, hour, day)}, two.jobs}
 	line := Scenario{Epoch, []machine{idle(1, 100_000, hour, day)}, []arrival{job(1, 0, 110*minute), job(2, minute, 10*minute)}}
 	for name, tc := range map[string]struct {
@@ -37,13 +37,13 @@ func TestByHand(t *testing.T) {
 		by              Scheduler
 		cost, paid, p95 float64
 	}{
-		"the first node":         {two, FirstFit, .3 * held, .3, 0},
-		"the cheapest node":      {two, CheapestFirst, .1 * held, .1, 0},
-		"at the second price":    {two, Market, .1 * held, .3, 0},
-		"lost work costs":        {cut, FirstFit, .1 * (1800 + 1870) / 3600, .1, 1800},
-		"the oldest first":       {line, FirstFit, .1 * held, .1, 3540 + 6610},
-		"the short one first":    {line, EasyHRRN, .1 * held, .1, 3600 + 610},
-		"and so does an auction": {line, Market, .1 * held, .46, 3600 + 610},
+		"the first node":                           {two, FirstFit, .3 * held, .3, 0},
+		"the cheapest node":                        {two, CheapestFirst, .1 * held, .1, 0},
+		"at the second price":                      {two, Market, .1 * held, .3, 0},
+		"lost work adds to the cost":               {cut, FirstFit, .1 * (1800 + 1870) / 3600, .1, 1800},
+		"the oldest first":                         {line, FirstFit, .1 * held, .1, 3540 + 6610},
+		"the short one first":                      {line, EasyHRRN, .1 * held, .1, 3600 + 610},
+		"the market also runs the short job first": {line, Market, .1 * held, .46, 3600 + 610},
 	} {
 		o := must(tc.s.Run(t.Context(), tc.by))
 		if math.Abs(o.Cost-tc.cost) > 1e-6 || math.Abs(o.Paid-tc.paid) > .01 || o.P95 != tc.p95 || o.Unfinished > 0 {
@@ -52,7 +52,7 @@ func TestByHand(t *testing.T) {
 	}
 }
 
-func TestAllWorkIsSoldOnceAndRunsRepeat(t *testing.T) {
+func TestWorkIsConservedAndRunsAreDeterministic(t *testing.T) {
 	trace := Synthetic()
 	trace.Jobs = trace.Jobs[:300]
 	trace.Jobs[7].Tasks = 9
@@ -77,9 +77,9 @@ func TestBound(t *testing.T) {
 		comes, until record.Millis
 		want         float64
 	}{
-		"the cheap node does all": {0, day, .1},
-		"both are needed in time": {0, hour, .2},
-		"work comes late for it":  {150 * minute, day, .25},
+		"the cheap node does all":                           {0, day, .1},
+		"both nodes are needed to meet the deadline":        {0, hour, .2},
+		"work arrives shortly before the cheap node leaves": {150 * minute, day, .25},
 	} {
 		s := Scenario{Epoch, nodes, []arrival{job(1, tc.comes, 2*hour)}}
 		if got := s.leastCost(2, Epoch+tc.until); math.Abs(got-tc.want) > 1e-9 {
@@ -97,8 +97,8 @@ func TestBound(t *testing.T) {
 
 func TestInterval(t *testing.T) {
 	v := interval([]float64{1, 2, 3, 4, 5, 6}, func(x float64) float64 { return x })
-	if v.Mean != 3.5 || math.Abs(v.Margin-1.963) > .005 || math.Abs(student(19)-2.093) > .001 {
-		t.Errorf("%+v, t(19) = %v", v, student(19))
+	if v.Mean != 3.5 || math.Abs(v.Margin-1.963) > .005 || math.Abs(studentT(19)-2.093) > .001 {
+		t.Errorf("%+v, t(19) = %v", v, studentT(19))
 	}
 }
 
@@ -122,7 +122,7 @@ func FuzzTrace(f *testing.F) {
 		jobs, _, _ := ReadJobs([]byte(table))
 		if a, err := ReadAvailability([]byte(samples)); err == nil {
 			if s, err := (Trace{jobs, []Availability{a}}).Draw(1, 2, .5); err == nil && s.jobs[len(jobs)-1].At != s.Until {
-				t.Error("the last job does not come at the end")
+				t.Error("the last job does not arrive at Scenario.Until")
 			}
 		}
 	})

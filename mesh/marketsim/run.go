@@ -13,36 +13,36 @@ import (
 )
 
 const (
-	saveEvery = minute     // of running, as providers do
-	staging   = minute / 6 // that a node is held before a task runs, unpaid
+	saveEvery = minute     // snapshot interval, as on real providers
+	staging   = minute / 6 // unpaid time that a node is occupied before a task runs
 	never     = math.MaxInt64
 )
 
-// An Outcome is what a scheduler made of a scenario.
+// An Outcome holds the results of running one scheduler on a scenario.
 type Outcome struct {
-	// Cost is the owners' asks for all the time that their devices were held, and Paid what
-	// tenants paid: credits per hour of reference-GPU work that was kept.
+	// Cost is the sum of the owners' asks for all the time that their devices were occupied, and Paid is what tenants
+	// paid. Both are in credits per hour of useful reference-GPU work.
 	Cost, Paid float64
-	// P50 and P95 are of the seconds that a task spent in the queue, over all its attempts.
+	// P50 and P95 are percentiles of a task's queueing time in seconds, summed over its attempts.
 	P50, P95   float64
-	Unfinished int // tasks; they count as waiting to the end
+	Unfinished int // number of unfinished tasks; they count as waiting until the end
 	Sales      []sales.Sale
-	// Bound is a Cost that no schedule undercuts which has done as much by the time that this one ends.
+	// Bound is a lower bound on Cost for any schedule that completes the same work by the same time.
 	Bound float64
 }
 
 type task struct {
 	market.Task
-	left   record.Work // in truth
-	queued record.Millis
-	waited record.Millis
+	remaining record.Work // actual remaining work, which schedulers do not see
+	queued    record.Millis
+	waited    record.Millis
 }
 
 type node struct {
-	machine // windows are those that have not ended
+	machine // windows holds only those that have not ended
 	task    *task
 	lease   record.Ref
-	sale    sales.Sale // Until is when the task would end
+	sale    sales.Sale // sale.Until is when the running task will finish
 }
 
 // A scheduler decides which tasks start where.
@@ -52,7 +52,7 @@ type scheduler interface {
 	ended(n *node)
 }
 
-type world struct {
+type simulation struct {
 	now       record.Millis
 	params    record.Params
 	nodes     []*node
@@ -63,14 +63,14 @@ type world struct {
 	sales     []sales.Sale
 }
 
-// Run plays the scenario until every task is done, or for two weeks after the last has come.
+// Run simulates the scenario until every task is done, or until two weeks after the last arrival.
 func (s Scenario) Run(ctx context.Context, by Scheduler) (Outcome, error) {
-	w := &world{now: Epoch, params: record.DefaultParams()}
+	w := &simulation{now: Epoch, params: record.DefaultParams()}
 	for _, m := range s.nodes {
 		w.nodes = append(w.nodes, &node{machine: m})
 	}
-	w.scheduler = by.in(w)
-	for jobs := s.jobs; w.now < s.Until+overtime && (len(jobs) > 0 || w.waiting > 0 || w.leases > uint64(len(w.sales))); {
+	w.scheduler = by.newScheduler(w)
+	for jobs := s.jobs; w.now < s.Until+drainTime && (len(jobs) > 0 || w.waiting > 0 || w.leases > uint64(len(w.sales))); {
 		for _, n := range w.nodes {
 			w.advance(n)
 		}
@@ -85,18 +85,18 @@ func (s Scenario) Run(ctx context.Context, by Scheduler) (Outcome, error) {
 				return Outcome{}, err
 			}
 		}
-		if w.now = min(w.next(), s.Until+overtime); len(jobs) > 0 {
+		if w.now = min(w.next(), s.Until+drainTime); len(jobs) > 0 {
 			w.now = min(w.now, jobs[0].At)
 		}
 	}
 	return w.outcome(s), nil
 }
 
-func (w *world) up(n *node) bool   { return len(n.windows) > 0 && n.windows[0].From <= w.now }
-func (w *world) free(n *node) bool { return n.task == nil && w.up(n) }
+func (w *simulation) up(n *node) bool   { return len(n.windows) > 0 && n.windows[0].From <= w.now }
+func (w *simulation) free(n *node) bool { return n.task == nil && w.up(n) }
 
-// next is when a task or a window next ends, or a window begins.
-func (w *world) next() record.Millis {
+// next returns the time of the next event: a task finishing, or a window opening or closing.
+func (w *simulation) next() record.Millis {
 	var at record.Millis = never
 	for _, n := range w.nodes {
 		switch {
@@ -111,32 +111,32 @@ func (w *world) next() record.Millis {
 	return at
 }
 
-func (w *world) submit(j arrival) {
+func (w *simulation) submit(j arrival) {
 	terms := record.Job{Shards: uint32(j.Tasks), Tier: record.Bronze, MaxPrice: w.params.Reserve, MaxTotal: 1 << 50, Expires: never}
 	for shard := range terms.Shards {
-		t := &task{Task: market.Task{Job: j.ref, Terms: terms, Shard: shard, Since: w.now, Work: j.estimate}, left: record.Work(j.Takes) * 1e6}
+		t := &task{Task: market.Task{Job: j.ref, Terms: terms, Shard: shard, Since: w.now, Work: j.estimate}, remaining: record.Work(j.Takes) * 1e6}
 		w.tasks = append(w.tasks, t)
 		w.enqueue(t)
 	}
 }
 
-func (w *world) enqueue(t *task) {
+func (w *simulation) enqueue(t *task) {
 	t.queued = w.now
 	w.waiting++
 	w.scheduler.add(t)
 }
 
-// advert is what a node that is up would say now.
-func (w *world) advert(n *node) record.Advert {
+// advert returns the current advert of a node whose window is open.
+func (w *simulation) advert(n *node) record.Advert {
 	window := n.windows[0]
-	if !n.calendar {
+	if !n.advertisesEnd {
 		window.Until = never
 	}
 	return record.Advert{Seq: uint64(w.now), Expires: w.now + 1, Ask: n.ask, Device: n.device, Slots: 1, Free: 1,
 		Windows: []record.Window{window}, Tiers: []record.Tier{record.Bronze}}
 }
 
-func (w *world) start(t *task, n *node, rate record.Amount) {
+func (w *simulation) start(t *task, n *node, rate record.Amount) {
 	if !w.free(n) || t.queued == 0 {
 		panic("marketsim: a device or a task is placed twice")
 	}
@@ -144,12 +144,12 @@ func (w *world) start(t *task, n *node, rate record.Amount) {
 	w.leases++
 	t.waited, t.queued, n.task = t.waited+w.now-t.queued, 0, t
 	binary.BigEndian.PutUint64(n.lease[:], w.leases)
-	takes := staging + market.Span(market.Task{Work: t.left}, market.Candidate{Advert: record.Advert{Device: n.device}})
-	n.sale = sales.Sale{Node: n.id, Job: t.Job, Device: n.device, Ask: n.ask, Rate: rate, Work: t.left, From: w.now, Until: w.now + takes}
+	takes := staging + market.Span(market.Task{Work: t.remaining}, market.Candidate{Advert: record.Advert{Device: n.device}})
+	n.sale = sales.Sale{Node: n.id, Job: t.Job, Device: n.device, Ask: n.ask, Rate: rate, Work: t.remaining, From: w.now, Until: w.now + takes}
 }
 
-// advance ends the task and the window of n that are over.
-func (w *world) advance(n *node) {
+// advance ends n's task and window if their time has come.
+func (w *simulation) advance(n *node) {
 	closed := w.up(n) && n.windows[0].Until <= w.now
 	if closed {
 		n.windows = n.windows[1:]
@@ -165,13 +165,13 @@ func (w *world) advance(n *node) {
 	s.Paid = account.Charge(s.Rate, s.Work)
 	w.sales, n.task = append(w.sales, *s), nil
 	w.scheduler.ended(n)
-	t.Work = record.Work(max(record.MulDiv(uint64(t.Work), uint64(t.left-s.Work), uint64(t.left)), 1))
-	if t.left -= s.Work; s.Lost {
+	t.Work = record.Work(max(record.MulDiv(uint64(t.Work), uint64(t.remaining-s.Work), uint64(t.remaining)), 1))
+	if t.remaining -= s.Work; s.Lost {
 		w.enqueue(t)
 	}
 }
 
-func (w *world) outcome(of Scenario) Outcome {
+func (w *simulation) outcome(of Scenario) Outcome {
 	o, useful := Outcome{Sales: w.sales}, 0.0
 	for _, s := range w.sales {
 		o.Cost += float64(s.Ask) * float64(s.Until-s.From) / float64(hour)
@@ -184,7 +184,7 @@ func (w *world) outcome(of Scenario) Outcome {
 	}
 	var waits []float64
 	for _, t := range w.tasks {
-		if t.left > 0 {
+		if t.remaining > 0 {
 			o.Unfinished++
 		}
 		if t.queued != 0 {

@@ -1,8 +1,9 @@
-// Package marketsim runs the market's own code in virtual time over traces, beside other
-// schedulers.
+// Package marketsim is a discrete-event simulator that runs package market and baseline schedulers on workload
+// traces.
 //
-// Equal traces and seeds give equal results. Nodes have one device each and ask what it costs
-// them; tasks are of one tenant and tier, and go on from their last snapshot. The network takes no time.
+// The same trace and seed always give the same result, and simulations share no mutable state. Each node has one
+// device and asks its true cost. All tasks have the same tenant and tier, and resume from their last snapshot.
+// Network latency is zero.
 package marketsim
 
 import (
@@ -22,41 +23,41 @@ const (
 	day                  = 24 * hour
 	// Epoch is when every scenario begins: a Monday at midnight, UTC.
 	Epoch record.Millis = 1_704_067_200_000
-	// overtime is how long nodes go on after the last job has come.
-	overtime = 14 * day
+	// drainTime is how long the simulation continues after the last job arrives.
+	drainTime = 14 * day
 )
 
-// A Scenario is a trace and what a seed adds to it.
+// A Scenario is a trace combined with the nodes and estimates generated from one seed.
 type Scenario struct {
-	Until record.Millis // the last job comes
+	Until record.Millis // arrival time of the last job
 
 	nodes []machine
 	jobs  []arrival
 }
 
 type machine struct {
-	id       record.NodeID
-	device   record.Device
-	ask      record.Amount
-	windows  []record.Window
-	calendar bool // it advertises when its window ends
+	id            record.NodeID
+	device        record.Device
+	ask           record.Amount
+	windows       []record.Window
+	advertisesEnd bool // the node advertises when its window will end
 }
 
 type arrival struct {
 	Job
 	ref      record.Ref
-	estimate record.Work // which is all that schedulers know
+	estimate record.Work // noisy estimate; schedulers do not see the true work
 }
 
-// Draw makes a scenario of so many nodes. Jobs come so fast that their work is load times what
-// the nodes offer meanwhile; zero keeps the trace's own times.
+// Draw generates a scenario with the given number of nodes. It scales arrival times so that the jobs' work equals
+// load times the nodes' capacity over the same period. A load of zero keeps the trace's original times.
 func (t Trace) Draw(seed uint64, nodes int, load float64) (Scenario, error) {
 	if len(t.Jobs) < 2 || t.Jobs[len(t.Jobs)-1].At == 0 || len(t.Machines) == 0 {
-		return Scenario{}, errors.New("a trace needs a machine, and jobs that come at two times at least")
+		return Scenario{}, errors.New("a trace needs at least one machine and jobs with two different arrival times")
 	}
 	r, s := rand.New(rand.NewPCG(seed, 0)), Scenario{}
 	for i := range nodes {
-		m := machine{id: sha256.Sum256(fmt.Append(nil, "node", i)), calendar: r.IntN(2) == 0,
+		m := machine{id: sha256.Sum256(fmt.Append(nil, "node", i)), advertisesEnd: r.IntN(2) == 0,
 			device: record.Device{Speed: []uint32{500, 1000, 1000, 2000}[r.IntN(4)]}}
 		m.ask = record.Amount(min(200*math.Exp(.35*r.NormFloat64()), 440) * float64(m.device.Speed))
 		a := t.Machines[r.IntN(len(t.Machines))]
@@ -69,8 +70,8 @@ func (t Trace) Draw(seed uint64, nodes int, load float64) (Scenario, error) {
 	}
 	length := last
 	if load > 0 {
-		if length = s.timeToOffer(work / load); length >= longest {
-			return s, fmt.Errorf("%d nodes need over %d days for these jobs at load %g: take more nodes or fewer jobs", nodes, longest/day, load)
+		if length = s.timeToOffer(work / load); length >= maxArrivalSpan {
+			return s, fmt.Errorf("%d nodes need over %d days for these jobs at load %g: take more nodes or fewer jobs", nodes, maxArrivalSpan/day, load)
 		}
 	}
 	for i, j := range t.Jobs {
@@ -81,12 +82,12 @@ func (t Trace) Draw(seed uint64, nodes int, load float64) (Scenario, error) {
 	return s, nil
 }
 
-// longest bounds the time over which jobs come.
-const longest = 180 * day
+// maxArrivalSpan limits the period over which jobs arrive.
+const maxArrivalSpan = 180 * day
 
-// repeat lays an availability end to end, beginning at offset.
+// repeat tiles the availability pattern over the whole simulation, starting at offset into the pattern.
 func (a Availability) repeat(offset record.Millis) (all []record.Window) {
-	for base := Epoch - offset; base < Epoch+longest+overtime; base += a.Length {
+	for base := Epoch - offset; base < Epoch+maxArrivalSpan+drainTime; base += a.Length {
 		for _, w := range a.Windows {
 			w = record.Window{From: max(base+w.From, Epoch), Until: base + w.Until}
 			if w.From < w.Until {
@@ -97,7 +98,7 @@ func (a Availability) repeat(offset record.Millis) (all []record.Window) {
 	return all
 }
 
-// extend adds a later window, joined with the last where they touch.
+// extend appends a later window, merging it with the last one if they are adjacent.
 func extend(all []record.Window, w record.Window) []record.Window {
 	if n := len(all); n > 0 && all[n-1].Until == w.From {
 		all[n-1].Until = w.Until
@@ -106,7 +107,7 @@ func extend(all []record.Window, w record.Window) []record.Window {
 	return append(all, w)
 }
 
-// offered is the work that m can do until then, in milliseconds of the reference GPU.
+// offered returns the work that m can do before until, in milliseconds on the reference GPU.
 func (m machine) offered(until record.Millis) (work float64) {
 	for _, w := range m.windows {
 		work += float64(max(min(w.Until, until)-w.From, 0))
@@ -115,7 +116,7 @@ func (m machine) offered(until record.Millis) (work float64) {
 }
 
 func (s Scenario) timeToOffer(work float64) record.Millis {
-	low, high := record.Millis(0), longest
+	low, high := record.Millis(0), maxArrivalSpan
 	for high-low > 1000 {
 		mid, sum := (low+high)/2, 0.0
 		for _, m := range s.nodes {

@@ -8,23 +8,23 @@ import (
 	"idlemesh/mesh/market"
 )
 
-// A Scheduler is a way to place tasks. All see the same adverts and estimates, obey the same
-// hard filters, and let a task pass one that fits no free node.
+// A Scheduler names a placement algorithm. All schedulers see the same adverts and estimates, apply the same hard
+// filters, and let a task overtake one that fits no free node.
 type Scheduler string
 
-// Schedulers. All but the market pay the ask.
+// The available schedulers. All except Market pay the node's ask.
 const (
 	FirstFit      Scheduler = "first-fit"      // the oldest task, on the first node
-	CheapestFirst Scheduler = "cheapest-first" // the oldest task, on the node that asks least for its work
-	// EasyHRRN takes the highest response ratio, on the first node. A task needs one device, so
-	// backfilling the nodes that the first in line cannot use never delays it, as EASY demands.
+	CheapestFirst Scheduler = "cheapest-first" // the oldest task, on the node with the lowest rate
+	// EasyHRRN places the task with the highest response ratio on the first free node. Every task needs one device,
+	// so backfilling nodes that the head of the queue cannot use never delays it, as EASY backfill requires.
 	EasyHRRN Scheduler = "easy+hrrn"
-	Market   Scheduler = "market" // a market.Book, as a gateway drives it
+	Market   Scheduler = "market" // a market.Book, driven as by a gateway
 )
 
-func (s Scheduler) in(w *world) scheduler {
+func (s Scheduler) newScheduler(w *simulation) scheduler {
 	if s == Market {
-		a := &auctions{world: w, book: market.NewBook(w.params, longest+overtime), byID: map[record.NodeID]*node{}, shards: map[shard]*task{}}
+		a := &marketScheduler{simulation: w, book: market.NewBook(w.params, maxArrivalSpan+drainTime), byID: map[record.NodeID]*node{}, shards: map[shard]*task{}}
 		for _, n := range w.nodes {
 			a.byID[n.id] = n
 		}
@@ -33,11 +33,11 @@ func (s Scheduler) in(w *world) scheduler {
 	if s == CheapestFirst {
 		slices.SortStableFunc(w.nodes, func(x, y *node) int { return byRate(x.machine, y.machine) })
 	}
-	return &baseline{world: w, hrrn: s == EasyHRRN}
+	return &baseline{simulation: w, hrrn: s == EasyHRRN}
 }
 
 type baseline struct {
-	*world
+	*simulation
 	hrrn  bool
 	queue []*task
 }
@@ -67,8 +67,8 @@ func (b *baseline) place() error {
 	return nil
 }
 
-type auctions struct {
-	*world
+type marketScheduler struct {
+	*simulation
 	book   *market.Book
 	byID   map[record.NodeID]*node
 	shards map[shard]*task
@@ -79,14 +79,14 @@ type shard struct {
 	n   uint32
 }
 
-func (a *auctions) add(t *task) {
+func (a *marketScheduler) add(t *task) {
 	a.shards[shard{t.Job, t.Shard}] = t
 	a.book.Want(a.now, t.Task)
 }
 
-func (a *auctions) ended(n *node) { a.book.Ended(a.now, n.lease, n.sale.Lost) }
+func (a *marketScheduler) ended(n *node) { a.book.Ended(a.now, n.lease, n.sale.Lost) }
 
-func (a *auctions) place() error {
+func (a *marketScheduler) place() error {
 	for _, n := range a.nodes {
 		if a.free(n) {
 			if err := a.book.Advert(a.now, n.id, a.advert(n)); err != nil {
@@ -99,7 +99,7 @@ func (a *auctions) place() error {
 	for before := 0; a.waiting != before && slices.ContainsFunc(a.nodes, a.free); {
 		before = a.waiting
 		for _, s := range a.book.Next(a.now) {
-			if err := cmp.Or(s.Err, a.hold(s)); err != nil {
+			if err := cmp.Or(s.Err, a.runAuction(s)); err != nil {
 				return err
 			}
 		}
@@ -107,8 +107,8 @@ func (a *auctions) place() error {
 	return nil
 }
 
-// hold asks for the bids of a step and starts what is awarded.
-func (a *auctions) hold(s market.Step) error {
+// runAuction collects the bids for a step and starts the awarded tasks.
+func (a *marketScheduler) runAuction(s market.Step) error {
 	job, bids := s.Tasks[0].Job, make([]market.Bid, 0, len(s.Ask))
 	for _, id := range s.Ask {
 		if n := a.byID[id]; a.free(n) {

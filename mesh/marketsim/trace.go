@@ -17,35 +17,35 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A Trace says when jobs came and when machines were idle.
+// A Trace records when jobs arrived and when machines were idle.
 type Trace struct {
-	Jobs     []Job // by At
+	Jobs     []Job // sorted by At
 	Machines []Availability
 }
 
-// A Job is some equal tasks, each for one device.
+// A Job is a set of identical tasks that each need one device.
 type Job struct {
-	At    record.Millis // after the trace's start
-	Takes record.Millis // on the reference GPU
+	At    record.Millis // arrival time, relative to the start of the trace
+	Takes record.Millis // run time on the reference GPU
 	Tasks int
 }
 
-// An Availability is when one machine was idle, from 0 to Length.
+// An Availability lists one machine's idle windows between time 0 and Length.
 type Availability struct {
 	Windows []record.Window
 	Length  record.Millis
 }
 
 const (
-	traceLength = 28 * day
-	maxTakes    = 8 * hour // longer ones are services, not work for idle hours
-	maxTasks    = 200_000
-	bom         = "\ufeff"
+	traceLength    = 28 * day
+	maxJobDuration = 8 * hour // longer jobs are treated as services and skipped
+	maxTasks       = 200_000
+	bom            = "\ufeff"
 )
 
-// ReadJobs reads a CSV file with the columns of Alibaba's GPU trace: creation_time, scheduled_time
-// and deletion_time in seconds, and num_gpu. It keeps the jobs of the last four weeks that ran on
-// a GPU for 30 seconds to 8 hours, and counts the others.
+// ReadJobs parses a CSV file with the columns of Alibaba's GPU trace: creation_time, scheduled_time and deletion_time
+// in seconds, and num_gpu. It returns the jobs of the last four weeks that ran on a GPU for between 30 seconds and 8
+// hours, and the number of rows skipped.
 func ReadJobs(text []byte) (jobs []Job, skipped int, err error) {
 	r := csv.NewReader(bytes.NewReader(bytes.TrimPrefix(text, []byte(bom))))
 	head, err := r.Read()
@@ -68,7 +68,7 @@ func ReadJobs(text []byte) (jobs []Job, skipped int, err error) {
 			line, _ := r.FieldPos(0)
 			return nil, 0, fmt.Errorf("line %d: %w", line, err)
 		}
-		if rows++; j.Tasks > 0 && j.Takes >= minute/2 && j.Takes <= maxTakes {
+		if rows++; j.Tasks > 0 && j.Takes >= minute/2 && j.Takes <= maxJobDuration {
 			jobs, tasks = append(jobs, j), tasks+j.Tasks
 		}
 	}
@@ -84,7 +84,7 @@ func ReadJobs(text []byte) (jobs []Job, skipped int, err error) {
 	return jobs, rows - len(jobs), nil
 }
 
-// readJob returns the zero Job for one that never ran.
+// readJob parses one CSV row. It returns the zero Job if the job never ran.
 func readJob(row []string, columns [4]int) (_ Job, err error) {
 	var v [4]float64
 	for i, c := range columns {
@@ -99,8 +99,8 @@ func readJob(row []string, columns [4]int) (_ Job, err error) {
 	return Job{record.Millis(v[0] * 1000), record.Millis((v[2] - v[1]) * 1000), int(min(math.Ceil(v[3]), maxTasks+1))}, nil
 }
 
-// ReadAvailability reads a spot trace of SkyPilot: samples gap_seconds apart, above 0 while the
-// machine could be had.
+// ReadAvailability parses a SkyPilot spot trace. Samples are gap_seconds apart, and a positive sample means that the
+// machine was available.
 func ReadAvailability(text []byte) (a Availability, err error) {
 	var file struct {
 		Metadata struct {
@@ -127,7 +127,7 @@ func ReadAvailability(text []byte) (a Availability, err error) {
 	return a, nil
 }
 
-// Synthetic is a made-up trace of four weeks. Most jobs come by day, and most windows are short.
+// Synthetic generates a four-week trace in which most jobs arrive during the day and most windows are short.
 func Synthetic() (t Trace) {
 	r := rand.New(rand.NewPCG(1, 1))
 	around := func(median record.Millis) record.Millis {
@@ -135,7 +135,7 @@ func Synthetic() (t Trace) {
 	}
 	for at := record.Millis(0); at <= traceLength; at += minute {
 		if r.Float64() < .04*(1-.7*math.Cos(2*math.Pi*float64(at)/float64(day))) || at == traceLength {
-			t.Jobs = append(t.Jobs, Job{at, min(minute+around(15*minute), maxTakes), 1})
+			t.Jobs = append(t.Jobs, Job{at, min(minute+around(15*minute), maxJobDuration), 1})
 		}
 	}
 	for range 8 {

@@ -7,20 +7,20 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A Want is a task that wants a provider.
+// A Want describes a task that needs a provider.
 type Want struct {
 	Shard   uint32
-	Attempt uint32          // that would begin, from 1
-	Since   record.Millis   // it waits since then
-	Avoid   []record.NodeID // lost it before, each once
+	Attempt uint32          // number of the next attempt, starting at 1
+	Since   record.Millis   // when the task began to wait
+	Avoid   []record.NodeID // distinct nodes that lost earlier attempts
 }
 
-// Cancel notes that no more of the job is wanted: nothing is, and End says ByTenant
-// once no lease is live. A tenant's own wish is an entry; this is for what a gateway
-// finds out, of which the ledger does not know until the job is closed.
+// Cancel stops scheduling the job's tasks. End reports ByTenant once no lease is live. A tenant's own cancellation
+// arrives as a ledger entry; this method is for a gateway's local decision, which the ledger learns of only when the
+// job is closed.
 func (s *State) Cancel() { s.cancelled = true }
 
-// Cancelled reports whether no more of the job is wanted.
+// Cancelled reports whether the job has been cancelled.
 func (s *State) Cancelled() bool { return s.cancelled }
 
 // Live returns how many tasks have a provider.
@@ -31,8 +31,8 @@ func (s *State) Begun() bool {
 	return slices.ContainsFunc(s.Tasks, func(t Task) bool { return t.Attempt > 0 })
 }
 
-// Todo yields the tasks that want a provider at now, by shard: none while they back off, nor
-// when one task has failed for good, the job has expired, or is cancelled or closed.
+// Todo yields, in shard order, the tasks that need a provider at now and are not backing off. It yields nothing if a
+// task has failed permanently or the job is expired, cancelled or closed.
 func (s *State) Todo(now record.Millis) iter.Seq[Want] {
 	return func(yield func(Want) bool) {
 		if s.over() || now > s.Job.Value.Expires || s.count[Waiting] == 0 {
@@ -56,24 +56,24 @@ func (s *State) Todo(now record.Millis) iter.Seq[Want] {
 	}
 }
 
-// over reports whether no further attempt can help.
+// over reports whether the job is cancelled, closed or permanently failed, so that no new attempt should start.
 func (s *State) over() bool { return s.cancelled || s.Closed != 0 || s.count[Failed] > 0 }
 
-// Reserve returns how much of the escrow the next lease may use: an even share of
-// what is free among the tasks that wait, rounded down. So leases never exceed
-// MaxTotal together and every task can start; what one leaves goes to those after it.
+// Reserve returns how much of the escrow the next lease may use: the free amount divided evenly among the waiting
+// tasks, rounded down. Leases therefore never exceed MaxTotal together, and every task can start. Unused reserves
+// return to the free amount for later leases.
 func (s *State) Reserve() record.Amount {
 	return s.Free / record.Amount(max(s.count[Waiting], 1))
 }
 
-// Extra returns how much more of the escrow a live lease may have that has used up its
-// reserve: a share of what is free, as large as that of each task that waits.
+// Extra returns the additional escrow that a live lease may get after using up its reserve. It gets the same share of
+// the free amount as each waiting task.
 func (s *State) Extra() record.Amount {
 	return s.Free / record.Amount(s.count[Waiting]+1)
 }
 
-// End reports whether the job should be closed at now, and why. While leases are
-// live it waits for them. It is zero and false for a job that is closed.
+// End reports whether the job should be closed at now, and why. It returns false while any lease is live, and for a
+// job that is already closed.
 func (s *State) End(now record.Millis) (record.Reason, bool) {
 	switch {
 	case s.Closed != 0 || s.count[Leased] > 0 || len(s.Tasks) == 0:
@@ -92,13 +92,12 @@ func (s *State) End(now record.Millis) (record.Reason, bool) {
 	return 0, false
 }
 
-// Stop reports whether live leases should be stopped: the job was cancelled. Those of
-// a job that has given up or expired end by themselves, and are paid.
+// Stop reports whether live leases should be stopped because the job was cancelled. Leases of a failed or expired job
+// run to completion and are paid.
 func (s *State) Stop() bool { return s.cancelled && s.count[Leased] > 0 }
 
-// Last reports whether the settlement of r finishes the job, so that it can close
-// the escrow in the same entry. A job whose tenant had a task stopped is not finished:
-// it is closed with that reason.
+// Last reports whether settling r finishes the job, in which case the same entry can close the escrow. A job in which
+// the tenant had a task stopped does not count as finished; it is closed as cancelled.
 func (s *State) Last(r record.Signed[record.Receipt]) bool {
 	return s.finishes(r) && r.Value.End != record.Cancelled && !s.stopped
 }

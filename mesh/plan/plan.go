@@ -1,11 +1,9 @@
-// Package plan is the life of one job as a state machine: which of its tasks want
-// a provider, which run, which to try again, what each may spend, and when and why
-// the job ends.
+// Package plan is the state machine for one job. It tracks which tasks need a provider, which are running or must be
+// retried, how much each may spend, and when and why the job ends.
 //
-// A State is a fold of the job's ledger entries, so a gateway that adopts a job
-// knows what the dead one knew. It is pure: time is an argument, and it decides
-// nothing of money beyond how the escrow is shared out. A State is not safe for
-// concurrent use.
+// A State is computed by replaying the job's ledger entries, so a gateway that adopts a job from a failed gateway
+// reaches the same state. The package is pure: time is an argument, and its only decision about money is how to
+// divide the escrow. A State is not safe for concurrent use.
 package plan
 
 import (
@@ -15,27 +13,27 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// MaxShards bounds a job's tasks, as the ledger does.
+// MaxShards is the maximum number of tasks in a job. The ledger enforces the same limit.
 const MaxShards = 100_000
 
-// Errors of Apply. The state has not changed.
+// Errors returned by Apply. After an error the state is unchanged.
 var (
-	// ErrForeign: the entry is not of this job.
+	// ErrForeign means that the entry does not belong to this job.
 	ErrForeign = errors.New("entry of another job")
-	// ErrOrder: the entry does not follow from those before it; it may be applied
-	// already, or come too early.
+	// ErrOrder means that the entry is not valid in the current state, because it was already applied or came too
+	// early.
 	ErrOrder = errors.New("entry out of order")
 )
 
-// A Phase is where a task stands.
+// A Phase is the lifecycle state of a task.
 type Phase uint8
 
-// Phases.
+// Task phases.
 const (
-	Waiting Phase = iota // for a provider
-	Leased               // a provider has it
-	Done                 // it has its paid receipt, whatever the module's exit code
-	Failed               // its last attempt was lost
+	Waiting Phase = iota // waiting for a provider
+	Leased               // assigned to a provider
+	Done                 // settled with a paid receipt, regardless of the exit code
+	Failed               // lost, with no retries left
 )
 
 var phases = [...]string{Waiting: "waiting", Leased: "leased", Done: "done", Failed: "failed"}
@@ -46,56 +44,55 @@ func (p Phase) String() string { return phases[p] }
 // MarshalText returns the phase's name.
 func (p Phase) MarshalText() ([]byte, error) { return []byte(p.String()), nil }
 
-// A Task is one shard.
+// A Task is the state of one shard of the job.
 type Task struct {
 	Phase   Phase
-	Attempt uint32                       // the last one begun; 0 before the first
-	Lease   record.Ref                   // of that attempt
-	Signed  *record.Signed[record.Lease] // that lease
-	Node    record.NodeID                // that holds or held it
-	Epoch   uint32                       // of the job, when that attempt began
-	Reserve record.Amount                // of the escrow, while leased
-	Vouched record.Amount                // of the reserve: it is paid whatever becomes of the lease
-	Spent   record.Amount                // on all its attempts that have ended, lost ones too
-	Since   record.Millis                // in this phase
-	NotTill record.Millis                // no attempt sooner
+	Attempt uint32                       // number of the latest attempt; 0 before the first
+	Lease   record.Ref                   // hash of the latest attempt's lease
+	Signed  *record.Signed[record.Lease] // the latest attempt's lease
+	Node    record.NodeID                // provider of the latest attempt
+	Epoch   uint32                       // the job's epoch when the latest attempt began
+	Reserve record.Amount                // escrow reserved for the live lease
+	Vouched record.Amount                // part of Reserve covered by vouchers, which is paid even if the lease is lost
+	Spent   record.Amount                // total paid for finished attempts, including lost ones
+	Since   record.Millis                // when the task entered its current phase
+	NotTill record.Millis                // earliest time of the next attempt (backoff)
 	Lost    []record.NodeID
-	// Preempted is how many of its attempts had to make room: they are not among its retries.
+	// Preempted counts the attempts that were preempted. They do not count against the retry limit.
 	Preempted uint32
-	Receipt   *record.Signed[record.Receipt] // of the attempt that is done
+	Receipt   *record.Signed[record.Receipt] // receipt of the attempt that completed
 }
 
-// A State is a job and its tasks. The zero value is no job; its first entry is the
-// Job.
+// A State holds a job and its tasks. The zero value is empty, and the first entry applied to it must be the job
+// entry.
 type State struct {
 	ID     record.Ref
 	Job    record.Signed[record.Job]
-	Tasks  []Task        // by shard; do not change
-	Free   record.Amount // of the escrow: neither spent nor reserved
+	Tasks  []Task        // indexed by shard; read-only for callers
+	Free   record.Amount // escrow that is neither spent nor reserved
 	Spent  record.Amount
-	Added  record.Amount // by top-ups, to what the job's terms hold
-	Epoch  uint32        // how often the job was adopted
-	Closed record.Reason // zero while the job lives
+	Added  record.Amount // escrow added by top-ups, beyond the job's MaxTotal
+	Epoch  uint32        // number of times that another gateway adopted the job
+	Closed record.Reason // why the job was closed; zero while it is open
 
 	cancelled bool
-	stopped   bool                    // a task ended because it was
-	count     [4]int                  // tasks by phase
-	shard     map[record.Ref]uint32   // of live leases
-	vouchers  map[record.Ref]uint32   // the highest posted of each of them
-	added     map[record.Ref]bool     // top-ups, by key: nothing else tells one seen before
-	cuts      map[record.Ref]cutLease // leases that were cut
+	stopped   bool                    // a task ended with a Cancelled receipt
+	count     [4]int                  // number of tasks in each phase
+	shard     map[record.Ref]uint32   // shard of each live lease
+	vouchers  map[record.Ref]uint32   // highest posted voucher number of each live lease
+	added     map[record.Ref]bool     // idempotency keys of applied top-ups, to detect duplicates
+	cuts      map[record.Ref]cutLease // leases that ended without a receipt
 }
 
-// A cutLease is a lease that was cut: of which task, and what it was paid.
+// A cutLease records the shard of a lease that was cut (ended without a receipt) and the amount paid for it.
 type cutLease struct {
 	shard uint32
 	paid  record.Amount
 }
 
-// Apply folds an entry of the job that the ledger accepted at that time. It returns
-// ErrForeign for an entry of another job or of another kind, and ErrOrder for one
-// that does not follow, such as one seen before: callers that read the log from two
-// sides may ignore both.
+// Apply applies a ledger entry of the job, with the ledger time at which it was accepted. It returns ErrForeign for
+// an entry of another job or an irrelevant kind, and ErrOrder for a duplicate or out-of-order entry. Callers that
+// receive entries from two sources may ignore both errors.
 func (s *State) Apply(at record.Millis, e record.Entry) error {
 	err := s.apply(at, e)
 	if err != nil {
@@ -119,7 +116,7 @@ func (s *State) apply(at record.Millis, e record.Entry) error {
 	case e.Kind == record.TypeCancel && e.Cancel != nil:
 		return s.cancel(e.Cancel.Value)
 	}
-	return s.supervise(e)
+	return s.applyUpdate(e)
 }
 
 func (s *State) open(at record.Millis, j record.Signed[record.Job]) error {
@@ -156,7 +153,7 @@ func (s *State) lease(at record.Millis, l record.Signed[record.Lease]) error {
 		return fmt.Errorf("%w: reserves %s of the %s that are free", ErrOrder, v.Reserve, s.Free)
 	}
 	s.Free -= v.Reserve
-	s.move(t, Leased, at)
+	s.setPhase(t, Leased, at)
 	t.Attempt, t.Lease, t.Node, t.Epoch, t.Reserve = v.Attempt, l.Ref(), v.Bid.By(), v.Epoch, v.Reserve
 	t.Signed, s.shard[t.Lease] = &l, v.Shard
 	return nil
@@ -184,13 +181,13 @@ func (s *State) settle(at record.Millis, e record.Settle) error {
 	if e.Last && !s.finishes(e.Receipt) {
 		return fmt.Errorf("%w: closes a job that has tasks left", ErrOrder)
 	}
-	s.ended(t, pay)
+	s.releaseReserve(t, pay)
 	s.stopped = s.stopped || r.End == record.Cancelled
 	if r.End.Paid() {
 		t.Receipt = &e.Receipt
-		s.move(t, Done, at)
+		s.setPhase(t, Done, at)
 	} else {
-		s.lost(t, at)
+		s.retryOrFail(t, at)
 	}
 	if e.Last {
 		s.Closed = record.Finished
@@ -202,19 +199,19 @@ func (s *State) cut(at record.Millis, c record.Cut) error {
 	i, live := s.shard[c.Lease]
 	switch {
 	case s.ID == (record.Ref{}) || !live:
-		return ErrForeign // of another job, or seen before: a cut does not say
+		return ErrForeign // a cut names no job, so another job's cut looks like a duplicate
 	case s.Closed != 0:
 		return ErrOrder
 	}
 	t := &s.Tasks[i]
 	s.cuts[c.Lease] = cutLease{i, t.Vouched}
-	s.ended(t, t.Vouched)
-	if c.Preempted { // nobody has failed
+	s.releaseReserve(t, t.Vouched)
+	if c.Preempted { // preemption is not a failure: no backoff and no retry used
 		t.Preempted, t.NotTill = t.Preempted+1, at
-		s.move(t, Waiting, at)
+		s.setPhase(t, Waiting, at)
 		return nil
 	}
-	s.lost(t, at)
+	s.retryOrFail(t, at)
 	return nil
 }
 
@@ -240,8 +237,8 @@ func (s *State) cancel(c record.Cancel) error {
 	return nil
 }
 
-// ended gives a lease's reserve back, but for what was paid.
-func (s *State) ended(t *Task, pay record.Amount) {
+// releaseReserve charges pay for an ended lease and returns the rest of its reserve to the free escrow.
+func (s *State) releaseReserve(t *Task, pay record.Amount) {
 	delete(s.shard, t.Lease)
 	delete(s.vouchers, t.Lease)
 	s.Free += t.Reserve - pay
@@ -250,15 +247,16 @@ func (s *State) ended(t *Task, pay record.Amount) {
 	t.Reserve, t.Vouched = 0, 0
 }
 
-// Back-off after a lost attempt: 250 ms, doubled each time, at most half a minute. A
-// node that lost a task is remembered, the last eight of them.
+// The backoff after a lost attempt starts at 250 ms and doubles up to 30 seconds. The last eight nodes that lost a
+// task are remembered. They are avoided rather than banned, or a single-node mesh could never finish the task after a
+// restart.
 const (
 	backOff    = 250
 	maxBackOff = 30_000
 	maxLost    = 8
 )
 
-func (s *State) lost(t *Task, at record.Millis) {
+func (s *State) retryOrFail(t *Task, at record.Millis) {
 	t.Lost = append(t.Lost, t.Node)
 	if len(t.Lost) > maxLost {
 		t.Lost = t.Lost[len(t.Lost)-maxLost:]
@@ -266,13 +264,13 @@ func (s *State) lost(t *Task, at record.Millis) {
 	failed := t.Attempt - t.Preempted
 	t.NotTill = at + min(record.Millis(backOff)<<min(failed-1, 20), maxBackOff)
 	if failed > s.Job.Value.Retries {
-		s.move(t, Failed, at)
+		s.setPhase(t, Failed, at)
 		return
 	}
-	s.move(t, Waiting, at)
+	s.setPhase(t, Waiting, at)
 }
 
-func (s *State) move(t *Task, to Phase, at record.Millis) {
+func (s *State) setPhase(t *Task, to Phase, at record.Millis) {
 	s.count[t.Phase]--
 	s.count[to]++
 	t.Phase, t.Since = to, at

@@ -96,7 +96,7 @@ func TestOneJob(t *testing.T) {
 	}
 	done := settle(t, b, record.Exited, 300, false)
 	if s.Last(done.Settle.Receipt) {
-		t.Error("Last with a task that waits")
+		t.Error("Last = true while another task is waiting")
 	}
 	apply(t, &s, 300, done)
 	if s.Free != 701 || s.Spent != 300 || s.Reserve() != 701 {
@@ -106,7 +106,7 @@ func TestOneJob(t *testing.T) {
 	end := settle(t, c, record.Trapped, 701, true)
 	apply(t, &s, 300, c)
 	if !s.Last(end.Settle.Receipt) {
-		t.Error("not Last with no other task left")
+		t.Error("Last = false for the final task")
 	}
 	if _, ok := s.End(400); ok {
 		t.Error("End while a lease is live")
@@ -124,7 +124,7 @@ func TestEnd(t *testing.T) {
 		doing  func(t *testing.T, s *State, id record.Ref)
 		want   record.Reason
 		stop   bool
-		undone bool // not ended
+		undone bool // the job should not end
 	}{
 		"nothing has happened": {total: 100, undone: true},
 		"all done": {total: 100, want: record.Finished, doing: func(t *testing.T, s *State, id record.Ref) {
@@ -145,7 +145,7 @@ func TestEnd(t *testing.T) {
 			m := lease(t, id, 0, 2, 1, 50)
 			apply(t, s, 0, l, settle(t, l, record.NodeLost, 0, false), m, cut(m))
 			if slices.Collect(s.Todo(1e5)) != nil {
-				t.Error("a job that gave up wants more")
+				t.Error("Todo yields tasks of a failed job")
 			}
 		}},
 		"no attempt left, but one runs": {total: 100, undone: true, doing: func(t *testing.T, s *State, id record.Ref) {
@@ -162,7 +162,7 @@ func TestEnd(t *testing.T) {
 		"cancelled in the log": {total: 100, want: record.ByTenant, doing: func(t *testing.T, s *State, id record.Ref) {
 			apply(t, s, 0, cancel(t, id))
 			if slices.Collect(s.Todo(1)) != nil {
-				t.Error("a cancelled job wants more")
+				t.Error("Todo yields tasks of a cancelled job")
 			}
 		}},
 		"cancelled in the log, lost": {total: 100, want: record.ByTenant, doing: func(t *testing.T, s *State, id record.Ref) {
@@ -174,11 +174,11 @@ func TestEnd(t *testing.T) {
 			apply(t, s, 0, l, settle(t, l, record.Exited, 50, false), m, cancel(t, id))
 			last := settle(t, m, record.Cancelled, 50, false)
 			if s.Last(last.Settle.Receipt) {
-				t.Error("a task that was stopped finishes the job")
+				t.Error("Last = true for a task that the tenant stopped")
 			}
 			apply(t, s, 0, last)
 		}},
-		"too little for all": {total: 1, want: record.Unaffordable},
+		"escrow too small for all tasks": {total: 1, want: record.Unaffordable},
 		"spent": {total: 100, want: record.Unaffordable, doing: func(t *testing.T, s *State, id record.Ref) {
 			l := lease(t, id, 0, 1, 1, 100)
 			apply(t, s, 0, l, settle(t, l, record.Exited, 100, false))
@@ -213,31 +213,31 @@ func TestApplyRefuses(t *testing.T) {
 		e      record.Entry
 		want   error
 	}{
-		"before the job":           {e: live, want: ErrForeign},
-		"the job again":            {before: []record.Entry{open}, e: open, want: ErrOrder},
-		"another job":              {before: []record.Entry{open}, e: job(t, 3, 1, 1), want: ErrForeign},
-		"a lease of another":       {before: []record.Entry{open}, e: lease(t, foreign, 0, 1, 1, 1), want: ErrForeign},
-		"a shard too many":         {before: []record.Entry{open}, e: lease(t, id, 2, 1, 1, 1), want: ErrForeign},
-		"a lease again":            {before: []record.Entry{open, live}, e: live, want: ErrOrder},
-		"a second attempt at once": {before: []record.Entry{open, live}, e: lease(t, id, 0, 2, 1, 1), want: ErrOrder},
-		"an attempt left out":      {before: []record.Entry{open}, e: lease(t, id, 0, 2, 1, 1), want: ErrOrder},
-		"more than is free":        {before: []record.Entry{open, live}, e: lease(t, id, 1, 1, 1, 51), want: ErrOrder},
-		"a receipt of no lease":    {before: []record.Entry{open}, e: over, want: ErrOrder},
-		"a receipt again":          {before: []record.Entry{open, live, over}, e: over, want: ErrOrder},
-		"more than the reserve":    {before: []record.Entry{open, live}, e: settle(t, live, record.Exited, 51, false), want: ErrOrder},
-		"last, but not":            {before: []record.Entry{open, live}, e: settle(t, live, record.Exited, 1, true), want: ErrOrder},
-		"a cut of no lease":        {before: []record.Entry{open}, e: cut(live), want: ErrForeign},
-		"a cut after the receipt":  {before: []record.Entry{open, live, over}, e: cut(live), want: ErrForeign},
-		"closed with a lease":      {before: []record.Entry{open, live}, e: closing(id, record.ByTenant), want: ErrOrder},
-		"closed twice":             {before: []record.Entry{open, closing(id, record.ByTenant)}, e: closing(id, record.ByTenant), want: ErrOrder},
-		"closed by another":        {before: []record.Entry{open}, e: closing(foreign, record.ByTenant), want: ErrForeign},
-		"a lease after the end":    {before: []record.Entry{open, closing(id, record.ByTenant)}, e: live, want: ErrOrder},
-		"a cancel again":           {before: []record.Entry{open, cancel(t, id)}, e: cancel(t, id), want: ErrOrder},
-		"a cancel after the end":   {before: []record.Entry{open, closing(id, record.Expired)}, e: cancel(t, id), want: ErrOrder},
-		"a cancel of another":      {before: []record.Entry{open}, e: cancel(t, foreign), want: ErrForeign},
-		"a cancel before the job":  {e: cancel(t, id), want: ErrForeign},
-		"a deposit":                {before: []record.Entry{open}, e: record.Entry{Kind: record.TypeDeposit}, want: ErrForeign},
-		"a body that is missing":   {before: []record.Entry{open}, e: record.Entry{Kind: record.TypeLease}, want: ErrForeign},
+		"before the job":                 {e: live, want: ErrForeign},
+		"the job again":                  {before: []record.Entry{open}, e: open, want: ErrOrder},
+		"another job":                    {before: []record.Entry{open}, e: job(t, 3, 1, 1), want: ErrForeign},
+		"a lease of another job":         {before: []record.Entry{open}, e: lease(t, foreign, 0, 1, 1, 1), want: ErrForeign},
+		"a shard too many":               {before: []record.Entry{open}, e: lease(t, id, 2, 1, 1, 1), want: ErrForeign},
+		"a lease again":                  {before: []record.Entry{open, live}, e: live, want: ErrOrder},
+		"a second attempt at once":       {before: []record.Entry{open, live}, e: lease(t, id, 0, 2, 1, 1), want: ErrOrder},
+		"a skipped attempt number":       {before: []record.Entry{open}, e: lease(t, id, 0, 2, 1, 1), want: ErrOrder},
+		"more than is free":              {before: []record.Entry{open, live}, e: lease(t, id, 1, 1, 1, 51), want: ErrOrder},
+		"a receipt of no lease":          {before: []record.Entry{open}, e: over, want: ErrOrder},
+		"a receipt again":                {before: []record.Entry{open, live, over}, e: over, want: ErrOrder},
+		"more than the reserve":          {before: []record.Entry{open, live}, e: settle(t, live, record.Exited, 51, false), want: ErrOrder},
+		"marked last while tasks remain": {before: []record.Entry{open, live}, e: settle(t, live, record.Exited, 1, true), want: ErrOrder},
+		"a cut of no lease":              {before: []record.Entry{open}, e: cut(live), want: ErrForeign},
+		"a cut after the receipt":        {before: []record.Entry{open, live, over}, e: cut(live), want: ErrForeign},
+		"closed with a lease":            {before: []record.Entry{open, live}, e: closing(id, record.ByTenant), want: ErrOrder},
+		"closed twice":                   {before: []record.Entry{open, closing(id, record.ByTenant)}, e: closing(id, record.ByTenant), want: ErrOrder},
+		"a close of another job":         {before: []record.Entry{open}, e: closing(foreign, record.ByTenant), want: ErrForeign},
+		"a lease after the end":          {before: []record.Entry{open, closing(id, record.ByTenant)}, e: live, want: ErrOrder},
+		"a cancel again":                 {before: []record.Entry{open, cancel(t, id)}, e: cancel(t, id), want: ErrOrder},
+		"a cancel after the end":         {before: []record.Entry{open, closing(id, record.Expired)}, e: cancel(t, id), want: ErrOrder},
+		"a cancel of another job":        {before: []record.Entry{open}, e: cancel(t, foreign), want: ErrForeign},
+		"a cancel before the job":        {e: cancel(t, id), want: ErrForeign},
+		"a deposit":                      {before: []record.Entry{open}, e: record.Entry{Kind: record.TypeDeposit}, want: ErrForeign},
+		"a body that is missing":         {before: []record.Entry{open}, e: record.Entry{Kind: record.TypeLease}, want: ErrForeign},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var s, twin State
@@ -277,18 +277,18 @@ func TestBackOff(t *testing.T) {
 	}
 }
 
-// Whatever happens to a job's tasks, in any order, its money adds up, every task can
-// start while nothing was spent, and entries seen twice change nothing.
+// TestAnyInterleaving applies random sequences of task events. The escrow must always add up, every task must be able
+// to start while nothing is spent, and duplicate entries must be rejected.
 func TestAnyInterleaving(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	r := rand.New(rand.NewPCG(seed, 1))
 	t.Logf("seed %d", seed)
 	for range 150 {
-		run(t, r)
+		runRandomJob(t, r)
 	}
 }
 
-func run(t *testing.T, r *rand.Rand) {
+func runRandomJob(t *testing.T, r *rand.Rand) {
 	shards := uint32(1 + r.IntN(5))
 	total := record.Amount(shards) + record.Amount(r.IntN(1000))
 	open := job(t, shards, uint32(r.IntN(3)), total)
@@ -301,11 +301,11 @@ func run(t *testing.T, r *rand.Rand) {
 		if why, ok := s.End(now); ok {
 			last := closing(s.ID, why)
 			apply(t, &s, now, last)
-			check(t, &s, total, append(past, last))
+			checkInvariants(t, &s, total, append(past, last))
 			return
 		}
 		if s.Closed != 0 {
-			check(t, &s, total, past)
+			checkInvariants(t, &s, total, past)
 			return
 		}
 		var e record.Entry
@@ -333,11 +333,11 @@ func run(t *testing.T, r *rand.Rand) {
 		}
 		apply(t, &s, now, e)
 		past = append(past, e)
-		check(t, &s, total, past)
+		checkInvariants(t, &s, total, past)
 	}
 }
 
-func check(t *testing.T, s *State, total record.Amount, past []record.Entry) {
+func checkInvariants(t *testing.T, s *State, total record.Amount, past []record.Entry) {
 	t.Helper()
 	sum := s.Free + s.Spent
 	var count [4]int
@@ -389,18 +389,17 @@ func TestBegun(t *testing.T) {
 	open := job(t, 2, 1, 100)
 	apply(t, &s, 1, open)
 	if s.Begun() {
-		t.Error("nobody has had it")
+		t.Error("Begun = true before any lease")
 	}
 	l := lease(t, s.ID, 1, 1, 5, 10)
 	apply(t, &s, 2, l, cut(l))
 	if !s.Begun() {
-		t.Error("one has lost it")
+		t.Error("Begun = false after a lease was cut")
 	}
 }
 
-// TestPreempted: a task that made room has lost no attempt, is not kept from its node, and goes
-// on at once.
-func TestPreempted(t *testing.T) {
+// TestPreemptionUsesNoRetry checks that a preempted task uses no retry, does not avoid its node and has no backoff.
+func TestPreemptionUsesNoRetry(t *testing.T) {
 	var s State
 	open := job(t, 1, 1, 100)
 	apply(t, &s, 0, open)
@@ -424,6 +423,6 @@ func TestPreempted(t *testing.T) {
 	}
 	apply(t, &s, 300, m, cut(m))
 	if why, over := s.End(300); !over || why != record.GivenUp {
-		t.Errorf("End = %v, %v after a retry more than it has", why, over)
+		t.Errorf("End = %v, %v after the retries ran out, want GivenUp", why, over)
 	}
 }

@@ -7,21 +7,21 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// supervise folds what changes a job while its leases run.
-func (s *State) supervise(e record.Entry) error {
+// applyUpdate applies the entries that change a running job: top-ups, vouchers and adoptions.
+func (s *State) applyUpdate(e record.Entry) error {
 	switch {
 	case e.Kind == record.TypeTopUp && e.TopUp != nil:
 		return s.topUp(e.Idem, *e.TopUp)
 	case e.Kind == record.TypeVoucher && e.Voucher != nil:
-		return s.vouch(e.Voucher.Value)
+		return s.applyVoucher(e.Voucher.Value)
 	case e.Kind == record.TypeAdopt && e.Adopt != nil:
 		return s.adopt(*e.Adopt)
 	}
 	return ErrForeign
 }
 
-// topUp adds to the escrow, or from it to what one lease may use. The ledger adds nothing to a
-// job that has ended, so what is seen after its end stands before it.
+// topUp adds funds to the escrow, or moves free escrow into one lease's reserve. The ledger rejects top-ups of closed
+// jobs, so an escrow top-up seen after the close must precede it in the log and is still applied.
 func (s *State) topUp(key record.Ref, e record.TopUp) error {
 	switch {
 	case s.ID == (record.Ref{}) || e.Job != s.ID:
@@ -51,12 +51,12 @@ func (s *State) topUp(key record.Ref, e record.TopUp) error {
 	return nil
 }
 
-// Posted returns the number of the highest voucher that the log has of a live lease.
+// Posted returns the highest voucher number in the log for a live lease.
 func (s *State) Posted(lease record.Ref) uint32 { return s.vouchers[lease] }
 
-// vouch notes what a lease that runs has come to. The ledger takes none after a cut, so one
-// that is seen after it stands before it: its provider has posted it, and was paid.
-func (s *State) vouch(v record.Voucher) error {
+// applyVoucher records the cumulative amount owed for a running lease. The ledger rejects vouchers after a cut, so a
+// voucher seen after the cut must precede it in the log: the provider posted it and was paid.
+func (s *State) applyVoucher(v record.Voucher) error {
 	if c, cut := s.cuts[v.Lease]; cut && v.Amount > c.paid && s.Closed == 0 {
 		more := v.Amount - c.paid
 		s.cuts[v.Lease] = cutLease{c.shard, v.Amount}
@@ -68,7 +68,7 @@ func (s *State) vouch(v record.Voucher) error {
 	i, live := s.shard[v.Lease]
 	switch {
 	case s.ID == (record.Ref{}) || !live:
-		return ErrForeign // of another job, or of a lease that has ended: a voucher does not say
+		return ErrForeign // a voucher names no job, so an ended lease looks like another job's
 	case s.Closed != 0 || v.Epoch != s.Epoch || v.Epoch != s.Tasks[i].Epoch || v.N <= s.vouchers[v.Lease]:
 		return ErrOrder
 	}
@@ -80,7 +80,7 @@ func (s *State) vouch(v record.Voucher) error {
 	return nil
 }
 
-// adopt begins an epoch. What runs then can only be cut.
+// adopt starts a new epoch when another gateway takes over the job. Leases from earlier epochs can then only be cut.
 func (s *State) adopt(a record.Adopt) error {
 	switch {
 	case s.ID == (record.Ref{}) || a.Job != s.ID:

@@ -22,8 +22,9 @@ func adopt(job record.Ref, epoch uint32) record.Entry {
 	return record.Entry{Kind: record.TypeAdopt, Adopt: &record.Adopt{Job: job, Epoch: epoch}}
 }
 
-// TestVouched: what was vouched for a lease is spent, however the lease ends.
-func TestVouched(t *testing.T) {
+// TestVouchedAmountIsAlwaysSpent checks that the amount in a lease's vouchers is spent regardless of how the lease
+// ends.
+func TestVouchedAmountIsAlwaysSpent(t *testing.T) {
 	for name, tc := range map[string]struct {
 		end   func(l record.Entry) record.Entry
 		spent record.Amount
@@ -44,7 +45,7 @@ func TestVouched(t *testing.T) {
 	}
 }
 
-// TestTopUp: what is added can be leased, and a job that could afford no more can again.
+// TestTopUp checks that added funds can be reserved by leases and let a job that ran out of funds continue.
 func TestTopUp(t *testing.T) {
 	var s State
 	open := job(t, 1, 2, 100)
@@ -69,8 +70,8 @@ func TestTopUp(t *testing.T) {
 	}
 }
 
-// TestAdopted: after an adoption what ran can only be cut, and what begins is of the new
-// epoch.
+// TestAdopted checks that after another gateway adopts a job, earlier leases can only be cut and new leases need the
+// new epoch.
 func TestAdopted(t *testing.T) {
 	var s State
 	open := job(t, 1, 1, 100)
@@ -94,8 +95,8 @@ func TestAdopted(t *testing.T) {
 	}
 }
 
-// TestSuperviseRefuses: an entry that does not follow changes nothing.
-func TestSuperviseRefuses(t *testing.T) {
+// TestInvalidUpdatesAreRejected checks that invalid vouchers, top-ups and adoptions leave the state unchanged.
+func TestInvalidUpdatesAreRejected(t *testing.T) {
 	open := job(t, 1, 1, 100)
 	id := open.Job.Ref()
 	l := lease(t, id, 0, 1, 1, 60)
@@ -106,8 +107,8 @@ func TestSuperviseRefuses(t *testing.T) {
 		want error
 	}{
 		"voucher seen before":               {voucher(t, l, 3, 20), ErrOrder},
-		"voucher overtaken":                 {voucher(t, l, 2, 20), ErrOrder},
-		"voucher takes back":                {voucher(t, l, 4, 19), ErrOrder},
+		"voucher with an older number":      {voucher(t, l, 2, 20), ErrOrder},
+		"voucher with a lower amount":       {voucher(t, l, 4, 19), ErrOrder},
 		"voucher above the reserve":         {voucher(t, l, 4, 66), ErrOrder},
 		"voucher of another epoch":          {record.Entry{Kind: record.TypeVoucher, Voucher: &late}, ErrOrder},
 		"voucher of no live lease":          {voucher(t, gone, 1, 1), ErrForeign},
@@ -117,13 +118,13 @@ func TestSuperviseRefuses(t *testing.T) {
 		"lease's top-up seen before":        {topUp(2, id, l.Lease.Ref(), 5), ErrOrder},
 		"lease's top-up above what is free": {topUp(3, id, l.Lease.Ref(), 41), ErrOrder},
 		"top-up of no live lease":           {topUp(3, id, gone.Lease.Ref(), 1), ErrOrder},
-		"adopted by a leap":                 {adopt(id, 2), ErrOrder},
-		"adopted backwards":                 {adopt(id, 0), ErrOrder},
-		"adopted elsewhere":                 {adopt(record.Ref{9}, 1), ErrForeign},
+		"adoption skips an epoch":           {adopt(id, 2), ErrOrder},
+		"adoption repeats an epoch":         {adopt(id, 0), ErrOrder},
+		"adoption of another job":           {adopt(record.Ref{9}, 1), ErrForeign},
 		"a delegation":                      {record.Entry{Kind: record.TypeDelegate, Delegate: &record.Delegation{Job: id}}, ErrForeign},
 		"parameters":                        {record.Entry{Kind: record.TypeParams, Change: &record.Change{N: 1}}, ErrForeign},
 		"a voucher without a body":          {record.Entry{Kind: record.TypeVoucher}, ErrForeign},
-		"a kind of later":                   {record.Entry{Kind: 60_000}, ErrForeign},
+		"an unknown entry kind":             {record.Entry{Kind: 60_000}, ErrForeign},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var s, none State
@@ -142,8 +143,8 @@ func TestSuperviseRefuses(t *testing.T) {
 	}
 }
 
-// TestVoucherAfterCut: a provider posts a voucher while its gateway cuts the lease. Whichever
-// the gateway hears of first, it knows what is left.
+// TestVoucherAfterCut covers a provider that posts a voucher while the gateway cuts the lease. The free escrow must
+// be the same whichever entry the gateway sees first.
 func TestVoucherAfterCut(t *testing.T) {
 	open := job(t, 1, 1, 100)
 	l := lease(t, open.Job.Ref(), 0, 1, 0, 60)

@@ -8,14 +8,15 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// A Change is what an owner says in a few words. What is empty stays as it is.
+// A Change holds the common policy settings that an owner can edit without touching the YAML. Empty fields are left
+// unchanged.
 type Change struct {
 	Floor string
 	Zone  string
 	Hours string // "always", or windows such as "mon-fri 18:00-08:00; sat,sun"
 }
 
-// Amend returns a policy.yaml with the change made, and its other keys and comments kept.
+// Amend applies c to the contents of a policy.yaml, preserving its other keys and comments.
 func Amend(file []byte, c Change) ([]byte, error) {
 	var doc yaml.Node
 	if err := yaml.Unmarshal(file, &doc); err != nil {
@@ -25,7 +26,7 @@ func Amend(file []byte, c Change) ([]byte, error) {
 		if _, err := Parse(file); err != nil {
 			return nil, err
 		}
-		return Amend([]byte(Sample), c) // which sells as an empty one does
+		return Amend([]byte(Sample), c) // Sample is equivalent to an empty policy
 	}
 	if c.Floor != "" {
 		put(doc.Content[0], "floor", scalar(c.Floor))
@@ -65,7 +66,7 @@ func put(mapping *yaml.Node, key string, value *yaml.Node) {
 	mapping.Content = append(mapping.Content, &yaml.Node{Kind: yaml.ScalarNode, Value: key}, value)
 }
 
-// parseHours gives windows their shape; Parse judges days and times.
+// parseHours converts an hours specification to YAML windows. Parse validates the days and times later.
 func parseHours(hours string) (*yaml.Node, error) {
 	all := &yaml.Node{Kind: yaml.SequenceNode}
 	if hours = strings.ToLower(hours); hours == "always" {
@@ -79,7 +80,7 @@ func parseHours(hours string) (*yaml.Node, error) {
 			words = words[:last]
 		}
 		if !ok {
-			return nil, fmt.Errorf("%q are no hours: want always, or such as mon-fri 18:00-08:00; sat,sun", hours)
+			return nil, fmt.Errorf("invalid hours %q: want always, or windows such as mon-fri 18:00-08:00; sat,sun", hours)
 		}
 		w, days := &yaml.Node{Kind: yaml.MappingNode, Style: yaml.FlowStyle}, &yaml.Node{Kind: yaml.SequenceNode}
 		for _, d := range words {
@@ -95,7 +96,7 @@ func parseHours(hours string) (*yaml.Node, error) {
 	return all, nil
 }
 
-// fullTime writes 8 and 8:00 as the file wants them.
+// fullTime expands times such as 8 or 8:00 to the HH:MM form that the file requires.
 func fullTime(s string) string {
 	if !strings.Contains(s, ":") {
 		s += ":00"

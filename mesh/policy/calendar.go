@@ -8,23 +8,21 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Open looks at most so far ahead, and returns at most so many windows.
+// These constants limit how far ahead Open looks and how many windows it returns.
 const (
 	horizon = 35 * 24 * time.Hour
 	maxOpen = 64
 )
 
-// Open returns when the device is for sale between from and until: concrete windows
-// in UTC, in order, apart from each other, cut at until. What is left of a window after
-// from is not for sale when it is shorter than MinWindow. It looks at most 35 days ahead
-// and returns the first 64.
+// Open returns the windows in which the device is for sale between from and until. They are in UTC, sorted, disjoint
+// and truncated at until. A window is omitted if the part after from is shorter than MinWindow. Open looks at most 35
+// days ahead and returns at most 64 windows.
 //
-// A wall-clock time means the first instant at which the owner's clock shows it or
-// has passed it. So where clocks are put back, the first of two equal times counts;
-// where they are put forward, a time that is left out is the moment of the change.
+// A wall-clock time maps to the first instant at which the owner's clock reaches or passes it. Across daylight saving
+// changes, a repeated time therefore means its first occurrence, and a skipped time means the moment of the change.
 func (p Policy) Open(from, until record.Millis) []record.Window {
 	until = min(until, from+record.Span(horizon))
-	beyond := until + p.MinWindow // a window that goes on after until is not a short one
+	beyond := until + p.MinWindow // look past until, so that truncation does not make a window too short
 	open := []record.Window{{From: from, Until: beyond}}
 	if len(p.Windows) > 0 {
 		open = p.weekly(from, beyond)
@@ -37,12 +35,12 @@ func (p Policy) Open(from, until record.Millis) []record.Window {
 	return open
 }
 
-// OpenAt reports whether the device is for sale at now, as far as windows go.
+// OpenAt reports whether now is inside one of the policy's windows.
 func (p Policy) OpenAt(now record.Millis) bool { return len(p.Open(now, now+1)) > 0 }
 
 func (p Policy) weekly(from, until record.Millis) []record.Window {
 	zone := cmp.Or(p.Zone, time.UTC)
-	// A window that starts the day before yesterday may reach into today.
+	// Start two days early, because a window that began then may extend into today.
 	first := from.Time().In(zone).AddDate(0, 0, -2)
 	var all []record.Window
 	for i := 0; ; i++ {
@@ -58,7 +56,7 @@ func (p Policy) weekly(from, until record.Millis) []record.Window {
 			if end <= w.From {
 				end += 24 * 60
 			}
-			c := record.Window{From: max(instant(day, w.From, zone), from), Until: min(instant(day, end, zone), until)}
+			c := record.Window{From: max(wallClockInstant(day, w.From, zone), from), Until: min(wallClockInstant(day, end, zone), until)}
 			if c.From < c.Until {
 				all = append(all, c)
 			}
@@ -67,11 +65,11 @@ func (p Policy) weekly(from, until record.Millis) []record.Window {
 	return merge(all)
 }
 
-// instant is the first moment at which the clock of zone shows minute of day, or
-// later. Day is midnight, as if the zone were UTC.
-func instant(day time.Time, minute int, zone *time.Location) record.Millis {
+// wallClockInstant returns the first instant at which the clock in zone reaches or passes the given minute of day.
+// day is that date's midnight in UTC.
+func wallClockInstant(day time.Time, minute int, zone *time.Location) record.Millis {
 	wall := day.Unix() + int64(minute)*60
-	// No zone is more than 26 hours from another: here its clock shows less.
+	// Start 26 hours earlier. No two zones differ by more, so the zone's clock is still before the target.
 	t := time.Unix(wall-26*3600, 0).In(zone)
 	for {
 		_, offset := t.Zone()

@@ -17,7 +17,7 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Bounds of policy.yaml.
+// Size limits for policy.yaml.
 const (
 	maxFile    = 64 << 10
 	maxWindows = 100
@@ -25,116 +25,117 @@ const (
 	maxSlots   = 1024
 )
 
-// Sample is a policy.yaml with every key, explained. As it stands it sells as the
-// empty file does: from nothing, always, to everybody.
-const Sample = `# policy.yaml: what this node sells. Every key may be left out.
+// Sample is a policy.yaml that documents every key. Its values equal the defaults: no minimum price, always for sale,
+// and open to all tenants.
+const Sample = `# policy.yaml: what this node sells. Every key is optional.
 
-# floor: the least you take for one hour of this device, in credits.
+# floor: your minimum price for one hour of this device, in credits.
 floor: "0"
 
-# price: lets the ask move above the floor. Up to ceiling it rises while more than fill
-# percent of the slots are busy, and falls while fewer are. It always covers electricity, in
-# credits per kWh, at the watts that are measured, or else at watts. For instance:
+# price: dynamic pricing above the floor. The ask rises towards ceiling while more than fill
+# percent of the slots are busy, and falls while fewer are. It always covers electricity
+# (credits per kWh) at the measured power draw, or at watts if there is no sensor. Example:
 #   price: {ceiling: "0.40", fill: 70, electricity: "0.30", watts: 350}
 price: {}
 
 # reservations: lets a tenant book the device within your windows, at price credits an hour.
-# Your own work does not take it back then. What you promise and miss is credited, and below
-# the availability the node also pays a quarter of the price. p95 is of a service's calls, and
-# depends on the tenant's module: leave it out for strangers. For instance:
+# Your own workload does not reclaim a reserved device. Missed objectives reduce the bill, and
+# missed availability also costs the node a quarter of the price. p95 is the latency of calls
+# to a service and depends on the tenant's module, so omit it for unknown tenants. Example:
 #   reservations: {price: "0.60", shortest: 30m, availability: 0.99, start-within: 10s, p95: 2s}
 reservations: {}
 
-# region: where the node stands, as tenants ask for it, such as eu-de or us-east.
+# region: the node's location, which tenants can filter by, such as eu-de or us-east.
 region: ""
 
 # zone: the IANA time zone of the windows below, such as Europe/Berlin.
 zone: UTC
 
-# windows: when the node is for sale, every week. None means always. days is a day, a
-# range or a list of them; left out it is every day. A window whose until is not after
-# its from ends on the next day. For instance nights on working days, and weekends:
+# windows: the weekly hours in which the node is for sale. Empty means always. days is a day,
+# a range or a list, and defaults to every day. If until is not later than from, the window
+# ends on the next day. Example for weekday nights and weekends:
 #   windows:
 #     - {days: mon-thu, from: "18:00", until: "08:00"}
 #     - {days: [fri], from: "18:00", until: "24:00"}
 #     - {days: [sat, sun], from: "00:00", until: "24:00"}
 windows: []
 
-# min-window: what is left of a window is not sold when it is shorter than this.
+# min-window: stop selling a window when less than this much of it remains.
 min-window: 0s
 
-# tiers: which promises you make: bronze may be preempted, silver runs on demand, gold
-# is reserved. None means all.
+# tiers: the service tiers that you sell: bronze may be preempted, silver runs on demand and
+# gold is reserved. Empty means all.
 tiers: []
 
-# tenants: the accounts you serve, 52 letters each, as "meshctl key show" prints them.
-# None means everybody.
+# tenants: the accounts that you serve, as 52-character IDs printed by "meshctl key show".
+# Empty means all.
 tenants: []
 
-# slots: tasks that run at once. 0 leaves it to the node.
+# slots: the number of concurrent tasks. 0 lets the node decide.
 slots: 0
 
-# hand-back: when you want the device back, its task is gone within this time.
+# hand-back: when you reclaim the device, its tasks stop within this time.
 hand-back: 5s
 
-# foreign-load: when work that is not the node's takes more than this many percent of the
-# device's time for 3 seconds, the device is yours again.
+# foreign-load: reclaim the device when other processes use more than this percentage of its
+# time for 3 seconds.
 foreign-load: 5
 
-# quiet: the device is for sale again when it has been left alone for so long.
+# quiet: how long a reclaimed device must be idle before it is for sale again.
 quiet: 3m
 
-# max-celsius: when the device is hotter than this it rests. 0 is no cap; where no sensor
-# tells there is none.
+# max-celsius: stop tasks when the device is hotter than this. 0 means no cap. The cap has no
+# effect without a temperature sensor.
 max-celsius: 0
 
-# max-watts: when the device draws more than this it rests. 0 is no cap, as above.
+# max-watts: stop tasks when the device draws more power than this. 0 means no cap. The cap
+# has no effect without a power sensor.
 max-watts: 0
 `
 
-type file struct {
-	Floor     *text[record.Amount]  `yaml:"floor"`
-	Region    string                `yaml:"region"`
-	Zone      *text[*time.Location] `yaml:"zone"`
-	Windows   []weekly              `yaml:"windows"`
-	MinWindow *text[record.Millis]  `yaml:"min-window"`
-	Tiers     []text[record.Tier]   `yaml:"tiers"`
-	Tenants   []text[record.NodeID] `yaml:"tenants"`
-	Slots     *text[uint32]         `yaml:"slots"`
-	HandBack  *text[record.Millis]  `yaml:"hand-back"`
-	Load      *text[uint32]         `yaml:"foreign-load"`
-	Quiet     *text[record.Millis]  `yaml:"quiet"`
-	Celsius   *text[uint32]         `yaml:"max-celsius"`
-	Watts     *text[uint32]         `yaml:"max-watts"`
-	Price     price                 `yaml:"price"`
+type policyFile struct {
+	Floor     *yamlValue[record.Amount]  `yaml:"floor"`
+	Region    string                     `yaml:"region"`
+	Zone      *yamlValue[*time.Location] `yaml:"zone"`
+	Windows   []windowSpec               `yaml:"windows"`
+	MinWindow *yamlValue[record.Millis]  `yaml:"min-window"`
+	Tiers     []yamlValue[record.Tier]   `yaml:"tiers"`
+	Tenants   []yamlValue[record.NodeID] `yaml:"tenants"`
+	Slots     *yamlValue[uint32]         `yaml:"slots"`
+	HandBack  *yamlValue[record.Millis]  `yaml:"hand-back"`
+	Load      *yamlValue[uint32]         `yaml:"foreign-load"`
+	Quiet     *yamlValue[record.Millis]  `yaml:"quiet"`
+	Celsius   *yamlValue[uint32]         `yaml:"max-celsius"`
+	Watts     *yamlValue[uint32]         `yaml:"max-watts"`
+	Price     price                      `yaml:"price"`
 
 	Reservations reservations `yaml:"reservations"`
 }
 
 type reservations struct {
-	Price        *text[record.Amount] `yaml:"price"`
-	Availability *text[record.Amount] `yaml:"availability"` // both count millionths
-	StartWithin  *text[record.Millis] `yaml:"start-within"`
-	P95          *text[record.Millis] `yaml:"p95"`
-	Shortest     *text[record.Millis] `yaml:"shortest"`
+	Price        *yamlValue[record.Amount] `yaml:"price"`
+	Availability *yamlValue[record.Amount] `yaml:"availability"` // parsed as an Amount because both are in millionths
+	StartWithin  *yamlValue[record.Millis] `yaml:"start-within"`
+	P95          *yamlValue[record.Millis] `yaml:"p95"`
+	Shortest     *yamlValue[record.Millis] `yaml:"shortest"`
 }
 
 type price struct {
-	Ceiling     *text[record.Amount] `yaml:"ceiling"`
-	Fill        *text[uint32]        `yaml:"fill"`
-	Electricity *text[record.Amount] `yaml:"electricity"`
-	Watts       *text[uint32]        `yaml:"watts"`
+	Ceiling     *yamlValue[record.Amount] `yaml:"ceiling"`
+	Fill        *yamlValue[uint32]        `yaml:"fill"`
+	Electricity *yamlValue[record.Amount] `yaml:"electricity"`
+	Watts       *yamlValue[uint32]        `yaml:"watts"`
 }
 
-type weekly struct {
-	Days  *text[[7]bool] `yaml:"days"`
-	From  *text[int]     `yaml:"from"`
-	Until *text[int]     `yaml:"until"`
+type windowSpec struct {
+	Days  *yamlValue[[7]bool] `yaml:"days"`
+	From  *yamlValue[int]     `yaml:"from"`
+	Until *yamlValue[int]     `yaml:"until"`
 	line  int
 }
 
-// Parse reads policy.yaml. What it does not know or understand is an error with the
-// line: a misspelt key must not sell what its owner meant to keep.
+// Parse parses policy.yaml. Unknown keys and invalid values are errors that name the line, so that a typo cannot put
+// a device up for sale against its owner's intent.
 func Parse(b []byte) (Policy, error) {
 	p, err := read(b)
 	if err != nil {
@@ -147,7 +148,7 @@ func read(b []byte) (Policy, error) {
 	if len(b) > maxFile {
 		return Policy{}, fmt.Errorf("%d bytes, at most %d", len(b), maxFile)
 	}
-	var f file
+	var f policyFile
 	d := yaml.NewDecoder(bytes.NewReader(b))
 	d.KnownFields(true)
 	if err := d.Decode(&f); errors.Is(err, io.EOF) {
@@ -156,12 +157,12 @@ func read(b []byte) (Policy, error) {
 		return Policy{}, oneLine(err)
 	}
 	if err := d.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
-		return Policy{}, errors.New("a second document follows: one file is one policy")
+		return Policy{}, errors.New("the file must contain only one YAML document")
 	}
 	return f.policy()
 }
 
-func (f file) policy() (Policy, error) {
+func (f policyFile) policy() (Policy, error) {
 	p := Policy{Floor: f.Floor.or(0), Region: f.Region, Zone: f.Zone.or(nil), Slots: f.Slots.or(0),
 		HandBack: f.HandBack.or(0), MinWindow: f.MinWindow.or(0),
 		Price:    Price{f.Price.Ceiling.or(0), f.Price.Fill.or(0), f.Price.Electricity.or(0), f.Price.Watts.or(0)},
@@ -188,7 +189,7 @@ func (f file) policy() (Policy, error) {
 	case p.Price.Fill > 99:
 		return p, fmt.Errorf("price: fill: %d percent: want 1 to 99", p.Price.Fill)
 	case p.Price.Watts > 5000 || p.Price.Electricity > 0 && p.Price.Watts == 0:
-		return p, errors.New("price: electricity wants watts, 1 to 5000: what the device draws at work, until a sensor tells")
+		return p, errors.New("price: electricity requires watts, 1 to 5000: the power draw under load, used when no sensor reports it")
 	case len(f.Region) > 64:
 		return p, errors.New("region: at most 64 bytes")
 	}
@@ -197,7 +198,7 @@ func (f file) policy() (Policy, error) {
 			return p, fmt.Errorf("line %d: a window needs from and until", w.line)
 		}
 		if w.From.v == 24*60 {
-			return p, fmt.Errorf("line %d: from 24:00 is 00:00 of the next day: write that", w.line)
+			return p, fmt.Errorf("line %d: a window cannot start at 24:00; use 00:00 of the next day", w.line)
 		}
 		every := [7]bool{true, true, true, true, true, true, true}
 		p.Windows = append(p.Windows, Weekly{Days: w.Days.or(every), From: w.From.v, Until: cmp.Or(w.Until.v, 24*60)})
@@ -211,9 +212,9 @@ func (f file) policy() (Policy, error) {
 	return p, nil
 }
 
-// UnmarshalYAML keeps the line, and refuses unknown keys where the decoder's own
-// check does not reach.
-func (w *weekly) UnmarshalYAML(n *yaml.Node) error {
+// UnmarshalYAML records the window's line number and rejects unknown keys, which the decoder's KnownFields check
+// misses inside custom unmarshalers.
+func (w *windowSpec) UnmarshalYAML(n *yaml.Node) error {
 	if n.Kind == yaml.MappingNode {
 		for i := 0; i < len(n.Content); i += 2 {
 			if k := n.Content[i]; !slices.Contains([]string{"days", "from", "until"}, k.Value) {
@@ -221,23 +222,23 @@ func (w *weekly) UnmarshalYAML(n *yaml.Node) error {
 			}
 		}
 	}
-	type plain weekly
+	type plain windowSpec
 	w.line = n.Line
 	return n.Decode((*plain)(w))
 }
 
-// A text is a value with a text form of its own.
-type text[T any] struct{ v T }
+// A yamlValue is a YAML value that is parsed by this package's own parser for T.
+type yamlValue[T any] struct{ v T }
 
-func (t *text[T]) or(def T) T {
+func (t *yamlValue[T]) or(def T) T {
 	if t == nil {
 		return def
 	}
 	return t.v
 }
 
-// UnmarshalYAML reads the value and names the line of what it refuses.
-func (t *text[T]) UnmarshalYAML(n *yaml.Node) (err error) {
+// UnmarshalYAML parses the value and adds the line number to any error.
+func (t *yamlValue[T]) UnmarshalYAML(n *yaml.Node) (err error) {
 	words := []string{n.Value}
 	switch v := any(&t.v).(type) {
 	case *[7]bool:
@@ -247,17 +248,17 @@ func (t *text[T]) UnmarshalYAML(n *yaml.Node) (err error) {
 				words = append(words, c.Value)
 			}
 		}
-		*v, err = days(words)
+		*v, err = parseDays(words)
 	case *record.Amount:
 		*v, err = record.ParseAmount(n.Value)
 	case **time.Location:
-		*v, err = location(n.Value)
+		*v, err = parseZone(n.Value)
 	case *int:
-		*v, err = minute(n.Value)
+		*v, err = parseMinute(n.Value)
 	case *uint32:
-		*v, err = count(n.Value)
+		*v, err = parseCount(n.Value)
 	case *record.Millis:
-		*v, err = span(n.Value)
+		*v, err = parseDuration(n.Value)
 	case *record.Tier:
 		*v, err = record.ParseTier(n.Value)
 	case *record.NodeID:
@@ -269,7 +270,7 @@ func (t *text[T]) UnmarshalYAML(n *yaml.Node) (err error) {
 	return nil
 }
 
-func location(s string) (*time.Location, error) {
+func parseZone(s string) (*time.Location, error) {
 	zone, err := time.LoadLocation(s)
 	if err != nil || s == "" || s == "Local" {
 		return nil, fmt.Errorf("%q is not a time zone: want an IANA name such as Europe/Berlin", s)
@@ -277,7 +278,7 @@ func location(s string) (*time.Location, error) {
 	return zone, nil
 }
 
-func minute(s string) (int, error) {
+func parseMinute(s string) (int, error) {
 	t, err := time.Parse("15:04", s)
 	switch {
 	case s == "24:00":
@@ -288,16 +289,16 @@ func minute(s string) (int, error) {
 	return t.Hour()*60 + t.Minute(), nil
 }
 
-// count is strict where the decoder would take 1.5 for 1.
-func count(s string) (uint32, error) {
+// parseCount parses a non-negative integer strictly. The YAML decoder would truncate 1.5 to 1.
+func parseCount(s string) (uint32, error) {
 	n, err := strconv.ParseUint(s, 10, 32)
 	if err != nil {
-		return 0, fmt.Errorf("%q is not a whole number from 0", s)
+		return 0, fmt.Errorf("%q is not a non-negative whole number", s)
 	}
 	return uint32(n), nil
 }
 
-func span(s string) (record.Millis, error) {
+func parseDuration(s string) (record.Millis, error) {
 	d, err := time.ParseDuration(s)
 	if err != nil || d < 0 || d > 7*24*time.Hour {
 		return 0, fmt.Errorf("%q is not a duration up to a week: want 5s, 30m or 2h", s)
@@ -305,17 +306,17 @@ func span(s string) (record.Millis, error) {
 	return record.Span(d), nil
 }
 
-var week = []string{"sun", "mon", "tue", "wed", "thu", "fri", "sat"}
+var dayNames = []string{"sun", "mon", "tue", "wed", "thu", "fri", "sat"}
 
-func days(words []string) (set [7]bool, err error) {
+func parseDays(words []string) (set [7]bool, err error) {
 	for _, w := range words {
 		first, last, isRange := strings.Cut(w, "-")
-		from, to := slices.Index(week, first), slices.Index(week, last)
+		from, to := slices.Index(dayNames, first), slices.Index(dayNames, last)
 		if !isRange {
 			to = from
 		}
 		if from < 0 || to < 0 {
-			return set, fmt.Errorf("%q are no days: want mon, mon-fri or a list of them", w)
+			return set, fmt.Errorf("invalid days %q: want mon, mon-fri or a list of them", w)
 		}
 		for i := from; ; i = (i + 1) % 7 {
 			if set[i] = true; i == to {
@@ -324,17 +325,17 @@ func days(words []string) (set [7]bool, err error) {
 		}
 	}
 	if set == ([7]bool{}) {
-		return set, errors.New("a window on no day: leave days out for every day")
+		return set, errors.New("a window needs at least one day; omit days to mean every day")
 	}
 	return set, nil
 }
 
-var unknown = regexp.MustCompile(`field (\S*) not found in type \S+`)
+var unknownField = regexp.MustCompile(`field (\S*) not found in type \S+`)
 
-// oneLine puts what the decoder says on several lines on one.
+// oneLine reformats a multi-line YAML decoder error as a single line.
 func oneLine(err error) error {
 	s := strings.TrimPrefix(err.Error(), "yaml: ")
 	s = strings.TrimPrefix(s, "unmarshal errors:\n")
-	s = unknown.ReplaceAllString(s, "unknown key $1")
+	s = unknownField.ReplaceAllString(s, "unknown key $1")
 	return errors.New(strings.Join(strings.Fields(s), " "))
 }

@@ -1,8 +1,8 @@
-// Package policy is what an owner sells, when, for how much and to whom:
-// policy.yaml and the rules that follow from it.
+// Package policy parses policy.yaml and evaluates its rules: what a device's owner sells, when, at what price and to
+// whom.
 //
-// It is pure: time is an argument. The calendar, with its zones and daylight saving,
-// ends here; adverts carry concrete windows.
+// The package is pure: time is an argument, and a Policy is safe for concurrent use. Time zones and daylight saving
+// are resolved here, so adverts carry only concrete windows.
 package policy
 
 import (
@@ -15,39 +15,38 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// HandBack is how soon an owner gets the device back where the policy does not say.
+// HandBack is the default deadline for returning the device to its owner.
 const HandBack record.Millis = 5000
 
-// A Policy is what policy.yaml says. The zero value sells everything, always, from
-// nothing.
+// A Policy is a parsed policy.yaml. The zero value sells every tier to every tenant at all times, with no minimum
+// price.
 type Policy struct {
-	Floor     record.Amount   // per hour of the device
-	Region    string          // claimed; empty is none
-	Zone      *time.Location  // of Windows; nil means UTC
-	Windows   []Weekly        // when it sells; none means always
-	Tiers     []record.Tier   // that it sells; none means all
-	Tenants   []record.NodeID // that it serves; none means all
-	Slots     uint32          // tasks at once; zero leaves it to the node
-	HandBack  record.Millis   // the owner has the device back so soon; zero means 5 s
-	MinWindow record.Millis   // shorter rests of a window are not sold
-	Presence  Presence        // what takes the device back
-	Price     Price           // how the ask moves above the floor
+	Floor     record.Amount   // minimum price per device-hour
+	Region    string          // self-declared region; may be empty
+	Zone      *time.Location  // time zone of Windows; nil means UTC
+	Windows   []Weekly        // when the device is for sale; empty means always
+	Tiers     []record.Tier   // tiers for sale; empty means all
+	Tenants   []record.NodeID // allowed tenants; empty means all
+	Slots     uint32          // concurrent tasks; zero lets the node decide
+	HandBack  record.Millis   // deadline for returning the device to its owner; zero means 5 s
+	MinWindow record.Millis   // a window with less time remaining is not sold
+	Presence  Presence        // conditions under which the device is reclaimed
+	Price     Price           // dynamic pricing above the floor
 
-	Reservations Reservations // on what terms the device can be booked
+	Reservations Reservations // terms on which tenants can reserve the device
 }
 
-// A Weekly is a window of every week in wall-clock time.
+// A Weekly is a window that recurs every week, in wall-clock time.
 type Weekly struct {
-	Days  [7]bool // on which it starts, Sunday first
+	Days  [7]bool // days on which the window starts, Sunday first
 	From  int     // minute of the day, 0 to 1439
-	Until int     // minute of the day, 1 to 1440; not after From means of the next day
+	Until int     // minute of the day, 1 to 1440; on the next day if not after From
 }
 
-// ErrRefused is in every error of Admit.
+// ErrRefused is wrapped by every error that Admit returns.
 var ErrRefused = errors.New("the owner's policy refuses")
 
-// Admit returns nil when the owner runs a job of tenant with those terms at now, and
-// the reason otherwise.
+// Admit returns nil if the policy accepts the tenant's job at now, and otherwise an error with the reason.
 func (p Policy) Admit(tenant record.NodeID, terms record.Job, now record.Millis) error {
 	switch {
 	case len(p.Tenants) > 0 && !slices.Contains(p.Tenants, tenant):

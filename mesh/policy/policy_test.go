@@ -45,9 +45,9 @@ hand-back: 2s
 `, want: Policy{Floor: 250_000, Region: "eu-de", Zone: berlin, Windows: []Weekly{
 			{[7]bool{false, true, true, true, true, true, false}, 1080, 480}, {[7]bool{true, false, false, false, false, false, true}, 0, 1440},
 			{all, 720, 810}}, MinWindow: 600_000, Tiers: []record.Tier{record.Bronze, record.Silver}, Tenants: []record.NodeID{id}, Slots: 3, HandBack: 2000}},
-		"a number as floor":         {file: "floor: 0.25", want: Policy{Floor: 250_000}},
-		"days over the end of week": {file: `windows: [{days: fri-mon, from: "00:00", until: "00:00"}]`, want: Policy{Windows: []Weekly{{[7]bool{true, true, false, false, false, true, true}, 0, 1440}}}},
-		"the sample sells it all":   {file: Sample, want: Policy{Zone: time.UTC, HandBack: HandBack, Presence: Presence{Load: foreignLoad, Quiet: quietFor}}},
+		"a number as floor":              {file: "floor: 0.25", want: Policy{Floor: 250_000}},
+		"days over the end of week":      {file: `windows: [{days: fri-mon, from: "00:00", until: "00:00"}]`, want: Policy{Windows: []Weekly{{[7]bool{true, true, false, false, false, true, true}, 0, 1440}}}},
+		"the sample equals the defaults": {file: Sample, want: Policy{Zone: time.UTC, HandBack: HandBack, Presence: Presence{Load: defaultForeignLoad, Quiet: defaultCooldown}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := Parse([]byte(tc.file))
@@ -68,12 +68,12 @@ func TestParseRefuses(t *testing.T) {
 		"no zone":                  {"zone: Mars/Olympus\n", `line 1: "Mars/Olympus" is not a time zone`},
 		"the machine's zone":       {"zone: Local\n", "want an IANA name"},
 		"a path as zone":           {"zone: ../../etc/passwd\n", "is not a time zone"},
-		"no day":                   {"windows: [{days: monday, from: \"18:00\", until: \"08:00\"}]\n", `line 1: "monday" are no days`},
-		"an empty list of days":    {"windows: [{days: [], from: \"18:00\", until: \"08:00\"}]\n", "a window on no day"},
+		"no day":                   {"windows: [{days: monday, from: \"18:00\", until: \"08:00\"}]\n", `line 1: invalid days "monday"`},
+		"an empty list of days":    {"windows: [{days: [], from: \"18:00\", until: \"08:00\"}]\n", "a window needs at least one day"},
 		"half a window":            {"windows:\n - {days: mon, from: \"18:00\"}\n", "line 2: a window needs from and until"},
 		"no time of day":           {"windows: [{from: \"25:00\", until: \"08:00\"}]\n", `"25:00" is not a time of day`},
 		"a short time of day":      {"windows: [{from: \"8:00\", until: \"09:00\"}]\n", `"8:00" is not a time of day`},
-		"from the end of day":      {"windows: [{from: \"24:00\", until: \"08:00\"}]\n", "write that"},
+		"from the end of day":      {"windows: [{from: \"24:00\", until: \"08:00\"}]\n", "cannot start at 24:00"},
 		"no duration":              {"hand-back: soon\n", `line 1: "soon" is not a duration`},
 		"a long duration":          {"min-window: 1000h\n", "up to a week"},
 		"no tier":                  {"tiers: [bronze,\n  lead]\n", `line 2: "lead" is not a tier`},
@@ -82,7 +82,7 @@ func TestParseRefuses(t *testing.T) {
 		"negative slots":           {"slots: -1\n", "line 1"},
 		"half a slot":              {"slots: 1.5\n", "line 1"},
 		"a list":                   {"- floor\n", "line 1"},
-		"a second document":        {"floor: 1\n---\nfloor: 2\n", "a second document"},
+		"a second document":        {"floor: 1\n---\nfloor: 2\n", "only one YAML document"},
 		"no yaml":                  {"floor: [\n", "line "},
 		"many windows":             {"windows:\n" + strings.Repeat(" - {from: \"01:00\", until: \"02:00\"}\n", 101), "101 windows, at most 100"},
 		"many tenants":             {"tenants:\n" + strings.Repeat(" - "+tenant+"\n", 1001), "1001 tenants, at most 1000"},
@@ -99,9 +99,9 @@ func TestParseRefuses(t *testing.T) {
 	}
 }
 
-// Every key stands in the sample with a comment, and every key there is one.
+// TestSampleExplainsEveryKey checks that Sample sets and documents every key, and that its windows example parses.
 func TestSampleExplainsEveryKey(t *testing.T) {
-	typ := reflect.TypeFor[file]()
+	typ := reflect.TypeFor[policyFile]()
 	for i := range typ.NumField() {
 		key := typ.Field(i).Tag.Get("yaml")
 		if !strings.Contains(Sample, "\n# "+key+": ") || !strings.Contains(Sample, "\n"+key+": ") {
@@ -131,13 +131,13 @@ func TestOpen(t *testing.T) {
 			from: "2026-07-03T00:00", until: "2026-07-08T00:00", want: []string{"2026-07-04T00:00 2026-07-06T00:00"}},
 		"overlapping windows": {file: `{windows: [{days: sat, from: "08:00", until: "12:00"}, {days: sat, from: "10:00", until: "14:00"}]}`,
 			from: "2026-07-03T00:00", until: "2026-07-08T00:00", want: []string{"2026-07-04T08:00 2026-07-04T14:00"}},
-		"a rest too short to sell": {file: `{min-window: 30m, windows: [{from: "08:00", until: "09:00"}]}`,
+		"remainder shorter than min-window": {file: `{min-window: 30m, windows: [{from: "08:00", until: "09:00"}]}`,
 			from: "2026-07-03T08:31", until: "2026-07-04T08:30", want: []string{"2026-07-04T08:00 2026-07-04T08:30"}},
-		"a rest that is long enough, of which little is asked": {file: `{min-window: 30m, windows: [{from: "08:00", until: "09:00"}]}`,
+		"short query within a long enough remainder": {file: `{min-window: 30m, windows: [{from: "08:00", until: "09:00"}]}`,
 			from: "2026-07-03T08:30", until: "2026-07-03T08:31", want: []string{"2026-07-03T08:30 2026-07-03T08:31"}},
-		"always, of which little is asked": {file: `min-window: 30m`,
+		"short query without windows": {file: `min-window: 30m`,
 			from: "2026-07-03T08:30", until: "2026-07-03T08:31", want: []string{"2026-07-03T08:30 2026-07-03T08:31"}},
-		"a window that begins when the question ends": {file: `{min-window: 30m, windows: [{from: "08:00", until: "09:00"}]}`,
+		"a window that begins when the query ends": {file: `{min-window: 30m, windows: [{from: "08:00", until: "09:00"}]}`,
 			from: "2026-07-03T07:00", until: "2026-07-03T08:00"},
 
 		// Europe/Berlin: 2026-03-29 02:00 → 03:00 at 01:00 UTC; 2026-10-25 03:00 → 02:00 at 01:00 UTC.
@@ -145,11 +145,11 @@ func TestOpen(t *testing.T) {
 			from: "2026-03-28T12:00", until: "2026-03-30T00:00", want: []string{"2026-03-28T21:00 2026-03-29T04:00"}},
 		"Berlin, the night that is an hour long": {file: `{zone: Europe/Berlin, windows: [{days: sat, from: "22:00", until: "06:00"}]}`,
 			from: "2026-10-24T12:00", until: "2026-10-26T00:00", want: []string{"2026-10-24T20:00 2026-10-25T05:00"}},
-		"Berlin, from a time that is left out": {file: `{zone: Europe/Berlin, windows: [{days: sun, from: "02:30", until: "05:00"}]}`,
+		"Berlin, from a skipped time": {file: `{zone: Europe/Berlin, windows: [{days: sun, from: "02:30", until: "05:00"}]}`,
 			from: "2026-03-28T12:00", until: "2026-03-30T00:00", want: []string{"2026-03-29T01:00 2026-03-29T03:00"}},
-		"Berlin, until a time that is left out": {file: `{zone: Europe/Berlin, windows: [{days: sun, from: "01:00", until: "02:30"}]}`,
+		"Berlin, until a skipped time": {file: `{zone: Europe/Berlin, windows: [{days: sun, from: "01:00", until: "02:30"}]}`,
 			from: "2026-03-28T12:00", until: "2026-03-30T00:00", want: []string{"2026-03-29T00:00 2026-03-29T01:00"}},
-		"Berlin, a window that is left out": {file: `{zone: Europe/Berlin, windows: [{days: sun, from: "02:10", until: "02:50"}]}`,
+		"Berlin, a window inside the skipped hour": {file: `{zone: Europe/Berlin, windows: [{days: sun, from: "02:10", until: "02:50"}]}`,
 			from: "2026-03-28T12:00", until: "2026-03-30T00:00"},
 		"Berlin, from the first of two equal times": {file: `{zone: Europe/Berlin, windows: [{days: sun, from: "02:30", until: "05:00"}]}`,
 			from: "2026-10-24T12:00", until: "2026-10-26T00:00", want: []string{"2026-10-25T00:30 2026-10-25T04:00"}},
@@ -229,14 +229,14 @@ func TestAdmit(t *testing.T) {
 		at   string
 		want string
 	}{
-		"anybody":            {tier: record.Gold, at: "2026-07-01T10:00"},
-		"on the list":        {file: "tenants: [" + tenant + "]", tier: record.Bronze, at: "2026-07-01T10:00"},
-		"not on the list":    {file: "tenants: [b" + tenant[1:] + "]", tier: record.Bronze, at: "2026-07-01T10:00", want: "not on its list"},
-		"another tier":       {file: "tiers: [bronze]", tier: record.Silver, at: "2026-07-01T10:00", want: "does not sell tier silver"},
-		"outside windows":    {file: `windows: [{from: "18:00", until: "08:00"}]`, tier: record.Bronze, at: "2026-07-01T08:00", want: "no window is open"},
-		"inside a window":    {file: `windows: [{from: "18:00", until: "08:00"}]`, tier: record.Bronze, at: "2026-07-01T07:59"},
-		"too short a rest":   {file: `{min-window: 5m, windows: [{from: "18:00", until: "08:00"}]}`, tier: record.Bronze, at: "2026-07-01T07:59", want: "no window is open"},
-		"long enough a rest": {file: `{min-window: 5m, windows: [{from: "18:00", until: "08:00"}]}`, tier: record.Bronze, at: "2026-07-01T07:55"},
+		"anybody":                             {tier: record.Gold, at: "2026-07-01T10:00"},
+		"on the list":                         {file: "tenants: [" + tenant + "]", tier: record.Bronze, at: "2026-07-01T10:00"},
+		"not on the list":                     {file: "tenants: [b" + tenant[1:] + "]", tier: record.Bronze, at: "2026-07-01T10:00", want: "not on its list"},
+		"another tier":                        {file: "tiers: [bronze]", tier: record.Silver, at: "2026-07-01T10:00", want: "does not sell tier silver"},
+		"outside windows":                     {file: `windows: [{from: "18:00", until: "08:00"}]`, tier: record.Bronze, at: "2026-07-01T08:00", want: "no window is open"},
+		"inside a window":                     {file: `windows: [{from: "18:00", until: "08:00"}]`, tier: record.Bronze, at: "2026-07-01T07:59"},
+		"remainder of the window too short":   {file: `{min-window: 5m, windows: [{from: "18:00", until: "08:00"}]}`, tier: record.Bronze, at: "2026-07-01T07:59", want: "no window is open"},
+		"remainder of the window long enough": {file: `{min-window: 5m, windows: [{from: "18:00", until: "08:00"}]}`, tier: record.Bronze, at: "2026-07-01T07:55"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p, err := Parse([]byte(tc.file))

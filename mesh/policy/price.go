@@ -7,30 +7,31 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A Price lets the ask move above the floor. With the zero value it stays there.
+// A Price configures dynamic pricing above the floor. With the zero value the ask stays at the floor.
 type Price struct {
-	Ceiling     record.Amount // per hour of the device, up to which the ask follows demand
-	Fill        uint32        // percent of the slots that should be busy; zero means 70
-	Electricity record.Amount // per kWh; the ask covers it
-	Watts       uint32        // that the device draws at work, until a sensor tells
+	Ceiling     record.Amount // highest ask per device-hour
+	Fill        uint32        // target utilisation of the slots in percent; zero means 70
+	Electricity record.Amount // price per kWh; the ask always covers this cost
+	Watts       uint32        // power draw under load, used when no sensor reports it
 }
 
 const (
 	million = 1_000_000
-	// askRampTime is how long the ask would take from floor to ceiling with the fill 100 points above its aim.
+	// askRampTime is how long the ask would take to rise from floor to ceiling if utilisation were 100 points above
+	// its target.
 	askRampTime = 20 * 60_000 // ms
-	// maxStep is the most time that one look counts for, as after a machine has slept.
+	// maxStep caps the time that one reading accounts for, for example after the machine was suspended.
 	maxStep = 10_000 // ms
 )
 
-// Demand is what a node has learned of its market. The zero value knows nothing.
+// Demand is the state of a node's price controller. The zero value starts at the floor.
 type Demand struct {
-	// Levels say for each hour of the week, from Sunday, where between floor and ceiling the ask
-	// last stood, in ppm. An hour that was never sold begins with Level.
+	// Levels holds, for each hour of the week starting on Sunday, the last position of the ask between floor and
+	// ceiling, in ppm. An hour without an entry starts from Level.
 	Levels     map[int]int64 `cbor:"1,keyasint,omitempty"`
 	Level      int64         `cbor:"2,keyasint"`
 	At         record.Millis `cbor:"3,keyasint"`
-	Milliwatts int64         `cbor:"4,keyasint"` // at work, over the last minutes
+	Milliwatts int64         `cbor:"4,keyasint"` // moving average of the power draw under load
 }
 
 func (p Policy) level(d Demand, at record.Millis) (hour int, level int64) {
@@ -43,8 +44,8 @@ func (p Policy) level(d Demand, at record.Millis) (hour int, level int64) {
 	return hour, min(max(level, 0), million)
 }
 
-// Learn takes a sight of a device that is for sale and has so many slots busy. The ask rises
-// while more are than Price.Fill wants, and falls while fewer are.
+// Learn updates d from a reading of a device that is for sale and has the given number of busy slots. The ask rises
+// while utilisation is above Price.Fill and falls while it is below.
 func (p Policy) Learn(d *Demand, s Sight, busy uint32) {
 	hour, level := p.level(*d, s.At)
 	step, slots := int64(min(max(s.At-d.At, 0), maxStep)), max(p.Slots, 1)
@@ -59,13 +60,13 @@ func (p Policy) Learn(d *Demand, s Sight, busy uint32) {
 	}
 }
 
-// Least is the floor, or what an hour's electricity costs if that is more.
+// Least returns the minimum ask: the floor, or the cost of an hour's electricity if that is higher.
 func (p Policy) Least(d Demand) record.Amount {
 	milliwatts := cmp.Or(uint64(max(d.Milliwatts, 0)), uint64(p.Price.Watts)*1000)
 	return max(p.Floor, record.Amount(record.MulDiv(uint64(p.Price.Electricity), milliwatts, million)))
 }
 
-// Ask is what the owner asks for an hour of the device.
+// Ask returns the current asking price per device-hour.
 func (p Policy) Ask(d Demand, now record.Millis) record.Amount {
 	least := p.Least(d)
 	_, level := p.level(d, now)

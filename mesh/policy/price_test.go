@@ -9,7 +9,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// TestAskFollowsDemand sells for two weeks to tenants who pay 0.40 by day and 0.15 at night.
+// TestAskFollowsDemand simulates two weeks with tenants who pay up to 0.40 by day and 0.15 at night. After one week
+// the ask must track those prices.
 func TestAskFollowsDemand(t *testing.T) {
 	p, err := Parse([]byte(`{floor: "0.10", zone: Asia/Tokyo, price: {ceiling: "0.50"}}`))
 	if err != nil {
@@ -27,7 +28,7 @@ func TestAskFollowsDemand(t *testing.T) {
 		}
 		learned := at.Sub(begin) > 7*24*time.Hour
 		if ask < p.Floor || ask > p.Price.Ceiling || learned && (ask < worth-5_000 || ask > worth+5_000) {
-			t.Fatalf("%v: it asks %v where %v is paid", at, ask, worth)
+			t.Fatalf("%v: ask is %v, want about %v", at, ask, worth)
 		}
 		p.Learn(&d, Sight{At: record.At(at), Watts: Unknown}, busy)
 	}
@@ -54,7 +55,7 @@ func TestPriceRefused(t *testing.T) {
 	for file, want := range map[string]string{
 		`{floor: "2", price: {ceiling: "1"}}`: "below the floor",
 		`price: {fill: 100}`:                  "want 1 to 99",
-		`price: {electricity: "0.3"}`:         "wants watts",
+		`price: {electricity: "0.3"}`:         "requires watts",
 		`price: {cieling: "1"}`:               "unknown key cieling",
 	} {
 		if _, err := Parse([]byte(file)); !strings.Contains(fmt.Sprint(err), want) {

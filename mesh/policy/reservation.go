@@ -9,15 +9,15 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Reservations are the terms on which an owner gives the device up for a window.
+// Reservations holds the terms on which a tenant can reserve the device for a time window.
 type Reservations struct {
-	Price    record.Amount     // per hour of the device; zero means that it cannot be booked
-	Promised record.Objectives // zeros mean 0.99, 10 s, and no promise of a p95
-	Shortest record.Millis     // zero means 30 minutes: shorter ones cut the calendar up for next to nothing
+	Price    record.Amount     // price per device-hour; zero disables reservations
+	Promised record.Objectives // service-level objectives; zeros mean 0.99 availability, 10 s to start and no p95
+	Shortest record.Millis     // minimum length; zero means 30 minutes, as short bookings fragment the calendar
 }
 
-// Tender returns the terms for a tenant and a window, or what speaks against it. The guarantee is
-// a quarter of the price.
+// Tender returns the reservation terms for a tenant and window, or the reason for refusing. The guarantee is a
+// quarter of the price.
 func (p Policy) Tender(tenant record.NodeID, w record.Window) (r record.Reservation, _ error) {
 	switch shortest := cmp.Or(p.Reservations.Shortest, 30*60_000); {
 	case p.Reservations.Price == 0 || !slices.Contains(p.Sells(), record.Gold):
@@ -36,14 +36,14 @@ func (p Policy) Tender(tenant record.NodeID, w record.Window) (r record.Reservat
 	return r, nil
 }
 
-// NextReserved is Next while the device is reserved. The owner has waived windows and their own
-// work; their word and the caps on heat and power still hold, and cost availability.
+// NextReserved is like Next for a reserved device. The windows and the owner's own workload no longer reclaim it.
+// Owner commands and the temperature and power caps still do, and count against availability.
 func (p Policy) NextReserved(c Claim, s Sight) Claim {
 	p.Windows, s.Processes, s.Load = nil, 0, 0
 	return p.Next(c, s)
 }
 
-// Without returns what is left of windows when one is taken out.
+// Without returns windows with the interval taken removed.
 func Without(windows []record.Window, taken record.Window) (left []record.Window) {
 	for _, w := range windows {
 		for _, part := range [...]record.Window{{From: w.From, Until: min(w.Until, taken.From)}, {From: max(w.From, taken.Until), Until: w.Until}} {

@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// A Week says of each hour, from Monday 00:00 on the owner's clock, whether it is for sale.
+// A Week marks the hours that are for sale, starting on Monday at 00:00 in the owner's time zone.
 type Week [7 * 24]bool
 
-// Week returns the hours of which any minute is in a window.
+// Week returns the hours that overlap any of the policy's windows.
 func (p Policy) Week() (hours Week) {
 	for i := range hours {
 		hours[i] = len(p.Windows) == 0
@@ -27,7 +27,8 @@ func (p Policy) Week() (hours Week) {
 	return hours
 }
 
-// Hours writes the week as a Change has it. No policy says "never": that is empty.
+// Hours formats the week in the syntax of Change.Hours. A week with no hours gives an empty string, because a policy
+// cannot express "never".
 func (w Week) Hours() string {
 	if w == (Policy{}).Week() {
 		return "always"

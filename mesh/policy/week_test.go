@@ -8,7 +8,7 @@ import (
 	"idlemesh/ledger/record"
 )
 
-func TestWeekIsWhatIsSold(t *testing.T) {
+func TestWeekMatchesOpenHours(t *testing.T) {
 	monday, rng := time.Date(2027, 1, 4, 0, 30, 0, 0, time.UTC), rand.New(rand.NewPCG(1, 2))
 	sold := func(hours string) Week {
 		file, err := Amend([]byte("zone: UTC"), Change{Hours: hours})
@@ -30,7 +30,7 @@ func TestWeekIsWhatIsSold(t *testing.T) {
 			w[h] = rng.IntN(10) <= n
 		}
 		if sold(w.Hours()) != w {
-			t.Errorf("%s is another week", w.Hours())
+			t.Errorf("%s does not round-trip to the same week", w.Hours())
 		}
 	}
 }

@@ -1,8 +1,8 @@
-// Package pool lets the tasks of a pool speak by rank: send, receive, barrier and all-reduce.
+// Package pool implements MPI-style communication between the tasks of a pool: send, receive, barrier and all-reduce.
 //
-// A Hub runs on the job's gateway. It takes each rank's calls one at a time and answers them; they
-// travel as a service's answers and requests do, so they are bounded and in the transcript.
-// docs/reference/market.md has the bytes, sandbox/guest the other side.
+// A Hub runs on the job's gateway, handles one call per rank at a time, and is safe for concurrent use. Calls and
+// replies use the request channel of services, so they are size-limited and recorded in the transcript.
+// docs/reference/market.md describes the encoding, and sandbox/guest has the client side.
 package pool
 
 import (
@@ -13,14 +13,14 @@ import (
 	"sync"
 )
 
-// Bounds of a pool.
+// Limits of a pool.
 const (
-	MaxRanks   = 64
-	maxWaiting = 4 << 20 // bytes that one rank has been sent and has not received
-	perMessage = 64      // bytes that a message counts beside its own
+	MaxRanks        = 64
+	maxInboxBytes   = 4 << 20 // unread bytes in one rank's inbox
+	messageOverhead = 64      // accounting overhead per message, in bytes
 )
 
-// The first byte of a call. The second is the other rank; data follow.
+// Opcodes, sent as the first byte of a call. The second byte is the peer rank, and the data follows.
 const (
 	send = iota + 1
 	receive
@@ -28,24 +28,24 @@ const (
 	allReduce
 )
 
-// Success returns the reply to a call that went well. An empty one begins the exchange.
+// Success encodes the reply to a successful call. An empty Success reply also starts the exchange with a task.
 func Success(data []byte) []byte { return append([]byte{0}, data...) }
 
-// Failure returns the reply to a call that did not.
+// Failure encodes the reply to a failed call.
 func Failure(format string, a ...any) []byte { return fmt.Appendf([]byte{1}, format, a...) }
 
-// A Hub is safe for concurrent use.
+// A Hub routes messages between the ranks of one pool. It is safe for concurrent use.
 type Hub struct {
 	mu    sync.Mutex
 	ranks []rank
 }
 
 type rank struct {
-	call    []byte // that waits; nil is none
-	reply   chan []byte
-	inbox   []message
-	waiting int // bytes of them
-	left    bool
+	call       []byte // pending call, or nil
+	reply      chan []byte
+	inbox      []message
+	inboxBytes int // bytes in inbox
+	exited     bool
 }
 
 type message struct {
@@ -53,27 +53,28 @@ type message struct {
 	data []byte
 }
 
-// NewHub returns the hub of so many ranks.
+// NewHub returns a Hub for the given number of ranks.
 func NewHub(ranks int) *Hub { return &Hub{ranks: make([]rank, ranks)} }
 
-// Call takes a rank's next call, and returns where the reply will be.
+// Call submits a rank's next call and returns the channel that will deliver the reply.
 func (h *Hub) Call(from int, call []byte) <-chan []byte {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	r := &h.ranks[from]
 	r.call, r.reply = call, make(chan []byte, 1)
 	if len(call) < 2 || call[0] < send || call[0] > allReduce || int(call[1]) >= len(h.ranks) || call[0] == allReduce && len(call[2:])%4 != 0 {
-		r.answer(Failure("not a call of a pool of %d", len(h.ranks)))
+		r.answer(Failure("invalid call for a pool of %d", len(h.ranks)))
 	}
 	h.advanceLocked()
 	return r.reply
 }
 
-// Leave notes that a rank has ended. What it sent can still be received; calls that need it fail.
+// Leave records that a rank has exited. Messages that it already sent can still be received, but calls that depend on
+// it fail.
 func (h *Hub) Leave(from int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.ranks[from] = rank{left: true}
+	h.ranks[from] = rank{exited: true}
 	h.advanceLocked()
 }
 
@@ -82,7 +83,8 @@ func (r *rank) answer(reply []byte) {
 	r.reply <- reply
 }
 
-// advanceLocked answers every call that can be, and all where each waits for another.
+// advanceLocked completes every call that can complete. If all remaining ranks are then blocked, it fails their calls
+// with a deadlock error.
 func (h *Hub) advanceLocked() {
 	for moved := true; moved; {
 		moved = false
@@ -93,7 +95,7 @@ func (h *Hub) advanceLocked() {
 			}
 		}
 	}
-	if !slices.ContainsFunc(h.ranks, func(r rank) bool { return r.call == nil && !r.left }) {
+	if !slices.ContainsFunc(h.ranks, func(r rank) bool { return r.call == nil && !r.exited }) {
 		h.answerAllLocked(Failure("deadlock: every rank waits, and no two calls match"))
 	}
 }
@@ -112,27 +114,27 @@ func (h *Hub) tryLocked(from int) {
 	if op == receive {
 		if i := slices.IndexFunc(r.inbox, func(m message) bool { return m.from == other }); i >= 0 {
 			r.answer(Success(r.inbox[i].data))
-			r.waiting -= len(r.inbox[i].data) + perMessage
+			r.inboxBytes -= len(r.inbox[i].data) + messageOverhead
 			r.inbox = slices.Delete(r.inbox, i, i+1)
 			return
 		}
 	}
 	if op >= barrier {
-		other = max(slices.IndexFunc(h.ranks, func(r rank) bool { return r.left }), 0)
+		other = max(slices.IndexFunc(h.ranks, func(r rank) bool { return r.exited }), 0)
 	}
 	switch to := &h.ranks[other]; {
-	case to.left:
+	case to.exited:
 		r.answer(Failure("rank %d has ended, or its node is lost", other))
-	case op == send && to.waiting+len(data)+perMessage <= maxWaiting:
-		to.inbox, to.waiting = append(to.inbox, message{from, data}), to.waiting+len(data)+perMessage
+	case op == send && to.inboxBytes+len(data)+messageOverhead <= maxInboxBytes:
+		to.inbox, to.inboxBytes = append(to.inbox, message{from, data}), to.inboxBytes+len(data)+messageOverhead
 		r.answer(Success(nil))
 	case op >= barrier && !slices.ContainsFunc(h.ranks, func(x rank) bool { return len(x.call) != len(r.call) || x.call[0] != op }):
 		h.answerAllLocked(h.sumLocked())
 	}
 }
 
-// sumLocked adds the ranks' binary32 numbers in the order of the ranks, so that every run has
-// the same bits. A barrier is the sum of none.
+// sumLocked adds the ranks' float32 vectors in rank order, so that the result is bit-for-bit reproducible. A barrier
+// is an all-reduce of empty vectors.
 func (h *Hub) sumLocked() []byte {
 	at := func(b []byte) float32 { return math.Float32frombits(binary.LittleEndian.Uint32(b)) }
 	reply := Success(h.ranks[0].call[2:])

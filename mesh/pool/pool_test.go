@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func is(t *testing.T, reply <-chan []byte, want string) {
+func wantReply(t *testing.T, reply <-chan []byte, want string) {
 	t.Helper()
 	got := "waits"
 	if len(reply) > 0 {
@@ -23,28 +23,28 @@ func is(t *testing.T, reply <-chan []byte, want string) {
 func TestMessages(t *testing.T) {
 	h := NewHub(3)
 	waits := h.Call(0, []byte{receive, 2})
-	is(t, h.Call(1, []byte{send, 0, 'a'}), "\x00")
-	is(t, h.Call(1, []byte{send, 0, 'b'}), "\x00")
-	is(t, waits, "waits")
+	wantReply(t, h.Call(1, []byte{send, 0, 'a'}), "\x00")
+	wantReply(t, h.Call(1, []byte{send, 0, 'b'}), "\x00")
+	wantReply(t, waits, "waits")
 	h.Call(2, []byte{send, 0, 'c'})
-	is(t, waits, "\x00c")
+	wantReply(t, waits, "\x00c")
 	h.Leave(1)
 	for _, want := range []string{"\x00a", "\x00b", "\x01rank 1 has ended"} {
-		is(t, h.Call(0, []byte{receive, 1}), want)
+		wantReply(t, h.Call(0, []byte{receive, 1}), want)
 	}
-	is(t, h.Call(0, []byte{barrier, 0}), "\x01rank 1 has ended")
+	wantReply(t, h.Call(0, []byte{barrier, 0}), "\x01rank 1 has ended")
 	waits = h.Call(0, []byte{receive, 2})
-	is(t, h.Call(2, []byte{receive, 0}), "\x01deadlock")
-	is(t, waits, "\x01deadlock")
+	wantReply(t, h.Call(2, []byte{receive, 0}), "\x01deadlock")
+	wantReply(t, waits, "\x01deadlock")
 }
 
 func TestFullInbox(t *testing.T) {
-	h, half := NewHub(2), append([]byte{send, 1}, make([]byte, maxWaiting/2)...)
-	is(t, h.Call(0, half), "\x00")
+	h, half := NewHub(2), append([]byte{send, 1}, make([]byte, maxInboxBytes/2)...)
+	wantReply(t, h.Call(0, half), "\x00")
 	waits := h.Call(0, half)
-	is(t, waits, "waits")
+	wantReply(t, waits, "waits")
 	h.Call(1, []byte{receive, 0})
-	is(t, waits, "\x00")
+	wantReply(t, waits, "\x00")
 }
 
 func TestSumInRankOrder(t *testing.T) {
@@ -53,13 +53,13 @@ func TestSumInRankOrder(t *testing.T) {
 		return binary.LittleEndian.AppendUint32(head, math.Float32bits(v))
 	}
 	last, first := h.Call(2, with([]byte{allReduce, 0}, 1)), h.Call(0, with([]byte{allReduce, 0}, 1e10))
-	is(t, first, "waits")
+	wantReply(t, first, "waits")
 	for _, reply := range []<-chan []byte{h.Call(1, with([]byte{allReduce, 0}, -1e10)), first, last} {
-		is(t, reply, string(with([]byte{0}, 1)))
+		wantReply(t, reply, string(with([]byte{0}, 1)))
 	}
 }
 
-// FuzzHub: whatever ranks call, never do all wait.
+// FuzzHub checks that no sequence of calls leaves all ranks blocked.
 func FuzzHub(f *testing.F) {
 	f.Add([]byte("\x01\x01x,\x04\x00abcd,\x03\x00a,,\x02\x09,\x02\x00"))
 	f.Fuzz(func(t *testing.T, calls []byte) {
@@ -68,7 +68,7 @@ func FuzzHub(f *testing.F) {
 		for call := range bytes.SplitSeq(calls, []byte{','}) {
 			i := slices.IndexFunc(replies[:], func(c <-chan []byte) bool { return c == nil || len(c) > 0 })
 			if i < 0 {
-				t.Fatal("all wait")
+				t.Fatal("all ranks are blocked")
 			}
 			replies[i] = h.Call(i, call)
 		}

@@ -1,10 +1,10 @@
-// Package stripe carries one stream of bytes over several lanes, whose number follows
-// what they gain.
+// Package stripe carries one byte stream over several parallel connections, called lanes, and adapts their number to
+// the measured throughput.
 //
-// A connection that loses 2 % of its packets keeps about a dozen under way, however wide
-// the path is: 100 kB/s at 160 ms. Lanes on connections of their own add up. Each takes
-// the next numbered chunk when it has room, and the reader puts the chunks in order.
-// The side that dialled opens and retires lanes; a lane that breaks ends the stream.
+// At 2 % packet loss, congestion control keeps only about a dozen packets in flight regardless of bandwidth, which is
+// 100 kB/s at 160 ms. Separate connections add up. Each lane sends the next numbered chunk when it is ready, and the
+// receiver reorders the chunks. The dialling side opens and retires lanes. If any lane fails, the stream fails. A
+// Stream supports one concurrent reader and one concurrent writer.
 package stripe
 
 import (
@@ -22,18 +22,18 @@ import (
 	"time"
 )
 
-// A frame is a chunk's number in 4 bytes, its length in 2, and its bytes. An empty one
-// retires its lane, and is answered by another.
+// A frame consists of a 4-byte chunk number, a 2-byte length and the data. An empty frame retires its lane, and the
+// peer acknowledges it with another empty frame.
 const (
-	headSize  = 6
-	chunkSize = 16 << 10
-	// readAhead is how many chunks the side that dialled takes before their turn, so that it
-	// sees what lanes carry while one lags. The other side serves strangers, and holds one a lane.
+	headerSize = 6
+	chunkSize  = 16 << 10
+	// readAhead is how many out-of-order chunks the dialling side buffers, so that it can measure throughput while
+	// one lane lags. The accepting side serves untrusted peers and buffers only one chunk per lane.
 	readAhead = 512
-	flushTime = 30 * time.Second // that a last chunk may take after Close
+	flushTime = 30 * time.Second // time allowed for sending the last chunks after Close
 )
 
-// A Lane is a stream on a connection of its own.
+// A Lane is a stream on a dedicated connection.
 type Lane interface {
 	io.ReadWriteCloser
 	SetDeadline(time.Time) error
@@ -42,35 +42,35 @@ type Lane interface {
 type lane struct {
 	Lane
 	retired context.Context
-	retire  func() // ends its writing
+	retire  func() // stops writing to the lane
 }
 
-var errFrame = errors.New("stripe: the peer sent a frame that cannot be")
+var errFrame = errors.New("stripe: invalid frame from peer")
 
-// A Stream has one reader and one writer at a time.
+// A Stream is a byte stream striped over several lanes. It supports one reader and one writer at a time.
 type Stream struct {
-	dialled bool
-	out     chan []byte  // frames, for whichever lane has room
-	written uint32       // chunks; Write's
-	rest    []byte       // of the chunk that is being read; Read's
-	moved   atomic.Int64 // bytes, both ways
-	running sync.WaitGroup
+	dialled     bool
+	out         chan []byte  // frames to send, taken by the first lane that is ready
+	written     uint32       // number of chunks written; used only by Write
+	unread      []byte       // unread part of the current chunk; used only by Read
+	transferred atomic.Int64 // bytes transferred in both directions
+	running     sync.WaitGroup
 
-	writable context.Context // its cause is what Write returns
+	writable context.Context // when cancelled, its cause is the error that Write returns
 	stop     context.CancelCauseFunc
-	readable context.Context // ends when err is set
+	readable context.Context // cancelled when err is set
 	finish   func()
 
-	mu      sync.Mutex
-	changed sync.Cond
-	lanes   []*lane
-	readers int               // lanes that may still bring a chunk
-	chunks  map[uint32][]byte // that wait for their turn
-	turn    uint32
-	err     error // of reading
+	mu        sync.Mutex
+	changed   sync.Cond
+	lanes     []*lane
+	readers   int               // lanes that may still deliver a chunk
+	chunks    map[uint32][]byte // received chunks not yet read, by number
+	nextChunk uint32
+	err       error // error that Read returns
 }
 
-// Accept returns the stream that a peer has begun on first. Carry adds its other lanes.
+// Accept returns the accepting side of a stream whose first lane is first. Use Carry to add further lanes.
 func Accept(first Lane) *Stream { return newStream(first, false) }
 
 func newStream(first Lane, dialled bool) *Stream {
@@ -82,14 +82,15 @@ func newStream(first Lane, dialled bool) *Stream {
 	return s
 }
 
-// Carry uses one more lane, and returns once it has closed it.
+// Carry adds a lane to the stream and blocks until the lane is closed.
 func (s *Stream) Carry(c Lane) {
 	if l := s.add(c); l != nil {
 		s.run(l)
 	}
 }
 
-// add closes c and returns nil where the stream has ended. Else run must follow.
+// add registers c as a lane, and the caller must then call run. If the stream has ended, add closes c and returns
+// nil.
 func (s *Stream) add(c Lane) *lane {
 	l := &lane{Lane: c}
 	s.mu.Lock()
@@ -116,9 +117,9 @@ func (s *Stream) run(l *lane) {
 		l.retire()
 	}()
 	if err := s.writeLane(l); err != nil {
-		s.stop(err) // reading goes on: the peer may have said why it hung up
+		s.stop(err) // keep reading: the peer may have sent an error before closing
 	}
-	if s.dialled { // closing its connection would lose what is under way
+	if s.dialled { // finish reading first, since closing would discard data in flight
 		<-read
 	}
 	l.Close()
@@ -135,18 +136,18 @@ func (s *Stream) writeLane(l *lane) error {
 			if _, err := l.Write(frame); err != nil {
 				return err
 			}
-			s.moved.Add(int64(len(frame)))
+			s.transferred.Add(int64(len(frame)))
 		case <-s.writable.Done():
 			return nil
 		case <-l.retired.Done():
 		}
 	}
-	_, err := l.Write(make([]byte, headSize))
+	_, err := l.Write(make([]byte, headerSize))
 	return err
 }
 
 func (s *Stream) readLane(l *lane) error {
-	for head := make([]byte, headSize); ; {
+	for head := make([]byte, headerSize); ; {
 		if _, err := io.ReadFull(l, head); err == io.EOF {
 			return nil
 		} else if err != nil {
@@ -161,26 +162,27 @@ func (s *Stream) readLane(l *lane) error {
 		}
 		chunk := make([]byte, size)
 		if _, err := io.ReadFull(l, chunk); err != nil {
-			return fmt.Errorf("stripe: a lane ends within a chunk: %w", err)
+			return fmt.Errorf("stripe: lane closed in the middle of a chunk: %w", err)
 		}
-		s.moved.Add(int64(size))
+		s.transferred.Add(int64(size))
 		if err := s.deliver(binary.BigEndian.Uint32(head), chunk); err != nil {
 			return err
 		}
 	}
 }
 
-// deliver leaves chunk n to Read, and returns once its lane may take another.
+// deliver makes chunk n available to Read. It blocks until the lane may receive another chunk, which provides
+// backpressure.
 func (s *Stream) deliver(n uint32, chunk []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if n < s.turn || s.chunks[n] != nil {
+	if n < s.nextChunk || s.chunks[n] != nil {
 		return errFrame
 	}
-	if s.chunks[n] = chunk; n == s.turn {
+	if s.chunks[n] = chunk; n == s.nextChunk {
 		s.changed.Broadcast()
 	}
-	for s.err == nil && n >= s.turn && (!s.dialled || n-s.turn >= readAhead) {
+	for s.err == nil && n >= s.nextChunk && (!s.dialled || n-s.nextChunk >= readAhead) {
 		s.changed.Wait()
 	}
 	return s.err
@@ -206,29 +208,29 @@ func (s *Stream) failLocked(err error) {
 
 // Read implements io.Reader.
 func (s *Stream) Read(p []byte) (int, error) {
-	if len(s.rest) == 0 {
+	if len(s.unread) == 0 {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		for s.chunks[s.turn] == nil {
+		for s.chunks[s.nextChunk] == nil {
 			if s.err != nil {
 				return 0, s.err
 			}
 			s.changed.Wait()
 		}
-		s.rest = s.chunks[s.turn]
-		delete(s.chunks, s.turn)
-		s.turn++
+		s.unread = s.chunks[s.nextChunk]
+		delete(s.chunks, s.nextChunk)
+		s.nextChunk++
 		s.changed.Broadcast()
 	}
-	n := copy(p, s.rest)
-	s.rest = s.rest[n:]
+	n := copy(p, s.unread)
+	s.unread = s.unread[n:]
 	return n, nil
 }
 
 // Write implements io.Writer.
 func (s *Stream) Write(p []byte) (n int, _ error) {
 	for chunk := range slices.Chunk(p, chunkSize) {
-		frame := binary.BigEndian.AppendUint32(make([]byte, 0, headSize+len(chunk)), s.written)
+		frame := binary.BigEndian.AppendUint32(make([]byte, 0, headerSize+len(chunk)), s.written)
 		frame = append(binary.BigEndian.AppendUint16(frame, uint16(len(chunk))), chunk...)
 		select {
 		case s.out <- frame:
@@ -241,11 +243,11 @@ func (s *Stream) Write(p []byte) (n int, _ error) {
 	return n, nil
 }
 
-// Abort makes Read and Write fail at once. It may be called beside them.
+// Abort makes Read and Write fail immediately. It may be called concurrently with them.
 func (s *Stream) Abort() { s.end(os.ErrDeadlineExceeded, 0) }
 
-// Close ends every lane. The side that accepted sends what it has written first. The side
-// that dialled does not, so it closes once it has its answer.
+// Close closes all lanes. The accepting side first flushes what it has written. The dialling side does not, so it
+// should close only after receiving the peer's response.
 func (s *Stream) Close() error {
 	if s.dialled {
 		s.end(net.ErrClosed, 0)
@@ -264,6 +266,6 @@ func (s *Stream) end(err error, within time.Duration) {
 	}
 	s.failLocked(err)
 	for _, l := range s.lanes {
-		_ = l.SetDeadline(time.Now().Add(within)) // it may be closed already
+		_ = l.SetDeadline(time.Now().Add(within)) // the lane may already be closed
 	}
 }

@@ -18,12 +18,12 @@ func TestTuner(t *testing.T) {
 		rate func(turn, width int) int
 		want int
 	}{
-		"each lane adds":     {func(_, w int) int { return w }, 48},
-		"one fills the path": {func(_, _ int) int { return 1 }, 1},
-		"ten fill it":        {func(_, w int) int { return min(w, 10) }, 16},
-		"nothing moves":      {func(_, _ int) int { return 0 }, 1},
-		"the losses end":     {func(turn, w int) int { return max(w, min(turn/50, 1)*100) }, 1},
-		"the losses begin":   {func(turn, w int) int { return max(w, 100-turn/50*100) }, 48},
+		"throughput grows with every lane": {func(_, w int) int { return w }, 48},
+		"one fills the path":               {func(_, _ int) int { return 1 }, 1},
+		"ten lanes fill the path":          {func(_, w int) int { return min(w, 10) }, 16},
+		"zero throughput":                  {func(_, _ int) int { return 0 }, 1},
+		"packet loss stops":                {func(turn, w int) int { return max(w, min(turn/50, 1)*100) }, 1},
+		"packet loss starts":               {func(turn, w int) int { return max(w, 100-turn/50*100) }, 48},
 	} {
 		var tu tuner
 		width, right := 1, 0
@@ -33,18 +33,18 @@ func TestTuner(t *testing.T) {
 			}
 		}
 		if right < 750 {
-			t.Errorf("%s: %d lanes in %d of 1000 turns", name, tc.want, right)
+			t.Errorf("%s: chose %d lanes in only %d of 1000 measurements", name, tc.want, right)
 		}
 	}
 }
 
-// A slow lane takes its own time for each frame, and some of a path's that all share.
-type slow struct {
+// A slowLane delays each write by a random time, plus 10 ms on a bottleneck that all lanes share.
+type slowLane struct {
 	net.Conn
 	path chan struct{}
 }
 
-func (s slow) Write(b []byte) (int, error) {
+func (s slowLane) Write(b []byte) (int, error) {
 	time.Sleep(rand.N(100 * time.Millisecond))
 	s.path <- struct{}{}
 	time.Sleep(10 * time.Millisecond)
@@ -52,20 +52,20 @@ func (s slow) Write(b []byte) (int, error) {
 	return s.Conn.Write(b)
 }
 
-// TestEcho has lanes come, fail to open and retire under a stream in both directions.
+// TestEcho echoes data in both directions while lanes are opened, fail to open and are retired.
 func TestEcho(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := make(chan struct{}, 1)
 		a, b := net.Pipe()
-		server := Accept(slow{b, path})
+		server := Accept(slowLane{b, path})
 		var opened atomic.Int64
-		client := Dial(slow{a, path}, 200*time.Millisecond, func(context.Context) (Lane, error) {
+		client := Dial(slowLane{a, path}, 200*time.Millisecond, func(context.Context) (Lane, error) {
 			if opened.Add(1)%7 == 0 {
 				return nil, errors.New("refused")
 			}
 			a, b := net.Pipe()
-			go server.Carry(slow{b, path})
-			return slow{a, path}, nil
+			go server.Carry(slowLane{b, path})
+			return slowLane{a, path}, nil
 		})
 		defer client.Close()
 		want := make([]byte, 20<<20+1)
@@ -81,7 +81,7 @@ func TestEcho(t *testing.T) {
 	})
 }
 
-// FuzzAccept reads a stranger's frames: no more comes out than went in, and all ends.
+// FuzzAccept feeds arbitrary frames to a stream. It must not return more bytes than it received, and must terminate.
 func FuzzAccept(f *testing.F) {
 	f.Add([]byte{0, 0, 0, 0, 0, 1, 7, 0, 0, 0, 0, 0, 1, 8})
 	f.Add([]byte{0, 0, 0, 9, 0, 1, 7})
@@ -93,7 +93,7 @@ func FuzzAccept(f *testing.F) {
 			defer s.Close()
 			go func() { a.Write(in); a.Close() }()
 			time.AfterFunc(time.Minute, s.Abort)
-			if out, _ := io.ReadAll(s); len(out) > max(len(in)-headSize, 0) {
+			if out, _ := io.ReadAll(s); len(out) > max(len(in)-headerSize, 0) {
 				t.Errorf("%d bytes of %d", len(out), len(in))
 			}
 		})

@@ -1,6 +1,7 @@
-// Package verify says which tasks are audited.
+// Package verify selects the tasks to audit.
 //
-// It is pure: who gives it the same beacon and receipt gets the same answer.
+// Its functions are pure and safe for concurrent use, so anyone can reproduce a selection from the same beacon and
+// receipt.
 package verify
 
 import (
@@ -10,32 +11,33 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Rates of audits, in ppm of the tasks that can be.
+// Audit sampling parameters.
 const (
-	first = 10     // tasks of a provider that are all audited
-	least = 20_000 // of those after them
+	alwaysAudited = 10     // number of a provider's first tasks that are always audited
+	sampleRate    = 20_000 // audit rate for later tasks, in ppm
 )
 
-// Rate is the share of a provider's tasks that are audited, in ppm, once so many were.
+// Rate returns the fraction of a provider's auditable tasks to audit, in ppm, given how many were audited so far.
 func Rate(audited uint32) uint32 {
-	if audited < first {
+	if audited < alwaysAudited {
 		return 1e6
 	}
-	return least
+	return sampleRate
 }
 
-// A Draw gives a gateway a beacon: the Ref of this record once it has signed it. Ed25519
-// signatures follow from key and text, so a keeper that makes tree heads until one pleases
-// it cannot tell which does, and whoever is shown the record can check the beacon.
+// A Draw is the record from which a gateway derives a random beacon: the beacon is the Ref of the signed Draw.
+// Ed25519 signatures are deterministic but unpredictable without the key, so a keeper cannot grind tree heads for a
+// favourable result. Anyone can verify the beacon afterwards from the signed record.
 type Draw struct {
-	Root record.Ref `cbor:"1,keyasint"` // of a tree head from after what is drawn about
-	Of   record.Ref `cbor:"2,keyasint"` // a receipt, or the job for whose tasks equal bids were made
+	Root record.Ref `cbor:"1,keyasint"` // root of a tree head that is newer than the subject of the draw
+	Of   record.Ref `cbor:"2,keyasint"` // subject of the draw: a receipt, or a job with tied bids
 }
 
 // Type implements record.Record.
 func (Draw) Type() record.Type { return "idlemesh/draw" }
 
-// Drawn reports whether a receipt is audited at a rate, by the beacon of a Draw about it.
+// Drawn reports whether the receipt is selected for audit at the given rate in ppm. beacon must come from a Draw for
+// that receipt.
 func Drawn(beacon, receipt record.Ref, rate uint32) bool {
 	h := sha256.Sum256(append(beacon[:], receipt[:]...))
 	return binary.BigEndian.Uint64(h[:8])%1e6 < uint64(rate)

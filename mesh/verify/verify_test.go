@@ -8,13 +8,14 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// TestDrawn: newcomers are audited always, others at their rate, whatever the beacon is.
+// TestDrawn checks that a new provider's tasks are always audited and that later tasks are sampled at the expected
+// rate.
 func TestDrawn(t *testing.T) {
 	const receipts = 50_000
 	for _, tc := range []struct {
 		audited   uint32
 		low, high int
-	}{{0, receipts, receipts}, {first - 1, receipts, receipts}, {first, receipts / 60, receipts / 40}} {
+	}{{0, receipts, receipts}, {alwaysAudited - 1, receipts, receipts}, {alwaysAudited, receipts / 60, receipts / 40}} {
 		n := 0
 		for i := range uint64(receipts) {
 			var r record.Ref
@@ -24,15 +25,15 @@ func TestDrawn(t *testing.T) {
 			}
 		}
 		if n < tc.low || n > tc.high {
-			t.Errorf("after %d: %d of %d", tc.audited, n, receipts)
+			t.Errorf("after %d audits: %d of %d receipts were selected", tc.audited, n, receipts)
 		}
 	}
 	if Drawn(record.Ref{7}, record.Ref{1}, 0) {
-		t.Error("drawn at no rate")
+		t.Error("a receipt was selected at rate 0")
 	}
 }
 
-// TestDraw: a beacon follows from tree head, subject and key, and from each of them.
+// TestDraw checks that the beacon is deterministic and depends on the tree head, the subject and the signing key.
 func TestDraw(t *testing.T) {
 	beacon := func(key byte, d Draw) record.Ref {
 		s, err := record.Sign(ed25519.NewKeyFromSeed(append([]byte{key}, make([]byte, 31)...)), d)
@@ -40,7 +41,7 @@ func TestDraw(t *testing.T) {
 			t.Fatal(err)
 		}
 		if opened, err := record.Open[Draw](s.Raw()); err != nil || opened.Value != d {
-			t.Errorf("shown to another it is %+v, %v", opened.Value, err)
+			t.Errorf("the signed Draw decodes as %+v, %v", opened.Value, err)
 		}
 		return s.Ref()
 	}

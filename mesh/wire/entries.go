@@ -8,8 +8,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Open opens the entry of an answer to a query for that kind; zero is any. Other entries are
-// refused, so that its reader can rely on its body whatever the keeper is.
+// Open decodes and verifies the row's entry. It rejects an entry of a different kind, unless kind is zero, so callers
+// can use the entry's body without trusting the keeper.
 func (r Row) Open(kind record.EntryType) (record.Signed[record.Entry], error) {
 	e, err := record.Open[record.Entry](r.Entry)
 	return r.accept(kind, e, err)
@@ -26,18 +26,18 @@ func (r Row) accept(kind record.EntryType, e record.Signed[record.Entry], err er
 	return record.Signed[record.Entry]{}, Refuse(Unverified, fmt.Sprintf("entry %d: %v", r.Index, err))
 }
 
-// An OpenRow is a row's entry with its signatures checked, and its place.
+// An OpenRow is a ledger entry with verified signatures, together with its log index and time.
 type OpenRow struct {
 	record.Signed[record.Entry]
 	Index uint64
 	Time  record.Millis
 }
 
-// openAtOnce is how many rows have their signatures checked together.
-const openAtOnce = 128
+// verifyBatchSize is the number of rows whose signatures are verified in one batch.
+const verifyBatchSize = 128
 
-// OpenRows opens the answer to q as Row.Open does each row, but verifies signatures together.
-// It ends with the first error, after all rows before it.
+// OpenRows applies Row.Open to each row of the response to q, using batch signature verification. It yields all rows
+// before the first error, then that error, and stops.
 func OpenRows(q QueryRequest, rows iter.Seq2[Row, error]) iter.Seq2[OpenRow, error] {
 	return func(yield func(OpenRow, error) bool) {
 		var batch []Row
@@ -46,7 +46,8 @@ func OpenRows(q QueryRequest, rows iter.Seq2[Row, error]) iter.Seq2[OpenRow, err
 				_ = openBatch(batch, q.Kind, yield) && yield(OpenRow{}, err)
 				return
 			}
-			if batch = append(batch, row); q.Follow || len(batch) == openAtOnce { // a follower's next row may never come
+			// do not batch when following: the next row may never arrive
+			if batch = append(batch, row); q.Follow || len(batch) == verifyBatchSize {
 				if !openBatch(batch, q.Kind, yield) {
 					return
 				}

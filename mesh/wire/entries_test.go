@@ -24,7 +24,7 @@ func TestOpenRows(t *testing.T) {
 	good := sign(record.Entry{V: 1, Kind: record.TypeDeposit, Deposit: &record.Deposit{Amount: 7}})
 	forged := slices.Clone(good)
 	forged[len(forged)-9] ^= 1
-	const rows, at = 2*openAtOnce + 3, openAtOnce + 5
+	const rows, at = 2*verifyBatchSize + 3, verifyBatchSize + 5
 	for name, c := range map[string]struct {
 		entry record.Raw
 		err   error

@@ -6,35 +6,34 @@ import (
 	"strings"
 )
 
-// A Code says which kind of refusal an Error is; package cli turns it into an exit
-// status, and only there.
+// A Code classifies an Error. Only package cli maps codes to exit statuses.
 type Code uint8
 
-// Codes.
+// Error codes.
 const (
 	Internal    Code = iota
-	Invalid          // the request makes no sense
-	Denied           // not allowed for who asks
-	NotFound         // no such job, entry, blob
-	NoMatch          // no provider or price
-	Funds            // money, quota or disk
-	Unverified       // a proof, hash or signature does not hold
-	Unavailable      // not now, or not reachable: try again
+	Invalid          // the request is malformed
+	Denied           // the caller is not authorised
+	NotFound         // no such job, entry or blob
+	NoMatch          // no provider matches the job's needs or price
+	Funds            // insufficient funds, quota or disk space
+	Unverified       // a proof, hash or signature is invalid
+	Unavailable      // temporarily unavailable or unreachable; retry
 )
 
-// An Error travels to whoever asked: what, why and what to do next.
+// An Error is an RPC error that is sent to the caller. It holds a code, a message and a suggested next step.
 type Error struct {
 	Code Code   `cbor:"1,keyasint"`
 	Text string `cbor:"2,keyasint"`
-	Next string `cbor:"3,keyasint,omitempty"` // a command or a change that helps
+	Next string `cbor:"3,keyasint,omitempty"` // suggested command or change
 }
 
 func (e *Error) Error() string { return e.Text }
 
-// Refuse returns an error of that code.
+// Refuse returns an Error with the given code and message.
 func Refuse(code Code, text string) *Error { return &Error{Code: code, Text: text} }
 
-// Is reports whether err has that code, here or behind a call.
+// Is reports whether err wraps a local or remote Error with the given code.
 func Is(err error, code Code) bool {
 	var e *Error
 	return errors.As(err, &e) && e.Code == code
@@ -51,8 +50,8 @@ func asError(err error) *Error {
 	return &Error{Code: Internal, Text: err.Error()}
 }
 
-// IsDiskFull reports whether err is a refusal for want of disk space, which passes by itself.
-// It shares its code with want of money.
+// IsDiskFull reports whether err was caused by a lack of disk space, which is a temporary condition. It checks the
+// text, because the code Funds also means insufficient funds.
 func IsDiskFull(err error) bool {
 	return Is(err, Funds) && strings.Contains(err.Error(), "disk is full")
 }

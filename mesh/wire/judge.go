@@ -2,12 +2,12 @@ package wire
 
 import "idlemesh/ledger/record"
 
-// A JudgeRequest asks another keeper what it has found in a dispute.
+// A JudgeRequest asks another keeper for its verdict in the dispute about a lease.
 type JudgeRequest struct {
 	Lease record.Ref `cbor:"1,keyasint"`
 }
 
-// A JudgeReply is its consent to the verdict that it came to by itself.
+// A JudgeReply holds the verdict that the keeper reached independently, and its signed approval of that verdict.
 type JudgeReply struct {
 	Verdict record.Verdict                 `cbor:"1,keyasint"`
 	Consent record.Signed[record.Approval] `cbor:"2,keyasint"`

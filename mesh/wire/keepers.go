@@ -11,21 +11,19 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Keepers are the nodes that keep one mesh's log. Any of them will do, so a question goes
-// to the one that answered last, and on to another when that one is silent. It is safe
-// for concurrent use.
+// Keepers is a failover client for a mesh's keepers (ledger replicas). Any keeper can handle a request, so it goes to
+// the one that responded last, and to the next if that one does not respond. Keepers is safe for concurrent use.
 type Keepers struct {
 	open Opener
 	ids  []record.NodeID
-	last atomic.Int32 // index of the one that answered last
+	last atomic.Int32 // index of the keeper that responded last
 }
 
-// share is how long a keeper may be silent while there is another to ask: longer than it
-// takes to elect a leader, when the one that is asked waits for that.
-const share = 1500 * time.Millisecond
+// failoverTimeout is how long to wait for a keeper before trying another. It is longer than a leader election, which
+// the keeper may be waiting for.
+const failoverTimeout = 1500 * time.Millisecond
 
-// KeepersOf returns m's keepers, reached through o. The caller's own node is asked
-// first, where it is one.
+// KeepersOf returns a client for m's keepers that connects through o. If me is a keeper, it is tried first.
 func KeepersOf(m record.Mesh, o Opener, me record.NodeID) *Keepers {
 	k := &Keepers{open: o}
 	for _, x := range m.Keepers {
@@ -35,7 +33,7 @@ func KeepersOf(m record.Mesh, o Opener, me record.NodeID) *Keepers {
 	return k
 }
 
-// Ask asks v of a keeper and returns its answer: the first that is not Unavailable.
+// Ask calls the RPC v on the keepers and returns the first response that is not Unavailable.
 func Ask[Q, R any](ctx context.Context, k *Keepers, v Verb[Q, R], q Q) (R, error) {
 	for r, err := range AskStream(ctx, k, v, q) {
 		return r, err
@@ -44,9 +42,8 @@ func Ask[Q, R any](ctx context.Context, k *Keepers, v Verb[Q, R], q Q) (R, error
 	return none, &Error{Code: Internal, Text: v.name + ": no answer"}
 }
 
-// AskStream asks v of a keeper and yields its answers as they come. Another is asked
-// only as long as none has come. When no other can answer, one that was only slow is
-// given all the time that ctx leaves.
+// AskStream calls the streaming RPC v on a keeper and yields its replies. It fails over only before the first reply.
+// If all other keepers fail, it retries the first one that timed out, with no limit other than ctx.
 func AskStream[Q, R any](ctx context.Context, k *Keepers, v Verb[Q, R], q Q) iter.Seq2[R, error] {
 	return func(yield func(R, error) bool) {
 		first, slow := int(k.last.Load()), -1
@@ -66,21 +63,21 @@ func AskStream[Q, R any](ctx context.Context, k *Keepers, v Verb[Q, R], q Q) ite
 	}
 }
 
-var errSilent = errors.New("the keeper is silent")
+var errKeeperTimeout = errors.New("the keeper did not respond")
 
-// askOne asks one keeper, and reports whether that settles it, or was cut short because
-// there are more to ask.
+// askOne calls one keeper. settled means that no other keeper should be tried, and silent means that the call hit
+// failoverTimeout. The timeout applies only if more is set.
 func askOne[Q, R any](ctx context.Context, k *Keepers, at int, more bool, v Verb[Q, R], q Q, yield func(R, error) bool) (settled, silent bool) {
 	one, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	if more {
-		late := time.AfterFunc(share, func() { cancel(errSilent) })
+		late := time.AfterFunc(failoverTimeout, func() { cancel(errKeeperTimeout) })
 		defer late.Stop()
 		whole := yield
 		yield = func(r R, err error) bool { late.Stop(); return whole(r, err) }
 	}
 	for r, err := range Stream(one, k.open, k.ids[at], v, q) {
-		silent = errors.Is(context.Cause(one), errSilent)
+		silent = errors.Is(context.Cause(one), errKeeperTimeout)
 		if err != nil && more && !settled && ctx.Err() == nil && (silent || Is(err, Unavailable)) {
 			return false, silent
 		}
@@ -91,25 +88,25 @@ func askOne[Q, R any](ctx context.Context, k *Keepers, at int, more bool, v Verb
 			return true, false
 		}
 	}
-	return true, false // it had nothing to say
+	return true, false // the stream ended normally
 }
 
-// A QuorumRequest asks a keeper what it knows of all keepers of the mesh file.
+// A QuorumRequest asks a keeper for the status of all keepers in the mesh file.
 type QuorumRequest struct{}
 
-// A KeeperInfo is what is known of one.
+// A KeeperInfo is the status of one keeper.
 type KeeperInfo struct {
 	ID     record.NodeID `cbor:"1,keyasint" json:"node"`
-	Member bool          `cbor:"2,keyasint,omitempty" json:"member"` // it gets every entry
-	Votes  bool          `cbor:"3,keyasint,omitempty" json:"votes"`  // and counts
-	Leads  bool          `cbor:"4,keyasint,omitempty" json:"leads"`  // and orders
-	Up     bool          `cbor:"5,keyasint,omitempty" json:"up"`     // it answers
+	Member bool          `cbor:"2,keyasint,omitempty" json:"member"` // is a raft member and receives every entry
+	Votes  bool          `cbor:"3,keyasint,omitempty" json:"votes"`  // is a voting member
+	Leads  bool          `cbor:"4,keyasint,omitempty" json:"leads"`  // is the raft leader
+	Up     bool          `cbor:"5,keyasint,omitempty" json:"up"`     // responds to requests
 	Size   uint64        `cbor:"6,keyasint,omitempty" json:"entries"`
-	Ahead  record.Millis `cbor:"7,keyasint,omitempty" json:"clock_ahead_ms"` // of the answering keeper's
+	Ahead  record.Millis `cbor:"7,keyasint,omitempty" json:"clock_ahead_ms"` // clock offset from the responding keeper
 }
 
-// A Seating makes a keeper that the mesh file names a member of the quorum, or ends
-// that. A keeper signs it.
+// A MembershipChange adds a keeper listed in the mesh file to the raft group, or removes it. It must be signed by a
+// keeper.
 type Seating struct {
 	Mesh   record.Ref    `cbor:"1,keyasint"`
 	Keeper record.NodeID `cbor:"2,keyasint"`
@@ -120,10 +117,10 @@ type Seating struct {
 // Type implements record.Record.
 func (Seating) Type() record.Type { return "idlemesh/seating" }
 
-// seatTime is how old, or ahead, a Seating may be.
-const seatTime = 5 * 60_000
+// maxMembershipSkew is how far, in ms, the timestamp of a MembershipChange may differ from the current time.
+const maxMembershipSkew = 5 * 60_000
 
-// Check refuses a Seating that is not by a keeper of mesh, or not of now.
+// Check rejects a MembershipChange that is not signed by a keeper of mesh, is for another mesh, or is not recent.
 func (r SeatRequest) Check(mesh record.Signed[record.Mesh], now record.Millis) error {
 	s := r.Seating
 	_, ok := mesh.Value.Keeper(s.By())
@@ -131,16 +128,16 @@ func (r SeatRequest) Check(mesh record.Signed[record.Mesh], now record.Millis) e
 	case !ok:
 		return Refuse(Denied, "seat: "+s.By().Short()+" is not a keeper of this mesh")
 	case s.Value.Mesh != mesh.Ref():
-		return Refuse(Denied, "seat: the order is for another mesh")
-	case s.Value.At < now-seatTime || s.Value.At > now+seatTime:
-		return &Error{Code: Denied, Text: "seat: the order is not of now", Next: "set the clocks"}
+		return Refuse(Denied, "seat: the request is for another mesh")
+	case s.Value.At < now-maxMembershipSkew || s.Value.At > now+maxMembershipSkew:
+		return &Error{Code: Denied, Text: "seat: the request's timestamp is more than 5 minutes off", Next: "synchronise the clocks"}
 	}
 	return nil
 }
 
-// A SeatRequest brings a Seating.
+// A SeatRequest carries a signed MembershipChange.
 type SeatRequest struct {
 	Seating record.Signed[Seating] `cbor:"1,keyasint"`
-	// Direct is set by a keeper that passes it on to the leader.
+	// Direct is set by a keeper that forwards the request to the leader.
 	Direct bool `cbor:"2,keyasint,omitempty"`
 }

@@ -13,7 +13,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// keepers answer each in a way of its own.
+// keepers is a fake set of keepers, each with its own Head handler.
 type keepers struct {
 	asked []record.NodeID
 	heads map[record.NodeID]func(context.Context) (wire.HeadReply, error)
@@ -52,26 +52,26 @@ func bad(context.Context) (wire.HeadReply, error) {
 
 func fine(context.Context) (wire.HeadReply, error) { return wire.HeadReply{Size: 7}, nil }
 
-// TestKeepers: a question goes on to another keeper when one cannot answer, and is asked
-// of the one that could from then on; a verdict is a verdict.
-func TestKeepers(t *testing.T) {
+// TestKeeperFailover checks that a request moves to another keeper when one is unavailable, that the keeper which
+// responded is tried first next time, and that other errors are final.
+func TestKeeperFailover(t *testing.T) {
 	type head = func(context.Context) (wire.HeadReply, error)
 	for name, tc := range map[string]struct {
-		heads []head // nil is one that cannot be reached
-		me    int    // the caller's own, or -1
+		heads []head // nil is an unreachable keeper
+		me    int    // index of the caller's own keeper, or -1
 		want  uint64
 		code  wire.Code
 		asked int
-		wait  time.Duration // at most
+		wait  time.Duration // maximum elapsed time
 	}{
-		"the first answers":      {[]head{fine, bad, bad}, -1, 7, 0, 1, 0},
-		"its own first":          {[]head{bad, bad, fine}, 2, 7, 0, 1, 0},
-		"two cannot":             {[]head{nil, busy, fine}, -1, 7, 0, 3, 0},
-		"one is silent":          {[]head{silent, fine, bad}, -1, 7, 0, 2, 2 * time.Second},
-		"only a slow one can":    {[]head{busy, slow, nil}, -1, 7, 0, 4, 6 * time.Second},
-		"a verdict ends it":      {[]head{bad, fine, fine}, -1, 0, wire.Invalid, 1, 0},
-		"none can":               {[]head{busy, nil, busy}, -1, 0, wire.Unavailable, 3, 0},
-		"one alone has its time": {[]head{silent}, -1, 0, wire.Unavailable, 1, time.Minute},
+		"the first answers":                       {[]head{fine, bad, bad}, -1, 7, 0, 1, 0},
+		"the caller's own keeper is tried first":  {[]head{bad, bad, fine}, 2, 7, 0, 1, 0},
+		"two are unavailable":                     {[]head{nil, busy, fine}, -1, 7, 0, 3, 0},
+		"one is silent":                           {[]head{silent, fine, bad}, -1, 7, 0, 2, 2 * time.Second},
+		"only a slow keeper responds":             {[]head{busy, slow, nil}, -1, 7, 0, 4, 6 * time.Second},
+		"a rejection is final":                    {[]head{bad, fine, fine}, -1, 0, wire.Invalid, 1, 0},
+		"all are unavailable":                     {[]head{busy, nil, busy}, -1, 0, wire.Unavailable, 3, 0},
+		"a single keeper has no failover timeout": {[]head{silent}, -1, 0, wire.Unavailable, 1, time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -99,7 +99,7 @@ func TestKeepers(t *testing.T) {
 				if tc.want > 0 && tc.asked < 4 {
 					k.asked = nil
 					if _, err := wire.Ask(ctx, all, wire.Head, wire.HeadRequest{}); err != nil || len(k.asked) != 1 {
-						t.Errorf("the second time %d were asked, %v", len(k.asked), err)
+						t.Errorf("the second call tried %d keepers (%v), want 1", len(k.asked), err)
 					}
 				}
 			})

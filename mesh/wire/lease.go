@@ -7,28 +7,28 @@ type AdvertRequest struct {
 	Advert record.Signed[record.Advert] `cbor:"1,keyasint"`
 }
 
-// A Solicitation asks for up to N live bids, each with a reservation.
+// A Solicitation asks a provider for up to N bids on a job. The provider holds a slot for each bid.
 type Solicitation struct {
 	Job record.Signed[record.Job] `cbor:"1,keyasint"`
 	N   uint32                    `cbor:"2,keyasint"`
 }
 
-// A BidReply brings at most as many as asked for, at least one.
+// A BidReply holds between one and N bids in response to a Solicitation.
 type BidReply struct {
 	Bids []record.Signed[record.Bid] `cbor:"1,keyasint"`
 }
 
-// A StartRequest accepts a bid and starts the task. The body is sealed to this
-// provider; blobs are fetched from the gateway.
+// A StartRequest accepts a bid and starts the task. The body is sealed to this provider, which fetches the blobs from
+// the gateway.
 type StartRequest struct {
 	Lease record.Signed[record.Lease] `cbor:"1,keyasint"`
 	Body  []byte                      `cbor:"2,keyasint"` // sealed record.Body
-	Time  record.Millis               `cbor:"3,keyasint"` // the job's ledger time: where the guest's clock starts
-	// Resume is a sealed record.Snapshot that the task goes on from. Nil means that it begins.
+	Time  record.Millis               `cbor:"3,keyasint"` // the job's ledger time, at which the guest's clock starts
+	// Resume is a sealed record.Snapshot from which the task resumes. Nil starts the task from the beginning.
 	Resume []byte `cbor:"4,keyasint,omitempty"`
 }
 
-// A LeaseEvent is something a running task said; the last one has the receipt.
+// A LeaseEvent is an update from a running task. The final event carries the receipt.
 type LeaseEvent struct {
 	Done    uint64                         `cbor:"1,keyasint,omitempty"`
 	Total   uint64                         `cbor:"2,keyasint,omitempty"`
@@ -37,43 +37,43 @@ type LeaseEvent struct {
 	Offset  uint64                         `cbor:"5,keyasint,omitempty"`
 	Data    []byte                         `cbor:"6,keyasint,omitempty"`
 	Receipt *record.Signed[record.Receipt] `cbor:"7,keyasint,omitempty"`
-	// Manifest is sealed to the tenant and the gateway; the receipt has its Ref.
+	// Manifest is sealed to the tenant and the gateway. The receipt contains its Ref.
 	Manifest []byte `cbor:"8,keyasint,omitempty"`
-	// Beat says only that the node is alive.
+	// Beat marks a heartbeat, which only shows that the node is alive.
 	Beat bool `cbor:"9,keyasint,omitempty"`
-	// Lost says why the node has given the run up; nothing follows.
+	// Lost is the reason why the node abandoned the run. No further events follow.
 	Lost string `cbor:"10,keyasint,omitempty"`
-	// Work is what the run has done so far, once it takes more than a moment: to be paid by
-	// the next voucher. Paid is the number of the last one that the provider has.
+	// Work is the cumulative work so far, which the next voucher should pay for. Very short runs do not report it.
+	// Paid is the number of the last voucher that the provider received.
 	Work record.Work `cbor:"11,keyasint,omitempty"`
 	Paid uint32      `cbor:"12,keyasint,omitempty"`
-	// Spent is whether the run stands still because it has used up what the lease reserves.
+	// Spent reports that the run is paused because it has used up the lease's reserve.
 	Spent bool `cbor:"13,keyasint,omitempty"`
-	// Saved is a sealed record.Snapshot of the task, whose blob the gateway has. A newer one
-	// takes its place.
+	// Saved is a sealed record.Snapshot of the task, whose blob has been uploaded to the gateway. It replaces any
+	// earlier snapshot.
 	Saved []byte `cbor:"14,keyasint,omitempty"`
 }
 
-// What a provider says, in an error or in LeaseEvent.Lost, of a run that it ended.
+// Reasons that a provider gives, in an error or in LeaseEvent.Lost, for ending a run. Peers match on the exact text.
 const (
 	LostToOwner    = "the device is its owner's again"
 	LostToShutdown = "the node is closing"
 )
 
-// A PayRequest brings vouchers for leases that run, each a Signed[Voucher]; together, so
-// that they can be verified together.
+// A PayRequest carries a Signed[Voucher] for each of several running leases, so that their signatures can be verified
+// in a batch.
 type PayRequest struct {
 	Vouchers []record.Raw `cbor:"1,keyasint"`
 }
 
-// Last reports whether nothing follows: the run has ended well.
+// Last reports whether e is the final event, which carries the receipt.
 func (e LeaseEvent) Last() bool { return e.Receipt != nil }
 
-// A StopRequest ends a lease's task, as the tenant wishes. Its receipt follows on the
-// stream of Start.
+// A StopRequest asks a provider to stop a lease's task. If the tenant cancelled the task, the receipt follows on the
+// stream of the Start RPC.
 type StopRequest struct {
 	Lease record.Ref `cbor:"1,keyasint"`
-	// Notice is how long the run may still stay, where it has to make room for another task: it is
-	// saved in time and goes on elsewhere, without a receipt. Zero ends it now, for good.
+	// Notice is the grace period for a preempted run. The provider checkpoints the run within that time and sends no
+	// receipt, and the task resumes elsewhere. Zero stops the task immediately and permanently.
 	Notice record.Millis `cbor:"2,keyasint,omitempty"`
 }

@@ -4,91 +4,89 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// An AppendRequest brings entries. Those of one author and stream are in order.
+// An AppendRequest carries entries to append to the log. Entries of the same author and stream must be in order.
 type AppendRequest struct {
 	Entries []record.Raw `cbor:"1,keyasint"`
-	// Direct is set by a keeper that passes on what it was asked: it goes no further.
+	// Direct is set by a keeper that forwards the request, so that it is not forwarded again.
 	Direct bool `cbor:"2,keyasint,omitempty"`
 }
 
-// Appended answers entry by entry. Taken entries are durable.
+// Appended is the reply to Append, with one result per entry. Accepted entries are durable.
 type Appended struct {
 	Results []AppendResult `cbor:"1,keyasint"`
-	Size    uint64         `cbor:"2,keyasint"` // of the log now
-	Root    record.Ref     `cbor:"3,keyasint"` // of its tree
-	// Promise is a record.Signed[tree.Promise] of the keeper that ordered them, for those
-	// that were taken.
+	Size    uint64         `cbor:"2,keyasint"` // current log size
+	Root    record.Ref     `cbor:"3,keyasint"` // Merkle root at that size
+	// Promise is the leader's record.Signed[tree.Promise], which covers the accepted entries.
 	Promise record.Raw `cbor:"4,keyasint,omitempty"`
 }
 
-// An AppendResult is what became of one entry.
+// An AppendResult is the outcome for one entry.
 type AppendResult struct {
 	Index uint64        `cbor:"1,keyasint"`
 	Time  record.Millis `cbor:"2,keyasint,omitempty"` // ledger time
-	Known bool          `cbor:"3,keyasint,omitempty"` // it was there already and took no number
-	Err   *Error        `cbor:"4,keyasint,omitempty"` // it was refused and took no number
-	// Want is the sequence number that its stream goes on with, after a refusal for
-	// the number alone.
+	Known bool          `cbor:"3,keyasint,omitempty"` // the entry was a duplicate and used no sequence number
+	Err   *Error        `cbor:"4,keyasint,omitempty"` // the entry was rejected and used no sequence number
+	// Want is the stream's next expected sequence number. It is set if the entry was rejected only for its sequence
+	// number.
 	Want *uint64 `cbor:"5,keyasint,omitempty"`
 }
 
-// A HeadRequest asks for the newest tree head, or for one that the log had.
+// A HeadRequest asks for the latest tree head, or for the one at an earlier log size.
 type HeadRequest struct {
 	Size uint64 `cbor:"1,keyasint,omitempty"` // zero means the newest
 }
 
-// A HeadReply brings it.
+// A HeadReply holds a signed tree head.
 type HeadReply struct {
 	Size uint64     `cbor:"1,keyasint"`
 	Root record.Ref `cbor:"2,keyasint"`
 	Note string     `cbor:"3,keyasint"` // C2SP tlog-checkpoint with the keepers' signatures
 }
 
-// A CosignRequest brings a tree head with a witness's cosignature.
+// A CosignRequest submits a tree head with a witness's cosignature.
 type CosignRequest struct {
 	Note string `cbor:"1,keyasint"`
 }
 
-// A ConsistencyRequest names two sizes that the log has had.
+// A ConsistencyRequest asks for a consistency proof between two log sizes.
 type ConsistencyRequest struct {
 	Older uint64 `cbor:"1,keyasint"`
 	Newer uint64 `cbor:"2,keyasint"`
 }
 
-// A ConsistencyReply brings the path of RFC 6962 that proves the older log to be the
-// beginning of the newer.
+// A ConsistencyReply holds an RFC 6962 consistency proof, which shows that the older log is a prefix of the newer.
 type ConsistencyReply struct {
 	Path []record.Ref `cbor:"1,keyasint"`
 }
 
-// A TileRequest names a C2SP tlog-tile, or an entry bundle.
+// A TileRequest asks for a C2SP tlog-tiles tile or entry bundle.
 type TileRequest struct {
 	Level   uint8  `cbor:"1,keyasint"`
 	Index   uint64 `cbor:"2,keyasint"`
 	Width   uint16 `cbor:"3,keyasint"`           // 1 to 256
-	Entries bool   `cbor:"4,keyasint,omitempty"` // the bundle of that index, not a tile
+	Entries bool   `cbor:"4,keyasint,omitempty"` // return the entry bundle at Index instead of a hash tile
 }
 
-// A TileReply brings it.
+// A TileReply holds the requested tile or entry bundle.
 type TileReply struct {
 	Data []byte `cbor:"1,keyasint"`
 }
 
-// A BackupRequest names a folder on the keeper's machine that does not exist.
+// A BackupRequest asks a keeper to write a backup to Dir on its own machine. Dir must not exist yet.
 type BackupRequest struct {
 	Dir string `cbor:"1,keyasint"`
 }
 
-// A ProveRequest names an entry.
+// A ProveRequest asks for an inclusion proof of the entry at Index.
 type ProveRequest struct {
 	Index uint64 `cbor:"1,keyasint"`
-	COSE  bool   `cbor:"2,keyasint,omitempty"` // as a COSE Receipt
+	COSE  bool   `cbor:"2,keyasint,omitempty"` // return the proof as a COSE Receipt
 }
 
-// A ProveReply brings the proof: its text form is a C2SP tlog-proof.
+// A ProveReply holds an inclusion proof. Proof is in the C2SP tlog-proof text format.
 type ProveReply struct {
 	Proof   string `cbor:"1,keyasint"`
-	Receipt []byte `cbor:"2,keyasint,omitempty"` // in its place, if asked for
+	Receipt []byte `cbor:"2,keyasint,omitempty"` // set instead of Proof if COSE was requested
 }
 
 // A QueryRequest selects entries; its zero value selects all.
@@ -98,74 +96,76 @@ type QueryRequest struct {
 	Node    record.NodeID    `cbor:"3,keyasint,omitzero"` // the provider of a lease
 	Job     record.Ref       `cbor:"4,keyasint,omitzero"`
 	Lease   record.Ref       `cbor:"5,keyasint,omitzero"`
-	Hash    record.Ref       `cbor:"6,keyasint,omitzero"` // of the signed entry
+	Hash    record.Ref       `cbor:"6,keyasint,omitzero"` // hash of the signed entry
 	Kind    record.EntryType `cbor:"7,keyasint,omitempty"`
 	Since   record.Millis    `cbor:"8,keyasint,omitempty"`
 	Until   record.Millis    `cbor:"9,keyasint,omitempty"`
-	From    uint64           `cbor:"10,keyasint,omitempty"` // index
+	From    uint64           `cbor:"10,keyasint,omitempty"` // log index to start from
 	Limit   uint32           `cbor:"11,keyasint,omitempty"` // zero means all
 	Reverse bool             `cbor:"12,keyasint,omitempty"` // newest first
-	Size    uint64           `cbor:"13,keyasint,omitempty"` // of the log that is asked about; zero means all there is
-	// Follow waits for entries to come, until the caller leaves. Reverse, Size and Limit
-	// then mean nothing.
+	// query the log as of this size; zero means the current size
+	Size uint64 `cbor:"13,keyasint,omitempty"`
+	// Follow keeps the stream open and delivers new entries until the caller disconnects. Reverse, Size and Limit are
+	// then ignored.
 	Follow bool `cbor:"14,keyasint,omitempty"`
-	// Whole takes the escrows of Account's jobs for its own, and adds the mesh's own moves.
+	// Whole treats the escrows of Account's jobs as part of the account, and includes the movements of the mesh's own
+	// accounts.
 	Whole bool `cbor:"15,keyasint,omitempty"`
 }
 
-// A Row is an entry and its place.
+// A Row is a query result: an entry with its log index and time.
 type Row struct {
 	Index uint64        `cbor:"1,keyasint"`
 	Time  record.Millis `cbor:"2,keyasint"`
 	Entry record.Raw    `cbor:"3,keyasint"`
 	Moves []Move        `cbor:"4,keyasint,omitempty"`
-	Job   record.Ref    `cbor:"5,keyasint,omitzero"`  // if Whole was asked for
-	Pays  bool          `cbor:"6,keyasint,omitempty"` // the job is the account's
+	Job   record.Ref    `cbor:"5,keyasint,omitzero"`  // set only for a query with Whole
+	Pays  bool          `cbor:"6,keyasint,omitempty"` // the queried account pays for the job
 }
 
-// A Move is what an entry did to one account.
+// A Move is the effect of an entry on one account's balance.
 type Move struct {
-	Account string        `cbor:"1,keyasint" json:"account"` // kind:owner
+	Account string        `cbor:"1,keyasint" json:"account"` // in the form kind:owner
 	Debit   record.Amount `cbor:"2,keyasint,omitempty" json:"debit_ucr"`
 	Credit  record.Amount `cbor:"3,keyasint,omitempty" json:"credit_ucr"`
-	Balance record.Amount `cbor:"4,keyasint,omitempty" json:"balance_ucr"` // free, after
+	Balance record.Amount `cbor:"4,keyasint,omitempty" json:"balance_ucr"` // free balance after the entry
 }
 
-// A FollowRequest says from which entry on.
+// A FollowRequest subscribes to log leaves, starting at index From.
 type FollowRequest struct {
 	From uint64 `cbor:"1,keyasint"`
 }
 
-// A Leaf is a log leaf as the tree hashes it.
+// A Leaf is a log leaf in the encoding that the Merkle tree hashes.
 type Leaf struct {
 	Index uint64 `cbor:"1,keyasint"`
 	Raw   []byte `cbor:"2,keyasint"` // encoded record.Leaf
 }
 
-// A BalanceRequest names a party.
+// A BalanceRequest asks for a party's balances.
 type BalanceRequest struct {
 	Of record.NodeID `cbor:"1,keyasint"`
-	At uint64        `cbor:"2,keyasint,omitempty"` // size of the log that is asked about; zero means now
+	At uint64        `cbor:"2,keyasint,omitempty"` // report the balances as of this log size; zero means now
 }
 
-// A BalanceReply is what a party may spend, has earned, and what is bound.
+// A BalanceReply holds a party's spendable, earned and locked amounts.
 type BalanceReply struct {
 	Free   record.Amount `cbor:"1,keyasint" json:"free_ucr"`
 	Earned record.Amount `cbor:"3,keyasint" json:"earned_ucr"`
-	Held   record.Amount `cbor:"4,keyasint" json:"held_ucr"` // back from earnings
+	Held   record.Amount `cbor:"4,keyasint" json:"held_ucr"` // holdback withheld from earnings
 	Staked record.Amount `cbor:"5,keyasint" json:"staked_ucr"`
-	// Pending is what withdrawals and disputes hold until they end.
+	// Pending is the amount locked by unfinished withdrawals and disputes.
 	Pending record.Amount `cbor:"6,keyasint" json:"pending_ucr"`
-	// Account is the one that a key acts or acted for; of any other account it is itself.
+	// Account is the account that the queried key acts or acted for. If an account was queried, it is that account.
 	Account record.NodeID `cbor:"7,keyasint" json:"account"`
 
-	Accounts []Account `cbor:"10,keyasint,omitempty" json:"accounts,omitempty"` // that have ever moved
+	Accounts []Account `cbor:"10,keyasint,omitempty" json:"accounts,omitempty"` // all accounts that have had a movement
 }
 
 // An Account is one of a party's accounts.
 type Account struct {
-	Account string        `cbor:"1,keyasint" json:"account"` // kind:owner
+	Account string        `cbor:"1,keyasint" json:"account"` // in the form kind:owner
 	Debit   record.Amount `cbor:"2,keyasint,omitempty" json:"debit_ucr"`
 	Credit  record.Amount `cbor:"3,keyasint,omitempty" json:"credit_ucr"`
-	Bound   record.Amount `cbor:"4,keyasint,omitempty" json:"bound_ucr"` // debits that are pending
+	Bound   record.Amount `cbor:"4,keyasint,omitempty" json:"bound_ucr"` // pending debits
 }

@@ -6,14 +6,14 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// An AuctionsRequest asks for what a gateway has recorded of a job, or else of a node.
+// An AuctionsRequest asks a gateway for its auction records about Job or, if Job is zero, about Node.
 type AuctionsRequest struct {
 	Job    record.Ref    `cbor:"1,keyasint,omitzero"`
 	Node   record.NodeID `cbor:"2,keyasint,omitzero"`
 	Window record.Window `cbor:"3,keyasint"` // an Until of zero means now
 }
 
-// An AuctionRecord brings a signed auction.Record.
+// An AuctionRecord carries a signed auction.Record.
 type AuctionRecord struct {
 	Record record.Raw `cbor:"1,keyasint"`
 }
@@ -23,14 +23,14 @@ type ReleaseRequest struct {
 	Bids []record.Ref `cbor:"1,keyasint"`
 }
 
-// A TierOutlook is an estimate of how a job would fare in one tier.
+// A TierOutlook estimates a job's price, wait and completion probability in one tier.
 type TierOutlook struct {
 	Tier   record.Tier   `cbor:"1,keyasint" json:"tier"`
 	Fit    uint32        `cbor:"2,keyasint" json:"fit"`
 	Low    record.Amount `cbor:"3,keyasint" json:"low_ucr_per_gpu_hour"`
 	High   record.Amount `cbor:"4,keyasint" json:"high_ucr_per_gpu_hour"`
-	Wait   record.Millis `cbor:"5,keyasint" json:"wait_ms"`    // -1 is unknown
-	Chance uint32        `cbor:"6,keyasint" json:"chance_ppm"` // that a task ends on its first node
+	Wait   record.Millis `cbor:"5,keyasint" json:"wait_ms"`    // -1 if unknown
+	Chance uint32        `cbor:"6,keyasint" json:"chance_ppm"` // probability that a task finishes on its first node
 }
 
 // A VacancyRequest asks which nodes the caller could reserve.
@@ -39,29 +39,30 @@ type VacancyRequest struct {
 	Window record.Window `cbor:"2,keyasint"`
 }
 
-// A TenderRequest asks one node for its terms.
+// A TenderRequest asks one node for its reservation terms.
 type TenderRequest struct {
 	Tenant record.NodeID `cbor:"1,keyasint"`
 	Window record.Window `cbor:"2,keyasint"`
 }
 
-// A Vacancy is a node's terms, or why it has none. The first to book them has the window.
+// A Vacancy holds a node's reservation terms, or the reason why it offers none. The first tenant to book the terms
+// gets the window.
 type Vacancy struct {
 	Node  record.NodeID                      `cbor:"1,keyasint"`
 	Terms *record.Signed[record.Reservation] `cbor:"2,keyasint,omitempty"`
 	Why   string                             `cbor:"3,keyasint,omitempty"`
 }
 
-// An AttendRequest asks a node whether it keeps a reservation: that it knows of it and, within
-// the window, that the device is there for the tenant.
+// An AttendRequest is a health check for a reservation. The node confirms that it knows the reservation and, during
+// its window, that the device is available to the tenant.
 type AttendRequest struct {
 	Reservation record.Ref `cbor:"1,keyasint"`
 }
 
-// Booked is a reservation that stands in the log.
+// Booked is a reservation recorded in the log.
 type Booked struct {
 	record.Signed[record.Reservation]
-	End   *record.BookingEnd // nil while it is open
+	End   *record.BookingEnd // nil while the reservation is open
 	Ended record.Millis
 }
 

@@ -12,34 +12,34 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A Caller is who asks.
+// A Caller identifies the authenticated peer that sent a request.
 type Caller struct {
 	ID    record.NodeID
 	Roles Role
 }
 
-// A Mux finds the handler of a verb, after it has found that the caller may ask.
-// Register everything before serving; then it is safe for concurrent use.
+// A Mux authorises requests and dispatches them to the handler of their RPC. It is safe for concurrent use once all
+// handlers are registered.
 type Mux struct {
-	// Roles returns what a peer is to this mesh.
+	// Roles returns the roles that a peer has in this mesh.
 	Roles func(record.NodeID) Role
-	// Owner returns who owns an object. Nil means that nobody owns anything.
+	// Owner returns the owner of an object, such as a job. If it is nil, no caller gets the Owner role.
 	Owner func(context.Context, record.Ref) (record.NodeID, error)
 
-	// Asked is told when a request comes and when it has been answered. Nil means nobody.
+	// Asked, if not nil, is called when a request arrives and again when it has been answered.
 	Asked func()
-	// Self is the node itself, of whose requests Asked is not told.
+	// Self is this node's ID. Its own requests do not trigger Asked.
 	Self record.NodeID
-	// Refused is told of each request that is Denied. Nil means nobody.
+	// Refused, if not nil, is called for each request that fails with Denied.
 	Refused func(peer record.NodeID, why error)
 
-	handlers map[string]handler
-	held     atomic.Int64 // bytes of large requests in hand
+	handlers   map[string]handler
+	largeBytes atomic.Int64 // total size of the large requests in progress
 }
 
 type handler func(ctx context.Context, c Caller, body cbor.RawMessage, send func(r any, last bool) error) error
 
-// Handle answers v with one reply.
+// Handle registers f as the handler of the unary RPC v.
 func Handle[Q, R any](m *Mux, v Verb[Q, R], f func(context.Context, Caller, Q) (R, error)) {
 	handle(m, v, func(ctx context.Context, c Caller, q Q, send func(any, bool) error) error {
 		r, err := f(ctx, c, q)
@@ -50,8 +50,8 @@ func Handle[Q, R any](m *Mux, v Verb[Q, R], f func(context.Context, Caller, Q) (
 	})
 }
 
-// HandleStream answers v with as many replies as f sends; one whose method Last reports
-// true is the last. The context ends when the caller leaves.
+// HandleStream registers f as the handler of the streaming RPC v. A reply whose Last method returns true ends the
+// stream. The handler's context is cancelled when the caller disconnects.
 func HandleStream[Q, R any](m *Mux, v Verb[Q, R], f func(ctx context.Context, c Caller, q Q, send func(R) error) error) {
 	handle(m, v, func(ctx context.Context, c Caller, q Q, send func(any, bool) error) error {
 		return f(ctx, c, q, func(r R) error {
@@ -71,41 +71,41 @@ func handle[Q, R any](m *Mux, v Verb[Q, R], f func(ctx context.Context, c Caller
 			return &Error{Code: Invalid, Text: v.name + ": " + err.Error()}
 		}
 		c.Roles |= m.owns(ctx, c.ID, q)
-		if !allowed(v.may, c.Roles) {
+		if !allowed(v.allowed, c.Roles) {
 			return &Error{Code: Denied, Text: fmt.Sprintf("%s: not allowed for %s", v.name, c.ID.Short())}
 		}
 		return f(ctx, c, q, send)
 	}
 }
 
-// Bounds of the memory that requests take together. Strangers open a thousand streams
-// a connection, and a large request may take its time.
+// These limits bound the total memory used by requests. An untrusted peer can open a thousand streams per connection
+// and send large requests slowly.
 const (
-	largeMessage = 64 << 10
-	maxHeld      = 256 << 20
+	largeMessage  = 64 << 10
+	maxLargeBytes = 256 << 20
 )
 
 const (
-	requestTimeout = 10 * time.Second // that a stream may take to bring a request
-	// idleTimeout is how long a stream may wait for its next request. Callers give it up long
-	// before, so that none is lost for it.
+	requestTimeout = 10 * time.Second // time limit for receiving a request
+	// idleTimeout is how long a stream may wait for its next request. Clients discard idle streams much earlier, so
+	// no request races with the timeout.
 	idleTimeout = 2 * time.Minute
 )
 
-// Serve answers the requests of one stream, one after the other; it is a mesh.Handler.
+// Serve is a mesh.Handler that answers the requests on one stream sequentially.
 func (m *Mux) Serve(ctx context.Context, from record.NodeID, s io.ReadWriteCloser) {
 	defer s.Close()
-	late := time.AfterFunc(requestTimeout, func() { hurry(s) })
-	defer late.Stop()
+	timeout := time.AfterFunc(requestTimeout, func() { interrupt(s) })
+	defer timeout.Stop()
 	head := make([]byte, 1)
-	for n, _ := s.Read(head); n == 1 && m.answer(ctx, from, s, head, late); {
-		late.Reset(requestTimeout)
+	for n, _ := s.Read(head); n == 1 && m.serveRequest(ctx, from, s, head, timeout); {
+		timeout.Reset(requestTimeout)
 	}
 }
 
-// answer reads and answers the request that begins with head, and reports whether head is
-// now the beginning of another.
-func (m *Mux) answer(ctx context.Context, from record.NodeID, s io.ReadWriter, head []byte, late *time.Timer) (more bool) {
+// serveRequest reads and answers one request, whose first byte is already in head. It reports whether another request
+// follows, in which case head holds that request's first byte.
+func (m *Mux) serveRequest(ctx context.Context, from record.NodeID, s io.ReadWriter, head []byte, timeout *time.Timer) (more bool) {
 	if head[0] != version {
 		writeFrame(s, nil, reply{Err: &Error{Code: Invalid, Text: fmt.Sprintf("protocol version %d: this node speaks %d", head[0], version),
 			Next: "use the same release on both sides"}})
@@ -113,9 +113,9 @@ func (m *Mux) answer(ctx context.Context, from record.NodeID, s io.ReadWriter, h
 	}
 	n, err := readLength(s)
 	if n > largeMessage {
-		defer m.held.Add(-int64(n))
-		if m.held.Add(int64(n)) > maxHeld {
-			writeFrame(s, nil, reply{Err: &Error{Code: Unavailable, Text: "this node has too many large requests in hand", Next: "try again"}})
+		defer m.largeBytes.Add(-int64(n))
+		if m.largeBytes.Add(int64(n)) > maxLargeBytes {
+			writeFrame(s, nil, reply{Err: &Error{Code: Unavailable, Text: "this node is handling too many large requests", Next: "try again"}})
 			return false
 		}
 	}
@@ -123,19 +123,20 @@ func (m *Mux) answer(ctx context.Context, from record.NodeID, s io.ReadWriter, h
 	if err == nil {
 		err = readBody(s, n, &req)
 	}
-	if !late.Stop() || err != nil {
+	if !timeout.Stop() || err != nil {
 		return false
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	next := make(chan int, 1)
-	go func() { // a caller says nothing more until it has its answer: what comes is its leaving
+	// The caller sends nothing until it has the reply, so an earlier return from Read means that it disconnected.
+	go func() {
 		n, _ := s.Read(head)
 		cancel()
 		next <- n
 	}()
 	m.reply(ctx, from, req, s)
-	late.Reset(idleTimeout)
+	timeout.Reset(idleTimeout)
 	return <-next == 1
 }
 

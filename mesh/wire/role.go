@@ -2,16 +2,16 @@ package wire
 
 import "idlemesh/ledger/record"
 
-// A Role is a set of what a peer is to this mesh, or to the object of a request.
+// A Role is a bit set of the roles that a peer has in the mesh or for the object of a request.
 type Role uint16
 
-// Roles.
+// Roles used for authorisation.
 const (
 	Anyone   Role = 1 << iota // any key that completed the handshake
-	Gateway                   // in the mesh file
-	Keeper                    // in the mesh file
-	Owner                     // of the object that the request names
-	Operator                  // of the node that is asked
+	Gateway                   // listed as a gateway in the mesh file
+	Keeper                    // listed as a keeper in the mesh file
+	Owner                     // owns the object that the request names
+	Operator                  // operates the node that receives the request
 )
 
 // RolesIn returns the roles that mesh file m gives to id.
@@ -26,9 +26,9 @@ func RolesIn(m record.Mesh, id record.NodeID) Role {
 	return r
 }
 
-// Owned is a request about something that somebody owns. Verbs that name Owner
-// have such bodies.
+// Owned is implemented by requests about an object that has an owner. The request of every RPC that allows the Owner
+// role must implement it.
 type Owned interface{ Object() record.Ref }
 
-// allowed is the whole of authorisation, and a function of its arguments.
+// allowed is the only authorisation check: the caller must have at least one of the permitted roles.
 func allowed(may, has Role) bool { return may&has != 0 }

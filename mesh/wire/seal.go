@@ -1,12 +1,13 @@
 package wire
 
-// Contexts under which parties seal documents for each other: one sealed as a body
-// never opens as a manifest.
+// Context strings for sealed documents. They provide domain separation: a document sealed as a body cannot be opened
+// as a manifest.
 const (
 	SealBody     = "idlemesh/body"
 	SealManifest = "idlemesh/manifest"
-	SealCause    = "idlemesh/cause" // an Error: why a job ended badly
+	SealCause    = "idlemesh/cause" // an Error that says why a job failed
 	SealSnapshot = "idlemesh/snapshot"
-	// SealSecrets goes before the tenant's NodeID: files by name, for its jobs alone.
+	// SealSecrets, followed by the tenant's NodeID, is the context for named secret files that only that tenant's
+	// jobs may read.
 	SealSecrets = "idlemesh/secrets/"
 )

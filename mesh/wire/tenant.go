@@ -2,17 +2,17 @@ package wire
 
 import "idlemesh/ledger/record"
 
-// A JobRequest brings a tenant's signed job and its sealed body.
+// A JobRequest carries a tenant's signed job and its sealed body.
 type JobRequest struct {
 	Job  record.Signed[record.Job] `cbor:"1,keyasint"`
 	Body []byte                    `cbor:"2,keyasint"` // sealed record.Body
 }
 
-// Admitted answers Submit: the job is in escrow and will be supervised.
+// Admitted is the reply to Submit. It confirms that the job's funds are in escrow and that the gateway supervises it.
 type Admitted struct {
 	Job   record.Ref `cbor:"1,keyasint"`
 	Entry uint64     `cbor:"2,keyasint"`
-	Known bool       `cbor:"3,keyasint,omitempty"` // it was admitted before
+	Known bool       `cbor:"3,keyasint,omitempty"` // the job had already been admitted
 }
 
 // A JobQuery names a job.
@@ -23,7 +23,7 @@ type JobQuery struct {
 // Object implements Owned.
 func (q JobQuery) Object() record.Ref { return q.Job }
 
-// A CancelRequest brings a tenant's signed wish to end its job.
+// A CancelRequest carries a tenant's signed request to cancel its job.
 type CancelRequest struct {
 	Cancel record.Signed[record.Cancel] `cbor:"1,keyasint"`
 }
@@ -31,7 +31,7 @@ type CancelRequest struct {
 // Object implements Owned.
 func (q CancelRequest) Object() record.Ref { return q.Cancel.Value.Job }
 
-// A WatchRequest asks for a job's events: those kept, then those to come.
+// A WatchRequest subscribes to a job's events. Stored events are sent first, followed by live ones.
 type WatchRequest struct {
 	Job record.Ref `cbor:"1,keyasint"`
 	// Output asks for stdout, stderr and log lines as they appear.
@@ -41,28 +41,28 @@ type WatchRequest struct {
 // Object implements Owned.
 func (q WatchRequest) Object() record.Ref { return q.Job }
 
-// A Kind says what a JobEvent tells.
+// A Kind is the type of a JobEvent.
 type Kind uint8
 
-// Kinds. Progress, Said and Paused are sent to those who watch at the moment and not kept.
+// Event kinds. Progress, Said and Paused are sent only to current watchers and are not stored.
 const (
 	Opened    Kind = iota + 1 // the escrow is open
-	Auctioned                 // bids were asked for: Auction
+	Auctioned                 // an auction was held; see JobEvent.Auction
 	Leased                    // a task has a provider
-	Progress                  // a task says how far it is
+	Progress                  // a task reported its progress
 	Said                      // a task wrote to stdout, stderr or its log
-	Lost                      // a provider was lost; the task goes elsewhere
+	Lost                      // a provider was lost, and the task will be rescheduled
 	Settled                   // a task has its receipt and is paid
-	Ended                     // the job has ended; nothing follows
-	Waiting                   // nobody free yet: Auction says why
-	Paused                    // a task has used up what is reserved for it; said again while it stands still
-	Preempted                 // a task makes room for one of a better tier, and goes on elsewhere
+	Ended                     // the job has ended; this is the last event
+	Waiting                   // no provider is free yet; JobEvent.Auction says why
+	Paused                    // a task has used up its reserved funds; repeated while it stays paused
+	Preempted                 // a task was preempted by a higher tier and will resume elsewhere
 )
 
 // A JobEvent is one thing that happened to a job.
 type JobEvent struct {
 	Kind    Kind                           `cbor:"1,keyasint"`
-	Time    record.Millis                  `cbor:"2,keyasint"` // by the gateway's clock
+	Time    record.Millis                  `cbor:"2,keyasint"` // gateway's clock
 	Shard   uint32                         `cbor:"3,keyasint,omitempty"`
 	Attempt uint32                         `cbor:"4,keyasint,omitempty"`
 	Node    record.NodeID                  `cbor:"5,keyasint,omitzero"`
@@ -74,29 +74,29 @@ type JobEvent struct {
 	Total   uint64                         `cbor:"11,keyasint,omitempty"`
 	Text    string                         `cbor:"12,keyasint,omitempty"`
 	Stream  Channel                        `cbor:"13,keyasint,omitempty"`
-	Offset  uint64                         `cbor:"14,keyasint,omitempty"` // of Data in its stream
+	Offset  uint64                         `cbor:"14,keyasint,omitempty"` // offset of Data in its stream
 	Data    []byte                         `cbor:"15,keyasint,omitempty"`
 	Receipt *record.Signed[record.Receipt] `cbor:"16,keyasint,omitempty"`
 	Entry   uint64                         `cbor:"17,keyasint,omitempty"` // index in the log
 	Auction *Auction                       `cbor:"18,keyasint,omitempty"`
 	Reason  record.Reason                  `cbor:"19,keyasint,omitempty"`
-	Err     *Error                         `cbor:"20,keyasint,omitempty"` // why it ended badly
+	Err     *Error                         `cbor:"20,keyasint,omitempty"` // why the job failed
 }
 
-// Last reports whether nothing follows: the job has ended.
+// Last reports whether e is the job's final event.
 func (e JobEvent) Last() bool { return e.Kind == Ended }
 
-// An Auction is what one round of bids came to.
+// An Auction summarises one round of bidding.
 type Auction struct {
-	Nodes  uint32        `cbor:"1,keyasint"` // known
+	Nodes  uint32        `cbor:"1,keyasint"` // number of known nodes
 	Fit    uint32        `cbor:"2,keyasint"`
 	Bids   uint32        `cbor:"3,keyasint"`
 	Won    uint32        `cbor:"4,keyasint"`
 	Took   record.Millis `cbor:"5,keyasint"`
-	Others []Count       `cbor:"6,keyasint,omitempty"` // why the others do not fit
+	Others []Count       `cbor:"6,keyasint,omitempty"` // why the other nodes are ineligible
 }
 
-// A Count is a reason and for how many nodes it holds.
+// A Count is the number of nodes excluded for one reason.
 type Count struct {
 	N   uint32 `cbor:"1,keyasint" json:"nodes"`
 	Why string `cbor:"2,keyasint" json:"why"`
@@ -104,14 +104,14 @@ type Count struct {
 
 // A JobsRequest asks for the caller's jobs, the newest first.
 type JobsRequest struct {
-	// Prefix is the start of a job's Ref in letters. Empty means all.
+	// Prefix selects jobs whose Ref, in text form, starts with it. Empty selects all.
 	Prefix string `cbor:"1,keyasint,omitempty"`
 	Limit  uint32 `cbor:"2,keyasint"` // zero means 1,000
-	// Labels that a job must have.
+	// Labels selects jobs that have all of these labels.
 	Labels map[string]string `cbor:"3,keyasint,omitempty"`
 }
 
-// A JobInfo is a job at one moment.
+// A JobInfo is a snapshot of a job's status.
 type JobInfo struct {
 	Job     record.Ref        `cbor:"1,keyasint"`
 	Terms   record.Job        `cbor:"2,keyasint"`
@@ -119,19 +119,19 @@ type JobInfo struct {
 	Labels  map[string]string `cbor:"4,keyasint,omitempty"`
 	Created record.Millis     `cbor:"5,keyasint"` // ledger time
 	Ended   record.Millis     `cbor:"6,keyasint,omitempty"`
-	Reason  record.Reason     `cbor:"7,keyasint,omitempty"` // once it ended
-	Spent   record.Amount     `cbor:"8,keyasint"`           // with what vouchers in the log give to runs that go on
-	Entry   uint64            `cbor:"9,keyasint"`           // that admitted it
+	Reason  record.Reason     `cbor:"7,keyasint,omitempty"` // set once the job has ended
+	Spent   record.Amount     `cbor:"8,keyasint"`           // includes logged vouchers of tasks that are still running
+	Entry   uint64            `cbor:"9,keyasint"`           // log index of the entry that admitted the job
 	Waiting uint32            `cbor:"10,keyasint"`
 	Running uint32            `cbor:"11,keyasint"`
 	Done    uint32            `cbor:"12,keyasint"`
 	Failed  uint32            `cbor:"13,keyasint"`
-	Err     *Error            `cbor:"14,keyasint,omitempty"` // why it ended badly
-	Served  *Served           `cbor:"15,keyasint,omitempty"` // of a service that was asked
-	Added   record.Amount     `cbor:"16,keyasint,omitempty"` // by top-ups, to Terms.MaxTotal
+	Err     *Error            `cbor:"14,keyasint,omitempty"` // why the job failed
+	Served  *Served           `cbor:"15,keyasint,omitempty"` // call statistics, if the job is a service that was called
+	Added   record.Amount     `cbor:"16,keyasint,omitempty"` // top-ups in addition to Terms.MaxTotal
 }
 
-// A TaskInfo is a task at one moment.
+// A TaskInfo is a snapshot of a task's status.
 type TaskInfo struct {
 	Shard   uint32                         `cbor:"1,keyasint"`
 	Attempt uint32                         `cbor:"2,keyasint"`
@@ -139,39 +139,41 @@ type TaskInfo struct {
 	Node    record.NodeID                  `cbor:"4,keyasint,omitzero"`
 	Device  *record.Device                 `cbor:"5,keyasint,omitempty"`
 	Rate    record.Amount                  `cbor:"6,keyasint,omitempty"`
-	Price   record.Amount                  `cbor:"7,keyasint,omitempty"` // of all its attempts that have ended
+	Price   record.Amount                  `cbor:"7,keyasint,omitempty"` // total cost of the attempts that have ended
 	Done    uint64                         `cbor:"8,keyasint,omitempty"`
 	Total   uint64                         `cbor:"9,keyasint,omitempty"`
 	Text    string                         `cbor:"10,keyasint,omitempty"`
 	Receipt *record.Signed[record.Receipt] `cbor:"11,keyasint,omitempty"`
-	Entry   uint64                         `cbor:"12,keyasint,omitempty"` // that settled it
+	Entry   uint64                         `cbor:"12,keyasint,omitempty"` // log index of the settlement
 	Lease   record.Ref                     `cbor:"13,keyasint,omitzero"`
-	Audit   string                         `cbor:"14,keyasint,omitempty"` // what a replay showed, where the task was drawn for one
-	// Preempted is how often it had to make room for tasks of better tiers.
+	// result of the replay, if the task was selected for audit
+	Audit string `cbor:"14,keyasint,omitempty"`
+	// Preempted is how many times the task was preempted by a higher tier.
 	Preempted uint32 `cbor:"15,keyasint,omitempty"`
 }
 
-// A QuoteRequest asks what terms would meet, without submitting them.
+// A QuoteRequest asks which providers and prices a job with these terms would get, without submitting it.
 type QuoteRequest struct {
 	Terms record.Job `cbor:"1,keyasint"`
 }
 
-// A QuoteReply says who would fit and for how much.
+// A QuoteReply says how many nodes are eligible and gives the expected price range.
 type QuoteReply struct {
 	Auction Auction       `cbor:"1,keyasint"`
 	Low     record.Amount `cbor:"2,keyasint"` // rate per hour of reference-GPU work
 	High    record.Amount `cbor:"3,keyasint"`
-	// Err is why nobody would, with the nearest relaxation.
+	// Err explains why no node is eligible and suggests the smallest change that would help.
 	Err *Error `cbor:"4,keyasint,omitempty"`
 }
 
-// A NodeOffer is what one node would do for the terms of a QuoteRequest.
+// A NodeOffer is one node's price and eligibility for the terms of a QuoteRequest.
 type NodeOffer struct {
 	Node   record.NodeID `cbor:"1,keyasint" json:"node"`
 	Device record.Device `cbor:"2,keyasint" json:"device"`
 	Rate   record.Amount `cbor:"3,keyasint" json:"ask_ucr_per_gpu_hour"`
-	Time   record.Millis `cbor:"4,keyasint" json:"ms_per_gpu_minute"`           // for a minute of the reference GPU's work
-	Why    []string      `cbor:"5,keyasint,omitempty" json:"why_not,omitempty"` // it cannot start a task now
+	// run time of one minute of reference-GPU work
+	Time record.Millis `cbor:"4,keyasint" json:"ms_per_gpu_minute"`
+	Why  []string      `cbor:"5,keyasint,omitempty" json:"why_not,omitempty"` // why the node cannot start a task now
 }
 
 // A NodesRequest asks for the providers that a gateway knows.
@@ -181,17 +183,17 @@ type NodesRequest struct{}
 type NodeInfo struct {
 	ID    record.NodeID `cbor:"1,keyasint" json:"node"`
 	Offer Offer         `cbor:"2,keyasint" json:"offer"`
-	RTT   record.Millis `cbor:"3,keyasint" json:"rtt_ms"` // -1 is unknown
+	RTT   record.Millis `cbor:"3,keyasint" json:"rtt_ms"` // -1 if unknown
 	Q     uint32        `cbor:"4,keyasint" json:"reliability_ppm"`
 	Seen  record.Millis `cbor:"5,keyasint" json:"seen_ms"`
-	// Key is the node's, whose hash ID is: what a tenant seals for it alone is sealed with that.
+	// Key is the node's public key, of which ID is the hash. Tenants use it to seal secrets for this node alone.
 	Key record.PublicKey `cbor:"6,keyasint" json:"-"`
 }
 
-// A Channel is where a task's words went.
+// A Channel identifies one of a task's output streams.
 type Channel uint8
 
-// Channels.
+// Output streams of a task.
 const (
 	Stdout Channel = iota + 1
 	Stderr

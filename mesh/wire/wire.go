@@ -1,9 +1,9 @@
-// Package wire is the protocol: every verb that nodes answer, its body and reply,
-// and who may ask it, in one table.
+// Package wire defines the RPC protocol between nodes. One table lists every RPC with its request and reply types and
+// the roles that may call it.
 //
-// A peer is whom its TLS key says. Verbs that change something carry a signed
-// record, which the ledger can keep; verbs that only ask carry no signature of
-// their own. Mux refuses what the table does not allow before a handler sees it.
+// A peer is identified by its TLS key. RPCs that change state carry a signed record that the ledger can store;
+// read-only RPCs carry no signature. Mux rejects unauthorised calls before a handler sees them. Mux and Keepers are
+// safe for concurrent use.
 package wire
 
 import (
@@ -19,7 +19,7 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Protocol is the ALPN that verbs travel on.
+// Protocol is the ALPN name for RPCs.
 const Protocol = "idlemesh/1"
 
 // An Opener opens streams to nodes; *mesh.Endpoint is one.
@@ -27,10 +27,10 @@ type Opener interface {
 	Open(ctx context.Context, to record.NodeID, proto string) (io.ReadWriteCloser, error)
 }
 
-// A Verb is a request with body Q that is answered by one or more R.
+// An RPC describes a remote procedure that takes a request of type Q and returns one or more replies of type R.
 type Verb[Q, R any] struct {
-	name string
-	may  Role
+	name    string
+	allowed Role
 }
 
 type request struct {
@@ -42,10 +42,10 @@ type request struct {
 type reply struct {
 	Body cbor.RawMessage `cbor:"1,keyasint,omitempty"`
 	Err  *Error          `cbor:"2,keyasint,omitempty"`
-	End  bool            `cbor:"3,keyasint,omitempty"` // nothing follows but the caller's next request
+	End  bool            `cbor:"3,keyasint,omitempty"` // last reply to this request; the stream may be reused
 }
 
-// Call asks v of a node and returns its one answer.
+// Call invokes the unary RPC v on a node and returns the reply.
 func Call[Q, R any](ctx context.Context, o Opener, to record.NodeID, v Verb[Q, R], q Q) (R, error) {
 	for r, err := range Stream(ctx, o, to, v, q) {
 		return r, err
@@ -54,9 +54,9 @@ func Call[Q, R any](ctx context.Context, o Opener, to record.NodeID, v Verb[Q, R
 	return none, &Error{Code: Internal, Text: v.name + ": no answer"}
 }
 
-// Stream asks v of a node and yields its answers as they come. Leaving the loop or
-// ending ctx tells the node to stop. A refusal, or a peer that cannot be reached
-// (Unavailable), comes as an *Error.
+// Stream invokes the RPC v on a node and yields its replies as they arrive. Breaking out of the loop or cancelling
+// ctx cancels the call on the node. Rejections are returned as an *Error, and an unreachable peer has the code
+// Unavailable.
 func Stream[Q, R any](ctx context.Context, o Opener, to record.NodeID, v Verb[Q, R], q Q) iter.Seq2[R, error] {
 	return func(yield func(R, error) bool) {
 		var none R
@@ -69,24 +69,24 @@ func Stream[Q, R any](ctx context.Context, o Opener, to record.NodeID, v Verb[Q,
 			return
 		}
 		last := false
-		stop := context.AfterFunc(ctx, func() { hurry(s) })
-		defer func() { leave(s, stop() && last) }()
-		if err := ask(s, v, q); err != nil {
-			yield(none, broken(ctx, v.name, err))
+		stop := context.AfterFunc(ctx, func() { interrupt(s) })
+		defer func() { releaseStream(s, stop() && last) }()
+		if err := writeRequest(s, v, q); err != nil {
+			yield(none, streamError(ctx, v.name, err))
 			return
 		}
 		for !last {
 			var r R
-			r, last, err = answer[R](ctx, s, v.name)
-			if err == errNone || !yield(r, err) || err != nil {
+			r, last, err = readReply[R](ctx, s, v.name)
+			if err == errEndOfStream || !yield(r, err) || err != nil {
 				return
 			}
 		}
 	}
 }
 
-// leave closes s, or leaves it to a later request where it can be used again.
-func leave(s io.Closer, again bool) {
+// releaseStream returns s to the idle pool if again is set and s supports reuse. Otherwise it closes s.
+func releaseStream(s io.Closer, again bool) {
 	if k, ok := s.(interface{ Keep() }); ok && again {
 		k.Keep()
 		return
@@ -94,9 +94,9 @@ func leave(s io.Closer, again bool) {
 	s.Close()
 }
 
-// hurry makes what is blocked on s return at once. Closing it would not do: a stream
-// must not be closed while it is written to.
-func hurry(s io.Closer) {
+// interrupt unblocks pending reads and writes on s by setting a past deadline. It avoids Close, because a QUIC stream
+// must not be closed during a Write.
+func interrupt(s io.Closer) {
 	if d, ok := s.(interface{ SetDeadline(time.Time) error }); ok {
 		d.SetDeadline(time.Unix(1, 0))
 		return
@@ -104,7 +104,7 @@ func hurry(s io.Closer) {
 	s.Close()
 }
 
-func ask[Q, R any](s io.Writer, v Verb[Q, R], q Q) error {
+func writeRequest[Q, R any](s io.Writer, v Verb[Q, R], q Q) error {
 	body, err := record.Encode(q)
 	if err != nil {
 		return err
@@ -112,34 +112,35 @@ func ask[Q, R any](s io.Writer, v Verb[Q, R], q Q) error {
 	return writeFrame(s, []byte{version}, request{Verb: v.name, Body: body})
 }
 
-// errNone means that there was no answer left.
-var errNone = errors.New("nothing follows")
+// errEndOfStream means that the stream of replies ended without another reply.
+var errEndOfStream = errors.New("end of stream")
 
-// answer reads one reply; last means that no other follows.
-func answer[R any](ctx context.Context, s io.Reader, verb string) (r R, last bool, err error) {
+// readReply reads one reply. last reports whether it is the final one.
+func readReply[R any](ctx context.Context, s io.Reader, rpc string) (r R, last bool, err error) {
 	var rep reply
 	if err := readFrame(s, &rep); err != nil {
-		return r, false, broken(ctx, verb, err)
+		return r, false, streamError(ctx, rpc, err)
 	}
 	if rep.Err != nil {
 		return r, rep.End, rep.Err
 	}
 	if rep.Body == nil {
-		return r, rep.End, errNone
+		return r, rep.End, errEndOfStream
 	}
 	if err := record.Decode(rep.Body, &r); err != nil {
-		return r, false, &Error{Code: Internal, Text: fmt.Sprintf("%s: answer: %v", verb, err)}
+		return r, false, &Error{Code: Internal, Text: fmt.Sprintf("%s: answer: %v", rpc, err)}
 	}
 	return r, rep.End, nil
 }
 
-// broken says what a cut stream means: the caller's own end, or the peer's.
-func broken(ctx context.Context, verb string, err error) error {
+// streamError converts an I/O error to the context's cause if the caller cancelled, and to an Unavailable error
+// otherwise.
+func streamError(ctx context.Context, rpc string, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		err = errors.New("the peer hung up")
 	}
-	return &Error{Code: Unavailable, Text: fmt.Sprintf("%s: %v", verb, err)}
+	return &Error{Code: Unavailable, Text: fmt.Sprintf("%s: %v", rpc, err)}
 }

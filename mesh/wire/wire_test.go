@@ -13,7 +13,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// pipe is an Opener onto one Mux, as the peer from.
+// pipe is an Opener that connects to one Mux in memory, as the peer from.
 type pipe struct {
 	mux  *wire.Mux
 	from record.NodeID
@@ -57,10 +57,10 @@ func TestOnlyTheOwnerCancels(t *testing.T) {
 		t.Errorf("the owner: %v", err)
 	}
 	if _, err := wire.Call(t.Context(), pipe{m, bob}, bob, wire.Cancel, cancel(t)); !wire.Is(err, wire.Denied) {
-		t.Errorf("another: %v", err)
+		t.Errorf("cancel by a non-owner: got %v, want Denied", err)
 	}
 	if _, err := wire.Call(t.Context(), pipe{m, bob}, bob, wire.Head, wire.HeadRequest{}); !wire.Is(err, wire.Invalid) {
-		t.Errorf("an unknown verb: %v", err)
+		t.Errorf("unknown RPC: got %v, want Invalid", err)
 	}
 }
 
@@ -78,11 +78,11 @@ func TestStream(t *testing.T) {
 		}
 	}
 	for range wire.Stream(t.Context(), pipe{mux(), alice}, bob, wire.Jobs, wire.JobsRequest{Limit: 1 << 30}) {
-		break // leaving stops the other side, or this test never ends
+		break // this must cancel the handler, or the test would never end
 	}
 }
 
-func TestEndOfContext(t *testing.T) {
+func TestStreamEndsWithContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	for _, err := range wire.Stream(ctx, pipe{mux(), alice}, bob, wire.Jobs, wire.JobsRequest{Limit: 1 << 30}) {
@@ -96,13 +96,13 @@ func TestEndOfContext(t *testing.T) {
 	}
 }
 
-// A line is an Opener that keeps its one stream for the next request.
-type line struct {
+// A reusableOpener has a single stream and reuses it for each request.
+type reusableOpener struct {
 	net.Conn
-	free chan struct{} // holds one token while nobody uses it
+	free chan struct{} // holds a token while the stream is idle
 }
 
-func (l line) Open(context.Context, record.NodeID, string) (io.ReadWriteCloser, error) {
+func (l reusableOpener) Open(context.Context, record.NodeID, string) (io.ReadWriteCloser, error) {
 	select {
 	case <-l.free:
 		return l, nil
@@ -111,11 +111,11 @@ func (l line) Open(context.Context, record.NodeID, string) (io.ReadWriteCloser, 
 	}
 }
 
-func (l line) Keep() { l.free <- struct{}{} }
+func (l reusableOpener) Keep() { l.free <- struct{}{} }
 
-// TestOneStream: after its answer a stream takes the next request, whatever the answer was.
-// A caller who leaves before the end does not keep it.
-func TestOneStream(t *testing.T) {
+// TestStreamIsReused checks that a stream carries another request after any complete reply, including an error. A
+// stream that the caller abandons early is not reused.
+func TestStreamIsReused(t *testing.T) {
 	here, there := net.Pipe()
 	var asked int
 	m := mux()
@@ -125,14 +125,14 @@ func TestOneStream(t *testing.T) {
 		defer close(served)
 		m.Serve(t.Context(), alice, there)
 	}()
-	l := line{here, make(chan struct{}, 1)}
+	l := reusableOpener{here, make(chan struct{}, 1)}
 	l.Keep()
 	for range 3 {
 		if _, err := wire.Call(t.Context(), l, bob, wire.Cancel, cancel(t)); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := wire.Call(t.Context(), l, bob, wire.Head, wire.HeadRequest{}); !wire.Is(err, wire.Invalid) {
-			t.Fatalf("an unknown verb: %v", err)
+			t.Fatalf("unknown RPC: got %v, want Invalid", err)
 		}
 		n := 0
 		for _, err := range wire.Stream(t.Context(), l, bob, wire.Jobs, wire.JobsRequest{Limit: 5}) {
@@ -154,7 +154,7 @@ func TestOneStream(t *testing.T) {
 	}
 }
 
-func TestForeignVersion(t *testing.T) {
+func TestVersionMismatchIsReported(t *testing.T) {
 	here, there := net.Pipe()
 	go mux().Serve(t.Context(), alice, there)
 	go here.Write([]byte{9, 0, 0, 0, 0})
@@ -164,10 +164,10 @@ func TestForeignVersion(t *testing.T) {
 	}
 }
 
-// TestLargeRequests: what strangers send slowly does not fill the memory.
-func TestLargeRequests(t *testing.T) {
+// TestLargeRequestMemoryIsBounded checks that slow, large requests cannot exhaust memory or block small ones.
+func TestLargeRequestMemoryIsBounded(t *testing.T) {
 	m := mux()
-	frame := []byte{1, 0, 0x3f, 0xff, 0xff} // of nearly 4 MiB, which do not come
+	frame := []byte{1, 0, 0x3f, 0xff, 0xff} // announces a body of almost 4 MiB that never arrives
 	var open []net.Conn
 	for range 64 {
 		here, there := net.Pipe()
@@ -175,7 +175,7 @@ func TestLargeRequests(t *testing.T) {
 		if _, err := here.Write(frame); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := here.Write([]byte{0}); err != nil { // it has read the length
+		if _, err := here.Write([]byte{0}); err != nil { // once this write returns, the server has read the length
 			t.Fatal(err)
 		}
 		open = append(open, here)
@@ -195,17 +195,17 @@ func TestLargeRequests(t *testing.T) {
 	}
 }
 
-// FuzzServe throws foreign bytes at a Mux: it must answer or hang up, never panic.
+// FuzzServe sends arbitrary bytes to a Mux, which must reply or close the stream without panicking.
 func FuzzServe(f *testing.F) {
 	f.Add([]byte{1, 0, 0, 0, 3, 0xa1, 0x01, 0x01})
 	f.Add([]byte{1, 0xff, 0xff, 0xff, 0xff})
 	f.Add([]byte("GET / HTTP/1.1\r\n\r\n"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		mux().Serve(t.Context(), alice, &foreign{strings.NewReader(string(b))})
+		mux().Serve(t.Context(), alice, &fuzzConn{strings.NewReader(string(b))})
 	})
 }
 
-type foreign struct{ *strings.Reader }
+type fuzzConn struct{ *strings.Reader }
 
-func (foreign) Write(b []byte) (int, error) { return len(b), nil }
-func (foreign) Close() error                { return nil }
+func (fuzzConn) Write(b []byte) (int, error) { return len(b), nil }
+func (fuzzConn) Close() error                { return nil }

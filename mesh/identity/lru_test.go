@@ -8,10 +8,10 @@ import (
 )
 
 func TestCacheIsBounded(t *testing.T) {
-	c := newCache[int, int](3)
+	c := newLRUCache[int, int](3)
 	for i := range 10 {
 		c.put(i, i)
-		c.get(0) // used last, so it stays
+		c.get(0) // keep key 0 most recently used, so that it is never evicted
 	}
 	for k, want := range map[int]bool{0: true, 9: true, 8: true, 7: false, 1: false} {
 		if _, ok := c.get(k); ok != want {
@@ -23,7 +23,7 @@ func TestCacheIsBounded(t *testing.T) {
 	}
 }
 
-func TestSessionEndsWithItsUses(t *testing.T) {
+func TestSessionExpiresAfterUseLimit(t *testing.T) {
 	k, err := New()
 	if err != nil {
 		t.Fatal(err)
@@ -34,13 +34,13 @@ func TestSessionEndsWithItsUses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	first.left = 1
+	first.usesLeft = 1
 	last, err := s.session(to)
 	if err != nil || last != first {
 		t.Fatalf("session = %p, %v; want the first, %p", last, err, first)
 	}
 	next, err := s.session(to)
 	if err != nil || bytes.Equal(next.wrap, first.wrap) {
-		t.Errorf("a spent session goes on: %v", err)
+		t.Errorf("an exhausted session was reused: %v", err)
 	}
 }

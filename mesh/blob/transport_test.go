@@ -21,7 +21,7 @@ import (
 	"idlemesh/mesh/blob"
 )
 
-// A wan is a simulated network that takes 160 ms there and back, and loses 2 % each way.
+// A wan is a simulated network with a 160 ms round trip and 2 % packet loss in each direction.
 type wan struct{ simnet.PerfectRouter }
 
 func (w *wan) SendPacket(p simnet.Packet) error {
@@ -31,7 +31,7 @@ func (w *wan) SendPacket(p simnet.Packet) error {
 	return w.PerfectRouter.SendPacket(p)
 }
 
-func farApart(t testing.TB, path simnet.Router, way func(*mesh.Endpoint) blob.Opener) (here, there *blob.Store, to record.NodeID) {
+func distantStores(t testing.TB, path simnet.Router, transport func(*mesh.Endpoint) blob.Opener) (here, there *blob.Store, to record.NodeID) {
 	n := &simnet.Simnet{Router: path}
 	socket := func(host byte) net.PacketConn {
 		return n.NewEndpoint(&net.UDPAddr{IP: net.IPv4(10, 0, 0, host).To4(), Port: 7}, simnet.NodeBiDiLinkSettings{Latency: 80 * time.Millisecond})
@@ -41,8 +41,8 @@ func farApart(t testing.TB, path simnet.Router, way func(*mesh.Endpoint) blob.Op
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { n.Close() })
-	here, a := nodeOn(t, one, "", way)
-	there, b := nodeOn(t, two, "", way)
+	here, a := nodeOn(t, one, "", transport)
+	there, b := nodeOn(t, two, "", transport)
 	a.Learn(b.ID(), b.Addr())
 	return here, there, b.ID()
 }
@@ -60,12 +60,12 @@ func (c laneCounter) OpenLane(ctx context.Context, to record.NodeID) (io.ReadWri
 func TestLossyPathGetsLanes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var lanes atomic.Int64
-		here, there, to := farApart(t, &wan{}, func(e *mesh.Endpoint) blob.Opener { return laneCounter{e, &lanes} })
+		here, there, to := distantStores(t, &wan{}, func(e *mesh.Endpoint) blob.Opener { return laneCounter{e, &lanes} })
 		up, down := content(20e6, 1), content(20e6, 2)
 		ref := put(t, here, up)
 		begin := time.Now()
 		if err := here.Push(t.Context(), ref, to, nil); err != nil || lanes.Swap(0) < 15 {
-			t.Fatalf("Push = %v, or it had few lanes", err)
+			t.Fatalf("Push = %v, want success with at least 15 lanes", err)
 		}
 		wantBlob(t, there, ref, up)
 		pushed := time.Now()
@@ -78,14 +78,14 @@ func TestLossyPathGetsLanes(t *testing.T) {
 	})
 }
 
-// A narrow line carries 8 kB a second, and drops what would wait for more than 300 ms.
-type narrow struct {
+// A slowLink carries 8 kB/s and drops packets that would queue for more than 300 ms.
+type slowLink struct {
 	simnet.PerfectRouter
 	mu   sync.Mutex
 	free time.Time
 }
 
-func (n *narrow) SendPacket(p simnet.Packet) error {
+func (n *slowLink) SendPacket(p simnet.Packet) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if wait := max(time.Until(n.free), 0); wait < 300*time.Millisecond {
@@ -95,26 +95,26 @@ func (n *narrow) SendPacket(p simnet.Packet) error {
 	return nil
 }
 
-func TestNarrowLineGetsNoLanes(t *testing.T) {
+func TestSlowLinkGetsNoLanes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var lanes atomic.Int64
-		here, there, to := farApart(t, &narrow{}, func(e *mesh.Endpoint) blob.Opener { return laneCounter{e, &lanes} })
+		here, there, to := distantStores(t, &slowLink{}, func(e *mesh.Endpoint) blob.Opener { return laneCounter{e, &lanes} })
 		if err := here.Fetch(t.Context(), put(t, there, content(2e6, 1)), 2e6, nil, to); err != nil || lanes.Load() > 0 {
 			t.Errorf("Fetch = %v with %d lanes", err, lanes.Load())
 		}
 	})
 }
 
-// BenchmarkLossyPath pushes over a wan in real time, with the handshake.
+// BenchmarkLossyPath pushes a blob over a lossy WAN in real time, including the handshake.
 func BenchmarkLossyPath(b *testing.B) {
 	for name, tc := range map[string]struct {
-		way  func(*mesh.Endpoint) blob.Opener
-		size int
-	}{"lanes": {best, 20e6}, "one": {plain, 2e6}} {
+		transport func(*mesh.Endpoint) blob.Opener
+		size      int
+	}{"lanes": {allTransports, 20e6}, "one": {streamOnly, 2e6}} {
 		b.Run(name, func(b *testing.B) {
 			b.SetBytes(int64(tc.size))
 			for b.Loop() {
-				here, _, to := farApart(b, &wan{}, tc.way)
+				here, _, to := distantStores(b, &wan{}, tc.transport)
 				if err := here.Push(b.Context(), put(b, here, content(tc.size, 1)), to, nil); err != nil {
 					b.Fatal(err)
 				}
@@ -123,7 +123,7 @@ func BenchmarkLossyPath(b *testing.B) {
 	}
 }
 
-// A meter counts the bytes that streams of QUIC send.
+// A meter counts the bytes sent over QUIC streams.
 type meter struct {
 	*mesh.Endpoint
 	sent *atomic.Int64
@@ -139,7 +139,7 @@ func (m meter) Open(ctx context.Context, to record.NodeID, proto string) (io.Rea
 	return metered{s, m.sent}, err
 }
 
-// RTT is none, however busy the machine is.
+// RTT always reports zero, so that a loaded test machine does not trigger striping.
 func (meter) RTT(record.NodeID) (time.Duration, bool) { return 0, true }
 
 func (m metered) Write(b []byte) (int, error) {
@@ -147,8 +147,8 @@ func (m metered) Write(b []byte) (int, error) {
 	return m.ReadWriteCloser.Write(b)
 }
 
-func TestOneMachine(t *testing.T) {
-	for name, peer := range map[string]func(*mesh.Endpoint) blob.Opener{"shares": best, "refuses": plain} {
+func TestLocalPeersBypassNetwork(t *testing.T) {
+	for name, peer := range map[string]func(*mesh.Endpoint) blob.Opener{"shares": allTransports, "refuses": streamOnly} {
 		t.Run(name, func(t *testing.T) {
 			var sent atomic.Int64
 			dirs := []string{t.TempDir(), t.TempDir()}
@@ -169,7 +169,7 @@ func TestOneMachine(t *testing.T) {
 			x, _ := os.Stat(filepath.Join(dirs[0], "large", ref.String()[:2], ref.String()))
 			y, _ := os.Stat(filepath.Join(dirs[1], "large", ref.String()[:2], ref.String()))
 			if os.SameFile(x, y) != (name == "shares" && runtime.GOOS != "windows") {
-				t.Errorf("one file = %v", os.SameFile(x, y))
+				t.Errorf("os.SameFile of the two stores' blob files = %v", os.SameFile(x, y))
 			}
 		})
 	}

@@ -2,29 +2,30 @@ package market
 
 import "idlemesh/ledger/record"
 
-// An Outlook is an estimate of how a job would fare.
+// An Estimate predicts the price, wait and completion probability of a job.
 type Outlook struct {
 	Quote
-	Wait   record.Millis // until its first task starts; negative where nothing tells
-	Chance uint32        // ppm that a task ends on the node that it starts on
+	Wait   record.Millis // time until the first task starts; negative if unknown
+	Chance uint32        // probability in ppm that a task finishes on its first node
 }
 
-// Outlook estimates from the queue, the windows, and how long a lease has lately taken (zero is
-// unknown). Where all that fit are busy, the prices are their asks and the ceiling.
+// Estimate predicts how a job would fare from the queue, the nodes' windows and lease, the typical recent lease
+// duration (zero if unknown). If all eligible nodes are busy, the price range runs from the best node's ask to the
+// ceiling.
 func (b *Book) Outlook(now record.Millis, terms record.Job, lease record.Millis) Outlook {
 	t, o := Task{Terms: terms}, Outlook{Quote: b.Quote(now, terms, 0), Wait: -1}
 	var best fit
 	var slots record.Millis
 	for _, c := range b.candidates(now) {
 		bad := misfits(&t, &c, now, b.params)
-		if bad&^passing != 0 || o.Fits > 0 && bad != 0 {
+		if bad&^transientReasons != 0 || o.Fits > 0 && bad != 0 {
 			continue
 		}
 		if s := score(&t, &c, c.Advert.Ask, o.Ceiling); best.Candidate == nil || s < best.score {
 			best = fit{new(c), s}
 		}
-		if start, _ := earliest(&t, &c, now); bad == 0 || start > now {
-			o.sooner(start - now)
+		if start, _ := earliestStart(&t, &c, now); bad == 0 || start > now {
+			o.lowerWait(start - now)
 		} else if c.Busy > 0 {
 			slots += record.Millis(c.Advert.Slots)
 		}
@@ -36,15 +37,15 @@ func (b *Book) Outlook(now record.Millis, terms record.Job, lease record.Millis)
 		o.Low, o.High = best.Advert.Device.Rate(best.Advert.Ask), o.Ceiling
 	}
 	if slots > 0 && lease > 0 {
-		o.sooner(record.Millis(b.ahead(terms.Tier)+1) * lease / slots)
+		o.lowerWait(record.Millis(b.tasksAhead(terms.Tier)+1) * lease / slots)
 	}
 	s := best.Standing
 	o.Chance = uint32(record.MulDiv(survival(best.Age, t.span(best.Candidate)), s.Good+ppm, s.Good+s.Bad+ppm))
 	return o
 }
 
-// WithHeld returns the outlook of a tenant for whom so many nodes would start now at no price.
-// Where no other node fits, their chance is taken to be a newcomer's.
+// WithHeld adjusts the estimate for a tenant that has the given number of owned or reserved nodes free to start at no
+// cost. If no other node fits, the completion probability is that of a node that has just come online.
 func (o Outlook) WithHeld(nodes int) Outlook {
 	o.Fits, o.Low, o.Wait = max(o.Fits, nodes-o.Busy), 0, 0
 	if o.Chance == 0 {
@@ -53,15 +54,15 @@ func (o Outlook) WithHeld(nodes int) Outlook {
 	return o
 }
 
-func (o *Outlook) sooner(wait record.Millis) {
+func (o *Outlook) lowerWait(wait record.Millis) {
 	if o.Wait < 0 || wait < o.Wait {
 		o.Wait = wait
 	}
 }
 
-// ahead counts the tasks that are served before a newcomer's first: all of better tiers, and
-// one of each tenant in its own.
-func (b *Book) ahead(tier record.Tier) (n int) {
+// tasksAhead counts the tasks that would be served before a new job's first task: all tasks of higher tiers, and one
+// per tenant in the same tier.
+func (b *Book) tasksAhead(tier record.Tier) (n int) {
 	tenants := map[record.NodeID]bool{}
 	for _, q := range b.jobs {
 		if q.terms.Tier > tier {

@@ -9,12 +9,12 @@ import (
 )
 
 const (
-	// DefaultOverflow is how long tasks wait for their tenant's own nodes.
+	// DefaultOverflow is how long tasks wait for their tenant's own nodes before they go to auction.
 	DefaultOverflow record.Millis = 30_000
-	keptFor         record.Millis = 1_000 // how long a node takes no other work after its tenant has wanted it
+	claimHold       record.Millis = 1_000 // how long a node is withheld from other jobs after its tenant claims it
 )
 
-// Own notes which account owns a node; zero is none. An owner's nodes do not set each other's price.
+// SetOwner records which account owns a node; zero means none. Nodes of one owner do not set each other's price.
 func (b *Book) Own(id, owner record.NodeID) {
 	n := b.nodes[id]
 	if n == nil || n.owner == owner {
@@ -29,23 +29,23 @@ func (b *Book) Own(id, owner record.NodeID) {
 // Owned lists the nodes of an account.
 func (b *Book) Owned(owner record.NodeID) []record.NodeID { return slices.Clone(b.owned[owner]) }
 
-// A Holding is the nodes that work for a tenant at a rate of 0.
+// A Holding lists the nodes that a tenant has reserved or owns. They run its tasks at a rate of 0.
 type Holding struct {
 	Reserved, Owned []record.NodeID
-	Overflow        record.Millis // as in record.Body
+	Overflow        record.Millis // how long tasks wait for these nodes; see record.Body
 }
 
-// A Claim is what follows from a holding for a job.
+// A Claim is the result of matching a job's tasks against a Holding.
 type Claim struct {
-	// Steps each ask one node of the holding. Their places are kept until Release or the lease.
+	// Steps has one step per node to ask. The slots stay held until Release is called or the lease is observed.
 	Steps []Step
-	// Fit are the nodes of the holding that can serve the job, now or when they are free.
+	// Fit lists the nodes of the holding that can run the job, now or once they are free.
 	Fit []record.NodeID
 }
 
-// Claim is Want for the tasks of one job whose tenant holds nodes. They go to reserved nodes, then
-// to owned ones. They go to auction once they have waited for Overflow, and before that for less
-// than an owned node asks of others, which is what using it costs its owner.
+// Claim is like Enqueue for the tasks of one job whose tenant owns or has reserved nodes. Tasks go to reserved nodes
+// first, then to owned nodes, and to auction after waiting for h.Overflow. They go to auction immediately if another
+// node is cheaper than an owned node's ask, which is the owner's opportunity cost.
 func (b *Book) Claim(now record.Millis, h Holding, tasks ...Task) (c Claim) {
 	if len(tasks) == 0 {
 		return c
@@ -54,8 +54,9 @@ func (b *Book) Claim(now record.Millis, h Holding, tasks ...Task) (c Claim) {
 	cheap := tasks[0]
 	tasks = b.withdraw(tasks)
 	cheap.Terms.MaxPrice = min(cheap.Terms.MaxPrice, max(cost, 1)-1)
-	if len(held) > 0 && cost > 0 && h.Overflow >= 0 && now-cheap.Since < keptFor { // briefly: a cheap node may never bid
-		n := min(len(tasks), b.census(now, cheap, b.candidates(now), nil).places())
+	// only briefly, since the cheaper node may never bid
+	if len(held) > 0 && cost > 0 && h.Overflow >= 0 && now-cheap.Since < claimHold {
+		n := min(len(tasks), b.census(now, cheap, b.candidates(now), nil).freeSlots())
 		for ; n > 0; n, tasks = n-1, tasks[1:] {
 			tasks[0].Terms = cheap.Terms
 			b.Want(now, tasks[0])
@@ -65,13 +66,13 @@ func (b *Book) Claim(now record.Millis, h Holding, tasks ...Task) (c Claim) {
 		c.Fit = append(c.Fit, x.ID)
 		s := Step{Tasks: tasks[:min(len(tasks), int(x.free()))], Ask: []record.NodeID{x.ID}}
 		for _, t := range s.Tasks {
-			b.keep(place{t.Job, t.Shard}, x.ID, now+stepHold)
+			b.holdSlot(taskKey{t.Job, t.Shard}, x.ID, now+slotHoldTimeout)
 		}
 		if tasks = tasks[len(s.Tasks):]; len(s.Tasks) > 0 {
 			c.Steps = append(c.Steps, s)
 		}
 		if len(tasks) > 0 {
-			b.node(x.ID).kept = now + keptFor
+			b.node(x.ID).claimedUntil = now + claimHold
 		}
 	}
 	for _, t := range tasks {
@@ -82,33 +83,33 @@ func (b *Book) Claim(now record.Millis, h Holding, tasks ...Task) (c Claim) {
 	return c
 }
 
-// withdraw takes tasks out of their queue, and returns those for which nobody is being asked.
+// withdraw removes the tasks from their queue and returns those that are not already part of a step.
 func (b *Book) withdraw(tasks []Task) []Task {
 	q := b.jobs[tasks[0].Job]
 	if q != nil {
-		q.give(nil)
+		q.drain(nil)
 	}
 	return slices.DeleteFunc(slices.Clone(tasks), func(t Task) bool {
-		_, placed := b.holds[place{t.Job, t.Shard}]
+		_, placed := b.holds[taskKey{t.Job, t.Shard}]
 		return placed || q != nil && q.asked[t.Shard]
 	})
 }
 
-// held returns the nodes of h that fit t, and the least rate that one of them gives up for it.
+// held returns the nodes of h that can run t, and the lowest rate that any of them forgoes by doing so.
 func (b *Book) held(now record.Millis, h Holding, t Task) (list []Candidate, cost record.Amount) {
 	cost = math.MaxUint64
 	for i, id := range slices.Concat(h.Reserved, h.Owned) {
 		n := b.nodes[id]
-		if n == nil || n.barred > now || i >= len(h.Reserved) && slices.Contains(h.Reserved, id) {
+		if n == nil || n.suspendedUntil > now || i >= len(h.Reserved) && slices.Contains(h.Reserved, id) {
 			continue
 		}
 		c := b.Candidate(now, id)
-		if n.quiet <= now {
-			c.Busy = n.busy // it is kept for this
+		if n.backoffUntil <= now {
+			c.Busy = n.busy // ignore claim and pool holds: the node is being held for this tenant
 		}
-		waived, rate := set(1<<TooDear|1<<WrongTier|1<<Avoided|1<<Busy), c.Advert.Device.Rate(c.Advert.Ask)
+		waived, rate := reasonSet(1<<TooDear|1<<WrongTier|1<<Avoided|1<<Busy), c.Advert.Device.Rate(c.Advert.Ask)
 		if i < len(h.Reserved) {
-			waived, rate = waived|1<<NoWindow|1<<Later, 0 // its advert leaves the reservation out
+			waived, rate = waived|1<<NoWindow|1<<Later, 0 // the advert's windows exclude the reserved time
 		}
 		if misfits(&t, &c, now, b.params)&^waived == 0 {
 			list, cost = append(list, c), min(cost, rate)
@@ -117,7 +118,7 @@ func (b *Book) held(now record.Millis, h Holding, t Task) (list []Candidate, cos
 	return list, cost
 }
 
-// Assign places tasks on the bids that ask nothing, both in their order, at a rate of 0.
+// Assign pairs tasks with zero-price bids in order, at a rate of 0 and without an auction.
 func Assign(tasks []Task, bids []Bid) (res Result) {
 	for _, x := range bids {
 		if x.Ask == 0 && len(tasks) > 0 {
@@ -128,23 +129,24 @@ func Assign(tasks []Task, bids []Bid) (res Result) {
 	return res
 }
 
-// Assign closes a step of a Claim. A node that has not taken all counts as busy for a second.
+// Assign completes a step returned by Claim. A node that did not take all of the step's tasks counts as busy for a
+// second.
 func (b *Book) Assign(now record.Millis, s Step, bids []Bid) Result {
 	res := Assign(s.Tasks, bids)
 	for _, t := range res.Unplaced {
 		b.Release(t)
-		b.node(s.Ask[0]).quiet = now + quiet
+		b.node(s.Ask[0]).backoffUntil = now + noBidBackoff
 	}
 	return res
 }
 
-// Advertises reports whether a node that is not suspended offers such a device.
+// Advertises reports whether the node is not suspended and currently advertises d's model with at least d's memory.
 func (b *Book) Advertises(now record.Millis, id record.NodeID, d record.Device) bool {
 	n := b.nodes[id]
-	return n != nil && n.barred <= now && n.advert.Expires > now && n.advert.Device.Model == d.Model && n.advert.Device.VRAM >= d.VRAM
+	return n != nil && n.suspendedUntil <= now && n.advert.Expires > now && n.advert.Device.Model == d.Model && n.advert.Device.VRAM >= d.VRAM
 }
 
-// HeldOffers are the nodes of a holding that could start a job now.
+// HeldOffers returns the nodes of the holding that could start the job now.
 func (b *Book) HeldOffers(now record.Millis, h Holding, terms record.Job) (offers []Offer) {
 	held, _ := b.held(now, h, Task{Terms: terms})
 	for _, c := range held {

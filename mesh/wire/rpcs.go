@@ -4,79 +4,78 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// The whole protocol. The last column is the authorisation table: what is not
-// named is denied.
+// This table lists every RPC. The last field of each gives the roles that may call it; all other callers are denied.
 var (
-	// A gateway answers tenants and providers.
-	Submit    = Verb[JobRequest, Admitted]{"submit", Anyone} // the job's own signature says whose it is
+	// Gateway RPCs for tenants and providers.
+	Submit    = Verb[JobRequest, Admitted]{"submit", Anyone} // the job's signature identifies the tenant
 	Watch     = Verb[WatchRequest, JobEvent]{"watch", Owner | Gateway}
-	Jobs      = Verb[JobsRequest, JobInfo]{"jobs", Anyone} // each sees its own
+	Jobs      = Verb[JobsRequest, JobInfo]{"jobs", Anyone} // callers see only their own jobs
 	Tasks     = Verb[JobQuery, TaskInfo]{"tasks", Owner | Gateway}
 	Cancel    = Verb[CancelRequest, Ack]{"cancel", Owner}
 	Request   = Verb[ServiceRequest, ServiceReply]{"call", Owner}
 	Quote     = Verb[QuoteRequest, QuoteReply]{"quote", Anyone}
 	Offers    = Verb[QuoteRequest, NodeOffer]{"offers", Anyone}
-	Advertise = Verb[AdvertRequest, Ack]{"advertise", Anyone} // the advert's signature says whose it is
+	Advertise = Verb[AdvertRequest, Ack]{"advertise", Anyone} // the advert's signature identifies the provider
 	Nodes     = Verb[NodesRequest, NodeInfo]{"nodes", Anyone}
 
-	// A gateway tells of its market, and books reservations.
+	// Gateway RPCs for market information and reservations.
 	Auctions  = Verb[AuctionsRequest, AuctionRecord]{"auctions", Anyone}
 	Outlook   = Verb[QuoteRequest, TierOutlook]{"outlook", Anyone}
 	Vacancies = Verb[VacancyRequest, Vacancy]{"vacancies", Anyone}
-	Book      = Verb[record.Booking, Ack]{"book", Anyone} // its signatures say whose it is
+	Book      = Verb[record.Booking, Ack]{"book", Anyone} // the booking's signatures identify the parties
 
-	// A provider answers the gateways about its owner's tasks and its reservations.
+	// Provider RPCs that gateways call for the owner's own tasks and for reservations.
 	Claim  = Verb[Solicitation, BidReply]{"claim", Gateway}
 	Tender = Verb[TenderRequest, Vacancy]{"tender", Gateway}
 	Attend = Verb[AttendRequest, Ack]{"attend", Gateway}
 
-	// A provider answers the gateways.
+	// Provider RPCs that gateways call for auctions and leases.
 	Solicit = Verb[Solicitation, BidReply]{"solicit", Gateway}
 	Release = Verb[ReleaseRequest, Ack]{"release", Gateway}
 	Start   = Verb[StartRequest, LeaseEvent]{"start", Gateway}
 	Stop    = Verb[StopRequest, Ack]{"stop", Gateway}
 	Serve   = Verb[TaskRequest, ServiceReply]{"serve", Gateway}
-	Pay     = Verb[PayRequest, Ack]{"pay", Gateway} // each voucher's signature says who pays
+	Pay     = Verb[PayRequest, Ack]{"pay", Gateway} // each voucher's signature identifies the payer
 
-	// An auditor answers the gateways.
+	// Auditor RPC, called by gateways.
 	Audit = Verb[AuditRequest, AuditReply]{"audit", Gateway}
 
-	// Keepers answer one another in disputes.
+	// RPC between keepers for resolving disputes.
 	Judge = Verb[JudgeRequest, JudgeReply]{"judge", Keeper}
 
-	// A provider answers its owner.
+	// Provider RPC with which the owner pauses, drains or resumes the node.
 	Wish = Verb[WishRequest, Offer]{"wish", Operator}
 
-	// A keeper answers everybody: the log is public.
-	Append  = Verb[AppendRequest, Appended]{"append", Anyone} // each entry's author is checked by its signature
+	// Keeper RPCs. The log is public, so most are open to any caller.
+	Append  = Verb[AppendRequest, Appended]{"append", Anyone} // each entry's signature identifies its author
 	Head    = Verb[HeadRequest, HeadReply]{"head", Anyone}
 	Prove   = Verb[ProveRequest, ProveReply]{"prove", Anyone}
 	Query   = Verb[QueryRequest, Row]{"query", Anyone}
 	Follow  = Verb[FollowRequest, Leaf]{"follow", Anyone}
 	Balance = Verb[BalanceRequest, BalanceReply]{"balance", Anyone}
 	Quorum  = Verb[QuorumRequest, KeeperInfo]{"quorum", Anyone}
-	Seat    = Verb[SeatRequest, Ack]{"seat", Anyone} // a keeper's signature says who orders it
+	Seat    = Verb[SeatRequest, Ack]{"seat", Anyone} // the request must be signed by a keeper
 
-	Cosign = Verb[CosignRequest, Ack]{"cosign", Anyone} // the cosignature says whose it is
+	Cosign = Verb[CosignRequest, Ack]{"cosign", Anyone} // the cosignature identifies the witness
 
 	Consistency = Verb[ConsistencyRequest, ConsistencyReply]{"consistency", Anyone}
 	Tile        = Verb[TileRequest, TileReply]{"tile", Anyone}
-	Backup      = Verb[BackupRequest, HeadReply]{"backup", Operator} // on the keeper's own disk
+	Backup      = Verb[BackupRequest, HeadReply]{"backup", Operator} // writes to the keeper's own disk
 
-	// Every node answers.
+	// RPCs that every node serves.
 	Status    = Verb[StatusRequest, StatusReply]{"status", Anyone}
 	MeshFile  = Verb[MeshRequest, MeshReply]{"mesh", Anyone}
 	Addresses = Verb[AddressesRequest, AddressesReply]{"addresses", Anyone}
 	Paths     = Verb[PathsRequest, PathsReply]{"paths", Operator}
 )
 
-// An Ack says only that it is done.
+// An Ack is an empty reply that indicates success.
 type Ack struct{}
 
-// A StatusRequest asks what a node is and does.
+// A StatusRequest asks for a node's roles and status.
 type StatusRequest struct{}
 
-// A StatusReply is what everybody may know of a node.
+// A StatusReply holds a node's public status.
 type StatusReply struct {
 	ID      record.NodeID `cbor:"1,keyasint" json:"node"`
 	Version string        `cbor:"2,keyasint" json:"version"`
@@ -86,31 +85,32 @@ type StatusReply struct {
 	Addr    string        `cbor:"6,keyasint" json:"addr"`
 	Since   record.Millis `cbor:"7,keyasint" json:"since_ms"`
 	Offer   *Offer        `cbor:"8,keyasint,omitempty" json:"offer,omitempty"`
-	Jobs    uint32        `cbor:"9,keyasint,omitempty" json:"jobs"` // that it supervises, not ended
-	Entries uint64        `cbor:"10,keyasint,omitempty" json:"entries"`
-	// Ledger is the ledger's time, as a keeper has it now.
+	// number of unfinished jobs that the node supervises
+	Jobs    uint32 `cbor:"9,keyasint,omitempty" json:"jobs"`
+	Entries uint64 `cbor:"10,keyasint,omitempty" json:"entries"`
+	// Ledger is the current ledger time, if the node is a keeper.
 	Ledger record.Millis `cbor:"11,keyasint,omitempty" json:"ledger_time_ms,omitempty"`
 }
 
-// An Offer is what a provider sells now.
+// An Offer describes what a provider currently sells.
 type Offer struct {
 	Device  record.Device   `cbor:"1,keyasint" json:"device"`
-	Ask     record.Amount   `cbor:"2,keyasint" json:"ask_ucr"` // per hour of this device
+	Ask     record.Amount   `cbor:"2,keyasint" json:"ask_ucr"` // price per device-hour
 	Region  string          `cbor:"3,keyasint,omitempty" json:"region,omitempty"`
 	Tiers   []record.Tier   `cbor:"4,keyasint" json:"tiers"`
 	Slots   uint32          `cbor:"5,keyasint" json:"slots"`
-	Leases  uint32          `cbor:"6,keyasint" json:"leases"` // running
+	Leases  uint32          `cbor:"6,keyasint" json:"leases"` // number of running leases
 	Open    bool            `cbor:"7,keyasint" json:"open"`
 	Windows []record.Window `cbor:"8,keyasint,omitempty" json:"windows,omitempty"`
-	Done    uint64          `cbor:"9,keyasint" json:"done"` // leases ended since the start
+	Done    uint64          `cbor:"9,keyasint" json:"done"` // leases ended since the node started
 	Grade   []string        `cbor:"10,keyasint,omitempty" json:"missing_layers,omitempty"`
 	State   string          `cbor:"11,keyasint,omitempty" json:"state,omitempty"` // free, draining, reclaimed
-	Why     string          `cbor:"12,keyasint,omitempty" json:"why,omitempty"`   // it is not free
-	// Measured is when the device's speed was, zero if it never was.
+	Why     string          `cbor:"12,keyasint,omitempty" json:"why,omitempty"`   // why the device is not free
+	// Measured is when the device's speed was last benchmarked, or zero if never.
 	Measured record.Millis `cbor:"13,keyasint,omitempty" json:"measured_unix_ms,omitempty"`
 }
 
-// A WishRequest is what a provider's owner asks for by hand: 0 sell, 1 drain, 2 pause.
+// A WishRequest carries an owner's command to a provider (a policy.OwnerCommand): 0 sell, 1 drain, 2 pause.
 type WishRequest struct {
 	Wish uint8 `cbor:"1,keyasint"`
 }
@@ -118,7 +118,7 @@ type WishRequest struct {
 // A MeshRequest asks for the mesh file.
 type MeshRequest struct{}
 
-// A MeshReply brings it.
+// A MeshReply holds the signed mesh file.
 type MeshReply struct {
 	File record.Signed[record.Mesh] `cbor:"1,keyasint"`
 }

@@ -8,17 +8,19 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A Meter measures a reservation's objectives. Time in which nobody looked counts for the node.
+// A Meter measures a reservation against its service-level objectives. Unobserved time counts as available.
 type Meter struct {
-	Down    record.Millis            `cbor:"1,keyasint"`
-	Longest record.Millis            `cbor:"2,keyasint"` // that a task waited at an idle node
-	Calls   map[record.Millis]uint64 `cbor:"3,keyasint"` // by duration, rounded down to 6 bits
+	Down    record.Millis `cbor:"1,keyasint"`
+	Longest record.Millis `cbor:"2,keyasint"` // longest time that a task waited while the node was idle
+	// histogram of call durations, rounded down to 6 significant bits
+	Calls map[record.Millis]uint64 `cbor:"3,keyasint"`
 
 	waited record.Millis
 }
 
-// Pass counts a span in which the device was there or not, and a task waited in vain or not.
-// A node that lets it wait beyond its promise is not available, whatever it says.
+// Pass records an interval of length span, whether the device was available during it, and whether a task was waiting
+// to start. Once a task has waited longer than startWithin, the time counts as downtime even if the node reports
+// being available.
 func (m *Meter) Pass(span record.Millis, available, waiting bool, startWithin record.Millis) {
 	if m.waited += span; !waiting {
 		m.waited = 0
@@ -29,7 +31,7 @@ func (m *Meter) Pass(span record.Millis, available, waiting bool, startWithin re
 	m.Longest = max(m.Longest, m.waited)
 }
 
-// Call counts a call to a service.
+// Call records the duration of a call to a service.
 func (m *Meter) Call(took record.Millis) {
 	if m.Calls == nil {
 		m.Calls = map[record.Millis]uint64{}
@@ -38,7 +40,7 @@ func (m *Meter) Call(took record.Millis) {
 	m.Calls[took>>coarse<<coarse]++
 }
 
-// Measured returns the objectives as they came out over a window.
+// Measured returns the service levels achieved over the window w.
 func (m *Meter) Measured(w record.Window) record.Objectives {
 	length := w.Until - w.From
 	o := record.Objectives{Availability: uint32(record.MulDiv(uint64(max(length-m.Down, 0)), ppm, uint64(length))), StartWithin: m.Longest}

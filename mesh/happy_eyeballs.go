@@ -5,22 +5,21 @@ import (
 	"time"
 )
 
-// An attempt is one way to connect. Its error is a list of failures.
-type attempt func(context.Context) (found, error)
+// An attempt dials one candidate address or transport. A non-nil error has type dialErrors.
+type attempt func(context.Context) (dialResult, error)
 
-// race begins the attempts in their order, each once the one before it has had a head start
-// or another has failed, and returns the first connection that stands. When it returns, none of
-// them runs any more.
-func race(ctx context.Context, head time.Duration, tries []attempt) (found, error) {
+// race starts the attempts in order and returns the first connection that succeeds (Happy Eyeballs). Each attempt
+// starts after delay, or as soon as another one fails. All attempts have finished when race returns.
+func race(ctx context.Context, delay time.Duration, tries []attempt) (dialResult, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type result struct {
-		found
+		dialResult
 		err error
 	}
 	var (
-		won     found
-		errs    failures
+		won     dialResult
+		errs    dialErrors
 		results = make(chan result)
 		next    = time.NewTimer(0)
 		running int
@@ -31,23 +30,23 @@ func race(ctx context.Context, head time.Duration, tries []attempt) (found, erro
 		case <-next.C:
 			try := tries[0]
 			running, tries = running+1, tries[1:]
-			go func() { // its result is waited for
+			go func() { // the loop waits for this goroutine's result
 				f, err := try(ctx)
 				results <- result{f, err}
 			}()
 			if len(tries) > 0 {
-				next.Reset(head)
+				next.Reset(delay)
 			}
 		case r := <-results:
 			running--
 			switch {
 			case r.err != nil:
-				errs = append(errs, r.err.(failures)...)
+				errs = append(errs, r.err.(dialErrors)...)
 				if len(tries) > 0 {
 					next.Reset(0)
 				}
 			case won.conn == nil:
-				won, tries = r.found, nil
+				won, tries = r.dialResult, nil
 				next.Stop()
 				cancel()
 			default:
@@ -58,5 +57,5 @@ func race(ctx context.Context, head time.Duration, tries []attempt) (found, erro
 	if won.conn != nil {
 		return won, nil
 	}
-	return found{}, errs
+	return dialResult{}, errs
 }

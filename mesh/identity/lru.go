@@ -2,11 +2,11 @@ package identity
 
 import "container/list"
 
-// A cache holds the values used last. Its owner locks it.
-type cache[K comparable, V any] struct {
+// An lruCache is a fixed-size LRU cache. The caller must synchronise access.
+type lruCache[K comparable, V any] struct {
 	max   int
 	items map[K]*list.Element
-	order *list.List // the one used last is in front
+	order *list.List // most recently used first
 }
 
 type item[K comparable, V any] struct {
@@ -14,11 +14,11 @@ type item[K comparable, V any] struct {
 	val V
 }
 
-func newCache[K comparable, V any](max int) cache[K, V] {
-	return cache[K, V]{max: max, items: map[K]*list.Element{}, order: list.New()}
+func newLRUCache[K comparable, V any](max int) lruCache[K, V] {
+	return lruCache[K, V]{max: max, items: map[K]*list.Element{}, order: list.New()}
 }
 
-func (c *cache[K, V]) get(k K) (v V, ok bool) {
+func (c *lruCache[K, V]) get(k K) (v V, ok bool) {
 	e, ok := c.items[k]
 	if !ok {
 		return v, false
@@ -27,7 +27,7 @@ func (c *cache[K, V]) get(k K) (v V, ok bool) {
 	return e.Value.(item[K, V]).val, true
 }
 
-func (c *cache[K, V]) put(k K, v V) {
+func (c *lruCache[K, V]) put(k K, v V) {
 	if e, ok := c.items[k]; ok {
 		e.Value = item[K, V]{k, v}
 		c.order.MoveToFront(e)

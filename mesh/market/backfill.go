@@ -1,0 +1,69 @@
+package market
+
+import "idlemesh/ledger/record"
+
+// A RunHistory summarises earlier runs of a module to predict the duration of the next. The zero value means no
+// history.
+type Past struct {
+	Took  record.Millis // longest recent run, from staging inputs to returning outputs
+	Speed uint32        // speed of the device used for that run
+	Saves bool          // the task can checkpoint and resume on another node
+}
+
+// After returns the history updated with one more run. Took is a decaying maximum: each shorter run lowers it by at
+// most a tenth.
+func (p Past) After(took record.Millis, speed uint32) Past {
+	p.Took, p.Speed = max(min(took, 1<<40), p.durationAt(speed)*9/10, 1), speed
+	return p
+}
+
+// durationAt estimates the run time on a device of the given speed. It assumes no speed-up on a faster device,
+// because the time may be spent in the module's own CPU code.
+func (p Past) durationAt(speed uint32) record.Millis {
+	return max(p.Took, record.Millis(min(record.MulDiv(uint64(p.Took), uint64(p.Speed), uint64(max(speed, 1))), 1<<40)))
+}
+
+// work converts Took to the reference-GPU work that the device could have done in that time.
+func (p Past) work() record.Work {
+	return record.Work(record.MulDiv(uint64(p.Took), 1000*uint64(p.Speed), 1))
+}
+
+// minCheckpointWindow is the shortest window, in ms, in which a task that can checkpoint is started. It covers the
+// first snapshot, the preemption notice and an equal amount of useful work.
+const minCheckpointWindow = 180_000
+
+// requiredWindow returns how long a window t needs on a device of the given speed. Reservations and owners' hours are
+// fixed, so a task may run ahead of them only if it finishes or checkpoints in time (EASY backfill).
+func (t *Task) requiredWindow(speed uint32) record.Millis {
+	need := span(t.work(), t.Terms.Limits.Wall, speed)
+	if t.Past.Took > 0 {
+		need = min(need, t.Past.durationAt(speed))
+	}
+	if t.Past.Saves {
+		need = min(need, minCheckpointWindow)
+	}
+	return need
+}
+
+// earliestStart returns the earliest time at which c's windows allow t to start, and false if there is none before
+// the job expires.
+func earliestStart(t *Task, c *Candidate, now record.Millis) (start record.Millis, ever bool) {
+	need := t.requiredWindow(c.Advert.Device.Speed)
+	for _, w := range c.Advert.Windows {
+		at := max(now, w.From)
+		if fitsWindow(w, at, need) && (at == now || at < t.Terms.Expires) && (!ever || at < start) {
+			start, ever = at, true
+		}
+	}
+	return start, ever
+}
+
+// Closing returns the end of the node's current availability window, or zero if no window is open.
+func (b *Book) Closing(now record.Millis, id record.NodeID) record.Millis {
+	for _, w := range b.Candidate(now, id).Advert.Windows {
+		if w.Has(now) {
+			return w.Until
+		}
+	}
+	return 0
+}

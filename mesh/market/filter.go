@@ -1,0 +1,144 @@
+package market
+
+import (
+	"fmt"
+	"math/bits"
+	"slices"
+	"strings"
+	"unicode"
+
+	"idlemesh/ledger/record"
+)
+
+// A Reason says why a candidate cannot run a task. Zero means that it can.
+type Reason uint8
+
+// Reasons for excluding a candidate. Avoided, Busy and Later are transient, so a task waits for them to clear.
+const (
+	Stale       Reason = iota + 1 // the advert has expired
+	WrongNode                     // not the node in Needs.Node
+	WrongRegion                   // outside Needs.Region
+	WrongTier                     // the owner does not sell the job's tier
+	WrongModel                    // the GPU does not match Needs.Model
+	TooSmall                      // less memory than Needs.VRAM
+	Simulated                     // a simulated device, which this mesh does not allow
+	NoWindow                      // no availability window is long enough, including the safety margin
+	TooFar                        // the RTT is unknown or above Needs.MaxRTT
+	Unreliable                    // below Needs.Reliability
+	TooDear                       // the score exceeds the job's price ceiling
+	Declined                      // the owner's policy rejects this job
+	OtherOffer                    // the bid does not match the node's advert
+	Avoided                       // the node lost an earlier attempt of this task
+	Busy                          // no slot is free
+	Later                         // a long enough window opens later, before the job expires
+)
+
+var reasons = [...]string{Stale: "stale-advert", WrongNode: "node", WrongRegion: "region", WrongTier: "tier", WrongModel: "gpu", TooSmall: "vram",
+	Simulated: "simulated", NoWindow: "window", TooFar: "rtt", Unreliable: "reliability", TooDear: "price", Declined: "declined",
+	OtherOffer: "other-offer", Avoided: "avoided", Busy: "busy", Later: "later"}
+
+// String returns the reason's name.
+func (r Reason) String() string {
+	if int(r) >= len(reasons) {
+		return fmt.Sprintf("reason %d", uint8(r))
+	}
+	return reasons[r]
+}
+
+// MarshalText returns the reason's name.
+func (r Reason) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
+
+// A reasonSet is a bit set of Reasons.
+type reasonSet uint32
+
+func (s reasonSet) has(r Reason) bool { return s>>r&1 == 1 }
+
+func (s *reasonSet) add(r Reason, holds bool) {
+	if holds {
+		*s |= 1 << r
+	}
+}
+
+// first returns the lowest-numbered reason, which is the one reported to users.
+func (s reasonSet) first() Reason { return Reason(bits.TrailingZeros32(uint32(s))) }
+
+const transientReasons = reasonSet(1<<Avoided | 1<<Busy | 1<<Later)
+
+// Meets reports whether a node's advert, round-trip time and reliability satisfy the given needs and tier. It ignores
+// price and load.
+func Meets(need record.Needs, tier record.Tier, a record.Advert, rtt record.Millis, reliability uint32) bool {
+	return unmet(&need, tier, &a, rtt) == 0 && reliability >= need.Reliability
+}
+
+func unmet(need *record.Needs, tier record.Tier, a *record.Advert, rtt record.Millis) (s reasonSet) {
+	s.add(WrongRegion, !inRegion(a.Region, need.Region))
+	s.add(WrongTier, !slices.Contains(a.Tiers, tier))
+	s.add(WrongModel, !isModel(a.Device.Model, need.Model))
+	s.add(TooSmall, a.Device.VRAM < need.VRAM)
+	s.add(TooFar, need.MaxRTT > 0 && (rtt < 0 || rtt > need.MaxRTT))
+	return s
+}
+
+// misfits returns every reason why c cannot run t at now.
+func misfits(t *Task, c *Candidate, now record.Millis, p record.Params) reasonSet {
+	s, _ := assess(t, c, now, p)
+	return s
+}
+
+// assess returns the reasons why c cannot run t, and c's score at its advertised ask.
+func assess(t *Task, c *Candidate, now record.Millis, p record.Params) (s reasonSet, cost record.Amount) {
+	need, a, limit := &t.Terms.Needs, &c.Advert, t.ceiling(p.Reserve)
+	s, cost = unmet(need, t.Terms.Tier, a, c.RTT), score(t, c, a.Ask, limit)
+	s.add(Unreliable, need.Reliability > 0 && c.Standing.Reliability() < need.Reliability)
+	s.add(Stale, a.Expires <= now)
+	only := need.Node != record.NodeID{}
+	s.add(WrongNode, only && c.ID != need.Node)
+	s.add(Simulated, a.Device.Simulated && !p.AllowSimulated)
+	start, ever := earliestStart(t, c, now)
+	s.add(NoWindow, !ever)
+	s.add(Later, start > now)
+	s.add(TooDear, cost > limit)
+	s.add(Avoided, !only && slices.Contains(t.Avoid, c.ID))
+	s.add(Busy, c.free() == 0)
+	return s, cost
+}
+
+// free returns how many more tasks c can take. The advertised count lags behind this gateway's recent leases, so it
+// is used only to detect that another gateway or the owner occupies the node.
+func (c *Candidate) free() uint32 {
+	if c.Busy >= c.Advert.Slots || c.Busy == 0 && c.Advert.Free == 0 {
+		return 0
+	}
+	return c.Advert.Slots - c.Busy
+}
+
+// fitsWindow reports whether a run of length span that starts at now ends inside w, with a margin of 10 % plus 5
+// seconds. The margin allows for estimation error, since work cut off by the end of a window is lost.
+func fitsWindow(w record.Window, now, span record.Millis) bool {
+	return w.From <= now && now+span+span/10+5000 <= w.Until
+}
+
+// inRegion reports whether region equals want or is a subregion of it. For example, eu-west is in eu.
+func inRegion(region, want string) bool {
+	if want == "" {
+		return true
+	}
+	part, ok := strings.CutPrefix(strings.ToLower(region), strings.ToLower(want))
+	return ok && (part == "" || part[0] == '-')
+}
+
+// isModel reports whether the GPU model name contains want, ignoring case and punctuation.
+func isModel(model, want string) bool {
+	return strings.Contains(model, want) || strings.Contains(normalizeModel(model), normalizeModel(want))
+}
+
+// normalizeModel lower-cases a model name and strips punctuation, so that "RTX 4090", "rtx-4090" and "rtx4090" are
+// equal.
+func normalizeModel(model string) string {
+	return strings.Map(func(r rune) rune {
+		if !unicode.IsLetter(r) && !unicode.IsDigit(r) {
+			return -1
+		}
+		return unicode.ToLower(r)
+	}, model)
+}

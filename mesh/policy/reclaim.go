@@ -1,0 +1,149 @@
+package policy
+
+import (
+	"cmp"
+	"fmt"
+
+	"idlemesh/ledger/record"
+)
+
+// An OwnerCommand is the owner's manual override of the policy.
+type OwnerCommand uint8
+
+// Wish is the former name of OwnerCommand.
+//
+// Deprecated: use OwnerCommand.
+type Wish = OwnerCommand
+
+// Owner commands.
+const (
+	Sell  OwnerCommand = iota // follow the policy
+	Drain                     // finish running tasks but start no new ones
+	Pause                     // return the device to the owner now
+)
+
+// WhyPaused is the value of DeviceState.Why after Pause.
+const WhyPaused = "paused by its owner"
+
+// A State says whether a device is available to the market or reclaimed by its owner.
+type State uint8
+
+// Device states.
+const (
+	Free      State = iota // for sale
+	Draining               // running tasks may finish, but no new ones start
+	Reclaimed              // returned to the owner; no tasks may run
+)
+
+var states = [...]string{Free: "free", Draining: "draining", Reclaimed: "reclaimed"}
+
+// String returns the state's name.
+func (s State) String() string {
+	if int(s) >= len(states) {
+		return fmt.Sprintf("state %d", uint8(s))
+	}
+	return states[s]
+}
+
+// Unknown marks a value in a SensorReading that no sensor reports.
+const Unknown = -1
+
+// A SensorReading is a snapshot of a device's sensors and its owner's commands. Unavailable values are Unknown, not
+// zero.
+type Sight struct {
+	At        record.Millis
+	Processes int // other processes using the device, excluding those that only hold memory
+	Load      int // percent of device time used by other processes
+	Celsius   int
+	Watts     int
+	Wish      OwnerCommand
+	DiskFull  bool   // the node has no disk space for inputs and outputs
+	Held      uint64 // bytes of device memory known to be held by other processes
+	// Taken and Cordoned are set when the machine's cluster scheduler wants the device back immediately or drained,
+	// respectively. They hold the reason.
+	Taken, Cordoned string
+}
+
+// A DeviceState holds a device's State, the reason for it, and the timers that control transitions. The zero value is
+// Free.
+type Claim struct {
+	State State
+	Why   string // human-readable reason; empty when free
+
+	foreignLoadSince record.Millis // when load from other processes began; zero if there is none
+	lastActivity     record.Millis // when the sensors last gave a reason to reclaim; starts the cooldown
+}
+
+// Defaults for the reclaim policy.
+const (
+	defaultForeignLoad               = 5       // percent of device time
+	foreignLoadDelay   record.Millis = 3_000   // how long foreign load must last before the device is reclaimed
+	defaultCooldown    record.Millis = 180_000 // idle time before the device is for sale again
+)
+
+// A ReclaimPolicy sets the thresholds at which a device is withdrawn from the market. A zero field means the default,
+// or no cap.
+type Presence struct {
+	Load       int           // percent of device time that other processes may use
+	Quiet      record.Millis // cooldown before a reclaimed device is for sale again
+	MaxCelsius int
+	MaxWatts   int
+}
+
+// Next returns the device state after a sensor reading. The owner's command takes precedence over the windows, and
+// the windows over the sensors. A device reclaimed by sensors is free again only after a cooldown; one reclaimed by a
+// command or window is free as soon as that ends.
+func (p Policy) Next(c Claim, s Sight) Claim {
+	c.foreignLoadSince = trueSince(c.foreignLoadSince, s.At, s.Load > cmp.Or(p.Presence.Load, defaultForeignLoad))
+	if why := p.scheduleReason(s); why != "" {
+		return Claim{State: Reclaimed, Why: why, foreignLoadSince: c.foreignLoadSince}
+	}
+	why := p.sensorReason(c, s)
+	switch {
+	case why != "":
+		return Claim{State: Reclaimed, Why: why, foreignLoadSince: c.foreignLoadSince, lastActivity: s.At}
+	case c.lastActivity != 0 && s.At-c.lastActivity < cmp.Or(p.Presence.Quiet, defaultCooldown):
+		return c
+	case s.Wish == Drain:
+		return Claim{State: Draining, Why: "draining, as its owner asked", foreignLoadSince: c.foreignLoadSince}
+	case s.Cordoned != "":
+		return Claim{State: Draining, Why: s.Cordoned, foreignLoadSince: c.foreignLoadSince}
+	case s.DiskFull:
+		return Claim{State: Draining, Why: "its disk is full", foreignLoadSince: c.foreignLoadSince}
+	}
+	return Claim{foreignLoadSince: c.foreignLoadSince}
+}
+
+// scheduleReason returns why a pause, the windows or the cluster keep the device off the market, or an empty string.
+func (p Policy) scheduleReason(s Sight) string {
+	switch {
+	case s.Wish == Pause:
+		return WhyPaused
+	case !p.OpenAt(s.At):
+		return "outside its owner's windows"
+	}
+	return s.Taken
+}
+
+// sensorReason returns why the sensor reading requires reclaiming the device, or an empty string.
+func (p Policy) sensorReason(c Claim, s Sight) string {
+	q := p.Presence
+	switch {
+	case s.Processes > 0:
+		return fmt.Sprintf("its owner's work: %d processes on the device", s.Processes)
+	case c.foreignLoadSince != 0 && s.At-c.foreignLoadSince >= foreignLoadDelay:
+		return fmt.Sprintf("its owner's work: %d %% of the device", s.Load)
+	case q.MaxCelsius > 0 && s.Celsius > q.MaxCelsius:
+		return fmt.Sprintf("%d °C, above its owner's cap of %d", s.Celsius, q.MaxCelsius)
+	case q.MaxWatts > 0 && s.Watts > q.MaxWatts:
+		return fmt.Sprintf("%d W, above its owner's cap of %d", s.Watts, q.MaxWatts)
+	}
+	return ""
+}
+
+func trueSince(was, now record.Millis, is bool) record.Millis {
+	if !is {
+		return 0
+	}
+	return cmp.Or(was, now)
+}
