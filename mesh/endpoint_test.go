@@ -371,7 +371,7 @@ func BenchmarkStream(b *testing.B) {
 			}
 		})
 		b.Run(name+"16", func(b *testing.B) {
-			b.SetParallelism(8) // 16 on two cores
+			b.SetParallelism(8) // 16 goroutines on two cores
 			b.ReportAllocs()
 			b.RunParallel(func(pb *testing.PB) {
 				for pb.Next() {

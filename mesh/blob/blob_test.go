@@ -410,7 +410,7 @@ func ExampleStore() {
 
 func BenchmarkPutSmall(b *testing.B) {
 	s := open(b, b.TempDir(), blob.Config{})
-	b.SetParallelism(8) // 16 on two cores
+	b.SetParallelism(8) // 16 goroutines on two cores
 	var mu sync.Mutex
 	var n uint64
 	b.ReportAllocs()

@@ -10,7 +10,7 @@ import (
 	"fmt"
 	"slices"
 	"time"
-	_ "time/tzdata" // a machine without zone files must not sell at other hours
+	_ "time/tzdata" // embedded, so that windows are correct on machines without zone files
 
 	"idlemesh/ledger/record"
 )
