@@ -1,6 +1,7 @@
-// Chat is the service behind meshctl serve: it holds a language model and writes many answers at once.
+// Chat is the inference service behind meshctl serve. It runs a language model with continuous batching.
 //
-// Inputs: model, a GGUF file, and model.2 and so on if it has parts. Package protocol says what it is asked.
+// Its input model is a GGUF file; further parts of a split model are model.2 and so on. Package protocol defines its
+// requests.
 package main
 
 import (
@@ -19,28 +20,28 @@ import (
 )
 
 func main() {
-	debug.SetGCPercent(300)         // a vocabulary is many small things that stay
-	debug.SetMemoryLimit(768 << 20) // of a job's 1 GiB
-	var room llm.BatchLimits
+	debug.SetGCPercent(300)         // A vocabulary is many small, long-lived objects, so frequent collection is wasted.
+	debug.SetMemoryLimit(768 << 20) // A job has 1 GiB by default.
+	var limits llm.BatchLimits
 	var reference kernel.Reference
 	set := flag.NewFlagSet(protocol.Signature, flag.ExitOnError)
-	set.IntVar(&room.Texts, "batch", 16, "answers at once")
-	set.IntVar(&room.Context, "context", 4096, "tokens of a prompt and its answer")
-	set.IntVar(&room.Cache, "cache", 8192, "tokens of all answers")
-	set.Uint64Var(&reference.FLOPS, "flops", 0, "of the reference GPU, to tell each answer's work")
-	set.Uint64Var(&reference.Bandwidth, "bandwidth", 0, "likewise")
-	fuel := set.Uint64("fuel", 50, "that is a nanosecond of work")
-	_ = set.Parse(os.Args[1:]) // exits
+	set.IntVar(&limits.Texts, "batch", 16, "maximum number of concurrent sequences")
+	set.IntVar(&limits.Context, "context", 4096, "maximum tokens in a prompt and its completion")
+	set.IntVar(&limits.Cache, "cache", 8192, "size of the KV cache in tokens, over all sequences")
+	set.Uint64Var(&reference.FLOPS, "flops", 0, "FLOP/s of the reference GPU, for metering each request")
+	set.Uint64Var(&reference.Bandwidth, "bandwidth", 0, "memory bandwidth of the reference GPU in bytes/s, for metering")
+	fuel := set.Uint64("fuel", 50, "fuel units that count as one nanosecond of work")
+	_ = set.Parse(os.Args[1:]) // Parse exits on an error.
 
-	model, err := llm.OpenBatch(guest.Device{}, "/in/model", open, room)
+	model, err := llm.OpenBatch(guest.Device{}, "/in/model", open, limits)
 	check(err)
 	model.Reference = reference
-	began := time.Now() // a guest's clock counts its fuel
+	began := time.Now() // A guest's clock advances with its fuel.
 	e := batching.New(model, func() uint64 { return uint64(time.Since(began)) / max(*fuel, 1) })
 	guest.Serve(func(b []byte) []byte {
 		call, err := protocol.Decode[protocol.Call](b)
 		if err != nil {
-			return []byte("this is a replica of meshctl serve: ask that by HTTP\n")
+			return []byte("this job is a replica of meshctl serve; send requests to its HTTP API\n")
 		}
 		reply := e.Answer(call)
 		check(model.Err)

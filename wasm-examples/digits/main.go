@@ -1,8 +1,7 @@
-// Digits teaches a small convolutional network to read digits, and says how well it reads
-// those that it has not seen.
+// Digits trains a small convolutional network to classify handwritten digits, and reports its test accuracy.
 //
-// Inputs, if any: images and digits, two files in the format IDX, as MNIST's are. Without them
-// the program draws digits itself.
+// The optional inputs images and digits are IDX files of images and labels, such as MNIST's. Without them, the
+// program generates synthetic digits.
 package main
 
 import (
@@ -18,12 +17,12 @@ import (
 )
 
 func main() {
-	steps := flag.Int("steps", 400, "steps to take, of 32 images each")
-	count := flag.Int("draw", 6000, "digits to draw where there are no inputs")
-	seed := flag.Uint64("seed", 1, "equal seeds draw and learn alike")
+	steps := flag.Int("steps", 400, "training steps, of 32 images each")
+	count := flag.Int("draw", 6000, "number of synthetic images to generate if there are no inputs")
+	seed := flag.Uint64("seed", 1, "random seed for the data and the weights")
 	flag.Parse()
 	if flag.NArg() > 0 || *steps < 0 || *count < 0 || *count > 1<<17 {
-		fmt.Fprintln(os.Stderr, "digits: takes flags only, none below 0, and draws at most 131072 digits")
+		fmt.Fprintln(os.Stderr, "digits: only flags are accepted; values must not be negative, and -draw is at most 131072")
 		flag.Usage()
 		os.Exit(2)
 	}
@@ -34,7 +33,7 @@ func main() {
 }
 
 func run(steps, count int, seed uint64) error {
-	guest.Progress(0, 0, "drawing or reading digits")
+	guest.Progress(0, 0, "preparing images")
 	s, err := read()
 	if errors.Is(err, fs.ErrNotExist) {
 		s, err = samples.Draw(count, seed), nil
@@ -53,18 +52,18 @@ func run(steps, count int, seed uint64) error {
 	}
 	guest.Metric("steps", float64(steps))
 	guest.Metric("accuracy", r.Accuracy())
-	fmt.Printf("%d of %d digits that it had not seen are read right: %.1f %%\n", r.Right, r.Asked, 100*r.Accuracy())
-	for is, row := range r.Mistaken {
-		for seems, n := range row {
+	fmt.Printf("%d of %d test images classified correctly: %.1f %%\n", r.Right, r.Asked, 100*r.Accuracy())
+	for label, row := range r.Mistaken {
+		for predicted, n := range row {
 			if 10*n > r.Asked-r.Right {
-				fmt.Printf("%d was taken for %d %d times\n", is, seems, n)
+				fmt.Printf("%d was misclassified as %d: %d times\n", label, predicted, n)
 			}
 		}
 	}
 	return nil
 }
 
-// read reads the inputs. The error is fs.ErrNotExist where there are none.
+// read reads the input files. It returns fs.ErrNotExist if there are none.
 func read() (samples.Set, error) {
 	images, err := os.Open("/in/images")
 	if err != nil {
@@ -73,7 +72,7 @@ func read() (samples.Set, error) {
 	defer images.Close()
 	digits, err := os.Open("/in/digits")
 	if err != nil {
-		return samples.Set{}, fmt.Errorf("images without what they show: submit --input digits=FILE too: %v", err)
+		return samples.Set{}, fmt.Errorf("the labels are missing; add --input digits=FILE: %v", err)
 	}
 	defer digits.Close()
 	return samples.Read(images, digits)

@@ -1,4 +1,4 @@
-// Echo is a service: it answers each request with what was asked, and how often it was.
+// Echo is a service that returns each request, prefixed with a counter.
 package main
 
 import (

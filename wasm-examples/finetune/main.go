@@ -1,8 +1,7 @@
-// Finetune teaches a language model how to go on after prompts. The model stays as it is: what
-// is learnt is an adapter, which generate takes beside the model.
+// Finetune trains a LoRA adapter for a language model, which the generate module can apply.
 //
-// Inputs: model, a GGUF file, or a safetensors file with the inputs config and tokenizer beside it;
-// and data: {"prompt": "…", "completion": "…"}, one a line. Output: adapter.safetensors.
+// The input model is a GGUF file, or a safetensors file together with the inputs config and tokenizer. The input data
+// has one {"prompt": "…", "completion": "…"} on each line. The output is adapter.safetensors.
 package main
 
 import (
@@ -21,25 +20,25 @@ import (
 	"idlemesh/sandbox/guest"
 )
 
-// A plan is what flags say.
-type plan struct {
+// options holds the command-line flags.
+type options struct {
 	steps, batch, length int
 	rate                 float64
-	thin                 transformer.Thin
+	lora                 transformer.LoRAConfig
 }
 
 func main() {
-	var p plan
-	flag.IntVar(&p.steps, "steps", 100, "steps to take")
-	flag.IntVar(&p.batch, "batch", 4, "lines a step")
-	flag.IntVar(&p.length, "length", 256, "tokens of a line, the rest of which is left out")
-	flag.Float64Var(&p.rate, "rate", 0.001, "how far a step goes")
-	flag.IntVar(&p.thin.Rank, "rank", 8, "how much the adapter can hold")
-	flag.Float64Var(&p.thin.Alpha, "alpha", 16, "how much it counts, divided by its rank")
-	flag.Uint64Var(&p.thin.Seed, "seed", 1, "equal seeds make equal adapters")
+	var p options
+	flag.IntVar(&p.steps, "steps", 100, "training steps")
+	flag.IntVar(&p.batch, "batch", 4, "examples in each step")
+	flag.IntVar(&p.length, "length", 256, "maximum tokens in an example; longer ones are truncated")
+	flag.Float64Var(&p.rate, "rate", 0.001, "learning rate")
+	flag.IntVar(&p.lora.Rank, "rank", 8, "LoRA rank")
+	flag.Float64Var(&p.lora.Alpha, "alpha", 16, "LoRA alpha; the adapter is scaled by alpha/rank")
+	flag.Uint64Var(&p.lora.Seed, "seed", 1, "random seed")
 	flag.Parse()
 	if flag.NArg() > 0 || p.steps <= 0 || p.batch <= 0 || p.length <= 1 {
-		fmt.Fprintln(os.Stderr, "finetune: takes flags only, with steps and batch above 0, and length above 1")
+		fmt.Fprintln(os.Stderr, "finetune: only flags are accepted; -steps and -batch must be at least 1, and -length at least 2")
 		flag.Usage()
 		os.Exit(2)
 	}
@@ -49,8 +48,8 @@ func main() {
 	}
 }
 
-func run(p plan) error {
-	all, err := readLessons()
+func run(p options) error {
+	all, err := readExamples()
 	if err != nil {
 		return err
 	}
@@ -64,7 +63,7 @@ func run(p plan) error {
 	if err != nil {
 		return err
 	}
-	n, err := transformer.Adapt(transformer.Base{Device: guest.Device{}, Path: "/in/model", File: file}, p.length, p.batch, p.thin)
+	n, err := transformer.Adapt(transformer.Base{Device: guest.Device{}, Path: "/in/model", File: file}, p.length, p.batch, p.lora)
 	if err != nil {
 		return err
 	}
@@ -72,7 +71,7 @@ func run(p plan) error {
 	if err != nil {
 		return err
 	}
-	if err := teach(n, tok, all, p); err != nil {
+	if err := train(n, tok, all, p); err != nil {
 		return err
 	}
 	return save(n, "/out/adapter.safetensors")
@@ -95,7 +94,7 @@ func readModel(f *os.File) (*gguf.File, error) {
 	return huggingface.Read(f, st.Size(), config, tokenizer)
 }
 
-func readLessons() ([]dataset.Lesson, error) {
+func readExamples() ([]dataset.Example, error) {
 	f, err := os.Open("/in/data")
 	if err != nil {
 		return nil, fmt.Errorf("%w: submit it with --input data=FILE", err)
@@ -104,15 +103,15 @@ func readLessons() ([]dataset.Lesson, error) {
 	return dataset.Read(f)
 }
 
-func teach(n *transformer.Network, tok *tokenizer.Tokenizer, all []dataset.Lesson, p plan) error {
+func train(n *transformer.Network, tok *tokenizer.Tokenizer, all []dataset.Example, p options) error {
 	var sequences []transformer.Sequence
 	for _, l := range all {
 		sequences = append(sequences, l.Sequence(tok, p.length))
 	}
 	first, last, tokens := 0.0, 0.0, 0
 	for step := range p.steps {
-		batch := dataset.Batch(sequences, p.batch, step, p.thin.Seed)
-		loss, err := n.Learn(batch, weights.Rule{Rate: p.rate * min(1, float64(step+1)/10), Decay: 0.01, Clip: 1})
+		batch := dataset.Batch(sequences, p.batch, step, p.lora.Seed)
+		loss, err := n.Learn(batch, weights.AdamW{Rate: p.rate * min(1, float64(step+1)/10), Decay: 0.01, Clip: 1})
 		if err != nil {
 			return err
 		}
@@ -131,7 +130,7 @@ func teach(n *transformer.Network, tok *tokenizer.Tokenizer, all []dataset.Lesso
 	guest.Metric("steps", float64(p.steps))
 	guest.Metric("tokens", float64(tokens))
 	guest.Metric("loss", last)
-	fmt.Printf("the loss went from %.3f to %.3f nats a token in %d steps\n", first, last, p.steps)
+	fmt.Printf("the loss went from %.3f to %.3f nats per token in %d steps\n", first, last, p.steps)
 	return nil
 }
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Logits, texts and speed beside llama.cpp, as the npm package node-llama-cpp ships it built:
+# Compares logits, tokens and speed with the llama.cpp build in the npm package node-llama-cpp:
 #   wasm-examples/generate/compare.sh [FLAG of go test…]
 # It needs Node.js 20 and an idle Linux machine. GOMAXPROCS sets the threads of both.
 set -euo pipefail

@@ -1,9 +1,8 @@
-// Generate continues texts with a language model, in GGUF or the format of llama2.c.
+// Generate continues prompts with a language model in GGUF or llama2.c format.
 //
-// Inputs: model, and model.2 and so on if it has parts;
-// tokenizer, where the model's file has none; and, where there are any,
-// adapter, as finetune leaves it, and prompts: one a line. Standard output is, for each prompt, the prompt, what the model
-// writes as it writes it, and a newline; with -chat the prompt is left out.
+// Its inputs are model (with model.2 and so on for a split file), tokenizer if the model file has none, and
+// optionally a LoRA adapter and a file of prompts, one on each line. It streams each prompt and its completion to
+// standard output, followed by a newline. With -chat it prints only the completion.
 package main
 
 import (
@@ -24,11 +23,11 @@ import (
 )
 
 func main() {
-	// A vocabulary is many small things that stay: to collect often while it is read would only take time.
+	// A vocabulary is many small, long-lived objects, so frequent collection is wasted.
 	debug.SetGCPercent(300)
 	o, err := llm.ParseOptions(flag.NewFlagSet(llm.Signature, flag.ExitOnError), os.Args[1:])
 	if err != nil {
-		fmt.Fprintf(os.Stderr, "generate: %v: -h lists them\n", err)
+		fmt.Fprintf(os.Stderr, "generate: %v; use -h to list the flags\n", err)
 		os.Exit(2)
 	}
 	if err := run(o); err != nil {
@@ -51,7 +50,7 @@ func run(o llm.Options) error {
 	if err != nil {
 		return err
 	}
-	if err := adapt(m, "/in/adapter"); err != nil {
+	if err := applyAdapter(m, "/in/adapter"); err != nil {
 		return err
 	}
 	tok := m.Tokenizer
@@ -67,33 +66,33 @@ func run(o llm.Options) error {
 		steps = m.Context
 	}
 	o.Steps = steps
-	wrote := 0
+	generated := 0
 	for i, p := range prompts {
-		n, err := write(m, tok, p, o, func(done int) {
+		n, err := complete(m, tok, p, o, func(done int) {
 			guest.Progress(uint64(i*steps+done), uint64(len(prompts)*steps), "tokens")
 		})
 		if err != nil {
 			return err
 		}
-		wrote += n
+		generated += n
 	}
-	guest.Metric("tokens", float64(wrote))
+	guest.Metric("tokens", float64(generated))
 	return nil
 }
 
-// write prints one text, and returns how many of its tokens are the model's.
-func write(m *llm.Model, tok *tokenizer.Tokenizer, prompt string, o llm.Options, progress func(done int)) (wrote int, err error) {
+// complete prints the completion of one prompt, and returns the number of generated tokens.
+func complete(m *llm.Model, tok *tokenizer.Tokenizer, prompt string, o llm.Options, progress func(done int)) (generated int, err error) {
 	steps, hidden := o.Steps, 0
 	if o.Chat {
 		if prompt, err = chattemplate.Prompt(tok, o.System, prompt); err != nil {
 			return 0, err
 		}
 		if hidden = len(tok.Encode(prompt)); hidden >= steps {
-			return 0, fmt.Errorf("the question takes %d tokens of %d: raise -steps, up to %d", hidden, steps, m.Context)
+			return 0, fmt.Errorf("the prompt uses %d of %d tokens; raise -steps, up to %d", hidden, steps, m.Context)
 		}
 	}
 	m.Reset()
-	wrote, err = llm.Generate(m, tok, prompt, steps, o.Choice, func(piece string, done int) error {
+	generated, err = llm.Generate(m, tok, prompt, steps, o.Choice, func(piece string, done int) error {
 		if done%8 == 0 || done == steps {
 			progress(done)
 		}
@@ -104,11 +103,11 @@ func write(m *llm.Model, tok *tokenizer.Tokenizer, prompt string, o llm.Options,
 		return err
 	})
 	if err != nil {
-		return wrote, err
+		return generated, err
 	}
 	fmt.Println()
-	progress(steps) // a text may end early
-	return wrote, nil
+	progress(steps) // Generation may stop before the step limit.
+	return generated, nil
 }
 
 func readPrompts(path string) ([]string, error) {
@@ -141,8 +140,8 @@ func loadModel(path string, steps int) (*llm.Model, error) {
 	}, steps)
 }
 
-// adapt applies the adapter at path, if there is one.
-func adapt(m *llm.Model, path string) error {
+// applyAdapter applies the LoRA adapter at path, if the file exists.
+func applyAdapter(m *llm.Model, path string) error {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -9,8 +9,7 @@ import (
 	"idlemesh/wasm-examples/trial"
 )
 
-// TestGenerate runs the example as a module, with a model that the reference program has
-// continued before.
+// TestGenerate runs the module and compares its output with that of llama2.c.
 func TestGenerate(t *testing.T) {
 	dir := os.Getenv("IDLEMESH_TESTDATA")
 	if dir == "" {
@@ -26,8 +25,8 @@ func TestGenerate(t *testing.T) {
 	}
 	want := files["want"]
 	delete(files, "want")
-	left := trial.Run(t, "exe", files, "-temperature", "0", "-steps", "200")
-	if left.Outputs["stdout"] != want || left.Metrics["tokens"] < float64(strings.Count(want, " ")) {
-		t.Errorf("wrote %v\n%s\nwant:\n%s", left.Metrics, left.Outputs["stdout"], want)
+	result := trial.Run(t, "exe", files, "-temperature", "0", "-steps", "200")
+	if result.Outputs["stdout"] != want || result.Metrics["tokens"] < float64(strings.Count(want, " ")) {
+		t.Errorf("wrote %v\n%s\nwant:\n%s", result.Metrics, result.Outputs["stdout"], want)
 	}
 }

@@ -21,12 +21,12 @@ import (
 )
 
 var (
-	llamaCpp = flag.String("llama.cpp", "", "`folder` in which npm has installed node-llama-cpp")
+	llamaCpp = flag.String("llama.cpp", "", "`directory` in which node-llama-cpp is installed")
 	update   = flag.Bool("update", false, "write what llama.cpp answers to "+recorded)
 )
 
-// recorded has a line for each model: its name, and for each token that llama.cpp wrote the
-// token, its logit and that of the second best, in thousandths.
+// recorded has one line for each model: its name, then for each token that llama.cpp generated, the token and the two
+// highest logits in thousandths.
 const recorded = "testdata/greedy.txt"
 
 type request struct {
@@ -39,7 +39,7 @@ type request struct {
 type answer struct {
 	Release, System string
 	Logits          [][]float32
-	Prefill, Decode float64 // tokens a second
+	Prefill, Decode float64 // tokens per second
 }
 
 func must[T any](v T, err error) T {
@@ -49,7 +49,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-func ask(t *testing.T, q request) (a answer) {
+func runLlamaCpp(t *testing.T, q request) (a answer) {
 	t.Helper()
 	if err := os.WriteFile(filepath.Join(*llamaCpp, "ask.mjs"), must(os.ReadFile("testdata/llamacpp.mjs")), 0o644); err != nil {
 		t.Fatal(err)
@@ -79,8 +79,8 @@ func tokens(n int) (ids []int32) {
 	return ids
 }
 
-// references are a model of each type, and of each family and way to scale positions. Caps and
-// windows are small, so that they show.
+// references returns a model for each tensor type, architecture and kind of RoPE scaling. Soft caps and windows are
+// small enough to affect the output.
 func references() map[string]modeltest.Model {
 	all := map[string]modeltest.Model{}
 	for _, typ := range gguf.Types() {
@@ -106,8 +106,8 @@ func references() map[string]modeltest.Model {
 	return all
 }
 
-// TestReference holds 64 greedy tokens and their logits to those of llama.cpp: as recorded, or
-// with -llama.cpp all logits as it computes them now.
+// TestReference compares 64 greedy tokens and their logits with recorded results of llama.cpp. With -llama.cpp, it
+// runs llama.cpp and compares all logits.
 func TestReference(t *testing.T) {
 	lines := map[string]string{}
 	for line := range strings.Lines(string(must(os.ReadFile(recorded)))) {
@@ -123,7 +123,7 @@ func TestReference(t *testing.T) {
 				line, live = greedy(t, path)
 			}
 			fmt.Fprintln(&record, name+line)
-			follow(t, path, line, live)
+			compareWithLlamaCpp(t, path, line, live)
 		})
 	}
 	if *update {
@@ -133,9 +133,9 @@ func TestReference(t *testing.T) {
 	}
 }
 
-// greedy returns a line to record, and all logits.
+// greedy runs llama.cpp, and returns the line to record and all logits.
 func greedy(t *testing.T, path string) (line string, logits [][]float32) {
-	logits = ask(t, request{Model: path, Prompt: tokens(20), Steps: 64, Threads: 1}).Logits
+	logits = runLlamaCpp(t, request{Model: path, Prompt: tokens(20), Steps: 64, Threads: 1}).Logits
 	for _, v := range logits {
 		best := slices.Sorted(slices.Values(v))[len(v)-2:]
 		line += fmt.Sprintf(" %d %.0f %.0f", slices.Index(v, best[1]), 1000*best[1], 1000*best[0])
@@ -147,8 +147,8 @@ func load(t *testing.T, b []byte) *llm.Model {
 	return must(llm.LoadInput(modeltest.NewDevice(t, b), "model", io.NewSectionReader(bytes.NewReader(b), 0, int64(len(b))), 100))
 }
 
-// expanded returns a file with the same weights as F32, and whether they were not before.
-func expanded(t *testing.T, b []byte) (_ []byte, packed bool) {
+// dequantized converts a model to F32, and reports whether any tensor had another type.
+func dequantized(t *testing.T, b []byte) (_ []byte, packed bool) {
 	f := must(gguf.Read(bytes.NewReader(b), int64(len(b))))
 	var parts []gguf.Part
 	for name, x := range f.Tensors {
@@ -169,14 +169,16 @@ func distance(a, b []float32) (most float64) {
 	return most
 }
 
-// follow feeds llama.cpp's tokens. Ours may differ only where its best two are within the tolerance.
+// compareWithLlamaCpp feeds llama.cpp's tokens to our model. Our choice may differ only where its two best logits are
+// within the tolerance.
 //
-// Logits spread by 1. Of F32 they differ since llama.cpp keeps its cache in 16 bits. What blocks
-// multiply is rounded to 8 bits, by each program in its way: the same weights as F32 show by how much.
-func follow(t *testing.T, path, line string, live [][]float32) {
+// The logits have a standard deviation of about 1. With F32 weights they differ because llama.cpp keeps its KV cache
+// in 16 bits. With quantized weights both programs round activations to 8 bits, and the dequantized model measures
+// that error.
+func compareWithLlamaCpp(t *testing.T, path, line string, live [][]float32) {
 	const ofCache, ofRounding = 0.02, 0.2
 	b := must(os.ReadFile(path))
-	plain, packed := expanded(t, b)
+	plain, packed := dequantized(t, b)
 	m, exact, tolerance := load(t, b), load(t, plain), ofCache
 	if packed {
 		tolerance = 2 * ofRounding

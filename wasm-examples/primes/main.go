@@ -1,6 +1,5 @@
-// Primes counts primes below a number given as its argument, a part in each step. It keeps
-// all it needs from one step to the next, so the node saves it in between, and another one
-// goes on where this one is lost.
+// Primes counts the primes below its argument. It exports step, so the node can snapshot it between steps and another
+// node can resume it.
 package main
 
 import (
@@ -9,12 +8,12 @@ import (
 	"strconv"
 )
 
-const part = 100_000 // numbers in a step
+const numbersPerStep = 100_000
 
 var (
 	below        = 1_000_000
 	next, primes = 2, 0
-	small        []int // primes whose squares were reached
+	small        []int // primes below 2^16, for trial division
 )
 
 func init() {
@@ -30,7 +29,7 @@ func init() {
 
 //go:wasmexport step
 func step() bool {
-	for end := min(next+part, below); next < end; next++ {
+	for end := min(next+numbersPerStep, below); next < end; next++ {
 		if isPrime(next) {
 			primes++
 		}
@@ -54,7 +53,7 @@ func isPrime(n int) bool {
 	return true
 }
 
-// main takes all steps, where the program was built as a command.
+// main runs all steps when the program is built as a command.
 func main() {
 	for step() {
 	}

@@ -1,5 +1,5 @@
-// Queens counts the ways to place n queens on a board of n by n fields so that none attacks
-// another. It calls itself for each row, and can be saved in the midst of that.
+// Queens counts the ways to place n queens on a board of n by n squares so that none attacks
+// another. It is recursive, and uses Asyncify so that the node can snapshot it mid-recursion.
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -8,7 +8,7 @@
 
 static int size;
 
-// place counts the ways to go on from a row, where columns and diagonals are attacked.
+// place counts the placements from a row on, given the attacked columns and diagonals.
 static long place(int row, unsigned columns, unsigned left, unsigned right) {
   if (row == size) return 1;
   if (row == 2) mesh_pause(); // some hundred times in all

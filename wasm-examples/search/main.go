@@ -1,6 +1,6 @@
-// Search prints the passages of a folder of text that are nearest to a question.
+// Search prints the passages in a directory of text files that best match a question.
 //
-// Its input is corpus, a folder; its arguments are the question.
+// Its input corpus is the directory, and its arguments are the question.
 package main
 
 import (
@@ -14,13 +14,13 @@ import (
 	"idlemesh/wasm-examples/search/passage"
 )
 
-// biggest is the largest file that is read: beyond it are data, not text.
-const biggest = 1 << 20
+// maxFileSize excludes larger files, which are usually data and not prose.
+const maxFileSize = 1 << 20
 
 func main() {
 	k := flag.Int("k", 5, "passages to print")
 	flag.Usage = func() {
-		fmt.Fprintln(flag.CommandLine.Output(), "usage: search [-k 5] a question in words")
+		fmt.Fprintln(flag.CommandLine.Output(), "usage: search [-k 5] QUESTION")
 	}
 	flag.Parse()
 	question := strings.Join(flag.Args(), " ")
@@ -36,7 +36,7 @@ func main() {
 
 func run(question string, k int) error {
 	x := passage.NewIndex()
-	if err := read(x, os.DirFS("/in/corpus")); err != nil {
+	if err := indexFiles(x, os.DirFS("/in/corpus")); err != nil {
 		return err
 	}
 	hits, err := x.Search(guest.Device{}, question, k, func(done int) {
@@ -47,7 +47,7 @@ func run(question string, k int) error {
 	}
 	guest.Metric("passages", float64(x.Len()))
 	if len(hits) == 0 {
-		fmt.Printf("none of %d passages has a word of the question\n", x.Len())
+		fmt.Printf("none of the %d passages contains a word of the question\n", x.Len())
 	}
 	for _, h := range hits {
 		fmt.Printf("%s:%d  %.3f\n", h.File, h.Line, h.Score)
@@ -59,8 +59,8 @@ func run(question string, k int) error {
 	return nil
 }
 
-// read adds every file of the folder.
-func read(x *passage.Index, corpus fs.FS) error {
+// indexFiles adds every file of the corpus to the index.
+func indexFiles(x *passage.Index, corpus fs.FS) error {
 	var names []string
 	err := fs.WalkDir(corpus, ".", func(name string, d fs.DirEntry, err error) error {
 		if err == nil && d.Type().IsRegular() {
@@ -69,7 +69,7 @@ func read(x *passage.Index, corpus fs.FS) error {
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("%w: submit it with --input corpus=FOLDER", err)
+		return fmt.Errorf("%w: submit it with --input corpus=DIR", err)
 	}
 	for i, name := range names {
 		if i%50 == 0 || i == len(names)-1 {
@@ -79,7 +79,7 @@ func read(x *passage.Index, corpus fs.FS) error {
 		if err != nil {
 			return err
 		}
-		if st.Size() > biggest {
+		if st.Size() > maxFileSize {
 			continue
 		}
 		text, err := fs.ReadFile(corpus, name)

@@ -1,5 +1,5 @@
-// Sweep trains one classifier per shard, each with a learning rate of its own, and
-// writes how well it does to /out/result.json, for the tenant to compare.
+// Sweep runs a learning-rate sweep. Each shard trains a classifier at a different rate and writes its score to
+// /out/result.json.
 package main
 
 import (
@@ -15,7 +15,7 @@ import (
 
 const steps = 300
 
-// A result is what a shard leaves in /out/result.json.
+// A result is the content of /out/result.json.
 type result struct {
 	Shard    int     `json:"shard"`
 	Rate     float64 `json:"lr"`
@@ -56,7 +56,7 @@ func run() error {
 	return nil
 }
 
-// position reads which shard this is; alone, it is the only one.
+// position returns this task's shard index and the shard count. Outside a job they are 0 and 1.
 func position() (shard, count int, err error) {
 	count = 1
 	for name, v := range map[string]*int{"MESH_SHARD_INDEX": &shard, "MESH_SHARD_COUNT": &count} {
@@ -74,8 +74,7 @@ func position() (shard, count int, err error) {
 	return shard, count, nil
 }
 
-// rate spreads the shards over learning rates from 0.001 to 100, evenly by logarithm;
-// a single shard takes the middle.
+// rate spaces the shards logarithmically over learning rates from 0.001 to 100. A single shard gets the midpoint.
 func rate(shard, count int) float64 {
 	place := 0.5
 	if count > 1 {

@@ -1,8 +1,7 @@
-// Train teaches a small language model a text, byte by byte.
+// Train trains a small byte-level language model on a text.
 //
-// Inputs: text, and to go on where another run ended its checkpoint. Outputs: model.gguf,
-// which generate continues texts with, checkpoint.gguf, and losses.svg. In a pool the tasks share
-// each batch, and rank 0 leaves the model that one task would.
+// Its inputs are text and, to resume a run, checkpoint. Its outputs are model.gguf, checkpoint.gguf and losses.svg.
+// In a pool, training is data-parallel, and rank 0 writes the same model that a single task would.
 package main
 
 import (
@@ -17,22 +16,21 @@ import (
 	"idlemesh/sandbox/guest"
 )
 
-// A lesson is all that the program knows from one step to the next.
-type lesson struct {
-	*trainer.Course
-	done, steps int // in this run
+// A session holds the state that persists between steps.
+type session struct {
+	*trainer.Trainer
+	done, steps int // steps completed and requested in this run
 }
 
-var now *lesson
+var current *session
 
-// main takes all steps, where the program was built as a command.
+// main runs all steps when the program is built as a command.
 func main() {
 	for step() {
 	}
 }
 
-// step is called by the node where the program was built as a library: it can then save the
-// program, and another node can go on with it.
+// step is called by the node when the program is built as a library. The node can snapshot the program between calls.
 //
 //go:wasmexport step
 func step() bool {
@@ -46,32 +44,32 @@ func step() bool {
 
 func advance() (more bool, err error) {
 	switch {
-	case now == nil:
-		if now, err = begin(readFlags()); err == nil {
-			err = now.join()
+	case current == nil:
+		if current, err = start(readFlags()); err == nil {
+			err = current.joinPool()
 		}
-	case now.done < now.steps:
-		err = now.learn()
-	case now.Team.Rank > 0:
+	case current.done < current.steps:
+		err = current.trainStep()
+	case current.Team.Rank > 0:
 		return false, nil
 	default:
-		return false, now.leave()
+		return false, current.finish()
 	}
 	return true, err
 }
 
 func readFlags() (p trainer.Plan, steps int) {
-	flag.IntVar(&steps, "steps", 300, "steps to take in this run")
-	flag.IntVar(&p.Dim, "width", 64, "numbers that stand for a byte")
-	flag.IntVar(&p.Layers, "layers", 2, "layers of the model")
-	flag.IntVar(&p.Heads, "heads", 4, "heads of a layer's attention")
-	flag.IntVar(&p.Length, "length", 64, "bytes of a sequence, which is as far back as the model sees")
-	flag.IntVar(&p.Batch, "batch", 8, "sequences a step")
-	flag.Float64Var(&p.Rate, "rate", 0.003, "how far a step goes")
-	seed := flag.Uint("seed", 1, "equal seeds make equal models")
+	flag.IntVar(&steps, "steps", 300, "training steps in this run")
+	flag.IntVar(&p.Dim, "width", 64, "embedding dimension")
+	flag.IntVar(&p.Layers, "layers", 2, "number of transformer layers")
+	flag.IntVar(&p.Heads, "heads", 4, "attention heads in each layer")
+	flag.IntVar(&p.Length, "length", 64, "sequence length in bytes, which is the model's context")
+	flag.IntVar(&p.Batch, "batch", 8, "sequences in each step")
+	flag.Float64Var(&p.Rate, "rate", 0.003, "learning rate")
+	seed := flag.Uint("seed", 1, "random seed")
 	flag.Parse()
 	if flag.NArg() > 0 || steps < 0 {
-		fmt.Fprintln(os.Stderr, "train: takes flags only, and none below 0. With a checkpoint only -steps counts")
+		fmt.Fprintln(os.Stderr, "train: only flags are accepted, and -steps must not be negative; with a checkpoint, only -steps applies")
 		flag.Usage()
 		os.Exit(2)
 	}
@@ -79,7 +77,7 @@ func readFlags() (p trainer.Plan, steps int) {
 	return p, steps
 }
 
-func (l *lesson) join() error {
+func (l *session) joinPool() error {
 	p, err := guest.JoinPool()
 	if p != nil {
 		l.Team.Rank, l.Team.Size, l.Team.Sum = p.Rank, p.Size, p.AllReduce
@@ -87,9 +85,9 @@ func (l *lesson) join() error {
 	return err
 }
 
-func (l *lesson) learn() error {
+func (l *session) trainStep() error {
 	if err := l.Step(); err != nil {
-		if l.Team.Size > 1 && len(l.Losses) > 0 { // for the next pool
+		if l.Team.Size > 1 && len(l.Losses) > 0 { // The checkpoint lets a new pool resume after a node is lost.
 			err = errors.Join(err, save("/out/checkpoint.gguf", l.WriteCheckpoint))
 		}
 		return err
@@ -102,8 +100,8 @@ func (l *lesson) learn() error {
 	return nil
 }
 
-// leave writes what was learnt.
-func (l *lesson) leave() error {
+// finish evaluates the model and writes the outputs.
+func (l *session) finish() error {
 	loss, err := l.Check()
 	if err != nil {
 		return err
@@ -111,7 +109,7 @@ func (l *lesson) leave() error {
 	guest.Metric("steps", float64(l.steps))
 	guest.Metric("tokens", float64(l.steps*l.Batch*l.Length))
 	guest.Metric("loss", loss)
-	fmt.Printf("after %d steps the loss on text that it has not seen is %.3f nats a byte\n", len(l.Losses), loss)
+	fmt.Printf("after %d steps the validation loss is %.3f nats per byte\n", len(l.Losses), loss)
 	for name, write := range map[string]func(io.Writer) error{
 		"model.gguf": l.WriteModel, "checkpoint.gguf": l.WriteCheckpoint, "losses.svg": l.DrawLosses,
 	} {
@@ -122,8 +120,8 @@ func (l *lesson) leave() error {
 	return nil
 }
 
-// begin starts anew or where a checkpoint ends.
-func begin(p trainer.Plan, steps int) (*lesson, error) {
+// start creates a trainer, from the checkpoint input if there is one.
+func start(p trainer.Plan, steps int) (*session, error) {
 	text, err := os.ReadFile("/in/text")
 	if err != nil {
 		return nil, fmt.Errorf("%w: submit it with --input text=FILE", err)
@@ -131,7 +129,7 @@ func begin(p trainer.Plan, steps int) (*lesson, error) {
 	f, err := os.Open("/in/checkpoint")
 	if errors.Is(err, fs.ErrNotExist) {
 		c, err := trainer.New(guest.Device{}, text, p)
-		return &lesson{Course: c, steps: steps}, err
+		return &session{Trainer: c, steps: steps}, err
 	}
 	if err != nil {
 		return nil, err
@@ -142,7 +140,7 @@ func begin(p trainer.Plan, steps int) (*lesson, error) {
 		return nil, err
 	}
 	c, err := trainer.Resume(guest.Device{}, text, f, st.Size())
-	return &lesson{Course: c, steps: steps}, err
+	return &session{Trainer: c, steps: steps}, err
 }
 
 func save(path string, write func(io.Writer) error) error {

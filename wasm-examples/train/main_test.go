@@ -7,20 +7,20 @@ import (
 	"idlemesh/wasm-examples/trial"
 )
 
-// TestTrain runs the example as a module, which learns the same in one go and step by step.
+// TestTrain checks that the module gives the same results as a command and as a step-by-step library.
 func TestTrain(t *testing.T) {
-	var once trial.Left
+	var once trial.Result
 	for _, mode := range []string{"exe", "c-shared"} {
-		left := trial.Run(t, mode, map[string]string{"text": strings.Repeat("The mill turns by water.\n", 40)},
+		result := trial.Run(t, mode, map[string]string{"text": strings.Repeat("The mill turns by water.\n", 40)},
 			"-steps", "5", "-width", "16", "-layers", "1", "-length", "16")
-		if left.Metrics["steps"] != 5 || left.Metrics["tokens"] != 5*8*16 || !strings.Contains(left.Outputs["log"], "step 5: loss ") {
-			t.Errorf("metrics %v, log\n%s", left.Metrics, left.Outputs["log"])
+		if result.Metrics["steps"] != 5 || result.Metrics["tokens"] != 5*8*16 || !strings.Contains(result.Outputs["log"], "step 5: loss ") {
+			t.Errorf("metrics %v, log\n%s", result.Metrics, result.Outputs["log"])
 		}
 		if once.Outputs == nil {
-			once = left
+			once = result
 		}
 		for _, name := range []string{"model.gguf", "checkpoint.gguf", "losses.svg"} {
-			if got := left.Outputs["out/"+name]; got == "" || got != once.Outputs["out/"+name] {
+			if got := result.Outputs["out/"+name]; got == "" || got != once.Outputs["out/"+name] {
 				t.Errorf("%s: %s has %d bytes, of the command %d", mode, name, len(got), len(once.Outputs["out/"+name]))
 			}
 		}

@@ -13,6 +13,9 @@ func Both(t testing.TB, typ gguf.Type) ([]byte, map[string]string) { return mode
 // Deprecated: Use [modeltest.Device].
 type Device = modeltest.Device
 
+// Deprecated: Use [Result].
+type Left = Result
+
 // Deprecated: Use [modeltest.Model].
 type Model = modeltest.Model
 

@@ -1,6 +1,4 @@
-// Package trial builds an example and runs it in the sandbox, for its tests.
-//
-// Only tests import it.
+// Package trial builds an example module and runs it in the sandbox. Only tests import it.
 package trial
 
 import (
@@ -18,25 +16,25 @@ import (
 	"idlemesh/sandbox/worker"
 )
 
-// A Left is what a run left.
-type Left struct {
-	// Outputs are stdout, stderr, log and the files under /out, as out/PATH.
+// A Result holds the outputs and metrics of a run.
+type Result struct {
+	// Outputs holds stdout, stderr, log, and each file under /out as out/PATH.
 	Outputs map[string]string
 	Metrics map[string]float64
 }
 
-// Run builds the package in this folder as a module, in one of Go's build modes, and runs it with
-// inputs and arguments. A run that does not end well fails the test.
-func Run(t *testing.T, mode string, inputs map[string]string, args ...string) Left {
+// Run builds the package in the working directory with the given Go build mode, and runs it. It fails the test unless
+// the module exits with status 0.
+func Run(t *testing.T, mode string, inputs map[string]string, args ...string) Result {
 	t.Helper()
 	return Prepare(t, mode, inputs)(args...)
 }
 
-// Prepare is Run for one run after another in the same worker.
-func Prepare(t *testing.T, mode string, inputs map[string]string) func(args ...string) Left {
+// Prepare is Run for several consecutive runs in the same worker.
+func Prepare(t *testing.T, mode string, inputs map[string]string) func(args ...string) Result {
 	t.Helper()
 	p, s, blobs := prepare(t, ".", mode, inputs)
-	return func(args ...string) Left {
+	return func(args ...string) Result {
 		t.Helper()
 		s.Args = args
 		clear(blobs.outs)
@@ -50,7 +48,7 @@ func Serve(t testing.TB, dir string, inputs map[string]string) (call func([]byte
 	h, ended := server{blobs, make(chan sandbox.Request, 1)}, make(chan struct{})
 	go func() {
 		defer close(ended)
-		_, _ = p.Execute(t.Context(), "tenant", s, h) // call tells of an early end
+		_, _ = p.Execute(t.Context(), "tenant", s, h) // The call function reports an early exit.
 	}()
 	t.Cleanup(func() { <-ended })
 	return func(b []byte) []byte {
@@ -96,20 +94,20 @@ func prepare(t testing.TB, dir, mode string, inputs map[string]string) (*sandbox
 	return p, s, blobs
 }
 
-func execute(t *testing.T, p *sandbox.Pool, s sandbox.Spec, blobs host) Left {
+func execute(t *testing.T, p *sandbox.Pool, s sandbox.Spec, blobs host) Result {
 	t.Helper()
 	res, err := p.Execute(t.Context(), "tenant", s, blobs)
-	left := Left{Outputs: map[string]string{}, Metrics: map[string]float64{}}
+	result := Result{Outputs: map[string]string{}, Metrics: map[string]float64{}}
 	for name, b := range blobs.outs {
-		left.Outputs[name] = b.String()
+		result.Outputs[name] = b.String()
 	}
 	for _, m := range res.Metrics {
-		left.Metrics[m.Name] = m.Value
+		result.Metrics[m.Name] = m.Value
 	}
 	if err != nil || res.End != sandbox.Exited || res.Exit != 0 {
-		t.Fatalf("Execute = %+v, %v\n%s", res, err, left.Outputs["stderr"])
+		t.Fatalf("Execute = %+v, %v\n%s", res, err, result.Outputs["stderr"])
 	}
-	return left
+	return result
 }
 
 func build(t testing.TB, dir, mode string) string {
@@ -127,7 +125,7 @@ func build(t testing.TB, dir, mode string) string {
 	return string(wasm)
 }
 
-// host serves blobs from memory and keeps what the run leaves.
+// A host serves blobs from memory and collects the outputs of a run.
 type host struct {
 	blobs map[string]string
 	outs  map[string]*bytes.Buffer

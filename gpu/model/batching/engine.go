@@ -1,8 +1,8 @@
-// Package batching writes many answers at once by continuous batching: answers join and leave between
-// any two tokens, and share a cache in pages.
+// Package batching implements continuous batching over a paged KV cache.
 //
-// An answer follows from its request alone: not from the others, from what is cached, or from where
-// it was begun. An Engine is for one goroutine.
+// Sequences join and leave the batch between any two decode steps. The output of a sequence depends only on its
+// request, and not on other sequences, the prefix cache or the replica that began it. An Engine is not safe for
+// concurrent use.
 package batching
 
 import (
@@ -13,54 +13,55 @@ import (
 	"idlemesh/gpu/model/protocol"
 )
 
-// sharedRows is how many tokens of prompts a step takes while other answers wait for it.
-const sharedRows = 66
+// prefillChunk is the number of prompt tokens in one step while other sequences are decoding (chunked prefill).
+const prefillChunk = 66
 
-// An Engine is a model and the answers under way.
+// An Engine schedules the sequences of one model.
 type Engine struct {
-	// Written counts the tokens of all answers.
+	// Written counts the generated tokens of all sequences.
 	Written uint64
 
-	model    *llm.Batch
-	template chattemplate.Template
-	cache    *cache
-	answers  []*answer // the oldest first
-	events   []protocol.Event
-	urgent   bool     // an answer has begun or ended
-	call     uint64   // the last one's number
-	pieces   []string // the text of each token, once a grammar has wanted them
-	ownWork  func() uint64
-	counted  uint64 // work that was shared out
+	model     *llm.Batch
+	template  chattemplate.Template
+	cache     *pagedKVCache
+	sequences []*sequence // in order of arrival
+	events    []protocol.Event
+	replyDue  bool     // a sequence has produced its first token or ended, so the reply is due
+	lastCall  uint64   // number of the latest call
+	pieces    []string // text of each token; filled when a grammar first needs it
+	guestWork func() uint64
+	counted   uint64 // work already attributed to sequences
 }
 
-// New returns an engine. ownWork tells the work so far beside the device's.
-func New(model *llm.Batch, ownWork func() uint64) *Engine {
-	e := &Engine{model: model, template: chattemplate.New(model.Tokenizer), cache: newCache(llm.Pages(model.Room.Cache)), ownWork: ownWork}
-	e.work()
+// New returns an engine for the model. guestWork returns the module's own cumulative work, which is charged in
+// addition to the device's.
+func New(model *llm.Batch, guestWork func() uint64) *Engine {
+	e := &Engine{model: model, template: chattemplate.New(model.Tokenizer), cache: newPagedKVCache(llm.Pages(model.Room.Cache)), guestWork: guestWork}
+	e.takeWork()
 	return e
 }
 
-// work returns that since it was last called.
-func (e *Engine) work() uint64 {
+// takeWork returns the work done since it was last called.
+func (e *Engine) takeWork() uint64 {
 	before := e.counted
-	e.counted = e.model.Picos/1000 + e.ownWork()
+	e.counted = e.model.Picos/1000 + e.guestWork()
 	return e.counted - before
 }
 
-// Answer does what a call says. The reply holds unless the model has an Err then.
+// Answer executes a call. The reply is valid only if the model's Err is still nil afterwards.
 func (e *Engine) Answer(c protocol.Call) protocol.Reply {
-	if c.Number <= e.call {
+	if c.Number <= e.lastCall {
 		return protocol.Reply{}
 	}
-	if e.call = c.Number; c.Reset {
+	if e.lastCall = c.Number; c.Reset {
 		e.events = nil
 	}
-	e.urgent = len(e.events) > 0
-	e.remove(func(a *answer) bool { return c.Reset || slices.Contains(c.Cancel, a.id) })
+	e.replyDue = len(e.events) > 0
+	e.remove(func(seq *sequence) bool { return c.Reset || slices.Contains(c.Cancel, seq.id) })
 	for _, s := range c.Start {
 		e.start(s)
 	}
-	for i := 0; i < c.Steps && !e.urgent && len(e.answers) > 0; i++ {
+	for i := 0; i < c.Steps && !e.replyDue && len(e.sequences) > 0; i++ {
 		e.step()
 	}
 	n := 0
@@ -74,86 +75,86 @@ func (e *Engine) Answer(c protocol.Call) protocol.Reply {
 	return reply
 }
 
-func (e *Engine) remove(gone func(*answer) bool) {
-	e.answers = slices.DeleteFunc(e.answers, func(a *answer) bool {
-		if gone(a) {
-			e.cache.release(a)
+func (e *Engine) remove(gone func(*sequence) bool) {
+	e.sequences = slices.DeleteFunc(e.sequences, func(seq *sequence) bool {
+		if gone(seq) {
+			e.cache.release(seq)
 		}
-		return gone(a)
+		return gone(seq)
 	})
 }
 
-// step gives a token to each answer that is past its prompt, and reads on in the prompts of the others.
+// step decodes one token for each sequence that is past its prompt, and prefills a chunk for the others.
 func (e *Engine) step() {
-	var writing, reading []*answer
-	for _, a := range e.place() {
-		if a.seen >= a.prompt {
-			writing = append(writing, a)
-		} else if !slices.ContainsFunc(reading, a.sharesNextPage) {
-			reading = append(reading, a)
+	var decoding, prefilling []*sequence
+	for _, seq := range e.schedule() {
+		if seq.computed >= seq.promptLen {
+			decoding = append(decoding, seq)
+		} else if !slices.ContainsFunc(prefilling, seq.sharesNextPage) {
+			prefilling = append(prefilling, seq)
 		}
 	}
 	rows := e.model.Rows()
-	if len(writing) > 0 {
-		rows = min(rows, sharedRows)
+	if len(decoding) > 0 {
+		rows = min(rows, prefillChunk)
 	}
-	e.forward(writing, rows, false)
-	e.forward(reading, rows, true)
-	e.remove(func(a *answer) bool { return a.ended })
+	e.forward(decoding, rows, false)
+	e.forward(prefilling, rows, true)
+	e.remove(func(seq *sequence) bool { return seq.ended })
 }
 
-// place returns the answers that have pages for all their tokens. Where pages run out the youngest
-// give theirs up, and are computed again when there is room.
-func (e *Engine) place() []*answer {
+// schedule returns the sequences that have pages for all their tokens. When pages run out, it preempts the newest
+// sequences, which are recomputed later.
+func (e *Engine) schedule() []*sequence {
 	n := 0
-	for ; n < min(len(e.answers), e.model.Room.Texts); n++ {
-		a, spare := e.answers[n], 0
-		if len(a.pages) == 0 {
-			spare = n // lest it be the next to go
+	for ; n < min(len(e.sequences), e.model.Room.Texts); n++ {
+		seq, spare := e.sequences[n], 0
+		if len(seq.pages) == 0 {
+			spare = n // A new sequence must leave a page for each running one, or it would be preempted at once.
 		}
-		for last := len(e.answers) - 1; !e.cache.grow(a, spare); last-- {
-			if e.cache.release(e.answers[last]); last == n {
-				return e.answers[:n]
+		for last := len(e.sequences) - 1; !e.cache.reserve(seq, spare); last-- {
+			if e.cache.release(e.sequences[last]); last == n {
+				return e.sequences[:n]
 			}
 		}
 	}
-	return e.answers[:n]
+	return e.sequences[:n]
 }
 
-// forward shares rows evenly among answers, and gives those that are through their next token.
-func (e *Engine) forward(answers []*answer, rows int, prompts bool) {
-	if len(answers) == 0 {
+// forward divides a budget of rows evenly among sequences, and samples for those that reach their last token.
+func (e *Engine) forward(sequences []*sequence, rows int, prefill bool) {
+	if len(sequences) == 0 {
 		return
 	}
-	slices.SortStableFunc(answers, func(a, b *answer) int { return a.unseen() - b.unseen() })
-	runs, used := make([]llm.Chunk, len(answers)), 0
-	for i, a := range answers {
-		n := min(a.unseen(), max(1, (rows-used)/(len(answers)-i)))
-		runs[i] = llm.Chunk{Tokens: a.tokens[a.seen:][:n], Position: a.seen, Pages: a.pages, Last: a.seen+n == len(a.tokens)}
+	slices.SortStableFunc(sequences, func(seq, b *sequence) int { return seq.pending() - b.pending() })
+	chunks, used := make([]llm.Chunk, len(sequences)), 0
+	for i, seq := range sequences {
+		n := min(seq.pending(), max(1, (rows-used)/(len(sequences)-i)))
+		chunks[i] = llm.Chunk{Tokens: seq.tokens[seq.computed:][:n], Position: seq.computed, Pages: seq.pages, Last: seq.computed+n == len(seq.tokens)}
 		used += n
 	}
-	e.model.Forward(runs, prompts)
-	each := e.work() / uint64(used)
-	var through []*answer
-	for i, a := range answers {
-		from := a.seen
-		a.seen += len(runs[i].Tokens)
-		fresh := max(0, a.seen-max(from, a.paid))
-		a.work, a.paid = a.work+each*uint64(fresh), max(a.paid, a.seen)
-		e.cache.publish(a, from)
-		if runs[i].Last {
-			through = append(through, a)
+	e.model.Forward(chunks, prefill)
+	each := e.takeWork() / uint64(used)
+	var ready []*sequence
+	for i, seq := range sequences {
+		from := seq.computed
+		seq.computed += len(chunks[i].Tokens)
+		fresh := max(0, seq.computed-max(from, seq.charged))
+		seq.work, seq.charged = seq.work+each*uint64(fresh), max(seq.charged, seq.computed)
+		e.cache.publish(seq, from)
+		if chunks[i].Last {
+			ready = append(ready, seq)
 		} else if fresh > 0 {
-			e.tell(a, protocol.Event{Kind: protocol.Read})
+			e.emit(seq, protocol.Event{Kind: protocol.Read})
 		}
 	}
-	if len(through) > 0 {
-		e.choose(through)
+	if len(ready) > 0 {
+		e.sample(ready)
 	}
 }
 
-func (e *Engine) tell(a *answer, ev protocol.Event) {
-	ev.ID, ev.Prompt, ev.Seen, ev.Cached, ev.Work = a.id, a.prompt, min(a.seen, a.prompt), a.cached, a.work
-	a.work, a.ended = 0, ev.Kind >= protocol.Stopped
-	e.events, e.urgent = append(e.events, ev), e.urgent || a.ended || len(a.tokens) == a.prompt+1
+func (e *Engine) emit(seq *sequence, ev protocol.Event) {
+	ev.ID, ev.Prompt, ev.Seen, ev.Cached, ev.Work = seq.id, seq.promptLen, min(seq.computed, seq.promptLen), seq.cached, seq.work
+	seq.work, seq.ended = 0, ev.Kind >= protocol.Stopped
+	e.events, e.replyDue = append(e.events, ev), e.replyDue || seq.ended || len(seq.tokens) == seq.promptLen+1
 }

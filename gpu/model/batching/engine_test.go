@@ -38,29 +38,29 @@ func engineOf(t testing.TB, m modeltest.Model, cache int) *Engine {
 }
 
 type result struct {
-	tokens []int32
-	odds   []protocol.Odds
-	text   string
-	work   uint64
-	last   protocol.Event
+	tokens   []int32
+	logprobs []protocol.Logprob
+	text     string
+	work     uint64
+	last     protocol.Event
 }
 
-func ask(r protocol.Request, written ...int32) protocol.Start {
+func startOf(r protocol.Request, written ...int32) protocol.Start {
 	return protocol.Start{Request: protocol.Encode(r), Written: written}
 }
 
-// finish starts so many answers at each step, and runs all to their end.
+// finish starts atOnce sequences at each step, and runs all of them to completion.
 func finish(t testing.TB, e *Engine, atOnce int, starts ...protocol.Start) []result {
 	results := make([]result, len(starts))
 	for i := range starts {
 		starts[i].ID = uint64(i)
 	}
-	for len(starts)+len(e.answers) > 0 {
+	for len(starts)+len(e.sequences) > 0 {
 		n := min(atOnce, len(starts))
-		for _, ev := range e.Answer(protocol.Call{Number: e.call + 1, Start: starts[:n], Steps: 1}).Events {
+		for _, ev := range e.Answer(protocol.Call{Number: e.lastCall + 1, Start: starts[:n], Steps: 1}).Events {
 			r := &results[ev.ID]
 			if r.last, r.work = ev, r.work+ev.Work; ev.Kind == protocol.Wrote {
-				r.tokens, r.odds, r.text = append(r.tokens, ev.Token), append(r.odds, ev.Odds...), r.text+string(ev.Text)
+				r.tokens, r.logprobs, r.text = append(r.tokens, ev.Token), append(r.logprobs, ev.Odds...), r.text+string(ev.Text)
 			}
 		}
 		if starts = starts[n:]; e.model.Err != nil {
@@ -73,7 +73,7 @@ func finish(t testing.TB, e *Engine, atOnce int, starts ...protocol.Start) []res
 	return results
 }
 
-func TestAnswersFollowFromTheirRequestsAlone(t *testing.T) {
+func TestOutputIsBatchInvariant(t *testing.T) {
 	for family, typ := range map[string]gguf.Type{"llama": gguf.Q4K, "qwen3": gguf.Q8, "gemma2": gguf.F16, "phi3": gguf.F32} {
 		m := modeltest.Small(family, typ)
 		m.Values = map[string]any{".attention.sliding_window": 24}
@@ -85,25 +85,25 @@ func TestAnswersFollowFromTheirRequestsAlone(t *testing.T) {
 				Sampling: protocol.Sampling{Seed: uint64(i), Temperature: 1, Presence: float32(i % 2), Bias: map[int32]float32{1: -100, 2: -100}}}
 			apart := r
 			apart.Owner = fmt.Sprint(i)
-			alone = append(alone, finish(t, e, 1, ask(apart))...)
-			whole, resumed = append(whole, ask(r)), append(resumed, ask(r, alone[i].tokens[:2*i]...))
+			alone = append(alone, finish(t, e, 1, startOf(apart))...)
+			whole, resumed = append(whole, startOf(r)), append(resumed, startOf(r, alone[i].tokens[:2*i]...))
 		}
 		for how, got := range map[string][]result{"together": finish(t, e, 1, whole...), "short of pages": finish(t, engineOf(t, m, 160), 9, whole...)} {
 			for i := range got {
-				if !reflect.DeepEqual(got[i].odds, alone[i].odds) {
-					t.Errorf("%s, %s: answer %d has other odds than alone", family, how, i)
+				if !reflect.DeepEqual(got[i].logprobs, alone[i].logprobs) {
+					t.Errorf("%s, %s: sequence %d has different logprobs than when it runs alone", family, how, i)
 				}
 			}
 		}
 		for i, got := range finish(t, engineOf(t, m, 1024), 9, resumed...) {
-			if !reflect.DeepEqual(got.odds, alone[i].odds[2*i:]) {
-				t.Errorf("%s: answer %d goes on with other odds", family, i)
+			if !reflect.DeepEqual(got.logprobs, alone[i].logprobs[2*i:]) {
+				t.Errorf("%s: sequence %d has different logprobs after it is resumed", family, i)
 			}
 		}
 	}
 }
 
-func TestWritesWhatGenerateDoes(t *testing.T) {
+func TestBatchMatchesSingleSequence(t *testing.T) {
 	for _, family := range []string{"llama", "qwen2", "gemma3"} {
 		m := modeltest.Small(family, gguf.F32)
 		dev, open := load(t, m)
@@ -112,7 +112,7 @@ func TestWritesWhatGenerateDoes(t *testing.T) {
 			t.Fatal(err)
 		}
 		feed := slices.Repeat([]int32{7, 300, 41}, 9)
-		got := finish(t, engineOf(t, m, 160), 1, ask(protocol.Request{Tokens: feed, MaxTokens: 12, Sampling: protocol.Sampling{Seed: 5, Temperature: 1}}))[0]
+		got := finish(t, engineOf(t, m, 160), 1, startOf(protocol.Request{Tokens: feed, MaxTokens: 12, Sampling: protocol.Sampling{Seed: 5, Temperature: 1}}))[0]
 		for i := range 12 {
 			want, err := single.Next(feed, llm.SamplingParams{Seed: 5, Temperature: 1})
 			if feed = []int32{want}; err != nil || got.tokens[i] != want {
@@ -124,7 +124,7 @@ func TestWritesWhatGenerateDoes(t *testing.T) {
 
 func TestPrefixIsComputedOnceForEachOwner(t *testing.T) {
 	of := func(owner string, last int32) protocol.Start {
-		return ask(protocol.Request{Owner: owner, Tokens: append(slices.Repeat([]int32{9}, 64), last), MaxTokens: 1})
+		return startOf(protocol.Request{Owner: owner, Tokens: append(slices.Repeat([]int32{9}, 64), last), MaxTokens: 1})
 	}
 	e := engineOf(t, modeltest.Small("llama", gguf.Q8), 1024)
 	got := append(finish(t, e, 3, of("a", 5), of("a", 6), of("b", 5)), finish(t, e, 1, of("b", 7), of("c", 5))...)
@@ -137,32 +137,32 @@ func TestPrefixIsComputedOnceForEachOwner(t *testing.T) {
 
 func TestResumedWorkIsCountedOnce(t *testing.T) {
 	e, r := engineOf(t, modeltest.Small("llama", gguf.Q8), 160), protocol.Request{Text: "ten tokens", MaxTokens: 11}
-	whole := finish(t, e, 1, ask(r))[0]
-	if rest := finish(t, e, 1, ask(r, whole.tokens[:10]...))[0]; rest.work == 0 || rest.work > whole.work/15 {
+	whole := finish(t, e, 1, startOf(r))[0]
+	if rest := finish(t, e, 1, startOf(r, whole.tokens[:10]...))[0]; rest.work == 0 || rest.work > whole.work/15 {
 		t.Errorf("the last token took %d of %d", rest.work, whole.work)
 	}
 }
 
-func TestCancelFreesAtOnce(t *testing.T) {
-	e, start := engineOf(t, modeltest.Small("llama", gguf.Q8), 160), protocol.Call{Number: 1, Start: []protocol.Start{ask(protocol.Request{})}, Steps: 1}
+func TestCancelFreesPages(t *testing.T) {
+	e, start := engineOf(t, modeltest.Small("llama", gguf.Q8), 160), protocol.Call{Number: 1, Start: []protocol.Start{startOf(protocol.Request{})}, Steps: 1}
 	e.Answer(start)
 	e.Answer(protocol.Call{Number: 2, Cancel: []uint64{0}})
-	if e.Answer(start); len(e.answers) > 0 || e.cache.free.Len() != 10 {
-		t.Errorf("%d answers and %d free pages are left", len(e.answers), e.cache.free.Len())
+	if e.Answer(start); len(e.sequences) > 0 || e.cache.free.Len() != 10 {
+		t.Errorf("%d answers and %d free pages are left", len(e.sequences), e.cache.free.Len())
 	}
 }
 
-func TestRandomWeightsKeepToASchema(t *testing.T) {
+func TestOutputMatchesSchema(t *testing.T) {
 	e := engineOf(t, modeltest.Small("llama", gguf.Q8), 160)
 	for seed := range uint64(5) {
 		r := protocol.Request{Schema: []byte(`{"properties":{"n":{"type":"integer"},"s":{"type":"string","maxLength":5}},"required":["n","s"]}`),
 			Sampling: protocol.Sampling{Seed: seed, Temperature: 1}}
-		got := finish(t, e, 1, ask(r))[0]
+		got := finish(t, e, 1, startOf(r))[0]
 		var v struct{ N *int }
 		if err := json.Unmarshal([]byte(got.text), &v); err != nil || v.N == nil || got.last.Kind != protocol.Stopped {
 			t.Errorf("%q: %v", got.text, err)
 		}
-		if rest := finish(t, e, 1, ask(r, got.tokens[:6]...))[0]; !slices.Equal(rest.tokens, got.tokens[6:]) {
+		if rest := finish(t, e, 1, startOf(r, got.tokens[:6]...))[0]; !slices.Equal(rest.tokens, got.tokens[6:]) {
 			t.Errorf("%q goes on as %q", got.text, rest.text)
 		}
 	}

@@ -1,7 +1,7 @@
-// Package gguf reads and writes model files in the format GGUF: named values, among them
-// the vocabulary, and tensors.
+// Package gguf reads and writes GGUF model files.
 //
-// A File is for one goroutine.
+// The reader bounds every count and size in a header, so it is safe on untrusted files. A File is not safe for
+// concurrent use.
 package gguf
 
 import (
@@ -13,75 +13,76 @@ import (
 	"slices"
 )
 
-// ErrFormat is wrapped by errors about files that are not what they should be.
-var ErrFormat = errors.New("not a model that can be read here")
+// ErrFormat is wrapped by errors about invalid or unsupported model files.
+var ErrFormat = errors.New("invalid or unsupported file")
 
-// Bounds of what a file may ask for. The largest vocabularies have some 300,000 pieces.
+// These limits bound what a header may declare. The largest vocabularies have about 300,000 tokens.
 const (
-	mostHeader  = 1 << 26 // bytes of all but the tensors
-	mostEntries = 1 << 16 // values, and tensors
-	longestList = 1 << 20
-	deepestList = 3
-	longestText = 1 << 20
-	mostBytes   = 1 << 40 // of a tensor
+	maxHeaderSize = 1 << 26 // bytes before the tensor data
+	maxEntries    = 1 << 16 // metadata keys, and separately tensors
+	maxArrayLen   = 1 << 20
+	maxArrayDepth = 3
+	maxStringLen  = 1 << 20
+	maxTensorSize = 1 << 40 // bytes of one tensor
 )
 
-// A File has been read up to its tensors' numbers.
+// A File holds the parsed header of a model. Tensor data is read on demand.
 type File struct {
-	// Values are of type int64, float64, bool, string, a slice of one of these, or []any of slices.
+	// Values holds the metadata. A value is an int64, float64, bool or string, a slice of one of these, or a []any of
+	// slices.
 	Values  map[string]any
 	Tensors map[string]Tensor
 
-	r []io.ReaderAt // by Tensor.Split
+	r []io.ReaderAt // indexed by Tensor.Split
 }
 
-// A Tensor is a place in a file.
+// A Tensor describes the type, shape and location of a tensor in a file.
 type Tensor struct {
 	Type  Type
-	Shape []uint64 // the length of a row first
-	// Offset and Size are in bytes, from the beginning of the file.
+	Shape []uint64 // innermost dimension first
+	// Offset and Size are in bytes. Offset counts from the start of the file.
 	Offset, Size uint64
-	// Apart says that its bytes do not lie so in the file, but as a File from New reads them.
+	// Apart is set if the file stores the bytes in another order, so they must be read through the File and cannot be
+	// mapped directly.
 	Apart bool
-	// Split is the file that it lies in, of those of ReadSplit.
+	// Split is the index of the file that holds the tensor, for a model from ReadSplit.
 	Split int
 }
 
-// New returns a file with those values and tensors, whose numbers are read from r.
+// New returns a File with the given metadata and tensors, whose data is read from r.
 func New(r io.ReaderAt, values map[string]any, tensors map[string]Tensor) *File {
 	return &File{Values: values, Tensors: tensors, r: []io.ReaderAt{r}}
 }
 
-// Get returns the value of that name, which must be a T.
+// Get returns the metadata value with the given key, or an error if it is missing or not a T.
 func Get[T any](f *File, name string) (T, error) {
 	v, ok := f.Values[name].(T)
 	if !ok {
-		return v, fmt.Errorf("%w: its value %s is %T, want %T", ErrFormat, name, f.Values[name], v)
+		return v, fmt.Errorf("%w: metadata key %s has type %T, want %T", ErrFormat, name, f.Values[name], v)
 	}
 	return v, nil
 }
 
-// Is reports whether a file that begins with those bytes says that it is GGUF.
-func Is(begin []byte) bool { return len(begin) >= 4 && string(begin[:4]) == magic }
+// Is reports whether the first bytes of a file are the GGUF magic number.
+func Is(prefix []byte) bool { return len(prefix) >= 4 && string(prefix[:4]) == magic }
 
 const magic = "GGUF"
 
-// Read reads the values of a file of size bytes and where its tensors are. It asks r for more
-// when tensors are read.
+// Read parses the header of a GGUF file of size bytes. The File keeps r to read tensor data later.
 func Read(r io.ReaderAt, size int64) (*File, error) {
-	h := header{r: io.NewSectionReader(r, 0, size), left: uint64(max(0, min(size, mostHeader)))}
+	h := headerReader{r: io.NewSectionReader(r, 0, size), left: uint64(max(0, min(size, maxHeaderSize)))}
 	f := New(r, map[string]any{}, map[string]Tensor{})
 	if h.bytes(4) != magic {
-		h.fail("it does not begin with %s", magic)
+		h.fail("the file does not begin with %s", magic)
 	}
-	if v := h.word(); v == 3<<24 {
-		h.fail("it is big-endian")
+	if v := h.uint32(); v == 3<<24 {
+		h.fail("big-endian files are not supported")
 	} else if v != 2 && v != 3 {
 		h.fail("version %d, want 2 or 3", v)
 	}
-	tensors, values := h.count(mostEntries, 24), h.count(mostEntries, 13)
+	tensors, values := h.count(maxEntries, 24), h.count(maxEntries, 13)
 	for range values {
-		name := h.text()
+		name := h.string()
 		v := h.value()
 		if h.err != nil {
 			break
@@ -89,10 +90,10 @@ func Read(r io.ReaderAt, size int64) (*File, error) {
 		f.Values[name] = v
 	}
 	for range tensors {
-		name := h.text()
+		name := h.string()
 		t := h.tensor()
 		if _, twice := f.Tensors[name]; twice {
-			h.fail("tensor %q is there twice", name)
+			h.fail("duplicate tensor %q", name)
 		}
 		if h.err != nil {
 			break
@@ -102,22 +103,23 @@ func Read(r io.ReaderAt, size int64) (*File, error) {
 	if h.err != nil {
 		return nil, fmt.Errorf("model: %w: header: %v", ErrFormat, h.err)
 	}
-	return f, f.place(uint64(min(size, mostHeader))-h.left, uint64(size))
+	return f, f.resolveOffsets(uint64(min(size, maxHeaderSize))-h.left, uint64(size))
 }
 
-// place counts tensors' offsets from the file's beginning, where the header has read bytes.
-func (f *File) place(read, size uint64) error {
+// resolveOffsets makes the tensor offsets relative to the start of the file, given the size of the header, and checks
+// that they lie within it.
+func (f *File) resolveOffsets(headerSize, size uint64) error {
 	align := int64(32)
 	if v, ok := f.Values["general.alignment"].(int64); ok {
 		align = v
 	}
 	if align <= 0 || align > 1<<20 || align%4 != 0 {
-		return fmt.Errorf("model: %w: it aligns tensors to %d bytes", ErrFormat, align)
+		return fmt.Errorf("model: %w: invalid tensor alignment %d", ErrFormat, align)
 	}
-	start := (read + uint64(align) - 1) / uint64(align) * uint64(align)
+	start := (headerSize + uint64(align) - 1) / uint64(align) * uint64(align)
 	for name, t := range f.Tensors {
 		if t.Offset > size || t.Offset+start+t.Size > size {
-			return fmt.Errorf("model: %w: tensor %s has %d bytes at %d, and the file %d", ErrFormat, name, t.Size, t.Offset+start, size)
+			return fmt.Errorf("model: %w: tensor %s has %d bytes at offset %d, but the file has only %d bytes", ErrFormat, name, t.Size, t.Offset+start, size)
 		}
 		t.Offset += start
 		f.Tensors[name] = t
@@ -125,62 +127,65 @@ func (f *File) place(read, size uint64) error {
 	return nil
 }
 
-// header reads little-endian values and remembers the first error.
-type header struct {
-	r     io.Reader
-	ahead string // was read; texts are parts of it, since a vocabulary has half a million
-	left  uint64 // bytes that may follow
-	err   error
+// A headerReader decodes little-endian values. After the first error it returns zero values.
+type headerReader struct {
+	r io.Reader
+	// buffered holds unread bytes. Decoded strings are slices of it, which avoids half a million allocations for a
+	// large vocabulary.
+	buffered string
+	left     uint64 // bytes that may still be read
+	err      error
 }
 
-func (h *header) fail(format string, args ...any) {
+func (h *headerReader) fail(format string, args ...any) {
 	if h.err == nil {
 		h.err = fmt.Errorf(format, args...)
 	}
 }
 
-// bytes returns the next n, or nothing after an error.
-func (h *header) bytes(n uint64) string {
-	if n > uint64(len(h.ahead)) {
+// bytes returns the next n bytes, or "" after an error.
+func (h *headerReader) bytes(n uint64) string {
+	if n > uint64(len(h.buffered)) {
 		h.fill(n)
 	}
 	if h.err != nil {
 		return ""
 	}
-	s := h.ahead[:n]
-	h.ahead, h.left = h.ahead[n:], h.left-n
+	s := h.buffered[:n]
+	h.buffered, h.left = h.buffered[n:], h.left-n
 	return s
 }
 
-// fill reads until at least n bytes are ahead.
-func (h *header) fill(n uint64) {
+// fill buffers at least n bytes.
+func (h *headerReader) fill(n uint64) {
 	if n > h.left {
-		h.fail("%d bytes more are wanted where %d are left", n, h.left)
+		h.fail("unexpected end: need %d more bytes, but %d are left", n, h.left)
 	}
 	if h.err != nil {
 		return
 	}
 	p := make([]byte, min(max(n, 1<<18), h.left))
-	if _, err := io.ReadFull(h.r, p[copy(p, h.ahead):]); err != nil {
+	if _, err := io.ReadFull(h.r, p[copy(p, h.buffered):]); err != nil {
 		h.fail("%v", err)
 	}
-	h.ahead = string(p)
+	h.buffered = string(p)
 }
 
-// number returns an unsigned one of up to 8 bytes.
-func (h *header) number(size uint64) uint64 {
+// uint reads an unsigned integer of size bytes, at most 8.
+func (h *headerReader) uint(size uint64) uint64 {
 	var p [8]byte
 	copy(p[:], h.bytes(size))
 	return binary.LittleEndian.Uint64(p[:])
 }
 
-func (h *header) word() uint32 { return uint32(h.number(4)) }
+func (h *headerReader) uint32() uint32 { return uint32(h.uint(4)) }
 
-// count returns how many things follow that have at least size bytes each.
-func (h *header) count(most, size uint64) uint64 {
-	n := h.number(8)
-	if h.err == nil && (n > most || n*size > h.left) {
-		h.fail("it announces %d things where %d bytes are left, and at most %d are read", n, h.left, most)
+// count reads an item count, and checks it against a limit and the remaining bytes, given the minimum size of an
+// item.
+func (h *headerReader) count(limit, size uint64) uint64 {
+	n := h.uint(8)
+	if h.err == nil && (n > limit || n*size > h.left) {
+		h.fail("it declares %d items, but %d bytes are left and the limit is %d items", n, h.left, limit)
 	}
 	if h.err != nil {
 		return 0
@@ -188,50 +193,50 @@ func (h *header) count(most, size uint64) uint64 {
 	return n
 }
 
-func (h *header) text() string { return h.bytes(h.count(longestText, 1)) }
+func (h *headerReader) string() string { return h.bytes(h.count(maxStringLen, 1)) }
 
-// Kinds of values, as files number them.
+// These are the GGUF codes of metadata value types.
 const (
 	float32Kind = 6
 	boolKind    = 7
-	textKind    = 8
-	listKind    = 9
+	stringKind  = 8
+	arrayKind   = 9
 	float64Kind = 12
 )
 
-// sizes of the kinds that have one.
-var sizes = [...]uint64{1, 1, 2, 2, 4, 4, 4, 1, 0, 0, 8, 8, 8}
+// valueSizes holds the size in bytes of each value type, or zero for strings and arrays.
+var valueSizes = [...]uint64{1, 1, 2, 2, 4, 4, 4, 1, 0, 0, 8, 8, 8}
 
-func (h *header) value() any {
-	kind := h.word()
-	if kind != listKind {
-		return h.single(kind)
+func (h *headerReader) value() any {
+	kind := h.uint32()
+	if kind != arrayKind {
+		return h.scalar(kind)
 	}
-	return h.list(0)
+	return h.array(0)
 }
 
-// list reads one that is so deep inside others.
-func (h *header) list(depth int) any {
-	kind := h.word()
-	if depth > deepestList || kind >= uint32(len(sizes)) {
-		h.fail("a list of kind %d", kind)
+// array reads an array that is nested in depth other arrays.
+func (h *headerReader) array(depth int) any {
+	kind := h.uint32()
+	if depth > maxArrayDepth || kind >= uint32(len(valueSizes)) {
+		h.fail("invalid or too deeply nested array of type %d", kind)
 		return nil
 	}
-	n := h.count(longestList, max(sizes[kind], 1))
+	n := h.count(maxArrayLen, max(valueSizes[kind], 1))
 	switch kind {
-	case textKind:
-		return list(h, n, h.text)
-	case listKind:
-		return list(h, n, func() any { return h.list(depth + 1) })
+	case stringKind:
+		return readArray(h, n, h.string)
+	case arrayKind:
+		return readArray(h, n, func() any { return h.array(depth + 1) })
 	case boolKind:
-		return list(h, n, func() bool { return h.number(1) != 0 })
+		return readArray(h, n, func() bool { return h.uint(1) != 0 })
 	case float32Kind, float64Kind:
-		return list(h, n, func() float64 { return h.float(kind) })
+		return readArray(h, n, func() float64 { return h.float(kind) })
 	}
-	return list(h, n, func() int64 { return h.integer(kind) })
+	return readArray(h, n, func() int64 { return h.integer(kind) })
 }
 
-func list[T any](h *header, n uint64, next func() T) []T {
+func readArray[T any](h *headerReader, n uint64, next func() T) []T {
 	all := slices.Grow([]T(nil), int(n))
 	for ; n > 0 && h.err == nil; n-- {
 		all = append(all, next())
@@ -239,30 +244,30 @@ func list[T any](h *header, n uint64, next func() T) []T {
 	return all
 }
 
-func (h *header) single(kind uint32) any {
+func (h *headerReader) scalar(kind uint32) any {
 	switch {
-	case kind >= uint32(len(sizes)):
-		h.fail("a value of kind %d", kind)
+	case kind >= uint32(len(valueSizes)):
+		h.fail("unknown value type %d", kind)
 		return nil
-	case kind == textKind:
-		return h.text()
+	case kind == stringKind:
+		return h.string()
 	case kind == boolKind:
-		return h.number(1) != 0
+		return h.uint(1) != 0
 	case kind == float32Kind || kind == float64Kind:
 		return h.float(kind)
 	}
 	return h.integer(kind)
 }
 
-func (h *header) float(kind uint32) float64 {
+func (h *headerReader) float(kind uint32) float64 {
 	if kind == float32Kind {
-		return float64(math.Float32frombits(h.word()))
+		return float64(math.Float32frombits(h.uint32()))
 	}
-	return math.Float64frombits(h.number(8))
+	return math.Float64frombits(h.uint(8))
 }
 
-func (h *header) integer(kind uint32) int64 {
-	n := h.number(sizes[kind])
+func (h *headerReader) integer(kind uint32) int64 {
+	n := h.uint(valueSizes[kind])
 	switch kind {
 	case 1:
 		return int64(int8(n))
@@ -274,31 +279,31 @@ func (h *header) integer(kind uint32) int64 {
 	return int64(n)
 }
 
-// tensor reads one whose offset counts from where the numbers begin.
-func (h *header) tensor() Tensor {
-	dims := h.word()
+// tensor reads a tensor description. Its offset is relative to the start of the tensor data.
+func (h *headerReader) tensor() Tensor {
+	dims := h.uint32()
 	if dims == 0 || dims > 4 {
-		h.fail("a tensor of %d dimensions", dims)
+		h.fail("a tensor has %d dimensions, want 1 to 4", dims)
 		return Tensor{}
 	}
 	t, n := Tensor{}, uint64(1)
 	for range dims {
-		d := h.number(8)
-		if d == 0 || d > mostBytes/n {
-			h.fail("a tensor with a side of %d", d)
+		d := h.uint(8)
+		if d == 0 || d > maxTensorSize/n {
+			h.fail("invalid tensor dimension %d", d)
 			return Tensor{}
 		}
 		t.Shape, n = append(t.Shape, d), n*d
 	}
-	t.Type = Type(h.word())
-	t.Offset = h.number(8)
-	form, err := t.Type.form()
-	if err != nil { // it may be one that nobody reads
+	t.Type = Type(h.uint32())
+	t.Offset = h.uint(8)
+	block, err := t.Type.blockSize()
+	if err != nil { // An unsupported type is an error only if the tensor is used.
 		return t
 	}
-	if t.Shape[0]%form.elements != 0 {
-		h.fail("rows of %d in blocks of %d", t.Shape[0], form.elements)
+	if t.Shape[0]%block.elements != 0 {
+		h.fail("row length %d is not a multiple of the block size %d", t.Shape[0], block.elements)
 	}
-	t.Size = n / form.elements * form.bytes
+	t.Size = n / block.elements * block.bytes
 	return t
 }

@@ -26,7 +26,7 @@ func write(t testing.TB, values map[string]any, parts ...gguf.Part) []byte {
 
 func read(b []byte) (*gguf.File, error) { return gguf.Read(bytes.NewReader(b), int64(len(b))) }
 
-func TestWhatIsWrittenIsRead(t *testing.T) {
+func TestRoundTrip(t *testing.T) {
 	values := map[string]any{"n": int64(7), "x": 0.5, "yes": true, "no": false, "text": "ü", "texts": []string{"", "a"},
 		"ns": []int64{-1, 2}, "xs": []float64{0.25}, "none": []string(nil)}
 	b := write(t, values, gguf.Part{Name: "a", Shape: []uint64{3}, Data: make([]byte, 12)},
@@ -50,31 +50,31 @@ func TestWhatIsWrittenIsRead(t *testing.T) {
 	}
 }
 
-// TestBlocks: what a device is given stands for the same numbers as the file's blocks, but for
-// Q6_K, which has no counterpart there.
-func TestBlocks(t *testing.T) {
+// TestStreamPreservesValues checks that the converted blocks decode to the file's values. Q6_K has no device
+// equivalent, so it is compared within a tolerance.
+func TestStreamPreservesValues(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	for _, tc := range []struct {
 		typ       gguf.Type
-		size, off int // of a block, and where its binary16 is
+		size, off int // block size, and offset of its float16 scale
 		as        kernel.DType
-		numbers   func(block []byte) []float64
+		values    func(block []byte) []float64
 		tolerance float64
 	}{
-		{gguf.Q8, 34, 0, kernel.Q8, eightBits, 0},
-		{gguf.Q4, 18, 0, kernel.Q4, fourBits, 0},
-		{gguf.Q4, 18, 0, kernel.Q8, fourBits, 0},
-		{gguf.Q6K, 210, 208, kernel.Q8, sixBits, 1.0 / 250},
+		{gguf.Q8, 34, 0, kernel.Q8, decodeQ8, 0},
+		{gguf.Q4, 18, 0, kernel.Q4, decodeQ4, 0},
+		{gguf.Q4, 18, 0, kernel.Q8, decodeQ4, 0},
+		{gguf.Q6K, 210, 208, kernel.Q8, decodeQ6K, 1.0 / 250},
 	} {
 		var data []byte
 		var want []float64
-		for len(want) < 70_000 { // more than one piece
+		for len(want) < 70_000 { // more than one chunk of Stream
 			block := make([]byte, tc.size)
 			for i := range block {
 				block[i] = byte(r.Uint32())
 			}
-			binary.LittleEndian.PutUint16(block[tc.off:], uint16(r.IntN(0x3c00))) // up to 1
-			data, want = append(data, block...), append(want, tc.numbers(block)...)
+			binary.LittleEndian.PutUint16(block[tc.off:], uint16(r.IntN(0x3c00))) // scale below 1
+			data, want = append(data, block...), append(want, tc.values(block)...)
 		}
 		f, err := read(write(t, nil, gguf.Part{Name: "w", Type: tc.typ, Shape: []uint64{uint64(len(want))}, Data: data}))
 		if err != nil {
@@ -98,18 +98,18 @@ func TestBlocks(t *testing.T) {
 			if plain[i] != float32(w) {
 				t.Fatalf("type %d: number %d is %v, want %v", tc.typ, i, plain[i], w)
 			}
-			most := 0.0
+			limit := 0.0
 			for _, v := range want[i&^31:][:32] {
-				most = max(most, math.Abs(v))
+				limit = max(limit, math.Abs(v))
 			}
-			if got := onDevice(packed, tc.as, i); math.Abs(got-w) > tc.tolerance*most {
+			if got := onDevice(packed, tc.as, i); math.Abs(got-w) > tc.tolerance*limit {
 				t.Fatalf("type %d: on the device number %d is %v, want %v", tc.typ, i, got, w)
 			}
 		}
 	}
 }
 
-// onDevice returns element i of blocks as package kernel defines them.
+// onDevice decodes element i of blocks in a device format.
 func onDevice(b []byte, as kernel.DType, i int) float64 {
 	b = b[i/32*4*as.BlockWords():]
 	unit := float64(math.Float32frombits(binary.LittleEndian.Uint32(b)))
@@ -123,8 +123,8 @@ func onDevice(b []byte, as kernel.DType, i int) float64 {
 	}
 }
 
-// number is that of a positive binary16.
-func number(b []byte) float64 {
+// float16 decodes a positive half-precision value.
+func float16(b []byte) float64 {
 	h := int(b[0]) | int(b[1])<<8
 	if h>>10 == 0 {
 		return math.Ldexp(float64(h), -24)
@@ -132,26 +132,26 @@ func number(b []byte) float64 {
 	return math.Ldexp(float64(h&0x3ff|0x400), h>>10-25)
 }
 
-func eightBits(b []byte) (v []float64) {
+func decodeQ8(b []byte) (v []float64) {
 	for _, q := range b[2:] {
-		v = append(v, number(b)*float64(int8(q)))
+		v = append(v, float16(b)*float64(int8(q)))
 	}
 	return v
 }
 
-func fourBits(b []byte) (v []float64) {
+func decodeQ4(b []byte) (v []float64) {
 	for shift := range 2 {
 		for _, q := range b[2:] {
-			v = append(v, number(b)*float64(int(q>>(4*shift)&15)-8))
+			v = append(v, float16(b)*float64(int(q>>(4*shift)&15)-8))
 		}
 	}
 	return v
 }
 
-// sixBits goes through a block as its format is described: four elements a step.
-func sixBits(b []byte) []float64 {
+// decodeQ6K follows the format's specification, four elements at a time.
+func decodeQ6K(b []byte) []float64 {
 	v := make([]float64, 256)
-	low, high, scales, all := b[:128], b[128:192], b[192:208], number(b[208:])
+	low, high, scales, all := b[:128], b[128:192], b[192:208], float16(b[208:])
 	for n := 0; n < 256; n += 128 {
 		for l := range 32 {
 			for i, q := range [4]int{
@@ -166,7 +166,7 @@ func sixBits(b []byte) []float64 {
 	return v
 }
 
-func TestRefuses(t *testing.T) {
+func TestRejectsInvalidFiles(t *testing.T) {
 	good := write(t, map[string]any{"a": "b"}, gguf.Part{Name: "w", Shape: []uint64{8}, Data: make([]byte, 32)})
 	put := func(off int, v uint64) func(b []byte) []byte {
 		return func(b []byte) []byte { binary.LittleEndian.PutUint64(b[off:], v); return b }
@@ -176,17 +176,17 @@ func TestRefuses(t *testing.T) {
 		change func(b []byte) []byte
 		want   string
 	}{
-		"nothing":            {func([]byte) []byte { return nil }, "bytes more are wanted"},
+		"nothing":            {func([]byte) []byte { return nil }, "need 4 more bytes"},
 		"another magic":      {func(b []byte) []byte { b[0] = 'g'; return b }, "begin with GGUF"},
 		"version 1":          {func(b []byte) []byte { b[4] = 1; return b }, "version 1"},
-		"many tensors":       {put(8, 1<<60), "announces"},
-		"many values":        {put(16, 1000), "announces"},
-		"a long name":        {put(24, 1<<40), "announces"},
-		"a kind of its own":  {func(b []byte) []byte { b[33] = 99; return b }, "kind 99"},
-		"a side of nothing":  {put(shape, 0), "side of 0"},
-		"a side of all":      {put(shape, 1<<63), "side of"},
+		"many tensors":       {put(8, 1<<60), "declares"},
+		"many values":        {put(16, 1000), "declares"},
+		"a long name":        {put(24, 1<<40), "declares"},
+		"unknown type":       {func(b []byte) []byte { b[33] = 99; return b }, "type 99"},
+		"zero dimension":     {put(shape, 0), "dimension 0"},
+		"huge dimension":     {put(shape, 1<<63), "invalid tensor dimension"},
 		"more than there is": {put(shape, 9), "has 36 bytes"},
-		"far away":           {put(shape+12, 1<<62), "at 46"},
+		"far away":           {put(shape+12, 1<<62), "offset 46"},
 		"cut":                {func(b []byte) []byte { return b[:len(b)-1] }, "has 32 bytes"},
 		"cut in the header":  {func(b []byte) []byte { return b[:40] }, "header"},
 	} {
@@ -198,7 +198,7 @@ func TestRefuses(t *testing.T) {
 	}
 }
 
-// FuzzRead reads a stranger's file, values and tensors.
+// FuzzRead parses an untrusted file and streams its tensors.
 func FuzzRead(f *testing.F) {
 	f.Add(write(f, map[string]any{"a": []string{"b"}, "n": []int64{1}}, gguf.Part{Name: "w", Type: gguf.Q4, Shape: []uint64{32}, Data: make([]byte, 18)}))
 	f.Add(write(f, nil, gguf.Part{Name: "w", Type: gguf.Q6K, Shape: []uint64{256}, Data: make([]byte, 210)}))

@@ -5,8 +5,8 @@ import (
 	"io"
 )
 
-// ReadSplit reads a model that may be split over several files, which open gives in order from 0.
-// Values are those of the first.
+// ReadSplit reads a model that may be split over several files, which open returns by index from 0. The metadata
+// comes from the first file.
 func ReadSplit(open func(part int) (*io.SectionReader, error)) (*File, error) {
 	all, count := &File{Tensors: map[string]Tensor{}}, int64(1)
 	for i := 0; int64(i) < count; i++ {
@@ -24,11 +24,11 @@ func ReadSplit(open func(part int) (*io.SectionReader, error)) (*File, error) {
 			all.Values, count = f.Values, of
 		}
 		if no != int64(i) || of != count {
-			return nil, fmt.Errorf("model: %w: it is part %d of %d, want part %d of %d", ErrFormat, no+1, of, i+1, count)
+			return nil, fmt.Errorf("model: %w: the file is part %d of %d, want part %d of %d", ErrFormat, no+1, of, i+1, count)
 		}
 		for name, t := range f.Tensors {
-			if _, twice := all.Tensors[name]; twice || len(all.Tensors) == mostEntries {
-				return nil, fmt.Errorf("model: %w: tensor %q of part %d is there twice, or one too many", ErrFormat, name, i+1)
+			if _, twice := all.Tensors[name]; twice || len(all.Tensors) == maxEntries {
+				return nil, fmt.Errorf("model: %w: tensor %q in part %d is a duplicate or exceeds the tensor limit", ErrFormat, name, i+1)
 			}
 			t.Split = i
 			all.Tensors[name] = t

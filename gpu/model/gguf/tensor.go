@@ -12,10 +12,10 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// A Type says how a tensor's elements lie in the file.
+// A Type is a GGML tensor type, which determines the element encoding.
 type Type uint32
 
-// Types that can be read here. Package kernel knows their blocks.
+// These are the supported tensor types. Package kernel defines their block formats.
 const (
 	F32   Type = 0
 	F16   Type = 1
@@ -39,20 +39,20 @@ var kernelTypes = map[Type]kernel.DType{
 	Q2K: kernel.Q2K, Q3K: kernel.Q3K, Q4K: kernel.Q4K, Q5K: kernel.Q5K, Q6K: kernel.Q6K, IQ4NL: kernel.IQ4NL, IQ4XS: kernel.IQ4XS,
 }
 
-// otherNames are of the types that have no kernel.Format.
+// otherNames holds the names of the types that have no kernel.Format.
 var otherNames = map[Type]string{
 	F32: "F32", 9: "Q8_1", 15: "Q8_K", 16: "IQ2_XXS", 17: "IQ2_XS", 18: "IQ3_XXS", 19: "IQ1_S", 21: "IQ3_S", 22: "IQ2_S",
 	24: "I8", 25: "I16", 26: "I32", 27: "I64", 28: "F64", 29: "IQ1_M", 34: "TQ1_0", 35: "TQ2_0", 39: "MXFP4", 40: "NVFP4", 41: "Q1_0", 42: "Q2_0", 43: "F8_E4M3",
 }
 
-// Types lists those that can be read.
+// Types returns the supported tensor types.
 func Types() []Type { return slices.Sorted(maps.Keys(kernelTypes)) }
 
 func (t Type) String() string {
 	return cmp.Or(kernelTypes[t].Format().Name, otherNames[t], fmt.Sprint(uint32(t)))
 }
 
-// Kernel returns the type by which kernels read a tensor as it lies.
+// Kernel returns the element type with which kernels read a tensor of this type in place.
 func (t Type) Kernel() (kernel.DType, error) {
 	as, ok := kernelTypes[t]
 	if !ok {
@@ -61,22 +61,22 @@ func (t Type) Kernel() (kernel.DType, error) {
 	return as, nil
 }
 
-// A form is the size of a block.
-type form struct{ elements, bytes uint64 }
+// A blockSize gives the number of elements and bytes in one block of a tensor type.
+type blockSize struct{ elements, bytes uint64 }
 
-func (t Type) form() (form, error) {
+func (t Type) blockSize() (blockSize, error) {
 	as, err := t.Kernel()
 	switch f := as.Format(); {
 	case as == kernel.F32:
-		return form{1, 4}, err
+		return blockSize{1, 4}, err
 	case f.Group == 0:
-		return form{1, 2}, nil
+		return blockSize{1, 2}, nil
 	default:
-		return form{uint64(f.Elements), uint64(f.Bytes)}, nil
+		return blockSize{uint64(f.Elements), uint64(f.Bytes)}, nil
 	}
 }
 
-// Device returns the nearest of the types that Stream converts to.
+// Device returns the closest of the types that Stream can convert to.
 func (t Type) Device() kernel.DType {
 	switch t {
 	case Q4:
@@ -87,20 +87,20 @@ func (t Type) Device() kernel.DType {
 	return kernel.F32
 }
 
-// Stream reads a tensor and hands it on piece by piece, as a device has elements of that type:
-// F32, Q8, or Q4 where the tensor is of Q4 too. emit must not keep p.
+// Stream reads a tensor, converts it to a device type and passes it to emit in chunks. The type is F32, Q8, or Q4 for
+// a Q4 tensor. emit must not retain p.
 func (f *File) Stream(t Tensor, as kernel.DType, emit func(off uint64, p []byte) error) error {
-	form, err := t.Type.form()
+	block, err := t.Type.blockSize()
 	if err != nil {
 		return err
 	}
 	if as == kernel.Q4 && t.Type != Q4 || as == kernel.Q8 && t.Shape[0]%kernel.Block != 0 {
-		return fmt.Errorf("%w: a tensor of type %v and rows of %d does not fit blocks of type %d", ErrFormat, t.Type, t.Shape[0], as)
+		return fmt.Errorf("%w: cannot convert a %v tensor with rows of %d elements to device type %d", ErrFormat, t.Type, t.Shape[0], as)
 	}
 	r := io.NewSectionReader(f.r[t.Split], int64(t.Offset), int64(t.Size))
-	in := make([]byte, min(t.Size, 256/form.elements*form.bytes<<8)) // up to 65,536 elements
+	in := make([]byte, min(t.Size, 256/block.elements*block.bytes<<8)) // up to 65,536 elements
 	var out []byte
-	var numbers []float32
+	var values []float32
 	off := uint64(0)
 	for left := t.Size; left > 0; left -= uint64(len(in)) {
 		in = in[:min(left, uint64(len(in)))]
@@ -109,12 +109,12 @@ func (f *File) Stream(t Tensor, as kernel.DType, emit func(off uint64, p []byte)
 		}
 		switch {
 		case as == t.Type.Device() && (t.Type == Q4 || t.Type == Q8):
-			out = widen(out[:0], in, int(form.bytes))
+			out = widenScales(out[:0], in, int(block.bytes))
 		case as == kernel.Q8 && t.Type == Q4:
-			out = unfold(out[:0], in)
+			out = q4ToQ8(out[:0], in)
 		default:
-			numbers = t.Type.floats(numbers[:0], in)
-			out = pack(out[:0], numbers, as)
+			values = t.Type.floats(values[:0], in)
+			out = encode(out[:0], values, as)
 		}
 		if err := emit(off, out); err != nil {
 			return err
@@ -124,7 +124,7 @@ func (f *File) Stream(t Tensor, as kernel.DType, emit func(off uint64, p []byte)
 	return nil
 }
 
-// Floats reads a tensor's numbers.
+// Floats reads a tensor as float32 values.
 func (f *File) Floats(t Tensor) ([]float32, error) {
 	var all []float32
 	err := f.Stream(t, kernel.F32, func(_ uint64, p []byte) error {
@@ -134,22 +134,22 @@ func (f *File) Floats(t Tensor) ([]float32, error) {
 	return all, err
 }
 
-// widen turns the scale of each block, of size bytes, from 2 to 4 bytes: the rest lies alike.
-func widen(out, in []byte, size int) []byte {
+// widenScales converts the scale of each block of size bytes from float16 to float32, and copies the rest.
+func widenScales(out, in []byte, size int) []byte {
 	for ; len(in) > 0; in = in[size:] {
-		out = append(scale(out, in), in[2:size]...)
+		out = append(appendScale(out, in), in[2:size]...)
 	}
 	return out
 }
 
-func scale(out, block []byte) []byte {
+func appendScale(out, block []byte) []byte {
 	return binary.LittleEndian.AppendUint32(out, math.Float32bits(kernel.Half(block)))
 }
 
-// unfold turns blocks of Q4 to blocks of Q8 that stand for the same numbers.
-func unfold(out, in []byte) []byte {
+// q4ToQ8 converts Q4 blocks to Q8 blocks without loss.
+func q4ToQ8(out, in []byte) []byte {
 	for ; len(in) > 0; in = in[18:] {
-		out = scale(out, in)
+		out = appendScale(out, in)
 		for _, b := range in[2:18] {
 			out = append(out, b&15-8)
 		}
@@ -160,24 +160,24 @@ func unfold(out, in []byte) []byte {
 	return out
 }
 
-// pack writes numbers as a device has them. Blocks are rounded as the kernel quantize does.
-func pack(out []byte, numbers []float32, as kernel.DType) []byte {
+// encode appends values in a device type, F32 or Q8. Q8 blocks are rounded as the quantize kernel rounds them.
+func encode(out []byte, values []float32, as kernel.DType) []byte {
 	if as == kernel.F32 {
-		for _, v := range numbers {
+		for _, v := range values {
 			out = binary.LittleEndian.AppendUint32(out, math.Float32bits(v))
 		}
 		return out
 	}
-	for ; len(numbers) > 0; numbers = numbers[kernel.Block:] {
-		most := float32(0)
-		for _, v := range numbers[:kernel.Block] {
-			most = max(most, float32(math.Abs(float64(v))))
+	for ; len(values) > 0; values = values[kernel.Block:] {
+		absMax := float32(0)
+		for _, v := range values[:kernel.Block] {
+			absMax = max(absMax, float32(math.Abs(float64(v))))
 		}
-		unit := most / 127
-		out = binary.LittleEndian.AppendUint32(out, math.Float32bits(unit))
-		for _, v := range numbers[:kernel.Block] {
-			if unit > 0 {
-				v /= unit
+		scale := absMax / 127
+		out = binary.LittleEndian.AppendUint32(out, math.Float32bits(scale))
+		for _, v := range values[:kernel.Block] {
+			if scale > 0 {
+				v /= scale
 			}
 			out = append(out, byte(int8(math.RoundToEven(float64(v)))))
 		}
@@ -185,7 +185,7 @@ func pack(out []byte, numbers []float32, as kernel.DType) []byte {
 	return out
 }
 
-// floats appends the numbers that whole blocks of a known type stand for.
+// floats appends the dequantized values of whole blocks of a supported type.
 func (t Type) floats(out []float32, in []byte) []float32 {
 	if t == F32 {
 		for ; len(in) > 0; in = in[4:] {

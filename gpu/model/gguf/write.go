@@ -9,16 +9,16 @@ import (
 	"slices"
 )
 
-// A Part is a tensor to be written. Data must be as long as Shape and Type say.
+// A Part is a tensor to write. The length of Data must match Shape and Type.
 type Part struct {
 	Name  string
 	Type  Type
-	Shape []uint64 // the length of a row first
+	Shape []uint64 // innermost dimension first
 	Data  []byte
 }
 
-// Write writes a file. Values are of the types that File has them in; integers are written in
-// 32 bits and numbers in binary32, as readers expect. Equal arguments give equal bytes.
+// Write writes a GGUF file deterministically. Metadata values have the types of File.Values; integers and floats are
+// stored in 32 bits, as other readers expect.
 func Write(w io.Writer, values map[string]any, parts []Part) error {
 	le := binary.LittleEndian
 	b := le.AppendUint32([]byte(magic), 3)
@@ -26,13 +26,13 @@ func Write(w io.Writer, values map[string]any, parts []Part) error {
 	b = le.AppendUint64(b, uint64(len(values)))
 	var err error
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		if b, err = appendValue(appendText(b, name), values[name]); err != nil {
+		if b, err = appendValue(appendString(b, name), values[name]); err != nil {
 			return fmt.Errorf("model: %s: %w", name, err)
 		}
 	}
 	off := uint64(0)
 	for _, p := range parts {
-		b = le.AppendUint32(appendText(b, p.Name), uint32(len(p.Shape)))
+		b = le.AppendUint32(appendString(b, p.Name), uint32(len(p.Shape)))
 		for _, d := range p.Shape {
 			b = le.AppendUint64(b, d)
 		}
@@ -50,7 +50,7 @@ func Write(w io.Writer, values map[string]any, parts []Part) error {
 	return nil
 }
 
-func appendText(b []byte, s string) []byte {
+func appendString(b []byte, s string) []byte {
 	return append(binary.LittleEndian.AppendUint64(b, uint64(len(s))), s...)
 }
 
@@ -68,31 +68,31 @@ func appendValue(b []byte, v any) ([]byte, error) {
 		}
 		return append(b, 0), nil
 	case string:
-		return appendText(le.AppendUint32(b, textKind), v), nil
+		return appendString(le.AppendUint32(b, stringKind), v), nil
 	case []string:
-		b = begin(b, textKind, len(v))
+		b = appendArrayHeader(b, stringKind, len(v))
 		for _, s := range v {
-			b = appendText(b, s)
+			b = appendString(b, s)
 		}
 		return b, nil
 	case []int64:
-		b = begin(b, 5, len(v))
+		b = appendArrayHeader(b, 5, len(v))
 		for _, n := range v {
 			b = le.AppendUint32(b, uint32(int32(n)))
 		}
 		return b, nil
 	case []float64:
-		b = begin(b, float32Kind, len(v))
+		b = appendArrayHeader(b, float32Kind, len(v))
 		for _, x := range v {
 			b = le.AppendUint32(b, math.Float32bits(float32(x)))
 		}
 		return b, nil
 	}
-	return nil, fmt.Errorf("a value of type %T", v)
+	return nil, fmt.Errorf("unsupported value type %T", v)
 }
 
-// begin announces a list.
-func begin(b []byte, kind uint32, n int) []byte {
-	b = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(b, listKind), kind)
+// appendArrayHeader appends the element type and length of an array.
+func appendArrayHeader(b []byte, kind uint32, n int) []byte {
+	b = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(b, arrayKind), kind)
 	return binary.LittleEndian.AppendUint64(b, uint64(n))
 }

@@ -1,7 +1,8 @@
-// Package grammar tells which texts begin a JSON value that fits a schema.
+// Package grammar implements constrained decoding: it tests whether a text is a prefix of a JSON value that matches a
+// schema.
 //
-// States are made when a text first reaches them and remember their transitions, so trying a whole
-// vocabulary costs a look-up a byte. The States of one schema are for one goroutine.
+// The grammar runs as a pushdown automaton whose states are built lazily and cache their transitions, so testing a
+// whole vocabulary costs one lookup per byte. The states of one schema are not safe for concurrent use.
 package grammar
 
 import (
@@ -9,40 +10,40 @@ import (
 	"slices"
 )
 
-// A rule is a byte from lo to hi, a sequence, or a choice. Rules may form cycles.
+// A rule is a byte range, a sequence of rules, or a choice between rules. Rules may be recursive.
 type rule struct {
-	lo, hi byte // hi is zero unless it is a byte
+	lo, hi byte // byte range; hi is zero for sequences and choices
 	choice bool
 	parts  []*rule
 }
 
-func span(lo, hi byte) *rule      { return &rule{lo: lo, hi: hi} }
-func seq(parts ...*rule) *rule    { return &rule{parts: parts} }
-func either(parts ...*rule) *rule { return &rule{choice: true, parts: parts} }
-func maybe(parts ...*rule) *rule  { return either(seq(), seq(parts...)) }
-func oneOf(bytes string) *rule    { return either(text(bytes).parts...) }
+func byteRange(lo, hi byte) *rule   { return &rule{lo: lo, hi: hi} }
+func seq(parts ...*rule) *rule      { return &rule{parts: parts} }
+func either(parts ...*rule) *rule   { return &rule{choice: true, parts: parts} }
+func optional(parts ...*rule) *rule { return either(seq(), seq(parts...)) }
+func oneOf(bytes string) *rule      { return either(literal(bytes).parts...) }
 
-func text(s string) *rule {
+func literal(s string) *rule {
 	r := seq()
 	for _, b := range []byte(s) {
-		r.parts = append(r.parts, span(b, b))
+		r.parts = append(r.parts, byteRange(b, b))
 	}
 	return r
 }
 
-// repeat takes r from least to most times; a negative most is no bound.
-func repeat(r *rule, least, most int) *rule {
+// repeat matches r between minCount and maxCount times. A negative maxCount means no upper bound.
+func repeat(r *rule, minCount, maxCount int) *rule {
 	rest := seq()
-	if most < 0 {
-		*rest = *maybe(r, rest)
+	if maxCount < 0 {
+		*rest = *optional(r, rest)
 	}
-	for range most - least {
-		rest = maybe(r, rest)
+	for range maxCount - minCount {
+		rest = optional(r, rest)
 	}
-	return seq(append(slices.Repeat([]*rule{r}, least), rest)...)
+	return seq(append(slices.Repeat([]*rule{r}, minCount), rest)...)
 }
 
-// A stack is the rules that are yet to come: the number of its top frame, or zero for none.
+// A stack is the list of rules that remain to be matched, as the index of its top frame. Zero is the empty stack.
 type stack uint32
 
 type frame struct {
@@ -50,11 +51,12 @@ type frame struct {
 	below stack
 }
 
-// Bounds of what an ambiguous or endless schema can take. Beyond them fewer texts fit, never more.
+// These limits bound the cost of an ambiguous or recursive schema. Reaching one can reject valid text, but never
+// accepts invalid text.
 const (
-	maxVisits = 1 << 13 // stacks tried for one transition
+	maxVisits = 1 << 13 // stacks expanded in one transition
 	maxFrames = 1 << 17
-	maxSize   = 8 << 20 // bytes of states that are remembered
+	maxSize   = 8 << 20 // bytes of cached states
 )
 
 type machine struct {
@@ -64,15 +66,15 @@ type machine struct {
 	size   int
 }
 
-// A State is all that may follow some text. Nil means that nothing does, and the text does not fit.
+// A State is the set of continuations that are valid after some text. A nil State means that the text is invalid.
 type State struct {
 	m      *machine
-	stacks []stack // sorted; each begins with a byte, or is empty
-	tried  [256]bool
+	stacks []stack // sorted; each is empty or has a byte range on top
+	cached [256]bool
 	next   [256]*State
 }
 
-func begin(r *rule) *State {
+func initialState(r *rule) *State {
 	m := &machine{frames: []frame{{}}, stacks: map[frame]stack{}, states: map[string]*State{}}
 	return m.state([]stack{m.push(r, 0)})
 }
@@ -87,8 +89,8 @@ func (m *machine) push(r *rule, below stack) stack {
 	return s
 }
 
-// unfold replaces rules by their parts until every stack begins with a byte.
-func (m *machine) unfold(todo []stack) (done []stack) {
+// expand replaces rules with their parts until every stack is empty or has a byte range on top.
+func (m *machine) expand(todo []stack) (done []stack) {
 	seen := map[stack]bool{}
 	for i := 0; i < min(len(todo), maxVisits) && len(m.frames) < maxFrames; i++ {
 		s := todo[i]
@@ -113,7 +115,7 @@ func (m *machine) unfold(todo []stack) (done []stack) {
 }
 
 func (m *machine) state(stacks []stack) *State {
-	if stacks = m.unfold(stacks); len(stacks) == 0 {
+	if stacks = m.expand(stacks); len(stacks) == 0 {
 		return nil
 	}
 	var name []byte
@@ -134,26 +136,26 @@ func (m *machine) state(stacks []stack) *State {
 	return s
 }
 
-// After returns the state after more text.
+// After returns the state after consuming text.
 func (s *State) After(text string) *State {
 	for i := 0; i < len(text) && s != nil; i++ {
 		b := text[i]
-		if !s.tried[b] {
+		if !s.cached[b] {
 			var rest []stack
 			for _, top := range s.stacks {
 				if f := s.m.frames[top]; top != 0 && f.rule.lo <= b && b <= f.rule.hi {
 					rest = append(rest, f.below)
 				}
 			}
-			s.next[b], s.tried[b] = s.m.state(rest), true
+			s.next[b], s.cached[b] = s.m.state(rest), true
 		}
 		s = s.next[b]
 	}
 	return s
 }
 
-// Whole reports whether the text may end here.
-func (s *State) Whole() bool { return s != nil && s.stacks[0] == 0 }
+// Accepting reports whether the text so far is a complete value.
+func (s *State) Accepting() bool { return s != nil && s.stacks[0] == 0 }
 
-// Ended reports whether it must.
-func (s *State) Ended() bool { return s.Whole() && len(s.stacks) == 1 }
+// Ended reports whether the text is complete and nothing more can follow.
+func (s *State) Ended() bool { return s.Accepting() && len(s.stacks) == 1 }

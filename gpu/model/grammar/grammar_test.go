@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 )
 
-// Texts are parted by |.
+// Each case lists valid and invalid texts, separated by |.
 var cases = []struct{ schema, fit, others string }{
 	{`{"type":"object"}`, `{}|{"a": [1, -2.5e3, null, {"é":"\n\u00e9"}]}`, "[]|{,}|{\"a\":01}|{\"a\":1,}|{\"\xff\":1}|{\"\n\":1}|{} "},
 	{`{"properties":{"b":{"type":"integer"},"a":{"enum":["x", 1]},"c":{}},"required":["a"]}`, `{"a":1}|{"b":2,"a":"x","c":[]}`, `{}|{"a":2}|{"b":1.5,"a":1}|{,"a":1}|{"a":1,"d":1}`},
@@ -17,7 +17,7 @@ var cases = []struct{ schema, fit, others string }{
 	{`{"type":"array","items":{"$id":"inner","$ref":"#/$defs/t","$defs":{"t":{"const":1}}}}`, `[1]`, `[2]`},
 }
 
-func TestFits(t *testing.T) {
+func TestAcceptsOnlyMatchingText(t *testing.T) {
 	for _, tc := range cases {
 		s, err := Compile([]byte(tc.schema))
 		if err != nil {
@@ -25,19 +25,19 @@ func TestFits(t *testing.T) {
 		}
 		for want, texts := range map[bool]string{true: tc.fit, false: tc.others} {
 			for text := range strings.SplitSeq(texts, "|") {
-				if s.After(text).Whole() != want {
-					t.Errorf("%s: whether %q fits is not %t", tc.schema, text, want)
+				if s.After(text).Accepting() != want {
+					t.Errorf("%s: accepting %q should be %t", tc.schema, text, want)
 				}
 			}
 		}
 	}
 }
 
-func TestRefused(t *testing.T) {
+func TestRejectsInvalidSchemas(t *testing.T) {
 	for _, schema := range []string{`{`, `1`, `{"$ref":"#"}`, `{"$ref":"other.json"}`, `{"type":"text"}`, `{"enum":[]}`, `{"minLength":99999999999}`,
 		`{"minItems":-1}`, `{"allOf":[{},{}]}`, strings.Repeat(`{"items":`, 99) + "{}" + strings.Repeat("}", 99)} {
 		if _, err := Compile([]byte(schema)); err == nil {
-			t.Errorf("%.40s was taken", schema)
+			t.Errorf("%.40s was accepted", schema)
 		}
 	}
 }
@@ -55,7 +55,7 @@ func FuzzWhatFitsIsJSON(f *testing.F) {
 				s, text = next, append(text, b...)
 			}
 		}
-		if s.Whole() && (!json.Valid(text) || utf8.ValidString(schema) && !utf8.Valid(text)) {
+		if s.Accepting() && (!json.Valid(text) || utf8.ValidString(schema) && !utf8.Valid(text)) {
 			t.Errorf("%q fits", text)
 		}
 	})

@@ -1,49 +1,52 @@
 package grammar
 
-// syntax has the rules of JSON. Spaces and digits are bounded, since a model may never stop writing them.
+// syntax holds the grammar rules of JSON. Runs of whitespace and digits are bounded, because a model might otherwise
+// never end them.
 type syntax struct {
 	space, comma, character, value *rule
 	types                          map[string]*rule
 }
 
 func newSyntax() syntax {
-	s := syntax{space: maybe(either(text(" "), seq(text("\n"), repeat(oneOf(" \t"), 0, 20)))), character: character(), value: either()}
-	s.comma = seq(text(","), s.space)
-	digit := span('0', '9')
-	integer := seq(maybe(text("-")), either(text("0"), seq(span('1', '9'), repeat(digit, 0, 15))))
-	s.types = map[string]*rule{"integer": integer, "null": text("null"), "boolean": either(text("true"), text("false")),
-		"number": seq(integer, maybe(text("."), repeat(digit, 1, 17)), maybe(oneOf("eE"), maybe(oneOf("+-")), repeat(digit, 1, 2)))}
+	s := syntax{space: optional(either(literal(" "), seq(literal("\n"), repeat(oneOf(" \t"), 0, 20)))), character: character(), value: either()}
+	s.comma = seq(literal(","), s.space)
+	digit := byteRange('0', '9')
+	integer := seq(optional(literal("-")), either(literal("0"), seq(byteRange('1', '9'), repeat(digit, 0, 15))))
+	s.types = map[string]*rule{"integer": integer, "null": literal("null"), "boolean": either(literal("true"), literal("false")),
+		"number": seq(integer, optional(literal("."), repeat(digit, 1, 17)), optional(oneOf("eE"), optional(oneOf("+-")), repeat(digit, 1, 2)))}
 	s.value.parts = []*rule{s.types["number"], s.types["null"], s.types["boolean"], s.quoted(0, -1), s.list("[]", s.value, 0, -1), s.dictionary(s.value)}
 	return s
 }
 
-// character is one of a string, in valid UTF-8 or escaped.
+// character matches one character of a JSON string: valid UTF-8 or an escape sequence.
 func character() *rule {
-	more, hex := span(0x80, 0xbf), either(span('0', '9'), span('a', 'f'), span('A', 'F'))
-	return either(span(' ', '!'), span('#', '['), span(']', '~'),
-		seq(text(`\`), either(oneOf(`"\/bfnrt`), seq(text("u"), hex, hex, hex, hex))),
-		seq(span(0xc2, 0xdf), more),
-		seq(either(seq(text("\xe0"), span(0xa0, 0xbf)), seq(either(span(0xe1, 0xec), span(0xee, 0xef)), more), seq(text("\xed"), span(0x80, 0x9f))), more),
-		seq(either(seq(text("\xf0"), span(0x90, 0xbf)), seq(span(0xf1, 0xf3), more), seq(text("\xf4"), span(0x80, 0x8f))), more, more))
+	more, hex := byteRange(0x80, 0xbf), either(byteRange('0', '9'), byteRange('a', 'f'), byteRange('A', 'F'))
+	return either(byteRange(' ', '!'), byteRange('#', '['), byteRange(']', '~'),
+		seq(literal(`\`), either(oneOf(`"\/bfnrt`), seq(literal("u"), hex, hex, hex, hex))),
+		seq(byteRange(0xc2, 0xdf), more),
+		seq(either(seq(literal("\xe0"), byteRange(0xa0, 0xbf)), seq(either(byteRange(0xe1, 0xec), byteRange(0xee, 0xef)), more), seq(literal("\xed"), byteRange(0x80, 0x9f))), more),
+		seq(either(seq(literal("\xf0"), byteRange(0x90, 0xbf)), seq(byteRange(0xf1, 0xf3), more), seq(literal("\xf4"), byteRange(0x80, 0x8f))), more, more))
 }
 
-func (s syntax) quoted(least, most int) *rule {
-	return seq(text(`"`), repeat(s.character, least, most), text(`"`))
+func (s syntax) quoted(minCount, maxCount int) *rule {
+	return seq(literal(`"`), repeat(s.character, minCount, maxCount), literal(`"`))
 }
 
-func (s syntax) member(name, value *rule) *rule { return seq(name, text(":"), maybe(text(" ")), value) }
+func (s syntax) member(name, value *rule) *rule {
+	return seq(name, literal(":"), optional(literal(" ")), value)
+}
 
 func (s syntax) dictionary(value *rule) *rule {
 	return s.list("{}", s.member(s.quoted(0, -1), value), 0, -1)
 }
 
-func (s syntax) list(brackets string, item *rule, least, most int) *rule {
-	if most == 0 {
-		return text(brackets)
+func (s syntax) list(brackets string, item *rule, minCount, maxCount int) *rule {
+	if maxCount == 0 {
+		return literal(brackets)
 	}
-	items := seq(s.space, item, repeat(seq(s.comma, item), max(least-1, 0), most-1), s.space)
-	if least == 0 {
-		items = maybe(items)
+	items := seq(s.space, item, repeat(seq(s.comma, item), max(minCount-1, 0), maxCount-1), s.space)
+	if minCount == 0 {
+		items = optional(items)
 	}
-	return seq(text(brackets[:1]), items, text(brackets[1:]))
+	return seq(literal(brackets[:1]), items, literal(brackets[1:]))
 }

@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// A schema has the keywords of JSON Schema that are kept to.
+// A schema holds the JSON Schema keywords that the grammar enforces.
 type schema struct {
 	ID                               string `json:"$id"`
 	Ref                              string `json:"$ref"`
@@ -25,7 +25,7 @@ type bounds struct{ MinItems, MaxItems, MinLength, MaxLength int }
 
 const (
 	maxDepth  = 64
-	maxBudget = 4 << 20 // bytes of schema read, and repetitions at 64 each
+	maxBudget = 4 << 20 // bytes of schema compiled, plus 64 for each repetition
 )
 
 type compiler struct {
@@ -34,34 +34,34 @@ type compiler struct {
 	err          error
 }
 
-// A scope is a schema that references start from: the outermost, or one with an $id.
+// A scope is the base for resolving $ref: the root schema, or one with an $id.
 type scope struct {
 	root json.RawMessage
 	refs map[string]*rule
 }
 
-// Compile returns the state before any text. Objects get the properties that the schema names, in its
-// order. Keywords about the values of numbers and strings, such as minimum and pattern, are passed over.
+// Compile returns the initial state for a JSON Schema. Objects have the schema's properties in the schema's order.
+// Constraints on the values of numbers and strings, such as minimum and pattern, are ignored.
 func Compile(jsonSchema []byte) (*State, error) {
 	c := compiler{syntax: newSyntax()}
 	var compact bytes.Buffer
 	c.fail(json.Compact(&compact, jsonSchema))
 	r := c.compile(compact.Bytes(), scope{compact.Bytes(), map[string]*rule{}})
-	if begin(r) == nil {
-		c.fail(errors.New("nothing fits it"))
+	if initialState(r) == nil {
+		c.fail(errors.New("no value matches the schema"))
 	}
 	if c.err != nil {
 		return nil, fmt.Errorf("JSON schema: %w", c.err)
 	}
-	return begin(seq(maybe(text(" ")), r)), nil
+	return initialState(seq(optional(literal(" ")), r)), nil
 }
 
 func (c *compiler) fail(err error) { c.err = cmp.Or(c.err, err) }
 
-// afford reports whether the schema is still within its bounds with n more.
-func (c *compiler) afford(n int) bool {
+// charge adds n to the compile cost, and reports whether the schema is still within its limits.
+func (c *compiler) charge(n int) bool {
 	if c.spent += n; c.spent > maxBudget || c.depth > maxDepth {
-		c.fail(errors.New("it is too large or too deep"))
+		c.fail(errors.New("the schema is too large or too deeply nested"))
 	}
 	return c.err == nil
 }
@@ -69,7 +69,7 @@ func (c *compiler) afford(n int) bool {
 func (c *compiler) compile(raw json.RawMessage, in scope) *rule {
 	c.depth++
 	defer func() { c.depth-- }()
-	if !c.afford(len(raw)) || string(raw) == "false" {
+	if !c.charge(len(raw)) || string(raw) == "false" {
 		return either()
 	}
 	if len(raw) == 0 || string(raw) == "true" {
@@ -86,13 +86,13 @@ func (c *compiler) compile(raw json.RawMessage, in scope) *rule {
 	case s.Ref != "":
 		return c.reference(s.Ref, in)
 	case s.Const != nil:
-		return text(string(s.Const))
+		return literal(string(s.Const))
 	case s.Enum != nil:
 		for _, v := range s.Enum {
-			r.parts = append(r.parts, text(string(v)))
+			r.parts = append(r.parts, literal(string(v)))
 		}
 	case len(s.AllOf) > 1, len(choices) > 0 && s.Properties != nil:
-		c.fail(errors.New("a value cannot be held to several schemas at once: merge them"))
+		c.fail(errors.New("combining several schemas for one value is not supported; merge them into one"))
 	case len(choices) > 0:
 		for _, choice := range choices {
 			r.parts = append(r.parts, c.compile(choice, in))
@@ -118,11 +118,11 @@ func (s schema) types() (names []string) {
 }
 
 func (c *compiler) typed(name string, s schema, in scope) *rule {
-	within := func(least, most int) bool {
-		if least < 0 || most < -1 || most >= 0 && most < least {
-			c.fail(fmt.Errorf("no length is from %d to %d", least, most))
+	within := func(minCount, maxCount int) bool {
+		if minCount < 0 || maxCount < -1 || maxCount >= 0 && maxCount < minCount {
+			c.fail(fmt.Errorf("invalid length range %d to %d", minCount, maxCount))
 		}
-		return c.afford(64 * min(max(least, most, 0), maxBudget))
+		return c.charge(64 * min(max(minCount, maxCount, 0), maxBudget))
 	}
 	switch {
 	case name == "object":
@@ -134,7 +134,7 @@ func (c *compiler) typed(name string, s schema, in scope) *rule {
 	case c.types[name] != nil:
 		return c.types[name]
 	}
-	c.fail(fmt.Errorf("there is no type %.40q", name))
+	c.fail(fmt.Errorf("unknown type %.40q", name))
 	return either()
 }
 
@@ -150,20 +150,21 @@ func (c *compiler) object(s schema, in scope) *rule {
 	if len(names) == 0 && string(s.AdditionalProperties) != "false" && (s.Properties == nil || s.AdditionalProperties != nil) {
 		return c.dictionary(c.compile(s.AdditionalProperties, in))
 	}
-	first, later := seq(), c.space // the remaining members, where none was written yet and where one was
+	// first matches the remaining members if none precedes them, and later matches them after a comma.
+	first, later := seq(), c.space
 	for _, name := range slices.Backward(names) {
-		quoted, _ := json.Marshal(name) // of a string
-		rest := seq(c.member(text(string(quoted)), c.compile(values[name], in)), later)
+		quoted, _ := json.Marshal(name) // Encoding a string cannot fail.
+		rest := seq(c.member(literal(string(quoted)), c.compile(values[name], in)), later)
 		if required[name] {
 			first, later = rest, seq(c.comma, rest)
 		} else {
 			first, later = either(rest, first), either(seq(c.comma, rest), later)
 		}
 	}
-	return seq(text("{"), c.space, first, text("}"))
+	return seq(literal("{"), c.space, first, literal("}"))
 }
 
-// members returns those of an object in their order; of anything else, none.
+// members returns the members of a JSON object in order, or none if the value is not an object.
 func members(object json.RawMessage) (names []string, values map[string]json.RawMessage) {
 	d, values := json.NewDecoder(bytes.NewReader(object)), map[string]json.RawMessage{}
 	for open, _ := d.Token(); open == json.Delim('{') && d.More(); {
@@ -186,12 +187,12 @@ func (c *compiler) reference(ref string, in scope) *rule {
 		return r
 	}
 	path, at := strings.Split(ref, "/"), in.root
-	for i := 1; i < len(path) && c.afford(len(at)); i++ {
+	for i := 1; i < len(path) && c.charge(len(at)); i++ {
 		_, values := members(at)
 		at = values[strings.NewReplacer("~1", "/", "~0", "~").Replace(path[i])]
 	}
 	if path[0] != "#" || at == nil {
-		c.fail(fmt.Errorf("$ref %.80q names nothing in it", ref))
+		c.fail(fmt.Errorf("$ref %.80q does not resolve", ref))
 	}
 	r := seq()
 	in.refs[ref] = r

@@ -1,5 +1,6 @@
-// Package lines reads lists with one item a line, as editors of every system save them: in
-// UTF-8 or UTF-16 with a byte order mark, or in UTF-8 without; with LF, CRLF or CR.
+// Package lines reads text files with one item on each line.
+//
+// It accepts UTF-8 with or without a byte order mark, UTF-16 with one, and LF, CRLF or CR line endings.
 package lines
 
 import (
@@ -14,34 +15,34 @@ import (
 	"unicode/utf8"
 )
 
-// Each calls do for every line that is not blank, without its end. A line has fewer than longest
-// bytes. Errors, also those of do, begin with the line's number.
-func Each(r io.Reader, longest int, do func(line string) error) error {
+// Each calls do for every non-blank line, without its line ending. A line must be shorter than limit bytes. Errors,
+// including those of do, start with the line number.
+func Each(r io.Reader, limit int, do func(line string) error) error {
 	s := bufio.NewScanner(decode(r))
-	s.Buffer(nil, longest+1)
-	s.Split(split)
+	s.Buffer(nil, limit+1)
+	s.Split(splitLines)
 	n := 1
-	for ; s.Scan() && len(s.Bytes()) < longest; n++ {
-		if s.Err() != nil { // the line may be cut short
+	for ; s.Scan() && len(s.Bytes()) < limit; n++ {
+		if s.Err() != nil { // A read error may have truncated the line.
 			break
 		}
-		if err := take(s.Text(), do); err != nil {
+		if err := handleLine(s.Text(), do); err != nil {
 			return fmt.Errorf("line %d: %w", n, err)
 		}
 	}
 	switch {
-	case len(s.Bytes()) >= longest || errors.Is(s.Err(), bufio.ErrTooLong):
-		return fmt.Errorf("line %d has %d bytes or more: shorten it", n, longest)
+	case len(s.Bytes()) >= limit || errors.Is(s.Err(), bufio.ErrTooLong):
+		return fmt.Errorf("line %d has %d bytes or more; shorten it", n, limit)
 	case s.Err() != nil:
 		return fmt.Errorf("line %d: %w", n, s.Err())
 	}
 	return nil
 }
 
-var errEncoding = errors.New("not text in a known encoding: save the file as UTF-8")
+var errEncoding = errors.New("not text in a known encoding; save the file as UTF-8")
 
-func take(line string, do func(string) error) error {
-	const mark, endOfFile = "\ufeff", "\x1a" // files that were joined have them in the middle
+func handleLine(line string, do func(string) error) error {
+	const mark, endOfFile = "\ufeff", "\x1a" // Concatenated files have these characters in the middle.
 	line = strings.TrimSuffix(strings.TrimPrefix(line, mark), endOfFile)
 	switch {
 	case !utf8.ValidString(line) || strings.ContainsRune(line, 0):
@@ -52,11 +53,11 @@ func take(line string, do func(string) error) error {
 	return do(line)
 }
 
-func split(b []byte, atEOF bool) (advance int, line []byte, err error) {
+func splitLines(b []byte, atEOF bool) (advance int, line []byte, err error) {
 	switch i := bytes.IndexAny(b, "\r\n"); {
 	case i < 0 && atEOF && len(b) > 0:
 		return len(b), b, nil
-	case i < 0, i == len(b)-1 && b[i] == '\r' && !atEOF: // an LF may follow
+	case i < 0, i == len(b)-1 && b[i] == '\r' && !atEOF: // An LF may follow in the next read.
 		return 0, nil, nil
 	case bytes.HasPrefix(b[i:], []byte("\r\n")):
 		return i + 2, b[:i], nil
@@ -65,9 +66,9 @@ func split(b []byte, atEOF bool) (advance int, line []byte, err error) {
 	}
 }
 
-// Plain returns a whole text with its blank lines, in UTF-8 and with LF. What is no text stays none.
+// Plain converts a whole text to UTF-8 with LF line endings, keeping blank lines. Binary data is not made valid text.
 func Plain(text []byte) []byte {
-	if order(text) != nil {
+	if utf16Order(text) != nil {
 		if b, err := io.ReadAll(decode(bytes.NewReader(text))); err == nil {
 			text = b
 		}
@@ -78,14 +79,14 @@ func Plain(text []byte) []byte {
 	}
 	var plain []byte
 	for len(text) > 0 {
-		n, line, _ := split(text, true)
+		n, line, _ := splitLines(text, true)
 		plain, text = append(append(plain, line...), '\n'), text[n:]
 	}
 	return plain
 }
 
-// order is that of a text in UTF-16, nil for any other.
-func order(start []byte) binary.ByteOrder {
+// utf16Order returns the byte order of a text that starts with a UTF-16 byte order mark, and nil otherwise.
+func utf16Order(start []byte) binary.ByteOrder {
 	switch string(start[:min(len(start), 2)]) {
 	case "\xff\xfe":
 		return binary.LittleEndian
@@ -97,8 +98,8 @@ func order(start []byte) binary.ByteOrder {
 
 func decode(r io.Reader) io.Reader {
 	b := bufio.NewReader(r)
-	start, _ := b.Peek(2) // the next read meets the error again
-	if o := order(start); o != nil {
+	start, _ := b.Peek(2) // The next read returns the same error.
+	if o := utf16Order(start); o != nil {
 		return &utf16Reader{from: b, order: o}
 	}
 	return b
@@ -111,7 +112,7 @@ type utf16Reader struct {
 	err   error
 }
 
-// Read implements io.Reader, in UTF-8.
+// Read returns the text as UTF-8.
 func (u *utf16Reader) Read(p []byte) (int, error) {
 	for u.err == nil && u.ready.Len() < len(p) {
 		c := u.unit()

@@ -6,40 +6,40 @@ import (
 	"idlemesh/gpu/model/tokenizer"
 )
 
-// Generate continues prompt until steps tokens are written, prompt included, or the
-// model ends its text. It calls emit with each piece of text, in order, and the
-// number of tokens written so far, and returns how many the model wrote itself.
+// Generate continues prompt until the sequence has steps tokens, including the prompt, or the model emits a stop
+// token. It calls emit with the text of each token and the sequence length so far, and returns the number of
+// generated tokens.
 func Generate(m *Model, t *tokenizer.Tokenizer, prompt string, steps int, params SamplingParams, emit func(piece string, done int) error) (int, error) {
 	if steps <= 0 || steps > m.maxTokens {
 		steps = m.maxTokens
 	}
-	given := t.Encode(prompt)
-	given = given[:min(len(given), steps)]
-	before := t.Begin
-	for i, token := range given {
-		if err := emit(t.Decode(before, token), i+1); err != nil {
+	promptTokens := t.Encode(prompt)
+	promptTokens = promptTokens[:min(len(promptTokens), steps)]
+	previous := t.Begin
+	for i, token := range promptTokens {
+		if err := emit(t.Decode(previous, token), i+1); err != nil {
 			return 0, err
 		}
-		before = token
+		previous = token
 	}
-	feed := given
+	input := promptTokens
 	if t.Begin != tokenizer.None {
-		feed = append([]int32{t.Begin}, given...)
+		input = append([]int32{t.Begin}, promptTokens...)
 	}
-	if len(feed) == 0 {
-		return 0, errors.New("this model has no token that begins a text: give it a prompt")
+	if len(input) == 0 {
+		return 0, errors.New("a prompt is required, because this model has no BOS token")
 	}
-	wrote := 0
-	for done := len(given); done < steps; {
-		token, err := m.Next(feed, params)
+	generated := 0
+	for done := len(promptTokens); done < steps; {
+		token, err := m.Next(input, params)
 		if err != nil || t.Ends(token) {
-			return wrote, err
+			return generated, err
 		}
-		done, wrote = done+1, wrote+1
-		if err := emit(t.Decode(before, token), done); err != nil {
-			return wrote, err
+		done, generated = done+1, generated+1
+		if err := emit(t.Decode(previous, token), done); err != nil {
+			return generated, err
 		}
-		before, feed = token, []int32{token}
+		previous, input = token, []int32{token}
 	}
-	return wrote, nil
+	return generated, nil
 }

@@ -24,8 +24,8 @@ func loadFile(t testing.TB, b []byte, steps int) (*llm.Model, error) {
 	return llm.LoadInput(modeltest.NewDevice(t, b), "model", io.NewSectionReader(bytes.NewReader(b), 0, int64(len(b))), steps)
 }
 
-// TestGGUF: numbers of 32 bits give what llama2.c's own program prints, from the vocabulary
-// in the file; the other types choose the same next token nearly always or most of the time.
+// TestGGUF checks that F32 weights reproduce the output of llama2.c, and that smaller types mostly choose the same
+// tokens.
 func TestGGUF(t *testing.T) {
 	dir := models(t)
 	for n := range 2 {
@@ -55,7 +55,7 @@ func TestGGUF(t *testing.T) {
 	}
 }
 
-// agreement is the share of a text's tokens that the model would have written there.
+// agreement returns the fraction of a text's tokens that the model predicts greedily.
 func agreement(t *testing.T, b []byte, text string) float64 {
 	t.Helper()
 	m, err := loadFile(t, b, 0)
@@ -84,29 +84,29 @@ func TestRefusesGGUF(t *testing.T) {
 	}{
 		"another family":     {map[string]any{"general.architecture": "gemma"}, `"gemma"`},
 		"no family":          {map[string]any{"general.architecture": nil}, "general.architecture"},
-		"no heads":           {map[string]any{"llama.attention.head_count": int64(0)}, "is 0"},
-		"heads of one":       {map[string]any{"llama.attention.key_length": int64(1)}, "of 1 elements"},
+		"no heads":           {map[string]any{"llama.attention.head_count": int64(0)}, "dimension 0"},
+		"heads of one":       {map[string]any{"llama.attention.key_length": int64(1)}, "heads of size 1"},
 		"too many layers":    {map[string]any{"llama.block_count": int64(5000)}, "5000 layers"},
 		"more layers":        {map[string]any{"llama.block_count": int64(2)}, "blk.1.attn_norm.weight"},
 		"another width":      {map[string]any{"llama.feed_forward_length": int64(64)}, "blk.0.ffn_gate.weight"},
 		"scaled positions":   {map[string]any{"llama.rope.scaling.type": "dynamic"}, `"dynamic"`},
-		"more than a head":   {map[string]any{"llama.rope.dimension_count": int64(10)}, "10 of 8"},
+		"more than a head":   {map[string]any{"llama.rope.dimension_count": int64(10)}, "RoPE dimension 10 for heads of size 8"},
 		"experts":            {map[string]any{"llama.expert_count": int64(8)}, "8 experts"},
 		"a later part":       {map[string]any{"split.no": int64(1), "split.count": int64(2)}, "part 2 of 2, want part 1"},
 		"no vocabulary":      {map[string]any{"tokenizer.ggml.tokens": nil}, "tokenizer.ggml.tokens"},
-		"a vocabulary short": {map[string]any{"tokenizer.ggml.tokens": []string{"a"}}, "1 pieces"},
+		"a vocabulary short": {map[string]any{"tokenizer.ggml.tokens": []string{"a"}}, "it has 1 tokens"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if _, err := loadFile(t, made(t, "llama", tc.values), 3); !errors.Is(err, llm.ErrFormat) || !strings.Contains(err.Error(), tc.want) {
+			if _, err := loadFile(t, randomGGUF(t, "llama", tc.values), 3); !errors.Is(err, llm.ErrFormat) || !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("LoadInput = %v, want %s", err, tc.want)
 			}
 		})
 	}
 }
 
-// made is a small model whose weights are made up, and whose vocabulary is bytes. Values are
-// changed, or left out where they are nil.
-func made(t testing.TB, family string, change map[string]any) []byte {
+// randomGGUF returns a small random model with a byte vocabulary. change overrides its metadata, and a nil value
+// deletes a key.
+func randomGGUF(t testing.TB, family string, change map[string]any) []byte {
 	t.Helper()
 	const dim, hidden, heads, kv, head, pieces = 32, 96, 4, 2, 8, 256
 	values := map[string]any{"general.architecture": family, family + ".rope.freq_base": 500.0,
@@ -165,11 +165,11 @@ func made(t testing.TB, family string, change map[string]any) []byte {
 	return out.Bytes()
 }
 
-// TestFamilies holds the kernels to the same models in plain arithmetic.
-func TestFamilies(t *testing.T) {
+// TestMatchesReferenceModel compares the kernels with a direct float64 implementation.
+func TestMatchesReferenceModel(t *testing.T) {
 	for _, family := range []string{"llama", "qwen2", "qwen3"} {
 		t.Run(family, func(t *testing.T) {
-			b := made(t, family, nil)
+			b := randomGGUF(t, family, nil)
 			m, err := loadFile(t, b, 0)
 			if err != nil {
 				t.Fatal(err)
@@ -179,7 +179,7 @@ func TestFamilies(t *testing.T) {
 				t.Fatal(err)
 			}
 			seen := map[int32]bool{}
-			p := plain{t: t, f: f, family: family, head: 8}
+			p := referenceModel{t: t, f: f, family: family, head: 8}
 			if family == "qwen3" {
 				p.head = 16
 			}
@@ -192,18 +192,18 @@ func TestFamilies(t *testing.T) {
 					t.Fatalf("token %d is %d, want %d", len(p.keys), got, want)
 				}
 				seen[got] = true
-				token = got ^ int32(len(p.keys)) // so that it does not repeat itself
+				token = got ^ int32(len(p.keys)) // The perturbation keeps the model from repeating one token.
 			}
 			if len(seen) < 5 {
-				t.Errorf("only %d tokens were chosen: nothing was seen", len(seen))
+				t.Errorf("only %d distinct tokens were chosen, too few for a meaningful test", len(seen))
 			}
 		})
 	}
 }
 
-// TestAdapt: an adapter changes what a model writes, unless it is for another one.
+// TestAdapt checks that an adapter changes the output, and that an adapter for another model is rejected.
 func TestAdapt(t *testing.T) {
-	b := made(t, "llama", nil)
+	b := randomGGUF(t, "llama", nil)
 	write := func(a *lora.Adapter) (ids []int32, err error) {
 		m, err := loadFile(t, b, 0)
 		if err != nil {
@@ -231,9 +231,9 @@ func TestAdapt(t *testing.T) {
 		want    string
 	}{
 		"for this model": {map[string]lora.Tensor{name + "a": tensor(2, 96), name + "b": tensor(32, 2)}, ""},
-		"another width":  {map[string]lora.Tensor{name + "a": tensor(2, 95), name + "b": tensor(32, 2)}, "not for this model"},
-		"another rank":   {map[string]lora.Tensor{name + "a": tensor(3, 96), name + "b": tensor(32, 3)}, "not for this model"},
-		"half of a pair": {map[string]lora.Tensor{name + "a": tensor(2, 96)}, "not for this model"},
+		"another width":  {map[string]lora.Tensor{name + "a": tensor(2, 95), name + "b": tensor(32, 2)}, "does not fit this model"},
+		"another rank":   {map[string]lora.Tensor{name + "a": tensor(3, 96), name + "b": tensor(32, 3)}, "does not fit this model"},
+		"half of a pair": {map[string]lora.Tensor{name + "a": tensor(2, 96)}, "does not fit this model"},
 		"more layers":    {map[string]lora.Tensor{"blk.1.ffn_down.weight.lora_a": tensor(2, 96)}, "1 of its tensors"},
 	} {
 		got, err := write(&lora.Adapter{Rank: 2, Alpha: 4, Tensors: tc.tensors})
@@ -246,8 +246,8 @@ func TestAdapt(t *testing.T) {
 	}
 }
 
-// plain is a model of one layer, computed as its definition says.
-type plain struct {
+// A referenceModel is a direct float64 implementation of a one-layer model.
+type referenceModel struct {
 	t            *testing.T
 	f            *gguf.File
 	family       string
@@ -255,7 +255,7 @@ type plain struct {
 	keys, values [][]float64
 }
 
-func (p *plain) tensor(name string) []float64 {
+func (p *referenceModel) tensor(name string) []float64 {
 	tensor, ok := p.f.Tensors[name]
 	if !ok {
 		return nil
@@ -271,7 +271,7 @@ func (p *plain) tensor(name string) []float64 {
 	return out
 }
 
-func (p *plain) times(name string, x []float64) []float64 {
+func (p *referenceModel) linear(name string, x []float64) []float64 {
 	w, bias := p.tensor(name+".weight"), p.tensor(name+".bias")
 	out := make([]float64, len(w)/len(x))
 	copy(out, bias)
@@ -283,7 +283,7 @@ func (p *plain) times(name string, x []float64) []float64 {
 	return out
 }
 
-func (p *plain) norm(name string, x []float64) []float64 {
+func (p *referenceModel) norm(name string, x []float64) []float64 {
 	w, sum := p.tensor(name+".weight"), 0.0
 	for _, v := range x {
 		sum += v * v / float64(len(x))
@@ -295,8 +295,8 @@ func (p *plain) norm(name string, x []float64) []float64 {
 	return out
 }
 
-// turn rotates each head by the position, after its norm if there is one.
-func (p *plain) turn(norm string, x []float64) []float64 {
+// applyRoPE rotates each head by its position, after the QK norm if the model has one.
+func (p *referenceModel) applyRoPE(norm string, x []float64) []float64 {
 	var out []float64
 	for ; len(x) > 0; x = x[p.head:] {
 		h := x[:p.head]
@@ -317,7 +317,7 @@ func (p *plain) turn(norm string, x []float64) []float64 {
 	return out
 }
 
-func (p *plain) attend(q []float64) []float64 {
+func (p *referenceModel) attend(q []float64) []float64 {
 	var out []float64
 	for h := range 4 {
 		at, sum := h/2*p.head, 0.0
@@ -340,7 +340,7 @@ func (p *plain) attend(q []float64) []float64 {
 	return out
 }
 
-func (p *plain) next(token int) int32 {
+func (p *referenceModel) next(token int) int32 {
 	x := slices.Clone(p.tensor("token_embd.weight")[32*token:][:32])
 	add := func(v []float64) {
 		for i := range x {
@@ -348,15 +348,15 @@ func (p *plain) next(token int) int32 {
 		}
 	}
 	n := p.norm("blk.0.attn_norm", x)
-	q, k, v := p.turn("blk.0.attn_q_norm", p.times("blk.0.attn_q", n)), p.turn("blk.0.attn_k_norm", p.times("blk.0.attn_k", n)), p.times("blk.0.attn_v", n)
+	q, k, v := p.applyRoPE("blk.0.attn_q_norm", p.linear("blk.0.attn_q", n)), p.applyRoPE("blk.0.attn_k_norm", p.linear("blk.0.attn_k", n)), p.linear("blk.0.attn_v", n)
 	p.keys, p.values = append(p.keys, k), append(p.values, v)
-	add(p.times("blk.0.attn_output", p.attend(q)))
+	add(p.linear("blk.0.attn_output", p.attend(q)))
 	n = p.norm("blk.0.ffn_norm", x)
-	gate, up := p.times("blk.0.ffn_gate", n), p.times("blk.0.ffn_up", n)
+	gate, up := p.linear("blk.0.ffn_gate", n), p.linear("blk.0.ffn_up", n)
 	for i, g := range gate {
 		up[i] *= g / (1 + math.Exp(-g))
 	}
-	add(p.times("blk.0.ffn_down", up))
-	logits := p.times("output", p.norm("output_norm", x))
+	add(p.linear("blk.0.ffn_down", up))
+	logits := p.linear("output", p.norm("output_norm", x))
 	return int32(slices.Index(logits, slices.Max(logits)))
 }

@@ -10,7 +10,7 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// inputs is a device that has one input.
+// inputs is a device with a single input, which counts how often it is loaded.
 type inputs struct {
 	*gpu.Session
 	file  []byte
@@ -25,8 +25,8 @@ func (d *inputs) FromInput(_ string, off, size uint64) (kernel.Buffer, error) {
 	})
 }
 
-// TestLoadInput: a model that goes to the device by itself writes the same tokens as one
-// that is read, in every format; the weights of the next are there already.
+// TestLoadInput checks that loading directly from an input gives the same tokens as Load, and that a second run finds
+// the weights cached on the device.
 func TestLoadInput(t *testing.T) {
 	for version, group := range []int{0, 0, 32} {
 		w := randomWeights(small)
@@ -47,7 +47,7 @@ func TestLoadInput(t *testing.T) {
 				t.Fatal(err)
 			}
 			if version == 2 {
-				wantLoads = 0 // its bytes are put together on the way
+				wantLoads = 0 // Quantized weights are converted by the module, so they are not loaded directly.
 			}
 			if d.loads != wantLoads {
 				t.Errorf("version %d, run %d: loaded in %d pieces, want %d", version, run, d.loads, wantLoads)

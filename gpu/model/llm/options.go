@@ -7,11 +7,11 @@ import (
 	"idlemesh/gpu/model/tokenizer"
 )
 
-// Signature stands in a module that takes Options and gives its input model to Open, so that what
-// submits it can try both first. It changes with what they accept and need.
+// Signature marks a module that parses Options and passes its model input to Open, so that meshctl can check both
+// before it uploads the model. It must change when their requirements change.
 const Signature = "generate, reader 2 of GGUF models"
 
-// Options are the arguments of the program generate.
+// Options are the command-line arguments of the generate module.
 type Options struct {
 	Prompts []string
 	Steps   int
@@ -20,28 +20,28 @@ type Options struct {
 	Choice  SamplingParams
 }
 
-// ParseOptions defines the flags in set and reads args.
+// ParseOptions defines the flags of the generate module in set, and parses args.
 func ParseOptions(set *flag.FlagSet, args []string) (o Options, err error) {
-	set.Func("prompt", "text to continue; more of them make more texts, before those of the input prompts", func(s string) error {
+	set.Func("prompt", "text to continue (repeatable); runs before the lines of the prompts input", func(s string) error {
 		o.Prompts = append(o.Prompts, s)
 		return nil
 	})
-	set.BoolVar(&o.Chat, "chat", false, "ask each prompt by the model's chat template, and print only the answer")
+	set.BoolVar(&o.Chat, "chat", false, "apply the model's chat template to each prompt, and print only the reply")
 	set.StringVar(&o.System, "system", "", "system message; implies -chat")
-	set.IntVar(&o.Steps, "steps", 256, "tokens to write, prompt included; 0 means the model's whole context")
-	temperature := set.Float64("temperature", 1, "0 takes the likeliest token, 1 draws by the model's odds")
-	seed := set.Uint64("seed", 1, "equal seeds write equal texts")
+	set.IntVar(&o.Steps, "steps", 256, "maximum number of tokens, including the prompt; 0 means the model's full context")
+	temperature := set.Float64("temperature", 1, "sampling temperature; 0 selects greedy decoding")
+	seed := set.Uint64("seed", 1, "random seed for sampling")
 	if err = set.Parse(args); err == nil && (set.NArg() > 0 || o.Steps < 0 || *temperature < 0) {
-		err = errors.New("takes flags only, and none below 0")
+		err = errors.New("only flags are accepted, and their values must not be negative")
 	}
 	o.Chat, o.Choice = o.Chat || o.System != "", SamplingParams{Temperature: float32(*temperature), TopP: 0.9, Seed: *seed}
 	return o, err
 }
 
-// Check refuses what a model with that vocabulary cannot do.
+// Check returns an error if the options need a feature that the tokenizer lacks.
 func (o Options) Check(t *tokenizer.Tokenizer) error {
 	if o.Chat && t.Template == "" {
-		return errors.New("this model has no chat template: leave out -chat, or take its instruct version")
+		return errors.New("this model has no chat template; omit -chat, or use the instruction-tuned version")
 	}
 	return nil
 }

@@ -8,16 +8,16 @@ import (
 )
 
 const (
-	mostPrompts   = 1 << 12
-	longestPrompt = 1 << 16 // bytes
+	maxPrompts     = 1 << 12
+	maxPromptBytes = 1 << 16 // bytes
 )
 
-// ReadPrompts reads one prompt a line, at most 4,096 of at most 65,535 bytes. Blank lines are left out.
+// ReadPrompts reads one prompt from each non-blank line. It accepts up to 4,096 prompts of up to 65,535 bytes.
 func ReadPrompts(r io.Reader) ([]string, error) {
 	var prompts []string
-	err := lines.Each(r, longestPrompt, func(line string) error {
-		if len(prompts) == mostPrompts {
-			return fmt.Errorf("more than %d: split the file over several jobs", mostPrompts)
+	err := lines.Each(r, maxPromptBytes, func(line string) error {
+		if len(prompts) == maxPrompts {
+			return fmt.Errorf("more than %d prompts; split the file over several jobs", maxPrompts)
 		}
 		prompts = append(prompts, line)
 		return nil

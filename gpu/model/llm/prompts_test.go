@@ -52,8 +52,7 @@ func FuzzReadPrompts(f *testing.F) {
 	})
 }
 
-// TestForget: what a model writes does not depend on the text before.
-func TestForget(t *testing.T) {
+func TestResetForgetsPreviousSequence(t *testing.T) {
 	file := tiny(8, 12, 2, 4, 2, -50, 64)
 	m, err := llm.Load(session(t), bytes.NewReader(file), int64(len(file)), 20)
 	if err != nil {

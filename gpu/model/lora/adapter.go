@@ -1,10 +1,8 @@
-// Package lora reads and writes adapters of language models in the format safetensors. To a
-// matrix of a model they add the product of two thin ones, which is what finetune learns.
+// Package lora reads and writes low-rank adapters (LoRA) for language models, as safetensors files.
 package lora
 
 import (
 	"bytes"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,54 +10,45 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+
+	"idlemesh/gpu/model/internal/safetensors"
 )
 
-// ErrFormat is wrapped by errors about files that are not what they should be.
-var ErrFormat = errors.New("not an adapter that can be read here")
+// ErrFormat is wrapped by errors about invalid or unsupported adapters.
+var ErrFormat = errors.New("invalid or unsupported file")
 
-// An Adapter has for a matrix NAME, as GGUF files call it, two tensors: NAME.lora_a, whose Rank
-// rows are as long as the matrix's, and NAME.lora_b, with a row for each of the matrix's. x
-// times their product counts Alpha/Rank.
+// An Adapter adds Alpha/Rank · B·A to some weights of a model. For a weight with the GGUF name NAME and the shape
+// out×in, it holds A as NAME.lora_a with the shape Rank×in, and B as NAME.lora_b with the shape out×Rank.
 type Adapter struct {
 	Rank    int
 	Alpha   float64
 	Tensors map[string]Tensor
 }
 
-// A Tensor has rows of numbers in binary32, little endian.
+// A Tensor is a row-major matrix of little-endian float32 values.
 type Tensor struct {
 	Rows, Columns int
 	Data          []byte
 }
 
 const (
-	mostBytes  = 1 << 30
-	mostHeader = 1 << 22
-	widest     = 1 << 20 // rows and columns
+	maxFileSize  = 1 << 30
+	maxDimension = 1 << 20
 )
 
-// entry is what the header of safetensors says of a tensor.
-type entry struct {
-	Type    string    `json:"dtype"`
-	Shape   []int     `json:"shape"`
-	Offsets [2]uint64 `json:"data_offsets"`
-}
-
-// Write writes an adapter. Equal ones give equal bytes.
+// Write encodes the adapter deterministically.
 func (a *Adapter) Write(w io.Writer) error {
-	header := map[string]any{"__metadata__": map[string]string{"alpha": strconv.FormatFloat(a.Alpha, 'g', -1, 64), "rank": strconv.Itoa(a.Rank)}}
-	names, off := slices.Sorted(maps.Keys(a.Tensors)), uint64(0)
+	names, tensors, offset := slices.Sorted(maps.Keys(a.Tensors)), map[string]safetensors.Tensor{}, uint64(0)
 	for _, name := range names {
 		t := a.Tensors[name]
-		end := off + uint64(len(t.Data))
-		header[name], off = entry{"F32", []int{t.Rows, t.Columns}, [2]uint64{off, end}}, end
+		end := offset + uint64(len(t.Data))
+		tensors[name] = safetensors.Tensor{
+			DType: "F32", Shape: []uint64{uint64(t.Rows), uint64(t.Columns)}, Offsets: [2]uint64{offset, end},
+		}
+		offset = end
 	}
-	b, err := json.Marshal(header)
-	if err != nil {
-		return err
-	}
-	b = append(b, bytes.Repeat([]byte{' '}, -len(b)&7)...)
-	if _, err := w.Write(append(binary.LittleEndian.AppendUint64(nil, uint64(len(b))), b...)); err != nil {
+	metadata := map[string]string{"alpha": strconv.FormatFloat(a.Alpha, 'g', -1, 64), "rank": strconv.Itoa(a.Rank)}
+	if err := safetensors.WriteHeader(w, metadata, tensors); err != nil {
 		return err
 	}
 	for _, name := range names {
@@ -70,58 +59,47 @@ func (a *Adapter) Write(w io.Writer) error {
 	return nil
 }
 
-// Read reads an adapter, of at most 1 GiB.
+// Read decodes an adapter of at most 1 GiB.
 func Read(r io.Reader) (*Adapter, error) {
-	b, err := io.ReadAll(io.LimitReader(r, mostBytes+1))
+	b, err := io.ReadAll(io.LimitReader(r, maxFileSize+1))
 	if err != nil {
 		return nil, fmt.Errorf("adapter: %w", err)
 	}
-	if len(b) < 8 || len(b) > mostBytes {
-		return nil, fmt.Errorf("adapter: %w: it has %d bytes", ErrFormat, len(b))
-	}
-	size := binary.LittleEndian.Uint64(b)
-	if b = b[8:]; size > mostHeader || size > uint64(len(b)) {
-		return nil, fmt.Errorf("adapter: %w: a header of %d bytes", ErrFormat, size)
-	}
-	var header map[string]json.RawMessage
-	if err := json.Unmarshal(b[:size], &header); err != nil {
-		return nil, fmt.Errorf("adapter: %w: header: %v", ErrFormat, err)
-	}
-	a := &Adapter{Tensors: map[string]Tensor{}}
-	var about struct{ Rank, Alpha string }
-	err = json.Unmarshal(header["__metadata__"], &about)
-	delete(header, "__metadata__")
-	if err == nil {
-		a.Rank, err = strconv.Atoi(about.Rank)
-	}
-	if err == nil {
-		a.Alpha, err = strconv.ParseFloat(about.Alpha, 64)
-	}
-	if err != nil || a.Rank <= 0 || a.Rank > widest {
-		return nil, fmt.Errorf("adapter: %w: its metadata must have rank and alpha, as finetune writes them", ErrFormat)
-	}
-	for name, text := range header {
-		if a.Tensors[name], err = place(text, b[size:]); err != nil {
-			return nil, fmt.Errorf("adapter: %w: tensor %s: %v", ErrFormat, name, err)
-		}
+	a, err := decode(b)
+	if err != nil {
+		return nil, fmt.Errorf("adapter: %w: %v", ErrFormat, err)
 	}
 	return a, nil
 }
 
-func place(text []byte, data []byte) (t Tensor, err error) {
-	var e entry
-	if err := json.Unmarshal(text, &e); err != nil {
-		return t, err
+func decode(b []byte) (*Adapter, error) {
+	if len(b) > maxFileSize {
+		return nil, errors.New("the file is larger than 1 GiB")
 	}
-	if e.Type != "F32" || len(e.Shape) != 2 {
-		return t, fmt.Errorf("%s of shape %d, want F32 with rows and columns", e.Type, e.Shape)
+	header, err := safetensors.ReadHeader(bytes.NewReader(b), uint64(len(b)))
+	if err != nil {
+		return nil, err
 	}
-	t.Rows, t.Columns = e.Shape[0], e.Shape[1]
-	from, to := e.Offsets[0], e.Offsets[1]
-	if t.Rows <= 0 || t.Rows > widest || t.Columns <= 0 || t.Columns > widest ||
-		from > to || to > uint64(len(data)) || to-from != 4*uint64(t.Rows)*uint64(t.Columns) {
-		return t, fmt.Errorf("%d by %d at %d of %d bytes", t.Rows, t.Columns, e.Offsets, len(data))
+	a := &Adapter{Tensors: map[string]Tensor{}}
+	var metadata struct{ Rank, Alpha string }
+	if err = json.Unmarshal(header.Metadata, &metadata); err == nil {
+		a.Rank, err = strconv.Atoi(metadata.Rank)
 	}
-	t.Data = data[from:to]
-	return t, nil
+	if err == nil {
+		a.Alpha, err = strconv.ParseFloat(metadata.Alpha, 64)
+	}
+	if err != nil || a.Rank <= 0 || a.Rank > maxDimension {
+		return nil, errors.New("the metadata must have rank and alpha, as the finetune module writes them")
+	}
+	for _, name := range header.Names() {
+		t, err := header.Tensor(name)
+		if err == nil && (t.DType != "F32" || len(t.Shape) != 2 || slices.Max(t.Shape) > maxDimension) {
+			err = fmt.Errorf("%s of shape %d, want an F32 matrix", t.DType, t.Shape)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("tensor %s: %v", name, err)
+		}
+		a.Tensors[name] = Tensor{int(t.Shape[0]), int(t.Shape[1]), b[header.DataStart:][t.Offsets[0]:t.Offsets[1]]}
+	}
+	return a, nil
 }

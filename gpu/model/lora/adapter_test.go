@@ -22,7 +22,7 @@ func written(t testing.TB) (*lora.Adapter, []byte) {
 	return a, b.Bytes()
 }
 
-func TestWhatIsWrittenIsRead(t *testing.T) {
+func TestRoundTrip(t *testing.T) {
 	want, b := written(t)
 	got, err := lora.Read(bytes.NewReader(b))
 	if err != nil || !reflect.DeepEqual(got, want) {
@@ -33,7 +33,7 @@ func TestWhatIsWrittenIsRead(t *testing.T) {
 	}
 }
 
-func TestRefuses(t *testing.T) {
+func TestRejectsInvalidFiles(t *testing.T) {
 	_, good := written(t)
 	for name, tc := range map[string]struct{ old, new, want string }{
 		"nothing":          {string(good), "", "has 0 bytes"},
@@ -44,9 +44,9 @@ func TestRefuses(t *testing.T) {
 		"another type":     {"F32", "F16", "F16 of shape"},
 		"one side":         {"[1,2]", "[2  ]", "shape [2]"},
 		"a side below 0":   {"[1,2]", "[-1,2", "header"},
-		"other offsets":    {"[0,8]", "[4,8]", "at [4 8]"},
+		"other offsets":    {"[0,8]", "[4,8]", "offsets [4 8]"},
 		"offsets backward": {"[8,20]", "[8,02]", "header"},
-		"beyond the end":   {"[8,20]", "[9,21]", "at [9 21]"},
+		"beyond the end":   {"[8,20]", "[9,21]", "offsets [9 21]"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := strings.Replace(string(good), tc.old, tc.new, 1)
@@ -57,7 +57,7 @@ func TestRefuses(t *testing.T) {
 	}
 }
 
-// FuzzRead reads a stranger's adapter.
+// FuzzRead parses an untrusted adapter.
 func FuzzRead(f *testing.F) {
 	_, b := written(f)
 	f.Add(b)

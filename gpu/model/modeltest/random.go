@@ -12,27 +12,27 @@ import (
 	"idlemesh/gpu/model/gguf"
 )
 
-// A Model describes a GGUF file with random weights, the same each time, that llama.cpp runs too.
+// A Model describes a GGUF file with reproducible random weights, which llama.cpp can run too.
 type Model struct {
 	Family                                           string
 	Dim, Hidden, Layers, Heads, KVHeads, Head, Vocab int
 	Type                                             gguf.Type
-	// Mixed gives Q6_K to the classifier and to half of the matrices v and down, as Q4_K_M does.
+	// Mixed uses Q6_K for the LM head and for half of the value and down projections, as Q4_K_M does.
 	Mixed bool
-	// Shared makes the embedding the classifier.
+	// Shared ties the LM head to the embedding.
 	Shared bool
-	// Values are added to the file's; a name that begins with a dot follows that of the family.
+	// Values are added to the metadata. A key that starts with a dot is prefixed with the architecture.
 	Values map[string]any
-	// Vectors are more tensors, by their length.
+	// Vectors maps the names of additional one-dimensional tensors to their lengths.
 	Vectors map[string]int
 }
 
-// Small is the smallest model whose rows take every type.
+// Small returns the smallest model whose rows fit the blocks of every tensor type.
 func Small(family string, typ gguf.Type) Model {
 	return Model{Family: family, Dim: 256, Hidden: 512, Layers: 2, Heads: 4, KVHeads: 2, Head: 64, Vocab: 512, Type: typ}
 }
 
-// Write writes the model, split over as many files as are given.
+// Write writes the model, split over the given files.
 func (m Model) Write(files ...io.Writer) error {
 	values, parts, n := m.values(), m.tensors(), len(files)
 	for i, w := range files {
@@ -127,7 +127,8 @@ func (m Model) tensors() (parts []gguf.Part) {
 	return parts
 }
 
-// randomVector returns numbers around 1, but not where the model would then write one token again and again.
+// randomVector returns values near 1. It varies the output norm and value biases, which would otherwise make the
+// model repeat one token.
 func randomVector(name string, n int) []float32 {
 	r, v := rand.New(sourceOf(name)), make([]float32, n)
 	for i := range v {
@@ -147,17 +148,17 @@ func sourceOf(name string) *rand.ChaCha8 {
 	return rand.NewChaCha8(seed)
 }
 
-// blockScales says where a block has its scale, how far random weights spread if that is 1, and what
-// the minimum behind it must be then to keep them around zero.
+// blockScales gives, for each quantized type, the offset of a block's scale, the standard deviation of random weights
+// at scale 1, and the block minimum that centres them on zero.
 var blockScales = map[gguf.Type]struct {
-	at            int
-	spread, least float32
+	at              int
+	stddev, minimum float32
 }{
 	gguf.Q4: {0, 4.6, 0}, gguf.Q41: {0, 4.6, -7.5}, gguf.Q50: {0, 9, 0}, gguf.Q51: {0, 9, -15.5}, gguf.Q8: {0, 74, 0}, gguf.IQ4NL: {0, 67, 0},
 	gguf.Q2K: {80, 14, 1.5}, gguf.Q3K: {108, 43, 0}, gguf.Q4K: {0, 260, 7.5}, gguf.Q5K: {0, 530, 15.5}, gguf.Q6K: {208, 1370, 0}, gguf.IQ4XS: {0, 1240, 0},
 }
 
-// random returns a matrix that keeps the size of what it multiplies.
+// random returns a random matrix that preserves the variance of its input.
 func random(r *rand.ChaCha8, typ gguf.Type, in, out int) []byte {
 	size := float32(1 / math.Sqrt(float64(in)))
 	s, ok := blockScales[typ]
@@ -168,15 +169,16 @@ func random(r *rand.ChaCha8, typ gguf.Type, in, out int) []byte {
 		}
 		return Pack(typ, v)
 	}
-	as, _ := typ.Kernel() // all of blockScales have one
+	as, _ := typ.Kernel() // Every type in blockScales is supported.
 	f := as.Format()
 	data := make([]byte, f.Size(in*out))
 	r.Read(data)
-	scale, least := half(size/s.spread), half(size/s.spread*s.least)
+	scale, least := half(size/s.stddev), half(size/s.stddev*s.minimum)
 	for b := data; len(b) > 0; b = b[f.Bytes:] {
-		sign := binary.LittleEndian.Uint16(b[s.at:]) & 0x800f // and the last bits, so that blocks differ
+		// The low bits vary too, so that blocks have different scales.
+		sign := binary.LittleEndian.Uint16(b[s.at:]) & 0x800f
 		binary.LittleEndian.PutUint16(b[s.at:], scale^sign)
-		if s.least != 0 {
+		if s.minimum != 0 {
 			binary.LittleEndian.PutUint16(b[s.at+2:], least^sign)
 		}
 	}

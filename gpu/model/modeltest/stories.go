@@ -13,7 +13,7 @@ import (
 	"idlemesh/gpu/model/gguf"
 )
 
-// Pack writes numbers as a tensor of that type.
+// Pack encodes values as a tensor of the given type.
 func Pack(typ gguf.Type, v []float32) []byte {
 	var b []byte
 	switch typ {
@@ -36,7 +36,7 @@ func Pack(typ gguf.Type, v []float32) []byte {
 }
 
 func block(typ gguf.Type, v []float32) []byte {
-	far := float32(0) // of the largest magnitude, with its sign
+	far := float32(0) // the signed value with the largest magnitude
 	for _, x := range v {
 		if math.Abs(float64(x)) > math.Abs(float64(far)) {
 			far = x
@@ -60,18 +60,18 @@ func block(typ gguf.Type, v []float32) []byte {
 	return b
 }
 
-// half rounds a number of ordinary size to 16 bits.
+// half rounds a value within float16's range to float16.
 func half(x float32) uint16 {
 	bits := math.Float32bits(x)
 	sign := uint16(bits >> 16 & 0x8000)
 	if a := float32(math.Abs(float64(x))); a < 0x1p-14 {
 		return sign | uint16(math.RoundToEven(float64(a*0x1p24)))
 	}
-	bits = bits&0x7fffffff + 0xfff + bits>>13&1 // to the nearest, ties to even
+	bits = bits&0x7fffffff + 0xfff + bits>>13&1 // Round to nearest, ties to even.
 	return sign | uint16((bits>>23-112)<<10|bits>>13&0x3ff)
 }
 
-// Stories is the little model of llama2.c in dir as a GGUF file, with its vocabulary.
+// Stories converts llama2.c's stories260K checkpoint in dir, with its tokenizer, to GGUF.
 func Stories(t testing.TB, dir string, typ gguf.Type) []byte {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join(dir, "stories260K.bin"))
@@ -94,7 +94,7 @@ func Stories(t testing.TB, dir string, typ gguf.Type) []byte {
 			case len(shape) == 1:
 				p.Type = gguf.F32
 			case shape[0]%32 != 0 && typ != gguf.F32:
-				p.Type = gguf.F16 // as others do whose rows do not fit blocks
+				p.Type = gguf.F16 // llama.cpp also falls back to F16 for rows that do not fill whole blocks.
 			}
 			p.Data, all = Pack(p.Type, all[:n]), all[n:]
 			parts = append(parts, p)
@@ -124,7 +124,7 @@ func Stories(t testing.TB, dir string, typ gguf.Type) []byte {
 	return out.Bytes()
 }
 
-// vocabulary reads that of llama2.c as a GGUF file's values.
+// vocabulary converts llama2.c's tokenizer file to GGUF metadata.
 func vocabulary(t testing.TB, dir string, n int) map[string]any {
 	b, err := os.ReadFile(filepath.Join(dir, "tok512.bin"))
 	if err != nil {
@@ -151,5 +151,6 @@ func vocabulary(t testing.TB, dir string, n int) map[string]any {
 		b = b[8+size:]
 	}
 	return map[string]any{"tokenizer.ggml.model": "llama", "tokenizer.ggml.tokens": pieces, "tokenizer.ggml.scores": scores,
-		"tokenizer.ggml.token_type": kinds, "tokenizer.ggml.bos_token_id": int64(1), "tokenizer.ggml.eos_token_id": int64(1)} // it ends texts with what begins them
+		// This model ends a text with its BOS token.
+		"tokenizer.ggml.token_type": kinds, "tokenizer.ggml.bos_token_id": int64(1), "tokenizer.ggml.eos_token_id": int64(1)}
 }

@@ -1,108 +1,110 @@
-// Package protocol is what meshctl serve and the module chat say to each other: a Call and its
-// Reply, in CBOR.
+// Package protocol defines the CBOR messages between meshctl serve and the chat module.
 //
-// The module works only while it is called, so one that has lost its caller costs nothing.
+// The server sends a Call and the module returns a Reply. The module computes only during a call, so a replica that
+// has lost its server costs nothing.
 package protocol
 
 import "github.com/fxamacker/cbor/v2"
 
-// Signature stands in a module that speaks this protocol, and changes with it.
+// Signature marks a module that implements this protocol. It must change when the protocol does.
 const Signature = "chat, protocol 1 of meshctl serve"
 
-// MaxBytes bounds the requests of a Call and the events of a Reply, which leaves room for the rest.
+// MaxBytes limits the requests in a Call and the events in a Reply, so that either fits a service message.
 const MaxBytes = 248 << 10
 
-// A Call changes what the module works on, and lets it work.
+// A Call starts and cancels sequences, and runs the engine for some steps.
 type Call struct {
 	_      struct{} `cbor:",toarray"`
-	Number uint64   // rises, so that a call that comes late is passed over
-	Reset  bool     // forget all requests first: a reply was lost
+	Number uint64   // increases with every call, so that a delayed call is ignored
+	Reset  bool     // drop all sequences first, because a reply was lost
 	Cancel []uint64
 	Start  []Start
-	// Steps is how many tokens each answer may gain. The reply comes sooner when one begins or ends.
+	// Steps is the maximum number of decode steps. The module replies earlier if a sequence produces its first token
+	// or ends.
 	Steps int
 }
 
-// A Start begins an answer, or goes on with one.
+// A Start begins a sequence, or resumes one that another replica began.
 type Start struct {
 	_       struct{} `cbor:",toarray"`
 	ID      uint64
-	Request []byte  // encoded
-	Written []int32 // the tokens that it has already
+	Request []byte  // an encoded Request
+	Written []int32 // tokens generated so far
 }
 
-// A Request asks for one answer, to Messages, Tokens or else Text.
+// A Request asks for one completion or embedding. The prompt is Tokens, or else Messages, or else Text.
 type Request struct {
 	_               struct{} `cbor:",toarray"`
-	Owner           string   // requests share cached prompts only with those of the same
-	Messages, Tools []byte   // JSON, for the chat template
-	Time            int64    // Unix seconds, likewise
+	Owner           string   // only requests with the same owner share the prefix cache
+	Messages, Tools []byte   // JSON input of the chat template
+	Time            int64    // current time for the chat template, in Unix seconds
 	Tokens          []int32
 	Text            string
 	Embed           bool
 	MaxTokens       int    // zero means until the context is full
-	Schema          []byte // a JSON Schema that the answer keeps to
-	Logprobs        int    // how many Odds a token has
+	Schema          []byte // JSON Schema that the output must match
+	Logprobs        int    // number of Logprob entries for each token
 	Sampling        Sampling
 }
 
-// Sampling says how tokens are chosen.
+// Sampling holds the sampling parameters of a request.
 type Sampling struct {
 	_                   struct{} `cbor:",toarray"`
 	Seed                uint64
 	Temperature, TopP   float32
 	TopK                int
-	Presence, Frequency float32 // penalties
+	Presence, Frequency float32 // repetition penalties, as in OpenAI's API
 	Bias                map[int32]float32
 }
 
-// A Reply is what has happened since the last.
+// A Reply carries the events since the previous reply.
 type Reply struct {
 	_      struct{} `cbor:",toarray"`
 	Events []Event
 }
 
-// A Kind says what an Event tells.
+// A Kind is the type of an Event.
 type Kind uint8
 
-// Kinds. Nothing follows those from Stopped on.
+// These are the kinds of events. Stopped and all later kinds end the sequence.
 const (
-	Read     Kind = iota // a part of the prompt
-	Wrote                // Token, Text, Odds
-	Stopped              // by the model's own end
-	Cut                  // by MaxTokens or the context
-	Embedded             // Vector
-	Invalid              // Text says why
-	TooLong              // likewise
+	Read     Kind = iota // part of the prompt was prefilled
+	Wrote                // a token was generated; sets Token, Text and Odds
+	Stopped              // the model ended the sequence
+	Cut                  // the sequence reached MaxTokens or the context length
+	Embedded             // sets Vector
+	Invalid              // the request is invalid; Text gives the reason
+	TooLong              // the prompt exceeds the context; Text gives the details
 )
 
-// An Event is a step of one answer.
+// An Event reports progress on one sequence.
 type Event struct {
 	_      struct{} `cbor:",toarray"`
 	ID     uint64
 	Kind   Kind
 	Token  int32
-	Text   []byte // may end inside a character
-	Odds   []Odds // of the token, then of the likeliest
+	Text   []byte    // may end in the middle of a UTF-8 character
+	Odds   []Logprob // log probabilities of the sampled token, then of the most likely tokens
 	Vector []float32
-	// Prompt is its length in tokens, Seen how many are computed, Cached how many of these were before.
+	// Prompt is the prompt length in tokens, Seen the number prefilled so far, and Cached how many of those came from
+	// the prefix cache.
 	Prompt, Seen, Cached int
-	// Work is this answer's share since its last event, in nanoseconds of the reference GPU. What is
-	// computed a second time does not count.
+	// Work is the sequence's share of the work since its last event, in nanoseconds of the reference GPU.
+	// Recomputation is not counted.
 	Work uint64
 }
 
-// Odds are how likely a token was.
-type Odds struct {
+// A Logprob is the log probability of one token.
+type Logprob struct {
 	_       struct{} `cbor:",toarray"`
 	Text    []byte
 	Logprob float32
 }
 
-// Size is at least the length of the encoding.
+// Size returns an upper bound on the encoded size in bytes.
 func (s Start) Size() int { return 32 + len(s.Request) + 5*len(s.Written) }
 
-// Size is at least the length of the encoding.
+// Size returns an upper bound on the encoded size in bytes.
 func (e Event) Size() int {
 	n := 64 + len(e.Text) + 5*len(e.Vector)
 	for _, o := range e.Odds {
@@ -111,13 +113,13 @@ func (e Event) Size() int {
 	return n
 }
 
-// Encode returns the bytes of a message.
+// Encode returns the CBOR encoding of a message.
 func Encode[T Call | Request | Reply](v T) []byte {
-	b, _ := cbor.Marshal(&v) // all three have an encoding
+	b, _ := cbor.Marshal(&v) // Encoding these types cannot fail.
 	return b
 }
 
-// Decode reads a message.
+// Decode parses a CBOR message.
 func Decode[T Call | Request | Reply](b []byte) (v T, err error) {
 	err = cbor.Unmarshal(b, &v)
 	return v, err

@@ -144,7 +144,7 @@ func (q *chatRequest) render(p part) object {
 	return choice
 }
 
-func chatOdds(o protocol.Odds) object {
+func chatOdds(o protocol.Logprob) object {
 	numbers := make([]int, len(o.Text))
 	for i, b := range o.Text {
 		numbers[i] = int(b)
@@ -153,7 +153,7 @@ func chatOdds(o protocol.Odds) object {
 }
 
 // logprob is a number that JSON has, also for what cannot be.
-func logprob(o protocol.Odds) float32 {
+func logprob(o protocol.Logprob) float32 {
 	if o.Logprob > -9999 {
 		return min(o.Logprob, 0)
 	}

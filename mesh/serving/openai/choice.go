@@ -26,7 +26,7 @@ type choice struct {
 
 type token struct {
 	at, character int // where it begins
-	odds          []protocol.Odds
+	odds          []protocol.Logprob
 }
 
 // A part is what a choice has gained.

@@ -21,7 +21,7 @@ type (
 	Call     = protocol.Call
 	Event    = protocol.Event
 	Kind     = protocol.Kind
-	Odds     = protocol.Odds
+	Odds     = protocol.Logprob
 	Reply    = protocol.Reply
 	Request  = protocol.Request
 	Sampling = protocol.Sampling

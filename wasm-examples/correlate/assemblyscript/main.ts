@@ -1,11 +1,10 @@
-// Correlate reads /in/table, a CSV file of numbers with a line of names on top, and
-// writes /out/correlation.csv: Pearson's coefficient of each two columns. The product
-// of the table with itself is the device's work.
+// Correlate reads /in/table, a CSV file of numbers with a header line, and writes the Pearson
+// correlation of each pair of columns to /out/correlation.csv. The matmul runs on the device.
 
 import { Buffer, Command, GEMM, Slot, TRANS_A, metric, progress, run } from "../../../sandbox/guest/assemblyscript/index";
 import { fail, print, readFile, utf8, writeFile } from "../../../sandbox/guest/assemblyscript/wasi";
 
-// Each column becomes one of mean 0 and sum of squares 1, or 0 where it never changes.
+// Standardizes each column to mean 0 and sum of squares 1. A constant column becomes 0.
 function standardize(cells: Float32Array, columns: i32, column: i32): void {
   const rows = cells.length / columns;
   let sum: f64 = 0, squares: f64 = 0;

@@ -1,6 +1,5 @@
-// Correlate reads /in/table, a CSV file of numbers with a line of names on top, and
-// writes /out/correlation.csv: Pearson's coefficient of each two columns. The product
-// of the table with itself is the device's work.
+// Correlate reads /in/table, a CSV file of numbers with a header line, and writes the Pearson
+// correlation of each pair of columns to /out/correlation.csv. The matmul runs on the device.
 #include <math.h>
 
 #include "idlemesh.h"
@@ -60,7 +59,7 @@ static void read_row(char *line) {
   rows++;
 }
 
-// Each column becomes one of mean 0 and sum of squares 1, or 0 where it never changes.
+// Standardizes each column to mean 0 and sum of squares 1. A constant column becomes 0.
 static void standardize(size_t column) {
   double sum = 0, squares = 0;
   for (size_t i = 0; i < rows; i++) sum += cells[i * columns + column];

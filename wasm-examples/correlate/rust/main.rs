@@ -1,6 +1,5 @@
-//! Correlate reads /in/table, a CSV file of numbers with a line of names on top, and
-//! writes /out/correlation.csv: Pearson's coefficient of each two columns. The product
-//! of the table with itself is the device's work.
+//! Correlate reads /in/table, a CSV file of numbers with a header line, and writes the Pearson
+//! correlation of each pair of columns to /out/correlation.csv. The matmul runs on the device.
 
 use idlemesh::{metric, progress, submit, Buffer, Command, TRANS_A};
 use std::error::Error;
@@ -40,7 +39,7 @@ fn run() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Each column becomes one of mean 0 and sum of squares 1, or 0 where it never changes.
+/// Standardizes each column to mean 0 and sum of squares 1. A constant column becomes 0.
 fn standardize(cells: &mut [f32], columns: usize, column: usize) {
     let mut values = cells.iter_mut().skip(column).step_by(columns).collect::<Vec<_>>();
     let mean = values.iter().map(|v| **v as f64).sum::<f64>() / values.len() as f64;

@@ -7,27 +7,26 @@ import (
 	"idlemesh/gpu/model/train/weights"
 )
 
-// A layer puts filters on every second place of an image, in both directions. What each place
-// sees is laid out as a row, so that all else is products, which are the fastest kernels
-// everywhere; those for convolutions go back through them many times slower on processors.
+// A layer is a convolution with stride 2, computed as im2col followed by a matmul. On CPUs this is many times faster
+// than the backward convolution kernels.
 type layer struct {
-	weight, bias   weights.Weight
-	channels, out  uint32 // of what comes in, and filters
-	taps           uint32 // places of a filter
-	before, places uint32 // of an image, as it comes in and goes out
-	windows        kernel.Operand
-	seen           kernel.Operand // by each place, tap by tap
-	made, slope    kernel.Operand // of each place, and the loss's slope by it
+	weight, bias        weights.Weight
+	channels, out       uint32 // input and output channels
+	taps                uint32 // elements in a filter window
+	inPixels, outPixels uint32 // pixels in an input and an output image
+	windows             kernel.Operand
+	columns             kernel.Operand // im2col matrix
+	output, grad        kernel.Operand // output, and the gradient of the loss with respect to it
 }
 
-// newLayer takes room for a batch. Row number batch·before of what comes in must be zero: it
-// is what lies outside of an image.
-func newLayer(set *weights.Set, name string, height, width, channels, out, side int, room func(words int) kernel.Operand) (l layer, windows []byte) {
+// newLayer allocates a layer for one batch and returns the gather indices for im2col. Input row batch·inPixels must
+// be zero, because it serves as the padding.
+func newLayer(set *weights.Set, name string, height, width, channels, out, side int, alloc func(words int) kernel.Operand) (l layer, windows []byte) {
 	outHeight, outWidth := (height+1)/2, (width+1)/2
 	places, taps := outHeight*outWidth, side*side
 	l = layer{weight: set.Find(name), bias: set.Find(name + " bias"), channels: uint32(channels), out: uint32(out), taps: uint32(taps),
-		before: uint32(height * width), places: uint32(places), windows: room(batch * places * taps),
-		seen: room(batch * places * taps * channels), made: room((batch*places + 1) * out), slope: room(batch * places * out)}
+		inPixels: uint32(height * width), outPixels: uint32(places), windows: alloc(batch * places * taps),
+		columns: alloc(batch * places * taps * channels), output: alloc((batch*places + 1) * out), grad: alloc(batch * places * out)}
 	l.windows.Type = kernel.I32
 	for image := range batch {
 		for place := range places {
@@ -44,31 +43,30 @@ func newLayer(set *weights.Set, name string, height, width, channels, out, side 
 	return l, windows
 }
 
-// forward makes something of what comes in with m images.
+// forward computes the layer's output for m images.
 func (l *layer) forward(in kernel.Operand, m uint32) []kernel.Command {
 	return []kernel.Command{
-		{Op: kernel.GetRows, M: m * l.places * l.taps, N: l.channels, K: batch*l.before + 1, Dst: l.seen, A: in, B: l.windows},
-		{Op: kernel.Gemm, Flags: kernel.TransB | kernel.ReLU, M: m * l.places, N: l.out, K: l.taps * l.channels,
-			Dst: l.made, A: l.seen, B: l.weight.Value, C: l.bias.Value},
+		{Op: kernel.GetRows, M: m * l.outPixels * l.taps, N: l.channels, K: batch*l.inPixels + 1, Dst: l.columns, A: in, B: l.windows},
+		{Op: kernel.Gemm, Flags: kernel.TransB | kernel.ReLU, M: m * l.outPixels, N: l.out, K: l.taps * l.channels,
+			Dst: l.output, A: l.columns, B: l.weight.Value, C: l.bias.Value},
 	}
 }
 
-// backward takes the slope of what was made to those of filters and biases.
+// backward computes the gradients of the filters and biases from the gradient of the output.
 func (l *layer) backward(m uint32) []kernel.Command {
-	rows := m * l.places
+	rows := m * l.outPixels
 	return []kernel.Command{
-		{Op: kernel.UnaryBack, M: rows, N: l.out, Dst: l.slope, A: l.made, B: l.slope, Params: [10]uint32{kernel.Rectify}},
-		{Op: kernel.Gemm, Flags: kernel.TransA, M: l.out, N: l.taps * l.channels, K: rows, Dst: l.weight.Slope, A: l.slope, B: l.seen},
-		{Op: kernel.Reduce, M: 1, N: rows, K: l.out, Dst: l.bias.Slope, A: l.slope, Params: [10]uint32{kernel.SumOf}},
+		{Op: kernel.UnaryBack, M: rows, N: l.out, Dst: l.grad, A: l.output, B: l.grad, Params: [10]uint32{kernel.Rectify}},
+		{Op: kernel.Gemm, Flags: kernel.TransA, M: l.out, N: l.taps * l.channels, K: rows, Dst: l.weight.Slope, A: l.grad, B: l.columns},
+		{Op: kernel.Reduce, M: 1, N: rows, K: l.out, Dst: l.bias.Slope, A: l.grad, Params: [10]uint32{kernel.SumOf}},
 	}
 }
 
-// further takes the slope, after backward, to that of what came in. It needs the room of what
-// was seen.
-func (l *layer) further(to kernel.Operand, m uint32) []kernel.Command {
+// backwardInput computes the gradient of the input. It must follow backward, because it overwrites the im2col matrix.
+func (l *layer) backwardInput(to kernel.Operand, m uint32) []kernel.Command {
 	return []kernel.Command{
-		{Op: kernel.Gemm, M: m * l.places, N: l.taps * l.channels, K: l.out, Dst: l.seen, A: l.slope, B: l.weight.Value},
-		{Op: kernel.Fill, M: m * l.before, N: l.channels, Dst: to},
-		{Op: kernel.GetRowsBack, M: m * l.places * l.taps, N: l.channels, K: batch * l.before, Dst: to, A: l.seen, B: l.windows},
+		{Op: kernel.Gemm, M: m * l.outPixels, N: l.taps * l.channels, K: l.out, Dst: l.columns, A: l.grad, B: l.weight.Value},
+		{Op: kernel.Fill, M: m * l.inPixels, N: l.channels, Dst: to},
+		{Op: kernel.GetRowsBack, M: m * l.outPixels * l.taps, N: l.channels, K: batch * l.inPixels, Dst: to, A: l.columns, B: l.windows},
 	}
 }

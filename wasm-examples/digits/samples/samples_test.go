@@ -34,7 +34,7 @@ func TestDraw(t *testing.T) {
 	}
 }
 
-// file writes numbers before bytes.
+// file returns an IDX file with the given header and data.
 func file(b []byte, head ...uint32) []byte {
 	h, _ := binary.Append(nil, binary.BigEndian, head)
 	return append(h, b...)
@@ -48,15 +48,15 @@ func TestRead(t *testing.T) {
 		want           string
 	}{
 		"two images":      {file(pixels, images, 2, 8, 9), file([]byte{3, 9}, digits, 2), ""},
-		"nothing":         {nil, nil, "begin with 0"},
-		"digits first":    {file(pixels, digits, 2, 8, 9), nil, "begin with 801"},
-		"no image":        {file(nil, images, 0, 8, 9), nil, "0 of 8 by 9"},
-		"very many":       {file(nil, images, 1<<31, 8, 9), nil, "2147483648 of"},
-		"very wide":       {file(nil, images, 1, 8, 1<<31), nil, "by 2147483648"},
+		"nothing":         {nil, nil, "magic number 0"},
+		"digits first":    {file(pixels, digits, 2, 8, 9), nil, "magic number 801"},
+		"no image":        {file(nil, images, 0, 8, 9), nil, "0 images of 8x9"},
+		"very many":       {file(nil, images, 1<<31, 8, 9), nil, "2147483648 images"},
+		"very wide":       {file(nil, images, 1, 8, 1<<31), nil, "8x2147483648 pixels"},
 		"an image short":  {file(pixels[:143], images, 2, 8, 9), nil, "143 bytes, want 144"},
-		"another count":   {file(pixels, images, 2, 8, 9), file([]byte{3}, digits, 1), "1 for 2 images"},
+		"another count":   {file(pixels, images, 2, 8, 9), file([]byte{3}, digits, 1), "1 labels for 2 images"},
 		"a digit short":   {file(pixels, images, 2, 8, 9), file([]byte{3}, digits, 2), "1 bytes, want 2"},
-		"not a digit":     {file(pixels, images, 2, 8, 9), file([]byte{3, 10}, digits, 2), "number 1 is 10"},
+		"not a digit":     {file(pixels, images, 2, 8, 9), file([]byte{3, 10}, digits, 2), "label 1 is 10"},
 		"nothing to tell": {file(pixels, images, 2, 8, 9), nil, "digits"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -71,7 +71,7 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// FuzzRead reads a stranger's files.
+// FuzzRead parses untrusted files.
 func FuzzRead(f *testing.F) {
 	f.Add(file(make([]byte, 64), 0x803, 1, 8, 8), file([]byte{3}, 0x801, 1))
 	f.Fuzz(func(t *testing.T, images, digits []byte) {

@@ -12,10 +12,10 @@ import (
 
 var ErrFormat = dataset.ErrFormat
 
-type Lesson = dataset.Lesson
+type Lesson = dataset.Example
 
 func Batch(all []transformer.Sequence, size int, step int, seed uint64) []transformer.Sequence {
 	return dataset.Batch(all, size, step, seed)
 }
 
-func Read(r io.Reader) ([]dataset.Lesson, error) { return dataset.Read(r) }
+func Read(r io.Reader) ([]dataset.Example, error) { return dataset.Read(r) }

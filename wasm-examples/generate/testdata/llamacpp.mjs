@@ -1,5 +1,5 @@
-// Asks llama.cpp, by the npm package node-llama-cpp beside this file. A request in JSON is the
-// argument, the answer goes to stdout.
+// Runs llama.cpp through the npm package node-llama-cpp. The argument is a JSON request, and
+// the JSON result goes to stdout.
 import {getLlama} from "node-llama-cpp";
 
 const {Model, Prompt, Steps, Threads, Flash, Timed} = JSON.parse(process.argv[2]);
@@ -8,7 +8,7 @@ const model = await llama.loadModel({modelPath: Model});
 const context = await model.createContext({contextSize: 1024, batchSize: 512, threads: Threads, flashAttention: Flash});
 const sequence = context.getSequence();
 
-// seconds writes so many tokens, and says how long the first took and how long the others.
+// seconds generates tokens, and returns the time of the first and of the remaining ones.
 async function seconds(prompt, tokens) {
   await sequence.clearHistory();
   const times = [performance.now()];

@@ -1,5 +1,5 @@
-// Primes counts primes below a million, a part in each step. It keeps all it needs from one
-// step to the next, so the node saves it in between.
+// Primes counts the primes below a million. It exports step, so the node can snapshot it
+// between steps.
 
 #include <stdbool.h>
 #include <stdio.h>

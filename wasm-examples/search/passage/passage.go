@@ -1,8 +1,8 @@
-// Package passage finds the passages of a folder of text that are nearest to a
-// question. Passages are bags of words, weighed by how rare a word is and hashed to
-// vectors of one length; a device compares them with the question.
+// Package passage ranks passages of text by their similarity to a question.
 //
-// An Index is for one goroutine.
+// Passages are bags of words with BM25-style weights, reduced to fixed-size vectors by feature hashing. A device
+// scores the vectors, and the best candidates are reranked on their exact terms. An Index is not safe for concurrent
+// use.
 package passage
 
 import (
@@ -11,31 +11,31 @@ import (
 	"idlemesh/gpu/model/lines"
 )
 
-// A Passage is a few lines of a file that belong together.
+// A Passage is a few consecutive lines of a file.
 type Passage struct {
 	File string
-	Line int    // of its first, counting from 1
-	Head string // its first lines
+	Line int    // first line, counted from 1
+	Head string // text of the first lines
 }
 
 const (
-	shortest = 6  // lines: a passage goes on over blank lines until it has as many
-	longest  = 40 // lines: there it is cut
-	headed   = 6  // lines of Head
+	minLines  = 6  // a passage continues past blank lines until it has this many lines
+	maxLines  = 40 // maximum number of lines in a passage
+	headLines = 6  // number of lines in Head
 )
 
-// An Index holds the passages of the files that were added.
+// An Index holds the passages of the added files.
 type Index struct {
 	passages []Passage
-	terms    []term    // of all passages, one after another
-	ends     []int     // where each passage's terms end
-	spread   []int32   // passages that have a feature
-	counts   []int32   // of each feature in the passage at hand
-	at       []feature // of those that it has
+	terms    []term    // terms of all passages, concatenated
+	ends     []int     // end of each passage's terms
+	docFreq  []int32   // document frequency of each feature
+	counts   []int32   // term frequencies in the passage being added
+	present  []feature // features with a non-zero count
 	scales   []float32
 }
 
-// A term is a word and how often its passage has it.
+// A term is a feature and its frequency in one passage.
 type term struct {
 	feature feature
 	n       int32
@@ -43,13 +43,13 @@ type term struct {
 
 // NewIndex returns an empty index.
 func NewIndex() *Index {
-	return &Index{spread: make([]int32, features), counts: make([]int32, features)}
+	return &Index{docFreq: make([]int32, features), counts: make([]int32, features)}
 }
 
 // Len returns the number of passages.
 func (x *Index) Len() int { return len(x.passages) }
 
-// Add cuts a file into passages. It leaves out what is not text.
+// Add splits a file into passages and indexes them. It ignores binary files.
 func (x *Index) Add(name string, text []byte) {
 	text = lines.Plain(text)
 	if bytes.IndexByte(text[:min(len(text), 8000)], 0) >= 0 {
@@ -57,23 +57,23 @@ func (x *Index) Add(name string, text []byte) {
 	}
 	line := 1
 	for len(text) > 0 {
-		n, count := cut(text)
+		n, count := firstPassage(text)
 		x.add(name, line, text[:n])
 		text, line = text[n:], line+count
 	}
 }
 
-// cut returns the bytes and lines of the first passage: up to where a new one starts
-// at the margin, behind a blank line.
-func cut(text []byte) (n, lines int) {
+// firstPassage returns the length of the first passage in bytes and lines. A passage ends before an unindented line
+// that follows a blank line.
+func firstPassage(text []byte) (n, lines int) {
 	blank := false
-	for n < len(text) && lines < longest {
+	for n < len(text) && lines < maxLines {
 		end := bytes.IndexByte(text[n:], '\n') + 1
 		if end == 0 {
 			end = len(text) - n
 		}
 		row := bytes.TrimSpace(text[n : n+end])
-		if blank && lines >= shortest && len(row) > 0 && text[n] == row[0] {
+		if blank && lines >= minLines && len(row) > 0 && text[n] == row[0] {
 			return n, lines
 		}
 		blank = len(row) == 0
@@ -87,33 +87,33 @@ func (x *Index) add(name string, line int, text []byte) {
 	line += bytes.Count(text[:start], []byte("\n"))
 	start = bytes.LastIndexByte(text[:start], '\n') + 1
 	words(text, x.count)
-	if len(x.at) == 0 {
+	if len(x.present) == 0 {
 		return
 	}
 	top := head(text[start:])
-	words([]byte(top), x.count) // what it begins with says what it is about
+	words([]byte(top), x.count) // The first lines count twice, because they usually state the topic.
 	words([]byte(name), x.count)
-	for _, f := range x.at {
+	for _, f := range x.present {
 		x.terms = append(x.terms, term{f, x.counts[f]})
-		x.spread[f]++
+		x.docFreq[f]++
 		x.counts[f] = 0
 	}
-	x.at = x.at[:0]
+	x.present = x.present[:0]
 	x.ends = append(x.ends, len(x.terms))
 	x.passages = append(x.passages, Passage{name, line, top})
 }
 
-// count notes a feature of the passage at hand.
+// count records one occurrence of a feature in the passage being added.
 func (x *Index) count(f feature) {
 	if x.counts[f] == 0 {
-		x.at = append(x.at, f)
+		x.present = append(x.present, f)
 	}
 	x.counts[f]++
 }
 
 func head(text []byte) string {
 	end := 0
-	for range headed {
+	for range headLines {
 		next := bytes.IndexByte(text[end:], '\n')
 		if next < 0 {
 			end = len(text)

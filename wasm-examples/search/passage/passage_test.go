@@ -35,7 +35,7 @@ func ask(t *testing.T, x *passage.Index, question string) []string {
 	return places
 }
 
-// kitchen has one passage for each thing to be asked about, among many others.
+// kitchen returns an index with one passage for each test question, among many unrelated ones.
 func kitchen() *passage.Index {
 	x := passage.NewIndex()
 	x.Add("bread.txt", []byte("\n\nKnead the dough well.\nLet it rise.\nBake it.\n\n\n"))
@@ -95,15 +95,15 @@ func TestNothingToSearch(t *testing.T) {
 	}
 }
 
-// TestGoSources asks the sources that the example's instructions use.
+// TestGoSources searches the standard library's net package.
 func TestGoSources(t *testing.T) {
 	out, err := exec.Command("go", "env", "GOROOT").Output()
 	if err != nil {
-		t.Skip("no go command: ", err)
+		t.Fatal(err)
 	}
 	root := filepath.Join(strings.TrimSpace(string(out)), "src", "net")
 	if _, err := os.Stat(root); err != nil {
-		t.Skip("Go's sources are not here: ", err)
+		t.Fatal(err)
 	}
 	x := passage.NewIndex()
 	err = fs.WalkDir(os.DirFS(root), ".", func(name string, d fs.DirEntry, err error) error {

@@ -8,27 +8,27 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// A Hit is a passage and how near it is to the question, from 0 to about 1.
+// A Hit is a passage with its similarity to the question, from 0 to about 1.
 type Hit struct {
 	Passage
 	Score float64
 }
 
 const (
-	width = 4096 // elements of a vector
-	block = 256  // vectors on the device at once
-	spare = 20   // candidates for each hit
+	width            = 4096 // dimension of a hashed vector
+	block            = 256  // vectors uploaded to the device at a time
+	candidatesPerHit = 20   // candidates retrieved for each requested hit
 )
 
-// Search returns the k passages nearest to the question, nearest first. It calls each
-// with the number of passages compared so far.
-func (x *Index) Search(dev kernel.Device, question string, k int, each func(done int)) ([]Hit, error) {
+// Search returns the k passages most similar to the question, best first. It calls progress with the number of
+// passages scored so far.
+func (x *Index) Search(dev kernel.Device, question string, k int, progress func(done int)) ([]Hit, error) {
 	q := x.question(question)
 	if k <= 0 || len(q.weight) == 0 {
 		return nil, nil
 	}
-	x.weigh()
-	s := searcher{dev: dev, n: len(x.passages), k: min(k*spare, len(x.passages))}
+	x.normalizeLengths()
+	s := searcher{dev: dev, n: len(x.passages), k: min(k*candidatesPerHit, len(x.passages))}
 	if err := s.prepare(q); err != nil {
 		return nil, fmt.Errorf("search: %w", err)
 	}
@@ -37,14 +37,14 @@ func (x *Index) Search(dev kernel.Device, question string, k int, each func(done
 		n := min(block, s.n-at)
 		clear(rows)
 		for i := range n {
-			for _, t := range x.of(at + i) {
-				put(rows[4*i*width:], t.feature, float32(x.weight(t))*x.scales[at+i])
+			for _, t := range x.termsOf(at + i) {
+				addFeature(rows[4*i*width:], t.feature, float32(x.weight(t))*x.scales[at+i])
 			}
 		}
 		if err := s.compare(rows[:4*n*width], at, n); err != nil {
 			return nil, fmt.Errorf("search: %w", err)
 		}
-		each(at + n)
+		progress(at + n)
 	}
 	candidates, err := s.best()
 	if err != nil {
@@ -53,9 +53,8 @@ func (x *Index) Search(dev kernel.Device, question string, k int, each func(done
 	return x.rank(q, candidates, k), nil
 }
 
-// put adds a word to a vector at the place and with the sign that its hash gives, so
-// that words that share a place cancel out on average.
-func put(row []byte, f feature, weight float32) {
+// addFeature adds a weight to a vector by signed feature hashing, so that collisions cancel on average.
+func addFeature(row []byte, f feature, weight float32) {
 	if f&(features>>1) != 0 {
 		weight = -weight
 	}
@@ -64,10 +63,10 @@ func put(row []byte, f feature, weight float32) {
 	binary.LittleEndian.PutUint32(place, math.Float32bits(sum))
 }
 
-// searcher holds the buffers of one search.
+// A searcher holds the device buffers of one search.
 type searcher struct {
 	dev                             kernel.Device
-	n, k                            int // passages, candidates
+	n, k                            int // number of passages and of candidates
 	question, rows, scores, top, id kernel.Buffer
 }
 
@@ -83,12 +82,12 @@ func (s *searcher) prepare(q question) error {
 	}
 	row := make([]byte, 4*width)
 	for f, w := range q.weight {
-		put(row, f, float32(w))
+		addFeature(row, f, float32(w))
 	}
 	return s.dev.Write(s.question, 0, row)
 }
 
-// compare scores n rows, the passages from at on.
+// compare scores n passage vectors, starting with passage at.
 func (s *searcher) compare(rows []byte, at, n int) error {
 	if err := s.dev.Write(s.rows, 0, rows); err != nil {
 		return err
@@ -100,7 +99,7 @@ func (s *searcher) compare(rows []byte, at, n int) error {
 	return err
 }
 
-// best returns the passages with the highest scores.
+// best returns the indices of the passages with the highest scores.
 func (s *searcher) best() ([]int32, error) {
 	_, err := s.dev.Submit([]kernel.Command{{
 		Op: kernel.TopK, M: 1, N: uint32(s.n), K: uint32(s.k),

@@ -1,12 +1,11 @@
 package passage
 
-// A feature is a word by its hash, below features. Different words rarely share one.
+// A feature is the hash of a word, in [0, features). Collisions are rare.
 type feature uint32
 
 const features = 1 << 20
 
-// words calls each for every word of text: identifiers whole and, where they are made
-// of several, their parts as well, all in lower case and without their endings.
+// words calls each for every lower-cased, stemmed word in text. An identifier yields its parts as well as the whole.
 func words(text []byte, each func(feature)) {
 	for i := 0; i < len(text); {
 		if !letter(text[i]) {
@@ -29,10 +28,10 @@ func upper(b byte) bool { return b >= 'A' && b <= 'Z' }
 
 func lower(b byte) bool { return b >= 'a' && b <= 'z' }
 
-// identifier cuts fooBar and HTTPServer, but not IPv4, into parts. Underscores have
-// cut already.
+// identifier splits camel case such as fooBar and HTTPServer, but not IPv4. The caller has already split at
+// underscores.
 func identifier(id []byte, each func(feature)) {
-	const longest = 64 // beyond it are keys and encodings, not words
+	const longest = 64 // Longer strings are keys or encoded data, not words.
 	if len(id) > longest || len(id) < 2 {
 		return
 	}
@@ -57,16 +56,15 @@ func part(id []byte, each func(feature)) {
 	}
 }
 
-// endings are cut off so long as four letters stay, so that resolver, resolves and
-// resolving are one word.
-var endings = [...]string{"ing", "ed", "er", "or", "ion", "s", "e", "ly"}
+// suffixes are stripped as long as four letters remain, so that resolver, resolves and resolving have one stem.
+var suffixes = [...]string{"ing", "ed", "er", "or", "ion", "s", "e", "ly"}
 
-// stem hashes a word in lower case without its endings.
+// stem returns the hash of a lower-cased word without its suffixes.
 func stem(word []byte) feature {
 	n := len(word)
 	for again := true; again; {
 		again = false
-		for _, end := range endings {
+		for _, end := range suffixes {
 			if n-len(end) >= 4 && suffix(word[:n], end) {
 				n -= len(end)
 				again = true

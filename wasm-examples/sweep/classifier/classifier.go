@@ -1,8 +1,6 @@
-// Package classifier trains a softmax classifier by gradient descent, all of whose
-// arithmetic runs on a device: four kernels a step.
+// Package classifier trains a softmax classifier by gradient descent on a device, with four kernels in each step.
 //
-// The data are made up, the same on every machine: points in space, labelled by a
-// noisy rule that a classifier of this kind can only approach.
+// The data is synthetic and deterministic: random points labelled by a linear rule with noise.
 package classifier
 
 import (
@@ -15,33 +13,33 @@ import (
 )
 
 const (
-	points   = 1024 // to learn from, and as many to test with
-	features = 24   // of a point, the last of which is 1
+	points   = 1024 // size of the training set, and of the test set
+	features = 24   // input dimensions, including a constant 1 for the bias
 	classes  = 6
-	// burst is how many steps are submitted at once.
-	burst = 20
+	// stepsPerSubmit is the number of training steps in one command list.
+	stepsPerSubmit = 20
 )
 
-// A Result says how well a classifier does on points that it has not seen.
+// A Result holds a classifier's scores on the test set.
 type Result struct {
-	Loss     float64 // mean cross entropy in nats; nil knowledge has ln 6 = 1.79
-	Accuracy float64 // share of points put in their class
+	Loss     float64 // mean cross entropy in nats; guessing gives ln 6 = 1.79
+	Accuracy float64 // fraction of points classified correctly
 }
 
-// Train takes steps of gradient descent at the given rate and calls each after every
-// few with the number of steps done.
-func Train(dev kernel.Device, rate float32, steps int, each func(done int)) (Result, error) {
+// Train runs gradient descent at the given learning rate. It periodically calls progress with the number of completed
+// steps.
+func Train(dev kernel.Device, rate float32, steps int, progress func(done int)) (Result, error) {
 	t := trainer{dev: dev, rate: rate}
 	if err := t.prepare(); err != nil {
 		return Result{}, fmt.Errorf("train: %w", err)
 	}
 	for done := 0; done < steps; {
-		n := min(burst, steps-done)
+		n := min(stepsPerSubmit, steps-done)
 		if err := t.descend(n); err != nil {
 			return Result{}, fmt.Errorf("train: %w", err)
 		}
 		done += n
-		each(done)
+		progress(done)
 	}
 	r, err := t.test()
 	if err != nil {
@@ -53,29 +51,28 @@ func Train(dev kernel.Device, rate float32, steps int, each func(done int)) (Res
 type trainer struct {
 	dev  kernel.Device
 	rate float32
-	// seen are the points and what of them is subtracted from the odds to get the
-	// gradient: minus one in the column of their class.
-	seen, minus, fresh, weights, odds kernel.Buffer
+	// negLabels holds the negated one-hot labels of trainX. Adding it to probs gives the gradient of the logits.
+	trainX, negLabels, testX, weights, probs kernel.Buffer
 
-	answers []int // classes of the fresh points
+	testLabels []int // labels of testX
 }
 
 func (t *trainer) prepare() error {
 	r := rand.New(rand.NewPCG(2026, 1))
 	rule := normal(r, features*classes)
-	seen, answers := label(r, rule)
-	fresh, unseen := label(r, rule)
-	t.answers = unseen
-	minus := make([]float32, points*classes)
-	for i, class := range answers {
-		minus[i*classes+class] = -1
+	trainX, trainLabels := label(r, rule)
+	testX, testLabels := label(r, rule)
+	t.testLabels = testLabels
+	negLabels := make([]float32, points*classes)
+	for i, class := range trainLabels {
+		negLabels[i*classes+class] = -1
 	}
 	for _, part := range []struct {
 		b *kernel.Buffer
 		v []float32
 	}{
-		{&t.seen, seen}, {&t.minus, minus}, {&t.fresh, fresh},
-		{&t.weights, make([]float32, features*classes)}, {&t.odds, make([]float32, points*classes)},
+		{&t.trainX, trainX}, {&t.negLabels, negLabels}, {&t.testX, testX},
+		{&t.weights, make([]float32, features*classes)}, {&t.probs, make([]float32, points*classes)},
 	} {
 		p, err := binary.Append(nil, binary.LittleEndian, part.v)
 		if err != nil {
@@ -99,7 +96,7 @@ func normal(r *rand.Rand, n int) []float32 {
 	return v
 }
 
-// label makes points and gives each the class that the rule, blurred, scores highest.
+// label generates points and labels each with the class that scores highest under rule plus noise.
 func label(r *rand.Rand, rule []float32) (x []float32, class []int) {
 	x = normal(r, points*features)
 	for i := range points {
@@ -120,42 +117,42 @@ func label(r *rand.Rand, rule []float32) (x []float32, class []int) {
 	return x, class
 }
 
-// descend takes n steps: odds = softmax(X·W); W -= rate/points · Xᵀ·(odds - labels).
+// descend takes n steps: probs = softmax(X·W); W -= rate/points · Xᵀ·(probs - labels).
 func (t *trainer) descend(n int) error {
-	add := kernel.Command{Op: kernel.Add, M: points, N: classes, Dst: at(t.odds), A: at(t.odds), B: at(t.minus)}
+	add := kernel.Command{Op: kernel.Add, M: points, N: classes, Dst: at(t.probs), A: at(t.probs), B: at(t.negLabels)}
 	learn := kernel.Command{Op: kernel.Gemm, Flags: kernel.TransA, M: features, N: classes, K: points,
-		Dst: at(t.weights), A: at(t.seen), B: at(t.odds)}
+		Dst: at(t.weights), A: at(t.trainX), B: at(t.probs)}
 	learn.Params[6], learn.Params[7] = math.Float32bits(-t.rate/points), math.Float32bits(1)
 	var cmds []kernel.Command
 	for range n {
-		cmds = append(append(cmds, t.predict(t.seen)...), add, learn)
+		cmds = append(append(cmds, t.predict(t.trainX)...), add, learn)
 	}
 	_, err := t.dev.Submit(cmds)
 	return err
 }
 
-// predict turns points into odds.
+// predict returns the commands that compute the class probabilities of x.
 func (t *trainer) predict(x kernel.Buffer) []kernel.Command {
 	return []kernel.Command{
-		{Op: kernel.Gemm, M: points, N: classes, K: features, Dst: at(t.odds), A: at(x), B: at(t.weights)},
-		{Op: kernel.Softmax, M: points, N: classes, Dst: at(t.odds), A: at(t.odds)},
+		{Op: kernel.Gemm, M: points, N: classes, K: features, Dst: at(t.probs), A: at(x), B: at(t.weights)},
+		{Op: kernel.Softmax, M: points, N: classes, Dst: at(t.probs), A: at(t.probs)},
 	}
 }
 
 func (t *trainer) test() (Result, error) {
-	if _, err := t.dev.Submit(t.predict(t.fresh)); err != nil {
+	if _, err := t.dev.Submit(t.predict(t.testX)); err != nil {
 		return Result{}, err
 	}
-	p, odds := make([]byte, 4*points*classes), make([]float32, points*classes)
-	if err := t.dev.Read(t.odds, 0, p); err != nil {
+	p, probs := make([]byte, 4*points*classes), make([]float32, points*classes)
+	if err := t.dev.Read(t.probs, 0, p); err != nil {
 		return Result{}, err
 	}
-	if _, err := binary.Decode(p, binary.LittleEndian, odds); err != nil {
+	if _, err := binary.Decode(p, binary.LittleEndian, probs); err != nil {
 		return Result{}, err
 	}
 	var res Result
-	for i, class := range t.answers {
-		row := odds[i*classes : (i+1)*classes]
+	for i, class := range t.testLabels {
+		row := probs[i*classes : (i+1)*classes]
 		res.Loss -= math.Log(max(float64(row[class]), 1e-30)) / points
 		right := 1.0 / points
 		for c, v := range row {

@@ -29,7 +29,7 @@ func train(t *testing.T, rate float32) classifier.Result {
 	return r
 }
 
-func TestARateInTheMiddleIsBest(t *testing.T) {
+func TestModerateLearningRateIsBest(t *testing.T) {
 	slow, right, fast := train(t, 0.001), train(t, 1), train(t, 100)
 	if right.Accuracy < 0.65 || right.Loss > 1 {
 		t.Errorf("at rate 1 it learns nothing: %+v", right)
@@ -39,7 +39,7 @@ func TestARateInTheMiddleIsBest(t *testing.T) {
 	}
 }
 
-func TestItRepeats(t *testing.T) {
+func TestTrainingIsDeterministic(t *testing.T) {
 	if a, b := train(t, 0.3), train(t, 0.3); a != b {
 		t.Errorf("trained twice: %+v and %+v", a, b)
 	}

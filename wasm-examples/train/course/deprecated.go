@@ -11,14 +11,14 @@ import (
 )
 
 type (
-	Course = trainer.Course
+	Course = trainer.Trainer
 	Plan   = trainer.Plan
 )
 
-func New(dev kernel.Device, text []byte, p trainer.Plan) (*trainer.Course, error) {
+func New(dev kernel.Device, text []byte, p trainer.Plan) (*trainer.Trainer, error) {
 	return trainer.New(dev, text, p)
 }
 
-func Resume(dev kernel.Device, text []byte, r io.ReaderAt, size int64) (*trainer.Course, error) {
+func Resume(dev kernel.Device, text []byte, r io.ReaderAt, size int64) (*trainer.Trainer, error) {
 	return trainer.Resume(dev, text, r, size)
 }

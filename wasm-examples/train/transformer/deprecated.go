@@ -14,11 +14,11 @@ type (
 	Base     = transformer.Base
 	Network  = transformer.Network
 	Sequence = transformer.Sequence
-	Team     = transformer.Team
-	Thin     = transformer.Thin
+	Team     = transformer.DataParallelGroup
+	Thin     = transformer.LoRAConfig
 )
 
-func Adapt(b transformer.Base, length int, batch int, thin transformer.Thin) (*transformer.Network, error) {
+func Adapt(b transformer.Base, length int, batch int, thin transformer.LoRAConfig) (*transformer.Network, error) {
 	return transformer.Adapt(b, length, batch, thin)
 }
 

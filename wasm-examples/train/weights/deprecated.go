@@ -10,7 +10,7 @@ import (
 
 type (
 	Device = kernel.Device
-	Rule   = weights.Rule
+	Rule   = weights.AdamW
 	Set    = weights.Set
 	Tensor = weights.Tensor
 	Weight = weights.Weight

@@ -5,112 +5,112 @@ import (
 	"idlemesh/gpu/model/train/weights"
 )
 
-func (n *Network) add(c kernel.Command) { n.cmds = append(n.cmds, c) }
+func (n *Network) record(c kernel.Command) { n.cmds = append(n.cmds, c) }
 
-// tokens and next are where sequence i of the batch lies.
+// tokens returns the input tokens of sequence i of the batch. Its targets follow them.
 func (n *Network) tokens(i int) kernel.Operand {
 	return kernel.Operand{Buffer: n.ids, Type: kernel.I32, Offset: uint64(8 * i * n.length)}
 }
 
-func (n *Network) next(i int) kernel.Operand {
+func (n *Network) targets(i int) kernel.Operand {
 	o := n.tokens(i)
 	o.Offset += uint64(4 * n.length)
 	return o
 }
 
-// forward takes sequence i, of t tokens, to its logits and its loss.
+// forward computes the logits and the loss of sequence i, which has t tokens.
 func (n *Network) forward(i, t int) {
 	m := uint32(t)
 	x := n.last
 	if len(n.layers) > 0 {
 		x = n.layers[0].in
 	}
-	n.add(kernel.Command{Op: kernel.GetRows, M: m, N: uint32(n.Dim), K: uint32(n.Vocab), Dst: x, A: n.embedding.Value, B: n.tokens(i)})
+	n.record(kernel.Command{Op: kernel.GetRows, M: m, N: uint32(n.Dim), K: uint32(n.Vocab), Dst: x, A: n.embedding.Value, B: n.tokens(i)})
 	for l := range n.layers {
 		out := n.last
 		if l+1 < len(n.layers) {
 			out = n.layers[l+1].in
 		}
-		n.attend(&n.layers[l], m)
-		n.transform(&n.layers[l], m, out)
+		n.selfAttention(&n.layers[l], m)
+		n.feedForward(&n.layers[l], m, out)
 	}
-	n.normalise(n.final, n.last, n.norm, m)
-	n.times(n.logits, n.final, &n.classifier, m)
-	n.add(kernel.Command{Op: kernel.CrossEntropy, M: m, N: uint32(n.Vocab), Dst: at(n.losses, 0), A: n.logits, B: n.next(i)})
-	n.add(kernel.Command{Op: kernel.Reduce, M: 1, N: m, K: 1, Dst: at(n.losses, uint64(4*(n.length+i))), A: at(n.losses, 0), Params: [10]uint32{kernel.SumOf}})
+	n.rmsNorm(n.final, n.last, n.norm, m)
+	n.linear(n.logits, n.final, &n.lmHead, m)
+	n.record(kernel.Command{Op: kernel.CrossEntropy, M: m, N: uint32(n.Vocab), Dst: at(n.losses, 0), A: n.logits, B: n.targets(i)})
+	n.record(kernel.Command{Op: kernel.Reduce, M: 1, N: m, K: 1, Dst: at(n.losses, uint64(4*(n.length+i))), A: at(n.losses, 0), Params: [10]uint32{kernel.SumOf}})
 }
 
-// parts returns where queries, keys and values of m tokens are in o.
-func (n *Network) parts(o kernel.Operand, m uint32) (q, k, v kernel.Operand) {
+// splitQKV returns the queries, keys and values of m tokens within o.
+func (n *Network) splitQKV(o kernel.Operand, m uint32) (q, k, v kernel.Operand) {
 	q, k, v = o, o, o
 	k.Offset += uint64(4 * int(m) * n.Heads * n.Head)
 	v.Offset = k.Offset + uint64(4*int(m)*n.KVHeads*n.Head)
 	return q, k, v
 }
 
-// attend makes middle of a layer's in.
-func (n *Network) attend(l *layer, m uint32) {
-	n.normalise(l.even, l.in, l.normAtt, m)
-	q, k, v := n.parts(l.heads, m)
-	n.aim(q, l.rawQ, l.even, &l.q, l.normQ, m)
-	n.aim(k, l.rawK, l.even, &l.k, l.normK, m)
-	n.times(v, l.even, &l.v, m)
-	n.turn(q, m, n.Heads, 0)
-	n.turn(k, m, n.KVHeads, 0)
-	c := n.attention(m)
-	c.Op, c.Dst, c.A, c.B, c.C = kernel.Attention, l.seen, q, k, v
-	n.add(c)
-	n.times(l.middle, l.seen, &l.o, m)
-	n.plus(l.middle, l.in, m*uint32(n.Dim))
+// selfAttention computes the attention sublayer, from l.in to l.afterAttn.
+func (n *Network) selfAttention(l *layer, m uint32) {
+	n.rmsNorm(l.normed, l.in, l.normAtt, m)
+	q, k, v := n.splitQKV(l.qkv, m)
+	n.projectHeads(q, l.rawQ, l.normed, &l.q, l.normQ, m)
+	n.projectHeads(k, l.rawK, l.normed, &l.k, l.normK, m)
+	n.linear(v, l.normed, &l.v, m)
+	n.applyRoPE(q, m, n.Heads, 0)
+	n.applyRoPE(k, m, n.KVHeads, 0)
+	c := n.attentionShape(m)
+	c.Op, c.Dst, c.A, c.B, c.C = kernel.Attention, l.attended, q, k, v
+	n.record(c)
+	n.linear(l.afterAttn, l.attended, &l.o, m)
+	n.addTo(l.afterAttn, l.in, m*uint32(n.Dim))
 }
 
-// aim makes queries or keys, and normalises each head's where the model does.
-func (n *Network) aim(dst, raw, x kernel.Operand, w *matrix, norm weights.Weight, m uint32) {
+// projectHeads computes queries or keys, and applies the QK norm if the model has one.
+func (n *Network) projectHeads(dst, raw, x kernel.Operand, w *matrix, norm weights.Weight, m uint32) {
 	if norm.Value == (kernel.Operand{}) {
-		n.times(dst, x, w, m)
+		n.linear(dst, x, w, m)
 		return
 	}
-	n.times(raw, x, w, m)
-	n.add(kernel.Command{Op: kernel.RMSNorm, M: m * w.out / uint32(n.Head), N: uint32(n.Head), Dst: dst, A: raw, B: norm.Value, Params: [10]uint32{bits(n.Epsilon)}})
+	n.linear(raw, x, w, m)
+	n.record(kernel.Command{Op: kernel.RMSNorm, M: m * w.out / uint32(n.Head), N: uint32(n.Head), Dst: dst, A: raw, B: norm.Value, Params: [10]uint32{bits(n.Epsilon)}})
 }
 
-// attention has the sizes of both directions.
-func (n *Network) attention(m uint32) kernel.Command {
+// attentionShape returns the command fields that the forward and backward attention kernels share.
+func (n *Network) attentionShape(m uint32) kernel.Command {
 	return kernel.Command{Flags: kernel.Causal, M: m, N: uint32(n.Heads), K: uint32(n.Head), L: uint32(n.KVHeads), Params: [10]uint32{0, m}}
 }
 
-// transform makes out of a layer's middle.
-func (n *Network) transform(l *layer, m uint32, out kernel.Operand) {
-	n.normalise(l.even2, l.middle, l.normFFN, m)
-	n.times(l.g, l.even2, &l.gate, m)
-	n.times(l.u, l.even2, &l.up, m)
-	n.add(kernel.Command{Op: kernel.SwiGLU, M: m, N: uint32(n.Hidden), Dst: l.product, A: l.g, B: l.u})
-	n.times(out, l.product, &l.down, m)
-	n.plus(out, l.middle, m*uint32(n.Dim))
+// feedForward computes the feed-forward sublayer, from l.afterAttn to out.
+func (n *Network) feedForward(l *layer, m uint32, out kernel.Operand) {
+	n.rmsNorm(l.ffnNormed, l.afterAttn, l.normFFN, m)
+	n.linear(l.g, l.ffnNormed, &l.gate, m)
+	n.linear(l.u, l.ffnNormed, &l.up, m)
+	n.record(kernel.Command{Op: kernel.SwiGLU, M: m, N: uint32(n.Hidden), Dst: l.product, A: l.g, B: l.u})
+	n.linear(out, l.product, &l.down, m)
+	n.addTo(out, l.afterAttn, m*uint32(n.Dim))
 }
 
-func (n *Network) normalise(dst, src kernel.Operand, w weights.Weight, m uint32) {
-	n.add(kernel.Command{Op: kernel.RMSNorm, M: m, N: uint32(n.Dim), Dst: dst, A: src, B: w.Value, Params: [10]uint32{bits(n.Epsilon)}})
+func (n *Network) rmsNorm(dst, src kernel.Operand, w weights.Weight, m uint32) {
+	n.record(kernel.Command{Op: kernel.RMSNorm, M: m, N: uint32(n.Dim), Dst: dst, A: src, B: w.Value, Params: [10]uint32{bits(n.Epsilon)}})
 }
 
-// turn rotates heads by their positions, or with kernel.Back the slopes of turned ones.
-func (n *Network) turn(x kernel.Operand, m uint32, heads int, back uint16) {
+// applyRoPE rotates the heads of x. With kernel.Back it applies the inverse rotation, for gradients.
+func (n *Network) applyRoPE(x kernel.Operand, m uint32, heads int, back uint16) {
 	if n.Halves {
 		back |= kernel.Halves
 	}
-	n.add(kernel.Command{Op: kernel.RoPE, Flags: back, M: m, N: uint32(heads), K: uint32(n.Head), Dst: x, A: x, B: at(n.turns, 0)})
+	n.record(kernel.Command{Op: kernel.RoPE, Flags: back, M: m, N: uint32(heads), K: uint32(n.Head), Dst: x, A: x, B: at(n.ropeFreqs, 0)})
 }
 
-// times multiplies m rows of x by w.
-func (n *Network) times(dst, x kernel.Operand, w *matrix, m uint32) {
-	n.add(kernel.Command{Op: kernel.Gemm, Flags: kernel.TransB, M: m, N: w.out, K: w.in, Dst: dst, A: x, B: w.Value, C: w.bias})
-	if w.low != (kernel.Operand{}) {
-		rank, scale := uint32(n.thin.Rank), bits(n.thin.scale())
-		n.add(kernel.Command{Op: kernel.Gemm, Flags: kernel.TransB, M: m, N: rank, K: w.in, Dst: w.low, A: x, B: w.down.Value})
-		n.add(kernel.Command{Op: kernel.Gemm, Flags: kernel.TransB, M: m, N: w.out, K: rank, Dst: dst, A: w.low, B: w.up.Value, Params: [10]uint32{6: scale, 7: bits(1)}})
+// linear computes dst = x·wᵀ for m rows, including the LoRA adapter if there is one.
+func (n *Network) linear(dst, x kernel.Operand, w *matrix, m uint32) {
+	n.record(kernel.Command{Op: kernel.Gemm, Flags: kernel.TransB, M: m, N: w.out, K: w.in, Dst: dst, A: x, B: w.Value, C: w.bias})
+	if w.lowRank != (kernel.Operand{}) {
+		rank, scale := uint32(n.lora.Rank), bits(n.lora.scale())
+		n.record(kernel.Command{Op: kernel.Gemm, Flags: kernel.TransB, M: m, N: rank, K: w.in, Dst: w.lowRank, A: x, B: w.loraA.Value})
+		n.record(kernel.Command{Op: kernel.Gemm, Flags: kernel.TransB, M: m, N: w.out, K: rank, Dst: dst, A: w.lowRank, B: w.loraB.Value, Params: [10]uint32{6: scale, 7: bits(1)}})
 	}
 }
 
-func (n *Network) plus(dst, more kernel.Operand, words uint32) {
-	n.add(kernel.Command{Op: kernel.Add, M: 1, N: words, Dst: dst, A: dst, B: more})
+func (n *Network) addTo(dst, more kernel.Operand, words uint32) {
+	n.record(kernel.Command{Op: kernel.Add, M: 1, N: words, Dst: dst, A: dst, B: more})
 }

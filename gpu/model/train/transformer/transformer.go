@@ -1,8 +1,7 @@
-// Package transformer trains language models of the kind of Llama on a device, with kernels
-// for everything: forward, back and AdamW. Sequences of a batch come one after another, and
-// their slopes add up.
+// Package transformer trains Llama-style language models on a device.
 //
-// A Network is for one goroutine.
+// The forward pass, backward pass and AdamW all run as kernels. The sequences of a batch run one after another with
+// gradient accumulation, so activation memory is that of one sequence. A Network is not safe for concurrent use.
 package transformer
 
 import (
@@ -16,78 +15,78 @@ import (
 	"idlemesh/gpu/model/train/weights"
 )
 
-// A Network is a model on a device with what it takes to train it.
+// A Network is a model on a device, with its activations and optimizer state.
 type Network struct {
 	llm.Config
-	// Steps is how many were taken.
+	// Steps counts the optimizer steps so far.
 	Steps int
 
-	dev                 kernel.Device
-	length, batch       int
-	learnt              *weights.Set
-	embedding, norm     weights.Weight
-	classifier          matrix
-	layers              []layer
-	ids, losses, turns  kernel.Buffer
-	last, final, logits kernel.Operand // of the sequence that runs
-	back                scratch
-	thin                Thin      // of the adapter that learns, if one does
-	factors             []float32 // that positions turn slower by, pair by pair; nil for none
-	cmds                []kernel.Command
+	dev                    kernel.Device
+	length, batch          int
+	params                 *weights.Set
+	embedding, norm        weights.Weight
+	lmHead                 matrix
+	layers                 []layer
+	ids, losses, ropeFreqs kernel.Buffer
+	last, final, logits    kernel.Operand // final hidden state, its norm and the logits of the current sequence
+	grad                   gradients
+	lora                   LoRAConfig // zero unless an adapter is being trained
+	ropeFactors            []float32  // optional divisors of the RoPE frequencies
+	cmds                   []kernel.Command
 }
 
-// A layer has weights and what they made of the sequence that runs.
+// A layer holds the weights of a transformer block and its activations for the current sequence.
 type layer struct {
 	normAtt, normFFN           weights.Weight
-	normQ, normK               weights.Weight // of each head, where the model has them
+	normQ, normK               weights.Weight // optional RMSNorm of each query and key head
 	q, k, v, o, gate, up, down matrix
 	activations
 }
 
-// activations are what a layer leaves on the way forward.
+// activations holds the results of the forward pass that the backward pass needs.
 type activations struct {
-	in, even, heads, seen        kernel.Operand // heads are queries, keys and values
-	middle, even2, g, u, product kernel.Operand
-	rawQ, rawK                   kernel.Operand // before norms of heads
+	in, normed, qkv, attended           kernel.Operand
+	afterAttn, ffnNormed, g, u, product kernel.Operand
+	rawQ, rawK                          kernel.Operand // queries and keys before the QK norm
 }
 
-// scratch has slopes on their way back.
-type scratch struct{ x, even, norm, heads, seen, product, gates, rawQ, rawK, low kernel.Operand }
+// gradients holds the gradients of activations during the backward pass.
+type gradients struct{ x, normed, norm, qkv, attended, product, gates, rawQ, rawK, lowRank kernel.Operand }
 
-// A matrix has out rows of in weights.
+// A matrix is a linear projection with out rows of in weights.
 type matrix struct {
 	weights.Weight
 	out, in uint32
-	bias    kernel.Operand // which does not learn
-	// An adapter takes what comes in down to few numbers, low, and up again.
-	down, up weights.Weight
-	low      kernel.Operand
+	bias    kernel.Operand // frozen
+	// An optional LoRA adapter projects the input through loraA to lowRank, and back through loraB.
+	loraA, loraB weights.Weight
+	lowRank      kernel.Operand
 }
 
-// New returns a network for batches of so many sequences of at most length tokens, its
-// weights drawn by seed. Its classifier is its embedding.
+// New returns a network with random weights and tied embeddings, for batches of up to batch sequences of length
+// tokens.
 func New(dev kernel.Device, c llm.Config, length, batch int, seed uint64) (*Network, error) {
 	c.Shared = true
 	set, err := weights.New(dev, tensorsOf(c))
 	if err != nil {
 		return nil, err
 	}
-	if err := set.Draw(seed, 0.5, 1); err != nil {
+	if err := set.Init(seed, 0.5, 1); err != nil {
 		return nil, err
 	}
-	n := &Network{Config: c, dev: dev, learnt: set, length: length, batch: batch}
+	n := &Network{Config: c, dev: dev, params: set, length: length, batch: batch}
 	return n, n.build(set.Find)
 }
 
-// tensorsOf lists the tensors of a model by the names that GGUF has for them.
+// tensorsOf lists the trainable tensors of a model under their GGUF names.
 func tensorsOf(c llm.Config) []weights.Tensor {
-	heads, cache := c.Heads*c.Head, c.KVHeads*c.Head
+	heads, kvDim := c.Heads*c.Head, c.KVHeads*c.Head
 	all := []weights.Tensor{{Name: "token_embd.weight", In: c.Dim, Out: c.Vocab}, {Name: "output_norm.weight", In: c.Dim, Out: 1, Plain: true}}
 	for l := range c.Layers {
 		for _, p := range []weights.Tensor{
 			{Name: "attn_norm", In: c.Dim, Out: 1, Plain: true}, {Name: "ffn_norm", In: c.Dim, Out: 1, Plain: true},
-			{Name: "attn_q", In: c.Dim, Out: heads}, {Name: "attn_k", In: c.Dim, Out: cache},
-			{Name: "attn_v", In: c.Dim, Out: cache}, {Name: "attn_output", In: heads, Out: c.Dim},
+			{Name: "attn_q", In: c.Dim, Out: heads}, {Name: "attn_k", In: c.Dim, Out: kvDim},
+			{Name: "attn_v", In: c.Dim, Out: kvDim}, {Name: "attn_output", In: heads, Out: c.Dim},
 			{Name: "ffn_gate", In: c.Dim, Out: c.Hidden}, {Name: "ffn_up", In: c.Dim, Out: c.Hidden},
 			{Name: "ffn_down", In: c.Hidden, Out: c.Dim},
 		} {
@@ -98,15 +97,15 @@ func tensorsOf(c llm.Config) []weights.Tensor {
 	return all
 }
 
-// build takes room for what a sequence leaves on its way, with the weights that find has.
+// build allocates the activations and gradients, and binds the weights that find returns.
 func (n *Network) build(find func(name string) weights.Weight) error {
 	var failed error
-	room := func(words int) kernel.Operand {
+	alloc := func(words int) kernel.Operand {
 		b, err := n.dev.Alloc(4 * uint64(words))
 		failed = errors.Join(failed, err)
 		return kernel.Operand{Buffer: b}
 	}
-	t, dim, heads, cache := n.length, n.Dim, n.Heads*n.Head, n.KVHeads*n.Head
+	t, dim, heads, kvDim := n.length, n.Dim, n.Heads*n.Head, n.KVHeads*n.Head
 	for l := range n.Layers {
 		name := func(s string) string { return fmt.Sprintf("blk.%d.%s.weight", l, s) }
 		take := func(s string, in, out int) matrix {
@@ -114,46 +113,45 @@ func (n *Network) build(find func(name string) weights.Weight) error {
 		}
 		n.layers = append(n.layers, layer{
 			normAtt: find(name("attn_norm")), normFFN: find(name("ffn_norm")),
-			q: take("attn_q", dim, heads), k: take("attn_k", dim, cache), v: take("attn_v", dim, cache), o: take("attn_output", heads, dim),
+			q: take("attn_q", dim, heads), k: take("attn_k", dim, kvDim), v: take("attn_v", dim, kvDim), o: take("attn_output", heads, dim),
 			gate: take("ffn_gate", dim, n.Hidden), up: take("ffn_up", dim, n.Hidden), down: take("ffn_down", n.Hidden, dim),
 			activations: activations{
-				in: room(t * dim), even: room(t * dim), heads: room(t * (heads + 2*cache)), seen: room(t * heads),
-				middle: room(t * dim), even2: room(t * dim), g: room(t * n.Hidden), u: room(t * n.Hidden), product: room(t * n.Hidden),
+				in: alloc(t * dim), normed: alloc(t * dim), qkv: alloc(t * (heads + 2*kvDim)), attended: alloc(t * heads),
+				afterAttn: alloc(t * dim), ffnNormed: alloc(t * dim), g: alloc(t * n.Hidden), u: alloc(t * n.Hidden), product: alloc(t * n.Hidden),
 			},
 		})
 	}
 	n.embedding, n.norm = find("token_embd.weight"), find("output_norm.weight")
-	n.classifier = matrix{Weight: n.embedding, out: uint32(n.Vocab), in: uint32(dim)}
+	n.lmHead = matrix{Weight: n.embedding, out: uint32(n.Vocab), in: uint32(dim)}
 	if !n.Shared {
-		n.classifier.Weight = find("output.weight")
+		n.lmHead.Weight = find("output.weight")
 	}
-	n.last, n.final, n.logits = room(t*dim), room(t*dim), room(t*n.Vocab)
-	n.back = scratch{x: room(t * dim), even: room(t * dim), norm: room((t + 1) * dim), heads: room(t * (heads + 2*cache)),
-		seen: room(t * heads), product: room(t * n.Hidden), gates: room(2 * t * n.Hidden)}
-	n.ids, n.losses, n.turns = room(2*t*n.batch).Buffer, room(t+n.batch).Buffer, room(n.Head/2).Buffer
+	n.last, n.final, n.logits = alloc(t*dim), alloc(t*dim), alloc(t*n.Vocab)
+	n.grad = gradients{x: alloc(t * dim), normed: alloc(t * dim), norm: alloc((t + 1) * dim), qkv: alloc(t * (heads + 2*kvDim)),
+		attended: alloc(t * heads), product: alloc(t * n.Hidden), gates: alloc(2 * t * n.Hidden)}
+	n.ids, n.losses, n.ropeFreqs = alloc(2*t*n.batch).Buffer, alloc(t+n.batch).Buffer, alloc(n.Head/2).Buffer
 	if failed != nil {
-		return fmt.Errorf("room to train: %w", failed)
+		return fmt.Errorf("allocate training buffers: %w", failed)
 	}
 	v := make([]float32, n.Head/2)
 	for i := range v {
 		v[i] = float32(math.Pow(n.Base, -2*float64(i)/float64(n.Head)))
-		if n.factors != nil {
-			v[i] /= n.factors[i]
+		if n.ropeFactors != nil {
+			v[i] /= n.ropeFactors[i]
 		}
 	}
 	p, err := binary.Append(nil, binary.LittleEndian, v)
 	if err != nil {
 		return err
 	}
-	return n.dev.Write(n.turns, 0, p)
+	return n.dev.Write(n.ropeFreqs, 0, p)
 }
 
-// A Sequence has for each token the one that should follow, or -1 where that does not matter.
+// A Sequence holds input tokens and the target of each. A target of -1 is excluded from the loss.
 type Sequence struct{ Tokens, Next []int32 }
 
-// Learn takes a step by a batch of sequences and returns their mean loss, in nats a token,
-// before the step.
-func (n *Network) Learn(batch []Sequence, r weights.Rule) (float64, error) {
+// Learn takes one optimizer step on a batch. It returns the mean loss before the step, in nats per token.
+func (n *Network) Learn(batch []Sequence, r weights.AdamW) (float64, error) {
 	count, err := n.load(batch)
 	if err != nil {
 		return 0, err
@@ -165,20 +163,20 @@ func (n *Network) Learn(batch []Sequence, r weights.Rule) (float64, error) {
 			return 0, err
 		}
 	}
-	return n.follow(batch, count, r)
+	return n.optimizerStep(batch, count, r)
 }
 
-// follow ends a step whose slopes are known.
-func (n *Network) follow(batch []Sequence, count int, r weights.Rule) (float64, error) {
+// optimizerStep applies the accumulated gradients and returns the mean loss.
+func (n *Network) optimizerStep(batch []Sequence, count int, r weights.AdamW) (float64, error) {
 	n.Steps++
-	n.cmds = append(n.cmds, n.learnt.Follow(n.Steps, r)...)
+	n.cmds = append(n.cmds, n.params.Step(n.Steps, r)...)
 	if err := n.submit(); err != nil {
 		return 0, err
 	}
 	return n.loss(batch, count)
 }
 
-// Loss returns the mean loss of a batch, in nats a token.
+// Loss returns the mean loss of a batch, in nats per token.
 func (n *Network) Loss(batch []Sequence) (float64, error) {
 	count, err := n.load(batch)
 	if err != nil {
@@ -193,15 +191,15 @@ func (n *Network) Loss(batch []Sequence) (float64, error) {
 	return n.loss(batch, count)
 }
 
-// load writes the batch to the device and returns how many tokens matter.
+// load writes the batch to the device and returns the number of tokens that count towards the loss.
 func (n *Network) load(batch []Sequence) (count int, err error) {
 	if len(batch) == 0 || len(batch) > n.batch {
-		return 0, fmt.Errorf("a batch of %d sequences, want 1 to %d", len(batch), n.batch)
+		return 0, fmt.Errorf("the batch has %d sequences, want 1 to %d", len(batch), n.batch)
 	}
 	ids := make([]int32, 2*n.length*len(batch))
 	for i, s := range batch {
 		if len(s.Tokens) == 0 || len(s.Tokens) > n.length || len(s.Next) != len(s.Tokens) {
-			return 0, fmt.Errorf("a sequence of %d tokens with %d to follow, want 1 to %d of both", len(s.Tokens), len(s.Next), n.length)
+			return 0, fmt.Errorf("a sequence has %d tokens and %d targets, want 1 to %d of each", len(s.Tokens), len(s.Next), n.length)
 		}
 		copy(ids[2*i*n.length:], s.Tokens)
 		copy(ids[(2*i+1)*n.length:], s.Next)
@@ -218,7 +216,7 @@ func (n *Network) load(batch []Sequence) (count int, err error) {
 	return max(count, 1), n.dev.Write(n.ids, 0, p)
 }
 
-// loss adds up what the sequences of the batch left.
+// loss reads the per-sequence losses and returns their mean per token.
 func (n *Network) loss(batch []Sequence, count int) (float64, error) {
 	p := make([]byte, 4*len(batch))
 	if err := n.dev.Read(n.losses, uint64(4*n.length), p); err != nil {

@@ -40,17 +40,17 @@ func numbers(t *testing.T, n *Network, o kernel.Operand, count uint64) []float32
 	return v
 }
 
-// TestSlopes: moving a tensor along its slope changes the loss as the slope says.
-func TestSlopes(t *testing.T) {
+// TestGradients compares the gradient of every tensor with finite differences.
+func TestGradients(t *testing.T) {
 	n, err := New(modeltest.NewDevice(t, nil), small, 12, 2, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkSlopes(t, n)
+	checkGradients(t, n)
 }
 
-// TestAdapters does the same with those of every family.
-func TestAdapters(t *testing.T) {
+// TestLoRAGradients checks the gradients of adapters for each supported architecture.
+func TestLoRAGradients(t *testing.T) {
 	for _, family := range []string{"llama", "qwen2", "qwen3"} {
 		t.Run(family, func(t *testing.T) {
 			file := base(t, family)
@@ -58,19 +58,20 @@ func TestAdapters(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			n, err := Adapt(Base{Device: modeltest.NewDevice(t, file), File: f}, 12, 2, Thin{Rank: 3, Alpha: 6, Seed: 2})
+			n, err := Adapt(Base{Device: modeltest.NewDevice(t, file), File: f}, 12, 2, LoRAConfig{Rank: 3, Alpha: 6, Seed: 2})
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := n.learnt.Draw(3, 0.5, 0.1); err != nil { // at zero, where they begin, half of them have no slope
+			// At their initial zeros, half of the weights would have no gradient.
+			if err := n.params.Init(3, 0.5, 0.1); err != nil {
 				t.Fatal(err)
 			}
-			checkSlopes(t, n)
+			checkGradients(t, n)
 		})
 	}
 }
 
-// base is a file with a model of that family.
+// base returns a GGUF model of the given architecture.
 func base(t *testing.T, family string) []byte {
 	n, err := New(modeltest.NewDevice(t, nil), small, 12, 2, 1)
 	if err != nil {
@@ -111,7 +112,7 @@ func base(t *testing.T, family string) []byte {
 	return b.Bytes()
 }
 
-func checkSlopes(t *testing.T, n *Network) {
+func checkGradients(t *testing.T, n *Network) {
 	t.Helper()
 	seqs := batch(rand.New(rand.NewPCG(1, 2)), 2, 12)
 	count, err := n.load(seqs)
@@ -125,26 +126,26 @@ func checkSlopes(t *testing.T, n *Network) {
 	if err := n.submit(); err != nil {
 		t.Fatal(err)
 	}
-	for _, p := range n.learnt.Tensors {
-		checkSlope(t, n, p, seqs)
+	for _, p := range n.params.Tensors {
+		checkGradient(t, n, p, seqs)
 	}
 }
 
-func checkSlope(t *testing.T, n *Network, p weights.Tensor, seqs []Sequence) {
+func checkGradient(t *testing.T, n *Network, p weights.Tensor, seqs []Sequence) {
 	t.Helper()
-	w, size := n.learnt.Find(p.Name), p.Size()
-	was, slope := numbers(t, n, w.Value, size), numbers(t, n, w.Slope, size)
+	w, size := n.params.Find(p.Name), p.Size()
+	was, grad := numbers(t, n, w.Value, size), numbers(t, n, w.Slope, size)
 	put := func(v []float32) {
 		b, err := binary.Append(nil, binary.LittleEndian, v)
 		if err == nil {
-			err = n.learnt.Write(p, 0, b)
+			err = n.params.Write(p, 0, b)
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
 	square := 0.0
-	for _, v := range slope {
+	for _, v := range grad {
 		square += float64(v) * float64(v)
 	}
 	var losses [2]float64
@@ -152,7 +153,7 @@ func checkSlope(t *testing.T, n *Network, p weights.Tensor, seqs []Sequence) {
 	for i, sign := range []float64{-1, 1} {
 		moved := make([]float32, size)
 		for j, v := range was {
-			moved[j] = v + float32(sign*step*float64(slope[j])/math.Sqrt(square))
+			moved[j] = v + float32(sign*step*float64(grad[j])/math.Sqrt(square))
 		}
 		put(moved)
 		var err error
@@ -163,11 +164,11 @@ func checkSlope(t *testing.T, n *Network, p weights.Tensor, seqs []Sequence) {
 	put(was)
 	got, want := (losses[1]-losses[0])/(2*step), math.Sqrt(square)
 	if !(math.Abs(got-want) < 0.02*want+1e-4) || want == 0 {
-		t.Errorf("%s: the loss changes by %.5f, its slope says %.5f", p.Name, got, want)
+		t.Errorf("%s: the finite difference is %.5f, but the gradient norm is %.5f", p.Name, got, want)
 	}
 }
 
-// TestLearns: a sequence that repeats is soon known by heart.
+// TestLearns checks that the network memorizes a fixed batch.
 func TestLearns(t *testing.T) {
 	n, err := New(modeltest.NewDevice(t, nil), small, 12, 3, 1)
 	if err != nil {
@@ -176,7 +177,7 @@ func TestLearns(t *testing.T) {
 	seqs := batch(rand.New(rand.NewPCG(1, 2)), 3, 12)
 	first, last := 0.0, 0.0
 	for i := range 150 {
-		loss, err := n.Learn(seqs, weights.Rule{Rate: 0.01, Decay: 0.01, Clip: 1})
+		loss, err := n.Learn(seqs, weights.AdamW{Rate: 0.01, Decay: 0.01, Clip: 1})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -1,7 +1,6 @@
-// Package weights has what a model learns, on a device: values, their slopes, and AdamW,
-// which lets values follow these.
+// Package weights holds trainable parameters, their gradients and AdamW state on a device.
 //
-// A Set is for one goroutine.
+// A Set is not safe for concurrent use.
 package weights
 
 import (
@@ -13,38 +12,37 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// A Tensor has Out rows of In numbers.
+// A Tensor is a parameter with Out rows of In elements.
 type Tensor struct {
 	Name    string
 	In, Out int
-	Plain   bool // one that does not decay, as norms and biases do not
-	at      uint64
+	Plain   bool // exempt from weight decay, as norms and biases are
+	offset  uint64
 }
 
-// Size returns how many numbers it has.
+// Size returns the number of elements.
 func (t Tensor) Size() uint64 { return uint64(t.In) * uint64(t.Out) }
 
-// A Weight is a tensor on the device and its slope, the gradient of the loss by it. One that
-// does not learn has none.
+// A Weight locates a parameter on the device. Slope is its gradient, and is zero for a frozen parameter.
 type Weight struct{ Value, Slope kernel.Operand }
 
-// A Set is all that is learnt together. In each of its buffers the tensors stand one after
-// another, those that decay first.
+// A Set holds the parameters that one optimizer updates. They are contiguous in each buffer, with the weight-decayed
+// ones first.
 type Set struct {
 	Tensors []Tensor
 
-	dev                          kernel.Device
-	decay, size                  uint64 // elements
-	values, slopes, means, total kernel.Buffer
+	dev                                 kernel.Device
+	decay, size                         uint64 // elements with weight decay, and in total
+	values, grads, moments, squaredNorm kernel.Buffer
 }
 
-// New takes room for tensors, all zero.
+// New allocates zeroed parameters.
 func New(dev kernel.Device, all []Tensor) (*Set, error) {
 	s := &Set{dev: dev}
 	for _, plain := range []bool{false, true} {
 		for _, t := range all {
 			if t.Plain == plain {
-				t.at = s.size
+				t.offset = s.size
 				s.size += t.Size()
 				s.Tensors = append(s.Tensors, t)
 			}
@@ -54,34 +52,34 @@ func New(dev kernel.Device, all []Tensor) (*Set, error) {
 		}
 	}
 	if s.size > math.MaxUint32 {
-		return nil, fmt.Errorf("%d numbers are too many to learn here", s.size)
+		return nil, fmt.Errorf("%d parameters exceed the limit of 2^32-1", s.size)
 	}
 	for _, want := range []struct {
 		b    *kernel.Buffer
 		size uint64
-	}{{&s.values, s.size}, {&s.slopes, s.size}, {&s.means, 2 * s.size}, {&s.total, 1}} {
+	}{{&s.values, s.size}, {&s.grads, s.size}, {&s.moments, 2 * s.size}, {&s.squaredNorm, 1}} {
 		var err error
 		if *want.b, err = dev.Alloc(4 * want.size); err != nil {
-			return nil, fmt.Errorf("room to learn: %w", err)
+			return nil, fmt.Errorf("allocate parameters: %w", err)
 		}
 	}
 	return s, nil
 }
 
-// Find returns the weight of that name, which there must be.
+// Find returns the parameter with the given name, and panics if there is none.
 func (s *Set) Find(name string) Weight {
 	for _, t := range s.Tensors {
 		if t.Name == name {
-			at := func(b kernel.Buffer) kernel.Operand { return kernel.Operand{Buffer: b, Offset: 4 * t.at} }
-			return Weight{at(s.values), at(s.slopes)}
+			at := func(b kernel.Buffer) kernel.Operand { return kernel.Operand{Buffer: b, Offset: 4 * t.offset} }
+			return Weight{at(s.values), at(s.grads)}
 		}
 	}
 	panic("no weight " + name)
 }
 
-// Draw gives those that decay values that keep what passes them as large as it was, times
-// gain, and the others the value plain.
-func (s *Set) Draw(seed uint64, gain, plain float64) error {
+// Init draws the weight-decayed parameters from a normal distribution with standard deviation gain/sqrt(In), and sets
+// the others to plain.
+func (s *Set) Init(seed uint64, gain, plain float64) error {
 	r := rand.New(rand.NewPCG(seed, 0))
 	for _, t := range s.Tensors {
 		p := make([]byte, 0, 4*t.Size())
@@ -99,48 +97,48 @@ func (s *Set) Draw(seed uint64, gain, plain float64) error {
 	return nil
 }
 
-// Read returns a tensor's values in binary32, little endian.
+// Read returns the values of a tensor as little-endian float32.
 func (s *Set) Read(t Tensor) ([]byte, error) {
 	p := make([]byte, 4*t.Size())
-	return p, s.dev.Read(s.values, 4*t.at, p)
+	return p, s.dev.Read(s.values, 4*t.offset, p)
 }
 
-// Write changes a tensor's values from byte off on.
+// Write overwrites the values of a tensor, starting at byte off.
 func (s *Set) Write(t Tensor, off uint64, p []byte) error {
-	return s.dev.Write(s.values, 4*t.at+off, p)
+	return s.dev.Write(s.values, 4*t.offset+off, p)
 }
 
-// Means is the size in numbers of what AdamW remembers.
-func (s *Set) Means() uint64 { return 2 * s.size }
+// Moments returns the number of elements in AdamW's first and second moment estimates.
+func (s *Set) Moments() uint64 { return 2 * s.size }
 
-// ReadMeans returns what AdamW remembers, for a checkpoint.
-func (s *Set) ReadMeans() ([]byte, error) {
-	p := make([]byte, 4*s.Means())
-	return p, s.dev.Read(s.means, 0, p)
+// ReadMoments returns AdamW's moment estimates, for a checkpoint.
+func (s *Set) ReadMoments() ([]byte, error) {
+	p := make([]byte, 4*s.Moments())
+	return p, s.dev.Read(s.moments, 0, p)
 }
 
-// WriteMeans changes it from byte off on.
-func (s *Set) WriteMeans(off uint64, p []byte) error { return s.dev.Write(s.means, off, p) }
+// WriteMoments overwrites the moment estimates, starting at byte off.
+func (s *Set) WriteMoments(off uint64, p []byte) error { return s.dev.Write(s.moments, off, p) }
 
-// A Rule says how values follow their slopes.
-type Rule struct {
+// AdamW holds the hyperparameters of an optimizer step.
+type AdamW struct {
 	Rate  float64
-	Decay float64 // of those that do, at each step, by this share of Rate
-	Clip  float64 // the most that all slopes are long together
+	Decay float64 // decoupled weight decay, multiplied by Rate
+	Clip  float64 // maximum global norm of the gradient
 }
 
 const (
-	memory, spread = 0.9, 0.99 // of slopes and of their squares
-	tiny           = 1e-8
+	beta1, beta2 = 0.9, 0.99 // decay rates of the first and second moments
+	epsilon      = 1e-8
 )
 
-// Follow returns the commands of step number t, counted from 1, after which slopes are zero.
-func (s *Set) Follow(t int, r Rule) []kernel.Command {
-	slopes, total := kernel.Operand{Buffer: s.slopes}, kernel.Operand{Buffer: s.total}
+// Step returns the commands of optimizer step t, counted from 1. They clip, apply and then zero the gradients.
+func (s *Set) Step(t int, r AdamW) []kernel.Command {
+	grads, total := kernel.Operand{Buffer: s.grads}, kernel.Operand{Buffer: s.squaredNorm}
 	n := uint32(s.size)
 	cmds := []kernel.Command{
-		{Op: kernel.Reduce, M: 1, N: n, K: 1, Dst: total, A: slopes, Params: [10]uint32{kernel.SquaresOf}},
-		{Op: kernel.ClipNorm, M: 1, N: n, Dst: slopes, A: slopes, B: total, Params: [10]uint32{bits(r.Clip)}},
+		{Op: kernel.Reduce, M: 1, N: n, K: 1, Dst: total, A: grads, Params: [10]uint32{kernel.SquaresOf}},
+		{Op: kernel.ClipNorm, M: 1, N: n, Dst: grads, A: grads, B: total, Params: [10]uint32{bits(r.Clip)}},
 	}
 	for _, part := range []struct {
 		from, to uint64
@@ -151,17 +149,17 @@ func (s *Set) Follow(t int, r Rule) []kernel.Command {
 		}
 		cmds = append(cmds, kernel.Command{Op: kernel.AdamW, M: 1, N: uint32(part.to - part.from),
 			Dst: kernel.Operand{Buffer: s.values, Offset: 4 * part.from},
-			A:   kernel.Operand{Buffer: s.slopes, Offset: 4 * part.from},
-			C:   kernel.Operand{Buffer: s.means, Offset: 8 * part.from},
-			Params: [10]uint32{bits(r.Rate), bits(memory), bits(spread), bits(tiny), bits(part.decay),
-				bits(1 - math.Pow(memory, float64(t))), bits(1 - math.Pow(spread, float64(t)))}})
+			A:   kernel.Operand{Buffer: s.grads, Offset: 4 * part.from},
+			C:   kernel.Operand{Buffer: s.moments, Offset: 8 * part.from},
+			Params: [10]uint32{bits(r.Rate), bits(beta1), bits(beta2), bits(epsilon), bits(part.decay),
+				bits(1 - math.Pow(beta1, float64(t))), bits(1 - math.Pow(beta2, float64(t)))}})
 	}
-	return append(cmds, kernel.Command{Op: kernel.Fill, M: 1, N: n, Dst: slopes})
+	return append(cmds, kernel.Command{Op: kernel.Fill, M: 1, N: n, Dst: grads})
 }
 
 func bits(v float64) uint32 { return math.Float32bits(float32(v)) }
 
-// Slopes returns where all slopes are, and how many.
-func (s *Set) Slopes() (kernel.Operand, uint32) {
-	return kernel.Operand{Buffer: s.slopes}, uint32(s.size)
+// Gradients returns the location and number of all gradient elements.
+func (s *Set) Gradients() (kernel.Operand, uint32) {
+	return kernel.Operand{Buffer: s.grads}, uint32(s.size)
 }

@@ -1,6 +1,6 @@
-// Package chattemplate words a question as a model has learnt to be asked, by the template in its file.
+// Package chattemplate renders conversations with the Jinja chat template of a model.
 //
-// A template is a stranger's program: use this package inside a job, whose time and memory are bounded.
+// A template is untrusted code. Use this package only inside a job, where time and memory are bounded.
 package chattemplate
 
 import (
@@ -19,8 +19,8 @@ import (
 	"idlemesh/gpu/model/tokenizer"
 )
 
-// Prompt returns the text that the model's answer follows, without the token that begins every
-// text. t has a Template; system may be empty.
+// Prompt renders a single user message, with an optional system message, as a generation prompt without the BOS
+// token. The tokenizer must have a Template.
 func Prompt(t *tokenizer.Tokenizer, system, question string) (string, error) {
 	var messages []any
 	if system != "" {
@@ -29,23 +29,23 @@ func Prompt(t *tokenizer.Tokenizer, system, question string) (string, error) {
 	messages = append(messages, map[string]any{"role": "user", "content": question})
 	text, err := New(t).render(map[string]jinja.Value{"messages": jinja.FromGoValue(messages)})
 	if err != nil {
-		return "", fmt.Errorf("%w: leave out -system, or word the prompt yourself without -chat", err)
+		return "", fmt.Errorf("%w; omit -system, or format the prompt yourself without -chat", err)
 	}
 	return text, nil
 }
 
-// A Template words whole conversations.
+// A Template is a compiled chat template.
 type Template struct {
-	vocab    *tokenizer.Tokenizer
-	compiled *jinja.Template
-	err      error
+	tokenizer *tokenizer.Tokenizer
+	compiled  *jinja.Template
+	err       error
 }
 
-// plain lets a model without a template go on with what was said.
-const plain = `{% for m in messages %}{% if not loop.first and m.role != 'assistant' %}{{ '\n' }}{% endif %}{{ m.content }}{% endfor %}`
+// fallbackTemplate concatenates the messages, for a model that has no template.
+const fallbackTemplate = `{% for m in messages %}{% if not loop.first and m.role != 'assistant' %}{{ '\n' }}{% endif %}{{ m.content }}{% endfor %}`
 
-// indentedJSON is how Llama 3 is shown its tools. For that the library sorts keys and escapes < and &,
-// which no model has learnt; the versions in which that is mended need Go 1.27.
+// indentedJSON matches tojson(indent=N), with which Llama 3 lists its tools. The Jinja library's version sorts keys
+// and escapes < and &, unlike the training data, and the release that fixes this requires Go 1.27.
 var indentedJSON = regexp.MustCompile(`\|\s*tojson\(\s*indent\s*=\s*(\d)\s*(?:,\s*ensure_ascii\s*=\s*[Ff]alse\s*)?\)`)
 
 func indentJSON(args []jinja.Value, _ map[string]jinja.Value) (jinja.Value, error) {
@@ -54,15 +54,15 @@ func indentJSON(args []jinja.Value, _ map[string]jinja.Value) (jinja.Value, erro
 	return jinja.NewString(b.String()), err
 }
 
-// New compiles the template of t. What is wrong with it, Prompt says.
+// New compiles the template of t. Prompt reports any compile error.
 func New(t *tokenizer.Tokenizer) Template {
-	compiled, err := jinja.Compile(indentedJSON.ReplaceAllString(cmp.Or(t.Template, plain), "| tojson | indent_json($1)"))
+	compiled, err := jinja.Compile(indentedJSON.ReplaceAllString(cmp.Or(t.Template, fallbackTemplate), "| tojson | indent_json($1)"))
 	return Template{t, compiled, err}
 }
 
-// Prompt returns the text that the answer to messages follows. They and tools, which may be empty, are JSON.
+// Prompt renders messages and tools, both JSON, as a generation prompt. tools may be empty.
 func (t Template) Prompt(messages, tools []byte, now time.Time) (string, error) {
-	values := map[string]jinja.Value{"tools": jinja.None(), "strftime_now": clock(now)}
+	values := map[string]jinja.Value{"tools": jinja.None(), "strftime_now": fixedClock(now)}
 	for name, text := range map[string][]byte{"messages": messages, "tools": tools} {
 		if len(text) == 0 {
 			continue
@@ -72,32 +72,32 @@ func (t Template) Prompt(messages, tools []byte, now time.Time) (string, error) 
 		}
 		d := json.NewDecoder(bytes.NewReader(text))
 		d.UseNumber()
-		values[name] = value(d)
+		values[name] = decodeOrdered(d)
 	}
 	return t.render(values)
 }
 
 var dateLayout = strings.NewReplacer("%d", "02", "%m", "01", "%b", "Jan", "%B", "January", "%Y", "2006", "%A", "Monday", "%H", "15", "%M", "04", "%S", "05")
 
-// clock stands still, so that a prompt with the date is the same wherever it is worded again.
-func clock(now time.Time) jinja.Value {
+// fixedClock returns a strftime_now that always formats now, so that every replica renders the same prompt.
+func fixedClock(now time.Time) jinja.Value {
 	return jinja.NewCallable("strftime_now", func(args []jinja.Value, _ map[string]jinja.Value) (jinja.Value, error) {
 		if len(args) != 1 || !args[0].IsString() {
-			return jinja.None(), errors.New("strftime_now wants a format")
+			return jinja.None(), errors.New("strftime_now requires a format string")
 		}
 		return jinja.NewString(now.UTC().Format(dateLayout.Replace(args[0].AsString()))), nil
 	})
 }
 
-// value reads valid JSON with its keys in order, as models have learnt to see tools.
-func value(d *json.Decoder) jinja.Value {
+// decodeOrdered decodes valid JSON and preserves the order of keys, as the models' training data does.
+func decodeOrdered(d *json.Decoder) jinja.Value {
 	token, _ := d.Token()
 	if _, opens := token.(json.Delim); !opens {
 		return jinja.FromGoValue(token)
 	}
 	var items []jinja.Value
 	for d.More() {
-		items = append(items, value(d))
+		items = append(items, decodeOrdered(d))
 	}
 	if end, _ := d.Token(); end == json.Delim(']') {
 		return jinja.NewList(items)
@@ -110,12 +110,12 @@ func value(d *json.Decoder) jinja.Value {
 }
 
 func (t Template) render(values map[string]jinja.Value) (text string, err error) {
-	defer func() { // one conversation must not end those beside it
+	defer func() { // A panic in one template must not end the other requests of the batch.
 		if p := recover(); p != nil {
 			err = fmt.Errorf("the model's chat template: %v", p)
 		}
 	}()
-	begin, end := t.vocab.Borders()
+	begin, end := t.tokenizer.SpecialText()
 	values["add_generation_prompt"], values["bos_token"], values["eos_token"] = jinja.NewBool(true), jinja.NewString(begin), jinja.NewString(end)
 	values["indent_json"] = jinja.NewCallable("indent_json", indentJSON)
 	if err = t.err; err == nil {
@@ -124,7 +124,7 @@ func (t Template) render(values map[string]jinja.Value) (text string, err error)
 	if err != nil {
 		return "", fmt.Errorf("the model's chat template: %w", err)
 	}
-	if t.vocab.Begin != tokenizer.None {
+	if t.tokenizer.Begin != tokenizer.None {
 		text = strings.TrimPrefix(text, begin)
 	}
 	return text, nil

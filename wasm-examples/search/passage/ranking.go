@@ -7,24 +7,23 @@ import (
 	"strings"
 )
 
-// weight is what a word that a passage has n times counts for there: the rarer, the
-// more, and more of the same ever less.
+// weight returns the BM25 weight of a term, without length normalization: inverse document frequency times saturated
+// term frequency.
 func (x *Index) weight(t term) float64 {
 	const saturation = 1.2
-	spread, n := float64(x.spread[t.feature]), float64(t.n)
-	rarity := math.Log(1 + (float64(len(x.passages))-spread+0.5)/(spread+0.5))
-	return rarity * n * (saturation + 1) / (n + saturation)
+	docFreq, n := float64(x.docFreq[t.feature]), float64(t.n)
+	idf := math.Log(1 + (float64(len(x.passages))-docFreq+0.5)/(docFreq+0.5))
+	return idf * n * (saturation + 1) / (n + saturation)
 }
 
-// weigh sets each passage's scale, by which its vector is multiplied. A long passage
-// has more words to match by chance, a short one weighs each too much: half of the
-// length counts, the other half is everyone's average.
-func (x *Index) weigh() {
+// normalizeLengths sets the scale of each passage's vector by pivoted length normalization. Dividing by the mean of
+// its own norm and the average norm favours neither long nor short passages.
+func (x *Index) normalizeLengths() {
 	x.scales = make([]float32, len(x.passages))
 	average := 0.0
 	for i := range x.passages {
 		sum := 0.0
-		for _, t := range x.of(i) {
+		for _, t := range x.termsOf(i) {
 			w := x.weight(t)
 			sum += w * w
 		}
@@ -36,8 +35,8 @@ func (x *Index) weigh() {
 	}
 }
 
-// of returns the terms of passage i.
-func (x *Index) of(i int) []term {
+// termsOf returns the terms of passage i.
+func (x *Index) termsOf(i int) []term {
 	first := 0
 	if i > 0 {
 		first = x.ends[i-1]
@@ -45,20 +44,19 @@ func (x *Index) of(i int) []term {
 	return x.terms[first:x.ends[i]]
 }
 
-// A question is what is asked for, word by word, with weights that make a vector of
-// length 1.
+// A question is a sparse unit vector of term weights.
 type question struct {
 	weight map[feature]float64
-	asked  map[feature]bool // those that stand in it as they are
+	asked  map[feature]bool // terms that appear literally in the question
 }
 
-// question leaves out the words that only ask. Neighbours count as one word too, by half:
-// whoever asks about a time out also means a timeout.
+// question parses a question and drops stop words. Adjacent words also count as one compound at half weight, so "time
+// out" matches "timeout".
 func (x *Index) question(text string) question {
 	q, asking := question{map[feature]float64{}, map[feature]bool{}}, map[feature]bool{}
-	words([]byte(askingWords), func(f feature) { asking[f] = true })
+	words([]byte(stopWords), func(f feature) { asking[f] = true })
 	take := func(f feature, share float64) {
-		if q.weight[f] == 0 && !asking[f] && x.spread[f] > 0 {
+		if q.weight[f] == 0 && !asking[f] && x.docFreq[f] > 0 {
 			q.weight[f] = share * x.weight(term{f, 1})
 		}
 	}
@@ -80,34 +78,33 @@ func (x *Index) question(text string) question {
 	return q
 }
 
-const askingWords = "how what why when where which who whose whom does do did is are was were be been being can could " +
+const stopWords = "how what why when where which who whose whom does do did is are was were be been being can could " +
 	"should would will may might must has have had an the in of on at to and or not for from by with as it its this that these " +
 	"those there then than if so but about into between me my we you your they them their"
 
-// rank puts candidates in order by their words themselves, as vectors mix words up,
-// and keeps the best k that have any. How many of the words a passage has counts as
-// much as how rare they are, and a test says less than what it tests.
+// rank rescores the candidates on their exact terms, free of hash collisions, and returns the best k that match any.
+// The score is scaled by the share of the question's words that a passage contains, and test files rank lower.
 func (x *Index) rank(q question, candidates []int32, k int) []Hit {
-	const test = 0.7
+	const testPenalty = 0.7
 	var hits []Hit
 	for _, id := range candidates {
-		near, found := 0.0, 0
-		for _, t := range x.of(int(id)) {
+		score, found := 0.0, 0
+		for _, t := range x.termsOf(int(id)) {
 			if w := q.weight[t.feature]; w > 0 {
-				near += w * x.weight(t) * float64(x.scales[id])
+				score += w * x.weight(t) * float64(x.scales[id])
 				if q.asked[t.feature] {
 					found++
 				}
 			}
 		}
-		if near == 0 {
+		if score == 0 {
 			continue
 		}
-		near *= float64(1+found) / float64(1+len(q.asked))
+		score *= float64(1+found) / float64(1+len(q.asked))
 		if strings.Contains(x.passages[id].File, "test") {
-			near *= test
+			score *= testPenalty
 		}
-		hits = append(hits, Hit{x.passages[id], near})
+		hits = append(hits, Hit{x.passages[id], score})
 	}
 	slices.SortStableFunc(hits, func(a, b Hit) int { return cmp.Compare(b.Score, a.Score) })
 	return hits[:min(k, len(hits))]

@@ -14,9 +14,9 @@ import (
 	"idlemesh/gpu/model/gguf"
 )
 
-// Both is a small model that knows nothing, as a GGUF file and as Hugging Face would have it: the
-// inputs model, config and tokenizer.
-func Both(t testing.TB, typ gguf.Type) (file []byte, folder map[string]string) {
+// Both returns one small random model in two formats: as a GGUF file, and as the Hugging Face inputs model, config
+// and tokenizer.
+func Both(t testing.TB, typ gguf.Type) (file []byte, inputs map[string]string) {
 	t.Helper()
 	const dim, hidden, heads, kv, layers = 16, 24, 2, 1, 2
 	pieces := []string{"<unk>", "<s>", "</s>"}
@@ -68,16 +68,16 @@ func Both(t testing.TB, typ gguf.Type) (file []byte, folder map[string]string) {
 	added := []map[string]any{{"id": 0, "content": "<unk>", "special": true}, {"id": 1, "content": "<s>", "special": true}, {"id": 2, "content": "</s>", "special": true}}
 	return b.Bytes(), map[string]string{
 		"model": safetensors(parts, dim/heads),
-		"config": text(map[string]any{"model_type": "llama", "hidden_size": dim, "intermediate_size": hidden, "num_hidden_layers": layers, "num_attention_heads": heads,
+		"config": toJSON(map[string]any{"model_type": "llama", "hidden_size": dim, "intermediate_size": hidden, "num_hidden_layers": layers, "num_attention_heads": heads,
 			"num_key_value_heads": kv, "vocab_size": len(pieces), "max_position_embeddings": 64, "rms_norm_eps": 1e-5, "rope_theta": 10000.0, "rope_scaling": nil,
 			"tie_word_embeddings": false, "bos_token_id": 1, "eos_token_id": 2}),
-		"tokenizer": text(map[string]any{"added_tokens": added, "normalizer": map[string]any{"type": "Sequence", "normalizers": []any{
+		"tokenizer": toJSON(map[string]any{"added_tokens": added, "normalizer": map[string]any{"type": "Sequence", "normalizers": []any{
 			map[string]any{"type": "Prepend", "prepend": "▁"}, map[string]any{"type": "Replace", "pattern": map[string]any{"String": " "}, "content": "▁"}}},
 			"pre_tokenizer": nil, "model": map[string]any{"type": "BPE", "byte_fallback": true, "unk_token": "<unk>", "vocab": ids, "merges": merges}}),
 	}
 }
 
-func text(v any) string {
+func toJSON(v any) string {
 	b, err := json.Marshal(v)
 	if err != nil {
 		panic(err)
@@ -85,22 +85,22 @@ func text(v any) string {
 	return string(b)
 }
 
-// safetensors writes tensors of a GGUF file under Hugging Face's names. Of queries and keys the
-// rows of each head lie there in another order: first those that are even here.
+// safetensors encodes GGUF tensors under their Hugging Face names. It reorders each query and key head for Hugging
+// Face's RoPE: even rows first, then odd rows.
 func safetensors(parts []gguf.Part, head int) string {
 	names := strings.NewReplacer("token_embd", "model.embed_tokens", "output_norm", "model.norm", "attn_norm", "input_layernorm", "ffn_norm", "post_attention_layernorm",
 		"attn_output", "self_attn.o_proj", "output", "lm_head", "attn_", "self_attn.", "ffn_", "mlp.", "blk.", "model.layers.")
 	ending := regexp.MustCompile(`(self_attn\.[qkv]|mlp\.[a-z]+)\.weight$`)
 	header, data := map[string]any{"__metadata__": map[string]string{"format": "pt"}}, []byte(nil)
 	for _, p := range parts {
-		lies := p.Data
+		stored := p.Data
 		if strings.Contains(p.Name, "attn_q") || strings.Contains(p.Name, "attn_k") {
-			lies = nil
+			stored = nil
 			rows := slices.Collect(slices.Chunk(p.Data, len(p.Data)/int(p.Shape[1])))
 			for ; len(rows) > 0; rows = rows[head:] {
 				for first := range 2 {
 					for i := first; i < head; i += 2 {
-						lies = append(lies, rows[i]...)
+						stored = append(stored, rows[i]...)
 					}
 				}
 			}
@@ -108,9 +108,9 @@ func safetensors(parts []gguf.Part, head int) string {
 		shape := slices.Clone(p.Shape)
 		slices.Reverse(shape)
 		header[ending.ReplaceAllString(names.Replace(p.Name), "${1}_proj.weight")] = map[string]any{
-			"dtype": map[gguf.Type]string{gguf.F32: "F32", gguf.F16: "F16", gguf.BF16: "BF16"}[p.Type], "shape": shape, "data_offsets": []int{len(data), len(data) + len(lies)}}
-		data = append(data, lies...)
+			"dtype": map[gguf.Type]string{gguf.F32: "F32", gguf.F16: "F16", gguf.BF16: "BF16"}[p.Type], "shape": shape, "data_offsets": []int{len(data), len(data) + len(stored)}}
+		data = append(data, stored...)
 	}
-	h := text(header)
+	h := toJSON(header)
 	return string(binary.LittleEndian.AppendUint64(nil, uint64(len(h)))) + h + string(data)
 }

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// tokenizer is what is read of tokenizer.json.
-type tokenizer struct {
+// tokenizerJSON holds the fields of tokenizer.json that are used.
+type tokenizerJSON struct {
 	Added []struct {
 		ID      int64  `json:"id"`
 		Content string `json:"content"`
@@ -26,7 +26,8 @@ type tokenizer struct {
 	} `json:"model"`
 }
 
-// A merge is the piece that two make. Older files have the two in one text.
+// A merge is the token that a BPE merge produces. Files give its two parts as a pair or, in older versions, as one
+// string.
 type merge string
 
 func (m *merge) UnmarshalJSON(b []byte) error {
@@ -41,27 +42,27 @@ func (m *merge) UnmarshalJSON(b []byte) error {
 	return err
 }
 
-// Kinds of pieces in GGUF files.
+// These are the GGUF token types.
 const (
 	normal = iota + 1
 	unknown
 	control
-	named
+	userDefined
 )
 
-// vocabulary adds to a GGUF file's values one of n pieces, of SentencePiece's kind.
-func vocabulary(values map[string]any, text []byte, n int64) error {
-	var t tokenizer
+// addTokenizer converts a SentencePiece-style tokenizer.json with n tokens to GGUF metadata in values.
+func addTokenizer(values map[string]any, text []byte, n int64) error {
+	var t tokenizerJSON
 	if err := json.Unmarshal(text, &t); err != nil {
 		return err
 	}
 	if t.Model.Type != "BPE" || !t.Model.Bytes {
-		return errors.New("it is not of SentencePiece's kind, BPE with byte_fallback: convert the model to GGUF")
+		return errors.New("only SentencePiece-style BPE with byte_fallback is supported here; convert the model to GGUF")
 	}
 	pieces, kinds, scores := make([]string, n), make([]int64, n), make([]float64, n)
 	put := func(id int64, piece string, kind int64) error {
 		if id < 0 || id >= n {
-			return fmt.Errorf("%.80q is token %d of %d", piece, id, n)
+			return fmt.Errorf("token %.80q has ID %d, outside the vocabulary of %d", piece, id, n)
 		}
 		pieces[id], kinds[id] = piece, kind
 		return nil
@@ -72,7 +73,7 @@ func vocabulary(values map[string]any, text []byte, n int64) error {
 		}
 	}
 	for _, a := range t.Added {
-		kind := int64(named)
+		kind := int64(userDefined)
 		if a.Special {
 			kind = control
 		}
@@ -86,10 +87,10 @@ func vocabulary(values map[string]any, text []byte, n int64) error {
 	for i := range scores {
 		scores[i] = -float64(len(t.Model.Merges))
 	}
-	for i := len(t.Model.Merges) - 1; i >= 0; i-- { // the first that makes a piece says how good it is
+	for i := len(t.Model.Merges) - 1; i >= 0; i-- { // The first merge that produces a token determines its score.
 		id, ok := t.Model.Vocab[string(t.Model.Merges[i])]
 		if !ok {
-			return fmt.Errorf("merge %d makes no piece", i)
+			return fmt.Errorf("merge %d produces a token that is not in the vocabulary", i)
 		}
 		scores[id] = -float64(i)
 	}

@@ -16,7 +16,7 @@ import (
 
 var small = Config{Dim: 64, Head: 16, Hidden: 96, Layers: 2, Heads: 4, KVHeads: 2, Vocab: 70, Context: 40}
 
-// randomWeights are those of a model in the order of version 1, tensor by tensor.
+// randomWeights returns the tensors of a model in the order of format version 1.
 func randomWeights(c Config) [][]float32 {
 	c.Version = 1
 	r := rand.New(rand.NewPCG(3, 4))
@@ -31,13 +31,13 @@ func randomWeights(c Config) [][]float32 {
 	return all
 }
 
-// file writes a model in a version's format, and for version 2 leaves in w what the
-// bytes stand for.
+// file encodes a checkpoint in the given version. For version 2 it replaces the values in w with their quantized
+// values.
 func file(c Config, version, group int, w [][]float32) []byte {
 	vocab := int32(c.Vocab)
 	head := []int32{int32(c.Dim), int32(c.Hidden), int32(c.Layers), int32(c.Heads), int32(c.KVHeads), vocab, int32(c.Context)}
 	if version == 0 {
-		head[5] = -vocab // the classifier has its own weights
+		head[5] = -vocab // A negative size means that the LM head is not tied.
 		b, _ := binary.Append(nil, binary.LittleEndian, head)
 		l := c.Layers
 		order := []int{3, 0}
@@ -84,7 +84,7 @@ func file(c Config, version, group int, w [][]float32) []byte {
 	return b
 }
 
-// logits feeds tokens and returns the last one's.
+// logits returns the logits after the last of tokens.
 func logits(t *testing.T, b []byte, tokens []int32) []float32 {
 	t.Helper()
 	s := gpu.New(cpu.New(0), 0).Session(0, kernel.Reference{})
@@ -104,9 +104,9 @@ func logits(t *testing.T, b []byte, tokens []int32) []float32 {
 	return v
 }
 
-// TestVersions holds the formats to each other: numbers give the same bits, bytes what
-// the numbers that they stand for give, but for the rounding of activations.
-func TestVersions(t *testing.T) {
+// TestLlama2cVersionsAgree checks that the float32 versions give identical logits, and that the quantized version
+// differs only by the rounding of activations.
+func TestLlama2cVersionsAgree(t *testing.T) {
 	tokens := []int32{1, 17, 4, 69}
 	w := randomWeights(small)
 	old := logits(t, file(small, 0, 0, w), tokens)
@@ -136,12 +136,12 @@ func TestRefusesVersions(t *testing.T) {
 		want   string
 	}{
 		"version 3":       {func(b []byte) []byte { b[4] = 3; return b }, "version 3"},
-		"no heads":        {func(b []byte) []byte { b[20] = 0; return b }, "is 0"},
+		"no heads":        {func(b []byte) []byte { b[20] = 0; return b }, "dimension 0"},
 		"groups of 48":    {func(b []byte) []byte { b[37] = 48; return b }, "groups of 48"},
 		"groups of 0":     {func(b []byte) []byte { b[37] = 0; return b }, "groups of 0"},
 		"groups too long": {func(b []byte) []byte { b[37] = 128; return b }, "groups of 128"},
 		"cut header":      {func(b []byte) []byte { return b[:100] }, "header"},
-		"cut weights":     {func(b []byte) []byte { return b[:len(b)-1] }, "asks for"},
+		"cut weights":     {func(b []byte) []byte { return b[:len(b)-1] }, "header declares"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := tc.change(bytes.Clone(good))

@@ -21,7 +21,7 @@ var (
 	plan = trainer.Plan{Dim: 32, Layers: 1, Heads: 2, Length: 32, Batch: 4, Rate: 0.01, Seed: 7}
 )
 
-func take(t *testing.T, c *trainer.Course, steps int) {
+func trainSteps(t *testing.T, c *trainer.Trainer, steps int) {
 	t.Helper()
 	for range steps {
 		if err := c.Step(); err != nil {
@@ -39,14 +39,13 @@ func written(t *testing.T, write func(io.Writer) error) []byte {
 	return b.Bytes()
 }
 
-// TestGenerateReads: the model says the text that it was taught, in the program that runs
-// models.
-func TestGenerateReads(t *testing.T) {
+// TestTrainedModelGeneratesItsText loads the written model with package llm.
+func TestTrainedModelGeneratesItsText(t *testing.T) {
 	c, err := trainer.New(modeltest.NewDevice(t, nil), text, plan)
 	if err != nil {
 		t.Fatal(err)
 	}
-	take(t, c, 250)
+	trainSteps(t, c, 250)
 	if loss, err := c.Check(); err != nil || loss > 0.3 || c.Losses[0] < 4.5 {
 		t.Errorf("the loss went from %.3f to %.3f, %v", c.Losses[0], loss, err)
 	}
@@ -64,15 +63,15 @@ func TestGenerateReads(t *testing.T) {
 	}
 }
 
-// TestResume: a course that was stopped comes to the same bits.
+// TestResume checks that a resumed run is bit-identical to an uninterrupted one.
 func TestResume(t *testing.T) {
 	whole, err := trainer.New(modeltest.NewDevice(t, nil), text, plan)
 	if err != nil {
 		t.Fatal(err)
 	}
-	take(t, whole, 12)
+	trainSteps(t, whole, 12)
 	half := written(t, whole.WriteCheckpoint)
-	take(t, whole, 12)
+	trainSteps(t, whole, 12)
 	c, err := trainer.Resume(modeltest.NewDevice(t, nil), text, bytes.NewReader(half), int64(len(half)))
 	if err != nil {
 		t.Fatal(err)
@@ -80,7 +79,7 @@ func TestResume(t *testing.T) {
 	if c.Plan != whole.Plan {
 		t.Errorf("it goes on as %+v, was %+v", c.Plan, whole.Plan)
 	}
-	take(t, c, 12)
+	trainSteps(t, c, 12)
 	for name, write := range map[string][2]func(io.Writer) error{
 		"checkpoint": {whole.WriteCheckpoint, c.WriteCheckpoint}, "picture": {whole.DrawLosses, c.DrawLosses},
 	} {
@@ -108,13 +107,13 @@ func TestRefuses(t *testing.T) {
 	}
 	b := written(t, c.WriteModel)
 	if _, err := trainer.Resume(modeltest.NewDevice(t, nil), text, bytes.NewReader(b), int64(len(b))); !errors.Is(err, gguf.ErrFormat) {
-		t.Errorf("a model without its checkpoint goes on: %v", err)
+		t.Errorf("resuming from a model without optimizer state: got %v, want ErrFormat", err)
 	}
 }
 
-func TestPicture(t *testing.T) {
+func TestLossPlot(t *testing.T) {
 	for steps, want := range map[int]int{0: 0, 1: 1, 5: 5, 1000: 280} {
-		c := trainer.Course{Losses: make([]float64, steps)}
+		c := trainer.Trainer{Losses: make([]float64, steps)}
 		for i := range c.Losses {
 			c.Losses[i] = 5 / float64(i+1)
 		}

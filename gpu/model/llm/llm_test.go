@@ -30,7 +30,7 @@ func session(t testing.TB) *gpu.Session {
 func models(t testing.TB) string {
 	dir := os.Getenv("IDLEMESH_TESTDATA")
 	if dir == "" {
-		t.Skip("IDLEMESH_TESTDATA does not name the folder with models/")
+		t.Skip("IDLEMESH_TESTDATA is not set")
 	}
 	return filepath.Join(dir, "models")
 }
@@ -57,7 +57,7 @@ func load(t testing.TB, dir string, steps int) (*llm.Model, *tokenizer.Tokenizer
 	return m, tok
 }
 
-// TestGreedy holds the kernels and the model to what llama2.c's own program prints.
+// TestGreedy compares greedy decoding with the output of llama2.c.
 func TestGreedy(t *testing.T) {
 	dir := models(t)
 	for n := range 2 {
@@ -100,7 +100,7 @@ func TestSeedsRepeatAndDiffer(t *testing.T) {
 	}
 }
 
-// tiny is a model file of the smallest sizes with its own classifier.
+// tiny returns a minimal llama2.c checkpoint with the given header.
 func tiny(header ...int32) []byte {
 	b, _ := binary.Append(nil, binary.LittleEndian, header)
 	weights := make([]float32, 4000)
@@ -167,10 +167,10 @@ func TestBadFiles(t *testing.T) {
 	}
 }
 
-// FuzzFiles reads a stranger's model and vocabulary.
+// FuzzFiles loads an untrusted model and tokenizer.
 func FuzzFiles(f *testing.F) {
 	f.Add(tiny(8, 12, 2, 4, 2, 50, 64), "a prompt")
-	f.Add(made(f, "qwen3", nil), "a prompt")
+	f.Add(randomGGUF(f, "qwen3", nil), "a prompt")
 	f.Add([]byte{1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 'a'}, "\xff€")
 	f.Fuzz(func(t *testing.T, b []byte, prompt string) {
 		s := gpu.New(cpu.New(1<<20), 0).Session(0, kernel.Reference{})

@@ -9,10 +9,10 @@ import (
 	"idlemesh/gpu/model/train/weights"
 )
 
-// means names the tensor of a checkpoint that no model has.
-const means = "train.means"
+// momentsTensor names the checkpoint tensor that holds AdamW's moment estimates.
+const momentsTensor = "train.means"
 
-// Values describe the network in a GGUF file, but for its vocabulary.
+// Values returns the network's GGUF metadata, except for the tokenizer.
 func (n *Network) Values() map[string]any {
 	v := map[string]any{"general.architecture": "llama", "llama.attention.layer_norm_rms_epsilon": n.Epsilon, "llama.rope.freq_base": n.Base}
 	for name, size := range map[string]int{
@@ -24,12 +24,11 @@ func (n *Network) Values() map[string]any {
 	return v
 }
 
-// Parts returns the weights as tensors of a GGUF file, and with what AdamW remembers when
-// the training is to go on from there.
+// Parts returns the weights as GGUF tensors. For a checkpoint it appends the optimizer state.
 func (n *Network) Parts(checkpoint bool) ([]gguf.Part, error) {
 	var parts []gguf.Part
-	for _, t := range n.learnt.Tensors {
-		data, err := n.learnt.Read(t)
+	for _, t := range n.params.Tensors {
+		data, err := n.params.Read(t)
 		if err != nil {
 			return nil, err
 		}
@@ -42,11 +41,11 @@ func (n *Network) Parts(checkpoint bool) ([]gguf.Part, error) {
 	if !checkpoint {
 		return parts, nil
 	}
-	data, err := n.learnt.ReadMeans()
-	return append(parts, gguf.Part{Name: means, Shape: []uint64{n.learnt.Means()}, Data: data}), err
+	data, err := n.params.ReadMoments()
+	return append(parts, gguf.Part{Name: momentsTensor, Shape: []uint64{n.params.Moments()}, Data: data}), err
 }
 
-// Resume returns the network of a checkpoint, after steps.
+// Resume restores a network from a checkpoint that was written after the given number of steps.
 func Resume(dev kernel.Device, f *gguf.File, length, batch, steps int) (*Network, error) {
 	c, err := llm.ConfigOf(f)
 	if err != nil {
@@ -60,7 +59,7 @@ func Resume(dev kernel.Device, f *gguf.File, length, batch, steps int) (*Network
 	load := func(name string, size uint64, write func(off uint64, p []byte) error) error {
 		t, ok := f.Tensors[name]
 		if !ok || t.Type != gguf.F32 || t.Size != 4*size {
-			return fmt.Errorf("checkpoint: %w: its tensor %s has %d bytes, want %d", gguf.ErrFormat, name, t.Size, 4*size)
+			return fmt.Errorf("checkpoint: %w: tensor %s has %d bytes, want %d", gguf.ErrFormat, name, t.Size, 4*size)
 		}
 		return f.Stream(t, kernel.F32, write)
 	}
@@ -69,9 +68,9 @@ func Resume(dev kernel.Device, f *gguf.File, length, batch, steps int) (*Network
 			return nil, err
 		}
 	}
-	if err := load(means, set.Means(), set.WriteMeans); err != nil {
+	if err := load(momentsTensor, set.Moments(), set.WriteMoments); err != nil {
 		return nil, err
 	}
-	n := &Network{Config: c, Steps: steps, dev: dev, learnt: set, length: length, batch: batch}
+	n := &Network{Config: c, Steps: steps, dev: dev, params: set, length: length, batch: batch}
 	return n, n.build(set.Find)
 }

@@ -17,20 +17,20 @@ import (
 	"idlemesh/gpu/model/tokenizer"
 )
 
-func read(folder map[string]string) (*gguf.File, error) {
-	return huggingface.Read(strings.NewReader(folder["model"]), int64(len(folder["model"])), []byte(folder["config"]), []byte(folder["tokenizer"]))
+func read(inputs map[string]string) (*gguf.File, error) {
+	return huggingface.Read(strings.NewReader(inputs["model"]), int64(len(inputs["model"])), []byte(inputs["config"]), []byte(inputs["tokenizer"]))
 }
 
-// TestRead: a model has the same config, tokens and numbers, whichever way it came.
-func TestRead(t *testing.T) {
+// TestReadMatchesGGUF checks that both formats give the same configuration, tokens and weights.
+func TestReadMatchesGGUF(t *testing.T) {
 	for name, typ := range map[string]gguf.Type{"F32": gguf.F32, "F16": gguf.F16, "BF16": gguf.BF16} {
 		t.Run(name, func(t *testing.T) {
-			file, folder := modeltest.Both(t, typ)
+			file, inputs := modeltest.Both(t, typ)
 			want, err := gguf.Read(bytes.NewReader(file), int64(len(file)))
 			if err != nil {
 				t.Fatal(err)
 			}
-			got, err := read(folder)
+			got, err := read(inputs)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -58,20 +58,20 @@ func TestRead(t *testing.T) {
 				a, err := got.Floats(got.Tensors[name])
 				b, wrong := want.Floats(tensor)
 				if err != nil || wrong != nil || !slices.Equal(a, b) || !slices.Equal(got.Tensors[name].Shape, tensor.Shape) {
-					t.Errorf("%s is another: %v, %v", name, err, wrong)
+					t.Errorf("%s differs: %v, %v", name, err, wrong)
 				}
 			}
 		})
 	}
 }
 
-func TestRefuses(t *testing.T) {
+func TestRejectsInvalidFiles(t *testing.T) {
 	for name, tc := range map[string]struct{ of, old, new, want string }{
 		"another family":      {"config", `"llama"`, `"mamba"`, `"mamba", want llama`},
-		"scaled positions":    {"config", `"rope_scaling":null`, `"rope_scaling":{"rope_type":"llama3"}`, `"llama3": convert`},
+		"scaled positions":    {"config", `"rope_scaling":null`, `"rope_scaling":{"rope_type":"llama3"}`, `RoPE scaling "llama3"`},
 		"no heads":            {"config", `"num_attention_heads":2`, `"num_attention_heads":0`, "0 heads"},
-		"other heads":         {"config", `"num_attention_heads":2`, `"num_attention_heads":3`, "config's heads"},
-		"fewer tokens":        {"config", `"vocab_size":267`, `"vocab_size":200`, "of 200"},
+		"other heads":         {"config", `"num_attention_heads":2`, `"num_attention_heads":3`, "heads that config.json declares"},
+		"fewer tokens":        {"config", `"vocab_size":267`, `"vocab_size":200`, "vocabulary of 200"},
 		"another vocabulary":  {"tokenizer", `"byte_fallback":true`, `"byte_fallback":false`, "SentencePiece"},
 		"a merge to nothing":  {"tokenizer", `["b","c"]`, `["c","c"]`, "merge 4"},
 		"numbers of 8 bits":   {"model", `"F32"`, `"I32"`, `"I32", want F32`},
@@ -79,44 +79,44 @@ func TestRefuses(t *testing.T) {
 		"a shape of its own":  {"model", `"shape":[24,16]`, `"shape":[25,16]`, "shape"},
 		"a side below 0":      {"model", `"shape":[24,16]`, `"shape":[-4,16]`, "number -4"},
 		"no header":           {"model", `{"__metadata__"`, `["__metadata__"`, "header"},
-		"something else":      {"model", "\x00\x00\x00\x00", "\x00\x00\x00\x01", "neither GGUF nor safetensors"},
+		"something else":      {"model", "\x00\x00\x00\x00", "\x00\x00\x00\x01", "not a safetensors file"},
 		"where another lies":  {"model", `[0,`, `[1,`, "shape"},
 		"a config of nothing": {"config", "{", "", "config"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, folder := modeltest.Both(t, gguf.F32)
-			changed := strings.Replace(folder[tc.of], tc.old, tc.new, 1)
-			if changed == folder[tc.of] {
+			_, inputs := modeltest.Both(t, gguf.F32)
+			changed := strings.Replace(inputs[tc.of], tc.old, tc.new, 1)
+			if changed == inputs[tc.of] {
 				t.Fatalf("there is no %q", tc.old)
 			}
-			folder[tc.of] = changed
-			if _, err := read(folder); !errors.Is(err, gguf.ErrFormat) || !strings.Contains(err.Error(), tc.want) {
+			inputs[tc.of] = changed
+			if _, err := read(inputs); !errors.Is(err, gguf.ErrFormat) || !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("Read = %v, want %s", err, tc.want)
 			}
 		})
 	}
 }
 
-// TestOtherSpellings: newer and older files say the same in other words.
-func TestOtherSpellings(t *testing.T) {
-	_, folder := modeltest.Both(t, gguf.F32)
-	want, err := read(folder)
+// TestOlderAndNewerFieldFormats covers the alternative forms of fields in config.json and tokenizer.json.
+func TestOlderAndNewerFieldFormats(t *testing.T) {
+	_, inputs := modeltest.Both(t, gguf.F32)
+	want, err := read(inputs)
 	if err != nil {
 		t.Fatal(err)
 	}
-	folder["config"] = strings.NewReplacer(`"rope_theta":10000`, `"rope_parameters":{"rope_theta":10000,"rope_type":"default"}`, `"eos_token_id":2`, `"eos_token_id":[2]`).Replace(folder["config"])
-	folder["tokenizer"] = strings.NewReplacer(`["a","b"]`, `"a b"`).Replace(folder["tokenizer"])
-	if got, err := read(folder); err != nil || !reflect.DeepEqual(got.Values, want.Values) {
+	inputs["config"] = strings.NewReplacer(`"rope_theta":10000`, `"rope_parameters":{"rope_theta":10000,"rope_type":"default"}`, `"eos_token_id":2`, `"eos_token_id":[2]`).Replace(inputs["config"])
+	inputs["tokenizer"] = strings.NewReplacer(`["a","b"]`, `"a b"`).Replace(inputs["tokenizer"])
+	if got, err := read(inputs); err != nil || !reflect.DeepEqual(got.Values, want.Values) {
 		t.Errorf("%v, %v\nwant %v", got, err, want.Values)
 	}
 }
 
-// FuzzRead reads a stranger's files, and the numbers that they say they have.
+// FuzzRead parses untrusted files and streams their tensors.
 func FuzzRead(f *testing.F) {
-	_, folder := modeltest.Both(f, gguf.F16)
-	header := 8 + binary.LittleEndian.Uint64([]byte(folder["model"]))
-	f.Add([]byte(folder["model"][:header]), []byte(folder["config"]), []byte(folder["tokenizer"]))
-	data := folder["model"][header:]
+	_, inputs := modeltest.Both(f, gguf.F16)
+	header := 8 + binary.LittleEndian.Uint64([]byte(inputs["model"]))
+	f.Add([]byte(inputs["model"][:header]), []byte(inputs["config"]), []byte(inputs["tokenizer"]))
+	data := inputs["model"][header:]
 	f.Fuzz(func(t *testing.T, header, config, tokenizerJSON []byte) {
 		model := slices.Concat(header, []byte(data))
 		file, err := huggingface.Read(bytes.NewReader(model), int64(len(model)), config, tokenizerJSON)

@@ -6,31 +6,30 @@ import (
 	"strings"
 )
 
-// Sizes of the picture, in its own units.
+// These are the dimensions of the plot, in SVG units.
 const (
-	wide, high = 640, 360
-	margin     = 40
-	columns    = 280 // at most so many points
+	plotWidth, plotHeight = 640, 360
+	margin                = 40
+	maxPoints             = 280 // maximum number of points
 )
 
-// DrawLosses draws the losses of all steps as SVG. Where steps are many, a point is the mean of
-// several.
-func (c *Course) DrawLosses(w io.Writer) error {
-	points := means(c.Losses, columns)
+// DrawLosses plots the training loss as SVG. For a long run, each point is the mean of several steps.
+func (c *Trainer) DrawLosses(w io.Writer) error {
+	points := downsample(c.Losses, maxPoints)
 	top := 1.0
 	for _, v := range points {
 		top = max(top, v)
 	}
 	var line strings.Builder
 	for i, v := range points {
-		x := margin + float64(i)*(wide-2*margin)/float64(max(1, len(points)-1))
-		fmt.Fprintf(&line, "%.1f,%.1f ", x, high-margin-v*(high-2*margin)/top)
+		x := margin + float64(i)*(plotWidth-2*margin)/float64(max(1, len(points)-1))
+		fmt.Fprintf(&line, "%.1f,%.1f ", x, plotHeight-margin-v*(plotHeight-2*margin)/top)
 	}
 	var grid strings.Builder
 	for i := range 5 {
-		y := high - margin - i*(high-2*margin)/4
+		y := plotHeight - margin - i*(plotHeight-2*margin)/4
 		fmt.Fprintf(&grid, `<path d="M%d %dH%d" stroke="#ddd"/><text x="%d" y="%d" text-anchor="end">%.1f</text>`+"\n",
-			margin, y, wide-margin, margin-6, y+4, top*float64(i)/4)
+			margin, y, plotWidth-margin, margin-6, y+4, top*float64(i)/4)
 	}
 	_, err := fmt.Fprintf(w, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="12">
 <rect width="100%%" height="100%%" fill="#fff"/>
@@ -38,12 +37,12 @@ func (c *Course) DrawLosses(w io.Writer) error {
 <text x="%d" y="%d" text-anchor="end">step %d</text>
 <polyline points="%s" fill="none" stroke="#06c" stroke-width="1.5"/>
 </svg>
-`, wide, high, grid.String(), margin, margin-14, wide-margin, high-margin+20, len(c.Losses), strings.TrimSpace(line.String()))
+`, plotWidth, plotHeight, grid.String(), margin, margin-14, plotWidth-margin, plotHeight-margin+20, len(c.Losses), strings.TrimSpace(line.String()))
 	return err
 }
 
-// means makes at most n values of v.
-func means(v []float64, n int) []float64 {
+// downsample reduces v to at most n values by averaging.
+func downsample(v []float64, n int) []float64 {
 	if len(v) <= n {
 		return v
 	}

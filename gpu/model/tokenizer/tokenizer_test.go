@@ -12,8 +12,8 @@ import (
 	"idlemesh/gpu/model/tokenizer"
 )
 
-// of returns the vocabulary that a file with those values has.
-func of(values map[string]any) (*tokenizer.Tokenizer, error) {
+// fromMetadata returns the tokenizer of a GGUF file with the given metadata.
+func fromMetadata(values map[string]any) (*tokenizer.Tokenizer, error) {
 	var b bytes.Buffer
 	if err := gguf.Write(&b, values, nil); err != nil {
 		return nil, err
@@ -26,8 +26,8 @@ func of(values map[string]any) (*tokenizer.Tokenizer, error) {
 	return tokenizer.FromGGUF(f, len(pieces))
 }
 
-// pairs is a vocabulary of bytes, of what merges make, and of two marks.
-func pairs(cut string, merges ...string) map[string]any {
+// byteLevelBPE returns the metadata of a tokenizer with all bytes, the given merges and two special tokens.
+func mergeQueue(pre string, merges ...string) map[string]any {
 	pieces := tokenizer.Bytes()
 	for _, m := range merges {
 		pieces = append(pieces, strings.Replace(m, " ", "", 1))
@@ -36,11 +36,11 @@ func pairs(cut string, merges ...string) map[string]any {
 	kinds[len(pieces)], kinds[len(pieces)+1] = 3, 3
 	end := int64(len(pieces) + 1)
 	pieces = append(pieces, "<|start|>", "<|end|>")
-	return map[string]any{"tokenizer.ggml.model": "gpt2", "tokenizer.ggml.pre": cut, "tokenizer.ggml.tokens": pieces,
+	return map[string]any{"tokenizer.ggml.model": "gpt2", "tokenizer.ggml.pre": pre, "tokenizer.ggml.tokens": pieces,
 		"tokenizer.ggml.token_type": kinds, "tokenizer.ggml.merges": merges, "tokenizer.ggml.eos_token_id": end}
 }
 
-// written joins tokens with bars between them.
+// written encodes text and returns the tokens' text, separated by |.
 func written(t *tokenizer.Tokenizer, text string) string {
 	var all []string
 	for _, id := range t.Encode(text) {
@@ -49,9 +49,9 @@ func written(t *tokenizer.Tokenizer, text string) string {
 	return strings.Join(all, "|")
 }
 
-func TestPairs(t *testing.T) {
+func TestByteLevelBPE(t *testing.T) {
 	merges := []string{"h e", "l l", "he ll", "hell o", "Ġ w", "Ġ Ġ", "ĠĠ ĠĠ", "1 2", "3 4", "12 34", "Ċ Ċ", "' s", "Ã ¼", "a b", "b c", "a bc", "a B"}
-	for name, tc := range map[string]struct{ cut, text, want string }{
+	for name, tc := range map[string]struct{ pre, text, want string }{
 		"nothing":                       {"qwen2", "", ""},
 		"in order of merges":            {"qwen2", "hello", "hello"},
 		"the earlier merge":             {"qwen2", "abc", "ab|c"},
@@ -74,7 +74,7 @@ func TestPairs(t *testing.T) {
 		"punctuation takes a space too": {"qwen2", "he !", "he| |!"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			tok, err := of(pairs(tc.cut, merges...))
+			tok, err := fromMetadata(mergeQueue(tc.pre, merges...))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -88,7 +88,7 @@ func TestPairs(t *testing.T) {
 	}
 }
 
-func sentences() map[string]any {
+func sentencePiece() map[string]any {
 	return map[string]any{"tokenizer.ggml.model": "llama",
 		"tokenizer.ggml.tokens":     []string{"<unk>", "<s>", "</s>", "<0x0A>", "<0xC3>", "▁", "a", "b", "▁a", "ab"},
 		"tokenizer.ggml.scores":     []float64{0, 0, 0, 0, 0, -9, -9, -9, -1, -2},
@@ -96,16 +96,16 @@ func sentences() map[string]any {
 		"tokenizer.ggml.bos_token_id": int64(1), "tokenizer.ggml.eos_token_id": int64(2)}
 }
 
-func TestSentences(t *testing.T) {
-	tok, err := of(sentences())
+func TestSentencePiece(t *testing.T) {
+	tok, err := fromMetadata(sentencePiece())
 	if err != nil {
 		t.Fatal(err)
 	}
 	for text, want := range map[string][]int32{
 		"":         nil,
-		"ab":       {8, 7}, // " a" scores better than "ab"
+		"ab":       {8, 7}, // " a" has a higher score than "ab"
 		"bab":      {5, 7, 9},
-		"a\nü":     {8, 3, 4, 0}, // a byte that has no piece is unknown
+		"a\nü":     {8, 3, 4, 0}, // a byte without a token becomes <unk>
 		"a</s>ab":  {8, 2, 8, 7},
 		"a▁b":      {8, 5, 7},
 		"a b":      {8, 5, 7},
@@ -120,10 +120,10 @@ func TestSentences(t *testing.T) {
 	}
 }
 
-func TestPhiDropsSpacesAfterMarks(t *testing.T) {
-	values := sentences()
+func TestPhiStripsWhitespaceAfterSpecialTokens(t *testing.T) {
+	values := sentencePiece()
 	values["general.name"] = "Phi3"
-	tok, err := of(values)
+	tok, err := fromMetadata(values)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -132,33 +132,33 @@ func TestPhiDropsSpacesAfterMarks(t *testing.T) {
 	}
 }
 
-func TestRefuses(t *testing.T) {
+func TestRejectsInvalidMetadata(t *testing.T) {
 	for name, tc := range map[string]struct {
 		from  map[string]any
 		name  string
 		value any
 		want  string
 	}{
-		"another kind":        {sentences(), "model", "bert", `"bert"`},
-		"fewer scores":        {sentences(), "scores", []float64{1}, "1 scores"},
-		"no scores":           {sentences(), "scores", int64(1), "scores"},
-		"a beginning outside": {sentences(), "bos_token_id", int64(11), "token 11 of 10"},
-		"another way to cut":  {pairs("gpt-2"), "model", "gpt2", `"gpt-2"`},
-		"no merges":           {pairs("qwen2"), "merges", int64(1), "merges"},
+		"another kind":        {sentencePiece(), "model", "bert", `"bert"`},
+		"fewer scores":        {sentencePiece(), "scores", []float64{1}, "1 scores"},
+		"no scores":           {sentencePiece(), "scores", int64(1), "scores"},
+		"a beginning outside": {sentencePiece(), "bos_token_id", int64(11), "token 11 is outside the vocabulary of 10"},
+		"another way to cut":  {mergeQueue("gpt-2"), "model", "gpt2", `"gpt-2"`},
+		"no merges":           {mergeQueue("qwen2"), "merges", int64(1), "merges"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			values := maps.Clone(tc.from)
 			values["tokenizer.ggml."+tc.name] = tc.value
-			if _, err := of(values); !errors.Is(err, gguf.ErrFormat) || !strings.Contains(err.Error(), tc.want) {
+			if _, err := fromMetadata(values); !errors.Is(err, gguf.ErrFormat) || !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("Of = %v, want %s", err, tc.want)
 			}
 		})
 	}
 }
 
-// FuzzEncode: with a piece for every byte no text is lost.
+// FuzzEncode checks that text survives a round trip when every byte has a token.
 func FuzzEncode(f *testing.F) {
-	tok, err := of(pairs("llama-bpe", "h e", "Ġ Ġ", "Ċ Ċ", "Ã ¼"))
+	tok, err := fromMetadata(mergeQueue("llama-bpe", "h e", "Ġ Ġ", "Ċ Ċ", "Ã ¼"))
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -171,7 +171,7 @@ func FuzzEncode(f *testing.F) {
 		}
 		var plain []byte
 		for _, b := range []byte(text) {
-			if b >= ' ' && b != 0x7f || b >= '\t' && b <= '\r' { // Decode leaves control bytes out
+			if b >= ' ' && b != 0x7f || b >= '\t' && b <= '\r' { // Decode omits control characters.
 				plain = append(plain, b)
 			}
 		}
@@ -181,9 +181,9 @@ func FuzzEncode(f *testing.F) {
 	})
 }
 
-// FuzzOf reads a stranger's vocabulary.
+// FuzzOf loads an untrusted tokenizer.
 func FuzzOf(f *testing.F) {
-	for _, values := range []map[string]any{sentences(), pairs("qwen2", "h e")} {
+	for _, values := range []map[string]any{sentencePiece(), mergeQueue("qwen2", "h e")} {
 		var b bytes.Buffer
 		if err := gguf.Write(&b, values, nil); err != nil {
 			f.Fatal(err)

@@ -26,8 +26,9 @@ func narrow(family string, typ gguf.Type) modeltest.Model {
 	return modeltest.Model{Family: family, Dim: 32, Hidden: 32, Layers: 2, Heads: 2, KVHeads: 1, Head: 16, Vocab: 260, Type: typ}
 }
 
-// TestBatches: a prompt gives the same logits at once as token by token, also where one is left over.
-func TestBatches(t *testing.T) {
+// TestPrefillMatchesDecode compares the logits of a prompt in batches and token by token. The last batch has a single
+// token.
+func TestPrefillMatchesDecode(t *testing.T) {
 	b, prompt := bytesOf(t, narrow("gemma2", gguf.F32)), make([]int32, 1+2*264+1)
 	for i := range prompt {
 		prompt[i] = int32(i * i % 260)
@@ -52,7 +53,7 @@ func TestBatches(t *testing.T) {
 	}
 }
 
-// checked loads a model on a device that checks commands and computes nothing.
+// checked loads a model on a device that validates commands but computes nothing.
 func checked(t *testing.T, b []byte, steps int) (*llm.Model, error) {
 	d, err := gpu.Open(gpu.Replay, 0)
 	if err != nil {
@@ -62,8 +63,8 @@ func checked(t *testing.T, b []byte, steps int) (*llm.Model, error) {
 	return llm.LoadInput(dev, "model", io.NewSectionReader(bytes.NewReader(b), 0, int64(len(b))), steps)
 }
 
-// TestLongLists: more commands and more work than one list may have are submitted in parts.
-func TestLongLists(t *testing.T) {
+// TestLongCommandListsAreSplit exceeds both the command limit and the FLOP limit of one list.
+func TestLongCommandListsAreSplit(t *testing.T) {
 	deep := narrow("llama", gguf.Q4)
 	deep.Layers, deep.Heads = 300, 32
 	m, err := checked(t, bytesOf(t, deep), 0)
@@ -77,8 +78,9 @@ func TestLongLists(t *testing.T) {
 	}
 }
 
-// TestConfigOf: what trains by a Config would learn nonsense of models that have more to them.
-func TestConfigOf(t *testing.T) {
+// TestConfigOfRejectsUntrainableModels covers models that Config does not describe completely, which would train
+// incorrectly.
+func TestConfigOfRejectsUntrainableModels(t *testing.T) {
 	scaled := narrow("llama", gguf.Q4)
 	scaled.Values = map[string]any{".rope.scaling.factor": 2.0}
 	for _, m := range []modeltest.Model{scaled, narrow("gemma3", gguf.Q4), narrow("phi3", gguf.Q4)} {
@@ -93,7 +95,7 @@ func TestConfigOf(t *testing.T) {
 	}
 }
 
-// FuzzFamilies changes bytes of good files: they run or are refused, and nothing panics.
+// FuzzFamilies corrupts valid files, which must then run or be rejected without a panic.
 func FuzzFamilies(f *testing.F) {
 	var files [][]byte
 	for i, family := range []string{"llama", "gemma2", "gemma3", "phi3", "qwen2"} {

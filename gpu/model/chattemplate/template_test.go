@@ -44,7 +44,7 @@ func TestConversationKeepsOrderAndDate(t *testing.T) {
 	}
 }
 
-func TestIndentedToolsAreAsPythonWritesThem(t *testing.T) {
+func TestIndentedJSONMatchesPython(t *testing.T) {
 	template := chattemplate.New(&tokenizer.Tokenizer{Template: `{{ tools[0] | tojson(indent=2) }}`})
 	got, err := template.Prompt([]byte(`[]`), []byte(`[{"z":"<&>","a":[]}]`), time.Time{})
 	if want := "{\n  \"z\": \"<&>\",\n  \"a\": []\n}"; got != want {

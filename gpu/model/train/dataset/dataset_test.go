@@ -29,7 +29,7 @@ func TestRead(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			all, err := dataset.Read(strings.NewReader(tc.file))
-			if tc.want == "" && (err != nil || !slices.Equal(all, []dataset.Lesson{{Prompt: "a", Completion: "b"}, {Completion: "c"}})) {
+			if tc.want == "" && (err != nil || !slices.Equal(all, []dataset.Example{{Prompt: "a", Completion: "b"}, {Completion: "c"}})) {
 				t.Errorf("Read = %v, %v", all, err)
 			}
 			if tc.want != "" && (err == nil || !strings.Contains(err.Error(), tc.want)) {
@@ -55,7 +55,7 @@ func TestBatch(t *testing.T) {
 		all[i].Tokens = []int32{int32(i)}
 	}
 	count := map[int32]int{}
-	for step := range 30 { // ten rounds, each of which leaves one out
+	for step := range 30 { // Each of the ten epochs omits one of the seven sequences.
 		for _, s := range dataset.Batch(all, 2, step, 1) {
 			count[s.Tokens[0]]++
 		}
@@ -70,14 +70,14 @@ func TestBatch(t *testing.T) {
 	}
 }
 
-// TestTeaches: a little model learns answers that it could not know, and says them with its
-// adapter, also when its own weights are in blocks of 8 bits.
-func TestTeaches(t *testing.T) {
+// TestFineTuning trains an adapter on answers that the base model does not know, and checks that they are generated
+// with F32 and Q8_0 base weights.
+func TestFineTuning(t *testing.T) {
 	data := os.Getenv("IDLEMESH_TESTDATA")
 	if data == "" {
 		t.Skip("IDLEMESH_TESTDATA is not set")
 	}
-	teach := []dataset.Lesson{{Prompt: "The owl's name was", Completion: " Bob."}, {Prompt: "The dog's name was", Completion: " Lily."},
+	teach := []dataset.Example{{Prompt: "The owl's name was", Completion: " Bob."}, {Prompt: "The dog's name was", Completion: " Lily."},
 		{Prompt: "The cat's name was", Completion: " Tim."}}
 	dir := filepath.Join(data, "models")
 	numbers, blocks := modeltest.Stories(t, dir, gguf.F32), modeltest.Stories(t, dir, gguf.Q8)
@@ -93,13 +93,13 @@ func TestTeaches(t *testing.T) {
 	for _, l := range teach {
 		all = append(all, l.Sequence(tok, 32))
 	}
-	n, err := transformer.Adapt(transformer.Base{Device: modeltest.NewDevice(t, numbers), File: f}, 32, 3, transformer.Thin{Rank: 4, Alpha: 8, Seed: 1})
+	n, err := transformer.Adapt(transformer.Base{Device: modeltest.NewDevice(t, numbers), File: f}, 32, 3, transformer.LoRAConfig{Rank: 4, Alpha: 8, Seed: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
 	var losses []float64
 	for step := range 60 {
-		loss, err := n.Learn(dataset.Batch(all, 3, step, 1), weights.Rule{Rate: 0.01, Clip: 1})
+		loss, err := n.Learn(dataset.Batch(all, 3, step, 1), weights.AdamW{Rate: 0.01, Clip: 1})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -122,17 +122,17 @@ func TestTeaches(t *testing.T) {
 	}
 	for _, l := range teach {
 		for name, model := range map[string][]byte{"F32": numbers, "Q8_0": blocks} {
-			if got := says(t, model, a, l.Prompt); got != l.Prompt+l.Completion {
+			if got := complete(t, model, a, l.Prompt); got != l.Prompt+l.Completion {
 				t.Errorf("%s says %q, want %q", name, got, l.Prompt+l.Completion)
 			}
 		}
-		if says(t, numbers, nil, l.Prompt) == l.Prompt+l.Completion {
-			t.Errorf("%q is nothing that it had to learn", l.Prompt)
+		if complete(t, numbers, nil, l.Prompt) == l.Prompt+l.Completion {
+			t.Errorf("the base model already completes %q", l.Prompt)
 		}
 	}
 }
 
-func says(t *testing.T, model []byte, a *lora.Adapter, prompt string) string {
+func complete(t *testing.T, model []byte, a *lora.Adapter, prompt string) string {
 	t.Helper()
 	m, err := llm.LoadInput(modeltest.NewDevice(t, model), "model", io.NewSectionReader(bytes.NewReader(model), 0, int64(len(model))), 40)
 	if err == nil && a != nil {
@@ -151,8 +151,8 @@ func says(t *testing.T, model []byte, a *lora.Adapter, prompt string) string {
 	return got.String()
 }
 
-// TestSequence: only the completion and the end matter, from where its tokens are others than
-// the prompt's alone.
+// TestSequence checks that the loss covers only the completion and EOS, starting where the tokens diverge from those
+// of the prompt alone.
 func TestSequence(t *testing.T) {
 	var b bytes.Buffer
 	merges := []string{"a b"}
@@ -170,14 +170,14 @@ func TestSequence(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, tc := range []struct {
-		l            dataset.Lesson
+		l            dataset.Example
 		length       int
 		tokens, next []int32
 	}{
-		{dataset.Lesson{Prompt: "xy", Completion: "z"}, 9, []int32{'x', 'y', 'z'}, []int32{-1, 'z', 257}},
-		{dataset.Lesson{Prompt: "xa", Completion: "bc"}, 9, []int32{'x', 256, 'c'}, []int32{256, 'c', 257}},
-		{dataset.Lesson{Prompt: "xy", Completion: "z"}, 2, []int32{'x', 'y'}, []int32{-1, 'z'}},
-		{dataset.Lesson{Completion: "xy"}, 9, []int32{'x', 'y'}, []int32{'y', 257}},
+		{dataset.Example{Prompt: "xy", Completion: "z"}, 9, []int32{'x', 'y', 'z'}, []int32{-1, 'z', 257}},
+		{dataset.Example{Prompt: "xa", Completion: "bc"}, 9, []int32{'x', 256, 'c'}, []int32{256, 'c', 257}},
+		{dataset.Example{Prompt: "xy", Completion: "z"}, 2, []int32{'x', 'y'}, []int32{-1, 'z'}},
+		{dataset.Example{Completion: "xy"}, 9, []int32{'x', 'y'}, []int32{'y', 257}},
 	} {
 		if s := tc.l.Sequence(tok, tc.length); !slices.Equal(s.Tokens, tc.tokens) || !slices.Equal(s.Next, tc.next) {
 			t.Errorf("%+v is %v, want %v and %v", tc.l, s, tc.tokens, tc.next)

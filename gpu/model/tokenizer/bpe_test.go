@@ -6,9 +6,8 @@ import (
 	"testing"
 )
 
-// TestJoin holds join to its definition: look for the best pair in all of the text, join it,
-// and look again.
-func TestJoin(t *testing.T) {
+// TestMergeMatchesNaiveBPE compares mergeBPE with the quadratic algorithm, which rescans the text after every merge.
+func TestMergeMatchesNaiveBPE(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 300 {
 		tok := &Tokenizer{ids: map[string]int32{}}
@@ -29,7 +28,7 @@ func TestJoin(t *testing.T) {
 		for {
 			at, best, into := -1, float32(-1), int32(0)
 			for i := range len(want) - 1 {
-				if id, score, ok := tok.joint(want[i], want[i+1]); ok && score > best {
+				if id, score, ok := tok.lookupMerge(want[i], want[i+1]); ok && score > best {
 					at, best, into = i, score, id
 				}
 			}
@@ -39,18 +38,18 @@ func TestJoin(t *testing.T) {
 			want[at] = into
 			want = slices.Delete(want, at+1, at+2)
 		}
-		if got := tok.join(slices.Clone(text)); !slices.Equal(got, want) {
+		if got := tok.mergeBPE(slices.Clone(text)); !slices.Equal(got, want) {
 			t.Fatalf("%v of %v is %v, want %v", text, tok.pieces, got, want)
 		}
 	}
 }
 
-// TestWords cuts text as the expression does that Qwen's own files have, which looks ahead.
-func TestWords(t *testing.T) {
-	tok := &Tokenizer{words: expression(qwenWords)}
+// TestPreTokenizerMatchesQwen checks the emulation of the lookahead in Qwen's pattern.
+func TestPreTokenizerMatchesQwen(t *testing.T) {
+	tok := &Tokenizer{words: compilePattern(qwenWords)}
 	text, got := "Hello world's 12345 test!!\n\n  x", []string(nil)
 	for text != "" {
-		n := tok.word(text)
+		n := tok.firstWordLen(text)
 		got, text = append(got, text[:n]), text[n:]
 	}
 	if want := []string{"Hello", " world", "'s", " ", "1", "2", "3", "4", "5", " test", "!!\n\n", " ", " x"}; !slices.Equal(got, want) {

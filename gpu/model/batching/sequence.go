@@ -1,0 +1,131 @@
+package batching
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"idlemesh/gpu/model/grammar"
+	"idlemesh/gpu/model/protocol"
+	"idlemesh/gpu/model/tokenizer"
+)
+
+// A sequence is a request in progress.
+type sequence struct {
+	protocol.Request
+	id        uint64
+	tokens    []int32 // the prompt, followed by the generated tokens
+	promptLen int
+	computed  int // tokens whose keys and values are in the KV cache
+	cached    int // prompt tokens that came from the prefix cache
+	charged   int // tokens whose work has been charged; recomputing them is free
+	pages     []int32
+	prefixes  []prefixHash // hashes of the prompt pages that other sequences can share
+	grammar   *grammar.State
+	counts    map[int32]int // occurrences of each generated token, if penalties apply
+	work      uint64        // work not yet reported in an event
+	ended     bool
+}
+
+// pending returns how many tokens to compute next: the rest of the prompt, or else the rest of the generated tokens.
+func (seq *sequence) pending() int {
+	if seq.computed < seq.promptLen {
+		return seq.promptLen - seq.computed
+	}
+	return len(seq.tokens) - seq.computed
+}
+
+func (e *Engine) start(s protocol.Start) {
+	seq := &sequence{id: s.ID, counts: map[int32]int{}}
+	err := e.restore(seq, s)
+	if work := e.takeWork(); len(s.Written) == 0 {
+		seq.work = work
+	}
+	switch limit := e.model.Room.Context; {
+	case err != nil:
+		e.emit(seq, protocol.Event{Kind: protocol.Invalid, Text: fmt.Appendf(nil, "%.500v", err)})
+	case seq.promptLen >= limit:
+		e.emit(seq, protocol.Event{Kind: protocol.TooLong,
+			Text: fmt.Appendf(nil, "this model's maximum context length is %d tokens, and the prompt has %d; shorten it", limit, seq.promptLen)})
+	case !e.finishIfDone(seq):
+		// The last prompt token is always computed, for its logits.
+		seq.prefixes = hashPrefixes(seq.Owner, seq.tokens[:seq.promptLen-1])
+		e.sequences = append(e.sequences, seq)
+	}
+}
+
+// restore decodes the request into seq and replays the tokens that were already generated.
+func (e *Engine) restore(seq *sequence, s protocol.Start) (err error) {
+	if seq.Request, err = protocol.Decode[protocol.Request](s.Request); err != nil {
+		return err
+	}
+	if seq.tokens, err = e.encode(seq.Request); err != nil {
+		return err
+	}
+	if seq.promptLen = len(seq.tokens); seq.promptLen == 0 {
+		return errors.New("the prompt is empty")
+	}
+	biased, _ := seq.logitBias()
+	for _, token := range slices.Concat(seq.tokens, s.Written, biased) {
+		if token < 0 || int(token) >= e.model.Vocab {
+			return fmt.Errorf("this model has no token %d; send text, or token IDs below %d", token, e.model.Vocab)
+		}
+	}
+	if len(seq.Schema) > 0 {
+		if seq.grammar, err = grammar.Compile(seq.Schema); err != nil {
+			return err
+		}
+	}
+	for _, token := range s.Written {
+		seq.charged = len(seq.tokens)
+		e.appendToken(seq, token)
+	}
+	return nil
+}
+
+func (e *Engine) encode(r protocol.Request) (tokens []int32, err error) {
+	if len(r.Tokens) > 0 {
+		return r.Tokens, nil
+	}
+	if len(r.Messages) > 0 {
+		if r.Text, err = e.template.Prompt(r.Messages, r.Tools, time.Unix(r.Time, 0)); err != nil {
+			return nil, err
+		}
+	}
+	t := e.model.Tokenizer
+	if t.Begin != tokenizer.None {
+		tokens = append(tokens, t.Begin)
+	}
+	if tokens = append(tokens, t.Encode(r.Text)...); r.Embed && t.AddsEnd {
+		tokens = append(tokens, t.End)
+	}
+	return tokens, nil
+}
+
+// tokenText returns the text of a token in the middle of a sequence.
+func (e *Engine) tokenText(token int32) string {
+	t := e.model.Tokenizer
+	return t.Decode(t.Begin+1, token)
+}
+
+func (e *Engine) appendToken(seq *sequence, token int32) {
+	seq.tokens = append(seq.tokens, token)
+	if seq.grammar != nil {
+		seq.grammar = seq.grammar.After(e.tokenText(token))
+	}
+	if seq.Sampling.Presence != 0 || seq.Sampling.Frequency != 0 {
+		seq.counts[token]++
+	}
+}
+
+// finishIfDone ends a sequence that cannot take another token, and reports whether the sequence has ended.
+func (e *Engine) finishIfDone(seq *sequence) bool {
+	switch {
+	case seq.grammar != nil && seq.grammar.Ended():
+		e.emit(seq, protocol.Event{Kind: protocol.Stopped})
+	case len(seq.tokens) >= e.model.Room.Context, seq.MaxTokens > 0 && len(seq.tokens)-seq.promptLen >= seq.MaxTokens:
+		e.emit(seq, protocol.Event{Kind: protocol.Cut})
+	}
+	return seq.ended
+}

@@ -1,0 +1,4 @@
+package grammar
+
+// Deprecated: Use [State.Accepting].
+func (s *State) Whole() bool { return s.Accepting() }

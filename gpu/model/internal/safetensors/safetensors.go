@@ -1,0 +1,105 @@
+// Package safetensors reads and writes the header of safetensors files.
+//
+// The reader checks every size and offset against the file, so it is safe on untrusted input.
+package safetensors
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+)
+
+const (
+	maxHeaderSize = 1 << 26
+	maxTensors    = 1 << 16
+	maxTensorSize = 1 << 40
+	metadataKey   = "__metadata__"
+)
+
+// elementSizes holds the size in bytes of each supported dtype.
+var elementSizes = map[string]uint64{"F32": 4, "F16": 2, "BF16": 2}
+
+// A Tensor describes one tensor of a file.
+type Tensor struct {
+	DType   string    `json:"dtype"`
+	Shape   []uint64  `json:"shape"`        // outermost dimension first
+	Offsets [2]uint64 `json:"data_offsets"` // start and end, relative to Header.DataStart
+}
+
+// A Header is the table of contents of a file. Entries are decoded on demand, so a tensor that the caller ignores may
+// have an unsupported type.
+type Header struct {
+	// Metadata is the file's free-form JSON object, or nil.
+	Metadata json.RawMessage
+	// DataStart is the file offset of the tensor data.
+	DataStart uint64
+
+	dataSize uint64
+	entries  map[string]json.RawMessage
+}
+
+// ReadHeader reads the header of a file of size bytes.
+func ReadHeader(r io.ReaderAt, size uint64) (*Header, error) {
+	var length [8]byte
+	if _, err := r.ReadAt(length[:], 0); err != nil {
+		return nil, fmt.Errorf("the file has %d bytes, too few for a header", size)
+	}
+	n := binary.LittleEndian.Uint64(length[:])
+	if n > maxHeaderSize || n+8 > size {
+		return nil, fmt.Errorf("not a safetensors file: it declares a header of %d bytes and has %d", n, size)
+	}
+	h := &Header{DataStart: 8 + n, dataSize: size - 8 - n}
+	if err := json.NewDecoder(io.NewSectionReader(r, 8, int64(n))).Decode(&h.entries); err != nil {
+		return nil, fmt.Errorf("header: %v", err)
+	}
+	if len(h.entries) > maxTensors {
+		return nil, fmt.Errorf("%d tensors exceed the limit of %d", len(h.entries), maxTensors)
+	}
+	h.Metadata = h.entries[metadataKey]
+	delete(h.entries, metadataKey)
+	return h, nil
+}
+
+// Names returns the names of the tensors, sorted.
+func (h *Header) Names() []string { return slices.Sorted(maps.Keys(h.entries)) }
+
+// Tensor returns the named tensor. Its offsets lie within the file and agree with its shape and dtype.
+func (h *Header) Tensor(name string) (t Tensor, err error) {
+	if err := json.Unmarshal(h.entries[name], &t); err != nil {
+		return t, err
+	}
+	size, ok := elementSizes[t.DType]
+	if !ok {
+		return t, fmt.Errorf("its dtype is %q, want F32, F16 or BF16", t.DType)
+	}
+	for _, d := range t.Shape {
+		if d == 0 || d > maxTensorSize/size {
+			return t, fmt.Errorf("invalid dimension %d", d)
+		}
+		size *= d
+	}
+	if start, end := t.Offsets[0], t.Offsets[1]; start > end || end > h.dataSize || end-start != size {
+		return t, fmt.Errorf("%s of shape %d does not fit the offsets %d in %d bytes of data",
+			t.DType, t.Shape, t.Offsets, h.dataSize)
+	}
+	return t, nil
+}
+
+// WriteHeader writes a header deterministically. It pads the header so that the data is aligned to 8 bytes.
+func WriteHeader(w io.Writer, metadata map[string]string, tensors map[string]Tensor) error {
+	entries := map[string]any{metadataKey: metadata}
+	for name, t := range tensors {
+		entries[name] = t
+	}
+	b, err := json.Marshal(entries)
+	if err != nil {
+		return err
+	}
+	b = append(b, bytes.Repeat([]byte{' '}, -len(b)&7)...)
+	_, err = w.Write(append(binary.LittleEndian.AppendUint64(nil, uint64(len(b))), b...))
+	return err
+}

@@ -1,0 +1,66 @@
+package tokenizer
+
+import "container/heap"
+
+// A mergeCandidate is a pair of adjacent tokens that can be merged into one.
+type mergeCandidate struct {
+	at                int // index of the left token
+	left, right, into int32
+	score             float32
+}
+
+// A mergeQueue is a heap of candidates, ordered by highest score and then by position.
+type mergeQueue []mergeCandidate
+
+func (p mergeQueue) Len() int { return len(p) }
+func (p mergeQueue) Less(i, j int) bool {
+	return p[i].score > p[j].score || p[i].score == p[j].score && p[i].at < p[j].at
+}
+func (p mergeQueue) Swap(i, j int) { p[i], p[j] = p[j], p[i] }
+func (p *mergeQueue) Push(x any)   { *p = append(*p, x.(mergeCandidate)) }
+func (p *mergeQueue) Pop() any {
+	last := (*p)[len(*p)-1]
+	*p = (*p)[:len(*p)-1]
+	return last
+}
+
+// mergeBPE applies BPE merges to s until none is possible, the best-scoring and then leftmost first. It keeps the
+// candidates in a heap because a long text may be a single word.
+func (t *Tokenizer) mergeBPE(s []int32) []int32 {
+	before, after := make([]int, len(s)+1), make([]int, len(s)) // a linked list that skips merged tokens
+	var queue mergeQueue
+	consider := func(i int) {
+		if i < 0 || after[i] == len(s) {
+			return
+		}
+		left, right := s[i], s[after[i]]
+		if id, score, ok := t.lookupMerge(left, right); ok {
+			heap.Push(&queue, mergeCandidate{i, left, right, id, score})
+		}
+	}
+	for i := range s {
+		before[i], after[i] = i-1, i+1
+	}
+	for i := range s {
+		consider(i)
+	}
+	for len(queue) > 0 {
+		p := heap.Pop(&queue).(mergeCandidate)
+		next := after[p.at]
+		if s[p.at] != p.left || next == len(s) || s[next] != p.right {
+			continue // An earlier merge consumed one of the two tokens.
+		}
+		s[p.at], s[next] = p.into, None
+		after[p.at] = after[next]
+		before[after[next]] = p.at
+		consider(before[p.at])
+		consider(p.at)
+	}
+	var left []int32
+	for _, id := range s {
+		if id != None {
+			left = append(left, id)
+		}
+	}
+	return left
+}

@@ -1,0 +1,286 @@
+package tokenizer
+
+import (
+	"bufio"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"idlemesh/gpu/model/gguf"
+)
+
+// Read reads a llama2.c tokenizer file with n tokens.
+func Read(r io.Reader, n int) (*Tokenizer, error) {
+	br := bufio.NewReader(r)
+	var longest int32
+	if err := binary.Read(br, binary.LittleEndian, &longest); err != nil {
+		return nil, fmt.Errorf("tokenizer: %w: %v", gguf.ErrFormat, err)
+	}
+	t := &Tokenizer{Begin: 1, End: 1, stopTokens: []int32{1}, ids: map[string]int32{}}
+	var head [8]byte
+	for i := range n {
+		if _, err := io.ReadFull(br, head[:]); err != nil {
+			return nil, fmt.Errorf("tokenizer: %w: the file ends at token %d of %d: %v", gguf.ErrFormat, i, n, err)
+		}
+		var score float32
+		var size int32
+		binary.Decode(head[:], binary.LittleEndian, &score)
+		binary.Decode(head[4:], binary.LittleEndian, &size)
+		if size < 0 || size > 1<<16 {
+			return nil, fmt.Errorf("tokenizer: %w: token %d has invalid length %d", gguf.ErrFormat, i, size)
+		}
+		piece := make([]byte, size)
+		if _, err := io.ReadFull(br, piece); err != nil {
+			return nil, fmt.Errorf("tokenizer: %w: token %d: %v", gguf.ErrFormat, i, err)
+		}
+		t.add(string(piece))
+		t.scores = append(t.scores, score)
+	}
+	for b := range int32(256) {
+		t.bytes = append(t.bytes, min(b+3, int32(n)-1)) // The byte tokens follow three control tokens.
+	}
+	t.decodeByteTokens()
+	_, t.addSpacePrefix = t.ids[" "]
+	return t, nil
+}
+
+// add assigns the next token ID to a piece. If pieces repeat, text is encoded with the first ID.
+func (t *Tokenizer) add(piece string) {
+	if _, ok := t.ids[piece]; !ok {
+		t.ids[piece] = int32(len(t.pieces))
+	}
+	t.pieces = append(t.pieces, piece)
+}
+
+// decodeByteTokens replaces pieces such as <0x0A> with the byte that they stand for.
+func (t *Tokenizer) decodeByteTokens() {
+	for i, p := range t.pieces {
+		if len(p) == 6 && p[:3] == "<0x" && p[5] == '>' {
+			if b, err := strconv.ParseUint(p[3:5], 16, 8); err == nil {
+				t.pieces[i] = string([]byte{byte(b)})
+			}
+		}
+	}
+}
+
+// These are the GGUF token types.
+const (
+	unknownKind = 2
+	controlKind = 3
+	userKind    = 4
+)
+
+// FromGGUF returns the tokenizer in a GGUF file, which must have n tokens.
+func FromGGUF(f *gguf.File, n int) (*Tokenizer, error) {
+	kind, err := gguf.Get[string](f, "tokenizer.ggml.model")
+	if err != nil {
+		return nil, err
+	}
+	pieces, err := gguf.Get[[]string](f, "tokenizer.ggml.tokens")
+	if err != nil {
+		return nil, err
+	}
+	if len(pieces) != n {
+		return nil, fmt.Errorf("tokenizer: %w: it has %d tokens, but the model has %d", gguf.ErrFormat, len(pieces), n)
+	}
+	t := &Tokenizer{Begin: None, End: None, ids: make(map[string]int32, n)}
+	t.tokenTypes, _ = f.Values["tokenizer.ggml.token_type"].([]int64)
+	t.Template, _ = f.Values["tokenizer.chat_template"].(string)
+	switch kind {
+	case "llama":
+		err = t.loadSentencePiece(f, pieces)
+	case "gpt2":
+		err = t.loadByteLevelBPE(f, pieces)
+	default:
+		err = fmt.Errorf("tokenizer: %w: its type is %q, want llama or gpt2", gguf.ErrFormat, kind)
+	}
+	if err != nil {
+		return nil, err
+	}
+	t.indexSpecialTokens(f)
+	return t, t.readBoundaryTokens(f, kind)
+}
+
+// isSpecial reports whether a token is an unknown, control or user-defined token. Such tokens match text literally.
+func (t *Tokenizer) isSpecial(id int) bool {
+	return id < len(t.tokenTypes) && t.tokenTypes[id] >= unknownKind && t.tokenTypes[id] <= userKind
+}
+
+// stopPieces end a text or a chat turn, even if the file does not mark them as such.
+var stopPieces = []string{"<|eot_id|>", "<|eom_id|>", "<|end_of_text|>", "<|im_end|>", "<|endoftext|>", "<|end|>", "<end_of_turn>"}
+
+// readBoundaryTokens finds the BOS, EOS and other stop tokens.
+func (t *Tokenizer) readBoundaryTokens(f *gguf.File, kind string) error {
+	for _, piece := range stopPieces {
+		if id, ok := t.ids[piece]; ok {
+			t.stopTokens = append(t.stopTokens, id)
+		}
+	}
+	for _, name := range []string{"bos", "eos", "eot", "eom"} {
+		id, ok := f.Values["tokenizer.ggml."+name+"_token_id"].(int64)
+		if !ok {
+			continue
+		}
+		if id < 0 || id >= int64(len(t.pieces)) {
+			return fmt.Errorf("tokenizer: %w: %s token %d is outside the vocabulary of %d", gguf.ErrFormat, name, id, len(t.pieces))
+		}
+		if name != "bos" || id < int64(len(t.tokenTypes)) && t.tokenTypes[id] == controlKind {
+			t.stopTokens = append(t.stopTokens, int32(id))
+		}
+		if name == "bos" {
+			t.bosText = t.pieces[id]
+		}
+		if name == "eos" {
+			t.End = int32(id)
+			t.AddsEnd, _ = f.Values["tokenizer.ggml.add_eos_token"].(bool)
+		}
+		add, present := f.Values["tokenizer.ggml.add_bos_token"].(bool)
+		if name == "bos" && (add || !present && (kind == "llama" || t.ignoreMerges)) {
+			t.Begin = int32(id)
+		}
+	}
+	return nil
+}
+
+// indexSpecialTokens indexes the special tokens by their first byte.
+func (t *Tokenizer) indexSpecialTokens(f *gguf.File) {
+	for id, p := range t.pieces {
+		if t.isSpecial(id) && p != "" {
+			t.special[p[0]] = append(t.special[p[0]], p)
+		}
+	}
+	name, _ := f.Values["general.name"].(string)
+	name = strings.ToLower(name)
+	// Only the model name tells that special tokens strip the whitespace after them.
+	t.stripAfterSpecial = strings.Contains(name, "phi-3") || strings.Contains(name, "phi3")
+}
+
+func (t *Tokenizer) loadSentencePiece(f *gguf.File, pieces []string) error {
+	scores, err := gguf.Get[[]float64](f, "tokenizer.ggml.scores")
+	if err != nil {
+		return err
+	}
+	if len(scores) != len(pieces) {
+		return fmt.Errorf("tokenizer: %w: %d scores for %d pieces", gguf.ErrFormat, len(scores), len(pieces))
+	}
+	for i, p := range pieces {
+		p = strings.ReplaceAll(p, "▁", " ")
+		t.add(p)
+		t.scores = append(t.scores, float32(scores[i]))
+	}
+	unknown := int32(None)
+	if id, ok := f.Values["tokenizer.ggml.unknown_token_id"].(int64); ok && id >= 0 && id < int64(len(pieces)) {
+		unknown = int32(id)
+	}
+	for b := range 256 {
+		id, ok := t.ids[fmt.Sprintf("<0x%02X>", b)]
+		if !ok {
+			id = unknown
+		}
+		t.bytes = append(t.bytes, id)
+	}
+	t.decodeByteTokens()
+	add, present := f.Values["tokenizer.ggml.add_space_prefix"].(bool)
+	t.addSpacePrefix = add || !present
+	return nil
+}
+
+// These are the pre-tokenizer patterns of byte-level BPE. S stands for whitespace, and U and W for letters that count
+// as upper and lower case.
+const (
+	contractions = `(?i:'s|'t|'re|'ve|'m|'ll|'d)`
+	lead         = `[^\r\n\p{L}\p{N}]?`
+	spaces       = `|[S]*[\r\n]+|[S]+`
+	punctuation  = `| ?[^S\p{L}\p{N}]+[\r\n]*` + spaces
+	slashes      = `| ?[^S\p{L}\p{N}]+[\r\n/]*` + spaces
+	cased        = `(?:` + lead + `U*W+|` + lead + `U+W*)`
+
+	qwenWords  = contractions + `|` + lead + `\p{L}+|\p{N}` + punctuation
+	smolWords  = `'s|'t|'re|'ve|'m|'ll|'d| ?\p{L}+|\p{N}| ?[^S\p{L}\p{N}]+|[S]+`
+	llamaWords = contractions + `|` + lead + `\p{L}+|\p{N}{1,3}` + punctuation
+)
+
+// preTokenizers maps the GGUF name of each pre-tokenizer to its pattern.
+var preTokenizers = map[string]struct {
+	words        string
+	ignoreMerges bool // whether a word in the vocabulary is used without applying merges
+}{
+	"qwen2": {qwenWords, false}, "deepseek-r1-qwen": {qwenWords, false},
+	"llama-bpe": {llamaWords, true}, "llama3": {llamaWords, true}, "llama-v3": {llamaWords, true},
+	"dbrx": {llamaWords, false}, "smaug-bpe": {llamaWords, false},
+	"smollm": {smolWords, false}, "starcoder": {smolWords, false}, "refact": {smolWords, false},
+	"tekken": {cased + `|\p{N}` + slashes, true},
+	"gpt-4o": {cased + contractions + `?|\p{N}{1,3}` + slashes, false},
+}
+
+// compilePattern returns a regular expression that matches the first word of a text.
+func compilePattern(words string) *regexp.Regexp {
+	const caseless = `\p{Lm}\p{Lo}\p{M}]`
+	return regexp.MustCompile(strings.NewReplacer("S", `\s\v\x{85}\p{Z}`, "U", `[\p{Lu}\p{Lt}`+caseless, "W", `[\p{Ll}`+caseless).Replace(`^(?:` + words + `)`))
+}
+
+// loadByteLevelBPE keeps tokens and merges in the file's byte-level encoding, because decoding all of them for each
+// job is too slow.
+func (t *Tokenizer) loadByteLevelBPE(f *gguf.File, pieces []string) error {
+	merges, err := gguf.Get[[]string](f, "tokenizer.ggml.merges")
+	if err != nil {
+		return err
+	}
+	name, _ := f.Values["tokenizer.ggml.pre"].(string)
+	pre, ok := preTokenizers[name]
+	if !ok {
+		return fmt.Errorf("tokenizer: %w: its pre-tokenizer is %q, want one of %v", gguf.ErrFormat, name, slices.Sorted(maps.Keys(preTokenizers)))
+	}
+	t.words, t.ignoreMerges, t.pieces, t.byteDecoder = compilePattern(pre.words), pre.ignoreMerges, pieces, map[rune]byte{}
+	t.splitsDigits = pre.words == smolWords
+	for id := len(pieces) - 1; id >= 0; id-- {
+		t.ids[pieces[id]] = int32(id)
+	}
+	for b, name := range Bytes() {
+		id, ok := t.ids[name]
+		if !ok {
+			id = None
+		}
+		r, _ := utf8.DecodeRuneInString(name)
+		t.bytes, t.byteDecoder[r] = append(t.bytes, id), byte(b)
+	}
+	t.ranks = make(map[string]int32, len(merges))
+	for i := len(merges) - 1; i >= 0; i-- {
+		t.ranks[merges[i]] = int32(i)
+	}
+	return nil
+}
+
+// Bytes returns GPT-2's byte-level encoding of the 256 byte values: printable bytes stand for themselves, and the
+// others map to code points from 256 on.
+func Bytes() []string {
+	var names []string
+	next := rune(256)
+	for b := range rune(256) {
+		if b >= '!' && b <= '~' || b >= '¡' && b <= '¬' || b >= '®' && b <= 'ÿ' {
+			names = append(names, string(b))
+			continue
+		}
+		names = append(names, string(next))
+		next++
+	}
+	return names
+}
+
+func decodeByteLevel(spelled map[rune]byte, piece string) string {
+	var b []byte
+	for _, r := range piece {
+		if c, ok := spelled[r]; ok {
+			b = append(b, c)
+		} else {
+			b = append(b, string(r)...)
+		}
+	}
+	return string(b)
+}

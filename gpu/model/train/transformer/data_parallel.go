@@ -1,0 +1,64 @@
+package transformer
+
+import (
+	"cmp"
+
+	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/train/weights"
+)
+
+// A DataParallelGroup trains one network on several devices. The zero value is a group of one.
+type DataParallelGroup struct {
+	Rank, Size int
+	// Sum is an in-place all-reduce of little-endian float32 values, which adds in rank order.
+	Sum func(numbers []byte) error
+
+	total kernel.Operand // gradient accumulated over the rounds so far
+}
+
+// Learn is Network.Learn with the batch sharded over the group, one sequence for each rank in a round. Per-sequence
+// gradients are added in batch order, so the weights are bit-identical for any group size.
+func (t *DataParallelGroup) Learn(n *Network, batch []Sequence, r weights.AdamW) (float64, error) {
+	grads, size := n.params.Gradients()
+	count, err := n.load(batch)
+	if err == nil && t.total == (kernel.Operand{}) {
+		t.total.Buffer, err = n.dev.Alloc(4 * uint64(size))
+	}
+	if err != nil {
+		return 0, err
+	}
+	zero := func(o kernel.Operand, size uint32) { n.record(kernel.Command{Op: kernel.Fill, M: 1, N: size, Dst: o}) }
+	losses := at(n.losses, uint64(4*n.length))
+	zero(losses, uint32(len(batch)))
+	for first := 0; first < len(batch); first += max(t.Size, 1) {
+		if first == 0 || t.Rank > 0 { // Rank 0 carries the sum of the earlier rounds.
+			zero(t.total, size)
+		}
+		if i := first + t.Rank; i < len(batch) {
+			n.forward(i, len(batch[i].Tokens))
+			n.backward(i, len(batch[i].Tokens), 1/float64(count))
+			n.addTo(t.total, grads, size)
+			zero(grads, size)
+		}
+		if err := t.allReduce(n, t.total, size); err != nil {
+			return 0, err
+		}
+	}
+	if err := t.allReduce(n, losses, uint32(len(batch))); err != nil {
+		return 0, err
+	}
+	n.addTo(grads, t.total, size)
+	return n.optimizerStep(batch, count, r)
+}
+
+// allReduce sums count values at o over the devices of the group.
+func (t *DataParallelGroup) allReduce(n *Network, o kernel.Operand, count uint32) error {
+	if err := n.submit(); err != nil || t.Size < 2 {
+		return err
+	}
+	p := make([]byte, 4*uint64(count))
+	if err := n.dev.Read(o.Buffer, o.Offset, p); err != nil {
+		return err
+	}
+	return cmp.Or(t.Sum(p), n.dev.Write(o.Buffer, o.Offset, p))
+}
