@@ -16,28 +16,29 @@ import (
 	"idlemesh/ledger/tree"
 )
 
-// Limits of one Apply.
+// Size limits for Apply.
 const (
-	// MaxEntry is the size of a signed entry in bytes.
+	// MaxEntry is the maximum size of a signed entry in bytes.
 	MaxEntry = 16 << 10
-	// MaxBatch is how many bytes of entries one Apply takes.
+	// MaxBatch is the maximum total size in bytes of the entries in one call to Apply.
 	MaxBatch = 16 << 20
 )
 
-// planned is how many entries are planned while the next ones are verified.
-const planned = 64
+// pipelineChunk is how many entries are verified as one unit. Apply plans one chunk while later chunks are being
+// verified.
+const pipelineChunk = 64
 
-// An Outcome is what became of one entry of a batch.
+// An Outcome is the result of appending one entry of a batch.
 type Outcome struct {
 	Index uint64
 	Time  record.Millis // ledger time
-	Known bool          // it was there already, and this copy took no number
-	Err   error         // this entry's refusal; the others of the batch stand
+	Known bool          // the entry was a duplicate; Index and Time are the original's
+	Err   error         // why this entry was rejected; the rest of the batch is unaffected
 }
 
-// Apply appends a batch in one durable write: what it returns without an error is on
-// disk. It is deterministic: equal batches at equal times make equal ledgers. After an
-// error of the whole batch its fate is unknown: apply it again.
+// Apply appends a batch in one durable write. Every entry that it reports without an error is on disk. It is
+// deterministic: the same batches at the same times produce identical ledgers. If Apply itself returns an error, the
+// batch may or may not have been written, and the caller should retry it.
 func (l *Ledger) Apply(batch []record.Raw) ([]Outcome, error) {
 	if l.key == nil {
 		return nil, ErrReadOnly
@@ -47,29 +48,29 @@ func (l *Ledger) Apply(batch []record.Raw) ([]Outcome, error) {
 		size += len(raw)
 	}
 	if size > MaxBatch {
-		return nil, fmt.Errorf("append: batch of %d bytes, at most %d", size, MaxBatch)
+		return nil, fmt.Errorf("append: batch is %d bytes, limit is %d", size, MaxBatch)
 	}
-	o := openParts(batch, planned, false)
-	defer o.others.Wait()
+	o := startVerifier(batch, pipelineChunk, false)
+	defer o.workers.Wait()
 	return l.append(o.entries(), stamp{})
 }
 
-func (l *Ledger) append(batch iter.Seq[opened], at stamp) ([]Outcome, error) {
+func (l *Ledger) append(batch iter.Seq[verifiedEntry], at stamp) ([]Outcome, error) {
 	outs, err := l.apply(batch, at)
 	if err != nil {
 		return nil, fmt.Errorf("append: %w", err)
 	}
-	l.count.observe(outs)
+	l.metrics.observe(outs)
 	return outs, nil
 }
 
-// Order implements Orderer for a mesh with a single keeper: it is its own order.
+// Order implements Orderer for a mesh with a single keeper, where no consensus is needed.
 func (l *Ledger) Order(_ context.Context, batch []record.Raw) ([]Outcome, error) {
 	return l.Apply(batch)
 }
 
 // apply takes the write lock, plans the batch and commits the plan.
-func (l *Ledger) apply(batch iter.Seq[opened], at stamp) ([]Outcome, error) {
+func (l *Ledger) apply(batch iter.Seq[verifiedEntry], at stamp) ([]Outcome, error) {
 	if err := l.guard.writable(); err != nil {
 		return nil, err
 	}
@@ -83,43 +84,45 @@ func (l *Ledger) apply(batch iter.Seq[opened], at stamp) ([]Outcome, error) {
 	case <-l.guard.closing:
 		return nil, ErrClosed
 	}
-	release, err := l.keepOpen() // with the write lock: who has it may wait for all that hold
+	// Register as a user only after taking the write lock, because the lock's holder may wait for all users.
+	release, err := l.acquire()
 	if err != nil {
 		<-l.writeLock
 		return nil, err
 	}
-	leave := func() { <-l.writeLock; release() }
+	unlock := func() { <-l.writeLock; release() }
 	if err := l.completeStamp(&at); err != nil {
-		leave()
+		unlock()
 		return nil, err
 	}
 	p, outs, err := l.plan(batch, at)
 	if err != nil || len(p.raws) == 0 {
 		if err == nil {
-			l.passed(at)
+			l.skipBatch(at)
 		}
-		leave()
-		return outs, l.guard.read(err)
+		unlock()
+		return outs, l.guard.checkRead(err)
 	}
-	err = l.guard.within(full, func() error {
-		defer leave()
+	err = l.guard.run(full, func() error {
+		defer unlock()
 		return l.commit(p)
 	})
 	return outs, err
 }
 
-// add decides one entry. An error is of the store, not of the entry.
-func (p *plan) add(o opened) (Outcome, error) {
+// add validates one entry and adds it to the plan. A rejection is reported in the Outcome; the error is for storage
+// failures.
+func (p *plan) add(o verifiedEntry) (Outcome, error) {
 	if o.err != nil {
 		return Outcome{Err: o.err}, nil
 	}
 	by, e := o.entry.By(), o.entry.Value
-	there, err := p.idem(by, e.Idem)
+	existing, err := p.idem(by, e.Idem)
 	if err != nil {
 		return Outcome{}, err
 	}
-	if there != nil {
-		return there.again(e)
+	if existing != nil {
+		return existing.duplicateOutcome(e)
 	}
 	next, err := p.nextSeq(by, e.Stream)
 	if err != nil {
@@ -137,11 +140,12 @@ func (p *plan) add(o opened) (Outcome, error) {
 	case err != nil:
 		return Outcome{Err: err}, nil
 	}
-	return p.take(o, eff)
+	return p.accept(o, eff)
 }
 
-// again decides an entry under an idempotency key that the log has.
-func (k *known) again(e record.Entry) (Outcome, error) {
+// duplicateOutcome returns the outcome for an entry that reuses the idempotency key of k: the original's index if the
+// bodies match, and ErrConflict otherwise.
+func (k *existingEntry) duplicateOutcome(e record.Entry) (Outcome, error) {
 	same, err := sameBody(k.entry, e)
 	if err == nil && !same {
 		return Outcome{Err: fmt.Errorf("%w: entry %d", ErrConflict, k.index)}, nil
@@ -149,56 +153,57 @@ func (k *known) again(e record.Entry) (Outcome, error) {
 	return Outcome{Index: k.index, Time: k.time, Known: true}, err
 }
 
-// take gives an entry its index.
-func (p *plan) take(o opened, eff account.Effects) (Outcome, error) {
+// accept assigns the next index to a valid entry and writes its leaf and derived keys to the plan.
+func (p *plan) accept(o verifiedEntry, eff account.Effects) (Outcome, error) {
 	leaf, err := record.Encode(record.Leaf{Time: p.now, Entry: o.entry.Raw()})
 	if err != nil {
 		return Outcome{}, err
 	}
-	at := placed{index: p.head.Size, time: p.now, prior: p.prior, entry: &o.entry, leaf: leaf}
+	at := positionedEntry{index: p.head.Size, time: p.now, prior: p.prior, entry: &o.entry, leaf: leaf}
 	if err := derive(p, at, eff); err != nil {
 		return Outcome{}, err
 	}
-	deriveTree(p, at, &p.edge)
+	deriveTree(p, at, &p.compactRange)
 	p.head.Size, p.prior = p.head.Size+1, p.now
 	p.raws = append(p.raws, o.entry.Raw())
 	return Outcome{Index: at.index, Time: p.now}, nil
 }
 
-// commit makes a plan durable, then publishes its head. The kept head is written while
-// Pebble syncs its WAL; see kept.
+// commit makes a plan durable and then publishes its tree head. It writes the head file while Pebble syncs its WAL;
+// see headFile.
 func (l *Ledger) commit(p *plan) error {
 	start := time.Now()
 	before := l.Bare()
 	if err := l.db.ApplyNoSyncWait(p.batch, pebble.Sync); err != nil {
-		return l.guard.fail(written(err))
+		return l.guard.fail(writeError(err))
 	}
-	err := l.kept.write(keptHead{
+	err := l.headFile.write(savedHead{
 		Mesh: l.mesh.Ref(), Before: before.Size, Prior: before.Root,
-		Size: p.head.Size, Root: p.head.Root, Time: p.now, Batch: p.raws, Mark: p.mark,
+		Size: p.head.Size, Root: p.head.Root, Time: p.now, Batch: p.raws, Mark: p.raftIndex,
 	})
 	if err := cmp.Or(p.batch.SyncWait(), err); err != nil {
-		return l.guard.fail(written(err))
+		return l.guard.fail(writeError(err))
 	}
-	l.recent.keep(p.held)
-	l.edge = p.edge
-	l.publish(p.head, stamp{p.now, p.mark})
-	l.count.commit.Observe(time.Since(start).Seconds())
+	l.recent.keep(p.states)
+	l.compactRange = p.compactRange
+	l.publish(p.head, stamp{p.now, p.raftIndex})
+	l.metrics.commit.Observe(time.Since(start).Seconds())
 	return p.batch.Close()
 }
 
-// written says what to do after a failed write: nobody knows how much of it is on disk.
-func written(err error) error {
+// writeError adds recovery advice to a write error. A restart is needed because it is unknown how much reached the
+// disk.
+func writeError(err error) error {
 	if errors.Is(err, syscall.ENOSPC) {
 		return fmt.Errorf("%w: free some space and start again: %w", ErrFull, err)
 	}
-	return fmt.Errorf("write the log: %w: start again, and look at the disk if it stays so", err)
+	return fmt.Errorf("write the log: %w: restart the node, and check the disk if the error persists", err)
 }
 
 func (l *Ledger) publish(head tree.Head, at stamp) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.head, l.time, l.mark = head, at.time, at.mark
+	l.head, l.time, l.raftIndex = head, at.time, at.raftIndex
 	if !l.closed {
 		close(l.grown)
 		l.grown = make(chan struct{})

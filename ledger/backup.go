@@ -12,16 +12,15 @@ import (
 	"idlemesh/ledger/tree"
 )
 
-// headName is a file of copies: the newest tree head that a quorum of keepers has signed
-// and that the copy leads to. A keeper signs its own heads and keeps none.
+// headName is a file that exists only in backups and mirrors. It holds the newest quorum-signed tree head that the
+// copy contains. A keeper signs its own heads and does not need the file.
 const headName = "head"
 
-// Backup writes a copy of the ledger to dir, which must not exist, while the ledger goes
-// on. The copy can be opened as the ledger itself can, and proves entries under head, a
-// signed head of this log that is durable. On the same file system the copy shares
-// tables with the store, so a second disk is reached by copying dir there.
+// Backup writes a copy of the running ledger to dir, which must not exist. The copy can be opened like any ledger and
+// proves entries under head, which must be a durable, signed head of this log. On the same file system the copy
+// hard-links the store's tables, so copy dir elsewhere to get it onto a second disk.
 func (l *Ledger) Backup(dir string, head tree.Head) error {
-	if _, err := l.cfg.FS.Stat(dir); !errNotExist(err) {
+	if _, err := l.cfg.FS.Stat(dir); !isNotExist(err) {
 		return fmt.Errorf("back up to %s: %w", dir, errors.Join(err, fs.ErrExist))
 	}
 	if err := l.backup(dir, head); err != nil {
@@ -38,12 +37,12 @@ func (l *Ledger) backup(dir string, head tree.Head) error {
 	if _, err := l.Checkpoint(files.PathJoin(dir, storeDir)); err != nil {
 		return err
 	}
-	c := &Ledger{cfg: l.cfg, dir: dir, mesh: l.mesh, guard: newGuard(files, dir, l.cfg.MinFree, l.cfg.Log)}
-	s, err := c.seen(head)
+	c := &Ledger{cfg: l.cfg, dir: dir, mesh: l.mesh, guard: newDiskGuard(files, dir, l.cfg.MinFree, l.cfg.Log)}
+	s, err := c.inspectCopy(head)
 	if err != nil {
 		return err
 	}
-	if err := c.keepStored(s); err != nil {
+	if err := c.writeHeadFile(s); err != nil {
 		return err
 	}
 	if err := writeFile(files, dir, headName, []byte(head.Note)); err != nil {
@@ -52,47 +51,47 @@ func (l *Ledger) backup(dir string, head tree.Head) error {
 	return syncDir(files, files.PathDir(dir))
 }
 
-// seen looks at a copy of the store that nobody writes to, which must lead to head.
-func (l *Ledger) seen(head tree.Head) (s stored, err error) {
+// inspectCopy reads a copy of the store that is not being written and checks that it contains head.
+func (l *Ledger) inspectCopy(head tree.Head) (s storeInfo, err error) {
 	if err := l.openStore(l.cfg.FS.PathJoin(l.dir, storeDir), nil, true); err != nil {
 		return s, corrupted(err)
 	}
-	err = l.guard.within(nil, func() (err error) {
-		if s, err = l.look(keptHead{}); err != nil {
+	err = l.guard.run(nil, func() (err error) {
+		if s, err = l.readStoreInfo(savedHead{}); err != nil {
 			return err
 		}
-		return l.leads(head)
+		return l.checkHead(head)
 	})
-	return s, errors.Join(err, l.guard.within(nil, l.db.Close))
+	return s, errors.Join(err, l.guard.run(nil, l.db.Close))
 }
 
-// leads reports whether the log has head's root at head's size.
-func (l *Ledger) leads(head tree.Head) error {
+// checkHead verifies that the log has head's root at head's size.
+func (l *Ledger) checkHead(head tree.Head) error {
 	v := l.view()
 	have, _, err := readHead(v)
 	if err != nil {
 		return err
 	}
 	if head.Size > have.Size {
-		return fmt.Errorf("%w: a tree head of %d entries, and %d are here", ErrCorrupt, head.Size, have.Size)
+		return fmt.Errorf("%w: the tree head has size %d, but the log has only %d entries", ErrCorrupt, head.Size, have.Size)
 	}
 	root, err := tlog.TreeHash(int64(head.Size), v)
 	if err != nil {
 		return err
 	}
 	if record.Ref(root) != head.Root {
-		return fmt.Errorf("%w: the log does not lead to the tree head of %d", ErrCorrupt, head.Size)
+		return fmt.Errorf("%w: the log does not match the tree head of size %d", ErrCorrupt, head.Size)
 	}
 	return nil
 }
 
-// keepStored writes the kept head of what a look has found.
-func (l *Ledger) keepStored(s stored) error {
-	k, err := openKept(l.cfg.FS, l.dir, -1, nil)
+// writeHeadFile writes both slots of the head file from the inspected state s.
+func (l *Ledger) writeHeadFile(s storeInfo) error {
+	k, err := openHeadFile(l.cfg.FS, l.dir, -1, nil)
 	if err != nil {
 		return err
 	}
-	h := keptHead{Mesh: s.mesh, Before: s.head.Size, Prior: s.head.Root, Size: s.head.Size, Root: s.head.Root, Time: s.time, Mark: s.mark}
+	h := savedHead{Mesh: s.mesh, Before: s.head.Size, Prior: s.head.Root, Size: s.head.Size, Root: s.head.Root, Time: s.time, Mark: s.raftIndex}
 	for range k.files {
 		if err := errors.Join(k.write(h), k.sync()); err != nil {
 			return errors.Join(err, k.close())
@@ -101,11 +100,10 @@ func (l *Ledger) keepStored(s stored) error {
 	return k.close()
 }
 
-// KeepHead remembers a head that the mesh's keepers have signed, for a ledger that is a
-// copy: it proves entries under that head when it is opened for reading. The log must
-// lead to it.
+// KeepHead saves a quorum-signed tree head in a mirror or backup, so that the copy can prove entries under it when
+// opened read-only. The head must match the log.
 func (l *Ledger) KeepHead(head tree.Head) error {
-	release, err := l.keepOpen()
+	release, err := l.acquire()
 	if err != nil {
 		return err
 	}
@@ -115,7 +113,7 @@ func (l *Ledger) KeepHead(head tree.Head) error {
 		err = tree.ErrHead
 	}
 	if err == nil {
-		err = l.leads(head)
+		err = l.checkHead(head)
 	}
 	if err == nil {
 		err = writeFile(l.cfg.FS, l.dir, headName, []byte(head.Note))
@@ -126,8 +124,8 @@ func (l *Ledger) KeepHead(head tree.Head) error {
 	return nil
 }
 
-// Signed returns the newest head known here that a quorum of the mesh's keepers has
-// signed, for proofs. It may be older than Head; it is empty where none is known.
+// Signed returns the tree head to use for proofs. For a keeper that is Head. For a read-only copy it is the saved
+// quorum-signed head, which may be older than Head and is empty if none was saved.
 func (l *Ledger) Signed() tree.Head {
 	if l.key == nil {
 		return l.signed
@@ -135,11 +133,11 @@ func (l *Ledger) Signed() tree.Head {
 	return l.Head()
 }
 
-// readSigned reads the head that was kept beside a copy. A bad one is as good as none:
-// only proofs need it.
+// readSigned loads the signed tree head saved with a copy. An invalid head is logged and ignored, because only proofs
+// need it.
 func (l *Ledger) readSigned(dir string) error {
 	b, err := readFile(l.cfg.FS, l.cfg.FS.PathJoin(dir, headName))
-	if errNotExist(err) {
+	if isNotExist(err) {
 		return nil
 	}
 	if err != nil {
@@ -147,20 +145,20 @@ func (l *Ledger) readSigned(dir string) error {
 	}
 	head, err := tree.Open(string(b), l.mesh)
 	if err == nil {
-		err = l.guard.within(nil, func() error { return l.leads(head) })
+		err = l.guard.run(nil, func() error { return l.checkHead(head) })
 	}
 	if err != nil {
-		l.cfg.Log.Warn("ledger: the tree head beside the copy is of no use, so nothing can be proved", "err", err)
+		l.cfg.Log.Warn("ledger: the tree head saved with this copy is invalid, so proofs are unavailable", "err", err)
 		return nil
 	}
 	l.signed = head
 	return nil
 }
 
-// writeFile makes a small file durable, whole or not at all.
+// writeFile writes a small file atomically and durably.
 func writeFile(files vfs.FS, dir, name string, b []byte) error {
-	fresh := files.PathJoin(dir, name+".new")
-	f, err := files.Create(fresh, vfs.WriteCategoryUnspecified)
+	tmp := files.PathJoin(dir, name+".new")
+	f, err := files.Create(tmp, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err
 	}
@@ -168,7 +166,7 @@ func writeFile(files vfs.FS, dir, name string, b []byte) error {
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	if err := files.Rename(fresh, files.PathJoin(dir, name)); err != nil {
+	if err := files.Rename(tmp, files.PathJoin(dir, name)); err != nil {
 		return err
 	}
 	return syncDir(files, dir)

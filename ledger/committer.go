@@ -9,74 +9,72 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// An Orderer puts batches of entries into the one order that all keepers apply.
-// *Ledger is one for a single keeper.
+// An Orderer puts batches of entries into the total order that all keepers apply. *Ledger implements it for a single
+// keeper.
 type Orderer interface {
 	Order(ctx context.Context, batch []record.Raw) ([]Outcome, error)
 }
 
-// ErrUnordered is what an Orderer returns while it cannot order, or when it does not
-// know whether it did: append the batch again, under the same idempotency keys.
-var ErrUnordered = errors.New("the ledger takes no entries now")
+// ErrUnordered is returned by an Orderer that cannot order a batch now, or does not know whether it did. Retry the
+// batch with the same idempotency keys.
+var ErrUnordered = errors.New("the ledger cannot accept entries right now")
 
-// A Committer gathers concurrent appends into batches, so that many entries share one
-// sync, and hands them to its Orderer. Whoever finds nobody committing commits for all
-// that wait, in the order they came, so there is no goroutine to run and none starves.
-// It is safe for concurrent use.
+// A Committer implements group commit: it merges concurrent appends into batches, so that many entries share one
+// fsync, and passes them to its Orderer. The first caller to take the commit lock commits the queued appends in FIFO
+// order, so there is no background goroutine and no caller starves. It is safe for concurrent use.
 type Committer struct {
-	to   Orderer
-	max  int
-	turn chan struct{} // holds one token: whoever has put it in commits
+	to         Orderer
+	max        int
+	commitLock chan struct{} // semaphore of size one, held while committing
 
 	mu    sync.Mutex
-	queue []*waiting
+	queue []*pendingAppend
 }
 
-type waiting struct {
+type pendingAppend struct {
 	batch []record.Raw
-	done  chan committed
+	done  chan appendResult
 }
 
-type committed struct {
+type appendResult struct {
 	outs []Outcome
 	err  error
 }
 
-// NewCommitter returns a committer that orders up to max entries at once, more only
-// when one append alone has more; zero means 512.
+// NewCommitter returns a Committer that orders up to max entries per batch; zero means 512. A single append with more
+// entries is not split.
 func NewCommitter(to Orderer, max int) *Committer {
-	return &Committer{to: to, max: cmp.Or(max, 512), turn: make(chan struct{}, 1)}
+	return &Committer{to: to, max: cmp.Or(max, 512), commitLock: make(chan struct{}, 1)}
 }
 
-// Append returns when the entries are durable, in the order given. After an error
-// their fate is unknown: append them again, under the same idempotency keys. An append
-// whose ctx ends before the write lock is not made.
+// Append returns once the entries are durable, in the order given. After an error their outcome is unknown, so retry
+// with the same idempotency keys. If ctx is cancelled while the append is still queued, it is dropped.
 func (c *Committer) Append(ctx context.Context, batch []record.Raw) ([]Outcome, error) {
-	w := &waiting{batch, make(chan committed, 1)}
+	w := &pendingAppend{batch, make(chan appendResult, 1)}
 	c.mu.Lock()
 	c.queue = append(c.queue, w)
 	c.mu.Unlock()
 	for {
 		select {
-		case r := <-w.done: // before the write lock: who has an answer must not commit for others
+		case r := <-w.done: // Check for a result first, so that a finished caller does not commit for others.
 			return r.outs, r.err
 		default:
 		}
 		select {
-		case c.turn <- struct{}{}:
+		case c.commitLock <- struct{}{}:
 			c.commit(context.WithoutCancel(ctx))
-			<-c.turn
+			<-c.commitLock
 		case r := <-w.done:
 			return r.outs, r.err
 		case <-ctx.Done():
-			c.leave(w)
+			c.dequeue(w)
 			return nil, context.Cause(ctx)
 		}
 	}
 }
 
-// leave takes w out of the queue, if it still waits there.
-func (c *Committer) leave(w *waiting) {
+// dequeue removes w from the queue if it is still there.
+func (c *Committer) dequeue(w *pendingAppend) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for i, x := range c.queue {
@@ -87,15 +85,15 @@ func (c *Committer) leave(w *waiting) {
 	}
 }
 
-// commit orders what waits, as one batch.
+// commit orders the queued appends as one batch and delivers their results.
 func (c *Committer) commit(ctx context.Context) {
-	group, batch := c.take()
+	group, batch := c.nextGroup()
 	if len(group) == 0 {
 		return
 	}
 	outs, err := c.to.Order(ctx, batch)
 	for _, w := range group {
-		r := committed{err: err}
+		r := appendResult{err: err}
 		if err == nil {
 			r.outs, outs = outs[:len(w.batch):len(w.batch)], outs[len(w.batch):]
 		}
@@ -103,7 +101,7 @@ func (c *Committer) commit(ctx context.Context) {
 	}
 }
 
-func (c *Committer) take() (group []*waiting, batch []record.Raw) {
+func (c *Committer) nextGroup() (group []*pendingAppend, batch []record.Raw) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for len(c.queue) > 0 && (len(group) == 0 || len(batch)+len(c.queue[0].batch) <= c.max) {

@@ -8,16 +8,16 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 )
 
-// The hashes of the tree's lowest levels are not stored: they are seven eighths of all,
-// and follow from at most 4 entries each. What is stored is the tree over groups of 8
-// entries, in the order that tlog gives the hashes of a log with a group for an entry.
+// The lowest three levels of the Merkle tree are not stored. They make up seven eighths of all hashes, and each can
+// be recomputed from at most 4 entries. The store holds the tree over groups of 8 entries, in tlog's storage order
+// with each group treated as one leaf.
 const (
 	unstoredLevels = 3 // levels that are not stored
-	group          = 1 << unstoredLevels
+	hashGroupSize  = 1 << unstoredLevels
 )
 
-// deriveTree writes the hashes that a leaf adds to the tree.
-func deriveTree(to writer, p placed, e *tree.Edge) {
+// deriveTree writes the stored hashes that a new leaf completes.
+func deriveTree(to writer, p positionedEntry, e *tree.Edge) {
 	for level, h := range e.Add(p.index, p.leaf) {
 		if level >= unstoredLevels {
 			to.list([]byte(keyHash), p, h[:]...)
@@ -29,25 +29,25 @@ func deriveTree(to writer, p placed, e *tree.Edge) {
 func (v view) ReadHashes(at []int64) (out []tlog.Hash, err error) {
 	out = make([]tlog.Hash, len(at))
 	var (
-		last = ^uint64(0) // run that was read last
+		last = ^uint64(0) // number of the bucket that was read last
 		list []byte
 	)
 	for i, n := range at {
 		level, of := tlog.SplitStoredHashIndex(n)
 		if level < unstoredLevels {
-			if out[i], err = v.hash(level, of); err != nil {
+			if out[i], err = v.computeHash(level, of); err != nil {
 				return nil, err
 			}
 			continue
 		}
-		leaf := uint64(of+1)<<level - 1 // which completed it
-		if leaf/run != last {
-			last = leaf / run
-			if list, err = v.get(runKey([]byte(keyHash), leaf)); err != nil {
+		leaf := uint64(of+1)<<level - 1 // the leaf that completed this hash
+		if leaf/bucketSize != last {
+			last = leaf / bucketSize
+			if list, err = v.get(bucketKey([]byte(keyHash), leaf)); err != nil {
 				return nil, err
 			}
 		}
-		first := tlog.StoredHashIndex(0, int64(last*run/group))
+		first := tlog.StoredHashIndex(0, int64(last*bucketSize/hashGroupSize))
 		p := list[min(len(list), int(tlog.StoredHashIndex(level-unstoredLevels, of)-first)*tlog.HashSize):]
 		if len(p) < tlog.HashSize {
 			return nil, fmt.Errorf("%w: a tree hash at %d is missing", ErrCorrupt, leaf)
@@ -57,8 +57,8 @@ func (v view) ReadHashes(at []int64) (out []tlog.Hash, err error) {
 	return out, nil
 }
 
-// hash computes one that is not stored.
-func (v view) hash(level int, of int64) (tlog.Hash, error) {
+// computeHash recomputes an unstored low-level hash from its entries.
+func (v view) computeHash(level int, of int64) (tlog.Hash, error) {
 	var e tree.Edge
 	for i := range uint64(1) << level {
 		at := uint64(of)<<level + i

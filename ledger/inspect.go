@@ -13,39 +13,39 @@ import (
 	"idlemesh/ledger/tree"
 )
 
-// remedy is what helps against damaged files.
-const remedy = "nothing was changed; restore the folder from a backup, or move it away and join the mesh again if another keeper has the ledger"
+// remedy is the recovery advice appended to corruption errors.
+const remedy = "nothing was changed; restore the directory from a backup, or move it away and join the mesh again if another keeper has the ledger"
 
-// A stored is what a look at the store found, without changing a byte.
-type stored struct {
-	blank bool // no store, or one that never took an entry of ours
-	mesh  record.Ref
-	head  tree.Head
-	time  record.Millis
-	mark  uint64
-	kept  record.Ref // root at the kept head's size, where the store reaches so far
+// A storeInfo is the result of inspecting a store read-only.
+type storeInfo struct {
+	blank       bool // the store is missing or was never initialised
+	mesh        record.Ref
+	head        tree.Head
+	time        record.Millis
+	raftIndex   uint64
+	rootAtSaved record.Ref // the store's root at the head file's size, if the log is that long
 }
 
-// inspect opens the store for reading. Opened for writing at once, Pebble would delete
-// the tables that a damaged MANIFEST no longer names.
-func (l *Ledger) inspect(store string, lock *pebble.Lock, best keptHead) (s stored, err error) {
+// inspect opens the store read-only and checks it. Opening it for writing first would be unsafe, because Pebble then
+// deletes tables that a damaged MANIFEST no longer lists.
+func (l *Ledger) inspect(store string, lock *pebble.Lock, saved savedHead) (s storeInfo, err error) {
 	desc, err := pebble.Peek(store, l.cfg.FS)
 	if err != nil {
 		return s, fmt.Errorf("%w: %w; %s", ErrCorrupt, err, remedy)
 	}
 	if !desc.Exists {
-		return stored{blank: true}, nil
+		return storeInfo{blank: true}, nil
 	}
 	if err := l.openStore(store, lock, true); err != nil {
 		return s, fmt.Errorf("%w; %s", corrupted(err), remedy)
 	}
-	err = l.guard.within(nil, func() (err error) {
-		s, err = l.look(best)
+	err = l.guard.run(nil, func() (err error) {
+		s, err = l.readStoreInfo(saved)
 		return err
 	})
 	db := l.db
 	l.db = nil
-	closing := l.guard.within(nil, db.Close)
+	closing := l.guard.run(nil, db.Close)
 	if errors.Is(err, errOlder) || errors.Is(err, errFormat) {
 		return s, err
 	}
@@ -55,29 +55,29 @@ func (l *Ledger) inspect(store string, lock *pebble.Lock, best keptHead) (s stor
 	return s, nil
 }
 
-// look reads the head and checks that the log below it is whole.
-func (l *Ledger) look(best keptHead) (s stored, err error) {
+// readStoreInfo reads the store's tree head and checks that the log under it is complete.
+func (l *Ledger) readStoreInfo(saved savedHead) (s storeInfo, err error) {
 	v := l.view()
 	form, err := v.get([]byte(metaFormat))
 	if err != nil {
 		return s, err
 	}
 	if form == nil {
-		return stored{blank: true}, nil
+		return storeInfo{blank: true}, nil
 	}
 	switch {
 	case len(form) != 33 || form[0] == 0:
-		return s, fmt.Errorf("%w: format %x", ErrCorrupt, form)
+		return s, fmt.Errorf("%w: invalid format marker %x", ErrCorrupt, form)
 	case form[0] > format:
-		return s, fmt.Errorf("%w: it has format %d, and this program knows none above %d: install a newer one", errFormat, form[0], format)
+		return s, fmt.Errorf("%w: it has format %d, but this program supports at most %d; install a newer release", errFormat, form[0], format)
 	case form[0] < format:
-		return s, fmt.Errorf("%w %d: start its keeper once, which brings it up to %d", errOlder, form[0], format)
+		return s, fmt.Errorf("%w %d: start its keeper once to upgrade it to format %d", errOlder, form[0], format)
 	}
 	s.mesh = record.Ref(form[1:])
 	if s.head, s.time, err = readHead(v); err != nil {
 		return s, err
 	}
-	if s.mark, err = v.number([]byte(metaMark)); err != nil {
+	if s.raftIndex, err = v.number([]byte(metaMark)); err != nil {
 		return s, err
 	}
 	root, err := tlog.TreeHash(int64(s.head.Size), v)
@@ -85,65 +85,66 @@ func (l *Ledger) look(best keptHead) (s stored, err error) {
 		return s, err
 	}
 	if record.Ref(root) != s.head.Root {
-		return s, fmt.Errorf("%w: the tree does not lead to its head", ErrCorrupt)
+		return s, fmt.Errorf("%w: the stored hashes do not match the tree head", ErrCorrupt)
 	}
-	if best.Size <= s.head.Size {
-		root, err := tlog.TreeHash(int64(best.Size), v)
+	if saved.Size <= s.head.Size {
+		root, err := tlog.TreeHash(int64(saved.Size), v)
 		if err != nil {
 			return s, err
 		}
-		s.kept = record.Ref(root)
+		s.rootAtSaved = record.Ref(root)
 	}
-	return s, l.whole(s.head.Size)
+	return s, l.checkEntryCount(s.head.Size)
 }
 
-// whole counts the entries by their smallest index. All keys of a commit reach the
-// tables by one edit of the MANIFEST, so an edit that was lost under a newer WAL leaves
-// a hole here, which the head alone would not show.
-func (l *Ledger) whole(size uint64) error {
-	it, err := l.db.NewIter(&pebble.IterOptions{LowerBound: []byte(keyKind), UpperBound: after(keyKind)})
+// checkEntryCount counts the entries using the type index, which is the smallest. All keys of a commit reach the
+// SSTables in one MANIFEST edit, so an edit lost behind a newer WAL leaves a gap in this index that the tree head
+// alone would not reveal.
+func (l *Ledger) checkEntryCount(size uint64) error {
+	it, err := l.db.NewIter(&pebble.IterOptions{LowerBound: []byte(keyKind), UpperBound: prefixEnd(keyKind)})
 	if err != nil {
 		return err
 	}
 	n := uint64(0)
 	for it.First(); it.Valid(); it.Next() {
-		n += uint64(len(it.Value())) // a byte an entry
+		n += uint64(len(it.Value())) // The type index has one byte per entry.
 	}
 	if err := cmp.Or(it.Error(), it.Close()); err != nil {
 		return err
 	}
 	if n != size {
-		return fmt.Errorf("%w: %d of %d entries are there", ErrCorrupt, n, size)
+		return fmt.Errorf("%w: only %d of %d entries are present", ErrCorrupt, n, size)
 	}
 	return nil
 }
 
-// compare decides whether the store is all that has been acknowledged.
-func (s stored) compare(mesh record.Ref, best keptHead, kept, readOnly bool) error {
+// compare checks the store against the head file and returns an error unless every acknowledged entry is present or
+// recoverable.
+func (s storeInfo) compare(mesh record.Ref, saved savedHead, haveSaved, readOnly bool) error {
 	switch {
 	case !s.blank && s.mesh != mesh:
-		return fmt.Errorf("%w: of %v", ErrMesh, s.mesh)
-	case kept && best.Mesh != mesh:
-		return fmt.Errorf("%w: of %v", ErrMesh, best.Mesh)
-	case s.blank && kept:
-		return fmt.Errorf("%w: the log is gone, its head was kept at size %d; %s", ErrCorrupt, best.Size, remedy)
+		return fmt.Errorf("%w: its mesh ID is %v", ErrMesh, s.mesh)
+	case haveSaved && saved.Mesh != mesh:
+		return fmt.Errorf("%w: its mesh ID is %v", ErrMesh, saved.Mesh)
+	case s.blank && haveSaved:
+		return fmt.Errorf("%w: the log is missing, but the head file records size %d; %s", ErrCorrupt, saved.Size, remedy)
 	case s.blank && readOnly:
 		return fmt.Errorf("%w: the ledger has never been started", ErrNotFound)
-	case s.blank || !kept && s.head.Size == 0:
-		return nil // fresh, or cut off while it was made
-	case !kept:
-		return fmt.Errorf("%w: neither copy of the kept head is readable, so nobody knows whether %d entries are all; %s",
+	case s.blank || !haveSaved && s.head.Size == 0:
+		return nil // The ledger is new, or its creation was interrupted.
+	case !haveSaved:
+		return fmt.Errorf("%w: neither head file is readable, so the log of %d entries may be incomplete; %s",
 			ErrCorrupt, s.head.Size, remedy)
-	case s.head.Size >= best.Size && s.kept == best.Root:
+	case s.head.Size >= saved.Size && s.rootAtSaved == saved.Root:
 		return nil
-	case s.head.Size >= best.Size:
-		return fmt.Errorf("%w: the log differs from its kept head at size %d; %s", ErrCorrupt, best.Size, remedy)
-	case s.head.Size == best.Before && s.head.Root == best.Prior && readOnly:
-		return fmt.Errorf("%w: the last batch is only in the kept head; start the node once to repair that", ErrCorrupt)
-	case s.head.Size == best.Before && s.head.Root == best.Prior:
-		return nil // the kept head has the batch that is missing
+	case s.head.Size >= saved.Size:
+		return fmt.Errorf("%w: the log differs from the head file at size %d; %s", ErrCorrupt, saved.Size, remedy)
+	case s.head.Size == saved.Before && s.head.Root == saved.Prior && readOnly:
+		return fmt.Errorf("%w: the last batch is only in the head file; start the node once to repair the store", ErrCorrupt)
+	case s.head.Size == saved.Before && s.head.Root == saved.Prior:
+		return nil // The head file contains the one missing batch.
 	}
-	return fmt.Errorf("%w: the log has %d entries where %d were acknowledged; %s", ErrCorrupt, s.head.Size, best.Size, remedy)
+	return fmt.Errorf("%w: the log has %d entries, but %d were acknowledged; %s", ErrCorrupt, s.head.Size, saved.Size, remedy)
 }
 
 func headValue(h tree.Head, t record.Millis) []byte {
@@ -163,8 +164,8 @@ func readHead(v view) (h tree.Head, t record.Millis, err error) {
 	return h, record.Millis(binary.BigEndian.Uint64(p[40:])), nil
 }
 
-// after returns the end of the keys that begin with prefix.
-func after(prefix string) []byte {
+// prefixEnd returns the smallest key greater than all keys that start with prefix.
+func prefixEnd(prefix string) []byte {
 	end := []byte(prefix)
 	for i := len(end) - 1; i >= 0; i-- {
 		if end[i]++; end[i] != 0 {

@@ -13,13 +13,13 @@ import (
 )
 
 // slots opens fresh slots in memory.
-func slots(t testing.TB) (*vfs.MemFS, *kept) {
+func slots(t testing.TB) (*vfs.MemFS, *headFile) {
 	t.Helper()
 	fs := vfs.NewMem()
 	if err := fs.MkdirAll("d", 0o700); err != nil {
 		t.Fatal(err)
 	}
-	k, err := openKept(fs, "d", -1, nil)
+	k, err := openHeadFile(fs, "d", -1, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,20 +34,20 @@ func slots(t testing.TB) (*vfs.MemFS, *kept) {
 // TestKeptSlots writes heads and damages the newest: the one before it is left.
 func TestKeptSlots(t *testing.T) {
 	fs, k := slots(t)
-	if _, slot, err := readKept(fs, "d"); slot != -1 || err != nil {
+	if _, slot, err := readHeadFile(fs, "d"); slot != -1 || err != nil {
 		t.Errorf("fresh: slot %d, %v", slot, err)
 	}
 	for size := range uint64(5) {
 		batch := []record.Raw{bytes.Repeat([]byte{byte(size)}, int(size)*40_000)}
-		if err := errors.Join(k.write(keptHead{Size: size, Batch: batch}), k.sync()); err != nil {
+		if err := errors.Join(k.write(savedHead{Size: size, Batch: batch}), k.sync()); err != nil {
 			t.Fatal(err)
 		}
-		best, slot, err := readKept(fs, "d")
-		if err != nil || best.Size != size || slot != int(size%2) || !bytes.Equal(best.Batch[0], batch[0]) {
-			t.Errorf("after size %d: size %d in slot %d, %v", size, best.Size, slot, err)
+		saved, slot, err := readHeadFile(fs, "d")
+		if err != nil || saved.Size != size || slot != int(size%2) || !bytes.Equal(saved.Batch[0], batch[0]) {
+			t.Errorf("after size %d: size %d in slot %d, %v", size, saved.Size, slot, err)
 		}
 	}
-	for at := range int64(keptFixed + 40) {
+	for at := range int64(slotHeaderSize + 40) {
 		f := k.files[0] // of size 4
 		was := make([]byte, 1)
 		if _, err := f.ReadAt(was, at); err != nil {
@@ -56,8 +56,8 @@ func TestKeptSlots(t *testing.T) {
 		if _, err := f.WriteAt([]byte{was[0] ^ 4}, at); err != nil {
 			t.Fatal(err)
 		}
-		if best, slot, err := readKept(fs, "d"); err != nil || best.Size != 3 || slot != 1 {
-			t.Errorf("byte %d flipped: size %d in slot %d, %v", at, best.Size, slot, err)
+		if saved, slot, err := readHeadFile(fs, "d"); err != nil || saved.Size != 3 || slot != 1 {
+			t.Errorf("byte %d flipped: size %d in slot %d, %v", at, saved.Size, slot, err)
 		}
 		if _, err := f.WriteAt(was, at); err != nil {
 			t.Fatal(err)
@@ -71,15 +71,15 @@ func TestKeptLag(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs, k := slots(t)
 		for size := range uint64(40) {
-			if err := k.write(keptHead{Size: size}); err != nil {
+			if err := k.write(savedHead{Size: size}); err != nil {
 				t.Fatal(err)
 			}
-			best, slot, err := readKept(fs, "d")
-			if err != nil || best.Size != size || slot != int(size/10%2) {
-				t.Errorf("after size %d: size %d in slot %d, %v", size, best.Size, slot, err)
+			saved, slot, err := readHeadFile(fs, "d")
+			if err != nil || saved.Size != size || slot != int(size/10%2) {
+				t.Errorf("after size %d: size %d in slot %d, %v", size, saved.Size, slot, err)
 			}
 			if size%10 == 9 {
-				time.Sleep(keptLag)
+				time.Sleep(headSyncDelay)
 				synctest.Wait()
 			}
 		}
@@ -88,16 +88,16 @@ func TestKeptLag(t *testing.T) {
 
 func FuzzKept(f *testing.F) {
 	fs, k := slots(f)
-	if err := k.write(keptHead{Size: 3, Before: 2, Batch: []record.Raw{{1, 2, 3}}}); err != nil {
+	if err := k.write(savedHead{Size: 3, Before: 2, Batch: []record.Raw{{1, 2, 3}}}); err != nil {
 		f.Fatal(err)
 	}
-	b, err := readFile(fs, keptName(fs, "d", 0))
+	b, err := readFile(fs, slotName(fs, "d", 0))
 	if err != nil {
 		f.Fatal(err)
 	}
 	f.Add(b[:200])
 	f.Fuzz(func(t *testing.T, b []byte) {
-		h, ok := parseKept(b)
+		h, ok := parseSlot(b)
 		if !ok {
 			return
 		}

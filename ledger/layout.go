@@ -10,23 +10,24 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// The keys of the store; every number is big-endian, so keys sort by it. Only e/ is
-// truth: all else follows from it and Verify recomputes it.
+// Key prefixes of the store. Numbers are big-endian so that keys sort numerically. The entries under e/ are the
+// source of truth; everything else is derived from them, and Verify recomputes it. Entries are never pruned, because
+// the rules could not be replayed without them.
 const (
 	keyEntry  = "e/" // index → encoded record.Leaf
 	keyMinute = "d/" // minute of ledger time → its first index
 
-	// Hints; see hint.go.
-	keyRef  = "h/" // of the signed entry's Ref
-	keyIdem = "k/" // of its author and idempotency key
+	// Hash-prefix indexes; see prefix_index.go.
+	keyRef  = "h/" // prefix of the signed entry's Ref → indexes
+	keyIdem = "k/" // prefix of the hash of author and idempotency key → indexes
 
-	// Lists; see list.go.
-	keyHash    = "t/" // run → hashes of the tree that its entries complete; see hashes.go
-	keyBalance = "c/" // kind, owner, run → place, balance after
-	keyJob     = "j/" // job, run → place
-	keyLease   = "l/" // lease, run → place
-	keyNode    = "n/" // party, run → place, its roles
-	keyKind    = "y/" // entry type, run → place
+	// Posting lists, one per bucket of 64 entries; see list.go. An offset is an entry's position in its bucket.
+	keyHash    = "t/" // bucket → tree hashes that its entries complete; see hashes.go
+	keyBalance = "c/" // kind, owner, bucket → offset, balance after
+	keyJob     = "j/" // job, bucket → offset
+	keyLease   = "l/" // lease, bucket → offset
+	keyNode    = "n/" // party, bucket → offset, roles
+	keyKind    = "y/" // entry type, bucket → offset
 
 	stateBalance = "s/b/" // kind, owner → balance
 	stateSeq     = "s/q/" // author, stream → next seq
@@ -35,26 +36,26 @@ const (
 	stateLease   = "s/l/" // lease → account.Lease
 	stateDeposit = "s/x/" // SHA-256 of an external reference → index
 	stateMinted  = "s/d/" // day → amount
-	stateFact    = "s/f/" // kind, of whom → what else the rules remember, in CBOR
+	stateFact    = "s/f/" // kind, subject → account.Fact value in CBOR
 
 	metaFormat = "m/format" // version, mesh id
 	metaHead   = "m/head"   // size, root, time
-	metaMark   = "m/mark"   // of the order that the last batch came by; see Place
+	metaMark   = "m/mark"   // raft index of the last batch; see ApplyAt
 )
 
-// format is the version of this layout. Every version has its entries under e/ and its
-// head under m/head, which is all that upgrade needs of an older one.
+// format is the version of this key layout. Every version keeps its entries under e/ and its head under m/head, which
+// is all that upgrade reads from an older store.
 const format = 3
 
 func key(prefix string, parts ...[]byte) []byte {
-	n := len(prefix) + 8 // of a run
+	n := len(prefix) + 8 // Leave space for a bucket number.
 	for _, p := range parts {
 		n += len(p)
 	}
 	return keyIn(make([]byte, 0, n), prefix, parts...)
 }
 
-// keyIn is key in the room of b, for a key that is not kept.
+// keyIn is like key but builds the result in b, for keys that are not retained.
 func keyIn(b []byte, prefix string, parts ...[]byte) []byte {
 	b = append(b[:0], prefix...)
 	for _, p := range parts {
@@ -81,49 +82,50 @@ func depositKey(external string) []byte {
 
 func minute(t record.Millis) uint64 { return uint64(t) / 60_000 }
 
-// A placed is an entry and where it stands.
-type placed struct {
+// A positionedEntry is an entry with its log index and ledger time.
+type positionedEntry struct {
 	index uint64
 	time  record.Millis
-	prior record.Millis // time of the entry before
+	prior record.Millis // ledger time of the previous entry
 	entry *record.Signed[record.Entry]
 	leaf  []byte // encoded record.Leaf
 }
 
-// A writer takes what follows from entries.
+// A writer receives the keys and values derived from entries.
 type writer interface {
-	// set writes a key, or adds an entry to a hint.
+	// set writes a key, or appends an entry index to a hash-prefix key.
 	set(k, v []byte)
-	// state writes a state: its bytes, or a pointer to what is yet to be encoded and stays as it is.
+	// state writes a state value. The value v is either encoded bytes or a pointer to a value that is encoded later
+	// and must not be modified.
 	state(k []byte, v any)
-	// list appends an item to the list under k that the run of p has.
-	list(k []byte, p placed, item ...byte)
+	// list appends an item to the posting list with prefix k in p's bucket.
+	list(k []byte, p positionedEntry, item ...byte)
 }
 
-// derive writes everything that follows from p and its effects, but the tree.
-func derive(to writer, p placed, f account.Effects) error {
+// derive writes the entry p and all indexes and state derived from it and its effects, except the tree hashes.
+func derive(to writer, p positionedEntry, f account.Effects) error {
 	at, by, e, ref := u64(p.index), p.entry.By(), p.entry.Value, p.entry.Ref()
-	b := make([]byte, 0, 96) // no writer keeps a key
+	b := make([]byte, 0, 96) // The buffer is reused, because writers do not retain keys.
 	to.set(keyIn(b, keyEntry, at), p.leaf)
-	to.set(refHint(ref), at)
-	to.set(idemHint(by, e.Idem), at)
+	to.set(refPrefixKey(ref), at)
+	to.set(idemPrefixKey(by, e.Idem), at)
 	to.state(keyIn(b, stateSeq, by[:], e.Stream[:]), u64(e.Seq+1))
 	if p.index == 0 || minute(p.time) > minute(p.prior) {
 		to.set(key(keyMinute, u64(minute(p.time))), at)
 	}
-	place := byte(p.index % run)
-	to.list(keyIn(b, keyKind, []byte{byte(e.Kind >> 8), byte(e.Kind)}), p, place)
+	offset := byte(p.index % bucketSize)
+	to.list(keyIn(b, keyKind, []byte{byte(e.Kind >> 8), byte(e.Kind)}), p, offset)
 	for _, party := range parties(by, f) {
-		to.list(keyIn(b, keyNode, party.ID[:]), p, place, byte(party.Role))
+		to.list(keyIn(b, keyNode, party.ID[:]), p, offset, byte(party.Role))
 	}
 	if f.Job != (record.Ref{}) {
-		to.list(keyIn(b, keyJob, f.Job[:]), p, place)
+		to.list(keyIn(b, keyJob, f.Job[:]), p, offset)
 	}
 	if f.Lease != (record.Ref{}) {
-		to.list(keyIn(b, keyLease, f.Lease[:]), p, place)
+		to.list(keyIn(b, keyLease, f.Lease[:]), p, offset)
 	}
 	for _, c := range f.Balances {
-		v, err := c.After.AppendBinary([]byte{place})
+		v, err := c.After.AppendBinary([]byte{offset})
 		if err != nil {
 			return err
 		}
@@ -134,7 +136,7 @@ func derive(to writer, p placed, f account.Effects) error {
 	return deriveState(to, at, f)
 }
 
-// parties are all whom an entry concerns, once each.
+// parties returns each party that an entry concerns once, with its roles merged.
 func parties(author record.NodeID, f account.Effects) []account.Party {
 	out := append(make([]account.Party, 0, 1+len(f.Parties)), account.Party{ID: author, Role: account.Author})
 	for _, party := range f.Parties {
@@ -148,13 +150,13 @@ func parties(author record.NodeID, f account.Effects) []account.Party {
 	return out
 }
 
-// deriveState writes the other states that the rules will look at.
+// deriveState writes the deposit, fact, job, task and lease state that later rules read.
 func deriveState(to writer, at []byte, f account.Effects) error {
 	if f.External != "" {
 		to.state(depositKey(f.External), at)
 		to.state(key(stateMinted, u32(f.Day)), u64(uint64(f.Minted)))
 	}
-	for _, x := range f.Facts { // at once: a rule may write to what it has read
+	for _, x := range f.Facts { // Encode facts immediately, because a later rule may modify a value that it has read.
 		b, err := record.Encode(x.Value)
 		if err != nil {
 			return err
@@ -173,7 +175,7 @@ func deriveState(to writer, at []byte, f account.Effects) error {
 	return nil
 }
 
-// sameBody compares two entries of one idempotency key, without their numbers.
+// sameBody reports whether two entries are equal apart from their sequence numbers.
 func sameBody(a, b record.Entry) (bool, error) {
 	a.Seq, b.Seq = 0, 0
 	x, err := record.Encode(a)

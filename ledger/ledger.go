@@ -1,11 +1,9 @@
-// Package ledger keeps the append-only Merkle log of signed entries over Pebble, and
-// the indexes that follow from it.
+// Package ledger stores an append-only Merkle log of signed entries, and the indexes derived from it, in Pebble.
 //
-// The log is the only source of truth: every index is a cache that Verify recomputes.
-// What an entry does to balances is decided by ledger/account; this package stores it.
-// What Apply has acknowledged survives a crash at any moment, and a file that was
-// damaged is noticed: the ledger then refuses instead of answering with less. A Ledger
-// is safe for concurrent use.
+// The log is the only source of truth: every index is a cache that Verify recomputes. Package ledger/account decides
+// how an entry changes balances, and this package stores the result. Entries that Apply has acknowledged survive a
+// crash at any moment. Damaged files are detected, and the ledger then returns errors rather than incomplete data. A
+// Ledger is safe for concurrent use.
 package ledger
 
 import (
@@ -27,11 +25,11 @@ import (
 	"idlemesh/ledger/tree"
 )
 
-// Config shapes a Ledger.
+// Config configures a Ledger. The zero value is usable.
 type Config struct {
-	// FS holds the files. Nil means the disk.
+	// FS is the file system. Nil means the operating system's.
 	FS vfs.FS
-	// Now is the clock behind ledger time, which never goes back. Nil means time.Now.
+	// Now is the clock for ledger time, which never decreases even if the clock does. Nil means time.Now.
 	Now func() time.Time
 	// Log receives events. Nil means slog.Default().
 	Log *slog.Logger
@@ -40,8 +38,7 @@ type Config struct {
 	// MinFree is the disk space in bytes below which appends are refused. Zero means
 	// 64 MiB.
 	MinFree uint64
-	// MemTable is how many bytes of fresh entries are kept in memory. Zero means
-	// 16 MiB.
+	// MemTable is the size of Pebble's memtable in bytes. Zero means 16 MiB.
 	MemTable uint64
 }
 
@@ -61,19 +58,19 @@ func (c Config) withDefaults() Config {
 var (
 	// ErrNotFound is returned when there is no entry of that index or hash.
 	ErrNotFound = errors.New("entry not found")
-	// ErrConflict is returned for a known idempotency key with another body.
-	ErrConflict = errors.New("already done, but not like this")
-	// ErrSequence is what a SequenceError is.
+	// ErrConflict is returned when an idempotency key is reused with a different body.
+	ErrConflict = errors.New("idempotency key was already used for a different entry")
+	// ErrSequence is wrapped by every SequenceError.
 	ErrSequence = errors.New("entry is out of its author's sequence")
-	// ErrLocked is returned when another process holds the ledger's folder.
-	ErrLocked = errors.New("ledger folder is in use by another process")
-	// ErrCorrupt is returned for files that are damaged or hold less than was
-	// acknowledged. Nothing is changed then.
+	// ErrLocked is returned when another process has locked the ledger's directory.
+	ErrLocked = errors.New("ledger directory is in use by another process")
+	// ErrCorrupt is returned when files are damaged or contain less than was acknowledged. The files are left
+	// unchanged.
 	ErrCorrupt = errors.New("ledger files are damaged")
 	// ErrFull is returned while the disk has too little space.
 	ErrFull = errors.New("disk is full")
-	// ErrMesh is returned for a folder that holds another mesh's ledger.
-	ErrMesh = errors.New("ledger is of another mesh")
+	// ErrMesh is returned for a directory that holds another mesh's ledger.
+	ErrMesh = errors.New("ledger belongs to another mesh")
 	// ErrClosed is returned after Close.
 	ErrClosed = errors.New("ledger is closed")
 	// ErrReadOnly is returned by Apply and Prove of a ledger opened for reading, which
@@ -81,8 +78,8 @@ var (
 	ErrReadOnly = errors.New("ledger is open for reading only")
 )
 
-// A SequenceError reports an entry whose number is not its stream's next. It is an
-// ErrSequence.
+// A SequenceError reports an entry whose sequence number is not the next in its stream. It wraps ErrSequence. A
+// rejected entry does not use up its number, so an honest author may sign two entries with the same one.
 type SequenceError struct{ Have, Want uint64 }
 
 // Error names both numbers.
@@ -93,47 +90,48 @@ func (e *SequenceError) Error() string {
 // Unwrap returns ErrSequence.
 func (e *SequenceError) Unwrap() error { return ErrSequence }
 
-// slack has garbage collected less often. Go does so when the heap has doubled, a keeper's own is
-// small, and each batch leaves megabytes. Nothing touches it, so it takes no memory itself.
-var slack = sync.OnceValue(func() []byte { return make([]byte, 32<<20) })
+// heapBallast makes garbage collection less frequent, which speeds up appends by about a sixth. Go collects when the
+// heap has doubled, and a keeper has a small live heap but allocates megabytes per batch. Raising GOGC instead would
+// also affect worker processes. The pages are never touched, so they use no physical memory.
+var heapBallast = sync.OnceValue(func() []byte { return make([]byte, 32<<20) })
 
-// A Ledger is a log and its indexes.
+// A Ledger is a Merkle log of entries and its indexes.
 type Ledger struct {
-	cfg   Config
-	dir   string
-	mesh  record.Signed[record.Mesh]
-	key   crypto.Signer // nil when only read
-	db    *pebble.DB
-	lock  io.Closer
-	kept  *kept // nil when only read
-	guard *guard
-	count metrics
+	cfg      Config
+	dir      string
+	mesh     record.Signed[record.Mesh]
+	key      crypto.Signer // nil if read-only
+	db       *pebble.DB
+	lock     io.Closer
+	headFile *headFile // nil if read-only
+	guard    *diskGuard
+	metrics  metrics
 
-	signed tree.Head // by a quorum, kept beside a copy that is only read
+	signed tree.Head // quorum-signed head saved with a read-only copy
 
-	// writeLock holds one token: whoever has put it in writes. A commit that Pebble does
-	// not let go of keeps it, so that others are refused and do not queue behind.
-	writeLock chan struct{}
-	recent    recent    // for whoever has the write lock
-	edge      tree.Edge // of the head, for the same; none before the first batch
+	// writeLock is a semaphore of size one that serialises writers. It is a channel so that waiters can give up with
+	// an error when a commit is stuck in Pebble and never releases it.
+	writeLock    chan struct{}
+	recent       recentStates // guarded by writeLock
+	compactRange tree.Edge    // compact range of the head, guarded by writeLock; nil before the first batch
 
-	users sync.WaitGroup // of db; none is added once closed
+	users sync.WaitGroup // active users of db; none are added after Close
 
 	mu sync.RWMutex
 	tip
-	grown  chan struct{} // closed and replaced at each commit
-	away   bool          // while another store takes this one's place
-	closed bool
+	grown     chan struct{} // closed and replaced at each commit
+	replacing bool          // set while Replace swaps the store
+	closed    bool
 }
 
-// A tip is where the log ends.
+// A tip describes the end of the log.
 type tip struct {
-	head tree.Head     // durable; signed once somebody asks for it
-	time record.Millis // of its last batch
-	mark uint64        // of the last batch placed, which may have been refused whole
+	head      tree.Head     // the durable head, signed lazily by Head
+	time      record.Millis // ledger time of the last batch
+	raftIndex uint64        // raft index of the last batch, even if all its entries were rejected
 }
 
-// Head returns the newest durable tree head, signed where the ledger has a key.
+// Head returns the newest durable tree head, signed unless the ledger is read-only.
 func (l *Ledger) Head() tree.Head {
 	head := l.Bare()
 	if head.Note != "" || l.key == nil {
@@ -152,8 +150,8 @@ func (l *Ledger) Head() tree.Head {
 	return signed
 }
 
-// Bare returns the newest durable tree head, which may lack its signature: most heads are
-// never shown to anybody.
+// UnsignedHead returns the newest durable tree head without signing it, so its Note may be empty. It is cheaper than
+// Head, and most callers need only the size.
 func (l *Ledger) Bare() tree.Head {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -167,19 +165,19 @@ func (l *Ledger) Time() record.Millis {
 	return l.time
 }
 
-// view reads what is stored; it may run ahead of the head by a commit in flight.
+// view returns a view of the store, which may be ahead of the head by one in-flight commit.
 func (l *Ledger) view() view {
 	return view{mesh: l.mesh.Value, get: func(k []byte) ([]byte, error) { return getFrom(l.db, k) }}
 }
 
-// keepOpen keeps Close waiting until the caller has called the function it returns.
-func (l *Ledger) keepOpen() (release func(), err error) {
+// acquire registers a user of the store. Close blocks until the returned function is called.
+func (l *Ledger) acquire() (release func(), err error) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	if l.closed {
 		return nil, ErrClosed
 	}
-	if l.away {
+	if l.replacing {
 		return nil, ErrReplaced
 	}
 	if err := l.guard.usable(); err != nil {
@@ -191,50 +189,50 @@ func (l *Ledger) keepOpen() (release func(), err error) {
 
 // Balance returns an account's balance at the head.
 func (l *Ledger) Balance(id account.ID) (b account.Balance, err error) {
-	release, err := l.keepOpen()
+	release, err := l.acquire()
 	if err != nil {
 		return b, err
 	}
 	defer release()
 	b, err = balanceIn(l.db, id, l.Bare().Size)
-	return b, l.guard.read(err)
+	return b, l.guard.checkRead(err)
 }
 
-// Job returns what the rules remember of a job; the zero Job when there is none.
+// Job returns the stored state of a job, or the zero Job if there is none.
 func (l *Ledger) Job(r record.Ref) (j account.Job, err error) {
-	release, err := l.keepOpen()
+	release, err := l.acquire()
 	if err != nil {
 		return j, err
 	}
 	defer release()
 	j, err = l.view().Job(r)
-	return j, l.guard.read(err)
+	return j, l.guard.checkRead(err)
 }
 
-// Lease returns what the rules remember of a lease; the zero Lease when there is none.
+// Lease returns the stored state of a lease, or the zero Lease if there is none.
 func (l *Ledger) Lease(r record.Ref) (s account.Lease, err error) {
-	release, err := l.keepOpen()
+	release, err := l.acquire()
 	if err != nil {
 		return s, err
 	}
 	defer release()
 	s, err = l.view().Lease(r)
-	return s, l.guard.read(err)
+	return s, l.guard.checkRead(err)
 }
 
-// NextSeq returns the number that an author's stream goes on with.
+// NextSeq returns the next sequence number in an author's stream.
 func (l *Ledger) NextSeq(author record.NodeID, stream record.Ref) (uint64, error) {
-	release, err := l.keepOpen()
+	release, err := l.acquire()
 	if err != nil {
 		return 0, err
 	}
 	defer release()
 	n, err := l.view().nextSeq(author, stream)
-	return n, l.guard.read(err)
+	return n, l.guard.checkRead(err)
 }
 
-// Close waits for readers and the commit in flight and closes the files. When Pebble
-// does not let go of a commit, it leaves them to the process's end.
+// Close waits for readers and any in-flight commit, then closes the files. If a commit is stuck in Pebble, the files
+// stay open until the process exits.
 func (l *Ledger) Close() error {
 	l.mu.Lock()
 	if l.closed {
@@ -257,10 +255,10 @@ func (l *Ledger) Close() error {
 func (l *Ledger) closeFiles() error {
 	var errs []error
 	if l.db != nil {
-		errs = append(errs, l.guard.within(nil, l.db.Close))
+		errs = append(errs, l.guard.run(nil, l.db.Close))
 	}
-	if l.kept != nil {
-		errs = append(errs, l.kept.close())
+	if l.headFile != nil {
+		errs = append(errs, l.headFile.close())
 	}
 	if l.lock != nil {
 		errs = append(errs, l.lock.Close())

@@ -8,18 +8,21 @@ import (
 	"idlemesh/ledger/account"
 )
 
-// A list has what the entries of one run add under one key: an item each, in their
-// order. Few parties write much, so most entries of a batch add to the same lists, and
-// a list is written once a batch, by a merge that appends: a store has a quarter of the
-// keys that one key an entry and index would take. A key ends with the run's number, so
-// that lists sort by it and stay short.
-const run = 64 // entries
+// bucketSize is the number of consecutive entries that share a posting list. A posting list has one item for each
+// entry of the bucket that matches its key, in log order.
+//
+// A few parties write most entries, so a batch mostly appends to the same lists, and each list is written once per
+// batch with a Pebble merge. This needs a quarter of the keys that one key per entry and index would. Each key ends
+// with the bucket number, so lists sort by log position and stay short.
+const bucketSize = 64
 
-func runKey(k []byte, index uint64) []byte { return binary.BigEndian.AppendUint64(k, index/run) }
+func bucketKey(k []byte, index uint64) []byte {
+	return binary.BigEndian.AppendUint64(k, index/bucketSize)
+}
 
-// width is the size of an item that begins with its entry's place in the run; zero for
-// e/, which has an entry a key.
-func width(k []byte) int {
+// itemSize returns the size in bytes of an item in the posting list under k. Each item starts with its entry's offset
+// in the bucket. The result is zero for e/, which has one key per entry.
+func itemSize(k []byte) int {
 	switch k[0] {
 	case keyJob[0], keyLease[0], keyKind[0]:
 		return 1
@@ -31,10 +34,10 @@ func width(k []byte) int {
 	return 0
 }
 
-// items reads the list under k.
+// items splits the value v of the posting list under k into its items.
 func items(k, v []byte) (all [][]byte, err error) {
-	n := width(k)
-	if n == 0 || len(v)%n != 0 || len(v) > run*n {
+	n := itemSize(k)
+	if n == 0 || len(v)%n != 0 || len(v) > bucketSize*n {
 		return nil, corrupt("list", v)
 	}
 	all = make([][]byte, 0, len(v)/n)
@@ -44,29 +47,29 @@ func items(k, v []byte) (all [][]byte, err error) {
 	return all, nil
 }
 
-// A walk goes through the entries under a key: those of a list, or all under e/.
-type walk struct {
+// An indexIter iterates over the entry indexes in the posting lists with one prefix, or over all entries under e/.
+type indexIter struct {
 	it      *pebble.Iterator
-	prefix  int // length of the key before its number
+	prefix  int // length of the key before the bucket or entry number
 	lo, hi  uint64
 	reverse bool
-	here    []uint64 // to be yielded, the next one first
+	pending []uint64 // indexes read from the current key and not yet returned
 	begun   bool
 }
 
-// newWalk goes from lo to before hi, or back.
-func newWalk(r pebble.Reader, k []byte, lo, hi uint64, reverse bool) (*walk, error) {
+// newIndexIter returns an iterator over the indexes in [lo, hi) under prefix k, descending if reverse is set.
+func newIndexIter(r pebble.Reader, k []byte, lo, hi uint64, reverse bool) (*indexIter, error) {
 	from, to := u64(lo), u64(hi)
-	if width(k) > 0 {
-		from, to = u64(lo/run), u64((hi+run-1)/run)
+	if itemSize(k) > 0 {
+		from, to = u64(lo/bucketSize), u64((hi+bucketSize-1)/bucketSize)
 	}
 	it, err := r.NewIter(&pebble.IterOptions{LowerBound: key("", k, from), UpperBound: key("", k, to)})
-	return &walk{it: it, prefix: len(k), lo: lo, hi: hi, reverse: reverse}, err
+	return &indexIter{it: it, prefix: len(k), lo: lo, hi: hi, reverse: reverse}, err
 }
 
-// next returns the next index. There is none after an error, which close returns.
-func (w *walk) next() (index uint64, ok bool, err error) {
-	for len(w.here) == 0 {
+// next returns the next index. An iterator error ends the iteration and is returned by close.
+func (w *indexIter) next() (index uint64, ok bool, err error) {
+	for len(w.pending) == 0 {
 		if !w.step() {
 			return 0, false, nil
 		}
@@ -74,11 +77,11 @@ func (w *walk) next() (index uint64, ok bool, err error) {
 			return 0, false, err
 		}
 	}
-	index, w.here = w.here[0], w.here[1:]
+	index, w.pending = w.pending[0], w.pending[1:]
 	return index, true, nil
 }
 
-func (w *walk) step() bool {
+func (w *indexIter) step() bool {
 	begun := w.begun
 	w.begun = true
 	switch {
@@ -92,13 +95,13 @@ func (w *walk) step() bool {
 	return w.it.Next()
 }
 
-// read takes the indexes of one key.
-func (w *walk) read() error {
+// read loads the indexes of the current key into w.pending.
+func (w *indexIter) read() error {
 	k := w.it.Key()
 	n := binary.BigEndian.Uint64(k[w.prefix:])
-	w.here = w.here[:0]
-	if width(k) == 0 {
-		w.here = append(w.here, n)
+	w.pending = w.pending[:0]
+	if itemSize(k) == 0 {
+		w.pending = append(w.pending, n)
 		return nil
 	}
 	all, err := items(k, w.it.Value())
@@ -107,14 +110,14 @@ func (w *walk) read() error {
 		if w.reverse {
 			x = all[len(all)-1-i]
 		}
-		if at := n*run + uint64(x[0]); at >= w.lo && at < w.hi {
-			w.here = append(w.here, at)
+		if at := n*bucketSize + uint64(x[0]); at >= w.lo && at < w.hi {
+			w.pending = append(w.pending, at)
 		}
 	}
 	return err
 }
 
-func (w *walk) close() error {
+func (w *indexIter) close() error {
 	err := w.it.Error()
 	if closing := w.it.Close(); err == nil {
 		err = closing
@@ -122,9 +125,9 @@ func (w *walk) close() error {
 	return err
 }
 
-// balanceIn returns an account's balance in the log of size.
+// balanceIn returns an account's balance as of the first size entries.
 func balanceIn(r pebble.Reader, id account.ID, size uint64) (b account.Balance, err error) {
-	w, err := newWalk(r, accountKey(keyBalance, id), 0, size, true)
+	w, err := newIndexIter(r, accountKey(keyBalance, id), 0, size, true)
 	if err != nil {
 		return b, err
 	}
@@ -133,7 +136,7 @@ func balanceIn(r pebble.Reader, id account.ID, size uint64) (b account.Balance, 
 		var all [][]byte
 		all, err = items(w.it.Key(), w.it.Value())
 		for _, x := range all {
-			if x[0] == byte(index%run) {
+			if x[0] == byte(index%bucketSize) {
 				err = b.UnmarshalBinary(x[1:])
 			}
 		}

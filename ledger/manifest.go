@@ -8,15 +8,15 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Named returns fs for a Pebble store, with the name of each new MANIFEST durable before
-// anything points to it. Pebble alone syncs the folder only after it has written a marker
-// with the new name and removed the marker before, and a disk may keep these two alone.
-func Named(fs vfs.FS) vfs.FS { return namedFS{fs} }
+// SyncManifestFS wraps fs for Pebble so that the directory is synced as soon as a new MANIFEST is created. Pebble
+// itself syncs the directory only after it has written the new marker file and removed the old one, so a crash could
+// leave a marker that points to a missing MANIFEST.
+func Named(fs vfs.FS) vfs.FS { return manifestSyncFS{fs} }
 
-type namedFS struct{ vfs.FS }
+type manifestSyncFS struct{ vfs.FS }
 
 // Create implements vfs.FS.
-func (n namedFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+func (n manifestSyncFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	f, err := n.FS.Create(name, c)
 	if err != nil || !strings.HasPrefix(filepath.Base(name), "MANIFEST-") {
 		return f, err
@@ -28,4 +28,4 @@ func (n namedFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) 
 }
 
 // Unwrap implements vfs.FS.
-func (n namedFS) Unwrap() vfs.FS { return n.FS }
+func (n manifestSyncFS) Unwrap() vfs.FS { return n.FS }

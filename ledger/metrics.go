@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// metrics are what a ledger counts; they count nothing that names a party.
+// metrics holds the ledger's Prometheus metrics. None of them identifies a party.
 type metrics struct {
 	entries, refused, known prometheus.Counter
 	commit                  prometheus.Histogram
@@ -18,8 +18,8 @@ func newMetrics(r prometheus.Registerer) (metrics, error) {
 	}
 	m := metrics{
 		entries: counter("entries_total", "Entries appended."),
-		refused: counter("refused_total", "Entries refused by a rule, a signature or their number."),
-		known:   counter("known_total", "Entries that were there already."),
+		refused: counter("refused_total", "Entries rejected because of a rule, signature or sequence number."),
+		known:   counter("known_total", "Duplicate entries that were already in the log."),
 		commit: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Namespace: "idlemesh", Subsystem: "ledger", Name: "commit_seconds", Help: "Time to make a batch durable.",
 			Buckets: prometheus.ExponentialBuckets(0.0002, 2, 14),

@@ -9,43 +9,43 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// runs are the lists of one run that a search has read. Rows of a page stand close
-// together and ask for the same ones.
-type runs struct {
+// A bucketCache holds the posting lists that a search has read for one bucket. Consecutive rows usually need the same
+// lists.
+type bucketCache struct {
 	number uint64
 	lists  map[string][][]byte
 }
 
-// list returns what the run of index has under k.
+// list returns the items of the posting list with prefix k in the bucket that contains index.
 func (s *search) list(k []byte, index uint64) ([][]byte, error) {
-	if s.runs.lists == nil || s.runs.number != index/run {
-		s.runs = runs{index / run, map[string][][]byte{}}
+	if s.cache.lists == nil || s.cache.number != index/bucketSize {
+		s.cache = bucketCache{index / bucketSize, map[string][][]byte{}}
 	}
-	if all, ok := s.runs.lists[string(k)]; ok {
+	if all, ok := s.cache.lists[string(k)]; ok {
 		return all, nil
 	}
-	at := runKey(bytes.Clone(k), index)
+	at := bucketKey(bytes.Clone(k), index)
 	v, err := s.get(at)
 	if err != nil {
 		return nil, err
 	}
 	all, err := items(at, v)
-	s.runs.lists[string(k)] = all
+	s.cache.lists[string(k)] = all
 	return all, err
 }
 
-// item returns what the entry at index has in the list under k, or nil.
+// item returns the item for the entry at index in the posting list with prefix k, or nil.
 func (s *search) item(k []byte, index uint64) ([]byte, error) {
 	all, err := s.list(k, index)
 	for _, x := range all {
-		if x[0] == byte(index%run) {
+		if x[0] == byte(index%bucketSize) {
 			return x, nil
 		}
 	}
 	return nil, err
 }
 
-// role returns what a party is in the entry at an index.
+// role returns a party's roles in the entry at index.
 func (s *search) role(id record.NodeID, index uint64) (account.Role, error) {
 	x, err := s.item(key(keyNode, id[:]), index)
 	if err != nil || x == nil {
@@ -54,7 +54,7 @@ func (s *search) role(id record.NodeID, index uint64) (account.Role, error) {
 	return account.Role(x[1]), nil
 }
 
-// moves returns what the entry did to a party's accounts.
+// moves returns the changes that the entry at index made to owner's accounts.
 func (s *search) moves(owner record.NodeID, index uint64) (out []account.Changed, err error) {
 	for k := account.Tenant; k <= account.Mint; k++ {
 		c := account.Changed{Account: account.ID{Kind: k, Owner: owner}}
@@ -63,7 +63,7 @@ func (s *search) moves(owner record.NodeID, index uint64) (out []account.Changed
 			return nil, err
 		}
 		for i, x := range all {
-			if x[0] != byte(index%run) {
+			if x[0] != byte(index%bucketSize) {
 				continue
 			}
 			before := []byte(nil)
@@ -86,15 +86,15 @@ func (s *search) moves(owner record.NodeID, index uint64) (out []account.Changed
 	return out, nil
 }
 
-// before returns an account's last item before the run of index, or nil.
+// before returns the account's last balance item in a bucket before the one that contains index, or nil.
 func (s *search) before(id account.ID, index uint64) (last []byte, err error) {
 	if s.history == nil {
-		if s.history, err = s.r.NewIter(&pebble.IterOptions{LowerBound: []byte(keyBalance), UpperBound: after(keyBalance)}); err != nil {
+		if s.history, err = s.r.NewIter(&pebble.IterOptions{LowerBound: []byte(keyBalance), UpperBound: prefixEnd(keyBalance)}); err != nil {
 			return nil, err
 		}
 	}
 	prefix := accountKey(keyBalance, id)
-	if !s.history.SeekLT(runKey(bytes.Clone(prefix), index)) || !bytes.HasPrefix(s.history.Key(), prefix) {
+	if !s.history.SeekLT(bucketKey(bytes.Clone(prefix), index)) || !bytes.HasPrefix(s.history.Key(), prefix) {
 		return nil, s.history.Error()
 	}
 	all, err := items(s.history.Key(), s.history.Value())

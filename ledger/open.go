@@ -19,11 +19,11 @@ import (
 	"idlemesh/ledger/tree"
 )
 
-// storeDir is Pebble's folder inside the ledger's.
+// storeDir is the name of Pebble's directory inside the ledger's directory.
 const storeDir = "store"
 
-// Open opens or creates mesh m's ledger in dir, for the keeper that signs with key.
-// It changes nothing in a folder whose files are damaged.
+// Open opens or creates the ledger of mesh m in dir, for the keeper that signs with key. If the files are damaged, it
+// fails without changing them.
 func Open(dir string, m record.Signed[record.Mesh], key crypto.Signer, c Config) (*Ledger, error) {
 	if key == nil {
 		return nil, errors.New("open ledger: a keeper needs its key")
@@ -31,9 +31,8 @@ func Open(dir string, m record.Signed[record.Mesh], key crypto.Signer, c Config)
 	return open(dir, m, key, c.withDefaults())
 }
 
-// OpenReadOnly opens the ledger in dir to query and verify it, and to prove entries if it
-// is a copy that has a signed head beside it. Its own head is not signed. It too needs
-// the folder for itself.
+// OpenReadOnly opens the ledger in dir for queries and verification. It can also prove entries if dir is a copy with
+// a saved signed head. Head returns an unsigned head. Like Open, it locks the directory exclusively.
 func OpenReadOnly(dir string, m record.Signed[record.Mesh], c Config) (*Ledger, error) {
 	return open(dir, m, nil, c.withDefaults())
 }
@@ -44,7 +43,7 @@ func open(dir string, m record.Signed[record.Mesh], key crypto.Signer, c Config)
 		return nil, fmt.Errorf("open ledger: %w", err)
 	}
 	l := &Ledger{
-		cfg: c, dir: dir, mesh: m, key: key, count: count, guard: newGuard(c.FS, dir, c.MinFree, c.Log),
+		cfg: c, dir: dir, mesh: m, key: key, metrics: count, guard: newDiskGuard(c.FS, dir, c.MinFree, c.Log),
 		writeLock: make(chan struct{}, 1), grown: make(chan struct{}),
 	}
 	if err := l.open(dir); err != nil {
@@ -57,7 +56,7 @@ func open(dir string, m record.Signed[record.Mesh], key crypto.Signer, c Config)
 func (l *Ledger) open(dir string) error {
 	fs, store := l.cfg.FS, l.cfg.FS.PathJoin(dir, storeDir)
 	if l.key != nil {
-		if err := l.settle(dir, store); err != nil {
+		if err := l.finishReplace(dir, store); err != nil {
 			return err
 		}
 		if err := fs.MkdirAll(store, 0o700); err != nil {
@@ -67,25 +66,25 @@ func (l *Ledger) open(dir string) error {
 			return err
 		}
 	} else if _, err := fs.Stat(store); err != nil {
-		return fmt.Errorf("%w: no ledger there", ErrNotFound)
+		return fmt.Errorf("%w: the directory contains no ledger", ErrNotFound)
 	}
-	lock, err := l.claim(store)
+	lock, err := l.lockStore(store)
 	if err != nil {
 		return err
 	}
 	l.lock = lock
-	best, slot, err := readKept(fs, dir)
+	saved, slot, err := readHeadFile(fs, dir)
 	if err != nil {
 		return err
 	}
 	if l.key != nil && slot < 0 {
-		if err := l.clearUnborn(dir, store); err != nil {
+		if err := l.clearIncompleteStore(dir, store); err != nil {
 			return err
 		}
 	}
-	s, err := l.inspect(store, lock, best)
+	s, err := l.inspect(store, lock, saved)
 	if errors.Is(err, errOlder) && l.key != nil {
-		if err := l.upgrade(store, lock, best, slot >= 0); err != nil {
+		if err := l.upgrade(store, lock, saved, slot >= 0); err != nil {
 			return err
 		}
 		l.lock = nil
@@ -94,11 +93,11 @@ func (l *Ledger) open(dir string) error {
 	if err != nil {
 		return err
 	}
-	if err := s.compare(l.mesh.Ref(), best, slot >= 0, l.key == nil); err != nil {
+	if err := s.compare(l.mesh.Ref(), saved, slot >= 0, l.key == nil); err != nil {
 		return err
 	}
 	l.mu.Lock()
-	l.head, l.time, l.mark = s.head, s.time, s.mark
+	l.head, l.time, l.raftIndex = s.head, s.time, s.raftIndex
 	l.mu.Unlock()
 	if l.key == nil {
 		if err := l.openStore(store, lock, true); err != nil {
@@ -106,73 +105,73 @@ func (l *Ledger) open(dir string) error {
 		}
 		return l.readSigned(dir)
 	}
-	return l.openToWrite(dir, lock, s, best, slot)
+	return l.openToWrite(dir, lock, s, saved, slot)
 }
 
 // openToWrite opens a store that has passed inspection.
-func (l *Ledger) openToWrite(dir string, lock *pebble.Lock, s stored, best keptHead, slot int) error {
+func (l *Ledger) openToWrite(dir string, lock *pebble.Lock, s storeInfo, saved savedHead, slot int) error {
 	fs, store := l.cfg.FS, l.cfg.FS.PathJoin(dir, storeDir)
-	slack()
+	heapBallast()
 	if err := l.guard.writable(); err != nil {
 		return err
 	}
-	if err := l.guard.layBallast(); err != nil {
-		return fmt.Errorf("set space aside: %w", err)
+	if err := l.guard.createBallast(); err != nil {
+		return fmt.Errorf("create the ballast file: %w", err)
 	}
 	if s.blank {
-		if err := l.markUnborn(dir); err != nil {
+		if err := l.createInitMarker(dir); err != nil {
 			return err
 		}
 	}
 	if err := l.openStore(store, lock, false); err != nil {
 		return err
 	}
-	if err := l.start(dir, s, best, slot); err != nil {
+	if err := l.start(dir, s, saved, slot); err != nil {
 		return err
 	}
-	if err := fs.Remove(unbornName(fs, dir)); err != nil && !errNotExist(err) {
+	if err := fs.Remove(initMarkerName(fs, dir)); err != nil && !isNotExist(err) {
 		return err
 	}
 	return nil
 }
 
-// claim keeps a store from other processes. Where nothing can be written, such as in a snapshot, it
-// has to be kept from nobody.
-func (l *Ledger) claim(store string) (*pebble.Lock, error) {
+// lockStore locks the store against other processes. On a read-only file system, such as a snapshot, no lock is
+// needed or possible.
+func (l *Ledger) lockStore(store string) (*pebble.Lock, error) {
 	lock, err := pebble.LockDirectory(store, l.cfg.FS)
 	if l.key == nil && errors.Is(err, syscall.EROFS) {
 		return pebble.LockDirectory(store, noLockFS{l.cfg.FS})
 	}
 	var file *os.PathError
-	if err != nil && !errors.As(err, &file) { // the file is there, and another has its lock
+	if err != nil && !errors.As(err, &file) { // The lock file could be opened, so another process must hold the lock.
 		err = fmt.Errorf("%w: %w", ErrLocked, err)
 	}
 	return lock, err
 }
 
-// noLockFS is a file system that gives its locks to everybody.
+// noLockFS is a file system on which Lock always succeeds and does nothing.
 type noLockFS struct{ vfs.FS }
 
 func (noLockFS) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }
 
-// The unborn file is there from before the store is made until its head has been kept.
-// A crash in between leaves a store that Pebble may refuse and that never took an
-// entry: it is made anew.
-func unbornName(fs vfs.FS, dir string) string { return fs.PathJoin(dir, "unborn") }
+// initMarkerName returns the path of a marker file that exists from before the store is created until its head file
+// is written. A crash in between leaves an empty store that Pebble may refuse to open; the marker shows that
+// recreating it is safe.
+func initMarkerName(fs vfs.FS, dir string) string { return fs.PathJoin(dir, "unborn") }
 
-func (l *Ledger) markUnborn(dir string) error {
-	f, err := l.cfg.FS.Create(unbornName(l.cfg.FS, dir), vfs.WriteCategoryUnspecified)
+func (l *Ledger) createInitMarker(dir string) error {
+	f, err := l.cfg.FS.Create(initMarkerName(l.cfg.FS, dir), vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err
 	}
 	return errors.Join(f.Sync(), f.Close(), syncDir(l.cfg.FS, dir))
 }
 
-// clearUnborn empties a store that was never finished.
-func (l *Ledger) clearUnborn(dir, store string) error {
+// clearIncompleteStore empties a store whose creation was interrupted.
+func (l *Ledger) clearIncompleteStore(dir, store string) error {
 	fs := l.cfg.FS
-	if _, err := fs.Stat(unbornName(fs, dir)); err != nil {
-		if errNotExist(err) {
+	if _, err := fs.Stat(initMarkerName(fs, dir)); err != nil {
+		if isNotExist(err) {
 			return nil
 		}
 		return err
@@ -183,7 +182,7 @@ func (l *Ledger) clearUnborn(dir, store string) error {
 	}
 	for _, name := range names {
 		if name == "LOCK" {
-			continue // held
+			continue // This process holds the lock file.
 		}
 		if err := fs.Remove(fs.PathJoin(store, name)); err != nil {
 			return err
@@ -192,24 +191,24 @@ func (l *Ledger) clearUnborn(dir, store string) error {
 	return syncDir(fs, store)
 }
 
-// start writes what a fresh or repaired ledger needs.
-func (l *Ledger) start(dir string, s stored, best keptHead, slot int) (err error) {
+// start initialises a new store or replays a missing last batch, then writes the head file and signs the head.
+func (l *Ledger) start(dir string, s storeInfo, saved savedHead, slot int) (err error) {
 	if s.blank {
 		if err := l.create(); err != nil {
 			return err
 		}
 	}
-	if l.kept, err = openKept(l.cfg.FS, dir, slot, func(err error) { _ = l.guard.fail(written(err)) }); err != nil {
+	if l.headFile, err = openHeadFile(l.cfg.FS, dir, slot, func(err error) { _ = l.guard.fail(writeError(err)) }); err != nil {
 		return err
 	}
-	if s.head.Size < best.Size { // compare has seen that it is behind by one batch
-		if err := l.repeat(best); err != nil {
+	if s.head.Size < saved.Size { // storeInfo.compare has verified that exactly one batch is missing.
+		if err := l.replaySavedBatch(saved); err != nil {
 			return err
 		}
 	}
-	// Both slots are whole from here on.
-	now := keptHead{Mesh: l.mesh.Ref(), Before: l.head.Size, Prior: l.head.Root, Size: l.head.Size, Root: l.head.Root, Time: l.time, Mark: l.mark}
-	if err := cmp.Or(l.kept.write(now), l.kept.sync()); err != nil {
+	// Write the current head so that both slots are valid from here on.
+	now := savedHead{Mesh: l.mesh.Ref(), Before: l.head.Size, Prior: l.head.Root, Size: l.head.Size, Root: l.head.Root, Time: l.time, Mark: l.raftIndex}
+	if err := cmp.Or(l.headFile.write(now), l.headFile.sync()); err != nil {
 		return err
 	}
 	head, err := tree.Sign(l.key, l.mesh.Ref(), l.head.Size, l.head.Root)
@@ -219,8 +218,8 @@ func (l *Ledger) start(dir string, s stored, best keptHead, slot int) (err error
 	return err
 }
 
-// create makes an empty store of ours. It is flushed before it takes an entry: the
-// first WAL of a store without a table otherwise loses a synced tail in silence.
+// create initialises an empty store. It flushes before any entry is written, because a Pebble store without an
+// SSTable can silently lose the synced tail of its first WAL.
 func (l *Ledger) create() error {
 	root, err := tlog.TreeHash(0, nil)
 	if err != nil {
@@ -228,7 +227,7 @@ func (l *Ledger) create() error {
 	}
 	l.head = tree.Head{Root: record.Ref(root)}
 	mesh := l.mesh.Ref()
-	return l.guard.within(l.guard.whenFull(), func() error {
+	return l.guard.run(l.guard.whenFull(), func() error {
 		b := l.db.NewBatch()
 		if err := b.Set([]byte(metaFormat), append([]byte{format}, mesh[:]...), nil); err != nil {
 			return err
@@ -243,29 +242,29 @@ func (l *Ledger) create() error {
 	})
 }
 
-// repeat applies the kept batch once more: the store lost it, or never had it.
-func (l *Ledger) repeat(h keptHead) error {
-	l.cfg.Log.Warn("ledger: repeat the last batch from the kept head", "from", h.Before, "to", h.Size)
-	p, outs, err := l.plan(slices.Values(openAll(h.Batch, true)), stamp{h.Time, h.Mark})
+// replaySavedBatch applies the batch from the head file to a store that is missing it.
+func (l *Ledger) replaySavedBatch(h savedHead) error {
+	l.cfg.Log.Warn("ledger: replaying the last batch from the head file", "from", h.Before, "to", h.Size)
+	p, outs, err := l.plan(slices.Values(verifyBatch(h.Batch, true)), stamp{h.Time, h.Mark})
 	if err != nil {
 		return err
 	}
 	for _, o := range outs {
 		if o.Err != nil {
-			return fmt.Errorf("%w: kept batch: %w", ErrCorrupt, o.Err)
+			return fmt.Errorf("%w: batch in the head file: %w", ErrCorrupt, o.Err)
 		}
 	}
 	if p.head.Size != h.Size || p.head.Root != h.Root {
-		return fmt.Errorf("%w: kept batch leads to size %d, not %d", ErrCorrupt, p.head.Size, h.Size)
+		return fmt.Errorf("%w: replaying the head file's batch gives a different tree head (size %d, want %d)", ErrCorrupt, p.head.Size, h.Size)
 	}
-	return l.guard.within(l.guard.whenFull(), func() error { return l.commit(p) })
+	return l.guard.run(l.guard.whenFull(), func() error { return l.commit(p) })
 }
 
-// options are Pebble's. An idle ledger is small in memory: memtables start at 256 KiB
-// and grow to their size when there is traffic.
+// options returns the Pebble options. An idle ledger uses little memory, because memtables start at 256 KiB and grow
+// only under load.
 func (l *Ledger) options(lock *pebble.Lock, readOnly bool) *pebble.Options {
 	o := &pebble.Options{
-		FS: steadyFS{Named(l.cfg.FS), l.guard}, Lock: lock, ReadOnly: readOnly, ErrorIfNotExists: readOnly,
+		FS: walRetryFS{Named(l.cfg.FS), l.guard}, Lock: lock, ReadOnly: readOnly, ErrorIfNotExists: readOnly,
 		Logger: l.guard, EventListener: l.guard.listener(),
 		FormatMajorVersion: pebble.FormatValueSeparation,
 		MemTableSize:       l.cfg.MemTable, MemTableStopWritesThreshold: 4,
@@ -274,7 +273,7 @@ func (l *Ledger) options(lock *pebble.Lock, readOnly bool) *pebble.Options {
 	}
 	for i := range o.Levels {
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
-		o.Levels[i].BlockSize = 16 << 10 // keys and parties repeat: more of them compress better
+		o.Levels[i].BlockSize = 16 << 10 // Keys and party IDs repeat, so larger blocks compress better.
 	}
 	o.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.DBCompressionBalanced })
 	return o
@@ -282,19 +281,19 @@ func (l *Ledger) options(lock *pebble.Lock, readOnly bool) *pebble.Options {
 
 func (l *Ledger) openStore(store string, lock *pebble.Lock, readOnly bool) error {
 	var db *pebble.DB
-	err := l.guard.within(l.guard.whenFull(), func() (err error) {
+	err := l.guard.run(l.guard.whenFull(), func() (err error) {
 		db, err = pebble.Open(store, l.options(lock, readOnly))
 		return err
 	})
 	if err != nil {
-		return damaged(err)
+		return classifyOpenError(err)
 	}
 	l.db = db
 	return nil
 }
 
-// damaged tells a store that Pebble does not open from a disk that does not answer.
-func damaged(err error) error {
+// classifyOpenError wraps err in ErrCorrupt if Pebble found corruption, and returns I/O errors unchanged.
+func classifyOpenError(err error) error {
 	if errors.Is(err, ErrCorrupt) || pebble.IsCorruptionError(err) {
 		return corrupted(err)
 	}

@@ -14,34 +14,33 @@ import (
 	"idlemesh/ledger/tree"
 )
 
-// A plan is a batch's outcome before it is written.
+// A plan accumulates the writes and the resulting tree head of a batch before it is committed.
 type plan struct {
 	stateCache
-	batch *pebble.Batch
-	lists map[string][]byte // what the batch adds to each
-	fresh map[string][]byte // entries and hints of idempotency keys, which it may read back
-	head  tree.Head
-	edge  tree.Edge
-	now   record.Millis
-	prior record.Millis // time of the last entry
-	mark  uint64
-	raws  []record.Raw // entries taken
-	// failed is set when the store could not be read: what a rule says then is no
-	// refusal.
+	batch        *pebble.Batch
+	lists        map[string][]byte // items that the batch appends to each posting list
+	uncommitted  map[string][]byte // entries and idempotency keys written by this batch, which it may read back
+	head         tree.Head
+	compactRange tree.Edge
+	now          record.Millis
+	prior        record.Millis // ledger time of the previous entry
+	raftIndex    uint64
+	raws         []record.Raw // accepted entries
+	// failed records a store read error, so that it is not mistaken for a rule rejecting the entry.
 	failed error
 }
 
-func (l *Ledger) plan(batch iter.Seq[opened], at stamp) (p *plan, outs []Outcome, err error) {
-	// Most of what is asked for is new, and not there: the filters of all levels say so,
-	// where those of the last one are not read by a plain Get.
+func (l *Ledger) plan(batch iter.Seq[verifiedEntry], at stamp) (p *plan, outs []Outcome, err error) {
+	// Most lookups are for keys that do not exist yet. An iterator can use the Bloom filters of all levels to answer
+	// them, whereas a plain Get skips the filters of the last level.
 	it, err := l.db.NewIter(&pebble.IterOptions{UseL6Filters: true})
 	if err != nil {
 		return nil, nil, err
 	}
 	defer func() { err = cmp.Or(err, it.Close()) }()
 	p = &plan{
-		batch: l.db.NewBatch(), lists: map[string][]byte{}, fresh: map[string][]byte{},
-		now: at.time, prior: l.Time(), mark: at.mark, head: tree.Head{Size: l.Bare().Size},
+		batch: l.db.NewBatch(), lists: map[string][]byte{}, uncommitted: map[string][]byte{},
+		now: at.time, prior: l.Time(), raftIndex: at.raftIndex, head: tree.Head{Size: l.Bare().Size},
 	}
 	get := func(k []byte) ([]byte, error) {
 		v, err := seek(it, k)
@@ -50,7 +49,7 @@ func (l *Ledger) plan(batch iter.Seq[opened], at stamp) (p *plan, outs []Outcome
 		}
 		return v, err
 	}
-	p.stateCache = stateCache{held: map[string]*state{}, below: func(k []byte) (state, error) {
+	p.stateCache = stateCache{states: map[string]*state{}, load: func(k []byte) (state, error) {
 		if h, ok := l.recent.get(k); ok {
 			return h, nil
 		}
@@ -65,15 +64,15 @@ func (l *Ledger) plan(batch iter.Seq[opened], at stamp) (p *plan, outs []Outcome
 			}
 			return h.stored, nil
 		}
-		v, fresh := p.fresh[string(k)]
-		if fresh && !isHint(k) {
+		v, fresh := p.uncommitted[string(k)]
+		if fresh && !isPrefixKey(k) {
 			return v, nil
 		}
 		old, err := get(k)
 		return append(old, v...), err
 	}}
-	if p.edge = slices.Clone(l.edge); p.edge == nil {
-		p.edge, err = tree.ReadEdge(p.head.Size, p.view)
+	if p.compactRange = slices.Clone(l.compactRange); p.compactRange == nil {
+		p.compactRange, err = tree.ReadEdge(p.head.Size, p.view)
 	}
 	if err != nil {
 		return p, nil, err
@@ -88,7 +87,7 @@ func (l *Ledger) plan(batch iter.Seq[opened], at stamp) (p *plan, outs []Outcome
 	if len(p.raws) == 0 {
 		return p, outs, nil
 	}
-	p.head.Root = p.edge.Root()
+	p.head.Root = p.compactRange.Root()
 	return p, outs, p.finish()
 }
 
@@ -103,42 +102,42 @@ func seek(it *pebble.Iterator, key []byte) ([]byte, error) {
 
 // set implements writer.
 func (p *plan) set(k, v []byte) {
-	if isHint(k) {
+	if isPrefixKey(k) {
 		must(p.batch.Merge(k, v, nil))
 	} else {
 		must(p.batch.Set(k, v, nil))
 	}
 	if k[0] == keyIdem[0] || k[0] == keyEntry[0] {
-		p.fresh[string(k)] = append(p.fresh[string(k)], v...)
+		p.uncommitted[string(k)] = append(p.uncommitted[string(k)], v...)
 	}
 }
 
 // list implements writer.
-func (p *plan) list(k []byte, at placed, item ...byte) {
-	k = runKey(k, at.index)
+func (p *plan) list(k []byte, at positionedEntry, item ...byte) {
+	k = bucketKey(k, at.index)
 	p.lists[string(k)] = append(p.lists[string(k)], item...)
 }
 
-// finish writes what is written once a batch.
+// finish adds the writes that happen once per batch: posting lists, metadata and changed state.
 func (p *plan) finish() error {
 	for k, items := range p.lists {
 		must(p.batch.Merge([]byte(k), items, nil))
 	}
-	must(p.batch.Set([]byte(metaMark), u64(p.mark), nil))
+	must(p.batch.Set([]byte(metaMark), u64(p.raftIndex), nil))
 	must(p.batch.Set([]byte(metaHead), headValue(p.head, p.now), nil))
-	if err := p.settle(func(h *state) { must(p.batch.Set([]byte(h.key), h.stored, nil)) }); err != nil {
+	if err := p.flush(func(h *state) { must(p.batch.Set([]byte(h.key), h.stored, nil)) }); err != nil {
 		return err
 	}
-	must(inOrder(p.batch))
+	must(sortBatch(p.batch))
 	return nil
 }
 
-// inOrder puts next to each other what lies so in the store, which takes that in half the time. It looks at
-// how keys begin, and leaves writes to one key in their order.
-func inOrder(b *pebble.Batch) error {
+// sortBatch sorts the writes of b by key prefix, which halves the time Pebble takes to insert them. The sort is
+// stable, so writes to the same key keep their order.
+func sortBatch(b *pebble.Batch) error {
 	type write struct {
 		begin    uint64
-		from, to int // in all
+		from, to int // byte range of the write in all
 	}
 	all := b.Repr()
 	writes := make([]write, 0, b.Count())
@@ -149,7 +148,7 @@ func inOrder(b *pebble.Batch) error {
 			return err
 		}
 		to := len(all) - len(r)
-		begin := [8]byte{k[0]} // the second byte is the same in all
+		begin := [8]byte{k[0]} // Skip the second byte, which is '/' in every key.
 		copy(begin[1:], k[2:])
 		writes = append(writes, write{binary.BigEndian.Uint64(begin[:]), at, to})
 		at = to
@@ -162,7 +161,7 @@ func inOrder(b *pebble.Batch) error {
 	return b.SetRepr(sorted)
 }
 
-// must is for an open batch, to which anything can be added.
+// must panics if err is not nil. It wraps writes to an open Pebble batch, which cannot fail.
 func must(err error) {
 	if err != nil {
 		panic(fmt.Sprintf("ledger: write to an open batch: %v", err))

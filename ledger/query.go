@@ -16,43 +16,42 @@ import (
 	"idlemesh/ledger/tree"
 )
 
-// A Query selects entries; its zero value selects all. Several fields select what
-// fits each of them.
+// A Query selects entries. The zero value selects all of them, and an entry must match every field that is set.
 type Query struct {
-	Account record.NodeID // a party whose balances the entry moved; fills Row.Moves
-	Author  record.NodeID // who signed the entry
-	Node    record.NodeID // the provider of its lease
+	Account record.NodeID // a party whose balances the entry changed; also fills Row.Moves
+	Author  record.NodeID // the entry's signer
+	Node    record.NodeID // the provider of the entry's lease
 	Job     record.Ref
 	Lease   record.Ref
-	Hash    record.Ref // of the signed entry
+	Hash    record.Ref // hash of the signed entry
 	Kind    record.EntryType
 	Since   record.Millis // ledger time, inclusive
 	Until   record.Millis // ledger time, exclusive; zero means no end
-	From    uint64        // index, inclusive: the first to yield, or the last if Reverse and not zero
-	Size    uint64        // of the log that is asked about; zero means all there is
-	Limit   int           // rows; zero means all
+	From    uint64        // index to start at, inclusive; with Reverse, zero means the newest
+	Size    uint64        // query only the first Size entries; zero means the whole log
+	Limit   int           // maximum number of rows; zero means no limit
 	Reverse bool          // newest first
-	// Whole takes the escrows of Account's jobs for its own, and adds what an entry did to the
-	// mesh's own accounts, so that only other parties are left out of Row.Moves.
+	// Whole extends Row.Moves with the escrows of Account's jobs and the mesh's own accounts, so that only other
+	// parties' accounts are omitted.
 	Whole bool
 }
 
-// A Row is an entry and its place.
+// A Row is one result of a query.
 type Row struct {
 	Index uint64
 	Time  record.Millis
 	Entry record.Raw // a record.Signed[record.Entry], verified when it was appended
-	Leaf  []byte     // what the tree hashes: an encoded record.Leaf
+	Leaf  []byte     // the encoded record.Leaf that the tree hashes
 	Moves []account.Changed
-	Role  account.Role // of the query's Account
-	Job   record.Ref   // that the entry is about, if the query is Whole
+	Role  account.Role // roles of Query.Account in the entry
+	Job   record.Ref   // the job that the entry concerns, if Query.Whole is set
 }
 
-// Query yields the entries of q in order, as of the head when it began. It stops at the
-// first error and when ctx ends.
+// Query yields the entries that match q in order, as of the tree head at the start of the iteration. It stops at the
+// first error or when ctx is cancelled.
 func (l *Ledger) Query(ctx context.Context, q Query) iter.Seq2[Row, error] {
 	return func(yield func(Row, error) bool) {
-		release, err := l.keepOpen()
+		release, err := l.acquire()
 		if err != nil {
 			yield(Row{}, err)
 			return
@@ -65,13 +64,13 @@ func (l *Ledger) Query(ctx context.Context, q Query) iter.Seq2[Row, error] {
 			size = min(size, q.Size)
 		}
 		s := search{q: q, r: snap, size: size, view: view{get: func(k []byte) ([]byte, error) { return getFrom(snap, k) }}}
-		left := false // by the caller, who must hear of nothing then
+		stopped := false // Once the caller stops iterating, yield must not be called again.
 		err = s.run(ctx, func(row Row, err error) bool {
-			left = !yield(row, err)
-			return !left
+			stopped = !yield(row, err)
+			return !stopped
 		})
-		if err = cmp.Or(err, s.close()); err != nil && !left {
-			yield(Row{}, l.guard.read(err))
+		if err = cmp.Or(err, s.close()); err != nil && !stopped {
+			yield(Row{}, l.guard.checkRead(err))
 		}
 	}
 }
@@ -114,7 +113,7 @@ func (l *Ledger) Follow(ctx context.Context, q Query) iter.Seq2[Row, error] {
 	}
 }
 
-// Prove returns a proof that the entry at index stands in the log under the signed head.
+// Prove returns an inclusion proof for the entry at index under the signed tree head.
 func (l *Ledger) Prove(index uint64) (p tree.Proof, err error) {
 	head := l.Signed()
 	if head.Note == "" {
@@ -135,28 +134,27 @@ func (l *Ledger) Receipt(index uint64) ([]byte, error) {
 	return tree.SignReceipt(l.key, l.mesh, p)
 }
 
-// ProveUnder returns a proof under an older head of this log, such as one that other
-// keepers have signed too.
+// ProveUnder returns an inclusion proof under an earlier head of this log, such as one that a quorum has signed.
 func (l *Ledger) ProveUnder(head tree.Head, index uint64) (p tree.Proof, err error) {
-	release, err := l.keepOpen()
+	release, err := l.acquire()
 	if err != nil {
 		return p, err
 	}
 	defer release()
 	switch {
 	case head.Size > l.Bare().Size:
-		return p, fmt.Errorf("%w: a head of %d entries, the log has %d", ErrNotFound, head.Size, l.Bare().Size)
+		return p, fmt.Errorf("%w: requested a tree head of size %d, but the log has %d entries", ErrNotFound, head.Size, l.Bare().Size)
 	case index >= head.Size:
 		return p, fmt.Errorf("%w: index %d of %d", ErrNotFound, index, head.Size)
 	}
 	v := l.view()
 	leaf, err := v.get(key(keyEntry, u64(index)))
 	if err != nil {
-		return p, l.guard.read(err)
+		return p, l.guard.checkRead(err)
 	}
 	path, err := tlog.ProveRecord(int64(head.Size), int64(index), v)
 	if err != nil {
-		return p, l.guard.read(err)
+		return p, l.guard.checkRead(err)
 	}
 	p = tree.Proof{Index: index, Leaf: leaf, Head: head, Path: make([]record.Ref, len(path))}
 	for i, h := range path {
@@ -165,19 +163,18 @@ func (l *Ledger) ProveUnder(head tree.Head, index uint64) (p tree.Proof, err err
 	return p, nil
 }
 
-// A search is one query's walk over the narrowest index, each row checked against the
-// others.
+// A search executes one query. It scans the most selective index and checks each row against the other filters.
 type search struct {
 	view
 	q    Query
 	r    pebble.Reader
 	size uint64
 
-	runs    runs
-	history *pebble.Iterator // of balances, once one was asked for
+	cache   bucketCache
+	history *pebble.Iterator // iterator over balance lists, created on first use
 }
 
-// filters are the index prefixes that a row must stand under, the narrowest first.
+// filters returns the index prefixes under which a matching entry must appear, most selective first.
 func (q Query) filters() (out [][]byte) {
 	add := func(on bool, prefix string, id []byte) {
 		if on {
@@ -199,7 +196,7 @@ func (s *search) run(ctx context.Context, yield func(Row, error) bool) error {
 		return err
 	}
 	all := s.q.filters()
-	w, err := newWalk(s.r, all[0], lo, hi, s.q.Reverse)
+	w, err := newIndexIter(s.r, all[0], lo, hi, s.q.Reverse)
 	if err != nil {
 		return err
 	}
@@ -208,11 +205,11 @@ func (s *search) run(ctx context.Context, yield func(Row, error) bool) error {
 		if err != nil || !ok {
 			return cmp.Or(err, w.close())
 		}
-		row, fits, err := s.row(index, all[1:])
+		row, matches, err := s.row(index, all[1:])
 		if err != nil {
 			return cmp.Or(err, w.close())
 		}
-		if !fits {
+		if !matches {
 			continue
 		}
 		if left--; !yield(row, nil) {
@@ -222,7 +219,7 @@ func (s *search) run(ctx context.Context, yield func(Row, error) bool) error {
 	return cmp.Or(w.close(), context.Cause(ctx))
 }
 
-// bounds turns times, hash and From into indexes.
+// bounds converts the query's time range, hash and From to the index range [lo, hi).
 func (s *search) bounds() (lo, hi uint64, err error) {
 	hi = s.size
 	if s.q.Reverse && s.q.From > 0 {
@@ -238,7 +235,7 @@ func (s *search) bounds() (lo, hi uint64, err error) {
 		lo = max(lo, at)
 	}
 	if s.q.Until > 0 {
-		at, err := s.firstIn(s.q.Until + 59_999) // the minute after: row looks closer
+		at, err := s.firstIn(s.q.Until + 59_999) // Round up to a whole minute; search.row checks the exact time.
 		if err != nil {
 			return 0, 0, err
 		}
@@ -254,9 +251,9 @@ func (s *search) bounds() (lo, hi uint64, err error) {
 	return lo, hi, nil
 }
 
-// firstIn returns the first index of t's minute or later.
+// firstIn returns the index of the first entry in t's minute or later.
 func (s *search) firstIn(t record.Millis) (uint64, error) {
-	it, err := s.r.NewIter(&pebble.IterOptions{LowerBound: key(keyMinute, u64(uint64(t)/60_000)), UpperBound: after(keyMinute)})
+	it, err := s.r.NewIter(&pebble.IterOptions{LowerBound: key(keyMinute, u64(uint64(t)/60_000)), UpperBound: prefixEnd(keyMinute)})
 	if err != nil {
 		return 0, err
 	}
@@ -271,18 +268,18 @@ func (s *search) firstIn(t record.Millis) (uint64, error) {
 	return at, cmp.Or(err, it.Error(), it.Close())
 }
 
-// row reads the entry at index and reports whether it fits the other filters.
-func (s *search) row(index uint64, others [][]byte) (row Row, fits bool, err error) {
+// row reads the entry at index and reports whether it matches the remaining filters.
+func (s *search) row(index uint64, others [][]byte) (row Row, matches bool, err error) {
 	for _, k := range others {
-		if width(k) == 0 {
-			continue // e/ has them all
+		if itemSize(k) == 0 {
+			continue // Every entry is under e/, so there is nothing to check.
 		}
 		if there, err := s.item(k, index); err != nil || there == nil {
 			return row, false, err
 		}
 	}
 	for _, want := range [...]account.Party{{ID: s.q.Node, Role: account.Seller}, {ID: s.q.Author, Role: account.Author}} {
-		if ok, err := s.plays(want, index); err != nil || !ok {
+		if ok, err := s.hasRole(want, index); err != nil || !ok {
 			return row, false, err
 		}
 	}
@@ -300,19 +297,19 @@ func (s *search) row(index uint64, others [][]byte) (row Row, fits bool, err err
 		row.Role, err = s.role(s.q.Account, index)
 	}
 	if err == nil && s.q.Whole {
-		err = s.whole(&row)
+		err = s.addRelatedMoves(&row)
 	}
 	return row, len(row.Moves) > 0, err
 }
 
-// whole adds what an entry did to the escrow of the account's job and, if it did
-// anything, to the mesh's accounts.
-func (s *search) whole(row *Row) error {
+// addRelatedMoves adds the entry's changes to the escrow of the account's job. If the row then has any moves, it also
+// adds the changes to the mesh's own accounts.
+func (s *search) addRelatedMoves(row *Row) error {
 	e, err := record.Open[record.Entry](row.Entry)
 	if err != nil {
 		return fmt.Errorf("%w: entry %d: %w", ErrCorrupt, row.Index, err)
 	}
-	if row.Job, err = s.about(e.Value); err != nil {
+	if row.Job, err = s.jobOf(e.Value); err != nil {
 		return err
 	}
 	owners := []record.NodeID{record.NodeID(row.Job), {}}
@@ -332,11 +329,11 @@ func (s *search) whole(row *Row) error {
 	return nil
 }
 
-// about returns the job of an entry, zero where it has none.
-func (s *search) about(e record.Entry) (record.Ref, error) {
+// jobOf returns the job that an entry concerns, or zero if there is none.
+func (s *search) jobOf(e record.Entry) (record.Ref, error) {
 	switch {
 	case e.Stream != record.Ref{}:
-		return e.Stream, nil // a stream that is not the author's account is the job
+		return e.Stream, nil // A non-zero stream is always the job's Ref.
 	case e.Job != nil:
 		return e.Job.Ref(), nil
 	case e.Lease != nil:
@@ -359,8 +356,8 @@ func (s *search) about(e record.Entry) (record.Ref, error) {
 	return record.Ref{}, nil
 }
 
-// plays reports whether a party, if one is asked for, has its role in the entry.
-func (s *search) plays(want account.Party, index uint64) (bool, error) {
+// hasRole reports whether the party has the wanted role in the entry at index. A zero party matches every entry.
+func (s *search) hasRole(want account.Party, index uint64) (bool, error) {
 	if want.ID == (record.NodeID{}) {
 		return true, nil
 	}
@@ -374,10 +371,10 @@ type Account struct {
 	Balance account.Balance
 }
 
-// Accounts returns the accounts of a party, or of the mesh itself for the zero party,
-// that had ever moved in the log of size; zero means now.
+// Accounts returns the accounts of owner that had any activity in the first size entries, with their balances at that
+// point. A zero owner selects the mesh's own accounts, and a zero size means the whole log.
 func (l *Ledger) Accounts(owner record.NodeID, size uint64) (out []Account, err error) {
-	release, err := l.keepOpen()
+	release, err := l.acquire()
 	if err != nil {
 		return nil, err
 	}
@@ -389,7 +386,7 @@ func (l *Ledger) Accounts(owner record.NodeID, size uint64) (out []Account, err 
 		id := account.ID{Kind: k, Owner: owner}
 		now, err := balanceIn(l.db, id, size)
 		if err != nil {
-			return nil, l.guard.read(err)
+			return nil, l.guard.checkRead(err)
 		}
 		if now != (account.Balance{}) {
 			out = append(out, Account{id, now})

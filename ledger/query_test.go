@@ -89,7 +89,7 @@ func check(t *testing.T, l *ledger.Ledger, all []ledger.Row, q ledger.Query) {
 		if q.Reverse {
 			after = q.From == 0 || row.Index <= q.From
 		}
-		if after && (q.Size == 0 || row.Index < q.Size) && fits(t, row, q) {
+		if after && (q.Size == 0 || row.Index < q.Size) && matches(t, row, q) {
 			want = append(want, row.Index)
 		}
 	}
@@ -110,8 +110,8 @@ func check(t *testing.T, l *ledger.Ledger, all []ledger.Row, q ledger.Query) {
 	}
 }
 
-// fits decides by the entry alone, and by what the world's jobs do.
-func fits(t *testing.T, row ledger.Row, q ledger.Query) bool {
+// matches decides by the entry alone, and by what the world's jobs do.
+func matches(t *testing.T, row ledger.Row, q ledger.Query) bool {
 	e := must(record.Open[record.Entry](row.Entry))
 	var job, lease record.Ref
 	var seller record.NodeID

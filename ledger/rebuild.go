@@ -11,25 +11,24 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Rebuild makes a ledger in dir, which must not exist, from this one's entries alone,
-// and compares the two stores byte for byte. A difference is an ErrCorrupt; the rebuilt
-// ledger, whose indexes follow from its entries, is left in dir then. Progress, unless
-// nil, is told after each piece of work.
+// Rebuild creates a new ledger in dir, which must not exist, using only this ledger's entries, and compares the two
+// stores byte for byte. If they differ it returns ErrCorrupt and leaves the correctly indexed ledger in dir. If
+// progress is not nil, it is called after each chunk of entries.
 func (l *Ledger) Rebuild(ctx context.Context, dir string, progress func(done, total uint64)) (Report, error) {
-	if _, err := l.cfg.FS.Stat(dir); !errNotExist(err) {
+	if _, err := l.cfg.FS.Stat(dir); !isNotExist(err) {
 		return Report{}, fmt.Errorf("rebuild in %s: %w", dir, errors.Join(err, fs.ErrExist))
 	}
-	release, err := l.keepOpen()
+	release, err := l.acquire()
 	if err != nil {
 		return Report{}, err
 	}
 	defer release()
 	snap := l.db.NewSnapshot()
 	defer snap.Close()
-	to := &Ledger{cfg: l.cfg, dir: dir, mesh: l.mesh, guard: newGuard(l.cfg.FS, dir, l.cfg.MinFree, l.cfg.Log)}
+	to := &Ledger{cfg: l.cfg, dir: dir, mesh: l.mesh, guard: newDiskGuard(l.cfg.FS, dir, l.cfg.MinFree, l.cfg.Log)}
 	rep, err := to.rebuild(ctx, snap, progress)
 	if err != nil {
-		return rep, fmt.Errorf("rebuild in %s: %w", dir, l.guard.read(err))
+		return rep, fmt.Errorf("rebuild in %s: %w", dir, l.guard.checkRead(err))
 	}
 	return rep, nil
 }
@@ -42,42 +41,42 @@ func (l *Ledger) rebuild(ctx context.Context, from pebble.Reader, progress func(
 	if err := l.openStore(store, nil, false); err != nil {
 		return rep, err
 	}
-	defer func() { err = cmp.Or(err, l.guard.within(nil, l.db.Close)) }()
+	defer func() { err = cmp.Or(err, l.guard.run(nil, l.db.Close)) }()
 	if rep, err = l.rewrite(ctx, from, progress); err != nil {
 		return rep, err
 	}
 	if rep.Keys, err = sameStore(from, l.db); err != nil {
 		return rep, err
 	}
-	s, err := l.look(keptHead{})
+	s, err := l.readStoreInfo(savedHead{})
 	if err != nil {
 		return rep, err
 	}
-	return rep, l.keepStored(s)
+	return rep, l.writeHeadFile(s)
 }
 
-// rewrite fills a blank store from the entries of another, whatever its format.
+// rewrite fills an empty store by replaying the entries of another store, which may have an older format.
 func (l *Ledger) rewrite(ctx context.Context, from pebble.Reader, progress func(done, total uint64)) (rep Report, err error) {
-	r := rebuilding{to: l.db, batch: l.db.NewBatch()}
+	r := rebuilder{to: l.db, batch: l.db.NewBatch()}
 	a := newAudit(from, l.mesh.Value)
 	a.write = r.put
-	if rep, err = a.replayed(ctx, progress); err != nil {
+	if rep, err = a.replay(ctx, progress); err != nil {
 		return rep, err
 	}
 	return rep, r.finish(a, from)
 }
 
-// A rebuilding writes what follows from entries.
-type rebuilding struct {
+// A rebuilder writes the keys derived from replayed entries to a new store.
+type rebuilder struct {
 	to    *pebble.DB
 	batch *pebble.Batch
-	err   error // the first of a write
+	err   error // the first write error
 }
 
 const rebuildBatch = 4 << 20 // bytes
 
-func (r *rebuilding) put(k, v []byte) {
-	if r.err == nil && isHint(k) {
+func (r *rebuilder) put(k, v []byte) {
+	if r.err == nil && isPrefixKey(k) {
 		r.err = r.batch.Merge(k, v, nil)
 	} else if r.err == nil {
 		r.err = r.batch.Set(k, v, nil)
@@ -88,9 +87,9 @@ func (r *rebuilding) put(k, v []byte) {
 	}
 }
 
-// finish writes the states, and what is of the store itself.
-func (r *rebuilding) finish(a *audit, from pebble.Reader) error {
-	for k, h := range a.held {
+// finish writes the final state values and the store's metadata.
+func (r *rebuilder) finish(a *audit, from pebble.Reader) error {
+	for k, h := range a.states {
 		r.put([]byte(k), h.stored)
 	}
 	for _, k := range []string{metaFormat, metaHead, metaMark} {
@@ -126,11 +125,11 @@ func sameStore(a, b pebble.Reader) (keys uint64, err error) {
 	for more, also := x.First(), y.First(); more || also; more, also = x.Next(), y.Next() {
 		switch {
 		case !also || more && bytes.Compare(x.Key(), y.Key()) < 0:
-			return keys, fmt.Errorf("%w: %s does not follow from the entries", ErrCorrupt, name(x.Key()))
+			return keys, fmt.Errorf("%w: stored %s is not derived from any entry", ErrCorrupt, describeKey(x.Key()))
 		case !more || bytes.Compare(x.Key(), y.Key()) > 0:
-			return keys, fmt.Errorf("%w: %s is missing", ErrCorrupt, name(y.Key()))
+			return keys, fmt.Errorf("%w: %s is missing", ErrCorrupt, describeKey(y.Key()))
 		case !bytes.Equal(x.Value(), y.Value()):
-			return keys, fmt.Errorf("%w: %s differs", ErrCorrupt, name(x.Key()))
+			return keys, fmt.Errorf("%w: %s differs", ErrCorrupt, describeKey(x.Key()))
 		}
 		keys++
 	}

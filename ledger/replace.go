@@ -12,28 +12,27 @@ import (
 	"idlemesh/ledger/tree"
 )
 
-// replaceDir is where a verified copy lies until it is the store.
+// replaceDir is the staging directory for a verified copy that is about to become the store.
 const replaceDir = "store.new"
 
-// Checkpoint writes a copy of the store to dir, which must not exist and lie in the
-// same file system, and returns the mark that the copy has at least. It shares the
-// store's tables, so it costs next to nothing.
+// Checkpoint writes a copy of the store to dir, which must be on the same file system and must not exist. It returns
+// a lower bound for the copy's raft index. The copy hard-links the store's tables, so it is very cheap.
 func (l *Ledger) Checkpoint(dir string) (mark uint64, err error) {
-	release, err := l.keepOpen()
+	release, err := l.acquire()
 	if err != nil {
 		return 0, err
 	}
 	defer release()
-	mark = l.stored()
-	err = l.guard.within(l.guard.whenFull(), func() error { return l.db.Checkpoint(dir, pebble.WithFlushedWAL()) })
+	mark = l.storedRaftIndex()
+	err = l.guard.run(l.guard.whenFull(), func() error { return l.db.Checkpoint(dir, pebble.WithFlushedWAL()) })
 	if err != nil {
 		return 0, fmt.Errorf("checkpoint: %w", err)
 	}
 	return mark, nil
 }
 
-// stored is the mark that is on disk, zero if it cannot be read.
-func (l *Ledger) stored() uint64 {
+// storedRaftIndex returns the raft index on disk, or zero if it cannot be read.
+func (l *Ledger) storedRaftIndex() uint64 {
 	n, err := l.view().number([]byte(metaMark))
 	if err != nil {
 		return 0
@@ -41,15 +40,14 @@ func (l *Ledger) stored() uint64 {
 	return n
 }
 
-// Replace puts a copy of another keeper's store, as Checkpoint writes it, in the place
-// of this ledger's, which it must extend. Everything in it is verified first, as by
-// Verify, and it must lead to trusted, a head that the caller has verified. Whoever
-// reads meanwhile gets ErrReplaced and asks again.
+// Replace replaces this ledger's store with the Checkpoint of another keeper's store in dir. The copy must extend
+// this log, pass the checks of Verify, and contain trusted, a tree head that the caller has verified. Concurrent
+// readers get ErrReplaced and should retry.
 func (l *Ledger) Replace(dir string, trusted tree.Head) error {
 	if l.key == nil {
 		return ErrReadOnly
 	}
-	if err := l.vet(dir, trusted); err != nil {
+	if err := l.verifyCopy(dir, trusted); err != nil {
 		return fmt.Errorf("replace: %w", err)
 	}
 	select {
@@ -58,63 +56,62 @@ func (l *Ledger) Replace(dir string, trusted tree.Head) error {
 	case <-l.guard.stuck:
 		return l.guard.usable()
 	}
-	l.setAway(true)
-	defer l.setAway(false)
+	l.setReplacing(true)
+	defer l.setReplacing(false)
 	l.users.Wait()
 	if err := l.swap(dir); err != nil {
-		return l.guard.fail(fmt.Errorf("replace: %w: start again", err))
+		return l.guard.fail(fmt.Errorf("replace: %w: restart the node", err))
 	}
 	return nil
 }
 
-// ErrReplaced is returned while a copy takes the store's place, and by readers that it
-// interrupts.
-var ErrReplaced = errors.New("the ledger is being replaced by a copy of another keeper's: try again")
+// ErrReplaced is returned to readers while Replace is swapping the store.
+var ErrReplaced = errors.New("the ledger is being replaced by another keeper's copy; try again")
 
-func (l *Ledger) setAway(away bool) {
+func (l *Ledger) setReplacing(replacing bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.away = away
-	if !away && !l.closed {
+	l.replacing = replacing
+	if !replacing && !l.closed {
 		close(l.grown)
 		l.grown = make(chan struct{})
 	}
 }
 
-// vet reads the copy in dir, which nobody may write to.
-func (l *Ledger) vet(dir string, trusted tree.Head) error {
-	c := &Ledger{cfg: l.cfg, mesh: l.mesh, guard: newGuard(l.cfg.FS, dir, l.cfg.MinFree, l.cfg.Log)}
+// verifyCopy verifies the store in dir, which must not be written to meanwhile.
+func (l *Ledger) verifyCopy(dir string, trusted tree.Head) error {
+	c := &Ledger{cfg: l.cfg, mesh: l.mesh, guard: newDiskGuard(l.cfg.FS, dir, l.cfg.MinFree, l.cfg.Log)}
 	if err := c.openStore(dir, nil, true); err != nil {
 		return corrupted(err)
 	}
-	return errors.Join(c.guard.within(nil, func() error { return l.compareCopy(c, trusted) }), c.guard.within(nil, c.db.Close))
+	return errors.Join(c.guard.run(nil, func() error { return l.compareCopy(c, trusted) }), c.guard.run(nil, c.db.Close))
 }
 
 func (l *Ledger) compareCopy(c *Ledger, trusted tree.Head) error {
 	own := l.Head()
-	s, err := c.look(keptHead{Size: own.Size})
+	s, err := c.readStoreInfo(savedHead{Size: own.Size})
 	switch {
 	case err != nil:
 		return corrupted(err)
 	case s.blank || s.mesh != l.mesh.Ref():
-		return fmt.Errorf("%w: the copy is", ErrMesh)
-	case s.head.Size < own.Size || s.kept != own.Root:
-		return fmt.Errorf("%w: the copy, of %d entries, does not extend the log of %d", ErrCorrupt, s.head.Size, own.Size)
+		return fmt.Errorf("%w: the copy has a different mesh ID", ErrMesh)
+	case s.head.Size < own.Size || s.rootAtSaved != own.Root:
+		return fmt.Errorf("%w: the copy with %d entries does not extend the local log of %d entries", ErrCorrupt, s.head.Size, own.Size)
 	case s.head.Size < trusted.Size:
-		return fmt.Errorf("%w: the copy has %d entries, its tree head %d", ErrCorrupt, s.head.Size, trusted.Size)
+		return fmt.Errorf("%w: the copy has %d entries, but its tree head has size %d", ErrCorrupt, s.head.Size, trusted.Size)
 	}
 	root, err := tlog.TreeHash(int64(trusted.Size), c.view())
 	if err != nil {
 		return corrupted(err)
 	}
 	if record.Ref(root) != trusted.Root {
-		return fmt.Errorf("%w: the copy does not lead to its tree head", ErrCorrupt)
+		return fmt.Errorf("%w: the copy does not match its tree head", ErrCorrupt)
 	}
 	_, err = auditStore(context.Background(), c.db, c.mesh.Value, nil)
 	return err
 }
 
-// swap puts dir in the store's place. From the rename on, open does it.
+// swap replaces the store with dir. Once dir is renamed to replaceDir, open completes the swap, even after a crash.
 func (l *Ledger) swap(dir string) error {
 	fs := l.cfg.FS
 	if err := fs.Rename(dir, fs.PathJoin(l.dir, replaceDir)); err != nil {
@@ -126,22 +123,23 @@ func (l *Ledger) swap(dir string) error {
 	if err := l.closeFiles(); err != nil {
 		return err
 	}
-	l.db, l.kept, l.lock, l.recent, l.edge = nil, nil, nil, recent{}, nil
+	l.db, l.headFile, l.lock, l.recent, l.compactRange = nil, nil, nil, recentStates{}, nil
 	return l.open(l.dir)
 }
 
-// settle finishes a Replace that was cut off once its copy had been verified.
-func (l *Ledger) settle(dir, store string) error {
+// finishReplace moves a verified copy from replaceDir into place, if there is one. This also completes an interrupted
+// Replace.
+func (l *Ledger) finishReplace(dir, store string) error {
 	fs := l.cfg.FS
 	from := fs.PathJoin(dir, replaceDir)
 	if _, err := fs.Stat(from); err != nil {
-		if errNotExist(err) {
+		if isNotExist(err) {
 			return nil
 		}
 		return err
 	}
 	if _, err := fs.Stat(store); err == nil {
-		lock, err := l.claim(store)
+		lock, err := l.lockStore(store)
 		if err != nil {
 			return err
 		}

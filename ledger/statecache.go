@@ -7,45 +7,44 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A stateCache holds the states that a batch or an audit works with. An entry of a job mostly
-// changes what the one before it has changed, so the rules get jobs, tasks and leases as
-// they left them, and what they leave is encoded once, when the batch is over.
+// A stateCache is a write-back cache of the state that a batch or an audit uses. Consecutive entries of a job mostly
+// update the same job, task and lease, so these stay decoded and are encoded only once, at the end of the batch.
 type stateCache struct {
 	view
-	held    map[string]*state
-	changed []*state // of held
-	// below finds what is not held; nil where nothing else is.
-	below func(k []byte) (state, error)
+	states  map[string]*state
+	changed []*state // the modified elements of states
+	// load fetches a state on a cache miss. It is nil if the cache holds all state.
+	load func(k []byte) (state, error)
 }
 
-// A state is a value under s/.
+// A state is a cached value of a key under s/.
 type state struct {
 	key     string
-	stored  []byte // nil where there is none, or where value is newer
-	value   any    // a pointer to an account.Job, TaskState or Lease that was asked for or written, and stays as it is
+	stored  []byte // encoded form; nil if the key is absent or value is newer
+	value   any    // decoded *account.Job, *TaskState or *Lease, if any; never modified in place
 	changed bool
 }
 
 func (s *stateCache) read(k []byte) (*state, error) {
-	h := s.held[string(k)]
-	if h != nil || s.below == nil {
+	h := s.states[string(k)]
+	if h != nil || s.load == nil {
 		return h, nil
 	}
-	found, err := s.below(k)
+	found, err := s.load(k)
 	if err != nil {
 		return nil, err
 	}
 	found.key = string(k)
-	s.held[found.key] = &found
+	s.states[found.key] = &found
 	return &found, nil
 }
 
 // state implements writer.
 func (s *stateCache) state(k []byte, v any) {
-	h := s.held[string(k)]
+	h := s.states[string(k)]
 	if h == nil {
 		h = &state{key: string(k)}
-		s.held[h.key] = h
+		s.states[h.key] = h
 	}
 	if !h.changed {
 		s.changed = append(s.changed, h)
@@ -58,8 +57,8 @@ func (s *stateCache) state(k []byte, v any) {
 	}
 }
 
-// settle encodes what has changed since the last time, and tells each.
-func (s *stateCache) settle(each func(h *state)) (err error) {
+// flush encodes the states modified since the last flush and calls each for every one of them.
+func (s *stateCache) flush(each func(h *state)) (err error) {
 	for _, h := range s.changed {
 		h.changed = false
 		if h.stored == nil {
@@ -104,13 +103,13 @@ func valueOf[T any](s *stateCache, k []byte) (v T, err error) {
 	return *read, nil
 }
 
-// recent holds the states that batches have used last, for whoever has the write lock.
-type recent struct{ young, old map[string]*state }
+// recentStates is a two-generation cache of the states that recent batches used. It is guarded by the write lock.
+type recentStates struct{ young, old map[string]*state }
 
-// maxRecent bounds half of it.
+// maxRecent limits the number of states in one generation of recentStates.
 const maxRecent = 8192
 
-func (r *recent) get(k []byte) (state, bool) {
+func (r *recentStates) get(k []byte) (state, bool) {
 	h, ok := r.young[string(k)]
 	if !ok {
 		h, ok = r.old[string(k)]
@@ -121,8 +120,8 @@ func (r *recent) get(k []byte) (state, bool) {
 	return *h, true
 }
 
-// keep takes what a batch has used, once that is durable.
-func (r *recent) keep(used map[string]*state) {
+// keep adds the states that a batch used. Call it only after the batch is durable.
+func (r *recentStates) keep(used map[string]*state) {
 	if r.young == nil || len(r.young)+len(used) > maxRecent {
 		r.young, r.old = make(map[string]*state, len(used)), r.young
 	}

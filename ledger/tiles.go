@@ -10,23 +10,23 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Consistency returns the path that proves the log of older entries to be the beginning
-// of the log of newer ones, which it has reached.
+// Consistency returns the proof that the log of size older is a prefix of the log of size newer. The log must have
+// reached both sizes.
 func (l *Ledger) Consistency(older, newer uint64) ([]record.Ref, error) {
-	release, err := l.keepOpen()
+	release, err := l.acquire()
 	if err != nil {
 		return nil, err
 	}
 	defer release()
 	if size := l.Bare().Size; older > newer || newer > size {
-		return nil, fmt.Errorf("%w: sizes %d and %d of a log of %d", ErrNotFound, older, newer, size)
+		return nil, fmt.Errorf("%w: no consistency proof from size %d to %d in a log of %d entries", ErrNotFound, older, newer, size)
 	}
 	if older == 0 || older == newer {
 		return nil, nil
 	}
 	path, err := tlog.ProveTree(int64(newer), int64(older), l.view())
 	if err != nil {
-		return nil, l.guard.read(err)
+		return nil, l.guard.checkRead(err)
 	}
 	out := make([]record.Ref, len(path))
 	for i, h := range path {
@@ -35,13 +35,13 @@ func (l *Ledger) Consistency(older, newer uint64) ([]record.Ref, error) {
 	return out, nil
 }
 
-// tileHeight is that of C2SP tlog-tiles: a full tile has 256 hashes.
+// tileHeight is the tile height that C2SP tlog-tiles specifies. A full tile has 256 hashes.
 const tileHeight = 8
 
-// Tile returns the hashes of a C2SP tlog-tile: at a level of the tree counted in tiles,
-// its index there, and how many of its 256 hashes, all of which the log must have.
+// Tile returns the first width hashes of the C2SP tlog-tile with the given tile level and index. All requested hashes
+// must exist in the log. The ledger has no HTTP server; `meshctl ledger tile` can export tiles for one.
 func (l *Ledger) Tile(level int, index uint64, width int) ([]byte, error) {
-	release, err := l.keepOpen()
+	release, err := l.acquire()
 	if err != nil {
 		return nil, err
 	}
@@ -51,13 +51,13 @@ func (l *Ledger) Tile(level int, index uint64, width int) ([]byte, error) {
 		return nil, fmt.Errorf("%w: tile %d/%d with %d hashes, in a log of %d", ErrNotFound, level, index, width, size)
 	}
 	b, err := tlog.ReadTileData(tlog.Tile{H: tileHeight, L: level, N: int64(index), W: width}, l.view())
-	return b, l.guard.read(err)
+	return b, l.guard.checkRead(err)
 }
 
-// Bundle returns a C2SP entry bundle: as many leaves as width says from 256·index on,
-// each behind its length in two bytes.
+// Bundle returns a C2SP entry bundle of width leaves, starting at entry 256·index. Each leaf is prefixed with its
+// two-byte length.
 func (l *Ledger) Bundle(index uint64, width int) ([]byte, error) {
-	release, err := l.keepOpen()
+	release, err := l.acquire()
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +69,7 @@ func (l *Ledger) Bundle(index uint64, width int) ([]byte, error) {
 	first := index << tileHeight
 	it, err := l.db.NewIter(&pebble.IterOptions{LowerBound: key(keyEntry, u64(first)), UpperBound: key(keyEntry, u64(first+uint64(width)))})
 	if err != nil {
-		return nil, l.guard.read(err)
+		return nil, l.guard.checkRead(err)
 	}
 	var out []byte
 	n := 0
@@ -81,7 +81,7 @@ func (l *Ledger) Bundle(index uint64, width int) ([]byte, error) {
 	}
 	err = errors.Join(it.Error(), it.Close())
 	if err == nil && n != width {
-		err = fmt.Errorf("%w: %d of %d entries are there", ErrCorrupt, n, width)
+		err = fmt.Errorf("%w: only %d of %d entries are present", ErrCorrupt, n, width)
 	}
-	return out, l.guard.read(err)
+	return out, l.guard.checkRead(err)
 }

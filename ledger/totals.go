@@ -10,21 +10,22 @@ import (
 	"idlemesh/ledger/account"
 )
 
-// Totals sums the posted balances of all accounts by kind, in µcredits. The mint's is negative,
-// and together they are zero.
+// Totals sums the posted balances of all accounts by kind, in µcredits. The mint's total is negative, and all totals
+// add up to zero.
 func (l *Ledger) Totals() (map[account.Kind]int64, error) {
-	release, err := l.keepOpen()
+	release, err := l.acquire()
 	if err != nil {
 		return nil, err
 	}
 	defer release()
-	it, err := l.db.NewIter(&pebble.IterOptions{LowerBound: []byte(keyBalance), UpperBound: after(keyBalance)})
+	it, err := l.db.NewIter(&pebble.IterOptions{LowerBound: []byte(keyBalance), UpperBound: prefixEnd(keyBalance)})
 	if err != nil {
 		return nil, fmt.Errorf("totals: %w", err)
 	}
 	defer it.Close()
 	sums, name := map[account.Kind]int64{}, len(accountKey(keyBalance, account.ID{}))
-	for ok := it.Last(); ok; ok = it.SeekLT(bytes.Clone(it.Key()[:name])) { // each account's last run
+	// Visit only the last bucket of each account.
+	for ok := it.Last(); ok; ok = it.SeekLT(bytes.Clone(it.Key()[:name])) {
 		var b account.Balance
 		all, err := items(it.Key(), it.Value())
 		if err != nil || len(all) == 0 || len(it.Key()) < name || b.UnmarshalBinary(all[len(all)-1][1:]) != nil {

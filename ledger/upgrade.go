@@ -10,29 +10,28 @@ import (
 
 var (
 	// errFormat means that a newer release has written the store.
-	errFormat = errors.New("the ledger is of a newer release")
-	// errOlder means that an older one has.
+	errFormat = errors.New("the ledger was written by a newer release")
+	// errOlder means that the store has an older format and needs an upgrade.
 	errOlder = errors.New("the ledger has format")
 )
 
-// upgradeDir is where a store of this format is made from one of an older.
+// upgradeDir is the directory in which upgrade builds the new store.
 const upgradeDir = "store.upgrade"
 
-// upgrade writes a store of this format beside one of an older, from its entries alone,
-// and leaves it where settle puts it in the old one's place. It must have all that the
-// kept head says: otherwise nothing is changed.
-func (l *Ledger) upgrade(store string, lock *pebble.Lock, best keptHead, kept bool) error {
+// upgrade rebuilds an older-format store in the current format, using only its entries, and stages the result for
+// finishReplace. If the result lacks entries that the head file records, nothing is changed.
+func (l *Ledger) upgrade(store string, lock *pebble.Lock, saved savedHead, haveSaved bool) error {
 	fs := l.cfg.FS
 	dir := fs.PathJoin(l.dir, upgradeDir)
-	if err := fs.RemoveAll(dir); err != nil { // of an upgrade that was cut off
+	if err := fs.RemoveAll(dir); err != nil { // Remove the leftovers of an interrupted upgrade.
 		return err
 	}
 	if err := l.openStore(store, lock, true); err != nil {
 		return err
 	}
-	to := &Ledger{cfg: l.cfg, mesh: l.mesh, guard: newGuard(fs, l.dir, l.cfg.MinFree, l.cfg.Log)}
-	err := to.upgradeFrom(l.db, dir, best, kept)
-	err = errors.Join(err, l.guard.within(nil, l.db.Close))
+	to := &Ledger{cfg: l.cfg, mesh: l.mesh, guard: newDiskGuard(fs, l.dir, l.cfg.MinFree, l.cfg.Log)}
+	err := to.upgradeFrom(l.db, dir, saved, haveSaved)
+	err = errors.Join(err, l.guard.run(nil, l.db.Close))
 	l.db = nil
 	if err != nil {
 		return errors.Join(fmt.Errorf("upgrade to format %d: %w", format, err), fs.RemoveAll(dir))
@@ -43,22 +42,22 @@ func (l *Ledger) upgrade(store string, lock *pebble.Lock, best keptHead, kept bo
 	return syncDir(fs, l.dir)
 }
 
-func (l *Ledger) upgradeFrom(old pebble.Reader, dir string, best keptHead, kept bool) (err error) {
+func (l *Ledger) upgradeFrom(old pebble.Reader, dir string, saved savedHead, haveSaved bool) (err error) {
 	if err := l.cfg.FS.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
 	if err := l.openStore(dir, nil, false); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, l.guard.within(nil, l.db.Close)) }()
+	defer func() { err = errors.Join(err, l.guard.run(nil, l.db.Close)) }()
 	rep, err := l.rewrite(context.Background(), old, nil)
 	if err != nil {
 		return err
 	}
-	l.cfg.Log.Info("ledger: the store has a new format", "format", format, "entries", rep.Entries)
-	s, err := l.look(best)
+	l.cfg.Log.Info("ledger: upgraded the store to a new format", "format", format, "entries", rep.Entries)
+	s, err := l.readStoreInfo(saved)
 	if err != nil {
 		return err
 	}
-	return s.compare(l.mesh.Ref(), best, kept, false)
+	return s.compare(l.mesh.Ref(), saved, haveSaved, false)
 }

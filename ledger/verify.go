@@ -16,22 +16,21 @@ import (
 	"idlemesh/ledger/tree"
 )
 
-// A Report says what Verify has checked.
+// A Report summarises what Verify has checked.
 type Report struct {
 	Entries uint64
 	Keys    uint64 // stored keys that were recomputed and found equal
 	Head    tree.Head
 }
 
-// chunk is how many entries are read and their signatures checked at a time.
+// chunk is the number of entries that an audit reads and batch-verifies at a time.
 const chunk = 1024
 
-// Verify recomputes the whole ledger from its entries alone: every signature, number,
-// rule, balance, hash and index, and compares it byte for byte with what is stored. It
-// sees the ledger as it was when it began. A difference is an ErrCorrupt that names
-// it. Progress, unless nil, is told after each piece of work.
+// Verify recomputes every signature, sequence number, rule, balance, hash and index from the entries, and compares
+// the results byte for byte with the store. It works on a snapshot taken at the start. A mismatch is reported as an
+// ErrCorrupt that names the key. If progress is not nil, it is called after each chunk of entries.
 func (l *Ledger) Verify(ctx context.Context, progress func(done, total uint64)) (Report, error) {
-	release, err := l.keepOpen()
+	release, err := l.acquire()
 	if err != nil {
 		return Report{}, err
 	}
@@ -40,21 +39,20 @@ func (l *Ledger) Verify(ctx context.Context, progress func(done, total uint64)) 
 	defer snap.Close()
 	rep, err := auditStore(ctx, snap, l.mesh.Value, progress)
 	if err != nil {
-		return rep, fmt.Errorf("verify: %w", l.guard.read(err))
+		return rep, fmt.Errorf("verify: %w", l.guard.checkRead(err))
 	}
 	if head := l.Head(); head.Size == rep.Head.Size {
-		rep.Head = head // the signed form
+		rep.Head = head // Prefer the signed form of the same head.
 	}
 	return rep, nil
 }
 
-// auditStore recomputes r from its entries. What follows from them and what is stored
-// are compared as two sums over all keys and values, which takes one pass over the
-// store. Where they differ, a second, slower audit looks each key up and names the
-// first that is wrong.
+// auditStore recomputes the store r from its entries. It compares multiset hashes of the recomputed and the stored
+// keys and values, which takes one sequential pass instead of a lookup per key. On a mismatch, a second, slower audit
+// looks up each key to name the first wrong one.
 func auditStore(ctx context.Context, r pebble.Reader, m record.Mesh, progress func(done, total uint64)) (Report, error) {
 	a := newAudit(r, m)
-	a.sum = newSum()
+	a.sum = newMultisetHash()
 	rep, err := a.run(ctx, progress)
 	if err == nil || ctx.Err() != nil {
 		return rep, err
@@ -66,25 +64,25 @@ func auditStore(ctx context.Context, r pebble.Reader, m record.Mesh, progress fu
 	return rep, err
 }
 
-// An audit replays a store's entries and compares what follows from them.
+// An audit replays a store's entries and compares the derived keys with the stored ones.
 type audit struct {
-	stateCache // all states, recomputed
-	r          pebble.Reader
-	lists      map[string]*[]byte // of the run that is replayed
-	edge       tree.Edge
-	sum        *sum              // of all that follows; nil looks each key up instead
-	write      func(k, v []byte) // what follows, in place of comparing it; may be nil
-	keys       uint64            // recomputed, but states
-	size       uint64            // of the log, once all is replayed
-	time       record.Millis     // of the entry before
-	differ     error             // the first difference
+	stateCache   // all recomputed state
+	r            pebble.Reader
+	lists        map[string]*[]byte // posting lists of the current bucket
+	compactRange tree.Edge
+	sum          *multisetHash     // hash of all derived keys; if nil, each key is looked up instead
+	write        func(k, v []byte) // if set, receives derived keys instead of comparing them
+	keys         uint64            // number of derived keys, excluding state
+	size         uint64            // log size, set after the replay
+	time         record.Millis     // ledger time of the previous entry
+	mismatch     error             // the first mismatch found
 }
 
 func newAudit(r pebble.Reader, m record.Mesh) *audit {
-	a := &audit{r: r, stateCache: stateCache{held: map[string]*state{}}, lists: map[string]*[]byte{}}
+	a := &audit{r: r, stateCache: stateCache{states: map[string]*state{}}, lists: map[string]*[]byte{}}
 	a.view = view{mesh: m, get: func(k []byte) ([]byte, error) {
-		if k[0] == 's' { // never from the store: that is what is audited
-			if h := a.held[string(k)]; h != nil {
+		if k[0] == 's' { // State must come from the replay, never from the store being audited.
+			if h := a.states[string(k)]; h != nil {
 				return h.stored, nil
 			}
 			return nil, nil
@@ -97,13 +95,13 @@ func newAudit(r pebble.Reader, m record.Mesh) *audit {
 func (a *audit) run(ctx context.Context, progress func(done, total uint64)) (Report, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	var beside tally
+	var stored tally
 	if a.sum != nil {
-		beside.sum = a.sum.fresh()
+		stored.sum = a.sum.newEmpty()
 	}
 	counted := make(chan error, 1)
-	go func() { counted <- a.count(ctx, &beside) }()
-	rep, err := a.replayed(ctx, progress)
+	go func() { counted <- a.count(ctx, &stored) }()
+	rep, err := a.replay(ctx, progress)
 	if err != nil {
 		cancel()
 	}
@@ -111,13 +109,13 @@ func (a *audit) run(ctx context.Context, progress func(done, total uint64)) (Rep
 		err = counting
 	}
 	if err == nil {
-		rep.Keys, err = a.compare(beside)
+		rep.Keys, err = a.compare(stored)
 	}
 	return rep, err
 }
 
-// replayed replays all entries, which must lead to the head.
-func (a *audit) replayed(ctx context.Context, progress func(done, total uint64)) (Report, error) {
+// replay replays all entries and checks that they produce the stored tree head.
+func (a *audit) replay(ctx context.Context, progress func(done, total uint64)) (Report, error) {
 	head, last, err := readHead(a.view)
 	if err != nil {
 		return Report{}, err
@@ -126,33 +124,32 @@ func (a *audit) replayed(ctx context.Context, progress func(done, total uint64))
 	if err := a.replayAll(ctx, &rep, progress); err != nil {
 		return rep, err
 	}
-	if err := cmp.Or(a.ended(), a.differ); err != nil {
+	if err := cmp.Or(a.flushBucket(), a.mismatch); err != nil {
 		return rep, fmt.Errorf("%w: the last entries: %w", ErrCorrupt, err)
 	}
 	if a.time != last {
-		return rep, fmt.Errorf("%w: the head is of %d, the last entry of %d", ErrCorrupt, last, a.time)
+		return rep, fmt.Errorf("%w: the head has time %d, but the last entry has time %d", ErrCorrupt, last, a.time)
 	}
 	a.size = rep.Entries
-	if a.edge.Root() != head.Root {
-		return rep, fmt.Errorf("%w: the entries do not lead to the tree head", ErrCorrupt)
+	if a.compactRange.Root() != head.Root {
+		return rep, fmt.Errorf("%w: the entries do not match the tree head", ErrCorrupt)
 	}
 	return rep, nil
 }
 
-// replayAll replays one piece of the log while the next are read and their signatures
-// verified, two for each processor.
+// replayAll replays the log chunk by chunk. Up to two chunks per core are read and verified ahead in the background.
 func (a *audit) replayAll(ctx context.Context, rep *Report, progress func(done, total uint64)) error {
 	size, from := rep.Head.Size, uint64(0)
-	var next []chan piece
-	defer func() { // nothing that was started is left
+	var next []chan verifiedChunk
+	defer func() { // Wait for all goroutines that were started.
 		for _, c := range next {
 			<-c
 		}
 	}()
 	for rep.Entries < size {
 		for ; from < size && len(next) < 2*runtime.GOMAXPROCS(0); from += chunk {
-			c, from := make(chan piece, 1), from
-			go func() { c <- a.piece(from, min(chunk, size-from)) }()
+			c, from := make(chan verifiedChunk, 1), from
+			go func() { c <- a.readChunk(from, min(chunk, size-from)) }()
 			next = append(next, c)
 		}
 		p := <-next[0]
@@ -160,12 +157,12 @@ func (a *audit) replayAll(ctx context.Context, rep *Report, progress func(done, 
 		if err := cmp.Or(context.Cause(ctx), p.err); err != nil {
 			return err
 		}
-		for _, at := range p.placed {
-			if err := a.one(at); err != nil {
+		for _, at := range p.entries {
+			if err := a.replayEntry(at); err != nil {
 				return fmt.Errorf("%w: entry %d: %w", ErrCorrupt, at.index, err)
 			}
 		}
-		rep.Entries += uint64(len(p.placed))
+		rep.Entries += uint64(len(p.entries))
 		if progress != nil {
 			progress(rep.Entries, size)
 		}
@@ -173,42 +170,42 @@ func (a *audit) replayAll(ctx context.Context, rep *Report, progress func(done, 
 	return nil
 }
 
-// A piece is part of the log, in order, its signatures verified.
-type piece struct {
-	placed []placed
-	err    error
+// A verifiedChunk is a consecutive range of log entries whose signatures were verified.
+type verifiedChunk struct {
+	entries []positionedEntry
+	err     error
 }
 
-func (a *audit) piece(from, n uint64) piece {
+func (a *audit) readChunk(from, n uint64) verifiedChunk {
 	placed, raws, err := a.leaves(from, n)
 	if err != nil {
-		return piece{err: err}
+		return verifiedChunk{err: err}
 	}
 	entries, errs := openEntries(raws, true)
 	for i, err := range errs {
 		if err != nil {
-			return piece{err: fmt.Errorf("%w: entry %d: %w", ErrCorrupt, placed[i].index, err)}
+			return verifiedChunk{err: fmt.Errorf("%w: entry %d: %w", ErrCorrupt, placed[i].index, err)}
 		}
 		placed[i].entry = &entries[i]
 	}
-	return piece{placed: placed}
+	return verifiedChunk{entries: placed}
 }
 
-// leaves reads entries from to from+n, which are to be opened, and makes sure that nothing
-// else is stored among them.
-func (a *audit) leaves(from, n uint64) ([]placed, []record.Raw, error) {
+// leaves reads the n entries starting at index from, without verifying them. It fails if an entry is missing or an
+// unexpected key lies among them.
+func (a *audit) leaves(from, n uint64) ([]positionedEntry, []record.Raw, error) {
 	it, err := a.r.NewIter(&pebble.IterOptions{LowerBound: key(keyEntry, u64(from)), UpperBound: key(keyEntry, u64(from+n))})
 	if err != nil {
 		return nil, nil, err
 	}
-	found, raws, at := make([]placed, 0, n), make([]record.Raw, 0, n), from
+	found, raws, at := make([]positionedEntry, 0, n), make([]record.Raw, 0, n), from
 	for it.First(); it.Valid() && bytes.Equal(it.Key(), key(keyEntry, u64(at))); it.Next() {
 		raw := bytes.Clone(it.Value())
 		leaf, err := record.OpenLeaf(raw)
 		if err != nil {
 			return nil, nil, cmp.Or(fmt.Errorf("%w: entry %d: %w", ErrCorrupt, at, err), it.Close())
 		}
-		found, raws = append(found, placed{index: at, time: leaf.Time, leaf: raw}), append(raws, leaf.Entry)
+		found, raws = append(found, positionedEntry{index: at, time: leaf.Time, leaf: raw}), append(raws, leaf.Entry)
 		at++
 	}
 	more := it.Valid()
@@ -221,7 +218,7 @@ func (a *audit) leaves(from, n uint64) ([]placed, []record.Raw, error) {
 	return found, raws, nil
 }
 
-func (a *audit) one(p placed) error {
+func (a *audit) replayEntry(p positionedEntry) error {
 	by, e := p.entry.By(), p.entry.Value
 	next, err := a.nextSeq(by, e.Stream)
 	switch {
@@ -232,8 +229,8 @@ func (a *audit) one(p placed) error {
 	case p.time < a.time:
 		return fmt.Errorf("ledger time goes back from %d to %d", a.time, p.time)
 	}
-	if p.index%run == 0 {
-		if err := a.ended(); err != nil {
+	if p.index%bucketSize == 0 {
+		if err := a.flushBucket(); err != nil {
 			return err
 		}
 	}
@@ -245,13 +242,13 @@ func (a *audit) one(p placed) error {
 	if err := derive(a, p, eff); err != nil {
 		return err
 	}
-	deriveTree(a, p, &a.edge)
-	return a.differ
+	deriveTree(a, p, &a.compactRange)
+	return a.mismatch
 }
 
 // list implements writer.
-func (a *audit) list(k []byte, p placed, item ...byte) {
-	k = runKey(k, p.index)
+func (a *audit) list(k []byte, p positionedEntry, item ...byte) {
+	k = bucketKey(k, p.index)
 	list := a.lists[string(k)]
 	if list == nil {
 		list = new([]byte)
@@ -260,24 +257,24 @@ func (a *audit) list(k []byte, p placed, item ...byte) {
 	*list = append(*list, item...)
 }
 
-// ended takes what is whole at the end of a run.
-func (a *audit) ended() error {
+// flushBucket emits the posting lists and encodes the changed state at the end of a bucket.
+func (a *audit) flushBucket() error {
 	for k, v := range a.lists {
 		a.set([]byte(k), *v)
 	}
 	clear(a.lists)
-	return a.settle(func(h *state) { h.value = nil }) // the bytes take less memory
+	return a.flush(func(h *state) { h.value = nil }) // Keep only the encoded form, which takes less memory.
 }
 
-// set implements writer: it compares with the store. A key that two entries claim, such
-// as an idempotency key, differs for one of them.
+// set implements writer by comparing the key with the store. If two entries claim the same key, such as an
+// idempotency key, the comparison fails for one of them.
 func (a *audit) set(k, v []byte) {
 	a.keys++
 	switch {
 	case a.write != nil:
 		a.write(k, v)
 		return
-	case k[0] == keyEntry[0]: // read from there, and canonical
+	case k[0] == keyEntry[0]: // Entries were just read from the store and are canonical, so they need no comparison.
 		return
 	case a.sum != nil:
 		a.sum.add(k, v)
@@ -285,30 +282,31 @@ func (a *audit) set(k, v []byte) {
 	}
 	have, err := getFrom(a.r, k)
 	switch {
-	case a.differ != nil:
+	case a.mismatch != nil:
 	case err != nil:
-		a.differ = err
+		a.mismatch = err
 	case have == nil:
-		a.differ = fmt.Errorf("its %s is missing", name(k))
-	case isHint(k) && !hints(have, v), !isHint(k) && !bytes.Equal(have, v):
-		a.differ = fmt.Errorf("its %s differs", name(k))
+		a.mismatch = fmt.Errorf("its %s is missing", describeKey(k))
+	case isPrefixKey(k) && !containsIndex(have, v), !isPrefixKey(k) && !bytes.Equal(have, v):
+		a.mismatch = fmt.Errorf("its %s differs", describeKey(k))
 	}
 }
 
-// A tally is of what is stored beside the log and the states.
+// A tally counts and hashes the stored keys other than entries and state.
 type tally struct {
 	keys uint64
-	sum  *sum // nil where it is not wanted
+	sum  *multisetHash // nil if no hash is needed
 }
 
-// count walks the store; the log is replayed meanwhile.
+// count tallies the stored index keys. It runs concurrently with the replay.
 func (a *audit) count(ctx context.Context, t *tally) error {
 	head, _, err := readHead(a.view)
 	if err != nil {
 		return err
 	}
-	log, end := key(keyEntry, u64(0)), key(keyEntry, u64(head.Size)) // of which every key is read by replaying it
-	for _, part := range []pebble.IterOptions{{UpperBound: log}, {LowerBound: end, UpperBound: states.LowerBound}, {LowerBound: states.UpperBound}} {
+	// Skip this key range, because the replay reads all of it.
+	log, end := key(keyEntry, u64(0)), key(keyEntry, u64(head.Size))
+	for _, part := range []pebble.IterOptions{{UpperBound: log}, {LowerBound: end, UpperBound: stateRange.LowerBound}, {LowerBound: stateRange.UpperBound}} {
 		if err := t.count(ctx, a.r, &part); err != nil {
 			return err
 		}
@@ -324,7 +322,7 @@ func (t *tally) count(ctx context.Context, r pebble.Reader, part *pebble.IterOpt
 	for it.First(); it.Valid() && ctx.Err() == nil; it.Next() {
 		switch k := it.Key(); {
 		case string(k) == metaFormat || string(k) == metaHead || string(k) == metaMark:
-		case isHint(k):
+		case isPrefixKey(k):
 			for at := range slices.Chunk(it.Value(), 8) {
 				t.add(k, at)
 			}
@@ -341,39 +339,39 @@ func (t *tally) add(k, v []byte) {
 	}
 }
 
-// compare holds what is stored to what follows from the entries: nothing else may be there,
-// and every state must be the one that follows.
+// compare checks that the store contains exactly the derived keys and that every stored state equals the recomputed
+// one. It returns the number of keys.
 func (a *audit) compare(stored tally) (uint64, error) {
-	it, err := a.r.NewIter(&states)
+	it, err := a.r.NewIter(&stateRange)
 	if err != nil {
 		return 0, err
 	}
 	n := 0
 	for it.First(); it.Valid(); it.Next() {
 		n++
-		if want := a.held[string(it.Key())]; want == nil || !bytes.Equal(want.stored, it.Value()) {
-			return 0, cmp.Or(fmt.Errorf("%w: a %s does not follow from the entries", ErrCorrupt, name(it.Key())), it.Close())
+		if want := a.states[string(it.Key())]; want == nil || !bytes.Equal(want.stored, it.Value()) {
+			return 0, cmp.Or(fmt.Errorf("%w: a stored %s does not match the entries", ErrCorrupt, describeKey(it.Key())), it.Close())
 		}
 	}
 	if err := cmp.Or(it.Error(), it.Close()); err != nil {
 		return 0, err
 	}
 	keys := a.size + stored.keys
-	if keys != a.keys || n != len(a.held) {
-		return 0, fmt.Errorf("%w: %d keys and %d states are stored, %d and %d follow from the entries",
-			ErrCorrupt, keys, n, a.keys, len(a.held))
+	if keys != a.keys || n != len(a.states) {
+		return 0, fmt.Errorf("%w: the store has %d keys and %d states, but the entries produce %d and %d",
+			ErrCorrupt, keys, n, a.keys, len(a.states))
 	}
 	if stored.sum != nil && stored.sum.total != a.sum.total {
-		return 0, fmt.Errorf("%w: what is stored is not what follows from the entries", ErrCorrupt)
+		return 0, fmt.Errorf("%w: the stored indexes do not match the entries", ErrCorrupt)
 	}
 	return keys + uint64(n), nil
 }
 
-// states are the keys under s/.
-var states = pebble.IterOptions{LowerBound: []byte("s"), UpperBound: []byte("t")}
+// stateRange selects the keys under s/.
+var stateRange = pebble.IterOptions{LowerBound: []byte("s"), UpperBound: []byte("t")}
 
-// name says what a key is, for people.
-func name(k []byte) string {
+// describeKey returns a human-readable description of a key for error messages.
+func describeKey(k []byte) string {
 	names := map[string]string{
 		keyEntry: "log leaf", keyHash: "tree hashes", keyRef: "hash index", keyIdem: "idempotency key",
 		keyBalance: "balances", keyJob: "job index", keyLease: "lease index", keyNode: "party index", keyKind: "type index",
@@ -381,8 +379,8 @@ func name(k []byte) string {
 	}
 	n, ok := names[string(k[:min(2, len(k))])]
 	switch {
-	case ok && len(k) >= 10 && (width(k) > 0 || k[0] == keyHash[0]):
-		return fmt.Sprintf("%s from %d on", n, run*binary.BigEndian.Uint64(k[len(k)-8:]))
+	case ok && len(k) >= 10 && (itemSize(k) > 0 || k[0] == keyHash[0]):
+		return fmt.Sprintf("%s from %d on", n, bucketSize*binary.BigEndian.Uint64(k[len(k)-8:]))
 	case ok && k[0] == keyEntry[0] && len(k) >= 10:
 		return fmt.Sprintf("%s at %d", n, binary.BigEndian.Uint64(k[2:]))
 	case ok:

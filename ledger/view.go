@@ -11,7 +11,7 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A view reads states by key. It is the rules' account.State and tlog's HashReader.
+// A view reads stored values by key. It implements account.State and tlog.HashReader.
 type view struct {
 	mesh record.Mesh
 	// get returns the value, or nil when there is none.
@@ -65,7 +65,7 @@ func (v view) Minted(day uint32) (record.Amount, error) {
 
 func (v view) Fact(n account.Name, into any) error { return v.decode(factKey(n), into) }
 
-// nextSeq is the number that a stream of by goes on with.
+// nextSeq returns the next sequence number in the given stream of author by.
 func (v view) nextSeq(by record.NodeID, stream record.Ref) (uint64, error) {
 	return v.number(key(stateSeq, by[:], stream[:]))
 }
@@ -92,7 +92,7 @@ func (v view) decode(k []byte, into any) error {
 	return nil
 }
 
-// leaf returns the leaf at an index, and its bytes.
+// leaf returns the leaf at index, both decoded and encoded.
 func (v view) leaf(index uint64) (l record.Leaf, raw []byte, err error) {
 	raw, err = v.get(key(keyEntry, u64(index)))
 	if err != nil {
@@ -108,5 +108,5 @@ func (v view) leaf(index uint64) (l record.Leaf, raw []byte, err error) {
 }
 
 func corrupt(what string, v []byte) error {
-	return fmt.Errorf("%w: a %s of %d bytes", ErrCorrupt, what, len(v))
+	return fmt.Errorf("%w: invalid %s value of %d bytes", ErrCorrupt, what, len(v))
 }

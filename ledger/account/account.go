@@ -1,9 +1,8 @@
-// Package account holds the rules of money: which balances an entry moves, and
-// when it may not.
+// Package account implements the ledger's accounting rules: which balances an entry changes, and when it is rejected.
 //
-// It is a pure function of state, ledger time and entry, without Pebble, so that it
-// can be fuzzed, checked against an oracle and run by an auditor over a file. Package
-// ledger stores what Apply returns; nobody else computes a balance.
+// Apply is a pure function of state, ledger time and entry. It does not depend on Pebble, so it can be fuzzed,
+// checked against a reference model and run by an offline auditor. Package ledger stores what Apply returns, and no
+// other code computes balances. The functions are safe for concurrent use; Owners and PaymentState are not.
 package account
 
 import (
@@ -16,19 +15,19 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A Kind says what an account is for. Numbers are for ever.
+// A Kind identifies the purpose of an account. The numbers are stored and must never change.
 type Kind uint8
 
-// Account kinds. Mint alone may be overdrawn.
+// Account kinds. Only Mint may be overdrawn.
 const (
-	Tenant    Kind = iota + 1 // what a party may spend
-	Escrow                    // what a job may spend; its owner is the job
-	Provider                  // what a party has earned
+	Tenant    Kind = iota + 1 // a party's spendable balance
+	Escrow                    // a job's budget; the owner is the job's Ref
+	Provider                  // a party's earnings
 	Holdback                  // earned, but not yet payable
-	Stake                     // bond of a party
-	Insurance                 // of the mesh; no owner
-	Fees                      // of the mesh; no owner
-	Mint                      // where credits come from; no owner
+	Stake                     // a party's bond
+	Insurance                 // the mesh's fund of slashed credits; no owner
+	Fees                      // the mesh's collected fees; no owner
+	Mint                      // the source of all credits; no owner
 )
 
 var kinds = [...]string{Tenant: "tenant", Escrow: "escrow", Provider: "provider", Holdback: "holdback",
@@ -52,14 +51,13 @@ func ParseKind(s string) (Kind, error) {
 	return 0, fmt.Errorf("%q is not a kind of account: want one of %s", s, strings.Join(kinds[1:], ", "))
 }
 
-// An ID names one account: a party's, a job's escrow, or one of the mesh's own,
-// whose owner is zero.
+// An ID identifies one account. The owner is a party, a job (for an escrow), or zero for the mesh's own accounts.
 type ID struct {
 	Kind  Kind     `cbor:"1,keyasint"`
 	Owner [32]byte `cbor:"2,keyasint"`
 }
 
-// String returns the kind, a colon and the owner's 52 letters.
+// String returns "kind:owner" with the owner in base32, or just the kind if there is no owner.
 func (id ID) String() string {
 	if id.Owner == [32]byte{} {
 		return id.Kind.String()
@@ -78,8 +76,7 @@ type Balance struct {
 	CreditsPosted  record.Amount `cbor:"4,keyasint" json:"credits_posted"`
 }
 
-// Free is what may still be spent. It is 0 where debits are more than credits, as
-// they are for the mint.
+// Free returns the amount that can still be spent. It is 0 if debits exceed credits, as they do for the mint.
 func (b Balance) Free() record.Amount {
 	out, carry := bits.Add64(uint64(b.DebitsPosted), uint64(b.DebitsPending), 0)
 	if carry != 0 || uint64(b.CreditsPosted) < out {
@@ -88,8 +85,10 @@ func (b Balance) Free() record.Amount {
 	return b.CreditsPosted - record.Amount(out)
 }
 
-// whole is what is there, spoken for or not.
-func (b Balance) whole() record.Amount { return b.CreditsPosted - min(b.DebitsPosted, b.CreditsPosted) }
+// posted returns the posted balance, including amounts that are reserved by pending debits.
+func (b Balance) posted() record.Amount {
+	return b.CreditsPosted - min(b.DebitsPosted, b.CreditsPosted)
+}
 
 // AppendBinary appends the 32 bytes that the ledger stores.
 func (b Balance) AppendBinary(to []byte) ([]byte, error) {
@@ -110,32 +109,32 @@ func (b *Balance) UnmarshalBinary(p []byte) error {
 	return nil
 }
 
-// A Move says what a Leg does with its amount.
+// A Move is the operation that a Leg performs on its amount.
 type Move uint8
 
-// Moves.
+// Operations of a Leg, modelled on a two-phase transfer.
 const (
-	Post    Move = iota + 1 // from debit to credit, now
-	Reserve                 // pending on both sides
-	Release                 // ends what Reserve made pending; nothing is paid
+	Post    Move = iota + 1 // transfers the amount immediately
+	Reserve                 // makes the amount pending on both accounts
+	Release                 // cancels a Reserve without paying anything
 )
 
-// A Leg moves an amount between two accounts; every Leg balances by itself.
+// A Leg debits one account and credits another by the same amount, so every Leg balances by itself.
 type Leg struct {
 	Debit, Credit ID
 	Amount        record.Amount
 	Move          Move
 }
 
-// Charge returns what work costs at rate µcredits per hour of reference-GPU work,
-// rounded down. It is given the cumulative work, never a difference, so rounding does
-// not drift. A charge above the largest Amount is the largest Amount.
+// Charge returns the cost of work at rate µcredits per hour of reference-GPU work, rounded down and saturating at the
+// largest Amount. Callers pass cumulative work rather than increments, so rounding loses at most one µcredit in
+// total.
 func Charge(rate record.Amount, work record.Work) record.Amount {
 	const hour = 3600 * 1e9 // Work is in nanoseconds
 	return record.Amount(record.MulDiv(uint64(rate), uint64(work), hour))
 }
 
-// share returns ppm of a, rounded down.
+// share returns ppm millionths of a, rounded down.
 func share(a record.Amount, ppm uint32) record.Amount {
 	return record.Amount(record.MulDiv(uint64(a), uint64(min(ppm, 1e6)), 1e6))
 }
@@ -143,7 +142,7 @@ func share(a record.Amount, ppm uint32) record.Amount {
 // errOverflow means that an account's turnover no longer fits 64 bits.
 var errOverflow = errors.New("balance would overflow")
 
-// apply returns b after one side of a leg.
+// apply returns b after applying the debit or the credit side of l.
 func (b Balance) apply(l Leg, debit bool) (Balance, error) {
 	pending, posted := &b.CreditsPending, &b.CreditsPosted
 	if debit {

@@ -117,20 +117,20 @@ func deposit(amount record.Amount, external string) record.Entry {
 	return record.Entry{Kind: record.TypeDeposit, Deposit: &record.Deposit{To: pub(tenant).ID(), Amount: amount, External: external}}
 }
 
-func terms() record.Job {
+func checkTerms() record.Job {
 	return record.Job{
 		Body: record.Ref{7}, Shards: 2, Tier: record.Silver, MaxPrice: record.Credit / 4, MaxTotal: 100, Retries: 1,
 		Expires: now + 1000, Nonce: make([]byte, 16), Delegate: pub(gateway).ID(),
 	}
 }
 
-func open(j record.Job, by ed25519.PrivateKey) record.Entry {
+func openEscrow(j record.Job, by ed25519.PrivateKey) record.Entry {
 	s := sign(by, j)
 	return record.Entry{Kind: record.TypeJob, Job: &s}
 }
 
-// offer returns a lease's body and its bid's, before they are signed.
-func offer(job record.Ref) (record.Lease, record.Bid) {
+// checkOffer returns a lease's body and its bid's, before they are signed.
+func checkOffer(job record.Ref) (record.Lease, record.Bid) {
 	return record.Lease{Job: job, Attempt: 1, Rate: record.Credit / 4, Reserve: 40}, record.Bid{Job: job, Expires: now}
 }
 
@@ -239,15 +239,15 @@ func TestOpen(t *testing.T) {
 			if err := m.post(mint, now, deposit(1000, "x")); err != nil {
 				t.Fatal(err)
 			}
-			j := terms()
+			j := checkTerms()
 			tc.change(&j)
-			err := m.post(gateway, now, open(j, tenant))
+			err := m.post(gateway, now, openEscrow(j, tenant))
 			var overdraft *account.OverdraftError
 			if want := errors.As(tc.err, &overdraft); want != errors.As(err, &overdraft) || !want && !errors.Is(err, tc.err) {
 				t.Errorf("post: %v, want %v", err, tc.err)
 			}
 			if err == nil {
-				if again := m.post(stranger, now, open(j, tenant)); !errors.Is(again, account.ErrOnce) {
+				if again := m.post(stranger, now, openEscrow(j, tenant)); !errors.Is(again, account.ErrOnce) {
 					t.Errorf("a second escrow: %v", again)
 				}
 			}
@@ -258,7 +258,7 @@ func TestOpen(t *testing.T) {
 		t.Fatal(err)
 	}
 	var overdraft *account.OverdraftError
-	if err := broke.post(gateway, now, open(terms(), stranger)); !errors.As(err, &overdraft) || overdraft.Account.Owner != pub(stranger).ID() {
+	if err := broke.post(gateway, now, openEscrow(checkTerms(), stranger)); !errors.As(err, &overdraft) || overdraft.Account.Owner != pub(stranger).ID() {
 		t.Errorf("a stranger's job pays from: %v", err)
 	}
 }
@@ -267,7 +267,7 @@ func TestOpen(t *testing.T) {
 func started(t *testing.T) (*maps, record.Ref) {
 	t.Helper()
 	m := newMaps()
-	e := open(terms(), tenant)
+	e := openEscrow(checkTerms(), tenant)
 	for _, err := range []error{m.post(mint, now, deposit(1000, "x")), m.post(stranger, now, e)} {
 		if err != nil {
 			t.Fatal(err)
@@ -302,7 +302,7 @@ func TestLease(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			m, job := started(t)
-			l, b := offer(job)
+			l, b := checkOffer(job)
 			tc.change(&l, &b)
 			err := m.post(stranger, now, lease(l, b))
 			var overdraft *account.OverdraftError
@@ -315,7 +315,7 @@ func TestLease(t *testing.T) {
 
 func TestLeaseTurns(t *testing.T) {
 	m, job := started(t)
-	l, b := offer(job)
+	l, b := checkOffer(job)
 	first := lease(l, b)
 	by := func(k ed25519.PrivateKey, l record.Lease, b record.Bid) record.Entry {
 		l.Bid = sign(provider, b)

@@ -9,18 +9,18 @@ import (
 )
 
 var (
-	// ErrEntry is returned for an entry that breaks a rule whatever the balances are.
+	// ErrEntry is returned for an entry that breaks a rule regardless of balances.
 	ErrEntry = errors.New("entry refused")
-	// ErrAuthor is returned for what its signer may not do.
+	// ErrAuthor is returned when the signer is not authorised for the operation.
 	ErrAuthor = errors.New("not allowed for its signer")
-	// ErrOnce is returned for a second escrow of a job, lease of an attempt, end of a
-	// lease or use of a deposit's reference, whoever writes it.
+	// ErrDuplicate is returned when a one-time operation is repeated by any author, such as opening a job's escrow,
+	// leasing an attempt, ending a lease or using a deposit reference.
 	ErrOnce = errors.New("already done")
-	// ErrClosed is returned for a job whose escrow is closed, or too late.
+	// ErrClosed is returned when a job's escrow is closed or a deadline has passed.
 	ErrClosed = errors.New("job is closed")
 	// ErrUnknown is returned for a job or lease that is not in the ledger.
 	ErrUnknown = errors.New("not in the ledger")
-	// ErrCap is returned for a deposit above what the mint may still give today.
+	// ErrCap is returned for a deposit that would exceed the mint's daily cap.
 	ErrCap = errors.New("above the mint's daily cap")
 )
 
@@ -35,14 +35,14 @@ func (e *OverdraftError) Error() string {
 	return fmt.Sprintf("account %v holds %v credits, %v are needed", e.Account, e.Have, e.Want)
 }
 
-// Apply returns what entry e, whose author is by, does in state s at ledger time now,
-// or why it may not. It checks every invariant of the accounts: sums fit 64 bits, no
-// balance falls below zero with what is pending, and what is pending ends once.
+// Apply returns the effects of entry e, signed by the key by, on state s at ledger time now, or the reason for
+// rejecting it. It enforces the account invariants: sums fit in 64 bits, no balance falls below zero even counting
+// pending debits, and each pending amount is released only once.
 func Apply(s State, by record.NodeID, now record.Millis, e record.Entry) (Effects, error) {
 	if err := check(e); err != nil {
 		return Effects{}, err
 	}
-	s, err := inForce(s, now)
+	s, err := withCurrentParams(s, now)
 	if err != nil {
 		return Effects{}, err
 	}
@@ -50,33 +50,33 @@ func Apply(s State, by record.NodeID, now record.Millis, e record.Entry) (Effect
 	if err != nil {
 		return Effects{}, err
 	}
-	eff, err := effects(origin{s, by, who, now}, e)
+	eff, err := effects(entryContext{s, by, who, now}, e)
 	if err != nil {
 		return Effects{}, err
 	}
 	if e.Stream != (record.Ref{}) && e.Stream != eff.Job {
-		return Effects{}, refuse(ErrEntry, "its stream is neither its author's account nor its job")
+		return Effects{}, rejectf(ErrEntry, "the entry's stream must be its author's account or its job")
 	}
-	if err := eff.settle(s); err != nil {
+	if err := eff.applyLegs(s); err != nil {
 		return Effects{}, err
 	}
-	eff.concern(by, who)
-	return eff, eff.balanced()
+	eff.addParties(by, who)
+	return eff, eff.checkInvariants()
 }
 
-// An origin is whose entry it is, and when.
-type origin struct {
+// An entryContext holds the state, author and time that a rule needs to evaluate one entry.
+type entryContext struct {
 	State
-	by, who record.NodeID // its author's key, and the account that the key acts for
-	now     record.Millis // ledger time
+	by, account record.NodeID // the author's key, and the account that the key acts for
+	now         record.Millis // ledger time
 }
 
-func effects(t origin, e record.Entry) (Effects, error) {
+func effects(t entryContext, e record.Entry) (Effects, error) {
 	switch e.Kind {
 	case record.TypeDeposit:
 		return deposit(t, e)
 	case record.TypeJob:
-		return open(t, *e.Job)
+		return openEscrow(t, *e.Job)
 	case record.TypeLease:
 		return lease(t, *e.Lease)
 	case record.TypeSettle:
@@ -88,11 +88,11 @@ func effects(t origin, e record.Entry) (Effects, error) {
 	case record.TypeClose:
 		return closeJob(t, *e.Close)
 	case record.TypeRegister, record.TypeRotate, record.TypeVeto, record.TypeRevoke, record.TypeOwn:
-		return keys(t, e)
+		return applyKeys(t, e)
 	case record.TypeVoucher, record.TypeDelegate, record.TypeAdopt, record.TypeParams:
-		return supervise(t, e)
+		return applySupervision(t, e)
 	case record.TypeEvidence, record.TypeChallenge, record.TypeAnswer, record.TypeResolve:
-		return dispute(t, e)
+		return applyDispute(t, e)
 	case record.TypeAttest:
 		return attest(t, *e.Attest)
 	case record.TypeBooking:
@@ -100,11 +100,11 @@ func effects(t origin, e record.Entry) (Effects, error) {
 	case record.TypeBookingEnd:
 		return endBooking(t, *e.BookingEnd)
 	default:
-		return money(t, e)
+		return applyMoney(t, e)
 	}
 }
 
-func money(t origin, e record.Entry) (Effects, error) {
+func applyMoney(t entryContext, e record.Entry) (Effects, error) {
 	switch e.Kind {
 	case record.TypeTransfer:
 		return transfer(t, *e.Transfer)
@@ -125,10 +125,10 @@ func money(t origin, e record.Entry) (Effects, error) {
 	}
 }
 
-func supervise(t origin, e record.Entry) (Effects, error) {
+func applySupervision(t entryContext, e record.Entry) (Effects, error) {
 	switch e.Kind {
 	case record.TypeVoucher:
-		return vouch(t, *e.Voucher)
+		return postVoucher(t, *e.Voucher)
 	case record.TypeDelegate:
 		return delegate(t, *e.Delegate)
 	case record.TypeAdopt:
@@ -138,7 +138,7 @@ func supervise(t origin, e record.Entry) (Effects, error) {
 	}
 }
 
-func dispute(t origin, e record.Entry) (Effects, error) {
+func applyDispute(t entryContext, e record.Entry) (Effects, error) {
 	switch e.Kind {
 	case record.TypeEvidence:
 		return evidence(t, *e.Evidence)
@@ -151,7 +151,7 @@ func dispute(t origin, e record.Entry) (Effects, error) {
 	}
 }
 
-func keys(t origin, e record.Entry) (Effects, error) {
+func applyKeys(t entryContext, e record.Entry) (Effects, error) {
 	switch e.Kind {
 	case record.TypeRegister:
 		return register(t, *e.Register)
@@ -166,37 +166,37 @@ func keys(t origin, e record.Entry) (Effects, error) {
 	}
 }
 
-// check reports whether e has a version, an idempotency key and exactly the body
-// that its kind names.
+// check verifies that e has a supported version, an idempotency key and exactly the body that its kind names.
 func check(e record.Entry) error {
 	switch body := e.CheckBody(); {
 	case e.V != 1:
-		return refuse(ErrEntry, "version %d, this ledger speaks 1", e.V)
+		return rejectf(ErrEntry, "unsupported entry version %d, want 1", e.V)
 	case body != nil:
-		return refuse(ErrEntry, "%v", body)
+		return rejectf(ErrEntry, "%v", body)
 	case e.Idem == record.Ref{}:
-		return refuse(ErrEntry, "no idempotency key")
+		return rejectf(ErrEntry, "no idempotency key")
 	case len(e.Approvals) > 0 && e.Deposit == nil && e.Reward == nil && e.Change == nil && e.Resolve == nil:
-		return refuse(ErrEntry, "a %v needs no approval", e.Kind)
+		return rejectf(ErrEntry, "a %v entry must not carry approvals", e.Kind)
 	}
 	return nil
 }
 
-// settle computes the balances that the legs leave, or says why they may not.
-func (f *Effects) settle(s State) error {
+// applyLegs computes the balances after all legs. It fails on an overdraft or overflow.
+func (f *Effects) applyLegs(s State) error {
 	for _, l := range f.Legs {
-		if err := f.side(s, l, l.Debit, true); err != nil {
+		if err := f.applySide(s, l, l.Debit, true); err != nil {
 			return err
 		}
-		if err := f.side(s, l, l.Credit, false); err != nil {
+		if err := f.applySide(s, l, l.Credit, false); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// concern adds the accounts that the entry moved and names nowhere, and the author's.
-func (f *Effects) concern(by, who record.NodeID) {
+// addParties adds the author's account to f.Parties, along with the owner of any changed account that is not yet
+// listed.
+func (f *Effects) addParties(by, who record.NodeID) {
 	there := func(id record.NodeID) bool {
 		return id == by || slices.ContainsFunc(f.Parties, func(p Party) bool { return p.ID == id })
 	}
@@ -210,11 +210,10 @@ func (f *Effects) concern(by, who record.NodeID) {
 	}
 }
 
-// balanced holds what must be true of every entry whatever its rule did: all debits equal
-// all credits, pending and posted, and no account but the mint's is overdrawn. It cannot
-// fail while the rules are right.
-func (f *Effects) balanced() error {
-	var before, after [2]uint64 // debits less credits, as they wrap: pending, posted
+// checkInvariants verifies that total debits equal total credits, both pending and posted, and that no account except
+// the mint is overdrawn. It is a safety net that fails only if a rule has a bug.
+func (f *Effects) checkInvariants() error {
+	var before, after [2]uint64 // debits minus credits modulo 2^64: pending, then posted
 	for _, c := range f.Balances {
 		before[0] += uint64(c.Before.DebitsPending - c.Before.CreditsPending)
 		before[1] += uint64(c.Before.DebitsPosted - c.Before.CreditsPosted)
@@ -222,16 +221,16 @@ func (f *Effects) balanced() error {
 		after[1] += uint64(c.After.DebitsPosted - c.After.CreditsPosted)
 		debits, over := add(c.After.DebitsPosted, c.After.DebitsPending)
 		if c.Account.Kind != Mint && (over != 0 || debits > c.After.CreditsPosted) {
-			return refuse(ErrEntry, "%v would be overdrawn", c.Account)
+			return rejectf(ErrEntry, "%v would be overdrawn", c.Account)
 		}
 	}
 	if before != after {
-		return refuse(ErrEntry, "its debits are not its credits")
+		return rejectf(ErrEntry, "total debits do not equal total credits")
 	}
 	return nil
 }
 
-func (f *Effects) side(s State, l Leg, id ID, debit bool) error {
+func (f *Effects) applySide(s State, l Leg, id ID, debit bool) error {
 	c, err := f.changed(s, id)
 	if err != nil {
 		return err
@@ -241,12 +240,12 @@ func (f *Effects) side(s State, l Leg, id ID, debit bool) error {
 	}
 	c.After, err = c.After.apply(l, debit)
 	if err != nil {
-		return refuse(ErrEntry, "%v: %v", id, err)
+		return rejectf(ErrEntry, "%v: %v", id, err)
 	}
 	return nil
 }
 
-// changed returns id's row, which later calls may move.
+// changed returns the element of f.Balances for id, adding it if needed. A later call may invalidate the pointer.
 func (f *Effects) changed(s State, id ID) (*Changed, error) {
 	for i := range f.Balances {
 		if f.Balances[i].Account == id {
@@ -261,13 +260,13 @@ func (f *Effects) changed(s State, id ID) (*Changed, error) {
 	return &f.Balances[len(f.Balances)-1], nil
 }
 
-// move appends a leg; nothing moves nothing.
+// move appends a leg unless the amount is zero.
 func (f *Effects) move(how Move, from, to ID, amount record.Amount) {
 	if amount > 0 {
 		f.Legs = append(f.Legs, Leg{Debit: from, Credit: to, Amount: amount, Move: how})
 	}
 }
 
-func refuse(kind error, format string, args ...any) error {
+func rejectf(kind error, format string, args ...any) error {
 	return fmt.Errorf("%w: %s", kind, fmt.Sprintf(format, args...))
 }

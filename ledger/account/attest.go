@@ -2,16 +2,15 @@ package account
 
 import "idlemesh/ledger/record"
 
-// Bounds of what a node attests, in milliseconds of ledger time.
+// Limits on the timestamp of an attested benchmark, in milliseconds relative to ledger time.
 const (
-	attestLife = 30 * dayMillis // a measurement is not older
-	attestSkew = 3_600_000      // nor as far ahead, by the node's clock
+	maxBenchAge  = 30 * dayMillis // maximum age
+	maxBenchSkew = 3_600_000      // maximum lead, to allow for the node's clock skew
 )
 
-// attest records what a node has measured of its device. It moves nothing, so it is bounded
-// otherwise: only the node itself, once a UTC day, and not what everybody else takes as
-// out of date.
-func attest(t origin, signed record.Signed[record.Bench]) (Effects, error) {
+// attest records a node's device benchmark. The entry costs nothing, so other rules limit it: a node may attest only
+// its own benchmark, once per UTC day, and only if the benchmark is recent.
+func attest(t entryContext, signed record.Signed[record.Bench]) (Effects, error) {
 	b, name, today := signed.Value, Name{FactAttested, t.by}, Day(t.now)
 	var last uint32
 	if err := t.Fact(name, &last); err != nil {
@@ -19,17 +18,17 @@ func attest(t origin, signed record.Signed[record.Bench]) (Effects, error) {
 	}
 	switch {
 	case signed.By() != t.by:
-		return Effects{}, refuse(ErrAuthor, "a node attests only what it has measured itself")
+		return Effects{}, rejectf(ErrAuthor, "a node may attest only its own benchmark")
 	case last == today:
-		return Effects{}, refuse(ErrOnce, "%s has attested today", t.by.Short())
-	case b.At < t.now-attestLife || b.At > t.now+attestSkew:
-		return Effects{}, refuse(ErrEntry, "measured at %v, which is more than 30 days ago or to come", b.At.Time())
+		return Effects{}, rejectf(ErrOnce, "%s has already attested today", t.by.Short())
+	case b.At < t.now-maxBenchAge || b.At > t.now+maxBenchSkew:
+		return Effects{}, rejectf(ErrEntry, "benchmark time %v is more than 30 days ago or in the future", b.At.Time())
 	case b.FLOPS == 0 || b.Bandwidth == 0:
-		return Effects{}, refuse(ErrEntry, "no speed was measured")
+		return Effects{}, rejectf(ErrEntry, "no speed was measured")
 	case len(b.Model) > maxText || len(b.Backend) > maxText || len(b.Hardware) > 2*maxText:
-		return Effects{}, refuse(ErrEntry, "model and backend have at most %d bytes, hardware has %d", maxText, 2*maxText)
+		return Effects{}, rejectf(ErrEntry, "model and backend are limited to %d bytes, hardware to %d", maxText, 2*maxText)
 	}
 	f := Effects{Parties: []Party{{t.by, Seller}}}
-	f.remember(name.Kind, name.Of, today)
+	f.setFact(name.Kind, name.Of, today)
 	return f, nil
 }

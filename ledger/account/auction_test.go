@@ -33,7 +33,7 @@ func TestRandomMarketsConserveCredits(t *testing.T) {
 	const markets = 300
 	r, awards := rand.New(rand.NewPCG(1, 2)), 0
 	for i := range markets {
-		m, j := newMaps(), terms()
+		m, j := newMaps(), checkTerms()
 		ok := func(err error) {
 			if t.Helper(); err != nil {
 				t.Fatalf("market %d: %v", i, err)
@@ -41,7 +41,7 @@ func TestRandomMarketsConserveCredits(t *testing.T) {
 		}
 		m.mesh.Params.DailyMint = record.Credit
 		j.Shards, j.MaxPrice, j.MaxTotal = 1+r.Uint32N(4), record.Amount(1+r.IntN(500_000)), record.Amount(1000+r.IntN(900_000))
-		job := open(j, tenant)
+		job := openEscrow(j, tenant)
 		ok(m.post(mint, now, deposit(record.Credit, "first")))
 		ok(m.post(gateway, now, job))
 		res, keys, err := randomAuction(r, *job.Job, m.mesh.Params)

@@ -8,14 +8,15 @@ import (
 
 const (
 	dayMillis = 86_400_000
-	// maxVest bounds VestDays: an account's holdback is remembered by the day.
-	maxVest = 366
-	// maxLeaving is how many parts of a bond may be on their way back at once.
-	maxLeaving = 32
+	// maxVestDays limits Params.VestDays. Holdback is stored per day of payout, so this bounds an account's vesting
+	// state to about a year of rows.
+	maxVestDays = 366
+	// maxUnbonding is how many parts of a bond may be unbonding at once.
+	maxUnbonding = 32
 )
 
-// ripe is what of d may be paid out at now, in ledger time.
-func (d VestDay) ripe(now record.Millis) record.Amount {
+// vested returns the part of d that is payable at ledger time now.
+func (d VestDay) vested(now record.Millis) record.Amount {
 	since, span := now-record.Millis(d.Day+1)*dayMillis, record.Millis(d.Span)*dayMillis
 	switch {
 	case since < 0:
@@ -27,16 +28,16 @@ func (d VestDay) ripe(now record.Millis) record.Amount {
 	return d.Left - min(d.Left, rest)
 }
 
-// withhold adds to the day's holdback. Days that are over with are put together, so that
-// there are never many more than a span has.
+// withhold adds amount to the current day's holdback. Fully vested days are merged into one, so the list never grows
+// much longer than the vesting period.
 func (v Vesting) withhold(now record.Millis, span uint32, amount record.Amount) Vesting {
-	day := VestDay{Day: Day(now), Span: min(span, maxVest), Held: amount, Left: amount}
+	day := VestDay{Day: Day(now), Span: min(span, maxVestDays), Held: amount, Left: amount}
 	out := Vesting{Days: make([]VestDay, 0, len(v.Days)+1)}
 	var old VestDay
 	for _, d := range v.Days {
 		switch {
 		case d.Left == 0:
-		case d.ripe(now) == d.Left:
+		case d.vested(now) == d.Left:
 			old = VestDay{Day: d.Day, Span: d.Span, Held: old.Left + d.Left, Left: old.Left + d.Left}
 		case d.Day == day.Day && d.Span == day.Span:
 			day.Held, day.Left = day.Held+d.Held, day.Left+d.Left
@@ -51,22 +52,22 @@ func (v Vesting) withhold(now record.Millis, span uint32, amount record.Amount) 
 	return out
 }
 
-// pay takes out what may be paid out, up to most: the rest is disputed.
-func (v Vesting) pay(now record.Millis, most record.Amount) (Vesting, record.Amount) {
+// pay removes and returns the vested amount, up to limit. Holdback above limit is frozen by a dispute.
+func (v Vesting) pay(now record.Millis, limit record.Amount) (Vesting, record.Amount) {
 	var sum record.Amount
 	out := Vesting{}
 	for _, d := range v.Days {
-		ripe := min(d.ripe(now), most-sum)
-		sum += ripe // never more than the holdback, which fits
-		if d.Left -= ripe; d.Left > 0 {
+		payable := min(d.vested(now), limit-sum)
+		sum += payable // This cannot overflow: the sum is at most the holdback balance.
+		if d.Left -= payable; d.Left > 0 {
 			out.Days = append(out.Days, d)
 		}
 	}
 	return out, sum
 }
 
-// lose takes an amount away, from the newest first.
-func (v Vesting) lose(amount record.Amount) Vesting {
+// deduct removes amount from the holdback, starting with the newest day.
+func (v Vesting) deduct(amount record.Amount) Vesting {
 	out := Vesting{Days: slices.Clone(v.Days)}
 	for i := len(out.Days) - 1; i >= 0; i-- {
 		less := min(amount, out.Days[i].Left)
@@ -76,15 +77,15 @@ func (v Vesting) lose(amount record.Amount) Vesting {
 	return out
 }
 
-// sum is how much is on its way back.
+// sum returns the total amount that is unbonding.
 func (l Leaving) sum() (sum record.Amount) {
 	for _, p := range l.Parts {
-		sum += p.Amount // never more than the bond, which fits
+		sum += p.Amount // This cannot overflow: the sum is at most the bond.
 	}
 	return sum
 }
 
-// cap takes parts away until they sum to at most the bond, the newest first.
+// cap reduces the unbonding parts, newest first, until their sum is at most bond.
 func (l Leaving) cap(bond record.Amount) Leaving {
 	out := Leaving{Parts: slices.Clone(l.Parts)}
 	for over := out.sum() - min(out.sum(), bond); over > 0; {
@@ -98,12 +99,13 @@ func (l Leaving) cap(bond record.Amount) Leaving {
 	return out
 }
 
-// pay takes out what may be paid out, up to most: the rest is disputed.
-func (l Leaving) pay(now record.Millis, most record.Amount) (rest Leaving, back record.Amount) {
+// pay removes and returns the amount that has finished unbonding, up to limit. Stake above limit is frozen by a
+// dispute.
+func (l Leaving) pay(now record.Millis, limit record.Amount) (rest Leaving, back record.Amount) {
 	for _, p := range l.Parts {
 		if p.Ripe <= now {
-			ripe := min(p.Amount, most-back)
-			back, p.Amount = back+ripe, p.Amount-ripe
+			payable := min(p.Amount, limit-back)
+			back, p.Amount = back+payable, p.Amount-payable
 		}
 		if p.Amount > 0 {
 			rest.Parts = append(rest.Parts, p)
@@ -112,50 +114,50 @@ func (l Leaving) pay(now record.Millis, most record.Amount) (rest Leaving, back 
 	return rest, back
 }
 
-// stake adds to a bond.
-func stake(t origin, e record.Stake) (Effects, error) {
+// stake applies an entry that adds to the author's bond.
+func stake(t entryContext, e record.Stake) (Effects, error) {
 	if e.Amount == 0 {
-		return Effects{}, refuse(ErrEntry, "a stake needs an amount")
+		return Effects{}, rejectf(ErrEntry, "a stake needs an amount")
 	}
 	f := Effects{}
-	f.move(Post, payingAccount(t.who, e.Earned), ID{Stake, t.who}, e.Amount)
+	f.move(Post, payingAccount(t.account, e.Earned), ID{Stake, t.account}, e.Amount)
 	return f, nil
 }
 
-// unstake takes part of a bond back: at once where the mesh has no wait, else by a Vest
-// once it has passed.
-func unstake(t origin, e record.Unstake) (Effects, error) {
-	bond, err := t.Balance(ID{Stake, t.who})
+// unstake withdraws part of a bond. It pays immediately if the mesh has no unbonding period; otherwise a Vest entry
+// pays after that period.
+func unstake(t entryContext, e record.Unstake) (Effects, error) {
+	bond, err := t.Balance(ID{Stake, t.account})
 	if err != nil {
 		return Effects{}, err
 	}
 	var l Leaving
-	if err := t.Fact(Name{FactLeaving, t.who}, &l); err != nil {
+	if err := t.Fact(Name{FactLeaving, t.account}, &l); err != nil {
 		return Effects{}, err
 	}
 	left := bond.Free() - min(bond.Free(), l.sum())
 	switch {
 	case e.Amount == 0:
-		return Effects{}, refuse(ErrEntry, "an unstake needs an amount")
+		return Effects{}, rejectf(ErrEntry, "an unstake needs an amount")
 	case e.Amount > left:
-		return Effects{}, &OverdraftError{Account: ID{Stake, t.who}, Have: left, Want: e.Amount}
+		return Effects{}, &OverdraftError{Account: ID{Stake, t.account}, Have: left, Want: e.Amount}
 	}
 	f := Effects{}
 	wait := max(t.Mesh().Params.Unbond, 0)
 	if wait == 0 {
-		f.move(Post, ID{Stake, t.who}, ID{Tenant, t.who}, e.Amount)
+		f.move(Post, ID{Stake, t.account}, ID{Tenant, t.account}, e.Amount)
 		return f, nil
 	}
-	if len(l.Parts) >= maxLeaving {
-		return Effects{}, refuse(ErrEntry, "%d parts of the bond are on their way back already: vest them first", len(l.Parts))
+	if len(l.Parts) >= maxUnbonding {
+		return Effects{}, rejectf(ErrEntry, "%d parts of the bond are already unbonding; vest them first", len(l.Parts))
 	}
 	l.Parts = append(slices.Clone(l.Parts), LeavingPart{Amount: e.Amount, Ripe: t.now + wait})
-	f.remember(FactLeaving, t.who, l)
+	f.setFact(FactLeaving, t.account, l)
 	return f, nil
 }
 
-// vest pays out what has become payable.
-func vest(t origin, e record.Vest) (Effects, error) {
+// vest pays out an account's vested holdback and the stake that has finished unbonding.
+func vest(t entryContext, e record.Vest) (Effects, error) {
 	of, err := AccountOf(t, e.Of)
 	if err != nil {
 		return Effects{}, err
@@ -175,7 +177,7 @@ func vest(t origin, e record.Vest) (Effects, error) {
 	if err := t.Fact(Name{FactLeaving, of}, &l); err != nil {
 		return Effects{}, err
 	}
-	there, err := t.Balance(ID{Holdback, of})
+	holdback, err := t.Balance(ID{Holdback, of})
 	if err != nil {
 		return Effects{}, err
 	}
@@ -183,22 +185,22 @@ func vest(t origin, e record.Vest) (Effects, error) {
 	if err != nil {
 		return Effects{}, err
 	}
-	if rest, held := v.pay(t.now, there.Free()); held > 0 {
+	if rest, held := v.pay(t.now, holdback.Free()); held > 0 {
 		f.move(Post, ID{Holdback, of}, ID{Provider, to}, held)
-		f.remember(FactVesting, of, rest)
+		f.setFact(FactVesting, of, rest)
 	}
 	if rest, back := l.pay(t.now, bond.Free()); back > 0 {
 		f.move(Post, ID{Stake, of}, ID{Tenant, of}, back)
-		f.remember(FactLeaving, of, rest)
+		f.setFact(FactLeaving, of, rest)
 	}
 	if len(f.Legs) == 0 {
-		return Effects{}, refuse(ErrEntry, "nothing has become payable yet")
+		return Effects{}, rejectf(ErrEntry, "nothing has become payable yet")
 	}
 	return f, nil
 }
 
-// slash moves ppm of an account's bond and holdback to the insurance: of the bond first,
-// and never more than both. It returns what that came to.
+// slash moves ppm millionths of an account's bond plus holdback to the insurance account, taking from the bond first.
+// It returns the amount slashed.
 func (f *Effects) slash(s State, of record.NodeID, ppm uint32) (record.Amount, error) {
 	bond, err := s.Balance(ID{Stake, of})
 	if err != nil {
@@ -210,18 +212,18 @@ func (f *Effects) slash(s State, of record.NodeID, ppm uint32) (record.Amount, e
 	}
 	all, over := add(bond.Free(), held.Free())
 	if over != 0 {
-		return 0, refuse(ErrEntry, "%v", errOverflow)
+		return 0, rejectf(ErrEntry, "%v", errOverflow)
 	}
 	sum := share(all, ppm)
 	first := min(sum, bond.Free())
 	f.move(Post, ID{Stake, of}, ID{Kind: Insurance}, first)
 	f.move(Post, ID{Holdback, of}, ID{Kind: Insurance}, sum-first)
-	return sum, f.lose(s, of, first, sum-first)
+	return sum, f.recordLoss(s, of, first, sum-first)
 }
 
-// lose remembers what an account has lost of its bond and its holdback: of what is leaving
-// and of what vests the newest first.
-func (f *Effects) lose(s State, of record.NodeID, bond, held record.Amount) error {
+// recordLoss updates the unbonding and vesting schedules after an account has lost bond or holdback. The newest parts
+// are reduced first.
+func (f *Effects) recordLoss(s State, of record.NodeID, bond, held record.Amount) error {
 	if bond > 0 {
 		b, err := s.Balance(ID{Stake, of})
 		if err != nil {
@@ -231,8 +233,8 @@ func (f *Effects) lose(s State, of record.NodeID, bond, held record.Amount) erro
 		if err := s.Fact(Name{FactLeaving, of}, &l); err != nil {
 			return err
 		}
-		if l.sum() > b.whole()-bond {
-			f.remember(FactLeaving, of, l.cap(b.whole()-bond))
+		if l.sum() > b.posted()-bond {
+			f.setFact(FactLeaving, of, l.cap(b.posted()-bond))
 		}
 	}
 	if held > 0 {
@@ -240,7 +242,7 @@ func (f *Effects) lose(s State, of record.NodeID, bond, held record.Amount) erro
 		if err := s.Fact(Name{FactVesting, of}, &v); err != nil {
 			return err
 		}
-		f.remember(FactVesting, of, v.lose(held))
+		f.setFact(FactVesting, of, v.deduct(held))
 	}
 	return nil
 }

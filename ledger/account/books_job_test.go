@@ -125,7 +125,7 @@ func (s *stage) open() (bool, error) {
 	by, k, total := s.key(), s.n(4), int64(s.n(60))
 	j := &paperJob{tenant: k, gateway: gatewayA + s.n(2), adopter: -1, shards: 1 + s.n(2), retries: s.n(3),
 		expires: s.now + int64(s.n(3))*int64(day), mandates: map[int]*paperMandate{}}
-	t := terms()
+	t := checkTerms()
 	t.Shards, t.Retries, t.MaxTotal, t.Expires = uint32(j.shards), uint32(j.retries), record.Amount(total), record.Millis(j.expires)
 	t.Retention = day
 	if s.n(3) > 0 {
@@ -223,7 +223,7 @@ func (s *stage) vouch() (bool, error) {
 	if want {
 		l.n, l.vouched, l.work = n, amount, work
 	}
-	return s.post(by, want, vouch(cast[signer], v))
+	return s.post(by, want, postVoucher(cast[signer], v))
 }
 
 func (s *stage) settle() (bool, error) {

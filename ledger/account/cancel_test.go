@@ -38,7 +38,7 @@ func TestCancel(t *testing.T) {
 	if err := m.post(gateway, now, wish(tenant, job)); !errors.Is(err, account.ErrOnce) {
 		t.Errorf("twice: %v", err)
 	}
-	l, b := offer(job)
+	l, b := checkOffer(job)
 	l.Shard = 1
 	if err := m.post(gateway, now, lease(l, b)); !errors.Is(err, account.ErrClosed) {
 		t.Errorf("a lease of a cancelled job: %v", err)

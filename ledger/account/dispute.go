@@ -7,46 +7,46 @@ import (
 )
 
 const (
-	// leastAnswer and mostAnswer bound how long a provider has to answer a challenge.
-	leastAnswer = 3_600_000
-	mostAnswer  = 7 * dayMillis
+	// minAnswerTime and maxAnswerTime bound how long a provider has to answer a challenge, in milliseconds.
+	minAnswerTime = 3_600_000
+	maxAnswerTime = 7 * dayMillis
 	// bounty is the challenger's share of a fine, in ppm.
 	bounty = 300_000
 )
 
-// A Dispute is what is remembered of a challenged lease. Its amounts are pending until it
-// ends, and then move once.
+// A Dispute is the stored state of a challenged lease. Its amounts stay pending until the dispute ends and are then
+// moved exactly once.
 type Dispute struct {
-	Challenger record.NodeID `cbor:"1,keyasint"` // its account
-	Deposit    record.Amount `cbor:"2,keyasint"` // the challenger's, lost if it was wrong
+	Challenger record.NodeID `cbor:"1,keyasint"` // the challenger's account
+	Deposit    record.Amount `cbor:"2,keyasint"` // forfeited by the challenger if the challenge is dismissed
 
-	Provider record.NodeID `cbor:"3,keyasint"` // the accounts of the lease's provider,
-	Payee    record.NodeID `cbor:"4,keyasint"` // and of whom it was paid to
-	// Held, Earned and Bond are the payout, as far as it is there: in the holdback, then in
-	// what was earned, then in the bond. Fine is of the bond too.
+	Provider record.NodeID `cbor:"3,keyasint"` // account of the lease's provider
+	Payee    record.NodeID `cbor:"4,keyasint"` // account that received the payout
+	// Held, Earned and Bond are the parts of the payout that were frozen in the holdback, the earnings and the bond,
+	// in that order and as far as funds allowed. Fine is also frozen in the bond.
 	Held   record.Amount `cbor:"5,keyasint,omitempty"`
 	Earned record.Amount `cbor:"6,keyasint,omitempty"`
 	Bond   record.Amount `cbor:"7,keyasint,omitempty"`
 	Fine   record.Amount `cbor:"8,keyasint,omitempty"`
 
-	Deadline record.Millis  `cbor:"9,keyasint"` // for the answer; once there is one, for the verdict
+	Deadline record.Millis  `cbor:"9,keyasint"` // deadline for the answer or, once answered, for the verdict
 	Answered bool           `cbor:"10,keyasint,omitempty"`
-	Verdict  record.Verdict `cbor:"11,keyasint,omitempty"` // zero while it is open
+	Verdict  record.Verdict `cbor:"11,keyasint,omitempty"` // zero while the dispute is open
 }
 
-// contest is until when a payout can be challenged: while its holdback vests and its
-// transcript is kept. Without a transcript, or where keepers may not see it, it is never.
-func contest(t origin, job Job, r record.Receipt, paid record.Amount) record.Millis {
+// challengeDeadline returns the time until which a payout can be challenged, which is as long as its holdback is
+// vesting and its transcript is retained. It returns 0 if there is no transcript or the keepers may not read it.
+func challengeDeadline(t entryContext, job Job, r record.Receipt, paid record.Amount) record.Millis {
 	if job.Terms.Audit != record.AuditAny || r.Root == (record.Ref{}) || !r.End.Paid() || paid == 0 {
 		return 0
 	}
-	vested := record.Millis(Day(t.now)+1+min(t.Mesh().Params.VestDays, maxVest)) * dayMillis
-	return min(vested, t.now+min(job.Terms.Retention, maxVest*dayMillis))
+	vested := record.Millis(Day(t.now)+1+min(t.Mesh().Params.VestDays, maxVestDays)) * dayMillis
+	return min(vested, t.now+min(job.Terms.Retention, maxVestDays*dayMillis))
 }
 
-// challenge holds a payout back, and a fine, and as much of the challenger's.
-func challenge(t origin, c record.Challenge) (Effects, error) {
-	l, d, err := disputed(t, c.Lease)
+// challenge opens a dispute. It freezes the payout, a potential fine and the challenger's deposit.
+func challenge(t entryContext, c record.Challenge) (Effects, error) {
+	l, d, err := loadDispute(t, c.Lease)
 	if err != nil {
 		return Effects{}, err
 	}
@@ -56,45 +56,45 @@ func challenge(t origin, c record.Challenge) (Effects, error) {
 	}
 	switch {
 	case d.Deadline != 0:
-		return Effects{}, refuse(ErrOnce, "the payout was challenged: %v", d.Verdict)
+		return Effects{}, rejectf(ErrOnce, "the payout was already challenged: %v", d.Verdict)
 	case l.Contest == 0:
-		return Effects{}, refuse(ErrEntry, "a payout can be challenged that has a transcript, of a job that lets everybody audit")
+		return Effects{}, rejectf(ErrEntry, "a payout can be challenged only if it has a transcript and the job's audit mode is any")
 	case t.now > l.Contest:
-		return Effects{}, refuse(ErrClosed, "the payout can be challenged no more")
-	case c.Deadline < t.now+leastAnswer || c.Deadline > t.now+mostAnswer:
-		return Effects{}, refuse(ErrEntry, "the provider has an hour to seven days to answer")
+		return Effects{}, rejectf(ErrClosed, "the period for challenging the payout has ended")
+	case c.Deadline < t.now+minAnswerTime || c.Deadline > t.now+maxAnswerTime:
+		return Effects{}, rejectf(ErrEntry, "the answer deadline must be between one hour and seven days from now")
 	}
-	if err := spends(t, job, t.by, "a challenge"); err != nil {
+	if err := checkSpender(t, job, t.by, "a challenge"); err != nil {
 		return Effects{}, err
 	}
-	d = Dispute{Challenger: t.who, Deposit: max(l.Paid, t.Mesh().Params.Challenge), Deadline: c.Deadline}
-	if err := d.against(t, l); err != nil {
+	d = Dispute{Challenger: t.account, Deposit: max(l.Paid, t.Mesh().Params.Challenge), Deadline: c.Deadline}
+	if err := d.assess(t, l); err != nil {
 		return Effects{}, err
 	}
-	f := concerns(c.Lease, l, job)
+	f := leaseEffects(c.Lease, l, job)
 	f.freeze(Reserve, d)
-	f.remember(FactDispute, c.Lease, d)
+	f.setFact(FactDispute, c.Lease, d)
 	return f, nil
 }
 
-// disputed returns a lease and what is remembered of its challenge.
-func disputed(s State, ref record.Ref) (l Lease, d Dispute, err error) {
+// loadDispute returns a lease and the state of its dispute, which is zero if it was never challenged.
+func loadDispute(s State, ref record.Ref) (l Lease, d Dispute, err error) {
 	if l, err = s.Lease(ref); err != nil {
 		return l, d, err
 	}
 	if l.State == 0 {
-		return l, d, refuse(ErrUnknown, "no lease %s", ref)
+		return l, d, rejectf(ErrUnknown, "no lease %s", ref)
 	}
 	return l, d, s.Fact(Name{FactDispute, ref}, &d)
 }
 
-func concerns(ref record.Ref, l Lease, job Job) Effects {
+func leaseEffects(ref record.Ref, l Lease, job Job) Effects {
 	return Effects{Job: l.Job, Lease: ref, Parties: append(job.parties(), Party{l.Provider, Seller})}
 }
 
-// against finds what there is of the payout. The fine is never more than the payout again:
-// one tenant's job alone costs nobody a whole bond.
-func (d *Dispute) against(t origin, l Lease) (err error) {
+// assess determines how much of the payout can be frozen, and the fine. The fine is capped at the payout, so that a
+// single job cannot cost a provider its whole bond.
+func (d *Dispute) assess(t entryContext, l Lease) (err error) {
 	if d.Provider, err = AccountOf(t, l.account()); err != nil {
 		return err
 	}
@@ -110,7 +110,7 @@ func (d *Dispute) against(t origin, l Lease) (err error) {
 		return err
 	}
 	if mine == theirs || mine == d.Payee {
-		return refuse(ErrAuthor, "nobody challenges their own owner group")
+		return rejectf(ErrAuthor, "cannot challenge a lease within the same owner group")
 	}
 	left := l.Paid
 	for _, x := range [...]struct {
@@ -130,18 +130,19 @@ func (d *Dispute) against(t origin, l Lease) (err error) {
 	return nil
 }
 
-// freeze makes the amounts of a dispute pending, or ends that.
+// freeze reserves or releases the amounts of a dispute, depending on how.
 func (f *Effects) freeze(how Move, d Dispute) {
-	court := ID{Kind: Insurance}
-	f.move(how, ID{Tenant, d.Challenger}, court, d.Deposit)
-	f.move(how, ID{Holdback, d.Provider}, court, d.Held)
-	f.move(how, ID{Provider, d.Payee}, court, d.Earned)
-	f.move(how, ID{Stake, d.Provider}, court, d.Bond+d.Fine) // both of one bond
+	insurance := ID{Kind: Insurance}
+	f.move(how, ID{Tenant, d.Challenger}, insurance, d.Deposit)
+	f.move(how, ID{Holdback, d.Provider}, insurance, d.Held)
+	f.move(how, ID{Provider, d.Payee}, insurance, d.Earned)
+	// The payout's remainder and the fine both come from the bond.
+	f.move(how, ID{Stake, d.Provider}, insurance, d.Bond+d.Fine)
 }
 
-// answer commits the provider to what it opens to the keepers, who then have a week.
-func answer(t origin, a record.Answer) (Effects, error) {
-	l, d, err := disputed(t, a.Lease)
+// answer records the provider's disclosure to the keepers, who then have a week to decide.
+func answer(t entryContext, a record.Answer) (Effects, error) {
+	l, d, err := loadDispute(t, a.Lease)
 	if err != nil {
 		return Effects{}, err
 	}
@@ -153,28 +154,28 @@ func answer(t origin, a record.Answer) (Effects, error) {
 	switch {
 	case err != nil:
 		return Effects{}, err
-	case t.who != of:
-		return Effects{}, refuse(ErrAuthor, "a challenge is answered by the lease's provider")
+	case t.account != of:
+		return Effects{}, rejectf(ErrAuthor, "only the lease's provider can answer a challenge")
 	case d.Deadline == 0:
-		return Effects{}, refuse(ErrUnknown, "nobody has challenged the payout")
+		return Effects{}, rejectf(ErrUnknown, "the payout has not been challenged")
 	case d.Answered || d.Verdict != 0:
-		return Effects{}, refuse(ErrOnce, "the challenge was answered, or has ended: %v", d.Verdict)
+		return Effects{}, rejectf(ErrOnce, "the challenge was already answered or has ended: %v", d.Verdict)
 	case t.now > d.Deadline:
-		return Effects{}, refuse(ErrClosed, "the time for an answer is over")
+		return Effects{}, rejectf(ErrClosed, "the deadline for an answer has passed")
 	case a.Opening == record.Ref{}:
-		return Effects{}, refuse(ErrEntry, "an answer opens something")
+		return Effects{}, rejectf(ErrEntry, "an answer must reference a manifest")
 	}
 	d.Answered, d.Deadline = true, t.now+record.Judging
-	f := concerns(a.Lease, l, job)
-	f.remember(FactDispute, a.Lease, d)
+	f := leaseEffects(a.Lease, l, job)
+	f.setFact(FactDispute, a.Lease, d)
 	return f, nil
 }
 
-// resolve ends a challenge, once: by the verdict of a quorum of keepers or, when a deadline
-// has passed, by anybody.
-func resolve(t origin, e record.Entry) (Effects, error) {
+// resolve ends a challenge. It needs either a verdict approved by a quorum of keepers or a missed deadline, after
+// which any party may submit the default verdict.
+func resolve(t entryContext, e record.Entry) (Effects, error) {
 	r := *e.Resolve
-	l, d, err := disputed(t, r.Lease)
+	l, d, err := loadDispute(t, r.Lease)
 	if err != nil {
 		return Effects{}, err
 	}
@@ -182,28 +183,28 @@ func resolve(t origin, e record.Entry) (Effects, error) {
 	if err != nil {
 		return Effects{}, err
 	}
-	silent := record.Upheld // what silence comes to: the provider's, or the keepers'
+	defaultVerdict := record.Upheld // The default verdict depends on whether the provider or the keepers missed the deadline.
 	if d.Answered {
-		silent = record.Undecided
+		defaultVerdict = record.Undecided
 	}
 	switch {
 	case d.Deadline == 0:
-		return Effects{}, refuse(ErrUnknown, "nobody has challenged the payout")
+		return Effects{}, rejectf(ErrUnknown, "the payout has not been challenged")
 	case d.Verdict != 0:
-		return Effects{}, refuse(ErrOnce, "the challenge has ended: %v", d.Verdict)
+		return Effects{}, rejectf(ErrOnce, "the challenge has ended: %v", d.Verdict)
 	case d.Answered && (r.Verdict == record.Upheld || r.Verdict == record.Dismissed):
-		if err := judged(t.file(), job.Terms, e); err != nil {
+		if err := checkVerdictApprovals(t.originalMesh(), job.Terms, e); err != nil {
 			return Effects{}, err
 		}
-	case r.Verdict != silent || len(e.Approvals) > 0:
-		return Effects{}, refuse(ErrEntry, "keepers uphold or dismiss a challenge that was answered")
+	case r.Verdict != defaultVerdict || len(e.Approvals) > 0:
+		return Effects{}, rejectf(ErrEntry, "keepers can uphold or dismiss only a challenge that was answered")
 	case t.now <= d.Deadline:
-		return Effects{}, refuse(ErrEntry, "the time for an answer, or for a verdict, is not over")
+		return Effects{}, rejectf(ErrEntry, "the deadline for the answer or verdict has not passed yet")
 	}
-	f := concerns(r.Lease, l, job)
+	f := leaseEffects(r.Lease, l, job)
 	f.freeze(Release, d)
 	d.Verdict = r.Verdict
-	f.remember(FactDispute, r.Lease, d)
+	f.setFact(FactDispute, r.Lease, d)
 	switch r.Verdict {
 	case record.Upheld:
 		err = f.uphold(t, d, job)
@@ -213,20 +214,20 @@ func resolve(t origin, e record.Entry) (Effects, error) {
 	return f, err
 }
 
-// judged reports whether a quorum of keepers has consented to a verdict, all of whom could
-// see what they judge.
-func judged(m record.Mesh, j record.Job, e record.Entry) error {
+// checkVerdictApprovals verifies that a quorum of keepers approved the verdict and that each of them may audit the
+// job.
+func checkVerdictApprovals(m record.Mesh, j record.Job, e record.Entry) error {
 	may := m.Judges(j)
 	for _, a := range e.Approvals {
 		if !slices.Contains(may, a.Key) {
-			return refuse(ErrAuthor, "%s may not audit the job", a.By().Short())
+			return rejectf(ErrAuthor, "%s may not audit the job", a.By().Short())
 		}
 	}
-	return approved(m, e)
+	return checkApprovals(m, e)
 }
 
-// uphold returns the payout to the tenant, and divides the fine.
-func (f *Effects) uphold(t origin, d Dispute, job Job) error {
+// uphold refunds the payout to the tenant and splits the fine between the challenger and the insurance account.
+func (f *Effects) uphold(t entryContext, d Dispute, job Job) error {
 	tenant, err := AccountOf(t, job.Tenant)
 	if err != nil {
 		return err
@@ -237,5 +238,5 @@ func (f *Effects) uphold(t origin, d Dispute, job Job) error {
 	part := share(d.Fine, bounty)
 	f.move(Post, ID{Stake, d.Provider}, ID{Provider, d.Challenger}, part)
 	f.move(Post, ID{Stake, d.Provider}, ID{Kind: Insurance}, d.Fine-part)
-	return f.lose(t, d.Provider, d.Bond+d.Fine, d.Held)
+	return f.recordLoss(t, d.Provider, d.Bond+d.Fine, d.Held)
 }

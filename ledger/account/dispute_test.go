@@ -27,16 +27,16 @@ func resolve(lease record.Ref, v record.Verdict) record.Entry {
 func paidFor(t *testing.T, change func(*record.Job, *record.Receipt)) (*maps, record.Ref) {
 	t.Helper()
 	m := newMaps()
-	m.mesh.Keepers, m.mesh.Quorum = []record.Member{{Key: pub(keeper)}, {Key: pub(second)}, {Key: pub(third)}}, 2
+	m.mesh.Keepers, m.mesh.Quorum = []record.Member{{Key: pub(keeper)}, {Key: pub(minClaimInterval)}, {Key: pub(third)}}, 2
 	m.mesh.Params.Slash, m.mesh.Params.Unbond, m.mesh.Params.Challenge = 500_000, day, 30
-	j := terms()
+	j := checkTerms()
 	j.Audit, j.Retention = record.AuditAny, 10*day
 	r := record.Receipt{Outcome: record.Outcome{Root: record.Ref{1}}}
 	if change != nil {
 		change(&j, &r)
 	}
-	opening := open(j, tenant)
-	l := lease(offer(opening.Job.Ref()))
+	opening := openEscrow(j, tenant)
+	l := lease(checkOffer(opening.Job.Ref()))
 	full, v := result(*l.Lease)
 	full.Root = r.Root
 	act(t, m,
@@ -98,7 +98,7 @@ func TestChallenge(t *testing.T) {
 // TestAnswer: who may answer, and when; and who may end a challenge, and how.
 func TestAnswer(t *testing.T) {
 	m, l := paidFor(t, nil)
-	yes := func(v record.Verdict) record.Entry { return approve(m, resolve(l, v), keeper, second) }
+	yes := func(v record.Verdict) record.Entry { return approve(m, resolve(l, v), keeper, minClaimInterval) }
 	act(t, m,
 		step{"answered before", now, provider, answer(l), account.ErrUnknown},
 		step{"resolved before", now, keeper, yes(record.Upheld), account.ErrUnknown},
@@ -140,21 +140,21 @@ func TestAuditors(t *testing.T) {
 	act(t, m,
 		step{"challenge", now, gateway, challenge(l, now+day), nil},
 		step{"answer", now, provider, answer(l), nil},
-		step{"by a keeper that is not named", now, keeper, approve(m, verdict, keeper, second), account.ErrAuthor},
-		step{"by one more too", now, keeper, approve(m, verdict, keeper, second, third), account.ErrAuthor},
+		step{"by a keeper that is not named", now, keeper, approve(m, verdict, keeper, minClaimInterval), account.ErrAuthor},
+		step{"by one more too", now, keeper, approve(m, verdict, keeper, minClaimInterval, third), account.ErrAuthor},
 		step{"by those named", now, keeper, approve(m, verdict, keeper, third), nil},
 	)
 	for name, change := range map[string]func(*record.Job, *record.Receipt){
 		"one of them": named(keeper), "one twice": named(keeper, keeper), "no keeper": named(keeper, stranger),
 		"where keepers may not see it": func(j *record.Job, r *record.Receipt) {
-			named(keeper, second)(j, r)
+			named(keeper, minClaimInterval)(j, r)
 			j.Audit = record.AuditSelf
 		},
 	} {
-		j := terms()
+		j := checkTerms()
 		j.Audit, j.Nonce = record.AuditAny, make([]byte, 16)
 		change(&j, nil)
-		act(t, m, step{name, now, tenant, open(j, tenant), account.ErrEntry})
+		act(t, m, step{name, now, tenant, openEscrow(j, tenant), account.ErrEntry})
 	}
 }
 
@@ -194,7 +194,7 @@ func TestVerdicts(t *testing.T) {
 		if tc.answered {
 			act(t, m, step{"answer", now, provider, answer(l), nil})
 			if tc.verdict != record.Undecided {
-				end = approve(m, end, keeper, second)
+				end = approve(m, end, keeper, minClaimInterval)
 			}
 		}
 		act(t, m, step{name, now + 8*day, stranger, end, nil})

@@ -7,19 +7,19 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// evidence takes from a keeper who signed two tree heads of one size with different
-// roots: the mesh's share of its bond and holdback, once for each log.
-func evidence(t origin, e record.Evidence) (Effects, error) {
+// evidence slashes a keeper that signed two tree heads of the same size with different roots. The keeper loses
+// Params.Slash of its bond and holdback, at most once per log.
+func evidence(t entryContext, e record.Evidence) (Effects, error) {
 	keeper := e.Keeper.ID()
 	if _, known := t.Mesh().Keeper(keeper); !known {
-		return Effects{}, refuse(ErrEntry, "%s is not a keeper of this mesh", keeper.Short())
+		return Effects{}, rejectf(ErrEntry, "%s is not a keeper of this mesh", keeper.Short())
 	}
 	if bytes.Compare(e.A.Root[:], e.B.Root[:]) >= 0 {
-		return Effects{}, refuse(ErrEntry, "the heads have one root, or are in the wrong order")
+		return Effects{}, rejectf(ErrEntry, "the heads have the same root or are in the wrong order")
 	}
 	for _, h := range [...]record.HeadSign{e.A, e.B} {
 		if !e.Keeper.Verify(record.HeadText(e.Mesh, e.Size, h.Root), h.Sign) {
-			return Effects{}, refuse(ErrEntry, "the keeper has not signed the head with root %v", h.Root)
+			return Effects{}, rejectf(ErrEntry, "the keeper has not signed the head with root %v", h.Root)
 		}
 	}
 	name := Name{FactUsed, sha256.Sum256(append(append([]byte("evidence:"), keeper[:]...), e.Mesh[:]...))}
@@ -28,14 +28,14 @@ func evidence(t origin, e record.Evidence) (Effects, error) {
 		return Effects{}, err
 	}
 	if known {
-		return Effects{}, refuse(ErrOnce, "keeper %s was convicted of it", keeper.Short())
+		return Effects{}, rejectf(ErrOnce, "keeper %s was already slashed for forking this log", keeper.Short())
 	}
 	of, err := AccountOf(t, keeper)
 	if err != nil {
 		return Effects{}, err
 	}
 	f := Effects{Parties: []Party{{keeper, Seller}, {of, Seller}}}
-	f.remember(name.Kind, name.Of, true)
+	f.setFact(name.Kind, name.Of, true)
 	_, err = f.slash(t, of, t.Mesh().Params.Slash)
 	return f, err
 }

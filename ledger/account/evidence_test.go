@@ -31,10 +31,10 @@ func TestEvidence(t *testing.T) {
 		"another size":         func(e *record.Evidence) { e.Size = 6 },
 		"one of another size":  func(e *record.Evidence) { e.B = head(keeper, 6, 2) },
 		"of another mesh":      func(e *record.Evidence) { e.Mesh = record.Ref{8} },
-		"signed by another":    func(e *record.Evidence) { e.B = head(second, 5, 2) },
+		"signed by another":    func(e *record.Evidence) { e.B = head(minClaimInterval, 5, 2) },
 		"not signed":           func(e *record.Evidence) { e.B.Sign = nil },
 		"of a root not signed": func(e *record.Evidence) { e.B.Root = record.Ref{3} },
-		"against another":      func(e *record.Evidence) { e.Keeper = pub(second) },
+		"against another":      func(e *record.Evidence) { e.Keeper = pub(minClaimInterval) },
 	} {
 		act(t, m, step{name, now, stranger, against(keeper, change), account.ErrEntry})
 	}
@@ -43,7 +43,7 @@ func TestEvidence(t *testing.T) {
 		step{"proven", now, stranger, against(keeper, nil), nil},
 		step{"again", now, stranger, against(keeper, nil), account.ErrOnce},
 		step{"at another size", now, stranger, against(keeper, func(e *record.Evidence) { e.Size, e.A, e.B = 6, head(keeper, 6, 1), head(keeper, 6, 2) }), account.ErrOnce},
-		step{"a keeper without a bond", now, stranger, against(second, nil), nil},
+		step{"a keeper without a bond", now, stranger, against(minClaimInterval, nil), nil},
 	)
 	if a, b := m.free(account.Stake, id(keeper)), m.free(account.Insurance, [32]byte{}); a != 120 || b != 80 {
 		t.Errorf("the bond is %v, the insurance %v", a, b)

@@ -18,10 +18,10 @@ func Slash(s State, of record.NodeID, ppm uint32) (Effects, record.Amount, error
 	var f Effects
 	sum, err := f.slash(s, of, ppm)
 	if err == nil {
-		err = f.settle(s)
+		err = f.applyLegs(s)
 	}
 	if err == nil {
-		err = f.balanced()
+		err = f.checkInvariants()
 	}
 	return f, sum, err
 }

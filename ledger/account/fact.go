@@ -6,81 +6,79 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A Name names one thing that the rules remember beside balances, jobs and leases.
+// A Name is the key of a fact. Facts are the stored state other than balances, jobs, tasks and leases.
 type Name struct {
 	Kind FactKind
 	Of   [32]byte // an account, or a hash
 }
 
-// A FactKind says what a fact is about. Numbers are for ever.
+// A FactKind identifies the type of a fact. The numbers are stored and must never change.
 type FactKind uint8
 
-// Kinds of facts, with what is remembered of each.
+// Kinds of facts. Each comment gives the key and then the type of the value.
 const (
-	FactUsed       FactKind = iota + 1 // an external reference, by its hash: bool
-	FactVesting                        // of an account: Vesting
-	FactLeaving                        // of an account: Leaving
-	FactWithdrawal                     // of a withdrawal: Withdrawal
-	FactKey                            // of a key: KeyState
-	FactHolder                         // of a registered account: Holder
-	FactOwner                          // of an account that is owned: its owner's, a record.NodeID
-	FactDelegation                     // of a job and a gateway, by their hash: Mandate
-	FactParams                         // of the mesh, under zero: Schedule
-	FactDispute                        // of a lease: Dispute
-	FactAttested                       // of a node: the last Day on which it attested, a uint32
-	FactBooking                        // of a reservation: booking
-	FactCalendar                       // of a node: the windows of its reservations that have not ended
+	FactUsed       FactKind = iota + 1 // hash of an external reference → bool
+	FactVesting                        // account → Vesting
+	FactLeaving                        // account → Unbonding
+	FactWithdrawal                     // withdrawal → Withdrawal
+	FactKey                            // key → KeyState
+	FactHolder                         // registered account → Holder
+	FactOwner                          // owned account → the owner's record.NodeID
+	FactDelegation                     // hash of job and gateway → Mandate
+	FactParams                         // zero key → the mesh's parameter Schedule
+	FactDispute                        // lease → Dispute
+	FactAttested                       // node → Day of its last attestation, a uint32
+	FactBooking                        // reservation → booking
+	FactCalendar                       // node → windows of its open reservations
 )
 
-// A Fact is what an entry leaves to be remembered. Its value is one that
-// record.Encode takes.
+// A Fact is a key-value pair that an entry writes to the state. The value must be encodable with record.Encode.
 type Fact struct {
 	Name  Name
 	Value any
 }
 
-// A Vesting is what an account's holdback consists of, the oldest day first.
+// A Vesting is the vesting schedule of an account's holdback, oldest day first.
 type Vesting struct {
 	Days []VestDay `cbor:"1,keyasint"`
 }
 
-// A VestDay is what the payouts of one day held back: payable linearly over the days
-// that follow it.
+// A VestDay is the holdback from one day's payouts. It vests linearly over the following Span days.
 type VestDay struct {
-	Day  uint32        `cbor:"1,keyasint" json:"day"`  // see Day
-	Span uint32        `cbor:"2,keyasint" json:"span"` // days
-	Held record.Amount `cbor:"3,keyasint" json:"held"` // at first
-	Left record.Amount `cbor:"4,keyasint" json:"left"` // not paid out or slashed
+	Day  uint32        `cbor:"1,keyasint" json:"day"`  // days since the Unix epoch
+	Span uint32        `cbor:"2,keyasint" json:"span"` // vesting period in days
+	Held record.Amount `cbor:"3,keyasint" json:"held"` // amount originally held back
+	Left record.Amount `cbor:"4,keyasint" json:"left"` // amount not yet paid out or slashed
 }
 
-// A Leaving is what an account takes back of its bond, the oldest first.
+// An Unbonding lists the parts of an account's bond that are being withdrawn, oldest first.
 type Leaving struct {
 	Parts []LeavingPart `cbor:"1,keyasint"`
 }
 
-// A LeavingPart is payable from Ripe on, in ledger time.
+// An UnbondingPart is an unstaked amount that becomes payable at ledger time Ripe.
 type LeavingPart struct {
 	Amount record.Amount `cbor:"1,keyasint" json:"amount"`
 	Ripe   record.Millis `cbor:"2,keyasint" json:"ripe"`
 }
 
-// A Withdrawal is one that waits for the mint, or has ended.
+// A Withdrawal is the stored state of a pending or completed withdrawal.
 type Withdrawal struct {
 	From   ID            `cbor:"1,keyasint"`
 	Amount record.Amount `cbor:"2,keyasint"`
 	Ended  bool          `cbor:"3,keyasint,omitempty"`
 }
 
-// remember appends a fact.
-func (f *Effects) remember(kind FactKind, of [32]byte, value any) {
+// setFact adds a fact to the state that the entry writes.
+func (f *Effects) setFact(kind FactKind, of [32]byte, value any) {
 	f.Facts = append(f.Facts, Fact{Name{kind, of}, value})
 }
 
-// once refuses an external reference that has been used, and uses it. Deposits have
-// theirs apart, as entries of other kinds have.
-func (f *Effects) once(s State, kind record.EntryType, external string) error {
+// useReference marks an external reference as used, or fails if it already is. Each entry type has its own namespace
+// of references; deposits are tracked separately by State.Deposited.
+func (f *Effects) useReference(s State, kind record.EntryType, external string) error {
 	if external == "" || len(external) > maxText {
-		return refuse(ErrEntry, "external reference of %d bytes: want 1 to %d", len(external), maxText)
+		return rejectf(ErrEntry, "external reference of %d bytes: want 1 to %d", len(external), maxText)
 	}
 	name := Name{FactUsed, sha256.Sum256([]byte(kind.String() + ":" + external))}
 	var used bool
@@ -88,8 +86,8 @@ func (f *Effects) once(s State, kind record.EntryType, external string) error {
 		return err
 	}
 	if used {
-		return refuse(ErrOnce, "external reference %q has its %v", external, kind)
+		return rejectf(ErrOnce, "external reference %q was already used by a %v", external, kind)
 	}
-	f.remember(name.Kind, name.Of, true)
+	f.setFact(name.Kind, name.Of, true)
 	return nil
 }

@@ -5,21 +5,20 @@ import "idlemesh/ledger/record"
 // rotateWait is how long a rotation can be vetoed, in ledger time.
 const rotateWait = dayMillis
 
-// A KeyState says which account a key belongs to. A key that is in none is an account by
-// itself, under its own name.
+// A KeyState records which account a key belongs to. An unregistered key is its own account.
 type KeyState struct {
 	Account record.NodeID `cbor:"1,keyasint,omitzero"`
 }
 
-// A Holder says which keys act for a registered account.
+// A Holder records the keys of a registered account.
 type Holder struct {
 	Key      record.NodeID `cbor:"1,keyasint,omitzero"` // zero after a revocation without a successor
 	Recovery record.NodeID `cbor:"2,keyasint"`
-	Next     record.NodeID `cbor:"3,keyasint,omitzero"`  // that a rotation named
-	Ripe     record.Millis `cbor:"4,keyasint,omitempty"` // when it takes Key's place, in ledger time
+	Next     record.NodeID `cbor:"3,keyasint,omitzero"`  // the key that a pending rotation will install
+	Ripe     record.Millis `cbor:"4,keyasint,omitempty"` // ledger time at which Next replaces Key
 }
 
-// At returns the key that acts for the account at a ledger time; zero is none.
+// At returns the key that acts for the account at ledger time now, or zero if there is none.
 func (h Holder) At(now record.Millis) record.NodeID {
 	if h.Next != (record.NodeID{}) && now >= h.Ripe {
 		return h.Next
@@ -27,16 +26,15 @@ func (h Holder) At(now record.Millis) record.NodeID {
 	return h.Key
 }
 
-// at is h with a rotation that is over carried out.
-func (h Holder) at(now record.Millis) Holder {
+// advance returns h with its pending rotation applied, if that is due at now.
+func (h Holder) advance(now record.Millis) Holder {
 	if key := h.At(now); key != h.Key {
 		h.Key, h.Next, h.Ripe = key, record.NodeID{}, 0
 	}
 	return h
 }
 
-// AccountOf returns the account that a key belongs or belonged to. An account's name
-// stands for itself.
+// AccountOf returns the account that a key belongs or once belonged to. An account ID maps to itself.
 func AccountOf(s State, key record.NodeID) (record.NodeID, error) {
 	var k KeyState
 	if err := s.Fact(Name{FactKey, key}, &k); err != nil {
@@ -48,8 +46,8 @@ func AccountOf(s State, key record.NodeID) (record.NodeID, error) {
 	return k.Account, nil
 }
 
-// signer returns the account that a key acts for at now, and refuses one that has been
-// replaced or revoked, or is not yet in force.
+// signer returns the account that a key acts for at now. It rejects a key that was replaced or revoked or is not yet
+// active. That includes records signed before a revocation, because only log order proves when a record existed.
 func signer(s State, key record.NodeID, now record.Millis) (record.NodeID, error) {
 	of, err := AccountOf(s, key)
 	if err != nil || of == key {
@@ -60,76 +58,77 @@ func signer(s State, key record.NodeID, now record.Millis) (record.NodeID, error
 		return of, err
 	}
 	if h.At(now) != key {
-		return of, refuse(ErrAuthor, "key %s does not act for account %s: it was replaced or revoked, or its turn has not come", key.Short(), of.Short())
+		return of, rejectf(ErrAuthor, "key %s does not act for account %s: it was replaced or revoked, or is not active yet", key.Short(), of.Short())
 	}
 	return of, nil
 }
 
-// payee returns who is paid what an account earns: its owner, or itself.
+// payee returns the account that receives an account's earnings: its owner if it has one, otherwise the account
+// itself.
 func payee(s State, of record.NodeID) (record.NodeID, error) {
 	var owner record.NodeID
 	if err := s.Fact(Name{FactOwner, of}, &owner); err != nil || owner == (record.NodeID{}) {
 		return of, err
 	}
-	return AccountOf(s, owner) // which may have registered since
+	return AccountOf(s, owner) // The owner may have registered an account in the meantime.
 }
 
-// own are the accounts of one party, which move together when it registers.
-var own = [...]Kind{Tenant, Provider, Holdback, Stake}
+// partyKinds lists the kinds of account that a party owns. All of them move when its key registers.
+var partyKinds = [...]Kind{Tenant, Provider, Holdback, Stake}
 
-// unused refuses a key that has been something in this ledger.
-func unused(s State, key record.NodeID) error {
+// checkKeyUnused rejects a key that belongs to an account or has ever had a balance.
+func checkKeyUnused(s State, key record.NodeID) error {
 	of, err := AccountOf(s, key)
 	if err != nil {
 		return err
 	}
 	if of != key {
-		return refuse(ErrOnce, "key %s is account %s's", key.Short(), of.Short())
+		return rejectf(ErrOnce, "key %s already belongs to account %s", key.Short(), of.Short())
 	}
-	for _, k := range own {
+	for _, k := range partyKinds {
 		b, err := s.Balance(ID{k, key})
 		if err != nil {
 			return err
 		}
 		if b != (Balance{}) {
-			return refuse(ErrEntry, "key %s is an account by itself", key.Short())
+			return rejectf(ErrEntry, "key %s is already in use as an account of its own", key.Short())
 		}
 	}
 	return nil
 }
 
-// register makes an account, and moves there what the key had by itself.
-func register(t origin, r record.Register) (Effects, error) {
+// register creates an account and moves the key's balances to it.
+func register(t entryContext, r record.Register) (Effects, error) {
 	to := r.Account()
 	of, err := AccountOf(t, t.by)
 	switch {
 	case err != nil:
 		return Effects{}, err
 	case of != t.by:
-		return Effects{}, refuse(ErrOnce, "the key is account %s's", of.Short())
+		return Effects{}, rejectf(ErrOnce, "the key already belongs to account %s", of.Short())
 	case r.Key.ID() != t.by:
-		return Effects{}, refuse(ErrAuthor, "a key registers itself")
+		return Effects{}, rejectf(ErrAuthor, "a key can register only itself")
 	case r.Recovery == r.Key || r.Recovery == record.PublicKey{}:
-		return Effects{}, refuse(ErrEntry, "the recovery key must be another key")
+		return Effects{}, rejectf(ErrEntry, "the recovery key must be set and differ from the account key")
 	}
 	f := Effects{Parties: []Party{{to, Payer}}}
-	for _, k := range own {
+	for _, k := range partyKinds {
 		b, err := t.Balance(ID{k, t.by})
 		if err != nil {
 			return Effects{}, err
 		}
 		if b.DebitsPending > 0 || b.CreditsPending > 0 {
-			return Effects{}, refuse(ErrEntry, "the key has leases, withdrawals or disputes that have not ended: register when they have")
+			return Effects{}, rejectf(ErrEntry, "the key has open leases, withdrawals or disputes; register after they have ended")
 		}
 		f.move(Post, ID{k, t.by}, ID{k, to}, b.Free())
 	}
-	f.remember(FactKey, t.by, KeyState{Account: to})
-	f.remember(FactHolder, to, Holder{Key: t.by, Recovery: r.Recovery.ID()})
-	return f, f.take(t, t.by, to)
+	f.setFact(FactKey, t.by, KeyState{Account: to})
+	f.setFact(FactHolder, to, Holder{Key: t.by, Recovery: r.Recovery.ID()})
+	return f, f.moveFacts(t, t.by, to)
 }
 
-// take moves what is remembered of one account to another.
-func (f *Effects) take(s State, from, to record.NodeID) error {
+// moveFacts moves the vesting, unbonding and owner facts from one account to another.
+func (f *Effects) moveFacts(s State, from, to record.NodeID) error {
 	var (
 		v     Vesting
 		l     Leaving
@@ -141,161 +140,161 @@ func (f *Effects) take(s State, from, to record.NodeID) error {
 		}
 	}
 	if len(v.Days) > 0 {
-		f.remember(FactVesting, from, Vesting{})
-		f.remember(FactVesting, to, v)
+		f.setFact(FactVesting, from, Vesting{})
+		f.setFact(FactVesting, to, v)
 	}
 	if len(l.Parts) > 0 {
-		f.remember(FactLeaving, from, Leaving{})
-		f.remember(FactLeaving, to, l)
+		f.setFact(FactLeaving, from, Leaving{})
+		f.setFact(FactLeaving, to, l)
 	}
 	if owner != (record.NodeID{}) {
-		f.remember(FactOwner, from, record.NodeID{})
-		f.remember(FactOwner, to, owner)
+		f.setFact(FactOwner, from, record.NodeID{})
+		f.setFact(FactOwner, to, owner)
 	}
 	return nil
 }
 
-// holder returns an account's keys as they are at now.
+// holder returns the keys of a registered account at ledger time now.
 func holder(s State, of record.NodeID, now record.Millis) (Holder, error) {
 	var h Holder
 	if err := s.Fact(Name{FactHolder, of}, &h); err != nil {
 		return h, err
 	}
 	if h.Recovery == (record.NodeID{}) {
-		return h, refuse(ErrUnknown, "no account %s is registered", of.Short())
+		return h, rejectf(ErrUnknown, "no account %s is registered", of.Short())
 	}
-	return h.at(now), nil
+	return h.advance(now), nil
 }
 
-// succeed makes a key the next of an account, after those before it are let go.
-func (f *Effects) succeed(s State, of record.NodeID, h Holder, next record.Signed[record.Successor]) error {
+// bindSuccessor validates the successor key and binds it to the account.
+func (f *Effects) bindSuccessor(s State, of record.NodeID, h Holder, next record.Signed[record.Successor]) error {
 	key := next.By()
 	switch {
 	case next.Value.Account != of:
-		return refuse(ErrEntry, "the next key consents to another account")
+		return rejectf(ErrEntry, "the next key's consent names a different account")
 	case key == h.Recovery:
-		return refuse(ErrEntry, "the recovery key cannot be the account's key as well")
+		return rejectf(ErrEntry, "the recovery key cannot be the account's key as well")
 	case key == h.Next:
-		return nil // it is the account's already
+		return nil // The key is already bound to the account.
 	}
-	if err := unused(s, key); err != nil {
+	if err := checkKeyUnused(s, key); err != nil {
 		return err
 	}
-	f.remember(FactKey, key, KeyState{Account: of})
+	f.setFact(FactKey, key, KeyState{Account: of})
 	return nil
 }
 
-// drop lets go of a key that waits to be the account's.
-func (f *Effects) drop(h Holder, but record.NodeID) {
-	if h.Next != (record.NodeID{}) && h.Next != but {
-		f.remember(FactKey, h.Next, KeyState{})
+// unbindPending unbinds the key of a pending rotation from the account, unless that key is keep.
+func (f *Effects) unbindPending(h Holder, keep record.NodeID) {
+	if h.Next != (record.NodeID{}) && h.Next != keep {
+		f.setFact(FactKey, h.Next, KeyState{})
 	}
 }
 
-// rotate names an account's next key, a day ahead.
-func rotate(t origin, r record.Rotate) (Effects, error) {
-	h, err := holder(t, t.who, t.now)
+// rotate schedules a key rotation that takes effect after a day.
+func rotate(t entryContext, r record.Rotate) (Effects, error) {
+	h, err := holder(t, t.account, t.now)
 	if err != nil {
 		return Effects{}, err
 	}
 	f := Effects{}
-	if err := f.succeed(t, t.who, h, r.Next); err != nil {
+	if err := f.bindSuccessor(t, t.account, h, r.Next); err != nil {
 		return Effects{}, err
 	}
-	f.drop(h, r.Next.By())
+	f.unbindPending(h, r.Next.By())
 	h.Next, h.Ripe = r.Next.By(), t.now+rotateWait
-	f.remember(FactHolder, t.who, h)
+	f.setFact(FactHolder, t.account, h)
 	return f, nil
 }
 
-// veto ends a rotation that waits.
-func veto(t origin, v record.Veto) (Effects, error) {
+// veto cancels a pending key rotation.
+func veto(t entryContext, v record.Veto) (Effects, error) {
 	h, err := holder(t, v.Account, t.now)
 	switch {
 	case err != nil:
 		return Effects{}, err
 	case t.by != h.Recovery:
-		return Effects{}, refuse(ErrAuthor, "only the recovery key vetoes")
+		return Effects{}, rejectf(ErrAuthor, "only the recovery key can veto a rotation")
 	case h.Next == record.NodeID{}:
-		return Effects{}, refuse(ErrClosed, "no rotation waits")
+		return Effects{}, rejectf(ErrClosed, "no rotation is pending")
 	}
 	f := Effects{Parties: []Party{{v.Account, Payer}}}
-	f.drop(h, record.NodeID{})
+	f.unbindPending(h, record.NodeID{})
 	h.Next, h.Ripe = record.NodeID{}, 0
-	f.remember(FactHolder, v.Account, h)
+	f.setFact(FactHolder, v.Account, h)
 	return f, nil
 }
 
-// revoke ends an account's key at once.
-func revoke(t origin, r record.Revoke) (Effects, error) {
+// revoke revokes an account's key immediately.
+func revoke(t entryContext, r record.Revoke) (Effects, error) {
 	h, err := holder(t, r.Account, t.now)
 	switch {
 	case err != nil:
 		return Effects{}, err
 	case t.by != h.Recovery && t.by != h.Key:
-		return Effects{}, refuse(ErrAuthor, "a key is revoked by itself or by its account's recovery key")
+		return Effects{}, rejectf(ErrAuthor, "only the account's key or its recovery key can revoke the key")
 	case t.by != h.Recovery && r.Next != nil:
-		return Effects{}, refuse(ErrAuthor, "only the recovery key names another at once")
+		return Effects{}, rejectf(ErrAuthor, "only the recovery key can name an immediate successor")
 	case r.Next == nil && h.Key == record.NodeID{}:
-		return Effects{}, refuse(ErrOnce, "the account has no key")
+		return Effects{}, rejectf(ErrOnce, "the account has no key")
 	}
 	f := Effects{Parties: []Party{{r.Account, Payer}}}
 	var next record.NodeID
 	if r.Next != nil {
-		if err := f.succeed(t, r.Account, h, *r.Next); err != nil {
+		if err := f.bindSuccessor(t, r.Account, h, *r.Next); err != nil {
 			return Effects{}, err
 		}
 		next = r.Next.By()
 	}
-	f.drop(h, next)
-	f.remember(FactHolder, r.Account, Holder{Key: next, Recovery: h.Recovery})
+	f.unbindPending(h, next)
+	f.setFact(FactHolder, r.Account, Holder{Key: next, Recovery: h.Recovery})
 	return f, nil
 }
 
-// ownNode makes who the owner of a node, or lets one go.
-func ownNode(t origin, o record.Own) (Effects, error) {
+// ownNode makes the author the owner of a node, or releases a node.
+func ownNode(t entryContext, o record.Own) (Effects, error) {
 	if o.Node == nil {
-		return letNode(t, o.Let)
+		return releaseNode(t, o.Let)
 	}
 	node, err := signer(t, o.Node.By(), t.now)
 	if err != nil {
 		return Effects{}, err
 	}
-	has, err := payee(t, node)
+	nodePayee, err := payee(t, node)
 	if err != nil {
 		return Effects{}, err
 	}
-	over, err := payee(t, t.who)
+	authorPayee, err := payee(t, t.account)
 	switch {
 	case err != nil:
 		return Effects{}, err
 	case o.Let != record.NodeID{}:
-		return Effects{}, refuse(ErrEntry, "either a node to own or one to let go")
-	case o.Node.Value.Owner != t.who:
-		return Effects{}, refuse(ErrAuthor, "the node consents to another owner")
-	case node == t.who:
-		return Effects{}, refuse(ErrEntry, "an account does not own itself")
-	case has != node:
-		return Effects{}, refuse(ErrOnce, "the node has an owner, who must let it go first")
-	case over != t.who:
-		return Effects{}, refuse(ErrEntry, "who has an owner owns nothing")
+		return Effects{}, rejectf(ErrEntry, "cannot both claim and release a node in one entry")
+	case o.Node.Value.Owner != t.account:
+		return Effects{}, rejectf(ErrAuthor, "the node's consent names a different owner")
+	case node == t.account:
+		return Effects{}, rejectf(ErrEntry, "an account cannot own itself")
+	case nodePayee != node:
+		return Effects{}, rejectf(ErrOnce, "the node already has an owner, who must release it first")
+	case authorPayee != t.account:
+		return Effects{}, rejectf(ErrEntry, "an account that has an owner cannot own nodes")
 	}
 	f := Effects{Parties: []Party{{node, Seller}}}
-	f.remember(FactOwner, node, t.who)
+	f.setFact(FactOwner, node, t.account)
 	return f, nil
 }
 
-func letNode(t origin, node record.NodeID) (Effects, error) {
+func releaseNode(t entryContext, node record.NodeID) (Effects, error) {
 	owner, err := payee(t, node)
 	switch {
 	case err != nil:
 		return Effects{}, err
 	case owner == node:
-		return Effects{}, refuse(ErrUnknown, "%s has no owner", node.Short())
-	case t.who != owner && t.who != node:
-		return Effects{}, refuse(ErrAuthor, "a node is let go by its owner or by itself")
+		return Effects{}, rejectf(ErrUnknown, "%s has no owner", node.Short())
+	case t.account != owner && t.account != node:
+		return Effects{}, rejectf(ErrAuthor, "only the node or its owner can release the node")
 	}
 	f := Effects{Parties: []Party{{node, Seller}, {owner, Payer}}}
-	f.remember(FactOwner, node, record.NodeID{})
+	f.setFact(FactOwner, node, record.NodeID{})
 	return f, nil
 }

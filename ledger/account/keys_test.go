@@ -168,7 +168,7 @@ func TestRevoke(t *testing.T) {
 		step{"to a used key", now, recovery, revoke(of, provider), account.ErrEntry},
 		step{"the recovery key names another", now, recovery, revoke(of, third), nil},
 		step{"that acts at once", now, third, transfer(stranger, 1050, false), nil},
-		step{"the recovery key takes it back", now, recovery, revoke(of, second), nil},
+		step{"the recovery key takes it back", now, recovery, revoke(of, minClaimInterval), nil},
 		step{"the third is out", now, third, stake(1, false), account.ErrAuthor},
 	)
 }
@@ -176,14 +176,14 @@ func TestRevoke(t *testing.T) {
 // TestRevokedSigners plays what a revoked key signed before, inside entries that others
 // append later: the order of the log counts, not the time of the signature.
 func TestRevokedSigners(t *testing.T) {
-	job := open(terms(), tenant)
+	job := openEscrow(checkTerms(), tenant)
 	for name, tc := range map[string]struct {
 		who  ed25519.PrivateKey // is registered, and revoked in the end
 		play func(*maps) record.Entry
 	}{
 		"a job":     {who: tenant, play: func(*maps) record.Entry { return job }},
-		"a bid":     {who: provider, play: func(m *maps) record.Entry { begin(m, job); return lease(offer(job.Job.Ref())) }},
-		"a lease":   {who: gateway, play: func(m *maps) record.Entry { begin(m, job); return lease(offer(job.Job.Ref())) }},
+		"a bid":     {who: provider, play: func(m *maps) record.Entry { begin(m, job); return lease(checkOffer(job.Job.Ref())) }},
+		"a lease":   {who: gateway, play: func(m *maps) record.Entry { begin(m, job); return lease(checkOffer(job.Job.Ref())) }},
 		"a receipt": {who: provider, play: func(m *maps) record.Entry { return settlement(m, job) }},
 		"a voucher": {who: gateway, play: func(m *maps) record.Entry { return settlement(m, job) }},
 		"an end":    {who: tenant, play: func(m *maps) record.Entry { begin(m, job); return record.Entry{} }},
@@ -218,7 +218,7 @@ func begin(m *maps, e record.Entry) {
 // settlement begins a job and a lease, and returns the lease's end.
 func settlement(m *maps, job record.Entry) record.Entry {
 	begin(m, job)
-	l := lease(offer(job.Job.Ref()))
+	l := lease(checkOffer(job.Job.Ref()))
 	begin(m, l)
 	r, v := result(*l.Lease)
 	return settle(r, v, false)
@@ -228,9 +228,9 @@ func settlement(m *maps, job record.Entry) record.Entry {
 func TestRotatedProvider(t *testing.T) {
 	m := newMaps()
 	of := named(provider, recovery)
-	j := terms()
+	j := checkTerms()
 	j.Expires = now + 9*day
-	job := open(j, tenant)
+	job := openEscrow(j, tenant)
 	act(t, m, step{"deposit", now, mint, deposit(1000, "x"), nil}, step{"register", now, provider, register(provider, recovery), nil},
 		step{"rotate", now, provider, rotate(of, third), nil})
 	old := settlement(m, job)
@@ -266,12 +266,12 @@ func TestOwn(t *testing.T) {
 		step{"both", now, third, both, account.ErrEntry},
 		step{"own", now, third, owned(provider, id(third)), nil},
 		step{"own again", now, third, owned(provider, id(third)), account.ErrOnce},
-		step{"by another", now, second, owned(provider, id(second)), account.ErrOnce},
-		step{"an owned one owns", now, provider, owned(second, id(provider)), account.ErrEntry},
+		step{"by another", now, minClaimInterval, owned(provider, id(minClaimInterval)), account.ErrOnce},
+		step{"an owned one owns", now, provider, owned(minClaimInterval, id(provider)), account.ErrEntry},
 		step{"let go by a stranger", now, stranger, let(id(provider)), account.ErrAuthor},
-		step{"let go of nothing", now, stranger, let(id(second)), account.ErrUnknown},
+		step{"let go of nothing", now, stranger, let(id(minClaimInterval)), account.ErrUnknown},
 	)
-	act(t, m, step{"settle", now, gateway, settlement(m, open(terms(), tenant)), nil})
+	act(t, m, step{"settle", now, gateway, settlement(m, openEscrow(checkTerms(), tenant)), nil})
 	if a, b := m.free(account.Provider, id(third)), m.free(account.Holdback, id(provider)); a != 13 || b != 5 {
 		t.Errorf("the owner has %v, the node's holdback %v", a, b)
 	}

@@ -6,7 +6,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// payingAccount is where a party pays from: what it may spend, or what it has earned.
+// payingAccount returns the account that a party pays from: its earnings if earned is set, otherwise its spendable
+// balance.
 func payingAccount(of record.NodeID, earned bool) ID {
 	if earned {
 		return ID{Provider, of}
@@ -14,74 +15,74 @@ func payingAccount(of record.NodeID, earned bool) ID {
 	return ID{Tenant, of}
 }
 
-// transfer moves credits between parties, or from earned to free.
-func transfer(t origin, e record.Transfer) (Effects, error) {
+// transfer moves credits between parties, or from a party's earnings to its spendable balance.
+func transfer(t entryContext, e record.Transfer) (Effects, error) {
 	to, err := AccountOf(t, e.To)
 	switch {
 	case err != nil:
 		return Effects{}, err
 	case e.Amount == 0 || to == record.NodeID{}:
-		return Effects{}, refuse(ErrEntry, "a transfer needs an amount and a receiver")
-	case to == t.who && !e.Earned:
-		return Effects{}, refuse(ErrEntry, "a transfer to oneself moves only what was earned")
+		return Effects{}, rejectf(ErrEntry, "a transfer needs an amount and a receiver")
+	case to == t.account && !e.Earned:
+		return Effects{}, rejectf(ErrEntry, "a transfer to the same account must come from earnings")
 	}
 	f := Effects{Parties: []Party{{to, Payer}}}
-	f.move(Post, payingAccount(t.who, e.Earned), ID{Tenant, to}, e.Amount)
+	f.move(Post, payingAccount(t.account, e.Earned), ID{Tenant, to}, e.Amount)
 	return f, nil
 }
 
 // withdraw makes credits pending until the mint has paid them out.
-func withdraw(t origin, e record.Entry) (Effects, error) {
+func withdraw(t entryContext, e record.Entry) (Effects, error) {
 	w := *e.Withdraw
 	switch {
 	case w.Amount == 0:
-		return Effects{}, refuse(ErrEntry, "a withdrawal needs an amount")
+		return Effects{}, rejectf(ErrEntry, "a withdrawal needs an amount")
 	case w.External == "" || len(w.External) > maxText:
-		return Effects{}, refuse(ErrEntry, "external reference of %d bytes: want 1 to %d", len(w.External), maxText)
+		return Effects{}, rejectf(ErrEntry, "external reference of %d bytes: want 1 to %d", len(w.External), maxText)
 	}
-	from := payingAccount(t.who, w.Earned)
+	from := payingAccount(t.account, w.Earned)
 	f := Effects{}
 	f.move(Reserve, from, ID{Kind: Mint}, w.Amount)
-	f.remember(FactWithdrawal, e.Name(t.by), Withdrawal{From: from, Amount: w.Amount})
+	f.setFact(FactWithdrawal, e.Name(t.by), Withdrawal{From: from, Amount: w.Amount})
 	return f, nil
 }
 
-// confirm ends a withdrawal, once: paid out, or given back.
-func confirm(t origin, c record.Confirm) (Effects, error) {
+// confirm ends a pending withdrawal by either paying it out or returning the credits.
+func confirm(t entryContext, c record.Confirm) (Effects, error) {
 	var w Withdrawal
 	if err := t.Fact(Name{FactWithdrawal, c.Withdrawal}, &w); err != nil {
 		return Effects{}, err
 	}
 	switch {
 	case t.by != t.Mesh().Mint.ID():
-		return Effects{}, refuse(ErrAuthor, "only the mint ends a withdrawal")
+		return Effects{}, rejectf(ErrAuthor, "only the mint can end a withdrawal")
 	case w.Amount == 0:
-		return Effects{}, refuse(ErrUnknown, "no withdrawal %s", c.Withdrawal)
+		return Effects{}, rejectf(ErrUnknown, "no withdrawal %s", c.Withdrawal)
 	case w.Ended:
-		return Effects{}, refuse(ErrOnce, "the withdrawal has ended")
+		return Effects{}, rejectf(ErrOnce, "the withdrawal has ended")
 	case !c.Paid && c.External != "":
-		return Effects{}, refuse(ErrEntry, "a withdrawal that is given back has no payment to refer to")
+		return Effects{}, rejectf(ErrEntry, "a cancelled withdrawal must not have a payment reference")
 	}
 	f := Effects{Parties: []Party{{record.NodeID(w.From.Owner), Payer}}}
 	f.move(Release, w.From, ID{Kind: Mint}, w.Amount)
 	if c.Paid {
 		f.move(Post, w.From, ID{Kind: Mint}, w.Amount)
-		if err := f.once(t, record.TypeConfirm, c.External); err != nil {
+		if err := f.useReference(t, record.TypeConfirm, c.External); err != nil {
 			return Effects{}, err
 		}
 	}
 	w.Ended = true
-	f.remember(FactWithdrawal, c.Withdrawal, w)
+	f.setFact(FactWithdrawal, c.Withdrawal, w)
 	return f, nil
 }
 
-// reward pays from the mesh's own accounts, by a quorum of keepers.
-func reward(t origin, e record.Entry) (Effects, error) {
+// reward pays from the mesh's fee or insurance account. It needs approvals from a quorum of keepers.
+func reward(t entryContext, e record.Entry) (Effects, error) {
 	r := *e.Reward
 	if r.Amount == 0 || r.To == (record.NodeID{}) {
-		return Effects{}, refuse(ErrEntry, "a reward needs an amount and a receiver")
+		return Effects{}, rejectf(ErrEntry, "a reward needs an amount and a receiver")
 	}
-	if err := approved(t.file(), e); err != nil {
+	if err := checkApprovals(t.originalMesh(), e); err != nil {
 		return Effects{}, err
 	}
 	from := ID{Kind: Fees}
@@ -94,11 +95,11 @@ func reward(t origin, e record.Entry) (Effects, error) {
 	}
 	f := Effects{Parties: []Party{{to, Payer}}}
 	f.move(Post, from, ID{Provider, to}, r.Amount)
-	return f, f.once(t, record.TypeReward, r.External)
+	return f, f.useReference(t, record.TypeReward, r.External)
 }
 
-// approved reports whether a quorum of the mesh's keepers has consented to what e does.
-func approved(m record.Mesh, e record.Entry) error {
+// checkApprovals verifies that a quorum of the mesh's keepers approved the body of e.
+func checkApprovals(m record.Mesh, e record.Entry) error {
 	matter, err := record.Matter(m, e)
 	if err != nil {
 		return err
@@ -107,41 +108,41 @@ func approved(m record.Mesh, e record.Entry) error {
 	for _, a := range e.Approvals {
 		switch _, keeper := m.Keeper(a.By()); {
 		case a.Value.Matter != matter:
-			return refuse(ErrEntry, "an approval is of something else")
+			return rejectf(ErrEntry, "an approval is for a different entry")
 		case !keeper:
-			return refuse(ErrAuthor, "%s approves it and is no keeper", a.By().Short())
+			return rejectf(ErrAuthor, "approver %s is not a keeper", a.By().Short())
 		case have[a.By()]:
-			return refuse(ErrEntry, "keeper %s approves it twice", a.By().Short())
+			return rejectf(ErrEntry, "duplicate approval by keeper %s", a.By().Short())
 		}
 		have[a.By()] = true
 	}
 	if need := int(max(m.Quorum, 1)); len(have) < need {
-		return refuse(ErrAuthor, "%d keepers approve it, %d must", len(have), need)
+		return rejectf(ErrAuthor, "approved by %d keepers, need %d", len(have), need)
 	}
 	return nil
 }
 
-// topUp adds to a job's escrow or, within it, to a lease's reserve.
-func topUp(t origin, e record.TopUp) (Effects, error) {
-	job, err := openJob(t, e.Job)
+// topUp adds credits to a job's escrow, or reserves more of the escrow for a lease.
+func topUp(t entryContext, e record.TopUp) (Effects, error) {
+	job, err := activeJob(t, e.Job)
 	if err != nil {
 		return Effects{}, err
 	}
 	if e.Amount == 0 {
-		return Effects{}, refuse(ErrEntry, "a top-up needs an amount")
+		return Effects{}, rejectf(ErrEntry, "a top-up needs an amount")
 	}
 	f := Effects{Job: e.Job, Parties: job.parties()}
 	if e.Lease != (record.Ref{}) {
-		return f, f.extend(t, e)
+		return f, f.extendReserve(t, e)
 	}
 	tenant, err := AccountOf(t, job.Tenant)
 	switch {
 	case err != nil:
 		return Effects{}, err
-	case t.who != tenant:
-		return Effects{}, refuse(ErrAuthor, "a job's escrow is topped up by its tenant")
+	case t.account != tenant:
+		return Effects{}, rejectf(ErrAuthor, "only the tenant can top up a job's escrow")
 	case job.Added > math.MaxUint64-e.Amount:
-		return Effects{}, refuse(ErrEntry, "%v", errOverflow)
+		return Effects{}, rejectf(ErrEntry, "%v", errOverflow)
 	}
 	job.Added += e.Amount
 	f.JobAfter = &job
@@ -149,21 +150,21 @@ func topUp(t origin, e record.TopUp) (Effects, error) {
 	return f, nil
 }
 
-// extend reserves more of the escrow for a lease that runs.
-func (f *Effects) extend(t origin, e record.TopUp) error {
-	l, job, err := running(t, e.Lease)
+// extendReserve reserves more of the escrow for a running lease.
+func (f *Effects) extendReserve(t entryContext, e record.TopUp) error {
+	l, job, err := runningLease(t, e.Lease)
 	switch {
 	case err != nil:
 		return err
 	case l.Job != e.Job:
-		return refuse(ErrEntry, "the lease is of another job")
-	case t.by != job.supervisor(): // who signs its vouchers, and must know what they come to
-		return refuse(ErrAuthor, "a lease is topped up by the job's supervisor")
+		return rejectf(ErrEntry, "the lease belongs to another job")
+	case t.by != job.supervisor(): // The supervisor signs the vouchers, so it must know the current reserve.
+		return rejectf(ErrAuthor, "only the job's supervisor can top up a lease")
 	case l.Reserve > math.MaxUint64-e.Amount:
-		return refuse(ErrEntry, "%v", errOverflow)
+		return rejectf(ErrEntry, "%v", errOverflow)
 	}
 	l.Reserve += e.Amount
-	if err := f.charge(t, l, e.Amount); err != nil {
+	if err := f.chargeDelegation(t, l, e.Amount); err != nil {
 		return err
 	}
 	f.Lease, f.LeaseAfter = e.Lease, &l

@@ -14,7 +14,7 @@ import (
 
 const day record.Millis = 86_400_000
 
-var keeper, second = newKey(6), newKey(7)
+var keeper, minClaimInterval = newKey(6), newKey(7)
 
 func id(k ed25519.PrivateKey) record.NodeID { return pub(k).ID() }
 
@@ -23,7 +23,7 @@ func id(k ed25519.PrivateKey) record.NodeID { return pub(k).ID() }
 func wealthy(t *testing.T) *maps {
 	t.Helper()
 	m := newMaps()
-	m.mesh.Keepers, m.mesh.Quorum = []record.Member{{Key: pub(keeper)}, {Key: pub(second)}}, 2
+	m.mesh.Keepers, m.mesh.Quorum = []record.Member{{Key: pub(keeper)}, {Key: pub(minClaimInterval)}}, 2
 	if err := m.post(mint, now, deposit(1000, "x")); err != nil {
 		t.Fatal(err)
 	}
@@ -210,19 +210,19 @@ func TestApprovals(t *testing.T) {
 		err    error
 	}{
 		"a deposit above the cap":        {by: mint, e: big, err: account.ErrCap},
-		"with a quorum":                  {by: mint, e: big, agree: []ed25519.PrivateKey{keeper, second}},
+		"with a quorum":                  {by: mint, e: big, agree: []ed25519.PrivateKey{keeper, minClaimInterval}},
 		"with one keeper":                {by: mint, e: big, agree: []ed25519.PrivateKey{keeper}, err: account.ErrAuthor},
 		"with one keeper twice":          {by: mint, e: big, agree: []ed25519.PrivateKey{keeper, keeper}, err: account.ErrEntry},
 		"with a stranger":                {by: mint, e: big, agree: []ed25519.PrivateKey{keeper, stranger}, err: account.ErrAuthor},
-		"for another deposit":            {by: mint, e: big, agree: []ed25519.PrivateKey{keeper, second}, change: func(_ *maps, e *record.Entry) { e.Deposit = other.Deposit }, err: account.ErrEntry},
-		"for another mesh":               {by: mint, e: big, agree: []ed25519.PrivateKey{keeper, second}, change: func(m *maps, _ *record.Entry) { m.mesh.Name = "other" }, err: account.ErrEntry},
-		"by another than the mint":       {by: keeper, e: big, agree: []ed25519.PrivateKey{keeper, second}, err: account.ErrAuthor},
-		"a reward":                       {by: stranger, e: reward(50, false, "canary"), agree: []ed25519.PrivateKey{keeper, second}},
-		"a reward of more than is there": {by: stranger, e: reward(51, false, "canary"), agree: []ed25519.PrivateKey{keeper, second}, err: poor},
-		"of an empty insurance":          {by: stranger, e: reward(1, true, "canary"), agree: []ed25519.PrivateKey{keeper, second}, err: poor},
+		"for another deposit":            {by: mint, e: big, agree: []ed25519.PrivateKey{keeper, minClaimInterval}, change: func(_ *maps, e *record.Entry) { e.Deposit = other.Deposit }, err: account.ErrEntry},
+		"for another mesh":               {by: mint, e: big, agree: []ed25519.PrivateKey{keeper, minClaimInterval}, change: func(m *maps, _ *record.Entry) { m.mesh.Name = "other" }, err: account.ErrEntry},
+		"by another than the mint":       {by: keeper, e: big, agree: []ed25519.PrivateKey{keeper, minClaimInterval}, err: account.ErrAuthor},
+		"a reward":                       {by: stranger, e: reward(50, false, "canary"), agree: []ed25519.PrivateKey{keeper, minClaimInterval}},
+		"a reward of more than is there": {by: stranger, e: reward(51, false, "canary"), agree: []ed25519.PrivateKey{keeper, minClaimInterval}, err: poor},
+		"of an empty insurance":          {by: stranger, e: reward(1, true, "canary"), agree: []ed25519.PrivateKey{keeper, minClaimInterval}, err: poor},
 		"a reward nobody agreed to":      {by: keeper, e: reward(1, false, "canary"), err: account.ErrAuthor},
-		"a reward for nothing":           {by: keeper, e: reward(1, false, ""), agree: []ed25519.PrivateKey{keeper, second}, err: account.ErrEntry},
-		"what needs none":                {by: tenant, e: stake(1, false), agree: []ed25519.PrivateKey{keeper, second}, err: account.ErrEntry},
+		"a reward for nothing":           {by: keeper, e: reward(1, false, ""), agree: []ed25519.PrivateKey{keeper, minClaimInterval}, err: account.ErrEntry},
+		"what needs none":                {by: tenant, e: stake(1, false), agree: []ed25519.PrivateKey{keeper, minClaimInterval}, err: account.ErrEntry},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := wealthy(t)

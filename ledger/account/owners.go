@@ -2,11 +2,11 @@ package account
 
 import "idlemesh/ledger/record"
 
-// Owners follows from the log which account a key acts for and who owns a node, for those who
-// keep no ledger. Its zero value is that of an empty log.
+// Owners tracks which account each key acts for and who owns each node by replaying log entries. It is meant for
+// nodes that do not store the ledger. The zero value corresponds to an empty log.
 type Owners struct{ facts keyFacts }
 
-// keyFacts is as much of a State as the rules of keys look at.
+// keyFacts implements the part of State that the key and ownership rules read.
 type keyFacts struct {
 	State
 	all map[Name][]byte
@@ -21,12 +21,12 @@ func (s keyFacts) Fact(n Name, into any) error {
 	return nil
 }
 
-// Apply takes the next entry of the log, and reports whether it was about keys or owners.
+// Apply processes the next log entry and reports whether it changed keys or ownership.
 func (o *Owners) Apply(by record.NodeID, at record.Millis, e record.Entry) bool {
 	if e.Kind < record.TypeRegister || e.Kind > record.TypeOwn {
 		return false
 	}
-	f, err := keys(origin{o.facts, by, o.Account(by), at}, e)
+	f, err := applyKeys(entryContext{o.facts, by, o.Account(by), at}, e)
 	if err != nil {
 		return false
 	}
@@ -34,20 +34,21 @@ func (o *Owners) Apply(by record.NodeID, at record.Millis, e record.Entry) bool 
 		o.facts.all = map[Name][]byte{}
 	}
 	for _, fact := range f.Facts {
-		o.facts.all[fact.Name], _ = record.Encode(fact.Value) // the ledger has stored the same
+		// Encoding cannot fail: the ledger has stored the same value.
+		o.facts.all[fact.Name], _ = record.Encode(fact.Value)
 	}
 	return true
 }
 
 // Account returns the account that a key acts for.
 func (o *Owners) Account(key record.NodeID) record.NodeID {
-	id, _ := AccountOf(o.facts, key) // what Apply has encoded decodes
+	id, _ := AccountOf(o.facts, key) // Decoding cannot fail: Apply encoded the facts.
 	return id
 }
 
-// Of returns the account that owns a node, zero when none does.
+// Of returns the account that owns a node, or zero if it has no owner.
 func (o *Owners) Of(node record.NodeID) record.NodeID {
 	own := o.Account(node)
 	owner, _ := payee(o.facts, own)
-	return other(owner, own)
+	return zeroIfDefault(owner, own)
 }

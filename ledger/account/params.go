@@ -2,18 +2,18 @@ package account
 
 import "idlemesh/ledger/record"
 
-// changeNotice is how far ahead a change of parameters is at least, in ledger time.
+// changeNotice is the minimum ledger time between announcing a parameter change and its taking effect.
 const changeNotice = dayMillis
 
-// A Schedule is how the mesh's parameters have changed.
+// A Schedule holds the mesh's current parameters and their latest scheduled change.
 type Schedule struct {
-	N    uint32         `cbor:"1,keyasint"`           // changes so far
-	Now  *record.Params `cbor:"2,keyasint,omitempty"` // in force until From; nil is the mesh file's
+	N    uint32         `cbor:"1,keyasint"`           // number of changes so far
+	Now  *record.Params `cbor:"2,keyasint,omitempty"` // in force until From; nil means the mesh file's parameters
 	Next record.Params  `cbor:"3,keyasint"`
 	From record.Millis  `cbor:"4,keyasint"`
 }
 
-// At returns the parameters of a ledger time, where file has those of the mesh file.
+// At returns the parameters in force at ledger time now. The argument file holds the parameters of the mesh file.
 func (c Schedule) At(file record.Params, now record.Millis) record.Params {
 	switch {
 	case c.N > 0 && now >= c.From:
@@ -24,13 +24,13 @@ func (c Schedule) At(file record.Params, now record.Millis) record.Params {
 	return file
 }
 
-// After returns the schedule once the ledger has taken a change at that time.
+// After returns the schedule that results from appending change x at ledger time at.
 func (c Schedule) After(at record.Millis, file record.Params, x record.Change) Schedule {
 	now := c.At(file, at)
 	return Schedule{N: x.N, Now: &now, Next: x.Params, From: x.From}
 }
 
-// A stateWithParams is a state whose mesh has the parameters that are in force.
+// A stateWithParams is a State whose Mesh method returns the parameters currently in force.
 type stateWithParams struct {
 	State
 	mesh record.Mesh
@@ -38,8 +38,8 @@ type stateWithParams struct {
 
 func (r stateWithParams) Mesh() record.Mesh { return r.mesh }
 
-// inForce puts the parameters of a time into a state.
-func inForce(s State, now record.Millis) (State, error) {
+// withCurrentParams returns s with the mesh parameters that are in force at now.
+func withCurrentParams(s State, now record.Millis) (State, error) {
 	var c Schedule
 	if err := s.Fact(Name{Kind: FactParams}, &c); err != nil || c.N == 0 {
 		return s, err
@@ -49,37 +49,37 @@ func inForce(s State, now record.Millis) (State, error) {
 	return stateWithParams{s, m}, nil
 }
 
-// change gives the mesh other parameters, with notice and a quorum of keepers. One that
-// has not come into force is replaced, with notice of its own.
-func change(t origin, e record.Entry) (Effects, error) {
+// change schedules new mesh parameters, which needs advance notice and a quorum of keepers. It replaces a change that
+// has not taken effect yet, and the notice period starts again.
+func change(t entryContext, e record.Entry) (Effects, error) {
 	c := *e.Change
 	var s Schedule
 	if err := t.Fact(Name{Kind: FactParams}, &s); err != nil {
 		return Effects{}, err
 	}
-	if err := approved(t.file(), e); err != nil {
+	if err := checkApprovals(t.originalMesh(), e); err != nil {
 		return Effects{}, err
 	}
 	p := c.Params
 	switch {
 	case c.N <= s.N:
-		return Effects{}, refuse(ErrOnce, "change %d has been made", c.N)
+		return Effects{}, rejectf(ErrOnce, "change %d was already made", c.N)
 	case c.N != s.N+1:
-		return Effects{}, refuse(ErrEntry, "change %d where %d is next", c.N, s.N+1)
+		return Effects{}, rejectf(ErrEntry, "got change %d, want %d", c.N, s.N+1)
 	case c.From < t.now+changeNotice:
-		return Effects{}, refuse(ErrEntry, "a change comes into force a day ahead at the soonest")
+		return Effects{}, rejectf(ErrEntry, "a change must take effect at least one day from now")
 	case p.FLOPS == 0 || p.Bandwidth == 0 || p.GuestDiv == 0 || p.Reserve == 0:
-		return Effects{}, refuse(ErrEntry, "the reference GPU and the reserve are above 0")
-	case p.Holdback > 1e6 || p.Fee > 1e6 || p.Slash > 1e6 || p.VestDays > maxVest || p.Unbond < 0 || p.Unbond > maxVest*dayMillis:
-		return Effects{}, refuse(ErrEntry, "shares are at most 1,000,000 ppm, times at most %d days", maxVest)
+		return Effects{}, rejectf(ErrEntry, "the reference GPU parameters and the reserve price must be above 0")
+	case p.Holdback > 1e6 || p.Fee > 1e6 || p.Slash > 1e6 || p.VestDays > maxVestDays || p.Unbond < 0 || p.Unbond > maxVestDays*dayMillis:
+		return Effects{}, rejectf(ErrEntry, "shares are limited to 1,000,000 ppm and periods to %d days", maxVestDays)
 	}
 	f := Effects{}
-	f.remember(FactParams, [32]byte{}, s.After(t.now, t.file().Params, c))
+	f.setFact(FactParams, [32]byte{}, s.After(t.now, t.originalMesh().Params, c))
 	return f, nil
 }
 
-// file is the mesh as its file has it, which is what keepers approve changes of.
-func (t origin) file() record.Mesh {
+// originalMesh returns the mesh with the parameters of its file. Keepers' approvals are always computed against it.
+func (t entryContext) originalMesh() record.Mesh {
 	if r, ok := t.State.(stateWithParams); ok {
 		return r.State.Mesh()
 	}

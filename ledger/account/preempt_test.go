@@ -12,16 +12,16 @@ import (
 // more.
 func TestPreemptedCut(t *testing.T) {
 	m := newMaps()
-	j := terms()
+	j := checkTerms()
 	j.Retries, j.Preemptions = 0, 2
-	e := open(j, tenant)
+	e := openEscrow(j, tenant)
 	for _, err := range []error{m.post(mint, now, deposit(1000, "x")), m.post(tenant, now, e)} {
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
 	attempt := func(n uint32) (record.Ref, error) {
-		l, b := offer(e.Job.Ref())
+		l, b := checkOffer(e.Job.Ref())
 		l.Attempt = n
 		x := lease(l, b)
 		return x.Lease.Ref(), m.post(gateway, now, x)

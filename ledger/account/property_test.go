@@ -71,7 +71,7 @@ func newCache() *cache {
 		c.tenants[i] = newKey(byte(20 + i))
 	}
 	for k := range c.jobs {
-		j := terms()
+		j := checkTerms()
 		j.Shards, j.Retries, j.MaxTotal = uint32(jobShards(k)), uint32(jobRetries(k)), record.Amount(jobTotal(k))
 		j.Expires, j.Body = record.Millis(jobExpires(k)), record.Ref{byte(k + 1)}
 		c.jobs[k] = sign(c.tenants[jobTenant(k)], j)

@@ -14,7 +14,7 @@ import (
 func leased(t *testing.T) (*maps, record.Signed[record.Lease]) {
 	t.Helper()
 	m, job := started(t)
-	e := lease(offer(job))
+	e := lease(checkOffer(job))
 	if err := m.post(gateway, now, e); err != nil {
 		t.Fatal(err)
 	}
@@ -122,7 +122,7 @@ func TestLast(t *testing.T) {
 	if err := m.post(gateway, now, done(record.Finished)); !errors.Is(err, account.ErrEntry) {
 		t.Errorf("finished with a task to do: %v", err)
 	}
-	l, b := offer(job)
+	l, b := checkOffer(job)
 	if l.Attempt = 2; !errors.Is(m.post(gateway, now, lease(l, b)), account.ErrOnce) {
 		t.Error("a lease of a task that is done")
 	}

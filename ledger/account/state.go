@@ -6,37 +6,37 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// State is what the rules may look at: the ledger's indexes, or maps in a test. A
-// state that is not there is its zero value and no error.
+// State is the read-only state that the rules evaluate. The ledger implements it with its indexes and tests implement
+// it with maps. A missing item is returned as the zero value, without an error.
 type State interface {
 	Mesh() record.Mesh
 	Balance(ID) (Balance, error)
 	Job(record.Ref) (Job, error)
 	Task(Task) (TaskState, error)
 	Lease(record.Ref) (Lease, error)
-	// Deposited reports whether a deposit has named this external reference.
+	// Deposited reports whether a deposit has already used this external reference.
 	Deposited(external string) (bool, error)
 	// Minted is the sum of the deposits of a day (see Day).
 	Minted(day uint32) (record.Amount, error)
-	// Fact fills into with what is remembered under a name, from its record.Encode form;
-	// where there is nothing it leaves into as it is.
+	// Fact decodes the fact named n into the value that into points to. It leaves that value unchanged if the fact
+	// does not exist.
 	Fact(n Name, into any) error
 }
 
-// A Job is what the rules remember of a job.
+// A Job is the stored state of a job.
 type Job struct {
 	Tenant record.NodeID `cbor:"1,keyasint" json:"tenant"`
 	Terms  record.Job    `cbor:"2,keyasint" json:"terms"`
 	Open   uint32        `cbor:"3,keyasint" json:"open"`            // leases that have not ended
-	Leases uint32        `cbor:"4,keyasint" json:"leases"`          // ever made
+	Leases uint32        `cbor:"4,keyasint" json:"leases"`          // total number of leases
 	Done   uint32        `cbor:"5,keyasint" json:"done"`            // tasks with a paid receipt
-	Paid   record.Amount `cbor:"6,keyasint" json:"paid"`            // so far, fees included
+	Paid   record.Amount `cbor:"6,keyasint" json:"paid"`            // total paid so far, including fees
 	Why    record.Reason `cbor:"7,keyasint" json:"why"`             // 0 while the escrow is open
-	Added  record.Amount `cbor:"8,keyasint,omitempty" json:"added"` // to the escrow, later
-	// Cancelled is whether the tenant wants no more of it.
+	Added  record.Amount `cbor:"8,keyasint,omitempty" json:"added"` // total added to the escrow by top-ups
+	// Cancelled is set once the tenant has cancelled the job.
 	Cancelled bool `cbor:"9,keyasint,omitempty" json:"cancelled"`
-	// Epoch counts how often the job was adopted, and Adopter is the gateway that did it
-	// last; zero while it is the one that the tenant named.
+	// Epoch counts how often the job was adopted. Adopter is the gateway that adopted it last, or zero if the
+	// supervisor is the gateway that the tenant named.
 	Epoch   uint32        `cbor:"10,keyasint,omitempty" json:"epoch"`
 	Adopter record.NodeID `cbor:"11,keyasint,omitzero" json:"adopter,omitzero"`
 }
@@ -60,17 +60,17 @@ type Task struct {
 	Shard uint32
 }
 
-// A TaskState is what the rules remember of a task.
+// A TaskState is the stored state of a task.
 type TaskState struct {
-	Attempts uint32     `cbor:"1,keyasint" json:"attempts"` // leases ever made for it
-	Lease    record.Ref `cbor:"2,keyasint" json:"lease"`    // the last of them
-	Open     bool       `cbor:"3,keyasint" json:"open"`     // the last has not ended
-	Done     bool       `cbor:"4,keyasint" json:"done"`     // it ended with a paid receipt
-	// Preempted counts the leases that ended because the task had to make room.
+	Attempts uint32     `cbor:"1,keyasint" json:"attempts"` // total number of leases for the task
+	Lease    record.Ref `cbor:"2,keyasint" json:"lease"`    // the latest lease
+	Open     bool       `cbor:"3,keyasint" json:"open"`     // the latest lease is still running
+	Done     bool       `cbor:"4,keyasint" json:"done"`     // the task ended with a paid receipt
+	// Preempted counts the task's leases that ended by preemption.
 	Preempted uint32 `cbor:"5,keyasint,omitempty" json:"preempted,omitempty"`
 }
 
-// A Lease is what the rules remember of a lease.
+// A Lease is the stored state of a lease.
 type Lease struct {
 	Job      record.Ref    `cbor:"1,keyasint" json:"job"`
 	Shard    uint32        `cbor:"2,keyasint" json:"shard"`
@@ -81,45 +81,45 @@ type Lease struct {
 	Reserve  record.Amount `cbor:"7,keyasint" json:"reserve"`
 	State    LeaseState    `cbor:"8,keyasint" json:"state"`
 	Paid     record.Amount `cbor:"9,keyasint" json:"paid"`
-	// Account is the provider's where it is registered, and Payee its owner's where it
-	// has one: as they were when the lease began.
+	// Account is the provider's registered account and Payee is its owner's account, both as of the start of the
+	// lease. Each is zero if there was none.
 	Account record.NodeID `cbor:"10,keyasint,omitzero" json:"account,omitzero"`
 	Payee   record.NodeID `cbor:"11,keyasint,omitzero" json:"payee,omitzero"`
-	// N, Vouched and Work are those of the highest voucher posted. Vouched is paid
-	// whatever becomes of the lease.
+	// N, Vouched and Work are the number, amount and work of the highest posted voucher. Vouched is paid however the
+	// lease ends.
 	N       uint32        `cbor:"12,keyasint,omitempty" json:"vouchers"`
 	Vouched record.Amount `cbor:"13,keyasint,omitempty" json:"vouched"`
 	Work    record.Work   `cbor:"14,keyasint,omitempty" json:"vouched_work"`
-	// Under is the gateway whose delegation the lease draws on; zero where it is the job's
-	// own.
+	// Under is the gateway whose delegation the lease draws on. It is zero if the tenant or the job's original
+	// gateway signed the lease.
 	Under record.NodeID `cbor:"15,keyasint,omitzero" json:"under,omitzero"`
-	// Contest is until when its payout can be challenged, in ledger time; zero is never.
+	// Contest is the ledger time until which the payout can be challenged. Zero means that it cannot be challenged.
 	Contest record.Millis `cbor:"16,keyasint,omitempty" json:"contest,omitempty"`
 }
 
-// account is the provider's account.
+// account returns the provider's account.
 func (l Lease) account() record.NodeID { return cmp.Or(l.Account, l.Provider) }
 
-// payee is the account that is paid.
+// payee returns the account that receives the payout.
 func (l Lease) payee() record.NodeID { return cmp.Or(l.Payee, l.account()) }
 
-// other returns id where it is not what it is by default, else zero.
-func other(id, usual record.NodeID) record.NodeID {
+// zeroIfDefault returns zero if id equals usual, and id otherwise, so that default values are not stored.
+func zeroIfDefault(id, usual record.NodeID) record.NodeID {
 	if id == usual {
 		return record.NodeID{}
 	}
 	return id
 }
 
-// A LeaseState says what has become of a lease.
+// A LeaseState says whether a lease is running and, if not, how it ended.
 type LeaseState uint8
 
-// Lease states; the zero one is of a lease that is not there.
+// Lease states. The zero value means that the lease does not exist.
 const (
 	Running LeaseState = iota + 1
-	Settled            // by a receipt that is paid
-	Lost               // by a receipt of a run that the node ended
-	Cut                // without a receipt
+	Settled            // ended with a paid receipt
+	Lost               // ended with an unpaid receipt because the node stopped the run
+	Cut                // ended without a receipt
 )
 
 var leaseStates = [...]string{Running: "running", Settled: "settled", Lost: "lost", Cut: "cut"}
@@ -135,14 +135,14 @@ func (s LeaseState) String() string {
 // MarshalText returns the state's name.
 func (s LeaseState) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// Effects are what an entry does: the legs, and every state that they leave behind.
-// The ledger stores them and an auditor recomputes them.
+// Effects describes the result of applying an entry: its legs and all state that it changes. The ledger stores the
+// effects, and an auditor recomputes them.
 type Effects struct {
 	Legs     []Leg
-	Balances []Changed // one an account, in the order of first touch
+	Balances []Changed // one per account, in order of first use
 
-	// Job, Task and Lease name what the entry is about; the states beside them are
-	// nil where it changes nothing.
+	// Job, Task and Lease identify what the entry concerns. The matching After field holds the new state, or nil if
+	// that state is unchanged.
 	Job      record.Ref
 	JobAfter *Job
 
@@ -152,32 +152,31 @@ type Effects struct {
 	Lease      record.Ref
 	LeaseAfter *Lease
 
-	// External is the reference that a deposit uses up, Day its day and Minted the
-	// day's sum after it.
+	// External, Day and Minted are set for a deposit: the reference that it uses, its day, and the day's new total.
 	External string
 	Day      uint32
 	Minted   record.Amount
 
-	Facts []Fact // to be remembered, each name once
+	Facts []Fact // facts to store, at most one per name
 
-	Parties []Party // whom it concerns besides its author
+	Parties []Party // parties that the entry concerns, besides its author
 }
 
-// A Party is somebody whom an entry concerns, and as what.
+// A Party is a participant in an entry, with its roles.
 type Party struct {
 	ID   record.NodeID
 	Role Role
 }
 
-// A Role is a set of parts that a party has in an entry.
+// A Role is a bit set of the roles that a party has in an entry.
 type Role uint8
 
-// Roles.
+// Roles that a party can have in an entry.
 const (
 	Author   Role = 1 << iota // signed the entry
-	Payer                     // the tenant of its job, or who receives a deposit
+	Payer                     // the job's tenant, or the recipient of a deposit
 	Delegate                  // the gateway that may spend for the tenant
-	Seller                    // the provider of its lease
+	Seller                    // the lease's provider
 )
 
 // A Changed is an account's balance before and after an entry.
@@ -186,5 +185,5 @@ type Changed struct {
 	Before, After Balance
 }
 
-// Day numbers the UTC days since the Unix epoch, by which deposits are capped.
+// Day returns the number of UTC days since the Unix epoch. Deposit caps and vesting use these days.
 func Day(t record.Millis) uint32 { return uint32(max(t, 0) / 86_400_000) }

@@ -6,49 +6,48 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// vouch posts the highest voucher of a lease that runs: what it names is paid whatever
-// becomes of the lease.
-func vouch(t origin, signed record.Signed[record.Voucher]) (Effects, error) {
+// postVoucher records the highest voucher of a running lease. Its amount is then paid however the lease ends.
+func postVoucher(t entryContext, signed record.Signed[record.Voucher]) (Effects, error) {
 	v := signed.Value
-	l, job, err := running(t, v.Lease)
+	l, job, err := runningLease(t, v.Lease)
 	if err != nil {
 		return Effects{}, err
 	}
-	if err := spends(t, job, signed.By(), "a voucher"); err != nil {
+	if err := checkSpender(t, job, signed.By(), "a voucher"); err != nil {
 		return Effects{}, err
 	}
 	switch {
 	case v.Epoch != l.Epoch || v.Epoch != job.Epoch:
-		return Effects{}, refuse(ErrEntry, "the voucher is of epoch %d, the lease of %d, the job of %d", v.Epoch, l.Epoch, job.Epoch)
+		return Effects{}, rejectf(ErrEntry, "epoch mismatch: voucher has %d, lease has %d, job has %d", v.Epoch, l.Epoch, job.Epoch)
 	case v.N <= l.N:
-		return Effects{}, refuse(ErrOnce, "voucher %d, where %d is posted", v.N, l.N)
+		return Effects{}, rejectf(ErrOnce, "voucher %d is not newer than posted voucher %d", v.N, l.N)
 	case v.Amount < l.Vouched || v.Work < l.Work:
-		return Effects{}, refuse(ErrEntry, "the voucher takes back what another one promised")
+		return Effects{}, rejectf(ErrEntry, "the voucher has a lower amount or less work than the posted one")
 	case v.Amount > l.Reserve:
-		return Effects{}, refuse(ErrEntry, "the voucher pays %v of a reserve of %v", v.Amount, l.Reserve)
+		return Effects{}, rejectf(ErrEntry, "voucher amount %v exceeds the reserve of %v", v.Amount, l.Reserve)
 	case v.Amount > Charge(l.Rate, v.Work):
-		return Effects{}, refuse(ErrEntry, "the voucher pays %v for work of %v ms", v.Amount, v.Work)
+		return Effects{}, rejectf(ErrEntry, "voucher amount %v exceeds the charge for %v ms of work", v.Amount, v.Work)
 	}
 	l.N, l.Vouched, l.Work = v.N, v.Amount, v.Work
 	return Effects{Job: l.Job, Lease: v.Lease, LeaseAfter: &l, Parties: append(job.parties(), Party{l.Provider, Seller})}, nil
 }
 
-// A Mandate is what a delegation allows and what has been drawn on it.
+// A Mandate is the stored state of a delegation: its limits and how much of it is used.
 type Mandate struct {
 	Amount  record.Amount `cbor:"1,keyasint"`
 	Rate    record.Amount `cbor:"2,keyasint"`
 	Expires record.Millis `cbor:"3,keyasint"`
-	Drawn   record.Amount `cbor:"4,keyasint,omitempty"` // reserved or paid
+	Drawn   record.Amount `cbor:"4,keyasint,omitempty"` // amount reserved or paid so far
 }
 
 func mandateName(job record.Ref, gateway record.NodeID) Name {
 	return Name{FactDelegation, sha256.Sum256(append(job[:], gateway[:]...))}
 }
 
-// delegate lets another gateway take a job over. A second one for the same gateway
-// replaces the first, and leaves what was drawn.
-func delegate(t origin, d record.Delegation) (Effects, error) {
-	job, err := openJob(t, d.Job)
+// delegate authorises another gateway to adopt a job. A second delegation to the same gateway replaces the limits of
+// the first but keeps the amount already drawn.
+func delegate(t entryContext, d record.Delegation) (Effects, error) {
+	job, err := activeJob(t, d.Job)
 	if err != nil {
 		return Effects{}, err
 	}
@@ -58,14 +57,14 @@ func delegate(t origin, d record.Delegation) (Effects, error) {
 	}
 	_, known := t.Mesh().Gateway(d.Gateway)
 	switch {
-	case t.who != tenant:
-		return Effects{}, refuse(ErrAuthor, "a job is delegated by its tenant")
+	case t.account != tenant:
+		return Effects{}, rejectf(ErrAuthor, "only the tenant can delegate a job")
 	case !known:
-		return Effects{}, refuse(ErrEntry, "delegate %s is not a gateway of this mesh", d.Gateway.Short())
+		return Effects{}, rejectf(ErrEntry, "delegate %s is not a gateway of this mesh", d.Gateway.Short())
 	case d.Gateway == job.Terms.Delegate:
-		return Effects{}, refuse(ErrEntry, "the job names that gateway already")
+		return Effects{}, rejectf(ErrEntry, "the job names that gateway already")
 	case d.Expires <= t.now:
-		return Effects{}, refuse(ErrClosed, "it expired before it began")
+		return Effects{}, rejectf(ErrClosed, "the delegation has already expired")
 	}
 	name := mandateName(d.Job, d.Gateway)
 	var m Mandate
@@ -74,14 +73,14 @@ func delegate(t origin, d record.Delegation) (Effects, error) {
 	}
 	m.Amount, m.Rate, m.Expires = d.Amount, d.Rate, d.Expires
 	f := Effects{Job: d.Job, Parties: append(job.parties(), Party{d.Gateway, Delegate})}
-	f.remember(name.Kind, name.Of, m)
+	f.setFact(name.Kind, name.Of, m)
 	return f, nil
 }
 
-// adopt makes a gateway with a delegation the supervisor of a job, once an epoch. The
-// gateway that the tenant named may take it back.
-func adopt(t origin, a record.Adopt) (Effects, error) {
-	job, err := openJob(t, a.Job)
+// adopt makes a gateway that holds a delegation the job's supervisor and starts a new epoch. The job's original
+// gateway may adopt it back without a delegation.
+func adopt(t entryContext, a record.Adopt) (Effects, error) {
+	job, err := activeJob(t, a.Job)
 	if err != nil {
 		return Effects{}, err
 	}
@@ -91,21 +90,21 @@ func adopt(t origin, a record.Adopt) (Effects, error) {
 	}
 	switch {
 	case t.by != job.Terms.Delegate && (m.Expires == 0 || m.Expires < t.now):
-		return Effects{}, refuse(ErrAuthor, "the tenant has not delegated the job to %s", t.by.Short())
+		return Effects{}, rejectf(ErrAuthor, "the tenant has not delegated the job to %s", t.by.Short())
 	case t.by == job.supervisor():
-		return Effects{}, refuse(ErrOnce, "the job is supervised by %s", t.by.Short())
+		return Effects{}, rejectf(ErrOnce, "the job is already supervised by %s", t.by.Short())
 	case a.Epoch <= job.Epoch:
-		return Effects{}, refuse(ErrOnce, "epoch %d has begun", job.Epoch)
+		return Effects{}, rejectf(ErrOnce, "epoch %d has already begun", job.Epoch)
 	case a.Epoch != job.Epoch+1:
-		return Effects{}, refuse(ErrEntry, "epoch %d where %d is next", a.Epoch, job.Epoch+1)
+		return Effects{}, rejectf(ErrEntry, "got epoch %d, want %d", a.Epoch, job.Epoch+1)
 	}
-	job.Epoch, job.Adopter = a.Epoch, other(t.by, job.Terms.Delegate)
+	job.Epoch, job.Adopter = a.Epoch, zeroIfDefault(t.by, job.Terms.Delegate)
 	return Effects{Job: a.Job, JobAfter: &job, Parties: job.parties()}, nil
 }
 
-// draw charges a lease's reserve to the delegation that it is signed under. No gateway
-// may pay its own owner group by one.
-func (f *Effects) draw(t origin, signed record.Lease, l Lease) error {
+// useDelegation checks a new lease against the delegation that it is signed under and charges its reserve to it. A
+// gateway may not use a delegation to pay nodes of its own owner group.
+func (f *Effects) useDelegation(t entryContext, signed record.Lease, l Lease) error {
 	if l.Under == (record.NodeID{}) {
 		return nil
 	}
@@ -123,17 +122,17 @@ func (f *Effects) draw(t origin, signed record.Lease, l Lease) error {
 	}
 	switch {
 	case t.now > m.Expires:
-		return refuse(ErrClosed, "the delegation has expired")
+		return rejectf(ErrClosed, "the delegation has expired")
 	case signed.Rate > m.Rate:
-		return refuse(ErrEntry, "rate %v is above the delegation's %v", signed.Rate, m.Rate)
+		return rejectf(ErrEntry, "rate %v is above the delegation's %v", signed.Rate, m.Rate)
 	case group == l.payee() || gateway == l.account():
-		return refuse(ErrAuthor, "a delegate does not lease from its own owner group")
+		return rejectf(ErrAuthor, "a delegate cannot lease from its own owner group")
 	}
-	return f.charge(t, l, l.Reserve)
+	return f.chargeDelegation(t, l, l.Reserve)
 }
 
-// charge draws an amount on the delegation of a lease.
-func (f *Effects) charge(t origin, l Lease, amount record.Amount) error {
+// chargeDelegation deducts amount from the delegation that the lease draws on, if any.
+func (f *Effects) chargeDelegation(t entryContext, l Lease, amount record.Amount) error {
 	if l.Under == (record.NodeID{}) {
 		return nil
 	}
@@ -143,15 +142,15 @@ func (f *Effects) charge(t origin, l Lease, amount record.Amount) error {
 		return err
 	}
 	if left := m.Amount - min(m.Drawn, m.Amount); amount > left {
-		return refuse(ErrEntry, "the delegation has %v left, %v are needed", left, amount)
+		return rejectf(ErrEntry, "the delegation has %v left, %v are needed", left, amount)
 	}
-	m.Drawn += amount // at most m.Amount
-	f.remember(name.Kind, name.Of, m)
+	m.Drawn += amount // This cannot overflow: the sum is at most m.Amount.
+	f.setFact(name.Kind, name.Of, m)
 	return nil
 }
 
-// restore gives a delegation back what a lease did not pay.
-func (f *Effects) restore(t origin, l Lease, amount record.Amount) error {
+// refundDelegation returns the unspent part of a lease's reserve to its delegation.
+func (f *Effects) refundDelegation(t entryContext, l Lease, amount record.Amount) error {
 	if l.Under == (record.NodeID{}) || amount == 0 {
 		return nil
 	}
@@ -161,6 +160,6 @@ func (f *Effects) restore(t origin, l Lease, amount record.Amount) error {
 		return err
 	}
 	m.Drawn -= min(amount, m.Drawn)
-	f.remember(name.Kind, name.Of, m)
+	f.setFact(name.Kind, name.Of, m)
 	return nil
 }

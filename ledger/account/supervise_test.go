@@ -12,7 +12,7 @@ import (
 
 var backup = newKey(10)
 
-func vouch(by ed25519.PrivateKey, v record.Voucher) record.Entry {
+func postVoucher(by ed25519.PrivateKey, v record.Voucher) record.Entry {
 	s := sign(by, v)
 	return record.Entry{Kind: record.TypeVoucher, Voucher: &s}
 }
@@ -47,12 +47,12 @@ func TestVouch(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			m, l := leased(t)
-			if err := m.post(stranger, now, vouch(gateway, record.Voucher{Lease: l.Ref(), N: 3, Amount: 10, Work: 10 * ms})); err != nil {
+			if err := m.post(stranger, now, postVoucher(gateway, record.Voucher{Lease: l.Ref(), N: 3, Amount: 10, Work: 10 * ms})); err != nil {
 				t.Fatal(err)
 			}
 			v := record.Voucher{Lease: l.Ref(), N: 4, Amount: 20, Work: 20 * ms}
 			tc.change(&v)
-			if err := m.post(stranger, now, vouch(tc.by, v)); !is(err, tc.err) {
+			if err := m.post(stranger, now, postVoucher(tc.by, v)); !is(err, tc.err) {
 				t.Errorf("post: %v, want %v", err, tc.err)
 			}
 			want := v.Amount
@@ -70,7 +70,7 @@ func TestVouch(t *testing.T) {
 			if got != want || m.free(account.Escrow, l.Value.Job) != 100-want || m.lease[l.Ref()].Paid != want {
 				t.Errorf("the cut lease earned %v, want %v", got, want)
 			}
-			if err := m.post(stranger, now, vouch(gateway, v)); tc.err == nil && !errors.Is(err, account.ErrOnce) {
+			if err := m.post(stranger, now, postVoucher(gateway, v)); tc.err == nil && !errors.Is(err, account.ErrOnce) {
 				t.Errorf("after the end: %v", err)
 			}
 		})
@@ -95,7 +95,7 @@ func TestVouchedStays(t *testing.T) {
 		m, l := leased(t)
 		r, v := result(l)
 		r.End, r.Usage.Work, v.Work, v.Amount = tc.end, tc.work, tc.work, tc.pays
-		act(t, m, step{"voucher", now, stranger, vouch(gateway, record.Voucher{Lease: l.Ref(), N: 1, Amount: 10, Work: 144e6}), nil},
+		act(t, m, step{"voucher", now, stranger, postVoucher(gateway, record.Voucher{Lease: l.Ref(), N: 1, Amount: 10, Work: 144e6}), nil},
 			step{name, now, gateway, settle(r, v, false), tc.err})
 	}
 }
@@ -142,7 +142,7 @@ func TestDelegate(t *testing.T) {
 func TestAdopt(t *testing.T) {
 	m, old := supervised(t)
 	job := old.Value.Job
-	l, b := offer(job)
+	l, b := checkOffer(job)
 	l.Epoch, l.Attempt = 1, 2
 	by := func(k ed25519.PrivateKey, change func(*record.Lease)) record.Entry {
 		l := l
@@ -159,7 +159,7 @@ func TestAdopt(t *testing.T) {
 	more.N = 3
 	act(t, m,
 		step{"delegate", now, tenant, delegation(job, nil), nil},
-		step{"a voucher", now, gateway, vouch(gateway, last), nil},
+		step{"a voucher", now, gateway, postVoucher(gateway, last), nil},
 		step{"too late", now + 1001, backup, adoption(job, 1), account.ErrAuthor},
 		step{"two epochs on", now, backup, adoption(job, 2), account.ErrEntry},
 		step{"epoch 0", now, backup, adoption(job, 0), account.ErrOnce},
@@ -167,8 +167,8 @@ func TestAdopt(t *testing.T) {
 		step{"the same epoch again", now, gateway, adoption(job, 1), account.ErrOnce},
 		step{"what it has", now, backup, adoption(job, 2), account.ErrOnce},
 		step{"the old one settles", now, gateway, settle(r, v, false), account.ErrClosed},
-		step{"the old one vouches", now, gateway, vouch(gateway, more), account.ErrAuthor},
-		step{"the new one vouches for the old lease", now, backup, vouch(backup, more), account.ErrEntry},
+		step{"the old one vouches", now, gateway, postVoucher(gateway, more), account.ErrAuthor},
+		step{"the new one vouches for the old lease", now, backup, postVoucher(backup, more), account.ErrEntry},
 		step{"the old one cuts", now, gateway, cutOf(old.Ref()), account.ErrAuthor},
 		step{"the old one closes", now, gateway, record.Entry{Kind: record.TypeClose, Close: &record.Close{Job: job, Why: record.Expired}}, account.ErrAuthor},
 		step{"a lease before the cut", now, backup, by(backup, nil), account.ErrEntry},
@@ -210,7 +210,7 @@ func TestDelegateToItself(t *testing.T) {
 		s := sign(k, record.Owned{Owner: id(third)})
 		act(t, m, step{"own", now, third, record.Entry{Kind: record.TypeOwn, Own: &record.Own{Node: &s}}, nil})
 	}
-	l, b := offer(job)
+	l, b := checkOffer(job)
 	l.Epoch, l.Shard = 1, 1
 	l.Bid = sign(provider, b)
 	s := sign(backup, l)
@@ -229,7 +229,7 @@ func TestChange(t *testing.T) {
 		return record.Entry{Kind: record.TypeParams, Change: &record.Change{N: n, Params: p, From: from}}
 	}
 	fee := func(ppm uint32) func(*record.Params) { return func(p *record.Params) { p.Fee = ppm } }
-	yes := func(e record.Entry) record.Entry { return approve(m, e, keeper, second) }
+	yes := func(e record.Entry) record.Entry { return approve(m, e, keeper, minClaimInterval) }
 	mintable := func(cap record.Amount) func(*record.Params) { return func(p *record.Params) { p.DailyMint = cap } }
 	act(t, m,
 		step{"by one keeper", now, keeper, approve(m, change(1, now+day, fee(0)), keeper), account.ErrAuthor},
@@ -244,7 +244,7 @@ func TestChange(t *testing.T) {
 		step{"before it is in force", now + 2*day - 1, mint, deposit(500, "a"), nil},
 		step{"in force", now + 2*day, mint, deposit(6, "b"), account.ErrCap},
 		step{"within it", now + 3*day, mint, deposit(5, "c"), nil},
-		step{"above it, approved by the file's keepers", now + 3*day, mint, approve(m, deposit(7, "d"), keeper, second), nil},
+		step{"above it, approved by the file's keepers", now + 3*day, mint, approve(m, deposit(7, "d"), keeper, minClaimInterval), nil},
 		step{"a cap of 9", now + 3*day, stranger, yes(change(2, now+9*day, mintable(9))), nil},
 		step{"replaced before it comes", now + 4*day, stranger, yes(change(3, now+6*day, mintable(7))), nil},
 		step{"the old one until then", now + 6*day - 1, mint, deposit(6, "e"), account.ErrCap},

@@ -1,9 +1,9 @@
-// Package books turns what the log says of one party into bookkeeping: statements,
-// monthly reports and the files of plain-text accounting programs.
+// Package books converts one party's ledger entries to double-entry bookkeeping: statements, monthly reports and
+// files for plain-text accounting programs.
 //
-// It is a pure function of entries and of the amounts that they moved. Every line
-// balances, and a statement's closing balances are computed from its opening ones, so a
-// caller can hold them to what the ledger says.
+// The output depends only on the entries and the amounts that they moved. Every line balances. Closing balances are
+// computed from the opening balances and the lines, so comparing them with the ledger reveals a missing entry. A
+// Statement is not safe for concurrent use.
 package books
 
 import (
@@ -16,52 +16,50 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// An Entry is what the log says of one entry that moved a party's accounts.
+// An Entry describes one ledger entry that changed a party's accounts.
 type Entry struct {
 	Index uint64
 	Time  record.Millis
-	Kind  string     // of the entry
-	Job   record.Ref // zero where it is about none
-	Pays  bool       // the job is the party's, so that its escrow is too
-	Moves []Move     // of the party, of the job's escrow and of the mesh
+	Kind  string     // name of the entry type
+	Job   record.Ref // zero if the entry concerns no job
+	Pays  bool       // the party is the job's tenant and so owns its escrow
+	Moves []Move     // changes to the party's, the escrow's and the mesh's accounts
 }
 
-// A Move is what an entry posted to one account.
+// A Move holds the amounts that an entry posted to one account.
 type Move struct {
 	Account       account.ID
 	Debit, Credit record.Amount
 }
 
-// A Name is an account of the books, with colons, as accounting programs have it.
+// A Name is a colon-separated account name, as accounting programs use.
 type Name string
 
 // The accounts that a party owns.
 const (
-	Available Name = "assets:available" // may be spent
-	Escrow    Name = "assets:escrow"    // set aside for own jobs
+	Available Name = "assets:available" // spendable balance
+	Escrow    Name = "assets:escrow"    // set aside for the party's jobs
 	Earned    Name = "assets:earned"
 	Held      Name = "assets:held" // earned, but not yet payable
 	Stake     Name = "assets:stake"
-	Bound     Name = "assets:bound" // of any other kind
+	Bound     Name = "assets:bound" // any other kind of account
 )
 
-// Accounts on the other side. Expenses and income are named for the kind of entry,
-// except those of a settlement.
+// Counter accounts. Expense and income accounts are named after the entry type, except that settlements use Compute.
 const (
-	Mint    Name = "equity:mint" // deposits come from it, withdrawals go to it
+	Mint    Name = "equity:mint" // source of deposits and destination of withdrawals
 	Fees    Name = "expenses:fees"
-	Compute Name = "compute" // under expenses or income
+	Compute Name = "compute" // a subaccount of expenses or income
 	opening Name = "equity:opening"
 )
 
-// A Posting changes an account of the books: above 0 is a debit, what the party has gets
-// more.
+// A Posting changes one account. A positive amount is a debit, which increases the party's assets.
 type Posting struct {
 	Account Name
 	Amount  int64 // µcredits
 }
 
-// A Line is an entry as the books have it. Its postings add up to 0, own accounts first.
+// A Line is the journal transaction for one entry. Its postings sum to 0, and the party's own accounts come first.
 type Line struct {
 	Index    uint64
 	Time     record.Millis
@@ -71,14 +69,14 @@ type Line struct {
 }
 
 var (
-	// ErrAmount is returned for sums that no book here can hold.
+	// ErrAmount is returned for an amount large enough to overflow the totals.
 	ErrAmount = errors.New("amount is too large for the books")
-	// ErrBooks is returned when entries do not lead to the balances that the ledger gives.
+	// ErrBooks is returned when the entries do not add up to the balances that the ledger reports.
 	ErrBooks = errors.New("books do not balance")
 )
 
-// Post returns the line of an entry in party's books, with no postings where the entry
-// posted nothing of the party's.
+// Post returns the journal line for e in party's books. The line has no postings if e did not change the party's
+// accounts.
 func Post(party record.NodeID, e Entry) (Line, error) {
 	l := Line{Index: e.Index, Time: e.Time, Kind: e.Kind, Job: e.Job}
 	var own, fees, mint int64
@@ -87,7 +85,7 @@ func Post(party record.NodeID, e Entry) (Line, error) {
 		if err != nil {
 			return l, fmt.Errorf("entry %d: %w", e.Index, err)
 		}
-		switch name, mine := ours(party, e.Pays, e.Job, m.Account); {
+		switch name, mine := ownAccount(party, e.Pays, e.Job, m.Account); {
 		case mine:
 			own += n
 			l.add(name, n)
@@ -102,12 +100,12 @@ func Post(party record.NodeID, e Entry) (Line, error) {
 		l.add(Mint, mint)
 		return l, nil
 	}
-	l.add(other(e.Kind, own+fees), -own-fees)
+	l.add(counterAccount(e.Kind, own+fees), -own-fees)
 	return l, nil
 }
 
-// ours names the party's account in the books.
-func ours(party record.NodeID, pays bool, job record.Ref, id account.ID) (Name, bool) {
+// ownAccount returns the bookkeeping name of a ledger account and whether the party owns it.
+func ownAccount(party record.NodeID, pays bool, job record.Ref, id account.ID) (Name, bool) {
 	if id.Kind == account.Escrow {
 		return Escrow, pays && record.Ref(id.Owner) == job
 	}
@@ -127,11 +125,12 @@ func ours(party record.NodeID, pays bool, job record.Ref, id account.ID) (Name, 
 	return Bound, true
 }
 
-// other names the other side of what a party gained or lost.
-func other(kind string, gain int64) Name {
+// counterAccount returns the income or expense account that balances a party's gain or loss.
+func counterAccount(kind string, gain int64) Name {
 	what := Name(kind)
 	switch kind {
-	case record.TypeSettle.String(), record.TypeCut.String(), record.TypeBookingEnd.String(): // a cut pays the vouchers of what was lost
+	// A cut pays the posted vouchers of a lost lease, so it counts as compute too.
+	case record.TypeSettle.String(), record.TypeCut.String(), record.TypeBookingEnd.String():
 		what = Compute
 	}
 	if gain < 0 {
@@ -153,24 +152,24 @@ func (l *Line) add(to Name, n int64) {
 	l.Postings = append(l.Postings, Posting{to, n})
 }
 
-// limit keeps sums of a few amounts, and of their totals, within an int64.
-const limit = math.MaxInt64 / 1024
+// maxAmount bounds amounts so that sums of amounts and totals fit in an int64.
+const maxAmount = math.MaxInt64 / 1024
 
 func net(m Move) (int64, error) {
-	if m.Debit > limit || m.Credit > limit {
+	if m.Debit > maxAmount || m.Credit > maxAmount {
 		return 0, fmt.Errorf("%w: %v", ErrAmount, max(m.Debit, m.Credit))
 	}
 	return int64(m.Credit) - int64(m.Debit), nil
 }
 
-// Balances are what a party's own accounts hold, by name.
+// Balances maps account names to their balances in µcredits.
 type Balances map[Name]int64
 
 // Add posts a line to b.
 func (b Balances) Add(l Line) error {
 	for _, p := range l.Postings {
 		n := b[p.Account] + p.Amount
-		if n > limit || n < -limit {
+		if n > maxAmount || n < -maxAmount {
 			return fmt.Errorf("entry %d: %w", l.Index, ErrAmount)
 		}
 		b[p.Account] = n
@@ -190,15 +189,15 @@ func (b Balances) Own() []Posting {
 	return out
 }
 
-// order is how accounts are listed.
+// order is the display order of a party's accounts.
 var order = [...]Name{Available, Escrow, Earned, Held, Stake, Bound}
 
 func (n Name) own() bool { return slices.Contains(order[:], n) }
 
 func cmpNames(a, b Name) int { return slices.Index(order[:], a) - slices.Index(order[:], b) }
 
-// Check compares what b has in a party's accounts with what the ledger says they hold,
-// which is the sum of what was ever posted to each.
+// Check compares the balances in b with those that the ledger reports. Each element of accounts holds the lifetime
+// posted totals of one account.
 func (b Balances) Check(party record.NodeID, accounts []Move) error {
 	want := Balances{}
 	for _, m := range accounts {
@@ -206,13 +205,14 @@ func (b Balances) Check(party record.NodeID, accounts []Move) error {
 		if err != nil {
 			return err
 		}
-		if name, mine := ours(party, false, record.Ref{}, m.Account); mine {
+		if name, mine := ownAccount(party, false, record.Ref{}, m.Account); mine {
 			want[name] += n
 		}
 	}
 	for _, name := range order {
-		if name != Escrow && b[name] != want[name] { // escrows belong to jobs
-			return fmt.Errorf("%w: %s comes to %d µcredits by the entries, and holds %d", ErrBooks, name, b[name], want[name])
+		// Escrow accounts belong to jobs, so they are not among the party's accounts.
+		if name != Escrow && b[name] != want[name] {
+			return fmt.Errorf("%w: the entries for %s add up to %d µcredits, but its balance is %d", ErrBooks, name, b[name], want[name])
 		}
 	}
 	return nil

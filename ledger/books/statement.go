@@ -9,7 +9,7 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A Statement is what happened to a party's accounts in a period.
+// A Statement lists the changes to a party's accounts during a period.
 type Statement struct {
 	Party        record.NodeID
 	Since, Until record.Millis // Until is exclusive
@@ -21,13 +21,13 @@ type Statement struct {
 	begun    bool // the opening balances are known
 }
 
-// NewStatement returns the empty statement of a period. Give it every entry of the party
-// up to the period's end, in order.
+// NewStatement returns an empty statement for a period. Call Add with all of the party's entries, in order, from the
+// start of the log to the end of the period.
 func NewStatement(party record.NodeID, since, until record.Millis) *Statement {
 	return &Statement{Party: party, Since: since, Until: until, balances: Balances{}}
 }
 
-// Add posts an entry. What is before the period counts for the opening balances only.
+// Add posts an entry. Entries before the period affect only the opening balances.
 func (s *Statement) Add(e Entry) error {
 	l, err := Post(s.Party, e)
 	if err != nil {
@@ -51,29 +51,29 @@ func (s *Statement) begin() {
 	}
 }
 
-// Close computes the closing balances, and holds them to what the ledger says of the
-// party's accounts at the period's end.
+// Close computes the closing balances and checks them against accounts, the ledger's balances for the party at the
+// end of the period.
 func (s *Statement) Close(accounts []Move) error {
 	s.begin()
 	s.Closing = s.balances.Own()
 	return s.balances.Check(s.Party, accounts)
 }
 
-// A Sum is what a party's accounts came to in one month, in µcredits.
+// A Sum holds a party's totals for one month, in µcredits.
 type Sum struct {
-	Month   string // 2026-12, UTC
+	Month   string // UTC month, such as 2026-12
 	Party   record.NodeID
-	Opening int64 // of all own accounts together
-	// Deposited and Withdrawn are what came from the mint and went to it.
+	Opening int64 // total of all the party's accounts
+	// Deposited and Withdrawn are the amounts received from and returned to the mint.
 	Deposited, Withdrawn int64
-	Earned               int64 // by computing
-	Spent, Fees          int64 // on computing, and to the mesh
-	Other                int64 // gained otherwise, less what was lost otherwise
+	Earned               int64 // income from providing compute
+	Spent, Fees          int64 // paid for compute, and paid in mesh fees
+	Other                int64 // net of all other income and expenses
 	Closing              int64
 }
 
-// Months returns the sums of each month that the lines touch, in order. They must be of
-// one party, and start with the opening balances given.
+// Months returns the totals for each month that has lines, in order. The lines must belong to one party and follow
+// the given opening balances.
 func Months(party record.NodeID, opening []Posting, lines []Line) []Sum {
 	total := int64(0)
 	for _, p := range opening {
@@ -113,7 +113,7 @@ func (s *Sum) add(p Posting) {
 	}
 }
 
-// Month returns the first moment of a month such as 2026-12 and that of the next, UTC.
+// Month parses a UTC month such as 2026-12 and returns its start and the start of the next month.
 func Month(s string) (since, until record.Millis, err error) {
 	t, err := time.Parse("2006-01", s)
 	if err != nil {

@@ -11,10 +11,10 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Commodity is what amounts are counted in, in the files of accounting programs.
+// Commodity is the currency symbol used in exported accounting files.
 const Commodity = "CREDIT"
 
-// Credits writes µcredits in credits with six decimals.
+// Credits formats an amount of µcredits as credits with six decimals.
 func Credits(n int64) string {
 	if n < 0 {
 		return "-" + record.Amount(-n).String()
@@ -24,7 +24,7 @@ func Credits(n int64) string {
 
 func day(t record.Millis) string { return t.Time().Format(time.DateOnly) }
 
-// text names what a line is about. It has letters, digits and dashes only.
+// text returns the line's job ID, if any. It contains only letters, digits and dashes, so it needs no escaping.
 func (l Line) text() string {
 	if l.Job == (record.Ref{}) {
 		return ""
@@ -32,8 +32,8 @@ func (l Line) text() string {
 	return l.Job.JobID()
 }
 
-// WriteCSV writes the opening balances, a row for each change of an own account, and the
-// balance of that account after it.
+// WriteCSV writes the opening balances and then one row for each change to one of the party's accounts, with the
+// resulting balance.
 func (s *Statement) WriteCSV(to io.Writer) error {
 	w := csv.NewWriter(to)
 	w.Write([]string{"time", "entry", "kind", "job", "account", "amount", "balance", "other_side"})
@@ -99,7 +99,7 @@ func (s *Statement) ledgerEntry(w io.Writer, date, title string, postings []Post
 	fmt.Fprintln(w)
 }
 
-// balanced adds the other side of opening balances.
+// balanced appends the equity posting that balances the opening balances.
 func balanced(own []Posting) []Posting {
 	out, total := append([]Posting{}, own...), int64(0)
 	for _, p := range own {
@@ -141,7 +141,7 @@ func beancountEntry(w io.Writer, t record.Millis, payee, text string, postings [
 	fmt.Fprintln(w)
 }
 
-// capital is the name as beancount wants it: each part with a capital letter.
+// capital returns the name with each component capitalised, as beancount requires.
 func (n Name) capital() string {
 	parts := strings.Split(string(n), ":")
 	for i, p := range parts {

@@ -11,44 +11,44 @@ import (
 	"idlemesh/ledger/tree"
 )
 
-// heads holds the newest tree head that a quorum has signed.
-type heads struct {
-	mu    sync.Mutex
-	best  tree.Head
-	moved chan struct{} // closed and replaced when best moves
+// quorumHead holds the newest tree head that a quorum of keepers has signed.
+type quorumHead struct {
+	mu      sync.Mutex
+	best    tree.Head
+	changed chan struct{} // closed and replaced when best changes
 }
 
-func (h *heads) init(l *ledger.Ledger) {
-	h.moved = make(chan struct{})
+func (h *quorumHead) init(l *ledger.Ledger) {
+	h.changed = make(chan struct{})
 	if l.Head().Size == 0 {
 		h.best = l.Head()
 	}
 }
 
-func (h *heads) get() (tree.Head, <-chan struct{}) {
+func (h *quorumHead) get() (tree.Head, <-chan struct{}) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.best, h.moved
+	return h.best, h.changed
 }
 
-func (h *heads) set(head tree.Head) {
+func (h *quorumHead) set(head tree.Head) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.best = head
-	close(h.moved)
-	h.moved = make(chan struct{})
+	close(h.changed)
+	h.changed = make(chan struct{})
 }
 
-// signTime is how long a head may wait for the others' signatures.
-const signTime = 3 * time.Second
+// signTimeout is how long to wait for the other keepers to sign a tree head.
+const signTimeout = 3 * time.Second
 
-// Head returns a tree head that a quorum of keepers has signed, the one of now if they
-// do so in time.
+// Head returns a tree head signed by a quorum of keepers. It covers the current log if they sign within signTimeout,
+// and is the latest available head otherwise.
 func (m *Member) Head(ctx context.Context) tree.Head {
-	return m.signed(ctx, m.cfg.Ledger.Head().Size)
+	return m.awaitSignedHead(ctx, m.cfg.Ledger.Head().Size)
 }
 
-// HeadAt returns the tree head of a size that the log has reached, signed by a quorum.
+// HeadAt returns the tree head at the given size, signed by a quorum. The log must have reached that size.
 func (m *Member) HeadAt(ctx context.Context, size uint64) (tree.Head, error) {
 	own, err := m.cfg.Ledger.HeadAt(size)
 	if err != nil {
@@ -56,14 +56,14 @@ func (m *Member) HeadAt(ctx context.Context, size uint64) (tree.Head, error) {
 	}
 	head, ok := m.collect(ctx, own)
 	if !ok {
-		return head, fmt.Errorf("%w: no quorum of keepers signs a head of %d entries now", ErrNoLeader, size)
+		return head, fmt.Errorf("%w: could not collect a quorum of signatures for the tree head of size %d", ErrNoLeader, size)
 	}
 	return head, nil
 }
 
-// signed returns a quorum's head of at least size, or the best there is.
-func (m *Member) signed(ctx context.Context, size uint64) tree.Head {
-	ctx, cancel := context.WithTimeout(ctx, signTime)
+// awaitSignedHead waits for a quorum-signed head of at least size. On timeout it returns the latest one available.
+func (m *Member) awaitSignedHead(ctx context.Context, size uint64) tree.Head {
+	ctx, cancel := context.WithTimeout(ctx, signTimeout)
 	defer cancel()
 	for {
 		best, moved := m.heads.get()
@@ -78,22 +78,22 @@ func (m *Member) signed(ctx context.Context, size uint64) tree.Head {
 	}
 }
 
-// Prove returns a proof of the entry at index under a head that a quorum has signed.
+// Prove returns an inclusion proof for the entry at index under a quorum-signed tree head.
 func (m *Member) Prove(ctx context.Context, index uint64) (tree.Proof, error) {
 	if size := m.cfg.Ledger.Head().Size; index >= size {
 		return tree.Proof{}, fmt.Errorf("%w: index %d of %d", ledger.ErrNotFound, index, size)
 	}
-	head := m.signed(ctx, index+1)
+	head := m.awaitSignedHead(ctx, index+1)
 	if head.Size <= index {
-		return tree.Proof{}, fmt.Errorf("%w: entry %d is under no tree head yet that a quorum of keepers has signed", ErrNoLeader, index)
+		return tree.Proof{}, fmt.Errorf("%w: entry %d is not yet covered by a tree head that a quorum of keepers has signed", ErrNoLeader, index)
 	}
 	return m.cfg.Ledger.ProveUnder(head, index)
 }
 
-// signPause gathers the batches of a moment under one head.
+// signPause is the delay between signing rounds, so that one tree head covers several batches.
 const signPause = 10 * time.Millisecond
 
-// cosign has each new head signed by a quorum, until ctx ends.
+// cosign collects a quorum of signatures for each new tree head until ctx is cancelled.
 func (m *Member) cosign(ctx context.Context) {
 	for ctx.Err() == nil {
 		grown, own := m.cfg.Ledger.Grown(), m.cfg.Ledger.Head()
@@ -103,7 +103,7 @@ func (m *Member) cosign(ctx context.Context) {
 			if head, ok := m.collect(ctx, own); ok {
 				m.heads.set(head)
 			} else {
-				pause = signTime / 10
+				pause = signTimeout / 10
 			}
 		} else {
 			select {
@@ -118,20 +118,20 @@ func (m *Member) cosign(ctx context.Context) {
 	}
 }
 
-// A signRequest asks for a keeper's signature at a size.
+// A signRequest asks a keeper to sign its tree head at the given size.
 type signRequest struct {
 	Size uint64 `cbor:"1,keyasint"`
 }
 
-// A signReply brings it: a signed tree head, or none where the keeper is not there yet.
+// A signReply carries the signed tree head. Note is empty if the keeper's log has not reached the size.
 type signReply struct {
 	Note string `cbor:"1,keyasint"`
 }
 
-// sign signs what this keeper has committed and applied, and nothing else: the ledger's
-// size and root are on disk before its head says so.
+// sign handles a signRequest. It signs only sizes that this keeper has committed and applied; the ledger publishes a
+// head only after it is on disk.
 func (m *Member) sign(ctx context.Context, q signRequest) signReply {
-	ctx, cancel := context.WithTimeout(ctx, signTime)
+	ctx, cancel := context.WithTimeout(ctx, signTimeout)
 	defer cancel()
 	if m.cfg.Ledger.Await(ctx, q.Size) != nil {
 		return signReply{}
@@ -143,9 +143,9 @@ func (m *Member) sign(ctx context.Context, q signRequest) signReply {
 	return signReply{h.Note}
 }
 
-// collect asks the others for their signatures until they and ours are a quorum.
+// collect requests signatures for own from the other keepers until it has a quorum, and reports whether it succeeded.
 func (m *Member) collect(ctx context.Context, own tree.Head) (tree.Head, bool) {
-	ctx, cancel := context.WithTimeout(ctx, signTime)
+	ctx, cancel := context.WithTimeout(ctx, signTimeout)
 	defer cancel()
 	got := make(chan tree.Head)
 	var wg sync.WaitGroup
@@ -158,7 +158,7 @@ func (m *Member) collect(ctx context.Context, own tree.Head) (tree.Head, bool) {
 		}
 		others++
 		wg.Go(func() {
-			h := m.signature(ctx, k, own)
+			h := m.requestSignature(ctx, k, own)
 			select {
 			case got <- h:
 			case <-ctx.Done():
@@ -177,7 +177,7 @@ func (m *Member) collect(ctx context.Context, own tree.Head) (tree.Head, bool) {
 			}
 			joined, err := tree.Join(all, h)
 			if err != nil {
-				m.conflict(own, h)
+				m.recordConflict(own, h)
 				continue
 			}
 			all = joined
@@ -189,9 +189,10 @@ func (m *Member) collect(ctx context.Context, own tree.Head) (tree.Head, bool) {
 	return head, err == nil
 }
 
-// signature is what keeper k signs at own's size: a verified head, or none.
-func (m *Member) signature(ctx context.Context, k record.Member, own tree.Head) tree.Head {
-	rep, err := call[signRequest, signReply](ctx, m, k.Key.ID(), forSign, signRequest{own.Size})
+// requestSignature asks keeper k to sign its tree head at own.Size. It returns the verified head, or the zero Head on
+// failure.
+func (m *Member) requestSignature(ctx context.Context, k record.Member, own tree.Head) tree.Head {
+	rep, err := call[signRequest, signReply](ctx, m, k.Key.ID(), streamSign, signRequest{own.Size})
 	if err != nil || rep.Note == "" {
 		return tree.Head{}
 	}
@@ -205,12 +206,12 @@ func (m *Member) signature(ctx context.Context, k record.Member, own tree.Head) 
 	return h
 }
 
-// maxConflicts is how many pieces of evidence are kept.
+// maxConflicts limits how many conflict files a process writes.
 const maxConflicts = 16
 
-// conflict keeps two keepers' heads of one size with different roots: one of them lies
-// or is damaged, and the two notes are the evidence, for whoever has both logs.
-func (m *Member) conflict(ours, theirs tree.Head) {
+// recordConflict saves two tree heads of the same size with different roots. One of the two keepers is dishonest or
+// corrupt, and the notes let an operator with access to both logs find out which.
+func (m *Member) recordConflict(ours, theirs tree.Head) {
 	m.mu.Lock()
 	m.conflicts++
 	n := m.conflicts

@@ -20,7 +20,7 @@ func TestCommitsWhatItKnows(t *testing.T) {
 		"behind what is known": {raft.AppendEntriesRequest{PrevLogEntry: 5, LeaderCommitIndex: 3, Entries: entry}, 3},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if err := (&gate{}).judge(raft.RPC{Command: &tc.req}); err != nil || tc.req.LeaderCommitIndex != tc.want {
+			if err := (&validatingTransport{}).validate(raft.RPC{Command: &tc.req}); err != nil || tc.req.LeaderCommitIndex != tc.want {
 				t.Errorf("commits up to %d, %v; want %d", tc.req.LeaderCommitIndex, err, tc.want)
 			}
 		})

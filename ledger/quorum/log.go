@@ -8,13 +8,13 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// logger gives raft's news to log, for who looks for a fault in it: what it calls an
-// error, such as a keeper that does not answer, is its trade.
+// logger forwards raft's log output to log at trace level. What raft reports as errors, such as an unreachable peer,
+// is routine and only useful for debugging.
 func logger(log *slog.Logger) hclog.Logger {
 	return hclog.New(&hclog.LoggerOptions{Name: "raft", Level: hclog.Info, Output: slogWriter{log}, JSONFormat: true})
 }
 
-// trace is below what a node prints.
+// trace is a log level below any that a node prints.
 const trace = slog.LevelDebug - 4
 
 type slogWriter struct{ log *slog.Logger }

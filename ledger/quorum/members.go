@@ -13,40 +13,40 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// An emptyRequest has no content.
+// An emptyRequest is the body of an RPC that takes no arguments.
 type emptyRequest struct{}
 
-// A state is what a keeper says of itself.
-type state struct {
+// A peerState is the status that a keeper reports about itself.
+type peerState struct {
 	Name  string        `cbor:"1,keyasint"`
-	Blank bool          `cbor:"2,keyasint,omitempty"` // it is in no quorum yet
-	Last  uint64        `cbor:"3,keyasint,omitempty"` // batch in its log
-	Size  uint64        `cbor:"4,keyasint,omitempty"` // of its ledger
-	Now   record.Millis `cbor:"5,keyasint,omitempty"` // its clock
+	Blank bool          `cbor:"2,keyasint,omitempty"` // the keeper has no raft configuration yet
+	Last  uint64        `cbor:"3,keyasint,omitempty"` // last index of its raft log
+	Size  uint64        `cbor:"4,keyasint,omitempty"` // number of entries in its ledger
+	Now   record.Millis `cbor:"5,keyasint,omitempty"` // current time on its clock
 }
 
-// members are the keepers by raft's newest configuration.
+// members returns raft's latest cluster configuration.
 func members(r *raft.Raft) raft.Configuration {
 	f := r.GetConfiguration()
-	if f.Error() != nil { // only of a raft that has stopped
+	if f.Error() != nil { // This fails only after raft has shut down.
 		return raft.Configuration{}
 	}
 	return f.Configuration()
 }
 
-func (m *Member) state() state {
-	s := state{Name: m.name.String(), Size: m.cfg.Ledger.Head().Size, Now: record.At(m.cfg.Now())}
+func (m *Member) state() peerState {
+	s := peerState{Name: m.name.String(), Size: m.cfg.Ledger.Head().Size, Now: record.At(m.cfg.Now())}
 	if r := m.running(); r != nil {
 		s.Last, s.Blank = r.LastIndex(), len(members(r).Servers) == 0
 	}
 	return s
 }
 
-// lookAgain is how often a keeper looks whether there is something to do about members.
-func (m *Member) lookAgain() time.Duration { return m.cfg.Heartbeat }
+// pollInterval is how often a keeper checks for pending membership work.
+func (m *Member) pollInterval() time.Duration { return m.cfg.Heartbeat }
 
-// join forms the quorum with the other keepers of the mesh file, or is taken in by one
-// that exists. It returns when this keeper is a member, or ctx ends.
+// join bootstraps the raft cluster with the other keepers of the mesh file, or joins an existing cluster. It returns
+// when this keeper is a member or ctx is cancelled.
 func (m *Member) join(ctx context.Context) {
 	why := ""
 	for ctx.Err() == nil {
@@ -56,10 +56,10 @@ func (m *Member) join(ctx context.Context) {
 		}
 		if err := m.joinOnce(ctx, r); err != nil && err.Error() != why {
 			why = err.Error()
-			m.cfg.Log.Info("quorum: this keeper waits", "for", why)
+			m.cfg.Log.Info("quorum: waiting to join the cluster", "for", why)
 		}
 		select {
-		case <-time.After(m.lookAgain()):
+		case <-time.After(m.pollInterval()):
 		case <-ctx.Done():
 		}
 	}
@@ -75,36 +75,36 @@ func (m *Member) joinOnce(ctx context.Context, r *raft.Raft) error {
 		}
 		n, err := parseName(s.Name)
 		if err != nil || n.id != id {
-			return fmt.Errorf("keeper %s says that it is %.80q", id.Short(), s.Name)
+			return fmt.Errorf("keeper %s reports an unexpected name %.80q", id.Short(), s.Name)
 		}
 		if !s.Blank {
-			return m.askIn(ctx, id)
+			return m.requestJoin(ctx, id)
 		}
 		first.Servers = append(first.Servers, raft.Server{ID: n.server(), Address: n.address()})
 	}
-	// All are here and none has a log: the first makes one. Were fewer enough, two that
-	// lost their disks could begin again beside the one that did not.
+	// All keepers are up and none has a raft log, so the first one bootstraps the cluster. If a majority were enough,
+	// two keepers that lost their disks could start a new ledger and fork the one that the third still has.
 	if first.Servers[0].ID != m.name.server() || m.cfg.Ledger.Head().Size > 0 {
 		return nil
 	}
 	return r.BootstrapCluster(first).Error()
 }
 
-// A joinRequest asks to be taken in.
+// A joinRequest asks the leader to add the sender to the cluster.
 type joinRequest struct {
 	Name string `cbor:"1,keyasint"`
 }
 
-// A joinReply says why not, and who could.
+// A joinReply is empty on success. Otherwise it names the leader to ask instead, or gives an error message.
 type joinReply struct {
 	Leader record.NodeID `cbor:"1,keyasint,omitzero"`
 	Why    string        `cbor:"2,keyasint,omitempty"`
 }
 
-// askIn asks a keeper, and whom it names as the leader, to take this one in.
-func (m *Member) askIn(ctx context.Context, id record.NodeID) error {
+// requestJoin asks keeper id to add this keeper to the cluster, following at most one redirect to the leader.
+func (m *Member) requestJoin(ctx context.Context, id record.NodeID) error {
 	for range 2 {
-		rep, err := call[joinRequest, joinReply](ctx, m, id, forJoin, joinRequest{m.name.String()})
+		rep, err := call[joinRequest, joinReply](ctx, m, id, streamJoin, joinRequest{m.name.String()})
 		if err != nil {
 			return err
 		}
@@ -123,31 +123,31 @@ func errorOf(why string) error {
 	return errors.New(why)
 }
 
-// admit takes in a keeper that is a member but has lost its log.
+// admit handles a joinRequest. It readmits a keeper that is already a member but has lost its raft log.
 func (m *Member) admit(from record.NodeID, q joinRequest) joinReply {
 	n, err := parseName(q.Name)
 	if err != nil || n.id != from {
-		return joinReply{Why: "the name is another keeper's"}
+		return joinReply{Why: "the name belongs to another keeper"}
 	}
 	r, err := m.leading()
-	var follows *NotLeaderError
+	var notLeader *NotLeaderError
 	switch {
-	case errors.As(err, &follows):
-		return joinReply{Leader: follows.Leader}
+	case errors.As(err, &notLeader):
+		return joinReply{Leader: notLeader.Leader}
 	case err != nil:
 		return joinReply{Why: err.Error()}
 	}
-	if _, ok := lives(members(r), n.id); !ok {
-		return joinReply{Why: "it is no member: meshctl mesh keeper add " + n.id.String()}
+	if _, ok := findServer(members(r), n.id); !ok {
+		return joinReply{Why: "not a member; add it with: meshctl mesh keeper add " + n.id.String()}
 	}
-	if err := m.take(r, n); err != nil {
+	if err := m.addNonvoter(r, n); err != nil {
 		return joinReply{Why: err.Error()}
 	}
 	return joinReply{}
 }
 
-// lives finds a keeper in a configuration, whichever log it was born with.
-func lives(c raft.Configuration, id record.NodeID) (raft.Server, bool) {
+// findServer returns the raft server of keeper id in c, regardless of its incarnation.
+func findServer(c raft.Configuration, id record.NodeID) (raft.Server, bool) {
 	for _, s := range c.Servers {
 		if n, err := parseName(string(s.ID)); err == nil && n.id == id {
 			return s, true
@@ -156,25 +156,25 @@ func lives(c raft.Configuration, id record.NodeID) (raft.Server, bool) {
 	return raft.Server{}, false
 }
 
-// take makes n a member without a vote in place of its earlier life; tend gives it a
-// vote once it has caught up.
-func (m *Member) take(r *raft.Raft, n name) error {
-	old, there := lives(members(r), n.id)
+// addNonvoter adds n as a non-voter, replacing any earlier incarnation of the same keeper. promoteLoop makes it a
+// voter once it has caught up.
+func (m *Member) addNonvoter(r *raft.Raft, n serverName) error {
+	old, there := findServer(members(r), n.id)
 	switch {
 	case there && n.is(old):
 		return nil
 	case there && len(voters(members(r))) <= 1:
 		return fmt.Errorf("%w: the only keeper that has the log cannot be replaced", ErrMember)
 	case there:
-		m.cfg.Log.Info("quorum: a keeper has lost its log and begins anew", "keeper", n.id.Short())
-		if err := changed(r.RemoveServer(old.ID, 0, changeTime).Error()); err != nil {
+		m.cfg.Log.Info("quorum: replacing a keeper that has lost its raft log", "keeper", n.id.Short())
+		if err := membershipError(r.RemoveServer(old.ID, 0, changeTimeout).Error()); err != nil {
 			return err
 		}
 	}
-	return changed(r.AddNonvoter(n.server(), n.address(), 0, changeTime).Error())
+	return membershipError(r.AddNonvoter(n.server(), n.address(), 0, changeTimeout).Error())
 }
 
-const changeTime = 10 * time.Second
+const changeTimeout = 10 * time.Second
 
 func voters(c raft.Configuration) (out []raft.Server) {
 	for _, s := range c.Servers {
@@ -185,13 +185,14 @@ func voters(c raft.Configuration) (out []raft.Server) {
 	return out
 }
 
-// tend gives members that have caught up their votes, while this keeper leads.
-func (m *Member) tend(ctx context.Context) {
+// promoteLoop promotes non-voters that have caught up, whenever this keeper is the leader. It also logs leader
+// changes.
+func (m *Member) promoteLoop(ctx context.Context) {
 	var before record.NodeID
 	for ctx.Err() == nil {
 		if id, ok := m.Leader(); ok && id != before {
 			before = id
-			m.cfg.Log.Info("quorum: a keeper leads", "keeper", id.Short(), "here", id == m.id)
+			m.cfg.Log.Info("quorum: new leader", "keeper", id.Short(), "here", id == m.id)
 		}
 		if r, err := m.leading(); err == nil {
 			for _, s := range members(r).Servers {
@@ -201,13 +202,13 @@ func (m *Member) tend(ctx context.Context) {
 			}
 		}
 		select {
-		case <-time.After(m.lookAgain()):
+		case <-time.After(m.pollInterval()):
 		case <-ctx.Done():
 		}
 	}
 }
 
-// maxVoterLag is how many batches a keeper may be behind and still get its vote.
+// maxVoterLag is how many batches a keeper may lag behind and still be promoted to voter.
 const maxVoterLag = 64
 
 func (m *Member) promote(ctx context.Context, r *raft.Raft, s raft.Server) {
@@ -215,18 +216,18 @@ func (m *Member) promote(ctx context.Context, r *raft.Raft, s raft.Server) {
 	if err != nil {
 		return
 	}
-	st, err := call[emptyRequest, state](ctx, m, n.id, forAsk, emptyRequest{})
+	st, err := call[emptyRequest, peerState](ctx, m, n.id, streamState, emptyRequest{})
 	if err != nil || st.Name != n.String() || st.Last+maxVoterLag < r.CommitIndex() || st.Size == 0 && m.cfg.Ledger.Head().Size > 0 {
 		return
 	}
-	if err := r.AddVoter(s.ID, s.Address, 0, changeTime).Error(); err != nil {
-		m.cfg.Log.Info("quorum: a keeper gets no vote yet", "keeper", n.id.Short(), "err", err)
+	if err := r.AddVoter(s.ID, s.Address, 0, changeTimeout).Error(); err != nil {
+		m.cfg.Log.Info("quorum: could not promote keeper to voter yet", "keeper", n.id.Short(), "err", err)
 		return
 	}
-	m.cfg.Log.Info("quorum: a keeper has caught up and votes", "keeper", n.id.Short())
+	m.cfg.Log.Info("quorum: keeper has caught up and is now a voter", "keeper", n.id.Short())
 }
 
-// Add makes a keeper that the mesh file names a member. Only the leader can.
+// Add adds a keeper listed in the mesh file to the cluster. It must be called on the leader.
 func (m *Member) Add(ctx context.Context, id record.NodeID) error {
 	r, err := m.leading()
 	if err != nil {
@@ -235,41 +236,41 @@ func (m *Member) Add(ctx context.Context, id record.NodeID) error {
 	if _, ok := m.cfg.Mesh.Value.Keeper(id); !ok {
 		return fmt.Errorf("%w: the mesh file does not name %s as a keeper", ErrMember, id.Short())
 	}
-	st, err := call[emptyRequest, state](ctx, m, id, forAsk, emptyRequest{})
+	st, err := call[emptyRequest, peerState](ctx, m, id, streamState, emptyRequest{})
 	if err != nil {
 		return fmt.Errorf("%w: keeper %s does not answer, start it first: %w", ErrMember, id.Short(), err)
 	}
 	n, err := parseName(st.Name)
 	if err != nil || n.id != id {
-		return fmt.Errorf("%w: keeper %s says that it is %.80q", ErrMember, id.Short(), st.Name)
+		return fmt.Errorf("%w: keeper %s reports an unexpected name %.80q", ErrMember, id.Short(), st.Name)
 	}
-	return m.take(r, n)
+	return m.addNonvoter(r, n)
 }
 
-// Remove ends a keeper's membership. Only the leader can; as many stay as must sign a tree
-// head and agree, and so many of them have to be up, since nothing could bring the keeper back.
+// Remove removes a keeper from the cluster. It must be called on the leader. Enough voters must remain, and be up, to
+// commit batches and sign tree heads, because a cluster without a quorum could not add the keeper back.
 func (m *Member) Remove(ctx context.Context, id record.NodeID) error {
 	r, err := m.leading()
 	if err != nil {
 		return err
 	}
-	s, ok := lives(members(r), id)
+	s, ok := findServer(members(r), id)
 	if !ok {
-		return fmt.Errorf("%w: %s is no member", ErrMember, id.Short())
+		return fmt.Errorf("%w: %s is not a member", ErrMember, id.Short())
 	}
 	if left := len(voters(members(r))) - 1; s.Suffrage == raft.Voter && left < max(1, int(m.cfg.Mesh.Value.Quorum)) {
-		return fmt.Errorf("%w: without %s %d keepers would vote, and %d must sign a tree head: add another first", ErrMember, id.Short(), left, m.cfg.Mesh.Value.Quorum)
+		return fmt.Errorf("%w: removing %s would leave %d voters, but %d must sign a tree head; add another keeper first", ErrMember, id.Short(), left, m.cfg.Mesh.Value.Quorum)
 	}
 	if s.Suffrage == raft.Voter {
-		if err := m.missed(ctx, id); err != nil {
+		if err := m.checkRemovable(ctx, id); err != nil {
 			return err
 		}
 	}
-	return changed(r.RemoveServer(s.ID, 0, changeTime).Error())
+	return membershipError(r.RemoveServer(s.ID, 0, changeTimeout).Error())
 }
 
-// missed returns why the others could not go on without a keeper.
-func (m *Member) missed(ctx context.Context, id record.NodeID) error {
+// checkRemovable returns an error if too few voters would be up after removing keeper id.
+func (m *Member) checkRemovable(ctx context.Context, id record.NodeID) error {
 	left, up := 0, 0
 	for _, s := range m.Members(ctx) {
 		if s.Votes && s.ID != id {
@@ -280,45 +281,46 @@ func (m *Member) missed(ctx context.Context, id record.NodeID) error {
 		}
 	}
 	if need := max(left/2+1, int(m.cfg.Mesh.Value.Quorum)); up < need {
-		return fmt.Errorf("%w: without %s %d of %d keepers would be up, and %d must be: start another first", ErrMember, id.Short(), up, left, need)
+		return fmt.Errorf("%w: removing %s would leave %d of %d keepers up, but %d are needed; start another keeper first", ErrMember, id.Short(), up, left, need)
 	}
 	return nil
 }
 
-// changed is what came of a change of members. A leader that is lost under it may have made it.
-func changed(err error) error {
+// membershipError translates the error of a raft configuration change. If leadership was lost during the change, it
+// may still have been committed.
+func membershipError(err error) error {
 	if errors.Is(err, raft.ErrLeadershipLost) || errors.Is(err, raft.ErrNotLeader) {
-		return fmt.Errorf("%w: the keeper that led is lost, and the change may have been made", ErrNoLeader)
+		return fmt.Errorf("%w: the leader was lost; the change may or may not have been made", ErrNoLeader)
 	}
 	return err
 }
 
-// A Status is what is known of one keeper of the mesh file.
+// A Status describes one keeper of the mesh file.
 type Status struct {
 	ID     record.NodeID
-	Member bool          // it gets every batch
-	Votes  bool          // and counts
-	Leads  bool          // and orders
-	Up     bool          // it answers
-	Size   uint64        // of its ledger, if it answers
-	Ahead  time.Duration // of its clock before this keeper's, if it answers
+	Member bool          // part of the raft configuration
+	Votes  bool          // a voting member
+	Leads  bool          // the current leader
+	Up     bool          // reachable
+	Size   uint64        // number of entries in its ledger, if Up
+	Ahead  time.Duration // offset of its clock from this keeper's, if Up
 }
 
-// Members returns what this keeper knows of all keepers that the mesh file names.
+// Members returns the status of every keeper in the mesh file, as seen from this keeper.
 func (m *Member) Members(ctx context.Context) []Status {
 	var conf raft.Configuration
 	if r := m.running(); r != nil {
 		conf = members(r)
 	}
 	leader, _ := m.Leader()
-	ctx, cancel := context.WithTimeout(ctx, upTime)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	all := make([]Status, len(m.cfg.Mesh.Value.Keepers))
 	var wg sync.WaitGroup
 	for i, k := range m.cfg.Mesh.Value.Keepers {
 		s := &all[i]
 		s.ID = k.Key.ID()
-		server, ok := lives(conf, s.ID)
+		server, ok := findServer(conf, s.ID)
 		s.Member, s.Votes, s.Leads = ok, ok && server.Suffrage == raft.Voter, s.ID == leader
 		wg.Go(func() {
 			st, err := m.stateOf(ctx, s.ID)
@@ -331,13 +333,13 @@ func (m *Member) Members(ctx context.Context) []Status {
 	return all
 }
 
-// upTime is how long a keeper has to say that it is up.
-const upTime = time.Second
+// probeTimeout is how long a keeper has to answer before it is reported as down.
+const probeTimeout = time.Second
 
-// stateOf is what a keeper, this one or another, says of itself.
-func (m *Member) stateOf(ctx context.Context, id record.NodeID) (state, error) {
+// stateOf returns the status that keeper id reports, which may be this keeper.
+func (m *Member) stateOf(ctx context.Context, id record.NodeID) (peerState, error) {
 	if id == m.id {
 		return m.state(), nil
 	}
-	return call[emptyRequest, state](ctx, m, id, forAsk, emptyRequest{})
+	return call[emptyRequest, peerState](ctx, m, id, streamState, emptyRequest{})
 }

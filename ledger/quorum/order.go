@@ -14,24 +14,24 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Limits of one batch in the keepers' log.
+// Limits on batches in the raft log.
 const (
 	maxEntries = 512
 	maxBytes   = 1 << 20
-	maxAppend  = 16 // batches that a leader sends at once
+	maxAppend  = 16 // batches per AppendEntries request
 )
 
-// skew is how far a batch's time may be from a keeper's clock.
-const skew = 30 * time.Second
+// maxClockSkew is how far a batch's timestamp may differ from a keeper's clock.
+const maxClockSkew = 30 * time.Second
 
-// A command is a batch as raft carries it.
+// A command is a batch of entries as stored in the raft log.
 type command struct {
 	Time    record.Millis `cbor:"1,keyasint"`
 	Entries []record.Raw  `cbor:"2,keyasint"`
 }
 
-// Order implements ledger.Orderer: it returns once a majority of keepers has the batch
-// on disk and this one has applied it. A keeper that follows returns a *NotLeaderError.
+// Order implements ledger.Orderer. It returns once a majority of keepers has the batch on disk and this keeper has
+// applied it. On a follower it returns a *NotLeaderError.
 func (m *Member) Order(_ context.Context, batch []record.Raw) ([]ledger.Outcome, error) {
 	outs, err := m.order(batch)
 	if err != nil {
@@ -48,7 +48,7 @@ func (m *Member) order(batch []record.Raw) ([]ledger.Outcome, error) {
 	outs := make([]ledger.Outcome, len(batch))
 	var sent []proposal
 	for from := 0; from < len(batch); {
-		n := fits(batch[from:])
+		n := commandLen(batch[from:])
 		p, err := m.propose(r, batch[from:from+n], outs[from:from+n])
 		if err != nil {
 			return nil, err
@@ -64,8 +64,8 @@ func (m *Member) order(batch []record.Raw) ([]ledger.Outcome, error) {
 	return outs, nil
 }
 
-// fits is how many entries of batch go into one command; at least one.
-func fits(batch []record.Raw) int {
+// commandLen returns how many leading entries of batch fit in one command, and at least one.
+func commandLen(batch []record.Raw) int {
 	size := 0
 	for i, raw := range batch {
 		if size += len(raw); i > 0 && (size > maxBytes || i == maxEntries) {
@@ -75,9 +75,9 @@ func fits(batch []record.Raw) int {
 	return len(batch)
 }
 
-// leading returns raft where this keeper leads.
+// leading returns the raft instance if this keeper is the leader, and an error otherwise.
 func (m *Member) leading() (*raft.Raft, error) {
-	if err := m.broken(); err != nil {
+	if err := m.fatalError(); err != nil {
 		return nil, err
 	}
 	r := m.running()
@@ -93,14 +93,14 @@ func (m *Member) leading() (*raft.Raft, error) {
 	return nil, ErrNoLeader
 }
 
-// A proposal is a command under way, and where its entries' outcomes go.
+// A proposal is an in-flight raft command and the destinations for its entries' outcomes.
 type proposal struct {
-	future raft.ApplyFuture // nil where no entry was fit to be proposed
+	future raft.ApplyFuture // nil if the batch had no valid entry
 	good   []*ledger.Outcome
 }
 
-// propose gives raft what is fit of a batch. An entry that its own bytes refuse is
-// never proposed: the others would refuse the whole command for it.
+// propose submits the valid entries of batch to raft. Malformed or badly signed entries are left out, because
+// followers would reject the whole command for one of them.
 func (m *Member) propose(r *raft.Raft, batch []record.Raw, outs []ledger.Outcome) (proposal, error) {
 	checked := ledger.Check(batch)
 	var (
@@ -116,8 +116,8 @@ func (m *Member) propose(r *raft.Raft, batch []record.Raw, outs []ledger.Outcome
 		return p, nil
 	}
 	now := record.At(m.cfg.Now())
-	if cmd.Time = max(now, m.cfg.Ledger.Time()); cmd.Time-now > record.Span(skew) {
-		m.abdicate("its clock is behind ledger time")
+	if cmd.Time = max(now, m.cfg.Ledger.Time()); cmd.Time-now > record.Span(maxClockSkew) {
+		m.stepDown("its clock is behind ledger time")
 		return p, fmt.Errorf("%w: the clock is %v behind", ErrClock, (cmd.Time - now).Duration())
 	}
 	data, err := record.Encode(cmd)
@@ -129,20 +129,20 @@ func (m *Member) propose(r *raft.Raft, batch []record.Raw, outs []ledger.Outcome
 	return p, nil
 }
 
-// await returns when the proposal is applied here, or its fate is unknown.
+// await blocks until the proposal is applied locally, or until leadership is lost and its outcome is unknown.
 func (m *Member) await(p proposal) error {
 	if p.future == nil {
 		return nil
 	}
 	done := make(chan error, 1)
-	go func() { done <- p.future.Error() }() // ends with leadership at the latest
+	go func() { done <- p.future.Error() }() // The goroutine ends at the latest when leadership is lost.
 	stalled := time.NewTimer(m.cfg.Stall)
 	defer stalled.Stop()
 	var err error
 	select {
 	case err = <-done:
 	case <-stalled.C:
-		m.abdicate("the others do not take its batches")
+		m.stepDown("followers are not accepting its batches")
 		err = <-done
 	}
 	if err != nil {
@@ -158,16 +158,16 @@ func (m *Member) await(p proposal) error {
 	return res.err
 }
 
-// abdicate falls silent for so long that another is elected. Raft has no other way: a
-// leader whom the others still hear, but do not believe, would lead for ever.
-func (m *Member) abdicate(why string) {
-	m.cfg.Log.Warn("quorum: this keeper stops leading", "why", why)
+// stepDown stops all outgoing raft traffic long enough for the followers to elect another leader. Otherwise a leader
+// whose heartbeats arrive but whose batches are rejected would stay leader forever.
+func (m *Member) stepDown(why string) {
+	m.cfg.Log.Warn("quorum: stepping down as leader", "why", why)
 	m.layer.mute(6 * m.cfg.Heartbeat)
 }
 
-// A checkedSet remembers batches that were verified and wait to be applied. It is
-// bounded: a batch that it has dropped is verified again.
-type checkedSet struct {
+// A verifiedCache holds batches that were verified and are waiting to be applied. It is bounded; an evicted batch is
+// verified again.
+type verifiedCache struct {
 	mu    sync.Mutex
 	sets  map[[32]byte]ledger.Checked
 	order [][32]byte
@@ -175,7 +175,7 @@ type checkedSet struct {
 
 const maxChecked = 4 * maxAppend
 
-func (c *checkedSet) put(data []byte, b ledger.Checked) {
+func (c *verifiedCache) put(data []byte, b ledger.Checked) {
 	sum := sha256.Sum256(data)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -189,7 +189,7 @@ func (c *checkedSet) put(data []byte, b ledger.Checked) {
 	c.sets[sum], c.order = b, append(c.order, sum)
 }
 
-func (c *checkedSet) take(data []byte) (ledger.Checked, bool) {
+func (c *verifiedCache) take(data []byte) (ledger.Checked, bool) {
 	sum := sha256.Sum256(data)
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -1,11 +1,10 @@
-// Package quorum keeps one ledger on three or five keepers: it puts batches of entries
-// into one order with hashicorp/raft, over any streams, QUIC in production.
+// Package quorum replicates one ledger across three or five keepers. It orders batches of entries with hashicorp/raft
+// over caller-supplied streams, which are QUIC in production.
 //
-// Raft decides only the order. Every keeper verifies each entry before it stores it,
-// applies the same batches to a ledger of its own, and signs no more than what is
-// committed there. A tree head counts once a quorum of keepers has signed it, so one
-// that lies is found out; a majority that lies is not, as nobody's log is safe then.
-// What Order has acknowledged is on the disks of a majority.
+// Raft decides only the order. Each keeper verifies every entry before storing it, applies the batches to its own
+// ledger, and signs only what it has committed. A tree head is valid once a quorum of keepers has signed it, so a
+// dishonest minority is detected, but a dishonest majority is not. A batch that Order has acknowledged is on the
+// disks of a majority. A Member is safe for concurrent use.
 package quorum
 
 import (
@@ -27,30 +26,30 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Config says what a member works with.
+// Config configures a Member.
 type Config struct {
-	// Required. Ledger is the keeper's, and Key the one that it signs tree heads with;
-	// Mesh names all keepers; Open opens a stream to one of them, whose other end gets
-	// it by Serve. Streams should have the deadlines of a net.Conn.
+	// Ledger, Key, Mesh and Open are required. Ledger is this keeper's ledger, Key signs its tree heads, and Mesh
+	// lists all keepers. Open opens a stream to another keeper, which must pass its end to Serve. Streams should
+	// support SetDeadline like a net.Conn.
 	Ledger *ledger.Ledger
 	Key    crypto.Signer
 	Mesh   record.Signed[record.Mesh]
 	Open   func(ctx context.Context, to record.NodeID) (io.ReadWriteCloser, error)
 
-	// FS holds the files. Nil means the disk.
+	// FS is the file system. Nil means the operating system's.
 	FS vfs.FS
 	// Heartbeat is how long a leader may be silent before another is elected. Zero
 	// means 300 ms; keepers that are far apart need more.
 	Heartbeat time.Duration
-	// Stall is how long a leader that cannot commit goes on leading. Zero means 5 s.
+	// Stall is how long a leader that cannot commit waits before it steps down. Zero means 5 s.
 	Stall time.Duration
-	// Trailing is how many batches are kept for keepers that were away; those that
-	// missed more get a copy of the ledger. Zero means 2048.
+	// Trailing is how many batches the raft log retains for lagging keepers. A keeper that is further behind receives
+	// a copy of the ledger. Zero means 2048.
 	Trailing uint64
 	// MinFree is the disk space in bytes below which batches are refused. Zero means
 	// 64 MiB.
 	MinFree uint64
-	// Now tells the time by which batches are stamped and judged. Nil means time.Now.
+	// Now is the clock used to stamp and validate batches. Nil means time.Now.
 	Now func() time.Time
 	// Log receives events. Nil means slog.Default().
 	Log *slog.Logger
@@ -73,54 +72,52 @@ func (c Config) withDefaults() Config {
 
 // Errors that callers branch on.
 var (
-	// ErrNoLeader is returned while nobody leads, or when the leader was lost under a
-	// batch: its fate is unknown, so append it again, under the same idempotency keys.
-	ErrNoLeader = fmt.Errorf("%w: no keeper leads", ledger.ErrUnordered)
+	// ErrNoLeader is returned when there is no leader, or the leader was lost while a batch was in flight. The
+	// batch's outcome is unknown, so retry it with the same idempotency keys.
+	ErrNoLeader = fmt.Errorf("%w: the keepers have no leader", ledger.ErrUnordered)
 	// ErrClock is returned where a batch's time and a keeper's clock are more than 30 s
 	// apart.
 	ErrClock = errors.New("ledger time and the keeper's clock are too far apart")
-	// ErrMember is returned for a change of the members that cannot be.
-	ErrMember = errors.New("keepers cannot be changed so")
+	// ErrMember is returned for an invalid membership change.
+	ErrMember = errors.New("invalid keeper membership change")
 )
 
-// A NotLeaderError is returned by a keeper that follows: ask the leader. It is a
-// ledger.ErrUnordered.
+// A NotLeaderError is returned by a follower and names the leader to retry with. It wraps ledger.ErrUnordered.
 type NotLeaderError struct{ Leader record.NodeID }
 
 // Error names the leader.
 func (e *NotLeaderError) Error() string {
-	return "this keeper follows; " + e.Leader.Short() + " leads"
+	return "this keeper is a follower; the leader is " + e.Leader.Short()
 }
 
 // Unwrap returns ledger.ErrUnordered.
 func (e *NotLeaderError) Unwrap() error { return ledger.ErrUnordered }
 
-// A Member is one keeper's part in the quorum. It is a ledger.Orderer, and safe for
-// concurrent use.
+// A Member is one keeper's node in the raft cluster. It implements ledger.Orderer and is safe for concurrent use.
 type Member struct {
 	cfg    Config
 	dir    string
 	id     record.NodeID
-	name   name
+	name   serverName
 	logs   *store
-	snaps  *snapshots
-	layer  *layer
-	fsm    *machine
-	heads  heads
-	killed chan struct{} // closed when this member must stop, with why
+	snaps  *snapshotStore
+	layer  *streamLayer
+	fsm    *ledgerFSM
+	heads  quorumHead
+	halted chan struct{} // closed when a fatal error is stored in fatalErr
 
-	mu   sync.Mutex
-	raft *raft.Raft // while Run runs
-	term uint64     // in which this keeper led and had applied all before it
-	why  error
+	mu       sync.Mutex
+	raft     *raft.Raft // nil unless Run is active
+	term     uint64     // last term in which this keeper, as leader, applied all earlier batches
+	fatalErr error
 
-	conflicts int // seen since the start
+	conflicts int // number of conflicting tree heads seen since Open
 }
 
-// Open opens what a member keeps in dir. Run it, then Close it.
+// Open opens the member's raft state in dir. The caller must then call Run and finally Close.
 func Open(dir string, c Config) (*Member, error) {
 	c = c.withDefaults()
-	m := &Member{cfg: c, dir: dir, killed: make(chan struct{})}
+	m := &Member{cfg: c, dir: dir, halted: make(chan struct{})}
 	if err := m.open(dir); err != nil {
 		return nil, fmt.Errorf("open quorum %s: %w", dir, errors.Join(err, m.Close()))
 	}
@@ -139,29 +136,29 @@ func (m *Member) open(dir string) (err error) {
 	if m.logs, err = openStore(m.cfg.FS, m.cfg.FS.PathJoin(dir, "log"), m.cfg.MinFree, m.cfg.Log); err != nil {
 		return err
 	}
-	born, err := m.logs.born()
+	incarnation, err := m.logs.incarnation()
 	if err != nil {
 		return err
 	}
-	m.name = name{m.id, born}
-	m.layer = newLayer(m.name, m.cfg)
-	m.fsm = newMachine(m.cfg, m.halt)
+	m.name = serverName{m.id, incarnation}
+	m.layer = newStreamLayer(m.name, m.cfg)
+	m.fsm = newLedgerFSM(m.cfg, m.halt)
 	m.heads.init(m.cfg.Ledger)
 	if m.snaps, err = openSnapshots(m.cfg, dir, m.Head); err != nil {
 		return err
 	}
-	return m.whole()
+	return m.checkLogComplete()
 }
 
-// whole refuses a log that has lost batches which the ledger has. One that is empty is
-// a new life; see name.
-func (m *Member) whole() error {
+// checkLogComplete rejects a raft log that ends before the last batch in the ledger. An empty log is allowed, because
+// it starts a new incarnation; see serverName.
+func (m *Member) checkLogComplete() error {
 	last, err := m.logs.LastIndex()
 	if err != nil {
 		return err
 	}
 	if last = max(last, m.snaps.index()); last > 0 && last < m.cfg.Ledger.Mark() {
-		return fmt.Errorf("%w: the keepers' log ends at %d, the ledger is at %d; move the folder away: this keeper then joins anew",
+		return fmt.Errorf("%w: the raft log ends at %d but the ledger is at %d; move the directory away so that this keeper rejoins",
 			ledger.ErrCorrupt, last, m.cfg.Ledger.Mark())
 	}
 	return nil
@@ -175,34 +172,34 @@ func (m *Member) Close() error {
 	return m.logs.close()
 }
 
-// Run takes part until ctx ends; a leader then hands over first. An error means that
-// this keeper cannot go on, such as for want of a working disk.
+// Run participates in the cluster until ctx is cancelled; a leader then transfers leadership before returning. An
+// error means that this keeper cannot continue, for example because its disk has failed.
 func (m *Member) Run(ctx context.Context) error {
-	trans := newGate(m)
+	trans := newValidatingTransport(m)
 	r, err := raft.NewRaft(m.raftConfig(), m.fsm, cached(m.logs), m.logs, m.snaps, trans)
 	if err != nil {
 		return fmt.Errorf("quorum: %w", errors.Join(err, trans.close()))
 	}
-	m.set(r)
+	m.setRaft(r)
 	working, done := context.WithCancel(context.WithoutCancel(ctx))
 	defer done()
 	g, working := errgroup.WithContext(working)
-	for _, f := range []func(context.Context){trans.run, m.cosign, m.join, m.tend} {
+	for _, f := range []func(context.Context){trans.run, m.cosign, m.join, m.promoteLoop} {
 		g.Go(func() error { f(working); return nil })
 	}
 	select {
 	case <-ctx.Done():
 		if r.State() == raft.Leader {
-			_ = r.LeadershipTransfer().Error() // or the others elect one
+			_ = r.LeadershipTransfer().Error() // If the transfer fails, the others hold an election.
 		}
-	case <-m.killed:
+	case <-m.halted:
 	}
-	m.set(nil)
+	m.setRaft(nil)
 	m.fsm.stop()
 	err = r.Shutdown().Error()
 	done()
-	_ = g.Wait() // they return nothing
-	return errors.Join(m.broken(), err, trans.close())
+	_ = g.Wait() // The goroutines always return nil.
+	return errors.Join(m.fatalError(), err, trans.close())
 }
 
 func (m *Member) raftConfig() *raft.Config {
@@ -212,14 +209,14 @@ func (m *Member) raftConfig() *raft.Config {
 	c.CommitTimeout = 20 * time.Millisecond
 	c.MaxAppendEntries, c.BatchApplyCh = maxAppend, true
 	c.TrailingLogs, c.SnapshotThreshold, c.SnapshotInterval = m.cfg.Trailing, 2*m.cfg.Trailing, time.Minute
-	c.NoSnapshotRestoreOnStart = true // the ledger is durable itself
+	c.NoSnapshotRestoreOnStart = true // The ledger is already durable, so there is nothing to restore.
 	c.ShutdownOnRemove = false
 	c.NoLegacyTelemetry = true
 	c.Logger = logger(m.cfg.Log)
 	return c
 }
 
-func (m *Member) set(r *raft.Raft) {
+func (m *Member) setRaft(r *raft.Raft) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.raft = r
@@ -231,24 +228,24 @@ func (m *Member) running() *raft.Raft {
 	return m.raft
 }
 
-// halt ends this member's part for good.
+// halt stops this member permanently. Only the first error is kept.
 func (m *Member) halt(why error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.why == nil {
-		m.why = why
-		m.cfg.Log.Error("quorum: this keeper stops", "err", why)
-		close(m.killed)
+	if m.fatalErr == nil {
+		m.fatalErr = why
+		m.cfg.Log.Error("quorum: keeper stopping after a fatal error", "err", why)
+		close(m.halted)
 	}
 }
 
-func (m *Member) broken() error {
+func (m *Member) fatalError() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.why
+	return m.fatalErr
 }
 
-// Leader returns who leads, as far as this keeper knows.
+// Leader returns the current leader, if this keeper knows one.
 func (m *Member) Leader() (id record.NodeID, ok bool) {
 	r := m.running()
 	if r == nil {
@@ -259,12 +256,12 @@ func (m *Member) Leader() (id record.NodeID, ok bool) {
 	return n.id, err == nil
 }
 
-// keeperOf names the keeper of m that holds key.
+// keeperOf returns the ID of the keeper in m that holds key.
 func keeperOf(m record.Mesh, key crypto.Signer) (record.NodeID, error) {
 	for _, k := range m.Keepers {
-		if signs(key, k.Key) {
+		if keyMatches(key, k.Key) {
 			return k.Key.ID(), nil
 		}
 	}
-	return record.NodeID{}, fmt.Errorf("%w: the mesh file does not name this key as a keeper's", ErrMember)
+	return record.NodeID{}, fmt.Errorf("%w: this key is not a keeper in the mesh file", ErrMember)
 }

@@ -399,8 +399,8 @@ func testFollower(t *testing.T) {
 		}
 		c.until("a leader", func() bool { _, ok := s.member.Leader(); return ok })
 		_, err := s.member.Order(t.Context(), a.next(1))
-		var follows *quorum.NotLeaderError
-		if !errors.As(err, &follows) || follows.Leader != lead.id {
+		var notLeader *quorum.NotLeaderError
+		if !errors.As(err, &notLeader) || notLeader.Leader != lead.id {
 			t.Errorf("a follower ordered: %v", err)
 		}
 	}

@@ -19,29 +19,30 @@ import (
 	"idlemesh/ledger/tree"
 )
 
-// snapshots is raft's SnapshotStore. The ledger is durable itself, so a snapshot is a
-// line in a file: up to here raft may forget its log. What a keeper gets who was away
-// for too long is a Pebble checkpoint of the ledger as it is when it is sent, which may
-// be further than that line: the ledger knows its place and skips what it has. The
-// receiver verifies all of it before it takes the place of its own.
-type snapshots struct {
+// snapshotStore implements raft.SnapshotStore. The ledger is already durable, so a local snapshot is only a small
+// metadata file that says up to which index raft may truncate its log.
+//
+// A keeper that has fallen too far behind receives a Pebble checkpoint of the ledger taken at send time. That copy
+// may be ahead of the snapshot's index, which is safe because the ledger skips batches that it has already applied.
+// The receiver verifies the whole copy before replacing its own store.
+type snapshotStore struct {
 	fs     vfs.FS
 	dir    string
 	ledger *ledger.Ledger
 	mesh   record.Signed[record.Mesh]
-	head   func(context.Context) tree.Head // that a quorum has signed
+	head   func(context.Context) tree.Head // returns a quorum-signed tree head
 
-	mu    sync.Mutex
-	line  *snapshotMeta
-	fresh string // ID of a copy that has just been put in place
+	mu          sync.Mutex
+	current     *snapshotMeta
+	installedID string // ID of a received snapshot that was just installed
 }
 
-// A snapshotMeta is what raft wants to know of a snapshot.
+// A snapshotMeta holds the metadata that raft needs for a snapshot.
 type snapshotMeta struct {
 	Index  uint64 `cbor:"1,keyasint"`
 	Term   uint64 `cbor:"2,keyasint"`
 	Config []byte `cbor:"3,keyasint"`
-	Since  uint64 `cbor:"4,keyasint"` // index of Config
+	Since  uint64 `cbor:"4,keyasint"` // raft index of Config
 }
 
 func (l snapshotMeta) id() string { return fmt.Sprintf("%d-%d", l.Term, l.Index) }
@@ -51,16 +52,16 @@ func (l snapshotMeta) meta() *raft.SnapshotMeta {
 		Configuration: raft.DecodeConfiguration(l.Config), ConfigurationIndex: l.Since}
 }
 
-// metaFile is the file: a copy that comes in is announced before it takes the ledger's
-// place, and counts once it has.
+// A metaFile is the content of the snapshot metadata file. Line is the current snapshot. An incoming snapshot is
+// first written as Next, and becomes current only once its copy has replaced the ledger.
 type metaFile struct {
 	Line *snapshotMeta `cbor:"1,keyasint,omitempty"`
 	Next *snapshotMeta `cbor:"2,keyasint,omitempty"`
-	Mark uint64        `cbor:"3,keyasint,omitempty"` // of the ledger once Next counts
+	Mark uint64        `cbor:"3,keyasint,omitempty"` // raft index that the ledger has once Next is installed
 }
 
-func openSnapshots(c Config, dir string, head func(context.Context) tree.Head) (*snapshots, error) {
-	s := &snapshots{fs: c.FS, dir: dir, ledger: c.Ledger, mesh: c.Mesh, head: head}
+func openSnapshots(c Config, dir string, head func(context.Context) tree.Head) (*snapshotStore, error) {
+	s := &snapshotStore{fs: c.FS, dir: dir, ledger: c.Ledger, mesh: c.Mesh, head: head}
 	for _, old := range []string{s.path("incoming"), s.path("outgoing")} {
 		if err := s.fs.RemoveAll(old); err != nil {
 			return nil, err
@@ -77,41 +78,41 @@ func openSnapshots(c Config, dir string, head func(context.Context) tree.Head) (
 	if err := record.Decode(b, &l); err != nil {
 		return nil, fmt.Errorf("%w: %s: %w", ledger.ErrCorrupt, s.path("snapshot"), err)
 	}
-	if s.line = l.Line; l.Next != nil && s.ledger.Mark() >= l.Mark {
-		s.line = l.Next
+	if s.current = l.Line; l.Next != nil && s.ledger.Mark() >= l.Mark {
+		s.current = l.Next
 	}
 	return s, nil
 }
 
-func (s *snapshots) path(name string) string { return s.fs.PathJoin(s.dir, name) }
+func (s *snapshotStore) path(name string) string { return s.fs.PathJoin(s.dir, name) }
 
-func (s *snapshots) index() uint64 {
+func (s *snapshotStore) index() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.line == nil {
+	if s.current == nil {
 		return 0
 	}
-	return s.line.Index
+	return s.current.Index
 }
 
 // List implements raft.SnapshotStore.
-func (s *snapshots) List() ([]*raft.SnapshotMeta, error) {
+func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.line == nil {
+	if s.current == nil {
 		return nil, nil
 	}
-	return []*raft.SnapshotMeta{s.line.meta()}, nil
+	return []*raft.SnapshotMeta{s.current.meta()}, nil
 }
 
-// Create implements raft.SnapshotStore, for a snapshot of ours, to which nothing is
-// written, and for a copy that comes in.
-func (s *snapshots) Create(_ raft.SnapshotVersion, index, term uint64, c raft.Configuration, since uint64, _ raft.Transport) (raft.SnapshotSink, error) {
-	return &sink{s: s, line: snapshotMeta{index, term, raft.EncodeConfiguration(c), since}}, nil
+// Create implements raft.SnapshotStore. Raft writes no data for a local snapshot, and a copy of the ledger for one
+// received from the leader.
+func (s *snapshotStore) Create(_ raft.SnapshotVersion, index, term uint64, c raft.Configuration, since uint64, _ raft.Transport) (raft.SnapshotSink, error) {
+	return &snapshotSink{s: s, meta: snapshotMeta{index, term, raft.EncodeConfiguration(c), since}}, nil
 }
 
-// write makes l durable.
-func (s *snapshots) write(l metaFile) error {
+// write durably replaces the snapshot metadata file with l.
+func (s *snapshotStore) write(l metaFile) error {
 	b, err := record.Encode(l)
 	if err != nil {
 		return err
@@ -119,7 +120,7 @@ func (s *snapshots) write(l metaFile) error {
 	return writeFile(s.fs, s.dir, s.path("snapshot"), b)
 }
 
-// writeFile makes a file durable, whole or not at all.
+// writeFile writes a file atomically and durably.
 func writeFile(fs vfs.FS, dir, name string, b []byte) error {
 	f, err := fs.Create(name+".new", vfs.WriteCategoryUnspecified)
 	if err != nil {
@@ -135,18 +136,18 @@ func writeFile(fs vfs.FS, dir, name string, b []byte) error {
 	return syncDir(fs, dir)
 }
 
-// A sink takes one snapshot.
-type sink struct {
-	s    *snapshots
-	line snapshotMeta
-	in   *incoming // where something was written
+// A snapshotSink receives one snapshot.
+type snapshotSink struct {
+	s    *snapshotStore
+	meta snapshotMeta
+	in   *snapshotReceiver // nil until the first Write
 }
 
 // ID implements raft.SnapshotSink.
-func (k *sink) ID() string { return k.line.id() }
+func (k *snapshotSink) ID() string { return k.meta.id() }
 
 // Write implements raft.SnapshotSink.
-func (k *sink) Write(p []byte) (int, error) {
+func (k *snapshotSink) Write(p []byte) (int, error) {
 	if k.in == nil {
 		k.in = receive(k.s)
 	}
@@ -154,25 +155,25 @@ func (k *sink) Write(p []byte) (int, error) {
 }
 
 // Cancel implements raft.SnapshotSink.
-func (k *sink) Cancel() error {
+func (k *snapshotSink) Cancel() error {
 	if k.in != nil {
 		return k.in.cancel()
 	}
 	return nil
 }
 
-// Close implements raft.SnapshotSink: the snapshot counts from here on.
-func (k *sink) Close() error {
+// Close implements raft.SnapshotSink. It installs the received ledger, if any, and commits the snapshot.
+func (k *snapshotSink) Close() error {
 	k.s.mu.Lock()
-	prior := k.s.line
+	prior := k.s.current
 	k.s.mu.Unlock()
 	if k.in != nil {
 		head, mark, err := k.in.done()
 		if err != nil {
 			return fmt.Errorf("copy of the ledger: %w", err)
 		}
-		if mark > k.s.ledger.Mark() { // else there is nothing in it
-			if err := k.s.write(metaFile{Line: prior, Next: &k.line, Mark: mark}); err != nil {
+		if mark > k.s.ledger.Mark() { // Install the copy only if it is ahead of the local ledger.
+			if err := k.s.write(metaFile{Line: prior, Next: &k.meta, Mark: mark}); err != nil {
 				return err
 			}
 			if err := k.s.ledger.Replace(k.s.path("incoming"), head); err != nil {
@@ -183,22 +184,22 @@ func (k *sink) Close() error {
 			return err
 		}
 	}
-	if err := k.s.write(metaFile{Line: &k.line}); err != nil {
+	if err := k.s.write(metaFile{Line: &k.meta}); err != nil {
 		return err
 	}
 	k.s.mu.Lock()
 	defer k.s.mu.Unlock()
-	k.s.line = &k.line
+	k.s.current = &k.meta
 	if k.in != nil {
-		k.s.fresh = k.line.id()
+		k.s.installedID = k.meta.id()
 	}
 	return nil
 }
 
-// A manifest begins a copy of the ledger.
+// A manifest is the header of a transferred ledger copy. The listed files follow it.
 type manifest struct {
 	Mark  uint64 `cbor:"1,keyasint"`
-	Head  string `cbor:"2,keyasint"` // signed by a quorum, not beyond the copy
+	Head  string `cbor:"2,keyasint"` // a quorum-signed tree head that the copy includes
 	Files []file `cbor:"3,keyasint"`
 }
 
@@ -209,17 +210,16 @@ type file struct {
 
 const maxManifest = 4 << 20
 
-// Open implements raft.SnapshotStore: a copy of the ledger as it is now. Only one is
-// sent at a time.
-func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+// Open implements raft.SnapshotStore. It returns a copy of the current ledger. Only one copy is sent at a time.
+func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.line == nil || s.line.id() != id {
+	if s.current == nil || s.current.id() != id {
 		return nil, nil, fmt.Errorf("snapshot %s is gone", id)
 	}
-	meta := s.line.meta()
-	if s.fresh == id { // raft restores what Close has put in place
-		s.fresh = ""
+	meta := s.current.meta()
+	if s.installedID == id { // Raft reopens a snapshot to restore it, but Close has already installed this one.
+		s.installedID = ""
 		return meta, io.NopCloser(strings.NewReader("")), nil
 	}
 	out, err := s.send()
@@ -230,9 +230,9 @@ func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return meta, out, nil
 }
 
-// An outgoing is a checkpoint being sent.
-type outgoing struct {
-	s     *snapshots
+// A snapshotReader streams a Pebble checkpoint to another keeper.
+type snapshotReader struct {
+	s     *snapshotStore
 	dir   string
 	size  int64
 	head  *strings.Reader
@@ -240,9 +240,9 @@ type outgoing struct {
 	open  vfs.File
 }
 
-func (s *snapshots) send() (*outgoing, error) {
+func (s *snapshotStore) send() (*snapshotReader, error) {
 	head := s.head(context.Background())
-	o := &outgoing{s: s, dir: s.path("outgoing")}
+	o := &snapshotReader{s: s, dir: s.path("outgoing")}
 	if err := s.fs.RemoveAll(o.dir); err != nil {
 		return nil, err
 	}
@@ -267,7 +267,7 @@ func (s *snapshots) send() (*outgoing, error) {
 		return nil, err
 	}
 	if len(b) > maxManifest {
-		return nil, fmt.Errorf("manifest of %d bytes, at most %d", len(b), maxManifest)
+		return nil, fmt.Errorf("manifest is %d bytes, limit is %d", len(b), maxManifest)
 	}
 	o.head = strings.NewReader(string(binary.BigEndian.AppendUint32(nil, uint32(len(b)))) + string(b))
 	o.size += o.head.Size()
@@ -275,7 +275,7 @@ func (s *snapshots) send() (*outgoing, error) {
 }
 
 // Read implements io.Reader.
-func (o *outgoing) Read(p []byte) (int, error) {
+func (o *snapshotReader) Read(p []byte) (int, error) {
 	if o.head.Len() > 0 {
 		return o.head.Read(p)
 	}
@@ -305,7 +305,7 @@ func (o *outgoing) Read(p []byte) (int, error) {
 }
 
 // Close implements io.Closer.
-func (o *outgoing) Close() error {
+func (o *snapshotReader) Close() error {
 	var err error
 	if o.open != nil {
 		err = o.open.Close()
@@ -313,19 +313,19 @@ func (o *outgoing) Close() error {
 	return errors.Join(err, o.s.fs.RemoveAll(o.dir))
 }
 
-// An incoming writes a copy's files as they come.
-type incoming struct {
-	s    *snapshots
+// A snapshotReceiver unpacks an incoming ledger copy into files.
+type snapshotReceiver struct {
+	s    *snapshotStore
 	pipe *io.PipeWriter
 	end  chan struct{} // closed when unpack has returned
 	err  error
 	man  manifest
 }
 
-func receive(s *snapshots) *incoming {
+func receive(s *snapshotStore) *snapshotReceiver {
 	r, w := io.Pipe()
-	in := &incoming{s: s, pipe: w, end: make(chan struct{})}
-	go func() { // done and cancel wait for it
+	in := &snapshotReceiver{s: s, pipe: w, end: make(chan struct{})}
+	go func() { // Both done and cancel wait for this goroutine.
 		defer close(in.end)
 		in.err = in.unpack(bufio.NewReader(r))
 		r.CloseWithError(errors.Join(in.err, io.ErrClosedPipe))
@@ -333,10 +333,11 @@ func receive(s *snapshots) *incoming {
 	return in
 }
 
-func (in *incoming) Write(p []byte) (int, error) { return in.pipe.Write(p) }
+func (in *snapshotReceiver) Write(p []byte) (int, error) { return in.pipe.Write(p) }
 
-// done returns when all files are there, with the head that must hold for them.
-func (in *incoming) done() (head tree.Head, mark uint64, err error) {
+// done waits until all files are written. It returns the verified tree head that the copy must match, and the copy's
+// raft index.
+func (in *snapshotReceiver) done() (head tree.Head, mark uint64, err error) {
 	in.pipe.Close()
 	<-in.end
 	if in.err != nil {
@@ -346,20 +347,20 @@ func (in *incoming) done() (head tree.Head, mark uint64, err error) {
 	return head, in.man.Mark, err
 }
 
-func (in *incoming) cancel() error {
+func (in *snapshotReceiver) cancel() error {
 	in.pipe.CloseWithError(context.Canceled)
 	<-in.end
 	return in.s.fs.RemoveAll(in.s.path("incoming"))
 }
 
-func (in *incoming) unpack(r io.Reader) error {
+func (in *snapshotReceiver) unpack(r io.Reader) error {
 	var size [4]byte
 	if _, err := io.ReadFull(r, size[:]); err != nil {
 		return err
 	}
 	n := binary.BigEndian.Uint32(size[:])
 	if n > maxManifest {
-		return fmt.Errorf("manifest of %d bytes, at most %d", n, maxManifest)
+		return fmt.Errorf("manifest is %d bytes, limit is %d", n, maxManifest)
 	}
 	b := make([]byte, n)
 	if _, err := io.ReadFull(r, b); err != nil {
@@ -381,15 +382,15 @@ func (in *incoming) unpack(r io.Reader) error {
 		}
 	}
 	if n, err := r.Read(make([]byte, 1)); n > 0 || err != io.EOF {
-		return errors.New("more bytes than files")
+		return errors.New("unexpected data after the last file")
 	}
 	return syncDir(fs, dir)
 }
 
-// write takes the file's bytes from r.
+// write copies the file's contents from r into dir.
 func (f file) write(fs vfs.FS, dir string, r io.Reader) error {
 	if f.Name == "" || strings.ContainsAny(f.Name, `/\:`) || strings.HasPrefix(f.Name, ".") || len(f.Name) > 128 || f.Size > 1<<40 {
-		return fmt.Errorf("file %.80q of %d bytes", f.Name, f.Size)
+		return fmt.Errorf("invalid file in snapshot: name %.80q, size %d", f.Name, f.Size)
 	}
 	out, err := fs.Create(fs.PathJoin(dir, f.Name), vfs.WriteCategoryUnspecified)
 	if err != nil {

@@ -18,8 +18,8 @@ import (
 	"idlemesh/ledger"
 )
 
-// A store holds raft's log and its few values in Pebble: one sync for all logs of a
-// call. It is raft.LogStore and raft.StableStore.
+// A store implements raft.LogStore and raft.StableStore on Pebble. Each call syncs once, however many log entries it
+// writes.
 type store struct {
 	fs      vfs.FS
 	dir     string
@@ -43,27 +43,27 @@ func openStore(fs vfs.FS, dir string, minFree uint64, log *slog.Logger) (*store,
 	s := &store{fs: fs, dir: dir, minFree: minFree, log: log, stuck: make(chan struct{})}
 	var err error
 	if s.db, err = pebble.Open(dir, s.options()); err != nil {
-		return nil, fmt.Errorf("open the keepers' log: %w", err)
+		return nil, fmt.Errorf("open the raft log: %w", err)
 	}
-	if err := s.bear(); err != nil {
+	if err := s.initIncarnation(); err != nil {
 		return nil, errors.Join(err, s.close())
 	}
 	return s, nil
 }
 
-// bear names a new store. It is flushed before it takes a batch: the first WAL of a
-// store without a table may lose a synced tail in silence.
-func (s *store) bear() error {
-	_, err := s.born()
+// initIncarnation gives a new store a random incarnation ID. It flushes before any batch is written, because a Pebble
+// store without an SSTable can silently lose the synced tail of its first WAL.
+func (s *store) initIncarnation() error {
+	_, err := s.incarnation()
 	if !errors.Is(err, errNoValue) {
 		return err
 	}
 	if last, err := s.LastIndex(); err != nil || last > 0 {
-		return cmp.Or(err, fmt.Errorf("%w: the keepers' log has lost its name", ledger.ErrCorrupt))
+		return cmp.Or(err, fmt.Errorf("%w: the raft log has lost its incarnation ID", ledger.ErrCorrupt))
 	}
 	var id [8]byte
 	rand.Read(id[:])
-	if err := s.Set([]byte(keyBorn), []byte(hex.EncodeToString(id[:]))); err != nil {
+	if err := s.Set([]byte(keyIncarnation), []byte(hex.EncodeToString(id[:]))); err != nil {
 		return err
 	}
 	return s.db.Flush()
@@ -82,11 +82,11 @@ func (s *store) options() *pebble.Options {
 	}
 }
 
-// keyBorn names this store among all that a keeper ever had.
-const keyBorn = "born"
+// keyIncarnation is the key of the random ID that distinguishes this store from the keeper's earlier ones.
+const keyIncarnation = "born"
 
-func (s *store) born() (string, error) {
-	b, err := s.Get([]byte(keyBorn))
+func (s *store) incarnation() (string, error) {
+	b, err := s.Get([]byte(keyIncarnation))
 	return string(b), err
 }
 
@@ -95,7 +95,7 @@ func (s *store) fail(err error) error {
 	defer s.mu.Unlock()
 	if s.broken == nil {
 		s.broken = err
-		s.log.Error("quorum: the keepers' log refuses everything from now on", "err", err)
+		s.log.Error("quorum: raft log failed permanently", "err", err)
 	}
 	return s.broken
 }
@@ -106,7 +106,7 @@ func (s *store) usable() error {
 	return s.broken
 }
 
-// Infof implements pebble.Logger; Pebble's news are of no interest here.
+// Infof implements pebble.Logger. It discards Pebble's informational messages.
 func (s *store) Infof(string, ...any) {}
 
 // Errorf implements pebble.Logger.
@@ -114,8 +114,8 @@ func (s *store) Errorf(format string, args ...any) {
 	s.log.Error("quorum: " + fmt.Sprintf(format, args...))
 }
 
-// Fatalf implements pebble.Logger. Pebble must not go on after it and the process must
-// not end by it, so the goroutine is parked and the store answers with the reason.
+// Fatalf implements pebble.Logger. Pebble must not continue after a fatal error, but the process must not exit
+// either. The calling goroutine therefore blocks forever, and later calls to the store return the error.
 func (s *store) Fatalf(format string, args ...any) {
 	if err := fmt.Errorf("%w: %s", ledger.ErrCorrupt, fmt.Sprintf(format, args...)); s.fail(err) == err {
 		close(s.stuck)
@@ -123,17 +123,18 @@ func (s *store) Fatalf(format string, args ...any) {
 	select {}
 }
 
-// commit makes a batch durable. On a full disk Pebble's writes block for ever, so there
-// must be room first.
+// commit durably writes a batch. It checks for free space first, because Pebble's writes block forever on a full
+// disk.
 func (s *store) commit(b *pebble.Batch) error {
 	if err := s.usable(); err != nil {
 		return err
 	}
 	if u, err := s.fs.GetDiskUsage(s.dir); err == nil && u.AvailBytes < s.minFree {
-		return fmt.Errorf("%w: the keepers' log wants %d MiB free in %s", ledger.ErrFull, s.minFree>>20, s.dir)
+		return fmt.Errorf("%w: the raft log needs %d MiB free in %s", ledger.ErrFull, s.minFree>>20, s.dir)
 	}
 	done := make(chan error, 1)
-	go func() { done <- b.Commit(pebble.Sync) }() // Pebble has no way to be cancelled
+	// Pebble's Commit cannot be cancelled, so it runs in its own goroutine.
+	go func() { done <- b.Commit(pebble.Sync) }()
 	select {
 	case err := <-done:
 		if err != nil {
@@ -146,12 +147,12 @@ func (s *store) commit(b *pebble.Batch) error {
 }
 
 // FirstIndex implements raft.LogStore.
-func (s *store) FirstIndex() (uint64, error) { return s.edge((*pebble.Iterator).First) }
+func (s *store) FirstIndex() (uint64, error) { return s.boundary((*pebble.Iterator).First) }
 
 // LastIndex implements raft.LogStore.
-func (s *store) LastIndex() (uint64, error) { return s.edge((*pebble.Iterator).Last) }
+func (s *store) LastIndex() (uint64, error) { return s.boundary((*pebble.Iterator).Last) }
 
-func (s *store) edge(seek func(*pebble.Iterator) bool) (i uint64, err error) {
+func (s *store) boundary(seek func(*pebble.Iterator) bool) (i uint64, err error) {
 	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: []byte{prefixLog}, UpperBound: []byte{prefixLog + 1}})
 	if err != nil {
 		return 0, err
@@ -173,10 +174,10 @@ func encodeLog(l *raft.Log) []byte {
 	return append(append(b, l.Extensions...), l.Data...)
 }
 
-// decodeLog fills l from a copy of b.
+// decodeLog decodes b into l. The result does not alias b.
 func decodeLog(b []byte, l *raft.Log) error {
 	if len(b) < logFixed || uint64(binary.BigEndian.Uint32(b[17:])) > uint64(len(b)-logFixed) {
-		return fmt.Errorf("%w: a batch of the keepers' log of %d bytes", ledger.ErrCorrupt, len(b))
+		return fmt.Errorf("%w: malformed raft log entry of %d bytes", ledger.ErrCorrupt, len(b))
 	}
 	ext := logFixed + int(binary.BigEndian.Uint32(b[17:]))
 	l.Term, l.Type = binary.BigEndian.Uint64(b), raft.LogType(b[8])
@@ -198,8 +199,8 @@ func (s *store) GetLog(i uint64, l *raft.Log) error {
 	return cmp.Or(decodeLog(v, l), closer.Close())
 }
 
-// lastCommand is the index of the last batch at i or before, zero where the log begins
-// later: what is no longer there has been applied.
+// lastCommand returns the index of the last batch at or before raft index i. It returns zero if that part of the log
+// was truncated, which means that it has been applied.
 func (s *store) lastCommand(i uint64) (uint64, error) {
 	for ; i > 0; i-- {
 		v, closer, err := s.db.Get(logKey(i))
@@ -242,7 +243,7 @@ func (s *store) DeleteRange(from, to uint64) error {
 
 func stableKey(k []byte) []byte { return append([]byte{prefixStable}, k...) }
 
-// errNoValue must have these words: raft compares them.
+// errNoValue must have exactly this text, because raft compares the error string.
 var errNoValue = errors.New("not found")
 
 // Set implements raft.StableStore.
@@ -278,7 +279,7 @@ func (s *store) GetUint64(k []byte) (uint64, error) {
 		return 0, err
 	}
 	if len(v) != 8 {
-		return 0, fmt.Errorf("%w: a number of %d bytes", ledger.ErrCorrupt, len(v))
+		return 0, fmt.Errorf("%w: stored integer has %d bytes, want 8", ledger.ErrCorrupt, len(v))
 	}
 	return binary.BigEndian.Uint64(v), nil
 }
@@ -292,11 +293,11 @@ func (s *store) close() error {
 	}
 }
 
-// cached keeps the newest batches in memory, for the followers.
+// cached wraps s in a cache of the newest batches, which the leader reads to replicate them.
 func cached(s *store) raft.LogStore {
 	c, err := raft.NewLogCache(2*maxAppend, s)
 	if err != nil {
-		panic(err) // of its size alone
+		panic(err) // Unreachable: only a non-positive size fails.
 	}
 	return c
 }

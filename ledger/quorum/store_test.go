@@ -151,7 +151,7 @@ func TestOnTime(t *testing.T) {
 		"an hour old, left over": {now - 3600*s, false, true},
 		"before time began":      {-1 << 62, true, false},
 	} {
-		if err := onTime(tc.batch, now, tc.fresh); (err == nil) != tc.good {
+		if err := checkBatchTime(tc.batch, now, tc.fresh); (err == nil) != tc.good {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -182,7 +182,7 @@ func FuzzUnpack(f *testing.F) {
 		if err := mem.MkdirAll("q", 0o700); err != nil {
 			t.Fatal(err)
 		}
-		in := &incoming{s: &snapshots{fs: mem, dir: "q"}}
+		in := &snapshotReceiver{s: &snapshotStore{fs: mem, dir: "q"}}
 		_ = in.unpack(bytes.NewReader(b)) // an error is as good: it must not write elsewhere
 		names, err := mem.List("")
 		if err != nil || len(names) != 1 || names[0] != "q" {
@@ -230,7 +230,7 @@ func TestFits(t *testing.T) {
 		for i := range batch {
 			batch[i] = make(record.Raw, tc.size)
 		}
-		if got := fits(batch); got != tc.want {
+		if got := commandLen(batch); got != tc.want {
 			t.Errorf("%s: %d fit, want %d", name, got, tc.want)
 		}
 	}

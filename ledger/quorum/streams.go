@@ -17,25 +17,25 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A name is a keeper and the log that it was born with. A keeper that has lost its disk
-// comes back with another: what it promised to raft before, it no longer knows.
-type name struct {
-	id   record.NodeID
-	born string
+// A serverName identifies a raft server: a keeper's ID plus the incarnation of its raft log. A keeper that loses its
+// disk returns under a new name, because it has forgotten its votes and could otherwise vote twice in one term.
+type serverName struct {
+	id          record.NodeID
+	incarnation string
 }
 
-func (n name) String() string               { return n.id.String() + "." + n.born }
-func (n name) server() raft.ServerID        { return raft.ServerID(n.String()) }
-func (n name) address() raft.ServerAddress  { return raft.ServerAddress(n.String()) }
-func (n name) Network() string              { return "mesh" }
-func (n name) in(c raft.Configuration) bool { return n.suffrage(c) >= 0 }
-func (n name) is(s raft.Server) bool        { return s.ID == n.server() }
-func signs(k crypto.Signer, p record.PublicKey) bool {
+func (n serverName) String() string               { return n.id.String() + "." + n.incarnation }
+func (n serverName) server() raft.ServerID        { return raft.ServerID(n.String()) }
+func (n serverName) address() raft.ServerAddress  { return raft.ServerAddress(n.String()) }
+func (n serverName) Network() string              { return "mesh" }
+func (n serverName) in(c raft.Configuration) bool { return n.suffrage(c) >= 0 }
+func (n serverName) is(s raft.Server) bool        { return s.ID == n.server() }
+func keyMatches(k crypto.Signer, p record.PublicKey) bool {
 	pub, ok := k.Public().(ed25519.PublicKey)
 	return ok && record.PublicKey(pub) == p
 }
 
-func (n name) suffrage(c raft.Configuration) raft.ServerSuffrage {
+func (n serverName) suffrage(c raft.Configuration) raft.ServerSuffrage {
 	for _, s := range c.Servers {
 		if n.is(s) {
 			return s.Suffrage
@@ -44,34 +44,34 @@ func (n name) suffrage(c raft.Configuration) raft.ServerSuffrage {
 	return -1
 }
 
-func parseName(s string) (n name, err error) {
-	id, born, ok := strings.Cut(s, ".")
+func parseName(s string) (n serverName, err error) {
+	id, incarnation, ok := strings.Cut(s, ".")
 	if !ok {
-		return n, fmt.Errorf("%.80q is not the name of a keeper's log", s)
+		return n, fmt.Errorf("invalid raft server name %.80q", s)
 	}
-	n.born = born
+	n.incarnation = incarnation
 	n.id, err = record.ParseNodeID(id)
 	return n, err
 }
 
-// What a stream is for, its first byte.
+// Stream kinds. The first byte of each stream is one of these.
 const (
-	forRaft = 'r' // a hello, then raft's own bytes
-	forAsk  = 'a' // ask → state
-	forSign = 's' // signRequest → signReply
-	forJoin = 'j' // joinRequest → joinReply
-	forRead = 'f' // ask → readReply
+	streamRaft  = 'r' // a hello, then raft's own protocol
+	streamState = 'a' // emptyRequest → peerState
+	streamSign  = 's' // signRequest → signReply
+	streamJoin  = 'j' // joinRequest → joinReply
+	streamRead  = 'f' // emptyRequest → readReply
 )
 
-// A hello says whom raft's stream is meant for.
+// A hello opens a raft stream and names its intended recipient.
 type hello struct {
-	To string `cbor:"1,keyasint"` // a name: another life of the keeper must not answer
+	To string `cbor:"1,keyasint"` // a serverName, so that another incarnation of the keeper does not answer
 }
 
 const (
-	maxFrame  = 64 << 10
-	dialTime  = 2 * time.Second
-	replyTime = 5 * time.Second
+	maxFrame     = 64 << 10
+	dialTimeout  = 2 * time.Second
+	replyTimeout = 5 * time.Second
 )
 
 func writeFrame(w io.Writer, head []byte, v any) error {
@@ -91,7 +91,7 @@ func readFrame(r io.Reader, v any) error {
 	}
 	n := binary.BigEndian.Uint32(head[:])
 	if n > maxFrame {
-		return fmt.Errorf("message of %d bytes: at most %d", n, maxFrame)
+		return fmt.Errorf("message is %d bytes, limit is %d", n, maxFrame)
 	}
 	b := make([]byte, n)
 	if _, err := io.ReadFull(r, b); err != nil {
@@ -100,17 +100,17 @@ func readFrame(r io.Reader, v any) error {
 	return record.Decode(b, v)
 }
 
-// call asks another keeper one thing.
+// call performs one request-response RPC with another keeper.
 func call[Q, R any](ctx context.Context, m *Member, to record.NodeID, kind byte, q Q) (r R, err error) {
-	ctx, cancel := context.WithTimeout(ctx, replyTime)
+	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	s, err := m.cfg.Open(ctx, to)
 	if err != nil {
 		return r, err
 	}
-	c := newConn(s, m.name, name{id: to})
+	c := newConn(s, m.name, serverName{id: to})
 	defer c.Close()
-	stop := context.AfterFunc(ctx, func() { c.hurry() })
+	stop := context.AfterFunc(ctx, func() { c.interrupt() })
 	defer stop()
 	if err := writeFrame(c, []byte{kind}, q); err != nil {
 		return r, err
@@ -118,13 +118,13 @@ func call[Q, R any](ctx context.Context, m *Member, to record.NodeID, kind byte,
 	return r, readFrame(c, &r)
 }
 
-// A conn is a stream with the rest of a net.Conn.
+// A conn adapts a stream to net.Conn.
 type conn struct {
 	io.ReadWriteCloser
 	local, remote net.Addr
-	gone          chan struct{} // closed once it is
+	gone          chan struct{} // closed by Close
 
-	writing sync.Mutex // a stream must not be closed while it is written to
+	writing sync.Mutex // keeps Close from running during a Write, which streams do not allow
 	mu      sync.Mutex
 	closed  bool
 }
@@ -148,19 +148,19 @@ func (c *conn) Close() error {
 	}
 	c.closed = true
 	c.mu.Unlock()
-	c.hurry()
+	c.interrupt()
 	c.writing.Lock()
 	defer c.writing.Unlock()
 	close(c.gone)
 	return c.ReadWriteCloser.Close()
 }
 
-// hurry makes what is blocked return.
-func (c *conn) hurry() { c.deadline(time.Unix(1, 0)) }
+// interrupt unblocks pending reads and writes by setting a deadline in the past.
+func (c *conn) interrupt() { c.deadline(time.Unix(1, 0)) }
 
 func (c *conn) deadline(t time.Time) {
 	if d, ok := c.ReadWriteCloser.(interface{ SetDeadline(time.Time) error }); ok {
-		_ = d.SetDeadline(t) // a closed stream needs none
+		_ = d.SetDeadline(t) // This fails only if the stream is already closed.
 	}
 }
 
@@ -186,25 +186,25 @@ func (c *conn) LocalAddr() net.Addr { return c.local }
 // RemoteAddr implements net.Conn.
 func (c *conn) RemoteAddr() net.Addr { return c.remote }
 
-// A layer is raft's view of the streams between keepers: a raft.StreamLayer.
-type layer struct {
-	me   name
+// A streamLayer implements raft.StreamLayer over the streams between keepers.
+type streamLayer struct {
+	me   serverName
 	cfg  Config
 	in   chan net.Conn
 	done chan struct{}
 
-	mu     sync.Mutex
-	conns  map[*conn]bool // to true for those that this keeper dialled
-	silent time.Time      // until then this keeper dials nobody
-	closed bool
+	mu         sync.Mutex
+	conns      map[*conn]bool // open connections; true for those that this keeper dialled
+	mutedUntil time.Time      // Dial fails until this time
+	closed     bool
 }
 
-func newLayer(me name, c Config) *layer {
-	return &layer{me: me, cfg: c, in: make(chan net.Conn), done: make(chan struct{}), conns: map[*conn]bool{}}
+func newStreamLayer(me serverName, c Config) *streamLayer {
+	return &streamLayer{me: me, cfg: c, in: make(chan net.Conn), done: make(chan struct{}), conns: map[*conn]bool{}}
 }
 
 // Accept implements net.Listener.
-func (l *layer) Accept() (net.Conn, error) {
+func (l *streamLayer) Accept() (net.Conn, error) {
 	select {
 	case c := <-l.in:
 		return c, nil
@@ -214,29 +214,29 @@ func (l *layer) Accept() (net.Conn, error) {
 }
 
 // Addr implements net.Listener.
-func (l *layer) Addr() net.Addr { return l.me }
+func (l *streamLayer) Addr() net.Addr { return l.me }
 
-// Close implements net.Listener: it ends every stream of raft's.
-func (l *layer) Close() error {
+// Close implements net.Listener. It also closes all raft connections.
+func (l *streamLayer) Close() error {
 	l.mu.Lock()
 	if !l.closed {
 		l.closed = true
 		close(l.done)
 	}
 	l.mu.Unlock()
-	l.hangUp(func(bool) bool { return true })
+	l.closeConns(func(bool) bool { return true })
 	return nil
 }
 
-// mute ends what this keeper has dialled, and dials nobody for so long.
-func (l *layer) mute(d time.Duration) {
+// mute closes all outgoing connections and makes Dial fail for the duration d.
+func (l *streamLayer) mute(d time.Duration) {
 	l.mu.Lock()
-	l.silent = time.Now().Add(d)
+	l.mutedUntil = time.Now().Add(d)
 	l.mu.Unlock()
-	l.hangUp(func(dialled bool) bool { return dialled })
+	l.closeConns(func(dialled bool) bool { return dialled })
 }
 
-func (l *layer) hangUp(which func(dialled bool) bool) {
+func (l *streamLayer) closeConns(which func(dialled bool) bool) {
 	l.mu.Lock()
 	var all []*conn
 	for c, dialled := range l.conns {
@@ -246,18 +246,18 @@ func (l *layer) hangUp(which func(dialled bool) bool) {
 	}
 	l.mu.Unlock()
 	for _, c := range all {
-		_ = c.Close() // it is of no use any more
-		l.forget(c)
+		_ = c.Close() // The connection is being discarded, so the error does not matter.
+		l.untrack(c)
 	}
 }
 
-func (l *layer) adopt(c *conn, dialled bool) error {
+func (l *streamLayer) track(c *conn, dialled bool) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.closed || dialled && time.Now().Before(l.silent) {
+	if l.closed || dialled && time.Now().Before(l.mutedUntil) {
 		return net.ErrClosed
 	}
-	for old := range l.conns { // raft closes its connections without a word to us
+	for old := range l.conns { // Raft closes connections without telling this layer, so prune the closed ones here.
 		select {
 		case <-old.gone:
 			delete(l.conns, old)
@@ -268,46 +268,46 @@ func (l *layer) adopt(c *conn, dialled bool) error {
 	return nil
 }
 
-func (l *layer) forget(c *conn) {
+func (l *streamLayer) untrack(c *conn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.conns, c)
 }
 
 // Dial implements raft.StreamLayer.
-func (l *layer) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+func (l *streamLayer) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	n, err := parseName(string(to))
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), min(timeout, dialTime))
+	ctx, cancel := context.WithTimeout(context.Background(), min(timeout, dialTimeout))
 	defer cancel()
 	s, err := l.cfg.Open(ctx, n.id)
 	if err != nil {
 		return nil, err
 	}
 	c := newConn(s, l.me, n)
-	if err := l.adopt(c, true); err != nil {
+	if err := l.track(c, true); err != nil {
 		_ = c.Close()
 		return nil, err
 	}
-	if err := writeFrame(c, []byte{forRaft}, hello{To: n.String()}); err != nil {
+	if err := writeFrame(c, []byte{streamRaft}, hello{To: n.String()}); err != nil {
 		_ = c.Close()
 		return nil, err
 	}
 	return c, nil
 }
 
-// serve hands a stream to raft and returns when that is done with it.
-func (l *layer) serve(ctx context.Context, c *conn) {
+// serve passes an incoming stream to raft and blocks until raft has closed it.
+func (l *streamLayer) serve(ctx context.Context, c *conn) {
 	var h hello
 	if err := readFrame(c, &h); err != nil || h.To != l.me.String() {
 		return
 	}
-	if l.adopt(c, false) != nil {
+	if l.track(c, false) != nil {
 		return
 	}
-	defer l.forget(c)
+	defer l.untrack(c)
 	select {
 	case l.in <- c:
 	case <-l.done:
@@ -322,37 +322,37 @@ func (l *layer) serve(ctx context.Context, c *conn) {
 	}
 }
 
-// Serve takes a stream that another keeper has opened, and returns when it is done with
-// it. Streams of others are closed.
+// Serve handles a stream opened by another keeper and returns when the stream is finished. It closes streams from
+// peers that are not keepers.
 func (m *Member) Serve(ctx context.Context, from record.NodeID, s io.ReadWriteCloser) {
-	c := newConn(s, m.name, name{id: from})
+	c := newConn(s, m.name, serverName{id: from})
 	defer c.Close()
 	if _, ok := m.cfg.Mesh.Value.Keeper(from); !ok || m.running() == nil {
 		return
 	}
-	c.deadline(time.Now().Add(replyTime))
+	c.deadline(time.Now().Add(replyTimeout))
 	var kind [1]byte
 	if _, err := io.ReadFull(c, kind[:]); err != nil {
 		return
 	}
 	switch kind[0] {
-	case forRaft:
+	case streamRaft:
 		c.deadline(time.Time{})
 		m.layer.serve(ctx, c)
-	case forAsk:
-		answer(c, func(emptyRequest) state { return m.state() })
-	case forSign:
-		answer(c, func(q signRequest) signReply { return m.sign(ctx, q) })
-	case forJoin:
-		answer(c, func(q joinRequest) joinReply { return m.admit(from, q) })
-	case forRead:
-		answer(c, func(emptyRequest) readReply { return m.read(ctx) })
+	case streamState:
+		serveRPC(c, func(emptyRequest) peerState { return m.state() })
+	case streamSign:
+		serveRPC(c, func(q signRequest) signReply { return m.sign(ctx, q) })
+	case streamJoin:
+		serveRPC(c, func(q joinRequest) joinReply { return m.admit(from, q) })
+	case streamRead:
+		serveRPC(c, func(emptyRequest) readReply { return m.handleRead(ctx) })
 	}
 }
 
-func answer[Q, R any](c *conn, f func(Q) R) {
+func serveRPC[Q, R any](c *conn, f func(Q) R) {
 	var q Q
 	if readFrame(c, &q) == nil {
-		_ = writeFrame(c, nil, f(q)) // who asked may have left
+		_ = writeFrame(c, nil, f(q)) // The caller may have disconnected, so ignore the error.
 	}
 }

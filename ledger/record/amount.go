@@ -8,13 +8,13 @@ import (
 	"strings"
 )
 
-// An Amount is a sum in µcredits (1e-6 credit): never negative, never a float.
+// An Amount is a sum of money in µcredits (1e-6 credit). It is an unsigned integer, never a float.
 type Amount uint64
 
 // Credit is one credit.
 const Credit Amount = 1e6
 
-// ParseAmount reads credits with at most six decimals, such as 0.40.
+// ParseAmount parses a number of credits with at most six decimals, such as 0.40.
 func ParseAmount(s string) (Amount, error) {
 	whole, frac, point := strings.Cut(s, ".")
 	bad := fmt.Errorf("%q is not an amount: want credits with at most six decimals, such as 0.40", s)
@@ -32,14 +32,14 @@ func ParseAmount(s string) (Amount, error) {
 	return Amount(w)*Credit + Amount(f), nil
 }
 
-// MulDiv returns a·b/c, rounded down after a product of 128 bits, or the largest number
-// where that is too large. It is the one way in which money and work are rounded.
+// MulDiv returns a·b/c rounded down, using a 128-bit product, or math.MaxUint64 if the result overflows. All rounding
+// of money and work goes through this function.
 func MulDiv(a, b, c uint64) uint64 {
 	hi, lo := bits.Mul64(a, b)
 	if hi >= c {
 		return math.MaxUint64
 	}
-	if hi == 0 { // by a constant, this is a multiplication
+	if hi == 0 { // Fast path: the compiler turns division by a constant into a multiplication.
 		return lo / c
 	}
 	q, _ := bits.Div64(hi, lo, c)

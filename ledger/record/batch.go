@@ -5,42 +5,41 @@ import (
 	"slices"
 )
 
-// OpenEntries opens many entries as Open does each, and verifies their signatures
-// together, those of the records inside too: by the same rule, at less cost.
-// A result is valid where its error is nil, and keeps its bytes of raws: nobody may change
-// them. Afresh verifies even what this process has made or verified before, byte for byte.
-func OpenEntries(raws []Raw, afresh bool) ([]Signed[Entry], []error) {
+// OpenEntries is like calling Open on each entry, but it verifies all signatures, including nested ones, in one
+// cheaper batch. A result is valid if its error is nil. Results alias raws, which the caller must not modify
+// afterwards. If skipCache is set, signatures are verified even if this process has already made or verified them.
+func OpenEntries(raws []Raw, skipCache bool) ([]Signed[Entry], []error) {
 	out, errs := make([]Signed[Entry], len(raws)), make([]error, len(raws))
-	sigs := make([]signature, 0, 3*len(raws)) // that many have most entries at most
+	sigs := make([]signature, 0, 3*len(raws)) // Most entries carry at most three signatures.
 	for i, raw := range raws {
-		l, err := unverified[looseEntry](raw)
+		l, err := decodeUnverified[looseEntry](raw)
 		if errs[i] = err; err == nil {
 			sigs = signatures(sigs, i, &l)
 			out[i] = entry(&l)
 		}
 	}
-	verifyAll(sigs, errs, afresh)
-	return drop(out, errs), errs
+	verifyAll(sigs, errs, skipCache)
+	return clearRejected(out, errs), errs
 }
 
-// OpenVouchers opens many vouchers as Open does each, and verifies their signatures
-// together. A result is valid where its error is nil.
+// OpenVouchers is like calling Open on each voucher, but it verifies the signatures in one batch. A result is valid
+// if its error is nil.
 func OpenVouchers(raws []Raw) ([]Signed[Voucher], []error) {
 	out, errs := make([]Signed[Voucher], len(raws)), make([]error, len(raws))
 	sigs := make([]signature, 0, len(raws))
 	for i, raw := range raws {
-		l, err := unverified[Voucher](bytes.Clone(raw))
+		l, err := decodeUnverified[Voucher](bytes.Clone(raw))
 		if errs[i] = err; err == nil {
-			l.of = i
+			l.recordIndex = i
 			sigs, out[i] = append(sigs, l.signature), signed(&l, l.value)
 		}
 	}
 	verifyAll(sigs, errs, false)
-	return drop(out, errs), errs
+	return clearRejected(out, errs), errs
 }
 
-// drop leaves nothing of the records that are refused.
-func drop[T Record](out []Signed[T], errs []error) []Signed[T] {
+// clearRejected zeroes the records that have an error, so that callers never see unverified data.
+func clearRejected[T Record](out []Signed[T], errs []error) []Signed[T] {
 	for i, err := range errs {
 		if err != nil {
 			out[i] = Signed[T]{}
@@ -49,60 +48,58 @@ func drop[T Record](out []Signed[T], errs []error) []Signed[T] {
 	return out
 }
 
-// verifyAll verifies signatures together, and sets the error of each record that has one
-// which does not verify.
-func verifyAll(sigs []signature, errs []error, afresh bool) {
-	if !afresh {
-		sigs = slices.DeleteFunc(sigs, func(s signature) bool { return s.seen })
+// verifyAll batch-verifies sigs. If the batch fails, it verifies them one by one and sets the error of each record
+// that has an invalid signature.
+func verifyAll(sigs []signature, errs []error, skipCache bool) {
+	if !skipCache {
+		sigs = slices.DeleteFunc(sigs, func(s signature) bool { return s.cached })
 	}
-	if together(sigs) {
+	if batchVerify(sigs) {
 		return
 	}
 	for _, s := range sigs {
 		if !s.verifies() {
-			errs[s.of] = ErrSignature
+			errs[s.recordIndex] = ErrSignature
 		}
 	}
 }
 
-// A signature is what there is to verify.
+// A signature holds the inputs of one signature verification.
 type signature struct {
 	key PublicKey
 	envelope
-	seen bool // by the memo
-	of   int  // the place of its record in a batch
+	cached      bool // found in the verification cache
+	recordIndex int  // index of the enclosing record in its batch
 }
 
-// verifies is for one signature alone.
+// verifies reports whether this single signature is valid.
 func (s signature) verifies() bool { return s.key.Verify(s.message(), s.Signature) }
 
-// A loose is a signed record whose signature nobody has looked at yet. It never leaves
-// this package.
-type loose[T Record] struct {
+// An unverifiedRecord is a decoded record whose signature has not been checked yet. It never leaves this package.
+type unverifiedRecord[T Record] struct {
 	value T
 	signature
 	raw  Raw    // the whole record
-	item []byte // that held it inside another one
+	item []byte // the CBOR item that embedded the record in another
 }
 
-// MarshalCBOR embeds the signed bytes, as Signed does: by the item that they were read
-// from, which has the one encoding.
-func (l *loose[T]) MarshalCBOR() ([]byte, error) { return l.item, nil }
+// MarshalCBOR returns the CBOR item that the record was decoded from, which is already canonical.
+func (l *unverifiedRecord[T]) MarshalCBOR() ([]byte, error) { return l.item, nil }
 
-// UnmarshalCBOR reads what Signed writes.
-func (l *loose[T]) UnmarshalCBOR(b []byte) (err error) {
+// UnmarshalCBOR decodes an embedded record without verifying its signature.
+func (l *unverifiedRecord[T]) UnmarshalCBOR(b []byte) (err error) {
 	raw, err := embedded(b)
 	if err != nil {
 		return err
 	}
-	*l, err = unverified[T](raw)
+	*l, err = decodeUnverified[T](raw)
 	l.item = b
 	return err
 }
 
-// signed is what l is once its signature has been verified. It keeps l's bytes, which
-// nobody may change.
-func signed[T, U Record](l *loose[T], value U) Signed[U] {
+// signed converts l to a Signed, which must not leave the package until l's signature is verified. The result aliases
+// l's bytes, so they must not be modified.
+func signed[T, U Record](l *unverifiedRecord[T], value U) Signed[U] {
 	return Signed[U]{Value: value, Key: l.key, raw: l.raw}
 }
 
@@ -115,14 +112,14 @@ type (
 		Seq    uint64    `cbor:"4,keyasint"`
 		Idem   Ref       `cbor:"5,keyasint"`
 
-		Approvals []loose[Approval] `cbor:"9,keyasint,omitempty"`
+		Approvals []unverifiedRecord[Approval] `cbor:"9,keyasint,omitempty"`
 
-		Deposit *Deposit           `cbor:"10,keyasint,omitempty"`
-		Job     *loose[Job]        `cbor:"11,keyasint,omitempty"`
-		Lease   *loose[looseLease] `cbor:"12,keyasint,omitempty"`
-		Settle  *looseSettle       `cbor:"13,keyasint,omitempty"`
-		Cut     *Cut               `cbor:"14,keyasint,omitempty"`
-		Close   *Close             `cbor:"15,keyasint,omitempty"`
+		Deposit *Deposit                      `cbor:"10,keyasint,omitempty"`
+		Job     *unverifiedRecord[Job]        `cbor:"11,keyasint,omitempty"`
+		Lease   *unverifiedRecord[looseLease] `cbor:"12,keyasint,omitempty"`
+		Settle  *looseSettle                  `cbor:"13,keyasint,omitempty"`
+		Cut     *Cut                          `cbor:"14,keyasint,omitempty"`
+		Close   *Close                        `cbor:"15,keyasint,omitempty"`
 
 		Transfer *Transfer `cbor:"16,keyasint,omitempty"`
 		Withdraw *Withdraw `cbor:"17,keyasint,omitempty"`
@@ -133,63 +130,63 @@ type (
 		Reward   *Reward   `cbor:"22,keyasint,omitempty"`
 		TopUp    *TopUp    `cbor:"23,keyasint,omitempty"`
 
-		Cancel   *loose[Cancel] `cbor:"24,keyasint,omitempty"`
-		Register *Register      `cbor:"25,keyasint,omitempty"`
-		Rotate   *looseRotate   `cbor:"26,keyasint,omitempty"`
-		Veto     *Veto          `cbor:"27,keyasint,omitempty"`
-		Revoke   *looseRevoke   `cbor:"28,keyasint,omitempty"`
-		Own      *looseOwn      `cbor:"29,keyasint,omitempty"`
+		Cancel   *unverifiedRecord[Cancel] `cbor:"24,keyasint,omitempty"`
+		Register *Register                 `cbor:"25,keyasint,omitempty"`
+		Rotate   *looseRotate              `cbor:"26,keyasint,omitempty"`
+		Veto     *Veto                     `cbor:"27,keyasint,omitempty"`
+		Revoke   *looseRevoke              `cbor:"28,keyasint,omitempty"`
+		Own      *looseOwn                 `cbor:"29,keyasint,omitempty"`
 
-		Voucher  *loose[Voucher] `cbor:"30,keyasint,omitempty"`
-		Delegate *Delegation     `cbor:"31,keyasint,omitempty"`
-		Adopt    *Adopt          `cbor:"32,keyasint,omitempty"`
-		Change   *Change         `cbor:"33,keyasint,omitempty"`
+		Voucher  *unverifiedRecord[Voucher] `cbor:"30,keyasint,omitempty"`
+		Delegate *Delegation                `cbor:"31,keyasint,omitempty"`
+		Adopt    *Adopt                     `cbor:"32,keyasint,omitempty"`
+		Change   *Change                    `cbor:"33,keyasint,omitempty"`
 
 		Evidence  *Evidence  `cbor:"34,keyasint,omitempty"`
 		Challenge *Challenge `cbor:"35,keyasint,omitempty"`
 		Answer    *Answer    `cbor:"36,keyasint,omitempty"`
 		Resolve   *Resolve   `cbor:"37,keyasint,omitempty"`
 
-		Attest *loose[Bench] `cbor:"38,keyasint,omitempty"`
+		Attest *unverifiedRecord[Bench] `cbor:"38,keyasint,omitempty"`
 
 		Booking    *looseBooking `cbor:"39,keyasint,omitempty"`
 		BookingEnd *BookingEnd   `cbor:"40,keyasint,omitempty"`
 	}
 
 	looseBooking struct {
-		Node   loose[Reservation] `cbor:"1,keyasint"`
-		Tenant loose[Reservation] `cbor:"2,keyasint"`
+		Node   unverifiedRecord[Reservation] `cbor:"1,keyasint"`
+		Tenant unverifiedRecord[Reservation] `cbor:"2,keyasint"`
 	}
 
 	looseLease struct {
-		Bid     loose[Bid] `cbor:"1,keyasint"`
-		Job     Ref        `cbor:"2,keyasint"`
-		Shard   uint32     `cbor:"3,keyasint"`
-		Attempt uint32     `cbor:"4,keyasint"`
-		Epoch   uint32     `cbor:"5,keyasint"`
-		Rate    Amount     `cbor:"6,keyasint"`
-		Reserve Amount     `cbor:"7,keyasint"`
-		Beacon  Ref        `cbor:"8,keyasint,omitzero"`
+		Bid     unverifiedRecord[Bid] `cbor:"1,keyasint"`
+		Job     Ref                   `cbor:"2,keyasint"`
+		Shard   uint32                `cbor:"3,keyasint"`
+		Attempt uint32                `cbor:"4,keyasint"`
+		Epoch   uint32                `cbor:"5,keyasint"`
+		Rate    Amount                `cbor:"6,keyasint"`
+		Reserve Amount                `cbor:"7,keyasint"`
+		Beacon  Ref                   `cbor:"8,keyasint,omitzero"`
 	}
 
 	looseSettle struct {
-		Receipt loose[Receipt] `cbor:"1,keyasint"`
-		Voucher loose[Voucher] `cbor:"2,keyasint"`
-		Last    bool           `cbor:"3,keyasint,omitempty"`
+		Receipt unverifiedRecord[Receipt] `cbor:"1,keyasint"`
+		Voucher unverifiedRecord[Voucher] `cbor:"2,keyasint"`
+		Last    bool                      `cbor:"3,keyasint,omitempty"`
 	}
 
 	looseRotate struct {
-		Next loose[Successor] `cbor:"1,keyasint"`
+		Next unverifiedRecord[Successor] `cbor:"1,keyasint"`
 	}
 
 	looseRevoke struct {
-		Account NodeID            `cbor:"1,keyasint"`
-		Next    *loose[Successor] `cbor:"2,keyasint,omitempty"`
+		Account NodeID                       `cbor:"1,keyasint"`
+		Next    *unverifiedRecord[Successor] `cbor:"2,keyasint,omitempty"`
 	}
 
 	looseOwn struct {
-		Node *loose[Owned] `cbor:"1,keyasint,omitempty"`
-		Let  NodeID        `cbor:"2,keyasint,omitzero"`
+		Node *unverifiedRecord[Owned] `cbor:"1,keyasint,omitempty"`
+		Let  NodeID                   `cbor:"2,keyasint,omitzero"`
 	}
 )
 
@@ -200,7 +197,7 @@ func (looseEntry) Type() Type { return Entry{}.Type() }
 func (looseLease) Type() Type { return Lease{}.Type() }
 
 // signatures appends the entry's own and those inside. The entry is the i-th of its batch.
-func signatures(out []signature, i int, l *loose[looseEntry]) []signature {
+func signatures(out []signature, i int, l *unverifiedRecord[looseEntry]) []signature {
 	first, e := len(out), &l.value
 	out = append(out, l.signature)
 	for _, a := range e.Approvals {
@@ -237,13 +234,13 @@ func signatures(out []signature, i int, l *loose[looseEntry]) []signature {
 		out = append(out, e.Own.Node.signature)
 	}
 	for n := range out[first:] {
-		out[first+n].of = i
+		out[first+n].recordIndex = i
 	}
 	return out
 }
 
 // entry is the entry, once all its signatures have been verified.
-func entry(l *loose[looseEntry]) Signed[Entry] {
+func entry(l *unverifiedRecord[looseEntry]) Signed[Entry] {
 	v := &l.value
 	e := Entry{V: v.V, Kind: v.Kind, Stream: v.Stream, Seq: v.Seq, Idem: v.Idem, Deposit: v.Deposit, Cut: v.Cut, Close: v.Close,
 		Transfer: v.Transfer, Withdraw: v.Withdraw, Confirm: v.Confirm, Stake: v.Stake, Unstake: v.Unstake, Vest: v.Vest,
@@ -275,7 +272,7 @@ func entry(l *loose[looseEntry]) Signed[Entry] {
 }
 
 // whole is what p is once its signature has been verified; nil stays nil.
-func whole[T Record](p *loose[T]) *Signed[T] {
+func whole[T Record](p *unverifiedRecord[T]) *Signed[T] {
 	if p == nil {
 		return nil
 	}

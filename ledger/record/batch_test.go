@@ -145,8 +145,8 @@ func BenchmarkVouchers(b *testing.B) {
 	for i := range raws {
 		raws[i] = mustSign(b, byte(i%50), Voucher{Lease: Ref{byte(i), byte(i >> 8)}, N: 1, Amount: 7, Work: 9}).Raw()
 	}
-	for i := range seen {
-		seen[i].Store(nil)
+	for i := range verified {
+		verified[i].Store(nil)
 	}
 	for b.Loop() {
 		for from := 0; from < leases; from += 500 {

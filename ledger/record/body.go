@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// HasBody reports whether the body that e's kind names is set, and no other.
+// HasBody reports whether exactly one body field is set and it is the one that e.Kind names.
 func (e Entry) HasBody() bool {
 	bodies := [...]bool{
 		TypeDeposit: e.Deposit != nil, TypeJob: e.Job != nil, TypeLease: e.Lease != nil,
@@ -29,15 +29,16 @@ func (e Entry) HasBody() bool {
 	return set == 1 && int(e.Kind) < len(bodies) && bodies[e.Kind]
 }
 
-// CheckBody is HasBody with the reason for a refusal.
+// CheckBody is like HasBody but returns a descriptive error.
 func (e Entry) CheckBody() error {
 	if !e.HasBody() {
-		return fmt.Errorf("its body is not that of a %v", e.Kind)
+		return fmt.Errorf("entry body does not match its type %v", e.Kind)
 	}
 	return nil
 }
 
-// OpenEntry is Open for an entry of a log that another party keeps: it has its body too.
+// OpenEntry decodes and verifies an entry like Open, and also checks that its body matches its type. Use it for
+// entries read from another party's log.
 func OpenEntry(raw Raw) (Signed[Entry], error) {
 	e, err := Open[Entry](raw)
 	if err = cmp.Or(err, e.Value.CheckBody()); err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/fxamacker/cbor/v2"
 )
 
-// ErrNotCanonical is returned for CBOR that is valid but not the one encoding.
+// ErrNotCanonical is returned for CBOR that is well formed but not in the canonical encoding.
 var ErrNotCanonical = errors.New("not canonical CBOR")
 
 var encMode, decMode = modes()
@@ -30,26 +30,25 @@ func modes() (cbor.UserBufferEncMode, cbor.DecMode) {
 	return enc, dec
 }
 
-// Encode returns the one canonical encoding of v: core deterministic CBOR
-// (RFC 8949 section 4.2.1).
+// Encode returns the canonical encoding of v, which is core deterministic CBOR (RFC 8949 section 4.2.1).
 func Encode(v any) ([]byte, error) { return encMode.Marshal(v) }
 
-// EncodeTo appends to b what Encode returns.
+// EncodeTo appends the canonical encoding of v to b.
 func EncodeTo(b *bytes.Buffer, v any) error { return encMode.MarshalToBuffer(v, b) }
 
-// scratch has buffers for encodings that nobody keeps.
+// scratch pools the buffers that Decode uses to re-encode its input for the canonical-form check.
 var scratch = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
-// Decode fills v from b and refuses every encoding but the canonical one, as well
-// as duplicate keys, unknown fields, tags, and more than 8 levels of nesting.
+// Decode decodes b into v. It rejects non-canonical encodings, duplicate keys, unknown fields, tags, and more than 8
+// levels of nesting.
 func Decode(b []byte, v any) error {
 	if err := decMode.Unmarshal(b, v); err != nil {
 		return fmt.Errorf("decode: %w", err)
 	}
-	again := scratch.Get().(*bytes.Buffer)
-	defer scratch.Put(again)
-	again.Reset()
-	if err := EncodeTo(again, v); err != nil || !bytes.Equal(again.Bytes(), b) {
+	reencoded := scratch.Get().(*bytes.Buffer)
+	defer scratch.Put(reencoded)
+	reencoded.Reset()
+	if err := EncodeTo(reencoded, v); err != nil || !bytes.Equal(reencoded.Bytes(), b) {
 		return ErrNotCanonical
 	}
 	return nil

@@ -135,7 +135,7 @@ func (w *cddlWriter) structure(name string, t reflect.Type) {
 }
 
 // earlier are forms of records that old logs have.
-var earlier = map[reflect.Type]reflect.Type{reflect.TypeFor[Receipt](): reflect.TypeFor[receipt1]()}
+var earlier = map[reflect.Type]reflect.Type{reflect.TypeFor[Receipt](): reflect.TypeFor[legacyReceipt]()}
 
 // members lists a record's fields, with those of a struct inside that has no key, by key.
 func members(t reflect.Type) (list []reflect.StructField) {

@@ -2,39 +2,39 @@ package record
 
 import "fmt"
 
-// A Challenge says that a payout is for work that was not done. It holds the payout back,
-// and as much of its author's until it ends.
+// A Challenge claims that a payout was for work that was not done. The payout and a deposit from the challenger are
+// frozen until the dispute ends.
 type Challenge struct {
 	Lease    Ref    `cbor:"1,keyasint"`
-	Deadline Millis `cbor:"2,keyasint"` // for the answer, in ledger time
+	Deadline Millis `cbor:"2,keyasint"` // ledger time by which the provider must answer
 }
 
-// An Answer opens a challenged task to the keepers, who replay it.
+// An Answer is the provider's response to a Challenge. It discloses the task to the keepers, who replay it.
 type Answer struct {
 	Lease Ref `cbor:"1,keyasint"`
-	// Opening is a Manifest that has the task's transcript, sealed to the keepers: a blob
-	// that its author serves. The receipt's own is one, where the job let everybody audit.
+	// Opening is the hash of a Manifest that contains the task's transcript and is encrypted to the keepers. The
+	// entry's author serves that blob. If the job's Audit is AuditAny, the receipt's own manifest qualifies.
 	Opening Ref `cbor:"2,keyasint"`
 }
 
-// Judging is how long the keepers have to decide a dispute, from the answer on.
+// Judging is how long the keepers have to decide a dispute after the provider has answered.
 const Judging Millis = 7 * 86_400_000
 
-// A Resolve ends a challenge. A verdict needs a quorum of keepers; what silence comes to
-// does not.
+// A Resolve ends a challenge. A verdict on the merits needs approvals from a quorum of keepers; the default verdict
+// after a missed deadline does not.
 type Resolve struct {
 	Lease   Ref     `cbor:"1,keyasint"`
 	Verdict Verdict `cbor:"2,keyasint"`
 }
 
-// A Verdict says how a challenge ends.
+// A Verdict is the outcome of a challenge.
 type Verdict uint8
 
-// Verdicts.
+// Possible verdicts.
 const (
-	Upheld    Verdict = iota + 1 // the receipt is false, or was not answered for
-	Dismissed                    // it is true
-	Undecided                    // the keepers have not said in time
+	Upheld    Verdict = iota + 1 // the receipt is false, or the provider did not answer
+	Dismissed                    // the receipt is correct
+	Undecided                    // the keepers did not decide in time
 )
 
 var verdicts = [...]string{Upheld: "upheld", Dismissed: "dismissed", Undecided: "undecided"}
@@ -46,7 +46,7 @@ func ParseVerdict(s string) (Verdict, error) {
 			return Verdict(v), nil
 		}
 	}
-	return 0, fmt.Errorf("%q is no verdict: want upheld, dismissed or undecided", s)
+	return 0, fmt.Errorf("invalid verdict %q: want upheld, dismissed or undecided", s)
 }
 
 // String returns the verdict's name.
@@ -60,29 +60,29 @@ func (v Verdict) String() string {
 // MarshalText returns the verdict's name.
 func (v Verdict) MarshalText() ([]byte, error) { return []byte(v.String()), nil }
 
-// An Audit says who may see what a replay of a job's tasks needs.
+// An Audit is a job's audit mode: who may read the data needed to replay its tasks.
 type Audit uint8
 
-// Audits.
+// Audit modes.
 const (
 	AuditSelf Audit = iota // the tenant and its gateway
-	AuditAny               // keepers too: only then a payout can be challenged
-	AuditNone              // the tenant alone
+	AuditAny               // also the keepers; required for challenging a payout
+	AuditNone              // only the tenant
 )
 
 var audits = [...]string{AuditSelf: "self", AuditAny: "any", AuditNone: "none"}
 
-// ParseAudit reads an audit's name.
+// ParseAudit parses the name of an audit mode.
 func ParseAudit(s string) (Audit, error) {
 	for a, name := range audits {
 		if name == s {
 			return Audit(a), nil
 		}
 	}
-	return 0, fmt.Errorf("%q is nobody who audits: want self, any or none", s)
+	return 0, fmt.Errorf("invalid audit mode %q: use self, any or none", s)
 }
 
-// String returns the audit's name.
+// String returns the name of the audit mode.
 func (a Audit) String() string {
 	if int(a) >= len(audits) {
 		return "unknown"
@@ -90,5 +90,5 @@ func (a Audit) String() string {
 	return audits[a]
 }
 
-// MarshalText returns the audit's name.
+// MarshalText returns the name of the audit mode.
 func (a Audit) MarshalText() ([]byte, error) { return []byte(a.String()), nil }

@@ -7,48 +7,48 @@ import (
 	"strings"
 )
 
-// An EntryType says which body of an Entry is set.
+// An EntryType identifies which body field of an Entry is set.
 type EntryType uint16
 
-// Entry types. Numbers are for ever.
+// Entry types. The numbers are stored in the log and must never change.
 const (
 	TypeDeposit EntryType = 1 // Deposit: the mint credits an account
 	TypeJob     EntryType = 2 // Job: opens the job's escrow
 	TypeLease   EntryType = 3 // Lease: reserves part of the escrow
-	TypeSettle  EntryType = 4 // Settle: payout, holdback, fee and refund are its legs
-	TypeCut     EntryType = 5 // Cut: ends a lease that came to nothing
+	TypeSettle  EntryType = 4 // Settle: ends a lease with a payout, holdback, fee and refund
+	TypeCut     EntryType = 5 // Cut: ends a lease that has no receipt
 	TypeClose   EntryType = 6 // Close: refunds what is left of the escrow
-	// Money.
-	TypeTransfer EntryType = 7  // Transfer: between parties, or from earned to free
-	TypeWithdraw EntryType = 8  // Withdraw: pending until the mint ends it
-	TypeConfirm  EntryType = 9  // Confirm: the mint has paid a withdrawal, or gives it back
+	// Entries that move money.
+	TypeTransfer EntryType = 7  // Transfer: moves credits to another party, or makes earnings spendable
+	TypeWithdraw EntryType = 8  // Withdraw: reserves credits until the mint pays them out
+	TypeConfirm  EntryType = 9  // Confirm: the mint completes or cancels a withdrawal
 	TypeStake    EntryType = 10 // Stake: adds to a bond
 	TypeUnstake  EntryType = 11 // Unstake: takes back part of a bond
-	TypeVest     EntryType = 12 // Vest: pays out what has become payable
-	TypeReward   EntryType = 13 // Reward: from the mesh's own accounts
+	TypeVest     EntryType = 12 // Vest: pays out vested holdback and unbonded stake
+	TypeReward   EntryType = 13 // Reward: pays from the mesh's fee or insurance account
 	TypeTopUp    EntryType = 14 // TopUp: more escrow for a job, or more reserve for a lease
 
-	TypeCancel EntryType = 15 // Cancel: the tenant wants no more of a job
-	// Keys.
-	TypeRegister EntryType = 16 // Register: an account whose keys can change
-	TypeRotate   EntryType = 17 // Rotate: another key, after a day
-	TypeVeto     EntryType = 18 // Veto: by the recovery key
-	TypeRevoke   EntryType = 19 // Revoke: ends a key at once
-	TypeOwn      EntryType = 20 // Own: an owner of a node
-	// Supervision.
-	TypeVoucher  EntryType = 21 // Voucher: what a lease that runs has come to
+	TypeCancel EntryType = 15 // Cancel: the tenant cancels a job
+	// Entries that manage keys and node ownership.
+	TypeRegister EntryType = 16 // Register: creates an account whose key can be replaced
+	TypeRotate   EntryType = 17 // Rotate: replaces an account's key after 24 hours
+	TypeVeto     EntryType = 18 // Veto: the recovery key cancels a pending rotation
+	TypeRevoke   EntryType = 19 // Revoke: revokes an account's key immediately
+	TypeOwn      EntryType = 20 // Own: sets or clears the owner of a node
+	// Entries that concern job supervision and mesh parameters.
+	TypeVoucher  EntryType = 21 // Voucher: records the amount owed so far on a running lease
 	TypeDelegate EntryType = 22 // Delegation: another gateway may supervise a job
-	TypeAdopt    EntryType = 23 // Adopt: it does
-	TypeParams   EntryType = 24 // Change: the mesh's parameters from some time on
-	// Disputes.
+	TypeAdopt    EntryType = 23 // Adopt: a gateway takes over supervision of a job
+	TypeParams   EntryType = 24 // Change: schedules new mesh parameters
+	// Entries for disputes and attestations.
 	TypeEvidence  EntryType = 25 // Evidence: a keeper forked the log
-	TypeChallenge EntryType = 26 // Challenge: a payout is said to be for work that was not done
-	TypeAnswer    EntryType = 27 // Answer: its provider shows the keepers what it came of
-	TypeResolve   EntryType = 28 // Resolve: the challenge ends
-	TypeAttest    EntryType = 29 // Bench: what a node has measured of its device
-	// Reservations.
+	TypeChallenge EntryType = 26 // Challenge: claims that a payout was for work not done
+	TypeAnswer    EntryType = 27 // Answer: the provider discloses the transcript to the keepers
+	TypeResolve   EntryType = 28 // Resolve: ends a challenge with a verdict
+	TypeAttest    EntryType = 29 // Bench: publishes a node's device benchmark
+	// Entries for reservations.
 	TypeBooking    EntryType = 30 // Booking: holds a reservation's price and guarantee
-	TypeBookingEnd EntryType = 31 // BookingEnd: pays it by what was measured
+	TypeBookingEnd EntryType = 31 // BookingEnd: settles a reservation by its measured service level
 )
 
 var entryTypes = [...]string{TypeDeposit: "deposit", TypeJob: "job", TypeLease: "lease", TypeSettle: "settle",
@@ -67,7 +67,7 @@ func ParseEntryType(s string) (EntryType, error) {
 			return EntryType(t), nil
 		}
 	}
-	return 0, fmt.Errorf("%q is not a kind of entry: want %s", s, strings.Join(entryTypes[1:], ", "))
+	return 0, fmt.Errorf("invalid entry type %q: want %s", s, strings.Join(entryTypes[1:], ", "))
 }
 
 // String returns the type's name.
@@ -81,15 +81,14 @@ func (t EntryType) String() string {
 // MarshalText returns the type's name.
 func (t EntryType) MarshalText() ([]byte, error) { return []byte(t.String()), nil }
 
-// An Entry is one line of the ledger, signed by its author. Exactly one body is set,
-// the one that Kind names.
+// An Entry is one record in the ledger, signed by its author. Exactly one body field is set, the one that Kind names.
 type Entry struct {
-	V      uint16    `cbor:"1,keyasint"` // 1
+	V      uint16    `cbor:"1,keyasint"` // format version, always 1
 	Kind   EntryType `cbor:"2,keyasint"`
-	Stream Ref       `cbor:"3,keyasint,omitzero"` // a job; zero is the author's account
-	Seq    uint64    `cbor:"4,keyasint"`          // from 0, gapless by author and stream
-	Idem   Ref       `cbor:"5,keyasint"`          // same author, key and body: one entry
-	// Approvals are those of keepers, where the body needs a quorum of them.
+	Stream Ref       `cbor:"3,keyasint,omitzero"` // the job's Ref, or zero for the author's account stream
+	Seq    uint64    `cbor:"4,keyasint"`          // sequence number from 0, without gaps per author and stream
+	Idem   Ref       `cbor:"5,keyasint"`          // idempotency key, scoped to the author
+	// Approvals holds keepers' signatures, for bodies that require a quorum.
 	Approvals []Signed[Approval] `cbor:"9,keyasint,omitempty"`
 
 	Deposit *Deposit       `cbor:"10,keyasint,omitempty"`
@@ -134,39 +133,40 @@ type Entry struct {
 // Type implements Record.
 func (Entry) Type() Type { return "idlemesh/entry" }
 
-// A Deposit credits an account from the mint. Each external reference counts once.
+// A Deposit credits an account from the mint. Each external reference can be used only once.
 type Deposit struct {
 	To       NodeID `cbor:"1,keyasint"`
 	Amount   Amount `cbor:"2,keyasint"`
-	External string `cbor:"3,keyasint"` // at most 128 bytes
+	External string `cbor:"3,keyasint"` // external payment reference, at most 128 bytes
 }
 
-// A Settle ends a lease by its receipt and the last voucher.
+// A Settle ends a lease with the provider's receipt and the payer's final voucher.
 type Settle struct {
 	Receipt Signed[Receipt] `cbor:"1,keyasint"`
 	Voucher Signed[Voucher] `cbor:"2,keyasint"`
-	// Last closes the escrow too: no task is left.
+	// Last also closes the job's escrow, because no task remains.
 	Last bool `cbor:"3,keyasint,omitempty"`
 }
 
-// A Cut ends a lease whose provider was lost: its reserve returns to the escrow.
+// A Cut ends a lease without a receipt, typically because its provider was lost. The part of the reserve that no
+// posted voucher covers returns to the escrow.
 type Cut struct {
 	Lease Ref `cbor:"1,keyasint"`
-	// Preempted is whether the task had to make room for one of a better tier, which is not the
-	// provider's fault. A job allows so many of them a task.
+	// Preempted is set if a task of a higher tier preempted this task, which is not the provider's fault.
+	// Job.Preemptions limits the number of preemptions per task.
 	Preempted bool `cbor:"2,keyasint,omitempty"`
 }
 
-// A Close ends a job and refunds what is left of its escrow. Leases must have ended.
+// A Close ends a job and refunds the rest of its escrow. All of the job's leases must have ended.
 type Close struct {
 	Job Ref    `cbor:"1,keyasint"`
 	Why Reason `cbor:"2,keyasint"`
-	// Detail is the blob that says more, sealed to the tenant and its delegate.
+	// Detail is the hash of a blob with a longer explanation, encrypted to the tenant and its delegate.
 	Detail Ref `cbor:"3,keyasint,omitzero"`
 }
 
-// A Cancel says that a tenant wants no more of its job: nothing is leased from then on,
-// and what runs is stopped. It is its own signature that counts, whoever posts it.
+// A Cancel is a tenant's request to cancel its job: no new leases are made and running tasks are stopped. The tenant
+// signs the Cancel itself, so any party may post the entry that carries it.
 type Cancel struct {
 	Job Ref `cbor:"1,keyasint"`
 }
@@ -177,12 +177,12 @@ func (Cancel) Type() Type { return "idlemesh/cancel" }
 // A Reason says why a job ended.
 type Reason uint8
 
-// Reasons.
+// Reasons why a job ends.
 const (
 	Finished     Reason = iota + 1 // every task has its receipt
-	GivenUp                        // a task had no attempt left
-	Expired                        // nobody was found in time
-	ByTenant                       // cancelled
+	GivenUp                        // a task used up its attempts
+	Expired                        // no provider was found before the job expired
+	ByTenant                       // the tenant cancelled the job
 	Unaffordable                   // the escrow cannot pay another attempt
 )
 
@@ -201,15 +201,15 @@ func (r Reason) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
 
 // A Leaf is what the Merkle tree hashes: the ledger's time and the signed entry.
 type Leaf struct {
-	Time  Millis `cbor:"1,keyasint"` // of the ledger, monotonic
-	Entry Raw    `cbor:"2,keyasint"` // a Signed[Entry]
+	Time  Millis `cbor:"1,keyasint"` // ledger time, which never decreases
+	Entry Raw    `cbor:"2,keyasint"` // an encoded Signed[Entry]
 }
 
-var errLeaf = fmt.Errorf("%w of a leaf", ErrNotCanonical)
+var errLeaf = fmt.Errorf("%w: malformed leaf", ErrNotCanonical)
 
-// OpenLeaf reads an encoded leaf strictly. Its Entry is not copied but part of b.
+// OpenLeaf strictly decodes a leaf. The returned Entry aliases b.
 func OpenLeaf(b []byte) (Leaf, error) {
-	if !bytes.HasPrefix(b, []byte{0xa2, 1}) { // {1: time, 2: entry}
+	if !bytes.HasPrefix(b, []byte{0xa2, 1}) { // The leaf is the CBOR map {1: time, 2: entry}.
 		return Leaf{}, errLeaf
 	}
 	major, time, rest, ok := cutHead(b[2:])

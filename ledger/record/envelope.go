@@ -8,8 +8,8 @@ import (
 	"github.com/fxamacker/cbor/v2"
 )
 
-// envelope is a COSE_Sign1 (RFC 9052 section 4.2) behind its tag: the unprotected
-// header is always empty.
+// An envelope is a COSE_Sign1 structure (RFC 9052 section 4.2) without its tag. The unprotected header is always
+// empty.
 type envelope struct {
 	_           struct{} `cbor:",toarray"`
 	Protected   []byte
@@ -29,8 +29,8 @@ const (
 	tagSign1   = 0xd2 // CBOR tag 18
 )
 
-// message is what is signed: the Sig_structure of RFC 9052 section 4.4, an array of
-// context, protected header, external data (none) and payload.
+// message returns the bytes to be signed: the Sig_structure of RFC 9052 section 4.4, an array of context, protected
+// header, external data (empty) and payload.
 func (e envelope) message() []byte {
 	return e.appendMessage(make([]byte, 0, 32+len(e.Protected)+len(e.Payload)))
 }
@@ -43,16 +43,17 @@ func (e envelope) appendMessage(m []byte) []byte {
 	return appendBytes(m, e.Payload)
 }
 
-// raw is the whole record, tag first.
+// raw returns the encoded record, including the leading tag.
 func (e envelope) raw() Raw {
 	b := append(make([]byte, 0, 96+len(e.Protected)+len(e.Payload)), tagSign1, 0x84)
 	b = append(appendBytes(b, e.Protected), 0xa0)
 	return appendBytes(appendBytes(b, e.Payload), e.Signature)
 }
 
-// openEnvelope takes apart what Sign writes for a record of that type, without copying.
-// Records hold records, so this is done for each of them, and by hand: envelopes have
-// one encoding, of which all but keys and lengths is fixed.
+// openEnvelope parses an envelope as Sign writes it for the given record type, without copying. The parser is
+// hand-written because records nest, and a generic strict decoder would re-read the inner bytes at every level. An
+// envelope has only one valid encoding, in which everything except keys and lengths is fixed. A fuzz test compares
+// this parser with the generic decoder.
 func openEnvelope(raw Raw, typ Type) (e envelope, key []byte, ok bool) {
 	rest, ok := bytes.CutPrefix(raw, []byte{tagSign1, 0x84})
 	if !ok {
@@ -70,25 +71,25 @@ func openEnvelope(raw Raw, typ Type) (e envelope, key []byte, ok bool) {
 	if e.Signature, rest, ok = cutBytes(rest); !ok || len(rest) > 0 {
 		return e, nil, false
 	}
-	if len(e.Protected) < len(headStart)+32 {
+	if len(e.Protected) < len(headerPrefix)+32 {
 		return e, nil, false
 	}
-	key = e.Protected[len(headStart):][:32]
+	key = e.Protected[len(headerPrefix):][:32]
 	return e, key, bytes.Equal(e.Protected, header(key, typ))
 }
 
-const headStart = "\xa3\x01\x32\x04\x58\x20" // {1: -19, 4: 32 bytes, 16: type}
+const headerPrefix = "\xa3\x01\x32\x04\x58\x20" // {1: -19, 4: 32 bytes, 16: type}
 
-// header returns the protected header that a key signs a type's records with. Types have
-// at most 23 letters.
+// header returns the protected header for a record of type typ signed by key. The type name must be at most 23 bytes
+// long.
 func header(key []byte, typ Type) []byte {
-	b := append(append(make([]byte, 0, 64), headStart...), key...)
+	b := append(append(make([]byte, 0, 64), headerPrefix...), key...)
 	return append(append(b, 0x10, 0x60|byte(len(typ))), typ...)
 }
 
-// reject says what is wrong with an envelope that openEnvelope does not take, if
-// anything is.
-func reject(raw Raw, typ Type) (e envelope, key []byte, err error) {
+// decodeEnvelope is the slow path for input that openEnvelope rejects. It uses the generic CBOR decoder so that it
+// can report what is wrong.
+func decodeEnvelope(raw Raw, typ Type) (e envelope, key []byte, err error) {
 	var head protected
 	if len(raw) == 0 || raw[0] != tagSign1 {
 		return e, nil, fmt.Errorf("%w: not a COSE_Sign1", ErrSignature)
@@ -101,7 +102,7 @@ func reject(raw Raw, typ Type) (e envelope, key []byte, err error) {
 	}
 	switch {
 	case head.Type != typ:
-		return e, nil, fmt.Errorf("%w: a %s where a %s is wanted", ErrSignature, head.Type, typ)
+		return e, nil, fmt.Errorf("%w: record has type %s, want %s", ErrSignature, head.Type, typ)
 	case head.Alg != algEd25519 || len(e.Unprotected) != 0:
 		return e, nil, ErrSignature
 	}
@@ -124,7 +125,7 @@ func appendBytes(to, b []byte) []byte {
 	return append(to, b...)
 }
 
-// cutBytes takes a CBOR byte string with the shortest form of its length off b.
+// cutBytes splits a CBOR byte string off the front of b. The length must be in its shortest form.
 func cutBytes(b []byte) (s, rest []byte, ok bool) {
 	major, n, rest, ok := cutHead(b)
 	if !ok || major != 2 || n > uint64(len(rest)) {
@@ -133,7 +134,8 @@ func cutBytes(b []byte) (s, rest []byte, ok bool) {
 	return rest[:n:n], rest[n:], true
 }
 
-// cutHead takes the head of a CBOR item with the shortest form of its number off b.
+// cutHead splits the head of a CBOR item (major type and argument) off the front of b. The argument must be in its
+// shortest form.
 func cutHead(b []byte) (major byte, n uint64, rest []byte, ok bool) {
 	if len(b) == 0 {
 		return 0, 0, nil, false

@@ -44,7 +44,7 @@ func FuzzEnvelope(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		typ := Entry{}.Type()
 		e, key, ok := openEnvelope(b, typ)
-		want, wantKey, err := reject(b, typ)
+		want, wantKey, err := decodeEnvelope(b, typ)
 		if ok != (err == nil && len(wantKey) == 32) {
 			t.Fatalf("by hand %v, decoded %v", ok, err)
 		}

@@ -2,27 +2,26 @@ package record
 
 import "crypto/sha256"
 
-// A Register makes an account of its author's key, with a key that can take it back when
-// that one is lost or stolen. The account is named by the hash of this record for ever,
-// whatever its keys become. What the key had by itself moves there.
+// A Register creates an account for its author's key, with a recovery key that can regain control if the first key is
+// lost or stolen. The account's ID is the hash of both keys and never changes, so a thief cannot substitute another
+// recovery key. The key's existing balances move to the account.
 type Register struct {
-	Key      PublicKey `cbor:"1,keyasint"` // the author's
-	Recovery PublicKey `cbor:"2,keyasint"` // kept elsewhere
+	Key      PublicKey `cbor:"1,keyasint"` // the author's key
+	Recovery PublicKey `cbor:"2,keyasint"` // recovery key, to be stored separately
 }
 
-// Account names the account.
+// Account returns the ID of the account that r creates.
 func (r Register) Account() NodeID {
 	b := append(append([]byte("idlemesh/account"), r.Key[:]...), r.Recovery[:]...)
 	return sha256.Sum256(b)
 }
 
-// A Rotate gives an account another key after 24 hours of ledger time, unless the recovery
-// key vetoes it.
+// A Rotate replaces an account's key after 24 hours of ledger time, unless the recovery key vetoes the rotation.
 type Rotate struct {
 	Next Signed[Successor] `cbor:"1,keyasint"`
 }
 
-// A Successor is a key's consent to become an account's.
+// A Successor is a new key's signed consent to become the key of an account.
 type Successor struct {
 	Account NodeID `cbor:"1,keyasint"`
 }
@@ -30,23 +29,23 @@ type Successor struct {
 // Type implements Record.
 func (Successor) Type() Type { return "idlemesh/successor" }
 
-// A Veto by the recovery key ends a rotation that waits.
+// A Veto cancels a pending key rotation. It must be signed by the recovery key.
 type Veto struct {
 	Account NodeID `cbor:"1,keyasint"`
 }
 
-// A Revoke ends an account's key at once, and a rotation that waits with it. The recovery
-// key may name the next one; the key itself may only end.
+// A Revoke revokes an account's key immediately and cancels any pending rotation. Either the key itself or the
+// recovery key may revoke, but only the recovery key may name a successor.
 type Revoke struct {
 	Account NodeID             `cbor:"1,keyasint"`
 	Next    *Signed[Successor] `cbor:"2,keyasint,omitempty"`
 }
 
-// An Own makes its author the owner of a node, who is paid what it earns, or lets one go.
-// Bond and holdback stay the node's.
+// An Own makes its author the owner of a node, or releases a node. The owner receives the node's earnings. Bond and
+// holdback remain with the node, so that many nodes cannot share one bond.
 type Own struct {
 	Node *Signed[Owned] `cbor:"1,keyasint,omitempty"`
-	Let  NodeID         `cbor:"2,keyasint,omitzero"` // the account of a node that is let go
+	Let  NodeID         `cbor:"2,keyasint,omitzero"` // account of the node to release
 }
 
 // An Owned is a node's consent to be owned.

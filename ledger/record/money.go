@@ -2,82 +2,80 @@ package record
 
 import "crypto/sha256"
 
-// A Transfer moves credits to another party, or what its author has earned to what it
-// may spend.
+// A Transfer moves credits to another party, or moves the author's earnings to its own spendable balance.
 type Transfer struct {
-	To     NodeID `cbor:"1,keyasint"` // an account, or a key of it
+	To     NodeID `cbor:"1,keyasint"` // an account, or one of its keys
 	Amount Amount `cbor:"2,keyasint"`
-	Earned bool   `cbor:"3,keyasint,omitempty"` // from what it has earned
+	Earned bool   `cbor:"3,keyasint,omitempty"` // pay from earnings instead of the spendable balance
 }
 
-// A Withdraw asks the mint to pay credits out, outside. They stay pending until the mint
-// confirms or cancels.
+// A Withdraw asks the mint to pay credits out externally. The credits stay pending until the mint confirms or cancels
+// the withdrawal.
 type Withdraw struct {
 	Amount   Amount `cbor:"1,keyasint"`
-	External string `cbor:"2,keyasint"`           // by which the mint knows the receiver; public, at most 128 bytes
-	Earned   bool   `cbor:"3,keyasint,omitempty"` // from what it has earned
+	External string `cbor:"2,keyasint"`           // identifies the recipient to the mint; public, at most 128 bytes
+	Earned   bool   `cbor:"3,keyasint,omitempty"` // pay from earnings instead of the spendable balance
 }
 
-// A Confirm ends a withdrawal: the mint has paid it, or gives it back.
+// A Confirm ends a withdrawal: the mint has either paid it out or returns the credits.
 type Confirm struct {
-	Withdrawal Ref    `cbor:"1,keyasint"` // its entry's Name
+	Withdrawal Ref    `cbor:"1,keyasint"` // Entry.Name of the withdraw entry
 	Paid       bool   `cbor:"2,keyasint,omitempty"`
-	External   string `cbor:"3,keyasint,omitempty"` // of the payment; counts once, at most 128 bytes
+	External   string `cbor:"3,keyasint,omitempty"` // payment reference; single use, at most 128 bytes
 }
 
 // A Stake adds to its author's bond.
 type Stake struct {
 	Amount Amount `cbor:"1,keyasint"`
-	Earned bool   `cbor:"2,keyasint,omitempty"` // from what it has earned
+	Earned bool   `cbor:"2,keyasint,omitempty"` // pay from earnings instead of the spendable balance
 }
 
-// An Unstake takes back part of the bond. It can still be slashed until the mesh's Unbond
-// has passed; then a Vest pays it out.
+// An Unstake starts unbonding part of the bond. The amount can still be slashed until Params.Unbond has passed; a
+// Vest then pays it out.
 type Unstake struct {
 	Amount Amount `cbor:"1,keyasint"`
 }
 
-// A Vest pays out what has become payable: of an account's holdback, and of its bond that
-// was taken back. Anybody may write it.
+// A Vest pays out an account's vested holdback and the stake that has finished unbonding. Any party may write it.
 type Vest struct {
 	Of NodeID `cbor:"1,keyasint"`
 }
 
-// A Reward pays from the mesh's own accounts. It needs a quorum of keepers.
+// A Reward pays from the mesh's fee or insurance account. It needs approvals from a quorum of keepers.
 type Reward struct {
 	To        NodeID `cbor:"1,keyasint"`
 	Amount    Amount `cbor:"2,keyasint"`
-	Insurance bool   `cbor:"3,keyasint,omitempty"` // from the insurance, not from the fees
-	External  string `cbor:"4,keyasint"`           // what for; counts once, at most 128 bytes
+	Insurance bool   `cbor:"3,keyasint,omitempty"` // pay from the insurance account instead of fees
+	External  string `cbor:"4,keyasint"`           // reference for the reward; single use, at most 128 bytes
 }
 
-// A TopUp adds to a job's escrow from its tenant's account or, where it names a lease, to
-// what that lease may use from the escrow.
+// A TopUp moves credits from the tenant's account to a job's escrow. If Lease is set, it instead increases that
+// lease's reserve within the escrow.
 type TopUp struct {
 	Job    Ref    `cbor:"1,keyasint"`
 	Lease  Ref    `cbor:"2,keyasint,omitzero"`
 	Amount Amount `cbor:"3,keyasint"`
 }
 
-// An Approval is a keeper's consent to what an entry does. It holds for that body in that
-// mesh, whoever writes it.
+// An Approval is a keeper's signed consent to an entry's body in one mesh. It is valid for any author and sequence
+// number, because the keeper cannot know in advance who will submit the entry.
 type Approval struct {
-	Matter Ref `cbor:"1,keyasint"` // see Matter
+	Matter Ref `cbor:"1,keyasint"` // hash of the mesh and the entry's body, from func Matter
 }
 
 // Type implements Record.
 func (Approval) Type() Type { return "idlemesh/approval" }
 
-// Matter names what an entry does in a mesh, whoever writes it and when: the hash of the
-// mesh and of the entry without its number, stream, key and approvals.
+// Matter returns the hash that keepers approve. It covers the mesh and the entry without its sequence number, stream,
+// idempotency key and approvals, so it does not depend on who submits the entry or when.
 func Matter(m Mesh, e Entry) (Ref, error) {
 	e.Seq, e.Stream, e.Idem, e.Approvals = 0, Ref{}, Ref{}, nil
 	b, err := Encode([]any{m, e})
 	return sha256.Sum256(b), err
 }
 
-// Name names an entry of an author before it has its number: by it a withdrawal is
-// confirmed.
+// Name returns an ID for the entry, derived from its author and idempotency key, that is known before the entry is
+// appended. A Confirm uses it to refer to a withdrawal.
 func (e Entry) Name(author NodeID) Ref {
 	return sha256.Sum256(append(author[:], e.Idem[:]...))
 }

@@ -1,29 +1,29 @@
 package record
 
-// A receipt1 is a receipt as it was before its claims had registered labels. Logs have
-// such for ever; nobody writes new ones.
-type receipt1 struct {
+// A legacyReceipt is the receipt format from before claims used IANA-registered labels. It is no longer written, but
+// existing logs contain it permanently.
+type legacyReceipt struct {
 	Lease Ref `cbor:"1,keyasint"`
 	Outcome
 	Ran string `cbor:"15,keyasint"`
 }
 
-// MarshalCBOR gives a receipt the form that it was read in.
+// MarshalCBOR encodes a receipt in the format that it was decoded from.
 func (r Receipt) MarshalCBOR() ([]byte, error) {
-	if r.first {
-		return Encode(receipt1{r.Lease, r.Outcome, r.Ran})
+	if r.legacy {
+		return Encode(legacyReceipt{r.Lease, r.Outcome, r.Ran})
 	}
 	type claims Receipt
 	return Encode(claims(r))
 }
 
-// UnmarshalCBOR reads both forms. Label 1, with which the first one begins, would be the
-// issuer among claims, whom a receipt does not name.
+// UnmarshalCBOR decodes both receipt formats. The legacy format starts with label 1. In the current format that label
+// would be the issuer claim, which receipts never include.
 func (r *Receipt) UnmarshalCBOR(b []byte) error {
 	if len(b) > 1 && b[1] == 1 {
-		var x receipt1
+		var x legacyReceipt
 		err := decMode.Unmarshal(b, &x)
-		*r = Receipt{Lease: x.Lease, Ran: x.Ran, Outcome: x.Outcome, first: true}
+		*r = Receipt{Lease: x.Lease, Ran: x.Ran, Outcome: x.Outcome, legacy: true}
 		return err
 	}
 	type claims Receipt
@@ -33,8 +33,8 @@ func (r *Receipt) UnmarshalCBOR(b []byte) error {
 	return err
 }
 
-// ExitCode is the module's own where it exited. A run that ended otherwise has 124 when its time
-// was up, as with timeout(1), and else 1, whatever Exit says: receipts may have 0 there.
+// ExitCode returns the module's exit code if it exited. Otherwise it returns 124 for a timeout, like timeout(1), and
+// 1 for any other end. The Exit field is ignored in those cases because it may be 0.
 func (o Outcome) ExitCode() uint32 {
 	switch o.End {
 	case Exited:

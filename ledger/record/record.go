@@ -1,11 +1,11 @@
-// Package record defines the nouns that are signed: Job, Advert, Bid, Lease,
-// Voucher, Receipt, Entry, and the Mesh they belong to.
+// Package record defines the signed records (Job, Advert, Bid, Lease, Voucher, Receipt, Entry and Mesh), their
+// canonical CBOR encoding and their signatures.
 //
-// The same canonical CBOR bytes travel between nodes and rest in the ledger, so
-// a signature made by one party is checked once and everywhere. Records are
-// plain values: this package does no I/O and starts no goroutines. It holds no
-// rule: what an entry does to balances is ledger/account, who wins a job is
-// mesh/market.
+// The same bytes travel between nodes and are stored in the ledger, so any party can verify a signature at any later
+// time. To keep verification cheap, records refer to each other by hash; only a Lease embeds its Bid.
+//
+// Records are plain values. The package does no I/O, starts no goroutines and is safe for concurrent use. It contains
+// no business rules: ledger/account decides how an entry changes balances, and mesh/market decides who wins a job.
 package record
 
 import (
@@ -20,72 +20,71 @@ import (
 // A PublicKey is a party's Ed25519 key.
 type PublicKey [ed25519.PublicKeySize]byte
 
-// ID names the key's party.
+// ID returns the NodeID of the key.
 func (k PublicKey) ID() NodeID { return sha256.Sum256(k[:]) }
 
-// String returns the 52-letter form.
-func (k PublicKey) String() string { return letters(k[:]) }
+// String returns the key as 52 base32 characters.
+func (k PublicKey) String() string { return encodeBase32(k[:]) }
 
-// MarshalText returns the 52-letter form.
+// MarshalText returns the key as 52 base32 characters.
 func (k PublicKey) MarshalText() ([]byte, error) { return []byte(k.String()), nil }
 
-// UnmarshalText reads the 52-letter form.
-func (k *PublicKey) UnmarshalText(b []byte) error { return parse(k[:], "key", string(b)) }
+// UnmarshalText parses a key from 52 base32 characters.
+func (k *PublicKey) UnmarshalText(b []byte) error { return parseBase32(k[:], "key", string(b)) }
 
-// A NodeID is the SHA-256 hash of a party's Ed25519 public key. It names nodes,
-// tenants and accounts alike.
+// A NodeID is the SHA-256 hash of a party's Ed25519 public key. It identifies nodes, tenants and accounts.
 type NodeID [32]byte
 
 // IDOf returns the NodeID of pub.
 func IDOf(pub ed25519.PublicKey) NodeID { return sha256.Sum256(pub) }
 
-// ParseNodeID reads the 52-letter form.
-func ParseNodeID(s string) (id NodeID, err error) { return id, parse(id[:], "node id", s) }
+// ParseNodeID parses an ID from 52 base32 characters.
+func ParseNodeID(s string) (id NodeID, err error) { return id, parseBase32(id[:], "node id", s) }
 
-// String returns the 52-letter form, which is also the TLS server name.
-func (id NodeID) String() string { return letters(id[:]) }
+// String returns the ID as 52 base32 characters. This form is also the node's TLS server name.
+func (id NodeID) String() string { return encodeBase32(id[:]) }
 
-// Short returns the 12-letter form that people read.
-func (id NodeID) Short() string { return letters(id[:8])[:12] }
+// Short returns the first 12 characters of the ID, for display.
+func (id NodeID) Short() string { return encodeBase32(id[:8])[:12] }
 
-// MarshalText returns the 52-letter form.
+// MarshalText returns the ID as 52 base32 characters.
 func (id NodeID) MarshalText() ([]byte, error) { return []byte(id.String()), nil }
 
-// UnmarshalText reads the 52-letter form.
-func (id *NodeID) UnmarshalText(b []byte) error { return parse(id[:], "node id", string(b)) }
+// UnmarshalText parses an ID from 52 base32 characters.
+func (id *NodeID) UnmarshalText(b []byte) error { return parseBase32(id[:], "node id", string(b)) }
 
 // A Ref is the hash of a blob (BLAKE3) or of a signed record's bytes (SHA-256).
 type Ref [32]byte
 
-// ParseRef reads the 52-letter form.
-func ParseRef(s string) (r Ref, err error) { return r, parse(r[:], "reference", s) }
+// ParseRef parses a Ref from 52 base32 characters.
+func ParseRef(s string) (r Ref, err error) { return r, parseBase32(r[:], "reference", s) }
 
-// String returns the 52-letter form.
-func (r Ref) String() string { return letters(r[:]) }
+// String returns the Ref as 52 base32 characters.
+func (r Ref) String() string { return encodeBase32(r[:]) }
 
-// JobID returns the form in which people read a job's Ref: j- and 8 letters.
+// JobID returns the display form of a job's Ref: "j-" and its first 8 characters.
 func (r Ref) JobID() string { return "j-" + r.String()[:8] }
 
-// MarshalText returns the 52-letter form.
+// MarshalText returns the Ref as 52 base32 characters.
 func (r Ref) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
 
-// UnmarshalText reads the 52-letter form.
-func (r *Ref) UnmarshalText(b []byte) error { return parse(r[:], "reference", string(b)) }
+// UnmarshalText parses a Ref from 52 base32 characters.
+func (r *Ref) UnmarshalText(b []byte) error { return parseBase32(r[:], "reference", string(b)) }
 
-var text = base32.StdEncoding.WithPadding(base32.NoPadding)
+var base32NoPad = base32.StdEncoding.WithPadding(base32.NoPadding)
 
-func letters(b []byte) string { return strings.ToLower(text.EncodeToString(b)) }
+func encodeBase32(b []byte) string { return strings.ToLower(base32NoPad.EncodeToString(b)) }
 
-func parse(into []byte, what, s string) error {
-	b, err := text.DecodeString(strings.ToUpper(s))
-	if err != nil || len(b) != len(into) || letters(b) != s {
+func parseBase32(into []byte, what, s string) error {
+	b, err := base32NoPad.DecodeString(strings.ToUpper(s))
+	if err != nil || len(b) != len(into) || encodeBase32(b) != s {
 		return fmt.Errorf("%q is not a %s: want 52 letters a-z, 2-7", s, what)
 	}
 	copy(into, b)
 	return nil
 }
 
-// A Millis is a time in milliseconds since the Unix epoch, or a span of them.
+// A Millis is a time in milliseconds since the Unix epoch, or a duration in milliseconds.
 type Millis int64
 
 // At returns t as Millis.
@@ -94,8 +93,8 @@ func At(t time.Time) Millis { return Millis(t.UnixMilli()) }
 // Span returns d as Millis, rounded down.
 func Span(d time.Duration) Millis { return Millis(d.Milliseconds()) }
 
-// WholeHour rounds m up to a full hour. Blobs are kept until such times: each pin that
-// says something new costs a sync, and what many jobs share is to be pinned once an hour.
+// WholeHour rounds m up to a full hour. Blob pins expire at such times: extending a pin costs an fsync, and rounding
+// means that a blob shared by many jobs is re-pinned at most once an hour.
 func (m Millis) WholeHour() Millis {
 	const hour = 3_600_000
 	return (m + hour - 1) / hour * hour
@@ -104,7 +103,7 @@ func (m Millis) WholeHour() Millis {
 // Time returns m as a time in UTC.
 func (m Millis) Time() time.Time { return time.UnixMilli(int64(m)).UTC() }
 
-// Duration returns m as a span.
+// Duration returns m as a time.Duration.
 func (m Millis) Duration() time.Duration { return time.Duration(m) * time.Millisecond }
 
 // A Work is metered work in nanoseconds of the reference GPU: 1e6 of them are one
@@ -114,10 +113,10 @@ type Work uint64
 // String returns work in reference-GPU milliseconds.
 func (w Work) String() string { return fmt.Sprintf("%d.%03d", w/1e6, w/1e3%1e3) }
 
-// A Tier is a promise about latency and preemption.
+// A Tier is a service level for latency and preemption.
 type Tier uint8
 
-// Tiers, best promise last.
+// Tiers, from the lowest service level to the highest.
 const (
 	Bronze Tier = iota + 1 // preemptible
 	Silver                 // on demand

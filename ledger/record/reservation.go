@@ -1,47 +1,50 @@
 package record
 
-// A Reservation gives one tenant a node's device for a window, at a price for the time: the
-// tenant's tasks run there at a rate of 0. It is named by the Ref of the node's signed copy.
+// A Reservation gives one tenant a node's device for a time window at a fixed price. The tenant's tasks run there at
+// a rate of 0. Its ID is the Ref of the copy that the node signed.
 type Reservation struct {
-	Node      NodeID     `cbor:"1,keyasint" json:"node"`
-	Tenant    NodeID     `cbor:"2,keyasint" json:"tenant"`
-	Gateway   NodeID     `cbor:"3,keyasint" json:"gateway"` // that measures the objectives
-	Device    Device     `cbor:"4,keyasint" json:"device"`
-	Window    Window     `cbor:"5,keyasint" json:"window"`
-	Price     Amount     `cbor:"6,keyasint" json:"price_ucr"`     // of the whole window
-	Guarantee Amount     `cbor:"7,keyasint" json:"guarantee_ucr"` // the node's, paid to the tenant if availability is missed
+	Node    NodeID `cbor:"1,keyasint" json:"node"`
+	Tenant  NodeID `cbor:"2,keyasint" json:"tenant"`
+	Gateway NodeID `cbor:"3,keyasint" json:"gateway"` // gateway that measures the objectives
+	Device  Device `cbor:"4,keyasint" json:"device"`
+	Window  Window `cbor:"5,keyasint" json:"window"`
+	Price   Amount `cbor:"6,keyasint" json:"price_ucr"` // price of the whole window
+	// penalty that the node pays the tenant if availability is missed
+	Guarantee Amount     `cbor:"7,keyasint" json:"guarantee_ucr"`
 	Promised  Objectives `cbor:"8,keyasint" json:"promised"`
-	Expires   Millis     `cbor:"9,keyasint" json:"-"` // it is not booked later
+	Expires   Millis     `cbor:"9,keyasint" json:"-"` // deadline for booking the offer
 }
 
 // Type implements Record.
 func (Reservation) Type() Type { return "idlemesh/reservation" }
 
-// Objectives are what a reservation promises, or what was measured. A zero promises nothing.
+// Objectives holds service-level objectives, either as promised or as measured. A zero field promises nothing.
 type Objectives struct {
-	Availability uint32 `cbor:"1,keyasint" json:"availability_ppm"` // of the window
-	StartWithin  Millis `cbor:"2,keyasint" json:"start_within_ms"`  // for a task, while the tenant has no other there
-	P95          Millis `cbor:"3,keyasint" json:"p95_ms"`           // of the calls to the tenant's services there
+	Availability uint32 `cbor:"1,keyasint" json:"availability_ppm"` // available share of the window, in ppm
+	// task start latency when the tenant has no other task on the node
+	StartWithin Millis `cbor:"2,keyasint" json:"start_within_ms"`
+	// 95th-percentile latency of calls to the tenant's services on the node
+	P95 Millis `cbor:"3,keyasint" json:"p95_ms"`
 }
 
-// A Booking has one reservation, signed by each side. It holds the price and the guarantee.
+// A Booking records a reservation that both sides have signed. It puts the price and the guarantee on hold.
 type Booking struct {
 	Node   Signed[Reservation] `cbor:"1,keyasint"`
 	Tenant Signed[Reservation] `cbor:"2,keyasint"`
 }
 
-// A BookingEnd pays a reservation. Without a measurement it is cancelled: by its tenant before
-// the window, or by anybody a day after it, when its gateway has not ended it.
+// A BookingEnd settles a reservation. If Measured is nil, it cancels the reservation instead. The tenant may cancel
+// before the window starts, and any party may cancel a day after it ends if the gateway has not settled it.
 type BookingEnd struct {
 	Reservation Ref         `cbor:"1,keyasint"`
 	Measured    *Objectives `cbor:"2,keyasint,omitempty"`
 }
 
-// ReservationID is how people name a reservation.
+// ReservationID returns the display form of a reservation's Ref: "r-" and its first 8 characters.
 func (r Ref) ReservationID() string { return "r-" + r.String()[:8] }
 
-// Has reports whether a moment lies in the window.
+// Has reports whether the time at is within the window.
 func (w Window) Has(at Millis) bool { return w.From <= at && at < w.Until }
 
-// Overlaps reports whether two windows share a moment.
+// Overlaps reports whether the two windows intersect.
 func (w Window) Overlaps(v Window) bool { return w.From < v.Until && v.From < w.Until }

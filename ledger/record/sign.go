@@ -12,31 +12,29 @@ import (
 	"github.com/oasisprotocol/curve25519-voi/primitives/ed25519"
 )
 
-// A Type separates records under one signature scheme: the signature covers it,
-// so a Bid can never be taken for a Voucher. It is the COSE header "typ"
-// (RFC 9596).
+// A Type names a kind of record and provides domain separation: the signature covers it, so a Bid can never be
+// mistaken for a Voucher. It is stored in the COSE header "typ" (RFC 9596).
 type Type string
 
-// A Record is any of this package's signed nouns.
+// A Record is a value that can be signed.
 type Record interface{ Type() Type }
 
-// A Signed is a record together with the exact bytes that were signed. A Signed
-// obtained from Sign, Open or CBOR decoding has been verified: there is no way to
-// hold an unchecked one.
+// A Signed is a record together with the exact bytes that were signed. Every Signed obtained from Sign, Open or CBOR
+// decoding has a valid signature; the package never returns an unverified one.
 type Signed[T Record] struct {
 	Value T
-	Key   PublicKey // the signer's
+	Key   PublicKey // the signer's public key
 	raw   Raw
 }
 
-// A Raw is a signed record not yet checked.
+// A Raw is an encoded signed record whose signature has not been verified.
 type Raw []byte
 
-// ErrSignature is returned for bytes that no key has signed.
+// ErrSignature is returned for a record whose signature or envelope is invalid.
 var ErrSignature = errors.New("signature does not verify")
 
-// zip215 is the one verification rule: cofactored, as ZIP 215 defines it, so that
-// single and batch verifiers never disagree; small-order keys are refused.
+// zip215 holds the options for all signature verification. Verification is cofactored, as ZIP 215 defines it, so that
+// single and batch verification always agree. Small-order keys are rejected.
 var zip215 = &ed25519.Options{Verify: &ed25519.VerifyOptions{
 	AllowSmallOrderR: true, AllowNonCanonicalA: true, AllowNonCanonicalR: true,
 }}
@@ -56,31 +54,31 @@ func Sign[T Record](key crypto.Signer, v T) (Signed[T], error) {
 		return Signed[T]{}, fmt.Errorf("sign: %w", err)
 	}
 	raw := e.raw()
-	seen.add(raw)
+	verified.add(raw)
 	return Signed[T]{Value: v, Key: PublicKey(pub), raw: raw}, nil
 }
 
 // Open decodes raw strictly and verifies it.
 func Open[T Record](raw Raw) (Signed[T], error) {
-	l, err := unverified[T](raw)
+	l, err := decodeUnverified[T](raw)
 	if err != nil {
 		return Signed[T]{}, err
 	}
-	if !l.seen {
+	if !l.cached {
 		if !l.verifies() {
 			return Signed[T]{}, ErrSignature
 		}
-		seen.add(raw)
+		verified.add(raw)
 	}
 	l.raw = bytes.Clone(raw)
 	return signed(&l, l.value), nil
 }
 
-// unverified decodes raw strictly and leaves its signature to be verified.
-func unverified[T Record](raw Raw) (l loose[T], err error) {
+// decodeUnverified strictly decodes raw without verifying its signature.
+func decodeUnverified[T Record](raw Raw) (l unverifiedRecord[T], err error) {
 	e, key, ok := openEnvelope(raw, l.value.Type())
 	if !ok {
-		if e, key, err = reject(raw, l.value.Type()); err != nil {
+		if e, key, err = decodeEnvelope(raw, l.value.Type()); err != nil {
 			return l, err
 		}
 	}
@@ -88,7 +86,7 @@ func unverified[T Record](raw Raw) (l loose[T], err error) {
 		return l, ErrSignature
 	}
 	decode := Decode
-	if l.seen = seen.has(raw); l.seen {
+	if l.cached = verified.has(raw); l.cached {
 		decode = decMode.Unmarshal
 	}
 	if err := decode(e.Payload, &l.value); err != nil {
@@ -98,10 +96,10 @@ func unverified[T Record](raw Raw) (l loose[T], err error) {
 	return l, nil
 }
 
-// By names the signer.
+// By returns the ID of the signer.
 func (s Signed[T]) By() NodeID { return s.Key.ID() }
 
-// Ref names the signed bytes.
+// Ref returns the SHA-256 hash of the signed bytes.
 func (s Signed[T]) Ref() Ref { return sha256.Sum256(s.raw) }
 
 // Raw returns the signed bytes, which the caller must not change.
@@ -110,7 +108,7 @@ func (s Signed[T]) Raw() Raw { return s.raw }
 // MarshalCBOR embeds the signed bytes as a byte string.
 func (s Signed[T]) MarshalCBOR() ([]byte, error) { return appendBytes(nil, s.raw), nil }
 
-// UnmarshalCBOR verifies what it decodes.
+// UnmarshalCBOR decodes an embedded record and verifies its signature.
 func (s *Signed[T]) UnmarshalCBOR(b []byte) error {
 	raw, err := embedded(b)
 	if err != nil {
@@ -121,17 +119,16 @@ func (s *Signed[T]) UnmarshalCBOR(b []byte) error {
 	return err
 }
 
-// embedded returns the bytes of a record inside another.
+// embedded unwraps the CBOR byte string that holds a record nested in another record.
 func embedded(b []byte) (Raw, error) {
 	raw, rest, ok := cutBytes(b)
 	if !ok || len(rest) > 0 {
-		return nil, fmt.Errorf("%w: a signed record is a byte string", ErrNotCanonical)
+		return nil, fmt.Errorf("%w: a nested signed record must be a byte string", ErrNotCanonical)
 	}
 	return raw, nil
 }
 
-// Verify reports whether k made sig over msg, by the one rule that every signature
-// here is verified by.
+// Verify reports whether sig is a valid signature of msg by k under the ZIP 215 rules.
 func (k PublicKey) Verify(msg, sig []byte) bool {
 	return len(sig) == ed25519.SignatureSize && ed25519.VerifyWithOptions(k[:], msg, sig, zip215)
 }

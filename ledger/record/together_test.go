@@ -31,7 +31,7 @@ func TestTogether(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for _, n := range []int{0, 1, 2, 9, 200} {
 		good := claims(n, 3)
-		if !together(good) {
+		if !batchVerify(good) {
 			t.Errorf("%d good signatures do not verify", n)
 		}
 		for range min(4*n, 60) {
@@ -46,7 +46,7 @@ func TestTogether(t *testing.T) {
 			}
 			all := append([]signature(nil), good...)
 			all[s] = one
-			if want := one.verifies(); together(all) != want {
+			if want := one.verifies(); batchVerify(all) != want {
 				t.Errorf("byte %d of signature %d of %d changed: together %v, alone %v", at, s, n, !want, want)
 			}
 		}
@@ -81,7 +81,7 @@ func TestTogetherAtTheEdge(t *testing.T) {
 		for _, r := range points {
 			s := signature{key: PublicKey(a), envelope: envelope{Payload: []byte("x"), Signature: append(bytes.Clone(r), make([]byte, 32)...)}}
 			alone := s.verifies()
-			if got := together([]signature{s}); got != alone {
+			if got := batchVerify([]signature{s}); got != alone {
 				t.Errorf("key %x, point %x: together %v, alone %v", a, r, got, alone)
 			}
 			if alone {
@@ -95,7 +95,7 @@ func TestTogetherAtTheEdge(t *testing.T) {
 		t.Errorf("%d signatures without a key were taken", taken)
 	}
 	for _, s := range mixed(t) {
-		if alone := s.verifies(); !alone || !together([]signature{s}) {
+		if alone := s.verifies(); !alone || !batchVerify([]signature{s}) {
 			t.Errorf("a point of mixed order: alone %v, together %v", alone, !alone)
 		}
 	}
@@ -110,7 +110,7 @@ func BenchmarkTogether(b *testing.B) {
 			sigs := claims(n, keys)
 			b.Run(fmt.Sprintf("n=%d/keys=%d/ours", n, keys), func(b *testing.B) {
 				for b.Loop() {
-					together(sigs)
+					batchVerify(sigs)
 				}
 				b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*n)/1000, "µs/signature")
 			})
@@ -139,11 +139,11 @@ func mixed(t *testing.T) (out []signature) {
 	t.Helper()
 	var small, p curve.EdwardsPoint
 	order8, err := hex.DecodeString("26e8958fc2b227b045c3f489f2ef98f0d5dfac05d3c63339b13802886d53fc05")
-	if err != nil || !point(order8, &small) {
+	if err != nil || !decodePoint(order8, &small) {
 		t.Fatal("no point of order 8", err)
 	}
 	shift := func(b []byte) []byte {
-		if !point(b, &p) {
+		if !decodePoint(b, &p) {
 			t.Fatal("not a point")
 		}
 		y := curve.NewCompressedEdwardsY().SetEdwardsPoint(p.Add(&p, &small))
@@ -163,7 +163,7 @@ func mixed(t *testing.T) (out []signature) {
 			nonce = shift(nonce)
 		}
 		one := signature{key: PublicKey(key), envelope: envelope{Payload: []byte("mixed"), Signature: append(bytes.Clone(nonce), make([]byte, 32)...)}}
-		h.Set((&challenger{sha512: sha512.New()}).challenge(one))
+		h.Set((&challengeHasher{sha512: sha512.New()}).challenge(one))
 		s.Add(&r, s.Mul(&h, &a))
 		if err := s.ToBytes(one.Signature[32:]); err != nil {
 			t.Fatal(err)

@@ -1,8 +1,8 @@
-// Package sales adds up what the log says was sold: prices by device and hour of the week,
-// and a provider's income by day.
+// Package sales aggregates the sales recorded in the log, such as prices by device and hour of the week, or a
+// provider's income by day.
 //
-// It is pure: entries in, sums out. Amounts are what tenants paid, before fees, holdback
-// and disputes; ledger/books has what accounts were left with.
+// It does no I/O. Amounts are what tenants paid before fees, holdback and disputes; see ledger/books for net account
+// balances. A Reader is not safe for concurrent use.
 package sales
 
 import (
@@ -18,26 +18,26 @@ import (
 type Sale struct {
 	Node        record.NodeID
 	Device      record.Device
-	Rate        record.Amount // per hour of reference-GPU work
+	Rate        record.Amount // price per hour of reference-GPU work
 	Paid        record.Amount
 	From, Until record.Millis // ledger time
-	Lost        bool          // by its node, or taken back by the owner
+	Lost        bool          // the node failed or its owner reclaimed the device
 	Job         record.Ref
-	Terms       *record.Job   // nil where the job's entry was not read
-	Tenant      record.NodeID // who signed them
-	Ask         record.Amount // of the bid, per hour of the device
-	Work        record.Work   // that was paid
+	Terms       *record.Job   // nil if the job's entry was not read
+	Tenant      record.NodeID // signer of Terms
+	Ask         record.Amount // the bid's asking price per device hour
+	Work        record.Work   // work that was paid for
 }
 
-// A Reader finds the sales among entries. The zero value is ready.
+// A Reader extracts sales from log entries. The zero value is ready to use.
 type Reader struct {
-	Sales []Sale // in the order of their ends
+	Sales []Sale // ordered by end time
 
 	open   map[record.Ref]Sale
 	booked map[record.Ref]record.Reservation
 }
 
-// Add takes the next entry. The end of a lease that it has not seen begin is left out.
+// Add processes the next entry. It ignores the end of a lease whose start it has not seen.
 func (r *Reader) Add(at record.Millis, e record.Entry) {
 	switch {
 	case e.Lease != nil:
@@ -66,7 +66,8 @@ func (r *Reader) Add(at record.Millis, e record.Entry) {
 	}
 }
 
-// endBooking counts a reservation as a gold sale of its window, and a cancelled one as its fee.
+// endBooking records a reservation as a gold-tier sale covering its window. A cancelled reservation is recorded with
+// its cancellation fee and no duration.
 func (r *Reader) endBooking(e record.BookingEnd, at record.Millis) {
 	b, ok := r.booked[e.Reservation]
 	if delete(r.booked, e.Reservation); !ok {
@@ -96,21 +97,21 @@ func (r *Reader) end(lease record.Ref, at record.Millis, lost bool) {
 	}
 }
 
-// A Sum is what some sales come to.
+// A Sum holds aggregate statistics for a set of sales.
 type Sum struct {
 	Leases int           `json:"leases"`
 	Lost   int           `json:"lost"`
 	Paid   record.Amount `json:"paid_ucr"`
-	// Busy is how long nodes had a lease or several.
+	// Busy is the total time during which nodes had at least one lease.
 	Busy record.Millis `json:"busy_ms"`
-	// Low, Median and High are the rates below which a tenth, half and nine tenths of the money
-	// was paid, so that many tiny leases do not move them.
+	// Low, Median and High are the 10th, 50th and 90th percentile rates, weighted by the amount paid so that many
+	// tiny leases do not skew them.
 	Low    record.Amount `json:"low_ucr_per_gpu_hour"`
 	Median record.Amount `json:"median_ucr_per_gpu_hour"`
 	High   record.Amount `json:"high_ucr_per_gpu_hour"`
 }
 
-// Total adds sales up, and leaves them in another order.
+// Total aggregates the sales. It reorders list.
 func Total(list []Sale) Sum {
 	sum, busyTo := Sum{Leases: len(list)}, map[record.NodeID]record.Millis{}
 	slices.SortFunc(list, func(a, b Sale) int { return cmp.Compare(a.From, b.From) })
@@ -129,7 +130,7 @@ func Total(list []Sale) Sum {
 				return s.Rate
 			}
 		}
-		return list[uint64(len(list))*tenths/10].Rate // all were too small to cost anything
+		return list[uint64(len(list))*tenths/10].Rate // Nothing was paid, so use the unweighted percentile.
 	}
 	if len(list) > 0 {
 		sum.Low, sum.Median, sum.High = below(1), below(5), below(9)
@@ -137,7 +138,7 @@ func Total(list []Sale) Sum {
 	return sum
 }
 
-// By adds up the sales that have the same key.
+// By groups the sales by key and aggregates each group.
 func By[K comparable](list []Sale, key func(Sale) K) map[K]Sum {
 	groups, sums := map[K][]Sale{}, map[K]Sum{}
 	for _, s := range list {
@@ -149,5 +150,5 @@ func By[K comparable](list []Sale, key func(Sale) K) map[K]Sum {
 	return sums
 }
 
-// HourOfWeek counts from Monday at midnight.
+// HourOfWeek returns the number of hours since Monday 00:00.
 func HourOfWeek(t time.Time) int { return (int(t.Weekday())+6)%7*24 + t.Hour() }

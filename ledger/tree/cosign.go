@@ -16,17 +16,17 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Cosign returns h with a witness's cosignature (C2SP tlog-cosignature, version 1), which
-// says that it has seen no log but those that lead to h, until now.
+// Cosign returns h with a witness's cosignature added (C2SP tlog-cosignature, version 1). The cosignature states that
+// every tree head the witness has seen up to now is consistent with h.
 func Cosign(key crypto.Signer, h Head, now time.Time) (Head, error) {
 	pub, ok := key.Public().(ed25519.PublicKey)
 	body, _, signed := strings.Cut(h.Note, "\n\n")
 	if !ok || !signed {
 		return Head{}, fmt.Errorf("cosign tree head: want an Ed25519 key and a signed head, have %T", key.Public())
 	}
-	w := witness{record.PublicKey(pub)}
+	w := witnessVerifier{record.PublicKey(pub)}
 	stamp := binary.BigEndian.AppendUint64(nil, uint64(now.Unix()))
-	sig, err := key.Sign(rand.Reader, cosigned(body+"\n", stamp), crypto.Hash(0))
+	sig, err := key.Sign(rand.Reader, cosignedMessage(body+"\n", stamp), crypto.Hash(0))
 	if err != nil {
 		return Head{}, fmt.Errorf("cosign tree head: %w", err)
 	}
@@ -35,30 +35,30 @@ func Cosign(key crypto.Signer, h Head, now time.Time) (Head, error) {
 	return h, nil
 }
 
-// cosigned is what a witness signs of a note's text.
-func cosigned(text string, stamp []byte) []byte {
+// cosignedMessage returns the bytes that a witness signs for a note's text and a timestamp.
+func cosignedMessage(text string, stamp []byte) []byte {
 	return fmt.Appendf(nil, "cosignature/v1\ntime %d\n%s", binary.BigEndian.Uint64(stamp), text)
 }
 
-// Witnesses returns who of the mesh's witnesses have cosigned a head.
+// Witnesses returns the IDs of the mesh's witnesses that have cosigned h.
 func Witnesses(h Head, mesh record.Mesh) (out []record.NodeID) {
 	for _, m := range mesh.Witnesses {
-		if _, err := note.Open([]byte(h.Note), note.VerifierList(witness{m.Key})); err == nil {
+		if _, err := note.Open([]byte(h.Note), note.VerifierList(witnessVerifier{m.Key})); err == nil {
 			out = append(out, m.Key.ID())
 		}
 	}
 	return out
 }
 
-// Gather returns the head of some notes with one signature of each of mesh's keepers and
-// witnesses that is in any of them, and nothing else that was in them.
+// Gather merges several signed notes of the same tree head. The result has one signature from each keeper or witness
+// of the mesh that signed any of the notes. Other signatures are dropped.
 func Gather(mesh record.Signed[record.Mesh], notes ...string) (Head, error) {
 	var known []note.Verifier
 	for _, k := range mesh.Value.Keepers {
-		known = append(known, keeper{Origin(mesh.Ref()), k.Key})
+		known = append(known, keeperVerifier{Origin(mesh.Ref()), k.Key})
 	}
 	for _, w := range mesh.Value.Witnesses {
-		known = append(known, witness{w.Key})
+		known = append(known, witnessVerifier{w.Key})
 	}
 	text, signs, have := "", "", map[uint32]bool{}
 	for _, s := range notes {
@@ -77,16 +77,16 @@ func Gather(mesh record.Signed[record.Mesh], notes ...string) (Head, error) {
 	return Open(text+"\n"+signs, mesh)
 }
 
-// A witness verifies one witness's cosignatures.
-type witness struct{ key record.PublicKey }
+// A witnessVerifier verifies one witness's cosignatures.
+type witnessVerifier struct{ key record.PublicKey }
 
-const algCosignature = 4 // of signed notes
+const algCosignature = 4 // signed-note algorithm ID
 
 // Name implements note.Verifier.
-func (w witness) Name() string { return "idlemesh/witness/" + w.key.ID().String() }
+func (w witnessVerifier) Name() string { return "idlemesh/witness/" + w.key.ID().String() }
 
 // KeyHash implements note.Verifier.
-func (w witness) KeyHash() uint32 {
+func (w witnessVerifier) KeyHash() uint32 {
 	h := sha256.New()
 	h.Write([]byte(w.Name() + "\n"))
 	h.Write([]byte{algCosignature})
@@ -95,6 +95,6 @@ func (w witness) KeyHash() uint32 {
 }
 
 // Verify implements note.Verifier.
-func (w witness) Verify(msg, sig []byte) bool {
-	return len(sig) == 8+ed25519.SignatureSize && w.key.Verify(cosigned(string(msg), sig[:8]), sig[8:])
+func (w witnessVerifier) Verify(msg, sig []byte) bool {
+	return len(sig) == 8+ed25519.SignatureSize && w.key.Verify(cosignedMessage(string(msg), sig[:8]), sig[8:])
 }

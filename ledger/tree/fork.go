@@ -9,9 +9,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Forks returns the evidence that two signed heads of mesh are against its keepers: one
-// for each that signed both, when they have one size and different roots. It is an
-// ErrHead when they agree, or when no keeper signed both.
+// Forks compares two signed tree heads of the same size with different roots and returns evidence against each keeper
+// that signed both. It returns ErrHead if the heads do not conflict or no keeper signed both.
 func Forks(a, b string, mesh record.Signed[record.Mesh]) ([]record.Evidence, error) {
 	first, err := parseHead(a, Origin(mesh.Ref()))
 	if err != nil {
@@ -41,23 +40,23 @@ func Forks(a, b string, mesh record.Signed[record.Mesh]) ([]record.Evidence, err
 	return out, nil
 }
 
-// signedBy returns a keeper's signature of a head, once it has been verified.
+// signedBy returns the given keeper's signature of h, if it is present and valid.
 func signedBy(h Head, mesh record.Signed[record.Mesh], key record.PublicKey) (s record.HeadSign, ok bool) {
-	k := recordingVerifier{keeper: keeper{Origin(mesh.Ref()), key}}
+	k := recordingVerifier{keeperVerifier: keeperVerifier{Origin(mesh.Ref()), key}}
 	if _, err := note.Open([]byte(h.Note), note.VerifierList(&k)); err != nil || k.sig == nil {
 		return s, false
 	}
 	return record.HeadSign{Root: h.Root, Sign: k.sig}, true
 }
 
-// A recordingVerifier is a keeper's verifier that keeps the signature it verified.
+// A recordingVerifier is a keeperVerifier that saves the signature it verified.
 type recordingVerifier struct {
-	keeper
+	keeperVerifier
 	sig []byte
 }
 
 func (c *recordingVerifier) Verify(msg, sig []byte) bool {
-	ok := c.keeper.Verify(msg, sig)
+	ok := c.keeperVerifier.Verify(msg, sig)
 	if ok {
 		c.sig = bytes.Clone(sig)
 	}

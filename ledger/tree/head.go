@@ -1,9 +1,9 @@
-// Package tree is the arithmetic of the Merkle log: tree heads, inclusion and
-// consistency proofs and the keepers' signatures, in the C2SP text forms.
+// Package tree implements the Merkle log's tree heads, keeper signatures, and inclusion and consistency proofs, in
+// the C2SP text formats.
 //
-// It needs no disk and no Pebble, so a tenant's client and an auditor with a file
-// check proofs with the same code that makes them. The tree is that of RFC 6962 over
-// SHA-256; a leaf is an encoded record.Leaf.
+// The tree is that of RFC 6962 over SHA-256, and each leaf is an encoded record.Leaf. The package does not depend on
+// Pebble or a disk, so clients and offline auditors check proofs with the same code that creates them. Its functions
+// keep no state and are safe for concurrent use.
 package tree
 
 import (
@@ -25,46 +25,47 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A Head is a tree head: size and root of the log at one moment. (The word
-// checkpoint always means a job's.)
+// A Head is a tree head: the size and root hash of the log at one moment. C2SP calls this a checkpoint, but in this
+// project that word refers to a job's saved state.
 type Head struct {
 	Size uint64
 	Root record.Ref
-	// Note is the signed form, a C2SP tlog-checkpoint: the lines origin, size and
-	// root, then a signature a keeper. Empty for a head that nobody has signed.
+	// Note is the signed form, a C2SP tlog-checkpoint: lines for origin, size and root, then one signature line per
+	// keeper. It is empty if the head is unsigned.
 	Note string
 }
 
 var (
-	// ErrHead is returned for a tree head that is malformed, of another mesh, or
-	// without a quorum of its keepers.
+	// ErrHead is returned for a tree head that is malformed, belongs to another mesh, or is not signed by a quorum of
+	// keepers.
 	ErrHead = errors.New("tree head does not verify")
-	// ErrProof is returned for a proof that does not lead from its leaf to its head.
+	// ErrProof is returned for a proof that is malformed or whose hashes do not match its tree head.
 	ErrProof = errors.New("proof does not verify")
 )
 
-// maxNote bounds a signed head: 255 signatures and some of witnesses.
+// maxNote limits the size of a signed head in bytes. It allows for 255 keeper signatures and some witness
+// cosignatures.
 const maxNote = 64 << 10
 
-// Origin is the first line of every tree head of a mesh, and the name of all its
-// keepers' keys: together they are the log. Their keys tell them apart.
+// Origin returns the first line of every tree head of a mesh. It is also the signer name that all keepers share;
+// their keys distinguish them.
 func Origin(mesh record.Ref) string { return "idlemesh/" + mesh.String() }
 
-// Sign returns the head signed by one keeper.
+// Sign returns the tree head for size and root, signed by one keeper.
 func Sign(key crypto.Signer, mesh record.Ref, size uint64, root record.Ref) (Head, error) {
 	pub, ok := key.Public().(ed25519.PublicKey)
 	if !ok {
 		return Head{}, fmt.Errorf("sign tree head: want an Ed25519 key, have %T", key.Public())
 	}
 	text := string(record.HeadText(mesh, size, root))
-	msg, err := note.Sign(&note.Note{Text: text}, signer{keeper{Origin(mesh), record.PublicKey(pub)}, key})
+	msg, err := note.Sign(&note.Note{Text: text}, signer{keeperVerifier{Origin(mesh), record.PublicKey(pub)}, key})
 	if err != nil {
 		return Head{}, fmt.Errorf("sign tree head: %w", err)
 	}
 	return Head{Size: size, Root: root, Note: string(msg)}, nil
 }
 
-// Join returns the heads' common head with the signatures of all. They must agree.
+// Join merges the signatures of several copies of the same tree head. It fails if the heads differ.
 func Join(heads ...Head) (Head, error) {
 	if len(heads) == 0 {
 		return Head{}, fmt.Errorf("%w: none given", ErrHead)
@@ -94,7 +95,7 @@ func Open(text string, mesh record.Signed[record.Mesh]) (Head, error) {
 	}
 	var known []note.Verifier
 	for _, k := range mesh.Value.Keepers {
-		known = append(known, keeper{Origin(mesh.Ref()), k.Key})
+		known = append(known, keeperVerifier{Origin(mesh.Ref()), k.Key})
 	}
 	n, err := note.Open([]byte(text), note.VerifierList(known...))
 	if err != nil {
@@ -105,20 +106,20 @@ func Open(text string, mesh record.Signed[record.Mesh]) (Head, error) {
 		signed[s.Hash] = true
 	}
 	if quorum := max(int(mesh.Value.Quorum), 1); len(signed) < quorum {
-		return Head{}, fmt.Errorf("%w: signed by %d of the mesh's keepers, %d must", ErrHead, len(signed), quorum)
+		return Head{}, fmt.Errorf("%w: signed by %d of the mesh's keepers, need %d", ErrHead, len(signed), quorum)
 	}
 	return h, nil
 }
 
-// parseHead reads a note's three lines. An empty origin stands for any of ours.
+// parseHead parses the three body lines of a signed note. An empty origin accepts any Idlemesh origin.
 func parseHead(text, origin string) (Head, error) {
 	body, signs, ok := strings.Cut(text, "\n\n")
 	lines := strings.Split(body, "\n")
 	if !ok || !canonical(signs) || len(text) > maxNote || len(lines) != 3 {
-		return Head{}, fmt.Errorf("%w: want three lines, an empty one and signatures", ErrHead)
+		return Head{}, fmt.Errorf("%w: want three lines, a blank line and signatures", ErrHead)
 	}
 	if origin != "" && lines[0] != origin || !strings.HasPrefix(lines[0], "idlemesh/") {
-		return Head{}, fmt.Errorf("%w: of %q, want %q", ErrHead, lines[0], origin)
+		return Head{}, fmt.Errorf("%w: origin is %q, want %q", ErrHead, lines[0], origin)
 	}
 	size, err := parseNumber(lines[1])
 	if err != nil {
@@ -131,7 +132,7 @@ func parseHead(text, origin string) (Head, error) {
 	return Head{Size: size, Root: root, Note: text}, nil
 }
 
-// canonical reports whether each signature is written in the one way that base64 has.
+// canonical reports whether every signature line uses canonical base64.
 func canonical(signs string) bool {
 	for line := range strings.Lines(signs) {
 		line = strings.TrimSuffix(line, "\n")
@@ -161,17 +162,17 @@ func parseHash(s string) (r record.Ref, err error) {
 	return record.Ref(b), nil
 }
 
-// A keeper verifies one keeper's signatures, by the rule of package record.
-type keeper struct {
+// A keeperVerifier is a note.Verifier for one keeper. It verifies signatures with record.PublicKey.Verify.
+type keeperVerifier struct {
 	name string
 	key  record.PublicKey
 }
 
-const algEd25519 = 1 // of signed notes
+const algEd25519 = 1 // signed-note algorithm ID
 
-func (k keeper) Name() string { return k.name }
+func (k keeperVerifier) Name() string { return k.name }
 
-func (k keeper) KeyHash() uint32 {
+func (k keeperVerifier) KeyHash() uint32 {
 	h := sha256.New()
 	h.Write([]byte(k.name + "\n"))
 	h.Write([]byte{algEd25519})
@@ -179,10 +180,10 @@ func (k keeper) KeyHash() uint32 {
 	return binary.BigEndian.Uint32(h.Sum(nil))
 }
 
-func (k keeper) Verify(msg, sig []byte) bool { return k.key.Verify(msg, sig) }
+func (k keeperVerifier) Verify(msg, sig []byte) bool { return k.key.Verify(msg, sig) }
 
 type signer struct {
-	keeper
+	keeperVerifier
 	secret crypto.Signer
 }
 

@@ -7,10 +7,10 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A Promise is a keeper's word for entries that it has acknowledged, until a tree head
-// over them is there that counts: each stands at its index in every log of at least Size
-// entries, and there is such a log by the deadline. Signed, it is a submitter's evidence
-// against the keeper should that not be so.
+// A Promise is a keeper's commitment for entries that it has acknowledged but that no quorum-signed tree head covers
+// yet. It states that each entry is at its index in every log of at least Size entries, and that the log reaches that
+// size by Deadline. If either turns out false, the submitter can use the signed promise as evidence against the
+// keeper.
 type Promise struct {
 	Mesh     record.Ref    `cbor:"1,keyasint"`
 	Entries  []Promised    `cbor:"2,keyasint"`
@@ -18,7 +18,7 @@ type Promise struct {
 	Deadline record.Millis `cbor:"4,keyasint"` // in ledger time
 }
 
-// A Promised is one entry and its place.
+// A Promised is one entry of a Promise and its promised log index.
 type Promised struct {
 	Entry record.Ref `cbor:"1,keyasint"` // hash of the signed entry
 	Index uint64     `cbor:"2,keyasint"`
@@ -28,7 +28,7 @@ type Promised struct {
 func (Promise) Type() record.Type { return "idlemesh/promise" }
 
 var (
-	// ErrPromise is returned for a promise that no keeper of the mesh has made.
+	// ErrPromise is returned for a promise that is malformed or not signed by a keeper of the mesh.
 	ErrPromise = errors.New("promise does not verify")
 	// ErrBreach is returned for a promise that was not kept.
 	ErrBreach = errors.New("a keeper has broken its promise")
@@ -41,19 +41,19 @@ func OpenPromise(raw record.Raw, mesh record.Signed[record.Mesh]) (record.Signed
 		return p, fmt.Errorf("%w: %w", ErrPromise, err)
 	}
 	if _, ok := mesh.Value.Keeper(p.By()); !ok || p.Value.Mesh != mesh.Ref() {
-		return p, fmt.Errorf("%w: not by a keeper of this mesh", ErrPromise)
+		return p, fmt.Errorf("%w: not signed by a keeper of this mesh", ErrPromise)
 	}
 	for _, e := range p.Value.Entries {
 		if e.Index >= p.Value.Size {
-			return p, fmt.Errorf("%w: index %d in a log of %d", ErrPromise, e.Index, p.Value.Size)
+			return p, fmt.Errorf("%w: index %d is out of range for log size %d", ErrPromise, e.Index, p.Value.Size)
 		}
 	}
 	return p, nil
 }
 
-// Breach returns an ErrBreach when what was proven cannot be with the promise kept: a
-// log long enough has another entry at a promised index, or ledger time is past the
-// deadline in a log that is too short. The promise and the proof are then the evidence.
+// Breach returns ErrBreach if the proven entry contradicts the promise: either a log of the promised size has a
+// different entry at a promised index, or the log is still too short after the deadline. The promise and the proof
+// together are then evidence against the keeper.
 func (p Promise) Breach(x Proven) error {
 	if x.Head.Size < p.Size {
 		if x.Time > p.Deadline {

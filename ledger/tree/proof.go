@@ -10,17 +10,17 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A Proof shows that a leaf stands at Index of the log under Head. Its text form is a
-// C2SP tlog-proof whose extra data are the leaf's bytes, so that the entry itself is
-// in the file. A parsed Proof says nothing until Check has verified it.
+// A Proof is an inclusion proof for the leaf at Index in the log that Head describes. Its text form is a C2SP
+// tlog-proof with the leaf as extra data, so the file contains the entry itself. A parsed Proof must not be trusted
+// until Check has verified it.
 type Proof struct {
 	Index uint64
 	Leaf  []byte       // an encoded record.Leaf
-	Path  []record.Ref // from the leaf's sibling up
+	Path  []record.Ref // sibling hashes from the leaf up to the root
 	Head  Head
 }
 
-// A Proven is what a verified proof shows.
+// A Proven is the entry and tree head that a verified proof establishes.
 type Proven struct {
 	Index uint64
 	Time  record.Millis
@@ -30,8 +30,8 @@ type Proven struct {
 
 const (
 	proofMagic = "c2sp.org/tlog-proof@v1"
-	maxProof   = 1 << 20 // bytes of text
-	maxPath    = 63      // hashes: sizes are below 2^63
+	maxProof   = 1 << 20 // maximum size of a proof in bytes
+	maxPath    = 63      // maximum number of hashes, since log sizes are below 2^63
 )
 
 // MarshalText returns the tlog-proof.
@@ -45,15 +45,15 @@ func (p Proof) MarshalText() ([]byte, error) {
 	return []byte(b.String()), nil
 }
 
-// UnmarshalText reads a tlog-proof strictly: only what MarshalText writes.
+// UnmarshalText parses a tlog-proof. It accepts only the exact form that MarshalText writes.
 func (p *Proof) UnmarshalText(text []byte) error {
 	if len(text) > maxProof {
-		return fmt.Errorf("%w: text of %d bytes, at most %d", ErrProof, len(text), maxProof)
+		return fmt.Errorf("%w: proof is %d bytes, limit is %d", ErrProof, len(text), maxProof)
 	}
 	top, head, ok := strings.Cut(string(text), "\n\n")
 	lines := strings.Split(top, "\n")
 	if !ok || len(lines) < 3 || len(lines) > 3+maxPath || lines[0] != proofMagic {
-		return fmt.Errorf("%w: not a tlog-proof of ours: want %q, extra, index, hashes, an empty line and a tree head", ErrProof, proofMagic)
+		return fmt.Errorf("%w: not an Idlemesh tlog-proof: want %q, extra, index, hashes, an empty line and a tree head", ErrProof, proofMagic)
 	}
 	got, err := parseProof(lines[1:])
 	if err != nil {
@@ -70,11 +70,11 @@ func parseProof(lines []string) (p Proof, err error) {
 	extra, ok := strings.CutPrefix(lines[0], "extra ")
 	if p.Leaf, err = base64.StdEncoding.DecodeString(extra); !ok || err != nil ||
 		base64.StdEncoding.EncodeToString(p.Leaf) != extra {
-		return p, fmt.Errorf("%.24q: want extra and the leaf in base64", lines[0])
+		return p, fmt.Errorf("%.24q: want \"extra\" followed by the leaf in base64", lines[0])
 	}
 	index, ok := strings.CutPrefix(lines[1], "index ")
 	if !ok {
-		return p, fmt.Errorf("%.24q: want index and a decimal", lines[1])
+		return p, fmt.Errorf("%.24q: want \"index\" followed by a decimal number", lines[1])
 	}
 	if p.Index, err = parseNumber(index); err != nil {
 		return p, fmt.Errorf("index %w", err)
@@ -89,26 +89,25 @@ func parseProof(lines []string) (p Proof, err error) {
 	return p, nil
 }
 
-// Check verifies p with nothing at hand but the mesh file: that a quorum of its
-// keepers signed the head, that the leaf stands in the log under it, and that its
-// author signed the entry.
+// Check verifies p using only the mesh file. It checks that a quorum of keepers signed the head, that the leaf is
+// included under that head, and that the entry's signature is valid.
 func Check(p Proof, mesh record.Signed[record.Mesh]) (Proven, error) {
 	head, err := Open(p.Head.Note, mesh)
 	if err != nil {
 		return Proven{}, err
 	}
 	if p.Index >= head.Size {
-		return Proven{}, fmt.Errorf("%w: index %d in a log of %d", ErrProof, p.Index, head.Size)
+		return Proven{}, fmt.Errorf("%w: index %d is out of range for log size %d", ErrProof, p.Index, head.Size)
 	}
 	err = tlog.CheckRecord(hashes(p.Path), int64(head.Size), tlog.Hash(head.Root), int64(p.Index), tlog.RecordHash(p.Leaf))
 	if err != nil {
 		return Proven{}, fmt.Errorf("%w: its hashes do not lead to the tree head", ErrProof)
 	}
-	return open(p.Index, p.Leaf, head)
+	return openLeaf(p.Index, p.Leaf, head)
 }
 
-// open reads a leaf that has been proved.
-func open(index uint64, raw []byte, head Head) (Proven, error) {
+// openLeaf decodes a leaf whose inclusion has been proved and verifies its entry.
+func openLeaf(index uint64, raw []byte, head Head) (Proven, error) {
 	var leaf record.Leaf
 	if err := record.Decode(raw, &leaf); err != nil {
 		return Proven{}, fmt.Errorf("%w: leaf: %w", ErrProof, err)
@@ -120,14 +119,14 @@ func open(index uint64, raw []byte, head Head) (Proven, error) {
 	return Proven{Index: index, Time: leaf.Time, Entry: entry, Head: head}, nil
 }
 
-// CheckConsistency verifies that older is a prefix of newer. It does not look at
-// their signatures: Open does.
+// CheckConsistency verifies that the log of older is a prefix of the log of newer. It does not check the heads'
+// signatures; use Open for that.
 func CheckConsistency(older, newer Head, path []record.Ref) error {
 	if older.Size == 0 && len(path) == 0 || older.Size == newer.Size && older.Root == newer.Root && len(path) == 0 {
 		return nil
 	}
 	if older.Size >= newer.Size || older.Size == 0 || len(path) > maxPath {
-		return fmt.Errorf("%w: no path leads from size %d to %d", ErrProof, older.Size, newer.Size)
+		return fmt.Errorf("%w: invalid consistency proof from size %d to %d", ErrProof, older.Size, newer.Size)
 	}
 	err := tlog.CheckTree(hashes(path), int64(newer.Size), tlog.Hash(newer.Root), int64(older.Size), tlog.Hash(older.Root))
 	if err != nil {

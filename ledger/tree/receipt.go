@@ -13,9 +13,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A receipt is a COSE Receipt (RFC 9942) of inclusion in a tree of RFC 9162: a
-// COSE_Sign1 by a keeper whose payload, the root of the tree, is left out. The leaf
-// travels in the unprotected header, under a private label.
+// A receipt is a COSE Receipt (RFC 9942) for inclusion in an RFC 9162 tree. It is a COSE_Sign1 by one keeper with the
+// tree root as its detached payload. The leaf is carried in the unprotected header under a private label.
 type receipt struct {
 	_           struct{} `cbor:",toarray"`
 	Protected   []byte
@@ -25,7 +24,7 @@ type receipt struct {
 		} `cbor:"396,keyasint"`
 		Leaf []byte `cbor:"-65537,keyasint"`
 	}
-	Payload   []byte // nil
+	Payload   []byte // always nil, because the payload is detached
 	Signature []byte
 }
 
@@ -59,11 +58,11 @@ const (
 	rfc9162     = 1
 )
 
-// ErrAlone is returned for a COSE Receipt of a mesh whose heads several keepers must sign.
-var ErrAlone = errors.New("a COSE Receipt has one signature, the mesh's keepers must give more")
+// ErrNeedsQuorum is returned for a COSE Receipt in a mesh whose tree heads need more than one keeper's signature.
+var ErrAlone = errors.New("a COSE Receipt holds only one signature, fewer than the mesh's quorum")
 
-// SignReceipt returns a proof as a COSE Receipt, signed by one keeper of the mesh, who
-// must know that its log has the proof's head.
+// SignReceipt encodes a proof as a COSE Receipt signed by one keeper. The caller must ensure that the proof's head
+// belongs to that keeper's log.
 func SignReceipt(key crypto.Signer, mesh record.Signed[record.Mesh], p Proof) ([]byte, error) {
 	if mesh.Value.Quorum > 1 {
 		return nil, fmt.Errorf("sign receipt: %w: %d", ErrAlone, mesh.Value.Quorum)
@@ -101,9 +100,8 @@ func SignReceipt(key crypto.Signer, mesh record.Signed[record.Mesh], p Proof) ([
 // IsReceipt reports whether b looks like a COSE Receipt rather than a tlog-proof.
 func IsReceipt(b []byte) bool { return len(b) > 0 && b[0] == coseSign1 }
 
-// CheckReceipt verifies a COSE Receipt with nothing at hand but the mesh file, as Check
-// does a proof. A receipt has one keeper's signature, so it counts in a mesh whose quorum
-// is one.
+// CheckReceipt verifies a COSE Receipt using only the mesh file, as Check does for a proof. A receipt has a single
+// signature, so it is valid only in a mesh whose quorum is one.
 func CheckReceipt(b []byte, mesh record.Signed[record.Mesh]) (Proven, error) {
 	var (
 		r     receipt
@@ -111,7 +109,7 @@ func CheckReceipt(b []byte, mesh record.Signed[record.Mesh]) (Proven, error) {
 		proof inclusion
 	)
 	if len(b) > maxProof || !IsReceipt(b) {
-		return Proven{}, fmt.Errorf("%w: not a COSE Receipt of ours", ErrProof)
+		return Proven{}, fmt.Errorf("%w: not an Idlemesh COSE Receipt", ErrProof)
 	}
 	if err := record.Decode(b[1:], &r); err != nil {
 		return Proven{}, fmt.Errorf("%w: receipt: %w", ErrProof, err)
@@ -129,19 +127,18 @@ func CheckReceipt(b []byte, mesh record.Signed[record.Mesh]) (Proven, error) {
 	if err != nil {
 		return Proven{}, err
 	}
-	return open(proof.Index, r.Unprotected.Leaf, head)
+	return openLeaf(proof.Index, r.Unprotected.Leaf, head)
 }
 
-// receiptHead computes the root that the receipt's proof leads to and verifies that a
-// keeper of the mesh has signed it.
+// receiptHead computes the root from the receipt's inclusion proof and verifies that a keeper of the mesh signed it.
 func receiptHead(r receipt, h receiptHeader, proof inclusion, mesh record.Signed[record.Mesh]) (Head, error) {
 	if h.Alg != coseEd25519 || h.Structure != rfc9162 || h.Claims.Issuer != Origin(mesh.Ref()) {
-		return Head{}, fmt.Errorf("%w: a receipt of %q, want %q", ErrHead, h.Claims.Issuer, Origin(mesh.Ref()))
+		return Head{}, fmt.Errorf("%w: receipt issuer is %q, want %q", ErrHead, h.Claims.Issuer, Origin(mesh.Ref()))
 	}
 	if mesh.Value.Quorum > 1 {
 		return Head{}, fmt.Errorf("%w: %w: %d", ErrHead, ErrAlone, mesh.Value.Quorum)
 	}
-	root, ok := climb(proof, r.Unprotected.Leaf)
+	root, ok := rootFromPath(proof, r.Unprotected.Leaf)
 	if !ok {
 		return Head{}, fmt.Errorf("%w: %d hashes do not lead from entry %d to a tree of %d", ErrProof, len(proof.Path), proof.Index, proof.Size)
 	}
@@ -157,8 +154,8 @@ func receiptHead(r receipt, h receiptHeader, proof inclusion, mesh record.Signed
 	return Head{}, fmt.Errorf("%w: no keeper of the mesh has signed the root that the receipt leads to", ErrHead)
 }
 
-// climb computes the root from a leaf and its path (RFC 9162, section 2.1.3.2).
-func climb(p inclusion, leaf []byte) (record.Ref, bool) {
+// rootFromPath computes the root hash from a leaf and its inclusion path (RFC 9162, section 2.1.3.2).
+func rootFromPath(p inclusion, leaf []byte) (record.Ref, bool) {
 	if p.Index >= p.Size || p.Size > 1<<63-1 || len(p.Path) > maxPath {
 		return record.Ref{}, false
 	}

@@ -9,12 +9,11 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// An Edge is the right edge of a Merkle tree: the roots of its largest whole subtrees,
-// from the left. It is all of a tree that a new leaf is hashed with, so neither adding
-// one nor computing the root reads the store.
+// A CompactRange holds the roots of the maximal perfect subtrees of a Merkle tree, from left to right. These hashes
+// are enough to append a leaf and to compute the root without reading the store.
 type Edge []tlog.Hash
 
-// ReadEdge reads the edge of the tree of size.
+// ReadCompactRange reads the compact range of the tree with size leaves.
 func ReadEdge(size uint64, r tlog.HashReader) (Edge, error) {
 	var at []int64
 	for level := bits.Len64(size) - 1; level >= 0; level-- {
@@ -25,8 +24,8 @@ func ReadEdge(size uint64, r tlog.HashReader) (Edge, error) {
 	return r.ReadHashes(at)
 }
 
-// Add appends the leaf with that index, and returns the hashes that it completes, its
-// own first: those that tlog stores for it.
+// Add appends the leaf at index. It returns the hashes that tlog stores for that leaf: the leaf hash, followed by the
+// root of each subtree that the leaf completes.
 func (e *Edge) Add(index uint64, leaf []byte) []tlog.Hash {
 	h := tlog.RecordHash(leaf)
 	done := []tlog.Hash{h}

@@ -1,0 +1,102 @@
+package account
+
+import (
+	"math"
+
+	"idlemesh/ledger/record"
+)
+
+// PaymentTerms describes how a running lease is paid with vouchers. Payer and provider apply the same rules, so each
+// knows when the other will stop, and cheating gains either side at most one interval of work.
+type Pace struct {
+	Rate     record.Amount // price per hour of reference-GPU work
+	Reserve  record.Amount // upper limit for voucher amounts
+	Interval record.Millis // time within which reported work must be paid
+	// Credit is how much longer than Interval the provider keeps working unpaid, for example while the payer is
+	// offline. Zero means no grace period.
+	Credit record.Millis
+}
+
+// Pay returns the voucher that follows last when the provider reports claimed work, or false if none should be
+// signed. Vouchers are issued only in response to reports, so payment stops when a run goes silent. Pay refuses a
+// claim that shows no progress or exceeds maxWork, the most that the device can have done so far. It never pays more
+// than the reserve.
+func (p Pace) Pay(claimed, maxWork record.Work, last record.Voucher) (record.Voucher, bool) {
+	amount := p.due(claimed)
+	if claimed <= last.Work || claimed > maxWork || amount < last.Amount || last.N == math.MaxUint32 {
+		return last, false
+	}
+	last.N, last.Amount, last.Work = last.N+1, amount, claimed
+	return last, true
+}
+
+// accepts reports whether v is a valid successor of last and pays in full for the work it states.
+func (p Pace) accepts(v, last record.Voucher) bool {
+	return v.Lease == last.Lease && v.Epoch == last.Epoch && v.N > last.N && v.Work >= last.Work &&
+		v.Amount >= last.Amount && v.Amount >= p.due(v.Work) && v.Amount <= p.Reserve
+}
+
+// due returns the charge for w, capped at the reserve.
+func (p Pace) due(w record.Work) record.Amount { return min(Charge(p.Rate, w), p.Reserve) }
+
+// An Action tells a provider whether to continue or pause a run.
+type Stand uint8
+
+// Possible actions.
+const (
+	Go     Stand = iota // keep running
+	Unpaid              // pause because a voucher is overdue
+	Spent               // pause because the reserve is used up, until it is topped up
+)
+
+// A PaymentState is the provider's record of the payments for one run. To start a run, use the zero value with
+// Paid.Lease and Paid.Epoch set.
+type Tab struct {
+	Paid record.Voucher // the last accepted voucher
+	owed []claim        // claims that Paid does not cover, oldest first
+}
+
+// A claim is a run's cumulative work at a point in time.
+type claim struct {
+	at   record.Millis
+	work record.Work
+}
+
+// minClaimInterval is the minimum time between recorded claims, in milliseconds. Work reported sooner is included in
+// the next claim.
+const minClaimInterval = 1000
+
+// Claim records the run's cumulative work at time now.
+func (t *Tab) Claim(now record.Millis, work record.Work) {
+	last := claim{at: math.MinInt64, work: t.Paid.Work}
+	if n := len(t.owed); n > 0 {
+		last = t.owed[n-1]
+	}
+	if work > last.work && now-minClaimInterval >= last.at {
+		t.owed = append(t.owed, claim{now, work})
+	}
+}
+
+// Accept records a voucher. It returns false if the voucher is replayed, belongs to another lease or epoch, exceeds
+// the reserve, or pays less than the charge for its work.
+func (t *Tab) Take(p Pace, v record.Voucher) bool {
+	if !p.accepts(v, t.Paid) {
+		return false
+	}
+	t.Paid = v
+	for len(t.owed) > 0 && t.owed[0].work <= v.Work {
+		t.owed = t.owed[1:]
+	}
+	return true
+}
+
+// Action returns whether a run with the given cumulative work should continue or pause.
+func (t *Tab) Stand(p Pace, now record.Millis, work record.Work) Stand {
+	switch {
+	case Charge(p.Rate, work) >= p.Reserve:
+		return Spent
+	case len(t.owed) > 0 && now-t.owed[0].at > p.Interval+p.Credit:
+		return Unpaid
+	}
+	return Go
+}
