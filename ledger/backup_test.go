@@ -16,27 +16,27 @@ import (
 	"idlemesh/ledger/tree"
 )
 
-// TestBackup takes a copy while entries come, and checks that the copy is a ledger of
-// its own: it verifies, proves and answers, and can be gone on with.
+// TestBackup backs up a running ledger and checks that the copy verifies, proves entries, answers queries and accepts
+// further appends.
 func TestBackup(t *testing.T) {
-	w := newWorld()
+	w := newFixture()
 	files := vfs.NewMem()
 	l := w.open(t, files)
 	apply(t, l, w.deposit(record.Credit))
 	for range 20 {
-		raws, _ := w.whole()
+		raws, _ := w.completeJob()
 		apply(t, l, raws...)
 	}
 	head := l.Head()
-	more, _ := w.whole()
+	more, _ := w.completeJob()
 	apply(t, l, more...)
 	if err := l.Backup("copy", head); err != nil {
 		t.Fatal(err)
 	}
 	if err := l.Backup("copy", head); !errors.Is(err, fs.ErrExist) {
-		t.Errorf("a second time: %v", err)
+		t.Errorf("backup to an existing directory: %v", err)
 	}
-	later, _ := w.whole()
+	later, _ := w.completeJob()
 	apply(t, l, later...)
 	r, err := ledger.OpenReadOnly("copy", w.mesh, w.config(files))
 	if err != nil {
@@ -55,7 +55,7 @@ func TestBackup(t *testing.T) {
 		}
 	}
 	if _, err := r.Prove(62); !errors.Is(err, ledger.ErrNotFound) {
-		t.Errorf("proof of what the signed head does not have: %v", err)
+		t.Errorf("proof of an entry beyond the signed head: %v", err)
 	}
 	if b, err := r.Balance(account.ID{Kind: account.Provider, Owner: public(w.provider).ID()}); err != nil || b.Free() != 21*6 {
 		t.Errorf("balance %v, %v", b.Free(), err)
@@ -70,38 +70,39 @@ func TestBackup(t *testing.T) {
 	defer again.Close()
 	apply(t, again, later...)
 	if again.Head().Root != l.Head().Root {
-		t.Error("the copy goes on to another root")
+		t.Error("the copy has a different root after the same appends")
 	}
 }
 
-// TestBackupRefuses hands over heads that the log does not lead to: nothing is left.
-func TestBackupRefuses(t *testing.T) {
-	w, other := newWorld(), newWorld()
+// TestBackupRejectsForeignHead checks that Backup and KeepHead reject a head that does not match the log, and that no
+// partial copy remains.
+func TestBackupRejectsForeignHead(t *testing.T) {
+	w, other := newFixture(), newFixture()
 	files := vfs.NewMem()
 	l := w.open(t, files)
 	apply(t, l, w.deposit(1))
 	other.n = 99
 	o := other.open(t, vfs.NewMem())
 	apply(t, o, other.deposit(1), other.deposit(2))
-	for name, head := range map[string]tree.Head{"another log's": o.Head(), "another root": {Size: 1, Root: record.Ref{1}}, "one to come": {Size: 9}} {
+	for name, head := range map[string]tree.Head{"head of another log": o.Head(), "wrong root": {Size: 1, Root: record.Ref{1}}, "size beyond the log": {Size: 9}} {
 		if err := l.Backup("copy", head); !errors.Is(err, ledger.ErrCorrupt) {
 			t.Errorf("%s: %v", name, err)
 		}
 		if _, err := files.Stat("copy"); err == nil {
-			t.Errorf("%s: the copy is there", name)
+			t.Errorf("%s: a partial copy was left behind", name)
 		}
 		if err := l.KeepHead(head); err == nil {
-			t.Errorf("%s: kept", name)
+			t.Errorf("%s: KeepHead succeeded, want an error", name)
 		}
 	}
-	if err := l.Backup("copy", l.Head()); err != nil { // nothing above has broken the ledger
+	if err := l.Backup("copy", l.Head()); err != nil { // The errors above must not have failed the ledger permanently.
 		t.Error(err)
 	}
 }
 
-// TestKeepHead makes a copy entry by entry, as a mirror does.
+// TestKeepHead builds a copy entry by entry, as a mirror does, and proves an entry under the saved head.
 func TestKeepHead(t *testing.T) {
-	w := newWorld()
+	w := newFixture()
 	l := w.open(t, vfs.NewMem())
 	apply(t, l, w.deposit(5), w.deposit(6), w.deposit(7))
 	files := vfs.NewMem()
@@ -136,7 +137,7 @@ func TestKeepHead(t *testing.T) {
 }
 
 func TestRebuild(t *testing.T) {
-	w := newWorld()
+	w := newFixture()
 	files := vfs.NewMem()
 	w.fill(t, files, 300)
 	l, err := ledger.OpenReadOnly("mesh", w.mesh, w.config(files))
@@ -156,17 +157,16 @@ func TestRebuild(t *testing.T) {
 		t.Fatal(err)
 	}
 	if again.Head().Root != head.Root {
-		t.Error("what was rebuilt has another root")
+		t.Error("the rebuilt ledger has a different root")
 	}
 	if err := again.Close(); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// TestRebuildFinds changes keys behind the ledger's back. What is rebuilt does without
-// them, and is a ledger that verifies.
-func TestRebuildFinds(t *testing.T) {
-	w := newWorld()
+// TestRebuildDetectsTampering edits keys directly in Pebble and checks that Rebuild reports corruption.
+func TestRebuildDetectsTampering(t *testing.T) {
+	w := newFixture()
 	files := vfs.NewMem()
 	w.fill(t, files, 3)
 	for _, prefix := range []string{"t/", "h/", "k/", "c/", "j/", "n/", "d/", "s/b/", "s/l/"} {
@@ -181,7 +181,7 @@ func TestRebuildFinds(t *testing.T) {
 			tamper(t, copied, prefix, change)
 			l, err := ledger.OpenReadOnly("mesh", w.mesh, w.config(copied))
 			if err != nil {
-				continue // seen at once
+				continue // Open already detected the damage.
 			}
 			if _, err := l.Rebuild(t.Context(), "again", nil); !errors.Is(err, ledger.ErrCorrupt) {
 				t.Errorf("%s %s: %v", prefix, how, err)
@@ -191,9 +191,9 @@ func TestRebuildFinds(t *testing.T) {
 	}
 }
 
-// TestTiles checks a log through its tiles and bundles alone, by tlog's own reader.
+// TestTiles verifies entries using only tiles and entry bundles, read through tlog's tile reader.
 func TestTiles(t *testing.T) {
-	w := newWorld()
+	w := newFixture()
 	l := w.open(t, vfs.NewMem())
 	var batch []record.Raw
 	for range 700 {
@@ -228,26 +228,26 @@ func TestTiles(t *testing.T) {
 		}
 	}
 	for what, err := range map[string]error{
-		"a tile to come":  second(l.Tile(0, 2, 256)),
-		"no hash":         second(l.Tile(0, 0, 0)),
-		"too many":        second(l.Tile(0, 0, 257)),
-		"a level too low": second(l.Tile(-1, 0, 1)),
-		"the top":         second(l.Tile(7, 0, 256)),
-		"beyond the top":  second(l.Tile(8, 0, 1)),
-		"far away":        second(l.Tile(0, 1<<60, 1)),
-		"no such bundle":  second(l.Bundle(1<<60, 256)),
-		"half a bundle":   second(l.Bundle(2, 256)),
-		"backwards":       second(l.Consistency(5, 4)),
-		"sizes to come":   second(l.Consistency(5, 701)),
+		"tile beyond the log":            errOf(l.Tile(0, 2, 256)),
+		"zero width":                     errOf(l.Tile(0, 0, 0)),
+		"width above 256":                errOf(l.Tile(0, 0, 257)),
+		"negative level":                 errOf(l.Tile(-1, 0, 1)),
+		"full tile at the top level":     errOf(l.Tile(7, 0, 256)),
+		"level too high":                 errOf(l.Tile(8, 0, 1)),
+		"huge index":                     errOf(l.Tile(0, 1<<60, 1)),
+		"no such bundle":                 errOf(l.Bundle(1<<60, 256)),
+		"full width of a partial bundle": errOf(l.Bundle(2, 256)),
+		"backwards":                      errOf(l.Consistency(5, 4)),
+		"size beyond the log":            errOf(l.Consistency(5, 701)),
 	} {
 		if !errors.Is(err, ledger.ErrNotFound) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
-	apply(t, l, w.deposit(1)) // none of that has broken the ledger
+	apply(t, l, w.deposit(1)) // The errors above must not have failed the ledger permanently.
 }
 
-func second[T any](_ T, err error) error { return err }
+func errOf[T any](_ T, err error) error { return err }
 
 type tileReader struct{ *ledger.Ledger }
 

@@ -11,13 +11,13 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// BenchmarkAppend appends jobs, a lease and a settlement each, everything on. Beside
-// its rate it reports its floors: what a bare write and fsync of as many bytes reaches,
-// and how many signatures a bare batch verification checks. An entry here has 2.7.
+// BenchmarkAppend appends complete jobs (job, lease and settle entries) with verification and fsync enabled. It also
+// reports two baselines: raw write and fsync of the same size, and raw batch signature verification. An entry has 2.7
+// signatures on average.
 func BenchmarkAppend(b *testing.B) {
 	for _, size := range []int{1, 64, 512} {
 		b.Run(fmt.Sprintf("batch=%d", size), func(b *testing.B) {
-			w := newWorld()
+			w := newFixture()
 			dir := b.TempDir()
 			l, err := ledger.Open(dir, w.mesh, w.keeper, ledger.Config{Log: slog.New(slog.DiscardHandler)})
 			if err != nil {
@@ -32,7 +32,7 @@ func BenchmarkAppend(b *testing.B) {
 					b.StopTimer()
 					raws, at = raws[at:], 0
 					for len(raws) < 8*size {
-						r, _ := w.whole()
+						r, _ := w.completeJob()
 						raws = append(raws, r...)
 					}
 					b.StartTimer()
@@ -48,7 +48,7 @@ func BenchmarkAppend(b *testing.B) {
 	}
 }
 
-// rawSync writes n bytes to a preallocated file and syncs them, over and over.
+// rawSync returns how many times per second it can write and fsync n bytes in a preallocated file.
 func rawSync(b *testing.B, dir string, n int) float64 {
 	f, err := os.CreateTemp(dir, "raw")
 	if err != nil {

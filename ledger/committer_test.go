@@ -15,13 +15,13 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A slow orderer takes a second a batch, and notes what it ordered.
-type slow struct {
+// A slowOrderer takes one second per batch and records the batches.
+type slowOrderer struct {
 	batches [][]string
 	err     error
 }
 
-func (s *slow) Order(_ context.Context, batch []record.Raw) ([]ledger.Outcome, error) {
+func (s *slowOrderer) Order(_ context.Context, batch []record.Raw) ([]ledger.Outcome, error) {
 	time.Sleep(time.Second)
 	var names []string
 	outs := make([]ledger.Outcome, len(batch))
@@ -37,7 +37,7 @@ func raw(i int) record.Raw { return record.Raw{byte(i)} }
 
 func TestCommitterGroups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &slow{}
+		s := &slowOrderer{}
 		c := ledger.NewCommitter(s, 4)
 		var wg sync.WaitGroup
 		for i := range 9 {
@@ -47,10 +47,10 @@ func TestCommitterGroups(t *testing.T) {
 					t.Errorf("append %d: %+v, %v", i, outs, err)
 				}
 			})
-			synctest.Wait() // so that they come in order
+			synctest.Wait() // Wait so that the appends queue in order.
 		}
 		wg.Wait()
-		// The first found nobody; the others waited for it and go by fours, in order.
+		// The first append commits alone. The others queue behind it and commit in order, four per batch.
 		if got := fmt.Sprintf("%q", s.batches); got != `[["\x00"] ["\x01" "\x02" "\x03" "\x04"] ["\x05" "\x06" "\a" "\b"]]` {
 			t.Errorf("ordered %s", got)
 		}
@@ -59,7 +59,7 @@ func TestCommitterGroups(t *testing.T) {
 
 func TestCommitterCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &slow{}
+		s := &slowOrderer{}
 		c := ledger.NewCommitter(s, 0)
 		var wg sync.WaitGroup
 		add := func(ctx context.Context, i int, want error) {
@@ -72,7 +72,7 @@ func TestCommitterCancel(t *testing.T) {
 		}
 		short, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer cancel()
-		add(short, 1, nil) // it commits: its own ctx does not stop that
+		add(short, 1, nil) // This append is already committing when its context expires, so it succeeds.
 		add(short, 2, context.DeadlineExceeded)
 		add(t.Context(), 3, nil)
 		wg.Wait()
@@ -84,7 +84,7 @@ func TestCommitterCancel(t *testing.T) {
 
 func TestCommitterError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &slow{err: ledger.ErrFull}
+		s := &slowOrderer{err: ledger.ErrFull}
 		c := ledger.NewCommitter(s, 0)
 		var wg sync.WaitGroup
 		for range 5 {
@@ -98,9 +98,9 @@ func TestCommitterError(t *testing.T) {
 	})
 }
 
-// TestConcurrent appends from many goroutines while others read, and verifies the end.
+// TestConcurrent appends and reads from many goroutines and then verifies the ledger.
 func TestConcurrent(t *testing.T) {
-	w := newWorld()
+	w := newFixture()
 	l := w.open(t, vfs.NewMem())
 	apply(t, l, w.deposit(record.Credit))
 	c := ledger.NewCommitter(l, 0)

@@ -17,9 +17,9 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// history is what a run acknowledged: the root at each size that was a head.
+// A history records the tree heads that a ledger has acknowledged.
 type history struct {
-	mu    sync.Mutex // several goroutines of the ledger write files at once
+	mu    sync.Mutex // needed because the ledger writes files from several goroutines
 	roots map[uint64]record.Ref
 	acked uint64
 	last  func() // called before the ledger is closed, if set
@@ -31,17 +31,18 @@ func (h *history) ack(head record.Ref, size uint64) {
 	h.roots[size], h.acked = head, size
 }
 
-// appends runs n jobs through a fresh ledger in fs until an error, and tells h.
-func (w *world) appends(fs vfs.FS, n int, h *history) error {
+// appendJobs appends n jobs to a new ledger in fs and records each acknowledged head in h. It stops at the first
+// error.
+func (w *fixture) appendJobs(fs vfs.FS, n int, h *history) error {
 	c := w.config(fs)
-	c.MemTable = 64 << 10 // so that it is flushed now and then
+	c.MemTable = 64 << 10 // A small memtable forces flushes during the run.
 	l, err := ledger.Open("mesh", w.mesh, w.keeper, c)
 	if err != nil {
 		return err
 	}
 	batches := [][]record.Raw{{w.deposit(record.Credit)}}
 	for range n {
-		raws, _ := w.whole()
+		raws, _ := w.completeJob()
 		batches = append(batches, raws[:1], raws[1:])
 	}
 	for _, b := range batches {
@@ -60,8 +61,9 @@ func (w *world) appends(fs vfs.FS, n int, h *history) error {
 	return l.Close()
 }
 
-// check opens what a crash left and reports what is wrong with it.
-func (w *world) check(t *testing.T, fs vfs.FS, h *history, what string) {
+// checkRecovery opens the files left by a crash and checks that the ledger has all acknowledged entries, verifies,
+// and accepts an append.
+func (w *fixture) checkRecovery(t *testing.T, fs vfs.FS, h *history, what string) {
 	t.Helper()
 	l, err := ledger.Open("mesh", w.mesh, w.keeper, w.config(fs))
 	if err != nil {
@@ -87,8 +89,8 @@ func (w *world) check(t *testing.T, fs vfs.FS, h *history, what string) {
 	apply(t, l, next.Raw())
 }
 
-// unsyncedShares is how many percent of what was not synced are on disk, in one crash after
-// another. Short tests crash once, with half.
+// unsyncedShares returns the percentages of unsynced data that survive in the simulated crashes. Short tests use only
+// 50.
 func unsyncedShares(all ...int) []int {
 	if testing.Short() {
 		return []int{50}
@@ -96,14 +98,14 @@ func unsyncedShares(all ...int) []int {
 	return all
 }
 
-// TestCrash stops the machine at each file operation of a run, with none, half and all
-// of what was not synced on disk. IDLEMESH_LONG=1 takes 500 appends, not 16.
+// TestCrash simulates a power failure at each file write, keeping none, half or all of the unsynced data.
+// IDLEMESH_LONG=1 runs 500 appends instead of 16.
 func TestCrash(t *testing.T) {
 	jobs := 8
 	if os.Getenv("IDLEMESH_LONG") != "" {
 		jobs = 250
 	}
-	w := newWorld()
+	w := newFixture()
 	rng := rand.New(rand.NewPCG(1, 2))
 	mem := vfs.NewCrashableMem()
 	h := history{roots: map[uint64]record.Ref{}}
@@ -117,11 +119,11 @@ func TestCrash(t *testing.T) {
 		ops++
 		for _, kept := range unsyncedShares(0, 50, 100) {
 			left := mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: kept, RNG: rng})
-			w.check(t, left, &h, op.Path)
+			w.checkRecovery(t, left, &h, op.Path)
 		}
 		return nil
 	}))
-	if err := w.appends(fs, jobs, &h); err != nil {
+	if err := w.appendJobs(fs, jobs, &h); err != nil {
 		t.Fatal(err)
 	}
 	if h.acked != uint64(3*jobs+1) || ops < 100 {
@@ -129,12 +131,12 @@ func TestCrash(t *testing.T) {
 	}
 }
 
-// TestDiskError lets each write of a run fail, once with an error of the disk and once
-// for want of room: the append returns, and nothing acknowledged is lost.
+// TestDiskError makes one file write fail with EIO or ENOSPC, at many points of a run. The append must return, and no
+// acknowledged entry may be lost.
 func TestDiskError(t *testing.T) {
 	for _, cause := range []error{syscall.EIO, syscall.ENOSPC} {
 		for at := 1; ; at += 1 + at/16 {
-			w := newWorld()
+			w := newFixture()
 			mem := vfs.NewCrashableMem()
 			h := history{roots: map[uint64]record.Ref{}}
 			ops := 0
@@ -149,39 +151,39 @@ func TestDiskError(t *testing.T) {
 				}
 				return nil
 			}))
-			err := w.appends(fs, 6, &h)
-			h.mu.Lock() // a write that hangs may go on
+			err := w.appendJobs(fs, 6, &h)
+			h.mu.Lock() // Lock, because a blocked write may still be retrying in the background.
 			all := ops
 			h.mu.Unlock()
 			if all < at {
 				break
 			}
 			if err != nil && !strings.Contains(err.Error(), cause.Error()) && !errors.Is(err, ledger.ErrFull) {
-				t.Errorf("operation %d: %v does not name %v", at, err, cause)
+				t.Errorf("operation %d: error %v does not mention %v", at, err, cause)
 			}
 			if left := mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 0}); h.acked > 0 {
-				w.check(t, left, &h, "after an error of the disk")
+				w.checkRecovery(t, left, &h, "after an error of the disk")
 			}
 		}
 	}
 }
 
-// TestFlip flips bits all over each file of a ledger: it is repaired or refused, never
-// shorter, and never changed by the refusal. IDLEMESH_LONG=1 flips one in every byte of a
-// small ledger, not 24 a file.
+// TestFlip flips single bits in each file of a ledger. The ledger must either recover fully or report corruption
+// without changing its files, and must never silently lose entries. IDLEMESH_LONG=1 flips a bit in every byte of a
+// small ledger instead of 24 per file.
 func TestFlip(t *testing.T) {
 	jobs := 20
 	if os.Getenv("IDLEMESH_LONG") != "" {
 		jobs = 3
 	}
-	w := newWorld()
+	w := newFixture()
 	mem := vfs.NewCrashableMem()
 	h := history{roots: map[uint64]record.Ref{}}
-	var live *vfs.MemFS // files as they are when the machine stops in mid-run
+	var live *vfs.MemFS // the files as a crash before Close would leave them
 	h.last = func() {
 		live = mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
 	}
-	if err := w.appends(mem, jobs, &h); err != nil {
+	if err := w.appendJobs(mem, jobs, &h); err != nil {
 		t.Fatal(err)
 	}
 	rng := rand.New(rand.NewPCG(3, 4))
@@ -199,10 +201,10 @@ func TestFlip(t *testing.T) {
 	}
 }
 
-func (w *world) flips(t *testing.T, from *vfs.MemFS, path string, h *history, rng *rand.Rand) {
+func (w *fixture) flips(t *testing.T, from *vfs.MemFS, path string, h *history, rng *rand.Rand) {
 	size := len(readAll(t, from, path))
-	refused, whole := 0, 0
-	places := rng.Perm(min(size, used(readAll(t, from, path))))
+	refused, recovered := 0, 0
+	places := rng.Perm(min(size, usedLen(readAll(t, from, path))))
 	if os.Getenv("IDLEMESH_LONG") == "" {
 		places = places[:min(len(places), 24)]
 	}
@@ -223,24 +225,24 @@ func (w *world) flips(t *testing.T, from *vfs.MemFS, path string, h *history, rn
 			_, err = l.Verify(t.Context(), nil)
 			l.Close()
 		} else if after, _ := fs.List("mesh/store"); len(after) != len(before) {
-			t.Errorf("the refusal changed the files: %v to %v", before, after)
+			t.Errorf("the failed Open changed the files: %v to %v", before, after)
 		}
 		switch {
 		case err == nil:
-			whole++
+			recovered++
 		case strings.Contains(err.Error(), "\n"):
-			t.Errorf("not one line: %v", err)
+			t.Errorf("the error has more than one line: %v", err)
 		case errors.Is(err, ledger.ErrCorrupt):
 			refused++
 		default:
 			t.Errorf("flipped %s: %v", path, err)
 		}
 	}
-	t.Logf("%s, %d bytes: %d whole, %d refused", path, size, whole, refused)
+	t.Logf("%s, %d bytes: %d recovered, %d reported as corrupt", path, size, recovered, refused)
 }
 
-// used is how much of a file is not the zeros that it was given ahead.
-func used(b []byte) int {
+// usedLen returns the length of b without its preallocated trailing zeros.
+func usedLen(b []byte) int {
 	for i := len(b); i > 0; i-- {
 		if b[i-1] != 0 {
 			return i

@@ -10,43 +10,43 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// TestEquivocatingAuthor: of two things that one author has signed for one place, the log
-// takes the first and refuses the other, whoever brings it.
+// TestEquivocatingAuthor checks that when an author signs two conflicting records, the log accepts the first and
+// rejects the second, regardless of who submits it.
 func TestEquivocatingAuthor(t *testing.T) {
-	give := func(w *world, seq uint64, idem record.Ref, amount record.Amount) record.Raw {
+	give := func(w *fixture, seq uint64, idem record.Ref, amount record.Amount) record.Raw {
 		return must(record.Sign(w.tenant, record.Entry{V: 1, Kind: record.TypeTransfer, Seq: seq, Idem: idem,
 			Transfer: &record.Transfer{To: public(w.provider).ID(), Amount: amount}})).Raw()
 	}
-	t.Run("two entries under one number", func(t *testing.T) {
-		w := newWorld()
+	t.Run("two entries with one sequence number", func(t *testing.T) {
+		w := newFixture()
 		l := w.open(t, vfs.NewMem())
 		apply(t, l, w.deposit(100), give(w, 0, w.unique(), 60))
-		refused(t, l, give(w, 0, w.unique(), 70), ledger.ErrSequence)
+		wantRejected(t, l, give(w, 0, w.unique(), 70), ledger.ErrSequence)
 	})
-	t.Run("two bodies under one key", func(t *testing.T) {
-		w := newWorld()
+	t.Run("two bodies with one idempotency key", func(t *testing.T) {
+		w := newFixture()
 		l, idem := w.open(t, vfs.NewMem()), w.unique()
 		apply(t, l, w.deposit(100), give(w, 0, idem, 20))
-		refused(t, l, give(w, 1, idem, 30), ledger.ErrConflict)
+		wantRejected(t, l, give(w, 1, idem, 30), ledger.ErrConflict)
 	})
 	t.Run("two leases of one attempt", func(t *testing.T) {
-		w := newWorld()
-		l, first := w.running(t)
+		w := newFixture()
+		l, first := w.withRunningLease(t)
 		other := first.Value
 		other.Rate--
 		second := must(record.Sign(w.gateway, other))
-		refused(t, l, w.entry(w.gateway, record.Entry{Kind: record.TypeLease, Lease: &second}), account.ErrOnce)
+		wantRejected(t, l, w.entry(w.gateway, record.Entry{Kind: record.TypeLease, Lease: &second}), account.ErrOnce)
 	})
 	t.Run("two vouchers of one number", func(t *testing.T) {
-		w := newWorld()
-		l, lease := w.running(t)
+		w := newFixture()
+		l, lease := w.withRunningLease(t)
 		for i, amount := range []record.Amount{2, 7} {
 			v := must(record.Sign(w.gateway, record.Voucher{Lease: lease.Ref(), N: 1, Amount: amount, Work: record.Work(amount) * 144e5}))
 			raw := w.entry(w.provider, record.Entry{Kind: record.TypeVoucher, Voucher: &v})
 			if i == 0 {
 				apply(t, l, raw)
 			} else {
-				refused(t, l, raw, account.ErrOnce)
+				wantRejected(t, l, raw, account.ErrOnce)
 			}
 		}
 	})

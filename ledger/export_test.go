@@ -2,5 +2,5 @@ package ledger
 
 import "github.com/cockroachdb/pebble/v2/vfs"
 
-// FilesOf is where a ledger's files are.
+// FilesOf returns the file system that l uses.
 func FilesOf(l *Ledger) vfs.FS { return l.cfg.FS }

@@ -18,13 +18,13 @@ import (
 	"idlemesh/ledger/tree"
 )
 
-// A world is a mesh with one party in each role, and what they have written so far.
-type world struct {
+// A fixture is a test mesh with one key for each role. It tracks each author's next sequence number.
+type fixture struct {
 	mint, tenant, gateway, provider, keeper ed25519.PrivateKey
 
 	mesh record.Signed[record.Mesh]
 	seq  map[record.NodeID]uint64
-	n    uint64 // makes names differ
+	n    uint64 // counter for unique values
 	now  time.Time
 }
 
@@ -44,8 +44,8 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-func newWorld() *world {
-	w := &world{
+func newFixture() *fixture {
+	w := &fixture{
 		mint: newKey(1), tenant: newKey(2), gateway: newKey(3), provider: newKey(4), keeper: newKey(5),
 		seq: map[record.NodeID]uint64{}, now: time.UnixMilli(1_800_000_000_000),
 	}
@@ -58,13 +58,13 @@ func newWorld() *world {
 	return w
 }
 
-func (w *world) unique() record.Ref {
+func (w *fixture) unique() record.Ref {
 	w.n++
 	return sha256.Sum256(binary.BigEndian.AppendUint64(nil, w.n))
 }
 
-// entry signs e as the next of its author's stream.
-func (w *world) entry(by ed25519.PrivateKey, e record.Entry) record.Raw {
+// entry signs e with the next sequence number of its author.
+func (w *fixture) entry(by ed25519.PrivateKey, e record.Entry) record.Raw {
 	id := public(by).ID()
 	e.V, e.Seq = 1, w.seq[id]
 	w.seq[id]++
@@ -74,13 +74,13 @@ func (w *world) entry(by ed25519.PrivateKey, e record.Entry) record.Raw {
 	return must(record.Sign(by, e)).Raw()
 }
 
-func (w *world) deposit(amount record.Amount) record.Raw {
+func (w *fixture) deposit(amount record.Amount) record.Raw {
 	return w.entry(w.mint, record.Entry{Kind: record.TypeDeposit, Deposit: &record.Deposit{
 		To: public(w.tenant).ID(), Amount: amount, External: w.unique().String(),
 	}})
 }
 
-func (w *world) job() record.Signed[record.Job] {
+func (w *fixture) job() record.Signed[record.Job] {
 	nonce := w.unique()
 	return must(record.Sign(w.tenant, record.Job{
 		Body: w.unique(), Shards: 1, Tier: record.Silver, MaxPrice: record.Credit / 2, MaxTotal: 10, Retries: 1,
@@ -88,12 +88,12 @@ func (w *world) job() record.Signed[record.Job] {
 	}))
 }
 
-func (w *world) lease(job record.Signed[record.Job]) record.Signed[record.Lease] {
+func (w *fixture) lease(job record.Signed[record.Job]) record.Signed[record.Lease] {
 	bid := must(record.Sign(w.provider, record.Bid{Job: job.Ref(), Ask: 1, Expires: record.At(w.now.Add(time.Minute))}))
 	return must(record.Sign(w.gateway, record.Lease{Bid: bid, Job: job.Ref(), Attempt: 1, Rate: record.Credit / 4, Reserve: 10}))
 }
 
-func (w *world) settle(lease record.Signed[record.Lease]) *record.Settle {
+func (w *fixture) settle(lease record.Signed[record.Lease]) *record.Settle {
 	l := lease.Value
 	work := record.Work(100e6)
 	receipt := must(record.Sign(w.provider, record.Receipt{Lease: lease.Ref(), Outcome: record.Outcome{
@@ -105,8 +105,8 @@ func (w *world) settle(lease record.Signed[record.Lease]) *record.Settle {
 	return &record.Settle{Receipt: receipt, Voucher: voucher, Last: true}
 }
 
-// whole returns the three entries of a job that runs at once, of the gateway.
-func (w *world) whole() (raws []record.Raw, job record.Ref) {
+// completeJob returns the job, lease and settle entries of one job, all posted by the gateway.
+func (w *fixture) completeJob() (raws []record.Raw, job record.Ref) {
 	j := w.job()
 	l := w.lease(j)
 	return []record.Raw{
@@ -116,13 +116,13 @@ func (w *world) whole() (raws []record.Raw, job record.Ref) {
 	}, j.Ref()
 }
 
-func (w *world) config(fs vfs.FS) ledger.Config {
+func (w *fixture) config(fs vfs.FS) ledger.Config {
 	return ledger.Config{
 		FS: fs, Now: func() time.Time { return w.now }, Log: slog.New(slog.DiscardHandler), MemTable: 1 << 20,
 	}
 }
 
-func (w *world) open(t testing.TB, fs vfs.FS) *ledger.Ledger {
+func (w *fixture) open(t testing.TB, fs vfs.FS) *ledger.Ledger {
 	t.Helper()
 	l, err := ledger.Open("mesh", w.mesh, w.keeper, w.config(fs))
 	if err != nil {
@@ -136,7 +136,7 @@ func (w *world) open(t testing.TB, fs vfs.FS) *ledger.Ledger {
 	return l
 }
 
-// apply appends raws, all of which must be taken.
+// apply appends raws and fails the test unless all are accepted.
 func apply(t testing.TB, l *ledger.Ledger, raws ...record.Raw) []ledger.Outcome {
 	t.Helper()
 	outs, err := l.Apply(raws)
@@ -152,14 +152,14 @@ func apply(t testing.TB, l *ledger.Ledger, raws ...record.Raw) []ledger.Outcome 
 }
 
 func TestOneJob(t *testing.T) {
-	w := newWorld()
+	w := newFixture()
 	l := w.open(t, vfs.NewMem())
-	raws, job := w.whole()
+	raws, job := w.completeJob()
 	outs := apply(t, l, append([]record.Raw{w.deposit(100)}, raws...)...)
 	if outs[3].Index != 3 || l.Bare().Size != 4 {
 		t.Fatalf("outcomes %+v at size %d", outs, l.Bare().Size)
 	}
-	// 0.1 s at 0.25 credits an hour is 6.94 µcr: 6, of which no whole one is held back.
+	// 0.1 s at 0.25 credits per hour is 6.94 µcredits, rounded down to 6. Holdback and fee round down to 0.
 	for id, want := range map[account.ID]record.Amount{
 		{Kind: account.Tenant, Owner: public(w.tenant).ID()}:     94,
 		{Kind: account.Escrow, Owner: job}:                       0,
@@ -185,7 +185,7 @@ func TestOneJob(t *testing.T) {
 }
 
 func TestIdempotence(t *testing.T) {
-	w := newWorld()
+	w := newFixture()
 	l := w.open(t, vfs.NewMem())
 	idem := w.unique()
 	e := record.Entry{V: 1, Kind: record.TypeDeposit, Idem: idem, Deposit: &record.Deposit{To: public(w.tenant).ID(), Amount: 5, External: "x"}}
@@ -214,10 +214,10 @@ func TestIdempotence(t *testing.T) {
 	}
 }
 
-func TestRefusedTakesNoNumber(t *testing.T) {
-	w := newWorld()
+func TestRejectedEntryKeepsSequenceNumberFree(t *testing.T) {
+	w := newFixture()
 	l := w.open(t, vfs.NewMem())
-	early := w.job() // no money yet
+	early := w.job() // The tenant has no funds yet, so this job is rejected.
 	bad := w.entry(w.gateway, record.Entry{Kind: record.TypeJob, Job: &early})
 	outs, err := l.Apply([]record.Raw{bad, {1, 2, 3}, make(record.Raw, ledger.MaxEntry+1), w.deposit(100)})
 	if err != nil {
@@ -230,7 +230,7 @@ func TestRefusedTakesNoNumber(t *testing.T) {
 	if outs[3].Index != 0 || outs[3].Err != nil {
 		t.Errorf("the deposit: %+v", outs[3])
 	}
-	apply(t, l, bad) // its number is still free
+	apply(t, l, bad) // The rejected entry's sequence number is still unused.
 	late := w.job()
 	skipped := must(record.Sign(w.gateway, record.Entry{V: 1, Kind: record.TypeJob, Seq: 7, Idem: w.unique(), Job: &late})).Raw()
 	outs, err = l.Apply([]record.Raw{skipped})
@@ -243,9 +243,10 @@ func TestRefusedTakesNoNumber(t *testing.T) {
 	}
 }
 
-// TestReopen closes and opens in every state, and sees the same ledger.
+// TestReopen checks that entries survive repeated close and reopen, and that the directory cannot be opened for
+// another mesh.
 func TestReopen(t *testing.T) {
-	w := newWorld()
+	w := newFixture()
 	fs := vfs.NewMem()
 	var size uint64
 	for i := range 5 {
@@ -257,7 +258,7 @@ func TestReopen(t *testing.T) {
 			t.Fatalf("opened %d: size %d, want %d", i, l.Bare().Size, size)
 		}
 		apply(t, l, w.deposit(100))
-		raws, _ := w.whole()
+		raws, _ := w.completeJob()
 		apply(t, l, raws...)
 		size = l.Bare().Size
 		if err := l.Close(); err != nil {
@@ -267,7 +268,7 @@ func TestReopen(t *testing.T) {
 			t.Errorf("after Close: %v", err)
 		}
 	}
-	other := newWorld()
+	other := newFixture()
 	other.mesh = must(record.Sign(newKey(9), other.mesh.Value))
 	if _, err := ledger.Open("mesh", other.mesh, w.keeper, w.config(fs)); !errors.Is(err, ledger.ErrMesh) {
 		t.Errorf("opened as another mesh's: %v", err)
@@ -275,7 +276,7 @@ func TestReopen(t *testing.T) {
 }
 
 func TestLocked(t *testing.T) {
-	w := newWorld()
+	w := newFixture()
 	dir := t.TempDir()
 	c := w.config(nil)
 	l, err := ledger.Open(dir, w.mesh, w.keeper, c)
@@ -299,12 +300,12 @@ func TestLocked(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := ledger.OpenReadOnly(t.TempDir(), w.mesh, c); !errors.Is(err, ledger.ErrNotFound) {
-		t.Errorf("an empty folder: %v", err)
+		t.Errorf("OpenReadOnly of an empty directory: %v", err)
 	}
 }
 
 func ExampleOpen() {
-	w := newWorld()
+	w := newFixture()
 	l, err := ledger.Open("ledger", w.mesh, w.keeper, ledger.Config{FS: vfs.NewMem(), Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		fmt.Println(err)

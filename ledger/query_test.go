@@ -15,7 +15,7 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// rows collects a query.
+// rows returns all results of a query.
 func rows(t *testing.T, l *ledger.Ledger, q ledger.Query) []ledger.Row {
 	t.Helper()
 	var out []ledger.Row
@@ -28,16 +28,16 @@ func rows(t *testing.T, l *ledger.Ledger, q ledger.Query) []ledger.Row {
 	return out
 }
 
-// TestQuery compares every index, alone and with others, with a scan of all entries.
+// TestQuery compares the results of each filter, alone and combined, with a full scan.
 func TestQuery(t *testing.T) {
-	w := newWorld()
+	w := newFixture()
 	l := w.open(t, vfs.NewMem())
 	apply(t, l, w.deposit(record.Credit))
 	var jobs []record.Ref
 	var leases []record.Ref
 	for range 8 {
 		w.now = w.now.Add(25 * time.Second)
-		raws, job := w.whole()
+		raws, job := w.completeJob()
 		apply(t, l, raws...)
 		e := must(record.Open[record.Entry](raws[1]))
 		jobs, leases = append(jobs, job), append(leases, e.Value.Lease.Ref())
@@ -77,7 +77,7 @@ func TestQuery(t *testing.T) {
 		}
 	}
 	if _, err := l.Entry(25); err == nil {
-		t.Error("Entry beyond the log")
+		t.Error("Entry succeeded for an index beyond the log")
 	}
 }
 
@@ -110,7 +110,8 @@ func check(t *testing.T, l *ledger.Ledger, all []ledger.Row, q ledger.Query) {
 	}
 }
 
-// matches decides by the entry alone, and by what the world's jobs do.
+// matches reports whether row should match q. It uses only the entry and knowledge of the fixture's jobs, not the
+// indexes.
 func matches(t *testing.T, row ledger.Row, q ledger.Query) bool {
 	e := must(record.Open[record.Entry](row.Entry))
 	var job, lease record.Ref
@@ -123,11 +124,11 @@ func matches(t *testing.T, row ledger.Row, q ledger.Query) bool {
 		job, owners[v.Job.By()] = v.Job.Ref(), true
 	case record.TypeLease:
 		job, lease, seller = v.Lease.Value.Job, v.Lease.Ref(), v.Lease.Value.Bid.By()
-		owners[seller] = true // what is reserved is pending for it
+		owners[seller] = true // The reserve is a pending credit on the provider's account.
 	case record.TypeSettle:
 		r := v.Settle.Receipt
 		job, lease, seller = r.Value.Job, r.Value.Lease, r.By()
-		owners[seller], owners[public(newWorld().tenant).ID()] = true, true
+		owners[seller], owners[public(newFixture().tenant).ID()] = true, true
 	}
 	zero := record.NodeID{}
 	return (q.Hash == record.Ref{} || e.Ref() == q.Hash) && (q.Author == zero || e.By() == q.Author) && (q.Node == zero || seller == q.Node) &&
@@ -135,13 +136,13 @@ func matches(t *testing.T, row ledger.Row, q ledger.Query) bool {
 		(q.Kind == 0 || e.Value.Kind == q.Kind) && row.Time >= q.Since && (q.Until == 0 || row.Time < q.Until)
 }
 
-// TestMoves adds a party's moves up to its balance.
+// TestMoves checks that a party's moves are consecutive and end at its current balance.
 func TestMoves(t *testing.T) {
-	w := newWorld()
+	w := newFixture()
 	l := w.open(t, vfs.NewMem())
 	apply(t, l, w.deposit(record.Credit))
 	for range 5 {
-		raws, _ := w.whole()
+		raws, _ := w.completeJob()
 		apply(t, l, raws...)
 	}
 	tenant := public(w.tenant).ID()
@@ -159,17 +160,17 @@ func TestMoves(t *testing.T) {
 	}
 }
 
-// TestWholeMoves adds up what each entry does to a party, the escrows of its jobs and the
-// mesh. Nothing is missing but what went to other parties.
+// TestWholeMoves checks that Query.Whole reports each entry's changes to the party, its jobs' escrows and the mesh's
+// accounts, but not to other parties.
 func TestWholeMoves(t *testing.T) {
-	w := newWorld()
+	w := newFixture()
 	l := w.open(t, vfs.NewMem())
 	apply(t, l, w.deposit(record.Credit))
-	raws, job := w.whole()
+	raws, job := w.completeJob()
 	apply(t, l, raws...)
 	for name, tc := range map[string]struct {
 		party record.NodeID
-		want  []string // kind of entry, sum of what is its own, of the rest
+		want  []string // per entry: its type, the party's net change, the mesh's net change
 	}{
 		"tenant":   {public(w.tenant).ID(), []string{"deposit 1000000 -1000000", "job 0 0", "lease 0 0", "settle -6 0"}},
 		"provider": {public(w.provider).ID(), []string{"lease 0 0", "settle 6 0"}},
@@ -201,13 +202,13 @@ func TestWholeMoves(t *testing.T) {
 	}
 }
 
-// TestAccounts compares balances at each height with the sum of the moves so far.
+// TestAccounts checks the balances at each log size against the moves up to that size.
 func TestAccounts(t *testing.T) {
-	w := newWorld()
+	w := newFixture()
 	l := w.open(t, vfs.NewMem())
 	apply(t, l, w.deposit(record.Credit))
 	for range 4 {
-		raws, _ := w.whole()
+		raws, _ := w.completeJob()
 		apply(t, l, raws...)
 	}
 	for _, party := range []record.NodeID{public(w.tenant).ID(), public(w.provider).ID(), {7}} {
@@ -235,7 +236,7 @@ func TestAccounts(t *testing.T) {
 
 func TestFollow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld()
+		w := newFixture()
 		l, err := ledger.Open("mesh", w.mesh, w.keeper, w.config(vfs.NewMem()))
 		if err != nil {
 			t.Fatal(err)

@@ -25,8 +25,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// entriesEnv is how many entries the ledgers of these benchmarks have. The promises are
-// for a million, which take minutes to make.
+// entriesEnv names the environment variable that sets the ledger size for these benchmarks. The documented figures
+// are for a million entries, which take minutes to generate.
 const entriesEnv = "IDLEMESH_ENTRIES"
 
 func entries(t testing.TB, otherwise int) int {
@@ -42,12 +42,12 @@ func entries(t testing.TB, otherwise int) int {
 	return n
 }
 
-// grow appends n entries to a ledger on disk: deposits of one signature each, or whole
-// jobs.
-func (w *world) grow(t testing.TB, l *ledger.Ledger, n int, jobs bool) {
+// grow appends n entries: complete jobs if jobs is set, otherwise deposits with one signature each.
+func (w *fixture) grow(t testing.TB, l *ledger.Ledger, n int, jobs bool) {
 	t.Helper()
 	if jobs {
-		w.apply(t, l, []record.Raw{w.deposit(1e3 * record.Credit)}) // within the daily cap, however often
+		// This amount stays within the daily cap even when grow is called many times.
+		w.apply(t, l, []record.Raw{w.deposit(1e3 * record.Credit)})
 		n--
 	}
 	for n > 0 {
@@ -57,7 +57,7 @@ func (w *world) grow(t testing.TB, l *ledger.Ledger, n int, jobs bool) {
 				batch, n = append(batch, w.deposit(1)), n-1
 				continue
 			}
-			raws, _ := w.whole()
+			raws, _ := w.completeJob()
 			batch, n = append(batch, raws...), n-len(raws)
 		}
 		w.now = w.now.Add(time.Second)
@@ -65,8 +65,8 @@ func (w *world) grow(t testing.TB, l *ledger.Ledger, n int, jobs bool) {
 	}
 }
 
-// apply appends in the order of batch, and fails at the first refusal.
-func (w *world) apply(t testing.TB, l *ledger.Ledger, batch []record.Raw) {
+// apply appends batch and fails the test if any entry is rejected.
+func (w *fixture) apply(t testing.TB, l *ledger.Ledger, batch []record.Raw) {
 	t.Helper()
 	outs, err := l.Apply(batch)
 	if err != nil {
@@ -79,7 +79,7 @@ func (w *world) apply(t testing.TB, l *ledger.Ledger, batch []record.Raw) {
 	}
 }
 
-func (w *world) onDisk(t testing.TB, dir string) *ledger.Ledger {
+func (w *fixture) onDisk(t testing.TB, dir string) *ledger.Ledger {
 	t.Helper()
 	l, err := ledger.Open(dir, w.mesh, w.keeper, ledger.Config{Log: slog.New(slog.DiscardHandler), Now: func() time.Time { return w.now }})
 	if err != nil {
@@ -89,18 +89,17 @@ func (w *world) onDisk(t testing.TB, dir string) *ledger.Ledger {
 	return l
 }
 
-// BenchmarkAudit verifies a ledger from its entries alone: signatures, numbers, rules,
-// balances, tree and every index. Its floor is what a bare batch verification of as many
-// signatures takes on all processors.
+// BenchmarkAudit measures Verify, which recomputes signatures, rules, balances, the tree and all indexes. The
+// baseline is raw batch verification of the same number of signatures on all cores.
 func BenchmarkAudit(b *testing.B) {
 	n := entries(b, 20_000)
 	for _, kind := range []struct {
 		name       string
 		jobs       bool
-		signatures float64 // an entry
+		signatures float64 // signatures per entry
 	}{{"deposits", false, 1}, {"jobs", true, 8.0 / 3}} {
 		b.Run(kind.name, func(b *testing.B) {
-			w := newWorld()
+			w := newFixture()
 			l := w.onDisk(b, b.TempDir())
 			w.grow(b, l, n, kind.jobs)
 			size := float64(l.Bare().Size)
@@ -117,8 +116,7 @@ func BenchmarkAudit(b *testing.B) {
 	}
 }
 
-// rawVerify returns how many signatures all processors together verify a second, in
-// batches as the ledger does.
+// rawVerify returns the batch signature verifications per second that all cores achieve together.
 func rawVerify(t testing.TB) float64 {
 	t.Helper()
 	const n = 256
@@ -155,11 +153,11 @@ func rawVerify(t testing.TB) float64 {
 	return float64(n*rounds*runtime.GOMAXPROCS(0)) / time.Since(start).Seconds()
 }
 
-// BenchmarkQuery asks for a balance, a page of 100 entries of a party and an inclusion
-// proof, each at a place drawn by chance, and reports the slowest of a hundred.
+// BenchmarkQuery measures the 99th-percentile latency of a balance lookup, a page of 100 entries and an inclusion
+// proof, the last two at random indexes.
 func BenchmarkQuery(b *testing.B) {
 	n := entries(b, 20_000)
-	w := newWorld()
+	w := newFixture()
 	l := w.onDisk(b, b.TempDir())
 	w.grow(b, l, n, true)
 	tenant, size := public(w.tenant).ID(), l.Bare().Size
@@ -198,26 +196,26 @@ func BenchmarkQuery(b *testing.B) {
 	}
 }
 
-// TestScale holds what a ledger takes on disk and in memory. It is for a million
-// entries and needs IDLEMESH_ENTRIES=1000000; then it takes some minutes.
+// TestScale checks the disk and memory use of a large ledger. It runs only if IDLEMESH_ENTRIES is set; the intended
+// 1000000 takes several minutes.
 func TestScale(t *testing.T) {
 	if os.Getenv(entriesEnv) == "" {
 		t.Skipf("set %s=1000000 to measure disk and memory; it takes minutes", entriesEnv)
 	}
 	n := entries(t, 0)
-	w, dir := newWorld(), t.TempDir()
+	w, dir := newFixture(), t.TempDir()
 	l := w.onDisk(t, dir)
 	var most uint64
 	start := time.Now()
 	for l.Bare().Size < uint64(n) {
 		w.grow(t, l, min(20_000, n-int(l.Bare().Size)), true)
 		most = max(most, resident(t))
-		w.seen(t, l)
+		w.sampleReads(t, l)
 	}
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	disk, size := folderSize(t, dir), l.Bare().Size
+	disk, size := dirSize(t, dir), l.Bare().Size
 	t.Logf("%d entries in %v: %d bytes of disk an entry, at most %d MB resident", size, time.Since(start).Round(time.Second), disk/size, most>>20)
 	if size >= 1_000_000 && disk/size > 650 {
 		t.Errorf("%d bytes of disk an entry, want at most 650", disk/size)
@@ -227,8 +225,8 @@ func TestScale(t *testing.T) {
 	}
 }
 
-// seen reads here and there, as those who ask a keeper do.
-func (w *world) seen(t *testing.T, l *ledger.Ledger) {
+// sampleReads reads and proves entries across the log, as a keeper's clients would.
+func (w *fixture) sampleReads(t *testing.T, l *ledger.Ledger) {
 	t.Helper()
 	size := l.Bare().Size
 	for at := uint64(0); at < size; at += size/50 + 1 {
@@ -241,7 +239,7 @@ func (w *world) seen(t *testing.T, l *ledger.Ledger) {
 	}
 }
 
-// resident is how much memory this process has, where the system says so.
+// resident returns the resident memory of this process in bytes. It skips the test if /proc is unavailable.
 func resident(t *testing.T) uint64 {
 	t.Helper()
 	b, err := os.ReadFile("/proc/self/status")
@@ -258,7 +256,7 @@ func resident(t *testing.T) uint64 {
 	return 0
 }
 
-func folderSize(t *testing.T, dir string) (n uint64) {
+func dirSize(t *testing.T, dir string) (n uint64) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() || d.Name() == "ballast" {

@@ -18,15 +18,15 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// oldEntries is how many the ledgers of older formats in testdata have.
+// oldEntries is the number of entries in each old-format ledger in testdata.
 const oldEntries = 67
 
-// unpack writes a ledger that an earlier release has left to files.
-func unpack(t *testing.T, name string, files vfs.FS) *world {
+// unpack extracts a ledger written by an earlier release from testdata into files.
+func unpack(t *testing.T, name string, files vfs.FS) *fixture {
 	t.Helper()
 	z := must(zip.OpenReader("testdata/" + name))
 	defer z.Close()
-	w := newWorld()
+	w := newFixture()
 	if err := files.MkdirAll("mesh/store", 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -51,8 +51,8 @@ func unpack(t *testing.T, name string, files vfs.FS) *world {
 	return w
 }
 
-// TestUpgrade: a keeper brings an older store up to date, at whichever operation it is
-// stopped; who only reads is told so.
+// TestUpgrade checks that Open upgrades an older store even if it crashes partway, and that OpenReadOnly asks for the
+// keeper to be started instead.
 func TestUpgrade(t *testing.T) {
 	for _, name := range []string{"format-1.zip", "format-2.zip"} {
 		t.Run(name, func(t *testing.T) { testUpgrade(t, name) })
@@ -77,7 +77,7 @@ func testUpgrade(t *testing.T, name string) {
 			t.Errorf("%s: %d entries, %v", what, rep.Entries, err)
 		}
 		if _, err := files.Stat("mesh/store.upgrade"); err == nil {
-			t.Errorf("%s: left something behind", what)
+			t.Errorf("%s: the upgrade directory was left behind", what)
 		}
 	}
 	var mu sync.Mutex
@@ -88,18 +88,19 @@ func testUpgrade(t *testing.T, name string) {
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		if ops++; ops%3 == 0 { // each third is often enough, and they differ from run to run
+		// Crashing at every third write is enough, because the order of writes varies between runs.
+		if ops++; ops%3 == 0 {
 			opened("stopped at "+op.Path, mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: ops % 4 * 33, RNG: rng}))
 		}
 		return nil
 	})))
 	if ops < 30 {
-		t.Errorf("%d operations", ops)
+		t.Errorf("only %d file operations, want at least 30", ops)
 	}
 }
 
-// TestUpgradeRefuses leaves an older store alone that lacks an entry, and one of a
-// release to come.
+// TestUpgradeRefuses checks that Open fails without changing the files if an old store lacks an entry or the store
+// has a newer format.
 func TestUpgradeRefuses(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(db *pebble.DB) error
@@ -108,7 +109,7 @@ func TestUpgradeRefuses(t *testing.T) {
 		"an entry is gone": {func(db *pebble.DB) error { return db.Delete([]byte("e/\x00\x00\x00\x00\x00\x00\x00\x05"), pebble.Sync) }, "entry 5 is missing"},
 		"a newer release": {func(db *pebble.DB) error {
 			return db.Set([]byte("m/format"), append([]byte{9}, make([]byte, 32)...), pebble.Sync)
-		}, "install a newer one"},
+		}, "install a newer release"},
 	} {
 		mem := vfs.NewMem()
 		w := unpack(t, "format-2.zip", mem)
@@ -118,7 +119,7 @@ func TestUpgradeRefuses(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 		if after := must(mem.List(path.Join("mesh", "store"))); len(after) != len(before) {
-			t.Errorf("%s: the refusal changed the files: %v to %v", name, before, after)
+			t.Errorf("%s: the failed Open changed the files: %v to %v", name, before, after)
 		}
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// fill makes a ledger of a few jobs and closes it.
-func (w *world) fill(t testing.TB, fs vfs.FS, jobs int) {
+// fill creates a ledger with the given number of jobs and closes it.
+func (w *fixture) fill(t testing.TB, fs vfs.FS, jobs int) {
 	t.Helper()
 	l, err := ledger.Open("mesh", w.mesh, w.keeper, w.config(fs))
 	if err != nil {
@@ -21,7 +21,7 @@ func (w *world) fill(t testing.TB, fs vfs.FS, jobs int) {
 	}
 	apply(t, l, w.deposit(record.Credit))
 	for range jobs {
-		raws, _ := w.whole()
+		raws, _ := w.completeJob()
 		apply(t, l, raws...)
 	}
 	if err := l.Close(); err != nil {
@@ -30,7 +30,7 @@ func (w *world) fill(t testing.TB, fs vfs.FS, jobs int) {
 }
 
 func TestVerify(t *testing.T) {
-	w := newWorld()
+	w := newFixture()
 	fs := vfs.NewMem()
 	w.fill(t, fs, 300)
 	l, err := ledger.OpenReadOnly("mesh", w.mesh, w.config(fs))
@@ -41,7 +41,7 @@ func TestVerify(t *testing.T) {
 	var told uint64
 	rep, err := l.Verify(t.Context(), func(done, total uint64) { told = done })
 	if err != nil || rep.Entries != 901 || rep.Head.Size != 901 || told != 901 || rep.Keys < 901*4 {
-		t.Errorf("Verify = %+v, %v; told %d", rep, err, told)
+		t.Errorf("Verify = %+v, %v; last progress %d", rep, err, told)
 	}
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -50,10 +50,10 @@ func TestVerify(t *testing.T) {
 	}
 }
 
-// TestVerifyFinds changes each kind of key behind the ledger's back, as a thief would,
-// with checksums that are right.
-func TestVerifyFinds(t *testing.T) {
-	w := newWorld()
+// TestVerifyDetectsTampering edits each kind of key directly through Pebble, so that checksums stay valid, and checks
+// that the corruption is detected.
+func TestVerifyDetectsTampering(t *testing.T) {
+	w := newFixture()
 	fs := vfs.NewMem()
 	w.fill(t, fs, 3)
 	for _, prefix := range []string{"e/", "t/", "h/", "k/", "c/", "j/", "l/", "n/", "y/", "d/", "s/b/", "s/q/", "s/j/", "s/t/", "s/l/", "s/x/", "s/d/"} {
@@ -85,7 +85,7 @@ func TestVerifyFinds(t *testing.T) {
 	}
 }
 
-// tamper changes the second key under a prefix, or the first if there is one only.
+// tamper applies change to the second key under prefix, or to the first if there is only one.
 func tamper(t *testing.T, fs vfs.FS, prefix string, change func(db *pebble.DB, k, v []byte) error) {
 	db, err := pebble.Open(fs.PathJoin("mesh", "store"), &pebble.Options{FS: fs, FormatMajorVersion: pebble.FormatValueSeparation, Logger: quiet{}})
 	if err != nil {

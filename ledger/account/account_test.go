@@ -35,8 +35,8 @@ var mint, tenant, gateway, provider, stranger = newKey(1), newKey(2), newKey(3),
 
 const now record.Millis = 1_800_000_000_000
 
-// maps is an account.State in memory.
-type maps struct {
+// memState is an in-memory account.State.
+type memState struct {
 	mesh     record.Mesh
 	balance  map[account.ID]account.Balance
 	job      map[record.Ref]account.Job
@@ -45,13 +45,13 @@ type maps struct {
 	external map[string]bool
 	minted   map[uint32]record.Amount
 	facts    map[account.Name][]byte
-	n        int // entries of a play
+	n        int // number of entries posted by the simulation
 }
 
-func newMaps() *maps {
+func newMemState() *memState {
 	p := record.DefaultParams()
 	p.Holdback, p.Fee, p.DailyMint = 250_000, 100_000, 1000
-	return &maps{
+	return &memState{
 		mesh:    record.Mesh{Mint: pub(mint), Gateways: []record.Member{{Key: pub(gateway)}}, Params: p},
 		balance: map[account.ID]account.Balance{}, job: map[record.Ref]account.Job{}, task: map[account.Task]account.TaskState{},
 		lease: map[record.Ref]account.Lease{}, external: map[string]bool{}, minted: map[uint32]record.Amount{},
@@ -59,25 +59,25 @@ func newMaps() *maps {
 	}
 }
 
-func (m *maps) Mesh() record.Mesh                              { return m.mesh }
-func (m *maps) Balance(id account.ID) (account.Balance, error) { return m.balance[id], nil }
-func (m *maps) Job(r record.Ref) (account.Job, error)          { return m.job[r], nil }
-func (m *maps) Task(t account.Task) (account.TaskState, error) { return m.task[t], nil }
-func (m *maps) Lease(r record.Ref) (account.Lease, error)      { return m.lease[r], nil }
-func (m *maps) Deposited(external string) (bool, error)        { return m.external[external], nil }
-func (m *maps) Minted(day uint32) (record.Amount, error)       { return m.minted[day], nil }
-func (m *maps) Fact(n account.Name, into any) error {
+func (m *memState) Mesh() record.Mesh                              { return m.mesh }
+func (m *memState) Balance(id account.ID) (account.Balance, error) { return m.balance[id], nil }
+func (m *memState) Job(r record.Ref) (account.Job, error)          { return m.job[r], nil }
+func (m *memState) Task(t account.Task) (account.TaskState, error) { return m.task[t], nil }
+func (m *memState) Lease(r record.Ref) (account.Lease, error)      { return m.lease[r], nil }
+func (m *memState) Deposited(external string) (bool, error)        { return m.external[external], nil }
+func (m *memState) Minted(day uint32) (record.Amount, error)       { return m.minted[day], nil }
+func (m *memState) Fact(n account.Name, into any) error {
 	if b, ok := m.facts[n]; ok {
 		return record.Decode(b, into)
 	}
 	return nil
 }
-func (m *maps) free(k account.Kind, owner [32]byte) record.Amount {
+func (m *memState) free(k account.Kind, owner [32]byte) record.Amount {
 	return m.balance[account.ID{Kind: k, Owner: owner}].Free()
 }
 
 // post applies e and stores its effects, as the ledger does.
-func (m *maps) post(by ed25519.PrivateKey, at record.Millis, e record.Entry) error {
+func (m *memState) post(by ed25519.PrivateKey, at record.Millis, e record.Entry) error {
 	e.V, e.Idem = 1, record.Ref{1}
 	f, err := account.Apply(m, pub(by).ID(), at, e)
 	if err != nil {
@@ -87,7 +87,7 @@ func (m *maps) post(by ed25519.PrivateKey, at record.Millis, e record.Entry) err
 	return nil
 }
 
-func (m *maps) store(f account.Effects) {
+func (m *memState) store(f account.Effects) {
 	for _, c := range f.Balances {
 		m.balance[c.Account] = c.After
 	}
@@ -117,20 +117,20 @@ func deposit(amount record.Amount, external string) record.Entry {
 	return record.Entry{Kind: record.TypeDeposit, Deposit: &record.Deposit{To: pub(tenant).ID(), Amount: amount, External: external}}
 }
 
-func checkTerms() record.Job {
+func jobTerms() record.Job {
 	return record.Job{
 		Body: record.Ref{7}, Shards: 2, Tier: record.Silver, MaxPrice: record.Credit / 4, MaxTotal: 100, Retries: 1,
 		Expires: now + 1000, Nonce: make([]byte, 16), Delegate: pub(gateway).ID(),
 	}
 }
 
-func openEscrow(j record.Job, by ed25519.PrivateKey) record.Entry {
+func jobEntry(j record.Job, by ed25519.PrivateKey) record.Entry {
 	s := sign(by, j)
 	return record.Entry{Kind: record.TypeJob, Job: &s}
 }
 
-// checkOffer returns a lease's body and its bid's, before they are signed.
-func checkOffer(job record.Ref) (record.Lease, record.Bid) {
+// leaseAndBid returns an unsigned lease for the job and its unsigned bid.
+func leaseAndBid(job record.Ref) (record.Lease, record.Bid) {
 	return record.Lease{Job: job, Attempt: 1, Rate: record.Credit / 4, Reserve: 40}, record.Bid{Job: job, Expires: now}
 }
 
@@ -140,9 +140,9 @@ func lease(l record.Lease, b record.Bid) record.Entry {
 	return record.Entry{Kind: record.TypeLease, Lease: &s}
 }
 
-// result returns a receipt and the voucher that pays it, before they are signed.
+// result returns an unsigned receipt for the lease and the unsigned voucher that pays it.
 func result(l record.Signed[record.Lease]) (record.Receipt, record.Voucher) {
-	const work = 288e6 // 20 µcr at a quarter of a credit an hour
+	const work = 288e6 // This much work costs 20 µcredits at a quarter of a credit per hour.
 	return record.Receipt{Lease: l.Ref(), Outcome: record.Outcome{Job: l.Value.Job, Shard: l.Value.Shard, Attempt: l.Value.Attempt, End: record.Exited, Usage: record.Usage{Work: work}}},
 		record.Voucher{Lease: l.Ref(), N: 1, Amount: 20, Work: work}
 }
@@ -173,16 +173,16 @@ func TestDeposit(t *testing.T) {
 		"nothing":              {mint, now, deposit(0, "x"), account.ErrEntry},
 		"no reference":         {mint, now, deposit(1, ""), account.ErrEntry},
 		"a long reference":     {mint, now, deposit(1, strings.Repeat("x", 129)), account.ErrEntry},
-		"to nobody":            {mint, now, record.Entry{Kind: record.TypeDeposit, Deposit: &record.Deposit{Amount: 1, External: "x"}}, account.ErrEntry},
+		"no recipient":         {mint, now, record.Entry{Kind: record.TypeDeposit, Deposit: &record.Deposit{Amount: 1, External: "x"}}, account.ErrEntry},
 		"in a job's stream":    {mint, now, record.Entry{Kind: record.TypeDeposit, Stream: record.Ref{9}, Deposit: deposit(1, "x").Deposit}, account.ErrEntry},
-		"a body of no kind":    {mint, now, record.Entry{Kind: record.TypeJob, Deposit: deposit(1, "x").Deposit}, account.ErrEntry},
+		"body of another type": {mint, now, record.Entry{Kind: record.TypeJob, Deposit: deposit(1, "x").Deposit}, account.ErrEntry},
 		"no body":              {mint, now, record.Entry{Kind: record.TypeDeposit}, account.ErrEntry},
 		"two bodies":           {mint, now, record.Entry{Kind: record.TypeDeposit, Deposit: deposit(1, "x").Deposit, Cut: &record.Cut{}}, account.ErrEntry},
 		"an unknown kind":      {mint, now, record.Entry{Kind: 99, Deposit: deposit(1, "x").Deposit}, account.ErrEntry},
-		"a body of a gap kind": {mint, now, record.Entry{Kind: 0, Deposit: deposit(1, "x").Deposit}, account.ErrEntry},
+		"kind zero":            {mint, now, record.Entry{Kind: 0, Deposit: deposit(1, "x").Deposit}, account.ErrEntry},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := newMaps()
+			m := newMemState()
 			if err := m.post(mint, now, deposit(400, "first")); err != nil {
 				t.Fatal(err)
 			}
@@ -192,7 +192,7 @@ func TestDeposit(t *testing.T) {
 				t.Errorf("post: %v, want %v", err, tc.err)
 			}
 			if after := m.free(account.Tenant, pub(tenant).ID()); err != nil && after != before {
-				t.Errorf("a refusal changed the balance from %v to %v", before, after)
+				t.Errorf("a rejected entry changed the balance from %v to %v", before, after)
 			}
 		})
 	}
@@ -201,73 +201,73 @@ func TestDeposit(t *testing.T) {
 func TestVersionAndKey(t *testing.T) {
 	for name, e := range map[string]record.Entry{"version 2": {V: 2, Idem: record.Ref{1}}, "no key": {V: 1}} {
 		e.Kind, e.Deposit = record.TypeDeposit, deposit(1, "x").Deposit
-		if _, err := account.Apply(newMaps(), pub(mint).ID(), now, e); !errors.Is(err, account.ErrEntry) {
+		if _, err := account.Apply(newMemState(), pub(mint).ID(), now, e); !errors.Is(err, account.ErrEntry) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 }
 
-func TestOpen(t *testing.T) {
+func TestOpenEscrow(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(*record.Job)
 		err    error
 	}{
-		"as it is":             {func(*record.Job) {}, nil},
-		"no shards":            {func(j *record.Job) { j.Shards = 0 }, account.ErrEntry},
-		"most shards":          {func(j *record.Job) { j.Shards = account.MaxShards }, nil},
-		"more shards":          {func(j *record.Job) { j.Shards = account.MaxShards + 1 }, account.ErrEntry},
-		"more retries":         {func(j *record.Job) { j.Retries = account.MaxRetries + 1 }, account.ErrEntry},
-		"no tier":              {func(j *record.Job) { j.Tier = 0 }, account.ErrEntry},
-		"unknown tier":         {func(j *record.Job) { j.Tier = 4 }, account.ErrEntry},
-		"no total":             {func(j *record.Job) { j.MaxTotal = 0 }, account.ErrEntry},
-		"no price":             {func(j *record.Job) { j.MaxPrice = 0 }, nil},
-		"no body":              {func(j *record.Job) { j.Body = record.Ref{} }, account.ErrEntry},
-		"short nonce":          {func(j *record.Job) { j.Nonce = j.Nonce[1:] }, account.ErrEntry},
-		"negative retention":   {func(j *record.Job) { j.Retention = -1 }, account.ErrEntry},
-		"negative rtt":         {func(j *record.Job) { j.Needs.MaxRTT = -1 }, account.ErrEntry},
-		"reliability above 1":  {func(j *record.Job) { j.Needs.Reliability = 1e6 + 1 }, account.ErrEntry},
-		"long region":          {func(j *record.Job) { j.Needs.Region = strings.Repeat("x", 129) }, account.ErrEntry},
-		"long model":           {func(j *record.Job) { j.Needs.Model = strings.Repeat("x", 129) }, account.ErrEntry},
-		"expired":              {func(j *record.Job) { j.Expires = now }, account.ErrClosed},
-		"delegate no gateway":  {func(j *record.Job) { j.Delegate = pub(stranger).ID() }, account.ErrEntry},
-		"all the money":        {func(j *record.Job) { j.MaxTotal = 1000 }, nil},
-		"more than the money":  {func(j *record.Job) { j.MaxTotal = 1001 }, &account.OverdraftError{}},
-		"more than 64 bits do": {func(j *record.Job) { j.MaxTotal = math.MaxUint64 }, &account.OverdraftError{}},
+		"valid terms":               {func(*record.Job) {}, nil},
+		"no shards":                 {func(j *record.Job) { j.Shards = 0 }, account.ErrEntry},
+		"maximum shards":            {func(j *record.Job) { j.Shards = account.MaxShards }, nil},
+		"too many shards":           {func(j *record.Job) { j.Shards = account.MaxShards + 1 }, account.ErrEntry},
+		"too many retries":          {func(j *record.Job) { j.Retries = account.MaxRetries + 1 }, account.ErrEntry},
+		"no tier":                   {func(j *record.Job) { j.Tier = 0 }, account.ErrEntry},
+		"unknown tier":              {func(j *record.Job) { j.Tier = 4 }, account.ErrEntry},
+		"no total":                  {func(j *record.Job) { j.MaxTotal = 0 }, account.ErrEntry},
+		"no price":                  {func(j *record.Job) { j.MaxPrice = 0 }, nil},
+		"no body":                   {func(j *record.Job) { j.Body = record.Ref{} }, account.ErrEntry},
+		"short nonce":               {func(j *record.Job) { j.Nonce = j.Nonce[1:] }, account.ErrEntry},
+		"negative retention":        {func(j *record.Job) { j.Retention = -1 }, account.ErrEntry},
+		"negative rtt":              {func(j *record.Job) { j.Needs.MaxRTT = -1 }, account.ErrEntry},
+		"reliability above 1":       {func(j *record.Job) { j.Needs.Reliability = 1e6 + 1 }, account.ErrEntry},
+		"long region":               {func(j *record.Job) { j.Needs.Region = strings.Repeat("x", 129) }, account.ErrEntry},
+		"long model":                {func(j *record.Job) { j.Needs.Model = strings.Repeat("x", 129) }, account.ErrEntry},
+		"expired":                   {func(j *record.Job) { j.Expires = now }, account.ErrClosed},
+		"delegate is not a gateway": {func(j *record.Job) { j.Delegate = pub(stranger).ID() }, account.ErrEntry},
+		"whole balance":             {func(j *record.Job) { j.MaxTotal = 1000 }, nil},
+		"more than the balance":     {func(j *record.Job) { j.MaxTotal = 1001 }, &account.OverdraftError{}},
+		"maximum uint64":            {func(j *record.Job) { j.MaxTotal = math.MaxUint64 }, &account.OverdraftError{}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := newMaps()
+			m := newMemState()
 			if err := m.post(mint, now, deposit(1000, "x")); err != nil {
 				t.Fatal(err)
 			}
-			j := checkTerms()
+			j := jobTerms()
 			tc.change(&j)
-			err := m.post(gateway, now, openEscrow(j, tenant))
+			err := m.post(gateway, now, jobEntry(j, tenant))
 			var overdraft *account.OverdraftError
 			if want := errors.As(tc.err, &overdraft); want != errors.As(err, &overdraft) || !want && !errors.Is(err, tc.err) {
 				t.Errorf("post: %v, want %v", err, tc.err)
 			}
 			if err == nil {
-				if again := m.post(stranger, now, openEscrow(j, tenant)); !errors.Is(again, account.ErrOnce) {
+				if again := m.post(stranger, now, jobEntry(j, tenant)); !errors.Is(again, account.ErrOnce) {
 					t.Errorf("a second escrow: %v", again)
 				}
 			}
 		})
 	}
-	broke := newMaps()
+	broke := newMemState()
 	if err := broke.post(mint, now, deposit(1000, "x")); err != nil {
 		t.Fatal(err)
 	}
 	var overdraft *account.OverdraftError
-	if err := broke.post(gateway, now, openEscrow(checkTerms(), stranger)); !errors.As(err, &overdraft) || overdraft.Account.Owner != pub(stranger).ID() {
-		t.Errorf("a stranger's job pays from: %v", err)
+	if err := broke.post(gateway, now, jobEntry(jobTerms(), stranger)); !errors.As(err, &overdraft) || overdraft.Account.Owner != pub(stranger).ID() {
+		t.Errorf("job signed by an unfunded key: got %v, want an overdraft of that key's account", err)
 	}
 }
 
-// started returns a state with a job of two shards open.
-func started(t *testing.T) (*maps, record.Ref) {
+// withOpenJob returns a state with an open job of two shards.
+func withOpenJob(t *testing.T) (*memState, record.Ref) {
 	t.Helper()
-	m := newMaps()
-	e := openEscrow(checkTerms(), tenant)
+	m := newMemState()
+	e := jobEntry(jobTerms(), tenant)
 	for _, err := range []error{m.post(mint, now, deposit(1000, "x")), m.post(stranger, now, e)} {
 		if err != nil {
 			t.Fatal(err)
@@ -281,11 +281,11 @@ func TestLease(t *testing.T) {
 		change func(*record.Lease, *record.Bid)
 		err    error
 	}{
-		"as it is":            {func(*record.Lease, *record.Bid) {}, nil},
+		"valid lease":         {func(*record.Lease, *record.Bid) {}, nil},
 		"the other shard":     {func(l *record.Lease, _ *record.Bid) { l.Shard = 1 }, nil},
 		"no such shard":       {func(l *record.Lease, _ *record.Bid) { l.Shard = 2 }, account.ErrEntry},
 		"no such job":         {func(l *record.Lease, _ *record.Bid) { l.Job = record.Ref{1} }, account.ErrUnknown},
-		"bid for another":     {func(_ *record.Lease, b *record.Bid) { b.Job = record.Ref{1} }, account.ErrEntry},
+		"bid for another job": {func(_ *record.Lease, b *record.Bid) { b.Job = record.Ref{1} }, account.ErrEntry},
 		"attempt 0":           {func(l *record.Lease, _ *record.Bid) { l.Attempt = 0 }, account.ErrEntry},
 		"attempt 2":           {func(l *record.Lease, _ *record.Bid) { l.Attempt = 2 }, account.ErrEntry},
 		"attempt 3 of 2":      {func(l *record.Lease, _ *record.Bid) { l.Attempt = 3 }, account.ErrEntry},
@@ -301,8 +301,8 @@ func TestLease(t *testing.T) {
 		"bid in the far past": {func(_ *record.Lease, b *record.Bid) { b.Expires = math.MinInt64 }, account.ErrClosed},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m, job := started(t)
-			l, b := checkOffer(job)
+			m, job := withOpenJob(t)
+			l, b := leaseAndBid(job)
 			tc.change(&l, &b)
 			err := m.post(stranger, now, lease(l, b))
 			var overdraft *account.OverdraftError
@@ -313,9 +313,9 @@ func TestLease(t *testing.T) {
 	}
 }
 
-func TestLeaseTurns(t *testing.T) {
-	m, job := started(t)
-	l, b := checkOffer(job)
+func TestLeaseAttemptsAreSequential(t *testing.T) {
+	m, job := withOpenJob(t)
+	l, b := leaseAndBid(job)
 	first := lease(l, b)
 	by := func(k ed25519.PrivateKey, l record.Lease, b record.Bid) record.Entry {
 		l.Bid = sign(provider, b)
@@ -333,18 +333,18 @@ func TestLeaseTurns(t *testing.T) {
 	}
 	b.Nonce = 1
 	if err := m.post(gateway, now, lease(l, b)); !errors.Is(err, account.ErrOnce) {
-		t.Errorf("the attempt again: %v", err)
+		t.Errorf("second lease for the same attempt: %v", err)
 	}
 	l.Attempt = 2
 	if err := m.post(gateway, now, lease(l, b)); !errors.Is(err, account.ErrEntry) {
-		t.Errorf("while the first runs: %v", err)
+		t.Errorf("attempt 2 while attempt 1 is running: %v", err)
 	}
 	cut := record.Entry{Kind: record.TypeCut, Cut: &record.Cut{Lease: first.Lease.Ref()}}
 	if err := m.post(provider, now, cut); !errors.Is(err, account.ErrAuthor) {
 		t.Errorf("cut by the provider: %v", err)
 	}
 	if err := m.post(tenant, now, cut); !errors.Is(err, account.ErrAuthor) {
-		t.Errorf("cut by the tenant, who has seen the result: %v", err)
+		t.Errorf("cut by the tenant: %v", err)
 	}
 	if err := m.post(gateway, now, cut); err != nil {
 		t.Fatal(err)
@@ -359,7 +359,7 @@ func TestLeaseTurns(t *testing.T) {
 		t.Errorf("the second attempt, by the tenant: %v", err)
 	}
 	if err := m.post(tenant, now, record.Entry{Kind: record.TypeCut, Cut: &record.Cut{Lease: record.Ref{1}}}); !errors.Is(err, account.ErrUnknown) {
-		t.Errorf("cut of no lease: %v", err)
+		t.Errorf("cut of an unknown lease: %v", err)
 	}
 }
 

@@ -20,35 +20,35 @@ func TestAttest(t *testing.T) {
 		return record.Entry{Kind: record.TypeAttest, Attest: &s}
 	}
 	long := strings.Repeat("x", 129)
-	m := wealthy(t)
+	m := funded(t)
 	for name, change := range map[string]func(*record.Bench){
-		"too old":       func(b *record.Bench) { b.At -= 30*day + 1 },
-		"to come":       func(b *record.Bench) { b.At += day },
-		"no products":   func(b *record.Bench) { b.FLOPS = 0 },
-		"no memory":     func(b *record.Bench) { b.Bandwidth = 0 },
-		"long model":    func(b *record.Bench) { b.Model = long },
-		"long backend":  func(b *record.Bench) { b.Backend = long },
-		"long hardware": func(b *record.Bench) { b.Hardware = long + long },
+		"too old":        func(b *record.Bench) { b.At -= 30*day + 1 },
+		"in the future":  func(b *record.Bench) { b.At += day },
+		"zero FLOPS":     func(b *record.Bench) { b.FLOPS = 0 },
+		"zero bandwidth": func(b *record.Bench) { b.Bandwidth = 0 },
+		"long model":     func(b *record.Bench) { b.Model = long },
+		"long backend":   func(b *record.Bench) { b.Backend = long },
+		"long hardware":  func(b *record.Bench) { b.Hardware = long + long },
 	} {
-		act(t, m, step{name, now, provider, bench(provider, change), account.ErrEntry})
+		runSteps(t, m, step{name, now, provider, bench(provider, change), account.ErrEntry})
 	}
-	act(t, m,
+	runSteps(t, m,
 		step{"another's", now, stranger, bench(provider, nil), account.ErrAuthor},
-		step{"its own", now, provider, bench(provider, nil), nil},
+		step{"own benchmark", now, provider, bench(provider, nil), nil},
 		step{"twice a day", now + day - now%day - 1, provider, bench(provider, nil), account.ErrOnce},
-		step{"another node's, the same day", now, stranger, bench(stranger, nil), nil},
+		step{"another node on the same day", now, stranger, bench(stranger, nil), nil},
 		step{"the day after", now + day - now%day, provider, bench(provider, nil), nil},
 	)
 }
 
-// attest puts a bench into the log, at times another's.
-func (s *stage) attest() (bool, error) {
+// attest posts a benchmark, which is sometimes signed by a different key.
+func (s *simulation) attest() (bool, error) {
 	by := s.key()
 	of := by
 	if s.n(4) == 0 {
 		of = s.key()
 	}
-	b := sign(cast[of], record.Bench{FLOPS: 1, Bandwidth: 1, At: record.Millis(s.now)})
+	b := sign(simKeys[of], record.Bench{FLOPS: 1, Bandwidth: 1, At: record.Millis(s.now)})
 	ref := fmt.Sprint("b", by, " ", s.now/int64(day))
 	want := s.use(ref, s.acts(by) && of == by && !s.used[ref])
 	return s.post(by, want, record.Entry{Kind: record.TypeAttest, Attest: &b})

@@ -10,7 +10,7 @@ import (
 	"idlemesh/mesh/market"
 )
 
-// randomAuction sells the tasks of a job to up to six nodes of three owners.
+// randomAuction auctions the tasks of a job among up to six nodes of three owners.
 func randomAuction(r *rand.Rand, job record.Signed[record.Job], p record.Params) (market.Result, map[record.NodeID]ed25519.PrivateKey, error) {
 	keys, nodes := map[record.NodeID]ed25519.PrivateKey{}, map[record.NodeID]market.Candidate{}
 	var bids []market.Bid
@@ -28,12 +28,13 @@ func randomAuction(r *rand.Rand, job record.Signed[record.Job], p record.Params)
 	return res, keys, err
 }
 
-// The ledger takes every award, and what the tenant has less, winners and mesh have more.
+// TestRandomMarketsConserveCredits checks that the ledger accepts every auction award, and that the tenant loses
+// exactly what the providers and the mesh gain.
 func TestRandomMarketsConserveCredits(t *testing.T) {
 	const markets = 300
 	r, awards := rand.New(rand.NewPCG(1, 2)), 0
 	for i := range markets {
-		m, j := newMaps(), checkTerms()
+		m, j := newMemState(), jobTerms()
 		ok := func(err error) {
 			if t.Helper(); err != nil {
 				t.Fatalf("market %d: %v", i, err)
@@ -41,7 +42,7 @@ func TestRandomMarketsConserveCredits(t *testing.T) {
 		}
 		m.mesh.Params.DailyMint = record.Credit
 		j.Shards, j.MaxPrice, j.MaxTotal = 1+r.Uint32N(4), record.Amount(1+r.IntN(500_000)), record.Amount(1000+r.IntN(900_000))
-		job := openEscrow(j, tenant)
+		job := jobEntry(j, tenant)
 		ok(m.post(mint, now, deposit(record.Credit, "first")))
 		ok(m.post(gateway, now, job))
 		res, keys, err := randomAuction(r, *job.Job, m.mesh.Params)
@@ -59,7 +60,7 @@ func TestRandomMarketsConserveCredits(t *testing.T) {
 		}
 		got += m.free(account.Fees, [32]byte{}) + m.free(account.Insurance, [32]byte{})
 		if left := m.free(account.Tenant, pub(tenant).ID()) + m.free(account.Escrow, job.Job.Ref()); got != bill || left != record.Credit-bill {
-			t.Fatalf("market %d: a bill of %v leaves %v of a credit, and others have %v", i, bill, left, got)
+			t.Fatalf("market %d: credits not conserved: bill %v, tenant has %v left, others received %v", i, bill, left, got)
 		}
 	}
 	if awards < markets {

@@ -14,21 +14,21 @@ func TestSlash(t *testing.T) {
 		bond, held, leaving record.Amount
 		ppm                 uint32
 		sum, left, holds    record.Amount
-		stays               record.Amount // of what is leaving
+		stays               record.Amount // amount still unbonding after the slash
 	}{
-		"nothing there":            {ppm: 1e6},
-		"nothing of it":            {bond: 100, held: 50, left: 100, holds: 50},
-		"half, of the bond":        {bond: 100, held: 50, ppm: 500_000, sum: 75, left: 25, holds: 50},
-		"more than the bond":       {bond: 10, held: 90, ppm: 500_000, sum: 50, left: 0, holds: 50},
-		"all":                      {bond: 10, held: 90, ppm: 1e6, sum: 100},
-		"more than all":            {bond: 10, held: 90, ppm: math.MaxUint32, sum: 100},
-		"what leaves as well":      {bond: 100, leaving: 80, ppm: 500_000, sum: 50, left: 50, stays: 50},
-		"what leaves is untouched": {bond: 100, leaving: 40, ppm: 500_000, sum: 50, left: 50, stays: 40},
-		"all that leaves":          {bond: 100, leaving: 100, ppm: 1e6, sum: 100},
-		"rounded down":             {bond: 3, ppm: 500_000, sum: 1, left: 2},
+		"no bond or holdback":             {ppm: 1e6},
+		"zero share":                      {bond: 100, held: 50, left: 100, holds: 50},
+		"half, taken from the bond":       {bond: 100, held: 50, ppm: 500_000, sum: 75, left: 25, holds: 50},
+		"more than the bond":              {bond: 10, held: 90, ppm: 500_000, sum: 50, left: 0, holds: 50},
+		"all":                             {bond: 10, held: 90, ppm: 1e6, sum: 100},
+		"share above 100 %":               {bond: 10, held: 90, ppm: math.MaxUint32, sum: 100},
+		"reaches into the unbonding part": {bond: 100, leaving: 80, ppm: 500_000, sum: 50, left: 50, stays: 50},
+		"leaves the unbonding part":       {bond: 100, leaving: 40, ppm: 500_000, sum: 50, left: 50, stays: 40},
+		"whole bond is unbonding":         {bond: 100, leaving: 100, ppm: 1e6, sum: 100},
+		"rounded down":                    {bond: 3, ppm: 500_000, sum: 1, left: 2},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := newMaps()
+			m := newMemState()
 			m.balance[account.ID{Kind: account.Stake, Owner: who}] = account.Balance{CreditsPosted: tc.bond}
 			m.balance[account.ID{Kind: account.Holdback, Owner: who}] = account.Balance{CreditsPosted: tc.held}
 			facts := []account.Fact{{Name: account.Name{Kind: account.FactVesting, Of: who}, Value: account.Vesting{}.Hold(now, 10, tc.held)}}
@@ -59,7 +59,7 @@ func TestSlash(t *testing.T) {
 				t.Errorf("vested %v, want %v", got, tc.holds)
 			}
 			if got := m.free(account.Tenant, who); got != tc.stays {
-				t.Errorf("came back %v, want %v", got, tc.stays)
+				t.Errorf("unbonded %v, want %v", got, tc.stays)
 			}
 		})
 	}

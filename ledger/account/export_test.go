@@ -6,14 +6,14 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Hold and Pay open the rule of vesting to tests of its own.
+// Hold and Pay expose the vesting functions to external tests.
 func (v Vesting) Hold(now record.Millis, span uint32, amount record.Amount) Vesting {
 	return v.withhold(now, span, amount)
 }
 
 func (v Vesting) Pay(now record.Millis) (Vesting, record.Amount) { return v.pay(now, math.MaxUint64) }
 
-// Slash applies the rule of slashing to a state.
+// Slash exposes slashing to external tests. It returns the effects and the amount slashed.
 func Slash(s State, of record.NodeID, ppm uint32) (Effects, record.Amount, error) {
 	var f Effects
 	sum, err := f.slash(s, of, ppm)

@@ -8,20 +8,20 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// TestPreemptedCut: a task may make room as often as its job allows, and has as many attempts
-// more.
+// TestPreemptedCut checks that a task can be preempted as often as its job allows, and gets one extra attempt for
+// each preemption.
 func TestPreemptedCut(t *testing.T) {
-	m := newMaps()
-	j := checkTerms()
+	m := newMemState()
+	j := jobTerms()
 	j.Retries, j.Preemptions = 0, 2
-	e := openEscrow(j, tenant)
+	e := jobEntry(j, tenant)
 	for _, err := range []error{m.post(mint, now, deposit(1000, "x")), m.post(tenant, now, e)} {
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
 	attempt := func(n uint32) (record.Ref, error) {
-		l, b := checkOffer(e.Job.Ref())
+		l, b := leaseAndBid(e.Job.Ref())
 		l.Attempt = n
 		x := lease(l, b)
 		return x.Lease.Ref(), m.post(gateway, now, x)
@@ -39,7 +39,7 @@ func TestPreemptedCut(t *testing.T) {
 			t.Errorf("preemption %d of 2: %v", n, err)
 		}
 		if n == 3 && cut(l, false) != nil {
-			t.Error("the lease cannot be cut any more")
+			t.Error("an ordinary cut failed after the preemption limit was reached")
 		}
 	}
 	if _, err := attempt(4); !errors.Is(err, account.ErrEntry) {

@@ -14,10 +14,10 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// An oracle is the money of a mesh as somebody would keep it on paper: one number a
-// purse, no pending, no signatures.
+// An oracle is a minimal reference model of job payments, with one integer per account and no pending amounts or
+// signatures.
 type oracle struct {
-	purse      [3]int64 // of the tenants
+	balances   [3]int64 // the tenants' balances
 	jobs       [12]oracleJob
 	earned     int64
 	held, fees int64
@@ -28,7 +28,7 @@ type oracle struct {
 
 type oracleJob struct {
 	open, closed     bool
-	left, bound      int64 // in escrow, of it reserved
+	left, bound      int64 // escrow balance, and the reserved part of it
 	attempts, undone [3]int
 	running          [3]*oracleLease
 }
@@ -41,23 +41,23 @@ type oracleLease struct {
 	ended      bool
 }
 
-// Job k of the test is fixed by k alone, so that its signature is made once.
+// The terms of job k depend only on k, so that each job is signed only once.
 func jobShards(k int) int    { return 1 + k%3 }
 func jobRetries(k int) int   { return k % 3 }
 func jobTotal(k int) int64   { return 20 * int64(k%4) }
 func jobTenant(k int) int    { return k % 3 }
 func jobExpires(k int) int64 { return int64(now) + 86_400_000*int64(1+k%4) }
 
-// A play drives the rules and the oracle side by side.
-type play struct {
+// A propertyRun applies random entries to both the real rules and the oracle.
+type propertyRun struct {
 	*rapid.T
-	state  *maps
-	paper  oracle
+	state  *memState
+	oracle oracle
 	leases []*oracleLease
 	signed *cache
 }
 
-// A cache keeps signed records between runs: making them is most of the work.
+// A cache keeps signed records between runs, because signing dominates the test's time.
 type cache struct {
 	tenants [3]ed25519.PrivateKey
 	jobs    [12]record.Signed[record.Job]
@@ -71,7 +71,7 @@ func newCache() *cache {
 		c.tenants[i] = newKey(byte(20 + i))
 	}
 	for k := range c.jobs {
-		j := checkTerms()
+		j := jobTerms()
 		j.Shards, j.Retries, j.MaxTotal = uint32(jobShards(k)), uint32(jobRetries(k)), record.Amount(jobTotal(k))
 		j.Expires, j.Body = record.Millis(jobExpires(k)), record.Ref{byte(k + 1)}
 		c.jobs[k] = sign(c.tenants[jobTenant(k)], j)
@@ -79,8 +79,8 @@ func newCache() *cache {
 	return c
 }
 
-// TestProperty compares random entries with an oracle: 200,000 of them, or
-// IDLEMESH_OPERATIONS. A failure prints the seed that repeats it.
+// TestProperty applies 200,000 random entries, or IDLEMESH_OPERATIONS, to the rules and to an oracle. A failure
+// prints the seed that reproduces it.
 func TestProperty(t *testing.T) {
 	ops := 200_000
 	if s := os.Getenv("IDLEMESH_OPERATIONS"); s != "" {
@@ -92,7 +92,7 @@ func TestProperty(t *testing.T) {
 	signed := newCache()
 	done, taken := 0, 0
 	rapid.Check(t, func(rt *rapid.T) {
-		p := play{T: rt, state: newMaps(), paper: oracle{minted: map[int]int64{}, used: map[int]bool{}}, signed: signed}
+		p := propertyRun{T: rt, state: newMemState(), oracle: oracle{minted: map[int]int64{}, used: map[int]bool{}}, signed: signed}
 		for i := range max(ops/100, 1) {
 			if p.step() {
 				taken++
@@ -104,19 +104,21 @@ func TestProperty(t *testing.T) {
 		}
 		p.compare()
 	})
-	t.Logf("%d operations, %d taken", done, taken)
+	t.Logf("%d operations, %d accepted", done, taken)
 	if testing.Short() {
-		ops /= 5 // as rapid does
+		ops /= 5 // rapid also runs a fifth of its checks in short mode.
 	}
 	if !t.Failed() && (done < ops || taken < ops/20) {
-		t.Errorf("only %d operations, of which %d taken, of %d", done, taken, ops)
+		t.Errorf("only %d operations ran and %d were accepted, want %d operations", done, taken, ops)
 	}
 }
 
-func (p *play) n(what string, limit int) int { return rapid.IntRange(0, limit-1).Draw(p.T, what) }
+func (p *propertyRun) n(what string, limit int) int {
+	return rapid.IntRange(0, limit-1).Draw(p.T, what)
+}
 
-// step makes one entry and reports whether both took it.
-func (p *play) step() bool {
+// step applies one random entry, checks that the rules and the oracle agree, and reports whether it was accepted.
+func (p *propertyRun) step() bool {
 	var want bool
 	var err error
 	switch p.n("entry", 12) {
@@ -134,55 +136,55 @@ func (p *play) step() bool {
 		want, err = p.close()
 	default:
 		if p.n("wait", 8) == 0 {
-			p.paper.day++
+			p.oracle.day++
 		}
-		if p.paper.day > 6 { // a fresh mesh: else everything is closed before long
-			p.state, p.leases = newMaps(), nil
-			p.paper = oracle{minted: map[int]int64{}, used: map[int]bool{}}
+		if p.oracle.day > 6 { // Start over with a new mesh, or all jobs would soon be closed.
+			p.state, p.leases = newMemState(), nil
+			p.oracle = oracle{minted: map[int]int64{}, used: map[int]bool{}}
 		}
 		return false
 	}
 	if (err == nil) != want {
-		p.Fatalf("taken %v by the oracle, by the rules: %v", want, err)
+		p.Fatalf("the oracle's accept = %v, but the rules returned %v", want, err)
 	}
 	return want
 }
 
-func (p *play) post(by ed25519.PrivateKey, e record.Entry) error {
-	err := p.state.post(by, now+record.Millis(p.paper.day)*86_400_000, e)
+func (p *propertyRun) post(by ed25519.PrivateKey, e record.Entry) error {
+	err := p.state.post(by, now+record.Millis(p.oracle.day)*86_400_000, e)
 	var overdraft *account.OverdraftError
 	known := errors.As(err, &overdraft)
 	for _, k := range []error{account.ErrEntry, account.ErrAuthor, account.ErrOnce, account.ErrClosed, account.ErrUnknown, account.ErrCap} {
 		known = known || errors.Is(err, k)
 	}
 	if err != nil && !known {
-		p.Fatalf("an error of no kind: %v", err)
+		p.Fatalf("undocumented error: %v", err)
 	}
 	return err
 }
 
-func (p *play) deposit() (want bool, err error) {
+func (p *propertyRun) deposit() (want bool, err error) {
 	to, amount, name := p.n("tenant", 3), int64(p.n("amount", 200)), p.n("reference", 400)
-	o := &p.paper
+	o := &p.oracle
 	if want = amount > 0 && !o.used[name] && o.minted[o.day]+amount <= 1000; want {
 		o.used[name] = true
 		o.minted[o.day] += amount
-		o.purse[to] += amount
+		o.balances[to] += amount
 	}
 	return want, p.post(mint, record.Entry{Kind: record.TypeDeposit, Deposit: &record.Deposit{
 		To: pub(p.signed.tenants[to]).ID(), Amount: record.Amount(amount), External: fmt.Sprint(name),
 	}})
 }
 
-func (p *play) at() int64 { return int64(now) + int64(p.paper.day)*86_400_000 }
+func (p *propertyRun) at() int64 { return int64(now) + int64(p.oracle.day)*86_400_000 }
 
-func (p *play) open() (want bool, err error) {
+func (p *propertyRun) open() (want bool, err error) {
 	k := p.n("job", 12)
-	j, purse := &p.paper.jobs[k], &p.paper.purse[jobTenant(k)]
+	j, balances := &p.oracle.jobs[k], &p.oracle.balances[jobTenant(k)]
 	total := jobTotal(k)
-	if want = !j.open && total > 0 && *purse >= total && jobExpires(k) > p.at(); want {
+	if want = !j.open && total > 0 && *balances >= total && jobExpires(k) > p.at(); want {
 		j.open, j.left = true, total
-		*purse -= total
+		*balances -= total
 		for s := range j.undone {
 			j.undone[s] = 1
 		}
@@ -190,9 +192,9 @@ func (p *play) open() (want bool, err error) {
 	return want, p.post(gateway, record.Entry{Kind: record.TypeJob, Job: &p.signed.jobs[k]})
 }
 
-func (p *play) lease() (want bool, err error) {
+func (p *propertyRun) lease() (want bool, err error) {
 	k, s := p.n("job", 12), p.n("shard", 3)
-	j := &p.paper.jobs[k]
+	j := &p.oracle.jobs[k]
 	attempt := j.attempts[s] + 1
 	if p.n("other attempt", 8) == 0 {
 		attempt = p.n("attempt", 4)
@@ -220,15 +222,15 @@ func (p *play) lease() (want bool, err error) {
 	return want, p.post(tenant, record.Entry{Kind: record.TypeLease, Lease: &signed})
 }
 
-// pick returns a lease, most often one of the last.
-func (p *play) pick() *oracleLease {
+// pick returns one of the six most recent leases.
+func (p *propertyRun) pick() *oracleLease {
 	if len(p.leases) == 0 {
 		return nil
 	}
 	return p.leases[max(0, len(p.leases)-1-p.n("lease", 6))]
 }
 
-func (p *play) settle() (want bool, err error) {
+func (p *propertyRun) settle() (want bool, err error) {
 	l := p.pick()
 	if l == nil {
 		return false, account.ErrUnknown
@@ -253,7 +255,7 @@ func (p *play) settle() (want bool, err error) {
 		e = settle(r, v, last)
 		p.signed.settles[text] = e
 	}
-	j := &p.paper.jobs[l.job]
+	j := &p.oracle.jobs[l.job]
 	left := 0
 	for s := range jobShards(l.job) {
 		if s != l.shard || end == record.NodeLost {
@@ -261,9 +263,9 @@ func (p *play) settle() (want bool, err error) {
 		}
 	}
 	if want = !l.ended && paid == due && !(last && left > 0); want {
-		p.paper.pay(l, due, end != record.NodeLost)
+		p.oracle.pay(l, due, end != record.NodeLost)
 		if last {
-			p.paper.refund(l.job)
+			p.oracle.refund(l.job)
 		}
 	}
 	return want, p.post(stranger, e)
@@ -281,11 +283,11 @@ func (o *oracle) pay(l *oracleLease, due int64, done bool) {
 }
 
 func (o *oracle) refund(k int) {
-	o.purse[jobTenant(k)] += o.jobs[k].left
+	o.balances[jobTenant(k)] += o.jobs[k].left
 	o.jobs[k].left, o.jobs[k].closed = 0, true
 }
 
-func (p *play) cut() (want bool, err error) {
+func (p *propertyRun) cut() (want bool, err error) {
 	l := p.pick()
 	if l == nil {
 		return false, account.ErrUnknown
@@ -295,43 +297,43 @@ func (p *play) cut() (want bool, err error) {
 		by, may = stranger, false
 	}
 	if want = !l.ended && may; want {
-		p.paper.pay(l, 0, false)
+		p.oracle.pay(l, 0, false)
 	}
 	return want, p.post(by, record.Entry{Kind: record.TypeCut, Cut: &record.Cut{Lease: l.signed.Ref()}})
 }
 
-func (p *play) close() (want bool, err error) {
+func (p *propertyRun) close() (want bool, err error) {
 	k, why := p.n("job", 12), record.Reason(p.n("why", 7))
-	j := &p.paper.jobs[k]
+	j := &p.oracle.jobs[k]
 	running, undone := false, 0
 	for s := range jobShards(k) {
 		running = running || j.running[s] != nil
 		undone += j.undone[s]
 	}
 	if want = j.open && !j.closed && !running && why >= 1 && why <= 5 && (why != record.Finished || undone == 0); want {
-		p.paper.refund(k)
+		p.oracle.refund(k)
 	}
 	ref := p.signed.jobs[k].Ref()
 	return want, p.post(gateway, record.Entry{Kind: record.TypeClose, Stream: ref, Close: &record.Close{Job: ref, Why: why}})
 }
 
-// compare reads every account against the paper and adds all of them up.
-func (p *play) compare() {
+// compare checks every balance against the oracle, and that total debits equal total credits.
+func (p *propertyRun) compare() {
 	who := pub(provider).ID()
 	is := func(what string, k account.Kind, owner [32]byte, want int64) {
 		if got := p.state.free(k, owner); got != record.Amount(want) {
-			p.Fatalf("%s is %d, on paper %d", what, uint64(got), want)
+			p.Fatalf("%s is %d, the oracle has %d", what, uint64(got), want)
 		}
 	}
 	for i, key := range p.signed.tenants {
-		is("purse", account.Tenant, pub(key).ID(), p.paper.purse[i])
+		is("purse", account.Tenant, pub(key).ID(), p.oracle.balances[i])
 	}
-	for k, j := range p.paper.jobs {
+	for k, j := range p.oracle.jobs {
 		is("escrow", account.Escrow, p.signed.jobs[k].Ref(), j.left-j.bound)
 	}
-	is("earned", account.Provider, who, p.paper.earned)
-	is("held", account.Holdback, who, p.paper.held)
-	is("fees", account.Fees, [32]byte{}, p.paper.fees)
+	is("earned", account.Provider, who, p.oracle.earned)
+	is("held", account.Holdback, who, p.oracle.held)
+	is("fees", account.Fees, [32]byte{}, p.oracle.fees)
 	var sum account.Balance
 	for id, b := range p.state.balance {
 		if id.Kind != account.Mint && b.CreditsPosted < b.DebitsPosted+b.DebitsPending {

@@ -10,11 +10,11 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// leased returns a state with the first shard of two leased.
-func leased(t *testing.T) (*maps, record.Signed[record.Lease]) {
+// leased returns a state in which the first of a job's two shards is leased.
+func leased(t *testing.T) (*memState, record.Signed[record.Lease]) {
 	t.Helper()
-	m, job := started(t)
-	e := lease(checkOffer(job))
+	m, job := withOpenJob(t)
+	e := lease(leaseAndBid(job))
 	if err := m.post(gateway, now, e); err != nil {
 		t.Fatal(err)
 	}
@@ -28,28 +28,28 @@ func TestSettle(t *testing.T) {
 		err    error
 		paid   record.Amount
 	}{
-		"as it is":           {func(*record.Receipt, *record.Voucher) {}, nil, 20},
-		"trapped":            {func(r *record.Receipt, _ *record.Voucher) { r.End = record.Trapped }, nil, 20},
-		"capped":             {func(r *record.Receipt, v *record.Voucher) { r.Usage.Work, v.Work, v.Amount = 1e12, 1e12, 40 }, nil, 40},
-		"above the reserve":  {func(r *record.Receipt, v *record.Voucher) { r.Usage.Work, v.Work, v.Amount = 1e12, 1e12, 41 }, account.ErrEntry, 0},
-		"node lost":          {func(r *record.Receipt, v *record.Voucher) { r.End, v.Amount, v.Work = record.NodeLost, 0, 0 }, nil, 0},
-		"node lost, work":    {func(r *record.Receipt, v *record.Voucher) { r.End, v.Amount = record.NodeLost, 0 }, nil, 0},
-		"node lost but paid": {func(r *record.Receipt, v *record.Voucher) { r.End = record.NodeLost }, account.ErrEntry, 0},
-		"no end":             {func(r *record.Receipt, _ *record.Voucher) { r.End = 0 }, account.ErrEntry, 0},
-		"unknown end":        {func(r *record.Receipt, _ *record.Voucher) { r.End = record.NodeLost + 1 }, account.ErrEntry, 0},
-		"one too little":     {func(_ *record.Receipt, v *record.Voucher) { v.Amount-- }, account.ErrEntry, 0},
-		"one too much":       {func(_ *record.Receipt, v *record.Voucher) { v.Amount++ }, account.ErrEntry, 0},
-		"other work":         {func(_ *record.Receipt, v *record.Voucher) { v.Work-- }, account.ErrEntry, 0},
-		"other lease":        {func(_ *record.Receipt, v *record.Voucher) { v.Lease = record.Ref{1} }, account.ErrEntry, 0},
-		"other epoch":        {func(_ *record.Receipt, v *record.Voucher) { v.Epoch = 1 }, account.ErrEntry, 0},
-		"number 0":           {func(_ *record.Receipt, v *record.Voucher) { v.N = 0 }, account.ErrEntry, 0},
-		"other receipt":      {func(_ *record.Receipt, v *record.Voucher) { v.Receipt = record.Ref{1} }, account.ErrEntry, 0},
-		"receipt of no one":  {func(r *record.Receipt, _ *record.Voucher) { r.Lease = record.Ref{1} }, account.ErrUnknown, 0},
-		"other job":          {func(r *record.Receipt, _ *record.Voucher) { r.Job = record.Ref{1} }, account.ErrEntry, 0},
-		"other shard":        {func(r *record.Receipt, _ *record.Voucher) { r.Shard = 1 }, account.ErrEntry, 0},
-		"other attempt":      {func(r *record.Receipt, _ *record.Voucher) { r.Attempt = 2 }, account.ErrEntry, 0},
-		"simulated":          {func(r *record.Receipt, _ *record.Voucher) { r.Device.Simulated = true }, account.ErrEntry, 0},
-		"long text":          {func(r *record.Receipt, _ *record.Voucher) { r.Ran = strings.Repeat("x", 257) }, account.ErrEntry, 0},
+		"valid settlement":             {func(*record.Receipt, *record.Voucher) {}, nil, 20},
+		"trapped":                      {func(r *record.Receipt, _ *record.Voucher) { r.End = record.Trapped }, nil, 20},
+		"capped":                       {func(r *record.Receipt, v *record.Voucher) { r.Usage.Work, v.Work, v.Amount = 1e12, 1e12, 40 }, nil, 40},
+		"above the reserve":            {func(r *record.Receipt, v *record.Voucher) { r.Usage.Work, v.Work, v.Amount = 1e12, 1e12, 41 }, account.ErrEntry, 0},
+		"node lost":                    {func(r *record.Receipt, v *record.Voucher) { r.End, v.Amount, v.Work = record.NodeLost, 0, 0 }, nil, 0},
+		"node lost, work":              {func(r *record.Receipt, v *record.Voucher) { r.End, v.Amount = record.NodeLost, 0 }, nil, 0},
+		"node lost but paid":           {func(r *record.Receipt, v *record.Voucher) { r.End = record.NodeLost }, account.ErrEntry, 0},
+		"no end":                       {func(r *record.Receipt, _ *record.Voucher) { r.End = 0 }, account.ErrEntry, 0},
+		"unknown end":                  {func(r *record.Receipt, _ *record.Voucher) { r.End = record.NodeLost + 1 }, account.ErrEntry, 0},
+		"one too little":               {func(_ *record.Receipt, v *record.Voucher) { v.Amount-- }, account.ErrEntry, 0},
+		"one too much":                 {func(_ *record.Receipt, v *record.Voucher) { v.Amount++ }, account.ErrEntry, 0},
+		"other work":                   {func(_ *record.Receipt, v *record.Voucher) { v.Work-- }, account.ErrEntry, 0},
+		"other lease":                  {func(_ *record.Receipt, v *record.Voucher) { v.Lease = record.Ref{1} }, account.ErrEntry, 0},
+		"other epoch":                  {func(_ *record.Receipt, v *record.Voucher) { v.Epoch = 1 }, account.ErrEntry, 0},
+		"number 0":                     {func(_ *record.Receipt, v *record.Voucher) { v.N = 0 }, account.ErrEntry, 0},
+		"other receipt":                {func(_ *record.Receipt, v *record.Voucher) { v.Receipt = record.Ref{1} }, account.ErrEntry, 0},
+		"receipt for an unknown lease": {func(r *record.Receipt, _ *record.Voucher) { r.Lease = record.Ref{1} }, account.ErrUnknown, 0},
+		"other job":                    {func(r *record.Receipt, _ *record.Voucher) { r.Job = record.Ref{1} }, account.ErrEntry, 0},
+		"other shard":                  {func(r *record.Receipt, _ *record.Voucher) { r.Shard = 1 }, account.ErrEntry, 0},
+		"other attempt":                {func(r *record.Receipt, _ *record.Voucher) { r.Attempt = 2 }, account.ErrEntry, 0},
+		"simulated":                    {func(r *record.Receipt, _ *record.Voucher) { r.Device.Simulated = true }, account.ErrEntry, 0},
+		"long text":                    {func(r *record.Receipt, _ *record.Voucher) { r.Ran = strings.Repeat("x", 257) }, account.ErrEntry, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m, l := leased(t)
@@ -61,7 +61,7 @@ func TestSettle(t *testing.T) {
 			}
 			if err != nil {
 				if m.free(account.Escrow, l.Value.Job) != 60 {
-					t.Error("a refusal changed the escrow")
+					t.Error("a rejected entry changed the escrow")
 				}
 				return
 			}
@@ -96,7 +96,7 @@ func TestSettleSigners(t *testing.T) {
 	for _, k := range []ed25519.PrivateKey{provider, stranger} {
 		e.Settle = &record.Settle{Receipt: s, Voucher: sign(k, v)}
 		if err := m.post(gateway, now, e); !errors.Is(err, account.ErrAuthor) {
-			t.Errorf("voucher by another: %v", err)
+			t.Errorf("voucher by an unauthorised key: %v", err)
 		}
 	}
 	e.Settle = &record.Settle{Receipt: s, Voucher: sign(tenant, v)}
@@ -105,13 +105,14 @@ func TestSettleSigners(t *testing.T) {
 	}
 }
 
-// TestLast plays a job of two shards to its end.
-func TestLast(t *testing.T) {
+// TestLastSettlementClosesEscrow runs a two-shard job to completion. Settle.Last must be accepted only for the final
+// task.
+func TestLastSettlementClosesEscrow(t *testing.T) {
 	m, first := leased(t)
 	job := first.Value.Job
 	r, v := result(first)
 	if err := m.post(gateway, now, settle(r, v, true)); !errors.Is(err, account.ErrEntry) {
-		t.Errorf("last of two: %v", err)
+		t.Errorf("Last set while a task remains: %v", err)
 	}
 	if err := m.post(gateway, now, settle(r, v, false)); err != nil {
 		t.Fatal(err)
@@ -122,9 +123,9 @@ func TestLast(t *testing.T) {
 	if err := m.post(gateway, now, done(record.Finished)); !errors.Is(err, account.ErrEntry) {
 		t.Errorf("finished with a task to do: %v", err)
 	}
-	l, b := checkOffer(job)
+	l, b := leaseAndBid(job)
 	if l.Attempt = 2; !errors.Is(m.post(gateway, now, lease(l, b)), account.ErrOnce) {
-		t.Error("a lease of a task that is done")
+		t.Error("leasing a completed task did not fail as a duplicate")
 	}
 	l.Shard, l.Attempt = 1, 1
 	second := lease(l, b)
@@ -132,7 +133,7 @@ func TestLast(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := m.post(gateway, now, done(record.ByTenant)); !errors.Is(err, account.ErrEntry) {
-		t.Errorf("closed over a running lease: %v", err)
+		t.Errorf("close while a lease is running: %v", err)
 	}
 	r, v = result(*second.Lease)
 	if err := m.post(gateway, now, settle(r, v, true)); err != nil {
@@ -160,11 +161,11 @@ func TestClose(t *testing.T) {
 		"by the tenant":   {tenant, record.ByTenant, nil},
 		"by the delegate": {gateway, record.Expired, nil},
 		"by a stranger":   {stranger, record.Expired, account.ErrAuthor},
-		"for no reason":   {tenant, 0, account.ErrEntry},
-		"for another":     {tenant, record.Unaffordable + 1, account.ErrEntry},
+		"zero reason":     {tenant, 0, account.ErrEntry},
+		"unknown reason":  {tenant, record.Unaffordable + 1, account.ErrEntry},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m, job := started(t)
+			m, job := withOpenJob(t)
 			err := m.post(tc.by, now, record.Entry{Kind: record.TypeClose, Close: &record.Close{Job: job, Why: tc.why}})
 			if !errors.Is(err, tc.err) || (err != nil) != (tc.err != nil) {
 				t.Errorf("post: %v, want %v", err, tc.err)
@@ -174,7 +175,7 @@ func TestClose(t *testing.T) {
 			}
 		})
 	}
-	m, _ := started(t)
+	m, _ := withOpenJob(t)
 	if err := m.post(tenant, now, record.Entry{Kind: record.TypeClose, Close: &record.Close{Job: record.Ref{1}, Why: record.ByTenant}}); !errors.Is(err, account.ErrUnknown) {
 		t.Errorf("no such job: %v", err)
 	}

@@ -40,19 +40,19 @@ func TestPost(t *testing.T) {
 		"an escrow": {"job", true, moves{{of(account.Tenant, me), 10, 0}, {of(account.Escrow, job), 0, 10}},
 			"assets:available -10, assets:escrow 10"},
 		"a reserve posts nothing": {"lease", true, moves{{of(account.Escrow, job), 0, 0}}, ""},
-		"what a tenant pays": {"settle", true, moves{{of(account.Tenant, me), 0, 3}, {of(account.Escrow, job), 10, 0}, {of(account.Fees, [32]byte{}), 0, 1}},
+		"settlement seen by the tenant": {"settle", true, moves{{of(account.Tenant, me), 0, 3}, {of(account.Escrow, job), 10, 0}, {of(account.Fees, [32]byte{}), 0, 1}},
 			"assets:available 3, assets:escrow -10, expenses:fees 1, expenses:compute 6"},
 		"without a refund": {"settle", true, moves{{of(account.Escrow, job), 7, 0}}, "assets:escrow -7, expenses:compute 7"},
-		"what a provider earns": {"settle", false, moves{{of(account.Provider, me), 0, 6}, {of(account.Holdback, me), 0, 1}, {of(account.Fees, [32]byte{}), 0, 1}},
+		"settlement seen by the provider": {"settle", false, moves{{of(account.Provider, me), 0, 6}, {of(account.Holdback, me), 0, 1}, {of(account.Fees, [32]byte{}), 0, 1}},
 			"assets:earned 6, assets:held 1, income:compute -7"},
-		"one's own node": {"settle", true, moves{{of(account.Tenant, me), 0, 3}, {of(account.Provider, me), 0, 6}, {of(account.Escrow, job), 10, 0}, {of(account.Fees, [32]byte{}), 0, 1}},
+		"tenant is also the provider": {"settle", true, moves{{of(account.Tenant, me), 0, 3}, {of(account.Provider, me), 0, 6}, {of(account.Escrow, job), 10, 0}, {of(account.Fees, [32]byte{}), 0, 1}},
 			"assets:available 3, assets:earned 6, assets:escrow -10, expenses:fees 1"},
-		"another's escrow":  {"settle", false, moves{{of(account.Provider, me), 0, 6}, {of(account.Escrow, job), 10, 0}}, "assets:earned 6, income:compute -6"},
-		"a gift":            {"transfer", false, moves{{of(account.Tenant, me), 0, 5}}, "assets:available 5, income:transfer -5"},
-		"given away":        {"transfer", false, moves{{of(account.Provider, me), 5, 0}}, "assets:earned -5, expenses:transfer 5"},
-		"between one's own": {"transfer", false, moves{{of(account.Provider, me), 5, 0}, {of(account.Tenant, me), 0, 5}}, "assets:earned -5, assets:available 5"},
-		"paid out":          {"withdraw-end", false, moves{{of(account.Tenant, me), 5, 0}, {of(account.Mint, [32]byte{}), 0, 5}}, "assets:available -5, equity:mint 5"},
-		"a slash":           {"slash", false, moves{{of(account.Stake, me), 5, 0}, {of(account.Insurance, [32]byte{}), 0, 5}}, "assets:stake -5, expenses:slash 5"},
+		"another party's escrow":        {"settle", false, moves{{of(account.Provider, me), 0, 6}, {of(account.Escrow, job), 10, 0}}, "assets:earned 6, income:compute -6"},
+		"incoming transfer":             {"transfer", false, moves{{of(account.Tenant, me), 0, 5}}, "assets:available 5, income:transfer -5"},
+		"outgoing transfer":             {"transfer", false, moves{{of(account.Provider, me), 5, 0}}, "assets:earned -5, expenses:transfer 5"},
+		"transfer between own accounts": {"transfer", false, moves{{of(account.Provider, me), 5, 0}, {of(account.Tenant, me), 0, 5}}, "assets:earned -5, assets:available 5"},
+		"paid out":                      {"withdraw-end", false, moves{{of(account.Tenant, me), 5, 0}, {of(account.Mint, [32]byte{}), 0, 5}}, "assets:available -5, equity:mint 5"},
+		"a slash":                       {"slash", false, moves{{of(account.Stake, me), 5, 0}, {of(account.Insurance, [32]byte{}), 0, 5}}, "assets:stake -5, expenses:slash 5"},
 	} {
 		l, err := books.Post(me, books.Entry{Kind: tc.kind, Job: job, Pays: tc.pays, Moves: tc.moves})
 		var got []string
@@ -70,8 +70,8 @@ func TestPost(t *testing.T) {
 	}
 }
 
-// history is a party's life by chance: deposits, its own jobs and others', transfers. It
-// returns what the accounts hold in the end.
+// history generates n random events for one party: deposits, jobs it pays for or runs, and transfers. It returns the
+// entries and the final account totals.
 func history(n int) (entries []books.Entry, accounts []books.Move) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	have := map[account.ID]*books.Move{}
@@ -125,7 +125,7 @@ func statement(t *testing.T, since, until record.Millis) *books.Statement {
 func TestStatement(t *testing.T) {
 	whole, part := statement(t, 0, start+1e10), statement(t, start+20*3_600_000, start+1e10)
 	if len(whole.Opening) != 0 || len(part.Opening) == 0 || len(part.Lines) >= len(whole.Lines) || !reflect.DeepEqual(whole.Closing, part.Closing) {
-		t.Errorf("a part of it: opening %v, %d of %d lines, closing %v, want %v", part.Opening, len(part.Lines), len(whole.Lines), part.Closing, whole.Closing)
+		t.Errorf("partial statement: opening %v, %d of %d lines, closing %v, want %v", part.Opening, len(part.Lines), len(whole.Lines), part.Closing, whole.Closing)
 	}
 	now := books.Balances{}
 	for _, p := range part.Opening {
@@ -137,7 +137,7 @@ func TestStatement(t *testing.T) {
 		}
 	}
 	if got := now.Own(); !reflect.DeepEqual(got, part.Closing) {
-		t.Errorf("opening and lines lead to %v, closing is %v", got, part.Closing)
+		t.Errorf("opening balances plus lines give %v, want closing balances %v", got, part.Closing)
 	}
 	entries, accounts := history(60)
 	for what, wrong := range map[string]func(){
@@ -201,9 +201,9 @@ func TestCSV(t *testing.T) {
 	}
 }
 
-// TestPrograms has the programs that the files are for read them and check the balances
-// at their end, and find a file that is wrong.
-func TestPrograms(t *testing.T) {
+// TestAccountingProgramsAcceptExport runs ledger, hledger and bean-check on the exported files. Each must accept a
+// correct file and reject a wrong closing balance.
+func TestAccountingProgramsAcceptExport(t *testing.T) {
 	s := statement(t, start+20*3_600_000, start+1e10)
 	for program, tc := range map[string]struct {
 		write func(*books.Statement, *strings.Builder) error
@@ -240,7 +240,7 @@ func TestPrograms(t *testing.T) {
 			wrong.Closing = append([]books.Posting{}, s.Closing...)
 			wrong.Closing[0].Amount++
 			if run(&wrong) == nil {
-				t.Error("a wrong closing balance is not found")
+				t.Error("the program accepted a wrong closing balance")
 			}
 		})
 	}

@@ -15,15 +15,14 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A trade makes whole jobs: an entry each for the job, its lease and its settlement, as
-// BenchmarkAppend of package ledger does.
-type trade struct {
-	c                         *club
+// A jobGenerator produces the job, lease and settle entries of complete jobs, like BenchmarkAppend in package ledger.
+type jobGenerator struct {
+	c                         *cluster
 	tenant, gateway, provider ed25519.PrivateKey
 	n, seq                    uint64
 }
 
-func (t *trade) whole() []record.Raw {
+func (t *jobGenerator) nextJob() []record.Raw {
 	t.n++
 	nonce := record.Ref{byte(t.n), byte(t.n >> 8), byte(t.n >> 16), byte(t.n >> 24), 1}
 	until := record.At(time.Now().Add(time.Hour))
@@ -48,9 +47,8 @@ func (t *trade) whole() []record.Raw {
 	return raws
 }
 
-// BenchmarkAppend appends whole jobs through three keepers on one disk, all signatures
-// verified by each, and beside it through a ledger alone. IDLEMESH_BENCH_DIR names a
-// folder on the disk to measure.
+// BenchmarkAppend appends complete jobs through three keepers that share one disk and each verify all signatures, and
+// through a single ledger for comparison. IDLEMESH_BENCH_DIR selects a directory on the disk to measure.
 func BenchmarkAppend(b *testing.B) {
 	for _, n := range []int{1, 3} {
 		for _, size := range []int{1, 64, 512} {
@@ -61,8 +59,8 @@ func BenchmarkAppend(b *testing.B) {
 
 func benchAppend(b *testing.B, keepers, size int) {
 	dir := benchDir(b)
-	c := newClub(b, max(keepers, 3))
-	t := &trade{c: c, tenant: newKey(50), gateway: newKey(51), provider: newKey(52)}
+	c := newCluster(b, max(keepers, 3))
+	t := &jobGenerator{c: c, tenant: newKey(50), gateway: newKey(51), provider: newKey(52)}
 	c.mesh.Value.Gateways = []record.Member{{Key: public(t.gateway)}}
 	c.mesh = must(record.Sign(c.all[0].key, c.mesh.Value))
 	c.all = c.all[:keepers]
@@ -76,12 +74,12 @@ func benchAppend(b *testing.B, keepers, size int) {
 		to = l
 	} else {
 		c.start()
-		to = lead{c}
+		to = leaderOrderer{c}
 	}
 	com := ledger.NewCommitter(to, size)
 	fund := must(record.Sign(c.mint, record.Entry{V: 1, Kind: record.TypeDeposit, Idem: record.Ref{3}, Deposit: &record.Deposit{To: public(t.tenant).ID(),
 		Amount: 1e6 * record.Credit, External: "fund"}}))
-	good(b, must(com.Append(b.Context(), []record.Raw{fund.Raw()})))
+	mustAccept(b, must(com.Append(b.Context(), []record.Raw{fund.Raw()})))
 	var raws []record.Raw
 	at, done := 0, 0
 	for b.Loop() {
@@ -89,11 +87,11 @@ func benchAppend(b *testing.B, keepers, size int) {
 			b.StopTimer()
 			raws, at = raws[at:], 0
 			for len(raws) < 8*size {
-				raws = append(raws, t.whole()...)
+				raws = append(raws, t.nextJob()...)
 			}
 			b.StartTimer()
 		}
-		good(b, must(com.Append(b.Context(), raws[at:at+size])))
+		mustAccept(b, must(com.Append(b.Context(), raws[at:at+size])))
 		at += size
 		done += size
 	}
@@ -101,10 +99,10 @@ func benchAppend(b *testing.B, keepers, size int) {
 	b.ReportMetric(rawSync(b, dir, size*1000), "fsync/s")
 }
 
-// lead orders through whoever leads.
-type lead struct{ c *club }
+// A leaderOrderer sends batches to the cluster's current leader.
+type leaderOrderer struct{ c *cluster }
 
-func (l lead) Order(_ context.Context, batch []record.Raw) ([]ledger.Outcome, error) {
+func (l leaderOrderer) Order(_ context.Context, batch []record.Raw) ([]ledger.Outcome, error) {
 	return l.c.append(batch), nil
 }
 
@@ -118,7 +116,7 @@ func benchDir(b *testing.B) string {
 	return dir
 }
 
-// rawSync writes n bytes to a preallocated file and syncs them, over and over.
+// rawSync returns how many times per second it can write and fsync n bytes in a preallocated file.
 func rawSync(b *testing.B, dir string, n int) float64 {
 	f := must(os.CreateTemp(dir, "raw"))
 	defer f.Close()

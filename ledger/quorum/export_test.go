@@ -1,8 +1,7 @@
 package quorum
 
-// Compact makes raft forget all batches but the trailing ones, as it does by itself once
-// there are many.
+// Compact takes a raft snapshot now, which truncates the raft log to its trailing batches.
 func (m *Member) Compact() error { return m.running().Snapshot().Error() }
 
-// Index is where raft's snapshot stands, zero where there is none.
+// Index returns the raft index of the latest snapshot, or zero if there is none.
 func (m *Member) Index() uint64 { return m.snaps.index() }

@@ -16,10 +16,10 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// The model of a history is the log's size: an append answers with the size before it, a
-// read with the size. Entries are written by the clients alone.
+// model is the sequential specification for the linearizability check. Its state is the log size: an append returns
+// the size before it, and a read returns the current size. Only the test's clients write entries.
 var model = porcupine.Model{
-	Init: func() any { return uint64(8) }, // the clients' funds
+	Init: func() any { return uint64(8) }, // The log starts with the 8 deposits that fund the clients.
 	Step: func(state, in, out any) (bool, any) {
 		size := state.(uint64)
 		if in.(string) == "read" {
@@ -29,8 +29,8 @@ var model = porcupine.Model{
 	},
 }
 
-// fund gives credits to n clients.
-func (c *club) fund(n int) (raws []record.Raw) {
+// fund returns deposit entries for n clients.
+func (c *cluster) fund(n int) (raws []record.Raw) {
 	for i := range n {
 		raws = append(raws, must(record.Sign(c.mint, record.Entry{V: 1, Kind: record.TypeDeposit, Seq: uint64(i), Idem: record.Ref{byte(i + 1)},
 			Deposit: &record.Deposit{To: public(newKey(byte(200 + i))).ID(), Amount: 1e6, External: fmt.Sprint(i)}})).Raw())
@@ -38,30 +38,30 @@ func (c *club) fund(n int) (raws []record.Raw) {
 	return raws
 }
 
-// A witness notes what clients did and when.
-type witness struct {
-	mu    sync.Mutex
-	ops   []porcupine.Operation
-	at    map[uint64]record.Raw // entries by the index that was acknowledged
-	gone  time.Time             // the leader, and nothing was acknowledged since
-	worst time.Duration         // that nothing was acknowledged after a leader was lost
-	fails int
+// A historyRecorder records the clients' operations and their timing.
+type historyRecorder struct {
+	mu              sync.Mutex
+	ops             []porcupine.Operation
+	at              map[uint64]record.Raw // acknowledged entries by index
+	leaderLostAt    time.Time             // when the leader crashed; zero once an append has succeeded since
+	longestFailover time.Duration         // longest time from a leader crash to the next acknowledged append
+	failovers       int
 }
 
-func (w *witness) note(client int, op string, from time.Time, out uint64) {
+func (w *historyRecorder) recordOp(client int, op string, from time.Time, out uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := time.Now()
 	w.ops = append(w.ops, porcupine.Operation{ClientId: client, Input: op, Call: from.UnixNano(), Output: out, Return: now.UnixNano()})
-	if op == "append" && !w.gone.IsZero() && from.After(w.gone) {
-		w.worst = max(w.worst, now.Sub(w.gone))
-		w.gone = time.Time{}
-		w.fails++
+	if op == "append" && !w.leaderLostAt.IsZero() && from.After(w.leaderLostAt) {
+		w.longestFailover = max(w.longestFailover, now.Sub(w.leaderLostAt))
+		w.leaderLostAt = time.Time{}
+		w.failovers++
 	}
 }
 
-// client appends and reads until the end; what it appends, it appends until it knows.
-func (w *witness) client(ctx context.Context, c *club, n int) {
+// client alternates appends and reads until ctx is cancelled. It retries each append until the outcome is known.
+func (w *historyRecorder) client(ctx context.Context, c *cluster, n int) {
 	key := newKey(byte(200 + n))
 	for seq := uint64(0); ctx.Err() == nil; seq++ {
 		raw := must(record.Sign(key, record.Entry{V: 1, Kind: record.TypeTransfer, Seq: seq, Idem: record.Ref{byte(n), byte(seq), byte(seq >> 8), byte(seq >> 16), 1},
@@ -72,7 +72,7 @@ func (w *witness) client(ctx context.Context, c *club, n int) {
 			c.t.Errorf("client %d: entry %d: %v", n, seq, outs[0].Err)
 			return
 		}
-		w.note(n, "append", from, outs[0].Index)
+		w.recordOp(n, "append", from, outs[0].Index)
 		w.mu.Lock()
 		if old := w.at[outs[0].Index]; old != nil {
 			c.t.Errorf("two entries were acknowledged at %d", outs[0].Index)
@@ -84,11 +84,11 @@ func (w *witness) client(ctx context.Context, c *club, n int) {
 	}
 }
 
-// read asks any keeper that runs.
-func (w *witness) read(ctx context.Context, c *club, n int) {
+// read performs a linearizable read on a random keeper, if that keeper is up.
+func (w *historyRecorder) read(ctx context.Context, c *cluster, n int) {
 	c.mu.Lock()
 	s := c.all[rand.IntN(len(c.all))]
-	up, m, l := s.stop != nil && !c.cut[s], s.member, s.ledger
+	up, m, l := s.stop != nil && !c.partitioned[s], s.member, s.ledger
 	c.mu.Unlock()
 	if !up {
 		return
@@ -97,7 +97,7 @@ func (w *witness) read(ctx context.Context, c *club, n int) {
 	defer cancel()
 	from := time.Now()
 	if m.Fresh(ctx) == nil {
-		w.note(n, "read", from, l.Head().Size)
+		w.recordOp(n, "read", from, l.Head().Size)
 	}
 }
 
@@ -108,26 +108,26 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// crash takes a keeper's power: it is off the network at once, and of what it did not
-// sync a part is lost. It comes back after a while.
-func (s *seat) crash(rng *rand.Rand) {
+// crash simulates a power failure: the keeper leaves the network at once and loses a random part of its unsynced
+// data. It restarts a second later.
+func (s *testKeeper) crash(rng *rand.Rand) {
 	c := s.club
 	c.mu.Lock()
-	c.cut[s] = true
+	c.partitioned[s] = true
 	left := s.fs.(*vfs.MemFS).CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: rng.IntN(101), RNG: rng})
 	c.mu.Unlock()
-	s.end()
+	s.shutdown()
 	time.Sleep(time.Second)
 	s.fs = left
 	s.start()
 	c.mu.Lock()
-	delete(c.cut, s)
+	delete(c.partitioned, s)
 	c.mu.Unlock()
 }
 
-// TestLeaderCrashes crashes the leader every five seconds while clients append and read:
-// nothing acknowledged is lost or applied twice, and the history is linearizable. It
-// takes half a minute of virtual time; IDLEMESH_MINUTES=5 takes five real ones.
+// TestLeaderCrashes crashes the leader every five seconds while clients append and read. No acknowledged entry may be
+// lost or applied twice, and the history must be linearizable. It runs for 30 s of virtual time; IDLEMESH_MINUTES=5
+// runs it for five real minutes.
 func TestLeaderCrashes(t *testing.T) {
 	if s := os.Getenv("IDLEMESH_MINUTES"); s != "" {
 		testLeaderCrashes(t, must(time.ParseDuration(s+"m")))
@@ -141,15 +141,15 @@ func TestLeaderCrashes(t *testing.T) {
 }
 
 func testLeaderCrashes(t *testing.T, during time.Duration) {
-	c := newClub(t, 3)
+	c := newCluster(t, 3)
 	for _, s := range c.all {
 		s.fs = vfs.NewCrashableMem()
 	}
 	c.start()
-	w := &witness{at: map[uint64]record.Raw{}}
+	w := &historyRecorder{at: map[uint64]record.Raw{}}
 	for i, raw := range c.fund(8) {
-		if at := good(t, c.append([]record.Raw{raw})); at != uint64(i) {
-			t.Fatalf("funds %d stand at %d", i, at)
+		if at := mustAccept(t, c.append([]record.Raw{raw})); at != uint64(i) {
+			t.Fatalf("deposit %d has index %d", i, at)
 		}
 		w.at[uint64(i)] = raw
 	}
@@ -162,31 +162,31 @@ func testLeaderCrashes(t *testing.T, during time.Duration) {
 	rng := rand.New(rand.NewPCG(7, 8))
 	crashes := 0
 	for pause(ctx, 5*time.Second); ctx.Err() == nil; pause(ctx, 4*time.Second) {
-		c.until("a leader", func() bool { return c.leader() != nil })
+		c.waitFor("a leader", func() bool { return c.leader() != nil })
 		s := c.leader()
 		w.mu.Lock()
-		w.gone = time.Now()
+		w.leaderLostAt = time.Now()
 		w.mu.Unlock()
 		s.crash(rng)
 		crashes++
 	}
 	clients.Wait()
 	size := uint64(len(w.at))
-	c.same(size)
+	c.checkConverged(size)
 	for _, s := range c.all {
 		w.check(t, s, size)
 	}
 	if res := porcupine.CheckOperationsTimeout(model, w.ops, time.Minute); res != porcupine.Ok {
 		t.Errorf("the history of %d operations is not linearizable: %v", len(w.ops), res)
 	}
-	if crashes < 2 || w.fails == 0 {
-		t.Errorf("%d crashes, %d of them noticed", crashes, w.fails)
+	if crashes < 2 || w.failovers == 0 {
+		t.Errorf("%d crashes and %d recoveries, want at least 2 and 1", crashes, w.failovers)
 	}
-	t.Logf("%d crashes of the leader, %d operations, %d entries; acknowledged again after %v at most", crashes, len(w.ops), size, w.worst)
+	t.Logf("%d leader crashes, %d operations, %d entries; longest failover %v", crashes, len(w.ops), size, w.longestFailover)
 }
 
 // check compares a keeper's log with what was acknowledged.
-func (w *witness) check(t *testing.T, s *seat, size uint64) {
+func (w *historyRecorder) check(t *testing.T, s *testKeeper, size uint64) {
 	t.Helper()
 	if got := s.ledger.Head().Size; got != size {
 		t.Errorf("keeper %s has %d entries, %d were acknowledged", s.id.Short(), got, size)
@@ -194,7 +194,7 @@ func (w *witness) check(t *testing.T, s *seat, size uint64) {
 	for i := range size {
 		row, err := s.ledger.Entry(i)
 		if err != nil || string(row.Entry) != string(w.at[i]) {
-			t.Errorf("keeper %s has another entry at %d, %v", s.id.Short(), i, err)
+			t.Errorf("keeper %s has the wrong entry at index %d, %v", s.id.Short(), i, err)
 			return
 		}
 	}

@@ -8,22 +8,22 @@ import (
 	"idlemesh/ledger/quorum"
 )
 
-// TestRemove: a keeper whose going would leave too few that are up cannot go, for nobody could
-// take it in again; one that is down can.
+// TestRemove checks that a keeper cannot be removed if too few live keepers would remain for a quorum, but that a
+// keeper that is down can be.
 func TestRemove(t *testing.T) { synctest.Test(t, testRemove) }
 
 func testRemove(t *testing.T) {
-	c := newClub(t, 3).start()
+	c := newCluster(t, 3).start()
 	a := c.author()
 	c.append(a.next(1))
 	lead := c.leader()
-	var others []*seat
+	var others []*testKeeper
 	for _, s := range c.all {
 		if s != lead {
 			others = append(others, s)
 		}
 	}
-	others[0].end()
+	others[0].shutdown()
 	if err := lead.current().Remove(t.Context(), others[1].id); !errors.Is(err, quorum.ErrMember) {
 		t.Errorf("remove one of two that are up: %v", err)
 	}

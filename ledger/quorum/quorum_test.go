@@ -41,51 +41,51 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// A club is the keepers of one mesh in one process, on streams in memory.
-type club struct {
+// A cluster runs the keepers of one mesh in one process, connected by in-memory streams.
+type cluster struct {
 	t    testing.TB
 	mint ed25519.PrivateKey
 	mesh record.Signed[record.Mesh]
-	all  []*seat
+	all  []*testKeeper
 
-	mu  sync.Mutex
-	cut map[*seat]bool // from all others
+	mu          sync.Mutex
+	partitioned map[*testKeeper]bool // keepers that are partitioned from all others
 }
 
-// A seat is a keeper that is started and stopped.
-type seat struct {
-	club *club
-	key  ed25519.PrivateKey
-	id   record.NodeID
-	fs   vfs.FS
-	dir  string
-	skew atomic.Int64                            // of its clock
-	lie  func(to record.NodeID, b []byte) []byte // what it sends in place of b; guarded by club.mu
+// A testKeeper is one keeper of a cluster. It can be stopped and restarted.
+type testKeeper struct {
+	club   *cluster
+	key    ed25519.PrivateKey
+	id     record.NodeID
+	fs     vfs.FS
+	dir    string
+	skew   atomic.Int64                            // clock offset in nanoseconds
+	tamper func(to record.NodeID, b []byte) []byte // rewrites outgoing bytes if set; guarded by cluster.mu
 
 	ledger *ledger.Ledger
 	member *quorum.Member
-	stop   func() error // nil while it is down
+	stop   func() error // nil while the keeper is down
 }
 
-func newClub(t testing.TB, n int) *club {
-	c := &club{t: t, mint: newKey(100), cut: map[*seat]bool{}}
+func newCluster(t testing.TB, n int) *cluster {
+	c := &cluster{t: t, mint: newKey(100), partitioned: map[*testKeeper]bool{}}
 	m := record.Mesh{Name: "test", Quorum: uint8(n/2 + 1), Mint: public(c.mint), Params: record.DefaultParams()}
 	m.Params.DailyMint = 1e9 * record.Credit
 	for i := range n {
 		key := newKey(byte(i + 1))
 		m.Keepers = append(m.Keepers, record.Member{Key: public(key)})
-		c.all = append(c.all, &seat{club: c, key: key, id: public(key).ID(), fs: vfs.NewMem(), dir: "keeper"})
+		c.all = append(c.all, &testKeeper{club: c, key: key, id: public(key).ID(), fs: vfs.NewMem(), dir: "keeper"})
 	}
 	c.mesh = must(record.Sign(c.all[0].key, m))
 	t.Cleanup(func() {
 		for _, s := range c.all {
-			s.end()
+			s.shutdown()
 		}
 	})
 	return c
 }
 
-func (c *club) start() *club {
+func (c *cluster) start() *cluster {
 	c.t.Helper()
 	for _, s := range c.all {
 		s.start()
@@ -93,12 +93,12 @@ func (c *club) start() *club {
 	return c
 }
 
-// Heartbeats of a test are slow: its machine may be busy.
+// heartbeat is longer than the default, because the test machine may be busy.
 const heartbeat = 500 * time.Millisecond
 
-func (s *seat) now() time.Time { return time.Now().Add(time.Duration(s.skew.Load())) }
+func (s *testKeeper) now() time.Time { return time.Now().Add(time.Duration(s.skew.Load())) }
 
-func (s *seat) start() {
+func (s *testKeeper) start() {
 	s.club.t.Helper()
 	if err := s.tryStart(); err != nil {
 		s.club.t.Fatal(err)
@@ -114,7 +114,7 @@ func logTo() *slog.Logger {
 	return quiet
 }
 
-func (s *seat) tryStart() error {
+func (s *testKeeper) tryStart() error {
 	log := logTo().With("keeper", s.id.Short()[:4])
 	l, err := ledger.Open(s.dir+"/ledger", s.club.mesh, s.key, ledger.Config{FS: s.fs, Now: s.now, Log: log, MinFree: 1})
 	if err != nil {
@@ -129,7 +129,7 @@ func (s *seat) tryStart() error {
 	done := make(chan error, 1)
 	s.club.mu.Lock()
 	defer s.club.mu.Unlock()
-	s.ledger, s.member = l, m // which clients read meanwhile
+	s.ledger, s.member = l, m // Clients read these fields concurrently, hence the lock.
 	go func() { done <- m.Run(ctx) }()
 	s.stop = func() error {
 		cancel()
@@ -138,15 +138,15 @@ func (s *seat) tryStart() error {
 	return nil
 }
 
-// current is what the seat runs, or ran last. It may start again at any time.
-func (s *seat) current() *quorum.Member {
+// current returns the keeper's latest Member. A restart may replace it at any time.
+func (s *testKeeper) current() *quorum.Member {
 	s.club.mu.Lock()
 	defer s.club.mu.Unlock()
 	return s.member
 }
 
-// end stops the keeper, if it runs.
-func (s *seat) end() {
+// shutdown stops the keeper if it is running.
+func (s *testKeeper) shutdown() {
 	s.club.t.Helper()
 	s.club.mu.Lock()
 	stop := s.stop
@@ -160,12 +160,12 @@ func (s *seat) end() {
 	}
 }
 
-func (c *club) reach(from, to record.NodeID) (*seat, bool) {
+func (c *cluster) reach(from, to record.NodeID) (*testKeeper, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	var dest *seat
+	var dest *testKeeper
 	for _, s := range c.all {
-		if s.id == from && c.cut[s] || s.id == to && c.cut[s] {
+		if s.id == from && c.partitioned[s] || s.id == to && c.partitioned[s] {
 			return nil, false
 		}
 		if s.id == to && s.stop != nil {
@@ -175,8 +175,8 @@ func (c *club) reach(from, to record.NodeID) (*seat, bool) {
 	return dest, dest != nil
 }
 
-// open is the stream to another keeper.
-func (s *seat) open(ctx context.Context, to record.NodeID) (io.ReadWriteCloser, error) {
+// open opens an in-memory stream to another keeper.
+func (s *testKeeper) open(ctx context.Context, to record.NodeID) (io.ReadWriteCloser, error) {
 	dest, ok := s.club.reach(s.id, to)
 	if !ok {
 		return nil, errors.New("no path to peer")
@@ -186,10 +186,10 @@ func (s *seat) open(ctx context.Context, to record.NodeID) (io.ReadWriteCloser, 
 	return &link{here, s, to}, nil
 }
 
-// A link ends when one of its ends is cut off.
+// A link is a connection that fails once either end is partitioned.
 type link struct {
 	net.Conn
-	from *seat
+	from *testKeeper
 	to   record.NodeID
 }
 
@@ -198,10 +198,10 @@ func (l *link) Write(p []byte) (int, error) {
 		return 0, errors.New("cut off")
 	}
 	l.from.club.mu.Lock()
-	lie := l.from.lie
+	tamper := l.from.tamper
 	l.from.club.mu.Unlock()
-	if lie != nil {
-		p = lie(l.to, p)
+	if tamper != nil {
+		p = tamper(l.to, p)
 	}
 	return l.Conn.Write(p)
 }
@@ -214,15 +214,15 @@ func (l *link) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// An author writes deposits in order, and again until it knows their fate.
+// An author creates deposit entries with consecutive sequence numbers.
 type author struct {
-	c   *club
+	c   *cluster
 	key ed25519.PrivateKey
 	seq uint64
 	to  byte
 }
 
-func (c *club) author() *author { return &author{c: c, key: c.mint, to: 1} }
+func (c *cluster) author() *author { return &author{c: c, key: c.mint, to: 1} }
 
 func (a *author) next(n int) []record.Raw {
 	var raws []record.Raw
@@ -235,8 +235,8 @@ func (a *author) next(n int) []record.Raw {
 	return raws
 }
 
-// append orders a batch through whoever leads, again and again until its fate is known.
-func (c *club) append(raws []record.Raw) []ledger.Outcome {
+// append sends a batch to the current leader and retries until its outcome is known.
+func (c *cluster) append(raws []record.Raw) []ledger.Outcome {
 	c.t.Helper()
 	for end := time.Now().Add(30 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		s := c.leader()
@@ -251,16 +251,16 @@ func (c *club) append(raws []record.Raw) []ledger.Outcome {
 			c.t.Fatalf("order: %v", err)
 		}
 	}
-	c.t.Fatal("nobody ordered the batch within 30 s")
+	c.t.Fatal("no keeper ordered the batch within 30 s")
 	return nil
 }
 
-// leader returns a keeper that runs and thinks that it leads, or nil.
-func (c *club) leader() *seat {
+// leader returns a reachable keeper that believes it is the leader, or nil.
+func (c *cluster) leader() *testKeeper {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, s := range c.all {
-		if s.stop != nil && !c.cut[s] {
+		if s.stop != nil && !c.partitioned[s] {
 			if id, ok := s.member.Leader(); ok && id == s.id {
 				return s
 			}
@@ -269,19 +269,19 @@ func (c *club) leader() *seat {
 	return nil
 }
 
-// until waits for what must come.
-func (c *club) until(what string, f func() bool) {
+// waitFor polls f until it returns true, and fails the test after 30 s.
+func (c *cluster) waitFor(what string, f func() bool) {
 	c.t.Helper()
 	for end := time.Now().Add(30 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		if f() {
 			return
 		}
 	}
-	c.t.Fatalf("never: %s", what)
+	c.t.Fatalf("timed out waiting for: %s", what)
 }
 
-// same waits until all keepers that run have size entries, and compares their logs.
-func (c *club) same(size uint64) {
+// checkConverged waits until all running keepers have size entries, and checks that their logs are identical.
+func (c *cluster) checkConverged(size uint64) {
 	c.t.Helper()
 	var root record.Ref
 	for _, s := range c.all {
@@ -289,7 +289,7 @@ func (c *club) same(size uint64) {
 			continue
 		}
 		var h tree.Head
-		c.until(fmt.Sprintf("%d entries", size), func() (ok bool) {
+		c.waitFor(fmt.Sprintf("%d entries", size), func() (ok bool) {
 			var err error
 			h, err = s.ledger.HeadAt(size)
 			return err == nil
@@ -298,12 +298,12 @@ func (c *club) same(size uint64) {
 			root = h.Root
 		}
 		if h.Root != root {
-			c.t.Errorf("keeper %s has another log of %d entries", s.id.Short(), size)
+			c.t.Errorf("keeper %s has a different root at size %d", s.id.Short(), size)
 		}
 	}
 }
 
-func good(t testing.TB, outs []ledger.Outcome) uint64 {
+func mustAccept(t testing.TB, outs []ledger.Outcome) uint64 {
 	t.Helper()
 	for i, o := range outs {
 		if o.Err != nil {
@@ -313,18 +313,18 @@ func good(t testing.TB, outs []ledger.Outcome) uint64 {
 	return outs[len(outs)-1].Index
 }
 
-// TestThree: three keepers form a quorum, commit, and prove under a head that two have
-// signed.
-func TestThree(t *testing.T) { synctest.Test(t, testThree) }
+// TestThreeKeepersCommitAndProve checks that three keepers form a cluster, commit entries, and prove them under a
+// quorum-signed head.
+func TestThreeKeepersCommitAndProve(t *testing.T) { synctest.Test(t, testThreeKeepersCommitAndProve) }
 
-func testThree(t *testing.T) {
-	c := newClub(t, 3).start()
+func testThreeKeepersCommitAndProve(t *testing.T) {
+	c := newCluster(t, 3).start()
 	a := c.author()
-	if at := good(t, c.append(a.next(1))); at != 0 {
-		t.Errorf("the first entry stands at %d", at)
+	if at := mustAccept(t, c.append(a.next(1))); at != 0 {
+		t.Errorf("the first entry has index %d, want 0", at)
 	}
-	good(t, c.append(a.next(100)))
-	c.same(101)
+	mustAccept(t, c.append(a.next(100)))
+	c.checkConverged(101)
 	for _, s := range c.all {
 		p, err := s.member.Prove(t.Context(), 50)
 		if err != nil {
@@ -336,32 +336,32 @@ func testThree(t *testing.T) {
 	}
 }
 
-// virtually runs f in virtual time.
-func virtually(t *testing.T, name string, f func(*testing.T)) {
+// runVirtual runs f as a subtest in virtual time.
+func runVirtual(t *testing.T, name string, f func(*testing.T)) {
 	t.Run(name, func(t *testing.T) { synctest.Test(t, f) })
 }
 
-// TestLeaderEnds: what was acknowledged before a leader ended, or was cut off, is there
-// after it, and a batch that is sent again is not applied again.
-func TestLeaderEnds(t *testing.T) {
-	for name, fall := range map[string]func(*club, *seat){
-		"stopped": func(_ *club, s *seat) { s.end() },
-		"cut off": func(c *club, s *seat) {
+// TestLeaderFailover checks that acknowledged entries survive when the leader stops or is partitioned, and that a
+// resent batch is not applied twice.
+func TestLeaderFailover(t *testing.T) {
+	for name, fall := range map[string]func(*cluster, *testKeeper){
+		"stopped": func(_ *cluster, s *testKeeper) { s.shutdown() },
+		"cut off": func(c *cluster, s *testKeeper) {
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			c.cut[s] = true
+			c.partitioned[s] = true
 		},
 	} {
-		virtually(t, name, func(t *testing.T) {
-			c := newClub(t, 3).start()
+		runVirtual(t, name, func(t *testing.T) {
+			c := newCluster(t, 3).start()
 			a := c.author()
 			first := a.next(10)
-			good(t, c.append(first))
+			mustAccept(t, c.append(first))
 			old := c.leader()
 			fall(c, old)
-			good(t, c.append(a.next(10)))
+			mustAccept(t, c.append(a.next(10)))
 			if next := c.leader(); next == old {
-				t.Error("the old leader leads")
+				t.Error("the old leader is still the leader")
 			}
 			for i, o := range c.append(first) {
 				if !o.Known || o.Index != uint64(i) {
@@ -369,13 +369,13 @@ func TestLeaderEnds(t *testing.T) {
 				}
 			}
 			c.mu.Lock()
-			delete(c.cut, old)
+			delete(c.partitioned, old)
 			c.mu.Unlock()
 			if old.stop == nil {
 				old.start()
 			}
-			good(t, c.append(a.next(10)))
-			c.same(30)
+			mustAccept(t, c.append(a.next(10)))
+			c.checkConverged(30)
 			for _, s := range c.all {
 				if rep, err := s.ledger.Verify(t.Context(), nil); err != nil || rep.Entries != 30 {
 					t.Errorf("Verify = %+v, %v", rep, err)
@@ -385,49 +385,49 @@ func TestLeaderEnds(t *testing.T) {
 	}
 }
 
-// TestFollower names the leader, and cannot order.
-func TestFollower(t *testing.T) { synctest.Test(t, testFollower) }
+// TestFollowerRedirectsToLeader checks that Order on a follower fails with the leader's ID.
+func TestFollowerRedirectsToLeader(t *testing.T) { synctest.Test(t, testFollowerRedirectsToLeader) }
 
-func testFollower(t *testing.T) {
-	c := newClub(t, 3).start()
+func testFollowerRedirectsToLeader(t *testing.T) {
+	c := newCluster(t, 3).start()
 	a := c.author()
-	good(t, c.append(a.next(1)))
+	mustAccept(t, c.append(a.next(1)))
 	lead := c.leader()
 	for _, s := range c.all {
 		if s == lead {
 			continue
 		}
-		c.until("a leader", func() bool { _, ok := s.member.Leader(); return ok })
+		c.waitFor("a leader", func() bool { _, ok := s.member.Leader(); return ok })
 		_, err := s.member.Order(t.Context(), a.next(1))
 		var notLeader *quorum.NotLeaderError
 		if !errors.As(err, &notLeader) || notLeader.Leader != lead.id {
-			t.Errorf("a follower ordered: %v", err)
+			t.Errorf("Order on a follower = %v, want a NotLeaderError that names the leader", err)
 		}
 	}
 }
 
-// TestAllRestart: the order goes on where it was.
+// TestAllRestart checks that the log continues where it left off after all keepers restart.
 func TestAllRestart(t *testing.T) { synctest.Test(t, testAllRestart) }
 
 func testAllRestart(t *testing.T) {
-	c := newClub(t, 3).start()
+	c := newCluster(t, 3).start()
 	a := c.author()
 	for range 3 {
-		good(t, c.append(a.next(20)))
+		mustAccept(t, c.append(a.next(20)))
 		for _, s := range c.all {
-			s.end()
+			s.shutdown()
 		}
 		c.start()
 	}
-	good(t, c.append(a.next(1)))
-	c.same(61)
+	mustAccept(t, c.append(a.next(1)))
+	c.checkConverged(61)
 }
 
-// TestBadEntry: an entry that its bytes refuse gets its reason, and stops nobody.
+// TestBadEntry checks that an entry with a bad signature gets its own error and does not fail its batch.
 func TestBadEntry(t *testing.T) { synctest.Test(t, testBadEntry) }
 
 func testBadEntry(t *testing.T) {
-	c := newClub(t, 3).start()
+	c := newCluster(t, 3).start()
 	a := c.author()
 	raws := a.next(3)
 	raws[1] = append(record.Raw(nil), raws[1]...)
@@ -438,24 +438,24 @@ func testBadEntry(t *testing.T) {
 	}
 	outs = c.append([]record.Raw{raws[1]})
 	if !errors.Is(outs[0].Err, record.ErrSignature) {
-		t.Errorf("alone: %+v", outs)
+		t.Errorf("batch with only the bad entry: %+v", outs)
 	}
-	c.same(1)
+	c.checkConverged(1)
 }
 
-// TestLostDisk: a keeper that comes back with nothing gets a copy of the ledger and
-// votes again.
+// TestLostDisk checks that a keeper that restarts with an empty disk receives a copy of the ledger and becomes a
+// voter again.
 func TestLostDisk(t *testing.T) { synctest.Test(t, testLostDisk) }
 
 func testLostDisk(t *testing.T) {
-	c := newClub(t, 3).start()
+	c := newCluster(t, 3).start()
 	a := c.author()
 	for range 60 {
-		good(t, c.append(a.next(5)))
+		mustAccept(t, c.append(a.next(5)))
 	}
 	lost := c.all[2]
-	lost.end()
-	good(t, c.append(a.next(5)))
+	lost.shutdown()
+	mustAccept(t, c.append(a.next(5)))
 	for _, s := range c.all[:2] {
 		if err := s.member.Compact(); err != nil {
 			t.Fatal(err)
@@ -463,8 +463,8 @@ func testLostDisk(t *testing.T) {
 	}
 	lost.fs = vfs.NewMem()
 	lost.start()
-	c.same(305)
-	c.until("it votes", func() bool {
+	c.checkConverged(305)
+	c.waitFor("the restarted keeper to become a voter", func() bool {
 		for _, s := range lost.member.Members(t.Context()) {
 			if s.ID == lost.id && s.Votes {
 				return true
@@ -473,11 +473,11 @@ func testLostDisk(t *testing.T) {
 		return false
 	})
 	if lost.member.Index() == 0 {
-		t.Error("it got all batches, no copy")
+		t.Error("the keeper caught up from the raft log, want a snapshot")
 	}
-	c.all[0].end() // now it takes the one that came back
-	good(t, c.append(a.next(5)))
-	c.same(310)
+	c.all[0].shutdown() // With this keeper down, a quorum needs the restarted one.
+	mustAccept(t, c.append(a.next(5)))
+	c.checkConverged(310)
 	if rep, err := lost.ledger.Verify(t.Context(), nil); err != nil || rep.Entries != 310 {
 		t.Errorf("Verify = %+v, %v", rep, err)
 	}

@@ -9,8 +9,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// ReadIndex makes subsequent local reads linearizable. It returns once this keeper's ledger contains every entry that
-// any keeper had acknowledged before the call. It fails if there is no leader, and reads may then be stale.
+// Fresh implements raft's ReadIndex, which makes subsequent local reads linearizable. It returns once this keeper's
+// ledger contains every entry that any keeper had acknowledged before the call. It fails if there is no leader, and
+// reads may then be stale.
 func (m *Member) Fresh(ctx context.Context) error {
 	size, err := m.leaderSize(ctx)
 	if err == nil {

@@ -18,13 +18,13 @@ import (
 
 var quiet = slog.New(slog.DiscardHandler)
 
-// TestStoreCrash stops the machine at each file operation of a keepers' log: what was
-// stored, and the vote, are there afterwards, whatever else the disk kept.
+// TestStoreCrash simulates a power failure at each file write of the raft store. Acknowledged log entries and the
+// vote must survive, however much unsynced data is kept.
 func TestStoreCrash(t *testing.T) {
 	mem, rng := vfs.NewCrashableMem(), rand.New(rand.NewPCG(1, 2))
 	var (
 		mu         sync.Mutex // Pebble writes from several goroutines
-		last, vote uint64     // that were acknowledged
+		last, vote uint64     // the last acknowledged log index and vote
 		ops        int
 	)
 	fs := errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -63,7 +63,7 @@ func TestStoreCrash(t *testing.T) {
 		t.Fatal(err)
 	}
 	if ops < 100 {
-		t.Errorf("%d operations", ops)
+		t.Errorf("only %d file operations, want at least 100", ops)
 	}
 }
 
@@ -75,7 +75,7 @@ func checkStore(t *testing.T, fs vfs.FS, last, vote uint64) {
 	t.Helper()
 	s, err := openStore(fs, "log", 1, quiet)
 	if err != nil {
-		t.Fatalf("%d were stored: %v", last, err)
+		t.Fatalf("reopening after %d stored entries: %v", last, err)
 	}
 	defer s.close()
 	for i := uint64(1); i <= last; i++ {
@@ -85,11 +85,11 @@ func checkStore(t *testing.T, fs vfs.FS, last, vote uint64) {
 		}
 	}
 	if got, err := s.GetUint64([]byte("vote")); vote > 0 && (err != nil || got < vote) {
-		t.Fatalf("vote %d, was %d, %v", got, vote, err)
+		t.Fatalf("vote is %d, want at least %d, %v", got, vote, err)
 	}
 }
 
-// TestStore: raft deletes from both ends, and asks for what is not there.
+// TestStore checks truncation at both ends of the raft log and lookups of missing entries and keys.
 func TestStore(t *testing.T) {
 	s, err := openStore(vfs.NewMem(), "log", 1, quiet)
 	if err != nil {
@@ -101,7 +101,7 @@ func TestStore(t *testing.T) {
 		a, errA := s.FirstIndex()
 		b, errB := s.LastIndex()
 		if a != first || b != last || errA != nil || errB != nil {
-			t.Errorf("edges %d and %d, want %d and %d, %v, %v", a, b, first, last, errA, errB)
+			t.Errorf("first and last index are %d and %d, want %d and %d, %v, %v", a, b, first, last, errA, errB)
 		}
 	}
 	edges(0, 0)
@@ -119,7 +119,7 @@ func TestStore(t *testing.T) {
 	edges(8, 12)
 	var l raft.Log
 	if err := s.GetLog(7, &l); err != raft.ErrLogNotFound {
-		t.Errorf("a log that is gone: %v", err)
+		t.Errorf("GetLog of a deleted entry: %v", err)
 	}
 	if err := s.StoreLog(&raft.Log{Index: 13, Type: raft.LogNoop}); err != nil {
 		t.Fatal(err)
@@ -130,26 +130,26 @@ func TestStore(t *testing.T) {
 		}
 	}
 	if _, err := s.Get([]byte("none")); err == nil || err.Error() != "not found" {
-		t.Errorf("a value that is not there: %v", err)
+		t.Errorf("Get of a missing key: %v", err)
 	}
 }
 
-// TestOnTime is the rule for ledger time.
-func TestOnTime(t *testing.T) {
+// TestCheckBatchTime checks which batch timestamps a follower accepts.
+func TestCheckBatchTime(t *testing.T) {
 	const now, s = record.Millis(1_800_000_000_000), record.Millis(1000)
 	for name, tc := range map[string]struct {
 		batch record.Millis
 		fresh bool
 		good  bool
 	}{
-		"of now":                 {now, true, true},
-		"29 s ahead":             {now + 29*s, true, true},
-		"31 s ahead":             {now + 31*s, true, false},
-		"31 s ahead, left over":  {now + 31*s, false, false},
-		"29 s behind":            {now - 29*s, true, true},
-		"31 s behind":            {now - 31*s, true, false},
-		"an hour old, left over": {now - 3600*s, false, true},
-		"before time began":      {-1 << 62, true, false},
+		"current time":                      {now, true, true},
+		"29 s ahead":                        {now + 29*s, true, true},
+		"31 s ahead":                        {now + 31*s, true, false},
+		"31 s ahead, from an earlier term":  {now + 31*s, false, false},
+		"29 s behind":                       {now - 29*s, true, true},
+		"31 s behind":                       {now - 31*s, true, false},
+		"an hour old, from an earlier term": {now - 3600*s, false, true},
+		"huge negative time":                {-1 << 62, true, false},
 	} {
 		if err := checkBatchTime(tc.batch, now, tc.fresh); (err == nil) != tc.good {
 			t.Errorf("%s: %v", name, err)
@@ -163,12 +163,12 @@ func FuzzDecodeLog(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var l raft.Log
 		if decodeLog(b, &l) == nil && !bytes.Equal(encodeLog(&l), b) {
-			t.Errorf("%x is not encoded so", b)
+			t.Errorf("%x does not re-encode to the same bytes", b)
 		}
 	})
 }
 
-// FuzzUnpack gives a copy of the ledger that another keeper might send.
+// FuzzUnpack checks that a malicious snapshot stream cannot write files outside its directory.
 func FuzzUnpack(f *testing.F) {
 	for _, m := range []manifest{{}, {Files: []file{{"a", 2}, {"b", 1}}}, {Files: []file{{"../a", 1}}}, {Files: []file{{"a", 1 << 60}}}} {
 		b, err := record.Encode(m)
@@ -183,20 +183,20 @@ func FuzzUnpack(f *testing.F) {
 			t.Fatal(err)
 		}
 		in := &snapshotReceiver{s: &snapshotStore{fs: mem, dir: "q"}}
-		_ = in.unpack(bytes.NewReader(b)) // an error is as good: it must not write elsewhere
+		_ = in.unpack(bytes.NewReader(b)) // Errors are fine; the test only checks where files were written.
 		names, err := mem.List("")
 		if err != nil || len(names) != 1 || names[0] != "q" {
-			t.Errorf("it wrote %v, %v", names, err)
+			t.Errorf("unpack wrote outside its directory: %v, %v", names, err)
 		}
 	})
 }
 
-// A fullFS has no room.
+// A fullFS reports almost no free disk space.
 type fullFS struct{ vfs.FS }
 
 func (fullFS) GetDiskUsage(string) (vfs.DiskUsage, error) { return vfs.DiskUsage{AvailBytes: 10}, nil }
 
-// TestStoreFull: a full disk is refused before Pebble would wait for room for ever.
+// TestStoreFull checks that the store returns ErrFull instead of letting Pebble block on a full disk.
 func TestStoreFull(t *testing.T) {
 	mem := vfs.NewMem()
 	s, err := openStore(mem, "log", 1, quiet)
@@ -218,8 +218,8 @@ func TestStoreFull(t *testing.T) {
 	}
 }
 
-// TestFits: no command is larger than what a follower should hold.
-func TestFits(t *testing.T) {
+// TestCommandLen checks that a raft command stays within the entry and byte limits but always has at least one entry.
+func TestCommandLen(t *testing.T) {
 	for name, tc := range map[string]struct{ n, size, want int }{
 		"few":            {3, 100, 3},
 		"many":           {2000, 100, maxEntries},

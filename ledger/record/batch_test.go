@@ -58,9 +58,9 @@ func TestOpenEntries(t *testing.T) {
 	}
 }
 
-// TestOpenEntriesRefuses flips every byte of every entry, among two good ones: the
-// batch refuses that one alone, as Open does.
-func TestOpenEntriesRefuses(t *testing.T) {
+// TestOpenEntriesRejectsOnlyCorruptEntry corrupts every third byte of each entry in turn and places it between two
+// valid entries. Only the corrupt entry may be rejected.
+func TestOpenEntriesRejectsOnlyCorruptEntry(t *testing.T) {
 	raws := allKinds(t)
 	for i := range raws {
 		for at := 0; at < len(raws[i]); at += 3 {
@@ -87,7 +87,7 @@ func TestLooseTwins(t *testing.T) {
 		}
 		for i := range want.NumField() {
 			w, g := want.Field(i), got.Field(i)
-			same := w.Type == g.Type || strings.Contains(g.Type.String(), "loose")
+			same := w.Type == g.Type || strings.Contains(g.Type.String(), "loose") || strings.Contains(g.Type.String(), "unverified")
 			if w.Name != g.Name || w.Tag != g.Tag || !same {
 				t.Errorf("%v: field %v, want %v", got, g, w)
 			}
@@ -118,7 +118,7 @@ func BenchmarkOpenEntries(b *testing.B) {
 	})
 }
 
-// TestOpenVouchers opens many, of which some are forged, cut or something else.
+// TestOpenVouchers opens a batch in which some vouchers are forged, truncated or of another type.
 func TestOpenVouchers(t *testing.T) {
 	var raws []Raw
 	for n := range uint32(40) {
@@ -138,7 +138,7 @@ func TestOpenVouchers(t *testing.T) {
 	}
 }
 
-// BenchmarkVouchers opens a second's vouchers of 10,000 leases: one core must be enough.
+// BenchmarkVouchers opens one voucher for each of 10,000 leases. One core must manage that within a second.
 func BenchmarkVouchers(b *testing.B) {
 	const leases = 10_000
 	raws := make([]Raw, leases)
@@ -159,9 +159,9 @@ func BenchmarkVouchers(b *testing.B) {
 	b.ReportMetric(float64(b.N*leases)/b.Elapsed().Seconds(), "vouchers/s")
 }
 
-// TestSmallOrder forges a signature of the neutral element's key, which every message
-// fits: alone and among others it is refused.
-func TestSmallOrder(t *testing.T) {
+// TestSmallOrderKeyIsRejected forges a signature under the identity point, which would be valid for any message. Both
+// single and batch verification must reject it.
+func TestSmallOrderKeyIsRejected(t *testing.T) {
 	neutral := make([]byte, ed25519.PublicKeySize)
 	neutral[0] = 1
 	payload, err := Encode(Entry{V: 1, Kind: TypeDeposit, Deposit: &Deposit{Amount: 1, External: "x"}})
@@ -188,7 +188,7 @@ func TestSmallOrder(t *testing.T) {
 	}
 }
 
-// FuzzOpenEntries holds the batch to what Open says of each.
+// FuzzOpenEntries checks that OpenEntries agrees with Open on every entry.
 func FuzzOpenEntries(f *testing.F) {
 	good := allKinds(f)
 	for _, raw := range good {
@@ -198,7 +198,7 @@ func FuzzOpenEntries(f *testing.F) {
 		want, err := Open[Entry](b)
 		got, errs := OpenEntries([]Raw{good[2], b}, true)
 		if errs[0] != nil || (err == nil) != (errs[1] == nil) || err == nil && !reflect.DeepEqual(got[1], want) {
-			t.Errorf("alone %v, among others %v", err, errs)
+			t.Errorf("Open returned %v, but OpenEntries returned %v", err, errs)
 		}
 	})
 }

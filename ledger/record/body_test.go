@@ -6,19 +6,19 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// TestOpenEntry refuses entries on whose body nobody could rely, however well they are signed.
+// TestOpenEntry checks that a validly signed entry is rejected if its body does not match its type.
 func TestOpenEntry(t *testing.T) {
 	cut := &record.Cut{}
 	for name, tc := range map[string]struct {
 		entry record.Entry
 		ok    bool
 	}{
-		"sound":            {record.Entry{Kind: record.TypeCut, Cut: cut}, true},
-		"no body":          {record.Entry{Kind: record.TypeCut}, false},
-		"another's body":   {record.Entry{Kind: record.TypeVest, Cut: cut}, false},
-		"two bodies":       {record.Entry{Kind: record.TypeCut, Cut: cut, Vest: &record.Vest{}}, false},
-		"no kind":          {record.Entry{Cut: cut}, false},
-		"a kind of no one": {record.Entry{Kind: 250, Cut: cut}, false},
+		"sound":                {record.Entry{Kind: record.TypeCut, Cut: cut}, true},
+		"no body":              {record.Entry{Kind: record.TypeCut}, false},
+		"body of another type": {record.Entry{Kind: record.TypeVest, Cut: cut}, false},
+		"two bodies":           {record.Entry{Kind: record.TypeCut, Cut: cut, Vest: &record.Vest{}}, false},
+		"no kind":              {record.Entry{Cut: cut}, false},
+		"unknown kind":         {record.Entry{Kind: 250, Cut: cut}, false},
 	} {
 		signed, err := record.Sign(key(1), tc.entry)
 		if err != nil {

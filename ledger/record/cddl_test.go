@@ -14,7 +14,7 @@ import (
 
 const cddlFile = "../../docs/reference/records.cddl"
 
-// TestCDDL holds docs/reference/records.cddl equal to the types.
+// TestCDDL checks that docs/reference/records.cddl matches the Go types.
 func TestCDDL(t *testing.T) {
 	want := cddl()
 	if *update {
@@ -27,19 +27,19 @@ func TestCDDL(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(have, want) {
-		t.Errorf("%s is not what the code says: run go test ./ledger/record -run TestCDDL -update", cddlFile)
+		t.Errorf("%s is out of date: run go test ./ledger/record -run TestCDDL -update", cddlFile)
 	}
 }
 
-const cddlIntro = `; The records of Idlemesh in CDDL (RFC 8610). This file is written by a test from the
-; code: go test ./ledger/record -run TestCDDL -update. Every record is CBOR in the core
-; deterministic encoding, and bytes that are not are refused. What the fields mean is in
-; records.md, how records are signed in ledger.md.
+const cddlIntro = `; The Idlemesh records in CDDL (RFC 8610). This file is generated from the code by
+; go test ./ledger/record -run TestCDDL -update. Every record uses the core deterministic
+; CBOR encoding, and any other encoding is rejected. See records.md for the meaning of the
+; fields and ledger.md for how records are signed.
 
 `
 
-// nouns are the records that are signed by themselves, and those that travel sealed.
-func nouns() []reflect.Type {
+// rootTypes returns the top-level record types: those signed on their own and those sent encrypted.
+func rootTypes() []reflect.Type {
 	return []reflect.Type{
 		reflect.TypeFor[Signed[Entry]](), reflect.TypeFor[Leaf](), reflect.TypeFor[Signed[Mesh]](), reflect.TypeFor[Signed[Advert]](),
 		reflect.TypeFor[Body](), reflect.TypeFor[Tree](), reflect.TypeFor[Manifest](),
@@ -49,7 +49,7 @@ func nouns() []reflect.Type {
 func cddl() []byte {
 	w := &cddlWriter{done: map[string]bool{}}
 	w.WriteString(cddlIntro)
-	for _, n := range nouns() {
+	for _, n := range rootTypes() {
 		w.name(n)
 	}
 	for len(w.todo) > 0 {
@@ -66,7 +66,7 @@ type cddlWriter struct {
 	todo []reflect.Type
 }
 
-// name returns what a type is called and sees to it that it is described.
+// name returns the CDDL name of t and queues t to get a rule if it has none yet.
 func (w *cddlWriter) name(t reflect.Type) string {
 	n := cddlName(t)
 	if !w.done[n] {
@@ -118,7 +118,7 @@ func (w *cddlWriter) structure(name string, t reflect.Type) {
 		case f.Name == "_":
 			open, shut = "[", "]"
 			continue
-		case key == "": // of an array
+		case key == "": // A field without a key belongs to a struct that is encoded as an array.
 			fields = append(fields, fmt.Sprintf("  %s: %s,\n", f.Name, w.of(f.Type)))
 			continue
 		}
@@ -128,16 +128,16 @@ func (w *cddlWriter) structure(name string, t reflect.Type) {
 		}
 		fields = append(fields, fmt.Sprintf("  %s%s: %s%s, ; %s\n", maybe, key, w.of(f.Type), orNil(f.Type, maybe == ""), f.Name))
 	}
-	if old, ok := earlier[t]; ok {
+	if old, ok := legacyForms[t]; ok {
 		shut += " / " + w.name(old)
 	}
 	fmt.Fprintf(w, "%s = %s\n%s%s\n\n", name, open, strings.Join(fields, ""), shut)
 }
 
-// earlier are forms of records that old logs have.
-var earlier = map[reflect.Type]reflect.Type{reflect.TypeFor[Receipt](): reflect.TypeFor[legacyReceipt]()}
+// legacyForms maps a record type to an older format that existing logs still contain.
+var legacyForms = map[reflect.Type]reflect.Type{reflect.TypeFor[Receipt](): reflect.TypeFor[legacyReceipt]()}
 
-// members lists a record's fields, with those of a struct inside that has no key, by key.
+// members returns a record's fields sorted by CBOR key, flattening embedded structs that have no key.
 func members(t reflect.Type) (list []reflect.StructField) {
 	for i := range t.NumField() {
 		f := t.Field(i)
@@ -161,7 +161,7 @@ func members(t reflect.Type) (list []reflect.StructField) {
 	return list
 }
 
-// of says what a field of a type holds.
+// of returns the CDDL type expression for a field of type t.
 func (w *cddlWriter) of(t reflect.Type) string {
 	_, signed := signedType(t)
 	switch {
@@ -175,7 +175,7 @@ func (w *cddlWriter) of(t reflect.Type) string {
 	return w.kind(t)
 }
 
-// orNil allows what a list that was never made encodes as.
+// orNil returns the CDDL alternative " / nil" for a slice or map field, because a nil value encodes as CBOR null.
 func orNil(t reflect.Type, may bool) string {
 	if may && (t.Kind() == reflect.Slice || t.Kind() == reflect.Map) && t != reflect.TypeFor[Raw]() {
 		return " / nil"
@@ -183,7 +183,7 @@ func orNil(t reflect.Type, may bool) string {
 	return ""
 }
 
-// kind is a type's form where it has no fields.
+// kind returns the CDDL for a type that is not a struct.
 func (w *cddlWriter) kind(t reflect.Type) string {
 	switch t.Kind() {
 	case reflect.Uint8, reflect.Uint16, reflect.Uint32:

@@ -19,7 +19,7 @@ var update = flag.Bool("update", false, "write docs/reference/records.md from th
 
 const recordsFile = "../../docs/reference/records.md"
 
-// TestRecordsDocument holds docs/reference/records.md equal to the types it describes.
+// TestRecordsDocument checks that docs/reference/records.md matches the Go types and their comments.
 func TestRecordsDocument(t *testing.T) {
 	want := recordsDocument(t)
 	if *update {
@@ -32,27 +32,27 @@ func TestRecordsDocument(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(have, want) {
-		t.Errorf("%s is not what the code says: run go test ./ledger/record -run TestRecordsDocument -update", recordsFile)
+		t.Errorf("%s is out of date: run go test ./ledger/record -run TestRecordsDocument -update", recordsFile)
 	}
 }
 
 const recordsIntro = `# Records, field by field
 
-This file is written by a test from the code:
-` + "`go test ./ledger/record -run TestRecordsDocument -update`" + `. The same test fails when
-file and code differ. How records are encoded and signed is in [ledger.md](ledger.md).
+This file is generated from the code by
+` + "`go test ./ledger/record -run TestRecordsDocument -update`" + `, and that test fails when
+the file is out of date. [ledger.md](ledger.md) describes how records are encoded and signed.
 
-A record is a CBOR map; the first column is its key. A field that may be left out is
-left out when it is zero. NodeID, Ref and PublicKey are byte strings of 32 bytes. Amount
-is µcredits, Work is nanoseconds of the reference GPU, Millis is milliseconds since 1970
-or a span of them; they and the small enumerations are integers. Signed[X] is a byte
-string that holds a whole signed X. A list of one-byte numbers is a byte string.
+A record is a CBOR map, and the first column of each table gives the map key. An optional
+field is omitted when it is zero. NodeID, Ref and PublicKey are 32-byte strings. Amount
+(µcredits), Work (nanoseconds of the reference GPU), Millis (milliseconds, either since 1970
+or as a duration) and the enumerations are integers. Signed[X] is a byte string that contains
+a complete signed X. A list of one-byte numbers is encoded as a byte string.
 `
 
 func recordsDocument(t *testing.T) []byte {
 	b := bytes.NewBufferString(recordsIntro)
 	set := token.NewFileSet()
-	for _, name := range []string{"entry.go", "money.go", "keys.go", "supervise.go", "evidence.go", "dispute.go", "job.go", "trade.go", "mesh.go", "record.go"} {
+	for _, name := range []string{"entry.go", "money.go", "keys.go", "supervise.go", "evidence.go", "dispute.go", "reservation.go", "job.go", "trade.go", "mesh.go", "record.go"} {
 		f, err := parser.ParseFile(set, name, nil, parser.ParseComments)
 		if err != nil {
 			t.Fatal(err)
@@ -80,9 +80,9 @@ func document(b *bytes.Buffer, g *ast.GenDecl) {
 		if !ok || !ts.Name.IsExported() {
 			return
 		}
-		fmt.Fprintf(b, "\n## %s\n\n%s\n| key | field | type | |\n|---|---|---|---|\n", ts.Name.Name, g.Doc.Text())
+		fmt.Fprintf(b, "\n## %s\n\n%s\n| key | field | type | meaning |\n|---|---|---|---|\n", ts.Name.Name, g.Doc.Text())
 		for i, f := range st.Fields.List {
-			if len(f.Names) == 0 { // named as its type is
+			if len(f.Names) == 0 { // An embedded field is named after its type.
 				f.Names = []*ast.Ident{f.Type.(*ast.Ident)}
 			}
 			if name := f.Names[0]; name.IsExported() {
@@ -102,7 +102,7 @@ func row(b *bytes.Buffer, i int, f *ast.Field) {
 	note := strings.TrimSpace(f.Doc.Text() + f.Comment.Text())
 	note = strings.Join(strings.Fields(note), " ")
 	if strings.Contains(tag.Get("cbor"), "omit") {
-		note = strings.TrimPrefix(note+"; may be left out", "; ")
+		note = strings.TrimSpace(note + " (optional)")
 	}
 	fmt.Fprintf(b, "| %s | %s | `%s` | %s |\n", cmp.Or(key, fmt.Sprintf("[%d]", i-1)), name, types.ExprString(f.Type), note)
 }

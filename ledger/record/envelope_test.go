@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// TestBytes holds the byte strings written and read by hand to those of the encoder, at
-// each length where the form changes.
-func TestBytes(t *testing.T) {
+// TestByteStringsMatchEncoder compares the hand-written byte string codec with the CBOR library at each length where
+// the header size changes.
+func TestByteStringsMatchEncoder(t *testing.T) {
 	for _, n := range []int{0, 1, 23, 24, 255, 256, 65_535, 65_536, 70_000} {
 		want, err := Encode(make([]byte, n))
 		if err != nil {
@@ -24,19 +24,19 @@ func TestBytes(t *testing.T) {
 		}
 		for cut := range min(n, 10) {
 			if _, _, ok := cutBytes(got[:cut]); ok {
-				t.Errorf("%d of %d bytes are read", cut, len(got))
+				t.Errorf("cutBytes accepted input truncated to %d of %d bytes", cut, len(got))
 			}
 		}
 	}
 	for _, long := range [][]byte{{0x58, 1, 0}, {0x58, 23}, {0x59, 0, 200}, {0x5a, 0, 0, 1, 0}, {0x5b, 0, 0, 0, 0, 0, 0, 0, 1, 0}, {0x5f, 0xff}, {0x60}, {}} {
 		if _, _, ok := cutBytes(append(long, make([]byte, 300)...)[:min(len(long)*200, len(long)+300)]); ok {
-			t.Errorf("%x is read", long)
+			t.Errorf("cutBytes accepted the invalid header %x", long)
 		}
 	}
 }
 
-// FuzzEnvelope holds the reader by hand to the strict decoder: it takes nothing that the
-// decoder refuses, reads the same, and leaves to it nothing that Sign writes.
+// FuzzEnvelope checks that the hand-written envelope parser accepts exactly what the strict CBOR decoder accepts,
+// with the same result.
 func FuzzEnvelope(f *testing.F) {
 	for _, raw := range allKinds(f) {
 		f.Add([]byte(raw))
@@ -46,26 +46,26 @@ func FuzzEnvelope(f *testing.F) {
 		e, key, ok := openEnvelope(b, typ)
 		want, wantKey, err := decodeEnvelope(b, typ)
 		if ok != (err == nil && len(wantKey) == 32) {
-			t.Fatalf("by hand %v, decoded %v", ok, err)
+			t.Fatalf("openEnvelope ok = %v, but decodeEnvelope error = %v", ok, err)
 		}
 		if !ok {
 			return
 		}
 		if !bytes.Equal(key, wantKey) || !bytes.Equal(e.Payload, want.Payload) || !bytes.Equal(e.Protected, want.Protected) || !bytes.Equal(e.Signature, want.Signature) {
-			t.Fatalf("by hand %x, decoded %x", e, want)
+			t.Fatalf("openEnvelope = %x, decodeEnvelope = %x", e, want)
 		}
 		if !bytes.Equal(e.raw(), b) {
-			t.Fatalf("written as %x", e.raw())
+			t.Fatalf("re-encoded envelope differs from the input: %x", e.raw())
 		}
 		long, err := Encode([]any{"Signature1", e.Protected, []byte{}, e.Payload})
 		if err != nil || !bytes.Equal(e.message(), long) {
-			t.Fatalf("signed is %x, want %x, %v", e.message(), long, err)
+			t.Fatalf("message = %x, want %x, %v", e.message(), long, err)
 		}
 	})
 }
 
-// FuzzOpenLeaf holds OpenLeaf to the strict decoder, which also takes a leaf without an
-// entry and one from before 1970: no log has them.
+// FuzzOpenLeaf compares OpenLeaf with the strict decoder. OpenLeaf additionally rejects a nil entry and a negative
+// time, which no log contains.
 func FuzzOpenLeaf(f *testing.F) {
 	for _, l := range []Leaf{{}, {1, Raw{}}, {23, Raw{1}}, {1 << 40, make(Raw, 300)}, {-1, Raw{1}}, {math.MaxInt64, make(Raw, 1<<16)}} {
 		b, err := Encode(l)

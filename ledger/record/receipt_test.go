@@ -12,7 +12,7 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// An ed25519Verifier gives go-cose the algorithm -19, which it does not know yet.
+// An ed25519Verifier is a cose.Verifier for algorithm -19 (Ed25519), which go-cose does not support yet.
 type ed25519Verifier ed25519.PublicKey
 
 func (ed25519Verifier) Algorithm() cose.Algorithm { return -19 }
@@ -24,8 +24,7 @@ func (k ed25519Verifier) Verify(content, sig []byte) error {
 	return nil
 }
 
-// TestReceiptIsEAT reads a receipt as a tool does that knows COSE, CBOR and the registered
-// labels, and nothing of this mesh.
+// TestReceiptIsEAT checks that generic COSE and CBOR libraries can verify a receipt and read its registered claims.
 func TestReceiptIsEAT(t *testing.T) {
 	r := record.Receipt{Issued: 1_800_000_000, Lease: record.Ref{7}, Ran: "engine 1", Outcome: record.Outcome{Shard: 3, End: record.Exited}}
 	s, err := record.Sign(key(1), r)
@@ -53,8 +52,8 @@ func TestReceiptIsEAT(t *testing.T) {
 	}
 }
 
-// firstReceipt is a receipt as it was encoded before it had claims.
-func firstReceipt(t testing.TB) []byte {
+// legacyReceiptBytes returns a receipt encoded in the legacy format, from before it used registered claims.
+func legacyReceiptBytes(t testing.TB) []byte {
 	b, err := record.Encode(map[int]any{1: record.Ref{7}, 2: record.Ref{8}, 3: 1, 4: 2, 5: record.Ref{}, 6: record.Ref{}, 8: record.Device{},
 		9: 0, 10: record.Exited, 11: record.Usage{}, 12: 5, 13: record.Phases{}, 15: "engine 1"})
 	if err != nil {
@@ -63,10 +62,10 @@ func firstReceipt(t testing.TB) []byte {
 	return b
 }
 
-// TestFirstReceipts holds that a receipt of the form before stays what its signer made it,
-// wherever it goes.
-func TestFirstReceipts(t *testing.T) {
-	b := firstReceipt(t)
+// TestLegacyReceiptRoundTrips checks that a legacy receipt re-encodes to the same bytes, so that its signature stays
+// valid.
+func TestLegacyReceiptRoundTrips(t *testing.T) {
+	b := legacyReceiptBytes(t)
 	var r record.Receipt
 	if err := record.Decode(b, &r); err != nil {
 		t.Fatal(err)
@@ -76,11 +75,11 @@ func TestFirstReceipts(t *testing.T) {
 	}
 	s, err := record.Sign(key(1), r)
 	if err != nil || !bytes.Contains(s.Raw(), b) {
-		t.Errorf("signed again it is another, %v", err)
+		t.Errorf("re-signing changed the encoding (error: %v)", err)
 	}
 }
 
-// FuzzReceipt holds that either form has one encoding.
+// FuzzReceipt checks that both receipt formats re-encode to the bytes they were decoded from.
 func FuzzReceipt(f *testing.F) {
 	r := record.Receipt{Issued: 1, Lease: record.Ref{7}, Ran: "x"}
 	b, err := record.Encode(r)
@@ -88,7 +87,7 @@ func FuzzReceipt(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add(b)
-	f.Add(firstReceipt(f))
+	f.Add(legacyReceiptBytes(f))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var r record.Receipt
 		if record.Decode(b, &r) != nil {

@@ -28,8 +28,8 @@ func TestSignOpen(t *testing.T) {
 	}
 }
 
-// TestEveryBitCounts flips each bit of a signed record: none may still open.
-func TestEveryBitCounts(t *testing.T) {
+// TestEveryBitFlipIsRejected flips each bit of a signed record and checks that Open fails.
+func TestEveryBitFlipIsRejected(t *testing.T) {
 	s, err := record.Sign(key(1), record.Voucher{N: 1, Amount: 7, Work: 9})
 	if err != nil {
 		t.Fatal(err)
@@ -38,7 +38,7 @@ func TestEveryBitCounts(t *testing.T) {
 	for i := range len(raw) * 8 {
 		raw[i/8] ^= 1 << (i % 8)
 		if _, err := record.Open[record.Voucher](raw); err == nil {
-			t.Errorf("bit %d changes nothing", i)
+			t.Errorf("Open succeeded with bit %d flipped", i)
 		}
 		raw[i/8] ^= 1 << (i % 8)
 	}
@@ -46,13 +46,13 @@ func TestEveryBitCounts(t *testing.T) {
 
 func TestDecodeRefusesOtherEncodings(t *testing.T) {
 	for name, b := range map[string][]byte{
-		"long integer":   {0xa1, 0x01, 0x18, 0x05},
-		"unsorted keys":  {0xa2, 0x02, 0x01, 0x01, 0x01},
-		"duplicate keys": {0xa2, 0x01, 0x01, 0x01, 0x01},
-		"unknown key":    {0xa3, 0x01, 0x01, 0x02, 0x01, 0x09, 0x01},
-		"missing key":    {0xa1, 0x01, 0x01},
-		"trailing byte":  {0xa2, 0x01, 0x01, 0x02, 0x01, 0x00},
-		"open length":    {0xbf, 0x01, 0x01, 0x02, 0x01, 0xff},
+		"long integer":      {0xa1, 0x01, 0x18, 0x05},
+		"unsorted keys":     {0xa2, 0x02, 0x01, 0x01, 0x01},
+		"duplicate keys":    {0xa2, 0x01, 0x01, 0x01, 0x01},
+		"unknown key":       {0xa3, 0x01, 0x01, 0x02, 0x01, 0x09, 0x01},
+		"missing key":       {0xa1, 0x01, 0x01},
+		"trailing byte":     {0xa2, 0x01, 0x01, 0x02, 0x01, 0x00},
+		"indefinite length": {0xbf, 0x01, 0x01, 0x02, 0x01, 0xff},
 	} {
 		var w record.Window
 		if err := record.Decode(b, &w); err == nil {
@@ -92,14 +92,14 @@ func FuzzOpen(f *testing.F) {
 			return
 		}
 		if again, err := record.Open[record.Entry](s.Raw()); err != nil || again.Ref() != s.Ref() {
-			t.Fatalf("opened once: %v", err)
+			t.Fatalf("reopening a valid record failed: %v", err)
 		}
 	})
 }
 
-// TestMemo opens the same bytes twice, then the same record under a signature that
-// does not verify: what was verified once must not vouch for other bytes.
-func TestMemo(t *testing.T) {
+// TestVerifyCacheRejectsForgery opens a record twice and then the same payload with a bad signature. A cached result
+// must apply only to identical bytes.
+func TestVerifyCacheRejectsForgery(t *testing.T) {
 	s, err := record.Sign(key(3), record.Voucher{N: 2, Amount: 1})
 	if err != nil {
 		t.Fatal(err)

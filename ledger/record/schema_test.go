@@ -14,9 +14,9 @@ import (
 	"testing"
 )
 
-// A schema is what docs/reference/records.cddl says, read by itself: the part of CDDL that the file
-// is written in. It shares nothing with the code that writes the file or the records.
-type schema map[string][]string // name → the words of its type
+// A schema is a parsed docs/reference/records.cddl. The parser supports only the CDDL subset that the file uses, and
+// shares no code with the generator or the encoder.
+type schema map[string][]string // rule name → tokens of its type
 
 var words = regexp.MustCompile(`"[^"]*"|=>|[A-Za-z][\w-]*|-?\d+|\.size|\.cbor|#6\.18|[][{}():,?*/]`)
 
@@ -35,19 +35,19 @@ func readSchema(t testing.TB) schema {
 	return s
 }
 
-// check reports whether b is one item of a rule, and nothing more.
+// check verifies that b is exactly one CBOR item that matches the named rule.
 func (s schema) check(rule string, b []byte) error {
 	r := &reader{schema: s, b: b}
 	if err := r.item(&grammar{words: s[rule]}); err != nil {
 		return fmt.Errorf("%s: %w", rule, err)
 	}
 	if len(r.b) > 0 {
-		return fmt.Errorf("%s: %d bytes after it", rule, len(r.b))
+		return fmt.Errorf("%s: %d trailing bytes", rule, len(r.b))
 	}
 	return nil
 }
 
-// A grammar walks over the words of a type.
+// A grammar is a cursor over the tokens of a CDDL type.
 type grammar struct{ words []string }
 
 func (p *grammar) peek() string {
@@ -71,7 +71,7 @@ func (p *grammar) take(w string) bool {
 	return false
 }
 
-// skip passes over one type without an item.
+// skip advances past one CDDL type without consuming any CBOR.
 func (p *grammar) skip() {
 	depth := 0
 	for {
@@ -87,16 +87,16 @@ func (p *grammar) skip() {
 	}
 }
 
-// A reader takes items off bytes. It knows only what the encoding of records uses.
+// A reader matches CBOR items against a schema. It supports only the CBOR that records use.
 type reader struct {
 	schema
 	b []byte
 }
 
-// head reads an item's first bytes; the argument must be in its shortest form.
+// head reads the head of a CBOR item. The argument must be in its shortest form.
 func (r *reader) head() (major byte, arg uint64, err error) {
 	if len(r.b) == 0 {
-		return 0, 0, fmt.Errorf("ends early")
+		return 0, 0, fmt.Errorf("unexpected end of input")
 	}
 	major, info := r.b[0]>>5, r.b[0]&31
 	r.b = r.b[1:]
@@ -113,12 +113,12 @@ func (r *reader) head() (major byte, arg uint64, err error) {
 	r.b = r.b[n:]
 	least := map[int]uint64{1: 24, 2: 1 << 8, 4: 1 << 16, 8: 1 << 32}[n]
 	if arg < least && major != 7 {
-		return 0, 0, fmt.Errorf("%d in %d bytes", arg, n)
+		return 0, 0, fmt.Errorf("non-canonical encoding of %d in %d bytes", arg, n)
 	}
 	return major, arg, nil
 }
 
-// rule reads what a name stands for: its own type, or the earlier form that it ends with.
+// rule matches the next item against a rule's tokens, falling back to the rule's legacy alternative if it has one.
 func (r *reader) rule(is []string) error {
 	before := r.b
 	err := r.item(&grammar{words: is})
@@ -152,7 +152,7 @@ func (r *reader) item(p *grammar) error {
 	return r.plain(w, p, major, arg)
 }
 
-// skipTo passes over alternatives to the one that is wanted.
+// skipTo advances to the alternative want, if the current type has it.
 func (p *grammar) skipTo(want string) {
 	rest := slices.Clone(p.words)
 	for len(rest) > 0 && rest[0] != "," && rest[0] != "]" && rest[0] != "}" {
@@ -194,7 +194,7 @@ func (r *reader) plain(w string, p *grammar, major byte, arg uint64) error {
 	case p.take(".size"):
 		n, _ := strconv.ParseUint(p.next(), 10, 64)
 		if w == "bstr" && uint64(len(held)) != n || w == "uint" && n < 8 && arg>>(8*n) != 0 {
-			return fmt.Errorf("%s of another size than %d", w, n)
+			return fmt.Errorf("%s does not have size %d", w, n)
 		}
 	case p.take(".cbor"):
 		inner := &reader{r.schema, held}
@@ -206,7 +206,7 @@ func (r *reader) plain(w string, p *grammar, major byte, arg uint64) error {
 	return nil
 }
 
-// alternatives passes over those that are not needed any more.
+// alternatives skips the remaining alternatives of a type that has already matched.
 func (p *grammar) alternatives() {
 	for p.take("/") {
 		p.skip()
@@ -215,7 +215,7 @@ func (p *grammar) alternatives() {
 
 func (r *reader) take(n uint64) ([]byte, error) {
 	if n > uint64(len(r.b)) {
-		return nil, fmt.Errorf("ends early")
+		return nil, fmt.Errorf("unexpected end of input")
 	}
 	out := r.b[:n]
 	r.b = r.b[n:]
@@ -295,7 +295,7 @@ func (r *reader) table(p *grammar) error {
 	return nil
 }
 
-// headOf is the one encoding of a key.
+// headOf returns the canonical encoding of an integer map key.
 func headOf(key int64) []byte {
 	major := byte(0)
 	if key < 0 {
@@ -334,16 +334,16 @@ func (r *reader) textMap(p *grammar, n uint64) error {
 	return nil
 }
 
-// TestSchemaRefuses holds that the schema is not satisfied by anything: every vector with
-// a key more, a key less or another length is refused.
-func TestSchemaRefuses(t *testing.T) {
+// TestSchemaRejectsInvalidInput checks that the validator is not vacuous: it must reject extra or missing keys and
+// wrong lengths.
+func TestSchemaRejectsInvalidInput(t *testing.T) {
 	s := readSchema(t)
 	window := func(b ...byte) error { return s.check("Window", b) }
 	if err := window(0xa2, 1, 1, 2, 2); err != nil {
 		t.Errorf("a window: %v", err)
 	}
 	for name, b := range map[string][]byte{
-		"a key less": {0xa1, 1, 1}, "a key more": {0xa3, 1, 1, 2, 2, 3, 3}, "unsorted": {0xa2, 2, 2, 1, 1}, "text": {0xa2, 1, 0x61, 'x', 2, 2},
+		"missing key": {0xa1, 1, 1}, "extra key": {0xa3, 1, 1, 2, 2, 3, 3}, "unsorted": {0xa2, 2, 2, 1, 1}, "text": {0xa2, 1, 0x61, 'x', 2, 2},
 		"long": {0xa2, 1, 0x18, 1, 2, 2}, "an array": {0x82, 1, 2}, "cut": {0xa2, 1, 1, 2}, "more": {0xa2, 1, 1, 2, 2, 0},
 	} {
 		if window(b...) == nil {

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// TestProven: a speed counts that a bench of this device by this key shows, and no more.
+// TestProven checks that an advert may claim only the speed shown by a benchmark of the same device signed by the
+// same key.
 func TestProven(t *testing.T) {
 	p := DefaultParams()
 	for name, tc := range map[string]struct {
@@ -14,15 +15,15 @@ func TestProven(t *testing.T) {
 		by     int
 		most   uint32
 	}{
-		"nothing measured":  {Device{Model: "m", Backend: "cuda"}, nil, 0, 1},
-		"measured":          {Device{Model: "m", Backend: "cuda"}, &Bench{Model: "m", Backend: "cuda", FLOPS: 40e12, Bandwidth: 750e9}, 0, 1500},
-		"computes slowly":   {Device{Model: "m", Backend: "cuda"}, &Bench{Model: "m", Backend: "cuda", FLOPS: 2e12, Bandwidth: 750e9}, 0, 100},
-		"next to nothing":   {Device{Model: "m", Backend: "cuda"}, &Bench{Model: "m", Backend: "cuda"}, 0, 1},
-		"beyond all bounds": {Device{Model: "m", Backend: "cuda"}, &Bench{Model: "m", Backend: "cuda", FLOPS: 1 << 63, Bandwidth: 1<<64 - 1}, 0, 461168601},
-		"another's":         {Device{Model: "m", Backend: "cuda"}, &Bench{Model: "m", Backend: "cuda", FLOPS: 40e12, Bandwidth: 750e9}, 1, 1},
-		"another card's":    {Device{Model: "m", Backend: "cuda"}, &Bench{Model: "n", Backend: "cuda", FLOPS: 40e12, Bandwidth: 750e9}, 0, 1},
-		"another backend's": {Device{Model: "m", Backend: "cuda"}, &Bench{Model: "m", Backend: "cpu", FLOPS: 40e12, Bandwidth: 750e9}, 0, 1},
-		"simulated":         {Device{Model: "m", Simulated: true}, nil, 0, 1<<32 - 1},
+		"nothing measured":               {Device{Model: "m", Backend: "cuda"}, nil, 0, 1},
+		"measured":                       {Device{Model: "m", Backend: "cuda"}, &Bench{Model: "m", Backend: "cuda", FLOPS: 40e12, Bandwidth: 750e9}, 0, 1500},
+		"compute bound":                  {Device{Model: "m", Backend: "cuda"}, &Bench{Model: "m", Backend: "cuda", FLOPS: 2e12, Bandwidth: 750e9}, 0, 100},
+		"zero throughput":                {Device{Model: "m", Backend: "cuda"}, &Bench{Model: "m", Backend: "cuda"}, 0, 1},
+		"huge throughput":                {Device{Model: "m", Backend: "cuda"}, &Bench{Model: "m", Backend: "cuda", FLOPS: 1 << 63, Bandwidth: 1<<64 - 1}, 0, 461168601},
+		"signed by another key":          {Device{Model: "m", Backend: "cuda"}, &Bench{Model: "m", Backend: "cuda", FLOPS: 40e12, Bandwidth: 750e9}, 1, 1},
+		"benchmark of another GPU model": {Device{Model: "m", Backend: "cuda"}, &Bench{Model: "n", Backend: "cuda", FLOPS: 40e12, Bandwidth: 750e9}, 0, 1},
+		"benchmark of another backend":   {Device{Model: "m", Backend: "cuda"}, &Bench{Model: "m", Backend: "cpu", FLOPS: 40e12, Bandwidth: 750e9}, 0, 1},
+		"simulated":                      {Device{Model: "m", Simulated: true}, nil, 0, 1<<32 - 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a := Advert{Device: tc.device}

@@ -12,9 +12,8 @@ import (
 
 const vectorFile = "testdata/vectors.json"
 
-// A vector is an encoded record for readers in other languages. One that stands in the
-// file stays as it is for ever, and must always be read: a record that gets another
-// field gets another vector.
+// A vector is an encoded test record for implementations in other languages. Vectors are never changed or removed and
+// must always decode. When a record gains a field, a new vector is added.
 type vector struct {
 	Name string `json:"name"`
 	Hash Ref    `json:"hash"` // SHA-256 of the bytes
@@ -29,7 +28,7 @@ func (v vector) bytes(t testing.TB) []byte {
 	return b
 }
 
-// samples are records of all kinds: each with nothing in it, and with everything.
+// samples returns a minimal and a fully populated entry of each type, and a full record of each other type.
 func samples(t testing.TB) map[string][]byte {
 	out := map[string][]byte{}
 	for kind := TypeDeposit; kind.String() != "unknown"; kind++ {
@@ -37,7 +36,7 @@ func samples(t testing.TB) map[string][]byte {
 			out["entry "+kind.String()+" "+name] = sample(t, reflect.TypeFor[Signed[Entry]](), kind, full)
 		}
 	}
-	for _, n := range nouns()[1:] {
+	for _, n := range rootTypes()[1:] {
 		out[cddlName(n)+" full"] = sample(t, n, TypeDeposit, true)
 	}
 	return out
@@ -57,10 +56,10 @@ func sample(t testing.TB, typ reflect.Type, kind EntryType, full bool) []byte {
 	return b
 }
 
-// A filler gives every field of a record a value of its own.
+// A filler sets every field of a record to a distinct value.
 type filler struct {
 	testing.TB
-	kind EntryType // of entries
+	kind EntryType // type of the entries to generate
 	full bool
 	n    uint64
 }
@@ -126,7 +125,7 @@ func (f *filler) fields(v reflect.Value) {
 	}
 }
 
-// sign fills a record, signs it and puts it where a signed one is wanted.
+// sign fills and signs a record of type inner and stores it in the Signed value into.
 func (f *filler) sign(into reflect.Value, inner reflect.Type) {
 	v := reflect.New(inner).Elem()
 	f.fill(v)
@@ -143,7 +142,7 @@ func (f *filler) sign(into reflect.Value, inner reflect.Type) {
 	}
 }
 
-// bodyName is the field of an Entry that a kind has.
+// bodyName maps each entry type to the name of its body field in Entry.
 var bodyName = map[EntryType]string{
 	TypeDeposit: "Deposit", TypeJob: "Job", TypeLease: "Lease", TypeSettle: "Settle", TypeCut: "Cut", TypeClose: "Close",
 	TypeTransfer: "Transfer", TypeWithdraw: "Withdraw", TypeConfirm: "Confirm", TypeStake: "Stake", TypeUnstake: "Unstake",
@@ -165,7 +164,7 @@ func readVectors(t testing.TB) (out []vector) {
 	return out
 }
 
-// TestVectors holds that what this code makes today is in the file.
+// TestVectors checks that the vector file contains the current encoding of every sample.
 func TestVectors(t *testing.T) {
 	have := readVectors(t)
 	known := map[string]bool{}
@@ -183,7 +182,7 @@ func TestVectors(t *testing.T) {
 			continue
 		}
 		if !*update {
-			t.Errorf("%s: its bytes are new: if that is meant, run go test ./ledger/record -run TestVectors -update", name)
+			t.Errorf("%s: the encoding has changed; if that is intended, run go test ./ledger/record -run TestVectors -update", name)
 		}
 		have = append(have, vector{name, hashOf(b), hex.EncodeToString(b)})
 	}
@@ -198,7 +197,7 @@ func TestVectors(t *testing.T) {
 	}
 }
 
-// TestVectorsOpen reads every vector ever made: strictly, and by docs/reference/records.cddl.
+// TestVectorsOpen checks that every stored vector decodes strictly and matches docs/reference/records.cddl.
 func TestVectorsOpen(t *testing.T) {
 	schema := readSchema(t)
 	for _, v := range readVectors(t) {
@@ -216,9 +215,9 @@ func TestVectorsOpen(t *testing.T) {
 	}
 }
 
-// openAny decodes a record of the kind that its name starts with.
+// openAny decodes b as the record type that name starts with, and returns that type's CDDL rule.
 func openAny(name string, b []byte) (rule string, err error) {
-	for _, n := range nouns() {
+	for _, n := range rootTypes() {
 		rule = cddlName(n)
 		if rule == "signed-Entry" && bytes.HasPrefix([]byte(name), []byte("entry ")) {
 			e, err := Open[Entry](b)

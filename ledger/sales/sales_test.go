@@ -15,7 +15,8 @@ func TestReader(t *testing.T) {
 	voucher := func(lease record.Ref, n record.Amount) record.Signed[record.Voucher] {
 		return record.Signed[record.Voucher]{Value: record.Voucher{Lease: lease, Amount: n}}
 	}
-	begin := func(at record.Millis, rate record.Amount) record.Ref { // and is paid 10 on its way
+	// begin starts a lease and posts a voucher of 10 µcredits for it.
+	begin := func(at record.Millis, rate record.Amount) record.Ref {
 		l, err := record.Sign(key, record.Lease{Bid: bid, Rate: rate})
 		if err != nil {
 			t.Fatal(err)
@@ -43,7 +44,7 @@ func TestReader(t *testing.T) {
 func TestHourOfWeek(t *testing.T) {
 	sunday := time.Date(2026, 1, 4, 23, 0, 0, 0, time.UTC)
 	if a, b := HourOfWeek(sunday), HourOfWeek(sunday.Add(time.Hour)); a != 167 || b != 0 {
-		t.Errorf("the week ends with %d and begins with %d", a, b)
+		t.Errorf("got hours %d and %d, want 167 and 0", a, b)
 	}
 }
 

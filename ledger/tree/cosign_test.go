@@ -10,8 +10,8 @@ import (
 	"idlemesh/ledger/tree"
 )
 
-// TestCosign: a cosignature counts for the witness that the mesh names, and a head goes on
-// to be the keepers'.
+// TestCosign checks that only witnesses listed in the mesh file are counted, and that cosignatures do not invalidate
+// the keepers' signatures.
 func TestCosign(t *testing.T) {
 	keeper, one, other := newKey(1), newKey(2), newKey(3)
 	member := func(k ed25519.PrivateKey) record.Member {
@@ -38,13 +38,13 @@ func TestCosign(t *testing.T) {
 		note string
 		want int
 	}{
-		"none":                 {head.Note, 0},
-		"one":                  {good.Note, 1},
-		"twice":                {cosign(one, good).Note, 1},
-		"and a stranger":       {cosign(other, good).Note, 1},
-		"a stranger":           {cosign(other, head).Note, 0},
-		"of another head":      {strings.Replace(good.Note, "\n7\n", "\n8\n", 1), 0},
-		"of the keeper itself": {cosign(keeper, head).Note, 0},
+		"none":                    {head.Note, 0},
+		"one":                     {good.Note, 1},
+		"twice":                   {cosign(one, good).Note, 1},
+		"witness and unknown key": {cosign(other, good).Note, 1},
+		"unknown key":             {cosign(other, head).Note, 0},
+		"altered head":            {strings.Replace(good.Note, "\n7\n", "\n8\n", 1), 0},
+		"cosigned by the keeper":  {cosign(keeper, head).Note, 0},
 	} {
 		if got := tree.Witnesses(tree.Head{Note: tc.note}, mesh.Value); len(got) != tc.want {
 			t.Errorf("%s: %d witnesses, want %d", name, len(got), tc.want)
@@ -54,12 +54,12 @@ func TestCosign(t *testing.T) {
 		t.Errorf("gathered %+v, %v; want %+v", h, err, good)
 	}
 	if h, err := tree.Gather(mesh, good.Note, must(tree.Sign(keeper, mesh.Ref(), 8, record.Ref{7})).Note); err == nil {
-		t.Errorf("gathered two heads: %+v", h)
+		t.Errorf("Gather merged two different heads: %+v", h)
 	}
 	if h, err := tree.Open(cosign(other, good).Note, mesh); err != nil || h.Size != 7 {
-		t.Errorf("a cosigned head is no more the keepers': %v", err)
+		t.Errorf("Open rejected a cosigned head: %v", err)
 	}
 	if _, err := tree.Cosign(one, tree.Head{Size: 7}, time.Now()); err == nil {
-		t.Error("cosigned what nobody had signed")
+		t.Error("Cosign accepted an unsigned head")
 	}
 }

@@ -28,10 +28,10 @@ func TestPromise(t *testing.T) {
 		p    tree.Promise
 		good bool
 	}{
-		"a keeper's":          {keeper, p, true},
-		"a stranger's":        {stranger, p, false},
-		"of another mesh":     {keeper, far, false},
-		"beyond its own size": {keeper, short, false},
+		"signed by a keeper":             {keeper, p, true},
+		"signed by an unknown key":       {stranger, p, false},
+		"of another mesh":                {keeper, far, false},
+		"index beyond the promised size": {keeper, short, false},
 	} {
 		s := must(record.Sign(tc.by, tc.p))
 		if _, err := tree.OpenPromise(s.Raw(), mesh); (err == nil) != tc.good || err != nil && !errors.Is(err, tree.ErrPromise) {
@@ -47,12 +47,12 @@ func TestPromise(t *testing.T) {
 		proven tree.Proven
 		kept   bool
 	}{
-		"it stands there":                  {tree.Proven{Index: 4, Entry: mine, Head: tree.Head{Size: 6}}, true},
-		"another stands there":             {tree.Proven{Index: 4, Entry: other, Head: tree.Head{Size: 9}}, false},
-		"another stands elsewhere":         {tree.Proven{Index: 5, Entry: other, Head: tree.Head{Size: 9}}, true},
-		"another stands in a shorter log":  {tree.Proven{Index: 4, Entry: other, Head: tree.Head{Size: 5}, Time: 900}, true},
-		"the log is short after that time": {tree.Proven{Index: 3, Entry: other, Head: tree.Head{Size: 5}, Time: 1001}, false},
-		"the log is short until that time": {tree.Proven{Index: 3, Entry: other, Head: tree.Head{Size: 5}, Time: 1000}, true},
+		"promised entry at its index":       {tree.Proven{Index: 4, Entry: mine, Head: tree.Head{Size: 6}}, true},
+		"other entry at the promised index": {tree.Proven{Index: 4, Entry: other, Head: tree.Head{Size: 9}}, false},
+		"other entry at another index":      {tree.Proven{Index: 5, Entry: other, Head: tree.Head{Size: 9}}, true},
+		"other entry in a shorter log":      {tree.Proven{Index: 4, Entry: other, Head: tree.Head{Size: 5}, Time: 900}, true},
+		"log too short after the deadline":  {tree.Proven{Index: 3, Entry: other, Head: tree.Head{Size: 5}, Time: 1001}, false},
+		"log too short at the deadline":     {tree.Proven{Index: 3, Entry: other, Head: tree.Head{Size: 5}, Time: 1000}, true},
 	} {
 		if err := p.Breach(tc.proven); (err == nil) != tc.kept || err != nil && !errors.Is(err, tree.ErrBreach) {
 			t.Errorf("%s: %v", name, err)

@@ -13,14 +13,14 @@ import (
 	"idlemesh/ledger/tree"
 )
 
-// single returns a mesh of one keeper, key 1.
-func single(name string) record.Signed[record.Mesh] {
+// singleKeeperMesh returns a mesh whose only keeper has key 1.
+func singleKeeperMesh(name string) record.Signed[record.Mesh] {
 	return must(record.Sign(newKey(1), record.Mesh{Name: name, Quorum: 1,
 		Keepers: []record.Member{{Key: record.PublicKey(newKey(1).Public().(ed25519.PublicKey))}}}))
 }
 
 func TestReceipt(t *testing.T) {
-	m, l := single("a"), newLog(20)
+	m, l := singleKeeperMesh("a"), newLog(20)
 	for size := 1; size <= 20; size++ {
 		head := l.head(m, size, 1)
 		for index := range size {
@@ -29,21 +29,21 @@ func TestReceipt(t *testing.T) {
 			if err != nil || got.Index != uint64(index) || got.Head.Root != head.Root || got.Head.Size != uint64(size) || got.Entry.Value.Seq != uint64(index) {
 				t.Fatalf("%d of %d: %+v, %v", index, size, got, err)
 			}
-			oracle(t, b, head.Root)
-			byHand(t, b, head.Root)
+			verifyWithGoCOSE(t, b, head.Root)
+			verifyManually(t, b, head.Root)
 		}
 	}
 }
 
-// oracle has go-cose check the signature over the root.
-func oracle(t *testing.T, b []byte, root record.Ref) {
+// verifyWithGoCOSE checks the receipt's signature over root with the independent go-cose library.
+func verifyWithGoCOSE(t *testing.T, b []byte, root record.Ref) {
 	t.Helper()
 	var msg cose.Sign1Message
 	if err := msg.UnmarshalCBOR(b); err != nil {
 		t.Fatal(err)
 	}
 	if msg.Payload != nil {
-		t.Fatal("the payload is not left out")
+		t.Fatal("the payload is not detached")
 	}
 	if vds, ok := msg.Headers.Protected[int64(395)]; !ok || vds != int64(1) {
 		t.Fatalf("vds %v", vds)
@@ -54,7 +54,7 @@ func oracle(t *testing.T, b []byte, root record.Ref) {
 	}
 }
 
-// An ed25519Verifier gives go-cose the algorithm -19, which it does not know yet.
+// An ed25519Verifier is a cose.Verifier for algorithm -19 (Ed25519), which go-cose does not support yet.
 type ed25519Verifier ed25519.PublicKey
 
 func (ed25519Verifier) Algorithm() cose.Algorithm { return -19 }
@@ -66,7 +66,7 @@ func (v ed25519Verifier) Verify(content, sig []byte) error {
 	return nil
 }
 
-// A reader reads just enough CBOR for a receipt, and is no code of ours that writes it.
+// A reader parses just enough CBOR for a receipt, independently of the encoder under test.
 type reader struct{ b []byte }
 
 func (r *reader) head() (major byte, n int) {
@@ -88,9 +88,9 @@ func (r *reader) bytes() []byte {
 	return out
 }
 
-// byHand finds the leaf and the path in a receipt and computes the root as RFC 9162
-// says.
-func byHand(t *testing.T, b []byte, root record.Ref) {
+// verifyManually extracts the leaf and path from a receipt, computes the root as in RFC 9162, and checks the
+// signature.
+func verifyManually(t *testing.T, b []byte, root record.Ref) {
 	t.Helper()
 	r := &reader{b}
 	if tag, n := r.head(); tag != 6 || n != 18 {
@@ -99,12 +99,13 @@ func byHand(t *testing.T, b []byte, root record.Ref) {
 	r.head() // array of 4
 	protected := r.bytes()
 	r.head() // map of 2
-	r.head() // 396
+	r.head() // label 396: proofs
 	r.head() // map of 1
-	r.head() // -1
+	r.head() // label -1: inclusion proofs
 	r.head() // array of 1
 	p := &reader{r.bytes()}
-	if major, n := r.head(); major != 1 || n != 65536 { // -65537
+	// This is the CBOR encoding of label -65537, which holds the leaf.
+	if major, n := r.head(); major != 1 || n != 65536 {
 		t.Fatalf("label %d %d", major, n)
 	}
 	leaf := r.bytes()
@@ -130,7 +131,7 @@ func byHand(t *testing.T, b []byte, root record.Ref) {
 		at, last = at/2, last/2
 	}
 	if last != 0 || h != root {
-		t.Fatalf("leads to %x, want %x", h, root)
+		t.Fatalf("computed root %x, want %x", h, root)
 	}
 	msg := append(append([]byte{0x84, 0x6a}, "Signature1"...), 0x58, byte(len(protected)))
 	msg = append(append(append(msg, protected...), 0x40, 0x58, 32), h[:]...)
@@ -140,7 +141,7 @@ func byHand(t *testing.T, b []byte, root record.Ref) {
 }
 
 func TestReceiptRefused(t *testing.T) {
-	m, l := single("a"), newLog(9)
+	m, l := singleKeeperMesh("a"), newLog(9)
 	good := must(tree.SignReceipt(newKey(1), m, l.proof(l.head(m, 9, 1), 4)))
 	for at := range good {
 		bad := bytes.Clone(good)
@@ -153,27 +154,27 @@ func TestReceiptRefused(t *testing.T) {
 		receipt []byte
 		mesh    record.Signed[record.Mesh]
 	}{
-		"another mesh":    {good, single("b")},
-		"a quorum of two": {good, mesh("a")},
-		"a stranger":      {must(tree.SignReceipt(newKey(9), m, l.proof(l.head(m, 9, 9), 4))), m},
-		"a proof":         {must(l.proof(l.head(m, 9, 1), 4).MarshalText()), m},
-		"cut":             {good[:len(good)-1], m},
-		"longer":          {append(bytes.Clone(good), 0), m},
-		"empty":           {nil, m},
+		"another mesh":             {good, singleKeeperMesh("b")},
+		"a quorum of two":          {good, mesh("a")},
+		"signed by an unknown key": {must(tree.SignReceipt(newKey(9), m, l.proof(l.head(m, 9, 9), 4))), m},
+		"a proof":                  {must(l.proof(l.head(m, 9, 1), 4).MarshalText()), m},
+		"cut":                      {good[:len(good)-1], m},
+		"longer":                   {append(bytes.Clone(good), 0), m},
+		"empty":                    {nil, m},
 	} {
 		if _, err := tree.CheckReceipt(tc.receipt, tc.mesh); err == nil {
-			t.Errorf("%s: taken", name)
+			t.Errorf("%s: CheckReceipt succeeded, want an error", name)
 		}
 	}
 }
 
 func FuzzReceipt(f *testing.F) {
-	m, l := single("a"), newLog(9)
+	m, l := singleKeeperMesh("a"), newLog(9)
 	f.Add(must(tree.SignReceipt(newKey(1), m, l.proof(l.head(m, 9, 1), 4))))
 	f.Add(must(tree.SignReceipt(newKey(1), m, l.proof(l.head(m, 1, 1), 0))))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if got, err := tree.CheckReceipt(b, m); err == nil && got.Entry.Value.Seq != got.Index {
-			t.Fatalf("proved an entry that is not there: %+v", got)
+			t.Fatalf("CheckReceipt accepted an entry that is not in the log: %+v", got)
 		}
 	})
 }

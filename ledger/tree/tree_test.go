@@ -28,7 +28,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// mesh returns a mesh of three keepers, keys 1 to 3, two of whom must sign.
+// mesh returns a mesh of three keepers with keys 1 to 3 and a quorum of two.
 func mesh(name string) record.Signed[record.Mesh] {
 	m := record.Mesh{Name: name, Quorum: 2}
 	for i := range byte(3) {
@@ -37,7 +37,7 @@ func mesh(name string) record.Signed[record.Mesh] {
 	return must(record.Sign(newKey(1), m))
 }
 
-// A log is a tree in memory.
+// A log is an in-memory Merkle tree.
 type log struct {
 	hashes []tlog.Hash
 	leaves [][]byte
@@ -88,22 +88,22 @@ func TestOpen(t *testing.T) {
 		note string
 		ok   bool
 	}{
-		"two of three":        {good.Note, true},
-		"all three":           {l.head(m, 5, 3, 2, 1).Note, true},
-		"with a stranger":     {l.head(m, 5, 1, 9, 3).Note, true},
-		"one":                 {l.head(m, 5, 1).Note, false},
-		"one twice":           {l.head(m, 5, 1, 1).Note, false},
-		"one and a stranger":  {l.head(m, 5, 1, 9).Note, false},
-		"of another mesh":     {l.head(mesh("b"), 5, 1, 2).Note, false},
-		"another size":        {strings.Replace(good.Note, "\n5\n", "\n6\n", 1), false},
-		"a leading zero":      {strings.Replace(good.Note, "\n5\n", "\n05\n", 1), false},
-		"a negative size":     {strings.Replace(good.Note, "\n5\n", "\n-5\n", 1), false},
-		"a size above 2^63":   {strings.Replace(good.Note, "\n5\n", "\n9223372036854775808\n", 1), false},
-		"an extra line":       {strings.Replace(good.Note, "\n\n", "\nmore\n\n", 1), false},
-		"no last newline":     {strings.TrimSuffix(good.Note, "\n"), false},
-		"no signature":        {good.Note[:strings.Index(good.Note, "\n\n")+2], false},
-		"empty":               {"", false},
-		"longer than allowed": {good.Note + strings.Repeat("— x YWFhYWFhYWE=\n", 5000), false},
+		"two of three":                   {good.Note, true},
+		"all three":                      {l.head(m, 5, 3, 2, 1).Note, true},
+		"two keepers and an unknown key": {l.head(m, 5, 1, 9, 3).Note, true},
+		"one":                            {l.head(m, 5, 1).Note, false},
+		"same keeper twice":              {l.head(m, 5, 1, 1).Note, false},
+		"one keeper and an unknown key":  {l.head(m, 5, 1, 9).Note, false},
+		"of another mesh":                {l.head(mesh("b"), 5, 1, 2).Note, false},
+		"another size":                   {strings.Replace(good.Note, "\n5\n", "\n6\n", 1), false},
+		"a leading zero":                 {strings.Replace(good.Note, "\n5\n", "\n05\n", 1), false},
+		"a negative size":                {strings.Replace(good.Note, "\n5\n", "\n-5\n", 1), false},
+		"a size above 2^63":              {strings.Replace(good.Note, "\n5\n", "\n9223372036854775808\n", 1), false},
+		"an extra line":                  {strings.Replace(good.Note, "\n\n", "\nmore\n\n", 1), false},
+		"no last newline":                {strings.TrimSuffix(good.Note, "\n"), false},
+		"no signature":                   {good.Note[:strings.Index(good.Note, "\n\n")+2], false},
+		"empty":                          {"", false},
+		"longer than allowed":            {good.Note + strings.Repeat("— x YWFhYWFhYWE=\n", 5000), false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h, err := tree.Open(tc.note, m)
@@ -114,8 +114,8 @@ func TestOpen(t *testing.T) {
 	}
 }
 
-// TestNoteReaders opens a head with the reader of the Go checksum database.
-func TestNoteReaders(t *testing.T) {
+// TestHeadIsStandardSignedNote checks that golang.org/x/mod/sumdb/note can verify a tree head.
+func TestHeadIsStandardSignedNote(t *testing.T) {
 	m, l := mesh("a"), newLog(3)
 	h := l.head(m, 3, 2)
 	vkey := must(note.NewEd25519VerifierKey(tree.Origin(m.Ref()), newKey(2).Public().(ed25519.PublicKey)))
@@ -125,7 +125,7 @@ func TestNoteReaders(t *testing.T) {
 	}
 }
 
-func TestJoinRefusesOthers(t *testing.T) {
+func TestJoinRejectsDifferentHeads(t *testing.T) {
 	m, l := mesh("a"), newLog(3)
 	if h, err := tree.Join(l.head(m, 3, 1), l.head(m, 2, 2)); !errors.Is(err, tree.ErrHead) {
 		t.Errorf("Join of two sizes = %+v, %v", h, err)
@@ -153,8 +153,8 @@ func TestProof(t *testing.T) {
 	}
 }
 
-// TestProofBytes changes every byte of a proof: none may still verify.
-func TestProofBytes(t *testing.T) {
+// TestAlteredProofIsRejected changes each byte of a proof in turn and checks that it no longer verifies.
+func TestAlteredProofIsRejected(t *testing.T) {
 	m, l := mesh("a"), newLog(9)
 	text := must(l.proof(l.head(m, 9, 1, 2), 4).MarshalText())
 	for i := range text {
@@ -195,15 +195,15 @@ func TestProofRefused(t *testing.T) {
 	}
 	var p tree.Proof
 	for name, text := range map[string]string{
-		"too long":      "c2sp.org/tlog-proof@v1\nextra " + strings.Repeat("A", 1<<20),
-		"too many":      "c2sp.org/tlog-proof@v1\nextra AA==\nindex 0\n" + strings.Repeat("AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=\n", 64) + "\n" + head.Note,
-		"no extra":      "c2sp.org/tlog-proof@v1\nindex 0\n\n" + head.Note,
-		"other magic":   "c2sp.org/tlog-proof@v2\nextra AA==\nindex 0\n\n" + head.Note,
-		"loose base64":  "c2sp.org/tlog-proof@v1\nextra AB==\nindex 0\n\n" + head.Note,
-		"short hash":    "c2sp.org/tlog-proof@v1\nextra AA==\nindex 0\nAAAA\n\n" + head.Note,
-		"signed index":  "c2sp.org/tlog-proof@v1\nextra AA==\nindex +1\n\n" + head.Note,
-		"another log":   "c2sp.org/tlog-proof@v1\nextra AA==\nindex 0\n\n" + strings.Replace(head.Note, "idlemesh/", "example.com/", 1),
-		"nothing there": "",
+		"too long":             "c2sp.org/tlog-proof@v1\nextra " + strings.Repeat("A", 1<<20),
+		"too many hashes":      "c2sp.org/tlog-proof@v1\nextra AA==\nindex 0\n" + strings.Repeat("AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=\n", 64) + "\n" + head.Note,
+		"no extra":             "c2sp.org/tlog-proof@v1\nindex 0\n\n" + head.Note,
+		"other magic":          "c2sp.org/tlog-proof@v2\nextra AA==\nindex 0\n\n" + head.Note,
+		"non-canonical base64": "c2sp.org/tlog-proof@v1\nextra AB==\nindex 0\n\n" + head.Note,
+		"short hash":           "c2sp.org/tlog-proof@v1\nextra AA==\nindex 0\nAAAA\n\n" + head.Note,
+		"signed index":         "c2sp.org/tlog-proof@v1\nextra AA==\nindex +1\n\n" + head.Note,
+		"another log":          "c2sp.org/tlog-proof@v1\nextra AA==\nindex 0\n\n" + strings.Replace(head.Note, "idlemesh/", "example.com/", 1),
+		"empty input":          "",
 	} {
 		if err := p.UnmarshalText([]byte(text)); !errors.Is(err, tree.ErrProof) {
 			t.Errorf("%s: %v", name, err)
@@ -230,15 +230,15 @@ func TestConsistency(t *testing.T) {
 				t.Errorf("%d to %d: %v", older, newer, err)
 			}
 			if older > 3 && !errors.Is(tree.CheckConsistency(other, b, path), tree.ErrProof) {
-				t.Errorf("%d to %d: a fork is consistent", older, newer)
+				t.Errorf("%d to %d: a forked log passed the consistency check", older, newer)
 			}
 			if older < newer && !errors.Is(tree.CheckConsistency(b, a, path), tree.ErrProof) {
-				t.Errorf("%d to %d: backwards", older, newer)
+				t.Errorf("%d to %d: the consistency check passed with the heads swapped", older, newer)
 			}
 		}
 	}
 	if err := tree.CheckConsistency(tree.Head{}, l.head(m, 3, 1), nil); err != nil {
-		t.Errorf("from nothing: %v", err)
+		t.Errorf("consistency with the empty log: %v", err)
 	}
 }
 
@@ -255,7 +255,7 @@ func FuzzProof(f *testing.F) {
 			t.Fatalf("%q is written as %q", text, again)
 		}
 		if got, err := tree.Check(p, m); err == nil && !bytes.Equal(l.leaves[got.Index], p.Leaf) {
-			t.Fatalf("proved a leaf that is not there: %+v", got)
+			t.Fatalf("Check accepted a leaf that is not in the log: %+v", got)
 		}
 	})
 }

@@ -16,7 +16,7 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A smallDisk says how much room there is.
+// A smallDisk is a file system that reports a configurable amount of free space.
 type smallDisk struct {
 	vfs.FS
 	free atomic.Uint64
@@ -27,7 +27,7 @@ func (d *smallDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 }
 
 func TestDiskFull(t *testing.T) {
-	w := newWorld()
+	w := newFixture()
 	disk := &smallDisk{FS: vfs.NewMem()}
 	disk.free.Store(1 << 30)
 	l := w.open(t, disk)
@@ -43,20 +43,19 @@ func TestDiskFull(t *testing.T) {
 		}
 	}
 	if _, err := disk.Stat("mesh/ballast"); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the ballast was not given up: %v", err)
+		t.Errorf("the ballast file was not removed: %v", err)
 	}
 	if got := rows(t, l, ledger.Query{}); len(got) != 1 {
-		t.Errorf("a full disk shows %d entries", len(got))
+		t.Errorf("query on a full disk returned %d entries, want 1", len(got))
 	}
 	disk.free.Store(1 << 30)
 	apply(t, l, next)
 }
 
-// TestNoRoom lets every write of the WAL fail for want of room, though the disk said
-// that there was some: the append returns soon, and what waits is written when there
-// is room again.
-func TestNoRoom(t *testing.T) {
-	w := newWorld()
+// TestWALWriteRetriesOnFullDisk makes WAL writes fail with ENOSPC although the disk reports free space. Apply must
+// return promptly, and the blocked commit must complete once writes succeed again.
+func TestWALWriteRetriesOnFullDisk(t *testing.T) {
+	w := newFixture()
 	var full atomic.Bool
 	disk := &smallDisk{FS: errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if full.Load() && op.Kind.ReadOrWrite() == errorfs.OpIsWrite && op.Kind != errorfs.OpRemove && path.Ext(op.Path) == ".log" {
@@ -71,18 +70,18 @@ func TestNoRoom(t *testing.T) {
 	next := w.deposit(6)
 	begin := time.Now()
 	if _, err := l.Apply([]record.Raw{next}); !errors.Is(err, ledger.ErrFull) {
-		t.Fatalf("append without room: %v", err)
+		t.Fatalf("append on a full disk: %v", err)
 	}
 	t.Logf("refused after %v", time.Since(begin))
 	full.Store(false)
-	for { // the commit that waited goes on by itself, so this is known in the end
+	for { // The blocked commit finishes in the background, so the retry is eventually reported as a duplicate.
 		outs, err := l.Apply([]record.Raw{next})
 		if errors.Is(err, ledger.ErrFull) {
 			time.Sleep(time.Millisecond)
 			continue
 		}
 		if err != nil || !outs[0].Known || outs[0].Index != 1 {
-			t.Fatalf("append with room again: %+v, %v", outs, err)
+			t.Fatalf("append after freeing space: %+v, %v", outs, err)
 		}
 		break
 	}
@@ -91,9 +90,9 @@ func TestNoRoom(t *testing.T) {
 	}
 }
 
-// TestCloseWithoutRoom closes a ledger whose commit waits for room.
-func TestCloseWithoutRoom(t *testing.T) {
-	w := newWorld()
+// TestCloseOnFullDisk closes a ledger whose commit is blocked by a full disk.
+func TestCloseOnFullDisk(t *testing.T) {
+	w := newFixture()
 	var full atomic.Bool
 	mem := vfs.NewCrashableMem()
 	fs := errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -109,7 +108,7 @@ func TestCloseWithoutRoom(t *testing.T) {
 	apply(t, l, w.deposit(5))
 	full.Store(true)
 	if _, err := l.Apply([]record.Raw{w.deposit(6)}); !errors.Is(err, ledger.ErrFull) {
-		t.Errorf("append without room: %v", err)
+		t.Errorf("append on a full disk: %v", err)
 	}
 	if err := l.Close(); !errors.Is(err, ledger.ErrFull) {
 		t.Errorf("Close: %v", err)
@@ -125,19 +124,19 @@ func TestCloseWithoutRoom(t *testing.T) {
 	}
 }
 
-// TestRotInUse damages a table under a running ledger: it refuses from the moment it
-// notices, and the process lives.
-func TestRotInUse(t *testing.T) {
-	w := newWorld()
+// TestCorruptionWhileOpen corrupts the SSTables of a running ledger. Once the ledger notices, every call must return
+// ErrCorrupt, and the process must not exit.
+func TestCorruptionWhileOpen(t *testing.T) {
+	w := newFixture()
 	mem := vfs.NewMem()
-	w.fill(t, mem, 500) // more than a memtable
+	w.fill(t, mem, 500) // This is more than a memtable holds, so SSTables exist.
 	l, err := ledger.Open("mesh", w.mesh, w.keeper, w.config(mem))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	for err == nil { // Pebble may have written its tables anew meanwhile
-		rot(t, mem)
+	for err == nil { // Repeat, because a compaction may have rewritten the tables meanwhile.
+		corruptTables(t, mem)
 		_, err = l.Verify(t.Context(), nil)
 	}
 	if !errors.Is(err, ledger.ErrCorrupt) {
@@ -151,8 +150,8 @@ func TestRotInUse(t *testing.T) {
 	}
 }
 
-// rot damages every table that there is.
-func rot(t *testing.T, mem vfs.FS) {
+// corruptTables overwrites bytes throughout every SSTable.
+func corruptTables(t *testing.T, mem vfs.FS) {
 	t.Helper()
 	for _, name := range must(mem.List("mesh/store")) {
 		if path.Ext(name) != ".sst" {
@@ -167,7 +166,7 @@ func rot(t *testing.T, mem vfs.FS) {
 }
 
 func TestOpenOnFullDisk(t *testing.T) {
-	w := newWorld()
+	w := newFixture()
 	var full atomic.Bool
 	disk := &smallDisk{FS: errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if full.Load() && path.Ext(op.Path) == ".log" && op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
@@ -176,11 +175,11 @@ func TestOpenOnFullDisk(t *testing.T) {
 		return nil
 	}))}
 	if _, err := ledger.Open("mesh", w.mesh, w.keeper, w.config(disk)); !errors.Is(err, ledger.ErrFull) {
-		t.Errorf("with no room: %v", err)
+		t.Errorf("Open with no free space: %v", err)
 	}
 	disk.free.Store(1 << 30)
 	full.Store(true)
 	if _, err := ledger.Open("mesh", w.mesh, w.keeper, w.config(disk)); !errors.Is(err, ledger.ErrFull) {
-		t.Errorf("with none for the WAL: %v", err)
+		t.Errorf("Open with failing WAL writes: %v", err)
 	}
 }

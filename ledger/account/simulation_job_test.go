@@ -5,16 +5,16 @@ import (
 	"idlemesh/ledger/record"
 )
 
-func (s *stage) register() (bool, error) {
+func (s *simulation) register() (bool, error) {
 	by, rec := s.key(), 7+s.n(9)
-	a := id(cast[by])
-	to := named(cast[by], cast[rec])
+	a := id(simKeys[by])
+	to := accountID(simKeys[by], simKeys[rec])
 	_, in := s.of[by]
 	want := s.acts(by) && !in && rec != by && s.out[a] == 0 && s.due[a] == 0
 	if want {
-		for _, purse := range []map[record.NodeID]int64{s.free, s.earned, s.bond} {
-			s.give(purse, to, purse[a])
-			delete(purse, a)
+		for _, balances := range []map[record.NodeID]int64{s.free, s.earned, s.bond} {
+			s.give(balances, to, balances[a])
+			delete(balances, a)
 		}
 		s.held[to], s.leaving[to] = s.held[a], s.leaving[a]
 		delete(s.held, a)
@@ -24,47 +24,47 @@ func (s *stage) register() (bool, error) {
 			delete(s.owner, a)
 		}
 		s.of[by] = to
-		s.holders[to] = &paperHolder{key: by, rec: rec, next: -1}
+		s.holders[to] = &modelHolder{key: by, rec: rec, next: -1}
 	}
-	return s.post(by, want, register(cast[by], cast[rec]))
+	return s.post(by, want, register(simKeys[by], simKeys[rec]))
 }
 
-// succeeds reports whether a key may be the next of an account.
-func (s *stage) succeeds(h *paperHolder, k int) bool {
+// validSuccessor reports whether key k may become the account's next key.
+func (s *simulation) validSuccessor(h *modelHolder, k int) bool {
 	return k != h.rec && (k == h.next || s.unused(k))
 }
 
-// replace lets a waiting key go, unless it stays.
-func (s *stage) replace(h *paperHolder, stays int) {
+// clearPending cancels a pending rotation and unbinds its key, unless that key is stays.
+func (s *simulation) clearPending(h *modelHolder, stays int) {
 	if h.next >= 0 && h.next != stays {
 		delete(s.of, h.next)
 	}
 	h.next = -1
 }
 
-func (s *stage) rotate() (bool, error) {
+func (s *simulation) rotate() (bool, error) {
 	by, to := s.key(), 9+s.n(7)
 	a := s.acct(by)
 	h := s.holders[a]
-	want := h != nil && s.acts(by) && s.succeeds(h, to)
+	want := h != nil && s.acts(by) && s.validSuccessor(h, to)
 	if want {
-		s.replace(h, to)
+		s.clearPending(h, to)
 		s.of[to], h.next, h.ripe = a, to, s.now+int64(day)
 	}
-	return s.post(by, want, rotate(a, cast[to]))
+	return s.post(by, want, rotate(a, simKeys[to]))
 }
 
-// account picks a registered one, by its key.
-func (s *stage) account() (record.NodeID, *paperHolder) {
+// account picks a random registered account, or returns a nil holder if it finds none.
+func (s *simulation) account() (record.NodeID, *modelHolder) {
 	for range 8 {
-		if a, ok := s.of[s.n(len(cast))]; ok {
+		if a, ok := s.of[s.n(len(simKeys))]; ok {
 			return a, s.holders[a]
 		}
 	}
 	return record.NodeID{1}, nil
 }
 
-func (s *stage) veto() (bool, error) {
+func (s *simulation) veto() (bool, error) {
 	a, h := s.account()
 	by := s.key()
 	if h != nil && s.n(4) > 0 {
@@ -72,12 +72,12 @@ func (s *stage) veto() (bool, error) {
 	}
 	want := h != nil && s.acts(by) && by == h.rec && h.next >= 0
 	if want {
-		s.replace(h, -1)
+		s.clearPending(h, -1)
 	}
 	return s.post(by, want, veto(a))
 }
 
-func (s *stage) revoke() (bool, error) {
+func (s *simulation) revoke() (bool, error) {
 	a, h := s.account()
 	by, to := s.key(), -1
 	if h != nil && s.n(4) > 0 {
@@ -86,9 +86,9 @@ func (s *stage) revoke() (bool, error) {
 	if s.n(8) > 0 {
 		to = 9 + s.n(7)
 	}
-	want := h != nil && s.acts(by) && (by == h.rec || by == h.key && to < 0) && (to >= 0 || h.key >= 0) && (to < 0 || s.succeeds(h, to))
+	want := h != nil && s.acts(by) && (by == h.rec || by == h.key && to < 0) && (to >= 0 || h.key >= 0) && (to < 0 || s.validSuccessor(h, to))
 	if want {
-		s.replace(h, to)
+		s.clearPending(h, to)
 		if h.key = to; to >= 0 {
 			s.of[to] = a
 		}
@@ -96,16 +96,16 @@ func (s *stage) revoke() (bool, error) {
 	if to < 0 {
 		return s.post(by, want, revoke(a, nil))
 	}
-	return s.post(by, want, revoke(a, cast[to]))
+	return s.post(by, want, revoke(a, simKeys[to]))
 }
 
-func (s *stage) own() (bool, error) {
+func (s *simulation) own() (bool, error) {
 	by, node := s.key(), s.key()
 	who, n := s.acct(by), s.acct(node)
 	if s.n(3) == 0 {
 		_, has := s.owner[n]
 		want := s.acts(by) && has && (who == n || who == s.payee(n))
-		if s.payee(n) == n { // it came to own itself, by what its owner registered
+		if s.payee(n) == n { // The node and its owner now resolve to the same account, so there is no owner to release.
 			want = false
 		}
 		if want {
@@ -113,7 +113,7 @@ func (s *stage) own() (bool, error) {
 		}
 		return s.post(by, want, record.Entry{Kind: record.TypeOwn, Own: &record.Own{Let: n}})
 	}
-	signed := sign(cast[node], record.Owned{Owner: who})
+	signed := sign(simKeys[node], record.Owned{Owner: who})
 	want := s.acts(by) && s.acts(node) && who != n && s.payee(n) == n && s.payee(who) == who
 	if want {
 		s.owner[n] = who
@@ -121,18 +121,18 @@ func (s *stage) own() (bool, error) {
 	return s.post(by, want, record.Entry{Kind: record.TypeOwn, Own: &record.Own{Node: &signed}})
 }
 
-func (s *stage) open() (bool, error) {
+func (s *simulation) open() (bool, error) {
 	by, k, total := s.key(), s.n(4), int64(s.n(60))
-	j := &paperJob{tenant: k, gateway: gatewayA + s.n(2), adopter: -1, shards: 1 + s.n(2), retries: s.n(3),
-		expires: s.now + int64(s.n(3))*int64(day), mandates: map[int]*paperMandate{}}
-	t := checkTerms()
+	j := &modelJob{tenant: k, gateway: gatewayA + s.n(2), adopter: -1, shards: 1 + s.n(2), retries: s.n(3),
+		expires: s.now + int64(s.n(3))*int64(day), mandates: map[int]*modelMandate{}}
+	t := jobTerms()
 	t.Shards, t.Retries, t.MaxTotal, t.Expires = uint32(j.shards), uint32(j.retries), record.Amount(total), record.Millis(j.expires)
 	t.Retention = day
 	if s.n(3) > 0 {
 		t.Audit = record.AuditAny
 	}
-	t.Delegate, t.Body = id(cast[j.gateway]), record.Ref{byte(s.op), byte(s.op >> 8), 1}
-	j.signed = sign(cast[k], t)
+	t.Delegate, t.Body = id(simKeys[j.gateway]), record.Ref{byte(s.op), byte(s.op >> 8), 1}
+	j.signed = sign(simKeys[k], t)
 	from := s.acct(k)
 	want := s.acts(by) && s.acts(k) && total > 0 && j.expires > s.now && s.free[from] >= total
 	if want {
@@ -143,16 +143,16 @@ func (s *stage) open() (bool, error) {
 	return s.post(by, want, record.Entry{Kind: record.TypeJob, Job: &j.signed})
 }
 
-// job picks one of the last.
-func (s *stage) job() *paperJob {
+// job picks one of the three most recent jobs.
+func (s *simulation) job() *modelJob {
 	if len(s.jobs) == 0 {
 		return nil
 	}
 	return s.jobs[max(0, len(s.jobs)-1-s.n(3))]
 }
 
-// spender picks a key that most often may spend a job's escrow.
-func (s *stage) spender(j *paperJob) int {
+// spender picks a key that is usually authorised to spend the job's escrow.
+func (s *simulation) spender(j *modelJob) int {
 	switch s.n(6) {
 	case 0:
 		return s.key()
@@ -162,7 +162,7 @@ func (s *stage) spender(j *paperJob) int {
 	return j.supervisor()
 }
 
-func (s *stage) lease() (bool, error) {
+func (s *simulation) lease() (bool, error) {
 	j := s.job()
 	if j == nil {
 		return false, account.ErrUnknown
@@ -175,16 +175,16 @@ func (s *stage) lease() (bool, error) {
 	if s.n(10) == 0 {
 		attempt, epoch = s.n(4), uint32(s.n(3))
 	}
-	l := record.Lease{Job: j.signed.Ref(), Shard: uint32(shard), Attempt: uint32(attempt), Epoch: epoch, Rate: castRate, Reserve: record.Amount(reserve)}
-	l.Bid = sign(cast[p], record.Bid{Job: l.Job, Expires: record.Millis(s.now)})
-	x := &paperLease{job: j, shard: shard, provider: p, of: s.acct(p), reserve: reserve, under: -1, signed: sign(cast[signer], l)}
+	l := record.Lease{Job: j.signed.Ref(), Shard: uint32(shard), Attempt: uint32(attempt), Epoch: epoch, Rate: simRate, Reserve: record.Amount(reserve)}
+	l.Bid = sign(simKeys[p], record.Bid{Job: l.Job, Expires: record.Millis(s.now)})
+	x := &modelLease{job: j, shard: shard, provider: p, of: s.acct(p), reserve: reserve, under: -1, signed: sign(simKeys[signer], l)}
 	x.payee = s.payee(x.of)
 	want := s.acts(by) && s.acts(p) && s.spends(j, signer) && !j.closed && !j.cancelled && s.now <= j.expires && shard < j.shards && epoch == j.epoch &&
 		attempt == j.attempts[shard]+1 && attempt <= j.retries+1 && j.runs[shard] == nil && !j.done[shard] && reserve > 0 && reserve <= j.left-j.bound
 	if j.adopter >= 0 && signer == j.adopter {
 		m, g := j.mandates[signer], s.acct(signer)
 		x.under = signer
-		want = want && s.now <= m.expires && int64(castRate) <= m.rate && reserve <= m.amount-m.drawn && s.payee(g) != x.payee && g != x.of
+		want = want && s.now <= m.expires && int64(simRate) <= m.rate && reserve <= m.amount-m.drawn && s.payee(g) != x.payee && g != x.of
 		if want {
 			m.drawn += reserve
 		}
@@ -198,15 +198,15 @@ func (s *stage) lease() (bool, error) {
 	return s.post(by, want, record.Entry{Kind: record.TypeLease, Lease: &x.signed})
 }
 
-// pick returns a lease, most often one of the last.
-func (s *stage) pick() *paperLease {
+// pick returns one of the three most recent leases.
+func (s *simulation) pick() *modelLease {
 	if len(s.leases) == 0 {
 		return nil
 	}
 	return s.leases[max(0, len(s.leases)-1-s.n(3))]
 }
 
-func (s *stage) vouch() (bool, error) {
+func (s *simulation) vouch() (bool, error) {
 	l := s.pick()
 	if l == nil {
 		return false, account.ErrUnknown
@@ -223,10 +223,10 @@ func (s *stage) vouch() (bool, error) {
 	if want {
 		l.n, l.vouched, l.work = n, amount, work
 	}
-	return s.post(by, want, postVoucher(cast[signer], v))
+	return s.post(by, want, voucherEntry(simKeys[signer], v))
 }
 
-func (s *stage) settle() (bool, error) {
+func (s *simulation) settle() (bool, error) {
 	l := s.pick()
 	if l == nil {
 		return false, account.ErrUnknown
@@ -249,7 +249,7 @@ func (s *stage) settle() (bool, error) {
 	if s.n(5) > 0 {
 		r.Root = record.Ref{1}
 	}
-	receipt := sign(cast[p], r)
+	receipt := sign(simKeys[p], r)
 	v := record.Voucher{Lease: r.Lease, Epoch: l.signed.Value.Epoch, N: 1, Amount: record.Amount(pays), Work: r.Usage.Work, Receipt: receipt.Ref()}
 	done := end == record.Exited
 	finished := !j.running() || j.runs[1-l.shard] == nil
@@ -266,14 +266,14 @@ func (s *stage) settle() (bool, error) {
 			s.refund(j)
 		}
 	}
-	return s.post(by, want, record.Entry{Kind: record.TypeSettle, Settle: &record.Settle{Receipt: receipt, Voucher: sign(cast[signer], v), Last: last}})
+	return s.post(by, want, record.Entry{Kind: record.TypeSettle, Settle: &record.Settle{Receipt: receipt, Voucher: sign(simKeys[signer], v), Last: last}})
 }
 
-// sellerOf is the account that signs a lease's receipt: a key may have registered since,
-// but not while it is owed something.
-func (s *stage) sellerOf(l *paperLease) record.NodeID { return l.of }
+// sellerOf returns the account that must sign a lease's receipt. It cannot change during the lease, because a key
+// cannot register while a payment to it is pending.
+func (s *simulation) sellerOf(l *modelLease) record.NodeID { return l.of }
 
-func (s *stage) cut() (bool, error) {
+func (s *simulation) cut() (bool, error) {
 	l := s.pick()
 	if l == nil {
 		return false, account.ErrUnknown
@@ -286,7 +286,7 @@ func (s *stage) cut() (bool, error) {
 	return s.post(by, want, cutOf(l.signed.Ref()))
 }
 
-func (s *stage) close() (bool, error) {
+func (s *simulation) close() (bool, error) {
 	j := s.job()
 	if j == nil {
 		return false, account.ErrUnknown
@@ -299,7 +299,7 @@ func (s *stage) close() (bool, error) {
 	return s.post(by, want, record.Entry{Kind: record.TypeClose, Close: &record.Close{Job: j.signed.Ref(), Why: why}})
 }
 
-func (s *stage) cancel() (bool, error) {
+func (s *simulation) cancel() (bool, error) {
 	j := s.job()
 	if j == nil {
 		return false, account.ErrUnknown
@@ -308,7 +308,7 @@ func (s *stage) cancel() (bool, error) {
 	if s.n(4) == 0 {
 		signer = s.key()
 	}
-	c := sign(cast[signer], record.Cancel{Job: j.signed.Ref()})
+	c := sign(simKeys[signer], record.Cancel{Job: j.signed.Ref()})
 	want := s.acts(by) && s.acts(signer) && s.acct(signer) == s.acct(j.tenant) && !j.closed && !j.cancelled
 	if want {
 		j.cancelled = true
@@ -316,7 +316,7 @@ func (s *stage) cancel() (bool, error) {
 	return s.post(by, want, record.Entry{Kind: record.TypeCancel, Cancel: &c})
 }
 
-func (s *stage) topUp() (bool, error) {
+func (s *simulation) topUp() (bool, error) {
 	j, l := s.job(), s.pick()
 	if j == nil || l == nil {
 		return false, account.ErrUnknown
@@ -348,7 +348,7 @@ func (s *stage) topUp() (bool, error) {
 	return s.post(by, want, record.Entry{Kind: record.TypeTopUp, TopUp: &record.TopUp{Job: j.signed.Ref(), Lease: l.signed.Ref(), Amount: record.Amount(amount)}})
 }
 
-func (s *stage) delegate() (bool, error) {
+func (s *simulation) delegate() (bool, error) {
 	j := s.job()
 	if j == nil {
 		return false, account.ErrUnknown
@@ -357,12 +357,12 @@ func (s *stage) delegate() (bool, error) {
 	if s.n(6) == 0 {
 		by, to = s.key(), s.key()
 	}
-	d := record.Delegation{Gateway: id(cast[to]), Job: j.signed.Ref(), Amount: record.Amount(s.n(60)), Rate: castRate - 1 + record.Amount(s.n(8)), Expires: record.Millis(s.now + int64(s.n(3))*int64(day))}
+	d := record.Delegation{Gateway: id(simKeys[to]), Job: j.signed.Ref(), Amount: record.Amount(s.n(60)), Rate: simRate - 1 + record.Amount(s.n(8)), Expires: record.Millis(s.now + int64(s.n(3))*int64(day))}
 	want := s.acts(by) && s.acct(by) == s.acct(j.tenant) && !j.closed && (to == gatewayA || to == gatewayB) && to != j.gateway && int64(d.Expires) > s.now
 	if want {
 		m := j.mandates[to]
 		if m == nil {
-			m = &paperMandate{}
+			m = &modelMandate{}
 			j.mandates[to] = m
 		}
 		m.amount, m.rate, m.expires = int64(d.Amount), int64(d.Rate), int64(d.Expires)
@@ -370,7 +370,7 @@ func (s *stage) delegate() (bool, error) {
 	return s.post(by, want, record.Entry{Kind: record.TypeDelegate, Delegate: &d})
 }
 
-func (s *stage) adopt() (bool, error) {
+func (s *simulation) adopt() (bool, error) {
 	j := s.job()
 	if j == nil {
 		return false, account.ErrUnknown

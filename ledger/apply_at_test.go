@@ -16,25 +16,25 @@ import (
 	"idlemesh/ledger/tree"
 )
 
-// place puts raws at a mark of an order.
-func place(t testing.TB, l *ledger.Ledger, mark uint64, at record.Millis, raws ...record.Raw) {
+// applyAt appends raws at the given raft index and time, and fails the test on an error.
+func applyAt(t testing.TB, l *ledger.Ledger, mark uint64, at record.Millis, raws ...record.Raw) {
 	t.Helper()
 	outs, err := l.Place(ledger.Check(raws), ledger.Place{Mark: mark, Time: at})
 	if err != nil || outs[len(outs)-1].Err != nil {
-		t.Fatalf("place %d: %+v, %v", mark, outs, err)
+		t.Fatalf("raft index %d: %+v, %v", mark, outs, err)
 	}
 }
 
-// TestPlace: equal batches at equal places make equal ledgers, whatever the clocks say,
-// and each is placed once, over a restart too.
-func TestPlace(t *testing.T) {
-	w := newWorld()
+// TestApplyAt checks that the same batches at the same positions produce identical ledgers regardless of local
+// clocks, and that each raft index is applied only once, even across a restart.
+func TestApplyAt(t *testing.T) {
+	w := newFixture()
 	fs := [2]*vfs.MemFS{vfs.NewMem(), vfs.NewMem()}
 	a, b := w.open(t, fs[0]), must(ledger.Open("mesh", w.mesh, w.keeper, ledger.Config{FS: fs[1], Now: func() time.Time { return time.Unix(1, 0) }}))
 	one, two := w.deposit(1), w.deposit(2)
 	for _, l := range []*ledger.Ledger{a, b} {
-		place(t, l, 7, 5000, one)
-		place(t, l, 9, 4000, two) // time does not go back
+		applyAt(t, l, 7, 5000, one)
+		applyAt(t, l, 9, 4000, two) // Ledger time must not go back to 4000.
 	}
 	if a.Head().Root != b.Head().Root || a.Time() != 5000 || a.Mark() != 9 {
 		t.Errorf("%+v at %d and %d, %+v", a.Head(), a.Time(), a.Mark(), b.Head())
@@ -46,7 +46,7 @@ func TestPlace(t *testing.T) {
 	defer b.Close()
 	for mark := range uint64(9) {
 		if _, err := b.Place(ledger.Check([]record.Raw{w.deposit(3)}), ledger.Place{Mark: mark + 1}); !errors.Is(err, ledger.ErrPlaced) {
-			t.Errorf("place %d again: %v", mark+1, err)
+			t.Errorf("reapplying raft index %d: %v", mark+1, err)
 		}
 	}
 	if rep, err := b.Verify(t.Context(), nil); err != nil || rep.Entries != 2 {
@@ -54,16 +54,17 @@ func TestPlace(t *testing.T) {
 	}
 }
 
-// TestReplaceRefuses: a copy that is not the same log, longer, is never put in place.
-func TestReplaceRefuses(t *testing.T) {
-	w := newWorld()
+// TestReplaceRejectsBadCopy checks that Replace rejects a copy that does not extend the local log or does not match
+// the trusted head.
+func TestReplaceRejectsBadCopy(t *testing.T) {
+	w := newFixture()
 	long := w.open(t, vfs.NewMem())
 	for range 8 {
 		apply(t, long, w.deposit(1))
 	}
-	other := newWorld() // with the same keys
+	other := newFixture() // This fixture has the same keys.
 	for name, tc := range map[string]struct {
-		have []record.Raw // that the ledger has
+		have []record.Raw // entries already in the local ledger
 		head func() tree.Head
 	}{
 		"another log":           {have: []record.Raw{other.deposit(99)}, head: long.Head},
@@ -88,7 +89,7 @@ func TestReplaceRefuses(t *testing.T) {
 	}
 }
 
-// copyOf writes a checkpoint of l to another file system, and returns where.
+// copyOf writes a checkpoint of l to the file system fs and returns its path.
 func copyOf(t *testing.T, l *ledger.Ledger, fs *vfs.MemFS) string {
 	t.Helper()
 	const name = "copy"
@@ -105,10 +106,10 @@ func copyOf(t *testing.T, l *ledger.Ledger, fs *vfs.MemFS) string {
 	return name
 }
 
-// TestReplaceCrash stops the machine at each file operation of a Replace: the ledger
-// opens as it was or as the copy is, and goes on.
+// TestReplaceCrash simulates a power failure at each file write of Replace. The ledger must reopen with either its
+// old or its new contents.
 func TestReplaceCrash(t *testing.T) {
-	w := newWorld()
+	w := newFixture()
 	long := w.open(t, vfs.NewMem())
 	mem := vfs.NewCrashableMem()
 	var (
@@ -147,9 +148,9 @@ func TestReplaceCrash(t *testing.T) {
 	l := w.open(t, fs)
 	for i := range 12 {
 		raw := w.deposit(1)
-		place(t, long, uint64(i+1), 5000, raw)
+		applyAt(t, long, uint64(i+1), 5000, raw)
 		if i < 4 {
-			place(t, l, uint64(i+1), 5000, raw)
+			applyAt(t, l, uint64(i+1), 5000, raw)
 		}
 	}
 	from := copyOf(t, long, mem)
@@ -166,7 +167,7 @@ func TestReplaceCrash(t *testing.T) {
 		t.Errorf("now %+v at %d", l.Head(), l.Mark())
 	}
 	if len(sizes) != 2 || sizes[4] == 0 || sizes[12] == 0 || ops < 10 {
-		t.Errorf("%d crashes left ledgers of %s", ops, fmt.Sprint(sizes))
+		t.Errorf("%d crash points gave ledger sizes %s, want both 4 and 12", ops, fmt.Sprint(sizes))
 	}
-	place(t, l, 13, 6000, w.deposit(1))
+	applyAt(t, l, 13, 6000, w.deposit(1))
 }

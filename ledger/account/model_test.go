@@ -5,47 +5,46 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A paper is a mesh as somebody would keep it with a pencil: plain numbers by account,
-// keys as small numbers, no pending, no signatures, no stored form. It shares no code with
-// the rules.
-type paper struct {
+// A refModel is an independent reference model of the accounting rules. It uses plain integers per account and small
+// integers for keys, and has no pending amounts, signatures or encoding. It shares no code with the rules.
+type refModel struct {
 	now, start int64
 
 	of      map[int]record.NodeID // key → its account, once registered
-	holders map[record.NodeID]*paperHolder
+	holders map[record.NodeID]*modelHolder
 	owner   map[record.NodeID]record.NodeID
 
 	free, earned, bond map[record.NodeID]int64
-	out                map[record.NodeID]int64 // withdrawals that wait
-	due                map[record.NodeID]int64 // reserved for it by leases
-	touched            map[record.NodeID]bool  // something was ever posted
-	held               map[record.NodeID][]paperDay
-	heldBack, bound    map[record.NodeID]int64 // disputed, of holdback and of bond
-	leaving            map[record.NodeID][]paperPart
+	out                map[record.NodeID]int64 // pending withdrawals
+	due                map[record.NodeID]int64 // pending payments to the account
+	touched            map[record.NodeID]bool  // whether the account ever had a balance
+	held               map[record.NodeID][]modelDay
+	heldBack, bound    map[record.NodeID]int64 // holdback and bond frozen by disputes
+	leaving            map[record.NodeID][]modelPart
 
 	fees, insurance int64
 	minted          map[int64]int64
 	used            map[string]bool
-	outs            []*paperOut
-	jobs            []*paperJob
+	outs            []*modelWithdrawal
+	jobs            []*modelJob
 
-	params, next paperParams
+	params, next modelParams
 	changes      uint32
-	from         int64 // of next
+	from         int64 // time at which the next parameters take effect
 }
 
-type paperParams struct{ cap, holdback, fee, vest, unbond int64 }
+type modelParams struct{ cap, holdback, fee, vest, unbond int64 }
 
-type paperHolder struct {
-	key, rec, next int // -1 is none
+type modelHolder struct {
+	key, rec, next int // indexes into simKeys; -1 means none
 	ripe           int64
 }
 
-type paperDay struct{ day, span, held, left int64 }
+type modelDay struct{ day, span, held, left int64 }
 
-type paperPart struct{ amount, ripe int64 }
+type modelPart struct{ amount, ripe int64 }
 
-type paperOut struct {
+type modelWithdrawal struct {
 	of     record.NodeID
 	earned bool
 	amount int64
@@ -53,24 +52,24 @@ type paperOut struct {
 	ended  bool
 }
 
-type paperJob struct {
+type modelJob struct {
 	signed                   record.Signed[record.Job]
-	tenant, gateway, adopter int // keys; adopter -1 is none
+	tenant, gateway, adopter int // indexes into simKeys; adopter is -1 if there is none
 	shards, retries          int
 	expires                  int64
 	closed, cancelled        bool
 	left, bound              int64
 	attempts                 [2]int
 	done                     [2]bool
-	runs                     [2]*paperLease
+	runs                     [2]*modelLease
 	epoch                    uint32
-	mandates                 map[int]*paperMandate // by gateway's key
+	mandates                 map[int]*modelMandate // delegations by the gateway's key index
 }
 
-type paperMandate struct{ amount, rate, expires, drawn int64 }
+type modelMandate struct{ amount, rate, expires, drawn int64 }
 
-type paperLease struct {
-	job              *paperJob
+type modelLease struct {
+	job              *modelJob
 	shard            int
 	signed           record.Signed[record.Lease]
 	provider         int
@@ -78,14 +77,14 @@ type paperLease struct {
 	reserve, vouched int64
 	n                uint32
 	work             int64
-	under            int // the delegate's key, or -1
+	under            int // key index of the gateway whose delegation is used, or -1
 	ended            bool
 	paid, contest    int64
-	dispute          *paperDispute
+	dispute          *modelDispute
 }
 
-// A paperDispute has what is set aside, and who lost it.
-type paperDispute struct {
+// A modelDispute holds the parties and frozen amounts of a dispute.
+type modelDispute struct {
 	by                                record.NodeID
 	provider, payee                   record.NodeID
 	deposit, held, earned, bond, fine int64
@@ -93,16 +92,16 @@ type paperDispute struct {
 	answered, ended                   bool
 }
 
-func newPaper(start int64) *paper {
-	return &paper{now: start, start: start, of: map[int]record.NodeID{}, holders: map[record.NodeID]*paperHolder{}, owner: map[record.NodeID]record.NodeID{},
+func newRefModel(start int64) *refModel {
+	return &refModel{now: start, start: start, of: map[int]record.NodeID{}, holders: map[record.NodeID]*modelHolder{}, owner: map[record.NodeID]record.NodeID{},
 		free: map[record.NodeID]int64{}, earned: map[record.NodeID]int64{}, bond: map[record.NodeID]int64{}, out: map[record.NodeID]int64{},
-		due: map[record.NodeID]int64{}, touched: map[record.NodeID]bool{}, held: map[record.NodeID][]paperDay{}, leaving: map[record.NodeID][]paperPart{},
+		due: map[record.NodeID]int64{}, touched: map[record.NodeID]bool{}, held: map[record.NodeID][]modelDay{}, leaving: map[record.NodeID][]modelPart{},
 		heldBack: map[record.NodeID]int64{}, bound: map[record.NodeID]int64{},
-		minted: map[int64]int64{}, used: map[string]bool{}, params: paperParams{cap: 1000, holdback: 250_000, fee: 100_000, vest: 3, unbond: int64(2 * day)}}
+		minted: map[int64]int64{}, used: map[string]bool{}, params: modelParams{cap: 1000, holdback: 250_000, fee: 100_000, vest: 3, unbond: int64(2 * day)}}
 }
 
-// wait lets time pass: rotations and changes that are due happen.
-func (p *paper) wait(ms int64) {
+// wait advances time and applies the key rotations and parameter changes that fall due.
+func (p *refModel) wait(ms int64) {
 	p.now += ms
 	for _, h := range p.holders {
 		if h.next >= 0 && p.now >= h.ripe {
@@ -114,75 +113,75 @@ func (p *paper) wait(ms int64) {
 	}
 }
 
-// acct is the account of a key.
-func (p *paper) acct(k int) record.NodeID {
+// acct returns the account of key k.
+func (p *refModel) acct(k int) record.NodeID {
 	if a, ok := p.of[k]; ok {
 		return a
 	}
-	return id(cast[k])
+	return id(simKeys[k])
 }
 
-// acts reports whether a key may sign.
-func (p *paper) acts(k int) bool {
+// acts reports whether key k is currently allowed to sign.
+func (p *refModel) acts(k int) bool {
 	a, ok := p.of[k]
 	return !ok || p.holders[a].key == k
 }
 
-// resolve follows a name to the account that it stands for today.
-func (p *paper) resolve(a record.NodeID) record.NodeID {
-	for k := range cast {
-		if id(cast[k]) == a {
+// resolve maps the ID of a key to its current account. Other IDs are returned unchanged.
+func (p *refModel) resolve(a record.NodeID) record.NodeID {
+	for k := range simKeys {
+		if id(simKeys[k]) == a {
 			return p.acct(k)
 		}
 	}
 	return a
 }
 
-func (p *paper) payee(a record.NodeID) record.NodeID {
+func (p *refModel) payee(a record.NodeID) record.NodeID {
 	if o, ok := p.owner[a]; ok {
 		return p.resolve(o)
 	}
 	return a
 }
 
-func (p *paper) heldOf(a record.NodeID) (sum int64) {
+func (p *refModel) heldOf(a record.NodeID) (sum int64) {
 	for _, d := range p.held[a] {
 		sum += d.left
 	}
 	return sum
 }
 
-func (p *paper) leavingOf(a record.NodeID) (sum int64) {
+func (p *refModel) leavingOf(a record.NodeID) (sum int64) {
 	for _, x := range p.leaving[a] {
 		sum += x.amount
 	}
 	return sum
 }
 
-// give posts to a purse and remembers that something was there.
-func (p *paper) give(purse map[record.NodeID]int64, a record.NodeID, amount int64) {
+// give adds amount to an account in balances and marks the account as used.
+func (p *refModel) give(balances map[record.NodeID]int64, a record.NodeID, amount int64) {
 	if amount != 0 {
-		purse[a] += amount
+		balances[a] += amount
 		p.touched[a] = true
 	}
 }
 
-func (p *paper) purse(earned bool) map[record.NodeID]int64 {
+func (p *refModel) balances(earned bool) map[record.NodeID]int64 {
 	if earned {
 		return p.earned
 	}
 	return p.free
 }
 
-// unused reports whether a key has been nothing yet.
-func (p *paper) unused(k int) bool {
+// unused reports whether key k belongs to no account and has never had a balance.
+func (p *refModel) unused(k int) bool {
 	_, in := p.of[k]
-	a := id(cast[k])
+	a := id(simKeys[k])
 	return !in && !p.touched[a] && p.out[a] == 0 && p.due[a] == 0
 }
 
-// ripe is what of a day's holdback is payable.
-func (p *paper) ripe(d paperDay) int64 {
+// vested returns the payable part of one day's holdback.
+func (p *refModel) vested(d modelDay) int64 {
 	since, span := p.now-(d.day+1)*int64(day), d.span*int64(day)
 	switch {
 	case since < 0:
@@ -193,16 +192,16 @@ func (p *paper) ripe(d paperDay) int64 {
 	return max(0, d.left-(d.held-d.held*since/span))
 }
 
-// slash takes a share of bond and holdback: the bond first, the newest first.
-func (p *paper) slash(a record.NodeID, ppm int64) {
+// slash moves ppm millionths of an account's bond and holdback to the insurance, taking from the bond first.
+func (p *refModel) slash(a record.NodeID, ppm int64) {
 	sum := (p.bond[a] - p.bound[a] + p.heldOf(a) - p.heldBack[a]) * ppm / 1e6
 	p.insurance += sum
 	first := min(sum, p.bond[a]-p.bound[a])
 	p.lose(a, first, sum-first)
 }
 
-// lose takes from a bond and a holdback: what leaves and what vests last first.
-func (p *paper) lose(a record.NodeID, bond, held int64) {
+// lose deducts from a bond and a holdback, reducing the newest unbonding and vesting parts first.
+func (p *refModel) lose(a record.NodeID, bond, held int64) {
 	p.bond[a] -= bond
 	for over := p.leavingOf(a) - p.bond[a]; over > 0; {
 		last := len(p.leaving[a]) - 1
@@ -220,8 +219,8 @@ func (p *paper) lose(a record.NodeID, bond, held int64) {
 	}
 }
 
-// pay ends a lease and divides what it comes to.
-func (p *paper) pay(l *paperLease, amount int64, done bool) {
+// pay ends a lease and splits amount into earnings, holdback and fee.
+func (p *refModel) pay(l *modelLease, amount int64, done bool) {
 	j := l.job
 	l.ended, j.runs[l.shard] = true, nil
 	j.bound -= l.reserve
@@ -248,24 +247,24 @@ func (p *paper) pay(l *paperLease, amount int64, done bool) {
 			return
 		}
 	}
-	p.held[l.of] = append(p.held[l.of], paperDay{today, p.params.vest, held, held})
+	p.held[l.of] = append(p.held[l.of], modelDay{today, p.params.vest, held, held})
 }
 
 // spends reports whether a key may spend a job's escrow.
-func (p *paper) spends(j *paperJob, k int) bool {
+func (p *refModel) spends(j *modelJob, k int) bool {
 	return p.acts(k) && (k == j.supervisor() || p.acct(k) == p.acct(j.tenant))
 }
 
-func (j *paperJob) supervisor() int {
+func (j *modelJob) supervisor() int {
 	if j.adopter >= 0 {
 		return j.adopter
 	}
 	return j.gateway
 }
 
-func (j *paperJob) running() bool { return j.runs[0] != nil || j.runs[1] != nil }
+func (j *modelJob) running() bool { return j.runs[0] != nil || j.runs[1] != nil }
 
-func (j *paperJob) undone() bool {
+func (j *modelJob) undone() bool {
 	for s := range j.shards {
 		if !j.done[s] {
 			return true
@@ -274,17 +273,18 @@ func (j *paperJob) undone() bool {
 	return false
 }
 
-// refund closes a job.
-func (p *paper) refund(j *paperJob) {
+// refund closes a job and returns its remaining escrow to the tenant.
+func (p *refModel) refund(j *modelJob) {
 	p.give(p.free, p.acct(j.tenant), j.left)
 	j.left, j.closed = 0, true
 }
 
-// compare returns what differs between the paper and a state, or "".
-func (p *paper) compare(m *maps) (string, record.NodeID, int64, record.Amount) {
+// compare returns the first balance that differs between the model and m: its description, owner, and expected and
+// actual values. The description is empty if none differs.
+func (p *refModel) compare(m *memState) (string, record.NodeID, int64, record.Amount) {
 	names := map[record.NodeID]bool{}
-	for k := range cast {
-		names[id(cast[k])], names[p.acct(k)] = true, true
+	for k := range simKeys {
+		names[id(simKeys[k])], names[p.acct(k)] = true, true
 	}
 	for a := range names {
 		for _, x := range []struct {

@@ -5,8 +5,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// payout picks a lease that has been paid, most often one that can be challenged.
-func (s *stage) payout(fit func(*paperLease) bool) *paperLease {
+// payout picks a lease, preferring recent ones for which fit returns true.
+func (s *simulation) payout(fit func(*modelLease) bool) *modelLease {
 	for i := len(s.leases) - 1; i >= 0 && s.n(10) > 0; i-- {
 		if fit(s.leases[i]) {
 			return s.leases[i]
@@ -15,13 +15,13 @@ func (s *stage) payout(fit func(*paperLease) bool) *paperLease {
 	return s.pick()
 }
 
-func (s *stage) challenge() (bool, error) {
-	l := s.payout(func(l *paperLease) bool { return l.contest >= s.now && l.dispute == nil })
+func (s *simulation) challenge() (bool, error) {
+	l := s.payout(func(l *modelLease) bool { return l.contest >= s.now && l.dispute == nil })
 	if l == nil {
 		return false, account.ErrUnknown
 	}
 	by, wait := s.spender(l.job), int64(3_600_000)*int64(s.n(171))
-	d := &paperDispute{by: s.acct(by), deposit: max(l.paid, leastDeposit), provider: s.resolve(l.of), payee: s.resolve(l.payee), deadline: s.now + wait}
+	d := &modelDispute{by: s.acct(by), deposit: max(l.paid, leastDeposit), provider: s.resolve(l.of), payee: s.resolve(l.payee), deadline: s.now + wait}
 	left := l.paid
 	take := func(there int64) int64 {
 		part := min(left, there)
@@ -40,13 +40,13 @@ func (s *stage) challenge() (bool, error) {
 		l.dispute = d
 		s.free[d.by] -= d.deposit
 		s.earned[d.payee] -= d.earned
-		s.set(d, 1)
+		s.freeze(d, 1)
 	}
 	return s.post(by, want, record.Entry{Kind: record.TypeChallenge, Challenge: &record.Challenge{Lease: l.signed.Ref(), Deadline: record.Millis(d.deadline)}})
 }
 
-// set notes what is disputed of each account, or that it no longer is.
-func (s *stage) set(d *paperDispute, sign int64) {
+// freeze adds (sign 1) or removes (sign -1) the dispute's frozen amounts in the reference model.
+func (s *simulation) freeze(d *modelDispute, sign int64) {
 	s.heldBack[d.provider] += sign * d.held
 	s.bound[d.provider] += sign * (d.bond + d.fine)
 	s.due[d.provider] += sign * (d.held + d.bond + d.fine)
@@ -54,8 +54,8 @@ func (s *stage) set(d *paperDispute, sign int64) {
 	s.due[d.by] += sign * d.deposit
 }
 
-func (s *stage) answer() (bool, error) {
-	l := s.payout(func(l *paperLease) bool { return l.dispute != nil && !l.dispute.answered && !l.dispute.ended })
+func (s *simulation) answer() (bool, error) {
+	l := s.payout(func(l *modelLease) bool { return l.dispute != nil && !l.dispute.answered && !l.dispute.ended })
 	if l == nil {
 		return false, account.ErrUnknown
 	}
@@ -70,8 +70,8 @@ func (s *stage) answer() (bool, error) {
 	return s.post(by, want, record.Entry{Kind: record.TypeAnswer, Answer: &record.Answer{Lease: l.signed.Ref(), Opening: record.Ref{1}}})
 }
 
-func (s *stage) judge() (bool, error) {
-	l := s.payout(func(l *paperLease) bool {
+func (s *simulation) resolveDispute() (bool, error) {
+	l := s.payout(func(l *modelLease) bool {
 		return l.dispute != nil && !l.dispute.ended && (l.dispute.answered || s.now > l.dispute.deadline)
 	})
 	if l == nil {
@@ -93,16 +93,16 @@ func (s *stage) judge() (bool, error) {
 		want = v == record.Upheld && s.now > d.deadline
 	}
 	if want {
-		s.end(l, v)
+		s.endDispute(l, v)
 	}
 	return s.post(by, want, e)
 }
 
-// end moves what was set aside.
-func (s *stage) end(l *paperLease, v record.Verdict) {
+// endDispute releases the frozen amounts in the reference model and moves them according to the verdict.
+func (s *simulation) endDispute(l *modelLease, v record.Verdict) {
 	d := l.dispute
 	d.ended = true
-	s.set(d, -1)
+	s.freeze(d, -1)
 	if v != record.Upheld {
 		s.earned[d.payee] += d.earned
 		if v == record.Dismissed {

@@ -12,8 +12,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// slots opens fresh slots in memory.
-func slots(t testing.TB) (*vfs.MemFS, *headFile) {
+// newMemHeadFile opens an empty head file on an in-memory file system.
+func newMemHeadFile(t testing.TB) (*vfs.MemFS, *headFile) {
 	t.Helper()
 	fs := vfs.NewMem()
 	if err := fs.MkdirAll("d", 0o700); err != nil {
@@ -31,9 +31,9 @@ func slots(t testing.TB) (*vfs.MemFS, *headFile) {
 	return fs, k
 }
 
-// TestKeptSlots writes heads and damages the newest: the one before it is left.
-func TestKeptSlots(t *testing.T) {
-	fs, k := slots(t)
+// TestHeadFileFallsBackToOlderSlot corrupts the newest slot and checks that the previous head is read instead.
+func TestHeadFileFallsBackToOlderSlot(t *testing.T) {
+	fs, k := newMemHeadFile(t)
 	if _, slot, err := readHeadFile(fs, "d"); slot != -1 || err != nil {
 		t.Errorf("fresh: slot %d, %v", slot, err)
 	}
@@ -48,7 +48,7 @@ func TestKeptSlots(t *testing.T) {
 		}
 	}
 	for at := range int64(slotHeaderSize + 40) {
-		f := k.files[0] // of size 4
+		f := k.files[0] // Slot 0 holds the newest head, of size 4.
 		was := make([]byte, 1)
 		if _, err := f.ReadAt(was, at); err != nil {
 			t.Fatal(err)
@@ -65,11 +65,11 @@ func TestKeptSlots(t *testing.T) {
 	}
 }
 
-// TestKeptLag writes more heads than are synced: each can be read at once, and the durable one is
-// left alone until a newer one is durable.
-func TestKeptLag(t *testing.T) {
+// TestHeadFileDelayedSync writes heads faster than they are synced. Each must be readable at once, and the durable
+// slot must not be overwritten until the other one is synced.
+func TestHeadFileDelayedSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fs, k := slots(t)
+		fs, k := newMemHeadFile(t)
 		for size := range uint64(40) {
 			if err := k.write(savedHead{Size: size}); err != nil {
 				t.Fatal(err)
@@ -87,7 +87,7 @@ func TestKeptLag(t *testing.T) {
 }
 
 func FuzzKept(f *testing.F) {
-	fs, k := slots(f)
+	fs, k := newMemHeadFile(f)
 	if err := k.write(savedHead{Size: 3, Before: 2, Batch: []record.Raw{{1, 2, 3}}}); err != nil {
 		f.Fatal(err)
 	}

@@ -13,11 +13,10 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// TestSharedHints gives every hint an entry more, as if hashes began alike: each entry is
-// still found by its own hash and key, none by another's, and an audit sees what does not
-// follow.
-func TestSharedHints(t *testing.T) {
-	w, files := newWorld(), vfs.NewMem()
+// TestHashPrefixCollisions adds a wrong entry to every hash-prefix key, as a collision would. Lookups by hash and
+// idempotency key must still find only the right entry, and Verify must detect the extra values.
+func TestHashPrefixCollisions(t *testing.T) {
+	w, files := newFixture(), vfs.NewMem()
 	l := w.open(t, files)
 	raws := []record.Raw{w.deposit(1), w.deposit(2), w.deposit(3)}
 	apply(t, l, raws...)

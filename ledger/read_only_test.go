@@ -13,20 +13,21 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A sealed file system takes no locks and no new files, as one that is mounted read-only.
-type sealed struct{ vfs.FS }
+// A readOnlyFS fails to lock or create files, like a read-only mount.
+type readOnlyFS struct{ vfs.FS }
 
-func (sealed) Lock(name string) (io.Closer, error) {
+func (readOnlyFS) Lock(name string) (io.Closer, error) {
 	return nil, &os.PathError{Op: "open", Path: name, Err: syscall.EROFS}
 }
 
-func (sealed) Create(name string, _ vfs.DiskWriteCategory) (vfs.File, error) {
+func (readOnlyFS) Create(name string, _ vfs.DiskWriteCategory) (vfs.File, error) {
 	return nil, &os.PathError{Op: "open", Path: name, Err: syscall.EROFS}
 }
 
-// TestReadOnlyDisk: a copy in a snapshot can be read, and a keeper is told what is wrong there.
+// TestReadOnlyDisk checks that OpenReadOnly works on a read-only file system, and that Open reports EROFS rather than
+// a held lock.
 func TestReadOnlyDisk(t *testing.T) {
-	w, disk := newWorld(), vfs.NewMem()
+	w, disk := newFixture(), vfs.NewMem()
 	l, err := ledger.Open("mesh", w.mesh, w.keeper, w.config(disk))
 	if err != nil {
 		t.Fatal(err)
@@ -37,7 +38,7 @@ func TestReadOnlyDisk(t *testing.T) {
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	c := w.config(sealed{disk})
+	c := w.config(readOnlyFS{disk})
 	r, err := ledger.OpenReadOnly("mesh", w.mesh, c)
 	if err != nil {
 		t.Fatal(err)
@@ -49,6 +50,6 @@ func TestReadOnlyDisk(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := ledger.Open("mesh", w.mesh, w.keeper, c); !errors.Is(err, syscall.EROFS) || errors.Is(err, ledger.ErrLocked) {
-		t.Errorf("a keeper there: %v", err)
+		t.Errorf("Open on a read-only file system = %v, want EROFS", err)
 	}
 }

@@ -22,8 +22,9 @@ func (h storedHashes) ReadHashes(at []int64) ([]tlog.Hash, error) {
 	return out, nil
 }
 
-// TestEdge holds the edge to tlog's own arithmetic at each size.
-func TestEdge(t *testing.T) {
+// TestCompactRangeMatchesTlog compares the compact range's roots and stored hashes with those of package tlog at each
+// tree size.
+func TestCompactRangeMatchesTlog(t *testing.T) {
 	var stored storedHashes
 	var e Edge
 	for i := range 300 {

@@ -10,10 +10,10 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A batch is verified in parts while it is planned: each outcome must still be that of its
-// own entry, wherever the bad ones stand.
+// TestLongBatch checks that each outcome belongs to the right entry when a batch is verified in parallel chunks and
+// contains forged entries throughout.
 func TestLongBatch(t *testing.T) {
-	w := newWorld()
+	w := newFixture()
 	l := w.open(t, vfs.NewMem())
 	defer l.Close()
 	var batch []record.Raw

@@ -14,8 +14,8 @@ import (
 	voi "github.com/oasisprotocol/curve25519-voi/primitives/ed25519"
 )
 
-// claims returns n signatures of some keys.
-func claims(n, keys int) []signature {
+// validSignatures returns n valid signatures made with the given number of distinct keys.
+func validSignatures(n, keys int) []signature {
 	out := make([]signature, n)
 	for i := range out {
 		k, e := testKey(byte(i%keys)), envelope{Payload: fmt.Appendf(nil, "%400d", i)}
@@ -25,12 +25,12 @@ func claims(n, keys int) []signature {
 	return out
 }
 
-// TestTogether: signatures are good together exactly when each of them is, whichever
-// part of one was changed, in batches small and large.
-func TestTogether(t *testing.T) {
+// TestBatchVerifyMatchesSingle checks that a batch is valid exactly when each signature is, for several batch sizes
+// and random corruptions of signature or key.
+func TestBatchVerifyMatchesSingle(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for _, n := range []int{0, 1, 2, 9, 200} {
-		good := claims(n, 3)
+		good := validSignatures(n, 3)
 		if !batchVerify(good) {
 			t.Errorf("%d good signatures do not verify", n)
 		}
@@ -47,17 +47,17 @@ func TestTogether(t *testing.T) {
 			all := append([]signature(nil), good...)
 			all[s] = one
 			if want := one.verifies(); batchVerify(all) != want {
-				t.Errorf("byte %d of signature %d of %d changed: together %v, alone %v", at, s, n, !want, want)
+				t.Errorf("byte %d of signature %d of %d changed: batch = %v, single = %v", at, s, n, !want, want)
 			}
 		}
 	}
 }
 
-// TestTogetherAtTheEdge: points of small order and in other than their shortest form are
-// taken or refused as one signature alone has them.
-func TestTogetherAtTheEdge(t *testing.T) {
+// TestBatchVerifyEdgeCasePoints checks that batch and single verification agree on small-order and non-canonical
+// points.
+func TestBatchVerifyEdgeCasePoints(t *testing.T) {
 	points := [][]byte{testKey(1).Public().(ed25519.PublicKey)}
-	for _, s := range []string{ // of small order, the last five not in their shortest form
+	for _, s := range []string{ // These points have small order, and the last five are non-canonical encodings.
 		"0100000000000000000000000000000000000000000000000000000000000000",
 		"ecffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff7f",
 		"0000000000000000000000000000000000000000000000000000000000000000",
@@ -82,21 +82,21 @@ func TestTogetherAtTheEdge(t *testing.T) {
 			s := signature{key: PublicKey(a), envelope: envelope{Payload: []byte("x"), Signature: append(bytes.Clone(r), make([]byte, 32)...)}}
 			alone := s.verifies()
 			if got := batchVerify([]signature{s}); got != alone {
-				t.Errorf("key %x, point %x: together %v, alone %v", a, r, got, alone)
+				t.Errorf("key %x, point %x: batch = %v, single = %v", a, r, got, alone)
 			}
 			if alone {
 				taken++
 			}
 		}
 	}
-	// Zero times the key's own answer is no point of small order, so nothing was taken. A
-	// mixed key is: its owner signs, and adds a point of small order to what it shows.
+	// None of the signatures above was made with a private key, so none may verify. Signatures with mixed-order
+	// points, where the signer adds a small-order point to its key or R, must verify under ZIP 215.
 	if taken != 0 {
-		t.Errorf("%d signatures without a key were taken", taken)
+		t.Errorf("%d signatures made without a private key were accepted", taken)
 	}
-	for _, s := range mixed(t) {
+	for _, s := range mixedOrderSignatures(t) {
 		if alone := s.verifies(); !alone || !batchVerify([]signature{s}) {
-			t.Errorf("a point of mixed order: alone %v, together %v", alone, !alone)
+			t.Errorf("mixed-order point: single = %v, batch = %v", alone, !alone)
 		}
 	}
 }
@@ -107,7 +107,7 @@ func BenchmarkTogether(b *testing.B) {
 			if keys > max(n, 1) && n != 680 {
 				continue
 			}
-			sigs := claims(n, keys)
+			sigs := validSignatures(n, keys)
 			b.Run(fmt.Sprintf("n=%d/keys=%d/ours", n, keys), func(b *testing.B) {
 				for b.Loop() {
 					batchVerify(sigs)
@@ -134,8 +134,8 @@ func BenchmarkTogether(b *testing.B) {
 	}
 }
 
-// mixed returns signatures whose point R or key A has a part of small order.
-func mixed(t *testing.T) (out []signature) {
+// mixedOrderSignatures returns valid signatures whose R, key A or both have a small-order component.
+func mixedOrderSignatures(t *testing.T) (out []signature) {
 	t.Helper()
 	var small, p curve.EdwardsPoint
 	order8, err := hex.DecodeString("26e8958fc2b227b045c3f489f2ef98f0d5dfac05d3c63339b13802886d53fc05")
@@ -149,7 +149,7 @@ func mixed(t *testing.T) (out []signature) {
 		y := curve.NewCompressedEdwardsY().SetEdwardsPoint(p.Add(&p, &small))
 		return y[:]
 	}
-	// s = r + h·a for a known a and r: the hash is of the points as they are shown.
+	// Compute s = r + h·a for known a and r, where h hashes the shifted points.
 	for _, which := range []int{1, 2, 3} {
 		var a, r, h, s scalar.Scalar
 		a.SetUint64(12345)

@@ -1,0 +1,28 @@
+package quorum
+
+import (
+	"testing"
+
+	"github.com/hashicorp/raft"
+)
+
+// TestCommitIndexIsCapped checks that a follower commits only entries that the request shows to match the leader's
+// log, not leftovers from an earlier leader.
+func TestCommitIndexIsCapped(t *testing.T) {
+	entry := []*raft.Log{{Index: 6, Type: raft.LogNoop}}
+	for name, tc := range map[string]struct {
+		req  raft.AppendEntriesRequest
+		want uint64
+	}{
+		"a heartbeat":                {},
+		"no entry":                   {raft.AppendEntriesRequest{PrevLogEntry: 5, LeaderCommitIndex: 7}, 5},
+		"an entry":                   {raft.AppendEntriesRequest{PrevLogEntry: 5, LeaderCommitIndex: 7, Entries: entry}, 6},
+		"commit index already lower": {raft.AppendEntriesRequest{PrevLogEntry: 5, LeaderCommitIndex: 3, Entries: entry}, 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if err := (&validatingTransport{}).validate(raft.RPC{Command: &tc.req}); err != nil || tc.req.LeaderCommitIndex != tc.want {
+				t.Errorf("commit index = %d, %v; want %d", tc.req.LeaderCommitIndex, err, tc.want)
+			}
+		})
+	}
+}
