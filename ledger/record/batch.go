@@ -10,15 +10,15 @@ import (
 // afterwards. If skipCache is set, signatures are verified even if this process has already made or verified them.
 func OpenEntries(raws []Raw, skipCache bool) ([]Signed[Entry], []error) {
 	out, errs := make([]Signed[Entry], len(raws)), make([]error, len(raws))
-	sigs := make([]signature, 0, 3*len(raws)) // Most entries carry at most three signatures.
+	q := verifyQueue{sigs: make([]signature, 0, 3*len(raws))} // Most entries carry at most three signatures.
 	for i, raw := range raws {
-		l, err := decodeUnverified[looseEntry](raw)
+		l, err := decodeUnverified[unverifiedEntry](raw)
 		if errs[i] = err; err == nil {
-			sigs = signatures(sigs, i, &l)
-			out[i] = entry(&l)
+			q.recordIndex = i
+			out[i] = enqueueEntry(&q, &l)
 		}
 	}
-	verifyAll(sigs, errs, skipCache)
+	verifyAll(q.sigs, errs, skipCache)
 	return clearRejected(out, errs), errs
 }
 
@@ -103,192 +103,118 @@ func signed[T, U Record](l *unverifiedRecord[T], value U) Signed[U] {
 	return Signed[U]{Value: value, Key: l.key, raw: l.raw}
 }
 
-// The loose twins of the records that have signed ones inside; a test holds them equal.
+// These types decode a record without verifying the signed records nested in it. Each embeds the real record and
+// shadows only the fields that contain signatures, by reusing their CBOR keys. All other fields are decoded directly
+// into the embedded record, so an entry type without nested signatures needs no change here.
 type (
-	looseEntry struct {
-		V      uint16    `cbor:"1,keyasint"`
-		Kind   EntryType `cbor:"2,keyasint"`
-		Stream Ref       `cbor:"3,keyasint,omitzero"`
-		Seq    uint64    `cbor:"4,keyasint"`
-		Idem   Ref       `cbor:"5,keyasint"`
-
-		Approvals []unverifiedRecord[Approval] `cbor:"9,keyasint,omitempty"`
-
-		Deposit *Deposit                      `cbor:"10,keyasint,omitempty"`
-		Job     *unverifiedRecord[Job]        `cbor:"11,keyasint,omitempty"`
-		Lease   *unverifiedRecord[looseLease] `cbor:"12,keyasint,omitempty"`
-		Settle  *looseSettle                  `cbor:"13,keyasint,omitempty"`
-		Cut     *Cut                          `cbor:"14,keyasint,omitempty"`
-		Close   *Close                        `cbor:"15,keyasint,omitempty"`
-
-		Transfer *Transfer `cbor:"16,keyasint,omitempty"`
-		Withdraw *Withdraw `cbor:"17,keyasint,omitempty"`
-		Confirm  *Confirm  `cbor:"18,keyasint,omitempty"`
-		Stake    *Stake    `cbor:"19,keyasint,omitempty"`
-		Unstake  *Unstake  `cbor:"20,keyasint,omitempty"`
-		Vest     *Vest     `cbor:"21,keyasint,omitempty"`
-		Reward   *Reward   `cbor:"22,keyasint,omitempty"`
-		TopUp    *TopUp    `cbor:"23,keyasint,omitempty"`
-
-		Cancel   *unverifiedRecord[Cancel] `cbor:"24,keyasint,omitempty"`
-		Register *Register                 `cbor:"25,keyasint,omitempty"`
-		Rotate   *looseRotate              `cbor:"26,keyasint,omitempty"`
-		Veto     *Veto                     `cbor:"27,keyasint,omitempty"`
-		Revoke   *looseRevoke              `cbor:"28,keyasint,omitempty"`
-		Own      *looseOwn                 `cbor:"29,keyasint,omitempty"`
-
-		Voucher  *unverifiedRecord[Voucher] `cbor:"30,keyasint,omitempty"`
-		Delegate *Delegation                `cbor:"31,keyasint,omitempty"`
-		Adopt    *Adopt                     `cbor:"32,keyasint,omitempty"`
-		Change   *Change                    `cbor:"33,keyasint,omitempty"`
-
-		Evidence  *Evidence  `cbor:"34,keyasint,omitempty"`
-		Challenge *Challenge `cbor:"35,keyasint,omitempty"`
-		Answer    *Answer    `cbor:"36,keyasint,omitempty"`
-		Resolve   *Resolve   `cbor:"37,keyasint,omitempty"`
-
-		Attest *unverifiedRecord[Bench] `cbor:"38,keyasint,omitempty"`
-
-		Booking    *looseBooking `cbor:"39,keyasint,omitempty"`
-		BookingEnd *BookingEnd   `cbor:"40,keyasint,omitempty"`
+	unverifiedEntry struct {
+		Entry
+		Approvals []unverifiedRecord[Approval]       `cbor:"9,keyasint,omitempty"`
+		Job       *unverifiedRecord[Job]             `cbor:"11,keyasint,omitempty"`
+		Lease     *unverifiedRecord[unverifiedLease] `cbor:"12,keyasint,omitempty"`
+		Settle    *unverifiedSettle                  `cbor:"13,keyasint,omitempty"`
+		Cancel    *unverifiedRecord[Cancel]          `cbor:"24,keyasint,omitempty"`
+		Rotate    *unverifiedRotate                  `cbor:"26,keyasint,omitempty"`
+		Revoke    *unverifiedRevoke                  `cbor:"28,keyasint,omitempty"`
+		Own       *unverifiedOwn                     `cbor:"29,keyasint,omitempty"`
+		Voucher   *unverifiedRecord[Voucher]         `cbor:"30,keyasint,omitempty"`
+		Attest    *unverifiedRecord[Bench]           `cbor:"38,keyasint,omitempty"`
+		Booking   *unverifiedBooking                 `cbor:"39,keyasint,omitempty"`
 	}
 
-	looseBooking struct {
-		Node   unverifiedRecord[Reservation] `cbor:"1,keyasint"`
-		Tenant unverifiedRecord[Reservation] `cbor:"2,keyasint"`
+	unverifiedLease struct {
+		Lease
+		Bid unverifiedRecord[Bid] `cbor:"1,keyasint"`
 	}
 
-	looseLease struct {
-		Bid     unverifiedRecord[Bid] `cbor:"1,keyasint"`
-		Job     Ref                   `cbor:"2,keyasint"`
-		Shard   uint32                `cbor:"3,keyasint"`
-		Attempt uint32                `cbor:"4,keyasint"`
-		Epoch   uint32                `cbor:"5,keyasint"`
-		Rate    Amount                `cbor:"6,keyasint"`
-		Reserve Amount                `cbor:"7,keyasint"`
-		Beacon  Ref                   `cbor:"8,keyasint,omitzero"`
-	}
-
-	looseSettle struct {
+	unverifiedSettle struct {
+		Settle
 		Receipt unverifiedRecord[Receipt] `cbor:"1,keyasint"`
 		Voucher unverifiedRecord[Voucher] `cbor:"2,keyasint"`
-		Last    bool                      `cbor:"3,keyasint,omitempty"`
 	}
 
-	looseRotate struct {
+	unverifiedRotate struct {
+		Rotate
 		Next unverifiedRecord[Successor] `cbor:"1,keyasint"`
 	}
 
-	looseRevoke struct {
-		Account NodeID                       `cbor:"1,keyasint"`
-		Next    *unverifiedRecord[Successor] `cbor:"2,keyasint,omitempty"`
+	unverifiedRevoke struct {
+		Revoke
+		Next *unverifiedRecord[Successor] `cbor:"2,keyasint,omitempty"`
 	}
 
-	looseOwn struct {
+	unverifiedOwn struct {
+		Own
 		Node *unverifiedRecord[Owned] `cbor:"1,keyasint,omitempty"`
-		Let  NodeID                   `cbor:"2,keyasint,omitzero"`
+	}
+
+	unverifiedBooking struct {
+		Booking
+		Node   unverifiedRecord[Reservation] `cbor:"1,keyasint"`
+		Tenant unverifiedRecord[Reservation] `cbor:"2,keyasint"`
 	}
 )
 
-// Type implements Record.
-func (looseEntry) Type() Type { return Entry{}.Type() }
-
-// Type implements Record.
-func (looseLease) Type() Type { return Lease{}.Type() }
-
-// signatures appends the entry's own and those inside. The entry is the i-th of its batch.
-func signatures(out []signature, i int, l *unverifiedRecord[looseEntry]) []signature {
-	first, e := len(out), &l.value
-	out = append(out, l.signature)
-	for _, a := range e.Approvals {
-		out = append(out, a.signature)
-	}
-	if e.Job != nil {
-		out = append(out, e.Job.signature)
-	}
-	if e.Lease != nil {
-		out = append(out, e.Lease.signature, e.Lease.value.Bid.signature)
-	}
-	if e.Settle != nil {
-		out = append(out, e.Settle.Receipt.signature, e.Settle.Voucher.signature)
-	}
-	if e.Cancel != nil {
-		out = append(out, e.Cancel.signature)
-	}
-	if e.Voucher != nil {
-		out = append(out, e.Voucher.signature)
-	}
-	if e.Attest != nil {
-		out = append(out, e.Attest.signature)
-	}
-	if e.Booking != nil {
-		out = append(out, e.Booking.Node.signature, e.Booking.Tenant.signature)
-	}
-	if e.Rotate != nil {
-		out = append(out, e.Rotate.Next.signature)
-	}
-	if e.Revoke != nil && e.Revoke.Next != nil {
-		out = append(out, e.Revoke.Next.signature)
-	}
-	if e.Own != nil && e.Own.Node != nil {
-		out = append(out, e.Own.Node.signature)
-	}
-	for n := range out[first:] {
-		out[first+n].recordIndex = i
-	}
-	return out
+// A verifyQueue collects the signatures of a batch for verifyAll.
+type verifyQueue struct {
+	sigs        []signature
+	recordIndex int // index in the batch of the record whose signatures are being added
 }
 
-// entry is the entry, once all its signatures have been verified.
-func entry(l *unverifiedRecord[looseEntry]) Signed[Entry] {
-	v := &l.value
-	e := Entry{V: v.V, Kind: v.Kind, Stream: v.Stream, Seq: v.Seq, Idem: v.Idem, Deposit: v.Deposit, Cut: v.Cut, Close: v.Close,
-		Transfer: v.Transfer, Withdraw: v.Withdraw, Confirm: v.Confirm, Stake: v.Stake, Unstake: v.Unstake, Vest: v.Vest,
-		Reward: v.Reward, TopUp: v.TopUp, Register: v.Register, Veto: v.Veto,
-		Voucher: whole(v.Voucher), Delegate: v.Delegate, Adopt: v.Adopt, Change: v.Change, Evidence: v.Evidence,
-		Challenge: v.Challenge, Answer: v.Answer, Resolve: v.Resolve, BookingEnd: v.BookingEnd}
-	for i := range v.Approvals {
-		a := &v.Approvals[i]
-		e.Approvals = append(e.Approvals, signed(a, a.value))
-	}
-	e.Job = whole(v.Job)
-	if v.Lease != nil {
-		b := &v.Lease.value
-		lease := signed(v.Lease, Lease{
-			Bid: signed(&b.Bid, b.Bid.value), Job: b.Job, Shard: b.Shard, Attempt: b.Attempt, Epoch: b.Epoch,
-			Rate: b.Rate, Reserve: b.Reserve, Beacon: b.Beacon,
-		})
-		e.Lease = &lease
-	}
-	if s := v.Settle; s != nil {
-		e.Settle = &Settle{Receipt: signed(&s.Receipt, s.Receipt.value), Voucher: signed(&s.Voucher, s.Voucher.value), Last: s.Last}
-	}
-	if b := v.Booking; b != nil {
-		e.Booking = &Booking{Node: *whole(&b.Node), Tenant: *whole(&b.Tenant)}
-	}
-	e.Cancel, e.Attest = whole(v.Cancel), whole(v.Attest)
-	keysOf(v, &e)
-	return signed(l, e)
+// enqueue adds the signature of l to q and returns value as the record that l signs. The result must not leave the
+// package until q has been verified.
+func enqueue[T, U Record](q *verifyQueue, l *unverifiedRecord[T], value U) Signed[U] {
+	l.recordIndex = q.recordIndex
+	q.sigs = append(q.sigs, l.signature)
+	return signed(l, value)
 }
 
-// whole is what p is once its signature has been verified; nil stays nil.
-func whole[T Record](p *unverifiedRecord[T]) *Signed[T] {
-	if p == nil {
+// enqueueOptional is like enqueue for an optional field. It returns nil if l is nil.
+func enqueueOptional[T Record](q *verifyQueue, l *unverifiedRecord[T]) *Signed[T] {
+	if l == nil {
 		return nil
 	}
-	s := signed(p, p.value)
-	return &s
+	return new(enqueue(q, l, l.value))
 }
 
-// keysOf fills in the bodies about keys.
-func keysOf(v *looseEntry, e *Entry) {
-	if v.Rotate != nil {
-		e.Rotate = &Rotate{Next: *whole(&v.Rotate.Next)}
+// enqueueEntry adds the entry's own signature and all nested ones to q, and returns the entry with its shadowed
+// fields filled in.
+func enqueueEntry(q *verifyQueue, l *unverifiedRecord[unverifiedEntry]) Signed[Entry] {
+	v, e := &l.value, &l.value.Entry
+	for i := range v.Approvals {
+		a := &v.Approvals[i]
+		e.Approvals = append(e.Approvals, enqueue(q, a, a.value))
 	}
-	if v.Revoke != nil {
-		e.Revoke = &Revoke{Account: v.Revoke.Account, Next: whole(v.Revoke.Next)}
+	e.Job = enqueueOptional(q, v.Job)
+	e.Cancel = enqueueOptional(q, v.Cancel)
+	e.Voucher = enqueueOptional(q, v.Voucher)
+	e.Attest = enqueueOptional(q, v.Attest)
+	if v.Lease != nil {
+		x := &v.Lease.value
+		x.Lease.Bid = enqueue(q, &x.Bid, x.Bid.value)
+		e.Lease = new(enqueue(q, v.Lease, x.Lease))
 	}
-	if v.Own != nil {
-		e.Own = &Own{Node: whole(v.Own.Node), Let: v.Own.Let}
+	if x := v.Settle; x != nil {
+		e.Settle = &x.Settle
+		e.Settle.Receipt = enqueue(q, &x.Receipt, x.Receipt.value)
+		e.Settle.Voucher = enqueue(q, &x.Voucher, x.Voucher.value)
 	}
+	if x := v.Rotate; x != nil {
+		e.Rotate = &x.Rotate
+		e.Rotate.Next = enqueue(q, &x.Next, x.Next.value)
+	}
+	if x := v.Revoke; x != nil {
+		e.Revoke = &x.Revoke
+		e.Revoke.Next = enqueueOptional(q, x.Next)
+	}
+	if x := v.Own; x != nil {
+		e.Own = &x.Own
+		e.Own.Node = enqueueOptional(q, x.Node)
+	}
+	if x := v.Booking; x != nil {
+		e.Booking = &x.Booking
+		e.Booking.Node = enqueue(q, &x.Node, x.Node.value)
+		e.Booking.Tenant = enqueue(q, &x.Tenant, x.Tenant.value)
+	}
+	return enqueue(q, l, *e)
 }

@@ -4,7 +4,6 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"reflect"
-	"strings"
 	"testing"
 
 	"github.com/fxamacker/cbor/v2"
@@ -76,23 +75,45 @@ func TestOpenEntriesRejectsOnlyCorruptEntry(t *testing.T) {
 	}
 }
 
-// TestLooseTwins holds each loose type to the fields and tags of the one it stands for.
-func TestLooseTwins(t *testing.T) {
-	for _, pair := range [][2]any{{Entry{}, looseEntry{}}, {Lease{}, looseLease{}}, {Settle{}, looseSettle{}},
-		{Rotate{}, looseRotate{}}, {Revoke{}, looseRevoke{}}, {Own{}, looseOwn{}}} {
-		want, got := reflect.TypeOf(pair[0]), reflect.TypeOf(pair[1])
-		if want.NumField() != got.NumField() {
-			t.Errorf("%v has %d fields, %v %d", want, want.NumField(), got, got.NumField())
-			continue
-		}
-		for i := range want.NumField() {
-			w, g := want.Field(i), got.Field(i)
-			same := w.Type == g.Type || strings.Contains(g.Type.String(), "loose") || strings.Contains(g.Type.String(), "unverified")
-			if w.Name != g.Name || w.Tag != g.Tag || !same {
-				t.Errorf("%v: field %v, want %v", got, g, w)
+// TestUnverifiedTypesShadowSignedFields checks that the unverified types shadow exactly the fields that contain
+// signatures, with the same tags. A missed field would be verified outside the batch and would ignore skipCache.
+func TestUnverifiedTypesShadowSignedFields(t *testing.T) {
+	for _, v := range []any{unverifiedEntry{}, unverifiedLease{}, unverifiedSettle{}, unverifiedRotate{},
+		unverifiedRevoke{}, unverifiedOwn{}, unverifiedBooking{}} {
+		outer := reflect.TypeOf(v)
+		embedded := outer.Field(0).Type
+		for i := range embedded.NumField() {
+			want := embedded.Field(i)
+			got, _ := outer.FieldByName(want.Name)
+			if shadowed := len(got.Index) == 1; shadowed != containsSigned(want.Type) {
+				t.Errorf("%v.%s: shadowed = %v, want %v", outer, want.Name, shadowed, !shadowed)
+			}
+			if got.Tag != want.Tag {
+				t.Errorf("%v.%s: got tag %s, want %s", outer, want.Name, got.Tag, want.Tag)
 			}
 		}
 	}
+	if unverified := reflect.TypeFor[unverifiedEntry](); containsSigned(unverified) {
+		t.Errorf("decoding %v verifies a nested signature outside the batch", unverified)
+	}
+}
+
+// containsSigned reports whether decoding a value of type t decodes a Signed. Shadowed fields are not decoded.
+func containsSigned(t reflect.Type) bool {
+	if _, ok := signedType(t); ok {
+		return true
+	}
+	switch t.Kind() {
+	case reflect.Pointer, reflect.Slice:
+		return containsSigned(t.Elem())
+	case reflect.Struct:
+		for _, f := range reflect.VisibleFields(t) {
+			if !f.Anonymous && containsSigned(f.Type) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 func BenchmarkOpenEntries(b *testing.B) {
