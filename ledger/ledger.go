@@ -82,7 +82,7 @@ var (
 // rejected entry does not use up its number, so an honest author may sign two entries with the same one.
 type SequenceError struct{ Have, Want uint64 }
 
-// Error names both numbers.
+// Error reports the actual and the expected sequence number.
 func (e *SequenceError) Error() string {
 	return fmt.Sprintf("%v: %d, want %d", ErrSequence, e.Have, e.Want)
 }

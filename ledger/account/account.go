@@ -139,7 +139,7 @@ func share(a record.Amount, ppm uint32) record.Amount {
 	return record.Amount(record.MulDiv(uint64(a), uint64(min(ppm, 1e6)), 1e6))
 }
 
-// errOverflow means that an account's turnover no longer fits 64 bits.
+// errOverflow means that an account's total debits or credits no longer fit in 64 bits.
 var errOverflow = errors.New("balance would overflow")
 
 // apply returns b after applying the debit or the credit side of l.

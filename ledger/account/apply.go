@@ -30,7 +30,7 @@ type OverdraftError struct {
 	Have, Want record.Amount
 }
 
-// Error names the account and both amounts.
+// Error reports the account, its free balance and the amount needed.
 func (e *OverdraftError) Error() string {
 	return fmt.Sprintf("account %v holds %v credits, %v are needed", e.Account, e.Have, e.Want)
 }

@@ -15,7 +15,7 @@ const (
 
 	maxBookings = 32      // open reservations per node
 	missCredit  = 100_000 // discount for each missed objective, in ppm of the price
-	cancelFee   = 100_000 // ppm of the price
+	cancelFee   = 100_000 // charged when the tenant cancels, in ppm of the price
 )
 
 // A booking is the stored state of a reservation.

@@ -11,7 +11,7 @@ import (
 // An Amount is a sum of money in µcredits (1e-6 credit). It is an unsigned integer, never a float.
 type Amount uint64
 
-// Credit is one credit.
+// Credit is one credit, expressed in µcredits.
 const Credit Amount = 1e6
 
 // ParseAmount parses a number of credits with at most six decimals, such as 0.40.

@@ -96,13 +96,13 @@ func verifyManually(t *testing.T, b []byte, root record.Ref) {
 	if tag, n := r.head(); tag != 6 || n != 18 {
 		t.Fatalf("tag %d %d", tag, n)
 	}
-	r.head() // array of 4
+	r.head() // skip the header of a CBOR array of 4
 	protected := r.bytes()
-	r.head() // map of 2
+	r.head() // skip the header of a CBOR map of 2
 	r.head() // label 396: proofs
-	r.head() // map of 1
+	r.head() // skip the header of a CBOR map of 1
 	r.head() // label -1: inclusion proofs
-	r.head() // array of 1
+	r.head() // skip the header of a CBOR array of 1
 	p := &reader{r.bytes()}
 	// This is the CBOR encoding of label -65537, which holds the leaf.
 	if major, n := r.head(); major != 1 || n != 65536 {
@@ -113,7 +113,7 @@ func verifyManually(t *testing.T, b []byte, root record.Ref) {
 		t.Fatal("the payload is not null")
 	}
 	sig := r.bytes()
-	p.head() // array of 3
+	p.head() // skip the header of a CBOR array of 3
 	_, size := p.head()
 	_, at := p.head()
 	_, steps := p.head()
