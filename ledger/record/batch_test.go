@@ -4,7 +4,6 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"reflect"
-	"strings"
 	"testing"
 
 	"github.com/fxamacker/cbor/v2"
@@ -58,9 +57,9 @@ func TestOpenEntries(t *testing.T) {
 	}
 }
 
-// TestOpenEntriesRefuses flips every byte of every entry, among two good ones: the
-// batch refuses that one alone, as Open does.
-func TestOpenEntriesRefuses(t *testing.T) {
+// TestOpenEntriesRejectsOnlyCorruptEntry corrupts every third byte of each entry in turn and places it between two
+// valid entries. Only the corrupt entry may be rejected.
+func TestOpenEntriesRejectsOnlyCorruptEntry(t *testing.T) {
 	raws := allKinds(t)
 	for i := range raws {
 		for at := 0; at < len(raws[i]); at += 3 {
@@ -76,23 +75,45 @@ func TestOpenEntriesRefuses(t *testing.T) {
 	}
 }
 
-// TestLooseTwins holds each loose type to the fields and tags of the one it stands for.
-func TestLooseTwins(t *testing.T) {
-	for _, pair := range [][2]any{{Entry{}, looseEntry{}}, {Lease{}, looseLease{}}, {Settle{}, looseSettle{}},
-		{Rotate{}, looseRotate{}}, {Revoke{}, looseRevoke{}}, {Own{}, looseOwn{}}} {
-		want, got := reflect.TypeOf(pair[0]), reflect.TypeOf(pair[1])
-		if want.NumField() != got.NumField() {
-			t.Errorf("%v has %d fields, %v %d", want, want.NumField(), got, got.NumField())
-			continue
-		}
-		for i := range want.NumField() {
-			w, g := want.Field(i), got.Field(i)
-			same := w.Type == g.Type || strings.Contains(g.Type.String(), "loose")
-			if w.Name != g.Name || w.Tag != g.Tag || !same {
-				t.Errorf("%v: field %v, want %v", got, g, w)
+// TestUnverifiedTypesShadowSignedFields checks that the unverified types shadow exactly the fields that contain
+// signatures, with the same tags. A missed field would be verified outside the batch and would ignore skipCache.
+func TestUnverifiedTypesShadowSignedFields(t *testing.T) {
+	for _, v := range []any{unverifiedEntry{}, unverifiedLease{}, unverifiedSettle{}, unverifiedRotate{},
+		unverifiedRevoke{}, unverifiedOwn{}, unverifiedBooking{}} {
+		outer := reflect.TypeOf(v)
+		embedded := outer.Field(0).Type
+		for i := range embedded.NumField() {
+			want := embedded.Field(i)
+			got, _ := outer.FieldByName(want.Name)
+			if shadowed := len(got.Index) == 1; shadowed != containsSigned(want.Type) {
+				t.Errorf("%v.%s: shadowed = %v, want %v", outer, want.Name, shadowed, !shadowed)
+			}
+			if got.Tag != want.Tag {
+				t.Errorf("%v.%s: got tag %s, want %s", outer, want.Name, got.Tag, want.Tag)
 			}
 		}
 	}
+	if unverified := reflect.TypeFor[unverifiedEntry](); containsSigned(unverified) {
+		t.Errorf("decoding %v verifies a nested signature outside the batch", unverified)
+	}
+}
+
+// containsSigned reports whether decoding a value of type t decodes a Signed. Shadowed fields are not decoded.
+func containsSigned(t reflect.Type) bool {
+	if _, ok := signedType(t); ok {
+		return true
+	}
+	switch t.Kind() {
+	case reflect.Pointer, reflect.Slice:
+		return containsSigned(t.Elem())
+	case reflect.Struct:
+		for _, f := range reflect.VisibleFields(t) {
+			if !f.Anonymous && containsSigned(f.Type) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 func BenchmarkOpenEntries(b *testing.B) {
@@ -118,7 +139,7 @@ func BenchmarkOpenEntries(b *testing.B) {
 	})
 }
 
-// TestOpenVouchers opens many, of which some are forged, cut or something else.
+// TestOpenVouchers opens a batch in which some vouchers are forged, truncated or of another type.
 func TestOpenVouchers(t *testing.T) {
 	var raws []Raw
 	for n := range uint32(40) {
@@ -138,15 +159,15 @@ func TestOpenVouchers(t *testing.T) {
 	}
 }
 
-// BenchmarkVouchers opens a second's vouchers of 10,000 leases: one core must be enough.
+// BenchmarkVouchers opens one voucher for each of 10,000 leases. One core must manage that within a second.
 func BenchmarkVouchers(b *testing.B) {
 	const leases = 10_000
 	raws := make([]Raw, leases)
 	for i := range raws {
 		raws[i] = mustSign(b, byte(i%50), Voucher{Lease: Ref{byte(i), byte(i >> 8)}, N: 1, Amount: 7, Work: 9}).Raw()
 	}
-	for i := range seen {
-		seen[i].Store(nil)
+	for i := range verified {
+		verified[i].Store(nil)
 	}
 	for b.Loop() {
 		for from := 0; from < leases; from += 500 {
@@ -159,9 +180,9 @@ func BenchmarkVouchers(b *testing.B) {
 	b.ReportMetric(float64(b.N*leases)/b.Elapsed().Seconds(), "vouchers/s")
 }
 
-// TestSmallOrder forges a signature of the neutral element's key, which every message
-// fits: alone and among others it is refused.
-func TestSmallOrder(t *testing.T) {
+// TestSmallOrderKeyIsRejected forges a signature under the identity point, which would be valid for any message. Both
+// single and batch verification must reject it.
+func TestSmallOrderKeyIsRejected(t *testing.T) {
 	neutral := make([]byte, ed25519.PublicKeySize)
 	neutral[0] = 1
 	payload, err := Encode(Entry{V: 1, Kind: TypeDeposit, Deposit: &Deposit{Amount: 1, External: "x"}})
@@ -188,7 +209,7 @@ func TestSmallOrder(t *testing.T) {
 	}
 }
 
-// FuzzOpenEntries holds the batch to what Open says of each.
+// FuzzOpenEntries checks that OpenEntries agrees with Open on every entry.
 func FuzzOpenEntries(f *testing.F) {
 	good := allKinds(f)
 	for _, raw := range good {
@@ -198,7 +219,7 @@ func FuzzOpenEntries(f *testing.F) {
 		want, err := Open[Entry](b)
 		got, errs := OpenEntries([]Raw{good[2], b}, true)
 		if errs[0] != nil || (err == nil) != (errs[1] == nil) || err == nil && !reflect.DeepEqual(got[1], want) {
-			t.Errorf("alone %v, among others %v", err, errs)
+			t.Errorf("Open returned %v, but OpenEntries returned %v", err, errs)
 		}
 	})
 }
