@@ -1,50 +1,59 @@
-# Every recipe is one command that works without just.
+# Every recipe is one command that also works without just.
 
-# build bin/meshctl
+# Build bin/meshctl
 build:
     go build -o bin/meshctl ./cli/meshctl
 
-# archives, packages and images in dist/: for every system, or for host or such as linux/arm64
+# Build archives, packages and images in dist/, for all targets or for host, linux/arm64 and so on
 [positional-arguments]
 dist *targets:
     go run -C cli/dist -trimpath . "$@"
 
-# move the module to where it is published, so that go install works
+# Change the module path to the published address, so that go install works
 address path:
     .ci/address {{quote(path)}}
 
-# all tests
+# Run the tests
 test:
     go test ./...
 
-# whole jobs a second, and where one job's time goes
+# Run all CI checks, or the named ones
+[positional-arguments]
+check *names:
+    .ci/check "$@"
+
+# Install with go install and from the archive, and use each without a clone
+installs:
+    .ci/installs
+
+# Measure job latency and throughput
 bench:
     go test -run '^$' -bench BenchmarkSubmit ./mesh/node
 
-# logits, texts and tokens a second beside llama.cpp; needs Node.js
+# Compare logits, tokens and speed with llama.cpp; needs Node.js
 compare:
     wasm-examples/generate/compare.sh
 
-# format, vet, staticcheck
+# Run the linters
 lint:
     .ci/lint
 
-# the race detector, also on the simulations that CI runs only without it
+# Run the race detector, including the slow tests that CI leaves out
 race:
     IDLEMESH_RACE_ALL=1 .ci/race
 
-# examples compiled and interpreted, on one processor and on two, more often than in CI
+# Check that the examples are deterministic, with more runs than in CI
 deterministic:
     IDLEMESH_RUNS=3 go test -count=1 -run TestDeterministic ./sandbox
 
-# ten seconds of each fuzz test
+# Run every fuzz target for ten seconds
 fuzz:
     .ci/fuzz
 
-# a mesh of three processes with simulated GPUs
+# Start a local mesh of three nodes with simulated GPUs
 dev:
     go run ./cli/meshctl dev
 
-# a first job, from the sources
+# Run a first job from the sources
 demo:
-    go run ./cli/meshctl submit ./wasm-examples/search --input corpus="$(go env GOROOT)/src/net" --wait -- "how does the resolver choose between IPv4 and IPv6"
+    go run ./cli/meshctl submit search --input corpus=docs -- "how are providers paid"

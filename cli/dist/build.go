@@ -28,9 +28,9 @@ func (t target) triple() string {
 	return map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[t.arch] + "-conda-linux-gnu"
 }
 
-// compilers returns the folder of the pinned C compilers, which it installs once. Who builds
-// for their own machine alone can do without them.
-func compilers(chosen []target) (string, error) {
+// compilers returns the directory of the pinned C compilers, or "" if the build does not use them. It installs them
+// on first use, except for a host-only build, which falls back to the machine's gcc.
+func compilers(chosen []target, hostOnly bool) (string, error) {
 	if !slices.ContainsFunc(chosen, func(t target) bool { return t.os == "linux" }) {
 		return "", nil
 	}
@@ -46,14 +46,15 @@ func compilers(chosen []target) (string, error) {
 	if have, _ := os.ReadFile(filepath.Join(dir, done.path)); bytes.Equal(have, done.data) {
 		return dir, nil
 	}
-	if _, err := exec.LookPath("micromamba"); err != nil {
-		if !slices.Equal(chosen, []target{host}) {
-			return "", errors.New("builds for Linux take their C compilers from conda-forge: install micromamba, or build only the target host")
-		}
-		log.Print("no micromamba: using this machine's gcc, so the program needs a glibc as new as here, and there is no image")
+	if hostOnly {
+		log.Printf("using this machine's gcc, so meshctl needs this glibc or newer and no image is built; "+
+			"use the target %s for a portable build", host)
 		return "", nil
 	}
-	log.Printf("installing C compilers into %s, once: 240 MB", dir)
+	if _, err := exec.LookPath("micromamba"); err != nil {
+		return "", errors.New("portable Linux builds need C compilers from conda-forge; install micromamba, or build only the target host")
+	}
+	log.Printf("installing C compilers into %s (first use only; 240 MB to download, 1.8 GB on disk)", dir)
 	if _, err := output(nil, "micromamba", append([]string{"create", "-y", "-q", "-p", dir, "-c", "conda-forge"}, pinned...)...); err != nil {
 		return "", err
 	}

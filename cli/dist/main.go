@@ -67,7 +67,7 @@ func run(args []string) error {
 	if err != nil {
 		return err
 	}
-	if r.compilers, err = compilers(chosen); err != nil {
+	if r.compilers, err = compilers(chosen, slices.Equal(args, []string{"host"})); err != nil {
 		return err
 	}
 	if r.scratch, err = os.MkdirTemp("", "dist"); err != nil {

@@ -1,0 +1,141 @@
+package main
+
+import (
+	"fmt"
+	"go/types"
+	"regexp"
+	"strings"
+
+	"golang.org/x/exp/apidiff"
+)
+
+// A generator writes a Go file that assigns every export of a module to a variable of its old type.
+type generator struct {
+	oldPath, newPath string
+	imports          map[string]string // import path → local name
+	body             strings.Builder
+	uses             int
+}
+
+// generateProgram returns the file, for a module now named newPath, and the number of uses in it.
+func generateProgram(old *apidiff.Module, newPath string) (source string, uses int) {
+	g := &generator{oldPath: old.Path, newPath: newPath, imports: map[string]string{}}
+	for _, pkg := range old.Packages {
+		for _, name := range pkg.Scope().Names() {
+			if obj := pkg.Scope().Lookup(name); obj.Exported() {
+				g.useObject(obj)
+			}
+		}
+	}
+	source = "package uses\n\n"
+	for path, name := range g.imports {
+		if strings.Contains(g.body.String(), name+".") {
+			source += fmt.Sprintf("import %s %q\n", name, path)
+		}
+	}
+	return source + g.body.String(), g.uses
+}
+
+func (g *generator) useObject(obj types.Object) {
+	name := g.qualifier(obj.Pkg()) + "." + obj.Name()
+	params, args := g.typeParams(obj.Type())
+	// The line directive makes compiler errors name the export.
+	fmt.Fprintf(&g.body, "\n//line %s.%s:1\nfunc _%s() {\n", obj.Pkg().Path(), obj.Name(), params)
+	switch obj := obj.(type) {
+	case *types.TypeName:
+		g.useType(name+args, obj.Type())
+	case *types.Const:
+		g.assign(obj.Type(), name)
+	case *types.Func:
+		g.assign(funcType(obj.Signature()), name+args)
+	default:
+		g.assign(types.NewPointer(obj.Type()), "&"+name)
+	}
+	g.body.WriteString("}\n")
+}
+
+// useType uses the underlying type, fields and methods of a type.
+func (g *generator) useType(name string, t types.Type) {
+	fmt.Fprintf(&g.body, "var x %s\n_ = x\n", name)
+	g.uses++
+	switch u := t.Underlying().(type) {
+	case *types.Struct:
+		for field := range u.Fields() {
+			if field.Exported() {
+				g.assign(types.NewPointer(field.Type()), "&x."+field.Name())
+			}
+		}
+	case *types.Interface: // An old implementation must still satisfy the interface.
+		if text := g.typeString(u); !unexported.MatchString(text) {
+			fmt.Fprintf(&g.body, "x = *new(%s)\n", text)
+		}
+	default:
+		if text := g.typeString(u); !unexported.MatchString(text) {
+			fmt.Fprintf(&g.body, "_ = (*%s)(&x)\n", text)
+		}
+	}
+	if !types.IsInterface(t) {
+		t = types.NewPointer(t)
+	}
+	for method := range types.NewMethodSet(t).Methods() {
+		if method.Obj().Exported() {
+			g.assign(funcType(method.Type().(*types.Signature)), "x."+method.Obj().Name())
+		}
+	}
+}
+
+// unexported matches a type that another package cannot write down.
+var unexported = regexp.MustCompile(`\bp\d+\.[a-z]|untyped |struct\{[a-z_]`)
+
+func (g *generator) assign(t types.Type, expr string) {
+	g.uses++
+	switch text := g.typeString(t); {
+	case strings.HasPrefix(text, "untyped "):
+		fmt.Fprintf(&g.body, "const _ = %s\n", expr)
+	case unexported.MatchString(text):
+		fmt.Fprintf(&g.body, "_ = %s\n", expr)
+	default:
+		fmt.Fprintf(&g.body, "var _ %s = %s\n", text, expr)
+	}
+}
+
+// typeParams returns the type parameter list of a generic type or function, and the matching argument list.
+func (g *generator) typeParams(t types.Type) (params, args string) {
+	generic, ok := t.(interface{ TypeParams() *types.TypeParamList })
+	if !ok || generic.TypeParams().Len() == 0 {
+		return "", ""
+	}
+	for p := range generic.TypeParams().TypeParams() {
+		constraint := g.typeString(p.Constraint())
+		if unexported.MatchString(constraint) {
+			constraint = g.typeString(p.Constraint().Underlying())
+		}
+		params, args = params+p.Obj().Name()+" "+constraint+",", args+p.Obj().Name()+","
+	}
+	return "[" + params + "]", "[" + args + "]"
+}
+
+// funcType returns a signature without type parameters and without parameter names, which export data may mangle.
+func funcType(s *types.Signature) *types.Signature {
+	unnamed := func(tuple *types.Tuple) *types.Tuple {
+		var vars []*types.Var
+		for v := range tuple.Variables() {
+			vars = append(vars, types.NewParam(0, nil, "", v.Type()))
+		}
+		return types.NewTuple(vars...)
+	}
+	return types.NewSignatureType(nil, nil, nil, unnamed(s.Params()), unnamed(s.Results()), s.Variadic())
+}
+
+func (g *generator) typeString(t types.Type) string { return types.TypeString(t, g.qualifier) }
+
+func (g *generator) qualifier(pkg *types.Package) string {
+	path := pkg.Path()
+	if rest, ours := strings.CutPrefix(path, g.oldPath+"/"); ours {
+		path = g.newPath + "/" + rest
+	}
+	if g.imports[path] == "" {
+		g.imports[path] = fmt.Sprintf("p%03d", len(g.imports))
+	}
+	return g.imports[path]
+}
