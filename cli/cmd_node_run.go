@@ -16,6 +16,7 @@ import (
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/delay"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/policy"
 	"idlemesh/mesh/wire"
@@ -93,7 +94,7 @@ func (s supervisor) choose(ctx context.Context) (device string, trouble, err err
 func (s supervisor) awaitCard(ctx context.Context, want string, why error, meanwhile string) (device string) {
 	for wait := time.Second; why != nil && ctx.Err() == nil; wait = min(2*wait, 5*time.Minute) {
 		s.log.Error("THE CARD IS NOT SOLD: "+meanwhile, "why", why, "next try in", wait, "try", "meshctl doctor, or --device cpu")
-		if sleep(ctx, wait) {
+		if delay.Sleep(ctx, wait) {
 			device, why = localnode.FindCard(ctx, want)
 		}
 	}
@@ -134,7 +135,7 @@ func (s supervisor) sell(ctx context.Context, device string, trouble error) (nex
 func (s supervisor) changeToCard(ctx context.Context, trouble error) string {
 	card := s.awaitCard(ctx, "auto", trouble, "the processor is, until the card works")
 	for ctx.Err() == nil && !s.forSale(ctx) { // a new node would forget its owner's pause
-		sleep(ctx, time.Second)
+		delay.Sleep(ctx, time.Second)
 	}
 	if s.drain(ctx); ctx.Err() != nil {
 		return ""
@@ -154,7 +155,7 @@ func (s supervisor) drain(ctx context.Context) {
 		_, err := cl.Wish(ctx, id, uint8(policy.Drain))
 		return err
 	})
-	for told := uint32(0); err == nil; sleep(ctx, 250*time.Millisecond) {
+	for told := uint32(0); err == nil; delay.Sleep(ctx, 250*time.Millisecond) {
 		o, err := s.offer(ctx)
 		if err != nil || o == nil || o.Leases == 0 {
 			return
@@ -189,14 +190,4 @@ func (s supervisor) ask(ctx context.Context, use func(context.Context, *client.C
 		return err
 	}
 	return localnode.User{Home: s.home, Key: key}.Own(ctx, m, base, use)
-}
-
-// sleep reports whether d has passed before ctx ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }

@@ -21,6 +21,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/sales"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/delay"
 	"idlemesh/mesh/explain"
 	"idlemesh/mesh/serving/web"
 	"idlemesh/mesh/wire"
@@ -126,7 +127,7 @@ func (d *Dashboard) mount(s *web.Server) {
 func (d *Dashboard) stayConnected(ctx context.Context) {
 	for pause := localnode.LookAgain; ; pause = min(2*pause, tick) {
 		d.link.Store(&link{err: d.connect(ctx)})
-		if !sleep(ctx, pause) {
+		if !delay.Sleep(ctx, pause) {
 			return
 		}
 	}
@@ -150,7 +151,7 @@ func (d *Dashboard) connect(ctx context.Context) error {
 
 func (d *Dashboard) share(ctx context.Context, cl *client.Client) error {
 	d.link.Store(&link{client: cl})
-	for sleep(ctx, fastRefresh) {
+	for delay.Sleep(ctx, fastRefresh) {
 		if _, err := status(ctx, cl, cl.Gateway(), fastRefresh); err != nil {
 			return err
 		}
@@ -168,18 +169,9 @@ func status(ctx context.Context, cl *client.Client, id record.NodeID, patience t
 func (d *Dashboard) client(ctx context.Context) (*client.Client, error) {
 	for end := time.Now().Add(tick); ; {
 		l := cmp.Or(d.link.Load(), &link{err: errors.New("the mesh has not answered yet")})
-		if l.err == nil || time.Now().After(end) || !sleep(ctx, 10*time.Millisecond) {
+		if l.err == nil || time.Now().After(end) || !delay.Sleep(ctx, 10*time.Millisecond) {
 			return l.client, l.err
 		}
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
 	}
 }
 

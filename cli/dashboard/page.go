@@ -18,6 +18,7 @@ import (
 	"idlemesh/ledger/books"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/delay"
 	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/serving/web"
 )
@@ -122,7 +123,7 @@ func (d *Dashboard) follow(w http.ResponseWriter, r *http.Request, parts []part)
 		size uint64
 	}
 	events, sent := web.NewEvents(w), make([]made, len(parts))
-	for pause := tick / 4; events.KeepAlive() == nil && sleep(r.Context(), pause); pause = tick {
+	for pause := tick / 4; events.KeepAlive() == nil && delay.Sleep(r.Context(), pause); pause = tick {
 		size := d.ledgerSize(r.Context())
 		for i, p := range parts {
 			last, now := sent[i], time.Now()

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto"
 	"crypto/ed25519"
-	"encoding/binary"
 	"fmt"
 	"io"
 	"net"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"idlemesh/ledger/frame"
 	"idlemesh/ledger/record"
 )
 
@@ -74,31 +74,7 @@ const (
 	replyTimeout = 5 * time.Second
 )
 
-func writeFrame(w io.Writer, head []byte, v any) error {
-	b, err := record.Encode(v)
-	if err != nil {
-		return err
-	}
-	out := binary.BigEndian.AppendUint32(append([]byte(nil), head...), uint32(len(b)))
-	_, err = w.Write(append(out, b...))
-	return err
-}
-
-func readFrame(r io.Reader, v any) error {
-	var head [4]byte
-	if _, err := io.ReadFull(r, head[:]); err != nil {
-		return err
-	}
-	n := binary.BigEndian.Uint32(head[:])
-	if n > maxFrame {
-		return fmt.Errorf("message is %d bytes, limit is %d", n, maxFrame)
-	}
-	b := make([]byte, n)
-	if _, err := io.ReadFull(r, b); err != nil {
-		return err
-	}
-	return record.Decode(b, v)
-}
+var frames = frame.Codec{MaxSize: maxFrame}
 
 // call performs one request-response RPC with another keeper.
 func call[Q, R any](ctx context.Context, m *Member, to record.NodeID, kind byte, q Q) (r R, err error) {
@@ -112,10 +88,10 @@ func call[Q, R any](ctx context.Context, m *Member, to record.NodeID, kind byte,
 	defer c.Close()
 	stop := context.AfterFunc(ctx, func() { c.interrupt() })
 	defer stop()
-	if err := writeFrame(c, []byte{kind}, q); err != nil {
+	if err := frames.Write(c, []byte{kind}, q); err != nil {
 		return r, err
 	}
-	return r, readFrame(c, &r)
+	return r, frames.Read(c, &r)
 }
 
 // A conn adapts a stream to net.Conn.
@@ -291,7 +267,7 @@ func (l *streamLayer) Dial(to raft.ServerAddress, timeout time.Duration) (net.Co
 		_ = c.Close()
 		return nil, err
 	}
-	if err := writeFrame(c, []byte{streamRaft}, hello{To: n.String()}); err != nil {
+	if err := frames.Write(c, []byte{streamRaft}, hello{To: n.String()}); err != nil {
 		_ = c.Close()
 		return nil, err
 	}
@@ -301,7 +277,7 @@ func (l *streamLayer) Dial(to raft.ServerAddress, timeout time.Duration) (net.Co
 // serve passes an incoming stream to raft and blocks until raft has closed it.
 func (l *streamLayer) serve(ctx context.Context, c *conn) {
 	var h hello
-	if err := readFrame(c, &h); err != nil || h.To != l.me.String() {
+	if err := frames.Read(c, &h); err != nil || h.To != l.me.String() {
 		return
 	}
 	if l.track(c, false) != nil {
@@ -352,7 +328,7 @@ func (m *Member) Serve(ctx context.Context, from record.NodeID, s io.ReadWriteCl
 
 func serveRPC[Q, R any](c *conn, f func(Q) R) {
 	var q Q
-	if readFrame(c, &q) == nil {
-		_ = writeFrame(c, nil, f(q)) // The caller may have disconnected, so ignore the error.
+	if frames.Read(c, &q) == nil {
+		_ = frames.Write(c, nil, f(q)) // The caller may have disconnected, so ignore the error.
 	}
 }

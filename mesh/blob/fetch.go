@@ -96,11 +96,11 @@ func (s *Store) fetchFrom(ctx context.Context, ref record.Ref, size int64, progr
 	}
 	defer c.Close()
 	have := s.partialSize(ref) / groupBytes
-	if err := writeFrame(c, request{version, opGet, []offer{{ref, size, have}}}); err != nil {
+	if err := frames.Write(c, nil, request{version, opGet, []offer{{ref, size, have}}}); err != nil {
 		return err
 	}
 	var a response
-	if err := readFrame(c, &a); err != nil {
+	if err := frames.Read(c, &a); err != nil {
 		return err
 	}
 	if err := a.Status.err(a.Text); err != nil {

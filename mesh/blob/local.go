@@ -68,7 +68,7 @@ func (s *Store) serveSocket(ctx context.Context, from record.NodeID, l *timeoutC
 	short, cancel := context.WithTimeout(ctx, socketWait)
 	defer cancel()
 	context.AfterFunc(short, func() { ln.Close() })
-	if writeFrame(l, response{}) != nil {
+	if frames.Write(l, nil, response{}) != nil {
 		return
 	}
 	c, err := ln.AcceptUnix()
@@ -91,7 +91,7 @@ func (s *Store) serveStoreDir(from record.NodeID, l *timeoutConn, ref record.Ref
 		refuse(l, "store directory is not available")
 		return
 	}
-	_ = writeFrame(l, response{Text: dir}) // the peer may have disconnected
+	_ = frames.Write(l, nil, response{Text: dir}) // the peer may have disconnected
 }
 
 // hardLinkFrom tries to hard-link a local holder's blob file into this store, and reports whether the store then has

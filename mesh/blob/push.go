@@ -58,7 +58,7 @@ func (s *Store) pushBatch(ctx context.Context, refs []record.Ref, to record.Node
 		return 0, err
 	}
 	defer c.Close()
-	if err := writeFrame(c, q); err != nil {
+	if err := frames.Write(c, nil, q); err != nil {
 		return 0, err
 	}
 	var a response
@@ -72,7 +72,7 @@ func (s *Store) pushBatch(ctx context.Context, refs []record.Ref, to record.Node
 }
 
 func readResponse(c io.Reader, a *response) error {
-	if err := readFrame(c, a); err != nil {
+	if err := frames.Read(c, a); err != nil {
 		return err
 	}
 	return a.Status.err(a.Text)
@@ -93,7 +93,7 @@ func (s *Store) sendWanted(c *timeoutConn, offers []offer, replies []offerReply,
 			sent = true
 			if err := s.sendOne(c, o, f.From, func(n int64) { progress(done + n) }); err != nil {
 				var a response
-				if c.broken && readFrame(c, &a) == nil { // the peer may have sent an error before closing the stream
+				if c.broken && frames.Read(c, &a) == nil { // the peer may have sent an error before closing the stream
 					err = cmp.Or(a.Status.err(a.Text), err)
 				}
 				return 0, err

@@ -44,25 +44,25 @@ func (s *Store) serve(ctx context.Context, from record.NodeID, c io.ReadWriteClo
 }
 
 func refuse(l *timeoutConn, why string) {
-	_ = writeFrame(l, response{Status: statusRefused, Text: why}) // the peer may have disconnected
+	_ = frames.Write(l, nil, response{Status: statusRefused, Text: why}) // the peer may have disconnected
 }
 
 func (s *Store) serveGet(from record.NodeID, l *timeoutConn, o offer) {
 	if !s.cfg.May(from, o.Ref, false) {
-		_ = writeFrame(l, response{Status: statusDenied})
+		_ = frames.Write(l, nil, response{Status: statusDenied})
 		return
 	}
 	r, err := s.Get(o.Ref)
 	if err != nil {
-		_ = writeFrame(l, response{Status: statusOf(err)})
+		_ = frames.Write(l, nil, response{Status: statusOf(err)})
 		return
 	}
 	defer r.Close()
 	if o.From > groupsOf(r.size) {
-		_ = writeFrame(l, response{Status: statusRefused, Text: fmt.Sprintf("no group %d in a blob of %d bytes", o.From, r.size)})
+		_ = frames.Write(l, nil, response{Status: statusRefused, Text: fmt.Sprintf("no group %d in a blob of %d bytes", o.From, r.size)})
 		return
 	}
-	if err := writeFrame(l, response{Size: r.size}); err != nil {
+	if err := frames.Write(l, nil, response{Size: r.size}); err != nil {
 		return
 	}
 	// Ignore send errors: the peer sees the stream end early and retries here or with another holder.
@@ -78,19 +78,19 @@ func (s *Store) servePut(ctx context.Context, from record.NodeID, l *timeoutConn
 	for i, o := range offers {
 		f, err := p.admit(ctx, from, o)
 		if err != nil {
-			_ = writeFrame(l, response{Status: statusOf(err), Text: err.Error()})
+			_ = frames.Write(l, nil, response{Status: statusOf(err), Text: err.Error()})
 			return
 		}
 		a.Fates[i] = f
 	}
-	if err := writeFrame(l, a); err != nil || len(p.want) == 0 {
+	if err := frames.Write(l, nil, a); err != nil || len(p.want) == 0 {
 		return
 	}
 	if err := p.receiveAll(); err != nil {
-		_ = writeFrame(l, response{Status: statusOf(err), Text: publicErrorText(err)})
+		_ = frames.Write(l, nil, response{Status: statusOf(err), Text: publicErrorText(err)})
 		return
 	}
-	_ = writeFrame(l, response{})
+	_ = frames.Write(l, nil, response{})
 }
 
 // publicErrorText returns the error text sent to a peer. It reveals no details of this machine.

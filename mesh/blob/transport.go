@@ -58,7 +58,7 @@ func (s *Store) dialFor(ctx context.Context, to record.NodeID, size int64) (*tim
 
 // roundTrip sends a request with a single Ref and returns the response.
 func roundTrip(l *timeoutConn, op uint8, name record.Ref) (a response, err error) {
-	if err = writeFrame(l, request{version, op, []offer{{Ref: name}}}); err == nil {
+	if err = frames.Write(l, nil, request{version, op, []offer{{Ref: name}}}); err == nil {
 		err = readResponse(l, &a)
 	}
 	return a, err
@@ -126,5 +126,5 @@ func acceptLane(l *timeoutConn, yes bool) (stripe.Lane, bool) {
 		return nil, false
 	}
 	defer l.release()
-	return lane, writeFrame(l, response{}) == nil
+	return lane, frames.Write(l, nil, response{}) == nil
 }

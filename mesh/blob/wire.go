@@ -2,12 +2,12 @@ package blob
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"time"
 
+	"idlemesh/ledger/frame"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/stripe"
 )
@@ -101,34 +101,11 @@ func statusOf(err error) status {
 	return statusRefused
 }
 
-func writeFrame(w io.Writer, v any) error {
-	b, err := record.Encode(v)
-	if err != nil {
-		return err
-	}
-	_, err = w.Write(append(binary.BigEndian.AppendUint32(make([]byte, 0, 4+len(b)), uint32(len(b))), b...))
-	return err
-}
-
-func readFrame(r io.Reader, v any) error {
-	var head [4]byte
-	if _, err := io.ReadFull(r, head[:]); err != nil {
-		return err
-	}
-	n := binary.BigEndian.Uint32(head[:])
-	if n > maxFrame {
-		return fmt.Errorf("frame of %d bytes exceeds the limit of %d", n, maxFrame)
-	}
-	b := make([]byte, n)
-	if _, err := io.ReadFull(r, b); err != nil {
-		return err
-	}
-	return record.Decode(b, v)
-}
+var frames = frame.Codec{MaxSize: maxFrame}
 
 func readRequest(r io.Reader) (request, error) {
 	var q request
-	if err := readFrame(r, &q); err != nil {
+	if err := frames.Read(r, &q); err != nil {
 		return q, err
 	}
 	switch {

@@ -35,7 +35,7 @@ func TestReadRequest(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var b bytes.Buffer
-			if err := writeFrame(&b, tc.q); err != nil {
+			if err := frames.Write(&b, nil, tc.q); err != nil {
 				t.Fatal(err)
 			}
 			_, err := readRequest(&b)
@@ -77,11 +77,11 @@ func sendRequest(t *testing.T, s *Store, q request) (net.Conn, response) {
 	t.Helper()
 	near, far := net.Pipe()
 	go s.Serve(context.Background(), record.NodeID{1}, far)
-	if err := writeFrame(near, q); err != nil {
+	if err := frames.Write(near, nil, q); err != nil {
 		t.Fatal(err)
 	}
 	var a response
-	if err := readFrame(near, &a); err != nil {
+	if err := frames.Read(near, &a); err != nil {
 		t.Fatal(err)
 	}
 	return near, a
@@ -108,7 +108,7 @@ func TestConcurrentUploadsAreBounded(t *testing.T) {
 			t.Errorf("%d upload slots in use, want %d", n, cap(s.uploadSlots))
 		}
 		var a response
-		if err := readFrame(last, &a); err == nil && a.Status != statusRefused {
+		if err := frames.Read(last, &a); err == nil && a.Status != statusRefused {
 			t.Errorf("the upload over the limit got %+v, want statusRefused", a)
 		}
 		synctest.Wait()
@@ -139,7 +139,7 @@ func TestPushIsBounded(t *testing.T) {
 		c, _ := sendRequest(t, s, request{version, opPut, []offer{{Ref: ref, Size: int64(len(b))}}})
 		go c.Write(b)
 		var a response
-		if err := readFrame(c, &a); err != nil || (a.Status.err("") != nil) != (i > 1) || i > 1 && !errors.Is(a.Status.err(""), ErrFull) {
+		if err := frames.Read(c, &a); err != nil || (a.Status.err("") != nil) != (i > 1) || i > 1 && !errors.Is(a.Status.err(""), ErrFull) {
 			t.Errorf("push %d = %+v, %v", i, a, err)
 		}
 		c.Close()

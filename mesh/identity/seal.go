@@ -17,6 +17,7 @@ import (
 
 	"filippo.io/age"
 	"filippo.io/age/agessh"
+	"github.com/hashicorp/golang-lru/v2/simplelru"
 	"golang.org/x/crypto/chacha20poly1305"
 	"golang.org/x/crypto/ssh"
 
@@ -57,7 +58,7 @@ const (
 // recipient may read all of those documents. A session expires after an hour or 2^20 documents.
 type Sealer struct {
 	mu   sync.Mutex
-	live lruCache[string, *session]
+	live *simplelru.LRU[string, *session]
 }
 
 type session struct {
@@ -69,7 +70,7 @@ type session struct {
 }
 
 // NewSealer returns a Sealer with an empty session cache.
-func NewSealer() *Sealer { return &Sealer{live: newLRUCache[string, *session](sessionCacheSize)} }
+func NewSealer() *Sealer { return &Sealer{live: newSessionCache[string, *session]()} }
 
 // Seal encrypts doc for the given recipients and returns a Sealed in canonical CBOR. The caller can read it only if
 // it is a recipient. The context string names the document's purpose; it is not stored, and Open must be given the
@@ -97,13 +98,13 @@ func (s *Sealer) session(to []record.PublicKey) (*session, error) {
 	now := time.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	ses, ok := s.live.get(name)
+	ses, ok := s.live.Get(name)
 	if !ok || ses.usesLeft == 0 || now.After(ses.until) {
 		if ses, err = newSession(to); err != nil {
 			return nil, err
 		}
 		ses.until, ses.usesLeft = now.Add(sessionTTL), sessionUses
-		s.live.put(name, ses)
+		s.live.Add(name, ses)
 	}
 	ses.usesLeft--
 	return ses, nil
@@ -180,7 +181,7 @@ type Opener struct {
 	identity age.Identity
 
 	mu       sync.Mutex
-	sessions lruCache[[32]byte, cipher.AEAD]
+	sessions *simplelru.LRU[[32]byte, cipher.AEAD]
 }
 
 // NewOpener returns an Opener for documents sealed for k.
@@ -189,7 +190,7 @@ func NewOpener(k Key) (*Opener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("new opener: %w", err)
 	}
-	return &Opener{identity: me, sessions: newLRUCache[[32]byte, cipher.AEAD](sessionCacheSize)}, nil
+	return &Opener{identity: me, sessions: newSessionCache[[32]byte, cipher.AEAD]()}, nil
 }
 
 // Open decrypts a sealed document, or returns ErrSealed.
@@ -226,7 +227,7 @@ func (o *Opener) open(sealed []byte, context string) ([]byte, error) {
 
 func (o *Opener) unwrap(hash [32]byte, wrap []byte) (cipher.AEAD, error) {
 	o.mu.Lock()
-	aead, ok := o.sessions.get(hash)
+	aead, ok := o.sessions.Get(hash)
 	o.mu.Unlock()
 	if ok {
 		return aead, nil
@@ -244,6 +245,11 @@ func (o *Opener) unwrap(hash [32]byte, wrap []byte) (cipher.AEAD, error) {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.sessions.put(hash, aead)
+	o.sessions.Add(hash, aead)
 	return aead, nil
+}
+
+func newSessionCache[K comparable, V any]() *simplelru.LRU[K, V] {
+	cache, _ := simplelru.NewLRU[K, V](sessionCacheSize, nil) // NewLRU fails only for a size below 1.
+	return cache
 }

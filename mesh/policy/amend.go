@@ -26,7 +26,7 @@ func Amend(file []byte, c Change) ([]byte, error) {
 		if _, err := Parse(file); err != nil {
 			return nil, err
 		}
-		return Amend([]byte(Sample), c) // Sample is equivalent to an empty policy
+		return Amend([]byte(Template), c) // Template is equivalent to an empty policy
 	}
 	if c.Floor != "" {
 		put(doc.Content[0], "floor", scalar(c.Floor))

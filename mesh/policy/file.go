@@ -25,9 +25,9 @@ const (
 	maxSlots   = 1024
 )
 
-// Sample is a policy.yaml that documents every key. Its values equal the defaults: no minimum price, always for sale,
+// Template is a policy.yaml that documents every key. Its values equal the defaults: no minimum price, always for sale,
 // and open to all tenants.
-const Sample = `# policy.yaml: what this node sells. Every key is optional.
+const Template = `# policy.yaml: what this node sells. Every key is optional.
 
 # floor: your minimum price for one hour of this device, in credits.
 floor: "0"

@@ -47,7 +47,7 @@ hand-back: 2s
 			{all, 720, 810}}, MinWindow: 600_000, Tiers: []record.Tier{record.Bronze, record.Silver}, Tenants: []record.NodeID{id}, Slots: 3, HandBack: 2000}},
 		"a number as floor":              {file: "floor: 0.25", want: Policy{Floor: 250_000}},
 		"days over the end of week":      {file: `windows: [{days: fri-mon, from: "00:00", until: "00:00"}]`, want: Policy{Windows: []Weekly{{[7]bool{true, true, false, false, false, true, true}, 0, 1440}}}},
-		"the sample equals the defaults": {file: Sample, want: Policy{Zone: time.UTC, HandBack: HandBack, Presence: Presence{Load: defaultForeignLoad, Quiet: defaultCooldown}}},
+		"the sample equals the defaults": {file: Template, want: Policy{Zone: time.UTC, HandBack: HandBack, Presence: Presence{Load: defaultForeignLoad, Quiet: defaultCooldown}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := Parse([]byte(tc.file))
@@ -99,16 +99,16 @@ func TestParseRefuses(t *testing.T) {
 	}
 }
 
-// TestSampleExplainsEveryKey checks that Sample sets and documents every key, and that its windows example parses.
-func TestSampleExplainsEveryKey(t *testing.T) {
+// TestTemplateExplainsEveryKey checks that Template sets and documents every key, and that its windows example parses.
+func TestTemplateExplainsEveryKey(t *testing.T) {
 	typ := reflect.TypeFor[policyFile]()
 	for i := range typ.NumField() {
 		key := typ.Field(i).Tag.Get("yaml")
-		if !strings.Contains(Sample, "\n# "+key+": ") || !strings.Contains(Sample, "\n"+key+": ") {
+		if !strings.Contains(Template, "\n# "+key+": ") || !strings.Contains(Template, "\n"+key+": ") {
 			t.Errorf("%s is not explained", key)
 		}
 	}
-	_, example, _ := strings.Cut(Sample, "#   windows:")
+	_, example, _ := strings.Cut(Template, "#   windows:")
 	example, _, _ = strings.Cut(example, "\nwindows:")
 	p, err := Parse([]byte("windows:" + strings.ReplaceAll(example, "\n#", "\n")))
 	if err != nil || len(p.Windows) != 3 {
@@ -252,7 +252,7 @@ func TestAdmit(t *testing.T) {
 }
 
 func FuzzParse(f *testing.F) {
-	f.Add([]byte(Sample))
+	f.Add([]byte(Template))
 	f.Add([]byte("windows: [{days: [mon, fri-sun], from: \"18:00\", until: \"08:00\"}]\nzone: Europe/Berlin\nfloor: 0.1\n"))
 	f.Add([]byte("a: &a [*a]"))
 	f.Add([]byte("windows: [{days: {}, from: [], until: ~}]"))

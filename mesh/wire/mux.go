@@ -9,6 +9,7 @@ import (
 
 	"github.com/fxamacker/cbor/v2"
 
+	"idlemesh/ledger/frame"
 	"idlemesh/ledger/record"
 )
 
@@ -107,21 +108,21 @@ func (m *Mux) Serve(ctx context.Context, from record.NodeID, s io.ReadWriteClose
 // follows, in which case head holds that request's first byte.
 func (m *Mux) serveRequest(ctx context.Context, from record.NodeID, s io.ReadWriter, head []byte, timeout *time.Timer) (more bool) {
 	if head[0] != version {
-		writeFrame(s, nil, reply{Err: &Error{Code: Invalid, Text: fmt.Sprintf("protocol version %d: this node speaks %d", head[0], version),
+		frames.Write(s, nil, reply{Err: &Error{Code: Invalid, Text: fmt.Sprintf("protocol version %d: this node speaks %d", head[0], version),
 			Next: "use the same release on both sides"}})
 		return false
 	}
-	n, err := readLength(s)
+	n, err := frames.ReadLength(s)
 	if n > largeMessage {
 		defer m.largeBytes.Add(-int64(n))
 		if m.largeBytes.Add(int64(n)) > maxLargeBytes {
-			writeFrame(s, nil, reply{Err: &Error{Code: Unavailable, Text: "this node is handling too many large requests", Next: "try again"}})
+			frames.Write(s, nil, reply{Err: &Error{Code: Unavailable, Text: "this node is handling too many large requests", Next: "try again"}})
 			return false
 		}
 	}
 	var req request
 	if err == nil {
-		err = readBody(s, n, &req)
+		err = frame.ReadBody(s, n, &req)
 	}
 	if !timeout.Stop() || err != nil {
 		return false
@@ -147,14 +148,14 @@ func (m *Mux) reply(ctx context.Context, from record.NodeID, req request, s io.W
 	}
 	h, ok := m.handlers[req.Verb]
 	if !ok {
-		writeFrame(s, nil, reply{Err: &Error{Code: Invalid, Text: fmt.Sprintf("this node does not answer %.40q", req.Verb)}, End: true})
+		frames.Write(s, nil, reply{Err: &Error{Code: Invalid, Text: fmt.Sprintf("this node does not answer %.40q", req.Verb)}, End: true})
 		return
 	}
 	over := false
 	send := func(v any, last bool) error {
 		b, err := record.Encode(v)
 		if err == nil {
-			err = writeFrame(s, nil, reply{Body: b, End: last})
+			err = frames.Write(s, nil, reply{Body: b, End: last})
 		}
 		over = last && err == nil
 		return err
@@ -166,9 +167,9 @@ func (m *Mux) reply(ctx context.Context, from record.NodeID, req request, s io.W
 	switch {
 	case over:
 	case err != nil:
-		writeFrame(s, nil, reply{Err: asError(err), End: true})
+		frames.Write(s, nil, reply{Err: asError(err), End: true})
 	default:
-		writeFrame(s, nil, reply{End: true})
+		frames.Write(s, nil, reply{End: true})
 	}
 }
 

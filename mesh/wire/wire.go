@@ -109,7 +109,7 @@ func writeRequest[Q, R any](s io.Writer, v Verb[Q, R], q Q) error {
 	if err != nil {
 		return err
 	}
-	return writeFrame(s, []byte{version}, request{Verb: v.name, Body: body})
+	return frames.Write(s, []byte{version}, request{Verb: v.name, Body: body})
 }
 
 // errEndOfStream means that the stream of replies ended without another reply.
@@ -118,7 +118,7 @@ var errEndOfStream = errors.New("end of stream")
 // readReply reads one reply. last reports whether it is the final one.
 func readReply[R any](ctx context.Context, s io.Reader, rpc string) (r R, last bool, err error) {
 	var rep reply
-	if err := readFrame(s, &rep); err != nil {
+	if err := frames.Read(s, &rep); err != nil {
 		return r, false, streamError(ctx, rpc, err)
 	}
 	if rep.Err != nil {

@@ -15,6 +15,7 @@ import (
 	"idlemesh/gpu/model/protocol"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/delay"
 	"idlemesh/mesh/serving/catalogue"
 	"idlemesh/mesh/wire"
 )
@@ -155,7 +156,7 @@ func (m Mesh) load(ctx context.Context, ref record.Ref, job *Job) error {
 	for answers := 0; answers < 4 && ctx.Err() == nil; {
 		began := time.Now()
 		if _, err := job.Call(ctx, protocol.Encode(protocol.Call{})); err != nil {
-			pause(ctx, 20*time.Millisecond) // the node may not have heard of its lease yet
+			delay.Sleep(ctx, 20*time.Millisecond) // the node may not have heard of its lease yet
 			continue
 		}
 		job.RoundTrip, answers = min(job.RoundTrip, time.Since(began)), answers+1
@@ -165,7 +166,7 @@ func (m Mesh) load(ctx context.Context, ref record.Ref, job *Job) error {
 
 // await returns a job's first event of a kind, or why it serves no more.
 func (m Mesh) await(ctx context.Context, ref record.Ref, kind wire.Kind) (wire.JobEvent, error) {
-	for ; ctx.Err() == nil; pause(ctx, retryPause) {
+	for ; ctx.Err() == nil; delay.Sleep(ctx, retryPause) {
 		for ev, err := range m.Client.Watch(ctx, ref, false) {
 			switch {
 			case wire.Is(err, wire.Unavailable), ctx.Err() != nil:

@@ -11,6 +11,7 @@ import (
 
 	"idlemesh/gpu/model/protocol"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/delay"
 	"idlemesh/mesh/serving/apikey"
 	"idlemesh/mesh/serving/catalogue"
 	"idlemesh/mesh/wire"
@@ -162,17 +163,10 @@ func (r *replica) drive(ctx context.Context) error {
 			return err
 		default:
 			failing = cmp.Or(failing, time.Now())
-			pause(ctx, retryPause)
+			delay.Sleep(ctx, retryPause)
 		}
 	}
 	return nil
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }
 
 // nextCall returns the streams that the reply may be about too: nil if there is nothing to call for.
