@@ -1,10 +1,11 @@
-// Package auditor replays tasks from their transcripts and says whether the receipts are
-// true.
+// Package auditor verifies receipts by replaying tasks from their transcripts.
 //
-// A replay runs the module again, which hears what it heard then: it needs no device, and a
-// bill for work that was not done does not survive it. What the device answered stands in the
-// transcript by the provider's word. An Auditor answers gateways, of whose jobs it sees what
-// they send it; a Case is for whoever has all of it already. A Witness watches the keepers.
+// A replay runs the module again and feeds it the recorded results of its host calls. It needs no device, and it
+// detects a bill for work that was not done. It trusts the device results that the provider recorded.
+//
+// An Auditor replays tasks for gateways and sees only what they send it. A Case replays a task whose data the caller
+// already has. A Judge decides disputes, and a Witness cosigns the keepers' tree heads. Auditor and Judge are safe
+// for concurrent use; Case and Witness are not.
 package auditor
 
 import (
@@ -24,19 +25,19 @@ import (
 	"idlemesh/sandbox/transcript"
 )
 
-// Config shapes an Auditor.
+// Config configures an Auditor.
 type Config struct {
-	// Required.
+	// Key, Mesh, Blobs and Pool are required.
 	Key   identity.Key
 	Mesh  record.Mesh
 	Blobs *blob.Store
-	Pool  *sandbox.Pool // of workers that open Device
+	Pool  *sandbox.Pool // its workers must be configured with the replay Device
 
 	// Log receives events. Nil means slog.Default().
 	Log *slog.Logger
 }
 
-// An Auditor is safe for concurrent use.
+// An Auditor replays tasks at the request of gateways. It is safe for concurrent use.
 type Auditor struct {
 	cfg    Config
 	opener *identity.Opener
@@ -52,12 +53,12 @@ func New(c Config) (*Auditor, error) {
 	return &Auditor{cfg: c, opener: opener}, nil
 }
 
-// Register answers an auditor's verbs.
+// Register registers the auditor's RPC handlers on m.
 func (a *Auditor) Register(m *wire.Mux) { wire.Handle(m, wire.Audit, a.audit) }
 
 const maxModule = 256 << 20 // bytes
 
-// audit replays one task. Its error says that it could not be looked at.
+// audit replays one task. An error means that the task could not be checked, not that its receipt is false.
 func (a *Auditor) audit(ctx context.Context, c wire.Caller, q wire.AuditRequest) (wire.AuditReply, error) {
 	x := &Case{Job: q.Job.Ref(), Terms: q.Job.Value, Receipt: q.Receipt, Params: a.cfg.Mesh.Params}
 	plain, err := a.opener.Open(q.Body, wire.SealBody)
@@ -74,42 +75,44 @@ func (a *Auditor) audit(ctx context.Context, c wire.Caller, q wire.AuditRequest)
 		return wire.AuditReply{}, wire.Refuse(wire.Unavailable, "audit: "+err.Error())
 	}
 	if x.Missing() != "" {
-		return wire.AuditReply{}, wire.Refuse(wire.Invalid, "audit: the task had a secret")
+		return wire.AuditReply{}, wire.Refuse(wire.Invalid, "audit: the task used a secret and cannot be replayed")
 	}
 	ok, found, err := x.Replay(ctx, a.cfg.Pool)
 	if err != nil {
 		return wire.AuditReply{}, wire.Refuse(wire.Unavailable, "audit: "+err.Error())
 	}
-	a.cfg.Log.Debug("a task was replayed", "job", x.Job.JobID(), "shard", q.Receipt.Value.Shard, "holds", ok)
+	a.cfg.Log.Debug("replayed task", "job", x.Job.JobID(), "shard", q.Receipt.Value.Shard, "holds", ok)
 	return wire.AuditReply{OK: ok, Findings: found}, nil
 }
 
-// read fetches a blob from the gateway, which has it, and decrypts it.
-func (a *Auditor) read(ctx context.Context, b record.Blob, most uint64, from record.NodeID) ([]byte, error) {
-	return readBlob(ctx, a.cfg.Blobs, a.cfg.Key.ID(), b, most, from)
+// read fetches a blob from the gateway and decrypts it.
+func (a *Auditor) read(ctx context.Context, b record.Blob, limit uint64, from record.NodeID) ([]byte, error) {
+	return readBlob(ctx, a.cfg.Blobs, a.cfg.Key.ID(), b, limit, from)
 }
 
-// readBlob fetches a blob, unless it is here, and decrypts it. One of size 0 may have any.
-func readBlob(ctx context.Context, blobs *blob.Store, me record.NodeID, b record.Blob, most uint64, from ...record.NodeID) ([]byte, error) {
-	if b.Size > most {
-		return nil, fmt.Errorf("a blob of %d bytes: at most %d", b.Size, most)
+// readBlob fetches a blob, unless it is stored locally, and decrypts it. A b.Size of 0 means that the size is
+// unknown.
+func readBlob(ctx context.Context, blobs *blob.Store, me record.NodeID, b record.Blob, limit uint64, from ...record.NodeID) ([]byte, error) {
+	if b.Size > limit {
+		return nil, fmt.Errorf("blob of %d bytes exceeds the limit of %d", b.Size, limit)
 	}
 	size := int64(b.Size)
 	if size == 0 {
 		size = -1
 	}
-	from = slices.DeleteFunc(slices.Clone(from), func(id record.NodeID) bool { return id == me }) // else it is one store
+	// Never fetch from this node itself: all its roles share one blob store.
+	from = slices.DeleteFunc(slices.Clone(from), func(id record.NodeID) bool { return id == me })
 	if _, here := blobs.Size(b.Ref); !here {
 		if err := blobs.Fetch(ctx, b.Ref, size, nil, from...); err != nil {
 			return nil, err
 		}
 	}
-	stored, err := blobs.Bytes(b.Ref, int64(most))
+	stored, err := blobs.Bytes(b.Ref, int64(limit))
 	if err != nil || b.Key == nil {
 		return stored, err
 	}
 	if len(b.Key) != 32 {
-		return nil, fmt.Errorf("a key of %d bytes", len(b.Key))
+		return nil, fmt.Errorf("invalid blob key length %d", len(b.Key))
 	}
 	return io.ReadAll(io.NewSectionReader(blob.Decrypt(bytes.NewReader(stored), [32]byte(b.Key)), 0, int64(len(stored))))
 }

@@ -18,66 +18,65 @@ import (
 	"idlemesh/sandbox/transcript"
 )
 
-// Device is what workers of a pool for replays open: none that computes.
+// Device is the device name to configure for a pool that runs replays. The replay device computes nothing.
 const Device = "replay"
 
-// A Case is a task that has ended, with all that its replay needs.
+// A Case holds everything that is needed to replay a finished task.
 type Case struct {
 	Job     record.Ref
 	Terms   record.Job
-	Body    record.Body // as the tenant sealed it
+	Body    record.Body // the job body that the tenant sealed
 	Receipt record.Signed[record.Receipt]
-	Params  record.Params // of the mesh
+	Params  record.Params // mesh parameters
 	Module  []byte
 	Tape    []byte // the transcript
-	// Secrets are those that the task had, by name: a transcript keeps none.
+	// Secrets holds the task's secrets by name. They are needed separately because a transcript omits them.
 	Secrets map[string][]byte
-	// Input opens an input of the job, each once, for a pool whose device computes: it then also holds
-	// what was heard to the inputs, and to what the device answers here, which a processor can where
-	// another computed. Nil means that the pool is one of Device.
+	// Input opens an input of the job, and is called once per input. Set it when the pool has a real device: the
+	// replay then also checks the recorded reads against the inputs and recomputes the device results. A CPU can
+	// reproduce the results of another CPU. Nil means that the pool uses the replay Device.
 	Input func(record.Blob) (io.ReaderAt, error)
 
-	ending sandbox.Ending // as the transcript has it
+	ending sandbox.Ending // how the run ended, according to the transcript
 	host   *replayHost
 }
 
-// A step checks one thing and says what it saw.
+// A step is one check of a replay. It returns a description of what it found.
 type step struct {
 	name string
 	do   func() (string, error)
 }
 
-// errHere is wrapped by what keeps a task from being replayed on this machine, and says nothing of
-// its provider.
-var errHere = errors.New("it cannot be replayed here")
+// errLocal marks a failure of this machine to replay a task. It is not evidence against the provider.
+var errLocal = errors.New("cannot replay the task on this machine")
 
-// Replay runs the task again in a pool of Device, and checks transcript, terms and bill up
-// to the first thing that does not hold. An error says that this could not be looked at.
+// Replay runs the task again in pool and checks the transcript, the job's terms and the billed usage. It stops at the
+// first failed check. An error means that the task could not be checked.
 func (c *Case) Replay(ctx context.Context, pool *sandbox.Pool) (ok bool, found []wire.Finding, err error) {
 	c.host = &replayHost{module: c.Module, transcript: c.Tape, out: map[string]*replayOutput{}, input: c.input, inputs: map[string]io.ReaderAt{}}
 	for _, s := range []step{
-		{"transcript", c.root}, {"module", c.ran}, {"terms", c.asked},
+		{"transcript", c.checkRoot}, {"module", c.checkModule}, {"terms", c.checkTerms},
 		{"replay", func() (string, error) { return c.replay(ctx, pool) }},
-		{"usage", c.used},
+		{"usage", c.checkUsage},
 	} {
-		said, err := s.do()
+		detail, err := s.do()
 		switch {
-		case errors.Is(err, errHere):
+		case errors.Is(err, errLocal):
 			return false, found, err
 		case err != nil:
 			return false, append(found, wire.Finding{Check: s.name, Detail: err.Error()}), nil
 		}
-		found = append(found, wire.Finding{Check: s.name, OK: true, Detail: said})
+		found = append(found, wire.Finding{Check: s.name, OK: true, Detail: detail})
 	}
 	return true, found, nil
 }
 
-// Missing names a secret that the task had and the case has not; without it there is no
-// replay.
+// MissingSecret returns the name of a secret that the task used and c.Secrets lacks, or "" if there is none. A replay
+// needs all of the task's secrets.
 func (c *Case) Missing() string {
 	s, err := c.spec()
 	if err != nil {
-		return "" // which Replay says
+		return "" // Replay reports this error
 	}
 	for name := range s.Secrets {
 		if _, ok := c.Secrets[name]; !ok {
@@ -87,7 +86,7 @@ func (c *Case) Missing() string {
 	return ""
 }
 
-// Card returns the name of the card that computed for the task, "" where a processor did.
+// GPUModel returns the model of the GPU that ran the task, or "" if it ran on a CPU.
 func (c *Case) Card() string {
 	if d := c.Receipt.Value.Device; d.Backend != "cpu" && !d.Simulated {
 		return d.Model
@@ -95,18 +94,17 @@ func (c *Case) Card() string {
 	return ""
 }
 
-// input opens what a run knows by the beginning of its hash.
+// input opens the job input whose hash starts with name.
 func (c *Case) input(name string) (io.ReaderAt, error) {
 	for _, b := range c.Body.Blobs()[1:] {
 		if c.Input != nil && strings.HasPrefix(b.Ref.String(), name) {
 			return c.Input(b)
 		}
 	}
-	return nil, fmt.Errorf("a replay has no blob %.20q", name)
+	return nil, fmt.Errorf("replay: unknown blob %.20q", name)
 }
 
-// Left returns the BLAKE3 sums of the outputs that the replay has left, by the names that
-// sandbox.Host.Create gets.
+// OutputHashes returns the BLAKE3 hashes of the replay's outputs, keyed by the names passed to sandbox.Host.Create.
 func (c *Case) Left() map[string][32]byte {
 	sums := map[string][32]byte{}
 	for name := range c.host.out {
@@ -117,28 +115,28 @@ func (c *Case) Left() map[string][32]byte {
 	return sums
 }
 
-func (c *Case) root() (string, error) {
+func (c *Case) checkRoot() (string, error) {
 	root := c.Receipt.Value.Root
 	if sum := record.Ref(blake3.Sum256(c.Tape)); sum != root {
-		return "", fmt.Errorf("its root is %s, the receipt's %s", sum, root)
+		return "", fmt.Errorf("transcript root is %s, but the receipt says %s", sum, root)
 	}
 	return fmt.Sprintf("%d bytes, root %.12s… as in the receipt", len(c.Tape), root), nil
 }
 
-func (c *Case) ran() (string, error) {
+func (c *Case) checkModule() (string, error) {
 	head, err := c.header()
 	r := c.Receipt.Value
 	switch {
 	case err != nil:
 		return "", err
 	case r.Module != c.Body.Module.Ref:
-		return "", errors.New("the receipt is about another module than the job")
+		return "", errors.New("the receipt names a different module than the job")
 	case head.Module != sha256.Sum256(c.Module):
-		return "", errors.New("the transcript is about other bytes")
+		return "", errors.New("the transcript was recorded for a different module")
 	case head.Ran != r.Ran:
 		return "", fmt.Errorf("the transcript was made by %s, the receipt says %s", head.Ran, r.Ran)
 	}
-	return fmt.Sprintf("%d bytes, as the job, the receipt and the transcript say", len(c.Module)), nil
+	return fmt.Sprintf("%d bytes; the job, the receipt and the transcript agree", len(c.Module)), nil
 }
 
 func (c *Case) header() (transcript.Header, error) {
@@ -146,7 +144,7 @@ func (c *Case) header() (transcript.Header, error) {
 	return head, err
 }
 
-// spec is the run as it was recorded.
+// spec returns the run's specification as recorded in the transcript.
 func (c *Case) spec() (s sandbox.Spec, err error) {
 	head, err := c.header()
 	if err != nil {
@@ -158,13 +156,13 @@ func (c *Case) spec() (s sandbox.Spec, err error) {
 	return s, nil
 }
 
-// asked checks that what ran is what the tenant asked for.
-func (c *Case) asked() (string, error) {
+// checkTerms checks that the recorded run is the one the tenant requested.
+func (c *Case) checkTerms() (string, error) {
 	s, err := c.spec()
 	if err == nil {
-		err = differs(s, c.Terms, c.Body, c.Job, c.Receipt.Value.Shard, c.Params)
+		err = checkSpec(s, c.Terms, c.Body, c.Job, c.Receipt.Value.Shard, c.Params)
 	}
-	return "arguments, environment, inputs, limits and seed are the job's", err
+	return "arguments, environment, inputs, limits and seed match the job", err
 }
 
 func (c *Case) replay(ctx context.Context, pool *sandbox.Pool) (string, error) {
@@ -172,7 +170,7 @@ func (c *Case) replay(ctx context.Context, pool *sandbox.Pool) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	s.Replay = sandbox.Input{Blob: tapeName, Size: int64(len(c.Tape))}
+	s.Replay = sandbox.Input{Blob: transcriptBlob, Size: int64(len(c.Tape))}
 	s.Module = sandbox.Input{Blob: s.Module.Blob, Offset: s.Module.Offset, Size: int64(len(c.Module))}
 	c.host.name = s.Module.Blob
 	for name := range s.Secrets {
@@ -181,32 +179,32 @@ func (c *Case) replay(ctx context.Context, pool *sandbox.Pool) (string, error) {
 	res, err := pool.Execute(ctx, "replay", s, c.host)
 	switch {
 	case err != nil:
-		return "", fmt.Errorf("%w: %v", errHere, err)
+		return "", fmt.Errorf("%w: %v", errLocal, err)
 	case res.End == sandbox.TimedOut, res.End == sandbox.Cancelled:
-		return "", fmt.Errorf("%w: %s", errHere, res.Error)
+		return "", fmt.Errorf("%w: %s", errLocal, res.Error)
 	case res.End == sandbox.Diverged, res.End == sandbox.BadModule:
 		return "", errors.New(res.Error)
 	}
-	n, err := c.count()
+	n, err := c.countEvents()
 	if err != nil {
 		return "", err
 	}
 	how := ""
 	if c.Input != nil {
-		how = "; the inputs have these bytes, and the device's answers, computed again, are the same to the last bit"
+		how = "; the inputs match, and the recomputed device results are bit-identical"
 		if n := n[transcript.State]; n > 0 {
-			how += fmt.Sprintf(", as is all of its memory at %d times", n)
+			how += fmt.Sprintf(", as is all device memory at %d checkpoints", n)
 		}
 	}
 	if sum := c.host.sum(sandbox.Transcript); sum != [32]byte(c.Receipt.Value.Root) {
-		return "", errors.New("the module heard the same and asked for something else")
+		return "", errors.New("given the same recorded results, the module made different host calls")
 	}
 	device := n[transcript.Alloc] + n[transcript.Free] + n[transcript.Write] + n[transcript.Read] + n[transcript.Submit] + n[transcript.Wait] + n[transcript.Load]
-	return fmt.Sprintf("%d reads of inputs and %d answers of the device led to the same requests at the same fuel%s", n[transcript.Input], device, how), nil
+	return fmt.Sprintf("%d input reads and %d device results reproduced the same host calls at the same fuel%s", n[transcript.Input], device, how), nil
 }
 
-// count goes through a transcript that was replayed.
-func (c *Case) count() (n map[transcript.Op]int, err error) {
+// countEvents counts the transcript's events by operation and stores its final event in c.ending.
+func (c *Case) countEvents() (n map[transcript.Op]int, err error) {
 	n = map[transcript.Op]int{}
 	from, _, err := transcript.NewReader(bytes.NewReader(c.Tape))
 	for err == nil {
@@ -221,13 +219,14 @@ func (c *Case) count() (n map[transcript.Op]int, err error) {
 	return n, err
 }
 
-func (c *Case) used() (string, error) {
+func (c *Case) checkUsage() (string, error) {
 	e, r := c.ending, c.Receipt.Value
 	ended := record.Outcome{Exit: e.Exit, End: record.End(e.End)}
 	u, work := r.Usage, record.Work(e.Work)+c.Params.GuestWork(e.Fuel)
-	if b := r.Before; b != nil { // the transcript has all of the task, and the receipt what this lease did
+	// The task resumed from a snapshot. The transcript covers the whole task, but Usage covers only this lease.
+	if b := r.Before; b != nil {
 		u.Fuel, u.FLOP, u.Bytes = u.Fuel+b.Fuel, u.FLOP+b.FLOP, u.Bytes+b.Bytes
-		if u.Work += b.Work; u.Work == work-1 { // each part was rounded down
+		if u.Work += b.Work; u.Work == work-1 { // each of the two parts was rounded down
 			u.Work = work
 		}
 	}
@@ -236,11 +235,11 @@ func (c *Case) used() (string, error) {
 		replayed, billed uint64
 	}{
 		{"exit code", uint64(ended.ExitCode()), uint64(r.ExitCode())}, {"end", uint64(e.End), uint64(r.End)}, {"fuel", e.Fuel, u.Fuel},
-		{"FLOP", e.FLOP, u.FLOP}, {"bytes of kernels", e.Bytes, u.Bytes}, {"memory", e.Memory, u.Memory}, {"work", uint64(work), uint64(u.Work)},
+		{"FLOP", e.FLOP, u.FLOP}, {"kernel bytes", e.Bytes, u.Bytes}, {"memory", e.Memory, u.Memory}, {"work", uint64(work), uint64(u.Work)},
 	} {
 		if x.replayed != x.billed {
 			return "", fmt.Errorf("%s is %d, the receipt says %d", x.what, x.replayed, x.billed)
 		}
 	}
-	return fmt.Sprintf("%d fuel and %d FLOP make the %v ms of work that were billed", e.Fuel, e.FLOP, work), nil
+	return fmt.Sprintf("%d fuel and %d FLOP account for the %v ms of work billed", e.Fuel, e.FLOP, work), nil
 }

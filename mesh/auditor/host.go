@@ -14,17 +14,17 @@ import (
 	"idlemesh/sandbox"
 )
 
-// A replayHost has a module and a transcript, and sums up what a run leaves.
+// A replayHost is the sandbox.Host of a replay. It serves the module and the transcript, and hashes the outputs.
 type replayHost struct {
-	name               string // of the module
+	name               string // blob name of the module
 	module, transcript []byte
 	out                map[string]*replayOutput
 	input              func(name string) (io.ReaderAt, error)
-	inputs             map[string]io.ReaderAt // those that were asked for
+	inputs             map[string]io.ReaderAt // inputs opened so far
 }
 
-// tapeName is the transcript's.
-const tapeName = "transcript"
+// transcriptBlob is the blob name under which the worker opens the transcript.
+const transcriptBlob = "transcript"
 
 type replayOutput struct{ *blake3.Hasher }
 
@@ -34,12 +34,12 @@ func (replayOutput) Close() error { return nil }
 // Open implements sandbox.Host.
 func (h *replayHost) Open(name string) (io.ReaderAt, error) {
 	switch name {
-	case tapeName:
+	case transcriptBlob:
 		return bytes.NewReader(h.transcript), nil
 	case h.name:
 		return bytes.NewReader(h.module), nil
 	}
-	if at, ok := h.inputs[name]; ok { // each piece of a blob is asked for by its name
+	if at, ok := h.inputs[name]; ok { // Open is called again for each chunk of a blob
 		return at, nil
 	}
 	at, err := h.input(name)
@@ -66,29 +66,29 @@ func (h *replayHost) sum(name string) [32]byte {
 	return blake3.Sum256(nil)
 }
 
-// differs says in what a recorded run is not the one that a job asks for.
-func differs(s sandbox.Spec, job record.Job, body record.Body, ref record.Ref, shard uint32, p record.Params) error {
+// checkSpec returns an error that describes how the recorded run differs from the job, or nil if they match.
+func checkSpec(s sandbox.Spec, job record.Job, body record.Body, ref record.Ref, shard uint32, p record.Params) error {
 	env := map[string]string{}
 	maps.Copy(env, body.Env)
 	env["MESH_JOB"], env["MESH_SHARD_INDEX"], env["MESH_SHARD_COUNT"] = ref.JobID(), strconv.Itoa(int(shard)), strconv.Itoa(int(job.Shards))
 	switch {
 	case strings.Join(s.Args, "\x00") != strings.Join(body.Args, "\x00") || len(s.Args) != len(body.Args):
-		return fmt.Errorf("it ran with the arguments %.200q", s.Args)
+		return fmt.Errorf("the task ran with different arguments: %.200q", s.Args)
 	case !maps.Equal(s.Env, env):
-		return fmt.Errorf("it ran in the environment %.200q", s.Env)
+		return fmt.Errorf("the task ran with a different environment: %.200q", s.Env)
 	case !bytes.Equal(s.Seed, body.TaskSeed(ref, shard)):
-		return fmt.Errorf("it ran with another seed")
+		return fmt.Errorf("the task ran with a different seed")
 	case s.FLOPS != p.FLOPS || s.Bandwidth != p.Bandwidth:
-		return fmt.Errorf("its work was measured by another reference GPU")
+		return fmt.Errorf("the work was metered against a different reference GPU")
 	}
-	if err := differentLimits(s.Limits, job.Limits); err != nil {
+	if err := checkLimits(s.Limits, job.Limits); err != nil {
 		return err
 	}
-	return differentInputs(s, body)
+	return checkInputs(s, body)
 }
 
-// differentLimits compares limits that the job gives; the others have the node's defaults.
-func differentLimits(ran sandbox.Limits, asked record.Limits) error {
+// checkLimits compares the limits that the job sets. Unset limits take the node's defaults and are not compared.
+func checkLimits(ran sandbox.Limits, asked record.Limits) error {
 	for _, x := range [...]struct {
 		what       string
 		ran, asked uint64
@@ -97,22 +97,22 @@ func differentLimits(ran sandbox.Limits, asked record.Limits) error {
 		{"device memory", ran.VRAM, asked.VRAM}, {"fuel", ran.Fuel, asked.Fuel},
 	} {
 		if x.asked != 0 && x.ran != x.asked {
-			return fmt.Errorf("it ran with a %s limit of %d instead of %d", x.what, x.ran, x.asked)
+			return fmt.Errorf("the task ran with a %s limit of %d instead of %d", x.what, x.ran, x.asked)
 		}
 	}
 	return nil
 }
 
-// differentInputs compares names and blobs; which part of a folder's packs a file is,
-// its list says, which is a blob too.
-func differentInputs(s sandbox.Spec, body record.Body) error {
+// checkInputs compares input names and blobs. For a directory it checks only that each file comes from one of the
+// directory's packs, because the offsets are in the file listing, which is a separate blob.
+func checkInputs(s sandbox.Spec, body record.Body) error {
 	short := func(b record.Blob) string { return b.Ref.String()[:26] }
 	files := 0
 	for _, in := range body.Inputs {
 		if !in.Dir {
 			files++
 			if got := s.Inputs[in.Name]; got.Size != int64(in.Blob.Size) || got.Blob != short(in.Blob) {
-				return fmt.Errorf("it ran with another input %s", in.Name)
+				return fmt.Errorf("the task ran with a different input %s", in.Name)
 			}
 			continue
 		}
@@ -124,13 +124,13 @@ func differentInputs(s sandbox.Spec, body record.Body) error {
 			if strings.HasPrefix(name, in.Name+"/") {
 				files++
 				if !packs[x.Blob] {
-					return fmt.Errorf("it ran with another input %s", name)
+					return fmt.Errorf("the task ran with a different input %s", name)
 				}
 			}
 		}
 	}
 	if files != len(s.Inputs) {
-		return fmt.Errorf("it ran with %d inputs, %d of them the job's", len(s.Inputs), files)
+		return fmt.Errorf("the task ran with %d inputs, of which %d belong to the job", len(s.Inputs), files)
 	}
 	return nil
 }

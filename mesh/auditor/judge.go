@@ -21,9 +21,9 @@ import (
 	"idlemesh/sandbox/transcript"
 )
 
-// JudgeConfig says which keeper judges, and with what.
+// JudgeConfig configures a Judge.
 type JudgeConfig struct {
-	// Required. Pool is of workers that open Device.
+	// These fields are required. Pool's workers must be configured with the replay Device.
 	Key    identity.Key
 	Mesh   record.Mesh
 	Open   wire.Opener
@@ -31,26 +31,27 @@ type JudgeConfig struct {
 	Blobs  *blob.Store
 	Pool   *sandbox.Pool
 
-	// Every is how long it waits between two looks at the log. Zero means a minute.
+	// Every is the interval at which the judge polls the ledger for disputes. Zero means one minute.
 	Every time.Duration
-	// Now tells the time. Nil means time.Now.
+	// Now returns the current time. Nil means time.Now.
 	Now func() time.Time
 	// Log receives events. Nil means slog.Default().
 	Log *slog.Logger
 }
 
-// A Judge is a keeper's part in disputes: it replays what was answered for, consents to what
-// it has found, and writes the verdict once a quorum has found the same. It also ends
-// disputes whose time is over.
+// A Judge decides disputes on behalf of a keeper. It replays each task whose provider has answered the challenge,
+// signs its own verdict, and writes the verdict to the ledger once a quorum agrees. It also resolves disputes whose
+// deadline has passed. If the keepers did not agree in time, the dispute ends undecided, because neither party is at
+// fault.
 type Judge struct {
 	cfg     JudgeConfig
 	opener  *identity.Opener
 	keepers *wire.Keepers
 
-	mu    sync.Mutex
-	found map[record.Ref]wire.JudgeReply // by lease
+	mu       sync.Mutex
+	verdicts map[record.Ref]wire.JudgeReply // this judge's verdicts, by lease
 
-	again map[record.Ref]record.Millis // when to try next what could not be replayed here; Run's
+	retryAt map[record.Ref]record.Millis // earliest retry of a replay that failed locally; used only by Run
 }
 
 // NewJudge returns a judge for c.Mesh.
@@ -64,23 +65,23 @@ func NewJudge(c JudgeConfig) (*Judge, error) {
 	if err != nil {
 		return nil, fmt.Errorf("judge: %w", err)
 	}
-	return &Judge{cfg: c, opener: opener, keepers: wire.KeepersOf(c.Mesh, c.Open, c.Key.ID()), found: map[record.Ref]wire.JudgeReply{}, again: map[record.Ref]record.Millis{}}, nil
+	return &Judge{cfg: c, opener: opener, keepers: wire.KeepersOf(c.Mesh, c.Open, c.Key.ID()), verdicts: map[record.Ref]wire.JudgeReply{}, retryAt: map[record.Ref]record.Millis{}}, nil
 }
 
-// Register answers the other keepers.
-func (j *Judge) Register(m *wire.Mux) { wire.Handle(m, wire.Judge, j.say) }
+// Register registers the RPC through which other keepers ask for this judge's verdict.
+func (j *Judge) Register(m *wire.Mux) { wire.Handle(m, wire.Judge, j.handleVerdict) }
 
-func (j *Judge) say(_ context.Context, _ wire.Caller, q wire.JudgeRequest) (wire.JudgeReply, error) {
+func (j *Judge) handleVerdict(_ context.Context, _ wire.Caller, q wire.JudgeRequest) (wire.JudgeReply, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	r, ok := j.found[q.Lease]
+	r, ok := j.verdicts[q.Lease]
 	if !ok {
 		return r, wire.Refuse(wire.NotFound, "judge: not decided yet")
 	}
 	return r, nil
 }
 
-// Run looks at the disputes in the log, over and over, until ctx ends.
+// Run polls the ledger for disputes and judges them until ctx is cancelled.
 func (j *Judge) Run(ctx context.Context) error {
 	tick := time.NewTicker(j.cfg.Every)
 	defer tick.Stop()
@@ -90,10 +91,10 @@ func (j *Judge) Run(ctx context.Context) error {
 			return nil
 		case <-tick.C:
 		}
-		all, err := j.open(ctx)
+		all, err := j.openDisputes(ctx)
 		if err != nil {
 			if ctx.Err() == nil {
-				j.cfg.Log.Warn("judge: read the log", "err", err)
+				j.cfg.Log.Warn("judge: cannot read the ledger", "err", err)
 			}
 			continue
 		}
@@ -106,36 +107,36 @@ func (j *Judge) Run(ctx context.Context) error {
 	}
 }
 
-// forget drops what was found in disputes that have ended.
+// forget drops the state of disputes that are no longer open.
 func (j *Judge) forget(open []dispute) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	ended := func(lease record.Ref) bool {
 		return !slices.ContainsFunc(open, func(d dispute) bool { return d.lease == lease })
 	}
-	maps.DeleteFunc(j.found, func(lease record.Ref, _ wire.JudgeReply) bool { return ended(lease) })
-	maps.DeleteFunc(j.again, func(lease record.Ref, _ record.Millis) bool { return ended(lease) })
+	maps.DeleteFunc(j.verdicts, func(lease record.Ref, _ wire.JudgeReply) bool { return ended(lease) })
+	maps.DeleteFunc(j.retryAt, func(lease record.Ref, _ record.Millis) bool { return ended(lease) })
 }
 
-// A dispute is one that the log has no end of.
+// A dispute is a challenge that the ledger has not resolved yet.
 type dispute struct {
 	lease    record.Ref
-	deadline record.Millis  // for the answer, or for the verdict
-	answer   *record.Answer // nil while there is none
-	by       record.NodeID  // who gave it
+	deadline record.Millis  // deadline for the provider's answer or, once it has answered, for the verdict
+	answer   *record.Answer // nil until the provider answers
+	by       record.NodeID  // author of the answer
 }
 
-// disputes is how far back the log is searched: answer and verdict have a week each. What is
-// older and has no end, anybody can resolve.
-const disputes = 30 * 24 * 3_600_000
+// disputeLookback is how far back the ledger is searched, in milliseconds. The answer and the verdict may each take a
+// week. Any party can resolve an older dispute that is still open.
+const disputeLookback = 30 * 24 * 3_600_000
 
-// open returns the disputes that have not ended, in the order of their challenges.
-func (j *Judge) open(ctx context.Context) (list []dispute, err error) {
+// openDisputes returns the unresolved disputes in the order of their challenges.
+func (j *Judge) openDisputes(ctx context.Context) (list []dispute, err error) {
 	var all []dispute
 	at := map[record.Ref]int{}
 	ended := map[record.Ref]bool{}
 	for _, kind := range []record.EntryType{record.TypeChallenge, record.TypeAnswer, record.TypeResolve} {
-		err := j.entries(ctx, wire.QueryRequest{Kind: kind, Since: record.At(j.cfg.Now()) - disputes}, func(t record.Millis, e record.Signed[record.Entry]) {
+		err := j.entries(ctx, wire.QueryRequest{Kind: kind, Since: record.At(j.cfg.Now()) - disputeLookback}, func(t record.Millis, e record.Signed[record.Entry]) {
 			switch v := e.Value; {
 			case v.Challenge != nil:
 				at[v.Challenge.Lease] = len(all)
@@ -160,7 +161,7 @@ func (j *Judge) open(ctx context.Context) (list []dispute, err error) {
 	return list, nil
 }
 
-// entries calls each with what a keeper finds: this node's own ledger, where it is up.
+// entries calls each for every ledger entry that matches q. It prefers this node's own keeper.
 func (j *Judge) entries(ctx context.Context, q wire.QueryRequest, each func(record.Millis, record.Signed[record.Entry])) error {
 	for row, err := range wire.AskStream(ctx, j.keepers, wire.Query, q) {
 		if err != nil {
@@ -175,52 +176,52 @@ func (j *Judge) entries(ctx context.Context, q wire.QueryRequest, each func(reco
 	return nil
 }
 
-// judge does what can be done about a dispute now.
+// judge advances a dispute as far as is currently possible.
 func (j *Judge) judge(ctx context.Context, d dispute) error {
-	over := record.At(j.cfg.Now()) > d.deadline
+	expired := record.At(j.cfg.Now()) > d.deadline
 	if d.answer == nil {
-		if !over {
+		if !expired {
 			return nil
 		}
 		return j.resolve(ctx, d.lease, record.Upheld, nil)
 	}
 	j.mu.Lock()
-	mine, known := j.found[d.lease]
+	mine, known := j.verdicts[d.lease]
 	j.mu.Unlock()
 	if !known {
-		v, err := j.look(ctx, d)
+		v, err := j.evaluate(ctx, d)
 		if err == nil {
-			mine, err = j.consent(d.lease, v)
+			mine, err = j.signVerdict(d.lease, v)
 		}
-		if err != nil && over {
+		if err != nil && expired {
 			return j.resolve(ctx, d.lease, record.Undecided, nil)
 		}
-		if errors.Is(err, errNotAsked) || errors.Is(err, errLater) {
+		if errors.Is(err, errNotAuditor) || errors.Is(err, errBackoff) {
 			return nil
 		}
 		if err != nil {
 			return err
 		}
 		j.mu.Lock()
-		j.found[d.lease] = mine
+		j.verdicts[d.lease] = mine
 		j.mu.Unlock()
 	}
-	all := j.agree(ctx, d.lease, mine)
+	all := j.collectApprovals(ctx, d.lease, mine)
 	if len(all) >= int(max(j.cfg.Mesh.Quorum, 1)) {
 		return j.resolve(ctx, d.lease, mine.Verdict, all)
 	}
-	if over {
+	if expired {
 		return j.resolve(ctx, d.lease, record.Undecided, nil)
 	}
 	return nil
 }
 
-func verdictOn(lease record.Ref, v record.Verdict) record.Entry {
+func verdictEntry(lease record.Ref, v record.Verdict) record.Entry {
 	return record.Entry{V: 1, Kind: record.TypeResolve, Idem: sha256.Sum256(append([]byte("resolve"), lease[:]...)), Resolve: &record.Resolve{Lease: lease, Verdict: v}}
 }
 
-func (j *Judge) consent(lease record.Ref, v record.Verdict) (wire.JudgeReply, error) {
-	matter, err := record.Matter(j.cfg.Mesh, verdictOn(lease, v))
+func (j *Judge) signVerdict(lease record.Ref, v record.Verdict) (wire.JudgeReply, error) {
+	matter, err := record.Matter(j.cfg.Mesh, verdictEntry(lease, v))
 	if err != nil {
 		return wire.JudgeReply{}, err
 	}
@@ -228,15 +229,15 @@ func (j *Judge) consent(lease record.Ref, v record.Verdict) (wire.JudgeReply, er
 	return wire.JudgeReply{Verdict: v, Consent: a}, err
 }
 
-// agree returns the consents of those keepers that have found the same, this one's first.
-func (j *Judge) agree(ctx context.Context, lease record.Ref, mine wire.JudgeReply) []record.Signed[record.Approval] {
+// collectApprovals returns the approvals of the keepers that reached the same verdict, starting with this keeper's.
+func (j *Judge) collectApprovals(ctx context.Context, lease record.Ref, mine wire.JudgeReply) []record.Signed[record.Approval] {
 	all := []record.Signed[record.Approval]{mine.Consent}
 	for _, k := range j.cfg.Mesh.Keepers {
 		id := k.Key.ID()
 		if id == j.cfg.Key.ID() || len(all) >= int(j.cfg.Mesh.Quorum) {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(ctx, lookTime)
+		ctx, cancel := context.WithTimeout(ctx, keeperTimeout)
 		r, err := wire.Call(ctx, j.cfg.Open, id, wire.Judge, wire.JudgeRequest{Lease: lease})
 		cancel()
 		if err == nil && r.Consent.By() == id && r.Consent.Value == mine.Consent.Value {
@@ -246,14 +247,14 @@ func (j *Judge) agree(ctx context.Context, lease record.Ref, mine wire.JudgeRepl
 	return all
 }
 
-// resolve ends a dispute. Another keeper may have done so meanwhile.
+// resolve writes the verdict to the ledger. It is not an error if another keeper has already done so.
 func (j *Judge) resolve(ctx context.Context, lease record.Ref, v record.Verdict, by []record.Signed[record.Approval]) error {
-	e := verdictOn(lease, v)
+	e := verdictEntry(lease, v)
 	e.Approvals = by
 	_, err := j.cfg.Author.Append(ctx, e)
 	switch {
 	case err == nil:
-		j.cfg.Log.Info("a dispute has ended", "lease", lease, "verdict", v, "keepers", len(by))
+		j.cfg.Log.Info("dispute resolved", "lease", lease, "verdict", v, "keepers", len(by))
 	case wire.Is(err, wire.Invalid):
 		j.cfg.Log.Debug("judge", "lease", lease, "err", err)
 		return nil
@@ -261,62 +262,62 @@ func (j *Judge) resolve(ctx context.Context, lease record.Ref, v record.Verdict,
 	return err
 }
 
-// errLater says that what could not be replayed is not to be tried again yet: it may have taken as long
-// as a replay can.
-var errLater = errors.New("it could not be replayed, and will be tried again")
+// errBackoff means that a replay failed recently and is not due for a retry. Retries are spaced out because a failed
+// replay may have run for its full time limit.
+var errBackoff = errors.New("replay failed and will be retried later")
 
-const retry = 3_600_000
+const replayRetryDelay = 3_600_000
 
-// errNotAsked says that the job's tenant has named other keepers.
-var errNotAsked = errors.New("it may not audit the job")
+// errNotAuditor means that the tenant chose other keepers to audit the job.
+var errNotAuditor = errors.New("this keeper is not an auditor of the job")
 
-// look replays a challenged task. An error says that it could not yet: who has had a day to
-// show its part, and does not, is wrong, be it the challenger's side with the body and the module or
-// the provider with the transcript.
-func (j *Judge) look(ctx context.Context, d dispute) (record.Verdict, error) {
+// evaluate replays a challenged task and returns the verdict. An error means that no verdict is possible yet. A party
+// that withholds its evidence for a day loses: the challenger's gateway must serve the body and the module, and the
+// provider must serve the transcript.
+func (j *Judge) evaluate(ctx context.Context, d dispute) (record.Verdict, error) {
 	now := record.At(j.cfg.Now())
-	if now < j.again[d.lease] {
-		return 0, errLater
+	if now < j.retryAt[d.lease] {
+		return 0, errBackoff
 	}
 	late := now > d.deadline-record.Judging+evidenceTimeout
-	x, gateway, err := j.entered(ctx, d.lease)
+	x, gateway, err := j.loadCase(ctx, d.lease)
 	if err != nil {
 		return 0, err
 	}
 	if !slices.Contains(j.cfg.Mesh.Judges(x.Terms), j.cfg.Key.PublicKey()) {
-		return 0, errNotAsked
+		return 0, errNotAuditor
 	}
-	if err := j.work(ctx, x, gateway); err != nil {
+	if err := j.fetchModule(ctx, x, gateway); err != nil {
 		if late {
-			j.cfg.Log.Warn("judge: the gateway does not show what was run", "lease", d.lease, "err", err)
+			j.cfg.Log.Warn("judge: gateway did not serve the job body and module", "lease", d.lease, "err", err)
 			return record.Dismissed, nil
 		}
 		return 0, err
 	}
 	if err := j.fetchTranscript(ctx, x, *d.answer, d.by, gateway); err != nil {
 		if late {
-			j.cfg.Log.Warn("judge: the provider shows no transcript", "lease", d.lease, "err", err)
+			j.cfg.Log.Warn("judge: provider did not serve the transcript", "lease", d.lease, "err", err)
 			return record.Upheld, nil
 		}
 		return 0, err
 	}
 	ok, found, err := x.Replay(ctx, j.cfg.Pool)
 	if err != nil {
-		j.again[d.lease] = record.At(j.cfg.Now()) + retry
+		j.retryAt[d.lease] = record.At(j.cfg.Now()) + replayRetryDelay
 		return 0, err
 	}
-	j.cfg.Log.Info("a challenged task was replayed", "job", x.Job.JobID(), "holds", ok, "last", found[len(found)-1].Detail)
+	j.cfg.Log.Info("replayed challenged task", "job", x.Job.JobID(), "holds", ok, "last", found[len(found)-1].Detail)
 	if ok {
 		return record.Dismissed, nil
 	}
 	return record.Upheld, nil
 }
 
-// evidenceTimeout is how long each side may fail, after the answer, to show its part.
+// evidenceTimeout is how many milliseconds each party has to serve its evidence, counted from the answer.
 const evidenceTimeout = 24 * 3_600_000
 
-// entered brings what the log has of a task, and who supervised it.
-func (j *Judge) entered(ctx context.Context, lease record.Ref) (x *Case, gateway record.NodeID, err error) {
+// loadCase reads a lease's receipt and job from the ledger. It also returns the gateway that supervised the job.
+func (j *Judge) loadCase(ctx context.Context, lease record.Ref) (x *Case, gateway record.NodeID, err error) {
 	x = &Case{Params: j.cfg.Mesh.Params}
 	err = j.entries(ctx, wire.QueryRequest{Lease: lease, Kind: record.TypeSettle}, func(_ record.Millis, e record.Signed[record.Entry]) {
 		x.Receipt, x.Job = e.Value.Settle.Receipt, e.Value.Settle.Receipt.Value.Job
@@ -329,30 +330,30 @@ func (j *Judge) entered(ctx context.Context, lease record.Ref) (x *Case, gateway
 	return x, x.Terms.Delegate, err
 }
 
-// work brings what was run: body and module, which the gateway serves.
-func (j *Judge) work(ctx context.Context, x *Case, gateway record.NodeID) (err error) {
-	if err := j.sealed(ctx, x.Terms.Body, wire.SealBody, &x.Body, gateway); err != nil {
+// fetchModule fetches the job's body and module from the gateway.
+func (j *Judge) fetchModule(ctx context.Context, x *Case, gateway record.NodeID) (err error) {
+	if err := j.readSealed(ctx, x.Terms.Body, wire.SealBody, &x.Body, gateway); err != nil {
 		return fmt.Errorf("body: %w", err)
 	}
 	x.Module, err = j.read(ctx, x.Body.Module, maxModule, gateway)
 	return err
 }
 
-// fetchTranscript brings the transcript that an answer leads to.
+// fetchTranscript fetches the transcript listed in the manifest that the answer points to.
 func (j *Judge) fetchTranscript(ctx context.Context, x *Case, a record.Answer, from ...record.NodeID) (err error) {
 	var m record.Manifest
-	if err := j.sealed(ctx, a.Opening, wire.SealManifest, &m, from...); err != nil {
+	if err := j.readSealed(ctx, a.Opening, wire.SealManifest, &m, from...); err != nil {
 		return fmt.Errorf("opening: %w", err)
 	}
 	if m.Transcript.Size == 0 {
-		return errors.New("the opening has no transcript")
+		return errors.New("the manifest in the provider's answer has no transcript")
 	}
 	x.Tape, err = j.read(ctx, m.Transcript, transcript.Max, from...)
 	return err
 }
 
-// sealed reads a document that was sealed to the keepers.
-func (j *Judge) sealed(ctx context.Context, ref record.Ref, what string, into any, from ...record.NodeID) error {
+// readSealed fetches and decodes a document that was sealed to the keepers.
+func (j *Judge) readSealed(ctx context.Context, ref record.Ref, what string, into any, from ...record.NodeID) error {
 	b, err := j.read(ctx, record.Blob{Ref: ref}, maxSealed, from...)
 	if err == nil {
 		b, err = j.opener.Open(b, what)
@@ -365,6 +366,6 @@ func (j *Judge) sealed(ctx context.Context, ref record.Ref, what string, into an
 
 const maxSealed = 16 << 20 // bytes
 
-func (j *Judge) read(ctx context.Context, b record.Blob, most uint64, from ...record.NodeID) ([]byte, error) {
-	return readBlob(ctx, j.cfg.Blobs, j.cfg.Key.ID(), b, most, from...)
+func (j *Judge) read(ctx context.Context, b record.Blob, limit uint64, from ...record.NodeID) ([]byte, error) {
+	return readBlob(ctx, j.cfg.Blobs, j.cfg.Key.ID(), b, limit, from...)
 }

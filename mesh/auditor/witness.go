@@ -19,36 +19,36 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// WitnessConfig says whom a witness watches, and as who.
+// WitnessConfig configures a Witness.
 type WitnessConfig struct {
-	// Required. Key is what it cosigns with, Mesh names the keepers, Open reaches them,
-	// Author writes evidence, and File keeps the last head that was cosigned.
+	// These fields are required. Key signs cosignatures, Mesh lists the keepers, Open connects to them, Author writes
+	// fork evidence to the ledger, and File stores the last cosigned tree head.
 	Key    crypto.Signer
 	Mesh   record.Signed[record.Mesh]
 	Open   wire.Opener
 	Author *author.Author
 	File   string
 
-	// Every is how long it waits between two looks. Zero means 1 s.
+	// Every is the interval at which the keepers are polled. Zero means 1 s.
 	Every time.Duration
-	// Now stamps cosignatures. Nil means time.Now.
+	// Now supplies the timestamps of cosignatures. Nil means time.Now.
 	Now func() time.Time
 	// Log receives events. Nil means slog.Default().
 	Log *slog.Logger
 }
 
-// A Verdict says what became of a keeper's head.
+// A Verdict is the result of checking a keeper's tree head.
 type Verdict uint8
 
 // Verdicts.
 const (
-	// Cosigned means that the head leads on from the last one.
+	// Cosigned means that the head is consistent with the last cosigned head.
 	Cosigned Verdict = iota + 1
-	// Behind means that it is older: the keeper is late, or has rolled back.
+	// Behind means that the head is older than the last cosigned head: the keeper is lagging or has rolled back.
 	Behind
-	// Refused means that it does not lead on, and the keeper signs nothing to prove it by.
+	// Refused means that the head is inconsistent, but there is no signed proof of a fork.
 	Refused
-	// Forked means that the keeper has signed two logs, and that the evidence is written.
+	// Forked means that the keeper signed two conflicting logs. The evidence has been written to the ledger.
 	Forked
 )
 
@@ -62,27 +62,26 @@ func (v Verdict) String() string {
 	return verdicts[v]
 }
 
-// A Witness cosigns only heads that lead on from the last one it cosigned, whichever keeper
-// shows them, so a keeper cannot tell two parties two stories: who demands the witness's
-// cosignature gets one of them. Heads that contradict each other become evidence in the log.
-// It is used by one goroutine at a time.
+// A Witness prevents split-view attacks. It cosigns a tree head, from any keeper, only if the head is consistent with
+// the last one it cosigned, so all clients that require its cosignature see the same log. Conflicting heads are
+// written to the ledger as evidence. A Witness is not safe for concurrent use.
 type Witness struct {
-	cfg  WitnessConfig
-	last tree.Head // on disk before it is cosigned
-	told map[record.NodeID]Verdict
+	cfg    WitnessConfig
+	last   tree.Head // last cosigned head; written to disk before it is signed
+	logged map[record.NodeID]Verdict
 }
 
-// OpenWitness returns a witness that goes on from the head in its file.
+// OpenWitness returns a witness that resumes from the tree head stored in c.File.
 func OpenWitness(c WitnessConfig) (*Witness, error) {
 	c.Every = cmp.Or(c.Every, time.Second)
 	c.Log = cmp.Or(c.Log, slog.Default())
 	if c.Now == nil {
 		c.Now = time.Now
 	}
-	w := &Witness{cfg: c, told: map[record.NodeID]Verdict{}}
+	w := &Witness{cfg: c, logged: map[record.NodeID]Verdict{}}
 	b, err := os.ReadFile(c.File)
 	if errors.Is(err, fs.ErrNotExist) {
-		return w, nil // the first head is taken as it is
+		return w, nil // trust on first use: the first head is accepted without a consistency proof
 	}
 	if err == nil {
 		w.last, err = tree.Open(string(b), c.Mesh)
@@ -93,14 +92,14 @@ func OpenWitness(c WitnessConfig) (*Witness, error) {
 	return w, nil
 }
 
-// Run looks at every keeper, over and over, until ctx ends.
+// Run polls every keeper until ctx is cancelled.
 func (w *Witness) Run(ctx context.Context) error {
 	tick := time.NewTicker(w.cfg.Every)
 	defer tick.Stop()
 	for {
 		for _, k := range w.cfg.Mesh.Value.Keepers {
 			v, err := w.Look(ctx, k.Key.ID())
-			w.tell(k.Key.ID(), v, err)
+			w.logChange(k.Key.ID(), v, err)
 		}
 		select {
 		case <-tick.C:
@@ -110,26 +109,26 @@ func (w *Witness) Run(ctx context.Context) error {
 	}
 }
 
-// tell logs what has changed. A keeper that does not answer is news for its operator.
-func (w *Witness) tell(keeper record.NodeID, v Verdict, err error) {
+// logChange logs a keeper's verdict when it changes. It leaves an unreachable keeper to that keeper's operator.
+func (w *Witness) logChange(keeper record.NodeID, v Verdict, err error) {
 	switch {
-	case v == 0 || v == w.told[keeper]:
+	case v == 0 || v == w.logged[keeper]:
 		return
 	case v == Cosigned:
-		w.cfg.Log.Info("witness: cosigns", "keeper", keeper.Short())
+		w.cfg.Log.Info("witness: cosigning tree heads", "keeper", keeper.Short())
 	default:
-		w.cfg.Log.Warn("witness: does not cosign", "keeper", keeper.Short(), "why", v, "err", err)
+		w.cfg.Log.Warn("witness: refusing to cosign", "keeper", keeper.Short(), "why", v, "err", err)
 	}
-	w.told[keeper] = v
+	w.logged[keeper] = v
 }
 
-// lookTime is what a keeper has for all its answers.
-const lookTime = 10 * time.Second
+// keeperTimeout bounds all RPCs of one check of a keeper.
+const keeperTimeout = 10 * time.Second
 
-// Look judges the newest head of one keeper, and cosigns it or brings evidence. There is
-// no verdict where the keeper did not answer.
+// Check verifies a keeper's latest tree head, and either cosigns it or reports a fork. The verdict is zero if the
+// keeper did not respond.
 func (w *Witness) Look(ctx context.Context, keeper record.NodeID) (Verdict, error) {
-	ctx, cancel := context.WithTimeout(ctx, lookTime)
+	ctx, cancel := context.WithTimeout(ctx, keeperTimeout)
 	defer cancel()
 	head, err := w.head(ctx, keeper, 0)
 	if err != nil {
@@ -141,7 +140,7 @@ func (w *Witness) Look(ctx context.Context, keeper record.NodeID) (Verdict, erro
 	case w.last.Note == "", head.Size == w.last.Size && head.Root == w.last.Root:
 		return w.cosign(ctx, head)
 	case head.Size == w.last.Size:
-		return w.accuse(ctx, head)
+		return w.reportFork(ctx, head)
 	}
 	path, err := wire.Call(ctx, w.cfg.Open, keeper, wire.Consistency, wire.ConsistencyRequest{Older: w.last.Size, Newer: head.Size})
 	if err != nil {
@@ -150,15 +149,15 @@ func (w *Witness) Look(ctx context.Context, keeper record.NodeID) (Verdict, erro
 	if tree.CheckConsistency(w.last, head, path.Path) == nil {
 		return w.cosign(ctx, head)
 	}
-	// It goes on from another log: what was its head where ours was?
+	// The keeper's log has diverged. Get its signed head at the size of our last head, to use as evidence.
 	then, err := w.head(ctx, keeper, w.last.Size)
 	if err != nil {
 		return Refused, err
 	}
-	return w.accuse(ctx, then)
+	return w.reportFork(ctx, then)
 }
 
-// head asks for a keeper's head, of now or of an older size, and verifies it.
+// head fetches and verifies a keeper's tree head at the given size. Zero means the latest.
 func (w *Witness) head(ctx context.Context, keeper record.NodeID, size uint64) (tree.Head, error) {
 	rep, err := wire.Call(ctx, w.cfg.Open, keeper, wire.Head, wire.HeadRequest{Size: size})
 	if err != nil {
@@ -166,17 +165,17 @@ func (w *Witness) head(ctx context.Context, keeper record.NodeID, size uint64) (
 	}
 	head, err := tree.Open(rep.Note, w.cfg.Mesh)
 	if err == nil && size > 0 && head.Size != size {
-		err = fmt.Errorf("%w: of %d entries where %d were asked for", tree.ErrHead, head.Size, size)
+		err = fmt.Errorf("%w: got size %d, want %d", tree.ErrHead, head.Size, size)
 	}
 	return head, err
 }
 
-// cosign keeps the head, then tells every keeper: none can have the cosignature of a head
-// that this witness may forget.
+// cosign stores the head on disk and then sends the cosignature to every keeper. In that order, a crash cannot make
+// the witness forget a head that it has signed.
 func (w *Witness) cosign(ctx context.Context, head tree.Head) (Verdict, error) {
 	if head.Size > w.last.Size || w.last.Note == "" {
 		if err := durable.WriteFile(w.cfg.File, []byte(head.Note)); err != nil {
-			return 0, fmt.Errorf("keep the last head: %w", err)
+			return 0, fmt.Errorf("store the last tree head: %w", err)
 		}
 		w.last = head
 	}
@@ -192,11 +191,11 @@ func (w *Witness) cosign(ctx context.Context, head tree.Head) (Verdict, error) {
 	return Cosigned, errors.Join(errs...)
 }
 
-// accuse writes the evidence that a head and the last one are against who signed both.
-func (w *Witness) accuse(ctx context.Context, head tree.Head) (Verdict, error) {
+// reportFork writes fork evidence against the keepers that signed both head and the last cosigned head.
+func (w *Witness) reportFork(ctx context.Context, head tree.Head) (Verdict, error) {
 	all, err := tree.Forks(w.last.Note, head.Note, w.cfg.Mesh)
 	if err != nil {
-		return Refused, err // they agree, or nobody signed both
+		return Refused, err // the heads are consistent, or no keeper signed both
 	}
 	for _, e := range all {
 		body, err := record.Encode(e)
@@ -205,9 +204,9 @@ func (w *Witness) accuse(ctx context.Context, head tree.Head) (Verdict, error) {
 		}
 		_, err = w.cfg.Author.Append(ctx, record.Entry{Kind: record.TypeEvidence, Idem: sha256.Sum256(body), Evidence: &e})
 		if wire.Is(err, wire.Unavailable) || ctx.Err() != nil {
-			return 0, err // the next look finds it again
+			return 0, err // the next check will detect the fork again
 		}
-		if err != nil { // such as that the keeper was convicted of it before
+		if err != nil { // for example, the ledger already has evidence of this fork
 			return Forked, err
 		}
 	}

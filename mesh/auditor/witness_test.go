@@ -37,8 +37,8 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// A court has two keepers, either of whom may sign a tree head, and a witness.
-type court struct {
+// A testMesh has one witness and two keepers, each of which can sign a tree head alone.
+type testMesh struct {
 	t                              *testing.T
 	suspect, honest, witness, mint ed25519.PrivateKey
 	mesh                           record.Signed[record.Mesh]
@@ -46,25 +46,25 @@ type court struct {
 	busy                           sync.WaitGroup
 }
 
-func newCourt(t *testing.T) *court {
-	c := &court{t: t, suspect: newKey(1), honest: newKey(2), witness: newKey(3), mint: newKey(4), muxes: map[record.NodeID]*wire.Mux{}}
+func newTestMesh(t *testing.T) *testMesh {
+	c := &testMesh{t: t, suspect: newKey(1), honest: newKey(2), witness: newKey(3), mint: newKey(4), muxes: map[record.NodeID]*wire.Mux{}}
 	t.Cleanup(c.busy.Wait)
-	c.mesh = must(record.Sign(c.honest, record.Mesh{Name: "court", Quorum: 1, Mint: member(c.mint).Key, Params: record.DefaultParams(),
+	c.mesh = must(record.Sign(c.honest, record.Mesh{Name: "test", Quorum: 1, Mint: member(c.mint).Key, Params: record.DefaultParams(),
 		Keepers: []record.Member{member(c.honest), member(c.suspect)}, Witnesses: []record.Member{member(c.witness)}}))
 	return c
 }
 
 // Open implements wire.Opener.
-func (c *court) Open(ctx context.Context, to record.NodeID, _ string) (io.ReadWriteCloser, error) {
+func (c *testMesh) Open(ctx context.Context, to record.NodeID, _ string) (io.ReadWriteCloser, error) {
 	here, there := net.Pipe()
 	c.busy.Go(func() { c.muxes[to].Serve(context.WithoutCancel(ctx), member(c.witness).Key.ID(), there) })
 	return here, nil
 }
 
-// keep lets a keeper have a log of these entries.
-func (c *court) keep(by ed25519.PrivateKey, log ...record.Raw) *ledger.Ledger {
+// startKeeper starts a keeper whose log contains the given entries.
+func (c *testMesh) startKeeper(by ed25519.PrivateKey, log ...record.Raw) *ledger.Ledger {
 	c.t.Helper()
-	at := time.UnixMilli(1_800_000_000_000) // equal logs have equal times
+	at := time.UnixMilli(1_800_000_000_000) // a fixed clock makes equal entries produce equal logs
 	l := must(ledger.Open("ledger", c.mesh, by, ledger.Config{FS: vfs.NewMem(), Log: slog.New(slog.DiscardHandler), Now: func() time.Time { return at }}))
 	c.t.Cleanup(func() { l.Close() })
 	for _, o := range must(l.Apply(log)) {
@@ -79,25 +79,24 @@ func (c *court) keep(by ed25519.PrivateKey, log ...record.Raw) *ledger.Ledger {
 	return l
 }
 
-// entry signs e as its author's entry of that number.
-func (c *court) entry(by ed25519.PrivateKey, seq uint64, e record.Entry) record.Raw {
+// entry signs e as the author's entry with sequence number seq.
+func (c *testMesh) entry(by ed25519.PrivateKey, seq uint64, e record.Entry) record.Raw {
 	e.V, e.Seq, e.Idem = 1, seq, record.Ref{byte(seq), byte(e.Kind), by[0]}
 	return must(record.Sign(by, e)).Raw()
 }
 
-func (c *court) deposit(seq uint64, name string) record.Raw {
+func (c *testMesh) deposit(seq uint64, name string) record.Raw {
 	return c.entry(c.mint, seq, record.Entry{Kind: record.TypeDeposit, Deposit: &record.Deposit{To: member(c.witness).Key.ID(), Amount: 9, External: name}})
 }
 
-func (c *court) open(file string) *Witness {
+func (c *testMesh) open(file string) *Witness {
 	return must(OpenWitness(WitnessConfig{Key: c.witness, Mesh: c.mesh, Open: c, Author: author.New(c.witness, c, c.mesh.Value), File: file, Log: slog.New(slog.DiscardHandler)}))
 }
 
-// TestByzantine shows a witness what a keeper may do with a log that the witness knows. An
-// honest one is cosigned, one that rolls back is not, and whoever tells another story is
-// convicted in the log of the keeper that did not.
-func TestByzantine(t *testing.T) {
-	c := newCourt(t)
+// A keeper changes a log that the witness has already cosigned. The witness must cosign an honest extension, refuse a
+// rollback, and report a fork to the honest keeper's log.
+func TestWitnessDetectsByzantineKeeper(t *testing.T) {
+	c := newTestMesh(t)
 	a, b, d, e := c.deposit(0, "a"), c.deposit(1, "b"), c.deposit(2, "d"), c.deposit(3, "e")
 	x := c.entry(c.witness, 0, record.Entry{Kind: record.TypeTransfer, Transfer: &record.Transfer{To: member(c.honest).Key.ID(), Amount: 1}})
 	known := []record.Raw{a, b, x, d}
@@ -106,37 +105,37 @@ func TestByzantine(t *testing.T) {
 		want Verdict
 	}{
 		"stays":             {known, Cosigned},
-		"goes on":           {append(slices.Clone(known), e), Cosigned},
+		"extends the log":   {append(slices.Clone(known), e), Cosigned},
 		"rolls back":        {[]record.Raw{a, b}, Behind},
 		"forks":             {[]record.Raw{a, b, x, c.deposit(2, "other")}, Forked},
-		"forks and goes on": {[]record.Raw{a, b, x, c.deposit(2, "other"), e}, Forked},
+		"forks and extends": {[]record.Raw{a, b, x, c.deposit(2, "other"), e}, Forked},
 		"omits":             {[]record.Raw{a, b, d, e}, Forked},
 		"re-orders":         {[]record.Raw{a, b, d, x}, Forked},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newCourt(t)
+			c := newTestMesh(t)
 			file := filepath.Join(t.TempDir(), "head")
-			c.keep(c.suspect, known...)
-			honest := c.keep(c.honest, known...)
+			c.startKeeper(c.suspect, known...)
+			honest := c.startKeeper(c.honest, known...)
 			suspect := member(c.suspect).Key
 			if v, err := c.open(file).Look(t.Context(), suspect.ID()); v != Cosigned || err != nil {
-				t.Fatalf("at first: %v, %v", v, err)
+				t.Fatalf("first check: %v, %v; want cosigned", v, err)
 			}
-			c.keep(c.suspect, tc.then...)
+			c.startKeeper(c.suspect, tc.then...)
 			if tc.want == Cosigned {
-				honest = c.keep(c.honest, tc.then...)
+				honest = c.startKeeper(c.honest, tc.then...)
 			}
-			v, err := c.open(file).Look(t.Context(), suspect.ID()) // it goes on from its file
+			v, err := c.open(file).Look(t.Context(), suspect.ID()) // the reopened witness resumes from its file
 			if v != tc.want || err != nil {
 				t.Errorf("%v, %v; want %v", v, err, tc.want)
 			}
-			c.judge(honest, v, uint64(len(tc.then)))
+			c.checkOutcome(honest, v, uint64(len(tc.then)))
 		})
 	}
 }
 
-// judge checks what a verdict leaves at the honest keeper.
-func (c *court) judge(l *ledger.Ledger, v Verdict, size uint64) {
+// checkOutcome checks the evidence and cosignatures that the honest keeper holds after verdict v.
+func (c *testMesh) checkOutcome(l *ledger.Ledger, v Verdict, size uint64) {
 	c.t.Helper()
 	var convicted []record.PublicKey
 	for row, err := range l.Query(c.t.Context(), ledger.Query{Kind: record.TypeEvidence}) {

@@ -8,15 +8,15 @@ import (
 	"idlemesh/mesh/author"
 )
 
-// Append writes an entry of the client's own to the log, and returns its index. Its Idem
-// makes a second Append the same entry.
+// Append signs an entry with the client's key, writes it to the ledger and returns its index. It is idempotent:
+// e.Idem is the idempotency key.
 func (c *Client) Append(ctx context.Context, e record.Entry) (uint64, error) {
 	at, err := c.author.Append(ctx, e)
 	return at.Index, err
 }
 
-// AppendAs writes an entry that another of the user's keys signs, such as its node's.
+// AppendAs is like Append but signs with another of the user's keys, such as a node key.
 func (c *Client) AppendAs(ctx context.Context, key crypto.Signer, e record.Entry) (uint64, error) {
-	at, err := author.New(key, c.end, c.mesh.Value).Append(ctx, e)
+	at, err := author.New(key, c.endpoint, c.mesh.Value).Append(ctx, e)
 	return at.Index, err
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// identify returns which file this is, and when it last changed by a time that no program can set.
+// identify returns the file's device and inode, and its ctime, which programs cannot set.
 func identify(i fs.FileInfo) (inode string, changed time.Time) {
 	if st, ok := i.Sys().(*syscall.Stat_t); ok {
 		return fmt.Sprint(st.Dev, st.Ino), time.Unix(st.Ctim.Unix())

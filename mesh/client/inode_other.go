@@ -7,5 +7,5 @@ import (
 	"time"
 )
 
-// identify knows only when a file was last written.
+// identify returns only the modification time, because no inode is available on this platform.
 func identify(i fs.FileInfo) (inode string, changed time.Time) { return "", i.ModTime() }

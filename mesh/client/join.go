@@ -12,15 +12,15 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Join fetches the mesh file with that id from whoever answers at addr, host:port. It
-// need not be a node that one knows, since the file is checked against its hash.
+// Join fetches the mesh file with the given id from the node at addr (host:port). The node need not be trusted,
+// because id is the file's hash and is verified.
 func Join(ctx context.Context, key identity.Key, addr string, id record.Ref) (record.Signed[record.Mesh], error) {
 	m, _, err := Config{}.Join(ctx, key, addr, id)
 	return m, err
 }
 
-// Join is the function Join over c's network. It also returns the path that it took, and
-// notes in c.Book where the mesh's nodes are.
+// Join is like the package-level Join but uses c's network settings. It also returns the network path it used, and
+// records the addresses of the mesh's nodes in c.Book.
 func (c Config) Join(ctx context.Context, key identity.Key, addr string, id record.Ref) (m record.Signed[record.Mesh], p wire.Path, err error) {
 	end, err := connect(key, record.Mesh{}, c)
 	if err != nil {
@@ -33,15 +33,15 @@ func (c Config) Join(ctx context.Context, key identity.Key, addr string, id reco
 	}
 	if err != nil {
 		return m, p, &wire.Error{Code: wire.Unavailable, Text: fmt.Sprintf("join: %v", err),
-			Next: "check the address, that a node of the mesh runs there, and that its firewall lets the port in for UDP and TCP; behind a proxy, set HTTPS_PROXY"}
+			Next: "check the address, that a node of the mesh is running there, and that its firewall allows the port for UDP and TCP; behind a proxy, set HTTPS_PROXY"}
 	}
 	rep, err := wire.Call(ctx, end, who, wire.MeshFile, wire.MeshRequest{})
 	if err != nil {
 		return m, p, fmt.Errorf("join: %w", err)
 	}
 	if got := rep.File.Ref(); got != id {
-		return m, p, &wire.Error{Code: wire.Unverified, Text: fmt.Sprintf("join: the node at %s is of another mesh: %s", addr, got),
-			Next: "ask whoever runs the mesh for its ADDR#MESHID"}
+		return m, p, &wire.Error{Code: wire.Unverified, Text: fmt.Sprintf("join: the node at %s belongs to another mesh: %s", addr, got),
+			Next: "ask the mesh's operator for its ADDR#MESHID"}
 	}
 	if err := errors.Join(c.Book.Joined(who, addr), askAddresses(ctx, end, who, rep.File.Value, c.Book)); err != nil {
 		return m, p, fmt.Errorf("join: %w", err)
@@ -49,10 +49,10 @@ func (c Config) Join(ctx context.Context, key identity.Key, addr string, id reco
 	return rep.File, wire.Path(end.Path(who)), nil
 }
 
-// Connect returns once the gateway has answered, and notes in Config.Book where it says
-// that the mesh's nodes are. Other calls connect by themselves.
+// Connect waits for the gateway to respond, and records the node addresses that it reports in Config.Book. Calling it
+// is optional, since other calls connect on demand.
 func (c *Client) Connect(ctx context.Context) error {
-	err := askAddresses(ctx, c.end, c.Gateway(), c.mesh.Value, c.book)
+	err := askAddresses(ctx, c.endpoint, c.Gateway(), c.mesh.Value, c.book)
 	if p := c.Path(); wire.Is(err, wire.Unavailable) && p.Way == "none" {
 		return wire.Refuse(wire.Unavailable, p.Why)
 	}
@@ -61,20 +61,20 @@ func (c *Client) Connect(ctx context.Context) error {
 
 func askAddresses(ctx context.Context, end *mesh.Endpoint, who record.NodeID, m record.Mesh, book address.Book) error {
 	rep, err := wire.Call(ctx, end, who, wire.Addresses, wire.AddressesRequest{})
-	if wire.Is(err, wire.Invalid) { // a release that tells none
+	if wire.Is(err, wire.Invalid) { // an older release without the Addresses RPC
 		return nil
 	}
 	if err == nil {
-		_ = book.Hear(m, who, rep.Of) // a home that cannot be written goes on with what it has
+		_ = book.Hear(m, who, rep.Of) // if the address book is read-only, keep using the known addresses
 	}
 	return err
 }
 
-// Path says how the gateway is reached now, or why it is not.
-func (c *Client) Path() wire.Path { return wire.Path(c.end.Path(c.Gateway())) }
+// Path reports how the gateway is currently reached, or why it is unreachable.
+func (c *Client) Path() wire.Path { return wire.Path(c.endpoint.Path(c.Gateway())) }
 
-// Paths asks a node of which the caller is the operator how it reaches the gateways.
+// Paths asks a node how it reaches the gateways. The caller must be the node's operator.
 func (c *Client) Paths(ctx context.Context, id record.NodeID) ([]wire.Path, error) {
-	rep, err := wire.Call(ctx, c.end, id, wire.Paths, wire.PathsRequest{})
+	rep, err := wire.Call(ctx, c.endpoint, id, wire.Paths, wire.PathsRequest{})
 	return rep.Paths, err
 }

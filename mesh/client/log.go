@@ -11,13 +11,12 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Query yields entries of the log, unchecked: Prove checks one.
+// Query yields ledger entries without verifying them. Use Prove to verify an entry.
 func (c *Client) Query(ctx context.Context, q wire.QueryRequest) iter.Seq2[wire.Row, error] {
 	return wire.AskStream(ctx, c.keepers, wire.Query, q)
 }
 
-// Prove returns a proof that the entry at index is in the log, checked under the mesh
-// file's keys.
+// Prove returns an inclusion proof for the entry at index, verified against the keys in the mesh file.
 func (c *Client) Prove(ctx context.Context, index uint64) (tree.Proof, error) {
 	rep, err := wire.Ask(ctx, c.keepers, wire.Prove, wire.ProveRequest{Index: index})
 	if err != nil {
@@ -37,8 +36,7 @@ func (c *Client) Prove(ctx context.Context, index uint64) (tree.Proof, error) {
 	return p, nil
 }
 
-// Receipt returns a proof as a COSE Receipt (RFC 9942), checked under the mesh file's
-// keys.
+// Receipt returns an inclusion proof as a COSE Receipt (RFC 9942), verified against the keys in the mesh file.
 func (c *Client) Receipt(ctx context.Context, index uint64) ([]byte, tree.Proven, error) {
 	rep, err := wire.Ask(ctx, c.keepers, wire.Prove, wire.ProveRequest{Index: index, COSE: true})
 	if err != nil {
@@ -54,32 +52,31 @@ func (c *Client) Receipt(ctx context.Context, index uint64) ([]byte, tree.Proven
 	return rep.Receipt, got, nil
 }
 
-// HeadAt is the tree head that the log had at a size it has reached; zero means now.
+// HeadAt returns the ledger's tree head at an earlier size. Zero means the latest.
 func (c *Client) HeadAt(ctx context.Context, size uint64) (wire.HeadReply, error) {
 	return wire.Ask(ctx, c.keepers, wire.Head, wire.HeadRequest{Size: size})
 }
 
-// Consistency returns the path that proves the log of older entries to be the beginning
-// of that of newer ones. tree.CheckConsistency checks it.
+// Consistency returns a Merkle consistency proof between two ledger sizes. Verify it with tree.CheckConsistency.
 func (c *Client) Consistency(ctx context.Context, older, newer uint64) ([]record.Ref, error) {
 	rep, err := wire.Ask(ctx, c.keepers, wire.Consistency, wire.ConsistencyRequest{Older: older, Newer: newer})
 	return rep.Path, err
 }
 
-// Tile returns a C2SP tlog-tile of the log, or an entry bundle, unchecked.
+// Tile returns a C2SP tlog-tile or an entry bundle of the ledger, without verifying it.
 func (c *Client) Tile(ctx context.Context, q wire.TileRequest) ([]byte, error) {
 	rep, err := wire.Ask(ctx, c.keepers, wire.Tile, q)
 	return rep.Data, err
 }
 
-// Backup has a keeper of which the caller is the operator copy its ledger to a folder on
-// its own machine, and returns the tree head that the copy has at least.
+// Backup tells a keeper to copy its ledger to a directory on the keeper's machine, and returns a tree head that the
+// copy covers. The caller must be the keeper's operator.
 func (c *Client) Backup(ctx context.Context, id record.NodeID, dir string) (wire.HeadReply, error) {
-	return wire.Call(ctx, c.end, id, wire.Backup, wire.BackupRequest{Dir: dir})
+	return wire.Call(ctx, c.endpoint, id, wire.Backup, wire.BackupRequest{Dir: dir})
 }
 
-// ReadLog calls each with every entry of the log, in order, and then checks that they are all and
-// only those under a tree head that the keepers have signed. After an error none of them counts.
+// ReadLog calls each for every ledger entry in order, and then verifies that exactly these entries hash to a tree
+// head signed by the keepers. If it returns an error, the caller must discard all entries it was given.
 func (c *Client) ReadLog(ctx context.Context, each func(row wire.Row, e record.Signed[record.Entry], size uint64)) (tree.Head, error) {
 	rep, err := c.Head(ctx)
 	if err != nil {
@@ -106,12 +103,12 @@ func (c *Client) ReadLog(ctx context.Context, each func(row wire.Row, e record.S
 		read++
 	}
 	if read != head.Size || edge.Root() != head.Root {
-		return head, wire.Refuse(wire.Unverified, "the keeper's entries are not those of the signed tree head")
+		return head, wire.Refuse(wire.Unverified, "the keeper's entries do not match the signed tree head")
 	}
 	return head, nil
 }
 
-// Entries is Query for a reader of many entries: they come opened, their signatures checked.
+// Entries is like Query but decodes the entries and verifies their signatures.
 func (c *Client) Entries(ctx context.Context, q wire.QueryRequest) iter.Seq2[wire.OpenRow, error] {
 	return wire.OpenRows(q, c.Query(ctx, q))
 }

@@ -8,18 +8,17 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Offers lists the nodes behind a Quote, the best first. A gateway that does not know the verb
-// has none.
+// Offers lists the nodes that a Quote is based on, best first. The list is empty if the gateway lacks the RPC.
 func (c *Client) Offers(ctx context.Context, r Request) ([]wire.NodeOffer, error) {
-	return collect(wire.Stream(ctx, c.end, c.Gateway(), wire.Offers, wire.QuoteRequest{Terms: c.terms(r, record.Ref{})}))
+	return collect(wire.Stream(ctx, c.endpoint, c.Gateway(), wire.Offers, wire.QuoteRequest{Terms: c.terms(r, record.Ref{})}))
 }
 
-// Outlook estimates price, wait and chance in each tier.
+// Outlook estimates the price, the waiting time and the probability of success in each tier.
 func (c *Client) Outlook(ctx context.Context, r Request) ([]wire.TierOutlook, error) {
-	return collect(wire.Stream(ctx, c.end, c.Gateway(), wire.Outlook, wire.QuoteRequest{Terms: c.terms(r, record.Ref{})}))
+	return collect(wire.Stream(ctx, c.endpoint, c.Gateway(), wire.Outlook, wire.QuoteRequest{Terms: c.terms(r, record.Ref{})}))
 }
 
-// collect returns all replies, and none of a peer that does not know the verb.
+// collect gathers all replies of a stream. It returns an empty list if the peer does not implement the RPC.
 func collect[R any](replies iter.Seq2[R, error]) ([]R, error) {
 	list := []R{}
 	for r, err := range replies {
@@ -34,38 +33,38 @@ func collect[R any](replies iter.Seq2[R, error]) ([]R, error) {
 	return list, nil
 }
 
-// Auctions returns what a gateway has recorded, oldest first, each a signed auction.Record.
+// Auctions returns a gateway's auction records, oldest first. Each is a signed auction.Record.
 func (c *Client) Auctions(ctx context.Context, gateway record.NodeID, q wire.AuctionsRequest) ([]wire.AuctionRecord, error) {
-	return collect(wire.Stream(ctx, c.end, gateway, wire.Auctions, q))
+	return collect(wire.Stream(ctx, c.endpoint, gateway, wire.Auctions, q))
 }
 
-// Vacancies asks the nodes that have what is needed on what terms they can be reserved.
+// Vacancies returns the reservation terms that matching nodes offer for the window w.
 func (c *Client) Vacancies(ctx context.Context, needs record.Needs, w record.Window) ([]wire.Vacancy, error) {
-	list, err := collect(wire.Stream(ctx, c.end, c.Gateway(), wire.Vacancies, wire.VacancyRequest{Needs: needs, Window: w}))
+	list, err := collect(wire.Stream(ctx, c.endpoint, c.Gateway(), wire.Vacancies, wire.VacancyRequest{Needs: needs, Window: w}))
 	for i, v := range list {
 		if t := v.Terms; t != nil && (t.Value.Window != w || t.Value.Tenant != c.ID() || t.Value.Gateway != c.Gateway() || t.Value.Node != v.Node || t.By() != v.Node) {
-			list[i] = wire.Vacancy{Node: v.Node, Why: "offers other than was asked for"}
+			list[i] = wire.Vacancy{Node: v.Node, Why: "offered terms that do not match the request"}
 		}
 	}
 	return list, err
 }
 
-// Reserve books a vacancy's terms, which holds their price. Booking them again changes nothing.
+// Reserve books the terms of a vacancy and puts their price in escrow. It is idempotent.
 func (c *Client) Reserve(ctx context.Context, terms record.Signed[record.Reservation]) error {
 	mine, err := record.Sign(c.key, terms.Value)
 	if err == nil {
-		_, err = wire.Call(ctx, c.end, terms.Value.Gateway, wire.Book, record.Booking{Node: terms, Tenant: mine})
+		_, err = wire.Call(ctx, c.endpoint, terms.Value.Gateway, wire.Book, record.Booking{Node: terms, Tenant: mine})
 	}
 	return err
 }
 
-// CancelReservation ends one before its window, for a tenth of its price.
+// CancelReservation cancels a reservation before its window starts, for a fee of a tenth of its price.
 func (c *Client) CancelReservation(ctx context.Context, ref record.Ref) error {
 	_, err := c.Append(ctx, record.Entry{Kind: record.TypeBookingEnd, Idem: ref, BookingEnd: &record.BookingEnd{Reservation: ref}})
 	return err
 }
 
-// Reservations lists those that q selects, oldest first.
+// Reservations lists the reservations that match q, oldest first.
 func (c *Client) Reservations(ctx context.Context, q wire.QueryRequest) ([]wire.Booked, error) {
 	return wire.Bookings(ctx, c.keepers, q)
 }

@@ -10,26 +10,26 @@ import (
 	"idlemesh/mesh/blob"
 )
 
-// breakTime is how long a transfer that has begun waits for its network or gateway to come back.
-const breakTime = 3 * time.Minute
+// reconnectTimeout is how long an interrupted transfer waits for the network or the gateway to recover.
+const reconnectTimeout = 3 * time.Minute
 
-// resume repeats a transfer, which goes on where it was cut, as long as it gets further.
-// progress may be nil.
+// resume retries a resumable transfer after connection errors. It gives up once the transfer has made no progress for
+// reconnectTimeout. The progress callback may be nil.
 func resume(ctx context.Context, progress func(int64), transfer func(progress func(int64)) error) error {
 	var (
-		most  int64
-		moved time.Time
+		furthest     int64
+		lastProgress time.Time
 	)
 	for {
 		err := transfer(func(n int64) {
-			if n > most {
-				most, moved = n, time.Now()
+			if n > furthest {
+				furthest, lastProgress = n, time.Now()
 			}
 			if progress != nil {
 				progress(n)
 			}
 		})
-		if err == nil || !broke(err) || time.Since(moved) > breakTime {
+		if err == nil || !isConnectionError(err) || time.Since(lastProgress) > reconnectTimeout {
 			return err
 		}
 		select {
@@ -40,8 +40,9 @@ func resume(ctx context.Context, progress func(int64), transfer func(progress fu
 	}
 }
 
-// broke reports whether a transfer ended by its connection, and not by a refusal or a file.
-func broke(err error) bool {
+// isConnectionError reports whether a transfer failed because of its connection, rather than a refusal or a file
+// error.
+func isConnectionError(err error) bool {
 	for _, final := range []error{blob.ErrMissing, blob.ErrDenied, blob.ErrQuota, blob.ErrFull, blob.ErrChanged, mesh.ErrClosed} {
 		if errors.Is(err, final) {
 			return false

@@ -8,11 +8,11 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// fewJobs are looked up one by one; for more, it is faster to read all of the time.
-const fewJobs = 100
+// maxJobLookups is how many jobs are looked up individually. Beyond that, scanning the whole period is faster.
+const maxJobLookups = 100
 
-// Sales reads from the log, unchecked, what a node has sold since then, or every node if it is
-// zero, with the terms of the jobs. Progress is told the time of each entry.
+// Sales reads a node's sales since the given time from the ledger, with the terms of their jobs. A zero node means
+// all nodes. Inclusion proofs are not checked. The progress callback receives the time of each entry.
 func (c *Client) Sales(ctx context.Context, node record.NodeID, since record.Millis, progress func(record.Millis)) ([]sales.Sale, error) {
 	var r sales.Reader
 	jobs := map[record.Ref]*record.Signed[record.Job]{}
@@ -29,7 +29,7 @@ func (c *Client) Sales(ctx context.Context, node record.NodeID, since record.Mil
 		return nil
 	}
 	err := read(wire.QueryRequest{Node: node, Since: since})
-	if err == nil && len(jobs) == 0 && len(sales.By(r.Sales, func(s sales.Sale) record.Ref { return s.Job })) > fewJobs {
+	if err == nil && len(jobs) == 0 && len(sales.By(r.Sales, func(s sales.Sale) record.Ref { return s.Job })) > maxJobLookups {
 		err = read(wire.QueryRequest{Kind: record.TypeJob, Since: since})
 	}
 	for i, s := range r.Sales {

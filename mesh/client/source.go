@@ -15,20 +15,20 @@ import (
 	"idlemesh/mesh/blob"
 )
 
-// A file is one of a folder's, as it was listed.
+// A file is a member of an input directory, with its metadata at the time of listing.
 type file struct {
 	path string
 	info fs.FileInfo
 }
 
-// stampOf is another whenever a file's content is, or empty where that cannot be told: a
-// file that was just written may be written again within the same tick of its clock,
-// and size and modification time alone are the same for files from reproducible archives.
-func stampOf(path string, i fs.FileInfo) string {
+// fingerprint returns a string that changes whenever the file's content changes, or "" if that cannot be guaranteed.
+// A file that was just written has no fingerprint, because it may be written again within one clock tick. The inode
+// and ctime are included because files from reproducible archives can share size and mtime.
+func fingerprint(path string, i fs.FileInfo) string {
 	inode, changed := identify(i)
 	tick := 20 * time.Millisecond
 	if i.ModTime().Nanosecond() == 0 && changed.Nanosecond() == 0 {
-		tick = 2 * time.Second // FAT's
+		tick = 2 * time.Second // timestamp resolution of FAT
 	}
 	abs, err := filepath.Abs(path)
 	if err != nil || inode == "" || time.Since(changed).Abs() < tick {
@@ -37,7 +37,7 @@ func stampOf(path string, i fs.FileInfo) string {
 	return fmt.Sprintf("%q %d %d %d %s\n", abs, i.Size(), i.ModTime().UnixNano(), changed.UnixNano(), inode)
 }
 
-// A watchedFile tells at its Close whether it has changed.
+// A watchedFile returns blob.ErrChanged from Close if the file was modified.
 type watchedFile struct {
 	*os.File
 	was fs.FileInfo
@@ -45,19 +45,19 @@ type watchedFile struct {
 
 func (f watchedFile) Close() error {
 	is, err := f.Stat()
-	if err == nil && !same(f.was, is) {
+	if err == nil && !unchanged(f.was, is) {
 		err = blob.ErrChanged
 	}
 	return errors.Join(err, f.File.Close())
 }
 
-func same(a, b fs.FileInfo) bool {
+func unchanged(a, b fs.FileInfo) bool {
 	x, before := identify(a)
 	y, after := identify(b)
 	return a.Size() == b.Size() && x == y && before.Equal(after)
 }
 
-// fileSource returns what open yields as a source, if that is a whole file of the system's.
+// fileSource returns a blob.Source for open, provided that open yields a regular *os.File at offset 0.
 func fileSource(open func() (io.ReadCloser, error)) (_ blob.Source, ok bool) {
 	r, err := open()
 	if err != nil {
@@ -72,7 +72,7 @@ func fileSource(open func() (io.ReadCloser, error)) (_ blob.Source, ok bool) {
 	if at, _ := f.Seek(0, io.SeekCurrent); err != nil || at != 0 || !info.Mode().IsRegular() {
 		return blob.Source{}, false
 	}
-	return blob.Source{Size: info.Size(), Stamp: stampOf(f.Name(), info), Open: func() (blob.Content, error) {
+	return blob.Source{Size: info.Size(), Stamp: fingerprint(f.Name(), info), Open: func() (blob.Content, error) {
 		r, err := open()
 		if err != nil {
 			return nil, err
@@ -88,9 +88,9 @@ type packContent struct{ *bytes.Reader }
 
 func (packContent) Close() error { return nil }
 
-// packSource returns files of a folder, one after the other, as a source.
+// packSource returns a blob.Source for the concatenation of files.
 func packSource(dir fs.FS, files []file) blob.Source {
-	src := blob.Source{Stamp: packStamp(dir, files)}
+	src := blob.Source{Stamp: packFingerprint(dir, files)}
 	for _, f := range files {
 		src.Size += f.info.Size()
 	}
@@ -104,7 +104,7 @@ func packSource(dir fs.FS, files []file) blob.Source {
 	return src
 }
 
-func packStamp(dir fs.FS, files []file) string {
+func packFingerprint(dir fs.FS, files []file) string {
 	top, err := dir.Open(".")
 	if err != nil {
 		return ""
@@ -116,7 +116,7 @@ func packStamp(dir fs.FS, files []file) string {
 	}
 	var all strings.Builder
 	for _, f := range files {
-		stamp := stampOf(filepath.Join(root.Name(), f.path), f.info)
+		stamp := fingerprint(filepath.Join(root.Name(), f.path), f.info)
 		if stamp == "" {
 			return ""
 		}
@@ -125,8 +125,7 @@ func packStamp(dir fs.FS, files []file) string {
 	return all.String()
 }
 
-// readPack returns the files one after the other, and how long each is now, whatever it was
-// when it was listed.
+// readPack returns the concatenation of files and their actual sizes, which may differ from the listed sizes.
 func readPack(dir fs.FS, files []file) (_ []byte, sizes []uint64, _ error) {
 	var pack bytes.Buffer
 	for _, x := range files {

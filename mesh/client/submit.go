@@ -17,65 +17,63 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A Request is what a tenant asks for: the flags of `submit` and the keys of
-// job.yaml. Zero fields have the defaults named.
+// A Request describes a job. Its fields mirror the flags of `submit` and the keys of job.yaml. Zero values select the
+// defaults noted below.
 type Request struct {
-	Name   string // of the module, for people
+	Name   string // display name of the module
 	Module []byte
 	Args   []string
 	Env    map[string]string
 	Labels map[string]string
 	Inputs []Input
-	Shards uint32      // 1
-	Tier   record.Tier // bronze
+	Shards uint32      // number of tasks; default 1
+	Tier   record.Tier // default bronze
 	// MaxPrice is per hour of reference-GPU work; zero means 0.50 credits.
 	MaxPrice record.Amount
 	// MaxTotal caps the whole job and is held in escrow; zero means an hour of
 	// reference-GPU work for each task.
 	MaxTotal record.Amount
 	Needs    record.Needs
-	Limits   record.Limits // 1 GiB, 1 hour, 1 GiB, 0
-	// Retries are attempts that a task has after those that a node has lost.
+	Limits   record.Limits // defaults: 1 GiB of memory, 1 hour, 1 GiB of output
+	// Retries is how many times a task is run again after its node is lost.
 	Retries uint32
-	// Preemptions is how often a task may have to make room for one of a better tier.
+	// Preemptions is how many times a task may be preempted by a task of a higher tier.
 	Preemptions uint32
-	Retention   time.Duration // 7 days
-	Expires     time.Duration // 1 hour to find a provider
-	Record      bool          // keep transcripts, from which tasks can be replayed
-	Service     bool          // the module answers requests, and ends well by its time limit too
-	// Pool lets the Shards start together, on a node each, and speak by rank. They have no
-	// Retries and no Preemptions.
+	Retention   time.Duration // how long outputs are kept; default 7 days
+	Expires     time.Duration // time allowed to find a provider; default 1 hour
+	Record      bool          // record transcripts so that tasks can be replayed
+	Service     bool          // the module serves requests; reaching its time limit counts as success
+	// Pool gang-schedules the shards: they start together, one per node, and communicate by rank. Retries and
+	// Preemptions are ignored.
 	Pool bool
-	// Overflow is how long tasks wait for the nodes that the tenant owns or has reserved. Zero
-	// means 30 seconds, negative that they run on no others.
+	// Overflow is how long tasks wait for the tenant's owned or reserved nodes before they go to the open market.
+	// Zero means 30 seconds, and a negative value means that they never do.
 	Overflow time.Duration
-	// Audit says who else may see what a replay needs. Where everybody may there are
-	// transcripts, and there can be no secrets.
+	// Audit says who else may see the data needed for a replay. AuditAny implies Record and rules out Secrets.
 	Audit record.Audit
-	// Auditors are the keepers that may, a quorum at least; with Audit any, nil means all.
+	// Auditors lists the keepers that may audit the job, at least a quorum of them. With AuditAny, nil means all.
 	Auditors []record.NodeID
-	// Delegates are gateways that may go on with the job, on the same terms, when the one
-	// that it is sent to is gone.
+	// Delegates lists standby gateways that may take over the job, on the same terms, if its gateway fails.
 	Delegates []record.NodeID
-	// Secrets are files that the module finds under /run/secrets, by name. They are sealed for
-	// Holder, which is the key of Needs.Node, and nobody else can read them.
+	// Secrets are files that the module sees under /run/secrets, by name. They are encrypted for Holder, which must
+	// be the key of Needs.Node, so only that node can read them. The node must be chosen in advance: otherwise the
+	// tenant would have to be online after the auction, or the gateway would have to know the secrets.
 	Secrets map[string][]byte
 	Holder  record.PublicKey
-	// Progress, which may be nil, is told how many bytes of all have been "read", and then
-	// how far the "upload" is.
+	// Progress, if not nil, is called with byte counts, first for the "read" phase and then for the "upload" phase.
 	Progress func(what string, done, total int64)
 }
 
-// An Input is what the module finds at /in/Name.
+// An Input is a file or directory that the module sees at /in/Name.
 type Input struct {
 	Name string
-	// Open reads the file from its start; it is called more than once.
+	// Open opens the file at its start. It may be called more than once.
 	Open func() (io.ReadCloser, error)
-	// Dir is a folder instead. Its regular files are taken.
+	// Dir makes the input a directory instead of a file. Only regular files are uploaded.
 	Dir fs.FS
 }
 
-// A Signed job is ready to be sent, as often as one likes.
+// Signed is a prepared job. It can safely be sent more than once.
 type Signed struct {
 	Job  record.Signed[record.Job]
 	Body []byte // sealed
@@ -83,7 +81,7 @@ type Signed struct {
 	delegates []record.Member
 }
 
-// Submit uploads what the job needs and returns once it is in escrow.
+// Submit uploads the job's module and inputs, submits the job, and returns once its funds are in escrow.
 func (c *Client) Submit(ctx context.Context, r Request) (wire.Admitted, error) {
 	s, err := c.Prepare(ctx, r)
 	if err != nil {
@@ -92,12 +90,12 @@ func (c *Client) Submit(ctx context.Context, r Request) (wire.Admitted, error) {
 	return c.Send(ctx, s)
 }
 
-// Send hands a job to the gateway. The same job sent again is the same job.
+// Send submits a prepared job to the gateway. It is idempotent.
 func (c *Client) Send(ctx context.Context, s Signed) (wire.Admitted, error) {
 	q := wire.JobRequest{Job: s.Job, Body: s.Body}
-	a, err := wire.Call(ctx, c.end, c.Gateway(), wire.Submit, q)
+	a, err := wire.Call(ctx, c.endpoint, c.Gateway(), wire.Submit, q)
 	if wire.Is(err, wire.Invalid) && strings.Contains(err.Error(), "unknown field") {
-		err = &wire.Error{Code: wire.Invalid, Text: "submit: the gateway's release does not know an option of this job", Next: "leave out --overflow or --pool, or have the gateway updated"}
+		err = &wire.Error{Code: wire.Invalid, Text: "submit: the gateway's version does not support an option of this job", Next: "leave out --overflow or --pool, or have the gateway updated"}
 	}
 	for _, d := range s.delegates {
 		if err == nil {
@@ -107,13 +105,13 @@ func (c *Client) Send(ctx context.Context, s Signed) (wire.Admitted, error) {
 	return a, err
 }
 
-// delegate lets another gateway go on with a job, and gives it what that takes.
+// delegate authorizes a standby gateway to take over a job, and sends it the job.
 func (c *Client) delegate(ctx context.Context, q wire.JobRequest, to record.NodeID) error {
 	t, ref := q.Job.Value, q.Job.Ref()
 	d := record.Delegation{Gateway: to, Job: ref, Amount: t.MaxTotal, Rate: t.MaxPrice, Expires: t.Expires}
 	_, err := c.author.Append(ctx, record.Entry{Kind: record.TypeDelegate, Stream: ref, Idem: blob.Sum(append(ref[:], to[:]...)), Delegate: &d})
 	if err == nil {
-		_, err = wire.Call(ctx, c.end, to, wire.Submit, q)
+		_, err = wire.Call(ctx, c.endpoint, to, wire.Submit, q)
 	}
 	if err != nil {
 		return fmt.Errorf("delegate %s: %w", to.Short(), err)
@@ -121,17 +119,17 @@ func (c *Client) delegate(ctx context.Context, q wire.JobRequest, to record.Node
 	return nil
 }
 
-// Quote asks who would run these terms and for how much; nothing is sent or charged.
+// Quote asks which nodes could run the request and at what price. Nothing is uploaded or charged.
 func (c *Client) Quote(ctx context.Context, r Request) (wire.QuoteReply, error) {
-	return wire.Call(ctx, c.end, c.Gateway(), wire.Quote, wire.QuoteRequest{Terms: c.terms(r, record.Ref{})})
+	return wire.Call(ctx, c.endpoint, c.Gateway(), wire.Quote, wire.QuoteRequest{Terms: c.terms(r, record.Ref{})})
 }
 
-// Prepare uploads what the job needs, seals its body and signs its terms.
+// Prepare uploads the job's module and inputs, seals its body and signs its terms.
 func (c *Client) Prepare(ctx context.Context, r Request) (Signed, error) {
 	s, err := c.prepare(r, c.uploader(ctx, r.Progress))
 	if errors.Is(err, blob.ErrChanged) {
 		up := c.uploader(ctx, r.Progress)
-		up.copies = true
+		up.forceCopy = true
 		return c.prepare(r, up)
 	}
 	return s, err
@@ -145,7 +143,7 @@ func (c *Client) prepare(r Request, up *uploader) (Signed, error) {
 		return Signed{}, fmt.Errorf("module: %w", err)
 	}
 	for _, in := range r.Inputs {
-		put := up.folder
+		put := up.directory
 		if in.Dir == nil {
 			put = up.single
 		}
@@ -158,7 +156,7 @@ func (c *Client) prepare(r Request, up *uploader) (Signed, error) {
 	if err := up.finish(); err != nil {
 		return Signed{}, err
 	}
-	if err := c.hide(&body, r); err != nil {
+	if err := c.sealSecrets(&body, r); err != nil {
 		return Signed{}, fmt.Errorf("secrets: %w", err)
 	}
 	delegates, readers, err := c.delegates(r)
@@ -180,7 +178,7 @@ func (c *Client) prepare(r Request, up *uploader) (Signed, error) {
 	return Signed{Job: job, Body: sealed, delegates: delegates}, err
 }
 
-// body is what the job runs, as yet without its blobs.
+// body returns the job's body with the module and input blobs not yet filled in.
 func (r Request) body() record.Body {
 	b := record.Body{Name: r.Name, Args: r.Args, Env: r.Env, Labels: r.Labels, Seed: random(32), Record: r.Record || r.Audit == record.AuditAny,
 		Service: r.Service, Overflow: record.Span(r.Overflow), Pool: r.Pool}
@@ -194,30 +192,29 @@ func (r Request) body() record.Body {
 	return b
 }
 
-// delegates returns the gateways that a request names beside this client's, and everybody
-// who may read what the job runs.
+// delegates returns the request's standby gateways, and the keys of all parties that may read the job's body.
 func (c *Client) delegates(r Request) (list []record.Member, readers []record.PublicKey, err error) {
 	readers = []record.PublicKey{c.key.PublicKey(), c.gateway.Key}
 	for _, id := range r.Delegates {
 		m, ok := c.mesh.Value.Gateway(id)
 		if !ok || id == c.Gateway() {
-			return nil, nil, wire.Refuse(wire.Invalid, fmt.Sprintf("delegate %s: want another gateway of this mesh than %s", id.Short(), c.Gateway().Short()))
+			return nil, nil, wire.Refuse(wire.Invalid, fmt.Sprintf("delegate %s: must be a gateway of this mesh other than %s", id.Short(), c.Gateway().Short()))
 		}
 		list, readers = append(list, m), append(readers, m.Key)
 	}
 	return list, append(readers, c.mesh.Value.Judges(c.terms(r, record.Ref{}))...), nil
 }
 
-// hide seals secrets for the one node that may have them.
-func (c *Client) hide(body *record.Body, r Request) error {
+// sealSecrets encrypts the request's secrets for the single node that may read them.
+func (c *Client) sealSecrets(body *record.Body, r Request) error {
 	if len(r.Secrets) == 0 {
 		return nil
 	}
 	if r.Audit == record.AuditAny {
-		return errors.New("keepers cannot replay a task that has some: audit self")
+		return errors.New("keepers cannot replay a task that has secrets; use audit self")
 	}
 	if r.Holder.ID() != r.Needs.Node {
-		return errors.New("they need a node that alone runs the job, and its key")
+		return errors.New("the job must be pinned to one node, and that node's key is required")
 	}
 	plain, err := record.Encode(r.Secrets)
 	if err == nil {
@@ -226,9 +223,9 @@ func (c *Client) hide(body *record.Body, r Request) error {
 	return err
 }
 
-// terms fills in the defaults.
+// terms returns the job's terms with defaults applied.
 func (c *Client) terms(r Request, body record.Ref) record.Job {
-	if r.Pool { // its messages pass the gateway
+	if r.Pool { // pool messages are relayed by the gateway, so its nodes should be near it
 		r.Retries, r.Preemptions, r.Needs.Near = 0, 0, c.Gateway()
 	}
 	shards := max(r.Shards, 1)

@@ -16,14 +16,13 @@ import (
 )
 
 const (
-	packSize = 16 << 20  // bytes of small files that share a blob
-	lendSize = 256 << 10 // bytes from which content is sent from where it lies, without a copy
-	maxFiles = 100_000   // of one folder
+	packSize = 16 << 20  // maximum bytes of small files that are packed into one blob
+	lendSize = 256 << 10 // content of at least this many bytes is uploaded in place, without a cached copy
+	maxFiles = 100_000   // maximum files per input directory
 )
 
-// An uploader encrypts contents and sends them to the gateway.
-// The key of a blob follows from its content and the tenant's secret, so that the same
-// content is stored and sent once.
+// An uploader encrypts content and sends it to the gateway. It uses convergent encryption: a blob's key is derived
+// from its content and the tenant's secret, so identical content is stored and sent only once.
 type uploader struct {
 	c            *Client
 	ctx          context.Context
@@ -31,8 +30,8 @@ type uploader struct {
 	progress     func(what string, done, total int64)
 	blobs        []record.Blob
 	lent         []record.Ref
-	copies       bool  // of everything, since files change while they are read
-	read, listed int64 // bytes of inputs, so far
+	forceCopy    bool  // copy all content to the cache first, because files changed while being read
+	read, listed int64 // input bytes read and input bytes discovered so far
 }
 
 func (c *Client) uploader(ctx context.Context, progress func(string, int64, int64)) *uploader {
@@ -43,7 +42,7 @@ func (c *Client) uploader(ctx context.Context, progress func(string, int64, int6
 	return &uploader{c: c, ctx: ctx, secret: secret[:], progress: progress}
 }
 
-// bytes stores b, encrypted.
+// bytes encrypts b and stores it in the local cache.
 func (u *uploader) bytes(b []byte) (record.Blob, error) {
 	key := blob.ContentKey(u.secret, blob.Sum(b))
 	var enc bytes.Buffer
@@ -64,7 +63,7 @@ func (u *uploader) stored(ref record.Ref, size int64, key [32]byte) record.Blob 
 	return b
 }
 
-func (u *uploader) lends(src blob.Source) bool { return !u.copies && src.Size >= lendSize }
+func (u *uploader) lends(src blob.Source) bool { return !u.forceCopy && src.Size >= lendSize }
 
 func (u *uploader) lend(src blob.Source) (record.Blob, error) {
 	u.listed = max(u.listed, u.read+src.Size)
@@ -73,7 +72,7 @@ func (u *uploader) lend(src blob.Source) (record.Blob, error) {
 	return b, err
 }
 
-// file takes what open yields, without holding it in memory.
+// file adds the content that open yields as a blob, without loading it into memory.
 func (u *uploader) file(open func() (io.ReadCloser, error)) (record.Blob, error) {
 	if src, ok := fileSource(open); ok && u.lends(src) {
 		return u.lend(src)
@@ -121,8 +120,8 @@ func (u *uploader) single(in Input) (record.Input, error) {
 	return record.Input{Name: in.Name, Blob: b}, err
 }
 
-// folder takes a folder as packs and the tree that says what lies where.
-func (u *uploader) folder(in Input) (record.Input, error) {
+// directory adds an input directory as pack blobs plus a record.Tree that locates each file in them.
+func (u *uploader) directory(in Input) (record.Input, error) {
 	out := record.Input{Name: in.Name, Dir: true}
 	packs, total, err := listPacks(in.Dir)
 	if err != nil {
@@ -151,9 +150,9 @@ func (u *uploader) folder(in Input) (record.Input, error) {
 	return out, err
 }
 
-// listPacks deals a folder's regular files into packs, a large one into its own, and sums their sizes.
+// listPacks groups a directory's regular files into packs and sums their sizes. A large file gets its own pack.
 func listPacks(dir fs.FS) (packs [][]file, total int64, err error) {
-	count, room := 0, int64(-1)
+	count, remaining := 0, int64(-1)
 	err = fs.WalkDir(dir, ".", func(p string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {
 			return err
@@ -168,17 +167,17 @@ func listPacks(dir fs.FS) (packs [][]file, total int64, err error) {
 		if err != nil {
 			return err
 		}
-		if info.Size() > room {
-			packs, room = append(packs, nil), packSize
+		if info.Size() > remaining {
+			packs, remaining = append(packs, nil), packSize
 		}
 		packs[len(packs)-1] = append(packs[len(packs)-1], file{p, info})
-		room, total = room-info.Size(), total+info.Size()
+		remaining, total = remaining-info.Size(), total+info.Size()
 		return nil
 	})
 	return packs, total, err
 }
 
-// pack takes files as one blob, and returns how long each is in it.
+// pack adds files as one blob and returns the size of each file in it.
 func (u *uploader) pack(dir fs.FS, files []file) (b record.Blob, sizes []uint64, err error) {
 	if files[0].info.Size() > packSize {
 		b, err = u.file(func() (io.ReadCloser, error) { return dir.Open(files[0].path) })
@@ -198,12 +197,12 @@ func (u *uploader) pack(dir fs.FS, files []file) (b record.Blob, sizes []uint64,
 	return b, sizes, err
 }
 
-// finish sends what the gateway has not.
+// finish uploads the blobs that the gateway does not have yet.
 func (u *uploader) finish() error {
 	var total int64
 	var refs []record.Ref
 	for _, b := range u.blobs {
-		if !u.c.sentLately(b.Ref) {
+		if !u.c.recentlySent(b.Ref) {
 			refs = append(refs, b.Ref)
 			total += int64(b.Size)
 		}
@@ -218,13 +217,13 @@ func (u *uploader) finish() error {
 		return &wire.Error{Code: wire.Funds, Text: "upload: the gateway takes blobs only from accounts that hold credits", Next: "meshctl account show"}
 	}
 	if err != nil {
-		return lost("upload", err)
+		return blobError("upload", err)
 	}
-	u.c.noteSent(refs)
+	u.c.markSent(refs)
 	return nil
 }
 
-// copyTo sends everything to more gateways.
+// copyTo uploads all blobs to the given standby gateways.
 func (u *uploader) copyTo(list []record.Member) error {
 	var refs []record.Ref
 	for _, b := range u.blobs {
@@ -232,28 +231,28 @@ func (u *uploader) copyTo(list []record.Member) error {
 	}
 	for _, m := range list {
 		if err := u.c.blobs.PushAll(u.ctx, refs, m.Key.ID(), nil); err != nil {
-			return lost("upload to "+m.Key.ID().Short(), err)
+			return blobError("upload to "+m.Key.ID().Short(), err)
 		}
 	}
 	return nil
 }
 
-// recent is how long the gateway is not asked again whether it has a blob: it keeps
-// every upload longer than that.
-const recent = time.Minute
+// uploadCacheTTL is how long the client assumes that the gateway still has an uploaded blob. The gateway keeps every
+// upload for longer than this.
+const uploadCacheTTL = time.Minute
 
-func (c *Client) sentLately(ref record.Ref) bool {
+func (c *Client) recentlySent(ref record.Ref) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.now().Sub(c.sent[ref]) < recent
+	return c.now().Sub(c.sent[ref]) < uploadCacheTTL
 }
 
-func (c *Client) noteSent(refs []record.Ref) {
+func (c *Client) markSent(refs []record.Ref) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := c.now()
 	for ref, at := range c.sent {
-		if now.Sub(at) >= recent {
+		if now.Sub(at) >= uploadCacheTTL {
 			delete(c.sent, ref)
 		}
 	}

@@ -13,21 +13,21 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// cosigned holds the newest tree heads that witnesses have cosigned, the oldest first.
+// cosigned holds the most recent tree heads that witnesses have cosigned, oldest first.
 type cosigned struct {
 	mu    sync.Mutex
-	heads []seen
+	heads []cosignedHead
 }
 
-type seen struct {
-	head tree.Head
-	by   int // witnesses
+type cosignedHead struct {
+	head      tree.Head
+	witnesses int // number of witnesses that cosigned the head
 }
 
-// maxCosigned is enough for witnesses that look a second apart at a log that grows.
+// maxCosigned is how many heads are kept. It is enough for witnesses that poll a growing log a second apart.
 const maxCosigned = 16
 
-// cosign takes a witness's cosignature of a head that this keeper's log leads to.
+// cosign stores a witness's cosignature, provided that the head matches this keeper's log.
 func (k *Keeper) cosign(ctx context.Context, _ wire.Caller, q wire.CosignRequest) (ok wire.Ack, err error) {
 	mesh := k.cfg.Mesh
 	head, err := tree.Open(q.Note, mesh)
@@ -39,21 +39,21 @@ func (k *Keeper) cosign(ctx context.Context, _ wire.Caller, q wire.CosignRequest
 	}
 	own, err := k.ledger.HeadAt(head.Size)
 	if err != nil {
-		return ok, refusal(err, wire.Internal)
+		return ok, toWireError(err, wire.Internal)
 	}
 	if own.Root != head.Root {
-		err := k.accuse(ctx, head)
-		return ok, wire.Refuse(wire.Invalid, fmt.Sprintf("cosign: the log has another root at %d; evidence: %v", head.Size, err))
+		err := k.reportFork(ctx, head)
+		return ok, wire.Refuse(wire.Invalid, fmt.Sprintf("cosign: the log has a different root at size %d; evidence: %v", head.Size, err))
 	}
 	return ok, k.cosigned.add(head, mesh)
 }
 
-// add puts a head's signatures to those that are known of it.
+// add merges a head's signatures with those already stored for the same size.
 func (c *cosigned) add(head tree.Head, mesh record.Signed[record.Mesh]) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	notes := []string{head.Note}
-	at, there := slices.BinarySearchFunc(c.heads, head.Size, func(s seen, size uint64) int { return cmp.Compare(s.head.Size, size) })
+	at, there := slices.BinarySearchFunc(c.heads, head.Size, func(s cosignedHead, size uint64) int { return cmp.Compare(s.head.Size, size) })
 	if there {
 		notes = []string{c.heads[at].head.Note, head.Note}
 	}
@@ -62,29 +62,29 @@ func (c *cosigned) add(head tree.Head, mesh record.Signed[record.Mesh]) error {
 		return err
 	}
 	if !there {
-		c.heads = slices.Insert(c.heads, at, seen{})
+		c.heads = slices.Insert(c.heads, at, cosignedHead{})
 	}
-	c.heads[at] = seen{all, len(tree.Witnesses(all, mesh.Value))}
+	c.heads[at] = cosignedHead{all, len(tree.Witnesses(all, mesh.Value))}
 	if len(c.heads) > maxCosigned {
 		c.heads = c.heads[1:]
 	}
 	return nil
 }
 
-// best is the head above index that most witnesses have cosigned, the newest of several.
+// best returns the head that covers index and has the most cosignatures. Ties go to the newest head.
 func (c *cosigned) best(index uint64) (head tree.Head, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	most := 1
 	for _, s := range c.heads {
-		if s.head.Size > index && s.by >= most {
-			head, most, ok = s.head, s.by, true
+		if s.head.Size > index && s.witnesses >= most {
+			head, most, ok = s.head, s.witnesses, true
 		}
 	}
 	return head, ok
 }
 
-// proof proves an entry under a cosigned head, if there is one, or else the newest.
+// proof returns an inclusion proof under a cosigned head if there is one, and otherwise under the latest head.
 func (k *Keeper) proof(ctx context.Context, index uint64) (tree.Proof, error) {
 	if head, ok := k.cosigned.best(index); ok {
 		return k.ledger.ProveUnder(head, index)
@@ -92,11 +92,11 @@ func (k *Keeper) proof(ctx context.Context, index uint64) (tree.Proof, error) {
 	return k.cfg.Quorum.Prove(ctx, index)
 }
 
-// accuse writes evidence against keepers that have signed both head and this log.
-func (k *Keeper) accuse(ctx context.Context, head tree.Head) error {
+// reportFork writes fork evidence against the keepers that signed both head and this keeper's conflicting head.
+func (k *Keeper) reportFork(ctx context.Context, head tree.Head) error {
 	own, err := k.cfg.Quorum.HeadAt(ctx, head.Size)
 	if err != nil {
-		return err // nobody else signs this log
+		return err // no quorum signs this keeper's version of the log
 	}
 	all, err := tree.Forks(own.Note, head.Note, k.cfg.Mesh)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A pair is a quorum whose other keeper signs whatever root it is shown.
+// A pair is a quorum of two in which the other keeper signs any root that it is given.
 type pair struct {
 	soloQuorum
 	other ed25519.PrivateKey
@@ -33,8 +33,8 @@ func (p pair) HeadAt(ctx context.Context, size uint64) (tree.Head, error) {
 	return tree.Join(own, too)
 }
 
-// TestCosign: a keeper takes cosignatures of its own log from the mesh's witnesses alone,
-// and one of another log convicts who has signed both.
+// A keeper accepts cosignatures only from the mesh's witnesses and only for its own log. A cosigned head of a
+// conflicting log yields evidence against the keeper that signed both.
 func TestCosign(t *testing.T) {
 	var keys []ed25519.PrivateKey
 	var members []record.Member
@@ -81,11 +81,11 @@ func TestCosign(t *testing.T) {
 		err  error
 		code wire.Code
 	}{
-		"a stranger's":      {show(me, stranger, 1, root), wire.Denied},
-		"no keeper's head":  {show(stranger, witness, 1, root), wire.Unverified},
-		"of a size to come": {show(me, witness, 9, root), wire.NotFound},
-		"of another log":    {show(liar, witness, 1, record.Ref{1}), wire.Invalid},
-		"of it, said again": {show(liar, witness, 1, record.Ref{1}), wire.Invalid},
+		"cosigned by a non-witness":   {show(me, stranger, 1, root), wire.Denied},
+		"head not signed by a keeper": {show(stranger, witness, 1, root), wire.Unverified},
+		"size beyond the log":         {show(me, witness, 9, root), wire.NotFound},
+		"conflicting log":             {show(liar, witness, 1, record.Ref{1}), wire.Invalid},
+		"conflicting log, repeated":   {show(liar, witness, 1, record.Ref{1}), wire.Invalid},
 	} {
 		if !wire.Is(tc.err, tc.code) {
 			t.Errorf("%s: %v", name, tc.err)

@@ -9,7 +9,7 @@ import (
 	"idlemesh/ledger"
 )
 
-// An election is a quorum that somebody leads after a while.
+// An election is a quorum that has no leader until the time in its over field.
 type election struct {
 	soloQuorum
 	over time.Time
@@ -22,8 +22,8 @@ func (e election) Fresh(context.Context) error {
 	return nil
 }
 
-// TestReadsWaitForALeader: who reads while keepers elect a leader misses nothing that was
-// acknowledged, and is not kept waiting where they cannot.
+// A read during an election waits for the new leader, so that it sees every acknowledged entry. It waits no longer
+// than catchUpTimeout.
 func TestReadsWaitForALeader(t *testing.T) {
 	for takes, want := range map[time.Duration]time.Duration{0: 0, 15 * retryDelay: 15 * retryDelay, time.Hour: catchUpTimeout} {
 		synctest.Test(t, func(t *testing.T) {

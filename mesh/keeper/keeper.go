@@ -1,5 +1,5 @@
-// Package keeper serves the ledger to the mesh: it takes entries, signs tree heads
-// and answers queries and proofs.
+// Package keeper implements the RPCs of a keeper, which is a replica of the ledger. A keeper appends entries, signs
+// tree heads, and serves queries and proofs. It forwards appends to the leader. A Keeper is safe for concurrent use.
 package keeper
 
 import (
@@ -17,7 +17,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A Keeper is safe for concurrent use.
+// A Keeper serves one replica of the ledger. It is safe for concurrent use.
 type Keeper struct {
 	cfg    Config
 	ledger *ledger.Ledger
@@ -26,17 +26,15 @@ type Keeper struct {
 	cosigned cosigned
 }
 
-// Config says with whom a keeper keeps its ledger.
+// Config configures a Keeper.
 type Config struct {
-	// ID is the keeper's own, and Open reaches the others. Required where Quorum is set.
+	// ID identifies this keeper, and Open connects to the other keepers. Both are required if Quorum is set.
 	ID   record.NodeID
 	Open wire.Opener
-	// Key signs promises to submitters, and evidence, in a mesh. Nil means that none are
-	// made.
+	// Key signs inclusion promises and fork evidence for Mesh. Nil means that neither is issued.
 	Key  crypto.Signer
 	Mesh record.Signed[record.Mesh]
-	// Quorum is what the keepers order and sign together. Nil means that this one is
-	// alone.
+	// Quorum replicates and signs the log together with the other keepers. Nil means that this is the only keeper.
 	Quorum Quorum
 }
 
@@ -48,7 +46,7 @@ func New(l *ledger.Ledger, c Config) *Keeper {
 	return &Keeper{cfg: c, ledger: l, commit: ledger.NewCommitter(c.Quorum, 0)}
 }
 
-// Register answers a keeper's verbs.
+// Register registers the keeper's RPC handlers on m.
 func (k *Keeper) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Append, k.append)
 	wire.Handle(m, wire.Head, k.head)
@@ -62,13 +60,13 @@ func (k *Keeper) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Backup, k.backup)
 }
 
-// Size is how many entries the log has.
+// Size returns the number of entries in the log.
 func (k *Keeper) Size() uint64 { return k.ledger.Bare().Size }
 
-// Time is when the newest entry was taken, by the ledger's clock.
+// Time returns the ledger timestamp of the newest entry.
 func (k *Keeper) Time() record.Millis { return k.ledger.Time() }
 
-// maxEntries bounds what a stranger can have checked by one request.
+// maxEntries limits the entries per request, and so the verification work that an untrusted peer can cause.
 const maxEntries = 1024
 
 func (k *Keeper) append(ctx context.Context, c wire.Caller, q wire.AppendRequest) (wire.Appended, error) {
@@ -77,14 +75,13 @@ func (k *Keeper) append(ctx context.Context, c wire.Caller, q wire.AppendRequest
 	}
 	rep, err := k.order(ctx, c.ID, q)
 	if err != nil {
-		return wire.Appended{}, refusal(err, wire.Internal)
+		return wire.Appended{}, toWireError(err, wire.Internal)
 	}
 	return rep, nil
 }
 
-// commitHere appends where this keeper orders. A promise to its own node would be for
-// nobody.
-func (k *Keeper) commitHere(ctx context.Context, from record.NodeID, q wire.AppendRequest) (wire.Appended, error) {
+// commitLocal appends entries on the leader. It signs an inclusion promise unless the request came from this node.
+func (k *Keeper) commitLocal(ctx context.Context, from record.NodeID, q wire.AppendRequest) (wire.Appended, error) {
 	outs, err := k.commit.Append(ctx, q.Entries)
 	if err != nil {
 		return wire.Appended{}, err
@@ -94,7 +91,7 @@ func (k *Keeper) commitHere(ctx context.Context, from record.NodeID, q wire.Appe
 	for i, o := range outs {
 		r := wire.AppendResult{Index: o.Index, Time: o.Time, Known: o.Known}
 		if o.Err != nil {
-			r.Err = refusal(o.Err, wire.Invalid)
+			r.Err = toWireError(o.Err, wire.Invalid)
 			var seq *ledger.SequenceError
 			if errors.As(o.Err, &seq) {
 				r.Want = &seq.Want
@@ -108,19 +105,19 @@ func (k *Keeper) commitHere(ctx context.Context, from record.NodeID, q wire.Appe
 	return rep, err
 }
 
-// refusal gives an error of the ledger the code that callers branch on: otherwise where
-// it is none that they know. What a rule says of an entry is invalid; what befalls the
-// store is not the entry's fault, and its author must not take it for a verdict.
-func refusal(err error, otherwise wire.Code) *wire.Error {
+// toWireError maps a ledger error to a wire error code that callers branch on, using fallback for unrecognized
+// errors. A rule violation must map to Invalid, but a storage failure must not, or the author would treat it as a
+// final rejection of the entry.
+func toWireError(err error, fallback wire.Code) *wire.Error {
 	var (
-		poor  *account.OverdraftError
-		there *wire.Error // by the keeper that leads
+		overdraft *account.OverdraftError
+		wireErr   *wire.Error // already converted by the leader
 	)
-	code, next := otherwise, ""
+	code, next := fallback, ""
 	switch {
-	case errors.As(err, &there):
-		return there
-	case errors.As(err, &poor):
+	case errors.As(err, &wireErr):
+		return wireErr
+	case errors.As(err, &overdraft):
 		code, next = wire.Funds, "meshctl account show"
 	case errors.Is(err, account.ErrCap):
 		code, next = wire.Funds, "deposit the rest tomorrow (UTC), or have a quorum of keepers approve it: --approve"
@@ -133,7 +130,7 @@ func refusal(err error, otherwise wire.Code) *wire.Error {
 	case errors.Is(err, record.ErrSignature), errors.Is(err, record.ErrNotCanonical):
 		code = wire.Unverified
 	case errors.Is(err, fs.ErrExist):
-		code, next = wire.Invalid, "name a folder that does not exist"
+		code, next = wire.Invalid, "choose a directory that does not exist"
 	case errors.Is(err, ledger.ErrFull):
 		code, next = wire.Funds, "free disk space on the keeper"
 	case errors.Is(err, ledger.ErrCorrupt):
@@ -151,7 +148,7 @@ func (k *Keeper) head(ctx context.Context, _ wire.Caller, q wire.HeadRequest) (w
 	if q.Size > 0 {
 		h, err := k.cfg.Quorum.HeadAt(ctx, q.Size)
 		if err != nil {
-			return wire.HeadReply{}, refusal(err, wire.Internal)
+			return wire.HeadReply{}, toWireError(err, wire.Internal)
 		}
 		return wire.HeadReply{Size: h.Size, Root: h.Root, Note: h.Note}, nil
 	}
@@ -162,12 +159,12 @@ func (k *Keeper) head(ctx context.Context, _ wire.Caller, q wire.HeadRequest) (w
 func (k *Keeper) consistency(_ context.Context, _ wire.Caller, q wire.ConsistencyRequest) (wire.ConsistencyReply, error) {
 	path, err := k.ledger.Consistency(q.Older, q.Newer)
 	if err != nil {
-		return wire.ConsistencyReply{}, refusal(err, wire.Internal)
+		return wire.ConsistencyReply{}, toWireError(err, wire.Internal)
 	}
 	return wire.ConsistencyReply{Path: path}, nil
 }
 
-// maxTile is what fits an answer.
+// maxTile is the largest tile that fits in a reply, in bytes.
 const maxTile = 4<<20 - 1024
 
 func (k *Keeper) tile(_ context.Context, _ wire.Caller, q wire.TileRequest) (rep wire.TileReply, err error) {
@@ -177,21 +174,21 @@ func (k *Keeper) tile(_ context.Context, _ wire.Caller, q wire.TileRequest) (rep
 		rep.Data, err = k.ledger.Tile(int(q.Level), q.Index, int(q.Width))
 	}
 	if err != nil {
-		return rep, refusal(err, wire.Internal)
+		return rep, toWireError(err, wire.Internal)
 	}
 	if len(rep.Data) > maxTile {
-		return wire.TileReply{}, wire.Refuse(wire.Invalid, fmt.Sprintf("bundle %d has %d bytes, which no answer holds: query its entries", q.Index, len(rep.Data)))
+		return wire.TileReply{}, wire.Refuse(wire.Invalid, fmt.Sprintf("bundle %d has %d bytes, too many for one reply; query its entries instead", q.Index, len(rep.Data)))
 	}
 	return rep, nil
 }
 
 func (k *Keeper) backup(ctx context.Context, _ wire.Caller, q wire.BackupRequest) (wire.HeadReply, error) {
 	if !filepath.IsAbs(q.Dir) {
-		return wire.HeadReply{}, wire.Refuse(wire.Invalid, "backup: want the whole path of a folder")
+		return wire.HeadReply{}, wire.Refuse(wire.Invalid, "backup: the directory must be an absolute path")
 	}
 	h := k.cfg.Quorum.Head(ctx)
 	if err := k.ledger.Backup(q.Dir, h); err != nil {
-		return wire.HeadReply{}, refusal(err, wire.Internal)
+		return wire.HeadReply{}, toWireError(err, wire.Internal)
 	}
 	return wire.HeadReply{Size: h.Size, Root: h.Root, Note: h.Note}, nil
 }
@@ -203,20 +200,20 @@ func (k *Keeper) prove(ctx context.Context, _ wire.Caller, q wire.ProveRequest) 
 	}
 	p, err := k.proof(ctx, q.Index)
 	if err != nil {
-		return wire.ProveReply{}, refusal(err, wire.Internal)
+		return wire.ProveReply{}, toWireError(err, wire.Internal)
 	}
 	text, err := p.MarshalText()
 	return wire.ProveReply{Proof: string(text)}, err
 }
 
-// receipt makes a proof with one signature, this keeper's.
+// receipt returns an inclusion proof as a COSE Receipt signed by this keeper alone.
 func (k *Keeper) receipt(index uint64) (wire.ProveReply, error) {
 	b, err := k.ledger.Receipt(index)
 	if errors.Is(err, tree.ErrAlone) {
 		return wire.ProveReply{}, &wire.Error{Code: wire.Invalid, Text: err.Error(), Next: "meshctl ledger prove INDEX --out proof.tlog"}
 	}
 	if err != nil {
-		return wire.ProveReply{}, refusal(err, wire.Internal)
+		return wire.ProveReply{}, toWireError(err, wire.Internal)
 	}
 	return wire.ProveReply{Receipt: b}, nil
 }
@@ -225,12 +222,12 @@ func (k *Keeper) balance(ctx context.Context, _ wire.Caller, q wire.BalanceReque
 	k.catchUp(ctx)
 	of, err := k.ledger.AccountOf(q.Of)
 	if err != nil {
-		return wire.BalanceReply{}, refusal(err, wire.Internal)
+		return wire.BalanceReply{}, toWireError(err, wire.Internal)
 	}
 	rep := wire.BalanceReply{Account: of}
 	accounts, err := k.ledger.Accounts(of, q.At)
 	if err != nil {
-		return rep, refusal(err, wire.Internal)
+		return rep, toWireError(err, wire.Internal)
 	}
 	for _, a := range accounts {
 		b := a.Balance
@@ -260,7 +257,7 @@ func (k *Keeper) query(ctx context.Context, _ wire.Caller, q wire.QueryRequest, 
 	}
 	for row, err := range rows {
 		if err != nil {
-			return refusal(err, wire.Internal)
+			return toWireError(err, wire.Internal)
 		}
 		if err := send(viewRow(row)); err != nil {
 			return err
@@ -277,7 +274,7 @@ func viewRow(row ledger.Row) wire.Row {
 	return r
 }
 
-// move says what an entry did to one account.
+// move describes an entry's effect on one account.
 func move(m account.Changed) wire.Move {
 	return wire.Move{Account: m.Account.String(), Debit: m.After.DebitsPosted - m.Before.DebitsPosted,
 		Credit: m.After.CreditsPosted - m.Before.CreditsPosted, Balance: m.After.Free()}
@@ -286,7 +283,7 @@ func move(m account.Changed) wire.Move {
 func (k *Keeper) follow(ctx context.Context, _ wire.Caller, q wire.FollowRequest, send func(wire.Leaf) error) error {
 	for row, err := range k.ledger.Follow(ctx, ledger.Query{From: q.From}) {
 		if err != nil {
-			return refusal(err, wire.Internal)
+			return toWireError(err, wire.Internal)
 		}
 		if err := send(wire.Leaf{Index: row.Index, Raw: row.Leaf}); err != nil {
 			return err

@@ -12,9 +12,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// TestPromise: who appends gets the keeper's word for what was taken and for nothing
-// else, and the proof that it gets later is as promised.
-func TestPromise(t *testing.T) {
+// An inclusion promise covers exactly the newly appended entries, and the later proofs match it.
+func TestPromiseCoversAppendedEntries(t *testing.T) {
 	_, key, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		t.Fatal(err)
@@ -38,7 +37,8 @@ func TestPromise(t *testing.T) {
 		}
 		return s.Raw()
 	}
-	raws := []record.Raw{deposit(0, 1), deposit(7, 2), deposit(1, 1), deposit(1, 3)} // taken, out of order, known, taken
+	// accepted, out of order, duplicate, accepted
+	raws := []record.Raw{deposit(0, 1), deposit(7, 2), deposit(1, 1), deposit(1, 3)}
 	rep, err := k.append(t.Context(), wire.Caller{}, wire.AppendRequest{Entries: raws})
 	if err != nil {
 		t.Fatal(err)
@@ -62,10 +62,10 @@ func TestPromise(t *testing.T) {
 	}
 	rep, err = k.append(t.Context(), wire.Caller{}, wire.AppendRequest{Entries: raws[:2]})
 	if err != nil || rep.Promise != nil {
-		t.Errorf("a promise for nothing: %v", err)
+		t.Errorf("got a promise although nothing was appended, or an error: %v", err)
 	}
 	rep, err = k.append(t.Context(), wire.Caller{ID: pub.ID()}, wire.AppendRequest{Entries: []record.Raw{deposit(2, 4)}})
 	if err != nil || rep.Results[0].Err != nil || rep.Promise != nil {
-		t.Errorf("a promise to itself: %+v, %v", rep.Results, err)
+		t.Errorf("want success without a promise for the keeper's own append: %+v, %v", rep.Results, err)
 	}
 }

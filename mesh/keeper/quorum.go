@@ -13,22 +13,22 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A Quorum orders and signs what several keepers keep; *quorum.Member is one.
+// A Quorum orders and signs the log that several keepers replicate. *quorum.Member implements it.
 type Quorum interface {
 	ledger.Orderer
-	// Leader names who orders now, if one does.
+	// Leader returns the current leader, if there is one.
 	Leader() (record.NodeID, bool)
-	// Fresh returns once the ledger has all that was acknowledged by now.
+	// Fresh is a ReadIndex barrier: it returns once the local ledger has every entry acknowledged so far.
 	Fresh(context.Context) error
-	// Head returns the newest tree head that counts.
+	// Head returns the latest tree head that a quorum has signed.
 	Head(context.Context) tree.Head
-	// HeadAt returns the one of an older size.
+	// HeadAt returns the quorum-signed tree head at an earlier size.
 	HeadAt(context.Context, uint64) (tree.Head, error)
-	// Prove proves an entry under such a head.
+	// Prove returns an inclusion proof under a quorum-signed tree head.
 	Prove(context.Context, uint64) (tree.Proof, error)
 }
 
-// soloQuorum is the quorum of a mesh with one keeper: its ledger.
+// soloQuorum is the Quorum of a mesh with a single keeper. It uses the local ledger directly.
 type soloQuorum struct {
 	*ledger.Ledger
 	id record.NodeID
@@ -44,14 +44,15 @@ func (a soloQuorum) Prove(_ context.Context, i uint64) (tree.Proof, error) {
 	return a.Ledger.Prove(i)
 }
 
-// maxMergeDelay is how long a keeper gives itself until a tree head that counts is there.
+// maxMergeDelay is the time, in ms, within which a keeper promises to include an entry in a quorum-signed tree head.
 const maxMergeDelay = 60_000
 
-// promise gives this keeper's word for the entries that were just taken.
+// promise signs an inclusion promise for the entries that were just appended.
 func (k *Keeper) promise(entries []record.Raw, rep wire.Appended) (record.Raw, error) {
 	p := tree.Promise{Mesh: k.cfg.Mesh.Ref(), Size: rep.Size}
 	for i, r := range rep.Results {
-		if r.Err == nil && !r.Known { // what was there already may have had another number
+		// a duplicate may have been logged with another sequence number, and so another hash
+		if r.Err == nil && !r.Known {
 			p.Entries = append(p.Entries, tree.Promised{Entry: sha256.Sum256(entries[i]), Index: r.Index})
 			p.Deadline = max(p.Deadline, r.Time+maxMergeDelay)
 		}
@@ -64,35 +65,35 @@ func (k *Keeper) promise(entries []record.Raw, rep wire.Appended) (record.Raw, e
 }
 
 const (
-	// leaderTimeout is how long an append waits for somebody to lead. It is shorter than what
-	// callers give a keeper, so that they hear of it.
+	// leaderTimeout is how long an append waits for a leader. It is shorter than the callers' RPC timeout, so that
+	// they receive the error.
 	leaderTimeout = 4 * time.Second
-	// catchUpTimeout is how long a reader waits for what others have; then it gets what is here.
+	// catchUpTimeout is how long a read waits for this replica to catch up before it is served possibly stale data.
 	catchUpTimeout = time.Second
 	retryDelay     = 20 * time.Millisecond
 )
 
-// order has the entries ordered by whoever leads, here or elsewhere. When a leader is
-// lost under them, they go to the next: their idempotency keys let them stand once.
+// order appends entries through the leader, which may be this keeper. If the leader fails, it retries with the next
+// leader. Idempotency keys prevent duplicates.
 func (k *Keeper) order(ctx context.Context, from record.NodeID, q wire.AppendRequest) (rep wire.Appended, err error) {
-	late := time.NewTimer(leaderTimeout)
-	defer late.Stop()
+	timeout := time.NewTimer(leaderTimeout)
+	defer timeout.Stop()
 	for {
 		leader, ok := k.cfg.Quorum.Leader()
 		switch {
 		case ok && leader == k.cfg.ID:
-			rep, err = k.commitHere(ctx, from, q)
+			rep, err = k.commitLocal(ctx, from, q)
 		case ok && !q.Direct:
-			rep, err = k.passOn(ctx, leader, q)
+			rep, err = k.forward(ctx, leader, q)
 		default:
-			err = refusal(fmt.Errorf("%w: no keeper leads", ledger.ErrUnordered), wire.Unavailable)
+			err = toWireError(fmt.Errorf("%w: no keeper leads", ledger.ErrUnordered), wire.Unavailable)
 		}
 		if err == nil || q.Direct || !errors.Is(err, ledger.ErrUnordered) && !wire.Is(err, wire.Unavailable) {
 			return rep, err
 		}
 		select {
 		case <-time.After(retryDelay):
-		case <-late.C:
+		case <-timeout.C:
 			return rep, err
 		case <-ctx.Done():
 			return rep, err
@@ -100,29 +101,29 @@ func (k *Keeper) order(ctx context.Context, from record.NodeID, q wire.AppendReq
 	}
 }
 
-// passOn asks the leader, and answers once this keeper has what it acknowledged: who
-// writes here reads here.
-func (k *Keeper) passOn(ctx context.Context, leader record.NodeID, q wire.AppendRequest) (wire.Appended, error) {
+// forward sends an append to the leader, then waits until the local replica has the entries, so that clients can read
+// their own writes.
+func (k *Keeper) forward(ctx context.Context, leader record.NodeID, q wire.AppendRequest) (wire.Appended, error) {
 	one, cancel := context.WithTimeoutCause(ctx, leaderTimeout/2, wire.Refuse(wire.Unavailable, "append: the leader is silent"))
 	defer cancel()
 	one, lost := context.WithCancelCause(one)
 	watched := make(chan struct{})
 	go func() {
 		defer close(watched)
-		k.watch(one, leader, lost)
+		k.watchLeader(one, leader, lost)
 	}()
 	defer func() { lost(nil); <-watched }()
 	rep, err := wire.Call(one, k.cfg.Open, leader, wire.Append, wire.AppendRequest{Entries: q.Entries, Direct: true})
 	if err != nil {
 		return rep, err
 	}
-	_ = k.ledger.Await(one, rep.Size) // if it takes too long, the entries are durable all the same
+	_ = k.ledger.Await(one, rep.Size) // the entries are durable even if this wait times out
 	return rep, nil
 }
 
-// watch calls lost once another keeper leads, until ctx ends: a leader that was killed
-// does not say so.
-func (k *Keeper) watch(ctx context.Context, leader record.NodeID, lost context.CancelCauseFunc) {
+// watchLeader calls lost when another keeper becomes the leader, because a killed leader never fails the pending RPC.
+// It returns when ctx is cancelled.
+func (k *Keeper) watchLeader(ctx context.Context, leader record.NodeID, lost context.CancelCauseFunc) {
 	for ctx.Err() == nil {
 		if id, ok := k.cfg.Quorum.Leader(); ok && id != leader {
 			lost(wire.Refuse(wire.Unavailable, "append: another keeper leads"))
@@ -135,8 +136,8 @@ func (k *Keeper) watch(ctx context.Context, leader record.NodeID, lost context.C
 	}
 }
 
-// catchUp waits until what is read here is as new as anywhere, for the next leader too. Where
-// nobody comes to lead, the reader gets what this keeper has: a log that once was.
+// catchUp waits until the local replica is up to date, retrying across a leader election. If no leader emerges in
+// time, the read proceeds on the local log, which is a valid but possibly stale prefix.
 func (k *Keeper) catchUp(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
