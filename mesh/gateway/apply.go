@@ -9,8 +9,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// apply takes the next entry of the log, whoever wrote it and however long ago. Nothing else
-// changes the state of a job, a task or a lease.
+// apply applies the next ledger entry to the gateway's state, regardless of its author and age. It is the only way in
+// which the logged state of a job, task or lease changes.
 func (g *Gateway) apply(e entry) {
 	g.market.apply(e, g.cfg.Mesh.Params)
 	g.bookings.apply(e)
@@ -29,14 +29,14 @@ func (g *Gateway) apply(e entry) {
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if !g.foldLocked(j, e, now) {
+	if !g.applyToJobLocked(j, e, now) {
 		return
 	}
 	role := j.roleLocked(g.log.self)
 	mine := j.logged.supervisor == g.log.self
 	switch {
 	case e.Job != nil && mine && !e.own, e.Adopt != nil && mine:
-		_ = g.loadBodyLocked(j) // start tells if it stays away
+		_ = g.loadBodyLocked(j) // startLocked retries, and reports a body that stays missing
 	case e.Lease != nil:
 		g.jobs.beginLease(j, e)
 		if mine {
@@ -46,13 +46,14 @@ func (g *Gateway) apply(e entry) {
 	case e.Settle != nil:
 		begin := g.jobs.endLease(e.Settle.Receipt.Value.Lease)
 		g.market.observe(begin, e)
-		g.market.learn(j.signed.By(), e.time-begin.time, e.Settle.Receipt.Value)
-		if e.by == g.log.self && !e.own { // it has checked the receipt
-			g.recallOutputs(j, e)
+		g.market.recordRun(j.signed.By(), e.time-begin.time, e.Settle.Receipt.Value)
+		if e.by == g.log.self && !e.own { // this gateway verified the receipt, for example before a restart
+			g.restoreOutputs(j, e)
 		}
 	case e.Cut != nil:
 		g.market.observe(g.jobs.endLease(e.Cut.Lease), e)
-	case e.Cancel != nil && j.stage != unstarted: // else what still runs is stopped once it is joined
+	// the runs of an unstarted job are stopped when the gateway reattaches to them
+	case e.Cancel != nil && j.stage != unstarted:
 		for _, l := range j.runningLocked() {
 			g.halt(l)
 		}
@@ -63,8 +64,8 @@ func (g *Gateway) apply(e entry) {
 	g.jobs.assign(j, role, now)
 }
 
-// jobOf returns the job that an entry is about, whatever stream its author put it in. A job
-// that no gateway has admitted is nobody's, and takes no memory.
+// jobOf returns the job that an entry refers to, ignoring the entry's Stream field. A job that no gateway admitted is
+// not tracked, so it takes no memory.
 func (g *Gateway) jobOf(e entry) *job {
 	switch {
 	case e.Job != nil:
@@ -93,9 +94,8 @@ func (g *Gateway) jobOf(e entry) *job {
 	return nil
 }
 
-// foldLocked is the part of apply that touches only the job, and reports whether the entry
-// has changed it.
-func (g *Gateway) foldLocked(j *job, e entry, now record.Millis) bool {
+// applyToJobLocked is the part of apply that modifies only j. It reports whether the entry changed the job.
+func (g *Gateway) applyToJobLocked(j *job, e entry, now record.Millis) bool {
 	if e.Delegate != nil && e.Delegate.Gateway == g.log.self {
 		j.logged.delegation = e.index
 		return true
@@ -106,19 +106,19 @@ func (g *Gateway) foldLocked(j *job, e entry, now record.Millis) bool {
 	switch {
 	case e.Job != nil:
 		j.logged.index, j.logged.created, j.logged.supervisor = e.index, e.time, e.Job.Value.Delegate
-		j.feed.keep(now, wire.JobEvent{Kind: wire.Opened, Price: e.Job.Value.MaxTotal, Entry: e.index})
+		j.feed.record(now, wire.JobEvent{Kind: wire.Opened, Price: e.Job.Value.MaxTotal, Entry: e.index})
 	case e.Adopt != nil:
 		j.logged.supervisor, j.stage = e.by, unstarted
 	case e.Lease != nil:
 		l := e.Lease.Value
-		j.tasks[l.Shard], j.trouble.refusals = task{snapshot: j.tasks[l.Shard].snapshot}, 0
-		j.feed.keep(now, wire.JobEvent{Kind: wire.Leased, Shard: l.Shard, Attempt: l.Attempt, Node: l.Bid.By(), Device: &l.Bid.Value.Device,
+		j.tasks[l.Shard], j.failure.refusals = task{snapshot: j.tasks[l.Shard].snapshot}, 0
+		j.feed.record(now, wire.JobEvent{Kind: wire.Leased, Shard: l.Shard, Attempt: l.Attempt, Node: l.Bid.By(), Device: &l.Bid.Value.Device,
 			Rate: l.Rate, RTT: g.rtt(l.Bid.By())})
 	case e.Settle != nil:
 		r := &e.Settle.Receipt
 		t := &j.tasks[r.Value.Shard]
 		t.receipt, t.settledAt, t.snapshot = r, e.index, nil
-		j.feed.keep(now, wire.JobEvent{Kind: wire.Settled, Shard: r.Value.Shard, Attempt: r.Value.Attempt, Node: r.By(), Receipt: r,
+		j.feed.record(now, wire.JobEvent{Kind: wire.Settled, Shard: r.Value.Shard, Attempt: r.Value.Attempt, Node: r.By(), Receipt: r,
 			Price: e.Settle.Voucher.Value.Amount, Entry: e.index})
 	case e.Cut != nil:
 		i := slices.IndexFunc(j.state.Tasks, func(t plan.Task) bool { return t.Lease == e.Cut.Lease })
@@ -126,13 +126,14 @@ func (g *Gateway) foldLocked(j *job, e entry, now record.Millis) bool {
 		if e.Cut.Preempted {
 			lost.Kind = wire.Preempted
 		}
-		j.feed.keep(now, lost)
-	case e.Close != nil && j.trouble.cause == nil && e.by == g.log.self: // a tenant could name another job's cause
-		j.trouble.cause = g.readCause(e.Close.Detail)
+		j.feed.record(now, lost)
+	// Trust Detail only in this gateway's own entries: a tenant could point it at another job's cause.
+	case e.Close != nil && j.failure.cause == nil && e.by == g.log.self:
+		j.failure.cause = g.readCause(e.Close.Detail)
 	}
 	if j.endedLocked() {
 		j.logged.ended, j.body = e.time, summary(j.body)
-		j.feed.keep(now, wire.JobEvent{Kind: wire.Ended, Reason: j.state.Closed, Price: j.state.Spent, Err: j.trouble.cause})
+		j.feed.record(now, wire.JobEvent{Kind: wire.Ended, Reason: j.state.Closed, Price: j.state.Spent, Err: j.failure.cause})
 	}
 	j.logged.ours = j.logged.ours || j.logged.supervisor == g.log.self
 	return true
@@ -140,14 +141,14 @@ func (g *Gateway) foldLocked(j *job, e entry, now record.Millis) bool {
 
 func errNoJob() error { return wire.Refuse(wire.NotFound, "no such job") }
 
-// find returns a job that this gateway supervises or did: from memory or, when it ended long
-// ago, from the log.
+// find returns a job that this gateway supervises or once supervised. A job that is no longer in memory is reloaded
+// from the ledger.
 func (g *Gateway) find(ctx context.Context, ref record.Ref) (j *job, err error) {
-	if err := g.await(ctx); err != nil {
+	if err := g.awaitReady(ctx); err != nil {
 		return nil, err
 	}
 	if j = g.jobs.get(ref); j == nil {
-		if j, err = g.recall(ctx, ref); err != nil {
+		if j, err = g.loadJob(ctx, ref); err != nil {
 			return nil, err
 		}
 	}
@@ -159,26 +160,26 @@ func (g *Gateway) find(ctx context.Context, ref record.Ref) (j *job, err error) 
 	return j, nil
 }
 
-// recall folds one job from the log. One that has ended is kept for a while: who asks once
-// asks again.
-func (g *Gateway) recall(ctx context.Context, ref record.Ref) (j *job, _ error) {
+// loadJob rebuilds a job by replaying its ledger entries. An ended job is cached for a while, because clients tend to
+// ask about it repeatedly.
+func (g *Gateway) loadJob(ctx context.Context, ref record.Ref) (j *job, _ error) {
 	for e, err := range g.log.query(ctx, wire.QueryRequest{Job: ref}) {
 		if err != nil {
 			return nil, err
 		}
 		if j == nil && e.Job != nil {
 			j = newJob(*e.Job, e.time)
-			j.body, _ = g.readBody(j) // for its name and labels, while they are kept
+			j.body, _ = g.readBody(j) // best effort: supplies the name and labels while the body is retained
 		}
 		if j != nil {
-			g.foldLocked(j, e, e.time) // nobody else has it yet
+			g.applyToJobLocked(j, e, e.time) // no lock is needed because j is not shared yet
 		}
 	}
 	if j == nil {
 		return nil, errNoJob()
 	}
-	if j.roleLocked(g.log.self) == remembering {
-		g.jobs.remember(j, g.now())
+	if j.roleLocked(g.log.self) == caching {
+		g.jobs.cacheEnded(j, g.now())
 	}
 	return j, nil
 }

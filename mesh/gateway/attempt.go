@@ -14,33 +14,32 @@ import (
 )
 
 const (
-	providerTimeout = 10 * time.Second // after which a provider is lost
-	// comeBack is how long a restarted gateway waits for a provider's next advert: it
-	// may be that only the provider can dial.
-	comeBack = 16 * time.Second
-	// leaseLogDelay is how long a run goes on before its lease is written to the log. One that is
-	// over by then costs a commit less: its settlement takes the lease along.
-	leaseLogDelay = 50 * time.Millisecond
-	staging       = time.Hour // that a run may take beyond its limit, to fetch and to hand over
-	skew          = 30_000    // ms by which the ledger's clock may differ from this node's
+	providerTimeout = 10 * time.Second // a provider that is silent for this long is considered lost
+	// reconnectWait is how long a restarted gateway waits for a provider's next advert. The gateway has to wait
+	// because a provider behind NAT cannot be dialled.
+	reconnectWait = 16 * time.Second
+	// leaseLogDelay is how long a task runs before its lease is written to the ledger. A task that finishes sooner
+	// saves one commit, because its lease is written together with its settlement.
+	leaseLogDelay     = 50 * time.Millisecond
+	transferAllowance = time.Hour // time allowed beyond a run's limit for fetching inputs and uploading outputs
+	maxClockSkew      = 30_000    // tolerated difference between the ledger's clock and this node's, in ms
 )
 
-// An attempt is one lease while this process sees it through. Its goroutine owns all but the
-// atomic fields.
+// An attempt is a lease that this process is supervising. Its goroutine owns all fields except the atomic ones.
 type attempt struct {
 	evidence
-	job      *job
-	begin    record.Millis // when the lease was made, by this node's clock
-	resumed  bool          // it was found in the log, not made here
-	unlogged bool          // it was over before its lease stood in the log
-	heard    time.Time     // of the provider, last
-	pace     pace
-	payment  paymentState
-	leaveBy  atomic.Int64 // record.Millis by which it has to make room for another task; zero while it may stay
+	job             *job
+	begin           record.Millis // when the lease was created, by this node's clock
+	resumed         bool          // the lease was recovered from the ledger, not created by this process
+	unlogged        bool          // the run ended before its lease was written to the ledger
+	lastEvent       time.Time     // time of the provider's last event
+	pace            pace
+	payment         paymentState
+	preemptDeadline atomic.Int64 // preemption deadline as record.Millis; zero if the run is not being preempted
 }
 
 func (j *job) newAttemptLocked(lease record.Signed[record.Lease], now record.Millis) *attempt {
-	a := &attempt{evidence: evidence{lease: lease, terms: j.signed.Value, body: j.body}, job: j, begin: now, heard: time.Now(),
+	a := &attempt{evidence: evidence{lease: lease, terms: j.signed.Value, body: j.body}, job: j, begin: now, lastEvent: time.Now(),
 		payment: paymentState{last: record.Voucher{Lease: lease.Ref(), Epoch: lease.Value.Epoch}, posted: now}}
 	j.attempts[lease.Value.Shard] = a
 	return a
@@ -48,7 +47,7 @@ func (j *job) newAttemptLocked(lease record.Signed[record.Lease], now record.Mil
 
 func (a *attempt) provider() record.NodeID { return a.lease.Value.Bid.By() }
 
-// task returns the attempt's task as the log has it, and whether that runs under its lease.
+// task returns the ledger's view of the attempt's task, and whether the task is running under this attempt's lease.
 func (a *attempt) task() (_ plan.Task, running bool) {
 	a.job.mu.Lock()
 	defer a.job.mu.Unlock()
@@ -60,11 +59,12 @@ func (a *attempt) taskLocked() (_ plan.Task, running bool) {
 	return t, t.Phase == plan.Leased && t.Lease == a.lease.Ref()
 }
 
-// resumeLocked joins a run that the log has and this process does not see through. It is cut
-// where its receipt would not count, under another gateway's lease, or could not be checked.
+// resumeLocked reattaches to a lease that is in the ledger but has no attempt in this process. It cuts the lease
+// instead if another gateway signed it, since the receipt would not count, or if the job's body is missing, since the
+// receipt could not be verified.
 func (g *Gateway) resumeLocked(j *job, lease record.Signed[record.Lease]) {
 	a := j.newAttemptLocked(lease, g.now())
-	a.resumed, a.begin, a.heard = true, j.state.Tasks[lease.Value.Shard].Since-skew, time.Now().Add(comeBack-providerTimeout)
+	a.resumed, a.begin, a.lastEvent = true, j.state.Tasks[lease.Value.Shard].Since-maxClockSkew, time.Now().Add(reconnectWait-providerTimeout)
 	run := g.runAttempt
 	if lease.Value.Epoch != j.state.Epoch || j.body.Module.Ref == (record.Ref{}) {
 		g.halt(lease)
@@ -73,8 +73,8 @@ func (g *Gateway) resumeLocked(j *job, lease record.Signed[record.Lease]) {
 	g.work.Go(func(ctx context.Context) { g.endAttempt(ctx, a, run(ctx, a)) })
 }
 
-// runAttempt takes a lease to its settlement or its cut. A fresh one is written to the log
-// while the provider is already at work: both parties have signed it.
+// runAttempt supervises a lease until it is settled or cut. The provider starts work before a new lease is in the
+// ledger, which is safe because both parties have signed it.
 func (g *Gateway) runAttempt(ctx context.Context, a *attempt) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -98,7 +98,8 @@ func (g *Gateway) runAttempt(ctx context.Context, a *attempt) error {
 			return nil
 		}
 	}
-	if _, running := a.task(); a.unlogged && !running { // it was an attempt all the same
+	// log the lease anyway, so that the failure counts as an attempt
+	if _, running := a.task(); a.unlogged && !running {
 		if err := g.logLease(ctx, a); err != nil {
 			return err
 		}
@@ -107,17 +108,17 @@ func (g *Gateway) runAttempt(ctx context.Context, a *attempt) error {
 		return err
 	}
 	g.halt(a.lease)
-	if a.leaveBy.Load() != 0 && end.Receipt == nil {
-		err = nil // it was to end so
+	if a.preemptDeadline.Load() != 0 && end.Receipt == nil {
+		err = nil // the run was preempted, so ending without a receipt is expected
 	}
 	g.recordLoss(a, err)
 	return errors.Join(err, g.paySaved(ctx, a), g.cut(ctx, a))
 }
 
-// endAttempt lets go of a task, and looks what its job needs next.
+// endAttempt releases the task's market slot and schedules the job's next step.
 func (g *Gateway) endAttempt(ctx context.Context, a *attempt, err error) {
 	j, shard := a.job, a.lease.Value.Shard
-	g.market.use(func(b *market.Book) { b.Release(market.Task{Job: j.ref, Shard: shard}) })
+	g.market.withBook(func(b *market.Book) { b.Release(market.Task{Job: j.ref, Shard: shard}) })
 	g.market.wake()
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -126,23 +127,23 @@ func (g *Gateway) endAttempt(ctx context.Context, a *attempt, err error) {
 	}
 	if err != nil {
 		g.cfg.Log.Warn("task", "job", j.ref.JobID(), "shard", shard, "node", a.provider().Short(), "err", err)
-		j.trouble.lastLoss = fmt.Sprintf("%.*s", maxText, err)
+		j.failure.lastLoss = fmt.Sprintf("%.*s", maxText, err)
 		if j.state.Tasks[shard].Phase == plan.Leased {
-			g.backOffLocked(j, err) // it could not be ended either: not again at once
+			g.backOffLocked(j, err) // the lease could not be cut either, so wait before retrying
 		}
 	}
 	g.scheduleLocked(j)
 }
 
-// logLease writes a fresh lease to the log. When the ledger refuses it the job rests, for
-// nothing else keeps it from being tried again at once, with another provider's work.
+// logLease writes a new lease to the ledger. If the ledger rejects it, the job backs off. Otherwise the task would be
+// leased again immediately and waste another provider's work.
 func (g *Gateway) logLease(ctx context.Context, a *attempt) error {
 	if a.resumed {
 		return nil
 	}
 	err := g.log.write(ctx, a.leaseEntry())
 	if err != nil && ctx.Err() == nil {
-		g.halt(a.lease) // nobody would pay for the run
+		g.halt(a.lease) // a run without a logged lease would not be paid
 		a.job.mu.Lock()
 		defer a.job.mu.Unlock()
 		g.backOffLocked(a.job, err)
@@ -155,48 +156,47 @@ func (a *attempt) leaseEntry() record.Entry {
 	return record.Entry{Kind: record.TypeLease, Stream: a.job.ref, Idem: l.Ref(), Lease: &l}
 }
 
-// runTask starts a task, or joins it where it runs, and passes on what it says until its
-// receipt comes. A provider that is silent for ten seconds is lost; one whose stream
-// breaks is asked again until then.
+// runTask starts a task or reattaches to it, and relays its events until the receipt arrives. It reconnects after a
+// broken stream, and gives up once the provider has been silent for providerTimeout.
 func (g *Gateway) runTask(ctx context.Context, a *attempt) (end wire.LeaseEvent, err error) {
 	req, err := g.startRequest(a)
 	if err != nil {
 		return end, err
 	}
-	longest := min(record.Millis(a.terms.Limits.Wall).Duration(), maxWall*time.Millisecond) + staging
-	ctx, cancel := context.WithTimeoutCause(ctx, longest, wire.Refuse(wire.Invalid, "the provider has sent no receipt long after the job's time limit"))
+	longest := min(record.Millis(a.terms.Limits.Wall).Duration(), maxWall*time.Millisecond) + transferAllowance
+	ctx, cancel := context.WithTimeoutCause(ctx, longest, wire.Refuse(wire.Invalid, "the provider sent no receipt, long after the job's time limit"))
 	defer cancel()
 	if a.body.Pool {
 		g.work.Go(func(context.Context) { g.linkRank(ctx, a) })
 	}
-	err = retry(ctx, func(err error) bool { return isUnavailable(err) && time.Since(a.heard) < providerTimeout }, func() error {
-		end, err = g.listen(ctx, a, req)
+	err = retry(ctx, func(err error) bool { return isUnavailable(err) && time.Since(a.lastEvent) < providerTimeout }, func() error {
+		end, err = g.streamEvents(ctx, a, req)
 		return err
 	})
 	return end, err
 }
 
-// startRequest seals the job's body to the provider that runs it, and lets it fetch what that names.
+// startRequest seals the job's body to the provider and grants the provider access to the job's blobs.
 func (g *Gateway) startRequest(a *attempt) (req wire.StartRequest, err error) {
 	a.job.mu.Lock()
 	req = wire.StartRequest{Lease: a.lease, Time: a.job.logged.created}
 	a.job.mu.Unlock()
-	g.storage.grant(a.provider(), kept(a.terms), a.body.Blobs()...)
+	g.storage.grant(a.provider(), retainUntil(a.terms), a.body.Blobs()...)
 	g.storage.allowOutputs(a.provider(), a.terms, g.now())
 	to, body := a.lease.Value.Bid.Key, a.body
-	body.Overflow, body.Pool = 0, false // older providers would refuse them
+	body.Overflow, body.Pool = 0, false // older providers reject these fields
 	if req.Body, err = g.seal(body, wire.SealBody, to); err == nil && a.from != nil {
-		g.storage.grant(a.provider(), g.now()+record.Span(staging), a.from.Blob)
+		g.storage.grant(a.provider(), g.now()+record.Span(transferAllowance), a.from.Blob)
 		req.Resume, err = g.seal(*a.from, wire.SealSnapshot, to)
 	}
 	return req, err
 }
 
-// listen follows one stream of a run.
-func (g *Gateway) listen(ctx context.Context, a *attempt, req wire.StartRequest) (wire.LeaseEvent, error) {
+// streamEvents opens one Start stream and processes its events until the receipt or an error.
+func (g *Gateway) streamEvents(ctx context.Context, a *attempt, req wire.StartRequest) (wire.LeaseEvent, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	watch := time.AfterFunc(providerTimeout-time.Since(a.heard), func() { cancel(wire.Refuse(wire.Unavailable, "the provider is silent")) })
+	watch := time.AfterFunc(providerTimeout-time.Since(a.lastEvent), func() { cancel(wire.Refuse(wire.Unavailable, "the provider is silent")) })
 	defer watch.Stop()
 	var stopped time.Time
 	for e, err := range wire.Stream(ctx, g.cfg.Open, a.provider(), wire.Start, req) {
@@ -206,7 +206,7 @@ func (g *Gateway) listen(ctx context.Context, a *attempt, req wire.StartRequest)
 		if err != nil {
 			return e, err
 		}
-		a.heard = time.Now()
+		a.lastEvent = time.Now()
 		watch.Reset(providerTimeout)
 		if len(e.Saved) > 0 {
 			g.saveSnapshot(a, e.Saved)
@@ -222,15 +222,16 @@ func (g *Gateway) listen(ctx context.Context, a *attempt, req wire.StartRequest)
 		}
 		if e.Work > 0 {
 			g.pay(a, e)
-			g.notePause(a, e.Spent)
+			g.updatePaused(a, e.Spent)
 		}
 		if err := a.pace.wait(ctx); err != nil {
 			return e, err
 		}
-		if by := record.Millis(a.leaveBy.Load()); by != 0 && g.now() > by+record.Span(providerTimeout) {
-			return e, wire.Refuse(wire.Internal, "the provider does not let go of a run that had to make room")
+		if by := record.Millis(a.preemptDeadline.Load()); by != 0 && g.now() > by+record.Span(providerTimeout) {
+			return e, wire.Refuse(wire.Internal, "the provider did not stop a preempted run")
 		}
-		if a.job.unwanted() && time.Since(stopped) > time.Second { // the last Stop may have come before the Start
+		// repeat the Stop RPC, which may have arrived before Start
+		if a.job.stopping() && time.Since(stopped) > time.Second {
 			stopped = time.Now()
 			g.halt(req.Lease)
 		}
@@ -238,7 +239,7 @@ func (g *Gateway) listen(ctx context.Context, a *attempt, req wire.StartRequest)
 	return wire.LeaseEvent{}, wire.Refuse(wire.Unavailable, "the provider sent no receipt")
 }
 
-// relay passes on what a running task says, and remembers how far it is.
+// relay forwards a task's output or progress event to the job's watchers, and stores the latest progress.
 func (g *Gateway) relay(a *attempt, e wire.LeaseEvent) {
 	j, l := a.job, a.lease.Value
 	ev := wire.JobEvent{Shard: l.Shard, Attempt: l.Attempt, Node: a.provider()}
@@ -250,15 +251,15 @@ func (g *Gateway) relay(a *attempt, e wire.LeaseEvent) {
 	} else {
 		ev.Kind, ev.Stream, ev.Offset, ev.Data = wire.Said, e.Channel, e.Offset, e.Data
 	}
-	j.feed.pass(g.now(), ev)
+	j.feed.broadcast(g.now(), ev)
 }
 
-// halt tells a provider to end a run, if it can be told.
+// halt asks a provider to stop a run immediately. It is asynchronous and best effort.
 func (g *Gateway) halt(lease record.Signed[record.Lease]) {
 	g.work.Go(func(ctx context.Context) { _ = g.stop(ctx, lease, 0) })
 }
 
-// stop tells a provider that a run is to end, now or after a notice.
+// stop asks a provider to stop a run, immediately or after the given notice period.
 func (g *Gateway) stop(ctx context.Context, lease record.Signed[record.Lease], notice record.Millis) error {
 	ctx, cancel := context.WithTimeout(ctx, providerTimeout)
 	defer cancel()

@@ -15,16 +15,16 @@ import (
 )
 
 const (
-	bidTime    = 1500 * time.Millisecond // that a provider has for a bid
-	retryDelay = 2000                    // ms that a job waits before the market is asked again
+	bidTimeout = 1500 * time.Millisecond // time a provider has to bid
+	retryDelay = 2000                    // ms that a job waits before its next auction
 )
 
-// auction asks for bids for the tasks of one step, and begins an attempt for each award. A tie
-// is drawn by a beacon from after the bids have closed, which none of the bidders could know.
+// auction collects bids for the tasks of one market step and starts an attempt for each award. Ties are broken by a
+// random beacon drawn after bidding has closed, so bidders cannot predict it.
 func (g *Gateway) auction(ctx context.Context, r round) {
 	j := g.jobs.get(r.Tasks[0].Job)
 	if j == nil {
-		return // it ended meanwhile
+		return // the job has ended in the meantime
 	}
 	if r.Err != nil {
 		g.giveUp(j, r.Step)
@@ -34,8 +34,8 @@ func (g *Gateway) auction(ctx context.Context, r round) {
 	r.bids = g.solicit(ctx, j, r)
 	err := g.award(j, r)
 	if errors.Is(err, market.ErrTie) {
-		if r.beacon, err = g.draw(ctx, j.ref); err != nil {
-			r.bids = nil // without a decision the tasks would never be asked for again
+		if r.beacon, err = g.drawBeacon(ctx, j.ref); err != nil {
+			r.bids = nil // close the round without bids, or its tasks would never be auctioned again
 		}
 		err = errors.Join(err, g.award(j, r))
 	}
@@ -44,15 +44,15 @@ func (g *Gateway) auction(ctx context.Context, r round) {
 	}
 }
 
-// A round is one call for bids, and what came of it.
+// A round is the state of one auction round.
 type round struct {
 	market.Step
 	begin   record.Millis
 	bids    map[bidKey]record.Signed[record.Bid]
 	beacon  record.Ref
-	offered record.Amount // by the job; its tasks offer less while an own node would take them
-	own     bool          // the step is of a market.Claim
-	pool    bool          // or of Assemble
+	offered record.Amount // the job's price limit; its tasks' limit is lower while a tenant-owned node could run them
+	own     bool          // the step comes from a market.Claim on owned or reserved nodes
+	pool    bool          // the step comes from Book.Assemble, for a pool job
 }
 
 type bidKey struct {
@@ -60,35 +60,36 @@ type bidKey struct {
 	nonce uint64
 }
 
-// solicit returns the live bids of those that answer in time.
+// solicit requests bids from the round's nodes and returns those that arrive within bidTimeout.
 func (g *Gateway) solicit(ctx context.Context, j *job, s round) map[bidKey]record.Signed[record.Bid] {
-	ctx, cancel := context.WithTimeout(ctx, bidTime)
+	ctx, cancel := context.WithTimeout(ctx, bidTimeout)
 	defer cancel()
 	var (
 		wg   sync.WaitGroup
 		mu   sync.Mutex
 		bids = map[bidKey]record.Signed[record.Bid]{}
 	)
-	verb, each := wire.Solicit, len(s.Tasks)
+	rpc, perNode := wire.Solicit, len(s.Tasks)
 	if s.own {
-		verb = wire.Claim
+		rpc = wire.Claim
 	} else if s.pool {
-		each = 1
+		perNode = 1
 	}
 	for _, id := range s.Ask {
 		wg.Go(func() {
-			r, err := wire.Call(ctx, g.cfg.Open, id, verb, wire.Solicitation{Job: j.signed, N: uint32(each)})
+			r, err := wire.Call(ctx, g.cfg.Open, id, rpc, wire.Solicitation{Job: j.signed, N: uint32(perNode)})
 			mu.Lock()
 			defer mu.Unlock()
-			if (s.own || s.pool) && (wire.Is(err, wire.Denied) || wire.Is(err, wire.Invalid)) { // an older node knows no claims
+			// Invalid comes from an older node without the Claim RPC
+			if (s.own || s.pool) && (wire.Is(err, wire.Denied) || wire.Is(err, wire.Invalid)) {
 				j.refusedBy(id)
 			} else if wire.Is(err, wire.Denied) {
-				g.market.use(func(b *market.Book) { b.Decline(j.ref, id) })
+				g.market.withBook(func(b *market.Book) { b.Decline(j.ref, id) })
 			}
 			if err != nil {
 				return
 			}
-			for _, b := range r.Bids[:min(len(r.Bids), each)] {
+			for _, b := range r.Bids[:min(len(r.Bids), perNode)] {
 				if b.By() == id && b.Value.Job == j.ref {
 					bids[bidKey{id, b.Value.Nonce}] = b
 				}
@@ -99,12 +100,12 @@ func (g *Gateway) solicit(ctx context.Context, j *job, s round) map[bidKey]recor
 	return bids
 }
 
-// award lets the market decide, and accepts the winning bids as the tenant's delegate. A job
-// may have been cancelled, or a task leased by another, while bids were asked for.
+// award lets the market pick the winners, and signs their leases as the tenant's delegate. It rechecks each task,
+// because the job may have been cancelled or the task leased while bids were being collected.
 func (g *Gateway) award(j *job, r round) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	res, rec, err := g.market.decide(g.now(), r, !j.feed.toldAuction || r.Tasks[0].Attempt > 1)
+	res, rec, err := g.market.decide(g.now(), r, !j.feed.auctionReported || r.Tasks[0].Attempt > 1)
 	if err != nil {
 		return err
 	}
@@ -113,19 +114,19 @@ func (g *Gateway) award(j *job, r round) error {
 			g.work.Go(func(ctx context.Context) { g.releaseBids(ctx, id, bids) })
 		}
 		g.record(rec)
-		j.placing.recordedWait = false
+		j.placement.recordedWait = false
 	}
-	if r.pool && len(res.Awards) > 0 && j.placing.hub == nil {
-		j.placing.hub = pool.NewHub(len(r.Tasks))
+	if r.pool && len(res.Awards) > 0 && j.placement.hub == nil {
+		j.placement.hub = pool.NewHub(len(r.Tasks))
 	} else if r.pool {
-		j.trouble.retryAt = g.now() + 2*retryDelay // until the bids of those that came have expired
+		j.failure.retryAt = g.now() + 2*retryDelay // wait until the bids received in this round have expired
 	}
 	won := 0
 	for _, w := range res.Awards {
 		lease, e := record.Sign(g.cfg.Key, record.Lease{Bid: r.bids[bidKey{w.Bid.By, w.Bid.Nonce}], Job: j.ref, Shard: w.Task.Shard, Attempt: w.Task.Attempt,
 			Epoch: j.state.Epoch, Rate: w.Rate, Reserve: j.state.Reserve(), Beacon: r.beacon})
-		if err = errors.Join(err, e); e != nil || !j.wantsLocked(w.Task) {
-			g.market.use(func(b *market.Book) { b.Release(w.Task) })
+		if err = errors.Join(err, e); e != nil || !j.needsProviderLocked(w.Task) {
+			g.market.withBook(func(b *market.Book) { b.Release(w.Task) })
 			continue
 		}
 		won++
@@ -134,28 +135,29 @@ func (g *Gateway) award(j *job, r round) error {
 		g.work.Go(func(ctx context.Context) { g.endAttempt(ctx, a, g.runAttempt(ctx, a)) })
 	}
 	if won == 0 {
-		g.tellWaitingLocked(j, r.Tasks[0])
-	} else if !j.feed.toldAuction {
+		g.notifyWaitingLocked(j, r.Tasks[0])
+	} else if !j.feed.auctionReported {
 		a := census(g.market.quote(g.now(), j.signed.Value))
 		a.Fit, a.Bids, a.Won, a.Took = max(a.Fit, uint32(len(r.Ask))), uint32(len(r.bids)), uint32(won), g.now()-r.begin
-		j.feed.toldAuction = true
-		j.feed.keep(g.now(), wire.JobEvent{Kind: wire.Auctioned, Auction: &a})
+		j.feed.auctionReported = true
+		j.feed.record(g.now(), wire.JobEvent{Kind: wire.Auctioned, Auction: &a})
 	}
 	return err
 }
 
-// releaseBids lets a loser bid again at once. One that does not hear it waits until its bids expire.
+// releaseBids tells a provider that its bids lost, so it can reuse the slots immediately. If the call fails, the
+// slots are freed when the bids expire.
 func (g *Gateway) releaseBids(ctx context.Context, id record.NodeID, bids []record.Ref) {
-	ctx, cancel := context.WithTimeout(ctx, bidTime)
+	ctx, cancel := context.WithTimeout(ctx, bidTimeout)
 	defer cancel()
 	if _, err := wire.Call(ctx, g.cfg.Open, id, wire.Release, wire.ReleaseRequest{Bids: bids}); err == nil {
-		g.market.use(func(b *market.Book) { b.Freed(id) })
+		g.market.withBook(func(b *market.Book) { b.Freed(id) })
 		g.market.wake()
 	}
 }
 
-// wantsLocked reports whether a task still waits for a provider.
-func (j *job) wantsLocked(t market.Task) bool {
+// needsProviderLocked reports whether a task is still waiting for a provider.
+func (j *job) needsProviderLocked(t market.Task) bool {
 	if j.endedLocked() || j.stage != started || j.state.Cancelled() || j.attempts[t.Shard] != nil {
 		return false
 	}
@@ -163,44 +165,44 @@ func (j *job) wantsLocked(t market.Task) bool {
 	return is.Phase == plan.Waiting && is.Attempt+1 == t.Attempt
 }
 
-// giveUp ends a job that nobody can serve. One that some node has served already waits: that
-// node, or one like it, will be back.
+// giveUp closes a job that no node can run. A job that has already run on some node keeps waiting instead, because
+// that node or a similar one is likely to return.
 func (g *Gateway) giveUp(j *job, s market.Step) {
 	cause := &wire.Error{Code: wire.NoMatch, Text: s.Err.Error()}
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if none := (*market.NoMatchError)(nil); errors.As(s.Err, &none) {
 		cause.Next = none.Next()
-		if len(j.placing.own) > 0 {
-			return // they will take it
+		if len(j.placement.own) > 0 {
+			return // the tenant's own nodes will run the job
 		}
 		if j.state.Begun() {
-			j.trouble.retryAt = max(j.trouble.retryAt, g.now()+retryDelay)
-			g.tellWaitingLocked(j, s.Tasks[0])
+			j.failure.retryAt = max(j.failure.retryAt, g.now()+retryDelay)
+			g.notifyWaitingLocked(j, s.Tasks[0])
 			return
 		}
 	}
 	if j.stage == started && !j.endedLocked() && j.state.Live() == 0 && len(j.attempts) == 0 {
 		g.record(g.waitRecordLocked(j, s.Tasks[0]))
-		j.trouble.cause = cause
+		j.failure.cause = cause
 		g.closeLocked(j, record.Expired)
 	}
 }
 
-// tellWaitingLocked tells those who watch, once, that everybody who fits is busy.
-func (g *Gateway) tellWaitingLocked(j *job, t market.Task) {
-	if !j.placing.recordedWait {
-		j.placing.recordedWait = true
+// notifyWaitingLocked records that the job is waiting because all matching nodes are busy, and tells watchers once.
+func (g *Gateway) notifyWaitingLocked(j *job, t market.Task) {
+	if !j.placement.recordedWait {
+		j.placement.recordedWait = true
 		g.record(g.waitRecordLocked(j, t))
 	}
-	if !j.feed.toldWaiting {
+	if !j.feed.waitingReported {
 		a := census(g.market.quote(g.now(), j.signed.Value))
-		j.feed.toldWaiting = true
-		j.feed.keep(g.now(), wire.JobEvent{Kind: wire.Waiting, Auction: &a})
+		j.feed.waitingReported = true
+		j.feed.record(g.now(), wire.JobEvent{Kind: wire.Waiting, Auction: &a})
 	}
 }
 
-// census says how many nodes fit, and why the others do not.
+// census summarizes how many nodes match a job and why the others do not.
 func census(q market.Quote) wire.Auction {
 	a := wire.Auction{Nodes: uint32(q.Nodes), Fit: uint32(q.Fits + q.Busy)}
 	for why, n := range q.Counts {

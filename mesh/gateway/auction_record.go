@@ -11,7 +11,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// decide closes a round, and returns with its result all that the result followed from.
+// decide closes an auction round. It returns the result and a record of all inputs that determined it.
 func (x *exchange) decide(now record.Millis, r round, census bool) (res market.Result, _ auction.Record, err error) {
 	var bids []market.Bid
 	for k, b := range r.bids {
@@ -49,20 +49,20 @@ func (x *exchange) decide(now record.Millis, r round, census bool) (res market.R
 
 func (g *Gateway) record(r auction.Record) {
 	if err := g.journal.Add(r); err != nil {
-		g.cfg.Log.Warn("an auction is not recorded", "job", r.Job.JobID(), "err", err)
+		g.cfg.Log.Warn("cannot record auction", "job", r.Job.JobID(), "err", err)
 	}
 }
 
-// waitRecordLocked says why a task has no node now.
+// waitRecordLocked returns a record that explains why a task currently has no node.
 func (g *Gateway) waitRecordLocked(j *job, t market.Task) auction.Record {
 	r := auction.Record{Job: j.ref, Time: g.now()}
-	g.market.use(func(b *market.Book) { r.Census = auction.TakeCensus(b, r.Time, t, nil) })
+	g.market.withBook(func(b *market.Book) { r.Census = auction.TakeCensus(b, r.Time, t, nil) })
 	overflow := cmp.Or(j.body.Overflow, market.DefaultOverflow)
-	r.Census.Own = overflow < 0 || len(j.placing.own) > 0 && r.Time-t.Since < overflow
+	r.Census.Own = overflow < 0 || len(j.placement.own) > 0 && r.Time-t.Since < overflow
 	return r
 }
 
-// recordLoss names the kind of a loss only: the error itself may tell of the job's inputs.
+// recordLoss records only the category of a lost attempt, because the error text may reveal the job's inputs.
 func (g *Gateway) recordLoss(a *attempt, err error) {
 	why := "it failed"
 	switch {
@@ -78,7 +78,7 @@ func (g *Gateway) recordLoss(a *attempt, err error) {
 	g.record(auction.Record{Job: a.job.ref, Time: g.now(), Loss: &auction.Loss{Lease: a.lease.Ref(), Node: a.provider(), Why: why}})
 }
 
-// listAuctions signs and sends records; of a job that waits, the last says why it does now.
+// listAuctions signs and sends auction records. For a waiting job, the last record explains why it is waiting now.
 func (g *Gateway) listAuctions(ctx context.Context, _ wire.Caller, q wire.AuctionsRequest, send func(wire.AuctionRecord) error) error {
 	sign := func(r auction.Record) error {
 		s, err := record.Sign(g.cfg.Key, r)
@@ -100,13 +100,13 @@ func (g *Gateway) listAuctions(ctx context.Context, _ wire.Caller, q wire.Auctio
 			return err
 		}
 	}
-	if r, waits := g.waitsNow(g.jobs.get(q.Job)); waits {
+	if r, waits := g.currentWaitRecord(g.jobs.get(q.Job)); waits {
 		return sign(r)
 	}
 	return nil
 }
 
-func (g *Gateway) waitsNow(j *job) (_ auction.Record, waits bool) {
+func (g *Gateway) currentWaitRecord(j *job) (_ auction.Record, waits bool) {
 	if j == nil {
 		return auction.Record{}, false
 	}

@@ -11,13 +11,14 @@ import (
 )
 
 const (
-	auditing  = time.Hour // that a replay may take
-	suspended = day       // milliseconds that a provider gets nothing whose receipt was false
+	auditTimeout     = time.Hour // maximum duration of a replay
+	suspensionPeriod = day       // ms for which a provider gets no tasks after a false receipt
 )
 
-// sample lets a task that has been settled be replayed, if it is drawn.
+// sample starts a background audit of a settled task, if the task is eligible for one.
 func (g *Gateway) sample(a *attempt, r record.Signed[record.Receipt]) {
-	if !a.body.Record || a.body.Secrets != nil { // which nobody else may know
+	// a replay needs a transcript, and secrets cannot be shared with an auditor
+	if !a.body.Record || a.body.Secrets != nil {
 		return
 	}
 	if g.cfg.Auditor == (record.PublicKey{}) || r.Value.Root == (record.Ref{}) || !r.Value.End.Paid() || a.terms.Audit == record.AuditNone {
@@ -30,12 +31,13 @@ func (g *Gateway) sample(a *attempt, r record.Signed[record.Receipt]) {
 	})
 }
 
-// audit asks for the replay of a task that is drawn. A provider whose receipt is false gets no
-// task of this gateway's for a day.
+// audit randomly decides whether to replay a task, and has the auditor replay it if so. A provider whose receipt is
+// false gets no tasks from this gateway for a day.
 func (g *Gateway) audit(ctx context.Context, a *attempt, r record.Signed[record.Receipt]) error {
-	ctx, cancel := context.WithTimeout(ctx, auditing)
+	ctx, cancel := context.WithTimeout(ctx, auditTimeout)
 	defer cancel()
-	beacon, err := g.draw(ctx, r.Ref()) // the log has the settlement
+	// the settlement is already in the ledger, so the provider cannot adapt to the draw
+	beacon, err := g.drawBeacon(ctx, r.Ref())
 	if err != nil {
 		return err
 	}
@@ -57,26 +59,27 @@ func (g *Gateway) audit(ctx context.Context, a *attempt, r record.Signed[record.
 	if err != nil {
 		return err
 	}
-	said := "its replay agrees with its receipt"
+	summary := "the replay matches the receipt"
 	if n := len(rep.Findings); !rep.OK && n > 0 {
-		said = "its receipt is false: " + rep.Findings[n-1].Check + ": " + rep.Findings[n-1].Detail
-		g.cfg.Log.Warn("a provider is suspended", "node", node.Short(), "job", a.job.ref.JobID(), "shard", r.Value.Shard, "why", said)
+		summary = "the receipt is false: " + rep.Findings[n-1].Check + ": " + rep.Findings[n-1].Detail
+		g.cfg.Log.Warn("provider suspended", "node", node.Short(), "job", a.job.ref.JobID(), "shard", r.Value.Shard, "why", summary)
 	}
 	if !rep.OK && a.terms.Audit == record.AuditAny {
 		g.challenge(ctx, r.Value)
 	}
 	if !rep.OK {
-		g.market.use(func(b *market.Book) { b.Suspend(node, g.now()+suspended) })
+		g.market.withBook(func(b *market.Book) { b.Suspend(node, g.now()+suspensionPeriod) })
 	}
 	a.job.mu.Lock()
 	defer a.job.mu.Unlock()
-	a.job.tasks[r.Value.Shard].audit = said[:min(len(said), maxText)]
+	a.job.tasks[r.Value.Shard].audit = summary[:min(len(summary), maxText)]
 	return nil
 }
 
-// draw returns a beacon about something that has been committed to. Nobody else could have
-// foreseen it.
-func (g *Gateway) draw(ctx context.Context, of record.Ref) (record.Ref, error) {
+// drawBeacon returns a random value tied to a record that is already committed. The value is the hash of the
+// gateway's signature over the current tree head, so neither providers nor keepers can predict it, yet it can be
+// verified afterwards.
+func (g *Gateway) drawBeacon(ctx context.Context, of record.Ref) (record.Ref, error) {
 	head, err := wire.Ask(ctx, g.log.keepers, wire.Head, wire.HeadRequest{})
 	if err != nil {
 		return record.Ref{}, err
@@ -88,13 +91,13 @@ func (g *Gateway) draw(ctx context.Context, of record.Ref) (record.Ref, error) {
 	return s.Ref(), nil
 }
 
-// challenge brings a false receipt before the keepers, at the cost of this node's account if
-// they find it true.
+// challenge opens a dispute over a false receipt. This node forfeits a deposit to the provider if the keepers find
+// the receipt valid, which deters frivolous challenges.
 func (g *Gateway) challenge(ctx context.Context, r record.Receipt) {
 	_, err := g.log.append(ctx, record.Entry{Kind: record.TypeChallenge, Stream: r.Job, Idem: idem("challenge", r.Lease),
 		Challenge: &record.Challenge{Lease: r.Lease, Deadline: g.now() + day}})
 	if err != nil && ctx.Err() == nil {
-		g.cfg.Log.Warn("a false receipt is not challenged", "job", r.Job.JobID(), "shard", r.Shard, "err", err)
+		g.cfg.Log.Warn("cannot challenge a false receipt", "job", r.Job.JobID(), "shard", r.Shard, "err", err)
 	}
 }
 
@@ -104,6 +107,6 @@ func (g *Gateway) auditRequest(a *attempt, r record.Signed[record.Receipt]) (q w
 		return q, err
 	}
 	sealed, err := g.seal(a.body, wire.SealBody, g.cfg.Auditor)
-	g.storage.grant(g.cfg.Auditor.ID(), g.now()+record.Span(auditing), a.body.Module, m.Transcript)
+	g.storage.grant(g.cfg.Auditor.ID(), g.now()+record.Span(auditTimeout), a.body.Module, m.Transcript)
 	return wire.AuditRequest{Job: a.job.signed, Receipt: r, Body: sealed, Transcript: m.Transcript}, err
 }

@@ -11,7 +11,7 @@ import (
 	"idlemesh/mesh/market"
 )
 
-// A bookingTable has the reservations that are open in the log.
+// A bookingTable tracks the reservations that are open in the ledger.
 type bookingTable struct {
 	mu  sync.Mutex
 	all map[record.Ref]*booking
@@ -19,21 +19,21 @@ type bookingTable struct {
 
 type booking struct {
 	record.Reservation
-	ref      record.Ref
-	attended atomic.Bool // a goroutine sees it through
-	ended    atomic.Bool
+	ref        record.Ref
+	supervised atomic.Bool // a goroutine is supervising the reservation
+	ended      atomic.Bool
 
-	// Under the table's lock.
-	meter  market.Meter
-	wanted record.Millis // when a task last waited that the node could serve
-	leased record.Millis // when the node last began one
+	// The table's mutex guards the following fields.
+	meter      market.Meter
+	lastDemand record.Millis // last time a task that the node could run was waiting
+	lastLease  record.Millis // last time the node started a lease
 }
 
 func (t *bookingTable) apply(e entry) {
 	if e.Lease != nil {
-		t.during(e.time, func(b *booking) {
+		t.forEachActive(e.time, func(b *booking) {
 			if b.Node == e.Lease.Value.Bid.By() {
-				b.leased = e.time
+				b.lastLease = e.time
 			}
 		})
 	}
@@ -57,8 +57,8 @@ func (t *bookingTable) list() []*booking {
 	return slices.Collect(maps.Values(t.all))
 }
 
-// during calls f, under the lock, with each reservation whose window is open.
-func (t *bookingTable) during(now record.Millis, f func(*booking)) {
+// forEachActive calls f, with the lock held, for each reservation whose window contains now.
+func (t *bookingTable) forEachActive(now record.Millis, f func(*booking)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, b := range t.all {
@@ -69,7 +69,7 @@ func (t *bookingTable) during(now record.Millis, f func(*booking)) {
 }
 
 func (t *bookingTable) heldBy(tenant record.NodeID, now record.Millis) (nodes []record.NodeID) {
-	t.during(now, func(b *booking) {
+	t.forEachActive(now, func(b *booking) {
 		if b.Tenant == tenant {
 			nodes = append(nodes, b.Node)
 		}
@@ -77,12 +77,12 @@ func (t *bookingTable) heldBy(tenant record.NodeID, now record.Millis) (nodes []
 	return nodes
 }
 
-// heldUntil is when a node's tenant has to leave it, zero while it has none.
+// heldUntil returns when the current tenant's reservation of a node ends, or zero if the node is not reserved.
 func (t *bookingTable) heldUntil(node record.NodeID, now record.Millis) (until record.Millis) {
 	var tenant record.NodeID
-	for at := now; at != until; now = until { // reservations of one tenant may follow each other
+	for at := now; at != until; now = until { // consecutive reservations of the same tenant count as one
 		at = until
-		t.during(now, func(b *booking) {
+		t.forEachActive(now, func(b *booking) {
 			if b.Node == node && (until == 0 || b.Tenant == tenant) {
 				tenant, until = b.Tenant, b.Window.Until
 			}
@@ -91,18 +91,18 @@ func (t *bookingTable) heldUntil(node record.NodeID, now record.Millis) (until r
 	return until
 }
 
-// wanted notes that a tenant has tasks waiting which these nodes could serve.
-func (t *bookingTable) wanted(tenant record.NodeID, nodes []record.NodeID, now record.Millis) {
-	t.during(now, func(b *booking) {
+// markDemand records that a tenant has waiting tasks that these nodes could run.
+func (t *bookingTable) markDemand(tenant record.NodeID, nodes []record.NodeID, now record.Millis) {
+	t.forEachActive(now, func(b *booking) {
 		if b.Tenant == tenant && slices.Contains(nodes, b.Node) {
-			b.wanted = now
+			b.lastDemand = now
 		}
 	})
 }
 
-// called notes how long a service on a node took to answer.
-func (t *bookingTable) called(node record.NodeID, took time.Duration, now record.Millis) {
-	t.during(now, func(b *booking) {
+// recordLatency records the latency of a service call on a reserved node.
+func (t *bookingTable) recordLatency(node record.NodeID, took time.Duration, now record.Millis) {
+	t.forEachActive(now, func(b *booking) {
 		if b.Node == node {
 			b.meter.Call(record.Span(took))
 		}

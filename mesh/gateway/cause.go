@@ -9,26 +9,26 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// causeLocked is why a job ends that is not finished, in more words than its reason has.
+// causeLocked returns a detailed error for a job that closes unfinished, or nil if the reason needs no detail.
 func (j *job) causeLocked(why record.Reason) *wire.Error {
 	switch {
-	case j.trouble.cause != nil:
-		return j.trouble.cause
+	case j.failure.cause != nil:
+		return j.failure.cause
 	case why == record.GivenUp:
 		e := &wire.Error{Code: wire.Internal, Text: "no attempt is left", Next: "submit it again, with more --retries"}
 		if j.body.Pool {
-			e.Next = "submit it again: a pool does not go on without a task"
+			e.Next = "submit it again: a pool cannot continue after losing a task"
 		}
 		for i, t := range j.state.Tasks {
 			if t.Phase == plan.Failed {
-				e.Text = fmt.Sprintf("task %d was lost %d times, at last by %s: %s", i, t.Attempt, t.Node.Short(),
-					cmp.Or(j.trouble.lastLoss, "the gateway was restarted meanwhile"))
+				e.Text = fmt.Sprintf("task %d was lost %d times, most recently by %s: %s", i, t.Attempt, t.Node.Short(),
+					cmp.Or(j.failure.lastLoss, "the gateway was restarted meanwhile"))
 				break
 			}
 		}
 		return e
 	case why == record.Unaffordable:
-		return &wire.Error{Code: wire.Funds, Text: fmt.Sprintf("what is left of %v credits pays no further attempt", j.signed.Value.MaxTotal+j.state.Added),
+		return &wire.Error{Code: wire.Funds, Text: fmt.Sprintf("the remainder of %v credits is too small for another attempt", j.signed.Value.MaxTotal+j.state.Added),
 			Next: "submit it again, with a larger --max-total"}
 	case why == record.Expired:
 		return &wire.Error{Code: wire.NoMatch, Text: "no provider took it before it expired", Next: "meshctl node status"}
@@ -36,10 +36,10 @@ func (j *job) causeLocked(why record.Reason) *wire.Error {
 	return nil
 }
 
-// keepCause stores why a job ends, sealed, and returns its name for the log. Where it
-// cannot be stored the job ends all the same, and its reason alone is kept.
-func (g *Gateway) keepCause(j *job, e *wire.Error) record.Ref {
-	until := max(kept(j.signed.Value), (g.now() + j.signed.Value.Retention).WholeHour())
+// storeCause seals and stores the cause of a job's failure, and returns its hash for the Close entry. If storing
+// fails, it returns zero and the job closes with only its reason code.
+func (g *Gateway) storeCause(j *job, e *wire.Error) record.Ref {
+	until := max(retainUntil(j.signed.Value), (g.now() + j.signed.Value.Retention).WholeHour())
 	if e == nil {
 		return record.Ref{}
 	}
@@ -49,15 +49,15 @@ func (g *Gateway) keepCause(j *job, e *wire.Error) record.Ref {
 		refs, err = g.cfg.Blobs.PutAll(until, sealed)
 	}
 	if err != nil {
-		g.cfg.Log.Warn("keep why a job ended", "job", j.ref.JobID(), "err", err)
+		g.cfg.Log.Warn("cannot store the cause of a job's failure", "job", j.ref.JobID(), "err", err)
 		return record.Ref{}
 	}
 	return refs[0]
 }
 
-// failure is what was wrong with a task that is done, nil where nothing was. A service ends well
-// by its time limit.
-func failure(task int, r record.Receipt, service bool) *wire.Error {
+// taskFailure returns the error of a finished task, or nil if it succeeded. For a service, reaching the time limit
+// counts as success.
+func taskFailure(task int, r record.Receipt, service bool) *wire.Error {
 	why := r.End.String()
 	switch {
 	case r.End == record.Exited && r.Exit == 0 || r.End == record.TimedOut && service:
@@ -70,7 +70,7 @@ func failure(task int, r record.Receipt, service bool) *wire.Error {
 
 const maxCause = 64 << 10 // bytes, sealed
 
-// readCause returns what keepCause stored, nil when there is none or it is gone.
+// readCause returns the error that storeCause stored, or nil if there is none or it has expired.
 func (g *Gateway) readCause(ref record.Ref) *wire.Error {
 	var e wire.Error
 	if g.unsealBlob(ref, maxCause, wire.SealCause, &e) != nil {

@@ -13,40 +13,40 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// An entry is one that stands in the log.
+// An entry is a ledger entry together with its position and author.
 type entry struct {
 	record.Entry
 	index uint64
-	time  record.Millis // the ledger's
+	time  record.Millis // ledger time
 	by    record.NodeID
-	own   bool // it comes from this process's write, not from reading
+	own   bool // applied directly from this process's write, not read from the ledger
 }
 
-// A follower hands every entry of the log to apply: once, in order, one at a time. Those
-// that it has written itself it need not read.
+// A follower passes every ledger entry to apply exactly once, in order and one at a time. Entries that it writes
+// itself are applied without being read back.
 type follower struct {
 	self    record.NodeID
 	keepers *wire.Keepers
 	author  *author.Author
 	apply   func(entry)
 
-	mu       sync.Mutex
-	next     uint64           // index
-	early    map[uint64]entry // that wait for those before them
-	advanced chan struct{}    // closed and replaced when next grows
+	mu         sync.Mutex
+	next       uint64           // index of the next entry to apply
+	outOfOrder map[uint64]entry // entries received out of order, waiting for their predecessors
+	advanced   chan struct{}    // closed and replaced when next grows
 }
 
 const (
-	// gapTime is how long a writer waits for the entries before its own until it asks for them.
-	gapTime = 5 * time.Millisecond
-	// maxEcho is how many of its own entries in a row the follower reads before it rests for a
-	// second: while it writes that much, gaps tell it of other authors.
+	// gapTimeout is how long a writer waits for the entries that precede its own before it fetches them.
+	gapTimeout = 5 * time.Millisecond
+	// maxEcho is how many consecutive entries of its own the follower reads before it pauses for a second. A gateway
+	// that writes this often notices other authors' entries anyway, as gaps in the indexes of its writes.
 	maxEcho = 8
 )
 
 func newFollower(c Config, apply func(entry)) *follower {
 	return &follower{self: c.Key.ID(), keepers: wire.KeepersOf(c.Mesh, c.Open, c.Key.ID()), author: c.Author, apply: apply,
-		early: map[uint64]entry{}, advanced: make(chan struct{})}
+		outOfOrder: map[uint64]entry{}, advanced: make(chan struct{})}
 }
 
 func (f *follower) position() (next uint64, advanced <-chan struct{}) {
@@ -55,17 +55,17 @@ func (f *follower) position() (next uint64, advanced <-chan struct{}) {
 	return f.next, f.advanced
 }
 
-func (f *follower) take(e entry) {
+func (f *follower) receive(e entry) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if e.index > f.next {
-		f.early[e.index] = e
+		f.outOfOrder[e.index] = e
 	}
 	if e.index != f.next {
 		return
 	}
-	for more := true; more; e, more = f.early[f.next] {
-		delete(f.early, f.next)
+	for more := true; more; e, more = f.outOfOrder[f.next] {
+		delete(f.outOfOrder, f.next)
 		f.apply(e)
 		f.next++
 	}
@@ -73,7 +73,7 @@ func (f *follower) take(e entry) {
 	f.advanced = make(chan struct{})
 }
 
-// follow applies entries as they come, until ctx ends.
+// follow applies new entries as they arrive, until ctx is cancelled.
 func (f *follower) follow(ctx context.Context) {
 	for on := true; on; on = sleep(ctx, time.Second) {
 		from, _ := f.position()
@@ -85,12 +85,12 @@ func (f *follower) follow(ctx context.Context) {
 			if err != nil || echo > maxEcho {
 				break
 			}
-			f.take(e)
+			f.receive(e)
 		}
 	}
 }
 
-// sync applies all that keepers have acknowledged by now, to whomever.
+// sync applies every entry that the keepers have acknowledged so far, to any author.
 func (f *follower) sync(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -101,7 +101,7 @@ func (f *follower) sync(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		f.take(e)
+		f.receive(e)
 		silent.Reset(providerTimeout)
 	}
 	return nil
@@ -109,7 +109,7 @@ func (f *follower) sync(ctx context.Context) error {
 
 // await returns once the entry at index has been applied.
 func (f *follower) await(ctx context.Context, index uint64) error {
-	for wait := gapTime; ; {
+	for wait := gapTimeout; ; {
 		next, advanced := f.position()
 		if next > index {
 			return nil
@@ -127,12 +127,12 @@ func (f *follower) await(ctx context.Context, index uint64) error {
 	}
 }
 
-// append writes entries in one commit, and returns the place of the last once it is applied.
+// append writes entries in one commit, waits until they are applied, and returns the position of the last one.
 func (f *follower) append(ctx context.Context, list ...record.Entry) (last author.Place, _ error) {
 	places, err := f.author.AppendAll(ctx, list...)
 	for i, at := range places {
 		if last = at; !at.Known {
-			f.take(entry{list[i], at.Index, at.Time, f.self, true})
+			f.receive(entry{list[i], at.Index, at.Time, f.self, true})
 		}
 	}
 	if err != nil {
@@ -141,13 +141,13 @@ func (f *follower) append(ctx context.Context, list ...record.Entry) (last autho
 	return last, f.await(ctx, last.Index)
 }
 
-// write is append that does not give up while keepers cannot be reached or have no room, for
-// what has been done must be paid. After a refusal it applies what may have been the reason.
+// write is like append but retries while the keepers are unreachable or out of disk space, because finished work must
+// be paid. After a rejection it syncs, to apply any entry that may have caused the rejection.
 func (f *follower) write(ctx context.Context, list ...record.Entry) error {
-	passes := func(err error) bool {
+	retryable := func(err error) bool {
 		return isUnavailable(err) || wire.Is(err, wire.Internal) || wire.IsDiskFull(err)
 	}
-	err := retry(ctx, passes, func() error {
+	err := retry(ctx, retryable, func() error {
 		_, err := f.append(ctx, list...)
 		return err
 	})
@@ -157,7 +157,7 @@ func (f *follower) write(ctx context.Context, list ...record.Entry) error {
 	return err
 }
 
-// query yields entries of the log, their signatures checked.
+// query yields ledger entries with verified signatures.
 func (f *follower) query(ctx context.Context, q wire.QueryRequest) iter.Seq2[entry, error] {
 	return func(yield func(entry, error) bool) {
 		for e, err := range wire.OpenRows(q, wire.AskStream(ctx, f.keepers, wire.Query, q)) {
@@ -168,7 +168,7 @@ func (f *follower) query(ctx context.Context, q wire.QueryRequest) iter.Seq2[ent
 	}
 }
 
-// idem is the key of an entry that a job or lease has one of.
+// idem returns the idempotency key for a kind of entry that occurs once per job or lease.
 func idem(what string, ref record.Ref) record.Ref {
 	return sha256.Sum256(append([]byte(what), ref[:]...))
 }

@@ -12,11 +12,11 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// TestOldCancels: a gateway that reads its log again stops nothing that ended long ago.
-func TestOldCancels(t *testing.T) {
-	c := newTown(t)
+// A gateway that replays the ledger sends no Stop for jobs that were cancelled long ago.
+func TestReplayIgnoresOldCancels(t *testing.T) {
+	c := newTestMesh(t)
 	q := c.request(0)
-	v := c.cancelled(q, func() {
+	v := c.cancellingProvider(q, func() {
 		for c.count(q, record.TypeLease) == 0 && t.Context().Err() == nil {
 			time.Sleep(time.Millisecond)
 		}
@@ -26,12 +26,12 @@ func TestOldCancels(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.end(q)
-	cfg, calls := c.gate.cfg, atomic.Int64{}
+	cfg, calls := c.gateway.cfg, atomic.Int64{}
 	cfg.Open = opener(func(ctx context.Context, to record.NodeID, protocol string) (io.ReadWriteCloser, error) {
 		if to == v.key.ID() {
 			calls.Add(1)
 		}
-		return c.gate.cfg.Open.Open(ctx, to, protocol)
+		return c.gateway.cfg.Open.Open(ctx, to, protocol)
 	})
 	g, err := New(cfg)
 	if err != nil {
@@ -53,43 +53,42 @@ func (f opener) Open(ctx context.Context, to record.NodeID, protocol string) (io
 	return f(ctx, to, protocol)
 }
 
-// TestEntriesInOrder: whichever way entries come, and however often, each is applied once and in order.
+// Entries are applied once and in order, even if they arrive out of order or repeatedly.
 func TestEntriesInOrder(t *testing.T) {
 	var got []uint64
 	f := newFollower(Config{Key: newKey(t)}, func(e entry) { got = append(got, e.index) })
 	for _, index := range []uint64{2, 1, 2, 0, 1, 4, 3, 4, 6} {
-		f.take(entry{index: index})
+		f.receive(entry{index: index})
 	}
-	if !slices.Equal(got, []uint64{0, 1, 2, 3, 4}) || len(f.early) != 1 {
-		t.Errorf("applied %v, and %d wait", got, len(f.early))
+	if !slices.Equal(got, []uint64{0, 1, 2, 3, 4}) || len(f.outOfOrder) != 1 {
+		t.Errorf("applied %v with %d entries buffered, want 0 to 4 with 1 buffered", got, len(f.outOfOrder))
 	}
 }
 
-// TestFollowsOthers: what a tenant writes to the log reaches the gateway, though nobody tells
-// it and it writes nothing itself.
-func TestFollowsOthers(t *testing.T) {
+// An idle gateway notices an entry that a tenant writes directly to the ledger.
+func TestFollowerSeesOtherAuthors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTown(t)
+		c := newTestMesh(t)
 		q := c.request(0)
 		if _, err := c.submit(q); err != nil {
 			t.Fatal(err)
 		}
 		c.append(record.Entry{Kind: record.TypeClose, Idem: record.Ref{9}, Close: &record.Close{Job: q.Job.Ref(), Why: record.ByTenant}})
-		if synctest.Wait(); c.gate.Busy() != 0 {
+		if synctest.Wait(); c.gateway.Busy() != 0 {
 			t.Error("the job is still open")
 		}
 	})
 }
 
-// TestEscrowWithoutBody: a job whose gateway fell between the escrow and the disk runs if it is
-// sent again, and is refunded if not.
+// If the gateway crashed after opening the escrow but before storing the body, the job runs when it is resubmitted
+// and is refunded otherwise.
 func TestEscrowWithoutBody(t *testing.T) {
 	for _, again := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			c := newTown(t)
-			(&villain{ask: 1000}).open(c)
+			c := newTestMesh(t)
+			(&fakeProvider{ask: 1000}).open(c)
 			q := c.request(0)
-			if _, err := c.gate.cfg.Author.Append(t.Context(), opening(q.Job)); err != nil {
+			if _, err := c.gateway.cfg.Author.Append(t.Context(), jobEntry(q.Job)); err != nil {
 				t.Fatal(err)
 			}
 			if time.Sleep(5 * time.Second); again {
@@ -103,22 +102,22 @@ func TestEscrowWithoutBody(t *testing.T) {
 	}
 }
 
-func TestCancelOfAJobThatNobodyAdmitted(t *testing.T) {
-	c := newTown(t)
+func TestCancelRefundsUnadmittedJob(t *testing.T) {
+	c := newTestMesh(t)
 	q := c.request(0)
-	c.append(opening(q.Job))
+	c.append(jobEntry(q.Job))
 	if err := c.cancel(q); err != nil || c.earned(c.tenant.ID()) != 5*record.Credit {
 		t.Errorf("the tenant has %v: %v", c.earned(c.tenant.ID()), err)
 	}
 }
 
 func TestAdoptsOnlyWithTheBody(t *testing.T) {
-	c := newTown(t)
+	c := newTestMesh(t)
 	q := c.request(0)
-	c.gate.jobs.assign(newJob(q.Job, 0), standingBy, 0)
-	without := len(c.gate.adoptions())
+	c.gateway.jobs.assign(newJob(q.Job, 0), standingBy, 0)
+	without := len(c.gateway.adoptions())
 	c.blobs.PutBytes(q.Body)
-	if with := len(c.gate.adoptions()); without != 0 || with != 1 {
+	if with := len(c.gateway.adoptions()); without != 0 || with != 1 {
 		t.Errorf("it would adopt %d jobs without the body and %d with it", without, with)
 	}
 }

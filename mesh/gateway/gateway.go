@@ -1,13 +1,11 @@
-// Package gateway admits tenants' jobs, auctions their tasks and sees each job
-// through to its settlement.
+// Package gateway admits tenants' jobs, auctions their tasks and supervises each job until it is settled.
 //
-// It has no rule of its own: mesh/market says who wins and who waits, mesh/plan
-// what a job still needs, ledger/account what anybody is paid. What it knows of jobs,
-// tasks and leases follows from the ledger's log, entry by entry (apply), so that
-// starting again is the same as running.
+// The rules live elsewhere: mesh/market decides who wins and who waits, mesh/plan what a job still needs, and
+// ledger/account what each party is paid. The gateway is event-sourced: the state of jobs, tasks and leases is
+// derived from ledger entries (see apply), so recovery after a restart uses the same code as normal operation.
 //
-// A job's way: submit, schedule, auction, runAttempt, settle. Locks are taken in the order
-// follower, job, any other.
+// A job passes through submit, scheduleLocked, auction, runAttempt and settle. A Gateway is safe for concurrent use.
+// The lock order is follower, then job, then any other.
 package gateway
 
 import (
@@ -25,50 +23,49 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Blobs keeps what tenants upload; *blob.Store is one.
+// Blobs stores tenants' uploads and task outputs. *blob.Store implements it.
 type Blobs interface {
-	// PutAll stores blobs, durably, and keeps them until then.
+	// PutAll stores blobs durably and retains them until the given time.
 	PutAll(until record.Millis, blobs ...[]byte) ([]record.Ref, error)
 	// Bytes returns a blob of at most max bytes.
 	Bytes(ref record.Ref, max int64) ([]byte, error)
-	// Size returns how long a blob that is here is.
+	// Size returns the size of a blob, and whether it is stored locally.
 	Size(ref record.Ref) (int64, bool)
-	// Fetch brings a blob here from one of its holders.
+	// Fetch downloads a blob from one of its holders.
 	Fetch(ctx context.Context, ref record.Ref, size int64, progress func(int64), holders ...record.NodeID) error
-	// PinAll keeps blobs at least until then.
+	// PinAll retains blobs at least until the given time.
 	PinAll(until record.Millis, refs ...record.Ref) error
 }
 
-// Config shapes a Gateway.
+// Config configures a Gateway.
 type Config struct {
-	// Required.
+	// These fields are required.
 	Key    identity.Key
 	Mesh   record.Mesh
 	Open   wire.Opener
 	Author *author.Author
 	Blobs  Blobs
 
-	// Dir keeps, for this gateway alone, where tasks can go on from after a restart, its auctions, and
-	// what it has measured of reservations. Empty means that it forgets.
+	// Dir is the gateway's private directory for task snapshot records, auction records and reservation measurements.
+	// Empty means that none of these survive a restart.
 	Dir string
-	// Auditor replays tasks that left a transcript. Zero means that nobody does.
+	// Auditor is the key of the node that replays tasks with transcripts. Zero disables audits.
 	Auditor record.PublicKey
-	// RTT returns the round trip to a peer as this node's connections measure it.
-	// Nil means that it is unknown.
+	// RTT returns the measured round-trip time to a peer. Nil means that it is unknown.
 	RTT func(record.NodeID) (time.Duration, bool)
-	// Patience is how long a job whose needs nobody meets waits for a provider
-	// after the gateway has started. Zero means 15 seconds.
+	// Patience is the grace period after the gateway starts, during which a job that no provider matches waits
+	// instead of failing. Zero means 15 seconds.
 	Patience time.Duration
-	// Quota is how many bytes are kept for one account: its uploads, and what its jobs
-	// name and leave. Zero means 5 GiB.
+	// Quota limits the bytes stored per account, counting its uploads and its jobs' inputs and outputs. Zero means 5
+	// GiB.
 	Quota int64
-	// Now tells the time. Nil means time.Now.
+	// Now returns the current time. Nil means time.Now.
 	Now func() time.Time
 	// Log receives events. Nil means slog.Default().
 	Log *slog.Logger
 }
 
-// path is that of a file in Dir, empty without one.
+// path returns the path of a file in Dir, or "" if Dir is not set.
 func (c Config) path(name string) string {
 	if c.Dir == "" {
 		return ""
@@ -76,12 +73,12 @@ func (c Config) path(name string) string {
 	return filepath.Join(c.Dir, name)
 }
 
-// A Gateway is safe for concurrent use.
+// A Gateway admits and supervises jobs. It is safe for concurrent use.
 type Gateway struct {
 	cfg    Config
 	sealer *identity.Sealer
 	opener *identity.Opener
-	ready  chan struct{} // closed once the log has been read to its end
+	ready  chan struct{} // closed once the gateway has caught up with the ledger
 	work   workers
 
 	log      *follower
@@ -115,7 +112,7 @@ func New(c Config) (*Gateway, error) {
 	return g, nil
 }
 
-// Register answers a gateway's verbs.
+// Register registers the gateway's RPC handlers on m.
 func (g *Gateway) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Submit, g.submit)
 	wire.HandleStream(m, wire.Watch, g.watch)
@@ -133,10 +130,10 @@ func (g *Gateway) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Book, g.book)
 }
 
-// Owner returns who owns a job; it is the Mux's Owner. Anybody may make a gateway ask that,
-// so of a job that is not in memory no more is read than its first entry.
+// Owner returns the tenant of a job, for use as wire.Mux.Owner. Any peer can trigger this lookup, so it reads only
+// the first ledger entry of a job that is not in memory.
 func (g *Gateway) Owner(ctx context.Context, ref record.Ref) (record.NodeID, error) {
-	if err := g.await(ctx); err != nil {
+	if err := g.awaitReady(ctx); err != nil {
 		return record.NodeID{}, err
 	}
 	if j := g.jobs.get(ref); j != nil {
@@ -151,8 +148,8 @@ func (g *Gateway) Owner(ctx context.Context, ref record.Ref) (record.NodeID, err
 	return record.NodeID{}, errNoJob()
 }
 
-// await returns once the jobs of the log are known.
-func (g *Gateway) await(ctx context.Context) error {
+// awaitReady blocks until the gateway has caught up with the ledger.
+func (g *Gateway) awaitReady(ctx context.Context) error {
 	select {
 	case <-g.ready:
 		return nil
@@ -161,7 +158,7 @@ func (g *Gateway) await(ctx context.Context) error {
 	}
 }
 
-// Run follows the log and places tasks until ctx ends; then it waits for those in hand.
+// Run follows the ledger and places tasks until ctx is cancelled, then waits for its goroutines to stop.
 func (g *Gateway) Run(ctx context.Context) error {
 	defer g.journal.Close()
 	g.work.open(ctx)
@@ -174,14 +171,14 @@ func (g *Gateway) Run(ctx context.Context) error {
 	g.updateMarket(ctx)
 	close(g.ready)
 	g.work.Go(g.log.follow)
-	g.work.every(250*time.Millisecond, func(context.Context) { g.review() })
-	g.work.every(time.Second, func(context.Context) { g.preempt(); g.attendBookings() })
+	g.work.every(250*time.Millisecond, func(context.Context) { g.scheduleAll() })
+	g.work.every(time.Second, func(context.Context) { g.preempt(); g.superviseBookings() })
 	g.work.every(time.Minute, func(ctx context.Context) { g.sweep(g.now()); g.updateMarket(ctx) })
 	g.work.every(time.Minute, g.fetchPending)
 	if len(g.cfg.Mesh.Gateways) > 1 {
 		g.work.Go(g.watchGateways)
 	}
-	for g.review(); ; {
+	for g.scheduleAll(); ; {
 		select {
 		case <-ctx.Done():
 			return nil
@@ -193,23 +190,23 @@ func (g *Gateway) Run(ctx context.Context) error {
 	}
 }
 
-// sweep forgets what has expired.
+// sweep removes expired state.
 func (g *Gateway) sweep(now record.Millis) {
 	g.storage.expire(now)
 	g.jobs.expire(now)
 	g.market.expire(now)
 	g.dropSavedStates()
 	if err := g.journal.Expire(now); err != nil {
-		g.cfg.Log.Warn("old auctions", "err", err)
+		g.cfg.Log.Warn("cannot remove old auction records", "err", err)
 	}
 }
 
-// Busy reports how many of its jobs have not ended.
-func (g *Gateway) Busy() int { return len(g.jobs.with(supervising)) }
+// Busy returns the number of open jobs that the gateway supervises.
+func (g *Gateway) Busy() int { return len(g.jobs.withRole(supervising)) }
 
 func (g *Gateway) now() record.Millis { return record.At(g.cfg.Now()) }
 
-// seal encodes v for the holders of some keys.
+// seal encodes v and encrypts it for the given keys.
 func (g *Gateway) seal(v any, purpose string, to ...record.PublicKey) ([]byte, error) {
 	plain, err := record.Encode(v)
 	if err != nil {
@@ -218,7 +215,7 @@ func (g *Gateway) seal(v any, purpose string, to ...record.PublicKey) ([]byte, e
 	return g.sealer.Seal(plain, purpose, to...)
 }
 
-// unseal decodes what was sealed to this gateway.
+// unseal decrypts a message that was sealed to this gateway and decodes it into v.
 func (g *Gateway) unseal(sealed []byte, purpose string, v any) error {
 	plain, err := g.opener.Open(sealed, purpose)
 	if err != nil {
@@ -227,9 +224,9 @@ func (g *Gateway) unseal(sealed []byte, purpose string, v any) error {
 	return record.Decode(plain, v)
 }
 
-// unsealBlob is unseal of a blob that is here, of at most so many bytes.
-func (g *Gateway) unsealBlob(ref record.Ref, most int64, purpose string, v any) error {
-	sealed, err := g.cfg.Blobs.Bytes(ref, most)
+// unsealBlob unseals a locally stored blob of at most limit bytes.
+func (g *Gateway) unsealBlob(ref record.Ref, limit int64, purpose string, v any) error {
+	sealed, err := g.cfg.Blobs.Bytes(ref, limit)
 	if err != nil {
 		return err
 	}

@@ -8,61 +8,61 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A job is one that the log has open, or that this gateway remembers.
+// A job is the in-memory state of an open or recently ended job.
 type job struct {
 	ref    record.Ref
 	signed record.Signed[record.Job]
-	seen   record.Millis // when this process first heard of it
+	seen   record.Millis // when this process first saw the job
 
 	mu sync.Mutex
-	// What the log says.
+	// These fields are derived from the ledger.
 	state  plan.State
-	logged logged
-	// What this process does about it.
-	body     record.Body // only its summary once the job has ended
-	stage    stage
-	attempts map[uint32]*attempt // by shard, from award to settlement
-	trouble  trouble
-	placing  placing
-	// What there is to see.
+	logged ledgerInfo
+	// These fields are local to this process.
+	body      record.Body // reduced to its summary once the job has ended
+	stage     stage
+	attempts  map[uint32]*attempt // active attempts by shard, from award to settlement
+	failure   failureState
+	placement placementState
+	// These fields are reported to clients.
 	tasks  []task
 	feed   feed
 	served serviceStats
 }
 
-// logged is what the log says of a job beside its plan.
-type logged struct {
-	index          uint64        // of the entry that admitted it
+// ledgerInfo holds the facts about a job that come from the ledger and are not part of its plan.State.
+type ledgerInfo struct {
+	index          uint64        // index of the entry that admitted the job
 	created, ended record.Millis // ledger time
 	supervisor     record.NodeID
-	ours           bool   // this gateway is that, or was
-	delegation     uint64 // index of the entry that lets this gateway stand by; zero without
+	ours           bool   // this gateway is or was the supervisor
+	delegation     uint64 // index of the entry that made this gateway a standby; zero if there is none
 }
 
 type stage uint8
 
 const (
-	unstarted stage = iota // nothing is done about it yet
+	unstarted stage = iota // not scheduled yet
 	started
-	closing // its Close is on the way
+	closing // the Close entry is being written
 )
 
-// trouble is what has gone wrong with a job.
-type trouble struct {
-	cause    *wire.Error   // why it ends badly
-	lastLoss string        // how the last attempt was lost
-	refusals int           // entries that the ledger would not have, in a row
-	retryAt  record.Millis // nothing is tried sooner
+// failureState tracks a job's errors and its backoff.
+type failureState struct {
+	cause    *wire.Error   // why the job is failing
+	lastLoss string        // error of the last lost attempt
+	refusals int           // consecutive entries that the ledger rejected
+	retryAt  record.Millis // the job is not scheduled before this time
 }
 
-// A task is what is known of a shard's last attempt beside its plan.Task.
+// A task holds the details of a shard's latest attempt that are not in its plan.Task.
 type task struct {
 	done, total uint64
 	text        string
-	paused      bool // for want of funds
+	paused      bool // paused because its funds ran out
 	receipt     *record.Signed[record.Receipt]
-	settledAt   uint64 // index
-	audit       string // what a replay showed
+	settledAt   uint64 // ledger index of the settlement
+	audit       string // result of the audit, if any
 	snapshot    *snapshot
 }
 
@@ -71,7 +71,7 @@ func newJob(signed record.Signed[record.Job], now record.Millis) *job {
 		feed: feed{grown: make(chan struct{}), subscribers: map[*subscriber]bool{}}}
 }
 
-// summary is what there is to see of a body.
+// summary returns only the fields of a body that job listings show.
 func summary(b record.Body) record.Body {
 	return record.Body{Name: b.Name, Labels: b.Labels, Service: b.Service}
 }
@@ -81,7 +81,7 @@ func (j *job) endedLocked() bool { return j.state.Closed != 0 }
 func (j *job) roleLocked(gateway record.NodeID) role {
 	switch {
 	case j.endedLocked() && j.logged.ours:
-		return remembering
+		return caching
 	case j.endedLocked():
 		return none
 	case j.logged.supervisor == gateway:
@@ -92,14 +92,14 @@ func (j *job) roleLocked(gateway record.NodeID) role {
 	return observing
 }
 
-// unwanted reports whether the job has ended or is cancelled.
-func (j *job) unwanted() bool {
+// stopping reports whether the job has ended or been cancelled.
+func (j *job) stopping() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.endedLocked() || j.state.Cancelled()
 }
 
-// runningLocked returns the leases that run, by shard.
+// runningLocked returns the running leases in shard order.
 func (j *job) runningLocked() (list []record.Signed[record.Lease]) {
 	for i := 0; len(list) < j.state.Live(); i++ {
 		if t := &j.state.Tasks[i]; t.Phase == plan.Leased {

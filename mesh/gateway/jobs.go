@@ -6,37 +6,37 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A role is what a gateway is to a job.
+// A role is this gateway's relationship to a job.
 type role uint8
 
 const (
 	none       role = iota
-	observing       // another gateway's
-	standingBy      // it goes on with the job when its supervisor is gone
+	observing       // another gateway supervises the job
+	standingBy      // this gateway takes over if the supervisor fails
 	supervising
-	remembering // the job has ended
+	caching // the job has ended and is cached
 )
 
-// How long, and how many, jobs that have ended stay in memory. The log has all of them.
+// These constants bound the cache of ended jobs. Evicted jobs can be reloaded from the ledger.
 const (
-	keepEnded    = 10 * 60_000 // milliseconds
+	endedJobTTL  = 10 * 60_000 // milliseconds
 	maxEnded     = 1024        // jobs
-	maxEndedSize = 1 << 16     // tasks of theirs
+	maxEndedSize = 1 << 16     // total tasks of the cached jobs
 )
 
-// A jobTable finds the jobs that are in memory.
+// A jobTable indexes the jobs that are in memory.
 type jobTable struct {
 	mu         sync.Mutex
 	all        map[record.Ref]*job
-	roles      map[*job]role // of those that have not ended
+	roles      map[*job]role // roles for open jobs only
 	leases     map[record.Ref]runningLease
 	loads      map[record.NodeID]load
-	adopted    map[record.Ref]bool // ever, from other gateways
-	ended      []endedJob          // the first to be forgotten in front
+	adopted    map[record.Ref]bool // all jobs ever adopted from other gateways
+	ended      []endedJob          // cache of ended jobs, in eviction order
 	endedTasks int
 }
 
-// A runningLease leads from a lease to its job, and to the entry that began it.
+// A runningLease links a lease to its job and to the ledger entry that started it.
 type runningLease struct {
 	job   *job
 	entry entry
@@ -47,10 +47,10 @@ type endedJob struct {
 	since record.Millis
 }
 
-// A load is what a tenant's jobs that have not ended take of this node.
+// A load counts a tenant's open jobs and their tasks on this gateway.
 type load struct {
 	jobs, tasks int
-	trusted     bool // its last job had its escrow
+	trusted     bool // the ledger accepted the escrow of the tenant's last job
 }
 
 func newJobTable() *jobTable {
@@ -63,8 +63,8 @@ func (t *jobTable) get(ref record.Ref) *job {
 	return t.all[ref]
 }
 
-// with lists the open jobs to which the gateway has that role.
-func (t *jobTable) with(r role) (list []*job) {
+// withRole lists the open jobs for which the gateway has role r.
+func (t *jobTable) withRole(r role) (list []*job) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for j, is := range t.roles {
@@ -75,7 +75,7 @@ func (t *jobTable) with(r role) (list []*job) {
 	return list
 }
 
-// assign notes what the gateway is to a job from now on.
+// assign sets the gateway's role for a job.
 func (t *jobTable) assign(j *job, r role, now record.Millis) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -94,8 +94,8 @@ func (t *jobTable) assign(j *job, r role, now record.Millis) {
 	switch r {
 	case none:
 		delete(t.all, j.ref)
-	case remembering:
-		t.rememberLocked(j, now)
+	case caching:
+		t.cacheEndedLocked(j, now)
 	default:
 		t.all[j.ref], t.roles[j] = j, r
 	}
@@ -107,7 +107,7 @@ func (t *jobTable) wasAdopted(ref record.Ref) bool {
 	return t.adopted[ref]
 }
 
-// countLocked counts a job that begins (1) or ends (-1).
+// countLocked updates the tenant's load for a job that starts (sign 1) or ends (sign -1).
 func (t *jobTable) countLocked(j *job, sign int) {
 	l := t.loads[j.signed.By()]
 	l.jobs += sign
@@ -145,7 +145,7 @@ func (t *jobTable) beginLease(j *job, e entry) {
 	t.leases[e.Lease.Ref()] = runningLease{j, e}
 }
 
-// endLease returns the entry that began it.
+// endLease removes a running lease and returns the entry that started it.
 func (t *jobTable) endLease(lease record.Ref) entry {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -171,11 +171,11 @@ func (t *jobTable) runsOn(tenant, node record.NodeID) bool {
 	return false
 }
 
-// outputOverhead is what a lease lets its provider send beside the outputs: log and manifest.
+// outputOverhead is what a provider may upload per lease on top of the output limit, for the log and the manifest.
 const outputOverhead = 64 << 20 // bytes
 
-// outputRoom is how many bytes a provider's leases with this gateway may leave.
-func (t *jobTable) outputRoom(provider record.NodeID) (n int64) {
+// outputAllowance returns how many bytes a provider may upload for its running leases with this gateway.
+func (t *jobTable) outputAllowance(provider record.NodeID) (n int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, l := range t.leases {
@@ -186,25 +186,25 @@ func (t *jobTable) outputRoom(provider record.NodeID) (n int64) {
 	return n
 }
 
-// remember keeps a job that was read from the log, unless it is here.
-func (t *jobTable) remember(j *job, now record.Millis) {
+// cacheEnded caches an ended job that was loaded from the ledger, unless it is already in memory.
+func (t *jobTable) cacheEnded(j *job, now record.Millis) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.all[j.ref] == nil {
-		t.rememberLocked(j, now)
+		t.cacheEndedLocked(j, now)
 	}
 }
 
-// rememberLocked keeps a job that has ended for a while, in place of the oldest.
-func (t *jobTable) rememberLocked(j *job, now record.Millis) {
+// cacheEndedLocked caches an ended job and evicts the oldest ones if the cache is full.
+func (t *jobTable) cacheEndedLocked(j *job, now record.Millis) {
 	t.all[j.ref], t.ended = j, append(t.ended, endedJob{j, now})
 	t.endedTasks += len(j.tasks)
 	for len(t.ended) > maxEnded || t.endedTasks > maxEndedSize && len(t.ended) > 1 {
-		t.forgetOldestLocked()
+		t.evictOldestLocked()
 	}
 }
 
-func (t *jobTable) forgetOldestLocked() {
+func (t *jobTable) evictOldestLocked() {
 	old := t.ended[0].job
 	t.ended[0] = endedJob{}
 	t.ended, t.endedTasks = t.ended[1:], t.endedTasks-len(old.tasks)
@@ -216,7 +216,7 @@ func (t *jobTable) forgetOldestLocked() {
 func (t *jobTable) expire(now record.Millis) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for len(t.ended) > 0 && t.ended[0].since+keepEnded < now {
-		t.forgetOldestLocked()
+	for len(t.ended) > 0 && t.ended[0].since+endedJobTTL < now {
+		t.evictOldestLocked()
 	}
 }

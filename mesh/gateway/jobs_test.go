@@ -16,23 +16,23 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// history writes n jobs that have ended to the log.
-func (c *town) history(n int) []wire.JobRequest {
+// history writes n ended jobs to the ledger.
+func (c *testMesh) history(n int) []wire.JobRequest {
 	c.t.Helper()
 	plain, err := record.Encode(record.Body{Name: "old", Labels: map[string]string{"age": "old"}, Module: module, Seed: make([]byte, 32)})
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	sealed, err := identity.NewSealer().Seal(plain, wire.SealBody, c.gate.cfg.Key.PublicKey())
+	sealed, err := identity.NewSealer().Seal(plain, wire.SealBody, c.gateway.cfg.Key.PublicKey())
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	refs, err := c.blobs.PutAll(c.gate.now()+day, sealed)
+	refs, err := c.blobs.PutAll(c.gateway.now()+day, sealed)
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	like := c.request(0)
-	a := author.New(c.gate.cfg.Key, c.gate.cfg.Open, c.mesh)
+	a := author.New(c.gateway.cfg.Key, c.gateway.cfg.Open, c.mesh)
 	jobs := make([]wire.JobRequest, n)
 	var wg sync.WaitGroup
 	for part := range 64 {
@@ -42,7 +42,7 @@ func (c *town) history(n int) []wire.JobRequest {
 				t.Body, t.MaxTotal, t.Nonce = refs[0], 1, binary.BigEndian.AppendUint64(make([]byte, 8), uint64(i))
 				job := sign(c.t, c.tenant, t)
 				jobs[i] = wire.JobRequest{Job: job, Body: sealed}
-				for _, e := range []record.Entry{opening(job), {Kind: record.TypeClose, Stream: job.Ref(), Idem: idem("close", job.Ref()),
+				for _, e := range []record.Entry{jobEntry(job), {Kind: record.TypeClose, Stream: job.Ref(), Idem: idem("close", job.Ref()),
 					Close: &record.Close{Job: job.Ref(), Why: record.Expired}}} {
 					if _, err := a.Append(c.t.Context(), e); err != nil {
 						c.t.Error(err)
@@ -55,10 +55,10 @@ func (c *town) history(n int) []wire.JobRequest {
 	return jobs
 }
 
-// again starts another gateway over the town's log and blobs, as after a restart.
-func (c *town) again() *Gateway {
+// restart starts a second gateway on the same ledger and blobs, to simulate a restart.
+func (c *testMesh) restart() *Gateway {
 	c.t.Helper()
-	g, err := New(c.gate.cfg)
+	g, err := New(c.gateway.cfg)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -71,35 +71,35 @@ func (c *town) again() *Gateway {
 			c.t.Error(err)
 		}
 	})
-	if err := g.await(c.t.Context()); err != nil {
+	if err := g.awaitReady(c.t.Context()); err != nil {
 		c.t.Fatal(err)
 	}
 	return g
 }
 
-func (g *Gateway) remembered() int {
+func (g *Gateway) jobsInMemory() int {
 	g.jobs.mu.Lock()
 	defer g.jobs.mu.Unlock()
 	return len(g.jobs.all)
 }
 
-// TestManyEndedJobs: any number of jobs that have ended take the room of a thousand, and
-// all of them can still be asked for. IDLEMESH_JOBS sets how many there are.
-func TestManyEndedJobs(t *testing.T) {
+// At most maxEnded ended jobs stay in memory, yet all of them can still be queried. IDLEMESH_JOBS sets the number of
+// jobs.
+func TestEndedJobCacheIsBounded(t *testing.T) {
 	n, err := strconv.Atoi(os.Getenv("IDLEMESH_JOBS"))
 	if err != nil {
 		n = maxEnded + 200
 	}
-	c := newTown(t)
+	c := newTestMesh(t)
 	jobs := c.history(n)
-	g := c.again()
-	if n := g.remembered(); n > maxEnded {
+	g := c.restart()
+	if n := g.jobsInMemory(); n > maxEnded {
 		t.Fatalf("%d jobs in memory, at most %d", n, maxEnded)
 	}
 	old := jobs[3]
 	ref, me := old.Job.Ref(), wire.Caller{ID: c.tenant.ID()}
 	g.jobs.mu.Lock()
-	delete(g.jobs.all, ref) // should it be among the last
+	delete(g.jobs.all, ref) // force a reload, in case the job is still cached
 	g.jobs.mu.Unlock()
 	if id, err := g.Owner(t.Context(), ref); err != nil || id != c.tenant.ID() {
 		t.Errorf("owner %v, %v", id, err)
@@ -121,7 +121,7 @@ func TestManyEndedJobs(t *testing.T) {
 		t.Errorf("list of %d, %v", len(infos), err)
 	}
 	if !slices.IsSortedFunc(infos, func(a, b wire.JobInfo) int { return int(b.Entry) - int(a.Entry) }) {
-		t.Error("the newest do not come first")
+		t.Error("jobs are not listed newest first")
 	}
 	infos = nil
 	if err := g.list(t.Context(), wire.Caller{ID: record.NodeID{9}}, wire.JobsRequest{Prefix: ref.String()}, keep); err != nil || len(infos) != 0 {
@@ -137,33 +137,32 @@ func TestManyEndedJobs(t *testing.T) {
 		!slices.Equal(kinds, []wire.Kind{wire.Opened, wire.Ended}) {
 		t.Errorf("watched %v, %v", kinds, err)
 	}
-	if n := g.remembered(); n > maxEnded {
-		t.Errorf("%d jobs in memory after questions about thousands", n)
+	if n := g.jobsInMemory(); n > maxEnded {
+		t.Errorf("%d jobs in memory after the queries, want at most maxEnded", n)
 	}
-	if g.sweep(g.now() + keepEnded + 1000); g.remembered() != 0 || len(g.jobs.ended) != 0 || g.jobs.endedTasks != 0 {
-		t.Errorf("%d jobs in memory ten minutes later", g.remembered())
+	if g.sweep(g.now() + endedJobTTL + 1000); g.jobsInMemory() != 0 || len(g.jobs.ended) != 0 || g.jobs.endedTasks != 0 {
+		t.Errorf("%d jobs in memory ten minutes later", g.jobsInMemory())
 	}
 }
 
-// TestForgottenJobIsNotBegunAgain: a job that has ended and is forgotten is still the
-// same job when it is sent, or cancelled, once more.
-func TestForgottenJobIsNotBegunAgain(t *testing.T) {
-	c := newTown(t)
+// Resubmitting or cancelling an ended job that was evicted from memory does not start it again.
+func TestEvictedJobIsNotRestarted(t *testing.T) {
+	c := newTestMesh(t)
 	q := c.history(1)[0]
-	g := c.again()
+	g := c.restart()
 	for range 3 {
-		g.sweep(g.now() + keepEnded + 1000)
+		g.sweep(g.now() + endedJobTTL + 1000)
 		a, err := g.submit(t.Context(), wire.Caller{ID: c.tenant.ID()}, q)
 		if err != nil || !a.Known || a.Job != q.Job.Ref() || g.Busy() != 0 {
 			t.Fatalf("sent again: %+v, %v, %d jobs live", a, err, g.Busy())
 		}
-		g.sweep(g.now() + keepEnded + 1000)
+		g.sweep(g.now() + endedJobTTL + 1000)
 		wish := wire.CancelRequest{Cancel: sign(t, c.tenant, record.Cancel{Job: q.Job.Ref()})}
 		if _, err := g.cancel(t.Context(), wire.Caller{ID: c.tenant.ID()}, wish); err != nil {
 			t.Errorf("cancelled: %v", err)
 		}
 	}
-	c.ahead.Store(int64(365 * 24 * time.Hour)) // its terms would not do any more
+	c.clockOffset.Store(int64(365 * 24 * time.Hour)) // by then a new job with these terms would be rejected as expired
 	if a, err := g.submit(t.Context(), wire.Caller{ID: c.tenant.ID()}, q); err != nil || !a.Known {
 		t.Errorf("sent again after a year: %+v, %v", a, err)
 	}
@@ -172,15 +171,15 @@ func TestForgottenJobIsNotBegunAgain(t *testing.T) {
 	}
 }
 
-// TestManyTasksInMemory: jobs of many tasks are fewer.
-func TestManyTasksInMemory(t *testing.T) {
-	c := newTown(t)
-	g := c.gate
+// The cache of ended jobs is also limited by their total number of tasks.
+func TestEndedJobCacheLimitsTasks(t *testing.T) {
+	c := newTestMesh(t)
+	g := c.gateway
 	g.jobs.mu.Lock()
 	defer g.jobs.mu.Unlock()
 	for i := range 100 {
 		j := &job{ref: record.Ref{byte(i), 1}, tasks: make([]task, maxTasks)}
-		g.jobs.rememberLocked(j, 0)
+		g.jobs.cacheEndedLocked(j, 0)
 		if g.jobs.endedTasks > maxEndedSize || len(g.jobs.all) > maxEndedSize/maxTasks {
 			t.Fatalf("%d tasks of %d jobs", g.jobs.endedTasks, len(g.jobs.all))
 		}

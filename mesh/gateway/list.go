@@ -12,10 +12,11 @@ import (
 
 // list sends the caller's jobs, the newest first.
 func (g *Gateway) list(ctx context.Context, c wire.Caller, q wire.JobsRequest, send func(wire.JobInfo) error) error {
-	if err := g.await(ctx); err != nil {
+	if err := g.awaitReady(ctx); err != nil {
 		return err
 	}
-	_ = g.log.sync(ctx) // so that a tenant sees what it has just added; without keepers, what is known
+	// best effort: lets a tenant see its latest entries; if the keepers are down, serve the known state
+	_ = g.log.sync(ctx)
 	left := cmp.Or(q.Limit, 1000)
 	show := func(ref record.Ref) error {
 		j, err := g.find(ctx, ref)
@@ -25,7 +26,7 @@ func (g *Gateway) list(ctx context.Context, c wire.Caller, q wire.JobsRequest, s
 		if err != nil {
 			return err
 		}
-		if i := j.info(); j.signed.By() == c.ID && has(i.Labels, q.Labels) {
+		if i := j.info(); j.signed.By() == c.ID && hasLabels(i.Labels, q.Labels) {
 			left--
 			return send(i)
 		}
@@ -55,8 +56,8 @@ func (g *Gateway) list(ctx context.Context, c wire.Caller, q wire.JobsRequest, s
 
 const listPage = 32
 
-// jobEntries reads a page of a tenant's jobs below an index, or with zero the newest. It reads
-// to the end: an answer left unread holds up the keeper, whom list asks about each job.
+// jobEntries reads one page of a tenant's Job entries below index before, or the newest page if before is zero. It
+// drains the stream first, because an unread reply would block the keeper, which list queries again for each job.
 func (g *Gateway) jobEntries(ctx context.Context, tenant record.NodeID, before uint64) (page []entry, _ error) {
 	for e, err := range g.log.query(ctx, wire.QueryRequest{Account: tenant, Kind: record.TypeJob, Reverse: true, Size: before, Limit: listPage}) {
 		if err != nil {
@@ -67,7 +68,7 @@ func (g *Gateway) jobEntries(ctx context.Context, tenant record.NodeID, before u
 	return page, nil
 }
 
-func has(labels, want map[string]string) bool {
+func hasLabels(labels, want map[string]string) bool {
 	for k, v := range want {
 		if labels[k] != v {
 			return false
@@ -82,12 +83,12 @@ func (j *job) info() wire.JobInfo {
 	i := wire.JobInfo{Job: j.ref, Terms: j.signed.Value, Name: j.body.Name, Labels: j.body.Labels, Created: j.logged.created, Ended: j.logged.ended,
 		Reason: j.state.Closed, Spent: j.state.Spent, Entry: j.logged.index, Served: j.served.sum(), Added: j.state.Added}
 	if j.endedLocked() {
-		i.Err = j.trouble.cause
+		i.Err = j.failure.cause
 	}
 	for n, t := range j.state.Tasks {
-		i.Spent += t.Vouched // its provider has it, whatever comes
+		i.Spent += t.Vouched // posted vouchers are paid however the task ends
 		if i.Err == nil && j.state.Closed == record.Finished && t.Receipt != nil {
-			i.Err = failure(n, t.Receipt.Value, j.body.Service)
+			i.Err = taskFailure(n, t.Receipt.Value, j.body.Service)
 		}
 		switch t.Phase {
 		case plan.Waiting:
@@ -100,7 +101,7 @@ func (j *job) info() wire.JobInfo {
 			i.Failed++
 		}
 	}
-	if j.endedLocked() { // what still waited then came to nothing
+	if j.endedLocked() { // tasks that were still waiting count as failed
 		i.Waiting, i.Failed = 0, i.Failed+i.Waiting
 	}
 	return i

@@ -12,23 +12,23 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// An exchange is this gateway's market: the book, and what it is told by providers and the log.
+// An exchange wraps the gateway's market.Book with a lock, and feeds it from adverts and ledger entries.
 type exchange struct {
-	changed    chan struct{} // the book may have something to do
+	changed    chan struct{} // signals that the book may have new steps
 	offered    chan struct{} // closed at the first advert
 	firstOffer sync.Once
-	patientTo  record.Millis // until then a quote waits for that
+	graceUntil record.Millis // until this time, quotes wait for the first advert
 
-	mu        sync.Mutex
-	book      *market.Book
-	offers    map[record.NodeID]offer
-	params    account.Schedule
-	verdicts  []entry                  // against providers that are still to be looked up
-	audited   map[record.NodeID]uint32 // tasks of each provider, since the start
-	owners    account.Owners
-	entries   uint64 // of the log, that book and owners follow from
-	past      map[program]market.Past
-	leaseTime record.Millis // a moving average
+	mu         sync.Mutex
+	book       *market.Book
+	offers     map[record.NodeID]offer
+	params     account.Schedule
+	verdicts   []entry                  // upheld challenges whose provider has not been looked up yet
+	audited    map[record.NodeID]uint32 // audits per provider since the gateway started
+	owners     account.Owners
+	entries    uint64 // ledger size that book and owners reflect
+	runHistory map[program]market.Past
+	leaseTime  record.Millis // moving average of lease durations
 }
 
 // An offer is a provider's newest advert.
@@ -38,12 +38,12 @@ type offer struct {
 }
 
 func newExchange(c Config) *exchange {
-	return &exchange{changed: make(chan struct{}, 1), offered: make(chan struct{}), patientTo: record.At(c.Now().Add(c.Patience)),
-		book: market.NewBook(c.Mesh.Params, record.Span(c.Patience)), offers: map[record.NodeID]offer{}, audited: map[record.NodeID]uint32{}, past: map[program]market.Past{}}
+	return &exchange{changed: make(chan struct{}, 1), offered: make(chan struct{}), graceUntil: record.At(c.Now().Add(c.Patience)),
+		book: market.NewBook(c.Mesh.Params, record.Span(c.Patience)), offers: map[record.NodeID]offer{}, audited: map[record.NodeID]uint32{}, runHistory: map[program]market.Past{}}
 }
 
-// use calls f under the exchange's lock.
-func (x *exchange) use(f func(*market.Book)) {
+// withBook calls f under the exchange's lock.
+func (x *exchange) withBook(f func(*market.Book)) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	f(x.book)
@@ -57,19 +57,19 @@ func (x *exchange) wake() {
 }
 
 func (x *exchange) next(now record.Millis) (steps []market.Step) {
-	x.use(func(b *market.Book) { steps = b.Next(now) })
+	x.withBook(func(b *market.Book) { steps = b.Next(now) })
 	return steps
 }
 
 func (x *exchange) quote(now record.Millis, terms record.Job) (q market.Quote) {
-	x.use(func(b *market.Book) { q = b.Quote(now, terms, 0) })
+	x.withBook(func(b *market.Book) { q = b.Quote(now, terms, 0) })
 	return q
 }
 
-func (x *exchange) drop(job record.Ref) { x.use(func(b *market.Book) { b.Drop(job) }) }
+func (x *exchange) drop(job record.Ref) { x.withBook(func(b *market.Book) { b.Drop(job) }) }
 
-// observe tells the book of leases and their ends. It hears of another gateway's lease only
-// with its end: one whose gateway is gone has none, and would take a slot for ever.
+// observe reports lease starts and ends to the book. Callers report another gateway's lease only once it has ended,
+// because a lease whose gateway has failed never ends and would occupy a slot forever.
 func (x *exchange) observe(list ...entry) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -79,7 +79,7 @@ func (x *exchange) observe(list ...entry) {
 	}
 }
 
-// apply takes what is about no open job: owners, changes of the mesh file's parameters, and verdicts.
+// apply handles the entries that concern no open job: node ownership, parameter changes and dispute verdicts.
 func (x *exchange) apply(e entry, file record.Params) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -102,8 +102,8 @@ func (x *exchange) expire(now record.Millis) {
 	maps.DeleteFunc(x.offers, func(_ record.NodeID, o offer) bool { return o.Expires < now })
 }
 
-// updateMarket lets the book go by the parameters that are in force, since the ledger refuses
-// leases above a ceiling that was lowered, and counts verdicts against their providers.
+// updateMarket gives the book the parameters now in force, because the ledger rejects leases above a lowered price
+// ceiling. It also counts upheld challenges against their providers' reputation.
 func (g *Gateway) updateMarket(ctx context.Context) {
 	x := g.market
 	x.mu.Lock()
@@ -112,8 +112,8 @@ func (g *Gateway) updateMarket(ctx context.Context) {
 	x.mu.Unlock()
 	for _, v := range verdicts {
 		for e, err := range g.log.query(ctx, wire.QueryRequest{Lease: v.Resolve.Lease, Kind: record.TypeLease, Limit: 1}) {
-			if err == nil { // else the next time
-				x.use(func(b *market.Book) {
+			if err == nil { // on error, the next update retries
+				x.withBook(func(b *market.Book) {
 					b.Resolved(v.time, e.Lease.Value.Bid.By(), v.Entry)
 					x.verdicts = slices.DeleteFunc(x.verdicts, func(e entry) bool { return e.index == v.index })
 				})

@@ -11,10 +11,10 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// maxAdvert bounds an advert in bytes: a gateway remembers thousands of strangers'.
+// maxAdvert limits the size of an advert in bytes, because a gateway stores thousands from untrusted nodes.
 const maxAdvert = 8 << 10
 
-// advertise takes a provider's newest advert, and measures how far it is.
+// advertise stores a provider's latest advert and its current round-trip time.
 func (g *Gateway) advertise(_ context.Context, c wire.Caller, q wire.AdvertRequest) (wire.Ack, error) {
 	if q.Advert.By() != c.ID {
 		return wire.Ack{}, wire.Refuse(wire.Denied, "advertise: signed by another node")
@@ -23,7 +23,7 @@ func (g *Gateway) advertise(_ context.Context, c wire.Caller, q wire.AdvertReque
 		return wire.Ack{}, wire.Refuse(wire.Invalid, fmt.Sprintf("advertise: %d bytes, at most %d", n, maxAdvert))
 	}
 	if a := q.Advert.Value; a.Device.Speed > a.Proven(q.Advert.Key, g.cfg.Mesh.Params) {
-		return wire.Ack{}, wire.Refuse(wire.Invalid, fmt.Sprintf("advertise: a speed of %d ‰ of the reference GPU, and no bench of this device by this node that shows it", a.Device.Speed))
+		return wire.Ack{}, wire.Refuse(wire.Invalid, fmt.Sprintf("advertise: the claimed speed of %d ‰ of the reference GPU is not backed by this node's benchmark of the device", a.Device.Speed))
 	}
 	g.market.mu.Lock()
 	err := g.market.book.Advert(g.now(), c.ID, q.Advert.Value)
@@ -41,7 +41,7 @@ func (g *Gateway) advertise(_ context.Context, c wire.Caller, q wire.AdvertReque
 	return wire.Ack{}, nil
 }
 
-// rtt is a peer's round trip in whole milliseconds, rounded up, or -1.
+// rtt returns the round-trip time to a peer in milliseconds, rounded up, or -1 if it is unknown.
 func (g *Gateway) rtt(id record.NodeID) record.Millis {
 	d, ok := g.cfg.RTT(id)
 	if !ok {
@@ -50,7 +50,7 @@ func (g *Gateway) rtt(id record.NodeID) record.Millis {
 	return record.Millis((d + time.Millisecond - 1) / time.Millisecond)
 }
 
-// nodes lists the providers whose adverts stand.
+// nodes lists the providers that have an unexpired advert.
 func (g *Gateway) nodes(_ context.Context, _ wire.Caller, _ wire.NodesRequest, send func(wire.NodeInfo) error) error {
 	now := g.now()
 	var list []wire.NodeInfo
@@ -60,7 +60,7 @@ func (g *Gateway) nodes(_ context.Context, _ wire.Caller, _ wire.NodesRequest, s
 		c := g.market.book.Candidate(now, id)
 		open := len(a.Windows) > 0 && a.Windows[0].From <= now && now < a.Windows[0].Until
 		list = append(list, wire.NodeInfo{ID: id, Key: a.key, RTT: c.RTT, Q: c.Standing.Reliability(), Seen: a.Expires - 30_000,
-			Offer: wire.Offer{Device: a.Device, Ask: a.Ask, Region: a.Region, Tiers: a.Tiers, Slots: a.Slots, Leases: c.Busy, Open: open, Windows: a.Windows, Grade: a.Grade, Measured: measured(a.Bench)}})
+			Offer: wire.Offer{Device: a.Device, Ask: a.Ask, Region: a.Region, Tiers: a.Tiers, Slots: a.Slots, Leases: c.Busy, Open: open, Windows: a.Windows, Grade: a.Grade, Measured: benchTime(a.Bench)}})
 	}
 	g.market.mu.Unlock()
 	for _, n := range list {
@@ -71,23 +71,23 @@ func (g *Gateway) nodes(_ context.Context, _ wire.Caller, _ wire.NodesRequest, s
 	return nil
 }
 
-func measured(b *record.Signed[record.Bench]) record.Millis {
+func benchTime(b *record.Signed[record.Bench]) record.Millis {
 	if b == nil {
 		return 0
 	}
 	return b.Value.At
 }
 
-// awaitOffers lets a gateway that has just started wait for its providers, as a job does.
+// awaitOffers blocks until the first advert arrives or the startup grace period ends.
 func (g *Gateway) awaitOffers(ctx context.Context) {
 	select {
 	case <-g.market.offered:
-	case <-time.After((g.market.patientTo - g.now()).Duration()):
+	case <-time.After((g.market.graceUntil - g.now()).Duration()):
 	case <-ctx.Done():
 	}
 }
 
-// quote says who would fit and for how much, without an escrow.
+// quote reports how many nodes match a job and at what price, without opening an escrow.
 func (g *Gateway) quote(ctx context.Context, c wire.Caller, q wire.QuoteRequest) (wire.QuoteReply, error) {
 	g.awaitOffers(ctx)
 	got := g.market.quote(g.now(), q.Terms)
@@ -100,10 +100,10 @@ func (g *Gateway) quote(ctx context.Context, c wire.Caller, q wire.QuoteRequest)
 	return rep, nil
 }
 
-// maxOffers is how many nodes are listed of those that fit, and of the others. A quote counts all.
+// maxOffers limits how many matching nodes, and how many non-matching nodes, are listed. A quote counts all nodes.
 const maxOffers = 20
 
-// listOffers names the nodes behind a quote.
+// listOffers lists the nodes that a quote is based on.
 func (g *Gateway) listOffers(_ context.Context, c wire.Caller, q wire.QuoteRequest, send func(wire.NodeOffer) error) error {
 	g.market.mu.Lock()
 	offers := g.market.book.Offers(g.now(), q.Terms)
@@ -129,11 +129,11 @@ func (g *Gateway) listOffers(_ context.Context, c wire.Caller, q wire.QuoteReque
 	return nil
 }
 
-// outlook estimates how a job would fare in each tier.
+// outlook estimates a job's price, waiting time and probability of success in each tier.
 func (g *Gateway) outlook(_ context.Context, c wire.Caller, q wire.QuoteRequest, send func(wire.TierOutlook) error) error {
 	for q.Terms.Tier = record.Bronze; q.Terms.Tier <= record.Gold; q.Terms.Tier++ {
 		var o market.Outlook
-		g.market.use(func(b *market.Book) { o = b.Outlook(g.now(), q.Terms, g.market.leaseTime) })
+		g.market.withBook(func(b *market.Book) { o = b.Outlook(g.now(), q.Terms, g.market.leaseTime) })
 		if held := g.heldOffers(c.ID, q.Terms); len(held) > 0 {
 			o = o.WithHeld(len(held))
 		}

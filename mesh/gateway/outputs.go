@@ -12,8 +12,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A pendingFetch is outputs that their provider was paid for and that this node had no room
-// for. They lie with the provider for as long as they are to be kept.
+// A pendingFetch refers to outputs that were paid for but did not fit on this node's disk. The provider keeps them
+// for the job's retention period.
 type pendingFetch struct {
 	job      *job
 	manifest record.Ref
@@ -22,20 +22,19 @@ type pendingFetch struct {
 }
 
 const (
-	maxPending  = 10_000
-	fetchTime   = 10 * time.Minute // that fetching one may take
-	maxManifest = 16 << 20         // bytes, sealed
+	maxPending   = 10_000
+	fetchTimeout = 10 * time.Minute // timeout for fetching one task's outputs
+	maxManifest  = 16 << 20         // bytes, sealed
 )
 
-// keepOutputs stores what a receipt says the task left, once all of it is here, and
-// lets the tenant fetch it. That this node has no room is no fault of the provider's: it
-// is paid, and the outputs are fetched when there is some.
-func (g *Gateway) keepOutputs(ctx context.Context, a *attempt, r record.Receipt, sealed []byte) error {
+// storeOutputs verifies and pins the outputs that a receipt lists, and lets the tenant fetch them. A full disk on
+// this node is not the provider's fault, so the provider is still paid and the outputs are fetched later.
+func (g *Gateway) storeOutputs(ctx context.Context, a *attempt, r record.Receipt, sealed []byte) error {
 	if r.Outputs == (record.Ref{}) {
 		return nil
 	}
 	d := pendingFetch{a.job, r.Outputs, a.provider(), (g.now() + a.terms.Retention).WholeHour()}
-	if len(sealed) == 0 { // a large one was pushed like an output
+	if len(sealed) == 0 { // a large manifest is uploaded as a blob instead of inline
 		err := g.fetch(ctx, d.from, record.Blob{Ref: r.Outputs})
 		if errors.Is(err, blob.ErrFull) {
 			g.fetchLater(d, err)
@@ -49,54 +48,54 @@ func (g *Gateway) keepOutputs(ctx context.Context, a *attempt, r record.Receipt,
 		}
 	}
 	if blob.Sum(sealed) != r.Outputs {
-		return lie("the manifest is not the one that it names")
+		return invalidReceipt("the manifest does not match its hash")
 	}
 	var m record.Manifest
 	if err := g.unseal(sealed, wire.SealManifest, &m); err != nil {
 		return fmt.Errorf("manifest: %w", err)
 	}
-	size, short := g.sizes(ctx, d.from, m)
+	size, errStore := g.outputSizes(ctx, d.from, m)
 	if err := a.checkManifest(m, size); err != nil {
 		return err
 	}
-	if short == nil {
-		_, short = g.cfg.Blobs.PutAll(d.until, sealed)
+	if errStore == nil {
+		_, errStore = g.cfg.Blobs.PutAll(d.until, sealed)
 	}
-	if short == nil {
-		short = g.cfg.Blobs.PinAll(d.until, append(refsOf(outputs(m)), r.Outputs)...)
+	if errStore == nil {
+		errStore = g.cfg.Blobs.PinAll(d.until, append(refsOf(outputs(m)), r.Outputs)...)
 	}
 	g.grantOutputs(d, m)
-	if short != nil {
-		g.fetchLater(d, short)
+	if errStore != nil {
+		g.fetchLater(d, errStore)
 	}
 	return nil
 }
 
-// sizes returns how long each output is that is here, after it has fetched the others.
-// Where there is no room for one, which short says, the manifest is believed.
-func (g *Gateway) sizes(ctx context.Context, from record.NodeID, m record.Manifest) (size func(record.Ref) (int64, bool), short error) {
-	believed := map[record.Ref]int64{}
+// outputSizes fetches any missing outputs and returns a function that looks up their sizes. If the disk is full, it
+// sets errFull and trusts the manifest's sizes for the outputs it could not fetch.
+func (g *Gateway) outputSizes(ctx context.Context, from record.NodeID, m record.Manifest) (size func(record.Ref) (int64, bool), errFull error) {
+	claimed := map[record.Ref]int64{}
 	for _, b := range outputs(m) {
 		if _, here := g.cfg.Blobs.Size(b.Ref); here {
 			continue
 		}
-		err := short
+		err := errFull
 		if err == nil {
 			err = g.fetch(ctx, from, b)
 		}
 		if errors.Is(err, blob.ErrFull) {
-			short, believed[b.Ref] = err, int64(b.Size)
+			errFull, claimed[b.Ref] = err, int64(b.Size)
 		}
 	}
 	return func(ref record.Ref) (int64, bool) {
-		if n, ok := believed[ref]; ok {
+		if n, ok := claimed[ref]; ok {
 			return n, true
 		}
 		return g.cfg.Blobs.Size(ref)
-	}, short
+	}, errFull
 }
 
-// fetch brings a blob here that its provider has not pushed.
+// fetch downloads a blob from its provider, unless the provider has already pushed it.
 func (g *Gateway) fetch(ctx context.Context, from record.NodeID, b record.Blob) error {
 	if _, here := g.cfg.Blobs.Size(b.Ref); here {
 		return nil
@@ -108,7 +107,7 @@ func (g *Gateway) fetch(ctx context.Context, from record.NodeID, b record.Blob) 
 	return g.cfg.Blobs.Fetch(ctx, b.Ref, size, nil, from)
 }
 
-// grantOutputs makes what a provider has handed over the tenant's.
+// grantOutputs moves outputs from the provider's quota to the tenant's, and lets the tenant fetch them.
 func (g *Gateway) grantOutputs(d pendingFetch, m record.Manifest) {
 	if d.from != d.job.signed.By() {
 		g.storage.uncount(d.from, outputs(m)...)
@@ -116,8 +115,8 @@ func (g *Gateway) grantOutputs(d pendingFetch, m record.Manifest) {
 	g.grantToTenant(d.job, d.until, d.manifest, outputs(m))
 }
 
-// recallOutputs grants what a settlement that was read from the log has left, while that is kept.
-func (g *Gateway) recallOutputs(j *job, e entry) {
+// restoreOutputs restores access to the outputs of a settlement read from the ledger, if they are still retained.
+func (g *Gateway) restoreOutputs(j *job, e entry) {
 	r := e.Settle.Receipt
 	d := pendingFetch{j, r.Value.Outputs, r.By(), (e.time + j.signed.Value.Retention).WholeHour()}
 	if d.manifest == (record.Ref{}) || d.until < g.now() {
@@ -131,7 +130,7 @@ func (g *Gateway) recallOutputs(j *job, e entry) {
 }
 
 func (g *Gateway) fetchLater(d pendingFetch, why error) {
-	g.cfg.Log.Warn("outputs are left with their provider", "job", d.job.ref.JobID(), "node", d.from.Short(), "err", why)
+	g.cfg.Log.Warn("cannot fetch outputs from the provider; will retry", "job", d.job.ref.JobID(), "node", d.from.Short(), "err", why)
 	g.storage.mu.Lock()
 	defer g.storage.mu.Unlock()
 	if len(g.storage.pending) < maxPending {
@@ -139,7 +138,7 @@ func (g *Gateway) fetchLater(d pendingFetch, why error) {
 	}
 }
 
-// fetchPending tries again to fetch what was left with providers.
+// fetchPending retries fetching the outputs that are still on their providers.
 func (g *Gateway) fetchPending(ctx context.Context) {
 	s := g.storage
 	s.mu.Lock()
@@ -151,7 +150,7 @@ func (g *Gateway) fetchPending(ctx context.Context) {
 			s.mu.Lock()
 			delete(s.pending, d.manifest)
 			s.mu.Unlock()
-		case errors.Is(err, blob.ErrFull), ctx.Err() != nil: // so it is for the others
+		case errors.Is(err, blob.ErrFull), ctx.Err() != nil: // the remaining fetches would fail the same way
 			return
 		default:
 			g.fetchLater(d, err)
@@ -160,7 +159,7 @@ func (g *Gateway) fetchPending(ctx context.Context) {
 }
 
 func (g *Gateway) fetchOutputs(ctx context.Context, d pendingFetch) error {
-	ctx, cancel := context.WithTimeout(ctx, fetchTime)
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	if err := g.fetch(ctx, d.from, record.Blob{Ref: d.manifest}); err != nil {
 		return err
@@ -186,7 +185,7 @@ func (g *Gateway) readManifest(ref record.Ref) (m record.Manifest, err error) {
 	return m, err
 }
 
-// outputs lists what a manifest names and is not empty.
+// outputs lists the non-empty blobs in a manifest.
 func outputs(m record.Manifest) []record.Blob {
 	var list []record.Blob
 	for _, b := range []record.Blob{m.Stdout, m.Stderr, m.Log, m.Transcript} {

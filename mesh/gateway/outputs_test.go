@@ -13,55 +13,54 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// tight is a store that has no room while it is full; what it would not take then can be
-// fetched later.
-type tight struct {
+// A fillableStore returns blob.ErrFull while full is set. Blobs that it refused can be fetched later.
+type fillableStore struct {
 	*blob.Store
-	mu   sync.Mutex
-	full bool
-	away map[record.Ref][]byte
+	mu      sync.Mutex
+	full    bool
+	refused map[record.Ref][]byte
 }
 
-func (s *tight) fill(full bool) {
+func (s *fillableStore) fill(full bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.full = full
 }
 
-func (s *tight) PutAll(until record.Millis, blobs ...[]byte) ([]record.Ref, error) {
+func (s *fillableStore) PutAll(until record.Millis, blobs ...[]byte) ([]record.Ref, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.full {
 		for _, b := range blobs {
-			s.away[blob.Sum(b)] = b
+			s.refused[blob.Sum(b)] = b
 		}
 		return nil, fmt.Errorf("put: %w", blob.ErrFull)
 	}
 	return s.Store.PutAll(until, blobs...)
 }
 
-func (s *tight) Fetch(_ context.Context, ref record.Ref, _ int64, _ func(int64), _ ...record.NodeID) error {
+func (s *fillableStore) Fetch(_ context.Context, ref record.Ref, _ int64, _ func(int64), _ ...record.NodeID) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.full {
 		return fmt.Errorf("fetch: %w", blob.ErrFull)
 	}
-	if b, ok := s.away[ref]; ok {
+	if b, ok := s.refused[ref]; ok {
 		_, err := s.Store.PutBytes(b)
 		return err
 	}
 	return blob.ErrMissing
 }
 
-// TestFullAtSettlement: that a gateway's disk is full when a run ends costs its provider
-// nothing, and the outputs are fetched once there is room.
-func TestFullAtSettlement(t *testing.T) {
-	c := newTown(t)
-	s := &tight{Store: c.blobs, away: map[record.Ref][]byte{}}
-	c.gate.cfg.Blobs = s
+// If the gateway's disk is full when a run ends, the provider is still paid, and the outputs are fetched once there
+// is space.
+func TestFullDiskAtSettlement(t *testing.T) {
+	c := newTestMesh(t)
+	s := &fillableStore{Store: c.blobs, refused: map[record.Ref][]byte{}}
+	c.gateway.cfg.Blobs = s
 	var outputs record.Ref
-	v := &villain{ask: 1000, lie: func(r *record.Receipt) { outputs = r.Outputs }, hook: func(verb string, _ int64) error {
-		s.fill(verb == "start")
+	v := &fakeProvider{ask: 1000, tamper: func(r *record.Receipt) { outputs = r.Outputs }, hook: func(rpc string, _ int64) error {
+		s.fill(rpc == "start")
 		return nil
 	}}
 	v.open(c)
@@ -72,27 +71,27 @@ func TestFullAtSettlement(t *testing.T) {
 	if kinds, last := c.end(q); last.Reason != record.Finished || c.earned(v.key.ID()) == 0 {
 		t.Fatalf("ended with %v, %v after %v; the provider earned %v", last.Reason, last.Err, kinds, c.earned(v.key.ID()))
 	}
-	collect := func(full bool) (debts int) {
+	collect := func(full bool) (pending int) {
 		s.fill(full)
-		c.gate.fetchPending(t.Context())
-		c.gate.storage.mu.Lock()
-		defer c.gate.storage.mu.Unlock()
-		return len(c.gate.storage.pending)
+		c.gateway.fetchPending(t.Context())
+		c.gateway.storage.mu.Lock()
+		defer c.gateway.storage.mu.Unlock()
+		return len(c.gateway.storage.pending)
 	}
 	if n := collect(true); n != 1 || c.blobs.Has(outputs) {
-		t.Errorf("%d debts while it is full", n)
+		t.Errorf("%d pending fetches while the disk is full, want 1", n)
 	}
-	if n := collect(false); n != 0 || !c.blobs.Has(outputs) || !c.gate.MayRead(c.tenant.ID(), outputs) {
-		t.Errorf("%d debts once there is room, the manifest is here: %v", n, c.blobs.Has(outputs))
+	if n := collect(false); n != 0 || !c.blobs.Has(outputs) || !c.gateway.MayRead(c.tenant.ID(), outputs) {
+		t.Errorf("%d pending fetches once there is space, want 0; manifest stored: %v", n, c.blobs.Has(outputs))
 	}
 }
 
-// TestFlood: a run that talks without end is heard at a bounded rate, and settled.
-func TestFlood(t *testing.T) {
+// A run that floods the gateway with events is rate-limited and still settles.
+func TestEventFloodIsRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const events = 5000
-		c := newTown(t)
-		v := &villain{ask: 1000}
+		c := newTestMesh(t)
+		v := &fakeProvider{ask: 1000}
 		v.open(c)
 		var took time.Duration
 		wire.HandleStream(v.mux, wire.Start, func(ctx context.Context, who wire.Caller, q wire.StartRequest, send func(wire.LeaseEvent) error) error {

@@ -12,28 +12,28 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// postEvery is how many milliseconds of vouchers a provider may hold that the log has not.
+// postEvery is the interval, in milliseconds, at which a running lease's latest voucher is posted to the ledger.
 const postEvery = 60_000
 
-// A paymentState is what this gateway has promised for an attempt.
+// A paymentState tracks the vouchers that this gateway has issued for an attempt.
 type paymentState struct {
-	last    record.Voucher
-	posted  record.Millis // when the last was that went to the log; at first, when it began
-	raising atomic.Bool   // the lease is being given more of the escrow
+	last      record.Voucher
+	posted    record.Millis // when a voucher was last posted to the ledger; initially the attempt's start
+	toppingUp atomic.Bool   // a top-up of the lease's reserve is in flight
 }
 
-// pay answers what a run says of its work with a voucher. A run that says nothing is not paid,
-// nor one that claims more than its device can do.
+// pay issues a voucher for the work that a run reports. It pays nothing for unreported work, or for work beyond what
+// the device could have done.
 func (g *Gateway) pay(a *attempt, e wire.LeaseEvent) {
 	p, now := &a.payment, g.now()
 	task, running := a.task()
 	if !running {
-		return // the log has not taken it yet
+		return // the lease is not in the ledger yet
 	}
 	a.took = now - a.begin
 	mine := p.last.N
-	p.last.N = max(mine, e.Paid) // from before a restart
-	v, more := account.Pace{Rate: a.lease.Value.Rate, Reserve: task.Reserve}.Pay(e.Work, a.mostWork(), p.last)
+	p.last.N = max(mine, e.Paid) // the provider may hold vouchers issued before a gateway restart
+	v, more := account.Pace{Rate: a.lease.Value.Rate, Reserve: task.Reserve}.Pay(e.Work, a.maxWork(), p.last)
 	if p.last = v; !more && e.Paid >= mine {
 		return
 	}
@@ -45,10 +45,12 @@ func (g *Gateway) pay(a *attempt, e wire.LeaseEvent) {
 	g.sendVoucher(a.provider(), signed)
 	a.job.mu.Lock()
 	defer a.job.mu.Unlock()
-	// What is saved is paid when the run is lost, and the rest to whoever does it again.
+	// Do not post for a run that has a snapshot. If the run is lost, paySaved pays for the saved work only, and the
+	// rest goes to the provider that redoes it.
 	if more && now-p.posted >= postEvery && a.snapshotLocked() == nil {
 		p.posted = now
-		g.work.Go(func(ctx context.Context) { _ = g.postVoucher(ctx, a, signed) }) // the run may have ended meanwhile
+		// the write fails harmlessly if the run has ended
+		g.work.Go(func(ctx context.Context) { _ = g.postVoucher(ctx, a, signed) })
 	}
 }
 
@@ -56,16 +58,16 @@ func (g *Gateway) postVoucher(ctx context.Context, a *attempt, v record.Signed[r
 	return g.log.write(ctx, record.Entry{Kind: record.TypeVoucher, Stream: a.job.ref, Idem: v.Ref(), Voucher: &v})
 }
 
-// maxVouchers is how many go to a provider at once; it verifies them together.
+// maxVouchers limits how many vouchers are sent in one RPC. The provider verifies them as a batch.
 const maxVouchers = 1024
 
-// pendingVouchers are those that providers are still to get.
+// pendingVouchers queues the vouchers that have not been sent to their providers yet.
 type pendingVouchers struct {
 	mu sync.Mutex
-	to map[record.NodeID][]record.Raw // has a key while somebody sends to that node
+	to map[record.NodeID][]record.Raw // a key is present while a goroutine is sending to that node
 }
 
-// take returns what is due; after none, its caller sends no more.
+// take removes and returns the vouchers queued for a node. When it returns nil, the sending goroutine must exit.
 func (p *pendingVouchers) take(to record.NodeID) []record.Raw {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -76,8 +78,8 @@ func (p *pendingVouchers) take(to record.NodeID) []record.Raw {
 	return due
 }
 
-// sendVoucher sends one to a provider, with what others come due until it has answered. One
-// that is lost, or left out, is followed by another that pays for it too.
+// sendVoucher queues a voucher for a provider. Vouchers queued during an RPC are sent together in the next one. A
+// lost or dropped voucher is harmless, because amounts are cumulative.
 func (g *Gateway) sendVoucher(to record.NodeID, v record.Signed[record.Voucher]) {
 	p := &g.vouchers
 	p.mu.Lock()
@@ -100,9 +102,9 @@ func (g *Gateway) sendVoucher(to record.NodeID, v record.Signed[record.Voucher])
 	})
 }
 
-// notePause notes whether a run stands still for want of funds. One that does gets a share of
-// what the escrow has free, such as what its tenant has added.
-func (g *Gateway) notePause(a *attempt, paused bool) {
+// updatePaused records whether a run is paused for lack of funds. A paused run is topped up with a share of the
+// escrow's unreserved funds, such as those that the tenant has added.
+func (g *Gateway) updatePaused(a *attempt, paused bool) {
 	j, l := a.job, a.lease.Value
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -110,30 +112,30 @@ func (g *Gateway) notePause(a *attempt, paused bool) {
 	if j.tasks[l.Shard].paused = paused; !paused || !running {
 		return
 	}
-	j.feed.pass(g.now(), wire.JobEvent{Kind: wire.Paused, Shard: l.Shard, Attempt: l.Attempt, Node: a.provider()})
+	j.feed.broadcast(g.now(), wire.JobEvent{Kind: wire.Paused, Shard: l.Shard, Attempt: l.Attempt, Node: a.provider()})
 	more := j.state.Extra()
-	if more == 0 || a.payment.raising.Swap(true) {
+	if more == 0 || a.payment.toppingUp.Swap(true) {
 		return
 	}
 	g.work.Go(func(ctx context.Context) {
-		defer a.payment.raising.Store(false)
+		defer a.payment.toppingUp.Store(false)
 		key := sha256.Sum256(binary.BigEndian.AppendUint64(append([]byte("raise"), task.Lease[:]...), uint64(task.Reserve)))
 		err := g.log.write(ctx, record.Entry{Kind: record.TypeTopUp, Stream: j.ref, Idem: key, TopUp: &record.TopUp{Job: j.ref, Lease: task.Lease, Amount: more}})
 		if err != nil && ctx.Err() == nil {
-			g.cfg.Log.Warn("a task stands still", "job", j.ref.JobID(), "shard", l.Shard, "err", err)
+			g.cfg.Log.Warn("cannot top up a paused task", "job", j.ref.JobID(), "shard", l.Shard, "err", err)
 		}
 	})
 }
 
-// settle checks a receipt, keeps the outputs and pays; payout, fee, holdback and refund
-// follow from the entry by ledger/account.
+// settle verifies a receipt, stores the outputs and writes the settlement. Package ledger/account derives the payout,
+// fee, holdback and refund from that entry.
 func (g *Gateway) settle(ctx context.Context, a *attempt, end wire.LeaseEvent) error {
 	r := *end.Receipt
-	a.stop = a.job.unwanted()
+	a.stop = a.job.stopping()
 	if err := a.check(r.Value); err != nil {
 		return err
 	}
-	if err := g.keepOutputs(ctx, a, r.Value, end.Manifest); err != nil {
+	if err := g.storeOutputs(ctx, a, r.Value, end.Manifest); err != nil {
 		return err
 	}
 	for {
@@ -143,13 +145,14 @@ func (g *Gateway) settle(ctx context.Context, a *attempt, end wire.LeaseEvent) e
 			g.sample(a, r)
 			return nil
 		}
-		if after, _ := a.task(); after.Vouched <= before.Vouched { // else the provider has posted a voucher meanwhile
+		// retry only if the provider posted a higher voucher in the meantime
+		if after, _ := a.task(); after.Vouched <= before.Vouched {
 			return err
 		}
 	}
 }
 
-// postReceipt pays what a receipt comes to, and never less than what has been posted.
+// postReceipt writes the settlement for a receipt. The amount is never less than the highest posted voucher.
 func (g *Gateway) postReceipt(ctx context.Context, a *attempt, r record.Signed[record.Receipt]) error {
 	j, l := a.job, a.lease.Value
 	j.mu.Lock()
@@ -171,17 +174,17 @@ func (g *Gateway) postReceipt(ctx context.Context, a *attempt, r record.Signed[r
 	return g.log.write(ctx, append(list, record.Entry{Kind: record.TypeSettle, Stream: j.ref, Idem: r.Ref(), Settle: &record.Settle{Receipt: r, Voucher: signed, Last: last}})...)
 }
 
-// paySaved pays a provider whose run was lost for what others need not do again: no more,
-// for the rest is paid to whoever does it.
+// paySaved pays the provider of a lost run for the work saved in its last snapshot. Later work is not paid, because
+// another provider is paid to redo it.
 func (g *Gateway) paySaved(ctx context.Context, a *attempt) error {
 	j, l := a.job, a.lease.Value
 	j.mu.Lock()
 	s, task, posted := a.snapshotLocked(), j.state.Tasks[l.Shard], j.state.Posted(a.lease.Ref())
 	j.mu.Unlock()
-	if a.took = g.now() - a.begin; s == nil || s.own > a.mostWork() {
+	if a.took = g.now() - a.begin; s == nil || s.leaseWork > a.maxWork() {
 		return nil
 	}
-	v := record.Voucher{Lease: s.lease, Epoch: l.Epoch, N: max(a.payment.last.N, posted) + 1, Work: s.own, Amount: min(account.Charge(l.Rate, s.own), task.Reserve)}
+	v := record.Voucher{Lease: s.lease, Epoch: l.Epoch, N: max(a.payment.last.N, posted) + 1, Work: s.leaseWork, Amount: min(account.Charge(l.Rate, s.leaseWork), task.Reserve)}
 	if v.Amount <= task.Vouched {
 		return nil
 	}
@@ -192,9 +195,8 @@ func (g *Gateway) paySaved(ctx context.Context, a *attempt) error {
 	return g.postVoucher(ctx, a, signed)
 }
 
-// cut ends a lease that came to nothing, so that the task can be leased again. What was
-// posted is paid, by whomever it was.
+// cut ends a failed lease so that its task can be leased again. Vouchers that either party has posted are still paid.
 func (g *Gateway) cut(ctx context.Context, a *attempt) error {
 	ref := a.lease.Ref()
-	return g.log.write(ctx, record.Entry{Kind: record.TypeCut, Stream: a.job.ref, Idem: idem("cut", ref), Cut: &record.Cut{Lease: ref, Preempted: a.leaveBy.Load() != 0}})
+	return g.log.write(ctx, record.Entry{Kind: record.TypeCut, Stream: a.job.ref, Idem: idem("cut", ref), Cut: &record.Cut{Lease: ref, Preempted: a.preemptDeadline.Load() != 0}})
 }

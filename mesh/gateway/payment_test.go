@@ -14,12 +14,12 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// TestPaysForProgress: a provider gets a voucher for each claim that can be true, and none
-// for standing still, for more than its device can do, or for silence.
+// A provider gets a voucher for each plausible increase in work. It gets none for unchanged, impossible or unreported
+// work.
 func TestPaysForProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		v := &villain{ask: 1000}
-		v.open(newTown(t))
+		v := &fakeProvider{ask: 1000}
+		v.open(newTestMesh(t))
 		var (
 			mu  sync.Mutex
 			got []record.Voucher
@@ -33,9 +33,9 @@ func TestPaysForProgress(t *testing.T) {
 			}
 			return wire.Ack{}, errors.Join(errs...)
 		})
-		const second = 1e9 // of work
+		const second = 1e9 // one second of work, in ns
 		claims := []record.Work{0, 2 * second, 4 * second, 4 * second, 1e6 * second, 3 * second, 6 * second, 0, 0}
-		wire.HandleStream(v.mux, wire.Start, v.lying(story{tell: func(_ context.Context, send func(wire.LeaseEvent) error) error {
+		wire.HandleStream(v.mux, wire.Start, v.fraudulentStart(fraud{stream: func(_ context.Context, send func(wire.LeaseEvent) error) error {
 			for _, work := range claims {
 				time.Sleep(2 * time.Second)
 				mu.Lock()
@@ -52,7 +52,7 @@ func TestPaysForProgress(t *testing.T) {
 			t.Fatal(err)
 		}
 		v.end(q)
-		rate := v.gate.jobs.get(q.Job.Ref()).taskInfoLocked(0).Rate
+		rate := v.gateway.jobs.get(q.Job.Ref()).taskInfoLocked(0).Rate
 		var works []record.Work
 		for i, x := range got {
 			works = append(works, x.Work)
@@ -64,7 +64,7 @@ func TestPaysForProgress(t *testing.T) {
 			t.Errorf("paid for %v, want %v", works, want)
 		}
 		if v.earned(v.key.ID()) != 0 {
-			t.Error("it is paid for a run that it gave up within a minute")
+			t.Error("the provider was paid for a run that it abandoned before any voucher was posted")
 		}
 	})
 }

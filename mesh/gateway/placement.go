@@ -10,32 +10,35 @@ import (
 	"idlemesh/mesh/pool"
 )
 
-// placing is how far a job's waiting tasks are from having nodes.
-type placing struct {
-	own          []record.NodeID // that its tenant owns or has reserved, and that fit
-	refused      []record.NodeID // a claim, or a place in its pool
-	recordedWait bool            // since its last award
-	hub          *pool.Hub       // of a pool that has begun
+// placementState tracks the search for nodes for a job's waiting tasks.
+type placementState struct {
+	own          []record.NodeID // matching nodes that the tenant owns or has reserved
+	refused      []record.NodeID // nodes that refused a claim or a place in the job's pool
+	recordedWait bool            // a wait record has been written since the last award
+	hub          *pool.Hub       // message hub of a pool job, once it has started
 }
 
 func (j *job) refusedBy(id record.NodeID) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.placing.refused = append(j.placing.refused, id)
+	j.placement.refused = append(j.placement.refused, id)
 }
 
-// waitingLocked returns the first tasks that want a node; the others follow when these have theirs.
+// waitingLocked returns up to maxQueuedTasks of the job's tasks that need a node. The rest follow once these are
+// placed.
 func (g *Gateway) waitingLocked(j *job, now record.Millis) (tasks []market.Task) {
-	past := g.market.pastOf(program{j.signed.By(), j.body.Module.Ref})
+	past := g.market.historyOf(program{j.signed.By(), j.body.Module.Ref})
 	for w := range j.state.Todo(now) {
-		if len(tasks) == window {
+		if len(tasks) == maxQueuedTasks {
 			break
 		}
 		if j.attempts[w.Shard] != nil {
 			continue
 		}
 		t := market.Task{Job: j.ref, Terms: j.signed.Value, Tenant: j.signed.By(), Shard: w.Shard, Attempt: w.Attempt, Since: w.Since, Avoid: w.Avoid}
-		if w.Attempt == 1 && !j.body.Service { // a task that was cut off may be longer than its module's others
+		// Use the run history only for first attempts: a task that was cut off may take longer than the module's
+		// usual run.
+		if w.Attempt == 1 && !j.body.Service {
 			t.Past = past
 		}
 		t.Past.Saves = (t.Past.Saves || j.tasks[w.Shard].snapshot != nil) && j.state.Tasks[w.Shard].Preempted < t.Terms.Preemptions
@@ -44,77 +47,78 @@ func (g *Gateway) waitingLocked(j *job, now record.Millis) (tasks []market.Task)
 	return tasks
 }
 
-// placeLocked hands tasks to the market, and asks the nodes that their tenant holds.
+// placeLocked queues tasks in the market, and solicits the nodes that the tenant owns or has reserved.
 func (g *Gateway) placeLocked(j *job, tasks []market.Task, now record.Millis) {
 	if j.body.Pool {
 		g.assembleLocked(j, tasks, now)
 		return
 	}
 	defer g.market.wake()
-	refused := func(id record.NodeID) bool { return slices.Contains(j.placing.refused, id) }
+	refused := func(id record.NodeID) bool { return slices.Contains(j.placement.refused, id) }
 	h := market.Holding{Overflow: j.body.Overflow, Reserved: g.bookings.heldBy(j.signed.By(), now)}
-	if len(tasks) > 0 && tasks[0].Attempt > 1 { // it may just have left because the window closes
+	// the task may have just been preempted because the reservation is ending
+	if len(tasks) > 0 && tasks[0].Attempt > 1 {
 		h.Reserved = slices.DeleteFunc(h.Reserved, func(id record.NodeID) bool { return g.bookings.heldUntil(id, now)-now <= closingNotice })
 	}
 	var c market.Claim
-	g.market.use(func(b *market.Book) {
+	g.market.withBook(func(b *market.Book) {
 		h.Owned = slices.DeleteFunc(b.Owned(g.market.owners.Account(j.signed.By())), refused)
-		if len(h.Owned)+len(h.Reserved)+len(j.placing.own) == 0 && h.Overflow >= 0 {
+		if len(h.Owned)+len(h.Reserved)+len(j.placement.own) == 0 && h.Overflow >= 0 {
 			b.Want(now, tasks...)
 		} else {
 			c = b.Claim(now, h, tasks...)
 		}
 	})
-	j.placing.own = c.Fit
-	g.bookings.wanted(j.signed.By(), c.Fit, now)
+	j.placement.own = c.Fit
+	g.bookings.markDemand(j.signed.By(), c.Fit, now)
 	for _, s := range c.Steps {
 		g.work.Go(func(ctx context.Context) { g.auction(ctx, round{Step: s, own: true}) })
 	}
 }
 
-// heldOffers are the nodes that would start a tenant's job now at no price.
+// heldOffers returns the tenant's owned or reserved nodes that could start the job now, free of charge.
 func (g *Gateway) heldOffers(tenant record.NodeID, terms record.Job) (offers []market.Offer) {
 	reserved := g.bookings.heldBy(tenant, g.now())
-	g.market.use(func(b *market.Book) {
+	g.market.withBook(func(b *market.Book) {
 		offers = b.HeldOffers(g.now(), market.Holding{Reserved: reserved, Owned: b.Owned(g.market.owners.Account(tenant))}, terms)
 	})
 	return offers
 }
 
-// A program is a module as one tenant runs it.
+// A program identifies one tenant's use of a module. It is the key of the run history.
 type program struct {
 	tenant record.NodeID
 	module record.Ref
 }
 
-// maxPrograms is how many programs' run times are remembered.
+// maxPrograms limits the number of programs in the run history.
 const maxPrograms = 1 << 16
 
-func (x *exchange) pastOf(p program) market.Past {
+func (x *exchange) historyOf(p program) market.Past {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	return x.past[p]
+	return x.runHistory[p]
 }
 
-// learn notes how long a run took, from its lease to its settlement by the ledger's clock.
-func (x *exchange) learn(tenant record.NodeID, took record.Millis, r record.Receipt) {
+// recordRun adds a run's duration, from lease to settlement in ledger time, to the run history.
+func (x *exchange) recordRun(tenant record.NodeID, took record.Millis, r record.Receipt) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.leaseTime = (7*cmp.Or(x.leaseTime, took) + took) / 8
-	if len(x.past) >= maxPrograms {
-		clear(x.past)
+	if len(x.runHistory) >= maxPrograms {
+		clear(x.runHistory)
 	}
 	p := program{tenant, r.Module}
 	if r.Before == nil && (r.End == record.Exited && r.Exit == 0 || r.End == record.TimedOut) {
-		x.past[p] = x.past[p].After(took, r.Device.Speed)
+		x.runHistory[p] = x.runHistory[p].After(took, r.Device.Speed)
 	}
 }
 
-// learnSaves notes that a program's tasks can be saved.
-func (x *exchange) learnSaves(p program) {
+// markSavable records that a program's tasks can be snapshotted.
+func (x *exchange) markSavable(p program) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	past := x.past[p]
+	past := x.runHistory[p]
 	past.Saves = true
-	x.past[p] = past
+	x.runHistory[p] = past
 }

@@ -10,108 +10,109 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// evidence is what a gateway knows by itself of a run, and holds its receipt against.
+// evidence is what the gateway knows first-hand about a run. The run's receipt is checked against it.
 type evidence struct {
 	lease record.Signed[record.Lease]
 	terms record.Job
 	body  record.Body
-	from  *record.Snapshot // where the task goes on from; nil where it begins
-	took  record.Millis    // from the lease to the receipt, by this node's clock
-	stop  bool             // it was stopped for the tenant
+	from  *record.Snapshot // snapshot that the run resumed from; nil for a fresh start
+	took  record.Millis    // time from lease to receipt, by this node's clock
+	stop  bool             // the run was stopped on the tenant's behalf
 }
 
-// Bounds of what a receipt may claim.
+// These constants bound what a receipt may claim.
 const (
-	// speedTolerance is how many times faster a device may be than it says: its speed is that
-	// of large products, and small ones may lie in a cache.
+	// speedTolerance is the factor by which a device may exceed its advertised speed. That speed is measured on large
+	// matmuls, and small ones that fit in cache can be faster.
 	speedTolerance = 8
-	// minSpeed is the speed that every device is believed to have, in thousandths of the
-	// reference GPU: that of a large processor, whatever it was measured at.
+	// minSpeed is the lowest speed assumed for any device regardless of its benchmark, in thousandths of the
+	// reference GPU. It corresponds to a large CPU.
 	minSpeed = 1000 / speedTolerance
-	// clockTolerance is what clocks and a start may differ by, in milliseconds.
+	// clockTolerance allows for clock differences and start-up latency, in milliseconds.
 	clockTolerance = 100
-	// grace is how long after its limit a run may end, in milliseconds.
+	// grace is how long a run may overshoot its time limit, in milliseconds.
 	grace = 10_000
-	// maxNames and maxError bound a manifest.
+	// maxNames limits a manifest's files and metrics, and maxError limits its error text in bytes.
 	maxNames = 1 << 17
 	maxError = 64 << 10
 )
 
-// check refuses a receipt that cannot be true of the lease. What it lets pass may be
-// a lie still: that is for auditors to find.
+// check rejects a receipt that is impossible for the lease. A receipt that passes may still be false, which only an
+// audit can detect.
 func (c evidence) check(r record.Receipt) error {
 	l, wall := c.lease.Value, record.Millis(min(c.terms.Limits.Wall, math.MaxInt64))
-	most := c.mostWork()
+	limit := c.maxWork()
 	switch {
 	case r.Lease != c.lease.Ref() || r.Job != l.Job || r.Shard != l.Shard || r.Attempt != l.Attempt:
-		return lie("it is for another lease")
+		return invalidReceipt("issued for a different lease")
 	case r.Module != c.body.Module.Ref || r.Inputs != c.body.InputsRef():
-		return lie("it is for another module or other inputs")
+		return invalidReceipt("issued for a different module or different inputs")
 	case r.Device != l.Bid.Value.Device:
-		return lie("it names another device than the bid")
+		return invalidReceipt("the device differs from the one in the bid")
 	case r.End < record.Exited || r.End > record.NodeLost:
-		return lie(fmt.Sprintf("unknown end %d", r.End))
+		return invalidReceipt(fmt.Sprintf("unknown end %d", r.End))
 	case r.End.Paid() && r.Outputs == (record.Ref{}):
-		return lie("it is to be paid and names no outputs")
+		return invalidReceipt("claims payment but lists no outputs")
 	case r.End == record.Cancelled && !c.stop:
-		return lie("nobody has cancelled it")
+		return invalidReceipt("claims a cancellation that was not requested")
 	case r.End == record.TimedOut && wall > 0 && c.took+clockTolerance < wall:
-		return lie(fmt.Sprintf("it took %d ms, its limit is %d ms", c.took, wall))
+		return invalidReceipt(fmt.Sprintf("claims a timeout after %d ms, but the limit is %d ms", c.took, wall))
 	case r.Usage.Meter != record.CPUTime && r.Usage.Meter != record.Fuel:
-		return lie(fmt.Sprintf("unknown meter %d", r.Usage.Meter))
+		return invalidReceipt(fmt.Sprintf("unknown meter %d", r.Usage.Meter))
 	case c.from != nil && (r.Before == nil || r.Before.Work < c.from.Used.Work):
-		return lie("it is to be paid for work that was saved before")
-	case r.Usage.Work > most:
-		return lie(fmt.Sprintf("%v ms of work in %d ms, where this device does at most %v ms", r.Usage.Work, c.took, most))
+		return invalidReceipt("claims payment for work already saved in a snapshot")
+	case r.Usage.Work > limit:
+		return invalidReceipt(fmt.Sprintf("%v ms of work in %d ms, where this device does at most %v ms", r.Usage.Work, c.took, limit))
 	}
 	return nil
 }
 
-// mostWork is the work that the lease's device cannot have exceeded in the time that
-// the gateway has seen, nor in the time that the job allows.
-func (c evidence) mostWork() record.Work {
+// maxWork returns an upper bound on the work that the lease's device can have done, given the elapsed time and the
+// job's time limit.
+func (c evidence) maxWork() record.Work {
 	ms := uint64(max(c.took, 0))
 	if wall := c.terms.Limits.Wall; wall > 0 {
 		ms = min(ms, wall+grace)
 	}
 	speed := speedTolerance * max(uint64(c.lease.Value.Bid.Value.Device.Speed), minSpeed)
-	hi, work := bits.Mul64(ms+clockTolerance, speed*1000) // a millisecond at 1000 is 1e6 ns
+	// speed is in thousandths and work in ns: 1 ms at speed 1000 is 1e6 ns
+	hi, work := bits.Mul64(ms+clockTolerance, speed*1000)
 	if hi != 0 {
 		return math.MaxUint64
 	}
 	return record.Work(work)
 }
 
-// checkManifest refuses a list of outputs that the tenant could not use; size tells
-// how long a blob is that is here.
+// checkManifest rejects a manifest that the tenant could not use. The size function returns the size of a locally
+// stored blob.
 func (c evidence) checkManifest(m record.Manifest, size func(record.Ref) (int64, bool)) error {
 	if len(m.Outputs) > maxNames || len(m.Metrics) > maxNames || len(m.Error) > maxError {
-		return lie(fmt.Sprintf("a manifest of %d files, %d metrics and an error of %d bytes", len(m.Outputs), len(m.Metrics), len(m.Error)))
+		return invalidReceipt(fmt.Sprintf("a manifest of %d files, %d metrics and an error of %d bytes", len(m.Outputs), len(m.Metrics), len(m.Error)))
 	}
 	for i, o := range m.Outputs {
 		if !fs.ValidPath(o.Name) || o.Name == "." || i > 0 && o.Name <= m.Outputs[i-1].Name {
-			return lie(fmt.Sprintf("an output named %.60q, or out of order", o.Name))
+			return invalidReceipt(fmt.Sprintf("output name %.60q is invalid or out of order", o.Name))
 		}
 	}
 	for _, x := range m.Metrics {
-		if math.IsNaN(x.Value) || math.IsInf(x.Value, 0) { // providers leave them out
-			return lie(fmt.Sprintf("metric %.60q is no number", x.Name))
+		if math.IsNaN(x.Value) || math.IsInf(x.Value, 0) { // honest providers omit non-finite metrics
+			return invalidReceipt(fmt.Sprintf("metric %.60q is not finite", x.Name))
 		}
 	}
 	if m.Transcript.Size > 0 && (!c.body.Record || m.Transcript.Size > maxTranscript) {
-		return lie(fmt.Sprintf("a transcript of %d bytes", m.Transcript.Size))
+		return invalidReceipt(fmt.Sprintf("a transcript of %d bytes", m.Transcript.Size))
 	}
 	left := c.terms.Limits.Output
 	for _, b := range outputs(m) {
 		switch n, here := size(b.Ref); {
 		case b.Size == 0:
 		case !here || uint64(n) != b.Size:
-			return lie("an output was not handed over")
+			return invalidReceipt("an output was not uploaded")
 		case len(b.Key) != 0 && len(b.Key) != 32:
-			return lie(fmt.Sprintf("a key of %d bytes", len(b.Key)))
-		case b.Ref == m.Log.Ref || b.Ref == m.Transcript.Ref: // have limits of their own
+			return invalidReceipt(fmt.Sprintf("a key of %d bytes", len(b.Key)))
+		case b.Ref == m.Log.Ref || b.Ref == m.Transcript.Ref: // the log and the transcript have separate limits
 		case c.terms.Limits.Output > 0 && b.Size > left:
-			return lie(fmt.Sprintf("outputs of more than %d bytes", c.terms.Limits.Output))
+			return invalidReceipt(fmt.Sprintf("outputs of more than %d bytes", c.terms.Limits.Output))
 		default:
 			left -= min(left, b.Size)
 		}
@@ -119,22 +120,22 @@ func (c evidence) checkManifest(m record.Manifest, size func(record.Ref) (int64,
 	return nil
 }
 
-func lie(why string) error { return wire.Refuse(wire.Unverified, "receipt: "+why) }
+func invalidReceipt(why string) error { return wire.Refuse(wire.Unverified, "receipt: "+why) }
 
-// maxTranscript is what the sandbox bounds one to, in bytes.
+// maxTranscript is the sandbox's limit on the size of a transcript, in bytes.
 const maxTranscript = 256 << 20
 
-// Bounds of what a running task may say at once; the sandbox cuts what guests say
-// into less.
+// These constants limit the bytes of output and text in one event. The sandbox splits guest output into smaller
+// chunks.
 const (
-	maxSaid = 256 << 10
-	maxText = 16 << 10
+	maxEventData = 256 << 10
+	maxText      = 16 << 10
 )
 
-// checkEvent refuses what no honest provider sends. Each event waits in memory for
-// every watcher.
+// checkEvent rejects events that no honest provider sends. The size limits matter because events are queued in memory
+// for every watcher.
 func checkEvent(e wire.LeaseEvent) error {
-	if e.Channel > wire.Log || len(e.Data) > maxSaid || len(e.Text) > maxText || len(e.Lost) > maxText {
+	if e.Channel > wire.Log || len(e.Data) > maxEventData || len(e.Text) > maxText || len(e.Lost) > maxText {
 		return wire.Refuse(wire.Invalid, fmt.Sprintf("the provider sent %d bytes of output on channel %d and %d of text at once", len(e.Data), e.Channel, len(e.Text)))
 	}
 	return nil

@@ -28,10 +28,10 @@ func sign[T record.Record](t testing.TB, k identity.Key, v T) record.Signed[T] {
 	return s
 }
 
-// TestLyingReceipt lists what a provider may not claim: the ledger would pay for it.
-func TestLyingReceipt(t *testing.T) {
+// The gateway must reject impossible receipts, because the ledger would pay for them.
+func TestImpossibleReceiptIsRejected(t *testing.T) {
 	node, gateway := newKey(t), newKey(t)
-	device := record.Device{Model: "card", Speed: 2000}
+	device := record.Device{Model: "gpu", Speed: 2000}
 	bid := sign(t, node, record.Bid{Device: device})
 	c := evidence{
 		lease: sign(t, gateway, record.Lease{Bid: bid, Job: record.Ref{1}, Shard: 3, Attempt: 2}),
@@ -45,28 +45,28 @@ func TestLyingReceipt(t *testing.T) {
 		change func(*record.Receipt, *evidence)
 		ok     bool
 	}{
-		"honest":                        {func(*record.Receipt, *evidence) {}, true},
-		"small products are fast":       {func(r *record.Receipt, _ *evidence) { r.Usage.Work = 100e9 }, true},
-		"a hundred times its speed":     {func(r *record.Receipt, _ *evidence) { r.Usage.Work = 2000e9 }, false},
-		"all that 64 bits hold":         {func(r *record.Receipt, _ *evidence) { r.Usage.Work = math.MaxUint64 }, false},
-		"work after the limit":          {func(r *record.Receipt, c *evidence) { c.took, r.Usage.Work = 3_600_000, 2000e9 }, false},
-		"a slow device in its cache":    {func(r *record.Receipt, c *evidence) { slow(t, r, c, 1); r.Usage.Work = 9e9 }, true},
-		"a slow device as a card":       {func(r *record.Receipt, c *evidence) { slow(t, r, c, 1); r.Usage.Work = 11e9 }, false},
-		"a clock that went back":        {func(r *record.Receipt, c *evidence) { c.took = -5000 }, false},
-		"another lease":                 {func(r *record.Receipt, _ *evidence) { r.Lease[0]++ }, false},
-		"another shard":                 {func(r *record.Receipt, _ *evidence) { r.Shard++ }, false},
-		"another module":                {func(r *record.Receipt, _ *evidence) { r.Module[0]++ }, false},
-		"other inputs":                  {func(r *record.Receipt, _ *evidence) { r.Inputs[0]++ }, false},
-		"another device":                {func(r *record.Receipt, _ *evidence) { r.Device.Speed++ }, false},
-		"no end":                        {func(r *record.Receipt, _ *evidence) { r.End = 0 }, false},
-		"unknown end":                   {func(r *record.Receipt, _ *evidence) { r.End = 200 }, false},
-		"no meter":                      {func(r *record.Receipt, _ *evidence) { r.Usage.Meter = 0 }, false},
-		"no outputs":                    {func(r *record.Receipt, _ *evidence) { r.Outputs = record.Ref{} }, false},
-		"lost, so no outputs":           {func(r *record.Receipt, _ *evidence) { r.Outputs, r.End = record.Ref{}, record.NodeLost }, true},
-		"cancelled by nobody":           {func(r *record.Receipt, _ *evidence) { r.End = record.Cancelled }, false},
-		"cancelled":                     {func(r *record.Receipt, c *evidence) { r.End, c.stop = record.Cancelled, true }, true},
-		"out of time after ten seconds": {func(r *record.Receipt, _ *evidence) { r.End = record.TimedOut }, false},
-		"out of time":                   {func(r *record.Receipt, c *evidence) { r.End, c.took = record.TimedOut, 60_000 }, true},
+		"honest":                               {func(*record.Receipt, *evidence) {}, true},
+		"small matmuls exceed the rated speed": {func(r *record.Receipt, _ *evidence) { r.Usage.Work = 100e9 }, true},
+		"a hundred times its speed":            {func(r *record.Receipt, _ *evidence) { r.Usage.Work = 2000e9 }, false},
+		"maximum uint64 work":                  {func(r *record.Receipt, _ *evidence) { r.Usage.Work = math.MaxUint64 }, false},
+		"work after the limit":                 {func(r *record.Receipt, c *evidence) { c.took, r.Usage.Work = 3_600_000, 2000e9 }, false},
+		"slow device within the minimum speed": {func(r *record.Receipt, c *evidence) { setSpeed(t, r, c, 1); r.Usage.Work = 9e9 }, true},
+		"slow device claims GPU speed":         {func(r *record.Receipt, c *evidence) { setSpeed(t, r, c, 1); r.Usage.Work = 11e9 }, false},
+		"a clock that went back":               {func(r *record.Receipt, c *evidence) { c.took = -5000 }, false},
+		"another lease":                        {func(r *record.Receipt, _ *evidence) { r.Lease[0]++ }, false},
+		"another shard":                        {func(r *record.Receipt, _ *evidence) { r.Shard++ }, false},
+		"another module":                       {func(r *record.Receipt, _ *evidence) { r.Module[0]++ }, false},
+		"other inputs":                         {func(r *record.Receipt, _ *evidence) { r.Inputs[0]++ }, false},
+		"another device":                       {func(r *record.Receipt, _ *evidence) { r.Device.Speed++ }, false},
+		"no end":                               {func(r *record.Receipt, _ *evidence) { r.End = 0 }, false},
+		"unknown end":                          {func(r *record.Receipt, _ *evidence) { r.End = 200 }, false},
+		"no meter":                             {func(r *record.Receipt, _ *evidence) { r.Usage.Meter = 0 }, false},
+		"no outputs":                           {func(r *record.Receipt, _ *evidence) { r.Outputs = record.Ref{} }, false},
+		"lost, so no outputs":                  {func(r *record.Receipt, _ *evidence) { r.Outputs, r.End = record.Ref{}, record.NodeLost }, true},
+		"cancelled without a request":          {func(r *record.Receipt, _ *evidence) { r.End = record.Cancelled }, false},
+		"cancelled":                            {func(r *record.Receipt, c *evidence) { r.End, c.stop = record.Cancelled, true }, true},
+		"timeout before the limit":             {func(r *record.Receipt, _ *evidence) { r.End = record.TimedOut }, false},
+		"timeout at the limit":                 {func(r *record.Receipt, c *evidence) { r.End, c.took = record.TimedOut, 60_000 }, true},
 	} {
 		r, c := honest, c
 		tc.change(&r, &c)
@@ -76,8 +76,8 @@ func TestLyingReceipt(t *testing.T) {
 	}
 }
 
-// slow makes the lease one of a device of that speed.
-func slow(t *testing.T, r *record.Receipt, c *evidence, speed uint32) {
+// setSpeed rewrites the lease and the receipt for a device of the given speed.
+func setSpeed(t *testing.T, r *record.Receipt, c *evidence, speed uint32) {
 	k := newKey(t)
 	r.Device.Speed = speed
 	l := c.lease.Value
@@ -86,7 +86,7 @@ func slow(t *testing.T, r *record.Receipt, c *evidence, speed uint32) {
 	r.Lease = c.lease.Ref()
 }
 
-func TestLyingManifest(t *testing.T) {
+func TestInvalidManifestIsRejected(t *testing.T) {
 	c := evidence{terms: record.Job{Limits: record.Limits{Output: 100}}}
 	asked := c
 	asked.body.Record = true
@@ -102,23 +102,23 @@ func TestLyingManifest(t *testing.T) {
 		m  record.Manifest
 		ok bool
 	}{
-		"nothing":            {record.Manifest{}, true},
-		"files":              {files("a", "b/c"), true},
-		"the log comes free": {record.Manifest{Stdout: of(100), Log: of(90)}, true},
-		"twice":              {files("a", "a"), false},
-		"out of order":       {files("b", "a"), false},
-		"leaves the folder":  {files("../a"), false},
-		"absolute":           {files("/etc/passwd"), false},
-		"no name":            {files(""), false},
-		"the folder itself":  {files("."), false},
-		"too much":           {record.Manifest{Stdout: of(60), Stderr: of(41)}, false},
-		"not here":           {record.Manifest{Stdout: record.Blob{Size: 5}}, false},
-		"another size":       {record.Manifest{Stdout: record.Blob{Ref: record.Ref{7}, Size: 8}}, false},
-		"half a key":         {record.Manifest{Stdout: record.Blob{Ref: record.Ref{7}, Size: 7, Key: make([]byte, 16)}}, false},
-		"a measure":          {record.Manifest{Metrics: []record.Metric{{Name: "loss", Value: -0.5}}}, true},
-		"no number":          {record.Manifest{Metrics: []record.Metric{{Name: "loss", Value: math.NaN()}}}, false},
-		"no finite number":   {record.Manifest{Metrics: []record.Metric{{Name: "loss", Value: math.Inf(-1)}}}, false},
-		"a long story":       {record.Manifest{Error: strings.Repeat("x", maxError+1)}, false},
+		"nothing":                             {record.Manifest{}, true},
+		"files":                               {files("a", "b/c"), true},
+		"log is exempt from the output limit": {record.Manifest{Stdout: of(100), Log: of(90)}, true},
+		"twice":                               {files("a", "a"), false},
+		"out of order":                        {files("b", "a"), false},
+		"path traversal":                      {files("../a"), false},
+		"absolute":                            {files("/etc/passwd"), false},
+		"no name":                             {files(""), false},
+		"the directory itself":                {files("."), false},
+		"over the output limit":               {record.Manifest{Stdout: of(60), Stderr: of(41)}, false},
+		"not uploaded":                        {record.Manifest{Stdout: record.Blob{Size: 5}}, false},
+		"another size":                        {record.Manifest{Stdout: record.Blob{Ref: record.Ref{7}, Size: 8}}, false},
+		"half a key":                          {record.Manifest{Stdout: record.Blob{Ref: record.Ref{7}, Size: 7, Key: make([]byte, 16)}}, false},
+		"finite metric":                       {record.Manifest{Metrics: []record.Metric{{Name: "loss", Value: -0.5}}}, true},
+		"NaN metric":                          {record.Manifest{Metrics: []record.Metric{{Name: "loss", Value: math.NaN()}}}, false},
+		"infinite metric":                     {record.Manifest{Metrics: []record.Metric{{Name: "loss", Value: math.Inf(-1)}}}, false},
+		"error text too long":                 {record.Manifest{Error: strings.Repeat("x", maxError+1)}, false},
 	} {
 		if err := c.checkManifest(tc.m, size); (err == nil) != tc.ok {
 			t.Errorf("%s: %v", name, err)
@@ -126,14 +126,14 @@ func TestLyingManifest(t *testing.T) {
 	}
 	m := record.Manifest{Stdout: of(100), Transcript: of(90)}
 	if err := c.checkManifest(m, size); err == nil {
-		t.Error("a transcript that nobody asked for is taken")
+		t.Error("accepted a transcript that the job did not request")
 	}
 	if err := asked.checkManifest(m, size); err != nil {
 		t.Errorf("a transcript that was asked for: %v", err)
 	}
 	m.Transcript.Size = maxTranscript + 1
 	if err := asked.checkManifest(m, func(record.Ref) (int64, bool) { return maxTranscript + 1, true }); err == nil {
-		t.Error("a transcript of any length is taken")
+		t.Error("accepted an oversized transcript")
 	}
 }
 
@@ -142,10 +142,10 @@ func TestHostileEvent(t *testing.T) {
 		e  wire.LeaseEvent
 		ok bool
 	}{
-		"stdout":         {wire.LeaseEvent{Channel: wire.Stdout, Data: make([]byte, maxSaid)}, true},
-		"more than fits": {wire.LeaseEvent{Channel: wire.Stdout, Data: make([]byte, maxSaid+1)}, false},
-		"no channel":     {wire.LeaseEvent{Channel: wire.Log + 1}, false},
-		"long text":      {wire.LeaseEvent{Text: strings.Repeat("x", maxText+1)}, false},
+		"stdout":          {wire.LeaseEvent{Channel: wire.Stdout, Data: make([]byte, maxEventData)}, true},
+		"oversized data":  {wire.LeaseEvent{Channel: wire.Stdout, Data: make([]byte, maxEventData+1)}, false},
+		"unknown channel": {wire.LeaseEvent{Channel: wire.Log + 1}, false},
+		"long text":       {wire.LeaseEvent{Text: strings.Repeat("x", maxText+1)}, false},
 	} {
 		if err := checkEvent(tc.e); (err == nil) != tc.ok {
 			t.Errorf("%s: %v", name, err)
@@ -153,23 +153,23 @@ func TestHostileEvent(t *testing.T) {
 	}
 }
 
-// TestSlowWatcher: what waits for it is bounded in bytes, and what it reads makes room.
-func TestSlowWatcher(t *testing.T) {
+// A watcher's queue is limited in bytes and in events, and reading from it frees space.
+func TestWatcherQueueIsBounded(t *testing.T) {
 	e := &subscriber{queue: make(chan *wire.JobEvent, maxQueued)}
 	for range 100 {
-		e.put(&wire.JobEvent{Data: make([]byte, maxSaid)})
+		e.put(&wire.JobEvent{Data: make([]byte, maxEventData)})
 	}
-	if n := len(e.queue); n != maxHeard/maxSaid {
-		t.Errorf("%d events wait", n)
+	if n := len(e.queue); n != maxQueuedBytes/maxEventData {
+		t.Errorf("%d events are queued", n)
 	}
 	e.bytes.Add(-int64(len((<-e.queue).Data)))
-	if e.put(&wire.JobEvent{Data: make([]byte, maxSaid)}); len(e.queue) != maxHeard/maxSaid {
+	if e.put(&wire.JobEvent{Data: make([]byte, maxEventData)}); len(e.queue) != maxQueuedBytes/maxEventData {
 		t.Error("no room after a read")
 	}
 	for range 2 * maxQueued {
 		e.put(&wire.JobEvent{})
 	}
 	if len(e.queue) != maxQueued {
-		t.Errorf("%d events wait", len(e.queue))
+		t.Errorf("%d events are queued", len(e.queue))
 	}
 }

@@ -18,16 +18,16 @@ import (
 )
 
 const (
-	maxTenders  = 64 // nodes that are asked for one window
-	attendEvery = time.Second
-	attendTime  = 3 * time.Second // that a node has to answer
+	maxTenders    = 64 // maximum number of nodes asked for terms per request
+	probeInterval = time.Second
+	probeTimeout  = 3 * time.Second // time a node has to respond
 )
 
-// vacancies asks the cheapest gold nodes that have what is needed for their terms.
+// vacancies asks the cheapest matching gold-tier nodes for their reservation terms.
 func (g *Gateway) vacancies(ctx context.Context, c wire.Caller, q wire.VacancyRequest, send func(wire.Vacancy) error) error {
 	g.awaitOffers(ctx)
 	var nodes []market.Candidate
-	g.market.use(func(b *market.Book) {
+	g.market.withBook(func(b *market.Book) {
 		for id, o := range g.market.offers {
 			if n := b.Candidate(g.now(), id); cmp.Or(q.Needs.Node, id) == id && market.Meets(q.Needs, record.Gold, o.Advert, n.RTT, n.Standing.Reliability()) {
 				nodes = append(nodes, n)
@@ -35,7 +35,7 @@ func (g *Gateway) vacancies(ctx context.Context, c wire.Caller, q wire.VacancyRe
 		}
 	})
 	slices.SortFunc(nodes, func(x, y market.Candidate) int { return cmp.Compare(x.Advert.Ask, y.Advert.Ask) })
-	short, cancel := context.WithTimeout(ctx, attendTime)
+	short, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	list := make([]wire.Vacancy, min(len(nodes), maxTenders))
 	var wg sync.WaitGroup
@@ -43,7 +43,7 @@ func (g *Gateway) vacancies(ctx context.Context, c wire.Caller, q wire.VacancyRe
 		wg.Go(func() {
 			v, err := wire.Call(short, g.cfg.Open, nodes[i].ID, wire.Tender, wire.TenderRequest{Tenant: c.ID, Window: q.Window})
 			if err != nil || v.Terms != nil && v.Terms.Value.Device != nodes[i].Advert.Device {
-				v = wire.Vacancy{Why: "names no terms"}
+				v = wire.Vacancy{Why: "offered no terms"}
 			}
 			list[i] = wire.Vacancy{Node: nodes[i].ID, Terms: v.Terms, Why: fmt.Sprintf("%.200s", v.Why)}
 		})
@@ -57,14 +57,14 @@ func (g *Gateway) vacancies(ctx context.Context, c wire.Caller, q wire.VacancyRe
 	return nil
 }
 
-// book writes a reservation to the log, if its node would still offer it: it may have taken
-// a long task since it did.
+// book writes a reservation to the ledger. It first checks that the node still offers the window, because the node
+// may have accepted a long task since it signed the terms.
 func (g *Gateway) book(ctx context.Context, _ wire.Caller, b record.Booking) (wire.Ack, error) {
-	if err := g.await(ctx); err != nil {
+	if err := g.awaitReady(ctx); err != nil {
 		return wire.Ack{}, err
 	}
 	if !slices.ContainsFunc(g.bookings.list(), func(x *booking) bool { return x.ref == b.Node.Ref() }) {
-		short, cancel := context.WithTimeout(ctx, attendTime)
+		short, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()
 		v, err := wire.Call(short, g.cfg.Open, b.Node.By(), wire.Tender, wire.TenderRequest{Tenant: b.Tenant.By(), Window: b.Node.Value.Window})
 		if err != nil || v.Terms == nil {
@@ -73,50 +73,52 @@ func (g *Gateway) book(ctx context.Context, _ wire.Caller, b record.Booking) (wi
 	}
 	_, err := g.log.append(ctx, record.Entry{Kind: record.TypeBooking, Idem: idem("book", b.Tenant.Ref()), Booking: &b})
 	if err == nil {
-		g.attends(ctx, b.Node.By(), b.Node.Ref()) // so that it sells the window no more
+		g.probe(ctx, b.Node.By(), b.Node.Ref()) // makes the node load the reservation and stop selling the window
 	}
 	return wire.Ack{}, err
 }
 
-func (g *Gateway) attends(ctx context.Context, node record.NodeID, ref record.Ref) bool {
-	ctx, cancel := context.WithTimeout(ctx, attendTime)
+func (g *Gateway) probe(ctx context.Context, node record.NodeID, ref record.Ref) bool {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	_, err := wire.Call(ctx, g.cfg.Open, node, wire.Attend, wire.AttendRequest{Reservation: ref})
 	return err == nil
 }
 
-// attendBookings sees this gateway's reservations through once they begin, and cancels those that
-// were abandoned.
-func (g *Gateway) attendBookings() {
+// superviseBookings starts measuring this gateway's reservations when their windows open, and ends them afterwards.
+// It also cancels reservations that any gateway has abandoned.
+func (g *Gateway) superviseBookings() {
 	for _, b := range g.bookings.list() {
 		abandoned := g.now() > b.Window.Until+account.Abandoned
-		if (b.Gateway == g.log.self && g.now() >= b.Window.From || abandoned) && !b.attended.Swap(true) {
+		if (b.Gateway == g.log.self && g.now() >= b.Window.From || abandoned) && !b.supervised.Swap(true) {
 			g.work.Go(func(ctx context.Context) {
 				end := record.BookingEnd{Reservation: b.ref}
 				if !abandoned {
 					end.Measured = new(g.measure(ctx, b))
 				}
-				for on := ctx.Err() == nil; on && !b.ended.Load(); on = sleep(ctx, attendEvery) { // the ledger's clock may lag
+				// retry, because the ledger's clock may lag behind this node's
+				for on := ctx.Err() == nil; on && !b.ended.Load(); on = sleep(ctx, probeInterval) {
 					_ = g.log.write(ctx, record.Entry{Kind: record.TypeBookingEnd, Idem: idem("end", b.ref), BookingEnd: &end})
 				}
 				if b.ended.Load() {
-					os.Remove(g.meterFile(b)) // there may be none
+					os.Remove(g.meterFile(b)) // the file may not exist
 				}
 			})
 		}
 	}
 }
 
-// advertises reports whether tasks can be placed on the reserved device, or adverts may be on their way.
+// advertises reports whether the reserved device has a current advert. During the startup grace period it is assumed
+// to.
 func (g *Gateway) advertises(r *booking) (does bool) {
-	g.market.use(func(b *market.Book) { does = b.Advertises(g.now(), r.Node, r.Device) })
-	return does || g.now() < g.market.patientTo
+	g.market.withBook(func(b *market.Book) { does = b.Advertises(g.now(), r.Node, r.Device) })
+	return does || g.now() < g.market.graceUntil
 }
 
 func (g *Gateway) meterFile(b *booking) string { return g.cfg.path("reservation-" + b.ref.String()) }
 
-// measure asks the node every second until the window has closed. After a restart it goes on
-// from its file, once providers have had the time to come back.
+// measure probes the reserved node every second until the window closes, and returns the service levels it observed.
+// After a restart it resumes from the meter file, once providers have had time to reconnect.
 func (g *Gateway) measure(ctx context.Context, b *booking) record.Objectives {
 	t := &g.bookings
 	kept, _ := os.ReadFile(g.meterFile(b))
@@ -125,18 +127,18 @@ func (g *Gateway) measure(ctx context.Context, b *booking) record.Objectives {
 		t.mu.Lock()
 		b.meter = was
 		t.mu.Unlock()
-		sleep(ctx, comeBack)
+		sleep(ctx, reconnectWait)
 	}
-	for last := g.now(); last < b.Window.Until && !b.ended.Load() && sleep(ctx, attendEvery); {
-		available := g.attends(ctx, b.Node, b.ref) && g.advertises(b) || ctx.Err() != nil
+	for last := g.now(); last < b.Window.Until && !b.ended.Load() && sleep(ctx, probeInterval); {
+		available := g.probe(ctx, b.Node, b.ref) && g.advertises(b) || ctx.Err() != nil
 		now, idle := min(g.now(), b.Window.Until), !g.jobs.runsOn(b.Tenant, b.Node)
 		t.mu.Lock()
-		b.meter.Pass(min(now-last, record.Span(attendEvery+attendTime)), available, idle && b.wanted >= last && b.leased < last, b.Promised.StartWithin)
+		b.meter.Pass(min(now-last, record.Span(probeInterval+probeTimeout)), available, idle && b.lastDemand >= last && b.lastLease < last, b.Promised.StartWithin)
 		state, err := record.Encode(b.meter)
 		t.mu.Unlock()
 		if last = now; g.cfg.Dir != "" && !slices.Equal(state, kept) {
 			if kept, err = state, errors.Join(err, replaceFile(g.meterFile(b), state)); err != nil {
-				g.cfg.Log.Warn("what was measured would not outlive a restart", "reservation", b.ref.ReservationID(), "err", err)
+				g.cfg.Log.Warn("cannot persist reservation measurements", "reservation", b.ref.ReservationID(), "err", err)
 			}
 		}
 	}

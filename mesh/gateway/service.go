@@ -8,10 +8,10 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// serviceStats is how a job that is a service has answered.
+// serviceStats tracks the call count and latency of a service job.
 type serviceStats struct {
 	calls uint64
-	last  []uint64 // microseconds, of the last maxServed, in a ring
+	last  []uint64 // ring buffer of the last maxServed latencies, in microseconds
 }
 
 const maxServed = 1000
@@ -26,7 +26,7 @@ func (s *serviceStats) add(took time.Duration) {
 	s.calls++
 }
 
-// sum is nil for a job that nobody has asked.
+// sum returns the call count and latency percentiles, or nil if there have been no calls.
 func (s *serviceStats) sum() *wire.Served {
 	if s.calls == 0 {
 		return nil
@@ -35,7 +35,7 @@ func (s *serviceStats) sum() *wire.Served {
 	return &wire.Served{Calls: s.calls, P50: all[len(all)/2], P99: all[len(all)*99/100]}
 }
 
-// request passes a request on to one of a service's tasks, each in its turn.
+// request forwards a request to one of a service's tasks, chosen round-robin.
 func (g *Gateway) request(ctx context.Context, _ wire.Caller, q wire.ServiceRequest) (wire.ServiceReply, error) {
 	j, err := g.find(ctx, q.Job)
 	if err != nil {
@@ -57,7 +57,7 @@ func (g *Gateway) request(ctx context.Context, _ wire.Caller, q wire.ServiceRequ
 	begin := time.Now()
 	rep, err := wire.Call(ctx, g.cfg.Open, l.Value.Bid.By(), wire.Serve, wire.TaskRequest{Lease: l.Ref(), Data: q.Data})
 	if err == nil {
-		g.bookings.called(l.Value.Bid.By(), time.Since(begin), g.now())
+		g.bookings.recordLatency(l.Value.Bid.By(), time.Since(begin), g.now())
 		j.mu.Lock()
 		j.served.add(time.Since(begin))
 		j.mu.Unlock()

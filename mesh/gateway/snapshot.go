@@ -11,23 +11,23 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A snapshot is the newest of a task whose lease runs or was lost.
+// A snapshot is the latest saved state of an unfinished task.
 type snapshot struct {
 	record.Snapshot
-	lease record.Ref  // whose run it is of
-	own   record.Work // that was done under that lease
-	tries int         // leases that went on from it
+	lease     record.Ref  // lease whose run produced the snapshot
+	leaseWork record.Work // work in the snapshot that was done under that lease
+	resumes   int         // number of leases that have resumed from the snapshot
 }
 
-// maxTries is how many leases go on from one snapshot. If each is lost before it saves
-// more, the snapshot may be why, and the task begins anew.
-const maxTries = 3
+// maxResumes is how many leases may resume from one snapshot. If they all fail before saving a newer one, the
+// snapshot itself may be the cause, so the task restarts from the beginning.
+const maxResumes = 3
 
-// maxSnapshot is what the sandbox bounds one to, in bytes.
+// maxSnapshot is the sandbox's limit on the size of a snapshot, in bytes.
 const maxSnapshot = 1 << 30
 
-// saveSnapshot takes a snapshot that a provider tells of in the place of the one before. Its blob is
-// here already, and stays as long as there is room: without it the task begins anew.
+// saveSnapshot replaces a task's snapshot with one that its provider reports. The blob has already been uploaded and
+// is not pinned: if it is evicted, the task restarts from the beginning.
 func (g *Gateway) saveSnapshot(a *attempt, sealed []byte) {
 	j, l := a.job, a.lease.Value
 	s, err := g.openSnapshot(sealed)
@@ -35,18 +35,19 @@ func (g *Gateway) saveSnapshot(a *attempt, sealed []byte) {
 		g.cfg.Log.Warn("snapshot", "job", j.ref.JobID(), "node", l.Bid.By().Short(), "err", err)
 		return
 	}
-	own, fresh := g.noteSnapshot(a, s)
+	own, fresh := g.acceptSnapshot(a, s)
 	if !fresh {
 		return
 	}
-	g.market.learnSaves(program{j.signed.By(), a.body.Module.Ref})
-	if err := g.keepSavedState(j.ref, l.Shard, savedState{Lease: a.lease.Ref(), Own: own, Sealed: sealed}); err != nil {
-		g.cfg.Log.Warn("a snapshot would not outlive a restart", "job", j.ref.JobID(), "err", err)
+	g.market.markSavable(program{j.signed.By(), a.body.Module.Ref})
+	if err := g.writeSavedState(j.ref, l.Shard, savedState{Lease: a.lease.Ref(), Own: own, Sealed: sealed}); err != nil {
+		g.cfg.Log.Warn("cannot persist snapshot record", "job", j.ref.JobID(), "err", err)
 	}
 }
 
-// noteSnapshot takes a snapshot in, unless it was heard before, and returns the work that the lease adds.
-func (g *Gateway) noteSnapshot(a *attempt, s record.Snapshot) (own record.Work, fresh bool) {
+// acceptSnapshot makes s the task's latest snapshot, unless it is a duplicate or older. It returns the part of the
+// snapshot's work that was done under this lease.
+func (g *Gateway) acceptSnapshot(a *attempt, s record.Snapshot) (own record.Work, fresh bool) {
 	j, l := a.job, a.lease.Value
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -61,17 +62,19 @@ func (g *Gateway) noteSnapshot(a *attempt, s record.Snapshot) (own record.Work, 
 	switch {
 	case a.from != nil:
 		own -= min(own, a.from.Used.Work)
-	case a.resumed && was != nil: // from before a restart: of this lease, or what it began with
+	// After a gateway restart, the previous snapshot is either from this lease or the one that the lease resumed
+	// from.
+	case a.resumed && was != nil:
 		own -= was.Used.Work
 		if was.lease == a.lease.Ref() {
-			own += was.own
+			own += was.leaseWork
 		}
 	}
-	j.tasks[l.Shard].snapshot = &snapshot{Snapshot: s, lease: a.lease.Ref(), own: own}
+	j.tasks[l.Shard].snapshot = &snapshot{Snapshot: s, lease: a.lease.Ref(), leaseWork: own}
 	return own, true
 }
 
-// snapshotLocked returns what is saved of the attempt's own run; nil where nothing is.
+// snapshotLocked returns the task's snapshot if this attempt produced it, and nil otherwise.
 func (a *attempt) snapshotLocked() *snapshot {
 	if s := a.job.tasks[a.lease.Value.Shard].snapshot; s != nil && s.lease == a.lease.Ref() {
 		return s
@@ -84,37 +87,36 @@ func (g *Gateway) openSnapshot(sealed []byte) (s record.Snapshot, err error) {
 		return s, err
 	}
 	if n, here := g.cfg.Blobs.Size(s.Blob.Ref); !here || uint64(n) != s.Blob.Size || n > maxSnapshot || len(s.Blob.Key) != 32 {
-		return s, fmt.Errorf("its blob of %d bytes was not handed over", s.Blob.Size)
+		return s, fmt.Errorf("the snapshot's blob of %d bytes was not uploaded", s.Blob.Size)
 	}
 	return s, nil
 }
 
-// resumePointLocked returns where the next lease of a task goes on from, nil where it begins.
+// resumePointLocked returns the snapshot that a task's next lease resumes from, or nil for a fresh start.
 func (j *job) resumePointLocked(shard uint32) *record.Snapshot {
 	s := j.tasks[shard].snapshot
 	if s == nil {
 		return nil
 	}
-	if s.tries++; s.tries > maxTries {
+	if s.resumes++; s.resumes > maxResumes {
 		j.tasks[shard].snapshot = nil
 		return nil
 	}
 	return &s.Snapshot
 }
 
-// A savedState is what a file says of a saved task: DIR/JOB/SHARD. The snapshot itself is a blob.
+// A savedState is the record of a task's snapshot in the file DIR/JOB/SHARD. The snapshot data is a separate blob.
 type savedState struct {
 	Lease  record.Ref  `cbor:"1,keyasint"`
-	Own    record.Work `cbor:"2,keyasint"` // that was done under that lease
+	Own    record.Work `cbor:"2,keyasint"` // work done under that lease
 	Sealed []byte      `cbor:"3,keyasint"` // the record.Snapshot, as the provider sent it
 }
 
-// maxSavedState bounds such a file, in bytes.
+// maxSavedState limits the size of a savedState file, in bytes.
 const maxSavedState = 64 << 10
 
-// keepSavedState notes where a task can go on from, for this gateway after a restart. It is not synced:
-// what a loss of power takes only costs the work.
-func (g *Gateway) keepSavedState(job record.Ref, shard uint32, m savedState) error {
+// writeSavedState persists a task's snapshot record, so that the task can resume after a gateway restart.
+func (g *Gateway) writeSavedState(job record.Ref, shard uint32, m savedState) error {
 	if g.cfg.Dir == "" {
 		return nil
 	}
@@ -125,8 +127,7 @@ func (g *Gateway) keepSavedState(job record.Ref, shard uint32, m savedState) err
 	return replaceFile(filepath.Join(g.cfg.Dir, job.String(), strconv.FormatUint(uint64(shard), 10)), b)
 }
 
-// loadSavedStatesLocked lets a job's tasks that have not ended go on from where they were saved before the
-// restart.
+// loadSavedStatesLocked restores the snapshots of a job's unfinished tasks after a restart.
 func (g *Gateway) loadSavedStatesLocked(j *job) {
 	if g.cfg.Dir == "" {
 		return
@@ -139,11 +140,11 @@ func (g *Gateway) loadSavedStatesLocked(j *job) {
 	for _, f := range files {
 		shard, err := strconv.ParseUint(f.Name(), 10, 32)
 		if err != nil || shard >= uint64(len(j.tasks)) {
-			continue // half of one
+			continue // for example, a temporary file from an interrupted write
 		}
 		s, err := g.readSavedState(filepath.Join(dir, f.Name()))
 		if err != nil {
-			g.cfg.Log.Warn("a saved task begins anew when its node is lost", "job", j.ref.JobID(), "shard", shard, "err", err)
+			g.cfg.Log.Warn("cannot load snapshot; the task will restart from the beginning if its node is lost", "job", j.ref.JobID(), "shard", shard, "err", err)
 			continue
 		}
 		if p := j.state.Tasks[shard].Phase; j.tasks[shard].snapshot == nil && (p == plan.Waiting || p == plan.Leased) {
@@ -169,20 +170,20 @@ func (g *Gateway) readSavedState(name string) (*snapshot, error) {
 		return nil, err
 	}
 	s, err := g.openSnapshot(m.Sealed)
-	return &snapshot{Snapshot: s, lease: m.Lease, own: m.Own}, err
+	return &snapshot{Snapshot: s, lease: m.Lease, leaseWork: m.Own}, err
 }
 
-// dropSavedStates removes what is kept of jobs that have ended.
+// dropSavedStates removes the snapshot records of jobs that have ended.
 func (g *Gateway) dropSavedStates() {
 	if g.cfg.Dir == "" {
 		return
 	}
-	dirs, _ := os.ReadDir(g.cfg.Dir) // there is none before the first
+	dirs, _ := os.ReadDir(g.cfg.Dir) // the directory does not exist before the first write
 	for _, d := range dirs {
 		ref, err := record.ParseRef(d.Name())
-		if j := g.jobs.get(ref); err == nil && (j == nil || j.unwanted()) {
+		if j := g.jobs.get(ref); err == nil && (j == nil || j.stopping()) {
 			if err := os.RemoveAll(filepath.Join(g.cfg.Dir, d.Name())); err != nil {
-				g.cfg.Log.Warn("snapshots of a job that has ended", "job", ref.JobID(), "err", err)
+				g.cfg.Log.Warn("cannot remove the snapshots of an ended job", "job", ref.JobID(), "err", err)
 			}
 		}
 	}

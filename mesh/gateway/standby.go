@@ -11,19 +11,18 @@ import (
 )
 
 const (
-	pingEvery  = 5 * time.Second  // the gateways that this one stands by for
-	adoptAfter = 30 * time.Second // of silence
+	pingEvery  = 5 * time.Second  // interval between health checks of supervising gateways
+	adoptAfter = 30 * time.Second // a supervisor's jobs are adopted after it has been unreachable this long
 	maxStandby = 10_000           // jobs
 )
 
-// standBy keeps what a job needs whose tenant has delegated it to this gateway beside the one
-// that it was submitted to.
+// standBy stores the body and blobs of a job for which the tenant has named this gateway as a standby.
 func (g *Gateway) standBy(ctx context.Context, q wire.JobRequest) (wire.Admitted, error) {
 	a := wire.Admitted{Job: q.Job.Ref(), Known: true}
 	err := g.log.sync(ctx)
 	j := g.jobs.get(a.Job)
-	if j == nil && err == nil { // it may be over already
-		j, err = g.recall(ctx, a.Job)
+	if j == nil && err == nil { // the job may have ended already
+		j, err = g.loadJob(ctx, a.Job)
 	}
 	if j != nil {
 		j.mu.Lock()
@@ -35,41 +34,41 @@ func (g *Gateway) standBy(ctx context.Context, q wire.JobRequest) (wire.Admitted
 		return a, err
 	case a.Entry == 0:
 		return a, wire.Refuse(wire.Denied, "submit: the job names another gateway as its delegate")
-	case len(g.jobs.with(standingBy)) > maxStandby:
-		return a, wire.Refuse(wire.Funds, fmt.Sprintf("submit: this gateway stands by for %d jobs already", maxStandby))
+	case len(g.jobs.withRole(standingBy)) > maxStandby:
+		return a, wire.Refuse(wire.Funds, fmt.Sprintf("submit: this gateway is already a standby for %d jobs", maxStandby))
 	}
 	body, err := g.check(q)
 	if err == nil {
-		err = g.keepJob(q.Job.Value, q.Body, body)
+		err = g.storeJob(q.Job.Value, q.Body, body)
 	}
 	return a, err
 }
 
-// watchGateways asks the supervisors of the jobs that this gateway stands by for whether they
-// are there, until ctx ends, and adopts the jobs of one that is gone. It need not be right: the
-// ledger takes one adopter an epoch, and one that was only cut off reads of it in the log.
+// watchGateways health-checks the supervisors of this gateway's standby jobs until ctx is cancelled, and adopts the
+// jobs of a supervisor that is down. A false positive is safe: the ledger accepts one adopter per epoch, and a
+// supervisor that was only partitioned learns of the adoption from the ledger.
 func (g *Gateway) watchGateways(ctx context.Context) {
-	heard := map[record.NodeID]time.Time{}
+	lastSeen := map[record.NodeID]time.Time{}
 	for sleep(ctx, pingEvery) {
 		adoptions := g.adoptions()
-		maps.DeleteFunc(heard, func(id record.NodeID, _ time.Time) bool { return adoptions[id] == nil })
+		maps.DeleteFunc(lastSeen, func(id record.NodeID, _ time.Time) bool { return adoptions[id] == nil })
 		for from, list := range adoptions {
-			if _, asked := heard[from]; !asked || g.answers(ctx, from) {
-				heard[from] = time.Now()
+			if _, asked := lastSeen[from]; !asked || g.ping(ctx, from) {
+				lastSeen[from] = time.Now()
 			}
-			if time.Since(heard[from]) >= adoptAfter {
+			if time.Since(lastSeen[from]) >= adoptAfter {
 				g.adopt(ctx, from, list)
 			}
 		}
 	}
 }
 
-// adoptions lists, by supervisor, what would take over the jobs of which tasks may still begin.
+// adoptions returns an Adopt record for each standby job that has not expired, grouped by supervisor.
 func (g *Gateway) adoptions() map[record.NodeID][]record.Adopt {
 	by := map[record.NodeID][]record.Adopt{}
-	for _, j := range g.jobs.with(standingBy) {
+	for _, j := range g.jobs.withRole(standingBy) {
 		j.mu.Lock()
-		_, hasBody := g.cfg.Blobs.Size(j.signed.Value.Body) // else it could only end the job
+		_, hasBody := g.cfg.Blobs.Size(j.signed.Value.Body) // without the body, adopting the job could only fail it
 		if from := j.logged.supervisor; hasBody && j.signed.Value.Expires >= g.now() {
 			by[from] = append(by[from], record.Adopt{Job: j.ref, Epoch: j.state.Epoch + 1})
 		}
@@ -82,14 +81,14 @@ func (g *Gateway) adopt(ctx context.Context, from record.NodeID, list []record.A
 	for _, a := range list {
 		err := g.log.write(ctx, record.Entry{Kind: record.TypeAdopt, Stream: a.Job, Idem: idem(fmt.Sprint("adopt", a.Epoch), a.Job), Adopt: &a})
 		if err == nil {
-			g.cfg.Log.Info("a job is adopted", "job", a.Job.JobID(), "from", from.Short())
-		} else if ctx.Err() == nil { // another one was first, or the job has ended
+			g.cfg.Log.Info("adopted job", "job", a.Job.JobID(), "from", from.Short())
+		} else if ctx.Err() == nil { // another gateway adopted the job first, or the job has ended
 			g.cfg.Log.Warn("adopt", "job", a.Job.JobID(), "from", from.Short(), "err", err)
 		}
 	}
 }
 
-func (g *Gateway) answers(ctx context.Context, id record.NodeID) bool {
+func (g *Gateway) ping(ctx context.Context, id record.NodeID) bool {
 	ctx, cancel := context.WithTimeout(ctx, pingEvery)
 	defer cancel()
 	_, err := wire.Call(ctx, g.cfg.Open, id, wire.Status, wire.StatusRequest{})

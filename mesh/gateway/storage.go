@@ -11,28 +11,28 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// storage says who may fetch and send which blobs, and counts what is kept for each account.
+// storage controls who may download and upload blobs, and tracks each account's storage quota.
 type storage struct {
 	mu      sync.Mutex
-	readers map[grant]record.Millis // until then
+	readers map[grant]record.Millis // read grants and their expiry times
 	writers map[record.NodeID]record.Millis
 	quotas  map[record.NodeID]*quota
-	pending map[record.Ref]pendingFetch // by manifest
-	bodies  map[halfHash]halfHash       // the tenant whose job first named each, for ever
+	pending map[record.Ref]pendingFetch // keyed by manifest hash
+	// maps each job body to the first tenant that submitted it; never pruned, at 32 bytes per job
+	bodies map[halfHash]halfHash
 }
 
 type halfHash [16]byte
 
-// A grant lets a party fetch a blob: a tenant what its jobs name and leave, a provider what
-// its lease needs.
+// A grant allows a party to download a blob. Tenants get grants for their jobs' inputs and outputs, and providers for
+// the inputs of their leases.
 type grant struct {
 	who  record.NodeID
 	blob record.Ref
 }
 
-// A quota is what this node keeps for one account: what it has uploaded, and what its
-// jobs name and have left, each blob once. Credits that come back cost nothing, so money
-// is no bound of what an account may fill the disk with.
+// A quota counts the bytes stored for one account: its uploads and its jobs' inputs and outputs, each blob once. A
+// quota is needed because refunded escrow costs nothing, so payment alone does not limit disk use.
 type quota struct {
 	bytes int64
 	items map[record.Ref]quotaItem
@@ -44,10 +44,10 @@ type quotaItem struct {
 }
 
 const (
-	uploadFor   = 3_600_000        // ms for which an upload counts that no job names
-	solventFor  = 60_000           // ms for which a tenant's balance is believed
-	balanceTime = time.Second      // to ask for it
-	startTime   = 20 * time.Second // that a peer waits for a gateway that reads its log
+	uploadTTL       = 3_600_000        // ms for which an upload that no job references counts against the quota
+	balanceCacheTTL = 60_000           // ms for which a positive balance check is cached
+	balanceTimeout  = time.Second      // timeout of a balance check
+	readyTimeout    = 20 * time.Second // how long a peer waits for a starting gateway to catch up with the ledger
 )
 
 func newStorage() *storage {
@@ -73,8 +73,8 @@ func (s *storage) quotaLocked(who record.NodeID) *quota {
 	return s.quotas[who]
 }
 
-// fits refuses blobs that are more than an account may have here.
-func (s *storage) fits(who record.NodeID, list []record.Blob, most int64) error {
+// checkQuota returns an error if the blobs would take an account over its quota.
+func (s *storage) checkQuota(who record.NodeID, list []record.Blob, limit int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	q := s.quotaLocked(who)
@@ -82,17 +82,17 @@ func (s *storage) fits(who record.NodeID, list []record.Blob, most int64) error 
 	for _, b := range list {
 		if _, known := q.items[b.Ref]; !known && !seen[b.Ref] {
 			seen[b.Ref] = true
-			n += int64(min(b.Size, 1<<40)) // what is here is smaller
+			n += int64(min(b.Size, 1<<40)) // the cap prevents overflow; no stored blob is this large
 		}
 	}
-	if n > most {
-		return &wire.Error{Code: wire.Funds, Text: fmt.Sprintf("submit: %d bytes of this account would be kept here, at most %d are", n, most),
+	if n > limit {
+		return &wire.Error{Code: wire.Funds, Text: fmt.Sprintf("submit: this account would store %d bytes on the gateway, but the quota is %d", n, limit),
 			Next: "use smaller inputs, or wait until the --retention of earlier jobs is over"}
 	}
 	return nil
 }
 
-// count counts blobs against an account until then.
+// count charges blobs to an account's quota until the given time.
 func (s *storage) count(who record.NodeID, until record.Millis, list ...record.Blob) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -119,7 +119,8 @@ func (s *storage) grant(who record.NodeID, until record.Millis, list ...record.B
 	}
 }
 
-// claimBody notes whose a sealed body is: nobody knows its hash before its own job is in the log.
+// claimBody records the tenant of the first job that references a sealed body as the body's owner. No other party can
+// know the body's hash before that job is in the ledger.
 func (s *storage) claimBody(j record.Signed[record.Job]) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -129,14 +130,14 @@ func (s *storage) claimBody(j record.Signed[record.Job]) {
 	}
 }
 
-// checkBodyOwner refuses a job that names another tenant's body. The seal does not say whose it is,
-// so this gateway would open it for a provider of the thief's choice.
+// checkBodyOwner rejects a job that references another tenant's body. A sealed body does not identify its owner, so
+// without this check an attacker could have the gateway decrypt it for a provider of the attacker's choice.
 func (s *storage) checkBodyOwner(j record.Signed[record.Job]) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	tenant := j.By()
 	if owner, claimed := s.bodies[halfHash(j.Value.Body[:])]; claimed && owner != halfHash(tenant[:]) {
-		return wire.Refuse(wire.Denied, "submit: the body is that of another tenant's job")
+		return wire.Refuse(wire.Denied, "submit: the body belongs to another tenant's job")
 	}
 	return nil
 }
@@ -147,9 +148,9 @@ func (s *storage) allowUploads(who record.NodeID, until record.Millis) {
 	s.writers[who] = max(s.writers[who], until)
 }
 
-// allowOutputs lets a provider hand over what a lease of such a job leaves.
+// allowOutputs lets a provider upload outputs for as long as a lease of the job can last.
 func (s *storage) allowOutputs(provider record.NodeID, t record.Job, now record.Millis) {
-	s.allowUploads(provider, now+record.Millis(t.Limits.Wall)+record.Span(staging))
+	s.allowUploads(provider, now+record.Millis(t.Limits.Wall)+record.Span(transferAllowance))
 }
 
 func (s *storage) expire(now record.Millis) {
@@ -170,8 +171,8 @@ func (s *storage) expire(now record.Millis) {
 	}
 }
 
-// grantToTenant counts blobs against a job's tenant, and lets those fetch them and the sealed
-// list of them who may see all of the job: the tenant, and the keepers that may audit it.
+// grantToTenant charges blobs to the quota of a job's tenant. It lets the tenant and the job's auditing keepers
+// download the blobs and the sealed document that lists them.
 func (g *Gateway) grantToTenant(j *job, until record.Millis, list record.Ref, blobs []record.Blob) {
 	if until < g.now() {
 		return
@@ -183,31 +184,30 @@ func (g *Gateway) grantToTenant(j *job, until record.Millis, list record.Ref, bl
 	}
 }
 
-// kept is until when a job's body and inputs are kept.
-func kept(t record.Job) record.Millis {
+// retainUntil returns the time until which a job's body and inputs are retained.
+func retainUntil(t record.Job) record.Millis {
 	return (t.Expires + record.Millis(t.Limits.Wall) + t.Retention).WholeHour()
 }
 
 func refsOf(list []record.Blob) []record.Ref {
 	refs := make([]record.Ref, 0, len(list)+1)
 	for _, b := range list {
-		if b.Size > 0 { // else it is not stored, whatever its name
+		if b.Size > 0 { // empty blobs are never stored
 			refs = append(refs, b.Ref)
 		}
 	}
 	return refs
 }
 
-// isReady reports whether the jobs of the log are known, which after a start takes a
-// moment.
+// isReady waits up to readyTimeout for the gateway to catch up with the ledger, and reports whether it has.
 func (g *Gateway) isReady() bool {
-	ctx, cancel := context.WithTimeout(context.Background(), startTime)
+	ctx, cancel := context.WithTimeout(context.Background(), readyTimeout)
 	defer cancel()
-	return g.await(ctx) == nil
+	return g.awaitReady(ctx) == nil
 }
 
-// MayWrite reports whether a peer may upload: providers that have a lease of this
-// gateway's, and tenants with credits. Else anybody could fill the disk.
+// MayWrite reports whether a peer may upload blobs. To protect the disk, only providers with a lease from this
+// gateway and tenants with credits may.
 func (g *Gateway) MayWrite(peer record.NodeID) bool {
 	if !g.isReady() {
 		return false
@@ -218,13 +218,13 @@ func (g *Gateway) MayWrite(peer record.NodeID) bool {
 	if until >= g.now() || g.jobs.loadOf(peer).jobs > 0 {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), balanceTime)
+	ctx, cancel := context.WithTimeout(context.Background(), balanceTimeout)
 	defer cancel()
 	b, err := wire.Ask(ctx, g.log.keepers, wire.Balance, wire.BalanceRequest{Of: peer})
 	if err != nil || b.Free == 0 {
 		return false
 	}
-	g.storage.allowUploads(peer, g.now()+solventFor)
+	g.storage.allowUploads(peer, g.now()+balanceCacheTTL)
 	return true
 }
 
@@ -238,16 +238,16 @@ func (g *Gateway) MayRead(peer record.NodeID, ref record.Ref) bool {
 	return g.storage.readers[grant{peer, ref}] >= g.now()
 }
 
-// MayStore reports whether an account that may upload may send so much more, and counts
-// it. A provider may send what its leases leave beside its own share.
+// MayStore reports whether a blob fits in the peer's quota, and charges it to the quota if so. A provider gets an
+// additional allowance for the outputs of its running leases.
 func (g *Gateway) MayStore(peer record.NodeID, ref record.Ref, size int64) bool {
-	most := g.cfg.Quota + g.jobs.outputRoom(peer)
+	limit := g.cfg.Quota + g.jobs.outputAllowance(peer)
 	g.storage.mu.Lock()
 	defer g.storage.mu.Unlock()
 	q := g.storage.quotaLocked(peer)
-	if _, known := q.items[ref]; !known && size > most-q.bytes {
+	if _, known := q.items[ref]; !known && size > limit-q.bytes {
 		return false
 	}
-	q.put(ref, size, g.now()+uploadFor)
+	q.put(ref, size, g.now()+uploadTTL)
 	return true
 }

@@ -13,10 +13,9 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// submit opens the escrow and queues the job's tasks. The job's Ref is the
-// idempotency key, so a job sent again is the same job.
+// submit opens the escrow and queues the job's tasks. The job's Ref is the idempotency key, so resubmitting is safe.
 func (g *Gateway) submit(ctx context.Context, _ wire.Caller, q wire.JobRequest) (wire.Admitted, error) {
-	if err := g.await(ctx); err != nil {
+	if err := g.awaitReady(ctx); err != nil {
 		return wire.Admitted{}, err
 	}
 	ref := q.Job.Ref()
@@ -27,7 +26,7 @@ func (g *Gateway) submit(ctx context.Context, _ wire.Caller, q wire.JobRequest) 
 		return g.standBy(ctx, q)
 	}
 	body, err := g.check(q)
-	if err != nil { // it may have been admitted, and have ended, long ago
+	if err != nil { // this may be a resubmission of a job that ended long ago
 		if j, _ := g.find(ctx, ref); admitted(j).Known {
 			return admitted(j), nil
 		}
@@ -37,7 +36,7 @@ func (g *Gateway) submit(ctx context.Context, _ wire.Caller, q wire.JobRequest) 
 	return wire.Admitted{Job: ref, Entry: at.Index, Known: at.Known}, err
 }
 
-// admitted is the answer for a job that needs nothing more of its tenant; j may be nil.
+// admitted returns the reply to a resubmission of j, which may be nil. Known is set if the job has started or ended.
 func admitted(j *job) wire.Admitted {
 	if j == nil {
 		return wire.Admitted{}
@@ -47,20 +46,19 @@ func admitted(j *job) wire.Admitted {
 	return wire.Admitted{Job: j.ref, Entry: j.logged.index, Known: j.stage != unstarted || j.endedLocked()}
 }
 
-// Bounds of one job. A time beyond them is a mistake, or keeps this node's disk for
-// nothing.
+// These constants limit a single job. Longer durations are probably mistakes and would tie up the gateway's disk.
 const (
-	maxBody   = 2 << 20 // bytes, sealed
-	maxTasks  = 10_000
-	maxLabels = 64
-	maxLabel  = 256 // bytes of a name, or of a label
-	day       = 24 * 3_600_000
-	maxWait   = 30 * day // to find a provider
-	maxWall   = 30 * day
-	maxKept   = 366 * day // retention
+	maxBody      = 2 << 20 // bytes, sealed
+	maxTasks     = 10_000
+	maxLabels    = 64
+	maxLabel     = 256 // bytes in a job name, label key or label value
+	day          = 24 * 3_600_000
+	maxWait      = 30 * day // maximum wait for a provider, in ms
+	maxWall      = 30 * day
+	maxRetention = 366 * day // maximum retention, in ms
 )
 
-// check reads the sealed body and refuses a job that could not be run.
+// check validates a job request and returns its decrypted body.
 func (g *Gateway) check(q wire.JobRequest) (body record.Body, err error) {
 	t, now := q.Job.Value, g.now()
 	switch {
@@ -68,15 +66,15 @@ func (g *Gateway) check(q wire.JobRequest) (body record.Body, err error) {
 		return body, wire.Refuse(wire.Invalid, fmt.Sprintf("submit: %d shards: want 1 to %d", t.Shards, maxTasks))
 	case len(q.Body) > maxBody:
 		return body, wire.Refuse(wire.Invalid, fmt.Sprintf("submit: a body of %d bytes: at most %d", len(q.Body), maxBody))
-	case blob.Sum(q.Body) != t.Body: // before any escrow opens
-		return body, wire.Refuse(wire.Invalid, "submit: the body is not the one that the job names")
+	case blob.Sum(q.Body) != t.Body: // checked before any escrow is opened
+		return body, wire.Refuse(wire.Invalid, "submit: the body does not match the hash in the job")
 	case t.Expires < now:
 		return body, wire.Refuse(wire.Invalid, "submit: the job has expired; check this machine's clock")
 	case t.Expires > now+maxWait:
 		return body, wire.Refuse(wire.Invalid, "submit: the job may wait for 30 days at most; check this machine's clock")
 	case t.Limits.Wall > maxWall:
 		return body, wire.Refuse(wire.Invalid, "submit: a task may run for 30 days at most; give a shorter --timeout")
-	case t.Retention < 0 || t.Retention > maxKept:
+	case t.Retention < 0 || t.Retention > maxRetention:
 		return body, wire.Refuse(wire.Invalid, "submit: outputs are kept for 366 days at most; give a shorter --retention")
 	}
 	if err := cmp.Or(g.checkLoad(q), g.storage.checkBodyOwner(q.Job)); err != nil {
@@ -88,7 +86,7 @@ func (g *Gateway) check(q wire.JobRequest) (body record.Body, err error) {
 	if err := cmp.Or(checkPool(t, body), g.checkBody(body)); err != nil {
 		return body, err
 	}
-	return body, g.storage.fits(q.Job.By(), body.Blobs(), g.cfg.Quota)
+	return body, g.storage.checkQuota(q.Job.By(), body.Blobs(), g.cfg.Quota)
 }
 
 func (g *Gateway) checkBody(body record.Body) error {
@@ -97,7 +95,7 @@ func (g *Gateway) checkBody(body record.Body) error {
 		long = long || len(k) > maxLabel || len(v) > maxLabel
 	}
 	if long {
-		return wire.Refuse(wire.Invalid, fmt.Sprintf("submit: a name has at most %d bytes, a job at most %d labels of so many", maxLabel, maxLabels))
+		return wire.Refuse(wire.Invalid, fmt.Sprintf("submit: names and labels are limited to %d bytes, and a job to %d labels", maxLabel, maxLabels))
 	}
 	for _, b := range body.Blobs() {
 		if b.Size == 0 {
@@ -114,48 +112,47 @@ func (g *Gateway) checkBody(body record.Body) error {
 	return nil
 }
 
-// What one tenant may have waiting or running at once. An escrow that comes back
-// costs nothing, so money alone is no bound.
+// These constants limit a tenant's open jobs and tasks. Refunded escrow costs nothing, so funds alone are no limit.
 const (
 	maxJobs    = 10_000
 	maxWaiting = 100_000 // tasks
-	maxTenants = 1 << 16 // that are remembered
+	maxTenants = 1 << 16 // tenants whose load is tracked
 )
 
 func (g *Gateway) checkLoad(q wire.JobRequest) error {
 	l := g.jobs.loadOf(q.Job.By())
 	if l.jobs+1 > maxJobs || l.tasks+int(q.Job.Value.Shards) > maxWaiting {
-		return &wire.Error{Code: wire.Funds, Text: fmt.Sprintf("submit: %d jobs with %d tasks are open: at most %d and %d a tenant",
+		return &wire.Error{Code: wire.Funds, Text: fmt.Sprintf("submit: %d jobs with %d tasks are open; the limit per tenant is %d jobs and %d tasks",
 			l.jobs, l.tasks, maxJobs, maxWaiting), Next: "wait for some to end, or meshctl job cancel"}
 	}
 	return nil
 }
 
-// escrow writes the job to the log and its body to disk, and starts it: both at once for a
-// tenant who has paid before, one after the other for others, so that nobody without money
-// fills the disk.
+// escrow writes the job to the ledger and its body to disk, then starts the job. For a tenant whose last escrow
+// succeeded, the two writes run in parallel. For other tenants the ledger write comes first, so that an account
+// without funds cannot fill the disk.
 func (g *Gateway) escrow(ctx context.Context, q wire.JobRequest, body record.Body) (author.Place, error) {
-	keep := sync.OnceValue(func() error { return g.keepJob(q.Job.Value, q.Body, body) })
+	store := sync.OnceValue(func() error { return g.storeJob(q.Job.Value, q.Body, body) })
 	var early sync.WaitGroup
 	defer early.Wait()
 	if g.jobs.loadOf(q.Job.By()).trusted {
-		early.Go(func() { _ = keep() })
+		early.Go(func() { _ = store() })
 	}
-	at, err := g.log.append(ctx, opening(q.Job))
+	at, err := g.log.append(ctx, jobEntry(q.Job))
 	if err != nil {
 		g.jobs.distrust(q.Job.By())
 		return at, err
 	}
-	err = keep()
+	err = store()
 	j := g.jobs.get(q.Job.Ref())
-	if j == nil { // it has ended long ago
+	if j == nil { // a resubmitted job that ended long ago
 		return at, err
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.stage == unstarted && j.roleLocked(g.log.self) == supervising {
 		g.setBodyLocked(j, body)
-		if j.stage = started; err != nil { // its escrow stands in the log, and must come back
+		if j.stage = started; err != nil { // storing failed after the escrow was opened, so close the job to refund it
 			j.abortLocked(wire.Refuse(wire.Internal, err.Error()))
 		}
 		g.scheduleLocked(j)
@@ -163,21 +160,21 @@ func (g *Gateway) escrow(ctx context.Context, q wire.JobRequest, body record.Bod
 	return at, err
 }
 
-func opening(j record.Signed[record.Job]) record.Entry {
+func jobEntry(j record.Signed[record.Job]) record.Entry {
 	return record.Entry{Kind: record.TypeJob, Stream: j.Ref(), Idem: j.Ref(), Job: &j}
 }
 
-// keepJob keeps a job's body and blobs until the job and its retention are over.
-func (g *Gateway) keepJob(t record.Job, sealed []byte, body record.Body) error {
-	_, err := g.cfg.Blobs.PutAll(kept(t), sealed)
+// storeJob stores a job's body and pins its blobs until the retention period is over.
+func (g *Gateway) storeJob(t record.Job, sealed []byte, body record.Body) error {
+	_, err := g.cfg.Blobs.PutAll(retainUntil(t), sealed)
 	if errors.Is(err, blob.ErrFull) {
-		return &wire.Error{Code: wire.Funds, Text: "submit: the gateway's disk is full, or its store", Next: "the same command again, once there is room"}
+		return &wire.Error{Code: wire.Funds, Text: "submit: the gateway's disk is full, or its blob store is at its limit", Next: "run the command again once the gateway has free space"}
 	}
 	if err != nil {
-		return fmt.Errorf("keep the body: %w", err)
+		return fmt.Errorf("store the job body: %w", err)
 	}
-	if err := g.cfg.Blobs.PinAll(kept(t), refsOf(body.Blobs())...); err != nil {
-		return fmt.Errorf("keep the job's blobs: %w", err)
+	if err := g.cfg.Blobs.PinAll(retainUntil(t), refsOf(body.Blobs())...); err != nil {
+		return fmt.Errorf("pin the job's blobs: %w", err)
 	}
 	return nil
 }
@@ -197,8 +194,8 @@ func (g *Gateway) loadBodyLocked(j *job) error {
 	return err
 }
 
-// setBodyLocked gives a job its body, whose blobs its tenant may then fetch.
+// setBodyLocked sets a job's body and lets the tenant download the blobs that it references.
 func (g *Gateway) setBodyLocked(j *job, body record.Body) {
 	j.body = body
-	g.grantToTenant(j, kept(j.signed.Value), j.signed.Value.Body, body.Blobs())
+	g.grantToTenant(j, retainUntil(j.signed.Value), j.signed.Value.Body, body.Blobs())
 }

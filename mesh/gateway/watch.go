@@ -8,29 +8,29 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A feed is what those who watch a job are told. The job's lock guards it.
+// A feed delivers a job's events to its watchers. The job's lock guards it.
 type feed struct {
-	events      []wire.JobEvent // that are kept for those who come later
-	grown       chan struct{}   // closed and replaced at each of them
+	events      []wire.JobEvent // history that is replayed to watchers that subscribe later
+	grown       chan struct{}   // closed and replaced whenever events grows
 	subscribers map[*subscriber]bool
 
-	toldAuction, toldWaiting bool
+	auctionReported, waitingReported bool
 }
 
-// A subscriber is one watcher's queue of what passes. A slow one misses some of it.
+// A subscriber is one watcher's queue of transient events. Events are dropped when the queue is full.
 type subscriber struct {
 	queue chan *wire.JobEvent
 	bytes atomic.Int64
 }
 
-// Bounds of what waits for one watcher.
+// These constants limit one watcher's queue.
 const (
-	maxQueued = 256
-	maxHeard  = 4 << 20 // bytes
+	maxQueued      = 256
+	maxQueuedBytes = 4 << 20 // bytes
 )
 
 func (e *subscriber) put(x *wire.JobEvent) {
-	if e.bytes.Add(int64(len(x.Data))) > maxHeard {
+	if e.bytes.Add(int64(len(x.Data))) > maxQueuedBytes {
 		e.bytes.Add(-int64(len(x.Data)))
 		return
 	}
@@ -41,30 +41,31 @@ func (e *subscriber) put(x *wire.JobEvent) {
 	}
 }
 
-// keep keeps an event and wakes those who watch.
-func (f *feed) keep(now record.Millis, e wire.JobEvent) {
+// record appends an event to the history and wakes the watchers.
+func (f *feed) record(now record.Millis, e wire.JobEvent) {
 	e.Time = now
 	f.events = append(f.events, e)
 	close(f.grown)
 	f.grown = make(chan struct{})
 }
 
-// pass gives an event to those who watch now.
-func (f *feed) pass(now record.Millis, e wire.JobEvent) {
+// broadcast sends a transient event to the current watchers without adding it to the history.
+func (f *feed) broadcast(now record.Millis, e wire.JobEvent) {
 	e.Time = now
 	for s := range f.subscribers {
 		s.put(&e)
 	}
 }
 
-// subscribe returns a watcher's queue of a job; leave ends it.
+// subscribe registers a watcher of a job. The caller must call leave to unsubscribe.
 func (g *Gateway) subscribe(ctx context.Context, ref record.Ref) (j *job, x *subscriber, leave func(), err error) {
 	if j, err = g.find(ctx, ref); err != nil {
 		return nil, nil, nil, err
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if !j.endedLocked() && (g.jobs.get(ref) != j || j.logged.supervisor != g.log.self) { // nobody would tell its events
+	// this process would never publish events for the job
+	if !j.endedLocked() && (g.jobs.get(ref) != j || j.logged.supervisor != g.log.self) {
 		return nil, nil, nil, wire.Refuse(wire.Unavailable, "the job is being admitted, or another gateway has it; try again")
 	}
 	x = &subscriber{queue: make(chan *wire.JobEvent, maxQueued)}
@@ -76,14 +77,14 @@ func (g *Gateway) subscribe(ctx context.Context, ref record.Ref) (j *job, x *sub
 	}, nil
 }
 
-// watch sends what has happened to a job and what will, until it ends.
+// watch streams a job's past and future events until the job ends.
 func (g *Gateway) watch(ctx context.Context, _ wire.Caller, q wire.WatchRequest, send func(wire.JobEvent) error) error {
 	j, x, leave, err := g.subscribe(ctx, q.Job)
 	if err != nil {
 		return err
 	}
 	defer leave()
-	pass := func(e *wire.JobEvent) error {
+	forward := func(e *wire.JobEvent) error {
 		x.bytes.Add(-int64(len(e.Data)))
 		if e.Kind == wire.Said && !q.Output {
 			return nil
@@ -94,8 +95,8 @@ func (g *Gateway) watch(ctx context.Context, _ wire.Caller, q wire.WatchRequest,
 		j.mu.Lock()
 		fresh, grown := j.feed.events[i:], j.feed.grown
 		j.mu.Unlock()
-		for len(fresh) > 0 && len(x.queue) > 0 { // what was said before what is kept
-			if err := pass(<-x.queue); err != nil {
+		for len(fresh) > 0 && len(x.queue) > 0 { // send queued output first, so that it precedes later lifecycle events
+			if err := forward(<-x.queue); err != nil {
 				return err
 			}
 		}
@@ -107,7 +108,7 @@ func (g *Gateway) watch(ctx context.Context, _ wire.Caller, q wire.WatchRequest,
 		}
 		select {
 		case e := <-x.queue:
-			if err := pass(e); err != nil {
+			if err := forward(e); err != nil {
 				return err
 			}
 		case <-grown:

@@ -8,24 +8,24 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// workers are the goroutines that Run waits for.
+// workers is a pool of background goroutines that Run waits for.
 type workers struct {
 	running sync.WaitGroup
 
 	mu   sync.Mutex
-	life context.Context            // Run's; nil before and after it
-	idle chan func(context.Context) // to a worker that has nothing to do
+	ctx  context.Context            // Run's context; nil when Run is not active
+	idle chan func(context.Context) // hands a function to an idle worker
 }
 
 func (w *workers) open(ctx context.Context) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.life, w.idle = ctx, make(chan func(context.Context))
+	w.ctx, w.idle = ctx, make(chan func(context.Context))
 }
 
 func (w *workers) close() {
 	w.mu.Lock()
-	w.life = nil
+	w.ctx = nil
 	w.mu.Unlock()
 	w.running.Wait()
 }
@@ -34,7 +34,7 @@ func (w *workers) close() {
 func (w *workers) Go(f func(context.Context)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	ctx, idle := w.life, w.idle
+	ctx, idle := w.ctx, w.idle
 	if ctx == nil || ctx.Err() != nil {
 		return
 	}
@@ -45,8 +45,8 @@ func (w *workers) Go(f func(context.Context)) {
 	}
 }
 
-// runWorker runs f and what follows within a second: a new goroutine would have to grow its
-// stack again, which takes as long as to decide an auction.
+// runWorker runs f, then any further functions it receives, until it has been idle for a second. Goroutines are
+// reused because growing a new stack takes as long as deciding an auction.
 func runWorker(ctx context.Context, f func(context.Context), next <-chan func(context.Context)) {
 	for {
 		f(ctx)
@@ -68,7 +68,7 @@ func (w *workers) every(d time.Duration, f func(context.Context)) {
 	})
 }
 
-// sleep reports whether ctx went on for so long.
+// sleep waits for d. It returns false if ctx is cancelled first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
@@ -78,10 +78,10 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// retry calls f again, ever more slowly, as long as its error is one that passes.
-func retry(ctx context.Context, passes func(error) bool, f func() error) error {
+// retry calls f with exponential backoff for as long as it returns a retryable error.
+func retry(ctx context.Context, retryable func(error) bool, f func() error) error {
 	for wait := 25 * time.Millisecond; ; wait = min(2*wait, time.Second) {
-		if err := f(); err == nil || !passes(err) {
+		if err := f(); err == nil || !retryable(err) {
 			return err
 		}
 		if !sleep(ctx, wait) {
