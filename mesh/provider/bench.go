@@ -20,16 +20,16 @@ import (
 )
 
 const (
-	// benchLife is how long a measurement counts: dust settles, and drivers change.
-	benchLife = 30 * 24 * time.Hour
-	// attestFor is how long the keepers may let adverts wait.
-	attestFor = time.Second
-	// maxBench bounds the file that keeps one, in bytes.
+	// benchTTL is how long a benchmark stays valid. Performance drifts as hardware ages and drivers change.
+	benchTTL = 30 * 24 * time.Hour
+	// attestTimeout bounds the ledger write of a benchmark, because the write delays the next advert.
+	attestTimeout = time.Second
+	// maxBench limits the size of the benchmark file, in bytes.
 	maxBench = 64 << 10
 )
 
-// Measure lets a worker of pool measure the device in about limit, and signs the result.
-// Ctx ends it, and report is told of each step before it begins.
+// Measure benchmarks the device in a worker of pool, taking roughly limit, and signs the result. Cancelling ctx
+// aborts it. The report callback is called before each step.
 func Measure(ctx context.Context, pool *sandbox.Pool, key crypto.Signer, limit time.Duration, report func(frame.Measured)) (record.Signed[record.Bench], error) {
 	begin := time.Now()
 	hello, result, err := pool.Measure(ctx, limit, report)
@@ -45,69 +45,68 @@ func Measure(ctx context.Context, pool *sandbox.Pool, key crypto.Signer, limit t
 		Tokens: m.Tokens, Write: m.Write, Read: m.Read, At: record.At(begin), Took: record.Span(time.Since(begin))})
 }
 
-// StoreBench keeps b in a file, for providers that run or start later.
+// StoreBench writes b to a file, where running and future providers pick it up.
 func StoreBench(path string, b record.Signed[record.Bench]) error {
 	return durable.WriteFile(path, b.Raw())
 }
 
-// benchState is what workers have found out about the device. Only Run writes it.
+// benchState holds what workers have reported about the device. Only Run's goroutine writes it.
 type benchState struct {
-	signed   *record.Signed[record.Bench] // nil while there is none
-	hardware string                       // that a bench must hold for
-	missing  []string                     // layers around workers
-	versions string                       // that results depend on
-	cancel   context.CancelFunc           // ends the measurement that goes on; nil while there is none
-	tried    bool
-	attested record.Ref    // the last that the log has, or has refused
-	tooDear  record.Amount // the rate that the owner was last told is too high
+	signed     *record.Signed[record.Bench] // nil until there is a valid benchmark
+	hardware   string                       // hardware identifier that a benchmark must match
+	missing    []string                     // sandbox confinement layers that workers lack
+	versions   string                       // software versions that affect results
+	cancel     context.CancelFunc           // cancels the running benchmark; nil if none is running
+	tried      bool
+	attested   record.Ref    // last benchmark that the ledger accepted or rejected
+	warnedRate record.Amount // rate for which warnOfFloor last logged a warning
 }
 
-// updateBench sees to it that what is advertised was measured: it takes what the file has, or
-// measures once where that does not hold.
+// updateBench keeps the advertised speed backed by a benchmark. It loads the stored benchmark, or runs one once if
+// the stored one is missing or invalid.
 func (p *Provider) updateBench(ctx context.Context) {
-	if p.device.Simulated { // only Run, whose goroutine this is, writes it
+	if p.device.Simulated { // no lock is needed: only Run's goroutine, which is the caller, writes p.device
 		return
 	}
-	b, err := p.recall()
+	b, err := p.loadBench()
 	if err != nil && p.bench.signed == nil {
 		b, err = p.measure(ctx, err)
 	}
 	if err == nil && (p.bench.signed == nil || b.Ref() != p.bench.signed.Ref()) {
-		p.adopt(b)
+		p.applyBench(b)
 	}
 	p.attest(ctx)
 }
 
-// attest puts the bench that is advertised into the log, where anybody finds it later. The
-// ledger takes one a day, and the same one once.
+// attest publishes the advertised benchmark in the ledger. The ledger accepts one per day and ignores duplicates.
 func (p *Provider) attest(ctx context.Context) {
 	if p.cfg.Post == nil || p.bench.signed == nil || p.bench.attested == p.bench.signed.Ref() {
 		return
 	}
-	short, cancel := context.WithTimeout(ctx, attestFor)
+	short, cancel := context.WithTimeout(ctx, attestTimeout)
 	defer cancel()
 	err := p.cfg.Post(short, record.Entry{Kind: record.TypeAttest, Idem: p.bench.signed.Ref(), Attest: p.bench.signed})
 	if short.Err() != nil || wire.Is(err, wire.Unavailable) {
-		return // the next look tries again
+		return // the next updateBench retries
 	}
 	p.bench.attested = p.bench.signed.Ref()
 	if err != nil {
-		p.cfg.Log.Info("the bench is not in the log", "err", err)
+		p.cfg.Log.Info("benchmark not recorded in the ledger", "err", err)
 	}
 }
 
-// measure measures the device for a reason, if it is for sale and nothing runs on it. An
-// owner who takes it back ends that, and it is measured later.
+// measure benchmarks the device if it is for sale and idle, and otherwise returns why, the reason that a benchmark is
+// needed. If the owner reclaims the device, the benchmark is aborted and retried later.
 func (p *Provider) measure(ctx context.Context, why error) (b record.Signed[record.Bench], err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	p.mu.Lock()
-	mine := !p.bench.tried && p.cfg.Gauge > 0 && p.openLocked(p.now()) && p.slots.running == 0
-	if mine {
+	canMeasure := !p.bench.tried && p.cfg.Gauge > 0 && p.openLocked(p.now()) && p.slots.running == 0
+	if canMeasure {
 		p.bench.cancel = cancel
 	}
 	p.mu.Unlock()
-	if !mine {
+	if !canMeasure {
 		return b, why
 	}
 	p.cfg.Log.Info("measuring the device", "takes", p.cfg.Gauge, "because", why)
@@ -121,14 +120,14 @@ func (p *Provider) measure(ctx context.Context, why error) (b record.Signed[reco
 	}
 	if err == nil && p.cfg.Bench != "" {
 		if err := StoreBench(p.cfg.Bench, b); err != nil {
-			p.cfg.Log.Warn("the bench is not kept", "err", err)
+			p.cfg.Log.Warn("cannot store the benchmark", "err", err)
 		}
 	}
 	return b, err
 }
 
-// adopt advertises the speed that b shows.
-func (p *Provider) adopt(b record.Signed[record.Bench]) {
+// applyBench makes b the source of the advertised speed.
+func (p *Provider) applyBench(b record.Signed[record.Bench]) {
 	p.mu.Lock()
 	p.bench.signed = &b
 	p.device.Speed = b.Value.Speed(p.cfg.Mesh.Params)
@@ -137,34 +136,35 @@ func (p *Provider) adopt(b record.Signed[record.Bench]) {
 	p.cfg.Log.Info("device measured", "permille", speed, "gflops", b.Value.FLOPS/1e9, "gbytes", b.Value.Bandwidth/1e9, "at", b.Value.At.Time().Format(time.RFC3339))
 }
 
-// warnOfFloor tells the owner, once for each price, of a floor at which nobody can hire the
-// device: above the mesh's highest price for what it does in an hour.
+// warnOfFloor warns, once per price, when the owner's price floor exceeds what the mesh's price ceiling allows for a
+// device of this speed. No job could then hire the device.
 func (p *Provider) warnOfFloor() {
 	p.mu.Lock()
 	d, floor := p.device, p.cfg.Policy.Least(p.owner.price.demand)
-	known := d.Simulated || p.bench.signed != nil || p.bench.tried || p.cfg.Gauge == 0 // else a measurement will say more
+	// otherwise wait for the benchmark to determine the speed
+	known := d.Simulated || p.bench.signed != nil || p.bench.tried || p.cfg.Gauge == 0
 	p.mu.Unlock()
 	most := p.cfg.Mesh.Params.Reserve
 	rate := d.Rate(floor)
 	if !known || rate < most {
-		p.bench.tooDear = 0
+		p.bench.warnedRate = 0
 		return
 	}
-	if rate != p.bench.tooDear {
-		p.bench.tooDear = rate
-		p.cfg.Log.Warn("nobody can hire this device: its floor is above what the mesh pays for an hour of its speed",
+	if rate != p.bench.warnedRate {
+		p.bench.warnedRate = rate
+		p.cfg.Log.Warn("no job can hire this device: its price floor exceeds the mesh's maximum price for its speed",
 			"floor", floor, "want below", record.Amount(record.MulDiv(uint64(most), uint64(max(d.Speed, 1)), 1000)))
 	}
 }
 
-// errOther is why a bench does not count here.
-var errOther = errors.New("the last bench is of other hardware")
+// errOtherHardware means that the stored benchmark was run on a different device.
+var errOtherHardware = errors.New("the stored benchmark is for different hardware")
 
-// recall returns the bench in the file if it holds for this device, now.
-func (p *Provider) recall() (b record.Signed[record.Bench], err error) {
+// loadBench returns the stored benchmark if it is still valid for this node and device.
+func (p *Provider) loadBench() (b record.Signed[record.Bench], err error) {
 	raw, err := readBench(p.cfg.Bench)
 	if errors.Is(err, fs.ErrNotExist) {
-		return b, errors.New("it was not measured yet")
+		return b, errors.New("the device has not been measured yet")
 	}
 	if err == nil {
 		b, err = record.Open[record.Bench](raw)
@@ -172,13 +172,13 @@ func (p *Provider) recall() (b record.Signed[record.Bench], err error) {
 	age := p.now() - b.Value.At
 	switch {
 	case err != nil:
-		return b, fmt.Errorf("the last bench cannot be read: %w", err)
+		return b, fmt.Errorf("cannot read the stored benchmark: %w", err)
 	case b.By() != p.cfg.Key.ID():
-		return b, errors.New("the last bench is another node's")
+		return b, errors.New("the stored benchmark belongs to another node")
 	case b.Value.Model != p.device.Model || b.Value.Backend != p.device.Backend || b.Value.Hardware != p.bench.hardware:
-		return b, errOther
-	case age > record.Span(benchLife) || age < -record.Span(time.Hour):
-		return b, errors.New("the last bench is too old")
+		return b, errOtherHardware
+	case age > record.Span(benchTTL) || age < -record.Span(time.Hour):
+		return b, errors.New("the stored benchmark is too old")
 	}
 	return b, nil
 }

@@ -23,9 +23,9 @@ import (
 	"idlemesh/sandbox/frame"
 )
 
-// measuring starts workers that measure at once, and counts them; with nothing to tell
-// they never end.
-func measuring(n *int, m kernel.Measured) sandbox.StartFunc {
+// fakeBenchWorker starts workers that report m immediately, and counts them in n. If m is zero, the benchmark never
+// finishes.
+func fakeBenchWorker(n *int, m kernel.Measured) sandbox.StartFunc {
 	return func(context.Context) (*sandbox.Process, error) {
 		*n++
 		agent, own := net.Pipe()
@@ -52,12 +52,13 @@ func measuring(n *int, m kernel.Measured) sandbox.StartFunc {
 	}
 }
 
-// TestGauge: what is advertised comes from the file where that holds for this device,
-// else from one measurement, which the file then keeps.
-func TestGauge(t *testing.T) {
-	m := kernel.Measured{FLOPS: 200e9, Bandwidth: 20e9} // 10 and 40 ‰
+// The advertised speed comes from the stored benchmark if that is valid for this device. Otherwise the device is
+// benchmarked once and the result is stored.
+func TestBenchIsLoadedOrMeasured(t *testing.T) {
+	m := kernel.Measured{FLOPS: 200e9, Bandwidth: 20e9} // 10 and 40 ‰ of the reference GPU
 	bench := func(key identity.Key, change func(*record.Bench)) []byte {
-		b := record.Bench{Model: "cpu", Backend: "cpu", Hardware: "this chip", FLOPS: 600e9, Bandwidth: 10e9, At: record.At(time.Now())} // 30 and 20 ‰
+		// 30 and 20 ‰ of the reference GPU
+		b := record.Bench{Model: "cpu", Backend: "cpu", Hardware: "this chip", FLOPS: 600e9, Bandwidth: 10e9, At: record.At(time.Now())}
 		change(&b)
 		s, err := record.Sign(key, b)
 		if err != nil {
@@ -67,31 +68,31 @@ func TestGauge(t *testing.T) {
 	}
 	same, stranger := func(*record.Bench) {}, newKey(t)
 	for name, tc := range map[string]struct {
-		file        func(identity.Key) []byte
-		updateBench time.Duration
-		change      func(*Provider)
-		speed       uint32
-		measuring   int
+		file      func(identity.Key) []byte
+		budget    time.Duration
+		change    func(*Provider)
+		speed     uint32
+		measuring int
 	}{
-		"nothing, and no time": {speed: 1},
-		"nothing":              {updateBench: time.Second, speed: 10, measuring: 1},
-		"a bench":              {file: func(k identity.Key) []byte { return bench(k, same) }, updateBench: time.Second, speed: 20},
-		"another's bench":      {file: func(identity.Key) []byte { return bench(stranger, same) }, updateBench: time.Second, speed: 10, measuring: 1},
+		"no file, benchmarking disabled": {speed: 1},
+		"nothing":                        {budget: time.Second, speed: 10, measuring: 1},
+		"valid file":                     {file: func(k identity.Key) []byte { return bench(k, same) }, budget: time.Second, speed: 20},
+		"another node's benchmark":       {file: func(identity.Key) []byte { return bench(stranger, same) }, budget: time.Second, speed: 10, measuring: 1},
 		"other hardware": {file: func(k identity.Key) []byte { return bench(k, func(b *record.Bench) { b.Hardware = "that chip" }) },
-			updateBench: time.Second, speed: 10, measuring: 1},
+			budget: time.Second, speed: 10, measuring: 1},
 		"too old": {file: func(k identity.Key) []byte {
 			return bench(k, func(b *record.Bench) { b.At -= record.Span(31 * 24 * time.Hour) })
 		},
-			updateBench: time.Second, speed: 10, measuring: 1},
-		"of tomorrow": {file: func(k identity.Key) []byte {
+			budget: time.Second, speed: 10, measuring: 1},
+		"dated in the future": {file: func(k identity.Key) []byte {
 			return bench(k, func(b *record.Bench) { b.At += record.Span(24 * time.Hour) })
 		},
-			updateBench: time.Second, speed: 10, measuring: 1},
-		"nonsense":                 {file: func(identity.Key) []byte { return []byte("nonsense") }, updateBench: time.Second, speed: 10, measuring: 1},
-		"endless":                  {file: func(identity.Key) []byte { return make([]byte, maxBench+1) }, updateBench: time.Second, speed: 10, measuring: 1},
-		"not for sale":             {updateBench: time.Second, change: func(p *Provider) { p.owner.claim.State = policy.Reclaimed }, speed: 1},
-		"at work":                  {updateBench: time.Second, change: func(p *Provider) { p.slots.running = 1 }, speed: 1},
-		"simulated, a model's own": {updateBench: time.Second, change: func(p *Provider) { p.device.Simulated, p.device.Speed = true, 77 }, speed: 77},
+			budget: time.Second, speed: 10, measuring: 1},
+		"nonsense":                         {file: func(identity.Key) []byte { return []byte("nonsense") }, budget: time.Second, speed: 10, measuring: 1},
+		"endless":                          {file: func(identity.Key) []byte { return make([]byte, maxBench+1) }, budget: time.Second, speed: 10, measuring: 1},
+		"not for sale":                     {budget: time.Second, change: func(p *Provider) { p.owner.device.State = policy.Reclaimed }, speed: 1},
+		"device is busy":                   {budget: time.Second, change: func(p *Provider) { p.slots.running = 1 }, speed: 1},
+		"simulated device keeps its speed": {budget: time.Second, change: func(p *Provider) { p.device.Simulated, p.device.Speed = true, 77 }, speed: 77},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := 0
@@ -102,8 +103,8 @@ func TestGauge(t *testing.T) {
 				}
 			}
 			open := func() *Provider {
-				p, err := New(Config{Key: key, Bench: path, Gauge: tc.updateBench, Mesh: record.Mesh{Params: record.DefaultParams()},
-					Pool: sandbox.NewPool(sandbox.Config{Start: measuring(&n, m)})})
+				p, err := New(Config{Key: key, Bench: path, Gauge: tc.budget, Mesh: record.Mesh{Params: record.DefaultParams()},
+					Pool: sandbox.NewPool(sandbox.Config{Start: fakeBenchWorker(&n, m)})})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -115,7 +116,7 @@ func TestGauge(t *testing.T) {
 				p.updateBench(t.Context())
 				return p
 			}
-			for range 2 { // the second time after a restart
+			for range 2 { // the second iteration simulates a restart
 				p := open()
 				a := record.Advert{Device: p.device, Bench: p.bench.signed}
 				if p.device.Speed != tc.speed || n != tc.measuring || p.device.Speed > a.Proven(key.PublicKey(), record.DefaultParams()) {
@@ -126,9 +127,9 @@ func TestGauge(t *testing.T) {
 	}
 }
 
-// TestGaugeFollows: what the command measures while the node runs is advertised.
-func TestGaugeFollows(t *testing.T) {
-	p := start(t, 1)
+// A benchmark that the CLI stores while the node is running is picked up and advertised.
+func TestNewBenchFileIsPickedUp(t *testing.T) {
+	p := newTestProvider(t, 1)
 	p.cfg.Bench, p.cfg.Mesh.Params = filepath.Join(t.TempDir(), "bench"), record.DefaultParams()
 	p.updateBench(t.Context())
 	for i, flops := range []uint64{200e9, 400e9} {
@@ -146,33 +147,33 @@ func TestGaugeFollows(t *testing.T) {
 	}
 }
 
-// TestAppraise: an owner whose floor keeps every job away is told, once for each floor.
-func TestAppraise(t *testing.T) {
-	p := start(t, 1)
-	var told bytes.Buffer
-	p.cfg.Log, p.cfg.Mesh.Params = slog.New(slog.NewTextHandler(&told, nil)), record.DefaultParams()
+// The provider warns once per price floor that is too high for any job.
+func TestWarnsOfUnreachableFloor(t *testing.T) {
+	p := newTestProvider(t, 1)
+	var logged bytes.Buffer
+	p.cfg.Log, p.cfg.Mesh.Params = slog.New(slog.NewTextHandler(&logged, nil)), record.DefaultParams()
 	for i, tc := range []struct {
-		floor record.Amount
-		speed uint32
-		told  string
+		floor  record.Amount
+		speed  uint32
+		logged string
 	}{
 		{120_000, 1000, ""}, {120_000, 2, "0.001000"}, {120_000, 2, ""}, {1000, 2, "0.001000"}, {999, 2, ""}, {1000, 2, "0.001000"}, {0, 0, ""},
 	} {
-		told.Reset()
+		logged.Reset()
 		p.cfg.Policy.Floor, p.device.Speed = tc.floor, tc.speed
 		p.warnOfFloor()
-		if got := told.String(); (got == "") != (tc.told == "") || !strings.Contains(got, tc.told) {
-			t.Errorf("look %d: told %q, want %q", i, got, tc.told)
+		if got := logged.String(); (got == "") != (tc.logged == "") || !strings.Contains(got, tc.logged) {
+			t.Errorf("step %d: logged %q, want %q", i, got, tc.logged)
 		}
 	}
 }
 
-// TestAttest: each bench that is advertised goes to the log once, however often the keepers
-// are away, and one that the ledger refuses is not sent again.
+// Each advertised benchmark is written to the ledger once. The write is retried while the keepers are unavailable,
+// but not after a rejection.
 func TestAttest(t *testing.T) {
-	p := start(t, 1)
+	p := newTestProvider(t, 1)
 	var sent []record.Ref
-	away, refused := wire.Refuse(wire.Unavailable, "nobody leads"), wire.Refuse(wire.Invalid, "twice a day")
+	away, refused := wire.Refuse(wire.Unavailable, "no leader"), wire.Refuse(wire.Invalid, "twice a day")
 	var answer error
 	p.cfg.Post = func(_ context.Context, e record.Entry) error {
 		sent = append(sent, e.Attest.Ref())
@@ -180,9 +181,9 @@ func TestAttest(t *testing.T) {
 	}
 	for i, tc := range []struct {
 		answer error
-		sent   int // by then
+		sent   int // total writes so far
 	}{{away, 1}, {away, 2}, {nil, 3}, {nil, 3}, {refused, 4}, {refused, 4}} {
-		if i == 0 || i == 4 { // a new one
+		if i == 0 || i == 4 { // switch to a new benchmark
 			b, err := record.Sign(p.cfg.Key, record.Bench{FLOPS: uint64(i + 1), Bandwidth: 1})
 			if err != nil {
 				t.Fatal(err)
@@ -192,22 +193,22 @@ func TestAttest(t *testing.T) {
 		answer = tc.answer
 		p.attest(t.Context())
 		if len(sent) != tc.sent || sent[len(sent)-1] != p.bench.signed.Ref() {
-			t.Errorf("look %d: sent %d times, want %d", i, len(sent), tc.sent)
+			t.Errorf("step %d: sent %d times, want %d", i, len(sent), tc.sent)
 		}
 	}
 }
 
-// TestGaugeYields: nothing is sold while the device is measured, and an owner who takes it
-// back ends that; it is measured when he has done.
-func TestGaugeYields(t *testing.T) {
+// The provider does not bid during a benchmark. If the owner reclaims the device, the benchmark is aborted and
+// postponed.
+func TestBenchYieldsToOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := 0
 		p, err := New(Config{Key: newKey(t), Gauge: time.Second, Policy: policy.Policy{Slots: 2}, Mesh: record.Mesh{Params: record.DefaultParams()},
-			Pool: sandbox.NewPool(sandbox.Config{Start: measuring(&n, kernel.Measured{})})})
+			Pool: sandbox.NewPool(sandbox.Config{Start: fakeBenchWorker(&n, kernel.Measured{})})})
 		if err != nil {
 			t.Fatal(err)
 		}
-		p.life, p.device = t.Context(), record.Device{Model: "cpu", Backend: "cpu", Speed: 1}
+		p.runCtx, p.device = t.Context(), record.Device{Model: "cpu", Backend: "cpu", Speed: 1}
 		gateway := newKey(t)
 		job, err := record.Sign(newKey(t), record.Job{Tier: record.Bronze, Delegate: gateway.ID(), Shards: 1})
 		if err != nil {
@@ -220,9 +221,9 @@ func TestGaugeYields(t *testing.T) {
 		}()
 		synctest.Wait()
 		if _, err := p.bid(t.Context(), wire.Caller{ID: gateway.ID()}, wire.Solicitation{Job: job, N: 1}); !wire.Is(err, wire.Unavailable) {
-			t.Errorf("a bid while it is measured: %v", err)
+			t.Errorf("bid during a benchmark: got %v, want Unavailable", err)
 		}
-		if o, err := p.obey(t.Context(), wire.Caller{}, wire.WishRequest{Wish: uint8(policy.Pause)}); err != nil || o.State != policy.Reclaimed.String() {
+		if o, err := p.handleCommand(t.Context(), wire.Caller{}, wire.WishRequest{Wish: uint8(policy.Pause)}); err != nil || o.State != policy.Reclaimed.String() {
 			t.Errorf("pause: %+v, %v", o, err)
 		}
 		<-done
@@ -231,7 +232,7 @@ func TestGaugeYields(t *testing.T) {
 		}
 		p.updateBench(t.Context()) // still paused
 		if n != 1 {
-			t.Error("it was measured while its owner has it")
+			t.Error("the device was benchmarked while paused")
 		}
 	})
 }

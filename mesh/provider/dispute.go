@@ -11,13 +11,13 @@ import (
 )
 
 const (
-	// challengesEvery is how often a provider looks for challenges of what it was paid.
+	// challengesEvery is how often a provider polls the ledger for challenges to its payouts.
 	challengesEvery = time.Minute
-	// openFor is how long a dispute lasts at most: answer and verdict have a week each.
-	openFor = 15 * 24 * 3_600_000
+	// maxDisputeAge is the longest that a dispute can last, in ms. The answer and the verdict may each take a week.
+	maxDisputeAge = 15 * 24 * 3_600_000
 )
 
-// answerChallenges answers challenges until ctx ends.
+// answerChallenges polls for challenges and answers them until ctx is cancelled.
 func (p *Provider) answerChallenges(ctx context.Context) {
 	if p.cfg.Post == nil || len(p.cfg.File.Raw()) == 0 {
 		return
@@ -32,33 +32,34 @@ func (p *Provider) answerChallenges(ctx context.Context) {
 		case <-tick.C:
 		}
 		var open []record.Ref
-		err := p.ask(ctx, func(ctx context.Context, keeper record.NodeID) error {
+		err := p.tryKeepers(ctx, func(ctx context.Context, keeper record.NodeID) error {
 			open = open[:0]
-			q := wire.QueryRequest{Node: p.cfg.Key.ID(), Kind: record.TypeChallenge, Since: p.now() - openFor}
-			return p.proven(ctx, keeper, q, func(e record.Signed[record.Entry]) {
+			q := wire.QueryRequest{Node: p.cfg.Key.ID(), Kind: record.TypeChallenge, Since: p.now() - maxDisputeAge}
+			return p.queryProven(ctx, keeper, q, func(e record.Signed[record.Entry]) {
 				if c := e.Value.Challenge; c != nil && !answered[c.Lease] {
 					open = append(open, c.Lease)
 				}
 			})
 		})
 		if err != nil {
-			p.cfg.Log.Debug("look for challenges", "err", err)
+			p.cfg.Log.Debug("cannot poll for challenges", "err", err)
 		}
 		for _, lease := range open {
 			err := p.answer(ctx, lease)
-			answered[lease] = err == nil || wire.Is(err, wire.Invalid) || wire.Is(err, wire.Denied) // it has ended
+			// a rejection means that the dispute is over
+			answered[lease] = err == nil || wire.Is(err, wire.Invalid) || wire.Is(err, wire.Denied)
 			if err != nil && ctx.Err() == nil {
-				p.cfg.Log.Warn("answer a challenge", "lease", lease, "err", err)
+				p.cfg.Log.Warn("cannot answer challenge", "lease", lease, "err", err)
 			}
 		}
 	}
 }
 
-// answer lets the keepers fetch the transcript of a lease, and says so in the log.
+// answer lets the keepers download a lease's transcript, and writes an Answer entry to the ledger.
 func (p *Provider) answer(ctx context.Context, lease record.Ref) error {
 	var r record.Receipt
-	err := p.ask(ctx, func(ctx context.Context, keeper record.NodeID) error {
-		return p.proven(ctx, keeper, wire.QueryRequest{Lease: lease, Kind: record.TypeSettle, Limit: 1}, func(e record.Signed[record.Entry]) {
+	err := p.tryKeepers(ctx, func(ctx context.Context, keeper record.NodeID) error {
+		return p.queryProven(ctx, keeper, wire.QueryRequest{Lease: lease, Kind: record.TypeSettle, Limit: 1}, func(e record.Signed[record.Entry]) {
 			if s := e.Value.Settle; s != nil && s.Receipt.By() == p.cfg.Key.ID() && s.Receipt.Value.Lease == lease {
 				r = s.Receipt.Value
 			}
@@ -69,7 +70,7 @@ func (p *Provider) answer(ctx context.Context, lease record.Ref) error {
 	}
 	sealed, err := p.cfg.Blobs.Bytes(r.Outputs, maxManifest)
 	if err != nil {
-		return fmt.Errorf("its outputs are gone: %w", err)
+		return fmt.Errorf("the lease's outputs are no longer stored: %w", err)
 	}
 	var m record.Manifest
 	plain, err := p.opener.Open(sealed, wire.SealManifest)
@@ -77,22 +78,22 @@ func (p *Provider) answer(ctx context.Context, lease record.Ref) error {
 		err = record.Decode(plain, &m)
 	}
 	if err != nil {
-		return fmt.Errorf("its list of outputs: %w", err)
+		return fmt.Errorf("read the lease's manifest: %w", err)
 	}
-	until := p.now() + openFor
+	until := p.now() + maxDisputeAge
 	if err := p.cfg.Blobs.PinAll(until, r.Outputs, m.Transcript.Ref); err != nil {
 		return err
 	}
 	p.mu.Lock()
-	p.leases.shown[r.Outputs], p.leases.shown[m.Transcript.Ref] = until, until
+	p.leases.evidence[r.Outputs], p.leases.evidence[m.Transcript.Ref] = until, until
 	p.mu.Unlock()
-	p.cfg.Log.Info("a payout was challenged, and is answered for", "job", r.Job.JobID(), "lease", lease)
+	p.cfg.Log.Info("answering a challenge to a payout", "job", r.Job.JobID(), "lease", lease)
 	return p.cfg.Post(ctx, record.Entry{Kind: record.TypeAnswer, Idem: sha256.Sum256(append([]byte("answer"), lease[:]...)),
 		Answer: &record.Answer{Lease: lease, Opening: r.Outputs}})
 }
 
-// showsLocked reports whether a keeper may fetch a blob to judge by.
-func (p *Provider) showsLocked(peer record.NodeID, ref record.Ref) bool {
+// isEvidenceForLocked reports whether peer is a keeper that may download the blob as evidence in a dispute.
+func (p *Provider) isEvidenceForLocked(peer record.NodeID, ref record.Ref) bool {
 	_, keeper := p.cfg.Mesh.Keeper(peer)
-	return keeper && p.leases.shown[ref] >= p.now()
+	return keeper && p.leases.evidence[ref] >= p.now()
 }

@@ -9,25 +9,25 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A feed is what those who listen to a lease are told. Its lease's mu guards it.
+// A feed delivers a lease's events to its listeners. The lease's mutex guards it.
 type feed struct {
 	subscribers map[chan *wire.LeaseEvent]bool
-	last        *wire.LeaseEvent // newest progress
-	spoke       time.Time        // when they had some last
-	saved       *wire.LeaseEvent // tells of the newest snapshot; nil before the first
+	last        *wire.LeaseEvent // latest progress event
+	lastSent    time.Time        // when progress was last sent to listeners
+	saved       *wire.LeaseEvent // event for the latest snapshot; nil before the first
 }
 
-// say gives an event to every listener that keeps up; the outputs have it all anyway.
-func (l *lease) say(e wire.LeaseEvent) {
+// publish sends an event to every listener whose queue is not full. Dropped output is still in the stored outputs.
+func (l *lease) publish(e wire.LeaseEvent) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if e.Channel == 0 {
 		l.feed.last = &e
 		now := time.Now()
-		if now.Sub(l.feed.spoke) < progressInterval {
-			return // listeners have it at the next beat, unless newer comes before
+		if now.Sub(l.feed.lastSent) < progressInterval {
+			return // rate-limited: the next heartbeat carries the latest progress
 		}
-		l.feed.spoke = now
+		l.feed.lastSent = now
 	}
 	for c := range l.feed.subscribers {
 		select {
@@ -38,9 +38,9 @@ func (l *lease) say(e wire.LeaseEvent) {
 }
 
 func (l *lease) relay(ctx context.Context, events chan *wire.LeaseEvent, send func(wire.LeaseEvent) error) error {
-	beat := time.NewTicker(beatEvery)
+	beat := time.NewTicker(heartbeatInterval)
 	defer beat.Stop()
-	var sent, saved *wire.LeaseEvent // progress, and a snapshot
+	var sent, saved *wire.LeaseEvent // last progress event and last snapshot event sent to this listener
 	for {
 		var err error
 		select {
@@ -55,13 +55,13 @@ func (l *lease) relay(ctx context.Context, events chan *wire.LeaseEvent, send fu
 		case <-beat.C:
 			e := wire.LeaseEvent{Beat: true}
 			l.mu.Lock()
-			if l.feed.last != nil && l.feed.last != sent { // it came too soon after another
+			if l.feed.last != nil && l.feed.last != sent { // this progress event was held back by the rate limit
 				e, sent = *l.feed.last, l.feed.last
 			}
-			e.Work, e.Paid, e.Spent = l.payment.work, l.payment.claims.Paid.N, l.payment.stand == account.Spent
+			e.Work, e.Paid, e.Spent = l.payment.work, l.payment.claims.Paid.N, l.payment.action == account.Spent
 			l.mu.Unlock()
 			err = send(e)
-			if s := l.unheard(saved); s != nil && err == nil {
+			if s := l.newerSnapshot(saved); s != nil && err == nil {
 				saved = s
 				err = send(*s)
 			}
@@ -71,17 +71,17 @@ func (l *lease) relay(ctx context.Context, events chan *wire.LeaseEvent, send fu
 			for len(events) > 0 && err == nil {
 				err = send(*<-events)
 			}
-			if s := l.unheard(saved); s != nil && err == nil && l.result.err != nil {
+			if s := l.newerSnapshot(saved); s != nil && err == nil && l.result.err != nil {
 				err = send(*s)
 			}
-			if err == nil && l.result.left {
-				return l.leave(ctx, send)
+			if err == nil && l.result.interrupted {
+				return l.sendLost(ctx, send)
 			}
 			if err == nil && l.result.err == nil {
 				err = send(*l.result.end)
 			}
 			l.mu.Lock()
-			l.result.told = l.result.told || err == nil
+			l.result.delivered = l.result.delivered || err == nil
 			l.mu.Unlock()
 			return errors.Join(err, l.result.err)
 		}
@@ -91,9 +91,9 @@ func (l *lease) relay(ctx context.Context, events chan *wire.LeaseEvent, send fu
 	}
 }
 
-// leave tells a listener that the node closes, and waits for it to hang up: what is on
-// its way when the socket closes is lost.
-func (l *lease) leave(ctx context.Context, send func(wire.LeaseEvent) error) error {
+// sendLost tells a listener that the run was lost, and waits for it to disconnect. Without the wait, a node that is
+// shutting down could close its socket while the message is in flight.
+func (l *lease) sendLost(ctx context.Context, send func(wire.LeaseEvent) error) error {
 	err := send(wire.LeaseEvent{Lost: l.result.err.Error()})
 	if err == nil {
 		<-ctx.Done()
@@ -101,18 +101,18 @@ func (l *lease) leave(ctx context.Context, send func(wire.LeaseEvent) error) err
 	return err
 }
 
-// awaitListeners returns once nobody listens any more, or after a second.
+// awaitListeners waits up to a second for all listeners to disconnect.
 func (p *Provider) awaitListeners() {
 	for range 50 {
-		if !p.heard() {
+		if !p.hasListeners() {
 			return
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
 }
 
-// heard reports whether anybody listens to a lease.
-func (p *Provider) heard() bool {
+// hasListeners reports whether any lease has a listener.
+func (p *Provider) hasListeners() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, l := range p.leases.all {

@@ -7,7 +7,7 @@ import (
 	"idlemesh/mesh/policy"
 )
 
-// A Card is the sensor of one NVIDIA card: the one at Index, counted by PCI bus.
+// A GPUSensor is the Sensor of one NVIDIA GPU. Index is the GPU's position in PCI bus order.
 type Card struct {
 	Sensors interface {
 		Read(ours []int) ([]nvml.Sample, error)
@@ -26,7 +26,7 @@ func (c Card) Read(ours []int) (policy.Sight, error) {
 			return policy.Sight{Processes: x.Foreign - x.Settled, Held: x.Held, Load: x.ForeignLoad, Celsius: x.Celsius, Watts: watts(x.Milliwatts)}, nil
 		}
 	}
-	return policy.Sight{}, fmt.Errorf("card %d does not answer", c.Index)
+	return policy.Sight{}, fmt.Errorf("GPU %d does not answer", c.Index)
 }
 
 func watts(mw int) int {

@@ -13,19 +13,20 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// holders are the tenants for whom the device works at no price, as the log has them.
+// holders caches, from the ledger, the tenants that use the device free of charge: its owner and those with
+// reservations.
 type holders struct {
-	bookings  []wire.Booked // that have not ended
-	read      bool          // since the start
-	tendered  record.Millis // until then more may come
-	booker    record.NodeID // who has the device now
-	ownerKey  record.NodeID // that was last found to be the owner's
+	bookings  []wire.Booked // open reservations
+	loaded    bool          // bookings have been loaded at least once
+	tendered  record.Millis // until this time, terms that were offered may still be booked
+	booker    record.NodeID // tenant whose reservation is active now
+	ownerKey  record.NodeID // last key verified to belong to the owner
 	ownerSeen record.Millis
 }
 
 const (
-	tenderLife = 60_000 // ms in which terms can be booked
-	ownerLife  = 10_000 // ms until the log is asked again who the owner is
+	tenderTTL     = 60_000 // ms for which offered terms can be booked
+	ownerCacheTTL = 10_000 // ms for which an ownership check is cached
 )
 
 var errReserved = errors.New("a reservation begins or ends")
@@ -39,18 +40,18 @@ func (h *holders) at(now record.Millis) *wire.Booked {
 	return nil
 }
 
-// windowsLocked are those that are for sale to everybody.
+// windowsLocked returns the upcoming time windows that are for sale on the open market, excluding reservations.
 func (p *Provider) windowsLocked(now record.Millis) []record.Window {
-	open := p.cfg.Policy.Open(now, now+ahead)
+	open := p.cfg.Policy.Open(now, now+advertHorizon)
 	for _, b := range p.owner.held.bookings {
 		open = policy.Without(open, b.Value.Window)
 	}
 	return open
 }
 
-// nextClaimLocked is the policy's Next with reservations. When the device changes hands, the runs
-// end that have no right to it.
-func (p *Provider) nextClaimLocked(was policy.Claim, s policy.Sight) policy.Claim {
+// nextStateLocked computes the device's next state from the policy, taking reservations into account. When a
+// reservation starts or ends, it cancels the runs that are no longer entitled to the device.
+func (p *Provider) nextStateLocked(was policy.Claim, s policy.Sight) policy.Claim {
 	var booker record.NodeID
 	b := p.owner.held.at(s.At)
 	if b != nil {
@@ -72,9 +73,9 @@ func (p *Provider) nextClaimLocked(was policy.Claim, s policy.Sight) policy.Clai
 	return p.cfg.Policy.Next(was, s)
 }
 
-// claim is bid for a tenant who has reserved the node or owns it.
+// claim is like bid, but free of charge, for a tenant that owns or has reserved the node.
 func (p *Provider) claim(ctx context.Context, c wire.Caller, q wire.Solicitation) (wire.BidReply, error) {
-	if !p.leads(ctx, c.ID, q.Job) {
+	if !p.supervises(ctx, c.ID, q.Job) {
 		return wire.BidReply{}, wire.Refuse(wire.Denied, "claim: the job's tenant chose another gateway")
 	}
 	p.mu.Lock()
@@ -83,8 +84,9 @@ func (p *Provider) claim(ctx context.Context, c wire.Caller, q wire.Solicitation
 	if h.booker == q.Job.By() {
 		return p.signBids(c.ID, q, forBooker)
 	}
-	if h.ownerKey != q.Job.By() || p.now() > h.ownerSeen+ownerLife {
-		if err := p.checkOwner(ctx, q.Job.By()); err != nil { // the gateway may be a moment ahead
+	if h.ownerKey != q.Job.By() || p.now() > h.ownerSeen+ownerCacheTTL {
+		// reported as Unavailable, because the gateway's view of the ledger may be slightly newer
+		if err := p.checkOwner(ctx, q.Job.By()); err != nil {
 			return wire.BidReply{}, wire.Refuse(wire.Unavailable, "claim: "+err.Error())
 		}
 	}
@@ -95,13 +97,14 @@ func (p *Provider) keepers() *wire.Keepers {
 	return wire.KeepersOf(p.cfg.Mesh, p.cfg.Open, p.cfg.Key.ID())
 }
 
-// checkOwner asks the keepers whether a key acts for the account that owns this node.
+// checkOwner asks the keepers whether key belongs to the account that owns this node.
 func (p *Provider) checkOwner(ctx context.Context, key record.NodeID) error {
 	self, err := wire.Ask(ctx, p.keepers(), wire.Balance, wire.BalanceRequest{Of: p.cfg.Key.ID()})
 	if err != nil {
 		return err
 	}
-	for _, name := range []record.NodeID{self.Account, p.cfg.Key.ID()} { // it may have registered since
+	// the node may have registered an account after the Own entry was written
+	for _, name := range []record.NodeID{self.Account, p.cfg.Key.ID()} {
 		for row, err := range wire.AskStream(ctx, p.keepers(), wire.Query, wire.QueryRequest{Node: name, Kind: record.TypeOwn, Reverse: true, Limit: 1}) {
 			if err != nil {
 				return err
@@ -130,7 +133,7 @@ func (p *Provider) checkAccount(ctx context.Context, key, owner record.NodeID) e
 	return nil
 }
 
-// tender signs the terms of a reservation, or says why there are none.
+// tender returns signed terms for a reservation, or the reason why the node offers none.
 func (p *Provider) tender(ctx context.Context, c wire.Caller, q wire.TenderRequest) (wire.Vacancy, error) {
 	r, err := p.terms(q)
 	if err != nil {
@@ -138,7 +141,7 @@ func (p *Provider) tender(ctx context.Context, c wire.Caller, q wire.TenderReque
 	}
 	funds, err := wire.Ask(ctx, p.keepers(), wire.Balance, wire.BalanceRequest{Of: r.Node})
 	if err != nil || max(funds.Earned, funds.Free) < r.Guarantee {
-		return wire.Vacancy{Why: fmt.Sprintf("cannot put up its guarantee of %v cr", r.Guarantee)}, err
+		return wire.Vacancy{Why: fmt.Sprintf("cannot fund its guarantee of %v cr", r.Guarantee)}, err
 	}
 	r.Gateway = c.ID
 	signed, err := record.Sign(p.cfg.Key, r)
@@ -149,56 +152,57 @@ func (p *Provider) terms(q wire.TenderRequest) (record.Reservation, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := p.now()
-	if q.Window.From < now-tenderLife || q.Window.Until > now+account.BookAhead || p.life == nil {
-		return record.Reservation{}, errors.New("is booked from now to 30 days ahead")
+	if q.Window.From < now-tenderTTL || q.Window.Until > now+account.BookAhead || p.runCtx == nil {
+		return record.Reservation{}, errors.New("can only be booked from now to 30 days ahead")
 	}
 	r, err := p.cfg.Policy.Tender(q.Tenant, q.Window)
 	switch {
 	case err != nil:
 		return r, err
 	case slices.ContainsFunc(p.owner.held.bookings, func(b wire.Booked) bool { return b.Value.Window.Overlaps(q.Window) }):
-		return r, errors.New("is reserved then")
+		return r, errors.New("is already reserved at that time")
 	case p.owner.command != policy.Sell || !p.vacantLocked() && p.cfg.Policy.OpenAt(now) && q.Window.From < now+3_600_000:
-		return r, errors.New("is with its owner")
+		return r, errors.New("is in use by its owner")
 	}
 	for _, l := range p.leases.all {
 		if !l.ended() && l.job.By() != q.Tenant && min(now+record.Millis(l.job.Value.Limits.Wall), l.signed.Value.Bid.Value.Window.Until) > q.Window.From {
-			return r, errors.New("may still run another tenant's task then")
+			return r, errors.New("may still be running another tenant's task at that time")
 		}
 	}
-	r.Node, r.Device, r.Expires = p.cfg.Key.ID(), p.device, now+tenderLife
-	p.owner.held.tendered = r.Expires + tenderLife
+	r.Node, r.Device, r.Expires = p.cfg.Key.ID(), p.device, now+tenderTTL
+	p.owner.held.tendered = r.Expires + tenderTTL
 	return r, nil
 }
 
-// vacantLocked leaves a quarter of the memory to a desktop.
+// vacantLocked reports whether the device is free. Other programs, such as a desktop, may hold a quarter of its
+// memory.
 func (p *Provider) vacantLocked() bool {
-	return p.owner.claim.State == policy.Free && p.owner.seen.Held <= p.device.VRAM/4
+	return p.owner.device.State == policy.Free && p.owner.reading.Held <= p.device.VRAM/4
 }
 
-// attend answers without an error while the node keeps a reservation.
+// attend handles the gateway's availability probe. It succeeds as long as the node is honouring its reservation.
 func (p *Provider) attend(ctx context.Context, _ wire.Caller, q wire.AttendRequest) (wire.Ack, error) {
 	p.mu.Lock()
 	known := slices.ContainsFunc(p.owner.held.bookings, func(b wire.Booked) bool { return b.Ref() == q.Reservation })
-	begun := p.life != nil
+	begun := p.runCtx != nil
 	p.mu.Unlock()
 	if !begun || !known && p.readBookings(ctx) != nil {
 		return wire.Ack{}, wire.Refuse(wire.Unavailable, "attend: the node does not know its reservations yet")
 	}
-	p.look()
+	p.reconcile()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.owner.held.at(p.now()) != nil && !p.vacantLocked() {
-		return wire.Ack{}, wire.Refuse(wire.Unavailable, "attend: "+cmp.Or(p.owner.claim.Why, "other programs hold the device's memory"))
+		return wire.Ack{}, wire.Refuse(wire.Unavailable, "attend: "+cmp.Or(p.owner.device.Why, "other programs hold the device's memory"))
 	}
 	return wire.Ack{}, nil
 }
 
-// followBookings reads the log while reservations may have been made or cancelled.
-func (p *Provider) followBookings(ctx context.Context) {
+// refreshBookings reloads the reservations from the ledger if any may have been made or cancelled.
+func (p *Provider) refreshBookings(ctx context.Context) {
 	p.mu.Lock()
 	h := p.owner.held
-	due := len(h.bookings) > 0 || p.now() < h.tendered || !h.read && p.cfg.Policy.Reservations.Price > 0
+	due := len(h.bookings) > 0 || p.now() < h.tendered || !h.loaded && p.cfg.Policy.Reservations.Price > 0
 	p.mu.Unlock()
 	if !due {
 		return
@@ -209,7 +213,7 @@ func (p *Provider) followBookings(ctx context.Context) {
 }
 
 func (p *Provider) readBookings(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, advertWait)
+	ctx, cancel := context.WithTimeout(ctx, advertTimeout)
 	defer cancel()
 	list, err := wire.Bookings(ctx, p.keepers(), wire.QueryRequest{Node: p.cfg.Key.ID(), Since: p.now() - account.BookAhead})
 	if err != nil {
@@ -222,6 +226,6 @@ func (p *Provider) readBookings(ctx context.Context) error {
 		p.cfg.Log.Info("reservations", "open", len(list))
 		p.advertiseSoon()
 	}
-	p.owner.held.bookings, p.owner.held.read = list, true
+	p.owner.held.bookings, p.owner.held.loaded = list, true
 	return nil
 }

@@ -16,48 +16,49 @@ import (
 	"idlemesh/mesh/durable"
 )
 
-// A note is what a provider must know of a lease after a restart.
-type note struct {
+// A journalEntry holds what a provider needs to know about a lease after a restart. With it, a restart costs the
+// provider no payment and the job no attempt.
+type journalEntry struct {
 	Lease record.Signed[record.Lease] `cbor:"1,keyasint"`
 	Job   record.Signed[record.Job]   `cbor:"2,keyasint"`
-	// Receipt is what the run came to, not signed yet; nil when it came to nothing.
+	// Receipt is the run's unsigned receipt, or nil if the run did not finish.
 	Receipt *record.Receipt `cbor:"3,keyasint,omitempty"`
 	Outputs []record.Ref    `cbor:"4,keyasint,omitempty"`
-	// Left is whether an orderly stop of the node ended the run, which may begin anew.
+	// Left is true if a graceful shutdown interrupted the run, which may then be restarted.
 	Left bool          `cbor:"5,keyasint,omitempty"`
 	At   record.Millis `cbor:"6,keyasint"`
 }
 
-// A journal keeps notes in two files: when the newer one is long, it takes the place of
-// the older. A note is a length, the start of its hash, and its bytes; what a crash left
-// half-written at the end is cut off. It is safe for concurrent use.
+// A journal is a write-ahead log in two files. When the newer file is full, it replaces the older one. Each record is
+// a length, a truncated SHA-256 checksum and the payload. A torn record at the end is truncated on open. A journal is
+// safe for concurrent use.
 type journal struct {
-	dir string // "" keeps nothing
+	dir string // empty disables the journal
 
 	mu   sync.Mutex
-	next *page // not yet being written
+	next *batch // batch that is collecting entries for the next write
 
 	io   sync.Mutex
 	f    *os.File
 	size int64
 }
 
-// A page is what one write and one sync take.
-type page struct {
+// A batch is a group of entries committed by one write and one fsync.
+type batch struct {
 	b    []byte
 	done chan struct{}
 	err  error // set before done is closed
 }
 
 const (
-	maxJournal = 8 << 20  // bytes of a file, above which another is begun
-	maxNote    = 16 << 20 // bytes
-	noteHead   = 12
+	maxJournal      = 8 << 20  // file size in bytes at which the journal rotates
+	maxEntrySize    = 16 << 20 // bytes
+	entryHeaderSize = 12
 )
 
-// openJournal returns the journal in dir and what it has of each lease, the newest note.
-func openJournal(dir string) (*journal, map[record.Ref]note, error) {
-	j, notes := &journal{dir: dir}, map[record.Ref]note{}
+// openJournal opens the journal in dir and returns the latest entry for each lease.
+func openJournal(dir string) (*journal, map[record.Ref]journalEntry, error) {
+	j, notes := &journal{dir: dir}, map[record.Ref]journalEntry{}
 	if dir == "" {
 		return j, notes, nil
 	}
@@ -65,7 +66,7 @@ func openJournal(dir string) (*journal, map[record.Ref]note, error) {
 		return nil, nil, err
 	}
 	for _, path := range []string{j.older(), j.newer()} {
-		end, err := readNotes(path, notes)
+		end, err := readEntries(path, notes)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -82,8 +83,8 @@ func openJournal(dir string) (*journal, map[record.Ref]note, error) {
 func (j *journal) newer() string { return filepath.Join(j.dir, "leases.new") }
 func (j *journal) older() string { return filepath.Join(j.dir, "leases.old") }
 
-// readNotes adds the notes of a file and returns where the last whole one ends.
-func readNotes(path string, into map[record.Ref]note) (end int64, err error) {
+// readEntries adds a file's entries to into, and returns the offset after the last complete entry.
+func readEntries(path string, into map[record.Ref]journalEntry) (end int64, err error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil
@@ -92,17 +93,17 @@ func readNotes(path string, into map[record.Ref]note) (end int64, err error) {
 		return 0, err
 	}
 	defer f.Close()
-	return scanNotes(bufio.NewReader(f), func(n note) { into[n.Lease.Ref()] = n })
+	return scanEntries(bufio.NewReader(f), func(n journalEntry) { into[n.Lease.Ref()] = n })
 }
 
-func scanNotes(r io.Reader, each func(note)) (end int64, err error) {
+func scanEntries(r io.Reader, each func(journalEntry)) (end int64, err error) {
 	for {
-		var head [noteHead]byte
+		var head [entryHeaderSize]byte
 		if _, err := io.ReadFull(r, head[:]); err != nil {
-			return end, ended(err)
+			return end, ignoreEOF(err)
 		}
 		n := binary.BigEndian.Uint32(head[:])
-		if n > maxNote {
+		if n > maxEntrySize {
 			return end, nil
 		}
 		var b []byte
@@ -110,32 +111,32 @@ func scanNotes(r io.Reader, each func(note)) (end int64, err error) {
 			return end, err
 		}
 		sum := sha256.Sum256(b)
-		var x note
+		var x journalEntry
 		if len(b) != int(n) || string(sum[:8]) != string(head[4:]) || record.Decode(b, &x) != nil {
 			return end, nil
 		}
 		each(x)
-		end += noteHead + int64(n)
+		end += entryHeaderSize + int64(n)
 	}
 }
 
-// ended makes nothing of a file's end.
-func ended(err error) error {
+// ignoreEOF returns nil for end-of-file errors, and err otherwise.
+func ignoreEOF(err error) error {
 	if err == io.EOF || err == io.ErrUnexpectedEOF {
 		return nil
 	}
 	return err
 }
 
-// write returns once n is on disk. The first to come after a write has begun writes for
-// all who come until it ends.
-func (j *journal) write(n note) error {
+// write returns once n is on disk. It uses group commit: the first caller to start a batch writes it for all callers
+// that join while the previous write is in progress.
+func (j *journal) write(n journalEntry) error {
 	if j.dir == "" {
 		return nil
 	}
 	b, err := record.Encode(n)
-	if err == nil && len(b) > maxNote {
-		err = fmt.Errorf("a note of %d bytes, at most %d", len(b), maxNote)
+	if err == nil && len(b) > maxEntrySize {
+		err = fmt.Errorf("journal entry of %d bytes exceeds the limit of %d", len(b), maxEntrySize)
 	}
 	if err != nil {
 		return err
@@ -145,7 +146,7 @@ func (j *journal) write(n note) error {
 	p := j.next
 	lead := p == nil
 	if lead {
-		p = &page{done: make(chan struct{})}
+		p = &batch{done: make(chan struct{})}
 		j.next = p
 	}
 	p.b = append(binary.BigEndian.AppendUint32(p.b, uint32(len(b))), sum[:8]...)
@@ -167,7 +168,7 @@ func (j *journal) write(n note) error {
 
 func (j *journal) commitLocked(b []byte) error {
 	if j.size >= maxJournal {
-		if err := j.turnLocked(); err != nil {
+		if err := j.rotateLocked(); err != nil {
 			return err
 		}
 	}
@@ -181,9 +182,9 @@ func (j *journal) commitLocked(b []byte) error {
 	return err
 }
 
-// turnLocked begins a new file.
-func (j *journal) turnLocked() error {
-	_ = j.f.Close() // what it holds is synced; some systems do not rename open files
+// rotateLocked replaces the older file with the current one and starts a new file.
+func (j *journal) rotateLocked() error {
+	_ = j.f.Close() // the contents are already synced; some systems cannot rename open files
 	if err := os.Rename(j.newer(), j.older()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

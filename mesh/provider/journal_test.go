@@ -26,12 +26,12 @@ func signed[T record.Record](t testing.TB, v T) record.Signed[T] {
 	return s
 }
 
-func noteOf(t testing.TB, shard uint32) note {
+func entryFor(t testing.TB, shard uint32) journalEntry {
 	l := signed(t, record.Lease{Bid: signed(t, record.Bid{}), Shard: shard})
-	return note{Lease: l, Job: signed(t, record.Job{Shards: 9}), Receipt: &record.Receipt{Lease: l.Ref(), Outcome: record.Outcome{Shard: shard}}, At: 5}
+	return journalEntry{Lease: l, Job: signed(t, record.Job{Shards: 9}), Receipt: &record.Receipt{Lease: l.Ref(), Outcome: record.Outcome{Shard: shard}}, At: 5}
 }
 
-func reopen(t *testing.T, dir string) (*journal, map[record.Ref]note) {
+func reopen(t *testing.T, dir string) (*journal, map[record.Ref]journalEntry) {
 	t.Helper()
 	j, notes, err := openJournal(dir)
 	if err != nil {
@@ -41,24 +41,24 @@ func reopen(t *testing.T, dir string) (*journal, map[record.Ref]note) {
 	return j, notes
 }
 
-// TestJournal: what was written is there after any end of the process, the newest note of
-// each lease, and of a damaged file all that stands before the damage.
+// Reopening the journal returns the latest entry of each lease. From a truncated file it returns all entries before
+// the damage.
 func TestJournal(t *testing.T) {
 	dir := t.TempDir()
 	j, notes := reopen(t, dir)
 	if len(notes) != 0 {
-		t.Fatalf("%d notes in an empty folder", len(notes))
+		t.Fatalf("%d entries in an empty directory", len(notes))
 	}
 	var wg sync.WaitGroup
 	for i := range 40 {
 		wg.Go(func() {
-			if err := j.write(noteOf(t, uint32(i))); err != nil {
+			if err := j.write(entryFor(t, uint32(i))); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 	wg.Wait()
-	last := noteOf(t, 3)
+	last := entryFor(t, 3)
 	last.Receipt, last.Left = nil, true
 	if err := j.write(last); err != nil {
 		t.Fatal(err)
@@ -68,40 +68,40 @@ func TestJournal(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, notes = reopen(t, dir); len(notes) != 40 || !notes[last.Lease.Ref()].Left {
-		t.Errorf("%d notes, the last of a lease written twice: %+v", len(notes), notes[last.Lease.Ref()])
+		t.Errorf("%d entries; entry of the lease that was written twice: %+v", len(notes), notes[last.Lease.Ref()])
 	}
-	for _, cut := range []int{1, noteHead, len(whole) / 2, len(whole) - 1} {
+	for _, cut := range []int{1, entryHeaderSize, len(whole) / 2, len(whole) - 1} {
 		if err := os.WriteFile(j.newer(), whole[:cut], 0o600); err != nil {
 			t.Fatal(err)
 		}
 		k, notes := reopen(t, dir)
 		if len(notes) > 40*cut/len(whole)+1 {
-			t.Errorf("%d notes in %d of %d bytes", len(notes), cut, len(whole))
+			t.Errorf("%d entries in %d of %d bytes", len(notes), cut, len(whole))
 		}
-		if err := k.write(noteOf(t, 77)); err != nil {
+		if err := k.write(entryFor(t, 77)); err != nil {
 			t.Fatal(err)
 		}
 		if _, after := reopen(t, dir); len(after) != len(notes)+1 {
-			t.Errorf("%d notes, %d after one more", len(notes), len(after))
+			t.Errorf("%d entries, and %d after writing one more", len(notes), len(after))
 		}
 	}
 }
 
-// TestJournalTurns: it does not grow without end, and keeps the newest.
-func TestJournalTurns(t *testing.T) {
+// The journal rotates, which bounds its size and keeps the newest entries.
+func TestJournalRotates(t *testing.T) {
 	dir := t.TempDir()
 	j, _ := reopen(t, dir)
 	for i := range 3 {
-		j.size = max(j.size, maxJournal) // as if it were long
+		j.size = max(j.size, maxJournal) // pretend that the file is full
 		if i == 0 {
 			j.size = 0
 		}
-		if err := j.write(noteOf(t, uint32(i))); err != nil {
+		if err := j.write(entryFor(t, uint32(i))); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if _, notes := reopen(t, dir); len(notes) != 2 || notes[noteOf(t, 2).Lease.Ref()].At == 0 {
-		t.Errorf("%d notes after two turns", len(notes))
+	if _, notes := reopen(t, dir); len(notes) != 2 || notes[entryFor(t, 2).Lease.Ref()].At == 0 {
+		t.Errorf("%d entries after two rotations, want 2", len(notes))
 	}
 }
 
@@ -109,19 +109,19 @@ func FuzzNotes(f *testing.F) {
 	f.Add([]byte{0, 0, 0, 1, 1, 2, 3, 4, 5, 6, 7, 8, 0xa0})
 	f.Add(bytes.Repeat([]byte{0xff}, 40))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		end, err := scanNotes(bytes.NewReader(b), func(note) {})
+		end, err := scanEntries(bytes.NewReader(b), func(journalEntry) {})
 		if err != nil || end > int64(len(b)) {
 			t.Errorf("read %d of %d bytes, %v", end, len(b), err)
 		}
 	})
 }
 
-// keepers answers wire.Query as it says.
-type keepers struct {
+// fakeKeepers responds to wire.Query with no rows and the error that answer returns.
+type fakeKeepers struct {
 	answer func() error
 }
 
-func (k keepers) Open(ctx context.Context, _ record.NodeID, _ string) (io.ReadWriteCloser, error) {
+func (k fakeKeepers) Open(ctx context.Context, _ record.NodeID, _ string) (io.ReadWriteCloser, error) {
 	m := &wire.Mux{Roles: func(record.NodeID) wire.Role { return wire.Anyone }}
 	wire.HandleStream(m, wire.Query, func(context.Context, wire.Caller, wire.QueryRequest, func(wire.Row) error) error { return k.answer() })
 	here, there := net.Pipe()
@@ -129,29 +129,29 @@ func (k keepers) Open(ctx context.Context, _ record.NodeID, _ string) (io.ReadWr
 	return here, nil
 }
 
-// TestUnpaidRun: a run whose lease the log has not is given up; one whose keepers do not
-// answer is not, nor one that is over before anybody asks.
-func TestUnpaidRun(t *testing.T) {
+// A run is abandoned if the keepers report that its lease is not in the ledger. It continues if they are unreachable,
+// and a very short run is never checked.
+func TestRunWithUnloggedLeaseIsAbandoned(t *testing.T) {
 	for name, tc := range map[string]struct {
 		answer error
 		runs   time.Duration
 		want   error
 	}{
-		"keepers deny it":       {nil, time.Hour, errUnpaid},
-		"keepers are silent":    {wire.Refuse(wire.Unavailable, "away"), time.Hour, nil},
-		"it is over in no time": {nil, 900 * time.Millisecond, nil},
+		"lease not in the ledger":   {nil, time.Hour, errLeaseNotLogged},
+		"keepers are silent":        {wire.Refuse(wire.Unavailable, "away"), time.Hour, nil},
+		"run ends before the check": {nil, 900 * time.Millisecond, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				p := start(t, 1)
+				p := newTestProvider(t, 1)
 				asked := 0
-				p.cfg.Open = keepers{func() error { asked++; return tc.answer }}
+				p.cfg.Open = fakeKeepers{func() error { asked++; return tc.answer }}
 				member := []record.Member{{}}
 				p.cfg.File = signed(t, record.Mesh{Name: "x", Keepers: member, Gateways: member})
 				p.cfg.Mesh = p.cfg.File.Value
 				ctx, cancel := context.WithCancelCause(t.Context())
 				defer cancel(nil)
-				l := &lease{signed: noteOf(t, 1).Lease, cancel: cancel}
+				l := &lease{signed: entryFor(t, 1).Lease, cancel: cancel}
 				begin := time.Now()
 				_, err := p.runChecked(ctx, l, func(ctx context.Context, _ *lease) (wire.LeaseEvent, error) {
 					select {

@@ -17,26 +17,26 @@ import (
 	"idlemesh/sandbox"
 )
 
-// A leaseTable has the leases that run, and those that have ended for a while.
+// A leaseTable holds the running leases and the recently ended ones.
 type leaseTable struct {
-	all   map[record.Ref]*lease
-	ended []record.Ref                 // the first to end in front
-	done  uint64                       // since the start
-	notes map[record.Ref]note          // of leases from before a restart, as yet unasked for
-	shown map[record.Ref]record.Millis // blobs that keepers may judge by, until then
+	all       map[record.Ref]*lease
+	ended     []record.Ref                 // ended leases, oldest first
+	done      uint64                       // number of leases ended since the provider started
+	recovered map[record.Ref]journalEntry  // leases from before a restart that no gateway has asked for yet
+	evidence  map[record.Ref]record.Millis // blobs that keepers may download as dispute evidence, with expiry times
 }
 
-// A lease is one run: its events go to whoever listens, its end is kept for those
-// who come later. Starting it twice is listening to it twice.
+// A lease is one run of a task. It streams events to its listeners and keeps its result for later ones. A second
+// Start for the same lease only adds a listener.
 type lease struct {
-	signed   record.Signed[record.Lease]
-	job      record.Signed[record.Job]
-	cancel   context.CancelCauseFunc
-	vram     uint64               // bytes of the device's that it has; on a processor zero is all
-	parting  chan time.Duration   // that the run may still have here
-	requests chan sandbox.Request // to a service
-	waiting  atomic.Int32         // requests without an answer
-	finish   chan struct{}        // closed at the end
+	signed     record.Signed[record.Lease]
+	job        record.Signed[record.Job]
+	cancel     context.CancelCauseFunc
+	vram       uint64               // device memory limit in bytes; on a CPU, zero means unlimited
+	preemption chan time.Duration   // delivers a preemption notice: the time that the run has left
+	requests   chan sandbox.Request // requests for a service task
+	waiting    atomic.Int32         // number of unanswered requests
+	finish     chan struct{}        // closed when the lease ends
 
 	mu      sync.Mutex
 	feed    feed
@@ -44,35 +44,36 @@ type lease struct {
 	result  result
 }
 
-// A result is how a lease has ended, and how far that has been handed over.
+// A result records how a lease ended and how much of that has reached the gateway.
 type result struct {
-	end     *wire.LeaseEvent
-	err     error
-	left    bool // the node closed before the end
-	endedAt record.Millis
-	told    bool         // somebody has heard the end
-	unsent  bool         // the gateway had no room for the outputs
-	noted   bool         // its receipt is in the journal
-	outputs []record.Ref // that tenant and gateway may fetch
+	end         *wire.LeaseEvent
+	err         error
+	interrupted bool // the node ended the run early, for example by shutting down
+	endedAt     record.Millis
+	delivered   bool         // a listener has received the final event
+	unsent      bool         // the gateway had no space for the outputs
+	journaled   bool         // the receipt is in the journal
+	outputs     []record.Ref // blobs that the tenant and the gateway may download
 }
 
 const (
-	beatEvery        = 2 * time.Second
-	progressInterval = 50 * time.Millisecond // between two tellings of progress
-	keepFor          = 10 * 60_000           // milliseconds that a lease whose end was told answers
-	keepUntold       = 24 * 3_600_000        // milliseconds that one answers whose gateway is away
-	maxEnded         = 4096                  // ended leases that answer
-	maxInline        = 1 << 20               // bytes of a manifest that comes with its receipt; a larger one goes like an output
-	maxQueued        = 256                   // events that wait for one listener
+	heartbeatInterval = 2 * time.Second
+	progressInterval  = 50 * time.Millisecond // minimum time between progress events
+	deliveredTTL      = 10 * 60_000           // ms that an ended lease is kept after its result was delivered
+	undeliveredTTL    = 24 * 3_600_000        // ms that an ended lease is kept while its result is undelivered
+	maxEnded          = 4096                  // maximum number of ended leases kept
+	// largest manifest, in bytes, that is sent inline with the receipt; larger ones are uploaded as blobs
+	maxInline = 1 << 20
+	maxQueued = 256 // capacity of one listener's event queue
 )
 
 var (
-	errStopped = errors.New("stopped by the tenant")
-	errClosing = errors.New(wire.LostToShutdown)
+	errStopped      = errors.New("stopped by the tenant")
+	errShuttingDown = errors.New(wire.LostToShutdown)
 )
 
-// start runs a lease, or joins it when it runs or has run, and answers with its
-// progress and, last, the receipt. The run goes on when the listener leaves.
+// start runs a lease, or attaches to it if it is running or has ended. It streams the progress and finally the
+// receipt. The run continues if the listener disconnects.
 func (p *Provider) start(ctx context.Context, c wire.Caller, q wire.StartRequest, send func(wire.LeaseEvent) error) error {
 	l, err := p.lease(c, q)
 	if err != nil {
@@ -83,7 +84,7 @@ func (p *Provider) start(ctx context.Context, c wire.Caller, q wire.StartRequest
 	if l.result.end == nil && l.result.err == nil {
 		l.feed.subscribers[events] = true
 	}
-	if l.feed.last != nil { // for who comes late
+	if l.feed.last != nil { // a late listener first gets the latest progress
 		events <- l.feed.last
 	}
 	l.mu.Unlock()
@@ -99,36 +100,35 @@ func (p *Provider) start(ctx context.Context, c wire.Caller, q wire.StartRequest
 	return err
 }
 
-// lease finds the run of a lease, or begins it after the checks that a stranger's
-// paper needs.
+// lease returns the existing run of a lease, or validates the untrusted lease and starts it.
 func (p *Provider) lease(c wire.Caller, q wire.StartRequest) (*lease, error) {
 	ref, v := q.Lease.Ref(), q.Lease.Value
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if l := p.leases.all[ref]; l != nil {
-		if !serves(c.ID, l.job, l.signed) {
+		if !isParty(c.ID, l.job, l.signed) {
 			return nil, wire.Refuse(wire.Denied, "start: another gateway's lease")
 		}
 		return l, nil
 	}
-	if n, known := p.leases.notes[ref]; known {
+	if n, known := p.leases.recovered[ref]; known {
 		return p.resumeLocked(c, q, n)
 	}
 	bid := v.Bid.Ref()
 	h := p.slots.reserved[bid]
-	if err := p.refuseLocked(q.Lease, h); err != nil {
+	if err := p.validateLocked(q.Lease, h); err != nil {
 		return nil, err
 	}
 	delete(p.slots.reserved, bid)
 	return p.beginLocked(q.Lease, h.job, h.vram, func(ctx context.Context, l *lease) (wire.LeaseEvent, error) {
-		return p.work(ctx, l, q, c.ID)
+		return p.execute(ctx, l, q, c.ID)
 	}), nil
 }
 
-// beginLocked lets a lease, with so many bytes of the device's memory, be carried out by do.
+// beginLocked registers a lease that holds vram bytes of device memory, and runs do for it in a new goroutine.
 func (p *Provider) beginLocked(signed record.Signed[record.Lease], job record.Signed[record.Job], vram uint64, do func(context.Context, *lease) (wire.LeaseEvent, error)) *lease {
-	ctx, cancel := context.WithCancelCause(p.life)
-	l := &lease{signed: signed, job: job, cancel: cancel, vram: vram, payment: newPayment(signed), parting: make(chan time.Duration, 1), requests: make(chan sandbox.Request), feed: feed{subscribers: map[chan *wire.LeaseEvent]bool{}}, finish: make(chan struct{})}
+	ctx, cancel := context.WithCancelCause(p.runCtx)
+	l := &lease{signed: signed, job: job, cancel: cancel, vram: vram, payment: newPayment(signed), preemption: make(chan time.Duration, 1), requests: make(chan sandbox.Request), feed: feed{subscribers: map[chan *wire.LeaseEvent]bool{}}, finish: make(chan struct{})}
 	p.leases.all[signed.Ref()] = l
 	p.slots.running++
 	p.slots.vram += l.vram
@@ -139,13 +139,13 @@ func (p *Provider) beginLocked(signed record.Signed[record.Lease], job record.Si
 	return l
 }
 
-// refuseLocked says why a lease of a held bid is not run.
-func (p *Provider) refuseLocked(l record.Signed[record.Lease], h slotReservation) error {
+// validateLocked checks a lease against the slot reservation of its bid, and returns an error if it must not run.
+func (p *Provider) validateLocked(l record.Signed[record.Lease], h slotReservation) error {
 	v := l.Value
 	switch {
 	case v.Bid.By() != p.cfg.Key.ID():
 		return wire.Refuse(wire.Denied, "start: the bid is another node's")
-	case h.expires < p.now(): // zero when there is none
+	case h.expires < p.now(): // expires is zero if there is no reservation
 		return wire.Refuse(wire.NotFound, "start: the bid has expired")
 	case v.Job != h.job.Ref() || v.Bid.Value.Job != v.Job || v.Shard >= h.job.Value.Shards:
 		return wire.Refuse(wire.Invalid, "start: the lease is for another job")
@@ -154,25 +154,25 @@ func (p *Provider) refuseLocked(l record.Signed[record.Lease], h slotReservation
 	case v.Rate < v.Bid.Value.Device.Rate(v.Bid.Value.Ask):
 		return wire.Refuse(wire.Invalid, "start: the rate is below the bid's ask")
 	case v.Reserve == 0:
-		return wire.Refuse(wire.Invalid, "start: the lease reserves nothing to pay from")
-	case p.life == nil || p.life.Err() != nil || p.closed:
-		return lost(errClosing)
-	case p.owner.claim.State == policy.Reclaimed:
-		return lost(fmt.Errorf("%w: %s", errReclaimed, p.owner.claim.Why))
+		return wire.Refuse(wire.Invalid, "start: the lease has no funds reserved")
+	case p.runCtx == nil || p.runCtx.Err() != nil || p.closed:
+		return lost(errShuttingDown)
+	case p.owner.device.State == policy.Reclaimed:
+		return lost(fmt.Errorf("%w: %s", errReclaimed, p.owner.device.Why))
 	}
 	return nil
 }
 
-// lost is what listeners hear of a run that the node lost. After Unavailable a gateway
-// would ask again; this is for good.
+// lost wraps the error of a run that this node has lost. It uses the code Internal, which is final, because a gateway
+// would retry after Unavailable.
 func lost(err error) error { return wire.Refuse(wire.Internal, err.Error()) }
 
-// gone is why a run's context ended, in words for the gateway.
-func gone(ctx context.Context) error {
-	if err := context.Cause(ctx); errors.Is(err, errReclaimed) || errors.Is(err, errUnpaid) || errors.Is(err, errOwed) || err == errPreempted || err == errReserved {
+// cancelReason returns the error to report to the gateway for a run whose context was cancelled.
+func cancelReason(ctx context.Context) error {
+	if err := context.Cause(ctx); errors.Is(err, errReclaimed) || errors.Is(err, errLeaseNotLogged) || errors.Is(err, errUnpaidWork) || err == errPreempted || err == errReserved {
 		return err
 	}
-	return errClosing
+	return errShuttingDown
 }
 
 // runLease runs the lease to its receipt.
@@ -182,11 +182,11 @@ func (p *Provider) runLease(ctx context.Context, l *lease, do func(context.Conte
 	end, err := p.runChecked(ctx, l, do)
 	l.logEnd(log, end, err)
 	if err != nil {
-		p.leave(ctx, l)
+		p.journalShutdown(ctx, l)
 	}
 	l.mu.Lock()
 	l.result.err, l.result.endedAt = err, p.now()
-	l.result.left = err != nil && ctx.Err() != nil && context.Cause(ctx) != errStopped
+	l.result.interrupted = err != nil && ctx.Err() != nil && context.Cause(ctx) != errStopped
 	if err == nil {
 		l.result.end = &end
 	}
@@ -195,7 +195,7 @@ func (p *Provider) runLease(ctx context.Context, l *lease, do func(context.Conte
 	p.mu.Lock()
 	p.leases.done++
 	p.slots.running--
-	if p.slots.saidFull { // gateways would believe it until the next advert
+	if p.slots.advertisedFull { // advertise the free slot now, or gateways would skip this node until the next advert
 		p.advertiseSoon()
 	}
 	p.slots.vram -= l.vram
@@ -207,12 +207,12 @@ func (p *Provider) runLease(ctx context.Context, l *lease, do func(context.Conte
 	p.mu.Unlock()
 }
 
-func (p *Provider) work(ctx context.Context, l *lease, q wire.StartRequest, gateway record.NodeID) (wire.LeaseEvent, error) {
+func (p *Provider) execute(ctx context.Context, l *lease, q wire.StartRequest, gateway record.NodeID) (wire.LeaseEvent, error) {
 	begin := p.now()
 	p.mu.Lock()
-	life := p.life
+	life := p.runCtx
 	p.mu.Unlock()
-	body, err := p.open(q.Body, l.job)
+	body, err := p.openBody(q.Body, l.job)
 	if err != nil {
 		return wire.LeaseEvent{}, err
 	}
@@ -226,14 +226,14 @@ func (p *Provider) work(ctx context.Context, l *lease, q wire.StartRequest, gate
 	if err != nil {
 		res.Error = err.Error()
 	} else if res, err = p.cfg.Pool.Execute(ctx, l.job.By().String(), spec, run); err != nil {
-		run.senders.Wait() // it may have left, and what was saved last is on its way
+		run.senders.Wait() // the run may have been preempted while its last snapshot is still uploading
 		return wire.LeaseEvent{}, lost(fmt.Errorf("run: %w", err))
 	}
 	if res.End == sandbox.Cancelled && context.Cause(ctx) == errSpent {
 		res.End, res.Error = sandbox.OverLimit, errSpent.Error()
 	}
 	if res.End == sandbox.Cancelled && context.Cause(ctx) != errStopped {
-		return wire.LeaseEvent{}, lost(gone(ctx))
+		return wire.LeaseEvent{}, lost(cancelReason(ctx))
 	}
 	ran := p.now()
 	sealed, err := p.manifest(run, l, gateway, res)
@@ -243,12 +243,12 @@ func (p *Provider) work(ctx context.Context, l *lease, q wire.StartRequest, gate
 	r := p.receipt(l, run, body, res)
 	r.Outputs = blob.Sum(sealed)
 	r.Started, r.Phases = begin, record.Phases{Stage: staged - begin, Run: ran - staged}
-	// What was done is handed over even when the tenant has stopped it.
+	// Deliver under the provider's context, so that results are uploaded even if the tenant stopped the run.
 	return p.deliver(life, l, gateway, r, run.refs(), sealed)
 }
 
-// logEnd names no money but what the payer has signed for. Whether a receipt brings more, the
-// ledger alone says: the task may have gone to another node while this one was cut off.
+// logEnd logs the end of a lease. It reports only the amount covered by vouchers. The receipt may never be paid,
+// because the task may have moved to another node while this one was disconnected.
 func (l *lease) logEnd(log *slog.Logger, end wire.LeaseEvent, err error) {
 	l.mu.Lock()
 	vouched := l.payment.claims.Paid.Amount
@@ -270,8 +270,8 @@ func (l *lease) ended() bool {
 	}
 }
 
-// stop ends a run for the tenant's sake, and what it has done is paid; or, with a notice, for that
-// of another task.
+// stop ends a run. Without a notice period it is a cancellation by the tenant, and the work so far is paid. With a
+// notice period it is a preemption.
 func (p *Provider) stop(ctx context.Context, c wire.Caller, q wire.StopRequest) (wire.Ack, error) {
 	p.mu.Lock()
 	l := p.leases.all[q.Lease]
@@ -279,59 +279,59 @@ func (p *Provider) stop(ctx context.Context, c wire.Caller, q wire.StopRequest) 
 	if l == nil {
 		return wire.Ack{}, wire.Refuse(wire.NotFound, "stop: no such lease here")
 	}
-	if l.signed.By() != c.ID && !p.leads(ctx, c.ID, l.job) {
+	if l.signed.By() != c.ID && !p.supervises(ctx, c.ID, l.job) {
 		return wire.Ack{}, wire.Refuse(wire.Denied, "stop: another gateway's lease")
 	}
 	if q.Notice > 0 {
-		l.makeRoom(min(q.Notice.Duration(), longestNotice))
+		l.preempt(min(q.Notice.Duration(), maxNotice))
 	} else {
 		l.cancel(errStopped)
 	}
 	return wire.Ack{}, nil
 }
 
-// forget drops leases that ended long ago.
-func (p *Provider) forget() {
+// pruneLeases drops ended leases and recovered journal entries that have expired.
+func (p *Provider) pruneLeases() {
 	now := p.now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for ref, l := range p.leases.all {
-		if l.ended() && l.until() < now {
+		if l.ended() && l.expiry() < now {
 			delete(p.leases.all, ref)
 		}
 	}
-	for ref, n := range p.leases.notes {
-		if n.At+keepUntold < now {
-			delete(p.leases.notes, ref)
+	for ref, n := range p.leases.recovered {
+		if n.At+undeliveredTTL < now {
+			delete(p.leases.recovered, ref)
 		}
 	}
 }
 
-// until is how long a lease that has ended answers.
-func (l *lease) until() record.Millis {
+// expiry returns the time until which an ended lease is kept.
+func (l *lease) expiry() record.Millis {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.result.told && !l.result.unsent {
-		return l.result.endedAt + keepFor
+	if l.result.delivered && !l.result.unsent {
+		return l.result.endedAt + deliveredTTL
 	}
-	return l.result.endedAt + keepUntold
+	return l.result.endedAt + undeliveredTTL
 }
 
-// MayRead reports whether a peer may fetch a blob: the outputs of its own job's
-// leases, as tenant or gateway.
+// MayRead reports whether a peer may download a blob. Tenants and gateways may download the outputs of their own
+// leases, and keepers may download dispute evidence.
 func (p *Provider) MayRead(peer record.NodeID, ref record.Ref) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.showsLocked(peer, ref) {
+	if p.isEvidenceForLocked(peer, ref) {
 		return true
 	}
-	for _, n := range p.leases.notes {
-		if serves(peer, n.Job, n.Lease) && n.Receipt != nil && (n.Receipt.Outputs == ref || slices.Contains(n.Outputs, ref)) {
+	for _, n := range p.leases.recovered {
+		if isParty(peer, n.Job, n.Lease) && n.Receipt != nil && (n.Receipt.Outputs == ref || slices.Contains(n.Outputs, ref)) {
 			return true
 		}
 	}
 	for _, l := range p.leases.all {
-		if !serves(peer, l.job, l.signed) {
+		if !isParty(peer, l.job, l.signed) {
 			continue
 		}
 		l.mu.Lock()
@@ -344,8 +344,7 @@ func (p *Provider) MayRead(peer record.NodeID, ref record.Ref) bool {
 	return false
 }
 
-// serves reports whether a party may have what a lease left: the job's tenant, the gateway
-// that it named, and the one that signed the lease.
-func serves(peer record.NodeID, job record.Signed[record.Job], lease record.Signed[record.Lease]) bool {
+// isParty reports whether peer is a party to a lease: the job's tenant, the job's gateway or the lease's signer.
+func isParty(peer record.NodeID, job record.Signed[record.Job], lease record.Signed[record.Lease]) bool {
 	return peer == job.By() || peer == job.Value.Delegate || peer == lease.By()
 }

@@ -13,17 +13,17 @@ import (
 )
 
 const (
-	// leaseCheckDelay is how long a run goes on before its lease is looked for: most are over
-	// by then, and lose nothing worth a question.
+	// leaseCheckDelay is how long a task runs before the provider looks for its lease in the ledger. Most tasks
+	// finish sooner, and risk too little to justify a query.
 	leaseCheckDelay = time.Second
-	// leaseTimeout is how long a run goes on whose lease the log has not.
+	// leaseTimeout is how long a task may keep running while the keepers report that its lease is not in the ledger.
 	leaseTimeout = 30 * time.Second
 )
 
-// errUnpaid is why a run ends whose lease the log does not have.
-var errUnpaid = errors.New("its lease is not in the ledger: nobody would pay for it")
+// errLeaseNotLogged ends a run whose lease is missing from the ledger.
+var errLeaseNotLogged = errors.New("its lease is not in the ledger, so it would not be paid")
 
-// runChecked does what do says while it looks for the lease in the log, and then after its money.
+// runChecked calls do. In the background it verifies that the lease is in the ledger, and then monitors its payment.
 func (p *Provider) runChecked(ctx context.Context, l *lease, do func(context.Context, *lease) (wire.LeaseEvent, error)) (wire.LeaseEvent, error) {
 	look, end := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -37,40 +37,40 @@ func (p *Provider) runChecked(ctx context.Context, l *lease, do func(context.Con
 	return do(ctx, l)
 }
 
-// awaitLease returns true once the log has the lease, and ends a run for which nobody would
-// pay. A keeper that does not answer proves nothing: it is asked again.
+// awaitLease returns true once the lease is in the ledger, and cancels the run if the lease stays missing. An
+// unreachable keeper proves nothing, so the query is simply retried.
 func (p *Provider) awaitLease(ctx context.Context, l *lease) bool {
 	if len(p.cfg.File.Raw()) == 0 {
 		return false
 	}
-	var since time.Time // keepers deny the lease
+	var since time.Time // when the keepers first reported the lease as missing
 	for wait := leaseCheckDelay; ; wait = min(2*wait, leaseTimeout/4) {
 		select {
 		case <-ctx.Done():
 			return false
 		case <-time.After(wait):
 		}
-		err := p.stands(ctx, l.signed)
+		err := p.verifyLogged(ctx, l.signed)
 		switch {
 		case err == nil || ctx.Err() != nil:
 			return err == nil
 		case !wire.Is(err, wire.NotFound) && !wire.Is(err, wire.Unverified):
-			p.cfg.Log.Debug("look for a lease", "err", err)
+			p.cfg.Log.Debug("cannot look up lease", "err", err)
 		case since.IsZero():
 			since = time.Now()
 		case time.Since(since) >= leaseTimeout:
-			p.cfg.Log.Warn("a run is given up", "job", l.signed.Value.Job.JobID(), "why", errUnpaid, "err", err)
-			l.cancel(errUnpaid)
+			p.cfg.Log.Warn("abandoning run", "job", l.signed.Value.Job.JobID(), "why", errLeaseNotLogged, "err", err)
+			l.cancel(errLeaseNotLogged)
 			return false
 		}
 	}
 }
 
-// stands proves that the log has a lease.
-func (p *Provider) stands(ctx context.Context, lease record.Signed[record.Lease]) error {
-	return p.ask(ctx, func(ctx context.Context, keeper record.NodeID) error {
+// verifyLogged verifies, with an inclusion proof, that a lease is in the ledger.
+func (p *Provider) verifyLogged(ctx context.Context, lease record.Signed[record.Lease]) error {
+	return p.tryKeepers(ctx, func(ctx context.Context, keeper record.NodeID) error {
 		found := false
-		err := p.proven(ctx, keeper, wire.QueryRequest{Lease: lease.Ref(), Kind: record.TypeLease, Limit: 1}, func(e record.Signed[record.Entry]) {
+		err := p.queryProven(ctx, keeper, wire.QueryRequest{Lease: lease.Ref(), Kind: record.TypeLease, Limit: 1}, func(e record.Signed[record.Entry]) {
 			found = found || e.Value.Lease != nil && e.Value.Lease.Ref() == lease.Ref()
 		})
 		if err == nil && !found {
@@ -80,8 +80,8 @@ func (p *Provider) stands(ctx context.Context, lease record.Signed[record.Lease]
 	})
 }
 
-// ask asks one keeper after the other until one gives a good answer.
-func (p *Provider) ask(ctx context.Context, do func(context.Context, record.NodeID) error) (err error) {
+// tryKeepers calls do for each keeper in turn until one call succeeds.
+func (p *Provider) tryKeepers(ctx context.Context, do func(context.Context, record.NodeID) error) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, advertEvery)
 	defer cancel()
 	for _, k := range p.cfg.Mesh.Keepers {
@@ -92,10 +92,9 @@ func (p *Provider) ask(ctx context.Context, do func(context.Context, record.Node
 	return err
 }
 
-// proven calls each with the entries that a keeper finds, once it has proven that they
-// stand in the log.
-func (p *Provider) proven(ctx context.Context, keeper record.NodeID, q wire.QueryRequest, each func(record.Signed[record.Entry])) error {
-	next := uint64(0) // each entry once
+// queryProven queries a keeper and calls each for every entry after verifying its inclusion proof.
+func (p *Provider) queryProven(ctx context.Context, keeper record.NodeID, q wire.QueryRequest, each func(record.Signed[record.Entry])) error {
+	next := uint64(0) // indexes must increase, so that a keeper cannot repeat an entry
 	for row, err := range wire.Stream(ctx, p.cfg.Open, keeper, wire.Query, q) {
 		if err != nil {
 			return err
@@ -110,7 +109,7 @@ func (p *Provider) proven(ctx context.Context, keeper record.NodeID, q wire.Quer
 			proven, err = tree.Check(proof, p.cfg.File)
 		}
 		if err == nil && proven.Index < next {
-			err = errors.New("it comes twice")
+			err = errors.New("duplicate entry")
 		}
 		if err != nil {
 			return wire.Refuse(wire.Unverified, fmt.Sprintf("entry %d: %v", row.Index, err))
@@ -121,15 +120,15 @@ func (p *Provider) proven(ctx context.Context, keeper record.NodeID, q wire.Quer
 	return nil
 }
 
-// leads reports whether a gateway supervises a job: the one that its tenant named, or the
-// one that the log proves to have adopted it last.
-func (p *Provider) leads(ctx context.Context, id record.NodeID, job record.Signed[record.Job]) bool {
+// supervises reports whether a gateway supervises a job, either because the tenant named it or because the ledger
+// proves that it was the last to adopt the job.
+func (p *Provider) supervises(ctx context.Context, id record.NodeID, job record.Signed[record.Job]) bool {
 	if job.Value.Delegate == id {
 		return true
 	}
 	var by record.NodeID
-	err := p.ask(ctx, func(ctx context.Context, keeper record.NodeID) error {
-		return p.proven(ctx, keeper, wire.QueryRequest{Job: job.Ref(), Kind: record.TypeAdopt}, func(e record.Signed[record.Entry]) { by = e.By() })
+	err := p.tryKeepers(ctx, func(ctx context.Context, keeper record.NodeID) error {
+		return p.queryProven(ctx, keeper, wire.QueryRequest{Job: job.Ref(), Kind: record.TypeAdopt}, func(e record.Signed[record.Entry]) { by = e.By() })
 	})
 	return err == nil && by == id
 }

@@ -12,69 +12,69 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A Sensor tells what is seen of the device. Ours are the processes of its workers. It is
-// called about once a second, never twice at once; what it cannot tell is policy.Unknown.
+// A Sensor reports the device's current usage. The ours argument lists the PIDs of the provider's own workers. Read
+// is called about once a second and never concurrently. It reports unavailable values as policy.Unknown.
 type Sensor interface {
 	Read(ours []int) (policy.Sight, error)
 }
 
-// ownerState is who has the device, why, and what it costs.
+// ownerState tracks who currently has the device, why, and at what price.
 type ownerState struct {
 	held        holders
 	command     policy.OwnerCommand
-	seen        policy.Sight
-	claim       policy.Claim
+	reading     policy.Sight
+	device      policy.Claim
 	price       priceState
 	history     history.Recorder
-	sensorError string // the last that was logged; watch's
+	sensorError string // last sensor error that was logged; used only by monitor
 }
 
-// lookEvery is how often the provider looks at device, calendar and clock.
-const lookEvery = time.Second
+// pollInterval is how often the provider reads the sensor and re-evaluates its policy.
+const pollInterval = time.Second
 
-// errReclaimed is why a run ends whose device its owner wants.
+// errReclaimed ends a run because the owner has reclaimed the device.
 var errReclaimed = errors.New(wire.LostToOwner)
 
-// watch looks at the device until ctx ends.
-func (p *Provider) watch(ctx context.Context) {
-	tick := time.NewTicker(lookEvery)
+// monitor polls the sensor and updates the device's state until ctx is cancelled.
+func (p *Provider) monitor(ctx context.Context) {
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
-	defer p.keepHistory(true)
+	defer p.flushHistory(true)
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			s := p.sight()
+			s := p.readSensor()
 			s.DiskFull = p.cfg.Blobs.Space(0) != nil
 			p.mu.Lock()
-			p.owner.seen = s
+			p.owner.reading = s
 			p.mu.Unlock()
-			p.look()
-			p.keepHistory(false)
+			p.reconcile()
+			p.flushHistory(false)
 		}
 	}
 }
 
-func (p *Provider) keepHistory(last bool) {
+func (p *Provider) flushHistory(last bool) {
 	for _, l := range p.owner.history.Take(last) {
 		if p.cfg.Dir == "" {
 			return
 		}
 		if err := history.Append(filepath.Join(p.cfg.Dir, history.Folder), l); err != nil {
-			p.cfg.Log.Warn("the device's history has a gap", "err", err)
+			p.cfg.Log.Warn("cannot write the device's history", "err", err)
 		}
 	}
 }
 
-// look does what follows from the last sight and the owner's word, even while a driver
-// hangs. What the owner takes back is free at once: nothing is asked of the runs.
-func (p *Provider) look() {
+// reconcile updates the device's state from the last sensor reading and the owner's command. It does not read the
+// sensor, so it works even while the driver hangs. Reclaiming the device cancels its runs without notice.
+func (p *Provider) reconcile() {
 	p.mu.Lock()
-	was, s := p.owner.claim, p.owner.seen
+	was, s := p.owner.device, p.owner.reading
 	s.At, s.Wish = p.now(), p.owner.command
-	p.owner.claim = p.nextClaimLocked(was, s)
-	is := p.owner.claim
+	p.owner.device = p.nextStateLocked(was, s)
+	is := p.owner.device
 	if is.State == policy.Free && p.cfg.Policy.Price != (policy.Price{}) {
 		p.cfg.Policy.Learn(&p.owner.price.demand, s, p.slots.running)
 	}
@@ -92,7 +92,7 @@ func (p *Provider) look() {
 	p.owner.history.Observe(p.cfg.Policy, s, is, running)
 	p.mu.Unlock()
 	if is.State == policy.Reclaimed && running == 0 {
-		p.cfg.Pool.Dismiss() // their device memory too is the owner's
+		p.cfg.Pool.Dismiss() // stop idle workers to release their device memory
 	}
 	for _, l := range leases {
 		l.cancel(fmt.Errorf("%w: %s", errReclaimed, is.Why))
@@ -103,13 +103,13 @@ func (p *Provider) look() {
 	}
 }
 
-// unseen is what is known without a sensor.
-var unseen = policy.Sight{Processes: policy.Unknown, Load: policy.Unknown, Celsius: policy.Unknown, Watts: policy.Unknown}
+// unknownReading is the reading used when there is no sensor.
+var unknownReading = policy.Sight{Processes: policy.Unknown, Load: policy.Unknown, Celsius: policy.Unknown, Watts: policy.Unknown}
 
-// sight is what the sensor shows.
-func (p *Provider) sight() policy.Sight {
+// readSensor returns the current sensor reading. If the sensor fails, the measurements are policy.Unknown.
+func (p *Provider) readSensor() policy.Sight {
 	if p.cfg.Sensor == nil {
-		return unseen
+		return unknownReading
 	}
 	s, err := p.cfg.Sensor.Read(p.cfg.Pool.Processes())
 	if err == nil {
@@ -119,29 +119,30 @@ func (p *Provider) sight() policy.Sight {
 		p.owner.sensorError = text
 		p.cfg.Log.Warn("the device's sensors cannot be read", "err", err)
 	}
-	blind := unseen
-	blind.Taken, blind.Cordoned = s.Taken, s.Cordoned
-	return blind
+	reading := unknownReading
+	reading.Taken, reading.Cordoned = s.Taken, s.Cordoned
+	return reading
 }
 
-// advertiseSoon advertises again soon.
+// advertiseSoon asks Run to send the next advert early.
 func (p *Provider) advertiseSoon() {
 	select {
-	case p.again <- struct{}{}:
+	case p.readvertise <- struct{}{}:
 	default:
 	}
 }
 
-// obey does what the owner asks by hand. A pause is answered once nothing runs any more.
-func (p *Provider) obey(ctx context.Context, _ wire.Caller, q wire.WishRequest) (wire.Offer, error) {
+// handleCommand applies the owner's sell, drain or pause command. A pause returns once nothing is running. The
+// command is not persisted, because a forgotten pause would look like a broken node after a restart.
+func (p *Provider) handleCommand(ctx context.Context, _ wire.Caller, q wire.WishRequest) (wire.Offer, error) {
 	command := policy.OwnerCommand(q.Wish)
 	if command > policy.Pause {
-		return wire.Offer{}, wire.Refuse(wire.Invalid, fmt.Sprintf("wish: %d is none", q.Wish))
+		return wire.Offer{}, wire.Refuse(wire.Invalid, fmt.Sprintf("wish: unknown command %d", q.Wish))
 	}
 	p.mu.Lock()
 	p.owner.command = command
 	p.mu.Unlock()
-	p.look()
+	p.reconcile()
 	for command == policy.Pause && p.busy() {
 		select {
 		case <-ctx.Done():
@@ -149,7 +150,7 @@ func (p *Provider) obey(ctx context.Context, _ wire.Caller, q wire.WishRequest) 
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
-	p.look()
+	p.reconcile()
 	o := p.Offer()
 	if o == nil {
 		return wire.Offer{}, wire.Refuse(wire.Unavailable, "wish: the device is not known yet")

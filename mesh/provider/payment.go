@@ -12,31 +12,32 @@ import (
 	"idlemesh/sandbox"
 )
 
-// A payment is how a run is paid as it goes on. Its lease's mu guards it.
+// A payment tracks the incremental payment of a run. The lease's mutex guards it.
 type payment struct {
 	claims  account.Tab
 	voucher record.Signed[record.Voucher] // the last one accepted
-	posted  uint32                        // number of the highest that this node has posted
-	reserve record.Amount                 // the lease's, and what it was topped up by
-	short   bool                          // the payer promises more than is known to be reserved
-	work    record.Work                   // done so far
-	stand   account.Stand
-	since   record.Millis // it stands so
+	// sequence number of the highest voucher that this node has posted to the ledger
+	posted  uint32
+	reserve record.Amount // the lease's reserve, including top-ups
+	short   bool          // a voucher exceeded the known reserve, so there may be a new top-up
+	work    record.Work   // work done so far
+	action  account.Stand
+	since   record.Millis // when action last changed
 }
 
 const (
-	interval     = 5_000       // milliseconds within which a gateway pays that listens
-	onCredit     = 15 * 60_000 // that a run goes on unpaid whose gateway is away
-	maxStall     = 10 * 60_000 // that a run stands still before it is ended
-	paymentEvery = 2 * time.Second
-	maxVouched   = 4096 // vouchers that come together
+	paymentDeadline = 5_000       // ms within which a connected gateway must pay
+	maxCreditTime   = 15 * 60_000 // ms that a run may continue unpaid while its gateway is disconnected
+	maxStall        = 10 * 60_000 // ms that a run may stay paused before it is ended
+	paymentEvery    = 2 * time.Second
+	maxVouchers     = 4096 // maximum vouchers per request
 )
 
 var (
-	// errOwed is why a run ends for which its gateway has stopped paying.
-	errOwed = errors.New("its work was not paid")
-	// errSpent is why a run ends that has stood still for want of funds. It is a limit like
-	// others: what was done is paid, and what was written is handed over.
+	// errUnpaidWork ends a run whose gateway has stopped paying.
+	errUnpaidWork = errors.New("its work was not paid")
+	// errSpent ends a run that stayed paused for lack of funds. It is treated like any other limit: the work is paid
+	// and the outputs are delivered.
 	errSpent = errors.New("the credits reserved for the task were used up, and the job was not topped up")
 )
 
@@ -44,24 +45,24 @@ func newPayment(l record.Signed[record.Lease]) payment {
 	return payment{reserve: l.Value.Reserve, claims: account.Tab{Paid: record.Voucher{Lease: l.Ref(), Epoch: l.Value.Epoch}}}
 }
 
-// paceLocked is how the lease is paid now.
-func (l *lease) paceLocked() account.Pace {
-	p := account.Pace{Rate: l.signed.Value.Rate, Reserve: l.payment.reserve, Interval: interval}
+// termsLocked returns the lease's current payment terms.
+func (l *lease) termsLocked() account.Pace {
+	p := account.Pace{Rate: l.signed.Value.Rate, Reserve: l.payment.reserve, Interval: paymentDeadline}
 	if len(l.feed.subscribers) == 0 {
-		p.Credit = onCredit
+		p.Credit = maxCreditTime
 	}
 	return p
 }
 
 // Used implements sandbox.UsageListener.
-func (r *run) Used(u sandbox.Usage) bool { return r.p.meter(r.l, r.p.worth(u)) }
+func (r *run) Used(u sandbox.Usage) bool { return r.p.meter(r.l, r.p.billableWork(u)) }
 
-// worth is what a run's usage comes to as work.
-func (p *Provider) worth(u sandbox.Usage) record.Work {
+// billableWork converts a run's resource usage to billable work.
+func (p *Provider) billableWork(u sandbox.Usage) record.Work {
 	return record.Work(u.Work) + p.cfg.Mesh.Params.GuestWork(u.Fuel)
 }
 
-// meter notes what a run has done, and reports whether it goes on.
+// meter records a run's work so far, and reports whether the run may continue.
 func (p *Provider) meter(l *lease, work record.Work) bool {
 	now := p.now()
 	l.mu.Lock()
@@ -69,23 +70,23 @@ func (p *Provider) meter(l *lease, work record.Work) bool {
 	t := &l.payment
 	t.work = work
 	t.claims.Claim(now, work)
-	if is := t.claims.Stand(l.paceLocked(), now, work); is != t.stand {
-		t.stand, t.since = is, now
+	if is := t.claims.Stand(l.termsLocked(), now, work); is != t.action {
+		t.action, t.since = is, now
 	}
-	if t.stand != account.Go && now-t.since > maxStall {
-		why := errOwed
-		if t.stand == account.Spent {
+	if t.action != account.Go && now-t.since > maxStall {
+		why := errUnpaidWork
+		if t.action == account.Spent {
 			why = errSpent
 		}
 		l.cancel(why)
 	}
-	return t.stand == account.Go
+	return t.action == account.Go
 }
 
-// take accepts vouchers for leases that run.
-func (p *Provider) take(_ context.Context, _ wire.Caller, q wire.PayRequest) (wire.Ack, error) {
-	if len(q.Vouchers) > maxVouched {
-		return wire.Ack{}, wire.Refuse(wire.Invalid, fmt.Sprintf("pay: %d vouchers: at most %d", len(q.Vouchers), maxVouched))
+// handleVouchers accepts a batch of vouchers for running leases.
+func (p *Provider) handleVouchers(_ context.Context, _ wire.Caller, q wire.PayRequest) (wire.Ack, error) {
+	if len(q.Vouchers) > maxVouchers {
+		return wire.Ack{}, wire.Refuse(wire.Invalid, fmt.Sprintf("pay: %d vouchers: at most %d", len(q.Vouchers), maxVouchers))
 	}
 	var refused error
 	vouchers, errs := record.OpenVouchers(q.Vouchers)
@@ -106,16 +107,16 @@ func (p *Provider) accept(v record.Signed[record.Voucher]) error {
 	l := p.leases.all[v.Value.Lease]
 	p.mu.Unlock()
 	if l == nil {
-		return errors.New("a voucher of no lease here")
+		return errors.New("voucher for an unknown lease")
 	}
 	if by := v.By(); by != l.signed.By() && by != l.job.By() {
-		return errors.New("a voucher that neither the tenant nor its delegate has signed")
+		return errors.New("voucher signed by neither the tenant nor its delegate")
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t := &l.payment
 	t.short = t.short || v.Value.Amount > t.reserve
-	if !t.claims.Take(l.paceLocked(), v.Value) {
+	if !t.claims.Take(l.termsLocked(), v.Value) {
 		return fmt.Errorf("voucher %d of %v for %v ms of work does not follow number %d of %v for %v ms",
 			v.Value.N, v.Value.Amount, v.Value.Work, t.claims.Paid.N, t.claims.Paid.Amount, t.claims.Paid.Work)
 	}
@@ -123,8 +124,8 @@ func (p *Provider) accept(v record.Signed[record.Voucher]) error {
 	return nil
 }
 
-// watchPayment sees to what the log has of a run's money until ctx ends: it looks for a top-up
-// where one is wanted, and posts the highest voucher where the gateway may not any more.
+// watchPayment monitors a run's payment until ctx is cancelled. It checks the ledger for top-ups when the reserve is
+// exhausted, and posts the highest voucher itself when the gateway is disconnected or has stopped paying.
 func (p *Provider) watchPayment(ctx context.Context, l *lease) {
 	tick := time.NewTicker(paymentEvery)
 	defer tick.Stop()
@@ -137,23 +138,23 @@ func (p *Provider) watchPayment(ctx context.Context, l *lease) {
 		l.mu.Lock()
 		t, away := l.payment, len(l.feed.subscribers) == 0
 		l.mu.Unlock()
-		if t.stand == account.Spent || t.short {
-			p.noted(l, p.raise(ctx, l))
+		if t.action == account.Spent || t.short {
+			p.logPaymentError(l, p.refreshReserve(ctx, l))
 		}
-		if (away || t.stand == account.Unpaid) && t.claims.Paid.N > t.posted {
-			p.noted(l, p.post(ctx, l, t.voucher))
+		if (away || t.action == account.Unpaid) && t.claims.Paid.N > t.posted {
+			p.logPaymentError(l, p.post(ctx, l, t.voucher))
 		}
 	}
 }
 
-func (p *Provider) noted(l *lease, err error) {
+func (p *Provider) logPaymentError(l *lease, err error) {
 	if err != nil {
-		p.cfg.Log.Debug("a run's money", "job", l.signed.Value.Job.JobID(), "err", err)
+		p.cfg.Log.Debug("cannot update a run's payment", "job", l.signed.Value.Job.JobID(), "err", err)
 	}
 }
 
-// post writes a voucher to the log, where it is paid whatever becomes of the lease. A
-// refusal is final: the lease has ended, or a higher one stands.
+// post writes a voucher to the ledger, which guarantees its payment however the lease ends. A rejection is final: the
+// lease has ended, or a higher voucher is already posted.
 func (p *Provider) post(ctx context.Context, l *lease, v record.Signed[record.Voucher]) error {
 	if p.cfg.Post == nil {
 		return nil
@@ -167,14 +168,14 @@ func (p *Provider) post(ctx context.Context, l *lease, v record.Signed[record.Vo
 	return err
 }
 
-// raise adds to a lease's reserve what the log proves that it was topped up by.
-func (p *Provider) raise(ctx context.Context, l *lease) error {
+// refreshReserve recomputes a lease's reserve from the top-ups that are proven to be in the ledger.
+func (p *Provider) refreshReserve(ctx context.Context, l *lease) error {
 	lease := l.signed.Ref()
-	return p.ask(ctx, func(ctx context.Context, keeper record.NodeID) error {
+	return p.tryKeepers(ctx, func(ctx context.Context, keeper record.NodeID) error {
 		sum := l.signed.Value.Reserve
-		err := p.proven(ctx, keeper, wire.QueryRequest{Lease: lease, Kind: record.TypeTopUp}, func(e record.Signed[record.Entry]) {
+		err := p.queryProven(ctx, keeper, wire.QueryRequest{Lease: lease, Kind: record.TypeTopUp}, func(e record.Signed[record.Entry]) {
 			if up := e.Value.TopUp; up != nil && up.Lease == lease {
-				sum += up.Amount // the ledger has refused what does not fit
+				sum += up.Amount // cannot overflow: the ledger rejects top-ups beyond the escrow
 			}
 		})
 		if err != nil {

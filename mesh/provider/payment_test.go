@@ -11,8 +11,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A counter is a provider's lease that nobody works on, at a clock of its own.
-type counter struct {
+// A paymentFixture is a lease with a simulated guest and a manual clock.
+type paymentFixture struct {
 	*testing.T
 	p      *Provider
 	l      *lease
@@ -21,12 +21,13 @@ type counter struct {
 	ended  error
 }
 
-func newCounter(t *testing.T) *counter {
-	c := &counter{T: t, p: start(t, 1), payer: newKey(t)}
+func newPaymentFixture(t *testing.T) *paymentFixture {
+	c := &paymentFixture{T: t, p: newTestProvider(t, 1), payer: newKey(t)}
 	begin := time.Now()
 	c.p.cfg.Now = func() time.Time { return begin.Add(time.Duration(c.second) * time.Second) }
 	c.p.cfg.Mesh.Params = record.DefaultParams()
-	signed, err := record.Sign(c.payer, record.Lease{Rate: 3600 * record.Credit, Reserve: 1000 * record.Credit}) // a credit a second
+	// one credit per second
+	signed, err := record.Sign(c.payer, record.Lease{Rate: 3600 * record.Credit, Reserve: 1000 * record.Credit})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,11 +37,11 @@ func newCounter(t *testing.T) *counter {
 	return c
 }
 
-// run lets the guest work for so long, as far as it may, and returns how long it did.
-func (c *counter) run(seconds int) (worked int) {
+// run advances the clock by seconds, and returns for how many of them the guest was allowed to work.
+func (c *paymentFixture) run(seconds int) (worked int) {
 	for range seconds {
 		c.second++
-		if c.l.payment.stand == account.Go {
+		if c.l.payment.action == account.Go {
 			c.l.payment.work += 1e9
 			worked++
 		}
@@ -49,28 +50,27 @@ func (c *counter) run(seconds int) (worked int) {
 	return worked
 }
 
-func (c *counter) pay(by identity.Key, v record.Voucher) error {
+func (c *paymentFixture) pay(by identity.Key, v record.Voucher) error {
 	c.Helper()
 	v.Lease = c.l.signed.Ref()
 	s, err := record.Sign(by, v)
 	if err != nil {
 		c.Fatal(err)
 	}
-	_, err = c.p.take(context.Background(), wire.Caller{}, wire.PayRequest{Vouchers: []record.Raw{s.Raw()}})
+	_, err = c.p.handleVouchers(context.Background(), wire.Caller{}, wire.PayRequest{Vouchers: []record.Raw{s.Raw()}})
 	return err
 }
 
-// TestOwedRunStandsStill: a guest stands still once its payer owes an interval's work, goes on when
-// it pays, and is ended when it does not.
-func TestOwedRunStandsStill(t *testing.T) {
-	c := newCounter(t)
-	if n := c.run(30); n != interval/1000+2 {
+// A guest pauses once its payment is overdue, resumes when it is paid, and is ended if it stays unpaid.
+func TestUnpaidRunPauses(t *testing.T) {
+	c := newPaymentFixture(t)
+	if n := c.run(30); n != paymentDeadline/1000+2 {
 		t.Errorf("it worked for %d s unpaid", n)
 	}
 	for name, v := range map[string]record.Voucher{
-		"a promise of less than the work": {N: 1, Work: 7e9, Amount: record.Credit},
-		"no number":                       {Work: 7e9, Amount: 7 * record.Credit},
-		"more than is reserved":           {N: 1, Work: 7e9, Amount: 1001 * record.Credit},
+		"amount below the work's price": {N: 1, Work: 7e9, Amount: record.Credit},
+		"no sequence number":            {Work: 7e9, Amount: 7 * record.Credit},
+		"more than is reserved":         {N: 1, Work: 7e9, Amount: 1001 * record.Credit},
 	} {
 		if err := c.pay(c.payer, v); !wire.Is(err, wire.Invalid) {
 			t.Errorf("%s: %v", name, err)
@@ -78,7 +78,7 @@ func TestOwedRunStandsStill(t *testing.T) {
 	}
 	good := record.Voucher{N: 1, Work: 7e9, Amount: 7 * record.Credit}
 	if err := c.pay(newKey(t), good); !wire.Is(err, wire.Invalid) {
-		t.Errorf("a stranger's: %v", err)
+		t.Errorf("voucher from an unrelated key: %v", err)
 	}
 	if n := c.run(30); n != 0 {
 		t.Errorf("it worked for %d s more", n)
@@ -89,32 +89,32 @@ func TestOwedRunStandsStill(t *testing.T) {
 	if err := c.pay(c.payer, good); !wire.Is(err, wire.Invalid) {
 		t.Errorf("replayed: %v", err)
 	}
-	if n := c.run(30); n == 0 || n > interval/1000+2 {
+	if n := c.run(30); n == 0 || n > paymentDeadline/1000+2 {
 		t.Errorf("paid once, it worked for %d s", n)
 	}
 	if c.ended != nil {
 		t.Errorf("ended: %v", c.ended)
 	}
-	if c.run(maxStall/1000 + 1); c.ended != errOwed {
+	if c.run(maxStall/1000 + 1); c.ended != errUnpaidWork {
 		t.Errorf("ended: %v", c.ended)
 	}
 }
 
-// TestPayerAway: a run goes on unpaid while its gateway is gone, for as long as credit goes.
-func TestPayerAway(t *testing.T) {
-	c := newCounter(t)
+// While its gateway is disconnected, a run continues unpaid for up to maxCreditTime.
+func TestRunContinuesWhileGatewayIsAway(t *testing.T) {
+	c := newPaymentFixture(t)
 	clear(c.l.feed.subscribers)
-	if n := c.run(2 * onCredit / 1000); n < onCredit/1000 || n > (onCredit+interval)/1000+2 {
+	if n := c.run(2 * maxCreditTime / 1000); n < maxCreditTime/1000 || n > (maxCreditTime+paymentDeadline)/1000+2 {
 		t.Errorf("it worked for %d s", n)
 	}
 }
 
-// TestTopUpIsProven: a payer's word alone, that more is reserved, pays nothing.
-func TestTopUpIsProven(t *testing.T) {
-	c := newCounter(t)
+// A voucher above the reserve is rejected unless the ledger proves a top-up.
+func TestTopUpMustBeProven(t *testing.T) {
+	c := newPaymentFixture(t)
 	c.l.payment.reserve = 3 * record.Credit
-	if n := c.run(10); n != 3 || c.l.payment.stand != account.Spent {
-		t.Errorf("it worked for %d s, and stands %d", n, c.l.payment.stand)
+	if n := c.run(10); n != 3 || c.l.payment.action != account.Spent {
+		t.Errorf("worked for %d s with action %d, want 3 s and Spent", n, c.l.payment.action)
 	}
 	if err := c.pay(c.payer, record.Voucher{N: 1, Work: 3e9, Amount: 4 * record.Credit}); !wire.Is(err, wire.Invalid) || !c.l.payment.short {
 		t.Errorf("more than is reserved: %v", err)

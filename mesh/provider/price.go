@@ -9,18 +9,19 @@ import (
 	"idlemesh/mesh/policy"
 )
 
-// priceState is what an ask that moves follows from.
+// priceState holds the inputs of dynamic pricing.
 type priceState struct {
 	demand     policy.Demand
-	advertised record.Amount // the least that a gateway may have as this node's ask
-	kept       record.Millis // when demand was last written; Run's
+	advertised record.Amount // lowest ask that any gateway may currently have on record for this node
+	savedAt    record.Millis // when demand was last saved; used only by Run
 }
 
-// keepDemandEvery is how much of what was learned a crash may take, in milliseconds.
-const keepDemandEvery = 10 * 60_000
+// saveDemandEvery is the interval, in milliseconds, at which the demand estimate is saved. A crash loses at most this
+// much.
+const saveDemandEvery = 10 * 60_000
 
-// askLocked is what a bid asks now. A gateway takes none above the advert, so demand raises
-// bids only after adverts.
+// askLocked returns the price to bid now. Gateways reject bids above the advertised ask, so a price increase takes
+// effect only after it has been advertised.
 func (p *Provider) askLocked(now record.Millis) record.Amount {
 	price := &p.owner.price
 	return max(p.cfg.Policy.Floor, min(p.cfg.Policy.Ask(price.demand, now), price.advertised))
@@ -28,7 +29,7 @@ func (p *Provider) askLocked(now record.Millis) record.Amount {
 
 func (p *Provider) demandFile() string { return filepath.Join(p.cfg.Dir, "demand.cbor") }
 
-// loadDemand reads what was learned before. Without a good file it is learned again.
+// loadDemand loads the saved demand estimate. If the file is missing or corrupt, the estimate starts from scratch.
 func (p *Provider) loadDemand() {
 	var d policy.Demand
 	if b, err := os.ReadFile(p.demandFile()); p.cfg.Dir != "" && err == nil && record.Decode(b, &d) == nil {
@@ -36,18 +37,18 @@ func (p *Provider) loadDemand() {
 	}
 }
 
-// keepDemand writes what was learned, unless that was done within so many milliseconds.
-func (p *Provider) keepDemand(within record.Millis) {
+// saveDemand saves the demand estimate, unless it was saved within the given number of milliseconds.
+func (p *Provider) saveDemand(within record.Millis) {
 	p.mu.Lock()
 	price := &p.owner.price
 	b, err := record.Encode(price.demand)
 	at := price.demand.At
 	p.mu.Unlock()
-	if p.cfg.Dir == "" || at <= price.kept+within {
+	if p.cfg.Dir == "" || at <= price.savedAt+within {
 		return
 	}
-	price.kept = at
+	price.savedAt = at
 	if err := cmp.Or(err, os.WriteFile(p.demandFile(), b, 0o600)); err != nil {
-		p.cfg.Log.Warn("what was learned of demand is not kept", "err", err)
+		p.cfg.Log.Warn("cannot save the demand estimate", "err", err)
 	}
 }

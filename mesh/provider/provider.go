@@ -1,9 +1,8 @@
-// Package provider sells a machine's idle windows: it advertises, bids, runs
-// leases in worker processes and signs receipts.
+// Package provider sells a machine's idle time. It advertises, bids, runs leases in worker processes and signs
+// receipts.
 //
-// What is for sale, when and for how much is mesh/policy's to say. The agent that
-// runs this package compiles no module and opens no device: it learns of the device
-// from a worker.
+// Package mesh/policy decides what is for sale, when and at what price. The provider's own process never compiles a
+// module or opens a device; it gets device information from a worker. A Provider is safe for concurrent use.
 package provider
 
 import (
@@ -26,56 +25,52 @@ import (
 	"idlemesh/sandbox"
 )
 
-// Config shapes a Provider.
+// Config configures a Provider.
 type Config struct {
-	// Required.
+	// These fields are required.
 	Key   identity.Key
 	Mesh  record.Mesh
 	Open  wire.Opener
 	Blobs *blob.Store
 	Pool  *sandbox.Pool
 
-	// File is the signed mesh file, under whose keys leases are looked for in the log.
-	// Zero means that they are not.
+	// File is the signed mesh file, whose keys verify that leases are in the ledger. Zero disables that check.
 	File record.Signed[record.Mesh]
-	// Post writes an entry of this node's to the log. Nil means that it writes none: then
-	// vouchers are worth what their gateway posts.
+	// Post writes one of this node's entries to the ledger. If it is nil, the provider relies on the gateway to post
+	// vouchers.
 	Post func(context.Context, record.Entry) error
-	// Dir keeps what must outlive a restart: receipts that a gateway has not settled.
-	// Empty means that nothing does.
+	// Dir stores state that must survive a restart, such as unsettled receipts. Empty disables persistence.
 	Dir string
-	// Bench is the file that keeps what was measured of the device. Empty means none.
+	// Bench is the path of the file that stores the device benchmark. Empty means that it is not stored.
 	Bench string
-	// Gauge is how long the device may be measured, about, when it is first for sale and
-	// the file has nothing that holds for it. Zero means not at all: a device that was
-	// not measured counts as the slowest.
+	// Gauge is the approximate time budget for benchmarking the device when it first goes on sale without a valid
+	// stored benchmark. Zero disables the benchmark, and an unmeasured device is advertised at the lowest speed.
 	Gauge time.Duration
-	// SaveEvery is how long a task works between two snapshots, if it can be saved at all.
-	// Zero means a minute.
+	// SaveEvery is the interval between snapshots of a task that supports them. Zero means one minute.
 	SaveEvery time.Duration
-	// Policy is what the owner sells. The zero value sells all, always.
+	// Policy says what the owner sells. The zero value sells the whole device at all times.
 	Policy policy.Policy
-	// Sensor watches the device. Nil means that nothing but windows and the owner's word
-	// takes it back.
+	// Sensor monitors the device. If it is nil, only the policy's windows and the owner's commands reclaim the
+	// device.
 	Sensor Sensor
-	// Now tells the time. Nil means time.Now.
+	// Now returns the current time. Nil means time.Now.
 	Now func() time.Time
 	// Log receives events. Nil means slog.Default().
 	Log *slog.Logger
 }
 
-// A Provider is safe for concurrent use.
+// A Provider sells one device. It is safe for concurrent use.
 type Provider struct {
-	cfg     Config
-	sealer  *identity.Sealer
-	opener  *identity.Opener
-	runs    sync.WaitGroup
-	journal *journal
-	again   chan struct{} // advertise soon: a gateway hung up, or there is news
+	cfg         Config
+	sealer      *identity.Sealer
+	opener      *identity.Opener
+	runs        sync.WaitGroup
+	journal     *journal
+	readvertise chan struct{} // requests an early advert after a state change or a gateway disconnect
 
-	mu     sync.Mutex      // one for all, since a bid is decided by all of them at once
-	life   context.Context // Run's; nil before it
-	closed bool            // nothing begins any more
+	mu     sync.Mutex      // guards all fields below, because a bid depends on all of them at once
+	runCtx context.Context // parent context of all runs; nil until Run starts
+	closed bool            // shutting down, so no new leases start
 	device record.Device
 	bench  benchState
 	owner  ownerState
@@ -84,11 +79,11 @@ type Provider struct {
 }
 
 const (
-	advertEvery = 10 * time.Second
-	advertAgain = time.Second // after a failure
-	advertLife  = 30_000      // milliseconds
-	bidLife     = 2_000       // milliseconds
-	ahead       = 24 * 3_600_000
+	advertEvery   = 10 * time.Second
+	advertRetry   = time.Second // retry delay after a failed advert
+	advertTTL     = 30_000      // milliseconds
+	bidTTL        = 2_000       // milliseconds
+	advertHorizon = 24 * 3_600_000
 )
 
 // New returns a provider in c.Mesh.
@@ -98,7 +93,7 @@ func New(c Config) (*Provider, error) {
 	}
 	c.Log = cmp.Or(c.Log, slog.Default())
 	c.SaveEvery = cmp.Or(c.SaveEvery, time.Minute)
-	c.Policy = whole(c.Policy)
+	c.Policy = withDefaults(c.Policy)
 	opener, err := identity.NewOpener(c.Key)
 	if err != nil {
 		return nil, fmt.Errorf("provider: %w", err)
@@ -107,36 +102,36 @@ func New(c Config) (*Provider, error) {
 	if err != nil {
 		return nil, fmt.Errorf("provider: journal of leases: %w", err)
 	}
-	p := &Provider{cfg: c, journal: j, sealer: identity.NewSealer(), opener: opener, again: make(chan struct{}, 1),
-		owner: ownerState{seen: unseen}, slots: slots{reserved: map[record.Ref]slotReservation{}},
-		leases: leaseTable{all: map[record.Ref]*lease{}, notes: notes, shown: map[record.Ref]record.Millis{}}}
+	p := &Provider{cfg: c, journal: j, sealer: identity.NewSealer(), opener: opener, readvertise: make(chan struct{}, 1),
+		owner: ownerState{reading: unknownReading}, slots: slots{reserved: map[record.Ref]slotReservation{}},
+		leases: leaseTable{all: map[record.Ref]*lease{}, recovered: notes, evidence: map[record.Ref]record.Millis{}}}
 	p.loadDemand()
 	return p, nil
 }
 
-// Close releases the provider's files. Nothing else may be in progress.
+// Close closes the provider's files. No other method may be running.
 func (p *Provider) Close() error { return p.journal.close() }
 
-// whole fills in what a policy leaves to the node.
-func whole(p policy.Policy) policy.Policy {
+// withDefaults fills in the policy's unset fields.
+func withDefaults(p policy.Policy) policy.Policy {
 	p.Slots = cmp.Or(p.Slots, uint32(runtime.NumCPU()))
 	return p
 }
 
-// Sell changes what the owner sells: bids and adverts follow at once, runs go on unless
-// their device is the owner's again.
+// Sell replaces the policy. Bids and adverts change immediately. Running tasks continue unless the new policy
+// reclaims the device.
 func (p *Provider) Sell(s policy.Policy) {
 	p.mu.Lock()
-	p.cfg.Policy = whole(s)
-	begun := p.life != nil
+	p.cfg.Policy = withDefaults(s)
+	begun := p.runCtx != nil
 	p.mu.Unlock()
 	if begun {
-		p.look()
+		p.reconcile()
 		p.advertiseSoon()
 	}
 }
 
-// Register answers a provider's verbs.
+// Register registers the provider's RPC handlers on m.
 func (p *Provider) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Solicit, p.bid)
 	wire.Handle(m, wire.Release, p.releaseBids)
@@ -146,15 +141,15 @@ func (p *Provider) Register(m *wire.Mux) {
 	wire.HandleStream(m, wire.Start, p.start)
 	wire.Handle(m, wire.Stop, p.stop)
 	wire.Handle(m, wire.Serve, p.serve)
-	wire.Handle(m, wire.Pay, p.take)
-	wire.Handle(m, wire.Wish, p.obey)
+	wire.Handle(m, wire.Pay, p.handleVouchers)
+	wire.Handle(m, wire.Wish, p.handleCommand)
 }
 
-// Run advertises until ctx ends, then ends every lease and waits for it.
+// Run advertises until ctx is cancelled, then ends all leases and waits for them.
 func (p *Provider) Run(ctx context.Context) error {
 	hello, err := p.cfg.Pool.Probe(ctx)
 	if ctx.Err() != nil {
-		return nil // it was stopped before it sold anything
+		return nil // cancelled during start-up
 	}
 	if err != nil {
 		return fmt.Errorf("provider: %w", err)
@@ -165,52 +160,52 @@ func (p *Provider) Run(ctx context.Context) error {
 	}
 	p.mu.Lock()
 	life, end := context.WithCancel(context.WithoutCancel(ctx))
-	p.life, p.bench.missing, p.bench.versions = life, hello.Layers, hello.Version
+	p.runCtx, p.bench.missing, p.bench.versions = life, hello.Layers, hello.Version
 	p.device = record.Device{Model: info.Model, Backend: info.Backend, VRAM: info.VRAM, Speed: 1, Simulated: info.Simulated}
 	if info.Simulated {
 		p.device.Speed = info.Speed
 	}
 	p.bench.hardware = hello.Hardware
 	p.mu.Unlock()
-	defer p.keepDemand(0)
-	defer p.wait(end)
-	p.look()
+	defer p.saveDemand(0)
+	defer p.shutdown(end)
+	p.reconcile()
 	var watch sync.WaitGroup
-	watch.Go(func() { p.watch(ctx) })
+	watch.Go(func() { p.monitor(ctx) })
 	watch.Go(func() { p.answerChallenges(ctx) })
 	defer watch.Wait()
-	told := map[record.NodeID]string{}
+	lastStatus := map[record.NodeID]string{}
 	for {
 		p.updateBench(ctx)
 		p.warnOfFloor()
-		p.followBookings(ctx)
+		p.refreshBookings(ctx)
 		next := time.After(advertEvery)
-		if !p.advertise(ctx, told) {
-			next = time.After(advertAgain)
+		if !p.advertise(ctx, lastStatus) {
+			next = time.After(advertRetry)
 		}
-		p.forget()
-		p.keepDemand(keepDemandEvery)
+		p.pruneLeases()
+		p.saveDemand(saveDemandEvery)
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-next:
-		case <-p.again:
-			select { // a gateway that restarts is not there at once
+		case <-p.readvertise:
+			select { // give a restarting gateway time to come back
 			case <-ctx.Done():
 				return nil
-			case <-time.After(advertAgain):
+			case <-time.After(advertRetry):
 			}
 		}
 	}
 }
 
-// wait returns once no lease runs and those who listened know, and lets none begin. Tasks
-// that can be saved are, before the others end.
-func (p *Provider) wait(end context.CancelFunc) {
+// shutdown stops accepting leases, lets tasks that support snapshots save one, and cancels the rest. It returns once
+// all leases have ended and their listeners have been told.
+func (p *Provider) shutdown(end context.CancelFunc) {
 	p.mu.Lock()
 	p.closed = true
 	p.mu.Unlock()
-	p.part()
+	p.snapshotAll()
 	end()
 	p.runs.Wait()
 	p.awaitListeners()
@@ -218,11 +213,11 @@ func (p *Provider) wait(end context.CancelFunc) {
 
 func (p *Provider) now() record.Millis { return record.At(p.cfg.Now()) }
 
-// Offer returns what is for sale now, nil before the device is known.
+// Offer returns the current offer, or nil if the device has not been probed yet.
 func (p *Provider) Offer() *wire.Offer {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.life == nil {
+	if p.runCtx == nil {
 		return nil
 	}
 	now := p.now()
@@ -232,9 +227,9 @@ func (p *Provider) Offer() *wire.Offer {
 	}
 	return &wire.Offer{Measured: measured, Device: p.device, Ask: p.askLocked(now), Region: p.cfg.Policy.Region, Tiers: p.cfg.Policy.Sells(),
 		Slots: p.cfg.Policy.Slots, Leases: p.slots.running, Open: p.openLocked(now), Windows: p.windowsLocked(now),
-		Done: p.leases.done, Grade: p.bench.missing, State: p.owner.claim.State.String(), Why: p.owner.claim.Why}
+		Done: p.leases.done, Grade: p.bench.missing, State: p.owner.device.State.String(), Why: p.owner.device.Why}
 }
 
 func (p *Provider) openLocked(now record.Millis) bool {
-	return p.owner.claim.State == policy.Free && p.cfg.Policy.OpenAt(now) && p.owner.held.at(now) == nil
+	return p.owner.device.State == policy.Free && p.cfg.Policy.OpenAt(now) && p.owner.held.at(now) == nil
 }

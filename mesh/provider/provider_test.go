@@ -25,8 +25,8 @@ func newKey(t *testing.T) identity.Key {
 	return k
 }
 
-// start returns a provider that believes itself running, with its blobs on disk.
-func start(t *testing.T, slots uint32) *Provider {
+// newTestProvider returns a provider with an on-disk blob store that behaves as if Run had been called.
+func newTestProvider(t *testing.T, slots uint32) *Provider {
 	t.Helper()
 	blobs, err := blob.Open(t.TempDir(), nil, blob.Config{})
 	if err != nil {
@@ -37,13 +37,13 @@ func start(t *testing.T, slots uint32) *Provider {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.life = t.Context()
+	p.runCtx = t.Context()
 	return p
 }
 
-// TestManyReads reads a chunk at a time from more blobs than a run may hold open.
-func TestManyReads(t *testing.T) {
-	p := start(t, 1)
+// TestOpenBlobsAreBounded reads a chunk at a time from more blobs than a run may hold open.
+func TestOpenBlobsAreBounded(t *testing.T) {
+	p := newTestProvider(t, 1)
 	r := &run{p: p, stop: func() {}, reads: map[string]record.Blob{}}
 	var names []string
 	for i := range 3 * maxOpened {
@@ -55,7 +55,7 @@ func TestManyReads(t *testing.T) {
 		if i%2 == 0 {
 			b.Key = make([]byte, 32)
 		}
-		names = append(names, r.name(b).Blob)
+		names = append(names, r.register(b).Blob)
 	}
 	for off := int64(0); off < 40<<10; off += 8 << 10 {
 		for i, name := range names {
@@ -80,10 +80,9 @@ func TestManyReads(t *testing.T) {
 	}
 }
 
-// TestOutputOfStoppedRun: what was printed before the tenant stopped the run is kept,
-// however much it is.
+// All output written before the tenant stops a run is stored, however large it is.
 func TestOutputOfStoppedRun(t *testing.T) {
-	p := start(t, 1)
+	p := newTestProvider(t, 1)
 	ctx, cancel := context.WithCancel(t.Context())
 	r := &run{p: p, ctx: ctx, outputs: map[string]record.Blob{}}
 	w, err := r.Create("stdout")
@@ -100,9 +99,9 @@ func TestOutputOfStoppedRun(t *testing.T) {
 	}
 }
 
-// TestBidWithMinWindow: whoever sells no short rests of a window sells the long ones.
+// A provider with a minimum window length still bids when enough of its window remains.
 func TestBidWithMinWindow(t *testing.T) {
-	p := start(t, 1)
+	p := newTestProvider(t, 1)
 	p.cfg.Policy.MinWindow = 1_800_000
 	gateway := newKey(t)
 	job, err := record.Sign(newKey(t), record.Job{Tier: record.Bronze, Delegate: gateway.ID(), Shards: 1})
@@ -115,10 +114,10 @@ func TestBidWithMinWindow(t *testing.T) {
 	}
 }
 
-// TestBidsAtOnce asks from many sides at once: no more bids than slots.
-func TestBidsAtOnce(t *testing.T) {
+// Concurrent solicitations never produce more bids than there are slots.
+func TestConcurrentBidsRespectSlots(t *testing.T) {
 	const slots = 5
-	p := start(t, slots)
+	p := newTestProvider(t, slots)
 	gateway, tenant := newKey(t), newKey(t)
 	job, err := record.Sign(tenant, record.Job{Tier: record.Bronze, Delegate: gateway.ID(), Shards: 1000})
 	if err != nil {
@@ -146,52 +145,52 @@ func TestBidsAtOnce(t *testing.T) {
 	}
 }
 
-// TestHostileFolder: a folder that lies is the tenant's fault, never the node's.
-func TestHostileFolder(t *testing.T) {
+// An invalid directory listing is reported as errBody, so that it counts against the tenant and not the node.
+func TestInvalidDirectoryInput(t *testing.T) {
 	pack := []sandbox.Input{{Blob: "x", Size: 100}}
 	for name, tc := range map[string]struct {
 		file record.TreeFile
 		ok   bool
 	}{
-		"whole pack":         {record.TreeFile{Path: "a/b", Size: 100}, true},
-		"empty, of no pack":  {record.TreeFile{Path: "a", Pack: 9}, true},
-		"leaves the folder":  {record.TreeFile{Path: "../a", Size: 1}, false},
-		"absolute":           {record.TreeFile{Path: "/a", Size: 1}, false},
-		"no name":            {record.TreeFile{Size: 1}, false},
-		"other pack":         {record.TreeFile{Path: "a", Pack: 1, Size: 1}, false},
-		"pack that wraps":    {record.TreeFile{Path: "a", Pack: 1<<32 - 1, Size: 1}, false},
-		"behind the pack":    {record.TreeFile{Path: "a", Offset: 101, Size: 1}, false},
-		"longer than it":     {record.TreeFile{Path: "a", Offset: 99, Size: 2}, false},
-		"sum that overflows": {record.TreeFile{Path: "a", Offset: 50, Size: 1<<64 - 10}, false},
+		"whole pack":               {record.TreeFile{Path: "a/b", Size: 100}, true},
+		"empty file needs no pack": {record.TreeFile{Path: "a", Pack: 9}, true},
+		"path traversal":           {record.TreeFile{Path: "../a", Size: 1}, false},
+		"absolute":                 {record.TreeFile{Path: "/a", Size: 1}, false},
+		"no name":                  {record.TreeFile{Size: 1}, false},
+		"unknown pack":             {record.TreeFile{Path: "a", Pack: 1, Size: 1}, false},
+		"maximum pack index":       {record.TreeFile{Path: "a", Pack: 1<<32 - 1, Size: 1}, false},
+		"offset beyond the pack":   {record.TreeFile{Path: "a", Offset: 101, Size: 1}, false},
+		"extends beyond the pack":  {record.TreeFile{Path: "a", Offset: 99, Size: 2}, false},
+		"sum that overflows":       {record.TreeFile{Path: "a", Offset: 50, Size: 1<<64 - 10}, false},
 	} {
-		if _, err := lies(tc.file, pack); (err == nil) != tc.ok || err != nil && !errors.Is(err, errBody) {
+		if _, err := locate(tc.file, pack); (err == nil) != tc.ok || err != nil && !errors.Is(err, errBody) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	r := &run{p: start(t, 1), reads: map[string]record.Blob{}}
+	r := &run{p: newTestProvider(t, 1), reads: map[string]record.Blob{}}
 	ref, err := r.p.cfg.Blobs.PutBytes([]byte("no tree"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for name, b := range map[string]record.Blob{
-		"no CBOR":     {Ref: ref, Size: 7},
-		"too long":    {Ref: ref, Size: 1 << 40},
-		"bad key":     {Ref: ref, Size: 7, Key: []byte("short")},
-		"other bytes": {Ref: ref, Size: 7, Key: make([]byte, 32)},
+		"no CBOR":   {Ref: ref, Size: 7},
+		"too long":  {Ref: ref, Size: 1 << 40},
+		"bad key":   {Ref: ref, Size: 7, Key: []byte("short")},
+		"wrong key": {Ref: ref, Size: 7, Key: make([]byte, 32)},
 	} {
-		if err := r.unfold(record.Input{Name: "x", Dir: true, Blob: b}, map[string]sandbox.Input{}); !errors.Is(err, errBody) {
+		if err := r.expandDir(record.Input{Name: "x", Dir: true, Blob: b}, map[string]sandbox.Input{}); !errors.Is(err, errBody) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 }
 
-// TestEndedLeases: a receipt that nobody heard waits for a day, others for ten minutes.
-func TestEndedLeases(t *testing.T) {
-	p := start(t, 1)
+// An ended lease is kept for a day if its receipt was not delivered, and for ten minutes otherwise.
+func TestEndedLeasesExpire(t *testing.T) {
+	p := newTestProvider(t, 1)
 	now := time.Now()
 	p.cfg.Now = func() time.Time { return now }
-	for i, told := range []bool{true, false} {
-		l := &lease{finish: make(chan struct{}), result: result{endedAt: p.now(), told: told}}
+	for i, delivered := range []bool{true, false} {
+		l := &lease{finish: make(chan struct{}), result: result{endedAt: p.now(), delivered: delivered}}
 		close(l.finish)
 		p.leases.all[record.Ref{byte(i)}] = l
 	}
@@ -200,15 +199,15 @@ func TestEndedLeases(t *testing.T) {
 		left  int
 	}{{9 * time.Minute, 2}, {2 * time.Minute, 1}, {23 * time.Hour, 1}, {time.Hour, 0}} {
 		now = now.Add(step.after)
-		if p.forget(); len(p.leases.all) != step.left {
-			t.Errorf("%v later %d leases answer, want %d", step.after, len(p.leases.all), step.left)
+		if p.pruneLeases(); len(p.leases.all) != step.left {
+			t.Errorf("%v later, %d leases are kept, want %d", step.after, len(p.leases.all), step.left)
 		}
 	}
 }
 
-// TestLateListener hears how far the run is, what follows, and the end.
+// A listener that attaches late receives the latest progress and the final event.
 func TestLateListener(t *testing.T) {
-	p := start(t, 1)
+	p := newTestProvider(t, 1)
 	key := newKey(t)
 	job, err := record.Sign(key, record.Job{Delegate: key.ID()})
 	if err != nil {
@@ -220,8 +219,8 @@ func TestLateListener(t *testing.T) {
 	}
 	l := &lease{signed: signed, job: job, feed: feed{subscribers: map[chan *wire.LeaseEvent]bool{}}, finish: make(chan struct{})}
 	p.leases.all[signed.Ref()] = l
-	l.say(wire.LeaseEvent{Done: 3, Total: 9})
-	l.say(wire.LeaseEvent{Channel: wire.Stdout, Data: []byte("x")})
+	l.publish(wire.LeaseEvent{Done: 3, Total: 9})
+	l.publish(wire.LeaseEvent{Channel: wire.Stdout, Data: []byte("x")})
 	receipt := record.Signed[record.Receipt]{}
 	l.result.end = &wire.LeaseEvent{Receipt: &receipt}
 	close(l.finish)
@@ -230,21 +229,21 @@ func TestLateListener(t *testing.T) {
 		got = append(got, e)
 		return nil
 	})
-	if err != nil || len(got) != 2 || got[0].Done != 3 || got[1].Receipt == nil || !l.result.told {
-		t.Errorf("heard %+v, %v, told %v", got, err, l.result.told)
+	if err != nil || len(got) != 2 || got[0].Done != 3 || got[1].Receipt == nil || !l.result.delivered {
+		t.Errorf("received %+v, %v; delivered: %v", got, err, l.result.delivered)
 	}
-	l.result.told = false
+	l.result.delivered = false
 	gone := errors.New("hung up")
 	err = p.start(t.Context(), wire.Caller{ID: key.ID()}, wire.StartRequest{Lease: signed}, func(wire.LeaseEvent) error { return gone })
-	if !errors.Is(err, gone) || l.result.told {
-		t.Errorf("a listener who left: %v, told %v", err, l.result.told)
+	if !errors.Is(err, gone) || l.result.delivered {
+		t.Errorf("disconnected listener: %v; delivered: %v", err, l.result.delivered)
 	}
 }
 
-// TestPaidItsAsk holds that a winner who is paid just what it asks starts the run, also where
-// its speed does not divide the ask, and that one who is paid less does not.
-func TestPaidItsAsk(t *testing.T) {
-	p := start(t, 1)
+// A lease at exactly the bid's ask is accepted, even if the device speed does not divide the ask evenly. A lease at a
+// lower rate is rejected.
+func TestLeaseRateMustCoverAsk(t *testing.T) {
+	p := newTestProvider(t, 1)
 	job := signed(t, record.Job{Shards: 1})
 	for _, speed := range []uint32{0, 1, 3, 7, 1000, 1111, 2999} {
 		bid, err := record.Sign(p.cfg.Key, record.Bid{Job: job.Ref(), Ask: 100_001, Device: record.Device{Speed: speed}})
@@ -253,11 +252,11 @@ func TestPaidItsAsk(t *testing.T) {
 		}
 		l := record.Lease{Bid: bid, Job: job.Ref(), Reserve: 1, Rate: bid.Value.Device.Rate(bid.Value.Ask)}
 		h := slotReservation{job: job, expires: p.now() + 60_000}
-		if err := p.refuseLocked(signed(t, l), h); err != nil {
+		if err := p.validateLocked(signed(t, l), h); err != nil {
 			t.Errorf("speed %d: %v", speed, err)
 		}
 		l.Rate--
-		if err := p.refuseLocked(signed(t, l), h); !wire.Is(err, wire.Invalid) {
+		if err := p.validateLocked(signed(t, l), h); !wire.Is(err, wire.Invalid) {
 			t.Errorf("speed %d, for less than asked: %v", speed, err)
 		}
 	}

@@ -10,10 +10,9 @@ import (
 	"idlemesh/mesh/blob"
 )
 
-// maxOpened is how many blobs a run holds open. A worker asks for one chunk after
-// another, of any of thousands of files: with a reader for each the node would soon
-// have no descriptor left, and with a new one for each chunk it would check a blob's
-// hashes over and over.
+// maxOpened is the size of a run's LRU cache of open blobs. A worker may read chunks from thousands of files. Keeping
+// them all open would exhaust file descriptors, and reopening a blob for each chunk would verify its hashes
+// repeatedly.
 const maxOpened = 32
 
 type opened struct {
@@ -21,8 +20,8 @@ type opened struct {
 	*blob.Reader
 }
 
-// at returns what reads b's content. It is valid until the next call.
-func (r *run) at(b record.Blob) (io.ReaderAt, error) {
+// openBlob returns a reader of b's decrypted content. The reader is valid until the next call.
+func (r *run) openBlob(b record.Blob) (io.ReaderAt, error) {
 	if b.Size == 0 {
 		return bytes.NewReader(nil), nil
 	}
@@ -54,7 +53,7 @@ func (r *run) reader(ref record.Ref) (*blob.Reader, error) {
 	return at, nil
 }
 
-// close gives back what the run has read, and sends no more snapshots of it.
+// close stops snapshot uploads and closes the run's open blobs.
 func (r *run) close() {
 	r.stop()
 	r.senders.Wait()

@@ -12,7 +12,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// refs names what the run has written.
+// refs returns the hashes of the run's outputs.
 func (r *run) refs() []record.Ref {
 	var refs []record.Ref
 	for _, b := range r.outputs {
@@ -21,45 +21,44 @@ func (r *run) refs() []record.Ref {
 	return refs
 }
 
-// shortRun is how short a run is, with all that it had to fetch, that a restart repeats: to note its
-// receipt would take longer.
+// shortRun is the duration, including staging, below which a run's receipt is not journaled. Repeating such a run
+// after a crash is cheaper than the fsync.
 const shortRun = 50 // ms
 
-// deliver hands over what a run came to and returns its receipt. All that a restart
-// would need is on disk first, in syncs beside each other: nobody is told of a receipt
-// that a crash could take back, but for that of a fleeting run.
+// deliver persists a run's results, uploads them and returns the signed receipt. The journal entry and the outputs
+// are synced in parallel before the receipt is sent, so a crash cannot lose a reported receipt. Runs shorter than
+// shortRun are the exception.
 func (p *Provider) deliver(ctx context.Context, l *lease, gateway record.NodeID, r record.Receipt, outputs []record.Ref, sealed []byte) (wire.LeaseEvent, error) {
 	ran, until := p.now(), (p.now() + l.job.Value.Retention).WholeHour()
-	notes := r.Phases.Stage+r.Phases.Run >= shortRun
+	useJournal := r.Phases.Stage+r.Phases.Run >= shortRun
 	var (
-		wg            sync.WaitGroup
-		noted, pinned error
+		wg                 sync.WaitGroup
+		errJournal, errPin error
 	)
-	if notes {
+	if useJournal {
 		wg.Go(func() {
-			noted = p.journal.write(note{Lease: l.signed, Job: l.job, Receipt: &r, Outputs: outputs, At: ran})
+			errJournal = p.journal.write(journalEntry{Lease: l.signed, Job: l.job, Receipt: &r, Outputs: outputs, At: ran})
 		})
 	}
 	if len(outputs) > 0 {
-		wg.Go(func() { pinned = p.cfg.Blobs.PinAll(until, outputs...) })
+		wg.Go(func() { errPin = p.cfg.Blobs.PinAll(until, outputs...) })
 	}
-	_, kept := p.cfg.Blobs.PutAll(until, sealed)
+	_, errPut := p.cfg.Blobs.PutAll(until, sealed)
 	wg.Wait()
-	if noted != nil {
-		p.cfg.Log.Warn("the receipt would not outlive a restart", "lease", l.signed.Ref(), "err", noted)
+	if errJournal != nil {
+		p.cfg.Log.Warn("cannot journal the receipt", "lease", l.signed.Ref(), "err", errJournal)
 	}
 	l.mu.Lock()
-	l.result.noted = notes
+	l.result.journaled = useJournal
 	l.mu.Unlock()
-	if err := errors.Join(kept, pinned); err != nil {
-		return wire.LeaseEvent{}, lost(fmt.Errorf("keep the outputs: %w", err))
+	if err := errors.Join(errPut, errPin); err != nil {
+		return wire.LeaseEvent{}, lost(fmt.Errorf("store the outputs: %w", err))
 	}
-	return p.handOver(ctx, l, gateway, r, outputs, sealed)
+	return p.uploadAndSign(ctx, l, gateway, r, outputs, sealed)
 }
 
-// handOver puts the outputs on a second holder, the gateway, before the receipt says
-// that they are there.
-func (p *Provider) handOver(ctx context.Context, l *lease, gateway record.NodeID, r record.Receipt, outputs []record.Ref, sealed []byte) (wire.LeaseEvent, error) {
+// uploadAndSign uploads the outputs to the gateway before it signs the receipt, so that they exist on two nodes.
+func (p *Provider) uploadAndSign(ctx context.Context, l *lease, gateway record.NodeID, r record.Receipt, outputs []record.Ref, sealed []byte) (wire.LeaseEvent, error) {
 	begin := p.now()
 	l.mu.Lock()
 	l.result.outputs = append(outputs[:len(outputs):len(outputs)], r.Outputs)
@@ -70,10 +69,10 @@ func (p *Provider) handOver(ctx context.Context, l *lease, gateway record.NodeID
 	} else {
 		sealed = nil
 	}
-	if gateway != p.cfg.Key.ID() { // else it is one store
+	if gateway != p.cfg.Key.ID() { // a gateway on this node shares the blob store
 		err := p.push(ctx, send, gateway)
-		if noRoom(err) { // it pays all the same, and fetches them once it can
-			p.cfg.Log.Warn("outputs stay here", "gateway", gateway.Short(), "err", err)
+		if isOutOfSpace(err) { // the gateway still pays, and fetches the outputs once it has space
+			p.cfg.Log.Warn("gateway is out of space; keeping the outputs on this node", "gateway", gateway.Short(), "err", err)
 			l.mu.Lock()
 			l.result.unsent = true
 			l.mu.Unlock()
@@ -87,47 +86,47 @@ func (p *Provider) handOver(ctx context.Context, l *lease, gateway record.NodeID
 	return wire.LeaseEvent{Receipt: &s, Manifest: sealed}, err
 }
 
-// noRoom reports whether a gateway has refused a blob for want of room.
-func noRoom(err error) bool { return errors.Is(err, blob.ErrFull) || errors.Is(err, blob.ErrQuota) }
+// isOutOfSpace reports whether a gateway refused a blob because of a full disk or quota.
+func isOutOfSpace(err error) bool {
+	return errors.Is(err, blob.ErrFull) || errors.Is(err, blob.ErrQuota)
+}
 
-// leave notes that the node's orderly stop ended a run: should its gateway ask for the
-// lease again, which it does where both were stopped, the run begins anew under it, and
-// the job has lost no attempt.
-func (p *Provider) leave(ctx context.Context, l *lease) {
+// journalShutdown records that a graceful shutdown interrupted a run. If the gateway requests the lease again, as it
+// does when both were restarted, the run restarts under the same lease and the job loses no attempt.
+func (p *Provider) journalShutdown(ctx context.Context, l *lease) {
 	l.mu.Lock()
-	noted := l.result.noted
+	journaled := l.result.journaled
 	l.mu.Unlock()
-	if noted || ctx.Err() == nil || context.Cause(ctx) == errStopped || gone(ctx) != errClosing {
+	if journaled || ctx.Err() == nil || context.Cause(ctx) == errStopped || cancelReason(ctx) != errShuttingDown {
 		return
 	}
-	if err := p.journal.write(note{Lease: l.signed, Job: l.job, Left: true, At: p.now()}); err != nil {
-		p.cfg.Log.Warn("a run cannot go on after the restart", "lease", l.signed.Ref(), "err", err)
+	if err := p.journal.write(journalEntry{Lease: l.signed, Job: l.job, Left: true, At: p.now()}); err != nil {
+		p.cfg.Log.Warn("cannot journal an interrupted run; it will not resume after a restart", "lease", l.signed.Ref(), "err", err)
 	}
 }
 
-// resumeLocked goes on with a lease from before a restart: its receipt is told again, or
-// its run begins anew.
-func (p *Provider) resumeLocked(c wire.Caller, q wire.StartRequest, n note) (*lease, error) {
+// resumeLocked continues a lease recovered from the journal. It resends the receipt, or restarts an interrupted run.
+func (p *Provider) resumeLocked(c wire.Caller, q wire.StartRequest, n journalEntry) (*lease, error) {
 	switch {
-	case !serves(c.ID, n.Job, n.Lease):
+	case !isParty(c.ID, n.Job, n.Lease):
 		return nil, wire.Refuse(wire.Denied, "start: another gateway's lease")
-	case p.life == nil:
+	case p.runCtx == nil:
 		return nil, wire.Refuse(wire.Unavailable, "start: the node is starting")
-	case p.life.Err() != nil || p.closed:
-		return nil, lost(errClosing)
+	case p.runCtx.Err() != nil || p.closed:
+		return nil, lost(errShuttingDown)
 	case n.Receipt == nil && !n.Left:
 		return nil, wire.Refuse(wire.NotFound, "start: the run was lost with the node")
-	case n.Receipt == nil && p.owner.claim.State == policy.Reclaimed:
-		return nil, lost(fmt.Errorf("%w: %s", errReclaimed, p.owner.claim.Why))
+	case n.Receipt == nil && p.owner.device.State == policy.Reclaimed:
+		return nil, lost(fmt.Errorf("%w: %s", errReclaimed, p.owner.device.Why))
 	}
-	delete(p.leases.notes, n.Lease.Ref())
+	delete(p.leases.recovered, n.Lease.Ref())
 	if n.Receipt == nil {
-		return p.beginLocked(n.Lease, n.Job, p.fraction(n.Job.Value), func(ctx context.Context, l *lease) (wire.LeaseEvent, error) {
-			// Once only, should the run be what ends the node without order.
-			if err := p.journal.write(note{Lease: n.Lease, Job: n.Job, At: p.now()}); err != nil {
+		return p.beginLocked(n.Lease, n.Job, p.vramShare(n.Job.Value), func(ctx context.Context, l *lease) (wire.LeaseEvent, error) {
+			// Clear the Left flag first, so that a run that crashes the node is restarted only once.
+			if err := p.journal.write(journalEntry{Lease: n.Lease, Job: n.Job, At: p.now()}); err != nil {
 				return wire.LeaseEvent{}, lost(err)
 			}
-			return p.work(ctx, l, q, c.ID)
+			return p.execute(ctx, l, q, c.ID)
 		}), nil
 	}
 	return p.beginLocked(n.Lease, n.Job, 0, func(ctx context.Context, l *lease) (wire.LeaseEvent, error) {
@@ -135,7 +134,7 @@ func (p *Provider) resumeLocked(c wire.Caller, q wire.StartRequest, n note) (*le
 		if err != nil {
 			return wire.LeaseEvent{}, lost(fmt.Errorf("the run was lost with the node: %w", err))
 		}
-		return p.handOver(ctx, l, c.ID, *n.Receipt, n.Outputs, sealed)
+		return p.uploadAndSign(ctx, l, c.ID, *n.Receipt, n.Outputs, sealed)
 	}), nil
 }
 

@@ -15,7 +15,7 @@ import (
 	"idlemesh/sandbox"
 )
 
-// pipe opens streams to one store.
+// A pipe opens in-memory streams to one blob store.
 type pipe struct {
 	to   *blob.Store
 	from record.NodeID
@@ -27,8 +27,7 @@ func (p pipe) Open(ctx context.Context, _ record.NodeID, _ string) (io.ReadWrite
 	return here, nil
 }
 
-// TestFullGateway: a gateway that has no room is told the receipt all the same, and finds
-// the outputs where they are.
+// A gateway that is out of space still gets the receipt, and can fetch the outputs from the provider later.
 func TestFullGateway(t *testing.T) {
 	yes := func(record.NodeID, record.Ref, bool) bool { return true }
 	for name, c := range map[string]blob.Config{
@@ -36,7 +35,7 @@ func TestFullGateway(t *testing.T) {
 		"share": {May: yes, Room: func(record.NodeID, record.Ref, int64) bool { return false }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := start(t, 1)
+			p := newTestProvider(t, 1)
 			gateway, err := blob.Open("", nil, c)
 			if err != nil {
 				t.Fatal(err)
@@ -49,7 +48,7 @@ func TestFullGateway(t *testing.T) {
 				t.Fatal(err)
 			}
 			me := newKey(t).ID()
-			n := noteOf(t, 1)
+			n := entryFor(t, 1)
 			n.Job = signed(t, record.Job{Delegate: me})
 			l := &lease{signed: n.Lease, job: n.Job}
 			sealed := []byte("sealed")
@@ -57,23 +56,23 @@ func TestFullGateway(t *testing.T) {
 			r.Outputs = blob.Sum(sealed)
 			e, err := p.deliver(t.Context(), l, me, r, []record.Ref{out}, sealed)
 			if err != nil || e.Receipt == nil || e.Receipt.Value.Outputs != r.Outputs || gateway.Has(out) {
-				t.Fatalf("told %+v, %v", e, err)
+				t.Fatalf("deliver returned %+v, %v", e, err)
 			}
 			p.leases.all[n.Lease.Ref()] = l
-			l.result.told = true
+			l.result.delivered = true
 			if !p.MayRead(me, out) || !p.MayRead(me, r.Outputs) || p.MayRead(record.NodeID{9}, out) {
-				t.Error("the gateway, and nobody else, may fetch them")
+				t.Error("want the gateway, and no other peer, to be able to read the outputs")
 			}
-			if l.until() < l.result.endedAt+keepUntold {
-				t.Error("they are forgotten in minutes")
+			if l.expiry() < l.result.endedAt+undeliveredTTL {
+				t.Error("the lease expires too soon for the gateway to fetch its outputs")
 			}
 		})
 	}
 }
 
-// TestMetricsThatAreNoNumbers are left out of the manifest.
-func TestMetricsThatAreNoNumbers(t *testing.T) {
-	p := start(t, 1)
+// NaN and infinite metrics are omitted from the manifest.
+func TestNonFiniteMetricsAreOmitted(t *testing.T) {
+	p := newTestProvider(t, 1)
 	tenant := newKey(t)
 	job, err := record.Sign(tenant, record.Job{})
 	if err != nil {
@@ -98,17 +97,16 @@ func TestMetricsThatAreNoNumbers(t *testing.T) {
 	}
 }
 
-// TestProgressFlood: listeners hear of progress a few times a second, and the newest in
-// the end.
+// Progress events are rate-limited, and the latest one is retained.
 func TestProgressFlood(t *testing.T) {
 	l := &lease{feed: feed{subscribers: map[chan *wire.LeaseEvent]bool{}}}
 	c := make(chan *wire.LeaseEvent, maxQueued)
 	l.feed.subscribers[c] = true
 	begin := time.Now()
 	for i := range 100_000 {
-		l.say(wire.LeaseEvent{Done: uint64(i)})
+		l.publish(wire.LeaseEvent{Done: uint64(i)})
 	}
 	if most := int(time.Since(begin)/progressInterval) + 2; len(c) > most || len(c) == 0 || l.feed.last.Done != 99_999 {
-		t.Errorf("%d events were told, at most %d should; the newest is %d", len(c), most, l.feed.last.Done)
+		t.Errorf("sent %d events, want at most %d; the latest is %d", len(c), most, l.feed.last.Done)
 	}
 }

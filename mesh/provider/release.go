@@ -6,7 +6,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// releaseBids frees the slots of bids that have lost, on the word of the gateway that asked for them.
+// releaseBids frees the slots of losing bids. Only the gateway that solicited a bid may release it.
 func (p *Provider) releaseBids(_ context.Context, c wire.Caller, q wire.ReleaseRequest) (wire.Ack, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

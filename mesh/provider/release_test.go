@@ -7,9 +7,9 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// TestRelease: only the gateway that was given a bid frees its slot, and only once.
+// Only the gateway that solicited a bid can release its slot, and releasing it again has no effect.
 func TestRelease(t *testing.T) {
-	p, gateway, other := start(t, 2), wire.Caller{ID: newKey(t).ID()}, wire.Caller{ID: newKey(t).ID()}
+	p, gateway, other := newTestProvider(t, 2), wire.Caller{ID: newKey(t).ID()}, wire.Caller{ID: newKey(t).ID()}
 	job, err := record.Sign(newKey(t), record.Job{Tier: record.Bronze, Delegate: gateway.ID, Shards: 2})
 	if err != nil {
 		t.Fatal(err)

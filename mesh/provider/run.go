@@ -23,28 +23,28 @@ import (
 	"idlemesh/sandbox"
 )
 
-// A run is the Host of one lease: inputs from blobs, outputs into blobs, events to
-// the listeners.
+// A run is the sandbox.Host of one lease. It reads inputs from blobs, writes outputs to blobs, and publishes events
+// to the lease's listeners.
 type run struct {
 	p     *Provider
 	l     *lease
-	ctx   context.Context // ends with the run
+	ctx   context.Context // cancelled when the run ends
 	stop  context.CancelFunc
 	reads map[string]record.Blob
 
 	mu      sync.Mutex
 	outputs map[string]record.Blob
-	said    [wire.Log + 1]uint64
-	root    record.Ref // of the transcript
-	saves
-	opened []opened // the one read last at the end
+	offsets [wire.Log + 1]uint64
+	root    record.Ref // hash of the transcript
+	snapshotState
+	opened []opened // LRU cache of open blobs, most recently used last
 }
 
-// errBody says that the tenant has described something that cannot be. The node is not
-// to blame, and must not be: else a tenant could ruin any node's standing.
-var errBody = errors.New("the job does not make sense")
+// errBody marks an invalid job body. Such a failure must not count against the node, or a tenant could ruin any
+// node's reputation.
+var errBody = errors.New("invalid job")
 
-func (p *Provider) open(sealed []byte, job record.Signed[record.Job]) (body record.Body, err error) {
+func (p *Provider) openBody(sealed []byte, job record.Signed[record.Job]) (body record.Body, err error) {
 	plain, err := p.opener.Open(sealed, wire.SealBody)
 	if err == nil {
 		err = record.Decode(plain, &body)
@@ -55,10 +55,10 @@ func (p *Provider) open(sealed []byte, job record.Signed[record.Job]) (body reco
 	return body, nil
 }
 
-// stage fetches what the job needs and says it in the sandbox's words.
+// stage downloads the job's module, inputs and snapshot, and builds its sandbox.Spec.
 func (p *Provider) stage(ctx context.Context, l *lease, body record.Body, q wire.StartRequest, gateway record.NodeID) (*run, sandbox.Spec, error) {
 	ctx, stop := context.WithCancel(ctx)
-	r := &run{p: p, l: l, ctx: ctx, stop: stop, reads: map[string]record.Blob{}, outputs: map[string]record.Blob{}, saves: saves{gateway: gateway}}
+	r := &run{p: p, l: l, ctx: ctx, stop: stop, reads: map[string]record.Blob{}, outputs: map[string]record.Blob{}, snapshotState: snapshotState{gateway: gateway}}
 	s := sandbox.Spec{Inputs: map[string]sandbox.Input{}, Args: body.Args, Env: map[string]string{}, Record: body.Record,
 		Seed:   body.TaskSeed(l.signed.Value.Job, l.signed.Value.Shard),
 		Limits: sandbox.Limits(l.job.Value.Limits), Time: int64(q.Time), Every: uint64(p.cfg.SaveEvery), FLOPS: p.cfg.Mesh.Params.FLOPS, Bandwidth: p.cfg.Mesh.Params.Bandwidth}
@@ -66,7 +66,7 @@ func (p *Provider) stage(ctx context.Context, l *lease, body record.Body, q wire
 	for k, v := range body.Env {
 		s.Env[k] = v
 	}
-	if err := p.reveal(&s, l.job.Key.ID(), body.Secrets); err != nil {
+	if err := p.openSecrets(&s, l.job.Key.ID(), body.Secrets); err != nil {
 		return r, s, err
 	}
 	v := l.signed.Value
@@ -80,22 +80,21 @@ func (p *Provider) stage(ctx context.Context, l *lease, body record.Body, q wire
 			return r, s, fmt.Errorf("resume: %w", err)
 		}
 	}
-	s.Module = r.name(body.Module)
+	s.Module = r.register(body.Module)
 	for _, in := range body.Inputs {
 		if !in.Dir {
-			s.Inputs[in.Name] = r.name(in.Blob)
+			s.Inputs[in.Name] = r.register(in.Blob)
 			continue
 		}
-		if err := r.unfold(in, s.Inputs); err != nil {
+		if err := r.expandDir(in, s.Inputs); err != nil {
 			return r, s, fmt.Errorf("input %s: %w", in.Name, err)
 		}
 	}
 	return r, s, nil
 }
 
-// reveal opens what the tenant sealed for this node alone. It goes to the worker's memory
-// and nowhere else.
-func (p *Provider) reveal(s *sandbox.Spec, tenant record.NodeID, sealed []byte) error {
+// openSecrets decrypts the secrets that the tenant sealed for this node. They go only to the worker's memory.
+func (p *Provider) openSecrets(s *sandbox.Spec, tenant record.NodeID, sealed []byte) error {
 	if len(sealed) == 0 {
 		return nil
 	}
@@ -109,7 +108,7 @@ func (p *Provider) reveal(s *sandbox.Spec, tenant record.NodeID, sealed []byte) 
 	return nil
 }
 
-// fetch brings blobs here.
+// fetch downloads blobs from the gateway.
 func (r *run) fetch(gateway record.NodeID, blobs ...record.Blob) error {
 	for _, b := range blobs {
 		if b.Size == 0 {
@@ -122,18 +121,18 @@ func (r *run) fetch(gateway record.NodeID, blobs ...record.Blob) error {
 	return nil
 }
 
-// name gives a blob a short name for the worker, which knows no other: half its Ref is
-// enough among one tenant's.
-func (r *run) name(b record.Blob) sandbox.Input {
+// register makes a blob readable by the worker under a short name. Half of the hash is unique enough among one
+// tenant's blobs.
+func (r *run) register(b record.Blob) sandbox.Input {
 	name := b.Ref.String()[:26]
 	r.reads[name] = b
 	return sandbox.Input{Blob: name, Size: int64(b.Size)}
 }
 
-// unfold turns a folder's tree into inputs. The tenant made it, so it is checked like
-// any stranger's bytes.
-func (r *run) unfold(in record.Input, into map[string]sandbox.Input) error {
-	at, err := r.at(in.Blob)
+// expandDir adds each file of a directory input to into. The file listing comes from the tenant, so it is validated
+// as untrusted input.
+func (r *run) expandDir(in record.Input, into map[string]sandbox.Input) error {
+	at, err := r.openBlob(in.Blob)
 	if err != nil {
 		return err
 	}
@@ -151,10 +150,10 @@ func (r *run) unfold(in record.Input, into map[string]sandbox.Input) error {
 	}
 	packs := make([]sandbox.Input, len(in.Packs))
 	for i, p := range in.Packs {
-		packs[i] = r.name(p)
+		packs[i] = r.register(p)
 	}
 	for _, f := range tree.Files {
-		x, err := lies(f, packs)
+		x, err := locate(f, packs)
 		if err != nil {
 			return err
 		}
@@ -163,12 +162,12 @@ func (r *run) unfold(in record.Input, into map[string]sandbox.Input) error {
 	return nil
 }
 
-// lies returns where a file of a folder is found.
-func lies(f record.TreeFile, packs []sandbox.Input) (sandbox.Input, error) {
+// locate returns the pack and offset of a file in a directory input.
+func locate(f record.TreeFile, packs []sandbox.Input) (sandbox.Input, error) {
 	x := sandbox.Input{Size: int64(f.Size)}
 	switch {
 	case !localPath(f.Path):
-		return x, fmt.Errorf("%w: path %.60q leaves the folder", errBody, f.Path)
+		return x, fmt.Errorf("%w: path %.60q escapes the directory", errBody, f.Path)
 	case f.Size == 0:
 		return x, nil
 	case int64(f.Pack) >= int64(len(packs)) || f.Offset > uint64(packs[f.Pack].Size) || f.Size > uint64(packs[f.Pack].Size)-f.Offset:
@@ -188,10 +187,10 @@ func (r *run) Open(name string) (io.ReaderAt, error) {
 	if !ok {
 		return nil, fmt.Errorf("no blob %.20q", name)
 	}
-	return r.at(b)
+	return r.openBlob(b)
 }
 
-// Create implements sandbox.Host: what the task writes is encrypted on its way to disk.
+// Create implements sandbox.Host. Outputs are encrypted before they reach the disk.
 func (r *run) Create(name string) (io.WriteCloser, error) {
 	var key [32]byte
 	rand.Read(key[:])
@@ -201,8 +200,8 @@ func (r *run) Create(name string) (io.WriteCloser, error) {
 		o.sum = blake3.New(len(r.root), nil)
 		o.plain = io.MultiWriter(o.sum, o.plain)
 	}
-	// What was written before the tenant stopped the run is the tenant's, and paid: the end of
-	// the run's context does not end it, but the sandbox's Close, which always comes.
+	// Output written before a cancellation is paid for and belongs to the tenant, so the write must outlive the run's
+	// context. It ends when the sandbox closes the output, which it always does.
 	ctx := context.WithoutCancel(r.ctx)
 	go func() {
 		ref, n, err := r.p.cfg.Blobs.Put(ctx, in)
@@ -218,7 +217,7 @@ type output struct {
 	key   [32]byte
 	pipe  *io.PipeWriter
 	plain io.Writer
-	sum   *blake3.Hasher // of a transcript
+	sum   *blake3.Hasher // set only for the transcript
 	done  chan stored
 }
 
@@ -237,7 +236,7 @@ func (o *output) Close() error {
 	if s.err == nil {
 		o.mu.Lock()
 		b := record.Blob{Ref: s.ref, Size: uint64(s.size), Key: o.key[:]}
-		if o.name == sandbox.Snapshot { // no output, and perhaps not all of one
+		if o.name == sandbox.Snapshot { // a snapshot is not an output, and may be incomplete
 			o.written = b
 		} else {
 			o.outputs[o.name] = b
@@ -269,13 +268,13 @@ func (r *run) Event(e sandbox.Event) {
 		return
 	}
 	if ev.Channel != 0 {
-		ev.Data, ev.Offset = []byte(e.Text), r.said[ev.Channel]
-		r.said[ev.Channel] += uint64(len(ev.Data))
+		ev.Data, ev.Offset = []byte(e.Text), r.offsets[ev.Channel]
+		r.offsets[ev.Channel] += uint64(len(ev.Data))
 	}
-	r.l.say(ev)
+	r.l.publish(ev)
 }
 
-// manifest seals the list of what the task left to the tenant and the gateway.
+// manifest lists the task's outputs and seals the list to the tenant, the gateway and any auditing keepers.
 func (p *Provider) manifest(r *run, l *lease, gateway record.NodeID, res sandbox.Result) ([]byte, error) {
 	m := record.Manifest{Stdout: r.outputs["stdout"], Stderr: r.outputs["stderr"], Log: r.outputs["log"], Error: res.Error,
 		Transcript: r.outputs[sandbox.Transcript], Unsaved: r.unsaved}
@@ -287,7 +286,7 @@ func (p *Provider) manifest(r *run, l *lease, gateway record.NodeID, res sandbox
 	slices.SortFunc(m.Outputs, func(a, b record.Output) int { return cmp.Compare(a.Name, b.Name) })
 	for _, x := range res.Metrics {
 		if math.IsNaN(x.Value) || math.IsInf(x.Value, 0) {
-			continue // no number, and no gateway takes it
+			continue // gateways reject non-finite metrics
 		}
 		m.Metrics = append(m.Metrics, record.Metric(x))
 	}
@@ -299,42 +298,44 @@ func (p *Provider) manifest(r *run, l *lease, gateway record.NodeID, res sandbox
 	if g, ok := p.cfg.Mesh.Gateway(gateway); ok {
 		to = append(to, g.Key)
 	}
-	if judges := p.cfg.Mesh.Judges(l.job.Value); len(judges) > 0 { // to whom this node will have to show it
+	// in a dispute, both this node and the judges must be able to read the manifest
+	if judges := p.cfg.Mesh.Judges(l.job.Value); len(judges) > 0 {
 		to = append(append(to, p.cfg.Key.PublicKey()), judges...)
 	}
 	return p.sealer.Seal(plain, wire.SealManifest, to...)
 }
 
-// push does not give up on a gateway that is restarting: the work is done, and losing it
-// would lose its pay.
+// push uploads blobs to the gateway. It retries through a gateway restart, because the finished work would otherwise
+// go unpaid.
 func (p *Provider) push(ctx context.Context, refs []record.Ref, gateway record.NodeID) error {
-	ctx, cancel := context.WithTimeout(ctx, pushFor)
+	ctx, cancel := context.WithTimeout(ctx, pushTimeout)
 	defer cancel()
 	for wait := 100 * time.Millisecond; ; wait = min(2*wait, 4*time.Second) {
 		err := p.cfg.Blobs.PushAll(ctx, refs, gateway, nil)
 		if err == nil {
 			return nil
 		}
-		if noRoom(err) || errors.Is(err, blob.ErrDenied) || errors.Is(err, blob.ErrMissing) {
-			return fmt.Errorf("hand over: %w", err)
+		if isOutOfSpace(err) || errors.Is(err, blob.ErrDenied) || errors.Is(err, blob.ErrMissing) {
+			return fmt.Errorf("upload to gateway: %w", err)
 		}
 		select {
 		case <-time.After(wait):
 		case <-ctx.Done():
-			return fmt.Errorf("hand over: %w", err)
+			return fmt.Errorf("upload to gateway: %w", err)
 		}
 	}
 }
 
-// pushFor is how long outputs wait for their gateway.
-const pushFor = 10 * time.Minute
+// pushTimeout is how long push keeps retrying.
+const pushTimeout = 10 * time.Minute
 
 func (p *Provider) receipt(l *lease, r *run, body record.Body, res sandbox.Result) record.Receipt {
 	v := l.signed.Value
 	x := record.Receipt{Lease: l.signed.Ref(), Ran: p.bench.versions, Outcome: record.Outcome{
 		Job: v.Job, Shard: v.Shard, Attempt: v.Attempt, Module: body.Module.Ref, Inputs: body.InputsRef(), Device: v.Bid.Value.Device,
 		Exit: res.Exit, End: record.End(res.End), Usage: p.usage(res.Usage), Root: r.root, Before: r.before}}
-	if res.LegacyWASI { // auditors of that version want both as the transcript has them
+	// auditors of the legacy WASI version expect the version and exit code exactly as in the transcript
+	if res.LegacyWASI {
 		x.Ran = sandbox.WithLegacyWASI(x.Ran)
 	} else {
 		x.Exit = x.ExitCode()
@@ -342,8 +343,8 @@ func (p *Provider) receipt(l *lease, r *run, body record.Body, res sandbox.Resul
 	return x
 }
 
-// usage is what a run used, in the ledger's words.
+// usage converts the sandbox's usage to the ledger's record.Usage.
 func (p *Provider) usage(u sandbox.Usage) record.Usage {
 	return record.Usage{Meter: record.Fuel, Fuel: u.Fuel, Wall: u.Wall, CPU: u.CPU, Kernel: u.Kernel, FLOP: u.FLOP, Bytes: u.Bytes, Memory: u.Memory,
-		Work: p.worth(u)}
+		Work: p.billableWork(u)}
 }

@@ -10,9 +10,8 @@ import (
 	"idlemesh/sandbox"
 )
 
-// TestSecretsAreOneTenants: a box that a tenant sealed opens on its node, for its jobs, and not
-// for those of somebody who copied it.
-func TestSecretsAreOneTenants(t *testing.T) {
+// Sealed secrets open only for the jobs of the tenant that sealed them, not for another tenant that copied them.
+func TestSecretsAreBoundToTenant(t *testing.T) {
 	node, err := identity.New()
 	if err != nil {
 		t.Fatal(err)
@@ -32,10 +31,10 @@ func TestSecretsAreOneTenants(t *testing.T) {
 	}
 	p := &Provider{opener: opener}
 	var s sandbox.Spec
-	if err := p.reveal(&s, mallory, box); !errors.Is(err, errBody) || len(s.Secrets) > 0 {
+	if err := p.openSecrets(&s, mallory, box); !errors.Is(err, errBody) || len(s.Secrets) > 0 {
 		t.Errorf("for another tenant: %v, %q", err, s.Secrets)
 	}
-	if err := p.reveal(&s, alice, box); err != nil || string(s.Secrets["token"]) != "hunter2" {
+	if err := p.openSecrets(&s, alice, box); err != nil || string(s.Secrets["token"]) != "hunter2" {
 		t.Errorf("for its tenant: %v, %q", err, s.Secrets)
 	}
 }

@@ -8,13 +8,13 @@ import (
 	"idlemesh/sandbox"
 )
 
-// maxWaiting is how many requests a service may have that it has not answered.
+// maxWaiting limits a service's unanswered requests.
 const maxWaiting = 64
 
 // Requests implements sandbox.Server.
 func (r *run) Requests() <-chan sandbox.Request { return r.l.requests }
 
-// serve hands a request to the task of a lease and waits for its answer.
+// serve forwards a request to a lease's task and waits for the response.
 func (p *Provider) serve(ctx context.Context, c wire.Caller, q wire.TaskRequest) (wire.ServiceReply, error) {
 	p.mu.Lock()
 	l := p.leases.all[q.Lease]
@@ -22,7 +22,7 @@ func (p *Provider) serve(ctx context.Context, c wire.Caller, q wire.TaskRequest)
 	switch {
 	case l == nil:
 		return wire.ServiceReply{}, wire.Refuse(wire.NotFound, "call: no such lease here")
-	case !serves(c.ID, l.job, l.signed):
+	case !isParty(c.ID, l.job, l.signed):
 		return wire.ServiceReply{}, wire.Refuse(wire.Denied, "call: another gateway's lease")
 	case len(q.Data) > sandbox.MaxRequest:
 		return wire.ServiceReply{}, wire.Refuse(wire.Invalid, fmt.Sprintf("call: a request of %d bytes, at most %d are allowed", len(q.Data), sandbox.MaxRequest))

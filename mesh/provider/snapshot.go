@@ -11,20 +11,20 @@ import (
 	"idlemesh/sandbox"
 )
 
-// saves are how a run's snapshots go to its gateway. What is set while the run stages is
-// fixed; the rest is under run.mu.
-type saves struct {
+// snapshotState tracks the upload of a run's snapshots to its gateway. The gateway and before fields are fixed during
+// staging, and run.mu guards the rest.
+type snapshotState struct {
 	gateway record.NodeID
-	before  *record.Usage // at the snapshot that the run began with; nil where it began anew
-	unsaved string        // why there is none
+	before  *record.Usage // usage at the snapshot that the run resumed from; nil for a fresh start
+	unsaved string        // why the task could not be snapshotted
 
-	written record.Blob      // that the worker wrote last, whole or not
-	next    *record.Snapshot // that waits while another is sent
+	written record.Blob      // last snapshot blob that the worker wrote, possibly incomplete
+	next    *record.Snapshot // snapshot waiting for the current upload to finish
 	sending bool
 	senders sync.WaitGroup
 }
 
-// resume lets the run go on from a snapshot that the gateway has.
+// resume downloads a snapshot from the gateway and configures the run to resume from it.
 func (r *run) resume(sealed []byte, into *sandbox.Spec) error {
 	var s record.Snapshot
 	plain, err := r.p.opener.Open(sealed, wire.SealSnapshot)
@@ -34,12 +34,12 @@ func (r *run) resume(sealed []byte, into *sandbox.Spec) error {
 	if err == nil {
 		err = r.fetch(r.gateway, s.Blob)
 	}
-	into.Resume, r.before = r.name(s.Blob), &s.Used
+	into.Resume, r.before = r.register(s.Blob), &s.Used
 	return err
 }
 
-// save takes what the sandbox says of a snapshot. The run goes on while it is sent; of
-// those that wait meanwhile only the newest matters.
+// save handles a snapshot event from the sandbox. The upload runs in the background, and only the newest of the
+// snapshots that arrive in the meantime is sent next.
 func (r *run) save(e sandbox.Event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -63,21 +63,21 @@ func (r *run) send() {
 		if s == nil {
 			return
 		}
-		if err := r.handSnapshot(*s); err != nil && r.ctx.Err() == nil {
-			r.p.cfg.Log.Warn("a task is not saved", "job", r.l.signed.Value.Job.JobID(), "err", err)
+		if err := r.uploadSnapshot(*s); err != nil && r.ctx.Err() == nil {
+			r.p.cfg.Log.Warn("cannot upload snapshot", "job", r.l.signed.Value.Job.JobID(), "err", err)
 		}
 	}
 }
 
-// handSnapshot puts a snapshot on a second holder, the gateway, and lets it know.
-func (r *run) handSnapshot(s record.Snapshot) error {
+// uploadSnapshot uploads a snapshot to the gateway and then announces it.
+func (r *run) uploadSnapshot(s record.Snapshot) error {
 	g, ok := r.p.cfg.Mesh.Gateway(r.gateway)
 	if !ok {
-		return errors.New("the gateway is none of the mesh's")
+		return errors.New("the gateway is not in the mesh file")
 	}
-	if r.gateway != r.p.cfg.Key.ID() { // else it is one store
+	if r.gateway != r.p.cfg.Key.ID() { // a gateway on this node shares the blob store
 		if err := r.p.cfg.Blobs.PushAll(r.ctx, []record.Ref{s.Blob.Ref}, r.gateway, nil); err != nil {
-			return fmt.Errorf("hand over: %w", err)
+			return fmt.Errorf("upload to gateway: %w", err)
 		}
 	}
 	plain, err := record.Encode(s)
@@ -86,13 +86,13 @@ func (r *run) handSnapshot(s record.Snapshot) error {
 	}
 	sealed, err := r.p.sealer.Seal(plain, wire.SealSnapshot, g.Key)
 	if err == nil {
-		r.l.save(sealed)
+		r.l.publishSnapshot(sealed)
 	}
 	return err
 }
 
-// save tells listeners of a snapshot. Who is too slow hears of it with the next beat.
-func (l *lease) save(sealed []byte) {
+// publishSnapshot announces a snapshot to the listeners. A slow listener gets it with the next heartbeat.
+func (l *lease) publishSnapshot(sealed []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.feed.saved = &wire.LeaseEvent{Beat: true, Saved: sealed}
@@ -104,8 +104,8 @@ func (l *lease) save(sealed []byte) {
 	}
 }
 
-// unheard returns what a listener is to hear of snapshots, who has heard of one.
-func (l *lease) unheard(of *wire.LeaseEvent) *wire.LeaseEvent {
+// newerSnapshot returns the latest snapshot event, or nil if that is the one the listener last received.
+func (l *lease) newerSnapshot(of *wire.LeaseEvent) *wire.LeaseEvent {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.feed.saved == of {
@@ -115,14 +115,14 @@ func (l *lease) unheard(of *wire.LeaseEvent) *wire.LeaseEvent {
 }
 
 // Leave implements sandbox.Leaver.
-func (r *run) Leave() <-chan time.Duration { return r.l.parting }
+func (r *run) Leave() <-chan time.Duration { return r.l.preemption }
 
-// partFor is how long a node that stops waits for tasks to be saved.
-const partFor = 5 * time.Second
+// shutdownNotice is how long a node that is shutting down waits for tasks to save a snapshot.
+const shutdownNotice = 5 * time.Second
 
-// part lets tasks that were saved before leave with all they have done, where another node's
-// gateway can use it. The others would not be ready in time.
-func (p *Provider) part() {
+// snapshotAll asks tasks to save a final snapshot and exit, and waits up to shutdownNotice. It skips tasks that have
+// never saved one, which would not be ready in time, and tasks whose gateway is this node, which is stopping too.
+func (p *Provider) snapshotAll() {
 	p.mu.Lock()
 	var leaving []*lease
 	for _, l := range p.leases.all {
@@ -135,11 +135,11 @@ func (p *Provider) part() {
 	p.mu.Unlock()
 	for _, l := range leaving {
 		select {
-		case l.parting <- partFor:
-		default: // it knows
+		case l.preemption <- shutdownNotice:
+		default: // a notice is already pending
 		}
 	}
-	late := time.After(partFor)
+	late := time.After(shutdownNotice)
 	for _, l := range leaving {
 		select {
 		case <-l.finish:
@@ -149,17 +149,17 @@ func (p *Provider) part() {
 	}
 }
 
-// errPreempted is why a run ends that has not left by itself in its time.
-var errPreempted = errors.New("it had to make room for another task")
+// errPreempted ends a run that did not exit within its notice period.
+var errPreempted = errors.New("it was preempted by another task")
 
-// longestNotice bounds what a gateway may give.
-const longestNotice = 10 * time.Minute
+// maxNotice caps the notice period that a gateway may request.
+const maxNotice = 10 * time.Minute
 
-// makeRoom tells a run that it has to leave, and ends it where it has not by then.
-func (l *lease) makeRoom(notice time.Duration) {
+// preempt gives a run notice, and cancels it if it is still running when the notice expires.
+func (l *lease) preempt(notice time.Duration) {
 	select {
-	case l.parting <- notice:
+	case l.preemption <- notice:
 		time.AfterFunc(notice, func() { l.cancel(errPreempted) })
-	default: // it knows
+	default: // a notice is already pending
 	}
 }

@@ -6,10 +6,10 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// fraction is how much of the device's memory a task of j has, and no more: what its limit
-// says, else what it needs, else what falls to a slot. On a processor each tenant's worker
-// has memory of its own, so there only the limit counts, and zero is all.
-func (p *Provider) fraction(j record.Job) uint64 {
+// vramShare returns the fixed amount of device memory that a task of j gets: its limit if set, else its stated need,
+// else one slot's share. Fixed shares prevent overcommitment from failing a task mid-run. On a CPU each tenant's
+// worker has its own memory, so only the limit applies, and zero means unlimited.
+func (p *Provider) vramShare(j record.Job) uint64 {
 	if p.device.Backend == "cpu" {
 		return j.Limits.VRAM
 	}
@@ -17,23 +17,25 @@ func (p *Provider) fraction(j record.Job) uint64 {
 	return min(cmp.Or(j.Limits.VRAM, j.Needs.VRAM, slot), p.device.VRAM)
 }
 
-// spareLocked is the device's memory that no other program holds.
-func (p *Provider) spareLocked() uint64 { return p.device.VRAM - min(p.device.VRAM, p.owner.seen.Held) }
+// spareLocked returns the bytes of device memory that other programs are not using.
+func (p *Provider) spareLocked() uint64 {
+	return p.device.VRAM - min(p.device.VRAM, p.owner.reading.Held)
+}
 
-// roomLocked is how many tasks of j the memory has room for that is neither leased nor
-// promised in a bid.
-func (p *Provider) roomLocked(j record.Job) uint32 {
+// vramCapacityLocked returns how many tasks of j fit in the device memory that is neither leased nor promised in a
+// bid.
+func (p *Provider) vramCapacityLocked(j record.Job) uint32 {
 	if p.device.Backend == "cpu" {
 		return p.cfg.Policy.Slots
 	}
-	if j.Needs.VRAM > p.spareLocked() && p.owner.seen.Held > 0 {
+	if j.Needs.VRAM > p.spareLocked() && p.owner.reading.Held > 0 {
 		return 0
 	}
 	taken := p.slots.vram
 	for _, h := range p.slots.reserved {
 		taken += h.vram
 	}
-	left, one := p.spareLocked()-min(p.spareLocked(), taken), p.fraction(j)
+	left, one := p.spareLocked()-min(p.spareLocked(), taken), p.vramShare(j)
 	if one == 0 {
 		return p.cfg.Policy.Slots
 	}

@@ -7,9 +7,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// TestFractions: bids promise no more of the device's memory than it has, each what its job
-// says, or a slot's part.
-func TestFractions(t *testing.T) {
+// Bids never promise more device memory than exists. Each promises what its job specifies, or one slot's share.
+func TestVRAMShares(t *testing.T) {
 	const g = 1 << 30
 	gateway, tenant := newKey(t), newKey(t)
 	for name, tc := range map[string]struct {
@@ -18,18 +17,18 @@ func TestFractions(t *testing.T) {
 		bids       int
 		each       uint64
 	}{
-		"a slot's part":            {"simulated", 0, 0, 4, 6 * g},
-		"what it needs":            {"simulated", 0, 10 * g, 2, 10 * g},
-		"its limit":                {"simulated", 5 * g, 0, 4, 5 * g},
-		"its limit above its need": {"simulated", 12 * g, 10 * g, 2, 12 * g},
-		"all":                      {"simulated", 24 * g, 0, 1, 24 * g},
-		"more than there is":       {"simulated", 99 * g, 0, 1, 24 * g},
-		"next to nothing":          {"simulated", 1, 0, 4, 1},
-		"processors do not share":  {"cpu", 20 * g, 0, 4, 20 * g},
-		"nor take parts":           {"cpu", 0, 10 * g, 4, 0},
+		"one slot's share":                {"simulated", 0, 0, 4, 6 * g},
+		"stated need":                     {"simulated", 0, 10 * g, 2, 10 * g},
+		"stated limit":                    {"simulated", 5 * g, 0, 4, 5 * g},
+		"limit above the need":            {"simulated", 12 * g, 10 * g, 2, 12 * g},
+		"all":                             {"simulated", 24 * g, 0, 1, 24 * g},
+		"limit above the device's memory": {"simulated", 99 * g, 0, 1, 24 * g},
+		"one byte":                        {"simulated", 1, 0, 4, 1},
+		"CPU memory is not shared":        {"cpu", 20 * g, 0, 4, 20 * g},
+		"CPU ignores the stated need":     {"cpu", 0, 10 * g, 4, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := start(t, 4)
+			p := newTestProvider(t, 4)
 			p.device = record.Device{Model: "m", Backend: tc.backend, VRAM: 24 * g}
 			job, err := record.Sign(tenant, record.Job{Tier: record.Bronze, Delegate: gateway.ID(), Shards: 9,
 				Needs: record.Needs{VRAM: tc.min}, Limits: record.Limits{VRAM: tc.limit}})
@@ -46,7 +45,7 @@ func TestFractions(t *testing.T) {
 			got := ask(1)
 			got += ask(9)
 			if more := ask(1); got != tc.bids || more != 0 || p.slots.vram != 0 {
-				t.Errorf("%d bids and %d more, want %d; %d bytes stay promised to none", got, more, tc.bids, p.slots.vram)
+				t.Errorf("%d bids and %d more, want %d; %d promised bytes leaked", got, more, tc.bids, p.slots.vram)
 			}
 			for _, h := range p.slots.reserved {
 				if h.vram != tc.each {
@@ -57,7 +56,7 @@ func TestFractions(t *testing.T) {
 	}
 }
 
-// TestHeldMemory: what another program holds is not offered.
+// Device memory that another program holds is not offered.
 func TestHeldMemory(t *testing.T) {
 	const g = 1 << 30
 	for _, tc := range []struct {
@@ -65,9 +64,9 @@ func TestHeldMemory(t *testing.T) {
 		room              uint32
 	}{{16 * g, 0, 2 * g, 4}, {16 * g, 5 * g, 5 * g, 1}, {16 * g, 9 * g, 9 * g, 0}, {25 * g, 0, 6 * g, 0}} {
 		p := &Provider{device: record.Device{Backend: "cuda", VRAM: 24 * g}}
-		p.cfg.Policy.Slots, p.owner.seen.Held = 4, tc.held
+		p.cfg.Policy.Slots, p.owner.reading.Held = 4, tc.held
 		job := record.Job{Needs: record.Needs{VRAM: tc.needs}}
-		if room, each := p.roomLocked(job), p.fraction(job); room != tc.room || each != tc.each {
+		if room, each := p.vramCapacityLocked(job), p.vramShare(job); room != tc.room || each != tc.each {
 			t.Errorf("%+v: room for %d tasks of %d bytes", tc, room, each)
 		}
 	}

@@ -21,10 +21,11 @@ func apiClient(account string) (*http.Client, error) {
 	}
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(pem)
-	return &http.Client{Timeout: answerTime, Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}}, nil
+	return &http.Client{Timeout: requestTimeout, Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}}, nil
 }
 
-// unschedulable asks the API server's cache. The token is read each time, for the kubelet replaces it.
+// unschedulable reports whether the Kubernetes node is cordoned, reading from the API server's cache. The token is
+// read on every call because the kubelet rotates it.
 func (s *Sensor) unschedulable() (bool, error) {
 	token, errToken := os.ReadFile(filepath.Join(s.cfg.Account, "token"))
 	req, err := http.NewRequest("GET", s.cfg.API+"/api/v1/nodes/"+url.PathEscape(s.cfg.Node)+"?resourceVersion=0", nil)
@@ -41,6 +42,6 @@ func (s *Sensor) unschedulable() (bool, error) {
 		return false, fmt.Errorf("get node %s: %s", s.cfg.Node, resp.Status)
 	}
 	var node struct{ Spec struct{ Unschedulable bool } }
-	err = json.NewDecoder(io.LimitReader(resp.Body, maxAnswer)).Decode(&node)
+	err = json.NewDecoder(io.LimitReader(resp.Body, maxResponse)).Decode(&node)
 	return node.Spec.Unschedulable, err
 }

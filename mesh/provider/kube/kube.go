@@ -1,8 +1,9 @@
-// Package kube lets a provider share a machine with Kubernetes: a pod that is given the device
-// takes it back, and a cordon drains the node.
+// Package kube lets a provider share a machine with Kubernetes. The device is reclaimed when a pod is allocated to
+// it, and the provider drains when the node is cordoned.
 //
-// It makes one call to the kubelet and one to the API server, by net/http. Their own libraries would
-// be much of meshctl; cli/dist/cluster tests against those.
+// The package makes one kind of call to the kubelet and one to the API server, using net/http, because the official
+// client libraries would greatly enlarge meshctl. cli/dist/cluster tests it against those libraries. A Sensor is not
+// safe for concurrent use.
 package kube
 
 import (
@@ -17,33 +18,33 @@ import (
 )
 
 const (
-	answerTime  = time.Second     // of kubelet and API server
-	blindFor    = 2 * time.Second // that tasks go on while the kubelet is silent
-	cordonEvery = 5 * time.Second
+	requestTimeout = time.Second     // timeout for the kubelet and the API server
+	kubeletGrace   = 2 * time.Second // how long tasks keep running while the kubelet is unreachable
+	cordonEvery    = 5 * time.Second
 )
 
-// Config shapes a Sensor.
+// Config configures a Sensor.
 type Config struct {
-	Socket string          // the kubelet's, for pod resources; empty is none
-	Card   provider.Sensor // nil is none
-	UUID   string          // of the card; without it every NVIDIA device counts as this one
-	// Node is this machine's name, API the server's URL and Account the folder of the pod's service
-	// account. Without a Node cordons are not seen.
+	Socket string          // path of the kubelet's pod-resources socket; empty disables the check
+	Card   provider.Sensor // sensor of the GPU; may be nil
+	UUID   string          // UUID of the GPU; if empty, any NVIDIA device counts as this one
+	// Node is the Kubernetes node name, API is the API server's URL, and Account is the directory of the pod's
+	// service account. If Node is empty, cordons are not detected.
 	Node, API, Account string
 	Log                *slog.Logger
 }
 
-// A Sensor adds the cluster to what a card's sensor shows.
+// A Sensor adds Kubernetes state to the readings of a GPU sensor.
 type Sensor struct {
-	cfg          Config
-	kubelet, api *http.Client
-	given        bool      // the device, to a pod
-	heard, asked time.Time // of the kubelet; of the API server
-	cordoned     bool
-	apiDown      bool
+	cfg                        Config
+	kubelet, api               *http.Client
+	allocated                  bool      // the device is allocated to a pod
+	kubeletSeen, cordonChecked time.Time // last kubelet response, and last API server query
+	cordoned                   bool
+	apiDown                    bool
 }
 
-// Open returns a sensor, which has asked nobody yet.
+// Open returns a sensor. It makes no requests until the first Read.
 func Open(c Config) (s *Sensor, err error) {
 	c.Log = cmp.Or(c.Log, slog.Default())
 	s = &Sensor{cfg: c, kubelet: kubeletClient(c.Socket)}
@@ -54,45 +55,46 @@ func Open(c Config) (s *Sensor, err error) {
 }
 
 // Read implements provider.Sensor.
-func (s *Sensor) Read(ours []int) (sight policy.Sight, err error) {
-	sight = policy.Sight{Processes: policy.Unknown, Load: policy.Unknown, Celsius: policy.Unknown, Watts: policy.Unknown}
+func (s *Sensor) Read(ours []int) (reading policy.Sight, err error) {
+	reading = policy.Sight{Processes: policy.Unknown, Load: policy.Unknown, Celsius: policy.Unknown, Watts: policy.Unknown}
 	if s.cfg.Card != nil {
-		sight, err = s.cfg.Card.Read(ours)
+		reading, err = s.cfg.Card.Read(ours)
 	}
 	if s.cfg.Node != "" && s.isCordoned() {
-		sight.Cordoned = "its Kubernetes node is cordoned"
+		reading.Cordoned = "its Kubernetes node is cordoned"
 	}
 	if s.cfg.Socket != "" {
-		sight.Taken = s.taken()
+		reading.Taken = s.takenReason()
 	}
-	return sight, err
+	return reading, err
 }
 
-// taken counts a silent kubelet as a pod: one could not have the device in time.
-func (s *Sensor) taken() string {
+// takenReason returns why the device is unavailable, or "" if it is free. An unreachable kubelet counts as taken,
+// because a pod's allocation could not be noticed in time.
+func (s *Sensor) takenReason() string {
 	pods, err := listPods(s.kubelet)
 	if err == nil {
-		s.given, s.heard = given(pods, s.cfg.UUID), time.Now()
+		s.allocated, s.kubeletSeen = isAllocated(pods, s.cfg.UUID), time.Now()
 	}
 	switch {
-	case time.Since(s.heard) > blindFor:
+	case time.Since(s.kubeletSeen) > kubeletGrace:
 		return fmt.Sprintf("the kubelet does not answer: %v", err)
-	case s.given:
-		return "a pod has the device" // everybody may ask a node why, so not which
+	case s.allocated:
+		return "a pod has the device" // the pod is not named, because any peer can read this reason
 	}
 	return ""
 }
 
-// isCordoned keeps the last answer while the API server gives none.
+// isCordoned reports whether the node is cordoned. It keeps the last result while the API server is unreachable.
 func (s *Sensor) isCordoned() bool {
-	if time.Since(s.asked) >= cordonEvery {
+	if time.Since(s.cordonChecked) >= cordonEvery {
 		is, err := s.unschedulable()
 		if err == nil {
 			s.cordoned = is
 		} else if !s.apiDown {
-			s.cfg.Log.Warn("a cordon would not be seen", "err", err)
+			s.cfg.Log.Warn("cannot check whether the Kubernetes node is cordoned", "err", err)
 		}
-		s.asked, s.apiDown = time.Now(), err != nil
+		s.cordonChecked, s.apiDown = time.Now(), err != nil
 	}
 	return s.cordoned
 }

@@ -14,18 +14,19 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-const maxAnswer = 16 << 20 // bytes
+const maxResponse = 16 << 20 // bytes
 
 func kubeletClient(socket string) *http.Client {
 	var grpc http.Protocols
 	grpc.SetUnencryptedHTTP2(true)
-	return &http.Client{Timeout: answerTime, Transport: &http.Transport{Protocols: &grpc,
+	return &http.Client{Timeout: requestTimeout, Transport: &http.Transport{Protocols: &grpc,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "unix", socket)
 		}}}
 }
 
-// listPods returns a ListPodResourcesResponse. A gRPC message has a flag and its length in front.
+// listPods returns an encoded ListPodResourcesResponse. It strips the gRPC frame header, a flag byte and a 4-byte
+// length.
 func listPods(c *http.Client) ([]byte, error) {
 	const head = 5
 	req, err := http.NewRequest("POST", "http://kubelet/v1.PodResourcesLister/List", bytes.NewReader(make([]byte, head)))
@@ -38,12 +39,12 @@ func listPods(c *http.Client) ([]byte, error) {
 		return nil, err
 	}
 	defer resp.Body.Close()
-	b, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	b, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
 	if err != nil {
 		return nil, err
 	}
 	if resp.Trailer.Get("Grpc-Status") != "0" || len(b) < head || b[0] != 0 || int(binary.BigEndian.Uint32(b[1:])) != len(b)-head {
-		return nil, fmt.Errorf("no list of pods: %.200s", cmp.Or(resp.Trailer.Get("Grpc-Message"), resp.Header.Get("Grpc-Message"), resp.Status))
+		return nil, fmt.Errorf("list pod resources: %.200s", cmp.Or(resp.Trailer.Get("Grpc-Message"), resp.Header.Get("Grpc-Message"), resp.Status))
 	}
 	return b[head:], nil
 }
@@ -55,15 +56,15 @@ const (
 	dynamicResources, claims, claimDriverName = 5, 4, 2
 )
 
-// given reports whether a pod has the card. A device whose name does not say that it is another card,
-// such as a MIG slice or a dynamic claim, may be this one.
-func given(list []byte, uuid string) bool {
+// isAllocated reports whether a pod has been allocated the GPU. To be safe, it also counts NVIDIA devices that cannot
+// be identified by UUID, such as MIG slices and dynamic claims.
+func isAllocated(list []byte, uuid string) bool {
 	nvidia := func(name []byte) bool {
 		return bytes.HasPrefix(name, []byte("nvidia.com/gpu")) || bytes.HasPrefix(name, []byte("nvidia.com/mig")) || string(name) == "gpu.nvidia.com"
 	}
 	for _, d := range fields(list, pods, containers, devices) {
 		for _, id := range fields(d, deviceIDs) {
-			id, _, _ = bytes.Cut(id, []byte("::")) // a share of a card
+			id, _, _ = bytes.Cut(id, []byte("::")) // time-sliced replicas are named UUID::N
 			unnamed := uuid == "" || !bytes.HasPrefix(id, []byte("GPU-"))
 			if uuid != "" && string(id) == uuid || unnamed && slices.ContainsFunc(fields(d, resourceName), nvidia) {
 				return true
