@@ -6,36 +6,36 @@ import (
 	"time"
 )
 
-// A Guest is a module put together by hand, which compiles at once: it works and
-// sleeps in steps, says after each how far it is, and prints at the end.
+// A Guest describes a tiny hand-assembled Wasm module that compiles instantly. In each step it spins, sleeps and
+// reports progress. It prints Says at the end.
 type Guest struct {
 	Steps int
-	Pause time.Duration // each step's
-	Spin  int           // loops of work in each step
-	Says  string        // on stdout, at most 60,000 bytes
-	// Saves lets the guest be saved between two steps: it exports them, not a command.
+	Pause time.Duration // sleep time per step
+	Spin  int           // busy-loop iterations per step
+	Says  string        // text written to stdout, at most 60,000 bytes
+	// Saves exports a step function instead of _start, so that the host can snapshot the guest between steps.
 	Saves bool
-	// Keeps lets it keep after each step how far it is, and go on from there: it is a command.
+	// Keeps makes the _start function checkpoint its step counter at each step, and restore it when it starts.
 	Keeps bool
 }
 
-// Where the guest's memory has what it hands to its host.
+// These are the addresses in guest memory of the arguments and results of host calls.
 const (
-	alarm  = 0   // what poll_oneoff waits for
-	rang   = 64  // what it answers
-	count  = 104 // the steps done
-	vector = 112 // what fd_write writes
-	result = 120
-	words  = 128
+	subscriptionAddr = 0   // subscription passed to poll_oneoff
+	eventAddr        = 64  // event returned by poll_oneoff
+	counterAddr      = 104 // number of completed steps
+	iovecAddr        = 112 // iovec passed to fd_write
+	resultAddr       = 120
+	textAddr         = 128
 )
 
 // Wasm returns the module.
 func (g Guest) Wasm() []byte {
-	memory := make([]byte, words, words+len(g.Says))
-	memory[alarm+16] = 1 // the monotonic clock
-	binary.LittleEndian.PutUint64(memory[alarm+24:], uint64(g.Pause))
-	binary.LittleEndian.PutUint32(memory[vector:], words)
-	binary.LittleEndian.PutUint32(memory[vector+4:], uint32(len(g.Says)))
+	memory := make([]byte, textAddr, textAddr+len(g.Says))
+	memory[subscriptionAddr+16] = 1 // the monotonic clock
+	binary.LittleEndian.PutUint64(memory[subscriptionAddr+24:], uint64(g.Pause))
+	binary.LittleEndian.PutUint32(memory[iovecAddr:], textAddr)
+	binary.LittleEndian.PutUint32(memory[iovecAddr+4:], uint32(len(g.Says)))
 	memory = append(memory, g.Says...)
 	const i32, i64 = 0x7f, 0x7e
 	function := func(params ...byte) func(results ...byte) []byte {
@@ -62,48 +62,48 @@ func (g Guest) Wasm() []byte {
 		section(11, slices.Concat([]byte{0, 0x41, 0, 0x0b}, sized(memory))))
 }
 
-// Functions behind the five that are imported, and the instructions that they are made of.
+// These are the indexes of the module's two functions, which follow its five imports, and the Wasm opcodes they use.
 const (
 	step, start = 5, 6
 
-	loop, when, end, again, leave, call, drop = 0x03, 0x04, 0x0b, 0x0d, 0x0f, 0x10, 0x1a
-	get, set, tee, load, store, i32, i64      = 0x20, 0x21, 0x22, 0x29, 0x37, 0x41, 0x42
-	differs, plus, less                       = 0x52, 0x7c, 0x7d
-	none                                      = 0x40
+	loop, opIf, end, brIf, opReturn, call, drop = 0x03, 0x04, 0x0b, 0x0d, 0x0f, 0x10, 0x1a
+	get, set, tee, load, store, i32, i64        = 0x20, 0x21, 0x22, 0x29, 0x37, 0x41, 0x42
+	i64Ne, i64Add, i64Sub                       = 0x52, 0x7c, 0x7d
+	none                                        = 0x40
 )
 
-// step works with a local, the loops that are left, and returns whether there are more steps.
+// step returns the body of the step function, which returns 1 if more steps remain. Local 0 is the spin counter.
 func (g Guest) step() []byte {
 	spin, steps := signed(int64(max(g.Spin, 1))), signed(int64(max(g.Steps, 1)))
-	at := append([]byte{i32}, signed(count)...)
+	at := append([]byte{i32}, signed(counterAddr)...)
 	done := append(at[:len(at):len(at)], load, 3, 0)
 	return slices.Concat(
 		[]byte{i64}, spin, []byte{set, 0},
-		[]byte{loop, none, get, 0, i64, 1, less, tee, 0, i64, 0, differs, again, 0, end},
-		[]byte{i32, alarm, i32}, signed(rang), []byte{i32, 1, i32}, signed(result), []byte{call, 0, drop},
-		at, done, []byte{i64, 1, plus, store, 3, 0},
+		[]byte{loop, none, get, 0, i64, 1, i64Sub, tee, 0, i64, 0, i64Ne, brIf, 0, end},
+		[]byte{i32, subscriptionAddr, i32}, signed(eventAddr), []byte{i32, 1, i32}, signed(resultAddr), []byte{call, 0, drop},
+		at, done, []byte{i64, 1, i64Add, store, 3, 0},
 		done, []byte{i64}, steps, []byte{i32, 0, i32, 0, call, 1},
-		done, []byte{i64}, steps, []byte{differs, when, none, i32, 1, leave, end},
-		[]byte{i32, 1, i32}, signed(vector), []byte{i32, 1, i32}, signed(result), []byte{call, 2, drop, i32, 0, end})
+		done, []byte{i64}, steps, []byte{i64Ne, opIf, none, i32, 1, opReturn, end},
+		[]byte{i32, 1, i32}, signed(iovecAddr), []byte{i32, 1, i32}, signed(resultAddr), []byte{call, 2, drop, i32, 0, end})
 }
 
-// start takes all steps.
+// start returns the body of _start, which runs all steps.
 func (g Guest) start() []byte {
 	if !g.Keeps {
-		return []byte{loop, none, call, step, again, 0, end, end}
+		return []byte{loop, none, call, step, brIf, 0, end, end}
 	}
-	kept := slices.Concat([]byte{i32}, signed(count), []byte{i32, 8})
-	return slices.Concat(kept, []byte{call, 4, drop, loop, none}, kept, []byte{call, 3, call, step, again, 0, end, end})
+	kept := slices.Concat([]byte{i32}, signed(counterAddr), []byte{i32, 8})
+	return slices.Concat(kept, []byte{call, 4, drop, loop, none}, kept, []byte{call, 3, call, step, brIf, 0, end, end})
 }
 
 func section(id byte, items ...[]byte) []byte {
 	return append([]byte{id}, sized(append([]byte{byte(len(items))}, slices.Concat(items...)...))...)
 }
 
-// sized returns b behind its length.
+// sized returns b prefixed with its length.
 func sized(b []byte) []byte { return append(binary.AppendUvarint(nil, uint64(len(b))), b...) }
 
-// signed returns n as Wasm writes it.
+// signed encodes n as signed LEB128.
 func signed(n int64) (b []byte) {
 	for {
 		c := byte(n & 0x7f)

@@ -1,8 +1,7 @@
-// Package meshtest runs whole meshes in one test: real nodes, real QUIC on simulated
-// packets, workers in process, ledgers in memory. In a synctest bubble their time is
-// virtual, so that a test of a minute's silence takes no minute.
+// Package meshtest runs a whole mesh inside one test: real nodes, real QUIC over a simulated network, in-process
+// workers and in-memory ledgers. In a synctest bubble time is virtual, so long timeouts elapse instantly.
 //
-// Only tests import it.
+// Only tests import it. Use a Mesh from the test's goroutine.
 package meshtest
 
 import (
@@ -27,25 +26,25 @@ import (
 	"idlemesh/sandbox/worker"
 )
 
-// A Mesh is a gateway that is also keeper, and providers; and more keepers, if it has
-// any. Its tenant is also the mint.
+// A Mesh is a test mesh with one node that is both gateway and keeper, some providers, and optionally more keepers.
+// The tenant's key is also the mint.
 type Mesh struct {
 	File    record.Signed[record.Mesh]
 	Tenant  identity.Key
 	Gate    *Node
 	Sellers []*Node
-	Keepers []*Node // but the gateway
+	Keepers []*Node // keepers other than Gate
 
 	t   *testing.T
 	net fabric
 }
 
-// A Node is one of the mesh's, running or stopped.
+// A Node is a running or stopped member of a Mesh.
 type Node struct {
 	Key identity.Key
-	// Config is what Start gives the node; change it while the node is stopped.
+	// Config is the configuration that Start uses. Change it only while the node is stopped.
 	Config node.Config
-	// Delay is what a packet to the node takes. Zero means 5 ms.
+	// Delay is the network latency to the node. Zero means 5 ms.
 	Delay time.Duration
 	*node.Node
 
@@ -54,26 +53,26 @@ type Node struct {
 	stop func()
 }
 
-// New returns a running mesh with a provider for each of sellers, whose roles and
-// files New fills in. The test's end stops it.
+// New starts a mesh with one provider for each of sellers, and fills in their roles and directories. The mesh is
+// stopped when the test ends.
 func New(t *testing.T, sellers ...*Node) *Mesh {
 	t.Helper()
 	return NewQuorum(t, 1, sellers...)
 }
 
-// NewQuorum returns a mesh with so many keepers, one of which is the gateway.
+// NewQuorum starts a mesh with the given number of keepers, one of which is also the gateway.
 func NewQuorum(t *testing.T, keepers int, sellers ...*Node) *Mesh {
 	t.Helper()
-	return found(t, keepers, 1, sellers)
+	return newMesh(t, keepers, 1, sellers)
 }
 
-// NewGateways returns a mesh with three keepers, of which the first so many are gateways.
+// NewGateways starts a mesh with three keepers, the given number of which are also gateways.
 func NewGateways(t *testing.T, gateways int, sellers ...*Node) *Mesh {
 	t.Helper()
-	return found(t, 3, gateways, sellers)
+	return newMesh(t, 3, gateways, sellers)
 }
 
-func found(t *testing.T, keepers, gateways int, sellers []*Node) *Mesh {
+func newMesh(t *testing.T, keepers, gateways int, sellers []*Node) *Mesh {
 	t.Helper()
 	m := &Mesh{t: t, Tenant: NewKey(t), Sellers: sellers, Gate: &Node{Key: NewKey(t)}}
 	m.Gate.Config.Gateway = true
@@ -97,7 +96,7 @@ func found(t *testing.T, keepers, gateways int, sellers []*Node) *Mesh {
 	return m
 }
 
-// sign makes the mesh file. A guest's work is dear, so that little of it shows.
+// sign creates the mesh file. It prices guest work highly, so that even a short task has a visible cost.
 func (m *Mesh) sign() {
 	m.t.Helper()
 	f, err := node.Solo(m.Gate.Key, m.Tenant.PublicKey(), time.Now())
@@ -121,7 +120,7 @@ func (m *Mesh) sign() {
 // costs up to 277 µcredits.
 const Price = 1000 * record.Credit
 
-// Seller returns the provider of that name.
+// Seller returns the provider with the given ID.
 func (m *Mesh) Seller(id record.NodeID) *Node {
 	m.t.Helper()
 	for _, s := range m.Sellers {
@@ -173,7 +172,7 @@ func (w logWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Start starts the node; it has the files, and the address, of the last time.
+// Start starts the node. A restarted node keeps its files and its address.
 func (n *Node) Start() {
 	m := n.mesh
 	m.t.Helper()
@@ -194,8 +193,7 @@ func (n *Node) Start() {
 	})
 }
 
-// Stop stops the node and waits for it. A node that is cut off stops like one that was
-// killed, for nobody hears of it.
+// Stop stops the node and waits for it. To simulate a crash, call Cut first, so that peers get no shutdown messages.
 func (n *Node) Stop() { n.stop() }
 
 // Cut takes the node off the network, or puts it back.
@@ -209,8 +207,8 @@ func (m *Mesh) addrs() map[record.NodeID]string {
 	return all
 }
 
-// Rich returns the client of the tenant, who has five thousand credits, once every
-// provider has advertised.
+// FundedClient deposits 5,000 credits for the tenant, waits for the providers to advertise, and returns the tenant's
+// client.
 func (m *Mesh) Rich() *client.Client {
 	m.t.Helper()
 	c := m.Client(m.Tenant)
@@ -221,7 +219,7 @@ func (m *Mesh) Rich() *client.Client {
 	return c
 }
 
-// Verify stops every keeper and checks its ledger from the entries alone.
+// Verify stops every keeper and verifies its ledger by replaying the entries.
 func (m *Mesh) Verify() {
 	m.t.Helper()
 	for _, k := range append([]*Node{m.Gate}, m.Keepers...) {
@@ -242,14 +240,14 @@ func (m *Mesh) verify(c node.Config) {
 	}
 }
 
-// Client returns a party's client, who knows the addresses of the gateway and of the nodes
-// named. The test's end closes it.
+// Client returns a client for key that knows the addresses of the gateway and of the given nodes. It is closed when
+// the test ends.
 func (m *Mesh) Client(key identity.Key, nodes ...*Node) *client.Client {
 	m.t.Helper()
 	return m.dial(key, record.NodeID{}, nodes)
 }
 
-// ClientOf returns a client of the tenant whose jobs go to that gateway.
+// ClientOf returns a client of the tenant that submits jobs to the given gateway.
 func (m *Mesh) ClientOf(gateway *Node) *client.Client {
 	m.t.Helper()
 	return m.dial(m.Tenant, gateway.Key.ID(), nil)
@@ -269,15 +267,15 @@ func (m *Mesh) dial(key identity.Key, gateway record.NodeID, nodes []*Node) *cli
 	return c
 }
 
-// A fabric is a network of which nodes may be cut off.
+// A fabric is a simulated network from which nodes can be disconnected.
 type fabric struct {
 	simnet.PerfectRouter
-	mu   sync.RWMutex // held for reading while a packet passes
+	mu   sync.RWMutex // read-locked while a packet is being routed
 	last byte
 	cut  map[string]bool
 }
 
-// SendPacket implements simnet.Router. Who has no such address never answers.
+// SendPacket implements simnet.Router. Packets to unknown addresses are silently dropped.
 func (f *fabric) SendPacket(p simnet.Packet) error {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
@@ -305,7 +303,7 @@ func (f *fabric) addr() *net.UDPAddr {
 
 func (f *fabric) socket(t *testing.T, a *net.UDPAddr, delay time.Duration) net.PacketConn {
 	t.Helper()
-	n := &simnet.Simnet{Router: f} // of its own, since it starts its links all at once
+	n := &simnet.Simnet{Router: f} // one Simnet per socket, because a Simnet starts all its links together
 	f.mu.Lock()                    // no packet may reach the link before it is started
 	c := n.NewEndpoint(a, simnet.NodeBiDiLinkSettings{Latency: delay})
 	err := n.Start()

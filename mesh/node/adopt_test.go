@@ -11,9 +11,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// TestAdopted: when the gateway of a job dies, the one that its tenant has named beside it
-// goes on with it: what was posted of the old lease is paid, the task runs again, and the
-// first gateway leaves the job alone when it is back.
+// When a job's gateway dies, the standby gateway that the tenant named adopts the job. The old lease's posted
+// vouchers are paid, the task runs again, and the first gateway leaves the job alone after it restarts.
 func TestAdopted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.NewGateways(t, 2, seller(10, 0), seller(20, 0))
@@ -53,7 +52,7 @@ func TestAdopted(t *testing.T) {
 			t.Errorf("the tenant has %v, %v", b.Free, err)
 		}
 		again := submit(t, m.Client(m.Tenant), client.Request{Module: meshtest.Guest{}.Wasm(), MaxPrice: meshtest.Price})
-		until(t, m.Client(m.Tenant), again, wire.Ended) // the first gateway works as before
+		until(t, m.Client(m.Tenant), again, wire.Ended) // the first gateway still accepts new jobs
 		m.Verify()
 	})
 }

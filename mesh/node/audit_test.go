@@ -12,8 +12,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// audited waits until a job's only task was replayed, and returns what that showed.
-func audited(t *testing.T, c *client.Client, job record.Ref) string {
+// auditResult waits until a job's only task has been audited, and returns the result.
+func auditResult(t *testing.T, c *client.Client, job record.Ref) string {
 	t.Helper()
 	for range 60 {
 		for x, err := range c.Tasks(t.Context(), job) {
@@ -26,16 +26,16 @@ func audited(t *testing.T, c *client.Client, job record.Ref) string {
 		}
 		time.Sleep(time.Second)
 	}
-	t.Fatal("nobody has replayed the task")
+	t.Fatal("the task was never audited")
 	return ""
 }
 
-// TestAudit: a provider that bills a thousand times the fuel that its guest has used is found
-// by the replay, and gets no further task, though it is the cheapest. An honest one is not.
-func TestAudit(t *testing.T) {
+// An audit catches a provider that bills a thousand times the fuel its guest used. That provider gets no further task
+// even though it is the cheapest, and the honest provider passes its audit.
+func TestAuditSuspendsOverbillingProvider(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		liar, honest := seller(10, 0), seller(20, 0)
-		liar.Config.Workers.Start = toil
+		liar.Config.Workers.Start = inflatingWorker
 		m := meshtest.New(t, liar, honest)
 		m.Gate.Stop()
 		m.Gate.Config.Auditor = true
@@ -46,10 +46,10 @@ func TestAudit(t *testing.T) {
 		for _, want := range []struct {
 			node *meshtest.Node
 			says string
-		}{{liar, "its receipt is false: usage: fuel is "}, {honest, "its replay agrees"}} {
+		}{{liar, "the receipt is false: usage: fuel is "}, {honest, "the replay matches"}} {
 			job := submit(t, c, r)
 			settled := first(until(t, c, job, wire.Ended), wire.Settled)
-			if said := audited(t, c, job); settled.Node != want.node.Key.ID() || !strings.HasPrefix(said, want.says) {
+			if said := auditResult(t, c, job); settled.Node != want.node.Key.ID() || !strings.HasPrefix(said, want.says) {
 				t.Errorf("by %s: %s; want %q of %s", settled.Node.Short(), said, want.says, want.node.Key.ID().Short())
 			}
 		}

@@ -19,9 +19,9 @@ import (
 // noop is a module whose _start returns at once.
 var noop = []byte("\x00asm\x01\x00\x00\x00\x01\x04\x01\x60\x00\x00\x03\x02\x01\x00\x07\x0a\x01\x06_start\x00\x00\x0a\x04\x01\x02\x00\x0b")
 
-// BenchmarkSubmit runs no-op jobs of one tenant through the whole path: upload, escrow,
-// auction, lease, worker process, receipt, settlement, with the ledger on disk. Beside
-// it stand the processor time of a job, its worker's apart, and what one fsync costs here.
+// BenchmarkSubmit runs one tenant's no-op jobs through the whole path: upload, escrow, auction, lease, worker
+// process, receipt and settlement, with the ledger on disk. It also reports the CPU time per job, excluding the
+// worker, and the cost of one fsync on this machine.
 func BenchmarkSubmit(b *testing.B) {
 	for name, workers := range map[string]int{"concurrency=1": 1, "concurrency=16": 16} {
 		b.Run(name, func(b *testing.B) {
@@ -31,7 +31,7 @@ func BenchmarkSubmit(b *testing.B) {
 			if _, err := s.Deposit(b.Context(), s.tenant.ID(), 10_000*record.Credit, "bench"); err != nil {
 				b.Fatal(err)
 			}
-			one(b, s.Client) // starts the worker
+			runNoop(b, s.Client) // starts the worker
 			before := processTime()
 			took := measure(b, s.Client, workers)
 			used := processTime() - before
@@ -45,8 +45,8 @@ func BenchmarkSubmit(b *testing.B) {
 	}
 }
 
-// BenchmarkNeighbour is how long a tenant's no-op jobs take, one after another, from submit to
-// end: alone, and while ten thousand tasks of another tenant wait for the same node.
+// BenchmarkNeighbour measures the submit-to-end latency of a tenant's sequential no-op jobs, both alone and while
+// 10,000 tasks of another tenant wait for the same node.
 func BenchmarkNeighbour(b *testing.B) {
 	for name, others := range map[string]uint32{"alone": 0, "beside=10000": 10_000} {
 		b.Run(name, func(b *testing.B) {
@@ -54,8 +54,8 @@ func BenchmarkNeighbour(b *testing.B) {
 			s.start(b, node.Config{Workers: sandbox.Config{Device: "cpu"}})
 			defer s.stop()
 			bob := s.neighbour(b)
-			one(b, bob)
-			one(b, s.Client)
+			runNoop(b, bob)
+			runNoop(b, s.Client)
 			if others > 0 {
 				in, err := s.Submit(b.Context(), client.Request{Module: noop, Shards: others, MaxTotal: record.Credit})
 				if err != nil {
@@ -66,7 +66,7 @@ func BenchmarkNeighbour(b *testing.B) {
 			var took []time.Duration
 			for b.Loop() {
 				begin := time.Now()
-				one(b, bob)
+				runNoop(b, bob)
 				took = append(took, time.Since(begin))
 			}
 			slices.Sort(took)
@@ -76,7 +76,7 @@ func BenchmarkNeighbour(b *testing.B) {
 	}
 }
 
-// neighbour returns a client of another tenant, and gives both of them credits.
+// neighbour returns a client of a second tenant, and deposits credits for both tenants.
 func (s *solo) neighbour(b *testing.B) *client.Client {
 	b.Helper()
 	is, err := s.Status(b.Context(), s.key.ID())
@@ -108,7 +108,7 @@ func measure(b *testing.B, c *client.Client, workers int) (took []time.Duration)
 		wg.Go(func() {
 			for range queue {
 				begin := time.Now()
-				one(b, c)
+				runNoop(b, c)
 				mu.Lock()
 				took = append(took, time.Since(begin))
 				mu.Unlock()
@@ -125,7 +125,7 @@ func measure(b *testing.B, c *client.Client, workers int) (took []time.Duration)
 	return took
 }
 
-func one(b *testing.B, c *client.Client) {
+func runNoop(b *testing.B, c *client.Client) {
 	in, err := c.Submit(b.Context(), client.Request{Module: noop, MaxTotal: 1000})
 	if err != nil {
 		b.Error(err)
@@ -138,8 +138,8 @@ func one(b *testing.B, c *client.Client) {
 	}
 }
 
-// fsync returns the median of what a synced write of one block costs in dir, a millisecond after
-// the one before, as in a job: a disk and a processor that had nothing to do take longer.
+// fsync returns the median time to sync one block in dir. It pauses a millisecond between writes, as a job does,
+// because an idle disk and CPU respond more slowly.
 func fsync(b *testing.B, dir string) time.Duration {
 	f, err := os.Create(filepath.Join(dir, "sync"))
 	if err != nil {

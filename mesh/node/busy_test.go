@@ -12,9 +12,8 @@ import (
 	"idlemesh/sandbox"
 )
 
-// TestBusyGuest: a guest that never looks up is ended with its worker process, by its
-// tenant or by its time limit. What it has worked by then is paid, and the next job
-// finds a worker.
+// A guest in an infinite loop is stopped by killing its worker process, on cancellation or at its time limit. Its
+// work so far is paid, and the next job gets a new worker.
 func TestBusyGuest(t *testing.T) {
 	s := newSolo(t)
 	s.mesh.Value.Params.GuestDiv, s.mesh.Value.Params.Reserve = 1, meshtest.Price
@@ -37,14 +36,14 @@ func TestBusyGuest(t *testing.T) {
 		job := submit(t, s.Client, r)
 		until(t, s.Client, job, wire.Leased)
 		if want == record.Cancelled {
-			time.Sleep(1500 * time.Millisecond) // it works: there is no other sign of it
+			time.Sleep(1500 * time.Millisecond) // let it work for a while; it emits no event to wait for
 			if err := s.Cancel(t.Context(), job); err != nil {
 				t.Fatal(err)
 			}
 		}
 		settled := first(until(t, s.Client, job, wire.Ended), wire.Settled)
 		if settled.Receipt == nil || settled.Receipt.Value.End != want || settled.Price == 0 {
-			t.Fatalf("want it %v: %+v", want, settled)
+			t.Fatalf("want end %v and a nonzero price, got %+v", want, settled)
 		}
 		paid += settled.Price
 	}

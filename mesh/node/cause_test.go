@@ -13,8 +13,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// TestCauseOutlivesGateway: why a job ended badly is told by the next gateway as by the
-// first, to its tenant alone.
+// The cause of a job's failure survives a gateway restart and does not appear in the public ledger.
 func TestCauseOutlivesGateway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0))
@@ -51,12 +50,12 @@ func TestCauseOutlivesGateway(t *testing.T) {
 				t.Errorf("the list says %+v, %v", i.Err, err)
 			}
 		}
-		unsaid(t, c, before)
+		checkCausesPrivate(t, c, before)
 	})
 }
 
-// unsaid checks that the public log says nothing of why jobs ended but a reason.
-func unsaid(t *testing.T, c *client.Client, ends map[record.Ref]wire.JobEvent) {
+// checkCausesPrivate checks that no ledger entry contains the error text of a failed job.
+func checkCausesPrivate(t *testing.T, c *client.Client, ends map[record.Ref]wire.JobEvent) {
 	t.Helper()
 	for row, err := range c.Query(t.Context(), wire.QueryRequest{}) {
 		if err != nil {

@@ -15,10 +15,9 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// TestStorm cuts off, kills and restarts nodes at random while array jobs run. When it
-// is over every job has ended, each of its shards was paid once, and every credit is
-// accounted for. IDLEMESH_STORMS sets how many seeds it plays.
-func TestStorm(t *testing.T) {
+// TestChaos randomly disconnects, kills and restarts nodes while sharded jobs run. Afterwards every job must have
+// ended, each shard must have been paid once, and all balances must add up. IDLEMESH_STORMS sets the number of seeds.
+func TestChaos(t *testing.T) {
 	storms, err := strconv.Atoi(os.Getenv("IDLEMESH_STORMS"))
 	if err != nil {
 		storms = 2
@@ -28,12 +27,12 @@ func TestStorm(t *testing.T) {
 	}
 	for seed := range storms {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { storm(t, rand.New(rand.NewPCG(uint64(seed), 1))) })
+			synctest.Test(t, func(t *testing.T) { runChaos(t, rand.New(rand.NewPCG(uint64(seed), 1))) })
 		})
 	}
 }
 
-func storm(t *testing.T, chance *rand.Rand) {
+func runChaos(t *testing.T, rng *rand.Rand) {
 	m := meshtest.New(t, seller(10, 0), seller(20, 20*time.Millisecond), seller(30, 50*time.Millisecond), seller(40, 0))
 	c := m.Rich()
 	var jobs []record.Ref
@@ -43,8 +42,8 @@ func storm(t *testing.T, chance *rand.Rand) {
 		jobs = append(jobs, submit(t, c, r))
 	}
 	for range 40 {
-		time.Sleep(time.Duration(chance.IntN(6000)) * time.Millisecond)
-		blow(m, chance)
+		time.Sleep(time.Duration(rng.IntN(6000)) * time.Millisecond)
+		injectFault(m, rng)
 	}
 	m.Gate.Cut(false)
 	for _, s := range m.Sellers {
@@ -54,41 +53,41 @@ func storm(t *testing.T, chance *rand.Rand) {
 	earned := map[*meshtest.Node]record.Amount{}
 	var paid record.Amount
 	for _, job := range jobs {
-		p := reckon(t, c, job)
+		p := awaitEarnings(t, c, job)
 		for id, x := range p {
 			earned[m.Seller(id)] += x
 			paid += x
 		}
 	}
-	money(t, m, c, paid, earned)
+	checkBalances(t, m, c, paid, earned)
 	m.Verify()
 }
 
-// blow lets something happen to one node.
-func blow(m *meshtest.Mesh, chance *rand.Rand) {
+// injectFault disconnects, reconnects, restarts or crashes one random node.
+func injectFault(m *meshtest.Mesh, rng *rand.Rand) {
 	n := m.Gate
-	if i := chance.IntN(len(m.Sellers) + 2); i < len(m.Sellers) {
+	if i := rng.IntN(len(m.Sellers) + 2); i < len(m.Sellers) {
 		n = m.Sellers[i]
 	}
-	switch chance.IntN(4) {
+	switch rng.IntN(4) {
 	case 0:
 		n.Cut(true)
 	case 1:
 		n.Cut(false)
-	case 2: // it stops as it should
+	case 2: // graceful restart
 		n.Stop()
 		n.Start()
-	case 3: // it dies without a word
+	case 3: // crash and restart
 		n.Cut(true)
 		n.Stop()
 		n.Cut(false)
-		time.Sleep(time.Duration(chance.IntN(20_000)) * time.Millisecond)
+		time.Sleep(time.Duration(rng.IntN(20_000)) * time.Millisecond)
 		n.Start()
 	}
 }
 
-// reckon waits for a job's end and returns who earned what by it, as the log has it.
-func reckon(t *testing.T, c *client.Client, job record.Ref) map[record.NodeID]record.Amount {
+// awaitEarnings waits for a job to end and returns each provider's earnings from it, according to the ledger.
+func awaitEarnings(t *testing.T, c *client.Client, job record.Ref) map[record.NodeID]record.Amount {
 	t.Helper()
 	shards := map[uint32]int{}
 	all := until(t, c, job, wire.Ended)
@@ -99,7 +98,7 @@ func reckon(t *testing.T, c *client.Client, job record.Ref) map[record.NodeID]re
 	}
 	ended := first(all, wire.Ended)
 	if first(all, wire.Leased).Attempt == 0 && ended.Reason == record.Expired {
-		return nil // there was nobody when its gateway came back
+		return nil // no provider was reachable when the gateway restarted
 	}
 	if ended.Reason != record.Finished || shards[0] != 1 || shards[1] != 1 || shards[2] != 1 {
 		t.Errorf("%s ended with %v, %+v, its shards were paid %v times", job.JobID(), ended.Reason, ended.Err, shards)
@@ -107,8 +106,8 @@ func reckon(t *testing.T, c *client.Client, job record.Ref) map[record.NodeID]re
 	return earnings(t, c, job)
 }
 
-// earnings adds up a job's leases: each pays its last voucher, whether it was posted while it
-// ran or came with the receipt.
+// earnings sums a job's payments per provider. Each lease pays its last voucher, whether that was posted during the
+// run or with the receipt.
 func earnings(t *testing.T, c *client.Client, job record.Ref) map[record.NodeID]record.Amount {
 	t.Helper()
 	nodes, paid, earned := map[record.Ref]record.NodeID{}, map[record.Ref]record.Amount{}, map[record.NodeID]record.Amount{}

@@ -6,8 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// processTime is the processor time of this process, which other processes do not
-// lengthen as they do the time that passes.
+// processTime returns this process's CPU time, which, unlike wall time, does not depend on other processes.
 func processTime() time.Duration {
 	var t unix.Timespec
 	if unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &t) != nil {

@@ -4,5 +4,5 @@ package node_test
 
 import "time"
 
-// processTime is unknown here.
+// processTime returns zero, because CPU time is measured only on Linux.
 func processTime() time.Duration { return 0 }

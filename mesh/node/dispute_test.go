@@ -11,9 +11,9 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// ended waits until a payout's dispute has ended, and returns how, and how many keepers
-// said so.
-func ended(t *testing.T, c *client.Client, lease record.Ref) (record.Verdict, int) {
+// awaitVerdict waits until a lease's dispute is resolved, and returns the verdict and the number of approving
+// keepers.
+func awaitVerdict(t *testing.T, c *client.Client, lease record.Ref) (record.Verdict, int) {
 	t.Helper()
 	for range 500 {
 		for row, err := range c.Query(t.Context(), wire.QueryRequest{Lease: lease, Kind: record.TypeResolve}) {
@@ -28,12 +28,12 @@ func ended(t *testing.T, c *client.Client, lease record.Ref) (record.Verdict, in
 		}
 		time.Sleep(10 * time.Second)
 	}
-	t.Fatal("the dispute has no end")
+	t.Fatal("the dispute was never resolved")
 	return 0, 0
 }
 
-// run lets a provider run a task that keepers may audit: those named, or all.
-func run(t *testing.T, c *client.Client, by *meshtest.Node, auditors ...record.NodeID) record.Receipt {
+// runAuditable runs a task on the given provider. The named keepers may audit it, or all keepers if none are named.
+func runAuditable(t *testing.T, c *client.Client, by *meshtest.Node, auditors ...record.NodeID) record.Receipt {
 	t.Helper()
 	r := steps(2)
 	r.Audit, r.Auditors = record.AuditAny, auditors
@@ -44,7 +44,7 @@ func run(t *testing.T, c *client.Client, by *meshtest.Node, auditors ...record.N
 	return e.Receipt.Value
 }
 
-// challenge lets the tenant challenge a payout, with little more than an hour to answer.
+// challenge challenges a payout as the tenant, and gives the provider 61 minutes to answer.
 func challenge(t *testing.T, c *client.Client, lease record.Ref) {
 	t.Helper()
 	_, err := c.Append(t.Context(), record.Entry{Kind: record.TypeChallenge, Idem: lease,
@@ -54,13 +54,13 @@ func challenge(t *testing.T, c *client.Client, lease record.Ref) {
 	}
 }
 
-// TestDispute: where the keepers may see a task, a false receipt is challenged by the job's
-// gateway, answered by its provider, replayed by two of three keepers, and the tenant has its
-// money back: all by themselves. Who challenges a true one pays for it.
+// A false receipt for an auditable task is handled automatically: the gateway challenges it, the provider answers,
+// two of three keepers replay it, and the tenant is refunded. A challenge to a valid receipt costs the challenger its
+// deposit.
 func TestDispute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		liar, honest := seller(10, 0), seller(20, 0)
-		liar.Config.Workers.Start = toil
+		liar.Config.Workers.Start = inflatingWorker
 		m := meshtest.NewQuorum(t, 3, liar, honest)
 		for _, k := range []*meshtest.Node{m.Gate, m.Keepers[0]} {
 			k.Stop()
@@ -68,34 +68,34 @@ func TestDispute(t *testing.T) {
 			k.Start()
 		}
 		c := m.Rich()
-		if _, err := c.Deposit(t.Context(), m.Gate.Key.ID(), record.Credit, "to put up"); err != nil {
+		if _, err := c.Deposit(t.Context(), m.Gate.Key.ID(), record.Credit, "challenge deposit"); err != nil {
 			t.Fatal(err)
 		}
-		lie := run(t, c, liar)
-		if v, n := ended(t, c, lie.Lease); v != record.Upheld || n != 2 {
-			t.Errorf("of a false receipt: %v by %d keepers", v, n)
+		lie := runAuditable(t, c, liar)
+		if v, n := awaitVerdict(t, c, lie.Lease); v != record.Upheld || n != 2 {
+			t.Errorf("false receipt: got %v by %d keepers, want upheld by 2", v, n)
 		}
-		money(t, m, c, 0, nil)
+		checkBalances(t, m, c, 0, nil)
 		if b, err := c.Balance(t.Context(), m.Gate.Key.ID()); err != nil || b.Free != record.Credit || b.Pending != 0 {
 			t.Errorf("the gateway has %v, %v pending, %v", b.Free, b.Pending, err)
 		}
 
-		truth := run(t, c, honest)
+		truth := runAuditable(t, c, honest)
 		b, err := c.Balance(t.Context(), honest.Key.ID())
 		if err != nil || b.Earned == 0 {
 			t.Fatalf("the honest one has %v, %v", b.Earned, err)
 		}
 		challenge(t, c, truth.Lease)
-		if v, n := ended(t, c, truth.Lease); v != record.Dismissed || n != 2 {
-			t.Errorf("of a true receipt: %v by %d keepers", v, n)
+		if v, n := awaitVerdict(t, c, truth.Lease); v != record.Dismissed || n != 2 {
+			t.Errorf("valid receipt: got %v by %d keepers, want dismissed by 2", v, n)
 		}
-		money(t, m, c, b.Earned+record.Credit, map[*meshtest.Node]record.Amount{honest: b.Earned + record.Credit})
+		checkBalances(t, m, c, b.Earned+record.Credit, map[*meshtest.Node]record.Amount{honest: b.Earned + record.Credit})
 		m.Verify()
 	})
 }
 
-// TestNamedAuditors: the keepers that a tenant names replay a challenged task and decide. Another
-// one can neither fetch nor read what was run, and has no say.
+// Only the keepers that the tenant names replay and judge a challenged task. Other keepers cannot read the job's
+// body.
 func TestNamedAuditors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		honest := seller(10, 0)
@@ -107,9 +107,9 @@ func TestNamedAuditors(t *testing.T) {
 		}
 		named, other := m.Keepers[0], m.Keepers[1]
 		c := m.Rich()
-		r := run(t, c, honest, m.Gate.Key.ID(), named.Key.ID())
+		r := runAuditable(t, c, honest, m.Gate.Key.ID(), named.Key.ID())
 		challenge(t, c, r.Lease)
-		if v, n := ended(t, c, r.Lease); v != record.Dismissed || n != 2 {
+		if v, n := awaitVerdict(t, c, r.Lease); v != record.Dismissed || n != 2 {
 			t.Errorf("%v by %d keepers", v, n)
 		}
 		for x, err := range c.Jobs(t.Context(), wire.JobsRequest{}) {
@@ -117,9 +117,9 @@ func TestNamedAuditors(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, k := range []*meshtest.Node{named, other} {
-				k.Stop() // whose key the client has
+				k.Stop() // stop the node, because the client uses its key
 				if _, err := m.Client(k.Key).Body(t.Context(), x.Terms); (err == nil) != (k == named) {
-					t.Errorf("the body, by a keeper that is named (%t): %v", k == named, err)
+					t.Errorf("reading the body as a keeper (named: %t): %v", k == named, err)
 				}
 				k.Start()
 			}
@@ -127,8 +127,8 @@ func TestNamedAuditors(t *testing.T) {
 	})
 }
 
-// TestSilence: a provider who does not answer has lost, and no keeper need agree.
-func TestSilence(t *testing.T) {
+// A provider that does not answer a challenge loses the dispute, without any keeper's approval.
+func TestUnansweredChallengeIsUpheld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		silent := seller(10, 0)
 		m := meshtest.New(t, silent)
@@ -136,24 +136,24 @@ func TestSilence(t *testing.T) {
 		m.Gate.Config.Auditor = true
 		m.Gate.Start()
 		c := m.Rich()
-		r := run(t, c, silent)
+		r := runAuditable(t, c, silent)
 		silent.Stop()
 		challenge(t, c, r.Lease)
-		if v, n := ended(t, c, r.Lease); v != record.Upheld || n != 0 {
-			t.Errorf("%v by %d keepers", v, n)
+		if v, n := awaitVerdict(t, c, r.Lease); v != record.Upheld || n != 0 {
+			t.Errorf("got %v by %d keepers, want upheld by 0", v, n)
 		}
-		money(t, m, c, 0, nil)
+		checkBalances(t, m, c, 0, nil)
 		m.Verify()
 	})
 }
 
-// TestHidden: who challenges a payout and does not show the keepers what was run has lost.
-func TestHidden(t *testing.T) {
+// A challenge is dismissed if the challenger's gateway does not serve the job's body and module to the keepers.
+func TestChallengeWithoutEvidenceIsDismissed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		honest := seller(10, 0)
 		m := meshtest.NewQuorum(t, 3, honest)
 		c := m.Rich()
-		r := run(t, c, honest)
+		r := runAuditable(t, c, honest)
 		challenge(t, c, r.Lease)
 		for answered := false; !answered; time.Sleep(10 * time.Second) {
 			for range c.Query(t.Context(), wire.QueryRequest{Lease: r.Lease, Kind: record.TypeAnswer}) {
@@ -169,13 +169,14 @@ func TestHidden(t *testing.T) {
 			k.Config.Auditor = i < 2
 			k.Start()
 		}
-		if v, n := ended(t, c, r.Lease); v != record.Dismissed || n != 2 {
-			t.Errorf("%v by %d keepers", v, n)
+		if v, n := awaitVerdict(t, c, r.Lease); v != record.Dismissed || n != 2 {
+			t.Errorf("got %v by %d keepers, want dismissed by 2", v, n)
 		}
 	})
 }
 
-// reliability asks a gateway what it thinks of a provider, once that advertises there.
+// reliability waits for a provider to advertise at a gateway, and returns the reliability score that the gateway
+// gives it.
 func reliability(t *testing.T, m *meshtest.Mesh, gateway, of *meshtest.Node) uint32 {
 	t.Helper()
 	c := m.ClientOf(gateway)
@@ -194,17 +195,16 @@ func reliability(t *testing.T, m *meshtest.Mesh, gateway, of *meshtest.Node) uin
 	return 0
 }
 
-// TestReputation: a payout that was taken back costs its provider its reliability, at the gateway
-// whose job it was and at another, and also after a restart.
+// An upheld challenge lowers the provider's reliability at every gateway, and the lower score survives a restart.
 func TestReputation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		silent := seller(10, 0)
 		m := meshtest.NewGateways(t, 2, silent)
 		other := m.Keepers[0]
 		c := m.Rich()
-		r := run(t, c, silent)
-		time.Sleep(5 * time.Second) // its keeper has all entries
-		other.Stop()                // and it reads them at its next start
+		r := runAuditable(t, c, silent)
+		time.Sleep(5 * time.Second) // let the other gateway's keeper replicate all entries
+		other.Stop()                // it replays them when it restarts
 		other.Config.Auditor = true
 		other.Start()
 		before := reliability(t, m, m.Gate, silent)
@@ -214,14 +214,14 @@ func TestReputation(t *testing.T) {
 		silent.Stop()
 		challenge(t, c, r.Lease)
 		all := append([]*meshtest.Node{m.Gate}, m.Keepers...)
-		for _, n := range all { // an hour of three keepers' heartbeats takes a minute
+		for _, n := range all { // stop the nodes, because simulating an hour of raft heartbeats takes a minute
 			n.Stop()
 		}
 		time.Sleep(time.Hour)
 		for _, n := range all {
 			n.Start()
 		}
-		if v, _ := ended(t, c, r.Lease); v != record.Upheld {
+		if v, _ := awaitVerdict(t, c, r.Lease); v != record.Upheld {
 			t.Fatal(v)
 		}
 		silent.Start()

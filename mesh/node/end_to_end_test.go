@@ -23,7 +23,7 @@ import (
 	"idlemesh/sandbox/worker"
 )
 
-// TestMain lets the test binary be its own worker.
+// TestMain lets the test binary also run as a worker or as a child process of a cluster.
 func TestMain(m *testing.M) {
 	if slices.Equal(os.Args, sandbox.Args) {
 		if err := worker.Main(context.Background()); err != nil {
@@ -33,17 +33,18 @@ func TestMain(m *testing.M) {
 		return
 	}
 	if role := os.Getenv(roleEnv); role != "" {
-		if err := play(role); err != nil {
+		if err := runRole(role); err != nil {
 			fmt.Fprintln(os.Stderr, role+":", err)
 			os.Exit(1)
 		}
 		return
 	}
-	_ = flag.Set("test.parallel", "6") // those that are parallel wait for what was killed
+	// the parallel tests mostly wait for timeouts after a kill, so they need little CPU
+	_ = flag.Set("test.parallel", "6")
 	os.Exit(m.Run())
 }
 
-// A solo is an embedded mesh: one node with all roles, and a tenant who is its mint.
+// A solo is a mesh in single-node mode: one node with all roles, and a tenant that is also the mint.
 type solo struct {
 	dir    string
 	tenant identity.Key
@@ -53,7 +54,7 @@ type solo struct {
 	stop func()
 }
 
-// start opens the solo's node and a client of it; stop ends both.
+// start starts the node and connects a client. s.stop shuts down both.
 func (s *solo) start(t testing.TB, c node.Config) {
 	t.Helper()
 	c.Dir, c.Gateway, c.Provider, c.Keeper = s.dir, true, true, true
@@ -104,8 +105,8 @@ func newKey(t testing.TB) identity.Key {
 	return k
 }
 
-// TestOneJob walks a job from submit to payout: QUIC on loopback, one node with all
-// roles, a real module in a worker process, the ledger on disk.
+// TestOneJob runs a job from submission to payout, with QUIC on loopback, one node with all roles, a real module in a
+// worker process and the ledger on disk.
 func TestOneJob(t *testing.T) {
 	s := newSolo(t)
 	s.start(t, node.Config{Workers: sandbox.Config{Device: "sim:rtx4090"}})

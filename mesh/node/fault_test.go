@@ -21,19 +21,18 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// slow is a guest that says every 50 ms how far it is.
+// slow is a guest that reports progress every 50 ms for three seconds.
 var slow = meshtest.Guest{Steps: 60, Pause: 50 * time.Millisecond, Says: "slept\n"}
 
-// TestKilledProvider runs three providers and a gateway in processes of their own. A
-// tenant's process submits a job and is killed; the provider that runs the job is
-// killed too. The job goes on elsewhere, is charged once, and its tenant, back again,
-// watches it to its end.
+// TestKilledProvider runs three providers and a gateway as separate processes. It kills the tenant's process after it
+// submits a job, and then the provider that runs the job. The job finishes on another provider and is charged once,
+// and a new client can watch it to the end.
 func TestKilledProvider(t *testing.T) {
 	t.Parallel()
-	s := newStage(t)
-	var providers []*party
+	s := newCluster(t)
+	var providers []*process
 	for _, floor := range []string{"0.01", "0.02", "0.03"} {
-		p := s.party(roleEnv+"=provider", floorEnv+"="+floor)
+		p := s.newProcess(roleEnv+"=provider", floorEnv+"="+floor)
 		s.start(p)
 		providers = append(providers, p)
 	}
@@ -56,25 +55,25 @@ func TestKilledProvider(t *testing.T) {
 	s.verify()
 }
 
-// submitAndDie has a tenant's process submit a job, and kills it.
-func (s *stage) submitAndDie(wasm []byte) record.Ref {
+// submitAndDie submits a job from a separate tenant process, and then kills that process.
+func (s *cluster) submitAndDie(wasm []byte) record.Ref {
 	s.t.Helper()
 	module := filepath.Join(s.t.TempDir(), "m.wasm")
 	if err := os.WriteFile(module, wasm, 0o600); err != nil {
 		s.t.Fatal(err)
 	}
-	p := &party{dir: s.dir, key: s.tenant, env: []string{roleEnv + "=tenant", wasmEnv + "=" + module}}
+	p := &process{dir: s.dir, key: s.tenant, env: []string{roleEnv + "=tenant", wasmEnv + "=" + module}}
 	s.start(p)
 	p.end(syscall.SIGKILL)
-	job, err := record.ParseRef(p.said)
+	job, err := record.ParseRef(p.readyInfo)
 	if err != nil {
 		s.t.Fatal(err)
 	}
 	return job
 }
 
-// watchAndKill kills the first provider that says how far the job is.
-func watchAndKill(t *testing.T, c *client.Client, job record.Ref, providers []*party) (killed record.NodeID, settled wire.JobEvent) {
+// watchAndKill kills the first provider that reports progress, and watches the job to its end.
+func watchAndKill(t *testing.T, c *client.Client, job record.Ref, providers []*process) (killed record.NodeID, settled wire.JobEvent) {
 	for e, err := range c.Watch(t.Context(), job, false) {
 		if err != nil {
 			t.Fatal(err)
@@ -82,7 +81,7 @@ func watchAndKill(t *testing.T, c *client.Client, job record.Ref, providers []*p
 		switch {
 		case e.Kind == wire.Progress && killed == (record.NodeID{}):
 			killed = e.Node
-			i := slices.IndexFunc(providers, func(p *party) bool { return p.key.ID() == killed })
+			i := slices.IndexFunc(providers, func(p *process) bool { return p.key.ID() == killed })
 			providers[i].end(syscall.SIGKILL)
 		case e.Kind == wire.Settled:
 			settled = e
@@ -93,8 +92,8 @@ func watchAndKill(t *testing.T, c *client.Client, job record.Ref, providers []*p
 	return killed, settled
 }
 
-// verify stops the gateway and checks its ledger from the entries alone.
-func (s *stage) verify() {
+// verify stops the gateway and verifies its ledger by replaying the entries.
+func (s *cluster) verify() {
 	s.t.Helper()
 	if err := s.gate.end(syscall.SIGTERM); err != nil {
 		s.t.Errorf("gateway: %v", err)
@@ -109,12 +108,12 @@ func (s *stage) verify() {
 	}
 }
 
-// TestKilledGateway kills the gateway and keeper under a running job. Its provider
-// goes on; the gateway, back again, joins it, and the job is charged once.
+// TestKilledGateway kills the node that is gateway and keeper while a job runs. The provider keeps working, the
+// restarted gateway reattaches to the run, and the job is charged once.
 func TestKilledGateway(t *testing.T) {
 	t.Parallel()
-	s := newStage(t)
-	p := s.party(roleEnv+"=provider", floorEnv+"=0.01")
+	s := newCluster(t)
+	p := s.newProcess(roleEnv+"=provider", floorEnv+"=0.01")
 	s.start(p)
 	c := s.client()
 	if _, err := c.Deposit(t.Context(), c.ID(), 5*record.Credit, "test"); err != nil {
@@ -142,15 +141,15 @@ func TestKilledGateway(t *testing.T) {
 	s.verify()
 }
 
-// TestKilledKeeper kills a keeper under load again and again: what it acknowledged is
-// there at the next start. IDLEMESH_KILLS sets how often.
+// TestKilledKeeper repeatedly kills a keeper under load and checks that every acknowledged entry survives.
+// IDLEMESH_KILLS sets the number of kills.
 func TestKilledKeeper(t *testing.T) {
 	t.Parallel()
 	kills, err := strconv.Atoi(os.Getenv("IDLEMESH_KILLS"))
 	if err != nil {
 		kills = 5
 	}
-	s := newStage(t)
+	s := newCluster(t)
 	var acked atomic.Uint64
 	for round := range kills {
 		c := s.client()
@@ -181,9 +180,9 @@ func TestKilledKeeper(t *testing.T) {
 		c = s.client()
 		b, err := c.Balance(t.Context(), c.ID())
 		if err != nil || uint64(b.Free) < acked.Load() {
-			t.Fatalf("round %d: %d µcredits there of %d acknowledged, %v", round, b.Free, acked.Load(), err)
+			t.Fatalf("round %d: balance is %d µcredits, but %d were acknowledged: %v", round, b.Free, acked.Load(), err)
 		}
-		acked.Store(uint64(b.Free)) // some were taken and not acknowledged
+		acked.Store(uint64(b.Free)) // some deposits were committed but not acknowledged
 		c.Close()
 	}
 	s.verify()

@@ -14,8 +14,8 @@ import (
 	"idlemesh/mesh/node"
 )
 
-// TestGenerate runs a language model as a job, its weights on the device, and holds
-// its greedy output against what the reference program prints.
+// TestGenerate runs a language model as a job, with its weights on the device, and compares its greedy output with
+// that of the reference implementation.
 func TestGenerate(t *testing.T) {
 	models := filepath.Join(os.Getenv("IDLEMESH_TESTDATA"), "models")
 	if os.Getenv("IDLEMESH_TESTDATA") == "" {

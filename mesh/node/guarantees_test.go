@@ -17,7 +17,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// entries counts what the log has of a job.
+// entries counts a job's ledger entries by kind.
 func entries(t *testing.T, c *client.Client, job record.Ref) map[record.EntryType]int {
 	t.Helper()
 	n := map[record.EntryType]int{}
@@ -34,10 +34,9 @@ func entries(t *testing.T, c *client.Client, job record.Ref) map[record.EntryTyp
 	return n
 }
 
-// TestSameJob sends one signed job a thousand times: from many sides, while it runs,
-// to a gateway that was killed in between, and after its end. It is one job, one run
-// and one charge.
-func TestSameJob(t *testing.T) {
+// One signed job is sent a thousand times: concurrently, while it runs, across gateway crashes and after it has
+// ended. It must run once and be charged once.
+func TestSubmitIsIdempotent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 0))
 		c := m.Rich()
@@ -56,7 +55,7 @@ func TestSameJob(t *testing.T) {
 				})
 			}
 			if lossy {
-				time.Sleep(7 * time.Millisecond) // some have arrived
+				time.Sleep(7 * time.Millisecond) // let some of the requests arrive
 				m.Gate.Cut(true)
 				m.Gate.Stop()
 				m.Gate.Cut(false)
@@ -76,12 +75,12 @@ func TestSameJob(t *testing.T) {
 		if n[record.TypeJob] != 1 || n[record.TypeLease] != 1 || n[record.TypeSettle] != 1 || len(n) != 3 {
 			t.Errorf("the log has %v", n)
 		}
-		money(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{m.Seller(settled.Node): settled.Price})
+		checkBalances(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{m.Seller(settled.Node): settled.Price})
 		m.Verify()
 	})
 }
 
-// TestCancel ends a job while it waits, while it runs and when it has ended.
+// TestCancel cancels a job while it is waiting, while it is running and after it has ended.
 func TestCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		one := seller(10, 0)
@@ -121,14 +120,15 @@ func TestCancel(t *testing.T) {
 		if again := first(until(t, c, runs, wire.Ended), wire.Ended); again.Reason != ended.Reason || ended.Price != settled.Price {
 			t.Errorf("ended %v, and after one more cancellation %v", ended.Reason, again.Reason)
 		}
-		done := first(until(t, c, submit(t, c, steps(1)), wire.Ended), wire.Settled) // its slot is free
-		money(t, m, c, settled.Price+done.Price, map[*meshtest.Node]record.Amount{one: settled.Price + done.Price})
+		// the cancelled job's slot is free again
+		done := first(until(t, c, submit(t, c, steps(1)), wire.Ended), wire.Settled)
+		checkBalances(t, m, c, settled.Price+done.Price, map[*meshtest.Node]record.Amount{one: settled.Price + done.Price})
 		m.Verify()
 	})
 }
 
-// TestCancelOutlivesGateway: once a cancel is acknowledged the gateway may die; the next
-// one stops what runs, pays what it has done, and gives the rest back.
+// An acknowledged cancellation survives a gateway crash. The restarted gateway stops the run, pays for its work and
+// refunds the rest.
 func TestCancelOutlivesGateway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		one := seller(10, 0)
@@ -137,7 +137,7 @@ func TestCancelOutlivesGateway(t *testing.T) {
 		c := m.Rich()
 		runs, waits := submit(t, c, steps(1000)), submit(t, c, steps(1000))
 		until(t, c, runs, wire.Progress)
-		one.Cut(true) // nobody can tell it to stop
+		one.Cut(true) // the provider cannot receive the Stop RPC
 		for _, job := range []record.Ref{runs, waits} {
 			if err := c.Cancel(t.Context(), job); err != nil {
 				t.Fatal(err)
@@ -165,13 +165,12 @@ func TestCancelOutlivesGateway(t *testing.T) {
 		if n[record.TypeCancel] != 1 || n[record.TypeLease] != 1 || n[record.TypeSettle] != 1 || n[record.TypeClose] != 1 {
 			t.Errorf("the log has %v", n)
 		}
-		money(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{one: settled.Price})
+		checkBalances(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{one: settled.Price})
 		m.Verify()
 	})
 }
 
-// TestExpiry: a job that finds no provider in time gets its escrow back; one that runs
-// by then goes on.
+// A job that finds no provider before it expires is refunded. A job that is already running continues.
 func TestExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		one := seller(10, 0)
@@ -194,13 +193,13 @@ func TestExpiry(t *testing.T) {
 		if e := first(all, wire.Ended); e.Reason != record.Finished {
 			t.Errorf("the one that ran ended with %v", e.Reason)
 		}
-		money(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{one: settled.Price})
+		checkBalances(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{one: settled.Price})
 		m.Verify()
 	})
 }
 
-// TestGivenUp: when every attempt was lost the tenant has its money back.
-func TestGivenUp(t *testing.T) {
+// When every attempt is lost, the tenant is refunded in full.
+func TestRefundWhenAllAttemptsAreLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 0), seller(30, 0))
 		c := m.Rich()
@@ -225,13 +224,13 @@ func TestGivenUp(t *testing.T) {
 		if len(lost) != 2 || lost[0] == lost[1] {
 			t.Errorf("lost by %v", lost)
 		}
-		money(t, m, c, 0, nil)
+		checkBalances(t, m, c, 0, nil)
 		m.Verify()
 	})
 }
 
-// TestProviderLeaves: one that is stopped by its owner says so, and nobody waits for it.
-func TestProviderLeaves(t *testing.T) {
+// A provider that shuts down gracefully tells the gateway, so its task moves without waiting for a timeout.
+func TestTaskMovesWhenProviderShutsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 0))
 		c := m.Rich()
@@ -247,13 +246,13 @@ func TestProviderLeaves(t *testing.T) {
 		if settled.Node != m.Sellers[1].Key.ID() {
 			t.Errorf("settled %+v", settled)
 		}
-		money(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[1]: settled.Price})
+		checkBalances(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[1]: settled.Price})
 		m.Verify()
 	})
 }
 
-// TestNoMatch: who asks for what nobody has hears why, and what would help.
-func TestNoMatch(t *testing.T) {
+// A job that no node matches fails with an error that names the flag to change.
+func TestNoMatchSuggestsFlag(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		one := seller(10, 0)
 		one.Config.Policy.Region = "eu-west"
@@ -277,13 +276,12 @@ func TestNoMatch(t *testing.T) {
 				t.Errorf("%s: %v, %+v", flag, ended.Reason, ended.Err)
 			}
 		}
-		money(t, m, c, 0, nil)
+		checkBalances(t, m, c, 0, nil)
 	})
 }
 
-// TestStrangers: of another's job nobody sees, stops or fetches anything, and a
-// provider nothing before it has a lease.
-func TestStrangers(t *testing.T) {
+// Other tenants, and providers without a lease, cannot watch, cancel or download anything of a job.
+func TestJobIsPrivateToItsTenant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 0))
 		c := m.Rich()
@@ -321,7 +319,7 @@ func TestStrangers(t *testing.T) {
 			_, err := x.Manifest(t.Context(), settled.Receipt.Value)
 			denied(t, who+" reads manifest", err)
 		}
-		money(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[0]: settled.Price})
+		checkBalances(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[0]: settled.Price})
 	})
 }
 
@@ -346,8 +344,7 @@ func bytesInput(name string, b []byte) client.Input {
 	return client.Input{Name: name, Open: func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(b)), nil }}
 }
 
-// TestUploadQuota: a tenant who has filled its share of a gateway is told so and what
-// helps; another is not in its way.
+// A tenant that exceeds its storage quota gets an error with a remedy, and other tenants are unaffected.
 func TestUploadQuota(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0))
@@ -365,7 +362,7 @@ func TestUploadQuota(t *testing.T) {
 			return r
 		}
 		job := submit(t, c, big(1))
-		submit(t, c, big(1)) // the same bytes are there
+		submit(t, c, big(1)) // identical content counts only once
 		_, err := c.Submit(t.Context(), big(2))
 		var far *wire.Error
 		if !errors.As(err, &far) || far.Code != wire.Funds || !strings.Contains(far.Next, "--retention") {
@@ -376,7 +373,7 @@ func TestUploadQuota(t *testing.T) {
 			t.Errorf("ended %v, %v", e.Reason, e.Err)
 		}
 		m.Gate.Stop()
-		m.Gate.Start() // it counts from the log
+		m.Gate.Start() // the gateway rebuilds the quota from the ledger
 		if _, err := m.Client(m.Tenant).Submit(t.Context(), big(2)); !wire.Is(err, wire.Funds) {
 			t.Errorf("after a restart: %v", err)
 		}

@@ -15,9 +15,9 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// TestKilledLeader kills the process of the keeper that leads, again and again, while
-// credits are deposited: each deposit that was acknowledged stands where it was said,
-// once, and proves under two signatures. IDLEMESH_MINUTES=5 goes on for five minutes.
+// TestKilledLeader repeatedly kills the leader's process while credits are being deposited. Every acknowledged
+// deposit must appear exactly once, at its acknowledged index, under a head with two signatures. Set
+// IDLEMESH_MINUTES=5 to run for five minutes.
 func TestKilledLeader(t *testing.T) {
 	kills, pause := 2, time.Second
 	if s := os.Getenv("IDLEMESH_MINUTES"); s != "" {
@@ -76,14 +76,14 @@ func TestKilledLeader(t *testing.T) {
 	stop()
 	work.Wait()
 	s.compare(c, acked)
-	t.Logf("%d kills, %d deposits; acknowledged again after %v at most", kills, len(acked), worst)
+	t.Logf("%d kills, %d deposits; longest write outage %v", kills, len(acked), worst)
 }
 
-// threeKeepers starts a mesh of three processes that are keepers.
-func threeKeepers(t *testing.T) *keepers {
+// threeKeepers starts a mesh of three keeper processes.
+func threeKeepers(t *testing.T) *keeperCluster {
 	t.Helper()
-	s := &keepers{stage: &stage{t: t, gate: &party{}}}
-	tenant := s.party()
+	s := &keeperCluster{cluster: &cluster{t: t, gate: &process{}}}
+	tenant := s.newProcess()
 	s.dir, s.tenant = tenant.dir, tenant.key
 	m := record.Mesh{Name: "three", Quorum: 2, Mint: s.tenant.PublicKey(), Params: record.DefaultParams(), Created: record.At(time.Now())}
 	for range 3 {
@@ -95,7 +95,7 @@ func threeKeepers(t *testing.T) *keepers {
 		if err := pc.Close(); err != nil {
 			t.Fatal(err)
 		}
-		p := s.party(roleEnv+"=keeper", listenEnv+"="+addr)
+		p := s.newProcess(roleEnv+"=keeper", listenEnv+"="+addr)
 		s.all = append(s.all, p)
 		m.Keepers = append(m.Keepers, record.Member{Key: p.key.PublicKey(), Addr: addr})
 	}
@@ -110,13 +110,13 @@ func threeKeepers(t *testing.T) *keepers {
 	return s
 }
 
-// keepers are a stage of keepers alone.
-type keepers struct {
-	*stage
-	all []*party
+// A keeperCluster is a cluster that consists only of keepers.
+type keeperCluster struct {
+	*cluster
+	all []*process
 }
 
-func (s *keepers) keepersClient() *client.Client {
+func (s *keeperCluster) keepersClient() *client.Client {
 	s.t.Helper()
 	c, err := client.Dial(s.t.Context(), s.tenant, s.mesh, client.Config{})
 	if err != nil {
@@ -126,8 +126,8 @@ func (s *keepers) keepersClient() *client.Client {
 	return c
 }
 
-// leader waits for a keeper to lead.
-func (s *keepers) leader(c *client.Client) *party {
+// leader waits for a leader to be elected and returns its process.
+func (s *keeperCluster) leader(c *client.Client) *process {
 	s.t.Helper()
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
 		for k, err := range c.Keepers(s.t.Context()) {
@@ -138,12 +138,12 @@ func (s *keepers) leader(c *client.Client) *party {
 			}
 		}
 	}
-	s.t.Fatal("nobody leads")
+	s.t.Fatal("no leader was elected")
 	return nil
 }
 
 // compare reads the log and compares it with what was acknowledged.
-func (s *keepers) compare(c *client.Client, acked map[uint64]string) {
+func (s *keeperCluster) compare(c *client.Client, acked map[uint64]string) {
 	s.t.Helper()
 	seen := map[string]bool{}
 	for row, err := range c.Query(s.t.Context(), wire.QueryRequest{}) {

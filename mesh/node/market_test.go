@@ -18,7 +18,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-func got[T any](v T, err error) func(*testing.T) T {
+func orFatal[T any](v T, err error) func(*testing.T) T {
 	return func(t *testing.T) T {
 		t.Helper()
 		if err != nil {
@@ -28,8 +28,8 @@ func got[T any](v T, err error) func(*testing.T) T {
 	}
 }
 
-// placed returns where a job's first task went, and after how long.
-func placed(t *testing.T, c *client.Client, r client.Request) (record.Ref, wire.JobEvent, time.Duration) {
+// submitAndPlace submits a job, and returns it with its first Leased event and the time until that event.
+func submitAndPlace(t *testing.T, c *client.Client, r client.Request) (record.Ref, wire.JobEvent, time.Duration) {
 	t.Helper()
 	begin, job := time.Now(), submit(t, c, r)
 	return job, first(until(t, c, job, wire.Leased), wire.Leased), time.Since(begin)
@@ -47,13 +47,13 @@ func checkAudit(t *testing.T, c *client.Client, jobs ...record.Ref) {
 }
 
 func ownNode(t *testing.T, c *client.Client, n *meshtest.Node) {
-	consent := got(record.Sign(n.Key, record.Owned{Owner: c.ID()}))(t)
-	got(c.Append(t.Context(), record.Entry{Kind: record.TypeOwn, Idem: consent.Ref(), Own: &record.Own{Node: &consent}}))(t)
+	consent := orFatal(record.Sign(n.Key, record.Owned{Owner: c.ID()}))(t)
+	orFatal(c.Append(t.Context(), record.Entry{Kind: record.TypeOwn, Idem: consent.Ref(), Own: &record.Own{Node: &consent}}))(t)
 }
 
 func otherTenant(t *testing.T, m *meshtest.Mesh, mint *client.Client) *client.Client {
 	c := m.Client(meshtest.NewKey(t))
-	got(mint.Deposit(t.Context(), c.ID(), 4*meshtest.Price, "other"))(t)
+	orFatal(mint.Deposit(t.Context(), c.ID(), 4*meshtest.Price, "other"))(t)
 	return c
 }
 
@@ -64,65 +64,66 @@ func TestOwnNodesFirst(t *testing.T) {
 		m := meshtest.New(t, own, foreign)
 		c := m.Rich()
 		ownNode(t, c, own)
-		long, at, _ := placed(t, c, steps(100))
+		long, at, _ := submitAndPlace(t, c, steps(100))
 		if at.Node != own.Key.ID() || at.Rate != 0 {
 			t.Errorf("the first job: %+v", at)
 		}
-		spilled, at, waited := placed(t, c, steps(1))
+		spilled, at, waited := submitAndPlace(t, c, steps(1))
 		if at.Node != foreign.Key.ID() || at.Rate == 0 || waited < 30*time.Second || waited > 31*time.Second {
 			t.Errorf("the second, after %v: %+v", waited, at)
 		}
 		stays := steps(1)
 		stays.Overflow = -1
-		if _, at, _ = placed(t, c, stays); at.Node != own.Key.ID() || at.Rate != 0 {
+		if _, at, _ = submitAndPlace(t, c, stays); at.Node != own.Key.ID() || at.Rate != 0 {
 			t.Errorf("one that never overflows: %+v", at)
 		}
 		time.Sleep(15 * time.Second)
-		if _, at, _ = placed(t, otherTenant(t, m, c), steps(1)); at.Node != own.Key.ID() || at.Rate == 0 {
-			t.Errorf("another tenant's: %+v", at)
+		if _, at, _ = submitAndPlace(t, otherTenant(t, m, c), steps(1)); at.Node != own.Key.ID() || at.Rate == 0 {
+			t.Errorf("another tenant's job: %+v", at)
 		}
 		own.Sell(policy.Policy{Floor: 100 * record.Credit})
 		time.Sleep(15 * time.Second)
-		cheaper, at, waited := placed(t, c, steps(1))
+		cheaper, at, waited := submitAndPlace(t, c, steps(1))
 		if at.Node != foreign.Key.ID() || at.Rate >= at.Device.Rate(100*record.Credit) || waited > time.Second {
 			t.Errorf("one that is cheaper elsewhere, after %v: %+v", waited, at)
 		}
 		checkAudit(t, c, long, spilled, cheaper)
-		if j := got(explain.OfJob(t.Context(), c, cheaper))(t); len(j.Relax) > 0 || !strings.Contains(j.Events[1].Text, "own node asks") {
-			t.Errorf("its story: %+v", j)
+		if j := orFatal(explain.OfJob(t.Context(), c, cheaper))(t); len(j.Relax) > 0 || !strings.Contains(j.Events[1].Text, "own node asks") {
+			t.Errorf("explanation: %+v", j)
 		}
 		m.Verify()
 	})
 }
 
-// TestJobsInARow: who has just lost an auction, or ended a task, bids in the next and keeps its price down.
-func TestJobsInARow(t *testing.T) {
+// A provider that has just lost an auction or finished a task bids again in the next auction, which keeps the price
+// competitive.
+func TestProvidersBidInConsecutiveAuctions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cheap, dear := seller(10, 0), seller(20, 0)
-		cheap.Config.Policy.Slots, dear.Config.Policy.Slots = 1, 1
-		c := meshtest.New(t, cheap, dear).Rich()
+		cheap, expensive := seller(10, 0), seller(20, 0)
+		cheap.Config.Policy.Slots, expensive.Config.Policy.Slots = 1, 1
+		c := meshtest.New(t, cheap, expensive).Rich()
 		for i, seconds := range []int{0, 0, 15, 0} {
 			job := submit(t, c, steps(seconds))
 			until(t, c, job, wire.Ended)
-			if bids := got(explain.OfJob(t.Context(), c, job))(t).Auctions[0].Bids; len(bids) != 2 {
+			if bids := orFatal(explain.OfJob(t.Context(), c, job))(t).Auctions[0].Bids; len(bids) != 2 {
 				t.Errorf("job %d: bids %+v", i, bids)
 			}
 		}
 	})
 }
 
-// reserved books the mesh's first seller, at a credit a second.
-func reserved(t *testing.T, m *meshtest.Mesh, c *client.Client, in, length time.Duration) record.Window {
+// reserve books the mesh's first provider at one credit per second.
+func reserve(t *testing.T, m *meshtest.Mesh, c *client.Client, in, length time.Duration) record.Window {
 	n := m.Sellers[0]
 	n.Config.Policy.Reservations = policy.Reservations{Price: 3600 * record.Credit, Shortest: 60_000}
 	n.Sell(n.Config.Policy)
-	got(c.Deposit(t.Context(), n.Key.ID(), 100*record.Credit, "guarantee"))(t)
+	orFatal(c.Deposit(t.Context(), n.Key.ID(), 100*record.Credit, "guarantee"))(t)
 	w := record.Window{From: record.At(time.Now().Add(in)), Until: record.At(time.Now().Add(in + length))}
-	v := got(c.Vacancies(t.Context(), record.Needs{Node: n.Key.ID()}, w))(t)
+	v := orFatal(c.Vacancies(t.Context(), record.Needs{Node: n.Key.ID()}, w))(t)
 	if len(v) != 1 || v[0].Terms == nil {
 		t.Fatalf("vacancies: %+v", v)
 	}
-	for range 2 { // is one booking
+	for range 2 { // booking twice is idempotent
 		must(t, c.Reserve(t.Context(), *v[0].Terms))
 	}
 	time.Sleep(3 * time.Second)
@@ -131,34 +132,34 @@ func reserved(t *testing.T, m *meshtest.Mesh, c *client.Client, in, length time.
 
 func billOf(t *testing.T, c *client.Client, w record.Window) account.ReservationBill {
 	time.Sleep(time.Until(w.Until.Time()) + 10*time.Second)
-	list := got(c.Reservations(t.Context(), wire.QueryRequest{Account: c.ID()}))(t)
+	list := orFatal(c.Reservations(t.Context(), wire.QueryRequest{Account: c.ID()}))(t)
 	if len(list) != 1 || list[0].End == nil {
 		t.Fatalf("reservations: %+v", list)
 	}
 	return account.BillReservation(list[0].Value, list[0].End.Measured, list[0].Ended)
 }
 
-// TestReservationKept: neither the owner's work nor another tenant gets the device, and what still
-// runs at the end is paid from then on.
+// During a reservation neither the owner's processes nor another tenant get the device. A task that is still running
+// when it ends is charged from then on.
 func TestReservationKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, eye := seller(10, 0), &sensor{}
-		n.Config.Sensor = eye
+		n, sensorStub := seller(10, 0), &fakeSensor{}
+		n.Config.Sensor = sensorStub
 		m := meshtest.New(t, n)
 		c := m.Rich()
-		w := reserved(t, m, c, time.Second, 100*time.Second)
+		w := reserve(t, m, c, time.Second, 100*time.Second)
 		other := otherTenant(t, m, c)
 		waits := submit(t, other, steps(1))
-		eye.show(policy.Sight{Processes: 1}, nil)
-		job, at, _ := placed(t, c, steps(20))
+		sensorStub.set(policy.Sight{Processes: 1}, nil)
+		job, at, _ := submitAndPlace(t, c, steps(20))
 		if end := first(until(t, c, job, wire.Ended), wire.Settled); at.Rate != 0 || end.Attempt != 1 || end.Price != 0 {
 			t.Errorf("leased %+v, settled %+v", at, end)
 		}
-		eye.show(policy.Sight{}, nil)
-		if o := got(c.Offers(t.Context(), steps(1)))(t); len(o) != 1 || o[0].Rate != 0 || len(o[0].Why) > 0 {
+		sensorStub.set(policy.Sight{}, nil)
+		if o := orFatal(c.Offers(t.Context(), steps(1)))(t); len(o) != 1 || o[0].Rate != 0 || len(o[0].Why) > 0 {
 			t.Errorf("offers: %+v", o)
 		}
-		if o := got(c.Outlook(t.Context(), steps(1)))(t)[0]; o.Fit != 1 || o.Low != 0 || o.Wait != 0 {
+		if o := orFatal(c.Outlook(t.Context(), steps(1)))(t)[0]; o.Fit != 1 || o.Low != 0 || o.Wait != 0 {
 			t.Errorf("outlook: %+v", o)
 		}
 		leaves := steps(90)
@@ -169,7 +170,7 @@ func TestReservationKept(t *testing.T) {
 			}
 		}
 		if at := first(until(t, other, waits, wire.Ended), wire.Leased); at.Time < w.Until {
-			t.Errorf("another tenant's: %+v", at)
+			t.Errorf("another tenant's job was leased during the reservation: %+v", at)
 		}
 		if bill := billOf(t, c, w); bill.Paid != 100*record.Credit || len(bill.Missed) > 0 {
 			t.Errorf("bill: %+v", bill)
@@ -178,12 +179,12 @@ func TestReservationKept(t *testing.T) {
 	})
 }
 
-// TestReservationBroken: the tenant is paid without asking, also by a gateway that restarts.
+// When a node breaks its reservation, the tenant is compensated automatically, even across a gateway restart.
 func TestReservationBroken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0))
 		c := m.Rich()
-		w := reserved(t, m, c, time.Second, 200*time.Second)
+		w := reserve(t, m, c, time.Second, 200*time.Second)
 		m.Sellers[0].Stop()
 		job := submit(t, c, steps(1))
 		time.Sleep(20 * time.Second)
@@ -195,18 +196,18 @@ func TestReservationBroken(t *testing.T) {
 		c = m.Client(m.Tenant)
 		bill := billOf(t, c, w)
 		if !slices.Equal(bill.Missed, []string{"availability", "start-within"}) || bill.Paid < 134*record.Credit || bill.Paid > 144*record.Credit {
-			t.Errorf("bill: %+v, want 200 less 20 s and two tenths", bill)
+			t.Errorf("bill: %+v, want 200 credits minus 20 s of downtime and two 10%% penalties", bill)
 		}
-		if has := got(c.Balance(t.Context(), c.ID()))(t).Free; has != 5*meshtest.Price-bill.Paid+50*record.Credit {
+		if has := orFatal(c.Balance(t.Context(), c.ID()))(t).Free; has != 5*meshtest.Price-bill.Paid+50*record.Credit {
 			t.Errorf("the tenant has %v after %+v", has, bill)
 		}
 		m.Verify()
 	})
 }
 
-// TestGaps: before a reservation run a module that is known to be short and one that can be saved;
-// one of which nothing is known waits until after it.
-func TestGaps(t *testing.T) {
+// The gap before a reservation is backfilled with a module that is known to be short and one that can be snapshotted.
+// A module with no run history waits until after the reservation.
+func TestBackfillBeforeReservation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := seller(10, 0)
 		n.Config.SaveEvery, n.Config.Workers.Device, n.Config.Policy.Floor = 10*time.Millisecond, "cpu", 1000
@@ -217,10 +218,10 @@ func TestGaps(t *testing.T) {
 		saves.Module, saves.Retries, saves.Preemptions = meshtest.Guest{Steps: 300, Pause: time.Second, Spin: 200_000, Saves: true}.Wasm(), 0, 1
 		short := submit(t, c, steps(5))
 		until(t, c, submit(t, c, saves), wire.Ended)
-		w := reserved(t, m, booker, 4*time.Minute, time.Minute)
+		w := reserve(t, m, booker, 4*time.Minute, time.Minute)
 		unknown := submit(t, c, steps(6))
-		_, _, shortWaited := placed(t, c, steps(5))
-		long, _, longWaited := placed(t, c, saves)
+		_, _, shortWaited := submitAndPlace(t, c, steps(5))
+		long, _, longWaited := submitAndPlace(t, c, saves)
 		if max(shortWaited, longWaited) > time.Second {
 			t.Errorf("they waited %v and %v", shortWaited, longWaited)
 		}
@@ -242,21 +243,21 @@ func TestExplainNoMatch(t *testing.T) {
 		r.MaxPrice, r.MaxTotal = record.Credit, meshtest.Price
 		job := submit(t, c, r)
 		until(t, c, job, wire.Ended)
-		j := got(explain.OfJob(t.Context(), c, job))(t)
+		j := orFatal(explain.OfJob(t.Context(), c, job))(t)
 		if len(j.Out) != 1 || !strings.Contains(j.Out[0].Why, "--max-price") || len(j.Relax) != 1 {
 			t.Fatalf("%+v", j)
 		}
-		dearer := r
-		dearer.MaxPrice = got(record.ParseAmount(strings.TrimPrefix(j.Relax[0].Flags, "--max-price ")))(t)
-		n := got(explain.OfNode(t.Context(), c, m.Sellers[0].Key.ID(), nil, 0))(t)
-		placed(t, c, dearer) // the advice to each side works
+		raised := r
+		raised.MaxPrice = orFatal(record.ParseAmount(strings.TrimPrefix(j.Relax[0].Flags, "--max-price ")))(t)
+		n := orFatal(explain.OfNode(t.Context(), c, m.Sellers[0].Key.ID(), nil, 0))(t)
+		submitAndPlace(t, c, raised) // the advice to the tenant works, and below so does the advice to the provider
 		m.Sellers[0].Sell(policy.Policy{Floor: n.Floors[0].Floor})
 		time.Sleep(5 * time.Second)
-		placed(t, c, r)
+		submitAndPlace(t, c, r)
 	})
 }
 
-// TestAuditFindsFaults lets a gateway sign other rounds than it held.
+// The auction audit must detect a gateway that signs a falsified record of a round.
 func TestAuditFindsFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 30*time.Millisecond), seller(30, 0))
@@ -267,18 +268,18 @@ func TestAuditFindsFaults(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		job := submit(t, c, steps(1))
 		checkAudit(t, c, job)
-		raw := got(c.Auctions(t.Context(), c.Gateway(), wire.AuctionsRequest{Job: job}))(t)[0].Record
+		raw := orFatal(c.Auctions(t.Context(), c.Gateway(), wire.AuctionsRequest{Job: job}))(t)[0].Record
 		for want, change := range map[string]func(byScore []auction.Bid){
 			"wins in no auction": func(b []auction.Bid) { b[0].RTT = -1 },
 			"come to a rate":     func(b []auction.Bid) { b[1].Result.Void = true },
 			"a reliability of":   func(b []auction.Bid) { b[2].Standing.Bad += 1e6 },
 			"another owner":      func(b []auction.Bid) { b[2].Owner[0]++ },
 		} {
-			r := got(record.Open[auction.Record](raw))(t).Value
+			r := orFatal(record.Open[auction.Record](raw))(t).Value
 			slices.SortFunc(r.Round.Bids, func(x, y auction.Bid) int { return cmp.Compare(x.Result.Score, y.Result.Score) })
 			change(r.Round.Bids)
-			a := auction.NewAudit(m.File.Value, job, []record.Signed[auction.Record]{got(record.Sign(m.Gate.Key, r))(t)})
-			got(c.ReadLog(t.Context(), func(row wire.Row, e record.Signed[record.Entry], _ uint64) { a.Add(row.Index, row.Time, e) }))(t)
+			a := auction.NewAudit(m.File.Value, job, []record.Signed[auction.Record]{orFatal(record.Sign(m.Gate.Key, r))(t)})
+			orFatal(c.ReadLog(t.Context(), func(row wire.Row, e record.Signed[record.Entry], _ uint64) { a.Add(row.Index, row.Time, e) }))(t)
 			if !strings.Contains(a.Findings[0].Fault, want) {
 				t.Errorf("%+v, want %q", a.Findings, want)
 			}
@@ -286,7 +287,7 @@ func TestAuditFindsFaults(t *testing.T) {
 	})
 }
 
-// TestPoolAllOrNone: a pool waits until all its nodes are free, and takes none that is too far.
+// A pool waits until enough nodes are free at the same time, and never uses a node beyond its RTT limit.
 func TestPoolAllOrNone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		busy, far := seller(10, 0), seller(1, 200*time.Millisecond)
@@ -294,8 +295,8 @@ func TestPoolAllOrNone(t *testing.T) {
 		m := meshtest.New(t, busy, seller(20, 0), far)
 		c, long, pool := m.Rich(), steps(20), steps(1)
 		long.Needs.Node, pool.Pool, pool.Shards, pool.Needs.MaxRTT = busy.Key.ID(), true, 2, 50
-		placed(t, c, long)
-		job, _, waited := placed(t, c, pool)
+		submitAndPlace(t, c, long)
+		job, _, waited := submitAndPlace(t, c, pool)
 		nodes := map[record.NodeID]bool{}
 		for _, e := range until(t, c, job, wire.Ended) {
 			if e.Kind == wire.Settled {

@@ -17,7 +17,7 @@ func (n *Node) exportStatus() error {
 	return n.cfg.Network.Metrics.Register(statusMetrics{n})
 }
 
-// statusMetrics has what node status shows, for the roles that the node has.
+// statusMetrics exports the values of `node status` to Prometheus, for the roles that the node has.
 type statusMetrics struct{ n *Node }
 
 func (statusMetrics) Describe(chan<- *prometheus.Desc) {}
@@ -27,16 +27,16 @@ func (m statusMetrics) Collect(to chan<- prometheus.Metric) {
 	gauge := func(name, help string, v float64, labels prometheus.Labels) {
 		to <- prometheus.MustNewConstMetric(prometheus.NewDesc("idlemesh_"+name, help, nil, labels), prometheus.GaugeValue, v)
 	}
-	if m.n.gate != nil {
+	if m.n.gateway != nil {
 		gauge("gateway_jobs", "Jobs that have not ended.", float64(s.Jobs), nil)
 	}
-	if m.n.keeping != nil {
+	if m.n.keeper != nil {
 		gauge("keeper_entries", "Entries in this keeper's log.", float64(s.Entries), prometheus.Labels{"mesh": s.Mesh.String()[:12]})
 	}
 	if o := s.Offer; o != nil {
 		gauge("provider_slots", "Tasks that can run at once.", float64(o.Slots), nil)
-		gauge("provider_leases", "Tasks that run.", float64(o.Leases), nil)
-		gauge("provider_ask_credits", "What an hour of the device costs at least.", float64(o.Ask)/float64(record.Credit), nil)
+		gauge("provider_leases", "Tasks that are running.", float64(o.Leases), nil)
+		gauge("provider_ask_credits", "Minimum price of one hour of the device.", float64(o.Ask)/float64(record.Credit), nil)
 		for state := policy.Free; state <= policy.Reclaimed; state++ {
 			is := 0.0
 			if state.String() == o.State {

@@ -19,30 +19,30 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Network says how else a node reaches others and is reached. The zero value adds nothing.
+// Network holds optional network settings. The zero value is usable.
 type Network struct {
-	// Book has more addresses of gateways and keepers. The node passes them on, and keeps
-	// there what it hears.
+	// Book holds additional addresses of gateways and keepers. The node shares them with peers, and stores the
+	// addresses that it learns there.
 	Book address.Book
-	// TCP are more addresses to take connections at, such as ":443".
+	// TCP lists additional addresses to listen on, such as ":443".
 	TCP []string
-	// Proxy names the proxy for a connection over TCP, as http.ProxyFromEnvironment does.
+	// Proxy selects the proxy for TCP connections, like http.ProxyFromEnvironment.
 	Proxy func(*http.Request) (*url.URL, error)
-	// Metrics gets connections, streams and the node's status. Nil means that nothing does.
+	// Metrics receives the connection, stream and node status metrics. Nil disables them.
 	Metrics prometheus.Registerer
-	// Refused is told of each request that a peer was not allowed. Nil means nobody.
+	// Refused, if not nil, is called for each request that fails authorization.
 	Refused func(peer record.NodeID, why error)
 }
 
-// addressesEvery is how often a node asks where gateways and keepers are.
+// addressesEvery is how often a node refreshes the addresses of gateways and keepers.
 const addressesEvery = 10 * time.Minute
 
 func (n *Node) connect() (err error) {
-	if n.end, err = n.listen(); err != nil {
+	if n.endpoint, err = n.listen(); err != nil {
 		return err
 	}
-	n.closers = append(n.closers, n.end.Close)
-	n.learn()
+	n.closers = append(n.closers, n.endpoint.Close)
+	n.loadAddresses()
 	m := n.mesh.Value
 	n.mux.Roles = func(id record.NodeID) wire.Role {
 		if id == n.ID() || id == n.cfg.Operator {
@@ -51,7 +51,7 @@ func (n *Node) connect() (err error) {
 		return wire.RolesIn(m, id)
 	}
 	n.mux.Asked, n.mux.Self, n.mux.Refused = n.touch, n.ID(), n.cfg.Network.Refused
-	n.author = author.New(n.key, n.end, m)
+	n.author = author.New(n.key, n.endpoint, m)
 	wire.Handle(&n.mux, wire.Paths, n.paths)
 	wire.Handle(&n.mux, wire.Addresses, func(context.Context, wire.Caller, wire.AddressesRequest) (wire.AddressesReply, error) {
 		return wire.AddressesReply{Of: n.cfg.Network.Book.Told()}, nil
@@ -86,7 +86,8 @@ func (n *Node) listen() (end *mesh.Endpoint, err error) {
 	return end, err
 }
 
-// listenTCP listens where it was told to and, if others dial this node, at its UDP address.
+// listenTCP listens on the configured TCP addresses. A node that has an address in the mesh file also listens for TCP
+// on its UDP port.
 func (n *Node) listenTCP(udp net.Addr) (list []net.Listener, err error) {
 	for _, addr := range n.cfg.Network.TCP {
 		l, err := net.Listen("tcp", addr)
@@ -101,7 +102,7 @@ func (n *Node) listenTCP(udp net.Addr) (list []net.Listener, err error) {
 	}
 	l, err := net.Listen("tcp", udp.String())
 	if err != nil {
-		n.cfg.Log.Warn("peers whose networks block UDP cannot connect at this port", "err", err)
+		n.cfg.Log.Warn("cannot listen on TCP; peers whose networks block UDP will not reach this port", "err", err)
 		return list, nil
 	}
 	return append(list, l), nil
@@ -111,18 +112,18 @@ func (n *Node) members() []record.Member {
 	return slices.Concat(n.mesh.Value.Gateways, n.mesh.Value.Keepers)
 }
 
-// learn tells the endpoint where gateways and keepers are.
-func (n *Node) learn() {
-	n.end.LearnMesh(n.mesh.Value, n.cfg.Network.Book.All())
+// loadAddresses gives the endpoint the known addresses of gateways and keepers.
+func (n *Node) loadAddresses() {
+	n.endpoint.LearnMesh(n.mesh.Value, n.cfg.Network.Book.All())
 	for id, addr := range n.cfg.Addrs {
 		if addr != "" && id != n.ID() {
-			n.end.Move(id, mesh.Host(addr))
+			n.endpoint.Move(id, mesh.Host(addr))
 		}
 	}
 }
 
-// followAddresses keeps the book up to date until ctx ends, and the endpoint with the book,
-// which commands write to as well.
+// followAddresses refreshes the address book from peers until ctx is cancelled. It reloads the book into the endpoint
+// whenever the book changes, since CLI commands write to it too.
 func (n *Node) followAddresses(ctx context.Context) error {
 	var asked time.Time
 	for known := n.cfg.Network.Book.All(); ; {
@@ -132,7 +133,7 @@ func (n *Node) followAddresses(ctx context.Context) error {
 		}
 		if now := n.cfg.Network.Book.All(); !reflect.DeepEqual(now, known) {
 			known = now
-			n.learn()
+			n.loadAddresses()
 		}
 		select {
 		case <-ctx.Done():
@@ -150,12 +151,12 @@ func (n *Node) askAddresses(ctx context.Context) {
 			continue
 		}
 		asked[id] = true
-		rep, err := wire.Call(ctx, n.end, id, wire.Addresses, wire.AddressesRequest{})
+		rep, err := wire.Call(ctx, n.endpoint, id, wire.Addresses, wire.AddressesRequest{})
 		if err != nil {
-			continue // it is away, or of a release that tells none
+			continue // the peer is down, or runs an older release without this RPC
 		}
 		if err := n.cfg.Network.Book.Hear(n.mesh.Value, id, rep.Of); err != nil {
-			n.cfg.Log.Warn("new addresses are not kept", "err", err)
+			n.cfg.Log.Warn("cannot store new addresses", "err", err)
 		}
 	}
 }
@@ -163,7 +164,7 @@ func (n *Node) askAddresses(ctx context.Context) {
 func (n *Node) paths(context.Context, wire.Caller, wire.PathsRequest) (rep wire.PathsReply, _ error) {
 	for _, g := range n.mesh.Value.Gateways {
 		if id := g.Key.ID(); id != n.ID() {
-			rep.Paths = append(rep.Paths, wire.Path(n.end.Path(id)))
+			rep.Paths = append(rep.Paths, wire.Path(n.endpoint.Path(id)))
 		}
 	}
 	return rep, nil

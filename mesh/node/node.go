@@ -1,8 +1,8 @@
 // Package node assembles a node from its roles and runs it.
 //
-// It has no rule and no step of a job: it opens what roles need, registers their
-// verbs behind the one authorisation table, and waits for them. An embedded mesh,
-// `meshctl dev` and a mesh of many machines are made of the same Nodes.
+// It contains no business logic. It opens the resources that the roles need, registers their RPCs behind a single
+// authorization table, and waits for them to stop. Single-node mode, `meshctl dev` and multi-machine meshes all use
+// the same Node, which is safe for concurrent use.
 package node
 
 import (
@@ -32,88 +32,86 @@ import (
 	"idlemesh/sandbox"
 )
 
-// Config says which roles a node plays, and with what.
+// Config selects a node's roles and configures them.
 type Config struct {
 	// Dir holds the node's files: ledger, blobs, compiled modules. Empty means the
 	// working directory.
 	Dir string
 	// Gateway, Provider, Keeper and Witness are the roles.
 	Gateway, Provider, Keeper, Witness bool
-	// Auditor lets a node replay tasks that left transcripts: a gateway a sample, a keeper
-	// those whose payout is disputed.
+	// Auditor enables task replays. A gateway then audits a sample of its tasks, and a keeper judges disputes.
 	Auditor bool
-	// Policy is the provider's, and Sensor watches its device.
+	// Policy says what the provider sells, and Sensor monitors its device.
 	Policy policy.Policy
 	Sensor provider.Sensor
-	// Gauge is how long a device that was not measured may be, as provider.Config has it.
+	// Gauge is the time budget for benchmarking an unmeasured device. See provider.Config.
 	Gauge time.Duration
-	// Operator may take the provider's device back. The node's own key always may.
+	// Operator is a key that may pause, drain and resume the provider. The node's own key always may.
 	Operator record.NodeID
-	// Workers shapes the pool of worker processes.
+	// Workers configures the pool of worker processes.
 	Workers sandbox.Config
-	// Ledger shapes the keeper's ledger.
+	// Ledger configures the keeper's ledger.
 	Ledger ledger.Config
-	// Heartbeat is how long the keeper that leads may be silent, as quorum.Config has it.
+	// Heartbeat is the raft heartbeat timeout. See quorum.Config.
 	Heartbeat time.Duration
 	// Packets carries QUIC. Nil means UDP at Listen.
 	Packets net.PacketConn
-	// Listen is a UDP address. Empty means loopback, any port. A gateway or keeper with an
-	// address in the mesh file takes TCP there too.
+	// Listen is the UDP address to listen on. Empty means any loopback port. A gateway or keeper that has an address
+	// in the mesh file also accepts TCP there.
 	Listen string
 	// Addrs overrides the mesh file's addresses, host:port.
 	Addrs map[record.NodeID]string
-	// Network has the ways to peers beside UDP to the mesh file's addresses.
+	// Network holds optional settings, such as the TCP fallback and extra addresses.
 	Network Network
-	// Patience is how long a job waits for a first provider after a start, as
-	// gateway.Config has it.
+	// Patience is how long jobs wait for a first provider after the gateway starts. See gateway.Config.
 	Patience time.Duration
-	// Quota is how many bytes a gateway keeps for one account, as gateway.Config has it.
+	// Quota limits the bytes that a gateway stores per account. See gateway.Config.
 	Quota int64
-	// SaveEvery is how long a task works between two snapshots, as provider.Config has it.
+	// SaveEvery is the interval between a task's snapshots. See provider.Config.
 	SaveEvery time.Duration
-	// Version is what Status says.
+	// Version is the version string that the Status RPC reports.
 	Version string
-	// Now tells the time. Nil means time.Now.
+	// Now returns the current time. Nil means time.Now.
 	Now func() time.Time
 	// Log receives events. Nil means slog.Default().
 	Log *slog.Logger
 }
 
-// BenchFile is where in a node's folder it keeps what was measured of its device.
+// BenchFile is the name of the file in a node's directory that stores the device benchmark.
 const BenchFile = "bench.cbor"
 
 // A Node is one member of a mesh.
 type Node struct {
-	cfg     Config
-	key     identity.Key
-	mesh    record.Signed[record.Mesh]
-	end     *mesh.Endpoint
-	blobs   *blob.Store
-	author  *author.Author
-	pool    *sandbox.Pool
-	mux     wire.Mux
-	gate    *gateway.Gateway
-	seller  *provider.Provider
-	keeping *keeper.Keeper
-	quorum  *quorum.Member // where there are several keepers
-	runs    []func(context.Context) error
-	closers []func() error
-	since   record.Millis
-	ready   chan struct{}
+	cfg      Config
+	key      identity.Key
+	mesh     record.Signed[record.Mesh]
+	endpoint *mesh.Endpoint
+	blobs    *blob.Store
+	author   *author.Author
+	pool     *sandbox.Pool
+	mux      wire.Mux
+	gateway  *gateway.Gateway
+	provider *provider.Provider
+	keeper   *keeper.Keeper
+	quorum   *quorum.Member // nil unless this node is one of several keepers
+	runs     []func(context.Context) error
+	closers  []func() error
+	since    record.Millis
+	ready    chan struct{}
 
-	mu   sync.Mutex
-	busy time.Time // last seen busy
+	mu         sync.Mutex
+	lastActive time.Time // last time the node was active
 }
 
-// Open assembles the node of key in mesh m. Run it: that also closes it. Errors of the
-// ledger, of the blob store and of the socket come as they are.
+// Open assembles a node of mesh m with the given key. The caller must call Run, which also releases the node's
+// resources. Errors from the ledger, the blob store and the socket are wrapped, so errors.Is works on them.
 func Open(key identity.Key, m record.Signed[record.Mesh], c Config) (*Node, error) {
 	if c.Now == nil {
 		c.Now = time.Now
 	}
 	c.Log = cmp.Or(c.Log, slog.Default())
-	n := &Node{cfg: c, key: key, mesh: m, since: record.At(c.Now()), busy: c.Now(), ready: make(chan struct{})}
-	for _, step := range []func() error{n.connect, n.store, n.keep, n.admit, n.replay, n.sell, n.watch, n.exportStatus} {
+	n := &Node{cfg: c, key: key, mesh: m, since: record.At(c.Now()), lastActive: c.Now(), ready: make(chan struct{})}
+	for _, step := range []func() error{n.connect, n.openBlobs, n.openKeeper, n.openGateway, n.openAuditor, n.openProvider, n.openWitness, n.exportStatus} {
 		if err := step(); err != nil {
 			n.close()
 			return nil, fmt.Errorf("open node: %w", err)
@@ -126,24 +124,24 @@ func Open(key identity.Key, m record.Signed[record.Mesh], c Config) (*Node, erro
 	return n, nil
 }
 
-// ID names the node.
+// ID returns the node's ID.
 func (n *Node) ID() record.NodeID { return n.key.ID() }
 
-// Addr is where the node listens.
-func (n *Node) Addr() net.Addr { return n.end.Addr() }
+// Addr returns the address that the node listens on.
+func (n *Node) Addr() net.Addr { return n.endpoint.Addr() }
 
-// Ready is closed once the node answers.
+// Ready returns a channel that is closed once the node is serving.
 func (n *Node) Ready() <-chan struct{} { return n.ready }
 
 // Run serves until ctx ends, then waits for every role and worker and closes what Open
 // opened.
 func (n *Node) Run(ctx context.Context) error {
-	// Roles say goodbye to their peers, so the socket goes last.
+	// Roles notify their peers while shutting down, so the socket is closed last.
 	serving, shut := context.WithCancel(context.WithoutCancel(ctx))
 	defer shut()
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
-		return n.end.Serve(serving, n.handlers())
+		return n.endpoint.Serve(serving, n.handlers())
 	})
 	var roles sync.WaitGroup
 	for _, run := range n.runs {
@@ -171,20 +169,20 @@ func (n *Node) close() {
 	n.closers = nil
 }
 
-// touch notes that somebody is there.
+// touch records activity, which resets the idle time.
 func (n *Node) touch() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.busy = n.cfg.Now()
+	n.lastActive = n.cfg.Now()
 }
 
-// diskReserve is what blobs leave of the disk: more than the ledger wants free, so that jobs
-// that run are still settled.
+// diskReserve is the disk space, in bytes, that the blob store leaves free. It exceeds the ledger's own minimum, so
+// that running jobs can still be settled when blobs fill the disk.
 const diskReserve = 96 << 20
 
-func (n *Node) store() (err error) {
-	n.blobs, err = blob.Open(filepath.Join(n.cfg.Dir, "blobs"), n.end, blob.Config{
-		Size: max(10<<30, n.cfg.Quota+5<<30), Reserve: diskReserve, May: n.may, Room: n.room, Now: n.cfg.Now, Log: n.cfg.Log})
+func (n *Node) openBlobs() (err error) {
+	n.blobs, err = blob.Open(filepath.Join(n.cfg.Dir, "blobs"), n.endpoint, blob.Config{
+		Size: max(10<<30, n.cfg.Quota+5<<30), Reserve: diskReserve, May: n.authorizeBlob, Room: n.chargeQuota, Now: n.cfg.Now, Log: n.cfg.Log})
 	if err != nil {
 		return err
 	}
@@ -193,7 +191,7 @@ func (n *Node) store() (err error) {
 	return nil
 }
 
-// sweep drops blobs whose time is over.
+// sweep removes expired blobs once a minute.
 func (n *Node) sweep(ctx context.Context) error {
 	tick := time.NewTicker(time.Minute)
 	defer tick.Stop()
@@ -209,16 +207,16 @@ func (n *Node) sweep(ctx context.Context) error {
 	}
 }
 
-// may is the blobs' part of the authorisation table: a gateway says who may upload, each role
-// says who may fetch what.
-func (n *Node) may(peer record.NodeID, ref record.Ref, write bool) bool {
+// authorizeBlob decides whether a peer may upload or download a blob. Only a gateway accepts uploads, while both the
+// gateway and the provider role can allow a download.
+func (n *Node) authorizeBlob(peer record.NodeID, ref record.Ref, write bool) bool {
 	if write {
-		return n.gate != nil && n.gate.MayWrite(peer)
+		return n.gateway != nil && n.gateway.MayWrite(peer)
 	}
-	return n.seller != nil && n.seller.MayRead(peer, ref) || n.gate != nil && n.gate.MayRead(peer, ref)
+	return n.provider != nil && n.provider.MayRead(peer, ref) || n.gateway != nil && n.gateway.MayRead(peer, ref)
 }
 
-// room is whether a peer may send so much more.
-func (n *Node) room(peer record.NodeID, ref record.Ref, size int64) bool {
-	return n.gate != nil && n.gate.MayStore(peer, ref, size)
+// chargeQuota reports whether an upload fits in the peer's quota, and counts it if so.
+func (n *Node) chargeQuota(peer record.NodeID, ref record.Ref, size int64) bool {
+	return n.gateway != nil && n.gateway.MayStore(peer, ref, size)
 }

@@ -19,7 +19,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// stdout reads what a task has printed, as a client that has nothing of it yet.
+// stdout fetches a task's manifest and returns its standard output.
 func stdout(t *testing.T, c *client.Client, r record.Receipt) (string, error) {
 	t.Helper()
 	m, err := c.Manifest(t.Context(), r)
@@ -31,8 +31,8 @@ func stdout(t *testing.T, c *client.Client, r record.Receipt) (string, error) {
 	return b.String(), err
 }
 
-// has reports whether a stopped node has the blobs.
-func has(t *testing.T, n *meshtest.Node, refs ...record.Ref) bool {
+// hasBlobs reports whether a stopped node has the blobs.
+func hasBlobs(t *testing.T, n *meshtest.Node, refs ...record.Ref) bool {
 	t.Helper()
 	s, err := blob.Open(filepath.Join(n.Config.Dir, "blobs"), nil, blob.Config{})
 	if err != nil {
@@ -47,16 +47,16 @@ func has(t *testing.T, n *meshtest.Node, refs ...record.Ref) bool {
 	return true
 }
 
-// TestTwoHolders: once a task is settled its outputs are at its provider and at the
-// gateway. With one of them gone the tenant has them from the other.
-func TestTwoHolders(t *testing.T) {
+// A settled task's outputs are stored on both its provider and the gateway, so the tenant can still read them after
+// the provider dies or the gateway restarts.
+func TestOutputsAreStoredOnTwoNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0))
 		c := m.Rich()
 		job := submit(t, c, steps(1))
 		settled := first(until(t, c, job, wire.Settled), wire.Settled)
 		one := m.Sellers[0]
-		one.Cut(true) // it dies at this moment
+		one.Cut(true) // simulate a provider crash right after settlement
 		r := settled.Receipt.Value
 		if out, err := stdout(t, c, r); out != "done\n" || err != nil {
 			t.Errorf("after the provider died: %q, %v", out, err)
@@ -68,8 +68,8 @@ func TestTwoHolders(t *testing.T) {
 		one.Stop()
 		m.Gate.Cut(true)
 		m.Gate.Stop()
-		if !has(t, one, r.Outputs, manifest.Stdout.Ref) || !has(t, m.Gate, r.Outputs, manifest.Stdout.Ref) {
-			t.Error("the outputs are not at both")
+		if !hasBlobs(t, one, r.Outputs, manifest.Stdout.Ref) || !hasBlobs(t, m.Gate, r.Outputs, manifest.Stdout.Ref) {
+			t.Error("the outputs are not stored on both the provider and the gateway")
 		}
 		m.Gate.Cut(false)
 		m.Gate.Start()
@@ -80,9 +80,8 @@ func TestTwoHolders(t *testing.T) {
 	})
 }
 
-// TestHandOverBeforeSettlement: a provider that cannot hand its outputs over is not
-// paid, however long it tries.
-func TestHandOverBeforeSettlement(t *testing.T) {
+// A provider is not paid until it has uploaded its outputs.
+func TestNoSettlementBeforeUpload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0))
 		c := m.Rich()
@@ -91,7 +90,7 @@ func TestHandOverBeforeSettlement(t *testing.T) {
 		job := submit(t, c, r)
 		until(t, c, job, wire.Progress)
 		time.Sleep(3500 * time.Millisecond)
-		m.Sellers[0].Cut(true) // a second before it is done
+		m.Sellers[0].Cut(true) // disconnect it a second before the task finishes
 		time.Sleep(3 * time.Second)
 		if n := entries(t, c, job); n[record.TypeSettle] != 0 {
 			t.Errorf("the log has %v", n)
@@ -108,7 +107,7 @@ func TestHandOverBeforeSettlement(t *testing.T) {
 	})
 }
 
-// TestRetention: outputs stay for the time asked, also over restarts, and no longer.
+// Outputs are kept for the requested retention period, including across restarts, and are deleted afterwards.
 func TestRetention(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0))
@@ -128,22 +127,21 @@ func TestRetention(t *testing.T) {
 		if out, err := stdout(t, m.Client(m.Tenant), receipt); out != says || err != nil {
 			t.Errorf("a minute before the end: %d bytes, %v", len(out), err)
 		}
-		time.Sleep(2 * time.Hour) // what a job brings is kept until it could have ended
+		time.Sleep(2 * time.Hour) // job data is retained until the latest time the job could have ended
 		if out, err := stdout(t, m.Client(m.Tenant), receipt); err == nil {
 			t.Errorf("hours after the end: %d bytes", len(out))
 		}
 		for _, n := range []*meshtest.Node{m.Gate, m.Sellers[0]} {
 			n.Stop()
-			if has(t, n, manifest.Stdout.Ref) {
-				t.Error("outputs are kept for ever")
+			if hasBlobs(t, n, manifest.Stdout.Ref) {
+				t.Error("the outputs were not deleted")
 			}
 		}
 	})
 }
 
-// TestSealed looks for what a job says in all that is public, and in the files of the
-// nodes that it passed.
-func TestSealed(t *testing.T) {
+// A job's private data must not appear in the public ledger, in adverts or in the files of the nodes that handled it.
+func TestJobDataStaysEncrypted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 0))
 		c := m.Rich()
@@ -151,7 +149,7 @@ func TestSealed(t *testing.T) {
 		guest := meshtest.Guest{Steps: 2, Pause: time.Second, Says: secret("output")}
 		r := client.Request{Name: secret("name"), Module: guest.Wasm(), Args: []string{secret("arg")}, Env: map[string]string{secret("env"): secret("value")},
 			Labels: map[string]string{secret("label"): secret("label-value")}, MaxPrice: meshtest.Price,
-			Inputs: []client.Input{bytesInput(secret("input"), []byte(secret("content"))), {Name: secret("folder"), Dir: os.DirFS(secretFolder(t, secret("file")))}}}
+			Inputs: []client.Input{bytesInput(secret("input"), []byte(secret("content"))), {Name: secret("dir"), Dir: os.DirFS(secretDir(t, secret("file")))}}}
 		job := submit(t, c, r)
 		settled := first(until(t, c, job, wire.Ended), wire.Settled)
 		if out, err := stdout(t, c, settled.Receipt.Value); out != secret("output") || err != nil {
@@ -171,21 +169,21 @@ func TestSealed(t *testing.T) {
 			public.WriteString(node.Offer.Region + node.Offer.Device.Model)
 		}
 		stranger := m.Client(meshtest.NewKey(t))
-		leaves(t, stranger, &public)
-		sealed(t, "the log", public.Bytes(), r.Module)
+		readPublicLog(t, stranger, &public)
+		checkNoPlaintext(t, "the log", public.Bytes(), r.Module)
 		for _, what := range []string{string(r.Module), secret("name"), secret("arg"), secret("value"), secret("content"), secret("file"), secret("output")} {
 			if h := sha256.Sum256([]byte(what)); bytes.Contains(public.Bytes(), h[:]) {
-				t.Errorf("the log has the hash of %.60q: by it a guess is confirmed", what)
+				t.Errorf("the ledger contains the hash of %.60q, which would confirm a guess", what)
 			}
 		}
 		for _, n := range []*meshtest.Node{m.Gate, m.Sellers[0]} {
 			n.Stop()
 			err := fs.WalkDir(os.DirFS(n.Config.Dir), ".", func(path string, d fs.DirEntry, err error) error {
 				if err != nil || d.IsDir() || strings.HasPrefix(path, "workers") {
-					return err // a worker's machine code is the provider's to see
+					return err // skip the workers' compiled modules, which the provider is allowed to see
 				}
 				b, err := fs.ReadFile(os.DirFS(n.Config.Dir), path)
-				sealed(t, path, b, r.Module)
+				checkNoPlaintext(t, path, b, r.Module)
 				return err
 			})
 			if err != nil {
@@ -195,7 +193,7 @@ func TestSealed(t *testing.T) {
 	})
 }
 
-func secretFolder(t *testing.T, name string) string {
+func secretDir(t *testing.T, name string) string {
 	t.Helper()
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, name), []byte(name), 0o600); err != nil {
@@ -204,8 +202,8 @@ func secretFolder(t *testing.T, name string) string {
 	return dir
 }
 
-// leaves appends the log as it is followed.
-func leaves(t *testing.T, c *client.Client, into *bytes.Buffer) {
+// readPublicLog appends every ledger entry that c can read to into.
+func readPublicLog(t *testing.T, c *client.Client, into *bytes.Buffer) {
 	t.Helper()
 	head, err := c.Head(t.Context())
 	if err != nil {
@@ -225,8 +223,8 @@ func leaves(t *testing.T, c *client.Client, into *bytes.Buffer) {
 	t.Errorf("a stranger does not see the whole log")
 }
 
-// sealed checks that b shows nothing of what TestSealed hides, nor of the module.
-func sealed(t *testing.T, where string, b, module []byte) {
+// checkNoPlaintext checks that b contains neither the test's secret words nor the module.
+func checkNoPlaintext(t *testing.T, where string, b, module []byte) {
 	t.Helper()
 	for _, word := range []string{"zebra", "quagga", "mesh_job_v1"} {
 		if bytes.Contains(b, []byte(word)) {
@@ -238,8 +236,8 @@ func sealed(t *testing.T, where string, b, module []byte) {
 	}
 }
 
-// TestReceiptOutlivesProvider: a provider that dies when its work is done, before its
-// gateway was told, tells it after its restart and is paid, once.
+// A provider that crashes after finishing a task, before the gateway gets the receipt, delivers the receipt after its
+// restart and is paid once.
 func TestReceiptOutlivesProvider(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0))
@@ -269,7 +267,7 @@ func TestReceiptOutlivesProvider(t *testing.T) {
 		if n := entries(t, c, job); n[record.TypeLease] != 1 || n[record.TypeSettle] != 1 || n[record.TypeCut] != 0 {
 			t.Errorf("the log has %v", n)
 		}
-		money(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{one: settled.Price})
+		checkBalances(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{one: settled.Price})
 		m.Verify()
 	})
 }

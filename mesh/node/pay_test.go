@@ -18,7 +18,7 @@ import (
 	"idlemesh/sandbox/worker"
 )
 
-// vouchers returns those of a job that the log has.
+// vouchers returns a job's vouchers from the ledger.
 func vouchers(t *testing.T, c *client.Client, job record.Ref) (all []record.Voucher) {
 	t.Helper()
 	for row, err := range c.Query(t.Context(), wire.QueryRequest{Job: job, Kind: record.TypeVoucher}) {
@@ -34,8 +34,8 @@ func vouchers(t *testing.T, c *client.Client, job record.Ref) (all []record.Vouc
 	return all
 }
 
-// TestPaidWhileItRuns: the highest voucher of a long run is posted each minute, and the end
-// pays what all of it comes to. A short run posts none.
+// A long run's highest voucher is posted once a minute, and the settlement pays the total. A short run posts no
+// vouchers.
 func TestPaidWhileItRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 0))
@@ -54,13 +54,13 @@ func TestPaidWhileItRuns(t *testing.T) {
 		if want := account.Charge(settled.Rate, settled.Receipt.Value.Usage.Work); settled.Price <= posted[1].Amount || want != 0 && settled.Price != want {
 			t.Errorf("settled for %v", settled.Price)
 		}
-		money(t, m, c, paid+settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[0]: paid + settled.Price})
+		checkBalances(t, m, c, paid+settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[0]: paid + settled.Price})
 		m.Verify()
 	})
 }
 
-// TestLostAfterVouchers: what was posted of a run stays paid when its provider dies. The new
-// attempt is paid for its own work, and nobody twice.
+// Posted vouchers stay paid when their provider dies. The next attempt is paid for its own work, and no provider is
+// paid twice.
 func TestLostAfterVouchers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 0))
@@ -80,14 +80,14 @@ func TestLostAfterVouchers(t *testing.T) {
 		if ended := first(all, wire.Ended); before == 0 || ended.Price != before+settled.Price {
 			t.Errorf("the job cost %v: %v before the loss and %v after", ended.Price, before, settled.Price)
 		}
-		money(t, m, c, before+settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[0]: before, m.Sellers[1]: settled.Price})
+		checkBalances(t, m, c, before+settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[0]: before, m.Sellers[1]: settled.Price})
 		m.Verify()
 	})
 }
 
-// toil starts a worker whose guests have worked a thousand times what they have, so that a
-// test can have an hour's work without doing it.
-func toil(ctx context.Context) (*sandbox.Process, error) {
+// inflatingWorker starts a worker that reports a thousand times the fuel actually used. Tests use it to simulate
+// overbilling or an hour of work.
+func inflatingWorker(ctx context.Context) (*sandbox.Process, error) {
 	p, err := worker.InProcess(ctx)
 	if err != nil {
 		return nil, err
@@ -105,7 +105,7 @@ func toil(ctx context.Context) (*sandbox.Process, error) {
 		for {
 			f, err := from.Receive()
 			if err == nil {
-				err = to.SendBody(f.Type, f.Run, harder(f))
+				err = to.SendBody(f.Type, f.Run, inflateFuel(f))
 			}
 			if err != nil {
 				return
@@ -116,8 +116,8 @@ func toil(ctx context.Context) (*sandbox.Process, error) {
 	return &sandbox.Process{Conn: agent, Kill: p.Kill, Wait: func() error { <-told; return wait() }}, nil
 }
 
-// harder returns a frame's body, with a thousand times the fuel in it.
-func harder(f frame.Frame) []byte {
+// inflateFuel returns a frame's body with its fuel multiplied by 1000.
+func inflateFuel(f frame.Frame) []byte {
 	var (
 		u    sandbox.Usage
 		r    sandbox.Result
@@ -140,8 +140,8 @@ func harder(f frame.Frame) []byte {
 	return b
 }
 
-// TestTopUpIsKnown: what a tenant adds to a job that has enough is told of it as well.
-func TestTopUpIsKnown(t *testing.T) {
+// A top-up appears in the job listing even if the job did not need it.
+func TestTopUpIsListed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 0))
 		c := m.Rich()
@@ -163,19 +163,19 @@ func TestTopUpIsKnown(t *testing.T) {
 	})
 }
 
-// TestOutOfFunds: a task that has used up its job's credits stands still and says so. Topped
-// up it goes on; otherwise it ends after a while, and what it has done is paid.
+// A task that exhausts its job's credits pauses and reports it. After a top-up it continues. Otherwise it is ended
+// after a while, and its work so far is paid.
 func TestOutOfFunds(t *testing.T) {
 	for name, topped := range map[string]bool{"topped up": true, "not topped up": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				const little = record.Credit / 5 // a minute's work at the highest price that it allows
+				const budget = record.Credit / 5 // one minute of work at the highest price that this budget allows
 				cheap := seller(10, 0)
-				cheap.Config.Workers.Start = toil
+				cheap.Config.Workers.Start = inflatingWorker
 				m := meshtest.New(t, cheap, seller(20, 0))
 				c := m.Rich()
 				r := steps(30)
-				r.MaxTotal = little
+				r.MaxTotal = budget
 				job := submit(t, c, r)
 				paused := first(until(t, c, job, wire.Paused), wire.Paused)
 				for x, err := range c.Tasks(t.Context(), job) {
@@ -196,10 +196,10 @@ func TestOutOfFunds(t *testing.T) {
 				if topped {
 					want = record.Exited
 				}
-				if settled.Node != paused.Node || settled.Receipt.Value.End != want || (settled.Price > little) != topped || (took < 5*time.Minute) != topped {
+				if settled.Node != paused.Node || settled.Receipt.Value.End != want || (settled.Price > budget) != topped || (took < 5*time.Minute) != topped {
 					t.Errorf("after %v: %+v, %+v", took, settled, settled.Receipt)
 				}
-				money(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[0]: settled.Price})
+				checkBalances(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[0]: settled.Price})
 				m.Verify()
 			})
 		})

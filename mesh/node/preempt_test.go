@@ -12,15 +12,16 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// TestPreemption: on a full mesh a bronze task makes room for a silver one that has waited for two
-// minutes. It is told half a minute before, and goes on elsewhere from where it was saved, or has
-// kept what it needs; to the same end and bill as one that nobody disturbed.
+// On a full mesh, a bronze task is preempted by a silver task that has waited two minutes. It gets 30 seconds of
+// notice and resumes elsewhere from its snapshot or checkpoint, with the same output and bill as an uninterrupted
+// run.
 func TestPreemption(t *testing.T) {
 	t.Run("steps", func(t *testing.T) { preemption(t, meshtest.Guest{Saves: true}, 140*time.Second) })
 	t.Run("a command", func(t *testing.T) { preemption(t, meshtest.Guest{Keeps: true}, 149*time.Second) })
 }
 
-// preemption lets such a guest make room, which it should have done so long after silver came.
+// preemption runs the preemption scenario with guest g, which must exit no sooner than after, counted from the silver
+// job's submission.
 func preemption(t *testing.T, g meshtest.Guest, after time.Duration) {
 	synctest.Test(t, func(t *testing.T) {
 		sellers := []*meshtest.Node{seller(10, 0), seller(10, 0)}
@@ -33,9 +34,9 @@ func preemption(t *testing.T, g meshtest.Guest, after time.Duration) {
 			g.Steps, g.Pause, g.Spin, g.Says = steps, time.Second, 200_000, "done\n"
 			return client.Request{Module: g.Wasm(), Tier: tier, MaxPrice: meshtest.Price, MaxTotal: meshtest.Price, Preemptions: preemptions}
 		}
-		calm := first(until(t, c, submit(t, c, job(record.Bronze, 400, 0)), wire.Ended), wire.Settled)
+		baseline := first(until(t, c, submit(t, c, job(record.Bronze, 400, 0)), wire.Ended), wire.Settled)
 
-		stays := submit(t, c, job(record.Bronze, 300, 0)) // its tenant does not allow it
+		stays := submit(t, c, job(record.Bronze, 300, 0)) // this job allows no preemptions
 		until(t, c, stays, wire.Leased)
 		leaves := submit(t, c, job(record.Bronze, 400, 1))
 		until(t, c, leaves, wire.Leased)
@@ -43,28 +44,28 @@ func preemption(t *testing.T, g meshtest.Guest, after time.Duration) {
 		begin, silver := time.Now(), submit(t, c, job(record.Silver, 400, 0))
 		gone := first(until(t, c, leaves, wire.Preempted), wire.Preempted)
 		if d := time.Since(begin); d < after || d > 152*time.Second {
-			t.Errorf("it had made room after %v, want two minutes and a notice of 30 s less what saving takes", d)
+			t.Errorf("preempted after %v, want two minutes plus the 30 s notice, minus the time to save", d)
 		}
 		if leased := first(until(t, c, silver, wire.Leased), wire.Leased); leased.Node != gone.Node {
-			t.Errorf("silver runs on %s, %s has made room", leased.Node.Short(), gone.Node.Short())
+			t.Errorf("the silver task runs on %s, but the preemption was on %s", leased.Node.Short(), gone.Node.Short())
 		}
 		all := until(t, c, leaves, wire.Ended)
 		end := first(all, wire.Settled)
 		r := end.Receipt.Value
-		if end.Node == gone.Node || end.Attempt != 2 || r.Before == nil || g.Saves && r.Usage.Fuel+r.Before.Fuel != calm.Receipt.Value.Usage.Fuel {
-			t.Fatalf("settled %+v, before it %+v; undisturbed %+v", r, r.Before, calm.Receipt.Value)
+		if end.Node == gone.Node || end.Attempt != 2 || r.Before == nil || g.Saves && r.Usage.Fuel+r.Before.Fuel != baseline.Receipt.Value.Usage.Fuel {
+			t.Fatalf("settled %+v, before it %+v; undisturbed %+v", r, r.Before, baseline.Receipt.Value)
 		}
-		if a, b := printed(t, c, r), printed(t, c, calm.Receipt.Value); a != b || a != "done\n" {
+		if a, b := printed(t, c, r), printed(t, c, baseline.Receipt.Value); a != b || a != "done\n" {
 			t.Errorf("it printed %q, undisturbed %q", a, b)
 		}
 		checkPaidOnce(t, c, r)
 		for x, err := range c.Tasks(t.Context(), leaves) {
 			if err != nil || x.Preempted != 1 {
-				t.Errorf("the task says that it made room %d times, %v", x.Preempted, err)
+				t.Errorf("the task reports %d preemptions, want 1: %v", x.Preempted, err)
 			}
 		}
 		if last := until(t, c, stays, wire.Ended); first(last, wire.Preempted).Kind != 0 || first(last, wire.Settled).Attempt != 1 {
-			t.Errorf("a task made room whose job does not allow it: %+v", last)
+			t.Errorf("a task was preempted although its job forbids it: %+v", last)
 		}
 		until(t, c, silver, wire.Ended)
 		m.Verify()

@@ -12,9 +12,9 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// TestAskMoves: a busy node asks more, still does after a restart, wins at that ask, and is back
-// at its floor once it has been idle. The log's sales are what it has earned.
-func TestAskMoves(t *testing.T) {
+// With dynamic pricing, a busy node raises its ask, keeps it across a restart, wins at that ask, and returns to its
+// floor when idle. The sales in the ledger add up to its earnings.
+func TestAskFollowsDemand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := seller(10, 0)
 		floor := s.Config.Policy.Floor

@@ -22,19 +22,19 @@ import (
 	"idlemesh/sandbox"
 )
 
-// The test binary plays one party of a mesh when its environment says so: a gateway
-// that is also keeper, a provider, or a tenant that submits a job and waits.
+// These environment variables make the test binary act as one process of a mesh: a gateway that is also a keeper, a
+// provider, or a tenant that submits a job and waits.
 const (
 	roleEnv    = "IDLEMESH_TEST_ROLE"
-	dirEnv     = "IDLEMESH_TEST_DIR"     // the party's folder: key, mesh file, data
-	listenEnv  = "IDLEMESH_TEST_LISTEN"  // a node's address
-	gatewayEnv = "IDLEMESH_TEST_GATEWAY" // where the gateway is
-	floorEnv   = "IDLEMESH_TEST_FLOOR"   // a provider's
-	saveEnv    = "IDLEMESH_TEST_SAVE"    // how long a provider lets tasks work between two snapshots
-	wasmEnv    = "IDLEMESH_TEST_WASM"    // a tenant's module
+	dirEnv     = "IDLEMESH_TEST_DIR"     // directory with the process's key, mesh file and data
+	listenEnv  = "IDLEMESH_TEST_LISTEN"  // address that the node listens on
+	gatewayEnv = "IDLEMESH_TEST_GATEWAY" // the gateway's address
+	floorEnv   = "IDLEMESH_TEST_FLOOR"   // the provider's price floor
+	saveEnv    = "IDLEMESH_TEST_SAVE"    // the provider's snapshot interval
+	wasmEnv    = "IDLEMESH_TEST_WASM"    // path of the module that the tenant submits
 )
 
-func play(role string) error {
+func runRole(role string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	dir := os.Getenv(dirEnv)
@@ -52,7 +52,7 @@ func play(role string) error {
 	}
 	addrs := map[record.NodeID]string{m.Value.Gateways[0].Key.ID(): os.Getenv(gatewayEnv)}
 	if role == "tenant" {
-		return playTenant(ctx, key, m, addrs)
+		return runTenant(ctx, key, m, addrs)
 	}
 	c := node.Config{Dir: dir, Listen: os.Getenv(listenEnv), Addrs: addrs, Gateway: role == "gateway", Keeper: role == "gateway" || role == "keeper",
 		Provider: role == "provider", Workers: sandbox.Config{Device: "sim:t4"}}
@@ -76,8 +76,8 @@ func play(role string) error {
 	return n.Run(ctx)
 }
 
-// playTenant submits a job, says its name, and waits to be killed.
-func playTenant(ctx context.Context, key identity.Key, m record.Signed[record.Mesh], addrs map[record.NodeID]string) error {
+// runTenant submits a job, prints its ID and waits to be killed.
+func runTenant(ctx context.Context, key identity.Key, m record.Signed[record.Mesh], addrs map[record.NodeID]string) error {
 	wasm, err := os.ReadFile(os.Getenv(wasmEnv))
 	if err != nil {
 		return err
@@ -95,43 +95,43 @@ func playTenant(ctx context.Context, key identity.Key, m record.Signed[record.Me
 	return nil
 }
 
-// A party is a process of the mesh.
-type party struct {
-	dir  string
-	key  identity.Key
-	env  []string
-	cmd  *exec.Cmd
-	said string // what it said when it was ready
+// A process is one child process of a cluster.
+type process struct {
+	dir       string
+	key       identity.Key
+	env       []string
+	cmd       *exec.Cmd
+	readyInfo string // the address or job ID that it printed when it became ready
 }
 
-// A stage is a mesh of processes: a gateway that is also keeper, and whoever is added.
-type stage struct {
+// A cluster is a mesh of separate processes. It starts with one node that is both gateway and keeper.
+type cluster struct {
 	t      *testing.T
 	mesh   record.Signed[record.Mesh]
-	dir    string       // the tenant's
+	dir    string       // the tenant's directory
 	tenant identity.Key // also the mint
-	gate   *party
+	gate   *process
 }
 
-func newStage(t *testing.T) *stage {
+func newCluster(t *testing.T) *cluster {
 	t.Helper()
-	s := &stage{t: t}
-	tenant := s.party()
+	s := &cluster{t: t}
+	tenant := s.newProcess()
 	s.dir, s.tenant = tenant.dir, tenant.key
-	s.gate = s.party(roleEnv + "=gateway")
+	s.gate = s.newProcess(roleEnv + "=gateway")
 	var err error
 	if s.mesh, err = node.Solo(s.gate.key, s.tenant.PublicKey(), time.Now()); err != nil {
 		t.Fatal(err)
 	}
 	s.gate.env = append(s.gate.env, listenEnv+"=127.0.0.1:0")
 	s.start(s.gate)
-	s.gate.env[len(s.gate.env)-1] = listenEnv + "=" + s.gate.said // the same after a restart
+	s.gate.env[len(s.gate.env)-1] = listenEnv + "=" + s.gate.readyInfo // listen on the same port after a restart
 	return s
 }
 
-func (s *stage) party(env ...string) *party {
+func (s *cluster) newProcess(env ...string) *process {
 	s.t.Helper()
-	p := &party{dir: s.t.TempDir(), env: env}
+	p := &process{dir: s.t.TempDir(), env: env}
 	var err error
 	if p.key, err = identity.Open(filepath.Join(p.dir, "key")); err != nil {
 		s.t.Fatal(err)
@@ -140,7 +140,7 @@ func (s *stage) party(env ...string) *party {
 }
 
 // start starts the process and returns when it is ready.
-func (s *stage) start(p *party) {
+func (s *cluster) start(p *process) {
 	s.t.Helper()
 	if err := os.WriteFile(filepath.Join(p.dir, "mesh"), s.mesh.Raw(), 0o600); err != nil {
 		s.t.Fatal(err)
@@ -150,7 +150,7 @@ func (s *stage) start(p *party) {
 		s.t.Fatal(err)
 	}
 	p.cmd = exec.Command(exe)
-	p.cmd.Env = append(append(os.Environ(), p.env...), dirEnv+"="+p.dir, gatewayEnv+"="+s.gate.said)
+	p.cmd.Env = append(append(os.Environ(), p.env...), dirEnv+"="+p.dir, gatewayEnv+"="+s.gate.readyInfo)
 	p.cmd.Stderr = os.Stderr
 	out, err := p.cmd.StdoutPipe()
 	if err != nil {
@@ -163,14 +163,14 @@ func (s *stage) start(p *party) {
 	line, err := bufio.NewReader(out).ReadString('\n')
 	said, ok := strings.CutPrefix(line, "ready ")
 	if !ok {
-		s.t.Fatalf("%v said %q, %v", p.env, line, err)
+		s.t.Fatalf("%v printed %q, %v", p.env, line, err)
 	}
-	p.said = strings.TrimSpace(said)
+	p.readyInfo = strings.TrimSpace(said)
 	go io.Copy(io.Discard, out)
 }
 
-// end signals the process and waits for its end.
-func (p *party) end(sig syscall.Signal) error {
+// end signals the process and waits for it to exit.
+func (p *process) end(sig syscall.Signal) error {
 	if p.cmd.ProcessState != nil {
 		return nil
 	}
@@ -180,9 +180,9 @@ func (p *party) end(sig syscall.Signal) error {
 	return p.cmd.Wait()
 }
 
-func (s *stage) client() *client.Client {
+func (s *cluster) client() *client.Client {
 	s.t.Helper()
-	c, err := client.Dial(s.t.Context(), s.tenant, s.mesh, client.Config{Addrs: map[record.NodeID]string{s.gate.key.ID(): s.gate.said}})
+	c, err := client.Dial(s.t.Context(), s.tenant, s.mesh, client.Config{Addrs: map[record.NodeID]string{s.gate.key.ID(): s.gate.readyInfo}})
 	if err != nil {
 		s.t.Fatal(err)
 	}

@@ -13,12 +13,12 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// share keeps l together with the mesh file's other keepers.
-func (n *Node) share(l *ledger.Ledger, c ledger.Config) (err error) {
+// openQuorum sets up replication of l with the other keepers in the mesh file.
+func (n *Node) openQuorum(l *ledger.Ledger, c ledger.Config) (err error) {
 	n.quorum, err = quorum.Open(filepath.Join(n.cfg.Dir, "quorum"), quorum.Config{
 		Ledger: l, Key: n.key, Mesh: n.mesh, Heartbeat: n.cfg.Heartbeat, FS: c.FS, MinFree: c.MinFree, Now: c.Now, Log: c.Log,
 		Open: func(ctx context.Context, to record.NodeID) (io.ReadWriteCloser, error) {
-			return n.end.Open(ctx, to, mesh.Raft)
+			return n.endpoint.Open(ctx, to, mesh.Raft)
 		},
 	})
 	if err != nil {
@@ -27,16 +27,16 @@ func (n *Node) share(l *ledger.Ledger, c ledger.Config) (err error) {
 	n.closers = append(n.closers, n.quorum.Close)
 	n.runs = append(n.runs, n.quorum.Run)
 	wire.HandleStream(&n.mux, wire.Quorum, n.keepers)
-	wire.Handle(&n.mux, wire.Seat, n.seat)
+	wire.Handle(&n.mux, wire.Seat, n.changeMembership)
 	return nil
 }
 
-// shares reports whether this node is one of several keepers.
-func (n *Node) shares() bool { return n.cfg.Keeper && len(n.mesh.Value.Keepers) > 1 }
+// replicated reports whether this node is one of several keepers.
+func (n *Node) replicated() bool { return n.cfg.Keeper && len(n.mesh.Value.Keepers) > 1 }
 
 func (n *Node) protocols() []string {
 	all := []string{mesh.Control, mesh.Blob, mesh.Lane}
-	if n.shares() {
+	if n.replicated() {
 		all = append(all, mesh.Raft)
 	}
 	return all
@@ -60,8 +60,8 @@ func (n *Node) keepers(ctx context.Context, _ wire.Caller, _ wire.QuorumRequest,
 	return nil
 }
 
-// seat changes the members here, where this keeper leads, or where another does.
-func (n *Node) seat(ctx context.Context, _ wire.Caller, q wire.SeatRequest) (ok wire.Ack, err error) {
+// changeMembership adds or removes a quorum member. A follower forwards the request to the leader.
+func (n *Node) changeMembership(ctx context.Context, _ wire.Caller, q wire.SeatRequest) (ok wire.Ack, err error) {
 	if err := q.Check(n.mesh, record.At(n.cfg.Now())); err != nil {
 		return ok, err
 	}
@@ -74,7 +74,7 @@ func (n *Node) seat(ctx context.Context, _ wire.Caller, q wire.SeatRequest) (ok 
 	switch {
 	case errors.As(err, &follows) && !q.Direct:
 		q.Direct = true
-		return wire.Call(ctx, n.end, follows.Leader, wire.Seat, q)
+		return wire.Call(ctx, n.endpoint, follows.Leader, wire.Seat, q)
 	case errors.Is(err, quorum.ErrMember):
 		err = wire.Refuse(wire.Invalid, err.Error())
 	case errors.Is(err, ledger.ErrUnordered):

@@ -10,8 +10,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// leads waits for a keeper to lead and returns which.
-func leads(t *testing.T, m *meshtest.Mesh) *meshtest.Node {
+// awaitLeader waits for a leader to be elected and returns its node.
+func awaitLeader(t *testing.T, m *meshtest.Mesh) *meshtest.Node {
 	t.Helper()
 	c := m.Client(m.Tenant)
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
@@ -26,22 +26,23 @@ func leads(t *testing.T, m *meshtest.Mesh) *meshtest.Node {
 			}
 		}
 	}
-	t.Fatal("nobody leads")
+	t.Fatal("no leader was elected")
 	return nil
 }
 
-// TestKeeperEnds: a job goes on when a keeper is lost under it, the one that leads or
-// one that follows; it is charged once, and every keeper's ledger verifies.
-func TestKeeperEnds(t *testing.T) {
-	for name, leading := range map[string]bool{"the one that leads": true, "one that follows": false} {
+// A running job survives the loss of the leader or of a follower. It is charged once, and every keeper's ledger
+// verifies.
+func TestJobSurvivesKeeperLoss(t *testing.T) {
+	for name, leading := range map[string]bool{"leader": true, "follower": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m := meshtest.NewQuorum(t, 3, seller(10, 0), seller(20, 0))
 				c := m.Rich()
 				job := submit(t, c, steps(60))
 				until(t, c, job, wire.Progress)
-				lead, lost := leads(t, m), m.Keepers[0]
-				for ; lead == m.Gate; lead = leads(t, m) { // it must stay, for the job's sake
+				lead, lost := awaitLeader(t, m), m.Keepers[0]
+				// move the leadership away from the gateway, which has to stay up
+				for ; lead == m.Gate; lead = awaitLeader(t, m) {
 					m.Gate.Cut(true)
 					time.Sleep(3 * time.Second)
 					m.Gate.Cut(false)
@@ -60,7 +61,7 @@ func TestKeeperEnds(t *testing.T) {
 				}
 				lost.Cut(false)
 				time.Sleep(time.Minute)
-				money(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[0]: settled.Price})
+				checkBalances(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[0]: settled.Price})
 				m.Verify()
 			})
 		})

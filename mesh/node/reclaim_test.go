@@ -13,31 +13,31 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A sensor shows what a test wants seen.
-type sensor struct {
-	mu    sync.Mutex
-	shows policy.Sight
-	err   error
+// A fakeSensor returns the reading that the test has set.
+type fakeSensor struct {
+	mu      sync.Mutex
+	reading policy.Sight
+	err     error
 }
 
-func (s *sensor) Read([]int) (policy.Sight, error) {
+func (s *fakeSensor) Read([]int) (policy.Sight, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.shows, s.err
+	return s.reading, s.err
 }
 
-func (s *sensor) show(x policy.Sight, err error) {
+func (s *fakeSensor) set(x policy.Sight, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.shows, s.err = x, err
+	s.reading, s.err = x, err
 }
 
-// TestOwnerComesBack: work of the owner's own ends what runs within his hand-back time;
-// the task goes elsewhere, and the device is for sale again when it has rested.
-func TestOwnerComesBack(t *testing.T) {
+// When the owner starts a process on the device, running tasks end within the hand-back time and move elsewhere. The
+// device goes back on sale after a cooldown.
+func TestOwnerReclaimsDevice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cheap, eye := seller(10, 0), &sensor{}
-		cheap.Config.Sensor = eye
+		cheap, sensorStub := seller(10, 0), &fakeSensor{}
+		cheap.Config.Sensor = sensorStub
 		m := meshtest.New(t, cheap, seller(20, 0))
 		c, node := m.Rich(), m.Client(m.Tenant, cheap)
 		state := func() string {
@@ -49,7 +49,7 @@ func TestOwnerComesBack(t *testing.T) {
 		}
 		job := submit(t, c, steps(30))
 		until(t, c, job, wire.Progress)
-		eye.show(policy.Sight{Processes: 1}, nil)
+		sensorStub.set(policy.Sight{Processes: 1}, nil)
 		begin := time.Now()
 		lost := first(until(t, c, job, wire.Lost), wire.Lost)
 		if d := time.Since(begin); lost.Node != cheap.Key.ID() || d > policy.HandBack.Duration() {
@@ -59,22 +59,23 @@ func TestOwnerComesBack(t *testing.T) {
 		if settled.Node != m.Sellers[1].Key.ID() || settled.Price == 0 {
 			t.Errorf("settled %+v", settled)
 		}
-		money(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[1]: settled.Price})
-		eye.show(policy.Sight{}, errors.New("the driver is being updated")) // which is not his work
+		checkBalances(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[1]: settled.Price})
+		// a sensor error does not count as owner activity
+		sensorStub.set(policy.Sight{}, errors.New("the driver is being updated"))
 		time.Sleep(178 * time.Second)
 		if s := state(); s != "reclaimed" {
-			t.Errorf("%s while it should rest", s)
+			t.Errorf("state is %s during the cooldown, want reclaimed", s)
 		}
 		time.Sleep(4 * time.Second)
 		if s := state(); s != "free" {
-			t.Errorf("%s after its rest", s)
+			t.Errorf("state is %s after the cooldown, want free", s)
 		}
 		m.Verify()
 	})
 }
 
-// TestPause: the owner's word is obeyed at once, and his alone. A job that nobody else
-// takes waits for him.
+// Only the operator can pause a provider, and the pause takes effect immediately. A job with no other provider waits
+// until the node resumes.
 func TestPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		owner, one := meshtest.NewKey(t), seller(10, 0)
@@ -99,12 +100,12 @@ func TestPause(t *testing.T) {
 		if settled.Node != one.Key.ID() || settled.Attempt != 2 {
 			t.Errorf("settled %+v", settled)
 		}
-		money(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{one: settled.Price})
+		checkBalances(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{one: settled.Price})
 		m.Verify()
 	})
 }
 
-// TestDrain: what runs may end, nothing begins.
+// A draining provider finishes its running tasks and accepts no new ones.
 func TestDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		owner, cheap := meshtest.NewKey(t), seller(10, 0)
@@ -117,18 +118,18 @@ func TestDrain(t *testing.T) {
 			t.Errorf("drains: %+v, %v", o, err)
 		}
 		if now := first(until(t, c, submit(t, c, steps(1)), wire.Leased), wire.Leased); now.Node != m.Sellers[1].Key.ID() {
-			t.Error("sold while it drained")
+			t.Error("a draining provider got a new lease")
 		}
 		if settled := first(until(t, c, runs, wire.Ended), wire.Settled); settled.Node != cheap.Key.ID() || settled.Attempt != 1 {
-			t.Errorf("what ran was settled as %+v", settled)
+			t.Errorf("the running task was settled as %+v", settled)
 		}
 		m.Verify()
 	})
 }
 
-// TestWindowEnds: when the owner's window ends he has his device.
-func TestWindowEnds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { // whose time begins at midnight
+// When the owner's sale window ends, the running task is stopped and moves to another provider.
+func TestTaskMovesWhenWindowEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { // the synctest clock starts at midnight
 		cheap := seller(10, 0)
 		every := [7]bool{true, true, true, true, true, true, true}
 		cheap.Config.Policy.Windows = []policy.Weekly{{Days: every, From: 0, Until: 1}}

@@ -20,7 +20,7 @@ import (
 	"idlemesh/sandbox"
 )
 
-func (n *Node) keep() error {
+func (n *Node) openKeeper() error {
 	if !n.cfg.Keeper {
 		return nil
 	}
@@ -36,19 +36,19 @@ func (n *Node) keep() error {
 		return err
 	}
 	n.closers = append(n.closers, l.Close)
-	k := keeper.Config{ID: n.ID(), Open: n.end, Key: n.key, Mesh: n.mesh}
+	k := keeper.Config{ID: n.ID(), Open: n.endpoint, Key: n.key, Mesh: n.mesh}
 	if len(n.mesh.Value.Keepers) > 1 {
-		if err := n.share(l, c); err != nil {
+		if err := n.openQuorum(l, c); err != nil {
 			return err
 		}
 		k.Quorum = n.quorum
 	}
-	n.keeping = keeper.New(l, k)
-	n.keeping.Register(&n.mux)
+	n.keeper = keeper.New(l, k)
+	n.keeper.Register(&n.mux)
 	return nil
 }
 
-func (n *Node) admit() (err error) {
+func (n *Node) openGateway() (err error) {
 	if !n.cfg.Gateway {
 		return nil
 	}
@@ -56,25 +56,25 @@ func (n *Node) admit() (err error) {
 	if n.cfg.Auditor {
 		by = n.key.PublicKey()
 	}
-	n.gate, err = gateway.New(gateway.Config{Dir: filepath.Join(n.cfg.Dir, "saved"), Auditor: by, Key: n.key, Mesh: n.mesh.Value, Open: n.end, Author: n.author, Blobs: n.blobs,
-		RTT: n.end.RTT, Patience: n.cfg.Patience, Quota: n.cfg.Quota, Now: n.cfg.Now, Log: n.cfg.Log})
+	n.gateway, err = gateway.New(gateway.Config{Dir: filepath.Join(n.cfg.Dir, "saved"), Auditor: by, Key: n.key, Mesh: n.mesh.Value, Open: n.endpoint, Author: n.author, Blobs: n.blobs,
+		RTT: n.endpoint.RTT, Patience: n.cfg.Patience, Quota: n.cfg.Quota, Now: n.cfg.Now, Log: n.cfg.Log})
 	if err != nil {
 		return err
 	}
-	n.gate.Register(&n.mux)
-	n.mux.Owner = n.gate.Owner
-	n.runs = append(n.runs, n.gate.Run)
+	n.gateway.Register(&n.mux)
+	n.mux.Owner = n.gateway.Owner
+	n.runs = append(n.runs, n.gateway.Run)
 	return nil
 }
 
-// replay gives the node an auditor, whose workers open no device; a keeper judges too.
-func (n *Node) replay() error {
+// openAuditor sets up the auditor role with a pool of replay workers. On a keeper it also sets up the dispute judge.
+func (n *Node) openAuditor() error {
 	if !n.cfg.Auditor {
 		return nil
 	}
 	w := n.cfg.Workers
 	w.Device, w.Dir, w.Slots = auditor.Device, filepath.Join(n.cfg.Dir, "audits"), 1
-	w.Metrics = nil // those are of the work that is sold
+	w.Metrics = nil // worker metrics cover only paid work
 	if w.Log == nil {
 		w.Log = n.cfg.Log
 	}
@@ -88,7 +88,7 @@ func (n *Node) replay() error {
 	if !n.cfg.Keeper {
 		return nil
 	}
-	j, err := auditor.NewJudge(auditor.JudgeConfig{Key: n.key, Mesh: n.mesh.Value, Open: n.end, Author: n.author, Blobs: n.blobs, Pool: pool, Now: n.cfg.Now, Log: n.cfg.Log})
+	j, err := auditor.NewJudge(auditor.JudgeConfig{Key: n.key, Mesh: n.mesh.Value, Open: n.endpoint, Author: n.author, Blobs: n.blobs, Pool: pool, Now: n.cfg.Now, Log: n.cfg.Log})
 	if err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func (n *Node) replay() error {
 	return nil
 }
 
-func (n *Node) sell() (err error) {
+func (n *Node) openProvider() (err error) {
 	if !n.cfg.Provider {
 		return nil
 	}
@@ -113,33 +113,33 @@ func (n *Node) sell() (err error) {
 		_, err := n.author.Append(ctx, e)
 		return err
 	}
-	n.seller, err = provider.New(provider.Config{Key: n.key, Mesh: n.mesh.Value, File: n.mesh, Post: post, Dir: filepath.Join(n.cfg.Dir, "leases"), Open: n.end, Blobs: n.blobs, Pool: n.pool,
+	n.provider, err = provider.New(provider.Config{Key: n.key, Mesh: n.mesh.Value, File: n.mesh, Post: post, Dir: filepath.Join(n.cfg.Dir, "leases"), Open: n.endpoint, Blobs: n.blobs, Pool: n.pool,
 		Bench: filepath.Join(n.cfg.Dir, BenchFile), Gauge: n.cfg.Gauge, SaveEvery: n.cfg.SaveEvery, Policy: n.cfg.Policy, Sensor: n.cfg.Sensor, Now: n.cfg.Now, Log: n.cfg.Log})
 	if err != nil {
 		return err
 	}
-	n.closers = append(n.closers, n.seller.Close)
-	n.seller.Register(&n.mux)
-	n.runs = append(n.runs, n.work)
+	n.closers = append(n.closers, n.provider.Close)
+	n.provider.Register(&n.mux)
+	n.runs = append(n.runs, n.runProvider)
 	return nil
 }
 
-// work runs the provider and, until it has ended, its workers.
-func (n *Node) work(ctx context.Context) error {
+// runProvider runs the provider and its worker pool. The pool stops only after the provider has stopped.
+func (n *Node) runProvider(ctx context.Context) error {
 	working, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
 	var workers errgroup.Group
 	workers.Go(func() error { return n.pool.Run(working) })
-	err := n.seller.Run(ctx)
+	err := n.provider.Run(ctx)
 	stop()
 	return errors.Join(err, workers.Wait())
 }
 
-func (n *Node) watch() error {
+func (n *Node) openWitness() error {
 	if !n.cfg.Witness {
 		return nil
 	}
-	w, err := auditor.OpenWitness(auditor.WitnessConfig{Key: n.key, Mesh: n.mesh, Open: n.end, Author: n.author,
+	w, err := auditor.OpenWitness(auditor.WitnessConfig{Key: n.key, Mesh: n.mesh, Open: n.endpoint, Author: n.author,
 		File: filepath.Join(n.cfg.Dir, "witness.head"), Now: n.cfg.Now, Log: n.cfg.Log})
 	if err == nil {
 		n.runs = append(n.runs, w.Run)
@@ -147,38 +147,37 @@ func (n *Node) watch() error {
 	return err
 }
 
-// Sell changes what the node sells from now on; without the provider's role it does
-// nothing.
+// Sell replaces the provider's policy. It does nothing on a node that is not a provider.
 func (n *Node) Sell(p policy.Policy) {
-	if n.seller != nil {
-		n.seller.Sell(p)
+	if n.provider != nil {
+		n.provider.Sell(p)
 	}
 }
 
 func (n *Node) status(context.Context, wire.Caller, wire.StatusRequest) (wire.StatusReply, error) {
 	s := wire.StatusReply{ID: n.ID(), Version: n.cfg.Version, Mesh: n.mesh.Ref(), Name: n.mesh.Value.Name, Addr: n.Addr().String(), Since: n.since}
-	if n.gate != nil {
-		s.Roles, s.Jobs = append(s.Roles, "gateway"), uint32(n.gate.Busy())
+	if n.gateway != nil {
+		s.Roles, s.Jobs = append(s.Roles, "gateway"), uint32(n.gateway.Busy())
 	}
-	if n.seller != nil {
-		s.Roles, s.Offer = append(s.Roles, "provider"), n.seller.Offer()
+	if n.provider != nil {
+		s.Roles, s.Offer = append(s.Roles, "provider"), n.provider.Offer()
 	}
 	if n.cfg.Witness {
 		s.Roles = append(s.Roles, "witness")
 	}
-	if n.keeping != nil {
-		s.Roles, s.Entries = append(s.Roles, "keeper"), n.keeping.Size()
-		s.Ledger = max(record.At(n.cfg.Now()), n.keeping.Time())
+	if n.keeper != nil {
+		s.Roles, s.Entries = append(s.Roles, "keeper"), n.keeper.Size()
+		s.Ledger = max(record.At(n.cfg.Now()), n.keeper.Time())
 	}
 	return s, nil
 }
 
-// Idle reports since when the node has had nothing to do: no job that it supervises,
-// no lease that it runs, nobody who asks.
+// Idle reports whether the node has no supervised jobs and no running leases, and when it was last active. Incoming
+// requests also count as activity.
 func (n *Node) Idle() (since time.Time, idle bool) {
-	busy := n.gate != nil && n.gate.Busy() > 0
-	if n.seller != nil {
-		o := n.seller.Offer()
+	busy := n.gateway != nil && n.gateway.Busy() > 0
+	if n.provider != nil {
+		o := n.provider.Offer()
 		busy = busy || o == nil || o.Leases > 0
 	}
 	if busy {
@@ -186,11 +185,10 @@ func (n *Node) Idle() (since time.Time, idle bool) {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.busy, !busy
+	return n.lastActive, !busy
 }
 
-// Solo returns the mesh file of a mesh of one node, the embedded one, whose credits
-// come from mint.
+// Solo returns a mesh file for single-node mode, in which mint issues the credits.
 func Solo(key identity.Key, mint record.PublicKey, now time.Time) (record.Signed[record.Mesh], error) {
 	me := []record.Member{{Key: key.PublicKey()}}
 	p := record.DefaultParams()

@@ -26,10 +26,9 @@ import (
 	"idlemesh/sandbox/transcript"
 )
 
-// TestKilledSteps kills providers whose tasks are saved as they go, at random moments. The
-// next lease goes on from the last snapshot, is paid for its own work alone, and ends with
-// the outputs, the fuel and the transcript of a run that nobody disturbed: a replay is one.
-// IDLEMESH_KILLS is how often.
+// TestKilledSteps kills providers at random moments while they run tasks that are being snapshotted. The next lease
+// must resume from the last snapshot and be paid only for its own work. Its outputs, fuel and transcript must equal
+// those of an uninterrupted replay. IDLEMESH_KILLS sets the number of kills.
 func TestKilledSteps(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds a guest")
@@ -39,10 +38,10 @@ func TestKilledSteps(t *testing.T) {
 	if err != nil {
 		kills = 1
 	}
-	s := newStage(t)
-	var providers []*party
+	s := newCluster(t)
+	var providers []*process
 	for _, floor := range []string{"0.040", "0.045"} {
-		p := s.party(roleEnv+"=provider", floorEnv+"="+floor, saveEnv+"=1ms")
+		p := s.newProcess(roleEnv+"=provider", floorEnv+"="+floor, saveEnv+"=1ms")
 		s.start(p)
 		providers = append(providers, p)
 	}
@@ -53,7 +52,7 @@ func TestKilledSteps(t *testing.T) {
 	wasm := build(t, filepath.Join("..", "..", "wasm-examples", "primes"), "-buildmode=c-shared")
 	for i := range kills + 1 {
 		sig := syscall.SIGKILL
-		if i == kills { // the last one may leave in order
+		if i == kills { // the last round tests a graceful shutdown
 			sig = syscall.SIGTERM
 		}
 		in, err := c.Submit(t.Context(), client.Request{Module: wasm, Args: []string{"3000000"}, Retries: 10, MaxTotal: record.Credit, Record: true})
@@ -62,7 +61,7 @@ func TestKilledSteps(t *testing.T) {
 		}
 		r := s.killOnce(c, in.Job, providers, sig)
 		if r.Before == nil || r.Before.Fuel == 0 || r.Usage.Fuel == 0 {
-			t.Errorf("the task began anew: %+v, before %+v", r.Usage, r.Before)
+			t.Errorf("the task did not resume from a snapshot: %+v, before %+v", r.Usage, r.Before)
 			continue
 		}
 		checkUndisturbed(t, c, wasm, r, "there are 216816\n")
@@ -71,9 +70,8 @@ func TestKilledSteps(t *testing.T) {
 	s.verify()
 }
 
-// killOnce ends the provider of a job at a random moment, starts it again, and returns the
-// job's receipt.
-func (s *stage) killOnce(c *client.Client, job record.Ref, providers []*party, sig syscall.Signal) (r record.Receipt) {
+// killOnce signals a job's provider at a random moment, restarts it, and returns the job's receipt.
+func (s *cluster) killOnce(c *client.Client, job record.Ref, providers []*process, sig syscall.Signal) (r record.Receipt) {
 	s.t.Helper()
 	left := 3 + rand.IntN(20)
 	for e, err := range c.Watch(s.t.Context(), job, true) {
@@ -83,7 +81,7 @@ func (s *stage) killOnce(c *client.Client, job record.Ref, providers []*party, s
 		switch {
 		case e.Kind == wire.Said && left > 0:
 			if left--; left == 0 {
-				i := slices.IndexFunc(providers, func(p *party) bool { return p.key.ID() == e.Node })
+				i := slices.IndexFunc(providers, func(p *process) bool { return p.key.ID() == e.Node })
 				providers[i].end(sig)
 				s.start(providers[i])
 			}
@@ -96,19 +94,19 @@ func (s *stage) killOnce(c *client.Client, job record.Ref, providers []*party, s
 	return r
 }
 
-// TestKilledWithGateway kills a task's provider and its gateway together. The gateway still knows
-// where the task was saved, and the next lease goes on from there.
+// TestKilledWithGateway kills a task's provider and its gateway together. The restarted gateway still has the task's
+// snapshot, and the next lease resumes from it.
 func TestKilledWithGateway(t *testing.T) {
 	t.Parallel()
-	s := newStage(t)
-	first := s.party(roleEnv+"=provider", floorEnv+"=0.040", saveEnv+"=1ms")
+	s := newCluster(t)
+	first := s.newProcess(roleEnv+"=provider", floorEnv+"=0.040", saveEnv+"=1ms")
 	s.start(first)
 	c := s.client()
 	if _, err := c.Deposit(t.Context(), c.ID(), 500*record.Credit, "test"); err != nil {
 		t.Fatal(err)
 	}
 	g := slow
-	g.Steps, g.Saves, g.Spin = 30, true, 40_000_000 // so that ten steps are worth more than checkPaidOnce overlooks
+	g.Steps, g.Saves, g.Spin = 30, true, 40_000_000 // ten steps must exceed the tolerance of checkPaidOnce
 	wasm := g.Wasm()
 	in, err := c.Submit(t.Context(), client.Request{Module: wasm, Retries: 10, MaxTotal: record.Credit, Record: true})
 	if err != nil {
@@ -125,7 +123,7 @@ func TestKilledWithGateway(t *testing.T) {
 	s.gate.end(syscall.SIGKILL)
 	first.end(syscall.SIGKILL)
 	s.start(s.gate)
-	s.start(s.party(roleEnv+"=provider", floorEnv+"=0.040", saveEnv+"=1ms"))
+	s.start(s.newProcess(roleEnv+"=provider", floorEnv+"=0.040", saveEnv+"=1ms"))
 	c = s.client()
 	var r record.Receipt
 	for e, err := range c.Watch(t.Context(), in.Job, false) {
@@ -137,17 +135,17 @@ func TestKilledWithGateway(t *testing.T) {
 		}
 	}
 	if r.Before == nil || r.Before.Fuel == 0 || r.Attempt != 2 {
-		t.Fatalf("the task began anew: %+v, before %+v", r.Usage, r.Before)
+		t.Fatalf("the task did not resume from a snapshot: %+v, before %+v", r.Usage, r.Before)
 	}
 	checkUndisturbed(t, c, wasm, r, g.Says)
 	checkPaidOnce(t, c, r)
 	s.verify()
 }
 
-// checkPaidOnce adds up what all leases of a task were paid for: all that was done, once.
+// checkPaidOnce checks that the work paid across all of a task's leases equals the work done.
 func checkPaidOnce(t *testing.T, c *client.Client, r record.Receipt) {
 	t.Helper()
-	last := map[record.Ref]record.Work{} // by lease, whose vouchers add up what came before
+	last := map[record.Ref]record.Work{} // last voucher of each lease; vouchers are cumulative
 	for row, err := range c.Query(t.Context(), wire.QueryRequest{Job: r.Job}) {
 		if err != nil {
 			t.Fatal(err)
@@ -167,14 +165,14 @@ func checkPaidOnce(t *testing.T, c *client.Client, r record.Receipt) {
 	for _, w := range last {
 		paid += w
 	}
-	const µcredit = 12e6 // of work at these prices, about: nobody posts a voucher for less
+	const µcredit = 12e6 // roughly the work that one µcredit buys here; no voucher is posted for less
 	if done := r.Usage.Work + r.Before.Work; paid > done || paid+µcredit < done {
 		t.Errorf("%v of work was paid, %v was done", paid, done)
 	}
 }
 
-// checkUndisturbed runs a task again from its transcript, from beginning to end, which is what
-// it printed last.
+// checkUndisturbed replays a task from its transcript without interruption, and checks that the fuel, transcript and
+// stdout match. Stdout must end with end.
 func checkUndisturbed(t *testing.T, c *client.Client, wasm []byte, r record.Receipt, end string) {
 	t.Helper()
 	m, err := c.Manifest(t.Context(), r)
@@ -188,7 +186,7 @@ func checkUndisturbed(t *testing.T, c *client.Client, wasm []byte, r record.Rece
 		}
 		return out.Bytes()
 	}
-	h := &again{blobs: map[string][]byte{"tape": read(m.Transcript)}, outs: map[string]*bytes.Buffer{}}
+	h := &replayHost{blobs: map[string][]byte{"tape": read(m.Transcript)}, outs: map[string]*bytes.Buffer{}}
 	_, head, err := transcript.NewReader(bytes.NewReader(h.blobs["tape"]))
 	if err != nil {
 		t.Fatal(err)
@@ -220,25 +218,25 @@ func checkUndisturbed(t *testing.T, c *client.Client, wasm []byte, r record.Rece
 	}
 }
 
-// again is the host of a run that is repeated.
-type again struct {
+// A replayHost is the sandbox.Host for checkUndisturbed's replay.
+type replayHost struct {
 	blobs map[string][]byte
 	outs  map[string]*bytes.Buffer
 }
 
-func (h *again) Open(name string) (io.ReaderAt, error) {
+func (h *replayHost) Open(name string) (io.ReaderAt, error) {
 	if b, ok := h.blobs[name]; ok {
 		return bytes.NewReader(b), nil
 	}
 	return nil, fmt.Errorf("no blob %s", name)
 }
 
-func (h *again) Create(name string) (io.WriteCloser, error) {
+func (h *replayHost) Create(name string) (io.WriteCloser, error) {
 	h.outs[name] = &bytes.Buffer{}
 	return nopCloser{h.outs[name]}, nil
 }
 
-func (*again) Event(sandbox.Event) {}
+func (*replayHost) Event(sandbox.Event) {}
 
 type nopCloser struct{ io.Writer }
 

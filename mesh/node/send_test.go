@@ -21,7 +21,7 @@ import (
 	"idlemesh/sandbox"
 )
 
-// sender returns a funded client with a folder, of a node on loopback.
+// sender starts a node on loopback and returns a funded client with an on-disk cache.
 func sender(t testing.TB) *client.Client {
 	s := newSolo(t)
 	s.start(t, node.Config{Quota: 1 << 40, Workers: sandbox.Config{Device: "cpu"}})
@@ -53,8 +53,8 @@ func fileInput(path string) client.Input {
 	return client.Input{Name: "file", Open: func() (io.ReadCloser, error) { return os.Open(path) }}
 }
 
-// sent submits r, and returns the last blob that its job names as the gateway has it.
-func sent(t *testing.T, c *client.Client, r client.Request) []byte {
+// sendAndReadBack submits r and returns the content of the job's last blob.
+func sendAndReadBack(t *testing.T, c *client.Client, r client.Request) []byte {
 	t.Helper()
 	s, err := c.Prepare(t.Context(), r)
 	must(t, err)
@@ -70,37 +70,37 @@ func sent(t *testing.T, c *client.Client, r client.Request) []byte {
 func TestInputsThatChange(t *testing.T) {
 	c, dir, want := sender(t), t.TempDir(), noise(3<<20)
 	path := filepath.Join(dir, "file")
-	change := func() { // as cp -p does: the same inode, size and time
+	change := func() { // like cp -p, this keeps the inode, size and mtime
 		want[len(want)-1]++
 		must(t, errors.Join(os.WriteFile(path, want, 0o600), os.Chtimes(path, time.Time{}, time.Unix(1e9, 1))))
-		time.Sleep(30 * time.Millisecond) // a file is remembered only once it has come to rest
+		time.Sleep(30 * time.Millisecond) // a file's hash is cached only once its ctime is older than a clock tick
 	}
-	for _, in := range []client.Input{fileInput(path), {Name: "folder", Dir: os.DirFS(dir)}} {
+	for _, in := range []client.Input{fileInput(path), {Name: "dir", Dir: os.DirFS(dir)}} {
 		for _, when := range []string{"before", "never", "before", "read"} {
 			if when != "never" {
 				change()
 			}
 			read, during := false, sync.OnceFunc(change)
-			got := sent(t, c, client.Request{Module: noop, Inputs: []client.Input{in}, Progress: func(what string, _, _ int64) {
+			got := sendAndReadBack(t, c, client.Request{Module: noop, Inputs: []client.Input{in}, Progress: func(what string, _, _ int64) {
 				if read = read || what == "read"; what == when {
 					during()
 				}
 			}})
 			if !bytes.Equal(got, want) || read != (when != "never" || runtime.GOOS == "windows") {
-				t.Errorf("%s, changed %s: arrived as it is %v, was read %v", in.Name, when, bytes.Equal(got, want), read)
+				t.Errorf("%s, changed %s: content matches: %v, file was read: %v", in.Name, when, bytes.Equal(got, want), read)
 			}
 		}
 	}
 }
 
-func TestUploadOutlivesABreak(t *testing.T) {
+func TestUploadResumesAfterOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t)
 		c, want, path := m.Rich(), noise(12<<20), filepath.Join(t.TempDir(), "file")
 		must(t, os.WriteFile(path, want, 0o600))
 		var cut bool
-		least := int64(len(want)) // that was reported after the break
-		got := sent(t, c, client.Request{Module: noop, Inputs: []client.Input{fileInput(path)}, Progress: func(what string, n, _ int64) {
+		least := int64(len(want)) // lowest progress reported after the outage
+		got := sendAndReadBack(t, c, client.Request{Module: noop, Inputs: []client.Input{fileInput(path)}, Progress: func(what string, n, _ int64) {
 			switch {
 			case cut && n > int64(len(noop)):
 				least = min(least, n)
@@ -111,14 +111,14 @@ func TestUploadOutlivesABreak(t *testing.T) {
 			}
 		}})
 		if !cut || !bytes.Equal(got, want) || least < 1<<20 {
-			t.Errorf("cut %v, went on at %d, arrived whole %v", cut, least, bytes.Equal(got, want))
+			t.Errorf("disconnected: %v, resumed at %d, content matches: %v", cut, least, bytes.Equal(got, want))
 		}
 	})
 }
 
-// BenchmarkSend takes a file of 1 GB to a gateway on loopback, until it is on that node's
-// disk: one that is new, and the same again. Beside it stands what the disk allows, and hash and
-// cipher on one core. A new file is hashed four times, encrypted twice and written once.
+// BenchmarkSend uploads a 1 GB file over loopback until it is on the gateway's disk, first as a new file and then
+// unchanged. For comparison it measures the disk, and the hash and the cipher on one core. A new file is hashed four
+// times, encrypted twice and written once.
 func BenchmarkSend(b *testing.B) {
 	c, data, path := sender(b), noise(1e9), filepath.Join(b.TempDir(), "file")
 	write := func(p []byte) {
@@ -143,8 +143,8 @@ func BenchmarkSend(b *testing.B) {
 		})
 	}
 	write(data)
-	// A virtual machine may take longer to get memory for its page cache than all the rest, so
-	// both who write find some that was just in use.
+	// On a virtual machine, faulting in fresh memory for the page cache can dominate the time. Both write benchmarks
+	// therefore free some recently used pages first.
 	warm := func() { must(b, errors.Join(os.WriteFile(path+".warm", data, 0o600), os.Remove(path+".warm"))) }
 	run("new", func() { write([]byte(time.Now().String())); warm() }, send)
 	run("again", func() {}, send)

@@ -15,12 +15,12 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// seller returns a provider that asks floor credits per hour, delay from the network.
+// seller returns a provider with a price floor in credits per hour and the given network latency.
 func seller(floor record.Amount, delay time.Duration) *meshtest.Node {
 	return &meshtest.Node{Delay: delay, Config: node.Config{Policy: policy.Policy{Floor: floor * record.Credit, Slots: 2}}}
 }
 
-// steps asks for n seconds of a guest that works a little each second.
+// steps returns a request for a guest that runs for n seconds and does a little work each second.
 func steps(n int) client.Request {
 	return client.Request{Module: meshtest.Guest{Steps: n, Pause: time.Second, Spin: 1_000_000, Says: "done\n"}.Wasm(), MaxPrice: meshtest.Price, Retries: 3}
 }
@@ -34,8 +34,7 @@ func submit(t *testing.T, c *client.Client, r client.Request) record.Ref {
 	return in.Job
 }
 
-// until watches a job until something of that kind has happened, and returns all that
-// has.
+// until watches a job until an event of the given kind, and returns all events so far.
 func until(t *testing.T, c *client.Client, job record.Ref, kind wire.Kind) (all []wire.JobEvent) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
@@ -52,7 +51,7 @@ func until(t *testing.T, c *client.Client, job record.Ref, kind wire.Kind) (all 
 	return nil
 }
 
-// first returns the first of that kind.
+// first returns the first event of the given kind, or the zero event.
 func first(all []wire.JobEvent, kind wire.Kind) (e wire.JobEvent) {
 	for _, e := range all {
 		if e.Kind == kind {
@@ -62,8 +61,8 @@ func first(all []wire.JobEvent, kind wire.Kind) (e wire.JobEvent) {
 	return e
 }
 
-// money checks that the tenant has paid, and each provider earned, what it should.
-func money(t *testing.T, m *meshtest.Mesh, c *client.Client, paid record.Amount, earned map[*meshtest.Node]record.Amount) {
+// checkBalances checks what the tenant has paid and what each provider has earned.
+func checkBalances(t *testing.T, m *meshtest.Mesh, c *client.Client, paid record.Amount, earned map[*meshtest.Node]record.Amount) {
 	t.Helper()
 	if b, err := c.Balance(t.Context(), c.ID()); err != nil || b.Free+paid != 5*meshtest.Price {
 		t.Errorf("the tenant has %v after it paid %v, %v", b.Free, paid, err)
@@ -75,7 +74,7 @@ func money(t *testing.T, m *meshtest.Mesh, c *client.Client, paid record.Amount,
 	}
 }
 
-// TestCheapestOfThree: the cheapest wins and is paid what the second would have asked.
+// The cheapest provider wins and is paid the second-lowest ask.
 func TestCheapestOfThree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(30, 0), seller(10, 0), seller(20, 0))
@@ -89,13 +88,13 @@ func TestCheapestOfThree(t *testing.T) {
 		if settled.Price != want || want == 0 {
 			t.Errorf("paid %v, want %v", settled.Price, want)
 		}
-		money(t, m, c, want, map[*meshtest.Node]record.Amount{m.Sellers[1]: want})
+		checkBalances(t, m, c, want, map[*meshtest.Node]record.Amount{m.Sellers[1]: want})
 		m.Verify()
 	})
 }
 
-// TestDistance: who is near is decided by the round trips that the gateway measures.
-func TestDistance(t *testing.T) {
+// Latency requirements are evaluated against the round-trip times that the gateway measures.
+func TestPlacementByRTT(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		far, middle, close := seller(10, 95*time.Millisecond), seller(150, 15*time.Millisecond), seller(600, time.Millisecond)
 		m := meshtest.New(t, far, middle, close)
@@ -123,14 +122,14 @@ func TestDistance(t *testing.T) {
 		r.Needs.MaxRTT = 5
 		ended := first(until(t, c, submit(t, c, r), wire.Ended), wire.Ended)
 		if ended.Reason != record.Expired || !wire.Is(ended.Err, wire.NoMatch) || ended.Err.Next == "" {
-			t.Errorf("nobody is so near: %v, %+v", ended.Reason, ended.Err)
+			t.Errorf("want no match for an RTT limit of 5 ms, got %v, %+v", ended.Reason, ended.Err)
 		}
 	})
 }
 
-// TestSilentProvider: one that is cut off is lost after ten seconds; its task goes
-// elsewhere, and what it did alone is not paid.
-func TestSilentProvider(t *testing.T) {
+// A disconnected provider is considered lost after ten seconds. Its task moves elsewhere, and its work while
+// disconnected is not paid.
+func TestLeaseEndsWhenProviderIsSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 0))
 		c := m.Rich()
@@ -143,21 +142,20 @@ func TestSilentProvider(t *testing.T) {
 			t.Errorf("lost %s after %v", lost.Node.Short(), d)
 		}
 		time.Sleep(10 * time.Second)
-		m.Sellers[0].Cut(false) // it comes back with a receipt that nobody wants
+		m.Sellers[0].Cut(false) // it reconnects with a receipt for a lease that was already cut
 		all := until(t, c, job, wire.Ended)
 		settled := first(all, wire.Settled)
 		if settled.Node != m.Sellers[1].Key.ID() || settled.Attempt != 2 || settled.Price == 0 {
 			t.Errorf("settled %+v", settled)
 		}
 		time.Sleep(time.Minute)
-		money(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[1]: settled.Price})
+		checkBalances(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[1]: settled.Price})
 		m.Verify()
 	})
 }
 
-// TestGatewayComesBack: a gateway that was stopped, or died without a word, joins the
-// leases that run; each is charged once.
-func TestGatewayComesBack(t *testing.T) {
+// After a graceful restart or a crash, the gateway reattaches to running leases, and each is charged once.
+func TestGatewayReattachesAfterRestart(t *testing.T) {
 	for name, away := range map[string]time.Duration{"at once": 0, "after a while": 20 * time.Second, "when the run is over": 2 * time.Minute} {
 		for _, dies := range []bool{false, true} {
 			if dies {
@@ -180,7 +178,7 @@ func TestGatewayComesBack(t *testing.T) {
 					if settled.Node != m.Sellers[0].Key.ID() || settled.Attempt != 1 || ended.Reason != record.Finished {
 						t.Errorf("settled %+v, ended %+v", settled, ended)
 					}
-					money(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[0]: settled.Price})
+					checkBalances(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[0]: settled.Price})
 					m.Verify()
 				})
 			})

@@ -10,10 +10,9 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// TestOrderlyStopCostsNoAttempt: a node of all roles that is stopped in order, again and
-// again, goes on with its jobs under the leases that they have. They have lost no attempt,
-// wait for no back-off, and are charged once.
-func TestOrderlyStopCostsNoAttempt(t *testing.T) {
+// A node with all roles is restarted gracefully several times. Its tasks continue under their existing leases,
+// without losing an attempt or backing off, and are charged once.
+func TestGracefulRestartCostsNoAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t)
 		m.Gate.Stop()
@@ -23,7 +22,7 @@ func TestOrderlyStopCostsNoAttempt(t *testing.T) {
 		r := steps(20)
 		r.Retries, r.Shards, r.MaxTotal = 0, 2, 100*record.Credit
 		job := submit(t, c, r)
-		// A lease that has not been started yet when its node stops is lost.
+		// Wait until both tasks are running, because a lease that has not started when its node stops is lost.
 		for seen := map[uint32]bool{}; len(seen) < 2; time.Sleep(100 * time.Millisecond) {
 			for _, e := range until(t, c, job, wire.Progress) {
 				if e.Kind == wire.Progress {
@@ -59,8 +58,8 @@ func TestOrderlyStopCostsNoAttempt(t *testing.T) {
 	})
 }
 
-// TestIdle: what a node's roles ask one another does not keep it busy.
-func TestIdle(t *testing.T) {
+// RPCs between a node's own roles do not count as activity.
+func TestInternalRPCsDoNotPreventIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t)
 		m.Gate.Stop()

@@ -17,8 +17,8 @@ import (
 	"idlemesh/sandbox"
 )
 
-// TestOldHome opens the home that commit d6fc83e left after two jobs that copy their input: one
-// had ended, and one was waiting. Its keys were made for this test.
+// TestOldHome opens a data directory written by commit d6fc83e. It contains two jobs that copy their input, one ended
+// and one waiting. Its keys were generated for this test.
 func TestOldHome(t *testing.T) {
 	z, err := zip.OpenReader("testdata/home-d6fc83e.zip")
 	must(t, err)
@@ -36,7 +36,8 @@ func TestOldHome(t *testing.T) {
 	s := &solo{dir: filepath.Join(home, "embedded"), tenant: key("key"), key: key("node.key")}
 	s.mesh, err = record.Open[record.Mesh](raw)
 	must(t, err)
-	back := time.Until(s.mesh.Value.Created.Time().Add(time.Minute)) // nothing has expired then
+	// set the clock back to a time when nothing had expired
+	back := time.Until(s.mesh.Value.Created.Time().Add(time.Minute))
 	s.start(t, node.Config{Now: func() time.Time { return time.Now().Add(back) }, Workers: sandbox.Config{Device: "cpu"}})
 	defer s.stop()
 	var labels []string
