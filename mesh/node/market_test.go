@@ -270,10 +270,10 @@ func TestAuditFindsFaults(t *testing.T) {
 		checkAudit(t, c, job)
 		raw := orFatal(c.Auctions(t.Context(), c.Gateway(), wire.AuctionsRequest{Job: job}))(t)[0].Record
 		for want, change := range map[string]func(byScore []auction.Bid){
-			"wins in no auction": func(b []auction.Bid) { b[0].RTT = -1 },
-			"come to a rate":     func(b []auction.Bid) { b[1].Result.Void = true },
-			"a reliability of":   func(b []auction.Bid) { b[2].Standing.Bad += 1e6 },
-			"another owner":      func(b []auction.Bid) { b[2].Owner[0]++ },
+			"did not win any auction": func(b []auction.Bid) { b[0].RTT = -1 },
+			"the bids give a rate":    func(b []auction.Bid) { b[1].Result.Void = true },
+			"recorded reliability is": func(b []auction.Bid) { b[2].Standing.Bad += 1e6 },
+			"a different owner":       func(b []auction.Bid) { b[2].Owner[0]++ },
 		} {
 			r := orFatal(record.Open[auction.Record](raw))(t).Value
 			slices.SortFunc(r.Round.Bids, func(x, y auction.Bid) int { return cmp.Compare(x.Result.Score, y.Result.Score) })
