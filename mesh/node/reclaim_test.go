@@ -132,16 +132,19 @@ func TestTaskMovesWhenWindowEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // the synctest clock starts at midnight
 		cheap := seller(10, 0)
 		every := [7]bool{true, true, true, true, true, true, true}
-		cheap.Config.Policy.Windows = []policy.Weekly{{Days: every, From: 0, Until: 1}}
+		// The window is longer than the market's default estimate of the run, so the cheaper node wins on price.
+		// The actual run is longer than the window.
+		const windowMinutes = 3
+		cheap.Config.Policy.Windows = []policy.Weekly{{Days: every, From: 0, Until: windowMinutes}}
 		m := meshtest.New(t, cheap, seller(20, 0))
 		c := m.Rich()
-		job := submit(t, c, steps(90))
+		job := submit(t, c, steps(60*windowMinutes+30))
 		if leased := first(until(t, c, job, wire.Leased), wire.Leased); leased.Node != cheap.Key.ID() {
-			t.Skip("the market did not think the window long enough")
+			t.Fatalf("leased to %s, want the cheaper node %s", leased.Node.Short(), cheap.Key.ID().Short())
 		}
 		until(t, c, job, wire.Lost)
-		if now := time.Now(); now.Minute() != 1 || now.Second() > 5 {
-			t.Errorf("the task was gone at %v", now)
+		if now := time.Now(); now.Minute() != windowMinutes || now.Second() > 5 {
+			t.Errorf("the task was lost at %v, want within 5 s of the window's end", now)
 		}
 		if settled := first(until(t, c, job, wire.Ended), wire.Settled); settled.Node != m.Sellers[1].Key.ID() {
 			t.Errorf("settled %+v", settled)
