@@ -33,13 +33,13 @@ type attempt struct {
 	resumed         bool          // the lease was recovered from the ledger, not created by this process
 	unlogged        bool          // the run ended before its lease was written to the ledger
 	lastEvent       time.Time     // time of the provider's last event
-	pace            pace
+	limiter         eventLimiter
 	payment         paymentState
 	preemptDeadline atomic.Int64 // preemption deadline as record.Millis; zero if the run is not being preempted
 }
 
 func (j *job) newAttemptLocked(lease record.Signed[record.Lease], now record.Millis) *attempt {
-	a := &attempt{evidence: evidence{lease: lease, terms: j.signed.Value, body: j.body}, job: j, begin: now, lastEvent: time.Now(),
+	a := &attempt{evidence: evidence{lease: lease, terms: j.signed.Value, body: j.body}, job: j, begin: now, lastEvent: time.Now(), limiter: newEventLimiter(),
 		payment: paymentState{last: record.Voucher{Lease: lease.Ref(), Epoch: lease.Value.Epoch}, posted: now}}
 	j.attempts[lease.Value.Shard] = a
 	return a
@@ -224,7 +224,7 @@ func (g *Gateway) streamEvents(ctx context.Context, a *attempt, req wire.StartRe
 			g.pay(a, e)
 			g.updatePaused(a, e.Spent)
 		}
-		if err := a.pace.wait(ctx); err != nil {
+		if err := a.limiter.wait(ctx); err != nil {
 			return e, err
 		}
 		if by := record.Millis(a.preemptDeadline.Load()); by != 0 && g.now() > by+record.Span(providerTimeout) {

@@ -13,6 +13,7 @@ import (
 
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/durable"
 	"idlemesh/mesh/market"
 	"idlemesh/mesh/wire"
 )
@@ -137,7 +138,7 @@ func (g *Gateway) measure(ctx context.Context, b *booking) record.Objectives {
 		state, err := record.Encode(b.meter)
 		t.mu.Unlock()
 		if last = now; g.cfg.Dir != "" && !slices.Equal(state, kept) {
-			if kept, err = state, errors.Join(err, replaceFile(g.meterFile(b), state)); err != nil {
+			if kept, err = state, errors.Join(err, writeStateFile(g.meterFile(b), state)); err != nil {
 				g.cfg.Log.Warn("cannot persist reservation measurements", "reservation", b.ref.ReservationID(), "err", err)
 			}
 		}
@@ -147,10 +148,10 @@ func (g *Gateway) measure(ctx context.Context, b *booking) record.Objectives {
 	return b.meter.Measured(b.Window)
 }
 
-// replaceFile writes a file whole or not at all, and does not sync it.
-func replaceFile(name string, b []byte) error {
-	if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o700), os.WriteFile(name+".new", b, 0o600)); err != nil {
+// writeStateFile atomically replaces a file under Config.Dir, creating its directory if needed.
+func writeStateFile(path string, b []byte) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	return os.Rename(name+".new", name)
+	return durable.WriteFile(path, b)
 }

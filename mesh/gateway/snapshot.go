@@ -124,7 +124,7 @@ func (g *Gateway) writeSavedState(job record.Ref, shard uint32, m savedState) er
 	if err != nil {
 		return err
 	}
-	return replaceFile(filepath.Join(g.cfg.Dir, job.String(), strconv.FormatUint(uint64(shard), 10)), b)
+	return writeStateFile(filepath.Join(g.cfg.Dir, job.String(), strconv.FormatUint(uint64(shard), 10)), b)
 }
 
 // loadSavedStatesLocked restores the snapshots of a job's unfinished tasks after a restart.

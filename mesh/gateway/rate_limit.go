@@ -1,0 +1,31 @@
+package gateway
+
+import (
+	"context"
+	"time"
+
+	"golang.org/x/time/rate"
+)
+
+// An eventLimiter is a token bucket for the events of one run. It bounds the gateway time that a chatty guest or a
+// dishonest provider can consume. Excess events are not dropped: the stream's flow control holds them back.
+type eventLimiter struct{ bucket *rate.Limiter }
+
+const (
+	burst         = 1024                 // events allowed at once; more than an honest provider queues
+	eventInterval = 5 * time.Millisecond // minimum average time between events
+)
+
+func newEventLimiter() eventLimiter {
+	return eventLimiter{rate.NewLimiter(rate.Every(eventInterval), burst)}
+}
+
+// wait blocks until the next event is allowed. If ctx ends first, it returns context.Cause(ctx).
+//
+// It avoids rate.Limiter.Wait, which fails early with its own error when the deadline of ctx is nearer than the delay.
+func (l eventLimiter) wait(ctx context.Context) error {
+	if delay := l.bucket.Reserve().Delay(); delay > 0 && !sleep(ctx, delay) {
+		return context.Cause(ctx)
+	}
+	return nil
+}
