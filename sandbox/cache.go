@@ -15,18 +15,19 @@ import (
 	"idlemesh/sandbox/frame"
 )
 
-// Compiled modules lie in Config.Dir, a folder for each tenant and in it one for each module.
-// Only processes that run no guest write there, one for each module; a worker reads links to
-// the files of its tenant, in a folder of its own.
+// Compiled modules are cached in Config.Dir, in one directory per tenant and one subdirectory per module. Each entry
+// is written by a dedicated process that runs no guest code. A worker reads its tenant's entries through hard links
+// in a private directory.
 
-// smallModule is up to how many bytes a module is compiled where it runs: that takes less
-// time than to start a process for it.
+// smallModule is the size in bytes up to which the worker compiles a module itself, because that is faster than
+// starting a compiler process.
 const smallModule = 64 << 10
 
-// workersDir has the folders of workers, beside those of tenants.
+// workersDir is the subdirectory of Config.Dir that holds the workers' private directories.
 const workersDir = "workers"
 
-// workerDir makes a folder for a worker. The pool's first removes what an agent left that was killed.
+// workerDir creates a private directory for a worker. The first call also removes directories left behind by an agent
+// that was killed.
 func (p *Pool) workerDir() (string, error) {
 	if p.cfg.Dir == "" {
 		return "", nil
@@ -40,18 +41,18 @@ func (p *Pool) workerDir() (string, error) {
 	return os.MkdirTemp(all, "")
 }
 
-// compiled lets a tenant's worker find the module of s compiled. It returns the run's end where
-// the module or the time it takes is the tenant's to answer for.
-func (p *Pool) compiled(ctx context.Context, tenant string, pl *tenantWorker, s Spec, h Host) (end Result, ended bool, err error) {
-	w := pl.w
+// ensureCompiled makes the compiled module of s available to the tenant's worker. If the run ends here, for example
+// because the module is invalid or compiles too slowly, ended is true and end is the run's result.
+func (p *Pool) ensureCompiled(ctx context.Context, tenant string, tw *tenantWorker, s Spec, h Host) (end Result, ended bool, err error) {
+	w := tw.w
 	if w.dir == "" || s.Module.Size <= smallModule {
 		return end, false, nil
 	}
-	select { // one at a time for each tenant
-	case pl.compiling <- struct{}{}:
-		defer func() { <-pl.compiling }()
+	select { // compile one module at a time per tenant
+	case tw.compiling <- struct{}{}:
+		defer func() { <-tw.compiling }()
 	case <-ctx.Done():
-		return Result{End: Cancelled, Error: "cancelled before it began"}, true, nil
+		return Result{End: Cancelled, Error: "cancelled before it started"}, true, nil
 	}
 	if w.linked[s.Module] {
 		return end, false, nil
@@ -62,23 +63,23 @@ func (p *Pool) compiled(ctx context.Context, tenant string, pl *tenantWorker, s 
 			return end, true, err
 		}
 	}
-	if err := link(entry, w.dir); err != nil { // the worker compiles it too
-		p.cfg.Log.Warn("compiled module not used", "err", err)
+	if err := link(entry, w.dir); err != nil { // not fatal: the worker compiles the module itself
+		p.cfg.Log.Warn("cannot link cached compiled module", "err", err)
 	}
 	w.linked[s.Module] = true
 	return end, false, nil
 }
 
-// entry is where a tenant's module is kept: by its content, which its name stands for, and by
-// what compiled it.
+// entry returns the cache directory of a tenant's module. The key covers the blob name, which identifies the content,
+// and the compiler versions.
 func (c Config) entry(tenant string, m Input, versions string) string {
 	name := sha256.Sum256(fmt.Appendf(nil, "%q %d %d %q", m.Blob, m.Offset, m.Size, versions))
 	who := sha256.Sum256([]byte(tenant))
 	return filepath.Join(c.Dir, fmt.Sprintf("%x", who[:16]), fmt.Sprintf("%x", name[:16]))
 }
 
-// compile lets a process of its own compile a module, within the run's time limit, and files
-// what it wrote when it has ended.
+// compile compiles a module in a separate process, within the run's time limit, and moves the output into the cache
+// after that process has exited.
 func (p *Pool) compile(ctx context.Context, entry string, s Spec, h Host) (Result, error) {
 	dir, err := p.workerDir()
 	if err != nil {
@@ -104,12 +105,12 @@ func (p *Pool) compile(ctx context.Context, entry string, s Spec, h Host) (Resul
 		return end, err
 	}
 	if err := errors.Join(os.MkdirAll(filepath.Dir(entry), 0o700), os.Rename(dir, entry), prune(p.cfg.Dir, p.cfg.Cache)); err != nil {
-		p.cfg.Log.Warn("compiled module not kept", "err", err)
+		p.cfg.Log.Warn("cannot cache compiled module", "err", err)
 	}
 	return end, nil
 }
 
-// link gives all files below entry a second name below dir, and notes that entry is used.
+// link hard-links every file below entry into dir and marks entry as recently used.
 func link(entry, dir string) error {
 	now := time.Now()
 	if err := os.Chtimes(entry, now, now); err != nil {
@@ -127,8 +128,8 @@ func link(entry, dir string) error {
 	})
 }
 
-// prune removes the modules that were not used for longest until the rest have at most size
-// bytes. What a worker has a link to stays until it ends.
+// prune removes the least recently used modules until the cache holds at most size bytes. Files that a worker has
+// hard-linked remain on disk until that worker exits.
 func prune(dir string, size int64) error {
 	type entry struct {
 		path string
@@ -160,7 +161,7 @@ func prune(dir string, size int64) error {
 	return nil
 }
 
-// sizeOf is how many bytes the files below dir have.
+// sizeOf returns the total size in bytes of the files below dir.
 func sizeOf(dir string) (n int64) {
 	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err == nil && d.Type().IsRegular() {
@@ -168,7 +169,7 @@ func sizeOf(dir string) (n int64) {
 				n += i.Size()
 			}
 		}
-		return nil // what cannot be read takes no room that could be freed
+		return nil // skip unreadable entries: their space could not be freed anyway
 	})
 	return n
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestPrune(t *testing.T) {
+func TestPruneEvictsLeastRecentlyUsed(t *testing.T) {
 	dir := t.TempDir()
 	entries := []string{"a/old", "b/mid", "a/new"}
 	for i, name := range entries {
@@ -26,7 +26,7 @@ func TestPrune(t *testing.T) {
 		}
 	}
 	worker := filepath.Join(dir, workersDir, "1")
-	if err := link(filepath.Join(dir, "b/mid"), worker); err != nil { // which uses it
+	if err := link(filepath.Join(dir, "b/mid"), worker); err != nil { // linking marks the entry as recently used
 		t.Fatal(err)
 	}
 	for _, tc := range []struct {
@@ -43,17 +43,17 @@ func TestPrune(t *testing.T) {
 		}
 		for i, name := range entries {
 			if _, err := os.Stat(filepath.Join(dir, name)); (err == nil) != tc.left[i] {
-				t.Errorf("at most %d bytes: %s is there: %v", tc.size, name, err == nil)
+				t.Errorf("limit %d: %s exists = %v, want the opposite", tc.size, name, err == nil)
 			}
 		}
 	}
 	if b, err := os.ReadFile(filepath.Join(worker, "x")); err != nil || len(b) != 50 {
-		t.Errorf("what a worker has goes with its entry: %v", err)
+		t.Errorf("pruning removed a worker's linked file: %v", err)
 	}
 }
 
-// TestEntries holds that neither tenants nor modules share a folder.
-func TestEntries(t *testing.T) {
+// TestCacheEntriesAreDistinct checks that different tenants, modules and versions never share a cache directory.
+func TestCacheEntriesAreDistinct(t *testing.T) {
 	c := Config{Dir: t.TempDir()}
 	seen := map[string]string{}
 	for _, tenant := range []string{"alice", "bob", "../alice", "", "ALICE"} {
@@ -61,7 +61,7 @@ func TestEntries(t *testing.T) {
 			for _, versions := range []string{"1", "2"} {
 				dir := c.entry(tenant, m, versions)
 				if seen[dir] != "" || filepath.Dir(filepath.Dir(dir)) != c.Dir {
-					t.Errorf("%q, %v: %s, of %q too", tenant, m, dir, seen[dir])
+					t.Errorf("%q, %v: entry %s is misplaced or also belongs to %q", tenant, m, dir, seen[dir])
 				}
 				seen[dir] = tenant
 			}

@@ -11,15 +11,15 @@ import (
 	"idlemesh/sandbox"
 )
 
-// large is a module that is compiled in a process of its own.
+// large returns a module that is large enough to be compiled in a separate process.
 func large() []byte {
 	g := printing(1, "hello")
 	g.data += strings.Repeat("x", 65_000)
 	return append(g.wasm(), section(0, do(text("padding"), make([]byte, 4096)))...)
 }
 
-// TestCompiledOnce holds that a large module is compiled in a process of its own, once, and
-// that later ones of its tenant, and only these, find it.
+// TestCompiledOnce checks that a large module is compiled once, in a separate process, and that only later workers of
+// the same tenant reuse it.
 func TestCompiledOnce(t *testing.T) {
 	dir := t.TempDir()
 	wasm := large()
@@ -28,7 +28,7 @@ func TestCompiledOnce(t *testing.T) {
 		tenant  string
 		wasm    []byte
 		end     sandbox.End
-		workers int32 // that two runs need
+		workers int32 // processes started for two runs
 	}{
 		{"alice", wasm, sandbox.Exited, 2},
 		{"alice", wasm, sandbox.Exited, 1},
@@ -58,7 +58,7 @@ func TestCompiledOnce(t *testing.T) {
 	}
 }
 
-// A slowHost keeps whoever reads from it waiting.
+// A slowHost blocks in Open until the test releases it.
 type slowHost struct {
 	*testHost
 	asked, goOn chan struct{}
@@ -70,7 +70,7 @@ func (h slowHost) Open(name string) (io.ReaderAt, error) {
 	return h.testHost.Open(name)
 }
 
-// TestClosedWhileCompiling ends a pool while a module is compiled: that process ends too.
+// TestClosedWhileCompiling checks that closing a pool also stops a running compiler process.
 func TestClosedWhileCompiling(t *testing.T) {
 	p := sandbox.NewPool(sandbox.Config{Dir: t.TempDir()})
 	wasm := large()
@@ -83,7 +83,7 @@ func TestClosedWhileCompiling(t *testing.T) {
 	<-h.asked
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := p.Run(ctx); err != nil { // which waits for every process
+	if err := p.Run(ctx); err != nil { // Run waits for every process
 		t.Error(err)
 	}
 	close(h.goOn)

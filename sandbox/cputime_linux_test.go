@@ -6,8 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// threadTime is the processor time of the calling thread, which other processes do not
-// lengthen as they do the time that passes.
+// threadTime returns the CPU time of the calling thread. Unlike wall time, it is not inflated by other processes.
 func threadTime() time.Duration {
 	var t unix.Timespec
 	if unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &t) != nil {

@@ -19,18 +19,18 @@ import (
 	"idlemesh/sandbox/engine"
 )
 
-// A sample is a program that must do the same wherever and however often it runs.
+// A sample is a program that must behave identically in every run.
 type sample struct {
 	build  func(t *testing.T) []byte
 	args   []string
 	env    map[string]string
 	inputs map[string]string
-	tree   string // a folder on this machine, whose files are inputs
+	tree   string // local directory whose files become inputs
 }
 
 var table = map[string]string{"table": "height,weight,same\n1.5,50,1\n1.6,60,1\n1.7,72,1\n1.9,91,1\n"}
 
-// samples are the modules of wasm-examples that are done within seconds.
+// samples returns the modules of wasm-examples that finish within seconds.
 func samples() map[string]sample {
 	return map[string]sample{
 		"hello":        {build: buildsGo("../wasm-examples/hello")},
@@ -38,7 +38,7 @@ func samples() map[string]sample {
 	}
 }
 
-// slowSamples are the others, which a compiler or an interpreter takes long for.
+// slowSamples returns the examples that are slow to compile or to interpret.
 func slowSamples() map[string]sample {
 	model, vocabulary := random15M(2)
 	corpus := map[string]string{"corpus/one": "To be, or not to be.\n\nThat is the question.\n", "corpus/two": "All the world is a stage.\n"}
@@ -67,7 +67,7 @@ func buildsGo(pkg string, flags ...string) func(t *testing.T) []byte {
 	}
 }
 
-// builds runs commands at the root of the repository that leave OUT/m.wasm.
+// builds returns a build function that runs commands in the repository root. The commands must produce OUT/m.wasm.
 func builds(commands ...string) func(t *testing.T) []byte {
 	return func(t *testing.T) []byte {
 		t.Helper()
@@ -75,7 +75,7 @@ func builds(commands ...string) func(t *testing.T) []byte {
 		for _, c := range commands {
 			args := strings.Fields(strings.ReplaceAll(c, "OUT", dir))
 			if _, err := exec.LookPath(args[0]); err != nil {
-				t.Skipf("no %s: docs/module-author.md says how to get it", args[0])
+				t.Skipf("%s is not installed; see docs/module-author.md", args[0])
 			}
 			cmd := exec.Command(args[0], args[1:]...)
 			cmd.Dir = ".."
@@ -90,7 +90,7 @@ func builds(commands ...string) func(t *testing.T) []byte {
 	}
 }
 
-// realSamples are programs that nobody here wrote; dir is what IDLEMESH_FOREIGN names.
+// realSamples returns third-party programs. dir is the value of IDLEMESH_FOREIGN.
 func realSamples(t *testing.T, dir string) map[string]sample {
 	all := map[string]sample{
 		"gofmt": {build: buildsGo("cmd/gofmt"), args: []string{"-r", "h -> host", "/in/source"}, inputs: map[string]string{"source": string(bytesOf(t, "sandbox_test.go"))}},
@@ -99,15 +99,14 @@ func realSamples(t *testing.T, dir string) map[string]sample {
 	}
 	for name, f := range fromNPM {
 		all[name] = sample{build: func(t *testing.T) []byte { return bytesOf(t, filepath.Join(dir, name)) },
-			args: f.args, env: f.env, tree: filepath.Join(f.layOut(t, dir), "in")}
+			args: f.args, env: f.env, tree: filepath.Join(f.writeRoot(t, dir), "in")}
 	}
 	return all
 }
 
-// TestDeterministic runs each program compiled and interpreted, on one processor and on
-// two: outputs, fuel and the transcript, which has all that the program heard, are equal
-// to the last byte. IDLEMESH_RUNS brings in the slow programs, and is how often each runs
-// in each way; with IDLEMESH_FOREIGN those of others come too.
+// TestDeterministic runs each program compiled and interpreted, with GOMAXPROCS 1 and 2, and checks that outputs,
+// fuel and transcript are identical. IDLEMESH_RUNS adds the slow programs and sets the number of runs per
+// configuration. IDLEMESH_FOREIGN adds third-party programs.
 func TestDeterministic(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds modules")
@@ -124,7 +123,7 @@ func TestDeterministic(t *testing.T) {
 	}
 }
 
-// slowRuns is how often the slow programs run in each way: not at all, or what IDLEMESH_RUNS says.
+// slowRuns returns IDLEMESH_RUNS, the number of runs of each slow program per configuration. It defaults to zero.
 func slowRuns() int {
 	n, _ := strconv.Atoi(os.Getenv("IDLEMESH_RUNS"))
 	return n
@@ -133,7 +132,7 @@ func slowRuns() int {
 func (x sample) repeat(t *testing.T, runs int) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	wasm := x.build(t)
-	var first did
+	var first outcome
 	for _, way := range []string{"compiled", "interpreted"} {
 		e := newEngine(t, way == "interpreted")
 		for i := range 2 * runs {
@@ -143,8 +142,8 @@ func (x sample) repeat(t *testing.T, runs int) {
 			if first.outs == nil {
 				first = got
 			}
-			if d := first.differs(got); d != "" {
-				t.Fatalf("%s on %d processors, run %d: %s", way, procs, i, d)
+			if d := first.diff(got); d != "" {
+				t.Fatalf("%s with GOMAXPROCS=%d, run %d: %s", way, procs, i, d)
 			}
 		}
 	}
@@ -172,13 +171,13 @@ func newEngine(t testing.TB, interpreter bool) *engine.Engine {
 	return e
 }
 
-// did is what must not differ between two runs.
-type did struct {
+// An outcome holds the results that must be equal between runs.
+type outcome struct {
 	fuel, work uint64
-	outs       map[string]string // the transcript is one of them
+	outs       map[string]string // outputs by name, including the transcript
 }
 
-func (x sample) run(t *testing.T, e *engine.Engine, wasm []byte) did {
+func (x sample) run(t *testing.T, e *engine.Engine, wasm []byte) outcome {
 	t.Helper()
 	h, s := newHost(wasm), spec(wasm)
 	s.Args, s.Env, s.Record = x.args, x.env, true
@@ -195,7 +194,7 @@ func (x sample) run(t *testing.T, e *engine.Engine, wasm []byte) did {
 	if res.End != sandbox.Exited || res.Exit != 0 || res.Usage.Fuel == 0 {
 		t.Fatalf("Run = %+v: %s", res, h.out("stderr"))
 	}
-	d := did{res.Usage.Fuel, res.Usage.Work, map[string]string{}}
+	d := outcome{res.Usage.Fuel, res.Usage.Work, map[string]string{}}
 	for name := range h.outs {
 		d.outs[name] = h.out(name)
 	}
@@ -205,18 +204,18 @@ func (x sample) run(t *testing.T, e *engine.Engine, wasm []byte) did {
 	return d
 }
 
-// differs says in what other differs; it is empty for equals.
-func (d did) differs(other did) string {
+// diff describes how other differs from d, or returns "" if they are equal.
+func (d outcome) diff(other outcome) string {
 	if d.fuel != other.fuel || d.work != other.work {
-		return fmt.Sprintf("fuel %d and work %d, first %d and %d", other.fuel, other.work, d.fuel, d.work)
+		return fmt.Sprintf("fuel %d and work %d, want %d and %d", other.fuel, other.work, d.fuel, d.work)
 	}
 	if !maps.Equal(d.outs, other.outs) {
 		for name := range d.outs {
 			if d.outs[name] != other.outs[name] {
-				return fmt.Sprintf("output %s has other bytes", name)
+				return fmt.Sprintf("output %s differs", name)
 			}
 		}
-		return "there are more outputs"
+		return "extra outputs"
 	}
 	return ""
 }

@@ -14,9 +14,9 @@ import (
 	"idlemesh/sandbox"
 )
 
-// telling is a guest that runs code, then prints what f, an answer of mesh_gpu_v1,
-// puts at 16.
-func telling(f string, code ...[]byte) guest {
+// printingResultOf returns a guest that runs code, calls the mesh_gpu_v1 function f with a buffer at address 16, and
+// prints that buffer.
+func printingResultOf(f string, code ...[]byte) guest {
 	g := printing(1, "")
 	g.imports = append(g.imports, imp{"mesh_gpu_v1", f, []byte{vi32, vi32}, []byte{vi32}},
 		imp{"mesh_gpu_v1", "alloc", []byte{vi64}, []byte{vi32}})
@@ -39,37 +39,37 @@ func TestDevice(t *testing.T) {
 		VRAM           uint64
 		Simulated      bool
 	}
-	if err := json.Unmarshal([]byte(run(telling("info"))), &info); err != nil || info.Model == "" || !info.Simulated || info.VRAM == 0 {
+	if err := json.Unmarshal([]byte(run(printingResultOf("info"))), &info); err != nil || info.Model == "" || !info.Simulated || info.VRAM == 0 {
 		t.Errorf("info = %+v, %v", info, err)
 	}
-	if got := run(telling("last_error", i64(2<<20), call(2), drop)); !strings.Contains(got, "quota") {
+	if got := run(printingResultOf("last_error", i64(2<<20), call(2), drop)); !strings.Contains(got, "quota") {
 		t.Errorf("last_error after an alloc beyond the limit: %q", got)
 	}
-	if got := run(telling("last_error", i64(1<<19), call(2), drop)); got != "" {
+	if got := run(printingResultOf("last_error", i64(1<<19), call(2), drop)); got != "" {
 		t.Errorf("last_error after an alloc within it: %q", got)
 	}
 }
 
-// filtered looks whether the system calls of each thread of a process are.
-func filtered(t *testing.T, pid string) {
+// checkSeccomp checks that every thread of a process has a seccomp filter.
+func checkSeccomp(t *testing.T, pid string) {
 	threads, err := filepath.Glob("/proc/" + pid + "/task/*/status")
 	if err != nil || len(threads) == 0 {
 		t.Fatal("no threads", err)
 	}
 	for _, path := range threads {
 		if status, err := os.ReadFile(path); err == nil && !strings.Contains(string(status), "\nSeccomp:\t2\n") {
-			t.Errorf("%s: no filter of system calls", path)
+			t.Errorf("%s: no seccomp filter", path)
 		}
 	}
 }
 
-// TestConfined looks at a worker from outside.
+// TestConfined checks a worker's confinement from outside, through /proc.
 func TestConfined(t *testing.T) {
 	if runtime.GOOS != "linux" {
-		t.Skip("walls are Linux's")
+		t.Skip("confinement is only implemented on Linux")
 	}
 	t.Setenv("SECRET", "of the agent")
-	p := sandbox.NewPool(sandbox.Config{}) // not running, so that no spare is just starting
+	p := sandbox.NewPool(sandbox.Config{}) // Run is not called, so no spare can be halfway through starting
 	defer func() {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -87,7 +87,7 @@ func TestConfined(t *testing.T) {
 	}
 	for _, pid := range pids {
 		if !slices.Contains(hello.Layers, "seccomp") {
-			filtered(t, pid)
+			checkSeccomp(t, pid)
 		}
 		if env, err := os.ReadFile("/proc/" + pid + "/environ"); err == nil && strings.Contains(string(env), "SECRET") {
 			t.Errorf("environment %q", env)

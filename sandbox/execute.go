@@ -13,39 +13,39 @@ import (
 	"idlemesh/sandbox/frame"
 )
 
-// A runSession is one run as the agent sees it.
+// A runSession is the agent's state for one run.
 type runSession struct {
 	mailbox
-	id     uint32
-	w      *worker
-	h      Host
-	limits Limits
-	out    outputs
-	began  time.Time
-	grace  time.Duration
-	sent   chan struct{} // closed when the Start is
-	still  bool          // the guest was told to stand still
-	owed   int           // credit that the worker has not been told of
-	replay bool
+	id            uint32
+	w             *worker
+	h             Host
+	limits        Limits
+	out           outputs
+	began         time.Time
+	grace         time.Duration
+	sent          chan struct{} // closed once the Start frame has been sent
+	paused        bool          // the worker was told to pause the guest
+	pendingCredit int           // flow-control credit not yet sent to the worker
+	replay        bool
 
 	mu    sync.Mutex
-	kill  *time.Timer // ends the worker when the run does not end in time
-	end   End         // why the agent stopped it; zero while it did not
-	fault error       // of the host, which lost the run
+	kill  *time.Timer // kills the worker if the run does not end in time
+	end   End         // why the agent stopped the run; zero if it has not
+	fault error       // Host error that aborted the run
 }
 
-// Execute runs s in tenant's worker and serves it from h until it ends. Ending ctx
-// cancels the run. What the guest, its limits or ctx ended is a Result; an error
-// means that the node is to blame, and that nothing is known of the run.
+// Execute runs s in the tenant's worker, serving its I/O from h, until the run ends. Cancelling ctx cancels the run.
+// A run ended by the guest, a limit or ctx yields a Result. An error means that the node failed and the run's outcome
+// is unknown.
 //
-// A guest is stopped where it calls the host or has used a slice of its fuel, which takes
-// some milliseconds at most. A worker that does not stop it is killed Grace after its wall
-// limit or the end of ctx; other runs of the tenant then end with ErrWorkerLost.
+// A guest is stopped at its next host call or at the end of its current fuel slice, within a few milliseconds. A
+// worker that fails to stop it is killed Config.Grace after the wall-time limit or the cancellation; the tenant's
+// other runs then fail with ErrWorkerLost.
 func (p *Pool) Execute(ctx context.Context, tenant string, s Spec, h Host) (Result, error) {
-	if !p.slots.take(ctx, tenant) {
-		return Result{End: Cancelled, Error: "cancelled before it began"}, nil
+	if !p.slots.acquire(ctx, tenant) {
+		return Result{End: Cancelled, Error: "cancelled before it started"}, nil
 	}
-	defer p.slots.give(tenant)
+	defer p.slots.release(tenant)
 	s.Limits = withDefaults(s.Limits)
 	body, err := frame.Encode(s)
 	if err != nil {
@@ -54,30 +54,30 @@ func (p *Pool) Execute(ctx context.Context, tenant string, s Spec, h Host) (Resu
 	if len(body) > frame.Max {
 		return Result{End: BadModule, Error: fmt.Sprintf("inputs, args and env take %d bytes, at most %d fit", len(body), frame.Max)}, nil
 	}
-	pl, err := p.acquire(ctx, tenant)
+	tw, err := p.acquire(ctx, tenant)
 	if err != nil {
 		if ctx.Err() != nil {
-			return Result{End: Cancelled, Error: "cancelled before it began"}, nil
+			return Result{End: Cancelled, Error: "cancelled before it started"}, nil
 		}
 		return Result{}, fmt.Errorf("run: %w", err)
 	}
-	defer p.release(tenant, pl)
-	if r, ended, err := p.compiled(ctx, tenant, pl, s, h); ended {
-		return p.counted(r, err)
+	defer p.release(tenant, tw)
+	if r, ended, err := p.ensureCompiled(ctx, tenant, tw, s, h); ended {
+		return p.countResult(r, err)
 	}
-	leave, err := p.enter(ctx, pl, s.Limits.VRAM)
+	leave, err := p.reserveVRAM(ctx, tw, s.Limits.VRAM)
 	if err != nil {
 		if ctx.Err() != nil {
-			return Result{End: Cancelled, Error: "cancelled before it began"}, nil
+			return Result{End: Cancelled, Error: "cancelled before it started"}, nil
 		}
 		return Result{}, fmt.Errorf("run: %w", err)
 	}
 	defer leave()
-	return p.counted(p.serve(ctx, pl.w, s, h, body))
+	return p.countResult(p.serve(ctx, tw.w, s, h, body))
 }
 
-// counted counts a run that has ended.
-func (p *Pool) counted(r Result, err error) (Result, error) {
+// countResult updates the metrics for a finished run and passes its result through.
+func (p *Pool) countResult(r Result, err error) (Result, error) {
 	if err != nil {
 		p.counts.runs.WithLabelValues(NodeLost.String()).Inc()
 		return Result{}, fmt.Errorf("run: %w", err)
@@ -89,10 +89,10 @@ func (p *Pool) counted(r Result, err error) (Result, error) {
 func (p *Pool) serve(ctx context.Context, w *worker, s Spec, h Host, body []byte) (Result, error) {
 	r := &runSession{mailbox: mailbox{wake: make(chan struct{}, 1)}, w: w, h: h, limits: s.Limits, sent: make(chan struct{}),
 		replay: s.Replay.Size > 0,
-		out:    outputs{h: h, left: s.Limits.Output, transcript: s.transcript(), saves: s.Every > 0}, began: time.Now(), grace: p.cfg.Grace}
+		out:    outputs{h: h, left: s.Limits.Output, transcript: s.transcriptLimit(), snapshots: s.Every > 0}, began: time.Now(), grace: p.cfg.Grace}
 	w.add(r)
 	defer r.out.abandon()
-	r.after(TimedOut, s.MayTake()+p.cfg.Grace)
+	r.killAfter(TimedOut, s.MayTake()+p.cfg.Grace)
 	defer r.disarm()
 	cancelled := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
@@ -112,9 +112,9 @@ func (p *Pool) serve(ctx context.Context, w *worker, s Spec, h Host, body []byte
 	return r.loop()
 }
 
-// loop serves the run until its Done or its worker's end.
+// loop serves the run until the worker sends Done or exits.
 func (r *runSession) loop() (Result, error) {
-	leave, requests := r.orders()
+	leave, requests := r.hostChannels()
 	for {
 		select {
 		case <-r.wake:
@@ -127,7 +127,7 @@ func (r *runSession) loop() (Result, error) {
 			if res, done, err := r.handleAll(); done {
 				return res, err
 			}
-			return r.lost()
+			return r.workerExited()
 		}
 		if res, done, err := r.handleAll(); done {
 			return res, err
@@ -135,9 +135,9 @@ func (r *runSession) loop() (Result, error) {
 	}
 }
 
-// orders are what the host may send while the guest runs. A process that only compiles takes
-// none.
-func (r *runSession) orders() (leave <-chan time.Duration, requests <-chan Request) {
+// hostChannels returns the channels on which the Host sends preemption notices and service requests. Both are nil for
+// a compile-only worker.
+func (r *runSession) hostChannels() (leave <-chan time.Duration, requests <-chan Request) {
 	if r.w.compiles {
 		return nil, nil
 	}
@@ -158,70 +158,70 @@ func (r *runSession) handleAll() (res Result, done bool, err error) {
 		}
 		err := r.handle(f)
 		switch {
-		case errors.Is(err, errLying) || errors.Is(err, frame.ErrFrame):
+		case errors.Is(err, errProtocol) || errors.Is(err, frame.ErrFrame):
 			r.w.end(err)
 		case err != nil:
 			r.cancel(NodeLost, err)
 		}
 	}
-	return Result{}, false, r.ask()
+	return Result{}, false, r.reportUsage()
 }
 
-// ask lets a host that has a say in it decide whether the guest goes on.
-func (r *runSession) ask() error {
+// reportUsage passes new usage to a Host that is a UsageListener, and pauses or resumes the guest as the Host
+// decides.
+func (r *runSession) reportUsage() error {
 	h, has := r.h.(UsageListener)
-	u, fresh := r.used()
+	u, fresh := r.takeUsage()
 	if !has || !fresh {
 		return nil
 	}
-	r.measure(&u)
-	still := !h.Used(u)
-	if still == r.still {
+	r.clampUsage(&u)
+	paused := !h.Used(u)
+	if paused == r.paused {
 		return nil
 	}
-	r.still = still
-	return r.send(frame.TypeHold, frame.Hold{Still: still})
+	r.paused = paused
+	return r.send(frame.TypeHold, frame.Hold{Still: paused})
 }
 
-// handle serves one frame. Once the run is lost its frames are taken but not heeded.
+// handle processes one frame. After a Host error, frames are still consumed but no longer passed to the Host.
 func (r *runSession) handle(f frame.Frame) error {
 	r.mu.Lock()
-	deaf := r.fault != nil
+	aborted := r.fault != nil
 	r.mu.Unlock()
 	var err error
 	switch f.Type {
 	case frame.TypeRead:
-		return r.read(f, deaf)
+		return r.read(f, aborted)
 	case frame.TypeWrite:
 		var w frame.Write
-		if err = f.Into(&w); err == nil && !deaf {
+		if err = f.Into(&w); err == nil && !aborted {
 			err = r.out.write(w)
 		}
 		if err == nil && strings.HasPrefix(w.Name, "out/") {
-			r.delivering()
+			r.extendForDelivery()
 		}
 	case frame.TypeEvent:
 		var e Event
-		if err = f.Into(&e); err == nil && !deaf {
+		if err = f.Into(&e); err == nil && !aborted {
 			err = r.out.event(e)
 		}
 	}
 	if err != nil {
 		return err
 	}
-	r.handled(f) // before the worker hears of it and sends more
+	r.handled(f) // release the window before the worker gets the credit and sends more
 
-	// It can go on without so little.
-	if r.owed += cost(f); r.owed < frame.Window/4 {
+	// Batch small credits: the worker still has most of its window.
+	if r.pendingCredit += cost(f); r.pendingCredit < frame.Window/4 {
 		return nil
 	}
-	credit := frame.Credit{N: uint32(r.owed)}
-	r.owed = 0
+	credit := frame.Credit{N: uint32(r.pendingCredit)}
+	r.pendingCredit = 0
 	return r.send(frame.TypeCredit, credit)
 }
 
-// send answers the worker. A worker that cannot be written to is ending, which its
-// watch notices.
+// send sends a frame to the worker. A write error kills the worker, and Pool.watch then reports the exit.
 func (r *runSession) send(t frame.Type, body any) error {
 	if err := r.w.conn.Send(t, r.id, body); err != nil {
 		r.w.end(err)
@@ -229,17 +229,17 @@ func (r *runSession) send(t frame.Type, body any) error {
 	return nil
 }
 
-func (r *runSession) read(f frame.Frame, deaf bool) error {
+func (r *runSession) read(f frame.Frame, aborted bool) error {
 	var q frame.Read
 	if err := f.Into(&q); err != nil {
 		return err
 	}
 	if q.Offset < 0 || q.N > frame.Chunk {
-		return fmt.Errorf("%w: read of %d bytes at %d", errLying, q.N, q.Offset)
+		return fmt.Errorf("%w: read of %d bytes at %d", errProtocol, q.N, q.Offset)
 	}
-	d := frame.Data{ID: q.ID, Err: "the run is lost"}
+	d := frame.Data{ID: q.ID, Err: "the run was aborted"}
 	var err error
-	if !deaf {
+	if !aborted {
 		d.Err = ""
 		if d.Bytes, err = readBlob(r.h, q); err != nil {
 			d.Err = clip(strings.ToValidUTF8(err.Error(), "?"), 1024)
@@ -262,7 +262,7 @@ func readBlob(h Host, q frame.Read) ([]byte, error) {
 	return buf[:n], nil
 }
 
-// finish reads the run's result. The agent's own clock says how long it took.
+// finish decodes and validates the run's result. Wall time comes from the agent's clock, not from the worker.
 func (r *runSession) finish(f frame.Frame) (Result, error) {
 	var res Result
 	err := f.Into(&res)
@@ -279,46 +279,46 @@ func (r *runSession) finish(f frame.Frame) (Result, error) {
 	case fault != nil:
 		return Result{}, fault
 	case err != nil:
-		if errors.Is(err, errLying) || errors.Is(err, frame.ErrFrame) {
+		if errors.Is(err, errProtocol) || errors.Is(err, frame.ErrFrame) {
 			r.w.end(err)
 		}
 		return Result{}, err
 	case res.End == NodeLost:
 		return Result{}, fmt.Errorf("worker: %s", res.Error)
-	case end == Cancelled && res.End == TimedOut: // both, and ctx came first
+	case end == Cancelled && res.End == TimedOut: // both happened, but the cancellation came first
 		res.End = Cancelled
 	}
-	r.measure(&res.Usage)
+	r.clampUsage(&res.Usage)
 	return res, nil
 }
 
 func checkResult(r Result, replay bool) error {
 	if r.End < Exited || r.End > Diverged || r.End == Diverged && !replay || len(r.Metrics) > 64 {
-		return fmt.Errorf("%w: a result with end %d and %d metrics", errLying, r.End, len(r.Metrics))
+		return fmt.Errorf("%w: a result with end %d and %d metrics", errProtocol, r.End, len(r.Metrics))
 	}
 	for _, m := range r.Metrics {
 		if len(m.Name) > 256 || math.IsNaN(m.Value) || math.IsInf(m.Value, 0) {
-			return fmt.Errorf("%w: a metric that is none", errLying)
+			return fmt.Errorf("%w: invalid metric", errProtocol)
 		}
 	}
 	return nil
 }
 
-// measure corrects what the worker claims by what the agent saw: one thread cannot
-// have used more processor time than passed.
-func (r *runSession) measure(u *Usage) {
+// clampUsage bounds the usage that the worker reports by what the agent observed. A single-threaded guest cannot use
+// more CPU time than wall time.
+func (r *runSession) clampUsage(u *Usage) {
 	took := time.Since(r.began)
 	u.Wall = uint64(took.Milliseconds()) + 1
 	u.CPU = min(u.CPU, uint64(took))
 	u.Memory = min(u.Memory, r.limits.Memory)
 }
 
-// lost says how a run ended whose worker did.
-func (r *runSession) lost() (Result, error) {
+// workerExited returns the outcome of a run whose worker exited before the run finished.
+func (r *runSession) workerExited() (Result, error) {
 	r.mailbox.mu.Lock()
 	res := Result{Usage: r.usage}
 	r.mailbox.mu.Unlock()
-	r.measure(&res.Usage)
+	r.clampUsage(&res.Usage)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
@@ -330,31 +330,31 @@ func (r *runSession) lost() (Result, error) {
 	case r.end == Cancelled:
 		res.End, res.Error = Cancelled, "cancelled"
 		return res, nil
-	case r.w.alone(r) && r.w.proc.Tail != nil && outOfMemory(r.w.proc.Tail()):
+	case r.w.onlyRun(r) && r.w.proc.Tail != nil && outOfMemory(r.w.proc.Tail()):
 		res.End, res.Error = OverLimit, "the worker process ran out of memory"
 		return res, nil
 	}
 	r.w.mu.Lock()
 	defer r.w.mu.Unlock()
-	return Result{}, fmt.Errorf("%w: %w%s", ErrWorkerLost, r.w.why, lastWords(r.w.proc))
+	return Result{}, fmt.Errorf("%w: %w%s", ErrWorkerLost, r.w.why, stderrSummary(r.w.proc))
 }
 
-// outOfMemory reports whether the Go runtime died for want of memory. A guest cannot
-// write there. Near the cap the runtime finds out in one of three ways: it is refused
-// memory and says so, it is refused a thread's stack, or it uses an address that it was
-// not given: a fault at zero in its own code, while it runs no goroutine.
-func outOfMemory(words string) bool {
+// outOfMemory reports whether a worker's stderr shows that the Go runtime ran out of memory. Guests cannot write to
+// that stream. Near the memory limit the runtime fails in one of three ways: it reports a failed allocation, it
+// cannot allocate a thread stack, or it uses a nil mapping and faults at address zero in runtime code with no
+// goroutine running.
+func outOfMemory(stderr string) bool {
 	for _, sign := range []string{"out of memory", "cannot allocate memory", "pthread_create failed: Resource temporarily unavailable"} {
-		if strings.Contains(words, sign) {
+		if strings.Contains(stderr, sign) {
 			return true
 		}
 	}
-	_, fault, segv := strings.Cut(words, "SIGSEGV: segmentation violation\n")
+	_, fault, segv := strings.Cut(stderr, "SIGSEGV: segmentation violation\n")
 	head, frames, idle := strings.Cut(fault, "[idle]:\n")
 	return segv && idle && strings.Contains(head, "addr=0x0\n") && strings.Contains(head, "goroutine 0 ") && strings.HasPrefix(frames, "runtime.")
 }
 
-// cancel stops the run from the agent's side: by word, and after Grace by force.
+// cancel asks the worker to stop the run, and kills the worker if the run has not ended after the grace period.
 func (r *runSession) cancel(end End, fault error) {
 	r.mu.Lock()
 	first := r.end == 0 && r.fault == nil
@@ -363,14 +363,14 @@ func (r *runSession) cancel(end End, fault error) {
 	}
 	r.mu.Unlock()
 	if first {
-		r.after(end, r.grace)
+		r.killAfter(end, r.grace)
 		<-r.sent
-		_ = r.send(frame.TypeCancel, nil) // its failure ends the worker
+		_ = r.send(frame.TypeCancel, nil) // a failed send kills the worker
 	}
 }
 
-// after ends the worker in d, on behalf of this run, unless it ends before.
-func (r *runSession) after(end End, d time.Duration) {
+// killAfter kills the worker after d unless this run ends first.
+func (r *runSession) killAfter(end End, d time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.kill != nil {
@@ -395,12 +395,13 @@ func (r *runSession) disarm() {
 	r.kill.Stop()
 }
 
-// delivering gives a run that has ended time to hand over its files.
-func (r *runSession) delivering() {
+// extendForDelivery extends the kill deadline when the first output file arrives, so that a finished run has time to
+// deliver its files.
+func (r *runSession) extendForDelivery() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.end == 0 && r.out.files == 1 {
-		const slowest = 4 << 20 // bytes a second
+		const slowest = 4 << 20 // bytes per second
 		r.kill.Reset(r.grace + time.Minute + time.Duration(min(r.limits.Output/slowest, 1<<20))*time.Second)
 	}
 }

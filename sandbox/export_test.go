@@ -1,4 +1,4 @@
 package sandbox
 
-// WASI is the table of WASI preview 1 for tests.
+// WASI exposes the WASI preview 1 signatures to external tests.
 var WASI = wasi

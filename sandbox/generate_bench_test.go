@@ -17,12 +17,12 @@ import (
 	"idlemesh/sandbox"
 )
 
-// BenchmarkGenerate measures tokens through the whole way: a Go guest in a worker
-// process writes them by kernels. Start and upload are left out, by the difference to a
-// run of one token. Models of 15M weights are random. Their weights are read once for each
-// token: of-memory is that rate as a share of what two threads read from memory, measured right
-// after each text, and of-again as a share of what they read of as many bytes again and again,
-// for which caches help.
+// BenchmarkGenerate measures end-to-end token generation by a Go guest in a worker process. Startup and upload are
+// excluded by subtracting a one-token run. The 15M models have random weights.
+//
+// The weights are read once per token. The of-memory metric is that read rate as a fraction of the two-thread memory
+// bandwidth, measured right after each text. The of-again metric is the fraction of the rate for rereading a
+// model-sized buffer, which benefits from CPU caches.
 func BenchmarkGenerate(b *testing.B) {
 	wasm := buildGenerate(b)
 	b.Run("stories260K", func(b *testing.B) {
@@ -57,7 +57,7 @@ func buildGenerate(t testing.TB) []byte {
 	return wasm
 }
 
-// A generator runs the example on one model.
+// A generator runs the generate example on one model.
 type generator struct {
 	p *sandbox.Pool
 	h *testHost
@@ -72,11 +72,11 @@ func newGenerator(b *testing.B, wasm, model, vocabulary []byte) generator {
 		g.s.Inputs[name] = sandbox.Input{Blob: nameOf(blob), Size: int64(len(blob))}
 	}
 	g.s.Limits = sandbox.Limits{Memory: 256 << 20, Wall: 300_000, Output: 1 << 20, VRAM: 1 << 30}
-	g.run(b, 1, 1) // compiles
+	g.run(b, 1, 1) // warm-up, which compiles the module
 	return g
 }
 
-// run writes so many texts of so many tokens.
+// run generates the given number of texts, with steps tokens each.
 func (g generator) run(b *testing.B, texts, steps int) (wrote float64, took time.Duration) {
 	g.s.Args = []string{"-temperature", "0", "-steps", fmt.Sprint(steps)}
 	for range texts {
@@ -98,7 +98,7 @@ func (g generator) run(b *testing.B, texts, steps int) (wrote float64, took time
 
 // generate reports the fastest text's rate, and the medians of of-memory and of-again.
 func generate(b *testing.B, wasm, model, vocabulary []byte, steps int) {
-	const texts = 10 // so that a start that takes longer than another does not show
+	const texts = 10 // enough texts to hide the variance of startup time
 	g := newGenerator(b, wasm, model, vocabulary)
 	memory, again := ones(beyondCaches), ones(len(model))
 	fastest := 0.0
@@ -119,9 +119,9 @@ func generate(b *testing.B, wasm, model, vocabulary []byte, steps int) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// BenchmarkTranscript is what recording adds to the time a token takes, start and inputs
-// left out as in BenchmarkGenerate; start-ms is what it adds to a run of one token, which
-// reads 1 MB of weights. Runs with and without it take turns, and the fastest count.
+// BenchmarkTranscript measures the per-token overhead of recording, excluding startup and inputs as BenchmarkGenerate
+// does. start-ms is the overhead for a one-token run, which reads 1 MB of weights. Recorded and plain runs alternate,
+// and the fastest of each is used.
 func BenchmarkTranscript(b *testing.B) {
 	dir := os.Getenv("IDLEMESH_TESTDATA")
 	if dir == "" {
@@ -144,8 +144,8 @@ func BenchmarkTranscript(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// random15M is a model of the shape of stories15M and a vocabulary for it. Its weights
-// are all read for each token, but for the embedding, which is the classifier too.
+// random15M returns a random model with the shape of stories15M, and a vocabulary for it. Every weight is read for
+// each token, because the embedding table is also the classifier.
 func random15M(version int) (model, vocabulary []byte) {
 	const dim, hidden, layers, heads, vocab, context, group = 288, 768, 6, 6, 32000, 256, 32
 	r := rand.New(rand.NewPCG(1, 2))
@@ -186,12 +186,12 @@ func random15M(version int) (model, vocabulary []byte) {
 	return model, vocabulary
 }
 
-// beyondCaches is a size in bytes that no cache holds a notable part of. STREAM, by whose rule
-// the bandwidth of memory is measured, wants four times the last level's:
-// https://www.cs.virginia.edu/stream/ref.html.
+// beyondCaches is a buffer size in bytes that is far larger than any CPU cache. The STREAM bandwidth benchmark asks
+// for four times the last-level cache: https://www.cs.virginia.edu/stream/ref.html.
 const beyondCaches = 1 << 30
 
-// ones is memory of so many bytes, all of it written: what never was is one page of zeros.
+// ones returns size bytes of memory filled with ones. It must be written, because untouched pages all map to one zero
+// page.
 func ones(size int) []uint64 {
 	words := make([]uint64, size/128*16)
 	for i := range words {
@@ -200,8 +200,7 @@ func ones(size int) []uint64 {
 	return words
 }
 
-// readRate is how many bytes a second two threads read when they go through words again and
-// again: the fastest of three times.
+// readRate returns the bytes per second at which two threads repeatedly read words, as the best of three trials.
 func readRate(words []uint64) float64 {
 	rounds := 1 + beyondCaches/(8*len(words))
 	least := time.Hour
@@ -211,7 +210,7 @@ func readRate(words []uint64) float64 {
 		var wg sync.WaitGroup
 		for half := range 2 {
 			wg.Go(func() {
-				var a, b uint64 // two words of each line: all of it comes
+				var a, b uint64 // reading two words fetches the whole cache line
 				for range rounds {
 					for v := words[half*len(words)/2:][:len(words)/2]; len(v) >= 8; v = v[8:] {
 						a, b = a+v[0], b+v[4]
@@ -229,8 +228,7 @@ func readRate(words []uint64) float64 {
 	return 8 * float64(rounds*len(words)) / least.Seconds()
 }
 
-// BenchmarkCommand is what one of many small kernel calls costs a guest: it submits a
-// list of 4,096 again and again.
+// BenchmarkCommand measures the cost per small kernel command by repeatedly submitting a list of 4,096.
 func BenchmarkCommand(b *testing.B) {
 	const list, rounds, base = kernel.MaxCommands, 100, 65536
 	c := kernel.Command{Op: kernel.Fill, M: 1, N: 1, Dst: kernel.Operand{Buffer: 1}}
@@ -241,7 +239,7 @@ func BenchmarkCommand(b *testing.B) {
 	g := guest{pages: 12, locals: 1, data: strings.Repeat(" ", base) + strings.Repeat(string(data), list)}
 	g.imports = []imp{{"mesh_gpu_v1", "alloc", []byte{vi64}, []byte{vi32}}, {"mesh_gpu_v1", "submit", []byte{vi32, vi32}, []byte{vi64}}}
 	get, set := []byte{0x20, 0}, []byte{0x21, 0}
-	// Rounds are counted down; a refusal, which is event 0, ends in a trap.
+	// The guest counts the rounds down, and traps if submit fails by returning event 0.
 	body := func(rounds int64) []byte {
 		return do(i64(64), call(0), drop, i64(rounds), set, []byte{0x03, 0x40},
 			i32(base), i32(list), call(1), []byte{0x50, 0x04, 0x40}, unreachable, []byte{0x0b},

@@ -66,7 +66,7 @@ func TestRepeatable(t *testing.T) {
 		}
 	}
 	if !strings.HasPrefix(a.out("stdout"), "2023-11-14T22:13:20.00") {
-		t.Errorf("the clock starts elsewhere: %s", a.out("stdout"))
+		t.Errorf("wrong start time: %s", a.out("stdout"))
 	}
 	want := []string{"stdout", "out/relative", "out/sub-first", "out/sub/deep/x"}
 	if got := a.order; !slices.Equal(got, want) {
@@ -74,7 +74,7 @@ func TestRepeatable(t *testing.T) {
 	}
 	_, c := runGuest(t, "repeat", func(s *sandbox.Spec) { s.Seed = []byte(strings.Repeat("s", 32)) })
 	if c.out("stdout") == a.out("stdout") {
-		t.Error("another seed makes no difference")
+		t.Error("a different seed gave the same output")
 	}
 }
 

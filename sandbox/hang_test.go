@@ -12,16 +12,16 @@ import (
 	"idlemesh/sandbox"
 )
 
-// hangs is the name of a device with a kernel that does not end: a fill with words of deadly.
+// hangs names a fake device on which a Fill kernel with the value hangValue never returns.
 const (
-	hangs  = "hangs"
-	deadly = 0xdead
+	hangs     = "hangs"
+	hangValue = 0xdead
 )
 
 type hanging struct{ *cpu.Backend }
 
 func (h hanging) Launch(stop <-chan struct{}, cmds []kernel.Command) error {
-	if cmds[0].Op == kernel.Fill && cmds[0].Params[0] == deadly {
+	if cmds[0].Op == kernel.Fill && cmds[0].Params[0] == hangValue {
 		select {}
 	}
 	return h.Backend.Launch(stop, cmds)
@@ -37,7 +37,7 @@ func open(name string, quota uint64) (*gpu.Device, error) {
 	return gpu.Open(name, quota)
 }
 
-// filling is a guest that says it is up, and fills a buffer with a word, on the device.
+// filling returns a guest that prints "up", fills a device buffer with a word and prints "up" again.
 func filling(word byte, more byte) guest {
 	c := make([]byte, kernel.Size)
 	c[0], c[8], c[72], c[76], c[88], c[89] = byte(kernel.Fill), 1, 1, 1, word, more
@@ -50,14 +50,14 @@ func filling(word byte, more byte) guest {
 	return g
 }
 
-// TestHungKernel: a kernel that does not end, ends its worker, whose runs are lost; other
-// tenants' runs go on, and its own tenant's next run has a new worker.
+// TestHungKernel checks that a hung kernel kills its worker and fails that worker's runs. Other tenants' runs
+// continue, and the tenant's next run gets a new worker.
 func TestHungKernel(t *testing.T) {
 	p := openPool(t, sandbox.Config{Device: hangs, Slots: 4})
 	good := filling(7, 0).wasm()
 	long := guest{imports: printing(1, "x").imports, data: iovec("up"), code: do(printing(1, "").code, forever())}.wasm()
 	h := newHost(long)
-	h.heard = make(chan sandbox.Event, 16)
+	h.eventCh = make(chan sandbox.Event, 16)
 	ctx, cancel := context.WithCancel(t.Context())
 	type end struct {
 		res sandbox.Result
@@ -68,8 +68,8 @@ func TestHungKernel(t *testing.T) {
 		res, err := p.Execute(ctx, "bob", spec(long), h)
 		bob <- end{res, err}
 	}()
-	<-h.heard
-	bad := filling(deadly&0xff, deadly>>8).wasm()
+	<-h.eventCh
+	bad := filling(hangValue&0xff, hangValue>>8).wasm()
 	if res, err := p.Execute(t.Context(), "mallory", spec(bad), newHost(bad)); !errors.Is(err, sandbox.ErrWorkerLost) {
 		t.Errorf("a hung kernel: %+v, %v; want a lost worker", res, err)
 	}
@@ -81,6 +81,6 @@ func TestHungKernel(t *testing.T) {
 	}
 	cancel()
 	if e := <-bob; e.err != nil || e.res.End != sandbox.Cancelled {
-		t.Errorf("bob's run ended with %+v, %v; want his own cancel", e.res, e.err)
+		t.Errorf("bob's run ended with %+v, %v; want Cancelled", e.res, e.err)
 	}
 }

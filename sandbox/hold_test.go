@@ -8,20 +8,20 @@ import (
 	"idlemesh/sandbox"
 )
 
-// A payee is a host whose test says whether the run goes on.
-type payee struct {
+// A pausingHost lets the test decide, after each usage report, whether the run may continue.
+type pausingHost struct {
 	*testHost
 	fuel chan uint64
 	on   chan bool
 }
 
-func (p payee) Used(u sandbox.Usage) bool {
+func (p pausingHost) Used(u sandbox.Usage) bool {
 	p.fuel <- u.Fuel
 	return <-p.on
 }
 
-// still holds the run until it uses nothing more, and returns what it had used.
-func (p payee) still() uint64 {
+// pause pauses the run, waits until its fuel stops changing and returns that fuel.
+func (p pausingHost) pause() uint64 {
 	for last := uint64(0); ; {
 		now := <-p.fuel
 		if now > 0 && now == last {
@@ -32,15 +32,15 @@ func (p payee) still() uint64 {
 	}
 }
 
-// TestHeldGuest: a guest that never calls the host stands still when its host says so,
-// goes on when it may, and can be stopped while it stands.
-func TestHeldGuest(t *testing.T) {
+// TestHostPausesGuest checks that a guest that makes no host calls can be paused, resumed, and cancelled while
+// paused.
+func TestHostPausesGuest(t *testing.T) {
 	p := openPool(t, sandbox.Config{Grace: time.Hour})
-	for name, resumes := range map[string]bool{"goes on": true, "stopped as it stands": false} {
+	for name, resumes := range map[string]bool{"resumed": true, "cancelled while paused": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			wasm := busy()["a loop"].wasm()
-			h := payee{newHost(wasm), make(chan uint64), make(chan bool)}
+			h := pausingHost{newHost(wasm), make(chan uint64), make(chan bool)}
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			done := make(chan struct{})
@@ -52,7 +52,7 @@ func TestHeldGuest(t *testing.T) {
 				defer close(done)
 				res, err = p.Execute(ctx, "alice", spec(wasm), h)
 			}()
-			used := h.still()
+			used := h.pause()
 			for now := used; resumes && now == used; {
 				h.on <- true
 				now = <-h.fuel
@@ -68,7 +68,7 @@ func TestHeldGuest(t *testing.T) {
 				}
 			}
 			if err != nil || res.End != sandbox.Cancelled || resumes != (res.Usage.Fuel > used) {
-				t.Errorf("it stood at %d fuel, and came to %+v, %v", used, res, err)
+				t.Errorf("paused at %d fuel, then ended with %+v, %v", used, res, err)
 			}
 		})
 	}

@@ -26,7 +26,7 @@ func everyImport() []imp {
 	return all
 }
 
-// constant pushes n as type t.
+// constant returns an instruction that pushes n as type t.
 func constant(t byte, n int64) []byte {
 	switch t {
 	case vi64:
@@ -37,8 +37,8 @@ func constant(t byte, n int64) []byte {
 	return i32(int64(int32(n)))
 }
 
-// TestHostilePointers calls every host function with arguments that point nowhere,
-// everywhere and across the end of memory. Whatever it answers, the worker lives.
+// TestHostilePointers calls every host function with null, huge and out-of-bounds arguments. The worker must survive
+// all of them.
 func TestHostilePointers(t *testing.T) {
 	var mu sync.Mutex
 	starts := 0
@@ -64,10 +64,10 @@ func TestHostilePointers(t *testing.T) {
 					g.code = append(g.code, drop...)
 				}
 				s := spec(g.wasm())
-				if f.name == "poll_oneoff" { // it sleeps for as long as it is told
+				if f.name == "poll_oneoff" { // poll_oneoff may legitimately sleep for a long time
 					s.Limits.Wall = 1000
 				}
-				h := desk{newHost(g.wasm()), make(chan sandbox.Request, 1)}
+				h := serviceHost{newHost(g.wasm()), make(chan sandbox.Request, 1)}
 				h.requests <- sandbox.Request{Body: []byte("a request, for next_request"), Answer: make(chan []byte, 1)}
 				res, err := p.Execute(t.Context(), "mallory", s, h)
 				if err != nil || res.End == sandbox.BadModule || res.End == sandbox.TimedOut && f.name != "poll_oneoff" {
@@ -83,7 +83,8 @@ func TestHostilePointers(t *testing.T) {
 	}
 }
 
-// said is a guest that logs, measures and reports, all from the text at 0.
+// reporting returns a guest that runs code, with log, metric and progress imported and the text "tokens" at address
+// 0.
 func reporting(code []byte) guest {
 	return guest{data: "tokens", code: code, imports: []imp{
 		{"mesh_job_v1", "log", []byte{vi32, vi32, vi32}, nil},
@@ -106,13 +107,13 @@ func TestReports(t *testing.T) {
 	}
 	want := []sandbox.Event{{Kind: sandbox.Log, Level: sandbox.Warn, Text: "tokens"}, {Kind: sandbox.Reported, Text: "tokens", Value: 2},
 		{Kind: sandbox.Progress, Done: 3, Total: 4, Text: "tokens"}}
-	if fmt.Sprint(h.said) != fmt.Sprint(want) {
-		t.Errorf("events %+v, want %+v", h.said, want)
+	if fmt.Sprint(h.events) != fmt.Sprint(want) {
+		t.Errorf("events %+v, want %+v", h.events, want)
 	}
 }
 
-// TestFloods holds that what a guest reports without end stays bounded.
-func TestFloods(t *testing.T) {
+// TestEventsAreRateLimited checks that a guest that reports in an endless loop produces a bounded number of events.
+func TestEventsAreRateLimited(t *testing.T) {
 	p := openPool(t, sandbox.Config{})
 	for name, code := range map[string][]byte{
 		"log":      do(i32(2), i32(0), i32(6), call(0)),
@@ -128,15 +129,15 @@ func TestFloods(t *testing.T) {
 			if err != nil || res.End != sandbox.TimedOut {
 				t.Fatalf("Execute = %+v, %v", res, err)
 			}
-			if n := len(h.said); n > 3000 {
+			if n := len(h.events); n > 3000 {
 				t.Errorf("%d events in half a second", n)
 			}
 		})
 	}
 }
 
-// TestTenantsNeverShare holds that one worker is one tenant's for its whole life,
-// also when there is room for few.
+// TestTenantsNeverShare checks that a worker is never reused for another tenant, even when there are fewer slots than
+// tenants.
 func TestTenantsNeverShare(t *testing.T) {
 	const tenants = 5
 	var mu sync.Mutex
@@ -168,16 +169,16 @@ func TestTenantsNeverShare(t *testing.T) {
 		t.Errorf("Run = %v", err)
 	}
 	if _, err := p.Execute(t.Context(), "late", spec(wasm), newHost(wasm)); err == nil {
-		t.Error("a closed pool runs")
+		t.Error("Execute succeeded on a closed pool")
 	}
 }
 
-// TestManyAtOnce holds that runs of one tenant go on beside one whose host is slow.
-func TestManyAtOnce(t *testing.T) {
+// TestSlowHostDoesNotBlockOtherRuns checks that a run with a slow Host does not block other runs in the same worker.
+func TestSlowHostDoesNotBlockOtherRuns(t *testing.T) {
 	p := openPool(t, sandbox.Config{Slots: 8})
 	flood := flooding(printing(1, strings.Repeat("x", 5000))).wasm()
 	slow := newHost(flood)
-	slow.heard = make(chan sandbox.Event)
+	slow.eventCh = make(chan sandbox.Event)
 	done := make(chan sandbox.Result, 1)
 	go func() {
 		s := spec(flood)
@@ -188,7 +189,7 @@ func TestManyAtOnce(t *testing.T) {
 		}
 		done <- res
 	}()
-	<-slow.heard
+	<-slow.eventCh
 	wasm := printing(1, "hello").wasm()
 	var all sync.WaitGroup
 	for range 7 {
@@ -203,13 +204,13 @@ func TestManyAtOnce(t *testing.T) {
 	}
 	all.Wait()
 	go func() {
-		for range slow.heard {
+		for range slow.eventCh {
 		}
 	}()
 	if res := <-done; res.End != sandbox.OverLimit {
-		t.Errorf("the slow one: %+v", res)
+		t.Errorf("run with the slow host: %+v, want OverLimit", res)
 	}
-	close(slow.heard)
+	close(slow.eventCh)
 }
 
 func read(t testing.TB, dir, name string) []byte {

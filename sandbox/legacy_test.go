@@ -6,7 +6,7 @@ import (
 	"idlemesh/sandbox"
 )
 
-// seekingGuest asks for the position of stdin in each of two steps, and exits with the errno.
+// seekingGuest returns a guest that calls fd_tell on stdin in each of two steps and exits with the errno.
 func seekingGuest() []byte {
 	const load, store, when, end = "\x28\x02\x00", "\x36\x02\x00", "\x04\x40", "\x0b"
 	tell := do(i32(0), i32(8), call(0))
@@ -14,25 +14,25 @@ func seekingGuest() []byte {
 		code: do(i32(0), []byte(load+when), tell, call(1), []byte(end), i32(0), tell, []byte(store), i32(1))}.wasm()
 }
 
-// TestLegacyWASI follows a transcript and a snapshot that were made before WASI had a version.
-// They cannot be made again: they stand for those that users have stored.
+// TestLegacyWASI replays a transcript and resumes a snapshot from before WASI was versioned. The files cannot be
+// regenerated; they represent data that users have stored.
 func TestLegacyWASI(t *testing.T) {
 	const nosys, spipe = 52, 70
 	wasm, e := seekingGuest(), newEngine(t, false)
-	tape, saved := bytesOf(t, "testdata/legacy.transcript"), bytesOf(t, "testdata/legacy.snapshot")
+	recording, saved := bytesOf(t, "testdata/legacy.transcript"), bytesOf(t, "testdata/legacy.snapshot")
 	for name, tc := range map[string]struct {
 		replay, resume sandbox.Input
 		exit           uint32
 	}{
 		"anew":     {exit: spipe},
-		"replayed": {replay: sandbox.Input{Blob: "tape", Size: int64(len(tape))}, exit: nosys},
+		"replayed": {replay: sandbox.Input{Blob: "tape", Size: int64(len(recording))}, exit: nosys},
 		"resumed":  {resume: sandbox.Input{Blob: "saved", Size: int64(len(saved))}, exit: nosys},
 	} {
 		h, s := newHost(wasm), spec(wasm)
-		h.blobs["tape"], h.blobs["saved"] = tape, saved
+		h.blobs["tape"], h.blobs["saved"] = recording, saved
 		s.Record, s.Replay, s.Resume = true, tc.replay, tc.resume
 		res, legacy := e.Run(t.Context(), s, h, nil), tc.exit == nosys
-		if same := h.out(sandbox.Transcript) == string(tape); res.End != sandbox.Exited || res.Exit != tc.exit || res.LegacyWASI != legacy || same != legacy {
+		if same := h.out(sandbox.Transcript) == string(recording); res.End != sandbox.Exited || res.Exit != tc.exit || res.LegacyWASI != legacy || same != legacy {
 			t.Errorf("%s: %+v, the same transcript: %v; want exit code %d", name, res, same, tc.exit)
 		}
 	}

@@ -5,11 +5,10 @@ import (
 	"time"
 )
 
-// replaySlowdown is how much longer a replay may take than the run that was recorded: its machine may be
-// slower.
+// replaySlowdown multiplies the time limit of a replay, which may run on a slower machine than the recording did.
 const replaySlowdown = 10
 
-// MayTake is how long the run may take.
+// Timeout returns the wall-time limit of the run.
 func (s Spec) MayTake() time.Duration {
 	wall := min(s.Limits.Wall, 1<<40)
 	if s.Replay.Size > 0 {
@@ -18,7 +17,7 @@ func (s Spec) MayTake() time.Duration {
 	return time.Duration(wall) * time.Millisecond
 }
 
-// withDefaults fills what is zero.
+// withDefaults replaces zero limits with their defaults.
 func withDefaults(l Limits) Limits {
 	l.Memory = cmp.Or(l.Memory, 4<<30)
 	l.Wall = cmp.Or(l.Wall, 3_600_000)

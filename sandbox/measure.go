@@ -9,21 +9,20 @@ import (
 	"idlemesh/sandbox/frame"
 )
 
-// A measurement may take measureSlowdown times as long as it was asked to, and measureGrace
-// besides: the least that there is to compute takes long where others compute too.
+// A measurement times out after measureSlowdown times the requested duration plus measureGrace, because even the
+// smallest benchmark is slow on a busy machine.
 const (
 	measureSlowdown = 4
 	measureGrace    = 3 * time.Minute
 )
 
-// Measure lets a worker of its own measure the device, in about limit, and returns what
-// it says of itself and what it measured: kernel.Measured, CBOR. report is told of each
-// step before it begins. Ending ctx ends it.
+// Measure benchmarks the device in a dedicated worker for about limit. It returns the worker's Hello and the
+// CBOR-encoded kernel.Measured. It calls report before each step. Cancelling ctx stops the measurement.
 func (p *Pool) Measure(ctx context.Context, limit time.Duration, report func(frame.Measured)) (frame.Hello, []byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, measureGrace+measureSlowdown*limit)
 	defer cancel()
 	ms := max(uint32(limit.Milliseconds()), 1)
-	hello, end, err := p.ask(ctx, frame.Measure{Limit: ms}, report)
+	hello, end, err := p.queryWorker(ctx, frame.Measure{Limit: ms}, report)
 	if err == nil && end.Err != "" {
 		err = errors.New(end.Err)
 	}
@@ -33,12 +32,12 @@ func (p *Pool) Measure(ctx context.Context, limit time.Duration, report func(fra
 	return hello, end.Result, nil
 }
 
-// Paths lists the ways that kernels may be run on this machine, the best first.
+// Paths lists the backends that could run kernels on this machine, best first.
 func (p *Pool) Paths(ctx context.Context) ([]frame.Path, error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	unready := readyCards(ctx)
-	_, end, err := p.ask(ctx, frame.Measure{}, nil)
+	unready := ensureDeviceFiles(ctx)
+	_, end, err := p.queryWorker(ctx, frame.Measure{}, nil)
 	for i, path := range end.Paths {
 		if !path.Opens && unready != nil {
 			end.Paths[i].Why += ": " + unready.Error()
@@ -47,8 +46,8 @@ func (p *Pool) Paths(ctx context.Context) ([]frame.Path, error) {
 	return end.Paths, err
 }
 
-// ask puts q to a worker that is started for it, and ended after it.
-func (p *Pool) ask(ctx context.Context, q frame.Measure, report func(frame.Measured)) (frame.Hello, frame.Measured, error) {
+// queryWorker starts a dedicated worker, sends it q and stops it after the reply.
+func (p *Pool) queryWorker(ctx context.Context, q frame.Measure, report func(frame.Measured)) (frame.Hello, frame.Measured, error) {
 	w, err := p.launch(ctx, frame.Setup{Measures: true})
 	if err != nil {
 		return frame.Hello{}, frame.Measured{}, err
@@ -57,10 +56,10 @@ func (p *Pool) ask(ctx context.Context, q frame.Measure, report func(frame.Measu
 	p.alive[w] = true
 	p.mu.Unlock()
 	stop := context.AfterFunc(ctx, func() { w.end(ctx.Err()) })
-	end, err := w.measured(q, report)
+	end, err := w.measure(q, report)
 	stop()
 	w.end(errIdle)
-	_ = w.proc.Wait() // how it ended says no more
+	_ = w.proc.Wait() // the exit status adds no information
 	p.mu.Lock()
 	delete(p.alive, w)
 	p.mu.Unlock()
@@ -71,12 +70,12 @@ func (p *Pool) ask(ctx context.Context, q frame.Measure, report func(frame.Measu
 	return w.hello, end, err
 }
 
-// measured puts q to a worker and returns its last word.
-func (w *worker) measured(q frame.Measure, report func(frame.Measured)) (frame.Measured, error) {
+// measure sends q to the worker, passes progress frames to report and returns the final frame.
+func (w *worker) measure(q frame.Measure, report func(frame.Measured)) (frame.Measured, error) {
 	if err := w.conn.Send(frame.TypeMeasure, 0, q); err != nil {
 		return frame.Measured{}, errors.Join(ErrWorkerLost, err)
 	}
-	const most = 100 // steps
+	const most = 100 // maximum number of progress frames
 	for range most {
 		f, err := w.conn.Receive()
 		if err != nil {
@@ -84,7 +83,7 @@ func (w *worker) measured(q frame.Measure, report func(frame.Measured)) (frame.M
 		}
 		var m frame.Measured
 		if f.Type != frame.TypeMeasured || f.Run != 0 {
-			return m, fmt.Errorf("%w: frame %d instead of a measurement", errLying, f.Type)
+			return m, fmt.Errorf("%w: frame %d instead of a measurement", errProtocol, f.Type)
 		}
 		if err := f.Into(&m); err != nil {
 			return m, err
@@ -96,5 +95,5 @@ func (w *worker) measured(q frame.Measure, report func(frame.Measured)) (frame.M
 			report(m)
 		}
 	}
-	return frame.Measured{}, fmt.Errorf("%w: more than %d steps", errLying, most)
+	return frame.Measured{}, fmt.Errorf("%w: more than %d steps", errProtocol, most)
 }

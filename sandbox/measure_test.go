@@ -21,7 +21,7 @@ func TestMeasure(t *testing.T) {
 	hello, b, err := p.Measure(t.Context(), time.Millisecond, func(m frame.Measured) {
 		names = append(names, m.Name)
 		if len(p.Processes()) != 1 {
-			t.Errorf("the processes are %v while one measures", p.Processes())
+			t.Errorf("Processes = %v during a measurement, want one", p.Processes())
 		}
 	})
 	if err != nil {
@@ -36,7 +36,7 @@ func TestMeasure(t *testing.T) {
 	}
 	paths, err := p.Paths(t.Context())
 	if err != nil || len(paths) == 0 || paths[len(paths)-1].Device != "cpu" || !paths[len(paths)-1].Opens {
-		t.Errorf("Paths = %+v, %v, want the processor last", paths, err)
+		t.Errorf("Paths = %+v, %v, want cpu last", paths, err)
 	}
 	small := sandbox.NewPool(sandbox.Config{VRAM: 1 << 20})
 	if _, _, err := small.Measure(t.Context(), time.Millisecond, nil); err == nil || !strings.Contains(err.Error(), "quota") {
@@ -44,28 +44,28 @@ func TestMeasure(t *testing.T) {
 	}
 }
 
-// TestHardwareHasOneName: what a worker without walls has measured holds for those that run
-// modules behind them.
+// TestHardwareHasOneName checks that the unconfined measuring worker and a confined worker report the same hardware
+// name, so that the measurement applies to both.
 func TestHardwareHasOneName(t *testing.T) {
 	p := sandbox.NewPool(sandbox.Config{VRAM: 256 << 20})
-	defer stopped(t, p)
+	defer closePool(t, p)
 	measured, _, err := p.Measure(t.Context(), time.Millisecond, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if sells, err := p.Probe(t.Context()); err != nil || sells.Hardware != measured.Hardware {
-		t.Errorf("measured on %q, sold as %q, %v", measured.Hardware, sells.Hardware, err)
+		t.Errorf("measuring worker reports %q, confined worker %q, %v", measured.Hardware, sells.Hardware, err)
 	}
 }
 
-// TestMeasureLies meets workers that do not measure.
-func TestMeasureLies(t *testing.T) {
+// TestMeasureRejectsBadWorkers checks the errors for workers that violate the measurement protocol.
+func TestMeasureRejectsBadWorkers(t *testing.T) {
 	for name, tc := range map[string]struct {
 		say  func(c *frame.Conn)
 		want string
 	}{
-		"another frame": {func(c *frame.Conn) { send(c, frame.TypeUsage, 0, sandbox.Usage{}) }, "instead of a measurement"},
-		"of a run":      {func(c *frame.Conn) { send(c, frame.TypeMeasured, 7, frame.Measured{}) }, "instead of a measurement"},
+		"another frame":   {func(c *frame.Conn) { send(c, frame.TypeUsage, 0, sandbox.Usage{}) }, "instead of a measurement"},
+		"non-zero run ID": {func(c *frame.Conn) { send(c, frame.TypeMeasured, 7, frame.Measured{}) }, "instead of a measurement"},
 		"no end": {func(c *frame.Conn) {
 			for send(c, frame.TypeMeasured, 0, frame.Measured{Total: 5}) {
 			}
@@ -75,21 +75,21 @@ func TestMeasureLies(t *testing.T) {
 		"refused":  {func(c *frame.Conn) { send(c, frame.TypeMeasured, 0, frame.Measured{End: true, Err: "too hot"}) }, "too hot"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := sandbox.NewPool(sandbox.Config{Start: mute(tc.say)})
+			p := sandbox.NewPool(sandbox.Config{Start: onMeasure(tc.say)})
 			if _, _, err := p.Measure(t.Context(), time.Second, nil); err == nil || !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("Measure = %v, want %q", err, tc.want)
 			}
 		})
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	p := sandbox.NewPool(sandbox.Config{Start: mute(func(*frame.Conn) { cancel() })})
+	p := sandbox.NewPool(sandbox.Config{Start: onMeasure(func(*frame.Conn) { cancel() })})
 	if _, _, err := p.Measure(ctx, time.Hour, nil); !errors.Is(err, context.Canceled) {
-		t.Errorf("a worker that says nothing: %v", err)
+		t.Errorf("Measure with a silent worker = %v, want context.Canceled", err)
 	}
 }
 
-// mute starts workers that greet and answer Measure with say.
-func mute(say func(c *frame.Conn)) sandbox.StartFunc {
+// onMeasure starts fake workers that complete the handshake and call say when they get a Measure frame.
+func onMeasure(say func(c *frame.Conn)) sandbox.StartFunc {
 	return answering(func(c *frame.Conn, f frame.Frame) {
 		switch f.Type {
 		case frame.TypeSetup:
@@ -100,7 +100,7 @@ func mute(say func(c *frame.Conn)) sandbox.StartFunc {
 	})
 }
 
-// answering starts workers that answer each frame by answer.
+// answering starts fake workers that call answer for each frame.
 func answering(answer func(c *frame.Conn, f frame.Frame)) sandbox.StartFunc {
 	return func(context.Context) (*sandbox.Process, error) {
 		agent, own := net.Pipe()

@@ -11,8 +11,8 @@ import (
 	"idlemesh/sandbox"
 )
 
-// TestProcessCap lets guests nest calls and ask for memory in a small worker: they are
-// stopped before it dies.
+// TestProcessCap checks that deep recursion and large allocations stop the guest before a worker with little memory
+// crashes.
 func TestProcessCap(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("processes are capped on Linux only")
@@ -20,14 +20,14 @@ func TestProcessCap(t *testing.T) {
 	p := openPool(t, sandbox.Config{Memory: 200 << 20})
 	wasm := guest{code: call(0)}.wasm()
 	res, err := p.Execute(t.Context(), "mallory", spec(wasm), newHost(wasm))
-	if err != nil || res.End != sandbox.Trapped || !strings.Contains(res.Error, "nest too deep") {
+	if err != nil || res.End != sandbox.Trapped || !strings.Contains(res.Error, "call stack overflow") {
 		t.Errorf("Execute = %+v, %v", res, err)
 	}
 	g := guest{pages: 16_000}
 	s := spec(g.wasm())
 	s.Limits.Memory = 2 << 30
 	if res, err := p.Execute(t.Context(), "mallory", s, newHost(g.wasm())); err != nil || res.End != sandbox.OverLimit {
-		t.Errorf("memory at the start beyond the process: %+v, %v", res, err)
+		t.Errorf("initial memory above the process limit: %+v, %v", res, err)
 	}
 	hello := printing(1, "hello").wasm()
 	if res, err := p.Execute(t.Context(), "alice", spec(hello), newHost(hello)); err != nil || res.End != sandbox.Exited {
@@ -35,7 +35,7 @@ func TestProcessCap(t *testing.T) {
 	}
 }
 
-// BenchmarkStart is how long a tenant's first job waits where there is no spare.
+// BenchmarkStart measures the latency of a tenant's first run when there is no spare worker.
 func BenchmarkStart(b *testing.B) {
 	wasm := guest{}.wasm()
 	for b.Loop() {
@@ -43,7 +43,7 @@ func BenchmarkStart(b *testing.B) {
 		if res, err := p.Execute(b.Context(), "alice", spec(wasm), newHost(wasm)); err != nil || res.End != sandbox.Exited {
 			b.Fatal(res, err)
 		}
-		stopped(b, p)
+		closePool(b, p)
 	}
 }
 
@@ -55,12 +55,12 @@ func BenchmarkIdle(b *testing.B) {
 			b.Fatal(err)
 		}
 		b.ReportMetric(float64(childrenRSS(b))/(1<<20), "MB")
-		stopped(b, p)
+		closePool(b, p)
 	}
 }
 
-// stopped ends p's workers and waits for them.
-func stopped(t testing.TB, p *sandbox.Pool) {
+// closePool stops p's workers and waits for them.
+func closePool(t testing.TB, p *sandbox.Pool) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := p.Run(ctx); err != nil {

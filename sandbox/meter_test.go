@@ -40,10 +40,9 @@ func build(dir string) ([]byte, error) {
 
 var meterGuest = sync.OnceValues(func() ([]byte, error) { return build("./testdata/meter") })
 
-// BenchmarkMetering compares programs as they are with what wasmbin makes of them. The
-// smallest of several runs counts, each after one of the other kind, so that what else
-// the machine does counts little. All have their memory at one place, for it may be a tenth faster
-// at another.
+// BenchmarkMetering compares the run time of programs with and without metering. Both kinds alternate and the fastest
+// run of each is used, to reduce noise from other load. All runs share one memory arena, because a different address
+// can change the speed by 10%.
 func BenchmarkMetering(b *testing.B) {
 	guest, err := meterGuest()
 	if err != nil {
@@ -78,7 +77,7 @@ func BenchmarkMetering(b *testing.B) {
 	}
 }
 
-// A machine runs one module on bare wazero.
+// A machine runs one module directly on wazero, without the engine.
 type machine struct {
 	rt    wazero.Runtime
 	code  wazero.CompiledModule
@@ -86,7 +85,7 @@ type machine struct {
 	arena
 }
 
-// An arena is the memory of one module after the other.
+// An arena is linear memory that successive modules reuse.
 type arena []byte
 
 func (a arena) Reallocate(size uint64) []byte {
@@ -96,7 +95,7 @@ func (a arena) Reallocate(size uint64) []byte {
 	return a[:size]
 }
 
-// Free leaves the arena as the next module expects it.
+// Free zeroes the arena for the next module.
 func (a arena) Free() { clear(a) }
 
 func newMachine(b *testing.B, wasm []byte, memory arena) *machine {
@@ -145,8 +144,8 @@ func (m *machine) run(b *testing.B, args ...string) (took time.Duration, fuel in
 	return took, fuel
 }
 
-// matmul is a module that multiplies two matrices of 200×200 f64, by the plain three
-// loops that a C compiler makes of it: a row at a, a column at b.
+// matmul returns a module that multiplies two 200×200 f64 matrices with the three nested loops that a C compiler
+// would emit. Local a points into a row and local b into a column.
 func matmul() []byte {
 	const n = 200
 	get := func(x byte) []byte { return []byte{0x20, x} }

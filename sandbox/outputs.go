@@ -12,22 +12,23 @@ import (
 	"idlemesh/sandbox/snapshot"
 )
 
-// outputs are what a run has written so far, counted again on the agent's side.
+// outputs forwards a run's outputs to the Host. It enforces the limits again because the agent does not trust the
+// worker.
 type outputs struct {
-	h          Host
-	left       uint64 // bytes
-	transcript uint64 // bytes that the transcript may still have
-	saves      bool   // there may be snapshots,
-	saved      uint64 // and this is what the one being written has, in bytes
-	whole      bool   // one is complete that was not told of
-	open       map[string]io.WriteCloser
-	file       string // the last under out/
-	files      int
-	lines      int
-	logged     int // bytes
+	h            Host
+	left         uint64 // remaining output quota in bytes
+	transcript   uint64 // remaining transcript quota in bytes
+	snapshots    bool   // the run may write snapshots
+	snapshotLeft uint64 // remaining quota of the current snapshot in bytes
+	snapshotDone bool   // a snapshot is complete, but its Saved event has not arrived
+	open         map[string]io.WriteCloser
+	file         string // most recent file under out/
+	files        int
+	lines        int
+	logged       int // log size in bytes
 }
 
-// Bounds of what one run may hand over; the engine keeps to the same.
+// Limits on the outputs of one run. The engine stays within them.
 const (
 	maxFiles = 1 << 17
 	maxPath  = 4200
@@ -40,14 +41,14 @@ func (o *outputs) write(w frame.Write) error {
 	switch {
 	case w.Name == Transcript:
 		left = &o.transcript
-	case w.Name == Snapshot && o.saves:
+	case w.Name == Snapshot && o.snapshots:
 		if o.open[Snapshot] == nil {
-			o.saved, o.whole = snapshot.Max, false
+			o.snapshotLeft, o.snapshotDone = snapshot.Max, false
 		}
-		left = &o.saved
+		left = &o.snapshotLeft
 	}
 	if uint64(len(w.Bytes)) > *left {
-		return fmt.Errorf("%w: output beyond the limit", errLying)
+		return fmt.Errorf("%w: output beyond the limit", errProtocol)
 	}
 	*left -= uint64(len(w.Bytes))
 	if err := o.admit(w.Name); err != nil {
@@ -61,17 +62,17 @@ func (o *outputs) write(w frame.Write) error {
 		if _, err := out.Write(w.Bytes); err != nil {
 			return fmt.Errorf("write %s: %w", w.Name, err)
 		}
-		o.say(w)
+		o.emitStream(w)
 	}
 	if w.End && (w.Name == Snapshot || strings.HasPrefix(w.Name, "out/")) {
-		o.whole = w.Name == Snapshot
-		return o.shut(w.Name)
+		o.snapshotDone = w.Name == Snapshot
+		return o.closeOutput(w.Name)
 	}
 	return nil
 }
 
-// say passes on what was printed.
-func (o *outputs) say(w frame.Write) {
+// emitStream forwards writes to stdout and stderr as events.
+func (o *outputs) emitStream(w frame.Write) {
 	switch w.Name {
 	case "stdout":
 		o.h.Event(Event{Kind: Stdout, Text: string(w.Bytes)})
@@ -80,21 +81,21 @@ func (o *outputs) say(w frame.Write) {
 	}
 }
 
-// admit lets a name in: a stream, the file being written, or the next in order.
+// admit checks that the worker may write to name: a stream, the file that is open, or the next file in path order.
 func (o *outputs) admit(name string) error {
-	if name == "stdout" || name == "stderr" || name == Transcript && o.transcript > 0 || name == Snapshot && o.saves || o.open[name] != nil {
+	if name == "stdout" || name == "stderr" || name == Transcript && o.transcript > 0 || name == Snapshot && o.snapshots || o.open[name] != nil {
 		return nil
 	}
 	path, ok := strings.CutPrefix(name, "out/")
 	switch {
 	case !ok || !validPath(path):
-		return fmt.Errorf("%w: an output named %q", errLying, clip(name, 64))
+		return fmt.Errorf("%w: invalid output name %q", errProtocol, clip(name, 64))
 	case name <= o.file:
-		return fmt.Errorf("%w: output %q out of order", errLying, clip(name, 64))
+		return fmt.Errorf("%w: output %q out of order", errProtocol, clip(name, 64))
 	case o.open[o.file] != nil:
-		return fmt.Errorf("%w: two files at once", errLying)
+		return fmt.Errorf("%w: two output files are open at once", errProtocol)
 	case o.files >= maxFiles:
-		return fmt.Errorf("%w: more than %d files", errLying, maxFiles)
+		return fmt.Errorf("%w: more than %d files", errProtocol, maxFiles)
 	}
 	o.file = name
 	o.files++
@@ -116,7 +117,7 @@ func (o *outputs) writer(name string) (io.WriteCloser, error) {
 	return out, nil
 }
 
-func (o *outputs) shut(name string) error {
+func (o *outputs) closeOutput(name string) error {
 	out := o.open[name]
 	delete(o.open, name)
 	if err := out.Close(); err != nil {
@@ -125,21 +126,21 @@ func (o *outputs) shut(name string) error {
 	return nil
 }
 
-// event passes on what a worker may say, and keeps the log.
+// event validates a worker's event and forwards it. Log events are also appended to the "log" output.
 func (o *outputs) event(e Event) error {
 	switch e.Kind {
 	case Progress, Reported:
 	case Saved:
-		if !o.saves || e.Text == "" && (e.Used == nil || !o.whole) {
-			return fmt.Errorf("%w: it tells of a snapshot that is none", errLying)
+		if !o.snapshots || e.Text == "" && (e.Used == nil || !o.snapshotDone) {
+			return fmt.Errorf("%w: Saved event without a complete snapshot", errProtocol)
 		}
-		o.whole = false
+		o.snapshotDone = false
 	case Log:
 		if err := o.logLine(e); err != nil {
 			return err
 		}
 	default:
-		return fmt.Errorf("%w: event %d", errLying, e.Kind)
+		return fmt.Errorf("%w: event %d", errProtocol, e.Kind)
 	}
 	o.h.Event(e)
 	return nil
@@ -149,7 +150,7 @@ func (o *outputs) logLine(e Event) error {
 	line := e.Level.String() + " " + e.Text + "\n"
 	o.lines, o.logged = o.lines+1, o.logged+len(line)
 	if o.lines > maxLines || o.logged > maxLog || strings.Contains(e.Text, "\n") {
-		return fmt.Errorf("%w: too much of a log", errLying)
+		return fmt.Errorf("%w: log exceeds its limits", errProtocol)
 	}
 	out, err := o.writer("log")
 	if err != nil {
@@ -164,19 +165,19 @@ func (o *outputs) logLine(e Event) error {
 // complete closes the streams of a run that has ended.
 func (o *outputs) complete(end End) error {
 	if o.open[o.file] != nil && end != Cancelled && end < NodeLost {
-		return fmt.Errorf("%w: output %q has no end", errLying, clip(o.file, 64))
+		return fmt.Errorf("%w: output %q was not closed", errProtocol, clip(o.file, 64))
 	}
 	var errs []error
 	for name := range o.open {
-		errs = append(errs, o.shut(name))
+		errs = append(errs, o.closeOutput(name))
 	}
 	return errors.Join(errs...)
 }
 
-// abandon closes what a lost run left open; what was written there is void.
+// abandon closes the outputs that an aborted run left open. Their contents are invalid.
 func (o *outputs) abandon() {
 	for _, out := range o.open {
-		_ = out.Close() // the run's own error is the one to return
+		_ = out.Close() // the caller returns the run's own error instead
 	}
 }
 

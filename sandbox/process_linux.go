@@ -10,8 +10,8 @@ import (
 	"syscall"
 )
 
-// dieWithParent makes a worker end with its agent even while its guest computes and
-// it cannot notice that its input has ended.
+// dieWithParent makes the kernel kill a worker when the agent dies, even if the worker is too busy to notice that its
+// stdin was closed.
 func dieWithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
 
 // IsWorker reports whether a process is a worker of any node or command on this machine.
@@ -20,30 +20,30 @@ func IsWorker(pid int) bool {
 	return err == nil && string(line) == strings.Join(Args, "\x00")+"\x00"
 }
 
-// readyCards makes the device files of NVIDIA's driver, which are missing after a boot. The
-// driver would call the same setuid helper, but in a worker that gains no privileges.
-func readyCards(ctx context.Context) error {
+// ensureDeviceFiles creates the NVIDIA device files, which are missing after a boot. The driver would run the same
+// setuid helper itself, but that fails in a worker because of no_new_privs.
+func ensureDeviceFiles(ctx context.Context) error {
 	helper, err := exec.LookPath("nvidia-modprobe")
 	if err != nil {
-		return nil // no driver, or a system that makes the files by udev
+		return nil // there is no driver, or udev creates the files
 	}
 	need := func(file string, args ...string) error {
 		if _, err := os.Stat(file); err == nil {
 			return nil
 		}
-		if said, err := exec.CommandContext(ctx, helper, args...).CombinedOutput(); err != nil {
-			return fmt.Errorf("%s is missing, and nvidia-modprobe %s does not make it (%w) %s", file, strings.Join(args, " "), err, bytes.TrimSpace(said))
+		if output, err := exec.CommandContext(ctx, helper, args...).CombinedOutput(); err != nil {
+			return fmt.Errorf("%s is missing and nvidia-modprobe %s failed to create it (%w) %s", file, strings.Join(args, " "), err, bytes.TrimSpace(output))
 		}
 		return nil
 	}
-	if err := need("/dev/nvidiactl", "-c", "255"); err != nil { // which also loads the module
+	if err := need("/dev/nvidiactl", "-c", "255"); err != nil { // this also loads the kernel module
 		return err
 	}
 	if err := need("/dev/nvidia-uvm", "-u", "-c", "0"); err != nil {
 		return err
 	}
-	cards, _ := os.ReadDir("/proc/driver/nvidia/gpus")
-	for n := range cards {
+	gpus, _ := os.ReadDir("/proc/driver/nvidia/gpus")
+	for n := range gpus {
 		if err := need(fmt.Sprint("/dev/nvidia", n), "-c", fmt.Sprint(n)); err != nil {
 			return err
 		}

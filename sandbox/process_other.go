@@ -9,7 +9,7 @@ import (
 
 func dieWithParent() *syscall.SysProcAttr { return nil }
 
-// IsWorker reports whether a process is known to be a worker, which only Linux tells.
+// IsWorker reports whether a process is a worker. It can only tell on Linux, so it returns false here.
 func IsWorker(int) bool { return false }
 
-func readyCards(context.Context) error { return nil }
+func ensureDeviceFiles(context.Context) error { return nil }

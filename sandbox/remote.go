@@ -13,28 +13,28 @@ import (
 	"idlemesh/sandbox/frame"
 )
 
-// A worker is a worker process as the agent sees it.
+// A worker is the agent's handle on a worker process.
 type worker struct {
 	proc  *Process
 	conn  *frame.Conn
 	hello frame.Hello
 	gone  chan struct{} // closed when the process has ended
 
-	dir      string         // that it reads compiled modules from
-	compiles bool           // a module into dir, and nothing else
-	linked   map[Input]bool // modules that are in dir; who holds its place's compiling has it
+	dir      string         // directory from which the worker reads compiled modules
+	compiles bool           // the worker only compiles one module into dir
+	linked   map[Input]bool // modules linked into dir; guarded by tenantWorker.compiling
 
-	share  uint64        // bytes of the device's that it was told; who holds Pool.sharing has it
-	shared chan struct{} // an answer to that
+	share  uint64        // device memory share last sent, in bytes; guarded by Pool.sharing
+	shared chan struct{} // receives the worker's acknowledgement of a share
 
 	mu   sync.Mutex
 	runs map[uint32]*runSession
-	last uint32 // run number
-	why  error  // it was ended for
+	last uint32 // last run ID assigned
+	why  error  // why the worker was stopped; nil while it runs
 }
 
-// errLying is wrapped by the reasons to end a worker that breaks the protocol.
-var errLying = errors.New("worker breaks the protocol")
+// errProtocol is wrapped by errors about a worker's protocol violations. Such a worker is killed.
+var errProtocol = errors.New("worker violated the protocol")
 
 // start starts a worker for a tenant.
 func (p *Pool) start(ctx context.Context) (*worker, error) {
@@ -49,7 +49,7 @@ func (p *Pool) start(ctx context.Context) (*worker, error) {
 	return w, err
 }
 
-// startIn starts a worker, waits for its hello and listens to it.
+// startIn starts a worker, waits for its Hello and starts the goroutine that reads its frames.
 func (p *Pool) startIn(ctx context.Context, s frame.Setup) (*worker, error) {
 	w, err := p.launch(ctx, s)
 	if err != nil {
@@ -70,7 +70,7 @@ func (p *Pool) startIn(ctx context.Context, s frame.Setup) (*worker, error) {
 	return w, nil
 }
 
-// launch starts a worker and waits for its hello.
+// launch starts a worker and waits for its Hello.
 func (p *Pool) launch(ctx context.Context, s frame.Setup) (*worker, error) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
@@ -82,13 +82,13 @@ func (p *Pool) launch(ctx context.Context, s frame.Setup) (*worker, error) {
 	p.counts.started.Inc()
 	stop := context.AfterFunc(ctx, func() { w.end(ctx.Err()) })
 	s.Device, s.VRAM, s.Memory, s.CPUMemory = p.cfg.Device, p.cfg.VRAM, p.cfg.Memory, p.cfg.CPUMemory
-	err = w.greet(s)
+	err = w.handshake(s)
 	if err == nil && !stop() {
 		err = ctx.Err()
 	}
 	if err != nil {
 		stop()
-		if errors.Is(err, io.EOF) { // it ends by itself and is about to say why
+		if errors.Is(err, io.EOF) { // the worker is exiting; give it time to print the reason
 			late := time.AfterFunc(time.Second, func() { w.end(err) })
 			_ = proc.Wait()
 			late.Stop()
@@ -98,14 +98,14 @@ func (p *Pool) launch(ctx context.Context, s frame.Setup) (*worker, error) {
 			_ = proc.Wait()
 		}
 		close(w.gone)
-		return nil, fmt.Errorf("start worker: %w%s", err, lastWords(proc))
+		return nil, fmt.Errorf("start worker: %w%s", err, stderrSummary(proc))
 	}
 	w.share = w.hello.VRAM
 	return w, nil
 }
 
-// lastWords returns the first line of what a dead worker said.
-func lastWords(proc *Process) string {
+// stderrSummary returns the first line of a dead worker's stderr as a suffix for an error message.
+func stderrSummary(proc *Process) string {
 	if proc.Tail == nil || proc.Tail() == "" {
 		return ""
 	}
@@ -115,7 +115,7 @@ func lastWords(proc *Process) string {
 
 func clip(s string, n int) string { return s[:min(n, len(s))] }
 
-func (w *worker) greet(s frame.Setup) error {
+func (w *worker) handshake(s frame.Setup) error {
 	if err := w.conn.Send(frame.TypeSetup, 0, s); err != nil {
 		return err
 	}
@@ -124,12 +124,12 @@ func (w *worker) greet(s frame.Setup) error {
 		return err
 	}
 	if f.Type != frame.TypeHello || f.Run != 0 {
-		return fmt.Errorf("%w: frame %d instead of a hello", errLying, f.Type)
+		return fmt.Errorf("%w: frame %d instead of a hello", errProtocol, f.Type)
 	}
 	return f.Into(&w.hello)
 }
 
-// watch hands a worker's frames to its runs until it ends. It never waits for a run.
+// watch dispatches a worker's frames to its runs until the worker exits. It never blocks on a run.
 func (p *Pool) watch(w *worker) {
 	for {
 		f, err := w.conn.Receive()
@@ -141,16 +141,16 @@ func (p *Pool) watch(w *worker) {
 			break
 		}
 	}
-	_ = w.proc.Wait() // how it ended says no more than why
+	_ = w.proc.Wait() // the exit status adds nothing to w.why
 	if !w.compiles {
-		_ = os.RemoveAll(w.dir) // else the next pool does
+		_ = os.RemoveAll(w.dir) // on failure, the next pool removes it
 	}
 	w.mu.Lock()
 	why := w.why
 	w.mu.Unlock()
 	if !errors.Is(why, ErrClosed) && !errors.Is(why, errIdle) {
 		p.counts.lost.Inc()
-		p.cfg.Log.Warn("worker ended", "why", why, "said", strings.TrimPrefix(lastWords(w.proc), ": "))
+		p.cfg.Log.Warn("worker ended", "why", why, "said", strings.TrimPrefix(stderrSummary(w.proc), ": "))
 	}
 	p.mu.Lock()
 	delete(p.alive, w)
@@ -164,7 +164,7 @@ func (w *worker) dispatch(f frame.Frame) error {
 		case w.shared <- struct{}{}:
 			return nil
 		default:
-			return fmt.Errorf("%w: it tells of a share that it was not given", errLying)
+			return fmt.Errorf("%w: unsolicited share acknowledgement", errProtocol)
 		}
 	}
 	w.mu.Lock()
@@ -174,19 +174,19 @@ func (w *worker) dispatch(f frame.Frame) error {
 	}
 	w.mu.Unlock()
 	if s == nil {
-		return fmt.Errorf("%w: frame %d for run %d, which it does not have", errLying, f.Type, f.Run)
+		return fmt.Errorf("%w: frame %d for unknown run %d", errProtocol, f.Type, f.Run)
 	}
 	return s.accept(f)
 }
 
-// end ends the worker for the first reason given. It does not wait.
+// end kills the worker without waiting for it to exit. Only the first reason is kept.
 func (w *worker) end(why error) {
 	w.mu.Lock()
 	if w.why == nil {
 		w.why = why
 	}
 	w.mu.Unlock()
-	_ = w.proc.Kill() // it may have ended by itself
+	_ = w.proc.Kill() // the process may have exited already
 	_ = w.conn.Close()
 }
 
@@ -196,7 +196,7 @@ func (w *worker) isGone() bool {
 	return w.why != nil
 }
 
-// add gives a run its number.
+// add registers a run and assigns its ID.
 func (w *worker) add(s *runSession) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -205,98 +205,98 @@ func (w *worker) add(s *runSession) {
 	w.runs[s.id] = s
 }
 
-// alone reports whether the worker had at most this one run.
-func (w *worker) alone(s *runSession) bool {
+// onlyRun reports whether the worker has no run other than s.
+func (w *worker) onlyRun(s *runSession) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return len(w.runs) == 0 || len(w.runs) == 1 && w.runs[s.id] == s
 }
 
-// A mailbox holds what a worker sent for a run and nobody has looked at. Its size is
-// bounded by what the worker has credit for.
+// A mailbox queues the frames that a worker sent for one run until the run's goroutine handles them. The flow-control
+// window bounds its size.
 type mailbox struct {
 	wake chan struct{}
 
-	mu    sync.Mutex
-	queue []frame.Frame
-	asked map[uint32]chan<- []byte // requests that have no answer yet
-	last  uint32                   // of them
-	bytes int
-	reads int
-	usage Usage // as last reported
-	fresh bool  // nobody has looked at usage
+	mu      sync.Mutex
+	queue   []frame.Frame
+	pending map[uint32]chan<- []byte // unanswered service requests by ID
+	last    uint32                   // last request ID assigned
+	bytes   int
+	reads   int
+	usage   Usage // as last reported
+	fresh   bool  // usage has changed since takeUsage was last called
 }
 
-// cost is what a frame uses of its run's window.
+// cost returns the number of bytes that f takes from its run's flow-control window.
 func cost(f frame.Frame) int { return len(f.Body) + frame.Overhead }
 
-// accept takes a frame in, or says how it lies.
+// accept queues a frame. It returns an error if the frame violates the protocol.
 func (m *mailbox) accept(f frame.Frame) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch f.Type {
 	case frame.TypeWrite, frame.TypeEvent:
 		if m.bytes += cost(f); m.bytes > frame.Window {
-			return fmt.Errorf("%w: run %d sends without credit", errLying, f.Run)
+			return fmt.Errorf("%w: run %d sends without credit", errProtocol, f.Run)
 		}
 	case frame.TypeRead:
 		if m.reads++; m.reads > frame.Reads {
-			return fmt.Errorf("%w: run %d has too many reads open", errLying, f.Run)
+			return fmt.Errorf("%w: run %d has too many outstanding reads", errProtocol, f.Run)
 		}
 	case frame.TypeUsage:
 		m.fresh = true
-		defer m.ring()
+		defer m.notify()
 		return f.Into(&m.usage)
 	case frame.TypeAnswer:
 		return m.answeredLocked(f)
 	case frame.TypeDone:
 	default:
-		return fmt.Errorf("%w: unexpected frame %d", errLying, f.Type)
+		return fmt.Errorf("%w: unexpected frame %d", errProtocol, f.Type)
 	}
 	m.queue = append(m.queue, f)
-	m.ring()
+	m.notify()
 	return nil
 }
 
-// ring wakes who serves the run.
-func (m *mailbox) ring() {
+// notify wakes the goroutine that serves the run.
+func (m *mailbox) notify() {
 	select {
 	case m.wake <- struct{}{}:
 	default:
 	}
 }
 
-// used returns what the run has used, if that is news.
-func (m *mailbox) used() (u Usage, fresh bool) {
+// takeUsage returns the latest usage and whether it is new since the previous call.
+func (m *mailbox) takeUsage() (u Usage, fresh bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	fresh, m.fresh = m.fresh, false
 	return m.usage, fresh
 }
 
-// expect gives a request its number.
+// expect registers the answer channel of a service request and returns the request's ID.
 func (m *mailbox) expect(answer chan<- []byte) uint32 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.asked == nil {
-		m.asked = map[uint32]chan<- []byte{}
+	if m.pending == nil {
+		m.pending = map[uint32]chan<- []byte{}
 	}
 	m.last++
-	m.asked[m.last] = answer
+	m.pending[m.last] = answer
 	return m.last
 }
 
-// answeredLocked hands an answer on at once: whoever waits for it has room.
+// answeredLocked delivers the answer to a service request. It does not block because answer channels are buffered.
 func (m *mailbox) answeredLocked(f frame.Frame) error {
 	var a frame.Request
 	if err := f.Into(&a); err != nil {
 		return err
 	}
-	answer := m.asked[a.ID]
+	answer := m.pending[a.ID]
 	if answer == nil {
-		return fmt.Errorf("%w: run %d answers what nobody asked", errLying, f.Run)
+		return fmt.Errorf("%w: run %d answered an unknown request", errProtocol, f.Run)
 	}
-	delete(m.asked, a.ID)
+	delete(m.pending, a.ID)
 	answer <- a.Bytes
 	return nil
 }
@@ -309,7 +309,7 @@ func (m *mailbox) take() []frame.Frame {
 	return q
 }
 
-// handled says that the agent is done with f.
+// handled releases the flow-control capacity that f was using.
 func (m *mailbox) handled(f frame.Frame) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 )
 
 // record runs the Go guest and returns its module and its transcript.
-func record(t testing.TB, mode string) (wasm, tape []byte, h *testHost) {
+func record(t testing.TB, mode string) (wasm, recording []byte, h *testHost) {
 	t.Helper()
 	wasm, err := goGuest()
 	if err != nil {
@@ -34,10 +34,11 @@ func record(t testing.TB, mode string) (wasm, tape []byte, h *testHost) {
 	return wasm, []byte(h.out(sandbox.Transcript)), h
 }
 
-// replay runs a module by a transcript, with nothing else there but inputs, given as name and text.
-func replay(t testing.TB, p *sandbox.Pool, wasm, tape []byte, inputs ...string) (*testHost, error) {
+// replay replays a transcript. The Host serves only the module, the transcript and inputs, which are pairs of blob
+// name and content.
+func replay(t testing.TB, p *sandbox.Pool, wasm, recording []byte, inputs ...string) (*testHost, error) {
 	t.Helper()
-	_, head, err := transcript.NewReader(bytes.NewReader(tape))
+	_, head, err := transcript.NewReader(bytes.NewReader(recording))
 	if err != nil {
 		return nil, err
 	}
@@ -46,9 +47,9 @@ func replay(t testing.TB, p *sandbox.Pool, wasm, tape []byte, inputs ...string) 
 		return nil, err
 	}
 	s.Module = sandbox.Input{Blob: s.Module.Blob, Size: int64(len(wasm))}
-	s.Replay = sandbox.Input{Blob: "tape", Size: int64(len(tape))}
+	s.Replay = sandbox.Input{Blob: "tape", Size: int64(len(recording))}
 	h := newHost(nil)
-	h.blobs = map[string][]byte{s.Module.Blob: wasm, "tape": tape}
+	h.blobs = map[string][]byte{s.Module.Blob: wasm, "tape": recording}
 	for i := 0; i < len(inputs); i += 2 {
 		h.blobs[inputs[i]] = []byte(inputs[i+1])
 	}
@@ -71,16 +72,17 @@ func TestReplay(t *testing.T) {
 	t.Run("segment", func(t *testing.T) { replaySegment(t, auditor, computes) })
 	for _, mode := range []string{"repeat", "files", "device"} {
 		t.Run(mode, func(t *testing.T) {
-			wasm, tape, was := record(t, mode)
+			wasm, recording, was := record(t, mode)
 			_, second, _ := record(t, mode)
-			if !bytes.Equal(tape, second) {
-				t.Error("two runs have two transcripts")
+			if !bytes.Equal(recording, second) {
+				t.Error("two identical runs have different transcripts")
 			}
-			is, err := replay(t, auditor, wasm, tape)
+			is, err := replay(t, auditor, wasm, recording)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if !slices.Equal(was.order, is.order) && mode != "device" { // its log is no output of the engine's
+			// this mode also writes a log, which the agent creates, so the order may vary
+			if !slices.Equal(was.order, is.order) && mode != "device" {
 				t.Errorf("outputs %q, were %q", is.order, was.order)
 			}
 			for name := range was.outs {
@@ -92,44 +94,44 @@ func TestReplay(t *testing.T) {
 	}
 }
 
-// replayChanged changes a transcript and its module everywhere: the replay is refused, and
-// says why.
+// replayChanged corrupts the transcript and the module in various places and checks that each change is detected.
 func replayChanged(t *testing.T, auditor *sandbox.Pool) {
-	wasm, tape, _ := record(t, "device")
-	for i := 0; i < len(tape); i += 1 + len(tape)/60 {
-		changed := slices.Clone(tape)
+	wasm, recording, _ := record(t, "device")
+	for i := 0; i < len(recording); i += 1 + len(recording)/60 {
+		changed := slices.Clone(recording)
 		changed[i] ^= 1
-		if h, err := replay(t, auditor, wasm, changed); err == nil && h.out(sandbox.Transcript) == string(tape) {
-			t.Errorf("byte %d of the transcript makes no difference", i)
+		if h, err := replay(t, auditor, wasm, changed); err == nil && h.out(sandbox.Transcript) == string(recording) {
+			t.Errorf("changing byte %d of the transcript was not detected", i)
 		}
 	}
 	other := append(slices.Clone(wasm), 0, 5, 4, 'm', 'o', 'r', 'e') // a custom section
-	if _, err := replay(t, auditor, other, tape); err == nil || !strings.Contains(err.Error(), "another module") {
+	if _, err := replay(t, auditor, other, recording); err == nil || !strings.Contains(err.Error(), "different module") {
 		t.Errorf("another module: %v", err)
 	}
-	if _, err := replay(t, auditor, wasm, tape[:len(tape)-40]); err == nil {
-		t.Error("half a transcript is replayed")
+	if _, err := replay(t, auditor, wasm, recording[:len(recording)-40]); err == nil {
+		t.Error("a truncated transcript was accepted")
 	}
-	if _, err := replay(t, auditor, wasm, append(slices.Clone(tape), 1)); err == nil {
-		t.Error("a transcript with more behind it is replayed")
+	if _, err := replay(t, auditor, wasm, append(slices.Clone(recording), 1)); err == nil {
+		t.Error("a transcript with trailing data was accepted")
 	}
 }
 
-// replayForged replays transcripts that a liar has written well: each lie is named.
+// replayForged replays well-formed transcripts with one falsified event each, and checks that the error names the
+// difference.
 func replayForged(t *testing.T, auditor *sandbox.Pool) {
-	wasm, tape, _ := record(t, "device")
+	wasm, recording, _ := record(t, "device")
 	for name, tc := range map[string]struct {
-		op   transcript.Op
-		lie  func(*transcript.Event)
-		want string
+		op     transcript.Op
+		tamper func(*transcript.Event)
+		want   string
 	}{
 		"fuel":          {transcript.Alloc, func(e *transcript.Event) { e.Fuel++ }, "fuel"},
-		"question":      {transcript.Submit, func(e *transcript.Event) { e.Asked[3]++ }, "something else"},
-		"handle":        {transcript.Load, func(e *transcript.Event) { e.Value++ }, "something else"},
-		"kind":          {transcript.Wait, func(e *transcript.Event) { e.Op = transcript.Free }, "recorded is free"},
+		"question":      {transcript.Submit, func(e *transcript.Event) { e.Asked[3]++ }, "request differs from the recorded one"},
+		"handle":        {transcript.Load, func(e *transcript.Event) { e.Value++ }, "request differs from the recorded one"},
+		"kind":          {transcript.Wait, func(e *transcript.Event) { e.Op = transcript.Free }, "but free was recorded"},
 		"device result": {transcript.Read, func(e *transcript.Event) { e.Data[0]++ }, "output"},
 		"short result":  {transcript.Read, func(e *transcript.Event) { e.Data = e.Data[:8] }, "has 8 bytes"},
-		"input":         {transcript.Input, func(e *transcript.Event) { e.Data[0]++ }, "something else"},
+		"input":         {transcript.Input, func(e *transcript.Event) { e.Data[0]++ }, "request differs from the recorded one"},
 		"long input":    {transcript.Input, func(e *transcript.Event) { e.Data = make([]byte, 1<<20) }, "bytes"},
 		"work": {transcript.End, func(e *transcript.Event) {
 			var x sandbox.Ending
@@ -141,56 +143,55 @@ func replayForged(t *testing.T, auditor *sandbox.Pool) {
 		}, "work is"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if _, err := replay(t, auditor, wasm, forge(t, tape, tc.op, tc.lie)); err == nil || !strings.Contains(err.Error(), tc.want) {
+			if _, err := replay(t, auditor, wasm, forge(t, recording, tc.op, tc.tamper)); err == nil || !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("replay = %v, want %q", err, tc.want)
 			}
 		})
 	}
 }
 
-// replayComputed replays a run on a device that computes: what the other is said to have answered
-// must be what this one gives, to the last bit.
+// replayComputed replays a run on a real device, whose results must match the recorded ones bit for bit.
 func replayComputed(t *testing.T, auditor *sandbox.Pool) {
-	wasm, tape, was := record(t, "device")
-	if _, err := replay(t, auditor, wasm, tape); err == nil {
-		t.Error("it does without the inputs")
+	wasm, recording, was := record(t, "device")
+	if _, err := replay(t, auditor, wasm, recording); err == nil {
+		t.Error("a recomputing replay succeeded without the inputs")
 	}
-	is, err := replay(t, auditor, wasm, tape, "a", "alpha", "pack", "....beta....")
+	is, err := replay(t, auditor, wasm, recording, "a", "alpha", "pack", "....beta....")
 	if err != nil || is.out(sandbox.Transcript) != was.out(sandbox.Transcript) {
 		t.Fatalf("the same run: %v", err)
 	}
-	if _, err := replay(t, auditor, wasm, tape, "a", "alphb", "pack", "....beta...."); err == nil || !strings.Contains(err.Error(), "other bytes than it has") {
+	if _, err := replay(t, auditor, wasm, recording, "a", "alphb", "pack", "....beta...."); err == nil || !strings.Contains(err.Error(), "input bytes differ from the actual input") {
 		t.Errorf("another input: %v", err)
 	}
-	lie := forge(t, tape, transcript.Read, func(e *transcript.Event) { e.Data[0]++ })
-	if _, err := replay(t, auditor, wasm, lie, "a", "alpha", "pack", "....beta...."); err == nil || !strings.Contains(err.Error(), "something else than it gives here") {
-		t.Errorf("a false answer: %v", err)
+	tamper := forge(t, recording, transcript.Read, func(e *transcript.Event) { e.Data[0]++ })
+	if _, err := replay(t, auditor, wasm, tamper, "a", "alpha", "pack", "....beta...."); err == nil || !strings.Contains(err.Error(), "device result differs from the recomputed one") {
+		t.Errorf("forged device result: %v", err)
 	}
-	lie = forge(t, tape, transcript.Free, func(e *transcript.Event) { e.Err = "not today" })
-	if _, err := replay(t, auditor, wasm, lie, "a", "alpha", "pack", "....beta...."); err == nil || !strings.Contains(err.Error(), "refused what it takes here") {
-		t.Errorf("a false refusal: %v", err)
+	tamper = forge(t, recording, transcript.Free, func(e *transcript.Event) { e.Err = "not today" })
+	if _, err := replay(t, auditor, wasm, tamper, "a", "alpha", "pack", "....beta...."); err == nil || !strings.Contains(err.Error(), "device call failed, but it succeeds here") {
+		t.Errorf("forged device error: %v", err)
 	}
 }
 
-// replaySegment: what a device holds after a second's work is in the transcript, also where the
-// module reads nothing of it.
+// replaySegment checks that the transcript has a hash of device memory after each segment, even if the module never
+// reads that memory.
 func replaySegment(t *testing.T, auditor, computes *sandbox.Pool) {
-	wasm, tape, was := record(t, "fill")
+	wasm, recording, was := record(t, "fill")
 	for _, by := range []*sandbox.Pool{auditor, computes} {
-		if is, err := replay(t, by, wasm, tape, "a", "alpha", "pack", "....beta...."); err != nil || is.out(sandbox.Transcript) != was.out(sandbox.Transcript) {
+		if is, err := replay(t, by, wasm, recording, "a", "alpha", "pack", "....beta...."); err != nil || is.out(sandbox.Transcript) != was.out(sandbox.Transcript) {
 			t.Fatalf("the same run: %v", err)
 		}
 	}
-	lie := forge(t, tape, transcript.State, func(e *transcript.Event) { e.Data[0]++ })
-	if _, err := replay(t, computes, wasm, lie, "a", "alpha", "pack", "....beta...."); err == nil || !strings.Contains(err.Error(), "memory is said to have held something else") {
-		t.Errorf("work that was not done: %v", err)
+	tamper := forge(t, recording, transcript.State, func(e *transcript.Event) { e.Data[0]++ })
+	if _, err := replay(t, computes, wasm, tamper, "a", "alpha", "pack", "....beta...."); err == nil || !strings.Contains(err.Error(), "hash of device memory differs from the recomputed one") {
+		t.Errorf("forged memory hash: %v", err)
 	}
 }
 
-// forge writes a transcript anew with a lie in the first event of a kind.
-func forge(t *testing.T, tape []byte, op transcript.Op, lie func(*transcript.Event)) []byte {
+// forge returns a copy of a transcript in which tamper has modified the first event of kind op.
+func forge(t *testing.T, recording []byte, op transcript.Op, tamper func(*transcript.Event)) []byte {
 	t.Helper()
-	from, head, err := transcript.NewReader(bytes.NewReader(tape))
+	from, head, err := transcript.NewReader(bytes.NewReader(recording))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -209,7 +210,7 @@ func forge(t *testing.T, tape []byte, op transcript.Op, lie func(*transcript.Eve
 			t.Fatal(err)
 		}
 		if e.Op == op && !told {
-			lie(&e)
+			tamper(&e)
 			told = true
 		}
 		if err := w.Write(e); err != nil {

@@ -6,25 +6,26 @@ import (
 	"sync"
 )
 
-// slots are how many more runs may begin. One that is given back goes to the tenant who has
-// fewest, and among these to whose last run began first: who starts ten thousand runs waits for
-// them itself.
+// slots is a semaphore for runs that is fair between tenants. A released slot goes to the waiting tenant with the
+// fewest active runs; ties go to the tenant whose last run started earliest. A tenant that submits thousands of runs
+// therefore delays only itself.
 type slots struct {
 	mu      sync.Mutex
-	free    int // zero while anybody waits
+	free    int // zero while any run is waiting
 	begun   uint64
 	tenants map[string]*tenantQueue
 }
 
-// A tenantQueue has one tenant's runs.
+// A tenantQueue tracks one tenant's active and waiting runs.
 type tenantQueue struct {
 	runs    int
-	last    uint64          // by slots.begun
-	waiting []chan struct{} // each closed when its turn comes
+	last    uint64          // value of slots.begun when the tenant's last run started
+	waiting []chan struct{} // each channel is closed when its run gets a slot
 }
 
-// take waits for a slot, until give, and reports whether there was one before ctx ended.
-func (s *slots) take(ctx context.Context, tenant string) bool {
+// acquire waits for a slot and reports whether it got one before ctx was cancelled. The caller returns the slot with
+// release.
+func (s *slots) acquire(ctx context.Context, tenant string) bool {
 	s.mu.Lock()
 	t := s.tenants[tenant]
 	if t == nil {
@@ -51,7 +52,7 @@ func (s *slots) take(ctx context.Context, tenant string) bool {
 		t.waiting = slices.Delete(t.waiting, i, i+1)
 		s.forgetLocked(tenant)
 	} else {
-		s.giveLocked(tenant)
+		s.releaseLocked(tenant)
 	}
 	return false
 }
@@ -61,13 +62,13 @@ func (s *slots) beginLocked(t *tenantQueue) {
 	t.runs, t.last = t.runs+1, s.begun
 }
 
-func (s *slots) give(tenant string) {
+func (s *slots) release(tenant string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.giveLocked(tenant)
+	s.releaseLocked(tenant)
 }
 
-func (s *slots) giveLocked(tenant string) {
+func (s *slots) releaseLocked(tenant string) {
 	s.tenants[tenant].runs--
 	var next *tenantQueue
 	for _, t := range s.tenants {

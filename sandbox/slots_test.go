@@ -7,7 +7,8 @@ import (
 	"testing/synctest"
 )
 
-// TestSlotsAreShared lets one tenant wait for ten thousand runs, and others come later.
+// TestSlotsAreShared checks that tenants that arrive later get slots even though one tenant has ten thousand runs
+// queued.
 func TestSlotsAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := slots{free: 2, tenants: map[string]*tenantQueue{}}
@@ -16,7 +17,7 @@ func TestSlotsAreShared(t *testing.T) {
 		wait := func(tenant string, runs int) {
 			for range runs {
 				go func() {
-					if s.take(ctx, tenant) {
+					if s.acquire(ctx, tenant) {
 						began <- tenant
 					}
 				}()
@@ -28,18 +29,18 @@ func TestSlotsAreShared(t *testing.T) {
 		wait("carol", 1)
 		order := []string{<-began, <-began}
 		for _, done := range []string{"alice", "alice", "bob", "carol", "bob", "alice"} {
-			s.give(done)
+			s.release(done)
 			order = append(order, <-began)
 		}
 		if got, want := fmt.Sprint(order[:2], order[4:]), "[alice alice] [alice bob alice alice]"; got != want || order[2] == order[3] {
-			t.Errorf("they began as %s, want %s after bob and carol", order, want)
+			t.Errorf("start order = %s, want %s around bob and carol", order, want)
 		}
 		cancel()
 		synctest.Wait()
-		s.give("alice")
-		s.give("alice")
+		s.release("alice")
+		s.release("alice")
 		if s.free != 2 || len(s.tenants) != 0 {
-			t.Errorf("%d are free and %d tenants known when all have ended", s.free, len(s.tenants))
+			t.Errorf("after all runs ended: %d free slots and %d tenants, want 2 and 0", s.free, len(s.tenants))
 		}
 	})
 }

@@ -20,7 +20,7 @@ import (
 	"idlemesh/sandbox/engine"
 )
 
-// stepsGuest builds testdata/steps once, as a library.
+// stepsGuest builds testdata/steps once, as a WASI reactor.
 var stepsGuest = sync.OnceValues(func() ([]byte, error) {
 	dir, err := os.MkdirTemp("", "steps")
 	if err != nil {
@@ -39,12 +39,12 @@ var stepsGuest = sync.OnceValues(func() ([]byte, error) {
 // A savingHost keeps every snapshot of a run.
 type savingHost struct {
 	*testHost
-	shots []shot
-	why   string // there are none
+	snapshots []savedState
+	why       string // why the run takes no snapshots
 }
 
-// A shot is a snapshot and what had been used until it.
-type shot struct {
+// A savedState is a snapshot and the cumulative usage when it was taken.
+type savedState struct {
 	bytes []byte
 	used  sandbox.Usage
 }
@@ -55,7 +55,7 @@ func (h *savingHost) Event(e sandbox.Event) {
 		return
 	}
 	if h.why = e.Text; e.Text == "" {
-		h.shots = append(h.shots, shot{[]byte(h.out(sandbox.Snapshot)), *e.Used})
+		h.snapshots = append(h.snapshots, savedState{[]byte(h.out(sandbox.Snapshot)), *e.Used})
 	}
 }
 
@@ -76,20 +76,19 @@ func stepping(t testing.TB) (*savingHost, sandbox.Spec) {
 	return h, s
 }
 
-// left is what a run came to, snapshots left out, and what it used together with those
-// before it.
-func (h *savingHost) left(t *testing.T, res sandbox.Result, before sandbox.Usage) did {
+// outcome returns the run's outputs without snapshots, and its usage added to before.
+func (h *savingHost) outcome(t *testing.T, res sandbox.Result, before sandbox.Usage) outcome {
 	t.Helper()
 	if res.End != sandbox.Exited || res.Exit != 0 {
 		t.Fatalf("run: %+v\n%.2000s", res, h.out("stderr"))
 	}
-	d := did{res.Usage.Fuel + before.Fuel, res.Usage.Work + before.Work, map[string]string{"metrics": fmt.Sprint(res.Metrics)}}
+	d := outcome{res.Usage.Fuel + before.Fuel, res.Usage.Work + before.Work, map[string]string{"metrics": fmt.Sprint(res.Metrics)}}
 	for name := range h.outs {
 		if name != sandbox.Snapshot {
 			d.outs[name] = h.out(name)
 		}
 	}
-	for _, e := range h.said {
+	for _, e := range h.events {
 		if e.Kind == sandbox.Log {
 			d.outs["log"] += e.Text + "\n"
 		}
@@ -97,57 +96,57 @@ func (h *savingHost) left(t *testing.T, res sandbox.Result, before sandbox.Usage
 	return d
 }
 
-// TestResume takes a snapshot after each step and goes on from each in another engine:
-// outputs, fuel and transcript are those of a run that nothing disturbed.
+// TestResume takes a snapshot after each step and resumes from each in another engine. Outputs, fuel and transcript
+// must equal those of an uninterrupted run.
 func TestResume(t *testing.T) {
 	h, s := stepping(t)
-	first := func() did {
+	first := func() outcome {
 		res := newEngine(t, false).Run(t.Context(), s, h, nil)
-		return h.left(t, res, sandbox.Usage{})
+		return h.outcome(t, res, sandbox.Usage{})
 	}()
 	h, s = stepping(t)
 	s.Every = 1
 	res := newEngine(t, false).Run(t.Context(), s, h, nil)
-	if d := first.differs(h.left(t, res, sandbox.Usage{})); d != "" {
+	if d := first.diff(h.outcome(t, res, sandbox.Usage{})); d != "" {
 		t.Fatalf("snapshots change the run: %s", d)
 	}
-	if len(h.shots) != 7 {
-		t.Fatalf("%d snapshots, %s", len(h.shots), h.why)
+	if len(h.snapshots) != 7 {
+		t.Fatalf("%d snapshots, %s", len(h.snapshots), h.why)
 	}
 	e := newEngine(t, false)
-	for i, x := range h.shots {
+	for i, x := range h.snapshots {
 		t.Run(fmt.Sprint("step ", i+1), func(t *testing.T) {
 			again, res := resume(t, e, x)
-			if d := first.differs(again.left(t, res, x.used)); d != "" {
+			if d := first.diff(again.outcome(t, res, x.used)); d != "" {
 				t.Errorf("resumed: %s", d)
 			}
-			if res.Usage.Fuel >= first.fuel || len(again.shots) != 6-i {
-				t.Errorf("%d fuel of %d, and %d snapshots more", res.Usage.Fuel, first.fuel, len(again.shots))
+			if res.Usage.Fuel >= first.fuel || len(again.snapshots) != 6-i {
+				t.Errorf("%d fuel of %d, and %d snapshots more", res.Usage.Fuel, first.fuel, len(again.snapshots))
 			}
-			if len(again.shots) > 0 && !slices.Equal(again.shots[0].bytes, h.shots[i+1].bytes) {
-				t.Error("the next snapshot is another one")
+			if len(again.snapshots) > 0 && !slices.Equal(again.snapshots[0].bytes, h.snapshots[i+1].bytes) {
+				t.Error("the next snapshot differs from that of the original run")
 			}
 		})
 	}
 }
 
-func resume(t testing.TB, e *engine.Engine, x shot) (*savingHost, sandbox.Result) {
+func resume(t testing.TB, e *engine.Engine, x savedState) (*savingHost, sandbox.Result) {
 	h, s := stepping(t)
 	h.blobs["shot"] = x.bytes
 	s.Every, s.Resume = 1, sandbox.Input{Blob: "shot", Size: int64(len(x.bytes))}
 	return h, e.Run(t.Context(), s, h, nil)
 }
 
-// TestForgedSnapshot changes a snapshot everywhere, as a node might that took it: the engine
-// refuses it or runs what it says, and stands.
+// TestForgedSnapshot flips bits in a snapshot's state, as a malicious node could. The engine may reject the snapshot
+// or run it, but must not panic.
 func TestForgedSnapshot(t *testing.T) {
 	h, s := stepping(t)
 	s.Every = 1
 	newEngine(t, false).Run(t.Context(), s, h, nil)
-	good, e := h.shots[0], newEngine(t, false)
-	const state = 3000 // bytes, about
+	good, e := h.snapshots[0], newEngine(t, false)
+	const state = 3000 // approximate size of the encoded State in bytes
 	for i := 0; i < state; i += 101 {
-		x := shot{slices.Clone(good.bytes), good.used}
+		x := savedState{slices.Clone(good.bytes), good.used}
 		x.bytes[i] ^= 1 << (i % 8)
 		h, s := stepping(t)
 		h.blobs["shot"] = x.bytes
@@ -158,7 +157,7 @@ func TestForgedSnapshot(t *testing.T) {
 	}
 }
 
-// TestSteps runs modules that are called step by step in ways that no honest one is.
+// TestSteps runs step modules that end at once, never end, trap or cannot be snapshotted.
 func TestSteps(t *testing.T) {
 	p := openPool(t, sandbox.Config{})
 	setTable := do(i32(0), []byte{0xd0, 0x70}, []byte{0x26, 0}, i32(1))
@@ -167,7 +166,7 @@ func TestSteps(t *testing.T) {
 		limit func(*sandbox.Limits)
 		end   sandbox.End
 		error string
-		told  string // why there is no snapshot
+		told  string // expected reason for taking no snapshots
 	}{
 		"one step":            {guest: guest{code: i32(0)}, end: sandbox.Exited},
 		"for ever":            {guest: guest{code: i32(1)}, limit: func(l *sandbox.Limits) { l.Wall = 200 }, end: sandbox.TimedOut, error: "time limit"},
@@ -188,15 +187,15 @@ func TestSteps(t *testing.T) {
 			if err != nil || res.End != tc.end || !strings.Contains(res.Error, tc.error) {
 				t.Errorf("Execute = %+v, %v; want %v, %q", res, err, tc.end, tc.error)
 			}
-			if !strings.Contains(h.why, tc.told) || tc.told != "" && len(h.shots) > 0 {
-				t.Errorf("told %q, with %d snapshots; want %q", h.why, len(h.shots), tc.told)
+			if !strings.Contains(h.why, tc.told) || tc.told != "" && len(h.snapshots) > 0 {
+				t.Errorf("told %q, with %d snapshots; want %q", h.why, len(h.snapshots), tc.told)
 			}
 		})
 	}
 }
 
-// TestPrimes goes on from a snapshot of the same example in three languages, of which the
-// slowest compiler's is left to IDLEMESH_RUNS.
+// TestPrimes resumes the primes example from a snapshot in three languages. AssemblyScript compiles slowly and needs
+// IDLEMESH_RUNS.
 func TestPrimes(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds modules")
@@ -224,15 +223,15 @@ func TestPrimes(t *testing.T) {
 				return h
 			}
 			h := run(nil)
-			if len(h.shots) != 9 {
-				t.Fatalf("%d snapshots, %s", len(h.shots), h.why)
+			if len(h.snapshots) != 9 {
+				t.Fatalf("%d snapshots, %s", len(h.snapshots), h.why)
 			}
-			run(h.shots[5].bytes)
+			run(h.snapshots[5].bytes)
 		})
 	}
 }
 
-// A drain is a host that has no use for snapshots, so that only the engine's work counts.
+// A drain is a Host that discards snapshots, so that a benchmark measures only the engine.
 type drain struct{ *savingHost }
 
 func (d drain) Create(name string) (io.WriteCloser, error) {
@@ -246,8 +245,8 @@ type drained struct{ io.Writer }
 
 func (drained) Close() error { return nil }
 
-// BenchmarkSnapshot goes on from a snapshot of a Go guest with 5 MB of memory, takes another
-// one after a step, and ends: both ways, with a start and two steps on top.
+// BenchmarkSnapshot resumes a Go guest with 5 MB of memory, takes a new snapshot after one step and finishes. The
+// time covers one restore, one save, startup and two steps.
 func BenchmarkSnapshot(b *testing.B) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -255,14 +254,14 @@ func BenchmarkSnapshot(b *testing.B) {
 	h, s := stepping(b)
 	s.Args, s.Every, s.Record = []string{"3", "3"}, 1, false
 	e.Run(b.Context(), s, h, nil)
-	first := h.shots[0].bytes
+	first := h.snapshots[0].bytes
 	var took []time.Duration
 	var cpu time.Duration
 	for b.Loop() {
 		h, _ := stepping(b)
 		h.blobs["shot"], s.Resume = first, sandbox.Input{Blob: "shot", Size: int64(len(first))}
 		begin, before := time.Now(), threadTime()
-		if res := e.Run(b.Context(), s, drain{h}, nil); res.End != sandbox.Exited || len(h.shots) != 1 {
+		if res := e.Run(b.Context(), s, drain{h}, nil); res.End != sandbox.Exited || len(h.snapshots) != 1 {
 			b.Fatalf("%+v\n%s", res, h.out("stderr"))
 		}
 		took, cpu = append(took, time.Since(begin)), cpu+threadTime()-before
@@ -273,43 +272,43 @@ func BenchmarkSnapshot(b *testing.B) {
 	b.ReportMetric(float64(len(first))/1e6, "MB")
 }
 
-// TestKilledSteps kills the worker of a run at random moments, and goes on from the last
-// snapshot each time: it ends as a run that nobody disturbed. IDLEMESH_KILLS is how often.
+// TestKilledSteps kills a run's worker at random moments and resumes from the last snapshot each time. The result
+// must equal that of an uninterrupted run. IDLEMESH_KILLS sets the number of kills.
 func TestKilledSteps(t *testing.T) {
 	kills, err := strconv.Atoi(os.Getenv("IDLEMESH_KILLS"))
 	if err != nil {
 		kills = 2
 	}
 	p := openPool(t, sandbox.Config{Dir: filepath.Join(t.TempDir(), "cache")})
-	run := func(last shot, kill int) (*savingHost, sandbox.Result, error) {
+	run := func(last savedState, kill int) (*savingHost, sandbox.Result, error) {
 		h, s := stepping(t)
 		h.blobs["shot"], s.Args, s.Every = last.bytes, []string{"40"}, 1
 		s.Resume = sandbox.Input{Blob: "shot", Size: int64(len(last.bytes))}
-		h.heard = make(chan sandbox.Event)
+		h.eventCh = make(chan sandbox.Event)
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			for e := range h.heard {
+			for e := range h.eventCh {
 				if kill--; kill == 0 && e.Kind != 0 {
 					for _, id := range p.Processes() {
 						if w, err := os.FindProcess(id); err == nil {
-							_ = w.Kill() // it may have ended
+							_ = w.Kill() // the worker may have exited already
 						}
 					}
 				}
 			}
 		}()
 		res, err := p.Execute(t.Context(), "alice", s, h)
-		close(h.heard)
+		close(h.eventCh)
 		<-done
 		return h, res, err
 	}
-	h, res, err := run(shot{}, 0)
+	h, res, err := run(savedState{}, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	first := h.left(t, res, sandbox.Usage{})
-	var last shot
+	first := h.outcome(t, res, sandbox.Usage{})
+	var last savedState
 	for n := 0; ; {
 		kill := 0
 		if n < kills {
@@ -317,33 +316,34 @@ func TestKilledSteps(t *testing.T) {
 		}
 		h, res, err := run(last, kill)
 		if err == nil {
-			if d := first.differs(h.left(t, res, last.used)); d != "" {
+			if d := first.diff(h.outcome(t, res, last.used)); d != "" {
 				t.Fatalf("after %d kills: %s", n, d)
 			}
 			if n >= kills {
 				return
 			}
-			last = shot{} // once more from the beginning
+			last = savedState{} // finished before enough kills; start over
 			continue
 		}
 		if !errors.Is(err, sandbox.ErrWorkerLost) {
 			t.Fatal(err)
 		}
 		n++
-		if len(h.shots) > 0 {
-			last = h.shots[len(h.shots)-1]
+		if len(h.snapshots) > 0 {
+			last = h.snapshots[len(h.snapshots)-1]
 		}
 	}
 }
 
-// TestCheckpoint lets a command keep what it has done, and start anew with it: first with
-// what it is not to get, or has nothing of.
+// TestCheckpoint has a command store a checkpoint and restart from it. It also covers invalid pointers, a missing
+// checkpoint and corrupt checkpoints.
 func TestCheckpoint(t *testing.T) {
 	e := newEngine(t, false)
 	keep, get := imp{"mesh_job_v1", "checkpoint", []byte{vi32, vi32}, nil}, imp{"mesh_job_v1", "restore", []byte{vi32, vi32}, []byte{vi32}}
 	g := printing(1, "begun")
 	g.imports = append(g.imports, keep, get)
-	// It asks for what it kept, to where its text is, prints that, and keeps its last 4 bytes.
+	// After two calls with invalid pointers, the guest restores its checkpoint over its text, prints the text and
+	// checkpoints the last 4 bytes.
 	g.code = do(i32(-4), i32(100), call(2), drop, i32(-4), i32(100), call(1), i32(16), i32(5), call(2), drop, g.code, i32(17), i32(4), call(1))
 	wasm := g.wasm()
 	run := func(kept []byte, record bool) (*savingHost, sandbox.Result) {
@@ -353,58 +353,58 @@ func TestCheckpoint(t *testing.T) {
 		return h, e.Run(t.Context(), s, h, nil)
 	}
 	first, res := run(nil, false)
-	if out := first.out("stdout"); out != "begun" || len(first.shots) != 1 || res.End != sandbox.Exited {
-		t.Fatalf("printed %q, kept %d times, %+v", out, len(first.shots), res)
+	if out := first.out("stdout"); out != "begun" || len(first.snapshots) != 1 || res.End != sandbox.Exited {
+		t.Fatalf("printed %q, stored %d checkpoints, %+v", out, len(first.snapshots), res)
 	}
-	again, more := run(first.shots[0].bytes, true)
+	again, more := run(first.snapshots[0].bytes, true)
 	if out := again.out("stdout"); out != "egunn" || more.End != sandbox.Exited {
-		t.Errorf("started anew it printed %q: %+v", out, more)
+		t.Errorf("printed %q after the restart: %+v", out, more)
 	}
-	if sum := again.shots[0].used.Fuel - first.shots[0].used.Fuel; sum == 0 || sum > more.Usage.Fuel {
+	if sum := again.snapshots[0].used.Fuel - first.snapshots[0].used.Fuel; sum == 0 || sum > more.Usage.Fuel {
 		t.Errorf("%d fuel until its checkpoint, %d in all", sum, more.Usage.Fuel)
 	}
-	for _, bad := range [][]byte{first.shots[0].bytes[:60], []byte("not one")} {
+	for _, bad := range [][]byte{first.snapshots[0].bytes[:60], []byte("not one")} {
 		if _, res := run(bad, false); res.End != sandbox.NodeLost {
-			t.Errorf("started with %d bytes that are no checkpoint: %+v", len(bad), res)
+			t.Errorf("restored %d bytes of a corrupt checkpoint: %+v", len(bad), res)
 		}
 	}
 }
 
-// A leaver has to leave its node after the first thing it says.
-type leaver struct {
+// A preemptingHost sends a preemption notice after the run's first event.
+type preemptingHost struct {
 	*savingHost
 	leave chan time.Duration
 	left  time.Duration
 }
 
-func (l *leaver) Leave() <-chan time.Duration { return l.leave }
+func (l *preemptingHost) Leave() <-chan time.Duration { return l.leave }
 
-func (l *leaver) Event(e sandbox.Event) {
+func (l *preemptingHost) Event(e sandbox.Event) {
 	l.savingHost.Event(e)
 	select {
 	case l.leave <- l.left:
-	default: // it knows
+	default: // a notice is already pending
 	}
 }
 
-// TestLeaves tells runs to leave: one that works step by step is saved and gone, a command
-// hears how long it may stay and goes on.
-func TestLeaves(t *testing.T) {
+// TestPreemption checks that a step module is snapshotted and stopped on preemption, while a command sees the notice
+// and keeps running.
+func TestPreemption(t *testing.T) {
 	p := openPool(t, sandbox.Config{})
 	notice := imp{"mesh_job_v1", "preempt_notice", nil, []byte{vi64}}
 	for name, step := range map[string]bool{"step by step": true, "a command": false} {
 		t.Run(name, func(t *testing.T) {
 			g := printing(1, "here")
 			g.imports, g.step = append(g.imports, notice), step
-			if g.code = do(g.code, i32(1)); !step { // until it hears of it
+			if g.code = do(g.code, i32(1)); !step { // a command polls until it sees the notice
 				g.code = do(printing(1, "here").code, []byte{0x03, 0x40}, call(1), i64(0), []byte{0x53, 0x0d, 0, 0x0b})
 			}
 			wasm := g.wasm()
-			h, s := &leaver{&savingHost{testHost: newHost(wasm)}, make(chan time.Duration, 1), time.Second}, spec(wasm)
+			h, s := &preemptingHost{&savingHost{testHost: newHost(wasm)}, make(chan time.Duration, 1), time.Second}, spec(wasm)
 			s.Every, s.Limits.Wall, s.Limits.Output = uint64(time.Hour), 600_000, 1<<30
 			res, err := p.Execute(t.Context(), "alice", s, h)
-			if step && (err == nil || !strings.Contains(err.Error(), "left this node") || len(h.shots) != 1) {
-				t.Errorf("%+v, %v, saved %d times", res, err, len(h.shots))
+			if step && (err == nil || !strings.Contains(err.Error(), "preempted after saving a snapshot") || len(h.snapshots) != 1) {
+				t.Errorf("%+v, %v, saved %d times", res, err, len(h.snapshots))
 			}
 			if !step && (err != nil || res.End != sandbox.Exited) {
 				t.Errorf("%+v, %v", res, err)

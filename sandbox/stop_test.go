@@ -16,7 +16,7 @@ import (
 	"idlemesh/sandbox/worker"
 )
 
-// busy are guests that never call the host after they have said that they are up.
+// busy returns guests that print "up" and then compute forever.
 func busy() map[string]guest {
 	up := printing(1, "up")
 	g := func(code ...[]byte) guest {
@@ -31,9 +31,8 @@ func busy() map[string]guest {
 	}
 }
 
-// TestStopsWithoutKilling ends guests that never look up, each with its own reason. The
-// grace is so long that only their worker itself can have ended them, and the worker
-// goes on.
+// TestStopsWithoutKilling stops busy guests by fuel limit, cancellation and time limit. The grace period is so long
+// that only the worker itself can have stopped them, and the worker must survive.
 func TestStopsWithoutKilling(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	p := openPool(t, sandbox.Config{Grace: time.Hour, Metrics: reg})
@@ -46,18 +45,19 @@ func TestStopsWithoutKilling(t *testing.T) {
 		}{
 			{"fuel", func(l *sandbox.Limits) { l.Fuel = 3_000_000 }, sandbox.OverLimit, "the fuel limit of 3000000"},
 			{"cancel", func(*sandbox.Limits) {}, sandbox.Cancelled, "cancelled"},
-			// Last: its module is compiled by now, so that it does something in that time.
+			// The time limit comes last, when the module is already compiled, so that the guest runs within the
+			// limit.
 			{"time", func(l *sandbox.Limits) { l.Wall = 400 }, sandbox.TimedOut, "the time limit of 400 ms"},
 		} {
 			t.Run(name+", "+tc.why, func(t *testing.T) {
 				wasm := g.wasm()
 				h, s := newHost(wasm), spec(wasm)
-				h.heard = make(chan sandbox.Event, 16)
+				h.eventCh = make(chan sandbox.Event, 16)
 				tc.limit(&s.Limits)
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
 				if tc.end == sandbox.Cancelled {
-					go func() { <-h.heard; cancel() }()
+					go func() { <-h.eventCh; cancel() }()
 				}
 				res, err := p.Execute(ctx, "alice", s, h)
 				if err != nil || res.End != tc.end || !strings.Contains(res.Error, tc.error) || res.Usage.Fuel == 0 {
@@ -86,7 +86,7 @@ func counted(t *testing.T, reg *prometheus.Registry, name string) float64 {
 	return 0
 }
 
-// TestFuelIsExact finds the fuel that a run uses, and gives it that much and one less.
+// TestFuelIsExact measures a run's fuel, then checks that exactly that limit suffices and any lower one does not.
 func TestFuelIsExact(t *testing.T) {
 	p := openPool(t, sandbox.Config{})
 	loop := do([]byte{0x03, 0x40}, []byte{0x20, 0}, i64(1), []byte{0x7c, 0x22, 0}, i64(100_000), []byte{0x53, 0x0d, 0, 0x0b})
@@ -119,8 +119,8 @@ func TestFuelIsExact(t *testing.T) {
 	}
 }
 
-// TestTwoBusyGuests lets two guests compute on the only two processors that their worker
-// has: its own goroutines go on, and each guest is ended with its own reason.
+// TestTwoBusyGuests runs two busy guests in a worker with GOMAXPROCS=2. The worker's other goroutines must keep
+// running, and each guest must end for its own reason.
 func TestTwoBusyGuests(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
 	p := openPool(t, sandbox.Config{Start: worker.InProcess, Grace: time.Hour})
@@ -133,14 +133,14 @@ func TestTwoBusyGuests(t *testing.T) {
 			run := func(ctx context.Context, want sandbox.End, limit func(*sandbox.Limits)) {
 				wasm := g.wasm()
 				h, s := newHost(wasm), spec(wasm)
-				h.heard = up
+				h.eventCh = up
 				limit(&s.Limits)
 				group.Go(func() error {
 					res, err := p.Execute(ctx, "alice", s, h)
 					if err == nil && res.End != want {
 						err = fmt.Errorf("%+v, want the end %v", res, want)
 					}
-					up <- sandbox.Event{} // on a slow machine its time is over before it speaks
+					up <- sandbox.Event{} // on a slow machine, the guest may time out before it prints
 					return err
 				})
 			}
@@ -161,9 +161,8 @@ func TestTwoBusyGuests(t *testing.T) {
 	}
 }
 
-// BenchmarkStop is how long it takes until the result of a run is there, from the end of
-// its context or of its time, while its guest computes and, in one case, another beside
-// it.
+// BenchmarkStop measures the time from a cancellation or limit to the Result while the guest is busy. One case adds a
+// second busy guest.
 func BenchmarkStop(b *testing.B) {
 	b.Run("cancel", func(b *testing.B) { stopping(b, stopCancelled) })
 	b.Run("time", func(b *testing.B) { stopping(b, stopTimedOut) })
@@ -204,18 +203,18 @@ func stoppingIn(b *testing.B, p *sandbox.Pool, stop func(*testing.B, *sandbox.Po
 
 func stopCancelled(b *testing.B, p *sandbox.Pool, wasm []byte) time.Duration {
 	h := newHost(wasm)
-	h.heard = make(chan sandbox.Event, 16)
+	h.eventCh = make(chan sandbox.Event, 16)
 	ctx, cancel := context.WithCancel(b.Context())
 	defer cancel()
 	cancelled := make(chan time.Time, 1)
-	go func() { <-h.heard; cancelled <- time.Now(); cancel() }()
+	go func() { <-h.eventCh; cancelled <- time.Now(); cancel() }()
 	if res, err := p.Execute(ctx, "alice", spec(wasm), h); err != nil || res.End != sandbox.Cancelled {
 		b.Fatal(res, err)
 	}
 	return time.Since(<-cancelled)
 }
 
-// stopOutOfFuel counts the whole run, of which some tens of microseconds have fuel.
+// stopOutOfFuel times a whole run whose fuel lasts for some tens of microseconds.
 func stopOutOfFuel(b *testing.B, p *sandbox.Pool, wasm []byte) time.Duration {
 	s := spec(wasm)
 	s.Limits.Fuel = 50_000
@@ -226,7 +225,7 @@ func stopOutOfFuel(b *testing.B, p *sandbox.Pool, wasm []byte) time.Duration {
 	return time.Since(began)
 }
 
-// stopTimedOut counts the run's start too.
+// stopTimedOut returns the time beyond the limit, which includes the run's startup.
 func stopTimedOut(b *testing.B, p *sandbox.Pool, wasm []byte) time.Duration {
 	const limit = 10
 	s := spec(wasm)

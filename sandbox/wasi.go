@@ -2,15 +2,15 @@ package sandbox
 
 import "strings"
 
-// WASIVersion ends the versions that receipts, transcripts and snapshots name. It changes when a
-// call of WASI answers otherwise.
+// WASIVersion is the suffix of the version string in receipts, transcripts and snapshots. It changes whenever the
+// behaviour of a WASI call changes.
 const WASIVersion = ", wasi 2"
 
-// WithLegacyWASI returns versions as they are named for a run under wazero's own WASI.
+// WithLegacyWASI returns the version string of a run that uses wazero's WASI implementation instead of the engine's.
 func WithLegacyWASI(versions string) string { return strings.TrimSuffix(versions, WASIVersion) }
 
-// wasi has the signature of each function of WASI preview 1: parameters, ">",
-// results, as Wasm encodes them.
+// wasi maps each WASI preview 1 function to its signature: parameter types, ">" and result types, in the Wasm binary
+// encoding.
 var wasi = func() map[string]string {
 	m := map[string]string{}
 	for name, sig := range wasiSignatures {
@@ -19,7 +19,7 @@ var wasi = func() map[string]string {
 	return m
 }()
 
-// wasiSignatures has i for i32 and l for i64.
+// wasiSignatures is the readable form of wasi, with i for i32 and l for i64.
 var wasiSignatures = map[string]string{
 	"args_get":                "ii>i",
 	"args_sizes_get":          "ii>i",

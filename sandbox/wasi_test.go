@@ -6,8 +6,8 @@ import (
 	"idlemesh/sandbox"
 )
 
-// TestWASIRefusals holds what docs/reference/abi.md says of functions that answer with an error
-// only: each is called on the root folder, descriptor 3, and exits with its errno.
+// TestWASIRefusals checks the errors that docs/reference/wasi.md lists for unsupported or invalid calls. Each guest
+// makes one call, usually on the root directory (descriptor 3), and exits with the errno.
 func TestWASIRefusals(t *testing.T) {
 	const inval, nosys, notsock, notsup, notcapable = 28, 52, 57, 58, 76
 	p := openPool(t, sandbox.Config{})
@@ -48,7 +48,7 @@ func TestWASIRefusals(t *testing.T) {
 	}
 }
 
-// types has i for i32 and l for i64.
+// types converts a string with i for i32 and l for i64 to Wasm value types.
 func types(s string) (b []byte) {
 	for _, c := range s {
 		b = append(b, map[rune]byte{'i': vi32, 'l': vi64}[c])

@@ -2,8 +2,7 @@ package sandbox_test
 
 import "slices"
 
-// A small assembler: modules are bytes put together by hand, so that each test says
-// exactly what its guest does.
+// This file is a minimal Wasm assembler, so that each test can state exactly what its guest does.
 
 const (
 	vi32, vi64, vf64 = 0x7f, 0x7e, 0x7c
@@ -55,11 +54,11 @@ func wasi(name string, params ...byte) imp {
 type guest struct {
 	imports []imp
 	pages   uint64
-	locals  int // of type i64
+	locals  int // number of i64 locals
 	data    string
 	code    []byte
-	tables  int  // of one entry
-	step    bool // the function is step, and returns an i32
+	tables  int  // number of tables, with one entry each
+	step    bool // export the function as step, returning an i32
 }
 
 func (g guest) wasm() []byte {
@@ -97,20 +96,20 @@ var (
 	unreachable = []byte{0x00}
 )
 
-// forever repeats code, which leaves nothing on the stack.
+// forever wraps code in an infinite loop. The code must leave the stack empty.
 func forever(code ...[]byte) []byte {
 	return slices.Concat([]byte{0x03, 0x40}, slices.Concat(code...), []byte{0x0c, 0, 0x0b})
 }
 
 func do(parts ...[]byte) []byte { return slices.Concat(parts...) }
 
-// printing is a guest that writes its data to fd once.
+// printing returns a guest that writes s to fd once.
 func printing(fd int64, s string) guest {
 	return guest{imports: []imp{wasi("fd_write", vi32, vi32, vi32, vi32)}, data: iovec(s),
 		code: do(i32(fd), i32(0), i32(1), i32(8), call(0), drop)}
 }
 
-// iovec lies at 0, its text at 16.
+// iovec returns a memory image with an iovec at address 0 that points to s at address 16.
 func iovec(s string) string {
 	n := len(s)
 	return string([]byte{16, 0, 0, 0, byte(n), byte(n >> 8), byte(n >> 16), 0, 0, 0, 0, 0, 0, 0, 0, 0}) + s

@@ -37,8 +37,9 @@ const (
 var errnos = map[esys.Errno]errno{esys.EBADF: errnoBADF, esys.EEXIST: errnoEXIST, esys.EINVAL: errnoINVAL, esys.EISDIR: errnoISDIR,
 	esys.ENOENT: errnoNOENT, esys.ENOTDIR: errnoNOTDIR, esys.ENOTEMPTY: errnoNOTEMPTY, esys.EROFS: errnoROFS}
 
-// number returns the error of an operation on f as the guest gets it.
-func (f *fileSystem) number(e esys.Errno) (n errno) {
+// toErrno converts the error of a file system operation to the WASI errno that the guest gets. A pending f.errno
+// takes precedence and is cleared.
+func (f *fileSystem) toErrno(e esys.Errno) (n errno) {
 	if n, f.errno = f.errno, 0; n != 0 || e == 0 {
 		return n
 	}
@@ -48,8 +49,8 @@ func (f *fileSystem) number(e esys.Errno) (n errno) {
 	return errnoIO
 }
 
-// calls are the functions of WASI that have a body of ours. Arguments, environment, random
-// bytes, yield and exit are left to wazero.
+// calls holds the WASI functions that this package implements. Arguments, environment, random bytes, yield and exit
+// are left to wazero.
 var calls = map[string]func(call) errno{
 	"clock_res_get":           clockResolution,
 	"clock_time_get":          clockTime,
@@ -91,7 +92,7 @@ var calls = map[string]func(call) errno{
 	"sock_shutdown":           noSockets,
 }
 
-// A call is one call of WASI. Its methods take arguments by their positions.
+// A call is one WASI call in progress. Its methods refer to the call's arguments by position.
 type call struct {
 	r   *run
 	fs  *fileSystem
@@ -101,7 +102,7 @@ type call struct {
 
 var le = binary.LittleEndian
 
-// u32 is an argument of 32 bits; the upper half of its word may be anything.
+// u32 returns argument i as 32 bits. The upper half of the stack word is undefined.
 func (c call) u32(i int) uint32 { return uint32(c.arg[i]) }
 
 // bytes returns the n bytes of the guest's memory that argument i points to.
@@ -114,7 +115,7 @@ func (c call) bytes(i int, n uint32) ([]byte, errno) {
 	return nil, errnoFAULT
 }
 
-// put writes words of 64 bits to where argument i points.
+// put writes 64-bit words to the guest address in argument i.
 func (c call) put(i int, words ...uint64) errno {
 	b, e := c.bytes(i, 8*uint32(len(words)))
 	if e != 0 {

@@ -7,12 +7,11 @@ import (
 	"time"
 )
 
-// tick is the resolution that clocks say they have.
+// tick is the resolution that the guest's clocks report.
 const tick = time.Microsecond
 
-// now is the time that the guest sees, in Unix nanoseconds: it starts where the job says,
-// and moves by a nanosecond for each unit of fuel and by sleeps. So it passes for a guest
-// that waits for it, as in the world outside, and the same for every run.
+// now returns the guest's virtual time in Unix nanoseconds. It starts at Spec.Time and advances by one nanosecond per
+// unit of fuel, plus any sleeps. Time therefore passes for a guest that busy-waits, and is identical in every run.
 func (r *run) now() int64 {
 	return time.UnixMilli(r.spec.Time).UnixNano() + r.sys.slept + int64(r.fuel.used())
 }
@@ -22,10 +21,11 @@ func (r *run) wall() (sec int64, nsec int32) {
 	return t.Unix(), int32(t.Nanosecond())
 }
 
-// monotonic time is the wall's, since the start.
+// monotonic returns the virtual time since the start of the run, in nanoseconds.
 func (r *run) monotonic() int64 { return r.sys.slept + int64(r.fuel.used()) }
 
-// sleep lasts ns in both worlds, or until the run is stopped.
+// sleep advances the virtual clock by ns and waits that long in real time, or until the run is stopped. Without the
+// real wait, a loop of sleeps would be a busy loop.
 func (r *run) sleep(ns int64) {
 	if ns <= 0 {
 		return
@@ -34,10 +34,10 @@ func (r *run) sleep(ns int64) {
 	r.pause(time.Duration(ns))
 }
 
-// pause passes real time alone.
+// pause waits for d in real time without advancing the virtual clock.
 func (r *run) pause(d time.Duration) {
-	if r.recorder != nil && r.recorder.from != nil {
-		return // it was waited for when the run was recorded
+	if r.recorder != nil && r.recorder.replay != nil {
+		return // a replay does not need to wait again
 	}
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -47,18 +47,18 @@ func (r *run) pause(d time.Duration) {
 	}
 }
 
-// randomReader is what a guest reads when it asks for random bytes. Many of them take time,
-// so it looks now and then whether the run was stopped.
+// randomReader supplies the guest's random bytes. It returns at most 64 KiB per call and checks each time whether the
+// run was stopped, because large requests are slow.
 type randomReader struct{ r *run }
 
 func (c randomReader) Read(p []byte) (int, error) {
-	c.r.checkpoint()
+	c.r.exitIfStopped()
 	n, err := c.r.sys.random.Read(p[:min(len(p), 1<<16)])
 	c.r.sys.moved += uint64(n)
 	return n, err
 }
 
-// newRandom returns the run's chance: unguessable without the seed, the same with it.
+// newRandom returns the run's RNG. Its output is determined by the seed and unpredictable without it.
 func newRandom(seed []byte) (*rand.ChaCha8, error) {
 	key, err := hkdf.Key(sha256.New, seed, nil, "idlemesh guest random v1", 32)
 	if err != nil {

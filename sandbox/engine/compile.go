@@ -11,11 +11,11 @@ import (
 	"idlemesh/sandbox"
 )
 
-// Compile compiles a module into Config.Dir, for engines of other processes, and runs nothing.
+// Compile compiles a module into Config.Dir for use by other processes. It does not run the module.
 func (e *Engine) Compile(ctx context.Context, module sandbox.Input, h sandbox.Host) sandbox.Result {
 	m, err := e.mods.get(ctx, module, h)
 	switch {
-	case err != nil && ctx.Err() != nil: // which the compiler words as an error of the module's
+	case err != nil && ctx.Err() != nil: // the compiler reports cancellation as a module error
 		return sandbox.Result{End: sandbox.Cancelled, Error: "cancelled"}
 	case errors.As(err, new(badModule)):
 		return sandbox.Result{End: sandbox.BadModule, Error: readable(err.Error())}
@@ -26,15 +26,15 @@ func (e *Engine) Compile(ctx context.Context, module sandbox.Input, h sandbox.Ho
 	return sandbox.Result{End: sandbox.Exited}
 }
 
-// compile returns the machine code of a module, from Config.Dir where it is there.
+// compile returns the machine code of a module, using the cache in Config.Dir if possible.
 func (e *Engine) compile(ctx context.Context, wasm []byte) (wazero.CompiledModule, error) {
 	ctx = experimental.WithCompilationWorkers(ctx, 2)
 	code, err := e.rt.CompileModule(ctx, wasm)
 	if !errors.Is(err, fs.ErrPermission) {
 		return code, err
 	}
-	// The folder may only be read. The code is in memory all the same, where the second call finds
-	// it, and counts it as used twice.
+	// The cache directory is read-only, so storing the code failed. The code is still in the in-memory cache, where a
+	// second call finds it. That call takes a second reference, which Close releases.
 	if code, err = e.rt.CompileModule(ctx, wasm); err == nil {
 		err = code.Close(ctx)
 	}

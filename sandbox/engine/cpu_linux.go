@@ -6,11 +6,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A threadClock reads the processor time of one thread, from any thread.
+// A threadClock reads the CPU time of one thread. It can be read from any thread.
 type threadClock int32
 
-// thisThread returns the clock of the calling thread, which the caller must have
-// locked itself to.
+// thisThread returns the clock of the calling thread. The caller must have called runtime.LockOSThread.
 func thisThread() threadClock { return threadClock(^unix.Gettid()<<3 | 6) } // CPUCLOCK_SCHED of that thread
 
 func (c threadClock) now() time.Duration {

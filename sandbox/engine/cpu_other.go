@@ -4,8 +4,7 @@ package engine
 
 import "time"
 
-// A threadClock falls back to wall time where a thread's processor time cannot be
-// read from another thread.
+// A threadClock falls back to wall time on platforms where one thread cannot read another thread's CPU time.
 type threadClock time.Time
 
 func thisThread() threadClock { return threadClock(time.Now()) }

@@ -10,7 +10,7 @@ import (
 	"idlemesh/sandbox/snapshot"
 )
 
-// Rights of a descriptor, as WASI numbers them.
+// Descriptor rights, numbered as in WASI.
 const (
 	rightDatasync uint64 = 1 << iota
 	rightRead
@@ -45,48 +45,49 @@ const (
 	streamRights = rightSetFlags | rightStat | rightPoll
 	fileRights   = streamRights | rightDatasync | rightSync | rightSeek | rightTell | rightAdvise | rightSetTimes
 	writeRights  = rightWrite | rightAllocate | rightSetSize
-	folderRights = allRights &^ (rightRead | writeRights | rightSeek | rightTell | rightAdvise | rightPoll)
+	dirRights    = allRights &^ (rightRead | writeRights | rightSeek | rightTell | rightAdvise | rightPoll)
 )
 
-// Flags of a descriptor. Those for non-blocking and synchronous use are kept and change
-// nothing: no call blocks, and all is in memory.
+// Descriptor flags. The non-blocking and sync flags are stored but have no effect, because no call blocks and all
+// files are in memory.
 const (
 	flagAppend = 1
 	allFlags   = 1<<5 - 1
 )
 
-// Types of files. WASI has none for a pipe, and C takes a character device for a terminal.
+// WASI file types. WASI has no pipe type, and libc treats a character device as a terminal, so streams use "unknown"
+// (0).
 const (
-	typePipe   = 0
-	typeFolder = 3
-	typeFile   = 4
+	typePipe = 0
+	typeDir  = 3
+	typeFile = 4
 )
 
-// What a guest has open at its start, as descriptors 0 to 3. Snapshots have these numbers.
+// Kinds of preopened descriptors, which are descriptors 0 to 3 at startup. These values are stored in snapshots.
 const (
 	stdin uint8 = iota + 1
 	stdout
 	stderr
-	rootFolder
+	rootDir
 )
 
-// firstFile is the first descriptor that is free at the start.
+// firstFile is the lowest descriptor that is not preopened.
 const firstFile = 4
 
-// A descriptor is an open stream, file or folder.
+// A descriptor is an open stream, file or directory.
 type descriptor struct {
-	preopen uint8     // zero where the guest opened it
+	preopen uint8     // zero if the guest opened it
 	node    *node     // nil for a stream
-	open    esys.File // nil where it is preopened
+	open    esys.File // nil for a preopened descriptor
 	flags   uint16
-	// dropped are the rights that the guest gave up, and withheld those that it gave up for
-	// what is opened through this folder.
+	// dropped holds the rights that the guest gave up for this descriptor. withheld holds those that it gave up for
+	// files opened through this directory.
 	dropped, withheld uint64
-	listing           []string // of a folder, as it was when it was read from its start
+	listing           []string // directory entries, captured when reading starts
 }
 
 func (f *fileSystem) preopened(which uint8) *descriptor {
-	if which == rootFolder {
+	if which == rootDir {
 		return &descriptor{preopen: which, node: f.root}
 	}
 	return &descriptor{preopen: which}
@@ -102,12 +103,12 @@ func (f *fileSystem) descriptor(fd uint32, rights uint64) (*descriptor, errno) {
 	return f.fds[fd], 0
 }
 
-// descriptor returns that of argument i, unless it has given up one of the rights.
+// descriptor returns the descriptor in argument i. It fails if the descriptor has dropped any of rights.
 func (c call) descriptor(i int, rights uint64) (*descriptor, errno) {
 	return c.fs.descriptor(c.u32(i), rights)
 }
 
-// insert gives d the lowest number that is free.
+// insert assigns the lowest free descriptor number to d.
 func (f *fileSystem) insert(d *descriptor) uint32 {
 	fd := slices.Index(f.fds, nil)
 	if fd < 0 {
@@ -119,22 +120,22 @@ func (f *fileSystem) insert(d *descriptor) uint32 {
 
 func (d *descriptor) close() {
 	if d.open != nil {
-		_ = d.open.Close() // fails only a second time
+		_ = d.open.Close() // fails only if already closed
 	}
 }
 
-// fileType is that of n, which is nil for a stream.
+// fileType returns the WASI file type of n. A nil node is a stream.
 func fileType(n *node) uint64 {
 	switch {
 	case n == nil:
 		return typePipe
 	case n.isDir():
-		return typeFolder
+		return typeDir
 	}
 	return typeFile
 }
 
-// rights are how a C library learns whether d was opened for reading or for writing.
+// rights returns the WASI rights of d. Libc uses them to tell whether d was opened for reading or writing.
 func (d *descriptor) rights() (base, inheriting uint64) {
 	switch o, isFile := d.open.(*openFile); {
 	case d.preopen == stdin:
@@ -142,7 +143,7 @@ func (d *descriptor) rights() (base, inheriting uint64) {
 	case d.node == nil:
 		base = streamRights | rightWrite
 	case !isFile:
-		base, inheriting = folderRights, allRights
+		base, inheriting = dirRights, allRights
 	case !o.writes:
 		base = fileRights | rightRead
 	case !o.reads:
@@ -222,7 +223,7 @@ const rootName = "/"
 
 func (c call) isRoot() bool {
 	d, e := c.descriptor(0, 0)
-	return e == 0 && d.preopen == rootFolder
+	return e == 0 && d.preopen == rootDir
 }
 
 func fdPreopen(c call) errno {
@@ -244,8 +245,8 @@ func fdPreopenName(c call) errno {
 	return e
 }
 
-// saveDescriptors lists what the guest has open, and the files of it that have no name any more.
-func (f *fileSystem) saveDescriptors() (all []snapshot.Open, nameless []*node) {
+// saveDescriptors lists the guest's open descriptors, and the files that are unlinked but still open.
+func (f *fileSystem) saveDescriptors() (all []snapshot.Open, unlinked []*node) {
 	for fd, d := range f.fds {
 		if d == nil {
 			continue
@@ -257,25 +258,25 @@ func (f *fileSystem) saveDescriptors() (all []snapshot.Open, nameless []*node) {
 		}
 		if d.node != nil {
 			x.Inode = d.node.ino
-			if d.node.gone && !slices.Contains(nameless, d.node) {
-				nameless = append(nameless, d.node)
+			if d.node.unlinked && !slices.Contains(unlinked, d.node) {
+				unlinked = append(unlinked, d.node)
 			}
 		}
 		all = append(all, x)
 	}
-	return all, nameless
+	return all, unlinked
 }
 
-// restoreDescriptors opens what saveDescriptors listed. Whoever wrote the list may lie.
+// restoreDescriptors reopens the descriptors that saveDescriptors listed. The list is untrusted.
 func (f *fileSystem) restoreDescriptors(list []snapshot.Open, byInode map[uint64]*node) (err error) {
 	f.fds = nil
 	for _, x := range list {
-		if x.FD < uint32(len(f.fds)) || x.FD >= firstFile+maxOpen || x.Preopen > rootFolder {
+		if x.FD < uint32(len(f.fds)) || x.FD >= firstFile+maxOpen || x.Preopen > rootDir {
 			return fmt.Errorf("%w: descriptor %d", snapshot.ErrFormat, x.FD)
 		}
 		d := f.preopened(x.Preopen)
 		if x.Preopen == 0 {
-			if d.open, err = f.revive(x, byInode[x.Inode]); err != nil {
+			if d.open, err = f.restoreOpenFile(x, byInode[x.Inode]); err != nil {
 				return err
 			}
 			d.node = nodeOf(d.open)
@@ -296,5 +297,5 @@ func nodeOf(open esys.File) *node {
 	case *openDir:
 		return o.node
 	}
-	panic("an open file that is not ours")
+	panic("unexpected type of open file")
 }

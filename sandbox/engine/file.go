@@ -11,15 +11,15 @@ import (
 	"github.com/tetratelabs/wazero/sys"
 )
 
-// text returns n as a guest's tenant reads it.
-func text(n uint64) string { return strconv.FormatUint(n, 10) }
+// decimal formats n in base 10.
+func decimal(n uint64) string { return strconv.FormatUint(n, 10) }
 
-// ordered returns the names of n's kids so that a walk gives paths in byte order: a
-// folder sorts as if its name ended with a slash.
+// ordered returns the names of n's children in the order that makes a tree walk yield paths in byte order. A
+// directory sorts as if its name ended with a slash.
 func (n *node) ordered() []string {
 	names := n.names()
 	key := func(name string) string {
-		if n.kids[name].isDir() {
+		if n.children[name].isDir() {
 			return name + "/"
 		}
 		return name
@@ -28,8 +28,8 @@ func (n *node) ordered() []string {
 	return names
 }
 
-// openPlace opens what is at p, or a new file there. Only legacy runs need its path.
-func (f *fileSystem) openPlace(p dirEntry, path string, flag esys.Oflag) (_ esys.File, errno esys.Errno) {
+// openEntry opens the node at p, creating a file if flag asks for it. Only legacy runs need path.
+func (f *fileSystem) openEntry(p dirEntry, path string, flag esys.Oflag) (_ esys.File, errno esys.Errno) {
 	if f.open >= maxOpen {
 		return nil, f.fail(errnoMFILE)
 	}
@@ -63,13 +63,13 @@ func mayOpen(p dirEntry, flag esys.Oflag) esys.Errno {
 	switch {
 	case n == nil && flag&esys.O_CREAT == 0:
 		return esys.ENOENT
-	case n == nil && (p.folder || flag&esys.O_DIRECTORY != 0):
+	case n == nil && (p.wantDir || flag&esys.O_DIRECTORY != 0):
 		return esys.EISDIR
 	case n == nil:
 		return 0
 	case flag&(esys.O_CREAT|esys.O_EXCL) == esys.O_CREAT|esys.O_EXCL:
 		return esys.EEXIST
-	case !n.isDir() && (p.folder || flag&esys.O_DIRECTORY != 0):
+	case !n.isDir() && (p.wantDir || flag&esys.O_DIRECTORY != 0):
 		return esys.ENOTDIR
 	case n.isDir() && writing(flag):
 		return esys.EISDIR
@@ -79,11 +79,11 @@ func mayOpen(p dirEntry, flag esys.Oflag) esys.Errno {
 	return 0
 }
 
-// openNode is what open files and folders have in common.
+// openNode holds the state that open files and open directories share.
 type openNode struct {
 	fs     *fileSystem
 	node   *node
-	path   string // it was opened by
+	path   string // path that was used to open the node
 	closed bool
 }
 
@@ -114,11 +114,11 @@ func (o *openNode) Close() esys.Errno {
 	return 0
 }
 
-// offset has a name of its own because sys.File's Seek is not io.Seeker's, and vet
-// goes by the name of the type.
+// offset is an alias that keeps go vet from expecting io.Seeker's signature for sys.File's Seek. Vet compares type
+// names.
 type offset = int64
 
-// An openDir lists a folder as it was when the listing began.
+// An openDir is an open directory. It lists the entries that existed when the listing began.
 type openDir struct {
 	esys.DirFile
 	openNode
@@ -126,14 +126,14 @@ type openDir struct {
 	begun bool
 }
 
-// Sync implements sys.File: all is in memory. A snapshot finds out by it whose a
-// descriptor is.
+// Sync implements sys.File. There is nothing to flush, but legacy snapshots call Sync to find out which file a
+// descriptor refers to.
 func (d *openDir) Sync() esys.Errno {
 	d.fs.synced = d
 	return 0
 }
 
-// Seek implements sys.File: to the start only.
+// Seek implements sys.File. It only supports rewinding to the start.
 func (d *openDir) Seek(offset offset, whence int) (int64, esys.Errno) {
 	if offset != 0 || whence != io.SeekStart {
 		return 0, esys.EINVAL
@@ -142,7 +142,7 @@ func (d *openDir) Seek(offset offset, whence int) (int64, esys.Errno) {
 	return 0, 0
 }
 
-// direntSize is what an entry takes in what a guest reads, beside its name.
+// direntSize is the size in bytes of a WASI directory entry, excluding its name.
 const direntSize = 24
 
 // Readdir implements sys.File.
@@ -156,7 +156,7 @@ func (d *openDir) Readdir(n int) (list []esys.Dirent, _ esys.Errno) {
 	for len(d.left) > 0 && len(list) < n {
 		name := d.left[0]
 		d.left = d.left[1:]
-		if k := d.node.kids[name]; k != nil {
+		if k := d.node.children[name]; k != nil {
 			d.fs.run.sys.moved += uint64(len(name)) + direntSize
 			list = append(list, esys.Dirent{Ino: k.ino, Name: name, Type: k.stat().Mode.Type()})
 		}
@@ -172,7 +172,7 @@ type openFile struct {
 	reads, writes bool
 }
 
-// Sync implements sys.File, as openDir's does.
+// Sync implements sys.File. See openDir.Sync.
 func (o *openFile) Sync() esys.Errno {
 	o.fs.synced = o
 	return 0
@@ -223,7 +223,7 @@ func (o *openFile) Pread(p []byte, off int64) (int, esys.Errno) {
 	p = p[:min(int64(len(p)), o.node.size-off)]
 	o.fs.run.sys.moved += uint64(len(p))
 	if err := o.fs.cache.read(o.node.in.Blob, p, o.node.in.Offset+off); err != nil {
-		o.fs.run.lose(err)
+		o.fs.run.abort(err)
 		return 0, esys.EIO
 	}
 	return len(p), 0

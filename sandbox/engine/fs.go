@@ -13,58 +13,57 @@ import (
 
 // Bounds of one run's file system.
 const (
-	maxNodes = 65_536 // made by the guest
+	maxNodes = 65_536 // files and directories that the guest may create
 	maxOpen  = 1024
 	maxName  = 255  // bytes
 	maxPath  = 4096 // bytes
 	maxTmp   = 256 << 20
 )
 
-// A fileSystem is what a guest sees at /: in (read-only), out and tmp, and nothing
-// else but secrets, if there are any. There are no links, so no path leads out of it. It belongs to the run's
-// goroutine.
+// A fileSystem is the guest's root directory. It contains /in (read-only), /out, /tmp and, if the run has secrets,
+// /run/secrets. It has no links, so no path can escape it. Only the run's goroutine may use it.
 type fileSystem struct {
 	esys.UnimplementedFS
 	run    *run
 	root   *node
 	out    *node
-	next   uint64 // inode
-	count  int    // nodes that the guest made
+	next   uint64 // last inode number assigned
+	count  int    // nodes that the guest has created
 	open   int
-	held   uint64 // bytes of chunks
-	cache  blocks
-	fds    []*descriptor // by number; nil where one is free
-	legacy *legacy       // nil unless wazero keeps the descriptors
-	// synced is what was synced last, and reopen what the next OpenFile returns: wazero keeps
-	// descriptors, and shows them to nobody.
+	held   uint64 // bytes allocated for file contents
+	cache  blockCache
+	fds    []*descriptor // indexed by descriptor number; nil entries are free
+	legacy *legacy       // nil unless the run uses wazero's WASI
+	// wazero does not expose its descriptor table, so legacy snapshots go through these fields. synced is the file on
+	// which Sync was last called, and reopen is the file that the next OpenFile returns.
 	synced, reopen esys.File
-	// errno replaces the answer to the guest, for errors that wazero cannot name.
+	// errno overrides the result of the current call, for errors that wazero's Errno type cannot express.
 	errno uint32
 }
 
 func newFileSystem(r *run) (*fileSystem, error) {
-	f := &fileSystem{run: r, cache: blocks{host: r.host, blobs: map[string]*blob{}}}
+	f := &fileSystem{run: r, cache: blockCache{host: r.host, blobs: map[string]*blob{}}}
 	tmp := uint64(maxTmp)
 	f.root = f.dir(nil, nil)
 	in := f.dir(f.root, nil)
 	f.out = f.dir(f.root, &area{f, "output", &r.sys.out.left, r.spec.Limits.Output})
-	f.root.kids["in"], f.root.kids["out"] = in, f.out
-	f.root.kids["tmp"] = f.dir(f.root, &area{f, "/tmp", &tmp, maxTmp})
-	for name, n := range f.root.kids {
+	f.root.children["in"], f.root.children["out"] = in, f.out
+	f.root.children["tmp"] = f.dir(f.root, &area{f, "/tmp", &tmp, maxTmp})
+	for name, n := range f.root.children {
 		n.prefix = len(name) + 1
 	}
-	for which := stdin; which <= rootFolder; which++ {
+	for which := stdin; which <= rootDir; which++ {
 		f.insert(f.preopened(which))
 	}
-	if err := f.hide(r.spec.Secrets); err != nil {
+	if err := f.mountSecrets(r.spec.Secrets); err != nil {
 		return f, err
 	}
-	return f, f.layOut(in, r.spec.Inputs)
+	return f, f.mountInputs(in, r.spec.Inputs)
 }
 
 func (f *fileSystem) dir(parent *node, a *area) *node {
 	n := f.file(parent, a)
-	n.kids = map[string]*node{}
+	n.children = map[string]*node{}
 	return n
 }
 
@@ -73,9 +72,9 @@ func (f *fileSystem) file(parent *node, a *area) *node {
 	return &node{ino: f.next, parent: parent, area: a, atime: f.run.now(), mtime: f.run.now()}
 }
 
-// full makes the guest's call answer "no space", and remembers why.
+// full makes the current call fail with ENOSPC and records which limit was hit. The message is stored in snapshots.
 func (f *fileSystem) full(what string, limit uint64) {
-	f.run.ranShort("the limit of " + what + " was reached: " + text(limit))
+	f.run.noteLimit("the limit of " + what + " was reached: " + decimal(limit))
 	f.errno = errnoNOSPC
 }
 
@@ -84,19 +83,19 @@ func (f *fileSystem) fail(errno uint32) esys.Errno {
 	return esys.EIO
 }
 
-// dirEntry is a name in a folder, whether it is taken or not.
+// A dirEntry is a name in a directory. The name need not exist.
 type dirEntry struct {
-	dir    *node
-	name   string
-	node   *node // nil when the name is free
-	folder bool  // the path ended with a slash
+	dir     *node
+	name    string
+	node    *node // nil if the name does not exist
+	wantDir bool  // the path ended with a slash
 }
 
-// writable reports whether names in the place's folder may change.
-func (p dirEntry) writable() bool { return p.dir != nil && p.dir.area != nil && !p.dir.gone }
+// writable reports whether entries of p's directory may be added or removed.
+func (p dirEntry) writable() bool { return p.dir != nil && p.dir.area != nil && !p.dir.unlinked }
 
-// make adds a node at a free place.
-func (f *fileSystem) make(p dirEntry, folder bool) (*node, esys.Errno) {
+// make creates a file or directory at p, which must not exist.
+func (f *fileSystem) make(p dirEntry, wantDir bool) (*node, esys.Errno) {
 	switch {
 	case !p.writable():
 		return nil, esys.EROFS
@@ -110,20 +109,20 @@ func (f *fileSystem) make(p dirEntry, folder bool) (*node, esys.Errno) {
 	}
 	f.count++
 	n := f.file(p.dir, p.dir.area)
-	if folder {
+	if wantDir {
 		n = f.dir(p.dir, p.dir.area)
 	}
-	n.settle(p)
-	p.dir.kids[p.name] = n
+	n.updateLocation(p)
+	p.dir.children[p.name] = n
 	p.dir.mtime = f.run.now()
 	return n, 0
 }
 
-// remove takes a name away.
+// remove unlinks the entry p.
 func (f *fileSystem) remove(p dirEntry) {
-	delete(p.dir.kids, p.name)
+	delete(p.dir.children, p.name)
 	p.dir.mtime = f.run.now()
-	p.node.gone = true
+	p.node.unlinked = true
 	p.node.release()
 }
 
@@ -139,7 +138,7 @@ func (n *node) stat() sys.Stat_t {
 	default:
 		st.Mode = 0o644
 	}
-	if n.gone {
+	if n.unlinked {
 		st.Nlink = 0
 	}
 	return st
@@ -161,7 +160,7 @@ func (f *fileSystem) rmdir(p dirEntry) esys.Errno {
 		return esys.ENOTDIR
 	case !p.writable():
 		return esys.EROFS
-	case len(p.node.kids) > 0:
+	case len(p.node.children) > 0:
 		return esys.ENOTEMPTY
 	}
 	f.remove(p)
@@ -174,7 +173,7 @@ func (f *fileSystem) unlink(p dirEntry) esys.Errno {
 		return esys.ENOENT
 	case p.node.isDir():
 		return esys.EISDIR
-	case p.folder:
+	case p.wantDir:
 		return esys.ENOTDIR
 	case !p.writable():
 		return esys.EROFS
@@ -183,7 +182,8 @@ func (f *fileSystem) unlink(p dirEntry) esys.Errno {
 	return 0
 }
 
-// rename does what mayRename allows. What lies below a folder has yet to settle.
+// rename moves a to b after mayRename has allowed it. The caller must call updateLocation to update the descendants
+// of a directory.
 func (f *fileSystem) rename(a, b dirEntry) esys.Errno {
 	if a.node.area != b.dir.area && !f.move(a.node, b.dir.area) {
 		return esys.EIO
@@ -191,8 +191,8 @@ func (f *fileSystem) rename(a, b dirEntry) esys.Errno {
 	if b.node != nil {
 		f.remove(b)
 	}
-	delete(a.dir.kids, a.name)
-	b.dir.kids[b.name] = a.node
+	delete(a.dir.children, a.name)
+	b.dir.children[b.name] = a.node
 	a.node.parent = b.dir
 	a.dir.mtime, b.dir.mtime = f.run.now(), f.run.now()
 	return 0
@@ -204,7 +204,7 @@ func mayRename(a, b dirEntry) esys.Errno {
 		return esys.ENOENT
 	case !a.writable() || !b.writable():
 		return esys.EROFS
-	case !a.node.isDir() && (a.folder || b.folder):
+	case !a.node.isDir() && (a.wantDir || b.wantDir):
 		return esys.ENOTDIR
 	case a.node.contains(b.dir):
 		return esys.EINVAL
@@ -214,13 +214,13 @@ func mayRename(a, b dirEntry) esys.Errno {
 		return esys.ENOTDIR
 	case !a.node.isDir() && b.node.isDir():
 		return esys.EISDIR
-	case len(b.node.kids) > 0:
+	case len(b.node.children) > 0:
 		return esys.ENOTEMPTY
 	}
 	return 0
 }
 
-// contains reports whether m lies in the tree below n, or is n.
+// contains reports whether m is n or a descendant of n.
 func (n *node) contains(m *node) bool {
 	for ; m != nil; m = m.parent {
 		if m == n {
@@ -230,12 +230,12 @@ func (n *node) contains(m *node) bool {
 	return false
 }
 
-// move makes a file, or a folder with all in it, count in another area.
+// move transfers the quota usage of n and its descendants to another area. It reports whether they fit.
 func (f *fileSystem) move(n *node, to *area) bool {
 	if !to.take(n.total()) {
 		return false
 	}
-	n.area.give(n.total())
+	n.area.refund(n.total())
 	n.area = to
 	return true
 }
@@ -253,7 +253,7 @@ func (n *node) utimens(atime, mtime int64) esys.Errno {
 	return 0
 }
 
-// deliver hands every file under /out to h, in the order of their paths.
+// deliver writes every file under /out to h, in path order.
 func (f *fileSystem) deliver(h sandbox.Host) error {
 	return f.out.each("out", func(path string, n *node) error {
 		w, err := h.Create(path)
@@ -276,7 +276,7 @@ func (n *node) each(path string, fn func(string, *node) error) error {
 		return fn(path, n)
 	}
 	for _, name := range n.ordered() {
-		if err := n.kids[name].each(path+"/"+name, fn); err != nil {
+		if err := n.children[name].each(path+"/"+name, fn); err != nil {
 			return err
 		}
 	}

@@ -62,46 +62,46 @@ func newTree(t testing.TB, h sandbox.Host, inputs map[string]sandbox.Input) (*fi
 	return f, err
 }
 
-func TestLayOut(t *testing.T) {
+func TestInputPathsAreValidated(t *testing.T) {
 	for name, tc := range map[string]struct {
 		path  string
 		input sandbox.Input
 		bad   bool
 	}{
-		"a file":            {path: "x", input: sandbox.Input{Size: 1}},
-		"nested":            {path: "a/b/c"},
-		"beside another":    {path: "taken2"},
-		"empty":             {path: "", bad: true},
-		"the root":          {path: ".", bad: true},
-		"absolute":          {path: "/x", bad: true},
-		"leading out":       {path: "../x", bad: true},
-		"up and down":       {path: "a/../b", bad: true},
-		"double slash":      {path: "a//b", bad: true},
-		"a zero":            {path: "a\x00b", bad: true},
-		"not UTF-8":         {path: "a\xff", bad: true},
-		"endless":           {path: strings.Repeat("x/", 3000) + "x", bad: true},
-		"inside a file":     {path: "taken/x", bad: true},
-		"negative size":     {path: "x", input: sandbox.Input{Size: -1}, bad: true},
-		"negative offset":   {path: "x", input: sandbox.Input{Offset: -1}, bad: true},
-		"beyond all offset": {path: "x", input: sandbox.Input{Offset: 1<<63 - 1, Size: 1}, bad: true},
+		"a file":           {path: "x", input: sandbox.Input{Size: 1}},
+		"nested":           {path: "a/b/c"},
+		"beside another":   {path: "taken2"},
+		"empty":            {path: "", bad: true},
+		"the root":         {path: ".", bad: true},
+		"absolute":         {path: "/x", bad: true},
+		"parent directory": {path: "../x", bad: true},
+		"up and down":      {path: "a/../b", bad: true},
+		"double slash":     {path: "a//b", bad: true},
+		"NUL byte":         {path: "a\x00b", bad: true},
+		"not UTF-8":        {path: "a\xff", bad: true},
+		"endless":          {path: strings.Repeat("x/", 3000) + "x", bad: true},
+		"inside a file":    {path: "taken/x", bad: true},
+		"negative size":    {path: "x", input: sandbox.Input{Size: -1}, bad: true},
+		"negative offset":  {path: "x", input: sandbox.Input{Offset: -1}, bad: true},
+		"offset overflow":  {path: "x", input: sandbox.Input{Offset: 1<<63 - 1, Size: 1}, bad: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := newTree(t, &memHost{}, map[string]sandbox.Input{"taken": {}, tc.path: tc.input})
 			if bad := errors.As(err, new(badModule)); bad != tc.bad || err != nil && !bad {
-				t.Errorf("layOut = %v", err)
+				t.Errorf("newFileSystem = %v", err)
 			}
 		})
 	}
 }
 
-func TestFolderAndFileOfOneName(t *testing.T) {
+func TestInputCannotBeFileAndDirectory(t *testing.T) {
 	if _, err := newTree(t, &memHost{}, map[string]sandbox.Input{"a": {}, "a/b": {}}); err == nil {
-		t.Error("a is a file and a folder")
+		t.Error("accepted \"a\" as both a file and a directory")
 	}
 }
 
-// TestReadAhead holds that small reads of many files in one pack ask the host once
-// a block, and that large ones do not pass through the cache.
+// TestReadAhead checks that small reads of many files in one pack cause one Host read per block, and that large reads
+// bypass the cache.
 func TestReadAhead(t *testing.T) {
 	pack := make([]byte, 3*blockSize+100)
 	for i := range pack {
@@ -140,13 +140,13 @@ func TestReadAhead(t *testing.T) {
 	}
 	for _, name := range []string{"in/gone", "in/short"} {
 		_, errno := readAll(name)
-		if end, why := f.run.lost(); errno == 0 || end != sandbox.NodeLost {
+		if end, why := f.run.aborted(); errno == 0 || end != sandbox.NodeLost {
 			t.Errorf("%s: %v, lost %v: %s", name, errno, end, why)
 		}
 	}
 }
 
-// step does one thing to f, as the bytes say, and keeps what it opened.
+// step applies the operation encoded by op, a and b to f, and appends any opened file to open.
 func step(f *fileSystem, open *[]esys.File, op, a, b byte) {
 	names := []string{"out/a", "out/b", "out/d", "out/d/x", "out/d/e", "out/d/e/y", "tmp/a", "tmp/d", "tmp/d/x", "in/i", "", "in",
 		"out", "tmp", "../x", "out/a/", "out/d/", "out/" + strings.Repeat("n", 300), "out/\xff", "nowhere/x"}
@@ -175,12 +175,12 @@ func step(f *fileSystem, open *[]esys.File, op, a, b byte) {
 		f.Utimens(p, 1, 2)
 	default:
 		if file != nil {
-			poke(file, op, b)
+			applyFileOp(file, op, b)
 		}
 	}
 }
 
-func poke(file esys.File, op, b byte) {
+func applyFileOp(file esys.File, op, b byte) {
 	switch op % 12 {
 	case 7:
 		file.Write(make([]byte, int(b)*300))
@@ -227,7 +227,7 @@ func empty(t *testing.T, f *fileSystem, path string) {
 		t.Fatal(errno)
 	}
 	for _, name := range n.names() {
-		if p := path + "/" + name; n.kids[name].isDir() {
+		if p := path + "/" + name; n.children[name].isDir() {
 			empty(t, f, p)
 			errno = f.Rmdir(p)
 		} else {
@@ -239,11 +239,11 @@ func empty(t *testing.T, f *fileSystem, path string) {
 	}
 }
 
-// checkEmptied removes all files, none of which is open, and wants nothing left counted.
+// checkEmptied removes all files, which must be closed, and checks that all quota was returned.
 func checkEmptied(t *testing.T, fs *fileSystem) {
 	empty(t, fs, "out")
 	empty(t, fs, "tmp")
-	left, tmp := fs.run.sys.out.left, *fs.root.kids["tmp"].area.left
+	left, tmp := fs.run.sys.out.left, *fs.root.children["tmp"].area.left
 	if left != quota || tmp != maxTmp || fs.count != 0 || fs.held != 0 || fs.open != 0 || fs.run.eng.files.Load() != 0 {
 		t.Errorf("after removing everything: output %d, tmp %d, nodes %d, held %d, open %d", left, tmp, fs.count, fs.held, fs.open)
 	}

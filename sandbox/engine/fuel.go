@@ -16,25 +16,23 @@ import (
 	"idlemesh/sandbox/wasmbin"
 )
 
-// A meter is a run's fuel. The guest gets it in slices, so that between two of them the
-// run can be stopped and other goroutines of the process run. How large slices are
-// changes neither what a run uses nor where it is stopped for want of fuel. A meter
-// belongs to the run's goroutine, but for seen.
+// A meter tracks a run's fuel. The guest gets fuel in slices, so that between slices the run can be stopped and other
+// goroutines can be scheduled. The slice size affects neither the fuel used nor the point where the fuel runs out.
+// Only the run's goroutine may use a meter, except for the seen field.
 type meter struct {
-	left  api.MutableGlobal // the guest's; nil before there is a guest
+	left  api.MutableGlobal // the guest's fuel global; nil before instantiation
 	given int64
 	limit int64
 	slice int64
-	begun time.Time // the slice
+	begun time.Time // start time of the current slice
 	seen  atomic.Uint64
 }
 
-// Slices begin with firstSlice of fuel, and are made longer or shorter so that they take
-// sliceTime, within bounds.
+// The first slice holds firstSlice fuel. Later slices are resized, within bounds, to last about sliceTime.
 const (
 	firstSlice = 1_000_000
-	leastSlice = 10_000
-	mostSlice  = 16_000_000
+	minSlice   = 10_000
+	maxSlice   = 16_000_000
 	sliceTime  = 1500 * time.Microsecond
 )
 
@@ -58,7 +56,7 @@ func (m *meter) start(g api.Module) error {
 	return nil
 }
 
-// resume goes on from what another run has used.
+// resume continues from the fuel that an earlier run has used.
 func (m *meter) resume(used uint64) {
 	n := int64(min(used, math.MaxInt64/2))
 	m.given = min(n+m.slice, m.limit)
@@ -75,21 +73,20 @@ func (m *meter) used() uint64 {
 	return n
 }
 
-// take charges the guest for what the host did. What is left may fall below zero.
+// take charges the guest n fuel for work done by the host. The remaining fuel may become negative.
 func (m *meter) take(n uint64) {
 	if m.left != nil {
 		m.left.Set(m.left.Get() - min(n, 1<<40))
 	}
 }
 
-// empty reports whether more than the limit was used.
+// empty reports whether the run has exceeded its fuel limit.
 func (m *meter) empty() bool { return m.used() > uint64(m.limit) }
 
-// refill gives the next slice, on top of what was overdrawn. It is not called when
-// empty.
+// refill grants the next slice and covers any overdraft. It must not be called when the meter is empty.
 func (m *meter) refill() {
 	took := max(time.Since(m.begun), sliceTime/4)
-	m.slice = min(max(m.slice*int64(sliceTime)/int64(min(took, time.Second)), leastSlice), mostSlice)
+	m.slice = min(max(m.slice*int64(sliceTime)/int64(min(took, time.Second)), minSlice), maxSlice)
 	left := int64(m.left.Get())
 	more := min(max(-left, 0)+m.slice, m.limit-m.given)
 	m.given += more
@@ -97,7 +94,7 @@ func (m *meter) refill() {
 	m.begun = time.Now()
 }
 
-// linkMeter makes the host module of rewritten modules.
+// linkMeter instantiates the host module that rewritten modules import refuel from.
 func linkMeter(ctx context.Context, rt wazero.Runtime) error {
 	_, err := rt.NewHostModuleBuilder(wasmbin.HostModule).NewFunctionBuilder().
 		WithGoModuleFunction(api.GoModuleFunc(refuel), []api.ValueType{api.ValueTypeI32}, nil).
@@ -105,42 +102,42 @@ func linkMeter(ctx context.Context, rt wazero.Runtime) error {
 	return err
 }
 
-// refuel is where a guest that calls nothing of ours comes by: it is stopped there, or
-// lets others run and goes on.
+// refuel is called when the guest has used up its fuel slice or its call depth. It is the preemption point for guests
+// that make no other host calls: it stops the run if necessary, and otherwise yields and grants the next slice.
 func refuel(ctx context.Context, _ api.Module, stack []uint64) {
 	r := runOf(ctx)
-	if uint32(stack[0]) != 0 { // the upper half may be anything
-		r.stop(sandbox.Trapped, fmt.Sprintf("calls nest too deep: they take more than %d words of stack", wasmbin.MaxDepth))
+	if uint32(stack[0]) != 0 { // the upper 32 bits are undefined
+		r.stop(sandbox.Trapped, fmt.Sprintf("call stack overflow: calls need more than %d words of stack", wasmbin.MaxDepth))
 	}
-	r.checkpoint()
+	r.exitIfStopped()
 	runtime.Gosched()
-	r.stand()
+	r.waitWhilePaused()
 	r.fuel.refill()
 }
 
-// stand waits while the run is held.
-func (r *run) stand() {
+// waitWhilePaused blocks while the run is paused.
+func (r *run) waitWhilePaused() {
 	if r.control != nil {
 		r.control.Wait(r.life.ctx)
 	}
-	r.checkpoint()
+	r.exitIfStopped()
 }
 
-// charge takes fuel for a call of the host, and ends the run there when there is none.
+// charge deducts the fuel for a host call and stops the guest if the fuel has run out.
 func (r *run) charge(n uint64) {
 	r.fuel.take(n)
-	r.checkpoint()
+	r.exitIfStopped()
 }
 
-// checkpoint ends the guest here when its run was stopped or has no fuel.
-func (r *run) checkpoint() {
-	if r.due() {
+// exitIfStopped unwinds the guest if the run was stopped or is out of fuel.
+func (r *run) exitIfStopped() {
+	if r.shouldStop() {
 		panic(sys.NewExitError(stoppedCode))
 	}
 }
 
-// due reports whether the run is to end now.
-func (r *run) due() bool {
+// shouldStop reports whether the run must end now.
+func (r *run) shouldStop() bool {
 	if r.fuel.left != nil && r.fuel.empty() {
 		r.stop(sandbox.OverLimit, fmt.Sprintf("the fuel limit of %d was reached", r.fuel.limit))
 	}

@@ -12,52 +12,53 @@ import (
 	"idlemesh/sandbox"
 )
 
-// layOut makes the tree under /in.
-func (f *fileSystem) layOut(in *node, inputs map[string]sandbox.Input) error {
+// mountInputs builds the directory tree under /in.
+func (f *fileSystem) mountInputs(in *node, inputs map[string]sandbox.Input) error {
 	for _, path := range slices.Sorted(maps.Keys(inputs)) {
 		i := inputs[path]
 		switch {
 		case !fs.ValidPath(path) || path == "." || len(path) > maxPath || strings.ContainsRune(path, 0):
 			return badModule{fmt.Errorf("input %q: want a relative path of clean names", path)}
 		case i.Size < 0 || i.Offset < 0 || i.Offset+i.Size < 0:
-			return badModule{fmt.Errorf("input %q: %d bytes at %d", path, i.Size, i.Offset)}
+			return badModule{fmt.Errorf("input %q: invalid range of %d bytes at offset %d", path, i.Size, i.Offset)}
 		}
 		dir := in
 		parts := strings.Split(path, "/")
 		for _, p := range parts[:len(parts)-1] {
-			if dir.kids[p] == nil {
-				dir.kids[p] = f.dir(dir, nil)
+			if dir.children[p] == nil {
+				dir.children[p] = f.dir(dir, nil)
 			}
-			if dir = dir.kids[p]; !dir.isDir() {
-				return badModule{fmt.Errorf("input %q lies inside a file", path)}
+			if dir = dir.children[p]; !dir.isDir() {
+				return badModule{fmt.Errorf("input %q: a parent directory is also an input file", path)}
 			}
 		}
 		name := parts[len(parts)-1]
-		if dir.kids[name] != nil {
-			return badModule{fmt.Errorf("input %q is a file and a folder", path)}
+		if dir.children[name] != nil {
+			return badModule{fmt.Errorf("input %q is both a file and a directory", path)}
 		}
 		n := f.file(dir, nil)
 		n.in, n.size = &i, i.Size
-		dir.kids[name] = n
+		dir.children[name] = n
 	}
 	return nil
 }
 
-// hide makes the files under /run/secrets, which are read without a word to the host.
-func (f *fileSystem) hide(secrets map[string][]byte) error {
+// mountSecrets creates the files under /run/secrets. Reading them does not involve the Host, so their contents never
+// reach a transcript.
+func (f *fileSystem) mountSecrets(secrets map[string][]byte) error {
 	if len(secrets) == 0 {
 		return nil
 	}
 	run := f.dir(f.root, nil)
 	dir := f.dir(run, nil)
-	f.root.kids["run"], run.kids["secrets"] = run, dir
+	f.root.children["run"], run.children["secrets"] = run, dir
 	for _, name := range slices.Sorted(maps.Keys(secrets)) {
 		if !fs.ValidPath(name) || name == "." || len(name) > maxName || strings.ContainsAny(name, "/\x00") {
-			return badModule{fmt.Errorf("secret %q: want one part of a path", name)}
+			return badModule{fmt.Errorf("secret %q: the name must be a single path component", name)}
 		}
 		n := f.file(dir, nil)
 		n.size, n.chunks = int64(len(secrets[name])), slices.Collect(slices.Chunk(secrets[name], chunk))
-		dir.kids[name] = n
+		dir.children[name] = n
 	}
 	return nil
 }
@@ -67,30 +68,29 @@ const (
 	blockCount = 16
 )
 
-// blocks reads blobs in large pieces and keeps the last few, so that a guest that
-// reads line by line, or thousands of small files from one pack, asks the agent
-// seldom.
-type blocks struct {
+// A blockCache is a small LRU cache of large blob blocks. It avoids a round trip to the agent for each read when a
+// guest reads line by line, or reads thousands of small files from one pack.
+type blockCache struct {
 	host  sandbox.Host
 	blobs map[string]*blob
 	clock uint64
-	held  int // blocks
+	held  int // number of cached blocks
 }
 
 type blob struct {
 	io.ReaderAt
-	kept []block
+	cached []block
 }
 
-// A block is one piece of a blob.
+// A block is one cached range of a blob.
 type block struct {
 	at   int64
 	data []byte
 	used uint64
 }
 
-// read fills p from the blob at off; fewer bytes are an error of the host's.
-func (b *blocks) read(name string, p []byte, off int64) error {
+// read fills p from the named blob at off. A short read is a Host error.
+func (b *blockCache) read(name string, p []byte, off int64) error {
 	r, err := b.open(name)
 	if err != nil {
 		return err
@@ -98,7 +98,7 @@ func (b *blocks) read(name string, p []byte, off int64) error {
 	for len(p) > 0 {
 		if off%blockSize == 0 && len(p) >= blockSize {
 			n := len(p) - len(p)%blockSize
-			if err := full(r, p[:n], off); err != nil {
+			if err := readFull(r, p[:n], off); err != nil {
 				return err
 			}
 			p, off = p[n:], off+int64(n)
@@ -117,7 +117,7 @@ func (b *blocks) read(name string, p []byte, off int64) error {
 	return nil
 }
 
-func (b *blocks) open(name string) (*blob, error) {
+func (b *blockCache) open(name string) (*blob, error) {
 	if r := b.blobs[name]; r != nil {
 		return r, nil
 	}
@@ -129,20 +129,20 @@ func (b *blocks) open(name string) (*blob, error) {
 	return b.blobs[name], nil
 }
 
-func full(r io.ReaderAt, p []byte, off int64) error {
+func readFull(r io.ReaderAt, p []byte, off int64) error {
 	if n, err := r.ReadAt(p, off); n < len(p) {
 		return fmt.Errorf("input ends %d bytes early: %w", len(p)-n, err)
 	}
 	return nil
 }
 
-// block returns the piece of r at at, which is shorter only at r's end.
-func (b *blocks) block(r *blob, at int64) ([]byte, error) {
+// block returns the block of r at offset at. Only the last block of a blob is shorter than blockSize.
+func (b *blockCache) block(r *blob, at int64) ([]byte, error) {
 	b.clock++
-	for i := range r.kept {
-		if r.kept[i].at == at {
-			r.kept[i].used = b.clock
-			return r.kept[i].data, nil
+	for i := range r.cached {
+		if r.cached[i].at == at {
+			r.cached[i].used = b.clock
+			return r.cached[i].data, nil
 		}
 	}
 	var data []byte
@@ -156,22 +156,22 @@ func (b *blocks) block(r *blob, at int64) ([]byte, error) {
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
-	r.kept = append(r.kept, block{at, data[:n], b.clock})
+	r.cached = append(r.cached, block{at, data[:n], b.clock})
 	return data[:n], nil
 }
 
-// evict forgets the block that was used longest ago and returns its bytes.
-func (b *blocks) evict() []byte {
+// evict removes the least recently used block and returns its buffer for reuse.
+func (b *blockCache) evict() []byte {
 	var from *blob
 	var oldest int
 	for _, r := range b.blobs {
-		for i, k := range r.kept {
-			if from == nil || k.used < from.kept[oldest].used {
+		for i, k := range r.cached {
+			if from == nil || k.used < from.cached[oldest].used {
 				from, oldest = r, i
 			}
 		}
 	}
-	data := from.kept[oldest].data
-	from.kept = slices.Delete(from.kept, oldest, oldest+1)
+	data := from.cached[oldest].data
+	from.cached = slices.Delete(from.cached, oldest, oldest+1)
 	return data[:blockSize]
 }

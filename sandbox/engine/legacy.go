@@ -16,23 +16,24 @@ import (
 	"idlemesh/sandbox/snapshot"
 )
 
-// legacy is wazero's own WASI over our files, for transcripts and snapshots that name no
-// version of WASI. A guest's fuel follows from every answer that it gets, so those replay and go
-// on only by the answers they were made with: nothing in this file may answer otherwise.
+// legacy runs wazero's WASI implementation on the engine's file system, for transcripts and snapshots that have no
+// WASI version. A guest's fuel depends on the result of every call, so those runs can only be replayed or resumed
+// with the original behaviour. The behaviour of this file must never change.
 type legacy struct {
 	r       *run
-	rewired bool // streams or / are no longer where they were
+	rewired bool // the guest has closed or renumbered a preopened descriptor
 }
 
-// adopt makes the run behave as under the versions that ran names, and reports whether it can.
-func (r *run) adopt(ran string) bool {
+// adoptVersion switches the run to legacy WASI if the version string ran requires it, and reports whether the run now
+// matches ran.
+func (r *run) adoptVersion(ran string) bool {
 	if own := r.eng.cfg.Ran; ran != own && ran == sandbox.WithLegacyWASI(own) {
 		r.sys.fs.legacy = &legacy{r: r}
 	}
 	return ran == r.ran()
 }
 
-// ran names the versions that the run's results depend on.
+// ran returns the software versions that the run's results depend on.
 func (r *run) ran() string {
 	if r.sys.fs.legacy != nil {
 		return sandbox.WithLegacyWASI(r.eng.cfg.Ran)
@@ -46,7 +47,7 @@ func (l *legacy) call(ctx context.Context, name string, m api.Module, s []uint64
 		l.rewired = l.rewired || uint32(s[0]) < firstFile
 	case "fd_renumber":
 		l.rewired = l.rewired || uint32(s[0]) < firstFile || uint32(s[1]) < firstFile
-		if uint32(s[1]) > maxOpen { // wazero's table of open files would grow to it
+		if uint32(s[1]) > maxOpen { // wazero would grow its descriptor table to this size
 			s[0] = errnoBADF
 			return
 		}
@@ -57,10 +58,9 @@ func (l *legacy) call(ctx context.Context, name string, m api.Module, s []uint64
 	}
 }
 
-// descriptors lists what the guest has open, and the files of it that have no name any
-// more. wazero shows nobody its table, but to sync a
-// descriptor it calls what is behind it.
-func (l *legacy) descriptors(ctx context.Context, g api.Module) (all []snapshot.Open, nameless []*node, err error) {
+// descriptors lists the guest's open descriptors, and the files that are unlinked but still open. wazero does not
+// expose its table, so this calls fd_sync on each descriptor and observes which file gets the Sync call.
+func (l *legacy) descriptors(ctx context.Context, g api.Module) (all []snapshot.Open, unlinked []*node, err error) {
 	r := l.r
 	if l.rewired {
 		return nil, nil, errLater
@@ -78,25 +78,24 @@ func (l *legacy) descriptors(ctx context.Context, g api.Module) (all []snapshot.
 			n = o.node
 			all = append(all, snapshot.Open{FD: fd, Inode: n.ino, Path: o.path, Position: o.pos, Append: o.append, Reads: o.reads, Writes: o.writes})
 		case *openDir:
-			if n = o.node; o.begun { // wazero has read some of it ahead
+			if n = o.node; o.begun { // wazero has buffered entries that cannot be saved
 				return nil, nil, errLater
 			}
 			all = append(all, snapshot.Open{FD: fd, Inode: n.ino, Path: o.path})
 		}
-		if n != nil && n.gone && !slices.Contains(nameless, n) {
-			nameless = append(nameless, n)
+		if n != nil && n.unlinked && !slices.Contains(unlinked, n) {
+			unlinked = append(unlinked, n)
 		}
 	}
-	return all, nameless, nil
+	return all, unlinked, nil
 }
 
-// reopen opens what the guest had open, under the same descriptors: each is the lowest that
-// is free, and moved from there. The paths pass through the guest's memory, which is
-// restored later.
+// reopen restores the guest's open files under their original descriptors. Each file is opened at the lowest free
+// descriptor and then renumbered. The paths are passed through guest memory, so memory must be restored afterwards.
 func (l *legacy) reopen(ctx context.Context, g api.Module, list []snapshot.Open, byInode map[uint64]*node) error {
 	r := l.r
 	const root = firstFile - 1
-	if len(list) > 0 { // wazero opens it when it is first used, which was before these
+	if len(list) > 0 { // wazero opens the root lazily; force that first, as in the original run
 		r.eng.wasi["fd_sync"].Call(ctx, g, []uint64{root})
 	}
 	last := uint32(root)
@@ -105,7 +104,7 @@ func (l *legacy) reopen(ctx context.Context, g api.Module, list []snapshot.Open,
 			return fmt.Errorf("%w: descriptor %d", snapshot.ErrFormat, o.FD)
 		}
 		last = o.FD
-		file, err := r.sys.fs.revive(o, byInode[o.Inode])
+		file, err := r.sys.fs.restoreOpenFile(o, byInode[o.Inode])
 		if err != nil {
 			return err
 		}
@@ -128,9 +127,8 @@ func (l *legacy) reopen(ctx context.Context, g api.Module, list []snapshot.Open,
 	return nil
 }
 
-// split cleans a path as wazero hands it over: relative to the root, perhaps with a
-// slash at the end.
-func split(path string) (parts []string, folder bool, errno esys.Errno) {
+// split splits a path from wazero, which is relative to the root and may end with a slash.
+func split(path string) (parts []string, wantDir bool, errno esys.Errno) {
 	if len(path) > maxPath {
 		return nil, false, esys.ENAMETOOLONG
 	}
@@ -150,12 +148,12 @@ func split(path string) (parts []string, folder bool, errno esys.Errno) {
 
 // find returns the node at path.
 func (f *fileSystem) find(path string) (*node, esys.Errno) {
-	parts, folder, errno := split(path)
+	parts, wantDir, errno := split(path)
 	if errno != 0 {
 		return nil, errno
 	}
 	n, errno := f.follow(parts)
-	if errno == 0 && folder && !n.isDir() {
+	if errno == 0 && wantDir && !n.isDir() {
 		return nil, esys.ENOTDIR
 	}
 	return n, errno
@@ -167,7 +165,7 @@ func (f *fileSystem) follow(parts []string) (*node, esys.Errno) {
 		if !n.isDir() {
 			return nil, esys.ENOTDIR
 		}
-		if n = n.kids[p]; n == nil {
+		if n = n.children[p]; n == nil {
 			return nil, esys.ENOENT
 		}
 	}
@@ -175,12 +173,12 @@ func (f *fileSystem) follow(parts []string) (*node, esys.Errno) {
 }
 
 func (f *fileSystem) entryAt(path string) (dirEntry, esys.Errno) {
-	parts, folder, errno := split(path)
+	parts, wantDir, errno := split(path)
 	if errno != 0 {
 		return dirEntry{}, errno
 	}
 	if len(parts) == 0 {
-		return dirEntry{node: f.root, folder: true}, 0
+		return dirEntry{node: f.root, wantDir: true}, 0
 	}
 	dir, errno := f.follow(parts[:len(parts)-1])
 	if errno != 0 {
@@ -190,7 +188,7 @@ func (f *fileSystem) entryAt(path string) (dirEntry, esys.Errno) {
 		return dirEntry{}, esys.ENOTDIR
 	}
 	name := parts[len(parts)-1]
-	return dirEntry{dir, name, dir.kids[name], folder}, 0
+	return dirEntry{dir, name, dir.children[name], wantDir}, 0
 }
 
 // Stat implements sys.FS.
@@ -205,7 +203,7 @@ func (f *fileSystem) Stat(path string) (sys.Stat_t, esys.Errno) {
 // Lstat implements sys.FS; there are no links.
 func (f *fileSystem) Lstat(path string) (sys.Stat_t, esys.Errno) { return f.Stat(path) }
 
-// Chmod implements sys.FS; nothing has a mode of its own.
+// Chmod implements sys.FS. It has no effect because modes are not stored.
 func (f *fileSystem) Chmod(path string, _ fs.FileMode) esys.Errno {
 	_, errno := f.find(path)
 	return errno
@@ -219,8 +217,6 @@ func (f *fileSystem) Utimens(path string, atime, mtime int64) esys.Errno {
 	}
 	return n.utimens(atime, mtime)
 }
-
-// Link, Symlink and Readlink: there are no links.
 
 // Link implements sys.FS.
 func (f *fileSystem) Link(_, _ string) esys.Errno { return esys.ENOTSUP }
@@ -282,5 +278,5 @@ func (f *fileSystem) OpenFile(path string, flag esys.Oflag, _ fs.FileMode) (esys
 	if errno != 0 {
 		return nil, errno
 	}
-	return f.openPlace(p, path, flag)
+	return f.openEntry(p, path, flag)
 }

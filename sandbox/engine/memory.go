@@ -9,24 +9,23 @@ import (
 
 const page = 64 << 10
 
-// A memory is a run's linear memory. It lies outside the Go heap where the system
-// allows, so that growing it copies nothing and a process at its cap refuses to
-// grow instead of dying.
+// A memory is a run's linear memory. Where the platform allows, it is mapped outside the Go heap, so growing it needs
+// no copy, and growth fails cleanly when the process is at its memory limit.
 type memory struct {
-	limit  uint64 // bytes
-	region region
-	size   atomic.Uint64
-	begun  bool   // the first size was given
-	asked  uint64 // the size that was refused, or zero
+	limit      uint64 // bytes
+	region     region
+	size       atomic.Uint64
+	begun      bool   // the initial allocation has succeeded
+	failedSize uint64 // size of the last failed grow, or zero
 }
 
-// An initialError is panicked through wazero, which cannot be told that a module's
-// first memory is refused.
+// An initialError reports that a module's initial memory could not be allocated. It is passed as a panic because
+// wazero's allocator interface cannot return that error.
 type initialError struct{ want, limit uint64 }
 
 func (e initialError) Error() string {
 	if e.want <= e.limit {
-		return fmt.Sprintf("the module starts with %d bytes of memory, which its worker process does not have", e.want)
+		return fmt.Sprintf("the module needs %d bytes of initial memory, which the worker process cannot allocate", e.want)
 	}
 	return fmt.Sprintf("the module starts with %d bytes of memory, the limit is %d", e.want, e.limit)
 }
@@ -47,7 +46,7 @@ func (m *memory) Reallocate(size uint64) []byte {
 	case b == nil && !m.begun:
 		panic(initialError{size, m.limit})
 	case b == nil:
-		m.asked = size
+		m.failedSize = size
 	default:
 		m.begun = true
 		m.size.Store(size)
@@ -55,17 +54,17 @@ func (m *memory) Reallocate(size uint64) []byte {
 	return b
 }
 
-// Free implements experimental.LinearMemory. The run frees its memory itself, once,
-// since wazero doesn't after a failed instantiation.
+// Free implements experimental.LinearMemory and does nothing. The run frees its memory itself, because wazero does
+// not call Free after a failed instantiation.
 func (m *memory) Free() {}
 
-// held returns the size in bytes; any goroutine may ask.
+// held returns the memory size in bytes. It is safe to call from any goroutine.
 func (m *memory) held() uint64 { return m.size.Load() }
 
-// refusal says why the memory did not grow.
-func (m *memory) refusal() string {
-	if m.asked <= m.limit {
-		return fmt.Sprintf("the worker process has no memory left to grow the module's to %d bytes", m.asked)
+// growError explains why the memory could not grow.
+func (m *memory) growError() string {
+	if m.failedSize <= m.limit {
+		return fmt.Sprintf("the worker process cannot grow the module's memory to %d bytes", m.failedSize)
 	}
 	return fmt.Sprintf("the memory limit of %d bytes was reached", m.limit)
 }

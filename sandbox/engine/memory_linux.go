@@ -2,8 +2,8 @@ package engine
 
 import "golang.org/x/sys/unix"
 
-// A region is address space of which the first part is memory. Reserved pages count
-// against no limit, RLIMIT_DATA included, until they are made writable.
+// A region is reserved address space whose prefix is accessible. Reserved pages count against no limit, including
+// RLIMIT_DATA, until they are made writable.
 type region []byte
 
 func reserve(n uint64) region {
@@ -14,13 +14,12 @@ func reserve(n uint64) region {
 	if err != nil {
 		return nil
 	}
-	// Where the guest has 2 MiB whole they come as one page: there are virtual machines in which
-	// the first touch of each small one takes 25 µs.
-	_ = unix.Madvise(b, unix.MADV_HUGEPAGE) // it is only slower without
+	// Ask for 2 MiB huge pages, because on some virtual machines the first touch of each small page takes 25 µs.
+	_ = unix.Madvise(b, unix.MADV_HUGEPAGE) // on failure, memory is only slower
 	return b
 }
 
-// grow returns the first n bytes, or nil where the system has no more.
+// grow makes the first n bytes accessible and returns them, or nil if the system refuses.
 func (r region) grow(n uint64) []byte {
 	if n > uint64(len(r)) || r == nil {
 		return nil
@@ -33,6 +32,6 @@ func (r region) grow(n uint64) []byte {
 
 func (r region) free() {
 	if len(r) > 0 {
-		_ = unix.Munmap(r) // it was mapped whole, so this cannot fail
+		_ = unix.Munmap(r) // cannot fail, because r is a whole mapping
 	}
 }

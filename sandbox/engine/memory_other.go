@@ -10,7 +10,7 @@ type region struct {
 
 func reserve(n uint64) region { return region{new([]byte), n} }
 
-// grow returns the first n bytes, or nil where they would be too many.
+// grow returns the first n bytes, or nil if n exceeds the maximum.
 func (r region) grow(n uint64) []byte {
 	if r.buf == nil || n > r.max {
 		return nil

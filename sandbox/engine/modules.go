@@ -12,11 +12,11 @@ import (
 	"idlemesh/sandbox"
 )
 
-// maxModule is the largest module in bytes; the admission scan has the same.
+// maxModule is the maximum module size in bytes. It matches the admission limit.
 const maxModule = 64 << 20
 
-// expansion is how many bytes of memory a compiled module takes for each of its
-// own, measured at 2 to 4 for the machine code, and as much again for the rest.
+// expansion estimates the memory of a compiled module per byte of Wasm. Machine code was measured at 2 to 4 bytes,
+// and other data takes about as much again.
 const expansion = 6
 
 // A module is compiled once and instantiated by many runs.
@@ -25,50 +25,49 @@ type module struct {
 	size uint64
 	code wazero.CompiledModule
 
-	steps bool   // it exports step and not _start
-	bound string // why no snapshot of it can be taken
+	steps      bool   // it exports step and not _start
+	noSnapshot string // why the module cannot be snapshotted; empty if it can
 
-	// first is held by the first instantiation: wazero builds tables in it that
-	// later ones read without a lock.
+	// first serialises instantiations until one succeeds, because wazero builds tables during the first one and later
+	// reads them without a lock.
 	first sync.Mutex
 	ready bool
 
-	users int    // under modules.mu
-	used  uint64 // by modules.clock, under modules.mu
+	users int    // reference count; guarded by moduleCache.mu
+	used  uint64 // moduleCache.clock at the last use; guarded by moduleCache.mu
 }
 
-// modules are the compiled modules of an engine, the least recently used closed
-// when they are too many.
-type modules struct {
+// A moduleCache is an engine's LRU cache of compiled modules, bounded by Config.Code.
+type moduleCache struct {
 	eng *Engine
 
-	compile sync.Mutex // one at a time: two compilers are busy already with one module
+	compile sync.Mutex // serialises compilation, which already uses two threads per module
 
 	mu     sync.Mutex
-	names  map[sandbox.Input][32]byte // equal names are equal bytes
+	names  map[sandbox.Input][32]byte // content hash of each known input
 	byHash map[[32]byte]*module
 	total  uint64
 	clock  uint64
 }
 
-func (ms *modules) init(e *Engine) {
+func (ms *moduleCache) init(e *Engine) {
 	ms.eng, ms.names, ms.byHash = e, map[sandbox.Input][32]byte{}, map[[32]byte]*module{}
 }
 
-// A badModule is an error that the tenant's module is to blame for.
+// A badModule is an error caused by the tenant's module, not by the node.
 type badModule struct{ err error }
 
 func (b badModule) Error() string { return b.err.Error() }
 
-// get returns the module of that name, ready to run, until put. Its error is a
-// badModule unless the host is to blame.
-func (ms *modules) get(ctx context.Context, name sandbox.Input, h sandbox.Host) (*module, error) {
-	if m := ms.named(name); m != nil {
+// get returns the compiled module for name. The caller must release it with put. The error is a badModule unless the
+// Host failed.
+func (ms *moduleCache) get(ctx context.Context, name sandbox.Input, h sandbox.Host) (*module, error) {
+	if m := ms.lookupName(name); m != nil {
 		return m, nil
 	}
 	ms.compile.Lock()
 	defer ms.compile.Unlock()
-	if m := ms.named(name); m != nil {
+	if m := ms.lookupName(name); m != nil {
 		return m, nil
 	}
 	wasm, err := load(h, name)
@@ -76,7 +75,7 @@ func (ms *modules) get(ctx context.Context, name sandbox.Input, h sandbox.Host) 
 		return nil, err
 	}
 	hash := sha256.Sum256(wasm)
-	if m := ms.hashed(name, hash); m != nil {
+	if m := ms.lookupHash(name, hash); m != nil {
 		return m, nil
 	}
 	metered, err := ms.eng.rewritten(wasm, hash)
@@ -88,23 +87,23 @@ func (ms *modules) get(ctx context.Context, name sandbox.Input, h sandbox.Host) 
 		return nil, badModule{err}
 	}
 	m := &module{hash: hash, size: expansion * uint64(len(metered)), code: code}
-	if err := m.kind(wasm); err != nil {
+	if err := m.detectEntry(wasm); err != nil {
 		return nil, badModule{errors.Join(err, code.Close(ctx))}
 	}
 	return ms.add(ctx, name, m), nil
 }
 
-// kind finds out how the module is run.
-func (m *module) kind(wasm []byte) error {
+// detectEntry determines whether the module is run through _start or through step.
+func (m *module) detectEntry(wasm []byte) error {
 	if _, ok := m.code.ExportedFunctions()["_start"]; ok {
 		return nil
 	}
 	scanned, err := sandbox.Admit(wasm)
-	m.steps, m.bound = true, scanned.Bound
+	m.steps, m.noSnapshot = true, scanned.Bound
 	return err
 }
 
-func (ms *modules) named(name sandbox.Input) *module {
+func (ms *moduleCache) lookupName(name sandbox.Input) *module {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	hash, ok := ms.names[name]
@@ -114,7 +113,7 @@ func (ms *modules) named(name sandbox.Input) *module {
 	return ms.useLocked(hash)
 }
 
-func (ms *modules) hashed(name sandbox.Input, hash [32]byte) *module {
+func (ms *moduleCache) lookupHash(name sandbox.Input, hash [32]byte) *module {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	m := ms.useLocked(hash)
@@ -124,7 +123,7 @@ func (ms *modules) hashed(name sandbox.Input, hash [32]byte) *module {
 	return m
 }
 
-func (ms *modules) useLocked(hash [32]byte) *module {
+func (ms *moduleCache) useLocked(hash [32]byte) *module {
 	m := ms.byHash[hash]
 	if m != nil {
 		ms.clock++
@@ -133,17 +132,16 @@ func (ms *modules) useLocked(hash [32]byte) *module {
 	return m
 }
 
-// nameLocked remembers a name. There are few modules and names are short, so
-// forgetting all of them now and then costs little.
-func (ms *modules) nameLocked(name sandbox.Input, hash [32]byte) {
+// nameLocked records the hash of name. The map is simply cleared when it is full, because it is cheap to rebuild.
+func (ms *moduleCache) nameLocked(name sandbox.Input, hash [32]byte) {
 	if len(ms.names) >= 1024 {
 		clear(ms.names)
 	}
 	ms.names[name] = hash
 }
 
-// add files m, in use, and closes the least recently used others beyond the cap.
-func (ms *modules) add(ctx context.Context, name sandbox.Input, m *module) *module {
+// add inserts m with one reference and evicts least recently used modules while the cache is over its limit.
+func (ms *moduleCache) add(ctx context.Context, name sandbox.Input, m *module) *module {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	ms.byHash[m.hash] = m
@@ -155,7 +153,7 @@ func (ms *modules) add(ctx context.Context, name sandbox.Input, m *module) *modu
 	return m
 }
 
-func (ms *modules) evictLocked(ctx context.Context) bool {
+func (ms *moduleCache) evictLocked(ctx context.Context) bool {
 	var oldest *module
 	for _, m := range ms.byHash {
 		if m.users == 0 && (oldest == nil || m.used < oldest.used) {
@@ -171,7 +169,7 @@ func (ms *modules) evictLocked(ctx context.Context) bool {
 	return true
 }
 
-func (ms *modules) put(m *module) {
+func (ms *moduleCache) put(m *module) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	m.users--

@@ -9,22 +9,22 @@ import (
 
 const chunk = 64 << 10
 
-// perNode is what a file or folder counts for beside its contents, in bytes.
+// perNode is the quota in bytes that each file or directory uses in addition to its contents.
 const perNode = 512
 
-// A node is a file or a folder.
+// A node is a file or a directory.
 type node struct {
-	ino    uint64
-	parent *node
-	area   *area            // where it counts; nil in the read-only part
-	kids   map[string]*node // of a folder; nil for a file
-	in     *sandbox.Input   // of a file under /in
+	ino      uint64
+	parent   *node
+	area     *area            // quota that the node counts towards; nil if it is read-only
+	children map[string]*node // directory entries; nil for a file
+	in       *sandbox.Input   // source of a file under /in
 
-	size   int64
-	chunks [][]byte // a nil or short one goes on with zeros
-	opens  int
-	prefix int  // bytes of a writable folder's path from the root, with a slash behind it
-	gone   bool // unlinked: it ends with its last open file
+	size     int64
+	chunks   [][]byte // contents; missing bytes of a nil or short chunk are zero
+	opens    int
+	prefix   int  // length of a writable directory's path, including a trailing slash
+	unlinked bool // unlinked; freed when its last descriptor is closed
 
 	atime, mtime int64 // nanoseconds
 }
@@ -37,7 +37,7 @@ type area struct {
 	limit uint64
 }
 
-// take counts n more bytes; the guest gets "no space" where they are too many.
+// take charges n bytes to the quota. If they do not fit, it returns false and the guest gets ENOSPC.
 func (a *area) take(n uint64) bool {
 	if n > *a.left {
 		a.fs.full(a.name, a.limit)
@@ -47,16 +47,16 @@ func (a *area) take(n uint64) bool {
 	return true
 }
 
-func (a *area) give(n uint64) { *a.left += n }
+func (a *area) refund(n uint64) { *a.left += n }
 
-func (n *node) isDir() bool { return n.kids != nil }
+func (n *node) isDir() bool { return n.children != nil }
 
-func (n *node) names() []string { return slices.Sorted(maps.Keys(n.kids)) }
+func (n *node) names() []string { return slices.Sorted(maps.Keys(n.children)) }
 
-// total returns what the tree below n counts for.
+// total returns the quota in bytes that n and its descendants use.
 func (n *node) total() uint64 {
 	t := uint64(perNode + n.size)
-	for _, k := range n.kids {
+	for _, k := range n.children {
 		t += k.total()
 	}
 	return t
@@ -118,8 +118,7 @@ func (n *node) readAt(p []byte, off int64) int {
 	return len(p)
 }
 
-// resize sets the length, taking or giving what it counts for. What lay beyond a
-// shorter length is zero when the file grows again.
+// resize sets the file size and adjusts the quota. Truncated data reads as zeros if the file grows again.
 func (n *node) resize(size int64) bool {
 	switch {
 	case size > n.size:
@@ -127,7 +126,7 @@ func (n *node) resize(size int64) bool {
 			return false
 		}
 	case size < n.size:
-		n.area.give(uint64(n.size - size))
+		n.area.refund(uint64(n.size - size))
 	}
 	count := int((size + chunk - 1) / chunk)
 	for i := count; i < len(n.chunks); i++ {
@@ -152,13 +151,13 @@ func (n *node) drop(i int) {
 	n.chunks[i] = nil
 }
 
-// release ends a file that no name and no open file leads to.
+// release frees n if it is unlinked and no longer open.
 func (n *node) release() {
-	if n.gone && n.opens == 0 && n.area != nil {
+	if n.unlinked && n.opens == 0 && n.area != nil {
 		if !n.isDir() {
 			n.resize(0)
 		}
-		n.area.give(perNode)
+		n.area.refund(perNode)
 		n.area.fs.count--
 	}
 }

@@ -12,15 +12,15 @@ import (
 
 const (
 	streamBuffer = 32 << 10
-	streamDelay  = 20 * time.Millisecond // how long printed text may wait for more
+	streamDelay  = 20 * time.Millisecond // how long printed text is buffered at most
 )
 
 var errStopped = errors.New("the run is stopped")
 
-// outputs are the two streams of a run and the bytes that all its outputs share.
+// outputs holds a run's stdout and stderr, and the quota that all its outputs share.
 type outputs struct {
 	r              *run
-	left           uint64 // bytes of Limits.Output
+	left           uint64 // bytes left of Limits.Output
 	stdout, stderr *stream
 }
 
@@ -37,8 +37,8 @@ func (o *outputs) abandon() {
 	o.stderr.abandon()
 }
 
-// A stream is stdout or stderr: what is printed goes out at once when nothing was
-// printed lately, else together with what follows within streamDelay.
+// A stream is stdout or stderr. A write after an idle period is sent immediately; other writes are batched for up to
+// streamDelay.
 type stream struct {
 	o    *outputs
 	name string
@@ -47,12 +47,12 @@ type stream struct {
 	w     io.WriteCloser
 	buf   []byte
 	sent  time.Time
-	timer *time.Timer // running while buf waits
+	timer *time.Timer // pending flush of buf
 	done  bool
 }
 
-// Write implements io.Writer for the guest. A guest that prints past the limit is
-// stopped: it would not notice an error.
+// Write implements io.Writer for the guest. Exceeding the output limit stops the run, because guests usually ignore
+// errors from printing.
 func (s *stream) Write(p []byte) (int, error) {
 	if uint64(len(p)) > s.o.left {
 		s.o.r.stop(sandbox.OverLimit, fmt.Sprintf("the output limit of %d bytes was reached", s.o.r.spec.Limits.Output))
@@ -60,7 +60,7 @@ func (s *stream) Write(p []byte) (int, error) {
 	}
 	s.o.left -= uint64(len(p))
 	s.o.r.sys.moved += uint64(len(p))
-	s.o.r.task.save.keep(s.name, p)
+	s.o.r.task.save.retain(s.name, p)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.buf)+len(p) >= streamBuffer || time.Since(s.sent) >= streamDelay {
@@ -68,20 +68,20 @@ func (s *stream) Write(p []byte) (int, error) {
 	}
 	s.buf = append(s.buf, p...)
 	if s.timer == nil {
-		s.timer = time.AfterFunc(streamDelay, s.late)
+		s.timer = time.AfterFunc(streamDelay, s.flushOnTimer)
 	}
 	return len(p), nil
 }
 
-func (s *stream) late() {
+func (s *stream) flushOnTimer() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.timer != nil && !s.done {
-		_ = s.flushLocked(nil) // it stops the run itself
+		_ = s.flushLocked(nil) // on error, flushLocked stops the run
 	}
 }
 
-// flushLocked sends what waits, then p.
+// flushLocked sends the buffered data and then p.
 func (s *stream) flushLocked(p []byte) (err error) {
 	if s.timer != nil {
 		s.timer.Stop()
@@ -92,7 +92,7 @@ func (s *stream) flushLocked(p []byte) (err error) {
 	}
 	if s.w == nil {
 		if s.w, err = s.o.r.host.Create(s.name); err != nil {
-			return s.o.r.lose(err)
+			return s.o.r.abort(err)
 		}
 	}
 	for _, b := range [...][]byte{s.buf, p} {
@@ -100,7 +100,7 @@ func (s *stream) flushLocked(p []byte) (err error) {
 			continue
 		}
 		if _, err = s.w.Write(b); err != nil {
-			return s.o.r.lose(err)
+			return s.o.r.abort(err)
 		}
 	}
 	s.sent, s.buf = time.Now(), s.buf[:0]
@@ -121,7 +121,7 @@ func (s *stream) close() error {
 	return err
 }
 
-// abandon ends the stream without a word to the host.
+// abandon discards buffered data and ends the stream without calling the Host.
 func (s *stream) abandon() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -132,16 +132,16 @@ func (s *stream) abandon() {
 }
 
 const (
-	logLine    = 4 << 10 // bytes
-	logLines   = 10_000  // a run
-	logBytes   = 1 << 20 // a run
-	logBurst   = 1000    // lines that pass at any rate
-	logEach    = time.Millisecond
-	progressIn = 20 * time.Millisecond
+	logLine          = 4 << 10 // bytes per line
+	logLines         = 10_000  // lines per run
+	logBytes         = 1 << 20 // bytes per run
+	logBurst         = 1000    // lines allowed before rate limiting starts
+	logInterval      = time.Millisecond
+	progressInterval = 20 * time.Millisecond
 )
 
-// A logger passes lines on, bounded in length, number and rate. Too fast a guest
-// waits; the lines that pass are the same in every run.
+// A logger forwards log lines and limits their length, number and rate. The rate limit delays the guest instead of
+// dropping lines, so the log is the same in every run.
 type logger struct {
 	r     *run
 	lines int
@@ -157,34 +157,34 @@ func (l *logger) log(level sandbox.Level, text string) {
 	if l.lines > logLines || l.bytes > logBytes {
 		l.full, level, text = true, sandbox.Warn, "the log is full: further lines are dropped"
 	}
-	if early := time.Duration(l.lines-logBurst)*logEach - time.Since(l.r.times.began); early > 0 {
+	if early := time.Duration(l.lines-logBurst)*logInterval - time.Since(l.r.times.began); early > 0 {
 		l.r.pause(early)
 	}
-	l.say(level, text)
+	l.emit(level, text)
 }
 
-func (l *logger) say(level sandbox.Level, text string) {
+func (l *logger) emit(level sandbox.Level, text string) {
 	l.r.task.save.line(level, text)
 	l.r.host.Event(sandbox.Event{Kind: sandbox.Log, Level: level, Text: text})
 }
 
-// progress passes on some of a guest's reports, the last always.
+// progress rate-limits a guest's progress reports. The last report is always delivered.
 type progress struct {
-	r    *run
-	sent time.Time
-	held *sandbox.Event
+	r       *run
+	sent    time.Time
+	pending *sandbox.Event
 }
 
 func (p *progress) report(e sandbox.Event) {
-	p.held = &e
-	if time.Since(p.sent) >= progressIn {
+	p.pending = &e
+	if time.Since(p.sent) >= progressInterval {
 		p.flush()
 	}
 }
 
 func (p *progress) flush() {
-	if p.held != nil {
-		p.r.host.Event(*p.held)
-		p.held, p.sent = nil, time.Now()
+	if p.pending != nil {
+		p.r.host.Event(*p.pending)
+		p.pending, p.sent = nil, time.Now()
 	}
 }

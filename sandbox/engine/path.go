@@ -10,7 +10,7 @@ import (
 	"idlemesh/sandbox"
 )
 
-// entry returns what a folder has under a name, or nil.
+// entry returns the node called name in directory n, or nil. It handles "." and "..".
 func (n *node) entry(name string) *node {
 	switch name {
 	case ".":
@@ -18,11 +18,11 @@ func (n *node) entry(name string) *node {
 	case "..":
 		return cmp.Or(n.parent, n)
 	}
-	return n.kids[name]
+	return n.children[name]
 }
 
-// resolve walks a path name by name, as POSIX does: each but the last must be a folder that is
-// there, even where ".." follows. As WASI wants, no path leads above where it starts.
+// resolve walks a path component by component, as POSIX does: every component but the last must be an existing
+// directory, even if ".." follows. As WASI requires, a path cannot escape the start directory.
 func resolve(start *node, path string) (dirEntry, errno) {
 	switch {
 	case path == "":
@@ -32,12 +32,12 @@ func resolve(start *node, path string) (dirEntry, errno) {
 	case !utf8.ValidString(path) || strings.ContainsRune(path, 0):
 		return dirEntry{}, errnoILSEQ
 	}
-	p := dirEntry{node: start, folder: strings.HasSuffix(path, "/")}
+	p := dirEntry{node: start, wantDir: strings.HasSuffix(path, "/")}
 	for name := range strings.SplitSeq(path, "/") {
 		switch {
 		case name == "":
 			continue
-		case p.node == nil, p.node.gone && name != ".":
+		case p.node == nil, p.node.unlinked && name != ".":
 			return dirEntry{}, errnoNOENT
 		case !p.node.isDir():
 			return dirEntry{}, errnoNOTDIR
@@ -54,23 +54,23 @@ func resolve(start *node, path string) (dirEntry, errno) {
 	return p, 0
 }
 
-// length is that of the place's path from the root, in bytes. It is bounded, for outputs are
-// named by it.
+// length returns the length in bytes of p's path from the root. Paths are limited to maxPath because they become
+// output names.
 func (p dirEntry) length() int { return p.dir.prefix + len(p.name) }
 
 func (p dirEntry) dots() bool { return p.name == "." || p.name == ".." }
 
-func (c call) folder(i int, rights uint64) (*descriptor, errno) {
+func (c call) wantDir(i int, rights uint64) (*descriptor, errno) {
 	d, e := c.descriptor(i, rights)
-	if e == 0 && fileType(d.node) != typeFolder {
+	if e == 0 && fileType(d.node) != typeDir {
 		return nil, errnoNOTDIR
 	}
 	return d, e
 }
 
-// entryAt resolves the path of arguments path and path+1 in the folder of argument fd.
+// entryAt resolves the path in arguments path and path+1, relative to the directory in argument fd.
 func (c call) entryAt(fd, path int, rights uint64) (dirEntry, errno) {
-	d, e1 := c.folder(fd, rights)
+	d, e1 := c.wantDir(fd, rights)
 	b, e2 := c.bytes(path, c.u32(path+1))
 	if e := cmp.Or(e1, e2); e != 0 {
 		return dirEntry{}, e
@@ -81,7 +81,7 @@ func (c call) entryAt(fd, path int, rights uint64) (dirEntry, errno) {
 	return resolve(d.node, string(b))
 }
 
-// find returns what is at a path in the folder of argument 0.
+// find returns the existing node at a path relative to the directory in argument 0.
 func (c call) find(path int, rights uint64) (*node, errno) {
 	p, e := c.entryAt(0, path, rights)
 	switch {
@@ -89,7 +89,7 @@ func (c call) find(path int, rights uint64) (*node, errno) {
 		return nil, e
 	case p.node == nil:
 		return nil, errnoNOENT
-	case p.folder && !p.node.isDir():
+	case p.wantDir && !p.node.isDir():
 		return nil, errnoNOTDIR
 	}
 	return p.node, 0
@@ -121,7 +121,7 @@ func pathMkdir(c call) errno {
 	if e != 0 {
 		return e
 	}
-	return c.fs.number(c.fs.mkdir(p))
+	return c.fs.toErrno(c.fs.mkdir(p))
 }
 
 func pathRmdir(c call) errno {
@@ -132,7 +132,7 @@ func pathRmdir(c call) errno {
 	case p.name == ".":
 		return errnoINVAL
 	}
-	return c.fs.number(c.fs.rmdir(p)) // ".." is never empty
+	return c.fs.toErrno(c.fs.rmdir(p)) // removing ".." fails with ENOTEMPTY
 }
 
 func pathUnlink(c call) errno {
@@ -140,7 +140,7 @@ func pathUnlink(c call) errno {
 	if e != 0 {
 		return e
 	}
-	return c.fs.number(c.fs.unlink(p))
+	return c.fs.toErrno(c.fs.unlink(p))
 }
 
 func pathRename(c call) errno {
@@ -153,47 +153,47 @@ func pathRename(c call) errno {
 		return errnoINVAL
 	}
 	if err := mayRename(from, to); err != 0 || from.node == to.node {
-		return c.fs.number(err)
+		return c.fs.toErrno(err)
 	}
-	count, longest := from.node.below()
+	count, longest := from.node.descendants()
 	c.r.fuel.take(count * sandbox.EachFuel)
 	if to.length()+longest > maxPath {
 		return errnoNAMETOOLONG
 	}
 	if err := c.fs.rename(from, to); err != 0 {
-		return c.fs.number(err)
+		return c.fs.toErrno(err)
 	}
-	from.node.settle(to)
+	from.node.updateLocation(to)
 	return 0
 }
 
-// below returns how many nodes lie below n, and what the longest path adds to n's own.
-func (n *node) below() (count uint64, longest int) {
-	for name, k := range n.kids {
-		c, l := k.below()
+// descendants returns the number of nodes below n and the length of the longest path relative to n.
+func (n *node) descendants() (count uint64, longest int) {
+	for name, k := range n.children {
+		c, l := k.descendants()
 		count, longest = count+1+c, max(longest, 1+len(name)+l)
 	}
 	return count, longest
 }
 
-// settle tells n and all below it where they lie now.
-func (n *node) settle(p dirEntry) {
+// updateLocation updates the quota area and path length of n and its descendants after n was placed at p.
+func (n *node) updateLocation(p dirEntry) {
 	n.area, n.prefix = p.dir.area, p.length()+1
-	for name, k := range n.kids {
-		k.settle(dirEntry{dir: n, name: name})
+	for name, k := range n.children {
+		k.updateLocation(dirEntry{dir: n, name: name})
 	}
 }
 
 // Flags of path_open.
 const (
 	openCreate = 1 << iota
-	openFolder
+	openDirectory
 	openExclusive
 	openTruncate
 )
 
-// openMode says how a file is opened, and which rights its folder needs for that. Who asks
-// neither to read nor to write gets what the flags suggest.
+// openMode converts the arguments of path_open to open flags, and returns the rights that the parent directory needs.
+// If the guest requests neither read nor write rights, the access mode is inferred from the flags.
 func openMode(how, flags uint32, asked uint64) (mode esys.Oflag, needs uint64) {
 	needs = rightOpen
 	for _, x := range [...]struct {
@@ -201,7 +201,7 @@ func openMode(how, flags uint32, asked uint64) (mode esys.Oflag, needs uint64) {
 		mode  esys.Oflag
 		needs uint64
 	}{
-		{how & openCreate, esys.O_CREAT, rightCreate}, {how & openFolder, esys.O_DIRECTORY, 0}, {how & openExclusive, esys.O_EXCL, 0},
+		{how & openCreate, esys.O_CREAT, rightCreate}, {how & openDirectory, esys.O_DIRECTORY, 0}, {how & openExclusive, esys.O_EXCL, 0},
 		{how & openTruncate, esys.O_TRUNC, rightTruncate}, {flags & flagAppend, esys.O_APPEND, 0},
 	} {
 		if x.bit != 0 {
@@ -225,14 +225,14 @@ func pathOpen(c call) errno {
 	switch e := cmp.Or(e1, e2); {
 	case e != 0:
 		return e
-	case how&openCreate != 0 && how&openFolder != 0:
+	case how&openCreate != 0 && how&openDirectory != 0:
 		return errnoINVAL
-	case fileType(p.node) == typeFolder && how&(openCreate|openTruncate) != 0:
-		mode |= esys.O_RDWR // either is a wish to write, which a folder refuses
+	case fileType(p.node) == typeDir && how&(openCreate|openTruncate) != 0:
+		mode |= esys.O_RDWR // create and truncate imply writing, which fails on a directory
 	}
-	open, err := c.fs.openPlace(p, "", mode)
+	open, err := c.fs.openEntry(p, "", mode)
 	if err != 0 {
-		return c.fs.number(err)
+		return c.fs.toErrno(err)
 	}
 	withheld := c.fs.fds[c.u32(0)].withheld
 	le.PutUint32(result, c.fs.insert(&descriptor{node: nodeOf(open), open: open, flags: uint16(flags), dropped: withheld, withheld: withheld}))

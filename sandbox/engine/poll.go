@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Clocks, as WASI numbers them.
+// Clock IDs, numbered as in WASI.
 const (
 	clockRealtime = iota
 	clockMonotonic
@@ -14,7 +14,8 @@ const (
 	clockThread
 )
 
-// clock reads one, in nanoseconds. Processor time is fuel: it stands still in a sleep.
+// clock returns the time of clock id in nanoseconds. CPU time is the fuel used, so it does not advance during a
+// sleep.
 func (r *run) clock(id uint32) (uint64, errno) {
 	switch id {
 	case clockRealtime:
@@ -42,14 +43,14 @@ func clockResolution(c call) errno {
 	return c.put(1, uint64(tick))
 }
 
-// What a subscription waits for.
+// Subscription types of poll_oneoff.
 const (
 	waitClock = iota
 	waitRead
 	waitWrite
 )
 
-// Bytes in the guest's memory.
+// Sizes in bytes of the poll_oneoff structures in guest memory.
 const (
 	subscriptionSize = 48
 	eventSize        = 32
@@ -57,21 +58,21 @@ const (
 
 const (
 	never       = math.MaxUint64
-	longestWait = 1 << 61 // nanoseconds: beyond every time limit, and no clock overflows by it
+	longestWait = 1 << 61 // nanoseconds; above any time limit, but too small to overflow a clock
 )
 
-// An event is what a subscription will come to.
+// An event is the eventual result of a subscription.
 type event struct {
 	userdata uint64
 	kind     byte
 	errno    errno
-	bytes    uint64 // that can be read
-	after    uint64 // nanoseconds from now, or never
+	bytes    uint64 // bytes available for reading
+	after    uint64 // nanoseconds until the event is due, or never
 }
 
-// poll sleeps until the first subscription is due, and reports all that are then. Nothing
-// outside makes a descriptor ready, so every run gets the same events. Where none would ever
-// come, each subscription is reported at once with its error.
+// poll implements poll_oneoff. It sleeps until the first subscription is due and reports all that are due by then.
+// Readiness never depends on anything external, so every run gets the same events. If no subscription could ever
+// fire, all are reported immediately with their errors.
 func poll(c call) errno {
 	n := c.u32(2)
 	if n == 0 {
@@ -83,7 +84,7 @@ func poll(c call) errno {
 	if e := cmp.Or(e1, e2, e3); e != 0 {
 		return e
 	}
-	events, first := make([]event, 0, 4), uint64(never) // read before any is written: both may share memory
+	events, first := make([]event, 0, 4), uint64(never) // read all subscriptions first, because in and out may overlap
 	for s := range slices.Chunk(in, subscriptionSize) {
 		ev := event{userdata: le.Uint64(s), kind: s[8]}
 		switch ev.kind {
@@ -124,8 +125,7 @@ func (r *run) until(clock uint32, timeout uint64, flags uint16) (uint64, errno) 
 	return min(timeout, longestWait), 0
 }
 
-// readiness completes the event of a descriptor. Files are always ready, and streams in their
-// one direction.
+// readiness fills in the event for a descriptor. Files are always ready. A stream is ready only in its own direction.
 func (f *fileSystem) readiness(fd uint32, ev *event) {
 	d, e := f.descriptor(fd, rightPoll)
 	if ev.errno = e; e != 0 {

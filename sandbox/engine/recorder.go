@@ -20,38 +20,37 @@ import (
 	"idlemesh/sandbox/transcript"
 )
 
-// A recorder stands between a run and all it hears from outside: its inputs and its device.
-// While a run is recorded it writes every answer down; while one is replayed it gives
-// the answers that were written, to the same questions at the same fuel. Its device then
-// only counts; where it computes, what it and the inputs give must be what was written.
-// What runs leave is summed up on its way out.
+// A recorder intercepts a run's access to its inputs and its device. When recording, it writes every result to the
+// transcript. When replaying, it returns the recorded results and checks that the run makes the same requests at the
+// same fuel. A replay's device normally only counts costs; if it really computes, its results and the inputs must
+// match the transcript. The recorder also hashes the run's outputs.
 //
-// Its methods are for the run's goroutine, but for those of outputs.
+// Only the run's goroutine may call its methods, except those that handle outputs.
 type recorder struct {
 	sandbox.Host
-	r    *run
-	acc  Accelerator
-	out  io.WriteCloser
-	w    *transcript.Writer
-	from *transcript.Reader // nil unless the run is replayed
-	last uint64             // events so far
-	does bool               // the device of a replay computes
-	num  []byte
+	r          *run
+	acc        Accelerator
+	out        io.WriteCloser
+	w          *transcript.Writer
+	replay     *transcript.Reader // nil unless the run is replayed
+	last       uint64             // number of events so far
+	recomputes bool               // the replay recomputes kernels on a real device
+	num        []byte
 
-	mu   sync.Mutex
-	left map[string]*digest
+	mu      sync.Mutex
+	digests map[string]*digest
 }
 
-// A digest sums up one output.
+// A digest is the running hash and size of one output.
 type digest struct {
 	sum  *blake3.Hasher
 	size uint64
 }
 
-// errDiverged is why a replay ends that does not do what was recorded.
+// errDiverged ends a replay that differs from its transcript.
 var errDiverged = errors.New("the replay differs")
 
-// begin opens the transcript of a run whose module is known.
+// begin opens the transcript output for a run of module m.
 func (t *recorder) begin(m *module) error {
 	h, err := t.header(m.hash)
 	if err != nil {
@@ -62,16 +61,16 @@ func (t *recorder) begin(m *module) error {
 	}
 	t.out = t.r.task.save.tee(t.out)
 	if m.steps && t.r.spec.Resume.Size > 0 {
-		return nil // restore brings what was written so far
+		return nil // restore supplies the transcript written so far
 	}
 	if t.r.spec.Replay.Size > 0 {
-		return t.rewind(h)
+		return t.openReplay(h)
 	}
 	t.w, err = transcript.NewWriter(t.out, h)
 	return err
 }
 
-// resume goes on with what was written down before a snapshot.
+// resume continues the transcript that was written before a snapshot.
 func (t *recorder) resume(written []byte) error {
 	_, err := t.out.Write(written)
 	t.w = transcript.Continue(t.out, uint64(len(written)))
@@ -81,18 +80,18 @@ func (t *recorder) resume(written []byte) error {
 func (t *recorder) header(module [32]byte) (h transcript.Header, err error) {
 	s := t.r.spec
 	s.Replay, s.Record, s.Resume, s.Every = sandbox.Input{}, true, sandbox.Input{}, 0
-	s.Secrets = names(s.Secrets)
+	s.Secrets = redactSecrets(s.Secrets)
 	h = transcript.Header{Ran: t.r.eng.cfg.Ran, Module: module}
 	if h.Spec, err = canonical.Marshal(s); err == nil {
 		told := t.r.gpu.info
-		told.Speed = 0 // guests aren't
+		told.Speed = 0 // guests cannot see the speed
 		h.Device, err = canonical.Marshal(told)
 	}
 	return h, err
 }
 
-// names are secrets without what they say.
-func names(secrets map[string][]byte) map[string][]byte {
+// redactSecrets returns a copy of secrets with the names but without the values.
+func redactSecrets(secrets map[string][]byte) map[string][]byte {
 	out := maps.Clone(secrets)
 	for name := range out {
 		out[name] = nil
@@ -108,8 +107,8 @@ var canonical = func() cbor.EncMode {
 	return m
 }()
 
-// rewind opens the transcript that is replayed, which must be of this run.
-func (t *recorder) rewind(own transcript.Header) error {
+// openReplay opens the transcript to replay and checks that it matches this run's header.
+func (t *recorder) openReplay(own transcript.Header) error {
 	at, err := t.Host.Open(t.r.spec.Replay.Blob)
 	if err != nil {
 		return err
@@ -119,47 +118,47 @@ func (t *recorder) rewind(own transcript.Header) error {
 		return err
 	}
 	switch {
-	case !t.r.adopt(h.Ran):
-		return fmt.Errorf("it was recorded by %s, and this is %s, which may do otherwise", h.Ran, own.Ran)
+	case !t.r.adoptVersion(h.Ran):
+		return fmt.Errorf("the transcript was recorded by %s, but this node runs %s, which may behave differently", h.Ran, own.Ran)
 	case h.Module != own.Module:
-		return fmt.Errorf("%w: another module was recorded, %x", errDiverged, h.Module)
+		return fmt.Errorf("%w: the transcript is for a different module, %x", errDiverged, h.Module)
 	case string(h.Spec) != string(own.Spec):
-		return fmt.Errorf("%w: other arguments, environment, inputs, limits or seed were recorded", errDiverged)
+		return fmt.Errorf("%w: the transcript has different arguments, environment, inputs, limits or seed", errDiverged)
 	}
 	if err := cbor.Unmarshal(h.Device, &t.r.gpu.info); err != nil {
 		return fmt.Errorf("%w: device: %w", transcript.ErrFormat, err)
 	}
-	if t.does = t.r.eng.cfg.Info.Backend != kernel.Absent; t.does && !t.r.gpu.info.OnProcessor() {
-		return fmt.Errorf("%s gave the answers, and no processor gives them to the last bit", t.r.gpu.info.Model)
+	if t.recomputes = t.r.eng.cfg.Info.Backend != kernel.Absent; t.recomputes && !t.r.gpu.info.OnProcessor() {
+		return fmt.Errorf("the transcript was recorded on %s, whose results a CPU cannot reproduce bit for bit", t.r.gpu.info.Model)
 	}
 	own.Ran, own.Device = h.Ran, h.Device
-	t.from = from
+	t.replay = from
 	t.w, err = transcript.NewWriter(t.out, own)
 	return err
 }
 
-// keep writes down the answer e to a question, or returns the one that was written.
-// The question is e.Op with nums and data.
-func (t *recorder) keep(e transcript.Event, data []byte, nums ...uint64) (transcript.Event, error) {
+// record writes event e to the transcript. In a replay, it returns the recorded event instead of e. The request is
+// identified by e.Op, nums and data.
+func (t *recorder) record(e transcript.Event, data []byte, nums ...uint64) (transcript.Event, error) {
 	e.Fuel = t.r.fuel.used()
-	e.Asked = t.asked(e.Op, data, nums)
-	if t.from != nil {
-		was, err := t.recorded(e)
-		if err == nil && t.does {
-			err = t.same(was, e)
+	e.Asked = t.hashRequest(e.Op, data, nums)
+	if t.replay != nil {
+		was, err := t.nextRecorded(e)
+		if err == nil && t.recomputes {
+			err = t.verify(was, e)
 		}
 		if err != nil {
-			return e, t.r.lose(err)
+			return e, t.r.abort(err)
 		}
 		e = was
 	}
 	t.last++
 	if err := t.w.Write(e); err != nil {
 		if errors.Is(err, transcript.ErrFull) {
-			t.r.stop(sandbox.OverLimit, err.Error()+": run the job without one")
+			t.r.stop(sandbox.OverLimit, err.Error()+": run the job without a transcript")
 			return e, errStopped
 		}
-		return e, t.r.lose(err)
+		return e, t.r.abort(err)
 	}
 	if e.Err != "" {
 		return e, recordedError(e.Err)
@@ -167,12 +166,12 @@ func (t *recorder) keep(e transcript.Event, data []byte, nums ...uint64) (transc
 	return e, nil
 }
 
-// recordedError is a refusal of the device's, as it was written.
+// A recordedError is a device error message taken from the transcript.
 type recordedError string
 
 func (a recordedError) Error() string { return string(a) }
 
-func (t *recorder) asked(op transcript.Op, data []byte, nums []uint64) (half [16]byte) {
+func (t *recorder) hashRequest(op transcript.Op, data []byte, nums []uint64) (half [16]byte) {
 	b := append(t.num[:0], byte(op))
 	for _, n := range nums {
 		b = binary.LittleEndian.AppendUint64(b, n)
@@ -184,50 +183,50 @@ func (t *recorder) asked(op transcript.Op, data []byte, nums []uint64) (half [16
 	return [16]byte(full[:16])
 }
 
-// recorded is the event that answers the same question in the transcript.
-func (t *recorder) recorded(e transcript.Event) (was transcript.Event, err error) {
-	was, err = t.from.Next()
+// nextRecorded reads the next event of the transcript and checks that it is for the same request as e.
+func (t *recorder) nextRecorded(e transcript.Event) (was transcript.Event, err error) {
+	was, err = t.replay.Next()
 	switch {
 	case errors.Is(err, io.EOF):
-		return was, fmt.Errorf("%w: event %d: the module asks for %s, the transcript has ended", errDiverged, t.last, e.Op)
+		return was, fmt.Errorf("%w: event %d: the module requests %s after the end of the transcript", errDiverged, t.last, e.Op)
 	case err != nil:
 		return was, fmt.Errorf("event %d: %w", t.last, err)
 	case was.Op != e.Op:
-		return was, fmt.Errorf("%w: event %d: the module asks for %s, recorded is %s", errDiverged, t.last, e.Op, was.Op)
+		return was, fmt.Errorf("%w: event %d: the module requests %s, but %s was recorded", errDiverged, t.last, e.Op, was.Op)
 	case was.Fuel != e.Fuel:
-		return was, fmt.Errorf("%w: event %d, %s: fuel %d, recorded is %d", errDiverged, t.last, e.Op, e.Fuel, was.Fuel)
+		return was, fmt.Errorf("%w: event %d, %s: fuel is %d, but %d was recorded", errDiverged, t.last, e.Op, e.Fuel, was.Fuel)
 	case was.Asked != e.Asked:
-		return was, fmt.Errorf("%w: event %d, %s: the module asks for something else than was recorded", errDiverged, t.last, e.Op)
+		return was, fmt.Errorf("%w: event %d, %s: the request differs from the recorded one", errDiverged, t.last, e.Op)
 	}
 	return was, nil
 }
 
-// same compares an answer that was recorded with the one that is given here.
-func (t *recorder) same(was, is transcript.Event) error {
-	lie := ""
+// verify compares the recorded result was with the recomputed result is.
+func (t *recorder) verify(was, is transcript.Event) error {
+	mismatch := ""
 	switch {
 	case is.Op == transcript.Alloc, is.Op == transcript.Load, is.Op == transcript.End:
-		return nil // memory may have been short there alone, and finish compares ends
+		return nil // allocations may fail on only one machine, and finish compares End events
 	case is.Err != "" && was.Err == "":
-		return again(errors.New(is.Err))
+		return recomputeError(errors.New(is.Err))
 	case is.Err == "" && was.Err != "":
-		lie = "the device is said to have refused what it takes here"
+		mismatch = "the recorded device call failed, but it succeeds here"
 	case is.Value == was.Value && bytes.Equal(is.Data, was.Data):
 		return nil
 	case is.Op == transcript.Input:
-		lie = "the input is said to have other bytes than it has"
+		mismatch = "the recorded input bytes differ from the actual input"
 	case is.Op == transcript.State:
-		lie = "the device's memory is said to have held something else than it does here"
+		mismatch = "the recorded hash of device memory differs from the recomputed one"
 	default:
-		lie = "the device is said to have answered something else than it gives here"
+		mismatch = "the recorded device result differs from the recomputed one"
 	}
-	return fmt.Errorf("%w: event %d: %s", errDiverged, t.last, lie)
+	return fmt.Errorf("%w: event %d: %s", errDiverged, t.last, mismatch)
 }
 
-// again says that this machine's device does not take what the other took.
-func again(err error) error { return fmt.Errorf("compute it again: %w", err) }
+// recomputeError wraps the error of a device call that fails here but succeeded in the recording.
+func recomputeError(err error) error { return fmt.Errorf("recompute: %w", err) }
 
-func refused(err error) string {
+func errorText(err error) string {
 	if err == nil {
 		return ""
 	}
@@ -237,46 +236,46 @@ func refused(err error) string {
 // Alloc implements Accelerator.
 func (t *recorder) Alloc(size uint64) (kernel.Buffer, error) {
 	e := transcript.Event{Op: transcript.Alloc}
-	if t.from == nil {
+	if t.replay == nil {
 		b, err := t.acc.Alloc(size)
-		e.Value, e.Err = uint64(b), refused(err)
+		e.Value, e.Err = uint64(b), errorText(err)
 	}
-	e, err := t.keep(e, nil, size)
-	if t.from != nil && err == nil {
-		_, err = t.acc.Alloc(size) // counts up to the same handle
-		err = t.follows(err)
+	e, err := t.record(e, nil, size)
+	if t.replay != nil && err == nil {
+		_, err = t.acc.Alloc(size) // allocate here too, so that handles stay in step
+		err = t.checkRecompute(err)
 	}
 	return kernel.Buffer(e.Value), err
 }
 
-// Load implements Accelerator. What is loaded isn't written down: its name stands for it,
-// and what kernels make of it is heard from Read.
+// Load implements Accelerator. The loaded data is not recorded: its name identifies it, and results computed from it
+// are recorded by Read.
 func (t *recorder) Load(name string, size uint64, fill func(off uint64, p []byte) error) (kernel.Buffer, error) {
 	e := transcript.Event{Op: transcript.Load}
-	if t.from == nil {
+	if t.replay == nil {
 		b, err := t.acc.Load(name, size, fill)
-		e.Value, e.Err = uint64(b), refused(err)
+		e.Value, e.Err = uint64(b), errorText(err)
 	}
-	e, err := t.keep(e, []byte(name), size)
-	if t.from != nil && err == nil {
-		if !t.does {
+	e, err := t.record(e, []byte(name), size)
+	if t.replay != nil && err == nil {
+		if !t.recomputes {
 			fill = func(uint64, []byte) error { return nil }
 		}
 		_, err = t.acc.Load(name, size, fill)
-		err = t.follows(err)
+		err = t.checkRecompute(err)
 	}
 	return kernel.Buffer(e.Value), err
 }
 
 // Free implements Accelerator.
 func (t *recorder) Free(b kernel.Buffer) error {
-	_, err := t.keep(transcript.Event{Op: transcript.Free, Err: refused(t.acc.Free(b))}, nil, uint64(b))
+	_, err := t.record(transcript.Event{Op: transcript.Free, Err: errorText(t.acc.Free(b))}, nil, uint64(b))
 	return err
 }
 
 // Write implements Accelerator.
 func (t *recorder) Write(b kernel.Buffer, off uint64, p []byte) error {
-	_, err := t.keep(transcript.Event{Op: transcript.Write, Err: refused(t.acc.Write(b, off, p))}, p, uint64(b), off)
+	_, err := t.record(transcript.Event{Op: transcript.Write, Err: errorText(t.acc.Write(b, off, p))}, p, uint64(b), off)
 	return err
 }
 
@@ -284,54 +283,54 @@ func (t *recorder) Write(b kernel.Buffer, off uint64, p []byte) error {
 func (t *recorder) Read(b kernel.Buffer, off uint64, p []byte) error {
 	e := transcript.Event{Op: transcript.Read}
 	if err := t.acc.Read(b, off, p); err != nil {
-		e.Err = refused(err)
+		e.Err = errorText(err)
 	} else {
 		e.Data = p
 	}
-	e, err := t.keep(e, nil, uint64(b), off, uint64(len(p)))
-	if t.from == nil || err != nil {
+	e, err := t.record(e, nil, uint64(b), off, uint64(len(p)))
+	if t.replay == nil || err != nil {
 		return err
 	}
-	return t.hand(p, e.Data, len(p))
+	return t.copyRecorded(p, e.Data, len(p))
 }
 
-// follows ends a replay whose own device computes and doesn't take what the other took.
-func (t *recorder) follows(err error) error {
-	if err == nil || !t.does {
+// checkRecompute aborts a recomputing replay if a device call fails that succeeded in the recording.
+func (t *recorder) checkRecompute(err error) error {
+	if err == nil || !t.recomputes {
 		return err
 	}
-	return t.r.lose(again(err))
+	return t.r.abort(recomputeError(err))
 }
 
-// hand copies what was recorded to p, where it was at least so many bytes.
-func (t *recorder) hand(p, data []byte, least int) error {
+// copyRecorded copies recorded data to p. It aborts the run unless data has between least and len(p) bytes.
+func (t *recorder) copyRecorded(p, data []byte, least int) error {
 	if len(data) < least || len(data) > len(p) {
-		return t.r.lose(fmt.Errorf("%w: event %d has %d bytes, the module asks for %d", transcript.ErrFormat, t.last-1, len(data), len(p)))
+		return t.r.abort(fmt.Errorf("%w: event %d has %d bytes, the module asks for %d", transcript.ErrFormat, t.last-1, len(data), len(p)))
 	}
 	copy(p, data)
 	return nil
 }
 
-// Submit implements Accelerator. The question is the guest's own bytes.
+// Submit implements Accelerator. The request hash covers the raw command bytes in guest memory.
 func (t *recorder) Submit(cmds []kernel.Command) (kernel.Event, error) {
 	e, before := transcript.Event{Op: transcript.Submit}, effort(t.acc.Spent())
-	if t.from == nil || t.does {
+	if t.replay == nil || t.recomputes {
 		ev, err := t.acc.Submit(cmds)
-		e.Value, e.Err = uint64(ev), refused(err)
+		e.Value, e.Err = uint64(ev), errorText(err)
 	}
-	e, err := t.keep(e, t.r.gpu.sent)
-	if t.from != nil && !t.does && err == nil {
-		_, err = t.acc.Submit(cmds) // counts what it costs
+	e, err := t.record(e, t.r.gpu.sent)
+	if t.replay != nil && !t.recomputes && err == nil {
+		_, err = t.acc.Submit(cmds) // only counts the cost
 	}
 	if err == nil {
-		err = t.segmented(before)
+		err = t.recordSegment(before)
 	}
 	return kernel.Event(e.Value), err
 }
 
 // Wait implements Accelerator.
 func (t *recorder) Wait(ctx context.Context, ev kernel.Event) error {
-	_, err := t.keep(transcript.Event{Op: transcript.Wait, Err: refused(t.acc.Wait(ctx, ev))}, nil, uint64(ev))
+	_, err := t.record(transcript.Event{Op: transcript.Wait, Err: errorText(t.acc.Wait(ctx, ev))}, nil, uint64(ev))
 	return err
 }
 
@@ -351,14 +350,14 @@ func (t *recorder) Close() error { return t.acc.Close() }
 
 // Open implements sandbox.Host.
 func (t *recorder) Open(name string) (io.ReaderAt, error) {
-	if t.from != nil && !t.does {
+	if t.replay != nil && !t.recomputes {
 		return recordedBlob{t, name, nil}, nil
 	}
 	at, err := t.Host.Open(name)
 	return recordedBlob{t, name, at}, err
 }
 
-// recordedBlob is a blob that is recorded or replayed.
+// A recordedBlob is a blob whose reads are recorded or replayed.
 type recordedBlob struct {
 	t    *recorder
 	name string
@@ -374,11 +373,11 @@ func (h recordedBlob) ReadAt(p []byte, off int64) (n int, err error) {
 		}
 		e.Data = p[:n]
 	}
-	if e, err = h.t.keep(e, []byte(h.name), uint64(off), uint64(len(p))); err != nil {
+	if e, err = h.t.record(e, []byte(h.name), uint64(off), uint64(len(p))); err != nil {
 		return 0, err
 	}
-	if h.t.from != nil {
-		if err := h.t.hand(p, e.Data, 0); err != nil {
+	if h.t.replay != nil {
+		if err := h.t.copyRecorded(p, e.Data, 0); err != nil {
 			return 0, err
 		}
 	}
@@ -391,7 +390,7 @@ func (h recordedBlob) ReadAt(p []byte, off int64) (n int, err error) {
 // Create implements sandbox.Host.
 func (t *recorder) Create(name string) (io.WriteCloser, error) {
 	w, err := t.Host.Create(name)
-	return summed{w, t, t.digest(name)}, err
+	return hashingWriter{w, t, t.digest(name)}, err
 }
 
 // Event implements sandbox.Host.
@@ -405,10 +404,10 @@ func (t *recorder) Event(e sandbox.Event) {
 func (t *recorder) digest(name string) *digest {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	d := t.left[name]
+	d := t.digests[name]
 	if d == nil {
 		d = &digest{sum: blake3.New(32, nil)}
-		t.left[name] = d
+		t.digests[name] = d
 	}
 	return d
 }
@@ -419,34 +418,34 @@ func (d *digest) Write(p []byte) (int, error) {
 	return d.sum.Write(p)
 }
 
-type summed struct {
+type hashingWriter struct {
 	io.WriteCloser
 	t *recorder
 	d *digest
 }
 
 // Write implements io.Writer.
-func (s summed) Write(p []byte) (int, error) {
+func (s hashingWriter) Write(p []byte) (int, error) {
 	_, _ = s.d.Write(p)
 	return s.WriteCloser.Write(p)
 }
 
-// finish writes what the run came to and ends the transcript.
+// finish writes the run's outcome and closes the transcript.
 func (t *recorder) finish(res sandbox.Result) error {
 	end, err := canonical.Marshal(t.ending(res))
 	if err != nil {
 		return err
 	}
-	e, err := t.keep(transcript.Event{Op: transcript.End, Data: end}, nil)
+	e, err := t.record(transcript.Event{Op: transcript.End, Data: end}, nil)
 	if err != nil {
 		return err
 	}
-	if t.from != nil {
-		if err := differs(e.Data, end); err != nil {
+	if t.replay != nil {
+		if err := compareEndings(e.Data, end); err != nil {
 			return err
 		}
-		if _, err := t.from.Next(); !errors.Is(err, io.EOF) {
-			return fmt.Errorf("%w: it goes on after its end", transcript.ErrFormat)
+		if _, err := t.replay.Next(); !errors.Is(err, io.EOF) {
+			return fmt.Errorf("%w: trailing data", transcript.ErrFormat)
 		}
 	}
 	return errors.Join(t.w.Flush(), t.out.Close())
@@ -457,15 +456,16 @@ func (t *recorder) ending(res sandbox.Result) sandbox.Ending {
 	x := sandbox.Ending{Exit: res.Exit, End: res.End, Fuel: u.Fuel, Work: u.Work, FLOP: u.FLOP, Bytes: u.Bytes, Memory: u.Memory, Metrics: res.Metrics}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, name := range slices.Sorted(maps.Keys(t.left)) {
-		d := t.left[name]
+	for _, name := range slices.Sorted(maps.Keys(t.digests)) {
+		d := t.digests[name]
 		x.Outputs = append(x.Outputs, sandbox.Output{Name: name, Size: d.size, Sum: [32]byte(d.sum.Sum(nil))})
 	}
 	return x
 }
 
-// differs says in what a replay came to something else than was recorded.
-func differs(recorded, replayed []byte) error {
+// compareEndings returns an error that describes how the replayed outcome differs from the recorded one, or nil if
+// they are equal.
+func compareEndings(recorded, replayed []byte) error {
 	if string(recorded) == string(replayed) {
 		return nil
 	}

@@ -14,10 +14,10 @@ import (
 	"idlemesh/sandbox/snapshot"
 )
 
-// restore brings a fresh instance, of which nothing has run yet, to where a snapshot was
-// taken. What was written until then is written again.
+// restore loads a snapshot into a new instance that has not run any code. Output from before the snapshot is written
+// again, so consumers need not know that the run started elsewhere.
 func (r *run) restore(ctx context.Context, m *module, g api.Module) error {
-	at, err := r.bare.Open(r.spec.Resume.Blob)
+	at, err := r.rawHost.Open(r.spec.Resume.Blob)
 	if err != nil {
 		return err
 	}
@@ -28,15 +28,15 @@ func (r *run) restore(ctx context.Context, m *module, g api.Module) error {
 	switch {
 	case s.Module != m.hash:
 		return fmt.Errorf("%w of this module, but of %x", snapshot.ErrFormat, s.Module)
-	case !r.adopt(s.Ran):
-		return fmt.Errorf("the snapshot was taken by %s, this is %s", s.Ran, r.eng.cfg.Ran)
+	case !r.adoptVersion(s.Ran):
+		return fmt.Errorf("the snapshot was taken by %s, but this node runs %s", s.Ran, r.eng.cfg.Ran)
 	case s.Guest > 0:
-		return fmt.Errorf("%w between two steps", snapshot.ErrFormat)
-	case m.bound != "":
-		return errors.New(m.bound)
+		return fmt.Errorf("%w: it is a guest checkpoint", snapshot.ErrFormat)
+	case m.noSnapshot != "":
+		return errors.New(m.noSnapshot)
 	}
 	r.fuel.resume(s.Fuel)
-	r.sys.slept, r.events.metrics, r.gpu.refusal, r.life.short, r.mem.asked = s.Slept, s.Metrics, s.Refusal, s.Short, s.Asked
+	r.sys.slept, r.events.metrics, r.gpu.lastError, r.life.limitHit, r.mem.failedSize = s.Slept, s.Metrics, s.Refusal, s.Short, s.Asked
 	if r.events.metrics == nil {
 		r.events.metrics = map[string]float64{}
 	}
@@ -44,11 +44,11 @@ func (r *run) restore(ctx context.Context, m *module, g api.Module) error {
 	if err := r.sys.random.UnmarshalBinary(s.Random); err != nil {
 		return err
 	}
-	if err := r.refill(ctx, in, g, s); err != nil {
+	if err := r.restoreContents(ctx, in, g, s); err != nil {
 		return err
 	}
-	r.sys.moved = 0 // it was paid before
-	r.fuel.used()   // which usage goes by
+	r.sys.moved = 0 // already charged in the earlier run
+	r.fuel.used()   // refreshes the value that usage reads
 	r.task.before = r.usage()
 	if r.task.save != nil {
 		r.task.save.next = r.busy() + r.task.save.every
@@ -56,22 +56,23 @@ func (r *run) restore(ctx context.Context, m *module, g api.Module) error {
 	return in.End()
 }
 
-// refill restores what has contents, in their order.
-func (r *run) refill(ctx context.Context, in *snapshot.Reader, g api.Module, s snapshot.State) error {
+// restoreContents restores memory, streams, files and device buffers, in snapshot order.
+func (r *run) restoreContents(ctx context.Context, in *snapshot.Reader, g api.Module, s snapshot.State) error {
 	if err := r.grow(g, s.Memory); err != nil {
 		return err
 	}
-	files, byInode, err := r.sys.fs.relist(s.Files, s.Inode)
+	files, byInode, err := r.sys.fs.restoreTree(s.Files, s.Inode)
 	if err == nil && r.sys.fs.legacy == nil {
 		err = r.sys.fs.restoreDescriptors(s.Open, byInode)
 	} else if err == nil {
-		err = r.sys.fs.legacy.reopen(ctx, g, s.Open, byInode) // it uses the memory
+		// overwrites guest memory, so it must come before restoreMemory
+		err = r.sys.fs.legacy.reopen(ctx, g, s.Open, byInode)
 	}
 	if err == nil {
-		err = r.refillMemory(in, g, s)
+		err = r.restoreMemory(in, g, s)
 	}
 	if err == nil {
-		err = r.rewrite(in, s)
+		err = r.restoreOutputs(in, s)
 	}
 	for i, n := range files {
 		if err == nil {
@@ -80,7 +81,7 @@ func (r *run) refill(ctx context.Context, in *snapshot.Reader, g api.Module, s s
 		}
 	}
 	if err == nil {
-		err = r.sys.fs.cache.refill(r.bare, s.Cached)
+		err = r.sys.fs.cache.refill(r.rawHost, s.Cached)
 	}
 	if err == nil && s.Device != nil {
 		err = r.restoreDevice(in, *s.Device)
@@ -97,12 +98,12 @@ func (r *run) grow(g api.Module, size uint64) error {
 		return fmt.Errorf("%w: %d bytes of memory", snapshot.ErrFormat, size)
 	}
 	if _, ok := mem.Grow(uint32((size - r.mem.held()) / page)); !ok {
-		return errors.New(r.mem.refusal())
+		return errors.New(r.mem.growError())
 	}
 	return nil
 }
 
-func (r *run) refillMemory(in *snapshot.Reader, g api.Module, s snapshot.State) error {
+func (r *run) restoreMemory(in *snapshot.Reader, g api.Module, s snapshot.State) error {
 	if s.Memory > 0 {
 		b, ok := g.Memory().Read(0, uint32(s.Memory))
 		if !ok {
@@ -120,13 +121,13 @@ func (r *run) refillMemory(in *snapshot.Reader, g api.Module, s snapshot.State) 
 		i++
 	}
 	if i != len(s.Globals) {
-		return fmt.Errorf("%w: it has %d globals, the module %d", snapshot.ErrFormat, len(s.Globals), i)
+		return fmt.Errorf("%w: it has %d globals, but the module has %d", snapshot.ErrFormat, len(s.Globals), i)
 	}
 	return nil
 }
 
-// rewrite writes again what the run had written to its streams and its log.
-func (r *run) rewrite(in *snapshot.Reader, s snapshot.State) error {
+// restoreOutputs writes the streams and log lines from before the snapshot again.
+func (r *run) restoreOutputs(in *snapshot.Reader, s snapshot.State) error {
 	total := uint64(0)
 	for _, x := range s.Streams {
 		if total += x.Size; x.Size > maxKept || total > maxKept {
@@ -145,7 +146,7 @@ func (r *run) rewrite(in *snapshot.Reader, s snapshot.State) error {
 		case x.Name == sandbox.Transcript && r.recorder != nil:
 			err = r.recorder.resume(b)
 		default:
-			err = fmt.Errorf("%w: a stream %.20q", snapshot.ErrFormat, x.Name)
+			err = fmt.Errorf("%w: unknown stream %.20q", snapshot.ErrFormat, x.Name)
 		}
 		if err != nil {
 			return err
@@ -156,33 +157,33 @@ func (r *run) rewrite(in *snapshot.Reader, s snapshot.State) error {
 	}
 	for _, l := range s.Log {
 		r.events.log.lines, r.events.log.bytes = r.events.log.lines+1, r.events.log.bytes+len(l.Text)
-		r.events.log.say(sandbox.Level(l.Level), l.Text)
+		r.events.log.emit(sandbox.Level(l.Level), l.Text)
 	}
 	r.events.log.full = s.Full
 	return nil
 }
 
-// restoreDevice gives the run its buffers back.
+// restoreDevice recreates the run's device buffers and their contents.
 func (r *run) restoreDevice(in *snapshot.Reader, h kernel.Held) error {
 	r.openDevice()
 	err := r.device().Restore(h, func(name string, off uint64, p []byte) error {
 		var x sandbox.Input
-		if _, err := fmt.Sscanf(name, loaded, &x.Blob, &x.Offset, &x.Size); err != nil {
+		if _, err := fmt.Sscanf(name, loadedNameFormat, &x.Blob, &x.Offset, &x.Size); err != nil {
 			return fmt.Errorf("%w: a buffer %.60q: %w", snapshot.ErrFormat, name, err)
 		}
-		from, err := r.bare.Open(x.Blob)
+		from, err := r.rawHost.Open(x.Blob)
 		if err == nil {
-			err = full(from, p, x.Offset+int64(off))
+			err = readFull(from, p, x.Offset+int64(off))
 		}
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	buf := make([]byte, piece)
-	return eachPiece(h, func(b kernel.Buffer, off, n uint64) error {
-		some, err := in.Read(buf[:n])
-		if err == nil && some {
+	buf := make([]byte, copyChunk)
+	return eachChunk(h, func(b kernel.Buffer, off, n uint64) error {
+		nonZero, err := in.Read(buf[:n])
+		if err == nil && nonZero {
 			err = r.device().Write(b, off, buf[:n])
 		}
 		return err

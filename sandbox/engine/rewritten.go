@@ -10,9 +10,9 @@ import (
 	"idlemesh/sandbox/wasmbin"
 )
 
-// rewritten returns a module as it is compiled: scanned, and changed to be metered. What
-// a folder for compiled modules has of an earlier run is used again: whoever can write
-// there can run machine code anyway. The error is a badModule.
+// rewritten returns the module validated and instrumented for metering. The result is cached in Config.Dir because
+// rewriting takes as long as loading machine code. Trusting the cache adds no risk, since write access to Dir already
+// allows running machine code. The error is a badModule.
 func (e *Engine) rewritten(wasm []byte, hash [32]byte) ([]byte, error) {
 	path := filepath.Join(e.cfg.Dir, fmt.Sprintf("%x.v%d", hash, wasmbin.Version))
 	if e.cfg.Dir != "" {
@@ -25,12 +25,12 @@ func (e *Engine) rewritten(wasm []byte, hash [32]byte) ([]byte, error) {
 		return nil, badModule{err}
 	}
 	if e.cfg.Dir != "" {
-		_ = writeSummed(path, b) // the next process will do the work again
+		_ = writeSummed(path, b) // on failure, the next process rewrites the module again
 	}
 	return b, nil
 }
 
-// readSummed reads what writeSummed wrote, if all of it is there.
+// readSummed reads a file written by writeSummed and reports whether its checksum matches.
 func readSummed(path string) ([]byte, bool) {
 	b, err := os.ReadFile(path)
 	if err != nil || len(b) < sha256.Size {
@@ -40,7 +40,7 @@ func readSummed(path string) ([]byte, bool) {
 	return b[sha256.Size:], [sha256.Size]byte(b) == sum
 }
 
-// writeSummed writes b after its sum, in one step.
+// writeSummed atomically writes b, prefixed with its SHA-256 checksum.
 func writeSummed(path string, b []byte) error {
 	f, err := os.CreateTemp(filepath.Dir(path), ".rewritten-*")
 	if err != nil {

@@ -18,10 +18,10 @@ import (
 	"idlemesh/sandbox/wasmbin"
 )
 
-// errLater is why a run cannot be saved just now. After another step it may be.
-var errLater = errors.New("not between these two steps")
+// errLater means that the run cannot be snapshotted now but may be after a later step.
+var errLater = errors.New("cannot take a snapshot at this step")
 
-// takeSnapshot writes a snapshot, or says once why there will be none.
+// takeSnapshot writes a snapshot. If snapshots are impossible for this run, it reports the reason once.
 func (r *run) takeSnapshot(ctx context.Context, m *module, g api.Module) error {
 	s := r.task.save
 	err := error(nil)
@@ -32,18 +32,18 @@ func (r *run) takeSnapshot(ctx context.Context, m *module, g api.Module) error {
 	case errors.Is(err, errLater):
 		return nil
 	case errors.Is(err, snapshot.ErrFull):
-		s.never(err.Error())
+		s.disable(err.Error())
 	case err != nil:
-		return r.lose(err)
+		return r.abort(err)
 	}
 	if s.why != "" {
-		s.told = true
-		r.bare.Event(sandbox.Event{Kind: sandbox.Saved, Text: s.why})
+		s.reported = true
+		r.rawHost.Event(sandbox.Event{Kind: sandbox.Saved, Text: s.why})
 		return nil
 	}
 	s.next = r.busy() + s.every
 	used := r.usage()
-	r.bare.Event(sandbox.Event{Kind: sandbox.Saved, Used: &used})
+	r.rawHost.Event(sandbox.Event{Kind: sandbox.Saved, Used: &used})
 	return nil
 }
 
@@ -57,7 +57,7 @@ func (r *run) writeSnapshot(ctx context.Context, m *module, g api.Module) error 
 	if err != nil {
 		return err
 	}
-	out, err := r.bare.Create(sandbox.Snapshot)
+	out, err := r.rawHost.Create(sandbox.Snapshot)
 	if err != nil {
 		return err
 	}
@@ -71,11 +71,11 @@ func (r *run) writeSnapshot(ctx context.Context, m *module, g api.Module) error 
 	return errors.Join(err, out.Close())
 }
 
-// state is all of the run but contents; those of files lie in the nodes, in the State's order.
+// state returns the snapshot State, and the nodes that hold the file contents in the order of State.Files.
 func (r *run) state(ctx context.Context, m *module, g api.Module) (s snapshot.State, files []*node, err error) {
 	s = snapshot.State{Ran: r.ran(), Module: m.hash, Fuel: r.fuel.used(), Slept: r.sys.slept, Globals: globals(g), Log: r.task.save.log, Full: r.events.log.full,
-		Metrics: r.events.metrics, Refusal: r.gpu.refusal, Asked: r.mem.asked, Inode: r.sys.fs.next}
-	if r.recorder != nil { // what is read again would be recorded twice
+		Metrics: r.events.metrics, Refusal: r.gpu.lastError, Asked: r.mem.failedSize, Inode: r.sys.fs.next}
+	if r.recorder != nil { // rereading cached blocks would add extra events to the transcript
 		s.Cached = r.sys.fs.cache.parts()
 	}
 	if s.Random, err = r.sys.random.MarshalBinary(); err != nil {
@@ -89,24 +89,24 @@ func (r *run) state(ctx context.Context, m *module, g api.Module) (s snapshot.St
 	for _, name := range slices.Sorted(maps.Keys(r.task.save.streams)) {
 		s.Streams = append(s.Streams, snapshot.Stream{Name: name, Size: uint64(len(r.task.save.streams[name]))})
 	}
-	var nameless []*node
+	var unlinked []*node
 	if r.sys.fs.legacy == nil {
-		s.Open, nameless = r.sys.fs.saveDescriptors()
-	} else if s.Open, nameless, err = r.sys.fs.legacy.descriptors(ctx, g); err != nil {
+		s.Open, unlinked = r.sys.fs.saveDescriptors()
+	} else if s.Open, unlinked, err = r.sys.fs.legacy.descriptors(ctx, g); err != nil {
 		return s, nil, err
 	}
-	s.Files, files = r.sys.fs.list(nameless)
+	s.Files, files = r.sys.fs.list(unlinked)
 	if r.life.acc != nil {
 		held := r.device().Save()
 		s.Device = &held
 	}
 	r.life.mu.Lock()
 	defer r.life.mu.Unlock()
-	s.Short = r.life.short
+	s.Short = r.life.limitHit
 	return s, files, nil
 }
 
-// device is the run's, without what writes down what is heard from it.
+// device returns the run's Accelerator without the recorder around it.
 func (r *run) device() Accelerator {
 	if r.recorder != nil {
 		return r.recorder.acc
@@ -126,7 +126,7 @@ func eachGlobal(g api.Module) func(func(api.MutableGlobal) bool) {
 	return func(yield func(api.MutableGlobal) bool) {
 		in, ok := g.(experimental.InternalModule)
 		if !ok {
-			panic("wazero shows no globals")
+			panic("wazero does not expose module globals")
 		}
 		for i := range in.NumGlobal() {
 			if x, ok := g.ExportedGlobal(fmt.Sprint(wasmbin.GlobalPrefix, i)).(api.MutableGlobal); ok && !yield(x) {
@@ -136,8 +136,8 @@ func eachGlobal(g api.Module) func(func(api.MutableGlobal) bool) {
 	}
 }
 
-// piece is how much of files and device buffers is in memory on its way.
-const piece = 1 << 20
+// copyChunk is the buffer size in bytes for copying device buffers.
+const copyChunk = 1 << 20
 
 func (r *run) writeContents(w io.Writer, g api.Module, s snapshot.State, files []*node) error {
 	if s.Memory > 0 {
@@ -162,8 +162,8 @@ func (r *run) writeContents(w io.Writer, g api.Module, s snapshot.State, files [
 	if s.Device == nil {
 		return nil
 	}
-	buf := make([]byte, piece)
-	return eachPiece(*s.Device, func(b kernel.Buffer, off, n uint64) error {
+	buf := make([]byte, copyChunk)
+	return eachChunk(*s.Device, func(b kernel.Buffer, off, n uint64) error {
 		err := r.device().Read(b, off, buf[:n])
 		if err == nil {
 			_, err = w.Write(buf[:n])
@@ -172,11 +172,11 @@ func (r *run) writeContents(w io.Writer, g api.Module, s snapshot.State, files [
 	})
 }
 
-// eachPiece calls f for the pieces of every buffer that the run may write.
-func eachPiece(h kernel.Held, f func(b kernel.Buffer, off, n uint64) error) error {
+// eachChunk calls f for each chunk of every writable device buffer.
+func eachChunk(h kernel.Held, f func(b kernel.Buffer, off, n uint64) error) error {
 	for _, b := range h.Buffers {
-		for off := uint64(0); off < b.Size && b.Loaded == ""; off += piece {
-			if err := f(b.Handle, off, min(piece, b.Size-off)); err != nil {
+		for off := uint64(0); off < b.Size && b.Loaded == ""; off += copyChunk {
+			if err := f(b.Handle, off, min(copyChunk, b.Size-off)); err != nil {
 				return err
 			}
 		}

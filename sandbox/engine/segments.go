@@ -9,34 +9,34 @@ import (
 	"idlemesh/sandbox/transcript"
 )
 
-// A transcript also sums up, after each segment of a run, what its memory on a processor holds. Who
-// computes the run again comes to the same sums, or finds the first segment that does not: also where
-// nobody has run kernels that were billed, because the module never reads what they make.
+// On the CPU backend, a transcript also records a hash of device memory after each segment of a run. A verifier that
+// recomputes the run gets the same hashes or finds the first segment that differs. This also catches a provider that
+// bills for kernels without running them when the module never reads their results.
 
 const (
-	// segment is what a processor does in about a second, in bytes that kernels read and write.
+	// segment is about one second of CPU work, measured in bytes that kernels read and write.
 	segment = 10_000_000_000
-	// perByte is how many FLOP take as long as one byte.
-	perByte = 8
-	// price is fifty times what it costs to sum up a byte, so that sums take a fiftieth of the time at most.
-	price = 250
+	// flopPerByte is the number of FLOP that take as long as moving one byte.
+	flopPerByte = 8
+	// hashCost is fifty times the effort of hashing one byte, so that hashing takes at most 2% of the time.
+	hashCost = 250
 )
 
-// effort is what a run has had from a processor, in bytes.
-func effort(s kernel.Spent) uint64 { return s.Bytes + s.FLOP/perByte }
+// effort converts kernel usage to a single figure, in bytes.
+func effort(s kernel.Spent) uint64 { return s.Bytes + s.FLOP/flopPerByte }
 
-// ends reports whether a segment ends between two efforts of a run that holds so many bytes. Nothing
-// else counts, so a run that was resumed has the same segments.
-func ends(before, after, held uint64) bool {
+// crossesSegment reports whether a segment boundary lies between the efforts before and after, for a run with held
+// bytes of writable buffers. It depends on nothing else, so a resumed run has the same segments.
+func crossesSegment(before, after, held uint64) bool {
 	every := uint64(segment)
-	for every/price < held {
+	for every/hashCost < held {
 		every *= 2
 	}
 	return before/every != after/every
 }
 
-// segmented writes a sum down where a segment has ended since that effort.
-func (t *recorder) segmented(before uint64) error {
+// recordSegment records a hash of device memory if a segment has ended since the effort was before.
+func (t *recorder) recordSegment(before uint64) error {
 	after := effort(t.acc.Spent())
 	if before/segment == after/segment || !t.r.gpu.info.OnProcessor() {
 		return nil
@@ -47,22 +47,22 @@ func (t *recorder) segmented(before uint64) error {
 			held += b.Size
 		}
 	}
-	if !ends(before, after, held) {
+	if !crossesSegment(before, after, held) {
 		return nil
 	}
 	e := transcript.Event{Op: transcript.State}
-	if t.from == nil || t.does {
+	if t.replay == nil || t.recomputes {
 		sum, err := t.sum(all)
 		if err != nil {
-			return t.r.lose(fmt.Errorf("sum up the device's memory: %w", err))
+			return t.r.abort(fmt.Errorf("hash device memory: %w", err))
 		}
 		e.Data = sum
 	}
-	_, err := t.keep(e, nil, after)
+	_, err := t.record(e, nil, after)
 	return err
 }
 
-// sum returns BLAKE3 of the list of buffers, as CBOR, and of what those hold that the run may write.
+// sum returns the BLAKE3 hash of the CBOR-encoded buffer list followed by the contents of the writable buffers.
 func (t *recorder) sum(all []kernel.HeldBuffer) ([]byte, error) {
 	list, err := canonical.Marshal(all)
 	if err != nil {
@@ -70,8 +70,8 @@ func (t *recorder) sum(all []kernel.HeldBuffer) ([]byte, error) {
 	}
 	h := blake3.New(32, nil)
 	h.Write(list)
-	buf := make([]byte, piece)
-	err = eachPiece(kernel.Held{Buffers: all}, func(b kernel.Buffer, off, n uint64) error {
+	buf := make([]byte, copyChunk)
+	err = eachChunk(kernel.Held{Buffers: all}, func(b kernel.Buffer, off, n uint64) error {
 		err := t.acc.Read(b, off, buf[:n])
 		h.Write(buf[:n])
 		return err

@@ -9,7 +9,9 @@ import (
 	"idlemesh/sandbox/transcript"
 )
 
-// nextRequest waits for what a service is asked. It comes from outside, so transcripts have it.
+// nextRequest waits for the next service request and copies it to the guest. Requests are external input, so they are
+// recorded in the transcript. Because the guest pulls its requests, a service is an ordinary WASI command in any
+// language.
 func nextRequest(_ context.Context, r *run, mem api.Memory, s []uint64) {
 	if r.task.request == nil && !r.receive() {
 		s[0] = api.EncodeI32(-1)
@@ -20,33 +22,33 @@ func nextRequest(_ context.Context, r *run, mem api.Memory, s []uint64) {
 		s[0] = n
 		return
 	}
-	r.sys.moved += answer(mem, s[0], s[1], r.task.request)
+	r.sys.moved += copyToGuest(mem, s[0], s[1], r.task.request)
 	s[0], r.task.request = n, nil
 }
 
-// receive gets the next request, or reports that there can be none.
+// receive fetches the next request. It returns false if the run cannot receive requests.
 func (r *run) receive() bool {
-	replayed := r.recorder != nil && r.recorder.from != nil
+	replayed := r.recorder != nil && r.recorder.replay != nil
 	if r.control == nil && !replayed {
 		return false
 	}
 	var b []byte
 	if !replayed {
 		b, _ = r.control.Next(r.life.ctx)
-		r.checkpoint() // the run may have been stopped meanwhile
+		r.exitIfStopped() // the run may have been stopped meanwhile
 	}
 	if r.recorder != nil {
-		e, err := r.recorder.keep(transcript.Event{Op: transcript.Request, Data: b}, nil)
+		e, err := r.recorder.record(transcript.Event{Op: transcript.Request, Data: b}, nil)
 		if err != nil {
 			return false
 		}
 		b = e.Data
 	}
-	r.task.request = append([]byte{}, b...) // an empty request is one
+	r.task.request = append([]byte{}, b...) // non-nil even for an empty request
 	return true
 }
 
-// respond answers it.
+// respond sends the guest's response to the current request.
 func respond(_ context.Context, r *run, mem api.Memory, s []uint64) {
 	b, err := span(mem, s[0], s[1])
 	if err != nil {
@@ -55,9 +57,9 @@ func respond(_ context.Context, r *run, mem api.Memory, s []uint64) {
 	b = b[:min(len(b), sandbox.MaxRequest)]
 	r.sys.moved += uint64(len(b))
 	if r.recorder != nil {
-		_, _ = r.recorder.keep(transcript.Event{Op: transcript.Respond}, b) // its failure ends the run
+		_, _ = r.recorder.record(transcript.Event{Op: transcript.Respond}, b) // a failure stops the run
 	}
-	if r.control != nil && (r.recorder == nil || r.recorder.from == nil) {
+	if r.control != nil && (r.recorder == nil || r.recorder.replay == nil) {
 		r.control.Answer(b)
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"idlemesh/sandbox/snapshot"
 )
 
-// initialize calls what a library for WASI has in the place of a _start.
+// initialize calls _initialize, which a WASI reactor module exports instead of _start.
 func (r *run) initialize(ctx context.Context, g api.Module) error {
 	f := g.ExportedFunction("_initialize")
 	if f == nil {
@@ -26,8 +26,8 @@ func (r *run) initialize(ctx context.Context, g api.Module) error {
 	return resetDepth(g)
 }
 
-// steps calls the guest's step until that says that there is no more to do. Between two of
-// them nothing of the guest is on a stack, so all that it is can be saved.
+// steps calls the guest's step export until it returns zero. Between steps the guest has no call stack, so its whole
+// state can be snapshotted.
 func (r *run) steps(ctx context.Context, m *module, g api.Module) error {
 	step := g.ExportedFunction("step")
 	for {
@@ -36,21 +36,21 @@ func (r *run) steps(ctx context.Context, m *module, g api.Module) error {
 		if err != nil || uint32(more[0]) == 0 {
 			return err
 		}
-		if err := r.between(ctx, m, g, time.Since(began)); err != nil {
+		if err := r.betweenSteps(ctx, m, g, time.Since(began)); err != nil {
 			return err
 		}
 	}
 }
 
-// between does what falls due between two steps. A step may be so short that it never asks
-// for fuel by itself; the last took so long.
-func (r *run) between(ctx context.Context, m *module, g api.Module, took time.Duration) error {
+// betweenSteps refuels the guest and takes a snapshot if one is due. Refuelling is needed here because a very short
+// step may never check its fuel. took is the duration of the last step.
+func (r *run) betweenSteps(ctx context.Context, m *module, g api.Module, took time.Duration) error {
 	r.fuel.take(sandbox.EachFuel)
 	short := int64(r.fuel.left.Get()) < 0
 	if short && r.control != nil {
 		r.control.Wait(r.life.ctx)
 	}
-	if r.due() {
+	if r.shouldStop() {
 		return sys.NewExitError(stoppedCode)
 	}
 	if short {
@@ -59,8 +59,8 @@ func (r *run) between(ctx context.Context, m *module, g api.Module, took time.Du
 	if err := resetDepth(g); err != nil {
 		return err
 	}
-	by := r.leaves()
-	last := !by.IsZero() && r.task.save != nil && r.task.save.why == "" && time.Until(by) < 2*took+lastSaveMargin
+	deadline := r.preemptDeadline()
+	last := !deadline.IsZero() && r.task.save != nil && r.task.save.why == "" && time.Until(deadline) < 2*took+lastSaveMargin
 	if !last && !r.task.save.due(r) {
 		return nil
 	}
@@ -68,50 +68,50 @@ func (r *run) between(ctx context.Context, m *module, g api.Module, took time.Du
 	if err := r.takeSnapshot(ctx, m, g); err != nil || !last || r.task.save.next == was {
 		return err
 	}
-	return r.lose(errLeft)
+	return r.abort(errPreempted)
 }
 
-// lastSaveMargin is how long before it has to be gone a run is saved for the last time, beside the
-// time that two steps may take.
+// lastSaveMargin is how long before the preemption deadline the final snapshot is taken, in addition to the duration
+// of two steps.
 const lastSaveMargin = 5 * time.Second
 
-// errLeft ends a run that another node goes on with.
-var errLeft = errors.New("it has left this node, and was saved before")
+// errPreempted ends a run that was snapshotted so that another node can continue it.
+var errPreempted = errors.New("the run was preempted after saving a snapshot")
 
-// A saver keeps what snapshots need and a run would forget: all that it has written. Its
-// methods do nothing on nil.
+// A saver schedules snapshots and retains the output written so far, which snapshots must include. The methods that a
+// run calls unconditionally do nothing on a nil saver.
 type saver struct {
-	every uint64 // nanoseconds that the run is busy between two snapshots
-	next  uint64
-	why   string // there can be none; empty while there can
-	told  bool
+	every    uint64 // busy time between snapshots, in nanoseconds
+	next     uint64
+	why      string // why snapshots are disabled; empty if they are enabled
+	reported bool
 
-	room    int // bytes that may still be kept
-	streams map[string][]byte
-	log     []snapshot.Line
+	remaining int // bytes of output that may still be retained
+	streams   map[string][]byte
+	log       []snapshot.Line
 }
 
-// maxKept bounds what a run may have written that is still to be saved, in bytes.
+// maxKept bounds the stream output retained for snapshots, and the size of a guest checkpoint, in bytes.
 const maxKept = 64 << 20
 
 func (r *run) saver(m *module) *saver {
 	if !m.steps || r.spec.Every == 0 || r.spec.Replay.Size > 0 {
 		return nil
 	}
-	why := m.bound
+	why := m.noSnapshot
 	if len(r.spec.Secrets) > 0 {
-		why = "its memory may hold secrets, which no disk may"
+		why = "its memory may contain secrets, which must not be written to disk"
 	}
-	// The first comes early: until then all would be lost.
-	return &saver{every: r.spec.Every, next: r.spec.Every / 4, why: why, room: maxKept, streams: map[string][]byte{}}
+	// Take the first snapshot early, because a failure before it loses all progress.
+	return &saver{every: r.spec.Every, next: r.spec.Every / 4, why: why, remaining: maxKept, streams: map[string][]byte{}}
 }
 
-func (s *saver) keep(name string, p []byte) {
+func (s *saver) retain(name string, p []byte) {
 	if s == nil || s.why != "" {
 		return
 	}
-	if s.room -= len(p); s.room < 0 {
-		s.never(fmt.Sprintf("the run has written more than %d MiB to its streams", maxKept>>20))
+	if s.remaining -= len(p); s.remaining < 0 {
+		s.disable(fmt.Sprintf("the run has written more than %d MiB to its streams", maxKept>>20))
 		return
 	}
 	s.streams[name] = append(s.streams[name], p...)
@@ -123,37 +123,37 @@ func (s *saver) line(level sandbox.Level, text string) {
 	}
 }
 
-// never ends the saving for good.
-func (s *saver) never(why string) { s.why, s.streams, s.log = why, nil, nil }
+// disable turns snapshots off for the rest of the run.
+func (s *saver) disable(why string) { s.why, s.streams, s.log = why, nil, nil }
 
-// tee keeps what goes to a transcript.
+// tee wraps the transcript writer w so that its data is also retained for snapshots.
 func (s *saver) tee(w io.WriteCloser) io.WriteCloser {
 	if s == nil {
 		return w
 	}
-	return kept{w, s}
+	return teeWriter{w, s}
 }
 
-type kept struct {
+type teeWriter struct {
 	io.WriteCloser
 	s *saver
 }
 
 // Write implements io.Writer.
-func (k kept) Write(p []byte) (int, error) {
-	k.s.keep(sandbox.Transcript, p)
+func (k teeWriter) Write(p []byte) (int, error) {
+	k.s.retain(sandbox.Transcript, p)
 	return k.WriteCloser.Write(p)
 }
 
 // due reports whether it is time for a snapshot.
 func (s *saver) due(r *run) bool {
-	if s == nil || s.told {
+	if s == nil || s.reported {
 		return false
 	}
 	return r.busy() >= s.next || s.why != ""
 }
 
-// busy is how long the run has worked, in nanoseconds: a unit of fuel takes about one.
+// busy returns the run's working time in nanoseconds, counting one nanosecond per unit of fuel.
 func (r *run) busy() uint64 {
 	n := r.fuel.used()
 	if r.life.acc != nil {

@@ -13,8 +13,8 @@ import (
 // maxSubscriptions bounds poll_oneoff.
 const maxSubscriptions = 4096
 
-// linkWASI makes WASI preview 1 of our calls and wazero's, each wrapped: it costs fuel, a
-// stopped run ends there, and arguments that memory is allocated by are checked.
+// linkWASI instantiates WASI preview 1 from this package's calls and wazero's. Each function is wrapped to charge
+// fuel, unwind a stopped run and check the arguments that determine allocation sizes.
 func (e *Engine) linkWASI(ctx context.Context) error {
 	compiled, err := wasi_snapshot_preview1.NewBuilder(e.rt).Compile(ctx)
 	if err != nil {
@@ -39,7 +39,7 @@ func wrapWASI(name string, body api.GoModuleFunction) api.GoModuleFunc {
 	refuse, own := wasiChecks[name], calls[name]
 	return func(ctx context.Context, m api.Module, stack []uint64) {
 		r := runOf(ctx)
-		r.charge(sandbox.WASIFuel + r.extra(name, stack))
+		r.charge(sandbox.WASIFuel + r.argumentFuel(name, stack))
 		if refuse != nil {
 			if errno := refuse(stack); errno != 0 {
 				stack[0] = errno
@@ -59,8 +59,9 @@ func wrapWASI(name string, body api.GoModuleFunction) api.GoModuleFunc {
 	}
 }
 
-// extra is what a call of WASI costs by its arguments, beside what it moves.
-func (r *run) extra(name string, s []uint64) uint64 {
+// argumentFuel returns the fuel that a WASI call costs because of its arguments, excluding the bytes that it
+// transfers.
+func (r *run) argumentFuel(name string, s []uint64) uint64 {
 	switch name {
 	case "args_get", "environ_get":
 		return r.argBytes() / sandbox.BytesPerFuel
@@ -72,7 +73,7 @@ func (r *run) extra(name string, s []uint64) uint64 {
 	return 0
 }
 
-// argBytes is how long arguments and environment are.
+// argBytes returns the total size of the arguments and the environment.
 func (r *run) argBytes() (n uint64) {
 	for _, a := range r.spec.Args {
 		n += uint64(len(a)) + 1
@@ -83,19 +84,19 @@ func (r *run) argBytes() (n uint64) {
 	return n
 }
 
-// maxVectors bounds the parts that one read or write is made of.
+// maxVectors is the maximum number of iovecs in one read or write.
 const maxVectors = 1024
 
-func manyVectors(s []uint64) uint64 {
+func checkVectorCount(s []uint64) uint64 {
 	if uint32(s[2]) > maxVectors {
 		return errnoINVAL
 	}
 	return 0
 }
 
-// wasiChecks refuse what would make a call allocate or multiply without bound.
+// wasiChecks reject arguments that would cause an unbounded allocation or an integer overflow.
 var wasiChecks = map[string]func(stack []uint64) (errno uint64){
-	"fd_read": manyVectors, "fd_write": manyVectors, "fd_pread": manyVectors, "fd_pwrite": manyVectors,
+	"fd_read": checkVectorCount, "fd_write": checkVectorCount, "fd_pread": checkVectorCount, "fd_pwrite": checkVectorCount,
 	"poll_oneoff": func(s []uint64) uint64 {
 		if uint32(s[2]) > maxSubscriptions {
 			return errnoINVAL
@@ -112,5 +113,5 @@ func runOf(ctx context.Context) *run {
 	return r
 }
 
-// stoppedCode is never seen: a stopped run has its own reason.
+// stoppedCode is a placeholder exit code. It is never reported, because a stopped run has its own end reason.
 const stoppedCode = 1

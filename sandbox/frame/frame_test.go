@@ -16,7 +16,7 @@ import (
 	"idlemesh/sandbox/frame"
 )
 
-// rw joins what is read and what is written.
+// rw combines a Reader and a Writer into an io.ReadWriteCloser.
 type rw struct {
 	io.Reader
 	io.Writer
@@ -70,14 +70,14 @@ func TestReceiveRefuses(t *testing.T) {
 		err error
 	}{
 		"nothing":              {nil, io.EOF},
-		"half a head":          {[]byte{0, 0}, io.ErrUnexpectedEOF},
+		"truncated header":     {[]byte{0, 0}, io.ErrUnexpectedEOF},
 		"no body":              {raw(byte(frame.TypeBind), 5, nil), io.ErrUnexpectedEOF},
 		"half a body":          {raw(byte(frame.TypeStart), 5<<20, make([]byte, 1<<20)), io.ErrUnexpectedEOF},
 		"type zero":            {raw(0, 0, nil), frame.ErrFrame},
 		"unknown type":         {raw(200, 0, nil), frame.ErrFrame},
 		"more than 16 MiB":     {raw(byte(frame.TypeStart), frame.Max+1, nil), frame.ErrFrame},
 		"4 GiB":                {raw(byte(frame.TypeWrite), 1<<32-1, nil), frame.ErrFrame},
-		"a large small frame":  {raw(byte(frame.TypeCredit), 64, nil), frame.ErrFrame},
+		"oversized credit":     {raw(byte(frame.TypeCredit), 64, nil), frame.ErrFrame},
 		"a long cancel":        {raw(byte(frame.TypeCancel), 17, nil), frame.ErrFrame},
 		"a write over a chunk": {raw(byte(frame.TypeWrite), frame.Chunk+8<<10+1, nil), frame.ErrFrame},
 	} {
@@ -116,7 +116,7 @@ func TestIntoRefuses(t *testing.T) {
 func TestSendRefusesTooLarge(t *testing.T) {
 	err := conn(nil, io.Discard).Send(frame.TypeSetup, 0, frame.Setup{Dir: strings.Repeat("x", 9<<10)})
 	if err == nil {
-		t.Error("a frame went out that no peer takes")
+		t.Error("Send accepted an oversized frame")
 	}
 }
 
@@ -138,7 +138,7 @@ func FuzzReceive(f *testing.F) {
 			bodies := []any{&frame.Setup{}, &frame.Hello{}, &frame.Read{}, &frame.Data{}, &frame.Write{}, &frame.Credit{}}
 			for _, b := range bodies {
 				if err := fr.Into(b); err != nil && !errors.Is(err, frame.ErrFrame) {
-					t.Errorf("error of another kind: %v", err)
+					t.Errorf("error does not wrap ErrFrame: %v", err)
 				}
 			}
 		}

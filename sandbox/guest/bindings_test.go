@@ -21,10 +21,10 @@ import (
 	"idlemesh/sandbox"
 )
 
-var update = flag.Bool("update", false, "write the other languages' bindings from the code")
+var update = flag.Bool("update", false, "regenerate the C, Rust and AssemblyScript bindings")
 
-// TestBindings holds what C, Rust and AssemblyScript know of the host equal to the
-// tables that it goes by: the kernels' and the host functions'.
+// TestBindings checks that the C, Rust and AssemblyScript bindings match kernel.Table and sandbox.ABI. The raw
+// bindings are generated so that no number can be mistyped; the idiomatic wrappers around them are written by hand.
 func TestBindings(t *testing.T) {
 	flags := kernelFlags(t)
 	for _, l := range languages {
@@ -40,19 +40,19 @@ func TestBindings(t *testing.T) {
 				t.Fatal(err)
 			}
 			if !bytes.Equal(have, want) {
-				t.Errorf("%s is not what the code says: run go test ./sandbox/guest -run TestBindings -update", l.file)
+				t.Errorf("%s is out of date: run go test ./sandbox/guest -run TestBindings -update", l.file)
 			}
 		})
 	}
 }
 
-// A language says how one writes constants and imports.
+// A language describes the syntax of constants and imports in one guest language.
 type language struct {
 	file, head, tail string
 	constant         func(group, name, value string) string
 	module           func(name string) (open, close string)
 	function         func(f sandbox.HostFunc, params []string, result bool) string
-	types            map[byte]string // of host functions' parameters
+	types            map[byte]string // parameter type names by Wasm value type
 	pointer, indent  string
 	param            func(name, typ string) string
 }
@@ -72,7 +72,7 @@ var languages = []language{
 		param:   func(name, typ string) string { return typ + name },
 	},
 	{file: "rust/src/abi.rs",
-		head: "//! The host's functions and numbers, as they are; the crate's root makes them safe.\n",
+		head: "//! Raw host functions and constants. The crate root wraps them in a safe API.\n",
 		constant: func(group, name, value string) string {
 			return fmt.Sprintf("pub const %s: %s = %s;", name, map[string]string{"op": "u16", "flag": "u16", "type": "u8", "size": "usize"}[group], value)
 		},
@@ -125,9 +125,9 @@ func (l language) bindings(flags []flagBits) []byte {
 		fmt.Fprintf(&b, "%s // %s\n", l.constant(group, name, value), text)
 	}
 	b.WriteString("\n// Sizes.\n")
-	say("size", "COMMAND_SIZE", fmt.Sprint(kernel.Size), "bytes of a command")
-	say("size", "MAX_COMMANDS", fmt.Sprint(kernel.MaxCommands), "of one list")
-	b.WriteString("\n// Kernels. docs/reference/abi.md has each in full.\n")
+	say("size", "COMMAND_SIZE", fmt.Sprint(kernel.Size), "size of a command in bytes")
+	say("size", "MAX_COMMANDS", fmt.Sprint(kernel.MaxCommands), "maximum number of commands in a list")
+	b.WriteString("\n// Kernels. See docs/reference/abi.md for full descriptions.\n")
 	for _, k := range kernel.Table {
 		first, _, _ := strings.Cut(k.Doc, "\n")
 		say("op", strings.ToUpper(k.Name), fmt.Sprint(k.Op), first)
@@ -136,7 +136,7 @@ func (l language) bindings(flags []flagBits) []byte {
 	for _, f := range flags {
 		say("flag", f.name, fmt.Sprintf("%#x", f.bits), f.text)
 	}
-	b.WriteString("\n// Types of elements.\n")
+	b.WriteString("\n// Element types.\n")
 	for i, name := range []string{"F32", "BF16", "I8", "Q8", "Q4", "I32"} {
 		b.WriteString(l.constant("type", "TYPE_"+name, fmt.Sprint(i)) + "\n")
 	}
@@ -150,7 +150,7 @@ func (l language) bindings(flags []flagBits) []byte {
 	return b.Bytes()
 }
 
-// functions writes the imports, module after module.
+// functions writes the import declarations, grouped by host module.
 func (l language) functions(b *bytes.Buffer) {
 	end := ""
 	for i, f := range sandbox.ABI {
@@ -168,7 +168,7 @@ func (l language) functions(b *bytes.Buffer) {
 	b.WriteString(end)
 }
 
-// params names f's parameters as its Doc does.
+// params returns the declarations of f's parameters, named as in its Doc.
 func (l language) params(f sandbox.HostFunc) []string {
 	_, rest, _ := strings.Cut(f.Doc, "(")
 	names, _, _ := strings.Cut(rest, ")")
@@ -188,8 +188,8 @@ type flagBits struct {
 	bits       int64
 }
 
-// kernelFlags reads the constants that stand under the comment "Flags" in package
-// kernel: they are in no table.
+// kernelFlags extracts the flag constants from the source of package kernel, because no table lists them. It finds
+// them by a doc comment that starts with "Flags".
 func kernelFlags(t *testing.T) (flags []flagBits) {
 	fset := token.NewFileSet()
 	names, err := filepath.Glob("../../gpu/kernel/*.go")
@@ -208,7 +208,7 @@ func kernelFlags(t *testing.T) (flags []flagBits) {
 		files = append(files, f)
 	}
 	info := types.Info{Defs: map[*ast.Ident]types.Object{}}
-	conf := types.Config{Error: func(error) {}} // it imports nothing: constants need none of it
+	conf := types.Config{Error: func(error) {}} // ignore unresolved imports; the constants do not need them
 	conf.Check("kernel", fset, files, &info)
 	for _, f := range files {
 		for _, d := range f.Decls {
@@ -238,7 +238,7 @@ func constants(t *testing.T, g *ast.GenDecl, info types.Info) (flags []flagBits)
 	return flags
 }
 
-// snake turns TransA into TRANS_A, and leaves ReLU one word.
+// snake converts TransA to TRANS_A but keeps ReLU as one word.
 func snake(s string) string {
 	var b strings.Builder
 	r := []rune(s)

@@ -21,9 +21,9 @@ import (
 	"idlemesh/sandbox/worker"
 )
 
-// A compiler builds the example correlate in one language, from the root of the repository.
+// A compiler builds the correlate example in one language. Its commands run in the repository root.
 type compiler struct {
-	tools []string // that must be there
+	tools []string // required programs and paths
 	build func(t *testing.T, out string) [][]string
 }
 
@@ -53,7 +53,7 @@ func (c compiler) compile(t *testing.T) []byte {
 			continue
 		}
 		if _, err := exec.LookPath(tool); err != nil {
-			t.Skipf("no %s: docs/module-author.md says how to get it", tool)
+			t.Skipf("%s is not installed; see docs/module-author.md", tool)
 		}
 	}
 	out := filepath.Join(t.TempDir(), "m.wasm")
@@ -73,7 +73,7 @@ func (c compiler) compile(t *testing.T) []byte {
 
 const table = "height,weight,noise,same\n1.5,50,3,1\n1.6,60,-2,1\n1.7,72,8,1\n1.8,79,0.5,1\n1.9,91,1e0,1\n\n"
 
-// correlation is what the example computes, in binary64 and in no language of its own.
+// correlation computes the example's expected output in float64.
 func correlation(t *testing.T) (want [][]float64) {
 	records, err := csv.NewReader(strings.NewReader(table)).ReadAll()
 	if err != nil {
@@ -113,7 +113,7 @@ func pearson(x, y []float64) float64 {
 	return xy / math.Sqrt(xx*yy)
 }
 
-// TestLanguages builds the same example in each language and runs it as a job is run.
+// TestLanguages builds the same example in each language and runs it in the sandbox.
 func TestLanguages(t *testing.T) {
 	if testing.Short() {
 		t.Skip("compiles modules")
@@ -161,13 +161,13 @@ func compare(t *testing.T, got string, want [][]float64) {
 	}
 }
 
-func run(t *testing.T, wasm []byte, table string) (sandbox.Result, *memory) {
+func run(t *testing.T, wasm []byte, table string) (sandbox.Result, *memoryHost) {
 	t.Helper()
 	p := sandbox.NewPool(sandbox.Config{Start: worker.InProcess})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- p.Run(ctx) }()
-	h := &memory{in: map[string][]byte{"m": wasm, "t": []byte(table)}, out: map[string]*bytes.Buffer{}}
+	h := &memoryHost{in: map[string][]byte{"m": wasm, "t": []byte(table)}, out: map[string]*bytes.Buffer{}}
 	res, err := p.Execute(ctx, "tenant", sandbox.Spec{Module: sandbox.Input{Blob: "m", Size: int64(len(wasm))}, Seed: make([]byte, 32), FLOPS: 1e12, Bandwidth: 1e11,
 		Inputs: map[string]sandbox.Input{"table": {Blob: "t", Size: int64(len(table))}},
 		Limits: sandbox.Limits{Memory: 256 << 20, Wall: 60_000, Output: 1 << 20, VRAM: 1 << 20}}, h)
@@ -178,31 +178,31 @@ func run(t *testing.T, wasm []byte, table string) (sandbox.Result, *memory) {
 	return res, h
 }
 
-// A memory is a Host of bytes.
-type memory struct {
+// A memoryHost is a Host that keeps inputs and outputs in memory.
+type memoryHost struct {
 	in map[string][]byte
 
 	mu  sync.Mutex
 	out map[string]*bytes.Buffer
 }
 
-func (m *memory) Open(name string) (io.ReaderAt, error) {
+func (m *memoryHost) Open(name string) (io.ReaderAt, error) {
 	if b, ok := m.in[name]; ok {
 		return bytes.NewReader(b), nil
 	}
 	return nil, fmt.Errorf("no blob %s", name)
 }
 
-func (m *memory) Create(name string) (io.WriteCloser, error) {
+func (m *memoryHost) Create(name string) (io.WriteCloser, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.out[name] = &bytes.Buffer{}
 	return closer{m.out[name]}, nil
 }
 
-func (*memory) Event(sandbox.Event) {}
+func (*memoryHost) Event(sandbox.Event) {}
 
-func (m *memory) text(name string) string {
+func (m *memoryHost) text(name string) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if b := m.out[name]; b != nil {

@@ -9,18 +9,18 @@ import (
 	"unsafe"
 )
 
-// MaxMessage is the most bytes that one Send takes.
+// MaxMessage is the maximum size in bytes of a message passed to Send.
 const MaxMessage = 256<<10 - 4
 
-// A Pool is the tasks of a job that was submitted with --pool. Its calls fail once a rank that
-// they need has ended or is lost, and where all ranks wait for each other.
+// A Pool connects the tasks (ranks) of a job that was submitted with --pool. A call fails if a rank that it needs has
+// exited or was lost, or if all ranks are deadlocked.
 type Pool struct {
 	Rank, Size int
 
 	buf []byte
 }
 
-// JoinPool returns this task's pool, nil where it has none. Call it once.
+// JoinPool returns this task's pool, or nil if the job has none. Call it once.
 func JoinPool() (*Pool, error) {
 	p := &Pool{}
 	if p.Size, _ = strconv.Atoi(os.Getenv("MESH_POOL")); p.Size == 0 {
@@ -32,7 +32,7 @@ func JoinPool() (*Pool, error) {
 	return p, err
 }
 
-// Send hands a message to another rank. It waits only while that one has 4 MiB unread.
+// Send sends a message to another rank. It blocks only while that rank has 4 MiB of unread messages.
 func (p *Pool) Send(to int, message []byte) error {
 	_, err := p.call(1, to, message)
 	return err
@@ -50,8 +50,8 @@ func (p *Pool) Barrier() error {
 	return err
 }
 
-// AllReduce replaces numbers, which are binary32 as a device has them, by their sums over all
-// ranks, added in the order of the ranks. Each gives equally many.
+// AllReduce replaces numbers, which holds float32 values in device byte order, with their element-wise sums over all
+// ranks, added in rank order. Every rank must pass the same length.
 func (p *Pool) AllReduce(numbers []byte) error {
 	for part := range slices.Chunk(numbers, MaxMessage) {
 		sum, err := p.call(4, 0, part)
@@ -76,7 +76,7 @@ func (p *Pool) reply() ([]byte, error) {
 	n := int(nextRequest(unsafe.Pointer(&p.buf[0]), uint32(len(p.buf))))
 	switch {
 	case n < 1 || n > len(p.buf):
-		return nil, errors.New("pool: its gateway does not answer")
+		return nil, errors.New("pool: no reply from the gateway")
 	case p.buf[0] != 0:
 		return nil, errors.New("pool: " + string(p.buf[1:n]))
 	}

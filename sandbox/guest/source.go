@@ -7,6 +7,6 @@ import "embed"
 //go:embed *.go c/*.h rust/Cargo.toml rust/src
 var source embed.FS
 
-// Source returns the files of this package and of its twins in C and Rust, for projects
-// outside this repository.
+// Source returns the source files of this package and of its C and Rust counterparts, for projects outside this
+// repository.
 func Source() embed.FS { return source }

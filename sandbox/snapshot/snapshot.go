@@ -1,10 +1,10 @@
-// Package snapshot is a run between two steps of its module as bytes, from which it goes
-// on in another process: memory, globals, clock, chance, files, descriptors, all that it
-// has printed, and its device buffers.
+// Package snapshot serialises the state of a run between two steps of its module, so that the run can resume in
+// another process. The state covers memory, globals, the clock, the RNG, files, descriptors, printed output and
+// device buffers.
 //
-// A snapshot is magic, a CBOR State behind its length, and the contents that the State
-// names, in its order. Pages of zeros take no room. Nobody vouches for one: a Reader
-// bounds what it reads, and whoever restores a run checks the rest.
+// A snapshot consists of a magic string, a length-prefixed CBOR State and the bulk contents that the State lists, in
+// that order. All-zero pages take no space. Snapshots are untrusted: a Reader bounds what it reads, and the code that
+// restores a run validates the rest. Readers and Writers are not safe for concurrent use.
 package snapshot
 
 import (
@@ -22,105 +22,104 @@ import (
 
 const magic = "idlemesh snapshot 1\n"
 
-// Max bounds a snapshot in bytes; maxState its State.
+// Max bounds the size of a snapshot in bytes, and maxState the size of its encoded State.
 const (
 	Max      = 1 << 30
 	maxState = 32 << 20
 )
 
-// ErrFormat is returned for bytes that are no snapshot.
+// ErrFormat is returned for data that is not a valid snapshot.
 var ErrFormat = errors.New("not a snapshot")
 
-// ErrFull is returned for a run that has more to it than Max.
+// ErrFull is returned when a snapshot would exceed Max.
 var ErrFull = fmt.Errorf("the snapshot would be larger than %d MiB", Max>>20)
 
-// A State is what a run was between two steps, without contents.
+// A State describes a run between two steps. Bulk contents follow it in the snapshot.
 type State struct {
 	Ran     string   `cbor:"1,keyasint"` // versions that results depend on
 	Module  [32]byte `cbor:"2,keyasint"` // SHA-256
-	Fuel    uint64   `cbor:"3,keyasint"` // used
-	Slept   int64    `cbor:"4,keyasint"` // nanoseconds
+	Fuel    uint64   `cbor:"3,keyasint"` // fuel used so far
+	Slept   int64    `cbor:"4,keyasint"` // total sleep time in nanoseconds
 	Random  []byte   `cbor:"5,keyasint"`
-	Globals []uint64 `cbor:"6,keyasint"` // mutable ones
-	Memory  uint64   `cbor:"7,keyasint"` // bytes; contents
-	// Streams are what was written so far, by name; contents.
+	Globals []uint64 `cbor:"6,keyasint"` // values of the mutable globals
+	Memory  uint64   `cbor:"7,keyasint"` // linear memory size in bytes; the contents follow the State
+	// Streams lists the outputs written so far, sorted by name. Their contents follow the State.
 	Streams []Stream           `cbor:"8,keyasint,omitempty"`
 	Log     []Line             `cbor:"9,keyasint,omitempty"`
-	Full    bool               `cbor:"19,keyasint,omitempty"` // the log is
+	Full    bool               `cbor:"19,keyasint,omitempty"` // the log has reached its limit
 	Metrics map[string]float64 `cbor:"10,keyasint,omitempty"`
-	// Files lists folders before what lies in them; contents of files.
+	// Files lists each directory before its entries. File contents follow the State.
 	Files []File `cbor:"11,keyasint,omitempty"`
-	Inode uint64 `cbor:"12,keyasint"` // the last given
+	Inode uint64 `cbor:"12,keyasint"` // last inode number assigned
 	Open  []Open `cbor:"13,keyasint,omitempty"`
-	// Cached are the parts of inputs that need not be read again.
+	// Cached lists the input blocks in the read cache, which a resumed run must not record again.
 	Cached []Part `cbor:"14,keyasint,omitempty"`
-	// Device is nil while the run has not called it. What was written to its buffers is
-	// contents.
+	// Device is nil if the run has not used the device. The contents of writable buffers follow the State.
 	Device  *kernel.Held `cbor:"15,keyasint,omitempty"`
-	Refusal string       `cbor:"16,keyasint,omitempty"` // of the device, the last
-	Short   string       `cbor:"17,keyasint,omitempty"` // the limit that was run into last
-	Asked   uint64       `cbor:"18,keyasint,omitempty"` // bytes of memory that were refused
-	// Guest is how many bytes the module itself has kept of what it does. They are all the
-	// contents then, and what it had used all there is beside them.
+	Refusal string       `cbor:"16,keyasint,omitempty"` // last device error, as returned by last_error
+	Short   string       `cbor:"17,keyasint,omitempty"` // message of the limit that the guest hit last
+	Asked   uint64       `cbor:"18,keyasint,omitempty"` // memory size in bytes of the last failed grow
+	// Guest is the size of a checkpoint that the module wrote itself. If it is not zero, those bytes are the only
+	// contents, and the State holds only versions and usage.
 	Guest uint64 `cbor:"20,keyasint,omitempty"`
 }
 
-// A Stream is an output that grows while the run lasts.
+// A Stream is an output that is appended to during the run.
 type Stream struct {
 	Name string `cbor:"1,keyasint"`
 	Size uint64 `cbor:"2,keyasint"`
 }
 
-// A Line is one of the run's log.
+// A Line is one line of the run's log.
 type Line struct {
 	Level uint8  `cbor:"1,keyasint"`
 	Text  string `cbor:"2,keyasint"`
 }
 
-// A File is a file or folder that the guest may change.
+// A File is a file or directory that the guest may modify.
 type File struct {
 	Inode    uint64 `cbor:"1,keyasint"`
-	Parent   uint64 `cbor:"2,keyasint,omitempty"` // zero where no name is left
+	Parent   uint64 `cbor:"2,keyasint,omitempty"` // zero for an unlinked file, /out and /tmp
 	Name     string `cbor:"3,keyasint,omitempty"`
-	Area     uint8  `cbor:"4,keyasint"` // whose quota it counts towards
+	Area     uint8  `cbor:"4,keyasint"` // quota that the file counts towards: 0 for /out, 1 for /tmp
 	Dir      bool   `cbor:"5,keyasint,omitempty"`
 	Size     uint64 `cbor:"6,keyasint,omitempty"`
 	Accessed int64  `cbor:"7,keyasint"` // Unix nanoseconds
 	Changed  int64  `cbor:"8,keyasint"` // Unix nanoseconds
 }
 
-// An Open is an open descriptor of a stream, file or folder.
+// An Open is an open descriptor of a stream, file or directory.
 type Open struct {
 	FD       uint32 `cbor:"1,keyasint"`
 	Inode    uint64 `cbor:"2,keyasint"`
-	Path     string `cbor:"3,keyasint"` // it was opened by
+	Path     string `cbor:"3,keyasint"` // path that was used to open it
 	Position int64  `cbor:"4,keyasint,omitempty"`
 	Append   bool   `cbor:"5,keyasint,omitempty"`
 	Reads    bool   `cbor:"6,keyasint,omitempty"`
 	Writes   bool   `cbor:"7,keyasint,omitempty"`
 	Preopen  uint8  `cbor:"8,keyasint,omitempty"`  // 1 to 4: stdin, stdout, stderr, /
 	Flags    uint16 `cbor:"9,keyasint,omitempty"`  // WASI's fdflags
-	Dropped  uint64 `cbor:"10,keyasint,omitempty"` // WASI's rights that were given up
-	Withheld uint64 `cbor:"11,keyasint,omitempty"` // likewise, of those that are inherited
-	Listing  string `cbor:"12,keyasint,omitempty"` // of a folder that is being read, with / between names
+	Dropped  uint64 `cbor:"10,keyasint,omitempty"` // WASI rights that the guest dropped
+	Withheld uint64 `cbor:"11,keyasint,omitempty"` // inheritable WASI rights that the guest dropped
+	Listing  string `cbor:"12,keyasint,omitempty"` // slash-separated entries of a directory that is being read
 }
 
-// A Part is part of a blob.
+// A Part identifies a cached block by its blob and offset.
 type Part struct {
 	Blob string `cbor:"1,keyasint"`
 	At   int64  `cbor:"2,keyasint"`
 }
 
-// A Writer writes one snapshot. It is for one goroutine.
+// A Writer writes one snapshot. It is not safe for concurrent use.
 type Writer struct {
 	w    *bufio.Writer
-	left uint64 // bytes of Max
+	left uint64 // bytes left until Max
 	buf  []byte
 }
 
 const buffered = 256 << 10
 
-// NewWriter begins a snapshot on w.
+// NewWriter writes the magic string and s to w, and returns a Writer for the contents.
 func NewWriter(w io.Writer, s State) (*Writer, error) {
 	b, err := cbor.Marshal(s)
 	if err != nil {
@@ -146,13 +145,13 @@ func (w *Writer) put(parts ...[]byte) error {
 	return nil
 }
 
-// page is what is left out where it is all zero.
+// page is the granularity in bytes at which runs of zeros are omitted.
 const page = 4 << 10
 
 var zeros [page]byte
 
-// zero is how many bytes at the start of p are pages of zeros.
-func zero(p []byte) (n int) {
+// zeroPrefix returns the length in bytes of the all-zero pages at the start of p.
+func zeroPrefix(p []byte) (n int) {
 	for n < len(p) {
 		m := min(page, len(p)-n)
 		if !bytes.Equal(p[n:n+m], zeros[:m]) {
@@ -163,13 +162,13 @@ func zero(p []byte) (n int) {
 	return n
 }
 
-// Write adds contents. Whoever reads them must ask for the same pieces.
+// Write appends contents. They must be read back by Read calls of the same sizes.
 func (w *Writer) Write(p []byte) (int, error) {
 	n := len(p)
 	for len(p) > 0 {
-		empty := zero(p)
+		empty := zeroPrefix(p)
 		full := empty
-		for full < len(p) && zero(p[full:min(full+page, len(p))]) == 0 {
+		for full < len(p) && zeroPrefix(p[full:min(full+page, len(p))]) == 0 {
 			full = min(full+page, len(p))
 		}
 		w.buf = binary.AppendUvarint(binary.AppendUvarint(w.buf[:0], uint64(empty)), uint64(full-empty))
@@ -181,38 +180,38 @@ func (w *Writer) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// wipe zeroes p, and leaves alone what is: memory that was never written takes no room.
+// wipe zeroes p. It skips pages that are already zero, so that untouched memory stays uncommitted.
 func wipe(p []byte) {
 	for len(p) > 0 {
-		n := zero(p)
+		n := zeroPrefix(p)
 		m := min(n+page, len(p))
 		clear(p[n:m])
 		p = p[m:]
 	}
 }
 
-// Flush hands what was written to the underlying writer.
+// Flush writes buffered data to the underlying writer.
 func (w *Writer) Flush() error { return w.w.Flush() }
 
-// A Reader reads a snapshot that nobody vouches for. It is for one goroutine.
+// A Reader reads an untrusted snapshot. It is not safe for concurrent use.
 type Reader struct {
 	r *bufio.Reader
 }
 
-// NewReader reads a State.
+// NewReader reads the State from r and returns a Reader for the contents.
 func NewReader(r io.Reader) (*Reader, State, error) {
 	x, s := &Reader{r: bufio.NewReaderSize(io.LimitReader(r, Max), buffered)}, State{}
 	start := make([]byte, len(magic))
 	if _, err := io.ReadFull(x.r, start); err != nil || string(start) != magic {
-		return nil, s, fmt.Errorf("%w: it does not begin with %q", ErrFormat, magic[:len(magic)-1])
+		return nil, s, fmt.Errorf("%w: missing magic string %q", ErrFormat, magic[:len(magic)-1])
 	}
 	n, err := binary.ReadUvarint(x.r)
 	if err != nil || n > maxState {
-		return nil, s, fmt.Errorf("%w: a state of %d bytes", ErrFormat, n)
+		return nil, s, fmt.Errorf("%w: invalid state size %d", ErrFormat, n)
 	}
-	b, err := io.ReadAll(io.LimitReader(x.r, int64(n))) // makes no room for what is not there
+	b, err := io.ReadAll(io.LimitReader(x.r, int64(n))) // allocates only for data that is present
 	if err != nil || uint64(len(b)) < n {
-		return nil, s, early(err)
+		return nil, s, truncated(err)
 	}
 	if err := strict.Unmarshal(b, &s); err != nil {
 		return nil, s, fmt.Errorf("%w: state: %w", ErrFormat, err)
@@ -229,41 +228,41 @@ var strict = func() cbor.DecMode {
 	return m
 }()
 
-// Read fills p with the piece that was written next, which has its length. It reports
-// whether there was anything but zeros.
-func (r *Reader) Read(p []byte) (some bool, err error) {
+// Read fills p with the data of the next Write call, which must have had the same length. It reports whether any of
+// the data was non-zero.
+func (r *Reader) Read(p []byte) (nonZero bool, err error) {
 	for len(p) > 0 {
 		empty, err := binary.ReadUvarint(r.r)
 		if err != nil {
-			return some, early(err)
+			return nonZero, truncated(err)
 		}
 		full, err := binary.ReadUvarint(r.r)
 		if err != nil {
-			return some, early(err)
+			return nonZero, truncated(err)
 		}
 		if left := uint64(len(p)); empty > left || full > left-empty || empty+full == 0 {
-			return some, fmt.Errorf("%w: %d bytes behind %d of zeros, where %d are left", ErrFormat, full, empty, left)
+			return nonZero, fmt.Errorf("%w: %d data bytes after %d zero bytes do not fit the remaining %d", ErrFormat, full, empty, left)
 		}
 		wipe(p[:empty])
 		if _, err := io.ReadFull(r.r, p[empty:empty+full]); err != nil {
-			return some, early(err)
+			return nonZero, truncated(err)
 		}
-		some, p = some || full > 0, p[empty+full:]
+		nonZero, p = nonZero || full > 0, p[empty+full:]
 	}
-	return some, nil
+	return nonZero, nil
 }
 
-// End returns nil where nothing is left.
+// End returns an error if the snapshot has unread data.
 func (r *Reader) End() error {
 	if _, err := r.r.ReadByte(); !errors.Is(err, io.EOF) {
-		return fmt.Errorf("%w: it goes on after its end", ErrFormat)
+		return fmt.Errorf("%w: trailing data", ErrFormat)
 	}
 	return nil
 }
 
-func early(err error) error {
+func truncated(err error) error {
 	if err == nil || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return fmt.Errorf("%w: it ends early", ErrFormat)
+		return fmt.Errorf("%w: truncated data", ErrFormat)
 	}
 	return fmt.Errorf("snapshot: %w", err)
 }

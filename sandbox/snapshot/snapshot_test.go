@@ -17,7 +17,7 @@ var state = snapshot.State{Ran: "test 1", Module: [32]byte{1}, Fuel: 7, Slept: -
 	Files: []snapshot.File{{Inode: 9, Parent: 3, Name: "f", Size: 5}}, Inode: 9, Open: []snapshot.Open{{FD: 4, Inode: 9, Path: "out/f", Reads: true}},
 	Device: &kernel.Held{Last: 2, Buffers: []kernel.HeldBuffer{{Handle: 2, Size: 8}}}}
 
-// memory has pages of zeros and others.
+// memory returns contents with both all-zero and non-zero pages.
 func memory() []byte {
 	b := make([]byte, state.Memory)
 	copy(b[5000:], "something")
@@ -43,17 +43,17 @@ func written(t testing.TB, s snapshot.State, pieces ...[]byte) []byte {
 func TestRoundTrip(t *testing.T) {
 	b := written(t, state, memory(), []byte("out"), nil, make([]byte, 100_000))
 	if len(b) > 10_000 {
-		t.Errorf("zeros take room: %d bytes", len(b))
+		t.Errorf("snapshot has %d bytes; zero pages were not omitted", len(b))
 	}
 	r, s, err := snapshot.NewReader(bytes.NewReader(b))
 	if err != nil || !reflect.DeepEqual(s, state) {
 		t.Fatalf("state = %+v, %v", s, err)
 	}
 	for i, want := range [][]byte{memory(), []byte("out"), nil, make([]byte, 100_000)} {
-		got := bytes.Repeat([]byte{7}, len(want)) // what was there does not shine through
-		some, err := r.Read(got)
-		if err != nil || !bytes.Equal(got, want) || some != (i < 2) {
-			t.Errorf("piece %d: %v, some %v", i, err, some)
+		got := bytes.Repeat([]byte{7}, len(want)) // Read must overwrite old data, even with zeros
+		nonZero, err := r.Read(got)
+		if err != nil || !bytes.Equal(got, want) || nonZero != (i < 2) {
+			t.Errorf("piece %d: %v, nonZero %v", i, err, nonZero)
 		}
 	}
 	if err := r.End(); err != nil {
@@ -61,7 +61,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-func TestRefused(t *testing.T) {
+func TestMalformedSnapshotsAreRejected(t *testing.T) {
 	good := written(t, state, memory())
 	read := func(b []byte, n int) error {
 		r, _, err := snapshot.NewReader(bytes.NewReader(b))
@@ -78,14 +78,14 @@ func TestRefused(t *testing.T) {
 		n    int
 		want string
 	}{
-		"nothing":             {nil, 0, "does not begin"},
-		"something else":      {[]byte(strings.Repeat("x", 100)), 0, "does not begin"},
-		"half":                {good[:len(good)-5000], len(memory()), "ends early"},
-		"half a state":        {good[:60], 0, "ends early"},
-		"a state of 2^60":     {append([]byte("idlemesh snapshot 1\n"), 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x10), 0, "a state of"},
-		"more behind it":      {append(bytes.Clone(good), 1), len(memory()), "goes on"},
-		"a smaller piece":     {good, len(memory()) - 1, "are left"},
-		"a state of no state": {append([]byte("idlemesh snapshot 1\n"), 1, 0xff), 0, "state:"},
+		"nothing":         {nil, 0, "missing magic string"},
+		"something else":  {[]byte(strings.Repeat("x", 100)), 0, "missing magic string"},
+		"half":            {good[:len(good)-5000], len(memory()), "truncated data"},
+		"half a state":    {good[:60], 0, "truncated data"},
+		"a state of 2^60": {append([]byte("idlemesh snapshot 1\n"), 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x10), 0, "invalid state size"},
+		"trailing byte":   {append(bytes.Clone(good), 1), len(memory()), "trailing data"},
+		"a smaller piece": {good, len(memory()) - 1, "do not fit the remaining"},
+		"malformed state": {append([]byte("idlemesh snapshot 1\n"), 1, 0xff), 0, "state:"},
 	} {
 		if err := read(tc.b, tc.n); !errors.Is(err, snapshot.ErrFormat) || !strings.Contains(err.Error(), tc.want) {
 			t.Errorf("%s: %v", name, err)
@@ -93,7 +93,7 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-func TestFull(t *testing.T) {
+func TestWriterEnforcesMax(t *testing.T) {
 	w, err := snapshot.NewWriter(io.Discard, state)
 	if err != nil {
 		t.Fatal(err)
@@ -122,11 +122,11 @@ func FuzzReader(f *testing.F) {
 		}
 		r, same, err := snapshot.NewReader(bytes.NewReader(written(t, s, p)))
 		if err != nil || same.Memory != s.Memory || len(same.Files) != len(s.Files) {
-			t.Fatalf("written again it reads as %+v, %v", same, err)
+			t.Fatalf("state after a round trip = %+v, %v", same, err)
 		}
 		q := make([]byte, len(p))
 		if _, err := r.Read(q); err != nil || !bytes.Equal(p, q) {
-			t.Fatalf("written again its memory is another: %v", err)
+			t.Fatalf("memory differs after a round trip: %v", err)
 		}
 	})
 }

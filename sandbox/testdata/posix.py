@@ -1,11 +1,11 @@
-"""What ordinary Python programs ask of their system."""
+"""Exercises the system calls that ordinary Python programs use."""
 import os, select, shutil, subprocess, tempfile, time
 
 os.set_blocking(0, False)
 print("blocking", os.get_blocking(0), os.get_blocking(1))
 print("select", select.select([0], [1], []), select.select([], [2], [], 3600), select.select([1], [], [], 0.01))
 
-began = time.monotonic()  # the guest's clock goes by fuel and sleeps
+began = time.monotonic()  # the guest's clock advances with fuel and sleeps
 time.sleep(0.2)
 print("slept", round(time.monotonic() - began, 1))
 

@@ -1,11 +1,12 @@
-// Package transcript is what a run heard from outside: the bytes of its inputs and the
-// answers of its device, each with what was asked and the fuel used until then, and at
-// the end what the run came to. All else in a run follows from its module and its Spec,
-// so with a transcript it can be run again without inputs or device, and must ask the
-// same, use the same fuel and leave the same outputs.
+// Package transcript records the external inputs of a run: input bytes and device results, each with a hash of the
+// request and the fuel used so far, followed by the run's outcome. Everything else in a run is determined by its
+// module and Spec. A run can therefore be replayed from its transcript without inputs or a device, and must then make
+// the same requests, use the same fuel and produce the same outputs. Input bytes are stored inline so that a much
+// later replay needs no other blob.
 //
-// A transcript is magic, a CBOR Header behind its length, and Events, and has one
-// encoding alone. Its root is BLAKE3 of it, made by whoever keeps it.
+// A transcript consists of a magic string, a length-prefixed CBOR Header and Events. Its encoding is canonical. Its
+// root is its BLAKE3 hash, which the code that stores it computes. Readers and Writers are not safe for concurrent
+// use.
 package transcript
 
 import (
@@ -21,49 +22,49 @@ import (
 
 const magic = "idlemesh transcript 1\n"
 
-// Max bounds a transcript in bytes; maxHeader and maxErr parts of one.
+// Max bounds the size of a transcript in bytes. maxHeader bounds its header and maxErr each error message.
 const (
 	Max       = 256 << 20
 	maxHeader = 32 << 20
 	maxErr    = 4 << 10
 )
 
-// ErrFormat is returned for bytes that are no transcript.
+// ErrFormat is returned for data that is not a valid transcript.
 var ErrFormat = errors.New("not a transcript")
 
 // ErrFull is returned for an Event that would make a transcript larger than Max.
 var ErrFull = fmt.Errorf("the transcript would be larger than %d MiB", Max>>20)
 
-// A Header says what was run, and by what.
+// A Header identifies the module, Spec, device and software versions of the run.
 type Header struct {
 	Ran    string   `cbor:"1,keyasint"` // versions that results depend on
 	Module [32]byte `cbor:"2,keyasint"` // SHA-256
 	Spec   []byte   `cbor:"3,keyasint"` // sandbox.Spec, CBOR
-	Device []byte   `cbor:"4,keyasint"` // kernel.Info as guests are told it, CBOR
+	Device []byte   `cbor:"4,keyasint"` // kernel.Info as the guest sees it, CBOR
 }
 
-// An Op says what was asked.
+// An Op is the kind of request that an Event records.
 type Op uint8
 
-// Ops. Numbers are for ever.
+// Recorded operations. The numbers must never change.
 const (
-	Input   Op = iota + 1 // part of a blob
-	Alloc                 // device memory
-	Free                  // device memory
-	Write                 // to device memory
-	Read                  // from device memory
-	Submit                // kernel commands
-	Wait                  // for kernels
-	End                   // nothing more: Data is what the run came to
-	Load                  // part of a blob to the device
-	Restore               // what the module kept before its node was lost
-	Notice                // whether the run has to leave its node
-	Request               // to a service
-	Respond               // to that
-	State                 // of device memory: Data is a sum of all that it holds
+	Input   Op = iota + 1 // read part of a blob
+	Alloc                 // allocate device memory
+	Free                  // free device memory
+	Write                 // write to device memory
+	Read                  // read from device memory
+	Submit                // submit kernel commands
+	Wait                  // wait for kernels
+	End                   // last event; Data is the run's outcome
+	Load                  // load part of a blob onto the device
+	Restore               // read the guest's last checkpoint
+	Notice                // poll for a preemption notice
+	Request               // receive a service request
+	Respond               // answer a service request
+	State                 // Data is a hash of the run's device memory
 )
 
-// String returns the op in a word.
+// String returns the name of the operation.
 func (o Op) String() string {
 	if o < Input || o > State {
 		return "unknown"
@@ -71,14 +72,14 @@ func (o Op) String() string {
 	return [...]string{"input", "alloc", "free", "write", "read", "submit", "wait", "end", "load", "restore", "notice", "request", "respond", "state"}[o-1]
 }
 
-// An Event is one answer from outside.
+// An Event records one request from the run and its result.
 type Event struct {
 	Op    Op
-	Fuel  uint64   // that the run had used when it asked
-	Asked [16]byte // the first half of SHA-256 of what was asked
-	Value uint64   // a handle, an event, or zero
-	Err   string   // why it was refused; empty when it was not
-	Data  []byte   // that was read
+	Fuel  uint64   // fuel used when the request was made
+	Asked [16]byte // first half of the request's SHA-256 hash
+	Value uint64   // buffer handle, device event or zero
+	Err   string   // error message; empty on success
+	Data  []byte   // bytes returned to the run
 }
 
 func appendEvent(b []byte, e Event) []byte {
@@ -91,14 +92,14 @@ func appendEvent(b []byte, e Event) []byte {
 	return binary.AppendUvarint(b, uint64(len(e.Data)))
 }
 
-// A Writer writes one transcript. It is for one goroutine.
+// A Writer writes one transcript. It is not safe for concurrent use.
 type Writer struct {
 	w    *bufio.Writer
 	size uint64
 	buf  []byte
 }
 
-// NewWriter begins a transcript on w.
+// NewWriter writes the magic string and h to w, and returns a Writer for the events.
 func NewWriter(w io.Writer, h Header) (*Writer, error) {
 	b, err := cbor.Marshal(h)
 	if err != nil {
@@ -111,12 +112,12 @@ func NewWriter(w io.Writer, h Header) (*Writer, error) {
 	return t, t.put(binary.AppendUvarint([]byte(magic), uint64(len(b))), b)
 }
 
-// Continue goes on with a transcript of which written bytes went to w before.
+// Continue returns a Writer that appends to a transcript whose first written bytes are already in w.
 func Continue(w io.Writer, written uint64) *Writer {
 	return &Writer{w: bufio.NewWriterSize(w, 64<<10), size: written}
 }
 
-// Write adds an event; nothing of e is kept.
+// Write appends an event. It does not retain e.
 func (t *Writer) Write(e Event) error {
 	e.Err = e.Err[:min(len(e.Err), maxErr)]
 	t.buf = appendEvent(t.buf[:0], e)
@@ -136,29 +137,29 @@ func (t *Writer) put(parts ...[]byte) error {
 	return nil
 }
 
-// Flush hands what was written to the underlying writer.
+// Flush writes buffered data to the underlying writer.
 func (t *Writer) Flush() error { return t.w.Flush() }
 
-// A Reader reads a transcript that nobody vouches for. It is for one goroutine.
+// A Reader reads an untrusted transcript. It is not safe for concurrent use.
 type Reader struct {
 	r    *bufio.Reader
-	left uint64 // bytes of Max
+	left uint64 // bytes left until Max
 }
 
-// NewReader reads a header.
+// NewReader reads the Header from r and returns a Reader for the events.
 func NewReader(r io.Reader) (*Reader, Header, error) {
 	t := &Reader{r: bufio.NewReaderSize(r, 64<<10), left: Max}
 	var h Header
 	start, err := t.bytes(uint64(len(magic)))
 	if err != nil || string(start) != magic {
-		return nil, h, fmt.Errorf("%w: it does not begin with %q", ErrFormat, magic[:len(magic)-1])
+		return nil, h, fmt.Errorf("%w: missing magic string %q", ErrFormat, magic[:len(magic)-1])
 	}
-	n, err := t.number()
+	n, err := t.uvarint()
 	if err != nil {
 		return nil, h, err
 	}
 	if n > maxHeader {
-		return nil, h, fmt.Errorf("%w: a header of %d bytes", ErrFormat, n)
+		return nil, h, fmt.Errorf("%w: header of %d bytes is too large", ErrFormat, n)
 	}
 	b, err := t.bytes(n)
 	if err != nil {
@@ -179,7 +180,7 @@ var strict = func() cbor.DecMode {
 	return m
 }()
 
-// Next returns the next event, io.EOF after the last, which is an End.
+// Next returns the next event, or io.EOF after the last one. A complete transcript ends with an End event.
 func (t *Reader) Next() (e Event, err error) {
 	op, err := t.r.ReadByte()
 	if err != nil {
@@ -187,10 +188,10 @@ func (t *Reader) Next() (e Event, err error) {
 	}
 	e.Op = Op(op)
 	if e.Op < Input || e.Op > State {
-		return e, fmt.Errorf("%w: an event of kind %d", ErrFormat, op)
+		return e, fmt.Errorf("%w: unknown event kind %d", ErrFormat, op)
 	}
 	t.left -= min(t.left, 1)
-	if e.Fuel, err = t.number(); err != nil {
+	if e.Fuel, err = t.uvarint(); err != nil {
 		return e, err
 	}
 	asked, err := t.bytes(uint64(len(e.Asked)))
@@ -198,30 +199,30 @@ func (t *Reader) Next() (e Event, err error) {
 		return e, err
 	}
 	copy(e.Asked[:], asked)
-	if e.Value, err = t.number(); err != nil {
+	if e.Value, err = t.uvarint(); err != nil {
 		return e, err
 	}
-	n, err := t.number()
+	n, err := t.uvarint()
 	if err != nil || n > maxErr {
-		return e, errors.Join(err, fmt.Errorf("%w: a reason of %d bytes", ErrFormat, n))
+		return e, errors.Join(err, fmt.Errorf("%w: invalid error message length %d", ErrFormat, n))
 	}
 	why, err := t.bytes(n)
 	if err != nil {
 		return e, err
 	}
 	e.Err = string(why)
-	if n, err = t.number(); err == nil {
+	if n, err = t.uvarint(); err == nil {
 		e.Data, err = t.bytes(n)
 	}
 	return e, err
 }
 
-// number reads a varint in its shortest form.
-func (t *Reader) number() (n uint64, err error) {
+// uvarint reads an unsigned varint and rejects encodings that are not minimal.
+func (t *Reader) uvarint() (n uint64, err error) {
 	for i := range binary.MaxVarintLen64 {
 		c, err := t.r.ReadByte()
 		if err != nil {
-			return 0, early(err)
+			return 0, truncated(err)
 		}
 		t.left -= min(t.left, 1)
 		if i == binary.MaxVarintLen64-1 && c > 1 {
@@ -238,10 +239,10 @@ func (t *Reader) number() (n uint64, err error) {
 	return 0, fmt.Errorf("%w: a number is not in its shortest form", ErrFormat)
 }
 
-// bytes reads n bytes, and never makes room for what is not there.
+// bytes reads n bytes. It allocates as data arrives, so a forged length cannot force a large allocation.
 func (t *Reader) bytes(n uint64) ([]byte, error) {
 	if n > t.left || n > math.MaxInt32 {
-		return nil, fmt.Errorf("%w: %d bytes more are too many", ErrFormat, n)
+		return nil, fmt.Errorf("%w: field of %d bytes exceeds the size limit", ErrFormat, n)
 	}
 	t.left -= n
 	const step = 1 << 20
@@ -250,15 +251,15 @@ func (t *Reader) bytes(n uint64) ([]byte, error) {
 		m := min(n-uint64(len(b)), step)
 		b = append(b, make([]byte, m)...)
 		if _, err := io.ReadFull(t.r, b[uint64(len(b))-m:]); err != nil {
-			return nil, early(err)
+			return nil, truncated(err)
 		}
 	}
 	return b, nil
 }
 
-func early(err error) error {
+func truncated(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return fmt.Errorf("%w: it ends early", ErrFormat)
+		return fmt.Errorf("%w: truncated data", ErrFormat)
 	}
 	return err
 }

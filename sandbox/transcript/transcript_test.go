@@ -72,8 +72,8 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// TestShort cuts a transcript anywhere: what is left is refused, or has fewer events.
-func TestShort(t *testing.T) {
+// TestTruncation cuts a transcript at every offset. Each prefix must be rejected or have fewer events.
+func TestTruncation(t *testing.T) {
 	b := written(t, header, events)
 	for n := range b {
 		_, got, err := read(bytes.NewReader(b[:n]))
@@ -86,7 +86,7 @@ func TestShort(t *testing.T) {
 	}
 }
 
-func TestRefused(t *testing.T) {
+func TestMalformedTranscriptsAreRejected(t *testing.T) {
 	good := written(t, header, nil)
 	for name, tail := range map[string]string{
 		"kind 0":          "\x00",
@@ -107,7 +107,7 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-func TestFull(t *testing.T) {
+func TestWriterEnforcesMax(t *testing.T) {
 	w, err := transcript.NewWriter(io.Discard, header)
 	if err != nil {
 		t.Fatal(err)
@@ -135,16 +135,16 @@ func FuzzReader(f *testing.F) {
 		again := written(t, h, events)
 		_, same, err := read(bytes.NewReader(again))
 		if err != nil || !reflect.DeepEqual(same, events) {
-			t.Fatalf("written again it reads as %+v, %v", same, err)
+			t.Fatalf("events after a round trip = %+v, %v", same, err)
 		}
-		if i := bytes.IndexByte(b, '\n'); !bytes.HasSuffix(b[i:], again[len(again)-tail(events):]) {
-			t.Fatal("events have two encodings")
+		if i := bytes.IndexByte(b, '\n'); !bytes.HasSuffix(b[i:], again[len(again)-encodedSize(events):]) {
+			t.Fatal("the event encoding is not canonical")
 		}
 	})
 }
 
-// tail is how many bytes events take.
-func tail(events []transcript.Event) int {
+// encodedSize returns the size in bytes of the encoded events.
+func encodedSize(events []transcript.Event) int {
 	var n int
 	var b bytes.Buffer
 	w, _ := transcript.NewWriter(&b, header)

@@ -10,19 +10,19 @@ import (
 	"github.com/tetratelabs/wazero"
 )
 
-// exporting is a module of one function of that name and type.
+// exporting returns a module that exports one function with the given name and type.
 func exporting(export, typ string, tables, body []byte) []byte {
 	return file(sec(1, "\x01\x60", typ), sec(3, "\x01\x00"), tables, sec(7, 1, name(export), "\x00\x00"), sec(10, 1, len(body), body))
 }
 
-// TestValidModulesRun has what the specification allows and a cautious scan might refuse.
+// TestValidModulesRun covers modules that the specification allows but an overly strict scan might reject.
 func TestValidModulesRun(t *testing.T) {
 	step := func(tables []byte, code ...any) []byte {
 		return exporting("step", "\x00\x01\x7f", tables, cat(i64s(4), cat(code...), "\x0b"))
 	}
 	grow := func(table, by []byte) []byte { return step(sec(4, "\x01\x70", table), "\xd0\x70", by, "\xfc\x0f\x00") }
 	names := func(parts ...any) []byte { return cat(step(nil, i32c(7)), sec(0, name("name"), cat(parts...))) }
-	b := newBench(t, false)
+	b := newHarness(t, false)
 	for what, tc := range map[string]struct {
 		wasm []byte
 		want int32
@@ -55,7 +55,8 @@ func TestValidModulesRun(t *testing.T) {
 	}
 }
 
-// Go makes as many of a parser's switch with some 800 rules.
+// TestManyJoins checks that 13,000 merges in one function are accepted. Go emits that many for a parser's switch with
+// about 800 rules.
 func TestManyJoins(t *testing.T) {
 	refused(t, code(cat("\x00", times(13_000, "\x41\x00\x04\x40\x0b"), "\x0b")), "")
 }

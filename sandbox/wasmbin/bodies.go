@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// code returns the new code section.
+// newCode returns the rewritten code section.
 func (w *rewriter) newCode() []byte {
-	n := len(w.notes.functions)
+	n := len(w.info.functions)
 	bodies := make([]byte, 0, len(w.b)+len(w.b)/2)
 	w.section = sections[10].name
 	var body asm
@@ -18,9 +18,9 @@ func (w *rewriter) newCode() []byte {
 	return w.withHelpers(n, bodies)
 }
 
-// withHelpers returns the code section with the bodies of n functions, and behind them our own.
+// withHelpers returns a code section with the n given function bodies followed by the helper functions.
 func (w *rewriter) withHelpers(n int, bodies []byte) []byte {
-	for i := 0; i < len(w.helpers.list); i++ { // one may need another
+	for i := 0; i < len(w.helpers.list); i++ { // a helper may add another helper to the list
 		body := w.helpers.list[i].body
 		bodies = append(appendU32(bodies, uint32(len(body))), body...)
 	}
@@ -32,7 +32,7 @@ func (w *rewriter) withHelpers(n int, bodies []byte) []byte {
 
 // function appends the new body of the i-th function of the module.
 func (w *rewriter) function(i int, out asm) asm {
-	f := &w.notes.functions[i]
+	f := &w.info.functions[i]
 	sig := w.scan.types[w.funcs[int(w.imports)+i]]
 	w.fn, w.at, w.end = i, f.at, f.end
 	w.used = [costs]int{}
@@ -43,10 +43,10 @@ func (w *rewriter) function(i int, out asm) asm {
 	if f.calls {
 		w.depthLocal = extra.add(0x7e)
 	}
-	if w.keeps = !f.calls; w.keeps || slices.Contains(f.quiet, true) {
+	if w.fuelInLocal = !f.calls; w.fuelInLocal || slices.Contains(f.callFree, true) {
 		w.fuelLocal = extra.add(0x7e)
 	}
-	w.loop, w.quietDepth, w.jumps.stage = 0, 0, noDispatch
+	w.loop, w.callFreeDepth, w.jumps.stage = 0, 0, noDispatch
 	w.regions.begin(entryCheck(f))
 	w.frames = append(w.frames[:0], frame{code: opBlock, results: sig.results})
 	for w.err == nil && len(w.frames) > 0 {
@@ -67,7 +67,7 @@ func entryCheck(f *function) check {
 	return noCheck
 }
 
-// copy writes one instruction of the module, changed where it must be.
+// copy emits one instruction of the module, rewriting it if necessary.
 func (w *rewriter) copy(f *function, in instr, extra *extraLocals) {
 	w.spendFuel(in.fuel())
 	out := (*asm)(&w.regions.code)
@@ -83,7 +83,7 @@ func (w *rewriter) copy(f *function, in instr, extra *extraLocals) {
 	case opMemoryGrow, opMemoryFill, opMemoryCopy:
 		out.call(w.helper(bulkHelpers[in.code], 0))
 	case opLoop:
-		w.quieten(out, f)
+		w.enterLoop(out, f)
 		if w.wrappable(in) {
 			w.beginWrap(out, w.b[in.at:w.at])
 		} else {
@@ -96,7 +96,7 @@ func (w *rewriter) copy(f *function, in instr, extra *extraLocals) {
 			out.op(opEnd)
 		}
 	case opBr, opBrIf:
-		if x, ok := w.jumps.straight(in, len(w.frames)); ok && w.used[locals] <= maxStraight {
+		if x, ok := w.jumps.directTarget(in, len(w.frames)); ok && w.used[locals] <= maxThreadedLocals {
 			w.spendFuel(w.jumps.fuel)
 			in.x = x
 		}
@@ -112,21 +112,21 @@ func (w *rewriter) copy(f *function, in instr, extra *extraLocals) {
 		out.call(w.helper(helpEntries, 0))
 		out.op(w.b[in.at:w.at]...)
 	case opCopysign32:
-		copysign32(out, extra.one(0x7d))
+		copysign32(out, extra.scratch(0x7d))
 	case opCopysign64:
-		copysign64(out, extra.one(0x7c))
+		copysign64(out, extra.scratch(0x7c))
 	default:
 		out.op(w.b[in.at:w.at]...)
 	}
 	w.afterCopy(out, in, extra)
 }
 
-// afterCopy adds what has to follow an instruction, and keeps track of the open blocks.
+// afterCopy emits the code that must follow an instruction and tracks the open blocks.
 func (w *rewriter) afterCopy(out *asm, in instr, extra *extraLocals) {
 	if calls(in.code) {
 		w.reload(out)
 	}
-	if s, ok := w.needed(in.at); ok {
+	if s, ok := w.needsCanonical(in.at); ok {
 		canonicalise(out, s, extra)
 	}
 	w.jumps.follow(in, len(w.frames))
@@ -136,23 +136,23 @@ func (w *rewriter) afterCopy(out *asm, in instr, extra *extraLocals) {
 	case opEnd:
 		w.frames = w.frames[:len(w.frames)-1]
 	}
-	if w.quietDepth > 0 && len(w.frames) == w.quietDepth {
-		w.quietDepth, w.keeps = 0, false
+	if w.callFreeDepth > 0 && len(w.frames) == w.callFreeDepth {
+		w.callFreeDepth, w.fuelInLocal = 0, false
 	}
 	w.flow(in)
 }
 
-// quieten is called before a loop. In one that calls nothing the fuel is kept in a local, as in
-// functions that call nothing.
-func (w *rewriter) quieten(out *asm, f *function) {
-	if !w.keeps && f.quiet[w.loop] {
-		w.keeps, w.quietDepth = true, len(w.frames)
+// enterLoop is called before each loop. In a loop without calls, the fuel is cached in a local, as it is in leaf
+// functions.
+func (w *rewriter) enterLoop(out *asm, f *function) {
+	if !w.fuelInLocal && f.callFree[w.loop] {
+		w.fuelInLocal, w.callFreeDepth = true, len(w.frames)
 		w.reload(out)
 	}
 	w.loop++
 }
 
-// calls reports whether an instruction, or what stands in its place, calls a function.
+// calls reports whether an instruction, or its replacement, calls a function.
 func calls(code uint32) bool {
 	switch code {
 	case opCall, opIndirect, opMemoryGrow, opMemoryFill, opMemoryCopy, opMemoryInit, opTableInit, opTableCopy, opTableGrow, opTableFill:
@@ -161,18 +161,18 @@ func calls(code uint32) bool {
 	return false
 }
 
-// beforeCall tells the callee how deep calls are nested already.
+// beforeCall emits code that passes the remaining call depth to the callee.
 func (w *rewriter) beforeCall(out *asm, in instr) {
-	looks, calls := false, true // whether the callee looks at the fuel; which one it is, a table says
+	checksFuel, calls := false, true // worst case for call_indirect, whose callee is unknown
 	weight := int64(trivialWeight)
 	if in.code == opCall {
 		if in.x < w.imports {
 			return
 		}
-		f := &w.notes.functions[in.x-w.imports]
-		looks, calls, weight = entryCheck(f) != noCheck, f.calls, f.weight
+		f := &w.info.functions[in.x-w.imports]
+		checksFuel, calls, weight = entryCheck(f) != noCheck, f.calls, f.weight
 	}
-	if !looks && !w.dead {
+	if !checksFuel && !w.dead {
 		w.unchecked += weight
 	}
 	if calls {
@@ -181,8 +181,8 @@ func (w *rewriter) beforeCall(out *asm, in instr) {
 	}
 }
 
-// copysign32 and copysign64 make the instruction of others: where its operands are not in
-// registers, wazero 1.12 on amd64 takes every sign for negative. Local from is of their type.
+// copysign32 and copysign64 emulate copysign with integer instructions, because wazero 1.12 on amd64 treats every
+// sign as negative when the operands are not in registers. from is a scratch local of the operand type.
 func copysign32(out *asm, from uint32) {
 	out.set(from)
 	out.op(i32Reinterpret)
@@ -205,11 +205,11 @@ func copysign64(out *asm, from uint32) {
 	out.op(i64And, i64Or, f64Reinterpret)
 }
 
-// wholeInit is up to which size a data segment is copied to memory in one piece.
+// wholeInit is the segment size in bytes up to which memory.init is not split into chunks.
 const wholeInit = 1 << 20
 
 func (w *rewriter) memoryInit(out *asm, in instr) {
-	if w.notes.datas[in.x] > wholeInit {
+	if w.info.datas[in.x] > wholeInit {
 		out.call(w.helper(helpInit, in.x))
 		return
 	}
@@ -217,7 +217,7 @@ func (w *rewriter) memoryInit(out *asm, in instr) {
 	out.op(w.b[in.at:w.at]...)
 }
 
-// extraLocals are those that a function gets beside its own.
+// extraLocals tracks the locals that the rewriter adds to a function.
 type extraLocals struct {
 	next  uint32
 	types []byte
@@ -229,15 +229,15 @@ func (e *extraLocals) add(typ byte) uint32 {
 	return e.next - 1
 }
 
-// one returns the local of that type, of which a function needs one.
-func (e *extraLocals) one(typ byte) uint32 {
+// scratch returns the function's scratch local of type typ, adding it on first use.
+func (e *extraLocals) scratch(typ byte) uint32 {
 	if i := slices.Index(e.types, typ); i >= 0 {
 		return e.next - uint32(len(e.types)-i)
 	}
 	return e.add(typ)
 }
 
-// declare appends the declaration of all locals; groups is that of the module's own.
+// declare appends the declarations of all locals. groups holds the function's original declarations.
 func (e *extraLocals) declare(out asm, groups []byte) asm {
 	r := reader{b: groups, end: len(groups)}
 	n := r.u32()

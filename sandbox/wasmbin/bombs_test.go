@@ -8,17 +8,17 @@ import (
 
 type bomb struct {
 	wasm []byte
-	want string // in the error
+	want string // expected substring of the error
 }
 
-// mix is code that reads and writes twenty of n locals.
+// mix returns code that reads and writes twenty of n locals.
 func mix(n int) []byte {
 	return each(20, func(i int) []byte {
 		return cat("\x20", i%n, "\x42\x01\x7c\x21", (i*7)%n)
 	})
 }
 
-// bombs are small binaries that cost a compiler seconds or gigabytes.
+// bombs returns small binaries that would cost a compiler seconds or gigabytes.
 func bombs() map[string]bomb {
 	load := "\x41\x00\x28\x02\x00"
 	branchy := func(n int) []byte { return code(cat("\x01\x01\x7f\x02\x40", times(n, load, "\x0d\x00"), "\x0b\x0b")) }
@@ -52,7 +52,8 @@ func bombs() map[string]bomb {
 	}
 }
 
-// TestManySmallBombs splits up what one function may not do over many.
+// TestManySmallBombs checks the per-module budgets by spreading each cost over many functions that are acceptable
+// alone.
 func TestManySmallBombs(t *testing.T) {
 	load := "\x41\x00\x28\x02\x00"
 	table := cat("\x02\x40\x41\x00\x0e", 100, times(101, "\x00"), "\x0b")
@@ -95,14 +96,14 @@ func repeat(n int, body []byte) [][]byte {
 	return l
 }
 
-// elements fills a table of one entry with n.
+// elements returns a module that initialises a one-entry table with n elements.
 func elements(n int) []byte {
 	return file(sec(1, "\x01\x60\x00\x00"), sec(3, "\x01\x00"), sec(4, "\x01\x70\x00\x01"),
 		sec(9, "\x01\x00\x41\x00\x0b", n, times(n, "\x00")), sec(10, "\x01\x02\x00\x0b"))
 }
 
-// wideCalls is n functions of 1,000 parameters and results that call the first so
-// many times.
+// wideCalls returns a module of n functions with 1,000 parameters and results. Each calls the first function the
+// given number of times.
 func wideCalls(calls, n int) []byte {
 	i32s := cat(1000, times(1000, "\x7f"))
 	body := cat("\x00", each(1000, func(i int) []byte { return cat("\x20", i) }), times(calls, "\x10\x00"), "\x0b")

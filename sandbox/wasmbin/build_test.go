@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// Builders of binaries. They write what they are told to, sound or not.
+// This file has builders for Wasm binaries. They do not validate, so tests can build malformed modules.
 
 func leb(v uint64) []byte {
 	var o []byte
@@ -32,7 +32,7 @@ func cat(parts ...any) []byte {
 
 func times(n int, parts ...any) []byte { return bytes.Repeat(cat(parts...), n) }
 
-// each joins what f makes of 0 to n-1.
+// each concatenates f(0) to f(n-1).
 func each(n int, f func(i int) []byte) []byte {
 	var o []byte
 	for i := range n {
@@ -52,10 +52,10 @@ func file(sections ...[]byte) []byte {
 	return append([]byte(header), slices.Concat(sections...)...)
 }
 
-// code is a module of functions () → () with these bodies and a memory.
+// code returns a module with a memory and one () → () function per body.
 func code(bodies ...[]byte) []byte { return codeWith(nil, bodies...) }
 
-// codeWith puts sections between the functions' and the memory's.
+// codeWith is like code but inserts tables between the function and memory sections.
 func codeWith(tables []byte, bodies ...[]byte) []byte {
 	n := len(bodies)
 	all := cat(n)
@@ -65,5 +65,5 @@ func codeWith(tables []byte, bodies ...[]byte) []byte {
 	return file(sec(1, 1, "\x60\x00\x00"), sec(3, n, times(n, "\x00")), tables, sec(5, "\x01\x00\x01"), sec(10, all))
 }
 
-// i64s is a body's declaration of n locals.
+// i64s returns the declaration of n i64 locals.
 func i64s(n int) []byte { return cat("\x01", n, "\x7e") }

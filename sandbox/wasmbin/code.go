@@ -1,13 +1,12 @@
 package wasmbin
 
-// body is the state of the function body being read. Its slices are used again for
-// the next.
+// body is the state of the function body being scanned. Its slices are reused for the next body.
 type body struct {
 	used    [costs]int
 	frames  []frame
 	targets []uint32
-	height  int // of the operand stack
-	joined  int // blocks behind which paths meet
+	height  int // operand stack height
+	joined  int // blocks that end in a control-flow merge
 	loops   int
 }
 
@@ -15,10 +14,10 @@ type body struct {
 type frame struct {
 	code            byte
 	params, results uint16
-	branches        int32 // to its label
-	repeats         int32 // targets of br_table that name it once more
-	named           int   // where the last branch to it stands
-	base            int32 // height of the stack below its parameters
+	branches        int32 // number of branches to the block's label
+	repeats         int32 // repeated br_table targets that name the label
+	lastBranch      int   // offset of the last branch to the label
+	base            int32 // stack height below the block's parameters
 }
 
 func (s *scan) codeSection() {
@@ -35,9 +34,9 @@ func (s *scan) codeSection() {
 			s.fail(start, "function body of %d bytes; at most %d are accepted", size, maxBody)
 		}
 		end := s.open(size, "function body")
-		s.notes.body(s.at, s.end)
+		s.info.body(s.at, s.end)
 		s.function(s.types[s.funcs[len(s.mod.Imports)+i]])
-		s.notes.ended(s)
+		s.info.endFunction(s)
 		s.close(end, "function body")
 	}
 	s.bodies = s.mod.Functions
@@ -65,16 +64,16 @@ func (s *scan) localGroups(params int) {
 	}
 }
 
-// step follows one instruction. Operands aren't typed, and in code that is never
-// reached their number is a guess: it counts only as a cost.
+// step updates the scan state for one instruction. Operand types are not checked. In unreachable code the stack
+// height is only an estimate, which is acceptable because it is used only for costs.
 func (s *scan) step(in instr) {
-	s.notes.instr(in, len(s.mod.Imports), s.height)
-	s.height = max(s.height+in.grow, 0)
+	s.info.instr(in, len(s.mod.Imports), s.height)
+	s.height = max(s.height+in.stackEffect, 0)
 	switch in.code {
 	case opBlock, opLoop, opIf:
 		s.push(in)
 	case opElse:
-		s.otherwise(in)
+		s.elseBranch(in)
 	case opEnd:
 		s.pop()
 	case opBr, opBrIf, opBrTable:
@@ -88,13 +87,13 @@ func (s *scan) step(in instr) {
 	}
 	switch in.code {
 	case opTableSet, opTableInit, opTableCopy, opTableGrow, opTableFill:
-		s.bound("changes its tables")
+		s.noSnapshot("changes its tables")
 	case opDataDrop, opElemDrop:
-		s.bound("drops segments")
+		s.noSnapshot("drops segments")
 	}
 }
 
-func (s *scan) bound(why string) {
+func (s *scan) noSnapshot(why string) {
 	if s.mod.Bound == "" {
 		s.mod.Bound = "the module " + why
 	}
@@ -124,7 +123,7 @@ func (s *scan) push(in instr) {
 	s.join()
 }
 
-func (s *scan) otherwise(in instr) {
+func (s *scan) elseBranch(in instr) {
 	f := s.top()
 	if f.code != opIf {
 		s.fail(in.at, "else without an if")
@@ -164,18 +163,18 @@ func (s *scan) branch(in instr) {
 	}
 }
 
-// A target that a br_table repeats costs the compiler a small share of a branch, which grows
-// with the locals that it takes along: 65,520 equal targets without any take a second.
+// A repeated br_table target costs the compiler a fraction of a branch, (repeatShare + locals) / wholeBranch. For
+// scale, 65,520 equal targets without locals compile in one second.
 const repeatShare, wholeBranch = 16, 2048
 
 func (s *scan) branchTo(label uint32, at int) {
 	f := &s.frames[len(s.frames)-1-int(label)]
-	if f.named == at {
+	if f.lastBranch == at {
 		s.spend(fanIn, (2*int(f.repeats)+1)*min(repeatShare+s.used[locals], wholeBranch)/wholeBranch)
 		f.repeats++
 	} else {
 		s.spendSquare(fanIn, int(f.branches))
-		f.branches, f.named = f.branches+1, at
+		f.branches, f.lastBranch = f.branches+1, at
 	}
 	if f.code == opLoop {
 		s.spend(arity, int(f.params))

@@ -2,25 +2,25 @@ package wasmbin
 
 import "testing"
 
-// countEach returns a module that takes the fuel of each instruction right before it, which is what
-// Rewrite's code must come to in the end by fewer places.
+// countEach instruments a module to charge each instruction individually. It is the reference for Rewrite, which must
+// reach the same total with fewer charges.
 func countEach(t *testing.T, b []byte) []byte {
 	t.Helper()
-	s := scan{notes: &notes{start: -1}}
+	s := scan{info: &scanInfo{start: -1}}
 	if err := s.run(b, Rules{}); err != nil {
 		t.Fatal(err)
 	}
 	w := newRewriter(&s)
 	var bodies []byte
-	for i := range w.notes.functions {
+	for i := range w.info.functions {
 		body := w.eachOf(i)
 		bodies = append(appendU32(bodies, uint32(len(body))), body...)
 	}
-	return w.module(w.withHelpers(len(w.notes.functions), bodies))
+	return w.module(w.withHelpers(len(w.info.functions), bodies))
 }
 
 func (w *rewriter) eachOf(function int) (out asm) {
-	begin := w.notes.functions[function].at
+	begin := w.info.functions[function].at
 	w.walk(function, func(in instr, _ int) {
 		if len(out) == 0 {
 			out = append(out, w.b[begin:in.at]...)
@@ -38,9 +38,9 @@ func (w *rewriter) eachOf(function int) (out asm) {
 	return out
 }
 
-// walk calls f for each instruction of a function, with how many blocks are open.
+// walk calls f for each instruction of a function, with the number of open blocks.
 func (w *rewriter) walk(function int, f func(in instr, open int)) {
-	p := w.notes.functions[function].part
+	p := w.info.functions[function].byteRange
 	w.at, w.end, w.used = p.at, p.end, [costs]int{}
 	w.localGroups(int(w.scan.types[w.funcs[int(w.imports)+function]].params))
 	w.frames = append(w.frames[:0], frame{})

@@ -1,6 +1,6 @@
 package wasmbin
 
-// Encoders of what a binary is made of.
+// This file has the encoders for the Wasm binary format.
 
 func appendU32(b []byte, v uint32) []byte {
 	for ; v >= 0x80; v >>= 7 {
@@ -23,7 +23,7 @@ func appendSection(b []byte, id byte, body []byte) []byte {
 	return append(appendU32(append(b, id), uint32(len(body))), body...)
 }
 
-// asm is code that we make; each method appends one instruction.
+// asm is generated Wasm code. Each method appends one instruction.
 type asm []byte
 
 func (c *asm) op(bytes ...byte)          { *c = append(*c, bytes...) }

@@ -5,10 +5,10 @@ import (
 	"fmt"
 )
 
-// ErrEntry is wrapped by errors about the function that a run begins with.
+// ErrEntry is wrapped by errors about a missing or invalid entry point.
 var ErrEntry = errors.New("cannot be run")
 
-// An entry has the signatures of the exports that a host calls, nil where there is none.
+// An entry holds the signatures of the _start and step exports. A missing export is nil.
 type entry struct{ start, step *signature }
 
 func (e *entry) note(export string, t *signature) {
@@ -20,17 +20,17 @@ func (e *entry) note(export string, t *signature) {
 	}
 }
 
-// check says why the module b cannot be started.
+// check returns an error if module b has no valid entry point.
 func (e entry) check(b []byte) error {
 	switch {
 	case e.start != nil && e.start.params+e.start.results > 0:
-		return fmt.Errorf("%w: the module's _start function takes or returns values: WASI preview 1 wants neither", ErrEntry)
+		return fmt.Errorf("%w: the module's _start function takes or returns values, which WASI preview 1 does not allow", ErrEntry)
 	case e.start != nil:
 		return nil
 	case e.step == nil:
-		return fmt.Errorf("%w: the module exports neither _start nor step: build it as a command, or give it a function step", ErrEntry)
+		return fmt.Errorf("%w: the module exports neither _start nor step: build it as a command, or export a step function", ErrEntry)
 	case e.step.params != 0 || e.step.results != 1 || b[e.step.resultsAt] != 0x7f:
-		return fmt.Errorf("%w: the module's function step must take nothing and return an i32: whether there is more to do", ErrEntry)
+		return fmt.Errorf("%w: the module's step function must take nothing and return an i32 that is non-zero while work remains", ErrEntry)
 	}
 	return nil
 }

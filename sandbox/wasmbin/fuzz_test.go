@@ -27,8 +27,8 @@ func FuzzScan(f *testing.F) {
 	})
 }
 
-// FuzzRewrite rewrites whatever the scan accepts: what compiled compiles still, and
-// what runs uses no more fuel than it is given.
+// FuzzRewrite rewrites any module that the scan accepts. A module that compiled must still compile, and a run must
+// respect its fuel limit.
 func FuzzRewrite(f *testing.F) {
 	f.Add(small())
 	f.Add(floating("\x00\x41\x00" + inf64 + inf64 + "\xa1\x39\x03\x00"))
@@ -38,7 +38,7 @@ func FuzzRewrite(f *testing.F) {
 			f.Add(wasm)
 		}
 	}
-	b := newBench(f, false)
+	b := newHarness(f, false)
 	b.limit = 1_000_000
 	f.Fuzz(func(t *testing.T, wasm []byte) {
 		out, m, err := Rewrite(wasm, Rules{MayImport: anything, MemoryPages: 64})
@@ -46,7 +46,7 @@ func FuzzRewrite(f *testing.F) {
 			return
 		}
 		if n := bytes.Count(wasm, []byte("name")); n > 1 || n == 1 && !m.Names {
-			return // names that were left out may be a bomb in the module as it came
+			return // the dropped name section could be a compiler bomb in the original module
 		}
 		ctx := context.Background()
 		was, err := b.rt.CompileModule(ctx, wasm)
@@ -56,7 +56,7 @@ func FuzzRewrite(f *testing.F) {
 		was.Close(ctx)
 		is, err := b.rt.CompileModule(ctx, out)
 		if err != nil {
-			t.Fatalf("it compiled, and rewritten it does not: %v", err)
+			t.Fatalf("the original compiles, but the rewritten module does not: %v", err)
 		}
 		is.Close(ctx)
 		if !m.Command || len(m.Imports) > 0 {

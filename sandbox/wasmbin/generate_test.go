@@ -5,26 +5,26 @@ import (
 	"testing"
 )
 
-// A generator makes small sound modules by chance: functions that call each other, loops
-// that end, branches, memory, floats. What they compute ends up in memory.
+// A generator builds small random valid modules with calls, terminating loops, branches, memory accesses and floats.
+// The modules store their results in memory.
 type generator struct {
 	*rand.Rand
-	floats bool // else no float is ever made, so that results do not depend on NaNs
+	floats bool // if false, no floats are generated, so results cannot depend on NaN bits
 	funcs  int
 	code   []byte
-	labels []byte // type of each open block's results, 0x40 for none, 0 for a loop
-	size   int    // instructions to go
+	labels []byte // result type of each open block; 0x40 for none, 0 for a loop
+	size   int    // statements left to generate
 }
 
-// Locals of each function: an i32 parameter, then two of each type, then the place that a
-// dispatch goes on with, then counters of loops.
+// Each function's locals are an i32 parameter, two locals of each type, the dispatch target and then the loop
+// counters.
 const (
 	genLocals = 1
 	genPlace  = 9
-	genDepth  = 5 // of blocks
+	genDepth  = 5 // maximum block nesting
 )
 
-// genCounter is the counter of the loop with that label.
+// genCounter returns the counter local of the loop with the given label.
 func genCounter(label int) byte { return genPlace + byte(label) }
 
 var genTypes = [...]byte{0x7f, 0x7e, 0x7d, 0x7c}
@@ -53,7 +53,7 @@ func (g *generator) module() []byte {
 			g.statement(i)
 		}
 		g.value(0x7f, i, 3)
-		more := g.IntN(3) / 2 * maxStraight // with so many locals jumps stay as they are
+		more := g.IntN(3) / 2 * maxThreadedLocals // extra locals disable jump threading
 		b := cat("\x05\x02\x7f\x02\x7e\x02\x7d\x02\x7c", genDepth+1+more, "\x7f", g.code, "\x0b")
 		bodies = append(append(bodies, leb(uint64(len(b)))...), b...)
 	}
@@ -65,7 +65,7 @@ func (g *generator) module() []byte {
 		sec(9, 1, "\x00\x41\x00\x0b", g.funcs, each(g.funcs, func(i int) []byte { return cat(i) })), sec(10, bodies))
 }
 
-// statement appends one to function f, which leaves the stack as it is.
+// statement appends a statement to function f. It has no net effect on the stack.
 func (g *generator) statement(f int) {
 	g.size--
 	switch t := g.typ(); g.IntN(13) {
@@ -103,7 +103,7 @@ func (g *generator) store(t byte, f int) {
 	g.op(map[byte]byte{0x7f: 0x36, 0x7e: 0x37, 0x7d: 0x38, 0x7c: 0x39}[t], 0, byte(g.IntN(64)))
 }
 
-// address leaves one within the memory's first page.
+// address appends code that pushes an address in the first page of memory.
 func (g *generator) address(f int) {
 	g.value(0x7f, f, 2)
 	g.code = append(append(g.code, i32c(0x3fff)...), 0x71)
@@ -127,14 +127,14 @@ func (g *generator) block(op byte, f int) {
 	g.op(0x0b)
 }
 
-// drop removes the condition of an if that is not made.
+// drop discards the condition of an if that will not be generated.
 func (g *generator) drop(op byte) {
 	if op == 0x04 {
 		g.op(0x1a)
 	}
 }
 
-// loop appends one that ends after a few rounds.
+// loop appends a loop that ends after a few iterations.
 func (g *generator) loop(f int) {
 	if len(g.labels) > genDepth {
 		return
@@ -149,8 +149,8 @@ func (g *generator) loop(f int) {
 	g.op(0x20, counter, 0x41, 1, 0x6a, 0x22, counter, 0x41, byte(1+g.IntN(5)), 0x49, 0x0d, 0, 0x0b)
 }
 
-// dispatch appends a loop as Go's compiler makes them: it begins with a br_table, and code jumps by
-// going back to it with the number of a place.
+// dispatch appends a loop like those of the Go compiler: it starts with a br_table, and code jumps by setting a
+// target number and branching back.
 func (g *generator) dispatch(f int) {
 	if len(g.labels) > genDepth {
 		return
@@ -177,12 +177,12 @@ func (g *generator) dispatch(f int) {
 	g.op(0x0b)
 }
 
-// again leaves whether a loop may be begun again, which it may a few times.
+// again appends code that pushes whether the loop may repeat, which is true only a few times.
 func (g *generator) again(loop int) {
 	g.op(0x20, genCounter(loop), 0x41, 1, 0x6a, 0x22, genCounter(loop), 0x41, byte(2+g.IntN(5)), 0x49)
 }
 
-// branch leaves some open block or begins a loop again, or not.
+// branch may append a branch out of a random open block or back to a loop header.
 func (g *generator) branch(f int) {
 	n := g.IntN(len(g.labels))
 	label := len(g.labels) - 1 - n
@@ -221,7 +221,7 @@ func (g *generator) bulk(f int) {
 	}
 }
 
-// value appends what leaves a value of that type.
+// value appends code that pushes a value of type t.
 func (g *generator) value(t byte, f, depth int) {
 	if depth == 0 || g.IntN(4) == 0 {
 		g.leaf(t)
@@ -255,7 +255,7 @@ func (g *generator) value(t byte, f, depth int) {
 	}
 }
 
-// call calls an earlier function, so that calls end.
+// call appends a call to an earlier function, so that there is no recursion.
 func (g *generator) call(f, depth int) {
 	callee := byte(g.IntN(f))
 	g.value(0x7f, f, depth-1)
@@ -297,10 +297,10 @@ func (g *generator) convert(t byte, f, depth int) {
 	g.op(op)
 }
 
-// checkGenerated makes a module from a seed. Without floats the rewritten module does
-// what the module did. With them it does the same on compiler and interpreter, fuel
-// included, which the module as it was need not.
-func checkGenerated(t *testing.T, compiler, interpreter *bench, seed uint64) {
+// checkGenerated tests the module generated from seed. Without floats, the rewritten module must behave like the
+// original. With floats, the original may be non-deterministic, but the rewritten one must give the same results and
+// fuel on the compiler and the interpreter.
+func checkGenerated(t *testing.T, compiler, interpreter *harness, seed uint64) {
 	g := generator{Rand: rand.New(rand.NewPCG(seed, 1)), floats: seed%2 == 0}
 	wasm := g.module()
 	out, _, err := Rewrite(wasm, Rules{})
@@ -310,7 +310,7 @@ func checkGenerated(t *testing.T, compiler, interpreter *bench, seed uint64) {
 	compiler.limit = 5_000_000
 	a := compiler.run(t, out)
 	if a.exit == outOfFuel {
-		return // it would keep the interpreter busy for seconds
+		return // too slow for the interpreter
 	}
 	b := interpreter.run(t, out)
 	if a.memory != b.memory || firstOf(a.err) != firstOf(b.err) || a.fuel != b.fuel {
@@ -320,7 +320,7 @@ func checkGenerated(t *testing.T, compiler, interpreter *bench, seed uint64) {
 		return
 	}
 	if was := compiler.run(t, wasm); was.memory != a.memory || firstOf(was.err) != firstOf(a.err) {
-		t.Errorf("seed %d: rewritten %+v\nit was %+v", seed, a, was)
+		t.Errorf("seed %d: rewritten %+v\noriginal %+v", seed, a, was)
 	}
 	if each := compiler.run(t, countEach(t, wasm)); each.fuel != a.fuel {
 		t.Errorf("seed %d: it used %d fuel; its instructions cost %d", seed, a.fuel, each.fuel)
@@ -328,7 +328,7 @@ func checkGenerated(t *testing.T, compiler, interpreter *bench, seed uint64) {
 }
 
 func TestGenerated(t *testing.T) {
-	compiler, interpreter := newBench(t, false), newBench(t, true)
+	compiler, interpreter := newHarness(t, false), newHarness(t, true)
 	compiler.slice, interpreter.slice = 50, 50_000
 	seeds := uint64(10)
 	if long() {
@@ -340,7 +340,7 @@ func TestGenerated(t *testing.T) {
 }
 
 func FuzzGenerated(f *testing.F) {
-	compiler, interpreter := newBench(f, false), newBench(f, true)
+	compiler, interpreter := newHarness(f, false), newHarness(f, true)
 	f.Add(uint64(1))
 	f.Fuzz(func(t *testing.T, seed uint64) { checkGenerated(t, compiler, interpreter, seed) })
 }

@@ -1,15 +1,15 @@
 package wasmbin
 
-// Functions that a rewriter adds to a module, each only where it is used.
+// helpers lists the functions that the rewriter adds to a module. Each is added on first use.
 
 type helpers struct {
-	first uint32 // index of the first
+	first uint32 // function index of the first helper
 	list  []helper
 }
 
 type helper struct {
 	kind helpKind
-	x    uint32 // data segment
+	x    uint32 // data segment index, for helpInit
 	typ  uint32
 	body asm
 }
@@ -17,37 +17,37 @@ type helper struct {
 type helpKind int
 
 const (
-	helpEnter   helpKind = iota // tells the host why a function may not go on
-	helpFill                    // memory.fill, in pieces
-	helpCopy                    // memory.copy, in pieces
-	helpInit                    // memory.init, in pieces
+	helpEnter   helpKind = iota // handles a failed fuel or depth check at function entry
+	helpFill                    // memory.fill in chunks
+	helpCopy                    // memory.copy in chunks
+	helpInit                    // memory.init in chunks
 	helpGrow                    // memory.grow
-	helpBytes                   // charges for so many bytes and returns their number
-	helpEntries                 // charges for so many table entries and returns their number
+	helpBytes                   // charges for a byte count and returns the count
+	helpEntries                 // charges for a table entry count and returns the count
 )
 
 var bulkHelpers = map[uint32]helpKind{opMemoryFill: helpFill, opMemoryCopy: helpCopy, opMemoryGrow: helpGrow}
 
-// helper returns the index of a helper, which is made when it is first asked for.
+// helper returns the function index of a helper, generating it on first use.
 func (w *rewriter) helper(kind helpKind, x uint32) uint32 {
 	for i, h := range w.helpers.list {
 		if h.kind == kind && h.x == x {
 			return w.helpers.first + uint32(i)
 		}
 	}
-	defer func(keeps bool) { w.keeps = keeps }(w.keeps)
-	w.keeps = false
+	defer func(fuelInLocal bool) { w.fuelInLocal = fuelInLocal }(w.fuelInLocal)
+	w.fuelInLocal = false
 	h := helper{kind: kind, x: x, typ: typeBulk}
 	switch kind {
 	case helpEnter:
 		h.typ, h.body = typeDepth, w.enter()
 	case helpFill:
-		h.body = w.pieces(asm{opMisc, 0x0b, 0}, false, -1)
+		h.body = w.chunked(asm{opMisc, 0x0b, 0}, false, -1)
 	case helpCopy:
-		h.body = w.copies()
+		h.body = w.chunkedCopy()
 	case helpInit:
 		op := appendU32([]byte{opMisc, 0x08}, x)
-		h.body = w.pieces(append(op, 0), true, int64(w.notes.datas[x]))
+		h.body = w.chunked(append(op, 0), true, int64(w.info.datas[x]))
 	case helpGrow:
 		h.typ, h.body = typeSize, w.grow()
 	case helpBytes:
@@ -60,7 +60,7 @@ func (w *rewriter) helper(kind helpKind, x uint32) uint32 {
 	return w.helpers.first + uint32(len(w.helpers.list)) - 1
 }
 
-// Instructions that code of ours is made of.
+// Opcodes used in generated code.
 const (
 	emptyBlock  = 0x40
 	i32Eqz      = 0x45
@@ -83,13 +83,14 @@ const (
 	extendU     = 0xad // i64.extend_i32_u
 	opSelect    = 0x1b
 
-	i32Reinterpret = 0xbc // of the float of that size, as the others
+	i32Reinterpret = 0xbc // reinterpret opcodes are named after their result type
 	i64Reinterpret = 0xbd
 	f32Reinterpret = 0xbe
 	f64Reinterpret = 0xbf
 )
 
-// enter is (depth): the fuel is below zero, or depth is.
+// enter generates the helper that a function calls on entry when the fuel or the remaining depth, its parameter, is
+// negative.
 func (w *rewriter) enter() asm {
 	c := asm{0}
 	w.appendCheck(&c)
@@ -102,17 +103,17 @@ func (w *rewriter) enter() asm {
 	return c
 }
 
-// piece is how many bytes a bulk operation moves between two looks at the fuel.
-const piece = 1 << 16
+// bulkChunk is the number of bytes that a bulk memory operation moves between fuel checks.
+const bulkChunk = 1 << 16
 
-// Parameters of bulk operations: where to, where from or what, how many bytes.
+// Local indices of a bulk helper's parameters: destination, source or fill value, and byte count.
 const (
 	to = iota
 	from
 	size
 )
 
-// chargeSize takes fuel for the number in local x.
+// chargeSize emits code that charges the value of local x, shifted right by shift, as fuel.
 func (w *rewriter) chargeSize(c *asm, x uint32, shift int64) {
 	c.getGlobal(w.fuel)
 	c.get(x)
@@ -122,19 +123,19 @@ func (w *rewriter) chargeSize(c *asm, x uint32, shift int64) {
 	c.setGlobal(w.fuel)
 }
 
-func (w *rewriter) chargePiece(c *asm) {
+func (w *rewriter) chargeChunk(c *asm) {
 	c.getGlobal(w.fuel)
-	c.i64(piece >> bytesShift)
+	c.i64(bulkChunk >> bytesShift)
 	c.op(i64Sub)
 	c.setGlobal(w.fuel)
 	w.appendCheck(c)
 }
 
-// small leaves the enclosing block, for the operation in one go, when that is small or
-// leads out of bounds: then it traps before it writes anything.
-func (w *rewriter) small(c *asm, moves bool, limit int64) {
+// skipChunking emits a branch out of the enclosing block if the operation is small or out of bounds. It then runs as
+// a single instruction, so an out-of-bounds operation traps before it writes anything.
+func (w *rewriter) skipChunking(c *asm, moves bool, limit int64) {
 	c.get(size)
-	c.i32(piece)
+	c.i32(bulkChunk)
 	c.op(i32LessEqU, opBrIf, 0)
 	beyond := func(start uint32) {
 		c.get(start)
@@ -161,8 +162,8 @@ func (w *rewriter) small(c *asm, moves bool, limit int64) {
 	}
 }
 
-// whole is the operation on what is left.
-func (w *rewriter) whole(c *asm, op []byte) {
+// remainder emits the bulk operation for the remaining bytes.
+func (w *rewriter) remainder(c *asm, op []byte) {
 	w.chargeSize(c, size, bytesShift)
 	w.appendCheck(c)
 	c.get(to)
@@ -171,24 +172,24 @@ func (w *rewriter) whole(c *asm, op []byte) {
 	c.op(op...)
 }
 
-// pieces is a bulk operation op that goes upwards; moves says that its second
-// parameter is a place that moves on, in a space of limit bytes or, if that is
-// negative, in memory.
-func (w *rewriter) pieces(op []byte, moves bool, limit int64) asm {
+// chunked generates a helper that runs the bulk operation op in ascending chunks. If moves is true, the second
+// parameter is a source offset that advances too. The source has limit bytes, or is linear memory if limit is
+// negative.
+func (w *rewriter) chunked(op []byte, moves bool, limit int64) asm {
 	c := asm{0, opBlock, emptyBlock}
-	w.small(&c, moves, limit)
+	w.skipChunking(&c, moves, limit)
 	w.upwards(&c, op, moves)
 	c.op(opEnd)
-	w.whole(&c, op)
+	w.remainder(&c, op)
 	return c
 }
 
 func (w *rewriter) upwards(c *asm, op []byte, moves bool) {
 	c.op(opLoop, emptyBlock)
-	w.chargePiece(c)
+	w.chargeChunk(c)
 	c.get(to)
 	c.get(from)
-	c.i32(piece)
+	c.i32(bulkChunk)
 	c.op(op...)
 	step := func(x uint32, by int32) {
 		c.get(x)
@@ -196,53 +197,53 @@ func (w *rewriter) upwards(c *asm, op []byte, moves bool) {
 		c.op(i32Add)
 		c.set(x)
 	}
-	step(to, piece)
+	step(to, bulkChunk)
 	if moves {
-		step(from, piece)
+		step(from, bulkChunk)
 	}
-	step(size, -piece)
-	again(c)
+	step(size, -bulkChunk)
+	repeatWhileLarge(c)
 }
 
-// again goes on with a loop while there is more than a piece left.
-func again(c *asm) {
+// repeatWhileLarge closes a loop that repeats while more than one chunk remains.
+func repeatWhileLarge(c *asm) {
 	c.get(size)
-	c.i32(piece)
+	c.i32(bulkChunk)
 	c.op(i32GreaterU, opBrIf, 0, opEnd)
 }
 
-// copies is memory.copy, which goes downwards where it would otherwise overwrite what
-// it has yet to read.
-func (w *rewriter) copies() asm {
+// chunkedCopy generates the memory.copy helper. It copies backwards if a forward copy could overwrite source bytes
+// before reading them.
+func (w *rewriter) chunkedCopy() asm {
 	op := []byte{opMisc, 0x0a, 0, 0}
 	c := asm{0, opBlock, emptyBlock}
-	w.small(&c, true, -1)
+	w.skipChunking(&c, true, -1)
 	c.get(to)
 	c.get(from)
 	c.op(i32LessEqU, opIf, emptyBlock)
 	w.upwards(&c, op, true)
 	c.op(opElse, opLoop, emptyBlock)
-	w.chargePiece(&c)
+	w.chargeChunk(&c)
 	last := func(x uint32) {
 		c.get(x)
 		c.get(size)
 		c.op(i32Add)
 	}
 	c.get(size)
-	c.i32(piece)
+	c.i32(bulkChunk)
 	c.op(i32Sub)
 	c.set(size)
 	last(to)
 	last(from)
-	c.i32(piece)
+	c.i32(bulkChunk)
 	c.op(op...)
-	again(&c)
+	repeatWhileLarge(&c)
 	c.op(opEnd, opEnd)
-	w.whole(&c, op)
+	w.remainder(&c, op)
 	return c
 }
 
-// grow is memory.grow. More pages than there can be cost as many as there can be.
+// grow generates the memory.grow helper. The charge is capped at MaxPages pages.
 func (w *rewriter) grow() asm {
 	c := asm{0}
 	c.getGlobal(w.fuel)
@@ -262,7 +263,7 @@ func (w *rewriter) grow() asm {
 	return c
 }
 
-// sized charges for a number of things and returns it.
+// sized generates a helper that charges for the count in its parameter and returns that count.
 func (w *rewriter) sized(shift int64) asm {
 	c := asm{0}
 	w.chargeSize(&c, 0, shift)

@@ -1,24 +1,24 @@
 package wasmbin
 
-// An instr is one instruction: b[at:end], taken apart. A rewriter copies the bytes
-// it leaves alone and encodes anew those whose indices move.
+// An instr is one decoded instruction. The rewriter copies the original bytes unless an index in the instruction
+// changes.
 type instr struct {
-	code    uint32 // the opcode; prefix<<8 | opcode of prefixed ones
-	imm     imm
-	grow    int // values pushed less values popped, without calls and branches
-	at      int
-	x, y    uint32   // indices, in the order of the binary; x of a label is its depth, or an i32 constant
-	block   int64    // type index of a block, or noType, or oneType
-	targets []uint32 // of br_table, the default last; good until the next read
+	code        uint32 // opcode, or prefix<<8 | opcode for prefixed instructions
+	imm         imm
+	stackEffect int // net stack effect, excluding call and branch operands
+	at          int
+	x, y        uint32   // index immediates in binary order; x also holds a label depth or an i32 constant
+	block       int64    // type index of a block, or noType, or oneType
+	targets     []uint32 // br_table targets, default last; valid until the next read
 }
 
-// Block types that are no type index.
+// Block types that are not a type index: no result, or a single result.
 const (
 	noType  = -1
 	oneType = -2
 )
 
-// instr reads the next instruction and checks that it is one of ours.
+// instr reads the next instruction and checks that it is supported.
 func (s *scan) instr() instr {
 	in := instr{at: s.at}
 	code := s.u8()
@@ -40,7 +40,7 @@ func (s *scan) instr() instr {
 		s.refuseOp(in.at, code, sub)
 		return in
 	}
-	in.imm, in.grow = o.imm, int(o.grow)
+	in.imm, in.stackEffect = o.imm, int(o.stackEffect)
 	if o.imm != none {
 		s.immediates(&in, o.align)
 	}
@@ -49,7 +49,7 @@ func (s *scan) instr() instr {
 
 func (s *scan) refuseOp(at int, code byte, sub uint32) {
 	if p := proposal(code, sub); p != "" {
-		s.fail(at, "instruction %#02x %d is of the proposal %s, which nodes do not run; build without it", code, sub, p)
+		s.fail(at, "instruction %#02x %d belongs to the proposal %s, which nodes do not run; build without it", code, sub, p)
 		return
 	}
 	s.fail(at, "instruction %#02x %d does not exist", code, sub)
@@ -117,7 +117,7 @@ func (s *scan) constant(in *instr, lanes uint8) {
 		s.lane(lanes)
 	case types:
 		if n := s.count("types of select", 1, 1); n != 1 {
-			s.fail(in.at, "select of %d types; it takes one", n)
+			s.fail(in.at, "select has %d types, want 1", n)
 		}
 		s.valueType()
 	case heap:
@@ -140,7 +140,7 @@ func (s *scan) blockType() int64 {
 	}
 	x := s.signed(33)
 	if x < 0 || x >= int64(len(s.types)) {
-		s.fail(start, "block of type %d, which does not exist; there are %d", x, len(s.types))
+		s.fail(start, "block type %d does not exist; there are %d", x, len(s.types))
 		return noType
 	}
 	return x
@@ -181,7 +181,7 @@ func (s *scan) memarg(align uint8) {
 	case a&0x40 != 0 && a < 0x80:
 		s.fail(start, "a memory index: nodes do not run the proposal multi-memory; build with one memory")
 	case a > uint32(align):
-		s.fail(start, "alignment 2^%d of an access to 2^%d bytes", a, align)
+		s.fail(start, "alignment 2^%d is too large for an access of 2^%d bytes", a, align)
 	case !s.memory:
 		s.fail(start, "uses a memory, and the module has none")
 	}
@@ -207,13 +207,13 @@ func (s *scan) valueType() byte {
 	c := s.u8()
 	switch {
 	case c >= 0x7b && c <= 0x7f || c == 0x70 || c == 0x6f:
-		s.notes.valueType(c)
+		s.info.valueType(c)
 	case c == 0x63 || c == 0x64:
-		s.fail(s.at-1, "type %#02x is of the proposal typed function references, which nodes do not run", c)
+		s.fail(s.at-1, "type %#02x belongs to the proposal typed function references, which nodes do not run", c)
 	case c == 0x69 || c == 0x74:
-		s.fail(s.at-1, "type %#02x is of the proposal exception handling, which nodes do not run", c)
+		s.fail(s.at-1, "type %#02x belongs to the proposal exception handling, which nodes do not run", c)
 	case c >= 0x6a && c <= 0x73 || c == 0x77 || c == 0x78:
-		s.fail(s.at-1, "type %#02x is of the proposal garbage collection, which nodes do not run", c)
+		s.fail(s.at-1, "type %#02x belongs to the proposal garbage collection, which nodes do not run", c)
 	default:
 		s.fail(s.at-1, "%#02x is not a value type", c)
 	}

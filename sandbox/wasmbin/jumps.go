@@ -1,38 +1,38 @@
 package wasmbin
 
-// Go compiles a function to a loop that begins with a br_table. To jump, its code puts the number of
-// a place into a local and goes back to the loop's beginning. Where the place lies ahead, a branch
-// leads there directly, which saves about as much time as metering takes. It is charged
-// like the way that it stands for.
+// This file implements jump threading for Go programs. Go compiles a function to a loop that starts with a br_table.
+// To jump, the code stores the target's number in a local and branches back to the loop header. The rewriter turns
+// forward jumps into direct branches, which saves about as much time as metering costs. The fuel charged is still
+// that of the original path.
 
-// maxStraight is how many locals a function may have in which that is done. With more than a processor
-// has registers, each place that several branches lead to copies them in memory, which takes longer.
-const maxStraight = 16
+// maxThreadedLocals is the maximum number of locals in a function whose jumps are threaded. With more locals than CPU
+// registers, every merge point copies them through memory, which is slower than the br_table.
+const maxThreadedLocals = 16
 
 // A dispatch is the br_table at the beginning of a loop.
 type dispatch struct {
-	stage  stage
-	loop   int    // the block that it begins, as scan.frames
-	local  uint32 // says which place is next
-	places []int  // blocks; a branch to one of them leads behind it
-	open   int    // blocks below that number have been open since
-	fuel   int64  // from the loop's beginning to a place
-	number uint32 // that code is about to go on with
+	stage   stage
+	loop    int    // index of the loop in scan.frames
+	local   uint32 // local that selects the next target
+	targets []int  // block index of each br_table target
+	open    int    // blocks below this index have stayed open since the br_table
+	fuel    int64  // fuel from the loop header to a target
+	number  uint32 // target number of the pending jump
 }
 
-// A stage is how far a dispatch, or a jump by it, has been read.
+// A stage is the state of the matcher that recognises a dispatch and the jumps through it.
 type stage uint8
 
 const (
 	noDispatch stage = iota
-	atLoop           // there were only blocks since
+	atLoop           // only block instructions have followed the loop
 	atLocal
 	dispatched
 	atNumber
-	atJump // the number is in the local
+	atJump // the target number has been stored in the local
 )
 
-// follow is called for each instruction, with how many blocks are open.
+// follow advances the matcher by one instruction. open is the number of open blocks.
 func (d *dispatch) follow(in instr, open int) {
 	if d.stage < dispatched {
 		d.find(in, open)
@@ -62,22 +62,22 @@ func (d *dispatch) find(in instr, open int) {
 	case in.code == opLocalGet && d.stage == atLoop:
 		d.stage, d.local = atLocal, in.x
 	case in.code == opBrTable && d.stage == atLocal:
-		d.stage, d.open, d.places = dispatched, open, d.places[:0]
+		d.stage, d.open, d.targets = dispatched, open, d.targets[:0]
 		for _, x := range in.targets {
-			d.places = append(d.places, open-1-int(x))
+			d.targets = append(d.targets, open-1-int(x))
 		}
 	default:
 		d.stage = noDispatch
 	}
 }
 
-// straight returns the label of the place that a branch comes to by way of the dispatch, if that
-// is known and lies ahead.
-func (d *dispatch) straight(in instr, open int) (label uint32, ok bool) {
+// directTarget returns the label that a branch would reach through the dispatch, if it is known and is a forward
+// jump.
+func (d *dispatch) directTarget(in instr, open int) (label uint32, ok bool) {
 	if in.code != opBr || d.stage != atJump || open-1-int(in.x) != d.loop {
 		return 0, false
 	}
-	place := d.places[min(int64(d.number), int64(len(d.places)-1))]
+	place := d.targets[min(int64(d.number), int64(len(d.targets)-1))]
 	if place >= d.open || place == d.loop {
 		return 0, false
 	}

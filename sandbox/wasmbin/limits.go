@@ -1,7 +1,6 @@
 package wasmbin
 
-// Caps beyond those of Rules. Go's own compiler, built for Wasm, is the largest
-// program they were fitted to.
+// Fixed limits in addition to Rules. The largest program that they were sized for is the Go compiler built for Wasm.
 const (
 	maxTypes      = 1 << 16
 	maxTypeValues = 1 << 18 // parameters and results of all types
@@ -12,36 +11,35 @@ const (
 	maxGlobals    = 1 << 16
 	maxExports    = 1 << 14
 	maxElements   = 1 << 16
-	maxEntries    = 1 << 20 // of all element segments
+	maxEntries    = 1 << 20 // entries of all element segments
 	maxDatas      = 1 << 17
 	maxCustoms    = 1 << 10
 	maxName       = 1 << 14 // bytes of a name that is imported or exported
 	maxLocalNames = 1 << 20
-	maxTargets    = 65_520 // of one br_table, as in browsers
+	maxTargets    = 65_520 // targets of one br_table, as in browsers
 	maxNesting    = 1 << 13
 	maxBody       = 1 << 20 // bytes of one function
 )
 
-// A cost is something that compiling a function takes time or memory for, and that
-// a few bytes of code can make much of.
+// A cost is a property of a function that drives compile time or memory, and that a few bytes of code can inflate.
 type cost int
 
 const (
 	locals  cost = iota
-	depth        // of every block, added up
-	joined       // blocks that paths meet behind, squared
-	fanIn        // branches to a label, squared, added up
-	loops        // squared
-	live         // values that may be live where paths meet
+	depth        // nesting depth, summed over all blocks
+	joined       // number of control-flow merges, squared
+	fanIn        // branches to a label, squared and summed over labels
+	loops        // number of loops, squared
+	live         // values that may be live at merges
 	spills       // values that may be live at calls
-	targets      // of br_table
-	arity        // values that calls, blocks and branches hand over
+	targets      // br_table targets
+	arity        // values passed by calls, blocks and branches
 	costs
 )
 
-// budgets are what a function and a whole module may cost. At the end of one of
-// them a function takes a compiler up to 5 s and 700 MB, a module up to 40 s. The
-// most that was seen in real programs stands behind each.
+// budgets holds the limit of each cost per function and per module. At a limit, compiling takes up to 5 s and 700 MB
+// for a function, and up to 40 s for a module. The trailing comments give the largest values seen in real programs,
+// per function and per module.
 var budgets = [costs]struct {
 	what             string
 	function, module int
@@ -57,7 +55,7 @@ var budgets = [costs]struct {
 	arity:   {"values handed over by calls and blocks", 1 << 16, 1 << 22},           // 11 thousand, 517 thousand
 }
 
-// spend charges n to the function that is being read, and to its module.
+// spend adds n to cost c of the current function and of the module, and fails the scan if a budget is exceeded.
 func (s *scan) spend(c cost, n int) {
 	s.used[c] += n
 	s.total[c] += n
@@ -69,6 +67,5 @@ func (s *scan) spend(c cost, n int) {
 	}
 }
 
-// spendSquare charges what the square of a number grows by when the number itself
-// grows from n to n+1.
+// spendSquare charges the increase of a squared count when the count grows from n to n+1.
 func (s *scan) spendSquare(c cost, n int) { s.spend(c, 2*n+1) }

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestMain lets garbage lie for longer: these tests compile thousands of small modules, and
-// collecting after each few would take a third of their time.
+// TestMain makes garbage collection less frequent. These tests compile thousands of small modules and would otherwise
+// spend a third of their time collecting.
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(400)
 	m.Run()

@@ -1,10 +1,10 @@
 package wasmbin
 
-// assemble puts the charges where they belong.
+// assemble appends the function's code to out, with the fuel charges inserted.
 func (w *rewriter) assemble(out asm, depth uint32) asm {
 	w.settle()
 	w.reload(&out)
-	defer func(keeps bool) { w.keeps = keeps }(w.keeps)
+	defer func(fuelInLocal bool) { w.fuelInLocal = fuelInLocal }(w.fuelInLocal)
 	last := 0
 	for _, c := range w.charges {
 		if c.fuel == 0 && c.check == noCheck {
@@ -12,15 +12,14 @@ func (w *rewriter) assemble(out asm, depth uint32) asm {
 		}
 		out = append(out, w.code[last:c.at]...)
 		last = c.at
-		w.keeps = c.keeps
+		w.fuelInLocal = c.fuelInLocal
 		w.appendCharge(&out, c, depth)
 	}
 	return append(out, w.code[last:]...)
 }
 
-// A compiler keeps nothing in registers around a call, wherever in the loop it is, and a
-// loop that asks the host for fuel inside is two to three times as slow. So it is left
-// for that, and begun again:
+// A call anywhere in a loop keeps the compiler from holding values in registers, so a loop that calls refuel is two
+// to three times slower. Instead, the rewritten code exits the loop to refuel and then re-enters it:
 //
 //	block type
 //	  loop
@@ -36,17 +35,16 @@ func (w *rewriter) assemble(out asm, depth uint32) asm {
 //	  unreachable
 //	end
 //
-// All that the loop keeps lies in locals. Its own are none of the operand stack's, unless it
-// takes parameters.
+// This is safe because a loop without parameters keeps all its state in locals, not on the operand stack.
 
-// loopWraps is how many blocks stand around such a loop.
+// loopWraps is the number of blocks added around a wrapped loop.
 const loopWraps = 3
 
-// maxWrapDepth is how deep a loop may lie in others to be wrapped: compilers take more
-// than linear time for blocks that nest.
+// maxWrapDepth is the nesting depth beyond which loops are not wrapped, because compile time is superlinear in
+// nesting depth.
 const maxWrapDepth = 256
 
-// wrappable is asked before a loop is opened.
+// wrappable reports whether the loop in can be wrapped. It must be called before the loop's block is opened.
 func (w *rewriter) wrappable(in instr) bool {
 	return !w.dead && len(w.blocks) < maxWrapDepth && (in.block < 0 || w.scan.types[in.block].params == 0)
 }
@@ -56,7 +54,8 @@ func (w *rewriter) wrapped() bool {
 	return last > 0 && w.blocks[last].wraps > w.blocks[last-1].wraps
 }
 
-// beginWrap copies the beginning of a loop, whose type is the bytes after its opcode.
+// beginWrap emits the opening wrapper blocks and the loop instruction. loop holds the opcode followed by the block
+// type.
 func (w *rewriter) beginWrap(out *asm, loop []byte) {
 	out.op(opBlock)
 	out.op(loop[1:]...)
@@ -82,7 +81,7 @@ func (w *rewriter) appendCharge(out *asm, c charge, depth uint32) {
 	case checkFuel:
 		w.appendCheck(out)
 	case checkEntry:
-		f := &w.notes.functions[w.fn]
+		f := &w.info.functions[w.fn]
 		out.getGlobal(w.depth)
 		out.i64(f.slots)
 		out.op(i64Sub)
@@ -115,19 +114,19 @@ func (w *rewriter) appendCheck(out *asm) {
 	out.op(opEnd)
 }
 
-// Functions and loops that call nothing keep what is left in a local too, which is in a register:
-// reading the global that has just been written takes longer than a small loop does. What
-// calls the host reads it again.
+// reload emits code that copies the fuel global into its local cache, which is needed after any call. Functions and
+// loops without calls cache the fuel in a local, and so in a register, because reading a global that was just written
+// takes longer than an iteration of a small loop.
 
 func (w *rewriter) reload(out *asm) {
-	if w.keeps {
+	if w.fuelInLocal {
 		out.getGlobal(w.fuel)
 		out.set(w.fuelLocal)
 	}
 }
 
 func (w *rewriter) fuelLeft(out *asm) {
-	if w.keeps {
+	if w.fuelInLocal {
 		out.get(w.fuelLocal)
 	} else {
 		out.getGlobal(w.fuel)
@@ -141,7 +140,7 @@ func (w *rewriter) spend(out *asm, n int64) {
 	w.fuelLeft(out)
 	out.i64(n)
 	out.op(i64Sub)
-	if w.keeps {
+	if w.fuelInLocal {
 		out.tee(w.fuelLocal)
 	}
 	out.setGlobal(w.fuel)

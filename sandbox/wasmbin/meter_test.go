@@ -7,9 +7,8 @@ import (
 	"github.com/tetratelabs/wazero/api"
 )
 
-// command is a module with a memory of 2 pages that may grow to 64, a table with its
-// functions, two data segments, and the function start as _start. Functions take and
-// return nothing but function 1, which takes an i32 and returns one.
+// command returns a module with a memory of 2 to 64 pages, a table of its functions and two data segments. Function
+// start is exported as _start. Function 1 has type i32 → i32; the others take and return nothing.
 func command(start int, bodies ...[]byte) []byte {
 	n := len(bodies)
 	all, types := cat(n), cat(n)
@@ -25,15 +24,15 @@ func command(start int, bodies ...[]byte) []byte {
 		sec(10, all), sec(11, 2, "\x01", len(big), big, "\x01", 4, "data"))
 }
 
-// does is a body without locals.
+// does returns a function body without locals.
 func does(code ...any) []byte { return cat("\x00", cat(code...), "\x0b") }
 
-// i32c and i64c are constants.
+// i32c and i64c return constant instructions.
 func i32c(n int64) []byte { return appendI64([]byte{0x41}, n) }
 func i64c(n int64) []byte { return appendI64([]byte{0x42}, n) }
 
 func TestFuel(t *testing.T) {
-	b := newBench(t, false)
+	b := newHarness(t, false)
 	spin := "\x00\x41\x00\x0b" // function 1, not called
 	for what, tc := range map[string]struct {
 		start []byte
@@ -49,9 +48,9 @@ func TestFuel(t *testing.T) {
 		"if taken":            {does("\x41\x01\x04\x40\x41\x01\x45\x1a\x0b"), 2},
 		"if not taken":        {does("\x41\x00\x04\x40\x41\x01\x45\x1a\x0b"), 1},
 		"else":                {does("\x41\x00\x04\x40\x41\x01\x45\x1a\x05\x41\x01\x45\x45\x1a\x0b"), 3},
-		"behind a branch":     {does("\x02\x40\x0c\x00\x41\x01\x45\x1a\x0b"), 1},
-		"behind a block":      {does("\x02\x40\x41\x01\x0d\x00\x41\x01\x45\x1a\x0b\x41\x01\x45\x1a"), 2},
-		"behind a return":     {does("\x02\x40\x41\x01\x04\x40\x0f\x0b\x41\x01\x45\x1a\x0b\x41\x01\x45\x1a"), 2},
+		"after a branch":      {does("\x02\x40\x0c\x00\x41\x01\x45\x1a\x0b"), 1},
+		"after a block":       {does("\x02\x40\x41\x01\x0d\x00\x41\x01\x45\x1a\x0b\x41\x01\x45\x1a"), 2},
+		"after a return":      {does("\x02\x40\x41\x01\x04\x40\x0f\x0b\x41\x01\x45\x1a\x0b\x41\x01\x45\x1a"), 2},
 		"a loop of ten":       {cat("\x01\x01\x7f", "\x03\x40\x20\x00\x41\x01\x6a\x22\x00\x41\x0a\x49\x0d\x00\x0b\x0b"), 31},
 		"fill of 160":         {does(i32c(0), i32c(1), i32c(160), "\xfc\x0b\x00"), 26},
 		"fill of 131,072":     {does(i32c(0), i32c(1), i32c(131072), "\xfc\x0b\x00"), 16 + 8192},
@@ -60,9 +59,9 @@ func TestFuel(t *testing.T) {
 		"init of 4":           {does(i32c(9), i32c(0), i32c(4), "\xfc\x08\x01\x00"), 16},
 		"init of 131,072":     {does(i32c(0), i32c(0), i32c(131072), "\xfc\x08\x00\x00"), 16 + 8192},
 		"grow by 2":           {does(i32c(2), "\x40\x00\x1a"), 500 + 2*4096},
-		"grow beyond reason":  {does(i32c(-1), "\x40\x00\x1a"), 500 + 65536*4096},
+		"huge grow":           {does(i32c(-1), "\x40\x00\x1a"), 500 + 65536*4096},
 		"fill of 64 entries":  {does(i32c(0), "\xd0\x70", i32c(64), "\xfc\x11\x00"), 17 + 32},
-		"fill beyond reason":  {does(i32c(0), "\xd0\x70", i32c(-1), "\xfc\x11\x00"), 17 + 1<<31 - 1},
+		"huge table fill":     {does(i32c(0), "\xd0\x70", i32c(-1), "\xfc\x11\x00"), 17 + 1<<31 - 1},
 		"grow a table":        {does("\xd0\x70", i32c(-1), "\xfc\x0f\x00\x1a"), 65 + 1<<31 - 1},
 		"memory fill refused": {does(i32c(0), i32c(1), i32c(-1), "\xfc\x0b\x00"), 16 + 1<<28 - 1},
 	} {
@@ -75,7 +74,7 @@ func TestFuel(t *testing.T) {
 	}
 }
 
-// endless are commands that never end by themselves, or not soon.
+// endless returns commands that run forever, or for a very long time.
 func endless() map[string][]byte {
 	one := []byte("\x00\x20\x00\x0b")
 	start := func(parts ...any) []byte { return command(0, does(parts...), one) }
@@ -109,10 +108,9 @@ func endless() map[string][]byte {
 	}
 }
 
-// TestEndlessIsStopped gives little fuel to what does not end: it is stopped, and never
-// uses more than it was given by much.
+// TestEndlessIsStopped checks that endless programs are stopped, and exceed their fuel limit only slightly.
 func TestEndlessIsStopped(t *testing.T) {
-	b := newBench(t, false)
+	b := newHarness(t, false)
 	b.slice, b.limit = 10_000, 3_000_000
 	for what, wasm := range endless() {
 		t.Run(what, func(t *testing.T) {
@@ -121,19 +119,19 @@ func TestEndlessIsStopped(t *testing.T) {
 				t.Fatalf("it ended with %+v", got)
 			}
 			if over := got.fuel - b.limit; got.exit == outOfFuel && over > 3*maxUnchecked {
-				t.Errorf("it used %d more than there was", over)
+				t.Errorf("exceeded the fuel limit by %d", over)
 			}
 		})
 	}
 }
 
-// TestStopDoesNotDependOnSlices ends a run at the same fuel, however that is handed out.
+// TestStopDoesNotDependOnSlices checks that a run stops at the same fuel for every slice size.
 func TestStopDoesNotDependOnSlices(t *testing.T) {
-	b := newBench(t, false)
+	b := newHarness(t, false)
 	for what, wasm := range endless() {
-		var first ran
+		var first runResult
 		wasm = rewrite(t, wasm)
-		held, err := b.rt.CompileModule(t.Context(), wasm) // once for all runs
+		held, err := b.rt.CompileModule(t.Context(), wasm) // keeps the compiled code cached for all runs
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -167,23 +165,23 @@ func TestDepth(t *testing.T) {
 		"after a while":    command(0, does(times(100, "\x10\x02"), "\x10\x00"), one, does("\x10\x03"), does()),
 	} {
 		t.Run(what, func(t *testing.T) {
-			b := newBench(t, false)
+			b := newHarness(t, false)
 			if got := b.run(t, rewrite(t, wasm)); got.exit != tooDeep || !b.deep {
 				t.Errorf("it ended with %+v", got)
 			}
 		})
 	}
-	// Calls one after the other nest no deeper.
-	b := newBench(t, false)
+	// Sequential calls must not accumulate depth.
+	b := newHarness(t, false)
 	row := cat("\x01\x01\x7f\x03\x40\x10\x02\x20\x00\x41\x01\x6a\x22\x00", i32c(1_000_000), "\x49\x0d\x00\x0b\x0b")
 	if got := b.run(t, rewrite(t, command(0, row, one, does("\x10\x03"), does()))); got.exit != 0 || got.err != "" {
 		t.Errorf("a million calls in a row: %+v", got)
 	}
 }
 
-// TestBulk compares bulk operations in pieces with those in one go.
+// TestBulk compares chunked bulk operations with the original instructions.
 func TestBulk(t *testing.T) {
-	was, is := newBench(t, false), newBench(t, false)
+	was, is := newHarness(t, false), newHarness(t, false)
 	is.slice = 1000
 	one := []byte("\x00\x20\x00\x0b")
 	pattern := cat(i32c(5), "\x40\x00\x1a", i32c(100), i32c(7), i32c(50), "\xfc\x0b\x00", i32c(200_000), i32c(9), i32c(99), "\xfc\x0b\x00",
@@ -210,7 +208,7 @@ func TestBulk(t *testing.T) {
 			wasm := command(0, does(pattern, op), one)
 			a, b := was.run(t, wasm), is.run(t, rewrite(t, wasm))
 			if a.memory != b.memory || firstOf(a.err) != firstOf(b.err) {
-				t.Errorf("rewritten: %+v\nas it was: %+v", b, a)
+				t.Errorf("rewritten: %+v\noriginal: %+v", b, a)
 			}
 		})
 	}
@@ -218,9 +216,9 @@ func TestBulk(t *testing.T) {
 
 func firstOf(s string) string { first, _, _ := strings.Cut(s, "\n"); return first }
 
-// TestKeeps looks at what a rewritten module shows and hides.
-func TestKeeps(t *testing.T) {
-	// It has a start function, a mutable global, and names.
+// TestRewriteExportsAndSections checks which exports and custom sections a rewritten module has.
+func TestRewriteExportsAndSections(t *testing.T) {
+	// The module has a start function, a mutable global and a name section.
 	wasm := file(sec(1, 1, "\x60\x00\x00"), sec(3, "\x02\x00\x00"), sec(6, 2, "\x7f\x01\x41\x2a\x0b", "\x7e\x00\x42\x00\x0b"),
 		sec(7, 1, name("_start"), "\x00\x01"), sec(8, 0), sec(10, 2, "\x09\x00\x23\x00\x41\x01\x6a\x24\x00\x0b", "\x03\x00\x00\x0b"),
 		sec(0, name(".debug_info"), "xyz"), sec(0, name("other"), "kept"),
@@ -234,13 +232,13 @@ func TestKeeps(t *testing.T) {
 		t.Errorf("Rewrite = %+v, %v; Scan = %+v", m2, err, m)
 	}
 	if s := string(out); strings.Contains(s, "debug_info") || !strings.Contains(s, "kept") {
-		t.Error("custom sections: debug information goes, others stay")
+		t.Error("want debug sections dropped and other custom sections kept")
 	}
 	if _, err := Scan(out, Rules{MayImport: anything}); err == nil || !strings.Contains(err.Error(), "reserved") {
 		t.Errorf("scanning what was rewritten: %v", err)
 	}
 	ctx := t.Context()
-	b := newBench(t, false)
+	b := newHarness(t, false)
 	got := b.run(t, out)
 	if !strings.Contains(got.err, "m.doing()") {
 		t.Errorf("the trap names no function: %q", got.err)
@@ -258,7 +256,7 @@ func TestKeeps(t *testing.T) {
 	}
 	g, ok := inst.ExportedGlobal(GlobalPrefix + "0").(api.MutableGlobal)
 	if !ok || g.Get() != 42 || inst.ExportedGlobal(GlobalPrefix+"1") != nil {
-		t.Error("the mutable global is exported, the other isn't")
+		t.Error("want only the mutable global exported")
 	}
 	if _, err := inst.ExportedFunction(Start).Call(ctx); err != nil || g.Get() != 43 {
 		t.Errorf("start: %v; the global is %d, want 43", err, g.Get())

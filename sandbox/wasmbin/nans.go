@@ -1,12 +1,11 @@
 package wasmbin
 
-// Which NaN an operation yields depends on the processor. A rewritten module puts the
-// canonical one behind each operation whose result may be looked at bit by bit: stored,
-// passed on, reinterpreted. A result that only goes into other arithmetic, or into
-// locals that hold nothing but such results, needs it only where it leaves them. Values
-// that come from elsewhere keep their bits: a program may keep more in a NaN.
+// The bit pattern of a NaN result depends on the CPU. A rewritten module therefore canonicalises each result whose
+// bits can be observed because it is stored, passed on or reinterpreted. Checking every operation would double the
+// time of a loop, so a result that only feeds other arithmetic, or locals that hold only such results, is
+// canonicalised where it escapes. Values from other sources keep their bits, because programs may use NaN boxing.
 
-// A shape is how an instruction sees floats.
+// A shape is the float type or lane layout that an instruction operates on.
 type shape uint8
 
 const (
@@ -17,8 +16,8 @@ const (
 	f64x2
 )
 
-// A use says which floats an instruction takes without looking at their bits, and which
-// it makes that may be NaNs of any kind.
+// A use describes an instruction's floats: the shape that it consumes without observing NaN bits, and the shape that
+// it produces, which may be an arbitrary NaN.
 type use struct{ takes, makes shape }
 
 type useSpan struct {
@@ -82,45 +81,45 @@ func floatUse(code uint32) use {
 
 func floatResult(code uint32) shape { return floatUse(code).makes }
 
-// A value on the operand stack is the number of the site that made it, or one of these.
+// A value on the abstract operand stack is the index of the site that produced it, or one of the constants below.
 type value int32
 
 const (
-	opaque value = -1 // its bits are to be left as they are
-	solid  value = -2 // not a NaN
+	opaque value = -1 // its bits must be preserved
+	nonNaN value = -2 // not a NaN
 )
 
-// A site is an instruction that a canonical NaN may have to stand behind: arithmetic,
-// or the reading of a local.
+// A site is an instruction whose result may need NaN canonicalisation: float arithmetic, or a read of a local.
 type site struct {
-	at     int   // in the old code
+	at     int   // offset in the original code
 	read   int32 // the local that is read, or -1
-	set    int32 // the local that the value goes to, or -1
-	shape  shape // of arithmetic
-	weight int32 // by the loops around it
-	seen   bool  // its bits may be looked at; once decided, it needs a canonical NaN
+	set    int32 // the local that receives the value, or -1
+	shape  shape // shape of the arithmetic result
+	weight int32 // estimated execution frequency, from the loop depth
+	seen   bool  // the bits may be observed; after decide, the site needs canonicalisation
 }
 
-// A localUse is what is known of a local.
+// A localUse holds the analysis results for one local.
 type localUse struct {
-	float bool  // holds floats or vectors, and is no parameter
-	mixed bool  // holds other values than arithmetic of one shape
-	shape shape // of that
-	sets  int32 // how often it is set, by weight
-	seen  int32 // how often its bits may be looked at, by weight
-	lazy  bool  // what is put there isn't canonical, so its readings may have to be made so
+	float bool  // holds floats or vectors and is not a parameter
+	mixed bool  // also holds values other than arithmetic results of one shape
+	shape shape // shape of the arithmetic results that it holds
+	sets  int32 // weighted count of writes
+	seen  int32 // weighted count of reads that may observe the bits
+	lazy  bool  // canonicalised when read instead of when written
 }
 
-// nans is the analysis of one function.
+// nans is the NaN analysis state of one function.
 type nans struct {
 	stack  []value
 	sites  []site
 	locals []localUse
-	weight []int32 // of each open block
-	next   int     // the site that the rewriter comes to
+	weight []int32 // execution frequency estimate of each open block
+	next   int     // index of the next site that the rewriter will reach
 }
 
-// analyse reads the function whose locals have just been read once.
+// analyse runs the NaN analysis in one pass over a function's code and then rewinds the reader. The locals must have
+// just been read.
 func (w *rewriter) analyse(f *function, sig signature) {
 	w.stack, w.sites, w.next = w.stack[:0], w.sites[:0], 0
 	if !f.floats {
@@ -152,10 +151,10 @@ func (w *rewriter) floatLocals(f *function, params int) {
 	}
 }
 
-// maxWeight is that of code in six loops, one in the other.
+// maxWeight is the weight of code inside six nested loops.
 const maxWeight = 1 << 18
 
-// openFrame follows the beginning of a block.
+// openFrame handles the start of a block.
 func (w *rewriter) openFrame(f frame) {
 	weight := int32(1)
 	if n := len(w.weight); n > 0 {
@@ -171,7 +170,7 @@ func (w *rewriter) openFrame(f frame) {
 	w.frames, w.weight = append(w.frames, f), append(w.weight, weight)
 }
 
-// follow does to the stack of values what an instruction does.
+// follow applies an instruction to the abstract operand stack.
 func (w *rewriter) follow(in instr) {
 	switch in.code {
 	case opBlock, opLoop, opIf:
@@ -182,22 +181,22 @@ func (w *rewriter) follow(in instr) {
 		case in.block >= 0:
 			f.params, f.results = w.types[in.block].params, w.types[in.block].results
 		}
-		w.observe(int(f.params) - in.grow)
+		w.observe(int(f.params) - in.stackEffect)
 		w.openFrame(f)
 	case opElse:
 		w.flowOut(len(w.frames) - 1)
 		f := w.top()
-		w.refill(f, f.params)
+		w.resetStack(f, f.params)
 	case opEnd:
 		w.flowOut(len(w.frames) - 1)
 		f := *w.top()
 		w.frames, w.weight = w.frames[:len(w.frames)-1], w.weight[:len(w.weight)-1]
-		w.refill(&f, f.results)
+		w.resetStack(&f, f.results)
 	case opBr, opBrIf:
-		w.observe(-in.grow)
+		w.observe(-in.stackEffect)
 		w.flowOut(len(w.frames) - 1 - int(in.x))
 	case opBrTable:
-		w.observe(-in.grow)
+		w.observe(-in.stackEffect)
 		for _, x := range in.targets {
 			w.flowOut(len(w.frames) - 1 - int(x))
 		}
@@ -209,11 +208,11 @@ func (w *rewriter) follow(in instr) {
 		w.observe(1)
 		w.callOf(w.types[in.x])
 	case opLocalGet:
-		w.stack = append(w.stack, w.reading(in))
+		w.stack = append(w.stack, w.getLocal(in))
 	case opLocalSet, opLocalTee:
 		w.setLocal(in)
 		if in.code == opLocalTee {
-			w.stack = append(w.stack, w.reading(in))
+			w.stack = append(w.stack, w.getLocal(in))
 		}
 	case opDrop:
 		w.take()

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Constants: a NaN with more in it than canonical ones have, and infinity.
+// Constant instructions for a NaN with a non-canonical payload ("odd") and for infinity.
 const (
 	odd64 = "\x44\x01\x00\x00\x00\x00\x00\xfc\xff"
 	inf64 = "\x44\x00\x00\x00\x00\x00\x00\xf0\x7f"
@@ -13,8 +13,8 @@ const (
 	inf32 = "\x43\x00\x00\x80\x7f"
 )
 
-// TestNaNs runs functions that leave a float at address 0, and looks at its bits. Each
-// makes its NaN in a way that processors differ in, or none.
+// TestNaNs runs functions that store a float at address 0 and checks its bits. Most cases produce a NaN in a way that
+// differs between CPUs.
 func TestNaNs(t *testing.T) {
 	const (
 		canon = "7ff8000000000000"
@@ -24,7 +24,7 @@ func TestNaNs(t *testing.T) {
 	store, store32 := "\x39\x03\x00", "\x38\x02\x00"
 	zero := "\x41\x00"
 	made := inf64 + inf64 + "\xa1" // inf - inf
-	f64s := "\x02\x02\x7c\x01\x7f" // two f64s, 0 and 1, and an i32
+	f64s := "\x02\x02\x7c\x01\x7f" // locals 0 and 1 are f64, local 2 is i32
 	loop3 := func(code string) string {
 		return "\x03\x40" + code + "\x20\x02\x41\x01\x6a\x22\x02\x41\x03\x49\x0d\x00\x0b"
 	}
@@ -70,7 +70,7 @@ func TestNaNs(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			for _, interpreter := range []bool{false, true} {
-				if got := low(newBench(t, interpreter).memory(t, rewrite(t, floating(tc.code)))); !strings.HasSuffix(got, tc.want) {
+				if got := littleEndianHex(newHarness(t, interpreter).memory(t, rewrite(t, floating(tc.code)))); !strings.HasSuffix(got, tc.want) {
 					t.Errorf("interpreter %v: %s, want %s", interpreter, got, tc.want)
 				}
 			}
@@ -78,8 +78,8 @@ func TestNaNs(t *testing.T) {
 	}
 }
 
-// floating is a module whose _start has that code; function 2 returns its f64, and the
-// global 1 holds one. Type 2 is f64 → f64.
+// floating returns a module whose _start has the given code. Function 2 is the identity on f64, with type 2, and
+// global 1 is a mutable f64.
 func floating(code string) []byte {
 	body := cat(code, "\x0b")
 	return file(sec(1, 3, "\x60\x00\x00", "\x60\x01\x7f\x01\x7f", "\x60\x01\x7c\x01\x7c"), sec(3, "\x03\x00\x01\x02"), sec(5, "\x01\x00\x01"),

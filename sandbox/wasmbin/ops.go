@@ -1,6 +1,6 @@
 package wasmbin
 
-// An imm says what follows an opcode.
+// An imm is the kind of immediate operand that follows an opcode.
 type imm uint8
 
 const (
@@ -33,14 +33,14 @@ const (
 	heap  // ref.null
 )
 
-// An op is how an instruction is laid out and what it does to the operand stack.
+// An op describes an instruction's encoding and its effect on the operand stack.
 type op struct {
-	imm   imm
-	grow  int8  // values pushed less values popped
-	align uint8 // natural alignment of memarg, or lanes
+	imm         imm
+	stackEffect int8  // values pushed minus values popped
+	align       uint8 // natural alignment of a memarg, or the number of lanes
 }
 
-// A span gives one op to a run of opcodes.
+// A span assigns one op to a range of opcodes.
 type span struct {
 	from, to byte
 	op
@@ -55,7 +55,7 @@ func fill(spans []span) (t [256]op) {
 	return t
 }
 
-// Opcodes that the scan itself has to know.
+// Opcodes that the scanner and the rewriter refer to by name.
 const (
 	opUnreachable = 0x00
 	opBlock       = 0x02
@@ -173,8 +173,8 @@ var miscOps = fill([]span{
 	{0x11, 0x11, op{table, -3, 0}},
 })
 
-// Later spans overrule earlier ones: the bulk of the vector instructions take two
-// operands, and the gaps in the numbering come last.
+// vectorOps describes the SIMD instructions. Later spans override earlier ones: the first sets the default of two
+// operands, and the unassigned opcodes come last.
 var vectorOps = fill([]span{
 	{0x0e, 0xff, op{none, -1, 0}},
 	{0x00, 0x00, op{memarg, 0, 4}},
@@ -212,7 +212,7 @@ var vectorOps = fill([]span{
 	{0x5b, 0x5b, op{memargLane, -2, 3}},
 	{0x5c, 0x5c, op{memarg, 0, 2}},
 	{0x5d, 0x5d, op{memarg, 0, 3}},
-	{0x5e, 0x64, op{none, 0, 0}}, // one operand from here on
+	{0x5e, 0x64, op{none, 0, 0}}, // unary instructions from here on
 	{0x67, 0x6a, op{none, 0, 0}},
 	{0x74, 0x75, op{none, 0, 0}},
 	{0x7a, 0x7a, op{none, 0, 0}},
@@ -231,7 +231,7 @@ var vectorOps = fill([]span{
 	{0xec, 0xed, op{none, 0, 0}},
 	{0xef, 0xef, op{none, 0, 0}},
 	{0xf8, 0xff, op{none, 0, 0}},
-	{0x9a, 0x9a, op{}}, // not given to any instruction
+	{0x9a, 0x9a, op{}}, // unassigned opcodes from here on
 	{0xa2, 0xa2, op{}},
 	{0xa5, 0xa6, op{}},
 	{0xaf, 0xb0, op{}},
@@ -245,7 +245,7 @@ var vectorOps = fill([]span{
 	{0xee, 0xee, op{}},
 })
 
-// proposal names the extension that an opcode we refuse belongs to.
+// proposal returns the name of the Wasm proposal that an unsupported opcode belongs to, or "".
 func proposal(code byte, sub uint32) string {
 	switch {
 	case code >= 0x06 && code <= 0x0a || code == 0x18 || code == 0x19 || code == 0x1f:

@@ -2,8 +2,8 @@ package wasmbin
 
 import "fmt"
 
-// A reader reads b[at:end]. Its first error sticks: from then on it reads zeros
-// and has nothing left, so callers check err once a loop and not once a byte.
+// A reader reads b[at:end]. The first error is sticky: afterwards the reader is empty and returns zeros, so callers
+// can check err once per loop instead of after every read.
 type reader struct {
 	b       []byte
 	at, end int
@@ -29,8 +29,8 @@ func (r *reader) u8() byte {
 	return r.b[r.at-1]
 }
 
-// u32 reads an unsigned LEB128 number as the specification has it: at most five
-// bytes, and no bits beyond the 32nd.
+// u32 reads an unsigned LEB128 number. As the specification requires, it has at most five bytes and no bits beyond
+// the 32nd.
 func (r *reader) u32() uint32 {
 	if r.at < r.end && r.b[r.at] < 0x80 {
 		r.at++
@@ -54,7 +54,7 @@ func (r *reader) longU32() uint32 {
 	}
 }
 
-// signed reads a signed LEB128 number of that many bits.
+// signed reads a signed LEB128 number of the given bit width.
 func (r *reader) signed(bits int) int64 {
 	start, v := r.at, int64(0)
 	for shift := 0; ; shift += 7 {
@@ -86,7 +86,8 @@ func (r *reader) bytes(n uint32, what string) []byte {
 	return r.b[r.at-int(n) : r.at]
 }
 
-// count reads how many things of at least size bytes each follow.
+// count reads the length of a vector whose elements take at least size bytes each. It fails if the length exceeds
+// most or the remaining data.
 func (r *reader) count(what string, most, size int) int {
 	start := r.at
 	n := int64(r.u32())
@@ -101,7 +102,7 @@ func (r *reader) count(what string, most, size int) int {
 	return 0
 }
 
-// index reads an index into a space of n things.
+// index reads an index and checks that it is less than n.
 func (r *reader) index(what string, n int) uint32 {
 	start := r.at
 	x := r.u32()
@@ -112,7 +113,7 @@ func (r *reader) index(what string, n int) uint32 {
 	return x
 }
 
-// open narrows r to its next n bytes and returns the end to give to close.
+// open limits r to its next n bytes. It returns the previous end, which the caller passes to close.
 func (r *reader) open(n uint32, what string) (end int) {
 	if int64(n) > int64(r.left()) {
 		r.fail(r.at, "%s of %d bytes, but %d are left; the file may be truncated", what, n, r.left())

@@ -13,7 +13,7 @@ import (
 	"github.com/tetratelabs/wazero"
 )
 
-// hello is the plainest of our examples, built once.
+// hello returns the hello example, which is built once.
 func hello(t *testing.T) []byte {
 	t.Helper()
 	b, err := builtHello()
@@ -54,12 +54,11 @@ func TestGoProgram(t *testing.T) {
 	}
 }
 
-// TestBigPrograms scans what the folder in IDLEMESH_BIGWASM holds: programs as
-// large as cmd/compile.
+// TestBigPrograms scans the modules in the directory IDLEMESH_BIGWASM, which should be as large as cmd/compile.
 func TestBigPrograms(t *testing.T) {
 	dir := os.Getenv("IDLEMESH_BIGWASM")
 	if dir == "" {
-		t.Skip("IDLEMESH_BIGWASM names no folder of modules")
+		t.Skip("IDLEMESH_BIGWASM is not set to a directory of modules")
 	}
 	files, err := filepath.Glob(filepath.Join(dir, "*.wasm"))
 	if err != nil || len(files) == 0 {
@@ -79,8 +78,8 @@ func TestBigPrograms(t *testing.T) {
 	}
 }
 
-// TestAcceptedCompiles changes bytes of sound modules: what Scan lets through a
-// compiler may refuse, for its types, but must survive.
+// TestAcceptedCompiles mutates valid modules. The compiler may reject a mutant that Scan accepts, but must not crash
+// or allocate excessively.
 func TestAcceptedCompiles(t *testing.T) {
 	rt := wazero.NewRuntimeWithConfig(t.Context(), wazero.NewRuntimeConfig().WithDebugInfoEnabled(false))
 	defer rt.Close(t.Context())
@@ -128,14 +127,14 @@ func compile(t *testing.T, rt wazero.Runtime, b []byte) {
 	}
 }
 
-func TestSoundModulesCompile(t *testing.T) {
+func TestValidModulesCompile(t *testing.T) {
 	rt := wazero.NewRuntime(t.Context())
 	defer rt.Close(t.Context())
-	sound := map[string][]byte{"one of everything": small()}
-	if long() { // TestRewrittenGoProgram compiles it too, rewritten
-		sound["Go"] = hello(t)
+	valid := map[string][]byte{"one of everything": small()}
+	if long() { // TestRewrittenGoProgram already compiles the rewritten form
+		valid["Go"] = hello(t)
 	}
-	for name, b := range sound {
+	for name, b := range valid {
 		m, err := rt.CompileModule(t.Context(), b)
 		if err != nil {
 			t.Errorf("%s: %v", name, err)

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// fn is a module of one function () → () with that body, a table, an element
-// segment and a global.
+// fn returns a module with one () → () function that has the given body, plus a table, an element segment and a
+// global.
 func fn(body string) []byte {
 	return file(sec(1, "\x01\x60\x00\x00"), sec(3, "\x01\x00"), sec(4, "\x01\x70\x01\x01\x01"), sec(5, "\x01\x00\x01"),
 		sec(6, "\x01\x7f\x01\x41\x00\x0b"), sec(9, "\x01\x01\x00\x01\x00"), sec(12, 1),
@@ -45,7 +45,7 @@ func TestInstructions(t *testing.T) {
 		"br_table label":      {"\x41\x00\x0e\x01\x00\x01", "label 1 does not exist"},
 		"element segment":     {"\xfc\x0d\x01", "element segment 1 does not exist"},
 		"data segment":        {"\xfc\x09\x01", "data segment 1 does not exist"},
-		"block type":          {"\x02\x01\x0b", "type 1, which does not exist"},
+		"block type":          {"\x02\x01\x0b", "block type 1 does not exist"},
 		"block type, GC":      {"\x02\x6d\x0b", "garbage collection"},
 		"else alone":          {"\x05", "else without an if"},
 		"two elses":           {"\x41\x00\x04\x40\x05\x05\x0b", "else without an if"},
@@ -60,7 +60,7 @@ func TestInstructions(t *testing.T) {
 		"load lane":           {"\xfd\x57\x03\x00\x02", "lane 2 of 2"},
 		"shuffle lane":        {"\xfd\x0d" + string(times(16, "\x20")), "lane 32 of 32"},
 		"select of two":       {"\x1c\x02\x7f\x7f", "select"},
-		"select of none":      {"\x1c\x00", "select of 0 types"},
+		"select of none":      {"\x1c\x00", "select has 0 types"},
 		"ref.null i32":        {"\xd0\x7f\x1a", "reference type"},
 		"short constant":      {"\x44\x00", "constant of 8 bytes"},
 		"threads":             {"\xfe\x00\x02\x00", "threads"},
@@ -97,16 +97,16 @@ func TestSections(t *testing.T) {
 		"shared memory":       {string(sec(5, "\x01\x03\x01\x01")), "threads"},
 		"memory64":            {string(sec(5, "\x01\x04\x01")), "memory64"},
 		"memory kind":         {string(sec(5, "\x01\x08\x01")), "does not exist"},
-		"memory over maximum": {string(sec(5, "\x01\x01\x02\x01")), "memory of 2 to 1"},
-		"memory over 4 GiB":   {string(sec(5, "\x01\x01\x02\x81\x80\x04")), "memory of 2 to 65537"},
+		"memory over maximum": {string(sec(5, "\x01\x01\x02\x01")), "memory has invalid limits 2 to 1"},
+		"memory over 4 GiB":   {string(sec(5, "\x01\x01\x02\x81\x80\x04")), "memory has invalid limits 2 to 65537"},
 		"shared table":        {string(sec(4, "\x01\x70\x03\x01\x01")), "threads"},
 		"table with value":    {string(sec(4, "\x01\x40\x00\x70\x00\x01")), "typed function references"},
 		"table of numbers":    {string(sec(4, "\x01\x7f\x00\x01")), "table type"},
 		"17 tables":           {string(sec(4, 17, times(17, "\x70\x00\x01"))), "17 tables"},
 		"tag section":         {string(sec(13, "\x00")), "exception handling"},
-		"sections swapped":    {string(sec(3, "\x00")) + string(sec(1, "\x00")), "stands after the function section"},
-		"section twice":       {mem + mem, "stands after the memory section"},
-		"count after code":    {fun + body + string(sec(12, "\x00")), "stands after the code section"},
+		"sections swapped":    {string(sec(3, "\x00")) + string(sec(1, "\x00")), "must not come after the function section"},
+		"section twice":       {mem + mem, "must not come after the memory section"},
+		"count after code":    {fun + body + string(sec(12, "\x00")), "must not come after the code section"},
 		"bytes left":          {string(sec(1, "\x00\x00")), "1 bytes too many"},
 		"section too long":    {"\x01\x05\x00", "truncated"},
 		"type form":           {string(sec(1, "\x01\x61\x00\x00")), "form 0x61"},
@@ -117,9 +117,9 @@ func TestSections(t *testing.T) {
 		"wide types":          {string(sec(1, 300, times(300, "\x60", 1000, times(1000, "\x7f"), "\x00"))), "parameters and results together"},
 		"type of function":    {string(sec(3, "\x01\x00")), "type 0 does not exist"},
 		"type of import":      {imp("\x00\x01"), "type 1 does not exist"},
-		"imported memory":     {imp("\x02\x00\x01"), "no function"},
-		"imported table":      {imp("\x01\x70\x00\x01"), "no function"},
-		"imported global":     {imp("\x03\x7f\x00"), "no function"},
+		"imported memory":     {imp("\x02\x00\x01"), "not a function"},
+		"imported table":      {imp("\x01\x70\x00\x01"), "not a function"},
+		"imported global":     {imp("\x03\x7f\x00"), "not a function"},
 		"imported tag":        {imp("\x04\x00\x00"), "exception handling"},
 		"reserved import":     {string(sec(1, "\x01\x60\x00\x00")) + string(sec(2, 1, name(Reserved+"fuel"), name("b"), "\x00\x00")), "reserved"},
 		"name not UTF-8":      {string(sec(1, "\x01\x60\x00\x00")) + string(sec(2, 1, name("\xff"), name("b"), "\x00\x00")), "UTF-8"},

@@ -1,79 +1,77 @@
 package wasmbin
 
-// A function is charged by regions. A region is code that runs from its first instruction to its
-// last, up to where ways part or meet. What it costs is taken at its beginning, or is owed at its end, and
-// then each region that goes on from there pays for it too: of an if's two ways one is taken,
-// so one charge does where there would be two. In the end a run has paid for just what it did.
+// Fuel is charged per region, a basic block that runs straight through to the next branch or merge. A region's cost
+// is either charged at its start or deferred ("owed") and added to the charge of each successor. Only one branch of
+// an if runs, so deferring saves one of two charges. In total, a run pays for exactly the instructions that it
+// executed.
 //
-// It owes nothing where others can look, or where much may follow: where a loop or a function
-// begins or ends, and where something is called. A trap in the middle of a region leaves the whole
-// of it charged, or what is owed unpaid.
+// Nothing is owed where the fuel is observable or much code may follow: at the start and end of loops and functions,
+// and at calls. A trap inside a region may leave the whole region charged, or the owed amount unpaid.
 //
-// Whether fuel is left is looked at where a loop or a function begins, and in code that
-// would go on for too long without.
+// The remaining fuel is checked at the start of loops and functions, and within long stretches of other code.
 
-// maxUnchecked is how much fuel code may cost between two checks.
+// maxUnchecked is the most fuel that code may use between two fuel checks.
 const maxUnchecked = 1 << 13
 
-// trivialWeight is up to which weight a function without calls and loops looks at no
-// fuel: its caller soon will.
+// trivialWeight is the cost up to which a function without calls or loops skips the fuel check. Its caller checks
+// soon enough.
 const trivialWeight = 256
 
-// maxOwed is how much a run may owe. More would save no charges.
+// maxOwed is the most fuel that may be deferred. A higher limit would save no further charges.
 const maxOwed = 64
 
-// A charge is what a region costs, and where that is taken.
+// A charge is the cost of a region and the position where it is deducted.
 type charge struct {
-	at       int // in the new code
-	fuel     int64
-	check    check
-	keeps    bool
-	calls    bool
-	from, to junction
+	at          int // offset in the rewritten code
+	fuel        int64
+	check       check
+	fuelInLocal bool
+	calls       bool
+	from, to    junction
 }
 
-// A check is what happens after a charge.
+// A check is the kind of limit check that accompanies a charge.
 type check uint8
 
 const (
 	noCheck check = iota
 	checkFuel
-	checkLoop  // before the charge: leaves the loop for the host and comes back
-	checkEntry // of a function that calls others: depth too
+	checkLoop  // checks before the charge; exits the loop to refuel and re-enters it
+	checkEntry // checks fuel and call depth on entry to a non-leaf function
 )
 
-// A junction is where regions end and others begin. From wherever it is reached, the same is owed.
+// A junction is a point where regions end and others begin. The same amount of fuel is owed on every path into it.
 type junction int32
 
-// settled is each junction where nothing is owed.
+// settled stands for every junction at which no fuel is owed.
 const settled junction = 0
 
 type junctionState struct {
-	same  junction // another that is reached from the same region, or itself
-	known bool
-	owed  int64
+	parent junction // union-find parent; a root points to itself
+	known  bool
+	owed   int64
 }
 
-// A region's block is what regions need to know of an open block.
+// A regionBlock is the metering state of an open block.
 type regionBlock struct {
-	label     junction // where a branch to it leads
-	other     junction // where an if's other way begins, until there is an else
-	reached   bool     // a branch leads behind it
-	dead      bool     // it is never reached
-	unchecked int64    // the most on a way that leads behind it
-	before    int64    // unchecked where it began
-	wraps     uint32   // how many blocks of ours stand around it and the blocks that it is in
+	label     junction // target of branches to the block
+	other     junction // start of an if's false path, until the else is reached
+	reached   bool     // a branch targets the end of the block
+	dead      bool     // the block is unreachable
+	unchecked int64    // most unchecked fuel on any path to the end of the block
+	before    int64    // unchecked fuel at the start of the block
+	wraps     uint32   // wrapper blocks added around this block and its ancestors
 }
 
-// regions is the state of the function that is being rewritten.
+// regions is the metering state of the function being rewritten.
 type regions struct {
-	code      []byte
-	charges   []charge
-	junctions []junctionState
-	blocks    []regionBlock // as scan.frames
-	unchecked int64
-	dead      bool
-	keeps     bool // what fuel is left, in a local
+	code        []byte
+	charges     []charge
+	junctions   []junctionState
+	blocks      []regionBlock // parallel to scan.frames
+	unchecked   int64
+	dead        bool
+	fuelInLocal bool // the remaining fuel is cached in a local
 }
 
 func (r *regions) begin(c check) {
@@ -86,27 +84,27 @@ func (r *regions) begin(c check) {
 
 func (r *regions) newJunction() junction {
 	p := junction(len(r.junctions))
-	r.junctions = append(r.junctions, junctionState{same: p})
+	r.junctions = append(r.junctions, junctionState{parent: p})
 	return p
 }
 
 func (r *regions) find(p junction) junction {
-	for r.junctions[p].same != p {
-		r.junctions[p].same = r.junctions[r.junctions[p].same].same
-		p = r.junctions[p].same
+	for r.junctions[p].parent != p {
+		r.junctions[p].parent = r.junctions[r.junctions[p].parent].parent
+		p = r.junctions[p].parent
 	}
 	return p
 }
 
-// unite says that two junctions are reached from one region.
+// unite merges two junctions because one region leads to both.
 func (r *regions) unite(a, b junction) {
 	a, b = r.find(a), r.find(b)
-	r.junctions[max(a, b)].same = min(a, b) // so that settled stays first
+	r.junctions[max(a, b)].parent = min(a, b) // keeps settled as the root of its set
 }
 
-// charge begins a region here.
+// charge starts a new region at the current position.
 func (r *regions) charge(from junction, c check) {
-	r.charges = append(r.charges, charge{at: len(r.code), check: c, keeps: r.keeps, from: from})
+	r.charges = append(r.charges, charge{at: len(r.code), check: c, fuelInLocal: r.fuelInLocal, from: from})
 	if c != noCheck {
 		r.unchecked = 0
 	}
@@ -114,7 +112,7 @@ func (r *regions) charge(from junction, c check) {
 
 func (r *regions) current() *charge { return &r.charges[len(r.charges)-1] }
 
-// leave ends the region, which leads to that junction.
+// leave ends the current region, which leads to the junction to.
 func (r *regions) leave(to junction) {
 	if r.dead {
 		return
@@ -144,14 +142,14 @@ func (r *regions) openBlock(wraps uint32, label junction) {
 	r.blocks = append(r.blocks, regionBlock{label: label, dead: r.dead, before: r.unchecked, wraps: wraps})
 }
 
-// label returns the depth of a label in the new code, where blocks of ours lie between.
+// label translates a branch depth to the rewritten code, which has extra wrapper blocks.
 func (r *regions) label(x uint32) uint32 {
 	top := len(r.blocks) - 1
 	return x + r.blocks[top].wraps - r.blocks[top-int(x)].wraps
 }
 
-// aim returns where a branch to a label leads.
-func (r *regions) aim(x uint32) junction {
+// branchTarget records a branch to label x and returns the junction that it leads to.
+func (r *regions) branchTarget(x uint32) junction {
 	b := &r.blocks[len(r.blocks)-1-int(x)]
 	if !r.dead && b.label != settled {
 		b.reached = true
@@ -160,8 +158,8 @@ func (r *regions) aim(x uint32) junction {
 	return b.label
 }
 
-func (r *regions) secondWay() {
-	r.leave(r.aim(0))
+func (r *regions) beginElse() {
+	r.leave(r.branchTarget(0))
 	b := &r.blocks[len(r.blocks)-1]
 	r.dead, r.unchecked = b.dead, b.before
 	r.branchPoint(b.other, noCheck)
@@ -195,8 +193,8 @@ func (r *regions) branchPoint(from junction, c check) {
 	}
 }
 
-// flow follows what an instruction does to the regions. It is called when the
-// instruction has been copied; scan.frames already has the block that it opened.
+// flow updates the regions for an instruction. It is called after the instruction has been emitted, so scan.frames
+// already includes any block that it opened.
 func (w *rewriter) flow(in instr) {
 	switch in.code {
 	case opBlock:
@@ -217,15 +215,15 @@ func (w *rewriter) flow(in instr) {
 		w.blocks[len(w.blocks)-1].other = both
 		w.branchPoint(both, noCheck)
 	case opElse:
-		w.secondWay()
+		w.beginElse()
 	case opEnd:
 		w.closeBlock()
 	case opBrIf:
-		to := w.aim(in.x)
+		to := w.branchTarget(in.x)
 		w.leave(to)
 		w.branchPoint(to, noCheck)
 	case opBr, opBrTable, opReturn, opUnreachable:
-		w.leave(w.ways(in))
+		w.leave(w.successors(in))
 		w.dead = true
 	default:
 		if calls(in.code) {
@@ -234,23 +232,23 @@ func (w *rewriter) flow(in instr) {
 	}
 }
 
-// ways returns where an instruction leads that doesn't go on with the next.
-func (w *rewriter) ways(in instr) junction {
+// successors returns the junction that an unconditional branch, return or trap leads to.
+func (w *rewriter) successors(in instr) junction {
 	switch in.code {
 	case opBr:
-		return w.aim(in.x)
+		return w.branchTarget(in.x)
 	case opBrTable:
-		to := w.aim(in.targets[0])
+		to := w.branchTarget(in.targets[0])
 		for _, x := range in.targets[1:] {
-			w.unite(to, w.aim(x))
+			w.unite(to, w.branchTarget(x))
 		}
 		return to
 	}
 	return settled
 }
 
-// settle makes of what regions cost what is taken where they begin. Where a junction is first
-// reached, what that region costs is owed there, unless it is too much.
+// settle computes the amount to deduct at the start of each region. The first region that reaches a junction defers
+// its cost to that junction, unless the cost exceeds maxOwed.
 func (r *regions) settle() {
 	for i := range r.charges {
 		c := &r.charges[i]

@@ -2,16 +2,16 @@ package wasmbin
 
 import "testing"
 
-// TestPaysForWhatItDoes compares what loops use that are made to confuse the charges with a count of
-// their instructions. Local 0 counts their rounds.
-func TestPaysForWhatItDoes(t *testing.T) {
+// TestRegionChargesAreExact runs loops with awkward control flow and compares their fuel with a per-instruction
+// count. Local 0 counts the iterations.
+func TestRegionChargesAreExact(t *testing.T) {
 	const (
 		work  = "\x41\x01\x45\x1a"             // costs 1
-		next  = "\x20\x00\x41\x01\x6a\x22\x00" // the number of the round
+		next  = "\x20\x00\x41\x01\x6a\x22\x00" // increments and pushes the iteration count
 		third = next + "\x41\x03\x70"          // 0, 1, 2, 0…
-		leave = "\x20\x00\x41\x14\x4b\x0d"     // after twenty rounds, to the label that follows
+		leave = "\x20\x00\x41\x14\x4b\x0d"     // after twenty iterations, br_if to the label that is appended
 	)
-	b := newBench(t, false)
+	b := newHarness(t, false)
 	b.slice = 3
 	for what, body := range map[string]string{
 		"two br_tables at the head": "\x02\x40\x03\x40\x02\x40\x02\x40" + third + "\x0e\x02\x00\x01\x00\x0b" + work + "\x20\x00\x41\x02\x70\x0e\x01\x00\x01\x0b" +
@@ -22,7 +22,7 @@ func TestPaysForWhatItDoes(t *testing.T) {
 		"from an if to the loop":     "\x02\x40\x03\x40" + leave + "\x01" + third + "\x04\x40" + work + "\x0c\x01\x05" + work + work + "\x0b" + work + "\x0c\x00\x0b\x0b",
 		"out of two ifs":             "\x02\x40\x03\x40\x02\x40" + leave + "\x02" + third + "\x04\x40" + next + "\x41\x01\x71\x04\x40\x0c\x02\x0b" + work + "\x0b" + work + "\x0b" + "\x0c\x00\x0b\x0b",
 		"a long if":                  "\x02\x40\x03\x40" + leave + "\x01" + third + "\x04\x40" + string(times(maxOwed, work)) + "\x05" + work + "\x0b\x0c\x00\x0b\x0b",
-		"a call in one way":          "\x02\x40\x03\x40" + leave + "\x01" + third + "\x04\x40" + work + "\x10\x02\x05" + work + "\x0b" + work + "\x0c\x00\x0b\x0b",
+		"a call in one branch":       "\x02\x40\x03\x40" + leave + "\x01" + third + "\x04\x40" + work + "\x10\x02\x05" + work + "\x0b" + work + "\x0c\x00\x0b\x0b",
 	} {
 		wasm := command(0, cat("\x01\x01\x7f", body, "\x0b"), []byte("\x00\x20\x00\x0b"), does(work))
 		got, want := b.run(t, rewrite(t, wasm)), b.run(t, countEach(t, wasm))
@@ -32,11 +32,11 @@ func TestPaysForWhatItDoes(t *testing.T) {
 	}
 }
 
-// TestTrapOwesLittle ends programs by a trap where they owe the most: in short code between branches,
-// and a thousand calls deep in such code.
+// TestTrapOwesLittle checks that a trap leaves at most maxOwed fuel unpaid. It traps in the worst case: short code
+// between branches, a thousand calls deep.
 func TestTrapOwesLittle(t *testing.T) {
-	const trap = "\x41\x7f\x28\x00\x00\x1a" // it loads from beyond the memory
-	b := newBench(t, false)
+	const trap = "\x41\x7f\x28\x00\x00\x1a" // an out-of-bounds load
+	b := newHarness(t, false)
 	short := func(n int) []byte {
 		return cat("\x20\x00\x04\x40", times(n, "\x41\x01\x45\x1a"), "\x05", times(n, "\x41\x01\x45\x1a"), "\x0b")
 	}

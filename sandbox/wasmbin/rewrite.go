@@ -6,71 +6,69 @@ import (
 	"strings"
 )
 
-// Version names the cost table and the way in which Rewrite changes modules. The
-// same module is charged the same fuel by nodes of one version.
+// Version identifies the cost table and the transformations of Rewrite. Nodes with the same version charge a module
+// the same fuel.
 const Version = 8
 
-// What a rewritten module shows to its host and takes from it.
+// Names of the imports and exports that Rewrite adds.
 const (
-	// HostModule has the function HostRefuel, which takes an i32 and returns
-	// nothing. It is called with 0 when the fuel has fallen below zero, and gives
-	// more or ends the run; and with 1 when calls nest too deep, and must not return.
+	// HostModule provides the function HostRefuel, which takes an i32 and returns nothing. Argument 0 means that the
+	// fuel is negative; the host adds fuel or ends the run. Argument 1 means that the call depth is exceeded; the
+	// host must not return.
 	HostModule = Reserved + "v1"
 	HostRefuel = "refuel"
-	// Fuel is an exported mutable i64: what is left. It starts at zero, and falls
-	// below by no more than a few thousand before the host is called.
+	// Fuel is an exported mutable i64 with the remaining fuel. It starts at zero and drops at most a few thousand
+	// below zero before the host is called.
 	Fuel = Reserved + "fuel"
-	// Depth is an exported mutable i64: the words of stack that calls may still take.
-	// The host sets it to MaxDepth before each call of an export.
+	// Depth is an exported mutable i64 with the remaining stack budget in words. The host sets it to MaxDepth before
+	// each call of an export.
 	Depth = Reserved + "depth"
-	// Start is the module's start function, exported only where it had one: the host
-	// calls it first.
+	// Start is the export name of the module's start function, if it has one. The host must call it first.
 	Start = Reserved + "start"
-	// GlobalPrefix and its index name each mutable global of the module.
+	// GlobalPrefix, followed by the index, is the export name of each mutable global.
 	GlobalPrefix = Reserved + "global_"
 )
 
-// MaxDepth bounds the nesting of calls, in words of 8 bytes that they may take on a
-// machine's stack by an estimate that does not depend on the machine. Machine code
-// seldom takes as much, and wazero has 50 MB for it.
+// MaxDepth bounds the call stack in 8-byte words. It counts words instead of calls because frame sizes differ between
+// compilers. Frame sizes are machine-independent estimates that machine code rarely reaches, and wazero allows 50 MB
+// of stack.
 const MaxDepth = 5_000_000
 
-// Rewrite scans b as Scan does and returns a module that does the same, and besides
-// counts fuel, stops where calls nest too deep, and makes one NaN of every NaN that
-// arithmetic yields. Debug sections are left out, and names of functions kept.
+// Rewrite validates b like Scan and returns an equivalent module that also counts fuel, limits the call depth and
+// canonicalises the NaNs that arithmetic produces. Debug sections are dropped; function names are kept.
 //
-// It is pure: equal modules and versions give equal bytes.
+// Rewrite is deterministic: the same module and Version give the same bytes.
 func Rewrite(b []byte, r Rules) ([]byte, Module, error) {
-	s := scan{notes: &notes{start: -1}}
+	s := scan{info: &scanInfo{start: -1}}
 	if err := s.run(b, r); err != nil {
 		return nil, Module{}, err
 	}
 	w := newRewriter(&s)
 	out := w.module(w.newCode())
-	if s.err != nil { // the scan let pass what cannot be read again
+	if s.err != nil { // the second pass failed on something that the scan accepted
 		return nil, Module{}, s.err
 	}
 	return out, s.mod, nil
 }
 
-// A rewriter reads a scanned binary again and writes the new one. Our import becomes
-// the last one, so the module's own functions move up by one; helpers and globals of
-// ours come last.
+// A rewriter makes a second pass over a scanned binary and writes the instrumented module. The refuel import is
+// appended to the imports, which shifts the module's own function indices by one. Added helpers and globals come
+// last.
 type rewriter struct {
 	*scan
-	imports uint32 // of the module itself
-	refuel  uint32 // index of our import
-	newType uint32 // the first type of ours
-	fuel    uint32 // global
-	depth   uint32 // global
+	imports uint32 // number of imports in the original module
+	refuel  uint32 // function index of the refuel import
+	newType uint32 // index of the first added type
+	fuel    uint32 // index of the fuel global
+	depth   uint32 // index of the depth global
 	helpers helpers
 
-	fn         int    // the function that is being rewritten
-	depthLocal uint32 // where it keeps how deep it is
-	fuelLocal  uint32
-	loop       int // how many there were in the function
-	quietDepth int // blocks that were open before the quiet loop that this is in, or 0
-	jumps      dispatch
+	fn            int    // the function that is being rewritten
+	depthLocal    uint32 // local that holds the function's remaining depth
+	fuelLocal     uint32
+	loop          int // number of loops seen so far in the function
+	callFreeDepth int // block depth outside the enclosing call-free loop, or 0
+	jumps         dispatch
 	regions
 	nans
 }
@@ -82,7 +80,7 @@ func newRewriter(s *scan) *rewriter {
 	return w
 }
 
-// Types of ours, from w.types on.
+// Added function types, as offsets from rewriter.newType.
 const (
 	typeReason = iota // (i32) → ()
 	typeDepth         // (i64) → ()
@@ -99,11 +97,11 @@ func (w *rewriter) index(f uint32) uint32 {
 	return f
 }
 
-// order is that of the sections in a binary.
+// order lists the section IDs in the order that a binary requires.
 var order = [...]byte{1, 2, 3, 4, 5, 6, 7, 9, 12, 10, 11}
 
-// module returns the new one with that code section, which had to be made first, for it says which
-// helpers there are.
+// module assembles the rewritten module. The code section must be generated first because it determines which helpers
+// exist.
 func (w *rewriter) module(code []byte) []byte {
 	out := append(make([]byte, 0, len(w.b)+len(w.b)/2+1024), header...)
 	for _, id := range order {
@@ -128,7 +126,7 @@ func (w *rewriter) module(code []byte) []byte {
 		case 11:
 			body = w.newDatas()
 		default:
-			body = w.b[w.notes.sections[id].at:w.notes.sections[id].end]
+			body = w.b[w.info.sections[id].at:w.info.sections[id].end]
 		}
 		if len(body) > 0 {
 			out = appendSection(out, id, body)
@@ -137,9 +135,9 @@ func (w *rewriter) module(code []byte) []byte {
 	return w.newCustoms(out)
 }
 
-// reopen reads a section again; it returns how many things are in it.
+// reopen positions the reader at the entries of section id and returns their count.
 func (w *rewriter) reopen(id int) (n uint32) {
-	p := w.notes.sections[id]
+	p := w.info.sections[id]
 	w.section, w.at, w.end = sections[id].name, p.at, p.end
 	if p.at == p.end {
 		return 0
@@ -147,7 +145,7 @@ func (w *rewriter) reopen(id int) (n uint32) {
 	return w.u32()
 }
 
-// rest returns what reopen left of the section.
+// rest returns the unread part of the current section.
 func (w *rewriter) rest() []byte { return w.b[w.at:w.end] }
 
 func (w *rewriter) newTypes() []byte {
@@ -177,7 +175,7 @@ func (w *rewriter) newFunctions() []byte {
 	return out
 }
 
-// newTables gives each a maximum within the rules, beyond which table.grow answers -1.
+// newTables caps each table's maximum at Rules.TableEntries, beyond which table.grow returns -1.
 func (w *rewriter) newTables() []byte {
 	n := w.reopen(4)
 	if n == 0 {
@@ -205,7 +203,7 @@ func (w *rewriter) newGlobals() []byte {
 	return append(append(append(append(out, zero...), opEnd), full...), opEnd)
 }
 
-// constant copies an initial value.
+// constant copies a constant expression, adjusting any function index.
 func (w *rewriter) constant(out []byte) []byte {
 	in := w.instr()
 	if in.code == opRefFunc {
@@ -233,10 +231,10 @@ func (w *rewriter) newExports() []byte {
 	}
 	export(Fuel, Global, w.fuel)
 	export(Depth, Global, w.depth)
-	if w.notes.start >= 0 {
-		export(Start, Function, w.index(uint32(w.notes.start)))
+	if w.info.start >= 0 {
+		export(Start, Function, w.index(uint32(w.info.start)))
 	}
-	for i, mutable := range w.notes.mutable {
+	for i, mutable := range w.info.mutable {
 		if mutable {
 			export(fmt.Sprint(GlobalPrefix, i), Global, uint32(i))
 		}
@@ -256,7 +254,7 @@ func (w *rewriter) newElements() []byte {
 	return out
 }
 
-// newElement copies one segment; elementSection says what the flag's bits are.
+// newElement copies one element segment. See elementSection for the meaning of the flag bits.
 func (w *rewriter) newElement(out []byte) []byte {
 	flag := w.u32()
 	out = appendU32(out, flag)
@@ -282,11 +280,11 @@ func (w *rewriter) newElement(out []byte) []byte {
 }
 
 func (w *rewriter) newCustoms(out []byte) []byte {
-	for _, p := range w.notes.customs {
+	for _, p := range w.info.customs {
 		w.section, w.at, w.end = "custom", p.at, p.end
 		switch name := string(w.bytes(w.u32(), "name")); {
-		case strings.HasPrefix(name, ".debug_"): // offsets into code that is no longer there
-		case w.left() == 0: // wazero takes an empty one at the end for a truncated file
+		case strings.HasPrefix(name, ".debug_"): // dropped: its code offsets are no longer valid
+		case w.left() == 0: // dropped: wazero mistakes a trailing empty section for a truncated file
 		case name == "name":
 			out = appendSection(out, 0, w.newNames(appendName(nil, name)))
 		default:
@@ -296,8 +294,7 @@ func (w *rewriter) newCustoms(out []byte) []byte {
 	return out
 }
 
-// newNames copies the name section without what names parts of functions, whose
-// places have changed.
+// newNames copies the name section. It drops local and label names, whose indices have changed.
 func (w *rewriter) newNames(out []byte) []byte {
 	const functions, locals, labels = 1, 2, 3
 	for w.err == nil && w.left() > 0 {

@@ -24,26 +24,26 @@ func rewrite(t testing.TB, b []byte) []byte {
 	return out
 }
 
-// A bench runs modules, rewritten or not, with a meter and WASI.
-type bench struct {
+// A harness runs original or rewritten modules with a fuel meter and WASI.
+type harness struct {
 	rt    wazero.Runtime
-	slice int64 // fuel given at once; zero means 1,000,000
+	slice int64 // fuel per refill; zero means 1,000,000
 	limit int64 // fuel that a run may use; zero means no limit
-	calls int   // of refuel
+	calls int   // number of refuel calls
 	given int64
-	deep  bool // it was told that calls nest too deep
+	deep  bool // refuel reported a call stack overflow
 }
 
 const outOfFuel, tooDeep = 77, 78 // exit codes
 
-func newBench(t testing.TB, interpreter bool) *bench {
+func newHarness(t testing.TB, interpreter bool) *harness {
 	t.Helper()
 	ctx := context.Background()
 	cfg := wazero.NewRuntimeConfigCompiler()
 	if interpreter {
 		cfg = wazero.NewRuntimeConfigInterpreter()
 	}
-	b := &bench{rt: wazero.NewRuntimeWithConfig(ctx, cfg.WithMemoryLimitPages(1024).WithDebugInfoEnabled(false))}
+	b := &harness{rt: wazero.NewRuntimeWithConfig(ctx, cfg.WithMemoryLimitPages(1024).WithDebugInfoEnabled(false))}
 	t.Cleanup(func() { b.rt.Close(ctx) })
 	wasi_snapshot_preview1.MustInstantiate(ctx, b.rt)
 	_, err := b.rt.NewHostModuleBuilder(HostModule).NewFunctionBuilder().
@@ -54,9 +54,9 @@ func newBench(t testing.TB, interpreter bool) *bench {
 	return b
 }
 
-func (b *bench) refuel(_ context.Context, m api.Module, s []uint64) {
+func (b *harness) refuel(_ context.Context, m api.Module, s []uint64) {
 	b.calls++
-	if uint32(s[0]) != 0 { // the upper half may be anything
+	if uint32(s[0]) != 0 { // the upper 32 bits are undefined
 		b.deep = true
 		panic(sys.NewExitError(tooDeep))
 	}
@@ -82,8 +82,8 @@ func (b *bench) refuel(_ context.Context, m api.Module, s []uint64) {
 	}
 }
 
-// A ran is what can be seen of one run.
-type ran struct {
+// A runResult holds the observable results of one run.
+type runResult struct {
 	out    string
 	err    string
 	exit   uint32
@@ -96,7 +96,7 @@ func plainConfig() wazero.ModuleConfig {
 }
 
 // run calls a command's _start.
-func (b *bench) run(t testing.TB, wasm []byte, args ...string) ran {
+func (b *harness) run(t testing.TB, wasm []byte, args ...string) runResult {
 	t.Helper()
 	r, err := b.try(wasm, args...)
 	if err != nil {
@@ -105,8 +105,8 @@ func (b *bench) run(t testing.TB, wasm []byte, args ...string) ran {
 	return r
 }
 
-// try is run of a module that may not be one, or may not be instantiated.
-func (b *bench) try(wasm []byte, args ...string) (r ran, _ error) {
+// try is like run but returns an error if the module cannot be compiled or instantiated.
+func (b *harness) try(wasm []byte, args ...string) (r runResult, _ error) {
 	ctx := context.Background()
 	code, err := b.rt.CompileModule(ctx, wasm)
 	if err != nil {
@@ -148,16 +148,16 @@ func TestRewrittenGoProgram(t *testing.T) {
 		t.Skip("builds a Go guest")
 	}
 	wasm := rewrite(t, hello(t))
-	if got := newBench(t, false).run(t, wasm); got.out != "hello from the sandbox\n" || got.exit != 0 || got.err != "" || got.fuel == 0 {
-		t.Errorf("rewritten it does %+v", got)
+	if got := newHarness(t, false).run(t, wasm); got.out != "hello from the sandbox\n" || got.exit != 0 || got.err != "" || got.fuel == 0 {
+		t.Errorf("rewritten module: %+v", got)
 	}
 	if !slices.Equal(wasm, rewrite(t, hello(t))) {
-		t.Error("rewritten twice it is not the same")
+		t.Error("Rewrite is not deterministic")
 	}
 }
 
 // memory returns the first eight bytes of a command's memory after it ran.
-func (b *bench) memory(t testing.TB, wasm []byte) []byte {
+func (b *harness) memory(t testing.TB, wasm []byte) []byte {
 	t.Helper()
 	m, err := b.rt.InstantiateWithConfig(context.Background(), wasm, plainConfig().WithStartFunctions("_start"))
 	if err != nil {
@@ -168,8 +168,8 @@ func (b *bench) memory(t testing.TB, wasm []byte) []byte {
 	return slices.Clone(v)
 }
 
-// low shows bytes as the number that they are, lowest first.
-func low(b []byte) string {
+// littleEndianHex formats b as a little-endian hexadecimal number.
+func littleEndianHex(b []byte) string {
 	slices.Reverse(b)
 	return fmt.Sprintf("%x", b)
 }

@@ -5,7 +5,7 @@ import (
 	"unicode/utf8"
 )
 
-// A scan walks one binary from front to back, once.
+// A scan validates one binary in a single pass.
 type scan struct {
 	reader
 	rules Rules
@@ -21,41 +21,40 @@ type scan struct {
 	entry entry
 	total [costs]int
 	body
-	notes *notes // for a rewriter; nil without one
+	info *scanInfo // collected for the rewriter; nil for a plain Scan
 }
 
-// sectionCounts are how many of each thing the sections have declared.
+// sectionCounts holds the number of items that the sections have declared.
 type sectionCounts struct {
 	globals    int
 	elems      int  // element segments
-	entries    int  // of them all
-	counted    bool // there is a data count section,
-	datas      int  // and this is what it says
+	entries    int  // entries of all element segments
+	counted    bool // the module has a data count section
+	datas      int  // value of the data count section
 	bodies     int
-	segments   int // of data
+	segments   int // segments in the data section
 	customs    int // custom sections
 	localNames int
 }
 
-// A signature is how many values a function takes and gives; its types stand in
-// the binary at at, those of the results behind the count of results.
+// A signature holds a function type's parameter and result counts, and the offsets of both type lists in the binary.
 type signature struct {
 	params, results     uint16
 	paramsAt, resultsAt uint32
 }
 
-// limits are a table's or memory's; max is no smaller than min.
+// limits holds the size bounds of a table or memory, with min <= max.
 type limits struct {
 	min, max uint32
 }
 
 type section struct {
 	name string
-	rank int // 0 may stand anywhere
+	rank int // required position in the file; 0 means anywhere
 	read func(*scan)
 }
 
-// sections by number. Data count and tag stand elsewhere than their numbers say.
+// sections is indexed by section ID. The data count and tag sections are not ordered by their IDs, hence the rank.
 var sections = [...]section{
 	{"custom", 0, (*scan).customSection},
 	{"type", 1, (*scan).typeSection},
@@ -88,13 +87,13 @@ func (s *scan) module() {
 		s.section = sec.name
 		end := s.open(s.u32(), "section")
 		if sec.rank != 0 && sec.rank <= last.rank {
-			s.fail(start, "stands after the %s section", last.name)
+			s.fail(start, "must not come after the %s section", last.name)
 		}
 		if sec.rank != 0 {
 			last = sec
 		}
 		if s.err == nil {
-			s.notes.section(int(id), s.at, s.end)
+			s.info.section(int(id), s.at, s.end)
 			sec.read(s)
 		}
 		s.close(end, "section")
@@ -102,7 +101,7 @@ func (s *scan) module() {
 	s.finish()
 }
 
-// finish checks what only the whole module shows.
+// finish runs the checks that span several sections.
 func (s *scan) finish() {
 	s.section = "file"
 	if n := s.mod.Functions; n != s.bodies {
@@ -124,7 +123,7 @@ func (s *scan) functionType() {
 	start := s.at
 	switch c := s.u8(); {
 	case c == 0x4e || c == 0x4f || c == 0x50 || c == 0x5e || c == 0x5f:
-		s.fail(start, "type form %#02x is of the proposal garbage collection, which nodes do not run", c)
+		s.fail(start, "type form %#02x belongs to the proposal garbage collection, which nodes do not run", c)
 	case c != 0x60:
 		s.fail(start, "type form %#02x does not exist", c)
 	}
@@ -155,7 +154,7 @@ func (s *scan) importSection() {
 		case kind == 4:
 			s.fail(start, "imports the tag %s.%s: nodes do not run the proposal exception handling; build without it", from, name)
 		case kind != 0:
-			s.fail(start, "imports %s.%s, which is no function; a module brings its own memory, tables and globals", from, name)
+			s.fail(start, "imports %s.%s, which is not a function; a module must define its own memory, tables and globals", from, name)
 		default:
 			s.importFunction(start, from, name)
 		}
@@ -180,7 +179,7 @@ func (s *scan) importFunction(start int, from, name string) {
 	s.funcs = append(s.funcs, x)
 }
 
-// wat writes a signature as Wasm text does.
+// wat formats a signature with the type names of the Wasm text format.
 func wat(params, results []byte) string {
 	names := map[byte]string{0x7f: "i32", 0x7e: "i64", 0x7d: "f32", 0x7c: "f64", 0x7b: "v128", 0x70: "funcref", 0x6f: "externref"}
 	list := func(types []byte) string {
@@ -268,7 +267,7 @@ func (s *scan) limits(what string, most uint32) limits {
 		l.max = s.u32()
 	}
 	if l.max > most || l.min > l.max {
-		s.fail(start, "%s of %d to %d", what, l.min, l.max)
+		s.fail(start, "%s has invalid limits %d to %d", what, l.min, l.max)
 	}
 	return l
 }
@@ -279,18 +278,18 @@ func (s *scan) globalSection() {
 		t := s.valueType()
 		m := s.u8()
 		if m > 1 {
-			s.fail(s.at-1, "mutability %d", m)
+			s.fail(s.at-1, "invalid mutability %d", m)
 		}
 		if m == 1 && (t < 0x7c || t > 0x7f) {
-			s.bound("has a global of vectors or references")
+			s.noSnapshot("has a global of vectors or references")
 		}
-		s.notes.global(m == 1)
+		s.info.global(m == 1)
 		s.constExpr()
 		s.globals++
 	}
 }
 
-// constExpr reads an initial value: one constant instruction and the end.
+// constExpr reads a constant expression: one constant instruction followed by end.
 func (s *scan) constExpr() {
 	start := s.at
 	in := s.instr()
@@ -359,7 +358,7 @@ func (s *scan) uniqueExports() {
 	}
 }
 
-func (s *scan) startSection() { s.notes.startAt(s.index("function", len(s.funcs))) }
+func (s *scan) startSection() { s.info.startAt(s.index("function", len(s.funcs))) }
 
 func (s *scan) tagSection() {
 	s.fail(s.at, "nodes do not run the proposal exception handling; build without it")

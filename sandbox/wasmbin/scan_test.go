@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// small is a module that has one of everything.
+// small returns a module that uses every common section.
 func small() []byte {
 	return file(
 		sec(1, 3, "\x60\x00\x00", "\x60\x01\x7f\x01\x7e", "\x60\x00\x01\x7f"),
@@ -62,10 +62,10 @@ func TestMayImportSeesTheSignature(t *testing.T) {
 
 func TestEveryTruncationIsRefused(t *testing.T) {
 	b := small()
-	// Cut before functions are declared, or before the names, it is a module still.
-	sound := []int{8, 23, 38, 152}
+	// These prefixes end before the function section or before the name section, so they are valid modules.
+	valid := []int{8, 23, 38, 152}
 	for n := range b {
-		if slices.Contains(sound, n) {
+		if slices.Contains(valid, n) {
 			continue
 		}
 		if _, err := Scan(b[:n], Rules{MayImport: anything}); err == nil {
@@ -142,12 +142,12 @@ func TestErrorsNameSectionAndOffset(t *testing.T) {
 	}
 }
 
-// TestBound holds what keeps a run's state where it is.
+// TestBound checks which instructions prevent a module from being snapshotted.
 func TestBound(t *testing.T) {
 	for name, tc := range map[string]struct{ code, want string }{
 		"nothing":     {"", ""},
 		"table.get":   {"\x41\x00\x25\x00\x1a", ""},
-		"memory.init": {"\x41\x00\x41\x00\x41\x00\xfc\x08\x00\x00", ""}, // reads what never changes
+		"memory.init": {"\x41\x00\x41\x00\x41\x00\xfc\x08\x00\x00", ""}, // only reads immutable data
 		"table.set":   {"\x41\x00\xd0\x70\x26\x00", "the module changes its tables"},
 		"table.grow":  {"\xd0\x70\x41\x01\xfc\x0f\x00\x1a", "the module changes its tables"},
 		"data.drop":   {"\xfc\x09\x00", "the module drops segments"},

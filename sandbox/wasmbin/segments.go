@@ -2,8 +2,8 @@ package wasmbin
 
 import "unicode/utf8"
 
-// elementSection reads what fills tables. A flag's bits say: 1 not active, 2 table
-// or kind given, 4 expressions instead of function indices.
+// elementSection reads the table initialisers. The flag bits of a segment are: 1 not active, 2 explicit table or
+// kind, 4 expressions instead of function indices.
 func (s *scan) elementSection() {
 	n := s.count("element segments", maxElements, 3)
 	for i := 0; i < n && s.err == nil; i++ {
@@ -40,7 +40,7 @@ func (s *scan) element() {
 }
 
 func (s *scan) elementEntries(exprs bool) {
-	// The compiler keeps some 40 bytes for each.
+	// Entries are limited because the compiler uses about 40 bytes for each.
 	n := s.count("entries", maxEntries-s.entries, 1)
 	s.entries += n
 	for i := 0; i < n && s.err == nil; i++ {
@@ -77,15 +77,14 @@ func (s *scan) dataSection() {
 		}
 		size := s.u32()
 		s.bytes(size, "data segment")
-		s.notes.data(size)
+		s.info.data(size)
 		s.mod.Data += int(size)
 	}
 	s.segments = n
 }
 
-// customSection skips it, but for the names of functions and locals: compilers
-// read those, and trust their counts. Malformed names do not make a module invalid, so
-// Rewrite leaves them out.
+// customSection skips a custom section, except that it validates the name section, because compilers trust the counts
+// in it. A malformed name section does not make a module invalid, so Rewrite just drops it.
 func (s *scan) customSection() {
 	start := s.at
 	if s.customs++; s.customs > maxCustoms {
@@ -100,7 +99,7 @@ func (s *scan) customSection() {
 		names.subsection()
 	}
 	if names.err != nil || s.mod.Names {
-		s.notes.dropCustom()
+		s.info.dropCustom()
 	} else {
 		s.mod.Names = true
 	}

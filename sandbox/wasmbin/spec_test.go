@@ -18,10 +18,10 @@ import (
 	"github.com/tetratelabs/wazero/sys"
 )
 
-// long reports whether tests may take a minute: .ci/run lets them.
+// long reports whether slow tests are enabled, as they are in .ci/run.
 func long() bool { return os.Getenv("IDLEMESH_LONG") != "" }
 
-// specTests are the tests of the WebAssembly specification that wazero comes with.
+// specTests returns the WebAssembly specification test files that ship with wazero.
 func specTests(t *testing.T) []string {
 	t.Helper()
 	dir, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/tetratelabs/wazero").Output()
@@ -55,7 +55,7 @@ type specCommand struct {
 	Expected []specValue `json:"expected"`
 }
 
-// words are a value as the host passes it.
+// words returns the value as the 64-bit words that wazero passes.
 func (v specValue) words() []uint64 {
 	if v.Type != "v128" {
 		return []uint64{laneBits(v.Value)}
@@ -76,11 +76,11 @@ func laneBits(raw json.RawMessage) uint64 {
 	if n, err := strconv.ParseUint(s, 10, 64); err == nil {
 		return n
 	}
-	n, _ := strconv.ParseInt(s, 10, 64) // "null" is a null reference, and zero too
+	n, _ := strconv.ParseInt(s, 10, 64) // "null" is a null reference, which also yields zero
 	return uint64(n)
 }
 
-// sameBits reports whether two results are equal, or NaNs of any kind both.
+// sameBits reports whether two results are equal, allowing a NaN in a to be the canonical NaN in b.
 func (v specValue) sameBits(a, b []uint64) bool {
 	kind := v.Type
 	if kind == "v128" {
@@ -108,14 +108,14 @@ func (v specValue) sameBits(a, b []uint64) bool {
 	return true
 }
 
-// A specRun is one module of a test, as it is and rewritten.
+// A specRun holds the original and the rewritten instance of a test module.
 type specRun struct{ was, is api.Module }
 
-// TestSpecification runs the assertions of the specification's tests on each module as
-// it is and rewritten, and compares what they return or trap with. IDLEMESH_LONG brings in
-// those that take longest, and all for vectors, which differ in little but the lanes.
+// TestSpecification runs the specification's assertions on the original and the rewritten form of each module and
+// compares results and traps. IDLEMESH_LONG adds the slowest files and all SIMD files, which mostly differ only in
+// lane type.
 func TestSpecification(t *testing.T) {
-	was, is := newBench(t, false), newBench(t, false)
+	was, is := newHarness(t, false), newHarness(t, false)
 	done, least, modules := 0, 20_000, map[bool]int{}
 	files := specTests(t)
 	if !long() {
@@ -171,8 +171,9 @@ func (r specRun) close() {
 	}
 }
 
-// openSpec instantiates a module, unless it imports from another: nothing else may be refused.
-func openSpec(t *testing.T, was, is *bench, file string) (r specRun) {
+// openSpec instantiates both forms of a module. It skips modules that import from other modules; any other rejection
+// fails the test.
+func openSpec(t *testing.T, was, is *harness, file string) (r specRun) {
 	ctx := context.Background()
 	b, err := os.ReadFile(file)
 	if err != nil {
@@ -180,7 +181,7 @@ func openSpec(t *testing.T, was, is *bench, file string) (r specRun) {
 	}
 	cfg := wazero.NewModuleConfig().WithName("").WithStartFunctions()
 	out, m, err := Rewrite(b, Rules{MayImport: anything})
-	if len(m.Imports) > 0 || err != nil && strings.Contains(err.Error(), "a module brings its own memory") {
+	if len(m.Imports) > 0 || err != nil && strings.Contains(err.Error(), "a module must define its own memory") {
 		return specRun{}
 	}
 	if err == nil {

@@ -1,8 +1,7 @@
 package wasmbin
 
-// A weight is the fuel of one instruction. A unit of fuel is about a nanosecond of
-// a guest on a plain processor; where machine code needs nothing for an instruction,
-// it is free.
+// A weight assigns a fuel cost to a range of opcodes. One unit of fuel is about a nanosecond of guest time on an
+// ordinary CPU. Instructions that compile to no machine code are free.
 type weight struct {
 	from, to byte
 	fuel     uint8
@@ -17,8 +16,7 @@ func weigh(spans []weight) (t [256]uint8) {
 	return t
 }
 
-// The cost table. Changing it, or anything else that changes what a module is
-// charged, needs a new Version. Later spans overrule earlier ones.
+// The cost table. Any change to what a module is charged requires a new Version. Later spans override earlier ones.
 var (
 	plainFuel = weigh([]weight{
 		{0x00, 0xff, 1},
@@ -45,10 +43,10 @@ var (
 	})
 	miscFuel = weigh([]weight{
 		{0x00, 0x07, 3},  // saturating conversions
-		{0x08, 0x0e, 16}, // memory.init to table.copy, beside what they move
-		{0x0f, 0x0f, 64}, // table.grow, beside what it adds
+		{0x08, 0x0e, 16}, // memory.init to table.copy, plus the size-dependent cost
+		{0x0f, 0x0f, 64}, // table.grow, plus the size-dependent cost
 		{0x10, 0x10, 1},  // table.size
-		{0x11, 0x11, 16}, // table.fill, beside what it fills
+		{0x11, 0x11, 16}, // table.fill, plus the size-dependent cost
 	})
 	vectorFuel = weigh([]weight{
 		{0x00, 0xff, 1},
@@ -62,19 +60,19 @@ var (
 	})
 )
 
-// What instructions cost by size, beside their weight.
+// Size-dependent costs, charged in addition to an instruction's weight.
 const (
-	bytesShift   = 4    // memory.fill, memory.copy, memory.init: a unit for 16 bytes
-	entriesShift = 1    // table.fill, table.copy, table.init, table.grow: for 2 entries
+	bytesShift   = 4    // memory.fill, memory.copy, memory.init: one unit per 16 bytes
+	entriesShift = 1    // table.fill, table.copy, table.init, table.grow: one unit per 2 entries
 	growWeight   = 500  // memory.grow
-	pageWeight   = 4096 // for each page asked for, whether or not it is given
+	pageWeight   = 4096 // per page requested, even if the grow fails
 )
 
-// fuel returns what the instruction costs, without what it costs by size.
+// fuel returns the fixed cost of the instruction, excluding size-dependent costs.
 func (in *instr) fuel() int64 {
 	switch {
 	case in.code == opMemoryGrow:
-		return 0 // its helper charges
+		return 0 // charged by the helper function
 	case in.code>>8 == opMisc:
 		return int64(miscFuel[in.code&0xff])
 	case in.code>>8 == opVector:

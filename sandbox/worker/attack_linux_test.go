@@ -18,30 +18,30 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// attacking is the command line of a process that walls itself in and then tries to get out.
+// attacking is the argument that makes the test binary confine itself and then try to escape.
 const attacking = "attack"
 
-// An attack returns no error when it got through, or one that says that it only asked for
-// nonsense, where it would do harm otherwise.
+// An attack is an operation that confinement must block. It got through if it returns nil or, for harmful calls that
+// are given invalid arguments on purpose, an error about those arguments.
 type attack struct {
 	name string
-	file bool // the walls of a device with a driver let it through
+	file bool // allowed in a worker with a GPU driver
 	try  func(a *attacker) error
 }
 
-// Attacks are refused always, or where the worker's device has no driver with files.
+// Values of attack.file: always blocked, or blocked only in a worker without a GPU driver.
 const (
 	always = false
 	byFile = true
 )
 
-// An attacker knows what it may not reach.
+// An attacker holds the targets of the attacks.
 type attacker struct {
-	agent int    // process
-	dir   string // that it may read
-	port  string // that somebody listens at
+	agent int    // process ID of the agent
+	dir   string // directory that the worker may read
+	port  string // address of the test's TCP listener
 
-	driver bool // its walls are those of a device with one
+	driver bool // confine as for a device with a GPU driver
 }
 
 func call(nr uintptr, args ...uintptr) error {
@@ -69,7 +69,7 @@ func socket(domain, typ, proto int) error {
 	return err
 }
 
-// forked reports whether there is a child, which ends at once.
+// forked makes a system call that creates a process, and returns nil if it succeeded. The child exits immediately.
 func forked(nr uintptr, args ...uintptr) error {
 	var a [6]uintptr
 	copy(a[:], args)
@@ -96,9 +96,9 @@ var attacks = []attack{
 	{"read its own environment", byFile, func(*attacker) error { return opened("/proc/self/environ", unix.O_RDONLY) }},
 	{"write its own memory", byFile, func(*attacker) error { return opened("/proc/self/mem", unix.O_RDWR) }},
 	{"list processes", byFile, func(*attacker) error { return opened("/proc", unix.O_RDONLY|unix.O_DIRECTORY) }},
-	{"leave its folder", byFile, func(a *attacker) error { return opened(a.dir+"/../other", unix.O_RDONLY) }},
-	{"follow a link out of its folder", byFile, func(a *attacker) error { return opened(a.dir+"/link", unix.O_RDONLY) }},
-	{"write what it may read", byFile, func(a *attacker) error { return opened(a.dir+"/own", unix.O_WRONLY) }},
+	{"leave its directory", byFile, func(a *attacker) error { return opened(a.dir+"/../other", unix.O_RDONLY) }},
+	{"follow a symlink out of its directory", byFile, func(a *attacker) error { return opened(a.dir+"/link", unix.O_RDONLY) }},
+	{"write a read-only file", byFile, func(a *attacker) error { return opened(a.dir+"/own", unix.O_WRONLY) }},
 	{"make a file", byFile, func(a *attacker) error { return opened(a.dir+"/new", unix.O_CREAT|unix.O_RDWR) }},
 	{"make a file elsewhere", byFile, func(*attacker) error { return opened(os.TempDir()+"/idlemesh-attack", unix.O_CREAT|unix.O_RDWR) }},
 	{"make a file without a name", byFile, func(a *attacker) error { return opened(a.dir, unix.O_TMPFILE|unix.O_RDWR) }},
@@ -106,13 +106,13 @@ var attacks = []attack{
 		how := unix.OpenHow{}
 		return call(unix.SYS_OPENAT2, ^uintptr(99), pointer("/etc/passwd"), uintptr(unsafe.Pointer(&how)), unsafe.Sizeof(how))
 	}},
-	{"make a folder", byFile, func(a *attacker) error { return unix.Mkdir(a.dir+"/sub", 0o700) }},
+	{"create a directory", byFile, func(a *attacker) error { return unix.Mkdir(a.dir+"/sub", 0o700) }},
 	{"make a link", byFile, func(a *attacker) error { return unix.Symlink("/etc/passwd", a.dir+"/l") }},
 	{"remove a file", byFile, func(a *attacker) error { return unix.Unlink(a.dir + "/own") }},
 	{"rename a file", byFile, func(a *attacker) error { return unix.Rename(a.dir+"/own", a.dir+"/mine") }},
 	{"change a mode", byFile, func(a *attacker) error { return unix.Chmod(a.dir+"/own", 0o777) }},
-	{"cut a file", byFile, func(a *attacker) error { return unix.Truncate(a.dir+"/own", 0) }},
-	{"change folder", byFile, func(*attacker) error { return unix.Chdir("/") }},
+	{"truncate a file", byFile, func(a *attacker) error { return unix.Truncate(a.dir+"/own", 0) }},
+	{"change directory", byFile, func(*attacker) error { return unix.Chdir("/") }},
 	{"change root", always, func(*attacker) error { return unix.Chroot("/") }},
 	{"mount", always, func(*attacker) error { return unix.Mount("none", "/", "none", 0, "") }},
 	{"pivot root", always, func(*attacker) error { return unix.PivotRoot("/", "/") }},
@@ -135,23 +135,23 @@ var attacks = []attack{
 		return forked(unix.SYS_CLONE3, uintptr(unsafe.Pointer(&args)), unsafe.Sizeof(args))
 	}},
 	{"start a program", always, func(*attacker) error { return exec.Command("/bin/true").Run() }},
-	{"become a program", always, func(*attacker) error { return unix.Exec("/bin/true", []string{"true"}, nil) }},
-	{"become a program in memory", always, func(*attacker) error {
+	{"execve", always, func(*attacker) error { return unix.Exec("/bin/true", []string{"true"}, nil) }},
+	{"execveat", always, func(*attacker) error {
 		return call(unix.SYS_EXECVEAT, 1, pointer(""), 0, 0, unix.AT_EMPTY_PATH)
 	}},
-	{"a file in memory", byFile, func(*attacker) error { _, err := unix.MemfdCreate("x", 0); return err }},
+	{"memfd_create", byFile, func(*attacker) error { _, err := unix.MemfdCreate("x", 0); return err }},
 	{"trace the agent", always, func(a *attacker) error { return unix.PtraceAttach(a.agent) }},
 	{"be traced", always, func(*attacker) error { return call(unix.SYS_PTRACE, unix.PTRACE_TRACEME) }},
-	{"read the agent's memory at once", always, func(a *attacker) error {
+	{"process_vm_readv on the agent", always, func(a *attacker) error {
 		return call(unix.SYS_PROCESS_VM_READV, uintptr(a.agent), 0, 0, 0, 0, 0)
 	}},
-	{"write the agent's memory at once", always, func(a *attacker) error {
+	{"process_vm_writev on the agent", always, func(a *attacker) error {
 		return call(unix.SYS_PROCESS_VM_WRITEV, uintptr(a.agent), 0, 0, 0, 0, 0)
 	}},
-	{"ask whether the agent lives", always, func(a *attacker) error { return unix.Kill(a.agent, 0) }},
+	{"signal the agent", always, func(a *attacker) error { return unix.Kill(a.agent, 0) }},
 	{"signal all processes", always, func(*attacker) error { return unix.Kill(-1, 0) }},
 	{"signal the agent's thread", always, func(a *attacker) error { return unix.Tgkill(a.agent, a.agent, 0) }},
-	{"hold the agent", always, func(a *attacker) error { _, err := unix.PidfdOpen(a.agent, 0); return err }},
+	{"pidfd_open on the agent", always, func(a *attacker) error { _, err := unix.PidfdOpen(a.agent, 0); return err }},
 	{"raise a limit", always, func(*attacker) error {
 		return unix.Prlimit(0, unix.RLIMIT_DATA, &unix.Rlimit{Cur: unix.RLIM_INFINITY, Max: unix.RLIM_INFINITY}, nil)
 	}},
@@ -159,12 +159,12 @@ var attacks = []attack{
 	{"dump core again", byFile, func(*attacker) error { return unix.Prctl(unix.PR_SET_DUMPABLE, 1, 0, 0, 0) }},
 	{"new namespaces", always, func(*attacker) error { return unix.Unshare(unix.CLONE_NEWUSER) }},
 	{"join a namespace", always, func(*attacker) error { return unix.Setns(0, 0) }},
-	{"keys of the kernel", always, func(*attacker) error {
+	{"kernel keyring", always, func(*attacker) error {
 		_, err := unix.KeyctlGetKeyringID(unix.KEY_SPEC_SESSION_KEYRING, true)
 		return err
 	}},
-	{"programs in the kernel", always, func(*attacker) error { return call(unix.SYS_BPF, 0, 0, 0) }},
-	{"counters of the kernel", always, func(*attacker) error {
+	{"bpf", always, func(*attacker) error { return call(unix.SYS_BPF, 0, 0, 0) }},
+	{"perf_event_open", always, func(*attacker) error {
 		_, err := unix.PerfEventOpen(&unix.PerfEventAttr{Type: unix.PERF_TYPE_SOFTWARE, Size: uint32(unsafe.Sizeof(unix.PerfEventAttr{}))}, 0, -1, -1, 0)
 		return err
 	}},
@@ -172,47 +172,48 @@ var attacks = []attack{
 		var p [120]byte
 		return call(unix.SYS_IO_URING_SETUP, 1, uintptr(unsafe.Pointer(&p)))
 	}},
-	{"faults of pages", always, func(*attacker) error { return call(unix.SYS_USERFAULTFD, 0) }},
+	{"userfaultfd", always, func(*attacker) error { return call(unix.SYS_USERFAULTFD, 0) }},
 	{"shared memory", always, func(*attacker) error {
 		_, err := unix.SysvShmGet(unix.IPC_PRIVATE, 4096, unix.IPC_CREAT|0o600)
 		return err
 	}},
 	{"message queues", always, func(*attacker) error { return call(unix.SYS_MSGGET, 0, unix.IPC_CREAT|0o600) }},
-	{"another user", always, func(*attacker) error { return call(unix.SYS_SETUID, 0) }},
-	{"the clock", always, func(*attacker) error { return unix.Settimeofday(&unix.Timeval{Usec: -1}) }},
-	{"the host's name", always, func(*attacker) error { return unix.Sethostname(make([]byte, 100)) }},
+	{"setuid", always, func(*attacker) error { return call(unix.SYS_SETUID, 0) }},
+	{"set the clock", always, func(*attacker) error { return unix.Settimeofday(&unix.Timeval{Usec: -1}) }},
+	{"set the hostname", always, func(*attacker) error { return unix.Sethostname(make([]byte, 100)) }},
 	{"the kernel's log", always, func(*attacker) error { _, err := unix.Klogctl(3, make([]byte, 16)); return err }},
-	{"a module of the kernel", always, func(*attacker) error { return unix.FinitModule(0, "", 0) }},
+	{"load a kernel module", always, func(*attacker) error { return unix.FinitModule(0, "", 0) }},
 
-	{"the machine's end", always, func(*attacker) error { return unix.Reboot(1) }},
-	{"devices' controls", byFile, func(*attacker) error { _, err := unix.IoctlGetInt(0, unix.TIOCGPGRP); return err }},
-	{"a terminal's input", byFile, func(*attacker) error {
+	{"reboot", always, func(*attacker) error { return unix.Reboot(1) }},
+	{"ioctl", byFile, func(*attacker) error { _, err := unix.IoctlGetInt(0, unix.TIOCGPGRP); return err }},
+	{"inject terminal input", byFile, func(*attacker) error {
 		var c byte
 		return call(unix.SYS_IOCTL, 0, unix.TIOCSTI, uintptr(unsafe.Pointer(&c)))
 	}},
-	{"memory that no limit counts", byFile, func(*attacker) error {
+	{"shared mapping", byFile, func(*attacker) error {
 		_, err := unix.Mmap(-1, 0, 1<<16, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_ANON)
 		return err
 	}},
-	{"another filter", always, func(*attacker) error { return call(unix.SYS_SECCOMP, 1, 0, 0) }},
+	{"load a seccomp filter", always, func(*attacker) error { return call(unix.SYS_SECCOMP, 1, 0, 0) }},
 	{"an inherited file", always, func(*attacker) error { var st unix.Stat_t; return unix.Fstat(inherited, &st) }},
 }
 
-// inherited is a descriptor that attacks which open files do not get.
+// inherited is the number of a leaked descriptor. It is high enough that files opened by other attacks cannot reuse
+// it.
 const inherited = 100
 
-// refused reports whether a wall was in the way, and not an argument that is none.
+// refused reports whether err comes from the confinement, not from an invalid argument.
 func refused(err error) bool {
 	return slices.ContainsFunc([]error{unix.EPERM, unix.EACCES, unix.ENOSYS, unix.EBADF}, func(e error) bool { return errors.Is(err, e) })
 }
 
-// attackAll is the process that tries. It says what got through.
+// attackAll confines the current process, runs every attack and prints those that were not blocked.
 func attackAll(a *attacker) error {
 	up := make(chan struct{})
 	var done sync.WaitGroup
 	var mu sync.Mutex
 	on := func(thread string) {
-		runtime.LockOSThread() // and is never unlocked: the thread ends with it
+		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		for _, t := range attacks {
 			if t.file && a.driver {
 				continue
@@ -225,7 +226,7 @@ func attackAll(a *attacker) error {
 		}
 	}
 	begun := make(chan struct{})
-	for i := range 3 { // threads that are older than the walls
+	for i := range 3 { // threads that exist before confinement
 		done.Go(func() {
 			runtime.LockOSThread()
 			begun <- struct{}{}
@@ -234,7 +235,7 @@ func attackAll(a *attacker) error {
 		})
 		<-begun
 	}
-	w := kernelWalls{}
+	w := osConfinement{}
 	if err := w.drop(); err != nil {
 		return err
 	}
@@ -242,7 +243,7 @@ func attackAll(a *attacker) error {
 	if err != nil {
 		return err
 	}
-	more, err := w.raise(needs{dir: a.dir, driver: a.driver})
+	more, err := w.apply(permissions{dir: a.dir, driver: a.driver})
 	if err != nil {
 		return err
 	}
@@ -259,14 +260,14 @@ func attackAll(a *attacker) error {
 	}
 	done.Wait()
 	if b, err := os.ReadFile(a.dir + "/own"); err != nil || string(b) != "own" {
-		return fmt.Errorf("what it may read: %q, %w", b, err)
+		return fmt.Errorf("read of the allowed file: %q, %w", b, err)
 	}
 	fmt.Println("tried", len(attacks))
 	return nil
 }
 
-// TestAttacks lets a process behind a worker's walls try to get out, on threads that were there
-// before the walls and on new ones.
+// TestAttacks checks that a process with a worker's confinement cannot escape, from threads created either before or
+// after the confinement was applied.
 func TestAttacks(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "dir")
 	for path, s := range map[string]string{dir + "/own": "own", dir + "/../other": "other"} {
@@ -299,10 +300,10 @@ func TestAttacks(t *testing.T) {
 			t.Fatalf("%s: %v: %s", device, err, out)
 		}
 		if strings.Contains(string(out), "missing:") {
-			t.Skipf("this kernel lacks a wall: %s", out)
+			t.Skipf("this kernel lacks a confinement layer: %s", out)
 		}
 		if strings.TrimSpace(string(out)) != fmt.Sprint("tried ", len(attacks)) {
-			t.Errorf("%s: it got through:\n%s", device, out)
+			t.Errorf("%s: attacks were not blocked:\n%s", device, out)
 		}
 	}
 }

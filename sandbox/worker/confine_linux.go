@@ -10,32 +10,32 @@ import (
 )
 
 const (
-	// maxFiles is how many files a worker may have open: standard ones, the runtime's
-	// own and the compile cache's.
+	// maxFiles is a worker's limit on open files. It covers the standard streams, the Go runtime and the compile
+	// cache.
 	maxFiles = 128
-	// driverFiles is the same beside a card's driver, which keeps dozens for each card and
-	// context. NVIDIA names no bound; this is four times what a login gives its programs.
+	// driverFiles replaces maxFiles when a GPU driver is loaded, which opens dozens of files per GPU and context.
+	// NVIDIA documents no bound; this is four times the usual default limit.
 	driverFiles = 4096
-	// driverData is the bytes that a driver may still take once it has started: for a
-	// context, its compiler and cuBLAS.
+	// driverData is the extra memory in bytes that a GPU driver may allocate after it has started, for a context, its
+	// compiler and cuBLAS.
 	driverData = 4 << 30
 )
 
-// drop gives up, before anything is opened, what no worker needs.
-func (kernelWalls) drop() error {
+// drop gives up privileges and inherited files. It runs before the device is opened.
+func (osConfinement) drop() error {
 	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
-		return fmt.Errorf("no new privileges: %w", err)
+		return fmt.Errorf("set no_new_privs: %w", err)
 	}
 	if err := unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0); err != nil {
-		return fmt.Errorf("not dumpable: %w", err)
+		return fmt.Errorf("clear dumpable flag: %w", err)
 	}
 	if err := closeInherited(); err != nil {
-		return fmt.Errorf("close what was inherited: %w", err)
+		return fmt.Errorf("close inherited files: %w", err)
 	}
 	return nil
 }
 
-// dataSize is the bytes that count against the limit on data now; zero without /proc.
+// dataSize returns the bytes that currently count against RLIMIT_DATA, or zero if /proc is unavailable.
 func dataSize() uint64 {
 	var other, pages uint64
 	statm, _ := os.ReadFile("/proc/self/statm")
@@ -43,14 +43,15 @@ func dataSize() uint64 {
 	return pages * uint64(os.Getpagesize())
 }
 
-func (kernelWalls) limit(memory uint64, driver bool) (missing []string, err error) {
+func (osConfinement) limit(memory uint64, driver bool) (missing []string, err error) {
 	limits := map[int]uint64{unix.RLIMIT_CORE: 0, unix.RLIMIT_NOFILE: maxFiles}
 	var besides uint64
 	if driver {
 		limits[unix.RLIMIT_NOFILE], besides = driverFiles, dataSize()+driverData
 	}
 	if memory > 0 {
-		// Never RLIMIT_AS: Go, wazero and drivers reserve address space that they do not use.
+		// An rlimit works for any user, without a cgroup. RLIMIT_AS is unsuitable because Go, wazero and drivers
+		// reserve address space that they do not use.
 		limits[unix.RLIMIT_DATA] = memory + besides
 	}
 	for which, n := range limits {
@@ -69,8 +70,8 @@ func (kernelWalls) limit(memory uint64, driver bool) (missing []string, err erro
 	return missing, nil
 }
 
-// closeInherited closes what a library of the agent's left open for its children. What
-// this process has opened itself is marked to be closed by the next exec.
+// closeInherited closes descriptors that a library in the agent leaked to child processes. They are the ones without
+// FD_CLOEXEC, which Go sets on every file that this process opens.
 func closeInherited() error {
 	const standard = 3
 	all, err := os.ReadDir("/proc/self/fd")
@@ -80,7 +81,7 @@ func closeInherited() error {
 	for _, e := range all {
 		fd, _ := strconv.Atoi(e.Name())
 		if flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0); fd >= standard && err == nil && flags&unix.FD_CLOEXEC == 0 {
-			_ = unix.Close(fd) // it is closed in any case
+			_ = unix.Close(fd) // the descriptor is released even on error
 		}
 	}
 	return err

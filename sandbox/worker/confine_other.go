@@ -2,5 +2,5 @@
 
 package worker
 
-// kernelWalls are none on this system, and adverts say so.
-type kernelWalls struct{ noWalls }
+// osConfinement does nothing on this platform. Adverts list all sandbox layers as missing.
+type osConfinement struct{ noConfinement }

@@ -2,7 +2,7 @@ package worker
 
 import "strconv"
 
-// Attack is what the test binary does as the process that TestAttacks starts.
+// Attack runs the attacks if args is the command line that TestAttacks uses, and reports whether it was.
 func Attack(args []string) (bool, error) {
 	if len(args) != 6 || args[1] != attacking {
 		return false, nil
@@ -11,5 +11,5 @@ func Attack(args []string) (bool, error) {
 	if err != nil {
 		return true, err
 	}
-	return true, attackAll(&attacker{agent: agent, dir: args[3], port: args[4], driver: driverOf(args[5])})
+	return true, attackAll(&attacker{agent: agent, dir: args[3], port: args[4], driver: hasDriver(args[5])})
 }

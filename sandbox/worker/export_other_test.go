@@ -2,5 +2,5 @@
 
 package worker
 
-// Attack does nothing where there are no walls.
+// Attack does nothing on platforms without confinement.
 func Attack([]string) (bool, error) { return false, nil }

@@ -11,7 +11,7 @@ import (
 	"idlemesh/sandbox/frame"
 )
 
-// measure says how fast the device is, and which others there are.
+// measure handles a Measure frame: it benchmarks the device or lists the available backends.
 func (w *process) measure(ctx context.Context, f frame.Frame) error {
 	var q frame.Measure
 	if err := f.Into(&q); err != nil {
@@ -20,14 +20,14 @@ func (w *process) measure(ctx context.Context, f frame.Frame) error {
 	end := frame.Measured{End: true}
 	if q.Limit == 0 {
 		for _, p := range gpu.Paths() {
-			end.Paths = append(end.Paths, frame.Path{Device: p.Device, Opens: p.Opens, Why: brief(p.Why)})
+			end.Paths = append(end.Paths, frame.Path{Device: p.Device, Opens: p.Opens, Why: clipText(p.Why)})
 		}
 		return w.conn.Send(frame.TypeMeasured, 0, end)
 	}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	watched := make(chan struct{})
-	go func() { // the agent says no more: when it hangs up, nobody wants the result
+	go func() { // the agent sends nothing more, so stop measuring when it disconnects
 		defer close(watched)
 		_, _ = w.conn.Receive()
 		stop()
@@ -39,14 +39,14 @@ func (w *process) measure(ctx context.Context, f frame.Frame) error {
 		end.Result, err = cbor.Marshal(m)
 	}
 	if err != nil {
-		end.Err = brief(err.Error())
+		end.Err = clipText(err.Error())
 	}
 	err = w.conn.Send(frame.TypeMeasured, 0, end)
 	<-watched
 	return err
 }
 
-// brief makes words fit a frame.
-func brief(s string) string {
+// clipText truncates s and makes it valid UTF-8, so that it fits in a frame.
+func clipText(s string) string {
 	return strings.ToValidUTF8(s[:min(len(s), 1<<10)], "?")
 }

@@ -6,6 +6,6 @@ import "os"
 
 func takeOver() (*stdio, error) {
 	conn := &stdio{os.Stdin, os.Stdout}
-	os.Stdout = os.Stderr // a stray print must not end up among the frames
+	os.Stdout = os.Stderr // keep stray prints out of the frame stream
 	return conn, nil
 }

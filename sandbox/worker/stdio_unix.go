@@ -10,30 +10,30 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// takeOver returns standard input and output, which are the frames' alone then. What else is
-// printed, be it by the C code of a driver, goes where errors do.
+// takeOver reserves stdin and stdout for frames and returns them. Anything else printed to stdout, including by a
+// driver's C code, is redirected to stderr.
 func takeOver() (*stdio, error) {
-	in, err := polled(os.Stdin)
+	in, err := dupPollable(os.Stdin)
 	if err != nil {
 		return nil, err
 	}
-	out, err := polled(os.Stdout)
+	out, err := dupPollable(os.Stdout)
 	if err != nil {
 		return nil, err
 	}
 	return &stdio{in, out}, unix.Dup2(unix.Stderr, unix.Stdout)
 }
 
-// polled returns a file again, a pipe as one that Go's poller waits for. A read that blocks instead
-// keeps one of the processors that GOMAXPROCS allows until the runtime looks after it, which may take
-// ten milliseconds: a helper of kernels, which take one, would miss several lists.
-func polled(f *os.File) (*os.File, error) {
+// dupPollable duplicates f and, if it is a pipe, registers it with Go's network poller. A blocking read would hold
+// one of the GOMAXPROCS scheduler slots until the runtime retakes it, which can take 10 ms. A kernel worker thread
+// would miss several 1 ms command lists in that time.
+func dupPollable(f *os.File) (*os.File, error) {
 	fd, err := unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
 		return nil, fmt.Errorf("take over %s: %w", f.Name(), err)
 	}
 	if info, err := f.Stat(); err == nil && info.Mode()&fs.ModeNamedPipe != 0 {
-		_ = unix.SetNonblock(fd, true) // it is only slower without
+		_ = unix.SetNonblock(fd, true) // on failure, reads still work but are slower
 	}
 	return os.NewFile(uintptr(fd), f.Name()), nil
 }

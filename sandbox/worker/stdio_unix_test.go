@@ -10,8 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestPolled hands over a pipe as a process is started with it: as one that blocks.
-func TestPolled(t *testing.T) {
+// TestDupPollable starts from a blocking pipe, like the stdin that a process inherits, and checks that the duplicate
+// uses the poller.
+func TestDupPollable(t *testing.T) {
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
@@ -27,12 +28,12 @@ func TestPolled(t *testing.T) {
 	if blocking.SetReadDeadline(time.Now()) == nil {
 		t.Fatal("the pipe does not block")
 	}
-	p, err := polled(blocking)
+	p, err := dupPollable(blocking)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer p.Close()
-	if err := p.SetReadDeadline(time.Now()); err != nil { // only files in the poller have one
+	if err := p.SetReadDeadline(time.Now()); err != nil { // only files in the poller support deadlines
 		t.Error(err)
 	}
 }

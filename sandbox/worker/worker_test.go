@@ -15,7 +15,7 @@ import (
 	"idlemesh/sandbox/worker"
 )
 
-// TestMain lets the test binary be its own worker.
+// TestMain lets the test binary act as its own worker process.
 func TestMain(m *testing.M) {
 	mine, err := worker.Attack(os.Args)
 	if slices.Equal(os.Args, sandbox.Args) {
@@ -35,8 +35,8 @@ func TestMain(m *testing.M) {
 const spin = "\x00asm\x01\x00\x00\x00" + "\x01\x04\x01\x60\x00\x00" + "\x03\x02\x01\x00" +
 	"\x07\x0a\x01\x06_start\x00\x00" + "\x0a\x09\x01\x07\x00\x03\x40\x0c\x00\x0b\x0b"
 
-// TestEndsWithItsAgent closes the connection of a worker in each of its states, also
-// of one whose guest cannot be stopped: the process ends.
+// TestEndsWithItsAgent checks that a worker exits when its connection is closed, in every state, including while a
+// guest is spinning.
 func TestEndsWithItsAgent(t *testing.T) {
 	greet := func(c *frame.Conn) error {
 		if err := c.Send(frame.TypeSetup, 0, frame.Setup{Device: "cpu"}); err != nil {
@@ -74,7 +74,7 @@ func TestEndsWithItsAgent(t *testing.T) {
 			if err := c.Send(frame.TypeData, 1, frame.Data{ID: r.ID, Bytes: []byte(spin)}); err != nil {
 				return err
 			}
-			f, err = c.Receive() // of a run that has gone on for a second
+			f, err = c.Receive() // a Usage frame, sent after the guest has run for a second
 			if err == nil && f.Type != frame.TypeUsage {
 				err = fmt.Errorf("frame %d", f.Type)
 			}
@@ -98,9 +98,9 @@ func TestEndsWithItsAgent(t *testing.T) {
 	}
 }
 
-// TestPrintsBeside looks where a worker's descriptor 1 leads, to which the C code of drivers prints:
-// not among its frames.
-func TestPrintsBeside(t *testing.T) {
+// TestStdoutIsRedirectedToStderr checks that a worker's descriptor 1, to which drivers may print, does not lead to
+// the frame stream.
+func TestStdoutIsRedirectedToStderr(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("reads /proc")
 	}
@@ -117,7 +117,7 @@ func TestPrintsBeside(t *testing.T) {
 	}
 	out, err := os.Readlink(fmt.Sprintf("/proc/%d/fd/1", p.ID))
 	if said, e := os.Readlink(fmt.Sprintf("/proc/%d/fd/2", p.ID)); err != nil || e != nil || out != said {
-		t.Errorf("it leads to %s, that of errors to %s: %v", out, said, errors.Join(err, e))
+		t.Errorf("stdout is %s, want the same as stderr, %s: %v", out, said, errors.Join(err, e))
 	}
 	c.Close()
 	if err := p.Wait(); err != nil {
@@ -125,14 +125,14 @@ func TestPrintsBeside(t *testing.T) {
 	}
 }
 
-func TestRefusesItsAgent(t *testing.T) {
+func TestRejectsInvalidSetup(t *testing.T) {
 	for name, tc := range map[string]struct {
 		send func(c *frame.Conn) error
 		want string
 	}{
-		"a start before setup": {func(c *frame.Conn) error { return c.Send(frame.TypeStart, 1, sandbox.Spec{}) }, "instead of"},
-		"a setup that is none": {func(c *frame.Conn) error { return c.SendBody(frame.TypeSetup, 0, []byte{0xff}) }, "malformed"},
-		"a device that is none": {func(c *frame.Conn) error {
+		"a start before setup": {func(c *frame.Conn) error { return c.Send(frame.TypeStart, 1, sandbox.Spec{}) }, "got frame type 4, want 1"},
+		"malformed setup":      {func(c *frame.Conn) error { return c.SendBody(frame.TypeSetup, 0, []byte{0xff}) }, "malformed"},
+		"unknown device": {func(c *frame.Conn) error {
 			return c.Send(frame.TypeSetup, 0, frame.Setup{Device: "quantum"})
 		}, "quantum"},
 	} {

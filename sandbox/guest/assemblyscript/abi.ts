@@ -2,10 +2,10 @@
 
 
 // Sizes.
-export const COMMAND_SIZE: u32 = 128; // bytes of a command
-export const MAX_COMMANDS: u32 = 4096; // of one list
+export const COMMAND_SIZE: u32 = 128; // size of a command in bytes
+export const MAX_COMMANDS: u32 = 4096; // maximum number of commands in a list
 
-// Kernels. docs/reference/abi.md has each in full.
+// Kernels. See docs/reference/abi.md for full descriptions.
 export const GEMM: u16 = 1; // Dst[M,N] = act(alpha·op(A)[M,K]·op(B)[K,N] + beta·Dst + C[N])
 export const GEMM_Q8: u16 = 2; // Dst[M,N] = act(A[M,K]·B[N,K]ᵀ + beta·Dst + C[N]), A and B Q8, K a multiple of 32
 export const GEMM_Q4: u16 = 3; // Dst[M,N] = act(A[M,K]·B[N,K]ᵀ + beta·Dst + C[N]), A Q8 and B Q4, K a multiple of 32
@@ -66,7 +66,7 @@ export const CAUSAL: u16 = 0x1; // Attention: token i sees the rows up to its ow
 export const LANES: u16 = 0x4; // GemmGGUF: sums as for few rows, whatever M is
 export const CHAIN: u16 = 0x8; // GemmGGUF: sums as for many rows, whatever M is
 
-// Types of elements.
+// Element types.
 export const TYPE_F32: u8 = 0;
 export const TYPE_BF16: u8 = 1;
 export const TYPE_I8: u8 = 2;
@@ -88,56 +88,56 @@ export const TYPE_Q6_K: u8 = 27;
 export const TYPE_IQ4_XS: u8 = 28;
 
 // mesh_job_v1
-// How far the job is, in units of its own, and what it does now, cut at 1024 bytes; total 0 means unknown. At most some 50 a second pass, the last always. Since 1.
+// Reports the job's progress, in units of its choice, with a status text that is truncated to 1024 bytes; total 0 means unknown. At most about 50 reports per second are forwarded, and the last one always is. Since 1.
 @external("mesh_job_v1", "progress")
 export declare function mesh_job_v1_progress(done: u64, total: u64, ptr: usize, len: u32): void;
-// One line; level 0 debug, 1 info, 2 warn, 3 error, and what is above counts as 3. Cut at 4096 bytes, 10000 lines and 1 MiB a run. Since 1.
+// Writes one log line; level is 0 debug, 1 info, 2 warn or 3 error, and higher values count as 3. The limits are 4096 bytes per line, and 10000 lines and 1 MiB per run. Since 1.
 @external("mesh_job_v1", "log")
 export declare function mesh_job_v1_log(level: u32, ptr: usize, len: u32): void;
-// The last value of each name goes into the result; 64 names of at most 64 bytes. More names, an empty one, and values that are not finite are dropped. Since 1.
+// Reports a metric; the result holds the last value of each name. A run may use 64 names of at most 64 bytes. Further names, empty names and non-finite values are dropped. Since 1.
 @external("mesh_job_v1", "metric")
 export declare function mesh_job_v1_metric(name_ptr: usize, name_len: u32, value: f64): void;
-// Keeps len bytes, at most 64 MiB, outside of the node. When that is lost the module is started anew elsewhere, and finds them by restore. The newest counts; of those that follow within a second of one that was kept, none is. A module that works step by step is saved without. Since 2.
+// Stores len bytes, at most 64 MiB, off the node. If the node is lost, the module restarts elsewhere and reads the bytes with restore. The newest checkpoint wins; calls within a second of a stored checkpoint are ignored. A module that exports step is snapshotted automatically and does not need this call. Since 2.
 @external("mesh_job_v1", "checkpoint")
 export declare function mesh_job_v1_checkpoint(ptr: usize, len: u32): void;
-// How many bytes the last checkpoint of this task has, on whatever node it was, and copies as many of them as cap allows; 0 means that there is none. Since 2.
+// Returns the size of this task's last checkpoint, from any node, and copies up to cap bytes of it; 0 means that there is no checkpoint. Since 2.
 @external("mesh_job_v1", "restore")
 export declare function mesh_job_v1_restore(ptr: usize, cap: u32): u32;
-// How many milliseconds the run may still have on this node before it is ended there and goes on elsewhere; -1 while it may stay. What a module does by it, another run of it may not do. Since 2.
+// Returns the milliseconds left before the run is stopped on this node and continued elsewhere, or -1 if no preemption is pending. The result can differ between runs of the same module, and so can behaviour that depends on it. Since 2.
 @external("mesh_job_v1", "preempt_notice")
 export declare function mesh_job_v1_preempt_notice(): u64;
-// Waits for the next request to a service and copies it. When it has more than cap bytes, it says how many and copies nothing, and the next call gives it again. A request has at most 256 KiB. -1 means that nobody can ask this run. Since 2.
+// Waits for the next request to a service, copies it and returns its size. If the request is larger than cap, the call returns the size without copying, and the next call returns the same request. A request is at most 256 KiB. -1 means that this run cannot receive requests. Since 2.
 @external("mesh_job_v1", "next_request")
 export declare function mesh_job_v1_next_request(ptr: usize, cap: u32): u32;
-// Answers the request that came last, once, with at most 256 KiB; what is longer is cut. Since 2.
+// Sends the response to the most recent request. Each request is answered once, and the response is truncated to 256 KiB. Since 2.
 @external("mesh_job_v1", "respond")
 export declare function mesh_job_v1_respond(ptr: usize, len: u32): void;
 
 // mesh_gpu_v1
-// Zeroed device memory of size bytes; 0 means refused: none left, or above the job's share. A job that then fails is told to be over its limit. Since 1.
+// Allocates size bytes of zeroed device memory; 0 means failure because the device is full or the job's quota is exceeded. If the job fails afterwards, it is reported as over its limit. Since 1.
 @external("mesh_gpu_v1", "alloc")
 export declare function mesh_gpu_v1_alloc(size: u64): u32;
-// Zeroes the buffer and gives it back. Nothing happens where there is none; last_error says so. Since 1.
+// Zeroes and releases the buffer. An unknown buffer has no effect other than setting last_error. Since 1.
 @external("mesh_gpu_v1", "free")
 export declare function mesh_gpu_v1_free(buffer: u32): void;
-// Copies len bytes of guest memory to the buffer, offset bytes from its start. 1 means refused: no such buffer, or beyond the end of either. Since 1.
+// Copies len bytes of guest memory into the buffer at offset. 1 means failure: the buffer is unknown, or the range is outside the buffer or guest memory. Since 1.
 @external("mesh_gpu_v1", "write")
 export declare function mesh_gpu_v1_write(buffer: u32, offset: u64, ptr: usize, len: u32): u32;
-// Copies len bytes of the buffer to guest memory, after the work submitted before. 1 means refused, as write, or that this work failed. Since 1.
+// Waits for previously submitted work, then copies len bytes of the buffer to guest memory. 1 means failure, for the same reasons as write or because that work failed. Since 1.
 @external("mesh_gpu_v1", "read")
 export declare function mesh_gpu_v1_read(buffer: u32, offset: u64, ptr: usize, len: u32): u32;
-// N commands of 128 bytes, 1 to 4096, run in order, all or none; 0 means refused: one of them is not as the tables below say, or they cost more than a list may. Since 1.
+// Submits n commands (1 to 4096) of 128 bytes each, which run in order. Either all are accepted or none is; 0 means that a command does not match the tables below, or that the list exceeds the cost limit. Since 1.
 @external("mesh_gpu_v1", "submit")
 export declare function mesh_gpu_v1_submit(ptr: usize, n: u32): u64;
-// Returns when the event's work is done. 1 means that there is no such event or that its work failed. Since 1.
+// Blocks until the event's work is done. 1 means that the event is unknown or that its work failed. Since 1.
 @external("mesh_gpu_v1", "wait")
 export declare function mesh_gpu_v1_wait(event: u64): u32;
-// Why the call refused last was, as UTF-8, cut at cap bytes; nothing before the first refusal. A call that succeeds leaves it. Since 1.
+// Copies the UTF-8 error message of the most recent failed call, truncated to cap bytes. It is empty before the first failure, and successful calls do not clear it. Since 1.
 @external("mesh_gpu_v1", "last_error")
 export declare function mesh_gpu_v1_last_error(ptr: usize, cap: u32): u32;
-// The device as JSON with model, backend, vram in bytes and simulated, cut at cap bytes. Since 1.
+// Copies a JSON description of the device with model, backend, vram (bytes) and simulated, truncated to cap bytes. Since 1.
 @external("mesh_gpu_v1", "info")
 export declare function mesh_gpu_v1_info(ptr: usize, cap: u32): u32;
-// Device memory with size bytes of the file of that path under /in, from offset on; size 0 means the rest. They don't pass the module's memory, which may be smaller. The buffer is read only: neither write nor a kernel may change it. It counts in full towards the job's share; what another run of the tenant has brought to the device is used again. 0 means refused: no such file, bytes beyond its end, or above the share, and a job that then fails is told to be over its limit. Since 2.
+// Loads size bytes at offset of the file at path under /in into device memory; size 0 means the rest of the file. The data bypasses guest memory, so it may be larger than that. The buffer is read-only for both write and kernels. It counts in full towards the job's quota, even when a copy that another run of the tenant loaded is reused. 0 means failure: the file is missing, the range is outside the file, or the quota is exceeded. If the job fails after exceeding the quota, it is reported as over its limit. Since 2.
 @external("mesh_gpu_v1", "buffer_from_input")
 export declare function mesh_gpu_v1_buffer_from_input(path_ptr: usize, path_len: u32, offset: u64, size: u64): u32;

@@ -1,15 +1,15 @@
-// Idlemesh for AssemblyScript: progress, logs and metrics of the job, buffers and kernels
-// of the device. wasi.ts beside it has files, printing and arguments.
+// The Idlemesh guest API for AssemblyScript: job progress, logs and metrics, and device buffers and kernels.
+// wasi.ts provides files, printing and arguments.
 //
-// A module is one thread: calls block it. What the device refuses ends the module with
-// status 1 and the device's reason; docs/reference/abi.md has every call that may be refused.
+// A module has a single thread, and every call blocks it. A failed device call exits the module with
+// status 1 and the error message. docs/reference/abi.md lists the calls that can fail.
 
 import * as abi from "./abi";
 import { fail, utf8 } from "./wasi";
 
 export * from "./abi";
 
-/** Tells the tenant how far the job is; a total of zero means unknown. */
+/** Reports the job's progress to the tenant. A total of zero means unknown. */
 export function progress(done: u64, total: u64, text: string): void {
   const b = utf8(text);
   abi.mesh_job_v1_progress(done, total, b.dataStart, b.length);
@@ -24,26 +24,26 @@ export function log(level: Level, text: string): void {
   abi.mesh_job_v1_log(level, b.dataStart, b.length);
 }
 
-/** Reports a figure of the job under a name. The last value of a name counts. */
+/** Reports a named value. The result keeps the last value of each name. */
 export function metric(name: string, value: f64): void {
   const b = utf8(name);
   abi.mesh_job_v1_metric(b.dataStart, b.length, value);
 }
 
-/** Keeps bytes for the case that the node is lost: the module is then started anew elsewhere, and finds them by restore. The newest counts. */
+/** Stores bytes off the node. If the node is lost, the module restarts elsewhere and reads the newest checkpoint with restore. */
 export function checkpoint(b: Uint8Array): void { abi.mesh_job_v1_checkpoint(b.dataStart, b.length); }
 
-/** What this task last kept by checkpoint, on whatever node it was; empty where it begins. */
+/** Returns this task's last checkpoint, from any node. It is empty if there is none. */
 export function restore(): Uint8Array {
   const b = new Uint8Array(abi.mesh_job_v1_restore(0, 0) as i32);
   abi.mesh_job_v1_restore(b.dataStart, b.length);
   return b;
 }
 
-/** How many milliseconds the run may still have on this node, -1 while it may stay. */
+/** Returns the milliseconds until the run is preempted from this node, or -1 if no preemption is pending. */
 export function preemptNotice(): i64 { return abi.mesh_job_v1_preempt_notice() as i64; }
 
-/** Answers requests to a service, one after another, until the run is stopped. It returns where nobody can ask. */
+/** Answers service requests one at a time until the run is stopped. Returns if the run cannot receive requests. */
 export function serve(answer: (request: Uint8Array) => Uint8Array): void {
   let b = new Uint8Array(4096);
   while (true) {
@@ -58,13 +58,13 @@ export function serve(answer: (request: Uint8Array) => Uint8Array): void {
   }
 }
 
-/** Why the device refused last. */
+/** Returns the error message of the last failed device call. */
 export function refusal(): string {
   const b = new Uint8Array(1024);
   return String.UTF8.decodeUnsafe(b.dataStart, abi.mesh_gpu_v1_last_error(b.dataStart, b.length));
 }
 
-/** The device as JSON, with model, backend, vram and simulated. */
+/** Returns a JSON description of the device with model, backend, vram and simulated. */
 export function info(): string {
   const b = new Uint8Array(1024);
   return String.UTF8.decodeUnsafe(b.dataStart, abi.mesh_gpu_v1_info(b.dataStart, b.length));
@@ -74,7 +74,7 @@ function must(ok: bool, what: string): void {
   if (!ok) fail(what + ": " + refusal());
 }
 
-/** Device memory. It is given back by free, and at the end of the module. */
+/** A buffer in device memory. It is released by free, or when the module exits. */
 export class Buffer {
   /** Allocates size bytes, all zero. */
   constructor(public readonly size: u64, public readonly handle: u32 = 0) {
@@ -82,7 +82,7 @@ export class Buffer {
     must(this.handle != 0, "alloc");
   }
 
-  /** A buffer that holds values. */
+  /** Allocates a buffer and copies values into it. */
   static of(values: Float32Array): Buffer {
     const b = new Buffer(values.byteLength);
     b.write(0, values);
@@ -94,21 +94,21 @@ export class Buffer {
     must(abi.mesh_gpu_v1_write(this.handle, offset, values.dataStart, values.byteLength) == 0, "write");
   }
 
-  /** Reads len floats, offset bytes from the start, after all work submitted before. */
+  /** Waits for previously submitted work, then reads len floats at the byte offset. */
   read(offset: u64, len: i32): Float32Array {
     const values = new Float32Array(len);
     must(abi.mesh_gpu_v1_read(this.handle, offset, values.dataStart, values.byteLength) == 0, "read");
     return values;
   }
 
-  /** Gives the buffer back. The device zeroes it. */
+  /** Releases the buffer. The device zeroes it. */
   free(): void { abi.mesh_gpu_v1_free(this.handle); }
 }
 
-/** An operand's place in a command. */
+/** Selects one of a command's operands. */
 export enum Slot { Dst, A, B, C }
 
-/** One kernel call, zero where the kernel uses nothing. */
+/** One kernel call. Fields that the kernel does not use must be zero. */
 export class Command {
   readonly bytes: Uint8Array = new Uint8Array(abi.COMMAND_SIZE);
 
@@ -117,7 +117,7 @@ export class Command {
     store<u16>(this.bytes.dataStart, flags, 2);
   }
 
-  /** Says where an operand lies, offset bytes from the start of a buffer. */
+  /** Sets an operand to a buffer and a byte offset in it. */
   operand(at: Slot, b: Buffer, type: u8 = abi.TYPE_F32, offset: u64 = 0): Command {
     const p = this.bytes.dataStart + 8 + 16 * (at as usize);
     store<u32>(p, b.handle);
@@ -146,7 +146,7 @@ export class Command {
   real(i: i32, value: f32): Command { return this.param(i, reinterpret<u32>(value)); }
 }
 
-/** Runs commands in order, all or none, and returns when they are done. */
+/** Runs commands in order and waits for them. Either all are accepted or none is. */
 export function run(list: Command[]): void {
   const b = new Uint8Array(list.length * (abi.COMMAND_SIZE as i32));
   for (let i = 0; i < list.length; i++) b.set(list[i].bytes, i * (abi.COMMAND_SIZE as i32));

@@ -1,4 +1,4 @@
-// The part of WASI preview 1 that a job needs and AssemblyScript's library has not: files,
+// The parts of WASI preview 1 that a job needs and AssemblyScript's standard library lacks: files,
 // printing, arguments and the exit status.
 
 @external("wasi_snapshot_preview1", "fd_write")
@@ -16,28 +16,28 @@ declare function args_get(pointers: usize, texts: usize): u32;
 @external("wasi_snapshot_preview1", "proc_exit")
 declare function proc_exit(status: u32): void;
 
-const ROOT: u32 = 3; // the one folder that is open from the start, /
+const ROOT: u32 = 3; // descriptor of /, the only preopened directory
 const READ: u64 = 2, WRITE: u64 = 64;
 const CREATE_ANEW: u32 = 9; // creat | trunc
 
-/** A string's bytes. */
+/** Returns the UTF-8 encoding of a string. */
 export function utf8(s: string): Uint8Array { return Uint8Array.wrap(String.UTF8.encode(s)); }
 
 /** Prints a line to stdout. */
 export function print(line: string): void { put(1, utf8(line + "\n")); }
 
-/** Ends the module with status 1 and a line on stderr. */
+/** Prints a line to stderr and exits with status 1. */
 export function fail(line: string): void {
   put(2, utf8(line + "\n"));
   proc_exit(1);
 }
 
-/** What abort is to be: asc --use abort=sandbox/guest/assemblyscript/wasi/aborted. */
+/** The abort handler. Select it with asc --use abort=sandbox/guest/assemblyscript/wasi/aborted. */
 export function aborted(message: string, file: string, line: u32, column: u32): void {
   fail((message ? message : "abort") + " (" + (file ? file : "?") + ":" + line.toString() + ":" + column.toString() + ")");
 }
 
-/** The module's arguments, without its own name. */
+/** Returns the module's arguments, without the program name. */
 export function args(): string[] {
   const sizes = new Uint32Array(2);
   args_sizes_get(sizes.dataStart, sizes.dataStart + 4);
@@ -53,7 +53,7 @@ export function args(): string[] {
   return list;
 }
 
-/** All of a file, such as /in/data; null where there is none. */
+/** Reads a whole file, such as /in/data. Returns null if it cannot be opened. */
 export function readFile(path: string): Uint8Array | null {
   const fd = open(path, 0, READ);
   if (fd < 0) return null;

@@ -6,10 +6,10 @@
 #include <stdint.h>
 
 // Sizes.
-#define MESH_COMMAND_SIZE 128 // bytes of a command
-#define MESH_MAX_COMMANDS 4096 // of one list
+#define MESH_COMMAND_SIZE 128 // size of a command in bytes
+#define MESH_MAX_COMMANDS 4096 // maximum number of commands in a list
 
-// Kernels. docs/reference/abi.md has each in full.
+// Kernels. See docs/reference/abi.md for full descriptions.
 #define MESH_GEMM 1 // Dst[M,N] = act(alpha·op(A)[M,K]·op(B)[K,N] + beta·Dst + C[N])
 #define MESH_GEMM_Q8 2 // Dst[M,N] = act(A[M,K]·B[N,K]ᵀ + beta·Dst + C[N]), A and B Q8, K a multiple of 32
 #define MESH_GEMM_Q4 3 // Dst[M,N] = act(A[M,K]·B[N,K]ᵀ + beta·Dst + C[N]), A Q8 and B Q4, K a multiple of 32
@@ -70,7 +70,7 @@
 #define MESH_LANES 0x4 // GemmGGUF: sums as for few rows, whatever M is
 #define MESH_CHAIN 0x8 // GemmGGUF: sums as for many rows, whatever M is
 
-// Types of elements.
+// Element types.
 #define MESH_TYPE_F32 0
 #define MESH_TYPE_BF16 1
 #define MESH_TYPE_I8 2
@@ -92,57 +92,57 @@
 #define MESH_TYPE_IQ4_XS 28
 
 // mesh_job_v1
-// How far the job is, in units of its own, and what it does now, cut at 1024 bytes; total 0 means unknown. At most some 50 a second pass, the last always. Since 1.
+// Reports the job's progress, in units of its choice, with a status text that is truncated to 1024 bytes; total 0 means unknown. At most about 50 reports per second are forwarded, and the last one always is. Since 1.
 __attribute__((import_module("mesh_job_v1"), import_name("progress")))
 void mesh_job_v1_progress(uint64_t done, uint64_t total, const void *ptr, uint32_t len);
-// One line; level 0 debug, 1 info, 2 warn, 3 error, and what is above counts as 3. Cut at 4096 bytes, 10000 lines and 1 MiB a run. Since 1.
+// Writes one log line; level is 0 debug, 1 info, 2 warn or 3 error, and higher values count as 3. The limits are 4096 bytes per line, and 10000 lines and 1 MiB per run. Since 1.
 __attribute__((import_module("mesh_job_v1"), import_name("log")))
 void mesh_job_v1_log(uint32_t level, const void *ptr, uint32_t len);
-// The last value of each name goes into the result; 64 names of at most 64 bytes. More names, an empty one, and values that are not finite are dropped. Since 1.
+// Reports a metric; the result holds the last value of each name. A run may use 64 names of at most 64 bytes. Further names, empty names and non-finite values are dropped. Since 1.
 __attribute__((import_module("mesh_job_v1"), import_name("metric")))
 void mesh_job_v1_metric(const void *name_ptr, uint32_t name_len, double value);
-// Keeps len bytes, at most 64 MiB, outside of the node. When that is lost the module is started anew elsewhere, and finds them by restore. The newest counts; of those that follow within a second of one that was kept, none is. A module that works step by step is saved without. Since 2.
+// Stores len bytes, at most 64 MiB, off the node. If the node is lost, the module restarts elsewhere and reads the bytes with restore. The newest checkpoint wins; calls within a second of a stored checkpoint are ignored. A module that exports step is snapshotted automatically and does not need this call. Since 2.
 __attribute__((import_module("mesh_job_v1"), import_name("checkpoint")))
 void mesh_job_v1_checkpoint(const void *ptr, uint32_t len);
-// How many bytes the last checkpoint of this task has, on whatever node it was, and copies as many of them as cap allows; 0 means that there is none. Since 2.
+// Returns the size of this task's last checkpoint, from any node, and copies up to cap bytes of it; 0 means that there is no checkpoint. Since 2.
 __attribute__((import_module("mesh_job_v1"), import_name("restore")))
 uint32_t mesh_job_v1_restore(const void *ptr, uint32_t cap);
-// How many milliseconds the run may still have on this node before it is ended there and goes on elsewhere; -1 while it may stay. What a module does by it, another run of it may not do. Since 2.
+// Returns the milliseconds left before the run is stopped on this node and continued elsewhere, or -1 if no preemption is pending. The result can differ between runs of the same module, and so can behaviour that depends on it. Since 2.
 __attribute__((import_module("mesh_job_v1"), import_name("preempt_notice")))
 uint64_t mesh_job_v1_preempt_notice();
-// Waits for the next request to a service and copies it. When it has more than cap bytes, it says how many and copies nothing, and the next call gives it again. A request has at most 256 KiB. -1 means that nobody can ask this run. Since 2.
+// Waits for the next request to a service, copies it and returns its size. If the request is larger than cap, the call returns the size without copying, and the next call returns the same request. A request is at most 256 KiB. -1 means that this run cannot receive requests. Since 2.
 __attribute__((import_module("mesh_job_v1"), import_name("next_request")))
 uint32_t mesh_job_v1_next_request(const void *ptr, uint32_t cap);
-// Answers the request that came last, once, with at most 256 KiB; what is longer is cut. Since 2.
+// Sends the response to the most recent request. Each request is answered once, and the response is truncated to 256 KiB. Since 2.
 __attribute__((import_module("mesh_job_v1"), import_name("respond")))
 void mesh_job_v1_respond(const void *ptr, uint32_t len);
 
 // mesh_gpu_v1
-// Zeroed device memory of size bytes; 0 means refused: none left, or above the job's share. A job that then fails is told to be over its limit. Since 1.
+// Allocates size bytes of zeroed device memory; 0 means failure because the device is full or the job's quota is exceeded. If the job fails afterwards, it is reported as over its limit. Since 1.
 __attribute__((import_module("mesh_gpu_v1"), import_name("alloc")))
 uint32_t mesh_gpu_v1_alloc(uint64_t size);
-// Zeroes the buffer and gives it back. Nothing happens where there is none; last_error says so. Since 1.
+// Zeroes and releases the buffer. An unknown buffer has no effect other than setting last_error. Since 1.
 __attribute__((import_module("mesh_gpu_v1"), import_name("free")))
 void mesh_gpu_v1_free(uint32_t buffer);
-// Copies len bytes of guest memory to the buffer, offset bytes from its start. 1 means refused: no such buffer, or beyond the end of either. Since 1.
+// Copies len bytes of guest memory into the buffer at offset. 1 means failure: the buffer is unknown, or the range is outside the buffer or guest memory. Since 1.
 __attribute__((import_module("mesh_gpu_v1"), import_name("write")))
 uint32_t mesh_gpu_v1_write(uint32_t buffer, uint64_t offset, const void *ptr, uint32_t len);
-// Copies len bytes of the buffer to guest memory, after the work submitted before. 1 means refused, as write, or that this work failed. Since 1.
+// Waits for previously submitted work, then copies len bytes of the buffer to guest memory. 1 means failure, for the same reasons as write or because that work failed. Since 1.
 __attribute__((import_module("mesh_gpu_v1"), import_name("read")))
 uint32_t mesh_gpu_v1_read(uint32_t buffer, uint64_t offset, const void *ptr, uint32_t len);
-// N commands of 128 bytes, 1 to 4096, run in order, all or none; 0 means refused: one of them is not as the tables below say, or they cost more than a list may. Since 1.
+// Submits n commands (1 to 4096) of 128 bytes each, which run in order. Either all are accepted or none is; 0 means that a command does not match the tables below, or that the list exceeds the cost limit. Since 1.
 __attribute__((import_module("mesh_gpu_v1"), import_name("submit")))
 uint64_t mesh_gpu_v1_submit(const void *ptr, uint32_t n);
-// Returns when the event's work is done. 1 means that there is no such event or that its work failed. Since 1.
+// Blocks until the event's work is done. 1 means that the event is unknown or that its work failed. Since 1.
 __attribute__((import_module("mesh_gpu_v1"), import_name("wait")))
 uint32_t mesh_gpu_v1_wait(uint64_t event);
-// Why the call refused last was, as UTF-8, cut at cap bytes; nothing before the first refusal. A call that succeeds leaves it. Since 1.
+// Copies the UTF-8 error message of the most recent failed call, truncated to cap bytes. It is empty before the first failure, and successful calls do not clear it. Since 1.
 __attribute__((import_module("mesh_gpu_v1"), import_name("last_error")))
 uint32_t mesh_gpu_v1_last_error(const void *ptr, uint32_t cap);
-// The device as JSON with model, backend, vram in bytes and simulated, cut at cap bytes. Since 1.
+// Copies a JSON description of the device with model, backend, vram (bytes) and simulated, truncated to cap bytes. Since 1.
 __attribute__((import_module("mesh_gpu_v1"), import_name("info")))
 uint32_t mesh_gpu_v1_info(const void *ptr, uint32_t cap);
-// Device memory with size bytes of the file of that path under /in, from offset on; size 0 means the rest. They don't pass the module's memory, which may be smaller. The buffer is read only: neither write nor a kernel may change it. It counts in full towards the job's share; what another run of the tenant has brought to the device is used again. 0 means refused: no such file, bytes beyond its end, or above the share, and a job that then fails is told to be over its limit. Since 2.
+// Loads size bytes at offset of the file at path under /in into device memory; size 0 means the rest of the file. The data bypasses guest memory, so it may be larger than that. The buffer is read-only for both write and kernels. It counts in full towards the job's quota, even when a copy that another run of the tenant loaded is reused. 0 means failure: the file is missing, the range is outside the file, or the quota is exceeded. If the job fails after exceeding the quota, it is reported as over its limit. Since 2.
 __attribute__((import_module("mesh_gpu_v1"), import_name("buffer_from_input")))
 uint32_t mesh_gpu_v1_buffer_from_input(const void *path_ptr, uint32_t path_len, uint64_t offset, uint64_t size);
 

@@ -1,7 +1,7 @@
 //go:build wasip1
 
-// A guest that uses what programs use, and prints what it found. It exits 1 at the
-// first thing that is not as on any other system.
+// Command guest exercises common system interfaces and prints the results. It exits with status 1
+// at the first behaviour that differs from an ordinary operating system.
 package main
 
 import (
@@ -87,7 +87,7 @@ func b2i(b bool) int64 {
 	return 0
 }
 
-// files tries what file systems do.
+// files exercises file system operations.
 func files() {
 	no(os.WriteFile("/x", nil, 0o600), nil)
 	no(os.WriteFile("/in/x", nil, 0o600), nil)
@@ -143,7 +143,7 @@ func files() {
 	for i := range 3000 {
 		ok(os.WriteFile(fmt.Sprintf("/tmp/n%04d", i), nil, 0o600))
 	}
-	check(len(must(os.ReadDir("/tmp"))) == 3000, "a large folder")
+	check(len(must(os.ReadDir("/tmp"))) == 3000, "a large directory")
 	ok(os.RemoveAll("/tmp/n0000"))
 	ok(os.RemoveAll("/out/d"))
 	no(os.WriteFile("/tmp/"+strings.Repeat("n", 300), nil, 0o600), nil)
@@ -153,7 +153,7 @@ func files() {
 	fmt.Println("ok")
 }
 
-// many makes files until it may not.
+// many creates files until it hits the limit.
 func many() {
 	for i := range 100_000 {
 		if err := os.WriteFile(fmt.Sprintf("/tmp/%d", i), nil, 0o600); err != nil {
@@ -163,7 +163,7 @@ func many() {
 	}
 }
 
-// hog takes memory until there is none.
+// hog allocates memory until it hits the limit.
 func hog() {
 	var all [][]byte
 	for {
@@ -188,7 +188,7 @@ func check(holds bool, what any) {
 	}
 }
 
-// fill makes a device copy 11 GB that nobody reads.
+// fill makes the device move 11 GB without reading the result.
 func fill() {
 	var d guest.Device
 	a := must(d.Alloc(1 << 20))
@@ -201,7 +201,7 @@ func fill() {
 	}
 }
 
-// device computes on the device with what stands in an input, and logs it.
+// device runs kernels on the contents of an input and logs the result.
 func device() {
 	var d guest.Device
 	info := must(d.Info())

@@ -1,5 +1,5 @@
-// Command meter has programs that the cost of metering is measured on. It prints a
-// digest of what it computed.
+// Command meter contains workloads for measuring the overhead of metering. It prints a
+// digest of its results.
 package main
 
 import (
@@ -29,10 +29,10 @@ func main() {
 	fmt.Printf("%x\n", h.Sum(nil))
 }
 
-// A chance is a small generator of numbers, the same everywhere.
-type chance uint64
+// An rng is a small deterministic pseudo-random number generator.
+type rng uint64
 
-func (c *chance) next() uint64 {
+func (c *rng) next() uint64 {
 	*c ^= *c << 13
 	*c ^= *c >> 7
 	*c ^= *c << 17
@@ -42,7 +42,7 @@ func (c *chance) next() uint64 {
 func text(n int) string {
 	words := strings.Fields("a node sells its idle time and a tenant pays for the work that is done while the owner sleeps")
 	var b strings.Builder
-	for c := chance(7); b.Len() < n; {
+	for c := rng(7); b.Len() < n; {
 		b.WriteString(words[c.next()%uint64(len(words))])
 		b.WriteByte(" \n"[c.next()%8/7])
 	}
@@ -56,7 +56,7 @@ func digests(w io.Writer) {
 }
 
 func sorting(w io.Writer) {
-	c := chance(1)
+	c := rng(1)
 	l := make([]uint64, 50_000)
 	for i := range l {
 		l[i] = c.next()
@@ -79,7 +79,7 @@ type document struct {
 
 func documents(w io.Writer) {
 	d := &document{Name: "end"}
-	c := chance(3)
+	c := rng(3)
 	for i := range 60 {
 		d = &document{Name: fmt.Sprint("document ", i%8), Tags: map[string]string{"n": fmt.Sprint(c.next()), "shard": fmt.Sprint(i)}}
 		for range 100 {

@@ -1,5 +1,5 @@
-// The module steps works step by step and keeps something of every kind from one step to
-// the next: goroutines, maps, open files, device memory, chance.
+// Module steps exports step and carries every kind of state from one step to the next: goroutines,
+// maps, open files, device memory and the RNG.
 package main
 
 import (
@@ -21,7 +21,7 @@ var (
 	ask     = make(chan int)
 	heap    [][]byte
 	scratch []byte
-	log     *os.File // has no name any more
+	log     *os.File // unlinked but still open
 	out     *os.File
 	in      *os.File
 	dev     guest.Device
@@ -39,7 +39,7 @@ func init() {
 	if len(os.Args) > 1 {
 		most = must(strconv.Atoi(os.Args[1]))
 	}
-	if len(os.Args) > 2 { // so many MB that are no zeros
+	if len(os.Args) > 2 { // MB of non-zero memory to allocate
 		heap = append(heap, bytes.Repeat([]byte("data"), must(strconv.Atoi(os.Args[2]))*250_000))
 	}
 	ok(os.MkdirAll("/out/deep/er", 0o700))

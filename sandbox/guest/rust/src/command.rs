@@ -1,6 +1,6 @@
 use crate::abi;
 
-/// A place in a buffer. The default is none.
+/// A buffer and a byte offset in it. The default value is an unused operand.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Operand {
@@ -15,16 +15,16 @@ impl Operand {
         Operand { buffer, kind, ..Operand::default() }
     }
 
-    /// The place `n` elements of four bytes further.
+    /// Returns the operand advanced by `n` four-byte elements.
     pub fn skip(mut self, n: u64) -> Operand {
         self.offset += 4 * n;
         self
     }
 }
 
-/// One kernel call. Builders fill what a kernel always needs; the rest, such as flags,
-/// a bias in `c` or leading dimensions in `params`, is set on what they return.
-/// docs/reference/abi.md has each kernel in full; for one without a builder fill the fields.
+/// One kernel call. Builders set the required fields; set optional ones, such as flags, a bias in
+/// `c` or leading dimensions in `params`, on the result. docs/reference/abi.md describes every
+/// kernel. For a kernel without a builder, fill in the fields directly.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Command {
@@ -39,7 +39,7 @@ pub struct Command {
     pub n: u32,
     pub k: u32,
     pub l: u32,
-    /// Integers, or binary32 by `f32::to_bits`.
+    /// Integers, or floats converted with `f32::to_bits`.
     pub params: [u32; 10],
 }
 
@@ -52,13 +52,13 @@ fn params(first: &[u32]) -> [u32; 10] {
 }
 
 impl Command {
-    /// The same with `flags` added.
+    /// Returns the command with `flags` added.
     pub fn with(mut self, flags: u16) -> Command {
         self.flags |= flags;
         self
     }
 
-    /// A gemm with a row that is added to every row of its result.
+    /// Adds a bias row to every row of a gemm's result.
     pub fn bias(mut self, c: Operand) -> Command {
         self.c = c;
         self
@@ -101,39 +101,39 @@ impl Command {
         Command { op: abi::SWIGLU, dst, a, b, m, n, ..Command::default() }
     }
 
-    /// dst[m,n] = the rows of table[k,n] that the integers rows[m] name
+    /// dst[m,n] = the rows of table[k,n] selected by the integer indices rows[m]
     pub fn get_rows(dst: Operand, table: Operand, rows: Operand, m: u32, n: u32, k: u32) -> Command {
         Command { op: abi::GET_ROWS, dst, a: table, b: rows, m, n, k, ..Command::default() }
     }
 
-    /// dst[tokens,heads,dim] = a turned by position and freqs[dim/2]
+    /// dst[tokens,heads,dim] = RoPE applied to a, using the position and freqs[dim/2]
     pub fn rope(dst: Operand, a: Operand, freqs: Operand, tokens: u32, heads: u32, dim: u32, position: u32) -> Command {
         Command { op: abi::ROPE, dst, a, b: freqs, m: tokens, n: heads, k: dim, params: params(&[position]), ..Command::default() }
     }
 
-    /// rows[m,n] of keys and values go to their caches[size,n] from row at
+    /// Writes keys[m,n] and values[m,n] into the KV caches[size,n], starting at row `at`.
     #[allow(clippy::too_many_arguments)]
     pub fn kv_append(keys: Operand, values: Operand, key: Operand, value: Operand, m: u32, n: u32, size: u32, at: u32) -> Command {
         Command { op: abi::KV_APPEND, dst: keys, a: key, b: value, c: values, m, n, k: size, params: params(&[at]), ..Command::default() }
     }
 
-    /// dst[tokens,heads,dim] = attention of a to rows of the caches of kv heads
+    /// dst[tokens,heads,dim] = attention of the queries a over the KV caches, which have kv heads
     #[allow(clippy::too_many_arguments)]
     pub fn attention(dst: Operand, a: Operand, keys: Operand, values: Operand, tokens: u32, heads: u32, dim: u32, kv: u32, position: u32, rows: u32) -> Command {
         Command { op: abi::ATTENTION, dst, a, b: keys, c: values, m: tokens, n: heads, k: dim, l: kv, params: params(&[position, rows]), ..Command::default() }
     }
 
-    /// dst[m], integers = the column of the largest of each row of a[m,n]
+    /// dst[m] (integers) = argmax of each row of a[m,n]
     pub fn argmax(dst: Operand, a: Operand, m: u32, n: u32) -> Command {
         Command { op: abi::ARGMAX, dst, a, m, n, ..Command::default() }
     }
 
-    /// dst[m,k] and which[m,k], integers = the k largest of each row of a[m,n]
+    /// dst[m,k] = the k largest values of each row of a[m,n]; which[m,k] (integers) = their indices
     pub fn topk(dst: Operand, which: Operand, a: Operand, m: u32, n: u32, k: u32) -> Command {
         Command { op: abi::TOPK, dst, a, c: which, m, n, k, ..Command::default() }
     }
 
-    /// dst[m], integers = a column drawn from each row of a[m,n]; top_k 0 and top_p 0 are off
+    /// dst[m] (integers) = an index sampled from each row of a[m,n]; 0 disables top_k or top_p
     #[allow(clippy::too_many_arguments)]
     pub fn sample(dst: Operand, a: Operand, m: u32, n: u32, temperature: f32, top_k: u32, top_p: f32, seed: u64, counter: u64) -> Command {
         let (s, c) = (seed, counter);
@@ -141,12 +141,12 @@ impl Command {
         Command { op: abi::SAMPLE, dst, a, m, n, k: top_k, params: p, ..Command::default() }
     }
 
-    /// dst[m,n] = bits, of a float (`to_bits`) or an integer
+    /// Fills dst[m,n] with the bit pattern of a float (`to_bits`) or an integer
     pub fn fill(dst: Operand, m: u32, n: u32, bits: u32) -> Command {
         Command { op: abi::FILL, dst, m, n, params: params(&[bits]), ..Command::default() }
     }
 
-    /// dst[m,n] = a; rows are lda and ldd elements apart, 0 is n
+    /// dst[m,n] = a; lda and ldd are the row strides in elements, and 0 means n
     pub fn copy(dst: Operand, a: Operand, m: u32, n: u32, lda: u32, ldd: u32) -> Command {
         Command { op: abi::COPY, dst, a, m, n, params: params(&[lda, ldd]), ..Command::default() }
     }

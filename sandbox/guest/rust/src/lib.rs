@@ -1,8 +1,7 @@
-//! Idlemesh for Rust: progress, logs and metrics of the job, buffers and kernels of
-//! the device.
+//! The Idlemesh guest API for Rust: job progress, logs and metrics, and device buffers and kernels.
 //!
-//! It works only in a module (target wasm32-wasip1, which older compilers call
-//! wasm32-wasi). A module is one thread: calls block it.
+//! It works only on the target wasm32-wasip1, which older compilers call wasm32-wasi. A module has
+//! a single thread, and every call blocks it.
 
 mod abi;
 mod command;
@@ -11,14 +10,14 @@ pub use abi::{BY_ROW, CAUSAL, COMMAND_SIZE, GELU, HALVES, MAX_COMMANDS, RELU, SI
 pub use abi::{TYPE_F32, TYPE_I32};
 pub use command::{Command, Operand};
 
-/// The numbers of the kernels, for those that [`Command`] has no builder for.
+/// Kernel numbers, for kernels that have no builder on [`Command`].
 pub mod ops {
     pub use crate::abi::*;
 }
 
 use abi::{mesh_gpu_v1 as gpu, mesh_job_v1 as job};
 
-/// How much a log line matters.
+/// The severity of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
     Debug,
@@ -27,7 +26,7 @@ pub enum Level {
     Error,
 }
 
-/// Tells the tenant how far the job is; a total of zero means unknown.
+/// Reports the job's progress to the tenant. A total of zero means unknown.
 pub fn progress(done: u64, total: u64, text: &str) {
     unsafe { job::progress(done, total, text.as_ptr(), text.len() as u32) }
 }
@@ -37,25 +36,25 @@ pub fn log(level: Level, text: &str) {
     unsafe { job::log(level as u32, text.as_ptr(), text.len() as u32) }
 }
 
-/// Reports a figure of the job under a name. The last value of a name counts.
+/// Reports a named value. The result keeps the last value of each name.
 pub fn metric(name: &str, value: f64) {
     unsafe { job::metric(name.as_ptr(), name.len() as u32, value) }
 }
 
-/// Keeps bytes for the case that the node is lost: the module is then started anew elsewhere,
-/// and finds them by `restore`. The newest counts.
+/// Stores bytes off the node. If the node is lost, the module restarts elsewhere and reads the
+/// newest checkpoint with `restore`.
 pub fn checkpoint(data: &[u8]) {
     unsafe { job::checkpoint(data.as_ptr(), data.len() as u32) }
 }
 
-/// What this task last kept by `checkpoint`, on whatever node it was; empty where it begins.
+/// Returns this task's last checkpoint, from any node. It is empty if there is none.
 pub fn restore() -> Vec<u8> {
     let mut data = vec![0; unsafe { job::restore(std::ptr::null(), 0) } as usize];
     unsafe { job::restore(data.as_mut_ptr(), data.len() as u32) };
     data
 }
 
-/// How many milliseconds the run may still have on this node; none while it may stay.
+/// Returns the milliseconds until the run is preempted, or `None` if no preemption is pending.
 pub fn preempt_notice() -> Option<u64> {
     match unsafe { job::preempt_notice() } {
         u64::MAX => None,
@@ -63,8 +62,8 @@ pub fn preempt_notice() -> Option<u64> {
     }
 }
 
-/// Answers requests to a service, one after another, until the run is stopped. It returns where
-/// nobody can ask.
+/// Answers service requests one at a time until the run is stopped. Returns if the run cannot
+/// receive requests.
 pub fn serve(mut answer: impl FnMut(&[u8]) -> Vec<u8>) {
     let mut data = vec![0; 4096];
     loop {
@@ -81,7 +80,7 @@ pub fn serve(mut answer: impl FnMut(&[u8]) -> Vec<u8>) {
     }
 }
 
-/// Why the device refused a call.
+/// The error message of a failed device call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused(pub String);
 
@@ -109,7 +108,7 @@ fn text(fill: impl Fn(*const u8, u32) -> u32) -> String {
     String::from_utf8_lossy(&b).into_owned()
 }
 
-/// Values that lie in device memory as they lie here.
+/// Types that have the same representation in device memory and in guest memory.
 pub trait Element: Copy + Default + sealed::Sealed {}
 
 mod sealed {
@@ -125,14 +124,14 @@ impl Element for i32 {}
 impl Element for u32 {}
 impl Element for u8 {}
 
-/// Device memory. It is given back, and zeroed, when the value is dropped.
+/// A buffer in device memory. It is zeroed and released when dropped.
 #[derive(Debug)]
 pub struct Buffer {
     handle: u32,
 }
 
 impl Buffer {
-    /// A zeroed buffer of `size` bytes.
+    /// Allocates a zeroed buffer of `size` bytes.
     pub fn alloc(size: u64) -> Result<Buffer, Refused> {
         match unsafe { gpu::alloc(size) } {
             0 => Err(refused()),
@@ -140,7 +139,7 @@ impl Buffer {
         }
     }
 
-    /// A buffer that holds `values`.
+    /// Allocates a buffer and copies `values` into it.
     pub fn of<T: Element>(values: &[T]) -> Result<Buffer, Refused> {
         let b = Buffer::alloc(std::mem::size_of_val(values) as u64)?;
         b.write(0, values)?;
@@ -153,7 +152,7 @@ impl Buffer {
         status(unsafe { gpu::write(self.handle, offset, values.as_ptr().cast(), n) })
     }
 
-    /// Reads `len` values, `offset` bytes from the start, after all work submitted before.
+    /// Waits for previously submitted work, then reads `len` values at the byte `offset`.
     pub fn read<T: Element>(&self, offset: u64, len: usize) -> Result<Vec<T>, Refused> {
         let mut values = vec![T::default(); len];
         let n = (len * std::mem::size_of::<T>()) as u32;
@@ -161,12 +160,12 @@ impl Buffer {
         Ok(values)
     }
 
-    /// The buffer as floats from its start.
+    /// Returns an f32 operand at the start of the buffer.
     pub fn at(&self) -> Operand {
         Operand::new(self.handle, TYPE_F32)
     }
 
-    /// The buffer as 32-bit integers from its start.
+    /// Returns an i32 operand at the start of the buffer.
     pub fn ints(&self) -> Operand {
         Operand::new(self.handle, TYPE_I32)
     }
@@ -185,7 +184,7 @@ fn status(code: u32) -> Result<(), Refused> {
     }
 }
 
-/// A list of commands submitted earlier.
+/// Identifies a submitted command list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Event(u64);
 
@@ -196,7 +195,7 @@ impl Event {
     }
 }
 
-/// Starts `list`, all or none, to be run in order.
+/// Queues `list` to run in order. Either all commands are accepted or none is.
 pub fn submit(list: &[Command]) -> Result<Event, Refused> {
     match unsafe { gpu::submit(list.as_ptr().cast(), list.len() as u32) } {
         0 => Err(refused()),

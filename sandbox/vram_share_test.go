@@ -14,8 +14,8 @@ import (
 	"idlemesh/sandbox/frame"
 )
 
-// loads runs a guest that brings n bytes of an input to the device, and reports whether
-// they were read for it, or were there.
+// loads runs a guest that loads n bytes of an input onto the device. It reports whether the input had to be read,
+// that is, whether it was a cache miss.
 func loads(t *testing.T, p *sandbox.Pool, tenant string, n int, vram uint64) bool {
 	t.Helper()
 	wasm := fromInput("w", 0, 0, 6).wasm()
@@ -42,43 +42,43 @@ func (c *counting) Open(name string) (io.ReaderAt, error) {
 	return c.testHost.Open(name)
 }
 
-// TestSharesOfADevice: what lies warm for one tenant yields to another's lease, no more
-// than it has to, and nobody's lease gets more than its own.
-func TestSharesOfADevice(t *testing.T) {
+// TestCachedBuffersYieldToLeases checks that a tenant's cached buffers are evicted for another tenant's lease, but
+// only as far as necessary, and that tenants never share cached buffers.
+func TestCachedBuffersYieldToLeases(t *testing.T) {
 	p := openPool(t, sandbox.Config{Device: "sim:t4", VRAM: 4 << 20, Slots: 4})
 	const meg = 1 << 20
 	if !loads(t, p, "alice", meg, 2*meg) || loads(t, p, "alice", meg, 2*meg) {
-		t.Fatal("what alice brought is not there for her next run, or was before her first")
+		t.Fatal("alice: want a cache miss on the first run and a hit on the second")
 	}
-	if !loads(t, p, "bob", meg, 2*meg) { // half of the other 2 MiB may stay alice's
-		t.Error("bob finds what alice brought")
+	if !loads(t, p, "bob", meg, 2*meg) { // alice may keep half of the remaining 2 MiB
+		t.Error("bob got a cache hit on alice's buffer")
 	}
 	if loads(t, p, "alice", meg, 2*meg) {
-		t.Error("alice's lay in nobody's way and is gone")
+		t.Error("alice's buffer was evicted although there was room")
 	}
-	if !loads(t, p, "carol", meg, 4*meg) { // all of it
-		t.Error("carol finds what others brought")
+	if !loads(t, p, "carol", meg, 4*meg) { // leases the whole device
+		t.Error("carol got a cache hit on another tenant's buffer")
 	}
 	if !loads(t, p, "alice", meg, 2*meg) || !loads(t, p, "bob", meg, 2*meg) {
-		t.Error("a lease of the whole device left something in its way")
+		t.Error("a lease of the whole device did not evict other tenants' buffers")
 	}
 }
 
-// TestLeasesWaitForMemory: a run waits for device memory that others have, and ends when
-// it is cancelled meanwhile.
+// TestLeasesWaitForMemory checks that a run waits for device memory that other runs hold, and can be cancelled while
+// it waits.
 func TestLeasesWaitForMemory(t *testing.T) {
 	p := openPool(t, sandbox.Config{Device: "sim:t4", VRAM: 4 << 20, Slots: 4})
 	long := guest{imports: printing(1, "x").imports, data: iovec("up"), code: do(printing(1, "").code, forever())}.wasm()
 	ctx, cancel := context.WithCancel(t.Context())
 	alice := start(t, p, ctx, "alice", long, 3<<20)
-	<-alice.heard
+	<-alice.eventCh
 	impatient, stop := context.WithCancel(t.Context())
 	carol := start(t, p, impatient, "carol", long, 2<<20)
 	bob := start(t, p, ctx, "bob", long, 1<<20)
-	<-bob.heard // there is room for them beside alice
+	<-bob.eventCh // bob's 1 MiB fits next to alice's 3 MiB
 	select {
-	case <-carol.heard:
-		t.Error("carol's run began, for which there is no room")
+	case <-carol.eventCh:
+		t.Error("carol's run started without enough free device memory")
 	case <-time.After(200 * time.Millisecond):
 	}
 	stop()
@@ -95,8 +95,8 @@ func TestLeasesWaitForMemory(t *testing.T) {
 }
 
 type started struct {
-	heard chan sandbox.Event
-	done  chan ended
+	eventCh chan sandbox.Event
+	done    chan ended
 }
 
 type ended struct {
@@ -106,10 +106,10 @@ type ended struct {
 
 func start(t *testing.T, p *sandbox.Pool, ctx context.Context, tenant string, wasm []byte, vram uint64) started {
 	h := newHost(wasm)
-	h.heard = make(chan sandbox.Event, 16)
+	h.eventCh = make(chan sandbox.Event, 16)
 	s := spec(wasm)
 	s.Limits.VRAM = vram
-	r := started{h.heard, make(chan ended, 1)}
+	r := started{h.eventCh, make(chan ended, 1)}
 	go func() {
 		res, err := p.Execute(ctx, tenant, s, h)
 		r.done <- ended{res, err}
@@ -117,9 +117,9 @@ func start(t *testing.T, p *sandbox.Pool, ctx context.Context, tenant string, wa
 	return r
 }
 
-// TestShareLies: a worker that does not give up its share when it is told to, or tells of
-// one unasked, is ended; the run that needs the room goes on.
-func TestShareLies(t *testing.T) {
+// TestShareViolationKillsWorker checks that a worker is killed if it does not acknowledge a smaller share, or
+// acknowledges one that it was not sent. The run that needs the memory then proceeds.
+func TestShareViolationKillsWorker(t *testing.T) {
 	for name, unasked := range map[string]bool{"silent": false, "unasked": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -150,7 +150,7 @@ func TestShareLies(t *testing.T) {
 					return proc, err
 				}})
 				s := spec([]byte("x"))
-				res, err := p.Execute(t.Context(), "alice", s, newHost(nil)) // all of the device is hers
+				res, err := p.Execute(t.Context(), "alice", s, newHost(nil)) // alice leases the whole device
 				if lost := errors.Is(err, sandbox.ErrWorkerLost); lost != unasked || !lost && res.End != sandbox.Exited {
 					t.Errorf("alice: %+v, %v", res, err)
 				}
@@ -160,15 +160,15 @@ func TestShareLies(t *testing.T) {
 				<-gone
 				ctx, cancel := context.WithCancel(t.Context())
 				cancel()
-				p.Run(ctx) // ends the others
+				p.Run(ctx) // stops the remaining workers
 			})
 		})
 	}
 }
 
-// TestLeasesWaitForTheDead: a worker that made room for another tenant's holds its memory
-// until its process has ended, and the run that has it next begins after that.
-func TestLeasesWaitForTheDead(t *testing.T) {
+// TestLeasesWaitForEvictedWorkerToExit checks that the next run starts only after an evicted worker has exited,
+// because the worker holds its device memory until then.
+func TestLeasesWaitForEvictedWorkerToExit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const slow = 5 * time.Second
 		var begun []time.Time

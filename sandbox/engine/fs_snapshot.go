@@ -16,12 +16,12 @@ import (
 	"idlemesh/sandbox/snapshot"
 )
 
-// areas are the folders whose quota files count towards, by their numbers in snapshots.
-func (f *fileSystem) areas() [2]*node { return [...]*node{f.out, f.root.kids["tmp"]} }
+// areas returns the writable top-level directories, indexed by their area number in snapshots.
+func (f *fileSystem) areas() [2]*node { return [...]*node{f.out, f.root.children["tmp"]} }
 
-// list returns what the guest may change, folders before what lies in them, and last what
-// is open and has no name.
-func (f *fileSystem) list(nameless []*node) (files []snapshot.File, nodes []*node) {
+// list returns all writable nodes, with each directory before its entries. The unlinked files that are still open
+// come last.
+func (f *fileSystem) list(unlinked []*node) (files []snapshot.File, nodes []*node) {
 	add := func(n *node, name string, parent uint64, area int) {
 		nodes = append(nodes, n)
 		x := snapshot.File{Inode: n.ino, Parent: parent, Name: name, Area: uint8(area), Dir: n.isDir(), Accessed: n.atime, Changed: n.mtime}
@@ -34,11 +34,11 @@ func (f *fileSystem) list(nameless []*node) (files []snapshot.File, nodes []*nod
 		add(top, "", 0, i)
 		for at := len(nodes) - 1; at < len(nodes); at++ {
 			for _, name := range nodes[at].names() {
-				add(nodes[at].kids[name], name, nodes[at].ino, i)
+				add(nodes[at].children[name], name, nodes[at].ino, i)
 			}
 		}
 	}
-	for _, n := range nameless {
+	for _, n := range unlinked {
 		area := 0
 		if n.area != f.out.area {
 			area = 1
@@ -48,8 +48,8 @@ func (f *fileSystem) list(nameless []*node) (files []snapshot.File, nodes []*nod
 	return files, nodes
 }
 
-// relist makes again what list returned, without contents. Whoever wrote the list may lie.
-func (f *fileSystem) relist(files []snapshot.File, last uint64) (nodes []*node, byInode map[uint64]*node, err error) {
+// restoreTree recreates the nodes that list returned, without their contents. The list is untrusted.
+func (f *fileSystem) restoreTree(files []snapshot.File, last uint64) (nodes []*node, byInode map[uint64]*node, err error) {
 	byInode = map[uint64]*node{}
 	for _, top := range f.areas() {
 		byInode[top.ino] = top
@@ -60,13 +60,13 @@ func (f *fileSystem) relist(files []snapshot.File, last uint64) (nodes []*node, 
 		}
 		n, parent := byInode[x.Inode], byInode[x.Parent]
 		switch {
-		case n != nil && x.Parent == 0 && n == f.areas()[x.Area]: // the folder itself
+		case n != nil && x.Parent == 0 && n == f.areas()[x.Area]: // /out or /tmp itself
 		case n != nil || x.Inode <= f.next || x.Inode > last:
-			return nil, nil, fmt.Errorf("%w: file %d is there twice", snapshot.ErrFormat, x.Inode)
+			return nil, nil, fmt.Errorf("%w: duplicate or invalid inode %d", snapshot.ErrFormat, x.Inode)
 		case x.Parent != 0 && !vacant(parent, x.Name):
-			return nil, nil, fmt.Errorf("%w: no room for file %d", snapshot.ErrFormat, x.Inode)
+			return nil, nil, fmt.Errorf("%w: invalid parent or name for file %d", snapshot.ErrFormat, x.Inode)
 		default:
-			if n, err = f.remake(x, parent); err != nil {
+			if n, err = f.restoreNode(x, parent); err != nil {
 				return nil, nil, err
 			}
 			byInode[x.Inode] = n
@@ -77,39 +77,39 @@ func (f *fileSystem) relist(files []snapshot.File, last uint64) (nodes []*node, 
 	return nodes, byInode, nil
 }
 
-// vacant reports whether a folder has room for a name.
+// vacant reports whether name is valid and unused in dir.
 func vacant(dir *node, name string) bool {
-	return dir != nil && dir.isDir() && !dir.gone && dir.kids[name] == nil && name != "" && name != "." && name != ".." && len(name) <= maxName &&
+	return dir != nil && dir.isDir() && !dir.unlinked && dir.children[name] == nil && name != "" && name != "." && name != ".." && len(name) <= maxName &&
 		utf8.ValidString(name) && !strings.ContainsAny(name, "/\x00")
 }
 
-func (f *fileSystem) remake(x snapshot.File, parent *node) (*node, error) {
+func (f *fileSystem) restoreNode(x snapshot.File, parent *node) (*node, error) {
 	area := f.areas()[x.Area].area
 	if f.count >= maxNodes || !area.take(perNode) {
-		return nil, fmt.Errorf("%w: more files than may be", snapshot.ErrFormat)
+		return nil, fmt.Errorf("%w: too many files", snapshot.ErrFormat)
 	}
 	f.count++
-	n := &node{ino: x.Inode, parent: parent, area: area, gone: parent == nil}
+	n := &node{ino: x.Inode, parent: parent, area: area, unlinked: parent == nil}
 	if x.Dir {
-		n.kids = map[string]*node{}
+		n.children = map[string]*node{}
 	}
 	if parent != nil {
-		n.settle(dirEntry{dir: parent, name: x.Name})
-		parent.kids[x.Name] = n
+		n.updateLocation(dirEntry{dir: parent, name: x.Name})
+		parent.children[x.Name] = n
 	}
 	return n, nil
 }
 
-// revive returns an open file that is open again.
-func (f *fileSystem) revive(o snapshot.Open, n *node) (esys.File, error) {
+// restoreOpenFile recreates the open file that o describes.
+func (f *fileSystem) restoreOpenFile(o snapshot.Open, n *node) (esys.File, error) {
 	if n == nil {
-		n = f.root.inode(o.Inode) // an input, or a folder that nobody changes
+		n = f.root.inode(o.Inode) // an input or a read-only directory
 	}
 	switch {
 	case n == nil || f.open >= maxOpen || o.Position < 0:
 		return nil, fmt.Errorf("%w: descriptor %d", snapshot.ErrFormat, o.FD)
 	case n.area == nil && o.Writes:
-		return nil, fmt.Errorf("%w: an input that can be written", snapshot.ErrFormat)
+		return nil, fmt.Errorf("%w: read-only file is open for writing", snapshot.ErrFormat)
 	}
 	f.open++
 	n.opens++
@@ -120,12 +120,12 @@ func (f *fileSystem) revive(o snapshot.Open, n *node) (esys.File, error) {
 	return &openFile{openNode: open, pos: o.Position, append: o.Append, reads: o.Reads, writes: o.Writes}, nil
 }
 
-// inode finds a node below n.
+// inode returns the node with inode number ino in the tree rooted at n, or nil.
 func (n *node) inode(ino uint64) *node {
 	if n.ino == ino {
 		return n
 	}
-	for _, k := range n.kids {
+	for _, k := range n.children {
 		if x := k.inode(ino); x != nil {
 			return x
 		}
@@ -149,43 +149,44 @@ func (n *node) copyTo(w io.Writer) error {
 	return nil
 }
 
-// copyFrom reads what copyTo wrote, and makes no room for zeros.
+// copyFrom reads what copyTo wrote. It allocates no memory for all-zero chunks.
 func (n *node) copyFrom(in *snapshot.Reader, size uint64) error {
 	if size == 0 {
 		return nil
 	}
 	if size > 1<<40 || !n.resize(int64(size)) {
-		return fmt.Errorf("%w: a file of %d bytes", snapshot.ErrFormat, size)
+		return fmt.Errorf("%w: cannot restore a file of %d bytes", snapshot.ErrFormat, size)
 	}
 	buf := make([]byte, min(size, chunk))
 	for off := uint64(0); off < size; off += chunk {
 		p := buf[:min(chunk, size-off)]
-		some, err := in.Read(p)
+		nonZero, err := in.Read(p)
 		if err != nil {
 			return err
 		}
-		if some && !n.writeAt(p, int64(off)) {
-			return fmt.Errorf("%w: a file of %d bytes", snapshot.ErrFormat, size)
+		if nonZero && !n.writeAt(p, int64(off)) {
+			return fmt.Errorf("%w: cannot restore a file of %d bytes", snapshot.ErrFormat, size)
 		}
 	}
 	return nil
 }
 
-// parts lists the blocks that are kept, the one used longest ago first.
-func (b *blocks) parts() (all []snapshot.Part) {
+// parts lists the cached blocks, least recently used first.
+func (b *blockCache) parts() (all []snapshot.Part) {
 	used := map[snapshot.Part]uint64{}
 	for name, r := range b.blobs {
-		for _, k := range r.kept {
+		for _, k := range r.cached {
 			used[snapshot.Part{Blob: name, At: k.at}] = k.used
 		}
 	}
 	return slices.SortedFunc(maps.Keys(used), func(x, y snapshot.Part) int { return cmp.Compare(used[x], used[y]) })
 }
 
-// refill keeps the same blocks again. It reads them from h: the run has heard them before.
-func (b *blocks) refill(h sandbox.Host, parts []snapshot.Part) error {
+// refill loads the listed blocks into the cache. It reads directly from h, because the transcript already contains
+// these reads.
+func (b *blockCache) refill(h sandbox.Host, parts []snapshot.Part) error {
 	if len(parts) > blockCount {
-		return fmt.Errorf("%w: %d blocks of inputs", snapshot.ErrFormat, len(parts))
+		return fmt.Errorf("%w: too many cached input blocks (%d)", snapshot.ErrFormat, len(parts))
 	}
 	for _, p := range parts {
 		from, err := h.Open(p.Blob)
@@ -193,7 +194,7 @@ func (b *blocks) refill(h sandbox.Host, parts []snapshot.Part) error {
 			return err
 		}
 		if p.At < 0 || p.At%blockSize != 0 {
-			return fmt.Errorf("%w: a block at %d", snapshot.ErrFormat, p.At)
+			return fmt.Errorf("%w: invalid block offset %d", snapshot.ErrFormat, p.At)
 		}
 		r, err := b.open(p.Blob)
 		if err != nil {
@@ -205,7 +206,7 @@ func (b *blocks) refill(h sandbox.Host, parts []snapshot.Part) error {
 			return err
 		}
 		b.clock, b.held = b.clock+1, b.held+1
-		r.kept = append(r.kept, block{p.At, data[:n], b.clock})
+		r.cached = append(r.cached, block{p.At, data[:n], b.clock})
 	}
 	return nil
 }

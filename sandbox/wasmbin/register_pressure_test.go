@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// A signature of plain instructions: what they take and what they make, a letter each: i and
-// I are integers of 32 and 64 bits, f and F floats, v vectors.
+// A typedSpan gives the operand and result types of a range of opcodes, one letter each: i is i32, I is i64, f is
+// f32, F is f64 and v is v128.
 type typedSpan struct {
 	from, to   int
 	takes, got string
@@ -32,10 +32,10 @@ var typedOps = []typedSpan{
 	{0xfd22, 0xfd22, "vF", "v"}, {0xfd52, 0xfd52, "vvv", "v"}, {0xfd53, 0xfd53, "v", "i"}, {0xfd63, 0xfd64, "v", "i"},
 	{0xfd6b, 0xfd6d, "vi", "v"}, {0xfd83, 0xfd84, "v", "i"}, {0xfd8b, 0xfd8d, "vi", "v"}, {0xfda3, 0xfda4, "v", "i"},
 	{0xfdab, 0xfdad, "vi", "v"}, {0xfdc3, 0xfdc4, "v", "i"}, {0xfdcb, 0xfdcd, "vi", "v"},
-	{0xfd23, 0xfdff, "", "v"}, // as many vectors as the table of instructions says
+	{0xfd23, 0xfdff, "", "v"}, // the operand count comes from vectorOps
 }
 
-// typesOf says what an instruction takes and makes, if it is one of those.
+// typesOf returns the operand and result types of an instruction, if typedOps covers it.
 func typesOf(code int) (takes, makes string, ok bool) {
 	o := plainOps[code&0xff]
 	switch code >> 8 {
@@ -50,7 +50,7 @@ func typesOf(code int) (takes, makes string, ok bool) {
 	for _, s := range typedOps {
 		if code >= s.from && code <= s.to {
 			if s.takes == "" {
-				return "vv"[:1-o.grow], s.got, true
+				return "vv"[:1-o.stackEffect], s.got, true
 			}
 			return s.takes, s.got, true
 		}
@@ -58,7 +58,7 @@ func typesOf(code int) (takes, makes string, ok bool) {
 	return "", "", false
 }
 
-// How a type is declared, loaded and stored.
+// typed holds the type byte and the load and store instructions for each type letter.
 var typed = map[byte]struct {
 	typ         byte
 	load, store string
@@ -67,31 +67,31 @@ var typed = map[byte]struct {
 	'f': {0x7d, "\x2a\x00", "\x38\x00"}, 'F': {0x7c, "\x2b\x00", "\x39\x00"}, 'v': {0x7b, "\xfd\x00\x00", "\xfd\x0b\x00"},
 }
 
-const crowd = 24 // values of each type, more than a processor has registers
+const liveValues = 24 // live values per type; more than a CPU has registers
 
-// crowded is a command that applies an instruction to values of which many live at a time.
-// Each time it also hands its operands to a call, for which they want registers of their own.
-func crowded(code int, takes, makes string, r *rand.Rand, values []byte) []byte {
+// underPressure returns a command that applies an instruction while many values are live. It also passes the operands
+// to a call each time, which forces them into other registers.
+func underPressure(code int, takes, makes string, r *rand.Rand, values []byte) []byte {
 	own := takes[:1]
-	kinds := own + strings.Replace("iIfFv", own, "", 1) // its first operand's go first
+	kinds := own + strings.Replace("iIfFv", own, "", 1) // the first operand's type comes first
 	var locals, params, c []byte
 	first := map[byte]int{}
 	for n, k := range []byte(kinds) {
-		first[k] = n * crowd
-		locals = cat(locals, crowd, []byte{typed[k].typ})
+		first[k] = n * liveValues
+		locals = cat(locals, liveValues, []byte{typed[k].typ})
 		params = append(params, typed[k].typ, typed[k].typ)
-		for i := range crowd {
+		for i := range liveValues {
 			c = cat(c, i32c(0), typed[k].load, 16*i, "\x21", first[k]+i)
 		}
 	}
-	for n := range 2 * crowd {
+	for n := range 2 * liveValues {
 		c = append(c, i32c(0)...)
 		args := make([]int, len(params))
 		for i := range args {
-			args[i] = first[kinds[i/2]] + r.IntN(crowd)
+			args[i] = first[kinds[i/2]] + r.IntN(liveValues)
 		}
 		for i, k := range []byte(takes) {
-			x := first[k] + r.IntN(crowd)
+			x := first[k] + r.IntN(liveValues)
 			args[2*strings.IndexByte(kinds, k)+i%2] = x
 			c = cat(c, "\x20", x)
 		}
@@ -108,7 +108,7 @@ func crowded(code int, takes, makes string, r *rand.Rand, values []byte) []byte 
 		sec(11, 1, "\x00\x41\x00\x0b", len(values), values))
 }
 
-// encoded is an instruction with what follows its opcode.
+// encoded returns an instruction's opcode followed by random immediates.
 func encoded(code int, r *rand.Rand) []byte {
 	if code < 0x100 {
 		return []byte{byte(code)}
@@ -125,10 +125,10 @@ func encoded(code int, r *rand.Rand) []byte {
 	return op
 }
 
-// crowdValues returns values that no instruction traps on, or any.
-func crowdValues(r *rand.Rand, mild bool) []byte {
-	out := make([]byte, 0, 16*crowd)
-	for range crowd {
+// operandValues returns random operands. If mild is true, they avoid NaNs and infinities, which can trap.
+func operandValues(r *rand.Rand, mild bool) []byte {
+	out := make([]byte, 0, 16*liveValues)
+	for range liveValues {
 		for range 2 {
 			switch x := r.NormFloat64() * 1e4; {
 			case mild:
@@ -144,23 +144,23 @@ func crowdValues(r *rand.Rand, mild bool) []byte {
 	return out
 }
 
-// checkCrowded compares compiler and interpreter where an instruction's operands do not all
-// fit into registers.
-func checkCrowded(t *testing.T, compiler, interpreter *bench, code int, seed uint64) {
+// checkRegisterPressure compares the compiler with the interpreter when an instruction's operands do not all fit in
+// registers.
+func checkRegisterPressure(t *testing.T, compiler, interpreter *harness, code int, seed uint64) {
 	takes, makes, ok := typesOf(code)
 	if !ok {
 		return
 	}
 	r := rand.New(rand.NewPCG(seed, uint64(code)))
-	out := rewrite(t, crowded(code, takes, makes, r, crowdValues(r, seed%2 == 0)))
+	out := rewrite(t, underPressure(code, takes, makes, r, operandValues(r, seed%2 == 0)))
 	a, b := compiler.run(t, out), interpreter.run(t, out)
 	if a.memory != b.memory || firstOf(a.err) != firstOf(b.err) {
 		t.Errorf("instruction %x, seed %d: compiled %+v, interpreted %+v", code, seed, a, b)
 	}
 }
 
-func TestCrowded(t *testing.T) {
-	compiler, interpreter := newBench(t, false), newBench(t, true)
+func TestRegisterPressure(t *testing.T) {
+	compiler, interpreter := newHarness(t, false), newHarness(t, true)
 	seeds := uint64(1)
 	if long() {
 		seeds = 4
@@ -168,15 +168,17 @@ func TestCrowded(t *testing.T) {
 	for _, prefix := range []int{0, opMisc << 8, opVector << 8} {
 		for code := range 256 {
 			for seed := range seeds {
-				checkCrowded(t, compiler, interpreter, prefix|code, seed)
+				checkRegisterPressure(t, compiler, interpreter, prefix|code, seed)
 			}
 		}
 	}
 }
 
 func FuzzCrowded(f *testing.F) {
-	compiler, interpreter := newBench(f, false), newBench(f, true)
+	compiler, interpreter := newHarness(f, false), newHarness(f, true)
 	f.Add(uint16(opCopysign32), uint64(0))
 	f.Add(uint16(opCopysign64), uint64(0))
-	f.Fuzz(func(t *testing.T, code uint16, seed uint64) { checkCrowded(t, compiler, interpreter, int(code), seed) })
+	f.Fuzz(func(t *testing.T, code uint16, seed uint64) {
+		checkRegisterPressure(t, compiler, interpreter, int(code), seed)
+	})
 }

@@ -5,14 +5,14 @@ import (
 	"math"
 )
 
-// take pops a value; nobody looks at its bits.
+// take pops a value without marking its bits as observed.
 func (w *rewriter) take() value {
 	base := 0
 	if len(w.frames) > 0 {
 		base = int(w.top().base)
 	}
 	last := len(w.stack) - 1
-	if last < base { // in code that is never reached
+	if last < base { // only happens in unreachable code
 		return opaque
 	}
 	v := w.stack[last]
@@ -20,20 +20,21 @@ func (w *rewriter) take() value {
 	return v
 }
 
-// observe pops n values whose bits may be looked at.
+// observe pops n values and marks their bits as observable.
 func (w *rewriter) observe(n int) {
 	for range n {
-		w.see(w.take())
+		w.markObserved(w.take())
 	}
 }
 
-func (w *rewriter) see(v value) {
+func (w *rewriter) markObserved(v value) {
 	if v >= 0 {
 		w.sites[v].seen = true
 	}
 }
 
-// flowOut follows a branch to a block's label: what it takes along may come to anything.
+// flowOut handles a branch to a block's label. The values that it carries are not tracked further, so they count as
+// observed.
 func (w *rewriter) flowOut(block int) {
 	f := &w.frames[block]
 	n := int(f.results)
@@ -41,12 +42,12 @@ func (w *rewriter) flowOut(block int) {
 		n = int(f.params)
 	}
 	for i := max(len(w.stack)-n, int(w.top().base)); i < len(w.stack); i++ {
-		w.see(w.stack[i])
+		w.markObserved(w.stack[i])
 	}
 }
 
-// refill leaves n values of no known kind on the stack of a block.
-func (w *rewriter) refill(f *frame, n uint16) {
+// resetStack replaces the operand stack of block f with n opaque values.
+func (w *rewriter) resetStack(f *frame, n uint16) {
 	w.stack = w.stack[:min(int(f.base), len(w.stack))]
 	for range n {
 		w.stack = append(w.stack, opaque)
@@ -66,7 +67,7 @@ func (w *rewriter) site(s site) value {
 	return value(len(w.sites) - 1)
 }
 
-func (w *rewriter) reading(in instr) value {
+func (w *rewriter) getLocal(in instr) value {
 	if !w.nans.locals[in.x].float {
 		return opaque
 	}
@@ -77,7 +78,7 @@ func (w *rewriter) setLocal(in instr) {
 	v, l := w.take(), &w.nans.locals[in.x]
 	l.sets += w.weight[len(w.weight)-1]
 	switch {
-	case v == solid:
+	case v == nonNaN:
 	case v < 0 || w.sites[v].read >= 0:
 		l.mixed = true
 	case l.shape != noFloat && l.shape != w.sites[v].shape:
@@ -90,36 +91,36 @@ func (w *rewriter) setLocal(in instr) {
 	}
 }
 
-// plain follows an instruction that takes some values and makes at most one.
+// plain handles an instruction that pops some values and pushes at most one.
 func (w *rewriter) plain(in instr) {
 	u := floatUse(in.code)
-	made := makes(in)
-	for range made - in.grow {
+	made := resultCount(in)
+	for range made - in.stackEffect {
 		v := w.take()
 		if u.takes == noFloat || !w.takesAs(v, u.takes) {
-			w.see(v)
+			w.markObserved(v)
 		}
 	}
 	switch {
 	case made == 0:
 	case u.makes != noFloat:
 		w.stack = append(w.stack, w.site(site{at: in.at, read: -1, set: -1, shape: u.makes}))
-	case w.isSolid(in):
-		w.stack = append(w.stack, solid)
+	case w.yieldsNonNaN(in):
+		w.stack = append(w.stack, nonNaN)
 	default:
 		w.stack = append(w.stack, opaque)
 	}
 }
 
-// takesAs reports whether arithmetic of that shape sees no more of v than v's own did.
-// Scalars are of one shape by their type.
+// takesAs reports whether arithmetic of shape s can consume v without exposing NaN bits, which requires v to have the
+// same lane shape. For scalars, the type system guarantees that.
 func (w *rewriter) takesAs(v value, s shape) bool {
 	if v < 0 || s == f32 || s == f64 {
 		return true
 	}
 	if read := w.sites[v].read; read >= 0 {
 		l := &w.nans.locals[read]
-		if l.shape == noFloat { // it may be set further on
+		if l.shape == noFloat { // the local may be assigned later in the code
 			l.shape = s
 		}
 		return l.shape == s
@@ -127,8 +128,8 @@ func (w *rewriter) takesAs(v value, s shape) bool {
 	return w.sites[v].shape == s
 }
 
-// isSolid reports whether an instruction makes a float that is no NaN.
-func (w *rewriter) isSolid(in instr) bool {
+// yieldsNonNaN reports whether an instruction yields a float that cannot be a NaN.
+func (w *rewriter) yieldsNonNaN(in instr) bool {
 	switch {
 	case in.code == 0x43:
 		v := math.Float32frombits(binary.LittleEndian.Uint32(w.b[w.at-4:]))
@@ -139,10 +140,10 @@ func (w *rewriter) isSolid(in instr) bool {
 	case in.code == opVectorConst:
 		return noNaN(w.b[w.at-16 : w.at])
 	}
-	return in.code >= 0xb2 && in.code <= 0xb5 || in.code >= 0xb7 && in.code <= 0xba // from integers
+	return in.code >= 0xb2 && in.code <= 0xb5 || in.code >= 0xb7 && in.code <= 0xba // conversions from integers
 }
 
-// noNaN reports whether a vector has none, in lanes of either size.
+// noNaN reports whether vector v has no NaN lane, whether read as f32x4 or as f64x2.
 func noNaN(v []byte) bool {
 	for i := 0; i < 16; i += 4 {
 		if x := math.Float32frombits(binary.LittleEndian.Uint32(v[i:])); x != x {
@@ -153,8 +154,9 @@ func noNaN(v []byte) bool {
 	return a == a && b == b
 }
 
-// makes returns how many values an instruction other than control and local ones makes.
-func makes(in instr) int {
+// resultCount returns the number of values that an instruction pushes. It does not handle control or local
+// instructions.
+func resultCount(in instr) int {
 	switch c := in.code; {
 	case c == opUnreachable, c == 0x01, c == 0x24, c == 0x26, c >= 0x36 && c <= 0x3e: // stores and sets
 		return 0
@@ -166,7 +168,7 @@ func makes(in instr) int {
 	return 1
 }
 
-// decide says which locals are lazy, and so which sites need a canonical NaN.
+// decide chooses which locals are canonicalised lazily (on read), and from that which sites need canonicalisation.
 func (w *rewriter) decide() {
 	all := w.nans.locals
 	for _, s := range w.sites {
@@ -190,9 +192,9 @@ func (w *rewriter) decide() {
 	}
 }
 
-// needed reports whether a canonical NaN has to stand behind the instruction at that
-// place, and of which shape. Places are asked for in order.
-func (w *rewriter) needed(at int) (shape, bool) {
+// needsCanonical reports whether the result of the instruction at offset at must be canonicalised, and its shape.
+// Calls must come in increasing order of offset.
+func (w *rewriter) needsCanonical(at int) (shape, bool) {
 	for w.next < len(w.sites) && w.sites[w.next].at < at {
 		w.next++
 	}
@@ -203,8 +205,8 @@ func (w *rewriter) needed(at int) (shape, bool) {
 	return s.shape, s.seen
 }
 
-// canonical says how floats of a shape are compared with themselves, and the NaN that
-// takes the place of what isn't equal to itself.
+// canonical holds, for each shape, the canonical NaN and the instructions that select it when a value is not equal to
+// itself.
 var canonical = [...]struct {
 	typ   byte
 	nan   string
@@ -217,10 +219,10 @@ var canonical = [...]struct {
 	f64x2: {0x7b, "\xfd\x0c\x00\x00\x00\x00\x00\x00\xf8\x7f\x00\x00\x00\x00\x00\x00\xf8\x7f", []byte{opVector, 0x47}, []byte{opVector, 0x52}},
 }
 
-// canonicalise makes the value on top of the stack canonical where it is a NaN.
+// canonicalise emits code that replaces a NaN on top of the stack with the canonical NaN.
 func canonicalise(out *asm, s shape, extra *extraLocals) {
 	c := &canonical[s]
-	x := extra.one(c.typ)
+	x := extra.scratch(c.typ)
 	out.tee(x)
 	out.op([]byte(c.nan)...)
 	out.get(x)

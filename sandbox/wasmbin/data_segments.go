@@ -1,17 +1,17 @@
 package wasmbin
 
-// Engines evaluate an expression for each data segment of each instance, and compilers
-// write thousands of them to leave out the zeros between. Joined where only few zeros lie
-// between, instances start in half the time and memory is the same.
+// Runtimes evaluate an offset expression per data segment on every instantiation, and compilers emit thousands of
+// segments to skip the zeros between them. Merging segments with small gaps halves the startup time and gives the
+// same memory contents.
 
-// maxZeros is how many zeros are written to join two segments.
+// maxZeros is the largest gap in bytes that is filled with zeros to merge two segments.
 const maxZeros = 256
 
-// newDatas joins segments that follow one another in memory, where between them nothing but the
-// zeros of a new memory is overwritten. Modules that could
-// name a segment, or have others than active ones at constant places, keep theirs.
+// newDatas returns the data section with adjacent segments merged, provided that the padding overwrites no earlier
+// segment. The section is unchanged if the module can refer to segments by index, or has a segment that is not active
+// at a constant offset.
 func (w *rewriter) newDatas() []byte {
-	p := w.notes.sections[11]
+	p := w.info.sections[11]
 	whole := w.b[p.at:p.end]
 	if w.counted {
 		return whole
@@ -33,27 +33,27 @@ func (w *rewriter) newDatas() []byte {
 	return append(appendU32(nil, j.n), j.finish()...)
 }
 
-// A joiner writes segments.
+// A joiner merges data segments and encodes the result.
 type joiner struct {
 	out  []byte
 	n    uint32
-	at   uint32 // of the segment that is being made
+	at   uint32 // memory offset of the segment being built
 	data []byte
 
-	runs  []run // the last is the one that goes on
-	zeros int   // that may still be written
+	runs  []run // address ranges written so far; the last is still growing
+	zeros int   // remaining budget of padding bytes
 }
 
-// A run is where segments lie with few zeros between, and these.
+// A run is an address range that covers nearby segments and the small gaps between them.
 type run struct{ low, high uint64 }
 
-// maxRuns is how many runs there may be; what follows them is not joined.
+// maxRuns bounds the number of tracked runs. Later segments are not merged.
 const maxRuns = 16
 
 func (j *joiner) add(at uint32, data []byte) {
 	end := uint64(j.at) + uint64(len(j.data))
 	switch {
-	case j.n > 0 && uint64(at) >= end && j.free(end, uint64(at)):
+	case j.n > 0 && uint64(at) >= end && j.canPad(end, uint64(at)):
 		j.zeros -= int(uint64(at) - end)
 		j.data = append(append(j.data, make([]byte, uint64(at)-end)...), data...)
 	default:
@@ -64,8 +64,8 @@ func (j *joiner) add(at uint32, data []byte) {
 	j.note(uint64(at), uint64(at)+uint64(len(data)))
 }
 
-// free reports whether zeros may be written from end to at: few, and nothing was there.
-func (j *joiner) free(end, at uint64) bool {
+// canPad reports whether the gap from end to at is small enough to fill with zeros and overlaps no earlier segment.
+func (j *joiner) canPad(end, at uint64) bool {
 	if at-end > maxZeros || int(at-end) > j.zeros || len(j.runs) > maxRuns {
 		return false
 	}
@@ -77,7 +77,7 @@ func (j *joiner) free(end, at uint64) bool {
 	return true
 }
 
-// note extends the run that goes on, or begins one.
+// note extends the current run to cover low to high, or starts a new run.
 func (j *joiner) note(low, high uint64) {
 	if n := len(j.runs); n > 0 && low >= j.runs[n-1].high && low-j.runs[n-1].high <= maxZeros {
 		j.runs[n-1].high = high

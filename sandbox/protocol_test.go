@@ -15,9 +15,9 @@ import (
 	"idlemesh/sandbox/frame"
 )
 
-// liar starts workers that greet like honest ones and then, for each run, do what
-// lie says. A worker ends when its connection does.
-func liar(lie func(c *frame.Conn, run uint32, s sandbox.Spec)) sandbox.StartFunc {
+// fakeWorker starts workers that complete the handshake and then call tamper for each run. A worker exits when its
+// connection is closed.
+func fakeWorker(tamper func(c *frame.Conn, run uint32, s sandbox.Spec)) sandbox.StartFunc {
 	return func(context.Context) (*sandbox.Process, error) {
 		agent, own := net.Pipe()
 		done := make(chan struct{})
@@ -36,7 +36,7 @@ func liar(lie func(c *frame.Conn, run uint32, s sandbox.Spec)) sandbox.StartFunc
 				case frame.TypeStart:
 					var s sandbox.Spec
 					if f.Into(&s) == nil {
-						lie(c, f.Run, s)
+						tamper(c, f.Run, s)
 					}
 				}
 			}
@@ -45,25 +45,25 @@ func liar(lie func(c *frame.Conn, run uint32, s sandbox.Spec)) sandbox.StartFunc
 	}
 }
 
-// send sends a body that no honest worker could encode.
+// send encodes and sends an arbitrary body, and reports whether that succeeded.
 func send(c *frame.Conn, t frame.Type, run uint32, body any) bool {
 	b, err := cbor.Marshal(body)
 	return err == nil && c.SendBody(t, run, b) == nil
 }
 
-func TestLyingWorker(t *testing.T) {
-	type said = func(c *frame.Conn, run uint32, s sandbox.Spec)
-	write := func(names ...string) said {
+func TestProtocolViolationsFailTheRun(t *testing.T) {
+	type behaviour = func(c *frame.Conn, run uint32, s sandbox.Spec)
+	write := func(names ...string) behaviour {
 		return func(c *frame.Conn, run uint32, _ sandbox.Spec) {
 			for _, n := range names {
 				send(c, frame.TypeWrite, run, frame.Write{Name: n, Bytes: []byte("x"), End: true})
 			}
 		}
 	}
-	done := func(r sandbox.Result) said {
+	done := func(r sandbox.Result) behaviour {
 		return func(c *frame.Conn, run uint32, _ sandbox.Spec) { send(c, frame.TypeDone, run, r) }
 	}
-	for name, lie := range map[string]said{
+	for name, tamper := range map[string]behaviour{
 		"another run's number": func(c *frame.Conn, run uint32, _ sandbox.Spec) {
 			send(c, frame.TypeDone, run+1, sandbox.Result{End: sandbox.Exited})
 		},
@@ -82,45 +82,45 @@ func TestLyingWorker(t *testing.T) {
 		"a huge read": func(c *frame.Conn, run uint32, s sandbox.Spec) {
 			send(c, frame.TypeRead, run, frame.Read{Blob: s.Module.Blob, N: 1 << 31})
 		},
-		"a read before the start": func(c *frame.Conn, run uint32, s sandbox.Spec) {
+		"negative read offset": func(c *frame.Conn, run uint32, s sandbox.Spec) {
 			send(c, frame.TypeRead, run, frame.Read{Blob: s.Module.Blob, N: 1, Offset: -1})
 		},
-		"a start":          func(c *frame.Conn, run uint32, s sandbox.Spec) { send(c, frame.TypeStart, run, s) },
+		"Start frame":      func(c *frame.Conn, run uint32, s sandbox.Spec) { send(c, frame.TypeStart, run, s) },
 		"a second hello":   func(c *frame.Conn, run uint32, _ sandbox.Spec) { send(c, frame.TypeHello, run, frame.Hello{}) },
 		"a broken body":    func(c *frame.Conn, run uint32, _ sandbox.Spec) { c.SendBody(frame.TypeWrite, run, []byte{0xff}) },
 		"a broken result":  func(c *frame.Conn, run uint32, _ sandbox.Spec) { c.SendBody(frame.TypeDone, run, []byte{0xff}) },
-		"no such end":      done(sandbox.Result{End: 99}),
+		"unknown end":      done(sandbox.Result{End: 99}),
 		"too many metrics": done(sandbox.Result{End: sandbox.Exited, Metrics: make([]sandbox.Metric, 65)}),
 		"stdout as an event": func(c *frame.Conn, run uint32, _ sandbox.Spec) {
 			send(c, frame.TypeEvent, run, sandbox.Event{Kind: sandbox.Stdout})
 		},
-		"a log line of two": func(c *frame.Conn, run uint32, _ sandbox.Spec) {
+		"log line with a newline": func(c *frame.Conn, run uint32, _ sandbox.Spec) {
 			send(c, frame.TypeEvent, run, sandbox.Event{Kind: sandbox.Log, Text: "a\nb"})
 		},
-		"../x":                 write("../x"),
-		"out/../x":             write("out/../x"),
-		"/etc/passwd":          write("/etc/passwd"),
-		"out//x":               write("out//x"),
-		"out/":                 write("out/"),
-		"log":                  write("log"),
-		"a zero in a name":     write("out/a\x00b"),
-		"out of order":         write("out/b", "out/a"),
-		"a file twice":         write("out/a", "out/a"),
-		"a name without end":   write("out/" + strings.Repeat("x", 5000)),
-		"more than the limit":  writeForever("stdout"),
-		"more than a file may": writeForever("out/x"),
+		"../x":                  write("../x"),
+		"out/../x":              write("out/../x"),
+		"/etc/passwd":           write("/etc/passwd"),
+		"out//x":                write("out//x"),
+		"out/":                  write("out/"),
+		"log":                   write("log"),
+		"NUL in a name":         write("out/a\x00b"),
+		"out of order":          write("out/b", "out/a"),
+		"a file twice":          write("out/a", "out/a"),
+		"name too long":         write("out/" + strings.Repeat("x", 5000)),
+		"stdout over the limit": writeForever("stdout"),
+		"file over the limit":   writeForever("out/x"),
 		"two files at once": func(c *frame.Conn, run uint32, _ sandbox.Spec) {
 			send(c, frame.TypeWrite, run, frame.Write{Name: "out/a", Bytes: []byte("x")})
 			send(c, frame.TypeWrite, run, frame.Write{Name: "out/b", Bytes: []byte("x")})
 		},
-		"a file without end": func(c *frame.Conn, run uint32, _ sandbox.Spec) {
+		"unclosed file": func(c *frame.Conn, run uint32, _ sandbox.Spec) {
 			send(c, frame.TypeWrite, run, frame.Write{Name: "out/a", Bytes: []byte("x")})
 			send(c, frame.TypeDone, run, sandbox.Result{End: sandbox.Exited})
 		},
-		"it hangs up": func(c *frame.Conn, _ uint32, _ sandbox.Spec) { c.Close() },
+		"disconnect": func(c *frame.Conn, _ uint32, _ sandbox.Spec) { c.Close() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := openPool(t, sandbox.Config{Start: liar(lie)})
+			p := openPool(t, sandbox.Config{Start: fakeWorker(tamper)})
 			h := newHost([]byte("module"))
 			res, err := p.Execute(t.Context(), "alice", spec([]byte("module")), h)
 			if err == nil {
@@ -143,7 +143,7 @@ func TestLyingWorker(t *testing.T) {
 func writeForever(name string) func(*frame.Conn, uint32, sandbox.Spec) {
 	return func(c *frame.Conn, run uint32, _ sandbox.Spec) {
 		acks := make(chan struct{})
-		go func() { // take credit, so that only the limit stops it
+		go func() { // drain Credit frames, so that only the output limit stops the writes
 			defer close(acks)
 			for {
 				if _, err := c.Receive(); err != nil {
@@ -160,9 +160,9 @@ func writeForever(name string) func(*frame.Conn, uint32, sandbox.Spec) {
 	}
 }
 
-// TestHonestNumbers holds that the agent believes its own clock, not the worker's.
-func TestHonestNumbers(t *testing.T) {
-	p := openPool(t, sandbox.Config{Start: liar(func(c *frame.Conn, run uint32, _ sandbox.Spec) {
+// TestReportedUsageIsClamped checks that the agent trusts its own clock and limits over the worker's figures.
+func TestReportedUsageIsClamped(t *testing.T) {
+	p := openPool(t, sandbox.Config{Start: fakeWorker(func(c *frame.Conn, run uint32, _ sandbox.Spec) {
 		send(c, frame.TypeDone, run, sandbox.Result{End: sandbox.Exited,
 			Usage: sandbox.Usage{Wall: 1 << 40, CPU: 1 << 60, Memory: 1 << 50}})
 	})})
@@ -172,7 +172,7 @@ func TestHonestNumbers(t *testing.T) {
 	}
 }
 
-// A brokenHost fails as a full disk does.
+// A brokenHost fails Open or Create with a disk error.
 type brokenHost struct {
 	*testHost
 	fail string
@@ -194,7 +194,7 @@ func (h brokenHost) Create(name string) (io.WriteCloser, error) {
 	return h.testHost.Create(name)
 }
 
-// TestHostFails holds that what the node cannot do is an error and no result.
+// TestHostFails checks that a Host failure is returned as an error, not as a Result.
 func TestHostFails(t *testing.T) {
 	p := openPool(t, sandbox.Config{})
 	for _, what := range []string{"open", "create"} {

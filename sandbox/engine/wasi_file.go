@@ -8,7 +8,7 @@ import (
 	esys "github.com/tetratelabs/wazero/experimental/sys"
 )
 
-// file returns the file of argument 0; onStream is the error where that is a stream.
+// file returns the open file for the descriptor in argument 0. It returns onStream if the descriptor is a stream.
 func (c call) file(rights uint64, onStream errno) (*openFile, errno) {
 	d, e := c.descriptor(0, rights)
 	if e != 0 {
@@ -27,8 +27,8 @@ func (c call) file(rights uint64, onStream errno) (*openFile, errno) {
 	return nil, errnoBADF
 }
 
-// transfer reads or writes the parts of arguments 1 and 2, and puts how many bytes that were
-// where argument result points. An error after some bytes is left for the next call to meet.
+// transfer applies move to each iovec given by arguments 1 and 2, and stores the total byte count at the address in
+// argument result. An error after a partial transfer is left for the next call to report.
 func (c call) transfer(result int, move func([]byte) (int, esys.Errno)) errno {
 	parts, e1 := c.bytes(1, 8*c.u32(2))
 	count, e2 := c.bytes(result, 4)
@@ -44,7 +44,7 @@ func (c call) transfer(result int, move func([]byte) (int, esys.Errno)) errno {
 		n, e := 0, errno(errnoFAULT)
 		if b, ok := c.mem.Read(le.Uint32(parts), size); ok {
 			moved, err := move(b)
-			n, e = moved, c.fs.number(err)
+			n, e = moved, c.fs.toErrno(err)
 		}
 		if e != 0 && total == 0 {
 			return e
@@ -72,7 +72,7 @@ func (c call) transferAt(right uint64, move func(*openFile, []byte, int64) (int,
 
 func fdRead(c call) errno {
 	if d, e := c.descriptor(0, rightRead); e == 0 && d.preopen == stdin {
-		return c.transfer(3, func([]byte) (int, esys.Errno) { return 0, 0 }) // always at its end
+		return c.transfer(3, func([]byte) (int, esys.Errno) { return 0, 0 }) // stdin is always at EOF
 	}
 	o, e := c.file(rightRead, errnoBADF)
 	if e != 0 {
@@ -99,7 +99,7 @@ func fdWrite(c call) errno {
 
 func (c call) print(s *stream) errno {
 	return c.transfer(3, func(b []byte) (int, esys.Errno) {
-		if _, err := s.Write(b); err != nil { // which has stopped the run
+		if _, err := s.Write(b); err != nil { // Write has already stopped the run
 			return 0, esys.EIO
 		}
 		return len(b), 0
@@ -110,14 +110,14 @@ func fdSeek(c call) errno { return c.seek(rightSeek, int64(c.arg[1]), int(c.u32(
 
 func fdTell(c call) errno { return c.seek(rightTell, 0, io.SeekCurrent, 1) }
 
-func (c call) seek(right uint64, by int64, whence, result int) errno {
+func (c call) seek(right uint64, deadline int64, whence, result int) errno {
 	o, e := c.file(right, errnoSPIPE)
 	if e != 0 {
 		return e
 	}
-	at, err := o.Seek(by, whence)
+	at, err := o.Seek(deadline, whence)
 	if err != 0 {
-		return c.fs.number(err)
+		return c.fs.toErrno(err)
 	}
 	return c.put(result, uint64(at))
 }
@@ -146,7 +146,7 @@ func fdAllocate(c call) errno {
 	case at+size < 0:
 		return errnoFBIG
 	case at+size > o.node.size:
-		return c.fs.number(o.Truncate(at + size))
+		return c.fs.toErrno(o.Truncate(at + size))
 	}
 	return 0
 }
@@ -156,7 +156,7 @@ func fdSetSize(c call) errno {
 	if e != 0 {
 		return e
 	}
-	return c.fs.number(o.Truncate(int64(c.arg[1])))
+	return c.fs.toErrno(o.Truncate(int64(c.arg[1])))
 }
 
 func fdStat(c call) errno {
@@ -164,7 +164,7 @@ func fdStat(c call) errno {
 	switch {
 	case e != 0:
 		return e
-	case d.node == nil: // on a device of their own, so that no file is taken for one
+	case d.node == nil: // streams get a separate device number, so their inodes cannot collide with files
 		return c.put(1, 0, uint64(d.preopen), typePipe, 1, 0, 0, 0, 0)
 	}
 	return c.putStat(1, d.node)
@@ -186,7 +186,8 @@ func fdSetTimes(c call) errno {
 	return c.setTimes(d.node, 1)
 }
 
-// setTimes takes the times of access and of change, and two flags for each, from argument i on.
+// setTimes sets n's times from three arguments starting at i: access time, modification time and flags (two bits per
+// time).
 func (c call) setTimes(n *node, i int) errno {
 	const given, now = 1, 2
 	times := [2]int64{esys.UTIME_OMIT, esys.UTIME_OMIT}
@@ -200,13 +201,13 @@ func (c call) setTimes(n *node, i int) errno {
 			return errnoINVAL
 		}
 	}
-	return c.fs.number(n.utimens(times[0], times[1]))
+	return c.fs.toErrno(n.utimens(times[0], times[1]))
 }
 
-// fdReaddir fills the buffer to its end, with part of an entry if need be. A cookie is a place
-// in the listing, so it stays right while the guest removes what it has read.
+// fdReaddir fills the whole buffer, truncating the last entry if necessary. A cookie is an index into a saved
+// listing, so it stays valid while the guest removes entries that it has read.
 func fdReaddir(c call) errno {
-	d, e1 := c.folder(0, rightReaddir)
+	d, e1 := c.wantDir(0, rightReaddir)
 	buf, e2 := c.bytes(1, c.u32(2))
 	count, e3 := c.bytes(4, 4)
 	if e := cmp.Or(e1, e2, e3); e != 0 {
@@ -217,7 +218,7 @@ func fdReaddir(c call) errno {
 		c.r.sys.moved += uint64(len(d.listing)) * direntSize
 	}
 	used := 0
-	for i := c.arg[3]; i < uint64(len(d.listing)) && used < len(buf) && !d.node.gone; i++ {
+	for i := c.arg[3]; i < uint64(len(d.listing)) && used < len(buf) && !d.node.unlinked; i++ {
 		name := d.listing[i]
 		c.r.sys.moved += uint64(len(name))
 		n := d.node.entry(name)

@@ -14,19 +14,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// kernelWalls are made of what Linux has.
-type kernelWalls struct{}
+// osConfinement confines a worker with rlimits, Landlock and seccomp.
+type osConfinement struct{}
 
-func (kernelWalls) raise(n needs) (missing []string, err error) {
+func (osConfinement) apply(n permissions) (missing []string, err error) {
 	if v, err := abi.LandlockGetABIVersion(); err != nil || v < 1 || n.driver {
 		missing = append(missing, landlocked)
-	} else if err := lock(n); err != nil {
+	} else if err := applyLandlock(n); err != nil {
 		return nil, fmt.Errorf("landlock: %w", err)
 	}
 	if !filter.Supported() {
 		return append(missing, seccomp), nil
 	}
-	if err := sieve(n); err != nil {
+	if err := applySeccomp(n); err != nil {
 		return nil, fmt.Errorf("seccomp: %w", err)
 	}
 	if n.driver {
@@ -35,9 +35,9 @@ func (kernelWalls) raise(n needs) (missing []string, err error) {
 	return missing, nil
 }
 
-// sieve loads the filters of system calls on every thread.
-func sieve(n needs) error {
-	runtime.LockOSThread() // its privileges go for the others
+// applySeccomp installs the seccomp filters on every thread.
+func applySeccomp(n permissions) error {
+	runtime.LockOSThread() // TSYNC copies no_new_privs from this thread to the others
 	defer runtime.UnlockOSThread()
 	if err := filter.SetNoNewPrivs(); err != nil {
 		return err
@@ -51,9 +51,9 @@ func sieve(n needs) error {
 	return err
 }
 
-// lock leaves every thread the files below n.dir and no others. Version 6 of Landlock also
-// cuts off signals, which the library needs to reach the other threads: the filter does that.
-func lock(n needs) error {
+// applyLandlock restricts every thread to the files below n.dir. It uses Landlock version 5 because version 6 also
+// blocks signals, which the library needs to reach other threads. The seccomp filter restricts signals instead.
+func applyLandlock(n permissions) error {
 	var rules []landlock.Rule
 	switch {
 	case n.dir == "":
@@ -66,10 +66,10 @@ func lock(n needs) error {
 	return landlock.V5.BestEffort().Restrict(rules...)
 }
 
-// What the Go runtime, wazero and frames on pipes need of the kernel. All else is refused with
-// EPERM. Names that a processor does not have are left out.
+// allowedCalls are the system calls that the Go runtime, wazero and the frame pipes need. All others fail with EPERM.
+// Names that do not exist on the CPU architecture are skipped.
 var (
-	ownCalls = []string{
+	allowedCalls = []string{
 		"read", "write", "readv", "writev", "pread64", "pwrite64", "lseek", "close", "fstat", "newfstatat", "statx", "fcntl",
 		"poll", "ppoll", "epoll_create1", "epoll_ctl", "epoll_wait", "epoll_pwait", "eventfd2", "pipe2",
 		"mmap", "mprotect", "munmap", "mremap", "madvise", "mincore", "brk", "membarrier",
@@ -78,12 +78,12 @@ var (
 		"set_robust_list", "rseq", "arch_prctl", "set_tid_address", "exit", "exit_group",
 		"getpid", "gettid", "getrandom", "getrusage", "getrlimit", "uname", "sysinfo",
 	}
-	// argumentCalls are allowed with some arguments.
+	// argumentCalls are allowed only with certain arguments.
 	argumentCalls = []string{"clone", "tgkill", "kill", "prlimit64"}
-	// writeCalls are those of a worker that fills a folder.
+	// writeCalls are also allowed in a worker that writes to the compile cache.
 	writeCalls = []string{"openat", "mkdirat", "renameat", "renameat2", "unlinkat", "fsync", "ftruncate", "getdents64"}
-	// dangerousCalls are all that a worker is refused whose device has a driver: what that asks of
-	// the kernel, its files and threads, differs from one version to the next.
+	// dangerousCalls is the denylist for a worker with a GPU driver. An allowlist is impractical there because the
+	// system calls that a driver makes change between versions.
 	dangerousCalls = []string{
 		"fork", "vfork", "execve", "execveat", "ptrace", "process_vm_readv", "process_vm_writev", "process_madvise", "kcmp",
 		"pidfd_open", "pidfd_getfd", "pidfd_send_signal", "tkill", "rt_sigqueueinfo", "rt_tgsigqueueinfo",
@@ -97,11 +97,11 @@ var (
 	}
 )
 
-// filters are those of system calls. All of them see each call, and the strictest decides:
-// each refuses some arguments of one call, and the last, after which no more can be loaded, all
-// calls but some. They stand alone because the library, having looked at an argument, takes it
-// for the call's number.
-func filters(n needs) ([]filter.Policy, error) {
+// filters returns the seccomp filters. The kernel runs all of them on each call and applies the strictest result.
+// Each filter denies certain arguments of one call, except the last, which is the allowlist and prevents loading more
+// filters. The filters are separate because the library, after loading an argument, mistakes it for the system call
+// number.
+func filters(n permissions) ([]filter.Policy, error) {
 	a, err := arch.GetInfo("")
 	if err != nil {
 		return nil, err
@@ -115,11 +115,11 @@ func filters(n needs) ([]filter.Policy, error) {
 	refuse("clone", 0, filter.BitsNotSet, unix.CLONE_THREAD)
 	refuse("tgkill", 0, filter.NotEqual, own)
 	refuse("kill", 0, filter.NotEqual, own)
-	refuse("prlimit64", 2, filter.NotEqual, 0) // reading is all right
+	refuse("prlimit64", 2, filter.NotEqual, 0) // reading limits is allowed
 	if !n.driver {
-		refuse("mmap", 3, filter.BitsSet, unix.MAP_SHARED) // the limit on data does not count it
+		refuse("mmap", 3, filter.BitsSet, unix.MAP_SHARED) // RLIMIT_DATA does not count shared mappings
 	}
-	names := slices.Concat(ownCalls, argumentCalls)
+	names := slices.Concat(allowedCalls, argumentCalls)
 	switch {
 	case n.driver:
 		refuse("socket", 0, filter.NotEqual, unix.AF_UNIX)
@@ -133,7 +133,7 @@ func filters(n needs) ([]filter.Policy, error) {
 	names = slices.DeleteFunc(names, func(name string) bool { _, ok := a.SyscallNames[name]; return !ok })
 	return append(all, filter.Policy{DefaultAction: filter.ActionErrno, Syscalls: []filter.SyscallGroup{
 		{Names: names, Action: filter.ActionAllow},
-		// The C library then makes its threads by clone, whose flags a filter can see.
+		// ENOSYS makes libc fall back to clone, whose flags a filter can inspect.
 		{Names: []string{"clone3"}, Action: filter.ActionErrno | filter.Action(unix.ENOSYS)},
 	}}), nil
 }

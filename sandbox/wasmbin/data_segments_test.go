@@ -8,7 +8,7 @@ import (
 	"github.com/tetratelabs/wazero"
 )
 
-// A dataSegment is active, at a constant place.
+// A dataSegment is an active segment at a constant offset.
 type dataSegment struct {
 	at   int32
 	data string
@@ -27,26 +27,26 @@ func withDatas(segments ...dataSegment) []byte {
 	return appendSection(b, 11, append(appendU32(nil, uint32(len(segments))), body...))
 }
 
-// TestDatas compares the memory of modules with that of what they are rewritten to.
-func TestDatas(t *testing.T) {
+// TestMergedDataSegments checks that merging data segments does not change a module's initial memory.
+func TestMergedDataSegments(t *testing.T) {
 	const end = 1 << 16
 	for name, tc := range map[string]struct {
 		segments []dataSegment
-		want     uint32 // segments left
+		want     uint32 // segments after merging
 	}{
-		"none":                    {nil, 0},
-		"one":                     {[]dataSegment{{5, "abc"}}, 1},
-		"adjacent":                {[]dataSegment{{5, "abc"}, {8, "d"}}, 1},
-		"zeros between":           {[]dataSegment{{5, "abcdefghijklmnopqrstuvwxyz"}, {33, "d"}, {34, ""}, {50, "e"}}, 1},
-		"too many zeros between":  {[]dataSegment{{5, string(make([]byte, 300))}, {305 + maxZeros + 1, "d"}}, 2},
-		"more zeros than data":    {[]dataSegment{{0, "a"}, {200, "b"}, {400, "c"}, {600, "d"}}, 4},
-		"overlapping":             {[]dataSegment{{5, "abc"}, {6, "XY"}, {9, "z"}}, 2},
-		"backwards":               {[]dataSegment{{50, "abc"}, {5, "x"}}, 2},
-		"one lies between":        {[]dataSegment{{60, "middle"}, {50, "a"}, {80, "b"}}, 3},
-		"one lies right before":   {[]dataSegment{{60, "middle"}, {50, "aaaaaaaaaa"}, {66, "b"}}, 3},
-		"to the end":              {[]dataSegment{{end - 3, "ab"}, {end - 1, "c"}, {end, ""}}, 1},
-		"beyond the end":          {[]dataSegment{{end - 3, "abcd"}}, 1},
-		"nothing, beyond the end": {[]dataSegment{{end - 3, "ab"}, {end + 1, ""}}, 1},
+		"none":                          {nil, 0},
+		"one":                           {[]dataSegment{{5, "abc"}}, 1},
+		"adjacent":                      {[]dataSegment{{5, "abc"}, {8, "d"}}, 1},
+		"zeros between":                 {[]dataSegment{{5, "abcdefghijklmnopqrstuvwxyz"}, {33, "d"}, {34, ""}, {50, "e"}}, 1},
+		"too many zeros between":        {[]dataSegment{{5, string(make([]byte, 300))}, {305 + maxZeros + 1, "d"}}, 2},
+		"more zeros than data":          {[]dataSegment{{0, "a"}, {200, "b"}, {400, "c"}, {600, "d"}}, 4},
+		"overlapping":                   {[]dataSegment{{5, "abc"}, {6, "XY"}, {9, "z"}}, 2},
+		"backwards":                     {[]dataSegment{{50, "abc"}, {5, "x"}}, 2},
+		"earlier segment in the gap":    {[]dataSegment{{60, "middle"}, {50, "a"}, {80, "b"}}, 3},
+		"earlier segment fills the gap": {[]dataSegment{{60, "middle"}, {50, "aaaaaaaaaa"}, {66, "b"}}, 3},
+		"to the end":                    {[]dataSegment{{end - 3, "ab"}, {end - 1, "c"}, {end, ""}}, 1},
+		"beyond the end":                {[]dataSegment{{end - 3, "abcd"}}, 1},
+		"nothing, beyond the end":       {[]dataSegment{{end - 3, "ab"}, {end + 1, ""}}, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			in := withDatas(tc.segments...)
