@@ -74,19 +74,38 @@ func builds(commands ...string) func(t *testing.T) []byte {
 		dir := t.TempDir()
 		for _, c := range commands {
 			args := strings.Fields(strings.ReplaceAll(c, "OUT", dir))
-			if _, err := exec.LookPath(args[0]); err != nil {
-				t.Skipf("%s is not installed; see docs/module-author.md", args[0])
-			}
+			requireTool(t, args[0])
 			cmd := exec.Command(args[0], args[1:]...)
 			cmd.Dir = ".."
 			if b, err := cmd.CombinedOutput(); err != nil {
-				if strings.Contains(string(b), "wasm32-wasi") || strings.Contains(string(b), "not found") {
-					t.Skipf("%s cannot build for WASI: %s", args[0], b)
-				}
 				t.Fatalf("%s: %v: %s", c, err, b)
 			}
 		}
 		return bytesOf(t, filepath.Join(dir, "m.wasm"))
+	}
+}
+
+// requireTool skips the test if an optional build tool, or its WASI target, is not installed. It probes the target with
+// an empty program, so that a compile error in one of the project's guests is never mistaken for a missing tool.
+func requireTool(t *testing.T, tool string) {
+	t.Helper()
+	if _, err := exec.LookPath(tool); err != nil {
+		t.Skipf("%s is not installed; see docs/module-author.md", tool)
+	}
+	var probe *exec.Cmd
+	switch filepath.Base(tool) {
+	case "clang-14":
+		probe = exec.Command(tool, "--target=wasm32-wasi", "-x", "c", "-o", "probe.wasm", "-")
+		probe.Stdin = strings.NewReader("int main(void) { return 0; }")
+	case "rustc":
+		probe = exec.Command(tool, "--target", "wasm32-wasi", "-o", "probe.wasm", "-")
+		probe.Stdin = strings.NewReader("fn main() {}")
+	default:
+		return
+	}
+	probe.Dir = t.TempDir()
+	if out, err := probe.CombinedOutput(); err != nil {
+		t.Skipf("%s has no WASI target; see docs/module-author.md: %s", tool, out)
 	}
 }
 

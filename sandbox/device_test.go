@@ -94,7 +94,7 @@ func TestConfined(t *testing.T) {
 		}
 		limits, err := os.ReadFile("/proc/" + pid + "/limits")
 		if err != nil {
-			t.Skip(err)
+			t.Fatal(err)
 		}
 		for name, want := range map[string]string{"Max core file size": "0", "Max data size": strconv.Itoa(2 << 30), "Max open files": "128"} {
 			_, rest, _ := strings.Cut(string(limits), name)

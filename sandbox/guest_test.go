@@ -37,7 +37,7 @@ func runGuest(t *testing.T, mode string, change func(*sandbox.Spec)) (sandbox.Re
 	}
 	wasm, err := goGuest()
 	if err != nil {
-		t.Skip("no guest: ", err)
+		t.Fatalf("build guest: %v", err)
 	}
 	h := newHost(wasm)
 	h.blobs["a"], h.blobs["pack"] = []byte("alpha"), []byte("....beta....")

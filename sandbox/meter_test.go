@@ -46,7 +46,7 @@ var meterGuest = sync.OnceValues(func() ([]byte, error) { return build("./testda
 func BenchmarkMetering(b *testing.B) {
 	guest, err := meterGuest()
 	if err != nil {
-		b.Skip("no guest: ", err)
+		b.Fatalf("build guest: %v", err)
 	}
 	memory := make(arena, 256<<20)
 	for _, p := range []struct {

@@ -20,7 +20,7 @@ func record(t testing.TB, mode string) (wasm, recording []byte, h *testHost) {
 	t.Helper()
 	wasm, err := goGuest()
 	if err != nil {
-		t.Skip("no guest: ", err)
+		t.Fatalf("build guest: %v", err)
 	}
 	h = newHost(wasm)
 	h.blobs["a"], h.blobs["pack"] = []byte("alpha"), []byte("....beta....")

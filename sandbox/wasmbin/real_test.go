@@ -18,7 +18,7 @@ func hello(t *testing.T) []byte {
 	t.Helper()
 	b, err := builtHello()
 	if err != nil {
-		t.Skipf("cannot build wasm-examples/hello: %v", err)
+		t.Fatalf("cannot build wasm-examples/hello: %v", err)
 	}
 	return b
 }

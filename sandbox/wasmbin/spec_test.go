@@ -26,7 +26,7 @@ func specTests(t *testing.T) []string {
 	t.Helper()
 	dir, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/tetratelabs/wazero").Output()
 	if err != nil {
-		t.Skipf("cannot find wazero's sources: %v", err)
+		t.Fatalf("cannot find wazero's sources: %v", err)
 	}
 	files, err := filepath.Glob(filepath.Join(strings.TrimSpace(string(dir)), "internal/integration_test/spectest/v2/testdata/*.json"))
 	if err != nil || len(files) == 0 {
