@@ -90,7 +90,7 @@ func builds(commands ...string) func(t *testing.T) []byte {
 func requireTool(t *testing.T, tool string) {
 	t.Helper()
 	if _, err := exec.LookPath(tool); err != nil {
-		t.Skipf("%s is not installed; see docs/module-author.md", tool)
+		t.Skipf("%s is not installed; see docs/languages.md", tool)
 	}
 	var probe *exec.Cmd
 	switch filepath.Base(tool) {
@@ -105,7 +105,7 @@ func requireTool(t *testing.T, tool string) {
 	}
 	probe.Dir = t.TempDir()
 	if out, err := probe.CombinedOutput(); err != nil {
-		t.Skipf("%s has no WASI target; see docs/module-author.md: %s", tool, out)
+		t.Skipf("%s has no WASI target; see docs/languages.md: %s", tool, out)
 	}
 }
 

@@ -53,7 +53,7 @@ func (c compiler) compile(t *testing.T) []byte {
 			continue
 		}
 		if _, err := exec.LookPath(tool); err != nil {
-			t.Skipf("%s is not installed; see docs/module-author.md", tool)
+			t.Skipf("%s is not installed; see docs/languages.md", tool)
 		}
 	}
 	out := filepath.Join(t.TempDir(), "m.wasm")

@@ -76,7 +76,7 @@ func TestEntry(t *testing.T) {
 }
 
 func TestLimitsAreStated(t *testing.T) {
-	doc, err := os.ReadFile("../../docs/module-author.md")
+	doc, err := os.ReadFile("../../docs/reference/limits.md")
 	if err != nil {
 		t.Fatal(err)
 	}
