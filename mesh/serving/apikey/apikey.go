@@ -1,7 +1,7 @@
-// Package apikey keeps the keys by which HTTP clients use a home's servers, and what each has spent.
+// Package apikey stores the API keys of HTTP clients and meters their spending.
 //
-// A key is a file named by the hash of its secret, read at every use: making and removing one
-// takes effect at once in every process. Everything here is safe for concurrent use.
+// Each key is a file named after the hash of its secret and is read on every use, so creating or removing a key takes
+// effect immediately in every process. The package is safe for concurrent use.
 package apikey
 
 import (
@@ -21,40 +21,40 @@ import (
 	"idlemesh/mesh/durable"
 )
 
-// Why a key is refused.
+// These errors explain why a key is rejected.
 var (
 	ErrUnknown = errors.New("no such API key")
 	ErrExpired = errors.New("the API key has expired")
-	ErrExists  = errors.New("an API key has that name already")
+	ErrExists  = errors.New("an API key with that name already exists")
 )
 
-// A Key is what the holder of a secret may do. The zero Key is that of callers who need none.
+// A Key holds the permissions of one API secret. The zero Key represents unauthenticated callers.
 type Key struct {
 	ID      string        `json:"-"` // SHA-256 of the secret
 	Name    string        `json:"name"`
 	Created time.Time     `json:"created"`
 	Expires time.Time     `json:"expires,omitzero"`  // zero means never
-	Cap     record.Amount `json:"cap_ucr,omitempty"` // zero means none
-	Models  []string      `json:"models,omitempty"`  // none means all
+	Cap     record.Amount `json:"cap_ucr,omitempty"` // spending cap; zero means unlimited
+	Models  []string      `json:"models,omitempty"`  // allowed models; empty means all
 }
 
 // Allows reports whether the key may use a model.
 func (k Key) Allows(model string) bool { return len(k.Models) == 0 || slices.Contains(k.Models, model) }
 
-// A Store is a folder of keys.
+// A Store is a directory of API keys.
 type Store string
 
-// In returns the store of a home.
+// In returns the key store in a home directory.
 func In(home string) Store { return Store(filepath.Join(home, "api-keys")) }
 
-// Prefix begins every secret.
+// Prefix is the start of every secret.
 const Prefix = "im-"
 
 const keyFile, spentFile = ".json", ".spent"
 
 func idOf(secret string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(secret))) }
 
-// Add keeps a key and returns its secret, which is kept nowhere.
+// Add stores a key and returns its secret. Only the hash of the secret is stored.
 func (s Store) Add(k Key) (secret string, err error) {
 	if _, err := s.named(k.Name); err == nil {
 		return "", ErrExists
@@ -68,7 +68,7 @@ func (s Store) Add(k Key) (secret string, err error) {
 	return secret, s.write(idOf(secret)+keyFile, k)
 }
 
-// Check returns the key of a secret, if it holds now.
+// Check returns the key for a secret, or an error if the key is unknown or expired.
 func (s Store) Check(secret string) (Key, error) {
 	k := Key{ID: idOf(secret)}
 	err := s.read(k.ID+keyFile, &k)
@@ -81,7 +81,7 @@ func (s Store) Check(secret string) (Key, error) {
 	return k, err
 }
 
-// List returns all keys by name.
+// List returns all keys, sorted by name.
 func (s Store) List() (keys []Key, err error) {
 	files, err := os.ReadDir(string(s))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -100,7 +100,7 @@ func (s Store) List() (keys []Key, err error) {
 	return keys, nil
 }
 
-// Remove revokes the key of that name.
+// Remove revokes the key with the given name.
 func (s Store) Remove(name string) (Key, error) {
 	k, err := s.named(name)
 	if err != nil {

@@ -11,59 +11,60 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// ErrCap is returned once a key has spent what it may.
+// ErrCap is returned once a key has reached its spending cap.
 var ErrCap = errors.New("the API key has reached its spend cap")
 
-// Picocredits count what tokens cost, which is less than the ledger's smallest amount.
+// Picocredits measure the cost of tokens, which can be far below the ledger's smallest amount.
 type Picocredits uint64
 
 const perAmount = 1e12 / Picocredits(record.Credit)
 
-// Price is what work costs at a rate per hour.
+// Price returns the cost of work at an hourly rate.
 func Price(work record.Work, rate record.Amount) Picocredits {
 	return Picocredits(record.MulDiv(uint64(work), uint64(rate), uint64(3600e9/perAmount)))
 }
 
-// Amount rounds down to what the ledger counts.
+// Amount rounds down to whole microcredits.
 func (p Picocredits) Amount() record.Amount { return record.Amount(p / perAmount) }
 
-// Credits is the amount for people to read.
+// Credits returns the amount in credits, for display.
 func (p Picocredits) Credits() float64 { return float64(p) / 1e12 }
 
-// A tally is on disk with Reserved above Spent before that much is spent, so a crash forgets nothing.
-type tally struct {
+// A usage is the spending of one key. Reserved is written to disk before Spent may reach it, so a crash never forgets
+// a charge.
+type usage struct {
 	Spent    Picocredits `json:"spent_pcr"`
 	Reserved Picocredits `json:"reserved_pcr"`
 	changed  bool
 }
 
-// Spent is what a key had spent when its meter last wrote.
+// Spent returns a key's spending as of the meter's last flush.
 func (s Store) Spent(k Key) (Picocredits, error) {
-	t, err := s.tally(k)
+	t, err := s.readUsage(k)
 	return t.Spent, err
 }
 
-func (s Store) tally(k Key) (t tally, err error) {
+func (s Store) readUsage(k Key) (t usage, err error) {
 	if err = s.read(k.ID+spentFile, &t); errors.Is(err, fs.ErrNotExist) {
 		err = nil
 	}
 	return t, err
 }
 
-// A Meter charges keys. A store has one at a time. After a crash a key has lost at most a
-// hundredth of its cap and a thousandth of a credit.
+// A Meter charges API keys. Only one may be open for a store. A crash overcharges a key by at most 1 % of its cap or
+// 0.001 credits, whichever is less.
 type Meter struct {
 	store Store
 
-	mu      sync.Mutex
-	tallies map[string]*tally
+	mu     sync.Mutex
+	usages map[string]*usage
 }
 
-// NewMeter returns the meter of a store. Close it.
-func NewMeter(s Store) *Meter { return &Meter{store: s, tallies: map[string]*tally{}} }
+// NewMeter returns a meter for a store. The caller must close it.
+func NewMeter(s Store) *Meter { return &Meter{store: s, usages: map[string]*usage{}} }
 
-// Charge adds to what k has spent. What does not fit under the cap uses it up and returns ErrCap, as
-// does every charge from then on, even of nothing.
+// Charge adds cost to the spending of k. A charge that exceeds the cap uses it up and returns ErrCap, as do all later
+// charges, including zero ones.
 func (m *Meter) Charge(k Key, cost Picocredits) error {
 	if k.ID == "" {
 		return nil
@@ -74,17 +75,17 @@ func (m *Meter) Charge(k Key, cost Picocredits) error {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	t := m.tallies[k.ID]
+	t := m.usages[k.ID]
 	if t == nil {
-		old, err := m.store.tally(k)
+		old, err := m.store.readUsage(k)
 		if err != nil {
 			return err
 		}
-		t = &tally{Spent: min(old.Reserved, limit), Reserved: old.Reserved}
-		m.tallies[k.ID] = t
+		t = &usage{Spent: min(old.Reserved, limit), Reserved: old.Reserved}
+		m.usages[k.ID] = t
 	}
 	left := limit - t.Spent
-	next := tally{t.Spent + min(cost, left), t.Reserved, true}
+	next := usage{t.Spent + min(cost, left), t.Reserved, true}
 	if next.Spent > next.Reserved {
 		next.Reserved = min(limit, next.Spent+min(limit/100, 1e9))
 		if err := m.store.write(k.ID+spentFile, next); err != nil {
@@ -97,14 +98,14 @@ func (m *Meter) Charge(k Key, cost Picocredits) error {
 	return nil
 }
 
-// Run lets Spent tell what was charged, a moment later, until ctx ends.
+// Run flushes spending to disk every second, for Store.Spent, until ctx is cancelled.
 func (m *Meter) Run(ctx context.Context) {
 	for tick := time.Tick(time.Second); ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick:
-			_ = m.flush() // caps do not rest on it; Charge and Close tell of a bad disk
+			_ = m.flush() // Caps do not depend on this flush, and Charge and Close report disk errors.
 		}
 	}
 }
@@ -112,7 +113,7 @@ func (m *Meter) Run(ctx context.Context) {
 func (m *Meter) flush() (err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for id, t := range m.tallies {
+	for id, t := range m.usages {
 		if t.changed {
 			err, t.changed = errors.Join(err, m.store.write(id+spentFile, t)), false
 		}
@@ -120,10 +121,10 @@ func (m *Meter) flush() (err error) {
 	return err
 }
 
-// Close gives back what was reserved and not spent.
+// Close releases unspent reservations and flushes the meter.
 func (m *Meter) Close() error {
 	m.mu.Lock()
-	for _, t := range m.tallies {
+	for _, t := range m.usages {
 		t.Reserved, t.changed = t.Spent, true
 	}
 	m.mu.Unlock()

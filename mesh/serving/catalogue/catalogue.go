@@ -1,7 +1,7 @@
-// Package catalogue keeps the models that a home serves, as signed entries that name files by their
-// hashes. It fetches files from Hugging Face, and tells what the mesh knows of a model.
+// Package catalogue stores the list of models that meshctl serve offers.
 //
-// Several processes may use a Catalogue at once.
+// Entries are signed and identify their files by hash. The package also downloads models from Hugging Face and
+// reports how they have performed on the mesh. Several processes may use a Catalogue at once.
 package catalogue
 
 import (
@@ -26,19 +26,19 @@ import (
 	"idlemesh/mesh/serving/preflight"
 )
 
-// ErrNotFound is returned for a name that has no entry, here or on the hub.
+// ErrNotFound is returned for a model that is not in the catalogue, or not on the hub.
 var ErrNotFound = errors.New("no such model")
 
-// An Entry is one model. Its fields are stored under their JSON names.
+// An Entry describes one model. Its JSON field names are also its stored format.
 type Entry struct {
 	Name string `json:"name"`
-	Hash string `json:"sha256"` // of the file; with parts, of their hashes
+	Hash string `json:"sha256"` // SHA-256 of the file; for a split model, of the parts' hashes
 	preflight.Facts
 	Files []File        `json:"files"`
 	Added record.Millis `json:"added_unix_ms"`
 }
 
-// A File is a part of a model, where it lay when it was added.
+// A File is one file of a model, as it was when the model was added.
 type File struct {
 	Path     string `json:"path"`
 	Hash     string `json:"sha256"`
@@ -49,12 +49,12 @@ type File struct {
 // Type implements record.Record.
 func (Entry) Type() record.Type { return "idlemesh/model" }
 
-// Same reports whether a replica of one will do for the other.
+// Same reports whether two entries can share a replica, because their files and batch limits are equal.
 func (e *Entry) Same(o *Entry) bool {
 	return e.Hash == o.Hash && e.Batch == o.Batch && e.Context == o.Context && e.Cache == o.Cache
 }
 
-// Size is the bytes of all files.
+// Size returns the total size of the model's files in bytes.
 func (e *Entry) Size() (n uint64) {
 	for _, f := range e.Files {
 		n += uint64(f.Size)
@@ -62,15 +62,15 @@ func (e *Entry) Size() (n uint64) {
 	return n
 }
 
-// Progress is told how many bytes of a file have been hashed or fetched.
+// A Progress function receives the number of bytes hashed or downloaded so far.
 type Progress func(what string, done, total int64)
 
-// Describe makes the entry of a GGUF file, but for its name.
-func Describe(ctx context.Context, path string, room llm.BatchLimits, progress Progress) (e Entry, err error) {
+// Describe inspects and hashes a GGUF file, and returns its entry without a name.
+func Describe(ctx context.Context, path string, limits llm.BatchLimits, progress Progress) (e Entry, err error) {
 	if path, err = filepath.Abs(path); err != nil {
 		return e, err
 	}
-	facts, paths, err := preflight.Inspect(path, room)
+	facts, paths, err := preflight.Inspect(path, limits)
 	if err != nil {
 		return e, err
 	}
@@ -99,16 +99,16 @@ func hashFile(ctx context.Context, path string, progress Progress) (File, error)
 		return File{}, err
 	}
 	h := sha256.New()
-	err = pour(ctx, h, f, func(done int64) { progress("hash", done, info.Size()) })
+	err = copyWithProgress(ctx, h, f, func(done int64) { progress("hash", done, info.Size()) })
 	return File{path, fmt.Sprintf("%x", h.Sum(nil)), info.Size(), info.ModTime().UnixNano()}, err
 }
 
-// pour copies until ctx ends, and tells how far it is.
-func pour(ctx context.Context, w io.Writer, r io.Reader, tell func(done int64)) error {
+// copyWithProgress copies r to w until EOF or until ctx is cancelled, and reports the bytes copied so far.
+func copyWithProgress(ctx context.Context, w io.Writer, r io.Reader, report func(done int64)) error {
 	for done := int64(0); ctx.Err() == nil; {
 		n, err := io.CopyN(w, r, 256<<10)
 		done += n
-		if tell(done); err == io.EOF {
+		if report(done); err == io.EOF {
 			return nil
 		} else if err != nil {
 			return err
@@ -117,7 +117,7 @@ func pour(ctx context.Context, w io.Writer, r io.Reader, tell func(done int64)) 
 	return context.Cause(ctx)
 }
 
-// Inputs returns the files for a job, if they are what was signed.
+// Inputs returns the model's files as job inputs. It fails if a file has changed since it was added.
 func (e *Entry) Inputs(ctx context.Context) (inputs []client.Input, err error) {
 	for i, f := range e.Files {
 		now := f
@@ -128,7 +128,7 @@ func (e *Entry) Inputs(ctx context.Context) (inputs []client.Input, err error) {
 			err = fmt.Errorf("%s has changed since it was added", f.Path)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("%w: meshctl models add FILE --name %s", err, e.Name)
+			return nil, fmt.Errorf("%w; run meshctl models add FILE --name %s", err, e.Name)
 		}
 		inputs = append(inputs, client.Input{Name: llm.PartPath("model", i), Open: func() (io.ReadCloser, error) { return os.Open(f.Path) }})
 	}
@@ -140,20 +140,20 @@ var (
 	notInName = regexp.MustCompile(`(-\d{5}-of-\d{5})?\.gguf$|[^a-z0-9._-]+`)
 )
 
-// NameOf is what a file's model is called unless somebody says.
+// NameOf derives the default model name from a file path.
 func NameOf(path string) string {
 	return strings.Trim(notInName.ReplaceAllString(strings.ToLower(filepath.Base(path)), "-"), "-._")
 }
 
-// CheckName refuses what cannot be the name of a model.
+// CheckName returns an error if name is not a valid model name.
 func CheckName(name string) error {
 	if !validName.MatchString(name) {
-		return fmt.Errorf("name %q: want up to 100 small letters and digits, with . _ or - between", name)
+		return fmt.Errorf("invalid model name %q: use up to 100 lower-case letters, digits, dots, underscores or hyphens", name)
 	}
 	return nil
 }
 
-// A Catalogue is the entries that a home's key has signed.
+// A Catalogue is the set of entries in a home directory that are signed by Key.
 type Catalogue struct {
 	Home string
 	Key  identity.Key
@@ -163,10 +163,10 @@ const entryFile = ".cbor"
 
 func (c Catalogue) path(name string) string { return filepath.Join(c.Home, "models", name) }
 
-// Downloads is the folder for files that are fetched.
+// Downloads returns the directory for downloaded models.
 func (c Catalogue) Downloads() string { return c.path("downloads") }
 
-// Put signs an entry, and keeps it in place of any of that name.
+// Put signs and stores an entry, replacing any entry with the same name.
 func (c Catalogue) Put(e Entry) error {
 	signed, err := record.Sign(c.Key, e)
 	if err := errors.Join(err, CheckName(e.Name), os.MkdirAll(c.path(""), 0o700)); err != nil {
@@ -175,7 +175,7 @@ func (c Catalogue) Put(e Entry) error {
 	return durable.WriteFile(c.path(e.Name+entryFile), signed.Raw())
 }
 
-// Get returns an entry whose signature holds.
+// Get returns the named entry after verifying its signature.
 func (c Catalogue) Get(name string) (Entry, error) {
 	if CheckName(name) != nil {
 		return Entry{}, ErrNotFound
@@ -188,13 +188,13 @@ func (c Catalogue) Get(name string) (Entry, error) {
 	}
 	signed, err := record.Open[Entry](raw)
 	if err != nil || signed.By() != c.Key.ID() || signed.Value.Name != name {
-		return Entry{}, fmt.Errorf("model %s: %w under this home's key: add it again, or meshctl models rm %[1]s", name, record.ErrSignature)
+		return Entry{}, fmt.Errorf("model %s: %w with this home's key; add the model again, or run meshctl models rm %[1]s", name, record.ErrSignature)
 	}
 	return signed.Value, nil
 }
 
-// List returns the entries that hold, and what is wrong with the others.
-func (c Catalogue) List() (entries []Entry, wrong error) {
+// List returns the valid entries, and an error that describes the invalid ones.
+func (c Catalogue) List() (entries []Entry, invalid error) {
 	files, err := os.ReadDir(c.path(""))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -204,15 +204,16 @@ func (c Catalogue) List() (entries []Entry, wrong error) {
 			if e, err := c.Get(name); err == nil {
 				entries = append(entries, e)
 			} else if err != ErrNotFound {
-				wrong = errors.Join(wrong, err)
+				invalid = errors.Join(invalid, err)
 			}
 		}
 	}
 	slices.SortFunc(entries, func(a, b Entry) int { return strings.Compare(a.Name, b.Name) })
-	return entries, wrong
+	return entries, invalid
 }
 
-// Remove takes an entry out, even a damaged one, and returns what it could read of it. Files stay.
+// Remove deletes an entry, even a damaged one, and returns the part that was readable. It does not delete the model's
+// files.
 func (c Catalogue) Remove(name string) (Entry, error) {
 	e, err := c.Get(name)
 	if e.Name = name; err == ErrNotFound {

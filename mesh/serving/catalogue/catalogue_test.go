@@ -53,7 +53,7 @@ func TestFetchResumesAndChecks(t *testing.T) {
 	}
 	h.Token = "t"
 	for _, tc := range [][2]string{{"", "503"}, {"", "m-Q4_K_M.gguf mit"}, {"/m-Q4_K_M.gguf", "m-Q4_K_M.gguf mit"}, {":q8_0", "00001-of-00002.gguf mit"},
-		{":F16", "another hash"}, {":Q2_K", "no proper name"}, {":Q9", "m-BF16, m-F16"}} {
+		{":F16", "checksum mismatch"}, {":Q2_K", "unsafe path"}, {":Q9", "m-BF16, m-F16"}} {
 		if got := fmt.Sprintln(h.Fetch(t.Context(), "hf:o/r"+tc[0])); !strings.Contains(got, tc[1]) {
 			t.Errorf("%q: %s, want %q", tc[0], got, tc[1])
 		}

@@ -18,16 +18,16 @@ import (
 	"time"
 )
 
-// A Hub is Hugging Face, or a mirror of it.
+// A Hub downloads models from Hugging Face or a mirror.
 type Hub struct {
 	URL      string
-	Token    string // for gated models; may be empty
-	Dir      string // takes the files
+	Token    string // access token for gated models; may be empty
+	Dir      string // download directory
 	Progress Progress
 }
 
-// silence is how long the hub may send nothing.
-const silence = time.Minute
+// stallTimeout is how long a download may receive nothing.
+const stallTimeout = time.Minute
 
 var (
 	hubName   = regexp.MustCompile(`^(?:hf:|hf\.co/)(\w[\w.-]*/\w[\w.-]*)(?:[:/](.+))?$`)
@@ -35,7 +35,7 @@ var (
 	hexDigits = regexp.MustCompile(`^[0-9a-f]{40,64}$`)
 )
 
-// OnHub reports whether text is hf:OWNER/REPOSITORY, perhaps with :QUANTISATION or /FILE.
+// OnHub reports whether text has the form hf:OWNER/REPOSITORY, optionally followed by :QUANTISATION or /FILE.
 func OnHub(text string) bool { return hubName.MatchString(text) }
 
 type hubFile struct {
@@ -46,8 +46,8 @@ type hubFile struct {
 	}
 }
 
-// Fetch brings all parts of a model that is OnHub, from where an earlier Fetch broke off, and checks
-// their hashes. It returns the first, and the licence that the repository names.
+// Fetch downloads all parts of a model whose name satisfies OnHub, resuming an earlier download, and verifies their
+// hashes. It returns the path of the first part and the repository's licence.
 func (h Hub) Fetch(ctx context.Context, name string) (path, licence string, err error) {
 	m := hubName.FindStringSubmatch(name)
 	var repo struct {
@@ -55,7 +55,7 @@ func (h Hub) Fetch(ctx context.Context, name string) (path, licence string, err 
 		Siblings []hubFile
 		CardData struct{ License any }
 	}
-	short, cancel := context.WithTimeout(ctx, silence)
+	short, cancel := context.WithTimeout(ctx, stallTimeout)
 	defer cancel()
 	r, err := h.get(short, "/api/models/"+m[1]+"?blobs=true", 0)
 	if err != nil {
@@ -63,15 +63,15 @@ func (h Hub) Fetch(ctx context.Context, name string) (path, licence string, err 
 	}
 	defer r.Body.Close()
 	if err := json.NewDecoder(io.LimitReader(r.Body, 16<<20)).Decode(&repo); err != nil || !hexDigits.MatchString(repo.SHA) {
-		return "", "", errors.New("the hub's answer is not a list of files")
+		return "", "", errors.New("the hub returned an invalid file list")
 	}
-	files, err := pick(repo.Siblings, m[2])
+	files, err := selectModel(repo.Siblings, m[2])
 	if err != nil {
 		return "", "", err
 	}
 	for _, f := range slices.Backward(files) {
 		if !hexDigits.MatchString(files[0].LFS.SHA256) || !filepath.IsLocal(f.Name) {
-			return "", "", fmt.Errorf("the hub gives %q no hash, or no proper name", f.Name)
+			return "", "", fmt.Errorf("the hub lists %q with no checksum or with an unsafe path", f.Name)
 		}
 		path = filepath.Join(h.Dir, files[0].LFS.SHA256[:16], filepath.Base(f.Name))
 		from := url.URL{Path: "/" + m[1] + "/resolve/" + repo.SHA + "/" + f.Name}
@@ -83,8 +83,8 @@ func (h Hub) Fetch(ctx context.Context, name string) (path, licence string, err 
 	return path, licence, nil
 }
 
-// pick returns the parts of the one model whose name ends as wanted.
-func pick(files []hubFile, want string) ([]hubFile, error) {
+// selectModel returns the parts of the single model whose file name ends in want.
+func selectModel(files []hubFile, want string) ([]hubFile, error) {
 	slices.SortFunc(files, func(a, b hubFile) int { return strings.Compare(a.Name, b.Name) })
 	ending := regexp.MustCompile(`(?i)(^|[-./_])` + regexp.QuoteMeta(strings.ToValidUTF8(partCount.ReplaceAllString(cmp.Or(want, "Q4_K_M"), ""), "")) + `$`)
 	models := map[string][]hubFile{}
@@ -94,7 +94,7 @@ func pick(files []hubFile, want string) ([]hubFile, error) {
 		if stem == f.Name || strings.Contains(stem, "mmproj") {
 			continue
 		}
-		if stem+".gguf" == f.Name { // some have a model in parts and then whole
+		if stem+".gguf" == f.Name { // Some repositories have a model both split and as one file. The single file wins.
 			models[stem] = nil
 		}
 		if models[stem] = append(models[stem], f); !slices.Contains(all, stem) {
@@ -107,7 +107,7 @@ func pick(files []hubFile, want string) ([]hubFile, error) {
 		fit = all
 	}
 	if len(fit) != 1 {
-		return nil, fmt.Errorf("%w: name one of the repository's %d GGUF models after a colon: %.1000s", ErrNotFound, len(all), strings.Join(all, ", "))
+		return nil, fmt.Errorf("%w: add :QUANTISATION to choose one of the repository's %d GGUF models: %.1000s", ErrNotFound, len(all), strings.Join(all, ", "))
 	}
 	return models[fit[0]], nil
 }
@@ -118,7 +118,7 @@ func (h Hub) get(ctx context.Context, path string, from int64) (*http.Response, 
 		return nil, err
 	}
 	if h.Token != "" {
-		q.Header.Set("Authorization", "Bearer "+h.Token) // which is not passed on to another domain
+		q.Header.Set("Authorization", "Bearer "+h.Token) // net/http drops this header on a redirect to another domain.
 	}
 	if from > 0 {
 		q.Header.Set("Range", fmt.Sprintf("bytes=%d-", from))
@@ -131,11 +131,11 @@ func (h Hub) get(ctx context.Context, path string, from int64) (*http.Response, 
 	case http.StatusOK, http.StatusPartialContent:
 		return r, nil
 	case http.StatusUnauthorized, http.StatusForbidden:
-		err = fmt.Errorf("%w: check the name; for a gated model accept its terms and set HF_TOKEN", fs.ErrPermission)
+		err = fmt.Errorf("%w: check the name; for a gated model, accept its terms and set HF_TOKEN", fs.ErrPermission)
 	case http.StatusNotFound:
 		err = ErrNotFound
 	default:
-		err = fmt.Errorf("the hub answers %s", r.Status)
+		err = fmt.Errorf("the hub returned %s", r.Status)
 	}
 	return nil, errors.Join(err, r.Body.Close())
 }
@@ -151,7 +151,7 @@ func (h Hub) download(ctx context.Context, from, path string, want hubFile) erro
 	if err != nil {
 		return err
 	}
-	for before := int64(-1); ; { // for as long as each try brings something
+	for before := int64(-1); ; { // The download is retried as long as each attempt makes progress.
 		have, failed := f.Seek(0, io.SeekEnd)
 		if failed != nil || have >= want.LFS.Size {
 			err = failed
@@ -171,7 +171,7 @@ func (h Hub) download(ctx context.Context, from, path string, want hubFile) erro
 		return err
 	}
 	if got.Hash != want.LFS.SHA256 {
-		return errors.Join(errors.New("what came has another hash than the hub names, and was removed"), os.Remove(f.Name()))
+		return errors.Join(errors.New("checksum mismatch; the download was removed"), os.Remove(f.Name()))
 	}
 	return os.Rename(f.Name(), path)
 }
@@ -179,8 +179,8 @@ func (h Hub) download(ctx context.Context, from, path string, want hubFile) erro
 func (h Hub) resume(ctx context.Context, from string, f *os.File, have, size int64) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silent := time.AfterFunc(silence, func() { cancel(errors.New("the hub has fallen silent")) })
-	defer silent.Stop()
+	stalled := time.AfterFunc(stallTimeout, func() { cancel(errors.New("the download has stalled")) })
+	defer stalled.Stop()
 	r, err := h.get(ctx, from, have)
 	if err != nil {
 		return err
@@ -189,8 +189,8 @@ func (h Hub) resume(ctx context.Context, from string, f *os.File, have, size int
 	if r.StatusCode == http.StatusOK {
 		have = 0
 	}
-	return pour(ctx, io.NewOffsetWriter(f, have), io.LimitReader(r.Body, size-have), func(done int64) {
-		silent.Reset(silence)
+	return copyWithProgress(ctx, io.NewOffsetWriter(f, have), io.LimitReader(r.Body, size-have), func(done int64) {
+		stalled.Reset(stallTimeout)
 		h.Progress("fetch", have+done, size)
 	})
 }

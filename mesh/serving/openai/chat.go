@@ -48,7 +48,7 @@ func (a API) chat(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	tools, err := q.offer(model.HasTools(), &request)
+	tools, err := q.apply(model.HasTools(), &request)
 	if err != nil {
 		return err
 	}
@@ -57,15 +57,15 @@ func (a API) chat(w http.ResponseWriter, r *http.Request) error {
 	if q.Stream {
 		c.kind += ".chunk"
 	}
-	return a.answer(w, r, c, request)
+	return a.respond(w, r, c, request)
 }
 
 func (q *chatRequest) request() (r protocol.Request, err error) {
 	if len(q.Messages) == 0 {
-		return r, invalid("messages", "want at least one")
+		return r, invalid("messages", "at least one message is required")
 	}
 	for i := range q.Messages {
-		if err := q.Messages[i].simplify(); err != nil {
+		if err := q.Messages[i].normalize(); err != nil {
 			return r, err
 		}
 	}
@@ -78,19 +78,20 @@ func (q *chatRequest) request() (r protocol.Request, err error) {
 	case f.Type == "json_schema" && len(f.JSONSchema.Schema) > 0:
 		r.Schema = f.JSONSchema.Schema
 	case f.Type != "" && f.Type != "text":
-		return r, invalid("response_format", "want the type text, json_object, or json_schema with json_schema.schema")
+		return r, invalid("response_format", "the type must be text, json_object, or json_schema with json_schema.schema")
 	}
 	r.Messages, r.Time = encode(q.Messages), time.Now().Unix()
-	return r, within("top_logprobs", q.TopLogprobs, 0, 20)
+	return r, checkRange("top_logprobs", q.TopLogprobs, 0, 20)
 }
 
-// simplify makes a message what templates expect: its content one text, arguments an object.
-func (m *message) simplify() error {
+// normalize converts a message to the form that chat templates expect: content as one string, and tool arguments as
+// objects.
+func (m *message) normalize() error {
 	if m.Role == "developer" {
 		m.Role = "system"
 	}
 	if !slices.Contains([]string{"system", "user", "assistant", "tool"}, m.Role) {
-		return invalid("messages", "role %.40q: want system, developer, user, assistant or tool", m.Role)
+		return invalid("messages", "invalid role %.40q: use system, developer, user, assistant or tool", m.Role)
 	}
 	parts, many := m.Content.([]any)
 	if !many && m.Content != nil {
@@ -103,7 +104,7 @@ func (m *message) simplify() error {
 		}
 		text, ok := part.(string)
 		if !ok {
-			return invalid("messages", "content must be text: these models take no images, sound or files")
+			return invalid("messages", "content must be text; images, audio and files are not supported")
 		}
 		texts = append(texts, text)
 	}
@@ -115,7 +116,7 @@ func (m *message) simplify() error {
 	return nil
 }
 
-func (q *chatRequest) render(p part) object {
+func (q *chatRequest) render(p delta) object {
 	m, name := object{}, "delta"
 	if !q.Stream {
 		m["content"], m["refusal"], name = nil, nil, "message"
@@ -133,9 +134,9 @@ func (q *chatRequest) render(p part) object {
 	if q.Logprobs {
 		content := []object{}
 		for _, t := range p.tokens {
-			own, top := chatOdds(t.odds[0]), []object{}
-			for _, o := range t.odds[1:] {
-				top = append(top, chatOdds(o))
+			own, top := chatLogprob(t.logprobs[0]), []object{}
+			for _, o := range t.logprobs[1:] {
+				top = append(top, chatLogprob(o))
 			}
 			own["top_logprobs"], content = top, append(content, own)
 		}
@@ -144,7 +145,7 @@ func (q *chatRequest) render(p part) object {
 	return choice
 }
 
-func chatOdds(o protocol.Logprob) object {
+func chatLogprob(o protocol.Logprob) object {
 	numbers := make([]int, len(o.Text))
 	for i, b := range o.Text {
 		numbers[i] = int(b)
@@ -152,7 +153,7 @@ func chatOdds(o protocol.Logprob) object {
 	return object{"token": string(o.Text), "logprob": logprob(o), "bytes": numbers}
 }
 
-// logprob is a number that JSON has, also for what cannot be.
+// logprob clamps a log probability to [-9999, 0], because JSON cannot represent -Inf or NaN.
 func logprob(o protocol.Logprob) float32 {
 	if o.Logprob > -9999 {
 		return min(o.Logprob, 0)

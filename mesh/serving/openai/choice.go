@@ -7,8 +7,8 @@ import (
 	"idlemesh/gpu/model/protocol"
 )
 
-// A choice makes text of one answer's tokens. It holds back what may yet become a stop, a character
-// or a call of a tool.
+// A choice assembles the text of one completion from its tokens. It withholds text that may still become a stop
+// sequence, a multi-byte character or a tool call.
 type choice struct {
 	index int
 	stop  []string
@@ -16,21 +16,21 @@ type choice struct {
 
 	text       []byte
 	characters int
-	taken      int // bytes of text
+	emitted    int // bytes of text already emitted
 	begun      bool
-	tokens     []token // not yet taken, if they have odds
+	tokens     []token // tokens with logprobs that have not been emitted
 	finish     string
 
-	prompt, cached, written int
+	prompt, cached, generated int
 }
 
 type token struct {
-	at, character int // where it begins
-	odds          []protocol.Logprob
+	at, character int // start offset in bytes and in characters
+	logprobs      []protocol.Logprob
 }
 
-// A part is what a choice has gained.
-type part struct {
+// A delta is the output of a choice since the previous one.
+type delta struct {
 	index  int
 	first  bool
 	text   string
@@ -40,7 +40,7 @@ type part struct {
 }
 
 func (c *choice) add(ev protocol.Event) {
-	if c.written == 0 {
+	if c.generated == 0 {
 		c.prompt, c.cached = ev.Prompt, ev.Cached
 	}
 	switch ev.Kind {
@@ -63,7 +63,7 @@ func (c *choice) write(ev protocol.Event) {
 			c.characters++
 		}
 	}
-	c.text, c.written = append(c.text, ev.Text...), c.written+1
+	c.text, c.generated = append(c.text, ev.Text...), c.generated+1
 	end := len(c.text)
 	for _, stop := range c.stop {
 		from := max(0, before-len(stop))
@@ -74,27 +74,27 @@ func (c *choice) write(ev protocol.Event) {
 	c.text = c.text[:end]
 }
 
-func (c *choice) take() part {
-	p, end := part{index: c.index, first: !c.begun, finish: c.finish}, len(c.text)
+func (c *choice) flush() delta {
+	p, end := delta{index: c.index, first: !c.begun, finish: c.finish}, len(c.text)
 	if c.finish == "" {
-		end = c.settled()
+		end = c.safeLen()
 	} else if c.tools != nil {
 		at := c.tools.start(c.text)
 		if p.calls = c.tools.parse(c.text[at:]); p.calls != nil {
-			end, p.finish = max(at, c.taken), "tool_calls"
+			end, p.finish = max(at, c.emitted), "tool_calls"
 		}
 	}
 	n := 0
 	for n < len(c.tokens) && (c.tokens[n].at < end || c.finish == "length") {
 		n++
 	}
-	p.text, p.tokens = string(c.text[c.taken:end]), c.tokens[:n]
-	c.taken, c.tokens, c.begun = end, c.tokens[n:], true
+	p.text, p.tokens = string(c.text[c.emitted:end]), c.tokens[:n]
+	c.emitted, c.tokens, c.begun = end, c.tokens[n:], true
 	return p
 }
 
-// settled returns how much of the text stays text whatever follows.
-func (c *choice) settled() int {
+// safeLen returns the length of the text that can be emitted whatever tokens follow.
+func (c *choice) safeLen() int {
 	end := len(c.text)
 	for at := end - 1; at >= max(0, len(c.text)-utf8.UTFMax); at-- {
 		if !utf8.FullRune(c.text[at:]) {
@@ -102,16 +102,17 @@ func (c *choice) settled() int {
 		}
 	}
 	for _, stop := range c.stop {
-		end = min(end, begins(c.text, stop))
+		end = min(end, partialMatch(c.text, stop))
 	}
 	if c.tools != nil {
 		end = min(end, c.tools.start(c.text))
 	}
-	return max(end, c.taken)
+	return max(end, c.emitted)
 }
 
-// begins returns from where on text is the beginning of mark; at the latest, that is its end.
-func begins(text []byte, mark string) int {
+// partialMatch returns the start of the longest suffix of text that is a prefix of mark, or len(text) if there is
+// none.
+func partialMatch(text []byte, mark string) int {
 	n := min(len(text), len(mark))
 	for string(text[len(text)-n:]) != mark[:n] {
 		n--

@@ -8,7 +8,7 @@ import (
 	"idlemesh/gpu/model/protocol"
 )
 
-func TestChoiceIsTheSameHoweverItIsCut(t *testing.T) {
+func TestOutputIsIndependentOfTokenBoundaries(t *testing.T) {
 	const call, called = `{"name": "f", "arguments": {"s":"</tool_call>"}}`, `f"{\"s\":\"</tool_call>\"}"`
 	for written, want := range map[string][2]string{
 		"né 😀 EN END more": {"né 😀 EN "},
@@ -29,7 +29,7 @@ func TestChoiceIsTheSameHoweverItIsCut(t *testing.T) {
 					ev, pieces = protocol.Event{Kind: protocol.Wrote, Text: pieces[0]}, pieces[1:]
 				}
 				c.add(ev)
-				p := c.take()
+				p := c.flush()
 				if got[0] += p.text; !utf8.ValidString(p.text) {
 					t.Fatalf("%q: a character is cut: %q", written, p.text)
 				}

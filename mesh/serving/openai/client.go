@@ -15,10 +15,10 @@ import (
 	"idlemesh/mesh/serving/web"
 )
 
-// A Client asks a server at a base URL.
+// A Client calls an OpenAI-compatible server at a base URL.
 type Client struct{ URL, Key string }
 
-// An Answer is a whole one.
+// An Answer is a finished chat completion.
 type Answer struct {
 	Text        string `json:"text"`
 	Finish      string `json:"finish_reason"`
@@ -30,8 +30,9 @@ type Answer struct {
 	} `json:"usage"`
 }
 
-// Chat sends the fields of a request, and tells the answer's text as it comes. Refusals are *web.Error.
-func (c Client) Chat(ctx context.Context, fields map[string]any, tell func(string)) (Answer, error) {
+// Chat sends a streaming chat request with the given fields, and calls onText with each piece of the reply. API
+// errors have the type *web.Error.
+func (c Client) Chat(ctx context.Context, fields map[string]any, onText func(string)) (Answer, error) {
 	body := object{"stream": true, "stream_options": object{"include_usage": true}}
 	maps.Copy(body, fields)
 	b, err := json.Marshal(body)
@@ -48,14 +49,14 @@ func (c Client) Chat(ctx context.Context, fields map[string]any, tell func(strin
 		return Answer{}, err
 	}
 	defer r.Body.Close()
-	return readAnswer(r, tell)
+	return readAnswer(r, onText)
 }
 
-func readAnswer(r *http.Response, tell func(string)) (a Answer, err error) {
+func readAnswer(r *http.Response, onText func(string)) (a Answer, err error) {
 	for lines := bufio.NewScanner(r.Body); lines.Scan(); {
 		data := strings.TrimPrefix(lines.Text(), "data: ")
 		if data == "[DONE]" {
-			_, _ = io.CopyN(io.Discard, r.Body, 64) // so that the connection is used again
+			_, _ = io.CopyN(io.Discard, r.Body, 64) // Draining the body lets the connection be reused.
 			return a, nil
 		}
 		chunk := struct {
@@ -72,11 +73,11 @@ func readAnswer(r *http.Response, tell func(string)) (a Answer, err error) {
 		}
 		for _, c := range chunk.Choices {
 			a.Text, a.Finish = a.Text+c.Delta.Content, c.Finish
-			tell(c.Delta.Content)
+			onText(c.Delta.Content)
 		}
 	}
 	if r.StatusCode != http.StatusOK {
-		return a, fmt.Errorf("the server answers %s", r.Status)
+		return a, fmt.Errorf("the server returned %s", r.Status)
 	}
-	return a, errors.New("the answer broke off")
+	return a, errors.New("the response ended unexpectedly")
 }

@@ -13,55 +13,55 @@ import (
 	"idlemesh/mesh/serving/web"
 )
 
-// keepAlive is how often a stream shows proxies that it lives.
+// keepAlive is the interval between comment lines that keep proxies from closing an idle stream.
 const keepAlive = 20 * time.Second
 
-// A completion is the response to one request, whole or in chunks.
+// A completion is the response to one request, either streamed or sent whole.
 type completion struct {
 	options
 	id, kind string
 	tools    *tools
-	render   func(part) object
+	render   func(delta) object
 
 	w           http.ResponseWriter
-	events      *web.Events // once a chunk was sent; until then an error has its status
+	events      *web.Events // nil until the first chunk is sent; before that, an error can still set the HTTP status
 	created     int64
 	fingerprint string
 	choices     []choice
 	cost        apikey.Picocredits
 }
 
-func (a API) answer(w http.ResponseWriter, r *http.Request, c completion, prompts ...protocol.Request) error {
+func (a API) respond(w http.ResponseWriter, r *http.Request, c completion, prompts ...protocol.Request) error {
 	if err := c.check(len(prompts)); err != nil {
 		return err
 	}
-	order, err := a.ask(r, c.Model, c.requests(prompts))
+	group, err := a.submit(r, c.Model, c.requests(prompts))
 	if err != nil {
 		return err
 	}
-	defer order.Close()
+	defer group.Close()
 	c.w, c.created = w, time.Now().Unix()
 	for i := range c.N * len(prompts) {
 		c.choices = append(c.choices, choice{index: i, stop: c.Stop, tools: c.tools})
 	}
-	if err = c.follow(r.Context(), order); err == nil {
+	if err = c.consume(r.Context(), group); err == nil {
 		err = c.end()
 	}
 	if err != nil && c.events != nil {
-		_ = c.send(a.explain(r, err)) // to a client that may have left
+		_ = c.send(a.httpError(r, err)) // The client may have disconnected.
 		return nil
 	}
 	return err
 }
 
-// follow takes events until all choices have ended.
-func (c *completion) follow(ctx context.Context, order *replica.Order) error {
+// consume processes events until all choices have finished.
+func (c *completion) consume(ctx context.Context, group *replica.Order) error {
 	var idle <-chan time.Time
 	if c.Stream {
 		idle = time.Tick(keepAlive)
 	}
 	for left := len(c.choices); left > 0; {
-		events, err := order.Next(ctx, idle)
+		events, err := group.Next(ctx, idle)
 		if err == nil && events == nil {
 			err = c.stream().KeepAlive()
 		}
@@ -77,7 +77,7 @@ func (c *completion) follow(ctx context.Context, order *replica.Order) error {
 				return err
 			}
 			if ch.finish != "" {
-				order.Cancel(ev.Index)
+				group.Cancel(ev.Index)
 				left--
 			}
 		}
@@ -86,14 +86,14 @@ func (c *completion) follow(ctx context.Context, order *replica.Order) error {
 }
 
 func (c *completion) add(ch *choice, ev replica.Event) error {
-	if err := refusal(ev); err != nil {
+	if err := eventError(ev); err != nil {
 		return err
 	}
 	c.fingerprint = "fp_" + ev.Model.Hash[:12]
 	if ch.add(ev.Event); !c.Stream {
 		return nil
 	}
-	p := ch.take()
+	p := ch.flush()
 	if !p.first && p.text == "" && p.finish == "" && len(p.tokens) == 0 {
 		return nil
 	}
@@ -102,9 +102,9 @@ func (c *completion) add(ch *choice, ev replica.Event) error {
 
 func (c *completion) end() error {
 	if !c.Stream {
-		var parts []part
+		var parts []delta
 		for i := range c.choices {
-			parts = append(parts, c.choices[i].take())
+			parts = append(parts, c.choices[i].flush())
 		}
 		web.JSON(c.w, 200, c.body(true, parts...))
 		return nil
@@ -117,7 +117,7 @@ func (c *completion) end() error {
 	return c.events.Send("", "[DONE]")
 }
 
-func (c *completion) body(usage bool, parts ...part) object {
+func (c *completion) body(usage bool, parts ...delta) object {
 	choices := make([]object, len(parts))
 	for i, p := range parts {
 		choices[i] = c.render(p)
@@ -135,7 +135,7 @@ func (c *completion) body(usage bool, parts ...part) object {
 func (c *completion) usage() object {
 	var prompt, cached, written int
 	for i, ch := range c.choices {
-		if written += ch.written; i%c.N == 0 {
+		if written += ch.generated; i%c.N == 0 {
 			prompt, cached = prompt+ch.prompt, cached+ch.cached
 		}
 	}
@@ -152,7 +152,7 @@ func (c *completion) stream() *web.Events {
 
 func (c *completion) send(v any) error { return c.stream().Send("", string(encode(v))) }
 
-// encode is for values that came from JSON or were made for it.
+// encode marshals a value that is known to be valid JSON, and panics otherwise.
 func encode(v any) []byte {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)

@@ -30,19 +30,19 @@ func (a API) embed(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	order, err := a.ask(r, q.Model, requests)
+	group, err := a.submit(r, q.Model, requests)
 	if err != nil {
 		return err
 	}
-	defer order.Close()
+	defer group.Close()
 	data, tokens, cost := make([]object, len(requests)), 0, apikey.Picocredits(0)
 	for left := len(data); left > 0; {
-		events, err := order.Next(r.Context(), nil)
+		events, err := group.Next(r.Context(), nil)
 		if err != nil {
 			return err
 		}
 		for _, ev := range events {
-			if err := refusal(ev); err != nil {
+			if err := eventError(ev); err != nil {
 				return err
 			}
 			if cost += ev.Cost; ev.Kind == protocol.Read {
@@ -61,10 +61,10 @@ func (a API) embed(w http.ResponseWriter, r *http.Request) error {
 
 func (q embedRequest) requests() (all []protocol.Request, err error) {
 	if q.Format != "" && q.Format != "float" && q.Format != "base64" {
-		return nil, invalid("encoding_format", "want float or base64")
+		return nil, invalid("encoding_format", "must be float or base64")
 	}
 	if len(q.Input) == 0 || len(q.Input) > 2048 {
-		return nil, invalid("input", "want from 1 to 2048 texts")
+		return nil, invalid("input", "must have between 1 and 2048 texts")
 	}
 	for i, p := range q.Input {
 		if p.text == "" && len(p.tokens) == 0 {
@@ -75,10 +75,10 @@ func (q embedRequest) requests() (all []protocol.Request, err error) {
 	return all, nil
 }
 
-// embedding cuts v to size and gives it length 1.
+// embedding truncates v to the requested dimensions and normalizes it to unit length.
 func (q embedRequest) embedding(v []float32) (any, error) {
 	if q.Dimensions != nil {
-		if err := within("dimensions", *q.Dimensions, 1, len(v)); err != nil {
+		if err := checkRange("dimensions", *q.Dimensions, 1, len(v)); err != nil {
 			return nil, err
 		}
 		v = v[:*q.Dimensions]

@@ -1,7 +1,6 @@
-// Package openai answers the requests of OpenAI's clients from a pool of replicas, and shows a
-// playground that uses the same routes. openapi.yaml describes them.
+// Package openai implements the OpenAI-compatible HTTP API and its playground.
 //
-// An API is safe for concurrent use.
+// openapi.yaml describes the routes. An API is safe for concurrent use.
 package openai
 
 import (
@@ -29,11 +28,11 @@ var (
 	script []byte
 )
 
-// An API has all its fields set.
+// API serves the OpenAI-compatible routes from a pool of replicas. All fields are required.
 type API struct {
 	Pool  *replica.Pool
 	Meter *apikey.Meter
-	// Price estimates what a million tokens of a model cost, in credits.
+	// Price estimates the cost of a million tokens of a model, in credits.
 	Price func(replica.Status) float64
 	Log   *slog.Logger
 }
@@ -50,13 +49,13 @@ func (a API) routes() map[string]handler {
 	}
 }
 
-// Mount puts the API and the playground on a server.
+// Mount registers the API and the playground on a server.
 func (a API) Mount(s *web.Server) {
 	for pattern, h := range a.routes() {
-		s.Handle(pattern, web.Keyed, a.refusing(h))
+		s.Handle(pattern, web.Keyed, a.withErrors(h))
 	}
-	s.Handle("/", web.Public, a.refusing(func(_ http.ResponseWriter, r *http.Request) error {
-		return &web.Error{Status: 404, Code: "unknown_url", Message: fmt.Sprintf("there is no %.10s %.80s: a client's base URL ends in /v1, and /openapi.yaml lists the routes", r.Method, r.URL.Path)}
+	s.Handle("/", web.Public, a.withErrors(func(_ http.ResponseWriter, r *http.Request) error {
+		return &web.Error{Status: 404, Code: "unknown_url", Message: fmt.Sprintf("no route for %.10s %.80s; the base URL must end in /v1, and /openapi.yaml lists the routes", r.Method, r.URL.Path)}
 	}))
 	html := page
 	if s.NeedsKeys() {
@@ -67,13 +66,13 @@ func (a API) Mount(s *web.Server) {
 	s.Handle("GET /openapi.yaml", web.Public, web.File("application/yaml", description))
 }
 
-func (a API) refusing(h handler) http.HandlerFunc {
+func (a API) withErrors(h handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		err := h(w, r)
 		if err == nil {
 			return
 		}
-		e := a.explain(r, err)
+		e := a.httpError(r, err)
 		if errors.Is(err, apikey.ErrCap) {
 			w.Header().Set("X-Should-Retry", "false")
 		} else if e.Status == 429 || e.Status == 503 {
@@ -83,32 +82,34 @@ func (a API) refusing(h handler) http.HandlerFunc {
 	}
 }
 
-// explain is the one place where errors get their status.
-func (a API) explain(r *http.Request, err error) (e *web.Error) {
+// httpError maps every error to its HTTP status and message.
+func (a API) httpError(r *http.Request, err error) (e *web.Error) {
 	switch {
 	case errors.As(err, &e):
 		return e
 	case errors.Is(err, catalogue.ErrNotFound):
-		return &web.Error{Status: 404, Code: "model_not_found", Param: "model", Message: err.Error() + ": GET /v1/models lists those that you may use"}
+		return &web.Error{Status: 404, Code: "model_not_found", Param: "model", Message: err.Error() + "; GET /v1/models lists the available models"}
 	case errors.Is(err, replica.ErrTooLarge):
-		return &web.Error{Status: 400, Code: "context_length_exceeded", Message: fmt.Sprintf("a prompt has at most %d KiB: shorten it", replica.MaxRequest>>10)}
+		return &web.Error{Status: 400, Code: "context_length_exceeded", Message: fmt.Sprintf("the prompt exceeds %d KiB; shorten it", replica.MaxRequest>>10)}
 	case errors.Is(err, replica.ErrFull):
-		return &web.Error{Status: 429, Code: "rate_limit_exceeded", Message: "too many of your requests wait for this model: try again in a second"}
+		return &web.Error{Status: 429, Code: "rate_limit_exceeded", Message: "too many of your requests are queued for this model; try again in a second"}
 	case errors.Is(err, apikey.ErrCap):
-		return &web.Error{Status: 429, Code: "insufficient_quota", Message: err.Error() + ": ask for a new one"}
+		return &web.Error{Status: 429, Code: "insufficient_quota", Message: err.Error() + "; ask the server's operator for a new key"}
 	case context.Cause(r.Context()) == http.ErrServerClosed:
-		err = errors.New("the server stops: try again")
-	case r.Context().Err() != nil: // only metrics see it, where it must not look like our failure
-		return &web.Error{Status: 499, Message: "the client has left"}
-	case web.KeyOf(r).ID != "": // paths and balances are the owner's
-		a.Log.Warn("request has failed", "key", web.KeyOf(r).Name, "why", err)
-		err = errors.New("the model cannot be run now: the server's log says why")
+		err = errors.New("the server is shutting down; try again")
+	// The client never sees this status, and metrics must not count it as a server error.
+	case r.Context().Err() != nil:
+		return &web.Error{Status: 499, Message: "the client disconnected"}
+	// The error may reveal the operator's paths or balances, so API key holders get a generic message.
+	case web.KeyOf(r).ID != "":
+		a.Log.Warn("request failed", "key", web.KeyOf(r).Name, "why", err)
+		err = errors.New("the model is temporarily unavailable; see the server's log")
 	}
 	return &web.Error{Status: 503, Code: "model_unavailable", Message: err.Error()}
 }
 
-// refusal is the error that an event tells of, if any.
-func refusal(ev replica.Event) error {
+// eventError returns the error that an event reports, or nil.
+func eventError(ev replica.Event) error {
 	switch ev.Kind {
 	case protocol.Invalid:
 		return invalid("", "%s", ev.Text)
@@ -124,10 +125,10 @@ func invalid(param, format string, args ...any) error {
 
 func (a API) model(r *http.Request, name string) (*catalogue.Entry, error) {
 	if name == "" {
-		return nil, invalid("model", "want one of those that GET /v1/models lists")
+		return nil, invalid("model", "a model is required; GET /v1/models lists them")
 	}
 	if !web.KeyOf(r).Allows(name) {
-		return nil, &web.Error{Status: 403, Code: "model_not_allowed", Param: "model", Message: fmt.Sprintf("this API key may not use %.100q: GET /v1/models lists what it may", name)}
+		return nil, &web.Error{Status: 403, Code: "model_not_allowed", Param: "model", Message: fmt.Sprintf("this API key may not use %.100q; GET /v1/models lists the models that it may use", name)}
 	}
 	if e := a.Pool.Model(name); e != nil {
 		return e, nil
@@ -135,8 +136,8 @@ func (a API) model(r *http.Request, name string) (*catalogue.Entry, error) {
 	return nil, fmt.Errorf("%.100q: %w", name, catalogue.ErrNotFound)
 }
 
-// ask orders answers at the cost of the request's key.
-func (a API) ask(r *http.Request, model string, requests []protocol.Request) (*replica.Order, error) {
+// submit queues requests and charges them to the caller's API key.
+func (a API) submit(r *http.Request, model string, requests []protocol.Request) (*replica.Order, error) {
 	key := web.KeyOf(r)
 	charge := func(cost apikey.Picocredits) error { return a.Meter.Charge(key, cost) }
 	if err := charge(0); err != nil {

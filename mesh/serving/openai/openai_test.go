@@ -43,7 +43,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// A server has the model m, whose engine runs in this process, and cold, which never starts.
+// A server serves two models: "m", whose engine runs in this process, and "cold", which never starts.
 type server struct {
 	API
 	http    *web.Server
@@ -89,14 +89,14 @@ func newServer(t testing.TB) *server {
 	s.Mount(s.http)
 	s.schemas.AddResource("openapi.json", document())
 	var run sync.WaitGroup
-	ctx := t.Context() // a fuzz test refuses it once its target runs
+	ctx := t.Context() // A fuzz test forbids this call once its target is running.
 	run.Go(func() { s.Pool.Run(ctx) })
 	t.Cleanup(run.Wait)
-	s.Pool.Ask("cold", "", make([]protocol.Request, 64), nil) // fills its queue
+	s.Pool.Ask("cold", "", make([]protocol.Request, 64), nil) // These requests fill the queue of "cold".
 	return s
 }
 
-// at follows a path with spaces between its steps.
+// at looks up a space-separated path of keys and indices in a JSON value.
 func at(v any, path string) any {
 	for step := range strings.FieldsSeq(path) {
 		if list, ok := v.([]any); ok && int(step[0]-'0') < len(list) {
@@ -129,7 +129,7 @@ const chat, text, embed = "POST /v1/chat/completions", "POST /v1/completions", "
 var schemas = map[string][2]string{chat: {"ChatRequest", "Completion"}, text: {"TextRequest", "Completion"}, embed: {"EmbedRequest", "Embeddings"},
 	"GET /v1/models": {1: "Models"}, "GET /v1/models/m": {1: "Model"}}
 
-// send returns the response's body or chunks, which it has held to openapi.yaml.
+// send makes a request and returns the body or chunks of the response, validated against openapi.yaml.
 func (s *server) send(t *testing.T, route, key, body string) (w *httptest.ResponseRecorder, all []any) {
 	t.Helper()
 	method, path, _ := strings.Cut(route, " ")
@@ -144,7 +144,7 @@ func (s *server) send(t *testing.T, route, key, body string) (w *httptest.Respon
 	return w, all
 }
 
-// with is a request that will do for every route, and more fields.
+// with returns a request body that is valid for every route, with the given additional fields.
 func with(fields string) string {
 	return `{"model":"m","seed":1,"max_tokens":8,"prompt":"a","input":"a","messages":[{"role":"user","content":"a question of more than a page"}],` + fields + `}`
 }

@@ -2,12 +2,12 @@ openapi: 3.1.0
 info:
   title: meshctl serve
   version: "1"
-  description: The part of OpenAI's API that Idlemesh answers. Fields of a request that are not named here are passed over, and null is the default.
+  description: The subset of OpenAI's API that Idlemesh implements. Request fields that are not listed here are ignored, and null selects the default.
 security: [{key: []}, {}]
 paths:
   /v1/models:
     get:
-      summary: The models that the key may use
+      summary: List the models that the API key may use
       responses:
         "200": {description: By name, content: {application/json: {schema: {$ref: "#/components/schemas/Models"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -20,7 +20,7 @@ paths:
         default: {$ref: "#/components/responses/Error"}
   /v1/chat/completions:
     post:
-      summary: Answer a conversation
+      summary: Create a chat completion
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ChatRequest"}}}}
       responses:
         "200": {$ref: "#/components/responses/Completion"}
@@ -34,23 +34,23 @@ paths:
         default: {$ref: "#/components/responses/Error"}
   /v1/embeddings:
     post:
-      summary: The model's state at each text's last token, with length 1
+      summary: Create embeddings from the normalized hidden state of each text's last token
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/EmbedRequest"}}}}
       responses:
         "200": {description: In the order of the input, content: {application/json: {schema: {$ref: "#/components/schemas/Embeddings"}}}}
         default: {$ref: "#/components/responses/Error"}
 components:
   securitySchemes:
-    key: {type: http, scheme: bearer, description: Of meshctl key api new. Loopback needs none.}
+    key: {type: http, scheme: bearer, description: A key from meshctl key api new. Not required on loopback.}
   responses:
     Completion:
-      description: Whole, or with stream as events whose last is [DONE] or an Error
+      description: The whole completion or, with stream, server-sent events that end with [DONE] or an Error
       content:
         application/json: {schema: {$ref: "#/components/schemas/Completion"}}
         text/event-stream: {schema: {$ref: "#/components/schemas/Completion"}}
     Error:
       description: 400, 401, 403, 404, 413, 429, 500 or 503
-      headers: {Retry-After: {description: Seconds until it is worth trying again, schema: {type: integer}}}
+      headers: {Retry-After: {description: Seconds to wait before retrying, schema: {type: integer}}}
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
   schemas:
     Options:
@@ -58,7 +58,7 @@ components:
       required: [model]
       properties:
         model: {type: string}
-        max_tokens: {type: integer, minimum: 1, description: By default 16 for a text and the rest of the context for a chat}
+        max_tokens: {type: integer, minimum: 1, description: Defaults to 16 for text completions and to the remaining context for chat}
         "n": {type: integer, minimum: 1, maximum: 16, default: 1}
         seed: {type: integer}
         temperature: {type: number, minimum: 0, maximum: 2, default: 1}
@@ -72,8 +72,8 @@ components:
         stream_options:
           type: object
           properties:
-            include_usage: {type: boolean, description: A last chunk has the usage}
-            continuous_usage_stats: {type: boolean, description: Every chunk has the usage so far}
+            include_usage: {type: boolean, description: Send a final chunk with the usage}
+            continuous_usage_stats: {type: boolean, description: Include the usage so far in every chunk}
     ChatRequest:
       $ref: "#/components/schemas/Options"
       required: [messages]
@@ -102,7 +102,7 @@ components:
       properties:
         prompt: {$ref: "#/components/schemas/Texts"}
         logprobs: {type: integer, minimum: 0, maximum: 20}
-        echo: {type: boolean, description: For text without logprobs}
+        echo: {type: boolean, description: Supported only for text prompts without logprobs}
         suffix: {const: ""}
         best_of: {type: integer, description: At most n}
     EmbedRequest:
@@ -113,7 +113,7 @@ components:
         encoding_format: {enum: [float, base64]}
         dimensions: {type: integer, minimum: 1}
     Texts:
-      description: A text, the model's tokens of one, or a list of either
+      description: A string, a list of token IDs, or a list of either
       type: [string, array]
       items: {type: [string, integer, array], items: {type: integer}}
     ToolCalls:
@@ -165,7 +165,7 @@ components:
         object: {enum: [chat.completion, chat.completion.chunk, text_completion]}
         created: {type: integer}
         model: {type: string}
-        system_fingerprint: {type: string, description: fp_ and the start of the hash of the version that answered}
+        system_fingerprint: {type: string, description: fp_ followed by a prefix of the model file's hash}
         choices: {type: array, items: {$ref: "#/components/schemas/Choice"}}
         usage: {$ref: "#/components/schemas/Usage"}
     Embeddings:
@@ -206,7 +206,7 @@ components:
         licence: {type: string}
         context_length: {type: integer}
         replicas: {type: integer}
-        credits_per_million_tokens: {type: number, description: An estimate for a short answer that has a replica to itself}
+        credits_per_million_tokens: {type: number, description: Estimated price for a short request that is not batched with others}
     Error:
       required: [error]
       properties:

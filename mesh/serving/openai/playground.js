@@ -5,23 +5,23 @@ const number = new Intl.NumberFormat('en', { maximumSignificantDigits: 3 }).form
 const credits = n => n < 0.001 ? `${number(n * 1e6)} µcr` : `${number(n)} cr`;
 const time = ms => ms < 1000 ? `${number(ms)} ms` : `${number(ms / 1000)} s`;
 let models = [];
-let running; // the AbortController of the answers under way
+let running; // AbortController of the requests in progress
 
 async function call(path, options) {
   const headers = { 'Content-Type': 'application/json' };
   if (keyed) headers.Authorization = `Bearer ${$('#key').value.trim()}`;
   const response = await fetch(base + path, { headers, ...options }).catch(() => {
-    throw new Error('The server does not answer: is meshctl serve running?');
+    throw new Error('The server is not responding. Is meshctl serve running?');
   });
   if (response.ok) return response;
-  throw new Error(await response.json().then(body => body.error.message, () => `The server answers ${response.status}.`));
+  throw new Error(await response.json().then(body => body.error.message, () => `The server returned ${response.status}.`));
 }
 
 async function* chunks(response) {
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   for (let rest = ''; ;) {
     const { value, done } = await reader.read();
-    if (done) throw new Error('The answer broke off.');
+    if (done) throw new Error('The response ended unexpectedly.');
     const lines = (rest + value).split('\n');
     rest = lines.pop();
     for (const line of lines.filter(line => line.startsWith('data: '))) {
@@ -33,7 +33,7 @@ async function* chunks(response) {
   }
 }
 
-// Snippets name the key by a variable, so that they can be passed on.
+// Snippets refer to the key through a variable, so that they are safe to share.
 const quote = text => `'${text.replaceAll("'", `'\\''`)}'`;
 const snippets = {
   curl: body => [`curl ${quote(`${base}/chat/completions`)}`, ...keyed ? ['-H "Authorization: Bearer $IDLEMESH_API_KEY"'] : [],
@@ -81,7 +81,7 @@ class Pane {
 
   describe() {
     const m = this.model;
-    this.show('.about', m ? [m.family, m.quantisation, `context ${m.context_length}`, m.licence, m.replicas ? 'warm' : 'loads when asked'].filter(Boolean).join(' · ') : '');
+    this.show('.about', m ? [m.family, m.quantisation, `context ${m.context_length}`, m.licence, m.replicas ? 'warm' : 'loads on first request'].filter(Boolean).join(' · ') : '');
   }
 
   body(messages) {
@@ -95,7 +95,7 @@ class Pane {
     return p;
   }
 
-  // ask resolves to whether there was an answer.
+  // ask resolves to whether the model replied.
   async ask(content, signal) {
     const question = { role: 'user', content };
     this.say('user', content);
@@ -124,7 +124,7 @@ class Pane {
         Object.assign(p, { className: 'assistant', textContent: '' });
         this.show('.first', time(first - began));
       }
-      if (!frame) { // measuring lays the page out, which once a frame is enough for
+      if (!frame) { // Measuring forces a layout, so it runs once per frame.
         const atEnd = this.chat.scrollHeight - this.chat.scrollTop - this.chat.clientHeight < 40;
         frame = requestAnimationFrame(() => {
           if (atEnd) this.chat.scrollTop = this.chat.scrollHeight;
@@ -139,7 +139,7 @@ class Pane {
     }
   }
 
-  // copy takes the message that is being typed, or else the last one.
+  // copy uses the message being typed, or else the last one sent.
   async copy(kind) {
     const draft = $('#message').value, pre = $('pre', this.root);
     const messages = draft || !this.messages.length ? [...this.messages, { role: 'user', content: draft || 'Hello' }] : this.messages.slice(0, -1);
@@ -147,7 +147,7 @@ class Pane {
     try {
       await navigator.clipboard.writeText(pre.textContent);
       this.show('.copied', 'Copied.');
-    } catch { // pages without HTTPS have no clipboard
+    } catch { // The clipboard is unavailable without HTTPS.
       getSelection().selectAllChildren(pre);
       this.show('.copied', 'Selected for you to copy.');
     }

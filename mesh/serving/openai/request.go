@@ -22,32 +22,32 @@ const (
 	maxChoices = 16
 )
 
-// read decodes a body. Fields that it does not know are passed over, as clients keep gaining some.
+// read decodes a JSON request body. It ignores unknown fields, because clients add new ones regularly.
 func read(w http.ResponseWriter, r *http.Request, v any) error {
 	c := http.NewResponseController(w)
-	_ = c.SetReadDeadline(time.Now().Add(time.Minute)) // recorders have none
+	_ = c.SetReadDeadline(time.Now().Add(time.Minute)) // httptest recorders do not support deadlines.
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
 	if errors.As(err, new(*http.MaxBytesError)) {
-		return &web.Error{Status: 413, Code: "request_too_large", Message: "a request has at most 4 MiB: send it in parts"}
+		return &web.Error{Status: 413, Code: "request_too_large", Message: "the request exceeds 4 MiB; split it into smaller requests"}
 	} else if err != nil {
 		return invalid("", "the body cannot be read: %v", err)
 	}
 	_ = c.SetReadDeadline(time.Time{})
 	if !utf8.Valid(b) {
-		return invalid("", "the body is not in UTF-8")
+		return invalid("", "the body is not valid UTF-8")
 	}
 	err = json.Unmarshal(bytes.TrimPrefix(b, []byte("\ufeff")), v)
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && wrong.Field != "" {
-		return invalid(wrong.Field[strings.LastIndex(wrong.Field, ".")+1:], "cannot be a JSON %.40s: see /openapi.yaml", wrong.Value)
+		return invalid(wrong.Field[strings.LastIndex(wrong.Field, ".")+1:], "must not be a JSON %.40s; see /openapi.yaml", wrong.Value)
 	} else if ok {
-		return invalid("", "the body is a JSON %.40s: want an object", wrong.Value)
+		return invalid("", "the body is a JSON %.40s, but must be an object", wrong.Value)
 	} else if err != nil {
 		return invalid("", "the body is not JSON: %v", err)
 	}
 	return nil
 }
 
-// oneOrMany reads a value as a list of one.
+// oneOrMany decodes either a list or a single value.
 type oneOrMany[T any] []T
 
 func (l *oneOrMany[T]) UnmarshalJSON(b []byte) error {
@@ -59,7 +59,7 @@ func (l *oneOrMany[T]) UnmarshalJSON(b []byte) error {
 	return json.Unmarshal(b, (*[]T)(l))
 }
 
-// A prompt is text or tokens.
+// A prompt is either text or a list of token IDs.
 type prompt struct {
 	text   string
 	tokens []int32
@@ -72,7 +72,7 @@ func (p *prompt) UnmarshalJSON(b []byte) error {
 	return json.Unmarshal(b, &p.text)
 }
 
-// options are those of both kinds of completion.
+// options holds the fields that chat and text completions share.
 type options struct {
 	Model         string            `json:"model"`
 	MaxTokens     *int              `json:"max_tokens"`
@@ -94,29 +94,29 @@ type options struct {
 
 func defaults() options { return options{N: 1, Seed: rand.Int64(), Temperature: 1, TopP: 1} }
 
-func within[T int | float32](param string, v, least, most T) error {
-	if v < least || v > most {
-		return invalid(param, "want from %v to %v, not %v", least, most, v)
+func checkRange[T int | float32](param string, v, lo, hi T) error {
+	if v < lo || v > hi {
+		return invalid(param, "must be between %v and %v, not %v", lo, hi, v)
 	}
 	return nil
 }
 
 func (o options) check(prompts int) error {
-	err := cmp.Or(within("n", o.N, 1, maxChoices/prompts), within("temperature", o.Temperature, 0, 2), within("top_p", o.TopP, 0, 1),
-		within("top_k", o.TopK, -1, 1<<20), within("presence_penalty", o.Presence, -2, 2), within("frequency_penalty", o.Frequency, -2, 2))
+	err := cmp.Or(checkRange("n", o.N, 1, maxChoices/prompts), checkRange("temperature", o.Temperature, 0, 2), checkRange("top_p", o.TopP, 0, 1),
+		checkRange("top_k", o.TopK, -1, 1<<20), checkRange("presence_penalty", o.Presence, -2, 2), checkRange("frequency_penalty", o.Frequency, -2, 2))
 	for _, v := range o.Bias {
-		err = cmp.Or(err, within("logit_bias", v, -100, 100))
+		err = cmp.Or(err, checkRange("logit_bias", v, -100, 100))
 	}
 	if o.MaxTokens != nil && *o.MaxTokens < 1 {
-		return invalid("max_tokens", "want at least 1")
+		return invalid("max_tokens", "must be at least 1")
 	}
 	if len(o.Stop) > 16 || slices.ContainsFunc(o.Stop, func(s string) bool { return len(s) > 256 }) {
-		return invalid("stop", "want at most 16 texts of at most 256 bytes")
+		return invalid("stop", "must have at most 16 strings of at most 256 bytes each")
 	}
 	return err
 }
 
-// requests returns N for each prompt.
+// requests returns N requests for each prompt, with distinct seeds.
 func (o options) requests(prompts []protocol.Request) (all []protocol.Request) {
 	for _, r := range prompts {
 		if o.MaxTokens != nil {

@@ -29,58 +29,59 @@ type function struct {
 	Parameters json.RawMessage `json:"parameters,omitempty"`
 }
 
-// tools are those that an answer may call.
+// tools lists the functions that a completion may call.
 type tools struct {
 	names    []string
 	parallel bool
 }
 
-// callMarks come before the JSON of a call: of Qwen and Hermes, of Mistral, of Llama 3. The last may
-// also begin its answer with the JSON, as every model does that is made to call.
+// callMarks are the markers before a tool call in the formats of Qwen and Hermes, Mistral, and Llama 3. Llama 3, and
+// any model under a required tool_choice, may also start directly with the JSON.
 var callMarks = []string{"<tool_call>", "[TOOL_CALLS]", "<|python_tag|>"}
 
 const callEnd = "</tool_call>"
 
-// offer puts the tools into r, if tools are known to the model, and holds it to a call where one is required.
-func (o toolOptions) offer(known bool, r *protocol.Request) (*tools, error) {
+// apply adds the tools to r, and constrains the output to a call if tool_choice requires one. supported says whether
+// the model's template handles tools.
+func (o toolOptions) apply(supported bool, r *protocol.Request) (*tools, error) {
 	named, _ := o.ToolChoice.(object)
 	wanted, _ := named["function"].(object)
-	free := o.ToolChoice == nil || o.ToolChoice == "auto"
+	auto := o.ToolChoice == nil || o.ToolChoice == "auto"
 	switch {
-	case o.ToolChoice == "none", free && len(o.Tools) == 0:
+	case o.ToolChoice == "none", auto && len(o.Tools) == 0:
 		return nil, nil
-	case !known:
-		return nil, invalid("tools", "this model's chat template has none: take another model, or use response_format")
+	case !supported:
+		return nil, invalid("tools", "this model's chat template does not support tools; use another model, or response_format")
 	}
 	t := &tools{parallel: o.Parallel}
 	var schemas []json.RawMessage
 	for i, raw := range o.Tools {
 		var tool struct{ Function function }
 		if json.Unmarshal(raw, &tool) != nil || tool.Function.Name == "" {
-			return nil, invalid("tools", "tool %d: want a function with a name", i)
+			return nil, invalid("tools", "tool %d must be a function with a name", i)
 		}
-		if f := tool.Function; free || o.ToolChoice == "required" || wanted["name"] == f.Name {
+		if f := tool.Function; auto || o.ToolChoice == "required" || wanted["name"] == f.Name {
 			t.names, schemas = append(t.names, f.Name), append(schemas, f.schema())
 		}
 	}
 	if len(schemas) == 0 {
-		return nil, invalid("tool_choice", "want none, auto, required, or a function that is among the tools")
+		return nil, invalid("tool_choice", "must be none, auto, required, or one of the functions in tools")
 	}
-	if free && r.Schema != nil {
+	if auto && r.Schema != nil {
 		schemas = append(schemas, nested(r.Schema))
 	}
-	if r.Tools = encode(o.Tools); !free || r.Schema != nil {
+	if r.Tools = encode(o.Tools); !auto || r.Schema != nil {
 		r.Schema = encode(object{"anyOf": schemas})
 	}
 	return t, nil
 }
 
-// schema is that of a call of f.
+// schema returns the JSON Schema of a call of f.
 func (f function) schema() json.RawMessage {
 	return fmt.Appendf(nil, `{"properties":{"name":{"const":%s},"arguments":%s},"required":["name","arguments"]}`, encode(f.Name), nested(f.Parameters))
 }
 
-// nested lets the references of an object's schema hold inside another.
+// nested gives an object schema an $id, so that its references still resolve inside another schema.
 func nested(schema json.RawMessage) json.RawMessage {
 	var keywords map[string]json.RawMessage
 	if json.Unmarshal(schema, &keywords) != nil || len(keywords) == 0 {
@@ -90,7 +91,7 @@ func nested(schema json.RawMessage) json.RawMessage {
 	return encode(keywords)
 }
 
-// start returns from where on text is, or may become, calls.
+// start returns the offset from which text is a tool call or could become one.
 func (t *tools) start(text []byte) int {
 	if rest := bytes.TrimSpace(text); len(rest) == 0 || rest[0] == '{' {
 		return 0
@@ -100,12 +101,12 @@ func (t *tools) start(text []byte) int {
 		if i := bytes.Index(text, []byte(mark)); i >= 0 {
 			at = min(at, i)
 		}
-		at = min(at, begins(text, mark))
+		at = min(at, partialMatch(text, mark))
 	}
 	return at
 }
 
-// parse returns the calls that text is, or nil if it is anything else.
+// parse returns the tool calls in text, or nil if text contains anything else.
 func (t *tools) parse(text []byte) (calls []toolCall) {
 	for {
 		for _, mark := range append([]string{callEnd, ";"}, callMarks...) {
@@ -125,14 +126,14 @@ func (t *tools) parse(text []byte) (calls []toolCall) {
 			if !slices.Contains(t.names, f.Name) || f.Arguments == nil {
 				return nil
 			}
-			if t.parallel || calls == nil { // Mistral's template wants ids of nine characters
+			if t.parallel || calls == nil { // Mistral's template requires IDs of nine characters.
 				calls = append(calls, toolCall{len(calls), rand.Text()[:9], "function", function{Name: f.Name, Arguments: encode(string(unquoted(f.Arguments)))}})
 			}
 		}
 	}
 }
 
-// next reads the JSON of calls, or NAME[ARGS] and that of arguments, as newer Mistral models write.
+// next parses one or more calls as JSON, or in the NAME[ARGS]{…} format of newer Mistral models.
 func (t *tools) next(text []byte) (called oneOrMany[function], rest []byte) {
 	into := any(&called)
 	if name, after, ok := bytes.Cut(text, []byte("[ARGS]")); ok && slices.Contains(t.names, string(name)) {
@@ -146,7 +147,7 @@ func (t *tools) next(text []byte) (called oneOrMany[function], rest []byte) {
 	return called, text[d.InputOffset():]
 }
 
-// unquoted returns the JSON inside a string, or else v.
+// unquoted returns the JSON contained in the string v, or v itself if it is not such a string.
 func unquoted(v json.RawMessage) json.RawMessage {
 	var s string
 	if json.Unmarshal(v, &s) == nil && json.Valid([]byte(s)) {

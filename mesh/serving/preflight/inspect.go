@@ -13,31 +13,31 @@ import (
 	"idlemesh/mesh/client"
 )
 
-// Facts are what a GGUF file says of itself, and what serving it takes.
+// Facts hold the metadata of a GGUF model and the resources needed to serve it.
 type Facts struct {
 	Family       string `json:"family"`
-	Quantisation string `json:"quantisation"` // the type that most weights have
+	Quantisation string `json:"quantisation"` // tensor type of the most weights
 	Licence      string `json:"licence"`
 	Template     string `json:"template"`
 	Weights      uint64 `json:"weights"`
-	Memory       uint64 `json:"memory"` // bytes of the device
+	Memory       uint64 `json:"memory"` // device memory in bytes
 	Batch        int    `json:"batch"`
 	Context      int    `json:"context"`
 	Cache        int    `json:"cache"`
 }
 
-// HasTools reports whether the template tells the model of tools.
+// HasTools reports whether the chat template mentions tools.
 func (f Facts) HasTools() bool { return strings.Contains(f.Template, "tools") }
 
-// Inspect loads a file as the module chat will, and returns the paths of its parts too.
-func Inspect(path string, room llm.BatchLimits) (facts Facts, paths []string, err error) {
+// Inspect loads a model as the chat module would, and returns its facts and the paths of all its parts.
+func Inspect(path string, limits llm.BatchLimits) (facts Facts, paths []string, err error) {
 	in := inputs{Request: &client.Request{Inputs: []client.Input{{Name: input, Open: func() (io.ReadCloser, error) { return os.Open(path) }}}}}
 	defer in.close()
 	if _, err := in.open(input); err != nil {
 		return facts, nil, err
 	}
-	var dev counter
-	b, err := llm.OpenBatch(&dev, input, in.part, room)
+	var dev countingDevice
+	b, err := llm.OpenBatch(&dev, input, in.part, limits)
 	if err != nil {
 		return facts, nil, err
 	}

@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// near is how much round trips may differ and count as the same.
-const near = 10 * time.Millisecond
+// rttTolerance is the difference in round-trip time below which replicas count as equally near.
+const rttTolerance = 10 * time.Millisecond
 
-// assignLocked gives places to waiting streams, first to those of the owner who has the fewest. Where
-// there is none, an owner with two more gives one up.
+// assignLocked assigns waiting streams to replicas with max-min fairness: the owner with the fewest running streams
+// goes first. If no slot is free, an owner with at least two more streams is preempted.
 func (s *service) assignLocked() {
 	if len(s.waiting) == 0 {
 		return
@@ -18,14 +18,14 @@ func (s *service) assignLocked() {
 	held := map[string]int{}
 	for _, r := range s.replicas {
 		for _, st := range r.streams {
-			held[st.order.owner]++
+			held[st.group.owner]++
 		}
 	}
 	for {
 		var next, evicted *stream
 		var to *replica
 		for _, st := range s.waiting {
-			if next == nil || held[st.order.owner] < held[next.order.owner] {
+			if next == nil || held[st.group.owner] < held[next.group.owner] {
 				if r, out := s.placeFor(st, held); r != nil {
 					next, to, evicted = st, r, out
 				}
@@ -35,27 +35,28 @@ func (s *service) assignLocked() {
 			return
 		}
 		if evicted != nil {
-			held[evicted.order.owner]--
+			held[evicted.group.owner]--
 			evicted.requeueLocked()
 		}
-		held[next.order.owner]++
-		s.pool.placings++
-		next.ID, next.replica, to.streams = s.pool.placings, to, append(to.streams, next)
-		if all := next.order.streams; len(all) > 1 && next.version == nil { // embeddings of two versions cannot be compared
+		held[next.group.owner]++
+		s.pool.lastStreamID++
+		next.ID, next.replica, to.streams = s.pool.lastStreamID, to, append(to.streams, next)
+		// All requests of a group use one model version, because embeddings of different versions are not comparable.
+		if all := next.group.streams; len(all) > 1 && next.version == nil {
 			for _, st := range all {
 				st.version = to.model
 			}
 		}
-		s.takeTurn(next)
+		s.dequeue(next)
 		signal(to.wake)
 	}
 }
 
-// takeTurn takes a stream from the queue, and puts its owner's others behind everybody else's.
-func (s *service) takeTurn(next *stream) {
+// dequeue removes a stream from the queue, and moves the other streams of its owner to the back.
+func (s *service) dequeue(next *stream) {
 	var own, others []*stream
 	for _, st := range s.waiting {
-		if st.order.owner != next.order.owner {
+		if st.group.owner != next.group.owner {
 			others = append(others, st)
 		} else if st != next {
 			own = append(own, st)
@@ -64,20 +65,20 @@ func (s *service) takeTurn(next *stream) {
 	s.waiting = append(others, own...)
 }
 
-// placeFor returns the nearest replica with room, of equally near ones the emptiest; or else one and
-// the stream that must leave it.
+// placeFor returns the nearest replica with a free slot, preferring the least loaded. If there is none, it may return
+// a replica and the stream to evict from it.
 func (s *service) placeFor(st *stream, held map[string]int) (best *replica, evicted *stream) {
-	most := held[st.order.owner] + 1
+	most := held[st.group.owner] + 1
 	for _, r := range s.replicas {
-		if !r.takes(st) {
+		if !r.accepts(st) {
 			continue
 		}
-		if len(r.streams) < r.model.Batch && (best == nil || cmp.Or(int((r.job.RoundTrip-best.job.RoundTrip)/near), len(r.streams)-len(best.streams)) < 0) {
+		if len(r.streams) < r.model.Batch && (best == nil || cmp.Or(int((r.job.RoundTrip-best.job.RoundTrip)/rttTolerance), len(r.streams)-len(best.streams)) < 0) {
 			best = r
 		}
 		for _, other := range slices.Backward(r.streams) {
-			if held[other.order.owner] > most {
-				evicted, most = other, held[other.order.owner]
+			if held[other.group.owner] > most {
+				evicted, most = other, held[other.group.owner]
 			}
 		}
 	}
@@ -87,9 +88,9 @@ func (s *service) placeFor(st *stream, held map[string]int) (best *replica, evic
 	return best, nil
 }
 
-// takes reports whether a stream may come here. One that has begun stays with its version, even
-// on a replica that is on its way out.
-func (r *replica) takes(st *stream) bool {
+// accepts reports whether the replica may run a stream. A stream that has produced tokens needs the same model
+// version, and may use a draining replica for it.
+func (r *replica) accepts(st *stream) bool {
 	if st.version != nil {
 		return r.healthy() && r.model.Same(st.version)
 	}

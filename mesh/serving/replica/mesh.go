@@ -21,44 +21,44 @@ import (
 )
 
 const (
-	// lifetime ends a replica that nobody stops.
+	// lifetime is the timeout of a replica's job, which ends a replica that was never cancelled.
 	lifetime = time.Hour
-	// leaseWait is how long a node that seemed free may take to be leased.
+	// leaseWait is how long to wait for a lease on a node that appeared to be free.
 	leaseWait   = 10 * time.Second
 	serverLabel = "serve"
 )
 
-// A Mesh runs replicas as jobs.
+// A Mesh launches replicas as service jobs.
 type Mesh struct {
 	Client *client.Client
-	// Terms are what every replica's job starts from: the module, its price and where it may run.
+	// Terms is the template for each replica's job: the module, price and placement constraints.
 	Terms client.Request
-	// Server tells this server's jobs from the account's others, also after a restart.
+	// Server is a label that identifies this server's jobs among the account's others, across restarts.
 	Server string
 	Log    *slog.Logger
 }
 
-// Sweep cancels the replicas that an earlier run has left.
+// Sweep cancels the replicas that an earlier run of this server left behind.
 func (m Mesh) Sweep(ctx context.Context) error {
 	for job, err := range m.Client.Jobs(ctx, wire.JobsRequest{Labels: map[string]string{serverLabel: m.Server}}) {
 		if err != nil {
 			return err
 		}
 		if job.Ended == 0 {
-			m.Log.Info("cancels a replica of the last run", "job", job.Job.JobID())
+			m.Log.Info("cancelling a replica left by the previous run", "job", job.Job.JobID())
 			m.stop(ctx, job.Job)
 		}
 	}
 	return nil
 }
 
-// Launch is a Launcher. A job that has failed names its node, if it had one.
+// Launch implements Launcher. On failure, the returned Job still names the node, if there was one.
 func (m Mesh) Launch(ctx context.Context, model *catalogue.Entry, avoid []record.NodeID) (Job, error) {
 	r, err := m.request(ctx, model, avoid)
 	if err != nil {
 		return Job{}, err
 	}
-	m.Log.Info("replica starts", "model", model.Name)
+	m.Log.Info("starting replica", "model", model.Name)
 	signed, err := m.Client.Prepare(ctx, r)
 	if err != nil {
 		return Job{}, err
@@ -70,8 +70,9 @@ func (m Mesh) Launch(ctx context.Context, model *catalogue.Entry, avoid []record
 		Stop: func() { m.stop(ctx, ref) }}
 	err = client.Retry(ctx, func() error { _, err := m.Client.Send(ctx, signed); return err })
 	if err == nil {
-		// Time to fetch the model at a megabyte a second: a node that never answers holds up every request.
-		loading, cancel := context.WithTimeoutCause(ctx, 5*time.Minute+time.Duration(model.Memory>>20)*time.Second, errors.New("its node has not loaded it in time"))
+		// The deadline allows 1 MB/s for fetching the model. Without one, an unresponsive node would block every
+		// request.
+		loading, cancel := context.WithTimeoutCause(ctx, 5*time.Minute+time.Duration(model.Memory>>20)*time.Second, errors.New("the node did not load the model in time"))
 		defer cancel()
 		err = m.load(loading, ref, &job)
 	}
@@ -85,17 +86,17 @@ func (m Mesh) request(ctx context.Context, model *catalogue.Entry, avoid []recor
 	r, p := m.Terms, m.Client.Mesh().Value.Params
 	r.Name, r.Service, r.Labels = model.Name, true, map[string]string{catalogue.Label: model.Hash, serverLabel: m.Server}
 	r.MaxPrice = cmp.Or(r.MaxPrice, record.Credit/2)
-	r.MaxTotal = cmp.Or(r.MaxTotal, min(r.MaxPrice, p.Reserve)) // before place lowers the price
+	r.MaxTotal = cmp.Or(r.MaxTotal, min(r.MaxPrice, p.Reserve)) // The budget is set before place lowers MaxPrice.
 	r.Retries, r.Preemptions, r.Needs.VRAM, r.Limits.Wall = 0, 1, model.Memory, uint64(lifetime.Milliseconds())
 	r.Args = strings.Fields(fmt.Sprintf("-batch %d -context %d -cache %d -flops %d -bandwidth %d -fuel %d", model.Batch, model.Context, model.Cache, p.FLOPS, p.Bandwidth, p.GuestDiv))
 	var mu sync.Mutex
-	told := time.Now()
+	lastLog := time.Now()
 	r.Progress = func(what string, done, total int64) {
 		mu.Lock()
 		defer mu.Unlock()
-		if time.Since(told) > 2*time.Second {
-			told = time.Now()
-			m.Log.Info("replica starts", "model", model.Name, what, fmt.Sprint(100*done/max(total, 1), "%"))
+		if time.Since(lastLog) > 2*time.Second {
+			lastLog = time.Now()
+			m.Log.Info("starting replica", "model", model.Name, what, fmt.Sprint(100*done/max(total, 1), "%"))
 		}
 	}
 	if err = m.place(ctx, &r, avoid); err == nil {
@@ -104,7 +105,8 @@ func (m Mesh) request(ctx context.Context, model *catalogue.Entry, avoid []recor
 	return r, err
 }
 
-// place leaves the choice to the auction, unless there are nodes to avoid: then it names the best of the others.
+// place checks that some node can run r. If there are nodes to avoid, it pins r to the best of the others; otherwise
+// the auction chooses.
 func (m Mesh) place(ctx context.Context, r *client.Request, avoid []record.NodeID) error {
 	offers, err := m.Client.Offers(ctx, *r)
 	if err != nil {
@@ -114,21 +116,21 @@ func (m Mesh) place(ctx context.Context, r *client.Request, avoid []record.NodeI
 	offers = slices.DeleteFunc(offers, func(o wire.NodeOffer) bool { return slices.Contains(avoid, o.Node) })
 	switch {
 	case len(offers) == 0 && len(avoid) == 0:
-		err = fmt.Errorf("%w: none is for sale", ErrNoNode)
+		err = fmt.Errorf("%w: no node is for sale", ErrNoNode)
 	case len(offers) == 0:
-		err = fmt.Errorf("%w: each has a replica already, or has just failed to start one", ErrNoNode)
+		err = fmt.Errorf("%w: every node already has a replica or has just failed to start one", ErrNoNode)
 	case offers[0].Device.VRAM < r.Needs.VRAM:
-		err = fmt.Errorf("%w: it takes %d MiB of device memory and the best has %d: add it with a smaller --context or --cache", ErrNoNode, r.Needs.VRAM>>20, offers[0].Device.VRAM>>20)
+		err = fmt.Errorf("%w: the model needs %d MiB of device memory and the best node has %d; add it with a smaller --context or --cache", ErrNoNode, r.Needs.VRAM>>20, offers[0].Device.VRAM>>20)
 	case len(offers[0].Why) > 0:
-		err = fmt.Errorf("%w: the best %s", ErrNoNode, strings.Join(offers[0].Why, " and "))
+		err = fmt.Errorf("%w: the best node %s", ErrNoNode, strings.Join(offers[0].Why, " and "))
 	case len(avoid) > 0:
 		r.Needs.Node, r.MaxPrice = offers[0].Node, min(secondPrice(offers[0], all), r.MaxPrice)
 	}
 	return err
 }
 
-// secondPrice stands in for the auction, which pays a node that is named the most that a job allows.
-// It is the lowest ask of the others, but above the node's own by what the auction may hold against it.
+// secondPrice returns the price limit for a pinned node, which would otherwise be paid the job's maximum for lack of
+// competition. It is the lowest other ask, but at least 1.5 times the node's own, to cover the auction's penalties.
 func secondPrice(named wire.NodeOffer, offers []wire.NodeOffer) record.Amount {
 	price := record.Amount(math.MaxUint64)
 	for _, o := range offers {
@@ -139,9 +141,9 @@ func secondPrice(named wire.NodeOffer, offers []wire.NodeOffer) record.Amount {
 	return max(price, named.Rate+named.Rate/2+1)
 }
 
-// load waits until a job has a node and its model, and measures how far it is.
+// load waits until the job has a lease and has loaded the model, and measures the round-trip time to it.
 func (m Mesh) load(ctx context.Context, ref record.Ref, job *Job) error {
-	short, cancel := context.WithTimeoutCause(ctx, leaseWait, fmt.Errorf("%w: none has bid", ErrNoNode))
+	short, cancel := context.WithTimeoutCause(ctx, leaseWait, fmt.Errorf("%w: no node placed a bid", ErrNoNode))
 	defer cancel()
 	lease, err := m.await(short, ref, wire.Leased)
 	if err != nil {
@@ -156,7 +158,7 @@ func (m Mesh) load(ctx context.Context, ref record.Ref, job *Job) error {
 	for answers := 0; answers < 4 && ctx.Err() == nil; {
 		began := time.Now()
 		if _, err := job.Call(ctx, protocol.Encode(protocol.Call{})); err != nil {
-			delay.Sleep(ctx, 20*time.Millisecond) // the node may not have heard of its lease yet
+			delay.Sleep(ctx, 20*time.Millisecond) // The node may not have received its lease yet.
 			continue
 		}
 		job.RoundTrip, answers = min(job.RoundTrip, time.Since(began)), answers+1
@@ -164,7 +166,7 @@ func (m Mesh) load(ctx context.Context, ref record.Ref, job *Job) error {
 	return context.Cause(ctx)
 }
 
-// await returns a job's first event of a kind, or why it serves no more.
+// await returns the job's first event of the given kind, or an error once the job can no longer serve.
 func (m Mesh) await(ctx context.Context, ref record.Ref, kind wire.Kind) (wire.JobEvent, error) {
 	for ; ctx.Err() == nil; delay.Sleep(ctx, retryPause) {
 		for ev, err := range m.Client.Watch(ctx, ref, false) {
@@ -173,24 +175,24 @@ func (m Mesh) await(ctx context.Context, ref record.Ref, kind wire.Kind) (wire.J
 			case err != nil, ev.Kind == kind:
 				return ev, err
 			case ev.Kind == wire.Lost, ev.Kind == wire.Preempted:
-				return ev, errors.New("its node has left")
+				return ev, errors.New("its node was lost or reclaimed")
 			case ev.Kind == wire.Paused:
 				return ev, errors.New("it has used up its --max-total")
 			case ev.Kind == wire.Ended:
-				return ev, fmt.Errorf("%w: meshctl job logs %s", cmp.Or(ev.Err, &wire.Error{Text: "its job has ended"}), ref.JobID())
+				return ev, fmt.Errorf("%w; see meshctl job logs %s", cmp.Or(ev.Err, &wire.Error{Text: "its job has ended"}), ref.JobID())
 			}
 		}
 	}
 	return wire.JobEvent{}, context.Cause(ctx)
 }
 
-// stop cancels a job, and gives it a moment to be settled.
+// stop cancels a job and waits briefly for its settlement.
 func (m Mesh) stop(ctx context.Context, ref record.Ref) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
 	if err := client.Retry(ctx, func() error { return m.Client.Cancel(ctx, ref) }); err == nil {
-		_, _ = m.await(ctx, ref, wire.Ended) // the gateway sees to it in any case
+		_, _ = m.await(ctx, ref, wire.Ended) // The gateway settles the job even if this wait times out.
 	} else if !wire.Is(err, wire.NotFound) {
-		m.Log.Warn("replica is left to its time limit", "job", ref.JobID(), "why", err)
+		m.Log.Warn("could not cancel replica; it will end at its timeout", "job", ref.JobID(), "why", err)
 	}
 }

@@ -25,14 +25,14 @@ func newMetrics(r prometheus.Registerer) metrics {
 		return with.NewGaugeVec(prometheus.GaugeOpts{Name: prefix + name, Help: help}, model)
 	}
 	return metrics{
-		written:  counter("completion_tokens_total", "Tokens written."),
-		prompts:  counter("prompt_tokens_total", "Tokens of prompts."),
+		written:  counter("completion_tokens_total", "Tokens generated."),
+		prompts:  counter("prompt_tokens_total", "Prompt tokens processed."),
 		credits:  counter("credits_total", "Credits charged to requests."),
-		moves:    counter("moves_total", "Answers that left a replica to go on later."),
-		replicas: gauge("replicas", "Replicas that answer."),
-		waiting:  gauge("waiting", "Answers in the queue."),
-		running:  gauge("running", "Answers on replicas."),
-		first: with.NewHistogramVec(prometheus.HistogramOpts{Name: prefix + "first_token_seconds", Help: "From a request to its first token.",
+		moves:    counter("moves_total", "Completions that were moved off a replica to resume later."),
+		replicas: gauge("replicas", "Healthy replicas."),
+		waiting:  gauge("waiting", "Completions waiting in the queue."),
+		running:  gauge("running", "Completions running on replicas."),
+		first: with.NewHistogramVec(prometheus.HistogramOpts{Name: prefix + "first_token_seconds", Help: "Time from a request to its first token.",
 			Buckets: prometheus.ExponentialBuckets(0.002, 2, 16)}, model),
 	}
 }
@@ -48,7 +48,7 @@ func (m metrics) count(st *stream, ev Event) {
 	}
 	if ev.Kind == protocol.Wrote {
 		if m.written.WithLabelValues(name).Inc(); len(st.Written) == 0 {
-			m.first.WithLabelValues(name).Observe(time.Since(st.order.began).Seconds())
+			m.first.WithLabelValues(name).Observe(time.Since(st.group.began).Seconds())
 		}
 	}
 }

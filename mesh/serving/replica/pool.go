@@ -1,8 +1,7 @@
-// Package replica keeps models loaded on the mesh, and gives each request to one of their replicas.
+// Package replica keeps models loaded on the mesh and routes requests to their replicas.
 //
-// A replica is an ordinary service job of the module chat. The pool holds all that an answer is, its
-// request and its tokens, so that any replica of the same version can go on with it. A Pool is safe
-// for concurrent use.
+// A replica is an ordinary service job that runs the chat module. The pool holds each request and its generated
+// tokens, so any replica of the same model version can resume it. A Pool is safe for concurrent use.
 package replica
 
 import (
@@ -21,60 +20,60 @@ import (
 	"idlemesh/mesh/serving/catalogue"
 )
 
-// Why an order is refused or fails.
+// These errors explain why a request group is rejected or fails.
 var (
 	ErrFull     = errors.New("the queue is full")
 	ErrTooLarge = errors.New("the request is too large")
-	ErrNoNode   = errors.New("no node can take the model")
+	ErrNoNode   = errors.New("no node can run the model")
 )
 
-// A Launcher starts a replica on none of the nodes to avoid, and returns once it answers.
+// A Launcher starts a replica on a node that is not in avoid, and returns once the replica responds.
 type Launcher func(ctx context.Context, model *catalogue.Entry, avoid []record.NodeID) (Job, error)
 
-// A Job is a replica as the mesh runs it.
+// A Job is the mesh job behind a replica.
 type Job struct {
 	Name         string
 	Node         record.NodeID
-	Memory       uint64 // of its device
+	Memory       uint64 // device memory in bytes
 	Rate, Escrow record.Amount
 	RoundTrip    time.Duration
-	// Renew is when another should take its place, ahead of its time limit.
+	// Renew is when the replica should be replaced, ahead of its timeout.
 	Renew time.Time
 	Call  func(context.Context, []byte) ([]byte, error)
-	// Wait returns why the job has ended, or that the context has.
+	// Wait blocks until the job ends or the context is cancelled, and returns the cause.
 	Wait func(context.Context) error
 	Stop func()
 }
 
-// Config shapes a Pool.
+// Config configures a Pool. The zero value is usable.
 type Config struct {
-	// Min and Max bound the replicas of each model. Max is Min and one at least.
+	// Min and Max bound the number of replicas of each model. Max is raised to at least Min and 1.
 	Min, Max int
 	// Queue is how many requests of one owner may wait for a model. Zero means 64.
 	Queue int
-	// Idle is how long a replica stays that is not needed. Zero means 5 minutes.
+	// Idle is how long a surplus replica is kept. Zero means 5 minutes.
 	Idle time.Duration
-	// Metrics counts what the pool does. Nil means that nothing does.
+	// Metrics receives the pool's metrics. Nil disables them.
 	Metrics prometheus.Registerer
 	// Log receives events. Nil means slog.Default().
 	Log *slog.Logger
 }
 
-// A Pool is the replicas of all models.
+// A Pool manages the replicas of all models.
 type Pool struct {
-	cfg     Config
-	list    func() []catalogue.Entry
-	launch  Launcher
-	metrics metrics
-	wake    chan struct{}
-	reading sync.Mutex // so that an older list never replaces a newer
+	cfg      Config
+	list     func() []catalogue.Entry
+	launch   Launcher
+	metrics  metrics
+	wake     chan struct{}
+	reloadMu sync.Mutex // serializes reloads, so that an older model list never replaces a newer one
 
-	mu       sync.Mutex
-	services map[string]*service
-	placings uint64
+	mu           sync.Mutex
+	services     map[string]*service
+	lastStreamID uint64
 }
 
-// New returns a pool for the models that list names, now and later. Run it.
+// New returns a pool for the models that list returns, which it polls for changes. Call Run to start it.
 func New(list func() []catalogue.Entry, launch Launcher, c Config) *Pool {
 	c.Max, c.Queue, c.Idle, c.Log = max(c.Max, c.Min, 1), cmp.Or(c.Queue, 64), cmp.Or(c.Idle, 5*time.Minute), cmp.Or(c.Log, slog.Default())
 	p := &Pool{cfg: c, list: list, launch: launch, metrics: newMetrics(c.Metrics), wake: make(chan struct{}, 1), services: map[string]*service{}}
@@ -82,7 +81,7 @@ func New(list func() []catalogue.Entry, launch Launcher, c Config) *Pool {
 	return p
 }
 
-// Run keeps replicas until ctx ends, and then stops them.
+// Run starts and retires replicas until ctx is cancelled, and then stops them all.
 func (p *Pool) Run(ctx context.Context) {
 	var replicas sync.WaitGroup
 	defer replicas.Wait()
@@ -90,7 +89,7 @@ func (p *Pool) Run(ctx context.Context) {
 	for {
 		p.mu.Lock()
 		for name, s := range p.services {
-			if r := s.tendLocked(); r != nil {
+			if r := s.reconcileLocked(); r != nil {
 				life, end := context.WithCancelCause(ctx)
 				r.end = end
 				replicas.Go(func() { r.run(life) })
@@ -119,8 +118,8 @@ func signal(c chan struct{}) {
 }
 
 func (p *Pool) reload() {
-	p.reading.Lock()
-	defer p.reading.Unlock()
+	p.reloadMu.Lock()
+	defer p.reloadMu.Unlock()
 	entries := p.list()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -130,24 +129,24 @@ func (p *Pool) reload() {
 	for _, e := range entries {
 		s := p.services[e.Name]
 		if s == nil {
-			s = &service{pool: p, model: &e, shunned: map[record.NodeID]time.Time{}}
+			s = &service{pool: p, model: &e, backoff: map[record.NodeID]time.Time{}}
 			p.services[e.Name] = s
 		}
 		if s.model.Added != e.Added {
-			s.trouble = trouble{}
+			s.lastStartError = startError{}
 		}
 		s.model, s.removed = &e, false
 	}
 }
 
-// A Status is a model and how many replicas answer for it.
+// A Status is a model with its number of healthy replicas.
 type Status struct {
 	*catalogue.Entry
 	Replicas int
-	Rate     record.Amount // of the dearest
+	Rate     record.Amount // rate of the most expensive replica
 }
 
-// Models returns all by name.
+// Models returns the status of every model, sorted by name.
 func (p *Pool) Models() (all []Status) {
 	p.reload()
 	p.mu.Lock()
@@ -165,7 +164,7 @@ func (p *Pool) Models() (all []Status) {
 	return all
 }
 
-// Model returns the one of that name, even if it was added just now, or nil.
+// Model returns the named model, or nil. It reloads the list if the name is unknown.
 func (p *Pool) Model(name string) *catalogue.Entry {
 	if e := p.known(name); e != nil {
 		return e
@@ -183,7 +182,7 @@ func (p *Pool) known(name string) *catalogue.Entry {
 	return nil
 }
 
-// Ready reports whether every model that must have a replica has one.
+// Ready reports whether every model has a healthy replica, if Config.Min requires one.
 func (p *Pool) Ready() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -21,8 +21,8 @@ import (
 
 const step = 10 * time.Millisecond
 
-// A world has nodes of one slot, whose models count from zero at a picocredit a token.
-type world struct {
+// A fixture is a pool over fake one-slot nodes, whose models count up from zero at one picocredit per token.
+type fixture struct {
 	*Pool
 	t       *testing.T
 	answers sync.WaitGroup
@@ -33,20 +33,20 @@ type world struct {
 }
 
 type node struct {
-	holds          string
-	far            time.Duration
-	silent, garble bool
-	wrote          int
-	kill           context.CancelFunc
+	holds             string
+	far               time.Duration
+	silent, dropReply bool
+	wrote             int
+	kill              context.CancelFunc
 }
 
 func entry(name, hash string) catalogue.Entry {
 	return catalogue.Entry{Name: name, Hash: hash, Facts: preflight.Facts{Batch: 4, Context: 1 << 20}}
 }
 
-func inWorld(t *testing.T, nodes int, c Config, test func(*testing.T, *world)) {
+func withFixture(t *testing.T, nodes int, c Config, test func(*testing.T, *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, nodes: make([]node, nodes), entries: []catalogue.Entry{entry("m", "v1")}}
+		w := &fixture{t: t, nodes: make([]node, nodes), entries: []catalogue.Entry{entry("m", "v1")}}
 		c.Log = slog.New(slog.DiscardHandler)
 		w.Pool = New(func() (all []catalogue.Entry) { w.with(func() { all = slices.Clone(w.entries) }); return }, w.start, c)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -60,13 +60,13 @@ func inWorld(t *testing.T, nodes int, c Config, test func(*testing.T, *world)) {
 	})
 }
 
-func (w *world) with(do func()) {
+func (w *fixture) with(do func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	do()
 }
 
-func (w *world) start(_ context.Context, e *catalogue.Entry, avoid []record.NodeID) (Job, error) {
+func (w *fixture) start(_ context.Context, e *catalogue.Entry, avoid []record.NodeID) (Job, error) {
 	time.Sleep(10 * step)
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -87,7 +87,7 @@ func (w *world) start(_ context.Context, e *catalogue.Entry, avoid []record.Node
 	return Job{}, ErrNoNode
 }
 
-func (w *world) module(n *node) func(context.Context, []byte) ([]byte, error) {
+func (w *fixture) module(n *node) func(context.Context, []byte) ([]byte, error) {
 	answers := map[uint64]*[2]int{}
 	return func(ctx context.Context, b []byte) ([]byte, error) {
 		for silent := true; silent && ctx.Err() == nil; w.with(func() { silent = n.silent }) {
@@ -112,16 +112,17 @@ func (w *world) module(n *node) func(context.Context, []byte) ([]byte, error) {
 		}
 		err := ctx.Err()
 		w.with(func() {
-			if n.wrote += len(answers); n.garble {
-				n.garble, err = false, wire.Refuse(wire.Unavailable, "the reply was lost")
+			if n.wrote += len(answers); n.dropReply {
+				n.dropReply, err = false, wire.Refuse(wire.Unavailable, "the reply was lost")
 			}
 		})
 		return protocol.Encode(reply), err
 	}
 }
 
-// ask wants every token once, from one version, and charged once. It tells the longest wait for one.
-func (w *world) ask(model, owner string, tokens int) <-chan time.Duration {
+// ask submits a request and checks that every token arrives once, from one model version, and is charged once. The
+// channel reports the longest pause between tokens.
+func (w *fixture) ask(model, owner string, tokens int) <-chan time.Duration {
 	var paid apikey.Picocredits
 	o, err := w.Ask(model, owner, []protocol.Request{{MaxTokens: tokens}}, func(c apikey.Picocredits) error { paid += c; return nil })
 	if err != nil {
@@ -151,7 +152,7 @@ func (w *world) ask(model, owner string, tokens int) <-chan time.Duration {
 	return done
 }
 
-func (w *world) want(versions ...string) {
+func (w *fixture) want(versions ...string) {
 	w.t.Helper()
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -168,19 +169,19 @@ func (w *world) want(versions ...string) {
 
 func free(apikey.Picocredits) error { return nil }
 
-func TestAnswersOutliveTheirReplica(t *testing.T) {
+func TestStreamsSurviveReplicaLoss(t *testing.T) {
 	for name, harm := range map[string]func(*node){
 		"reclaimed":    func(n *node) { n.kill() },
 		"silent":       func(n *node) { n.silent = true },
-		"a reply lost": func(n *node) { n.garble = true },
+		"a reply lost": func(n *node) { n.dropReply = true },
 	} {
-		inWorld(t, 2, Config{Min: 2}, func(t *testing.T, w *world) {
+		withFixture(t, 2, Config{Min: 2}, func(t *testing.T, w *fixture) {
 			time.Sleep(time.Second)
 			pause := w.ask("m", "", 300)
 			time.Sleep(time.Second)
 			w.with(func() { harm(&w.nodes[0]) })
 			time.Sleep(1500 * time.Millisecond)
-			w.with(func() { w.nodes[0].silent = false }) // its late reply must not count
+			w.with(func() { w.nodes[0].silent = false }) // The late reply of this node must be ignored.
 			if d := <-pause; d > time.Second {
 				t.Errorf("%s: paused for %v", name, d)
 			}
@@ -190,7 +191,7 @@ func TestAnswersOutliveTheirReplica(t *testing.T) {
 }
 
 func TestScalesByQueueAndToZero(t *testing.T) {
-	inWorld(t, 4, Config{Max: 3, Idle: 10 * time.Second}, func(t *testing.T, w *world) {
+	withFixture(t, 4, Config{Max: 3, Idle: 10 * time.Second}, func(t *testing.T, w *fixture) {
 		time.Sleep(time.Second)
 		w.want()
 		w.ask("m", "", 3000)
@@ -212,7 +213,7 @@ func TestNewVersionTakesOver(t *testing.T) {
 		kill       bool
 		next, want string
 	}{{3, false, "v2", "v2"}, {1, false, "v2", "v2"}, {3, true, "v2", "v2"}, {1, true, "v2", "v2"}, {2, false, "broken", "v1"}} {
-		inWorld(t, tc.nodes, Config{}, func(t *testing.T, w *world) {
+		withFixture(t, tc.nodes, Config{}, func(t *testing.T, w *fixture) {
 			w.ask("m", "", 2500)
 			for i := range 40 {
 				w.ask("m", "", 50)
@@ -229,7 +230,7 @@ func TestNewVersionTakesOver(t *testing.T) {
 }
 
 func TestRenewedAheadOfItsTimeLimit(t *testing.T) {
-	inWorld(t, 2, Config{Min: 1}, func(t *testing.T, w *world) {
+	withFixture(t, 2, Config{Min: 1}, func(t *testing.T, w *fixture) {
 		time.Sleep(time.Hour + time.Second)
 		<-w.ask("m", "", 5)
 		if w.want("v1"); w.nodes[1].wrote != 5 {
@@ -239,7 +240,7 @@ func TestRenewedAheadOfItsTimeLimit(t *testing.T) {
 }
 
 func TestFairAndBounded(t *testing.T) {
-	inWorld(t, 1, Config{Min: 1, Queue: 3}, func(t *testing.T, w *world) {
+	withFixture(t, 1, Config{Min: 1, Queue: 3}, func(t *testing.T, w *fixture) {
 		time.Sleep(time.Second)
 		for range 4 + 3 {
 			w.ask("m", "greedy", 500)
@@ -254,8 +255,8 @@ func TestFairAndBounded(t *testing.T) {
 	})
 }
 
-func TestCancelFreesItsPlace(t *testing.T) {
-	inWorld(t, 1, Config{}, func(t *testing.T, w *world) {
+func TestCancelFreesItsSlot(t *testing.T) {
+	withFixture(t, 1, Config{}, func(t *testing.T, w *fixture) {
 		o, _ := w.Ask("m", "", slices.Repeat([]protocol.Request{{MaxTokens: 9999}}, 4), free)
 		time.Sleep(time.Second)
 		next := w.ask("m", "", 5)
@@ -265,8 +266,8 @@ func TestCancelFreesItsPlace(t *testing.T) {
 	})
 }
 
-func TestNearestAnswers(t *testing.T) {
-	inWorld(t, 2, Config{Min: 2}, func(t *testing.T, w *world) {
+func TestNearestReplicaIsPreferred(t *testing.T) {
+	withFixture(t, 2, Config{Min: 2}, func(t *testing.T, w *fixture) {
 		w.with(func() { w.nodes[0].far = 50 * time.Millisecond })
 		time.Sleep(time.Second)
 		for range 5 {
@@ -278,8 +279,8 @@ func TestNearestAnswers(t *testing.T) {
 	})
 }
 
-func TestIdleModelMakesRoom(t *testing.T) {
-	inWorld(t, 1, Config{}, func(t *testing.T, w *world) {
+func TestIdleModelIsEvicted(t *testing.T) {
+	withFixture(t, 1, Config{}, func(t *testing.T, w *fixture) {
 		<-w.ask("m", "", 5)
 		w.with(func() { w.entries = append(w.entries, entry("other", "o1")) })
 		<-w.ask(w.Model("other").Name, "", 5)
@@ -290,8 +291,8 @@ func TestIdleModelMakesRoom(t *testing.T) {
 	})
 }
 
-func TestNoNodeIsSaid(t *testing.T) {
-	inWorld(t, 0, Config{Min: 1}, func(t *testing.T, w *world) {
+func TestReportsErrNoNode(t *testing.T) {
+	withFixture(t, 0, Config{Min: 1}, func(t *testing.T, w *fixture) {
 		o, _ := w.Ask("m", "", make([]protocol.Request, 1), free)
 		if _, err := o.Next(t.Context(), time.After(20*time.Second)); err != ErrNoNode || w.Ready() {
 			t.Errorf("Next: %v; ready: %t", err, w.Ready())
@@ -299,19 +300,19 @@ func TestNoNodeIsSaid(t *testing.T) {
 	})
 }
 
-func TestSlowReplicaFailsNobody(t *testing.T) {
-	inWorld(t, 1, Config{Max: 2}, func(t *testing.T, w *world) {
+func TestSlowReplicaFailsNoRequest(t *testing.T) {
+	withFixture(t, 1, Config{Max: 2}, func(t *testing.T, w *fixture) {
 		w.with(func() { w.nodes[0].silent = true })
 		for range 6 {
 			w.ask("m", "", 5)
 		}
-		time.Sleep(2 * newPatience)
+		time.Sleep(2 * queueTimeout)
 		w.with(func() { w.nodes[0].silent = false })
 	})
 }
 
-func TestOrderHasOneVersion(t *testing.T) {
-	inWorld(t, 2, Config{}, func(t *testing.T, w *world) {
+func TestGroupUsesOneModelVersion(t *testing.T) {
+	withFixture(t, 2, Config{}, func(t *testing.T, w *fixture) {
 		o, _ := w.Ask("m", "", slices.Repeat([]protocol.Request{{MaxTokens: 50}}, 40), free)
 		w.with(func() { w.entries[0].Hash = "v2" })
 		time.Sleep(10 * time.Second)
@@ -324,7 +325,7 @@ func TestOrderHasOneVersion(t *testing.T) {
 
 func TestNamedNodeGetsTheSecondPrice(t *testing.T) {
 	offers := []wire.NodeOffer{{Node: record.NodeID{1}, Rate: 10}, {Node: record.NodeID{2}, Rate: 40}, {Rate: 1, Why: []string{"is busy now"}}}
-	if cheap, dear := secondPrice(offers[0], offers), secondPrice(offers[1], offers); cheap != 40 || dear != 61 {
-		t.Errorf("%d and %d, want 40 and 61", cheap, dear)
+	if cheap, expensive := secondPrice(offers[0], offers), secondPrice(offers[1], offers); cheap != 40 || expensive != 61 {
+		t.Errorf("%d and %d, want 40 and 61", cheap, expensive)
 	}
 }

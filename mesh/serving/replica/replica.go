@@ -21,19 +21,21 @@ type state int
 
 const (
 	starting state = iota
-	answering
-	stalled // its call is late or has failed
+	serving
+	stalled // the latest call is overdue or has failed
 	stopping
 )
 
 const (
-	maxLosses  = 5 // of replicas, with no token between, after which the request itself is suspected
+	// maxLosses is how many replicas a stream may lose without progress before the request is assumed to be the
+	// cause.
+	maxLosses  = 5
 	maxCall    = 10 * time.Minute
-	maxFailing = time.Minute // of one call after another
+	maxFailing = time.Minute // how long consecutive calls may fail before the replica is given up
 	retryPause = 200 * time.Millisecond
 )
 
-// A replica is a job and the streams that it has. The pool's lock guards it.
+// A replica is a running job and the streams assigned to it. The pool's lock guards it.
 type replica struct {
 	service  *service
 	model    *catalogue.Entry
@@ -41,35 +43,36 @@ type replica struct {
 	state    state
 	draining bool
 	streams  []*stream
-	cancel   []uint64 // for the next call
+	cancel   []uint64 // stream IDs to cancel in the next call
 	spent    apikey.Picocredits
 	wake     chan struct{}
 	end      context.CancelCauseFunc
-	pace
+	callTiming
 }
 
-// pace is how long calls take. Those that read prompts take far longer than those that only write.
-type pace struct {
-	steps            int
-	reading, writing time.Duration // the slowest of late
-	began            time.Time     // the call under way
-	reads            bool          // likewise
+// callTiming tracks how long calls take. Prefill and decode are tracked separately, because prefill takes far longer.
+type callTiming struct {
+	steps                         int
+	slowestPrefill, slowestDecode time.Duration // slowest recent call of each kind
+	began                         time.Time     // start of the call in progress
+	prefilling                    bool          // whether the call in progress includes prefill
 }
 
-// overdue is much sooner than the mesh gives a node up: to move streams in vain only repeats some work.
-func (p *pace) overdue() bool {
-	patience := 500*time.Millisecond + 3*p.writing
-	if p.reads {
-		patience = 2*time.Second + 3*max(p.reading, 16*p.writing)
+// overdue reports whether the current call is late. It triggers long before the mesh gives up on a node, because a
+// needless failover only repeats some work.
+func (p *callTiming) overdue() bool {
+	timeout := 500*time.Millisecond + 3*p.slowestDecode
+	if p.prefilling {
+		timeout = 2*time.Second + 3*max(p.slowestPrefill, 16*p.slowestDecode)
 	}
-	return !p.began.IsZero() && time.Since(p.began) > patience
+	return !p.began.IsZero() && time.Since(p.began) > timeout
 }
 
-// learn asks for as many steps in a call as keep the device from waiting for the network.
-func (p *pace) learn(took, roundTrip time.Duration) {
-	slowest := &p.writing
-	if p.reads {
-		slowest = &p.reading
+// observe records a call's duration, and adjusts the steps per call so that the device rarely waits for the network.
+func (p *callTiming) observe(took, roundTrip time.Duration) {
+	slowest := &p.slowestDecode
+	if p.prefilling {
+		slowest = &p.slowestPrefill
 	}
 	*slowest = max(took, *slowest-*slowest/256)
 	if took < 5*roundTrip {
@@ -79,7 +82,7 @@ func (p *pace) learn(took, roundTrip time.Duration) {
 	}
 }
 
-func (r *replica) healthy() bool { return r.state == answering }
+func (r *replica) healthy() bool { return r.state == serving }
 
 func (r *replica) late() bool { return r.state == stalled }
 
@@ -89,14 +92,14 @@ func (r *replica) outdated() bool {
 	return !r.model.Same(r.service.model) || time.Now().After(r.job.Renew) || r.spent.Amount() > r.job.Escrow/4*3
 }
 
-// run is a replica's life.
+// run launches the replica, serves until it ends, and removes it from its service.
 func (r *replica) run(ctx context.Context) {
 	s, p := r.service, r.service.pool
 	defer r.end(nil)
 	job, err := p.launch(ctx, r.model, s.avoid(r.model))
 	p.mu.Lock()
 	if r.job = job; err == nil {
-		r.state, s.trouble = answering, trouble{}
+		r.state, s.lastStartError = serving, startError{}
 	} else if ctx.Err() == nil {
 		s.failedLocked(r, err)
 	}
@@ -109,7 +112,7 @@ func (r *replica) run(ctx context.Context) {
 	defer p.mu.Unlock()
 	s.replicas = slices.DeleteFunc(s.replicas, func(x *replica) bool { return x == r })
 	for _, st := range s.waiting {
-		if r.draining { // they have waited for its room, and not in vain
+		if r.draining { // Waiting streams were waiting for this replica's memory, so their timeout restarts.
 			st.queued = time.Now()
 		}
 	}
@@ -118,7 +121,7 @@ func (r *replica) run(ctx context.Context) {
 func (r *replica) serve(ctx context.Context) {
 	p := r.service.pool
 	log := p.cfg.Log.With("model", r.model.Name, "node", r.job.Node.Short(), "job", r.job.Name)
-	log.Info("replica answers")
+	log.Info("replica ready")
 	var watch sync.WaitGroup
 	watch.Go(func() { r.end(r.job.Wait(ctx)) })
 	r.end(r.drive(ctx))
@@ -130,7 +133,7 @@ func (r *replica) serve(ctx context.Context) {
 		if st.losses++; st.losses < maxLosses {
 			st.requeueLocked()
 		} else {
-			st.order.failLocked(fmt.Errorf("%d replicas in a row have ended under this request: %w", st.losses, why))
+			st.group.failLocked(fmt.Errorf("%d consecutive replicas failed while running this request: %w", st.losses, why))
 		}
 	}
 	p.mu.Unlock()
@@ -140,10 +143,10 @@ func (r *replica) serve(ctx context.Context) {
 	if errors.Is(why, context.Canceled) {
 		why = errRetired
 	}
-	log.Info("replica has ended", "why", why)
+	log.Info("replica stopped", "why", why)
 }
 
-// drive calls the module for as long as it has streams, until it is lost.
+// drive calls the module whenever the replica has streams, until the replica fails or ctx is cancelled.
 func (r *replica) drive(ctx context.Context) error {
 	var failing time.Time
 	for number := uint64(1); ctx.Err() == nil; number++ {
@@ -156,7 +159,7 @@ func (r *replica) drive(ctx context.Context) error {
 			continue
 		}
 		reply, err := r.call(ctx, call)
-		switch r.settle(reply, asked, err); {
+		switch r.handleReply(reply, asked, err); {
 		case err == nil:
 			failing = time.Time{}
 		case !wire.Is(err, wire.Unavailable) || call.Reset && time.Since(failing) > maxFailing:
@@ -169,20 +172,21 @@ func (r *replica) drive(ctx context.Context) error {
 	return nil
 }
 
-// nextCall returns the streams that the reply may be about too: nil if there is nothing to call for.
+// nextCall builds the next call and returns the streams that its reply may refer to. The map is nil if there is
+// nothing to do.
 func (r *replica) nextCall(c protocol.Call) (protocol.Call, map[uint64]*stream) {
 	r.service.pool.mu.Lock()
 	defer r.service.pool.mu.Unlock()
 	if len(r.streams)+len(r.cancel) == 0 && !c.Reset {
 		return c, nil
 	}
-	c.Steps, c.Cancel, r.cancel, r.began, r.reads = r.steps, r.cancel, nil, time.Now(), false
+	c.Steps, c.Cancel, r.cancel, r.began, r.prefilling = r.steps, r.cancel, nil, time.Now(), false
 	asked, size := map[uint64]*stream{}, 0
 	for _, st := range r.streams {
 		if st.sent = st.sent && !c.Reset; !st.sent && size+st.Size() <= protocol.MaxBytes {
-			c.Start, size, st.sent, st.writes = append(c.Start, st.Start), size+st.Size(), true, false
+			c.Start, size, st.sent, st.decoding = append(c.Start, st.Start), size+st.Size(), true, false
 		}
-		asked[st.ID], r.reads = st, r.reads || !st.writes
+		asked[st.ID], r.prefilling = st, r.prefilling || !st.decoding
 	}
 	return c, asked
 }
@@ -198,33 +202,33 @@ func (r *replica) call(ctx context.Context, c protocol.Call) (protocol.Reply, er
 	for _, ev := range reply.Events {
 		if ev.Kind > protocol.TooLong || len(ev.Text) > 4<<10 || ev.Cached < 0 || ev.Seen > r.model.Context ||
 			apikey.Price(record.Work(ev.Work), r.job.Rate).Amount() > r.job.Escrow {
-			return reply, errors.New("its answer cannot be the module's")
+			return reply, errors.New("the replica sent an invalid reply")
 		}
 	}
 	return reply, err
 }
 
-// settle passes on what a call has brought.
-func (r *replica) settle(reply protocol.Reply, asked map[uint64]*stream, err error) {
+// handleReply updates the replica's health and delivers the events of a reply.
+func (r *replica) handleReply(reply protocol.Reply, asked map[uint64]*stream, err error) {
 	s := r.service
 	s.pool.mu.Lock()
 	defer s.pool.mu.Unlock()
 	took, before := time.Since(r.began), len(r.streams)
 	if r.began = (time.Time{}); r.state != stopping {
-		r.state = answering
+		r.state = serving
 	}
 	if err != nil {
 		r.state = max(r.state, stalled)
 		return
 	}
 	if len(asked) > 0 {
-		r.learn(took, r.job.RoundTrip)
+		r.observe(took, r.job.RoundTrip)
 	}
 	for _, ev := range reply.Events {
 		cost := apikey.Price(record.Work(ev.Work), r.job.Rate)
 		r.spent += cost
 		if st := asked[ev.ID]; st != nil && st.ID == ev.ID {
-			st.tellLocked(Event{Event: ev, Cost: cost, Model: r.model})
+			st.deliverLocked(Event{Event: ev, Cost: cost, Model: r.model})
 		}
 	}
 	if len(r.streams) < before {

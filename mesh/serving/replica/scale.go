@@ -12,29 +12,29 @@ import (
 )
 
 const (
-	// How long a stream waits while no replica can be started: a new one, and one that has begun.
-	newPatience, begunPatience = 15 * time.Second, 10 * time.Minute
-	// shunFor is how long a node is passed over where a replica did not start.
-	shunFor = 10 * time.Second
+	// These limit how long a stream waits while no replica can be started, before and after its first token.
+	queueTimeout, resumeTimeout = 15 * time.Second, 10 * time.Minute
+	// nodeBackoff is how long a node is avoided after a replica failed to start on it.
+	nodeBackoff = 10 * time.Second
 )
 
-var errRetired = errors.New("it is not needed any more")
+var errRetired = errors.New("no longer needed")
 
-// A service is all that belongs to one name of a model. The pool's lock guards it.
+// A service holds the replicas and the queue of one model name. The pool's lock guards it.
 type service struct {
-	pool     *Pool
-	model    *catalogue.Entry // the newest version
-	removed  bool
-	replicas []*replica
-	waiting  []*stream
-	used     time.Time // when it last had a stream
-	needed   time.Time // when it last had no replica too many
-	trouble  trouble
-	shunned  map[record.NodeID]time.Time
+	pool           *Pool
+	model          *catalogue.Entry // the newest version
+	removed        bool
+	replicas       []*replica
+	waiting        []*stream
+	used           time.Time // last time that the service had a stream
+	needed         time.Time // last time that the service had no surplus replica
+	lastStartError startError
+	backoff        map[record.NodeID]time.Time
 }
 
-// trouble is why the last replica did not start.
-type trouble struct {
+// A startError records why the last replica failed to start.
+type startError struct {
 	model *catalogue.Entry
 	err   error
 	at    time.Time
@@ -50,8 +50,8 @@ func (s *service) count(is func(*replica) bool) (n int) {
 	return n
 }
 
-// tendLocked moves streams and retires replicas, and returns one that is to be started, if any.
-func (s *service) tendLocked() *replica {
+// reconcileLocked fails over streams and retires replicas. It returns a new replica to launch, or nil.
+func (s *service) reconcileLocked() *replica {
 	for _, r := range s.replicas {
 		if r.overdue() {
 			r.state = stalled
@@ -66,19 +66,19 @@ func (s *service) tendLocked() *replica {
 		}
 	}
 	s.assignLocked()
-	want := s.wanted()
+	want := s.desiredReplicas()
 	s.retireLocked(want)
 	model := s.missing(want)
-	if model == nil || time.Since(s.trouble.at) < s.trouble.pause || s.count(func(r *replica) bool { return r.state == starting }) > 0 {
+	if model == nil || time.Since(s.lastStartError.at) < s.lastStartError.pause || s.count(func(r *replica) bool { return r.state == starting }) > 0 {
 		return nil
 	}
-	r := &replica{service: s, model: model, wake: make(chan struct{}, 1), pace: pace{steps: 1}}
+	r := &replica{service: s, model: model, wake: make(chan struct{}, 1), callTiming: callTiming{steps: 1}}
 	s.replicas = append(s.replicas, r)
 	return r
 }
 
 func (s *service) hasPlace(st *stream) bool {
-	return slices.ContainsFunc(s.replicas, func(r *replica) bool { return r.takes(st) })
+	return slices.ContainsFunc(s.replicas, func(r *replica) bool { return r.accepts(st) })
 }
 
 func (s *service) running() (streams int) {
@@ -88,8 +88,8 @@ func (s *service) running() (streams int) {
 	return streams
 }
 
-// wanted is how many replicas the streams fill.
-func (s *service) wanted() int {
+// desiredReplicas returns the number of replicas that the current load needs.
+func (s *service) desiredReplicas() int {
 	c, load := s.pool.cfg, len(s.waiting)+s.running()
 	if load > 0 {
 		s.used = time.Now()
@@ -102,16 +102,16 @@ func (s *service) wanted() int {
 	return min(max((load+s.model.Batch-1)/s.model.Batch, c.Min), c.Max)
 }
 
-// retireLocked drains replicas whose successors answer, or that have long been too many.
+// retireLocked drains replicas that have a healthy replacement, or that have been surplus for Config.Idle.
 func (s *service) retireLocked(want int) {
-	current, serving := s.count((*replica).current), s.count(func(r *replica) bool { return r.healthy() && !r.draining })
+	current, active := s.count((*replica).current), s.count(func(r *replica) bool { return r.healthy() && !r.draining })
 	if current <= want {
 		s.needed = time.Now()
 	}
 	for _, r := range slices.Backward(s.replicas) {
 		surplus := current > want && (want == 0 || time.Since(s.needed) >= s.pool.cfg.Idle)
-		if r.healthy() && !r.draining && serving > want && (r.outdated() || surplus) {
-			r.draining, serving = true, serving-1
+		if r.healthy() && !r.draining && active > want && (r.outdated() || surplus) {
+			r.draining, active = true, active-1
 			current = s.count((*replica).current)
 		}
 		if r.draining && len(r.streams) == 0 {
@@ -121,11 +121,13 @@ func (s *service) retireLocked(want int) {
 	}
 }
 
-// missing returns the version that wants one more replica.
+// missing returns the model version that needs another replica, or nil.
 func (s *service) missing(want int) *catalogue.Entry {
 	for _, st := range s.waiting {
-		if st.version != nil && !st.version.Same(s.model) && !s.hasPlace(st) && (s.trouble.model != st.version || s.count((*replica).current) > 0) {
-			return st.version // that a stream has begun with; if it fails, in turns with the newest
+		if st.version != nil && !st.version.Same(s.model) && !s.hasPlace(st) && (s.lastStartError.model != st.version || s.count((*replica).current) > 0) {
+			// A running stream needs its old version. If that fails to start, attempts alternate with the newest
+			// version.
+			return st.version
 		}
 	}
 	current := s.count((*replica).current)
@@ -135,12 +137,13 @@ func (s *service) missing(want int) *catalogue.Entry {
 	return nil
 }
 
-// avoid keeps replicas apart. A successor may join the one that it replaces.
+// avoid returns the nodes that a new replica must not use, so that replicas are spread out. A replacement may share
+// the node of the replica that it replaces.
 func (s *service) avoid(model *catalogue.Entry) []record.NodeID {
 	s.pool.mu.Lock()
 	defer s.pool.mu.Unlock()
-	maps.DeleteFunc(s.shunned, func(_ record.NodeID, at time.Time) bool { return time.Since(at) >= shunFor })
-	nodes := slices.Collect(maps.Keys(s.shunned))
+	maps.DeleteFunc(s.backoff, func(_ record.NodeID, at time.Time) bool { return time.Since(at) >= nodeBackoff })
+	nodes := slices.Collect(maps.Keys(s.backoff))
 	for _, r := range s.replicas {
 		if r.late() || r.current() && r.model.Same(model) {
 			nodes = append(nodes, r.job.Node)
@@ -149,44 +152,44 @@ func (s *service) avoid(model *catalogue.Entry) []record.NodeID {
 	return nodes
 }
 
-// failedLocked notes that a replica did not start, and gives up the streams that have waited enough.
+// failedLocked records that a replica did not start, and fails the streams that have waited too long.
 func (s *service) failedLocked(r *replica, err error) {
-	if s.trouble.err == nil || s.trouble.err.Error() != err.Error() {
-		s.pool.cfg.Log.Warn("replica cannot start", "model", s.model.Name, "why", err)
+	if s.lastStartError.err == nil || s.lastStartError.err.Error() != err.Error() {
+		s.pool.cfg.Log.Warn("replica failed to start", "model", s.model.Name, "why", err)
 	}
-	longest, again := 15*time.Second, s.trouble.err != nil
-	if errors.Is(err, ErrNoNode) { // which costs nothing to find out
+	longest, again := 15*time.Second, s.lastStartError.err != nil
+	if errors.Is(err, ErrNoNode) { // Finding no node costs nothing, so it is retried sooner.
 		longest = time.Second
 	}
-	s.trouble = trouble{r.model, err, time.Now(), min(max(2*s.trouble.pause, 100*time.Millisecond), longest)}
+	s.lastStartError = startError{r.model, err, time.Now(), min(max(2*s.lastStartError.pause, 100*time.Millisecond), longest)}
 	if r.job.Node != (record.NodeID{}) {
-		s.shunned[r.job.Node] = time.Now()
+		s.backoff[r.job.Node] = time.Now()
 	}
-	if s.count((*replica).late) > 0 { // which may only be slow
+	if s.count((*replica).late) > 0 { // A stalled replica may only be slow, so its streams keep waiting.
 		return
 	}
-	if errors.Is(err, ErrNoNode) && again && len(s.shunned) == 0 && s.makeRoomLocked(r.model) {
+	if errors.Is(err, ErrNoNode) && again && len(s.backoff) == 0 && s.freeMemoryLocked(r.model) {
 		return
 	}
 	for _, st := range slices.Clone(s.waiting) {
-		patience := newPatience
+		timeout := queueTimeout
 		if st.version != nil {
-			patience = begunPatience
+			timeout = resumeTimeout
 		} else if wire.Is(err, wire.Funds) {
-			patience = 0
+			timeout = 0
 		}
-		if !s.hasPlace(st) && time.Since(st.queued) >= patience {
-			st.order.failLocked(err)
+		if !s.hasPlace(st) && time.Since(st.queued) >= timeout {
+			st.group.failLocked(err)
 		}
 	}
-	if len(s.waiting)+s.count((*replica).healthy)+s.pool.cfg.Min == 0 { // the next request may try anew
-		s.used, s.trouble.pause = time.Time{}, 0
+	if len(s.waiting)+s.count((*replica).healthy)+s.pool.cfg.Min == 0 { // The next request may retry immediately.
+		s.used, s.lastStartError.pause = time.Time{}, 0
 	}
 }
 
-// makeRoomLocked drains a replica whose node could hold the model: an outdated one, or for streams that
-// wait an idle one of another model. It reports whether room is coming.
-func (s *service) makeRoomLocked(model *catalogue.Entry) bool {
+// freeMemoryLocked drains a replica whose node could hold the model: an outdated replica or, if streams are starving,
+// an idle replica of another model. It reports whether memory is being freed.
+func (s *service) freeMemoryLocked(model *catalogue.Entry) bool {
 	if s.count(func(r *replica) bool { return r.draining }) > 0 {
 		return true
 	}

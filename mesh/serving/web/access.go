@@ -17,30 +17,31 @@ import (
 	"idlemesh/mesh/serving/apikey"
 )
 
-// Access says who may use a route.
+// Access is the authentication that a route requires.
 type Access int
 
 const (
-	// Owner routes want the token, on loopback too: as a bearer, or in the cookie that ?token= sets.
+	// Owner routes require the owner's token, even on loopback: as a bearer token, or through the cookie that ?token=
+	// sets.
 	Owner Access = iota
-	// Keyed routes want an API key where the server NeedsKeys.
+	// Keyed routes require an API key if Server.NeedsKeys is true.
 	Keyed
-	// Public routes show nothing of anybody's.
+	// Public routes require nothing, and must not reveal private data.
 	Public
 )
 
 const contentPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
-// NeedsKeys reports whether other machines may reach the server.
+// NeedsKeys reports whether the server may be reachable from other machines.
 func (s *Server) NeedsKeys() bool { return !s.addr.IP.IsLoopback() || len(s.cfg.Hosts) > 0 }
 
-// OwnerURL is a link to path that lets a browser into Owner routes.
+// OwnerURL returns a link to path that authenticates a browser for Owner routes.
 func (s *Server) OwnerURL(path string) string {
 	return s.URL() + path + "?token=" + url.QueryEscape(s.cfg.Token)
 }
 
-// ServeHTTP refuses what another site makes a browser ask, and routes the rest.
+// ServeHTTP rejects cross-origin requests and unknown host names, and routes the rest.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("Content-Security-Policy", contentPolicy)
@@ -49,17 +50,17 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.Set("Cross-Origin-Resource-Policy", "same-origin")
 	h.Set("Cache-Control", "no-store")
 	switch {
-	case !s.answersTo((&url.URL{Host: r.Host}).Hostname()):
-		Refuse(w, r, &Error{Status: 403, Code: "foreign_host", Message: fmt.Sprintf("this server does not answer to the name %.80q: start it with --http-host NAME", r.Host)})
+	case !s.allowsHost((&url.URL{Host: r.Host}).Hostname()):
+		Refuse(w, r, &Error{Status: 403, Code: "foreign_host", Message: fmt.Sprintf("host name %.80q is not allowed; start the server with --http-host NAME", r.Host)})
 	case !sameOrigin(r):
-		Refuse(w, r, &Error{Status: 403, Code: "foreign_origin", Message: "pages of other sites may not use this server"})
+		Refuse(w, r, &Error{Status: 403, Code: "foreign_origin", Message: "cross-origin requests are not allowed"})
 	default:
 		s.mux.ServeHTTP(w, r)
 	}
 }
 
-// answersTo keeps out names that a stranger's DNS points here. Nobody can do that to an address.
-func (s *Server) answersTo(host string) bool {
+// allowsHost prevents DNS rebinding by accepting only known names. IP addresses cannot be rebound.
+func (s *Server) allowsHost(host string) bool {
 	if ip := net.ParseIP(host); ip != nil {
 		return ip.IsLoopback() || s.NeedsKeys()
 	}
@@ -77,20 +78,20 @@ func sameOrigin(r *http.Request) bool {
 
 type keyInContext struct{}
 
-// KeyOf returns the key of a request to a Keyed route.
+// KeyOf returns the API key that authenticated a request to a Keyed route.
 func KeyOf(r *http.Request) apikey.Key {
 	k, _ := r.Context().Value(keyInContext{}).(apikey.Key)
 	return k
 }
 
-func (s *Server) guard(who Access, h http.HandlerFunc) http.HandlerFunc {
-	switch who {
+func (s *Server) guard(access Access, h http.HandlerFunc) http.HandlerFunc {
+	switch access {
 	case Public:
 		return h
 	case Keyed:
-		return s.keyed(h)
+		return s.requireKey(h)
 	}
-	return s.owned(h)
+	return s.requireOwner(h)
 }
 
 func bearer(r *http.Request) string {
@@ -100,10 +101,11 @@ func bearer(r *http.Request) string {
 	return ""
 }
 
-func (s *Server) keyed(h http.HandlerFunc) http.HandlerFunc {
+func (s *Server) requireKey(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		secret := bearer(r)
-		if !s.NeedsKeys() && !strings.HasPrefix(secret, apikey.Prefix) { // clients insist on sending some key
+		// OpenAI clients always send some key, so foreign keys are ignored on loopback.
+		if !s.NeedsKeys() && !strings.HasPrefix(secret, apikey.Prefix) {
 			h(w, r)
 			return
 		}
@@ -115,16 +117,16 @@ func (s *Server) keyed(h http.HandlerFunc) http.HandlerFunc {
 		case err == nil:
 			h(w, r.WithContext(context.WithValue(r.Context(), keyInContext{}, k)))
 		case errors.Is(err, apikey.ErrUnknown), errors.Is(err, apikey.ErrExpired):
-			Refuse(w, r, &Error{Status: 401, Code: "invalid_api_key", Message: err.Error() + ": send Authorization: Bearer KEY, with a key of meshctl key api new"})
+			Refuse(w, r, &Error{Status: 401, Code: "invalid_api_key", Message: err.Error() + "; send Authorization: Bearer KEY, with a key from meshctl key api new"})
 		default:
 			s.cfg.Log.Error("read API key", "err", err)
-			Refuse(w, r, &Error{Status: 500, Code: "server_error", Message: "the API key cannot be read: the server's log says why"})
+			Refuse(w, r, &Error{Status: 500, Code: "server_error", Message: "the API key could not be read; see the server's log"})
 		}
 	}
 }
 
-func (s *Server) owned(h http.HandlerFunc) http.HandlerFunc {
-	name := fmt.Sprint("idlemesh-", s.addr.Port) // cookies know no ports
+func (s *Server) requireOwner(h http.HandlerFunc) http.HandlerFunc {
+	name := fmt.Sprint("idlemesh-", s.addr.Port) // Cookies are not scoped by port, so the name includes it.
 	is := func(t, want string) bool { return t != "" && subtle.ConstantTimeCompare([]byte(t), []byte(want)) == 1 }
 	return func(w http.ResponseWriter, r *http.Request) {
 		cookie, err := r.Cookie(name)
@@ -136,12 +138,12 @@ func (s *Server) owned(h http.HandlerFunc) http.HandlerFunc {
 		case is(bearer(r), s.cfg.Token), err == nil && is(cookie.Value, s.session):
 			h(w, r)
 		default:
-			Refuse(w, r, &Error{Status: 401, Code: "invalid_token", Message: "this page is its owner's: open the link that meshctl printed"})
+			Refuse(w, r, &Error{Status: 401, Code: "invalid_token", Message: "this page requires the owner's token; open the link that meshctl printed"})
 		}
 	}
 }
 
-// Token opens the Owner routes of every server of the home with that key.
+// Token derives the owner's token from a home's key. It is valid for every server of that home.
 func Token(key identity.Key) string {
 	secret := key.Secret("http token")
 	return hex.EncodeToString(secret[:16])

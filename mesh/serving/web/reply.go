@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// An Error is a refusal. Its JSON is what OpenAI's clients read.
+// An Error is an HTTP error response, in the JSON format that OpenAI's clients expect.
 type Error struct {
 	Status               int
 	Code, Message, Param string
@@ -16,7 +16,7 @@ type Error struct {
 
 func (e *Error) Error() string { return e.Message }
 
-// MarshalJSON returns the whole body of a response.
+// MarshalJSON returns the complete response body.
 func (e *Error) MarshalJSON() ([]byte, error) {
 	body := map[string]any{"message": e.Message, "type": "invalid_request_error", "code": e.Code, "param": nil}
 	if e.Status >= 500 {
@@ -30,7 +30,7 @@ func (e *Error) MarshalJSON() ([]byte, error) {
 	return json.Marshal(map[string]any{"error": body})
 }
 
-// Refuse answers with e: as text to a browser that wants a page, else as JSON.
+// Refuse writes e as the response: as plain text if the client asked for HTML, and as JSON otherwise.
 func Refuse(w http.ResponseWriter, r *http.Request, e *Error) {
 	if e.Status == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", "Bearer")
@@ -42,14 +42,14 @@ func Refuse(w http.ResponseWriter, r *http.Request, e *Error) {
 	JSON(w, e.Status, e)
 }
 
-// JSON answers with v.
+// JSON writes v as a JSON response.
 func JSON(w http.ResponseWriter, status int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(v) // nobody is left to tell
+	_ = json.NewEncoder(w).Encode(v) // A write fails only if the client has disconnected.
 }
 
-// File answers with a text of that media type.
+// File returns a handler that serves fixed UTF-8 content of the given media type.
 func File(mediaType string, content []byte) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", mediaType+"; charset=utf-8")
@@ -57,10 +57,10 @@ func File(mediaType string, content []byte) http.HandlerFunc {
 	}
 }
 
-// Events is a response of server-sent events, for one goroutine.
+// Events writes a stream of server-sent events. It is not safe for concurrent use.
 type Events struct{ w http.ResponseWriter }
 
-// NewEvents makes w one. Its header leaves with the first event.
+// NewEvents starts an event stream on w. The response header is sent with the first event.
 func NewEvents(w http.ResponseWriter) *Events {
 	w.Header().Set("Content-Type", "text/event-stream")
 	w.Header().Set("X-Accel-Buffering", "no")
@@ -69,8 +69,7 @@ func NewEvents(w http.ResponseWriter) *Events {
 
 var dataLines = strings.NewReplacer("\r\n", "\ndata: ", "\r", "\ndata: ", "\n", "\ndata: ")
 
-// Send sends any text as one event, whose name may be empty. It gives up on a client that
-// reads nothing for 30 seconds.
+// Send writes data as one event, whose name may be empty. It fails if the client reads nothing for 30 seconds.
 func (e *Events) Send(name, data string) error {
 	if name != "" {
 		name = "event: " + name + "\n"
@@ -78,12 +77,12 @@ func (e *Events) Send(name, data string) error {
 	return e.write(name + "data: " + dataLines.Replace(data) + "\n\n")
 }
 
-// KeepAlive sends a line that clients pass over.
+// KeepAlive writes a comment line, which clients ignore.
 func (e *Events) KeepAlive() error { return e.write(":\n") }
 
 func (e *Events) write(text string) error {
 	c := http.NewResponseController(e.w)
-	_ = c.SetWriteDeadline(time.Now().Add(30 * time.Second)) // recorders have none
+	_ = c.SetWriteDeadline(time.Now().Add(30 * time.Second)) // httptest recorders do not support deadlines.
 	defer c.SetWriteDeadline(time.Time{})
 	if _, err := io.WriteString(e.w, text); err != nil {
 		return err

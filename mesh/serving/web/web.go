@@ -1,7 +1,7 @@
-// Package web is the HTTP server that pages and APIs are mounted on. It checks Host, Origin and
-// keys, sets a strict content policy, and answers /healthz, /readyz, /metrics and /style.css.
+// Package web is the HTTP server behind the dashboard and the model API.
 //
-// A Server is safe for concurrent use.
+// It checks the Host and Origin headers and credentials, sets a strict content security policy, and serves /healthz,
+// /readyz, /metrics and /style.css. A Server is safe for concurrent use.
 package web
 
 import (
@@ -28,40 +28,42 @@ import (
 //go:embed style.css
 var style []byte
 
-// Config shapes a Server.
+// Config configures a Server.
 type Config struct {
-	// Keys open Keyed routes. Empty means that there are none.
+	// Keys holds the API keys for Keyed routes. Empty means that no key is valid.
 	Keys apikey.Store
-	// Token opens Owner routes. Empty means that nothing does.
+	// Token is the owner's token for Owner routes. Empty disables those routes.
 	Token string
-	// Hosts are names that the server answers to, beside localhost and IP addresses. With any, a
-	// proxy may stand before it, so loopback needs keys too.
+	// Hosts lists the accepted host names, in addition to localhost and IP addresses. Setting any implies that a
+	// proxy may be in front, so loopback requires keys too.
 	Hosts []string
-	// Certificate makes it HTTPS. Nil means HTTP.
+	// Certificate enables HTTPS. Nil means HTTP.
 	Certificate *tls.Certificate
-	// Metrics is what /metrics shows. Nil means a new registry.
+	// Metrics is the registry behind /metrics. Nil means a new registry.
 	Metrics *prometheus.Registry
-	// PublicMetrics lets anybody read them.
+	// PublicMetrics serves /metrics without an API key.
 	PublicMetrics bool
-	// Ready says why /readyz should fail. Nil means never.
+	// Ready returns an error while /readyz should fail. Nil means always ready.
 	Ready func(context.Context) error
-	// Drain is how long requests may go on once Run's context has ended.
+	// Drain is how long requests may continue after the context of Run is cancelled.
 	Drain time.Duration
 	// Log receives events. Nil means slog.Default().
 	Log *slog.Logger
 }
 
-// A Server listens at one address.
+// A Server serves HTTP on one address.
 type Server struct {
 	cfg      Config
 	listener net.Listener
 	addr     *net.TCPAddr
 	mux      http.ServeMux
 	requests *prometheus.CounterVec
-	session  string // the owner's cookie. Servers at other ports get it too, so it ends with this process
+	// session is the value of the owner's cookie. Browsers also send it to other ports of the host, so it is valid
+	// only for this process.
+	session string
 }
 
-// Listen takes HOST:PORT, or a PORT of loopback. Run the server, or Close it.
+// Listen binds HOST:PORT, or a bare PORT on loopback. The caller must then call Run or Close.
 func Listen(addr string, c Config) (*Server, error) {
 	if _, err := strconv.Atoi(addr); err == nil {
 		addr = "127.0.0.1:" + addr
@@ -92,12 +94,12 @@ func Listen(addr string, c Config) (*Server, error) {
 	return s, nil
 }
 
-// Handle mounts h at a pattern of http.ServeMux.
-func (s *Server) Handle(pattern string, who Access, h http.HandlerFunc) {
-	s.mux.Handle(pattern, promhttp.InstrumentHandlerCounter(s.requests.MustCurryWith(prometheus.Labels{"route": pattern}), s.guard(who, h)))
+// Handle registers h for a pattern of http.ServeMux, with the given access requirement.
+func (s *Server) Handle(pattern string, access Access, h http.HandlerFunc) {
+	s.mux.Handle(pattern, promhttp.InstrumentHandlerCounter(s.requests.MustCurryWith(prometheus.Labels{"route": pattern}), s.guard(access, h)))
 }
 
-// URL is where this machine reaches the server, without a final slash.
+// URL returns the server's base URL as seen from this machine, without a trailing slash.
 func (s *Server) URL() string {
 	scheme, at := "http://", *s.addr
 	if s.cfg.Certificate != nil {
@@ -109,10 +111,10 @@ func (s *Server) URL() string {
 	return scheme + at.String()
 }
 
-// Close gives up the address of a server that does not run.
+// Close releases the address of a server that was never run.
 func (s *Server) Close() error { return s.listener.Close() }
 
-// Run serves until ctx ends and the requests under way have.
+// Run serves until ctx is cancelled, and then waits for requests in progress.
 func (s *Server) Run(ctx context.Context) error {
 	requests, abort := context.WithCancelCause(context.WithoutCancel(ctx))
 	end := func() { abort(http.ErrServerClosed) }

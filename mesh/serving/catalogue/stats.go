@@ -11,37 +11,37 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Label marks the jobs that serve a model, with its Hash.
+// Label is the job label that holds the Hash of the model that a replica serves.
 const Label = "model"
 
-// A Survey is what the mesh knows of a model, by this account's last jobs with it.
+// Stats describe a model's performance and placement, based on this account's recent jobs.
 type Survey struct {
 	Figures []Figure `json:"figures"`
 	Warm    []Place  `json:"warm"`
 }
 
-// A Figure is how a class of devices has done, by settled receipts. The time and price of
-// prompts count towards the tokens that were written.
+// DeviceStats are the measured speed and price on one device model, from settled receipts. They count generated
+// tokens, and include the time and cost of prompts.
 type Figure struct {
 	Device     string        `json:"device"`
 	Simulated  bool          `json:"simulated,omitempty"`
 	Tokens     float64       `json:"tokens"`
 	PerSecond  float64       `json:"tokens_per_second"`
 	PerMillion float64       `json:"credits_per_million_tokens"`
-	At         record.Millis `json:"measured_unix_ms"` // of the newest receipt
-	Entry      uint64        `json:"entry"`            // likewise
+	At         record.Millis `json:"measured_unix_ms"` // time of the newest receipt
+	Entry      uint64        `json:"entry"`            // ledger index of the newest receipt
 
 	seconds, credits float64
 }
 
-// A Place is a node that holds the model.
+// A Placement is a node that currently has the model loaded.
 type Place struct {
 	Node   record.NodeID `json:"node"`
 	Device record.Device `json:"device"`
 	Job    string        `json:"job"`
 }
 
-// Survey asks the mesh.
+// Stats queries the mesh for the model's 32 most recent replicas.
 func (e *Entry) Survey(ctx context.Context, cl *client.Client) (Survey, error) {
 	s := Survey{Figures: []Figure{}, Warm: []Place{}}
 	for job, err := range cl.Jobs(ctx, wire.JobsRequest{Labels: map[string]string{Label: e.Hash}, Limit: 32}) {
@@ -55,7 +55,8 @@ func (e *Entry) Survey(ctx context.Context, cl *client.Client) (Survey, error) {
 			case task.State == "running" && task.Device != nil:
 				s.Warm = append(s.Warm, Place{task.Node, *task.Device, job.Job.JobID()})
 			case task.Receipt != nil && task.Receipt.Value.End.Paid():
-				m, _ := cl.Manifest(ctx, task.Receipt.Value) // is gone after the job's retention
+				// The manifest no longer exists after the job's retention period.
+				m, _ := cl.Manifest(ctx, task.Receipt.Value)
 				if i := slices.IndexFunc(m.Metrics, func(m record.Metric) bool { return m.Name == "tokens" && m.Value >= 1 && m.Value < 1e15 }); i >= 0 {
 					s.add(task, m.Metrics[i].Value, job.Ended)
 				}
@@ -73,13 +74,13 @@ func (s *Survey) add(task wire.TaskInfo, tokens float64, at record.Millis) {
 	}
 	f := &s.Figures[i]
 	f.Tokens += tokens
-	f.seconds += float64(max(r.Usage.Kernel+r.Usage.Fuel, 1)) / 1e9 // not the wall's, which has the idle hours
+	f.seconds += float64(max(r.Usage.Kernel+r.Usage.Fuel, 1)) / 1e9 // Wall time would include idle hours.
 	f.credits += apikey.Price(r.Usage.Work, task.Rate).Credits()
 	f.PerSecond, f.PerMillion = f.Tokens/f.seconds, 1e6*f.credits/f.Tokens
 }
 
-// Estimate is the credits for a million tokens of an answer that has a replica to itself: each reads
-// all weights, and takes some fuel.
+// Estimate returns the approximate price in credits of a million tokens for a single unbatched request. Each token
+// reads all weights and uses some fuel.
 func (e *Entry) Estimate(p record.Params, rate record.Amount) float64 {
 	const fuel = 350_000
 	picos := kernel.Reference{FLOPS: p.FLOPS, Bandwidth: p.Bandwidth}.Picoseconds(kernel.Cost{FLOP: 2 * e.Weights, Bytes: e.Size()})

@@ -10,50 +10,50 @@ import (
 	"idlemesh/mesh/serving/catalogue"
 )
 
-// An Order is requests of one owner that are admitted together, and fail together.
+// A RequestGroup is a set of requests from one owner that are admitted together and fail together.
 type Order struct {
 	service *service
 	owner   string
 	charge  func(apikey.Picocredits) error
 	began   time.Time
-	news    chan struct{}
-	// The pool's lock guards the rest.
+	notify  chan struct{}
+	// The pool's lock guards the remaining fields.
 	streams []*stream
 	events  []Event
 	err     error
 }
 
-// An Event is a step of the answer to one of an order's requests.
+// An Event reports progress on the request with the given Index in its group.
 type Event struct {
 	protocol.Event
 	Index int
 	Cost  apikey.Picocredits
-	Model *catalogue.Entry // the version that answers
+	Model *catalogue.Entry // model version that produced the event
 }
 
-// A stream is one request and its answer so far.
+// A stream is one request and the tokens generated for it so far.
 type stream struct {
-	protocol.Start // its ID is new on each replica, and zero between two
+	protocol.Start // the ID is new on each replica, and zero while the stream is queued
 
-	order   *Order
-	index   int
-	replica *replica
-	sent    bool             // to that replica
-	writes  bool             // has had a token from it
-	version *catalogue.Entry // once it has a token, or one of several in its order has a place
-	seen    int              // tokens of the prompt that are paid
-	queued  time.Time
-	losses  int // of replicas since its last token
-	ended   bool
+	group    *Order
+	index    int
+	replica  *replica
+	sent     bool             // whether the current replica has received the request
+	decoding bool             // whether the current replica has produced a token
+	version  *catalogue.Entry // model version that the stream is bound to, once it has a token or its group has a slot
+	seen     int              // prompt tokens already charged
+	queued   time.Time
+	losses   int // replicas lost since the last token
+	ended    bool
 }
 
-// Ask queues requests, or refuses them at once. charge is called for all work before its event is
-// told; its error fails the order. Close the order.
+// Submit queues requests, or rejects them immediately. charge is called for all work before its event is delivered,
+// and an error from it fails the group. The caller must close the group.
 func (p *Pool) Ask(model, owner string, requests []protocol.Request, charge func(apikey.Picocredits) error) (*Order, error) {
-	o := &Order{owner: owner, charge: charge, began: time.Now(), news: make(chan struct{}, 1)}
+	o := &Order{owner: owner, charge: charge, began: time.Now(), notify: make(chan struct{}, 1)}
 	for i, r := range requests {
 		r.Owner = owner
-		st := &stream{Start: protocol.Start{Request: protocol.Encode(r)}, order: o, index: i, queued: o.began}
+		st := &stream{Start: protocol.Start{Request: protocol.Encode(r)}, group: o, index: i, queued: o.began}
 		if o.streams = append(o.streams, st); st.Size() > MaxRequest {
 			return nil, ErrTooLarge
 		}
@@ -65,7 +65,7 @@ func (p *Pool) Ask(model, owner string, requests []protocol.Request, charge func
 		return nil, catalogue.ErrNotFound
 	}
 	for _, st := range s.waiting {
-		if st.order.owner == owner {
+		if st.group.owner == owner {
 			waiting++
 		}
 	}
@@ -79,10 +79,11 @@ func (p *Pool) Ask(model, owner string, requests []protocol.Request, charge func
 	return o, nil
 }
 
-// MaxRequest bounds a request in bytes. The rest of a call is for the tokens of its answer, should it move.
+// MaxRequest limits the encoded size of a request in bytes. The rest of a call is left for its generated tokens, in
+// case it moves to another replica.
 const MaxRequest = 192 << 10
 
-// Next waits for events, but returns none once idle has fired.
+// Next waits for events. It returns no events and no error if idle fires first.
 func (o *Order) Next(ctx context.Context, idle <-chan time.Time) ([]Event, error) {
 	for mu := &o.service.pool.mu; ; {
 		mu.Lock()
@@ -95,7 +96,7 @@ func (o *Order) Next(ctx context.Context, idle <-chan time.Time) ([]Event, error
 			return nil, err
 		}
 		select {
-		case <-o.news:
+		case <-o.notify:
 		case <-idle:
 			return nil, nil
 		case <-ctx.Done():
@@ -104,10 +105,10 @@ func (o *Order) Next(ctx context.Context, idle <-chan time.Time) ([]Event, error
 	}
 }
 
-// Cancel ends one answer and frees its place.
+// Cancel ends the request with the given index and frees its slot.
 func (o *Order) Cancel(index int) { o.cancel(o.streams[index]) }
 
-// Close ends all.
+// Close cancels all requests of the group.
 func (o *Order) Close() { o.cancel(o.streams...) }
 
 func (o *Order) cancel(streams ...*stream) {
@@ -129,11 +130,11 @@ func (o *Order) failLocked(err error) {
 	if o.err == nil {
 		o.err = err
 		o.endLocked(o.streams...)
-		signal(o.news)
+		signal(o.notify)
 	}
 }
 
-// leaveLocked takes a stream from its replica, if it has one.
+// leaveLocked removes a stream from its replica, if it has one.
 func (st *stream) leaveLocked() {
 	if r := st.replica; r != nil {
 		r.streams = slices.DeleteFunc(r.streams, func(x *stream) bool { return x == st })
@@ -145,18 +146,19 @@ func (st *stream) leaveLocked() {
 	st.replica, st.sent = nil, false
 }
 
-// requeueLocked lets a stream go on elsewhere. What its replica still says of it is neither told nor charged.
+// requeueLocked returns a stream to the front of the queue. Later events from its old replica are neither delivered
+// nor charged.
 func (st *stream) requeueLocked() {
-	s := st.order.service
+	s := st.group.service
 	st.leaveLocked()
 	st.ID, st.queued, s.waiting = 0, time.Now(), slices.Insert(s.waiting, 0, st)
 	s.pool.metrics.moves.WithLabelValues(s.model.Name).Inc()
 }
 
-// tellLocked charges for an event and passes it on.
-func (st *stream) tellLocked(ev Event) {
-	o := st.order
-	if ev.Kind == protocol.Read && ev.Seen <= st.seen { // was read on another replica before
+// deliverLocked charges for an event and passes it to the stream's group.
+func (st *stream) deliverLocked(ev Event) {
+	o := st.group
+	if ev.Kind == protocol.Read && ev.Seen <= st.seen { // Another replica has already prefilled these tokens.
 		return
 	}
 	if err := o.charge(ev.Cost); err != nil {
@@ -167,14 +169,15 @@ func (st *stream) tellLocked(ev Event) {
 	}
 	st.seen, st.losses, ev.Index = max(st.seen, ev.Seen), 0, st.index
 	o.events = append(o.events, ev)
-	signal(o.news)
+	signal(o.notify)
 	switch {
 	case ev.Kind >= protocol.Stopped:
 		st.sent = false
 		o.endLocked(st)
 	case ev.Kind == protocol.Wrote:
-		st.Written, st.version, st.writes = append(st.Written, ev.Token), ev.Model, true
-		if st.Size() > protocol.MaxBytes || len(st.Written) > ev.Model.Context { // it could not move any more
+		st.Written, st.version, st.decoding = append(st.Written, ev.Token), ev.Model, true
+		// A longer stream could no longer be moved to another replica.
+		if st.Size() > protocol.MaxBytes || len(st.Written) > ev.Model.Context {
 			ev.Kind, ev.Cost = protocol.Cut, 0
 			o.events = append(o.events, ev)
 			o.endLocked(st)

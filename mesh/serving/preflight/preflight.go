@@ -1,7 +1,7 @@
-// Package preflight tries a job of generate or chat before gigabytes are sent for it: whether its
-// GGUF file can be run, which parts go with it, and how much device memory it takes.
+// Package preflight validates a language-model job before its gigabytes are uploaded.
 //
-// It runs the module's own loader on a device that only counts, so the two cannot disagree.
+// It finds whether the GGUF file is supported, which parts belong to it, and how much device memory it needs. It runs
+// the module's own loader on a device that only counts allocations, so the two cannot disagree.
 package preflight
 
 import (
@@ -22,14 +22,14 @@ import (
 
 const input = "model"
 
-// Prepare adds the further parts of r's model to its inputs, and returns the bytes of device memory
-// that the job takes. It returns zero for other modules, and for models that are no GGUF files.
+// Prepare adds the remaining parts of a split model to the inputs of r, and returns the device memory that the job
+// needs, in bytes. It returns zero for other modules and for models that are not GGUF files.
 func Prepare(r *client.Request) (uint64, error) {
 	set := flag.NewFlagSet("", flag.ContinueOnError)
 	set.SetOutput(io.Discard)
 	options, err := llm.ParseOptions(set, r.Args)
 	if err != nil || !bytes.Contains(r.Module, []byte(llm.Signature)) {
-		return 0, nil // wrong arguments are the module's to explain
+		return 0, nil // The module itself reports invalid arguments.
 	}
 	in := inputs{Request: r}
 	defer in.close()
@@ -41,7 +41,7 @@ func Prepare(r *client.Request) (uint64, error) {
 	if err != nil || !gguf.Is(magic[:]) {
 		return 0, nil
 	}
-	var dev counter
+	var dev countingDevice
 	m, err := llm.Open(&dev, input, in.part, options.Steps)
 	if err == nil {
 		err = options.Check(m.Tokenizer)
@@ -55,11 +55,11 @@ func Prepare(r *client.Request) (uint64, error) {
 	return dev.rounded(), nil
 }
 
-// inputs are those of a request, and the files of them that are open: the model first.
+// inputs opens the inputs of a request and tracks the open files, of which the model is the first.
 type inputs struct {
 	*client.Request
-	files   []*os.File
-	further int // parts that were asked for after the first
+	files      []*os.File
+	extraParts int // number of parts requested after the first
 }
 
 func (in *inputs) find(name string) int {
@@ -67,7 +67,7 @@ func (in *inputs) find(name string) int {
 }
 
 func (in *inputs) open(name string) (*io.SectionReader, error) {
-	missing := fmt.Errorf("give it by --input %s=FILE", name)
+	missing := fmt.Errorf("add it with --input %s=FILE", name)
 	i := in.find(name)
 	if i < 0 || in.Inputs[i].Open == nil {
 		return nil, missing
@@ -87,13 +87,13 @@ func (in *inputs) open(name string) (*io.SectionReader, error) {
 
 var firstPart = regexp.MustCompile(`^(.*-)00001(-of-\d{5}\.gguf)$`)
 
-// part opens the model's next part. One that is not given lies beside the first.
+// part opens the next part of the model. If the request does not list it, part looks for it next to the first file.
 func (in *inputs) part(name string) (*io.SectionReader, error) {
 	if name != input {
-		in.further++
+		in.extraParts++
 	}
 	if m := firstPart.FindStringSubmatch(in.files[0].Name()); m != nil && in.find(name) < 0 {
-		path := fmt.Sprintf("%s%05d%s", m[1], 1+in.further, m[2])
+		path := fmt.Sprintf("%s%05d%s", m[1], 1+in.extraParts, m[2])
 		in.Inputs = append(in.Inputs, client.Input{Name: name, Open: func() (io.ReadCloser, error) { return os.Open(path) }})
 	}
 	return in.open(name)
@@ -105,21 +105,25 @@ func (in *inputs) close() {
 	}
 }
 
-// A counter is a device that adds up what is put on it.
-type counter struct{ bytes uint64 }
+// A countingDevice adds up allocations and computes nothing.
+type countingDevice struct{ bytes uint64 }
 
-// rounded covers what a device rounds up, and an adapter's sums.
-func (c *counter) rounded() uint64 {
+// rounded adds headroom for the device's allocation granularity and an adapter's scratch buffer.
+func (c *countingDevice) rounded() uint64 {
 	const step = 16 << 20
 	return (c.bytes/step + 2) * step
 }
 
-func (c *counter) Alloc(size uint64) (kernel.Buffer, error) {
+func (c *countingDevice) Alloc(size uint64) (kernel.Buffer, error) {
 	c.bytes += size
 	return 1, nil
 }
 
-func (c *counter) FromInput(_ string, _, size uint64) (kernel.Buffer, error) { return c.Alloc(size) }
-func (*counter) Write(kernel.Buffer, uint64, []byte) error                   { return nil }
-func (*counter) Read(kernel.Buffer, uint64, []byte) error                    { return errors.ErrUnsupported }
-func (*counter) Submit([]kernel.Command) (kernel.Event, error)               { return 0, errors.ErrUnsupported }
+func (c *countingDevice) FromInput(_ string, _, size uint64) (kernel.Buffer, error) {
+	return c.Alloc(size)
+}
+func (*countingDevice) Write(kernel.Buffer, uint64, []byte) error { return nil }
+func (*countingDevice) Read(kernel.Buffer, uint64, []byte) error  { return errors.ErrUnsupported }
+func (*countingDevice) Submit([]kernel.Command) (kernel.Event, error) {
+	return 0, errors.ErrUnsupported
+}
