@@ -31,8 +31,9 @@ func entryKinds() (names []string) {
 	return names
 }
 
-// searched is what the form says for a flag of ledger query: in a field of that name, or as ?by=FLAG&q=.
-func searched(r *http.Request, flag string) string {
+// searchValue returns the form's value for a ledger query flag, given either as a field of that name or as
+// ?by=FLAG&q=VALUE.
+func searchValue(r *http.Request, flag string) string {
 	if r.FormValue("by") == flag {
 		flag = "q"
 	}
@@ -47,12 +48,12 @@ type entriesView struct {
 func entries(r *http.Request, cl *client.Client) (_ any, err error) {
 	q := wire.QueryRequest{Limit: pageRows}
 	q.Size, _ = strconv.ParseUint(r.FormValue("before"), 10, 63)
-	if index := searched(r, "index"); index != "" {
+	if index := searchValue(r, "index"); index != "" {
 		_, e, err := prove(r.Context(), cl, index)
 		return entriesView{Entries: []ledgercmd.EntryView{e}}, err
 	}
 	var v entriesView
-	v.Entries, err = ledgercmd.Search(r.Context(), cl, q, func(flag string) string { return searched(r, flag) })
+	v.Entries, err = ledgercmd.Search(r.Context(), cl, q, func(flag string) string { return searchValue(r, flag) })
 	if len(v.Entries) == pageRows && v.Entries[pageRows-1].Index > 0 {
 		next := r.URL.Query()
 		next.Set("before", fmt.Sprint(v.Entries[pageRows-1].Index))
@@ -61,9 +62,9 @@ func entries(r *http.Request, cl *client.Client) (_ any, err error) {
 	return v, err
 }
 
-// party is the account that was searched for, or the user's.
-func party(r *http.Request, cl *client.Client) (record.NodeID, error) {
-	id, err := record.ParseNodeID(cmp.Or(searched(r, "account"), cl.ID().String()))
+// selectedAccount returns the account that was searched for, or else the user's own.
+func selectedAccount(r *http.Request, cl *client.Client) (record.NodeID, error) {
+	id, err := record.ParseNodeID(cmp.Or(searchValue(r, "account"), cl.ID().String()))
 	if err != nil {
 		return id, term.Usage("meshctl key show", "%v", err)
 	}
@@ -76,7 +77,7 @@ type balancesView struct {
 }
 
 func balances(r *http.Request, cl *client.Client) (any, error) {
-	id, err := party(r, cl)
+	id, err := selectedAccount(r, cl)
 	if err != nil {
 		return nil, err
 	}
@@ -85,7 +86,7 @@ func balances(r *http.Request, cl *client.Client) (any, error) {
 }
 
 func sendStatement(w http.ResponseWriter, r *http.Request, cl *client.Client) error {
-	id, err := party(r, cl)
+	id, err := selectedAccount(r, cl)
 	if err != nil {
 		return err
 	}
@@ -93,7 +94,7 @@ func sendStatement(w http.ResponseWriter, r *http.Request, cl *client.Client) er
 	write := map[string]func(*books.Statement, io.Writer) error{
 		"csv": (*books.Statement).WriteCSV, "ledger": (*books.Statement).WriteLedger, "beancount": (*books.Statement).WriteBeancount}[as]
 	if write == nil {
-		return term.Usage("", "%q is not a format: want csv, ledger or beancount", as)
+		return term.Usage("", "invalid format %q: use csv, ledger or beancount", as)
 	}
 	since, until := record.Millis(0), record.At(time.Now())+1
 	if month != "" {
@@ -115,8 +116,8 @@ type totalsView struct {
 	Kinds        []bar
 }
 
-// check begins to replay the whole log, which nothing does unasked.
-func (d *Dashboard) check(w http.ResponseWriter, r *http.Request, cl *client.Client) error {
+// startVerify starts a replay of the whole ledger. That is expensive, so it runs only on request.
+func (d *Dashboard) startVerify(w http.ResponseWriter, r *http.Request, cl *client.Client) error {
 	d.totals.refresh(d, r, func(ctx context.Context) (totalsView, error) {
 		sums, entries, err := ledgercmd.Totals(ctx, cl, d.totals.progress)
 		v := totalsView{Entries: entries, Issued: -sums[account.Mint]}
@@ -131,4 +132,4 @@ func (d *Dashboard) check(w http.ResponseWriter, r *http.Request, cl *client.Cli
 	return redirect(w, r, "/auditor", nil)
 }
 
-func (d *Dashboard) checked(*http.Request) (any, error) { return d.totals.peek() }
+func (d *Dashboard) verifyResult(*http.Request) (any, error) { return d.totals.peek() }

@@ -23,19 +23,20 @@ import (
 	"idlemesh/mesh/policy"
 )
 
-// A draft is policy.yaml as it is, and as the calendar's form would make it.
+// A draft holds the saved policy and the policy that the calendar form would produce.
 type draft struct {
 	saved, changed policy.Policy
 	file           []byte
 }
 
-// readDraft changes only what the form has changed, so that windows keep their minutes.
+// readDraft applies the form to the saved policy. It changes only edited fields, so that untouched windows keep their
+// minutes.
 func (d *Dashboard) readDraft(form url.Values) (v draft, err error) {
 	if v.file, err = term.ReadSome(d.cfg.Policy, localnode.MaxSmall); err == nil || errors.Is(err, fs.ErrNotExist) {
 		v.saved, err = policy.Parse(v.file)
 	}
 	if err != nil {
-		return v, term.Usage("mend it in an editor", "%s: %v", d.cfg.Policy, err)
+		return v, term.Usage("fix the file in an editor", "%s: %v", d.cfg.Policy, err)
 	}
 	if v.changed = v.saved; !form.Has("floor") {
 		return v, nil
@@ -45,7 +46,7 @@ func (d *Dashboard) readDraft(form url.Values) (v draft, err error) {
 		week[h] = slices.Contains(form["h"], strconv.Itoa(h))
 	}
 	if week == (policy.Week{}) {
-		return v, term.Usage("", "no hour is marked: to sell nothing, take the machine back")
+		return v, term.Usage("", "no hours are selected; to stop selling, take the machine back instead")
 	}
 	change := policy.Change{Floor: strings.TrimSpace(form.Get("floor")), Zone: strings.TrimSpace(form.Get("zone"))}
 	if week != v.saved.Week() {
@@ -72,7 +73,7 @@ type hourView struct {
 
 func (d *Dashboard) calendar(r *http.Request) (any, error) {
 	p, err := d.readDraft(r.Form)
-	if err != nil { // the estimate says what is wrong with the form
+	if err != nil { // The estimate section reports the form's error.
 		p, err = d.readDraft(nil)
 	}
 	v := calendarView{Policy: p.changed, Config: d.cfg}
@@ -82,7 +83,7 @@ func (d *Dashboard) calendar(r *http.Request) (any, error) {
 	return v, err
 }
 
-// estimate holds last week's auctions again, with the saved policy and with the form's.
+// estimate replays last week's auctions with the saved policy and with the edited one.
 func (d *Dashboard) estimate(r *http.Request, cl *client.Client) (any, error) {
 	p, err := d.readDraft(r.Form)
 	if err != nil || !r.Form.Has("floor") {
@@ -96,11 +97,11 @@ func (d *Dashboard) estimate(r *http.Request, cl *client.Client) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	patience := staleWait
+	timeout := staleWait
 	if had, err := d.market.peek(); had.Value == nil || err != nil {
-		patience = time.Hour
+		timeout = time.Hour
 	}
-	market, err := d.market.get(d, r, patience, func(ctx context.Context) ([]sales.Sale, error) {
+	market, err := d.market.get(d, r, timeout, func(ctx context.Context) ([]sales.Sale, error) {
 		return cl.Sales(ctx, record.NodeID{}, daysAgo(days), func(record.Millis) {})
 	})
 	if err != nil || market.Value == nil {
@@ -114,12 +115,13 @@ func (d *Dashboard) estimate(r *http.Request, cl *client.Client) (any, error) {
 
 func (d *Dashboard) savePolicy(w http.ResponseWriter, r *http.Request) error {
 	if r.ParseForm() != nil || !r.PostForm.Has("floor") {
-		return term.Usage("", "want the calendar's form")
+		return term.Usage("", "the request is not the calendar form")
 	}
 	p, err := d.readDraft(r.PostForm)
 	if err != nil {
 		return err
 	}
-	target, _ := filepath.EvalSymlinks(d.cfg.Policy) // a link stays one
+	// If the policy is a symbolic link, its target is replaced and the link is kept.
+	target, _ := filepath.EvalSymlinks(d.cfg.Policy)
 	return redirect(w, r, "/provider?saved=1#hours", durable.WriteFile(cmp.Or(target, d.cfg.Policy), p.file))
 }

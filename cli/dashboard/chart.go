@@ -11,7 +11,7 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A bar is an amount, and its length in percent of the largest of its chart.
+// A bar is one amount in a chart, with its length as a percentage of the largest.
 type bar struct {
 	Name    string
 	Amount  record.Amount
@@ -29,16 +29,16 @@ func scaled(bars []bar) []bar {
 	return bars
 }
 
-// A curve is a line in a box of 100 by 100, and what its edges stand for.
+// A curve is a polyline in a 100×100 box, with the values at its edges.
 type curve struct {
 	Name, Points, From, Until string
 	Low, High, Last           float64
 }
 
-// maxPoints is about as many as a screen shows.
+// maxPoints is roughly the number of points that a screen can show.
 const maxPoints = 1500
 
-// newCurve takes at least one point, from left to right.
+// newCurve scales points into a curve. It needs at least one point, and x must be ascending.
 func newCurve(name string, x, y []float64, label func(x float64) string) curve {
 	last := len(x) - 1
 	c := curve{Name: name, From: label(x[0]), Until: label(x[last]), Low: slices.Min(y), High: slices.Max(y), Last: y[last]}
@@ -54,7 +54,7 @@ func newCurve(name string, x, y []float64, label func(x float64) string) curve {
 	return c
 }
 
-// curvesOf draws the first columns of numbers of a CSV file whose first one rises, such as step and loss.
+// curvesOf plots up to six numeric columns of a CSV file against its first column, which must increase.
 func curvesOf(file string) (curves []curve) {
 	rows, err := csv.NewReader(strings.NewReader(strings.TrimPrefix(file, "\ufeff"))).ReadAll()
 	if err != nil || len(rows) < 3 {

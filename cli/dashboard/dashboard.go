@@ -1,8 +1,7 @@
-// Package dashboard is the pages of provider, tenant, auditor and operator.
+// Package dashboard serves the web pages for providers, tenants, auditors and operators.
 //
-// A page is made of parts, each a function that asks the mesh and a template of the same name.
-// Pages are whole without scripts; with them, parts that change come again as server-sent events.
-// Every route wants the owner's token.
+// A page consists of parts, each with a loader function and a template of the same name. Pages are complete without
+// JavaScript; with it, changed parts arrive as server-sent events. Every route requires the owner's token.
 package dashboard
 
 import (
@@ -30,25 +29,25 @@ import (
 //go:embed templates scripts
 var files embed.FS
 
-// Config shapes a Dashboard.
+// Config configures a Dashboard.
 type Config struct {
-	// Policy is the file that the calendar edits. Empty means the home's.
+	// Policy is the policy file that the calendar edits. Empty means the one in the home directory.
 	Policy string
-	// Floor is the node's flag that overrules that file. Empty means none.
+	// Floor is the node's --floor flag, which overrides that file. Empty means that it is not set.
 	Floor string
-	// Refused is what the node of this process refuses. Nil means that the pages are not a node's.
+	// Refused lists the requests that this process's node has rejected. Nil means that no node runs in this process.
 	Refused *Refusals
 }
 
-// A Dashboard is the pages of one home.
+// A Dashboard serves the pages for one home directory.
 type Dashboard struct {
 	cfg       Config
 	user      localnode.User
 	templates *template.Template
-	link      atomic.Pointer[link]
-	work      chan func(context.Context) // outlasts the request that began it
-	submitted sync.Map                   // by a form's nonce
-	state     atomic.Value               // of the device, as it was last shown
+	conn      atomic.Pointer[connection]
+	work      chan func(context.Context) // background work that outlives the request that started it
+	submitted sync.Map                   // job submissions by form nonce
+	state     atomic.Value               // device state as last displayed
 
 	income memo[incomeView]
 	idle   memo[explain.Node]
@@ -57,19 +56,19 @@ type Dashboard struct {
 	totals memo[totalsView]
 }
 
-// A link is the client that all requests share, or why there is none.
-type link struct {
+// A connection is the client that all requests share, or the error that prevented connecting.
+type connection struct {
 	client *client.Client
 	err    error
 }
 
-// New returns the pages of a user's home.
+// New returns a dashboard for a user's home directory.
 func New(u localnode.User, c Config) *Dashboard {
 	c.Policy = cmp.Or(c.Policy, localnode.PolicyFile(u.Home))
 	return &Dashboard{cfg: c, user: u, templates: parseTemplates(), work: make(chan func(context.Context))}
 }
 
-// Run mounts the pages on s, and runs it until ctx ends.
+// Run registers the pages on s, and runs s until ctx is cancelled.
 func (d *Dashboard) Run(ctx context.Context, s *web.Server) error {
 	d.mount(s)
 	var wg sync.WaitGroup
@@ -99,22 +98,22 @@ func (d *Dashboard) mount(s *web.Server) {
 
 		"GET /provider": d.page("provider", part{"now", 2 * tick, d.now}, part{"income", tick, d.online(d.earned)},
 			part{"idle", tick, d.online(d.whyIdle)}, part{"device", slowRefresh, d.device}, part{"calendar", once, d.calendar}, part{"estimate", once, d.online(d.estimate)}),
-		"POST /provider/wish":   d.action(d.wish),
+		"POST /provider/wish":   d.action(d.setAvailability),
 		"POST /provider/policy": d.action(d.savePolicy),
 
 		"GET /tenant":                    d.page("tenant", part{"jobs", fastRefresh, d.online(jobs)}, part{"funds", slowRefresh, d.online(funds)}, part{"costs", tick, d.online(d.costsByLabel)}),
-		"GET /tenant/jobs/{job}":         d.page("job", part{"tasks", tick, d.online(tasks)}, part{"results", slowRefresh, d.online(results)}, part{"story", fastRefresh, d.online(story)}),
+		"GET /tenant/jobs/{job}":         d.page("job", part{"tasks", tick, d.online(tasks)}, part{"results", slowRefresh, d.online(results)}, part{"story", fastRefresh, d.online(timeline)}),
 		"GET /tenant/jobs/{job}/log":     d.withClient(followLog),
 		"GET /tenant/jobs/{job}/file":    d.withClient(sendFile),
 		"GET /tenant/jobs.csv":           d.withClient(sendJobs),
 		"POST /tenant/jobs":              d.withClient(d.submit),
 		"POST /tenant/jobs/{job}/cancel": d.withClient(cancelJob),
 
-		"GET /auditor":                       d.page("auditor", part{"entries", once, d.online(entries)}, part{"balances", once, d.online(balances)}, part{"totals", tick, d.checked}),
+		"GET /auditor":                       d.page("auditor", part{"entries", once, d.online(entries)}, part{"balances", once, d.online(balances)}, part{"totals", tick, d.verifyResult}),
 		"GET /auditor/entries/{index}":       d.page("entry", part{"proof", once, d.online(proof)}),
 		"GET /auditor/entries/{index}/proof": d.withClient(sendProof),
 		"GET /auditor/statement":             d.withClient(sendStatement),
-		"POST /auditor/check":                d.withClient(d.check),
+		"POST /auditor/check":                d.withClient(d.startVerify),
 
 		"GET /operator": d.page("operator", part{"nodes", fastRefresh, d.online(nodes)}, part{"gateways", fastRefresh, d.online(gateways)},
 			part{"keepers", fastRefresh, d.online(keepers)}, part{"refused", fastRefresh, d.refused}),
@@ -123,10 +122,10 @@ func (d *Dashboard) mount(s *web.Server) {
 	}
 }
 
-// stayConnected keeps a client, and takes the next gateway when one falls silent.
+// stayConnected maintains the shared client, and reconnects when a gateway stops responding.
 func (d *Dashboard) stayConnected(ctx context.Context) {
 	for pause := localnode.LookAgain; ; pause = min(2*pause, tick) {
-		d.link.Store(&link{err: d.connect(ctx)})
+		d.conn.Store(&connection{err: d.connect(ctx)})
 		if !delay.Sleep(ctx, pause) {
 			return
 		}
@@ -150,7 +149,7 @@ func (d *Dashboard) connect(ctx context.Context) error {
 }
 
 func (d *Dashboard) share(ctx context.Context, cl *client.Client) error {
-	d.link.Store(&link{client: cl})
+	d.conn.Store(&connection{client: cl})
 	for delay.Sleep(ctx, fastRefresh) {
 		if _, err := status(ctx, cl, cl.Gateway(), fastRefresh); err != nil {
 			return err
@@ -159,26 +158,26 @@ func (d *Dashboard) share(ctx context.Context, cl *client.Client) error {
 	return ctx.Err()
 }
 
-func status(ctx context.Context, cl *client.Client, id record.NodeID, patience time.Duration) (wire.StatusReply, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func status(ctx context.Context, cl *client.Client, id record.NodeID, timeout time.Duration) (wire.StatusReply, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return cl.Status(ctx, id)
 }
 
-// client gives a mesh that is just being reached a moment.
+// client returns the shared client, waiting briefly if a connection is being established.
 func (d *Dashboard) client(ctx context.Context) (*client.Client, error) {
 	for end := time.Now().Add(tick); ; {
-		l := cmp.Or(d.link.Load(), &link{err: errors.New("the mesh has not answered yet")})
+		l := cmp.Or(d.conn.Load(), &connection{err: errors.New("the mesh has not answered yet")})
 		if l.err == nil || time.Now().After(end) || !delay.Sleep(ctx, 10*time.Millisecond) {
 			return l.client, l.err
 		}
 	}
 }
 
-// collect returns the first of a stream, so many at most.
-func collect[T any](all iter.Seq2[T, error], most int) (list []T, _ error) {
+// collect returns up to limit values of an iterator.
+func collect[T any](all iter.Seq2[T, error], limit int) (list []T, _ error) {
 	for v, err := range all {
-		if err != nil || len(list) == most {
+		if err != nil || len(list) == limit {
 			return list, err
 		}
 		list = append(list, v)

@@ -38,7 +38,7 @@ func TestPages(t *testing.T) {
 	h.ask("POST", "/auditor/check")
 	for target, want := range map[string]string{
 		"/provider":                   "Last 7 days</dt><dd>0.00003 cr",
-		"/provider?floor=1":           "no hour is marked",
+		"/provider?floor=1":           "no hours are selected",
 		"/provider#device":            "°C</span><b>71<",
 		"/tenant":                     "Spent</dt><dd>0.00003 cr",
 		"/tenant?label=<script>=1":    "&lt;script&gt;=1",
@@ -48,7 +48,7 @@ func TestPages(t *testing.T) {
 		"/auditor?by=node&q=<script>": "is not a node id",
 		"/auditor?by=index&q=7":       "Entry 7<",
 		"/auditor/entries/300":        "adds entries 0 to 255",
-		"/auditor/entries/x":          "is not an index",
+		"/auditor/entries/x":          "invalid entry index",
 		"/operator":                   stranger.ID().Short() + `</code><td data-label="Requests">2<`,
 	} {
 		if page := h.settled(target); !strings.Contains(page, want) || !strings.HasSuffix(page, "</html>") || strings.Contains(page, "<script>") {
@@ -60,7 +60,7 @@ func TestPages(t *testing.T) {
 	}
 }
 
-func TestAPriceLeavesTheWindows(t *testing.T) {
+func TestEditingPriceKeepsWindows(t *testing.T) {
 	d := New(localnode.User{Home: t.TempDir()}, Config{})
 	must(0, os.WriteFile(d.cfg.Policy, []byte("# mine\nzone: UTC\nwindows: [{days: [mon], from: '01:30', until: '02:00'}]\n"), 0o600))
 	p := must(d.readDraft(url.Values{"floor": {"2"}, "h": {"1"}}))
@@ -69,7 +69,7 @@ func TestAPriceLeavesTheWindows(t *testing.T) {
 	}
 }
 
-func TestCellsStayText(t *testing.T) {
+func TestCSVCellsAreEscaped(t *testing.T) {
 	for text, want := range map[string]string{"=1+1": "'=1+1", "\t@A1": "'@A1", "a;-1": "a;'-1", "team=a-b": "team=a-b"} {
 		if got := cell(text); got != want {
 			t.Errorf("%q: %q, want %q", text, got, want)
@@ -89,15 +89,15 @@ func FuzzCurves(f *testing.F) {
 	})
 }
 
-func TestALostKeeperIsShown(t *testing.T) {
+func TestLostKeeperIsShown(t *testing.T) {
 	d := New(localnode.User{}, Config{})
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.NewQuorum(t, 3)
-		d.link.Store(&link{client: m.Rich()})
+		d.conn.Store(&connection{client: m.Rich()})
 		m.Keepers[0].Stop()
 		time.Sleep(time.Minute)
 		html := string(d.render(httptest.NewRequestWithContext(t.Context(), "GET", "/", nil), part{"keepers", once, d.online(keepers)}))
-		for _, want := range []string{"leads", "votes", "no answer"} {
+		for _, want := range []string{"leader", "follower", "unreachable"} {
 			if strings.Count(html, want) != 1 {
 				t.Errorf("want one keeper with %q: %s", want, html)
 			}
@@ -105,7 +105,7 @@ func TestALostKeeperIsShown(t *testing.T) {
 	})
 }
 
-func TestListsSideBySideAreWhole(t *testing.T) {
+func TestConcurrentDownloadsAreComplete(t *testing.T) {
 	h := openHome(t, t.TempDir(), 300, 3)
 	h.settled("/auditor")
 	var wg sync.WaitGroup

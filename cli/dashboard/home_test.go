@@ -29,14 +29,15 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// A home has an embedded mesh that sells nothing, and its pages.
+// A home runs a single-node mesh without a provider, and its dashboard.
 type home struct {
 	localnode.User
 	node *localnode.Running
 	url  string
 }
 
-// openHome serves a folder whose ledger it has grown to so many entries, of which three in each perJob are a paid job.
+// openHome serves a home directory whose ledger has been filled to the given number of entries. Every perJob entries
+// include one paid job, which takes three.
 func openHome(t testing.TB, dir string, entries uint64, perJob int) *home {
 	h := &home{User: localnode.User{Home: dir, Key: must(identity.Open(localnode.KeyFile(dir)))}}
 	cfg, refused := localnode.EmbeddedConfig(), new(Refusals)
@@ -84,7 +85,7 @@ func unique() (r record.Ref) {
 	return r
 }
 
-// paidJob costs 10 µcredits.
+// paidJob returns the entries of a job that costs 10 microcredits.
 func (h *home) paidJob(node identity.Key) []record.Entry {
 	const work = 144e6
 	nonce, expires := unique(), record.At(time.Now().Add(time.Hour))
@@ -101,7 +102,7 @@ func (h *home) paidJob(node identity.Key) []record.Entry {
 	}
 }
 
-// ask returns a body, and how long its first byte took.
+// ask returns a response body and the time to its first byte.
 func (h *home) ask(method, target string) (string, time.Duration) {
 	r, start := must(http.NewRequest(method, h.url+target, nil)), time.Now()
 	r.Header.Set("Authorization", "Bearer owner")
@@ -111,7 +112,7 @@ func (h *home) ask(method, target string) (string, time.Duration) {
 	return string(must(io.ReadAll(answer.Body))), first
 }
 
-// settled returns a page once it has all its figures.
+// settled returns a page once all its background computations have finished.
 func (h *home) settled(target string) string {
 	for ; ; time.Sleep(200 * time.Millisecond) {
 		if page, _ := h.ask("GET", target); !strings.Contains(page, "Reading the ledger") && !strings.Contains(page, "not answered yet") {
@@ -120,8 +121,8 @@ func (h *home) settled(target string) string {
 	}
 }
 
-// BenchmarkPages has 10,000 jobs, and takes the ledger's size from IDLEMESH_ENTRIES. A million take minutes to make:
-// IDLEMESH_BENCH_HOME names a folder that keeps them.
+// BenchmarkPages renders pages for 10,000 jobs, with the ledger size from IDLEMESH_ENTRIES. Creating a million
+// entries takes minutes, so IDLEMESH_BENCH_HOME can name a directory that keeps them.
 func BenchmarkPages(b *testing.B) {
 	entries := must(strconv.ParseUint(cmp.Or(os.Getenv("IDLEMESH_ENTRIES"), "30000"), 10, 64))
 	h := openHome(b, cmp.Or(os.Getenv("IDLEMESH_BENCH_HOME"), b.TempDir()), entries, int(max(entries/10_000, 3)))

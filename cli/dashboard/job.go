@@ -18,12 +18,12 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Bounds of what a job's page shows.
+// These limits bound what a job's page displays.
 const (
-	maxTasks = 200
-	maxFiles = 50
-	maxText  = 32 << 10 // bytes at the end of a stream
-	maxDrawn = 4 << 20  // bytes of a picture or a table
+	maxTasks       = 200
+	maxFiles       = 50
+	maxText        = 32 << 10 // bytes shown from the end of an output stream
+	maxPreviewSize = 4 << 20  // size of an image or CSV file that is still displayed
 )
 
 var pictures = map[string]string{".svg": "image/svg+xml", ".png": "image/png", ".jpg": "image/jpeg", ".jpeg": "image/jpeg", ".gif": "image/gif", ".webp": "image/webp"}
@@ -60,10 +60,10 @@ type storyView struct {
 type phase struct {
 	Name        string
 	Took        record.Millis
-	From, Width float64 // percent
+	From, Width float64 // start and width as percentages of the total time
 }
 
-func story(r *http.Request, cl *client.Client) (any, error) {
+func timeline(r *http.Request, cl *client.Client) (any, error) {
 	j, err := findJob(r, cl)
 	if err != nil {
 		return nil, err
@@ -99,8 +99,8 @@ type fileView struct {
 	Curves     []curve
 }
 
-// leftBy returns what the ?task= has left: its streams, then its outputs under out/.
-func leftBy(r *http.Request, cl *client.Client) (v resultsView, left []record.Output, _ error) {
+// taskOutputs returns the outputs of the task selected by ?task=: its streams, then its files under out/.
+func taskOutputs(r *http.Request, cl *client.Client) (v resultsView, outputs []record.Output, _ error) {
 	j, err := findJob(r, cl)
 	if err != nil {
 		return v, nil, err
@@ -115,20 +115,20 @@ func leftBy(r *http.Request, cl *client.Client) (v resultsView, left []record.Ou
 		}
 		m, err := cl.Manifest(r.Context(), t.Receipt.Value)
 		v.Error, v.Metrics = m.Error, m.Metrics
-		left = []record.Output{{Name: "stdout", Blob: m.Stdout}, {Name: "stderr", Blob: m.Stderr}, {Name: "log", Blob: m.Log}}
-		left = slices.DeleteFunc(left, func(o record.Output) bool { return o.Blob.Size == 0 })
+		outputs = []record.Output{{Name: "stdout", Blob: m.Stdout}, {Name: "stderr", Blob: m.Stderr}, {Name: "log", Blob: m.Log}}
+		outputs = slices.DeleteFunc(outputs, func(o record.Output) bool { return o.Blob.Size == 0 })
 		for _, o := range m.Outputs {
-			left = append(left, record.Output{Name: "out/" + o.Name, Blob: o.Blob})
+			outputs = append(outputs, record.Output{Name: "out/" + o.Name, Blob: o.Blob})
 		}
-		return v, left, err
+		return v, outputs, err
 	}
 	return v, nil, nil
 }
 
 func results(r *http.Request, cl *client.Client) (any, error) {
-	v, left, err := leftBy(r, cl)
-	v.More = max(len(left)-maxFiles, 0)
-	for _, o := range left[:len(left)-v.More] {
+	v, outputs, err := taskOutputs(r, cl)
+	v.More = max(len(outputs)-maxFiles, 0)
+	for _, o := range outputs[:len(outputs)-v.More] {
 		var content strings.Builder
 		f := fileView{Name: o.Name, Size: o.Blob.Size}
 		switch {
@@ -139,7 +139,7 @@ func results(r *http.Request, cl *client.Client) (any, error) {
 			if f.Text = strings.ToValidUTF8(content.String(), "\ufffd"); f.Size > maxText {
 				f.Text = "…" + f.Text
 			}
-		case f.Size > maxDrawn:
+		case f.Size > maxPreviewSize:
 		case extension(f.Name) == ".csv":
 			err = cl.Read(r.Context(), o.Blob, 0, &content, nil)
 			f.Curves = curvesOf(content.String())
@@ -152,31 +152,31 @@ func results(r *http.Request, cl *client.Client) (any, error) {
 }
 
 func sendFile(w http.ResponseWriter, r *http.Request, cl *client.Client) error {
-	_, left, err := leftBy(r, cl)
+	_, outputs, err := taskOutputs(r, cl)
 	name := r.FormValue("name")
-	i := slices.IndexFunc(left, func(o record.Output) bool { return o.Name == name })
+	i := slices.IndexFunc(outputs, func(o record.Output) bool { return o.Name == name })
 	if err != nil || i < 0 {
-		return cmp.Or[error](err, wire.Refuse(wire.NotFound, fmt.Sprintf("the task has left no %q", name)))
+		return cmp.Or[error](err, wire.Refuse(wire.NotFound, fmt.Sprintf("the task has no output named %q", name)))
 	}
 	download(w, path.Base(name), cmp.Or(pictures[extension(name)], "application/octet-stream"))
-	w.Header().Set("Content-Length", fmt.Sprint(left[i].Blob.Size))
-	return cl.Read(r.Context(), left[i].Blob, 0, w, nil)
+	w.Header().Set("Content-Length", fmt.Sprint(outputs[i].Blob.Size))
+	return cl.Read(r.Context(), outputs[i].Blob, 0, w, nil)
 }
 
-// followLog sends what tasks say, in base64: a piece may end within a letter.
+// followLog streams the tasks' output. It uses base64 because a chunk may end in the middle of a character.
 func followLog(w http.ResponseWriter, r *http.Request, cl *client.Client) error {
 	j, err := findJob(r, cl)
 	if err != nil {
 		return err
 	}
 	events := web.NewEvents(w)
-	_ = events.KeepAlive() // the next write fails too
+	_ = events.KeepAlive() // If this write fails, so does the next.
 	for e, err := range cl.Watch(r.Context(), j.Job, true) {
 		if e.Stream == wire.Log && !bytes.HasSuffix(e.Data, []byte("\n")) {
 			e.Data = append(e.Data, '\n')
 		}
 		if err != nil || e.Kind == wire.Said && events.Send("", base64.StdEncoding.EncodeToString(e.Data)) != nil {
-			return nil // the browser asks again
+			return nil // The browser reconnects by itself.
 		}
 	}
 	_ = events.Send("end", "end")

@@ -10,22 +10,22 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A memo keeps a figure that takes much of the ledger to compute, so that no page waits for it.
+// A memo caches a value that is expensive to compute from the ledger, and refreshes it in the background.
 type memo[T any] struct {
 	done, total atomic.Uint64
-	stale       atomic.Bool // for a reason that is not in the ledger
+	stale       atomic.Bool // set when the value is outdated for a reason outside the ledger
 
 	mu      sync.Mutex
-	last    reading[T]
+	last    memoState[T]
 	err     error
-	size    uint64 // of the ledger when it began
+	size    uint64 // ledger size when the last computation began
 	took    time.Duration
 	running chan struct{}
 }
 
-// A reading is what a memo has.
-type reading[T any] struct {
-	Value       *T // nil before the first is ready
+// A memoState is a memo's latest value and the progress of its refresh.
+type memoState[T any] struct {
+	Value       *T // nil until the first computation finishes
 	At          record.Millis
 	Busy        bool
 	Done, Total uint64
@@ -36,12 +36,12 @@ func (m *memo[T]) progress(done, total uint64) {
 	m.total.Store(total)
 }
 
-// get computes anew what may have changed, waits a while for that, and returns the newest there is.
-func (m *memo[T]) get(d *Dashboard, r *http.Request, patience time.Duration, compute func(context.Context) (T, error)) (reading[T], error) {
+// get starts a refresh if one is due, waits up to timeout for it, and returns the latest value.
+func (m *memo[T]) get(d *Dashboard, r *http.Request, timeout time.Duration, compute func(context.Context) (T, error)) (memoState[T], error) {
 	if running := m.refresh(d, r, compute); running != nil {
 		select {
 		case <-running:
-		case <-time.After(patience):
+		case <-time.After(timeout):
 		case <-r.Context().Done():
 		}
 	}
@@ -73,10 +73,10 @@ func (m *memo[T]) run(ctx context.Context, compute func(context.Context) (T, err
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	close(m.running)
-	m.last, m.err, m.took, m.running = reading[T]{Value: &v, At: record.At(start)}, err, time.Since(start), nil
+	m.last, m.err, m.took, m.running = memoState[T]{Value: &v, At: record.At(start)}, err, time.Since(start), nil
 }
 
-func (m *memo[T]) peek() (reading[T], error) {
+func (m *memo[T]) peek() (memoState[T], error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	v := m.last

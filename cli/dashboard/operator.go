@@ -15,7 +15,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// maxNodes is how many providers are shown, the nearest. All are counted.
+// maxNodes is the number of providers displayed, nearest first. The totals count all of them.
 const maxNodes = 300
 
 type nodesView struct {
@@ -31,13 +31,14 @@ type nodeView struct {
 	X, Y int
 }
 
-// radius is where a round trip lies on the map, whose rings are tenfold apart.
+// radius maps a round-trip time to a distance on the latency map, whose rings are a factor of ten apart.
 func radius(rtt record.Millis) float64 { return 50 + 40*math.Log10(float64(min(max(rtt, 1), 1000))) }
 
 func nodes(r *http.Request, cl *client.Client) (any, error) {
 	list, err := collect(cl.Nodes(r.Context()), math.MaxInt)
 	slices.SortFunc(list, func(a, b wire.NodeInfo) int {
-		return cmp.Or(cmp.Compare(uint64(a.RTT), uint64(b.RTT)), bytes.Compare(a.ID[:], b.ID[:])) // unknown ones last
+		// The unsigned conversion sorts unknown round-trip times last.
+		return cmp.Or(cmp.Compare(uint64(a.RTT), uint64(b.RTT)), bytes.Compare(a.ID[:], b.ID[:]))
 	})
 	v := nodesView{Mesh: cl.Mesh().Value.Name, Count: len(list), Rings: map[record.Millis]int{}}
 	for rtt := record.Millis(1); rtt <= 1000; rtt *= 10 {
@@ -45,7 +46,8 @@ func nodes(r *http.Request, cl *client.Client) (any, error) {
 	}
 	for i, n := range list {
 		if v.Busy, v.Slots = v.Busy+n.Offer.Leases, v.Slots+n.Offer.Slots; i < maxNodes {
-			y, x := math.Sincos(float64(i) * 2 * math.Pi / math.Phi) // the golden angle keeps neighbours apart
+			// The golden angle spreads consecutive nodes apart.
+			y, x := math.Sincos(float64(i) * 2 * math.Pi / math.Phi)
 			v.Nodes = append(v.Nodes, nodeView{n, int(x * radius(n.RTT)), int(y * radius(n.RTT))})
 		}
 	}
@@ -73,11 +75,11 @@ func gateways(r *http.Request, cl *client.Client) (any, error) {
 
 type keeperView struct {
 	wire.KeeperInfo
-	Lag uint64 // entries
+	Lag uint64 // entries behind the most advanced keeper
 }
 
 func keepers(r *http.Request, cl *client.Client) (any, error) {
-	if all := cl.Mesh().Value.Keepers; len(all) == 1 { // which has no quorum to tell of
+	if all := cl.Mesh().Value.Keepers; len(all) == 1 { // A single keeper runs no Raft group to report on.
 		head, err := cl.Head(r.Context())
 		return []keeperView{{KeeperInfo: wire.KeeperInfo{ID: all[0].Key.ID(), Up: err == nil, Leads: true, Size: head.Size}}}, nil
 	}
@@ -93,11 +95,11 @@ func keepers(r *http.Request, cl *client.Client) (any, error) {
 	return views, err
 }
 
-// Refusals remembers the peers that a node has refused last. The zero value is ready, and safe
-// for concurrent use.
+// Refusals records the peers whose requests a node has most recently rejected. The zero value is ready to use, and
+// safe for concurrent use.
 type Refusals struct {
 	mu   sync.Mutex
-	list []refusal // the newest first
+	list []refusal // newest first
 }
 
 type refusal struct {
@@ -107,7 +109,7 @@ type refusal struct {
 	Times int
 }
 
-// Add notes a request that was refused.
+// Add records a rejected request.
 func (r *Refusals) Add(peer record.NodeID, why error) {
 	next := refusal{peer, fmt.Sprintf("%.200s", why), record.At(time.Now()), 1}
 	r.mu.Lock()

@@ -23,7 +23,7 @@ import (
 	"idlemesh/mesh/serving/web"
 )
 
-// How often a part of an open page is made again while the ledger does not grow.
+// These are the refresh intervals of a part while the ledger is not growing.
 const (
 	once        = 0
 	tick        = 2 * time.Second
@@ -32,20 +32,20 @@ const (
 )
 
 const (
-	// staleWait is how long a page waits for a new sum before it shows the last.
+	// staleWait is how long a page waits for a fresh total before it shows the previous one.
 	staleWait = 50 * time.Millisecond
-	// refreshBackoff is how many times as long as some work took an open page waits to repeat it.
+	// refreshBackoff limits the load from open pages: work is repeated only after this multiple of its duration.
 	refreshBackoff = 100
 )
 
-// A part is a piece of a page: the template of that name, filled with what load returns.
+// A part is one section of a page: the template with that name, executed on the result of load.
 type part struct {
 	name  string
 	every time.Duration
 	load  func(*http.Request) (any, error)
 }
 
-// online makes the load of a part that needs the mesh.
+// online adapts a loader that needs a mesh client.
 func (d *Dashboard) online(load func(*http.Request, *client.Client) (any, error)) func(*http.Request) (any, error) {
 	return func(r *http.Request) (any, error) {
 		cl, err := d.client(r.Context())
@@ -56,7 +56,7 @@ func (d *Dashboard) online(load func(*http.Request, *client.Client) (any, error)
 	}
 }
 
-// render shows an error in the place of its part, so that the rest of the page works.
+// render returns the HTML of a part. An error is displayed in its place, so the rest of the page still works.
 func (d *Dashboard) render(r *http.Request, p part) template.HTML {
 	var b strings.Builder
 	v, err := p.load(r)
@@ -70,7 +70,7 @@ func (d *Dashboard) render(r *http.Request, p part) template.HTML {
 	return template.HTML(b.String())
 }
 
-// A pageData is what the template of a page sees.
+// A pageData is the data passed to a page's template.
 type pageData struct {
 	*http.Request
 	Problem string
@@ -78,21 +78,22 @@ type pageData struct {
 	parts   map[string]chan template.HTML
 }
 
-// Section is the first word of the path.
+// Section returns the first element of the URL path.
 func (v pageData) Section() string { return strings.Split(v.URL.Path, "/")[1] }
 
-// Part sends what stands above a part, and waits for it.
+// Part flushes the page so far, and waits for the named part.
 func (v pageData) Part(name string) template.HTML {
-	_ = http.NewResponseController(v.w).Flush() // the next write fails too
+	_ = http.NewResponseController(v.w).Flush() // If this flush fails, so does the next write.
 	return <-v.parts[name]
 }
 
 func live(r *http.Request) bool { return r.Header.Get("Accept") == "text/event-stream" }
 
-// page answers with the page, with one ?part= of it, or with the stream of its changes.
+// page returns a handler that serves the whole page, a single ?part=, or the stream of changes.
 func (d *Dashboard) page(name string, parts ...part) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		only := r.FormValue("part") // which parses the form before parts read it side by side
+		// FormValue also parses the form, which must happen before the parts read it concurrently.
+		only := r.FormValue("part")
 		if live(r) {
 			d.follow(w, r, parts)
 			return
@@ -110,11 +111,11 @@ func (d *Dashboard) page(name string, parts ...part) http.HandlerFunc {
 			v.parts[p.name] = done
 			wg.Go(func() { done <- d.render(r, p) })
 		}
-		_ = d.templates.ExecuteTemplate(w, name, v) // fails when the browser has left
+		_ = d.templates.ExecuteTemplate(w, name, v) // Rendering fails only if the browser has disconnected.
 	}
 }
 
-// follow sends each part, after a line with its name, whenever it differs.
+// follow streams each part whenever its HTML changes, preceded by a line with its name.
 func (d *Dashboard) follow(w http.ResponseWriter, r *http.Request, parts []part) {
 	type made struct {
 		html template.HTML
@@ -139,7 +140,7 @@ func (d *Dashboard) follow(w http.ResponseWriter, r *http.Request, parts []part)
 	}
 }
 
-// ledgerSize tells that something has happened. It is zero when no keeper answers.
+// ledgerSize returns the number of ledger entries, as a cheap change signal. It returns zero if no keeper responds.
 func (d *Dashboard) ledgerSize(ctx context.Context) uint64 {
 	ctx, cancel := context.WithTimeout(ctx, tick)
 	defer cancel()
@@ -151,7 +152,7 @@ func (d *Dashboard) ledgerSize(ctx context.Context) uint64 {
 	return head.Size
 }
 
-// action makes a handler of a form or a download.
+// action adapts a form or download handler, and turns its error into a response.
 func (d *Dashboard) action(do func(http.ResponseWriter, *http.Request) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		err := do(w, r)
@@ -159,7 +160,7 @@ func (d *Dashboard) action(do func(http.ResponseWriter, *http.Request) error) ht
 			return
 		}
 		if w.Header().Get("Content-Disposition") != "" {
-			panic(http.ErrAbortHandler) // half a file must not pass for a whole one
+			panic(http.ErrAbortHandler) // Aborting keeps a truncated download from appearing complete.
 		}
 		byExit := map[int]int{1: http.StatusServiceUnavailable, 4: http.StatusForbidden, 5: http.StatusNotFound}
 		code := cmp.Or(byExit[term.Status(err)], http.StatusBadRequest)
@@ -182,7 +183,7 @@ func (d *Dashboard) withClient(do func(http.ResponseWriter, *http.Request, *clie
 	})
 }
 
-// redirect leads on from a form that has worked.
+// redirect sends the browser to another page if err is nil, and returns err.
 func redirect(w http.ResponseWriter, r *http.Request, to string, err error) error {
 	if err == nil {
 		http.Redirect(w, r, to, http.StatusSeeOther)
@@ -190,14 +191,15 @@ func redirect(w http.ResponseWriter, r *http.Request, to string, err error) erro
 	return err
 }
 
-// download makes the answer a file to save. Should a browser show it, it has no scripts and not our origin.
+// download marks the response as an attachment. If a browser displays it anyway, it runs no scripts and has no access
+// to our origin.
 func download(w http.ResponseWriter, name, mediaType string) {
 	w.Header().Set("Content-Type", mediaType)
 	w.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": name}))
 	w.Header().Set("Content-Security-Policy", "sandbox; default-src 'none'; style-src 'unsafe-inline'; img-src data:")
 }
 
-// message is an error as a command would print it.
+// message formats an error as the command line does.
 func message(err error) string {
 	var b strings.Builder
 	term.Terminal{Err: &b}.Complain(err)

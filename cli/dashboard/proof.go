@@ -24,17 +24,17 @@ type proofView struct {
 	Head       tree.Head
 }
 
-// A step joins what is proved so far with the hash of the entries from First to Last.
+// A step of an inclusion proof combines the hash so far with the hash of the entries from First to Last.
 type step struct {
 	First, Last   uint64
-	Left          bool // they come before
+	Left          bool // whether the sibling is on the left
 	Sibling, Hash tlog.Hash
 }
 
 func prove(ctx context.Context, cl *client.Client, index string) (p tree.Proof, e ledgercmd.EntryView, _ error) {
 	n, err := strconv.ParseUint(index, 10, 63)
 	if err != nil {
-		return p, e, term.Usage("", "%q is not an index: want a whole number", index)
+		return p, e, term.Usage("", "invalid entry index %q: use a whole number", index)
 	}
 	if p, err = cl.Prove(ctx, n); err != nil {
 		return p, e, err
@@ -59,7 +59,7 @@ func proof(r *http.Request, cl *client.Client) (any, error) {
 	return proofView{e, string(fields), text, cl.Mesh().Raw(), tlog.RecordHash(p.Leaf), steps(p), p.Head}, err
 }
 
-// steps follows a checked proof from its leaf up.
+// steps lists the steps of a verified proof, from the leaf to the root.
 func steps(p tree.Proof) (list []step) {
 	hash := tlog.RecordHash(p.Leaf)
 	for width := uint64(1); width < p.Head.Size; width *= 2 {
@@ -89,5 +89,5 @@ func sendProof(w http.ResponseWriter, r *http.Request, cl *client.Client) error 
 	return err
 }
 
-// Root is written as the tree head has it.
+// Root returns the root hash in the encoding of the tree head.
 func (v proofView) Root() tlog.Hash { return tlog.Hash(v.Head.Root) }

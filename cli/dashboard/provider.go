@@ -19,13 +19,13 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// days is how far back the provider's page looks.
+// days is the period that the provider page covers.
 const days = 7
 
 func daysAgo(n int) record.Millis { return record.At(time.Now().AddDate(0, 0, -n)) }
 
-// askOwn speaks with this home's node, which needs no gateway.
-func (d *Dashboard) askOwn(ctx context.Context, use func(context.Context, *client.Client, record.NodeID) error) error {
+// withLocalNode calls use with a direct connection to this home's node, which needs no gateway.
+func (d *Dashboard) withLocalNode(ctx context.Context, use func(context.Context, *client.Client, record.NodeID) error) error {
 	m, base, err := localnode.OwnMesh(d.user.Home)
 	if err != nil {
 		return err
@@ -34,13 +34,13 @@ func (d *Dashboard) askOwn(ctx context.Context, use func(context.Context, *clien
 }
 
 func (d *Dashboard) offer(ctx context.Context) (o *wire.Offer, err error) {
-	err = d.askOwn(ctx, func(ctx context.Context, cl *client.Client, id record.NodeID) error {
+	err = d.withLocalNode(ctx, func(ctx context.Context, cl *client.Client, id record.NodeID) error {
 		s, err := cl.Status(ctx, id)
 		o = s.Offer
 		return err
 	})
 	if err == nil && o == nil {
-		err = term.Usage("meshctl node run --provider", "this home's node offers no device")
+		err = term.Usage("meshctl node run --provider", "the local node is not a provider")
 	}
 	return o, err
 }
@@ -70,12 +70,12 @@ func (d *Dashboard) now(r *http.Request) (any, error) {
 	return nowView{o, o.Why == policy.WhyPaused, !joined}, err
 }
 
-func (d *Dashboard) wish(w http.ResponseWriter, r *http.Request) error {
+func (d *Dashboard) setAvailability(w http.ResponseWriter, r *http.Request) error {
 	wish, ok := map[string]policy.OwnerCommand{"pause": policy.Pause, "drain": policy.Drain, "resume": policy.Sell}[r.FormValue("wish")]
 	if !ok {
-		return term.Usage("", "want pause, drain or resume")
+		return term.Usage("", "the action must be pause, drain or resume")
 	}
-	return redirect(w, r, "/provider", d.askOwn(r.Context(), func(ctx context.Context, cl *client.Client, id record.NodeID) error {
+	return redirect(w, r, "/provider", d.withLocalNode(r.Context(), func(ctx context.Context, cl *client.Client, id record.NodeID) error {
 		_, err := cl.Wish(ctx, id, uint8(wish))
 		return err
 	}))
@@ -116,14 +116,14 @@ func (d *Dashboard) whyIdle(r *http.Request, cl *client.Client) (any, error) {
 		if err != nil {
 			return n, err
 		}
-		own, _ := d.offer(ctx) // that it does not run is a reason too
+		own, _ := d.offer(ctx) // A node that is not running is itself an explanation, so the error is ignored.
 		n, err = explain.OfNode(ctx, cl, id, own, daysAgo(1))
 		n.Chances, n.Floors = newest(n.Chances, 5), n.Floors[:min(len(n.Floors), 3)]
 		return n, err
 	})
 }
 
-// newest returns the last n of a list, the last first.
+// newest returns the last n items of a list, in reverse order.
 func newest[T any](list []T, n int) []T {
 	list = slices.Clone(list[max(len(list)-n, 0):])
 	slices.Reverse(list)

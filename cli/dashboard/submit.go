@@ -17,17 +17,17 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Bounds of a form, in bytes. What is more than inMemory waits in temporary files.
+// These limit the size of a form in bytes. Uploads beyond inMemory are buffered in temporary files.
 const (
 	maxUpload = 16 << 30
 	inMemory  = 8 << 20
 )
 
-// submit makes one job of a form, however often a browser sends it.
+// submit creates one job for a form, however often the browser sends it.
 func (d *Dashboard) submit(w http.ResponseWriter, r *http.Request, cl *client.Client) error {
 	r.Body = http.MaxBytesReader(w, r.Body, maxUpload)
 	if err := r.ParseMultipartForm(inMemory); err != nil {
-		return term.Usage("meshctl submit", "the files did not arrive: %v", err)
+		return term.Usage("meshctl submit", "the upload failed: %v", err)
 	}
 	defer r.MultipartForm.RemoveAll()
 	job, err := readJob(r)
@@ -39,7 +39,7 @@ func (d *Dashboard) submit(w http.ResponseWriter, r *http.Request, cl *client.Cl
 	}
 	nonce := cmp.Or(r.FormValue("nonce"), rand.Text())
 	send, _ := d.submitted.LoadOrStore(nonce, sync.OnceValues(func() (wire.Admitted, error) {
-		// A second click ends the first request, whose job may be in escrow by then.
+		// A second click cancels the first request, whose job may already be in escrow.
 		return localnode.Submit(context.WithoutCancel(r.Context()), cl, job.Request)
 	}))
 	a, err := send.(func() (wire.Admitted, error))()
@@ -49,7 +49,7 @@ func (d *Dashboard) submit(w http.ResponseWriter, r *http.Request, cl *client.Cl
 	return redirect(w, r, "/tenant/jobs/"+a.Job.String(), err)
 }
 
-// readJob reads fields as submit reads its flags. None of them names a file of this machine.
+// readJob parses form fields as submit parses its flags. No field can name a local file.
 func readJob(r *http.Request) (*jobspec.Options, error) {
 	settings := []jobspec.Setting{{Option: "module", Text: term.StdinName}}
 	for _, option := range []string{"arg", "label", "shards", "tier", "max-total", "max-price", "min-vram"} {
@@ -65,7 +65,7 @@ func readJob(r *http.Request) (*jobspec.Options, error) {
 	}
 	module, header, err := r.FormFile("module")
 	if err != nil {
-		return nil, term.Usage("meshctl new", "want a module: a .wasm file")
+		return nil, term.Usage("meshctl new", "a module is required: choose a .wasm file")
 	}
 	defer module.Close()
 	if err := jobspec.LoadModule(r.Context(), term.Terminal{In: module}, job); err != nil {

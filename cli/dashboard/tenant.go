@@ -19,7 +19,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// pageRows is how many jobs or entries are shown at first.
+// pageRows is the initial number of jobs or entries on a page.
 const pageRows = 20
 
 type jobView struct {
@@ -27,10 +27,10 @@ type jobView struct {
 	Wait *explain.Job
 }
 
-// Cap is the most that the job may cost.
+// Cap returns the job's budget, including top-ups.
 func (j jobView) Cap() record.Amount { return j.Terms.MaxTotal + j.Added }
 
-// Left is what it has not spent of that.
+// Left returns the unspent part of the budget.
 func (j jobView) Left() record.Amount { return j.Cap() - min(j.Spent, j.Cap()) }
 
 type jobsView struct {
@@ -48,8 +48,10 @@ func jobs(r *http.Request, cl *client.Client) (any, error) {
 	list, err := collect(cl.Jobs(r.Context(), q), int(q.Limit))
 	for _, info := range list {
 		j := jobView{JobInfo: info}
-		if j.Waiting > 0 || j.Err != nil && j.Spent == 0 { // it waits, or may have in vain
-			if why, err := explain.OfJob(r.Context(), cl, j.Job); err == nil { // its own page says why not
+		// The job is waiting, or may have failed without ever running.
+		if j.Waiting > 0 || j.Err != nil && j.Spent == 0 {
+			// The job's own page reports an error from this call.
+			if why, err := explain.OfJob(r.Context(), cl, j.Job); err == nil {
 				why.Events, j.Wait = newest(why.Events, 1), &why
 			}
 		}
@@ -122,5 +124,5 @@ func sendJobs(w http.ResponseWriter, r *http.Request, cl *client.Client) error {
 
 var formula = regexp.MustCompile(`(^|;)([\s"]*[-=+@])`)
 
-// cell keeps a spreadsheet from taking text for a formula, also one that splits lines at semicolons.
+// cell escapes text against formula injection, also for spreadsheets that split fields at semicolons.
 func cell(text string) string { return formula.ReplaceAllString(term.Clean(text), "$1'$2") }

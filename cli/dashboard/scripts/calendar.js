@@ -1,4 +1,4 @@
-// Lets a mouse paint hours and arrow keys walk them, and asks what each change would earn.
+// Edits the calendar by mouse or arrow keys, and fetches an earnings estimate after each change.
 const form = document.getElementById('hours'), estimate = document.getElementById('estimate');
 const hours = [...form.querySelectorAll('.week input')];
 let timer, asking, brush;

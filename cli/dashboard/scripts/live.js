@@ -1,6 +1,6 @@
 // Replaces parts of the page as the server sends them.
 
-// listen keeps a stream open while the page is seen: browsers allow a server six connections.
+// listen keeps a stream open only while the page is visible, because browsers allow six connections per server.
 export function listen(url, handlers) {
   let source;
   const adjust = () => {

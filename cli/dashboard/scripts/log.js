@@ -1,4 +1,4 @@
-// Shows what a job says as it comes.
+// Streams a job's output into the page.
 import { listen } from './live.js';
 
 const log = document.getElementById('log'), text = new TextDecoder(), maxPieces = 2000;

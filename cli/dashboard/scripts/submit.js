@@ -1,4 +1,4 @@
-// Takes dropped files, shows the upload, and keeps the form when a job is refused.
+// Accepts dropped files, shows upload progress, and keeps the form's contents if the job is rejected.
 const form = document.getElementById('submit');
 const [problem, button, progress] = ['.problem', 'button', 'progress'].map(s => form.querySelector(s));
 
@@ -21,7 +21,7 @@ addEventListener('drop', e => {
   e.preventDefault();
   form.classList.remove('dragging');
   if ([...e.dataTransfer.items].some(item => item.webkitGetAsEntry()?.isDirectory)) {
-    return show('A folder cannot be dropped: use meshctl submit --input NAME=FOLDER');
+    return show('Directories cannot be dropped here. Use meshctl submit --input NAME=DIR');
   }
   const { module, input } = form.elements;
   for (const file of e.dataTransfer.files) {
@@ -32,10 +32,10 @@ addEventListener('drop', e => {
 
 form.onsubmit = e => {
   e.preventDefault();
-  const request = new XMLHttpRequest(); // fetch tells nothing of an upload
+  const request = new XMLHttpRequest(); // fetch does not report upload progress.
   request.upload.onprogress = p => progress.value = p.loaded / p.total;
   request.upload.onload = () => progress.removeAttribute('value');
-  request.onerror = () => show('meshctl does not answer. Look at the list of jobs before you submit again.');
+  request.onerror = () => show('meshctl is not responding. Check the job list before you submit again.');
   request.onload = () => request.status === 200 ? location.assign(request.responseURL) : show(request.responseText);
   request.open('POST', form.action);
   request.send(new FormData(form));

@@ -1,4 +1,4 @@
-// Checks a proof with nothing trusted but the mesh's id. docs/reference/ledger.md has the formats.
+// Verifies an inclusion proof, trusting only the mesh ID. docs/reference/ledger.md defines the formats.
 const utf8 = text => new TextEncoder().encode(text);
 const unbase64 = text => Uint8Array.from(atob(text), c => c.charCodeAt(0));
 const join = (...parts) => Uint8Array.from(parts.flatMap(p => [...p]));
@@ -12,11 +12,11 @@ function need(holds, otherwise) {
   if (!holds) throw new Error(otherwise);
 }
 
-// cbor reads as much as envelopes, leaves and mesh files need. A string keeps its encoding in .whole.
+// cbor decodes the subset of CBOR that envelopes, leaves and mesh files use. A string keeps its encoding in .whole.
 function cbor(bytes) {
   let at = 0;
   const take = n => {
-    need(at + n <= bytes.length, 'a record is cut short');
+    need(at + n <= bytes.length, 'a record is truncated');
     return bytes.subarray(at, at += n);
   };
   const item = () => {
@@ -46,18 +46,18 @@ async function rootOf(leaf, index, size, path) {
   return hash;
 }
 
-// verify yields what it has found to hold, and throws at the first thing that does not.
+// verify yields a message for each check that passes, and throws at the first failure.
 async function* verify(id, page) {
   need(crypto.subtle, 'browsers verify only over HTTPS or on localhost');
-  need(/^[a-z2-7]{52}$/.test(id), 'a mesh id has 52 letters a-z, 2-7');
+  need(/^[a-z2-7]{52}$/.test(id), 'a mesh ID has 52 characters from a-z, 2-7');
   const file = unbase64(page.mesh);
-  need(letters(await sha256(file)) === id, 'this ledger is of another mesh');
+  need(letters(await sha256(file)) === id, 'this ledger belongs to another mesh');
   const mesh = cbor(cbor(file)[2]), keepers = mesh.get(2).map(k => k.get(1));
-  yield 'The mesh file has the id that you gave.';
+  yield 'The mesh file matches the ID that you entered.';
 
   const [top, head, notes] = new TextDecoder().decode(unbase64(page.proof)).split('\n\n');
   const [origin, size, root] = head.split('\n'), signers = new Set();
-  need(origin === 'idlemesh/' + id, 'the tree head is of another mesh');
+  need(origin === 'idlemesh/' + id, 'the tree head belongs to another mesh');
   for (const line of notes.trim().split('\n')) {
     for (const key of keepers) {
       if (await signed(key, unbase64(line.split(' ')[2]).slice(4), utf8(head + '\n'))) signers.add(letters(key));
@@ -72,7 +72,7 @@ async function* verify(id, page) {
   yield `The path leads from entry ${index} to that root.`;
 
   const entry = cbor(leaf).get(2), [header, , payload, signature] = cbor(entry), author = cbor(header).get(4);
-  need(index === page.index && letters(await sha256(entry)) === page.hash, 'the proof is of another entry');
+  need(index === page.index && letters(await sha256(entry)) === page.hash, 'the proof belongs to another entry');
   need(await signed(author, signature, join([0x84, 0x6a], utf8('Signature1'), header.whole, [0x40], payload.whole)), 'its author did not sign the entry');
   yield `${letters(await sha256(author)).slice(0, 12)} signed the entry.`;
 }

@@ -1,5 +1,5 @@
 // Drives each page through its main task in Chromium, from empty homes.
-// Arguments: meshctl, draw.wasm. SCREENSHOTS names a folder for pictures.
+// Arguments: meshctl, draw.wasm. SCREENSHOTS names a directory for screenshots.
 import assert from 'node:assert/strict';
 import { execFileSync, execSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -19,7 +19,7 @@ process.on('exit', () => {
 });
 
 async function until(holds) {
-  for (const end = Date.now() + 120_000; !await holds(); await sleep(200)) assert(Date.now() < end, `never: ${holds}`);
+  for (const end = Date.now() + 120_000; !await holds(); await sleep(200)) assert(Date.now() < end, `timed out: ${holds}`);
 }
 
 async function start(...args) {
@@ -65,7 +65,7 @@ async function inspect(name) {
 const markup = '<script>alert(1)</script>';
 async function submit(fields) {
   await page.goto('/tenant');
-  await page.locator('[name=input]').setInputFiles(wasm); // the quick way to a File
+  await page.locator('[name=input]').setInputFiles(wasm); // This is the simplest way to obtain a File object.
   await page.evaluate(note => {
     const dataTransfer = new DataTransfer(), input = document.querySelector('[name=input]');
     for (const file of [input.files[0], new File([note], 'note.txt')]) dataTransfer.items.add(file);
@@ -113,7 +113,7 @@ await inspect('tenant');
 // Operator
 await follow('Operator');
 await sees('#nodes', 'working');
-await sees('#keepers', 'leads');
+await sees('#keepers', 'leader');
 await sees('#gateways td', /^[12]\s*$/);
 await sees('.map circle.running');
 await inspect('operator');
@@ -134,9 +134,9 @@ await seesAnew('#income dd', /[1-9]/);
 meshctl('node', 'resume');
 await sees('#now', 'For sale');
 await sees('#idle', 'Idle: for sale');
-await page.getByLabel('Least credits').fill('90');
+await page.getByLabel('Minimum price').fill('90');
 await sees('#estimate', /With this change\s+0\.000 cr/);
-await page.getByLabel('Least credits').fill('0.01');
+await page.getByLabel('Minimum price').fill('0.01');
 await sees('#estimate', /With this change\s+0\.0*[1-9]/);
 await page.getByLabel('Friday 22:00').hover();
 await page.mouse.down();
@@ -152,11 +152,11 @@ await until(() => node.said.includes('policy taken'));
 
 // Auditor
 await follow('Auditor');
-await press('Check the whole ledger');
+await press('Verify the whole ledger');
 await sees('#totals', 'Yes. The mint has issued 100.000000 cr');
 assert.match(read(await saved(() => press('Download'))), /deposit.*100\.000000/);
 await inspect('auditor');
-await page.getByLabel('Id or number').fill('j-' + job.split('/').at(-1).slice(0, 8));
+await page.getByLabel('ID or index').fill('j-' + job.split('/').at(-1).slice(0, 8));
 await page.getByLabel('Kind').selectOption('settle');
 await press('Search');
 await page.waitForURL(/settle/);
@@ -175,14 +175,14 @@ for (const [id, text, verdict] of [
   [`host:7117#${mesh} `, proof, /Verified\./],
 ]) {
   await page.locator('#verify').evaluate((form, text) => form.dataset.proof = text, text);
-  await page.getByLabel('mesh\'s id').fill(id);
+  await page.getByLabel('Mesh ID').fill(id);
   await press('Verify');
   await sees('#verify [role=status]', verdict);
 }
 await inspect('entry');
 await page.close();
 
-// Who is let in
+// Access control
 const key = meshctl('key', 'api', 'new', 'models', '-o', 'name'), owner = { authorization: 'Bearer ' + token };
 for (const [method, paths] of Object.entries({
   GET: ['/provider', '/tenant', '/auditor', '/operator', job, job + '/log', picture, '/tenant/jobs.csv', '/auditor/statement', '/auditor/entries/0'],

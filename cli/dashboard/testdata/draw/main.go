@@ -1,4 +1,4 @@
-// Draw leaves a table and a picture with a script in it. With an argument it talks for ever.
+// Draw writes a CSV file and an SVG image that contains a script. Given an argument, it prints forever.
 package main
 
 import (
@@ -16,7 +16,7 @@ func main() {
 	fmt.Printf("read %s\n", note)
 	table, loss := "step,loss\n", 4.0
 	for step := range 50 {
-		for range 4_000_000 { // work enough to be paid for
+		for range 4_000_000 { // The loop makes the job's bill non-zero.
 			loss *= 1 - 2e-8
 		}
 		table += fmt.Sprintf("%d,%g\n", step, loss)
