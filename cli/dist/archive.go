@@ -14,7 +14,7 @@ import (
 )
 
 type file struct {
-	path string // with slashes
+	path string // slash-separated
 	mode fs.FileMode
 	data []byte
 }
@@ -27,7 +27,8 @@ func (f file) write(dir string) error {
 	return os.WriteFile(name, f.data, f.mode)
 }
 
-// readFiles reads what matches in dir, at least one file, and names it as below the folder to.
+// readFiles reads the files in dir that match pattern, and prefixes their paths with to. At least one file must
+// match.
 func readFiles(dir, pattern, to string) (all []file, err error) {
 	names, _ := fs.Glob(os.DirFS(dir), pattern)
 	if len(names) == 0 {
@@ -43,22 +44,22 @@ func readFiles(dir, pattern, to string) (all []file, err error) {
 	return all, nil
 }
 
-func below(dir string, files []file) (moved []file) {
+func withPrefix(dir string, files []file) (moved []file) {
 	for _, f := range files {
 		moved = append(moved, file{path.Join(dir, f.path), f.mode, f.data})
 	}
 	return moved
 }
 
-// tarball has no entries for folders, so that unpacking it into ~/.local changes no mode there.
-func (b bundle) tarball() ([]byte, error) { return b.tar(nil, below(b.target.name(), b.files)) }
+// tarball has no directory entries, so that unpacking it into ~/.local does not change permissions there.
+func (b bundle) tarball() ([]byte, error) { return b.tar(nil, withPrefix(b.target.name(), b.files)) }
 
-// tar packs and compresses.
-func (b bundle) tar(folders []tar.Header, files []file) (_ []byte, err error) {
+// tar returns a gzip-compressed tar archive.
+func (b bundle) tar(dirs []tar.Header, files []file) (_ []byte, err error) {
 	var packed bytes.Buffer
 	z := gzip.NewWriter(&packed)
 	w := tar.NewWriter(z)
-	for _, h := range folders {
+	for _, h := range dirs {
 		h.Typeflag, h.ModTime = tar.TypeDir, b.time
 		err = errors.Join(err, w.WriteHeader(&h))
 	}
@@ -77,7 +78,7 @@ func (b bundle) tar(folders []tar.Header, files []file) (_ []byte, err error) {
 func (b bundle) zip() ([]byte, error) {
 	var packed bytes.Buffer
 	z := zip.NewWriter(&packed)
-	for _, f := range below(b.target.name(), b.files) {
+	for _, f := range withPrefix(b.target.name(), b.files) {
 		w, err := z.CreateHeader(&zip.FileHeader{Name: f.path, Method: zip.Deflate, Modified: b.time})
 		if err != nil {
 			return nil, err

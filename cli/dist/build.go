@@ -15,10 +15,10 @@ import (
 	"strings"
 )
 
-// glibc is the version that the pinned compilers link against, and that images have.
+// glibc is the version that the pinned compilers link against and that images contain.
 const glibc = "2.28"
 
-// pinned are packages of conda-forge.
+// pinned lists the conda-forge packages of the C compilers.
 var pinned = []string{
 	"gcc_impl_linux-64=15.2.0", "binutils_impl_linux-64=2.45.1", "sysroot_linux-64=" + glibc,
 	"gcc_impl_linux-aarch64=15.2.0", "binutils_impl_linux-aarch64=2.45.1", "sysroot_linux-aarch64=" + glibc,
@@ -64,19 +64,19 @@ func compilers(chosen []target, hostOnly bool) (string, error) {
 	return dir, done.write(dir)
 }
 
-// dropRunPath keeps the compilers from writing their own folder into every program, as a
-// place to load libraries from.
+// dropRunPath stops the compilers from adding their own directory to the run path of every program.
 func dropRunPath(dir string) error {
 	specs, err := readFiles(dir, "lib/gcc/*/*/specs", "")
 	for _, f := range specs {
 		f.data = regexp.MustCompile(`%\{!static:-rpath [^}]*\}`).ReplaceAll(f.data, nil)
-		err = errors.Join(err, os.Remove(filepath.Join(dir, f.path)), f.write(dir)) // it may be a link into conda's cache
+		// The file is removed first, because it may be a hard link into conda's cache.
+		err = errors.Join(err, os.Remove(filepath.Join(dir, f.path)), f.write(dir))
 	}
 	return err
 }
 
-// build compiles meshctl, once for a target, and returns where it is. Only Linux has cgo, and
-// with it cards.
+// build compiles meshctl for a target, at most once, and returns its path. Only Linux builds have cgo, and so GPU
+// support.
 func (r release) build(t target) (string, error) {
 	path := filepath.Join(r.scratch, t.name(), "meshctl")
 	var env []string
@@ -85,7 +85,7 @@ func (r release) build(t target) (string, error) {
 		path += ".exe"
 	case "linux":
 		env = []string{"CGO_ENABLED=1", "CGO_CFLAGS=-O2 -Wno-deprecated-declarations", "CGO_CPPFLAGS=", "CGO_LDFLAGS="}
-		if r.compilers != "" { // by name: its folder would go into the build ID
+		if r.compilers != "" { // CC is a bare name, because its directory would become part of the build ID.
 			env = append(env, "CC="+t.triple()+"-gcc", "PATH="+filepath.Join(r.compilers, "bin")+":"+os.Getenv("PATH"))
 		}
 	}
@@ -102,7 +102,7 @@ func goBuild(t target, env []string, args ...string) error {
 	return err
 }
 
-// meshctl returns what the program prints.
+// meshctl runs the host build and returns its output.
 func (r release) meshctl(args ...string) ([]byte, error) {
 	path, err := r.build(host)
 	if err != nil {
@@ -111,7 +111,7 @@ func (r release) meshctl(args ...string) ([]byte, error) {
 	return output(nil, path, args...)
 }
 
-// commonFiles are those of every target: help, documents and modules that are ready to run.
+// commonFiles returns the files that every target includes: help, documentation, modules and cluster files.
 func (r release) commonFiles() (all []file, err error) {
 	for _, printed := range [][]string{
 		{"share/man/man1/meshctl.1", "packaging", "man"},
@@ -128,8 +128,19 @@ func (r release) commonFiles() (all []file, err error) {
 	if _, err := r.meshctl("packaging", "modules", r.scratch); err != nil {
 		return nil, err
 	}
-	const doc = "share/doc/idlemesh"
-	for _, read := range [][3]string{{r.scratch, "*.wasm", "share/meshctl"}, {".", "LICENSE", doc}, {".", "README.md", doc}, {".", "SECURITY.md", doc}, {".", "docs/*.svg", doc}, {".", "docs/*.md", doc}, {".", "docs/reference/*.md", doc}} {
+	const doc, cluster = "share/doc/idlemesh", "share/meshctl/cluster"
+	for _, read := range [][3]string{
+		{r.scratch, "*.wasm", "share/meshctl"},
+		{".", "LICENSE", doc},
+		{".", "README.md", doc},
+		{".", "SECURITY.md", doc},
+		{".", "docs/*.*", doc},
+		{".", "docs/reference/*.*", doc},
+		{"cli/dist/cluster", "chart/*.yaml", cluster},
+		{"cli/dist/cluster", "chart/templates/*", cluster},
+		{"cli/dist/cluster", "rules.yaml", cluster},
+		{"cli/dist/cluster", "grafana.json", cluster},
+	} {
 		files, err := readFiles(read[0], read[1], read[2])
 		if err != nil {
 			return nil, err
@@ -139,8 +150,8 @@ func (r release) commonFiles() (all []file, err error) {
 	return all, nil
 }
 
-// leastGlibc is the oldest version that a program starts on.
-func leastGlibc(program []byte) (string, error) {
+// minGlibc returns the oldest glibc version that a program runs on.
+func minGlibc(program []byte) (string, error) {
 	f, err := elf.NewFile(bytes.NewReader(program))
 	if err != nil {
 		return "", err

@@ -15,13 +15,13 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 )
 
-// image is meshctl with glibc and nothing else, as docker load takes it.
+// image returns a container image with only meshctl and glibc, in the format of docker load.
 func (b bundle) image() ([]byte, error) {
 	content, err := b.system()
 	if err != nil {
 		return nil, err
 	}
-	packed, err := b.tar([]tar.Header{{Name: "tmp/", Mode: 0o1777}, {Name: "data/", Mode: 0o700, Uid: 65532, Gid: 65532}}, append(content, below("usr", b.files)...))
+	packed, err := b.tar([]tar.Header{{Name: "tmp/", Mode: 0o1777}, {Name: "data/", Mode: 0o700, Uid: 65532, Gid: 65532}}, append(content, withPrefix("usr", b.files)...))
 	if err != nil {
 		return nil, err
 	}
@@ -32,7 +32,7 @@ func (b bundle) image() ([]byte, error) {
 	image, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: "linux", Architecture: b.target.arch, Created: v1.Time{Time: b.time}, RootFS: v1.RootFS{Type: "layers"},
 		Config: v1.Config{
 			Entrypoint: []string{"/usr/bin/meshctl"}, Cmd: []string{"node", "run"}, User: "65532:65532", WorkingDir: "/data", Volumes: map[string]struct{}{"/data": {}},
-			// The library path has the folders where container runtimes put NVIDIA's driver.
+			// The library path lists the directories in which container runtimes mount NVIDIA's driver.
 			Env: []string{"PATH=/usr/bin", "IDLEMESH_HOME=/data", "NVIDIA_DRIVER_CAPABILITIES=compute,utility",
 				"LD_LIBRARY_PATH=/usr/local/nvidia/lib64:/usr/lib/x86_64-linux-gnu:/usr/lib/aarch64-linux-gnu"},
 			Labels: map[string]string{"org.opencontainers.image.description": summary, "org.opencontainers.image.version": b.version, "org.opencontainers.image.revision": b.commit},
@@ -48,7 +48,7 @@ func (b bundle) image() ([]byte, error) {
 	return saved.Bytes(), err
 }
 
-// system is the part of glibc that meshctl and NVIDIA's driver load, and a user to run as.
+// system returns the glibc libraries that meshctl and NVIDIA's driver load, and an unprivileged user.
 func (b bundle) system() ([]file, error) {
 	root := filepath.Join(b.compilers, b.target.triple(), "sysroot")
 	all, err := readFiles(root, "usr/share/licenses/glibc/*", "")

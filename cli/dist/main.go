@@ -1,10 +1,10 @@
-// Dist builds what is published, into the folder dist at the root of the repository: archives,
-// packages, images, bills of materials and their sums.
+// Dist builds the release files into dist/ at the repository root: archives, packages, images, bills of materials and
+// checksums.
 //
 //	go run -C cli/dist . [host | OS/ARCH]…
 //
-// The same commit and version of Go give the same bytes. It is a module of its own, so that
-// meshctl does not depend on what packs it.
+// The build is reproducible for a given commit and Go version. Dist is a separate module, so that meshctl does not
+// depend on packaging libraries.
 package main
 
 import (
@@ -35,16 +35,16 @@ var (
 
 func (t target) String() string { return t.os + "/" + t.arch }
 
-// name is how the files of a target begin.
+// name returns the common prefix of a target's file names.
 func (t target) name() string { return "idlemesh-" + t.os + "-" + t.arch }
 
-// A release is one run.
+// A release holds the settings of one run.
 type release struct {
 	version, commit string
-	time            time.Time // of every file
+	time            time.Time // modification time of every file
 	module          string    // path of the main module
 	scratch         string
-	compilers       string // folder of the pinned C compilers; empty means the machine's own
+	compilers       string // directory of the pinned C compilers; empty means the machine's own
 }
 
 func main() {
@@ -61,7 +61,7 @@ func run(args []string) error {
 		return err
 	}
 	if _, err := os.Stat("../meshctl"); err != nil || os.Chdir("../..") != nil {
-		return errors.New("wrong folder: from the root of the repository, run go run -C cli/dist . host")
+		return errors.New("wrong directory; in the repository root, run go run -C cli/dist . host")
 	}
 	r, err := describe()
 	if err != nil {
@@ -105,15 +105,15 @@ func choose(args []string) (chosen []target, err error) {
 	for _, a := range args {
 		i := slices.IndexFunc(targets, func(t target) bool { return a == t.String() || a == "host" && t == host })
 		if i < 0 {
-			return nil, fmt.Errorf("%q is no target: want host or some of %v", a, targets)
+			return nil, fmt.Errorf("unknown target %q: use host or any of %v", a, targets)
 		}
 		chosen = append(chosen, targets[i])
 	}
 	return chosen, nil
 }
 
-// describe takes version and time from git, where VERSION and SOURCE_DATE_EPOCH do not say them.
-// Sources without git are version 0.0.0 of 1980, the earliest that a zip file can say.
+// describe takes the version and time from VERSION and SOURCE_DATE_EPOCH, or else from git. Without git it uses
+// version 0.0.0 and 1980, the earliest date that a zip file can store.
 func describe() (r release, err error) {
 	git := func(args ...string) string {
 		out, _ := exec.Command("git", append([]string{"--git-dir=.git"}, args...)...).Output()
@@ -138,7 +138,7 @@ func describe() (r release, err error) {
 	return r, err
 }
 
-// A bundle is what is packed for a target. Paths are those below /usr.
+// A bundle holds the files for one target, with paths relative to /usr.
 type bundle struct {
 	release
 	target  target
@@ -147,7 +147,7 @@ type bundle struct {
 	modules []module
 }
 
-// pack returns everything that is published for a target.
+// pack returns all release files for a target.
 func (r release) pack(t target, common []file) (made []file, err error) {
 	b := bundle{release: r, target: t}
 	path, err := r.build(t)
@@ -189,7 +189,7 @@ func (r release) pack(t target, common []file) (made []file, err error) {
 	return made, nil
 }
 
-// output runs a command with env added, and returns what it prints.
+// output runs a command with additional environment variables, and returns its standard output.
 func output(env []string, name string, args ...string) ([]byte, error) {
 	cmd := exec.Command(name, args...)
 	cmd.Env, cmd.Stderr = append(cmd.Environ(), env...), os.Stderr

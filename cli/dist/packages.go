@@ -15,7 +15,7 @@ import (
 )
 
 func (b bundle) deb() ([]byte, error) {
-	content := below("/usr", b.files)
+	content := withPrefix("/usr", b.files)
 	places := strings.NewReplacer("zsh/site-functions", "zsh/vendor-completions", "LICENSE", "copyright")
 	for i, f := range content {
 		content[i].path = places.Replace(f.path)
@@ -24,12 +24,13 @@ func (b bundle) deb() ([]byte, error) {
 }
 
 func (b bundle) rpm() ([]byte, error) {
-	return b.linuxPackage(rpm.DefaultRPM, below("/usr", b.files), "glibc >= %s", "/usr/sbin/useradd")
+	return b.linuxPackage(rpm.DefaultRPM, withPrefix("/usr", b.files), "glibc >= %s", "/usr/sbin/useradd")
 }
 
-// linuxPackage packs content with the unit. libc and useradd are how the format asks for them.
+// linuxPackage builds a package of content and the systemd unit. libc and useradd are the format's names for those
+// dependencies.
 func (b bundle) linuxPackage(format nfpm.Packager, content []file, libc, useradd string) ([]byte, error) {
-	least, err := leastGlibc(b.program)
+	least, err := minGlibc(b.program)
 	if err != nil {
 		return nil, err
 	}
@@ -41,7 +42,8 @@ func (b bundle) linuxPackage(format nfpm.Packager, content []file, libc, useradd
 		Description: summary, Maintainer: cmp.Or(os.Getenv("MAINTAINER"), "Idlemesh"), MTime: b.time, DisableGlobbing: true}
 	info.Depends, info.RPM.BuildHost = []string{fmt.Sprintf(libc, least), useradd}, "localhost"
 	info.Scripts = nfpm.Scripts{PostInstall: "cli/dist/scripts/postinstall", PreRemove: "cli/dist/scripts/preremove", PostRemove: "cli/dist/scripts/postremove"}
-	for _, dir := range []string{"/usr/share/meshctl", "/usr/share/doc/idlemesh", "/usr/share/doc/idlemesh/docs", "/usr/share/doc/idlemesh/docs/reference"} { // rpm removes only those it is told of
+	// rpm removes only the directories that the package lists.
+	for _, dir := range []string{"/usr/share/meshctl", "/usr/share/meshctl/cluster", "/usr/share/meshctl/cluster/chart", "/usr/share/meshctl/cluster/chart/templates", "/usr/share/doc/idlemesh", "/usr/share/doc/idlemesh/docs", "/usr/share/doc/idlemesh/docs/reference"} {
 		info.Contents = append(info.Contents, &files.Content{Type: files.TypeDir, Destination: dir, FileInfo: &files.ContentFileInfo{Mode: 0o755, MTime: b.time}})
 	}
 	for _, f := range append(content, file{"/usr/lib/systemd/system/idlemesh.service", 0o644, unit}) {

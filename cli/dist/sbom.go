@@ -15,10 +15,10 @@ import (
 	cdx "github.com/CycloneDX/cyclonedx-go"
 )
 
-// A module is code of others that is linked into meshctl.
+// A module is a third-party Go module that is linked into meshctl.
 type module struct{ path, version, dir string }
 
-// modulesOf asks the program itself what it is made of.
+// modulesOf reads the linked modules from a program's build information.
 func modulesOf(program string) ([]module, error) {
 	info, err := buildinfo.ReadFile(program)
 	if err != nil {
@@ -43,7 +43,7 @@ func modulesOf(program string) ([]module, error) {
 
 var licenceFile = regexp.MustCompile(`(?i)^((un)?licen[cs]e|copying|notice)`)
 
-// licences are the texts that the modules ask to be passed on with a program.
+// licences returns the licence and notice files that must be distributed with the modules.
 func licences(modules []module) (all []byte, err error) {
 	for _, m := range modules {
 		entries, err := os.ReadDir(m.dir)
@@ -64,7 +64,7 @@ func licences(modules []module) (all []byte, err error) {
 	return all, nil
 }
 
-// sbom is the program's bill of materials in CycloneDX.
+// sbom returns the program's bill of materials in CycloneDX format.
 func (b bundle) sbom() ([]byte, error) {
 	var parts []cdx.Component
 	for _, m := range b.modules {

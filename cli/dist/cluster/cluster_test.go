@@ -1,5 +1,5 @@
-// Package cluster checks the Helm chart, the Prometheus rules and the Grafana board with their
-// makers' tools and types. It is a module of its own to keep those out of meshctl's; .ci/cluster runs it.
+// Package cluster validates the Helm chart, the Prometheus rules and the Grafana dashboard with the upstream tools
+// and types. It is a separate module to keep those dependencies out of meshctl; .ci/cluster runs it.
 package cluster
 
 import (
@@ -50,7 +50,7 @@ func run(t *testing.T, name string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// render decodes the chart as the API server does, and returns the last object of each kind.
+// render decodes the chart as strictly as the API server, and returns the last object of each kind.
 func render(t *testing.T, values string) map[string]any {
 	objects := map[string]any{}
 	for _, doc := range strings.Split(run(t, "helm", "template", "m", "chart", "--set", "image=idlemesh,"+values), "---\n")[1:] {
@@ -76,7 +76,7 @@ func TestChart(t *testing.T) {
 	}
 }
 
-// queries are those of the board, as a file of rules.
+// queries returns the Grafana dashboard's queries as a Prometheus rules file.
 func queries(t *testing.T) string {
 	var board struct {
 		Panels []struct{ Targets []struct{ Expr string } }
@@ -96,7 +96,7 @@ func TestRules(t *testing.T) {
 	run(t, "promtool", "test", "rules", "rules_test.yaml")
 }
 
-// A fake is the kubelet and the API server of one machine.
+// A fake implements the kubelet and the API server for one machine.
 type fake struct {
 	pods.UnimplementedPodResourcesListerServer
 	container atomic.Pointer[pods.ContainerResources]
@@ -115,7 +115,7 @@ func (f *fake) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	json.NewEncoder(w).Encode(core.Node{Spec: core.NodeSpec{Unschedulable: f.cordoned.Load()}})
 }
 
-// serve leaves a socket and a service account in dir.
+// serve starts both servers, and creates the kubelet socket and service account files in dir.
 func (f *fake) serve(t *testing.T, dir string) *grpc.Server {
 	socket, err := net.Listen("unix", dir+"/kubelet.sock")
 	must(t, err)
@@ -138,7 +138,7 @@ func freeAddr(t *testing.T) string {
 	return l.Addr().String()
 }
 
-// start runs a pod's command, with this machine's paths and addresses, and returns its URL.
+// start runs a pod's command with local paths and addresses, and returns its URL.
 func start(t *testing.T, pod core.PodSpec, home string, replace ...string) string {
 	addr := freeAddr(t)
 	local := strings.NewReplacer(append(replace, "=:9117", "="+addr)...)
@@ -164,11 +164,11 @@ func await(t *testing.T, url, pattern string) (body []byte) {
 	return body
 }
 
-// spin is a module whose _start loops.
+// spin is a Wasm module whose _start loops forever.
 const spin = "\x00asm\x01\x00\x00\x00\x01\x04\x01\x60\x00\x00\x03\x02\x01\x00\x05\x03\x01\x00\x01" +
 	"\x07\x13\x02\x06_start\x00\x00\x06memory\x02\x00\x0a\x09\x01\x07\x00\x03\x40\x0c\x00\x0b\x0b"
 
-// TestPods runs the chart's commands beside a fake kubelet.
+// TestPods runs the chart's commands against a fake kubelet.
 func TestPods(t *testing.T) {
 	dir, addr, f := t.TempDir(), freeAddr(t), &fake{}
 	kubelet := f.serve(t, dir)

@@ -13,9 +13,9 @@ tests:
         alertname: IdlemeshKeeperBehind
         exp_alerts:
           - exp_labels: {instance: stuck, mesh: m, severity: critical}
-            exp_annotations: {summary: stuck lacks entries that are minutes old; see meshctl mesh keeper list}
+            exp_annotations: {summary: stuck is minutes behind the ledger; see meshctl mesh keeper list}
       - eval_time: 15m
         alertname: IdlemeshNodeGone
         exp_alerts:
           - exp_labels: {instance: gone, severity: warning}
-            exp_annotations: {summary: gone no longer answers}
+            exp_annotations: {summary: gone is not responding}

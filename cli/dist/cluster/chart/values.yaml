@@ -1,20 +1,20 @@
-# image is where you have pushed the image of just dist.
+# image is the Idlemesh image in your registry.
 image: ""
 imagePullSecrets: []
 
 provider:
-  # join is the mesh's ADDR#MESHID. Without it there are no providers.
+  # join is the mesh's ADDR#MESHID. If it is empty, no providers are deployed.
   join: ""
-  # devices has a DaemonSet each, on every machine of nodeSelector.
+  # Each device gets a DaemonSet on the machines that match nodeSelector.
   devices: ["cuda:0"]
-  # policy is policy.yaml. Running nodes follow a change.
+  # policy is the content of policy.yaml. Running nodes reload it.
   policy: {}
-  # drainSeconds is how long tasks may take to end when the pod has to.
+  # drainSeconds is how long running tasks may take to finish when the pod stops.
   drainSeconds: 90
-  # dataDir is on the machine. It has the node's key, and so its earnings.
+  # dataDir is a host path. It holds the node's key, which controls its earnings.
   dataDir: /var/lib/idlemesh-pods
   kubeletDir: /var/lib/kubelet
-  # The pod gets the cards from this runtime. It asks for none, so they stay free for other pods.
+  # This runtime exposes the GPUs. The pod requests none, so they stay schedulable for other pods.
   runtimeClassName: nvidia
   nodeSelector:
     nvidia.com/gpu.present: "true"
@@ -24,9 +24,9 @@ provider:
     requests: {cpu: 100m, memory: 512Mi}
 
 gateway:
-  # secret has mesh.cbor, and 0.key, 1.key and so on. Without it there are no gateways.
+  # secret holds mesh.cbor, 0.key, 1.key and so on. If it is empty, no gateways are deployed.
   secret: ""
-  # replicas is how many the mesh file names, each as gateway and keeper.
+  # replicas is the number of nodes in the mesh file. Each is a gateway and a keeper.
   replicas: 3
   port: 7117
   # Each replica has a service of this type, for UDP and TCP.

@@ -9,10 +9,10 @@ labels: {{- include "labels" . | nindent 2 }}
 annotations: {prometheus.io/scrape: "true", prometheus.io/port: "9117"}
 {{- end }}
 
-{{- /* Root, without capabilities: it alone reads the kubelet's socket, and a secret's private key. */}}
+{{- /* The pod runs as root without capabilities, because only root can read the kubelet's socket and the mounted key. */}}
 {{- define "container" -}}
 name: node
-image: {{ required "set image to where you have pushed the image of just dist" .Values.image | quote }}
+image: {{ required "set image to the Idlemesh image in your registry" .Values.image | quote }}
 securityContext:
   runAsUser: 0
   allowPrivilegeEscalation: false

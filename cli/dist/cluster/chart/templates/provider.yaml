@@ -34,7 +34,7 @@ spec:
     metadata: {{- include "metadata" (list $ $part) | nindent 6 }}
     spec:
       serviceAccountName: {{ $name }}
-      hostPID: true # the driver names processes by the machine's numbers
+      hostPID: true # The GPU driver reports host PIDs.
       {{- with $p.runtimeClassName }}
       runtimeClassName: {{ . }}
       {{- end }}
@@ -69,7 +69,7 @@ spec:
         - {name: data, hostPath: {path: "{{ $p.dataDir }}/{{ $.Release.Name }}-{{ $part }}", type: DirectoryOrCreate}}
         - {name: tmp, emptyDir: {}}
         - {name: policy, configMap: {name: {{ $name }}}}
-        # The folder, as the kubelet makes a new socket when it starts again.
+        # The directory is mounted, because the kubelet recreates its socket when it restarts.
         - {name: pod-resources, hostPath: {path: "{{ $p.kubeletDir }}/pod-resources", type: Directory}}
 {{- end }}
 {{- end }}{{ end }}
