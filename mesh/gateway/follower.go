@@ -10,6 +10,7 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/author"
+	"idlemesh/mesh/delay"
 	"idlemesh/mesh/wire"
 )
 
@@ -75,7 +76,7 @@ func (f *follower) receive(e entry) {
 
 // follow applies new entries as they arrive, until ctx is cancelled.
 func (f *follower) follow(ctx context.Context) {
-	for on := true; on; on = sleep(ctx, time.Second) {
+	for on := true; on; on = delay.Sleep(ctx, time.Second) {
 		from, _ := f.position()
 		echo := 0
 		for e, err := range f.query(ctx, wire.QueryRequest{From: from, Follow: true}) {

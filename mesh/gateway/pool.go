@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/delay"
 	"idlemesh/mesh/market"
 	"idlemesh/mesh/pool"
 	"idlemesh/mesh/wire"
@@ -43,7 +44,7 @@ func (g *Gateway) linkRank(ctx context.Context, a *attempt) {
 	a.job.mu.Unlock()
 	roundTrip := func(reply []byte) (call wire.ServiceReply, err error) {
 		// NotFound means that the provider has not received Start yet
-		for on := true; on; on = wire.Is(err, wire.NotFound) && sleep(ctx, 20*time.Millisecond) {
+		for on := true; on; on = wire.Is(err, wire.NotFound) && delay.Sleep(ctx, 20*time.Millisecond) {
 			call, err = wire.Call(ctx, g.cfg.Open, a.provider(), wire.Serve, wire.TaskRequest{Lease: a.lease.Ref(), Data: reply})
 		}
 		return call, err
@@ -59,7 +60,7 @@ func (g *Gateway) linkRank(ctx context.Context, a *attempt) {
 		}
 		hub.Leave(rank)
 	}
-	for sleep(ctx, 100*time.Millisecond) {
+	for delay.Sleep(ctx, 100*time.Millisecond) {
 		_, _ = roundTrip(pool.Failure("the link to its gateway broke"))
 	}
 }

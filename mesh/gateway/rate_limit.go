@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"idlemesh/mesh/delay"
+
 	"golang.org/x/time/rate"
 )
 
@@ -24,7 +26,7 @@ func newEventLimiter() eventLimiter {
 //
 // It avoids rate.Limiter.Wait, which fails early with its own error when the deadline of ctx is nearer than the delay.
 func (l eventLimiter) wait(ctx context.Context) error {
-	if delay := l.bucket.Reserve().Delay(); delay > 0 && !sleep(ctx, delay) {
+	if d := l.bucket.Reserve().Delay(); d > 0 && !delay.Sleep(ctx, d) {
 		return context.Cause(ctx)
 	}
 	return nil

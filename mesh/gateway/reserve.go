@@ -13,6 +13,7 @@ import (
 
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/delay"
 	"idlemesh/mesh/durable"
 	"idlemesh/mesh/market"
 	"idlemesh/mesh/wire"
@@ -98,7 +99,7 @@ func (g *Gateway) superviseBookings() {
 					end.Measured = new(g.measure(ctx, b))
 				}
 				// retry, because the ledger's clock may lag behind this node's
-				for on := ctx.Err() == nil; on && !b.ended.Load(); on = sleep(ctx, probeInterval) {
+				for on := ctx.Err() == nil; on && !b.ended.Load(); on = delay.Sleep(ctx, probeInterval) {
 					_ = g.log.write(ctx, record.Entry{Kind: record.TypeBookingEnd, Idem: idem("end", b.ref), BookingEnd: &end})
 				}
 				if b.ended.Load() {
@@ -128,9 +129,9 @@ func (g *Gateway) measure(ctx context.Context, b *booking) record.Objectives {
 		t.mu.Lock()
 		b.meter = was
 		t.mu.Unlock()
-		sleep(ctx, reconnectWait)
+		delay.Sleep(ctx, reconnectWait)
 	}
-	for last := g.now(); last < b.Window.Until && !b.ended.Load() && sleep(ctx, probeInterval); {
+	for last := g.now(); last < b.Window.Until && !b.ended.Load() && delay.Sleep(ctx, probeInterval); {
 		available := g.probe(ctx, b.Node, b.ref) && g.advertises(b) || ctx.Err() != nil
 		now, idle := min(g.now(), b.Window.Until), !g.jobs.runsOn(b.Tenant, b.Node)
 		t.mu.Lock()

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/delay"
 	"idlemesh/mesh/wire"
 )
 
@@ -49,7 +50,7 @@ func (g *Gateway) standBy(ctx context.Context, q wire.JobRequest) (wire.Admitted
 // supervisor that was only partitioned learns of the adoption from the ledger.
 func (g *Gateway) watchGateways(ctx context.Context) {
 	lastSeen := map[record.NodeID]time.Time{}
-	for sleep(ctx, pingEvery) {
+	for delay.Sleep(ctx, pingEvery) {
 		adoptions := g.adoptions()
 		maps.DeleteFunc(lastSeen, func(id record.NodeID, _ time.Time) bool { return adoptions[id] == nil })
 		for from, list := range adoptions {

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"idlemesh/mesh/delay"
 	"idlemesh/mesh/wire"
 )
 
@@ -62,20 +63,10 @@ func runWorker(ctx context.Context, f func(context.Context), next <-chan func(co
 
 func (w *workers) every(d time.Duration, f func(context.Context)) {
 	w.Go(func(ctx context.Context) {
-		for sleep(ctx, d) {
+		for delay.Sleep(ctx, d) {
 			f(ctx)
 		}
 	})
-}
-
-// sleep waits for d. It returns false if ctx is cancelled first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // retry calls f with exponential backoff for as long as it returns a retryable error.
@@ -84,7 +75,7 @@ func retry(ctx context.Context, retryable func(error) bool, f func() error) erro
 		if err := f(); err == nil || !retryable(err) {
 			return err
 		}
-		if !sleep(ctx, wait) {
+		if !delay.Sleep(ctx, wait) {
 			return context.Cause(ctx)
 		}
 	}

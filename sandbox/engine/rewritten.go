@@ -40,22 +40,9 @@ func readSummed(path string) ([]byte, bool) {
 	return b[sha256.Size:], [sha256.Size]byte(b) == sum
 }
 
-// writeSummed atomically writes b, prefixed with its SHA-256 checksum.
+// writeSummed writes b, prefixed with its SHA-256 checksum. The checksum lets readers reject a partial file.
 func writeSummed(path string, b []byte) error {
-	f, err := os.CreateTemp(filepath.Dir(path), ".rewritten-*")
-	if err != nil {
-		return err
-	}
+	_ = os.Remove(path) // An existing file may be a hard link into the cache that other workers share.
 	sum := sha256.Sum256(b)
-	_, err = f.Write(append(sum[:], b...))
-	if e := f.Close(); err == nil {
-		err = e
-	}
-	if err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err != nil {
-		_ = os.Remove(f.Name())
-	}
-	return err
+	return os.WriteFile(path, append(sum[:], b...), 0o600)
 }
