@@ -56,4 +56,8 @@ dev:
 
 # Run a first job from the sources
 demo:
-    go run ./cli/meshctl submit search --input corpus=docs -- "how are providers paid"
+    go run ./cli/meshctl submit search --input corpus=docs -- -k 1 "which ports must the firewall open"
+
+# Redraw the README's picture from real output
+picture:
+    .ci/picture
