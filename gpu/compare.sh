@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Ours beside OpenBLAS, and beside a plain read of memory, in one run on this machine:
+# Compares the CPU kernels with OpenBLAS and with raw memory bandwidth on this machine:
 #   apt-get install gcc libopenblas-dev
 #   gpu/compare.sh [ROUNDS]
-# Each figure is the best of ROUNDS (3), which take turns, so that a machine that does
-# other things too slows both alike. An OpenBLAS that does not know a processor uses no wide
-# vectors there: OPENBLAS_CORETYPE=SkylakeX makes it.
+# Each result is the best of ROUNDS (default 3). The programs alternate, so that background load affects
+# both equally. OpenBLAS does not use wide SIMD on a CPU that it does not recognize; set
+# OPENBLAS_CORETYPE=SkylakeX to force it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 rounds=${1:-3}
@@ -79,13 +79,13 @@ go test -c -o "$dir/ours" ./gpu/cpu
 
 best() { sort -g | tail -1; }
 
-# ours BENCHMARK UNIT prints its best figure of one round.
+# ours BENCHMARK UNIT runs a Go benchmark and prints its best result.
 ours() {
   "$dir/ours" -test.run '^$' -test.bench "^Benchmark$1\$" -test.benchtime 100ms -test.count 5 |
     awk -v unit="$2" '{ for (i = 2; i < NF; i++) if ($(i + 1) == unit) print $i }' | best
 }
 
-# row NAME BENCHMARK UNIT THEIRS… compares; the ratio is to the first of theirs.
+# row NAME BENCHMARK UNIT THEIRS… prints one comparison. The ratio is relative to the first of THEIRS.
 row() {
   local name=$1 bench=$2 unit=$3 k
   shift 3

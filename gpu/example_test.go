@@ -9,8 +9,7 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// A run's share of a device: memory of its own, commands that are checked, and what
-// they cost.
+// A Session gives one run its own device memory, validates its commands and meters their cost.
 func ExampleDevice_Session() {
 	dev, err := gpu.Open("cpu", 1<<20)
 	if err != nil {

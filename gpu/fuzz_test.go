@@ -11,8 +11,8 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// FuzzSubmit lets a stranger's bytes run as commands: nothing panics, and nothing of
-// another run changes.
+// FuzzSubmit submits arbitrary bytes as commands. It checks that nothing panics and that another session's buffers do
+// not change.
 func FuzzSubmit(f *testing.F) {
 	for _, s := range kernel.Table {
 		c := kernel.Command{Op: s.Op, M: 2, N: 4, K: 4, L: 2, Dst: at(1, 0), A: at(2, 4), B: at(3, 8), C: at(4, 12), Params: [10]uint32{1, 8}}
@@ -39,7 +39,7 @@ func FuzzSubmit(f *testing.F) {
 		}
 		for i := range cmds[:n] {
 			if tame {
-				calm(&cmds[i])
+				makePlausible(&cmds[i])
 			}
 			s.Submit(cmds[i : i+1])
 		}
@@ -53,9 +53,9 @@ func FuzzSubmit(f *testing.F) {
 	})
 }
 
-// calm brings sizes near what the buffers hold and drops what the kernel does not
-// use, so that many commands pass the checks.
-func calm(c *kernel.Command) {
+// makePlausible shrinks c's sizes to fit the buffers and clears fields that the kernel does not use, so that many
+// fuzzed commands pass validation.
+func makePlausible(c *kernel.Command) {
 	spec := kernel.Find(c.Op)
 	if spec == nil {
 		return

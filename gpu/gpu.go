@@ -1,8 +1,11 @@
-// Package gpu opens the best device present and stands in front of it: it checks
-// every command, keeps quotas, zeroes memory and meters work.
+// Package gpu opens a compute device and shares it safely between runs. It validates every command, enforces memory
+// quotas, zeroes memory and meters work.
 //
-// Only worker processes import it. A Device is shared by the runs of one tenant,
-// each behind a Session of its own, and is safe for concurrent use.
+// Only worker processes import this package. A Device is shared by the runs of one tenant, each with its own Session,
+// and is safe for concurrent use.
+//
+// Guests can read the errors of Session methods through last_error, and transcripts record them. The text of those
+// errors must not change, or existing transcripts will no longer replay.
 package gpu
 
 import (
@@ -18,17 +21,15 @@ import (
 	"idlemesh/gpu/simgpu"
 )
 
-// A Backend executes checked commands. It has one method for each thing a device
-// does; cpu, cuda and simgpu provide one each and pass kerneltest. It is called with
-// handles it gave out itself and with ranges inside them.
+// A Backend executes validated commands. Packages cpu, cuda and simgpu each provide one that passes kerneltest.
+// Callers only pass handles that the backend returned, and ranges within those buffers.
 type Backend interface {
 	Info() kernel.Info
-	Alloc(size uint64) (kernel.Buffer, error) // zeroed
-	Free(kernel.Buffer)                       // zeroes it
+	Alloc(size uint64) (kernel.Buffer, error) // returns zeroed memory
+	Free(kernel.Buffer)                       // zeroes the memory before releasing it
 	Write(b kernel.Buffer, off uint64, p []byte) error
 	Read(b kernel.Buffer, off uint64, p []byte) error
-	// Launch runs cmds in order and returns when they are done, or with an error
-	// soon after stop is closed.
+	// Launch runs cmds in order and returns when they have finished. If stop is closed, it returns an error promptly.
 	Launch(stop <-chan struct{}, cmds []kernel.Command) error
 	Close() error
 }
@@ -38,44 +39,43 @@ var (
 	_ Backend = (*simgpu.Backend)(nil)
 )
 
-// A Device is a backend and whose turn it is.
+// A Device wraps a Backend with a memory quota, a weight cache and a fair scheduler.
 type Device struct {
-	b     Backend
-	whole uint64      // what quota is at most
-	turns turns       // a device runs one piece of work at a time
-	lost  func(error) // says that the device is of no use any more; nil is nobody
+	b         Backend
+	maxQuota  uint64        // upper bound for quota, in bytes
+	scheduler fairScheduler // runs one batch of commands at a time
+	onLost    func(error)   // called when the device fails for good; may be nil
 
 	mu      sync.Mutex
 	quota   uint64
 	used    uint64
-	weights map[string]*weights // by name
-	warm    uint64              // bytes of those that nobody uses
-	keep    uint64              // the most that these may be
+	weights map[string]*weights // weight cache, keyed by name
+	warm    uint64              // bytes of cached weights that no session uses
+	maxWarm uint64              // upper bound for warm
 	clock   uint64
 }
 
-// Open opens the named device: "cpu", "cuda:N" or "sim:MODEL"; "auto" or "" is the first card
-// that opens, else the processor. Replay has no results: it checks and meters alone, for runs
-// whose results are known. quota caps the bytes that all sessions have allocated together;
-// zero means all the device has.
+// Open opens the named device: "cpu", "cuda:N" or "sim:MODEL". "auto" and "" select the first usable GPU and fall
+// back to the CPU. The Replay device validates and meters commands without computing them, for runs whose results are
+// recorded. quota caps the total bytes allocated by all sessions; zero means all device memory.
 func Open(name string, quota uint64) (*Device, error) {
 	kind, which, _ := strings.Cut(name, ":")
 	switch {
 	case name == "", name == "auto":
-		if b := firstCard(); b != nil {
+		if b := firstGPU(); b != nil {
 			return New(b, quota), nil
 		}
 		return New(cpu.New(quota), quota), nil
 	case name == "cpu":
 		return New(cpu.New(quota), quota), nil
 	case name == Replay:
-		return New(&absent{}, quota), nil
+		return New(&noopBackend{}, quota), nil
 	case kind == "cuda":
 		n, err := strconv.ParseUint(which, 10, 16)
 		if err != nil {
-			return nil, fmt.Errorf("open device %q: want cuda:N, N counted from 0", name)
+			return nil, fmt.Errorf("open device %q: want cuda:N, where N is a GPU index starting at 0", name)
 		}
-		b, err := openCard(int(n))
+		b, err := openCUDA(int(n))
 		if err != nil {
 			return nil, fmt.Errorf("open device %s: %w", name, err)
 		}
@@ -90,33 +90,33 @@ func Open(name string, quota uint64) (*Device, error) {
 	return nil, fmt.Errorf("open device %q: want auto, cpu, cuda:N or sim:MODEL", name)
 }
 
-// New puts checks and a quota in front of b and owns it.
+// New returns a Device that adds validation and a memory quota to b. The Device takes ownership of b.
 func New(b Backend, quota uint64) *Device {
 	if vram := b.Info().VRAM; quota == 0 || quota > vram {
 		quota = vram
 	}
-	return &Device{b: b, whole: quota, quota: quota, weights: map[string]*weights{}, keep: quota}
+	return &Device{b: b, maxQuota: quota, quota: quota, weights: map[string]*weights{}, maxWarm: quota}
 }
 
 // Info describes the device.
 func (d *Device) Info() kernel.Info { return d.b.Info() }
 
-// Quota is how many bytes the device gives to sessions at most.
-func (d *Device) Quota() uint64 { return d.whole }
+// Quota returns the maximum number of bytes that all sessions together can allocate.
+func (d *Device) Quota() uint64 { return d.maxQuota }
 
-// Resize lets all sessions together hold most bytes from now on, and no more than Quota.
-// What is warm yields; what sessions hold already stays theirs.
+// Resize sets the total memory limit for all sessions to most bytes, capped at Quota. It evicts unused cached weights
+// to fit, but never takes memory away from a session.
 func (d *Device) Resize(most uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for d.quota = min(most, d.whole); d.used > d.quota && d.coolLocked(); {
+	for d.quota = min(most, d.maxQuota); d.used > d.quota && d.evictLocked(); {
 	}
 }
 
-// Close frees everything. Sessions still open are refused from then on.
+// Close frees all device memory. Calls on sessions that are still open fail afterwards.
 func (d *Device) Close() error { return d.b.Close() }
 
-// alloc takes charge from the quota that all sessions share.
+// alloc allocates size bytes and counts charge bytes against the quota that all sessions share.
 func (d *Device) alloc(size, charge uint64) (kernel.Buffer, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -125,7 +125,7 @@ func (d *Device) alloc(size, charge uint64) (kernel.Buffer, error) {
 
 func (d *Device) allocLocked(size, charge uint64) (kernel.Buffer, error) {
 	for charge > d.quota-min(d.used, d.quota) {
-		if !d.coolLocked() {
+		if !d.evictLocked() {
 			return 0, fmt.Errorf("%w: other runs hold %d of the device's %d bytes", ErrQuota, d.used, d.quota)
 		}
 	}
@@ -134,7 +134,7 @@ func (d *Device) allocLocked(size, charge uint64) (kernel.Buffer, error) {
 		if err == nil {
 			d.used += charge
 		}
-		if err == nil || !d.coolLocked() {
+		if err == nil || !d.evictLocked() {
 			return b, err
 		}
 	}
@@ -151,42 +151,42 @@ func (d *Device) freeLocked(b kernel.Buffer, charge uint64) {
 	d.used -= charge
 }
 
-// maxLaunch is how long a launch may take before it counts as hung, unless the backend
-// says otherwise: a processor without vectors that many share takes this long for a list
-// that costs what one may.
+// maxLaunch is the default time after which a launch counts as hung. A heavily shared CPU without SIMD can take this
+// long for a command list of the maximum cost.
 const maxLaunch = 5 * time.Minute
 
-// errHung is why a device is lost that does not end a launch.
-var errHung = errors.New("a kernel does not end")
+// errHung is reported to the OnLost callback when a launch exceeds its time limit.
+var errHung = errors.New("a kernel launch timed out")
 
-// OnLost lets f be called when the device is of no use any more, and its process has to end.
-// That is so when a launch takes longer than the backend allows, as it may say by a method
-// MaxLaunch, or five minutes: nothing else is sure to stop a kernel. Or the backend finds out,
-// and says so by an OnLost of its own. OnLost comes before the first Session.
+// OnLost registers f to be called when the device becomes unusable. The process must then exit, because that is the
+// only reliable way to stop a hung kernel or to discard a broken driver context.
+//
+// A device is lost when a launch exceeds the backend's MaxLaunch (default five minutes), or when the backend reports
+// a fatal error through its own OnLost. Call OnLost before the first Session.
 func (d *Device) OnLost(f func(error)) {
-	d.lost = f
+	d.onLost = f
 	if b, ok := d.b.(interface{ OnLost(func(error)) }); ok {
 		b.OnLost(f)
 	}
 }
 
-// launch waits for s's turn, runs cmds and says how long the device was busy; begun is
-// false when stop was closed before.
+// launch waits until the scheduler grants s the device, runs cmds and returns how long the device was busy. begun is
+// false if stop was closed while waiting.
 func (d *Device) launch(s *share, stop <-chan struct{}, cmds []kernel.Command) (busy time.Duration, begun bool, err error) {
-	if !d.turns.take(s, stop) {
+	if !d.scheduler.acquire(s, stop) {
 		return 0, false, ErrClosed
 	}
-	if d.lost != nil {
+	if d.onLost != nil {
 		limit := maxLaunch
 		if b, ok := d.b.(interface{ MaxLaunch() time.Duration }); ok {
 			limit = b.MaxLaunch()
 		}
-		defer time.AfterFunc(limit, func() { d.lost(errHung) }).Stop()
+		defer time.AfterFunc(limit, func() { d.onLost(errHung) }).Stop()
 	}
 	start := time.Now()
 	defer func() {
 		busy = time.Since(start)
-		d.turns.give(s, busy)
+		d.scheduler.release(s, busy)
 	}()
 	return 0, true, d.b.Launch(stop, cmds)
 }

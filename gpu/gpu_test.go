@@ -44,7 +44,7 @@ func TestOpen(t *testing.T) {
 	}
 	for _, name := range []string{"cuda:99", "cuda", "cuda:-1", "sim:", "sim:none", "cpu:1"} {
 		if _, err := gpu.Open(name, 0); err == nil || !strings.Contains(err.Error(), name[:3]) {
-			t.Errorf("Open(%q) = %v, want an error that says what there is", name, err)
+			t.Errorf("Open(%q) = %v, want an error that names the device", name, err)
 		}
 	}
 }
@@ -54,10 +54,10 @@ func TestQuotas(t *testing.T) {
 	a, b := d.Session(3072, ref), d.Session(0, ref)
 	first := alloc(t, a, 2000)
 	if _, err := a.Alloc(1025); !errors.Is(err, gpu.ErrQuota) {
-		t.Errorf("beyond the session's quota: %v", err)
+		t.Errorf("Alloc beyond the session's quota = %v, want ErrQuota", err)
 	}
 	if _, err := b.Alloc(2049); !errors.Is(err, gpu.ErrQuota) {
-		t.Errorf("beyond what the other session left: %v", err)
+		t.Errorf("Alloc beyond the device's remaining quota = %v, want ErrQuota", err)
 	}
 	for _, size := range []uint64{math.MaxUint64, math.MaxUint64 - 300, 1 << 63} {
 		if _, err := b.Alloc(size); !errors.Is(err, gpu.ErrQuota) {
@@ -65,7 +65,7 @@ func TestQuotas(t *testing.T) {
 		}
 	}
 	if _, err := b.Alloc(0); err == nil {
-		t.Error("an empty buffer was given out")
+		t.Error("Alloc(0) succeeded, want an error")
 	}
 	if err := a.Free(first); err != nil {
 		t.Fatal(err)
@@ -77,7 +77,7 @@ func TestQuotas(t *testing.T) {
 	alloc(t, a, 3072)
 }
 
-func TestTinyBuffersAreNotFree(t *testing.T) {
+func TestTinyBuffersAreChargedAPage(t *testing.T) {
 	s := gpu.New(cpu.New(1<<20), 0).Session(1<<16, ref)
 	n := 0
 	for ; n < 1000; n++ {
@@ -90,13 +90,13 @@ func TestTinyBuffersAreNotFree(t *testing.T) {
 	}
 }
 
-func TestHandlesAreOnesOwnAndNotUsedAgain(t *testing.T) {
+func TestHandlesArePrivateAndNeverReused(t *testing.T) {
 	d := gpu.New(cpu.New(1<<20), 0)
 	a, b := d.Session(0, ref), d.Session(0, ref)
 	one, two := alloc(t, a, 8), alloc(t, a, 8)
 	mine := alloc(t, b, 8)
 	if mine != one {
-		t.Errorf("the first handle of a session is %d, then %d: a run would not repeat", one, mine)
+		t.Errorf("first handles of two sessions are %d and %d, want them equal so that runs are deterministic", one, mine)
 	}
 	if err := b.Write(mine, 0, []byte("secret!!")); err != nil {
 		t.Fatal(err)
@@ -135,20 +135,20 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// keep is a backend that lets a test look at memory after it was freed.
-type keep struct {
+// freeSpy is a backend that calls freed after every Free.
+type freeSpy struct {
 	*cpu.Backend
 	freed func()
 }
 
-func (k keep) Free(b kernel.Buffer) {
+func (k freeSpy) Free(b kernel.Buffer) {
 	k.Backend.Free(b)
 	k.freed()
 }
 
-func TestMemoryComesAndGoesZeroed(t *testing.T) {
+func TestBuffersStartZeroedAndAreFreed(t *testing.T) {
 	frees := 0
-	d := gpu.New(keep{cpu.New(1 << 20), func() { frees++ }}, 0)
+	d := gpu.New(freeSpy{cpu.New(1 << 20), func() { frees++ }}, 0)
 	s := d.Session(0, ref)
 	for range 50 {
 		b := alloc(t, s, 4096)
@@ -167,14 +167,14 @@ func TestMemoryComesAndGoesZeroed(t *testing.T) {
 	}
 }
 
-func TestAllOrNone(t *testing.T) {
+func TestInvalidListRunsNoCommands(t *testing.T) {
 	s := gpu.New(cpu.New(1<<20), 0).Session(0, ref)
 	b := alloc(t, s, 16)
 	fill := kernel.Command{Op: kernel.Fill, M: 1, N: 4, Dst: at(b, 0), Params: [10]uint32{1}}
 	bad := fill
 	bad.N = 5
 	if _, err := s.Submit([]kernel.Command{fill, bad}); !errors.Is(err, kernel.ErrCommand) || !strings.Contains(err.Error(), "command 1") {
-		t.Fatalf("Submit = %v, want a refusal of command 1", err)
+		t.Fatalf("Submit = %v, want ErrCommand for command 1", err)
 	}
 	p := make([]byte, 16)
 	if s.Read(b, 0, p); !bytes.Equal(p, make([]byte, 16)) {
@@ -202,31 +202,32 @@ func TestMeter(t *testing.T) {
 		}
 	}
 	got := s.Spent()
-	// Ten times 120 bytes at 7 GB/s: 17,142 ps each, cut off once at the end.
+	// Ten commands move 120 bytes each at 7 GB/s, which is 17,142 ps each. The total is truncated to nanoseconds only
+	// once.
 	if got.FLOP != 100 || got.Bytes != 1200 || got.Work != 171 || got.Busy == 0 {
 		t.Errorf("Spent = %+v, want 100 FLOP, 1200 bytes, 171 ns and a busy time", got)
 	}
 	for _, ev := range []kernel.Event{0, 6} {
 		if err := s.Wait(t.Context(), ev); err == nil {
-			t.Errorf("Wait(%d) waits for nothing", ev)
+			t.Errorf("Wait(%d) succeeded for an event that was never submitted", ev)
 		}
 	}
 }
 
-// eager says when a launch begins.
-type eager struct {
+// launchSpy is a backend that closes begun when a launch starts.
+type launchSpy struct {
 	*cpu.Backend
 	begun chan struct{}
 }
 
-func (e eager) Launch(stop <-chan struct{}, cmds []kernel.Command) error {
+func (e launchSpy) Launch(stop <-chan struct{}, cmds []kernel.Command) error {
 	close(e.begun)
 	return e.Backend.Launch(stop, cmds)
 }
 
 func TestCloseEndsARunningList(t *testing.T) {
 	begun := make(chan struct{})
-	s := gpu.New(eager{cpu.New(64 << 20), begun}, 0).Session(0, ref)
+	s := gpu.New(launchSpy{cpu.New(64 << 20), begun}, 0).Session(0, ref)
 	a, b, c := alloc(t, s, 1<<22), alloc(t, s, 1<<22), alloc(t, s, 1<<22)
 	gemm := kernel.Command{Op: kernel.Gemm, M: 1024, N: 1024, K: 1024, Dst: at(c, 0), A: at(a, 0), B: at(b, 0)}
 	var wg sync.WaitGroup
@@ -236,10 +237,10 @@ func TestCloseEndsARunningList(t *testing.T) {
 	s.Close()
 	wg.Wait()
 	if !errors.Is(err, cpu.ErrStopped) {
-		t.Errorf("Submit = %v, want an end by Close", err)
+		t.Errorf("Submit = %v, want ErrStopped after Close", err)
 	}
 	if s.Spent().FLOP != 30<<31 {
-		t.Errorf("a list that was begun is metered at %d FLOP", s.Spent().FLOP)
+		t.Errorf("the interrupted list was metered at %d FLOP, want its full cost", s.Spent().FLOP)
 	}
 	if _, err := s.Alloc(1); !errors.Is(err, gpu.ErrClosed) {
 		t.Errorf("Alloc after Close = %v", err)
@@ -249,7 +250,7 @@ func TestCloseEndsARunningList(t *testing.T) {
 	}
 }
 
-func TestSessionsAtOnce(t *testing.T) {
+func TestConcurrentSessions(t *testing.T) {
 	d := gpu.New(cpu.New(1<<20), 0)
 	var wg sync.WaitGroup
 	for i := range 4 {
@@ -276,12 +277,11 @@ func TestSessionsAtOnce(t *testing.T) {
 	}
 	wg.Wait()
 	if _, err := d.Session(0, ref).Alloc(1 << 20); err != nil {
-		t.Errorf("closed sessions left memory taken: %v", err)
+		t.Errorf("closed sessions did not release their memory: %v", err)
 	}
 }
 
-// BenchmarkSubmit is the host's part of a small kernel call: reading it, checking it,
-// counting what it costs and finding its operands.
+// BenchmarkSubmit measures the host overhead of a small command: decoding, validation, metering and operand lookup.
 func BenchmarkSubmit(b *testing.B) {
 	s := gpu.New(cpu.New(0), 0).Session(0, ref)
 	defer s.Close()

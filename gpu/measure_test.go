@@ -10,7 +10,7 @@ import (
 	"idlemesh/gpu/cpu"
 )
 
-// TestMeasure measures as briefly as can be: all is measured, nothing stays.
+// TestMeasure runs the shortest possible measurement and checks that every result is set and all memory is freed.
 func TestMeasure(t *testing.T) {
 	d := gpu.New(cpu.New(256<<20), 0)
 	var steps []gpu.Step
@@ -19,7 +19,7 @@ func TestMeasure(t *testing.T) {
 		t.Fatal(err)
 	}
 	if m.FLOPS == 0 || m.Bandwidth == 0 || m.Tokens == 0 || m.Write == 0 || m.Read == 0 {
-		t.Errorf("Measure = %+v, want all of it", m)
+		t.Errorf("Measure = %+v, want every field nonzero", m)
 	}
 	for i, s := range steps {
 		if s.Done != i || s.Total != 5 || s.Name == "" {
@@ -27,12 +27,12 @@ func TestMeasure(t *testing.T) {
 		}
 	}
 	if b, err := d.Session(0, ref).Alloc(256 << 20); err != nil {
-		t.Errorf("something stayed in memory: %v %v", b, err)
+		t.Errorf("Measure leaked device memory: %v %v", b, err)
 	}
 	t.Logf("%+v", m)
 }
 
-func TestMeasureEnds(t *testing.T) {
+func TestMeasureStopsOnCancelOrLowMemory(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	d := gpu.New(cpu.New(256<<20), 0)
 	_, err := d.Measure(ctx, time.Millisecond, func(s gpu.Step) {
@@ -41,9 +41,9 @@ func TestMeasureEnds(t *testing.T) {
 		}
 	})
 	if !errors.Is(err, context.Canceled) {
-		t.Errorf("Measure = %v, want the context's end", err)
+		t.Errorf("Measure = %v, want context.Canceled", err)
 	}
 	if _, err := gpu.New(cpu.New(1<<20), 0).Measure(t.Context(), 1, nil); !errors.Is(err, gpu.ErrQuota) {
-		t.Errorf("a device of a megabyte: %v, want ErrQuota", err)
+		t.Errorf("Measure on a 1 MiB device = %v, want ErrQuota", err)
 	}
 }

@@ -10,21 +10,21 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// A Path is a way that kernels may be run on this machine.
+// A Path describes one device on this machine and whether it can run kernels.
 type Path struct {
-	Device string // as Open takes it
+	Device string // device name, as accepted by Open
 	Opens  bool
-	Why    string // it does not, or how kernels run there
+	Why    string // hardware description, or the reason the device failed to open
 }
 
-// Paths lists the ways there are, the best first. It opens what it tells of, so a process
-// that asks should end soon.
-func Paths() []Path { return append(cards(), Path{Device: "cpu", Opens: true, Why: cpu.How()}) }
+// Paths lists the devices on this machine, best first. It opens each device to probe it, which loads the driver, so
+// call it only from a short-lived process.
+func Paths() []Path { return append(probeGPUs(), Path{Device: "cpu", Opens: true, Why: cpu.How()}) }
 
-// cards lists every card, or says why there is none.
-func cards() (all []Path) {
+// probeGPUs returns a Path for every GPU, or a single Path that explains why there is none.
+func probeGPUs() (all []Path) {
 	for n := 0; ; n++ {
-		b, err := openCard(n)
+		b, err := openCUDA(n)
 		if errors.Is(err, cuda.ErrNoCard) {
 			if n == 0 {
 				all = append(all, Path{Device: "cuda", Why: err.Error()})
@@ -33,7 +33,7 @@ func cards() (all []Path) {
 		}
 		p := Path{Device: fmt.Sprint("cuda:", n)}
 		if err == nil {
-			p.Why, err = hardware(b), try(b)
+			p.Why, err = hardware(b), smokeTest(b)
 			_ = b.Close()
 		}
 		if p.Opens = err == nil; err != nil {
@@ -43,8 +43,8 @@ func cards() (all []Path) {
 	}
 }
 
-// try runs a kernel.
-func try(b Backend) error {
+// smokeTest runs a trivial kernel to check that b works.
+func smokeTest(b Backend) error {
 	h, err := b.Alloc(4)
 	if err != nil {
 		return err
@@ -52,18 +52,18 @@ func try(b Backend) error {
 	return b.Launch(nil, []kernel.Command{{Op: kernel.Fill, M: 1, N: 1, Dst: kernel.Operand{Buffer: h}}})
 }
 
-// firstCard opens the first card that opens, nil where none does.
-func firstCard() Backend {
+// firstGPU opens the first usable GPU. It returns nil if there is none.
+func firstGPU() Backend {
 	for n := 0; ; n++ {
-		b, err := openCard(n)
+		b, err := openCUDA(n)
 		if err == nil || errors.Is(err, cuda.ErrNoCard) {
 			return b
 		}
 	}
 }
 
-// Hardware names what a measurement of the device holds for: where the backend tells, the
-// chip, how many there are and its driver.
+// Hardware identifies the hardware that a measurement applies to. If the backend reports them, it includes the chip,
+// the core count and the driver version.
 func (d *Device) Hardware() string { return hardware(d.b) }
 
 func hardware(b Backend) string {

@@ -8,8 +8,8 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// Save returns what the session has, but for what Read gives. All that was submitted is
-// done.
+// Save returns the session's state for a snapshot, except for buffer contents, which the caller gets with Read. All
+// submitted commands have finished by the time it returns.
 func (s *Session) Save() kernel.Held {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -25,8 +25,8 @@ func (s *Session) Save() kernel.Held {
 	return h
 }
 
-// Restore gives a fresh session what another one had: the same handles, within its own
-// quota. What could be written to is zero; fill gives a loaded buffer's bytes, as for Load.
+// Restore recreates a saved state in a new session, with the same handles and subject to the new session's quota.
+// Writable buffers start zeroed. fill supplies the contents of read-only buffers, as in Load.
 func (s *Session) Restore(h kernel.Held, fill func(name string, off uint64, p []byte) error) error {
 	for _, b := range h.Buffers {
 		s.mu.Lock()

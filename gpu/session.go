@@ -11,27 +11,25 @@ import (
 )
 
 var (
-	// ErrQuota is returned by Alloc beyond a quota.
+	// ErrQuota is returned when an allocation would exceed the session's or the device's quota.
 	ErrQuota = errors.New("device memory quota reached")
-	// ErrBuffer is returned for a handle that the session does not own, and for
-	// bytes outside the buffer.
+	// ErrBuffer is returned for a handle that the session does not own, and for an out-of-bounds access.
 	ErrBuffer = errors.New("no such place in device memory")
-	// ErrFixed is returned for a write to a buffer that holds an input.
+	// ErrReadOnly is returned for a write to a buffer that was created by Load.
 	ErrFixed = errors.New("an input on the device is read only")
 	// ErrClosed is returned by a session that was closed.
 	ErrClosed = errors.New("device session closed")
 )
 
 const (
-	// page is what allocations are charged in, so that handles cannot be had for nothing.
+	// Allocations are charged in multiples of page bytes, so that even a tiny buffer uses up quota.
 	page = 256
-	// maxBuffers is how many buffers a session holds at once.
+	// maxBuffers is the maximum number of live buffers per session.
 	maxBuffers = 1 << 16
 )
 
-// A Session is one run's view of a device: its own handles, quota and meter.
-// Methods may be called from several goroutines, but run one at a time; Close alone
-// interrupts the list that is running.
+// A Session is one run's view of a device, with its own handles, quota and usage counters. It is safe for concurrent
+// use. Calls are serialized, except that Close interrupts a running command list.
 type Session struct {
 	d     *Device
 	quota uint64
@@ -42,17 +40,17 @@ type Session struct {
 
 	mu    sync.Mutex
 	bufs  map[kernel.Buffer]buffer
-	near  [64]near // handles looked up lately, by their low bits
+	cache [64]cacheEntry // direct-mapped cache of bufs, indexed by the handle's low bits
 	last  kernel.Buffer
 	used  uint64
 	event kernel.Event
-	cmds  []kernel.Command // of the list being submitted, with the backend's handles
+	cmds  []kernel.Command // the list being submitted, translated to backend handles
 	check kernel.Checker
 	picos uint64
 	spent kernel.Spent
 }
 
-type near struct {
+type cacheEntry struct {
 	h kernel.Buffer
 	buffer
 }
@@ -60,14 +58,14 @@ type near struct {
 type buffer struct {
 	b    kernel.Buffer // the backend's handle
 	size uint64
-	w    *weights // that it is of; nil where the run may write
+	w    *weights // shared read-only weights; nil for a writable buffer
 }
 
-// Session opens a session that may allocate vram bytes, at most the device's quota;
-// zero means that. Work is measured by ref.
+// Session opens a session that may allocate up to vram bytes, capped at the device's quota. Zero means the whole
+// quota. Work is metered in time on the reference GPU ref.
 func (d *Device) Session(vram uint64, ref kernel.Reference) *Session {
-	if vram == 0 || vram > d.whole {
-		vram = d.whole
+	if vram == 0 || vram > d.maxQuota {
+		vram = d.maxQuota
 	}
 	s := &Session{d: d, quota: vram, ref: ref, stop: make(chan struct{}), bufs: map[kernel.Buffer]buffer{}}
 	s.check.Size = func(b kernel.Buffer) uint64 { return s.findLocked(b).size }
@@ -75,21 +73,20 @@ func (d *Device) Session(vram uint64, ref kernel.Reference) *Session {
 	return s
 }
 
-// findLocked returns a buffer, zero if there is none. Handle 0 is none.
+// findLocked returns the buffer for handle h, or the zero buffer if h is 0 or unknown.
 func (s *Session) findLocked(h kernel.Buffer) buffer {
-	n := &s.near[h%64]
+	n := &s.cache[h%64]
 	if n.h != h {
-		*n = near{h, s.bufs[h]}
+		*n = cacheEntry{h, s.bufs[h]}
 	}
 	return n.buffer
 }
 
-// Alloc returns a zeroed buffer of size bytes. Handles count up from 1 and are never
-// used again.
+// Alloc returns a zeroed buffer of size bytes. Handles count up from 1 and are never reused.
 func (s *Session) Alloc(size uint64) (kernel.Buffer, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.mayLocked(size); err != nil {
+	if err := s.checkAllocLocked(size); err != nil {
 		return 0, fmt.Errorf("alloc: %w", err)
 	}
 	b, err := s.d.alloc(size, charged(size))
@@ -100,8 +97,8 @@ func (s *Session) Alloc(size uint64) (kernel.Buffer, error) {
 	return s.addLocked(buffer{b: b, size: size}), nil
 }
 
-// mayLocked refuses a buffer of size bytes more that the session may not have.
-func (s *Session) mayLocked(size uint64) error {
+// checkAllocLocked returns an error if the session may not allocate another buffer of size bytes.
+func (s *Session) checkAllocLocked(size uint64) error {
 	switch {
 	case s.closed():
 		return ErrClosed
@@ -115,15 +112,15 @@ func (s *Session) mayLocked(size uint64) error {
 	return nil
 }
 
-// addLocked gives a buffer its handle.
+// addLocked registers b under the next handle and returns that handle.
 func (s *Session) addLocked(b buffer) kernel.Buffer {
 	s.last++
 	s.bufs[s.last] = b
-	s.near[s.last%64] = near{}
+	s.cache[s.last%64] = cacheEntry{}
 	return s.last
 }
 
-// Free zeroes the buffer and gives it back.
+// Free zeroes and releases the buffer.
 func (s *Session) Free(b kernel.Buffer) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -144,14 +141,14 @@ func (s *Session) freeLocked(b kernel.Buffer, buf buffer) {
 	}
 	s.used -= charge
 	delete(s.bufs, b)
-	s.near[b%64] = near{}
+	s.cache[b%64] = cacheEntry{}
 }
 
 // Write copies p to the buffer at off.
 func (s *Session) Write(b kernel.Buffer, off uint64, p []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	buf, err := s.insideLocked(b, off, len(p))
+	buf, err := s.checkRangeLocked(b, off, len(p))
 	if err == nil && buf.w != nil {
 		err = fmt.Errorf("%w: handle %d", ErrFixed, b)
 	}
@@ -165,14 +162,14 @@ func (s *Session) Write(b kernel.Buffer, off uint64, p []byte) error {
 func (s *Session) Read(b kernel.Buffer, off uint64, p []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	buf, err := s.insideLocked(b, off, len(p))
+	buf, err := s.checkRangeLocked(b, off, len(p))
 	if err != nil {
 		return fmt.Errorf("read: %w", err)
 	}
 	return s.d.b.Read(buf.b, off, p)
 }
 
-func (s *Session) insideLocked(b kernel.Buffer, off uint64, n int) (buffer, error) {
+func (s *Session) checkRangeLocked(b kernel.Buffer, off uint64, n int) (buffer, error) {
 	buf, ok := s.bufs[b]
 	if !ok {
 		return buf, fmt.Errorf("%w: handle %d", ErrBuffer, b)
@@ -183,9 +180,9 @@ func (s *Session) insideLocked(b kernel.Buffer, off uint64, n int) (buffer, erro
 	return buf, nil
 }
 
-// Submit checks every command and runs all of them in order, or none. It returns
-// when they are done, however long the device is busy with others before, unless
-// Close ends it early. A list that was begun is metered. Events count up from 1.
+// Submit validates every command and then runs them in order. If any command is invalid, none runs. Submit blocks
+// until the commands finish, including any time spent waiting for other sessions, unless Close interrupts it. A list
+// that has started is metered in full. Events count up from 1.
 func (s *Session) Submit(cmds []kernel.Command) (kernel.Event, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -206,7 +203,7 @@ func (s *Session) Submit(cmds []kernel.Command) (kernel.Event, error) {
 		}
 	}
 	begun, err := s.launchLocked(cmds, cost)
-	if begun { // a list that was begun is paid
+	if begun { // A list that started is billed even if it failed.
 		s.picos += picos
 		s.spent.FLOP += cost.FLOP
 		s.spent.Bytes += cost.Bytes
@@ -218,21 +215,21 @@ func (s *Session) Submit(cmds []kernel.Command) (kernel.Event, error) {
 	return s.event, nil
 }
 
-// maxPiece is what part of the most that a list may cost runs in one turn of the device, so
-// that others need not wait for all of a long list.
-const maxPiece = 16
+// chunksPerList limits one scheduler turn to 1/16 of the maximum cost of a list, so that other sessions do not have
+// to wait for a long list to finish.
+const chunksPerList = 16
 
-// launchLocked runs s.cmds, which are cmds with the backend's handles and cost so much
-// together, piece by piece, each when it is the session's turn.
+// launchLocked runs s.cmds in chunks, one scheduler turn each. cmds is the same list with the session's handles, and
+// cost is its total cost.
 func (s *Session) launchLocked(cmds []kernel.Command, cost kernel.Cost) (begun bool, err error) {
 	for from := 0; from < len(cmds); {
 		to := len(cmds)
-		if cost.FLOP > kernel.MaxFLOP/maxPiece || cost.Bytes > kernel.MaxBytes/maxPiece {
-			to = s.pieceLocked(cmds, from)
+		if cost.FLOP > kernel.MaxFLOP/chunksPerList || cost.Bytes > kernel.MaxBytes/chunksPerList {
+			to = s.chunkEndLocked(cmds, from)
 		}
-		busy, mine, err := s.d.launch(&s.share, s.stop, s.cmds[from:to])
+		busy, started, err := s.d.launch(&s.share, s.stop, s.cmds[from:to])
 		s.spent.Busy += uint64(busy)
-		begun = begun || mine
+		begun = begun || started
 		if err != nil {
 			return begun, err
 		}
@@ -241,19 +238,19 @@ func (s *Session) launchLocked(cmds []kernel.Command, cost kernel.Cost) (begun b
 	return true, nil
 }
 
-// pieceLocked returns where a piece ends that begins at from: one command at least.
-func (s *Session) pieceLocked(cmds []kernel.Command, from int) int {
+// chunkEndLocked returns the end index of the chunk that starts at from. A chunk has at least one command.
+func (s *Session) chunkEndLocked(cmds []kernel.Command, from int) int {
 	var sum kernel.Cost
 	for i := from; i < len(cmds); i++ {
 		c, err := kernel.Check(&cmds[i], s.check.Size)
-		if sum = sum.Add(c); err != nil || i > from && (sum.FLOP > kernel.MaxFLOP/maxPiece || sum.Bytes > kernel.MaxBytes/maxPiece) {
+		if sum = sum.Add(c); err != nil || i > from && (sum.FLOP > kernel.MaxFLOP/chunksPerList || sum.Bytes > kernel.MaxBytes/chunksPerList) {
 			return max(i, from+1)
 		}
 	}
 	return len(cmds)
 }
 
-// Wait returns when ev is done, which it is when Submit has returned it.
+// Wait checks that ev was submitted. It never has to wait, because Submit is synchronous.
 func (s *Session) Wait(_ context.Context, ev kernel.Event) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -272,7 +269,7 @@ func (s *Session) Spent() kernel.Spent {
 	return spent
 }
 
-// Close ends the list that is running and frees and zeroes all the session holds.
+// Close interrupts any running command list, then zeroes and frees all of the session's buffers.
 func (s *Session) Close() error {
 	s.once.Do(func() { close(s.stop) })
 	s.mu.Lock()
@@ -292,7 +289,7 @@ func (s *Session) closed() bool {
 	}
 }
 
-// charged rounds size up to whole pages; a size near the top of 64 bits stays there.
+// charged rounds size up to whole pages, saturating at math.MaxUint64.
 func charged(size uint64) uint64 {
 	if size > math.MaxUint64-page {
 		return math.MaxUint64

@@ -2,9 +2,9 @@ package cpu
 
 import "idlemesh/gpu/kernel"
 
-// attention shares out bundles of queries that read the same head of the cache: some heads of some
-// tokens. Its rows lie so far apart that they push one another out of the processor's caches, so a
-// bundle copies them side by side once.
+// attention splits the queries into bundles that read the same KV head, and runs the bundles in parallel. The rows of
+// one KV head are so far apart that they cause CPU cache conflicts, so each bundle first copies them into a
+// contiguous buffer.
 func (o *call) attention() {
 	const mostQueries, mostScores, fewRows, longestHead = 64, 1 << 20, 64, 512
 	c := o.c
@@ -13,19 +13,20 @@ func (o *call) attention() {
 	if rows < fewRows || c.K > longestHead {
 		most = 1
 	}
-	g := grid{broad: min(group, most), high: 1}
-	for group%g.broad != 0 {
-		g.broad--
+	g := grid{width: min(group, most), height: 1}
+	for group%g.width != 0 {
+		g.width--
 	}
-	if window == 0 || window >= rows { // else each token's sums begin at another row
-		g.high = min(m, most/g.broad)
+	// With a sliding window, each token starts at a different row, so tokens cannot be bundled.
+	if window == 0 || window >= rows {
+		g.height = min(m, most/g.width)
 	}
-	g.down, g.across = pieces(m, g.high), n/g.broad
+	g.rowBlocks, g.colBlocks = ceilDiv(m, g.height), n/g.width
 	o.grid = g
-	o.rows(g.down*g.across, g.high*g.broad*rows*(2*int(c.K)+10), (*call).attendBundle)
+	o.forRows(g.rowBlocks*g.colBlocks, g.height*g.width*rows*(2*int(c.K)+10), (*call).attendBundle)
 }
 
-// visible returns the first row of the cache that a token sees, and how many.
+// visible returns the first KV cache row that a token attends to, and the number of rows.
 func (o *call) visible(token int) (first, rows int) {
 	rows = int(o.c.Params[1])
 	if o.c.Flags&kernel.Causal != 0 {
@@ -37,7 +38,7 @@ func (o *call) visible(token int) (first, rows int) {
 	return 0, rows
 }
 
-// cached returns the keys or values from the start of a row on.
+// cached returns the KV cache's keys, or its values, starting at the given row.
 func (o *call) cached(values bool, row int) []float32 {
 	from := o.b
 	if o.c.Op == kernel.AttentionPaged {
@@ -51,19 +52,21 @@ func (o *call) cached(values bool, row int) []float32 {
 
 func (o *call) attendBundle(i int) {
 	const keysAtOnce = 64
-	g, heads, dim, scale := o.grid, int(o.c.N), int(o.c.K), o.scaled()
-	token, head := i%g.down*g.high, i/g.down*g.broad
-	tokens := min(g.high, int(o.c.M)-token)
+	g, heads, dim, scale := o.grid, int(o.c.N), int(o.c.K), o.attentionScale()
+	token, head := i%g.rowBlocks*g.height, i/g.rowBlocks*g.width
+	tokens := min(g.height, int(o.c.M)-token)
 	first, rows := o.visible(token + tokens - 1)
-	queries := tokens * g.broad
-	s := o.borrow()
+	queries := tokens * g.width
+	s := o.getScratch()
 	defer o.scratch.Put(s)
-	s.a, s.sums = room(s.a, queries*(rows|255)), room(s.sums, queries+dim) // the next token has a row more
-	// each calls do for the queries that see any of n rows, with their row of A and their scores of these.
+	// Round up, so that the next token's extra row needs no reallocation.
+	s.a, s.sums = grow(s.a, queries*(rows|255)), grow(s.sums, queries+dim)
+	// each calls do for every query that attends to any of the n rows starting at from. It passes the query's row in
+	// A and the query's scores for those rows.
 	each := func(from, n int, do func(q, row int, e []float32)) {
 		for t := range tokens {
 			_, seen := o.visible(token + t)
-			for h, q := 0, t*g.broad; h < g.broad && from < seen; h, q = h+1, q+1 {
+			for h, q := 0, t*g.width; h < g.width && from < seen; h, q = h+1, q+1 {
 				do(q, (token+t)*heads+head+h, s.a[q*rows:][from:min(from+n, seen)])
 			}
 		}
@@ -74,26 +77,26 @@ func (o *call) attendBundle(i int) {
 			return o.cached(values, first+from)[at:], width
 		}
 		n = min(n, rows-from)
-		s.b = room(s.b, n*dim)
+		s.b = grow(s.b, n*dim)
 		for r := range n {
 			copy(s.b[r*dim:], o.cached(values, first+from+r)[at:][:dim])
 		}
 		return s.b, dim
 	}
 	for from := 0; from < rows; from += keysAtOnce {
-		keys, apart := gather(false, from, keysAtOnce)
-		each(from, keysAtOnce, func(_, row int, e []float32) { o.scores(e, frow(o.a, row, dim), keys, apart, scale) })
+		keys, stride := gather(false, from, keysAtOnce)
+		each(from, keysAtOnce, func(_, row int, e []float32) { o.scores(e, frow(o.a, row, dim), keys, stride, scale) })
 	}
 	each(0, rows, func(q, row int, e []float32) {
 		o.capScores(e)
 		s.sums[q] = o.exponentials(e)
 		clear(frow(o.dst, row, dim))
 	})
-	for from := 0; from < rows; from += depth {
-		values, apart := gather(true, from, depth)
-		each(from, depth, func(_, row int, e []float32) {
+	for from := 0; from < rows; from += blockK {
+		values, stride := gather(true, from, blockK)
+		each(from, blockK, func(_, row int, e []float32) {
 			dst, part := frow(o.dst, row, dim), s.sums[queries:]
-			o.weigh(part, e, values, apart)
+			o.weightedSum(part, e, values, stride)
 			o.add(dst, dst, part)
 		})
 	}

@@ -2,8 +2,7 @@ package cpu
 
 import "idlemesh/gpu/kernel"
 
-// attentionBack computes what one head of the cache, and the heads that read it, are
-// given.
+// attentionBack computes the gradients for one KV head and for the query heads that share it.
 func (o *call) attentionBack(kv int) {
 	c := o.c
 	heads, dim := int(c.N), int(c.K)
@@ -15,10 +14,10 @@ func (o *call) attentionBack(kv int) {
 		clear(dKeys[t*width:][:dim])
 		clear(dValues[t*width:][:dim])
 	}
-	s := o.borrow()
+	s := o.getScratch()
 	defer o.scratch.Put(s)
-	s.a, s.b = room(s.a, rows), room(s.b, rows)
-	scale := o.scaled()
+	s.a, s.b = grow(s.a, rows), grow(s.b, rows)
+	scale := o.attentionScale()
 	for h := range group {
 		for i := range int(c.M) {
 			if stopped(o.stop) {
@@ -26,16 +25,16 @@ func (o *call) attentionBack(kv int) {
 			}
 			at := (i*heads + kv*group + h) * dim
 			q, dy, dq := floats(o.a)[at:][:dim], floats(o.b)[at:][:dim], floats(o.dst)[at:][:dim]
-			p := o.chances(s, q, keys, width, i)
+			p := o.attentionWeights(s, q, keys, width, i)
 			d := s.b[:len(p)]
 			o.scores(d, dy, values, width, 1)
-			along := o.dot(p, d)
+			projection := o.dot(p, d)
 			clear(dq)
 			for t, w := range p {
-				ds := float32(scale * float32(w*float32(d[t]-along)))
-				o.fuse(dq, keys[t*width:][:dim], ds)
-				o.fuse(dKeys[t*width:][:dim], q, ds)
-				o.fuse(dValues[t*width:][:dim], dy, w)
+				ds := float32(scale * float32(w*float32(d[t]-projection)))
+				o.axpy(dq, keys[t*width:][:dim], ds)
+				o.axpy(dKeys[t*width:][:dim], q, ds)
+				o.axpy(dValues[t*width:][:dim], dy, w)
 			}
 			canonAll(dq)
 		}
@@ -46,7 +45,7 @@ func (o *call) attentionBack(kv int) {
 	}
 }
 
-func fuse(v, x []float32, by float32) {
+func axpy(v, x []float32, by float32) {
 	for j := range v {
 		v[j] = fma(by, x[j], v[j])
 	}
@@ -58,40 +57,40 @@ func canonAll(v []float32) {
 	}
 }
 
-// scaled is the scale of an attention.
-func (o *call) scaled() float32 {
+// attentionScale returns the factor applied to attention scores, which defaults to 1/sqrt(head dimension).
+func (o *call) attentionScale() float32 {
 	if o.c.Params[2] == 0 {
 		return 1 / sqrt(float32(o.c.K))
 	}
 	return o.param(2)
 }
 
-// chances returns how token i weighs the rows it sees, in the first scratch of s.
-func (o *call) chances(s *scratch, q, keys []float32, width, i int) []float32 {
+// attentionWeights returns token i's softmax weights over the rows that it attends to. The result aliases s.a.
+func (o *call) attentionWeights(s *scratch, q, keys []float32, width, i int) []float32 {
 	seen := int(o.c.Params[1])
 	if o.c.Flags&kernel.Causal != 0 {
 		seen = int(o.c.Params[0]) + i + 1
 	}
 	p := s.a[:seen]
-	o.scores(p, q, keys, width, o.scaled())
+	o.scores(p, q, keys, width, o.attentionScale())
 	o.divide(p, o.exponentials(p))
 	return p
 }
 
-// conv2dBackData computes one channel of one image.
+// conv2dBackData computes the input gradient for one channel of one image.
 func (o *call) conv2dBackData(i int) {
 	c, w := o.c, o.c.Window()
 	groups, n, k := int(max(c.L, 1)), int(c.N), int(c.K)
 	channels, filters := k/groups, n/groups
 	image, channel := i/k, i%k
 	group := channel / channels
-	places, taps := w.OutHigh*w.OutWide, w.Kernel[0]*w.Kernel[1]
+	pixels, taps := w.OutHigh*w.OutWide, w.Kernel[0]*w.Kernel[1]
 	dst := frow(o.dst, i, w.High*w.Wide)
 	clear(dst)
-	// A weight meets an element at one place at most, so each element is given its sum in
-	// the order of filters and weights.
+	// Each filter weight touches an input element at most once, so every element accumulates its terms in the
+	// specified order: by filter, then by weight.
 	for f := group * filters; f < (group+1)*filters; f++ {
-		dy := floats(o.a)[(image*n+f)*places:][:places]
+		dy := floats(o.a)[(image*n+f)*pixels:][:pixels]
 		weights := floats(o.b)[(f*channels+channel%channels)*taps:][:taps]
 		for tap, weight := range weights {
 			if stopped(o.stop) {
@@ -109,14 +108,14 @@ func (o *call) conv2dBackData(i int) {
 	canonAll(dst)
 }
 
-// conv2dBackFilter computes one channel of one filter.
+// conv2dBackFilter computes the weight gradient for one channel of one filter.
 func (o *call) conv2dBackFilter(i int) {
 	c, w := o.c, o.c.Window()
 	groups, n, k := int(max(c.L, 1)), int(c.N), int(c.K)
 	channels := k / groups
 	filter := i / channels
 	channel := filter/(n/groups)*channels + i%channels
-	places, taps := w.OutHigh*w.OutWide, w.Kernel[0]*w.Kernel[1]
+	pixels, taps := w.OutHigh*w.OutWide, w.Kernel[0]*w.Kernel[1]
 	dst := frow(o.dst, i, taps)
 	for tap := range dst {
 		if stopped(o.stop) {
@@ -126,7 +125,7 @@ func (o *call) conv2dBackFilter(i int) {
 		sum := float32(0)
 		for image := range int(c.M) {
 			plane := floats(o.a)[(image*k+channel)*w.High*w.Wide:]
-			for place, g := range floats(o.b)[(image*n+filter)*places:][:places] {
+			for place, g := range floats(o.b)[(image*n+filter)*pixels:][:pixels] {
 				y, x := place/w.OutWide*w.Stride[0]+dy, place%w.OutWide*w.Stride[1]+dx
 				if y >= 0 && y < w.High && x >= 0 && x < w.Wide {
 					sum = fma(g, plane[y*w.Wide+x], sum)

@@ -14,7 +14,7 @@ import (
 func BenchmarkSgemm(b *testing.B) {
 	for _, n := range []int{256, 1024, 2048} {
 		for _, threads := range []int{1, 2} {
-			beside(b, fmt.Sprintf("n=%d/threads=%d", n, threads), threads, kernel.Command{
+			benchCommand(b, fmt.Sprintf("n=%d/threads=%d", n, threads), threads, kernel.Command{
 				Op: kernel.Gemm, M: uint32(n), N: uint32(n), K: uint32(n),
 			}, 2e-9*float64(n)*float64(n)*float64(n), "GFLOP/s")
 		}
@@ -26,13 +26,13 @@ func BenchmarkGemv(b *testing.B) {
 	for _, threads := range []int{1, 2} {
 		for _, flags := range []uint16{kernel.TransB, 0} {
 			name := fmt.Sprintf("%s/threads=%d", map[uint16]string{0: "rows", kernel.TransB: "columns"}[flags], threads)
-			beside(b, name, threads, kernel.Command{Op: kernel.Gemm, Flags: flags, M: 1, N: n, K: k}, 4e-9*n*k, "GB/s")
+			benchCommand(b, name, threads, kernel.Command{Op: kernel.Gemm, Flags: flags, M: 1, N: n, K: k}, 4e-9*n*k, "GB/s")
 		}
 	}
 }
 
-// BenchmarkRead is what to hold BenchmarkGemv against: a matrix like its own is read, four words of a
-// line, and nothing is computed of it.
+// BenchmarkRead measures raw memory bandwidth as a baseline for BenchmarkGemv. It reads four words per cache line of
+// a matrix of the same size.
 func BenchmarkRead(b *testing.B) {
 	const words = 4096 * 4096
 	for _, threads := range []int{1, 2} {
@@ -45,12 +45,12 @@ func BenchmarkRead(b *testing.B) {
 				v[i] = 1
 			}
 			sums := make([]uint32, 2*threads*16)
-			t := team{running: new(sync.WaitGroup)}
-			defer t.dismiss()
+			t := workerPool{running: new(sync.WaitGroup)}
+			defer t.stop()
 			least := time.Hour
 			for b.Loop() {
 				began := time.Now()
-				t.share(&call{}, 2*threads, func(_ *call, i int) {
+				t.run(&call{}, 2*threads, func(_ *call, i int) {
 					var a, b, c, d uint32
 					for part := v[i*words/(2*threads):][:words/(2*threads)]; len(part) >= 16; part = part[16:] {
 						a, b, c, d = a+part[0], b+part[4], c+part[8], d+part[12]
@@ -68,21 +68,21 @@ func BenchmarkRead(b *testing.B) {
 func BenchmarkRows(b *testing.B) {
 	const n = 4096
 	for name, op := range map[string]kernel.Op{"softmax": kernel.Softmax, "rmsnorm": kernel.RMSNorm, "swiglu": kernel.SwiGLU} {
-		beside(b, name, 1, kernel.Command{Op: op, M: 1, N: n, K: 1}, 1e-6*n, "Mwords/s")
+		benchCommand(b, name, 1, kernel.Command{Op: op, M: 1, N: n, K: 1}, 1e-6*n, "Mwords/s")
 	}
 }
 
-// beside measures a command with and without vector kernels: work done a second by the
-// fastest launch, as a machine that does other things too slows the others.
-func beside(b *testing.B, name string, threads int, c kernel.Command, work float64, unit string) {
+// benchCommand benchmarks a command with and without SIMD kernels. It reports the rate of the fastest launch, because
+// other load on the machine slows down the rest.
+func benchCommand(b *testing.B, name string, threads int, c kernel.Command, work float64, unit string) {
 	for _, vectors := range []bool{true, false} {
-		if vectors && !hasVectors() || !vectors && threads > 1 {
+		if vectors && !hasSIMD() || !vectors && threads > 1 {
 			continue
 		}
 		b.Run(name+map[bool]string{true: "", false: "/plain"}[vectors], func(b *testing.B) {
 			defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(threads))
 			d, c := New(0), c
-			d.vectors = vectors
+			d.simd = vectors
 			r := rand.New(rand.NewPCG(1, 1))
 			for i, o := range []*kernel.Operand{&c.Dst, &c.A, &c.B} {
 				o.Buffer, _ = d.Alloc(uint64(4 * []uint32{c.M * c.N, c.M * max(c.K, c.N), c.K * c.N}[i]))

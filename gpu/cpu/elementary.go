@@ -2,8 +2,8 @@ package cpu
 
 import "math"
 
-// exp is e^x as kernel.Table defines it, step by step, so that every processor
-// agrees: math.Exp differs between architectures.
+// exp computes e^x with the exact steps in kernel.Table, so that every CPU gives the same bits. math.Exp differs
+// between architectures.
 func exp(x float32) float32 {
 	switch {
 	case x != x:
@@ -70,7 +70,7 @@ func sincos(a float64) (sin, cos float32) {
 	return sn, c
 }
 
-// log, tanh and erf are those of kernel.Table.
+// log, tanh and erf follow the definitions in kernel.Table exactly.
 func log(x float32) float32 {
 	switch {
 	case x != x || x < 0:
@@ -125,10 +125,10 @@ func erf(x float32) float32 {
 
 func sqrt(x float32) float32 { return float32(math.Sqrt(float64(x))) }
 
-// lanes is the width of a lane sum.
+// lanes is the number of interleaved partial sums in a lane sum, the summation order that kernel.Table defines.
 const lanes = 16
 
-// dot is the lane sum of a[i]·b[i].
+// dot returns the dot product of a and b, accumulated in 16 interleaved partial sums.
 func dot(a, b []float32) float32 {
 	var s [lanes]float32
 	b = b[:len(a)]
@@ -145,8 +145,8 @@ func dot(a, b []float32) float32 {
 	return fold(&s)
 }
 
-// total is the lane sum of a.
-func total(a []float32) float32 {
+// laneSum returns the sum of a, accumulated in 16 interleaved partial sums.
+func laneSum(a []float32) float32 {
 	var s [lanes]float32
 	for i, v := range a {
 		s[i%lanes] += v

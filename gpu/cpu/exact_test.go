@@ -11,9 +11,9 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// TestGemmIsOneChain holds the unrolled, packed and shared-out gemm to the table's
-// definition, bit by bit, over shapes that end inside tiles, chains and bands.
-func TestGemmIsOneChain(t *testing.T) {
+// TestGemmMatchesSpecifiedSummationOrder compares the optimized GEMM bit for bit with the definition in kernel.Table.
+// The shapes are not multiples of the tile and block sizes.
+func TestGemmMatchesSpecifiedSummationOrder(t *testing.T) {
 	for _, s := range [][3]int{{1, 1, 1}, {1, 6, 385}, {1, 70, 1200}, {2, 5, 383}, {7, 9, 768}, {65, 13, 100}, {130, 20, 50}} {
 		for flags := range uint16(4) {
 			t.Run(fmt.Sprint(s, flags), func(t *testing.T) {
@@ -41,7 +41,7 @@ func TestGemmIsOneChain(t *testing.T) {
 	}
 }
 
-func TestThreadsDoNotShow(t *testing.T) {
+func TestResultIsIndependentOfThreadCount(t *testing.T) {
 	a, b := inexact(3, 150*400), inexact(4, 400*170)
 	want := multiply(t, 150, 170, 400, 0, a, b)
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
@@ -53,7 +53,7 @@ func TestThreadsDoNotShow(t *testing.T) {
 	}
 }
 
-// inexact returns numbers whose sums round at every step.
+// inexact returns random values of mixed magnitude, so that every addition rounds.
 func inexact(seed uint64, n int) []float32 {
 	r := rand.New(rand.NewPCG(seed, 9))
 	v := make([]float32, n)
@@ -112,7 +112,7 @@ func TestFreedMemoryIsZero(t *testing.T) {
 	d.Close()
 	for i, words := range kept {
 		if slices.ContainsFunc(words, func(w uint32) bool { return w != 0 }) {
-			t.Errorf("buffer %d keeps its words", i)
+			t.Errorf("buffer %d was not zeroed", i)
 		}
 	}
 	if _, err := d.Alloc(1 << 20); err != nil {
@@ -120,8 +120,8 @@ func TestFreedMemoryIsZero(t *testing.T) {
 	}
 }
 
-// TestGiantWindows runs commands that are small but for a kernel or a stride beyond all
-// measure: what they take follows from what they cost.
+// TestGiantWindows runs cheap commands with a huge window or stride. Their run time must follow their metered cost,
+// not the window size.
 func TestGiantWindows(t *testing.T) {
 	const most = 1<<16 - 1
 	d := New(0)
@@ -145,7 +145,7 @@ func TestGiantWindows(t *testing.T) {
 	}
 }
 
-func TestRanked(t *testing.T) {
+func TestRadixArgsort(t *testing.T) {
 	a := numbers(rand.New(rand.NewPCG(1, 2)), 20000, true)
 	a = append(append(a, a[:500]...), float32(math.Inf(-1)))
 	want := make([]int32, len(a))
@@ -153,13 +153,13 @@ func TestRanked(t *testing.T) {
 		want[i] = int32(i)
 	}
 	slices.SortFunc(want, func(x, y int32) int { return rank(a, x, y) })
-	if !slices.Equal(ranked(a, make([]uint32, 4*len(a))), want) {
-		t.Error("digit by digit the order is not that of rank")
+	if !slices.Equal(radixArgsort(a, make([]uint32, 4*len(a))), want) {
+		t.Error("radixArgsort differs from sorting by rank")
 	}
 }
 
-// TestBundlesDoNotShow holds attention to the table's definition, query by query and bit by bit.
-func TestBundlesDoNotShow(t *testing.T) {
+// TestAttentionBundlingIsExact compares bundled attention bit for bit with the per-query definition in kernel.Table.
+func TestAttentionBundlingIsExact(t *testing.T) {
 	const m, heads, dim, kv, pos = 30, 6, 20, 2, 750
 	r := rand.New(rand.NewPCG(3, 4))
 	in := [4][]float32{}
@@ -178,9 +178,9 @@ func TestBundlesDoNotShow(t *testing.T) {
 			at := ((end-len(e))*kv + q%heads/(heads/kv)) * dim
 			scores(e, in[1][q*dim:][:dim], in[2][at:], kv*dim, 0.3)
 			sum := exponentials(e)
-			weigh(want, e, in[3][at:], kv*dim)
+			weightedSum(want, e, in[3][at:], kv*dim)
 			if divide(want, sum); !slices.Equal(frow(got, q, dim), want) {
-				t.Fatalf("window %d: query %d has other bits", window, q)
+				t.Fatalf("window %d: query %d differs from the reference", window, q)
 			}
 		}
 	}

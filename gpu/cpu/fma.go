@@ -2,41 +2,39 @@ package cpu
 
 import "math"
 
-// tiny is, by its bits, the smallest binary64 that is a normal binary32.
-const tiny = uint64(1023-126) << 52
+// minNormalBits is the float64 bit pattern of the smallest normal float32.
+const minNormalBits = uint64(1023-126) << 52
 
-// fma returns x·y + z rounded once to binary32, as the hardware's fused
-// multiply-add does and as the kernel table demands of every processor.
+// fma returns x·y + z rounded once to float32, like a hardware fused multiply-add, as kernel.Table requires.
 //
-// The product of two binary32 is exact in binary64, so only the sum rounds, and
-// then the conversion rounds again. That differs from one rounding only if the sum
-// lies exactly half way between two binary32: then (and below the normal range,
-// where half ways are elsewhere) odd finds the right one.
+// The product of two float32 values is exact in float64, but the sum and the conversion each round. This double
+// rounding only matters if the sum lies exactly halfway between two float32 values, or is subnormal. roundToOdd
+// handles those cases.
 func fma(x, y, z float32) float32 {
 	p := float64(x) * float64(y)
 	t := p + float64(z)
-	if doubtful(t) {
-		return odd(p, float64(z))
+	if mayDoubleRound(t) {
+		return roundToOdd(p, float64(z))
 	}
 	return float32(t)
 }
 
-// doubtful says whether rounding t to binary32 might round a second time.
-func doubtful(t float64) bool {
+// mayDoubleRound reports whether converting t to float32 could suffer from double rounding.
+func mayDoubleRound(t float64) bool {
 	b := math.Float64bits(t)
-	return uint32(b)<<3 == 1<<31 || b<<1-1 < tiny<<1-1
+	return uint32(b)<<3 == 1<<31 || b<<1-1 < minNormalBits<<1-1
 }
 
-// odd rounds p + z once to binary32. It cuts the sum off and sets its last bit if
-// something was cut, so that the last rounding sees no half way that is none.
+// roundToOdd returns p + z correctly rounded to float32. It truncates the float64 sum and sets the last bit if the
+// sum was inexact, so that the final conversion never sees a false tie.
 //
 //go:noinline
-func odd(p, z float64) float32 {
+func roundToOdd(p, z float64) float32 {
 	s := p + z
 	if math.IsNaN(s) || math.IsInf(s, 0) {
 		return float32(s)
 	}
-	// The exact error of the sum, by Knuth.
+	// Knuth's TwoSum gives the exact rounding error of the sum.
 	q := s - p
 	e := (p - (s - q)) + (z - q)
 	b := math.Float64bits(s)
@@ -50,7 +48,7 @@ func odd(p, z float64) float32 {
 	return float32(math.Float64frombits(b))
 }
 
-// canon returns v, or the one NaN that kernels store.
+// canon returns v, replacing any NaN with the canonical NaN 0x7fc00000.
 func canon(v float32) float32 {
 	if v != v {
 		return math.Float32frombits(0x7fc00000)

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// exact computes x·y + z without rounding and rounds once.
+// exact computes x·y + z in arbitrary precision and rounds once to float32.
 func exact(x, y, z float32) float32 {
 	bx, by, bz := big.NewFloat(float64(x)), big.NewFloat(float64(y)), big.NewFloat(float64(z))
 	p := new(big.Float).SetPrec(1000).Mul(bx, by)
@@ -16,8 +16,8 @@ func exact(x, y, z float32) float32 {
 }
 
 func TestFMARoundsOnce(t *testing.T) {
-	// A product that stands a hair above half way between two binary32: binary64
-	// loses the hair, and the tie then goes to the even one below.
+	// The exact result is slightly above the midpoint of two float32 values. Rounding to float64 first could lose
+	// that excess and turn it into a tie, which would round down to even.
 	x, y, z := float32(1+0x1p-12), float32(1+0x1p-12), float32(0x1p24)
 	if f := fma(x, y, z); f != exact(x, y, z) {
 		t.Errorf("fma = %x, want %x", f, exact(x, y, z))
@@ -25,7 +25,7 @@ func TestFMARoundsOnce(t *testing.T) {
 	twice := 0
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 200_000 {
-		x, y, z := near(r), near(r), near(r)
+		x, y, z := tieProne(r), tieProne(r), tieProne(r)
 		want := exact(x, y, z)
 		if got := fma(x, y, z); got != want {
 			t.Fatalf("fma(%x, %x, %x) = %x, want %x", x, y, z, got, want)
@@ -40,9 +40,9 @@ func TestFMARoundsOnce(t *testing.T) {
 	t.Logf("%d of 200000 cases round twice in binary64", twice)
 }
 
-// near returns numbers with few set bits and exponents that often make ties, also
-// below the normal range.
-func near(r *rand.Rand) float32 {
+// tieProne returns values with few mantissa bits and exponents that often produce rounding ties, including
+// subnormals.
+func tieProne(r *rand.Rand) float32 {
 	m := 1 + math.Ldexp(float64(r.IntN(4)), -r.IntN(24)) + math.Ldexp(float64(r.IntN(2)), -23)
 	e := []int{0, -24, -12, 24, -70, -75, -149, -126}[r.IntN(8)] + r.IntN(3) - 1
 	return float32(math.Ldexp(m, e)) * float32(1-2*r.IntN(2))
@@ -95,7 +95,7 @@ func TestElementary(t *testing.T) {
 	}
 }
 
-func TestExpEnds(t *testing.T) {
+func TestExpExtremes(t *testing.T) {
 	inf := float32(math.Inf(1))
 	for x, want := range map[float32]float32{-inf: 0, inf: inf, 0: 1, 100: inf, -200: 0, 88.75: inf} {
 		if got := exp(x); got != want {
@@ -107,7 +107,7 @@ func TestExpEnds(t *testing.T) {
 	}
 }
 
-// The generators' published test vectors.
+// TestPhilox uses the test vectors published by the generator's authors.
 func TestPhilox(t *testing.T) {
 	all := uint32(math.MaxUint32)
 	for _, tc := range []struct {

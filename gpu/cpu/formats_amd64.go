@@ -4,13 +4,13 @@
 
 package cpu
 
-// spreadQ8 writes three times k bytes: the integers of blocks of Q8; for each four of them
-// what bias makes of their sum; and for each four their scale.
+// spreadQ8 splits Q8 blocks into three arrays of k bytes: the integers, the bias term of
+// every four integers, and the scale of every four integers.
 //
 //go:noescape
 func spreadQ8(k int, blocks *uint32, to *uint32, zero int)
 
-// foldBand adds up one row's lanes of n columns.
+// foldBand reduces one row's 32 partial sums to a single sum, for each of n columns.
 //
 //go:noescape
 func foldBand(n int, lanes *float32, sums *float32)
@@ -55,19 +55,19 @@ func dotQ40(n int, k int, a *uint32, b *byte, sums *float32)
 func dotVNNIQ40(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func stripQ40(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripQ40(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func tile32Short(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
-func stripWideQ40(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripWideQ40(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func tileWide32Short(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
-func stripVNNIQ40(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripVNNIQ40(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func tileVNNI32(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
@@ -82,19 +82,19 @@ func dotQ41(n int, k int, a *uint32, b *byte, sums *float32)
 func dotVNNIQ41(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func stripQ41(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripQ41(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func tile32MinShort(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
-func stripWideQ41(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripWideQ41(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func tileWide32MinShort(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
-func stripVNNIQ41(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripVNNIQ41(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func tileVNNI32Min(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
@@ -109,19 +109,19 @@ func dotQ50(n int, k int, a *uint32, b *byte, sums *float32)
 func dotVNNIQ50(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func stripQ50(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripQ50(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func tile32(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
-func stripWideQ50(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripWideQ50(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func tileWide32(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
-func stripVNNIQ50(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripVNNIQ50(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func unpackQ51(k int, b *byte, to *float32)
@@ -133,19 +133,19 @@ func dotQ51(n int, k int, a *uint32, b *byte, sums *float32)
 func dotVNNIQ51(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func stripQ51(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripQ51(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func tile32Min(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
-func stripWideQ51(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripWideQ51(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func tileWide32Min(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
-func stripVNNIQ51(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripVNNIQ51(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func unpackQ80(k int, b *byte, to *float32)
@@ -157,19 +157,19 @@ func dotQ80(n int, k int, a *uint32, b *byte, sums *float32)
 func dotVNNIQ80(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func stripQ80(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripQ80(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func tile32Signed(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
-func stripWideQ80(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripWideQ80(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func tileWide32Signed(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
-func stripVNNIQ80(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripVNNIQ80(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func unpackIQ4NL(k int, b *byte, to *float32)
@@ -181,13 +181,13 @@ func dotIQ4NL(n int, k int, a *uint32, b *byte, sums *float32)
 func dotVNNIIQ4NL(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func stripIQ4NL(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripIQ4NL(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
-func stripWideIQ4NL(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripWideIQ4NL(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
-func stripVNNIIQ4NL(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripVNNIIQ4NL(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func unpackQ2K(k int, b *byte, to *float32)
@@ -199,19 +199,19 @@ func dotQ2K(n int, k int, a *uint32, b *byte, sums *float32)
 func dotVNNIQ2K(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func stripQ2K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripQ2K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func tile16MinShort(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
-func stripWideQ2K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripWideQ2K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func tileWide16MinShort(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
-func stripVNNIQ2K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripVNNIQ2K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func tileVNNI16Min(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
@@ -226,19 +226,19 @@ func dotQ3K(n int, k int, a *uint32, b *byte, sums *float32)
 func dotVNNIQ3K(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func stripQ3K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripQ3K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func tile16Short(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
-func stripWideQ3K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripWideQ3K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func tileWide16Short(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
-func stripVNNIQ3K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripVNNIQ3K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func tileVNNI16(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
@@ -253,13 +253,13 @@ func dotQ4K(n int, k int, a *uint32, b *byte, sums *float32)
 func dotVNNIQ4K(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func stripQ4K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripQ4K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
-func stripWideQ4K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripWideQ4K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
-func stripVNNIQ4K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripVNNIQ4K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func unpackQ5K(k int, b *byte, to *float32)
@@ -271,13 +271,13 @@ func dotQ5K(n int, k int, a *uint32, b *byte, sums *float32)
 func dotVNNIQ5K(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func stripQ5K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripQ5K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
-func stripWideQ5K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripWideQ5K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
-func stripVNNIQ5K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripVNNIQ5K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func unpackQ6K(k int, b *byte, to *float32)
@@ -289,19 +289,19 @@ func dotQ6K(n int, k int, a *uint32, b *byte, sums *float32)
 func dotVNNIQ6K(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func stripQ6K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripQ6K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func tile16(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
-func stripWideQ6K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripWideQ6K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func tileWide16(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
-func stripVNNIQ6K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripVNNIQ6K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
 func unpackIQ4XS(k int, b *byte, to *float32)
@@ -313,10 +313,10 @@ func dotIQ4XS(n int, k int, a *uint32, b *byte, sums *float32)
 func dotVNNIIQ4XS(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
-func stripIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
-func stripWideIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripWideIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
-func stripVNNIIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+func stripVNNIIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)

@@ -1113,11 +1113,11 @@ constants:
 	VMOVUPS table5370da18<>+0(SB), Z30
 	JMP     row
 
-// func stripQ40(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripQ40(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX2, F16C, FMA3, MMX+
 TEXT ·stripQ40(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -1565,11 +1565,11 @@ group:
 constants:
 	JMP group
 
-// func stripWideQ40(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripWideQ40(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512BW, AVX512F, MMX+
 TEXT ·stripWideQ40(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -2228,11 +2228,11 @@ constants:
 	VMOVUPS table21315b0f<>+0(SB), Z31
 	JMP     group
 
-// func stripVNNIQ40(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripVNNIQ40(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512DQ, AVX512F, AVX512VNNI, MMX+
 TEXT ·stripVNNIQ40(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -2948,11 +2948,11 @@ constants:
 	VMOVUPS table5370da18<>+0(SB), Z29
 	JMP     row
 
-// func stripQ41(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripQ41(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX2, F16C, FMA3, MMX+
 TEXT ·stripQ41(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -3401,11 +3401,11 @@ group:
 constants:
 	JMP group
 
-// func stripWideQ41(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripWideQ41(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512BW, AVX512DQ, AVX512F, MMX+
 TEXT ·stripWideQ41(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -4068,11 +4068,11 @@ constants:
 	VMOVUPS table21315b0f<>+0(SB), Z31
 	JMP     group
 
-// func stripVNNIQ41(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripVNNIQ41(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512DQ, AVX512F, AVX512VNNI, MMX+
 TEXT ·stripVNNIQ41(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -4852,11 +4852,11 @@ constants:
 	VMOVUPS table0e0afa9d<>+0(SB), Z29
 	JMP     row
 
-// func stripQ50(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripQ50(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX2, F16C, FMA3, MMX+
 TEXT ·stripQ50(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -5414,11 +5414,11 @@ group:
 constants:
 	JMP group
 
-// func stripWideQ50(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripWideQ50(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512BW, AVX512F, MMX+
 TEXT ·stripWideQ50(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -6209,11 +6209,11 @@ constants:
 	VMOVUPS table21315b0f<>+0(SB), Z31
 	JMP     group
 
-// func stripVNNIQ50(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripVNNIQ50(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512DQ, AVX512F, AVX512VNNI, MMX+
 TEXT ·stripVNNIQ50(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -6737,11 +6737,11 @@ constants:
 	VMOVUPS table0e0afa9d<>+0(SB), Z28
 	JMP     row
 
-// func stripQ51(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripQ51(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX2, F16C, FMA3, MMX+
 TEXT ·stripQ51(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -7290,11 +7290,11 @@ group:
 constants:
 	JMP group
 
-// func stripWideQ51(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripWideQ51(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512BW, AVX512DQ, AVX512F, MMX+
 TEXT ·stripWideQ51(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -8089,11 +8089,11 @@ constants:
 	VMOVUPS table21315b0f<>+0(SB), Z31
 	JMP     group
 
-// func stripVNNIQ51(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripVNNIQ51(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512DQ, AVX512F, AVX512VNNI, MMX+
 TEXT ·stripVNNIQ51(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -8563,11 +8563,11 @@ constants:
 	VMOVUPS table0d66ddc0<>+0(SB), Z31
 	JMP     row
 
-// func stripQ80(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripQ80(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX2, F16C, FMA3, MMX+
 TEXT ·stripQ80(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -9178,11 +9178,11 @@ group:
 constants:
 	JMP group
 
-// func stripWideQ80(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripWideQ80(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512BW, AVX512F, MMX+
 TEXT ·stripWideQ80(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -10199,11 +10199,11 @@ DATA table066b7ccb<>+48(SB)/8, $0x0000000000000000
 DATA table066b7ccb<>+56(SB)/8, $0x0000000000000000
 GLOBL table066b7ccb<>(SB), RODATA|NOPTR, $64
 
-// func stripVNNIQ80(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripVNNIQ80(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512DQ, AVX512F, AVX512VNNI, MMX+
 TEXT ·stripVNNIQ80(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -10676,11 +10676,11 @@ DATA table842ec567<>+48(SB)/8, $0x766a5d4f3f2d1801
 DATA table842ec567<>+56(SB)/8, $0xf1d9c5b5a6998d81
 GLOBL table842ec567<>(SB), RODATA|NOPTR, $64
 
-// func stripIQ4NL(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripIQ4NL(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX2, F16C, FMA3, MMX+
 TEXT ·stripIQ4NL(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -10975,11 +10975,11 @@ after1:
 constants:
 	JMP block
 
-// func stripWideIQ4NL(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripWideIQ4NL(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512BW, AVX512F, MMX+
 TEXT ·stripWideIQ4NL(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -11345,11 +11345,11 @@ constants:
 	VMOVUPS table21315b0f<>+0(SB), Z28
 	JMP     block
 
-// func stripVNNIIQ4NL(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripVNNIIQ4NL(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512BW, AVX512DQ, AVX512F, AVX512VNNI, MMX+
 TEXT ·stripVNNIIQ4NL(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -12154,11 +12154,11 @@ DATA tablef0b45c5e<>+48(SB)/8, $0x0000000600000006
 DATA tablef0b45c5e<>+56(SB)/8, $0x0000000600000006
 GLOBL tablef0b45c5e<>(SB), RODATA|NOPTR, $64
 
-// func stripQ2K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripQ2K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX2, F16C, FMA3, MMX+
 TEXT ·stripQ2K(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -13046,11 +13046,11 @@ group:
 constants:
 	JMP group
 
-// func stripWideQ2K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripWideQ2K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512BW, AVX512F, MMX+
 TEXT ·stripWideQ2K(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -14003,11 +14003,11 @@ constants:
 	VMOVUPS table21315b0f<>+0(SB), Z31
 	JMP     group
 
-// func stripVNNIQ2K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripVNNIQ2K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512DQ, AVX512F, AVX512VNNI, MMX+
 TEXT ·stripVNNIQ2K(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -15475,11 +15475,11 @@ DATA table08372de4<>+48(SB)/8, $0x0000000500000005
 DATA table08372de4<>+56(SB)/8, $0x0000000500000005
 GLOBL table08372de4<>(SB), RODATA|NOPTR, $64
 
-// func stripQ3K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripQ3K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX2, F16C, FMA3, MMX+
 TEXT ·stripQ3K(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -16616,11 +16616,11 @@ group:
 constants:
 	JMP group
 
-// func stripWideQ3K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripWideQ3K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512BW, AVX512F, MMX+
 TEXT ·stripWideQ3K(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -17772,11 +17772,11 @@ constants:
 	VMOVUPS table21315b0f<>+0(SB), Z31
 	JMP     group
 
-// func stripVNNIQ3K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripVNNIQ3K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512DQ, AVX512F, AVX512VNNI, MMX+
 TEXT ·stripVNNIQ3K(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -19330,11 +19330,11 @@ DATA table35ce3aed<>+48(SB)/8, $0x0000000400000004
 DATA table35ce3aed<>+56(SB)/8, $0x0000000400000004
 GLOBL table35ce3aed<>(SB), RODATA|NOPTR, $64
 
-// func stripQ4K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripQ4K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX2, F16C, FMA3, MMX+
 TEXT ·stripQ4K(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -20033,11 +20033,11 @@ DATA table5ee46137<>+48(SB)/8, $0x0000003f0000003f
 DATA table5ee46137<>+56(SB)/8, $0x0000003f0000003f
 GLOBL table5ee46137<>(SB), RODATA|NOPTR, $64
 
-// func stripWideQ4K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripWideQ4K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512BW, AVX512F, MMX+
 TEXT ·stripWideQ4K(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -20759,11 +20759,11 @@ constants:
 	VMOVUPS table21315b0f<>+0(SB), Z26
 	JMP     block
 
-// func stripVNNIQ4K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripVNNIQ4K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512DQ, AVX512F, AVX512VNNI, MMX+
 TEXT ·stripVNNIQ4K(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -21939,11 +21939,11 @@ DATA tabled0be46a8<>+48(SB)/8, $0x0000001d0000001d
 DATA tabled0be46a8<>+56(SB)/8, $0x0000001d0000001d
 GLOBL tabled0be46a8<>(SB), RODATA|NOPTR, $64
 
-// func stripQ5K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripQ5K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX2, F16C, FMA3, MMX+
 TEXT ·stripQ5K(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -22927,11 +22927,11 @@ above6:
 constants:
 	JMP block
 
-// func stripWideQ5K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripWideQ5K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512BW, AVX512F, MMX+
 TEXT ·stripWideQ5K(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -23899,11 +23899,11 @@ constants:
 	VMOVUPS table21315b0f<>+0(SB), Z25
 	JMP     block
 
-// func stripVNNIQ5K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripVNNIQ5K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512DQ, AVX512F, AVX512VNNI, MMX+
 TEXT ·stripVNNIQ5K(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -25233,11 +25233,11 @@ DATA tablecaeeefab<>+48(SB)/8, $0x0000001e0000001e
 DATA tablecaeeefab<>+56(SB)/8, $0x0000001e0000001e
 GLOBL tablecaeeefab<>(SB), RODATA|NOPTR, $64
 
-// func stripQ6K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripQ6K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX2, F16C, FMA3, MMX+
 TEXT ·stripQ6K(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -26433,11 +26433,11 @@ group:
 constants:
 	JMP group
 
-// func stripWideQ6K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripWideQ6K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512BW, AVX512F, MMX+
 TEXT ·stripWideQ6K(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -27739,11 +27739,11 @@ constants:
 	VMOVUPS table21315b0f<>+0(SB), Z31
 	JMP     group
 
-// func stripVNNIQ6K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripVNNIQ6K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512DQ, AVX512F, AVX512VNNI, MMX+
 TEXT ·stripVNNIQ6K(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -29140,11 +29140,11 @@ constants:
 	VMOVUPS table7fb1ec27<>+0(SB), Z25
 	JMP     row
 
-// func stripIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX2, F16C, FMA3, MMX+
 TEXT ·stripIQ4XS(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -29984,11 +29984,11 @@ above6:
 constants:
 	JMP block
 
-// func stripWideIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripWideIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512BW, AVX512F, MMX+
 TEXT ·stripWideIQ4XS(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI
@@ -30845,11 +30845,11 @@ constants:
 	VMOVUPS table21315b0f<>+0(SB), Z25
 	JMP     block
 
-// func stripVNNIIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, room *float32)
+// func stripVNNIIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512BW, AVX512DQ, AVX512F, AVX512VNNI, MMX+
 TEXT ·stripVNNIIQ4XS(SB), NOSPLIT, $0-64
 	MOVQ stride+32(FP), AX
-	MOVQ room+56(FP), DX
+	MOVQ scratch+56(FP), DX
 	MOVQ b+24(FP), BX
 	LEAQ (AX)(AX*2), CX
 	LEAQ (BX)(AX*4), SI

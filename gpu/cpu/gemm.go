@@ -7,59 +7,58 @@ import (
 )
 
 const (
-	// depth is how many steps of a sum over k are chained before the chain's sum is
-	// added to the total: part of the kernel table's arithmetic.
-	depth = 384
-	// tile is how many columns are summed at once, which hides the latency of the
-	// chains; it does not show in results.
-	tile = 4
-	// tall is how many rows share a packed panel of B.
-	tall = 64
+	// blockK is the number of terms along k that are accumulated with FMAs before the partial sum is added to the
+	// total. It affects rounding, so kernel.Table specifies it.
+	blockK = 384
+	// panelCols is the number of columns accumulated at once, to hide FMA latency. It does not affect results.
+	panelCols = 4
+	// panelRows is the number of rows that share a packed panel of B.
+	panelRows = 64
 )
 
-// A matrix is a view of elements at row·down + column·right.
+// A matrix is a strided view: element (r, c) is at index r·rowStride + c·colStride.
 type matrix struct {
-	v           []float32
-	half        []uint16 // the elements, if they are BF16
-	down, right int
+	v                    []float32
+	half                 []uint16 // used instead of v if the elements are BF16
+	rowStride, colStride int
 }
 
-// part returns rows × columns from r, c on, of an own copy in binary32 if they are BF16.
-func (m matrix) part(r, c, rows, columns int) matrix {
-	at := r*m.down + c*m.right
+// sub returns the rows × columns submatrix at (r, c). BF16 elements are copied and converted to float32.
+func (m matrix) sub(r, c, rows, columns int) matrix {
+	at := r*m.rowStride + c*m.colStride
 	if m.half == nil {
-		return matrix{v: m.v[at:], down: m.down, right: m.right}
+		return matrix{v: m.v[at:], rowStride: m.rowStride, colStride: m.colStride}
 	}
-	p := matrix{v: make([]float32, rows*columns), down: columns, right: 1}
-	if m.right != 1 { // as it lies, one column after another
-		p.down, p.right = 1, rows
+	p := matrix{v: make([]float32, rows*columns), rowStride: columns, colStride: 1}
+	if m.colStride != 1 { // Keep the source's column-major order.
+		p.rowStride, p.colStride = 1, rows
 	}
 	for i := range rows {
 		for j := range columns {
-			p.v[i*p.down+j*p.right] = math.Float32frombits(uint32(m.half[at+i*m.down+j*m.right]) << 16)
+			p.v[i*p.rowStride+j*p.colStride] = math.Float32frombits(uint32(m.half[at+i*m.rowStride+j*m.colStride]) << 16)
 		}
 	}
 	return p
 }
 
 func (o *call) matrix(w []uint32, t kernel.DType, cols int, ld uint32, trans bool) matrix {
-	m := matrix{down: cols, right: 1}
+	m := matrix{rowStride: cols, colStride: 1}
 	if t == kernel.BF16 {
 		m.half = halves(w)
 	} else {
 		m.v = floats(w)
 	}
 	if ld != 0 {
-		m.down = int(ld)
+		m.rowStride = int(ld)
 	}
 	if trans {
-		m.down, m.right = 1, m.down
+		m.rowStride, m.colStride = 1, m.rowStride
 	}
 	return m
 }
 
-// A product is one matrix of a gemm.
-type product struct {
+// A matmul describes one matrix multiplication of a possibly batched GEMM.
+type matmul struct {
 	m, n, k     int
 	a, b, dst   matrix
 	bias        []float32
@@ -71,7 +70,7 @@ func (o *call) gemm() {
 	c := o.c
 	m, n, k := int(c.M), int(c.N), int(c.K)
 	ta, tb := c.Flags&kernel.TransA != 0, c.Flags&kernel.TransB != 0
-	p := product{m: m, n: n, k: k, bias: floats(o.d), act: c.Flags & (kernel.ReLU | kernel.GELU)}
+	p := matmul{m: m, n: n, k: k, bias: floats(o.d), act: c.Flags & (kernel.ReLU | kernel.GELU)}
 	p.a = o.matrix(o.a, c.A.Type, pick(ta, m, k), c.Params[0], ta)
 	p.b = o.matrix(o.b, c.B.Type, pick(tb, k, n), c.Params[1], tb)
 	p.dst = o.matrix(o.dst, kernel.F32, n, c.Params[2], false)
@@ -82,69 +81,68 @@ func (o *call) gemm() {
 	o.multiply(p, int(max(c.L, 1)))
 }
 
-// multiply computes l products.
-func (o *call) multiply(p product, l int) {
+// multiply computes a batch of l matrix multiplications, the first of which is p.
+func (o *call) multiply(p matmul, l int) {
 	o.p = p
 	m, n, k := p.m, p.n, p.k
 	switch {
 	case m == 1:
-		broad := o.columnsAtOnce(n, k, grain)
-		o.grid = grid{across: pieces(n, broad), broad: broad, down: 1, high: 1}
-		o.blocks(o.grid.across*l, (*call).columns)
-	case o.vectors:
+		width := o.columnsPerTask(n, k, grain)
+		o.grid = grid{colBlocks: ceilDiv(n, width), width: width, rowBlocks: 1, height: 1}
+		o.forBlocks(o.grid.colBlocks*l, (*call).gemvBlock)
+	case o.simd:
 		o.grid = o.tasks(m, n, k, l)
-		o.blocks(o.grid.down*o.grid.across*l, (*call).task)
+		o.forBlocks(o.grid.rowBlocks*o.grid.colBlocks*l, (*call).task)
 	default:
-		high := rowsAtOnce(p)
-		o.grid = grid{across: 1, broad: n, down: pieces(m, high), high: high}
-		o.blocks(o.grid.down*l, (*call).rowBand)
+		height := rowsPerTask(p)
+		o.grid = grid{colBlocks: 1, width: n, rowBlocks: ceilDiv(m, height), height: height}
+		o.forBlocks(o.grid.rowBlocks*l, (*call).rowBlock)
 	}
 }
 
-// A grid cuts matrices into parts of high rows and broad columns.
-type grid struct{ down, across, high, broad int }
+// A grid divides a matrix into rowBlocks × colBlocks blocks of height rows and width columns.
+type grid struct{ rowBlocks, colBlocks, height, width int }
 
-// part returns the product that block i of a grid belongs to, and its corner in it.
-func (o *call) part(i int) (p product, r0, r1, c0, c1 int) {
+// gridBlock returns the matmul that block i of the grid belongs to, and the block's row and column ranges.
+func (o *call) gridBlock(i int) (p matmul, r0, r1, c0, c1 int) {
 	g := o.grid
 	p = o.p
-	if b := i / (g.down * g.across); b > 0 {
+	if b := i / (g.rowBlocks * g.colBlocks); b > 0 {
 		p = p.batch(o.c, b)
 	}
-	r0, c0 = i/g.across%g.down*g.high, i%g.across*g.broad
-	r1, c1 = min(p.m, r0+g.high), min(p.n, c0+g.broad)
+	r0, c0 = i/g.colBlocks%g.rowBlocks*g.height, i%g.colBlocks*g.width
+	r1, c1 = min(p.m, r0+g.height), min(p.n, c0+g.width)
 	if p.a.half == nil && p.b.half == nil {
 		return p, r0, r1, c0, c1
 	}
 	p.m, p.n = r1-r0, c1-c0
-	p.a, p.b, p.dst = p.a.part(r0, 0, p.m, p.k), p.b.part(0, c0, p.k, p.n), p.dst.part(r0, c0, p.m, p.n)
+	p.a, p.b, p.dst = p.a.sub(r0, 0, p.m, p.k), p.b.sub(0, c0, p.k, p.n), p.dst.sub(r0, c0, p.m, p.n)
 	if len(p.bias) > 0 {
 		p.bias = p.bias[c0:]
 	}
 	return p, 0, p.m, 0, p.n
 }
 
-// pieces returns how many of the given size make up n.
-func pieces(n, size int) int { return (n + size - 1) / size }
+// ceilDiv returns n/size, rounded up.
+func ceilDiv(n, size int) int { return (n + size - 1) / size }
 
-// columns computes some columns of a matrix of one row, which is what a model that
-// writes one token after another asks for.
-func (o *call) columns(i int) {
-	p, _, _, lo, hi := o.part(i)
-	if !o.vectors || !o.vectorRow(&p, lo, hi) {
-		p.band(o.stop, 0, 1, lo, hi)
+// gemvBlock computes the i-th range of columns of a single-row matmul (GEMV), the main operation of token decoding.
+func (o *call) gemvBlock(i int) {
+	p, _, _, lo, hi := o.gridBlock(i)
+	if !o.simd || !o.gemvSIMD(&p, lo, hi) {
+		p.computeBlock(o.stop, 0, 1, lo, hi)
 	}
 }
 
-func (o *call) rowBand(i int) {
-	p, r0, r1, c0, c1 := o.part(i)
-	p.band(o.stop, r0, r1, c0, c1)
+func (o *call) rowBlock(i int) {
+	p, r0, r1, c0, c1 := o.gridBlock(i)
+	p.computeBlock(o.stop, r0, r1, c0, c1)
 }
 
-// columnsAtOnce returns how many of n columns of a single row of k elements one thread takes,
-// and after how much work at least. Pieces are long, as what is fetched ahead at the end of one
-// is for another thread; of a large matrix there are two for each, as some may be slowed down.
-func (o *call) columnsAtOnce(n, k, least int) int {
+// columnsPerTask returns how many of a GEMV's n columns, each of k elements, one thread takes at a time. least is the
+// minimum work per task. Tasks are large because data prefetched past the end of a task is wasted. A large matrix
+// gets two tasks per thread, in case some threads run slowly.
+func (o *call) columnsPerTask(n, k, least int) int {
 	const large = 1 << 20
 	if n*k < large {
 		return max(64, least/k/64*64, (n/o.threads+7)&^7)
@@ -152,16 +150,16 @@ func (o *call) columnsAtOnce(n, k, least int) int {
 	return max(64, least/k/64*64, min(4096, n/(2*o.threads))/64*64)
 }
 
-// rowsAtOnce returns how many rows one thread takes: as many as share a panel well,
-// or all if that is little work.
-func rowsAtOnce(p product) int {
+// rowsPerTask returns how many rows one thread takes at a time: enough to amortize packing a panel, or all of them if
+// the matmul is small.
+func rowsPerTask(p matmul) int {
 	if float64(p.m)*float64(p.n)*float64(p.k) <= grain {
-		return min(p.m, tall)
+		return min(p.m, panelRows)
 	}
-	return max(8, min(tall, p.m/4))
+	return max(8, min(panelRows, p.m/4))
 }
 
-// A scratch is what one block needs besides its operands.
+// A scratch holds the temporary buffers that one task needs.
 type scratch struct {
 	a, b, sums []float32
 	image      []float32
@@ -169,8 +167,8 @@ type scratch struct {
 	zero       [32]float32
 }
 
-// borrow returns a scratch, to be put back.
-func (o *call) borrow() *scratch {
+// getScratch takes a scratch from the pool. The caller must return it with o.scratch.Put.
+func (o *call) getScratch() *scratch {
 	s, _ := o.scratch.Get().(*scratch)
 	if s == nil {
 		s = new(scratch)
@@ -178,15 +176,15 @@ func (o *call) borrow() *scratch {
 	return s
 }
 
-// room returns n elements, those of v where it has as many.
-func room(v []float32, n int) []float32 {
+// grow returns a slice of length n, reusing v if it has the capacity. It does not preserve the contents.
+func grow(v []float32, n int) []float32 {
 	if cap(v) < n {
 		return make([]float32, n)
 	}
 	return v[:n]
 }
 
-// from is the matrix that begins at elements later.
+// from returns the view of m that starts at elements further on.
 func (m matrix) from(at int) matrix {
 	if m.half != nil {
 		m.half = m.half[at:]
@@ -196,33 +194,33 @@ func (m matrix) from(at int) matrix {
 	return m
 }
 
-// batch returns the i-th product of the batch.
-func (p product) batch(c *kernel.Command, i int) product {
+// batch returns the i-th matmul of a batched GEMM.
+func (p matmul) batch(c *kernel.Command, i int) matmul {
 	p.a = p.a.from(i * int(c.Params[3]))
 	p.b = p.b.from(i * int(c.Params[4]))
 	p.dst = p.dst.from(i * int(c.BatchStride()))
 	return p
 }
 
-// band computes rows r0 to r1, at most tall of them, of columns c0 to c1.
-func (p *product) band(stop <-chan struct{}, r0, r1, c0, c1 int) {
-	var panel [depth * tile]float64
-	var acc [tall][tile]float32
-	for j := c0; j < c1; j += tile {
+// computeBlock computes rows r0 to r1 and columns c0 to c1 in plain Go. It handles at most panelRows rows.
+func (p *matmul) computeBlock(stop <-chan struct{}, r0, r1, c0, c1 int) {
+	var panel [blockK * panelCols]float64
+	var acc [panelRows][panelCols]float32
+	for j := c0; j < c1; j += panelCols {
 		if stopped(stop) {
 			return
 		}
-		w := min(tile, c1-j)
+		w := min(panelCols, c1-j)
 		clear(acc[:r1-r0])
-		for k0 := 0; k0 < p.k; k0 += depth {
-			k1 := min(p.k, k0+depth)
-			if r1-r0 == 1 && p.b.down == 1 && w == tile {
-				p.direct(&acc[0], r0, j, k0, k1)
+		for k0 := 0; k0 < p.k; k0 += blockK {
+			k1 := min(p.k, k0+blockK)
+			if r1-r0 == 1 && p.b.rowStride == 1 && w == panelCols {
+				p.dotUnpacked(&acc[0], r0, j, k0, k1)
 				continue
 			}
 			p.pack(&panel, k0, k1, j, w)
 			for i := r0; i < r1; i++ {
-				chain(&acc[i-r0], p.a.v[i*p.a.down+k0*p.a.right:], p.a.right, panel[:(k1-k0)*tile])
+				dotPanel(&acc[i-r0], p.a.v[i*p.a.rowStride+k0*p.a.colStride:], p.a.colStride, panel[:(k1-k0)*panelCols])
 			}
 		}
 		for i := r0; i < r1; i++ {
@@ -231,34 +229,34 @@ func (p *product) band(stop <-chan struct{}, r0, r1, c0, c1 int) {
 	}
 }
 
-// pack lays columns j to j+w of B's rows k0 to k1 side by side.
-func (p *product) pack(panel *[depth * tile]float64, k0, k1, j, w int) {
-	for x := range tile {
+// pack copies rows k0 to k1 of B's columns j to j+w into a contiguous, zero-padded panel.
+func (p *matmul) pack(panel *[blockK * panelCols]float64, k0, k1, j, w int) {
+	for x := range panelCols {
 		if x >= w {
 			for k := range k1 - k0 {
-				panel[k*tile+x] = 0
+				panel[k*panelCols+x] = 0
 			}
 			continue
 		}
-		at := k0*p.b.down + (j+x)*p.b.right
+		at := k0*p.b.rowStride + (j+x)*p.b.colStride
 		for k := range k1 - k0 {
-			panel[k*tile+x] = float64(p.b.v[at])
-			at += p.b.down
+			panel[k*panelCols+x] = float64(p.b.v[at])
+			at += p.b.rowStride
 		}
 	}
 }
 
-// chain adds to acc the sums over a packed panel of one row of A, whose elements are
-// step apart. It is fma written out for four chains at once.
-func chain(acc *[tile]float32, a []float32, step int, panel []float64) {
+// dotPanel adds to acc the dot products of one row of A, whose elements are step apart, with the four columns of a
+// packed panel. It inlines fma by hand for the four accumulators.
+func dotPanel(acc *[panelCols]float32, a []float32, step int, panel []float64) {
 	var s0, s1, s2, s3 float64
 	at := 0
-	for ; len(panel) >= tile; panel = panel[tile:] {
-		x, q := float64(a[at]), (*[tile]float64)(panel)
+	for ; len(panel) >= panelCols; panel = panel[panelCols:] {
+		x, q := float64(a[at]), (*[panelCols]float64)(panel)
 		p0, p1, p2, p3 := x*q[0], x*q[1], x*q[2], x*q[3]
 		t0, t1, t2, t3 := p0+s0, p1+s1, p2+s2, p3+s3
-		if doubtful(t0) || doubtful(t1) || doubtful(t2) || doubtful(t3) {
-			s0, s1, s2, s3 = float64(odd(p0, s0)), float64(odd(p1, s1)), float64(odd(p2, s2)), float64(odd(p3, s3))
+		if mayDoubleRound(t0) || mayDoubleRound(t1) || mayDoubleRound(t2) || mayDoubleRound(t3) {
+			s0, s1, s2, s3 = float64(roundToOdd(p0, s0)), float64(roundToOdd(p1, s1)), float64(roundToOdd(p2, s2)), float64(roundToOdd(p3, s3))
 		} else {
 			s0, s1, s2, s3 = float64(float32(t0)), float64(float32(t1)), float64(float32(t2)), float64(float32(t3))
 		}
@@ -270,21 +268,21 @@ func chain(acc *[tile]float32, a []float32, step int, panel []float64) {
 	acc[3] += float32(s3)
 }
 
-// direct is chain on four unpacked columns of B that each lie in one piece: packing
-// would not pay for a single row.
-func (p *product) direct(acc *[tile]float32, i, j, k0, k1 int) {
+// dotUnpacked is like dotPanel, but reads four contiguous columns of B directly. Packing does not pay off for a
+// single row.
+func (p *matmul) dotUnpacked(acc *[panelCols]float32, i, j, k0, k1 int) {
 	n := k1 - k0
-	a, step := p.a.v[i*p.a.down+k0*p.a.right:], p.a.right
-	at := j*p.b.right + k0
-	b0, b1 := p.b.v[at:][:n], p.b.v[at+p.b.right:][:n]
-	b2, b3 := p.b.v[at+2*p.b.right:][:n], p.b.v[at+3*p.b.right:][:n]
+	a, step := p.a.v[i*p.a.rowStride+k0*p.a.colStride:], p.a.colStride
+	at := j*p.b.colStride + k0
+	b0, b1 := p.b.v[at:][:n], p.b.v[at+p.b.colStride:][:n]
+	b2, b3 := p.b.v[at+2*p.b.colStride:][:n], p.b.v[at+3*p.b.colStride:][:n]
 	var s0, s1, s2, s3 float64
 	for k := range n {
 		x := float64(a[k*step])
 		p0, p1, p2, p3 := x*float64(b0[k]), x*float64(b1[k]), x*float64(b2[k]), x*float64(b3[k])
 		t0, t1, t2, t3 := p0+s0, p1+s1, p2+s2, p3+s3
-		if doubtful(t0) || doubtful(t1) || doubtful(t2) || doubtful(t3) {
-			s0, s1, s2, s3 = float64(odd(p0, s0)), float64(odd(p1, s1)), float64(odd(p2, s2)), float64(odd(p3, s3))
+		if mayDoubleRound(t0) || mayDoubleRound(t1) || mayDoubleRound(t2) || mayDoubleRound(t3) {
+			s0, s1, s2, s3 = float64(roundToOdd(p0, s0)), float64(roundToOdd(p1, s1)), float64(roundToOdd(p2, s2)), float64(roundToOdd(p3, s3))
 		} else {
 			s0, s1, s2, s3 = float64(float32(t0)), float64(float32(t1)), float64(float32(t2)), float64(float32(t3))
 		}
@@ -295,9 +293,9 @@ func (p *product) direct(acc *[tile]float32, i, j, k0, k1 int) {
 	acc[3] += float32(s3)
 }
 
-// store finishes the sums of row i from column j on and writes them.
-func (p *product) store(i, j int, sums []float32) {
-	dst := p.dst.v[i*p.dst.down+j:][:len(sums)]
+// store applies alpha, beta, the bias and the activation to sums, and writes them to row i starting at column j.
+func (p *matmul) store(i, j int, sums []float32) {
+	dst := p.dst.v[i*p.dst.rowStride+j:][:len(sums)]
 	for x, v := range sums {
 		if p.alpha != 1 {
 			v = float32(p.alpha * v)

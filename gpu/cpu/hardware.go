@@ -7,29 +7,28 @@ import (
 	"strings"
 )
 
-// Hardware names what a measurement of b holds for: the processor's model, how many of
-// them this process may use, and how kernels run on them.
+// Hardware identifies the hardware that a measurement applies to: the CPU model, the number of usable cores and the
+// kernel implementation.
 func (b *Backend) Hardware() string {
 	return fmt.Sprintf("%s, %d × %s, %s", model(), runtime.GOMAXPROCS(0), runtime.GOARCH, How())
 }
 
-// How says how kernels run on this processor, and where that is not the fastest way
-// there is, why.
+// How describes which kernel implementation this CPU uses and, if it is not the fastest one, why.
 func How() string {
 	switch {
 	case hasVNNI():
 		return "in assembly for AVX-512, AVX2 and FMA"
 	case hasAVX512():
 		return "in assembly for AVX-512 without VNNI, AVX2 and FMA"
-	case hasVectors():
+	case hasSIMD():
 		return "in assembly for AVX2 and FMA"
 	case runtime.GOARCH == "amd64":
-		return "in plain Go: this processor has no AVX2 and FMA, or they are switched off"
+		return "in plain Go: AVX2 and FMA are unavailable or disabled"
 	}
-	return "in plain Go: there is assembly for amd64 only"
+	return "in plain Go: assembly kernels exist only for amd64"
 }
 
-// model is the processor's name where the system tells it.
+// model returns the CPU model name from /proc/cpuinfo, if available.
 func model() string {
 	b, err := os.ReadFile("/proc/cpuinfo")
 	if err == nil {
@@ -39,5 +38,5 @@ func model() string {
 			}
 		}
 	}
-	return "unknown processor"
+	return "unknown CPU"
 }

@@ -6,50 +6,49 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// unfolded bounds the elements of an image laid out for a product at once.
-const unfolded = 1 << 20
+// maxIm2colElements limits the size of the im2col buffer.
+const maxIm2colElements = 1 << 20
 
-// conv2d lays out places of an image as the columns of a matrix and multiplies filters
-// by it, image by image and group by group.
+// conv2d computes a convolution as im2col followed by a GEMM, for each image and channel group.
 func (o *call) conv2d() {
 	c := o.c
 	w, groups := c.Window(), int(max(c.L, 1))
 	channels, filters := int(c.K)/groups, int(c.N)/groups
-	depth, places := channels*w.Kernel[0]*w.Kernel[1], w.OutHigh*w.OutWide
-	at := max(wideEnough, unfolded/depth)
-	s := o.borrow()
+	depth, pixels := channels*w.Kernel[0]*w.Kernel[1], w.OutHigh*w.OutWide
+	at := max(minIm2colColumns, maxIm2colElements/depth)
+	s := o.getScratch()
 	defer o.scratch.Put(s)
-	s.image = room(s.image, depth*min(at, places))
+	s.image = grow(s.image, depth*min(at, pixels))
 	o.conv = convolution{w, s.image, depth, 0, 0}
 	for i := range int(c.M) * groups {
 		o.conv.from = i * channels * w.High * w.Wide
-		for p := 0; p < places && !stopped(o.stop); p += at {
-			n := min(at, places-p)
-			o.conv.place = p
+		for p := 0; p < pixels && !stopped(o.stop); p += at {
+			n := min(at, pixels-p)
+			o.conv.firstPixel = p
 			o.conv.columns = s.image[:depth*n]
-			o.rows(depth, n, (*call).unfold)
+			o.forRows(depth, n, (*call).im2colRow)
 			g := i % groups
-			o.multiply(product{m: filters, n: n, k: depth, alpha: 1,
-				a: matrix{v: floats(o.b)[g*filters*depth:], down: depth, right: 1}, b: matrix{v: o.conv.columns, down: n, right: 1},
-				dst: matrix{v: floats(o.dst)[i*filters*places+p:], down: places, right: 1}}, 1)
+			o.multiply(matmul{m: filters, n: n, k: depth, alpha: 1,
+				a: matrix{v: floats(o.b)[g*filters*depth:], rowStride: depth, colStride: 1}, b: matrix{v: o.conv.columns, rowStride: n, colStride: 1},
+				dst: matrix{v: floats(o.dst)[i*filters*pixels+p:], rowStride: pixels, colStride: 1}}, 1)
 		}
 	}
 	if o.d != nil || c.Flags != 0 {
-		o.rows(int(c.M)*int(c.N), 20*places, (*call).finish)
+		o.forRows(int(c.M)*int(c.N), 20*pixels, (*call).convEpilogue)
 	}
 }
 
-const wideEnough = 64
+const minIm2colColumns = 64
 
-// A convolution is what blocks of a conv2d share.
+// A convolution holds the im2col state that the tasks of one conv2d share.
 type convolution struct {
 	kernel.Window
-	columns            []float32
-	depth, from, place int
+	columns                 []float32
+	depth, from, firstPixel int
 }
 
-// unfold lays out what weight i of a filter meets.
-func (o *call) unfold(i int) {
+// im2colRow fills row i of the im2col matrix with the input values that filter weight i is multiplied by.
+func (o *call) im2colRow(i int) {
 	v := &o.conv
 	kh, kw := v.Kernel[0], v.Kernel[1]
 	channel, dy, dx := i/(kh*kw), i/kw%kh*v.Dilation[0]-v.Pad[0], i%kw*v.Dilation[1]-v.Pad[1]
@@ -57,7 +56,7 @@ func (o *call) unfold(i int) {
 	n := len(v.columns) / v.depth
 	row := v.columns[i*n:][:n]
 	for j := range row {
-		p := v.place + j
+		p := v.firstPixel + j
 		y, x := p/v.OutWide*v.Stride[0]+dy, p%v.OutWide*v.Stride[1]+dx
 		row[j] = 0
 		if y >= 0 && y < v.High && x >= 0 && x < v.Wide {
@@ -66,8 +65,8 @@ func (o *call) unfold(i int) {
 	}
 }
 
-// finish adds the bias to an image of one filter, and activates it.
-func (o *call) finish(i int) {
+// convEpilogue applies the bias and the activation to one output channel of one image.
+func (o *call) convEpilogue(i int) {
 	n := int(o.c.Params[2]) * int(o.c.Params[3])
 	act := o.c.Flags & (kernel.ReLU | kernel.GELU)
 	bias := float32(0)
@@ -83,7 +82,7 @@ func (o *call) finish(i int) {
 	}
 }
 
-// pool2d computes row i of all images.
+// pool2d computes output row i, counting rows across all images.
 func (o *call) pool2d(i int) {
 	w, f := o.c.Window(), o.c.Params[8]
 	image := frow(o.a, i/w.OutHigh, w.High*w.Wide)
@@ -112,13 +111,13 @@ func (o *call) pool2d(i int) {
 	}
 }
 
-// taps returns which of a kernel's places, from start on and step apart, lie in an image:
-// a kernel may be far larger than that.
+// taps returns the range of kernel taps that fall inside the image, if tap j is at start + j·step. Clipping the range
+// matters because a kernel can be far larger than the image.
 func taps(start, step, kernel, image int) (first, end int) {
 	if start < 0 {
-		first = pieces(-start, step)
+		first = ceilDiv(-start, step)
 	}
-	return first, min(kernel, pieces(max(0, image-start), step))
+	return first, min(kernel, ceilDiv(max(0, image-start), step))
 }
 
 func (o *call) batchnorm(i int) {

@@ -6,7 +6,7 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// param reads a binary32 parameter.
+// param returns Params[i] as a float32.
 func (o *call) param(i int) float32 { return math.Float32frombits(o.c.Params[i]) }
 
 func (o *call) rmsnorm(i int) {
@@ -20,7 +20,7 @@ func (o *call) rmsnorm(i int) {
 	o.scale(dst, a, b, inv)
 }
 
-// scale sets dst to (by·a)·b, without b if there is none.
+// scale sets dst to (by·a)·b elementwise, or to by·a if b is nil.
 func scale(dst, a, b []float32, by float32) {
 	for j, v := range a {
 		v = float32(by * v)
@@ -34,7 +34,7 @@ func scale(dst, a, b []float32, by float32) {
 func (o *call) layernorm(i int) {
 	n := int(o.c.N)
 	dst, a := frow(o.dst, i, n), frow(o.a, i, n)
-	mean := total(a) / float32(n)
+	mean := laneSum(a) / float32(n)
 	for j, v := range a {
 		dst[j] = v - mean
 	}
@@ -57,11 +57,11 @@ func (o *call) layernorm(i int) {
 func (o *call) logSoftmax(i int) {
 	n := int(o.c.N)
 	dst, a := frow(o.dst, i, n), frow(o.a, i, n)
-	s := o.borrow()
+	s := o.getScratch()
 	defer o.scratch.Put(s)
-	s.a = room(s.a, n)
+	s.a = grow(s.a, n)
 	copy(s.a, a)
-	m := peak(a)
+	m := maxOrNaN(a)
 	sum := log(o.exponentials(s.a))
 	for j, v := range a {
 		if v == m {
@@ -73,8 +73,8 @@ func (o *call) logSoftmax(i int) {
 	}
 }
 
-// peak returns the largest, or NaN if there is one.
-func peak(v []float32) float32 {
+// maxOrNaN returns the largest element of v, or NaN if any element is NaN.
+func maxOrNaN(v []float32) float32 {
 	m := float32(math.Inf(-1))
 	for _, x := range v {
 		if x != x {
@@ -98,8 +98,7 @@ func (o *call) softmax(i int) {
 	o.divide(dst, o.exponentials(dst))
 }
 
-// exponentials replaces v by exp(v - largest) and returns the lane sum, which is not
-// a number if an element is not.
+// exponentials replaces v with exp(v - max(v)) and returns the sum, which is NaN if any element is NaN.
 func exponentials(v []float32) float32 {
 	m := float32(math.Inf(-1))
 	for _, x := range v {
@@ -117,7 +116,7 @@ func exponentials(v []float32) float32 {
 			v[j] = exp(x - m)
 		}
 	}
-	return total(v)
+	return laneSum(v)
 }
 
 func (o *call) pairwise(lo, hi int) {

@@ -6,12 +6,12 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// Each of these does what the function of the same name does in plain Go, and leaves
-// the elements after the last eighth to it.
+// The methods in this file are SIMD versions of the plain Go functions of the same name. They process multiples of
+// eight elements and leave the remainder to plain Go.
 
 func (o *call) dot(a, b []float32) float32 {
 	n := len(a) &^ 7
-	if !o.vectors || n == 0 {
+	if !o.simd || n == 0 {
 		return dot(a, b)
 	}
 	var s [lanes]float32
@@ -24,11 +24,11 @@ func (o *call) dot(a, b []float32) float32 {
 
 func (o *call) exponentials(v []float32) float32 {
 	n := len(v) &^ 7
-	if !o.vectors || n == 0 {
+	if !o.simd || n == 0 {
 		return exponentials(v)
 	}
 	var most [8]float32
-	largest8(n, &v[0], &most[0])
+	max8(n, &v[0], &most[0])
 	m := max(slices.Max(most[:]), slices.Max(v[len(v)-8:]))
 	if m != m {
 		return exponentials(v)
@@ -48,16 +48,16 @@ func (o *call) exponentials(v []float32) float32 {
 
 func (o *call) divide(v []float32, by float32) {
 	n := 0
-	if o.vectors && len(v) >= 8 {
+	if o.simd && len(v) >= 8 {
 		n = len(v) &^ 7
-		quotient8(n, &v[0], by)
+		div8(n, &v[0], by)
 	}
 	divide(v[n:], by)
 }
 
 func (o *call) scale(dst, a, b []float32, by float32) {
 	n := 0
-	if o.vectors && len(a) >= 8 && b != nil {
+	if o.simd && len(a) >= 8 && b != nil {
 		n = len(a) &^ 7
 		scaled8(n, &dst[0], &a[0], &b[0], by)
 		b = b[n:]
@@ -67,51 +67,51 @@ func (o *call) scale(dst, a, b []float32, by float32) {
 
 func (o *call) swish(dst, a, b []float32) {
 	n := 0
-	if o.vectors && len(a) >= 8 {
+	if o.simd && len(a) >= 8 {
 		n = len(a) &^ 7
 		swiglu8(n, &dst[0], &a[0], &b[0])
 	}
 	swish(dst[n:], a[n:], b[n:])
 }
 
-func (o *call) weigh(dst, weight, values []float32, width int) {
+func (o *call) weightedSum(dst, weight, values []float32, width int) {
 	n := 0
-	if o.vectors {
+	if o.simd {
 		n = len(dst) &^ 7
 		clear(dst[:n])
 	}
-	for t := 0; t < len(weight) && n > 0; t += depth {
-		down(min(depth, len(weight)-t), &weight[t], values[t*width:], width, dst[:n])
+	for t := 0; t < len(weight) && n > 0; t += blockK {
+		accumulateColumns(min(blockK, len(weight)-t), &weight[t], values[t*width:], width, dst[:n])
 	}
 	if n < len(dst) {
-		weigh(dst[n:], weight, values[n:], width)
+		weightedSum(dst[n:], weight, values[n:], width)
 	}
 }
 
-// down adds to sums, a multiple of 8, the chains over k elements of x and rows of b. The more
-// there are side by side, the less each waits for its last step.
-func down(k int, x *float32, b []float32, stride int, sums []float32) {
+// accumulateColumns adds to sums the product of the k-element vector x and the first k rows of b. len(sums) must be a
+// multiple of 8. It uses the widest kernel that fits, because more independent accumulators hide FMA latency.
+func accumulateColumns(k int, x *float32, b []float32, stride int, sums []float32) {
 	for n := 0; len(sums) > 0; b, sums = b[n:], sums[n:] {
 		switch {
 		case len(sums) >= 64:
 			n = 64
-			down64(k, x, &b[0], stride, &sums[0])
+			gemvCols64(k, x, &b[0], stride, &sums[0])
 		case len(sums) >= 32:
 			n = 32
-			down32(k, x, &b[0], stride, &sums[0])
+			gemvCols32(k, x, &b[0], stride, &sums[0])
 		case len(sums) >= 16:
 			n = 16
-			down16(k, x, &b[0], stride, &sums[0])
+			gemvCols16(k, x, &b[0], stride, &sums[0])
 		default:
 			n = 8
-			down8(k, x, &b[0], stride, &sums[0])
+			gemvCols8(k, x, &b[0], stride, &sums[0])
 		}
 	}
 }
 
 func (o *call) add(dst, a, b []float32) {
 	n := 0
-	if o.vectors && len(a) >= 8 {
+	if o.simd && len(a) >= 8 {
 		n = len(a) &^ 7
 		add8(n, &dst[0], &a[0], &b[0])
 	}
@@ -120,7 +120,7 @@ func (o *call) add(dst, a, b []float32) {
 
 func (o *call) mul(dst, a, b []float32) {
 	n := 0
-	if o.vectors && len(a) >= 8 {
+	if o.simd && len(a) >= 8 {
 		n = len(a) &^ 7
 		mul8(n, &dst[0], &a[0], &b[0])
 	}
@@ -129,7 +129,7 @@ func (o *call) mul(dst, a, b []float32) {
 
 func (o *call) rotate(x, y, cos, sin []float32) {
 	n := 0
-	if o.vectors && len(x) >= 8 {
+	if o.simd && len(x) >= 8 {
 		n = len(x) &^ 7
 		rotate8(n, &x[0], &y[0], &cos[0], &sin[0])
 	}
@@ -137,18 +137,17 @@ func (o *call) rotate(x, y, cos, sin []float32) {
 }
 
 func (o *call) scores(e, q, keys []float32, width int, scale float32) {
-	if !o.vectors || len(q)%8 != 0 {
+	if !o.simd || len(q)%8 != 0 {
 		scores(e, q, keys, width, scale)
 		return
 	}
 	scores8(len(e), len(q), &q[0], &keys[0], width, scale, &e[0])
 }
 
-// quickly applies f to all but the last few elements, where there is a way, and returns
-// to how many.
-func (o *call) quickly(f kernel.Function, dst, a []float32) int {
+// unarySIMD applies f to a prefix of a if there is a SIMD kernel for f. It returns the length of that prefix.
+func (o *call) unarySIMD(f kernel.Function, dst, a []float32) int {
 	n := len(a) &^ 7
-	if !o.vectors || n == 0 {
+	if !o.simd || n == 0 {
 		return 0
 	}
 	switch f {
@@ -170,11 +169,11 @@ func (o *call) quickly(f kernel.Function, dst, a []float32) int {
 
 func (o *call) largest(v []float32) int {
 	n := len(v) &^ 7
-	if !o.vectors || n == 0 {
+	if !o.simd || n == 0 {
 		return largest(v)
 	}
 	var most [8]float32
-	largest8(n, &v[0], &most[0])
+	max8(n, &v[0], &most[0])
 	m := max(slices.Max(most[:]), slices.Max(v[len(v)-8:]))
 	if m != m {
 		return largest(v)
@@ -182,19 +181,20 @@ func (o *call) largest(v []float32) int {
 	return slices.Index(v, m)
 }
 
-// fuse adds by·x to v, and quickAdam does steps of adamw and returns how many.
-func (o *call) fuse(v, x []float32, by float32) {
+// axpy adds by·x to v.
+func (o *call) axpy(v, x []float32, by float32) {
 	n := 0
-	if o.vectors && len(v) >= 8 {
+	if o.simd && len(v) >= 8 {
 		n = len(v) &^ 7
-		fused8(n, &v[0], &x[0], by)
+		axpy8(n, &v[0], &x[0], by)
 	}
-	fuse(v[n:], x[n:], by)
+	axpy(v[n:], x[n:], by)
 }
 
-func (o *call) quickAdam(w, g, m, v []float32, shrink float32) int {
+// adamwSIMD applies the AdamW update to a prefix of the elements and returns the length of that prefix.
+func (o *call) adamwSIMD(w, g, m, v []float32, shrink float32) int {
 	n := len(w) &^ 7
-	if !o.vectors || n == 0 {
+	if !o.simd || n == 0 {
 		return 0
 	}
 	b1, b2 := o.param(1), o.param(2)

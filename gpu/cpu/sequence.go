@@ -9,7 +9,7 @@ func (o *call) getRows(i int) {
 	dst := row(o.dst, i, n)
 	if id >= 0 && uint32(id) < o.c.K && o.c.A.Type == kernel.Q8 {
 		words := kernel.Q8.BlockWords()
-		expand(floats(dst), row(o.a, int(id), n/kernel.Block*words))
+		dequantizeQ8(floats(dst), row(o.a, int(id), n/kernel.Block*words))
 		return
 	}
 	if f := o.c.A.Type.Format(); id >= 0 && uint32(id) < o.c.K && f.Elements > 0 {
@@ -36,17 +36,17 @@ func (o *call) kvAppend() {
 	copy(o.d[at:], o.b[:n])
 }
 
-// rope turns all heads of a token at once: they share the angles.
+// rope applies the rotary position embedding to all heads of token i together, because they share the same angles.
 func (o *call) rope(i int) {
 	c := o.c
-	heads, dim, turned := int(c.N), int(c.K), int(c.L)
-	if turned == 0 {
-		turned = dim
+	heads, dim, rotaryDim := int(c.N), int(c.K), int(c.L)
+	if rotaryDim == 0 {
+		rotaryDim = dim
 	}
-	freq := floats(o.b)[:turned/2]
-	near, far := 2, 1
+	freq := floats(o.b)[:rotaryDim/2]
+	pairStride, pairOffset := 2, 1
 	if c.Flags&kernel.Halves != 0 {
-		near, far = 1, turned/2
+		pairStride, pairOffset = 1, rotaryDim/2
 	}
 	dst, a := row(o.dst, i, heads*dim), row(o.a, i, heads*dim)
 	copy(dst, a)
@@ -60,34 +60,34 @@ func (o *call) rope(i int) {
 				sin[p] = -sin[p]
 			}
 		}
-		for at := first * near; at < len(out); at += dim {
+		for at := first * pairStride; at < len(out); at += dim {
 			for p := range n {
-				x[p], y[p] = out[at+p*near], out[at+p*near+far]
+				x[p], y[p] = out[at+p*pairStride], out[at+p*pairStride+pairOffset]
 			}
 			o.rotate(x[:n], y[:n], cos[:n], sin[:n])
 			for p := range n {
-				out[at+p*near], out[at+p*near+far] = canon(x[p]), canon(y[p])
+				out[at+p*pairStride], out[at+p*pairStride+pairOffset] = canon(x[p]), canon(y[p])
 			}
 		}
 	}
 }
 
-// rotate turns pairs of x and y.
+// rotate rotates each pair (x[p], y[p]) by the angle with the given cosine and sine.
 func rotate(x, y, cos, sin []float32) {
 	for p := range x {
 		x[p], y[p] = fma(x[p], cos[p], -float32(y[p]*sin[p])), fma(x[p], sin[p], float32(y[p]*cos[p]))
 	}
 }
 
-// scores sets e to scale times the lane sums of q and each key.
+// scores sets e[t] to scale times the dot product of q and key t.
 func scores(e, q, keys []float32, width int, scale float32) {
 	for t := range e {
 		e[t] = float32(scale * dot(q, keys[t*width:][:len(q)]))
 	}
 }
 
-// weigh sets dst to the sum over rows of weight times value, in chains of depth.
-func weigh(dst, weight, values []float32, width int) {
+// weightedSum sets dst to the sum of weight[t] times value row t, accumulating blockK rows at a time.
+func weightedSum(dst, weight, values []float32, width int) {
 	part := make([]float32, len(dst))
 	clear(dst)
 	for t, w := range weight {
@@ -95,7 +95,7 @@ func weigh(dst, weight, values []float32, width int) {
 		for j := range part {
 			part[j] = fma(w, v[j], part[j])
 		}
-		if t%depth == depth-1 || t == len(weight)-1 {
+		if t%blockK == blockK-1 || t == len(weight)-1 {
 			for j := range part {
 				dst[j] += part[j]
 			}

@@ -10,8 +10,7 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// BenchmarkToken runs the kernels that write one token of a model of 15M weights, after a hundred
-// others.
+// BenchmarkToken measures one decode step at position 100 of a model with 15M weights.
 func BenchmarkToken(b *testing.B) {
 	runtime.LockOSThread()
 	const dim, hidden, layers, heads, vocab, context = 288, 768, 6, 6, 32000, 256

@@ -9,56 +9,56 @@ func (o *call) train(m, n int) {
 	switch c.Op {
 	case kernel.Conv2DBackData:
 		w := c.Window()
-		o.rows(m*int(c.K), w.OutHigh*w.OutWide*w.Kernel[0]*w.Kernel[1]*n, (*call).conv2dBackData)
+		o.forRows(m*int(c.K), w.OutHigh*w.OutWide*w.Kernel[0]*w.Kernel[1]*n, (*call).conv2dBackData)
 	case kernel.Conv2DBackFilter:
 		w := c.Window()
-		o.rows(n*int(c.K)/int(max(c.L, 1)), m*w.OutHigh*w.OutWide*w.Kernel[0]*w.Kernel[1], (*call).conv2dBackFilter)
+		o.forRows(n*int(c.K)/int(max(c.L, 1)), m*w.OutHigh*w.OutWide*w.Kernel[0]*w.Kernel[1], (*call).conv2dBackFilter)
 	case kernel.RMSNormBack, kernel.LayerNormBack:
 		o.normBack(m, n)
 	case kernel.SoftmaxBack:
-		o.rows(m, 4*n, (*call).softmaxBack)
+		o.forRows(m, 4*n, (*call).softmaxBack)
 	case kernel.CrossEntropy:
-		o.rows(m, 20*n, (*call).xent)
+		o.forRows(m, 20*n, (*call).xent)
 	case kernel.CrossEntropyBack:
-		o.rows(m, 20*n, (*call).xentBack)
+		o.forRows(m, 20*n, (*call).xentBack)
 	case kernel.UnaryBack:
-		o.spans(m*n, 40, (*call).unaryBack)
+		o.forSpans(m*n, 40, (*call).unaryBack)
 	case kernel.SwiGLUBack:
-		o.spans(m*n, 40, (*call).swigluBack)
+		o.forSpans(m*n, 40, (*call).swigluBack)
 	case kernel.GetRowsBack:
-		o.spans(n, min(m, grain), (*call).getRowsBack)
+		o.forSpans(n, min(m, grain), (*call).getRowsBack)
 	case kernel.AttentionBack:
-		o.rows(int(c.L), grain, (*call).attentionBack)
+		o.forRows(int(c.L), grain, (*call).attentionBack)
 	case kernel.SGD:
-		o.spans(m*n, 8, (*call).sgd)
+		o.forSpans(m*n, 8, (*call).sgd)
 	case kernel.AdamW:
-		o.spans(m*n, 30, (*call).adamw)
+		o.forSpans(m*n, 30, (*call).adamw)
 	case kernel.ClipNorm:
-		o.spans(m*n, 2, (*call).clipNorm)
+		o.forSpans(m*n, 2, (*call).clipNorm)
 	}
 }
 
-// normBack computes the gradients of rows, then those of the weights, which need what
-// the rows were scaled by.
+// normBack computes the input gradient of each row, then the weight gradients, which need the per-row statistics from
+// the first pass.
 func (o *call) normBack(m, n int) {
-	s := o.borrow()
+	s := o.getScratch()
 	defer o.scratch.Put(s)
-	s.image = room(s.image, 2*m)
+	s.image = grow(s.image, 2*m)
 	o.stats = s.image
-	o.rows(m, 12*n, (*call).normRowBack)
-	o.spans(n, min(4*m, grain), (*call).normWeightsBack)
+	o.forRows(m, 12*n, (*call).normRowBack)
+	o.forSpans(n, min(4*m, grain), (*call).normWeightsBack)
 }
 
 func (o *call) normRowBack(i int) {
 	n := int(o.c.N)
 	dst, a, dy := frow(o.dst, i, n), frow(o.a, i, n), frow(o.d, i, n)
-	s := o.borrow()
+	s := o.getScratch()
 	defer o.scratch.Put(s)
-	s.a, s.b = room(s.a, n), room(s.b, n)
+	s.a, s.b = grow(s.a, n), grow(s.b, n)
 	h, g := s.a, s.b
 	mean, layer := float32(0), o.c.Op == kernel.LayerNormBack
 	if layer {
-		mean = total(a) / float32(n)
+		mean = laneSum(a) / float32(n)
 	}
 	for j, v := range a {
 		h[j] = v - mean
@@ -71,12 +71,12 @@ func (o *call) normRowBack(i int) {
 			g[j] = float32(g[j] * floats(o.b)[j])
 		}
 	}
-	along := o.dot(g, h) / float32(n)
+	projection := o.dot(g, h) / float32(n)
 	if layer {
-		mean = total(g) / float32(n)
+		mean = laneSum(g) / float32(n)
 	}
 	for j, v := range g {
-		dst[j] = canon(float32(inv * float32((v-mean)-float32(h[j]*along))))
+		dst[j] = canon(float32(inv * float32((v-mean)-float32(h[j]*projection))))
 	}
 }
 
@@ -100,13 +100,13 @@ func (o *call) normWeightsBack(lo, hi int) {
 func (o *call) softmaxBack(i int) {
 	n := int(o.c.N)
 	dst, y, dy := frow(o.dst, i, n), frow(o.a, i, n), frow(o.b, i, n)
-	along := o.dot(y, dy)
+	projection := o.dot(y, dy)
 	for j, v := range dy {
-		dst[j] = canon(float32(y[j] * float32(v-along)))
+		dst[j] = canon(float32(y[j] * float32(v-projection)))
 	}
 }
 
-// class returns that of row i, false if it has none.
+// class returns the target class of row i, and false if it is out of range.
 func (o *call) class(i int) (int, bool) {
 	t := ints(o.b)[i]
 	return int(t), t >= 0 && uint32(t) < o.c.N
@@ -121,11 +121,11 @@ func (o *call) xent(i int) {
 		return
 	}
 	a := frow(o.a, i, n)
-	s := o.borrow()
+	s := o.getScratch()
 	defer o.scratch.Put(s)
-	s.a = room(s.a, n)
+	s.a = grow(s.a, n)
 	copy(s.a, a)
-	dst[0] = canon(float32(peak(a)+log(o.exponentials(s.a))) - a[t])
+	dst[0] = canon(float32(maxOrNaN(a)+log(o.exponentials(s.a))) - a[t])
 }
 
 func (o *call) xentBack(i int) {
@@ -152,12 +152,12 @@ func (o *call) unaryBack(lo, hi int) {
 	dst, a, dy := floats(o.dst), floats(o.a), floats(o.b)
 	f, p := o.c.Params[0], o.param(1)
 	for i := lo; i < hi; i++ {
-		dst[i] = canon(float32(dy[i] * slope(f, a[i], p)))
+		dst[i] = canon(float32(dy[i] * derivative(f, a[i], p)))
 	}
 }
 
-// slope is the derivative of f at v.
-func slope(f kernel.Function, v, p float32) float32 {
+// derivative returns the derivative of f at v.
+func derivative(f kernel.Function, v, p float32) float32 {
 	switch f {
 	case kernel.Neg:
 		return -1
@@ -185,11 +185,11 @@ func slope(f kernel.Function, v, p float32) float32 {
 	case kernel.Erf:
 		return float32(0x1.20dd76p+0 * exp(-float32(v*v)))
 	}
-	return bend(f, v, p)
+	return activationDerivative(f, v, p)
 }
 
-// bend is slope of the activations.
-func bend(f kernel.Function, v, p float32) float32 {
+// activationDerivative returns the derivative of the activation function f at v.
+func activationDerivative(f kernel.Function, v, p float32) float32 {
 	switch f {
 	case kernel.Sigmoid:
 		s := sigmoid(v)
@@ -228,7 +228,7 @@ func (o *call) swigluBack(lo, hi int) {
 	}
 }
 
-// getRowsBack adds columns lo to hi of all rows.
+// getRowsBack accumulates columns lo to hi of every gradient row into the embedding table's gradient.
 func (o *call) getRowsBack(lo, hi int) {
 	n := int(o.c.N)
 	a, dst := floats(o.a), floats(o.dst)
@@ -266,7 +266,7 @@ func (o *call) adamw(lo, hi int) {
 	rate, b1, b2, eps, decay := o.param(0), o.param(1), o.param(2), o.param(3), o.param(4)
 	c1, c2 := o.param(5), o.param(6)
 	shrink := -float32(rate * decay)
-	lo += o.quickAdam(w[lo:hi], grad[lo:], m[lo:], v[lo:], shrink)
+	lo += o.adamwSIMD(w[lo:hi], grad[lo:], m[lo:], v[lo:], shrink)
 	for i := lo; i < hi; i++ {
 		g := grad[i]
 		m[i] = canon(fma(b1, m[i], float32((1-b1)*g)))

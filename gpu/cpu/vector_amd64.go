@@ -4,106 +4,106 @@
 
 package cpu
 
-// gemm6x16 sets 6 rows of 16 sums to what they were at from plus the chains over k
-// packed steps of A and B. Rows are strides elements apart.
+// gemm6x16 multiplies packed panels of A and B of depth k, adds the 6×16 tile at from and
+// stores the result at to. Strides are in elements.
 //
 //go:noescape
 func gemm6x16(k int, a *float32, b *float32, from *float32, fromStride int, to *float32, toStride int)
 
-// gemm12x32 is gemm6x16 for 12 rows of 32 sums, of two panels of A and two of B, which
-// follow one another.
+// gemm12x32 is like gemm6x16 for a 12×32 tile. It reads two consecutive panels of A and
+// two of B.
 //
 //go:noescape
 func gemm12x32(k int, a *float32, b *float32, from *float32, fromStride int, to *float32, toStride int)
 
-// pack16 lays 16 rows, stride elements apart, side by side: 16 elements a step. k is
-// a multiple of 4.
+// pack16 transposes 16 rows, stride elements apart, into a panel with 16 elements per k.
+// k must be a multiple of 4.
 //
 //go:noescape
 func pack16(k int, b *float32, stride int, panel *float32)
 
-// pack6x4 lays 6 rows, stride elements apart, side by side: 6 elements a step. k is a
-// multiple of 4.
+// pack6x4 transposes 6 rows, stride elements apart, into a panel with 6 elements per k.
+// k must be a multiple of 4.
 //
 //go:noescape
 func pack6x4(k int, a *float32, stride int, panel *float32)
 
-// move16 copies 16 elements from each of k rows, stride elements apart, to a panel.
+// copyPanel16 copies 16 elements from each of k rows, stride elements apart, to a panel.
 //
 //go:noescape
-func move16(k int, b *float32, stride int, panel *float32)
+func copyPanel16(k int, b *float32, stride int, panel *float32)
 
-// across32 takes four times eight chains k steps further, over elements of x and of rows of b that
-// are stride apart, and adds them to sums. Each eight has four numbers: where its first row goes
-// on, where it will next, which is fetched already, where x does, and where its sums are. x is
-// zero up to a multiple of 16.
+// gemvT32 advances 4 groups of 8 dot products by k elements. It multiplies x by rows of b, which
+// are stride apart, updates the partial sums in chains and adds them to sums. cursors has four offsets
+// per group: current in b, next in b (for prefetching), in x and in sums. x must be
+// padded with zeros to a multiple of 16.
 //
 //go:noescape
-func across32(k int, eights *int, x *float32, b *float32, stride int, chains *float32, sums *float32)
+func gemvT32(k int, cursors *int, x *float32, b *float32, stride int, chains *float32, sums *float32)
 
-// wideAcross32 takes four times eight chains k steps further, over elements of x and of rows of b that
-// are stride apart, and adds them to sums. Each eight has four numbers: where its first row goes
-// on, where it will next, which is fetched already, where x does, and where its sums are. x is
-// zero up to a multiple of 16.
+// gemvT32AVX512 advances 4 groups of 8 dot products by k elements. It multiplies x by rows of b, which
+// are stride apart, updates the partial sums in chains and adds them to sums. cursors has four offsets
+// per group: current in b, next in b (for prefetching), in x and in sums. x must be
+// padded with zeros to a multiple of 16.
 //
 //go:noescape
-func wideAcross32(k int, eights *int, x *float32, b *float32, stride int, chains *float32, sums *float32)
+func gemvT32AVX512(k int, cursors *int, x *float32, b *float32, stride int, chains *float32, sums *float32)
 
-// down64 adds to as many sums as its name says the chains over k elements of x and
-// rows of b, stride apart.
+// gemvCols64 adds to 64 sums the product of the k-element vector x and k rows of b,
+// which are stride elements apart.
 //
 //go:noescape
-func down64(k int, x *float32, b *float32, stride int, sums *float32)
+func gemvCols64(k int, x *float32, b *float32, stride int, sums *float32)
 
-// down32 adds to as many sums as its name says the chains over k elements of x and
-// rows of b, stride apart.
+// gemvCols32 adds to 32 sums the product of the k-element vector x and k rows of b,
+// which are stride elements apart.
 //
 //go:noescape
-func down32(k int, x *float32, b *float32, stride int, sums *float32)
+func gemvCols32(k int, x *float32, b *float32, stride int, sums *float32)
 
-// down16 adds to as many sums as its name says the chains over k elements of x and
-// rows of b, stride apart.
+// gemvCols16 adds to 16 sums the product of the k-element vector x and k rows of b,
+// which are stride elements apart.
 //
 //go:noescape
-func down16(k int, x *float32, b *float32, stride int, sums *float32)
+func gemvCols16(k int, x *float32, b *float32, stride int, sums *float32)
 
-// down8 adds to as many sums as its name says the chains over k elements of x and
-// rows of b, stride apart.
+// gemvCols8 adds to 8 sums the product of the k-element vector x and k rows of b,
+// which are stride elements apart.
 //
 //go:noescape
-func down8(k int, x *float32, b *float32, stride int, sums *float32)
+func gemvCols8(k int, x *float32, b *float32, stride int, sums *float32)
 
-// rows8 adds to n sums, a multiple of 16, the products of 8 elements of x and as many
-// rows of b, stride apart, one after another.
+// axpyRows8 adds x[i] times row i of b to n sums, for i from 0 to 7 in order. Rows are
+// stride elements apart, and n must be a multiple of 16.
 //
 //go:noescape
-func rows8(n int, x *float32, b *float32, stride int, sums *float32)
+func axpyRows8(n int, x *float32, b *float32, stride int, sums *float32)
 
-// canon8 copies n elements, a multiple of 8, and makes every NaN the same.
+// canon8 copies n elements, a multiple of 8, replacing every NaN with the canonical NaN.
 //
 //go:noescape
 func canon8(n int, dst *float32, src *float32)
 
-// times8 multiplies n elements, a multiple of 8.
+// times8 multiplies n elements, a multiple of 8, by a scalar in place.
 //
 //go:noescape
 func times8(n int, v *float32, by float32)
 
-// fused8 sets n elements, a multiple of 8, to by·x + v.
+// axpy8 sets n elements, a multiple of 8, to by·x + v.
 //
 //go:noescape
-func fused8(n int, v *float32, x *float32, by float32)
+func axpy8(n int, v *float32, x *float32, by float32)
 
-// dot16 adds to 16 lanes the products of n elements, a multiple of 8.
+// dot16 adds the products of n elements of a and b, a multiple of 8, to 16 partial sums.
 //
 //go:noescape
 func dot16(n int, a *float32, b *float32, lanes *float32)
 
-// largest8 sets most to the 8 largest of every eighth of n elements, a multiple of 8,
-// or to NaN if one is none.
+// max8 stores in most the maximum of each of 8 lanes over n elements, a multiple of 8.
+// A lane that contains a NaN gives NaN.
 //
 //go:noescape
-func largest8(n int, v *float32, most *float32)
+func max8(n int, v *float32, most *float32)
 
 // add8 sets n elements, a multiple of 8, to the sum of a and b.
 //
@@ -115,90 +115,90 @@ func add8(n int, dst *float32, a *float32, b *float32)
 //go:noescape
 func mul8(n int, dst *float32, a *float32, b *float32)
 
-// scores8 sets n elements to scale times the lane sums of q and n keys of dim elements,
-// a multiple of 8, width elements apart.
+// scores8 sets out[i] to scale times the dot product of q and key i, for n keys that are
+// width elements apart. dim must be a multiple of 8.
 //
 //go:noescape
 func scores8(n int, dim int, q *float32, keys *float32, width int, scale float32, out *float32)
 
-// rotate8 turns n pairs of x and y, a multiple of 8.
+// rotate8 rotates n pairs (x, y) by the given angles. n must be a multiple of 8.
 //
 //go:noescape
 func rotate8(n int, x *float32, y *float32, cos *float32, sin *float32)
 
-// dotQ8 sets n sums to the products of a row of blocks of Q8 and n rows of b.
+// dotQ8 sets n sums to the dot products of one row of Q8 blocks with n rows of b.
 //
 //go:noescape
 func dotQ8(n int, blocks int, a *uint32, b *uint32, sums *float32)
 
-// dotQ4 sets n sums to the products of a row of blocks of Q8 and n rows of b.
+// dotQ4 sets n sums to the dot products of one row of Q8 blocks with n rows of b.
 //
 //go:noescape
 func dotQ4(n int, blocks int, a *uint32, b *uint32, sums *float32)
 
-// quickDotQ8 sets n sums to the products of a row of blocks of Q8 and n rows of b.
+// dotQ8VNNI sets n sums to the dot products of one row of Q8 blocks with n rows of b.
 //
 //go:noescape
-func quickDotQ8(n int, blocks int, a *uint32, b *uint32, sums *float32)
+func dotQ8VNNI(n int, blocks int, a *uint32, b *uint32, sums *float32)
 
-// quickDotQ4 sets n sums to the products of a row of blocks of Q8 and n rows of b.
+// dotQ4VNNI sets n sums to the dot products of one row of Q8 blocks with n rows of b.
 //
 //go:noescape
-func quickDotQ4(n int, blocks int, a *uint32, b *uint32, sums *float32)
+func dotQ4VNNI(n int, blocks int, a *uint32, b *uint32, sums *float32)
 
-// quantQ8 makes blocks of Q8 until one has a number that is not finite or a scale that
-// is hardly any, and returns how many of n are left.
+// quantQ8 quantizes up to n blocks to Q8 and returns how many remain. It stops at a block
+// that has a non-finite element, or a zero or subnormal scale.
 //
 //go:noescape
 func quantQ8(n int, v *float32, dst *uint32) int
 
-// dotI8 sets n sums to the products of k elements of a, a multiple of 16, and of rows of
-// b, stride bytes apart.
+// dotI8 sets n sums to the dot products of a with rows of b that are stride bytes apart.
+// The length k must be a multiple of 16.
 //
 //go:noescape
 func dotI8(n int, k int, a *byte, b *byte, stride int, sums *int32)
 
-// adamw8 does the steps of adamw for n elements, a multiple of 8; rate and shrink have
-// their signs turned.
+// adamw8 applies the AdamW update to n elements, a multiple of 8. The caller passes rate
+// and shrink negated.
 //
 //go:noescape
 func adamw8(n int, w *float32, grad *float32, m *float32, v *float32, rate float32, b1 float32, rest1 float32, b2 float32, rest2 float32, eps float32, c1 float32, c2 float32, shrink float32)
 
-// relu8 sets n elements, a multiple of 8, to v > 0 ? v : 0, v being those of a.
+// relu8 sets n elements, a multiple of 8, to v > 0 ? v : 0, where v is the element of a.
 //
 //go:noescape
 func relu8(n int, dst *float32, a *float32)
 
-// silu8 sets n elements, a multiple of 8, to v·sigmoid(v), v being those of a.
+// silu8 sets n elements, a multiple of 8, to v·sigmoid(v), where v is the element of a.
 //
 //go:noescape
 func silu8(n int, dst *float32, a *float32)
 
-// gelu8 sets n elements, a multiple of 8, to v·sigmoid(u) of the kernel table, v being those of a.
+// gelu8 sets n elements, a multiple of 8, to v·sigmoid(u) of the kernel table, where v is the element of a.
 //
 //go:noescape
 func gelu8(n int, dst *float32, a *float32)
 
-// sigmoid8 sets n elements, a multiple of 8, to sigmoid(v), v being those of a.
+// sigmoid8 sets n elements, a multiple of 8, to sigmoid(v), where v is the element of a.
 //
 //go:noescape
 func sigmoid8(n int, dst *float32, a *float32)
 
-// expo8 sets n elements, a multiple of 8, to exp(v), v being those of a.
+// expo8 sets n elements, a multiple of 8, to exp(v), where v is the element of a.
 //
 //go:noescape
 func expo8(n int, dst *float32, a *float32)
 
-// exp8 replaces n elements, a multiple of 8, by exp(v - most), which is 1 for the most,
-// and adds them to 16 lanes.
+// exp8 replaces n elements, a multiple of 8, with exp(v - most), which is exactly 1 where
+// v equals most. It adds the results to 16 partial sums.
 //
 //go:noescape
 func exp8(n int, v *float32, most float32, lanes *float32)
 
-// quotient8 divides n elements, a multiple of 8.
+// div8 divides n elements, a multiple of 8, by a scalar in place.
 //
 //go:noescape
-func quotient8(n int, v *float32, by float32)
+func div8(n int, v *float32, by float32)
 
 // scaled8 sets n elements, a multiple of 8, to (by·a)·b.
 //

@@ -768,9 +768,9 @@ done:
 	VZEROUPPER
 	RET
 
-// func move16(k int, b *float32, stride int, panel *float32)
+// func copyPanel16(k int, b *float32, stride int, panel *float32)
 // Requires: AVX, MMX+
-TEXT ·move16(SB), NOSPLIT, $0-32
+TEXT ·copyPanel16(SB), NOSPLIT, $0-32
 	MOVQ k+0(FP), AX
 	MOVQ b+8(FP), CX
 	MOVQ stride+16(FP), DX
@@ -828,9 +828,9 @@ DATA masks<>+120(SB)/4, $0x00000000
 DATA masks<>+124(SB)/4, $0x00000000
 GLOBL masks<>(SB), RODATA|NOPTR, $128
 
-// func across32(k int, eights *int, x *float32, b *float32, stride int, chains *float32, sums *float32)
+// func gemvT32(k int, cursors *int, x *float32, b *float32, stride int, chains *float32, sums *float32)
 // Requires: AVX, CMOV, FMA3, MMX+
-TEXT ·across32(SB), NOSPLIT, $0-56
+TEXT ·gemvT32(SB), NOSPLIT, $0-56
 	MOVQ    stride+32(FP), AX
 	SHLQ    $0x02, AX
 	LEAQ    (AX)(AX*2), CX
@@ -838,7 +838,7 @@ TEXT ·across32(SB), NOSPLIT, $0-56
 	LEAQ    (DX)(AX*2), BX
 	MOVQ    b+24(FP), SI
 	MOVQ    x+16(FP), DI
-	MOVQ    eights+8(FP), R8
+	MOVQ    cursors+8(FP), R8
 	MOVQ    k+0(FP), R10
 	SHLQ    $0x02, R10
 	XORQ    R9, R9
@@ -1887,9 +1887,9 @@ done:
 	VZEROUPPER
 	RET
 
-// func wideAcross32(k int, eights *int, x *float32, b *float32, stride int, chains *float32, sums *float32)
+// func gemvT32AVX512(k int, cursors *int, x *float32, b *float32, stride int, chains *float32, sums *float32)
 // Requires: AVX, AVX512F, BMI2, CMOV, MMX+
-TEXT ·wideAcross32(SB), NOSPLIT, $0-56
+TEXT ·gemvT32AVX512(SB), NOSPLIT, $0-56
 	MOVQ            stride+32(FP), AX
 	SHLQ            $0x02, AX
 	LEAQ            (AX)(AX*2), CX
@@ -1897,7 +1897,7 @@ TEXT ·wideAcross32(SB), NOSPLIT, $0-56
 	LEAQ            (DX)(AX*2), BX
 	MOVQ            b+24(FP), SI
 	MOVQ            x+16(FP), DI
-	MOVQ            eights+8(FP), R8
+	MOVQ            cursors+8(FP), R8
 	MOVQ            k+0(FP), R10
 	SHLQ            $0x02, R10
 	XORQ            R9, R9
@@ -2551,9 +2551,9 @@ done:
 	VZEROUPPER
 	RET
 
-// func down64(k int, x *float32, b *float32, stride int, sums *float32)
+// func gemvCols64(k int, x *float32, b *float32, stride int, sums *float32)
 // Requires: AVX, FMA3, MMX+
-TEXT ·down64(SB), NOSPLIT, $0-40
+TEXT ·gemvCols64(SB), NOSPLIT, $0-40
 	MOVQ   k+0(FP), AX
 	MOVQ   x+8(FP), CX
 	MOVQ   b+16(FP), DX
@@ -2673,9 +2673,9 @@ done:
 	VZEROUPPER
 	RET
 
-// func down32(k int, x *float32, b *float32, stride int, sums *float32)
+// func gemvCols32(k int, x *float32, b *float32, stride int, sums *float32)
 // Requires: AVX, FMA3, MMX+
-TEXT ·down32(SB), NOSPLIT, $0-40
+TEXT ·gemvCols32(SB), NOSPLIT, $0-40
 	MOVQ   k+0(FP), AX
 	MOVQ   x+8(FP), CX
 	MOVQ   b+16(FP), DX
@@ -2753,9 +2753,9 @@ done:
 	VZEROUPPER
 	RET
 
-// func down16(k int, x *float32, b *float32, stride int, sums *float32)
+// func gemvCols16(k int, x *float32, b *float32, stride int, sums *float32)
 // Requires: AVX, FMA3, MMX+
-TEXT ·down16(SB), NOSPLIT, $0-40
+TEXT ·gemvCols16(SB), NOSPLIT, $0-40
 	MOVQ   k+0(FP), AX
 	MOVQ   x+8(FP), CX
 	MOVQ   b+16(FP), DX
@@ -2812,9 +2812,9 @@ done:
 	VZEROUPPER
 	RET
 
-// func down8(k int, x *float32, b *float32, stride int, sums *float32)
+// func gemvCols8(k int, x *float32, b *float32, stride int, sums *float32)
 // Requires: AVX, FMA3
-TEXT ·down8(SB), NOSPLIT, $0-40
+TEXT ·gemvCols8(SB), NOSPLIT, $0-40
 	MOVQ   k+0(FP), AX
 	MOVQ   x+8(FP), CX
 	MOVQ   b+16(FP), DX
@@ -2858,9 +2858,9 @@ done:
 	VZEROUPPER
 	RET
 
-// func rows8(n int, x *float32, b *float32, stride int, sums *float32)
+// func axpyRows8(n int, x *float32, b *float32, stride int, sums *float32)
 // Requires: AVX, FMA3
-TEXT ·rows8(SB), NOSPLIT, $0-40
+TEXT ·axpyRows8(SB), NOSPLIT, $0-40
 	MOVQ         n+0(FP), AX
 	MOVQ         x+8(FP), CX
 	MOVQ         b+16(FP), DX
@@ -2958,9 +2958,9 @@ done:
 	VZEROUPPER
 	RET
 
-// func fused8(n int, v *float32, x *float32, by float32)
+// func axpy8(n int, v *float32, x *float32, by float32)
 // Requires: AVX, FMA3
-TEXT ·fused8(SB), NOSPLIT, $0-28
+TEXT ·axpy8(SB), NOSPLIT, $0-28
 	MOVQ         n+0(FP), AX
 	MOVQ         v+8(FP), CX
 	MOVQ         x+16(FP), DX
@@ -3016,9 +3016,9 @@ done:
 	VZEROUPPER
 	RET
 
-// func largest8(n int, v *float32, most *float32)
+// func max8(n int, v *float32, most *float32)
 // Requires: AVX
-TEXT ·largest8(SB), NOSPLIT, $0-24
+TEXT ·max8(SB), NOSPLIT, $0-24
 	MOVQ    n+0(FP), AX
 	MOVQ    v+8(FP), CX
 	VMOVUPS (CX), Y0
@@ -3618,9 +3618,9 @@ DATA signs<>+24(SB)/4, $0x80808080
 DATA signs<>+28(SB)/4, $0x80808080
 GLOBL signs<>(SB), RODATA|NOPTR, $32
 
-// func quickDotQ8(n int, blocks int, a *uint32, b *uint32, sums *float32)
+// func dotQ8VNNI(n int, blocks int, a *uint32, b *uint32, sums *float32)
 // Requires: AVX, AVX2, AVX512BW, AVX512VL, AVX512VNNI, CMOV, FMA3, MMX+
-TEXT ·quickDotQ8(SB), NOSPLIT, $0-40
+TEXT ·dotQ8VNNI(SB), NOSPLIT, $0-40
 	MOVQ    n+0(FP), AX
 	MOVQ    blocks+8(FP), CX
 	MOVQ    a+16(FP), DX
@@ -3759,9 +3759,9 @@ end:
 	VZEROUPPER
 	RET
 
-// func quickDotQ4(n int, blocks int, a *uint32, b *uint32, sums *float32)
+// func dotQ4VNNI(n int, blocks int, a *uint32, b *uint32, sums *float32)
 // Requires: AVX, AVX2, AVX512BW, AVX512F, AVX512VL, AVX512VNNI, CMOV, FMA3, MMX+
-TEXT ·quickDotQ4(SB), NOSPLIT, $0-40
+TEXT ·dotQ4VNNI(SB), NOSPLIT, $0-40
 	MOVQ    n+0(FP), AX
 	MOVQ    blocks+8(FP), CX
 	MOVQ    a+16(FP), DX
@@ -4639,9 +4639,9 @@ done:
 	VZEROUPPER
 	RET
 
-// func quotient8(n int, v *float32, by float32)
+// func div8(n int, v *float32, by float32)
 // Requires: AVX
-TEXT ·quotient8(SB), NOSPLIT, $0-20
+TEXT ·div8(SB), NOSPLIT, $0-20
 	MOVQ         n+0(FP), AX
 	MOVQ         v+8(FP), CX
 	VBROADCASTSS by+16(FP), Y0

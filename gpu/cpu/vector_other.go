@@ -4,8 +4,8 @@ package cpu
 
 import "idlemesh/gpu/kernel"
 
-// hasVectors says that plain Go is all there is.
-func hasVectors() bool { return false }
+// hasSIMD returns false, because there are no assembly kernels for this architecture.
+func hasSIMD() bool { return false }
 
 func hasAVX512() bool { return false }
 
@@ -15,23 +15,23 @@ func (o *call) tasks(_, _, _, _ int) grid { return grid{} }
 
 func (o *call) task(int) {}
 
-func (o *call) fuse(v, x []float32, by float32) { fuse(v, x, by) }
+func (o *call) axpy(v, x []float32, by float32) { axpy(v, x, by) }
 
-func (o *call) quickAdam(_, _, _, _ []float32, _ float32) int { return 0 }
+func (o *call) adamwSIMD(_, _, _, _ []float32, _ float32) int { return 0 }
 
-func (o *call) quickBlocks(int, int) int { return 0 }
+func (o *call) quantizeSIMD(int, int) int { return 0 }
 
 func (o *call) largest(v []float32) int { return largest(v) }
 
-func (o *call) quickly(kernel.Function, []float32, []float32) int { return 0 }
+func (o *call) unarySIMD(kernel.Function, []float32, []float32) int { return 0 }
 
 func (o *call) blockRow(sums []float32, a, b []uint32, t kernel.DType) { blockRow(sums, a, b, t) }
 
 func (o *call) intColumns([]byte, []byte, []int32) int { return 0 }
 
-func (o *call) keep(p *product, i, j int, sums []float32) { p.store(i, j, sums) }
+func (o *call) storeRow(p *matmul, i, j int, sums []float32) { p.store(i, j, sums) }
 
-func (o *call) vectorRow(*product, int, int) bool { return false }
+func (o *call) gemvSIMD(*matmul, int, int) bool { return false }
 
 func (o *call) dot(a, b []float32) float32 { return dot(a, b) }
 
@@ -43,7 +43,9 @@ func (o *call) scale(dst, a, b []float32, by float32) { scale(dst, a, b, by) }
 
 func (o *call) swish(dst, a, b []float32) { swish(dst, a, b) }
 
-func (o *call) weigh(dst, weight, values []float32, width int) { weigh(dst, weight, values, width) }
+func (o *call) weightedSum(dst, weight, values []float32, width int) {
+	weightedSum(dst, weight, values, width)
+}
 
 func (o *call) add(dst, a, b []float32) { add(dst, a, b) }
 
@@ -53,6 +55,6 @@ func (o *call) scores(e, q, keys []float32, width int, scale float32) {
 	scores(e, q, keys, width, scale)
 }
 
-func (o *call) quickWeights() bool { return false }
+func (o *call) gemmWeightsSIMD() bool { return false }
 
 func (o *call) rotate(x, y, cos, sin []float32) { rotate(x, y, cos, sin) }

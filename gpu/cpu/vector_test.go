@@ -11,11 +11,11 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// TestVectorsMakeTheSameBits runs random commands in plain Go and with the vector
-// kernels, on different numbers of threads.
+// TestVectorsMakeTheSameBits checks that the SIMD kernels and plain Go give bit-identical results for random commands
+// and varying thread counts.
 func TestVectorsMakeTheSameBits(t *testing.T) {
-	if !hasVectors() {
-		t.Skip("this processor has no AVX2 and FMA, or there are no kernels for it")
+	if !hasSIMD() {
+		t.Skip("no SIMD kernels are available for this CPU")
 	}
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	for name, draw := range map[string]func(r *rand.Rand) kernel.Command{
@@ -96,7 +96,7 @@ func randomGemm(r *rand.Rand, rows int) kernel.Command {
 		c.M = 400
 	case rows == 1 && r.IntN(3) == 0:
 		c.N = 250 + size(300)
-	case rows == 1 && r.IntN(2) == 0: // columns lie pages apart
+	case rows == 1 && r.IntN(2) == 0: // Columns that are whole pages apart exercise the staggered GEMV cursors.
 		c.K = 512 * (1 + r.Uint32N(3))
 	}
 	c.Flags = uint16(r.IntN(4))
@@ -131,7 +131,7 @@ func randomRows(r *rand.Rand) kernel.Command {
 	return c
 }
 
-// words returns how many words Dst, A, B and C of a random command have.
+// words returns the sizes in words of Dst, A, B and C for a random command.
 func words(c *kernel.Command) [4]int {
 	m, n, k, l := int(c.M), int(c.N), int(c.K), int(max(c.L, 1))
 	if c.Op == kernel.Attention {
@@ -162,8 +162,8 @@ func words(c *kernel.Command) [4]int {
 	return [4]int{most * m * l, most * max(m, k) * l, most * max(n, k) * l, n}
 }
 
-// numbers returns numbers that round at every step, small and large or around one, with some that are none, infinite
-// or very small.
+// numbers returns random values with a random range of magnitudes, so that every addition rounds. If special is set,
+// a few are NaN, infinite, zero or subnormal.
 func numbers(r *rand.Rand, n int, special bool) []float32 {
 	v, wide := make([]float32, n), 1+r.IntN(12)
 	for i := range v {
@@ -175,7 +175,7 @@ func numbers(r *rand.Rand, n int, special bool) []float32 {
 	return v
 }
 
-// Instruction sets, each used where the processor has it.
+// These are the instruction sets to test. Each is used only if the CPU supports it.
 const (
 	plainGo = iota
 	avx2
@@ -183,11 +183,11 @@ const (
 	vnni
 )
 
-// compute runs a command on Dst, A, B and C, and returns the words of Dst.
+// compute runs c with the operands in and the given instruction set, and returns the words of Dst.
 func compute(t testing.TB, c kernel.Command, in [4][]float32, set int) []uint32 {
 	t.Helper()
 	d := New(0)
-	d.vectors, d.avx512, d.vnni = d.vectors && set >= avx2, d.avx512 && set >= avx512, d.vnni && set >= vnni
+	d.simd, d.avx512, d.vnni = d.simd && set >= avx2, d.avx512 && set >= avx512, d.vnni && set >= vnni
 	for i, o := range []*kernel.Operand{&c.Dst, &c.A, &c.B, &c.C} {
 		if i < 3 || o.Buffer != 0 {
 			o.Buffer, _ = d.Alloc(uint64(4 * len(in[i])))
@@ -200,18 +200,18 @@ func compute(t testing.TB, c kernel.Command, in [4][]float32, set int) []uint32 
 	return d.bufs[c.Dst.Buffer]
 }
 
-// TestWeightsMakeTheSameBits does the same for each type of weights. Some blocks have the largest
-// integers, which overflow sums that are too narrow, and some have scales that are no numbers.
+// TestWeightsMakeTheSameBits compares the SIMD kernels with plain Go for every weight type. Some blocks hold the
+// largest integers, to catch accumulator overflow, and some have NaN scales.
 func TestWeightsMakeTheSameBits(t *testing.T) {
-	if !hasVectors() {
-		t.Skip("this processor has no AVX2 and FMA, or there are no kernels for it")
+	if !hasSIMD() {
+		t.Skip("no SIMD kernels are available for this CPU")
 	}
 	r := rand.New(rand.NewPCG(8, 9))
 	for _, typ := range kernel.WeightTypes() {
 		for i := range 60 {
 			f := typ.Format()
 			m, n, k := []int{1, 4, 7, 26}[i%4], pick(i%11 == 0, 1, 32)+r.IntN(pick(i == 6 || i == 8, 1500, 35)), f.Elements*(1+r.IntN(6))
-			if i == 10 || i == 14 || i == 19 { // A is made ready in pieces
+			if i == 10 || i == 14 || i == 19 { // K is large enough that A is packed in several tasks.
 				n, k = 33, 2048+max(64, f.Elements)
 			}
 			c := kernel.Command{Op: kernel.GemmGGUF, M: uint32(m), N: uint32(n), K: uint32(k), B: kernel.Operand{Type: typ}}
@@ -226,21 +226,21 @@ func TestWeightsMakeTheSameBits(t *testing.T) {
 			want := compute(t, c, in, plainGo)
 			for set := avx2; set <= vnni; set++ {
 				if !slices.Equal(compute(t, c, in, set), want) {
-					t.Errorf("%s, case %d, %d×%d×%d, instruction set %d: other bits than in plain Go", f.Name, i, m, n, k, set)
+					t.Errorf("%s, case %d, %d×%d×%d, instruction set %d: result differs from plain Go", f.Name, i, m, n, k, set)
 				}
 			}
 		}
 	}
 }
 
-// BenchmarkWeights multiplies by weights that fit the caches, and so shows what memory hides.
+// BenchmarkWeights uses weights that fit in the CPU caches, so it measures compute speed instead of memory bandwidth.
 func BenchmarkWeights(b *testing.B) {
 	const n, k = 1024, 2048
 	for _, typ := range kernel.WeightTypes() {
-		for _, m := range []int{1, 8, slab} {
+		for _, m := range []int{1, 8, rowsPerPass} {
 			b.Run(fmt.Sprint(typ.Format().Name, "/rows=", m), func(b *testing.B) {
 				d, size := New(0), typ.Format().Size(n*k)
-				c := kernel.Command{Op: kernel.GemmGGUF, M: uint32(m), N: n, K: k, B: kernel.Operand{Type: typ}, Flags: uint16(pick(m < slab && typ.Format().Group == 0, kernel.Lanes, kernel.Chain))}
+				c := kernel.Command{Op: kernel.GemmGGUF, M: uint32(m), N: n, K: k, B: kernel.Operand{Type: typ}, Flags: uint16(pick(m < rowsPerPass && typ.Format().Group == 0, kernel.Lanes, kernel.Chain))}
 				for o, size := range map[*kernel.Operand]int{&c.Dst: 4 * m * n, &c.A: 4 * m * k, &c.B: size} {
 					o.Buffer, _ = d.Alloc(uint64(size))
 					copy(d.bufs[o.Buffer], slices.Repeat([]uint32{0x3c013c02}, size/4))

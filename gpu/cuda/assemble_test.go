@@ -7,11 +7,11 @@ import (
 	"testing"
 )
 
-// TestAssemble gives each kernel, cut out as a driver gets it, to NVIDIA's assembler.
+// TestAssemble checks that NVIDIA's ptxas assembles each kernel's PTX module, exactly as the driver receives it.
 func TestAssemble(t *testing.T) {
 	ptxas := os.Getenv("IDLEMESH_PTXAS")
 	if ptxas == "" {
-		t.Skip("IDLEMESH_PTXAS names no ptxas")
+		t.Skip("set IDLEMESH_PTXAS to the path of ptxas to run this test")
 	}
 	kernels, err := modules()
 	if err != nil || len(kernels) == 0 {

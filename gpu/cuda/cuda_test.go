@@ -20,16 +20,16 @@ import (
 	"idlemesh/gpu/kerneltest"
 )
 
-// Cards of the driver in testdata.
+// These are the device indices of the fake driver in testdata. Each simulates a different condition.
 const (
-	sound = iota
-	old
-	newer
-	fragile
-	picky
+	healthyGPU = iota
+	tooOldGPU
+	noSM70GPU
+	crashingGPU
+	compileErrorGPU
 )
 
-// driver builds the driver of testdata, whose cards are the processor.
+// driver compiles the fake CUDA driver in testdata, which runs kernels on the CPU through OpenCL.
 func driver(t testing.TB) string {
 	t.Helper()
 	kernels, err := filepath.Abs("kernels")
@@ -49,8 +49,8 @@ func library(t testing.TB, name string, flags ...string) string {
 	return lib
 }
 
-// openCard opens a card of that driver, and skips where it has none.
-func openCard(t *testing.T, number int) *cuda.Backend {
+// openGPU opens a GPU of the fake driver. It skips the test if OpenCL has no device.
+func openGPU(t *testing.T, number int) *cuda.Backend {
 	t.Helper()
 	b, err := cuda.OpenLibrary(driver(t), number)
 	if errors.Is(err, cuda.ErrNoCard) && strings.Contains(err.Error(), "error 100") {
@@ -63,10 +63,10 @@ func openCard(t *testing.T, number int) *cuda.Backend {
 	return b
 }
 
-func TestConformance(t *testing.T) { kerneltest.Run(t, openCard(t, sound)) }
+func TestConformance(t *testing.T) { kerneltest.Run(t, openGPU(t, healthyGPU)) }
 
-// TestOwnCard is the same on this machine's first card.
-func TestOwnCard(t *testing.T) {
+// TestRealGPU runs the conformance suite on this machine's first NVIDIA GPU, if there is one.
+func TestRealGPU(t *testing.T) {
 	b, err := cuda.Open(0)
 	if err != nil {
 		t.Skip(err)
@@ -76,32 +76,31 @@ func TestOwnCard(t *testing.T) {
 	kerneltest.Run(t, b)
 }
 
-func TestCardsThatAreNone(t *testing.T) {
+func TestOpenErrors(t *testing.T) {
 	lib := driver(t)
-	openCard(t, sound)
+	openGPU(t, healthyGPU)
 	for _, tc := range []struct {
 		library string
-		card    int
+		dev     int
 		err     error
 		want    string
-	}{{lib, old, cuda.ErrOld, "compute capability 6.1"}, {lib, 9, cuda.ErrNoCard, "invalid device ordinal"},
-		{"libnone.so.1", 0, cuda.ErrNoCard, "libnone.so.1"}, {"libm.so.6", 0, cuda.ErrNoCard, "it has no cuInit"}} {
-		_, err := cuda.OpenLibrary(tc.library, tc.card)
+	}{{lib, tooOldGPU, cuda.ErrOld, "compute capability 6.1"}, {lib, 9, cuda.ErrNoCard, "invalid device ordinal"},
+		{"libnone.so.1", 0, cuda.ErrNoCard, "libnone.so.1"}, {"libm.so.6", 0, cuda.ErrNoCard, "missing symbol cuInit"}} {
+		_, err := cuda.OpenLibrary(tc.library, tc.dev)
 		if !errors.Is(err, tc.err) || !strings.Contains(err.Error(), tc.want) {
-			t.Errorf("%s, card %d: %v, want that %q", tc.library, tc.card, err, tc.want)
+			t.Errorf("%s, GPU %d: got %v, want an error containing %q", tc.library, tc.dev, err, tc.want)
 		}
 	}
 }
 
-// fill sets a buffer's words to those of the command's Params.
+// fill returns a command that sets the first n words of buffer h to word.
 func fill(h kernel.Buffer, n uint32, word uint32) kernel.Command {
 	return kernel.Command{Op: kernel.Fill, M: 1, N: n, Dst: kernel.Operand{Buffer: h}, Params: [10]uint32{word}}
 }
 
-// TestNewerTarget: a driver that no longer knows the oldest cards is given kernels for
-// later ones.
+// TestNewerTarget checks that kernels are retargeted to sm_75 if the driver no longer supports sm_70.
 func TestNewerTarget(t *testing.T) {
-	b := openCard(t, newer)
+	b := openGPU(t, noSM70GPU)
 	h, err := b.Alloc(8)
 	if err != nil {
 		t.Fatal(err)
@@ -112,10 +111,10 @@ func TestNewerTarget(t *testing.T) {
 	}
 }
 
-// TestRefusedKernel: what the driver has against a kernel is in the error, and the card is
-// not lost.
-func TestRefusedKernel(t *testing.T) {
-	b := openCard(t, picky)
+// TestCompileErrorIsReported checks that a JIT compile error includes the driver's log and does not mark the GPU as
+// lost.
+func TestCompileErrorIsReported(t *testing.T) {
+	b := openGPU(t, compileErrorGPU)
 	b.OnLost(func(err error) { t.Errorf("lost: %v", err) })
 	h, err := b.Alloc(4)
 	if err != nil {
@@ -126,9 +125,9 @@ func TestRefusedKernel(t *testing.T) {
 	}
 }
 
-// TestFullCard: a card that is full says so, and goes on.
-func TestFullCard(t *testing.T) {
-	b := openCard(t, sound)
+// TestOutOfMemoryIsRecoverable checks that a full GPU returns ErrMemory and keeps working.
+func TestOutOfMemoryIsRecoverable(t *testing.T) {
+	b := openGPU(t, healthyGPU)
 	b.OnLost(func(err error) { t.Errorf("lost: %v", err) })
 	const piece = 64 << 20
 	var all []kernel.Buffer
@@ -148,13 +147,13 @@ func TestFullCard(t *testing.T) {
 		t.Fatalf("after a buffer was freed: %v", err)
 	}
 	if err := b.Launch(nil, []kernel.Command{fill(h, 1, 1)}); err != nil {
-		t.Errorf("a launch on a full card: %v", err)
+		t.Errorf("Launch on a full GPU: %v", err)
 	}
 }
 
-// TestLostCard: whatever a lost card is asked, it says that it is lost.
-func TestLostCard(t *testing.T) {
-	b := openCard(t, fragile)
+// TestLostGPU checks that every call on a failed GPU reports ErrLost and invokes the OnLost callback.
+func TestLostGPU(t *testing.T) {
+	b := openGPU(t, crashingGPU)
 	lost := 0
 	b.OnLost(func(error) { lost++ })
 	h, err := b.Alloc(8)
@@ -170,22 +169,22 @@ func TestLostCard(t *testing.T) {
 		func() error { b.Free(h); return cuda.ErrLost },
 	} {
 		if err := do(); !errors.Is(err, cuda.ErrLost) || lost != i+1 {
-			t.Errorf("step %d: %v, told %d times", i, err, lost)
+			t.Errorf("step %d: got %v and %d OnLost calls in total", i, err, lost)
 		}
 	}
 }
 
-// TestCuBLAS: where there is one that agrees with our kernel, it multiplies, and results are
-// what they are without it.
+// TestCuBLAS checks that cuBLAS is used only if it agrees with the built-in kernel, and that results match either
+// way.
 func TestCuBLAS(t *testing.T) {
 	lib := driver(t)
-	own := openCard(t, sound)
+	own := openGPU(t, healthyGPU)
 	right, wrong := library(t, "libcublas"), library(t, "libcublas", "-DWRONG")
 	for _, tc := range []struct {
 		name, library string
 		used          bool
 	}{{"right", right, true}, {"wrong", wrong, false}, {"none", "libnone.so", false}} {
-		b, err := cuda.OpenLibrary(lib, sound, tc.library)
+		b, err := cuda.OpenLibrary(lib, healthyGPU, tc.library)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -194,21 +193,21 @@ func TestCuBLAS(t *testing.T) {
 			{M: 30, N: 1, K: 3, Flags: kernel.TransB | kernel.SiLU},
 			{M: 20, N: 30, K: 40, L: 3, Flags: kernel.TransA | kernel.ReLU, Params: [10]uint32{22, 33, 44, 900, 0, 1000, math.Float32bits(2), math.Float32bits(-1)}},
 		} {
-			if got, want := multiplied(t, b, c), multiplied(t, own, c); !slices.EqualFunc(got, want, near) {
+			if got, want := runGEMM(t, b, c), runGEMM(t, own, c); !slices.EqualFunc(got, want, approxEqual) {
 				t.Errorf("%s: %+v: results differ", tc.name, c)
 			}
 		}
 		if b.UsesCuBLAS() != tc.used {
-			t.Errorf("%s: used is %v", tc.name, !tc.used)
+			t.Errorf("%s: UsesCuBLAS = %v, want the opposite", tc.name, !tc.used)
 		}
 		b.Close()
 	}
 }
 
-func near(x, y float32) bool { return math.Abs(float64(x-y)) < 1e-3 }
+func approxEqual(x, y float32) bool { return math.Abs(float64(x-y)) < 1e-3 }
 
-// multiplied is what c, a gemm, makes of noise, with a bias.
-func multiplied(t *testing.T, b *cuda.Backend, c kernel.Command) []float32 {
+// runGEMM runs the GEMM c on random operands and a random bias, and returns the result.
+func runGEMM(t *testing.T, b *cuda.Backend, c kernel.Command) []float32 {
 	t.Helper()
 	const words = 1 << 12
 	var cmds []kernel.Command
@@ -235,19 +234,19 @@ func multiplied(t *testing.T, b *cuda.Backend, c kernel.Command) []float32 {
 	return got
 }
 
-// TestRest: no context is there before a card is used, nor a while after.
-func TestRest(t *testing.T) {
+// TestIdleContextIsReleased checks that the CUDA context is created on first use and destroyed after an idle period.
+func TestIdleContextIsReleased(t *testing.T) {
 	lib := driver(t)
-	openCard(t, sound)
+	openGPU(t, healthyGPU)
 	synctest.Test(t, func(t *testing.T) {
-		b, err := cuda.OpenLibrary(lib, sound)
+		b, err := cuda.OpenLibrary(lib, healthyGPU)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer b.Close()
 		look := func(when string, want bool) {
-			if b.Begun() != want {
-				t.Errorf("%s: a context: %v", when, !want)
+			if b.HasContext() != want {
+				t.Errorf("%s: HasContext = %v, want the opposite", when, !want)
 			}
 		}
 		look("when opened", false)
@@ -267,13 +266,13 @@ func TestRest(t *testing.T) {
 	})
 }
 
-// TestNothingLeft: one tenant's worker never reads what another's wrote, whether it asks
-// the card for memory after that has closed, or before and beside it.
-func TestNothingLeft(t *testing.T) {
+// TestNoDataLeaksBetweenTenants checks that one tenant's worker never reads what another wrote, whether it allocates
+// while the other is running or after it has closed.
+func TestNoDataLeaksBetweenTenants(t *testing.T) {
 	lib := driver(t)
-	openCard(t, sound)
+	openGPU(t, healthyGPU)
 	open := func() *cuda.Backend {
-		b, err := cuda.OpenLibrary(lib, sound)
+		b, err := cuda.OpenLibrary(lib, healthyGPU)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -307,7 +306,7 @@ func TestNothingLeft(t *testing.T) {
 		alice, bob := open(), open()
 		for _, size := range sizes {
 			h := write(alice, size)
-			look("bob beside alice", bob, size)
+			look("bob while alice holds her buffer", bob, size)
 			alice.Free(h)
 			look("alice's next run", alice, size)
 			look("bob after alice's run", bob, size)
@@ -321,8 +320,8 @@ func TestNothingLeft(t *testing.T) {
 	}
 }
 
-// token is what one layer of a small model asks for each token.
-func token(b *cuda.Backend) ([]kernel.Command, error) {
+// decodeCommands returns the commands that one layer of a small model runs per token.
+func decodeCommands(b *cuda.Backend) ([]kernel.Command, error) {
 	h, err := b.Alloc(1 << 20)
 	at := func(t kernel.DType) kernel.Operand { return kernel.Operand{Buffer: h, Type: t} }
 	f := at(kernel.F32)
@@ -336,10 +335,10 @@ func token(b *cuda.Backend) ([]kernel.Command, error) {
 	}, err
 }
 
-// TestPlansWithoutMemory: what a list takes on its way to the card is there from the last.
-func TestPlansWithoutMemory(t *testing.T) {
-	b := openCard(t, sound)
-	cmds, err := token(b)
+// TestPlanningDoesNotAllocate checks that planning a command list reuses the memory of the previous plan.
+func TestPlanningDoesNotAllocate(t *testing.T) {
+	b := openGPU(t, healthyGPU)
+	cmds, err := decodeCommands(b)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -348,20 +347,20 @@ func TestPlansWithoutMemory(t *testing.T) {
 	}
 }
 
-// BenchmarkPlan is the time for a command between the list and the driver.
+// BenchmarkPlan measures the time to turn one command into driver launches.
 func BenchmarkPlan(b *testing.B) {
-	card, err := cuda.OpenLibrary(driver(b), sound)
+	dev, err := cuda.OpenLibrary(driver(b), healthyGPU)
 	if err != nil {
 		b.Skip(err)
 	}
-	defer card.Close()
-	cmds, err := token(card)
+	defer dev.Close()
+	cmds, err := decodeCommands(dev)
 	if err != nil {
 		b.Fatal(err)
 	}
 	b.ReportAllocs()
 	for b.Loop() {
-		card.Launches(cmds)
+		dev.Launches(cmds)
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*len(cmds)), "ns/command")
 }

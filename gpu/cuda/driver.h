@@ -1,5 +1,5 @@
-// The parts of the CUDA driver that package cuda calls, found when it is loaded. Every
-// function that needs a context sets it itself: threads of Go come and go.
+// This header wraps the CUDA driver API, which is loaded at run time with dlopen. Every function sets the
+// current context itself, because a goroutine may run on a different OS thread for each call.
 #include <dlfcn.h>
 #include <stdint.h>
 #include <stdlib.h>
@@ -9,12 +9,12 @@ typedef int result; // 0 is success
 typedef uint64_t address;
 
 enum {
-  BLOCKING = 1, // events: whoever waits for one sleeps
-  QUIET = 2,    // events: no times
-  APART = 1,    // streams: not behind the default one
+  BLOCKING = 1, // CU_EVENT_BLOCKING_SYNC: a waiting thread sleeps
+  NO_TIMING = 2,    // CU_EVENT_DISABLE_TIMING
+  NON_BLOCKING = 1,    // CU_STREAM_NON_BLOCKING: no implicit sync with the default stream
   ERROR_LOG = 5,
   ERROR_LOG_SIZE = 6,
-  STAGE = 4 << 20, // bytes of each half of the staging memory
+  STAGE = 4 << 20, // size in bytes of each half of the pinned staging buffer
 };
 
 #define FUNCTIONS(F)                                                                     \
@@ -38,9 +38,9 @@ enum {
   F(in, "cuMemcpyHtoDAsync_v2", (address, const void *, size_t, void *))                 \
   F(out, "cuMemcpyDtoHAsync_v2", (void *, address, size_t, void *))                      \
   F(stream, "cuStreamCreate", (void **, unsigned))                                       \
-  F(unstream, "cuStreamDestroy_v2", (void *))                                            \
+  F(destroy_stream, "cuStreamDestroy_v2", (void *))                                      \
   F(event, "cuEventCreate", (void **, unsigned))                                         \
-  F(unevent, "cuEventDestroy_v2", (void *))                                              \
+  F(destroy_event, "cuEventDestroy_v2", (void *))                                        \
   F(record, "cuEventRecord", (void *, void *))                                           \
   F(wait, "cuEventSynchronize", (void *))                                                \
   F(launch, "cuLaunchKernel",                                                            \
@@ -53,8 +53,8 @@ typedef struct {
 #undef F
 } library;
 
-// The parts of cuBLAS, which is not there with every driver.
-#define PRODUCTS(F)                                                                      \
+// These are the cuBLAS functions. cuBLAS is optional, because it is not part of the driver.
+#define CUBLAS_FUNCTIONS(F)                                                              \
   F(create, "cublasCreate_v2", (void **))                                                \
   F(destroy, "cublasDestroy_v2", (void *))                                               \
   F(stream, "cublasSetStream_v2", (void *, void *))                                      \
@@ -64,34 +64,34 @@ typedef struct {
 
 typedef struct {
 #define F(name, symbol, args) result(*name) args;
-  PRODUCTS(F)
+  CUBLAS_FUNCTIONS(F)
 #undef F
-  void *handle; // null where it is not used
-} products;
+  void *handle; // null if cuBLAS is not in use
+} cublas;
 
-// A card is one device, and what begin makes on it.
+// A gpu is one device and the resources that begin creates on it.
 typedef struct {
   library f;
-  products p;
+  cublas p;
   int device;
   void *context, *stream, *done, *copied[2];
-  char *stage; // two halves, so that one is filled while the other travels
-} card;
+  char *stage; // double buffer: one half is filled while the other is transferred
+} gpu;
 
-// A launch is that of plan.go.
+// A launch mirrors the type of the same name in plan.go.
 typedef struct {
   uint64_t function, groups;
   address at[5];
   uint32_t call[26];
 } launch;
 
-// open_library returns what is wrong, or null.
+// open_library loads the driver. It returns an error message, or null on success.
 static const char *open_library(library *f, const char *path) {
   void *h = dlopen(path, RTLD_NOW | RTLD_LOCAL);
   if (!h) return dlerror();
-  setenv("CUDA_DEVICE_ORDER", "PCI_BUS_ID", 0); // as NVML numbers cards
+  setenv("CUDA_DEVICE_ORDER", "PCI_BUS_ID", 0); // number GPUs in the same order as NVML
 #define F(name, symbol, args)                                                            \
-  if (!(*(void **)&f->name = dlsym(h, symbol))) return "it has no " symbol;
+  if (!(*(void **)&f->name = dlsym(h, symbol))) return "missing symbol " symbol;
   FUNCTIONS(F)
 #undef F
   return 0;
@@ -105,7 +105,7 @@ static result explain(library *f, result r, const char **text) { return f->expla
     if (r) return r;                                                                     \
   } while (0)
 
-// describe says what a card is; it makes no context. Attributes 75 and 76 are its version.
+// describe queries a GPU without creating a context. Attributes 75 and 76 are its compute capability.
 static result describe(library *f, int which, int *device, char name[256], size_t *memory, int version[3]) {
   TRY(f->init(0));
   TRY(f->version(&version[0]));
@@ -116,32 +116,32 @@ static result describe(library *f, int which, int *device, char name[256], size_
   return f->attribute(&version[2], 76, *device);
 }
 
-static result begin(card *c) {
+static result begin(gpu *c) {
   TRY(c->f.retain(&c->context, c->device));
   TRY(c->f.current(c->context));
-  TRY(c->f.stream(&c->stream, APART));
-  TRY(c->f.event(&c->done, BLOCKING | QUIET));
-  for (int i = 0; i < 2; i++) TRY(c->f.event(&c->copied[i], BLOCKING | QUIET));
+  TRY(c->f.stream(&c->stream, NON_BLOCKING));
+  TRY(c->f.event(&c->done, BLOCKING | NO_TIMING));
+  for (int i = 0; i < 2; i++) TRY(c->f.event(&c->copied[i], BLOCKING | NO_TIMING));
   return c->f.pin((void **)&c->stage, 2 * STAGE, 0);
 }
 
-// end leaves nothing of begin, nor of what was allocated and loaded since.
-static void end(card *c) {
+// end releases the context, along with everything that was created, allocated or loaded in it.
+static void end(gpu *c) {
   if (!c->context) return;
   c->f.current(c->context);
   if (c->p.handle) c->p.destroy(c->p.handle);
   if (c->stage) c->f.unpin(c->stage);
   for (int i = 0; i < 2; i++)
-    if (c->copied[i]) c->f.unevent(c->copied[i]);
-  if (c->done) c->f.unevent(c->done);
-  if (c->stream) c->f.unstream(c->stream);
+    if (c->copied[i]) c->f.destroy_event(c->copied[i]);
+  if (c->done) c->f.destroy_event(c->done);
+  if (c->stream) c->f.destroy_stream(c->stream);
   c->f.current(0);
   c->f.release(c->device);
   c->context = c->stream = c->done = c->copied[0] = c->copied[1] = c->stage = c->p.handle = 0;
 }
 
-// load compiles a module and finds its function.
-static result load(card *c, const char *ptx, const char *name, uint64_t *f, char *log, size_t size) {
+// load JIT-compiles a PTX module and looks up the named kernel.
+static result load(gpu *c, const char *ptx, const char *name, uint64_t *f, char *log, size_t size) {
   int options[] = {ERROR_LOG, ERROR_LOG_SIZE};
   void *values[] = {log, (void *)size}, *module;
   TRY(c->f.current(c->context));
@@ -149,27 +149,27 @@ static result load(card *c, const char *ptx, const char *name, uint64_t *f, char
   return c->f.function((void **)f, module, name);
 }
 
-// alloc returns memory that will be zero for all that comes later.
-static result alloc(card *c, size_t n, address *at) {
+// alloc allocates device memory and zeroes it before any later work on the stream.
+static result alloc(gpu *c, size_t n, address *at) {
   TRY(c->f.current(c->context));
   TRY(c->f.alloc(at, n));
   return c->f.fill(*at, 0, n, c->stream);
 }
 
-static result zero(card *c, address at, size_t n) {
+static result zero(gpu *c, address at, size_t n) {
   TRY(c->f.current(c->context));
   return c->f.fill(at, 0, n, c->stream);
 }
 
-// release zeroes memory, waits until it is, and gives it back.
-static result release(card *c, address at, size_t n) {
+// release zeroes device memory, waits for that to finish and frees the memory.
+static result release(gpu *c, address at, size_t n) {
   TRY(zero(c, at, n));
   TRY(c->f.record(c->copied[0], c->stream));
   TRY(c->f.wait(c->copied[0]));
   return c->f.free(at);
 }
 
-static result copy_in(card *c, address to, const char *from, size_t n) {
+static result copy_in(gpu *c, address to, const char *from, size_t n) {
   TRY(c->f.current(c->context));
   for (int half = 0; n > 0; half = !half) {
     size_t part = n < STAGE ? n : STAGE;
@@ -183,9 +183,9 @@ static result copy_in(card *c, address to, const char *from, size_t n) {
   return 0;
 }
 
-static result copy_out(card *c, char *to, address from, size_t n) {
+static result copy_out(gpu *c, char *to, address from, size_t n) {
   TRY(c->f.current(c->context));
-  char *late = 0; // where the half that travels belongs
+  char *pending = 0; // destination of the half that is being transferred
   size_t rest = 0;
   for (int half = 0; n > 0 || rest > 0; half = !half) {
     size_t part = n < STAGE ? n : STAGE;
@@ -195,31 +195,31 @@ static result copy_out(card *c, char *to, address from, size_t n) {
     }
     if (rest) {
       TRY(c->f.wait(c->copied[!half]));
-      memcpy(late, c->stage + !half * STAGE, rest);
+      memcpy(pending, c->stage + !half * STAGE, rest);
     }
-    late = to, rest = part;
+    pending = to, rest = part;
     to += part, from += part, n -= part;
   }
   return 0;
 }
 
-// open_products finds cuBLAS, and returns what is wrong, or null.
-static const char *open_products(card *c, const char *path) {
+// open_cublas loads and initializes cuBLAS. It returns an error message, or null on success.
+static const char *open_cublas(gpu *c, const char *path) {
   void *h = dlopen(path, RTLD_NOW | RTLD_LOCAL);
   if (!h) return dlerror();
 #define F(name, symbol, args)                                                            \
-  if (!(*(void **)&c->p.name = dlsym(h, symbol))) return "it has no " symbol;
-  PRODUCTS(F)
+  if (!(*(void **)&c->p.name = dlsym(h, symbol))) return "missing symbol " symbol;
+  CUBLAS_FUNCTIONS(F)
 #undef F
   c->f.current(c->context);
-  return c->p.create(&c->p.handle) || c->p.stream(c->p.handle, c->stream) ? "it does not start" : 0;
+  return c->p.create(&c->p.handle) || c->p.stream(c->p.handle, c->stream) ? "initialization failed" : 0;
 }
 
 enum { TRANS_A = 1, TRANS_B = 2, NO_MEMORY = 2, FAILED = 999 };
 
-// multiply computes alpha·A·B + beta·Dst as Dstᵀ = Bᵀ·Aᵀ, for cuBLAS goes down columns. The
-// strides of batches are in q, two words each.
-static result multiply(card *c, const launch *l) {
+// multiply computes alpha·A·B + beta·Dst as Dstᵀ = Bᵀ·Aᵀ, because cuBLAS is column-major. q holds Dst's batch
+// stride as two words.
+static result multiply(gpu *c, const launch *l) {
   if (!c->p.handle) return FAILED;
   const uint32_t *x = l->call, m = x[6], n = x[7], k = x[8], batch = x[9] ? x[9] : 1, *p = x + 10, *q = x + 20;
   int a = x[1] & TRANS_A ? 1 : 0, b = x[1] & TRANS_B ? 1 : 0;
@@ -232,11 +232,11 @@ static result multiply(card *c, const launch *l) {
   return r == 3 ? NO_MEMORY : r ? FAILED : 0;
 }
 
-// run launches all in order, in groups of 256 threads, and returns when they are done.
-static result run(card *c, const launch *l, size_t n) {
+// run enqueues the n launches in order, with 256 threads per work-group, and waits for them to finish.
+static result run(gpu *c, const launch *l, size_t n) {
   TRY(c->f.current(c->context));
   for (const launch *end = l + n; l < end; l++) {
-    if (!l->function) { // it is cuBLAS's
+    if (!l->function) { // function 0 means a cuBLAS call
       TRY(multiply(c, l));
       continue;
     }

@@ -4,20 +4,20 @@ package cuda
 
 import "idlemesh/gpu/kernel"
 
-// OpenLibrary opens a card through another driver.
+// OpenLibrary opens a GPU through the driver library at the given path.
 var OpenLibrary = open
 
-// Begun says whether b has a context on its card.
-func (b *Backend) Begun() bool {
+// HasContext reports whether b currently has a CUDA context.
+func (b *Backend) HasContext() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.begun
+	return b.hasContext
 }
 
-// UsesCuBLAS says whether cuBLAS multiplies.
+// UsesCuBLAS reports whether b uses cuBLAS for GEMMs.
 func (b *Backend) UsesCuBLAS() bool { return b.plan.cuBLAS }
 
-// Launches returns how many launches cmds take, with a plan that was used before.
+// Launches plans cmds, reusing b's plan, and returns the number of kernel launches.
 func (b *Backend) Launches(cmds []kernel.Command) int {
 	_ = b.prepare(cmds)
 	return len(b.plan.launches)

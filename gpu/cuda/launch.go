@@ -15,11 +15,11 @@ import (
 
 var _ [C.sizeof_launch]byte = [unsafe.Sizeof(launch{})]byte{}
 
-// maxGroups is how many one launch has at most.
+// maxGroups is the maximum number of work-groups in one launch.
 const maxGroups = 1<<31 - 1
 
-// Launch runs cmds in order and returns when they are done. A list that has begun is not
-// stopped: it is short.
+// Launch runs cmds in order and returns when they have finished. It only checks stop before starting, because command
+// lists are short.
 func (b *Backend) Launch(stop <-chan struct{}, cmds []kernel.Command) error {
 	b.running.Lock()
 	defer b.running.Unlock()
@@ -31,10 +31,10 @@ func (b *Backend) Launch(stop <-chan struct{}, cmds []kernel.Command) error {
 	if err := b.prepare(cmds); err != nil {
 		return err
 	}
-	return b.check("launch", C.run(&b.card, (*C.launch)(unsafe.Pointer(&b.plan.launches[0])), C.size_t(len(b.plan.launches))))
+	return b.check("launch", C.run(&b.gpu, (*C.launch)(unsafe.Pointer(&b.plan.launches[0])), C.size_t(len(b.plan.launches))))
 }
 
-// prepare fills the plan with what cmds take, and makes room for it.
+// prepare plans the kernel launches for cmds and allocates the scratch memory that they need.
 func (b *Backend) prepare(cmds []kernel.Command) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -42,19 +42,20 @@ func (b *Backend) prepare(cmds []kernel.Command) error {
 	p.launches, p.scratch, p.err = p.launches[:0], 0, nil
 	for i := range cmds {
 		c := &cmds[i]
-		if !b.proven && fits(c) {
-			if err := b.proveLocked(); err != nil {
+		if !b.cuBLASProbed && suitsCuBLAS(c) {
+			if err := b.probeCuBLASLocked(); err != nil {
 				return err
 			}
 		}
-		p.add(c, [4]uint64{b.atLocked(&c.Dst), b.atLocked(&c.A), b.atLocked(&c.B), b.atLocked(&c.C)})
+		p.add(c, [4]uint64{b.addressLocked(&c.Dst), b.addressLocked(&c.A), b.addressLocked(&c.B), b.addressLocked(&c.C)})
 	}
 	if p.err != nil {
 		return p.err
 	}
-	if p.scratch > b.scratch.size || p.scratch <= scratch && b.scratch.size > scratch { // what one list took beyond it goes back
-		b.giveLocked(&b.scratch)
-		m, err := b.takeLocked(1 << bits.Len64(max(p.scratch, page)-1))
+	// Grow scratch memory, or shrink it after an unusually large list.
+	if p.scratch > b.scratch.size || p.scratch <= scratchBudget && b.scratch.size > scratchBudget {
+		b.releaseLocked(&b.scratch)
+		m, err := b.allocLocked(1 << bits.Len64(max(p.scratch, page)-1))
 		if err != nil {
 			return fmt.Errorf("memory for kernels: %w", err)
 		}
@@ -62,17 +63,17 @@ func (b *Backend) prepare(cmds []kernel.Command) error {
 	}
 	for i := range p.launches {
 		l := &p.launches[i]
-		if l.at[4] = b.scratch.at; l.groups > maxGroups {
+		if l.addrs[4] = b.scratch.addr; l.groups > maxGroups {
 			return fmt.Errorf("%w: a command for more than %d groups of threads", ErrMemory, maxGroups)
 		}
 	}
 	return nil
 }
 
-// atLocked returns where an operand begins, 0 for none.
-func (b *Backend) atLocked(o *kernel.Operand) uint64 {
+// addressLocked returns the device address of an operand, or 0 if the operand is unused.
+func (b *Backend) addressLocked(o *kernel.Operand) uint64 {
 	if o.Buffer == 0 {
 		return 0
 	}
-	return b.bufs[o.Buffer].at + o.Offset
+	return b.bufs[o.Buffer].addr + o.Offset
 }

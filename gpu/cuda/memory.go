@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	// page is what buffers are rounded up to, as gpu charges them.
+	// Buffer sizes are rounded up to page bytes, which matches how package gpu charges them.
 	page = 256
-	// most is how many bytes of freed buffers are kept for others of their size.
-	most = 64 << 20
+	// maxPooledBytes limits how much freed memory is kept for reuse by allocations of the same size.
+	maxPooledBytes = 64 << 20
 )
 
 // Alloc returns a zeroed buffer of size bytes.
@@ -32,50 +32,51 @@ func (b *Backend) Alloc(size uint64) (kernel.Buffer, error) {
 	if b.idle != nil {
 		b.idle.Stop()
 	}
-	if err := b.beginLocked(); err != nil {
+	if err := b.createContextLocked(); err != nil {
 		return 0, err
 	}
-	m, err := b.takeLocked((size + page - 1) / page * page)
+	m, err := b.allocLocked((size + page - 1) / page * page)
 	if err != nil {
 		return 0, err
 	}
-	b.held++
+	b.liveBuffers++
 	if n := len(b.free); n > 0 {
 		h := b.free[n-1]
 		b.free, b.bufs[h] = b.free[:n-1], m
 		return h, nil
 	}
 	if len(b.bufs) > math.MaxUint32 {
-		b.giveLocked(&m)
+		b.releaseLocked(&m)
 		return 0, fmt.Errorf("%w: no handle left", ErrMemory)
 	}
 	b.bufs = append(b.bufs, m)
 	return kernel.Buffer(len(b.bufs) - 1), nil
 }
 
-// takeLocked returns zeroed memory, if need be what is kept for other sizes.
-func (b *Backend) takeLocked(size uint64) (buffer, error) {
-	if s := b.spare[size]; len(s) > 0 {
+// allocLocked returns zeroed device memory, from the pool if possible. If the GPU is out of memory, it empties the
+// pool and retries.
+func (b *Backend) allocLocked(size uint64) (buffer, error) {
+	if s := b.pool[size]; len(s) > 0 {
 		m := buffer{s[len(s)-1], size}
-		b.spare[size] = s[:len(s)-1]
-		b.spares -= size
-		return m, b.check("zero", C.zero(&b.card, C.address(m.at), C.size_t(size)))
+		b.pool[size] = s[:len(s)-1]
+		b.pooledBytes -= size
+		return m, b.check("zero", C.zero(&b.gpu, C.address(m.addr), C.size_t(size)))
 	}
 	var at C.address
-	err := b.check("alloc", C.alloc(&b.card, C.size_t(size), &at))
-	if errors.Is(err, ErrMemory) && b.spares > 0 {
+	err := b.check("alloc", C.alloc(&b.gpu, C.size_t(size), &at))
+	if errors.Is(err, ErrMemory) && b.pooledBytes > 0 {
 		b.trimLocked()
-		err = b.check("alloc", C.alloc(&b.card, C.size_t(size), &at))
+		err = b.check("alloc", C.alloc(&b.gpu, C.size_t(size), &at))
 	}
 	return buffer{uint64(at), size}, err
 }
 
-// Free zeroes and forgets a buffer. Its handle may be given out again.
+// Free zeroes and releases a buffer. Its handle may be reused.
 func (b *Backend) Free(h kernel.Buffer) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.freeLocked(h); b.held == 0 && b.begun {
-		b.idle = time.AfterFunc(linger, b.rest)
+	if b.freeLocked(h); b.liveBuffers == 0 && b.hasContext {
+		b.idle = time.AfterFunc(idleTimeout, b.closeIfIdle)
 	}
 }
 
@@ -85,32 +86,33 @@ func (b *Backend) freeLocked(h kernel.Buffer) {
 		return
 	}
 	b.bufs[h], b.free = buffer{}, append(b.free, h)
-	b.held--
-	if b.spares+m.size > most {
-		b.giveLocked(&m)
+	b.liveBuffers--
+	if b.pooledBytes+m.size > maxPooledBytes {
+		b.releaseLocked(&m)
 		return
 	}
-	if b.check("zero", C.zero(&b.card, C.address(m.at), C.size_t(m.size))) == nil {
-		b.spare[m.size] = append(b.spare[m.size], m.at)
-		b.spares += m.size
+	if b.check("zero", C.zero(&b.gpu, C.address(m.addr), C.size_t(m.size))) == nil {
+		b.pool[m.size] = append(b.pool[m.size], m.addr)
+		b.pooledBytes += m.size
 	}
 }
 
-// trimLocked gives the card what is kept.
+// trimLocked returns all pooled memory to the driver.
 func (b *Backend) trimLocked() {
-	for size, all := range b.spare {
+	for size, all := range b.pool {
 		for _, at := range all {
-			b.giveLocked(&buffer{at, size})
+			b.releaseLocked(&buffer{at, size})
 		}
 	}
-	clear(b.spare)
-	b.spares = 0
+	clear(b.pool)
+	b.pooledBytes = 0
 }
 
-// giveLocked zeroes memory and gives it back to the card.
-func (b *Backend) giveLocked(m *buffer) {
+// releaseLocked zeroes m and returns it to the driver.
+func (b *Backend) releaseLocked(m *buffer) {
 	if m.size > 0 {
-		_ = b.check("free", C.release(&b.card, C.address(m.at), C.size_t(m.size))) // who must know is told by lost
+		// check reports failures through onLost
+		_ = b.check("free", C.release(&b.gpu, C.address(m.addr), C.size_t(m.size)))
 	}
 	*m = buffer{}
 }
@@ -122,7 +124,7 @@ func (b *Backend) Write(h kernel.Buffer, off uint64, p []byte) error {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.check("write", C.copy_in(&b.card, C.address(b.bufs[h].at+off), (*C.char)(unsafe.Pointer(&p[0])), C.size_t(len(p))))
+	return b.check("write", C.copy_in(&b.gpu, C.address(b.bufs[h].addr+off), (*C.char)(unsafe.Pointer(&p[0])), C.size_t(len(p))))
 }
 
 // Read copies from the buffer at off into p.
@@ -132,5 +134,5 @@ func (b *Backend) Read(h kernel.Buffer, off uint64, p []byte) error {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.check("read", C.copy_out(&b.card, (*C.char)(unsafe.Pointer(&p[0])), C.address(b.bufs[h].at+off), C.size_t(len(p))))
+	return b.check("read", C.copy_out(&b.gpu, (*C.char)(unsafe.Pointer(&p[0])), C.address(b.bufs[h].addr+off), C.size_t(len(p))))
 }

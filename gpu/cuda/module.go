@@ -11,34 +11,36 @@ import (
 	"strings"
 )
 
-// One source serves every card: its driver compiles what clang writes for the oldest. The
-// header of gzip is made to be the same each time.
+// The kernels are compiled to PTX for the oldest supported GPU, and the driver JIT-compiles that for newer ones.
+// gzip -n omits the timestamp, so that the output is reproducible.
 //
 //go:generate sh -c "clang-19 -x cl -cl-std=CL1.2 --target=nvptx64-nvidia-cuda -march=sm_70 -O3 -Xclang -finclude-default-header -Xclang -mlink-builtin-bitcode -Xclang /usr/lib/clc/nvptx64--nvidiacl.bc -Wno-linker-warnings -cl-fp32-correctly-rounded-divide-sqrt -S -o - kernels/all.cl | gzip -9n > kernels.ptx.gz"
 
 //go:embed kernels.ptx.gz
-var packed []byte
+var compressedPTX []byte
 
 var (
-	// ErrNoCard is returned by Open where there is no driver, or no card of that number.
-	ErrNoCard = errors.New("no NVIDIA card")
-	// ErrOld is returned by Open for a card that the kernels are not for.
+	// ErrNoGPU is returned by Open if there is no driver or no GPU with the given index.
+	ErrNoCard = errors.New("no NVIDIA GPU")
+	// ErrOld is returned by Open if the GPU's compute capability is too low for the kernels.
+	// Other code matches its text, so the text must not change.
 	ErrOld = errors.New("the card is too old")
-	// ErrMemory is returned when the card's memory is full.
+	// ErrMemory is returned when the GPU is out of memory.
 	ErrMemory = errors.New("out of device memory")
-	// ErrStopped is returned by Launch when it was told to stop.
+	// ErrStopped is returned by Launch if its stop channel is closed.
 	ErrStopped = errors.New("launch stopped")
-	// ErrLost is returned when this process can use the card no more.
+	// ErrLost is returned after a driver error that makes the GPU unusable for this process.
+	// Guests can read its text and transcripts record it, so the text must not change.
 	ErrLost = errors.New("the card is lost")
 )
 
-// entry is one function of what clang wrote, and its name.
-var entry = regexp.MustCompile(`(?ms)^\.visible \.entry (\w+)\(.*?^}$`)
+// ptxEntry matches one kernel in the PTX and captures its name.
+var ptxEntry = regexp.MustCompile(`(?ms)^\.visible \.entry (\w+)\(.*?^}$`)
 
-// modules returns a module for each function, by its name: a driver takes a while to compile
-// one, and a job needs few.
+// modules splits the embedded PTX into one module per kernel, keyed by name. JIT compilation is slow and a job uses
+// few kernels, so each is compiled on demand.
 func modules() (map[string]string, error) {
-	r, err := gzip.NewReader(bytes.NewReader(packed))
+	r, err := gzip.NewReader(bytes.NewReader(compressedPTX))
 	if err != nil {
 		return nil, fmt.Errorf("kernels: %w", err)
 	}
@@ -48,7 +50,7 @@ func modules() (map[string]string, error) {
 	}
 	all := map[string]string{}
 	head, _, _ := strings.Cut(string(text), "\t// .globl")
-	for _, m := range entry.FindAllSubmatch(text, -1) {
+	for _, m := range ptxEntry.FindAllSubmatch(text, -1) {
 		all[string(m[1])] = head + string(m[0])
 	}
 	return all, nil

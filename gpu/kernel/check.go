@@ -2,93 +2,91 @@ package kernel
 
 import "fmt"
 
-// A form is what a command asks for, filled in by its kernel's shape function.
-type form struct {
-	ops   [4]need // Dst, A, B, C
+// A footprint is the memory and computation that a command needs. The kernel's shape function fills it in.
+type footprint struct {
+	ops   [4]extent // Dst, A, B, C
 	flop  uint64
-	moved uint64 // bytes; zero stands for all that ops cover
+	moved uint64 // bytes of memory traffic; zero means the total size of ops
 
-	fixed func(Buffer) bool // buffers that must not be written; nil is none
+	readOnly func(Buffer) bool // reports whether a buffer is read-only; may be nil
 }
 
-// A need is what an operand must cover; none when words is zero.
-type need struct {
+// An extent is the size, type and access mode that an operand must have. Zero words means the operand is unused.
+type extent struct {
 	words  uint64
 	typ    DType
 	writes bool
 }
 
-func reads(words uint64) need  { return need{words: words} }
-func writes(words uint64) need { return need{words: words, writes: true} }
+func reads(words uint64) extent  { return extent{words: words} }
+func writes(words uint64) extent { return extent{words: words, writes: true} }
 
-// elements returns the words that n elements fill, rounded up.
+// elements returns the number of 4-byte words that n elements of type t occupy, rounded up.
 func elements(n uint64, t DType) uint64 { return add(mul(n, u(uint32(t.bytes()))), 3) / 4 }
 
-// as says that the operand is not F32.
-func (n need) as(t DType) need { n.typ = t; return n }
+// as sets the operand's element type, which defaults to F32.
+func (n extent) as(t DType) extent { n.typ = t; return n }
 
-// when keeps the need only if used.
-func (n need) when(used bool) need {
+// when returns n if used is true, and an unused operand otherwise.
+func (n extent) when(used bool) extent {
 	if !used {
-		return need{}
+		return extent{}
 	}
 	return n
 }
 
 var operandName = [...]string{"Dst", "A", "B", "C"}
 
-// Check refuses c unless it is what Table says of its kernel and every operand lies
-// inside its buffer, and returns what it costs. size returns a buffer's length in
-// bytes, zero for a handle the caller does not own. Backends are given only checked
-// commands.
+// Check validates c against its entry in Table, checks that every operand lies within its buffer and returns the
+// command's cost. size returns a buffer's length in bytes, or zero for a handle that the caller does not own.
+// Backends only receive commands that passed these checks.
 func Check(c *Command, size func(Buffer) uint64) (Cost, error) {
-	return new(form).check(c, size)
+	return new(footprint).check(c, size)
 }
 
-func (f *form) check(c *Command, size func(Buffer) uint64) (Cost, error) {
+func (f *footprint) check(c *Command, size func(Buffer) uint64) (Cost, error) {
 	spec := Find(c.Op)
 	if spec == nil {
 		return Cost{}, fmt.Errorf("%w: no kernel has number %d", ErrCommand, c.Op)
 	}
 	if c.Stream != 0 {
-		return Cost{}, refuse(spec, "stream %d: there is only stream 0", c.Stream)
+		return Cost{}, invalidf(spec, "stream %d: there is only stream 0", c.Stream)
 	}
-	if err := spec.fields(c); err != nil {
+	if err := spec.checkFields(c); err != nil {
 		return Cost{}, err
 	}
-	*f = form{fixed: f.fixed}
+	*f = footprint{readOnly: f.readOnly}
 	if err := spec.shape(c, f); err != "" {
-		return Cost{}, refuse(spec, "%s", err)
+		return Cost{}, invalidf(spec, "%s", err)
 	}
-	if err := f.inside(spec, c, size); err != nil {
+	if err := f.checkBounds(spec, c, size); err != nil {
 		return Cost{}, err
 	}
-	if err := f.apart(spec, c); err != nil {
+	if err := f.checkOverlap(spec, c); err != nil {
 		return Cost{}, err
 	}
 	return f.cost(), nil
 }
 
-// A Checker checks lists for one session. It allocates nothing for those that are in order.
+// A Checker validates command lists for one session. It does not allocate for valid lists.
 type Checker struct {
 	// Size returns a buffer's length in bytes, zero for a handle the session does not own.
 	Size func(Buffer) uint64
-	// Fixed says which buffers must not be written. Nil means none.
+	// Fixed reports whether a buffer is read-only. Nil means that all buffers are writable.
 	Fixed func(Buffer) bool
 
-	form form
+	footprint footprint
 }
 
-// List checks a list of commands and returns what it costs together, and for how
-// many picoseconds it would keep ref busy: each command by the longer of computing and
-// moving. It refuses an empty list and one that is too long or too costly for one
-// launch (MaxCommands, MaxFLOP, MaxBytes).
+// List validates a command list. It returns the total cost and the picoseconds that the list would take on ref, where
+// each command takes the longer of its compute time and its memory time. List rejects an empty list and one that
+// exceeds MaxCommands, MaxFLOP or MaxBytes.
 func (k *Checker) List(cmds []Command, ref Reference) (total Cost, picos uint64, err error) {
 	if len(cmds) == 0 || len(cmds) > MaxCommands {
 		return Cost{}, 0, fmt.Errorf("%w: a list has 1 to %d commands, not %d", ErrCommand, MaxCommands, len(cmds))
 	}
-	f := &k.form
-	f.fixed = k.Fixed
+	f := &k.footprint
+	f.readOnly = k.Fixed
 	for i := range cmds {
 		cost, err := f.check(&cmds[i], k.Size)
 		if err != nil {
@@ -104,67 +102,67 @@ func (k *Checker) List(cmds []Command, ref Reference) (total Cost, picos uint64,
 	return total, picos, nil
 }
 
-func refuse(s *Spec, format string, args ...any) error {
+func invalidf(s *Spec, format string, args ...any) error {
 	return fmt.Errorf("%w: %s: %s", ErrCommand, s.Name, fmt.Sprintf(format, args...))
 }
 
-// fields refuses what the kernel does not use, so that a later version may give it a
-// meaning, and sizes of zero.
-func (s *Spec) fields(c *Command) error {
+// checkFields rejects required sizes that are zero. It also rejects nonzero values in fields that the kernel does not
+// use, so that a later version can give those fields a meaning.
+func (s *Spec) checkFields(c *Command) error {
 	if c.Flags&^s.flags != 0 {
-		return refuse(s, "unknown flags %#x", c.Flags&^s.flags)
+		return invalidf(s, "unknown flags %#x", c.Flags&^s.flags)
 	}
 	for i, v := range [...]uint32{c.M, c.N, c.K, c.L} {
 		name := "MNKL"[i]
 		switch s.dims[i] {
 		case '-':
 			if v != 0 {
-				return refuse(s, "%c is not used and must be 0", name)
+				return invalidf(s, "%c is not used and must be 0", name)
 			}
 		case name:
 			if v == 0 {
-				return refuse(s, "%c must not be 0", name)
+				return invalidf(s, "%c must not be 0", name)
 			}
 		}
 	}
 	for i, v := range c.Params[s.params:] {
 		if v != 0 {
-			return refuse(s, "Params[%d] is not used and must be 0", int(s.params)+i)
+			return invalidf(s, "Params[%d] is not used and must be 0", int(s.params)+i)
 		}
 	}
 	return nil
 }
 
-// inside checks each operand against its buffer.
-func (f *form) inside(s *Spec, c *Command, size func(Buffer) uint64) error {
+// checkBounds checks each operand's type, alignment and range against its buffer.
+func (f *footprint) checkBounds(s *Spec, c *Command, size func(Buffer) uint64) error {
 	for i, o := range c.operands() {
 		n, name := f.ops[i], operandName[i]
 		if n.words == 0 {
 			if *o != (Operand{}) {
-				return refuse(s, "%s is not used and must be zero", name)
+				return invalidf(s, "%s is not used and must be zero", name)
 			}
 			continue
 		}
 		if o.Type != n.typ {
-			return refuse(s, "%s has type %d and must have %d", name, o.Type, n.typ)
+			return invalidf(s, "%s has type %d and must have %d", name, o.Type, n.typ)
 		}
 		if o.Offset%4 != 0 {
-			return refuse(s, "%s starts at byte %d, which is not a multiple of 4", name, o.Offset)
+			return invalidf(s, "%s starts at byte %d, which is not a multiple of 4", name, o.Offset)
 		}
 		have, want := size(o.Buffer), mul(4, n.words)
 		if o.Buffer == 0 || o.Offset > have || have-o.Offset < want {
-			return refuse(s, "%s needs %d bytes at %d, buffer %d has %d", name, want, o.Offset, o.Buffer, have)
+			return invalidf(s, "%s needs %d bytes at %d, buffer %d has %d", name, want, o.Offset, o.Buffer, have)
 		}
-		if n.writes && f.fixed != nil && f.fixed(o.Buffer) {
-			return refuse(s, "%s is written, and buffer %d holds an input, which is read only", name, o.Buffer)
+		if n.writes && f.readOnly != nil && f.readOnly(o.Buffer) {
+			return invalidf(s, "%s is written, and buffer %d holds an input, which is read only", name, o.Buffer)
 		}
 	}
 	return nil
 }
 
-// apart refuses an output that lies over another operand. Kernels that work element
-// by element may write exactly where they read.
-func (f *form) apart(s *Spec, c *Command) error {
+// checkOverlap rejects an output that overlaps another operand. In-place kernels may write to exactly the range that
+// they read.
+func (f *footprint) checkOverlap(s *Spec, c *Command) error {
 	ops := c.operands()
 	for i := range ops {
 		w := &f.ops[i]
@@ -180,14 +178,14 @@ func (f *form) apart(s *Spec, c *Command) error {
 				continue
 			}
 			if ops[i].Offset < ops[j].Offset+4*o.words && ops[j].Offset < ops[i].Offset+4*w.words {
-				return refuse(s, "%s overlaps %s", operandName[i], operandName[j])
+				return invalidf(s, "%s overlaps %s", operandName[i], operandName[j])
 			}
 		}
 	}
 	return nil
 }
 
-func (f *form) cost() Cost {
+func (f *footprint) cost() Cost {
 	if f.moved != 0 {
 		return Cost{f.flop, f.moved}
 	}

@@ -12,7 +12,7 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// size knows buffers 1 to 4 of 4 KiB and buffer 9, which has 2^62 bytes.
+// size defines buffers 1 to 4 with 4 KiB each, and buffer 9 with 2^62 bytes.
 func size(b kernel.Buffer) uint64 {
 	switch {
 	case b >= 1 && b <= 4:
@@ -31,8 +31,8 @@ func typed(b kernel.Buffer, t kernel.DType) kernel.Operand {
 	return kernel.Operand{Buffer: b, Type: t}
 }
 
-// good has one small command per kernel that is in order.
-func good() map[string]kernel.Command {
+// validCommands returns one small valid command for each kernel.
+func validCommands() map[string]kernel.Command {
 	a, b, c, d := at(1, 0), at(2, 0), at(3, 0), at(4, 0)
 	return map[string]kernel.Command{
 		"gemm":               {Op: kernel.Gemm, M: 2, N: 3, K: 4, Dst: d, A: a, B: b, C: c},
@@ -84,8 +84,8 @@ func good() map[string]kernel.Command {
 	}
 }
 
-func TestEveryKernelHasACommandInOrder(t *testing.T) {
-	cmds := good()
+func TestEveryKernelHasAValidCommand(t *testing.T) {
+	cmds := validCommands()
 	for _, s := range kernel.Table {
 		c, ok := cmds[s.Name]
 		if !ok || c.Op != s.Op {
@@ -97,12 +97,12 @@ func TestEveryKernelHasACommandInOrder(t *testing.T) {
 		}
 	}
 	if !slices.IsSortedFunc(kernel.Table[:], func(a, b kernel.Spec) int { return int(a.Op) - int(b.Op) }) {
-		t.Error("the table is not in the order of numbers")
+		t.Error("Table is not sorted by Op")
 	}
 }
 
-// TestNumbers holds the numbers that are for ever.
-func TestNumbers(t *testing.T) {
+// TestOpNumbersAreStable checks that no kernel number or name changes, because they are part of the ABI.
+func TestOpNumbersAreStable(t *testing.T) {
 	var got []string
 	for _, s := range kernel.Table {
 		got = append(got, fmt.Sprint(s.Op, " ", s.Name))
@@ -113,100 +113,100 @@ func TestNumbers(t *testing.T) {
 	}
 }
 
-func TestRefusals(t *testing.T) {
+func TestInvalidCommandsAreRejected(t *testing.T) {
 	for name, tc := range map[string]struct {
 		kernel string
 		change func(c *kernel.Command)
 		want   string
 	}{
-		"unknown kernel":      {"add", func(c *kernel.Command) { c.Op = 15 }, "no kernel has number 15"},
-		"part of 256":         {"gemm_gguf", func(c *kernel.Command) { c.K = 128 }, "not whole blocks"},
-		"no weights":          {"gemm_gguf", func(c *kernel.Command) { c.B.Type = 255 }, "not of a type of GGUF"},
-		"long weights":        {"gemm_gguf", func(c *kernel.Command) { c.K = 1<<17 + 256 }, "at most 2^17"},
-		"weights outside":     {"gemm_gguf", func(c *kernel.Command) { c.N = 21 }, "B needs 4412 bytes"},
-		"no kernel":           {"add", func(c *kernel.Command) { c.Op = 0 }, "no kernel"},
-		"stream":              {"add", func(c *kernel.Command) { c.Stream = 1 }, "stream 1"},
-		"flag":                {"add", func(c *kernel.Command) { c.Flags = 2 }, "unknown flags 0x2"},
-		"zero size":           {"add", func(c *kernel.Command) { c.N = 0 }, "N must not be 0"},
-		"unused size":         {"add", func(c *kernel.Command) { c.K = 1 }, "K is not used"},
-		"unused parameter":    {"add", func(c *kernel.Command) { c.Params[9] = 1 }, "Params[9] is not used"},
-		"unused operand":      {"add", func(c *kernel.Command) { c.C = at(3, 0) }, "C is not used"},
-		"missing operand":     {"add", func(c *kernel.Command) { c.B = kernel.Operand{} }, "B needs 24 bytes at 0, buffer 0 has 0"},
-		"someone's buffer":    {"add", func(c *kernel.Command) { c.B = at(7, 0) }, "buffer 7 has 0"},
-		"type":                {"add", func(c *kernel.Command) { c.A.Type = kernel.BF16 }, "A has type 1"},
-		"ids of floats":       {"get_rows", func(c *kernel.Command) { c.B.Type = kernel.F32 }, "B has type 0 and must have 5"},
-		"alignment":           {"add", func(c *kernel.Command) { c.A.Offset = 2 }, "multiple of 4"},
-		"behind the end":      {"add", func(c *kernel.Command) { c.A.Offset = 4076 }, "A needs 24 bytes at 4076"},
-		"offset wraps":        {"add", func(c *kernel.Command) { c.A.Offset = math.MaxUint64 - 3 }, "A needs 24 bytes"},
-		"sizes wrap":          {"add", func(c *kernel.Command) { c.M, c.N = 1<<31, 1<<31 }, "needs 18446744073709551615 bytes"},
-		"product wraps":       {"gemm", func(c *kernel.Command) { c.M, c.K, c.L = math.MaxUint32, math.MaxUint32, math.MaxUint32 }, "needs"},
-		"output over input":   {"softmax", func(c *kernel.Command) { c.Dst = at(1, 4) }, "Dst overlaps A"},
-		"gemm in place":       {"gemm", func(c *kernel.Command) { c.Dst = at(1, 0) }, "Dst overlaps A"},
-		"both outputs":        {"topk", func(c *kernel.Command) { c.C.Buffer = 4 }, "Dst overlaps C"},
-		"caches overlap":      {"kv_append", func(c *kernel.Command) { c.C = at(4, 16) }, "Dst overlaps C"},
-		"in place but longer": {"add", func(c *kernel.Command) { c.Flags, c.Dst = kernel.ByRow, at(2, 0) }, "Dst overlaps B"},
-		"part of a block":     {"gemm_q8", func(c *kernel.Command) { c.K = 48 }, "multiple of 32"},
-		"blocks of floats":    {"gemm_q8", func(c *kernel.Command) { c.B.Type = kernel.F32 }, "B has type 0 and must have 3"},
-		"blocks behind":       {"gemm_q4", func(c *kernel.Command) { c.N = 103 }, "B needs 4120 bytes"},
-		"both blocks of four": {"gemm_q4", func(c *kernel.Command) { c.A.Type = kernel.Q4 }, "A has type 4 and must have 3"},
-		"bytes of a word":     {"gemm_i8", func(c *kernel.Command) { c.K = 6 }, "multiple of 4"},
-		"integers overflow":   {"gemm_i8", func(c *kernel.Command) { c.K = 1 << 17 }, "below 2^17"},
-		"quantized to what":   {"quantize", func(c *kernel.Command) { c.Dst.Type = kernel.BF16 }, "Dst has type 1"},
-		"quantized in part":   {"quantize", func(c *kernel.Command) { c.N = 33 }, "multiple of 32"},
-		"row of part blocks":  {"get_rows", func(c *kernel.Command) { c.A.Type = kernel.Q8 }, "multiple of 32"},
-		"no function":         {"unary", func(c *kernel.Command) { c.Params[0] = 0 }, "no function"},
-		"unknown function":    {"unary", func(c *kernel.Command) { c.Params[0] = 26 }, "no function"},
-		"unknown pairing":     {"binary", func(c *kernel.Command) { c.Params[0] = 8 }, "no function"},
-		"strides leave":       {"binary", func(c *kernel.Command) { c.Params[5] = 1 << 12 }, "B needs"},
-		"strides wrap":        {"binary", func(c *kernel.Command) { c.M, c.Params[1] = 1<<31, math.MaxUint32 }, "needs"},
-		"unknown reduction":   {"reduce", func(c *kernel.Command) { c.Params[0] = kernel.MeanPadded }, "no function"},
-		"unknown pooling":     {"pool2d", func(c *kernel.Command) { c.Params[8] = kernel.SumOf }, "not 2, 3 or 7"},
-		"axis twice":          {"transpose", func(c *kernel.Command) { c.Params[0] = 0x0122 }, "each axis once"},
-		"fifth axis":          {"transpose", func(c *kernel.Command) { c.Params[0] = 0x10123 }, "each axis once"},
-		"cast of blocks":      {"cast", func(c *kernel.Command) { c.A.Type = kernel.Q8 }, "F32, BF16, I8 or I32"},
-		"unknown type":        {"cast", func(c *kernel.Command) { c.Dst.Type = 99 }, "F32, BF16, I8 or I32"},
-		"bits as numbers":     {"random", func(c *kernel.Command) { c.Params[4] = kernel.Bits }, "Dst has type 0"},
-		"unknown randomness":  {"random", func(c *kernel.Command) { c.Params[4] = 4 }, "not 1, 2 or 3"},
-		"window outside":      {"conv2d", func(c *kernel.Command) { c.Params[2] = 6 }, "behind the image"},
-		"window before":       {"conv2d", func(c *kernel.Command) { c.Params[6] = 3 }, "as large as the kernel"},
-		"no stride":           {"conv2d", func(c *kernel.Command) { c.Params[5] = 1 }, "must not be 0"},
-		"no kernel at all":    {"pool2d", func(c *kernel.Command) { c.Params[4] = 0 }, "must not be 0"},
-		"huge image":          {"pool2d", func(c *kernel.Command) { c.Params[0] = math.MaxUint32 }, "2^30"},
-		"image leaves":        {"pool2d", func(c *kernel.Command) { c.M = 100 }, "A needs"},
-		"groups":              {"conv2d", func(c *kernel.Command) { c.L = 3 }, "groups"},
-		"deep filter":         {"conv2d", func(c *kernel.Command) { c.K = 1 << 20 }, "2^20"},
-		"no derivative":       {"unary_back", func(c *kernel.Command) { c.Params[0] = kernel.Floor }, "no function"},
-		"heads going back":    {"attention_back", func(c *kernel.Command) { c.L = 3 }, "multiple"},
-		"gradients leave":     {"attention_back", func(c *kernel.Command) { c.Params[1] = 60 }, "Dst needs"},
-		"no pages":            {"attention_paged", func(c *kernel.Command) { c.Params[5] = 0 }, "pages"},
-		"pages leave":         {"attention_paged", func(c *kernel.Command) { c.Params[5] = 99 }, "B needs"},
-		"both orders":         {"gemm_gguf", func(c *kernel.Command) { c.Flags = kernel.Lanes | kernel.Chain }, "exclude"},
-		"moments leave":       {"adamw", func(c *kernel.Command) { c.N = 300 }, "C needs"},
-		"in place of moments": {"adamw", func(c *kernel.Command) { c.C = c.Dst }, "overlaps"},
-		"window going back":   {"conv2d_back_data", func(c *kernel.Command) { c.Params[2] = 6 }, "behind the image"},
-		"bias going back":     {"conv2d_back_filter", func(c *kernel.Command) { c.C = at(3, 0) }, "C is not used"},
-		"classes of floats":   {"xent", func(c *kernel.Command) { c.B.Type = kernel.F32 }, "B has type 0"},
-		"half of it":          {"gemm", func(c *kernel.Command) { c.A.Type, c.A.Offset = kernel.BF16, 4084 }, "A needs 16 bytes at 4084"},
-		"gemm of integers":    {"gemm", func(c *kernel.Command) { c.B.Type = kernel.I32 }, "B has type 5"},
-		"short rows":          {"gemm", func(c *kernel.Command) { c.Params[0] = 3 }, "leading dimension"},
-		"stride, no batch":    {"gemm", func(c *kernel.Command) { c.Params[4] = 12 }, "set L"},
-		"batch overlaps":      {"gemm", func(c *kernel.Command) { c.L, c.Params[5] = 2, 5 }, "overlap"},
-		"odd pairs":           {"rope", func(c *kernel.Command) { c.L = 3 }, "even"},
-		"turns too much":      {"rope", func(c *kernel.Command) { c.L = 6 }, "at most K"},
-		"cache is full":       {"kv_append", func(c *kernel.Command) { c.Params[0] = 3 }, "leave the cache"},
-		"cache wraps":         {"kv_append", func(c *kernel.Command) { c.Params[0] = math.MaxUint32 }, "leave the cache"},
-		"heads":               {"attention", func(c *kernel.Command) { c.L = 3 }, "multiple"},
-		"no rows":             {"attention", func(c *kernel.Command) { c.Params[1] = 0 }, "must not be 0"},
-		"token behind rows":   {"attention", func(c *kernel.Command) { c.Params[0] = 4 }, "behind"},
-		"position for all":    {"attention", func(c *kernel.Command) { c.Flags = 0 }, "Causal"},
-		"too many rows":       {"attention", func(c *kernel.Command) { c.Params[1] = 1<<20 + 1 }, "2^20"},
-		"more than all":       {"topk", func(c *kernel.Command) { c.K = 4 }, "K is above N"},
-		"long sample":         {"sample", func(c *kernel.Command) { c.N = 1<<20 + 1 }, "2^20"},
-		"fill of bytes":       {"fill", func(c *kernel.Command) { c.Dst.Type = kernel.I8 }, "Dst has type 2"},
-		"copy casts":          {"copy", func(c *kernel.Command) { c.A.Type = kernel.I32 }, "A has type 5"},
+		"unknown kernel":            {"add", func(c *kernel.Command) { c.Op = 15 }, "no kernel has number 15"},
+		"partial super-block":       {"gemm_gguf", func(c *kernel.Command) { c.K = 128 }, "not whole blocks"},
+		"not a weight type":         {"gemm_gguf", func(c *kernel.Command) { c.B.Type = 255 }, "not of a type of GGUF"},
+		"K too large for weights":   {"gemm_gguf", func(c *kernel.Command) { c.K = 1<<17 + 256 }, "at most 2^17"},
+		"weights out of bounds":     {"gemm_gguf", func(c *kernel.Command) { c.N = 21 }, "B needs 4412 bytes"},
+		"no kernel":                 {"add", func(c *kernel.Command) { c.Op = 0 }, "no kernel"},
+		"stream":                    {"add", func(c *kernel.Command) { c.Stream = 1 }, "stream 1"},
+		"flag":                      {"add", func(c *kernel.Command) { c.Flags = 2 }, "unknown flags 0x2"},
+		"zero size":                 {"add", func(c *kernel.Command) { c.N = 0 }, "N must not be 0"},
+		"unused size":               {"add", func(c *kernel.Command) { c.K = 1 }, "K is not used"},
+		"unused parameter":          {"add", func(c *kernel.Command) { c.Params[9] = 1 }, "Params[9] is not used"},
+		"unused operand":            {"add", func(c *kernel.Command) { c.C = at(3, 0) }, "C is not used"},
+		"missing operand":           {"add", func(c *kernel.Command) { c.B = kernel.Operand{} }, "B needs 24 bytes at 0, buffer 0 has 0"},
+		"buffer of another session": {"add", func(c *kernel.Command) { c.B = at(7, 0) }, "buffer 7 has 0"},
+		"type":                      {"add", func(c *kernel.Command) { c.A.Type = kernel.BF16 }, "A has type 1"},
+		"float row indices":         {"get_rows", func(c *kernel.Command) { c.B.Type = kernel.F32 }, "B has type 0 and must have 5"},
+		"alignment":                 {"add", func(c *kernel.Command) { c.A.Offset = 2 }, "multiple of 4"},
+		"operand out of bounds":     {"add", func(c *kernel.Command) { c.A.Offset = 4076 }, "A needs 24 bytes at 4076"},
+		"offset wraps":              {"add", func(c *kernel.Command) { c.A.Offset = math.MaxUint64 - 3 }, "A needs 24 bytes"},
+		"sizes wrap":                {"add", func(c *kernel.Command) { c.M, c.N = 1<<31, 1<<31 }, "needs 18446744073709551615 bytes"},
+		"product wraps":             {"gemm", func(c *kernel.Command) { c.M, c.K, c.L = math.MaxUint32, math.MaxUint32, math.MaxUint32 }, "needs"},
+		"output over input":         {"softmax", func(c *kernel.Command) { c.Dst = at(1, 4) }, "Dst overlaps A"},
+		"gemm in place":             {"gemm", func(c *kernel.Command) { c.Dst = at(1, 0) }, "Dst overlaps A"},
+		"outputs overlap":           {"topk", func(c *kernel.Command) { c.C.Buffer = 4 }, "Dst overlaps C"},
+		"caches overlap":            {"kv_append", func(c *kernel.Command) { c.C = at(4, 16) }, "Dst overlaps C"},
+		"in place but longer":       {"add", func(c *kernel.Command) { c.Flags, c.Dst = kernel.ByRow, at(2, 0) }, "Dst overlaps B"},
+		"part of a block":           {"gemm_q8", func(c *kernel.Command) { c.K = 48 }, "multiple of 32"},
+		"F32 instead of Q8":         {"gemm_q8", func(c *kernel.Command) { c.B.Type = kernel.F32 }, "B has type 0 and must have 3"},
+		"blocks out of bounds":      {"gemm_q4", func(c *kernel.Command) { c.N = 103 }, "B needs 4120 bytes"},
+		"Q4 activations":            {"gemm_q4", func(c *kernel.Command) { c.A.Type = kernel.Q4 }, "A has type 4 and must have 3"},
+		"K not a multiple of 4":     {"gemm_i8", func(c *kernel.Command) { c.K = 6 }, "multiple of 4"},
+		"integers overflow":         {"gemm_i8", func(c *kernel.Command) { c.K = 1 << 17 }, "below 2^17"},
+		"invalid quantize type":     {"quantize", func(c *kernel.Command) { c.Dst.Type = kernel.BF16 }, "Dst has type 1"},
+		"quantize partial block":    {"quantize", func(c *kernel.Command) { c.N = 33 }, "multiple of 32"},
+		"row with partial block":    {"get_rows", func(c *kernel.Command) { c.A.Type = kernel.Q8 }, "multiple of 32"},
+		"no function":               {"unary", func(c *kernel.Command) { c.Params[0] = 0 }, "no function"},
+		"unknown function":          {"unary", func(c *kernel.Command) { c.Params[0] = 26 }, "no function"},
+		"unknown binary function":   {"binary", func(c *kernel.Command) { c.Params[0] = 8 }, "no function"},
+		"strides out of bounds":     {"binary", func(c *kernel.Command) { c.Params[5] = 1 << 12 }, "B needs"},
+		"strides wrap":              {"binary", func(c *kernel.Command) { c.M, c.Params[1] = 1<<31, math.MaxUint32 }, "needs"},
+		"unknown reduction":         {"reduce", func(c *kernel.Command) { c.Params[0] = kernel.MeanPadded }, "no function"},
+		"unknown pooling":           {"pool2d", func(c *kernel.Command) { c.Params[8] = kernel.SumOf }, "not 2, 3 or 7"},
+		"axis twice":                {"transpose", func(c *kernel.Command) { c.Params[0] = 0x0122 }, "each axis once"},
+		"fifth axis":                {"transpose", func(c *kernel.Command) { c.Params[0] = 0x10123 }, "each axis once"},
+		"cast of blocks":            {"cast", func(c *kernel.Command) { c.A.Type = kernel.Q8 }, "F32, BF16, I8 or I32"},
+		"unknown type":              {"cast", func(c *kernel.Command) { c.Dst.Type = 99 }, "F32, BF16, I8 or I32"},
+		"random bits into F32":      {"random", func(c *kernel.Command) { c.Params[4] = kernel.Bits }, "Dst has type 0"},
+		"unknown randomness":        {"random", func(c *kernel.Command) { c.Params[4] = 4 }, "not 1, 2 or 3"},
+		"window outside":            {"conv2d", func(c *kernel.Command) { c.Params[2] = 6 }, "behind the image"},
+		"padding too large":         {"conv2d", func(c *kernel.Command) { c.Params[6] = 3 }, "as large as the kernel"},
+		"no stride":                 {"conv2d", func(c *kernel.Command) { c.Params[5] = 1 }, "must not be 0"},
+		"zero window size":          {"pool2d", func(c *kernel.Command) { c.Params[4] = 0 }, "must not be 0"},
+		"huge image":                {"pool2d", func(c *kernel.Command) { c.Params[0] = math.MaxUint32 }, "2^30"},
+		"image out of bounds":       {"pool2d", func(c *kernel.Command) { c.M = 100 }, "A needs"},
+		"groups":                    {"conv2d", func(c *kernel.Command) { c.L = 3 }, "groups"},
+		"filter too large":          {"conv2d", func(c *kernel.Command) { c.K = 1 << 20 }, "2^20"},
+		"no derivative":             {"unary_back", func(c *kernel.Command) { c.Params[0] = kernel.Floor }, "no function"},
+		"backward head mismatch":    {"attention_back", func(c *kernel.Command) { c.L = 3 }, "multiple"},
+		"gradients out of bounds":   {"attention_back", func(c *kernel.Command) { c.Params[1] = 60 }, "Dst needs"},
+		"no pages":                  {"attention_paged", func(c *kernel.Command) { c.Params[5] = 0 }, "pages"},
+		"pages out of bounds":       {"attention_paged", func(c *kernel.Command) { c.Params[5] = 99 }, "B needs"},
+		"both summation flags":      {"gemm_gguf", func(c *kernel.Command) { c.Flags = kernel.Lanes | kernel.Chain }, "exclude"},
+		"moments out of bounds":     {"adamw", func(c *kernel.Command) { c.N = 300 }, "C needs"},
+		"moments overlap weights":   {"adamw", func(c *kernel.Command) { c.C = c.Dst }, "overlaps"},
+		"backward window outside":   {"conv2d_back_data", func(c *kernel.Command) { c.Params[2] = 6 }, "behind the image"},
+		"bias in backward pass":     {"conv2d_back_filter", func(c *kernel.Command) { c.C = at(3, 0) }, "C is not used"},
+		"float class labels":        {"xent", func(c *kernel.Command) { c.B.Type = kernel.F32 }, "B has type 0"},
+		"BF16 out of bounds":        {"gemm", func(c *kernel.Command) { c.A.Type, c.A.Offset = kernel.BF16, 4084 }, "A needs 16 bytes at 4084"},
+		"gemm of integers":          {"gemm", func(c *kernel.Command) { c.B.Type = kernel.I32 }, "B has type 5"},
+		"short rows":                {"gemm", func(c *kernel.Command) { c.Params[0] = 3 }, "leading dimension"},
+		"stride, no batch":          {"gemm", func(c *kernel.Command) { c.Params[4] = 12 }, "set L"},
+		"batch overlaps":            {"gemm", func(c *kernel.Command) { c.L, c.Params[5] = 2, 5 }, "overlap"},
+		"odd pairs":                 {"rope", func(c *kernel.Command) { c.L = 3 }, "even"},
+		"rotary size above K":       {"rope", func(c *kernel.Command) { c.L = 6 }, "at most K"},
+		"cache is full":             {"kv_append", func(c *kernel.Command) { c.Params[0] = 3 }, "leave the cache"},
+		"cache wraps":               {"kv_append", func(c *kernel.Command) { c.Params[0] = math.MaxUint32 }, "leave the cache"},
+		"heads":                     {"attention", func(c *kernel.Command) { c.L = 3 }, "multiple"},
+		"no rows":                   {"attention", func(c *kernel.Command) { c.Params[1] = 0 }, "must not be 0"},
+		"position past the cache":   {"attention", func(c *kernel.Command) { c.Params[0] = 4 }, "behind"},
+		"position without Causal":   {"attention", func(c *kernel.Command) { c.Flags = 0 }, "Causal"},
+		"too many rows":             {"attention", func(c *kernel.Command) { c.Params[1] = 1<<20 + 1 }, "2^20"},
+		"K above N":                 {"topk", func(c *kernel.Command) { c.K = 4 }, "K is above N"},
+		"long sample":               {"sample", func(c *kernel.Command) { c.N = 1<<20 + 1 }, "2^20"},
+		"fill of bytes":             {"fill", func(c *kernel.Command) { c.Dst.Type = kernel.I8 }, "Dst has type 2"},
+		"copy casts":                {"copy", func(c *kernel.Command) { c.A.Type = kernel.I32 }, "A has type 5"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := good()[tc.kernel]
+			c := validCommands()[tc.kernel]
 			tc.change(&c)
 			_, err := kernel.Check(&c, size)
 			if !errors.Is(err, kernel.ErrCommand) || !strings.Contains(err.Error(), tc.want) {
@@ -216,8 +216,8 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-func TestInPlaceWhereTheTableSaysSo(t *testing.T) {
-	for name, c := range good() {
+func TestInPlaceMatchesTableDoc(t *testing.T) {
+	for name, c := range validCommands() {
 		c.Dst = c.A
 		_, err := kernel.Check(&c, size)
 		if ok := strings.Contains(kernel.Find(c.Op).Doc, "Dst may be A"); ok != (err == nil) && name != "fill" {
@@ -274,14 +274,14 @@ func TestCosts(t *testing.T) {
 		"fill":               {Bytes: 24},
 		"copy":               {Bytes: 48},
 	} {
-		c := good()[name]
+		c := validCommands()[name]
 		if got, err := kernel.Check(&c, size); got != want || err != nil {
 			t.Errorf("%s costs %+v, %v, want %+v", name, got, err, want)
 		}
 	}
 }
 
-func TestAListIsBounded(t *testing.T) {
+func TestListLimits(t *testing.T) {
 	big := kernel.Command{Op: kernel.Gemm, M: 4096, N: 4096, K: 2048, Dst: at(9, 1<<40), A: at(9, 0), B: at(9, 1<<30)}
 	ref := kernel.Reference{FLOPS: 1e9, Bandwidth: 1e9}
 	k := kernel.Checker{Size: size}
@@ -293,9 +293,9 @@ func TestAListIsBounded(t *testing.T) {
 	for name, cmds := range map[string][]kernel.Command{
 		"nothing":       nil,
 		"too many":      make([]kernel.Command, kernel.MaxCommands+1),
-		"too costly":    {big, good()["add"]},
+		"too costly":    {big, validCommands()["add"]},
 		"cost wraps":    {huge},
-		"one is faulty": {good()["add"], {}},
+		"one is faulty": {validCommands()["add"], {}},
 	} {
 		if _, _, err := k.List(cmds, ref); !errors.Is(err, kernel.ErrCommand) {
 			t.Errorf("%s: %v, want ErrCommand", name, err)
@@ -322,7 +322,7 @@ func TestPicoseconds(t *testing.T) {
 }
 
 func TestDecode(t *testing.T) {
-	want := good()["attention"]
+	want := validCommands()["attention"]
 	want.Params = [10]uint32{1, 2, 3, 4, 5, 6, 7, 8, 9, 10}
 	want.Flags, want.Stream, want.A.Offset, want.C.Type = 0xabcd, 7, 1<<40, kernel.Q4
 	b, err := binary.Append(nil, binary.LittleEndian, want)

@@ -5,28 +5,28 @@ import (
 	"math/bits"
 )
 
-// A Cost is what a command is metered at, computed from checked shapes. Sums and
-// products that leave 64 bits stay at the largest value.
+// A Cost is the metered cost of a command, computed from its validated shapes. Arithmetic on costs saturates at
+// math.MaxUint64.
 type Cost struct{ FLOP, Bytes uint64 }
 
-// The most that one submitted list may cost, so that no launch holds a device for
-// long: milliseconds on a GPU, seconds on a processor.
+// MaxFLOP and MaxBytes limit the cost of one command list, so that a launch occupies a GPU for only milliseconds, or
+// a CPU for seconds.
 const (
 	MaxFLOP  = 1 << 36
 	MaxBytes = 1 << 36
 )
 
-// Add returns the sum of both.
+// Add returns the saturating sum of c and d.
 func (c Cost) Add(d Cost) Cost { return Cost{sum(c.FLOP, d.FLOP), sum(c.Bytes, d.Bytes)} }
 
-// A Reference is the GPU that work is measured by.
+// A Reference describes the reference GPU. Work is billed as the time that it would take on this GPU.
 type Reference struct {
 	FLOPS     uint64 // binary32 operations per second
 	Bandwidth uint64 // bytes per second
 }
 
-// Picoseconds returns how long the reference GPU is busy with c: the longer of
-// computing and moving, rounded down. A rate of zero counts as endless.
+// Picoseconds returns the time that c takes on the reference GPU under the roofline model: the longer of compute time
+// and memory time, rounded down. A rate of zero counts as infinitely fast.
 func (r Reference) Picoseconds(c Cost) uint64 {
 	return max(picoseconds(c.FLOP, r.FLOPS), picoseconds(c.Bytes, r.Bandwidth))
 }
@@ -44,16 +44,15 @@ func picoseconds(n, rate uint64) uint64 {
 	return q
 }
 
-// Spent is what a run has used of a device.
+// Spent is a run's accumulated device usage.
 type Spent struct {
-	Work  uint64 // nanoseconds of the reference GPU
-	Busy  uint64 // nanoseconds this device was busy, by the clock
+	Work  uint64 // nanoseconds that the work would take on the reference GPU
+	Busy  uint64 // wall-clock nanoseconds that the actual device was busy
 	FLOP  uint64
 	Bytes uint64
 }
 
-// prod and sum stay at the largest value when 64 bits are not enough, which no buffer
-// and no limit is.
+// prod and sum saturate at math.MaxUint64, which exceeds every buffer size and cost limit.
 func prod(x ...uint64) uint64 {
 	p := uint64(1)
 	for _, v := range x {

@@ -5,7 +5,8 @@ import (
 	"math"
 )
 
-// Types of weights as they lie in GGUF files, whose type of the same name each is. BF16 is one too.
+// These are the GGUF weight types, each with the same layout as the GGUF type of that name. BF16 is also a weight
+// type.
 const (
 	F16 DType = iota + 16
 	Q40
@@ -22,18 +23,18 @@ const (
 	IQ4XS
 )
 
-// FewRows is the most rows of A for which GemmGGUF sums in lanes.
+// FewRows is the largest M for which GemmGGUF defaults to lane summation (32 interleaved partial sums).
 const FewRows = 4
 
-// InLanes reports whether a GemmGGUF sums in lanes.
+// InLanes reports whether a GemmGGUF command accumulates into 32 interleaved partial sums instead of a single one.
 func (c *Command) InLanes() bool { return c.Flags&Lanes != 0 || c.Flags&Chain == 0 && c.M <= FewRows }
 
-// A Format says how weights lie in a block. Each stands for scale·integer - minimum.
+// A Format describes the block layout of a weight type. A quantized weight decodes to scale·integer - minimum.
 type Format struct {
-	Name            string // as GGUF has it
-	Elements, Bytes int    // of a block
-	Group           int    // elements that share a scale; zero where they are numbers of 16 bits
-	Zero            int    // integers are at least -Zero; where that is 0 groups have a minimum
+	Name            string // GGUF type name
+	Elements, Bytes int    // size of one block
+	Group           int    // elements that share a scale; zero for F16 and BF16
+	Zero            int    // zero point; if it is 0, each group stores a minimum instead
 }
 
 var formats = [256]Format{
@@ -46,7 +47,7 @@ var formats = [256]Format{
 	Q6K: {"Q6_K", 256, 210, 16, 32}, IQ4XS: {"IQ4_XS", 256, 136, 32, 128},
 }
 
-// Format describes a type of weights. It is zero for other types.
+// Format returns the block layout of a weight type, or the zero Format for other types.
 func (t DType) Format() Format { return formats[t] }
 
 // WeightTypes lists the types that have a Format.
@@ -59,29 +60,28 @@ func WeightTypes() (all []DType) {
 	return all
 }
 
-// Size returns the bytes of n elements in whole blocks.
+// Size returns the size in bytes of n elements, where n is a multiple of the block size.
 func (f Format) Size(n int) int { return n / f.Elements * f.Bytes }
 
-// Unpacked is a block's integers, and the scale and minimum of each of its groups.
+// Unpacked holds a decoded block: its quantized integers, and the scale and minimum of each group.
 type Unpacked struct {
 	Ints         [256]int8
 	Scales, Mins [16]float32
 }
 
-// Levels returns the integers that the four bits of IQ4NL and IQ4XS stand for.
+// Levels returns the lookup table that maps the 4-bit codes of IQ4NL and IQ4XS to integers.
 func Levels() [16]int8 {
 	return [16]int8{-127, -104, -83, -65, -49, -35, -22, -10, 1, 13, 25, 38, 53, 69, 89, 113}
 }
 
-// Unpack reads the block that b begins with, of a type that has groups. Mins stays as it is where
-// the type has none.
+// Unpack decodes the block of quantized type t at the start of b. It leaves Mins unchanged if t has no minimums.
 func (u *Unpacked) Unpack(t DType, b []byte) {
 	f := &formats[t]
 	clear(u.Ints[:f.Elements])
 	if f.Elements == Block {
-		u.small(t, b[:f.Bytes])
+		u.unpack32(t, b[:f.Bytes])
 	} else {
-		u.large(t, b)
+		u.unpack256(t, b)
 		u.scales(t, b)
 	}
 	switch ints := u.Ints[:f.Elements]; {
@@ -97,7 +97,8 @@ func (u *Unpacked) Unpack(t DType, b []byte) {
 	}
 }
 
-// field gives the integers from at on, as their bits from to on, a field of each byte of b.
+// field extracts a bit field of the given shift and width from each byte of b. It ORs the fields into Ints[at:],
+// shifted left by to.
 func (u *Unpacked) field(at int, b []byte, shift, bits, to int) {
 	ints, mask := u.Ints[at:][:len(b)], byte(1<<bits-1)
 	for e, v := range b {
@@ -110,8 +111,8 @@ func (u *Unpacked) nibbles(at int, b []byte) {
 	u.field(at+16, b[:16], 4, 4, 0)
 }
 
-// small reads a block of 32.
-func (u *Unpacked) small(t DType, b []byte) {
+// unpack32 decodes a block of 32 elements.
+func (u *Unpacked) unpack32(t DType, b []byte) {
 	u.Scales[0] = Half(b)
 	if t == Q80 {
 		u.field(0, b[2:], 0, 8, 0)
@@ -129,8 +130,8 @@ func (u *Unpacked) small(t DType, b []byte) {
 	}
 }
 
-// large reads the integers of a block of 256, in eight runs of 32.
-func (u *Unpacked) large(t DType, b []byte) {
+// unpack256 decodes the integers of a 256-element super-block, 32 at a time.
+func (u *Unpacked) unpack256(t DType, b []byte) {
 	for r := range 8 {
 		field := func(from, shift, bits, to int) { u.field(32*r, b[from:from+32], shift, bits, to) }
 		switch t {
@@ -153,7 +154,7 @@ func (u *Unpacked) large(t DType, b []byte) {
 	}
 }
 
-// scales reads those of a block of 256: small integers times a number of 16 bits.
+// scales decodes the group scales and minimums of a super-block. Each is a small integer times a float16.
 func (u *Unpacked) scales(t DType, b []byte) {
 	for g := range 256 / formats[t].Group {
 		switch t {
@@ -175,7 +176,7 @@ func (u *Unpacked) scales(t DType, b []byte) {
 	}
 }
 
-// Expand fills dst with what the weights in b stand for, in whole blocks where t has groups.
+// Expand dequantizes the weights in b into dst. For quantized types, len(dst) must be a multiple of the block size.
 func (t DType) Expand(dst []float32, b []byte) {
 	switch t {
 	case F16:
@@ -199,7 +200,7 @@ func (t DType) Expand(dst []float32, b []byte) {
 	}
 }
 
-// Half returns the binary16 that b begins with.
+// Half decodes the little-endian float16 at the start of b.
 func Half(b []byte) float32 {
 	h := binary.LittleEndian.Uint16(b)
 	sign, exponent, fraction := uint32(h&0x8000)<<16, uint32(h>>10&31), uint32(h&0x3ff)

@@ -10,8 +10,8 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// TestExpand holds 65,536 weights of each type, bit for bit, to what the library of llama.cpp 0.9.0
-// makes of the same random bytes. What is not a number counts as -1.
+// TestExpand dequantizes 65,536 weights of each type from random bytes and compares their checksum with the output of
+// llama.cpp 0.9.0's library. NaNs are replaced with -1 first.
 func TestExpand(t *testing.T) {
 	want := map[string]uint32{
 		"F16": 0xd9c27397, "BF16": 0x74e43b1c, "Q4_0": 0x8d36f2e6, "Q4_1": 0x17a9489b, "Q5_0": 0x8da26c0e,

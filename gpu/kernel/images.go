@@ -1,14 +1,14 @@
 package kernel
 
-// A Window is how Conv2D and Pool2D lay a kernel over images.
+// A Window describes the sliding-window geometry of Conv2D and Pool2D.
 type Window struct {
-	High, Wide       int // of an image
+	High, Wide       int // input height and width
 	OutHigh, OutWide int
 	Kernel, Stride   [2]int // height and width
 	Pad, Dilation    [2]int
 }
 
-// Window reads the first eight Params of Conv2D and Pool2D.
+// Window decodes the first eight Params of a Conv2D or Pool2D command.
 func (c *Command) Window() Window {
 	two := func(p uint32) [2]int { return [2]int{int(p & 0xffff), int(p >> 16)} }
 	p := &c.Params
@@ -20,9 +20,9 @@ func (c *Command) Window() Window {
 	return w
 }
 
-// fit returns what is wrong with a window. Sizes stay below 2^31, so that sums of
-// places do not wrap.
-func (w Window) fit() string {
+// validate returns the reason why w is invalid, or "". It limits sizes to 2^30 so that coordinate arithmetic cannot
+// overflow 32 bits.
+func (w Window) validate() string {
 	const most = 1 << 30
 	for _, v := range [...]int{w.High, w.Wide, w.OutHigh, w.OutWide} {
 		if v <= 0 || v > most {
@@ -43,58 +43,58 @@ func (w Window) fit() string {
 	return ""
 }
 
-func conv2d(c *Command, f *form) string {
+func conv2d(c *Command, f *footprint) string {
 	w, groups := c.Window(), max(u(c.L), 1)
-	if err := w.fit(); err != "" {
+	if err := w.validate(); err != "" {
 		return err
 	}
 	if u(c.K)%groups != 0 || u(c.N)%groups != 0 {
 		return "channels K and filters N are not multiples of the groups L"
 	}
 	depth := prod(u(c.K)/groups, uint64(w.Kernel[0]), uint64(w.Kernel[1]))
-	if depth > long {
+	if depth > maxRowLength {
 		return "a filter has above 2^20 weights"
 	}
 	out := prod(u(c.M), u(c.N), uint64(w.OutHigh), uint64(w.OutWide))
-	f.ops = [4]need{writes(out), reads(prod(u(c.M), u(c.K), uint64(w.High), uint64(w.Wide))), reads(prod(u(c.N), depth)), reads(u(c.N)).when(c.C != Operand{})}
+	f.ops = [4]extent{writes(out), reads(prod(u(c.M), u(c.K), uint64(w.High), uint64(w.Wide))), reads(prod(u(c.N), depth)), reads(u(c.N)).when(c.C != Operand{})}
 	f.flop = prod(2, out, depth)
 	if act := c.Flags & activation; act == GELU || act == SiLU {
-		f.flop = sum(f.flop, prod(exponential, out))
+		f.flop = sum(f.flop, prod(expFLOP, out))
 	}
 	return ""
 }
 
-func pool2d(c *Command, f *form) string {
+func pool2d(c *Command, f *footprint) string {
 	w := c.Window()
-	if err := w.fit(); err != "" {
+	if err := w.validate(); err != "" {
 		return err
 	}
 	if fn := c.Params[8]; fn != MaxOf && fn != MeanOf && fn != MeanPadded {
 		return "Params[8] is not 2, 3 or 7"
 	}
 	out := prod(u(c.M), uint64(w.OutHigh), uint64(w.OutWide))
-	f.ops = [4]need{writes(out), reads(prod(u(c.M), uint64(w.High), uint64(w.Wide)))}
+	f.ops = [4]extent{writes(out), reads(prod(u(c.M), uint64(w.High), uint64(w.Wide)))}
 	f.flop = prod(out, uint64(w.Kernel[0]), uint64(w.Kernel[1]))
 	return ""
 }
 
-func layernorm(c *Command, f *form) string {
+func layernorm(c *Command, f *footprint) string {
 	n := prod(u(c.M), u(c.N))
-	f.ops = [4]need{writes(n), reads(n), reads(u(c.N)).when(c.B != Operand{}), reads(u(c.N)).when(c.C != Operand{})}
+	f.ops = [4]extent{writes(n), reads(n), reads(u(c.N)).when(c.B != Operand{}), reads(u(c.N)).when(c.C != Operand{})}
 	f.flop = prod(8, n)
 	return ""
 }
 
-func logSoftmax(c *Command, f *form) string {
+func logSoftmax(c *Command, f *footprint) string {
 	n := prod(u(c.M), u(c.N))
-	f.ops = [4]need{writes(n), reads(n)}
-	f.flop = prod(exponential+4, n)
+	f.ops = [4]extent{writes(n), reads(n)}
+	f.flop = prod(expFLOP+4, n)
 	return ""
 }
 
-func batchnorm(c *Command, f *form) string {
+func batchnorm(c *Command, f *footprint) string {
 	n := prod(u(c.M), u(c.N), u(c.K))
-	f.ops = [4]need{writes(n), reads(n), reads(prod(4, u(c.N)))}
+	f.ops = [4]extent{writes(n), reads(n), reads(prod(4, u(c.N)))}
 	f.flop = prod(2, n)
 	return ""
 }

@@ -2,17 +2,17 @@ package kernel
 
 import "math/bits"
 
-// exponential is what one exp counts, as do sigmoid, sin and cos.
-const exponential = 20
+// expFLOP is the number of FLOP charged for one exp, sigmoid, sin or cos.
+const expFLOP = 20
 
-// long bounds the rows that a backend needs scratch memory for.
-const long = 1 << 20
+// maxRowLength limits the length of rows for which a backend needs scratch memory.
+const maxRowLength = 1 << 20
 
-// Every shape function is given fields that Spec.fields let pass, so sizes are not
-// zero. It returns what is wrong with them, or nothing. It may leave numbers that no
-// buffer can hold: Check compares them with the buffers afterwards.
+// Shape functions run after Spec.checkFields, so required sizes are nonzero. Each returns the reason why the command
+// is invalid, or "". It may compute sizes that no buffer can hold, because Check compares them with the buffers
+// afterwards.
 
-func gemm(c *Command, f *form) string {
+func gemm(c *Command, f *footprint) string {
 	m, n, k, l := u(c.M), u(c.N), u(c.K), max(u(c.L), 1)
 	if l == 1 && c.Params[3]|c.Params[4]|c.Params[5] != 0 {
 		return "batch strides without a batch: set L"
@@ -26,13 +26,13 @@ func gemm(c *Command, f *form) string {
 	if one, _ := matrix(m, n, false, u(c.Params[2]), 1, 0); l > 1 && c.BatchStride() < one {
 		return "the batch stride of Dst (Params[5]) lets its matrices overlap"
 	}
-	ta, tb := half(c.A.Type), half(c.B.Type)
+	ta, tb := floatType(c.A.Type), floatType(c.B.Type)
 	a, b = elements(a, ta), elements(b, tb)
-	f.ops = [4]need{writes(d), reads(a).as(ta), reads(b).as(tb), reads(n).when(c.C != Operand{})}
+	f.ops = [4]extent{writes(d), reads(a).as(ta), reads(b).as(tb), reads(n).when(c.C != Operand{})}
 	out := prod(m, n, l)
 	f.flop = prod(2, out, k)
 	if act := c.Flags & activation; act == GELU || act == SiLU {
-		f.flop = sum(f.flop, prod(exponential, out))
+		f.flop = sum(f.flop, prod(expFLOP, out))
 	}
 	if c.Params[7] != 0 {
 		f.moved = prod(4, sum(d, d, a, b, f.ops[3].words))
@@ -40,15 +40,15 @@ func gemm(c *Command, f *form) string {
 	return ""
 }
 
-// half is BF16 where t is; else F32, which t is then refused for.
-func half(t DType) DType {
+// floatType returns BF16 if t is BF16, and F32 otherwise. Any other t then fails the operand type check.
+func floatType(t DType) DType {
 	if t == BF16 {
 		return BF16
 	}
 	return F32
 }
 
-// matrix returns the elements from the first to the last of l matrices.
+// matrix returns the number of elements spanned by l strided matrices. ok is false if ld is shorter than a row.
 func matrix(rows, cols uint64, trans bool, ld, l, stride uint64) (n uint64, ok bool) {
 	if trans {
 		rows, cols = cols, rows
@@ -59,8 +59,8 @@ func matrix(rows, cols uint64, trans bool, ld, l, stride uint64) (n uint64, ok b
 	return sum(prod(rows-1, ld), cols, prod(l-1, stride)), ld >= cols
 }
 
-// BatchStride returns the words from one matrix of a Gemm's Dst to the next: Params[5],
-// or where that is zero M rows. Backends use it too.
+// BatchStride returns the distance in words between consecutive matrices of a Gemm's Dst. It is Params[5], or M rows
+// if that is zero. Backends use it too.
 func (c *Command) BatchStride() uint64 {
 	if c.Params[5] != 0 {
 		return u(c.Params[5])
@@ -71,10 +71,10 @@ func (c *Command) BatchStride() uint64 {
 	return prod(u(c.M), u(c.N))
 }
 
-// blocks returns the words of n rows of k elements of Q8 or Q4.
+// blocks returns the size in words of n rows of k elements of type Q8 or Q4.
 func blocks(t DType, n, k uint64) uint64 { return prod(n, k/Block, u(uint32(t.BlockWords()))) }
 
-func gemmBlocks(c *Command, f *form) string {
+func gemmBlocks(c *Command, f *footprint) string {
 	m, n, k := u(c.M), u(c.N), u(c.K)
 	if k%Block != 0 {
 		return "K is not a multiple of 32"
@@ -87,16 +87,17 @@ func gemmBlocks(c *Command, f *form) string {
 	return ""
 }
 
-// weights is the need for n rows of k weights, if they are whole blocks of a type that has a Format.
-func weights(t DType, n, k uint64) (need, bool) {
+// weights returns the extent of n rows of k weights. It reports false unless t is a weight type and k is a multiple
+// of its block size.
+func weights(t DType, n, k uint64) (extent, bool) {
 	f := &formats[t]
 	if f.Elements == 0 || k%uint64(f.Elements) != 0 {
-		return need{}, false
+		return extent{}, false
 	}
 	return reads(elements(prod(n, k/uint64(f.Elements), uint64(f.Bytes/2)), BF16)).as(t), true
 }
 
-func gemmWeights(c *Command, f *form) string {
+func gemmWeights(c *Command, f *footprint) string {
 	b, ok := weights(c.B.Type, u(c.N), u(c.K))
 	if !ok || c.K > 1<<17 {
 		return "B is not of a type of GGUF, or K is not whole blocks of it and at most 2^17"
@@ -108,30 +109,30 @@ func gemmWeights(c *Command, f *form) string {
 	return ""
 }
 
-// linear is the form of a product of rows by rows, with beta in Params[0].
-func (f *form) linear(c *Command, a, b need) {
+// linear fills in the footprint of a matmul A·Bᵀ that has beta in Params[0].
+func (f *footprint) linear(c *Command, a, b extent) {
 	n, k, out := u(c.N), u(c.K), prod(u(c.M), u(c.N))
-	f.ops = [4]need{writes(out), a, b, reads(n).when(c.C != Operand{})}
+	f.ops = [4]extent{writes(out), a, b, reads(n).when(c.C != Operand{})}
 	f.flop = prod(2, out, k)
 	if act := c.Flags & activation; act == GELU || act == SiLU {
-		f.flop = sum(f.flop, prod(exponential, out))
+		f.flop = sum(f.flop, prod(expFLOP, out))
 	}
 	if c.Params[0] != 0 {
 		f.moved = prod(4, sum(out, out, f.ops[1].words, f.ops[2].words, f.ops[3].words))
 	}
 }
 
-func gemmInts(c *Command, f *form) string {
+func gemmInts(c *Command, f *footprint) string {
 	m, n, k := u(c.M), u(c.N), u(c.K)
 	if k%4 != 0 || k >= 1<<17 {
 		return "K is not a multiple of 4 below 2^17"
 	}
-	f.ops = [4]need{writes(prod(m, n)).as(I32), reads(prod(m, k/4)).as(I8), reads(prod(n, k/4)).as(I8)}
+	f.ops = [4]extent{writes(prod(m, n)).as(I32), reads(prod(m, k/4)).as(I8), reads(prod(n, k/4)).as(I8)}
 	f.flop = prod(2, m, n, k)
 	return ""
 }
 
-func quantize(c *Command, f *form) string {
+func quantize(c *Command, f *footprint) string {
 	if c.N%Block != 0 {
 		return "N is not a multiple of 32"
 	}
@@ -140,44 +141,44 @@ func quantize(c *Command, f *form) string {
 		t = Q4
 	}
 	n := prod(u(c.M), u(c.N))
-	f.ops = [4]need{writes(blocks(t, u(c.M), u(c.N))).as(t), reads(n)}
+	f.ops = [4]extent{writes(blocks(t, u(c.M), u(c.N))).as(t), reads(n)}
 	f.flop = prod(4, n)
 	return ""
 }
 
-func rmsnorm(c *Command, f *form) string {
+func rmsnorm(c *Command, f *footprint) string {
 	n := prod(u(c.M), u(c.N))
-	f.ops = [4]need{writes(n), reads(n), reads(u(c.N)).when(c.B != Operand{})}
+	f.ops = [4]extent{writes(n), reads(n), reads(u(c.N)).when(c.B != Operand{})}
 	f.flop = prod(4, n)
 	return ""
 }
 
-func softmax(c *Command, f *form) string {
+func softmax(c *Command, f *footprint) string {
 	n := prod(u(c.M), u(c.N))
-	f.ops = [4]need{writes(n), reads(n)}
-	f.flop = prod(exponential+3, n)
+	f.ops = [4]extent{writes(n), reads(n)}
+	f.flop = prod(expFLOP+3, n)
 	return ""
 }
 
-func pairwise(c *Command, f *form) string {
+func pairwise(c *Command, f *footprint) string {
 	n := prod(u(c.M), u(c.N))
 	b := n
 	if c.Flags&ByRow != 0 {
 		b = u(c.N)
 	}
-	f.ops = [4]need{writes(n), reads(n), reads(b)}
+	f.ops = [4]extent{writes(n), reads(n), reads(b)}
 	f.flop = n
 	return ""
 }
 
-func swiglu(c *Command, f *form) string {
+func swiglu(c *Command, f *footprint) string {
 	n := prod(u(c.M), u(c.N))
-	f.ops = [4]need{writes(n), reads(n), reads(n)}
-	f.flop = prod(exponential+2, n)
+	f.ops = [4]extent{writes(n), reads(n), reads(n)}
+	f.flop = prod(expFLOP+2, n)
 	return ""
 }
 
-func getRows(c *Command, f *form) string {
+func getRows(c *Command, f *footprint) string {
 	n := prod(u(c.M), u(c.N))
 	table := reads(prod(u(c.K), u(c.N)))
 	if c.A.Type == Q8 {
@@ -189,12 +190,12 @@ func getRows(c *Command, f *form) string {
 	if w, ok := weights(c.A.Type, u(c.K), u(c.N)); ok {
 		table = w
 	}
-	f.ops = [4]need{writes(n), table, reads(u(c.M)).as(I32)}
+	f.ops = [4]extent{writes(n), table, reads(u(c.M)).as(I32)}
 	f.moved = prod(4, sum(n, n, u(c.M)))
 	return ""
 }
 
-func rope(c *Command, f *form) string {
+func rope(c *Command, f *footprint) string {
 	l := u(c.L)
 	if l == 0 {
 		l = u(c.K)
@@ -203,28 +204,28 @@ func rope(c *Command, f *form) string {
 		return "L (or K where L is 0) must be even and at most K"
 	}
 	n := prod(u(c.M), u(c.N), u(c.K))
-	f.ops = [4]need{writes(n), reads(n), reads(l / 2)}
-	f.flop = sum(prod(3, u(c.M), u(c.N), l), prod(exponential, u(c.M), l))
+	f.ops = [4]extent{writes(n), reads(n), reads(l / 2)}
+	f.flop = sum(prod(3, u(c.M), u(c.N), l), prod(expFLOP, u(c.M), l))
 	return ""
 }
 
-func kvAppend(c *Command, f *form) string {
+func kvAppend(c *Command, f *footprint) string {
 	if u(c.Params[0])+u(c.M) > u(c.K) {
 		return "rows Params[0] to Params[0]+M leave the cache of K rows"
 	}
 	rows, cache := prod(u(c.M), u(c.N)), prod(u(c.K), u(c.N))
-	f.ops = [4]need{writes(cache), reads(rows), reads(rows), writes(cache)}
+	f.ops = [4]extent{writes(cache), reads(rows), reads(rows), writes(cache)}
 	f.moved = prod(16, rows)
 	return ""
 }
 
-func attention(c *Command, f *form) string {
+func attention(c *Command, f *footprint) string {
 	m, heads, dim, kv := u(c.M), u(c.N), u(c.K), u(c.L)
 	pos, rows := u(c.Params[0]), u(c.Params[1])
 	if heads%kv != 0 {
 		return "the number of heads N is not a multiple of the cache's heads L"
 	}
-	if rows > long {
+	if rows > maxRowLength {
 		return "the cache's rows Params[1] are above 2^20"
 	}
 	if rows == 0 {
@@ -244,15 +245,15 @@ func attention(c *Command, f *form) string {
 		seen = min(seen, prod(m, window))
 	}
 	q, cache := prod(m, heads, dim), prod(rows, kv, dim)
-	f.ops = [4]need{writes(q), reads(q), reads(cache), reads(cache)}
-	f.flop = prod(seen, heads, sum(prod(4, dim), exponential))
+	f.ops = [4]extent{writes(q), reads(q), reads(cache), reads(cache)}
+	f.flop = prod(seen, heads, sum(prod(4, dim), expFLOP))
 	if c.Params[4] != 0 {
-		f.flop = sum(f.flop, prod(seen, heads, exponential))
+		f.flop = sum(f.flop, prod(seen, heads, expFLOP))
 	}
 	return ""
 }
 
-func attentionPaged(c *Command, f *form) string {
+func attentionPaged(c *Command, f *footprint) string {
 	if why := attention(c, f); why != "" {
 		return why
 	}
@@ -265,57 +266,56 @@ func attentionPaged(c *Command, f *form) string {
 	return ""
 }
 
-func argmax(c *Command, f *form) string {
+func argmax(c *Command, f *footprint) string {
 	n := prod(u(c.M), u(c.N))
-	f.ops = [4]need{writes(u(c.M)).as(I32), reads(n)}
+	f.ops = [4]extent{writes(u(c.M)).as(I32), reads(n)}
 	f.flop = n
 	return ""
 }
 
-func topk(c *Command, f *form) string {
+func topk(c *Command, f *footprint) string {
 	if c.K > c.N {
 		return "K is above N"
 	}
 	n, out := prod(u(c.M), u(c.N)), prod(u(c.M), u(c.K))
-	f.ops = [4]need{writes(out), reads(n), {}, writes(out).as(I32)}
+	f.ops = [4]extent{writes(out), reads(n), {}, writes(out).as(I32)}
 	f.flop = prod(n, uint64(1+bits.Len32(c.K)))
 	return ""
 }
 
-func sample(c *Command, f *form) string {
-	if c.N > long {
+func sample(c *Command, f *footprint) string {
+	if c.N > maxRowLength {
 		return "N is above 2^20"
 	}
 	if c.K > c.N {
 		return "K is above N"
 	}
 	n := prod(u(c.M), u(c.N))
-	f.ops = [4]need{writes(u(c.M)).as(I32), reads(n)}
-	f.flop = prod(n, uint64(exponential+2+bits.Len32(c.N)))
+	f.ops = [4]extent{writes(u(c.M)).as(I32), reads(n)}
+	f.flop = prod(n, uint64(expFLOP+2+bits.Len32(c.N)))
 	return ""
 }
 
-func fill(c *Command, f *form) string {
-	f.ops = [4]need{writes(prod(u(c.M), u(c.N))).as(word(c.Dst.Type))}
+func fill(c *Command, f *footprint) string {
+	f.ops = [4]extent{writes(prod(u(c.M), u(c.N))).as(wordType(c.Dst.Type))}
 	return ""
 }
 
-func copyShape(c *Command, f *form) string {
+func copyShape(c *Command, f *footprint) string {
 	m, n := u(c.M), u(c.N)
 	src, oks := matrix(m, n, false, u(c.Params[0]), 1, 0)
 	dst, okd := matrix(m, n, false, u(c.Params[1]), 1, 0)
 	if !oks || !okd {
 		return "a leading dimension (Params[0..1]) is shorter than its row"
 	}
-	t := word(c.Dst.Type)
-	f.ops = [4]need{writes(dst).as(t), reads(src).as(t)}
+	t := wordType(c.Dst.Type)
+	f.ops = [4]extent{writes(dst).as(t), reads(src).as(t)}
 	f.moved = prod(8, m, n)
 	return ""
 }
 
-// word is t where that is an element of four bytes; else F32, which t is then
-// refused for.
-func word(t DType) DType {
+// wordType returns I32 if t is I32, and F32 otherwise. Any other t then fails the operand type check.
+func wordType(t DType) DType {
 	if t == I32 {
 		return I32
 	}

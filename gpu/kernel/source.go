@@ -7,5 +7,5 @@ import "embed"
 //go:embed *.go
 var source embed.FS
 
-// Source returns the files of this package, for projects outside this repository.
+// Source returns this package's source files, so that guest projects outside this repository can include them.
 func Source() embed.FS { return source }

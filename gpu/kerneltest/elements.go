@@ -8,8 +8,8 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// known has what each function of unary is, in binary64.
-var known = map[kernel.Function]func(v, p, q float64) float64{
+// unaryReference holds the float64 reference implementation of each unary function.
+var unaryReference = map[kernel.Function]func(v, p, q float64) float64{
 	kernel.Neg:         func(v, _, _ float64) float64 { return -v },
 	kernel.Abs:         func(v, _, _ float64) float64 { return math.Abs(v) },
 	kernel.Square:      func(v, _, _ float64) float64 { return v * v },
@@ -17,8 +17,8 @@ var known = map[kernel.Function]func(v, p, q float64) float64{
 	kernel.Reciprocal:  func(v, _, _ float64) float64 { return 1 / v },
 	kernel.Exp:         func(v, _, _ float64) float64 { return math.Exp(v) },
 	kernel.Log:         func(v, _, _ float64) float64 { return math.Log(v) },
-	kernel.Sin:         func(v, _, _ float64) float64 { return inReach(v, math.Sin(v)) },
-	kernel.Cos:         func(v, _, _ float64) float64 { return inReach(v, math.Cos(v)) },
+	kernel.Sin:         func(v, _, _ float64) float64 { return inTrigRange(v, math.Sin(v)) },
+	kernel.Cos:         func(v, _, _ float64) float64 { return inTrigRange(v, math.Cos(v)) },
 	kernel.Tanh:        func(v, _, _ float64) float64 { return math.Tanh(v) },
 	kernel.Sigmoid:     func(v, _, _ float64) float64 { return sigmoid(v) },
 	kernel.Erf:         func(v, _, _ float64) float64 { return math.Erf(v) },
@@ -42,17 +42,17 @@ var known = map[kernel.Function]func(v, p, q float64) float64{
 	},
 }
 
-// inReach is NaN where angles are too large to turn by.
-func inReach(v, y float64) float64 {
+// inTrigRange returns y, or NaN if the angle v is outside the range that sin and cos support.
+func inTrigRange(v, y float64) float64 {
 	if !(math.Abs(v) <= 1<<20) {
 		return math.NaN()
 	}
 	return y
 }
 
-func functions() []trial {
-	var all []trial
-	for f := range kernel.Function(len(known)) {
+func functions() []testCase {
+	var all []testCase
+	for f := range kernel.Function(len(unaryReference)) {
 		f++
 		p, q := 0.25, 0.5
 		if f == kernel.Clip {
@@ -66,9 +66,9 @@ func functions() []trial {
 			}
 			for name, a := range map[string][]float64{"": numbers(101, n), " wide": wide, " special": special(103, n)} {
 				c := kernel.Command{Op: kernel.Unary, M: uint32(s[0]), N: uint32(s[1]), Params: [10]uint32{f, f32(p), f32(q)}}
-				tr := trial{name: fmt.Sprint(f, s, name), c: c, in: [4][]uint32{make([]uint32, n), words(a)}}
+				tr := testCase{name: fmt.Sprint(f, s, name), c: c, in: [4][]uint32{make([]uint32, n), words(a)}}
 				for _, v := range a {
-					y := known[f](v, p, q)
+					y := unaryReference[f](v, p, q)
 					if f == kernel.LeakyReLU && math.IsInf(v, 1) || f == kernel.ELU && math.IsInf(v, 1) {
 						y = v
 					}
@@ -78,7 +78,7 @@ func functions() []trial {
 							y = v
 						}
 					}
-					tr.want = append(tr.want, number{y, max(math.Abs(y), slack(f, v))})
+					tr.want = append(tr.want, approx{y, max(math.Abs(y), errorFloor(f, v))})
 				}
 				all = append(all, tr)
 			}
@@ -87,8 +87,9 @@ func functions() []trial {
 	return all
 }
 
-// slack is what errors are measured by where the result itself may be near zero.
-func slack(f kernel.Function, v float64) float64 {
+// errorFloor returns the minimum magnitude that the tolerance is scaled by, for functions whose result can be near
+// zero.
+func errorFloor(f kernel.Function, v float64) float64 {
 	switch f {
 	case kernel.Sin, kernel.Cos, kernel.Erf, kernel.HardSigmoid:
 		return 1
@@ -100,7 +101,7 @@ func slack(f kernel.Function, v float64) float64 {
 	return 0
 }
 
-func broadcasts() []trial {
+func broadcasts() []testCase {
 	pair := map[kernel.Function]func(x, y float64) float64{
 		kernel.Plus: func(x, y float64) float64 { return x + y }, kernel.Minus: func(x, y float64) float64 { return x - y },
 		kernel.Times: func(x, y float64) float64 { return x * y }, kernel.Over: func(x, y float64) float64 { return x / y },
@@ -112,7 +113,7 @@ func broadcasts() []trial {
 			return x
 		},
 	}
-	var all []trial
+	var all []testCase
 	for f, do := range pair {
 		for name, s := range map[string]struct{ dims, a, b [4]int }{
 			"one":         {[4]int{1, 1, 1, 1}, [4]int{}, [4]int{}},
@@ -138,14 +139,14 @@ func broadcasts() []trial {
 				c.Params[1+i], c.Params[5+i] = uint32(s.a[i]), uint32(s.b[i])
 			}
 			n := s.dims[0] * s.dims[1] * s.dims[2] * s.dims[3]
-			tr := trial{name: fmt.Sprint(f, " ", name), c: c, in: [4][]uint32{make([]uint32, n), words(a), words(b)}}
+			tr := testCase{name: fmt.Sprint(f, " ", name), c: c, in: [4][]uint32{make([]uint32, n), words(a), words(b)}}
 			for i := range n {
 				at, rest := [2]int{}, i
 				for d := 3; d >= 0; d-- {
 					at[0], at[1], rest = at[0]+rest%s.dims[d]*s.a[d], at[1]+rest%s.dims[d]*s.b[d], rest/s.dims[d]
 				}
 				v := do(a[at[0]], b[at[1]])
-				tr.want = append(tr.want, number{v, math.Abs(v)})
+				tr.want = append(tr.want, approx{v, math.Abs(v)})
 			}
 			all = append(all, tr)
 		}
@@ -153,13 +154,13 @@ func broadcasts() []trial {
 	return all
 }
 
-func reductions() []trial {
-	var all []trial
+func reductions() []testCase {
+	var all []testCase
 	for f := kernel.SumOf; f <= kernel.SquaresOf; f++ {
 		for _, s := range [][3]int{{1, 1, 1}, {3, 5, 1}, {2, 7, 3}, {1, 1000, 1}, {4, 33, 9}, {1, 9000, 2}} {
 			for name, a := range map[string][]float64{"": numbers(121, s[0]*s[1]*s[2]), " special": special(122, s[0]*s[1]*s[2])} {
 				c := kernel.Command{Op: kernel.Reduce, M: uint32(s[0]), N: uint32(s[1]), K: uint32(s[2]), Params: [10]uint32{f}}
-				tr := trial{name: fmt.Sprint(f, s, name), c: c, in: [4][]uint32{make([]uint32, s[0]*s[2]), words(a)}}
+				tr := testCase{name: fmt.Sprint(f, s, name), c: c, in: [4][]uint32{make([]uint32, s[0]*s[2]), words(a)}}
 				for i := range s[0] * s[2] {
 					tr.want = append(tr.want, reduced(f, a[i/s[2]*s[1]*s[2]+i%s[2]:], s[1], s[2]))
 				}
@@ -170,37 +171,37 @@ func reductions() []trial {
 	return all
 }
 
-func reduced(f kernel.Function, a []float64, n, step int) number {
+func reduced(f kernel.Function, a []float64, n, step int) approx {
 	sum, size, product, most, least := 0.0, 0.0, 1.0, a[0], a[0]
 	for i := range n {
 		v := a[i*step]
 		if f == kernel.SquaresOf {
 			if v *= v; v > math.MaxFloat32 {
-				v = math.Inf(1) // squares are binary32
+				v = math.Inf(1) // the kernel squares in float32, which overflows
 			}
 		}
 		sum, size, product, most, least = sum+v, size+math.Abs(v), product*v, max(most, v), min(least, v)
 	}
 	switch f {
 	case kernel.MeanOf:
-		return number{sum / float64(n), size}
+		return approx{sum / float64(n), size}
 	case kernel.MaxOf:
-		return number{most, 0}
+		return approx{most, 0}
 	case kernel.MinOf:
-		return number{least, 0}
+		return approx{least, 0}
 	case kernel.ProductOf:
-		return number{product, math.Abs(product) * float64(n)}
+		return approx{product, math.Abs(product) * float64(n)}
 	}
-	return number{sum, size}
+	return approx{sum, size}
 }
 
-func layouts() []trial {
-	var all []trial
+func layouts() []testCase {
+	var all []testCase
 	for axes, order := range map[uint32][4]int{0x3210: {0, 1, 2, 3}, 0x2310: {0, 1, 3, 2}, 0x0123: {3, 2, 1, 0}, 0x1302: {2, 0, 3, 1}} {
 		for _, s := range [][4]int{{1, 1, 1, 1}, {2, 3, 4, 5}, {1, 1, 37, 21}} {
 			a := words(special(131, s[0]*s[1]*s[2]*s[3]))
 			c := kernel.Command{Op: kernel.Transpose, M: uint32(s[0]), N: uint32(s[1]), K: uint32(s[2]), L: uint32(s[3]), Params: [10]uint32{axes}}
-			tr := trial{name: fmt.Sprint(order, s), c: c, in: [4][]uint32{make([]uint32, len(a)), a}}
+			tr := testCase{name: fmt.Sprint(order, s), c: c, in: [4][]uint32{make([]uint32, len(a)), a}}
 			for i := range a {
 				at, rest, stride := 0, i, [4]int{s[1] * s[2] * s[3], s[2] * s[3], s[3], 1}
 				for d := 3; d >= 0; d-- {
@@ -219,7 +220,7 @@ func layouts() []trial {
 			for _, n := range []int{1, 7, len(values)} {
 				a := encode(values[:n], from)
 				c := kernel.Command{Op: kernel.Cast, M: 1, N: uint32(n), Dst: kernel.Operand{Type: to}, A: kernel.Operand{Type: from}}
-				tr := trial{name: fmt.Sprint(from, to, n), c: c}
+				tr := testCase{name: fmt.Sprint(from, to, n), c: c}
 				tr.bits[0] = encode(decode(a, n, from), to)
 				tr.in = [4][]uint32{make([]uint32, len(tr.bits[0])), a}
 				all = append(all, tr)
@@ -229,7 +230,7 @@ func layouts() []trial {
 	return append(all, randoms()...)
 }
 
-// encode lays out values as elements of a type, with zeros to a whole word.
+// encode converts values to elements of type t, padded with zeros to a whole word.
 func encode(v []float64, t kernel.DType) []uint32 {
 	var p []byte
 	le := binary.LittleEndian
@@ -288,19 +289,19 @@ func decode(w []uint32, n int, t kernel.DType) []float64 {
 	return v
 }
 
-func randoms() []trial {
-	// The answer of Philox4x32-10 to counter and key of zero, from its authors' test vectors.
+func randoms() []testCase {
+	// This is the Philox4x32-10 output for a zero counter and key, from its authors' test vectors.
 	first := []uint32{0x6627e8d5, 0xe169c58d, 0xbc57ac4c, 0x9b00dbd8}
-	bits := trial{name: "bits", c: kernel.Command{Op: kernel.Random, M: 1, N: 3, Params: [10]uint32{4: kernel.Bits}, Dst: kernel.Operand{Type: kernel.I32}}}
+	bits := testCase{name: "bits", c: kernel.Command{Op: kernel.Random, M: 1, N: 3, Params: [10]uint32{4: kernel.Bits}, Dst: kernel.Operand{Type: kernel.I32}}}
 	bits.in[0], bits.bits[0] = make([]uint32, 3), first[:3]
-	uniform := trial{name: "uniform", c: kernel.Command{Op: kernel.Random, M: 2, N: 2, Params: [10]uint32{4: kernel.Uniform}}}
-	normal := trial{name: "normal", c: kernel.Command{Op: kernel.Random, M: 1, N: 4, Params: [10]uint32{4: kernel.Normal}}}
+	uniform := testCase{name: "uniform", c: kernel.Command{Op: kernel.Random, M: 2, N: 2, Params: [10]uint32{4: kernel.Uniform}}}
+	normal := testCase{name: "normal", c: kernel.Command{Op: kernel.Random, M: 1, N: 4, Params: [10]uint32{4: kernel.Normal}}}
 	for i, w := range first {
-		uniform.want = append(uniform.want, number{float64(w>>8) / (1 << 24), 0})
+		uniform.want = append(uniform.want, approx{float64(w>>8) / (1 << 24), 0})
 		r := math.Sqrt(-2 * math.Log(float64(first[i&^1]>>8+1)/(1<<24)))
 		a := 2 * math.Pi * float64(first[i|1]>>8) / (1 << 24)
-		normal.want = append(normal.want, number{r * [2]float64{math.Cos(a), math.Sin(a)}[i%2], r})
+		normal.want = append(normal.want, approx{r * [2]float64{math.Cos(a), math.Sin(a)}[i%2], r})
 	}
 	uniform.in[0], normal.in[0] = make([]uint32, 4), make([]uint32, 4)
-	return []trial{bits, uniform, normal}
+	return []testCase{bits, uniform, normal}
 }

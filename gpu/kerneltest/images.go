@@ -9,7 +9,7 @@ import (
 
 func two(h, w int) uint32 { return uint32(h | w<<16) }
 
-// A shape is of a convolution or of pooling.
+// A shape is the geometry of a convolution or pooling test case.
 type shape struct {
 	m, n, k, groups, high, wide, outHigh, outWide  int
 	kernelH, kernelW, strideH, strideW, padH, padW int
@@ -21,8 +21,8 @@ func (s shape) params() [10]uint32 {
 		two(s.strideH, s.strideW), two(s.padH, s.padW), two(s.dilation, s.dilation)}
 }
 
-// meets calls do for each place of an image's plane that the window at y, x covers.
-func (s shape) meets(y, x int, do func(ky, kx, at int)) {
+// eachTap calls do for each input pixel that the window at output position (y, x) covers.
+func (s shape) eachTap(y, x int, do func(ky, kx, at int)) {
 	d := max(1, s.dilation)
 	for ky := range s.kernelH {
 		for kx := range s.kernelW {
@@ -44,8 +44,8 @@ var shapesOfImages = []shape{
 	{3, 34, 6, 2, 9, 7, 4, 4, 3, 2, 2, 2, 1, 1, 2},
 }
 
-func images() []trial {
-	var all []trial
+func images() []testCase {
+	var all []testCase
 	for i, s := range shapesOfImages {
 		for _, act := range []uint16{0, kernel.ReLU, kernel.SiLU} {
 			all = append(all, convolve(fmt.Sprint(i, " act ", act), s, act))
@@ -57,58 +57,58 @@ func images() []trial {
 	return all
 }
 
-func convolve(name string, s shape, act uint16) trial {
+func convolve(name string, s shape, act uint16) testCase {
 	groups := max(s.groups, 1)
 	channels, filters := s.k/groups, s.n/groups
 	plane, weights := s.high*s.wide, channels*s.kernelH*s.kernelW
 	a, b, bias := numbers(141, s.m*s.k*plane), numbers(142, s.n*weights), numbers(143, s.n)
 	c := kernel.Command{Op: kernel.Conv2D, Flags: act, M: uint32(s.m), N: uint32(s.n), K: uint32(s.k), L: uint32(s.groups), Params: s.params()}
-	tr := trial{name: name, c: c, in: [4][]uint32{make([]uint32, s.m*s.n*s.outHigh*s.outWide), words(a), words(b), words(bias)}}
+	tr := testCase{name: name, c: c, in: [4][]uint32{make([]uint32, s.m*s.n*s.outHigh*s.outWide), words(a), words(b), words(bias)}}
 	for i := range s.m * s.n {
 		image, filter := i/s.n, i%s.n
 		for place := range s.outHigh * s.outWide {
 			sum, size := bias[filter], math.Abs(bias[filter])
 			for ch := range channels {
 				from := (image*s.k + filter/filters*channels + ch) * plane
-				s.meets(place/s.outWide, place%s.outWide, func(ky, kx, at int) {
+				s.eachTap(place/s.outWide, place%s.outWide, func(ky, kx, at int) {
 					p := a[from+at] * b[filter*weights+(ch*s.kernelH+ky)*s.kernelW+kx]
 					sum, size = sum+p, size+math.Abs(p)
 				})
 			}
-			tr.want = append(tr.want, number{activate(act, sum), size})
+			tr.want = append(tr.want, approx{activate(act, sum), size})
 		}
 	}
 	return tr
 }
 
-func pool(name string, s shape, f kernel.Function) trial {
+func pool(name string, s shape, f kernel.Function) testCase {
 	a := numbers(151, s.m*s.high*s.wide)
 	if len(a) > 100 {
 		a[7], a[90] = math.NaN(), math.Inf(1)
 	}
 	c := kernel.Command{Op: kernel.Pool2D, M: uint32(s.m), Params: s.params()}
 	c.Params[8] = f
-	tr := trial{name: name, c: c, in: [4][]uint32{make([]uint32, s.m*s.outHigh*s.outWide), words(a)}}
+	tr := testCase{name: name, c: c, in: [4][]uint32{make([]uint32, s.m*s.outHigh*s.outWide), words(a)}}
 	for i := range s.m * s.outHigh * s.outWide {
 		plane := a[i/(s.outHigh*s.outWide)*s.high*s.wide:]
 		sum, size, most, n := 0.0, 0.0, math.Inf(-1), 0
-		s.meets(i/s.outWide%s.outHigh, i%s.outWide, func(_, _, at int) {
+		s.eachTap(i/s.outWide%s.outHigh, i%s.outWide, func(_, _, at int) {
 			sum, size, most, n = sum+plane[at], size+math.Abs(plane[at]), max(most, plane[at]), n+1
 		})
 		switch f {
 		case kernel.MaxOf:
-			tr.want = append(tr.want, number{most, 0})
+			tr.want = append(tr.want, approx{most, 0})
 		case kernel.MeanOf:
-			tr.want = append(tr.want, number{sum / float64(n), size})
+			tr.want = append(tr.want, approx{sum / float64(n), size})
 		default:
-			tr.want = append(tr.want, number{sum / float64(s.kernelH*s.kernelW), size})
+			tr.want = append(tr.want, approx{sum / float64(s.kernelH*s.kernelW), size})
 		}
 	}
 	return tr
 }
 
-func norms() []trial {
-	var all []trial
+func norms() []testCase {
+	var all []testCase
 	for _, s := range shapes {
 		m, n := s[0], s[1]
 		a, b, bias := numbers(161, m*n), numbers(162, n), numbers(163, n)
@@ -125,18 +125,18 @@ func norms() []trial {
 		p[i] = math.Abs(p[i])
 	}
 	c := kernel.Command{Op: kernel.BatchNorm, M: m, N: n, K: k, Params: [10]uint32{f32(1e-5)}}
-	tr := trial{name: "channels", c: c, in: [4][]uint32{make([]uint32, m*n*k), words(a), words(p)}}
+	tr := testCase{name: "channels", c: c, in: [4][]uint32{make([]uint32, m*n*k), words(a), words(p)}}
 	for i, v := range a {
 		ch := i / k % n
 		y := (v-p[2*n+ch])*p[ch]/math.Sqrt(p[3*n+ch]+1e-5) + p[n+ch]
-		tr.want = append(tr.want, number{y, math.Abs(y) + 4})
+		tr.want = append(tr.want, approx{y, math.Abs(y) + 4})
 	}
 	return append(all, tr)
 }
 
-func layernorm(name string, m, n int, a, b, bias []float64) trial {
+func layernorm(name string, m, n int, a, b, bias []float64) testCase {
 	c := kernel.Command{Op: kernel.LayerNorm, M: uint32(m), N: uint32(n), Params: [10]uint32{f32(1e-5)}}
-	tr := trial{name: name, c: c, in: [4][]uint32{make([]uint32, m*n), words(a)}}
+	tr := testCase{name: name, c: c, in: [4][]uint32{make([]uint32, m*n), words(a)}}
 	if len(b) > 0 {
 		tr.in[2] = words(b)
 	}
@@ -160,15 +160,15 @@ func layernorm(name string, m, n int, a, b, bias []float64) trial {
 			if len(bias) > 0 {
 				y, size = y+bias[j], size+math.Abs(bias[j])
 			}
-			tr.want = append(tr.want, number{y, size})
+			tr.want = append(tr.want, approx{y, size})
 		}
 	}
 	return tr
 }
 
-func logSoftmax(name string, m, n int, a []float64) trial {
+func logSoftmax(name string, m, n int, a []float64) testCase {
 	c := kernel.Command{Op: kernel.LogSoftmax, M: uint32(m), N: uint32(n)}
-	tr := trial{name: name, c: c, in: [4][]uint32{make([]uint32, m*n), words(a)}}
+	tr := testCase{name: name, c: c, in: [4][]uint32{make([]uint32, m*n), words(a)}}
 	for i := range m {
 		row := a[i*n : (i+1)*n]
 		top, sum := math.Inf(-1), 0.0
@@ -187,7 +187,7 @@ func logSoftmax(name string, m, n int, a []float64) trial {
 			if v == top {
 				d = 0
 			}
-			tr.want = append(tr.want, number{d - math.Log(sum), max(1, math.Abs(d))})
+			tr.want = append(tr.want, approx{d - math.Log(sum), max(1, math.Abs(d))})
 		}
 	}
 	return tr

@@ -9,8 +9,8 @@ import (
 
 var shapes = [][2]int{{1, 1}, {1, 5}, {3, 7}, {2, 16}, {4, 33}, {5, 1000}, {300, 3}}
 
-func rows() []trial {
-	var all []trial
+func rows() []testCase {
+	var all []testCase
 	for _, s := range shapes {
 		m, n := s[0], s[1]
 		for name, a := range map[string][]float64{"": numbers(11, m*n), " special": special(12, m*n)} {
@@ -21,9 +21,9 @@ func rows() []trial {
 	return all
 }
 
-func norm(name string, m, n int, a, weight []float64) trial {
+func norm(name string, m, n int, a, weight []float64) testCase {
 	c := kernel.Command{Op: kernel.RMSNorm, M: uint32(m), N: uint32(n), Params: [10]uint32{f32(1e-5)}}
-	tr := trial{name: name, c: c, in: [4][]uint32{make([]uint32, m*n), words(a)}}
+	tr := testCase{name: name, c: c, in: [4][]uint32{make([]uint32, m*n), words(a)}}
 	if weight != nil {
 		tr.in[2] = words(weight)
 	}
@@ -33,7 +33,7 @@ func norm(name string, m, n int, a, weight []float64) trial {
 		for _, v := range row {
 			sum += v * v
 		}
-		if sum > math.MaxFloat32 { // squares are binary32
+		if sum > math.MaxFloat32 { // The kernel sums squares in float32, which overflows.
 			sum = math.Inf(1)
 		}
 		for j, v := range row {
@@ -42,27 +42,27 @@ func norm(name string, m, n int, a, weight []float64) trial {
 				w = weight[j]
 			}
 			y := v / math.Sqrt(sum/float64(n)+1e-5) * w
-			tr.want = append(tr.want, number{y, math.Abs(y)})
+			tr.want = append(tr.want, approx{y, math.Abs(y)})
 		}
 	}
 	return tr
 }
 
-func softmax(name string, m, n int, a []float64) trial {
+func softmax(name string, m, n int, a []float64) testCase {
 	c := kernel.Command{Op: kernel.Softmax, M: uint32(m), N: uint32(n)}
-	tr := trial{name: name, c: c, in: [4][]uint32{make([]uint32, m*n), words(a)}}
+	tr := testCase{name: name, c: c, in: [4][]uint32{make([]uint32, m*n), words(a)}}
 	for i := range m {
-		for _, p := range soft(a[i*n : (i+1)*n]) {
-			tr.want = append(tr.want, number{p, 1})
+		for _, p := range referenceSoftmax(a[i*n : (i+1)*n]) {
+			tr.want = append(tr.want, approx{p, 1})
 		}
 	}
 	return tr
 }
 
-func soft(row []float64) []float64 {
+func referenceSoftmax(row []float64) []float64 {
 	top := math.Inf(-1)
 	for _, v := range row {
-		top = max(top, v) // NaN wins
+		top = max(top, v) // max propagates NaN
 	}
 	e, sum := make([]float64, len(row)), 0.0
 	for i, v := range row {
@@ -78,8 +78,8 @@ func soft(row []float64) []float64 {
 	return e
 }
 
-func elements() []trial {
-	var all []trial
+func elements() []testCase {
+	var all []testCase
 	for _, s := range shapes {
 		m, n := s[0], s[1]
 		for name, a := range map[string][]float64{"": numbers(21, m*n), " special": special(22, m*n)} {
@@ -94,9 +94,9 @@ func elements() []trial {
 	return all
 }
 
-func pairwise(name string, op kernel.Op, flags uint16, s [2]int, a, b []float64) trial {
+func pairwise(name string, op kernel.Op, flags uint16, s [2]int, a, b []float64) testCase {
 	c := kernel.Command{Op: op, Flags: flags, M: uint32(s[0]), N: uint32(s[1])}
-	tr := trial{name: name, c: c, in: [4][]uint32{make([]uint32, len(a)), words(a), words(b)}}
+	tr := testCase{name: name, c: c, in: [4][]uint32{make([]uint32, len(a)), words(a), words(b)}}
 	for i, x := range a {
 		y := b[i%len(b)]
 		var v float64
@@ -108,7 +108,7 @@ func pairwise(name string, op kernel.Op, flags uint16, s [2]int, a, b []float64)
 		case kernel.SwiGLU:
 			v = x * sigmoid(x) * y
 		}
-		tr.want = append(tr.want, number{v, math.Abs(v)})
+		tr.want = append(tr.want, approx{v, math.Abs(v)})
 	}
 	return tr
 }

@@ -10,8 +10,8 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// weights are the cases of the types of GGUF files.
-func weights() (all []trial) {
+// weights returns the test cases for the GGUF weight types.
+func weights() (all []testCase) {
 	for _, t := range kernel.WeightTypes() {
 		f := t.Format()
 		for _, s := range [][3]int{{1, 1, 1}, {1, 37, 6}, {4, 9, 3}, {5, 35, 5}, {270, 3, 1}} {
@@ -23,13 +23,13 @@ func weights() (all []trial) {
 		n := 3 * f.Elements
 		table, values := randomWeights(t, 5*n)
 		c := kernel.Command{Op: kernel.GetRows, M: 3, N: uint32(n), K: 5, A: kernel.Operand{Type: t}, B: kernel.Operand{Type: kernel.I32}}
-		all = append(all, trial{name: f.Name, c: c, in: [4][]uint32{make([]uint32, 3*n), table, indices([]int{4, 1, 5})},
+		all = append(all, testCase{name: f.Name, c: c, in: [4][]uint32{make([]uint32, 3*n), table, indices([]int{4, 1, 5})},
 			bits: [4][]uint32{slices.Concat(words(values[4*n:]), words(values[n:2*n]), slices.Repeat([]uint32{0x7fc00000}, n))}})
 	}
 	return all
 }
 
-// randomWeights returns blocks of random bytes that stand for n numbers of a moderate size.
+// randomWeights returns random blocks of type t and the n values that they decode to, all below 100 in magnitude.
 func randomWeights(t kernel.DType, n int) (w []uint32, values []float64) {
 	r, f := rand.NewChaCha8([32]byte{byte(t)}), t.Format()
 	b, v := make([]byte, (f.Size(n)+3)&^3), make([]float32, f.Elements)
@@ -51,14 +51,14 @@ func randomWeights(t kernel.DType, n int) (w []uint32, values []float64) {
 	return w, values
 }
 
-func weightProduct(t kernel.DType, m, n, k int) trial {
+func weightProduct(t kernel.DType, m, n, k int) testCase {
 	c := kernel.Command{Op: kernel.GemmGGUF, M: uint32(m), N: uint32(n), K: uint32(k), B: kernel.Operand{Type: t}, Params: [10]uint32{f32(0.5)}}
 	if n > 30 {
 		c.Flags = kernel.ReLU
 	}
 	before, a, bias := numbers(71, m*n), numbers(72, m*k), numbers(73, n)
 	blocks, b := randomWeights(t, n*k)
-	tr := trial{name: fmt.Sprint(t.Format().Name, []int{m, n, k}), c: c, in: [4][]uint32{words(before), words(a), blocks, words(bias)}}
+	tr := testCase{name: fmt.Sprint(t.Format().Name, []int{m, n, k}), c: c, in: [4][]uint32{words(before), words(a), blocks, words(bias)}}
 	for at := 0; t.Format().Group > 0 && at < len(a); at += kernel.Block {
 		q := quantized(a[at:at+kernel.Block], kernel.Q8)
 		for e := range kernel.Block {
@@ -66,10 +66,10 @@ func weightProduct(t kernel.DType, m, n, k int) trial {
 		}
 	}
 	for i, old := range before {
-		sum := number{old/2 + bias[i%n], math.Abs(old) + math.Abs(bias[i%n])}
+		sum := approx{old/2 + bias[i%n], math.Abs(old) + math.Abs(bias[i%n])}
 		for e := range k {
 			p := a[i/n*k+e] * b[i%n*k+e]
-			sum = number{sum.v + p, sum.size + math.Abs(p)}
+			sum = approx{sum.v + p, sum.size + math.Abs(p)}
 		}
 		if c.Flags == kernel.ReLU {
 			sum.v = max(sum.v, 0)

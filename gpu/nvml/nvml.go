@@ -12,46 +12,46 @@ import (
 	"github.com/NVIDIA/go-nvml/pkg/nvml"
 )
 
-// A Sensor watches every device of this machine. It is safe for concurrent use; a driver
-// that hangs hangs its calls.
+// A Sensor monitors all NVIDIA GPUs on this machine. It is safe for concurrent use. Its methods block if the driver
+// hangs.
 type Sensor struct {
-	// Worker tells the processes that are not foreign although they are not ours: workers of
-	// other nodes and commands. Nil means none. Set it before the first Read.
+	// Worker reports whether pid is an Idlemesh worker of another node or command. Such processes do not count as
+	// foreign. It may be nil. Set it before the first Read.
 	Worker func(pid int) bool
 
-	mu  sync.Mutex
-	lib nvml.Interface
-	has map[string]bool // calls that the driver has
-	new map[int]uint64  // by device: time of the last sample of processes' load, in µs
+	mu         sync.Mutex
+	lib        nvml.Interface
+	symbols    map[string]bool // caches whether the library exports each symbol
+	lastSample map[int]uint64  // per device: timestamp of the newest process utilization sample, in µs
 
-	residents map[int]map[int]resident // by device and process
+	procs map[int]map[int]gpuProcess // keyed by device index, then by PID
 }
 
-// Open loads NVML from the file lib, or from where the system has it when lib is empty.
-// Close the sensor. The error wraps ErrNoDriver when there is none that works.
+// Open loads NVML from the file lib, or from the system library path if lib is empty. The caller must close the
+// Sensor. The error wraps ErrNoDriver if there is no working driver.
 func Open(lib string) (*Sensor, error) {
 	lib = cmp.Or(lib, "libnvidia-ml.so.1")
-	// A symbol that is missing would end the process, so even the first call is looked up.
+	// Calling a missing symbol would crash the process, so check the required symbols before the first call.
 	probe := dl.New(lib, dl.RTLD_LAZY|dl.RTLD_GLOBAL)
 	if err := probe.Open(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNoDriver, err)
 	}
 	defer probe.Close()
-	for _, names := range essential {
+	for _, names := range requiredSymbols {
 		if !slices.ContainsFunc(names, func(n string) bool { return probe.Lookup(n) == nil }) {
 			return nil, fmt.Errorf("%w: %s lacks %s", ErrNoDriver, lib, names[0])
 		}
 	}
-	s := &Sensor{lib: nvml.New(nvml.WithLibraryPath(lib)), has: map[string]bool{}, new: map[int]uint64{}, residents: map[int]map[int]resident{}}
+	s := &Sensor{lib: nvml.New(nvml.WithLibraryPath(lib)), symbols: map[string]bool{}, lastSample: map[int]uint64{}, procs: map[int]map[int]gpuProcess{}}
 	if ret := s.lib.Init(); ret != nvml.SUCCESS {
-		return nil, fmt.Errorf("%w: NVML does not start: %s", ErrNoDriver, text(ret))
+		return nil, fmt.Errorf("%w: cannot initialize NVML: %s", ErrNoDriver, errorString(ret))
 	}
 	return s, nil
 }
 
-// essential are the calls that each need one of these symbols, and without which there is
-// nothing to read.
-var essential = [][]string{
+// requiredSymbols lists the NVML functions that the Sensor cannot work without. The library must export at least one
+// name from each row.
+var requiredSymbols = [][]string{
 	{"nvmlInit_v2", "nvmlInit"}, {"nvmlShutdown"}, {"nvmlDeviceGetCount_v2", "nvmlDeviceGetCount"},
 	{"nvmlDeviceGetHandleByIndex_v2", "nvmlDeviceGetHandleByIndex"},
 }
@@ -61,26 +61,25 @@ func (s *Sensor) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if ret := s.lib.Shutdown(); ret != nvml.SUCCESS {
-		return fmt.Errorf("close NVML: %s", text(ret))
+		return fmt.Errorf("close NVML: %s", errorString(ret))
 	}
 	return nil
 }
 
-// Driver is the version of the driver; empty is unknown.
+// Driver returns the driver version, or "" if it is unknown.
 func (s *Sensor) Driver() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return words(s, s.lib.SystemGetDriverVersion, "nvmlSystemGetDriverVersion")
+	return queryString(s, s.lib.SystemGetDriverVersion, "nvmlSystemGetDriverVersion")
 }
 
-// Read samples every device; ours are the process IDs of our own workers. A device that
-// cannot be reached is left out.
+// Read samples every GPU, skipping those that are unreachable. ours lists the PIDs of this node's workers.
 func (s *Sensor) Read(ours []int) ([]Sample, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	n, ret := s.lib.DeviceGetCount()
 	if ret != nvml.SUCCESS {
-		return nil, fmt.Errorf("count the devices: %s", text(ret))
+		return nil, fmt.Errorf("count GPUs: %s", errorString(ret))
 	}
 	var all []Sample
 	for i := range n {
@@ -92,17 +91,17 @@ func (s *Sensor) Read(ours []int) ([]Sample, error) {
 }
 
 func (s *Sensor) sample(i int, d nvml.Device, ours []int) Sample {
-	x := Sample{Index: i, Model: words(s, d.GetName, "nvmlDeviceGetName"), UUID: words(s, d.GetUUID, "nvmlDeviceGetUUID"),
+	x := Sample{Index: i, Model: queryString(s, d.GetName, "nvmlDeviceGetName"), UUID: queryString(s, d.GetUUID, "nvmlDeviceGetUUID"),
 		Memory: Unknown, Used: Unknown, Load: Unknown,
-		Celsius:    number[int](s, func() (uint32, nvml.Return) { return d.GetTemperature(nvml.TEMPERATURE_GPU) }, "nvmlDeviceGetTemperature"),
-		Milliwatts: number[int](s, d.GetPowerUsage, "nvmlDeviceGetPowerUsage"),
-		PowerLimit: number[int](s, d.GetEnforcedPowerLimit, "nvmlDeviceGetEnforcedPowerLimit"),
-		Energy:     number[int64](s, d.GetTotalEnergyConsumption, "nvmlDeviceGetTotalEnergyConsumption"),
-		ECC: number[int64](s, func() (uint64, nvml.Return) {
+		Celsius:    queryNumber[int](s, func() (uint32, nvml.Return) { return d.GetTemperature(nvml.TEMPERATURE_GPU) }, "nvmlDeviceGetTemperature"),
+		Milliwatts: queryNumber[int](s, d.GetPowerUsage, "nvmlDeviceGetPowerUsage"),
+		PowerLimit: queryNumber[int](s, d.GetEnforcedPowerLimit, "nvmlDeviceGetEnforcedPowerLimit"),
+		Energy:     queryNumber[int64](s, d.GetTotalEnergyConsumption, "nvmlDeviceGetTotalEnergyConsumption"),
+		ECC: queryNumber[int64](s, func() (uint64, nvml.Return) {
 			return d.GetTotalEccErrors(nvml.MEMORY_ERROR_TYPE_UNCORRECTED, nvml.VOLATILE_ECC)
 		}, "nvmlDeviceGetTotalEccErrors"),
-		MIG:     number[int](s, func() (int, nvml.Return) { is, _, ret := d.GetMigMode(); return is, ret }, "nvmlDeviceGetMigMode"),
-		Display: number[int](s, d.GetDisplayActive, "nvmlDeviceGetDisplayActive"),
+		MIG:     queryNumber[int](s, func() (int, nvml.Return) { is, _, ret := d.GetMigMode(); return is, ret }, "nvmlDeviceGetMigMode"),
+		Display: queryNumber[int](s, d.GetDisplayActive, "nvmlDeviceGetDisplayActive"),
 	}
 	if m, ok := call(s, d.GetMemoryInfo, "nvmlDeviceGetMemoryInfo"); ok {
 		x.Memory, x.Used = int64(m.Total), int64(m.Used)
@@ -120,19 +119,19 @@ func (s *Sensor) sample(i int, d nvml.Device, ours []int) Sample {
 	return x
 }
 
-// shares is what the processes that are not ours have of a device's time, in percent, as
-// the newest sample of each says.
-func (s *Sensor) shares(i int, d nvml.Device, ours []int) (load int, ok bool) {
+// foreignUtilization returns the total GPU utilization, in percent, of the processes not listed in ours. It uses the
+// newest sample of each process.
+func (s *Sensor) foreignUtilization(i int, d nvml.Device, ours []int) (load int, ok bool) {
 	samples, ok := call(s, func() ([]nvml.ProcessUtilizationSample, nvml.Return) {
-		all, ret := d.GetProcessUtilization(s.new[i])
+		all, ret := d.GetProcessUtilization(s.lastSample[i])
 		if ret == nvml.ERROR_INSUFFICIENT_SIZE && len(all) == 0 || ret == nvml.ERROR_NOT_FOUND {
-			return nil, nvml.SUCCESS // nothing since the last time
+			return nil, nvml.SUCCESS // no new samples since the last call
 		}
 		return all, ret
 	}, "nvmlDeviceGetProcessUtilization")
 	newest := map[uint32]nvml.ProcessUtilizationSample{}
 	for _, x := range samples {
-		s.new[i] = max(s.new[i], x.TimeStamp)
+		s.lastSample[i] = max(s.lastSample[i], x.TimeStamp)
 		if x.TimeStamp >= newest[x.Pid].TimeStamp {
 			newest[x.Pid] = x
 		}
@@ -145,38 +144,38 @@ func (s *Sensor) shares(i int, d nvml.Device, ours []int) (load int, ok bool) {
 	return min(load, 100), ok
 }
 
-// call makes a call that the driver has by one of these names, and says whether it answered.
+// call calls f if the library exports one of the named symbols, and reports whether the call succeeded.
 func call[T any](s *Sensor, f func() (T, nvml.Return), names ...string) (v T, ok bool) {
-	if !slices.ContainsFunc(names, s.knows) {
+	if !slices.ContainsFunc(names, s.hasSymbol) {
 		return v, false
 	}
 	v, ret := f()
 	return v, ret == nvml.SUCCESS
 }
 
-func (s *Sensor) knows(name string) bool {
-	has, looked := s.has[name]
+func (s *Sensor) hasSymbol(name string) bool {
+	has, looked := s.symbols[name]
 	if !looked {
 		has = s.lib.Extensions().LookupSymbol(name) == nil
-		s.has[name] = has
+		s.symbols[name] = has
 	}
 	return has
 }
 
-func words(s *Sensor, f func() (string, nvml.Return), name string) string {
+func queryString(s *Sensor, f func() (string, nvml.Return), name string) string {
 	v, _ := call(s, f, name)
 	return v
 }
 
-func number[N int | int64, T ~int | ~int32 | ~uint32 | ~uint64](s *Sensor, f func() (T, nvml.Return), name string) N {
+func queryNumber[N int | int64, T ~int | ~int32 | ~uint32 | ~uint64](s *Sensor, f func() (T, nvml.Return), name string) N {
 	if v, ok := call(s, f, name); ok {
 		return N(v)
 	}
 	return Unknown
 }
 
-// text names a return value without a call into the driver, which may lack it.
-func text(r nvml.Return) string {
+// errorString describes an NVML return code without calling nvmlErrorString, which the library may lack.
+func errorString(r nvml.Return) string {
 	switch r {
 	case nvml.ERROR_LIBRARY_NOT_FOUND:
 		return "the library cannot be loaded"

@@ -13,12 +13,13 @@ import (
 	"idlemesh/gpu/nvml"
 )
 
-// fake builds a driver's library.
+// fake compiles the fake NVML library and returns its path. It skips the test only if gcc is missing; a compile error
+// fails it.
 func fake(t *testing.T, flags ...string) string {
 	t.Helper()
 	cc, err := exec.LookPath("gcc")
 	if err != nil {
-		t.Skip("gcc is needed to build a driver's library")
+		t.Skip("gcc is required to build the fake NVML library")
 	}
 	lib := filepath.Join(t.TempDir(), "libnvidia-ml.so.1")
 	if out, err := exec.Command(cc, append(flags, "-shared", "-fPIC", "-w", "-o", lib, "testdata/fake.c")...).CombinedOutput(); err != nil {
@@ -27,17 +28,17 @@ func fake(t *testing.T, flags ...string) string {
 	return lib
 }
 
-// open opens a driver's library that shows cards.
-func open(t *testing.T, lib, cards string) (s *nvml.Sensor, show func(string)) {
+// open loads a fake library that reports the GPUs described by gpus. Call show to change them.
+func open(t *testing.T, lib, gpus string) (s *nvml.Sensor, show func(string)) {
 	t.Helper()
-	path := filepath.Join(t.TempDir(), "cards")
-	show = func(cards string) {
+	path := filepath.Join(t.TempDir(), "gpus")
+	show = func(gpus string) {
 		t.Helper()
-		if err := os.WriteFile(path, []byte(cards), 0o600); err != nil {
+		if err := os.WriteFile(path, []byte(gpus), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	show(cards)
+	show(gpus)
 	t.Setenv("FAKE_NVML", path)
 	s, err := nvml.Open(lib)
 	if err != nil {
@@ -60,7 +61,7 @@ func read(t *testing.T, s *nvml.Sensor, ours ...int) []nvml.Sample {
 	return all
 }
 
-// TestRead reads what a driver shows; one lost card hides no other.
+// TestRead checks the sensor readings, and that an unreachable GPU does not hide the others.
 func TestRead(t *testing.T) {
 	s, show := open(t, fake(t), "1 60 55 120000 100 40 2 0 72\n0 0 0 0 0 0 0 0 0\n1 -1 -1 -1 0 -1 -1 -1 -1\n")
 	if d := s.Driver(); d != "550.54.14" {
@@ -84,24 +85,25 @@ func TestRead(t *testing.T) {
 		t.Errorf("read %+v\nwant %+v", all[1], want)
 	}
 	if x := read(t, s, 4242)[0]; x.ForeignLoad != 0 {
-		t.Errorf("without news the load of others is %d, want 0", x.ForeignLoad)
+		t.Errorf("ForeignLoad without new samples = %d, want 0", x.ForeignLoad)
 	}
 	show("1 60 55 120000 100 -1 0 0 0\n")
 	for _, tc := range []struct {
 		ours               []int
 		processes, foreign int
 	}{
-		{[]int{100, 4242}, 0, no}, // the whole load may be ours
+		{[]int{100, 4242}, 0, no}, // the total load cannot be attributed, because our workers are running
 		{[]int{100}, 1, no},
 		{nil, 2, 60},
 	} {
 		if x := read(t, s, tc.ours...)[0]; x.Foreign != tc.processes || x.ForeignLoad != tc.foreign {
-			t.Errorf("of ours %v: %d processes with %d %%, want %d with %d", tc.ours, x.Foreign, x.ForeignLoad, tc.processes, tc.foreign)
+			t.Errorf("with own PIDs %v: got %d foreign processes at %d%% load, want %d at %d%%", tc.ours, x.Foreign, x.ForeignLoad, tc.processes, tc.foreign)
 		}
 	}
 }
 
-// TestOldDriver: what a driver lacks is unknown, and asking for it does not end the process.
+// TestOldDriver checks that values from functions that the library lacks are Unknown, and that reading them does not
+// crash.
 func TestOldDriver(t *testing.T) {
 	s, _ := open(t, fake(t, "-DOLD"), "1 60 55 120000 100 40 2 0 0\n")
 	const no = nvml.Unknown
@@ -118,7 +120,7 @@ func TestNoDriver(t *testing.T) {
 	}
 	lib := fake(t, "-DnvmlInit_v2=something_else")
 	if _, err := nvml.Open(lib); !errors.Is(err, nvml.ErrNoDriver) {
-		t.Errorf("a library that is another's: %v", err)
+		t.Errorf("library without nvmlInit: got %v, want ErrNoDriver", err)
 	}
 	t.Setenv("FAKE_NVML", "/nonexistent")
 	if _, err := nvml.Open(fake(t)); !errors.Is(err, nvml.ErrNoDriver) {
@@ -126,8 +128,7 @@ func TestNoDriver(t *testing.T) {
 	}
 }
 
-// TestDriverDies: a driver that stops answering is an error, and is read again when it is
-// back.
+// TestDriverDies checks that Read fails while the driver is unavailable and works again once it is back.
 func TestDriverDies(t *testing.T) {
 	s, show := open(t, fake(t), "1 60 55 120000 100 40 2 0 0\n")
 	if err := os.Remove(os.Getenv("FAKE_NVML")); err != nil {

@@ -9,14 +9,14 @@ import (
 	"github.com/NVIDIA/go-nvml/pkg/nvml"
 )
 
-// A resident is a process on a device, as the last sample saw it.
-type resident struct {
-	memory uint64 // bytes; zero where the driver cannot tell
-	worker bool   // of Idlemesh
+// A gpuProcess is a process that was using a GPU at the last sample.
+type gpuProcess struct {
+	memory uint64 // bytes; zero if the driver does not report it
+	worker bool   // whether it is an Idlemesh worker
 }
 
-// processes fills in what others do on a device. Where only the whole load is known, it is
-// theirs when no worker is there.
+// processes fills in the fields of x that describe other processes on the GPU. If the driver only reports total
+// utilization, all of it counts as foreign when no worker is on the GPU.
 func (s *Sensor) processes(x *Sample, d nvml.Device, ours []int) {
 	running, ok := call(s, d.GetComputeRunningProcesses, "nvmlDeviceGetComputeRunningProcesses_v3",
 		"nvmlDeviceGetComputeRunningProcesses_v2", "nvmlDeviceGetComputeRunningProcesses")
@@ -24,13 +24,13 @@ func (s *Sensor) processes(x *Sample, d nvml.Device, ours []int) {
 		x.Foreign, x.ForeignLoad = Unknown, Unknown
 		return
 	}
-	before, now := s.residents[x.Index], map[int]resident{}
+	before, now := s.procs[x.Index], map[int]gpuProcess{}
 	workers, settled := slices.Clone(ours), 0
 	for _, p := range running {
 		pid := int(p.Pid)
 		was, known := before[pid]
-		// The driver lists a process for a while after it has lost its name.
-		is := resident{worker: was.worker || s.Worker != nil && s.Worker(pid)}
+		// The driver still lists a process briefly after it exits, when Worker no longer recognizes it.
+		is := gpuProcess{worker: was.worker || s.Worker != nil && s.Worker(pid)}
 		if p.UsedGpuMemory != math.MaxUint64 {
 			is.memory = p.UsedGpuMemory
 		}
@@ -48,8 +48,8 @@ func (s *Sensor) processes(x *Sample, d nvml.Device, ours []int) {
 			settled++
 		}
 	}
-	s.residents[x.Index] = now
-	switch load, ok := s.shares(x.Index, d, workers); {
+	s.procs[x.Index] = now
+	switch load, ok := s.foreignUtilization(x.Index, d, workers); {
 	case ok:
 		x.ForeignLoad, x.Settled = load, settled
 	case len(running) > x.Foreign:

@@ -1,50 +1,50 @@
-// Package nvml reads NVIDIA GPUs' sensors: load, others' processes, temperature, power,
-// energy, ECC, throttling, MIG.
+// Package nvml reads the sensors of NVIDIA GPUs through NVML. It reports utilization, other processes, temperature,
+// power, energy, ECC errors, throttling and MIG mode.
 //
-// It computes nothing on a GPU and needs no CUDA, so the agent may open it. What a
-// driver cannot tell is Unknown, never zero; a call that it lacks is not made, and one
-// device that answers nothing hides no other.
+// It runs nothing on the GPU and does not need CUDA, so the node process may use it. Values that the driver does not
+// report are Unknown, never zero. Functions that the library lacks are never called, and an unresponsive GPU does not
+// hide the others. A Sensor is safe for concurrent use.
 package nvml
 
 import "errors"
 
-// ErrNoDriver is in the error of Open when there is no NVML to load.
+// ErrNoDriver is wrapped by the error from Open when NVML cannot be loaded.
 var ErrNoDriver = errors.New("no NVML driver")
 
-// Unknown is the value of a field that the driver cannot tell.
+// Unknown is the value of a field that the driver does not report.
 const Unknown = -1
 
-// A Sample is one device at one moment. Fields mean what the DCGM fields of these names do.
+// A Sample is a reading of one GPU's sensors. The fields have the same meaning as the corresponding DCGM fields.
 type Sample struct {
-	Index  int // by PCI bus
+	Index  int // GPU index, in PCI bus order
 	UUID   string
 	Model  string
-	Bus    string // PCI, such as 00000000:65:00.0
-	Memory int64  // bytes that the card has
-	Used   int64  // bytes of them
+	Bus    string // PCI address, such as 00000000:65:00.0
+	Memory int64  // total GPU memory in bytes
+	Used   int64  // used GPU memory in bytes
 
-	Load        int   // percent of the last moments in which a kernel ran
-	ForeignLoad int   // the part of it that is not ours
-	Foreign     int   // processes that compute and are not ours; those that draw are not counted
-	Celsius     int   // of the GPU
-	Milliwatts  int   // now
+	Load        int   // utilization: percent of the last sampling period in which a kernel ran
+	ForeignLoad int   // part of Load caused by processes other than Idlemesh workers
+	Foreign     int   // number of compute processes other than workers; excludes graphics processes
+	Celsius     int   // GPU temperature
+	Milliwatts  int   // current power draw
 	PowerLimit  int   // milliwatts
 	Energy      int64 // millijoules since the driver was loaded
-	ECC         int64 // uncorrected errors since then
-	MIG         int   // 1 when the card is partitioned
-	Display     int   // 1 when it drives a display
+	ECC         int64 // uncorrected memory errors since the driver was loaded
+	MIG         int   // 1 if the GPU is partitioned with Multi-Instance GPU
+	Display     int   // 1 if the GPU drives a display
 
-	Throttle []string // what holds its clocks down now; nil when nothing does or none can tell
+	Throttle []string // current reasons for clock throttling; nil if none or unknown
 
-	// Settled are those of Foreign that were in the last sample and have taken no memory since.
-	// Their work shows in ForeignLoad; where the driver cannot tell it from ours, none is settled.
+	// Settled counts the foreign processes that were in the previous sample and have not allocated more memory since.
+	// Their activity shows in ForeignLoad. Settled is zero if the driver does not report per-process utilization.
 	Settled int
-	// Held is the bytes that computing processes other than ours are known to have.
+	// Held is the known GPU memory use, in bytes, of compute processes other than this node's workers.
 	Held uint64
 }
 
-// reasons are the bits of NVML's clocks event reasons that slow a card down.
-var reasons = [...]struct {
+// throttleReasons lists the NVML clock event reason bits that slow a GPU down.
+var throttleReasons = [...]struct {
 	bit  uint64
 	name string
 }{
@@ -52,7 +52,7 @@ var reasons = [...]struct {
 }
 
 func throttled(bits uint64) (why []string) {
-	for _, r := range reasons {
+	for _, r := range throttleReasons {
 		if bits&r.bit != 0 {
 			why = append(why, r.name)
 		}

@@ -4,22 +4,22 @@ package nvml
 
 import "fmt"
 
-// A Sensor watches every device of this machine.
+// A Sensor monitors all NVIDIA GPUs on this machine. This build has only a stub.
 type Sensor struct {
-	// Worker tells the processes that are not foreign although they are not ours: workers of
-	// other nodes and commands. Nil means none. Set it before the first Read.
+	// Worker reports whether pid is an Idlemesh worker of another node or command. Such processes do not count as
+	// foreign. It may be nil. Set it before the first Read.
 	Worker func(pid int) bool
 }
 
 // Open always fails in this build, with ErrNoDriver.
 func Open(string) (*Sensor, error) {
-	return nil, fmt.Errorf("%w: this build has no cgo, or is not for Linux", ErrNoDriver)
+	return nil, fmt.Errorf("%w: NVML requires a Linux build with cgo", ErrNoDriver)
 }
 
-// Read has nothing to read.
+// Read always returns ErrNoDriver in this build.
 func (*Sensor) Read([]int) ([]Sample, error) { return nil, ErrNoDriver }
 
-// Driver is unknown.
+// Driver always returns "" in this build.
 func (*Sensor) Driver() string { return "" }
 
 // Close does nothing.

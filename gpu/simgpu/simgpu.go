@@ -1,9 +1,7 @@
-// Package simgpu pretends to be a GPU of some model: its name, memory and speed,
-// computed on the processor.
+// Package simgpu simulates a GPU model on the CPU. It reports that model's name, memory and speed.
 //
-// It serves `meshctl dev` and tests. Every Info says Simulated, and a mesh pays
-// for simulated work only where its parameters allow it. A Backend is safe for
-// concurrent use as far as cpu's is.
+// It is for `meshctl dev` and tests. Info always has Simulated set, and a mesh pays for simulated work only if its
+// parameters allow it. A Backend has the same concurrency guarantees as cpu.Backend.
 package simgpu
 
 import (
@@ -14,18 +12,18 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// HostMemory is what a simulated card really holds at most: buffers beyond it are
-// refused, whatever memory the model has.
+// HostMemory is the real memory limit of a simulated GPU in bytes. Allocations beyond it fail, regardless of the
+// model's VRAM.
 const HostMemory = 1 << 30
 
-// A Model is one simulated card.
+// A Model describes a GPU model that can be simulated.
 type Model struct {
 	Name  string
 	VRAM  uint64 // bytes
 	Speed uint32 // thousandths of the reference GPU
 }
 
-// Models lists the cards that New knows.
+// Models lists the GPU models that New accepts.
 var Models = [...]Model{
 	{"rtx4090", 24 << 30, 1000},
 	{"rtx3090", 24 << 30, 430},
@@ -37,13 +35,13 @@ var Models = [...]Model{
 	{"h100", 80 << 30, 2500},
 }
 
-// A Backend computes on the processor and says it is simulated.
+// A Backend computes on the CPU and reports itself as a simulated GPU.
 type Backend struct {
 	*cpu.Backend
 	model Model
 }
 
-// New returns the simulated card of that name.
+// New returns a simulated GPU of the named model.
 func New(name string) (*Backend, error) {
 	var names []string
 	for _, m := range Models {
@@ -52,10 +50,10 @@ func New(name string) (*Backend, error) {
 		}
 		names = append(names, m.Name)
 	}
-	return nil, fmt.Errorf("no simulated model %q: have %s", name, strings.Join(names, ", "))
+	return nil, fmt.Errorf("no simulated model %q: use one of %s", name, strings.Join(names, ", "))
 }
 
-// Info describes the simulated card.
+// Info describes the simulated GPU.
 func (b *Backend) Info() kernel.Info {
 	return kernel.Info{Model: b.model.Name, Backend: "simulated", VRAM: b.model.VRAM, Speed: b.model.Speed, Simulated: true}
 }

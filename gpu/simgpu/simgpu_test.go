@@ -18,7 +18,7 @@ func TestConformance(t *testing.T) {
 	kerneltest.Run(t, b)
 }
 
-func TestSimulatedIsSaid(t *testing.T) {
+func TestInfoReportsSimulated(t *testing.T) {
 	for _, m := range simgpu.Models {
 		b, err := simgpu.New(m.Name)
 		if err != nil {
@@ -30,13 +30,13 @@ func TestSimulatedIsSaid(t *testing.T) {
 	}
 }
 
-func TestHostMemoryIsNotTheCards(t *testing.T) {
+func TestAllocIsLimitedByHostMemory(t *testing.T) {
 	b, err := simgpu.New("h100")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := b.Alloc(simgpu.HostMemory + 1); !errors.Is(err, cpu.ErrMemory) {
-		t.Errorf("Alloc beyond the host's share = %v, want ErrMemory", err)
+		t.Errorf("Alloc beyond HostMemory = %v, want ErrMemory", err)
 	}
 }
 

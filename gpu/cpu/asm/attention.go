@@ -6,11 +6,11 @@ import (
 	"github.com/mmcloughlin/avo/reg"
 )
 
-// scores is a query times many keys. Each key is a lane sum of its own, folded in
-// registers; four at a time share what is read of the query.
+// scores emits the dot products of one query with many keys. It processes four keys at a time, so that they share the
+// loads of the query.
 func scores() {
 	function("scores8", "func(n, dim int, q, keys *float32, width int, scale float32, out *float32)")
-	Doc("scores8 sets n elements to scale times the lane sums of q and n keys of dim elements,", "a multiple of 8, width elements apart.")
+	Doc("scores8 sets out[i] to scale times the dot product of q and key i, for n keys that are", "width elements apart. dim must be a multiple of 8.")
 	n, dim := Load(Param("n"), GP64()), Load(Param("dim"), GP64())
 	q, keys := Load(Param("q"), GP64()), Load(Param("keys"), GP64())
 	width, scale, out := Load(Param("width"), GP64()), scalar("scale"), Load(Param("out"), GP64())
@@ -56,7 +56,7 @@ func scores() {
 	byFours(n, out, func() {
 		LEAQ(Mem{Base: keys, Index: width, Scale: 2}, third)
 		sums("four", Mem{Base: keys}, Mem{Base: keys, Index: width, Scale: 1}, Mem{Base: third}, Mem{Base: third, Index: width, Scale: 1})
-		four8(lo[:], first.AsX())
+		fold8x4(lo[:], first.AsX())
 		VMULPS(scale.AsX(), lo[0].AsX(), lo[0].AsX())
 		VMOVUPS(lo[0].AsX(), Mem{Base: out})
 		LEAQ(Mem{Base: keys, Index: width, Scale: 4}, keys)
@@ -69,7 +69,7 @@ func scores() {
 	})
 }
 
-// registerPairs returns two registers for each of four sums.
+// registerPairs allocates two accumulator registers for each of four dot products.
 func registerPairs() (lo, hi [4]reg.VecVirtual) {
 	for j := range lo {
 		lo[j], hi[j] = YMM(), YMM()
@@ -79,7 +79,7 @@ func registerPairs() (lo, hi [4]reg.VecVirtual) {
 
 func rotate() {
 	function("rotate8", "func(n int, x, y, cos, sin *float32)")
-	Doc("rotate8 turns n pairs of x and y, a multiple of 8.")
+	Doc("rotate8 rotates n pairs (x, y) by the given angles. n must be a multiple of 8.")
 	n, xs, ys := Load(Param("n"), GP64()), Load(Param("x"), GP64()), Load(Param("y"), GP64())
 	cos, sin := Load(Param("cos"), GP64()), Load(Param("sin"), GP64())
 	x, y, v := YMM(), YMM(), YMM()

@@ -6,12 +6,12 @@ import (
 	"github.com/mmcloughlin/avo/reg"
 )
 
-// A band is a piece of up to 8 rows of A, each in 3 KiB, so that all stay in the first cache. Their
-// lanes take the upper 16 registers.
+// A band is a slice of up to 8 rows of A with 3 KiB per row, so that it fits in the L1 cache. The rows' accumulators
+// occupy the upper 16 ZMM registers.
 const bandRows, bandWords = 8, 768
 
-// band makes the sums of dot for several rows, and widens each weight of 16 bits once.
-func (r *reader) band() {
+// band emits a kernel that computes the same sums as dot for several rows, converting each 16-bit weight only once.
+func (r *decoder) band() {
 	function(r.name("band", r.Name), "func(rows, n, k int, a *uint32, b *byte, stride int, lanes *float32)")
 	rows, n, stride := Load(Param("rows"), GP64()), Load(Param("n"), GP64()), Load(Param("stride"), GP64())
 	column, lanes, ahead := Load(Param("b"), GP64()), Load(Param("lanes"), GP64()), GP64()
@@ -22,18 +22,18 @@ func (r *reader) band() {
 	r.b = GP64()
 	MOVQ(column, r.b)
 	for i := range 2 * bandRows {
-		VMOVUPS(at(lanes, 16*i), holder(i))
+		VMOVUPS(at(lanes, 16*i), constRegister(i))
 	}
 	Label("step")
 	PREFETCHT1(Mem{Base: r.b, Index: ahead, Scale: 1})
-	weights := []reg.VecVirtual{r.numbers(0), r.numbers(32)}
+	weights := []reg.VecVirtual{r.floats(0), r.floats(32)}
 	for row := range bandRows {
 		if row > 0 && row%2 == 0 {
 			CMPQ(rows, U8(row))
 			JLE(LabelRef("next"))
 		}
 		for i, w := range weights {
-			VFMADD231PS(at(a, row*bandWords+16*i), w, holder(2*row+i))
+			VFMADD231PS(at(a, row*bandWords+16*i), w, constRegister(2*row+i))
 		}
 	}
 	Label("next")
@@ -42,7 +42,7 @@ func (r *reader) band() {
 	SUBQ(U8(32), left)
 	JNZ(LabelRef("step"))
 	for i := range 2 * bandRows {
-		VMOVUPS(holder(i), at(lanes, 16*i))
+		VMOVUPS(constRegister(i), at(lanes, 16*i))
 	}
 	ADDQ(U32(128*bandRows), lanes)
 	ADDQ(stride, column)
@@ -51,9 +51,9 @@ func (r *reader) band() {
 	finish()
 }
 
-func (r *reader) foldBand() {
+func (r *decoder) foldBand() {
 	function("foldBand", "func(n int, lanes, sums *float32)")
-	Doc("foldBand adds up one row's lanes of n columns.")
+	Doc("foldBand reduces one row's 32 partial sums to a single sum, for each of n columns.")
 	n, lanes, sums := Load(Param("n"), GP64()), Load(Param("lanes"), GP64()), Load(Param("sums"), GP64())
 	Label("column")
 	acc := []reg.VecVirtual{YMM(), YMM(), YMM(), YMM()}

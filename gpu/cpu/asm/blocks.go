@@ -6,7 +6,7 @@ import (
 	"github.com/mmcloughlin/avo/reg"
 )
 
-// blocks take one row of A times rows of B as they lie in memory.
+// blocks emits the kernels that multiply one Q8 row of A by Q8 or Q4 rows of B, without packing.
 func blocks() {
 	dotBlocks("dotQ8", 36, widened(func(b Mem, lo, hi reg.VecVirtual) {
 		VPMOVSXBW(b, lo)
@@ -29,11 +29,11 @@ func blocks() {
 		DATA(2*i, U16(uint16(i/2+i%2*8)))
 	}
 	sign := constant("signs", 0x80808080)
-	dotBlocks("quickDotQ8", 36, paired(order, sign, func(b Mem, turn, v reg.VecVirtual) {
+	dotBlocks("dotQ8VNNI", 36, vnniDot(order, sign, func(b Mem, turn, v reg.VecVirtual) {
 		VPERMW(b, turn, v)
 		VPXOR(sign, v, v)
 	}))
-	dotBlocks("quickDotQ4", 20, paired(order, eight, func(b Mem, _, v reg.VecVirtual) {
+	dotBlocks("dotQ4VNNI", 20, vnniDot(order, eight, func(b Mem, _, v reg.VecVirtual) {
 		t := YMM()
 		VPMOVZXWD(b, v)
 		VPSLLD(Imm(12), v, t)
@@ -41,17 +41,18 @@ func blocks() {
 	}))
 }
 
-// integers are the products of two blocks' elements, in the eight sums that dotQ8 has.
-type integers struct {
+// A blockDot emits the integer dot product of two blocks as eight partial sums. take loads A's block, and sum
+// multiplies it by a block of B.
+type blockDot struct {
 	take func(a Mem)
 	sum  func(b Mem, to reg.VecVirtual)
 }
 
-// widened makes elements 16 bits wide.
-func widened(load func(b Mem, lo, hi reg.VecVirtual)) func() integers {
-	return func() integers {
+// widened returns a blockDot that sign-extends the elements to 16 bits before multiplying.
+func widened(load func(b Mem, lo, hi reg.VecVirtual)) func() blockDot {
+	return func() blockDot {
 		alo, ahi, hi := YMM(), YMM(), YMM()
-		return integers{
+		return blockDot{
 			take: func(a Mem) {
 				VPMOVSXBW(a, alo)
 				VPMOVSXBW(a.Offset(16), ahi)
@@ -66,15 +67,14 @@ func widened(load func(b Mem, lo, hi reg.VecVirtual)) func() integers {
 	}
 }
 
-// paired uses the instruction for networks of bytes, which adds four products to a sum:
-// two neighbours and the two that stand 16 later, once they are in order. It takes
-// elements of B without a sign, so load makes them too large by excess, and sums begin with
-// as much too little.
-func paired(order, excess Mem, load func(b Mem, turn, v reg.VecVirtual)) func() integers {
-	return func() integers {
+// vnniDot returns a blockDot that uses VPDPBUSD, which adds four byte products to each sum. The elements are permuted
+// so that each sum gets two neighbours and the two elements 16 further on. The instruction needs unsigned elements of
+// B, so load adds excess to them and the sums start with a compensating negative value.
+func vnniDot(order, excess Mem, load func(b Mem, turn, v reg.VecVirtual)) func() blockDot {
+	return func() blockDot {
 		turn, x, less, v := YMM(), YMM(), YMM(), YMM()
 		VMOVDQU(order, turn)
-		return integers{
+		return blockDot{
 			take: func(a Mem) {
 				t := YMM()
 				VPERMW(a, turn, x)
@@ -93,9 +93,9 @@ func paired(order, excess Mem, load func(b Mem, turn, v reg.VecVirtual)) func() 
 	}
 }
 
-func dotBlocks(name string, size int, begin func() integers) {
+func dotBlocks(name string, size int, begin func() blockDot) {
 	function(name, "func(n, blocks int, a, b *uint32, sums *float32)")
-	Doc(name + " sets n sums to the products of a row of blocks of Q8 and n rows of b.")
+	Doc(name + " sets n sums to the dot products of one row of Q8 blocks with n rows of b.")
 	n, blocks := Load(Param("n"), GP64()), Load(Param("blocks"), GP64())
 	a, b, sums := Load(Param("a"), GP64()), Load(Param("b"), GP64()), Load(Param("sums"), GP64())
 	stride, x, left, ahead := GP64(), GP64(), GP64(), GP64()
@@ -104,13 +104,13 @@ func dotBlocks(name string, size int, begin func() integers) {
 	IMUL3Q(Imm(uint64(size)), blocks, stride)
 	stride3 := GP64()
 	LEAQ(Mem{Base: stride, Index: stride, Scale: 2}, stride3)
-	// What follows is fetched while some rows are summed, but at least a page ahead.
+	// Prefetch four rows ahead, or one page if that is more.
 	MOVQ(stride, ahead)
 	SHLQ(Imm(2), ahead)
 	MOVQ(U32(4096), x)
 	CMPQ(ahead, x)
 	CMOVQLT(x, ahead)
-	// rows sums some rows at a time, as one alone would wait for each sum before the next.
+	// rows emits a loop over several rows at once, because a single accumulator would be bound by FMA latency.
 	rows := func(label string, at ...Mem) {
 		acc := acc[:len(at)]
 		for _, r := range acc {
@@ -143,7 +143,7 @@ func dotBlocks(name string, size int, begin func() integers) {
 		rows("four", Mem{Base: b}, Mem{Base: b, Index: stride, Scale: 1}, Mem{Base: b, Index: stride, Scale: 2}, Mem{Base: b, Index: stride3, Scale: 1})
 		ADDQ(stride3, b)
 		SUBQ(stride3, ahead)
-		four8(acc, v.AsX())
+		fold8x4(acc, v.AsX())
 		VMOVUPS(acc[0].AsX(), Mem{Base: sums})
 	}, func() {
 		rows("one", Mem{Base: b})
@@ -152,8 +152,8 @@ func dotBlocks(name string, size int, begin func() integers) {
 	})
 }
 
-// four8 is fold8 of four vectors at once, into the first four lanes of the first.
-func four8(v []reg.VecVirtual, t reg.Register) {
+// fold8x4 applies fold8 to four vectors at once and leaves the sums in the first four lanes of v[0].
+func fold8x4(v []reg.VecVirtual, t reg.Register) {
 	for _, r := range v {
 		VEXTRACTF128(Imm(1), r, t)
 		VADDPS(t, r.AsX(), r.AsX())

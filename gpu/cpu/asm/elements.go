@@ -6,8 +6,8 @@ import (
 	"github.com/mmcloughlin/avo/reg"
 )
 
-// pairs are kernels of two operands, element by element.
-func pairs() {
+// binaryKernels emits the elementwise kernels with two operands.
+func binaryKernels() {
 	for _, f := range []struct {
 		name, doc string
 		op        func(ops ...Op)
@@ -23,14 +23,14 @@ func pairs() {
 		each(n, func() {
 			VMOVUPS(at(a, 0), x)
 			f.op(at(b, 0), x, x)
-			same(nan, x)
+			canonNaN(nan, x)
 			VMOVUPS(x, at(dst, 0))
 		}, dst, a, b)
 		finish()
 	}
 }
 
-// activations are kernels of one operand, element by element.
+// activations emits the elementwise kernels with one operand.
 func activations(e exponential) {
 	sign := constant("minus", 1<<31)
 	c5, c88 := number("gelu0", 0x1.6e4e26p-5), number("gelu1", 0x1.988454p+0)
@@ -38,7 +38,7 @@ func activations(e exponential) {
 	sigmoid := func(x reg.VecVirtual) {
 		one := YMM()
 		VXORPS(sign, x, x)
-		e.of(x)
+		e.apply(x)
 		VMOVUPS(e.one, one)
 		VADDPS(one, x, x)
 		VDIVPS(x, one, x)
@@ -50,7 +50,7 @@ func activations(e exponential) {
 		{"relu8", "v > 0 ? v : 0", func(x, v reg.VecVirtual) {
 			zero := YMM()
 			VXORPS(zero, zero, zero)
-			VMAXPS(v, zero, x) // the second source, v, where one is no number
+			VMAXPS(v, zero, x) // VMAXPS returns v if it is NaN
 		}},
 		{"silu8", "v·sigmoid(v)", func(x, v reg.VecVirtual) {
 			sigmoid(x)
@@ -66,17 +66,17 @@ func activations(e exponential) {
 			VMULPS(v, x, x)
 		}},
 		{"sigmoid8", "sigmoid(v)", func(x, _ reg.VecVirtual) { sigmoid(x) }},
-		{"expo8", "exp(v)", func(x, _ reg.VecVirtual) { e.of(x) }},
+		{"expo8", "exp(v)", func(x, _ reg.VecVirtual) { e.apply(x) }},
 	} {
 		function(f.name, "func(n int, dst, a *float32)")
-		Doc(f.name + " sets n elements, a multiple of 8, to " + f.doc + ", v being those of a.")
+		Doc(f.name + " sets n elements, a multiple of 8, to " + f.doc + ", where v is the element of a.")
 		n, dst, a := Load(Param("n"), GP64()), Load(Param("dst"), GP64()), Load(Param("a"), GP64())
 		nan, x, v := broadcast("nan_"+f.name, 0x7fc00000), YMM(), YMM()
 		each(n, func() {
 			VMOVUPS(at(a, 0), v)
 			VMOVUPS(v, x)
 			f.body(x, v)
-			same(nan, x)
+			canonNaN(nan, x)
 			VMOVUPS(x, at(dst, 0))
 		}, dst, a)
 		finish()

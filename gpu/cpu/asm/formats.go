@@ -11,27 +11,27 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// A reader writes the instructions that take apart blocks of one type, as kernel.Unpacked does.
-// Elements are counted in runs of 32: a vector of AVX2 holds one, a wide one two.
-type reader struct {
+// A decoder emits the instructions that decode blocks of one weight type, as kernel.Unpacked does. It works in runs
+// of 32 elements: an AVX2 vector holds one run and an AVX-512 (wide) vector holds two.
+type decoder struct {
 	kernel.Format
 	t      kernel.DType
 	wide   bool
-	vnni   bool // and products of bytes are summed in one instruction
+	vnni   bool // use the VNNI int8 dot product instructions
 	b      reg.Register
-	tables map[[16]uint32]Mem // of the whole file
-	held   []Mem              // those that stay in registers, from the last register down
+	tables map[[16]uint32]Mem // constant tables, shared by the whole output file
+	held   []Mem              // tables kept in registers, allocated downwards from Z31
 }
 
-func (r *reader) vector() reg.VecVirtual {
+func (r *decoder) vector() reg.VecVirtual {
 	if r.wide {
 		return ZMM()
 	}
 	return YMM()
 }
 
-// op is one of two instructions that do the same, by the width.
-func (r *reader) op(narrow func(a, b, c Op), wide func(...Op), a, b, c Op) {
+// op emits the AVX2 instruction narrow or its AVX-512 equivalent wide, depending on the vector width.
+func (r *decoder) op(narrow func(a, b, c Op), wide func(...Op), a, b, c Op) {
 	if r.wide {
 		wide(a, b, c)
 	} else {
@@ -39,19 +39,19 @@ func (r *reader) op(narrow func(a, b, c Op), wide func(...Op), a, b, c Op) {
 	}
 }
 
-func (r *reader) zero() reg.VecVirtual {
+func (r *decoder) zero() reg.VecVirtual {
 	v := r.vector()
 	VXORPS(v, v, v)
 	return v
 }
 
-func (r *reader) at(offset int) Mem { return Mem{Base: r.b, Disp: offset} }
+func (r *decoder) at(offset int) Mem { return Mem{Base: r.b, Disp: offset} }
 
-// signed says that integers fill a byte, which is too much for AVX2's sums of 16 bits without a sign.
-func (r *reader) signed() bool { return r.Zero == 128 }
+// signed reports whether the weights use all 8 bits. Treated as unsigned, they would overflow AVX2's 16-bit sums.
+func (r *decoder) signed() bool { return r.Zero == 128 }
 
-// table is 16 words in memory.
-func (r *reader) table(word func(lane int) int) Mem {
+// table returns a constant of 16 words in memory. Equal tables are emitted only once.
+func (r *decoder) table(word func(lane int) int) Mem {
 	var words [16]uint32
 	for i := range words {
 		words[i] = uint32(word(i))
@@ -69,25 +69,25 @@ func all(word int) func(int) int { return func(int) int { return word } }
 
 func eachByte(b int) func(int) int { return all(b * 0x01010101) }
 
-func holder(i int) reg.Register { return reg.Vector.Lookup(reg.Index(31-i), reg.S512) }
+func constRegister(i int) reg.Register { return reg.Vector.Lookup(reg.Index(31-i), reg.S512) }
 
-// constant is a table, in a register where there are enough of them.
-func (r *reader) constant(word func(lane int) int) Op {
+// constant returns a table as an operand: a register for AVX-512, which has enough of them, and memory for AVX2.
+func (r *decoder) constant(word func(lane int) int) Op {
 	m := r.table(word)
 	if !r.wide {
 		return m
 	}
 	for i, h := range r.held {
 		if h == m {
-			return holder(i)
+			return constRegister(i)
 		}
 	}
 	r.held = append(r.held, m)
-	return holder(len(r.held) - 1)
+	return constRegister(len(r.held) - 1)
 }
 
-// loaded is a constant in a register.
-func (r *reader) loaded(word func(lane int) int) Op {
+// loaded is like constant, but always returns a register.
+func (r *decoder) loaded(word func(lane int) int) Op {
 	if r.wide {
 		return r.constant(word)
 	}
@@ -96,17 +96,17 @@ func (r *reader) loaded(word func(lane int) int) Op {
 	return v
 }
 
-// constants fills their registers and goes to a label. They are known only when the rest is written,
-// so a function begins with a jump to here.
-func (r *reader) constants(then string) {
+// constants emits code that loads the constant registers and then jumps to the label then. The constants are only
+// known once the body has been emitted, so each function starts by jumping here.
+func (r *decoder) constants(then string) {
 	Label("constants")
 	for i, m := range r.held {
-		VMOVUPS(m, holder(i))
+		VMOVUPS(m, constRegister(i))
 	}
 	JMP(LabelRef(then))
 }
 
-// A field is some bits of each of 32 bytes, which go to a bit of a run's integers.
+// A field is a bit field in each of 32 bytes. It supplies the bits of a run's integers starting at bit to.
 type field struct {
 	bits, to int
 	place    func(run int) (offset, shift int)
@@ -114,7 +114,7 @@ type field struct {
 
 func (f field) mask() int { return (1<<f.bits - 1) << f.to * 0x01010101 }
 
-// packed is a field whose runs fill the bytes from an offset on, low bits first.
+// packed returns a field whose runs are packed into the bytes starting at offset, low bits first.
 func packed(offset, bits, to int) field {
 	return field{bits, to, func(run int) (int, int) { return offset + run*bits/8*32, run * bits % 8 }}
 }
@@ -127,13 +127,13 @@ var fieldsOf = map[kernel.DType][]field{
 	kernel.Q6K: {{4, 0, func(i int) (int, int) { return i/4*64 + i%2*32, i / 2 % 2 * 4 }}, packed(128, 2, 4)},
 }
 
-// both returns the bits of two vectors, of which the first may be nil.
-func (r *reader) both(low, high reg.VecVirtual) reg.VecVirtual {
+// or returns the bitwise OR of two vectors. low may be nil.
+func (r *decoder) or(low, high reg.VecVirtual) reg.VecVirtual {
 	return join(func(v ...Op) { r.op(VPOR, VPORD, v[0], v[1], v[2]) }, low, high)
 }
 
-// field returns a field of a run.
-func (r *reader) field(run int, f field) reg.VecVirtual {
+// field extracts bit field f for the given run.
+func (r *decoder) field(run int, f field) reg.VecVirtual {
 	v, to := r.vector(), f.to
 	offset, shift := f.place(run)
 	next, nextShift := f.place(run + 1)
@@ -154,8 +154,9 @@ func (r *reader) field(run int, f field) reg.VecVirtual {
 	return v
 }
 
-// nibbles returns the low and then the high halves of 16 bytes; the next run's are apart.
-func (r *reader) nibbles(offset, apart int) reg.VecVirtual {
+// nibbles returns the low nibbles and then the high nibbles of the 16 bytes at offset. The next run's bytes are at
+// offset+apart.
+func (r *decoder) nibbles(offset, apart int) reg.VecVirtual {
 	v := r.vector()
 	if r.wide {
 		VBROADCASTI32X4(r.at(offset), v)
@@ -168,8 +169,8 @@ func (r *reader) nibbles(offset, apart int) reg.VecVirtual {
 	return v
 }
 
-// fifth adds 16 to the bytes whose bit is set in a word.
-func (r *reader) fifth(offset int, v reg.VecVirtual) {
+// fifth adds the fifth bit of Q5 weights to v, from the 32-bit mask at offset.
+func (r *decoder) fifth(offset int, v reg.VecVirtual) {
 	if r.wide {
 		low, high := GP64(), GP64()
 		MOVL(r.at(offset), low.As32())
@@ -189,8 +190,8 @@ func (r *reader) fifth(offset int, v reg.VecVirtual) {
 	VPOR(t, v, v)
 }
 
-// levels looks up what four bits stand for.
-func (r *reader) levels(v reg.VecVirtual) reg.VecVirtual {
+// levels maps the 4-bit IQ4 codes in v to their integer values.
+func (r *decoder) levels(v reg.VecVirtual) reg.VecVirtual {
 	VPSHUFB(v, r.loaded(func(lane int) (word int) {
 		for i := range 4 {
 			word |= int(uint8(kernel.Levels()[lane%4*4+i])) << (8 * i)
@@ -203,10 +204,10 @@ func (r *reader) levels(v reg.VecVirtual) reg.VecVirtual {
 	return v
 }
 
-// integers returns those of a run plus Zero; without VNNI signed ones as they are.
-func (r *reader) integers(run int) (v reg.VecVirtual) {
+// integers returns a run's quantized integers, offset by Zero. Without VNNI, 8-bit integers stay signed instead.
+func (r *decoder) integers(run int) (v reg.VecVirtual) {
 	for _, f := range fieldsOf[r.t] {
-		v = r.both(v, r.field(run, f))
+		v = r.or(v, r.field(run, f))
 	}
 	if v != nil {
 		return v
@@ -232,8 +233,9 @@ func (r *reader) integers(run int) (v reg.VecVirtual) {
 	return v
 }
 
-// half returns a binary16 in eight lanes; of small blocks in wide vectors, then the next block's.
-func (r *reader) half(offset int) reg.VecVirtual {
+// half broadcasts the float16 at offset to eight float32 lanes. With AVX-512 and 32-element blocks, the upper eight
+// lanes get the next block's value.
+func (r *decoder) half(offset int) reg.VecVirtual {
 	v := r.vector()
 	VPBROADCASTW(r.at(offset), v.AsY())
 	if r.wide && r.Elements == kernel.Block {
@@ -245,8 +247,8 @@ func (r *reader) half(offset int) reg.VecVirtual {
 	return v
 }
 
-// bits returns those of the word at offset that mask keeps after a shift to the right.
-func (r *reader) bits(offset, shift, mask int) reg.GPVirtual {
+// bits rotates the word at offset right by shift and applies mask to each of its bytes.
+func (r *decoder) bits(offset, shift, mask int) reg.GPVirtual {
 	w := GP64()
 	MOVL(r.at(offset), w.As32())
 	if shift != 0 {
@@ -256,22 +258,22 @@ func (r *reader) bits(offset, shift, mask int) reg.GPVirtual {
 	return w
 }
 
-func either(a, b reg.GPVirtual) reg.GPVirtual {
+func orWords(a, b reg.GPVirtual) reg.GPVirtual {
 	ORQ(b, a)
 	return a
 }
 
-// eight returns the bytes of two words, one in a lane.
-func (r *reader) eight(low, high reg.GPVirtual) reg.VecVirtual {
+// expandBytes zero-extends the eight bytes of two words into one lane each.
+func (r *decoder) expandBytes(low, high reg.GPVirtual) reg.VecVirtual {
 	v := r.vector()
 	SHLQ(U8(32), high)
-	VMOVQ(either(low, high), v.AsX())
+	VMOVQ(orWords(low, high), v.AsX())
 	VPMOVZXBD(v.AsX(), v.AsY())
 	return v
 }
 
-// times returns eight integers, less some, times the binary16 at offset.
-func (r *reader) times(v reg.VecVirtual, less, offset int) reg.VecVirtual {
+// times returns (v - less) times the float16 at offset, for eight integers.
+func (r *decoder) times(v reg.VecVirtual, less, offset int) reg.VecVirtual {
 	if less != 0 {
 		VPSUBD(r.table(all(less)), v.AsY(), v.AsY())
 	}
@@ -280,17 +282,17 @@ func (r *reader) times(v reg.VecVirtual, less, offset int) reg.VecVirtual {
 	return v
 }
 
-// scales returns those of eight groups from g on, and their minimums if there are any; of a small
-// block its own, in all its lanes.
-func (r *reader) scales(g int) (scale, least reg.VecVirtual) {
+// scales returns the scales of the eight groups starting at g, and their minimums if the format has any. A 32-element
+// block has one scale, which is broadcast to all its lanes.
+func (r *decoder) scales(g int) (scale, minimum reg.VecVirtual) {
 	switch r.t {
 	case kernel.Q2K:
-		return r.times(r.eight(r.bits(g, 0, 15), r.bits(g+4, 0, 15)), 0, 80), r.times(r.eight(r.bits(g, 4, 15), r.bits(g+4, 4, 15)), 0, 82)
+		return r.times(r.expandBytes(r.bits(g, 0, 15), r.bits(g+4, 0, 15)), 0, 80), r.times(r.expandBytes(r.bits(g, 4, 15), r.bits(g+4, 4, 15)), 0, 82)
 	case kernel.Q3K:
-		return r.times(r.eight(either(r.bits(96, g/2, 15), r.bits(104, g/2-4, 48)), either(r.bits(100, g/2, 15), r.bits(104, g/2-2, 48))), 32, 108), nil
+		return r.times(r.expandBytes(orWords(r.bits(96, g/2, 15), r.bits(104, g/2-4, 48)), orWords(r.bits(100, g/2, 15), r.bits(104, g/2-2, 48))), 32, 108), nil
 	case kernel.Q4K, kernel.Q5K:
-		return r.times(r.eight(r.bits(4, 0, 63), either(r.bits(12, 0, 15), r.bits(4, 2, 48))), 0, 0),
-			r.times(r.eight(r.bits(8, 0, 63), either(r.bits(12, 4, 15), r.bits(8, 2, 48))), 0, 2)
+		return r.times(r.expandBytes(r.bits(4, 0, 63), orWords(r.bits(12, 0, 15), r.bits(4, 2, 48))), 0, 0),
+			r.times(r.expandBytes(r.bits(8, 0, 63), orWords(r.bits(12, 4, 15), r.bits(8, 2, 48))), 0, 2)
 	case kernel.Q6K:
 		v := r.vector()
 		VPMOVSXBD(r.at(192+g), v.AsY())
@@ -307,19 +309,19 @@ func (r *reader) scales(g int) (scale, least reg.VecVirtual) {
 		VPOR(spread(0, 12, 2, 48).AsY(), v.AsY(), v.AsY())
 		return r.times(v, 32, 0), nil
 	case kernel.Q41, kernel.Q51:
-		least = r.half(2)
-		VXORPS(r.constant(all(1<<31)), least, least)
+		minimum = r.half(2)
+		VXORPS(r.constant(all(1<<31)), minimum, minimum)
 	}
-	return r.half(0), least
+	return r.half(0), minimum
 }
 
-// block calls use for each vector of a block, with the scale and the minimum of each lane.
-func (r *reader) block(use func(run int, ints, scale, least reg.VecVirtual)) {
-	var scale, least reg.VecVirtual
+// block calls use for each vector of integers in a block, with the scale and minimum of each lane.
+func (r *decoder) block(use func(run int, ints, scale, minimum reg.VecVirtual)) {
+	var scale, minimum reg.VecVirtual
 	for run := 0; run < r.Elements/32; run += r.size() / 32 {
 		g := run * 32 / r.Group
 		if g%8 == 0 {
-			scale, least = r.scales(g)
+			scale, minimum = r.scales(g)
 		}
 		lanes := func(v reg.VecVirtual) reg.VecVirtual {
 			if v == nil || r.Elements == kernel.Block {
@@ -329,20 +331,20 @@ func (r *reader) block(use func(run int, ints, scale, least reg.VecVirtual)) {
 			VPERMPS(v, r.loaded(func(lane int) int { return g%8 + lane*4/r.Group }), w)
 			return w
 		}
-		use(run, r.integers(run), lanes(scale), lanes(least))
+		use(run, r.integers(run), lanes(scale), lanes(minimum))
 	}
 }
 
-// size is the bytes of a vector.
-func (r *reader) size() int {
+// size returns the vector width in bytes.
+func (r *decoder) size() int {
 	if r.wide {
 		return 64
 	}
 	return 32
 }
 
-// numbers returns a vector of F16 or BF16 as binary32.
-func (r *reader) numbers(offset int) reg.VecVirtual {
+// floats loads a vector of F16 or BF16 weights and converts it to float32.
+func (r *decoder) floats(offset int) reg.VecVirtual {
 	v := r.vector()
 	if r.t == kernel.F16 {
 		VCVTPH2PS(r.at(offset), v)

@@ -1,5 +1,5 @@
-// Command asm writes the vector kernels of package cpu. It is a module of its own, so
-// that what it needs is no dependency of the program.
+// Command asm generates the SIMD kernels of package cpu with avo. It is a separate module so that avo is not a
+// dependency of the main program.
 package main
 
 import (
@@ -12,7 +12,7 @@ import (
 )
 
 func main() {
-	ofWeights := flag.Bool("weights", false, "write the kernels of gemm_gguf, and not the others")
+	ofWeights := flag.Bool("weights", false, "generate the gemm_gguf kernels instead of the others")
 	flag.Parse()
 	ConstraintExpr("amd64")
 	if *ofWeights {
@@ -24,20 +24,20 @@ func main() {
 	gemmWide()
 	pack()
 	packSix()
-	move()
-	across()
-	acrossWide()
+	copyPanel()
+	gemvTransposed()
+	gemvTransposedAVX512()
 	for _, regs := range []int{8, 4, 2, 1} {
-		down(regs)
+		gemvColumns(regs)
 	}
-	rows()
-	plain()
+	axpyRows()
+	epilogueKernels()
 	dot()
 	largest()
-	pairs()
+	binaryKernels()
 	scores()
 	rotate()
-	bytes()
+	int8Kernels()
 	adamw()
 	e := newExponential()
 	activations(e)
@@ -55,7 +55,7 @@ func function(name, signature string) {
 	Pragma("noescape")
 }
 
-// at is element i past base, for binary32.
+// at returns the address of float32 element i after base.
 func at(base reg.Register, i int) Mem { return Mem{Base: base, Disp: 4 * i} }
 
 func zeros(n int) []reg.VecVirtual {
@@ -72,7 +72,7 @@ func finish() {
 	RET()
 }
 
-// loop runs body with steps 'by' at a time while k has as many, then step by step.
+// loop emits a loop over k iterations: unrolled by the given factor while enough remain, then one at a time.
 func loop(k reg.Register, by int, body func(steps int)) {
 	Label("many")
 	CMPQ(k, Imm(uint64(by)))
@@ -89,12 +89,11 @@ func loop(k reg.Register, by int, body func(steps int)) {
 	Label("done")
 }
 
-// gemm keeps six rows of sixteen sums in twelve registers: with two for B and two for
-// A that is all there are.
+// gemm emits the AVX2 GEMM microkernel. Its 6×16 tile takes twelve registers, and A and B take the other four.
 func gemm() {
 	const rows, wide = 6, 2
 	function("gemm6x16", "func(k int, a, b, from *float32, fromStride int, to *float32, toStride int)")
-	Doc("gemm6x16 sets 6 rows of 16 sums to what they were at from plus the chains over k", "packed steps of A and B. Rows are strides elements apart.")
+	Doc("gemm6x16 multiplies packed panels of A and B of depth k, adds the 6×16 tile at from and", "stores the result at to. Strides are in elements.")
 	k, a, b := Load(Param("k"), GP64()), Load(Param("a"), GP64()), Load(Param("b"), GP64())
 	from, stride := Load(Param("from"), GP64()), Load(Param("fromStride"), GP64())
 	SHLQ(Imm(2), stride)
@@ -145,10 +144,10 @@ func gemm() {
 	finish()
 }
 
-// pack6 turns six rows into steps of six.
+// packSix emits pack6x4, which transposes six rows into a packed panel.
 func packSix() {
 	function("pack6x4", "func(k int, a *float32, stride int, panel *float32)")
-	Doc("pack6x4 lays 6 rows, stride elements apart, side by side: 6 elements a step. k is a", "multiple of 4.")
+	Doc("pack6x4 transposes 6 rows, stride elements apart, into a panel with 6 elements per k.", "k must be a multiple of 4.")
 	k := Load(Param("k"), GP64())
 	a, stride := Load(Param("a"), GP64()), Load(Param("stride"), GP64())
 	panel := Load(Param("panel"), GP64())
@@ -171,7 +170,7 @@ func packSix() {
 		VUNPCKLPS(in[2*i+1], in[2*i], t[2*i])
 		VUNPCKHPS(in[2*i+1], in[2*i], t[2*i+1])
 	}
-	// Of each pair of rows t has steps 0 and 1, and steps 2 and 3.
+	// For each pair of rows, one register of t holds elements 0 and 1, and the next holds elements 2 and 3.
 	for half := range 2 {
 		for i := range 3 {
 			VMOVLPS(t[2*i+half], Mem{Base: panel, Disp: 48*half + 8*i})
@@ -187,10 +186,10 @@ func packSix() {
 	finish()
 }
 
-// move copies steps of sixteen that lie in one piece each.
-func move() {
-	function("move16", "func(k int, b *float32, stride int, panel *float32)")
-	Doc("move16 copies 16 elements from each of k rows, stride elements apart, to a panel.")
+// copyPanel emits copyPanel16, which packs a matrix whose rows are already contiguous.
+func copyPanel() {
+	function("copyPanel16", "func(k int, b *float32, stride int, panel *float32)")
+	Doc("copyPanel16 copies 16 elements from each of k rows, stride elements apart, to a panel.")
 	k := Load(Param("k"), GP64())
 	b, stride := Load(Param("b"), GP64()), Load(Param("stride"), GP64())
 	panel := Load(Param("panel"), GP64())
@@ -219,18 +218,18 @@ func addTo(sums reg.Register, acc []reg.VecVirtual) {
 	}
 }
 
-// down is a row times a matrix whose rows lie in one piece each.
-func down(regs int) {
-	name := fmt.Sprint("down", 8*regs)
+// gemvColumns emits a GEMV kernel for 8·regs columns of a matrix with contiguous rows.
+func gemvColumns(regs int) {
+	name := fmt.Sprint("gemvCols", 8*regs)
 	function(name, "func(k int, x, b *float32, stride int, sums *float32)")
-	Doc(name+" adds to as many sums as its name says the chains over k elements of x and", "rows of b, stride apart.")
+	Doc(fmt.Sprintf("%s adds to %d sums the product of the k-element vector x and k rows of b,", name, 8*regs), "which are stride elements apart.")
 	k, x, b := Load(Param("k"), GP64()), Load(Param("x"), GP64()), Load(Param("b"), GP64())
 	stride := Load(Param("stride"), GP64())
 	SHLQ(Imm(2), stride)
 	acc, xs := zeros(regs), YMM()
 	loop(k, unroll, func(steps int) {
 		for u := range steps {
-			// No processor foresees rows that are pages apart.
+			// Hardware prefetchers do not follow rows that are pages apart.
 			for line := 0; line < regs/2; line++ {
 				PREFETCHT0(Mem{Base: b, Index: stride, Scale: 8, Disp: 64 * line})
 			}
@@ -246,11 +245,11 @@ func down(regs int) {
 	finish()
 }
 
-// rows is a few rows of a matrix at a time, read from end to end as memory likes it best.
-func rows() {
+// axpyRows emits a GEMV kernel that reads eight rows sequentially, which is the fastest access pattern.
+func axpyRows() {
 	const high = 8
-	function("rows8", "func(n int, x, b *float32, stride int, sums *float32)")
-	Doc("rows8 adds to n sums, a multiple of 16, the products of 8 elements of x and as many", "rows of b, stride apart, one after another.")
+	function("axpyRows8", "func(n int, x, b *float32, stride int, sums *float32)")
+	Doc("axpyRows8 adds x[i] times row i of b to n sums, for i from 0 to 7 in order. Rows are", "stride elements apart, and n must be a multiple of 16.")
 	n, x, b := Load(Param("n"), GP64()), Load(Param("x"), GP64()), Load(Param("b"), GP64())
 	stride, sums := Load(Param("stride"), GP64()), Load(Param("sums"), GP64())
 	SHLQ(Imm(2), stride)
@@ -290,8 +289,8 @@ func rows() {
 	finish()
 }
 
-// same replaces what is not a number in v by the one NaN that kernels store.
-func same(nan, v reg.VecVirtual) {
+// canonNaN replaces every NaN in v with the canonical NaN.
+func canonNaN(nan, v reg.VecVirtual) {
 	m := YMM()
 	VCMPPS(Imm(3), v, v, m)
 	VBLENDVPS(m, nan, v, v)
@@ -304,21 +303,21 @@ func broadcast(name string, bits uint32) reg.VecVirtual {
 	return r
 }
 
-// plain are the last steps of a product, on rows of it.
-func plain() {
+// epilogueKernels emits the kernels that post-process the rows of a GEMM result.
+func epilogueKernels() {
 	function("canon8", "func(n int, dst, src *float32)")
-	Doc("canon8 copies n elements, a multiple of 8, and makes every NaN the same.")
+	Doc("canon8 copies n elements, a multiple of 8, replacing every NaN with the canonical NaN.")
 	n, dst, src := Load(Param("n"), GP64()), Load(Param("dst"), GP64()), Load(Param("src"), GP64())
 	nan, v := broadcast("nan0", 0x7fc00000), YMM()
 	each(n, func() {
 		VMOVUPS(at(src, 0), v)
-		same(nan, v)
+		canonNaN(nan, v)
 		VMOVUPS(v, at(dst, 0))
 	}, dst, src)
 	finish()
 
 	function("times8", "func(n int, v *float32, by float32)")
-	Doc("times8 multiplies n elements, a multiple of 8.")
+	Doc("times8 multiplies n elements, a multiple of 8, by a scalar in place.")
 	n, dst = Load(Param("n"), GP64()), Load(Param("v"), GP64())
 	by, w := scalar("by"), YMM()
 	each(n, func() {
@@ -327,8 +326,8 @@ func plain() {
 	}, dst)
 	finish()
 
-	function("fused8", "func(n int, v, x *float32, by float32)")
-	Doc("fused8 sets n elements, a multiple of 8, to by·x + v.")
+	function("axpy8", "func(n int, v, x *float32, by float32)")
+	Doc("axpy8 sets n elements, a multiple of 8, to by·x + v.")
 	n, dst, src = Load(Param("n"), GP64()), Load(Param("v"), GP64()), Load(Param("x"), GP64())
 	by, w = scalar("by"), YMM()
 	each(n, func() {

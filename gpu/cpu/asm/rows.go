@@ -8,7 +8,7 @@ import (
 	"github.com/mmcloughlin/avo/reg"
 )
 
-// constant is a vector in memory, the same word eight times.
+// constant emits a vector constant that repeats bits in all eight lanes.
 func constant(name string, bits uint32) Mem {
 	m := GLOBL(name, RODATA|NOPTR)
 	for i := range 8 {
@@ -19,17 +19,17 @@ func constant(name string, bits uint32) Mem {
 
 func number(name string, v float32) Mem { return constant(name, math.Float32bits(v)) }
 
-// An exponential is exp of the kernel table.
+// An exponential holds the constants of the exp function that kernel.Table defines.
 type exponential struct {
-	log2, high, low, one, least, most, inf, bias Mem
-	p                                            []Mem
+	log2, high, low, one, minimum, most, inf, bias Mem
+	p                                              []Mem
 }
 
 func newExponential() exponential {
 	return exponential{
 		log2: number("log2", 0x1.715476p+0),
 		high: number("high", -0x1.62e4p-1), low: number("low", -0x1.7f7d1cp-20),
-		one: number("one", 1), least: number("least", -104), most: number("most", 89),
+		one: number("one", 1), minimum: number("least", -104), most: number("most", 89),
 		inf: number("inf", float32(math.Inf(1))), bias: constant("bias", 127),
 		p: []Mem{
 			number("p0", 0x1.694p-10), number("p1", 0x1.125edcp-7), number("p2", 0x1.555b5ap-5),
@@ -38,10 +38,10 @@ func newExponential() exponential {
 	}
 }
 
-// of replaces x by its exponential.
-func (e exponential) of(x reg.VecVirtual) {
+// apply emits code that replaces x with exp(x).
+func (e exponential) apply(x reg.VecVirtual) {
 	n, p, under, over, i, j := YMM(), YMM(), YMM(), YMM(), YMM(), YMM()
-	VCMPPS(Imm(1), e.least, x, under)
+	VCMPPS(Imm(1), e.minimum, x, under)
 	VCMPPS(Imm(14), e.most, x, over)
 	VMULPS(e.log2, x, n)
 	VROUNDPS(Imm(0), n, n)
@@ -63,7 +63,7 @@ func (e exponential) of(x reg.VecVirtual) {
 	VBLENDVPS(over, e.inf, p, x)
 }
 
-// each runs body once for each eight elements, advancing the pointers.
+// each emits a loop that runs body for every eight elements and advances the pointers.
 func each(n reg.Register, body func(), pointers ...reg.Register) {
 	Label("loop")
 	TESTQ(n, n)
@@ -77,8 +77,7 @@ func each(n reg.Register, body func(), pointers ...reg.Register) {
 	Label("done")
 }
 
-// lanes runs body for eight elements at a time, on the first lanes and the last in
-// turn.
+// lanes is like each, but alternates between the lower and the upper half of 16 partial sums.
 func lanes(n reg.Register, body func(half int), pointers ...reg.Register) {
 	Label("loop")
 	for half := range 2 {
@@ -94,7 +93,7 @@ func lanes(n reg.Register, body func(half int), pointers ...reg.Register) {
 	Label("done")
 }
 
-// fold8 adds lanes 4, 2 and 1 to the ones before them; the sum is in the first.
+// fold8 emits a horizontal sum of v's eight lanes, in the order that kernel.Table defines. The result is in lane 0.
 func fold8(v, t reg.VecVirtual) {
 	VEXTRACTF128(Imm(1), v, t.AsX())
 	VADDPS(t.AsX(), v.AsX(), v.AsX())
@@ -116,7 +115,7 @@ func scalar(name string) reg.VecVirtual {
 
 func dot() {
 	function("dot16", "func(n int, a, b, lanes *float32)")
-	Doc("dot16 adds to 16 lanes the products of n elements, a multiple of 8.")
+	Doc("dot16 adds the products of n elements of a and b, a multiple of 8, to 16 partial sums.")
 	n, a, b := Load(Param("n"), GP64()), Load(Param("a"), GP64()), Load(Param("b"), GP64())
 	acc, v := zeros(2), YMM()
 	lanes(n, func(half int) {
@@ -128,8 +127,8 @@ func dot() {
 }
 
 func largest() {
-	function("largest8", "func(n int, v *float32, most *float32)")
-	Doc("largest8 sets most to the 8 largest of every eighth of n elements, a multiple of 8,", "or to NaN if one is none.")
+	function("max8", "func(n int, v *float32, most *float32)")
+	Doc("max8 stores in most the maximum of each of 8 lanes over n elements, a multiple of 8.", "A lane that contains a NaN gives NaN.")
 	n, v := Load(Param("n"), GP64()), Load(Param("v"), GP64())
 	most, none, x, m := YMM(), YMM(), YMM(), YMM()
 	VMOVUPS(at(v, 0), most)
@@ -140,7 +139,7 @@ func largest() {
 		VORPS(m, none, none)
 		VMAXPS(x, most, most)
 	}, v)
-	// A mask of ones is a NaN.
+	// An all-ones comparison mask is itself a NaN, so ORing it in propagates NaN.
 	VORPS(none, most, most)
 	VMOVUPS(most, at(Load(Param("most"), GP64()), 0))
 	finish()
@@ -148,14 +147,14 @@ func largest() {
 
 func softmax(e exponential) {
 	function("exp8", "func(n int, v *float32, most float32, lanes *float32)")
-	Doc("exp8 replaces n elements, a multiple of 8, by exp(v - most), which is 1 for the most,", "and adds them to 16 lanes.")
+	Doc("exp8 replaces n elements, a multiple of 8, with exp(v - most), which is exactly 1 where", "v equals most. It adds the results to 16 partial sums.")
 	n, v, most := Load(Param("n"), GP64()), Load(Param("v"), GP64()), scalar("most")
 	acc, x, top := zeros(2), YMM(), YMM()
 	lanes(n, func(half int) {
 		VMOVUPS(at(v, 0), x)
 		VCMPPS(Imm(0), most, x, top)
 		VSUBPS(most, x, x)
-		e.of(x)
+		e.apply(x)
 		VBLENDVPS(top, e.one, x, x)
 		VADDPS(x, acc[half], acc[half])
 		VMOVUPS(x, at(v, 0))
@@ -165,14 +164,14 @@ func softmax(e exponential) {
 }
 
 func quotient() {
-	function("quotient8", "func(n int, v *float32, by float32)")
-	Doc("quotient8 divides n elements, a multiple of 8.")
+	function("div8", "func(n int, v *float32, by float32)")
+	Doc("div8 divides n elements, a multiple of 8, by a scalar in place.")
 	n, v, by := Load(Param("n"), GP64()), Load(Param("v"), GP64()), scalar("by")
 	nan, x := broadcast("nan1", 0x7fc00000), YMM()
 	each(n, func() {
 		VMOVUPS(at(v, 0), x)
 		VDIVPS(by, x, x)
-		same(nan, x)
+		canonNaN(nan, x)
 		VMOVUPS(x, at(v, 0))
 	}, v)
 	finish()
@@ -187,7 +186,7 @@ func scaled() {
 	each(n, func() {
 		VMULPS(at(a, 0), by, x)
 		VMULPS(at(b, 0), x, x)
-		same(nan, x)
+		canonNaN(nan, x)
 		VMOVUPS(x, at(dst, 0))
 	}, dst, a, b)
 	finish()
@@ -203,13 +202,13 @@ func swiglu(e exponential) {
 	each(n, func() {
 		VMOVUPS(at(a, 0), x)
 		VXORPS(sign, x, x)
-		e.of(x)
+		e.apply(x)
 		VMOVUPS(e.one, one)
 		VADDPS(one, x, x)
 		VDIVPS(x, one, x)
 		VMULPS(at(a, 0), x, x)
 		VMULPS(at(b, 0), x, x)
-		same(nan, x)
+		canonNaN(nan, x)
 		VMOVUPS(x, at(dst, 0))
 	}, dst, a, b)
 	finish()

@@ -8,15 +8,17 @@ import (
 	"github.com/mmcloughlin/avo/reg"
 )
 
-// As package cpu has them: the words from one row of sums to the next, and of room for a block.
-const stripColumns, stripRoom = 32, 1024
+// These must match package cpu. stripColumns is the row stride of the sums and stripScratch is the scratch size, both
+// in words.
+const stripColumns, stripScratch = 32, 1024
 
-// strip makes the sums of tile straight from the blocks, for any number of rows: a group of weights
-// stays in registers while the rows pass. It asks for the bytes ahead in the order of their addresses.
-func (r *reader) strip() {
-	function(r.name("strip", r.Name), "func(rows, k int, a *uint32, b *byte, stride, ahead int, sums, room *float32)")
-	c := columns{reader: r, stride: Load(Param("stride"), GP64()), thrice: GP64(), turned: map[int]Mem{}, halves: map[int]Mem{}}
-	c.room, c.fours = Mem{Base: Load(Param("room"), GP64())}, []reg.Register{Load(Param("b"), GP64())}
+// strip emits a kernel that computes the same sums as tile directly from the weight blocks, for any number of rows.
+// One group of weights stays in registers while it is multiplied by every row. Weights are prefetched in address
+// order.
+func (r *decoder) strip() {
+	function(r.name("strip", r.Name), "func(rows, k int, a *uint32, b *byte, stride, ahead int, sums, scratch *float32)")
+	c := columnDecoder{decoder: r, stride: Load(Param("stride"), GP64()), thrice: GP64(), transposed: map[int]Mem{}, halves: map[int]Mem{}}
+	c.scratch, c.fours = Mem{Base: Load(Param("scratch"), GP64())}, []reg.Register{Load(Param("b"), GP64())}
 	LEAQ(Mem{Base: c.stride, Index: c.stride, Scale: 2}, c.thrice)
 	for i := 1; i < r.size()/16; i++ {
 		c.fours = append(c.fours, GP64())
@@ -36,18 +38,18 @@ func (r *reader) strip() {
 	r.constants("block")
 }
 
-// A group is weights of all columns in registers.
+// A group is one quantization group of every column, decoded into registers.
 type group struct {
-	*reader
-	ints         []reg.VecVirtual
-	scale, least reg.VecVirtual
-	a, sums      reg.Register
+	*decoder
+	ints           []reg.VecVirtual
+	scale, minimum reg.VecVirtual
+	a, sums        reg.Register
 }
 
-// block takes one group after another apart. All go to the same instructions for the rows, and come
-// back by their number: written out for each, those would not fit the cache of decoded instructions.
-func (c *columns) block(a, ahead reg.Register) {
-	g := group{reader: c.reader, scale: c.vector(), least: c.vector(), a: a}
+// block emits code that decodes a block group by group. All groups jump to one shared row loop and return by group
+// number, because a copy of the loop per group would overflow the micro-op cache.
+func (c *columnDecoder) block(a, ahead reg.Register) {
+	g := group{decoder: c.decoder, scale: c.vector(), minimum: c.vector(), a: a}
 	for range c.Group / 4 {
 		g.ints = append(g.ints, c.vector())
 	}
@@ -57,9 +59,9 @@ func (c *columns) block(a, ahead reg.Register) {
 		for ; line < (i+1)*bytes/groups; line += 64 {
 			PREFETCHT1(Mem{Base: ahead, Disp: line})
 		}
-		scale, least := c.scales(i)
-		if VMOVUPS(scale, g.scale); least != nil {
-			VMOVUPS(least, g.least)
+		scale, minimum := c.scales(i)
+		if VMOVUPS(scale, g.scale); minimum != nil {
+			VMOVUPS(minimum, g.minimum)
 		}
 		for w, v := range g.ints {
 			c.integers(i*c.Group+4*w, v)
@@ -74,7 +76,7 @@ func (c *columns) block(a, ahead reg.Register) {
 	ADDQ(U32(bytes), ahead)
 }
 
-// goToGroup jumps by a number from first to last.
+// goToGroup emits a binary search that jumps to the label of group number, between first and last.
 func goToGroup(number reg.Register, first, last int) {
 	if first == last {
 		JMP(LabelRef(fmt.Sprint("group", first)))
@@ -92,7 +94,7 @@ func goToGroup(number reg.Register, first, last int) {
 	goToGroup(number, middle+1, last)
 }
 
-// rows adds the group's products to each row's sums, and moves a on.
+// rows emits the loop that adds the group's products to each row's sums and advances a.
 func (g group) rows() {
 	g.sums = Load(Param("sums"), GP64())
 	rows := Load(Param("rows"), GP64())
@@ -109,7 +111,8 @@ func (g group) rows() {
 	}
 }
 
-// word is one of a row's group: integers, scale, bias and, beside magnitudes, signs.
+// word returns the address of word w of a row's packed group. The layout is integers, scale, bias and, in
+// sign-magnitude form, signs.
 func (g group) word(row, w int) Mem {
 	words := len(g.ints) + 2
 	if g.signed() && !g.vnni {
@@ -118,7 +121,7 @@ func (g group) word(row, w int) Mem {
 	return at(g.a, row*words+w)
 }
 
-// add takes so many rows through each step abreast, as a step waits for the one before.
+// add accumulates several rows with interleaved instructions, because each step depends on the previous one.
 func (g group) add(rows int) {
 	d, n := g.products(rows), len(g.ints)
 	each := func(wanted bool, step func(row int, d Op)) {
@@ -129,21 +132,21 @@ func (g group) add(rows int) {
 	each(g.Zero != 0, func(row int, d Op) { g.with(g.word(row, n+1), VPADDD, VPADDD_BCST, d, d) })
 	each(true, func(_ int, d Op) { VCVTDQ2PS(d, d) })
 	each(true, func(_ int, d Op) { VMULPS(g.scale, d, d) })
-	each(g.Zero == 0, func(row int, d Op) { g.with(g.word(row, n+1), VFMADD231PS, VFMADD231PS_BCST, g.least, d) })
+	each(g.Zero == 0, func(row int, d Op) { g.with(g.word(row, n+1), VFMADD231PS, VFMADD231PS_BCST, g.minimum, d) })
 	each(true, func(row int, d Op) { VFMADD213PS(at(g.sums, row*stripColumns), g.broadcast(g.word(row, n)), d) })
 	each(true, func(row int, d Op) { VMOVUPS(d, at(g.sums, row*stripColumns)) })
 	LEAQ(g.word(rows, 0), g.a)
 	LEAQ(at(g.sums, rows*stripColumns), g.sums)
 }
 
-func (r *reader) broadcast(m Mem) reg.VecVirtual {
+func (r *decoder) broadcast(m Mem) reg.VecVirtual {
 	v := r.vector()
 	VBROADCASTSS(m, v)
 	return v
 }
 
-// with writes an instruction whose first operand is a word in all lanes.
-func (r *reader) with(word Mem, narrow, wide func(...Op), b, c Op) {
+// with emits an instruction whose first operand is word, broadcast to all lanes.
+func (r *decoder) with(word Mem, narrow, wide func(...Op), b, c Op) {
 	if r.wide {
 		wide(word, b, c)
 	} else {
@@ -151,7 +154,7 @@ func (r *reader) with(word Mem, narrow, wide func(...Op), b, c Op) {
 	}
 }
 
-// products returns the integer sums of so many rows.
+// products returns the integer dot products of the group with the given number of rows.
 func (g group) products(rows int) []reg.VecVirtual {
 	d, short := make([]reg.VecVirtual, rows), make([]reg.VecVirtual, rows)
 	for i, w := range g.ints {
@@ -172,7 +175,7 @@ func (g group) products(rows int) []reg.VecVirtual {
 	return d
 }
 
-// pair returns the sums of pairs of products of a row's i-th word, in 16 bits.
+// pair multiplies a row's i-th word by the weights and returns 16-bit sums of adjacent products.
 func (g group) pair(row, i int) reg.VecVirtual {
 	v := g.broadcast(g.word(row, i))
 	if !g.signed() {
@@ -185,16 +188,16 @@ func (g group) pair(row, i int) reg.VecVirtual {
 	return v
 }
 
-// pairs is how many pairs of products a sum of 16 bits holds. Of the bits that a weight takes
-// in its block, at most one is not of its integer.
-func (r *reader) pairs() int {
+// pairs returns how many pairs of products a 16-bit sum can hold without overflow. It derives the integer width from
+// the bits per weight, of which at most one is overhead for scales.
+func (r *decoder) pairs() int {
 	if r.signed() {
 		return 1
 	}
 	return 128 >> ((8*r.Bytes - 1) / r.Elements)
 }
 
-// join adds v to a sum, or begins one.
+// join adds v to sum, or returns v if sum is nil.
 func join(add func(...Op), sum, v reg.VecVirtual) reg.VecVirtual {
 	if sum == nil {
 		return v

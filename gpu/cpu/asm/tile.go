@@ -8,11 +8,11 @@ import (
 	"github.com/mmcloughlin/avo/reg"
 )
 
-// short says that a whole group's products fit sums of 16 bits.
-func (r *reader) short() bool { return !r.vnni && r.pairs() >= r.Group/4 }
+// short reports whether the dot product of a whole group fits in 16-bit sums.
+func (r *decoder) short() bool { return !r.vnni && r.pairs() >= r.Group/4 }
 
-// tileName tells apart the types that are not alike once they are unpacked.
-func (r *reader) tileName() string {
+// tileName returns the name of the tile kernel. Types with the same unpacked layout share one kernel.
+func (r *decoder) tileName() string {
 	of := fmt.Sprint(r.Group)
 	switch {
 	case r.Group == 0:
@@ -30,15 +30,16 @@ func (r *reader) tileName() string {
 
 const tileRows = 6
 
-// A tile is sums of rows of A and columns of B, a column in each lane: of AVX2 eight, else two panels of 16.
+// A tile emits a microkernel for six rows of A, with one column of B per lane. It covers 8 columns with AVX2, or two
+// panels of 16 with AVX-512.
 type tile struct {
-	*reader
+	*decoder
 	a      reg.Register
 	panels []Mem
-	words  int // of a group
+	words  int // words per group
 }
 
-func (r *reader) tile() {
+func (r *decoder) tile() {
 	function(r.tileName(), "func(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)")
 	groups, b := Load(Param("groups"), GP64()), Load(Param("b"), GP64())
 	t := tile{r, Load(Param("a"), GP64()), []Mem{{Base: b}}, r.Group/4 + 2}
@@ -50,7 +51,7 @@ func (r *reader) tile() {
 	Label("group")
 	if r.Group == 0 {
 		t.words = 4
-		t.walk(t.words, func(i int, a, b reg.VecVirtual) { VFMADD231PS(a, b, acc[i]) })
+		t.eachProduct(t.words, func(i int, a, b reg.VecVirtual) { VFMADD231PS(a, b, acc[i]) })
 	} else {
 		t.scale(t.sums(), acc)
 	}
@@ -76,12 +77,12 @@ func (t tile) zeros() (v []reg.VecVirtual) {
 	return v
 }
 
-// word returns one of a row's group in all lanes.
+// word broadcasts word w of a row's group to all lanes.
 func (t tile) word(row, w int) reg.VecVirtual {
 	return t.broadcast(at(t.a, row*t.words+w))
 }
 
-// columns returns a word of each column's group.
+// columns loads word w of every column's group, one vector per panel.
 func (t tile) columns(w int) (b []reg.VecVirtual) {
 	for j, p := range t.panels {
 		b = append(b, t.vector())
@@ -90,12 +91,12 @@ func (t tile) columns(w int) (b []reg.VecVirtual) {
 	return b
 }
 
-// walk calls add for each sum and each of the first words of a group.
-func (t tile) walk(words int, add func(sum int, a, b reg.VecVirtual)) {
+// eachProduct calls add for every accumulator and each of the first words of a group.
+func (t tile) eachProduct(words int, add func(sum int, a, b reg.VecVirtual)) {
 	for w := range words {
 		b := t.columns(w)
 		if t.signed() && !t.vnni {
-			t.walkSigned(w, b, add)
+			t.eachSignedProduct(w, b, add)
 			continue
 		}
 		for i := range tileRows {
@@ -107,8 +108,8 @@ func (t tile) walk(words int, add func(sum int, a, b reg.VecVirtual)) {
 	}
 }
 
-// walkSigned calls add with the weights' magnitudes, and their signs moved to A.
-func (t tile) walkSigned(w int, columns []reg.VecVirtual, add func(sum int, a, b reg.VecVirtual)) {
+// eachSignedProduct calls add with the magnitudes of the weights, after transferring their signs to A.
+func (t tile) eachSignedProduct(w int, columns []reg.VecVirtual, add func(sum int, a, b reg.VecVirtual)) {
 	for j, b := range columns {
 		magnitude := t.vector()
 		t.op(VPXOR, VPXORD, t.constant(eachByte(128)), b, b)
@@ -128,7 +129,7 @@ func (t tile) walkSigned(w int, columns []reg.VecVirtual, add func(sum int, a, b
 	}
 }
 
-// sums returns the integer sums of a group.
+// sums returns the integer dot products of one group.
 func (t tile) sums() (d []reg.VecVirtual) {
 	biased := t.Zero != 0 && (t.vnni || !t.signed())
 	bias := func(sum int) reg.VecVirtual { return t.word(sum/len(t.panels), t.words-1) }
@@ -140,7 +141,7 @@ func (t tile) sums() (d []reg.VecVirtual) {
 			d[i] = t.zero()
 		}
 	}
-	t.walk(t.words-2, func(i int, a, b reg.VecVirtual) {
+	t.eachProduct(t.words-2, func(i int, a, b reg.VecVirtual) {
 		if t.vnni {
 			VPDPBUSD(a, b, d[i])
 			return
@@ -160,13 +161,13 @@ func (t tile) sums() (d []reg.VecVirtual) {
 	return d
 }
 
-// widened adds pairs of 16 bits to words.
-func (r *reader) widened(v reg.VecVirtual) reg.VecVirtual {
+// widened adds adjacent 16-bit sums into 32-bit sums.
+func (r *decoder) widened(v reg.VecVirtual) reg.VecVirtual {
 	VPMADDWD(r.constant(all(0x10001)), v, v)
 	return v
 }
 
-// scale adds what a group's integer sums stand for to acc.
+// scale converts a group's integer sums to float32, applies the scales and minimums, and adds the results to acc.
 func (t tile) scale(d, acc []reg.VecVirtual) {
 	n, scales := len(t.panels), t.columns(t.words-2)
 	for i, v := range d {

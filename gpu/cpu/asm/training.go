@@ -9,7 +9,7 @@ import (
 func adamw() {
 	names := []string{"rate", "b1", "rest1", "b2", "rest2", "eps", "c1", "c2", "shrink"}
 	function("adamw8", "func(n int, w, grad, m, v *float32, rate, b1, rest1, b2, rest2, eps, c1, c2, shrink float32)")
-	Doc("adamw8 does the steps of adamw for n elements, a multiple of 8; rate and shrink have", "their signs turned.")
+	Doc("adamw8 applies the AdamW update to n elements, a multiple of 8. The caller passes rate", "and shrink negated.")
 	n, w, g := Load(Param("n"), GP64()), Load(Param("w"), GP64()), Load(Param("grad"), GP64())
 	m, v := Load(Param("m"), GP64()), Load(Param("v"), GP64())
 	p := map[string]reg.VecVirtual{}

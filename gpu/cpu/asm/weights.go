@@ -10,17 +10,17 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// fetchAhead is how many bytes before their use weights are asked for.
+// fetchAhead is the prefetch distance for weights, in bytes.
 const fetchAhead = 6144
 
-// weights writes the kernels of gemm_gguf.
+// weights emits the gemm_gguf kernels.
 func weights() {
 	tables, tiles := map[[16]uint32]Mem{}, map[string]bool{}
-	(&reader{tables: tables}).spread()
-	(&reader{}).foldBand()
+	(&decoder{tables: tables}).spread()
+	(&decoder{}).foldBand()
 	for _, t := range kernel.WeightTypes() {
-		of := func(wide, vnni bool) *reader {
-			return &reader{Format: t.Format(), t: t, wide: wide, vnni: vnni, tables: tables}
+		of := func(wide, vnni bool) *decoder {
+			return &decoder{Format: t.Format(), t: t, wide: wide, vnni: vnni, tables: tables}
 		}
 		quantised := t.Format().Group > 0
 		of(false, false).unpack()
@@ -41,7 +41,7 @@ func weights() {
 	}
 }
 
-func (r *reader) name(kind, of string) string {
+func (r *decoder) name(kind, of string) string {
 	if r.vnni {
 		kind += "VNNI"
 	} else if r.wide {
@@ -50,10 +50,10 @@ func (r *reader) name(kind, of string) string {
 	return kind + strings.ReplaceAll(of, "_", "")
 }
 
-func (r *reader) spread() {
+func (r *decoder) spread() {
 	function("spreadQ8", "func(k int, blocks, to *uint32, zero int)")
-	Doc("spreadQ8 writes three times k bytes: the integers of blocks of Q8; for each four of them",
-		"what bias makes of their sum; and for each four their scale.")
+	Doc("spreadQ8 splits Q8 blocks into three arrays of k bytes: the integers, the bias term of",
+		"every four integers, and the scale of every four integers.")
 	k, from, to := Load(Param("k"), GP64()), Load(Param("blocks"), GP64()), Load(Param("to"), GP64())
 	zero, left, by := Load(Param("zero"), GP64()), GP64(), YMM()
 	MOVQ(U32(1), left)
@@ -83,8 +83,8 @@ func (r *reader) spread() {
 	finish()
 }
 
-// dot reads weights from end to end, one row after another, as memory likes it best.
-func (r *reader) dot() {
+// dot emits a GEMV kernel that reads the weights sequentially, row by row, which is the fastest access pattern.
+func (r *decoder) dot() {
 	name := r.name("dot", r.Name)
 	function(name, "func(n, k int, a *uint32, b *byte, sums *float32)")
 	n, k, first := Load(Param("n"), GP64()), Load(Param("k"), GP64()), Load(Param("a"), GP64())
@@ -92,7 +92,7 @@ func (r *reader) dot() {
 	r.b = Load(Param("b"), GP64())
 	if r.wide {
 		MOVL(U32(0xff00), left.As32())
-		KMOVW(left.As32(), reg.K1) // the lanes of the second run
+		KMOVW(left.As32(), reg.K1) // mask for the lanes of the second 32-element run
 	}
 	JMP(LabelRef("constants"))
 	Label("row")
@@ -123,30 +123,30 @@ func (r *reader) dot() {
 	r.constants("row")
 }
 
-// step adds the products of so many elements to the lanes, and moves a on.
-func (r *reader) step(a, k reg.Register, elements int, lanes func(vector int) reg.VecVirtual, acc []reg.VecVirtual) {
+// step emits code that accumulates the products of the given number of elements and advances a.
+func (r *decoder) step(a, k reg.Register, elements int, lanes func(vector int) reg.VecVirtual, acc []reg.VecVirtual) {
 	if r.Group == 0 {
 		for i := range 4 * elements / r.size() {
-			VFMADD231PS(Mem{Base: a, Disp: i * r.size()}, r.numbers(i*r.size()/2), acc[i%len(acc)])
+			VFMADD231PS(Mem{Base: a, Disp: i * r.size()}, r.floats(i*r.size()/2), acc[i%len(acc)])
 		}
 		ADDQ(U32(4*elements), a)
 		return
 	}
-	r.block(func(run int, ints, scale, least reg.VecVirtual) {
+	r.block(func(run int, ints, scale, minimum reg.VecVirtual) {
 		bias := Mem{Base: a, Index: k, Scale: 1, Disp: 32 * run}
 		d := r.products(ints, Mem{Base: a, Disp: 32 * run}, bias)
 		VCVTDQ2PS(d, d)
 		VMULPS(scale, d, d)
-		if least != nil {
-			VFMADD231PS(bias, least, d)
+		if minimum != nil {
+			VFMADD231PS(bias, minimum, d)
 		}
 		VFMADD231PS(Mem{Base: a, Index: k, Scale: 2, Disp: 32 * run}, d, lanes(32*run/r.size()))
 	})
 	ADDQ(U32(elements), a)
 }
 
-// products returns the sums of four products in each lane.
-func (r *reader) products(ints reg.VecVirtual, a, bias Mem) reg.VecVirtual {
+// products returns, in each lane, the sum of four integer products.
+func (r *decoder) products(ints reg.VecVirtual, a, bias Mem) reg.VecVirtual {
 	d := r.vector()
 	switch {
 	case r.vnni:
@@ -172,8 +172,8 @@ func (r *reader) products(ints reg.VecVirtual, a, bias Mem) reg.VecVirtual {
 	return d
 }
 
-// fold adds up 32 lanes.
-func (r *reader) fold(acc []reg.VecVirtual) reg.VecVirtual {
+// fold reduces 32 partial sums to one.
+func (r *decoder) fold(acc []reg.VecVirtual) reg.VecVirtual {
 	for w := len(acc) / 2; w > 0; w /= 2 {
 		for i := range w {
 			VADDPS(acc[i+w], acc[i], acc[i])
@@ -189,8 +189,8 @@ func (r *reader) fold(acc []reg.VecVirtual) reg.VecVirtual {
 	return v
 }
 
-// unpack writes for each group its integers plus Zero, its scale and its minimum.
-func (r *reader) unpack() {
+// unpack emits a kernel that writes each group's integers (offset by Zero), scale and minimum.
+func (r *decoder) unpack() {
 	function(r.name("unpack", r.Name), "func(k int, b *byte, to *float32)")
 	k, to := Load(Param("k"), GP64()), Load(Param("to"), GP64())
 	r.b = Load(Param("b"), GP64())
@@ -201,15 +201,15 @@ func (r *reader) unpack() {
 	words := 0
 	if r.Group == 0 {
 		for ; words < r.Elements; words += 8 {
-			VMOVUPS(r.numbers(2*words), at(to, words))
+			VMOVUPS(r.floats(2*words), at(to, words))
 		}
 	} else {
-		r.block(func(_ int, ints, scale, least reg.VecVirtual) {
+		r.block(func(_ int, ints, scale, minimum reg.VecVirtual) {
 			if r.signed() {
 				VPXOR(r.table(eachByte(128)), ints, ints)
 			}
-			if least != nil {
-				VUNPCKLPS(least, scale, scale)
+			if minimum != nil {
+				VUNPCKLPS(minimum, scale, scale)
 			}
 			if r.Group == 16 {
 				VMOVUPS(ints.AsX(), at(to, words))

@@ -1,4 +1,4 @@
-// Every kernel, for one module.
+// This file includes every kernel, so that they compile as one module.
 #include "base.cl"
 #include "products.cl"
 #include "weights.cl"

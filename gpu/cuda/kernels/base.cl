@@ -1,26 +1,26 @@
-// What all kernels share: how they are called, and the arithmetic that kernel.Table
-// defines step by step, which is not to be fused or reordered.
+// This file has the calling convention of all kernels and the arithmetic that kernel.Table defines step by step.
+// The compiler must not fuse or reorder that arithmetic.
 #pragma OPENCL EXTENSION cl_khr_fp64 : enable
 #pragma OPENCL FP_CONTRACT OFF
 
-// A call is a checked command as package cuda gives it to kernels.
+// A call is a validated command. It mirrors kernelArgs in plan.go.
 typedef struct {
   uint op, flags;
-  uint dst, a, b, c; // types of the operands
+  uint dst, a, b, c; // element types of the operands
   uint m, n, k, l;
   uint p[10]; // Params
-  uint q[6];  // what plan worked out for this kernel
+  uint q[6];  // extra arguments that plan.go computes for this kernel
 } call;
 
-enum { SIZE = 256 }; // threads of a group, always
+enum { SIZE = 256 }; // threads per work-group, for every kernel
 
-// Pointers stand where the operands begin; those that a command leaves out are null.
+// Each pointer is the start of an operand, or null if the command does not use that operand.
 #define KERNEL(name)                                                                     \
   kernel __attribute__((reqd_work_group_size(SIZE, 1, 1))) void name(                    \
       global float *dst, global const float *a, global const float *b, global float *c, \
       global float *scratch, const call x)
 
-// Numbers of package kernel.
+// These constants must match package kernel.
 enum { F32, BF16, I8, Q8, Q4, I32 };
 enum { TRANS_A = 1, TRANS_B = 2, BY_ROW = 1, HALVES = 1, BACK = 2, CAUSAL = 1 };
 enum { GEMM_Q4 = 3, SOFTMAX = 18, LAYERNORM_BACK = 22, MUL = 33 };
@@ -29,7 +29,7 @@ static size_t area(const call *x) { return (size_t)x->m * x->n; }
 
 static float param(const call *x, uint i) { return as_float(x->p[i]); }
 
-// canon is v, or the one NaN that kernels store.
+// canon returns v, replacing any NaN with the canonical NaN.
 static float canon(float v) { return as_float(v != v ? 0x7fc00000u : as_uint(v)); }
 
 static float pow2(int n) { return as_float((uint)(n + 127) << 23); }
@@ -61,7 +61,7 @@ static float gelu(float x) {
   return x * sigmoid(0x1.988454p+0f * fma(u, x * x, x));
 }
 
-// sincos_ returns the sine and sets cos.
+// sincos_ returns the sine of a and stores the cosine in *cos.
 static float sincos_(double a, float *cos) {
   if (!(fabs(a) <= 1 << 20)) return *cos = NAN;
   double q = rint(a * 0.6366197723675814);
@@ -139,7 +139,7 @@ static float erf_(float x) {
 
 static float relu(float v) { return v > 0 || v != v ? v : 0; }
 
-// activate applies the activation that flags name.
+// activate applies the activation function that flags selects.
 static float activate(uint flags, float v) {
   switch (flags >> 4 & 3) {
   case 1: return relu(v);
@@ -149,7 +149,7 @@ static float activate(uint flags, float v) {
   return v;
 }
 
-// larger and smaller are NaN if one is, and the first of equals.
+// larger and smaller propagate NaN, and return x if the arguments are equal.
 static float larger(float x, float y) { return y > x || y != y ? y : x; }
 static float smaller(float x, float y) { return y < x || y != y ? y : x; }
 
@@ -164,10 +164,9 @@ static float join(uint how, float v, float w) {
   return v + w;
 }
 
-// gather joins the v of all threads whose number has the same remainder by columns, a power
-// of two, in an order that is always the same. All threads of the group call it, with SIZE
-// words of local memory.
-static float gather(uint how, float v, uint columns, local float *s) {
+// group_reduce combines v across all threads whose index is equal modulo columns, which is a power of two. The
+// order is deterministic. Every thread of the work-group must call it, with SIZE words of local memory in s.
+static float group_reduce(uint how, float v, uint columns, local float *s) {
   uint t = get_local_id(0);
   s[t] = v;
   barrier(CLK_LOCAL_MEM_FENCE);
@@ -180,9 +179,9 @@ static float gather(uint how, float v, uint columns, local float *s) {
   return v;
 }
 
-static float sum(float v, uint columns, local float *s) { return gather(SUM, v, columns, s); }
+static float sum(float v, uint columns, local float *s) { return group_reduce(SUM, v, columns, s); }
 
-// Philox4x32-10 of Salmon et al., "Parallel random numbers: as easy as 1, 2, 3".
+// philox is Philox4x32-10 from Salmon et al., "Parallel random numbers: as easy as 1, 2, 3".
 static uint4 philox(ulong counter, uint2 key) {
   uint4 x = (uint4)((uint)counter, (uint)(counter >> 32), 0, 0);
   for (int i = 0; i < 10; i++) {

@@ -1,5 +1,5 @@
-// Kernels that choose. Elements of a row are ranked by words of 64 bits, the best largest:
-// by value, then lowest index first, with NaN below everything.
+// This file has the argmax, top-k and sampling kernels. They order a row by 64-bit sort keys (ranks). A larger
+// value gives a larger key, the lower index wins a tie, and NaN is below everything.
 
 static ulong rank(float v, uint i) {
   uint w = as_uint(v == 0 ? 0.0f : v);
@@ -21,14 +21,14 @@ KERNEL(argmax) {
   if (t == 0) ((global uint *)dst)[get_group_id(0)] = ~(uint)s[0];
 }
 
-// Rows from q[0] on are ranked in scratch, q[1] of them, each filled up to 2^q[2] ranks
-// with zeros, and sorted by Batcher's bitonic network, the best first.
+// ranks writes to scratch the sort keys of q[1] rows starting at row q[0], each padded with zeros to 2^q[2]
+// keys. sort_near and sort_far then sort them in descending order with a bitonic network.
 KERNEL(ranks) {
   size_t i = get_global_id(0), row = i >> x.q[2], at = i & ((1ul << x.q[2]) - 1);
   if (row < x.q[1]) ((global ulong *)scratch)[i] = at < x.n ? rank(a[(x.q[0] + row) * x.n + at], at) : 0;
 }
 
-// exchange puts two ranks in order, of which the first is at i of its row.
+// exchange is the compare-and-swap step of the bitonic sort. i is the index of the first key in its row.
 static void exchange(ulong *v, ulong *w, size_t i, size_t run) {
   if (*v < *w == !(i & run)) {
     ulong u = *v;
@@ -37,7 +37,7 @@ static void exchange(ulong *v, ulong *w, size_t i, size_t run) {
   }
 }
 
-// sort_far exchanges ranks that lie 2^q[4] apart, to make runs of 2^q[3].
+// sort_far compares keys that are 2^q[4] apart in global memory, to build sorted runs of 2^q[3] keys.
 KERNEL(sort_far) {
   size_t i = get_global_id(0), apart = 1ul << x.q[4];
   if (i >= (size_t)x.q[1] << (x.q[2] - 1)) return;
@@ -49,7 +49,7 @@ KERNEL(sort_far) {
   keys[i + apart] = w;
 }
 
-// sort_near does all exchanges within 2 × SIZE ranks, for runs of 2^q[3] to 2^q[4].
+// sort_near does all steps that stay within 2 × SIZE keys in local memory, for run lengths 2^q[3] to 2^q[4].
 KERNEL(sort_near) {
   local ulong s[2 * SIZE];
   uint t = get_local_id(0);
@@ -79,15 +79,15 @@ KERNEL(topk) {
   ((global uint *)c)[x.q[0] * (size_t)x.k + i] = id;
 }
 
-static double chance(ulong lot) { return as_float((uint)(lot >> 32)); }
+static double candidate_weight(ulong candidate) { return as_float((uint)(candidate >> 32)); }
 
-// reach returns the place among n lots where the running sum of their chances reaches part
-// of all, or passes it. All threads of the group call it, with SIZE + 1 words of local
-// memory.
-static size_t reach(global const ulong *lots, size_t n, double part, bool pass, local double *s) {
+// search_cdf returns the first of n candidates at which the cumulative weight reaches the fraction part of the
+// total, or exceeds it if pass is set. Every thread of the work-group must call it, with SIZE + 1 elements of
+// local memory in s.
+static size_t search_cdf(global const ulong *candidates, size_t n, double part, bool pass, local double *s) {
   size_t t = get_local_id(0), piece = (n + SIZE - 1) / SIZE, from = min(t * piece, n), end = min(from + piece, n);
   double run = 0;
-  for (size_t i = from; i < end; i++) run += chance(lots[i]);
+  for (size_t i = from; i < end; i++) run += candidate_weight(candidates[i]);
   s[t] = run;
   barrier(CLK_LOCAL_MEM_FENCE);
   if (t == 0) {
@@ -100,7 +100,7 @@ static size_t reach(global const ulong *lots, size_t n, double part, bool pass, 
     size_t last = from;
     run = before;
     for (size_t i = from; i < end; i++) {
-      double w = chance(lots[i]);
+      double w = candidate_weight(candidates[i]);
       if (w > 0) last = i;
       run += w;
       if (pass ? run > goal : run >= goal) break;
@@ -113,26 +113,26 @@ static size_t reach(global const ulong *lots, size_t n, double part, bool pass, 
   return found;
 }
 
-// sample draws from a row in a group. It makes lots of its ranks, in their order: a chance
-// where the value was.
+// sample samples one row per work-group. It turns the row's sort keys into candidates in place, by replacing
+// each key's value with its softmax weight.
 KERNEL(sample) {
   local double s[SIZE + 1];
   local float f[SIZE];
   size_t row = x.q[0] + get_group_id(0), n = x.k ? x.k : x.n;
-  global ulong *lots = (global ulong *)scratch + (get_group_id(0) << x.q[2]);
+  global ulong *candidates = (global ulong *)scratch + (get_group_id(0) << x.q[2]);
   a += row * x.n;
   float m = -INFINITY;
   for (size_t i = get_local_id(0); i < x.n; i += SIZE) m = a[i] > m ? a[i] : m;
-  m = gather(LARGEST, m, 1, f);
+  m = group_reduce(LARGEST, m, 1, f);
   for (size_t i = get_local_id(0); i < n; i += SIZE) {
-    uint id = lots[i];
+    uint id = candidates[i];
     float v = a[~id];
-    lots[i] = (ulong)as_uint(v == m ? 1 : v != v ? 0 : exp_((v - m) / param(&x, 4))) << 32 | id;
+    candidates[i] = (ulong)as_uint(v == m ? 1 : v != v ? 0 : exp_((v - m) / param(&x, 4))) << 32 | id;
   }
   barrier(CLK_GLOBAL_MEM_FENCE);
   uint word = philox(((ulong)x.p[3] << 32 | x.p[2]) + row, (uint2)(x.p[0], x.p[1])).x;
   bool cut = param(&x, 5) > 0 && param(&x, 5) < 1;
-  for (int drawn = !cut; drawn < 2; drawn++) // first what the nucleus is, then what is drawn of it
-    n = reach(lots, n, drawn ? (double)(word >> 8) * 0x1p-24 : param(&x, 5), drawn, s) + !drawn;
-  if (get_local_id(0) == 0) ((global uint *)dst)[row] = ~(uint)lots[n];
+  for (int drawn = !cut; drawn < 2; drawn++) // pass 0 finds the top-p cutoff, and pass 1 samples
+    n = search_cdf(candidates, n, drawn ? (double)(word >> 8) * 0x1p-24 : param(&x, 5), drawn, s) + !drawn;
+  if (get_local_id(0) == 0) ((global uint *)dst)[row] = ~(uint)candidates[n];
 }

@@ -1,4 +1,4 @@
-// Kernels that work element by element: a thread for each, unless said otherwise.
+// This file has the elementwise kernels. Each uses one thread per element unless its comment says otherwise.
 
 static float bounded(float v, float lo, float hi) { return v < lo ? lo : v > hi ? hi : v; }
 
@@ -87,13 +87,13 @@ KERNEL(copy) {
   ((global uint *)dst)[i / x.n * to + i % x.n] = ((global const uint *)a)[i / x.n * from + i % x.n];
 }
 
-// transpose goes through Dst in order.
+// transpose assigns threads to the elements of Dst in order.
 KERNEL(transpose) {
   size_t i = get_global_id(0), left = i, at = 0;
   if (i >= area(&x) * x.k * x.l) return;
   size_t from[4] = {x.m, x.n, x.k, x.l};
   size_t stride[4] = {(size_t)x.n * x.k * x.l, (size_t)x.k * x.l, x.l, 1};
-  for (int d = 3; d >= 0; d--) { // through A's axes, the last of Dst first
+  for (int d = 3; d >= 0; d--) { // map each axis of Dst to its axis of A, innermost first
     uint axis = x.p[0] >> (4 * d) & 15;
     at += left % from[axis] * stride[axis];
     left /= from[axis];
@@ -101,7 +101,7 @@ KERNEL(transpose) {
   ((global uint *)dst)[i] = ((global const uint *)a)[at];
 }
 
-// get returns element i; binary64 holds those of every type.
+// get returns element i as a double, which represents every element type exactly.
 static double get(global const float *a, uint type, size_t i) {
   switch (type) {
   case BF16: return as_float((uint)((global const ushort *)a)[i] << 16);
@@ -130,7 +130,7 @@ KERNEL(cast) {
   dst[i] = canon((float)v);
 }
 
-// random makes four words in a thread.
+// random generates four words per thread.
 KERNEL(random) {
   size_t i = get_global_id(0), n = area(&x);
   if (4 * i >= n) return;

@@ -1,6 +1,6 @@
-// Convolutions and pools.
+// This file has the convolution and pooling kernels.
 
-// An axis is how a window lies over one axis of images.
+// An axis is the geometry of a sliding window along one image axis.
 typedef struct {
   long in, out, taps, stride, pad, dilation;
 } axis;
@@ -11,8 +11,8 @@ static axis over(const call *x, uint i) {
   return v;
 }
 
-// inside returns the first tap whose place in the window that begins at start lies in the
-// image, and sets the end of those that do.
+// inside returns the first filter tap that falls inside the image, for the window that begins at start. It
+// stores the end of that range of taps in *end.
 static long inside(const axis *v, long start, long *end) {
   *end = min(v->taps, start < v->in ? (v->in - start + v->dilation - 1) / v->dilation : 0);
   return start < 0 ? (v->dilation - 1 - start) / v->dilation : 0;
@@ -37,8 +37,8 @@ KERNEL(conv2d) {
   dst[i] = canon(activate(x.flags, sum));
 }
 
-// conv2d_wide is for many filters. It multiplies them by a matrix that has the places of all
-// images as its columns, and what a window covers there in each.
+// conv2d_wide computes a convolution with many filters as an implicit GEMM. Each column of the im2col matrix
+// holds the input window of one output pixel.
 KERNEL(conv2d_wide) {
   local float ta[DEEP][TILE + 4], tb[DEEP][TILE + 4];
   axis v = over(&x, 0), h = over(&x, 1);
@@ -46,7 +46,7 @@ KERNEL(conv2d_wide) {
   size_t places = v.out * h.out, columns = x.m * places, across = (columns + TILE - 1) / TILE, down = (filters + TILE - 1) / TILE;
   size_t c0 = get_group_id(0) % across * TILE, r0 = get_group_id(0) / across % down * TILE, group = get_group_id(0) / across / down;
   uint t = get_local_id(0), ty = t / 16 * 4, tx = t % 16 * 4;
-  size_t own = min(c0 + t % TILE, columns - 1), place = own % places; // the column that this thread brings
+  size_t own = min(c0 + t % TILE, columns - 1), place = own % places; // the column that this thread loads
   long top = place / h.out * v.stride - v.pad, left = place % h.out * h.stride - h.pad;
   a += (own / places * x.k + group * channels) * v.in * h.in;
   b += group * filters * depth;
@@ -61,7 +61,7 @@ KERNEL(conv2d_wide) {
     barrier(CLK_LOCAL_MEM_FENCE);
     multiply(ta, tb, ty, tx, part);
     barrier(CLK_LOCAL_MEM_FENCE);
-    if ((k0 + DEEP) % DEPTH == 0 || k0 + DEEP >= depth) settle(part, all);
+    if ((k0 + DEEP) % DEPTH == 0 || k0 + DEEP >= depth) flush_partial(part, all);
   }
 #pragma unroll
   for (uint i = 0; i < 16; i++) {
@@ -72,17 +72,17 @@ KERNEL(conv2d_wide) {
   }
 }
 
-// meeting returns the first tap that meets a place of the image in some window, and sets
-// the end of those that do, step apart; back is the inverse of the dilation modulo step,
-// both without their common factor with the stride.
-static long meeting(const axis *v, long place, long step, long back, long *end) {
+// first_tap returns the first filter tap that touches the input position place in any window, and stores the end
+// of the range in *end. Such taps are step apart. back is the inverse of the dilation modulo step, after
+// dividing stride and dilation by their GCD.
+static long first_tap(const axis *v, long place, long step, long back, long *end) {
   long at = place + v->pad, common = v->stride / step, behind = at - (v->out - 1) * v->stride;
   *end = at % common ? 0 : min(v->taps, at / v->dilation + 1);
   long first = at / common % step * back % step, least = behind > 0 ? (behind + v->dilation - 1) / v->dilation : 0;
   return first < least ? first + (least - first + step - 1) / step * step : first;
 }
 
-// conv2d_back_data has in q the steps and inverses of meeting for both axes.
+// conv2d_back_data receives in q the step and back arguments of first_tap for both axes.
 KERNEL(conv2d_back_data) {
   axis v = over(&x, 0), h = over(&x, 1);
   size_t i = get_global_id(0), plane = v.in * h.in, places = v.out * h.out;
@@ -90,7 +90,7 @@ KERNEL(conv2d_back_data) {
   uint groups = max(x.l, 1u), channels = x.k / groups, filters = x.n / groups, channel = i / plane % x.k;
   size_t image = i / plane / x.k, first = channel / channels * filters;
   long py = i / h.in % v.in, px = i % h.in, y1, x1;
-  long y0 = meeting(&v, py, x.q[0], x.q[2], &y1), x0 = meeting(&h, px, x.q[1], x.q[3], &x1);
+  long y0 = first_tap(&v, py, x.q[0], x.q[2], &y1), x0 = first_tap(&h, px, x.q[1], x.q[3], &x1);
   float sum = 0;
   for (size_t f = first; f < first + filters; f++)
     for (long ky = y0; ky < y1; ky += x.q[0])
@@ -102,7 +102,7 @@ KERNEL(conv2d_back_data) {
   dst[i] = canon(sum);
 }
 
-// conv2d_back_filter gives a group each weight.
+// conv2d_back_filter uses one work-group per filter weight.
 KERNEL(conv2d_back_filter) {
   local float s[SIZE];
   axis v = over(&x, 0), h = over(&x, 1);

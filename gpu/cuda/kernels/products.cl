@@ -1,23 +1,23 @@
-// Products of matrices.
+// This file has the matrix multiplication kernels.
 
 enum { TILE = 64, DEEP = 16, DEPTH = 384 };
 
-// A view is a matrix whose elements lie down and right apart.
+// A view is a strided matrix.
 typedef struct {
   global const float *v;
   uint type;
-  size_t down, right;
+  size_t row_stride, col_stride;
 } view;
 
 static float at(const view *m, size_t row, size_t column) {
-  size_t i = row * m->down + column * m->right;
+  size_t i = row * m->row_stride + column * m->col_stride;
   return m->type == BF16 ? as_float((uint)((global const ushort *)m->v)[i] << 16) : m->v[i];
 }
 
 static view matrix(global const float *v, uint type, uint rows, uint columns, uint ld, uint trans, size_t from) {
   view m = {type == BF16 ? (global const float *)((global const ushort *)v + from) : v + from, type};
-  m.down = trans ? 1 : ld ? ld : columns;
-  m.right = !trans ? 1 : ld ? ld : rows;
+  m.row_stride = trans ? 1 : ld ? ld : columns;
+  m.col_stride = !trans ? 1 : ld ? ld : rows;
   return m;
 }
 
@@ -25,12 +25,12 @@ static view left(global const float *a, const call *x, size_t batch) {
   return matrix(a, x->a, x->m, x->k, x->p[0], x->flags & TRANS_A, batch * x->p[3]);
 }
 
-static view right(global const float *b, const call *x, size_t batch) {
+static view col_stride(global const float *b, const call *x, size_t batch) {
   return matrix(b, x->b, x->k, x->n, x->p[1], x->flags & TRANS_B, batch * x->p[4]);
 }
 
-// keep finishes a sum and stores it in column of a row that begins at dst.
-static void keep(global float *dst, global const float *bias, size_t column, float v, float beta, uint flags) {
+// store_result applies beta, the bias and the activation to the sum v, and stores it in dst[column].
+static void store_result(global float *dst, global const float *bias, size_t column, float v, float beta, uint flags) {
   if (beta != 0) v = fma(beta, dst[column], v);
   if (bias) v += bias[column];
   dst[column] = canon(activate(flags, v));
@@ -39,11 +39,11 @@ static void keep(global float *dst, global const float *bias, size_t column, flo
 static void keep_gemm(global float *dst, global const float *bias, const call *x, size_t batch, size_t row, size_t column, float v) {
   size_t ld = x->p[2] ? x->p[2] : x->n, from = x->p[5] ? x->p[5] : x->m * ld;
   if (x->p[6] && param(x, 6) != 1) v *= param(x, 6);
-  keep(dst + batch * from + row * ld, bias, column, v, param(x, 7), x->flags);
+  store_result(dst + batch * from + row * ld, bias, column, v, param(x, 7), x->flags);
 }
 
-// multiply adds to part what a piece of both matrices gives for 4 × 4 elements, from ty and
-// tx on, of the TILE × TILE that the group has.
+// multiply adds the product of the tiles ta and tb to part. part is this thread's 4 × 4 block, at (ty, tx), of
+// the work-group's TILE × TILE output.
 static void multiply(local const float (*ta)[TILE + 4], local const float (*tb)[TILE + 4], uint ty, uint tx, float *part) {
 #pragma unroll
   for (uint k = 0; k < DEEP; k++)
@@ -51,8 +51,8 @@ static void multiply(local const float (*ta)[TILE + 4], local const float (*tb)[
     for (uint i = 0; i < 16; i++) part[i] = fma(ta[k][ty + i / 4], tb[k][tx + i % 4], part[i]);
 }
 
-// settle adds the parts to all, and begins them anew.
-static void settle(float *part, float *all) {
+// flush_partial adds the partial sums to the totals and resets them to zero.
+static void flush_partial(float *part, float *all) {
 #pragma unroll
   for (uint i = 0; i < 16; i++) {
     all[i] += part[i];
@@ -62,22 +62,22 @@ static void settle(float *part, float *all) {
 
 KERNEL(gemm) {
   local float ta[DEEP][TILE + 4], tb[DEEP][TILE + 4];
-  size_t across = (x.n + (size_t)TILE - 1) / TILE, down = (x.m + (size_t)TILE - 1) / TILE, g = get_group_id(0);
-  size_t c0 = g % across * TILE, r0 = g / across % down * TILE, batch = g / across / down;
+  size_t across = (x.n + (size_t)TILE - 1) / TILE, row_stride = (x.m + (size_t)TILE - 1) / TILE, g = get_group_id(0);
+  size_t c0 = g % across * TILE, r0 = g / across % row_stride * TILE, batch = g / across / row_stride;
   uint t = get_local_id(0), ty = t / 16 * 4, tx = t % 16 * 4;
-  view va = left(a, &x, batch), vb = right(b, &x, batch);
+  view va = left(a, &x, batch), vb = col_stride(b, &x, batch);
   float part[16] = {0}, all[16] = {0};
   for (size_t k0 = 0; k0 < x.k; k0 += DEEP) {
-    for (uint i = t; i < TILE * DEEP; i += SIZE) { // neighbours read what lies side by side
-      uint r = va.right == 1 ? i / DEEP : i % TILE, ka = va.right == 1 ? i % DEEP : i / TILE;
-      uint n = vb.right == 1 ? i % TILE : i / DEEP, kb = vb.right == 1 ? i / TILE : i % DEEP;
+    for (uint i = t; i < TILE * DEEP; i += SIZE) { // adjacent threads read adjacent words
+      uint r = va.col_stride == 1 ? i / DEEP : i % TILE, ka = va.col_stride == 1 ? i % DEEP : i / TILE;
+      uint n = vb.col_stride == 1 ? i % TILE : i / DEEP, kb = vb.col_stride == 1 ? i / TILE : i % DEEP;
       ta[ka][r] = r0 + r < x.m && k0 + ka < x.k ? at(&va, r0 + r, k0 + ka) : 0;
       tb[kb][n] = c0 + n < x.n && k0 + kb < x.k ? at(&vb, k0 + kb, c0 + n) : 0;
     }
     barrier(CLK_LOCAL_MEM_FENCE);
     multiply(ta, tb, ty, tx, part);
     barrier(CLK_LOCAL_MEM_FENCE);
-    if ((k0 + DEEP) % DEPTH == 0 || k0 + DEEP >= x.k) settle(part, all);
+    if ((k0 + DEEP) % DEPTH == 0 || k0 + DEEP >= x.k) flush_partial(part, all);
   }
 #pragma unroll
   for (uint i = 0; i < 16; i++) {
@@ -86,29 +86,29 @@ KERNEL(gemm) {
   }
 }
 
-// gemm_end does for what cuBLAS has multiplied what else a gemm asks for.
+// gemm_end applies the bias and the activation to a product that cuBLAS computed.
 KERNEL(gemm_end) {
   size_t i = get_global_id(0), column = i % x.n, row = i / x.n % x.m, batch = i / x.n / x.m;
   if (batch >= max(x.l, 1u)) return;
   size_t ld = x.p[2] ? x.p[2] : x.n, from = x.p[5] ? x.p[5] : x.m * ld;
-  keep(dst + batch * from + row * ld, c, column, dst[batch * from + row * ld + column], 0, x.flags);
+  store_result(dst + batch * from + row * ld, c, column, dst[batch * from + row * ld + column], 0, x.flags);
 }
 
-// gemm_few is for few elements or rows: it gives a group q[0] elements of a row, and many
-// threads to each.
+// gemm_few handles GEMMs with few rows or few outputs. Each work-group computes q[0] elements of one row, with
+// many threads per element.
 KERNEL(gemm_few) {
   local float s[SIZE];
   uint columns = x.q[0];
   size_t across = (x.n + (size_t)columns - 1) / columns, g = get_group_id(0), t = get_local_id(0);
   size_t column = g % across * columns + t % columns, row = g / across % x.m, batch = g / across / x.m;
-  view va = left(a, &x, batch), vb = right(b, &x, batch);
+  view va = left(a, &x, batch), vb = col_stride(b, &x, batch);
   float v = 0;
   for (size_t k = t / columns; column < x.n && k < x.k; k += SIZE / columns) v = fma(at(&va, row, k), at(&vb, k, column), v);
   v = sum(v, columns, s);
   if (t < columns && column < x.n) keep_gemm(dst, c, &x, batch, row, column, v);
 }
 
-// dot4 adds the products of the four bytes of two words.
+// dot4 adds the dot product of the four bytes of v and w to sum.
 static int dot4(uint v, uint w, int sum) {
 #ifdef __NVPTX__
   __asm__("dp4a.s32.s32 %0, %1, %2, %0;" : "+r"(sum) : "r"(v), "r"(w));
@@ -119,7 +119,7 @@ static int dot4(uint v, uint w, int sum) {
 #endif
 }
 
-enum { COLUMNS = 8, Q8_WORDS = 9, Q4_WORDS = 5 }; // of gemm_blocks' and gemm_i8's groups, and of blocks
+enum { COLUMNS = 8, Q8_WORDS = 9, Q4_WORDS = 5 }; // columns per work-group, and words per block
 
 // gemm_blocks multiplies Q8 by Q8 or Q4.
 KERNEL(gemm_blocks) {
@@ -144,7 +144,7 @@ KERNEL(gemm_blocks) {
     v = fma(as_float(p[0]) * as_float(q[0]), (float)d, v);
   }
   v = sum(v, COLUMNS, s);
-  if (t < COLUMNS && column < x.n) keep(dst + row * x.n, c, column, v, param(&x, 0), x.flags);
+  if (t < COLUMNS && column < x.n) store_result(dst + row * x.n, c, column, v, param(&x, 0), x.flags);
 }
 
 KERNEL(gemm_i8) {
@@ -175,7 +175,7 @@ static __attribute__((always_inline)) void quantize_block(global uint *to, globa
   }
 }
 
-// quantize makes a block in a thread.
+// quantize quantizes one block per thread.
 KERNEL(quantize) {
   size_t i = get_global_id(0);
   if (i < area(&x) / 32) quantize_block((global uint *)dst + i * (x.dst == Q4 ? Q4_WORDS : Q8_WORDS), a + i * 32, x.dst == Q4);

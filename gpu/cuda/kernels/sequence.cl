@@ -1,6 +1,6 @@
-// Kernels of language models.
+// This file has the embedding, RoPE, KV cache and attention kernels.
 
-// get_rows is told in q[0] the bytes of a block of weights, if A is such.
+// get_rows receives the block size in bytes in q[0] if A has a GGUF weight type.
 KERNEL(get_rows) {
   size_t i = get_global_id(0);
   if (i >= area(&x)) return;
@@ -30,7 +30,7 @@ KERNEL(kv_append) {
   ((global uint *)c)[at] = ((global const uint *)b)[i];
 }
 
-// rope turns a pair in a thread, or copies an element that does not turn.
+// rope rotates one pair per thread, or copies an element that is outside the rotary dimensions.
 KERNEL(rope) {
   uint turned = x.l ? x.l : x.k, each = x.k - turned / 2;
   size_t i = get_global_id(0), pair = i % each, token = i / each / x.n;
@@ -50,12 +50,12 @@ KERNEL(rope) {
 
 static float scale_of(const call *x) { return x->p[2] ? param(x, 2) : 1 / sqrt((float)x->k); }
 
-// seen returns how many rows of the cache a token sees.
+// seen returns the number of KV cache rows that a token attends to.
 static size_t seen(const call *x, size_t token) { return x->flags & CAUSAL ? x->p[0] + token + 1 : x->p[1]; }
 
 enum { PAGE_ROWS = 16 };
 
-// A cache is one head's keys or values from row first on, width apart; in pages, if there are any.
+// A cache is a view of one head's keys or values, starting at row first. Rows are width apart and may be paged.
 typedef struct {
   global const float *at;
   size_t width, first;
@@ -69,7 +69,7 @@ static global const float *row_of(cache c, size_t r) {
   return c.at + r * c.width;
 }
 
-// scores sets e[r] to scale times v times row r.
+// scores sets e[r] to scale times the dot product of v and row r.
 static void scores(global float *e, size_t rows, global const float *v, cache c, uint n, float scale) {
   for (size_t r = get_local_id(0); r < rows; r += SIZE) {
     global const float *row = row_of(c, r);
@@ -80,15 +80,15 @@ static void scores(global float *e, size_t rows, global const float *v, cache c,
   barrier(CLK_GLOBAL_MEM_FENCE);
 }
 
-// mix returns the sum over rows of e times element d of each, by columns as sum has them.
+// mix returns the sum over rows r of e[r] times element d of row r. Threads are assigned to columns as in sum.
 static float mix(global const float *e, size_t rows, cache c, size_t d, bool inside, uint columns, local float *s) {
   float v = 0;
   for (size_t r = get_local_id(0) / columns; inside && r < rows; r += SIZE / columns) v = fma(e[r], row_of(c, r)[d], v);
   return sum(v, columns, s);
 }
 
-// attention gives a group heads of tokens, one after another, and columns q[0] of mix.
-// Each group has room for a score of each row in scratch. It is attention_paged too.
+// attention implements both attention and attention_paged. Each work-group processes (token, head) pairs in
+// turn, and has scratch space for one score per row. q[0] is the columns argument of mix.
 KERNEL(attention) {
   local float s[SIZE];
   uint columns = x.q[0], t = get_local_id(0);
@@ -102,7 +102,7 @@ KERNEL(attention) {
     scores(e, rows, a + i * x.k, keys, x.k, scale_of(&x));
     for (size_t r = t; x.p[4] && r < rows; r += SIZE) e[r] = param(&x, 4) * tanh_(e[r] / param(&x, 4));
     barrier(CLK_GLOBAL_MEM_FENCE);
-    float m, all = weigh(e, rows, &m, s);
+    float m, all = softmax_sum(e, rows, &m, s);
     for (size_t r = t; r < rows; r += SIZE) e[r] = weight(e[r], m);
     barrier(CLK_GLOBAL_MEM_FENCE);
     for (size_t from = 0; from < x.k; from += columns) {
@@ -113,9 +113,9 @@ KERNEL(attention) {
   }
 }
 
-// A pair is a head and a token, numbered head by head. attention_back works on q[1] of
-// them from q[0] on, a group for each: it finds the gradient of its query, and leaves in
-// scratch what attention_back_cache needs of each row: its weight, then that of its key.
+// attention_back processes q[1] (head, token) pairs starting at pair q[0], one per work-group, in head-major
+// order. It computes the query gradient. For attention_back_cache, it leaves in scratch the softmax weight and
+// the score gradient of each row.
 KERNEL(attention_back) {
   local float s[SIZE];
   uint columns = x.q[2], t = get_local_id(0);
@@ -125,7 +125,7 @@ KERNEL(attention_back) {
   global float *p = scratch + get_group_id(0) * 2 * (size_t)x.p[1], *d = p + x.p[1];
   float scale = scale_of(&x), m, along = 0;
   scores(p, rows, a + at, keys, x.k, scale);
-  float all = weigh(p, rows, &m, s);
+  float all = softmax_sum(p, rows, &m, s);
   scores(d, rows, b + at, values, x.k, 1);
   for (size_t r = t; r < rows; r += SIZE) {
     p[r] = weight(p[r], m) / all;
@@ -141,8 +141,8 @@ KERNEL(attention_back) {
   }
 }
 
-// attention_back_cache adds what these pairs give to a row of the cache, in a group for
-// each row and head of it.
+// attention_back_cache adds those pairs' contributions to the key and value gradients. It uses one work-group
+// per KV cache row and head.
 KERNEL(attention_back_cache) {
   local float s[SIZE];
   uint columns = x.q[2], t = get_local_id(0), group = x.n / x.l;

@@ -1,14 +1,14 @@
-// Gradients, and what follows from them.
+// This file has the backward and optimizer kernels.
 
-// norm_back finds the gradients of q[1] rows from q[0] on, a group for each, and leaves
-// the scale and mean of each in scratch for norm_back_weights.
+// norm_back computes the input gradients of q[1] rows starting at row q[0], one per work-group. It leaves each
+// row's inverse standard deviation and mean in scratch for norm_back_weights.
 KERNEL(norm_back) {
   local float s[SIZE];
   size_t row = x.q[0] + get_group_id(0), n = x.n;
   a += row * n;
   c += row * n;
   bool centred = x.op == LAYERNORM_BACK;
-  float mean, inv = spread(a, &x, centred, &mean, s), all = 0, along = 0;
+  float mean, inv = inv_stddev(a, &x, centred, &mean, s), all = 0, along = 0;
   for (size_t i = get_local_id(0); i < n; i += SIZE) {
     float g = b ? c[i] * b[i] : c[i];
     all += g;
@@ -27,7 +27,7 @@ KERNEL(norm_back) {
   }
 }
 
-// norm_back_weights adds what these rows give to the weights, in q[2] columns of a group.
+// norm_back_weights adds those rows' contributions to the weight gradients, with q[2] columns per work-group.
 KERNEL(norm_back_weights) {
   local float s[SIZE];
   uint columns = x.q[2], t = get_local_id(0);
@@ -60,7 +60,7 @@ KERNEL(xent) {
   size_t row = get_group_id(0);
   int class = ((global const int *)b)[row];
   a += row * x.n;
-  float m, all = weigh(a, x.n, &m, s);
+  float m, all = softmax_sum(a, x.n, &m, s);
   if (get_local_id(0) == 0) dst[row] = class >= 0 && (uint)class < x.n ? canon((m + log_(all)) - a[class]) : 0;
 }
 
@@ -69,12 +69,12 @@ KERNEL(xent_back) {
   size_t row = get_group_id(0) * (size_t)x.n;
   int class = ((global const int *)b)[get_group_id(0)];
   bool known = class >= 0 && (uint)class < x.n;
-  float m, all = weigh(a + row, x.n, &m, s), scale = x.p[0] ? param(&x, 0) : 1;
+  float m, all = softmax_sum(a + row, x.n, &m, s), scale = x.p[0] ? param(&x, 0) : 1;
   EACH(i) dst[row + i] = known ? canon(scale * (weight(a[row + i], m) / all - (i == class))) : 0;
 }
 
-// slope is the derivative of a function of unary.
-static float slope(uint f, float v, float p) {
+// derivative returns the derivative of the unary function f at v.
+static float derivative(uint f, float v, float p) {
   float cosine, t = sigmoid(v);
   switch (f) {
   case 1: return -1;
@@ -103,7 +103,7 @@ static float slope(uint f, float v, float p) {
 
 KERNEL(unary_back) {
   size_t i = get_global_id(0);
-  if (i < area(&x)) dst[i] = canon(b[i] * slope(x.p[0], a[i], param(&x, 1)));
+  if (i < area(&x)) dst[i] = canon(b[i] * derivative(x.p[0], a[i], param(&x, 1)));
 }
 
 KERNEL(swiglu_back) {
@@ -114,8 +114,8 @@ KERNEL(swiglu_back) {
   dst[area(&x) + i] = canon(g * (v * t));
 }
 
-// get_rows_back goes through all indices in a thread, in order, for one column of the rows
-// that leave the same remainder by q[0].
+// get_rows_back needs no atomics: each thread scans all indices in order and updates one column of the table
+// rows that are equal modulo q[0].
 KERNEL(get_rows_back) {
   size_t i = get_global_id(0), column = i % x.n, part = i / x.n;
   if (part >= x.q[0]) return;

@@ -1,5 +1,5 @@
-// Weights in the blocks of GGUF files, as package kernel unpacks them. A block begins at an even
-// byte, and no more is known.
+// This file decodes and multiplies GGUF weight blocks, in the same way as package kernel. Blocks are only
+// guaranteed to be 2-byte aligned.
 
 enum { F16 = 16, Q4_0, Q4_1, Q5_0, Q5_1, Q8_0, IQ4_NL, Q2_K, Q3_K, Q4_K, Q5_K, Q6_K, IQ4_XS };
 
@@ -7,25 +7,25 @@ enum { F16 = 16, Q4_0, Q4_1, Q5_0, Q5_1, Q8_0, IQ4_NL, Q2_K, Q3_K, Q4_K, Q5_K, Q
 
 typedef global const uchar *bytes;
 
-// A piece is 16 weights: scale·integer - least, four integers in a word.
+// A piece is 16 decoded weights, each scale·integer - minimum. Four integers are packed per word.
 typedef struct {
   uint4 ints;
-  float scale, least;
+  float scale, minimum;
 } piece;
 
 INLINE float half_at(bytes b) { return vload_half(0, (global const half *)b); }
 
 INLINE uint word_at(bytes b) { return ((global const ushort *)b)[0] | (uint)((global const ushort *)b)[1] << 16; }
 
-// field returns some bits of each of 16 bytes.
+// field extracts a bit field from each of 16 bytes.
 INLINE uint4 field(bytes b, uint shift, uint mask) {
   return (uint4)(word_at(b), word_at(b + 4), word_at(b + 8), word_at(b + 12)) >> shift & mask * 0x01010101u;
 }
 
-// less subtracts zero from each byte.
+// less subtracts the zero point from each byte of v.
 INLINE uint4 less(uint4 v, uint zero) { return (v + (128 - zero) * 0x01010101u) ^ 0x80808080u; }
 
-// fifth moves each of 16 bits to the fifth of a byte.
+// fifth spreads 16 bits over 16 bytes, as the fifth bit of each Q5 weight.
 INLINE uint4 fifth(bytes b) {
   return (((uint4)(*(global const ushort *)b) >> (uint4)(0, 4, 8, 12) & 15u) * 0x00204081u & 0x01010101u) << 4;
 }
@@ -39,7 +39,7 @@ INLINE uint level(uint v) {
 
 INLINE uint4 levels(uint4 v) { return (uint4)(level(v.x), level(v.y), level(v.z), level(v.w)); }
 
-// piece_of returns the i-th piece of weights whose blocks have size bytes.
+// piece_of decodes the i-th piece of the weights at b, whose blocks have size bytes.
 INLINE piece piece_of(bytes b, uint type, uint size, size_t i) {
   uint h = i % 2, g = i % 16, r = g / 2;
   b += (type < Q2_K ? i / 2 : i / 16) * size;
@@ -76,21 +76,21 @@ INLINE float weight_of(bytes b, uint type, uint size, size_t i) {
   if (type <= F16) return number_of(b, type, i);
   piece p = piece_of(b, type, size, i / 16);
   uint2 two = i & 8 ? p.ints.hi : p.ints.lo;
-  return p.scale * (char)((i & 4 ? two.y : two.x) >> i % 4 * 8) - p.least;
+  return p.scale * (char)((i & 4 ? two.y : two.x) >> i % 4 * 8) - p.minimum;
 }
 
 INLINE int dot16(uint4 v, uint4 w) { return dot4(v.x, w.x, dot4(v.y, w.y, dot4(v.z, w.z, dot4(v.w, w.w, 0)))); }
 
 enum { WARP = 32, ROWS = 8 };
 
-// gemm_gguf_rows leaves q[1] rows of A from q[0] on in scratch, as Q8.
+// gemm_gguf_rows quantizes q[1] rows of A, starting at row q[0], to Q8 in scratch.
 KERNEL(gemm_gguf_rows) {
   size_t i = get_global_id(0);
   if (i < (size_t)x.q[1] * x.k / 32) quantize_block((global uint *)scratch + i * Q8_WORDS, a + (size_t)x.q[0] * x.k + i * 32, false);
 }
 
-// gemm_gguf multiplies those rows by blocks of q[2] bytes. A warp reads a row of weights as it
-// lies, and unpacks it once for ROWS rows of A.
+// gemm_gguf multiplies those rows by weight blocks of q[2] bytes. Each warp reads one row of weights in its
+// stored format and decodes it once for ROWS rows of A.
 KERNEL(gemm_gguf) {
   local float s[ROWS][COLUMNS][WARP + 1];
   uint t = get_local_id(0), down = (x.q[1] + ROWS - 1) / ROWS, first = get_group_id(0) % down * ROWS, rows = min((uint)ROWS, x.q[1] - first);
@@ -109,7 +109,7 @@ KERNEL(gemm_gguf) {
       if (r < rows) {
         global const uint *block = (global const uint *)scratch + ((first + r) * (x.k / 32) + i / 2) * Q8_WORDS;
         uint4 q = vload4(i % 2, block + 1);
-        v[r] = fma(as_float(block[0]), fma(p.least, (float)dot16(q, (uint4)(~0u)), p.scale * dot16(q, p.ints)), v[r]);
+        v[r] = fma(as_float(block[0]), fma(p.minimum, (float)dot16(q, (uint4)(~0u)), p.scale * dot16(q, p.ints)), v[r]);
       }
   }
 #pragma unroll
@@ -118,5 +118,5 @@ KERNEL(gemm_gguf) {
   if (t % WARP >= rows || column >= x.n) return;
   float all = 0;
   for (uint i = 0; i < WARP; i++) all += s[t % WARP][t / WARP][i];
-  keep(dst + (size_t)(x.q[0] + first + t % WARP) * x.n, c, column, all, param(&x, 0), x.flags);
+  store_result(dst + (size_t)(x.q[0] + first + t % WARP) * x.n, c, column, all, param(&x, 0), x.flags);
 }

@@ -1,5 +1,5 @@
-// A cuBLAS for tests, for the cards of libcuda.c: their memory is the processor's, and a
-// stream is a queue of OpenCL. With WRONG it takes no transposes.
+// This is a fake cuBLAS for the fake driver in libcuda.c, where device memory is host memory and a stream is an
+// OpenCL queue. With -DWRONG it ignores transposes.
 #include <CL/cl.h>
 #include <stdlib.h>
 

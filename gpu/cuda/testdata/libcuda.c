@@ -1,7 +1,6 @@
-// A CUDA driver for tests. Its cards are the processor, by OpenCL: it runs the source of
-// the kernels, from the folder KERNELS, in place of the module that it is given. It is
-// strict where drivers are: nothing works without a context, and memory comes as its last
-// owner left it.
+// This is a fake CUDA driver for tests. It ignores the PTX that it is given and runs the kernel sources in the
+// directory KERNELS on the CPU, through OpenCL. Like a real driver, it rejects calls without a context and does
+// not zero the memory that it allocates.
 #define CL_TARGET_OPENCL_VERSION 200
 #define CL_USE_DEPRECATED_OPENCL_1_2_APIS
 #include <CL/cl.h>
@@ -16,19 +15,19 @@ typedef uint64_t address;
 
 enum { OK, INVALID, OUT_OF_MEMORY, NO_DEVICE = 100, BAD_DEVICE, INVALID_PTX = 218, NO_CONTEXT = 201, NOT_FOUND = 500, ILLEGAL_ADDRESS = 700, UNKNOWN = 999 };
 
-// Cards are numbered by what is wrong with them.
-enum { SOUND, OLD, NEW, FRAGILE, PICKY, CARDS };
-static const char *names[] = {"Test Card", "Old Card", "New Card", "Fragile Card", "Picky Card"};
+// Each device index simulates a different condition.
+enum { HEALTHY, OLD, NO_SM70, CRASHING, COMPILE_ERROR, DEVICES };
+static const char *names[] = {"Test GPU", "Old GPU", "New GPU", "Crashing GPU", "Compile Error GPU"};
 static const int versions[] = {70, 61, 120, 80, 70};
 
 enum { MEMORY = 1 << 29, KEPT = 1 << 16 };
 
 typedef struct {
-  int card;
+  int device_index;
 } context;
 
-static context contexts[CARDS] = {{SOUND}, {OLD}, {NEW}, {FRAGILE}, {PICKY}};
-static int retained[CARDS];
+static context contexts[DEVICES] = {{HEALTHY}, {OLD}, {NO_SM70}, {CRASHING}, {COMPILE_ERROR}};
+static int retained[DEVICES];
 static __thread context *current;
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
@@ -47,11 +46,11 @@ static struct {
 static int kept;
 
 #define NEED                                            \
-  if (!current || !retained[current->card]) return NO_CONTEXT; \
-  if (lost && current->card == FRAGILE) return ILLEGAL_ADDRESS
+  if (!current || !retained[current->device_index]) return NO_CONTEXT; \
+  if (lost && current->device_index == CRASHING) return ILLEGAL_ADDRESS
 
 result cuInit(unsigned flags) {
-  setenv("PATH", "/usr/bin:/bin", 0); // workers have no environment, and PoCL looks for a linker
+  setenv("PATH", "/usr/bin:/bin", 0); // PoCL needs PATH to find a linker, and workers have no environment
   pthread_mutex_lock(&lock);
   cl_platform_id platform;
   cl_int e = 0;
@@ -65,8 +64,8 @@ result cuInit(unsigned flags) {
 }
 
 result cuDriverGetVersion(int *v) { return *v = 13000, OK; }
-result cuDeviceGetCount(int *n) { return *n = CARDS, OK; }
-result cuDeviceGet(int *d, int n) { return *d = n, n < CARDS ? OK : BAD_DEVICE; }
+result cuDeviceGetCount(int *n) { return *n = DEVICES, OK; }
+result cuDeviceGet(int *d, int n) { return *d = n, n < DEVICES ? OK : BAD_DEVICE; }
 result cuDeviceGetName(char *name, int n, int d) { return snprintf(name, n, "%s", names[d]), OK; }
 result cuDeviceTotalMem_v2(size_t *n, int d) { return *n = MEMORY, OK; }
 result cuDeviceGetAttribute(int *v, int which, int d) { return *v = which == 75 ? versions[d] / 10 : versions[d] % 10, OK; }
@@ -86,8 +85,8 @@ result cuModuleLoadDataEx(void **module, const void *ptx, unsigned n, int *optio
     if (options[i] == 5) log = values[i];
     if (options[i] == 6) size = (size_t)values[i];
   }
-  if (current->card == NEW && strstr(ptx, ".target sm_70")) return snprintf(log, size, "sm_70 is not known any more"), INVALID_PTX;
-  if (current->card == PICKY) return snprintf(log, size, "line 7: it could be better"), INVALID_PTX;
+  if (current->device_index == NO_SM70 && strstr(ptx, ".target sm_70")) return snprintf(log, size, "sm_70 is no longer supported"), INVALID_PTX;
+  if (current->device_index == COMPILE_ERROR) return snprintf(log, size, "line 7: simulated compile error"), INVALID_PTX;
   if (!strstr(ptx, ".entry")) return snprintf(log, size, "no kernel"), INVALID_PTX;
   pthread_mutex_lock(&lock);
   cl_int e = 0;
@@ -108,7 +107,7 @@ result cuModuleGetFunction(void **f, void *module, const char *name) {
   return e ? NOT_FOUND : OK;
 }
 
-// Memory that was freed is given out again as it is.
+// Freed memory is reused without being zeroed.
 result cuMemAlloc_v2(address *at, size_t n) {
   NEED;
   result r = OK;
@@ -156,7 +155,7 @@ result cuMemcpyDtoHAsync_v2(void *to, address from, size_t n, void *stream) {
   return clEnqueueSVMMemcpy(queue, 0, to, (void *)from, n, 0, 0, 0) ? UNKNOWN : OK;
 }
 
-// There is one queue, which is every stream, and events wait for all of it.
+// All streams share one OpenCL queue, and waiting for an event drains the whole queue.
 result cuStreamCreate(void **s, unsigned flags) { return *s = queue, OK; }
 result cuStreamDestroy_v2(void *s) { return OK; }
 result cuEventCreate(void **e, unsigned flags) { return *e = queue, OK; }
@@ -170,10 +169,10 @@ result cuEventSynchronize(void *e) {
   return clFinish(queue) ? UNKNOWN : OK;
 }
 
-// cuLaunchKernel loses the fragile card at its first launch.
+// cuLaunchKernel makes the CRASHING device fail permanently at its first launch.
 result cuLaunchKernel(void *f, unsigned gx, unsigned gy, unsigned gz, unsigned bx, unsigned by, unsigned bz, unsigned shared,
                       void *stream, void **args, void **extra) {
-  if (current && current->card == FRAGILE) lost = 1;
+  if (current && current->device_index == CRASHING) lost = 1;
   NEED;
   if (!gx || gx > 0x7fffffff) return INVALID;
   pthread_mutex_lock(&lock);

@@ -1,5 +1,5 @@
-// Package onnx runs the operator cases of the ONNX project, which nobody here wrote, by
-// kernels: Debian has them in its package libonnx-testdata. Only tests import it.
+// Package onnx runs the ONNX project's operator test cases on Idlemesh kernels. They are an independent check, and
+// come from the Debian package libonnx-testdata. Only tests import this package.
 package onnx
 
 import (
@@ -11,11 +11,11 @@ import (
 	"path/filepath"
 )
 
-// A tensor has numbers or integers.
+// A tensor holds either float32 values or integers.
 type tensor struct {
 	dims   []int
-	words  []uint32 // binary32, or
-	ints   []int    // integers
+	words  []uint32 // float32 bit patterns, if floats is set
+	ints   []int    // values of an integer tensor
 	floats bool
 }
 
@@ -43,7 +43,7 @@ type attribute struct {
 	ints   []int
 }
 
-// A model is a graph and the tensors that it brings along.
+// A model is a graph and its constant tensors.
 type model struct {
 	nodes    []node
 	inputs   []string
@@ -53,8 +53,8 @@ type model struct {
 
 var errFile = errors.New("not an ONNX file")
 
-// fields calls do for each field of a protobuf message: v for what is a number, b for
-// what is bytes.
+// fields calls do for each field of a protobuf message. Numeric values are passed in v and length-delimited values in
+// b.
 func fields(p []byte, do func(field int, v uint64, b []byte) error) error {
 	for len(p) > 0 {
 		key, n := binary.Uvarint(p)
@@ -174,7 +174,7 @@ func (n *node) attribute(p []byte) error {
 	return err
 }
 
-// varints are those of a field, packed or alone.
+// varints returns the values of a repeated integer field, whether packed or not.
 func varints(v uint64, b []byte) (all []int) {
 	if b == nil {
 		return []int{int(int64(v))}
@@ -189,7 +189,7 @@ func varints(v uint64, b []byte) (all []int) {
 	return all
 }
 
-// readTensor reads binary32 and integers, and returns no tensor for other types.
+// readTensor parses a float32 or integer tensor. It returns a nil tensor for other element types.
 func readTensor(p []byte) (name string, t *tensor, err error) {
 	t = &tensor{}
 	kind := 0
@@ -239,7 +239,7 @@ func readTensor(p []byte) (name string, t *tensor, err error) {
 	return name, t, nil
 }
 
-// readCase reads a case's graph, what goes in by name, and what must come out.
+// readCase reads a test case's graph, its inputs by name and its expected outputs.
 func readCase(dir string) (m *model, in map[string]*tensor, want []*tensor, err error) {
 	b, err := os.ReadFile(filepath.Join(dir, "model.onnx"))
 	if err != nil {

@@ -16,16 +16,15 @@ import (
 	"idlemesh/gpu/kerneltest"
 )
 
-// Dir is where Debian's package puts the cases.
+// Dir is where the Debian package libonnx-testdata installs the test cases.
 const Dir = "/usr/share/libonnx-testdata/data"
 
-// A skip is why a case has no counterpart: kernels do not claim what it asks for.
+// A skip is an error that explains why a test case needs a feature that the kernels do not support.
 type skip string
 
 func (s skip) Error() string { return string(s) }
 
-// Run runs every case whose operators have counterparts on d, and returns a table of
-// them.
+// Run runs every test case in dir whose operators map to kernels. It returns the results as Markdown table rows.
 func Run(t *testing.T, d kerneltest.Device, dir string) string {
 	passed, left := map[string]int{}, map[string][]string{}
 	cases, _ := filepath.Glob(filepath.Join(dir, "*", "test_*"))
@@ -58,7 +57,7 @@ func Run(t *testing.T, d kerneltest.Device, dir string) string {
 	return b.String()
 }
 
-// run runs one case and returns its operator, if that has a counterpart.
+// run runs one test case. It returns the name of the case's operator, or "" if no kernel implements it.
 func run(t *testing.T, d kerneltest.Device, dir string) (op string, err error) {
 	m, in, want, err := readCase(dir)
 	if errors.Is(err, os.ErrNotExist) || errors.Is(err, errFile) {
@@ -99,10 +98,10 @@ func run(t *testing.T, d kerneltest.Device, dir string) (op string, err error) {
 	return op, nil
 }
 
-// compare allows what ONNX's own runner does, less two digits.
+// compare checks got against want with a relative tolerance 100 times tighter than that of ONNX's own test runner.
 func compare(got, want *tensor) error {
 	if want == nil || got.floats != want.floats {
-		return skip("another type")
+		return skip("unsupported type")
 	}
 	if got.size() != want.size() {
 		return fmt.Errorf("shape %v, want %v", got.dims, want.dims)
@@ -119,13 +118,13 @@ func compare(got, want *tensor) error {
 	return nil
 }
 
-// step computes one node into values.
+// step evaluates one node and stores its outputs in values.
 func (x *machine) step(n node, values map[string]*tensor) error {
 	var in []*tensor
 	for _, name := range n.in {
 		v := values[name]
 		if v == nil && name != "" {
-			return skip("another type")
+			return skip("unsupported type")
 		}
 		in = append(in, v)
 	}
@@ -133,7 +132,7 @@ func (x *machine) step(n node, values map[string]*tensor) error {
 		return view(n, in, values)
 	}
 	if len(in) == 0 || in[0] == nil || !in[0].floats || in[0].size() == 0 {
-		return skip("another type")
+		return skip("unsupported type")
 	}
 	out, err := operators[n.op](x, n, in)
 	for i, o := range out {
@@ -144,14 +143,14 @@ func (x *machine) step(n node, values map[string]*tensor) error {
 	return err
 }
 
-// A machine runs commands.
+// A machine evaluates ONNX nodes by running kernel commands on a device.
 type machine struct {
 	t *testing.T
 	d kerneltest.Device
 }
 
-// run launches a command on the operands given, nil where unused, and returns what Dst
-// and C hold afterwards.
+// run launches a command on the given operands, which are nil if unused. It returns the resulting contents of Dst and
+// C.
 func (x *machine) run(c kernel.Command, dst, a, b, third []uint32) (first, last []uint32) {
 	x.t.Helper()
 	sizes := map[kernel.Buffer]uint64{}
@@ -191,19 +190,19 @@ func (x *machine) run(c kernel.Command, dst, a, b, third []uint32) (first, last 
 	return first, last
 }
 
-// views change shapes alone.
+// views lists the operators that need no kernel, because they at most change a tensor's shape.
 var views = map[string]bool{"Constant": true, "Identity": true, "Reshape": true, "Flatten": true, "Squeeze": true, "Unsqueeze": true}
 
 func view(n node, in []*tensor, values map[string]*tensor) error {
 	if n.op == "Constant" {
 		if n.attrs["value"].t == nil {
-			return skip("another type")
+			return skip("unsupported type")
 		}
 		values[n.out[0]] = n.attrs["value"].t
 		return nil
 	}
 	if len(in) == 0 || in[0] == nil {
-		return skip("another type")
+		return skip("unsupported type")
 	}
 	v := *in[0]
 	switch n.op {
@@ -216,7 +215,7 @@ func view(n node, in []*tensor, values map[string]*tensor) error {
 		}
 		v.dims = []int{count(v.dims[:axis]), count(v.dims[axis:])}
 	case "Squeeze", "Unsqueeze":
-		return skip("shapes by axes")
+		return skip("Squeeze or Unsqueeze")
 	}
 	values[n.out[0]] = &v
 	return nil

@@ -7,10 +7,10 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// An operator computes a node; its first input is of numbers.
+// An operator evaluates a node whose first input is a float32 tensor.
 type operator func(x *machine, n node, in []*tensor) ([]*tensor, error)
 
-// operators have counterparts among the kernels.
+// operators maps each supported ONNX operator to its implementation.
 var operators = map[string]operator{
 	"Neg": unary(kernel.Neg, "", 0, "", 0), "Abs": unary(kernel.Abs, "", 0, "", 0), "Sqrt": unary(kernel.Sqrt, "", 0, "", 0),
 	"Reciprocal": unary(kernel.Reciprocal, "", 0, "", 0), "Exp": unary(kernel.Exp, "", 0, "", 0), "Log": unary(kernel.Log, "", 0, "", 0),
@@ -81,7 +81,7 @@ func binary2(f kernel.Function) operator {
 func (x *machine) pair(f kernel.Function, a, b *tensor) (*tensor, error) {
 	rank := max(len(a.dims), len(b.dims))
 	if rank > 4 || !b.floats {
-		return nil, skip("above four axes")
+		return nil, skip("more than four axes")
 	}
 	dims := make([]int, rank)
 	c := kernel.Command{Op: kernel.Binary, Params: [10]uint32{f}}
@@ -95,7 +95,7 @@ func (x *machine) pair(f kernel.Function, a, b *tensor) (*tensor, error) {
 			at := len(t.dims) - 1 - i
 			d, axis := t.dims[at], 3-i
 			if before := int(*size[axis]); d != 1 && before != 1 && d != before {
-				return nil, skip("shapes of an older version")
+				return nil, skip("legacy broadcasting")
 			}
 			if d > 1 {
 				c.Params[1+4*side+axis] = u(stride)
@@ -109,12 +109,12 @@ func (x *machine) pair(f kernel.Function, a, b *tensor) (*tensor, error) {
 	return numbers(dims, out), nil
 }
 
-// around splits shape at an axis: what is before, it, what is behind.
+// around returns the number of elements before the axis, along it and after it.
 func around(dims []int, axis int) (m, n, k int) {
 	return count(dims[:axis]), dims[axis], count(dims[axis+1:])
 }
 
-// swap brings the last two of three axes into the other order.
+// swap transposes the last two axes of an m×n×k tensor.
 func (x *machine) swap(words []uint32, m, n, k int) []uint32 {
 	out, _ := x.run(kernel.Command{Op: kernel.Transpose, M: 1, N: u(m), K: u(n), L: u(k), Params: [10]uint32{0x2310}}, make([]uint32, len(words)), words, nil, nil)
 	return out
@@ -144,7 +144,8 @@ func along(op kernel.Op) operator {
 	}
 }
 
-// reduce is f over axes, between functions of one operand, 0 for none.
+// reduce returns an operator that applies the unary function before, reduces with f and then applies after. Zero
+// means no function.
 func reduce(before, f, after kernel.Function) operator {
 	return func(x *machine, n node, in []*tensor) ([]*tensor, error) {
 		t := in[0]
@@ -199,7 +200,7 @@ func transpose(x *machine, n node, in []*tensor) ([]*tensor, error) {
 	t, perm := in[0], n.attrs["perm"].ints
 	rank := len(t.dims)
 	if rank > 4 {
-		return nil, skip("above four axes")
+		return nil, skip("more than four axes")
 	}
 	if perm == nil {
 		for i := range rank {
@@ -222,7 +223,7 @@ func transpose(x *machine, n node, in []*tensor) ([]*tensor, error) {
 	return one(numbers(dims, out)), nil
 }
 
-// concat is a copy with a leading dimension for each input.
+// concat implements Concat with one strided copy per input.
 func concat(x *machine, n node, in []*tensor) ([]*tensor, error) {
 	axis := axisOf(n, 1, len(in[0].dims))
 	dims := slices.Clone(in[0].dims)
@@ -245,7 +246,7 @@ func concat(x *machine, n node, in []*tensor) ([]*tensor, error) {
 func gather(x *machine, n node, in []*tensor) ([]*tensor, error) {
 	t, ids := in[0], in[1]
 	if axisOf(n, 0, len(t.dims)) != 0 {
-		return nil, skip("not the first axis")
+		return nil, skip("axis other than the first")
 	}
 	rows, width := t.dims[0], count(t.dims[1:])
 	var which []uint32
@@ -263,7 +264,7 @@ func gather(x *machine, n node, in []*tensor) ([]*tensor, error) {
 func argmax(x *machine, n node, in []*tensor) ([]*tensor, error) {
 	t := in[0]
 	if n.intOr("select_last_index", 0) != 0 {
-		return nil, skip("the last of equals")
+		return nil, skip("select_last_index")
 	}
 	axis := axisOf(n, 0, len(t.dims))
 	m, size, k := around(t.dims, axis)
@@ -285,7 +286,7 @@ func topk(x *machine, n node, in []*tensor) ([]*tensor, error) {
 	t := in[0]
 	axis := axisOf(n, -1, len(t.dims))
 	if len(in) < 2 || axis != len(t.dims)-1 || n.intOr("largest", 1) == 0 {
-		return nil, skip("the smallest, or not the last axis")
+		return nil, skip("smallest values, or axis other than the last")
 	}
 	m, size, _ := around(t.dims, axis)
 	k := in[1].ints[0]

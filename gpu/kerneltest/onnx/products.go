@@ -15,7 +15,7 @@ func matmul(x *machine, _ node, in []*tensor) ([]*tensor, error) {
 	m, k, n := a.dims[ra-2], a.dims[ra-1], b.dims[rb-1]
 	l := count(a.dims[:ra-2])
 	if rb > 2 && !slices.Equal(a.dims[:ra-2], b.dims[:rb-2]) {
-		return nil, skip("other batches")
+		return nil, skip("broadcast batch dimensions")
 	}
 	c := kernel.Command{Op: kernel.Gemm, M: u(m), N: u(n), K: u(k), L: u(l)}
 	if l > 1 {
@@ -36,7 +36,7 @@ func gemm(x *machine, n node, in []*tensor) ([]*tensor, error) {
 	c.Params[6] = f32(n.floatOr("alpha", 1))
 	dst := make([]uint32, m*cols)
 	if len(in) > 2 && in[2] != nil {
-		// What is added is spread over Dst, which beta then takes in.
+		// Broadcast the C input into Dst, so that the kernel's beta term adds it.
 		sum, err := x.pair(kernel.Plus, numbers([]int{m, cols}, dst), in[2])
 		if err != nil {
 			return nil, err
@@ -47,10 +47,10 @@ func gemm(x *machine, n node, in []*tensor) ([]*tensor, error) {
 	return one(numbers([]int{m, cols}, out)), nil
 }
 
-// window lays a kernel over images as the attributes say.
+// window converts a node's convolution or pooling attributes to kernel parameters.
 func window(n node, dims, size []int) (w kernel.Window, p [10]uint32, err error) {
 	if len(dims) < 3 || len(dims) > 4 {
-		return w, p, skip("not one or two axes")
+		return w, p, skip("more than two spatial axes")
 	}
 	last := func(name string, or int) [2]int {
 		v := n.attrs[name].ints

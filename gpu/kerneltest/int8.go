@@ -9,9 +9,9 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// smallIntegers are the kernels of Q8, Q4 and I8.
-func smallIntegers() []trial {
-	var all []trial
+// quantizedCases returns the test cases for the Q8, Q4 and I8 kernels.
+func quantizedCases() []testCase {
+	var all []testCase
 	for i, s := range [][3]int{{1, 1, 32}, {1, 7, 64}, {1, 130, 288}, {3, 5, 1024}, {9, 33, 96}} {
 		for _, t := range []kernel.DType{kernel.Q8, kernel.Q4} {
 			for name, change := range map[string]func(c *kernel.Command){
@@ -35,7 +35,7 @@ func smallIntegers() []trial {
 			tiny[0], tiny[1] = 0x1p-149, -0x1p-145
 			for name, a := range map[string][]float64{"": numbers(91, n), " special": special(92, n), " zero": make([]float64, n), " tiny": tiny} {
 				c := kernel.Command{Op: kernel.Quantize, M: uint32(s[0]), N: uint32(s[1]), Dst: kernel.Operand{Type: t}}
-				tr := trial{name: fmt.Sprint(t, s, name), c: c, in: [4][]uint32{make([]uint32, n/kernel.Block*t.BlockWords()), words(a)}}
+				tr := testCase{name: fmt.Sprint(t, s, name), c: c, in: [4][]uint32{make([]uint32, n/kernel.Block*t.BlockWords()), words(a)}}
 				for b := 0; b < n; b += kernel.Block {
 					tr.bits[0] = append(tr.bits[0], quantized(a[b:b+kernel.Block], t)...)
 				}
@@ -45,7 +45,7 @@ func smallIntegers() []trial {
 	}
 	table, _ := packed(95, 6*64, kernel.Q8)
 	c := kernel.Command{Op: kernel.GetRows, M: 3, N: 64, K: 6, A: kernel.Operand{Type: kernel.Q8}, B: kernel.Operand{Type: kernel.I32}}
-	tr := trial{name: "blocks", c: c, in: [4][]uint32{make([]uint32, 3*64), table, indices([]int{5, 0, 6})}}
+	tr := testCase{name: "blocks", c: c, in: [4][]uint32{make([]uint32, 3*64), table, indices([]int{5, 0, 6})}}
 	for _, id := range []int{5, 0} {
 		for e := range 64 {
 			tr.bits[0] = append(tr.bits[0], f32(element(table, id*64+e, kernel.Q8)))
@@ -57,7 +57,8 @@ func smallIntegers() []trial {
 	return append(all, tr)
 }
 
-// packed returns n random elements in blocks, among them all that a byte can hold.
+// packed returns n random elements as quantized blocks and as their decoded values. The integers cover the full byte
+// range.
 func packed(seed uint64, n int, t kernel.DType) (w []uint32, values []float64) {
 	r := rand.New(rand.NewPCG(seed, 8))
 	for range n / kernel.Block {
@@ -72,7 +73,7 @@ func packed(seed uint64, n int, t kernel.DType) (w []uint32, values []float64) {
 	return w, values
 }
 
-// element is what element i of blocks stands for.
+// element returns the dequantized value of element i of the blocks in w.
 func element(w []uint32, i int, t kernel.DType) float64 {
 	b := w[i/kernel.Block*t.BlockWords():]
 	p, _ := binary.Append(nil, binary.LittleEndian, b[1:t.BlockWords()])
@@ -86,7 +87,7 @@ func element(w []uint32, i int, t kernel.DType) float64 {
 	return scale * (float64(p[e-16]>>4) - 8)
 }
 
-func blockProduct(name string, c kernel.Command, t kernel.DType, seed uint64) trial {
+func blockProduct(name string, c kernel.Command, t kernel.DType, seed uint64) testCase {
 	m, n, k := int(c.M), int(c.N), int(c.K)
 	c.Op, c.A.Type, c.B.Type = kernel.GemmQ8, kernel.Q8, t
 	if t == kernel.Q4 {
@@ -96,7 +97,7 @@ func blockProduct(name string, c kernel.Command, t kernel.DType, seed uint64) tr
 	bw, b := packed(seed+2, n*k, t)
 	dst, bias := numbers(seed+3, m*n), numbers(seed+4, n)
 	beta := float64(math.Float32frombits(c.Params[0]))
-	tr := trial{name: name, c: c, in: [4][]uint32{words(dst), aw, bw, words(bias)}}
+	tr := testCase{name: name, c: c, in: [4][]uint32{words(dst), aw, bw, words(bias)}}
 	for i := range m {
 		for j := range n {
 			sum, size := 0.0, 0.0
@@ -105,20 +106,20 @@ func blockProduct(name string, c kernel.Command, t kernel.DType, seed uint64) tr
 				sum, size = sum+p, size+math.Abs(p)
 			}
 			v := sum + beta*dst[i*n+j] + bias[j]
-			tr.want = append(tr.want, number{activate(c.Flags, v), size + math.Abs(beta*dst[i*n+j]) + math.Abs(bias[j])})
+			tr.want = append(tr.want, approx{activate(c.Flags, v), size + math.Abs(beta*dst[i*n+j]) + math.Abs(bias[j])})
 		}
 	}
 	return tr
 }
 
-func intProduct(m, n, k int) trial {
+func intProduct(m, n, k int) testCase {
 	r := rand.New(rand.NewPCG(uint64(k), 8))
 	random := func(n int) ([]byte, []uint32) {
 		p, w := make([]byte, n), make([]uint32, n/4)
 		for i := range p {
 			p[i] = byte(r.Uint32())
 			if r.IntN(3) > 0 {
-				p[i] = 0x80 // the largest products
+				p[i] = 0x80 // -128 gives the largest products
 			}
 		}
 		binary.Decode(p, binary.LittleEndian, w)
@@ -128,7 +129,7 @@ func intProduct(m, n, k int) trial {
 	b, bw := random(n * k)
 	c := kernel.Command{Op: kernel.GemmI8, M: uint32(m), N: uint32(n), K: uint32(k)}
 	c.Dst.Type, c.A.Type, c.B.Type = kernel.I32, kernel.I8, kernel.I8
-	tr := trial{name: fmt.Sprint(m, n, k), c: c, in: [4][]uint32{make([]uint32, m*n), aw, bw}}
+	tr := testCase{name: fmt.Sprint(m, n, k), c: c, in: [4][]uint32{make([]uint32, m*n), aw, bw}}
 	for i := range m {
 		for j := range n {
 			sum := 0
@@ -141,11 +142,11 @@ func intProduct(m, n, k int) trial {
 	return tr
 }
 
-// quantized is a block of Q8 or Q4.
+// quantized is the reference implementation of quantizing one block to Q8 or Q4.
 func quantized(v []float64, t kernel.DType) []uint32 {
 	limit, m := map[kernel.DType]float64{kernel.Q8: 127, kernel.Q4: 7}[t], 0.0
 	for _, x := range v {
-		m = max(m, math.Abs(x)) // NaN wins
+		m = max(m, math.Abs(x)) // max propagates NaN
 	}
 	scale := float64(float32(m) / float32(limit))
 	p := make([]byte, 4*(t.BlockWords()-1))

@@ -6,41 +6,41 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// gemmBytes computes products of small integers: their columns are shared out.
-func (o *call) gemmBytes() {
+// gemmQuantized computes a GEMM of Q8, Q4 or I8 operands, splitting the output columns among threads.
+func (o *call) gemmQuantized() {
 	c := o.c
 	m, n, k := int(c.M), int(c.N), int(c.K)
-	p := product{m: m, n: n, k: k, alpha: 1, beta: o.param(0), act: c.Flags & (kernel.ReLU | kernel.GELU), bias: floats(o.d)}
-	p.dst = matrix{v: floats(o.dst), down: n, right: 1}
+	p := matmul{m: m, n: n, k: k, alpha: 1, beta: o.param(0), act: c.Flags & (kernel.ReLU | kernel.GELU), bias: floats(o.d)}
+	p.dst = matrix{v: floats(o.dst), rowStride: n, colStride: 1}
 	o.p = p
-	broad := o.columnsAtOnce(n, k, 2*grain) // several a word
-	o.grid = grid{across: pieces(n, broad), broad: broad, down: 1, high: m}
-	o.blocks(o.grid.across, (*call).byteColumns)
+	width := o.columnsPerTask(n, k, 2*grain) // Each word holds several elements, so use a larger minimum task size.
+	o.grid = grid{colBlocks: ceilDiv(n, width), width: width, rowBlocks: 1, height: m}
+	o.forBlocks(o.grid.colBlocks, (*call).quantizedColumns)
 }
 
-// byteColumns computes some columns, one row of A after another.
-func (o *call) byteColumns(i int) {
-	lo := i * o.grid.broad
-	hi := min(o.p.n, lo+o.grid.broad)
+// quantizedColumns computes the i-th range of output columns for every row of A.
+func (o *call) quantizedColumns(i int) {
+	lo := i * o.grid.width
+	hi := min(o.p.n, lo+o.grid.width)
 	if o.c.Op == kernel.GemmI8 {
 		for r := 0; r < o.p.m && !stopped(o.stop); r++ {
 			o.intRow(r, lo, hi)
 		}
 		return
 	}
-	s := o.borrow()
+	s := o.getScratch()
 	defer o.scratch.Put(s)
 	t := o.c.B.Type
 	words := o.p.k / kernel.Block * t.BlockWords()
-	s.sums = room(s.sums, hi-lo)
+	s.sums = grow(s.sums, hi-lo)
 	for r := 0; r < o.p.m && !stopped(o.stop); r++ {
 		a := row(o.a, r, o.p.k/kernel.Block*kernel.Q8.BlockWords())
 		o.blockRow(s.sums, a, o.b[lo*words:hi*words], t)
-		o.keep(&o.p, r, lo, s.sums)
+		o.storeRow(&o.p, r, lo, s.sums)
 	}
 }
 
-// blockRow sets the sums of s to a row of A times rows of B.
+// blockRow sets sums[j] to the dot product of the Q8 row a and row j of b, which has type t.
 func blockRow(sums []float32, a, b []uint32, t kernel.DType) {
 	const wa = 9
 	wb := t.BlockWords()
@@ -77,7 +77,7 @@ func blockDot(a, b []uint32, t kernel.DType) (d [8]int32) {
 	return d
 }
 
-// intRow computes columns lo to hi of row r of a gemm of integers.
+// intRow computes columns lo to hi of row r of an int8 GEMM.
 func (o *call) intRow(r, lo, hi int) {
 	k := o.p.k
 	a, b, dst := bytes(o.a)[r*k:][:k], bytes(o.b), ints(o.dst)[r*o.p.n:]
@@ -94,8 +94,8 @@ func (o *call) intRow(r, lo, hi int) {
 	}
 }
 
-// expand sets dst to what rows of Q8 stand for.
-func expand(dst []float32, blocks []uint32) {
+// dequantizeQ8 decodes Q8 blocks into dst.
+func dequantizeQ8(dst []float32, blocks []uint32) {
 	for len(dst) > 0 {
 		scale := math.Float32frombits(blocks[0])
 		for e, v := range bytes(blocks[1:9]) {
@@ -105,10 +105,10 @@ func expand(dst []float32, blocks []uint32) {
 	}
 }
 
-// quantize makes blocks lo to hi.
+// quantize quantizes blocks lo to hi of A into Dst.
 func (o *call) quantize(lo, hi int) {
 	for lo < hi {
-		if lo += o.quickBlocks(lo, hi); lo < hi {
+		if lo += o.quantizeSIMD(lo, hi); lo < hi {
 			o.quantizeBlock(lo)
 			lo++
 		}

@@ -13,13 +13,13 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// proveLocked lets cuBLAS multiply from now on, if it is there and agrees with our own
-// kernel. It is looked for when there is something for it: it takes long to start.
-func (b *Backend) proveLocked() error {
-	b.proven = true
+// probeCuBLASLocked enables cuBLAS if it is installed and agrees with the built-in GEMM kernel. It is called on the
+// first eligible command, because cuBLAS is slow to initialize.
+func (b *Backend) probeCuBLASLocked() error {
+	b.cuBLASProbed = true
 	for _, name := range b.cuBLAS {
 		path := C.CString(name)
-		why := C.open_products(&b.card, path)
+		why := C.open_cublas(&b.gpu, path)
 		C.free(unsafe.Pointer(path))
 		if why == nil {
 			agrees, err := b.compareLocked()
@@ -30,20 +30,20 @@ func (b *Backend) proveLocked() error {
 	return nil
 }
 
-// compareLocked says whether both ways to multiply agree on matrices that are transposed,
-// strided, scaled and several.
+// compareLocked reports whether cuBLAS and the built-in kernel agree on transposed, strided, scaled and batched
+// GEMMs.
 func (b *Backend) compareLocked() (bool, error) {
-	const m, n, k, l, ld, words = 33, 17, 50, 2, 70, 1 << 13 // of each operand
-	room, err := b.takeLocked(4 * 4 * words)
+	const m, n, k, l, ld, words = 33, 17, 50, 2, 70, 1 << 13 // words is the size of each operand
+	mem, err := b.allocLocked(4 * 4 * words)
 	if err != nil {
 		return false, err
 	}
-	defer b.giveLocked(&room)
-	at := func(i uint64) uint64 { return room.at + 4*words*i }
+	defer b.releaseLocked(&mem)
+	at := func(i uint64) uint64 { return mem.addr + 4*words*i }
 	test := plan{compile: b.compile, functions: b.plan.functions}
 	noise := kernel.Command{Op: kernel.Random, M: 1, N: words, Params: [10]uint32{4: kernel.Normal}}
 	for i := range uint64(4) {
-		noise.Params[0] = uint32(min(i, 2)) // equal seeds for both results
+		noise.Params[0] = uint32(min(i, 2)) // both outputs start with the same values
 		test.add(&noise, [4]uint64{at(i)})
 	}
 	c := kernel.Command{Op: kernel.Gemm, M: m, N: n, K: k, L: l,
@@ -58,14 +58,14 @@ func (b *Backend) compareLocked() (bool, error) {
 		return false, test.err
 	}
 	got := make([]byte, 2*4*words)
-	if err := b.check("test cuBLAS", C.run(&b.card, (*C.launch)(unsafe.Pointer(&test.launches[0])), C.size_t(len(test.launches)))); err != nil {
+	if err := b.check("test cuBLAS", C.run(&b.gpu, (*C.launch)(unsafe.Pointer(&test.launches[0])), C.size_t(len(test.launches)))); err != nil {
 		return false, err
 	}
-	if err := b.check("test cuBLAS", C.copy_out(&b.card, (*C.char)(unsafe.Pointer(&got[0])), C.address(at(2)), C.size_t(len(got)))); err != nil {
+	if err := b.check("test cuBLAS", C.copy_out(&b.gpu, (*C.char)(unsafe.Pointer(&got[0])), C.address(at(2)), C.size_t(len(got)))); err != nil {
 		return false, err
 	}
 	for i := 0; i < 4*words; i += 4 {
-		ours, theirs := number(got[i:]), number(got[4*words+i:])
+		ours, theirs := decodeFloat(got[i:]), decodeFloat(got[4*words+i:])
 		if !(math.Abs(ours-theirs) <= 0x1p-18*(math.Abs(ours)+8*k)) {
 			return false, nil
 		}
@@ -73,4 +73,6 @@ func (b *Backend) compareLocked() (bool, error) {
 	return true, nil
 }
 
-func number(b []byte) float64 { return float64(math.Float32frombits(binary.LittleEndian.Uint32(b))) }
+func decodeFloat(b []byte) float64 {
+	return float64(math.Float32frombits(binary.LittleEndian.Uint32(b)))
+}

@@ -19,14 +19,14 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// A source gives a file's bytes and counts how often it was asked.
+// A source supplies a file's bytes to Load and counts the chunks that were read.
 type source struct {
 	io.ReaderAt
-	pieces int
+	chunks int
 }
 
 func (s *source) fill(off uint64, p []byte) error {
-	s.pieces++
+	s.chunks++
 	_, err := s.ReadAt(p, int64(off))
 	return err
 }
@@ -46,17 +46,17 @@ func TestLoadIsShared(t *testing.T) {
 	src := &source{ReaderAt: bytes.NewReader(want)}
 	a, b := d.Session(0, ref), d.Session(0, ref)
 	x, y := src.load(t, a, "w", uint64(len(want))), src.load(t, b, "w", uint64(len(want)))
-	if src.pieces != 3 {
-		t.Errorf("read in %d pieces, want 3, once", src.pieces)
+	if src.chunks != 3 {
+		t.Errorf("read %d chunks, want 3 (a single upload)", src.chunks)
 	}
 	for s, h := range map[*gpu.Session]kernel.Buffer{a: x, b: y} {
 		got := make([]byte, len(want))
 		if err := s.Read(h, 0, got); err != nil || !bytes.Equal(got, want) {
-			t.Errorf("handle %d reads something else, %v", h, err)
+			t.Errorf("handle %d has the wrong contents (%v)", h, err)
 		}
 	}
 	if _, err := b.Alloc(1<<20 + 8); !errors.Is(err, gpu.ErrQuota) {
-		t.Errorf("a run isn't charged what it shares: %v", err)
+		t.Errorf("Alloc = %v, want ErrQuota because shared weights count against the quota", err)
 	}
 	alloc(t, b, 1<<20)
 	if _, err := b.Load("w", 8, src.fill); !errors.Is(err, gpu.ErrBuffer) && !errors.Is(err, gpu.ErrQuota) {
@@ -71,12 +71,12 @@ func TestLoadIsShared(t *testing.T) {
 	}
 	b.Close()
 	src.load(t, a, "w", uint64(len(want)))
-	if src.pieces != 3 {
-		t.Errorf("read again though it was warm: %d pieces", src.pieces)
+	if src.chunks != 3 {
+		t.Errorf("cached weights were read again: %d chunks", src.chunks)
 	}
 }
 
-// TestLoadIsReadOnly lets every kernel write to an input, by each of its operands.
+// TestLoadIsReadOnly passes a loaded buffer as each operand of every kernel and checks that it never changes.
 func TestLoadIsReadOnly(t *testing.T) {
 	d := gpu.New(cpu.New(1<<20), 0)
 	want := bytes.Repeat([]byte{0, 0, 0x80, 0x3f}, 1<<10)
@@ -97,7 +97,7 @@ func TestLoadIsReadOnly(t *testing.T) {
 					o.Buffer = free[i]
 				}
 				ops[at].Buffer = w
-				calm(&c)
+				makePlausible(&c)
 				if _, err := s.Submit([]kernel.Command{c}); err != nil && strings.Contains(err.Error(), "read only") {
 					refused++
 				}
@@ -109,41 +109,41 @@ func TestLoadIsReadOnly(t *testing.T) {
 		}
 	}
 	if refused == 0 {
-		t.Error("no kernel tried")
+		t.Error("no command was rejected for writing to a read-only buffer")
 	}
-	// kv_append, topk and adamw write their C too.
+	// kv_append, topk and adamw also write to operand C.
 	c := kernel.Command{Op: kernel.TopK, M: 1, N: 8, K: 2, Dst: at(free[0], 0), A: at(free[1], 0), C: kernel.Operand{Buffer: w, Type: kernel.I32}}
 	if _, err := s.Submit([]kernel.Command{c}); !errors.Is(err, kernel.ErrCommand) || !strings.Contains(err.Error(), "C is written") {
-		t.Errorf("topk into an input by C: %v", err)
+		t.Errorf("topk with a read-only C = %v, want ErrCommand", err)
 	}
 }
 
-// TestWarm: what nobody uses stays until its room is needed, the longest unused goes
-// first, and goes zeroed.
-func TestWarm(t *testing.T) {
+// TestUnusedWeightsAreEvictedLRU checks that unused weights stay cached until their memory is needed, and that the
+// least recently used are freed first.
+func TestUnusedWeightsAreEvictedLRU(t *testing.T) {
 	frees := 0
-	d := gpu.New(keep{cpu.New(1 << 20), func() { frees++ }}, 4<<10)
+	d := gpu.New(freeSpy{cpu.New(1 << 20), func() { frees++ }}, 4<<10)
 	src := &source{ReaderAt: bytes.NewReader(make([]byte, 8<<10))}
 	s := d.Session(0, ref)
 	handles := map[string]kernel.Buffer{}
 	for _, n := range []string{"a", "b", "c", "d"} {
 		handles[n] = src.load(t, s, n, 1<<10)
 	}
-	for _, n := range []string{"b", "a", "d", "c"} { // the order they are left in
+	for _, n := range []string{"b", "a", "d", "c"} { // release order, oldest first
 		if err := s.Free(handles[n]); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if frees != 0 {
-		t.Errorf("%d were freed that had room", frees)
+		t.Errorf("%d buffers were evicted although there was enough memory", frees)
 	}
-	alloc(t, s, 1<<10) // takes b's
-	src.pieces = 0
-	if src.load(t, s, "a", 1<<10); src.pieces != 0 || frees != 1 {
-		t.Errorf("a was read again, or %d freed for one", frees)
+	alloc(t, s, 1<<10) // evicts b
+	src.chunks = 0
+	if src.load(t, s, "a", 1<<10); src.chunks != 0 || frees != 1 {
+		t.Errorf("want a still cached and 1 eviction, got %d evictions", frees)
 	}
-	if src.load(t, s, "b", 1<<10); src.pieces != 1 || frees != 2 { // takes d's
-		t.Errorf("b came in %d pieces, %d freed", src.pieces, frees)
+	if src.load(t, s, "b", 1<<10); src.chunks != 1 || frees != 2 { // This evicts d.
+		t.Errorf("reloading b read %d chunks with %d evictions in total, want 1 and 2", src.chunks, frees)
 	}
 	if _, err := s.Alloc(2 << 10); !errors.Is(err, gpu.ErrQuota) || frees != 2 {
 		t.Errorf("more than the device has: %v, %d freed", err, frees)
@@ -153,11 +153,11 @@ func TestWarm(t *testing.T) {
 		t.Errorf("%d freed in the end, want all 6", frees)
 	}
 	if _, err := d.Session(0, ref).Alloc(4 << 10); err != nil {
-		t.Errorf("something is left: %v", err)
+		t.Errorf("device memory was not fully released: %v", err)
 	}
 }
 
-// TestKeepWarm: no more stays than is allowed.
+// TestKeepWarm checks that the cache of unused weights stays within the KeepWarm limit.
 func TestKeepWarm(t *testing.T) {
 	d := gpu.New(cpu.New(1<<20), 0)
 	d.KeepWarm(2 << 10)
@@ -167,18 +167,18 @@ func TestKeepWarm(t *testing.T) {
 		src.load(t, s, fmt.Sprint(i), 1<<10)
 	}
 	s.Close()
-	src.pieces = 0
+	src.chunks = 0
 	s = d.Session(0, ref)
 	for i := range 8 {
 		src.load(t, s, fmt.Sprint(i), 1<<10)
 	}
-	if src.pieces != 6 {
-		t.Errorf("%d of 8 were read again, want 6", src.pieces)
+	if src.chunks != 6 {
+		t.Errorf("%d of 8 were read again, want 6", src.chunks)
 	}
 }
 
-// TestResize: a device that is to hold less lets go of what is warm, not of what is used,
-// and gives out no more until there is room again.
+// TestResize checks that shrinking a device evicts unused weights, keeps those in use and rejects allocations beyond
+// the new limit.
 func TestResize(t *testing.T) {
 	d := gpu.New(cpu.New(1<<20), 8<<10)
 	src := &source{ReaderAt: bytes.NewReader(make([]byte, 8<<10))}
@@ -190,10 +190,10 @@ func TestResize(t *testing.T) {
 	}
 	d.Resize(1 << 10)
 	for name, want := range map[string]int{"used": 0, "warm": 1} {
-		src.pieces = 0
+		src.chunks = 0
 		_, err := s.Load(name, 2<<10, src.fill)
-		if name == "warm" && !errors.Is(err, gpu.ErrQuota) || name == "used" && err != nil || src.pieces > want {
-			t.Errorf("%s, after the device shrank: %v, %d pieces read", name, err, src.pieces)
+		if name == "warm" && !errors.Is(err, gpu.ErrQuota) || name == "used" && err != nil || src.chunks > want {
+			t.Errorf("%s, after the device shrank: %v, %d pieces read", name, err, src.chunks)
 		}
 	}
 	if d.Resize(1 << 40); d.Quota() != 8<<10 {
@@ -205,7 +205,7 @@ func TestResize(t *testing.T) {
 	}
 }
 
-// TestLoadFails: a source that ends early costs nothing, and the next one may try.
+// TestLoadFails checks that a failed Load uses no quota or handle and can be retried.
 func TestLoadFails(t *testing.T) {
 	d := gpu.New(cpu.New(1<<20), 0)
 	s := d.Session(4<<10, ref)
@@ -215,7 +215,7 @@ func TestLoadFails(t *testing.T) {
 	}
 	for _, size := range []uint64{0, 4<<10 + 1, 1 << 63, ^uint64(0)} {
 		if _, err := s.Load("x", size, nil); err == nil {
-			t.Errorf("%d bytes were let in", size)
+			t.Errorf("Load of %d bytes succeeded, want an error", size)
 		}
 	}
 	src := &source{ReaderAt: bytes.NewReader(make([]byte, 4<<10))}
@@ -224,9 +224,9 @@ func TestLoadFails(t *testing.T) {
 	}
 }
 
-// TestLoadAtOnce: runs that want the same wait for who came first; if he is ended, another
-// goes on.
-func TestLoadAtOnce(t *testing.T) {
+// TestConcurrentLoads checks that a second Load of the same name waits for the first, and takes over if the first
+// session is closed.
+func TestConcurrentLoads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := gpu.New(cpu.New(8<<20), 0)
 		first, second := d.Session(0, ref), d.Session(0, ref)
@@ -240,36 +240,36 @@ func TestLoadAtOnce(t *testing.T) {
 				return nil
 			})
 			if !errors.Is(err, gpu.ErrClosed) {
-				t.Errorf("a Load that was ended: %v", err)
+				t.Errorf("interrupted Load = %v, want ErrClosed", err)
 			}
 		})
 		synctest.Wait()
 		src := &source{ReaderAt: bytes.NewReader(make([]byte, 3<<20))}
 		wg.Go(func() { src.load(t, second, "w", 3<<20) })
 		synctest.Wait()
-		if src.pieces != 0 {
-			t.Error("two load at once")
+		if src.chunks != 0 {
+			t.Error("the second Load did not wait for the first")
 		}
 		first.Close()
 		close(hold)
 		wg.Wait()
-		if src.pieces != 3 {
-			t.Errorf("the second loaded %d pieces, want 3", src.pieces)
+		if src.chunks != 3 {
+			t.Errorf("the second loaded %d pieces, want 3", src.chunks)
 		}
 	})
 }
 
-// hollow takes any amount of bytes and keeps one in each 64 MiB.
-type hollow struct {
+// sparseBackend accepts writes of any size but records only one byte per 64 MiB.
+type sparseBackend struct {
 	*cpu.Backend
 	kept map[uint64]byte
 	at   uint64
 }
 
-func (h *hollow) Info() kernel.Info                   { return kernel.Info{VRAM: 1 << 40} }
-func (h *hollow) Alloc(uint64) (kernel.Buffer, error) { return 1, nil }
-func (h *hollow) Free(kernel.Buffer)                  {}
-func (h *hollow) Write(_ kernel.Buffer, off uint64, p []byte) error {
+func (h *sparseBackend) Info() kernel.Info                   { return kernel.Info{VRAM: 1 << 40} }
+func (h *sparseBackend) Alloc(uint64) (kernel.Buffer, error) { return 1, nil }
+func (h *sparseBackend) Free(kernel.Buffer)                  {}
+func (h *sparseBackend) Write(_ kernel.Buffer, off uint64, p []byte) error {
 	if off != h.at {
 		return fmt.Errorf("a piece at %d, want %d", off, h.at)
 	}
@@ -280,10 +280,10 @@ func (h *hollow) Write(_ kernel.Buffer, off uint64, p []byte) error {
 	return nil
 }
 
-// begins reads the first bytes of each piece, which saves copying gigabytes of holes.
-type begins struct{ io.ReaderAt }
+// prefixReader reads only the first bytes of each chunk, to avoid copying gigabytes of file holes.
+type prefixReader struct{ io.ReaderAt }
 
-func (b begins) ReadAt(p []byte, off int64) (int, error) {
+func (b prefixReader) ReadAt(p []byte, off int64) (int, error) {
 	if n, err := b.ReaderAt.ReadAt(p[:min(len(p), 64)], off); err != nil {
 		return n, err
 	}
@@ -307,11 +307,11 @@ func TestLoadBeyond4GiB(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	h := &hollow{Backend: cpu.New(1), kept: map[uint64]byte{}}
-	src := &source{ReaderAt: begins{f}}
+	h := &sparseBackend{Backend: cpu.New(1), kept: map[uint64]byte{}}
+	src := &source{ReaderAt: prefixReader{f}}
 	src.load(t, gpu.New(h, 0).Session(0, ref), "w", size)
 	if h.at != size {
-		t.Errorf("%d bytes of %d came", h.at, uint64(size))
+		t.Errorf("got %d bytes, want %d", h.at, uint64(size))
 	}
 	for off, b := range h.kept {
 		if want := byte(slices.Index(marks, off) + 1); b != want {
@@ -320,7 +320,7 @@ func TestLoadBeyond4GiB(t *testing.T) {
 	}
 }
 
-// TestInputsFeedKernels multiplies what an input brought.
+// TestInputsFeedKernels checks that a kernel can read a loaded buffer.
 func TestInputsFeedKernels(t *testing.T) {
 	s := gpu.New(cpu.New(1<<20), 0).Session(0, ref)
 	in, err := binary.Append(nil, binary.LittleEndian, []float32{1, 2, 3, 4})

@@ -6,17 +6,17 @@ import (
 	"github.com/mmcloughlin/avo/reg"
 )
 
-func bytes() {
+func int8Kernels() {
 	blocks()
 	quantize()
 	dotInts()
 }
 
-// quantize compares magnitudes as integers, where a NaN is the largest.
+// quantize emits quantQ8. It compares magnitudes as integers, so that a NaN counts as the largest.
 func quantize() {
 	magnitude := constant("magnitude", 0x7fffffff)
 	function("quantQ8", "func(n int, v *float32, dst *uint32) int")
-	Doc("quantQ8 makes blocks of Q8 until one has a number that is not finite or a scale that", "is hardly any, and returns how many of n are left.")
+	Doc("quantQ8 quantizes up to n blocks to Q8 and returns how many remain. It stops at a block", "that has a non-finite element, or a zero or subnormal scale.")
 	n, v, dst := Load(Param("n"), GP64()), Load(Param("v"), GP64()), Load(Param("dst"), GP64())
 	var x [4]reg.VecVirtual
 	for i := range x {
@@ -75,7 +75,7 @@ func quantize() {
 
 func dotInts() {
 	function("dotI8", "func(n, k int, a, b *byte, stride int, sums *int32)")
-	Doc("dotI8 sets n sums to the products of k elements of a, a multiple of 16, and of rows of", "b, stride bytes apart.")
+	Doc("dotI8 sets n sums to the dot products of a with rows of b that are stride bytes apart.", "The length k must be a multiple of 16.")
 	n, k := Load(Param("n"), GP64()), Load(Param("k"), GP64())
 	a, b := Load(Param("a"), GP64()), Load(Param("b"), GP64())
 	stride, sums := Load(Param("stride"), GP64()), Load(Param("sums"), GP64())
@@ -124,7 +124,7 @@ func dotInts() {
 	})
 }
 
-// byFours writes the end of a function that leaves n sums at out: four at a time, then one by one.
+// byFours emits the loops and return of a function that writes n sums to out, four at a time and then one at a time.
 func byFours(n, out reg.Register, four, one func()) {
 	Label("four")
 	CMPQ(n, Imm(4))

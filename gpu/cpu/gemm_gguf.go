@@ -6,48 +6,48 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// slab is how many rows of A are made ready for a product with weights at once.
-const slab = 264
+// rowsPerPass is the number of rows of A that are quantized and packed at a time.
+const rowsPerPass = 264
 
-// gemmWeights multiplies by weights in the blocks of their file. A is brought into the form that
-// the sums want, as p.a, and then columns are shared out.
+// gemmWeights multiplies A by GGUF weights in their stored block format. It converts A to the layout that the kernel
+// needs, in p.a, and then splits the columns among threads.
 func (o *call) gemmWeights() {
 	c := o.c
 	m, n, k := int(c.M), int(c.N), int(c.K)
 	a := o.a
-	for r := 0; r < m && (r == 0 || !stopped(o.stop)); r += slab {
-		o.p = product{m: min(slab, m-r), n: n, k: k, alpha: 1, beta: o.param(0), act: c.Flags &^ (kernel.Lanes | kernel.Chain), bias: floats(o.d),
-			dst: matrix{v: floats(o.dst)[r*n:], down: n, right: 1}}
+	for r := 0; r < m && (r == 0 || !stopped(o.stop)); r += rowsPerPass {
+		o.p = matmul{m: min(rowsPerPass, m-r), n: n, k: k, alpha: 1, beta: o.param(0), act: c.Flags &^ (kernel.Lanes | kernel.Chain), bias: floats(o.d),
+			dst: matrix{v: floats(o.dst)[r*n:], rowStride: n, colStride: 1}}
 		o.a = a[r*k:]
-		o.grid = grid{broad: o.columnsAtOnce(n, k, 2*grain)}
-		if o.quickWeights() {
+		o.grid = grid{width: o.columnsPerTask(n, k, 2*grain)}
+		if o.gemmWeightsSIMD() {
 			continue
 		}
 		if c.B.Type.Format().Group > 0 {
-			o.p.a.v = o.volley.room(o.p.m * k / kernel.Block * kernel.Q8.BlockWords())
+			o.p.a.v = o.group.buffer(o.p.m * k / kernel.Block * kernel.Q8.BlockWords())
 			o.toQ8(o.p.a.v, o.a[:o.p.m*k])
 		}
-		o.blocks(pieces(n, o.grid.broad), (*call).weightColumns)
+		o.forBlocks(ceilDiv(n, o.grid.width), (*call).weightColumns)
 	}
 }
 
-// toQ8 does what the kernel quantize does.
+// toQ8 quantizes a into dst, exactly like the Quantize kernel.
 func (o *call) toQ8(dst []float32, a []uint32) {
-	q := call{c: &kernel.Command{Dst: kernel.Operand{Type: kernel.Q8}}, dst: bitsOf(dst), a: a, vectors: o.vectors}
+	q := call{c: &kernel.Command{Dst: kernel.Operand{Type: kernel.Q8}}, dst: bitsOf(dst), a: a, simd: o.simd}
 	q.quantize(0, len(a)/kernel.Block)
 }
 
-// weightColumns computes some columns in plain Go.
+// weightColumns computes the i-th range of output columns in plain Go.
 func (o *call) weightColumns(i int) {
 	p, t := &o.p, o.c.B.Type
 	f, few := t.Format(), o.c.InLanes()
-	s := o.borrow()
+	s := o.getScratch()
 	defer o.scratch.Put(s)
 	width := pick(few, 32, 1)
-	s.sums = room(s.sums, p.m*width)
+	s.sums = grow(s.sums, p.m*width)
 	var u kernel.Unpacked
 	var numbers [kernel.Block]float32
-	for j := i * o.grid.broad; j < min(p.n, (i+1)*o.grid.broad) && !stopped(o.stop); j++ {
+	for j := i * o.grid.width; j < min(p.n, (i+1)*o.grid.width) && !stopped(o.stop); j++ {
 		clear(s.sums)
 		for at := 0; at < p.k; at += f.Elements {
 			if b := bytes(o.b)[f.Size(j*p.k+at):]; f.Group == 0 {
@@ -76,8 +76,8 @@ func (o *call) weightColumns(i int) {
 	}
 }
 
-// addBlock adds the products of a block of weights and blocks of Q8 to one lane, group by group, or
-// four at a time to many, from lane next on.
+// addBlock accumulates the dot product of one weight block and the matching Q8 blocks of a. With a single lane it
+// adds one term per group. Otherwise it adds one term per four elements to successive lanes, starting at lane next.
 func addBlock(lane []float32, next int, a []uint32, u *kernel.Unpacked, f *kernel.Format) {
 	step := pick(len(lane) == 1, f.Group, 4)
 	for g := range f.Elements / f.Group {

@@ -9,7 +9,7 @@ import (
 func (o *call) unary(lo, hi int) {
 	dst, a := floats(o.dst)[lo:hi], floats(o.a)[lo:hi]
 	f, p, q := o.c.Params[0], o.param(1), o.param(2)
-	n := o.quickly(f, dst, a)
+	n := o.unarySIMD(f, dst, a)
 	for i, v := range a[n:] {
 		dst[n+i] = canon(apply(f, v, p, q))
 	}
@@ -35,11 +35,11 @@ func apply(f kernel.Function, v, p, q float32) float32 {
 	case kernel.Rectify:
 		return activate(kernel.ReLU, v)
 	case kernel.HardSigmoid:
-		return bounded(float32(p*v)+q, 0, 1)
+		return clamp(float32(p*v)+q, 0, 1)
 	case kernel.HardSwish:
-		return float32(v * bounded(float32(p*v)+q, 0, 1))
+		return float32(v * clamp(float32(p*v)+q, 0, 1))
 	case kernel.Clip:
-		return bounded(v, p, q)
+		return clamp(v, p, q)
 	case kernel.Floor:
 		return float32(math.Floor(float64(v)))
 	case kernel.Ceil:
@@ -49,11 +49,11 @@ func apply(f kernel.Function, v, p, q float32) float32 {
 	case kernel.Sign:
 		return sign(v)
 	}
-	return transcend(f, v, p)
+	return transcendental(f, v, p)
 }
 
-// transcend has the functions that only processors agree on.
-func transcend(f kernel.Function, v, p float32) float32 {
+// transcendental evaluates the unary functions whose results are bit-exact on CPUs but may differ on GPUs.
+func transcendental(f kernel.Function, v, p float32) float32 {
 	switch f {
 	case kernel.Exp:
 		return exp(v)
@@ -84,7 +84,7 @@ func transcend(f kernel.Function, v, p float32) float32 {
 	return gelu(v)
 }
 
-func bounded(v, lo, hi float32) float32 {
+func clamp(v, lo, hi float32) float32 {
 	switch {
 	case v < lo:
 		return lo
@@ -101,10 +101,10 @@ func sign(v float32) float32 {
 	case v < 0:
 		return -1
 	}
-	return v // a zero, or NaN
+	return v // ±0 or NaN
 }
 
-// larger and smaller return NaN if one is, and the first of equals.
+// larger and smaller propagate NaN, and return x if the arguments are equal.
 func larger(x, y float32) float32 {
 	if y > x || y != y {
 		return y
@@ -119,7 +119,7 @@ func smaller(x, y float32) float32 {
 	return x
 }
 
-// binary computes one run of the last axis.
+// binary computes the i-th output row, which runs along the last axis.
 func (o *call) binary(i int) {
 	c := o.c
 	p := &c.Params
@@ -161,7 +161,7 @@ func combine(f kernel.Function, x, y float32) float32 {
 	return x
 }
 
-// reduce computes one element.
+// reduce computes output element i of a reduction.
 func (o *call) reduce(i int) {
 	n, k := int(o.c.N), int(o.c.K)
 	a := floats(o.a)[i/k*n*k+i%k:]
@@ -194,7 +194,7 @@ func (o *call) reduce(i int) {
 	floats(o.dst)[i] = canon(r)
 }
 
-// transpose shares out the runs of Dst's last axis.
+// transpose permutes the axes of A, splitting the rows of Dst among threads.
 func (o *call) transpose() {
 	c := o.c
 	from := [4]int{int(c.M), int(c.N), int(c.K), int(c.L)}
@@ -204,7 +204,7 @@ func (o *call) transpose() {
 		o.axes.n[i], o.axes.stride[i] = from[axis], strides[axis]
 	}
 	n := &o.axes.n
-	o.rows(n[0]*n[1]*n[2], 2*n[3], func(o *call, i int) {
+	o.forRows(n[0]*n[1]*n[2], 2*n[3], func(o *call, i int) {
 		n, s := &o.axes.n, &o.axes.stride
 		a := o.a[i/n[2]/n[1]*s[0]+i/n[2]%n[1]*s[1]+i%n[2]*s[2]:]
 		dst := row(o.dst, i, n[3])
@@ -214,13 +214,13 @@ func (o *call) transpose() {
 	})
 }
 
-// axes are those of a transpose's Dst.
+// axes holds the size of each output axis of a transpose, and its stride in the input.
 type axes struct{ n, stride [4]int }
 
-// cast works on pieces that are whole words in every type.
+// cast converts elements in groups of four, so that two threads never write to the same word.
 func (o *call) cast() {
 	n := int(o.c.M) * int(o.c.N)
-	o.spans((n+3)/4, 8, func(o *call, lo, hi int) {
+	o.forSpans((n+3)/4, 8, func(o *call, lo, hi int) {
 		n := int(o.c.M) * int(o.c.N)
 		for i := 4 * lo; i < min(n, 4*hi); i++ {
 			o.put(i, o.get(i))
@@ -228,7 +228,7 @@ func (o *call) cast() {
 	})
 }
 
-// get returns an element of A. Binary64 holds those of every type.
+// get returns element i of A as a float64, which represents every element type exactly.
 func (o *call) get(i int) float64 {
 	switch o.c.A.Type {
 	case kernel.BF16:

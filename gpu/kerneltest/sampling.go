@@ -9,8 +9,8 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-func choices() []trial {
-	var all []trial
+func samplingCases() []testCase {
+	var all []testCase
 	for _, s := range shapes {
 		m, n := s[0], s[1]
 		ties := numbers(72, m*n)
@@ -29,7 +29,7 @@ func choices() []trial {
 	return all
 }
 
-// ranked returns the indices of row, largest first.
+// ranked returns the indices of row, sorted by descending value.
 func ranked(row []float64) []int {
 	ids := make([]int, len(row))
 	for i := range ids {
@@ -39,19 +39,19 @@ func ranked(row []float64) []int {
 	return ids
 }
 
-func argmax(name string, m, n int, a []float64) trial {
+func argmax(name string, m, n int, a []float64) testCase {
 	c := kernel.Command{Op: kernel.ArgMax, M: uint32(m), N: uint32(n), Dst: kernel.Operand{Type: kernel.I32}}
-	tr := trial{name: name, c: c, in: [4][]uint32{make([]uint32, m), words(a)}}
+	tr := testCase{name: name, c: c, in: [4][]uint32{make([]uint32, m), words(a)}}
 	for i := range m {
 		tr.bits[0] = append(tr.bits[0], uint32(ranked(a[i*n : (i+1)*n])[0]))
 	}
 	return tr
 }
 
-func topk(name string, m, n, k int, a []float64) trial {
+func topk(name string, m, n, k int, a []float64) testCase {
 	c := kernel.Command{Op: kernel.TopK, M: uint32(m), N: uint32(n), K: uint32(k), C: kernel.Operand{Type: kernel.I32}}
 	w := words(a)
-	tr := trial{name: name, c: c, in: [4][]uint32{make([]uint32, m*k), w, nil, make([]uint32, m*k)}}
+	tr := testCase{name: name, c: c, in: [4][]uint32{make([]uint32, m*k), w, nil, make([]uint32, m*k)}}
 	for i := range m {
 		for _, id := range ranked(a[i*n : (i+1)*n])[:k] {
 			tr.bits[0] = append(tr.bits[0], w[i*n+id])
@@ -61,19 +61,19 @@ func topk(name string, m, n, k int, a []float64) trial {
 	return tr
 }
 
-// sample expects the index that the definition gives in binary64. Its seeds are such
-// that no draw falls within rounding of a boundary.
-func sample(name string, m, n int, a []float64, temperature float64, k int, topp float64) trial {
+// sample returns a test case that expects the index computed by the float64 reference. The seeds are chosen so that
+// no random value falls within rounding error of a boundary.
+func sample(name string, m, n int, a []float64, temperature float64, k int, topp float64) testCase {
 	c := kernel.Command{Op: kernel.Sample, M: uint32(m), N: uint32(n), K: uint32(k), Dst: kernel.Operand{Type: kernel.I32}}
 	c.Params = [10]uint32{42, 43, 0xfffffffe, 5, f32(temperature), f32(topp)}
-	tr := trial{name: name, c: c, in: [4][]uint32{make([]uint32, m), words(a)}}
+	tr := testCase{name: name, c: c, in: [4][]uint32{make([]uint32, m), words(a)}}
 	for i := range m {
 		row := a[i*n : (i+1)*n]
 		order := ranked(row)
 		if temperature > 0 {
 			counter := uint64(5)<<32 + 0xfffffffe + uint64(i)
 			word := philox([4]uint32{uint32(counter), uint32(counter >> 32)}, [2]uint32{42, 43})
-			tr.bits[0] = append(tr.bits[0], uint32(draw(row, order, temperature, k, topp, float64(word>>8)*0x1p-24)))
+			tr.bits[0] = append(tr.bits[0], uint32(referenceSample(row, order, temperature, k, topp, float64(word>>8)*0x1p-24)))
 			continue
 		}
 		tr.bits[0] = append(tr.bits[0], uint32(order[0]))
@@ -81,7 +81,7 @@ func sample(name string, m, n int, a []float64, temperature float64, k int, topp
 	return tr
 }
 
-func draw(row []float64, order []int, temperature float64, k int, topp, u float64) int {
+func referenceSample(row []float64, order []int, temperature float64, k int, topp, u float64) int {
 	top := row[order[0]]
 	weight := func(i int) float64 {
 		switch {
@@ -129,25 +129,25 @@ func philox(x [4]uint32, key [2]uint32) uint32 {
 	return x[0]
 }
 
-func memory() []trial {
-	var all []trial
+func memory() []testCase {
+	var all []testCase
 	for _, s := range shapes {
 		m, n := s[0], s[1]
 		for _, typ := range []kernel.DType{kernel.F32, kernel.I32} {
 			c := kernel.Command{Op: kernel.Fill, M: uint32(m), N: uint32(n), Dst: kernel.Operand{Type: typ}, Params: [10]uint32{0xffc12345}}
-			all = append(all, trial{name: fmt.Sprint(s, typ), c: c, in: [4][]uint32{make([]uint32, m*n)}, bits: [4][]uint32{slices.Repeat([]uint32{0xffc12345}, m*n)}})
+			all = append(all, testCase{name: fmt.Sprint(s, typ), c: c, in: [4][]uint32{make([]uint32, m*n)}, bits: [4][]uint32{slices.Repeat([]uint32{0xffc12345}, m*n)}})
 			all = append(all, copied(fmt.Sprint(s, typ), m, n, n, n, typ), copied(fmt.Sprint(s, typ, " strided"), m, n, n+2, n+5, typ))
 		}
 	}
 	return all
 }
 
-func copied(name string, m, n, from, to int, typ kernel.DType) trial {
+func copied(name string, m, n, from, to int, typ kernel.DType) testCase {
 	c := kernel.Command{Op: kernel.Copy, M: uint32(m), N: uint32(n), Dst: kernel.Operand{Type: typ}, A: kernel.Operand{Type: typ}}
 	c.Params = [10]uint32{uint32(from), uint32(to)}
 	a, dst := words(numbers(81, (m-1)*from+n)), words(numbers(82, (m-1)*to+n))
-	copy(a, []uint32{0x7fa00001, 0xffffffff}) // bits that arithmetic would change
-	tr := trial{name: name, c: c, in: [4][]uint32{dst, a}}
+	copy(a, []uint32{0x7fa00001, 0xffffffff}) // NaN payloads, which arithmetic would change
+	tr := testCase{name: name, c: c, in: [4][]uint32{dst, a}}
 	tr.bits[0] = slices.Clone(dst)
 	for i := range m {
 		copy(tr.bits[0][i*to:i*to+n], a[i*from:])

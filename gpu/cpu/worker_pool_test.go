@@ -10,19 +10,19 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// TestTeam shares out many commands, one after another, and counts who did what. The
-// bubble ends when no helper is left.
-func TestTeam(t *testing.T) {
+// TestWorkerPool runs many commands in sequence and checks that each block runs exactly once. synctest also fails the
+// test if a worker goroutine is leaked.
+func TestWorkerPool(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
 	synctest.Test(t, func(t *testing.T) {
-		l := &launch{team: team{running: new(sync.WaitGroup)}}
-		o := &l.volley.calls[0]
-		o.threads, o.team, o.volley = 4, &l.team, &l.volley
+		l := &launch{pool: workerPool{running: new(sync.WaitGroup)}}
+		o := &l.group.calls[0]
+		o.threads, o.pool, o.group = 4, &l.pool, &l.group
 		for round := range 3 {
 			for n := range 200 {
 				done := make([]atomic.Int32, n)
 				var now, most atomic.Int32
-				o.blocks(n, func(_ *call, i int) {
+				o.forBlocks(n, func(_ *call, i int) {
 					if c := now.Add(1); c > most.Load() {
 						most.Store(c)
 					}
@@ -35,16 +35,16 @@ func TestTeam(t *testing.T) {
 					}
 				}
 				if most.Load() > 4 {
-					t.Fatalf("%d blocks at once on 4 processors", most.Load())
+					t.Fatalf("%d blocks ran concurrently, want at most 4", most.Load())
 				}
 			}
-			l.team.dismiss()
+			l.pool.stop()
 		}
 	})
 }
 
-// TestLaunchesAtOnce runs launches of one backend side by side.
-func TestLaunchesAtOnce(t *testing.T) {
+// TestConcurrentLaunches runs several launches on one backend at the same time.
+func TestConcurrentLaunches(t *testing.T) {
 	a, b := inexact(3, 90*80), inexact(4, 80*70)
 	want := multiply(t, 90, 70, 80, 0, a, b)
 	d := New(0)
@@ -72,7 +72,7 @@ func TestLaunchesAtOnce(t *testing.T) {
 	wg.Wait()
 }
 
-// TestLaunchAllocatesNothing holds the way of small commands off the heap.
+// TestLaunchAllocatesNothing checks that launching small commands does not allocate.
 func TestLaunchAllocatesNothing(t *testing.T) {
 	d := New(0)
 	x, _ := d.Alloc(4096)
@@ -91,7 +91,7 @@ func TestLaunchAllocatesNothing(t *testing.T) {
 		if err := d.Launch(stop, cmds); err != nil {
 			t.Error(err)
 		}
-	}); n >= 1 { // a pool may be emptied now and then
+	}); n >= 1 { // The GC may occasionally empty a sync.Pool, so allow a fractional average.
 		t.Errorf("%v allocations a launch, want none", n)
 	}
 }

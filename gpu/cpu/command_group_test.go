@@ -10,9 +10,9 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// TestVolley runs lists of products and draws of one row in one launch, some of which need what others make,
-// and each by itself: the results are the same.
-func TestVolley(t *testing.T) {
+// TestCommandGroupMatchesSequentialExecution runs lists of single-row matmuls and Sample commands, some of which
+// depend on each other. One launch must give the same results as one launch per command.
+func TestCommandGroupMatchesSequentialExecution(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
 	const n, buffers = 200, 6
 	r := rand.New(rand.NewPCG(1, 1))
@@ -40,7 +40,7 @@ func TestVolley(t *testing.T) {
 			of := func() kernel.Operand { return kernel.Operand{Buffer: kernel.Buffer(1 + r.IntN(buffers))} }
 			c := kernel.Command{Op: kernel.Gemm, M: 1, N: n, K: n, Dst: of(), A: of(), B: kernel.Operand{Buffer: buffers + 1}}
 			if c.Dst == c.A {
-				continue // no list may have that
+				continue // Validation rejects a GEMM whose Dst aliases A.
 			}
 			if r.IntN(2) == 0 {
 				c.C = of()
@@ -55,7 +55,7 @@ func TestVolley(t *testing.T) {
 			}
 			cmds = append(cmds, c)
 		}
-		var v volley
+		var v commandGroup
 		for rest := cmds; len(rest) > 0; rest = rest[v.count(rest):] {
 			most = max(most, v.count(rest))
 		}
@@ -75,12 +75,12 @@ func TestVolley(t *testing.T) {
 		}
 	}
 	if most < 3 {
-		t.Errorf("at most %d ran side by side", most)
+		t.Errorf("the largest command group had %d commands, want at least 3", most)
 	}
 }
 
-// TestVolleyFails has a launch refused among products that run side by side: the next one is whole.
-func TestVolleyFails(t *testing.T) {
+// TestLaunchWorksAfterCommandGroupError checks that an error inside a command group does not break the next launch.
+func TestLaunchWorksAfterCommandGroupError(t *testing.T) {
 	const n = 200
 	d := New(0)
 	var b [4]kernel.Buffer
@@ -93,17 +93,18 @@ func TestVolleyFails(t *testing.T) {
 	product := func(op kernel.Op, dst kernel.Buffer) kernel.Command {
 		return kernel.Command{Op: op, M: 1, N: n, K: n, Dst: kernel.Operand{Buffer: dst}, A: kernel.Operand{Buffer: b[0]}, B: kernel.Operand{Buffer: b[3]}}
 	}
-	l := &launch{team: team{running: &d.helpers}}
+	l := &launch{pool: workerPool{running: &d.workers}}
 	d.idle.New = func() any { return l }
 	if err := d.Launch(nil, []kernel.Command{product(kernel.Gemm, b[1]), product(0, b[2])}); err == nil {
-		t.Error("there is a kernel 0")
+		t.Error("Launch with Op 0 succeeded, want an error")
 	}
 	if err := d.Launch(nil, []kernel.Command{product(kernel.Gemm, b[1])}); err != nil || floats(d.bufs[b[1]])[0] != n {
 		t.Errorf("the next launch: %v, %v", floats(d.bufs[b[1]])[0], err)
 	}
 }
 
-// TestConvolutionsInOneLaunch has two of one image that need nothing of each other, as a network's branches are.
+// TestConvolutionsInOneLaunch runs two independent single-image convolutions in one launch, like parallel branches of
+// a network.
 func TestConvolutionsInOneLaunch(t *testing.T) {
 	const n, side, one = 256, 4, 1 | 1<<16
 	for _, flags := range []uint16{0, kernel.ReLU} {

@@ -13,10 +13,10 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// sleepy takes a while for each command: a millisecond for each of its columns.
-type sleepy struct{ *cpu.Backend }
+// slowBackend sleeps for N milliseconds per command.
+type slowBackend struct{ *cpu.Backend }
 
-func (sleepy) Launch(stop <-chan struct{}, cmds []kernel.Command) error {
+func (slowBackend) Launch(stop <-chan struct{}, cmds []kernel.Command) error {
 	for _, c := range cmds {
 		select {
 		case <-time.After(time.Duration(c.N) * time.Millisecond):
@@ -27,17 +27,17 @@ func (sleepy) Launch(stop <-chan struct{}, cmds []kernel.Command) error {
 	return nil
 }
 
-// A tenant submits lists of so many commands of so many milliseconds, from a time on.
+// A tenant repeatedly submits a list of commands that take millis milliseconds each, starting at time from.
 type tenant struct {
 	commands, millis int
 	from             time.Duration
 }
 
-// kernelTime lets tenants share a device until a time, and returns what each had of it.
+// kernelTime runs the tenants on one device for the given duration and returns each tenant's device time.
 func kernelTime(t *testing.T, tenants []tenant, until time.Duration) []time.Duration {
 	had := make([]time.Duration, len(tenants))
 	synctest.Test(t, func(t *testing.T) {
-		d := gpu.New(sleepy{cpu.New(1 << 20)}, 0)
+		d := gpu.New(slowBackend{cpu.New(1 << 20)}, 0)
 		begin := time.Now()
 		var wg sync.WaitGroup
 		for i, x := range tenants {
@@ -67,11 +67,11 @@ func TestFairKernelTime(t *testing.T) {
 		tenants []tenant
 		want    []time.Duration
 	}{
-		"alone":                        {[]tenant{{1, 10, 0}}, []time.Duration{all}},
-		"alike":                        {[]tenant{{1, 10, 0}, {1, 10, 0}}, []time.Duration{all / 2, all / 2}},
-		"short lists and long ones":    {[]tenant{{1, 10, 0}, {20, 10, 0}}, []time.Duration{all / 2, all / 2}},
-		"many, one of them greedy":     {[]tenant{{1, 5, 0}, {1, 20, 0}, {2, 100, 0}, {1, 1, 0}}, []time.Duration{all / 4, all / 4, all / 4, all / 4}},
-		"who comes late has not saved": {[]tenant{{1, 10, 0}, {4, 10, 5 * time.Second}}, []time.Duration{7500 * time.Millisecond, 2500 * time.Millisecond}},
+		"alone":                            {[]tenant{{1, 10, 0}}, []time.Duration{all}},
+		"alike":                            {[]tenant{{1, 10, 0}, {1, 10, 0}}, []time.Duration{all / 2, all / 2}},
+		"short lists and long ones":        {[]tenant{{1, 10, 0}, {20, 10, 0}}, []time.Duration{all / 2, all / 2}},
+		"several tenants, one greedy":      {[]tenant{{1, 5, 0}, {1, 20, 0}, {2, 100, 0}, {1, 1, 0}}, []time.Duration{all / 4, all / 4, all / 4, all / 4}},
+		"late arrival has no saved credit": {[]tenant{{1, 10, 0}, {4, 10, 5 * time.Second}}, []time.Duration{7500 * time.Millisecond, 2500 * time.Millisecond}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for i, got := range kernelTime(t, tc.tenants, all) {
@@ -83,11 +83,10 @@ func TestFairKernelTime(t *testing.T) {
 	}
 }
 
-// TestLongListsAreCut: who waits for a device that works on the longest list there may be
-// waits for a piece of it.
-func TestLongListsAreCut(t *testing.T) {
+// TestLongListsAreChunked checks that a short list only waits for one chunk of a maximum-cost list.
+func TestLongListsAreChunked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := gpu.New(sleepy{cpu.New(16 << 20)}, 0)
+		d := gpu.New(slowBackend{cpu.New(16 << 20)}, 0)
 		long, short := d.Session(0, ref), d.Session(0, ref)
 		a, b, c, x := alloc(t, long, 1<<22), alloc(t, long, 1<<22), alloc(t, long, 1<<22), alloc(t, short, 4)
 		gemm := kernel.Command{Op: kernel.Gemm, M: 1024, N: 1024, K: 1024, Dst: at(c, 0), A: at(a, 0), B: at(b, 0)} // 2^31 FLOP, 1.024 s
@@ -112,11 +111,11 @@ func TestLongListsAreCut(t *testing.T) {
 	})
 }
 
-// TestWaitingEnds: a session that is closed while it waits for its turn costs nothing and
-// leaves the turn to the next.
-func TestWaitingEnds(t *testing.T) {
+// TestCloseWhileQueued checks that a session that is closed while waiting for the device is not charged, and that the
+// next session gets the device.
+func TestCloseWhileQueued(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := gpu.New(sleepy{cpu.New(1 << 20)}, 0)
+		d := gpu.New(slowBackend{cpu.New(1 << 20)}, 0)
 		var s [3]*gpu.Session
 		var wg sync.WaitGroup
 		var errs [3]error
@@ -135,12 +134,12 @@ func TestWaitingEnds(t *testing.T) {
 			t.Errorf("ended with %v after %v", errs, time.Since(begin))
 		}
 		if got := s[1].Spent(); got != (kernel.Spent{}) {
-			t.Errorf("who never had a turn pays %+v", got)
+			t.Errorf("a session that never ran was charged %+v", got)
 		}
 	})
 }
 
-// hanging is a backend whose kernels do not end.
+// hanging is a backend whose launches block until end is closed.
 type hanging struct {
 	*cpu.Backend
 	end chan struct{}
@@ -151,15 +150,15 @@ func (h hanging) Launch(<-chan struct{}, []kernel.Command) error {
 	return nil
 }
 
-// strict has its own idea of how long that may be.
-type strict struct{ hanging }
+// shortTimeout is a hanging backend that overrides the default launch timeout.
+type shortTimeout struct{ hanging }
 
-func (strict) MaxLaunch() time.Duration { return 3 * time.Second }
+func (shortTimeout) MaxLaunch() time.Duration { return 3 * time.Second }
 
 func TestHungKernel(t *testing.T) {
 	for want, wrap := range map[time.Duration]func(hanging) gpu.Backend{
 		5 * time.Minute: func(h hanging) gpu.Backend { return h },
-		3 * time.Second: func(h hanging) gpu.Backend { return strict{h} },
+		3 * time.Second: func(h hanging) gpu.Backend { return shortTimeout{h} },
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			h := hanging{cpu.New(1 << 20), make(chan struct{})}
@@ -172,28 +171,28 @@ func TestHungKernel(t *testing.T) {
 			})
 			s := d.Session(0, ref)
 			if _, err := s.Submit([]kernel.Command{{Op: kernel.Fill, M: 1, N: 1, Dst: at(alloc(t, s, 4), 0)}}); err != nil || after != want {
-				t.Errorf("noticed after %v, want %v (%v)", after, want, err)
+				t.Errorf("OnLost was called after %v, want %v (%v)", after, want, err)
 			}
 		})
 	}
 }
 
-// leaving is a backend that tells when it is lost.
-type leaving struct {
+// lostBackend is a backend that exposes the OnLost callback to the test.
+type lostBackend struct {
 	*cpu.Backend
-	tell *func(error)
+	notify *func(error)
 }
 
-func (l leaving) OnLost(f func(error)) { *l.tell = f }
+func (l lostBackend) OnLost(f func(error)) { *l.notify = f }
 
-// TestLostDevice: what a backend says of itself reaches whoever must end the process.
+// TestLostDevice checks that a fatal error reported by the backend reaches the Device's OnLost callback.
 func TestLostDevice(t *testing.T) {
-	var tell func(error)
-	var heard error
-	gpu.New(leaving{cpu.New(1 << 20), &tell}, 0).OnLost(func(err error) { heard = err })
-	if gone := errors.New("gone"); tell == nil {
-		t.Error("the backend was not asked to tell")
-	} else if tell(gone); heard != gone {
-		t.Errorf("heard %v", heard)
+	var notify func(error)
+	var got error
+	gpu.New(lostBackend{cpu.New(1 << 20), &notify}, 0).OnLost(func(err error) { got = err })
+	if gone := errors.New("gone"); notify == nil {
+		t.Error("OnLost was not forwarded to the backend")
+	} else if notify(gone); got != gone {
+		t.Errorf("the callback got %v, want the backend's error", got)
 	}
 }

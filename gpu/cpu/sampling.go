@@ -10,7 +10,7 @@ import (
 
 func (o *call) argmax(i int) { ints(o.dst)[i] = int32(o.largest(frow(o.a, i, int(o.c.N)))) }
 
-// largest returns the lowest index of the largest element; 0 if none is a number.
+// largest returns the lowest index of the largest element, or 0 if all elements are NaN.
 func largest(v []float32) int {
 	best := -1
 	for i, x := range v {
@@ -21,7 +21,7 @@ func largest(v []float32) int {
 	return max(best, 0)
 }
 
-// topk keeps the k best seen so far in a heap with the worst on top.
+// topk selects the k largest elements of row i using a min-heap.
 func (o *call) topk(i int) {
 	n, k := int(o.c.N), int(o.c.K)
 	a := frow(o.a, i, n)
@@ -30,12 +30,12 @@ func (o *call) topk(i int) {
 		heap[j] = int32(j)
 	}
 	for j := k/2 - 1; j >= 0; j-- {
-		sift(a, heap, j)
+		siftDown(a, heap, j)
 	}
 	for j := k; j < n; j++ {
 		if better(a, int32(j), heap[0]) {
 			heap[0] = int32(j)
-			sift(a, heap, 0)
+			siftDown(a, heap, 0)
 		}
 	}
 	slices.SortFunc(heap, func(x, y int32) int { return rank(a, x, y) })
@@ -44,7 +44,7 @@ func (o *call) topk(i int) {
 	}
 }
 
-// rank orders elements largest first, equal ones by index, NaN last.
+// rank compares indices x and y by descending value. Ties go by index, and NaN sorts last.
 func rank(v []float32, x, y int32) int {
 	if c := cmp.Compare(v[y], v[x]); c != 0 {
 		return c
@@ -54,7 +54,7 @@ func rank(v []float32, x, y int32) int {
 
 func better(v []float32, x, y int32) bool { return rank(v, x, y) < 0 }
 
-func sift(v []float32, heap []int32, i int) {
+func siftDown(v []float32, heap []int32, i int) {
 	for {
 		worst := 2*i + 1
 		if worst >= len(heap) {
@@ -83,15 +83,15 @@ func (o *call) sample(i int) {
 	seed := [2]uint32{p[0], p[1]}
 	counter := (uint64(p[2]) | uint64(p[3])<<32) + uint64(i)
 	word := philox([4]uint32{uint32(counter), uint32(counter >> 32)}, seed)[0]
-	s := o.borrow()
+	s := o.getScratch()
 	defer o.scratch.Put(s)
-	s.a, s.b = room(s.a, n), room(s.b, 4*n)
-	o.odds(s.a, a, a[best], temperature)
-	ints(o.dst)[i] = int32(o.draw(a, s.a, bitsOf(s.b), float64(word>>8)/(1<<24)))
+	s.a, s.b = grow(s.a, n), grow(s.b, 4*n)
+	o.softmaxWeights(s.a, a, a[best], temperature)
+	ints(o.dst)[i] = int32(o.sampleIndex(a, s.a, bitsOf(s.b), float64(word>>8)/(1<<24)))
 }
 
-// odds sets w to the weights of a row whose largest is m.
-func (o *call) odds(w, a []float32, m, temperature float32) {
+// softmaxWeights sets w to the unnormalized probabilities exp((a - m)/temperature), where m is the maximum of a.
+func (o *call) softmaxWeights(w, a []float32, m, temperature float32) {
 	for j, x := range a {
 		switch {
 		case x == m:
@@ -102,14 +102,15 @@ func (o *call) odds(w, a []float32, m, temperature float32) {
 			w[j] = float32(math.Inf(-1))
 		}
 	}
-	for j := o.quickly(kernel.Exp, w, w); j < len(w); j++ {
+	for j := o.unarySIMD(kernel.Exp, w, w); j < len(w); j++ {
 		w[j] = exp(w[j])
 	}
 }
 
-// ranked returns the indices of a in the order of rank, within spare, which is four times as long.
-// It sorts digit by digit: to compare a vocabulary's logits takes longer than to compute them.
-func ranked(a []float32, spare []uint32) []int32 {
+// radixArgsort returns the indices of a in the order defined by rank. The result aliases spare, which must be four
+// times as long as a. It uses radix sort because a comparison sort of a vocabulary's logits takes longer than
+// computing them.
+func radixArgsort(a []float32, spare []uint32) []int32 {
 	const digit = 1<<11 - 1
 	n := len(a)
 	order, keys, nextOrder, nextKeys := row(spare, 0, n), row(spare, 1, n), row(spare, 2, n), row(spare, 3, n)
@@ -142,9 +143,9 @@ func ranked(a []float32, spare []uint32) []int32 {
 	return ints(order)
 }
 
-// draw picks an index by the point u in [0, 1) of the running sum of w, the weights of
-// the row a.
-func (o *call) draw(a, w []float32, spare []uint32, u float64) int {
+// sampleIndex applies top-k and top-p filtering to the logits a, then samples an index from the cumulative
+// distribution of their weights w. u is a uniform random number in [0, 1).
+func (o *call) sampleIndex(a, w []float32, spare []uint32, u float64) int {
 	k, topp, order := int(o.c.K), o.param(5), ints(spare[:len(w)])
 	for i := range order {
 		order[i] = int32(i)
@@ -153,16 +154,16 @@ func (o *call) draw(a, w []float32, spare []uint32, u float64) int {
 		if len(a) < 256 {
 			slices.SortFunc(order, func(x, y int32) int { return rank(a, x, y) })
 		} else {
-			order = ranked(a, spare)
+			order = radixArgsort(a, spare)
 		}
 		if k > 0 {
 			order = order[:k]
 		}
 		if nucleus {
-			order = prefix(w, order, float64(topp)*weight(w, order))
+			order = prefix(w, order, float64(topp)*totalWeight(w, order))
 		}
 	}
-	point, run, last := u*weight(w, order), 0.0, 0
+	point, run, last := u*totalWeight(w, order), 0.0, 0
 	for _, i := range order {
 		if w[i] > 0 {
 			last = int(i)
@@ -174,7 +175,7 @@ func (o *call) draw(a, w []float32, spare []uint32, u float64) int {
 	return last
 }
 
-// prefix returns the shortest beginning of order that weighs at least enough.
+// prefix returns the shortest prefix of order whose total weight is at least enough.
 func prefix(w []float32, order []int32, enough float64) []int32 {
 	run := 0.0
 	for i, id := range order {
@@ -185,7 +186,7 @@ func prefix(w []float32, order []int32, enough float64) []int32 {
 	return order
 }
 
-func weight(w []float32, order []int32) float64 {
+func totalWeight(w []float32, order []int32) float64 {
 	sum := 0.0
 	for _, i := range order {
 		sum += float64(w[i])
@@ -193,8 +194,7 @@ func weight(w []float32, order []int32) float64 {
 	return sum
 }
 
-// philox is Philox4x32-10 of Salmon et al., "Parallel random numbers: as easy as 1,
-// 2, 3".
+// philox is the counter-based RNG Philox4x32-10 from Salmon et al., "Parallel random numbers: as easy as 1, 2, 3".
 func philox(ctr [4]uint32, key [2]uint32) [4]uint32 {
 	for range 10 {
 		x, y := uint64(ctr[0])*0xD2511F53, uint64(ctr[2])*0xCD9E8D57

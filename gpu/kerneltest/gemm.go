@@ -7,15 +7,15 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-func products() []trial {
-	var all []trial
+func gemmCases() []testCase {
+	var all []testCase
 	for i, s := range [][4]int{
 		{1, 1, 1, 1}, {1, 7, 3, 1}, {1, 64, 64, 1}, {1, 130, 400, 1}, {3, 5, 769, 1},
 		{17, 9, 33, 1}, {70, 66, 40, 1}, {2, 3, 4, 5}, {65, 4, 384, 2}, {64, 64, 64, 1},
 	} {
 		for flags := range uint16(4) {
 			c := kernel.Command{Op: kernel.Gemm, Flags: flags, M: uint32(s[0]), N: uint32(s[1]), K: uint32(s[2]), L: uint32(s[3])}
-			all = append(all, product(fmt.Sprintf("%v,flags=%d", s, flags), c, uint64(i)))
+			all = append(all, gemmCase(fmt.Sprintf("%v,flags=%d", s, flags), c, uint64(i)))
 		}
 	}
 	for types := range 4 {
@@ -26,7 +26,7 @@ func products() []trial {
 				if s[3] > 1 {
 					c.Params = [10]uint32{0, 0, 0, 23, 39, 17, f32(2), f32(0.5)}
 				}
-				all = append(all, product(fmt.Sprintf("%v,flags=%d,types=%d", s, flags, types), c, 95))
+				all = append(all, gemmCase(fmt.Sprintf("%v,flags=%d,types=%d", s, flags, types), c, 95))
 			}
 		}
 	}
@@ -47,20 +47,20 @@ func products() []trial {
 	} {
 		c := base
 		change(&c)
-		all = append(all, product(name, c, 90))
+		all = append(all, gemmCase(name, c, 90))
 	}
 	return all
 }
 
-// product fills in operands, a bias among them, and what the gemm must give.
-func product(name string, c kernel.Command, seed uint64) trial {
-	d := descend(&c)
+// gemmCase returns a test case for the GEMM c with random operands and a bias.
+func gemmCase(name string, c kernel.Command, seed uint64) testCase {
+	d := gemmDims(&c)
 	a, b := numbers(seed+1, d.size(0)), numbers(seed+2, d.size(1))
 	dst, bias := numbers(seed+3, d.size(2)), numbers(seed+4, d.n)
-	tr := trial{name: name, c: c, in: [4][]uint32{words(dst), encode(a, c.A.Type), encode(b, c.B.Type), words(bias)}}
+	tr := testCase{name: name, c: c, in: [4][]uint32{words(dst), encode(a, c.A.Type), encode(b, c.B.Type), words(bias)}}
 	a, b = decode(tr.in[1], len(a), c.A.Type), decode(tr.in[2], len(b), c.B.Type)
 	for _, v := range dst {
-		tr.want = append(tr.want, number{v, 0})
+		tr.want = append(tr.want, approx{v, 0})
 	}
 	alpha, beta := 1.0, float64(math.Float32frombits(c.Params[7]))
 	if c.Params[6] != 0 {
@@ -76,7 +76,7 @@ func product(name string, c kernel.Command, seed uint64) trial {
 				}
 				at := d.at(2, l, i, j)
 				v := sum + beta*dst[at] + bias[j]
-				tr.want[at] = number{activate(c.Flags, v), size + math.Abs(beta*dst[at]) + math.Abs(bias[j])}
+				tr.want[at] = approx{activate(c.Flags, v), size + math.Abs(beta*dst[at]) + math.Abs(bias[j])}
 			}
 		}
 	}
@@ -95,30 +95,32 @@ func activate(flags uint16, v float64) float64 {
 	return v
 }
 
-// dims are a gemm's sizes with the defaults filled in.
+// dims holds a GEMM's sizes and strides, with defaults applied.
 type dims struct {
-	m, n, k, l        int
-	down, right, next [3]int // of A, B, Dst
-	rows, cols        [3]int
+	m, n, k, l                        int
+	rowStride, colStride, batchStride [3]int // strides of A, B and Dst
+	rows, cols                        [3]int
 }
 
-func descend(c *kernel.Command) dims {
+func gemmDims(c *kernel.Command) dims {
 	d := dims{m: int(c.M), n: int(c.N), k: int(c.K), l: max(1, int(c.L))}
 	d.rows, d.cols = [3]int{d.m, d.k, d.m}, [3]int{d.k, d.n, d.n}
 	for i, trans := range []bool{c.Flags&kernel.TransA != 0, c.Flags&kernel.TransB != 0, false} {
-		d.right[i], d.next[i] = 1, int(c.Params[3+i])
+		d.colStride[i], d.batchStride[i] = 1, int(c.Params[3+i])
 		if trans {
-			d.down[i], d.right[i] = 1, max(int(c.Params[i]), d.rows[i])
+			d.rowStride[i], d.colStride[i] = 1, max(int(c.Params[i]), d.rows[i])
 		} else {
-			d.down[i] = max(int(c.Params[i]), d.cols[i])
+			d.rowStride[i] = max(int(c.Params[i]), d.cols[i])
 		}
 	}
-	if d.next[2] == 0 {
-		d.next[2] = d.m * d.down[2]
+	if d.batchStride[2] == 0 {
+		d.batchStride[2] = d.m * d.rowStride[2]
 	}
 	return d
 }
 
-func (d *dims) at(i, l, r, c int) int { return l*d.next[i] + r*d.down[i] + c*d.right[i] }
+func (d *dims) at(i, l, r, c int) int {
+	return l*d.batchStride[i] + r*d.rowStride[i] + c*d.colStride[i]
+}
 
 func (d *dims) size(i int) int { return d.at(i, d.l-1, d.rows[i]-1, d.cols[i]-1) + 1 }

@@ -9,18 +9,19 @@ import (
 
 //go:generate go run -C asm . -weights -out ../formats_amd64.s -stubs ../formats_amd64.go -pkg cpu
 
-// weightKernels are those of one type of weights, for AVX2 and for AVX-512.
+// weightKernels holds the AVX2 and AVX-512 kernels for one weight type.
 type weightKernels struct {
-	// dot sets n sums to the products of n rows of k weights and a row as spreadQ8 leaves it, or of numbers.
-	// Of quantised weights dotWide needs VNNI.
+	// dot computes the dot products of n rows of k weights with one row of A. That row is in spreadQ8's layout for
+	// quantized weights, and float32 otherwise. For quantized weights, dotWide requires VNNI.
 	dot, dotWide func(n, k int, a *uint32, b *byte, sums *float32)
-	// unpack writes k weights as groups: integers without a sign, a scale and a minimum; or four numbers.
+	// unpack decodes k weights into groups. A quantized group is unsigned integers, a scale and a minimum. An F16 or
+	// BF16 group is four float32 values.
 	unpack func(k int, b *byte, to *float32)
-	// tile sets 6 rows of 8 sums, or of 32 from two panels that lie words apart.
+	// tile computes 6 × 8 sums. The AVX-512 versions compute 6 × 32 sums from two panels that are apart words apart.
 	tile, tileWide, tileVNNI func(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 }
 
-var kernelsOf = [...]weightKernels{
+var kernelsByType = [...]weightKernels{
 	kernel.F16:   {dotF16, dotWideF16, unpackF16, tileNumbers, tileWideNumbers, tileWideNumbers},
 	kernel.BF16:  {dotBF16, dotWideBF16, unpackBF16, tileNumbers, tileWideNumbers, tileWideNumbers},
 	kernel.Q40:   {dotQ40, dotVNNIQ40, unpackQ40, tile32Short, tileWide32Short, tileVNNI32},
@@ -37,68 +38,70 @@ var kernelsOf = [...]weightKernels{
 	kernel.IQ4XS: {dotIQ4XS, dotVNNIIQ4XS, unpackIQ4XS, tile32Signed, tileWide32Signed, tileVNNI32},
 }
 
-// quickWeights computes o.p with vectors, if there are any.
-func (o *call) quickWeights() bool {
+// gemmWeightsSIMD computes o.p with SIMD kernels. It returns false if the CPU has none.
+func (o *call) gemmWeightsSIMD() bool {
 	p, f := &o.p, o.c.B.Type.Format()
 	switch {
-	case !o.vectors:
+	case !o.simd:
 		return false
 	case !o.c.InLanes() && f.Group > 0 && p.n >= stripColumns && p.m <= stripRows:
 		o.multiplyStrips()
 		return true
 	case !o.c.InLanes():
 		groups, words := groupsOf(f, p.k)
-		p.a = matrix{v: o.volley.room(pieces(p.m, low) * low * groups * words), down: groups * words}
-		o.prepare(pieces(p.m, low), (*call).interleave)
-		o.grid.broad = pick(p.k <= 2048 && p.n >= 512*o.threads, 8*wide, 2*wide)
-		o.blocks(pieces(p.n, o.grid.broad), (*call).weightTiles)
+		p.a = matrix{v: o.group.buffer(ceilDiv(p.m, mr) * mr * groups * words), rowStride: groups * words}
+		o.prepare(ceilDiv(p.m, mr), (*call).interleave)
+		o.grid.width = pick(p.k <= 2048 && p.n >= 512*o.threads, 8*nr, 2*nr)
+		o.forBlocks(ceilDiv(p.n, o.grid.width), (*call).weightTiles)
 		return true
 	case f.Group == 0 && o.avx512 && p.m > 1:
 		o.multiplyBands()
 		return true
 	case f.Group == 0:
-		p.a = matrix{v: floats(o.a), down: p.k}
+		p.a = matrix{v: floats(o.a), rowStride: p.k}
 	default:
-		p.a = matrix{v: o.volley.room((p.m + 1) * p.k), down: p.k}
+		p.a = matrix{v: o.group.buffer((p.m + 1) * p.k), rowStride: p.k}
 		blocks := p.a.v[p.m*p.k:]
 		for r := range p.m {
 			o.toQ8(blocks, row(o.a, r, p.k))
 			spreadQ8(p.k, &bitsOf(blocks)[0], &bitsOf(p.a.v)[r*p.k], f.Zero)
 		}
 	}
-	o.blocks(pieces(p.n, o.grid.broad), (*call).weightDots)
+	o.forBlocks(ceilDiv(p.n, o.grid.width), (*call).weightDots)
 	return true
 }
 
-// prepare makes n pieces of A ready. That of a single row cannot wait for its volley.
+// prepare runs n tasks that pack A. A single task runs immediately, because a command group would defer it until the
+// multiplication.
 func (o *call) prepare(n int, do func(o *call, i int)) {
 	if n == 1 {
 		do(o, 0)
 	} else {
-		o.blocks(n, do)
+		o.forBlocks(n, do)
 	}
 }
 
-// weightDots computes some columns of few rows, straight from the blocks.
+// weightDots computes the i-th range of output columns for a few rows, reading the weight blocks directly.
 func (o *call) weightDots(i int) {
 	p, t := &o.p, o.c.B.Type
-	dot := kernelsOf[t].dot
+	dot := kernelsByType[t].dot
 	if (o.vnni || o.avx512 && t.Format().Group == 0) && p.k%64 == 0 {
-		dot = kernelsOf[t].dotWide
+		dot = kernelsByType[t].dotWide
 	}
-	s := o.borrow()
+	s := o.getScratch()
 	defer o.scratch.Put(s)
-	end, step := min(p.n, (i+1)*o.grid.broad), pick(p.m == 1, o.grid.broad, 16) // the next row finds these weights in the cache
-	for lo := i * o.grid.broad; lo < end; lo += step {
-		s.sums = room(s.sums, min(step, end-lo))
+	// With several rows, take 16 columns at a time so that their weights stay cached.
+	end, step := min(p.n, (i+1)*o.grid.width), pick(p.m == 1, o.grid.width, 16)
+	for lo := i * o.grid.width; lo < end; lo += step {
+		s.sums = grow(s.sums, min(step, end-lo))
 		for r := range p.m {
-			dot(len(s.sums), p.k, &bitsOf(p.a.v)[r*p.a.down], &bytes(o.b)[t.Format().Size(lo*p.k)], &s.sums[0])
-			p.keep(r, lo, s.sums)
+			dot(len(s.sums), p.k, &bitsOf(p.a.v)[r*p.a.rowStride], &bytes(o.b)[t.Format().Size(lo*p.k)], &s.sums[0])
+			p.storeSIMD(r, lo, s.sums)
 		}
 	}
 }
 
-// groupsOf returns how many groups k elements are unpacked to, and the words of each.
+// groupsOf returns the number of groups that k elements unpack to, and the words per group.
 func groupsOf(f kernel.Format, k int) (groups, words int) {
 	if f.Group == 0 {
 		return k / 4, 4
@@ -106,36 +109,35 @@ func groupsOf(f kernel.Format, k int) (groups, words int) {
 	return k / f.Group, f.Group/4 + 2
 }
 
-// interleave lays the groups of the i-th six rows of A side by side.
-// The last row stands in for those that are missing.
+// interleave packs the i-th set of six rows of A group by group. It repeats the last row to fill an incomplete set.
 func (o *call) interleave(i int) {
 	p, f := &o.p, o.c.B.Type.Format()
 	groups, words := groupsOf(f, p.k)
-	s := o.borrow()
+	s := o.getScratch()
 	defer o.scratch.Put(s)
-	s.a = room(s.a, p.k/kernel.Block*kernel.Q8.BlockWords())
-	for r := range low {
-		a, to := row(o.a, min(i*low+r, p.m-1), p.k), bitsOf(p.a.v)[i*low*p.a.down+r*words:]
+	s.a = grow(s.a, p.k/kernel.Block*kernel.Q8.BlockWords())
+	for r := range mr {
+		a, to := row(o.a, min(i*mr+r, p.m-1), p.k), bitsOf(p.a.v)[i*mr*p.a.rowStride+r*words:]
 		if f.Group == 0 {
 			for g := range groups {
-				*(*[4]uint32)(to[g*low*words:]) = [4]uint32(a[4*g:])
+				*(*[4]uint32)(to[g*mr*words:]) = [4]uint32(a[4*g:])
 			}
 			continue
 		}
 		o.toQ8(s.a, a)
-		layGroups(to, low*words, bitsOf(s.a), f)
+		packGroups(to, mr*words, bitsOf(s.a), f)
 	}
 }
 
-// layGroups writes blocks of Q8 as groups that lie words apart: integers, scale and bias.
-func layGroups(to []uint32, apart int, q []uint32, f kernel.Format) {
-	for at := 0; len(q) > 0; at, q = at+apart, q[9:] {
+// packGroups writes Q8 blocks as groups that are stride words apart. Each group is its integers, a scale and a bias.
+func packGroups(to []uint32, stride int, q []uint32, f kernel.Format) {
+	for at := 0; len(q) > 0; at, q = at+stride, q[9:] {
 		sum := moveBytes(to[at:], q[1:])
 		if f.Group == kernel.Block {
 			sum += moveBytes(to[at+4:], q[5:])
 		} else {
 			to[at+4], to[at+5] = q[0], bias(sum, f.Zero)
-			at += apart
+			at += stride
 			sum = moveBytes(to[at:], q[5:])
 		}
 		to[at+f.Group/4], to[at+f.Group/4+1] = q[0], bias(sum, f.Zero)
@@ -153,8 +155,8 @@ func moveBytes(to, from []uint32) int {
 	return int((x&even+x>>8&even+y&even+y>>8&even)*ones>>48) - 16*128
 }
 
-// bias is what a sum of A's integers adds to a product: an integer that makes up for weights too
-// large by zero, or else the number that their minimum is multiplied by.
+// bias returns the correction term for a group of A whose integers add up to sum. For weights with a zero point, it
+// is the integer that cancels that offset. Otherwise it is the float32 that the weights' minimum is multiplied by.
 func bias(sum, zero int) uint32 {
 	if zero == 0 {
 		return math.Float32bits(float32(-sum))
@@ -162,34 +164,35 @@ func bias(sum, zero int) uint32 {
 	return uint32(-sum * zero)
 }
 
-// weightTiles computes some columns of many rows. Their weights are unpacked once, to panels that
-// stay in the second cache.
+// weightTiles computes the i-th range of output columns for many rows. It unpacks the weights once, into panels that
+// stay in the L2 cache.
 func (o *call) weightTiles(i int) {
-	p, use, f := &o.p, &kernelsOf[o.c.B.Type], o.c.B.Type.Format()
+	p, use, f := &o.p, &kernelsByType[o.c.B.Type], o.c.B.Type.Format()
 	groups, _ := groupsOf(f, p.k)
-	lo, long := i*o.grid.broad, (p.a.down+3)&^3
-	n, apart := min(o.grid.broad, p.n-lo), long+wide // rows that are whole pages apart push one another out
-	s := o.borrow()
+	lo, colWords := i*o.grid.width, (p.a.rowStride+3)&^3
+	// Pad the stride, because rows that are whole pages apart cause cache conflicts.
+	n, apart := min(o.grid.width, p.n-lo), colWords+nr
+	s := o.getScratch()
 	defer o.scratch.Put(s)
-	s.a, s.b, s.sums = room(s.a, wide*apart), room(s.b, o.grid.broad*long), room(s.sums, low*o.grid.broad)
-	for j := 0; j < n; j += wide {
-		for x := range min(wide, n-j) {
+	s.a, s.b, s.sums = grow(s.a, nr*apart), grow(s.b, o.grid.width*colWords), grow(s.sums, mr*o.grid.width)
+	for j := 0; j < n; j += nr {
+		for x := range min(nr, n-j) {
 			use.unpack(p.k, &bytes(o.b)[f.Size((lo+j+x)*p.k)], &s.a[x*apart])
 		}
-		pack16(long, &s.a[0], apart, &s.b[j*long])
+		pack16(colWords, &s.a[0], apart, &s.b[j*colWords])
 	}
-	tile, step := use.tile, wide/2
+	tile, step := use.tile, nr/2
 	if o.vnni {
-		tile, step = use.tileVNNI, 2*wide
+		tile, step = use.tileVNNI, 2*nr
 	} else if o.avx512 {
-		tile, step = use.tileWide, 2*wide
+		tile, step = use.tileWide, 2*nr
 	}
-	for r := 0; r < p.m; r += low {
+	for r := 0; r < p.m; r += mr {
 		for j := 0; j < n; j += step {
-			tile(groups, &bitsOf(p.a.v)[r*p.a.down], &s.b[j/wide*wide*long+j%wide], wide*long, &s.sums[j], o.grid.broad)
+			tile(groups, &bitsOf(p.a.v)[r*p.a.rowStride], &s.b[j/nr*nr*colWords+j%nr], nr*colWords, &s.sums[j], o.grid.width)
 		}
-		for x := range min(low, p.m-r) {
-			p.keep(r+x, lo, s.sums[x*o.grid.broad:][:n])
+		for x := range min(mr, p.m-r) {
+			p.storeSIMD(r+x, lo, s.sums[x*o.grid.width:][:n])
 		}
 	}
 }

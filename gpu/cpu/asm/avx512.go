@@ -6,12 +6,12 @@ import (
 	"github.com/mmcloughlin/avo/reg"
 )
 
-// gemmWide takes two panels each of what gemm6x16 takes, so that both may share what is
-// packed.
+// gemmWide emits the AVX-512 GEMM microkernel. It reads two of gemm6x16's panels per operand, so that both kernels
+// can use the same packed data.
 func gemmWide() {
 	const rows, panel = 12, 6
 	function("gemm12x32", "func(k int, a, b, from *float32, fromStride int, to *float32, toStride int)")
-	Doc("gemm12x32 is gemm6x16 for 12 rows of 32 sums, of two panels of A and two of B, which", "follow one another.")
+	Doc("gemm12x32 is like gemm6x16 for a 12×32 tile. It reads two consecutive panels of A and", "two of B.")
 	k, a, b := Load(Param("k"), GP64()), Load(Param("a"), GP64()), Load(Param("b"), GP64())
 	from, stride := Load(Param("from"), GP64()), Load(Param("fromStride"), GP64())
 	SHLQ(Imm(2), stride)
@@ -79,14 +79,14 @@ func storeWide(acc [][2]reg.VecVirtual, from, stride reg.Register, nan reg.VecVi
 	}
 }
 
-type two = func(ops ...Op)
+type shuffleOp = func(ops ...Op)
 
-func quarters(order uint64) two {
+func quarters(order uint64) shuffleOp {
 	return func(ops ...Op) { VSHUFF32X4(append([]Op{Imm(order)}, ops...)...) }
 }
 
-// swapped replaces vectors i and j by lo and hi of both.
-func swapped(v [16]reg.VecVirtual, i, j int, lo, hi two) [16]reg.VecVirtual {
+// shuffled replaces v[i] and v[j] with the results of applying lo and hi to that pair.
+func shuffled(v [16]reg.VecVirtual, i, j int, lo, hi shuffleOp) [16]reg.VecVirtual {
 	t := ZMM()
 	lo(v[j], v[i], t)
 	hi(v[j], v[i], v[j])
@@ -94,22 +94,22 @@ func swapped(v [16]reg.VecVirtual, i, j int, lo, hi two) [16]reg.VecVirtual {
 	return v
 }
 
-// turned returns sixteen columns of as many rows.
-func turned(v [16]reg.VecVirtual) (columns [16]reg.VecVirtual) {
+// transpose16 transposes a 16×16 matrix that is held in registers.
+func transpose16(v [16]reg.VecVirtual) (columns [16]reg.VecVirtual) {
 	for i := range 4 {
-		v = swapped(v, i, i+4, quarters(0x44), quarters(0xee))
-		v = swapped(v, i+8, i+12, quarters(0x44), quarters(0xee))
+		v = shuffled(v, i, i+4, quarters(0x44), quarters(0xee))
+		v = shuffled(v, i+8, i+12, quarters(0x44), quarters(0xee))
 	}
 	for i := 0; i < 16; i += 4 {
-		v = swapped(v, i, i+1, VUNPCKLPS, VUNPCKHPS)
-		v = swapped(v, i+2, i+3, VUNPCKLPS, VUNPCKHPS)
-		v = swapped(v, i, i+2, VUNPCKLPD, VUNPCKHPD)
-		v = swapped(v, i+1, i+3, VUNPCKLPD, VUNPCKHPD)
+		v = shuffled(v, i, i+1, VUNPCKLPS, VUNPCKHPS)
+		v = shuffled(v, i+2, i+3, VUNPCKLPS, VUNPCKHPS)
+		v = shuffled(v, i, i+2, VUNPCKLPD, VUNPCKHPD)
+		v = shuffled(v, i+1, i+3, VUNPCKLPD, VUNPCKHPD)
 	}
 	for i := range 8 {
-		v = swapped(v, i, i+8, quarters(0x88), quarters(0xdd))
+		v = shuffled(v, i, i+8, quarters(0x88), quarters(0xdd))
 	}
-	for i := range columns { // 4 lanes of 4 steps, each in the order that swapping left
+	for i := range columns { // Undo the permutation that the shuffles left.
 		columns[i] = v[[4]int{0, 8, 4, 12}[i/4]+[4]int{0, 2, 1, 3}[i%4]]
 	}
 	return columns

@@ -6,8 +6,8 @@ import "idlemesh/gpu/cuda"
 
 var _ Backend = (*cuda.Backend)(nil)
 
-// openCard opens the card of that number.
-func openCard(number int) (Backend, error) {
+// openCUDA opens the NVIDIA GPU with the given index.
+func openCUDA(number int) (Backend, error) {
 	b, err := cuda.Open(number)
 	if err != nil {
 		return nil, err

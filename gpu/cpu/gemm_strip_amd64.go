@@ -1,0 +1,117 @@
+package cpu
+
+import (
+	"encoding/binary"
+
+	"idlemesh/gpu/kernel"
+)
+
+// The strip kernels multiply a few rows of A by quantized weights without unpacking them first, for single or batched
+// decoding. A strip is one weight column per SIMD lane. The results are bit-identical to those of the tile kernels.
+const (
+	stripRows    = 24      // with more rows, unpacking the weights for the tile kernels is faster
+	stripColumns = 32      // columns that a thread claims at a time
+	stripScratch = 64 * nr // scratch words for one block of each column
+)
+
+// A stripKernel accumulates into sums the products of packed rows of A and weight columns that are stride bytes
+// apart. It prefetches the weights that lie ahead bytes past those that it reads.
+type stripKernel func(rows, k int, a *uint32, b *byte, stride, ahead int, sums, scratch *float32)
+
+var stripKernels = [...]struct{ narrow, wide, vnni stripKernel }{
+	kernel.Q40:   {stripQ40, stripWideQ40, stripVNNIQ40},
+	kernel.Q41:   {stripQ41, stripWideQ41, stripVNNIQ41},
+	kernel.Q50:   {stripQ50, stripWideQ50, stripVNNIQ50},
+	kernel.Q51:   {stripQ51, stripWideQ51, stripVNNIQ51},
+	kernel.Q80:   {stripQ80, stripWideQ80, stripVNNIQ80},
+	kernel.IQ4NL: {stripIQ4NL, stripWideIQ4NL, stripVNNIIQ4NL},
+	kernel.Q2K:   {stripQ2K, stripWideQ2K, stripVNNIQ2K},
+	kernel.Q3K:   {stripQ3K, stripWideQ3K, stripVNNIQ3K},
+	kernel.Q4K:   {stripQ4K, stripWideQ4K, stripVNNIQ4K},
+	kernel.Q5K:   {stripQ5K, stripWideQ5K, stripVNNIQ5K},
+	kernel.Q6K:   {stripQ6K, stripWideQ6K, stripVNNIQ6K},
+	kernel.IQ4XS: {stripIQ4XS, stripWideIQ4XS, stripVNNIIQ4XS},
+}
+
+// usesSignMagnitude reports whether A must be packed with packSignMagnitude.
+func (o *call) usesSignMagnitude() bool { return o.c.B.Type.Format().Zero == 128 && !o.vnni }
+
+func (o *call) multiplyStrips() {
+	p := &o.p
+	groups, words := groupsOf(o.c.B.Type.Format(), p.k)
+	words = pick(o.usesSignMagnitude(), signWords, words)
+	p.a = matrix{v: o.group.buffer(groups * p.m * words), rowStride: words, colStride: p.m * words}
+	o.size = pick(p.m == 1, p.k, 512)
+	o.prepare(ceilDiv(p.k, o.size), (*call).packStripRows)
+	o.nextColumn.Store(0)
+	o.forBlocks(min(o.threads, ceilDiv(p.n, o.grid.width)), (*call).weightStrips)
+}
+
+// packStripRows quantizes the i-th range of k of every row of A, and interleaves the rows group by group.
+func (o *call) packStripRows(i int) {
+	p, f := &o.p, o.c.B.Type.Format()
+	lo, hi := i*o.size, min(p.k, (i+1)*o.size)
+	s := o.getScratch()
+	defer o.scratch.Put(s)
+	s.a = grow(s.a, (hi-lo)/kernel.Block*kernel.Q8.BlockWords())
+	for r := range p.m {
+		o.toQ8(s.a, row(o.a, r, p.k)[lo:hi])
+		if to := bitsOf(p.a.v)[lo/f.Group*p.a.colStride+r*p.a.rowStride:]; o.usesSignMagnitude() {
+			packSignMagnitude(to, p.a.colStride, bitsOf(s.a))
+		} else {
+			packGroups(to, p.a.colStride, bitsOf(s.a), f)
+		}
+	}
+}
+
+const signWords = 18
+
+// packSignMagnitude writes Q8 blocks as magnitudes, scale, bias and sign masks. Without VNNI, this is the only way
+// that products with full 8-bit weights fit in 16-bit sums. For negative a, a·w = |a|·(w xor 255) + |a|, and the bias
+// is the sum of those |a| terms.
+func packSignMagnitude(to []uint32, stride int, q []uint32) {
+	const lowest, even, ones = 0x0101010101010101, 0x00ff00ff00ff00ff, 0x0001000100010001
+	for le, at := binary.LittleEndian, 0; len(q) > 0; at, q = at+stride, q[9:] {
+		src, dst, sums := bytes(q[1:9]), bytes(to[at:][:signWords]), uint64(0)
+		for i := 0; i < kernel.Block; i += 8 {
+			x := le.Uint64(src[i:])
+			signs := x >> 7 & lowest * 255
+			x = (x ^ signs) + signs&lowest
+			le.PutUint64(dst[i:], x)
+			le.PutUint64(dst[40+i:], signs)
+			sums += x&signs&even + x&signs>>8&even
+		}
+		to[at+8], to[at+9] = q[0], uint32(sums*ones>>48)
+	}
+}
+
+// weightStrips claims and computes columns until none are left. It claims few at a time so that all threads finish
+// together, and it claims one strip early so that the weights can be prefetched.
+func (o *call) weightStrips(int) {
+	p, use, stride := &o.p, stripKernels[o.c.B.Type], o.c.B.Type.Format().Size(o.p.k)
+	strip, lanes := use.narrow, nr/2
+	if o.vnni {
+		strip, lanes = use.vnni, nr
+	} else if o.avx512 {
+		strip, lanes = use.wide, nr
+	}
+	s := o.getScratch()
+	defer o.scratch.Put(s)
+	s.sums = grow(s.sums, stripScratch+p.m*stripColumns+15)
+	free := aligned(s.sums)
+	sums := free[stripScratch:]
+	take := func() int { return int(o.nextColumn.Add(stripColumns)) - stripColumns }
+	for lo, next := take(), 0; lo < p.n && !stopped(o.stop); lo = next {
+		first := min(lo, p.n-stripColumns) // The last range of columns overlaps the previous one.
+		clear(sums)
+		for j := first; j < first+stripColumns; j += lanes {
+			if next = j + lanes; next == first+stripColumns {
+				next = take()
+			}
+			strip(p.m, p.k, &bitsOf(p.a.v)[0], &bytes(o.b)[j*stride], stride, (next-j)*stride, &sums[j-first], &free[0])
+		}
+		for r := range p.m {
+			p.storeSIMD(r, lo, sums[r*stripColumns:][lo-first:stripColumns])
+		}
+	}
+}
