@@ -39,12 +39,27 @@ func driver(t testing.TB) string {
 	return library(t, "libcuda", `-DKERNELS="`+kernels+`"`)
 }
 
+// requireOpenCL skips the test unless gcc, the OpenCL headers and the OpenCL loader are installed.
+func requireOpenCL(t testing.TB) {
+	t.Helper()
+	if _, err := exec.LookPath("gcc"); err != nil {
+		t.Skip("gcc is required to build the fake CUDA driver")
+	}
+	probe := exec.Command("gcc", "-shared", "-w", "-o", filepath.Join(t.TempDir(), "probe.so"), "-x", "c", "-", "-l:libOpenCL.so.1")
+	probe.Stdin = strings.NewReader("#include <CL/cl.h>\n")
+	if out, err := probe.CombinedOutput(); err != nil {
+		t.Skipf("the packages pocl-opencl-icd and opencl-c-headers are required: %v: %s", err, out)
+	}
+}
+
+// library compiles testdata/name.c to a shared library and returns its path. A compile error fails the test.
 func library(t testing.TB, name string, flags ...string) string {
 	t.Helper()
+	requireOpenCL(t)
 	lib := filepath.Join(t.TempDir(), name+".so")
 	args := append([]string{"-shared", "-fPIC", "-O1", "-w", "-o", lib, "testdata/" + name + ".c", "-l:libOpenCL.so.1"}, flags...)
 	if out, err := exec.Command("gcc", args...).CombinedOutput(); err != nil {
-		t.Skipf("this needs gcc and the packages pocl-opencl-icd and opencl-c-headers: %v: %s", err, out)
+		t.Fatalf("compile testdata/%s.c: %v\n%s", name, err, out)
 	}
 	return lib
 }
