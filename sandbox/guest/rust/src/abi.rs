@@ -11,48 +11,48 @@ pub const GEMM: u16 = 1; // Dst[M,N] = act(alpha·op(A)[M,K]·op(B)[K,N] + beta�
 pub const GEMM_Q8: u16 = 2; // Dst[M,N] = act(A[M,K]·B[N,K]ᵀ + beta·Dst + C[N]), A and B Q8, K a multiple of 32
 pub const GEMM_Q4: u16 = 3; // Dst[M,N] = act(A[M,K]·B[N,K]ᵀ + beta·Dst + C[N]), A Q8 and B Q4, K a multiple of 32
 pub const GEMM_I8: u16 = 4; // Dst I32[M,N] = A[M,K]·B[N,K]ᵀ, A and B I8, K a multiple of 4 and below 2^17
-pub const QUANTIZE: u16 = 5; // Dst[M,N] = A[M,N] in blocks, Dst Q8 or Q4, N a multiple of 32
-pub const GEMM_GGUF: u16 = 6; // Dst[M,N] = act(A[M,K]·B[N,K]ᵀ + beta·Dst + C[N]), B weights as they lie in a GGUF file
+pub const QUANTIZE: u16 = 5; // Dst[M,N] = A[M,N] quantized, Dst Q8 or Q4, N a multiple of 32
+pub const GEMM_GGUF: u16 = 6; // Dst[M,N] = act(A[M,K]·B[N,K]ᵀ + beta·Dst + C[N]), B weights in a GGUF block format
 pub const CONV2D: u16 = 8; // Dst[M,N,h',w'] = act(A[M,K,h,w] convolved with B[N,K/L,kh,kw] + C[N])
-pub const CONV2D_BACK_DATA: u16 = 9; // Dst[M,K,h,w] = the gradient of conv2d's A, A[M,N,h',w'] that of its result, B its filters
-pub const CONV2D_BACK_FILTER: u16 = 10; // Dst[N,K/L,kh,kw] = the gradient of conv2d's filters, A[M,K,h,w] its A, B[M,N,h',w'] the gradient of its result
+pub const CONV2D_BACK_DATA: u16 = 9; // Dst[M,K,h,w] = the gradient of conv2d's input; A[M,N,h',w'] is the output gradient and B the filters
+pub const CONV2D_BACK_FILTER: u16 = 10; // Dst[N,K/L,kh,kw] = the gradient of conv2d's filters; A[M,K,h,w] is the input and B[M,N,h',w'] the output gradient
 pub const RMSNORM: u16 = 16; // Dst[M,N] = (inv·A[M,N])·B[N], inv = 1/sqrt(lanes(A·A)/N + eps) for each row
 pub const LAYERNORM: u16 = 17; // Dst[M,N] = (inv·(A - mean))·B[N] + C[N], mean = lanes(A)/N, inv = 1/sqrt(lanes((A-mean)²)/N + eps) for each row
-pub const SOFTMAX: u16 = 18; // Dst[M,N] = e/lanes(e), e = exp(A - m), m the largest of the row
-pub const LOG_SOFTMAX: u16 = 19; // Dst[M,N] = (A - m) - log(lanes(exp(A - m))), m the largest of each row
+pub const SOFTMAX: u16 = 18; // Dst[M,N] = e/lanes(e), e = exp(A - m), m the maximum of the row
+pub const LOG_SOFTMAX: u16 = 19; // Dst[M,N] = (A - m) - log(lanes(exp(A - m))), m the maximum of each row
 pub const BATCHNORM: u16 = 20; // Dst[M,N,K] = (A[M,N,K] - mean)·(scale/sqrt(variance + eps)) + bias for channel n < N, by one fma
-pub const RMSNORM_BACK: u16 = 21; // Dst[M+1,N] = the gradients of rmsnorm's A, and in the last row of its B
-pub const LAYERNORM_BACK: u16 = 22; // Dst[M+2,N] = the gradients of layernorm's A, and in the last two rows of its B and C
-pub const SOFTMAX_BACK: u16 = 23; // Dst[M,N] = A·(B - lanes(A·B)), A the result of softmax, B the gradient of it
-pub const XENT: u16 = 24; // Dst[M] = (m + log(lanes(exp(A - m)))) - A[i,B[i]], A[M,N], B I32[M] the classes, m the largest of each row
-pub const XENT_BACK: u16 = 25; // Dst[M,N] = scale·(softmax(A) - 1 at B[i], 0 elsewhere), the gradient of A by xent; 0 in rows that it leaves out
+pub const RMSNORM_BACK: u16 = 21; // Dst[M+1,N] = the gradient of rmsnorm's input, followed by one row with the weight gradient
+pub const LAYERNORM_BACK: u16 = 22; // Dst[M+2,N] = the gradient of layernorm's input, followed by two rows with the weight and bias gradients
+pub const SOFTMAX_BACK: u16 = 23; // Dst[M,N] = A·(B - lanes(A·B)), where A is the softmax output and B its gradient
+pub const XENT: u16 = 24; // Dst[M] = (m + log(lanes(exp(A - m)))) - A[i,B[i]], A[M,N], B I32[M] the classes, m the maximum of each row
+pub const XENT_BACK: u16 = 25; // Dst[M,N] = scale·(softmax(A) - 1 at B[i], 0 elsewhere), the gradient of xent with respect to A; 0 in ignored rows
 pub const ADD: u16 = 32; // Dst[M,N] = A[M,N] + B[M,N], or B[N] for every row with the flag ByRow
 pub const MUL: u16 = 33; // Dst[M,N] = A[M,N]·B[M,N], or B[N] for every row with the flag ByRow
 pub const UNARY: u16 = 34; // Dst[M,N] = f(A[M,N]), element by element
 pub const BINARY: u16 = 35; // Dst[M,N,K,L] = f(A, B), element by element, Dst dense
-pub const UNARY_BACK: u16 = 36; // Dst[M,N] = B·f'(A), A the A of unary, B the gradient of its result, f one of 1 to 18
+pub const UNARY_BACK: u16 = 36; // Dst[M,N] = B·f'(A), where A is unary's input, B the output gradient and f one of 1 to 18
 pub const SWIGLU: u16 = 40; // Dst[M,N] = (A·sigmoid(A))·B, element by element
-pub const SWIGLU_BACK: u16 = 41; // Dst[2,M,N] = the gradients of swiglu's A and B, C the gradient of its result
+pub const SWIGLU_BACK: u16 = 41; // Dst[2,M,N] = the gradients of swiglu's A and B, where C is the output gradient
 pub const GET_ROWS: u16 = 48; // Dst[M,N] = A[B[i],·] for i < M, A a table of K rows of N, B I32[M]
-pub const ROPE: u16 = 49; // Dst[M,N,K] = A[M,N,K] with pairs of each head turned by angle (Params[0] + token)·B[pair]
+pub const ROPE: u16 = 49; // Dst[M,N,K] = A[M,N,K] with pairs of each head rotated by the angle (Params[0] + token)·B[pair]
 pub const KV_APPEND: u16 = 50; // Dst[p+i,·] = A[i,·] and C[p+i,·] = B[i,·] for i < M, rows of N elements
 pub const ATTENTION: u16 = 51; // Dst[M,N,K] = softmax(scale·A·keys)·values for M tokens, N heads of K elements
 pub const GET_ROWS_BACK: u16 = 52; // Dst[B[i],·] += A[i,·] for i < M in ascending order, Dst a table of K rows of N, B I32[M]
-pub const ATTENTION_BACK: u16 = 53; // Dst = the gradients of attention's queries, keys and values, one after another; A those three one after another, B the gradient of its result
-pub const ATTENTION_PAGED: u16 = 54; // Dst[M,N,K] = attention over a cache in pages of 16 rows, to the same bits
-pub const ARGMAX: u16 = 64; // Dst I32[M] = the lowest index of the largest of each row of A[M,N]
+pub const ATTENTION_BACK: u16 = 53; // Dst = the gradients of attention's queries, keys and values, concatenated; A holds the queries, keys and values, concatenated, and B is the output gradient
+pub const ATTENTION_PAGED: u16 = 54; // Dst[M,N,K] = attention over a KV cache in pages of 16 rows, bit-identical to attention
+pub const ARGMAX: u16 = 64; // Dst I32[M] = the lowest index of the maximum of each row of A[M,N]
 pub const TOPK: u16 = 65; // Dst[M,K], C I32[M,K] = the K largest of each row of A[M,N] and their indices
-pub const SAMPLE: u16 = 66; // Dst I32[M] = an index drawn from each row of A[M,N]
+pub const SAMPLE: u16 = 66; // Dst I32[M] = an index sampled from each row of A[M,N]
 pub const REDUCE: u16 = 67; // Dst[M,K] = f over n < N of A[M,N,K]
 pub const POOL2D: u16 = 68; // Dst[M,h',w'] = f over a window of A[M,h,w]
 pub const FILL: u16 = 80; // Dst[M,N] = Params[0], the bits of an F32 or I32
 pub const COPY: u16 = 81; // Dst[M,N] = A[M,N], both F32 or both I32
-pub const TRANSPOSE: u16 = 82; // Dst[i0,i1,i2,i3] = A with axes in another order, both F32 or both I32
-pub const CAST: u16 = 83; // Dst[M,N] = A[M,N] as another type: F32, BF16, I8 or I32
-pub const RANDOM: u16 = 84; // Dst[M,N] = random by Philox4x32-10 with key seed and counter {counter + i/4, 0, 0}, word i mod 4 of its answer for element i
+pub const TRANSPOSE: u16 = 82; // Dst[i0,i1,i2,i3] = A with its axes permuted, both F32 or both I32
+pub const CAST: u16 = 83; // Dst[M,N] = A[M,N] converted to another type: F32, BF16, I8 or I32
+pub const RANDOM: u16 = 84; // Dst[M,N] = random values from Philox4x32-10 with key seed and counter {counter + i/4, 0, 0}, word i mod 4 of its output for element i
 pub const SGD: u16 = 96; // Dst[M,N] = Dst - lr·v, v = g, or with C[M,N] C = mu·C + g and v = C; g = A + decay·Dst
 pub const ADAMW: u16 = 97; // Dst[M,N] = w - lr·((m/c1)/(sqrt(v/c2) + eps)), w = Dst - (lr·decay)·Dst
-pub const CLIP_NORM: u16 = 98; // Dst[M,N] = A·s, s = n > most ? most/n : 1, n = sqrt(B[1])
+pub const CLIP_NORM: u16 = 98; // Dst[M,N] = A·s, s = n > max ? max/n : 1, n = sqrt(B[1])
 
 // Flags.
 pub const TRANS_A: u16 = 0x1; // Gemm: A is stored K×M
@@ -60,12 +60,12 @@ pub const TRANS_B: u16 = 0x2; // Gemm: B is stored N×K
 pub const RELU: u16 = 0x10; // Gemm, GemmQ8, GemmQ4, GemmGGUF, Conv2D: max(v, 0); at most one activation
 pub const GELU: u16 = 0x20; // Gemm: v·sigmoid(1.5957691·(v + 0.044715·v³))
 pub const SILU: u16 = 0x30; // Gemm: v·sigmoid(v)
-pub const BY_ROW: u16 = 0x1; // Add, Mul: B is one row, used for every row of A
+pub const BY_ROW: u16 = 0x1; // Add, Mul: B is one row, broadcast to every row of A
 pub const HALVES: u16 = 0x1; // RoPE: pairs are (i, i+L/2) and not (2i, 2i+1)
-pub const BACK: u16 = 0x2; // RoPE: turned back, which is what takes gradients through it
-pub const CAUSAL: u16 = 0x1; // Attention: token i sees the rows up to its own
-pub const LANES: u16 = 0x4; // GemmGGUF: sums as for few rows, whatever M is
-pub const CHAIN: u16 = 0x8; // GemmGGUF: sums as for many rows, whatever M is
+pub const BACK: u16 = 0x2; // RoPE: inverse rotation, for the backward pass
+pub const CAUSAL: u16 = 0x1; // Attention: token i attends only to rows up to its own
+pub const LANES: u16 = 0x4; // GemmGGUF: always use 32 partial sums, as for M <= FewRows
+pub const CHAIN: u16 = 0x8; // GemmGGUF: always use a single sum, as for M > FewRows
 
 // Element types.
 pub const TYPE_F32: u8 = 0;
