@@ -14,7 +14,7 @@ import (
 // The kernels are compiled to PTX for the oldest supported GPU, and the driver JIT-compiles that for newer ones.
 // gzip -n omits the timestamp, so that the output is reproducible.
 //
-//go:generate sh -c "clang-19 -x cl -cl-std=CL1.2 --target=nvptx64-nvidia-cuda -march=sm_70 -O3 -Xclang -finclude-default-header -Xclang -mlink-builtin-bitcode -Xclang /usr/lib/clc/nvptx64--nvidiacl.bc -Wno-linker-warnings -cl-fp32-correctly-rounded-divide-sqrt -S -o - kernels/all.cl | gzip -9n > kernels.ptx.gz"
+//go:generate sh -c "clang-19 -x cl -cl-std=CL1.2 --target=nvptx64-nvidia-cuda -march=sm_70 -O3 -Xclang -finclude-default-header -Xclang -mlink-builtin-bitcode -Xclang /usr/lib/clc/nvptx64--nvidiacl.bc -Wno-linker-warnings -cl-fp32-correctly-rounded-divide-sqrt -S -o kernels.ptx kernels/all.cl && gzip -9nf kernels.ptx"
 
 //go:embed kernels.ptx.gz
 var compressedPTX []byte
