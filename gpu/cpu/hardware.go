@@ -8,7 +8,7 @@ import (
 )
 
 // Hardware identifies the hardware that a measurement applies to: the CPU model, the number of usable cores and the
-// kernel implementation.
+// kernel implementation. Stored benchmarks are matched against this text, so changing it invalidates them.
 func (b *Backend) Hardware() string {
 	return fmt.Sprintf("%s, %d × %s, %s", model(), runtime.GOMAXPROCS(0), runtime.GOARCH, How())
 }
@@ -23,9 +23,9 @@ func How() string {
 	case hasSIMD():
 		return "in assembly for AVX2 and FMA"
 	case runtime.GOARCH == "amd64":
-		return "in plain Go: AVX2 and FMA are unavailable or disabled"
+		return "in plain Go: this processor has no AVX2 and FMA, or they are switched off"
 	}
-	return "in plain Go: assembly kernels exist only for amd64"
+	return "in plain Go: there is assembly for amd64 only"
 }
 
 // model returns the CPU model name from /proc/cpuinfo, if available.
@@ -38,5 +38,5 @@ func model() string {
 			}
 		}
 	}
-	return "unknown CPU"
+	return "unknown processor"
 }
