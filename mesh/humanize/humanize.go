@@ -2,11 +2,11 @@
 package humanize
 
 import (
-"fmt"
-"strings"
-"time"
+	"fmt"
+	"strings"
+	"time"
 
-"idlemesh/ledger/record"
+	"idlemesh/ledger/record"
 )
 
 // Credits renders an amount for people: three decimals, more where they say
