@@ -12,38 +12,38 @@ import (
 	"idlemesh/mesh/humanize"
 )
 
-// bill says on stderr what a job came to: the price and how to check it always, the
-// rest to a person.
-func (t commands) bill(m record.Mesh, o outcome, dir string, again bool) {
+// printBill prints a job's summary to stderr. The price, the ledger proof and the command that verifies it are always
+// printed; the other lines only on a terminal.
+func (t commands) printBill(m record.Mesh, o outcome, dir string, hasJobFile bool) {
 	id := o.info.Job.JobID()
 	t.Hint("done", o.doneText())
 	if n, bytes := o.outputs(); n > 0 && dir != "" {
 		t.Hint("outputs", fmt.Sprintf("%s · %d %s, %s · hashes match", dir, n, humanize.Plural(n, "file"), humanize.Size(bytes)))
 	} else if n > 0 {
-		t.Hint("outputs", fmt.Sprintf("%d %s, %s · fetch them with: meshctl job result %s --output-dir DIR", n, humanize.Plural(n, "file"), humanize.Size(bytes), id))
+		t.Hint("outputs", fmt.Sprintf("%d %s, %s · download with: meshctl job result %s --output-dir DIR", n, humanize.Plural(n, "file"), humanize.Size(bytes), id))
 	}
 	t.State("bill", o.billText())
-	x, ok := o.last()
+	x, ok := o.lastSettled()
 	if !ok {
 		return
 	}
 	t.Hint("trust", trustText(o))
-	proof := fmt.Sprintf("entry %d under tree head %d · %d of %d keepers signed", x.Entry, x.head, m.Quorum, len(m.Keepers))
-	check := fmt.Sprintf("meshctl ledger verify, or one proof: meshctl ledger prove %d --out proof.tlog", x.Entry)
+	proof := fmt.Sprintf("ledger entry %d (tree size %d) · signed by %d of %d keepers", x.Entry, x.head, m.Quorum, len(m.Keepers))
+	check := fmt.Sprintf("meshctl ledger verify, or export the proof: meshctl ledger prove %d --out proof.tlog", x.Entry)
 	if dir != "" {
-		file := filepath.Join(o.folder(dir, x), proofName)
+		file := filepath.Join(o.taskDir(dir, x), proofName)
 		proof += " · " + file
 		check = "meshctl ledger verify " + file
 	}
 	t.State("proof", proof)
 	t.State("check", check)
-	if dir != "" && again {
-		t.Hint("again", "meshctl submit --job "+filepath.Join(dir, jobFileName))
+	if dir != "" && hasJobFile {
+		t.Hint("rerun", "meshctl submit --job "+filepath.Join(dir, jobFileName))
 	}
 }
 
-// last is the task whose entry in the log is the newest.
-func (o outcome) last() (last taskOutcome, ok bool) {
+// lastSettled returns the task with the most recent ledger entry.
+func (o outcome) lastSettled() (last taskOutcome, ok bool) {
 	for _, x := range o.tasks {
 		if x.Receipt != nil && (!ok || x.Entry > last.Entry) {
 			last, ok = x, true
@@ -69,12 +69,12 @@ func (o outcome) outputs() (n int, bytes uint64) {
 	return n, bytes
 }
 
-// billText is the price and what it is made of.
+// billText formats the job's price with its work, rate, refund and providers.
 func (o outcome) billText() string {
 	var (
-		work  record.Work
-		meter = map[string]bool{}
-		where []string
+		work      record.Work
+		meter     = map[string]bool{}
+		providers []string
 	)
 	low, high := record.Amount(0), record.Amount(0)
 	for _, x := range o.tasks {
@@ -82,31 +82,31 @@ func (o outcome) billText() string {
 			continue
 		}
 		r := x.Receipt.Value
-		if len(where) == 0 || x.Rate < low {
+		if len(providers) == 0 || x.Rate < low {
 			low = x.Rate
 		}
 		high = max(high, x.Rate)
 		work += r.Usage.Work
-		if r.Before != nil { // on other nodes, and paid with this
+		if r.Before != nil { // Earlier attempts on other nodes are paid with this receipt.
 			work += r.Before.Work
 		}
 		meter[r.Usage.Meter.String()] = true
-		if s := x.Receipt.By().Short() + " " + term.Device(r.Device); !slices.Contains(where, s) {
-			where = append(where, s)
+		if s := x.Receipt.By().Short() + " " + term.Device(r.Device); !slices.Contains(providers, s) {
+			providers = append(providers, s)
 		}
 	}
-	if len(where) == 0 {
+	if len(providers) == 0 {
 		return fmt.Sprintf("%s cr · nothing ran · refunded %s", humanize.Credits(o.spent()), humanize.Credits(o.refund()))
 	}
 	rate := humanize.Credits(low)
 	if high != low {
 		rate += " to " + humanize.Credits(high)
 	}
-	if len(where) > 3 {
-		where = append(where[:3], fmt.Sprintf("%d more", len(where)-3))
+	if len(providers) > 3 {
+		providers = append(providers[:3], fmt.Sprintf("%d more", len(providers)-3))
 	}
-	return fmt.Sprintf("%s cr for %s at %s cr/GPU-h (work by %s) · refunded %s · %s",
-		humanize.Credits(o.spent()), workText(work), rate, strings.Join(slices.Sorted(maps.Keys(meter)), " and "), humanize.Credits(o.refund()), strings.Join(where, ", "))
+	return fmt.Sprintf("%s cr for %s at %s cr/GPU-h (metered by %s) · refunded %s · %s",
+		humanize.Credits(o.spent()), workText(work), rate, strings.Join(slices.Sorted(maps.Keys(meter)), " and "), humanize.Credits(o.refund()), strings.Join(providers, ", "))
 }
 
 // workText renders work as time of the reference GPU.
@@ -122,11 +122,11 @@ func workText(w record.Work) string {
 }
 
 func trustText(o outcome) string {
-	n, again, preempted := 0, 0, 0
+	n, retries, preempted := 0, 0, 0
 	for _, x := range o.tasks {
 		if x.Receipt != nil {
 			n++
-			again += int(x.Receipt.Value.Attempt) - 1 - int(x.Preempted)
+			retries += int(x.Receipt.Value.Attempt) - 1 - int(x.Preempted)
 			preempted += int(x.Preempted)
 		}
 	}
@@ -134,11 +134,11 @@ func trustText(o outcome) string {
 	if n != 1 {
 		s = fmt.Sprintf("%d receipts signed by their providers", n)
 	}
-	if again > 0 {
-		s += fmt.Sprintf(" · %d %s after a node was lost", again, humanize.Plural(again, "new attempt"))
+	if retries > 0 {
+		s += fmt.Sprintf(" · %d %s after a node was lost", retries, humanize.Plural(retries, "new attempt"))
 	}
 	if preempted > 0 {
-		s += fmt.Sprintf(" · made room %d %s for a better tier", preempted, humanize.Plural(preempted, "time"))
+		s += fmt.Sprintf(" · preempted %d %s by a higher tier", preempted, humanize.Plural(preempted, "time"))
 	}
 	return s
 }

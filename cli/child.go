@@ -14,27 +14,28 @@ import (
 	"idlemesh/cli/term"
 )
 
-// A child is a meshctl that this one has started and ends.
+// A child is a meshctl subprocess that this process started and must stop.
 type child struct {
 	name string
 	cmd  *exec.Cmd
-	done chan struct{} // closed when it has ended with err
+	done chan struct{} // closed after the process has exited and err is set
 	err  error
-	out  *prefixed
+	out  *prefixWriter
 }
 
-// startChild starts meshctl with args. What it says goes to w behind its name.
-func startChild(name string, args []string, w *lines) (*child, error) {
+// startChild starts meshctl with args. Each line of its output goes to w, prefixed with name.
+func startChild(name string, args []string, w *sharedWriter) (*child, error) {
 	exe, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
-	out := &prefixed{name: name, to: w}
+	out := &prefixWriter{name: name, to: w}
 	c := &child{name: name, out: out, done: make(chan struct{}),
 		cmd: &exec.Cmd{Path: exe, Args: append([]string{"meshctl"}, args...), Env: os.Environ(), Stdout: out, Stderr: out, SysProcAttr: localnode.Dependent()}}
 	started := make(chan error, 1)
 	go func() {
-		// Linux ends a child with the thread that started it, so that must live as long.
+		// Linux sends the parent-death signal when the thread that started the child exits, so this goroutine keeps
+		// its thread until the child is gone.
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		err := c.cmd.Start()
@@ -47,7 +48,7 @@ func startChild(name string, args []string, w *lines) (*child, error) {
 	return c, <-started
 }
 
-func (c *child) ended() bool {
+func (c *child) exited() bool {
 	select {
 	case <-c.done:
 		return true
@@ -56,23 +57,23 @@ func (c *child) ended() bool {
 	}
 }
 
-// how says how an ended child ended.
-func (c *child) how() string {
+// exitStatus describes how the child exited. Call it only after done is closed.
+func (c *child) exitStatus() string {
 	if c.err == nil {
 		return "exit status 0"
 	}
 	return c.err.Error()
 }
 
-// last is the last line that it said.
-func (c *child) last() string { return c.out.lastLine() }
+// lastLine returns the child's last line of output.
+func (c *child) lastLine() string { return c.out.lastLine() }
 
-// end asks the child to end and, should it not, ends it.
-func (c *child) end() {
-	if c.ended() {
+// stop asks the child to exit, and kills it if it has not done so in time.
+func (c *child) stop() {
+	if c.exited() {
 		return
 	}
-	_ = localnode.AskToEnd(c.cmd.Process) // it may end just now
+	_ = localnode.AskToEnd(c.cmd.Process) // The process may have just exited.
 	select {
 	case <-c.done:
 	case <-time.After(2 * localnode.CloseTime):
@@ -81,43 +82,43 @@ func (c *child) end() {
 	}
 }
 
-// lines is a writer that several share, a line at a time.
-type lines struct {
+// A sharedWriter lets several children write whole lines to one writer.
+type sharedWriter struct {
 	mu sync.Mutex
 	w  io.Writer
 }
 
-// A prefixed writes whole lines behind a name, and remembers the last.
-type prefixed struct {
+// A prefixWriter prefixes each line with a name and remembers the last line.
+type prefixWriter struct {
 	name string
-	to   *lines
+	to   *sharedWriter
 
-	mu         sync.Mutex
-	part, last []byte
+	mu            sync.Mutex
+	partial, last []byte
 }
 
-// maxLine bounds what is kept of a line without end.
+// maxLine limits how much of an unterminated line is buffered.
 const maxLine = 4 << 10
 
-func (p *prefixed) Write(b []byte) (int, error) {
+func (p *prefixWriter) Write(b []byte) (int, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.part = append(p.part, b...)
+	p.partial = append(p.partial, b...)
 	for {
-		i := bytes.IndexByte(p.part, '\n')
-		if i < 0 && len(p.part) < maxLine {
+		i := bytes.IndexByte(p.partial, '\n')
+		if i < 0 && len(p.partial) < maxLine {
 			return len(b), nil
 		}
 		if i < 0 {
-			i = len(p.part) - 1
+			i = len(p.partial) - 1
 		}
-		if line := bytes.TrimSpace(p.part[:i]); bytes.HasPrefix(line, []byte("try: ")) {
-			p.last = append(append(p.last, "; "...), line...) // the remedy belongs to the error above
+		if line := bytes.TrimSpace(p.partial[:i]); bytes.HasPrefix(line, []byte("try: ")) {
+			p.last = append(append(p.last, "; "...), line...) // A hint belongs to the error on the previous line.
 		} else {
 			p.last = append(p.last[:0], line...)
 		}
-		line := term.Clean(string(p.part[:i]))
-		p.part = append(p.part[:0], p.part[i+1:]...)
+		line := term.Clean(string(p.partial[:i]))
+		p.partial = append(p.partial[:0], p.partial[i+1:]...)
 		p.to.mu.Lock()
 		_, err := fmt.Fprintf(p.to.w, "%s | %s\n", p.name, line)
 		p.to.mu.Unlock()
@@ -127,11 +128,11 @@ func (p *prefixed) Write(b []byte) (int, error) {
 	}
 }
 
-func (p *prefixed) lastLine() string {
+func (p *prefixWriter) lastLine() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.part) > 0 {
-		return string(p.part)
+	if len(p.partial) > 0 {
+		return string(p.partial)
 	}
 	return string(p.last)
 }

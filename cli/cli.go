@@ -1,7 +1,7 @@
-// Package cli is the meshctl commands, one file a command: flags, a call, printing.
+// Package cli implements the meshctl command line.
 //
-// Only it and the packages in its folder read flags and environment, print, and pick an
-// exit status. Run is the whole of its surface.
+// Each cmd_*.go file parses a command's flags, calls the library and prints the result. Only this package and its
+// subpackages read flags and environment variables, print, or choose an exit status. Run is the only entry point.
 package cli
 
 import (
@@ -17,7 +17,7 @@ import (
 	"idlemesh/cli/term"
 )
 
-// commands makes the commands, which print to its terminal.
+// commands builds the command tree. All commands print to the embedded terminal.
 type commands struct{ term.Terminal }
 
 func (t commands) ledger() ledgercmd.Commands { return ledgercmd.Commands(t) }
@@ -26,8 +26,8 @@ func (t commands) market() marketcmd.Commands { return marketcmd.Commands(t) }
 
 func (t commands) serving() servecmd.Commands { return servecmd.Commands(t) }
 
-// Run executes meshctl and returns its exit status. When ctx ends, the command is
-// interrupted: what it started on the mesh goes on.
+// Run executes meshctl and returns its exit status. Cancelling ctx interrupts the command, but jobs that it submitted
+// keep running.
 func Run(ctx context.Context, args []string, in io.Reader, out, errw io.Writer) int {
 	t := commands{term.Terminal{In: in, Out: out, Err: errw}}
 	err := t.run(ctx, args[min(1, len(args)):])
@@ -59,20 +59,20 @@ func (t commands) run(ctx context.Context, args []string) error {
 		}
 		return err
 	case len(l.commands(app)) > 0:
-		return term.Usage(l.name+" --help", "%swant a command: %s", term.Prefix(l.name), words(l.commands(app)))
+		return term.Usage(l.name+" --help", "%sa command is required: %s", term.Prefix(l.name), commandList(l.commands(app)))
 	}
 	return app.RunContext(ctx, append([]string{app.Name}, l.args...))
 }
 
 func (t commands) app() *cli.App {
 	app := &cli.App{
-		Name: "meshctl", Usage: "sell idle GPU time, or use it",
-		Writer: t.Err, ErrWriter: t.Err, // urfave's own words are never data
+		Name: "meshctl", Usage: "Run WebAssembly jobs on idle GPUs, or sell your own GPU time",
+		Writer: t.Err, ErrWriter: t.Err, // urfave/cli's messages must not mix with data on stdout.
 		ExitErrHandler: func(*cli.Context, error) {}, OnUsageError: term.BadFlag,
 		DisableSliceFlagSeparator: true, HideHelp: true, HideVersion: true,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "table", Usage: "print data as `FORMAT`: table, wide, json, yaml or name"},
-			&cli.StringFlag{Name: "home", EnvVars: []string{"IDLEMESH_HOME"}, Usage: "keep keys, ledger and blobs in `DIR`"},
+			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "table", Usage: "Output `FORMAT`: table, wide, json, yaml or name"},
+			&cli.StringFlag{Name: "home", EnvVars: []string{"IDLEMESH_HOME"}, Usage: "Home `DIR`, which holds keys, the ledger and blobs"},
 		},
 		Commands: []*cli.Command{
 			t.submitCommand(), t.callCommand(), t.jobCommand(), t.market().MarketCommand(), t.ledger().LedgerCommand(), t.ledger().AccountCommand(),

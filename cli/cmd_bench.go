@@ -24,27 +24,27 @@ import (
 )
 
 const (
-	// benchTime is how long a measurement that was asked for takes, about: under 20 s in
-	// all, on a machine that is slow or busy too.
+	// benchTime is the default duration of `meshctl bench`. It keeps the whole command under 20 s even on a slow or
+	// busy machine.
 	benchTime = 10 * time.Second
-	// gaugeTime is the same where a node measures for itself, before it first sells.
-	gaugeTime = 4 * time.Second
+	// startupBenchTime is the duration of the benchmark that a node runs before it first offers its device.
+	startupBenchTime = 4 * time.Second
 )
 
 func (t commands) benchCommand() *cli.Command {
 	return &cli.Command{
-		Name: "bench", Usage: "measure how fast this machine's device is, for the node's adverts",
+		Name: "bench", Usage: "Benchmark this machine's device and save the speed that the node advertises",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "device", Usage: "measure `DEVICE`, as node run takes it", Value: "auto"},
-			&cli.DurationFlag{Name: "time", Usage: "take about `DURATION`, at most 15s", Value: benchTime},
-			&cli.BoolFlag{Name: "dry-run", Usage: "keep nothing: adverts stay as they are"},
+			&cli.StringFlag{Name: "device", Usage: "`DEVICE` to benchmark: auto, cpu, cuda:N or sim:MODEL", Value: "auto"},
+			&cli.DurationFlag{Name: "time", Usage: "Approximate `DURATION` of the benchmark, at most 15s", Value: benchTime},
+			&cli.BoolFlag{Name: "dry-run", Usage: "Print the result without saving it"},
 		},
 		Description: "meshctl bench\nmeshctl bench -o json",
 		Action:      term.NoOperands(t.bench),
 	}
 }
 
-// A benchView is a measurement as it is printed. Signed is what adverts carry.
+// A benchView is the printed form of a benchmark. Signed is the record that the node's adverts carry.
 type benchView struct {
 	Node      record.NodeID `json:"node"`
 	Simulated bool          `json:"simulated,omitempty"`
@@ -53,8 +53,8 @@ type benchView struct {
 	Signed []byte `json:"signed"`
 }
 
-// A figure is one line of the table.
-type figure struct{ name, rate, share string }
+// A benchRow is one row of the result table.
+type benchRow struct{ name, rate, share string }
 
 func (t commands) bench(c *cli.Context) error {
 	device, limit := c.String("device"), c.Duration("time")
@@ -62,13 +62,13 @@ func (t commands) bench(c *cli.Context) error {
 		return err
 	}
 	if limit < time.Millisecond || limit > 15*time.Second {
-		return term.Usage("", "bench: --time: %v: want between 1ms and 15s", limit)
+		return term.Usage("", "bench: --time: %v: must be between 1ms and 15s", limit)
 	}
 	dir, err := localnode.Home(c)
 	if err != nil {
 		return err
 	}
-	base, params, err := benchPlace(c.Context, dir)
+	base, params, err := benchDir(c.Context, dir)
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func (t commands) bench(c *cli.Context) error {
 		return err
 	}
 	if pid := localnode.LockPID(base); pid > 0 {
-		t.Hint("bench", fmt.Sprintf("this home's node runs, as process %d: what it does slows this down", pid))
+		t.Hint("bench", fmt.Sprintf("the node is running (process %d) and may slow down the benchmark", pid))
 	}
 	b, simulated, err := t.measure(c.Context, key, device, limit)
 	if err != nil {
@@ -95,18 +95,19 @@ func (t commands) bench(c *cli.Context) error {
 	return t.printBench(c, v, params)
 }
 
-// benchPlace is the folder where the node of a home keeps its bench, and what the home's
-// mesh measures by; a home that has none yet will have a mesh of its own.
-func benchPlace(ctx context.Context, dir string) (string, record.Params, error) {
+// benchDir returns the directory where the node stores its benchmark, and the mesh parameters that define the
+// reference GPU. A home without a mesh gets the default parameters.
+func benchDir(ctx context.Context, dir string) (string, record.Params, error) {
 	h := health{ctx: ctx, home: dir}
-	m, base, err := h.which()
+	m, base, err := h.meshAndDir()
 	if errors.Is(err, fs.ErrNotExist) {
 		return base, record.DefaultParams(), nil
 	}
 	return base, m.Value.Params, err
 }
 
-// measure draws a bar while a worker measures, and says whether the device is simulated.
+// measure runs the benchmark in a worker process with a progress bar. It also reports whether the device is
+// simulated.
 func (t commands) measure(ctx context.Context, key identity.Key, device string, limit time.Duration) (record.Signed[record.Bench], bool, error) {
 	pool := sandbox.NewPool(sandbox.Config{Log: slog.New(slog.DiscardHandler), Device: device})
 	scr := term.NewScreen(t.Terminal)
@@ -127,21 +128,21 @@ func (t commands) printBench(c *cli.Context, v benchView, p record.Params) error
 	}
 	of := func(n, all uint64) string { return fmt.Sprintf("%d ‰", record.MulDiv(n, 1000, all)) }
 	b := v.Bench
-	err := term.List(t.Terminal, c, []figure{
-		{"products, binary32", fmt.Sprintf("%.1f GFLOP/s", float64(b.FLOPS)/1e9), of(b.FLOPS, p.FLOPS)},
-		{"device memory, read", humanize.Size(b.Bandwidth) + "/s", of(b.Bandwidth, p.Bandwidth)},
-		{"tokens, 1.1e9 weights in 8 bits", fmt.Sprintf("%.1f tokens/s", float64(b.Tokens)/1000), ""},
+	err := term.List(t.Terminal, c, []benchRow{
+		{"matmul, float32", fmt.Sprintf("%.1f GFLOP/s", float64(b.FLOPS)/1e9), of(b.FLOPS, p.FLOPS)},
+		{"device memory read", humanize.Size(b.Bandwidth) + "/s", of(b.Bandwidth, p.Bandwidth)},
+		{"decode, 1.1B model at 8 bits", fmt.Sprintf("%.1f tokens/s", float64(b.Tokens)/1000), ""},
 		{"host to device", humanize.Size(b.Write) + "/s", ""},
 		{"device to host", humanize.Size(b.Read) + "/s", ""},
-		{"speed in adverts", "", fmt.Sprintf("%d ‰", v.Speed)},
-	}, []term.Column[figure]{
-		{Head: "measured", Cell: func(f figure) string { return f.name }},
-		{Head: "rate", Cell: func(f figure) string { return f.rate }},
-		{Head: "of the reference GPU", Cell: func(f figure) string { return f.share }},
+		{"advertised speed", "", fmt.Sprintf("%d ‰", v.Speed)},
+	}, []term.Column[benchRow]{
+		{Head: "measured", Cell: func(f benchRow) string { return f.name }},
+		{Head: "rate", Cell: func(f benchRow) string { return f.rate }},
+		{Head: "vs reference GPU", Cell: func(f benchRow) string { return f.share }},
 	})
-	fmt.Fprintf(t.Err, "%s, in %s\n", term.Clean(b.Hardware), humanize.Span(b.Took))
+	fmt.Fprintf(t.Err, "%s, measured in %s\n", term.Clean(b.Hardware), humanize.Span(b.Took))
 	if v.Simulated {
-		fmt.Fprintf(t.Err, "%s is simulated: these figures are the processor's, and its adverts name the model's own speed\n", term.Clean(b.Model))
+		fmt.Fprintf(t.Err, "%s is simulated: these figures are the CPU's, and the node advertises the simulated model's nominal speed\n", term.Clean(b.Model))
 	}
 	return err
 }

@@ -17,11 +17,11 @@ import (
 )
 
 func (t commands) callCommand() *cli.Command {
-	return t.jobVerb("call", "ask a job that is a service", `job=$(meshctl submit ./wasm-examples/echo --service -o name)
-meshctl call $job --data "what is asked"
-meshctl call $job --data @question.json
+	return t.singleJobCommand("call", "Send a request to a job that runs as a service", `job=$(meshctl submit echo --service -o name)
+meshctl call $job --data "hello"
+meshctl call $job --data @request.json
 meshctl job cancel $job`, t.call,
-		&cli.StringFlag{Name: "data", Usage: "send `TEXT`, the contents of @FILE, or those of stdin for -"})
+		&cli.StringFlag{Name: "data", Usage: "Request body: `TEXT`, @FILE, or - for stdin"})
 }
 
 func (t commands) call(ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo) error {
@@ -29,15 +29,15 @@ func (t commands) call(ctx context.Context, c *cli.Context, cl *client.Client, i
 	if err != nil {
 		return err
 	}
-	answer, err := ask(ctx, cl, info, data)
+	answer, err := callWithRetry(ctx, cl, info, data)
 	if err == nil {
 		_, err = t.Out.Write(answer)
 	}
 	return err
 }
 
-// ask waits while a service has no node yet, or more to answer than it may.
-func ask(ctx context.Context, cl *client.Client, info wire.JobInfo, data []byte) ([]byte, error) {
+// callWithRetry calls a service, retrying while it has no node yet or its request queue is full.
+func callWithRetry(ctx context.Context, cl *client.Client, info wire.JobInfo, data []byte) ([]byte, error) {
 	for {
 		answer, err := cl.Call(ctx, info.Job, data)
 		if !wire.Is(err, wire.Unavailable) {

@@ -11,7 +11,7 @@ import (
 	"idlemesh/cli/term"
 )
 
-// completeName is how a shell asks what may stand in place of the last word.
+// completeName is the hidden command that the completion scripts call.
 const completeName = "__complete"
 
 var shells = map[string]string{
@@ -35,12 +35,12 @@ if [[ $funcstack[1] == _meshctl ]]; then _meshctl; else compdef _meshctl meshctl
 
 func (t commands) completionCommand() *cli.Command {
 	return &cli.Command{
-		Name: "completion", Usage: "print a script that teaches a shell meshctl's words", ArgsUsage: "bash|zsh|fish",
+		Name: "completion", Usage: "Print a shell completion script", ArgsUsage: "bash|zsh|fish",
 		Description: "source <(meshctl completion bash)\nmeshctl completion fish > ~/.config/fish/completions/meshctl.fish",
 		Action: term.WithOperands(1, 1, func(c *cli.Context, args []string) (err error) {
 			script, ok := shells[args[0]]
 			if !ok {
-				return term.Usage("meshctl completion bash", "completion: %q is not a shell we know: want bash, zsh or fish", args[0])
+				return term.Usage("meshctl completion bash", "completion: unsupported shell %q: use bash, zsh or fish", args[0])
 			}
 			_, err = io.WriteString(t.Out, script)
 			return err
@@ -48,8 +48,8 @@ func (t commands) completionCommand() *cli.Command {
 	}
 }
 
-// complete prints what may stand in place of the last of words, a line each. Nothing
-// means a file, or anything.
+// complete prints the completions for the last word of typed, one per line. If it prints nothing, the shell falls
+// back to file names.
 func (t commands) complete(app *cli.App, typed []string) error {
 	if len(typed) == 0 {
 		typed = []string{""}
@@ -68,7 +68,7 @@ func candidates(app *cli.App, before []string, last string) []string {
 		return nil
 	}
 	l, err := permute(app, before)
-	if err != nil && len(before) > 0 { // the last word is the value of the flag before it
+	if err != nil && len(before) > 0 { // The last word is the value of the preceding flag.
 		return flagValues(strings.TrimLeft(before[len(before)-1], "-"))
 	}
 	switch {

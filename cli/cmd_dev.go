@@ -22,26 +22,26 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// devNodes are what `dev` simulates: the first is also gateway and keeper.
+// devNodes are the simulated providers that `dev` starts. The first is also the gateway and keeper.
 var devNodes = [...]struct{ name, device, floor, region string }{
 	{"node-1", "sim:rtx4090", "0.300", "eu-de"},
 	{"node-2", "sim:rtx3060", "0.030", "eu-fr"},
 	{"node-3", "sim:t4", "0.012", "us-east"},
 }
 
-// devStart is how long the three may take until they sell.
-const devStart = 30 * time.Second
+// devStartTimeout limits how long `dev` waits for all nodes to offer their devices.
+const devStartTimeout = 30 * time.Second
 
 func (t commands) devCommand() *cli.Command {
 	return &cli.Command{
-		Name: "dev", Usage: "run a mesh of three processes with simulated GPUs here, until Ctrl-C",
-		Flags:       []cli.Flag{&cli.StringFlag{Name: "dir", Usage: "keep it in `DIR`, and go on with what is there (a new folder)"}},
+		Name: "dev", Usage: "Run a local three-node mesh with simulated GPUs until Ctrl-C",
+		Flags:       []cli.Flag{&cli.StringFlag{Name: "dir", Usage: "Keep the mesh's state in `DIR`, reusing any that is there (default: a new temporary directory)"}},
 		Description: "meshctl dev\nmeshctl dev --dir ./dev",
 		Action:      term.NoOperands(t.dev),
 	}
 }
 
-// A devMesh is a folder with a home for each node and one for a tenant.
+// A devMesh is a directory with one home for each node and one for a tenant.
 type devMesh struct {
 	dir      string
 	mesh     localnode.SignedMesh
@@ -68,9 +68,9 @@ func (t commands) dev(c *cli.Context) (err error) {
 	}
 	defer func() {
 		d.stop()
-		fmt.Fprintf(t.Err, "stopped. %s is left: go on with it with meshctl dev --dir %[1]s, or remove it with rm -r %[1]s\n", d.dir)
+		fmt.Fprintf(t.Err, "stopped; the mesh's state is in %s. Resume it with meshctl dev --dir %[1]s, or delete it with rm -r %[1]s\n", d.dir)
 	}()
-	out := &lines{w: t.Err}
+	out := &sharedWriter{w: t.Err}
 	for i, n := range devNodes {
 		args := []string{"--home", d.home(n.name), "node", "run", "--provider", "--device", n.device, "--floor", n.floor, "--region", n.region}
 		if i == 0 {
@@ -89,11 +89,11 @@ func (t commands) dev(c *cli.Context) (err error) {
 	if err := t.devTable(c, d, nodes); err != nil {
 		return err
 	}
-	t.devWords(d)
+	t.printDevInstructions(d)
 	return t.devWatch(c.Context, d)
 }
 
-// prepare makes the homes, their keys and the mesh, where they are not there yet.
+// prepare creates the homes, their keys and the mesh file, unless they already exist.
 func (d *devMesh) prepare() (err error) {
 	var first identity.Key
 	for i, n := range devNodes {
@@ -139,8 +139,8 @@ func (d *devMesh) prepare() (err error) {
 	return nil
 }
 
-// freeAddr finds a UDP port of loopback that nobody uses now. It is none of those that
-// systems hand out, so nobody gets it before the node does.
+// freeAddr returns an unused loopback UDP address. The port is below the ephemeral range, so the OS will not assign
+// it to another process before the node binds it.
 func freeAddr() (string, error) {
 	var err error
 	for range 100 {
@@ -154,19 +154,19 @@ func freeAddr() (string, error) {
 	return "", err
 }
 
-// ready waits until all nodes sell, funds the tenant, and returns the nodes.
+// ready waits until every node offers its device, funds the tenant and returns the nodes.
 func (d *devMesh) ready(ctx context.Context) ([]wire.NodeInfo, error) {
 	cl, err := client.Dial(ctx, d.mint, d.mesh, client.Config{})
 	if err != nil {
 		return nil, fmt.Errorf("dev: %w", err)
 	}
 	defer cl.Close()
-	ctx, cancel := context.WithTimeoutCause(ctx, devStart, fmt.Errorf("dev: the nodes did not begin to sell within %v", devStart))
+	ctx, cancel := context.WithTimeoutCause(ctx, devStartTimeout, fmt.Errorf("dev: the nodes were not ready within %v", devStartTimeout))
 	defer cancel()
 	for {
 		for _, ch := range d.children {
-			if ch.ended() {
-				return nil, fmt.Errorf("dev: %s ended: %s", ch.name, ch.last())
+			if ch.exited() {
+				return nil, fmt.Errorf("dev: %s exited: %s", ch.name, ch.lastLine())
 			}
 		}
 		var nodes []wire.NodeInfo
@@ -188,7 +188,7 @@ func (d *devMesh) ready(ctx context.Context) ([]wire.NodeInfo, error) {
 	}
 }
 
-// A devView is one of the simulated nodes.
+// A devView is the printed form of one simulated node.
 type devView struct {
 	Name string        `json:"name"`
 	PID  int           `json:"pid"`
@@ -224,25 +224,25 @@ func (t commands) devTable(c *cli.Context, d *devMesh, nodes []wire.NodeInfo) er
 	})
 }
 
-func (t commands) devWords(d *devMesh) {
+func (t commands) printDevInstructions(d *devMesh) {
 	fmt.Fprintf(t.Err, `
-The GPUs are simulated: names, memory and prices are made up, results and receipts are real.
+The mesh has started. The GPUs' names, memory and prices are simulated; results and receipts are real.
 In another terminal:
   export IDLEMESH_HOME=%s
-  meshctl submit ./wasm-examples/hello
+  meshctl submit hello
   meshctl node status
-Kill a provider under a job and see it go on elsewhere:
+To see a job move to another node, kill its provider:
   kill -9 %d
-Ctrl-C ends it all.
+Press Ctrl-C to stop the mesh.
 
 `, d.home("tenant"), d.children[2].cmd.Process.Pid)
 }
 
-// devWatch reports each child that ends, until ctx ends or none is left.
+// devWatch reports each child that exits, until ctx is cancelled or no child is left.
 func (t commands) devWatch(ctx context.Context, d *devMesh) error {
 	ends := make(chan *child)
 	for _, ch := range d.children {
-		go func() { // ends with the child, which d.stop ends
+		go func() { // This goroutine exits with the child, which d.stop terminates.
 			<-ch.done
 			select {
 			case ends <- ch:
@@ -257,17 +257,17 @@ func (t commands) devWatch(ctx context.Context, d *devMesh) error {
 		case ch := <-ends:
 			note := ""
 			if ch == d.children[0] {
-				note = "; it was the gateway and keeper, so no job goes on until it is back"
+				note = "; it was the gateway and keeper, so all jobs are stalled until it is back"
 			}
-			fmt.Fprintf(t.Err, "%s (process %d) ended: %v. It is not started again%s\n", ch.name, ch.cmd.Process.Pid, ch.how(), note)
+			fmt.Fprintf(t.Err, "%s (process %d) exited: %v. It will not be restarted%s\n", ch.name, ch.cmd.Process.Pid, ch.exitStatus(), note)
 		}
 	}
-	return errors.New("dev: every node has ended")
+	return errors.New("dev: all nodes have exited")
 }
 
-// stop ends the children, the gateway last, so that the others can still tell it.
+// stop terminates the children. The gateway goes last so that the providers can still report to it.
 func (d *devMesh) stop() {
 	for i := len(d.children) - 1; i >= 0; i-- {
-		d.children[i].end()
+		d.children[i].stop()
 	}
 }

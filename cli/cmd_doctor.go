@@ -34,14 +34,14 @@ import (
 
 func (t commands) doctorCommand() *cli.Command {
 	return &cli.Command{
-		Name: "doctor", Usage: "check what meshctl needs on this machine",
-		Flags:       []cli.Flag{&cli.StringFlag{Name: "join", Usage: "test the way to the mesh at `ADDR#MESHID`, without joining it"}},
+		Name: "doctor", Usage: "Check that this machine has what meshctl needs",
+		Flags:       []cli.Flag{&cli.StringFlag{Name: "join", Usage: "Test the connection to the mesh at `ADDR#MESHID` without joining it"}},
 		Description: "meshctl doctor\nmeshctl doctor --join 192.0.2.7:7117#MESHID\nmeshctl doctor -o json",
 		Action:      term.NoOperands(t.doctor),
 	}
 }
 
-// A finding is what one check found, and what helps.
+// A finding is the result of one check, with a suggested fix.
 type finding struct {
 	Check  string `json:"check"`
 	State  string `json:"state"` // ok, warn, fail
@@ -67,21 +67,21 @@ func (t commands) doctor(c *cli.Context) error {
 		return err
 	}
 	t.Hint("doctor", "checking this machine")
-	rows := examine(health{ctx: c.Context, home: dir, join: c.String("join")})
+	rows := runChecks(health{ctx: c.Context, home: dir, join: c.String("join")})
 	if err := term.List(t.Terminal, c, rows, findingColumns()); err != nil {
 		return err
 	}
-	return verdictOf(rows)
+	return checksError(rows)
 }
 
-// examine runs every check of a home and its machine.
-func examine(h health) (rows []finding) {
+// runChecks runs every check on a home and its machine.
+func runChecks(h health) (rows []finding) {
 	for _, check := range []struct {
 		name string
 		run  func() finding
 	}{
-		{"go", h.goTool}, {"processor", processor}, {"gpu", h.gpu}, {"speed", h.speed}, {"home", h.folder}, {"key", h.key}, {"disk", h.disk},
-		{"ledger", h.ledger}, {"udp", udp}, {"udp buffers", buffers}, {"worker", h.worker}, {"walls", h.walls}, {"clock", h.clock}, {"mesh", h.mesh},
+		{"go", h.goTool}, {"processor", cpuFeatures}, {"gpu", h.gpu}, {"speed", h.speed}, {"home", h.homeDir}, {"key", h.key}, {"disk", h.disk},
+		{"ledger", h.ledger}, {"udp", udp}, {"udp buffers", udpBuffers}, {"worker", h.worker}, {"walls", h.confinement}, {"clock", h.clock}, {"mesh", h.mesh},
 	} {
 		f := check.run()
 		f.Check = check.name
@@ -94,13 +94,13 @@ func findingColumns() []term.Column[finding] {
 	return []term.Column[finding]{
 		{Head: "check", Cell: func(f finding) string { return f.Check }},
 		{Head: "state", Cell: func(f finding) string { return f.State }},
-		{Head: "found", Cell: func(f finding) string { return f.Found }},
-		{Head: "remedy", Cell: func(f finding) string { return f.Remedy }},
+		{Head: "detail", Cell: func(f finding) string { return f.Found }},
+		{Head: "fix", Cell: func(f finding) string { return f.Remedy }},
 	}
 }
 
-// verdictOf is an error where a check has failed.
-func verdictOf(rows []finding) error {
+// checksError returns an error if any check failed.
+func checksError(rows []finding) error {
 	bad := 0
 	for _, f := range rows {
 		if f.State == "fail" {
@@ -113,25 +113,25 @@ func verdictOf(rows []finding) error {
 	return &term.Refusal{Status: 1, Text: fmt.Sprintf("doctor: %d of %d checks failed", bad, len(rows))}
 }
 
-// health is what the checks look at.
+// health holds the inputs and cached results that the checks share.
 type health struct {
 	ctx    context.Context
 	home   string
-	join   string // the mesh to look at in place of the home's
+	join   string // ADDR#MESHID to test instead of the joined mesh
 	probed bool
-	layers []string // walls that the worker misses
-	err    error    // of the worker's start
+	layers []string // sandbox isolation layers that are unavailable
+	err    error    // error from starting a worker
 }
 
 func (h *health) goTool() finding {
 	out, err := exec.CommandContext(h.ctx, "go", "env", "GOVERSION").Output()
 	if err != nil {
-		return warn("install Go, or submit .wasm files", "no Go: folders cannot be built (%v)", err)
+		return warn("install Go, or submit .wasm files", "Go not found, so source directories cannot be built (%v)", err)
 	}
-	return ok("%s builds folders", strings.TrimSpace(string(out)))
+	return ok("%s is available to build source directories", strings.TrimSpace(string(out)))
 }
 
-func processor() finding {
+func cpuFeatures() finding {
 	var has []string
 	for _, f := range []struct {
 		name string
@@ -144,18 +144,18 @@ func processor() finding {
 	return ok("%d CPUs %s with %s", runtime.NumCPU(), runtime.GOARCH, strings.Join(has, ", "))
 }
 
-// gpu says where kernels will run, and why not on something better: in the words of the
-// backends themselves, and of the cards' sensors.
+// gpu reports which device will run kernels and why better ones were skipped, quoting the backends and the NVIDIA
+// driver.
 func (h *health) gpu() finding {
 	paths, err := localnode.Paths(h.ctx)
 	if err != nil {
-		return warn("", "unknown: no worker (%v)", err)
+		return warn("", "unknown: could not start a worker (%v)", err)
 	}
 	used, others := "none", ""
 	for _, p := range paths {
 		switch {
 		case !p.Opens:
-			others += fmt.Sprintf("; not %s: %s", p.Device, p.Why)
+			others += fmt.Sprintf("; skipped %s: %s", p.Device, p.Why)
 		case used == "none":
 			used = fmt.Sprintf("kernels run on %s, %s", p.Device, p.Why)
 		}
@@ -163,34 +163,34 @@ func (h *health) gpu() finding {
 	used += others + "; sim:MODEL devices are simulated"
 	switch found, err := localnode.Cards(); {
 	case !strings.HasPrefix(used, "kernels run on cuda") && localnode.CountCards() > 0:
-		return warn("nvidia-smi must work; after a boot: sudo nvidia-modprobe -u -c 0", "this machine has an NVIDIA card, but %s", used)
+		return warn("check that nvidia-smi works; after a reboot, run: sudo nvidia-modprobe -u -c 0", "this machine has an NVIDIA GPU, but %s", used)
 	case errors.Is(err, nvml.ErrNoDriver):
-		return ok("%s; no NVIDIA driver here", used)
+		return ok("%s; no NVIDIA driver found", used)
 	case err != nil:
-		return warn("nvidia-smi tells more", "%s; NVIDIA's driver does not answer: %v", used, err)
+		return warn("run nvidia-smi for details", "%s; the NVIDIA driver does not respond: %v", used, err)
 	case len(found) == 0:
-		return ok("%s; an NVIDIA driver without cards", used)
+		return ok("%s; the NVIDIA driver reports no GPUs", used)
 	default:
-		return ok("%s; cards here: %s", used, strings.Join(found, "; "))
+		return ok("%s; GPUs found: %s", used, strings.Join(found, "; "))
 	}
 }
 
-// speed says what this home's node will be taken to be as fast as.
+// speed reports the benchmark result that the node will advertise.
 func (h *health) speed() finding {
 	const next = "meshctl bench"
 	b, params, err := h.bench()
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return ok("not measured yet: a node counts as the slowest until it is; node run measures when it first sells to a mesh, and so does %s", next)
+		return ok("not benchmarked yet, so the node ranks as the slowest; node run benchmarks it when it first joins a mesh, or run %s", next)
 	case err != nil:
-		return warn(next, "the last bench is of no use: %v", err)
+		return warn(next, "the saved benchmark is unusable: %v", err)
 	}
 	return ok("%s ‰ of the reference GPU, measured %s on %s", fmt.Sprint(b.Value.Speed(params)), b.Value.At.Time().Format(time.DateOnly), b.Value.Hardware)
 }
 
-// bench is what was measured last, and what the mesh measures by.
+// bench returns the saved benchmark and the mesh parameters that define the reference GPU.
 func (h *health) bench() (b record.Signed[record.Bench], p record.Params, err error) {
-	base, p, err := benchPlace(h.ctx, h.home)
+	base, p, err := benchDir(h.ctx, h.home)
 	if err != nil {
 		return b, p, err
 	}
@@ -201,19 +201,19 @@ func (h *health) bench() (b record.Signed[record.Bench], p record.Params, err er
 	return b, p, err
 }
 
-func (h *health) folder() finding {
+func (h *health) homeDir() finding {
 	f, err := os.CreateTemp(h.home, ".doctor-*")
 	if err != nil {
-		return fail("make it writable, or choose another with --home", "%v", term.PlainError(err))
+		return fail("make it writable, or choose another directory with --home", "%v", term.PlainError(err))
 	}
 	f.Close()
 	os.Remove(f.Name())
 	i, err := os.Stat(h.home)
 	if err != nil {
-		return fail("choose another with --home", "%v", term.PlainError(err))
+		return fail("choose another directory with --home", "%v", term.PlainError(err))
 	}
 	if i.Mode().Perm()&0o077 != 0 && runtime.GOOS != "windows" {
-		return warn("chmod 700 "+h.home, "%s is open to others (mode %04o)", h.home, i.Mode().Perm())
+		return warn("chmod 700 "+h.home, "%s is accessible to other users (mode %04o)", h.home, i.Mode().Perm())
 	}
 	return ok("%s", h.home)
 }
@@ -227,14 +227,14 @@ func (h *health) key() finding {
 		k, err := identity.Open(path)
 		switch {
 		case errors.Is(err, identity.ErrReadable):
-			return fail("chmod 600 "+path, "others may read %s", path)
+			return fail("chmod 600 "+path, "%s is readable by other users", path)
 		case err != nil:
 			return fail("restore it from a backup", "%v", err)
 		}
 		found = append(found, filepath.Base(path)+" "+k.ID().Short())
 	}
 	if len(found) == 0 {
-		return ok("none yet: the first command that needs one makes it")
+		return ok("none yet; keys are created on first use")
 	}
 	return ok("%s", strings.Join(found, ", "))
 }
@@ -245,16 +245,16 @@ func (h *health) disk() finding {
 	case err != nil:
 		return warn("", "free space is unknown: %v", err)
 	case free < 64<<20:
-		return fail("make room", "%s free: the ledger takes no entries below 67.1 MB", humanize.Size(free))
+		return fail("free up disk space", "%s free: the ledger stops accepting entries below 67.1 MB", humanize.Size(free))
 	case free < 2<<30:
-		return warn("make room", "%s free", humanize.Size(free))
+		return warn("free up disk space", "%s free", humanize.Size(free))
 	}
 	return ok("%s free", humanize.Size(free))
 }
 
-// ledger opens the ledger for reading, which needs that no node runs.
+// ledger opens the ledger read-only, which is possible only while no node is running.
 func (h *health) ledger() finding {
-	m, base, err := h.which()
+	m, base, err := h.meshAndDir()
 	if errors.Is(err, fs.ErrNotExist) {
 		return ok("none yet")
 	}
@@ -264,18 +264,18 @@ func (h *health) ledger() finding {
 	l, err := ledger.OpenReadOnly(filepath.Join(base, "ledger"), m, ledger.Config{Log: slog.New(slog.DiscardHandler)})
 	switch {
 	case errors.Is(err, ledger.ErrNotFound):
-		return ok("none here")
+		return ok("no local copy")
 	case errors.Is(err, ledger.ErrLocked):
 		return ok("in use by process %d", localnode.LockPID(base))
 	case err != nil:
-		return fail("restore "+base+" from a backup, or move it away", "%v", err)
+		return fail("restore "+base+" from a backup, or move it aside", "%v", err)
 	}
 	defer l.Close()
-	return ok("%d entries; meshctl ledger verify checks each", l.Head().Size)
+	return ok("%d entries; verify them with meshctl ledger verify", l.Head().Size)
 }
 
-// which is the mesh of this home and where its node keeps its files.
-func (h *health) which() (localnode.SignedMesh, string, error) {
+// meshAndDir returns the home's mesh and the directory where its node stores files.
+func (h *health) meshAndDir() (localnode.SignedMesh, string, error) {
 	m, joined, err := localnode.JoinedMesh(h.home)
 	if err != nil || joined {
 		return m, localnode.NodeBase(h.home), err
@@ -299,27 +299,27 @@ func udp() finding {
 		_, _, err = pc.ReadFrom(b[:])
 	}
 	if err != nil || string(b[:]) != "idlemesh" {
-		return fail("allow UDP on loopback: a firewall may drop it", "no packet came back: %v", err)
+		return fail("allow UDP on loopback: a firewall may drop it", "no packet was received: %v", err)
 	}
-	return ok("packets come back on loopback")
+	return ok("UDP works on loopback")
 }
 
-// worker starts the process that runs modules.
+// worker checks that the process that runs modules can start.
 func (h *health) worker() finding {
 	if err := h.probe(); err != nil {
-		return fail("run meshctl from a folder that allows to execute it", "%v", err)
+		return fail("run meshctl from a directory that allows execution", "%v", err)
 	}
 	return ok("starts")
 }
 
-func (h *health) walls() finding {
+func (h *health) confinement() finding {
 	switch err := h.probe(); {
 	case err != nil:
-		return warn("", "unknown: no worker")
+		return warn("", "unknown: could not start a worker")
 	case len(h.layers) > 0:
-		return warn("a newer Linux kernel has them; the node's adverts say that they are missing", "missing around workers: %s", strings.Join(h.layers, ", "))
+		return warn("upgrade the Linux kernel; until then the node advertises these layers as missing", "missing sandbox isolation layers: %s", strings.Join(h.layers, ", "))
 	}
-	return ok("no layer is missing around workers")
+	return ok("all sandbox isolation layers are available")
 }
 
 func (h *health) probe() error {
@@ -337,7 +337,7 @@ func (h *health) probe() error {
 	return h.err
 }
 
-// clock compares this machine's clock with the mesh's ledger, by which every deadline goes.
+// clock compares this machine's clock with ledger time, on which all deadlines are based.
 func (h *health) clock() finding {
 	now := time.Now()
 	if now.Year() < 2025 || now.Year() > 2100 {
@@ -345,49 +345,49 @@ func (h *health) clock() finding {
 	}
 	m, joined, err := localnode.JoinedMesh(h.home)
 	if err != nil || !joined {
-		return ok("%s; it is the clock of this home's own ledger too", now.UTC().Format(time.RFC3339))
+		return ok("%s; the local ledger uses the same clock", now.UTC().Format(time.RFC3339))
 	}
 	key, err := identity.Open(localnode.KeyFile(h.home))
 	if err != nil {
-		return warn("", "%s; it cannot be compared: %v", now.UTC().Format(time.RFC3339), err)
+		return warn("", "%s; cannot compare with ledger time: %v", now.UTC().Format(time.RFC3339), err)
 	}
 	var f finding
 	err = localnode.User{Home: h.home, Key: key}.Joined(h.ctx, m, func(ctx context.Context, cl *client.Client) error {
 		before := time.Now()
 		s, err := cl.Status(ctx, m.Value.Keepers[0].Key.ID())
 		if err == nil {
-			f = compare(before, time.Now(), s.Ledger)
+			f = compareClock(before, time.Now(), s.Ledger)
 		}
 		return err
 	})
 	if err != nil {
-		return warn("start a keeper, or check the network", "%s; no keeper answers to compare it with: %v", now.UTC().Format(time.RFC3339), err)
+		return warn("start a keeper, or check the network", "%s; no keeper responded, so it cannot be compared with ledger time: %v", now.UTC().Format(time.RFC3339), err)
 	}
 	return f
 }
 
 const (
-	setClock = "set this machine's clock, and keep it set by NTP: timedatectl set-ntp true on Linux, w32tm /resync on Windows"
-	// mostOff is how far a keeper's clock may be from others' before they refuse it.
-	mostOff = 30 * time.Second
+	setClock = "set this machine's clock and enable NTP: timedatectl set-ntp true on Linux, w32tm /resync on Windows"
+	// maxClockSkew is how far a keeper's clock may differ from those of other keepers before they reject it.
+	maxClockSkew = 30 * time.Second
 )
 
-// compare says how far the clock is off that showed before when ledger time was asked for
-// and after when it was told.
-func compare(before, after time.Time, ledger record.Millis) finding {
+// compareClock estimates the local clock's offset from ledger time. before and after are the local times at which the
+// request was sent and the reply arrived.
+func compareClock(before, after time.Time, ledger record.Millis) finding {
 	if ledger == 0 {
-		return warn("update the keeper", "%s; the keeper does not tell the ledger's time", after.UTC().Format(time.RFC3339))
+		return warn("update the keeper", "%s; the keeper does not report ledger time", after.UTC().Format(time.RFC3339))
 	}
-	off, way := before.Add(after.Sub(before)/2).Sub(ledger.Time()), "ahead of"
+	off, direction := before.Add(after.Sub(before)/2).Sub(ledger.Time()), "ahead of"
 	if off < 0 {
-		off, way = -off, "behind"
+		off, direction = -off, "behind"
 	}
 	margin := after.Sub(before) / 2
-	text := fmt.Sprintf("%s; %.1f s %s the ledger's time, give or take %.1f s", after.UTC().Format(time.RFC3339), off.Seconds(), way, margin.Seconds())
+	text := fmt.Sprintf("%s; %.1f s %s ledger time (±%.1f s)", after.UTC().Format(time.RFC3339), off.Seconds(), direction, margin.Seconds())
 	switch {
-	case off-margin > mostOff:
+	case off-margin > maxClockSkew:
 		return fail(setClock+"; jobs may expire before they begin", "%s", text)
-	case off-margin > mostOff/6:
+	case off-margin > maxClockSkew/6:
 		return warn(setClock, "%s", text)
 	}
 	return ok("%s", text)
@@ -402,7 +402,7 @@ func (h *health) mesh() finding {
 	case err != nil:
 		return fail("", "%v", err)
 	case !joined:
-		return ok("none joined: the embedded one on this machine is used")
+		return ok("none joined; running in single-node mode")
 	}
 	key, err := identity.Open(localnode.KeyFile(h.home))
 	if err != nil {
@@ -415,25 +415,25 @@ func (h *health) mesh() finding {
 		return nil
 	})
 	if err != nil {
-		return fail("start a gateway, and let its port in for UDP and TCP; behind a proxy, set HTTPS_PROXY", "%v", err)
+		return fail("start a gateway and open its port for UDP and TCP; behind a proxy, set HTTPS_PROXY", "%v", err)
 	}
 	return f
 }
 
-// pathFinding is what doctor makes of a path that works.
+// pathFinding reports a working connection, with a warning if it does not use UDP.
 func pathFinding(who string, p wire.Path, took time.Duration) finding {
-	found := fmt.Sprintf("%s %s answers after %d ms by %s", who, p.Node.Short(), took.Milliseconds(), localnode.PathText(p))
+	found := fmt.Sprintf("%s %s responded in %d ms via %s", who, p.Node.Short(), took.Milliseconds(), localnode.PathText(p))
 	if p.Way != "udp" {
-		return warn("it works; UDP is faster, if the firewalls on both sides let it through", "%s", found)
+		return warn("allow UDP through the firewalls on both sides for faster transfers", "%s", found)
 	}
 	return ok("%s", found)
 }
 
-// tryJoin takes the way that mesh join would, and keeps nothing.
+// tryJoin connects as `mesh join` would, but saves nothing.
 func tryJoin(ctx context.Context, where string) finding {
 	addr, id, err := localnode.ParseJoin(where)
 	if err != nil {
-		return fail("ask whoever runs the mesh: meshctl mesh show has it as join", "%v", err)
+		return fail("ask the mesh's operator for the join field of meshctl mesh show", "%v", err)
 	}
 	key, err := identity.New()
 	if err != nil {
@@ -442,9 +442,9 @@ func tryJoin(ctx context.Context, where string) finding {
 	begin := time.Now()
 	m, p, err := client.Config{Proxy: http.ProxyFromEnvironment}.Join(ctx, key, addr, id)
 	if err != nil {
-		far := &wire.Error{}
-		errors.As(err, &far)
-		return fail(far.Next, "%v", err)
+		remote := &wire.Error{}
+		errors.As(err, &remote)
+		return fail(remote.Next, "%v", err)
 	}
 	return pathFinding(m.Value.Name+": node", p, time.Since(begin))
 }

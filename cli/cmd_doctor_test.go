@@ -28,7 +28,7 @@ func TestClock(t *testing.T) {
 		"a slow answer":            {70 * time.Second, at(0), ok(""), "35.0 s ahead of"},
 		"a keeper that tells none": {0, 0, warn("", ""), "does not tell"},
 	} {
-		f := compare(now, now.Add(tc.took), tc.ledger)
+		f := compareClock(now, now.Add(tc.took), tc.ledger)
 		if f.State != tc.like.State || !strings.Contains(f.Found, tc.says) {
 			t.Errorf("%s: %+v, want %v and %q", name, f, tc.like.State, tc.says)
 		}

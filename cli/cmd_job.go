@@ -21,41 +21,40 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// stopTime is how long a job may take to end once it is cancelled, before meshctl says
-// only that it is on its way.
-const stopTime = 15 * time.Second
+// cancelWait is how long `job cancel` waits for the job to end before it prints the job's current state.
+const cancelWait = 15 * time.Second
 
 func (t commands) jobCommand() *cli.Command {
-	outputDir := &cli.StringFlag{Name: "output-dir", Usage: "write outputs, stdout and proof.tlog into `DIR`"}
-	return &cli.Command{Name: "job", Usage: "your jobs, now and before", Subcommands: []*cli.Command{
+	outputDir := &cli.StringFlag{Name: "output-dir", Usage: "Save outputs, stdout and proof.tlog to `DIR`"}
+	return &cli.Command{Name: "job", Usage: "Inspect and manage your jobs", Subcommands: []*cli.Command{
 		{
-			Name: "list", Usage: "list your jobs, the newest first",
+			Name: "list", Usage: "List your jobs, newest first",
 			Description: "meshctl job list\nmeshctl job list --label run=7 -o name\nmeshctl job list --limit 20 -o json",
 			Flags: []cli.Flag{
-				&cli.UintFlag{Name: "limit", Value: 100, Usage: "list at most `N`"},
-				&cli.StringSliceFlag{Name: "label", Usage: "list those marked `KEY=VALUE` (repeatable)"},
+				&cli.UintFlag{Name: "limit", Value: 100, Usage: "List at most `N` jobs"},
+				&cli.StringSliceFlag{Name: "label", Usage: "List only jobs with the label `KEY=VALUE` (repeatable)"},
 			},
 			Action: term.NoOperands(t.jobList),
 		},
-		t.jobVerb("get", "show a job and its tasks", "meshctl job get j-5wq2k7rn\nmeshctl job get j-5wq -o yaml", t.jobGet),
-		t.jobVerb("explain", "tell who ran a job and why, who fell out, what to relax, and where the time went", "meshctl job explain j-5wq2k7rn", t.market().ExplainJob),
-		t.jobVerb("wait", "wait for a job's end and print what its module prints", "meshctl job wait j-5wq2k7rn\nmeshctl job wait j-5wq2k7rn --output-dir out", t.jobWait, outputDir),
-		t.jobVerb("logs", "print what a job's module printed: its stdout, and on stderr its stderr and log",
+		t.singleJobCommand("get", "Show a job and its tasks", "meshctl job get j-5wq2k7rn\nmeshctl job get j-5wq -o yaml", t.jobGet),
+		t.singleJobCommand("explain", "Explain which nodes won or lost a job's auction, and where the time went", "meshctl job explain j-5wq2k7rn", t.market().ExplainJob),
+		t.singleJobCommand("wait", "Wait for a job to end and print its output", "meshctl job wait j-5wq2k7rn\nmeshctl job wait j-5wq2k7rn --output-dir out", t.jobWait, outputDir),
+		t.singleJobCommand("logs", "Print a job's stdout, stderr and log",
 			"meshctl job logs j-5wq2k7rn\nmeshctl job logs j-5wq2k7rn --follow", t.jobLogs,
-			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "go on until the job ends"}),
-		t.jobVerb("result", "list a job's outputs, or fetch them", "meshctl job result j-5wq2k7rn\nmeshctl job result j-5wq2k7rn --output-dir out", t.jobResult, outputDir),
-		t.jobVerb("replay", "run tasks again from their transcripts and check receipts and outputs against that",
+			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "Stream output until the job ends"}),
+		t.singleJobCommand("result", "List or download a job's outputs", "meshctl job result j-5wq2k7rn\nmeshctl job result j-5wq2k7rn --output-dir out", t.jobResult, outputDir),
+		t.singleJobCommand("replay", "Replay a job's tasks from their transcripts and verify receipts and outputs",
 			"meshctl submit m.wasm --transcript --detach -o name\nmeshctl job replay j-5wq2k7rn\nmeshctl job replay j-5wq2k7rn --task 3 -o json", t.jobReplay,
-			&cli.Uint64Flag{Name: "task", Usage: "replay task `N` alone"},
-			&cli.BoolFlag{Name: "compute", Usage: "also read the inputs and compute what the device answered, and compare every bit"},
-			&cli.StringFlag{Name: "module", Usage: "take the module from `FILE`, where the gateway no longer keeps it"},
-			&cli.StringSliceFlag{Name: "secret", Usage: "give the module its secret `NAME=PATH` again (repeatable)"}),
-		t.jobVerb("cancel", "end a job; what it has done by then is paid", "meshctl job cancel j-5wq2k7rn", t.jobCancel),
+			&cli.Uint64Flag{Name: "task", Usage: "Replay only task `N`"},
+			&cli.BoolFlag{Name: "compute", Usage: "Also download the inputs, recompute the device results and compare them bit for bit"},
+			&cli.StringFlag{Name: "module", Usage: "Read the module from `FILE`, if the gateway no longer has it"},
+			&cli.StringSliceFlag{Name: "secret", Usage: "Supply the job's secret `NAME=PATH` again (repeatable)"}),
+		t.singleJobCommand("cancel", "Cancel a job; work already done is still charged", "meshctl job cancel j-5wq2k7rn", t.jobCancel),
 	}}
 }
 
-// jobVerb is a command about one job.
-func (t commands) jobVerb(name, usage, examples string, do func(context.Context, *cli.Context, *client.Client, wire.JobInfo) error, flags ...cli.Flag) *cli.Command {
+// singleJobCommand builds a command that takes one job ID, resolves it and calls do.
+func (t commands) singleJobCommand(name, usage, examples string, do func(context.Context, *cli.Context, *client.Client, wire.JobInfo) error, flags ...cli.Flag) *cli.Command {
 	return &cli.Command{Name: name, Usage: usage, ArgsUsage: "JOB", Description: examples, Flags: flags,
 		Action: term.WithOperands(1, 1, func(c *cli.Context, args []string) error {
 			prefix, err := jobspec.JobPrefix(args[0])
@@ -82,7 +81,7 @@ type jobView struct {
 	Name    string      `json:"name"`
 	State   string      `json:"state"`
 	Reason  string      `json:"reason,omitempty"`
-	Error   string      `json:"error,omitempty"` // why it ended badly
+	Error   string      `json:"error,omitempty"` // why the job failed
 	Created term.Stamp  `json:"created"`
 	Ended   *term.Stamp `json:"ended"`
 	Shards  uint32      `json:"shards"`
@@ -90,7 +89,7 @@ type jobView struct {
 	Spent          record.Amount     `json:"spent_ucr"`
 	MaxTotal       record.Amount     `json:"max_total_ucr"`
 	MaxPrice       record.Amount     `json:"max_price_ucr_per_gpu_hour"`
-	MaxPreemptions uint32            `json:"max_preemptions"` // of each task
+	MaxPreemptions uint32            `json:"max_preemptions"` // per task
 	Tier           record.Tier       `json:"tier"`
 	Needs          record.Needs      `json:"needs"`
 	Labels         map[string]string `json:"labels"`
@@ -127,9 +126,9 @@ var jobColumns = [...]term.Column[jobView]{
 	{Head: "tasks", Cell: func(v jobView) string { return fmt.Sprintf("%d/%d", v.Done, v.Shards) }},
 	{Head: "spent", Cell: func(v jobView) string { return humanize.Credits(v.Spent) }},
 	{Head: "created", Cell: func(v jobView) string { return v.Created.String() }},
-	{Head: "why", Cell: func(v jobView) string { return v.Error }, Wide: true},
+	{Head: "error", Cell: func(v jobView) string { return v.Error }, Wide: true},
 	{Head: "tier", Cell: func(v jobView) string { return v.Tier.String() }, Wide: true},
-	{Head: "at most", Cell: func(v jobView) string { return humanize.Credits(v.MaxTotal) }, Wide: true},
+	{Head: "max total", Cell: func(v jobView) string { return humanize.Credits(v.MaxTotal) }, Wide: true},
 	{Head: "labels", Cell: func(v jobView) string { return labelText(v.Labels) }, Wide: true},
 	{Head: "ref", Cell: func(v jobView) string { return v.Ref.String() }, Wide: true},
 }
@@ -158,13 +157,13 @@ func (t commands) jobList(c *cli.Context) error {
 type jobDetail struct {
 	jobView
 	Tasks []liveTask `json:"tasks"`
-	Path  wire.Path  `json:"path"` // from here to the gateway
+	Path  wire.Path  `json:"path"` // connection from this process to the gateway
 }
 
 type liveTask struct {
 	Shard   uint32 `json:"shard"`
 	Attempt uint32 `json:"attempt"`
-	// Preempted is how often the task had to make room for one of a better tier.
+	// Preempted counts how often a task of a higher tier preempted this one.
 	Preempted uint32                 `json:"preemptions"`
 	State     string                 `json:"state"`
 	Node      *record.NodeID         `json:"provider"`
@@ -175,7 +174,7 @@ type liveTask struct {
 	Total     uint64                 `json:"total"`
 	Text      string                 `json:"text"`
 	Entry     uint64                 `json:"entry,omitempty"`
-	Audit     string                 `json:"audit,omitempty"` // what a replay by the gateway's auditor showed
+	Audit     string                 `json:"audit,omitempty"` // result of the replay by the gateway's auditor
 	Receipt   *ledgercmd.ReceiptView `json:"receipt"`
 }
 
@@ -201,12 +200,12 @@ func (t commands) jobGet(ctx context.Context, c *cli.Context, cl *client.Client,
 	}
 	var cols []term.Column[jobDetail]
 	for _, col := range jobColumns {
-		cols = append(cols, term.Column[jobDetail]{Head: col.Head, Wide: col.Wide && (col.Head != "why" || d.Error == ""), Cell: func(d jobDetail) string { return col.Cell(d.jobView) }})
+		cols = append(cols, term.Column[jobDetail]{Head: col.Head, Wide: col.Wide && (col.Head != "error" || d.Error == ""), Cell: func(d jobDetail) string { return col.Cell(d.jobView) }})
 	}
 	cols = append(cols, term.Column[jobDetail]{Head: "path", Cell: func(d jobDetail) string { return localnode.PathText(d.Path) }})
 	if s := d.Served; s != nil {
 		cols = append(cols, term.Column[jobDetail]{Head: "calls", Cell: func(jobDetail) string {
-			return fmt.Sprintf("%d; the last took %.1f ms at the median, %.1f ms at the 99th percentile", s.Calls, float64(s.P50)/1000, float64(s.P99)/1000)
+			return fmt.Sprintf("%d; recent latency %.1f ms at p50, %.1f ms at p99", s.Calls, float64(s.P50)/1000, float64(s.P99)/1000)
 		}})
 	}
 	if err := term.Show(t.Terminal, c, d, cols); err != nil || c.String("output") != "table" && c.String("output") != "wide" {
@@ -236,7 +235,7 @@ func (t commands) jobGet(ctx context.Context, c *cli.Context, cl *client.Client,
 	})
 }
 
-// stateText is a task's state, or how it ended where that was not well.
+// stateText returns a task's state or, if the task failed, how it ended.
 func stateText(v liveTask) string {
 	switch r := v.Receipt; {
 	case v.State != "done" || r == nil || r.End == record.Exited && r.Exit == 0:
@@ -248,7 +247,7 @@ func stateText(v liveTask) string {
 	}
 }
 
-// attemptText is which attempt a task is at, and how many of those before made room.
+// attemptText returns a task's attempt number and how many earlier attempts were preempted.
 func attemptText(v liveTask) string {
 	if v.Preempted == 0 {
 		return fmt.Sprint(v.Attempt)
@@ -306,10 +305,10 @@ func (t commands) jobCancel(ctx context.Context, c *cli.Context, cl *client.Clie
 	if err := cl.Cancel(ctx, info.Job); err != nil {
 		return err
 	}
-	// Its tasks are stopped and paid first, which an embedded node must live to see.
-	soon, cancel := context.WithTimeout(ctx, stopTime)
+	// Wait until the tasks are stopped and settled, because an embedded node exits with this command.
+	waitCtx, cancel := context.WithTimeout(ctx, cancelWait)
 	defer cancel()
-	for e, err := range cl.Watch(soon, info.Job, false) {
+	for e, err := range cl.Watch(waitCtx, info.Job, false) {
 		if err != nil || e.Kind == wire.Ended {
 			break
 		}
@@ -321,7 +320,7 @@ func (t commands) jobCancel(ctx context.Context, c *cli.Context, cl *client.Clie
 	return term.Show(t.Terminal, c, viewJob(ctx, cl, info), jobColumns[:])
 }
 
-// jobLogs prints what has ended tasks said; with --follow also what the others say.
+// jobLogs prints the output of finished tasks. With --follow it also streams that of running tasks.
 func (t commands) jobLogs(ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo) error {
 	if info.Ended == 0 && c.Bool("follow") {
 		scr := &term.Screen{T: t.Terminal, Off: true}
@@ -333,7 +332,7 @@ func (t commands) jobLogs(ctx context.Context, c *cli.Context, cl *client.Client
 		if err != nil {
 			return err
 		}
-		return t.finishWords(ctx, cl, f, o)
+		return t.printRemainingOutput(ctx, cl, f, o)
 	}
 	o, err := gather(ctx, cl, info.Job, wire.JobEvent{})
 	if err != nil {
@@ -343,7 +342,7 @@ func (t commands) jobLogs(ctx context.Context, c *cli.Context, cl *client.Client
 		return t.logRows(ctx, c, cl, o)
 	}
 	if info.Ended == 0 {
-		t.Hint("logs", "the job has not ended: --follow prints what its tasks say from now on")
+		t.Hint("logs", "the job is still running; use --follow to stream its output")
 	}
 	for _, x := range o.tasks {
 		if err := errors.Join(cl.Read(ctx, x.manifest.Stdout, 0, t.Out, nil), cl.Read(ctx, x.manifest.Stderr, 0, t.Err, nil),
@@ -358,7 +357,7 @@ type logView struct {
 	Shard  uint32 `json:"shard"`
 	Stream string `json:"stream"`
 	Text   string `json:"text"`
-	Cut    bool   `json:"cut"` // only the start is here
+	Cut    bool   `json:"cut"` // whether Text was truncated
 }
 
 func (t commands) logRows(ctx context.Context, c *cli.Context, cl *client.Client, o outcome) error {
@@ -366,7 +365,7 @@ func (t commands) logRows(ctx context.Context, c *cli.Context, cl *client.Client
 	for _, x := range o.tasks {
 		m := x.manifest
 		for i, b := range []record.Blob{m.Stdout, m.Stderr, m.Log} {
-			var w head
+			var w truncatingWriter
 			if err := cl.Read(ctx, b, 0, &w, nil); err != nil {
 				return err
 			}
@@ -378,10 +377,10 @@ func (t commands) logRows(ctx context.Context, c *cli.Context, cl *client.Client
 	return term.List(t.Terminal, c, rows, nil)
 }
 
-// A head keeps the start of what is written to it.
-type head struct{ b strings.Builder }
+// A truncatingWriter keeps the first maxShownStdout bytes written to it.
+type truncatingWriter struct{ b strings.Builder }
 
-func (h *head) Write(p []byte) (int, error) {
+func (h *truncatingWriter) Write(p []byte) (int, error) {
 	h.b.Write(p[:min(len(p), maxShownStdout-h.b.Len())])
 	return len(p), nil
 }

@@ -25,7 +25,7 @@ import (
 	"idlemesh/sandbox/transcript"
 )
 
-// A replayView is what the replay of one task showed.
+// A replayView is the result of replaying one task.
 type replayView struct {
 	Job    string         `json:"job"`
 	Shard  uint32         `json:"shard"`
@@ -55,10 +55,10 @@ func (t commands) jobReplay(ctx context.Context, c *cli.Context, cl *client.Clie
 		views = append(views, v)
 	}
 	if len(views) == 0 {
-		return &term.Refusal{Status: 5, Text: id + " has no such task that has ended", Next: "meshctl job get " + id}
+		return &term.Refusal{Status: 5, Text: id + " has no matching finished task", Next: "meshctl job get " + id}
 	}
 	if done, err := t.Encode(c, views); !done {
-		err = t.replayed(c, views)
+		err = t.printReplay(c, views)
 		if err != nil {
 			return err
 		}
@@ -74,7 +74,7 @@ func (t commands) jobReplay(ctx context.Context, c *cli.Context, cl *client.Clie
 	return nil
 }
 
-func (t commands) replayed(c *cli.Context, views []replayView) error {
+func (t commands) printReplay(c *cli.Context, views []replayView) error {
 	type row struct {
 		shard uint32
 		wire.Finding
@@ -88,23 +88,22 @@ func (t commands) replayed(c *cli.Context, views []replayView) error {
 	return term.List(t.Terminal, c, rows, []term.Column[row]{
 		{Head: "task", Cell: func(r row) string { return fmt.Sprint(r.shard) }},
 		{Head: "check", Cell: func(r row) string { return r.Check }},
-		{Head: "holds", Cell: func(r row) string {
+		{Head: "passed", Cell: func(r row) string {
 			if r.OK {
 				return "yes"
 			}
 			return "NO"
 		}},
-		{Head: "seen", Cell: func(r row) string { return r.Detail }},
+		{Head: "detail", Cell: func(r row) string { return r.Detail }},
 	})
 }
 
-// replayTask checks one task up to the first thing that does not hold. The error is of
-// something that could not be looked at.
+// replayTask checks one task and stops at the first failed check. An error means that the task could not be checked.
 func (t commands) replayTask(ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo, x taskOutcome) (replayView, error) {
 	r := x.Receipt.Value
 	v := replayView{Job: info.Job.JobID(), Shard: x.Shard, Node: x.Receipt.By(), Entry: x.Entry, Root: r.Root, Ran: r.Ran}
 	if r.Root == (record.Ref{}) || x.manifest.Transcript.Size == 0 {
-		return v, &term.Refusal{Status: 5, Text: fmt.Sprintf("%s: task %d left no transcript", v.Job, x.Shard), Next: "meshctl submit … --transcript"}
+		return v, &term.Refusal{Status: 5, Text: fmt.Sprintf("%s: task %d has no transcript", v.Job, x.Shard), Next: "meshctl submit … --transcript"}
 	}
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
@@ -113,19 +112,19 @@ func (t commands) replayTask(ctx context.Context, c *cli.Context, cl *client.Cli
 		return v, err
 	}
 	if name := task.Missing(); name != "" {
-		return v, wire.Refuse(wire.Invalid, fmt.Sprintf("the task had the secret %q, which no transcript keeps: give it again with --secret %s=FILE", name, name))
+		return v, wire.Refuse(wire.Invalid, fmt.Sprintf("the task used the secret %q, which transcripts do not record; supply it with --secret %s=FILE", name, name))
 	}
-	inputs := &inputs{ctx: ctx, cl: cl}
+	inputs := &inputFiles{ctx: ctx, cl: cl}
 	if c.Bool("compute") {
-		if card := task.Card(); card != "" {
-			return v, wire.Refuse(wire.Invalid, fmt.Sprintf("%s: task %d ran on %s, whose answers no processor gives to the last bit: replay it without --compute", v.Job, v.Shard, card))
+		if gpuModel := task.Card(); gpuModel != "" {
+			return v, wire.Refuse(wire.Invalid, fmt.Sprintf("%s: task %d ran on %s, whose results a CPU cannot reproduce bit for bit; replay it without --compute", v.Job, v.Shard, gpuModel))
 		}
 		defer inputs.close()
 		task.Input = inputs.open
 	}
-	scr.At("replay", 0, 0, "running "+v.Job+" again from its transcript")
-	v.Checks = []wire.Finding{{Check: "receipt", OK: true, Detail: fmt.Sprintf("signed by %s, entry %d of the log", v.Node.Short(), x.Entry)}}
-	err := inPool(ctx, c.Bool("compute"), func(ctx context.Context, pool *sandbox.Pool) (err error) {
+	scr.At("replay", 0, 0, "replaying "+v.Job+" from its transcript")
+	v.Checks = []wire.Finding{{Check: "receipt", OK: true, Detail: fmt.Sprintf("signed by %s, ledger entry %d", v.Node.Short(), x.Entry)}}
+	err := withPool(ctx, c.Bool("compute"), func(ctx context.Context, pool *sandbox.Pool) (err error) {
 		var found []wire.Finding
 		v.OK, found, err = task.Replay(ctx, pool)
 		v.Checks = append(v.Checks, found...)
@@ -135,7 +134,7 @@ func (t commands) replayTask(ctx context.Context, c *cli.Context, cl *client.Cli
 		return v, errors.Join(err, context.Cause(ctx))
 	}
 	if v.OK {
-		said, ok, err := left(ctx, cl, x.manifest, task.Left())
+		said, ok, err := compareOutputs(ctx, cl, x.manifest, task.Left())
 		if err != nil {
 			return v, err
 		}
@@ -144,7 +143,7 @@ func (t commands) replayTask(ctx context.Context, c *cli.Context, cl *client.Cli
 	return v, nil
 }
 
-// fetchCase brings what the replay needs: body, module and transcript.
+// fetchCase downloads what the replay needs: the job body, the module and the transcript.
 func fetchCase(ctx context.Context, c *cli.Context, cl *client.Client, scr *term.Screen, task *auditor.Case, recorded record.Blob) (err error) {
 	if task.Body, err = cl.Body(ctx, task.Terms); err != nil {
 		return err
@@ -155,7 +154,7 @@ func fetchCase(ctx context.Context, c *cli.Context, cl *client.Client, scr *term
 		return buf.Bytes(), err
 	}
 	if recorded.Size > transcript.Max {
-		return wire.Refuse(wire.Unverified, fmt.Sprintf("a transcript of %d bytes: at most %d are allowed", recorded.Size, transcript.Max))
+		return wire.Refuse(wire.Unverified, fmt.Sprintf("the transcript is %d bytes; at most %d are allowed", recorded.Size, transcript.Max))
 	}
 	if task.Tape, err = read("transcript", recorded); err != nil {
 		return err
@@ -174,13 +173,13 @@ func fetchCase(ctx context.Context, c *cli.Context, cl *client.Client, scr *term
 	task.Module, err = read("module", task.Body.Module)
 	var gone *wire.Error
 	if errors.As(err, &gone) && gone.Code == wire.NotFound {
-		return &term.Refusal{Status: 5, Text: "the module is no longer kept by the gateway", Next: "meshctl job replay " + task.Job.JobID() + " --module FILE"}
+		return &term.Refusal{Status: 5, Text: "the gateway no longer has the module", Next: "meshctl job replay " + task.Job.JobID() + " --module FILE"}
 	}
 	return err
 }
 
-// left compares what a replay left with what the tenant got.
-func left(ctx context.Context, cl *client.Client, m record.Manifest, sums map[string][32]byte) (said string, ok bool, err error) {
+// compareOutputs compares the hashes of a replay's outputs with the outputs that the provider returned.
+func compareOutputs(ctx context.Context, cl *client.Client, m record.Manifest, sums map[string][32]byte) (detail string, ok bool, err error) {
 	outs := slices.Clone(m.Outputs)
 	for i := range outs {
 		outs[i].Name = "out/" + outs[i].Name
@@ -195,35 +194,35 @@ func left(ctx context.Context, cl *client.Client, m record.Manifest, sums map[st
 		if err := cl.Read(ctx, o.Blob, 0, h, nil); err != nil {
 			return "", false, err
 		}
-		if sum, there := sums[o.Name]; sum != [32]byte(h.Sum(nil)) && (there || o.Blob.Size > 0) {
-			return fmt.Sprintf("%s has other bytes than the provider returned", o.Name), false, nil
+		if sum, found := sums[o.Name]; sum != [32]byte(h.Sum(nil)) && (found || o.Blob.Size > 0) {
+			return fmt.Sprintf("%s differs from what the provider returned", o.Name), false, nil
 		}
 	}
 	if len(sums) != len(outs) {
-		return fmt.Sprintf("the replay left %d outputs, the provider returned %d", len(sums), len(outs)), false, nil
+		return fmt.Sprintf("the replay produced %d outputs, but the provider returned %d", len(sums), len(outs)), false, nil
 	}
-	return fmt.Sprintf("%d, byte for byte", len(outs)), true, nil
+	return fmt.Sprintf("%d identical", len(outs)), true, nil
 }
 
-// inputs are brought to a folder of their own while a device computes with them.
-type inputs struct {
+// inputFiles downloads a job's inputs to a temporary directory for a replay with --compute.
+type inputFiles struct {
 	ctx context.Context
 	cl  *client.Client
-	dir string // once there is one
+	dir string // created on first use
 	all []*os.File
-	err error // why one could not be had
+	err error // last download error
 }
 
-func (in *inputs) open(b record.Blob) (io.ReaderAt, error) {
+func (in *inputFiles) open(b record.Blob) (io.ReaderAt, error) {
 	f, err := in.fetch(b)
 	if err != nil {
-		in.err = fmt.Errorf("read an input of the job: %w", term.PlainError(err))
+		in.err = fmt.Errorf("download job input: %w", term.PlainError(err))
 		return nil, in.err
 	}
 	return f, nil
 }
 
-func (in *inputs) fetch(b record.Blob) (f *os.File, err error) {
+func (in *inputFiles) fetch(b record.Blob) (f *os.File, err error) {
 	if in.dir == "" {
 		in.dir, err = os.MkdirTemp("", "idlemesh-inputs-")
 	}
@@ -237,7 +236,7 @@ func (in *inputs) fetch(b record.Blob) (f *os.File, err error) {
 	return f, in.cl.Read(in.ctx, b, 0, f, nil)
 }
 
-func (in *inputs) close() {
+func (in *inputFiles) close() {
 	for _, f := range in.all {
 		f.Close()
 	}
@@ -246,8 +245,9 @@ func (in *inputs) close() {
 	}
 }
 
-// inPool gives do a pool of workers that have no device, or the processor.
-func inPool(ctx context.Context, compute bool, do func(context.Context, *sandbox.Pool) error) error {
+// withPool calls do with a worker pool. The workers use the CPU as their device if compute is set, and no real device
+// otherwise.
+func withPool(ctx context.Context, compute bool, do func(context.Context, *sandbox.Pool) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	cfg := sandbox.Config{Log: slog.New(slog.DiscardHandler), Device: auditor.Device}
 	if compute {

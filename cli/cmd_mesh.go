@@ -15,28 +15,28 @@ import (
 )
 
 func (t commands) meshCommand() *cli.Command {
-	return &cli.Command{Name: "mesh", Usage: "the mesh that this home belongs to", Subcommands: []*cli.Command{
+	return &cli.Command{Name: "mesh", Usage: "Create, join and administer a mesh", Subcommands: []*cli.Command{
 		{
-			Name: "init", Usage: "make a mesh, with this home's node as gateway and keeper",
+			Name: "init", Usage: "Create a mesh with this node as gateway and keeper (ledger replica)",
 			Flags: []cli.Flag{
-				&cli.StringFlag{Name: "name", Usage: "call it `NAME`", Value: "mesh"},
-				&cli.StringFlag{Name: "addr", Usage: "others reach the gateway at `HOST[:PORT]` (this machine's addresses, port " + address.Port + ")"},
-				&cli.StringSliceFlag{Name: "keeper", Usage: "name one more keeper, `KEY@HOST:PORT`; KEY is what key new --node shows there"},
-				&cli.UintFlag{Name: "quorum", Usage: "have `N` keepers sign each tree head (more than half of them)"},
-				&cli.UintFlag{Name: "gateways", Value: 1, Usage: "let the first `N` keepers be gateways, this home's node first"},
-				&cli.StringSliceFlag{Name: "witness", Usage: "name a witness by its `KEY`, which key new --node shows there"},
-				&cli.BoolFlag{Name: "simulated", Usage: "let simulated devices earn: for demonstrations"},
+				&cli.StringFlag{Name: "name", Usage: "`NAME` of the mesh", Value: "mesh"},
+				&cli.StringFlag{Name: "addr", Usage: "Address `HOST[:PORT]` at which others reach the gateway (default: this machine's addresses, port " + address.Port + ")"},
+				&cli.StringSliceFlag{Name: "keeper", Usage: "Add the keeper `KEY@HOST:PORT`; get KEY from 'meshctl key new --node' on that machine (repeatable)"},
+				&cli.UintFlag{Name: "quorum", Usage: "Require `N` keepers to sign each tree head (default: a majority)"},
+				&cli.UintFlag{Name: "gateways", Value: 1, Usage: "Make the first `N` keepers gateways, starting with this node"},
+				&cli.StringSliceFlag{Name: "witness", Usage: "Add the witness `KEY`; get it from 'meshctl key new --node' on that machine (repeatable)"},
+				&cli.BoolFlag{Name: "simulated", Usage: "Let simulated devices earn credits, for demonstrations"},
 			},
 			Description: "meshctl mesh init --name home --addr 192.0.2.7:7117\nmeshctl node run --gateway --keeper --provider",
 			Action:      term.NoOperands(t.meshInit),
 		},
 		{
-			Name: "keeper", Usage: "the keepers that share the ledger", Subcommands: t.keeperCommands(),
+			Name: "keeper", Usage: "Manage the keepers that replicate the ledger", Subcommands: t.keeperCommands(),
 		},
 		t.addressCommand(),
 		t.parametersCommand(),
 		{
-			Name: "join", Usage: "join a mesh, by a node's address and the mesh's id", ArgsUsage: "ADDR#MESHID",
+			Name: "join", Usage: "Join a mesh, given a node's address and the mesh ID", ArgsUsage: "ADDR#MESHID",
 			Description: "meshctl mesh join 192.0.2.7:7117#MESHID",
 			Action: term.WithOperands(1, 1, func(c *cli.Context, args []string) error {
 				dir, key, err := localnode.HomeAndKey(c)
@@ -50,7 +50,7 @@ func (t commands) meshCommand() *cli.Command {
 			}),
 		},
 		{
-			Name: "show", Usage: "show the mesh file of the mesh that this home uses",
+			Name: "show", Usage: "Show the current mesh file",
 			Description: "meshctl mesh show\nmeshctl mesh show -o json",
 			Action: term.NoOperands(func(c *cli.Context) error {
 				dir, err := localnode.Home(c)
@@ -66,7 +66,7 @@ func (t commands) meshCommand() *cli.Command {
 func (t commands) meshInit(c *cli.Context) error {
 	name := c.String("name")
 	if name == "" || len(name) > 64 || term.Clean(name) != name {
-		return term.Usage("", "mesh init: --name: want 1 to 64 letters")
+		return term.Usage("", "mesh init: --name: must be 1 to 64 characters")
 	}
 	addrs, err := firstAddresses(c)
 	if err != nil {
@@ -79,7 +79,7 @@ func (t commands) meshInit(c *cli.Context) error {
 	if old, ok, err := localnode.JoinedMesh(dir); err != nil {
 		return err
 	} else if ok {
-		return term.Usage("meshctl mesh show", "mesh init: this home belongs to mesh %s (%s) already", old.Value.Name, old.Ref())
+		return term.Usage("meshctl mesh show", "mesh init: this home already belongs to mesh %s (%s)", old.Value.Name, old.Ref())
 	}
 	key, err := identity.Open(localnode.KeyFile(dir))
 	if err != nil {
@@ -95,7 +95,7 @@ func (t commands) meshInit(c *cli.Context) error {
 	}
 	gateways := c.Uint("gateways")
 	if gateways < 1 || gateways > uint(len(keepers)) {
-		return term.Usage("", "mesh init: --gateways: want 1 to %d, as many as there are keepers", len(keepers))
+		return term.Usage("", "mesh init: --gateways: must be between 1 and %d, the number of keepers", len(keepers))
 	}
 	witnesses, err := witnessesOf(c, keepers)
 	if err != nil {
@@ -112,16 +112,16 @@ func (t commands) meshInit(c *cli.Context) error {
 	return t.meshShow(c, dir)
 }
 
-// witnessesOf reads --witness. A keeper that watched itself would prove nothing.
+// witnessesOf parses --witness. A keeper cannot be a witness, because it would be checking itself.
 func witnessesOf(c *cli.Context, keepers []record.Member) (all []record.Member, err error) {
 	for _, s := range c.StringSlice("witness") {
 		var m record.Member
 		if m.Key.UnmarshalText([]byte(s)) != nil {
-			return nil, term.Usage("meshctl key new --node -o wide", "mesh init: --witness: %q is not a public key of 52 letters", s)
+			return nil, term.Usage("meshctl key new --node -o wide", "mesh init: --witness: %q is not a 52-character public key", s)
 		}
 		for _, x := range append(keepers[:len(keepers):len(keepers)], all...) {
 			if x.Key == m.Key {
-				return nil, term.Usage("", "mesh init: --witness: %s is a keeper, or named twice", m.Key.ID().Short())
+				return nil, term.Usage("", "mesh init: --witness: %s is a keeper or is listed twice", m.Key.ID().Short())
 			}
 		}
 		all = append(all, m)
@@ -129,7 +129,7 @@ func witnessesOf(c *cli.Context, keepers []record.Member) (all []record.Member, 
 	return all, nil
 }
 
-// A meshView is a mesh file as people read it. Its names are those of the design.
+// A meshView is the printed form of a mesh file.
 type meshView struct {
 	ID       record.Ref       `json:"id"`
 	Name     string           `json:"name"`
@@ -183,11 +183,11 @@ func viewMesh(m localnode.SignedMesh) meshView {
 	return v
 }
 
-// meshShow prints the mesh file. People get YAML too: a mesh file has no shorter form.
+// meshShow prints the mesh file. The table formats print YAML, because a mesh file does not fit a table.
 func (t commands) meshShow(c *cli.Context, dir string) error {
 	m, err := localnode.ReadMesh(localnode.CurrentMesh(dir))
 	if errors.Is(err, fs.ErrNotExist) {
-		return &term.Refusal{Status: 5, Text: "this home has no mesh yet", Next: "meshctl mesh init, or meshctl mesh join ADDR#MESHID"}
+		return &term.Refusal{Status: 5, Text: "no mesh has been created or joined yet", Next: "meshctl mesh init, or meshctl mesh join ADDR#MESHID"}
 	}
 	if err != nil {
 		return err
@@ -207,7 +207,7 @@ func (t commands) meshShow(c *cli.Context, dir string) error {
 	}
 	_, err = t.Encode(c, v)
 	if v.Join != "" && t.Live() {
-		fmt.Fprintf(t.Err, "others join with: meshctl mesh join %s\n", v.Join)
+		fmt.Fprintf(t.Err, "others can join with: meshctl mesh join %s\n", v.Join)
 	}
 	return err
 }

@@ -16,7 +16,7 @@ import (
 
 func (t commands) addressCommand() *cli.Command {
 	return &cli.Command{
-		Name: "address", Usage: "show where gateways and keepers are reached, or say where this home's is", ArgsUsage: "[HOST[:PORT]…]",
+		Name: "address", Usage: "Show the addresses of gateways and keepers, or set this node's", ArgsUsage: "[HOST[:PORT]…]",
 		Description: "meshctl mesh address\nmeshctl mesh address gpu.example.org 2001:db8::7",
 		Action:      term.WithOperands(0, address.Max, t.meshAddress),
 	}
@@ -32,15 +32,15 @@ func (t commands) meshAddress(c *cli.Context, args []string) error {
 		return err
 	}
 	if !joined {
-		return &term.Refusal{Status: 5, Text: "this home has no mesh yet", Next: "meshctl mesh init, or meshctl mesh join ADDR#MESHID"}
+		return &term.Refusal{Status: 5, Text: "no mesh has been created or joined yet", Next: "meshctl mesh init, or meshctl mesh join ADDR#MESHID"}
 	}
 	members := slices.Concat(m.Value.Gateways, m.Value.Keepers)
 	if len(args) > 0 {
-		if err := tellAddresses(dir, members, args); err != nil {
+		if err := setAddresses(dir, members, args); err != nil {
 			return err
 		}
-		t.State("address", "members learn it when they next connect · one that no longer can: meshctl mesh join "+args[0]+"#"+m.Ref().String())
-		t.State("node", "start it again if the port is new, or if it listened on loopback only")
+		t.State("address", "members learn the new address when they next connect · those that cannot connect must run: meshctl mesh join "+args[0]+"#"+m.Ref().String())
+		t.State("node", "restart it if the port changed or it was listening on loopback only")
 	}
 	return term.List(t.Terminal, c, localnode.KnownAddresses(dir, members), []term.Column[localnode.AddressView]{
 		{Head: "address", Cell: func(v localnode.AddressView) string { return v.Addr }},
@@ -49,8 +49,8 @@ func (t commands) meshAddress(c *cli.Context, args []string) error {
 	})
 }
 
-// tellAddresses notes where others reach this home's node, which must be one of members.
-func tellAddresses(home string, members []record.Member, addrs []string) error {
+// setAddresses records the addresses at which others reach this node, which must be one of members.
+func setAddresses(home string, members []record.Member, addrs []string) error {
 	for _, s := range addrs {
 		if _, err := parseOwnAddress(s); err != nil {
 			return term.Usage("", "mesh address: %v", err)
@@ -61,7 +61,7 @@ func tellAddresses(home string, members []record.Member, addrs []string) error {
 		return err
 	}
 	if !slices.ContainsFunc(members, func(x record.Member) bool { return x.Key.ID() == key.ID() }) {
-		return &term.Refusal{Status: 4, Text: "mesh address: this home's node is neither gateway nor keeper, so nobody dials it",
+		return &term.Refusal{Status: 4, Text: "mesh address: this node is neither a gateway nor a keeper, so it needs no public address",
 			Next: "to reach the mesh at another address: meshctl mesh join ADDR#MESHID"}
 	}
 	return localnode.AddressBook(home).Tell(key.ID(), addrs)
@@ -70,12 +70,12 @@ func tellAddresses(home string, members []record.Member, addrs []string) error {
 func parseOwnAddress(s string) (string, error) {
 	addr, err := address.Parse(s)
 	if at, _ := netip.ParseAddrPort(addr); at.Addr().IsUnspecified() {
-		err = fmt.Errorf("%q is where a node listens, and nothing that others can dial: want this machine's name or address", s)
+		err = fmt.Errorf("%q is a wildcard listen address that others cannot dial; use this machine's name or address", s)
 	}
 	return addr, err
 }
 
-// firstAddresses are those of a new mesh's gateway: --addr, or what this machine has.
+// firstAddresses returns the addresses of a new mesh's gateway: --addr, or else this machine's own.
 func firstAddresses(c *cli.Context) ([]string, error) {
 	if !c.IsSet("addr") {
 		return address.Local(), nil
@@ -89,8 +89,8 @@ func firstAddresses(c *cli.Context) ([]string, error) {
 
 func reachText(addr string) string {
 	return [...]string{
-		address.Internet: "from anywhere, if the firewall lets its port in for UDP and TCP",
-		address.Network:  "from the same network or VPN only",
-		address.Machine:  "from the same machine only",
+		address.Internet: "reachable from anywhere, if the firewall allows its port for UDP and TCP",
+		address.Network:  "reachable from the same network or VPN only",
+		address.Machine:  "reachable from the same machine only",
 	}[address.ScopeOf(addr)]
 }

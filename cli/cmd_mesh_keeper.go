@@ -18,10 +18,10 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// maxKeepers is how many can agree without being slow for it.
+// maxKeepers limits the Raft group, because larger groups commit more slowly.
 const maxKeepers = 5
 
-// keepersOf reads the keepers of a new mesh: this home's node, and those of --keeper.
+// keepersOf returns the keepers of a new mesh: this node and those given by --keeper.
 func keepersOf(c *cli.Context, me record.Member) ([]record.Member, error) {
 	all := []record.Member{me}
 	for _, s := range c.StringSlice("keeper") {
@@ -29,12 +29,12 @@ func keepersOf(c *cli.Context, me record.Member) ([]record.Member, error) {
 		key, addr, ok := strings.Cut(s, "@")
 		addr, err := address.Parse(addr)
 		if !ok || err != nil || m.Key.UnmarshalText([]byte(key)) != nil {
-			return nil, term.Usage("meshctl key new --node -o wide", "mesh init: --keeper: %q is not KEY@HOST:PORT, such as a public key of 52 letters, then @192.0.2.8:7117", s)
+			return nil, term.Usage("meshctl key new --node -o wide", "mesh init: --keeper: %q is not KEY@HOST:PORT; use a 52-character public key followed by an address such as @192.0.2.8:7117", s)
 		}
 		m.Addr = addr
 		for _, x := range all {
 			if x.Key == m.Key {
-				return nil, term.Usage("", "mesh init: --keeper: %s is named twice; this home's own node is one without being named", m.Key.ID().Short())
+				return nil, term.Usage("", "mesh init: --keeper: %s is listed twice; this node is always a keeper and need not be listed", m.Key.ID().Short())
 			}
 			if x.Addr == addr {
 				return nil, term.Usage("", "mesh init: --keeper: %s is the address of two keepers", addr)
@@ -43,37 +43,37 @@ func keepersOf(c *cli.Context, me record.Member) ([]record.Member, error) {
 		all = append(all, m)
 	}
 	if n := c.Uint("quorum"); c.IsSet("quorum") && (n > uint(len(all)) || n < uint(len(all))/2+1) {
-		return nil, term.Usage("", "mesh init: --quorum: %d of %d keepers: want more than half of them", n, len(all))
+		return nil, term.Usage("", "mesh init: --quorum: %d of %d keepers: must be a majority", n, len(all))
 	}
 	if len(all) == 1 || len(all)%2 == 1 && len(all) <= maxKeepers {
 		return all, nil
 	}
-	return nil, term.Usage("", "mesh init: %d keepers: want 1, 3 or 5, since an even one more helps nobody", len(all))
+	return nil, term.Usage("", "mesh init: %d keepers: use 1, 3 or 5; an even number adds no fault tolerance", len(all))
 }
 
 func (t commands) keeperCommands() []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "list", Usage: "show what each keeper has, and who leads",
+			Name: "list", Usage: "List the keepers with their role and ledger size",
 			Description: "meshctl mesh keeper list\nmeshctl mesh keeper list -o json",
 			Action:      term.NoOperands(t.keeperList),
 		},
 		{
-			Name: "add", Usage: "make a keeper that the mesh file names a member; run it at a keeper's home", ArgsUsage: "NODE",
+			Name: "add", Usage: "Add a keeper from the mesh file to the Raft group (run on a keeper)", ArgsUsage: "NODE",
 			Description: "meshctl mesh keeper add NODE",
 			Action: func(c *cli.Context) error {
 				return t.changeKeepers(c, 1, func(ids []record.NodeID) []memberChange { return []memberChange{{ids[0], false}} })
 			},
 		},
 		{
-			Name: "remove", Usage: "end a keeper's membership; run it at a keeper's home", ArgsUsage: "NODE",
+			Name: "remove", Usage: "Remove a keeper from the Raft group (run on a keeper)", ArgsUsage: "NODE",
 			Description: "meshctl mesh keeper remove NODE",
 			Action: func(c *cli.Context) error {
 				return t.changeKeepers(c, 1, func(ids []record.NodeID) []memberChange { return []memberChange{{ids[0], true}} })
 			},
 		},
 		{
-			Name: "replace", Usage: "add a keeper, wait until it has the whole ledger, and remove another", ArgsUsage: "OLD NEW",
+			Name: "replace", Usage: "Add a keeper, wait until it has caught up, then remove another", ArgsUsage: "OLD NEW",
 			Description: "meshctl mesh keeper replace OLD NEW",
 			Action: func(c *cli.Context) error {
 				return t.changeKeepers(c, 2, func(ids []record.NodeID) []memberChange { return []memberChange{{ids[1], false}, {ids[0], true}} })
@@ -82,7 +82,7 @@ func (t commands) keeperCommands() []*cli.Command {
 	}
 }
 
-// keeperView is a keeper as people read it.
+// keeperView is the printed form of a keeper.
 type keeperView struct {
 	wire.KeeperInfo
 	Addr string `json:"addr,omitempty"`
@@ -91,13 +91,13 @@ type keeperView struct {
 func (v keeperView) role() string {
 	switch {
 	case v.Leads:
-		return "leads"
+		return "leader"
 	case v.Votes:
-		return "votes"
+		return "voter"
 	case v.Member:
-		return "catches up"
+		return "catching up"
 	}
-	return "no member"
+	return "not a member"
 }
 
 func (t commands) keeperList(c *cli.Context) error {
@@ -115,7 +115,7 @@ func (t commands) keeperList(c *cli.Context) error {
 			{Head: "role", Cell: keeperView.role},
 			{Head: "up", Cell: func(v keeperView) string { return term.YesNo(v.Up) }},
 			{Head: "entries", Cell: func(v keeperView) string { return fmt.Sprint(v.Size) }},
-			{Head: "clock ahead", Cell: func(v keeperView) string { return v.Ahead.Duration().String() }},
+			{Head: "clock offset", Cell: func(v keeperView) string { return v.Ahead.Duration().String() }},
 			{Head: "addr", Cell: func(v keeperView) string { return v.Addr }},
 		})
 	})
@@ -132,14 +132,14 @@ func keepers(ctx context.Context, cl *client.Client) (all []keeperView, err erro
 	return all, nil
 }
 
-// withKeepers runs use with a client of the joined mesh, whose gateways may be down.
+// withKeepers calls use with a client of the joined mesh. It works even while the gateways are down.
 func (t commands) withKeepers(c *cli.Context, u localnode.User, use localnode.UseFunc) error {
 	m, ok, err := localnode.JoinedMesh(u.Home)
 	switch {
 	case err != nil:
 		return err
 	case !ok || len(m.Value.Keepers) == 1:
-		return term.Usage("meshctl mesh init --keeper KEY@HOST:PORT", "mesh keeper: this home's mesh has one keeper, which keeps the ledger alone")
+		return term.Usage("meshctl mesh init --keeper KEY@HOST:PORT", "mesh keeper: this mesh has a single keeper, so its ledger is not replicated")
 	}
 	cl, err := client.Dial(c.Context, u.Key, m, u.ClientConfig())
 	if err != nil {
@@ -148,13 +148,13 @@ func (t commands) withKeepers(c *cli.Context, u localnode.User, use localnode.Us
 	return errors.Join(use(c.Context, cl), cl.Close())
 }
 
-// A memberChange is one change of the members.
+// A memberChange adds a keeper to the Raft group or removes one.
 type memberChange struct {
 	id     record.NodeID
 	remove bool
 }
 
-// changeKeepers makes changes by the order of this home's node, which must be a keeper.
+// changeKeepers applies membership changes. They are signed with this node's key, which must be a keeper's.
 func (t commands) changeKeepers(c *cli.Context, n int, plan func([]record.NodeID) []memberChange) error {
 	args, err := term.Operands(c, n, n)
 	if err != nil {
@@ -181,7 +181,7 @@ func (t commands) changeKeepers(c *cli.Context, n int, plan func([]record.NodeID
 			if err := cl.SeatKeeper(ctx, by, s.id, s.remove); err != nil {
 				return err
 			}
-			if err := t.seated(ctx, cl, s); err != nil {
+			if err := t.waitForChange(ctx, cl, s); err != nil {
 				return err
 			}
 		}
@@ -189,9 +189,9 @@ func (t commands) changeKeepers(c *cli.Context, n int, plan func([]record.NodeID
 	})
 }
 
-// seated waits until a change has come true.
-func (t commands) seated(ctx context.Context, cl *client.Client, s memberChange) error {
-	said := false
+// waitForChange waits until a membership change has taken effect.
+func (t commands) waitForChange(ctx context.Context, cl *client.Client, s memberChange) error {
+	announced := false
 	for {
 		all, err := keepers(ctx, cl)
 		if err != nil && !wire.Is(err, wire.Unavailable) {
@@ -201,14 +201,14 @@ func (t commands) seated(ctx context.Context, cl *client.Client, s memberChange)
 			switch {
 			case k.ID != s.id:
 			case s.remove && !k.Member:
-				fmt.Fprintf(t.Err, "%s is no member any more\n", s.id.Short())
+				fmt.Fprintf(t.Err, "%s is no longer a member\n", s.id.Short())
 				return nil
 			case !s.remove && k.Votes:
-				fmt.Fprintf(t.Err, "%s has the whole ledger and votes\n", s.id.Short())
+				fmt.Fprintf(t.Err, "%s has caught up and is now a voter\n", s.id.Short())
 				return nil
-			case !said:
-				said = true
-				fmt.Fprintf(t.Err, "waits for %s\n", s.id.Short())
+			case !announced:
+				announced = true
+				fmt.Fprintf(t.Err, "waiting for %s\n", s.id.Short())
 			}
 		}
 		select {

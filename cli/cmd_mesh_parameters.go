@@ -19,19 +19,19 @@ import (
 
 func (t commands) parametersCommand() *cli.Command {
 	return &cli.Command{
-		Name: "parameters", Usage: "show the mesh's parameters; with KEY=VALUE change them, which a quorum of keepers must approve", ArgsUsage: "[KEY=VALUE…]",
+		Name: "parameters", Usage: "Show the mesh's parameters, or change them with the approval of a quorum of keepers", ArgsUsage: "[KEY=VALUE…]",
 		Flags: append(ledgercmd.ApprovalFlags(), &cli.StringFlag{Name: "from", DefaultText: "the midnight after next, UTC",
-			Usage: "let the change come into force at `TIME` (RFC 3339), at least a day ahead"}),
-		Description: "meshctl mesh parameters\nmeshctl mesh parameters fee_ppm=20000 --approve\nmeshctl mesh parameters fee_ppm=20000 --from 2027-01-01T00:00:00Z --approval-out consent",
+			Usage: "`TIME` (RFC 3339) at which the change takes effect, at least a day ahead"}),
+		Description: "meshctl mesh parameters\nmeshctl mesh parameters fee_ppm=20000 --approve\nmeshctl mesh parameters fee_ppm=20000 --from 2027-01-01T00:00:00Z --approval-out approval",
 		Action:      term.WithOperands(0, 32, t.parameters),
 	}
 }
 
-// A scheduleView is the mesh's parameters, now and to come.
+// A scheduleView is the printed form of the current and scheduled mesh parameters.
 type scheduleView struct {
-	Changes uint32      `json:"changes"` // so far
+	Changes uint32      `json:"changes"` // number of changes so far
 	Now     paramsView  `json:"now"`
-	Next    *paramsView `json:"next"` // null where no change is to come
+	Next    *paramsView `json:"next"` // nil if no change is scheduled
 	From    *term.Stamp `json:"from"`
 }
 
@@ -56,17 +56,17 @@ func (t commands) parameters(c *cli.Context, args []string) (err error) {
 	if when := c.String("from"); when != "" {
 		at, err := time.Parse(time.RFC3339, when)
 		if err != nil {
-			return term.Usage("", "mesh parameters: --from: %q: want a time such as 2027-01-01T00:00:00Z", when)
+			return term.Usage("", "mesh parameters: --from: %q: expected a time such as 2027-01-01T00:00:00Z", when)
 		}
 		change.From = record.At(at)
 	}
-	if err := alter(&change.Params, args); err != nil {
+	if err := setParams(&change.Params, args); err != nil {
 		return err
 	}
 	return t.ledger().Approved(c, record.Entry{Kind: record.TypeParams, Change: &change}, nil)
 }
 
-// scheduleOf reads from the log how the parameters have changed.
+// scheduleOf reads the history of parameter changes from the ledger.
 func scheduleOf(ctx context.Context, cl *client.Client) (s account.Schedule, err error) {
 	file := cl.Mesh().Value.Params
 	for row, err := range cl.Query(ctx, wire.QueryRequest{Kind: record.TypeParams}) {
@@ -82,13 +82,13 @@ func scheduleOf(ctx context.Context, cl *client.Client) (s account.Schedule, err
 	return s, nil
 }
 
-// alter sets what args say, KEY=VALUE each, with the keys of the mesh file.
-func alter(p *record.Params, args []string) error {
+// setParams applies KEY=VALUE arguments to p. The keys are those of the mesh file.
+func setParams(p *record.Params, args []string) error {
 	v := paramsView(*p)
 	for _, a := range args {
 		key, value, _ := strings.Cut(a, "=")
 		if strings.HasPrefix(key, "reference_") || strings.HasPrefix(key, "guest_") {
-			return term.Usage("", "mesh parameters: %s: nodes meter work by the mesh file, which does not change", key)
+			return term.Usage("", "mesh parameters: %s cannot be changed, because nodes meter work by the value in the mesh file", key)
 		}
 		one, err := json.Marshal(map[string]json.RawMessage{key: json.RawMessage(value)})
 		if err == nil {
@@ -97,7 +97,7 @@ func alter(p *record.Params, args []string) error {
 			err = d.Decode(&v)
 		}
 		if err != nil {
-			return term.Usage("meshctl mesh parameters", "mesh parameters: %q: want KEY=VALUE, a key of the list and a whole number or true or false", a)
+			return term.Usage("meshctl mesh parameters", "mesh parameters: %q: expected KEY=VALUE with a known key and an integer, true or false", a)
 		}
 	}
 	*p = record.Params(v)
@@ -140,13 +140,14 @@ func (t commands) showParameters(c *cli.Context, s account.Schedule, file record
 	return term.List(t.Terminal, c, rows, cols)
 }
 
-// fields returns the keys and values of p as JSON has them, in order.
+// fields returns the JSON keys and values of p, in order.
 func fields(p paramsView) (out [][2]string, err error) {
 	b, err := json.Marshal(p)
 	if err != nil {
 		return nil, err
 	}
-	for _, f := range strings.Split(strings.Trim(string(b), "{}"), ",") { // numbers and truths alone
+	// Splitting is safe because all values are numbers or booleans.
+	for _, f := range strings.Split(strings.Trim(string(b), "{}"), ",") {
 		key, value, _ := strings.Cut(f, ":")
 		out = append(out, [2]string{strings.Trim(key, `"`), value})
 	}

@@ -13,8 +13,8 @@ import (
 
 func (t commands) newCommand() *cli.Command {
 	return &cli.Command{
-		Name: "new", Usage: "start a module of your own, with the guest package beside it", ArgsUsage: "FOLDER",
-		Flags:       []cli.Flag{&cli.StringFlag{Name: "lang", Value: "go", Usage: "write it in `LANGUAGE`: go, c or rust"}},
+		Name: "new", Usage: "Create a module project that includes the guest library", ArgsUsage: "DIR",
+		Flags:       []cli.Flag{&cli.StringFlag{Name: "lang", Value: "go", Usage: "`LANGUAGE` of the module: go, c or rust"}},
 		Description: "meshctl new mine\nmeshctl new mine --lang rust",
 		Action:      term.WithOperands(1, 1, t.newProject),
 	}
@@ -32,7 +32,7 @@ func (t commands) newProject(c *cli.Context, args []string) error {
 	case errors.Is(err, project.ErrLanguage):
 		return term.Usage("", "new: --lang: %q: %v", v.Language, err)
 	case errors.Is(err, project.ErrTaken):
-		return term.Usage("meshctl new ANOTHER-FOLDER", "new: %s: %v", v.Folder, err)
+		return term.Usage("meshctl new ANOTHER-DIR", "new: %s: %v", v.Folder, err)
 	case err != nil:
 		return fmt.Errorf("new: %w", term.PlainError(err))
 	}
@@ -41,7 +41,7 @@ func (t commands) newProject(c *cli.Context, args []string) error {
 		v.Next = fmt.Sprintf("make -C %s && meshctl submit %s", term.ShellWord(v.Folder), term.ShellWord(filepath.Join(v.Folder, "module.wasm")))
 	}
 	return term.Show(t.Terminal, c, v, []term.Column[projectView]{
-		{Head: "folder", Cell: func(v projectView) string { return v.Folder }},
+		{Head: "directory", Cell: func(v projectView) string { return v.Folder }},
 		{Head: "language", Cell: func(v projectView) string { return v.Language }},
 		{Head: "next", Cell: func(v projectView) string { return v.Next }},
 	})

@@ -27,38 +27,38 @@ import (
 )
 
 func (t commands) nodeCommand() *cli.Command {
-	return &cli.Command{Name: "node", Usage: "this machine as a node", Subcommands: append([]*cli.Command{
+	return &cli.Command{Name: "node", Usage: "Run and manage this machine's node", Subcommands: append([]*cli.Command{
 		{
-			Name: "run", Usage: "sell this machine's time, or serve the mesh, until Ctrl-C",
+			Name: "run", Usage: "Run a node until Ctrl-C",
 			Flags: append([]cli.Flag{
-				&cli.BoolFlag{Name: "auditor", Usage: "replay tasks that left transcripts: as a gateway a sample, to suspend who billed falsely; as a keeper those whose payout is disputed"},
-				&cli.BoolFlag{Name: "gateway", Usage: "admit and place jobs; the mesh file must name this node"},
-				&cli.BoolFlag{Name: "provider", Usage: "run jobs (the default)"},
-				&cli.BoolFlag{Name: "keeper", Usage: "keep the ledger; the mesh file must name this node"},
-				&cli.BoolFlag{Name: "witness", Usage: "watch the keepers and cosign their tree heads; the mesh file must name this node"},
-				&cli.StringFlag{Name: "join", Usage: "join the mesh at `ADDR#MESHID` first"},
-				&cli.StringFlag{Name: "listen", Usage: "listen at `HOST:PORT`: for UDP, and as a gateway or keeper for TCP too"},
-				&cli.StringSliceFlag{Name: "listen-tcp", Usage: "take TCP at `HOST:PORT` too; peers whose networks let only the web through try :443"},
-				&cli.StringFlag{Name: "policy", Usage: "sell as policy.yaml `FILE` says"},
-				&cli.StringFlag{Name: "device", Usage: "sell `DEVICE`: cpu, cuda:N, or sim:MODEL, which is simulated", Value: "auto"},
-				&cli.StringFlag{Name: "owner", Usage: "pretend that a simulated device's owner works `WORKS/EVERY`, such as 20s/2m"},
-				&cli.StringFlag{Name: "floor", Usage: "sell for no less than `CREDITS` per hour of this device"},
-				&cli.StringFlag{Name: "region", Usage: "say that this machine stands in `REGION`, such as eu-de"},
-				&cli.StringFlag{Name: "quota", Usage: "as a gateway, keep at most `SIZE` of one account's inputs and outputs (5GiB)"},
-				&cli.StringFlag{Name: "cpu-memory", Usage: "selling the processor, give each tenant `SIZE` as device memory (1GiB)"},
-				&cli.UintFlag{Name: "slots", Usage: "run `N` tasks at once (one for each CPU)"},
+				&cli.BoolFlag{Name: "auditor", Usage: "Replay tasks to detect false bills: a sample on a gateway, disputed tasks on a keeper"},
+				&cli.BoolFlag{Name: "gateway", Usage: "Admit and schedule jobs; the mesh file must list this node"},
+				&cli.BoolFlag{Name: "provider", Usage: "Run jobs (the default role)"},
+				&cli.BoolFlag{Name: "keeper", Usage: "Replicate the ledger; the mesh file must list this node"},
+				&cli.BoolFlag{Name: "witness", Usage: "Monitor the keepers and cosign their tree heads; the mesh file must list this node"},
+				&cli.StringFlag{Name: "join", Usage: "Join the mesh at `ADDR#MESHID` first"},
+				&cli.StringFlag{Name: "listen", Usage: "Listen on `HOST:PORT` for UDP and, as a gateway or keeper, also for TCP"},
+				&cli.StringSliceFlag{Name: "listen-tcp", Usage: "Also accept TCP on `HOST:PORT`; peers behind web-only firewalls try :443 (repeatable)"},
+				&cli.StringFlag{Name: "policy", Usage: "Read the provider policy from `FILE`"},
+				&cli.StringFlag{Name: "device", Usage: "`DEVICE` to sell: auto, cpu, cuda:N, or the simulated sim:MODEL", Value: "auto"},
+				&cli.StringFlag{Name: "owner", Usage: "Simulate an owner who uses a simulated device for `BUSY/PERIOD`, such as 20s/2m"},
+				&cli.StringFlag{Name: "floor", Usage: "Minimum price in `CREDITS` per hour of this device"},
+				&cli.StringFlag{Name: "region", Usage: "`REGION` to advertise, such as eu-de"},
+				&cli.StringFlag{Name: "quota", Usage: "As a gateway, store at most `SIZE` of inputs and outputs per account (default: 5GiB)"},
+				&cli.StringFlag{Name: "cpu-memory", Usage: "`SIZE` of device memory per tenant when the device is the CPU (default: 1GiB)"},
+				&cli.UintFlag{Name: "slots", Usage: "Run up to `N` tasks at once (default: one per CPU)"},
 				&cli.DurationFlag{Name: "idle", Hidden: true},
 			}, slices.Concat(nodeweb.Flags(), localnode.ClusterFlags())...),
 			Description: "meshctl node run\nmeshctl node run --join 192.0.2.7:7117#MESHID --policy policy.yaml\nmeshctl node run --gateway --keeper",
 			Action:      t.nodeRun,
 		},
 		{
-			Name: "status", Usage: "show this home's node, and the nodes that its mesh has",
+			Name: "status", Usage: "Show the status of this node and the mesh's providers",
 			Description: "meshctl node status\nmeshctl node status -o json",
 			Action:      term.NoOperands(t.nodeStatus),
 		},
 		t.market().EarningsCommand(), t.market().ExplainNodeCommand(),
-	}, t.wishCommands()...)}
+	}, t.ownerCommands()...)}
 }
 
 func (t commands) nodeRun(c *cli.Context) error {
@@ -91,12 +91,12 @@ func (t commands) nodeRun(c *cli.Context) error {
 	case ok:
 		return t.runMember(c, u, m, cfg)
 	case cfg.Gateway || cfg.Keeper || cfg.Witness:
-		return term.Usage("meshctl mesh init", "node run: a gateway, keeper or witness serves a mesh, and this home has none")
+		return term.Usage("meshctl mesh init", "node run: a gateway, keeper or witness needs a mesh, and none has been created or joined")
 	}
 	return t.runEmbedded(c, u, cfg)
 }
 
-// nodeConfig reads what a node sells and how it is reached.
+// nodeConfig builds the node's configuration from the flags.
 func (t commands) nodeConfig(c *cli.Context) (node.Config, error) {
 	cfg := node.Config{Auditor: c.Bool("auditor"), Gateway: c.Bool("gateway"), Provider: c.Bool("provider"), Keeper: c.Bool("keeper"), Witness: c.Bool("witness"),
 		Listen: c.String("listen"), Log: slog.New(term.NewEventLog(t.Err))}
@@ -110,14 +110,14 @@ func (t commands) nodeConfig(c *cli.Context) (node.Config, error) {
 	if c.IsSet("quota") {
 		n, err := jobspec.ParseSize(c.String("quota"))
 		if err != nil || n == 0 || n > 1<<50 {
-			return cfg, term.Usage("", "node run: --quota: %q: want a size such as 20GiB", c.String("quota"))
+			return cfg, term.Usage("", "node run: --quota: %q: expected a size such as 20GiB", c.String("quota"))
 		}
 		cfg.Quota = int64(n)
 	}
 	if c.IsSet("cpu-memory") {
 		n, err := jobspec.ParseSize(c.String("cpu-memory"))
 		if err != nil || n < 1<<20 || n > 1<<50 {
-			return cfg, term.Usage("", "node run: --cpu-memory: %q: want a size such as 8GiB", c.String("cpu-memory"))
+			return cfg, term.Usage("", "node run: --cpu-memory: %q: expected a size such as 8GiB", c.String("cpu-memory"))
 		}
 		cfg.Workers.CPUMemory = n
 	}
@@ -135,12 +135,12 @@ func checkDevice(name string) error {
 	kind, which, _ := strings.Cut(name, ":")
 	_, err := strconv.ParseUint(which, 10, 16)
 	if name != "auto" && name != "cpu" && (kind != "sim" || which == "") && (kind != "cuda" || err != nil) {
-		return term.Usage("meshctl doctor", "--device: %q is not a device: want auto, cpu, cuda:N or sim:MODEL", name)
+		return term.Usage("meshctl doctor", "--device: invalid device %q: use auto, cpu, cuda:N or sim:MODEL", name)
 	}
 	return nil
 }
 
-// runEmbedded runs the embedded node for its own sake.
+// runEmbedded runs the single-node mesh as a process of its own, not inside another command.
 func (t commands) runEmbedded(c *cli.Context, u localnode.User, cfg node.Config) error {
 	own := localnode.EmbeddedConfig()
 	cfg.Gateway, cfg.Keeper, cfg.Provider = true, true, true
@@ -150,11 +150,11 @@ func (t commands) runEmbedded(c *cli.Context, u localnode.User, cfg node.Config)
 	cfg.Quota = cmp.Or(cfg.Quota, own.Quota)
 	cfg.Workers.CPUMemory = cmp.Or(cfg.Workers.CPUMemory, own.Workers.CPUMemory)
 	idle := c.Duration("idle")
-	s, err := await(c.Context, localnode.EmbeddedBase(u.Home), idle)
+	s, err := lockNode(c.Context, localnode.EmbeddedBase(u.Home), idle)
 	if err != nil {
 		return err
 	}
-	fmt.Fprintln(t.Err, "sells to itself: this home has joined no mesh, so the node is a mesh of its own and runs the jobs of this home")
+	fmt.Fprintln(t.Err, "single-node mode: no mesh has been joined, so this node runs only your own jobs")
 	r, err := u.Start(c.Context, s, cfg, idle > 0)
 	if err != nil {
 		return errors.Join(err, s.Release())
@@ -162,24 +162,24 @@ func (t commands) runEmbedded(c *cli.Context, u localnode.User, cfg node.Config)
 	return t.serve(c, r, cfg, idle)
 }
 
-// runMember runs this home's node in the mesh that it has joined.
+// runMember runs the node as a member of the joined mesh.
 func (t commands) runMember(c *cli.Context, u localnode.User, m localnode.SignedMesh, cfg node.Config) error {
 	key, err := identity.Open(localnode.NodeKeyFile(u.Home))
 	if err != nil {
 		return err
 	}
-	if err := roles(&cfg, key.ID(), m.Value); err != nil {
+	if err := resolveRoles(&cfg, key.ID(), m.Value); err != nil {
 		return err
 	}
 	if cfg.Listen == "" {
 		cfg.Listen = localnode.Listen(u.Home, key.ID(), m.Value)
 	}
 	cfg.Network.Book, cfg.Network.Proxy = localnode.AddressBook(u.Home), http.ProxyFromEnvironment
-	s, err := await(c.Context, localnode.NodeBase(u.Home), 0)
+	s, err := lockNode(c.Context, localnode.NodeBase(u.Home), 0)
 	if err != nil {
 		return err
 	}
-	cfg.Operator, cfg.Gauge = u.Key.ID(), gaugeTime
+	cfg.Operator, cfg.Gauge = u.Key.ID(), startupBenchTime
 	r, err := localnode.Run(c.Context, s, key, m, cfg)
 	if err != nil {
 		return errors.Join(err, s.Release())
@@ -190,16 +190,16 @@ func (t commands) runMember(c *cli.Context, u localnode.User, m localnode.Signed
 	return t.serve(c, r, cfg, 0)
 }
 
-// await takes the node's lock. With idle, it waits for it: whoever has it now may end soon.
-func await(ctx context.Context, base string, idle time.Duration) (*localnode.NodeLock, error) {
+// lockNode takes the node lock. It waits up to idle for it, because the current holder may be about to exit.
+func lockNode(ctx context.Context, base string, idle time.Duration) (*localnode.NodeLock, error) {
 	for end := time.Now().Add(idle); ; {
 		s, err := localnode.TakeNodeLock(base)
 		if !errors.Is(err, localnode.ErrTaken) {
 			return s, err
 		}
 		if time.Now().After(end) {
-			return nil, &term.Refusal{Status: 1, Text: fmt.Sprintf("node run: process %d runs this home's node already", localnode.LockPID(base)),
-				Next: "meshctl node status, or another --home for another node"}
+			return nil, &term.Refusal{Status: 1, Text: fmt.Sprintf("node run: a node is already running for this home (process %d)", localnode.LockPID(base)),
+				Next: "meshctl node status, or use another --home for a second node"}
 		}
 		select {
 		case <-ctx.Done():
@@ -209,8 +209,8 @@ func await(ctx context.Context, base string, idle time.Duration) (*localnode.Nod
 	}
 }
 
-// roles completes the roles of a node and checks them against the mesh file.
-func roles(c *node.Config, id record.NodeID, m record.Mesh) error {
+// resolveRoles fills in the node's default roles and checks its roles against the mesh file.
+func resolveRoles(c *node.Config, id record.NodeID, m record.Mesh) error {
 	_, gateway := m.Gateway(id)
 	_, keeper := m.Keeper(id)
 	_, witness := m.Witness(id)
@@ -219,14 +219,14 @@ func roles(c *node.Config, id record.NodeID, m record.Mesh) error {
 	}
 	for role, bad := range map[string]bool{"gateway": c.Gateway && !gateway, "keeper": c.Keeper && !keeper, "witness": c.Witness && !witness} {
 		if bad {
-			return &term.Refusal{Status: 4, Text: fmt.Sprintf("node run: mesh %s does not name this node (%s) as a %s", m.Name, id.Short(), role),
+			return &term.Refusal{Status: 4, Text: fmt.Sprintf("node run: mesh %s does not list this node (%s) as a %s", m.Name, id.Short(), role),
 				Next: "meshctl node run --provider"}
 		}
 	}
 	return nil
 }
 
-// serve lets a node run until ctx ends, or until it was idle for so long.
+// serve runs a node until ctx is cancelled or, if idle is positive, until the node has been idle that long.
 func (t commands) serve(cc *cli.Context, r *localnode.Running, c node.Config, idle time.Duration) error {
 	ctx := cc.Context
 	var names []string
@@ -238,9 +238,9 @@ func (t commands) serve(cc *cli.Context, r *localnode.Running, c node.Config, id
 	c.Log.Info("started", "node", r.ID().Short(), "at", r.Addr(), "mesh", r.Mesh.Value.Name, "as", strings.Join(sorted(names), ", "))
 	tick := time.NewTicker(tickFor(idle))
 	defer tick.Stop()
-	sells := localnode.WatchPolicy(cc, c.Log, r.Sell)
-	look := time.NewTicker(time.Second)
-	defer look.Stop()
+	policyWatch := localnode.WatchPolicy(cc, c.Log, r.Sell)
+	policyTick := time.NewTicker(time.Second)
+	defer policyTick.Stop()
 	for {
 		select {
 		case <-ctx.Done():
@@ -249,8 +249,8 @@ func (t commands) serve(cc *cli.Context, r *localnode.Running, c node.Config, id
 			return err
 		case <-r.Done:
 			return errors.Join(localnode.Explain(r.Err, c), r.Stop())
-		case <-look.C:
-			sells.Look()
+		case <-policyTick.C:
+			policyWatch.Look()
 		case now := <-tick.C:
 			if since, free := r.Idle(); idle > 0 && free && now.Sub(since) >= idle {
 				c.Log.Info("stopped: idle", "for", idle)
@@ -267,27 +267,27 @@ func tickFor(idle time.Duration) time.Duration {
 	return max(min(idle/10, 10*time.Second), 10*time.Millisecond)
 }
 
-// wishCommands are the owner's words to the node.
-func (t commands) wishCommands() []*cli.Command {
+// ownerCommands returns pause, drain and resume, with which an owner controls the running node.
+func (t commands) ownerCommands() []*cli.Command {
 	var all []*cli.Command
 	for _, w := range []struct {
 		name, usage string
 		wish        policy.OwnerCommand
 	}{
-		{"pause", "take the device back now: what runs is ended and placed elsewhere, unpaid", policy.Pause},
-		{"drain", "let what runs end, and begin nothing new", policy.Drain},
-		{"resume", "sell again, as the policy says", policy.Sell},
+		{"pause", "Reclaim the device now; running tasks are rescheduled elsewhere and not paid", policy.Pause},
+		{"drain", "Let running tasks finish and accept no new ones", policy.Drain},
+		{"resume", "Accept tasks again, as the policy allows", policy.Sell},
 	} {
 		all = append(all, &cli.Command{Name: w.name, Usage: w.usage,
 			Description: fmt.Sprintf("meshctl node %s\nmeshctl node %[1]s -o json", w.name),
 			Action: term.NoOperands(func(c *cli.Context) error {
-				return t.wish(c, w.wish)
+				return t.sendOwnerCommand(c, w.wish)
 			})})
 	}
 	return all
 }
 
-func (t commands) wish(c *cli.Context, w policy.OwnerCommand) error {
+func (t commands) sendOwnerCommand(c *cli.Context, w policy.OwnerCommand) error {
 	dir, err := localnode.Home(c)
 	if err != nil {
 		return err
@@ -315,7 +315,7 @@ func (t commands) wish(c *cli.Context, w policy.OwnerCommand) error {
 	})
 }
 
-// offerState says whether a device is for sale, and why not.
+// offerState returns a device's state and, if it is not for sale, the reason.
 func offerState(o wire.Offer) string {
 	if o.Why == "" {
 		return o.State

@@ -19,29 +19,29 @@ import (
 	"idlemesh/mesh/identity"
 )
 
-// serviceDrain is how long a service that is stopped waits for its tasks. At a shutdown,
-// systemd gives all services of a user two minutes.
+// serviceDrain is how long a stopping service waits for its tasks. It is below the two minutes that systemd gives a
+// user's services at shutdown.
 const serviceDrain = 90 * time.Second
 
-// withService adds to the node command what makes a service of node run.
+// withService adds install and uninstall to the node command, and makes `node run` supervised.
 func (t commands) withService(node *cli.Command) *cli.Command {
 	run := node.Command("run")
 	passed := slices.Clone(run.Flags)
 	drain := func(d time.Duration) cli.Flag {
-		return &cli.DurationFlag{Name: "drain", Value: d, Usage: "when stopped, first let running tasks end, for at most `DURATION`"}
+		return &cli.DurationFlag{Name: "drain", Value: d, Usage: "On shutdown, wait up to `DURATION` for running tasks to finish"}
 	}
 	run.Flags, run.Action = append(run.Flags, drain(0)), t.supervise
 	scope := []cli.Flag{
-		&cli.BoolFlag{Name: "system", Usage: "the machine's service, which runs as the home's owner (the default for root, and on Windows)"},
-		&cli.BoolFlag{Name: "user", Usage: "this user's service (the default for others)"},
+		&cli.BoolFlag{Name: "system", Usage: "Use a system service that runs as the home's owner (the default for root and on Windows)"},
+		&cli.BoolFlag{Name: "user", Usage: "Use a per-user service (the default for other users)"},
 	}
 	node.Subcommands = append(node.Subcommands, &cli.Command{
-		Name: "install", Usage: "run this home's node as a service, now and after every boot",
-		Flags:       slices.Concat(scope, []cli.Flag{drain(serviceDrain), &cli.BoolFlag{Name: "dry-run", Usage: "print the service's definition and install nothing"}}, passed),
+		Name: "install", Usage: "Install the node as a service that starts now and at every boot",
+		Flags:       slices.Concat(scope, []cli.Flag{drain(serviceDrain), &cli.BoolFlag{Name: "dry-run", Usage: "Print the service definition without installing it"}}, passed),
 		Description: "meshctl node install\nmeshctl node install --join 192.0.2.7:7117#MESHID --device cuda:1\nsudo meshctl --home ~/.local/share/idlemesh node install --system",
 		Action:      func(c *cli.Context) error { return t.nodeInstall(c, passed) },
 	}, &cli.Command{
-		Name: "uninstall", Usage: "drain and stop the service, and remove it; keys and earnings stay",
+		Name: "uninstall", Usage: "Drain, stop and remove the service; keys and earnings are kept",
 		Flags: scope, Description: "meshctl node uninstall\nsudo meshctl node uninstall --system", Action: t.nodeUninstall,
 	})
 	return node
@@ -71,12 +71,12 @@ func (t commands) showService(c *cli.Context, v serviceView) error {
 	})
 }
 
-// nodeService is the service that runs the node of a home.
+// nodeService returns the service that runs the node of a home.
 func nodeService(program, home string, drain time.Duration) service.Service {
 	return service.Service{Program: program, Home: home, Drain: drain, Args: []string{"--home", home, "node", "run", "--drain", drain.String()}}
 }
 
-// serviceOf is the service that a command line means.
+// serviceOf returns the service that the command's flags select.
 func serviceOf(c *cli.Context, drain time.Duration) (s service.Service, err error) {
 	if _, err := term.Operands(c, 0, 0); err != nil {
 		return s, err
@@ -87,11 +87,11 @@ func serviceOf(c *cli.Context, drain time.Duration) (s service.Service, err erro
 	case err != nil:
 		return s, err
 	case c.Bool("user") && c.Bool("system"):
-		return s, term.Usage("", "%swant --user or --system, not both", name)
+		return s, term.Usage("", "%s--user and --system are mutually exclusive", name)
 	case c.Bool("user") && windows:
-		return s, term.Usage(term.CommandName(c)+", as administrator", "%s--user: Windows has only services of the system", name)
+		return s, term.Usage(term.CommandName(c)+", as administrator", "%s--user: Windows supports only system services", name)
 	case c.Bool("system") && !windows && os.Geteuid() != 0 && !c.Bool("dry-run"):
-		return s, &term.Refusal{Status: 4, Text: name + "only root changes the system's services", Next: fmt.Sprintf("sudo %s --system --home %s", term.CommandName(c), term.ShellWord(dir))}
+		return s, &term.Refusal{Status: 4, Text: name + "changing system services requires root", Next: fmt.Sprintf("sudo %s --system --home %s", term.CommandName(c), term.ShellWord(dir))}
 	}
 	program, err := os.Executable()
 	if err != nil {
@@ -109,7 +109,7 @@ func (t commands) nodeInstall(c *cli.Context, passed []cli.Flag) error {
 	if err != nil {
 		return err
 	}
-	if _, err := t.nodeConfig(c); err != nil { // now, and not in a log at each restart
+	if _, err := t.nodeConfig(c); err != nil { // Report invalid flags now, not in the service's log at every restart.
 		return err
 	}
 	if err := checkDrain(c); err != nil {
@@ -138,7 +138,8 @@ func (t commands) nodeInstall(c *cli.Context, passed []cli.Flag) error {
 	return t.showService(c, viewService(s, "installed"))
 }
 
-// flagArgs repeats the flags that were given, for a process in another folder that has joined.
+// flagArgs returns the flags that were set as arguments for the service. Paths are made absolute, and --join is
+// dropped because the install command has already joined.
 func flagArgs(c *cli.Context, flags []cli.Flag) (args []string, err error) {
 	for _, f := range flags {
 		name := f.Names()[0]
@@ -161,12 +162,12 @@ func flagArgs(c *cli.Context, flags []cli.Flag) (args []string, err error) {
 	return args, nil
 }
 
-// serviceEnv is what a service needs of this environment to find the mesh and the driver.
+// serviceEnv returns the environment variables that the service needs to reach the mesh and find the GPU driver.
 func (t commands) serviceEnv() (env []string) {
 	for _, name := range []string{"HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy", "LD_LIBRARY_PATH"} {
 		switch value := os.Getenv(name); {
 		case strings.EqualFold(name, "https_proxy") && strings.Contains(value, "@"):
-			t.State("warning", name+" has a password, and others can read a service's definition: it is left out (docs/install.md says how to add it)")
+			t.State("warning", name+" contains a password and was left out, because other users can read a service definition (see docs/install.md for how to add it)")
 		case value != "":
 			env = append(env, name+"="+value)
 		}
@@ -174,21 +175,23 @@ func (t commands) serviceEnv() (env []string) {
 	return env
 }
 
-// ownHome refuses to let root write into another's home what its node then cannot read.
-func ownHome(c *cli.Context, s service.Service) error {
+// checkHomeOwner stops root from writing files into another user's home, because that user's node could not read
+// them.
+func checkHomeOwner(c *cli.Context, s service.Service) error {
 	if os.Geteuid() != 0 || !s.System || s.Account == "root" {
 		return nil
 	}
 	return term.Usage(fmt.Sprintf("sudo -u %s meshctl --home %s setup", term.ShellWord(s.Account), term.ShellWord(s.Home)),
-		"%s%s belongs to %s, who could not read what root writes there", term.Prefix(term.CommandName(c)), s.Home, s.Account)
+		"%s%s belongs to %s, who would be unable to read files that root writes there", term.Prefix(term.CommandName(c)), s.Home, s.Account)
 }
 
-// joinFirst joins the mesh at where, if that names one, while a person sees the error.
+// joinFirst joins the mesh at where, if given. Joining before the install shows any error to the user and not in the
+// service's log.
 func (t commands) joinFirst(c *cli.Context, s service.Service, where string) error {
 	if where == "" {
 		return nil
 	}
-	if err := ownHome(c, s); err != nil {
+	if err := checkHomeOwner(c, s); err != nil {
 		return err
 	}
 	key, err := identity.Open(localnode.KeyFile(s.Home))
@@ -201,19 +204,19 @@ func (t commands) joinFirst(c *cli.Context, s service.Service, where string) err
 
 func (t commands) install(c *cli.Context, s service.Service) error {
 	if strings.Contains(s.Program, string(filepath.Separator)+"go-build") {
-		return term.Usage("go build -o bin/meshctl ./cli/meshctl", "%s%s is a temporary file of go run, and a service needs one that stays", term.Prefix(term.CommandName(c)), s.Program)
+		return term.Usage("go build -o bin/meshctl ./cli/meshctl", "%s%s is a temporary binary from go run; a service needs a permanent one", term.Prefix(term.CommandName(c)), s.Program)
 	}
-	t.Hint("service", "installing; one that runs already drains first")
+	t.Hint("service", "installing; a running service is drained first")
 	if err := s.Install(); err != nil {
 		return &term.Refusal{Status: term.Status(err), Text: term.Prefix(term.CommandName(c)) + "no service was installed: " + err.Error(),
-			Next: "meshctl node install --system as root or administrator, or meshctl node run where there is no service manager"}
+			Next: "meshctl node install --system as root or administrator, or meshctl node run if there is no service manager"}
 	}
-	better := "sudo meshctl node install --system --home "
+	systemInstall := "sudo meshctl node install --system --home "
 	if err := s.Linger(); err != nil {
-		t.State("warning", fmt.Sprintf("the node runs only while you are logged in: %v; to run it always, uninstall it and: %s", err, better+term.ShellWord(s.Home)))
+		t.State("warning", fmt.Sprintf("the node runs only while you are logged in: %v; to keep it running, uninstall it and run: %s", err, systemInstall+term.ShellWord(s.Home)))
 	}
 	if s.Account == "root" {
-		t.State("warning", "the node runs as root, which it does not need; with the home of another user it runs as that one: "+better+"DIR")
+		t.State("warning", "the node runs as root, which it does not need; to run it as another user, pass that user's home: "+systemInstall+"DIR")
 	}
 	return nil
 }
@@ -223,11 +226,11 @@ func (t commands) nodeUninstall(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	t.Hint("service", "stopping; tasks that run may end first")
+	t.Hint("service", "stopping; waiting for running tasks to finish")
 	v := serviceView{Name: service.Name, State: "removed", System: s.System, File: s.File()}
 	if err := s.Uninstall(); errors.Is(err, service.ErrNotInstalled) {
 		v.State = "absent"
-		t.State("service", "node install has made none here; --user and --system choose where to look, and that of the package ends with: systemctl disable --now idlemesh")
+		t.State("service", "no service from node install was found; choose where to look with --user or --system, or stop the package's service with: systemctl disable --now idlemesh")
 	} else if err != nil {
 		return &term.Refusal{Status: term.Status(err), Text: "node uninstall: " + err.Error(), Next: s.Logs()}
 	}

@@ -23,18 +23,18 @@ func sorted(s []string) []string {
 	return s
 }
 
-// A nodeView is this home's node, if it runs, and the providers of its mesh.
+// A nodeView is the printed form of the local node, if it is running, and of the mesh's providers.
 type nodeView struct {
 	Running    bool              `json:"running"`
 	PID        int               `json:"pid,omitempty"`
 	Background bool              `json:"background,omitempty"`
 	Node       *wire.StatusReply `json:"node,omitempty"`
 	Nodes      []wire.NodeInfo   `json:"nodes"`
-	// Paths lead to the gateways: from the node or, where none runs, from this command.
+	// Paths are the connections to the gateways, from the node or, if none is running, from this command.
 	Paths []wire.Path `json:"paths,omitempty"`
 }
 
-// nodeStatus starts nothing: what does not run is shown as not running.
+// nodeStatus prints the status without starting a node.
 func (t commands) nodeStatus(c *cli.Context) error {
 	dir, err := localnode.Home(c)
 	if err != nil {
@@ -61,14 +61,15 @@ func (t commands) nodeStatus(c *cli.Context) error {
 	if err != nil && (!joined || c.Context.Err() != nil) {
 		return err
 	}
-	return errors.Join(t.printStatus(c, v), err) // this home's node is shown also while the mesh is away
+	return errors.Join(t.printStatus(c, v), err) // The local node is shown even if the mesh is unreachable.
 }
 
 func statusOf(ctx context.Context, u localnode.User, m localnode.SignedMesh, base string, joined bool) (nodeView, error) {
 	v := nodeView{Nodes: []wire.NodeInfo{}}
 	h, found := localnode.FindHolder(base)
 	if found {
-		if s, err := localnode.TakeNodeLock(base); err == nil { // who announced it was killed
+		// The lock is free, so the process that announced itself was killed.
+		if s, err := localnode.TakeNodeLock(base); err == nil {
 			found = false
 			if err := s.Release(); err != nil {
 				return v, err
@@ -80,7 +81,7 @@ func statusOf(ctx context.Context, u localnode.User, m localnode.SignedMesh, bas
 	}
 	if found {
 		v.Running, v.PID, v.Background = true, h.PID, h.Background
-		if err := u.Own(ctx, m, base, v.ask); term.IsRefusal(err) && !joined && ctx.Err() == nil {
+		if err := u.Own(ctx, m, base, v.queryNode); term.IsRefusal(err) && !joined && ctx.Err() == nil {
 			return v, localnode.Silent(base)
 		}
 	}
@@ -106,12 +107,12 @@ func statusOf(ctx context.Context, u localnode.User, m localnode.SignedMesh, bas
 	return v, err
 }
 
-// ask fills in what this home's node says of itself.
-func (v *nodeView) ask(ctx context.Context, cl *client.Client, id record.NodeID) error {
+// queryNode fills in the status that the local node reports.
+func (v *nodeView) queryNode(ctx context.Context, cl *client.Client, id record.NodeID) error {
 	s, err := cl.Status(ctx, id)
 	if err == nil {
 		v.Node = &s
-		v.Paths, _ = cl.Paths(ctx, id) // a node of an earlier release tells none
+		v.Paths, _ = cl.Paths(ctx, id) // Older nodes do not report paths.
 	}
 	return err
 }
@@ -129,7 +130,7 @@ func (t commands) printStatus(c *cli.Context, v nodeView) error {
 		return err
 	}
 	if c.String("output") != "name" {
-		if err := term.Show(t.Terminal, c, v, ownColumns()); err != nil || len(v.Nodes) == 0 {
+		if err := term.Show(t.Terminal, c, v, localNodeColumns()); err != nil || len(v.Nodes) == 0 {
 			return err
 		}
 		fmt.Fprintln(t.Out)
@@ -137,7 +138,7 @@ func (t commands) printStatus(c *cli.Context, v nodeView) error {
 	return term.List(t.Terminal, c, v.Nodes, term.NodeColumns())
 }
 
-func ownColumns() []term.Column[nodeView] {
+func localNodeColumns() []term.Column[nodeView] {
 	of := func(f func(wire.StatusReply) string) func(nodeView) string {
 		return func(v nodeView) string {
 			if v.Node == nil {
@@ -150,13 +151,13 @@ func ownColumns() []term.Column[nodeView] {
 		{Head: "this node", Cell: func(v nodeView) string {
 			switch {
 			case !v.Running:
-				return "not running: meshctl node run"
+				return "not running; start it with: meshctl node run"
 			case v.Node == nil:
-				return fmt.Sprintf("process %d, which does not answer", v.PID)
+				return fmt.Sprintf("process %d is not responding", v.PID)
 			case v.Background:
-				return fmt.Sprintf("runs in the background, until idle for %v", localnode.IdleTime)
+				return fmt.Sprintf("running in the background until idle for %v", localnode.IdleTime)
 			}
-			return "runs"
+			return "running"
 		}},
 		{Head: "id", Cell: of(func(s wire.StatusReply) string { return s.ID.Short() })},
 		{Head: "address", Cell: of(func(s wire.StatusReply) string { return s.Addr })},
@@ -175,7 +176,7 @@ func ownColumns() []term.Column[nodeView] {
 			}
 			return term.Speed(*s.Offer)
 		})},
-		{Head: "reliable", Cell: func(v nodeView) string {
+		{Head: "reliability", Cell: func(v nodeView) string {
 			i := slices.IndexFunc(v.Nodes, func(n wire.NodeInfo) bool { return v.Node != nil && n.ID == v.Node.ID })
 			if i < 0 {
 				return ""
@@ -183,13 +184,13 @@ func ownColumns() []term.Column[nodeView] {
 			return term.Share(v.Nodes[i].Q)
 		}},
 		{Head: "since", Cell: of(func(s wire.StatusReply) string { return term.Stamp(s.Since).String() })},
-		{Head: "jobs", Cell: of(func(s wire.StatusReply) string { return fmt.Sprintf("%d not ended", s.Jobs) })},
+		{Head: "jobs", Cell: of(func(s wire.StatusReply) string { return fmt.Sprintf("%d active", s.Jobs) })},
 		{Head: "entries", Cell: of(func(s wire.StatusReply) string { return fmt.Sprint(s.Entries) }), Wide: true},
 		{Head: "process", Cell: func(v nodeView) string {
 			if !v.Running {
 				return ""
 			}
-			return fmt.Sprintf("%d; end it with: kill %[1]d", v.PID)
+			return fmt.Sprintf("%d; stop it with: kill %[1]d", v.PID)
 		}},
 	}
 }

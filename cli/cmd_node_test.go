@@ -31,7 +31,7 @@ func TestRoles(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := tc.ask
-			err := roles(&c, tc.key.ID(), m)
+			err := resolveRoles(&c, tc.key.ID(), m)
 			got := ""
 			for role, has := range map[string]bool{"g": c.Gateway, "k": c.Keeper, "p": c.Provider} {
 				if has && err == nil {
@@ -107,7 +107,7 @@ func TestEventLog(t *testing.T) {
 
 func TestPrefixed(t *testing.T) {
 	var b bytes.Buffer
-	p := &prefixed{name: "n", to: &lines{w: &b}}
+	p := &prefixWriter{name: "n", to: &sharedWriter{w: &b}}
 	for _, s := range []string{"one\ntw", "o\n", "thr"} {
 		if _, err := p.Write([]byte(s)); err != nil {
 			t.Fatal(err)
@@ -121,7 +121,7 @@ func TestPrefixed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if len(p.part) > 2*maxLine {
-		t.Errorf("%d bytes of a line without end are kept", len(p.part))
+	if len(p.partial) > 2*maxLine {
+		t.Errorf("%d bytes of a line without end are kept", len(p.partial))
 	}
 }

@@ -13,8 +13,7 @@ import (
 	"idlemesh/cli/term"
 )
 
-// packagingCommand prints the files that packages bring, so that they cannot differ from
-// what the program says and does.
+// packagingCommand generates the files that OS packages ship, so that they always match the program.
 func (t commands) packagingCommand() *cli.Command {
 	file := func(name, usage string, text func() string) *cli.Command {
 		return &cli.Command{Name: name, Usage: usage, Description: "meshctl packaging " + name, Action: func(*cli.Context) error {
@@ -24,12 +23,12 @@ func (t commands) packagingCommand() *cli.Command {
 	}
 	s := nodeService("/usr/bin/meshctl", "/var/lib/idlemesh", serviceDrain)
 	s.System, s.Account = true, service.Name
-	return &cli.Command{Name: "packaging", Usage: "print files for packages", Hidden: true, Subcommands: []*cli.Command{
-		file("man", "print the man page", func() string { return manual(t.app()) }),
+	return &cli.Command{Name: "packaging", Usage: "Generate files for OS packages", Hidden: true, Subcommands: []*cli.Command{
+		file("man", "Print the man page", func() string { return manual(t.app()) }),
 		file("markdown", "Print the command reference in Markdown", func() string { return markdownReference(t.app()) }),
 		{Name: "modules", Usage: "Write every bundled module to a directory", ArgsUsage: "DIR",
 			Action: term.WithOperands(1, 1, t.writeBundledModules)},
-		file("unit", "print the systemd unit", s.Unit),
+		file("unit", "Print the systemd unit", s.Unit),
 	}}
 }
 

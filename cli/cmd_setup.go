@@ -23,14 +23,14 @@ import (
 
 func (t commands) setupCommand() *cli.Command {
 	return &cli.Command{
-		Name: "setup", Usage: "make this machine a provider: a few questions, a check, a service",
+		Name: "setup", Usage: "Set up this machine as a provider, interactively",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "join", Usage: "sell to the mesh at `ADDR#MESHID`"},
-			&cli.StringFlag{Name: "floor", Usage: "sell for no less than `CREDITS` per hour of this device"},
-			&cli.StringFlag{Name: "hours", Usage: "sell at these `HOURS`: always, or such as \"mon-fri 18:00-08:00; sat,sun\""},
-			&cli.StringFlag{Name: "zone", Usage: "hours are in time `ZONE`, such as Europe/Berlin (this machine's)"},
-			&cli.BoolFlag{Name: "service", Usage: "install and start the service; --service=false does not"},
-			&cli.BoolFlag{Name: "no-input", Usage: "ask nothing, as without a terminal: what no flag says stays as it is"},
+			&cli.StringFlag{Name: "join", Usage: "Join the mesh at `ADDR#MESHID`"},
+			&cli.StringFlag{Name: "floor", Usage: "Minimum price in `CREDITS` per hour of this device"},
+			&cli.StringFlag{Name: "hours", Usage: "`HOURS` when the device is for sale: always, or a schedule such as \"mon-fri 18:00-08:00; sat,sun\""},
+			&cli.StringFlag{Name: "zone", Usage: "Time `ZONE` of --hours, such as Europe/Berlin (default: this machine's)"},
+			&cli.BoolFlag{Name: "service", Usage: "Install and start the service; --service=false skips it"},
+			&cli.BoolFlag{Name: "no-input", Usage: "Do not prompt; settings without a flag stay unchanged"},
 		},
 		Description: "meshctl setup\nmeshctl setup --join 192.0.2.7:7117#MESHID --floor 0.12 --hours \"mon-fri 18:00-08:00; sat,sun\" --service",
 		Action:      t.setup,
@@ -45,22 +45,23 @@ type setupView struct {
 	Service *serviceView `json:"service,omitempty"`
 }
 
-// An interview takes each answer from its flag, else from a person, else leaves it out.
-type interview struct {
+// A prompter takes each setting from its flag, or else prompts for it. Without a terminal it leaves the setting
+// unchanged.
+type prompter struct {
 	t       commands
 	c       *cli.Context
-	answers *bufio.Reader // nil when nobody is asked
+	answers *bufio.Reader // nil if prompting is disabled
 }
 
 func (t commands) setup(c *cli.Context) error {
 	s, err := serviceOf(c, serviceDrain)
 	if err == nil {
-		err = ownHome(c, s)
+		err = checkHomeOwner(c, s)
 	}
 	if err != nil {
 		return err
 	}
-	q := interview{t: t, c: c}
+	q := prompter{t: t, c: c}
 	if term.IsTerminal(t.In) && !c.Bool("no-input") {
 		q.answers = bufio.NewReader(t.In)
 	}
@@ -72,34 +73,34 @@ func (t commands) setup(c *cli.Context) error {
 		return err
 	}
 	t.Hint("doctor", "checking this machine")
-	v.Checks = examine(health{ctx: c.Context, home: s.Home})
+	v.Checks = runChecks(health{ctx: c.Context, home: s.Home})
 	if err := term.Table(t.Err, findingColumns(), v.Checks); err != nil {
 		return err
 	}
-	if err = verdictOf(v.Checks); err == nil {
+	if err = checksError(v.Checks); err == nil {
 		v.Service, err = q.service(s)
 	}
 	return errors.Join(err, term.Show(t.Terminal, c, v, []term.Column[setupView]{
 		{Head: "policy", Cell: func(v setupView) string { return v.Policy }},
-		{Head: "mesh", Cell: func(v setupView) string { return cmp.Or(v.Mesh, "none joined: the node sells to itself") }},
+		{Head: "mesh", Cell: func(v setupView) string { return cmp.Or(v.Mesh, "none joined (single-node mode)") }},
 		{Head: "time zone", Cell: func(v setupView) string { return v.Zone }},
 		{Head: "next", Cell: func(v setupView) string {
 			if v.Service == nil {
 				return "meshctl node run, or as a service: meshctl node install"
 			}
-			return "meshctl node status; the service's log: " + v.Service.Logs
+			return "meshctl node status; service logs: " + v.Service.Logs
 		}},
 	}))
 }
 
-// ask hands the answer to take, and asks a person again when that refuses it.
-func (q interview) ask(flag, question string, take func(string) error) error {
+// ask passes the flag's value or the user's answer to take. It prompts again if take rejects an answer.
+func (q prompter) ask(flag, question string, take func(string) error) error {
 	if q.c.IsSet(flag) {
 		return take(q.c.String(flag))
 	}
 	for q.answers != nil {
 		fmt.Fprint(q.t.Err, term.Clean(question)+" ")
-		line, err := q.line()
+		line, err := q.readLine()
 		if err != nil {
 			return err
 		}
@@ -111,8 +112,9 @@ func (q interview) ask(flag, question string, take func(string) error) error {
 	return nil
 }
 
-// line reads an answer. Ctrl-C does not end a read, which is then left to end with the process.
-func (q interview) line() (string, error) {
+// readLine reads one answer. A read cannot be interrupted, so after Ctrl-C its goroutine lives until the process
+// exits.
+func (q prompter) readLine() (string, error) {
 	lines := make(chan string, 1)
 	go func() {
 		defer close(lines)
@@ -125,18 +127,18 @@ func (q interview) line() (string, error) {
 		return "", q.c.Err()
 	case line, ok := <-lines:
 		if !ok {
-			return "", term.Usage("meshctl setup --no-input", "setup: the input ended before the questions did")
+			return "", term.Usage("meshctl setup --no-input", "setup: input ended before all questions were answered")
 		}
 		return strings.TrimSpace(line), nil
 	}
 }
 
-func (q interview) mesh(s service.Service) (name string, err error) {
+func (q prompter) mesh(s service.Service) (name string, err error) {
 	m, _, err := localnode.JoinedMesh(s.Home)
 	if err != nil {
 		return "", err
 	}
-	err = q.ask("join", fmt.Sprintf("Which mesh do you sell to? Its operator gives you ADDR#MESHID. [%s]", cmp.Or(m.Value.Name, "none")),
+	err = q.ask("join", fmt.Sprintf("Mesh to join (ADDR#MESHID from its operator) [%s]:", cmp.Or(m.Value.Name, "none")),
 		func(where string) error { return q.t.joinFirst(q.c, s, where) })
 	if err == nil {
 		m, _, err = localnode.JoinedMesh(s.Home)
@@ -144,23 +146,24 @@ func (q interview) mesh(s service.Service) (name string, err error) {
 	return m.Value.Name, err
 }
 
-// fileWords mean nothing to somebody who has typed an answer and not a file.
-var fileWords = regexp.MustCompile(`policy: |line \d+: |, in quotes`)
+// fileErrorParts matches the parts of a policy error that refer to the file, which would confuse a user who typed an
+// answer.
+var fileErrorParts = regexp.MustCompile(`policy: |line \d+: |, in quotes`)
 
-// policy writes the answers into the file at path, and returns its time zone.
-func (q interview) policy(path string) (zone string, err error) {
+// policy writes the answers to the policy file at path and returns its time zone.
+func (q prompter) policy(path string) (zone string, err error) {
 	text, err := term.ReadSome(path, localnode.MaxSmall)
 	if errors.Is(err, fs.ErrNotExist) {
 		text, err = policy.Amend(nil, policy.Change{Zone: localZone()})
 	}
 	p, bad := policy.Parse(text)
 	if err = cmp.Or(err, bad); err != nil {
-		return "", term.Usage("", "setup: %s: %v: mend or remove it", path, term.PlainError(err))
+		return "", term.Usage("", "setup: %s: %v: fix or remove the file", path, term.PlainError(err))
 	}
 	amend := func(flag string, c policy.Change) error {
 		changed, err := policy.Amend(text, c)
 		if err != nil {
-			return term.Usage("", "setup: --%s: %s", flag, fileWords.ReplaceAllString(err.Error(), ""))
+			return term.Usage("", "setup: --%s: %s", flag, fileErrorParts.ReplaceAllString(err.Error(), ""))
 		}
 		text = changed
 		p, err = policy.Parse(text)
@@ -169,25 +172,25 @@ func (q interview) policy(path string) (zone string, err error) {
 	if err := amend("zone", policy.Change{Zone: q.c.String("zone")}); err != nil {
 		return "", err
 	}
-	err = q.ask("floor", fmt.Sprintf("The least you take for an hour, in credits? 0 takes what the market gives. [%s]", humanize.Credits(p.Floor)),
+	err = q.ask("floor", fmt.Sprintf("Minimum price in credits per hour (0 accepts the market price) [%s]:", humanize.Credits(p.Floor)),
 		func(s string) error { return amend("floor", policy.Change{Floor: s}) })
 	if err != nil {
 		return "", err
 	}
 	hours := "always"
 	if len(p.Windows) > 0 {
-		hours = "as before"
+		hours = "keep current"
 	}
-	err = q.ask("hours", fmt.Sprintf("When is it for sale, in %s? Such as: mon-fri 18:00-08:00; sat,sun [%s]", p.Zone, hours),
+	err = q.ask("hours", fmt.Sprintf("Hours for sale in %s (for example: mon-fri 18:00-08:00; sat,sun) [%s]:", p.Zone, hours),
 		func(s string) error { return amend("hours", policy.Change{Hours: s}) })
 	if err != nil {
 		return "", err
 	}
-	// A running node must never see the file empty, which sells everything.
+	// Replace the file atomically. A running node that saw it empty would sell without restrictions.
 	return p.Zone.String(), durable.WriteFile(path, text)
 }
 
-// localZone is the name of this machine's time zone, empty where it has none.
+// localZone returns the name of this machine's time zone, or "" if it is unknown.
 func localZone() string {
 	link, _ := os.Readlink("/etc/localtime")
 	_, zone, _ := strings.Cut(link, "zoneinfo/")
@@ -198,15 +201,15 @@ func localZone() string {
 	return zone
 }
 
-func (q interview) service(s service.Service) (*serviceView, error) {
+func (q prompter) service(s service.Service) (*serviceView, error) {
 	wanted := false
-	err := q.ask("service", "Run the node as a service, now and after every boot? [Y/n]", func(answer string) error {
+	err := q.ask("service", "Run the node as a service, now and at every boot? [Y/n]", func(answer string) error {
 		switch strings.ToLower(answer) {
 		case "", "y", "yes", "true":
 			wanted = true
 		case "n", "no", "false":
 		default:
-			return term.Usage("", "setup: %q: want yes or no", answer)
+			return term.Usage("", "setup: %q: answer yes or no", answer)
 		}
 		return nil
 	})

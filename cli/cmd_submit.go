@@ -19,12 +19,12 @@ import (
 
 func (t commands) submitCommand() *cli.Command {
 	flags := []cli.Flag{
-		&cli.StringFlag{Name: "job", Usage: "read the job from `FILE`, or - for stdin, with the names of these flags as keys; flags win"},
-		&cli.StringFlag{Name: "output-dir", Usage: "write outputs, stdout, proof.tlog and job.yaml into `DIR`"},
-		&cli.BoolFlag{Name: "wait", Usage: "wait for the end and print what the module prints (this is what happens anyway)"},
-		&cli.BoolFlag{Name: "detach", Usage: "print the job's id and return"},
-		&cli.BoolFlag{Name: "service", Usage: "the module answers meshctl call until the job is cancelled or its --timeout: print the job's id and return"},
-		&cli.BoolFlag{Name: "dry-run", Usage: "say who would run it and for how much; nothing is sent or charged"},
+		&cli.StringFlag{Name: "job", Usage: "Read options from the YAML `FILE` (- for stdin), keyed by flag name; flags take precedence"},
+		&cli.StringFlag{Name: "output-dir", Usage: "Save outputs, stdout, proof.tlog and job.yaml to `DIR`"},
+		&cli.BoolFlag{Name: "wait", Usage: "Wait for the job to end and print its output (the default)"},
+		&cli.BoolFlag{Name: "detach", Usage: "Print the job ID and return without waiting"},
+		&cli.BoolFlag{Name: "service", Usage: "Run the module as a service for 'meshctl call' until it is cancelled or times out; implies --detach"},
+		&cli.BoolFlag{Name: "dry-run", Usage: "Show which nodes would run the job and at what price, without submitting it"},
 	}
 	for _, o := range jobspec.Known {
 		switch {
@@ -37,11 +37,11 @@ func (t commands) submitCommand() *cli.Command {
 		}
 	}
 	return &cli.Command{
-		Name: "submit", Usage: "run a Wasm module on the mesh", ArgsUsage: "MODULE [-- ARG…]", Flags: flags,
-		Description: `meshctl submit hello
+		Name: "submit", Usage: "Run a WebAssembly module on the mesh", ArgsUsage: "MODULE [-- ARG…]", Flags: flags,
+		Description: "# MODULE is " + jobspec.ModuleForms() + ".\n" + `meshctl submit hello
 meshctl submit module.wasm
 meshctl submit https://example.org/hello.wasm#sha256=HASH
-meshctl submit ./wasm-examples/search --input corpus=./docs -- how are jobs paid
+meshctl submit search --input corpus=./docs -- how are jobs paid
 meshctl submit train.wasm --input data=d.bin --shards 8 --min-vram 16GiB --max-price 0.40 --output-dir out
 cat m.wasm | meshctl submit - --dry-run -o json
 meshctl submit --job out/job.yaml --detach`,
@@ -55,10 +55,10 @@ meshctl submit --job out/job.yaml --detach`,
 	}
 }
 
-// A submission is a job read and checked, with nothing sent.
+// A submission is a job that has been parsed and validated but not yet sent.
 type submission struct {
 	*jobspec.Options
-	settings []jobspec.Setting // that give the same job again
+	settings []jobspec.Setting // settings that reproduce the job, for job.yaml
 }
 
 func (t commands) readSubmission(c *cli.Context) (submission, error) {
@@ -68,10 +68,10 @@ func (t commands) readSubmission(c *cli.Context) (submission, error) {
 		}
 	}
 	if c.Bool("wait") && c.Bool("detach") {
-		return submission{}, term.Usage("", "submit: --wait and --detach cannot both be")
+		return submission{}, term.Usage("", "submit: --wait and --detach are mutually exclusive")
 	}
 	if c.Bool("detach") && c.String("output-dir") != "" {
-		return submission{}, term.Usage("meshctl job wait JOB --output-dir DIR", "submit: --output-dir wants the job's end, which --detach and --service do not wait for")
+		return submission{}, term.Usage("meshctl job wait JOB --output-dir DIR", "submit: --output-dir cannot be used with --detach or --service, which do not wait for the job")
 	}
 	flags, err := submitSettings(c)
 	if err != nil {
@@ -102,8 +102,8 @@ func (t commands) readSubmission(c *cli.Context) (submission, error) {
 	return s, s.Pipe(t.In)
 }
 
-// submitSettings are the command line's own. What follows `--` are arguments of the
-// module, behind those of --arg.
+// submitSettings returns the settings given on the command line. Arguments after `--` go to the module, following
+// those of --arg.
 func submitSettings(c *cli.Context) ([]jobspec.Setting, error) {
 	args := c.Args().Slice()
 	var rest []string
@@ -112,7 +112,7 @@ func submitSettings(c *cli.Context) ([]jobspec.Setting, error) {
 	}
 	if len(args) > 1 {
 		return nil, term.Usage("meshctl submit "+args[0]+" -- "+strings.Join(args[1:], " "),
-			"submit: want one module, not also %q: the module's own arguments follow --", args[1])
+			"submit: unexpected argument %q: put the module's own arguments after --", args[1])
 	}
 	var out []jobspec.Setting
 	if len(args) == 1 {
@@ -156,14 +156,14 @@ func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client,
 	}
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
-	t.greet(ctx, cl, s)
+	t.printHeader(ctx, cl, s)
 	s.Progress = scr.Moved
 	jobspec.Links(t.Terminal, s.Inputs)
 	a, err := localnode.Submit(ctx, cl, s.Request)
 	if err != nil {
 		return err
 	}
-	scr.Close() // else the bars' last frame would wipe out what is printed next
+	scr.Close() // Otherwise the last frame of the progress bars would overwrite the next output.
 	if c.Bool("detach") {
 		return term.Show(t.Terminal, c, admittedView{a.Job.JobID(), a.Job, a.Entry}, []term.Column[admittedView]{
 			{Head: "job", Cell: func(v admittedView) string { return v.Job }},
@@ -171,7 +171,7 @@ func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client,
 			{Head: "entry", Cell: func(v admittedView) string { return fmt.Sprint(v.Entry) }, Wide: true},
 		})
 	}
-	scr.Say("job", a.Job.JobID()+" · Ctrl-C leaves it running · back with: meshctl job wait "+a.Job.JobID())
+	scr.Say("job", a.Job.JobID()+" · Ctrl-C leaves it running · reattach with: meshctl job wait "+a.Job.JobID())
 	return t.follow(ctx, c, cl, scr, followOptions{job: a.Job, settings: s.settings})
 }
 
@@ -181,8 +181,8 @@ type admittedView struct {
 	Entry uint64     `json:"entry"`
 }
 
-// greet says where the job goes and what goes with it.
-func (t commands) greet(ctx context.Context, cl *client.Client, s submission) {
+// printHeader shows the mesh, module and inputs of a job, on a terminal only.
+func (t commands) printHeader(ctx context.Context, cl *client.Client, s submission) {
 	if !t.Live() {
 		return
 	}

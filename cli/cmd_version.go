@@ -9,7 +9,7 @@ import (
 
 func (t commands) versionCommand() *cli.Command {
 	return &cli.Command{
-		Name: "version", Usage: "say what this binary is",
+		Name: "version", Usage: "Print version information",
 		Description: "meshctl --version\nmeshctl version -o json",
 		Action: term.NoOperands(func(c *cli.Context) error {
 			return term.Show(t.Terminal, c, localnode.Version(), []term.Column[localnode.BuildInfo]{

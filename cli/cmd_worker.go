@@ -10,11 +10,10 @@ import (
 	"idlemesh/sandbox/worker"
 )
 
-// workerCommand is how the agent re-executes this binary; nobody types it.
+// workerCommand is the hidden command with which a node re-executes this binary as a sandbox worker.
 func (t commands) workerCommand() *cli.Command {
 	return &cli.Command{Name: "worker", Hidden: true, Action: func(c *cli.Context) error {
-		// A terminal sends Ctrl-C to the agent's workers too, but when they end is
-		// the agent's to say.
+		// A terminal sends Ctrl-C to the whole process group, but the node decides when its workers exit.
 		signal.Ignore(os.Interrupt)
 		return worker.Main(context.WithoutCancel(c.Context))
 	}}

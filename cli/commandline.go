@@ -10,31 +10,31 @@ import (
 	"idlemesh/cli/term"
 )
 
-// A line is a command line, read to the point where it is known what it asks for.
-type line struct {
-	args []string     // flags first, where urfave/cli looks for them
-	cmd  *cli.Command // that it names; nil is meshctl itself
-	name string       // of the command, in full
-	help bool         // it asks only how to use the command
+// A parsedLine is a command line that has been parsed far enough to know its command.
+type parsedLine struct {
+	args []string     // reordered with flags first, as urfave/cli requires
+	cmd  *cli.Command // nil for meshctl itself
+	name string       // full name of the command
+	help bool         // whether help was requested
 }
 
-// commands are those that may follow.
-func (l line) commands(app *cli.App) []*cli.Command {
+// commands returns the subcommands that may follow.
+func (l parsedLine) commands(app *cli.App) []*cli.Command {
 	if l.cmd == nil {
 		return app.Commands
 	}
 	return l.cmd.Subcommands
 }
 
-// permute moves flags before arguments; without it `submit m.wasm --shards 5` would
-// lose the flag in silence. What follows `--` stays behind it, so that a command can
-// tell its own arguments from a module's.
-func permute(app *cli.App, args []string) (line, error) {
-	p := permuter{app: app, line: line{name: app.Name}}
+// permute moves flags before operands, as GNU getopt does. Otherwise urfave/cli would silently ignore the flag in
+// `submit m.wasm --shards 5`. The `--` separator is kept, so that a command can tell its own arguments from a
+// module's.
+func permute(app *cli.App, args []string) (parsedLine, error) {
+	p := permuter{app: app, line: parsedLine{name: app.Name}}
 	for len(args) > 0 {
 		n, err := p.take(args)
 		if err != nil {
-			return line{}, err
+			return parsedLine{}, err
 		}
 		args = args[n:]
 	}
@@ -47,11 +47,11 @@ func permute(app *cli.App, args []string) (line, error) {
 
 type permuter struct {
 	app                       *cli.App
-	line                      line
+	line                      parsedLine
 	global, path, flags, args []string
 }
 
-// take consumes one argument, or a flag with its value, and returns how many.
+// take consumes one argument, or a flag with its value, and returns the number consumed.
 func (p *permuter) take(a []string) (int, error) {
 	switch cmds := p.line.commands(p.app); {
 	case a[0] == "--":
@@ -73,7 +73,7 @@ func (p *permuter) enter(cmds []*cli.Command, name string) error {
 	i := slices.IndexFunc(cmds, func(c *cli.Command) bool { return c.HasName(name) })
 	if i < 0 {
 		next := p.line.name + " --help"
-		if s := cmp.Or(below(cmds, name), suggest(name, commandNames(cmds))); s != "" {
+		if s := cmp.Or(findInGroups(cmds, name), suggest(name, commandNames(cmds))); s != "" {
 			next = p.line.name + " " + s
 		}
 		return term.Usage(next, "%sunknown command %q", term.Prefix(p.line.name), name)
@@ -97,9 +97,9 @@ func (p *permuter) flag(a []string) (int, error) {
 	if p.line.cmd != nil {
 		own = p.line.cmd.Flags
 	}
-	into, f := &p.flags, find(own, name)
+	into, f := &p.flags, findFlag(own, name)
 	if f == nil {
-		into, f = &p.global, find(p.app.Flags, name)
+		into, f = &p.global, findFlag(p.app.Flags, name)
 	}
 	_, isBool := f.(*cli.BoolFlag)
 	switch {
@@ -117,13 +117,13 @@ func (p *permuter) flag(a []string) (int, error) {
 		*into = append(*into, a[0])
 		return 1, nil
 	case len(a) < 2:
-		return 0, term.Usage(p.line.name+" --help", "%s%s wants a value", term.Prefix(p.line.name), a[0])
+		return 0, term.Usage(p.line.name+" --help", "%s%s requires a value", term.Prefix(p.line.name), a[0])
 	}
 	*into = append(*into, a[0]+"="+a[1])
 	return 2, nil
 }
 
-func find(flags []cli.Flag, name string) cli.Flag {
+func findFlag(flags []cli.Flag, name string) cli.Flag {
 	for _, f := range flags {
 		if slices.Contains(f.Names(), name) {
 			return f
@@ -150,10 +150,10 @@ func flagNames(flags []cli.Flag) []string {
 	return names
 }
 
-func words(cmds []*cli.Command) string { return strings.Join(commandNames(cmds), ", ") }
+func commandList(cmds []*cli.Command) string { return strings.Join(commandNames(cmds), ", ") }
 
-// below finds a command that was typed without its group, such as status.
-func below(groups []*cli.Command, name string) string {
+// findInGroups finds a subcommand that was typed without its group, such as status for `node status`.
+func findInGroups(groups []*cli.Command, name string) string {
 	for _, g := range groups {
 		if sub := g.Command(name); !g.Hidden && sub != nil && !sub.Hidden {
 			return g.Name + " " + name

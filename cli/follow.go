@@ -16,17 +16,16 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// watchTimeout is how long a job is watched without a word from its gateway.
+// watchTimeout is how long a job is watched without any event from its gateway.
 const watchTimeout = time.Minute
 
-// followOptions says what to follow and what to leave behind.
+// followOptions selects the job to follow and what to save with its outputs.
 type followOptions struct {
 	job      record.Ref
-	settings []jobspec.Setting // for job.yaml; nil where they are not known
+	settings []jobspec.Setting // written to job.yaml; nil if unknown
 }
 
-// follow waits for a job's end while the module's words come out, and prints what
-// came of it.
+// follow streams a job's output until the job ends, then prints the result.
 func (t commands) follow(ctx context.Context, c *cli.Context, cl *client.Client, scr *term.Screen, w followOptions) error {
 	var info wire.JobInfo
 	err := client.Retry(ctx, func() (err error) {
@@ -47,35 +46,36 @@ func (t commands) follow(ctx context.Context, c *cli.Context, cl *client.Client,
 	if err != nil {
 		return err
 	}
-	if err := t.finishWords(ctx, cl, f, o); err != nil {
+	if err := t.printRemainingOutput(ctx, cl, f, o); err != nil {
 		return err
 	}
 	f.endLine()
 	return t.conclude(ctx, c, cl, o, w)
 }
 
-// A follower folds a job's events.
+// A follower turns a job's events into progress bars and module output.
 type follower struct {
 	t              commands
 	scr            *term.Screen
 	shards, ended  uint32
 	stdout, stderr *streamPrinter
-	out, err       lineWatch // where they print
-	quiet          bool      // stdout is for data that is not the module's
+	out, err       lineTracker // destinations of stdout and stderr
+	quiet          bool        // suppress the module's stdout, because stdout carries -o data
 	places         map[uint32]string
 	job            record.Ref
-	short          map[uint32]uint32 // the last attempt of each task that stood still
+	pausedAttempt  map[uint32]uint32 // last attempt of each task that was reported as paused
 	end            wire.JobEvent
 }
 
 func newFollower(t commands, scr *term.Screen, shards uint32) *follower {
-	f := &follower{t: t, scr: scr, shards: shards, places: map[uint32]string{}, short: map[uint32]uint32{}}
+	f := &follower{t: t, scr: scr, shards: shards, places: map[uint32]string{}, pausedAttempt: map[uint32]uint32{}}
 	f.out.w, f.err.w = scr.Words(t.Out), scr.Words(t.Err)
 	f.stdout, f.stderr = newStreamPrinter(&f.out), newStreamPrinter(&f.err)
 	return f
 }
 
-// endLine lets our next words begin a line. It writes to stderr: stdout stays the module's bytes.
+// endLine terminates an unfinished line of module output. The newline goes to stderr, so that stdout holds only the
+// module's bytes.
 func (f *follower) endLine() {
 	if f.out.open || f.err.open {
 		fmt.Fprintln(f.t.Err)
@@ -83,34 +83,34 @@ func (f *follower) endLine() {
 	f.out.open, f.err.open = false, false
 }
 
-// say tells a person at a terminal what happens to the job.
+// say prints a status line if stderr is a terminal.
 func (f *follower) say(label, text string) {
-	if f.t.Live() && f.scr.Off { // while bars are drawn, no line is open there
+	if f.t.Live() && f.scr.Off { // While progress bars are drawn, the screen never leaves a line unfinished.
 		f.endLine()
 	}
 	f.scr.Say(label, text)
 }
 
-// watch takes events until the job has ended. A gateway that is gone for a while may
-// come back.
+// watch handles events until the job has ended. It reconnects if the gateway is unavailable for less than
+// watchTimeout.
 func (f *follower) watch(ctx context.Context, cl *client.Client, job record.Ref) error {
 	f.job = job
 	for last := time.Now(); ; {
-		heard, err := f.listen(ctx, cl, job)
-		var far *wire.Error
+		received, err := f.listen(ctx, cl, job)
+		var remote *wire.Error
 		switch {
 		case f.end.Kind == wire.Ended:
 			return nil
 		case ctx.Err() != nil:
-			return &term.Refusal{Status: 130, Text: "interrupted: " + job.JobID() + " is not cancelled and can be waited for",
+			return &term.Refusal{Status: 130, Text: "interrupted: " + job.JobID() + " was not cancelled and is still running",
 				Next: "meshctl job wait " + job.JobID()}
-		case errors.As(err, &far) && far.Code != wire.Unavailable && far.Code != wire.Internal:
+		case errors.As(err, &remote) && remote.Code != wire.Unavailable && remote.Code != wire.Internal:
 			return err
-		case heard:
+		case received:
 			last = time.Now()
 		}
 		if time.Since(last) > watchTimeout {
-			return &term.Refusal{Status: 1, Text: fmt.Sprintf("%s: no word from the gateway for %v: %v", job.JobID(), watchTimeout, err),
+			return &term.Refusal{Status: 1, Text: fmt.Sprintf("%s: no response from the gateway for %v: %v", job.JobID(), watchTimeout, err),
 				Next: "meshctl job wait " + job.JobID()}
 		}
 		select {
@@ -120,24 +120,24 @@ func (f *follower) watch(ctx context.Context, cl *client.Client, job record.Ref)
 	}
 }
 
-func (f *follower) listen(ctx context.Context, cl *client.Client, job record.Ref) (heard bool, err error) {
-	f.ended = 0 // what was kept comes again
+func (f *follower) listen(ctx context.Context, cl *client.Client, job record.Ref) (received bool, err error) {
+	f.ended = 0 // The gateway resends its retained events on every connection.
 	for e, err := range cl.Watch(ctx, job, true) {
 		if err == nil {
-			heard, err = true, f.take(e)
+			received, err = true, f.handle(e)
 		}
 		if err != nil {
-			return heard, err
+			return received, err
 		}
 		if e.Kind == wire.Ended {
 			return true, nil
 		}
 	}
-	return heard, nil
+	return received, nil
 }
 
-// take folds one event.
-func (f *follower) take(e wire.JobEvent) error {
+// handle processes one event.
+func (f *follower) handle(e wire.JobEvent) error {
 	name := "task"
 	if f.shards > 1 {
 		name = fmt.Sprintf("task %d", e.Shard)
@@ -148,7 +148,7 @@ func (f *follower) take(e wire.JobEvent) error {
 			f.say("auction", fmt.Sprintf("%s · %d won · %s", term.Fit(*a), a.Won, humanize.Span(a.Took)))
 		}
 	case wire.Waiting:
-		text := "all who fit are busy"
+		text := "all eligible nodes are busy"
 		if e.Auction != nil {
 			text = term.Fit(*e.Auction) + ", none free"
 		}
@@ -161,11 +161,11 @@ func (f *follower) take(e wire.JobEvent) error {
 	case wire.Paused:
 		f.paused(name, e)
 	case wire.Said:
-		return f.said(e)
+		return f.printOutput(e)
 	case wire.Lost:
-		f.say(name, fmt.Sprintf("%s was lost: the task goes elsewhere", e.Node.Short()))
+		f.say(name, fmt.Sprintf("node %s was lost; rescheduling the task", e.Node.Short()))
 	case wire.Preempted:
-		f.say(name, fmt.Sprintf("it makes room on %s for a task of a better tier, and goes on elsewhere", e.Node.Short()))
+		f.say(name, fmt.Sprintf("preempted on %s by a task of a higher tier; rescheduling", e.Node.Short()))
 	case wire.Settled:
 		f.ended++
 		f.scr.Done(name)
@@ -178,19 +178,19 @@ func (f *follower) take(e wire.JobEvent) error {
 	return nil
 }
 
-// paused says once of each attempt that it stands still for want of funds.
+// paused reports, once per attempt, that a task is paused because its credits ran out.
 func (f *follower) paused(name string, e wire.JobEvent) {
 	f.bar(name, 0, 0, f.places[e.Shard]+" · paused: the credits reserved for it are used up")
-	if f.short[e.Shard] == e.Attempt {
+	if f.pausedAttempt[e.Shard] == e.Attempt {
 		return
 	}
-	f.short[e.Shard] = e.Attempt
-	text := fmt.Sprintf("%s has used up the credits reserved for it; it goes on after: meshctl account top-up %s CREDITS", name, f.job.JobID())
+	f.pausedAttempt[e.Shard] = e.Attempt
+	text := fmt.Sprintf("%s has used up the credits reserved for it; to continue, run: meshctl account top-up %s CREDITS", name, f.job.JobID())
 	if f.t.Live() {
 		f.say("paused", text)
 	} else {
 		f.endLine()
-		f.t.State("paused", text) // else a script would wait and not know for what
+		f.t.State("paused", text) // Printed without a terminal too, or a script would hang with no explanation.
 	}
 }
 
@@ -200,9 +200,9 @@ func (f *follower) bar(name string, done, total uint64, text string) {
 	}
 }
 
-func (f *follower) said(e wire.JobEvent) error {
+func (f *follower) printOutput(e wire.JobEvent) error {
 	switch {
-	case f.shards > 1: // theirs come in order, at the end
+	case f.shards > 1: // The output of an array job is printed at the end, in task order.
 		return nil
 	case e.Stream == wire.Stdout && !f.quiet:
 		return f.stdout.take(e.Offset, e.Data)
@@ -223,14 +223,14 @@ func progressText(done, total uint64, text string) string {
 	return s
 }
 
-// placeText says where a task runs.
+// placeText describes the node and device on which a task runs.
 func placeText(node record.NodeID, d *record.Device, rtt record.Millis) string {
 	s := node.Short()
 	if d != nil {
 		s += " · " + term.Device(*d)
 	}
 	if rtt > 0 {
-		s += fmt.Sprintf(" · %d ms away", rtt)
+		s += fmt.Sprintf(" · RTT %d ms", rtt)
 	}
 	return s
 }

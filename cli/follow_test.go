@@ -19,7 +19,7 @@ func follow(t *testing.T, shards uint32, quiet bool, events ...wire.JobEvent) (o
 	f = newFollower(cmds, term.NewScreen(cmds.Terminal), shards)
 	f.quiet = quiet
 	for _, x := range events {
-		if err := f.take(x); err != nil {
+		if err := f.handle(x); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -79,7 +79,7 @@ func TestVerdict(t *testing.T) {
 		"node lost often":  {outcomeOf(record.GivenUp), 1, "failed", "gave-up"},
 		"the gateway says": {noMatch, 3, "expired", "nobody has 80 GiB"},
 	} {
-		err := tc.o.verdict()
+		err := tc.o.failure()
 		if got := term.Status(err); got != tc.code || tc.o.state() != tc.state || err != nil && !strings.Contains(err.Error(), tc.says) {
 			t.Errorf("%s: %s, status %d, %v; want %s, %d, %q", name, tc.o.state(), got, err, tc.state, tc.code, tc.says)
 		}
@@ -98,7 +98,7 @@ func TestBill(t *testing.T) {
 		t.Errorf("refunded %v after a top-up of 100, want 106", got)
 	}
 	var b bytes.Buffer
-	commands{term.Terminal{Err: &b}}.bill(record.Mesh{Quorum: 1, Keepers: make([]record.Member, 3)}, o, "out", true)
+	commands{term.Terminal{Err: &b}}.printBill(record.Mesh{Quorum: 1, Keepers: make([]record.Member, 3)}, o, "out", true)
 	for _, want := range []string{"bill ", "proof     entry 1 under tree head 0 · 1 of 3 keepers", "check     meshctl ledger verify out/task-1/proof.tlog"} {
 		if !strings.Contains(b.String(), want) {
 			t.Errorf("no %q in\n%s", want, b.String())
@@ -153,7 +153,7 @@ func TestFollowerPaused(t *testing.T) {
 func TestCancelledOnce(t *testing.T) {
 	r := record.Signed[record.Receipt]{Value: record.Receipt{Outcome: record.Outcome{End: record.Cancelled}}}
 	x := taskOutcome{TaskInfo: wire.TaskInfo{Receipt: &r}, manifest: record.Manifest{Error: record.Cancelled.String()}}
-	if err := x.verdict("j-1", false); err == nil || err.Error() != "j-1: cancelled" {
+	if err := x.failure("j-1", false); err == nil || err.Error() != "j-1: cancelled" {
 		t.Errorf("verdict: %v", err)
 	}
 }

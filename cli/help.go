@@ -8,9 +8,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// help is what a command does and how to call it, on one screen. Examples are a
-// command's Description.
-func help(app *cli.App, l line) string {
+// help returns the help text of a command. The command's Description holds its examples.
+func help(app *cli.App, l parsedLine) string {
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 8, 3, ' ', 0)
 	var flags []cli.Flag

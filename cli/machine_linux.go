@@ -8,9 +8,8 @@ import (
 	"idlemesh/mesh/humanize"
 )
 
-// buffers looks at how large a UDP socket's buffers may be: bulk transfers lose packets
-// in small ones.
-func buffers() finding {
+// udpBuffers checks the kernel's limits on UDP socket buffers. Bulk transfers lose packets if the buffers are small.
+func udpBuffers() finding {
 	const want = 7 << 20
 	small := ""
 	for _, name := range []string{"rmem_max", "wmem_max"} {
@@ -24,7 +23,7 @@ func buffers() finding {
 		}
 	}
 	if small != "" {
-		return warn("sysctl -w net.core.rmem_max=7500000 net.core.wmem_max=7500000", "small, so that large transfers are slow:%s", small)
+		return warn("sysctl -w net.core.rmem_max=7500000 net.core.wmem_max=7500000", "too small for fast transfers:%s", small)
 	}
 	return ok("large enough")
 }

@@ -2,5 +2,5 @@
 
 package cli
 
-// buffers cannot be told here.
-func buffers() finding { return ok("not checked on this system") }
+// udpBuffers reports that the buffer limits are not checked on this platform.
+func udpBuffers() finding { return ok("not checked on this system") }

@@ -7,14 +7,14 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// manual is the help of every command as a man page.
+// manual renders the help of every command as a man page.
 func manual(app *cli.App) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, ".TH MESHCTL 1 \"\" Idlemesh\n.SH NAME\nmeshctl \\- %s\n.SH SYNOPSIS\n.B meshctl\nCOMMAND [flags]\n.SH OPTIONS\n", roff(app.Usage))
 	manualFlags(&b, app.VisibleFlags())
 	b.WriteString(".SH COMMANDS\n")
 	manualCommands(&b, app.Name, app.Commands)
-	b.WriteString(".SH FILES\n.TP\n.I ~/.local/share/idlemesh\nThe home: keys, policy.yaml, ledger and blobs.\n")
+	b.WriteString(".SH FILES\n.TP\n.I ~/.local/share/idlemesh\nThe default home directory, which holds keys, policy.yaml, the ledger and blobs.\n")
 	return b.String()
 }
 
@@ -40,7 +40,7 @@ func manualFlags(b *strings.Builder, flags []cli.Flag) {
 	}
 }
 
-// roff keeps text from being read as requests.
+// roff escapes text so that none of it is read as a roff request.
 func roff(text string) string {
 	return `\&` + strings.NewReplacer(`\`, `\e`, "-", `\-`, "'", `\(aq`, "~", `\(ti`, "…", "...", "\n", "\n\\&").Replace(strings.TrimSpace(text))
 }
@@ -49,8 +49,8 @@ func roff(text string) string {
 func markdownReference(app *cli.App) string {
 	var b strings.Builder
 	b.WriteString("# meshctl reference\n\nThis page is generated from `meshctl COMMAND --help`.\n")
-	var write func(l line)
-	write = func(l line) {
+	var write func(l parsedLine)
+	write = func(l parsedLine) {
 		text := help(app, l)
 		if l.cmd != nil { // Only the first section lists the global flags.
 			text = help(&cli.App{}, l)
@@ -58,10 +58,10 @@ func markdownReference(app *cli.App) string {
 		fmt.Fprintf(&b, "\n## %s\n\n```text\n%s```\n", l.name, text)
 		for _, c := range l.commands(app) {
 			if !c.Hidden {
-				write(line{cmd: c, name: l.name + " " + c.Name})
+				write(parsedLine{cmd: c, name: l.name + " " + c.Name})
 			}
 		}
 	}
-	write(line{name: app.Name})
+	write(parsedLine{name: app.Name})
 	return b.String()
 }

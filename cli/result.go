@@ -16,26 +16,26 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// maxShownStdout bounds the stdout that stands in JSON; --output-dir has all.
+// maxShownStdout limits the stdout that JSON output includes. --output-dir saves all of it.
 const maxShownStdout = 64 << 10
 
-// An outcome is what a job came to.
+// An outcome holds the results of a job and its tasks.
 type outcome struct {
 	info  wire.JobInfo
-	end   wire.JobEvent // zero where the end was not watched
+	end   wire.JobEvent // zero if the job's final event was not observed
 	tasks []taskOutcome
 }
 
 type taskOutcome struct {
 	wire.TaskInfo
 	manifest record.Manifest
-	proof    tree.Proof        // of the entry that settled it; checked
-	head     uint64            // size of the log that the proof is about
-	renamed  map[string]string // outputs that were saved under other names
+	proof    tree.Proof        // verified inclusion proof of the entry that settled the task
+	head     uint64            // tree size that the proof refers to
+	renamed  map[string]string // outputs that were saved under a different name
 }
 
-// gather collects a job's results. Receipts are checked when they are decoded, blobs
-// when they are read; that the log has each receipt is checked here.
+// gather collects a job's results and verifies that the ledger includes each receipt. Receipt signatures are verified
+// on decoding, and blob hashes on reading.
 func gather(ctx context.Context, cl *client.Client, job record.Ref, end wire.JobEvent) (o outcome, err error) {
 	err = client.Retry(ctx, func() error {
 		o, err = gatherOnce(ctx, cl, job, end)
@@ -79,31 +79,31 @@ func (x *taskOutcome) check(ctx context.Context, cl *client.Client) (err error) 
 	x.head = proven.Head.Size
 	s := proven.Entry.Value.Settle
 	if s == nil || s.Receipt.Ref() != x.Receipt.Ref() || proven.Index != x.Entry {
-		return wire.Refuse(wire.Unverified, fmt.Sprintf("entry %d of the log does not pay this receipt", x.Entry))
+		return wire.Refuse(wire.Unverified, fmt.Sprintf("ledger entry %d does not settle this receipt", x.Entry))
 	}
-	x.Price = max(x.Price, s.Voucher.Value.Amount) // attempts that were lost may have cost something too
+	x.Price = max(x.Price, s.Voucher.Value.Amount) // The voucher also covers attempts that were lost.
 	return nil
 }
 
 func (o outcome) state() string {
-	if s := term.JobState(o.info); s != "done" || o.verdict() == nil {
+	if s := term.JobState(o.info); s != "done" || o.failure() == nil {
 		return s
 	}
 	return "failed"
 }
 
-// verdict is nil for a job that ended well.
-func (o outcome) verdict() error {
+// failure returns the error that the command exits with, or nil if the job succeeded.
+func (o outcome) failure() error {
 	id := o.info.Job.JobID()
 	for _, x := range o.tasks {
-		if err := x.verdict(id, len(o.tasks) > 1); err != nil {
+		if err := x.failure(id, len(o.tasks) > 1); err != nil {
 			return err
 		}
 	}
 	switch {
 	case o.end.Err != nil:
 		return fmt.Errorf("%s: %w", id, o.end.Err)
-	case o.info.Err != nil: // its end was not watched
+	case o.info.Err != nil: // The job's final event was not observed.
 		return fmt.Errorf("%s: %w", id, o.info.Err)
 	case o.info.Ended == 0 || o.info.Reason == record.Finished:
 		return nil
@@ -112,7 +112,7 @@ func (o outcome) verdict() error {
 	return &term.Refusal{Status: max(code, 1), Text: fmt.Sprintf("%s: the job ended early: %s", id, o.info.Reason), Next: "meshctl job get " + id}
 }
 
-func (x taskOutcome) verdict(id string, several bool) error {
+func (x taskOutcome) failure(id string, several bool) error {
 	if !x.failed() {
 		return nil
 	}
@@ -120,13 +120,13 @@ func (x taskOutcome) verdict(id string, several bool) error {
 		id = fmt.Sprintf("%s: task %d", id, x.Shard)
 	}
 	if r := x.Receipt.Value; r.End == record.TimedOut {
-		return &term.Refusal{Status: int(r.ExitCode()), Text: id + ": " + x.why(), Next: "meshctl submit … --timeout TIME"}
+		return &term.Refusal{Status: int(r.ExitCode()), Text: id + ": " + x.failureText(), Next: "meshctl submit … --timeout TIME"}
 	}
-	return &term.Refusal{Status: 1, Text: id + ": " + x.why()}
+	return &term.Refusal{Status: 1, Text: id + ": " + x.failureText()}
 }
 
-// finishWords prints what the module said and has not been printed live.
-func (t commands) finishWords(ctx context.Context, cl *client.Client, f *follower, o outcome) error {
+// printRemainingOutput prints the module output that was not streamed live.
+func (t commands) printRemainingOutput(ctx context.Context, cl *client.Client, f *follower, o outcome) error {
 	read := reader(cl)
 	f.out.w, f.err.w = t.Out, t.Err
 	for _, x := range o.tasks {
@@ -144,7 +144,7 @@ func (t commands) finishWords(ctx context.Context, cl *client.Client, f *followe
 		}
 		if !same {
 			f.endLine()
-			t.State("output", "the task was run again and said something else than before: meshctl job logs "+o.info.Job.JobID())
+			t.State("output", "the task was retried and its output differs from what was printed; see: meshctl job logs "+o.info.Job.JobID())
 		}
 	}
 	return nil
@@ -154,8 +154,7 @@ func reader(cl *client.Client) func(context.Context, record.Blob, *tail) error {
 	return func(ctx context.Context, b record.Blob, w *tail) error { return cl.Read(ctx, b, 0, w, nil) }
 }
 
-// conclude writes the outputs, prints the data and the bill, and says how the job
-// ended.
+// conclude saves the outputs, prints the result and the bill, and returns the job's error, if any.
 func (t commands) conclude(ctx context.Context, c *cli.Context, cl *client.Client, o outcome, w followOptions) error {
 	dir := c.String("output-dir")
 	var unsaved error
@@ -177,8 +176,8 @@ func (t commands) conclude(ctx context.Context, c *cli.Context, cl *client.Clien
 	if c.String("output") == "name" {
 		fmt.Fprintln(t.Out, v.Job)
 	}
-	t.bill(cl.Mesh().Value, o, dir, w.settings != nil)
-	return cmp.Or(unsaved, o.verdict())
+	t.printBill(cl.Mesh().Value, o, dir, w.settings != nil)
+	return cmp.Or(unsaved, o.failure())
 }
 
 type resultView struct {
@@ -187,13 +186,13 @@ type resultView struct {
 	State string     `json:"state"`
 	taskView
 	Refunded record.Amount `json:"refunded_ucr"`
-	Tasks    []taskView    `json:"tasks,omitempty"` // of an array job
+	Tasks    []taskView    `json:"tasks,omitempty"` // set only for array jobs
 }
 
 type taskView struct {
 	Shard     *uint32                `json:"shard,omitempty"`
 	Reason    string                 `json:"reason,omitempty"`
-	Error     string                 `json:"error,omitempty"` // why it ended badly
+	Error     string                 `json:"error,omitempty"` // why the task failed
 	ExitCode  *uint32                `json:"exit_code"`
 	Provider  *record.NodeID         `json:"provider"`
 	Device    *record.Device         `json:"device,omitempty"`
@@ -207,14 +206,14 @@ type taskView struct {
 	Stdout    *string                `json:"stdout,omitempty"`
 	Receipt   *ledgercmd.ReceiptView `json:"receipt"`
 	Entry     *uint64                `json:"entry"`
-	Unsaved   string                 `json:"unsaved,omitempty"` // why the task would have begun anew, had its node been lost
+	Unsaved   string                 `json:"unsaved,omitempty"` // why no checkpoint could be saved
 }
 
 type outputView struct {
 	Name string     `json:"name"`
 	Ref  record.Ref `json:"ref"`
 	Size uint64     `json:"size"`
-	// SavedAs is its path in its task's folder, where that is not its name.
+	// SavedAs is the output's path in the task's directory, if that differs from Name.
 	SavedAs string `json:"saved_as,omitempty"`
 }
 
@@ -236,13 +235,14 @@ func resultOf(ctx context.Context, cl *client.Client, o outcome) (resultView, er
 		v.Tasks = nil
 	}
 	v.Reason, v.Error = o.ending()
-	if err := o.verdict(); err != nil && v.ExitCode != nil && *v.ExitCode == 0 { // some tasks ended well, and others never
+	// Some tasks succeeded, but others never finished.
+	if err := o.failure(); err != nil && v.ExitCode != nil && *v.ExitCode == 0 {
 		v.ExitCode = new(uint32(term.Status(err)))
 	}
 	return v, nil
 }
 
-// summary is what tasks come to together.
+// summary adds up the results of several tasks.
 func summary(tasks []taskView) taskView {
 	sum := taskView{Outputs: []outputView{}}
 	for _, x := range tasks {
@@ -267,7 +267,7 @@ func (x taskOutcome) view(ctx context.Context, cl *client.Client) (taskView, err
 	r, by := x.Receipt.Value, x.Receipt.By()
 	v.ExitCode, v.Provider, v.Device, v.Work, v.Simulated = new(r.ExitCode()), &by, &r.Device, r.Usage.Work, r.Device.Simulated
 	v.Metrics, v.Receipt, v.Entry = x.manifest.Metrics, ledgercmd.ViewReceipt(*x.Receipt), &x.Entry
-	v.Unsaved, v.Reason, v.Error = x.manifest.Unsaved, x.reason(), x.why()
+	v.Unsaved, v.Reason, v.Error = x.manifest.Unsaved, x.reason(), x.failureText()
 	if r.Usage.Meter == record.Fuel {
 		v.Fuel = &r.Usage.Fuel
 	}
@@ -292,7 +292,7 @@ func (o outcome) spent() (sum record.Amount) {
 	return max(sum, o.info.Spent)
 }
 
-// refund is what came back of the escrow once the job ended.
+// refund returns the part of the escrow that was returned when the job ended.
 func (o outcome) refund() record.Amount {
 	held := o.info.Terms.MaxTotal + o.info.Added
 	if o.info.Ended == 0 || o.spent() > held {
@@ -303,8 +303,8 @@ func (o outcome) refund() record.Amount {
 
 func (x taskOutcome) failed() bool { return x.Receipt != nil && x.Receipt.Value.ExitCode() != 0 }
 
-// reason says in a word why a task with a receipt ended. A module that exits has finished,
-// whatever its code.
+// reason returns the one-word reason why a task with a receipt ended. A module that exits counts as finished,
+// whatever its exit code.
 func (x taskOutcome) reason() string {
 	if end := x.Receipt.Value.End; end != record.Exited {
 		return end.String()
@@ -312,8 +312,8 @@ func (x taskOutcome) reason() string {
 	return record.Finished.String()
 }
 
-// why says what was wrong with a task, nothing where it has not failed.
-func (x taskOutcome) why() string {
+// failureText describes why the task failed, or returns "" if it did not.
+func (x taskOutcome) failureText() string {
 	switch {
 	case !x.failed():
 		return ""
@@ -325,15 +325,15 @@ func (x taskOutcome) why() string {
 	return x.reason() + ": " + x.manifest.Error
 }
 
-// ending says why a job ended, in a word and in full. To the ledger a job is finished once each
-// task has a receipt; to its tenant it ended as the first task that failed.
+// ending returns why a job ended, as a one-word reason and a full text. The ledger marks a job finished once every
+// task has a receipt, but the tenant is shown the reason of the first failed task.
 func (o outcome) ending() (reason, text string) {
 	if o.info.Reason != 0 {
 		reason = o.info.Reason.String()
 	}
 	for _, x := range o.tasks {
 		if x.failed() && o.info.Reason == record.Finished {
-			return x.reason(), fmt.Sprintf("task %d: %s", x.Shard, x.why())
+			return x.reason(), fmt.Sprintf("task %d: %s", x.Shard, x.failureText())
 		}
 	}
 	if err := cmp.Or(o.end.Err, o.info.Err); err != nil {
@@ -342,8 +342,8 @@ func (o outcome) ending() (reason, text string) {
 	return reason, text
 }
 
-// endingOf is ending for a job whose results were not gathered. Where the gateway keeps its
-// tasks or their texts no longer, it says what is left.
+// endingOf is like outcome.ending for a job whose results were not gathered. If the gateway has dropped the tasks or
+// their manifests, the text is less detailed.
 func endingOf(ctx context.Context, cl *client.Client, info wire.JobInfo) (reason, text string) {
 	o := outcome{info: info}
 	if info.Reason != record.Finished || info.Err == nil {

@@ -28,35 +28,33 @@ const (
 	jobFileName = "job.yaml"
 )
 
-// save writes outputs, receipts, proofs and job.yaml below dir and nowhere else: names that
-// a module chose cannot lead out of it, not by `..` and not by a link. What cannot be written
-// keeps nothing else from it.
+// save writes outputs, receipts, proofs and job.yaml under dir. Names chosen by a module cannot escape dir through
+// `..` or symlinks. If one file cannot be written, the others still are.
 func (t commands) save(ctx context.Context, cl *client.Client, o outcome, dir string, settings []jobspec.Setting) error {
 	if err := makeDir(dir); err != nil {
-		return unsaved(o, []error{err})
+		return saveError(o, []error{err})
 	}
 	var errs []error
 	for i, x := range o.tasks {
 		if x.Receipt != nil {
-			errs = append(errs, t.saveTask(ctx, cl, &o.tasks[i], o.folder(dir, x))...)
+			errs = append(errs, t.saveTask(ctx, cl, &o.tasks[i], o.taskDir(dir, x))...)
 		}
 		if ctx.Err() != nil {
 			return fmt.Errorf("output-dir: %w", context.Cause(ctx))
 		}
 	}
 	if settings != nil {
-		// Its env may hold secrets.
+		// The file is private because the job's environment may hold secrets.
 		f, err := os.OpenFile(filepath.Join(dir, jobFileName), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 		if err == nil {
 			err = errors.Join(jobspec.WriteJobFile(f, settings), f.Close())
 		}
-		errs = note(errs, jobFileName, err)
+		errs = appendFileError(errs, jobFileName, err)
 	}
-	return unsaved(o, errs)
+	return saveError(o, errs)
 }
 
-// makeDir makes the folder for outputs. submit does that first: nobody should pay for a job to
-// learn that there is no room for what it leaves.
+// makeDir creates the output directory. submit calls it first, so that a bad path fails before the job is paid for.
 func makeDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o777); err != nil {
 		return term.PlainError(err)
@@ -64,8 +62,8 @@ func makeDir(dir string) error {
 	return nil
 }
 
-// note adds why a file could not be written.
-func note(errs []error, name string, err error) []error {
+// appendFileError appends err, if any, to errs, prefixed with the file's name.
+func appendFileError(errs []error, name string, err error) []error {
 	var (
 		file *os.PathError
 		move *os.LinkError
@@ -81,8 +79,8 @@ func note(errs []error, name string, err error) []error {
 	return append(errs, fmt.Errorf("%s: %w", name, err))
 }
 
-// unsaved tells of the files that could not be written: why the first, and how many more.
-func unsaved(o outcome, errs []error) error {
+// saveError reports the first file that could not be written and the number of others.
+func saveError(o outcome, errs []error) error {
 	if len(errs) == 0 {
 		return nil
 	}
@@ -94,16 +92,16 @@ func unsaved(o outcome, errs []error) error {
 	return r
 }
 
-// folder is where a task's outputs go: dir, or one of its own below it.
-func (o outcome) folder(dir string, x taskOutcome) string {
+// taskDir returns the directory for a task's outputs: dir itself, or a subdirectory for an array job.
+func (o outcome) taskDir(dir string, x taskOutcome) string {
 	if o.info.Terms.Shards == 1 {
 		return dir
 	}
 	return filepath.Join(dir, fmt.Sprintf("task-%d", x.Shard))
 }
 
-// saveTask writes what a task left, the small things that prove it first, and tells of each
-// file that gets another name.
+// saveTask writes a task's proof and receipt, then its outputs. It reports each file that is saved under a different
+// name.
 func (t commands) saveTask(ctx context.Context, cl *client.Client, x *taskOutcome, dir string) (errs []error) {
 	root, err := openDir(dir)
 	if err != nil {
@@ -111,28 +109,28 @@ func (t commands) saveTask(ctx context.Context, cl *client.Client, x *taskOutcom
 	}
 	defer root.Close()
 	proof, err := x.proof.MarshalText()
-	errs = note(errs, proofName, err)
+	errs = appendFileError(errs, proofName, err)
 	for name, b := range map[string][]byte{proofName: proof, receiptName: x.Receipt.Raw()} {
-		errs = note(errs, name, writeIn(root, name, func(w io.Writer) error { _, err := w.Write(b); return err }))
+		errs = appendFileError(errs, name, writeIn(root, name, func(w io.Writer) error { _, err := w.Write(b); return err }))
 	}
 	fetch := func(name string, b record.Blob) bool {
 		scr := term.NewScreen(t.Terminal)
 		defer scr.Close()
 		moved := func(n int64) { scr.Moved("download", n, int64(b.Size)) }
 		err := writeIn(root, name, func(w io.Writer) error { return cl.Read(ctx, b, 0, w, moved) })
-		errs = note(errs, name, err)
+		errs = appendFileError(errs, name, err)
 		return err == nil
 	}
 	names := nameFiles(runtime.GOOS, x.manifest.Outputs)
 	for stream, b := range map[string]record.Blob{"stdout": x.manifest.Stdout, "stderr": x.manifest.Stderr} {
 		if name := names.claim("", stream); b.Size > 0 && fetch(name, b) && name != stream {
-			t.State("saved", fmt.Sprintf("what the module printed on %s as %s: %s is its own output", stream, filepath.Join(dir, name), filepath.Join(dir, stream)))
+			t.State("saved", fmt.Sprintf("the module's %s as %s, because %s is one of its output files", stream, filepath.Join(dir, name), filepath.Join(dir, stream)))
 		}
 	}
 	for _, out := range x.manifest.Outputs {
-		if name := names.given[out.Name]; ctx.Err() == nil && fetch(name, out.Blob) && name != out.Name {
+		if name := names.assigned[out.Name]; ctx.Err() == nil && fetch(name, out.Blob) && name != out.Name {
 			jobspec.Put(&x.renamed, out.Name, name)
-			t.State("saved", fmt.Sprintf("/out/%s as %s: its name is taken or not allowed here", out.Name, filepath.Join(dir, name)))
+			t.State("saved", fmt.Sprintf("/out/%s as %s, because its name is taken or not allowed on this system", out.Name, filepath.Join(dir, name)))
 		}
 	}
 	return errs
@@ -149,13 +147,13 @@ func openDir(dir string) (*os.Root, error) {
 	return root, nil
 }
 
-// writeIn writes a file below root under another name first, so that it is there
-// whole or not at all.
+// writeIn writes a file under root atomically, through a temporary file and a rename.
 func writeIn(root *os.Root, name string, fill func(io.Writer) error) error {
 	if err := root.MkdirAll(path.Dir(name), 0o777); err != nil {
 		return err
 	}
-	part := path.Join(path.Dir(name), "."+rand.Text()+".part") // no output's, and never too long
+	// A random name cannot collide with an output or exceed the length limit.
+	part := path.Join(path.Dir(name), "."+rand.Text()+".part")
 	f, err := root.OpenFile(part, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o666)
 	if err != nil {
 		return err
@@ -172,43 +170,43 @@ func writeIn(root *os.Root, name string, fill func(io.Writer) error) error {
 
 const maxFileName = 255 // bytes
 
-// fileNames gives each file of a task a name that the system can hold and no other file has.
+// fileNames assigns each of a task's files a unique name that is valid on the local file system.
 type fileNames struct {
-	system string            // as runtime.GOOS
-	given  map[string]string // to files and folders, by their paths under /out
-	taken  map[string]bool   // by key
-	last   map[string]int    // number that was appended, by key
+	system   string            // a value of runtime.GOOS
+	assigned map[string]string // local names of files and directories, by their path under /out
+	taken    map[string]bool   // names in use, by key
+	last     map[string]int    // last numeric suffix used, by key
 }
 
-// nameFiles names outputs. Those that can keep their names come first, so that no changed name
-// takes the place of one.
+// nameFiles assigns local names to outputs. Outputs that can keep their name go first, so that a renamed output never
+// takes another's name.
 func nameFiles(system string, outputs []record.Output) fileNames {
 	f := fileNames{system, map[string]string{}, map[string]bool{proofName: true, receiptName: true, jobFileName: true}, map[string]int{}}
 	for _, mayChange := range []bool{false, true} {
 		for _, o := range outputs {
-			f.give(o.Name, mayChange)
+			f.assign(o.Name, mayChange)
 		}
 	}
 	return f
 }
 
-func (f fileNames) give(output string, mayChange bool) {
+func (f fileNames) assign(output string, mayChange bool) {
 	dir, end := "", -1
 	for part := range strings.SplitSeq(output, "/") {
 		end += 1 + len(part)
-		if f.given[output[:end]] == "" {
+		if f.assigned[output[:end]] == "" {
 			name := f.escape(part)
 			if !mayChange && (name != part || f.taken[f.key(dir+name)]) {
 				return
 			}
-			f.given[output[:end]] = f.claim(dir, name)
+			f.assigned[output[:end]] = f.claim(dir, name)
 		}
-		dir = f.given[output[:end]] + "/"
+		dir = f.assigned[output[:end]] + "/"
 	}
 }
 
-// claim takes a name in dir, which is empty or ends with a slash. Where the name is taken or too
-// long, it gets a number before its extension.
+// claim reserves a name in dir, which is empty or ends with a slash. If the name is taken or too long, a number is
+// inserted before its extension.
 func (f fileNames) claim(dir, name string) string {
 	const longestExtension, longestStem = 16, 224
 	wanted, ext := f.key(dir+name), path.Ext(name)
@@ -224,7 +222,7 @@ func (f fileNames) claim(dir, name string) string {
 	return dir + name
 }
 
-// key is equal for names that the system takes for one.
+// key returns the same string for names that the file system treats as equal.
 func (f fileNames) key(name string) string {
 	if f.system == "windows" || f.system == "darwin" {
 		return strings.ToLower(strings.ToUpper(norm.NFD.String(name)))
@@ -234,7 +232,7 @@ func (f fileNames) key(name string) string {
 
 var windowsDevice = regexp.MustCompile(`(?i)^(con|conin\$|conout\$|prn|aux|nul|(com|lpt)[0-9¹²³]) *(\.|$)`)
 
-// escape writes what the system cannot hold in one part of a path as % and two hexadecimal digits.
+// escape percent-encodes the bytes of a path element that the file system does not allow.
 func (f fileNames) escape(part string) string {
 	if part == "" {
 		return "%"

@@ -27,7 +27,7 @@ func TestFileNames(t *testing.T) {
 		for _, name := range slices.Sorted(maps.Keys(want)) {
 			outputs = append(outputs, record.Output{Name: name})
 		}
-		got := nameFiles(system, outputs).given
+		got := nameFiles(system, outputs).assigned
 		for name := range want {
 			if got[name] != want[name] {
 				t.Errorf("%s: %q is saved as %q, want %q", system, name, got[name], want[name])

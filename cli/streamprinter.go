@@ -9,20 +9,20 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A streamPrinter prints a stream that comes in pieces, live and perhaps more than once, and
-// then whole: each byte is printed once and in order.
+// A streamPrinter prints each byte of a stream once and in order. The stream arrives first as live chunks, which may
+// be repeated or missing, and finally as a complete blob.
 type streamPrinter struct {
 	w    io.Writer
 	n    uint64    // bytes printed
-	sum  hash.Hash // of them
-	lost bool      // a piece is missing: the rest waits for the whole
+	sum  hash.Hash // hash of the bytes printed
+	lost bool      // a chunk was missed, so the rest is printed from the complete blob
 }
 
 func newStreamPrinter(w io.Writer) *streamPrinter { return &streamPrinter{w: w, sum: sha256.New()} }
 
-// take prints what is new of a piece at offset.
-func (s *streamPrinter) take(offset uint64, piece []byte) error {
-	switch end := offset + uint64(len(piece)); {
+// take prints the part of a chunk at offset that has not been printed yet.
+func (s *streamPrinter) take(offset uint64, chunk []byte) error {
+	switch end := offset + uint64(len(chunk)); {
 	case offset > s.n:
 		s.lost = true
 	case end <= s.n || end < offset:
@@ -31,7 +31,7 @@ func (s *streamPrinter) take(offset uint64, piece []byte) error {
 	if s.lost {
 		return nil
 	}
-	return s.print(piece[s.n-offset:])
+	return s.print(chunk[s.n-offset:])
 }
 
 func (s *streamPrinter) print(b []byte) error {
@@ -41,8 +41,8 @@ func (s *streamPrinter) print(b []byte) error {
 	return err
 }
 
-// finish prints what is left of the whole. It returns false when the whole does not
-// start with what was printed: the task was run again and said something else.
+// finish prints the rest of the complete blob. It returns false if the blob does not start with what was printed,
+// which happens when a retried task produces different output.
 func (s *streamPrinter) finish(ctx context.Context, b record.Blob, read func(context.Context, record.Blob, *tail) error) (bool, error) {
 	if b.Size == s.n && s.n == 0 {
 		return true, nil
@@ -54,8 +54,8 @@ func (s *streamPrinter) finish(ctx context.Context, b record.Blob, read func(con
 	return tail.skip == 0 && !tail.differs, nil
 }
 
-// A tail passes on a stream behind what its printer has printed, as long as the
-// stream starts like it.
+// A tail skips the prefix that its printer has already printed and forwards the rest, provided that the prefix
+// matches.
 type tail struct {
 	printer *streamPrinter
 	skip    uint64
@@ -80,13 +80,13 @@ func (t *tail) Write(b []byte) (int, error) {
 	return n, t.printer.print(b)
 }
 
-// A lineWatch knows whether the module has left a line open on one of its streams.
-type lineWatch struct {
+// A lineTracker records whether the last write left a line unfinished.
+type lineTracker struct {
 	w    io.Writer
 	open bool
 }
 
-func (l *lineWatch) Write(b []byte) (int, error) {
+func (l *lineTracker) Write(b []byte) (int, error) {
 	if len(b) > 0 {
 		l.open = b[len(b)-1] != '\n'
 	}

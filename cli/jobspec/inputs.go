@@ -15,18 +15,18 @@ import (
 	"idlemesh/mesh/humanize"
 )
 
-// maxPiped bounds what is read from stdin, since it is kept in memory.
+// maxPiped limits an input from stdin, which is held in memory.
 const maxPiped = 1 << 30
 
 func setInput(d *Options, s Setting) error {
 	name, path, err := Pair(s.Text)
 	switch {
 	case err != nil:
-		return fmt.Errorf("%q: want NAME=PATH", s.Text)
+		return fmt.Errorf("%q: expected NAME=PATH", s.Text)
 	case path == "":
-		return fmt.Errorf("%q: want a path", s.Text)
+		return fmt.Errorf("%q: the path is empty", s.Text)
 	case name == "." || name == ".." || strings.ContainsAny(name, "/\\"):
-		return fmt.Errorf("%q: a name is one part of a path", name)
+		return fmt.Errorf("%q: the name must be a single path element", name)
 	}
 	for _, x := range d.Inputs {
 		if x.Name == name {
@@ -35,10 +35,10 @@ func setInput(d *Options, s Setting) error {
 	}
 	in := client.Input{Name: name}
 	if path == term.StdinName {
-		d.Inputs = append(d.Inputs, in) // filled by pipe
+		d.Inputs = append(d.Inputs, in) // Pipe fills it in later.
 		return d.TakeStdin()
 	}
-	path = from(s.dir, path)
+	path = resolvePath(s.dir, path)
 	info, err := os.Stat(path)
 	switch {
 	case err != nil:
@@ -48,14 +48,14 @@ func setInput(d *Options, s Setting) error {
 	case info.Mode().IsRegular():
 		in.Open = func() (io.ReadCloser, error) { return os.Open(path) }
 	default:
-		return fmt.Errorf("%s: neither a file nor a folder", path)
+		return fmt.Errorf("%s: not a regular file or directory", path)
 	}
 	d.Inputs = append(d.Inputs, in)
 	return nil
 }
 
-// Links says which links in folders do not go with a job. Who made the folder, such as the
-// author of a repository, could have them lead to any file of the tenant's.
+// Links warns about symlinks in input directories, which are not uploaded. A symlink in a cloned repository could
+// otherwise expose any of the tenant's files.
 func Links(t term.Terminal, inputs []client.Input) {
 	for _, in := range inputs {
 		if in.Dir == nil {
@@ -66,24 +66,25 @@ func Links(t term.Terminal, inputs []client.Input) {
 			if err == nil && d.Type()&fs.ModeSymlink != 0 {
 				found = append(found, p)
 			}
-			return nil // what cannot be read is an error once it is sent
+			return nil // Unreadable files are reported by the upload.
 		})
 		if n := len(found); n > 0 {
-			t.State("input", fmt.Sprintf("%s: %d %s left out, first %s: give what is needed of them by an --input of its own, or a copy by cp -rL",
+			t.State("input", fmt.Sprintf("%s: skipped %d %s, such as %s; pass the targets with their own --input, or copy the directory with cp -rL",
 				in.Name, n, humanize.Plural(n, "link"), found[0]))
 		}
 	}
 }
 
+// TakeStdin reserves stdin for one use, and fails if it is already reserved.
 func (d *Options) TakeStdin() error {
 	if d.stdin {
-		return errors.New("stdin can be read once only")
+		return errors.New("stdin can be read only once")
 	}
 	d.stdin = true
 	return nil
 }
 
-// Pipe gives the input that is to come from stdin what stdin has.
+// Pipe reads in as the contents of the input whose path is "-", if there is one.
 func (d *Options) Pipe(in io.Reader) error {
 	for i, x := range d.Inputs {
 		if x.Dir != nil || x.Open != nil {
@@ -98,15 +99,15 @@ func (d *Options) Pipe(in io.Reader) error {
 	return nil
 }
 
-// from makes path absolute; relative ones start from dir.
-func from(dir, path string) string {
+// resolvePath returns path, resolved against dir if it is relative.
+func resolvePath(dir, path string) string {
 	if filepath.IsAbs(path) {
 		return filepath.Clean(path)
 	}
 	return filepath.Join(dir, path)
 }
 
-// Rooted makes the settings' relative paths start from the working folder.
+// Rooted makes relative paths in the settings resolve against the working directory.
 func Rooted(s []Setting) ([]Setting, error) {
 	dir, err := os.Getwd()
 	if err != nil {

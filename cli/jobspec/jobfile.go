@@ -15,11 +15,11 @@ import (
 	"idlemesh/cli/term"
 )
 
-// maxJobFile bounds job.yaml in bytes.
+// maxJobFile is the maximum size of job.yaml in bytes.
 const maxJobFile = 1 << 20
 
-// ReadJobFile reads the settings of a job file, - for in. Its keys are submit's options and
-// `module`; relative paths start from the file's folder.
+// ReadJobFile reads settings from the job file at path, or from in if path is "-". The keys are submit's options and
+// `module`. Relative paths are resolved against the file's directory.
 func ReadJobFile(path string, in io.Reader) ([]Setting, error) {
 	dir := "."
 	if path == term.StdinName {
@@ -53,12 +53,12 @@ func parseJobFile(path, dir string, b []byte) ([]Setting, error) {
 		return nil, term.Usage("", "submit: %s: %v", path, strings.TrimPrefix(err.Error(), "yaml: "))
 	}
 	if err := dec.Decode(&more); !errors.Is(err, io.EOF) {
-		return nil, term.Usage("", "submit: %s: want one YAML document", path)
+		return nil, term.Usage("", "submit: %s: expected a single YAML document", path)
 	}
 	f := jobFile{path: path, dir: dir, seen: map[string]bool{}}
 	root := doc.Content[0]
 	if root.Kind != yaml.MappingNode {
-		return nil, f.refuse(root, "want keys and values, such as shards: 4")
+		return nil, f.errorAt(root, "expected keys and values, such as shards: 4")
 	}
 	for i := 0; i < len(root.Content); i += 2 {
 		if err := f.entry(root.Content[i], root.Content[i+1]); err != nil {
@@ -74,7 +74,7 @@ type jobFile struct {
 	settings  []Setting
 }
 
-func (f *jobFile) refuse(n *yaml.Node, format string, a ...any) error {
+func (f *jobFile) errorAt(n *yaml.Node, format string, a ...any) error {
 	return term.Usage("meshctl submit --help", "submit: %s:%d: %s", f.path, n.Line, fmt.Sprintf(format, a...))
 }
 
@@ -90,11 +90,11 @@ func (f *jobFile) entry(key, value *yaml.Node) error {
 			names = append(names, o.Name)
 		}
 		if s := term.Nearest(key.Value, names); s != "" {
-			return f.refuse(key, "unknown key %q: did you mean %s?", key.Value, s)
+			return f.errorAt(key, "unknown key %q: did you mean %s?", key.Value, s)
 		}
-		return f.refuse(key, "unknown key %q", key.Value)
+		return f.errorAt(key, "unknown key %q", key.Value)
 	case f.seen[o.Name]:
-		return f.refuse(key, "%s is given twice", o.Name)
+		return f.errorAt(key, "%s is given twice", o.Name)
 	}
 	f.seen[o.Name] = true
 	switch {
@@ -102,7 +102,7 @@ func (f *jobFile) entry(key, value *yaml.Node) error {
 		for i := 0; i < len(value.Content); i += 2 {
 			k, v := value.Content[i], value.Content[i+1]
 			if strings.Contains(k.Value, "=") {
-				return f.refuse(k, "%s: %q: a name has no =", o.Name, k.Value)
+				return f.errorAt(k, "%s: %q: a name must not contain =", o.Name, k.Value)
 			}
 			if err := f.add(o, v, k.Value+"="); err != nil {
 				return err
@@ -122,18 +122,18 @@ func (f *jobFile) entry(key, value *yaml.Node) error {
 
 func (f *jobFile) add(o option, v *yaml.Node, before string) error {
 	if v.Kind != yaml.ScalarNode || v.Tag == "!!null" {
-		return f.refuse(v, "%s: want a plain value", o.Name)
+		return f.errorAt(v, "%s: expected a scalar value", o.Name)
 	}
 	text := before + v.Value
 	if o.keyed && !strings.Contains(text, "=") {
-		return f.refuse(v, "%s: %q: want NAME=VALUE, or a mapping", o.Name, text)
+		return f.errorAt(v, "%s: %q: expected NAME=VALUE or a mapping", o.Name, text)
 	}
 	f.settings = append(f.settings, Setting{Option: o.Name, Text: text, dir: f.dir,
 		Where: fmt.Sprintf("submit: %s:%d: %s", f.path, v.Line, o.Name)})
 	return nil
 }
 
-// WriteJobFile writes settings as a job file that means the same wherever it lies.
+// WriteJobFile writes settings as a job file. Paths are absolute, so the file can be moved.
 func WriteJobFile(w io.Writer, settings []Setting) error {
 	root := &yaml.Node{Kind: yaml.MappingNode}
 	at := map[string]*yaml.Node{}
@@ -166,15 +166,15 @@ func WriteJobFile(w io.Writer, settings []Setting) error {
 	return e.Close()
 }
 
-// absolute is the text with paths made so.
+// absolute returns the setting's text with any path made absolute.
 func (s Setting) absolute() string {
 	switch {
 	case s.Option == "module" && s.Text != term.StdinName && !fetch.IsURL(s.Text) && !s.isBundled():
-		return from(s.dir, s.Text)
+		return resolvePath(s.dir, s.Text)
 	case s.Option == "input" || s.Option == "secret":
 		k, path, _ := strings.Cut(s.Text, "=")
 		if path != term.StdinName {
-			path = from(s.dir, path)
+			path = resolvePath(s.dir, path)
 		}
 		return k + "=" + path
 	}

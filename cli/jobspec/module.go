@@ -20,7 +20,7 @@ import (
 	"idlemesh/sandbox"
 )
 
-// maxModule bounds what is read before the scan says what it thinks of the size.
+// maxModule limits how much is read into memory. The admission scan applies the real size limit.
 const maxModule = 256 << 20
 
 // LoadModule sets d.Name and d.Module from d.Source: a file, stdin, a URL, a directory with a Go main package, or
@@ -39,7 +39,7 @@ func LoadModule(ctx context.Context, t term.Terminal, d *Options) error {
 		name = path + ".wasm"
 		b, err = LoadBundled(ctx, t, path)
 	} else {
-		path = from(d.Source.dir, path)
+		path = resolvePath(d.Source.dir, path)
 		name, b, err = readModule(ctx, t, path)
 	}
 	if err != nil {
@@ -63,14 +63,14 @@ func (s Setting) isBundled() bool {
 	if !bundled.Has(s.Text) {
 		return false
 	}
-	_, err := os.Lstat(from(s.dir, s.Text))
+	_, err := os.Lstat(resolvePath(s.dir, s.Text))
 	return errors.Is(err, fs.ErrNotExist)
 }
 
 func fetchModule(ctx context.Context, t term.Terminal, url string) (string, []byte, error) {
 	source, err := fetch.Parse(url)
 	if err != nil {
-		return "", nil, term.Usage("", "submit: the module's URL: %v", err)
+		return "", nil, term.Usage("", "submit: invalid module URL: %v", err)
 	}
 	scr := term.NewScreen(t)
 	defer scr.Close()
@@ -84,7 +84,7 @@ func fetchModule(ctx context.Context, t term.Terminal, url string) (string, []by
 	r := &term.Refusal{Status: 1, Text: fmt.Sprintf("submit: %s: %v", source, err), Next: "check the URL, or download the file and submit that"}
 	switch {
 	case errors.Is(err, fetch.ErrSum):
-		r.Status, r.Next = 7, "ask who gave you the URL whether the module has changed"
+		r.Status, r.Next = 7, "check with the module's publisher whether it has changed"
 	case errors.Is(err, fetch.ErrSize), errors.Is(err, fetch.ErrNotFound):
 		r.Status, r.Next = 2, "check the URL"
 	}
@@ -102,7 +102,7 @@ func readModule(ctx context.Context, t term.Terminal, path string) (string, []by
 		b, err := buildDirectory(ctx, t, path)
 		return filepath.Base(path) + ".wasm", b, err
 	case !info.Mode().IsRegular():
-		return "", nil, term.Usage("", "submit: %s: neither a file nor a folder", path)
+		return "", nil, term.Usage("", "submit: %s: not a regular file or directory", path)
 	}
 	f, err := os.Open(path)
 	if err != nil {
@@ -116,19 +116,20 @@ func readModule(ctx context.Context, t term.Terminal, path string) (string, []by
 	return filepath.Base(path), b, nil
 }
 
-// FitModel refuses a language model that cannot be run, or that no node has the memory for, before
-// it is sent. A tenant who names the memory may wait for a node that has it.
+// FitModel rejects, before upload, a language model that is unsupported or that no node has enough memory for. A
+// tenant who sets --min-vram high enough skips the memory check and can wait for a larger node.
 func FitModel(ctx context.Context, cl *client.Client, r *client.Request) error {
 	need, err := preflight.Prepare(r)
 	if err != nil {
-		return term.Usage("a file of a family and type that docs/reference/models.md lists, with all its parts", "submit: %s", term.Clean(err.Error()))
+		return term.Usage("use a complete model file of a family and type listed in docs/reference/models.md", "submit: %s", term.Clean(err.Error()))
 	}
 	if need <= r.Needs.VRAM {
 		return nil
 	}
 	r.Needs.VRAM = need
 	offers, err := cl.Offers(ctx, *r)
-	for i := 0; i < 40 && err == nil && len(offers) == 0; i++ { // a node that was started for this job offers in a moment
+	// A node that was just started for this job needs a moment to advertise.
+	for i := 0; i < 40 && err == nil && len(offers) == 0; i++ {
 		time.Sleep(50 * time.Millisecond)
 		offers, err = cl.Offers(ctx, *r)
 	}
@@ -143,6 +144,6 @@ func FitModel(ctx context.Context, cl *client.Client, r *client.Request) error {
 		return nil
 	}
 	return &term.Refusal{Status: term.Codes[wire.NoMatch],
-		Text: fmt.Sprintf("submit: the model and its cache take %s of device memory, and the largest node has %s: nothing was sent", humanize.Size(need), humanize.Size(most)),
+		Text: fmt.Sprintf("submit: the model and its KV cache need %s of device memory, but the largest node has %s; nothing was uploaded", humanize.Size(need), humanize.Size(most)),
 		Next: fmt.Sprintf("fewer -steps, a smaller quantisation, or --min-vram %dMiB to wait for a larger node", need>>20)}
 }

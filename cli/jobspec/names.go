@@ -12,8 +12,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Resolve finds the gateways that --near and --delegate name, and the keepers that --audit
-// does, by the start of their names.
+// Resolve expands the ID prefixes given to --near and --delegate into gateways, and those given to --audit into
+// keepers.
 func (d *Options) Resolve(m record.Mesh) (err error) {
 	if d.near != "" {
 		if d.Needs.Near, err = gatewayNamed(m, "near", d.near); err != nil {
@@ -21,7 +21,7 @@ func (d *Options) Resolve(m record.Mesh) (err error) {
 		}
 	}
 	d.Delegates = nil
-	for _, name := range d.others {
+	for _, name := range d.delegatePrefixes {
 		id, err := gatewayNamed(m, "delegate", name)
 		if err != nil {
 			return err
@@ -29,7 +29,7 @@ func (d *Options) Resolve(m record.Mesh) (err error) {
 		d.Delegates = append(d.Delegates, id)
 	}
 	d.Auditors = nil
-	for _, name := range d.judges {
+	for _, name := range d.auditorPrefixes {
 		id, err := memberNamed(m.Keepers, "audit", name, "self, any, none or a keeper")
 		if err != nil {
 			return err
@@ -39,17 +39,17 @@ func (d *Options) Resolve(m record.Mesh) (err error) {
 	return nil
 }
 
-func gatewayNamed(m record.Mesh, flag, start string) (record.NodeID, error) {
-	return memberNamed(m.Gateways, flag, start, "a gateway")
+func gatewayNamed(m record.Mesh, flag, prefix string) (record.NodeID, error) {
+	return memberNamed(m.Gateways, flag, prefix, "a gateway")
 }
 
-func memberNamed(list []record.Member, flag, start, want string) (record.NodeID, error) {
+func memberNamed(list []record.Member, flag, prefix, want string) (record.NodeID, error) {
 	var names []string
 	var found []record.NodeID
 	for _, x := range list {
 		id := x.Key.ID()
 		names = append(names, id.Short())
-		if strings.HasPrefix(id.String(), start) {
+		if strings.HasPrefix(id.String(), prefix) {
 			found = append(found, id)
 		}
 	}
@@ -57,21 +57,22 @@ func memberNamed(list []record.Member, flag, start, want string) (record.NodeID,
 	case 1:
 		return found[0], nil
 	case 0:
-		return record.NodeID{}, term.Usage("", "submit: --%s: %q is not %s of this mesh: it has %s", flag, start, want, strings.Join(names, ", "))
+		return record.NodeID{}, term.Usage("", "submit: --%s: %q is not %s of this mesh; available: %s", flag, prefix, want, strings.Join(names, ", "))
 	}
-	return record.NodeID{}, term.Usage("", "submit: --%s: %q is the start of %d names: %s", flag, start, len(found), strings.Join(names, ", "))
+	return record.NodeID{}, term.Usage("", "submit: --%s: %q is ambiguous and matches %d nodes: %s", flag, prefix, len(found), strings.Join(names, ", "))
 }
 
-// JobPrefix reads the start of a job's id: j- and letters, or up to all 52 letters of
-// its reference.
+// JobPrefix parses a job ID or a prefix of one: an optional "j-" followed by 1 to 52 base32 characters of the job's
+// reference.
 func JobPrefix(s string) (string, error) {
 	p := strings.TrimPrefix(s, "j-")
 	if p == "" || len(p) > 52 || strings.Trim(p, "abcdefghijklmnopqrstuvwxyz234567") != "" {
-		return "", term.Usage("meshctl job list", "%q is not a job: want j- and 8 letters, or their start", s)
+		return "", term.Usage("meshctl job list", "invalid job ID %q: expected j- and 8 characters, or a prefix of that", s)
 	}
 	return p, nil
 }
 
+// FindJob returns the caller's job whose reference starts with prefix. It fails unless exactly one job matches.
 func FindJob(ctx context.Context, cl *client.Client, prefix string) (wire.JobInfo, error) {
 	var found []wire.JobInfo
 	for j, err := range cl.Jobs(ctx, wire.JobsRequest{Prefix: prefix, Limit: 2}) {
@@ -82,14 +83,14 @@ func FindJob(ctx context.Context, cl *client.Client, prefix string) (wire.JobInf
 	}
 	switch len(found) {
 	case 0:
-		return wire.JobInfo{}, &term.Refusal{Status: 5, Text: "no job of yours starts with j-" + prefix, Next: "meshctl job list"}
+		return wire.JobInfo{}, &term.Refusal{Status: 5, Text: "none of your jobs starts with j-" + prefix, Next: "meshctl job list"}
 	case 1:
 		return found[0], nil
 	}
-	return wire.JobInfo{}, &term.Refusal{Status: 5, Next: "meshctl job list", Text: fmt.Sprintf("several jobs start with j-%s: %s and %s at least", prefix, found[0].Job.JobID(), found[1].Job.JobID())}
+	return wire.JobInfo{}, &term.Refusal{Status: 5, Next: "meshctl job list", Text: fmt.Sprintf("j-%s is ambiguous: it matches at least %s and %s", prefix, found[0].Job.JobID(), found[1].Job.JobID())}
 }
 
-// FindJobIn finds anybody's job among the log's job entries.
+// FindJobIn finds a job of any tenant among the ledger's job entries, by a prefix of its reference.
 func FindJobIn(jobs iter.Seq2[wire.Row, error], prefix string) (record.Ref, error) {
 	var found []record.Ref
 	for row, err := range jobs {
@@ -105,7 +106,7 @@ func FindJobIn(jobs iter.Seq2[wire.Row, error], prefix string) (record.Ref, erro
 		}
 	}
 	if len(found) != 1 {
-		return record.Ref{}, &term.Refusal{Status: 5, Text: fmt.Sprintf("%d jobs in the log start with j-%s", len(found), prefix)}
+		return record.Ref{}, &term.Refusal{Status: 5, Text: fmt.Sprintf("%d jobs in the ledger start with j-%s", len(found), prefix)}
 	}
 	return found[0], nil
 }

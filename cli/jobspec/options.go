@@ -1,5 +1,6 @@
-// Package jobspec turns the options of a job, from flags or a job file, into a request, and
-// loads its module and inputs.
+// Package jobspec turns submit's flags and job files into a job request.
+//
+// It also loads the job's module, inputs and secrets. An Options value is not safe for concurrent use.
 package jobspec
 
 import (
@@ -17,25 +18,24 @@ import (
 	"idlemesh/mesh/pool"
 )
 
-// An option is one thing to ask of a job: a flag of submit and, by the same name, a
-// key of job.yaml.
+// An option is a job parameter. It is both a flag of submit and a key of job.yaml, under the same name.
 type option struct {
 	Name, Usage string
 	set         func(*Options, Setting) error
-	Many        bool // may be given again
-	keyed       bool // is KEY=VALUE
-	Alone       bool // is true or false; as a flag it needs no value
+	Many        bool // may be repeated
+	keyed       bool // has the form KEY=VALUE
+	Alone       bool // is a boolean, whose flag takes no value
 }
 
-// A Setting is an option's value and where it was read.
+// A Setting is one value of an option, together with its origin.
 type Setting struct {
 	Option string
 	Text   string
-	Where  string // for messages
-	dir    string // that relative paths start from
+	Where  string // origin, for error messages
+	dir    string // base for relative paths
 }
 
-// key is what a later setting must share to take this one's place.
+// key returns the KEY of a KEY=VALUE setting, or "". A later setting overrides this one only if their keys are equal.
 func (s Setting) key(o option) string {
 	if o.keyed {
 		k, _, _ := strings.Cut(s.Text, "=")
@@ -44,47 +44,47 @@ func (s Setting) key(o option) string {
 	return ""
 }
 
-// A Options becomes a request as settings are read.
+// Options is a job request that is being built from settings.
 type Options struct {
 	client.Request
-	Source Setting  // of the module
-	near   string   // of a gateway, the start of its name
-	node   string   // the start of its name
-	others []string // gateways, likewise
-	judges []string // keepers, likewise
-	stdin  bool     // is taken
+	Source           Setting  // where the module comes from
+	near             string   // ID prefix of the --near gateway
+	node             string   // ID prefix of --node
+	delegatePrefixes []string // ID prefixes of the --delegate gateways
+	auditorPrefixes  []string // ID prefixes of the --audit keepers
+	stdin            bool     // whether stdin is already in use
 }
 
-// Known are all of them, in the order of help. Zero values leave the choice to
-// package client, except for retries and preemptions.
+// Known lists all options in the order of the help text. An unset option gets the default of package client, except
+// for retries and preemptions.
 var Known = [...]option{
-	{Name: "input", Usage: "give the module `NAME=PATH`, a file or folder, at /in/NAME (repeatable)", set: setInput, Many: true, keyed: true},
-	{Name: "arg", Usage: "pass the module argument `ARG`, before those after -- (repeatable)", set: setArg, Many: true},
-	{Name: "env", Usage: "set `NAME=VALUE` in its environment (repeatable)", set: setEnv, Many: true, keyed: true},
-	{Name: "secret", Usage: "give the module the file `NAME=PATH` at /run/secrets/NAME, sealed for the one node that runs it (repeatable)", set: setSecret, Many: true, keyed: true},
-	{Name: "node", Usage: "run on `NODE` and no other; see meshctl node status", set: word(func(d *Options) *string { return &d.node })},
-	{Name: "label", Usage: "mark the job `KEY=VALUE`, to find it again (repeatable)", set: setLabel, Many: true, keyed: true},
-	{Name: "shards", Usage: "run `N` tasks, told apart by MESH_SHARD_INDEX", set: setShards},
-	{Name: "pool", Usage: "start `N` tasks together, on a node each within --max-rtt, and let them speak by rank", set: setPool},
-	{Name: "tier", Usage: "ask for `TIER`: bronze (preemptible), silver or gold", set: setTier},
-	{Name: "max-price", Usage: "pay at most `CREDITS` per GPU-hour of work (0.50)", set: amount(func(d *Options) *record.Amount { return &d.MaxPrice })},
-	{Name: "max-total", Usage: "pay at most `CREDITS` for the whole job; held until it ends (an hour's work for each task)", set: amount(func(d *Options) *record.Amount { return &d.MaxTotal })},
-	{Name: "min-vram", Usage: "want `SIZE` of GPU memory, such as 16GiB", set: bytesOf(func(d *Options) *uint64 { return &d.Needs.VRAM })},
-	{Name: "gpu", Usage: "want the GPU `MODEL`", set: word(func(d *Options) *string { return &d.Needs.Model })},
-	{Name: "region", Usage: "stay in `REGION`", set: word(func(d *Options) *string { return &d.Needs.Region })},
-	{Name: "near", Usage: "be close to the gateway `NODE`; see --max-rtt", set: word(func(d *Options) *string { return &d.near })},
-	{Name: "max-rtt", Usage: "want a round trip of at most `TIME`, such as 50ms, from that gateway", set: setRTT},
-	{Name: "min-reliability", Usage: "want a node that keeps its word at least `SHARE` of the time, such as 0.9", set: setReliability},
-	{Name: "overflow", Usage: "wait `TIME` for nodes that you own or have reserved, then use the mesh; or never (30s)", set: setOverflow},
-	{Name: "delegate", Usage: "let gateway `NODE` go on with the job when the first one is gone (repeatable)", set: setDelegate, Many: true},
-	{Name: "memory", Usage: "give each task at most `SIZE` of memory (1GiB)", set: bytesOf(func(d *Options) *uint64 { return &d.Limits.Memory })},
-	{Name: "fuel", Usage: "end a task whose own work takes more than `N` of fuel, about a nanosecond each; kernels aside (no limit)", set: setFuel},
-	{Name: "timeout", Usage: "end a task that runs longer than `TIME` (1h)", set: setTimeout},
-	{Name: "retries", Usage: "start a task `N` times more when its node is lost (3)", set: setRetries},
-	{Name: "max-preemptions", Usage: "let a task make room `N` times for one of a better tier, and go on elsewhere (2)", set: setPreemptions},
-	{Name: "transcript", Usage: "keep what each task hears from outside, so that meshctl job replay can check it", set: setTranscript, Alone: true},
-	{Name: "audit", Usage: "let `WHO` see what a replay needs: self (you and your gateway), any (the keepers too, so that false payouts can be taken back), KEEPER,KEEPER (only these of them) or none", set: setAudit},
-	{Name: "retention", Usage: "keep outputs and logs for `TIME` after the end (168h)", set: setRetention},
+	{Name: "input", Usage: "Mount the file or directory `NAME=PATH` at /in/NAME (repeatable)", set: setInput, Many: true, keyed: true},
+	{Name: "arg", Usage: "Pass `ARG` to the module, before the arguments after -- (repeatable)", set: setArg, Many: true},
+	{Name: "env", Usage: "Set the environment variable `NAME=VALUE` (repeatable)", set: setEnv, Many: true, keyed: true},
+	{Name: "secret", Usage: "Mount the file `NAME=PATH` at /run/secrets/NAME, encrypted for the node that runs the job (repeatable)", set: setSecret, Many: true, keyed: true},
+	{Name: "node", Usage: "Run only on `NODE` (see 'meshctl node status')", set: stringSetter(func(d *Options) *string { return &d.node })},
+	{Name: "label", Usage: "Attach the label `KEY=VALUE` to the job (repeatable)", set: setLabel, Many: true, keyed: true},
+	{Name: "shards", Usage: "Run `N` independent tasks, numbered by MESH_SHARD_INDEX", set: setShards},
+	{Name: "pool", Usage: "Start `N` communicating tasks together, on separate nodes within --max-rtt of each other", set: setPool},
+	{Name: "tier", Usage: "Service `TIER`: bronze (preemptible), silver or gold", set: setTier},
+	{Name: "max-price", Usage: "Maximum price in `CREDITS` per GPU-hour of work (default: 0.50)", set: amountSetter(func(d *Options) *record.Amount { return &d.MaxPrice })},
+	{Name: "max-total", Usage: "Maximum total cost in `CREDITS`, held in escrow until the job ends (default: one hour of work per task)", set: amountSetter(func(d *Options) *record.Amount { return &d.MaxTotal })},
+	{Name: "min-vram", Usage: "Minimum GPU memory `SIZE`, such as 16GiB", set: sizeSetter(func(d *Options) *uint64 { return &d.Needs.VRAM })},
+	{Name: "gpu", Usage: "Require the GPU `MODEL`", set: stringSetter(func(d *Options) *string { return &d.Needs.Model })},
+	{Name: "region", Usage: "Require a node in `REGION`", set: stringSetter(func(d *Options) *string { return &d.Needs.Region })},
+	{Name: "near", Usage: "Require a node close to the gateway `NODE` (see --max-rtt)", set: stringSetter(func(d *Options) *string { return &d.near })},
+	{Name: "max-rtt", Usage: "Maximum round-trip `TIME` from the --near gateway, such as 50ms", set: setRTT},
+	{Name: "min-reliability", Usage: "Minimum `FRACTION` of its leases that a node has honoured, such as 0.9", set: setReliability},
+	{Name: "overflow", Usage: "`TIME` to wait for your own or reserved nodes before using others, or never (default: 30s)", set: setOverflow},
+	{Name: "delegate", Usage: "Let the gateway `NODE` take over the job if the first one fails (repeatable)", set: setDelegate, Many: true},
+	{Name: "memory", Usage: "Memory limit `SIZE` per task (default: 1GiB)", set: sizeSetter(func(d *Options) *uint64 { return &d.Limits.Memory })},
+	{Name: "fuel", Usage: "Stop a task after `N` units of fuel, each about 1 ns of module code, not counting kernels (default: no limit)", set: setFuel},
+	{Name: "timeout", Usage: "Stop a task that runs longer than `TIME` (default: 1h)", set: setTimeout},
+	{Name: "retries", Usage: "Retry a task up to `N` times if its node is lost (default: 3)", set: setRetries},
+	{Name: "max-preemptions", Usage: "Let a higher tier preempt each task up to `N` times (default: 2)", set: setPreemptions},
+	{Name: "transcript", Usage: "Record inputs and device results for 'meshctl job replay'", set: setTranscript, Alone: true},
+	{Name: "audit", Usage: "`WHO` may read the job's data to replay it: self (you and your gateway), any (also the keepers, who can reverse false payouts), a list of keeper IDs, or none", set: setAudit},
+	{Name: "retention", Usage: "`TIME` to keep outputs and logs after the job ends (default: 168h)", set: setRetention},
 }
 
 func optionNamed(name string) (option, bool) {
@@ -96,8 +96,8 @@ func optionNamed(name string) (option, bool) {
 	return option{}, false
 }
 
-// Merge returns the settings of a job file without those that flags replace, then
-// the flags. A flag replaces the value of its key, or all that its option had.
+// Merge returns the job file's settings, overridden by the flags. For a KEY=VALUE option a flag replaces only the
+// same key; otherwise it replaces all of the option's values.
 func Merge(file, flags []Setting) []Setting {
 	var out []Setting
 	for _, s := range file {
@@ -113,7 +113,7 @@ func Merge(file, flags []Setting) []Setting {
 	return append(out, flags...)
 }
 
-// Read makes a job's options of settings.
+// Read builds a job's options from settings.
 func Read(settings []Setting) (*Options, error) {
 	d := &Options{Request: client.Request{Retries: 3, Preemptions: 2}}
 	for _, s := range settings {
@@ -130,16 +130,16 @@ func Read(settings []Setting) (*Options, error) {
 		}
 	}
 	if d.Pool && d.Overflow != 0 {
-		return nil, term.Usage("meshctl submit --help", "--overflow: a pool gets all its nodes by auction")
+		return nil, term.Usage("meshctl submit --help", "--overflow cannot be used with --pool, which gets all its nodes by auction")
 	}
 	return d, nil
 }
 
 func setDelegate(d *Options, s Setting) error {
 	if s.Text == "" {
-		return errors.New("want the start of a gateway's name")
+		return errors.New("expected a gateway ID or a prefix of one")
 	}
-	d.others = append(d.others, s.Text)
+	d.delegatePrefixes = append(d.delegatePrefixes, s.Text)
 	return nil
 }
 
@@ -151,7 +151,7 @@ func setArg(d *Options, s Setting) error {
 func setEnv(d *Options, s Setting) error {
 	k, v, err := Pair(s.Text)
 	if err == nil && strings.HasPrefix(k, "MESH_") {
-		err = fmt.Errorf("%q: names that start with MESH_ are the node's", k)
+		err = fmt.Errorf("%q: names that start with MESH_ are reserved", k)
 	}
 	if err == nil {
 		Put(&d.Env, k, v)
@@ -167,6 +167,7 @@ func setLabel(d *Options, s Setting) error {
 	return err
 }
 
+// Put sets (*m)[k] to v, allocating the map if it is nil.
 func Put(m *map[string]string, k, v string) {
 	if *m == nil {
 		*m = map[string]string{}
@@ -174,29 +175,30 @@ func Put(m *map[string]string, k, v string) {
 	(*m)[k] = v
 }
 
+// Pair splits NAME=VALUE.
 func Pair(s string) (k, v string, err error) {
 	k, v, ok := strings.Cut(s, "=")
 	if !ok || k == "" {
-		return "", "", fmt.Errorf("%q: want NAME=VALUE", s)
+		return "", "", fmt.Errorf("%q: expected NAME=VALUE", s)
 	}
 	return k, v, noNUL(s)
 }
 
 func noNUL(s string) error {
 	if strings.ContainsRune(s, 0) {
-		return fmt.Errorf("%q: has a zero byte", s)
+		return fmt.Errorf("%q: contains a NUL byte", s)
 	}
 	return nil
 }
 
-var errPoolAndShards = errors.New("want --pool or --shards, not both")
+var errPoolAndShards = errors.New("--pool and --shards are mutually exclusive")
 
 func setPool(d *Options, s Setting) (err error) {
 	if d.Shards > 0 {
 		return errPoolAndShards
 	}
 	if d.Shards, err = Count(s.Text); err != nil || d.Shards < 2 || d.Shards > pool.MaxRanks {
-		return fmt.Errorf("%q: want 2 to %d", s.Text, pool.MaxRanks)
+		return fmt.Errorf("%q: must be between 2 and %d", s.Text, pool.MaxRanks)
 	}
 	d.Pool = true
 	return nil
@@ -208,7 +210,7 @@ func setShards(d *Options, s Setting) error {
 	}
 	n, err := Count(s.Text)
 	if err == nil && n == 0 {
-		err = fmt.Errorf("%q: want at least 1", s.Text)
+		err = fmt.Errorf("%q: must be at least 1", s.Text)
 	}
 	d.Shards = n
 	return err
@@ -216,19 +218,19 @@ func setShards(d *Options, s Setting) error {
 
 func setTranscript(d *Options, s Setting) (err error) {
 	if d.Record, err = strconv.ParseBool(s.Text); err != nil {
-		return fmt.Errorf("%q: want true or false", s.Text)
+		return fmt.Errorf("%q: expected true or false", s.Text)
 	}
 	return nil
 }
 
 func setAudit(d *Options, s Setting) (err error) {
-	d.judges = nil
+	d.auditorPrefixes = nil
 	if d.Audit, err = record.ParseAudit(s.Text); err == nil {
 		return nil
 	}
-	d.Audit, d.judges = record.AuditAny, strings.Split(s.Text, ",")
-	if slices.Contains(d.judges, "") {
-		return fmt.Errorf("%q: want self, any, none, or the starts of keepers' names with a comma between", s.Text)
+	d.Audit, d.auditorPrefixes = record.AuditAny, strings.Split(s.Text, ",")
+	if slices.Contains(d.auditorPrefixes, "") {
+		return fmt.Errorf("%q: expected self, any, none or comma-separated keeper IDs", s.Text)
 	}
 	return nil
 }
@@ -243,10 +245,11 @@ func setPreemptions(d *Options, s Setting) (err error) {
 	return err
 }
 
+// Count parses an unsigned 32-bit decimal integer.
 func Count(s string) (uint32, error) {
 	n, err := strconv.ParseUint(s, 10, 32)
 	if err != nil {
-		return 0, fmt.Errorf("%q: want a whole number", s)
+		return 0, fmt.Errorf("%q: expected a non-negative integer", s)
 	}
 	return uint32(n), nil
 }
@@ -256,28 +259,28 @@ func setTier(d *Options, s Setting) (err error) {
 	return err
 }
 
-func amount(at func(*Options) *record.Amount) func(*Options, Setting) error {
+func amountSetter(at func(*Options) *record.Amount) func(*Options, Setting) error {
 	return func(d *Options, s Setting) error {
 		a, err := record.ParseAmount(s.Text)
 		if err == nil && a == 0 {
-			err = fmt.Errorf("%q: want more than nothing", s.Text)
+			err = fmt.Errorf("%q: must be greater than 0", s.Text)
 		}
 		*at(d) = a
 		return err
 	}
 }
 
-func bytesOf(at func(*Options) *uint64) func(*Options, Setting) error {
+func sizeSetter(at func(*Options) *uint64) func(*Options, Setting) error {
 	return func(d *Options, s Setting) (err error) {
 		*at(d), err = ParseSize(s.Text)
 		return err
 	}
 }
 
-func word(at func(*Options) *string) func(*Options, Setting) error {
+func stringSetter(at func(*Options) *string) func(*Options, Setting) error {
 	return func(d *Options, s Setting) error {
 		if s.Text == "" {
-			return errors.New("want a word")
+			return errors.New("must not be empty")
 		}
 		*at(d) = s.Text
 		return noNUL(s.Text)
@@ -311,7 +314,7 @@ func setOverflow(d *Options, s Setting) (err error) {
 func setFuel(d *Options, s Setting) error {
 	n, err := strconv.ParseUint(s.Text, 10, 63)
 	if err != nil || n == 0 {
-		return fmt.Errorf("%q: want a whole number above 0, such as 60000000000 for about a minute", s.Text)
+		return fmt.Errorf("%q: expected a positive integer, such as 60000000000 for about a minute", s.Text)
 	}
 	d.Limits.Fuel = n
 	return nil
@@ -325,13 +328,13 @@ func setRetention(d *Options, s Setting) (err error) {
 func setReliability(d *Options, s Setting) error {
 	a, err := record.ParseAmount(s.Text)
 	if err != nil || a > record.Credit || a == 0 {
-		return fmt.Errorf("%q: want a share above 0 and at most 1, such as 0.9", s.Text)
+		return fmt.Errorf("%q: expected a fraction above 0 and at most 1, such as 0.9", s.Text)
 	}
 	d.Needs.Reliability = uint32(a)
 	return nil
 }
 
-// ParseTime reads a span of at least a millisecond: Go's durations, and days.
+// ParseTime parses a duration of at least 1ms. It accepts Go's syntax and whole days, such as 7d.
 func ParseTime(s string) (time.Duration, error) {
 	days, ok := strings.CutSuffix(s, "d")
 	unit := s
@@ -340,7 +343,7 @@ func ParseTime(s string) (time.Duration, error) {
 	}
 	d, err := time.ParseDuration(unit)
 	if err != nil || d < time.Millisecond {
-		return 0, fmt.Errorf("%q: want a time of at least 1ms, such as 90s, 50ms, 72h or 7d", s)
+		return 0, fmt.Errorf("%q: expected a duration of at least 1ms, such as 90s, 50ms, 72h or 7d", s)
 	}
 	return d, nil
 }
@@ -348,9 +351,9 @@ func ParseTime(s string) (time.Duration, error) {
 var units = map[string]int64{"": 1, "B": 1, "K": 1 << 10, "KIB": 1 << 10, "KB": 1e3, "M": 1 << 20, "MIB": 1 << 20, "MB": 1e6,
 	"G": 1 << 30, "GIB": 1 << 30, "GB": 1e9, "T": 1 << 40, "TIB": 1 << 40, "TB": 1e12}
 
-// ParseSize reads bytes, such as 16GiB, 1.5GB, 512M (that is MiB) or 4096.
+// ParseSize parses a size in bytes, such as 16GiB, 1.5GB, 512M (meaning MiB) or 4096.
 func ParseSize(s string) (uint64, error) {
-	bad := fmt.Errorf("%q: want a size above 0, such as 16GiB, 512MiB or 4096", s)
+	bad := fmt.Errorf("%q: expected a positive size, such as 16GiB, 512MiB or 4096", s)
 	number := strings.TrimRight(s, "kKmMgGtTiIbB")
 	unit, ok := units[strings.ToUpper(s[len(number):])]
 	if !ok || number == "" || len(number) > 20 || strings.Trim(number, "0123456789.") != "" {

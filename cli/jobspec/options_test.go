@@ -131,7 +131,7 @@ func TestAmbiguousMember(t *testing.T) {
 		if byStart[start] = k; !found {
 			continue
 		}
-		d := Options{judges: []string{start}}
+		d := Options{auditorPrefixes: []string{start}}
 		if err := d.Resolve(record.Mesh{Keepers: []record.Member{other, k}}); err == nil || !strings.Contains(err.Error(), "start of 2 names") {
 			t.Errorf("%q is %v: %v", start, d.Auditors, err)
 		}

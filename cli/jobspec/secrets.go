@@ -14,21 +14,22 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// maxSecrets bounds all of a job's secrets in bytes.
+// maxSecrets is the maximum total size of a job's secrets in bytes.
 const maxSecrets = 64 << 10
 
 func setSecret(d *Options, s Setting) error { return AddSecret(&d.Secrets, s.dir, s.Text) }
 
-// AddSecret reads the file of NAME=PATH.
+// AddSecret parses text as NAME=PATH and stores the file's contents in *to under NAME. A relative PATH is resolved
+// against dir.
 func AddSecret(to *map[string][]byte, dir, text string) error {
 	name, path, err := Pair(text)
 	switch {
 	case err != nil || path == "":
-		return fmt.Errorf("%q: want NAME=PATH", text)
+		return fmt.Errorf("%q: expected NAME=PATH", text)
 	case name == "." || name == ".." || strings.ContainsAny(name, "/\\"):
-		return fmt.Errorf("%q: a name is one part of a path", name)
+		return fmt.Errorf("%q: the name must be a single path element", name)
 	}
-	f, err := os.Open(from(dir, path))
+	f, err := os.Open(resolvePath(dir, path))
 	if err != nil {
 		return term.PlainError(err)
 	}
@@ -42,7 +43,7 @@ func AddSecret(to *map[string][]byte, dir, text string) error {
 		all += len(other)
 	}
 	if all > maxSecrets {
-		return fmt.Errorf("%s: secrets take more than %s: make large data an input", path, humanize.Size(maxSecrets))
+		return fmt.Errorf("%s: secrets exceed %s in total; pass large data with --input", path, humanize.Size(maxSecrets))
 	}
 	if *to == nil {
 		*to = map[string][]byte{}
@@ -51,15 +52,16 @@ func AddSecret(to *map[string][]byte, dir, text string) error {
 	return nil
 }
 
-// ResolveNode finds the node that --node names by the start of its name. Secrets need one:
-// the only node of a mesh needs no name.
+// ResolveNode expands the ID prefix given to --node. A job with secrets must be pinned to one node, which is chosen
+// automatically if the mesh has only one.
 func (d *Options) ResolveNode(ctx context.Context, cl *client.Client) error {
 	if d.node == "" && len(d.Secrets) == 0 {
 		return nil
 	}
 	nodes, err := nodesOf(ctx, cl)
 	if err == nil && len(nodes) == 0 {
-		if _, err = cl.Quote(ctx, d.Request); err == nil { // a gateway that has just started waits there
+		// A gateway that has just started waits for adverts before it answers a quote.
+		if _, err = cl.Quote(ctx, d.Request); err == nil {
 			nodes, err = nodesOf(ctx, cl)
 		}
 	}
@@ -72,11 +74,11 @@ func (d *Options) ResolveNode(ctx context.Context, cl *client.Client) error {
 		d.Needs.Node, d.Holder = nodes[0].ID, nodes[0].Key
 		return nil
 	case len(nodes) == 0:
-		return &term.Refusal{Status: 3, Text: fmt.Sprintf("submit: no node %s sells now", d.node), Next: "meshctl node status"}
+		return &term.Refusal{Status: 3, Text: fmt.Sprintf("submit: no node %s is available", d.node), Next: "meshctl node status"}
 	case d.node == "":
-		return term.Usage("meshctl node status", "submit: --secret: %d nodes could run it, and secrets are sealed for one: name it with --node", len(nodes))
+		return term.Usage("meshctl node status", "submit: --secret: %d nodes could run the job, but secrets are encrypted for one; choose it with --node", len(nodes))
 	}
-	return term.Usage("meshctl node status", "submit: --node: %q is the start of %d nodes' names", d.node, len(nodes))
+	return term.Usage("meshctl node status", "submit: --node: %q is ambiguous and matches %d nodes", d.node, len(nodes))
 }
 
 func nodesOf(ctx context.Context, cl *client.Client) (all []wire.NodeInfo, _ error) {

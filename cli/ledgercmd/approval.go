@@ -13,31 +13,32 @@ import (
 	"idlemesh/mesh/identity"
 )
 
-// ApprovalFlags are those of entries that a quorum of keepers must consent to.
+// ApprovalFlags returns the flags of commands whose entry needs approval by a quorum of keepers.
 func ApprovalFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.BoolFlag{Name: "approve", Usage: "consent as the keeper whose node key this home has"},
-		&cli.StringSliceFlag{Name: "approval", Usage: "add the consent of another keeper, from `FILE`; may be repeated"},
-		&cli.StringFlag{Name: "approval-out", Usage: "write this home's consent to `FILE`, for whoever sends the entry, and send nothing"},
+		&cli.BoolFlag{Name: "approve", Usage: "Approve as the keeper whose node key is in this home"},
+		&cli.StringSliceFlag{Name: "approval", Usage: "Add another keeper's approval from `FILE` (repeatable)"},
+		&cli.StringFlag{Name: "approval-out", Usage: "Write this keeper's approval to `FILE` instead of sending the entry"},
 	}
 }
 
 const maxApproval = 4096
 
-// Approved sends an entry with the approvals that the flags name, or writes one.
+// Approved sends e with the approvals given by the flags. With --approval-out it writes this keeper's approval to a
+// file and sends nothing.
 func (t Commands) Approved(c *cli.Context, e record.Entry, ready readyFunc) error {
 	e.V = 1
 	body, err := record.Encode(e)
 	if err != nil {
 		return err
 	}
-	e.Idem = sha256.Sum256(body) // sent again it is the same entry
+	e.Idem = sha256.Sum256(body) // The idempotency key is the content hash, so resending has no further effect.
 	dir, err := localnode.Home(c)
 	if err != nil {
 		return err
 	}
 	if out := c.String("approval-out"); out != "" {
-		return approveTo(out, dir, e)
+		return writeApproval(out, dir, e)
 	}
 	for _, path := range c.StringSlice("approval") {
 		b, err := term.ReadSome(path, maxApproval)
@@ -59,19 +60,19 @@ func (t Commands) Approved(c *cli.Context, e record.Entry, ready readyFunc) erro
 		if !c.Bool("approve") {
 			return nil
 		}
-		a, err := consent(dir, m, *e)
+		a, err := signApproval(dir, m, *e)
 		e.Approvals = append(e.Approvals, a)
 		return err
 	})
 }
 
-// approveTo writes this home's keeper's consent to a file.
-func approveTo(out, dir string, e record.Entry) error {
+// writeApproval writes this keeper's approval of e to the file out.
+func writeApproval(out, dir string, e record.Entry) error {
 	m, err := localnode.ReadMesh(localnode.CurrentMesh(dir))
 	if err != nil {
 		return err
 	}
-	a, err := consent(dir, m.Value, e)
+	a, err := signApproval(dir, m.Value, e)
 	if err != nil {
 		return err
 	}
@@ -81,11 +82,11 @@ func approveTo(out, dir string, e record.Entry) error {
 	return nil
 }
 
-// consent signs what e does as the keeper whose key this home has.
-func consent(dir string, m record.Mesh, e record.Entry) (a record.Signed[record.Approval], err error) {
+// signApproval signs an approval of e with the home's node key, which must be a keeper's.
+func signApproval(dir string, m record.Mesh, e record.Entry) (a record.Signed[record.Approval], err error) {
 	path := localnode.NodeKeyFile(dir)
 	if _, err := os.Lstat(path); err != nil {
-		return a, &term.Refusal{Status: 4, Text: "approve: this home has no keeper's key: " + path, Next: "run it where the keeper's node runs"}
+		return a, &term.Refusal{Status: 4, Text: "approve: no keeper key found at " + path, Next: "run the command on a keeper"}
 	}
 	key, err := identity.Open(path)
 	if err != nil {

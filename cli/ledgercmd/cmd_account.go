@@ -19,16 +19,17 @@ import (
 	"idlemesh/mesh/wire"
 )
 
+// AccountCommand returns `meshctl account`.
 func (t Commands) AccountCommand() *cli.Command {
-	return &cli.Command{Name: "account", Usage: "accounts, which keys are", Subcommands: append([]*cli.Command{
+	return &cli.Command{Name: "account", Usage: "Manage balances, transfers and stakes", Subcommands: append([]*cli.Command{
 		{
-			Name: "show", Usage: "show what an account has, or yours", ArgsUsage: "[ACCOUNT]",
+			Name: "show", Usage: "Show an account's balance (default: yours)", ArgsUsage: "[ACCOUNT]",
 			Description: "meshctl account show\nmeshctl account show -o json",
 			Action:      term.WithOperands(0, 1, t.balance),
 		},
 		{
-			Name: "deposit", Usage: "credit an account; only the holder of the mint's key may", ArgsUsage: "ACCOUNT CREDITS",
-			Flags:       append([]cli.Flag{&cli.StringFlag{Name: "external", Usage: "what it is for, outside: `REF` counts once (wanted)"}}, ApprovalFlags()...),
+			Name: "deposit", Usage: "Credit an account (requires the mint's key)", ArgsUsage: "ACCOUNT CREDITS",
+			Flags:       append([]cli.Flag{&cli.StringFlag{Name: "external", Usage: "Reference `REF` of the external payment; each is credited only once (required)"}}, ApprovalFlags()...),
 			Description: "meshctl account deposit $(meshctl key show -o name) 10.00 --external invoice-17\nmeshctl account deposit ACCOUNT 50000 --external big-1 --approve",
 			Action:      term.WithOperands(2, 2, t.deposit),
 		},
@@ -77,56 +78,56 @@ func (t Commands) deposit(c *cli.Context, args []string) error {
 }
 
 var (
-	earnedFlag = &cli.BoolFlag{Name: "earned", Usage: "take it from what you have earned, not from what is free"}
-	nodeFlag   = &cli.BoolFlag{Name: "node", Usage: "do it as this home's node, whose account has what it earned"}
-	onceFlag   = &cli.StringFlag{Name: "once", Usage: "do it once for `WORD`, however often the command runs"}
+	earnedFlag = &cli.BoolFlag{Name: "earned", Usage: "Use earned credits instead of the free balance"}
+	nodeFlag   = &cli.BoolFlag{Name: "node", Usage: "Use the node's account, which holds its earnings"}
+	onceFlag   = &cli.StringFlag{Name: "once", Usage: "Idempotency `KEY`: repeating the command has no further effect"}
 )
 
-// moneyCommands are those that move an account's own credits.
+// moneyCommands returns the commands that move an account's own credits.
 func (t Commands) moneyCommands() []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "transfer", Usage: "give credits to another account, or free what you have earned", ArgsUsage: "ACCOUNT CREDITS",
+			Name: "transfer", Usage: "Transfer credits to another account, or move earnings to your free balance", ArgsUsage: "ACCOUNT CREDITS",
 			Flags:       []cli.Flag{earnedFlag, nodeFlag, onceFlag},
 			Description: "meshctl account transfer $(meshctl key show -o name) 2.5 --earned --node\nmeshctl account transfer ACCOUNT 10 --once invoice-17",
 			Action:      term.WithOperands(2, 2, t.transfer),
 		},
 		{
-			Name: "top-up", Usage: "give a job more to spend than its --max-total; tasks that stand still go on", ArgsUsage: "JOB CREDITS",
+			Name: "top-up", Usage: "Raise a job's budget above its --max-total and resume its paused tasks", ArgsUsage: "JOB CREDITS",
 			Flags: []cli.Flag{onceFlag}, Description: "meshctl account top-up j-5wq2k7rn 2.50", Action: term.WithOperands(2, 2, t.topUp),
 		},
 		{
-			Name: "withdraw", Usage: "ask the mint to pay credits out; they are pending until it confirms", ArgsUsage: "CREDITS",
-			Flags:       []cli.Flag{&cli.StringFlag{Name: "external", Usage: "whom the mint pays: `REF`, by which it knows you; public (wanted)"}, earnedFlag, nodeFlag, onceFlag},
+			Name: "withdraw", Usage: "Request a payout from the mint; the credits are pending until it confirms", ArgsUsage: "CREDITS",
+			Flags:       []cli.Flag{&cli.StringFlag{Name: "external", Usage: "Public reference `REF` by which the mint identifies the payee (required)"}, earnedFlag, nodeFlag, onceFlag},
 			Description: "meshctl account withdraw 10 --external customer-17 --earned --node",
 			Action:      term.WithOperands(1, 1, t.withdraw),
 		},
 		{
-			Name: "confirm", Usage: "end a withdrawal; only the holder of the mint's key may", ArgsUsage: "WITHDRAWAL",
+			Name: "confirm", Usage: "Confirm or cancel a withdrawal (requires the mint's key)", ArgsUsage: "WITHDRAWAL",
 			Flags: []cli.Flag{
-				&cli.StringFlag{Name: "external", Usage: "it was paid by `REF`, which counts once"},
-				&cli.BoolFlag{Name: "cancel", Usage: "give it back: it was not paid"},
+				&cli.StringFlag{Name: "external", Usage: "Reference `REF` of the external payment; each can be used only once"},
+				&cli.BoolFlag{Name: "cancel", Usage: "Cancel the withdrawal and return the credits"},
 			},
 			Description: "meshctl ledger query --type withdraw\nmeshctl account confirm WITHDRAWAL --external payment-4711\nmeshctl account confirm WITHDRAWAL --cancel",
 			Action:      term.WithOperands(1, 1, t.confirm),
 		},
 		{
-			Name: "stake", Usage: "add credits to your bond", ArgsUsage: "CREDITS", Flags: []cli.Flag{earnedFlag, nodeFlag, onceFlag},
+			Name: "stake", Usage: "Add credits to your bond", ArgsUsage: "CREDITS", Flags: []cli.Flag{earnedFlag, nodeFlag, onceFlag},
 			Description: "meshctl account stake 25 --earned --node", Action: term.WithOperands(1, 1, t.stake),
 		},
 		{
-			Name: "unstake", Usage: "take back part of your bond; vest pays it out once the mesh's wait is over", ArgsUsage: "CREDITS",
+			Name: "unstake", Usage: "Start unbonding credits; 'account vest' pays them out after the waiting period", ArgsUsage: "CREDITS",
 			Flags:       []cli.Flag{nodeFlag, onceFlag},
 			Description: "meshctl account unstake 5\nmeshctl account vest", Action: term.WithOperands(1, 1, t.unstake),
 		},
 		{
-			Name: "vest", Usage: "pay out what has become payable: of what was held back, and of a bond", ArgsUsage: "[ACCOUNT]", Flags: []cli.Flag{nodeFlag},
+			Name: "vest", Usage: "Release vested holdback and unbonded credits", ArgsUsage: "[ACCOUNT]", Flags: []cli.Flag{nodeFlag},
 			Description: "meshctl account vest\nmeshctl account vest --node", Action: term.WithOperands(0, 1, t.vest),
 		},
 		{
-			Name: "reward", Usage: "pay from the mesh's own fees; a quorum of keepers must approve", ArgsUsage: "ACCOUNT CREDITS",
-			Flags: append(ApprovalFlags(), &cli.StringFlag{Name: "external", Usage: "what it is for: `REF` counts once (wanted)"},
-				&cli.BoolFlag{Name: "insurance", Usage: "take it from the insurance, not from the fees"}),
+			Name: "reward", Usage: "Pay a reward from the mesh's fees (requires approval by a quorum of keepers)", ArgsUsage: "ACCOUNT CREDITS",
+			Flags: append(ApprovalFlags(), &cli.StringFlag{Name: "external", Usage: "Reference `REF` of the reward; each is paid only once (required)"},
+				&cli.BoolFlag{Name: "insurance", Usage: "Pay from the insurance fund instead of the fees"}),
 			Description: "meshctl account reward ACCOUNT 1 --external canary-3 --approve", Action: term.WithOperands(2, 2, t.reward),
 		},
 	}
@@ -157,7 +158,7 @@ func (t Commands) topUp(c *cli.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	e := record.Entry{Kind: record.TypeTopUp, Idem: idemOf(c)}
+	e := record.Entry{Kind: record.TypeTopUp, Idem: idempotencyKey(c)}
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
 		info, err := jobspec.FindJob(ctx, cl, job)
 		if err != nil {
@@ -186,7 +187,7 @@ func (t Commands) confirm(c *cli.Context, args []string) error {
 		return term.Usage("meshctl ledger query --type withdraw -o wide", "account confirm: %v", err)
 	}
 	if c.Bool("cancel") == c.IsSet("external") {
-		return term.Usage("meshctl account confirm --help", "account confirm: want --external REF of the payment, or --cancel")
+		return term.Usage("meshctl account confirm --help", "account confirm: specify either --external REF of the payment or --cancel")
 	}
 	body := record.Confirm{Withdrawal: name, Paid: !c.Bool("cancel"), External: c.String("external")}
 	return t.postAs(c, record.Entry{Kind: record.TypeConfirm, Idem: sha256.Sum256(append([]byte("confirm"), name[:]...)), Confirm: &body}, mintOnly)
@@ -244,7 +245,7 @@ func amountOf(c *cli.Context, s string) (record.Amount, error) {
 	name := term.CommandName(c)
 	a, err := record.ParseAmount(s)
 	if err == nil && a == 0 {
-		err = fmt.Errorf("want more than 0")
+		err = fmt.Errorf("the amount must be greater than 0")
 	}
 	if err != nil {
 		return 0, term.Usage(name+" --help", "%s%v", term.Prefix(name), err)
@@ -255,30 +256,30 @@ func amountOf(c *cli.Context, s string) (record.Amount, error) {
 func externalOf(c *cli.Context) (string, error) {
 	name, s := term.CommandName(c), c.String("external")
 	if s == "" || len(s) > 128 {
-		return "", term.Usage(name+" --help", "%swant --external REF, at most 128 bytes", term.Prefix(name))
+		return "", term.Usage(name+" --help", "%s--external REF is required and must be at most 128 bytes", term.Prefix(name))
 	}
 	return s, nil
 }
 
-// mintOnly says at once what the ledger would refuse.
+// mintOnly fails early, with a clearer message than the ledger's, if the signer is not the mint.
 func mintOnly(m record.Mesh, by record.NodeID, _ *record.Entry) error {
 	if mint := m.Mint.ID(); mint != by {
 		return &wire.Error{Code: wire.Denied, Next: "meshctl key show",
-			Text: fmt.Sprintf("only the mint's key (%s) may, and yours is %s", mint.Short(), by.Short())}
+			Text: fmt.Sprintf("this requires the mint's key (%s), but yours is %s", mint.Short(), by.Short())}
 	}
 	return nil
 }
 
-// post writes an entry of the user's own, and shows what it did.
+// post signs and appends an entry, then prints it.
 func (t Commands) post(c *cli.Context, e record.Entry) error { return t.postAs(c, e, nil) }
 
-// A readyFunc has a last word before an entry of a party's is written.
+// A readyFunc checks or completes an entry just before by signs it.
 type readyFunc = func(m record.Mesh, by record.NodeID, e *record.Entry) error
 
-// postAs is post with a last word.
+// postAs is like post, but calls ready first if it is not nil.
 func (t Commands) postAs(c *cli.Context, e record.Entry, ready readyFunc) error {
 	if e.Idem == (record.Ref{}) {
-		e.Idem = idemOf(c)
+		e.Idem = idempotencyKey(c)
 	}
 	key, err := signer(c)
 	if err != nil {
@@ -294,7 +295,7 @@ func (t Commands) postAs(c *cli.Context, e record.Entry, ready readyFunc) error 
 	})
 }
 
-// send writes an entry that key signs, and shows it.
+// send signs e with key, appends it to the ledger and prints it.
 func (t Commands) send(ctx context.Context, c *cli.Context, cl *client.Client, key identity.Key, e record.Entry) error {
 	var at uint64
 	err := client.Retry(ctx, func() (err error) {
@@ -304,11 +305,10 @@ func (t Commands) send(ctx context.Context, c *cli.Context, cl *client.Client, k
 	if err != nil {
 		return err
 	}
-	return t.posted(ctx, c, cl, at)
+	return t.printEntry(ctx, c, cl, at)
 }
 
-// signer is whose entry a command writes: the user's, or with --node the node's, whose
-// account has what it earned.
+// signer returns the key that signs a command's entry: the user's or, with --node, the node's.
 func signer(c *cli.Context) (identity.Key, error) {
 	dir, err := localnode.Home(c)
 	if err != nil {
@@ -320,7 +320,7 @@ func signer(c *cli.Context) (identity.Key, error) {
 	return identity.Open(localnode.KeyFile(dir))
 }
 
-// nodeSigner is the key of this home's node, which must have one.
+// nodeSigner returns the node's key. It fails if the key does not exist yet.
 func nodeSigner(c *cli.Context) (identity.Key, error) {
 	dir, err := localnode.Home(c)
 	if err != nil {
@@ -328,13 +328,13 @@ func nodeSigner(c *cli.Context) (identity.Key, error) {
 	}
 	path := localnode.NodeKeyFile(dir)
 	if _, err := os.Lstat(path); err != nil {
-		return identity.Key{}, &term.Refusal{Status: 5, Text: "this home has no node yet: " + path, Next: "meshctl node run"}
+		return identity.Key{}, &term.Refusal{Status: 5, Text: "no node key found at " + path, Next: "meshctl node run"}
 	}
 	return identity.Open(path)
 }
 
-// posted shows an entry as the log has it.
-func (t Commands) posted(ctx context.Context, c *cli.Context, cl *client.Client, at uint64) error {
+// printEntry reads the entry at an index back from the ledger and prints it.
+func (t Commands) printEntry(ctx context.Context, c *cli.Context, cl *client.Client, at uint64) error {
 	for row, err := range cl.Query(ctx, wire.QueryRequest{From: at, Limit: 1}) {
 		if err != nil {
 			return err
@@ -353,12 +353,11 @@ func (t Commands) posted(ctx context.Context, c *cli.Context, cl *client.Client,
 			}},
 		}, entryColumns[1:]...))
 	}
-	return wire.Refuse(wire.Internal, fmt.Sprintf("entry %d is not in the log", at))
+	return wire.Refuse(wire.Internal, fmt.Sprintf("entry %d is not in the ledger", at))
 }
 
-// idemOf is the key under which a command's entry counts once: the user's word, or none
-// but this run.
-func idemOf(c *cli.Context) (idem record.Ref) {
+// idempotencyKey returns the entry's idempotency key. It is derived from --once if that is set, and random otherwise.
+func idempotencyKey(c *cli.Context) (idem record.Ref) {
 	if c.IsSet("once") {
 		return sha256.Sum256([]byte(term.CommandName(c) + "\x00" + c.String("once")))
 	}
@@ -366,17 +365,16 @@ func idemOf(c *cli.Context) (idem record.Ref) {
 	return idem
 }
 
-// some renders an amount that most accounts do not have.
-func some(a record.Amount) string {
+// creditsIfAny formats an amount, or returns "" if it is zero.
+func creditsIfAny(a record.Amount) string {
 	if a == 0 {
 		return ""
 	}
 	return humanize.Credits(a) + " cr"
 }
 
-// money fills in what an entry that moves an account's own credits has; false where it is
-// none.
-func (v *EntryView) money(e record.Entry) bool {
+// fillMoney fills in v for an entry that moves an account's own credits, and reports whether e is one.
+func (v *EntryView) fillMoney(e record.Entry) bool {
 	switch {
 	case e.Transfer != nil:
 		v.Amount, v.To, v.Earned = e.Transfer.Amount, &e.Transfer.To, e.Transfer.Earned

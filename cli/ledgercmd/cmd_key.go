@@ -16,16 +16,17 @@ import (
 	"idlemesh/mesh/identity"
 )
 
+// KeyCommand returns `meshctl key`.
 func (t Commands) KeyCommand() *cli.Command {
-	return &cli.Command{Name: "key", Usage: "your key, which is your account", Subcommands: append([]*cli.Command{
+	return &cli.Command{Name: "key", Usage: "Manage account, node and API keys", Subcommands: append([]*cli.Command{
 		{
-			Name: "new", Usage: "make the key of this home; the first submit does it too",
+			Name: "new", Usage: "Create your account key (also created on first use)",
 			Description: "meshctl key new\nmeshctl key new --node",
 			Flags:       []cli.Flag{nodeKeyFlag},
 			Action:      func(c *cli.Context) error { return t.key(c, true) },
 		},
 		{
-			Name: "show", Usage: "show whose key this home has",
+			Name: "show", Usage: "Show your account ID and key file",
 			Description: "meshctl key show\nmeshctl key show -o json",
 			Flags:       []cli.Flag{nodeKeyFlag},
 			Action:      func(c *cli.Context) error { return t.key(c, false) },
@@ -33,7 +34,7 @@ func (t Commands) KeyCommand() *cli.Command {
 	}, t.keyChanges()...)}
 }
 
-var nodeKeyFlag = &cli.BoolFlag{Name: "node", Usage: "the key of this home's node, by which a mesh file names it"}
+var nodeKeyFlag = &cli.BoolFlag{Name: "node", Usage: "Use the node's key, which identifies it in a mesh file"}
 
 type keyView struct {
 	Account string `json:"account"`
@@ -42,7 +43,7 @@ type keyView struct {
 	File    string `json:"file"`
 }
 
-func (t Commands) key(c *cli.Context, make bool) error {
+func (t Commands) key(c *cli.Context, create bool) error {
 	if _, err := term.Operands(c, 0, 0); err != nil {
 		return err
 	}
@@ -50,15 +51,15 @@ func (t Commands) key(c *cli.Context, make bool) error {
 	if err != nil {
 		return err
 	}
-	path, again := localnode.KeyFile(dir), "meshctl key new"
+	path, hint := localnode.KeyFile(dir), "meshctl key new"
 	if c.Bool("node") {
-		path, again = localnode.NodeKeyFile(dir), "meshctl key new --node"
+		path, hint = localnode.NodeKeyFile(dir), "meshctl key new --node"
 	}
 	switch _, err := os.Lstat(path); {
-	case err == nil && make:
-		return term.Usage("meshctl key show", "key new: %s is there already: move it away to get another, and with it another account", path)
-	case errors.Is(err, fs.ErrNotExist) && !make:
-		return &term.Refusal{Status: 5, Text: "key show: this home has no key yet: " + path, Next: again}
+	case err == nil && create:
+		return term.Usage("meshctl key show", "key new: %s already exists; move it away to create a new key and account", path)
+	case errors.Is(err, fs.ErrNotExist) && !create:
+		return &term.Refusal{Status: 5, Text: "key show: no key found at " + path, Next: hint}
 	}
 	k, err := identity.Open(path)
 	if err != nil {
@@ -72,29 +73,29 @@ func (t Commands) key(c *cli.Context, make bool) error {
 	})
 }
 
-// keyChanges are the commands by which an account's keys change.
+// keyChanges returns the commands that register, rotate and revoke an account's keys.
 func (t Commands) keyChanges() []*cli.Command {
-	recovery := &cli.StringFlag{Name: "recovery", Usage: "sign with the recovery key in `FILE`"}
+	recovery := &cli.StringFlag{Name: "recovery", Usage: "Sign with the recovery key in `FILE`"}
 	return []*cli.Command{
 		{
-			Name: "register", Usage: "make an account whose key can be replaced, and move there what yours has",
-			Flags: []cli.Flag{&cli.StringFlag{Name: "recovery", Usage: "`KEY` takes the account back: the public key of one that you keep elsewhere (wanted)"}, nodeFlag},
+			Name: "register", Usage: "Create an account with a replaceable key and move your balance to it",
+			Flags: []cli.Flag{&cli.StringFlag{Name: "recovery", Usage: "Public `KEY` that can recover the account; keep its private key elsewhere (required)"}, nodeFlag},
 			Description: "meshctl --home /media/safe key new -o wide\n" +
 				"meshctl key register --recovery PUBLICKEY",
 			Action: term.NoOperands(t.keyRegister),
 		},
 		{
-			Name: "rotate", Usage: "give your account another key in 24 hours, unless the recovery key vetoes",
-			Flags:       []cli.Flag{&cli.StringFlag{Name: "to", Usage: "the next key is in `FILE`, made where there is none (wanted)"}, nodeFlag},
+			Name: "rotate", Usage: "Replace your account's key after 24 hours, unless the recovery key vetoes",
+			Flags:       []cli.Flag{&cli.StringFlag{Name: "to", Usage: "`FILE` with the new key, created if missing (required)"}, nodeFlag},
 			Description: "meshctl key rotate --to next.key", Action: term.NoOperands(t.keyRotate),
 		},
 		{
-			Name: "veto", Usage: "end a rotation that waits, with the recovery key", ArgsUsage: "ACCOUNT", Flags: []cli.Flag{recovery},
+			Name: "veto", Usage: "Cancel a pending key rotation with the recovery key", ArgsUsage: "ACCOUNT", Flags: []cli.Flag{recovery},
 			Description: "meshctl key veto ACCOUNT --recovery /media/safe/key", Action: term.WithOperands(1, 1, t.keyVeto),
 		},
 		{
-			Name: "revoke", Usage: "end your account's key at once; with the recovery key name another", ArgsUsage: "[ACCOUNT]",
-			Flags:       []cli.Flag{recovery, &cli.StringFlag{Name: "to", Usage: "the next key is in `FILE`, made where there is none"}, nodeFlag},
+			Name: "revoke", Usage: "Revoke an account's key immediately; the recovery key can also set a new one", ArgsUsage: "[ACCOUNT]",
+			Flags:       []cli.Flag{recovery, &cli.StringFlag{Name: "to", Usage: "`FILE` with the new key, created if missing"}, nodeFlag},
 			Description: "meshctl key revoke\nmeshctl key revoke ACCOUNT --recovery /media/safe/key --to new.key", Action: term.WithOperands(0, 1, t.keyRevoke),
 		},
 	}
@@ -117,7 +118,7 @@ func (t Commands) keyRegister(c *cli.Context) error {
 	return err
 }
 
-// nextKey is the key of --to, with its consent to be an account's.
+// nextKey opens the key in --to and signs with it the consent to become the key of the account.
 func nextKey(c *cli.Context, of record.NodeID) (s record.Signed[record.Successor], err error) {
 	key, err := identity.Open(c.String("to"))
 	if err != nil {
@@ -128,7 +129,7 @@ func nextKey(c *cli.Context, of record.NodeID) (s record.Signed[record.Successor
 
 func (t Commands) keyRotate(c *cli.Context) error {
 	if c.String("to") == "" {
-		return term.Usage("meshctl key rotate --help", "key rotate: want --to FILE, the next key's")
+		return term.Usage("meshctl key rotate --help", "key rotate: --to FILE is required")
 	}
 	key, err := signer(c)
 	if err != nil {
@@ -143,10 +144,10 @@ func (t Commands) keyRotate(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		e := record.Entry{Kind: record.TypeRotate, Idem: idemOf(c), Rotate: &record.Rotate{Next: next}}
+		e := record.Entry{Kind: record.TypeRotate, Idem: idempotencyKey(c), Rotate: &record.Rotate{Next: next}}
 		err = t.send(ctx, c, cl, key, e)
 		if err == nil {
-			t.Hint("then", fmt.Sprintf("in 24 hours %s is your key; keep the old one until then", c.String("to")))
+			t.Hint("then", fmt.Sprintf("%s becomes your key in 24 hours; keep the old key until then", c.String("to")))
 		}
 		return err
 	})
@@ -162,15 +163,16 @@ func (t Commands) keyVeto(c *cli.Context, args []string) error {
 		return err
 	}
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
-		return t.send(ctx, c, cl, key, record.Entry{Kind: record.TypeVeto, Idem: idemOf(c), Veto: &record.Veto{Account: of}})
+		return t.send(ctx, c, cl, key, record.Entry{Kind: record.TypeVeto, Idem: idempotencyKey(c), Veto: &record.Veto{Account: of}})
 	})
 }
 
-// recoveryKey is the key of --recovery, which is never made: it would be another.
+// recoveryKey opens the key in --recovery. A missing file is an error, because a newly created key would not be the
+// registered one.
 func recoveryKey(c *cli.Context) (identity.Key, error) {
 	path, name := c.String("recovery"), term.CommandName(c)
 	if path == "" {
-		return identity.Key{}, term.Usage(name+" --help", "%swant --recovery FILE", term.Prefix(name))
+		return identity.Key{}, term.Usage(name+" --help", "%s--recovery FILE is required", term.Prefix(name))
 	}
 	if _, err := os.Lstat(path); err != nil {
 		return identity.Key{}, &term.Refusal{Status: 2, Text: fmt.Sprintf("%s--recovery: %v", term.Prefix(name), term.PlainError(err))}
@@ -189,7 +191,7 @@ func (t Commands) keyRevoke(c *cli.Context, args []string) (err error) {
 	if c.IsSet("recovery") {
 		by = recoveryKey
 		if len(args) == 0 {
-			return term.Usage("meshctl key revoke --help", "key revoke: want the ACCOUNT whose recovery key it is")
+			return term.Usage("meshctl key revoke --help", "key revoke: ACCOUNT is required with --recovery")
 		}
 	}
 	if key, err = by(c); err != nil {
@@ -210,26 +212,26 @@ func (t Commands) keyRevoke(c *cli.Context, args []string) (err error) {
 			}
 			body.Next = &next
 		}
-		return t.send(ctx, c, cl, key, record.Entry{Kind: record.TypeRevoke, Idem: idemOf(c), Revoke: &body})
+		return t.send(ctx, c, cl, key, record.Entry{Kind: record.TypeRevoke, Idem: idempotencyKey(c), Revoke: &body})
 	})
 }
 
-// ownCommands are those of owners of nodes.
+// ownCommands returns the commands that link a node to the account that owns it.
 func (t Commands) ownCommands() []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "own", Usage: "be paid what a node earns: this home's, or one that consents",
+			Name: "own", Usage: "Receive the earnings of this node, or of another node that consents",
 			Flags: []cli.Flag{
-				&cli.StringFlag{Name: "consent", Usage: "the node's consent is in `FILE`"},
-				&cli.StringFlag{Name: "consent-to", Usage: "write this home's node's consent to be owned by `ACCOUNT`, and send nothing"},
-				&cli.StringFlag{Name: "out", Usage: "write the consent to `FILE`"},
+				&cli.StringFlag{Name: "consent", Usage: "Read the node's consent from `FILE`"},
+				&cli.StringFlag{Name: "consent-to", Usage: "Only write this node's consent to be owned by `ACCOUNT`"},
+				&cli.StringFlag{Name: "out", Usage: "Write the consent to `FILE`"},
 			},
-			Description: "meshctl account own\nmeshctl account own --consent-to ACCOUNT --out consent   # where the node is\n" +
-				"meshctl account own --consent consent                    # where ACCOUNT is",
+			Description: "meshctl account own\nmeshctl account own --consent-to ACCOUNT --out consent   # on the node's machine\n" +
+				"meshctl account own --consent consent                    # on the machine with ACCOUNT's key",
 			Action: term.NoOperands(t.own),
 		},
 		{
-			Name: "disown", Usage: "let a node go, which is then paid itself; either side may", ArgsUsage: "NODE", Flags: []cli.Flag{nodeFlag},
+			Name: "disown", Usage: "Unlink a node from its owner, so that it keeps its earnings (run by either side)", ArgsUsage: "NODE", Flags: []cli.Flag{nodeFlag},
 			Description: "meshctl account disown NODE", Action: term.WithOperands(1, 1, t.disown),
 		},
 	}
@@ -237,14 +239,14 @@ func (t Commands) ownCommands() []*cli.Command {
 
 func (t Commands) own(c *cli.Context) error {
 	if c.IsSet("consent-to") != c.IsSet("out") || c.IsSet("consent") && c.IsSet("out") {
-		return term.Usage("meshctl account own --help", "account own: want --consent FILE, or --consent-to ACCOUNT with --out FILE, or neither")
+		return term.Usage("meshctl account own --help", "account own: use --consent FILE, or --consent-to ACCOUNT with --out FILE, or no flags")
 	}
 	if c.IsSet("out") {
 		of, err := record.ParseNodeID(c.String("consent-to"))
 		if err != nil {
 			return term.Usage("meshctl account show", "account own: --consent-to: %v", err)
 		}
-		s, err := t.owned(c, of)
+		s, err := t.nodeConsent(c, of)
 		if err == nil {
 			err = term.PlainError(os.WriteFile(c.String("out"), s.Raw(), 0o666))
 		}
@@ -255,7 +257,7 @@ func (t Commands) own(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		s, err := t.owned(c, b.Account)
+		s, err := t.nodeConsent(c, b.Account)
 		if err != nil {
 			return err
 		}
@@ -263,12 +265,12 @@ func (t Commands) own(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		return t.send(ctx, c, cl, key, record.Entry{Kind: record.TypeOwn, Idem: idemOf(c), Own: &record.Own{Node: &s}})
+		return t.send(ctx, c, cl, key, record.Entry{Kind: record.TypeOwn, Idem: idempotencyKey(c), Own: &record.Own{Node: &s}})
 	})
 }
 
-// owned is a node's consent: from a file, or this home's node's.
-func (t Commands) owned(c *cli.Context, by record.NodeID) (s record.Signed[record.Owned], err error) {
+// nodeConsent returns a node's consent to be owned: read from --consent, or else signed by this node.
+func (t Commands) nodeConsent(c *cli.Context, by record.NodeID) (s record.Signed[record.Owned], err error) {
 	if path := c.String("consent"); path != "" {
 		b, err := term.ReadSome(path, maxApproval)
 		if err != nil {
@@ -292,7 +294,7 @@ func (t Commands) disown(c *cli.Context, args []string) error {
 		return term.Usage("meshctl node status", "account disown: %v", err)
 	}
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
-		b, err := cl.Balance(ctx, node) // of its key, or by its account's name
+		b, err := cl.Balance(ctx, node) // The node may be given by its key or by its account ID.
 		if err != nil {
 			return err
 		}
@@ -300,12 +302,12 @@ func (t Commands) disown(c *cli.Context, args []string) error {
 		if err != nil {
 			return err
 		}
-		return t.send(ctx, c, cl, key, record.Entry{Kind: record.TypeOwn, Idem: idemOf(c), Own: &record.Own{Let: b.Account}})
+		return t.send(ctx, c, cl, key, record.Entry{Kind: record.TypeOwn, Idem: idempotencyKey(c), Own: &record.Own{Let: b.Account}})
 	})
 }
 
-// keys fills in what an entry about keys has; false where it is none.
-func (v *EntryView) keys(e record.Entry) bool {
+// fillKeys fills in v for an entry about keys or node ownership, and reports whether e is one.
+func (v *EntryView) fillKeys(e record.Entry) bool {
 	switch {
 	case e.Register != nil:
 		of := e.Register.Account()
@@ -332,9 +334,8 @@ func (v *EntryView) keys(e record.Entry) bool {
 	return true
 }
 
-// supervision fills in what an entry about who acts for a tenant has, or about the mesh's
-// parameters; false where it is none.
-func (v *EntryView) supervision(e record.Entry) bool {
+// fillSupervision fills in v for a voucher, delegation, adoption or parameter change, and reports whether e is one.
+func (v *EntryView) fillSupervision(e record.Entry) bool {
 	switch {
 	case e.Voucher != nil:
 		p := e.Voucher.Value

@@ -1,4 +1,6 @@
-// Package ledgercmd is the commands that read and write the ledger: meshctl ledger, account and key.
+// Package ledgercmd implements meshctl ledger, account and key.
+//
+// These commands read, verify and append to the ledger.
 package ledgercmd
 
 import (
@@ -18,59 +20,60 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Commands makes the commands, which print to its terminal.
+// Commands builds this package's commands, which print to the embedded terminal.
 type Commands struct{ term.Terminal }
 
+// LedgerCommand returns `meshctl ledger`.
 func (t Commands) LedgerCommand() *cli.Command {
-	return &cli.Command{Name: "ledger", Usage: "the public log of jobs and money", Subcommands: append([]*cli.Command{
+	return &cli.Command{Name: "ledger", Usage: "Query and verify the public ledger of jobs and payments", Subcommands: append([]*cli.Command{
 		{
-			Name: "query", Usage: "list entries", Flags: queryFlags(),
+			Name: "query", Usage: "List ledger entries", Flags: queryFlags(),
 			Description: "meshctl ledger query --limit 20 --reverse\nmeshctl ledger query --job j-5wq2k7rn -o json\nmeshctl ledger query --type settle --since 24h\nmeshctl ledger query --account $(meshctl key show -o name) --follow",
 			Action:      term.NoOperands(t.ledgerQuery),
 		},
 		{
-			Name: "tail", Usage: "show the newest entries",
+			Name: "tail", Usage: "Show the newest entries",
 			Flags: append(dirFlags(),
-				&cli.StringFlag{Name: "lines", Aliases: []string{"n"}, Usage: "show the last `N`", Value: "10"},
-				&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "and each that comes, until Ctrl-C"}),
+				&cli.StringFlag{Name: "lines", Aliases: []string{"n"}, Usage: "Show the last `N` entries", Value: "10"},
+				&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "Keep printing new entries until Ctrl-C"}),
 			Description: "meshctl ledger tail\nmeshctl ledger tail -n 50 -o wide\nmeshctl ledger tail --follow -o json",
 			Action:      term.NoOperands(t.ledgerTail),
 		},
 		{
-			Name: "balance", Usage: "show what an account has, or yours", ArgsUsage: "[ACCOUNT]",
+			Name: "balance", Usage: "Show an account's balance (default: yours)", ArgsUsage: "[ACCOUNT]",
 			Flags:       append(dirFlags(), heightFlag()),
 			Description: "meshctl ledger balance\nmeshctl ledger balance --at 1000\nmeshctl ledger balance $(meshctl key show -o name) -o json",
 			Action:      term.WithOperands(0, 1, t.balance),
 		},
 		{
-			Name: "statement", Usage: "show what happened to an account in a period, for its books", ArgsUsage: "[ACCOUNT]",
-			Flags: append(periodFlags(), &cli.StringFlag{Name: "as", Usage: "print it as `FORMAT`: csv, ledger (also for hledger) or beancount"}),
+			Name: "statement", Usage: "Show an account's transactions for a period", ArgsUsage: "[ACCOUNT]",
+			Flags: append(periodFlags(), &cli.StringFlag{Name: "as", Usage: "Export as `FORMAT`: csv, ledger (also for hledger) or beancount"}),
 			Description: "meshctl ledger statement --month 2026-12\nmeshctl ledger statement --since 720h --as csv\n" +
 				"meshctl ledger statement --as ledger | ledger -f - balance",
 			Action: t.ledgerStatement,
 		},
 		{
-			Name: "report", Usage: "sum up accounts by month, as a tax office asks", ArgsUsage: "[ACCOUNT…]",
-			Flags:       append(periodFlags(), &cli.StringFlag{Name: "as", Usage: "print it as `FORMAT`: csv"}),
+			Name: "report", Usage: "Summarise accounts by month, for example for tax returns", ArgsUsage: "[ACCOUNT…]",
+			Flags:       append(periodFlags(), &cli.StringFlag{Name: "as", Usage: "Export as `FORMAT`: csv"}),
 			Description: "meshctl ledger report\nmeshctl ledger report --since 2026-01-01T00:00:00Z --until 2027-01-01T00:00:00Z --as csv",
 			Action:      t.ledgerReport,
 		},
 		{
-			Name: "trace", Usage: "follow a payout back to its job, and check each step", ArgsUsage: "PAYOUT", Flags: dirFlags(),
+			Name: "trace", Usage: "Trace a payout back to its job and verify each step", ArgsUsage: "PAYOUT", Flags: dirFlags(),
 			Description: "meshctl ledger trace 42\nmeshctl ledger trace 42 -o json",
 			Action:      term.WithOperands(1, 1, t.ledgerTrace),
 		},
 		t.verifyCommand(),
 		{
-			Name: "prove", Usage: "print a proof that an entry is in the log (C2SP tlog-proof)", ArgsUsage: "INDEX",
-			Flags: append(dirFlags(), &cli.StringFlag{Name: "out", Usage: "write it to `FILE`"},
-				&cli.UintFlag{Name: "witnesses", Usage: "wait until `N` of the mesh's witnesses have cosigned the tree head"},
-				&cli.BoolFlag{Name: "cose", Usage: "as a COSE Receipt (RFC 9942), signed by one keeper"}),
+			Name: "prove", Usage: "Print an inclusion proof for an entry (C2SP tlog-proof)", ArgsUsage: "INDEX",
+			Flags: append(dirFlags(), &cli.StringFlag{Name: "out", Usage: "Write the proof to `FILE`"},
+				&cli.UintFlag{Name: "witnesses", Usage: "Wait until `N` witnesses have cosigned the tree head"},
+				&cli.BoolFlag{Name: "cose", Usage: "Produce a COSE Receipt (RFC 9942), signed by one keeper"}),
 			Description: "meshctl ledger prove 42 --out proof.tlog\nmeshctl ledger prove 42 --cose --out receipt.cose\nmeshctl ledger prove 42 | meshctl ledger verify -",
 			Action:      term.WithOperands(1, 1, t.ledgerProve),
 		},
 		{
-			Name: "tile", Usage: "print a part of the log as C2SP tlog-tiles have it", ArgsUsage: "PATH", Flags: dirFlags(),
+			Name: "tile", Usage: "Print a tile of the ledger in the C2SP tlog-tiles format", ArgsUsage: "PATH", Flags: dirFlags(),
 			Description: "meshctl ledger tile checkpoint\nmeshctl ledger tile tile/0/000.p/4\nmeshctl ledger tile tile/entries/000.p/4 --dir copy",
 			Action:      term.WithOperands(1, 1, t.ledgerTile),
 		},
@@ -86,28 +89,28 @@ type filter struct {
 }
 
 var filters = [...]filter{
-	{"account", "that move the balance of `ACCOUNT`", func(q *wire.QueryRequest, s string) error { return q.Account.UnmarshalText([]byte(s)) }},
-	{"author", "signed by `NODE`", func(q *wire.QueryRequest, s string) error { return q.Author.UnmarshalText([]byte(s)) }},
-	{"node", "about leases of provider `NODE`, and what it has measured", func(q *wire.QueryRequest, s string) error { return q.Node.UnmarshalText([]byte(s)) }},
-	{"lease", "about lease `REF`", func(q *wire.QueryRequest, s string) error { return q.Lease.UnmarshalText([]byte(s)) }},
-	{"hash", "whose signed bytes have hash `REF`", func(q *wire.QueryRequest, s string) error { return q.Hash.UnmarshalText([]byte(s)) }},
-	{"type", "of `TYPE`, such as deposit, job, lease, settle, cancel, transfer or withdraw", func(q *wire.QueryRequest, s string) (err error) {
+	{"account", "Only entries that change the balance of `ACCOUNT`", func(q *wire.QueryRequest, s string) error { return q.Account.UnmarshalText([]byte(s)) }},
+	{"author", "Only entries signed by `NODE`", func(q *wire.QueryRequest, s string) error { return q.Author.UnmarshalText([]byte(s)) }},
+	{"node", "Only leases and benchmarks of the provider `NODE`", func(q *wire.QueryRequest, s string) error { return q.Node.UnmarshalText([]byte(s)) }},
+	{"lease", "Only entries about the lease `REF`", func(q *wire.QueryRequest, s string) error { return q.Lease.UnmarshalText([]byte(s)) }},
+	{"hash", "Only the entry with the hash `REF`", func(q *wire.QueryRequest, s string) error { return q.Hash.UnmarshalText([]byte(s)) }},
+	{"type", "Only entries of `TYPE`, such as deposit, job, lease, settle, cancel, transfer or withdraw", func(q *wire.QueryRequest, s string) (err error) {
 		q.Kind, err = record.ParseEntryType(s)
 		return err
 	}},
-	{"since", "from `TIME` on: RFC 3339, or a span before now such as 24h", func(q *wire.QueryRequest, s string) (err error) {
-		q.Since, err = parseWhen(s)
+	{"since", "Only entries since `TIME`: RFC 3339, or a duration ago such as 24h", func(q *wire.QueryRequest, s string) (err error) {
+		q.Since, err = parseTimeOrAge(s)
 		return err
 	}},
-	{"until", "before `TIME`", func(q *wire.QueryRequest, s string) (err error) {
-		q.Until, err = parseWhen(s)
+	{"until", "Only entries before `TIME`", func(q *wire.QueryRequest, s string) (err error) {
+		q.Until, err = parseTimeOrAge(s)
 		return err
 	}},
-	{"from", "from index `N` on", func(q *wire.QueryRequest, s string) (err error) {
+	{"from", "Start at index `N`", func(q *wire.QueryRequest, s string) (err error) {
 		q.From, err = parseIndex(s)
 		return err
 	}},
-	{"limit", "at most `N`", func(q *wire.QueryRequest, s string) (err error) {
+	{"limit", "List at most `N` entries", func(q *wire.QueryRequest, s string) (err error) {
 		q.Limit, err = jobspec.Count(s)
 		return err
 	}},
@@ -115,9 +118,9 @@ var filters = [...]filter{
 
 func queryFlags() []cli.Flag {
 	flags := append(dirFlags(),
-		&cli.StringFlag{Name: "job", Usage: "about job `JOB`"},
-		&cli.BoolFlag{Name: "reverse", Usage: "the newest first"},
-		&cli.BoolFlag{Name: "follow", Usage: "and those that come, until Ctrl-C; JSON is then one value a line"},
+		&cli.StringFlag{Name: "job", Usage: "Only entries about `JOB`"},
+		&cli.BoolFlag{Name: "reverse", Usage: "List the newest first"},
+		&cli.BoolFlag{Name: "follow", Usage: "Keep printing new entries until Ctrl-C; JSON is then one value per line"},
 		heightFlag())
 	for _, f := range filters {
 		flag := &cli.StringFlag{Name: f.name, Usage: f.usage}
@@ -129,13 +132,13 @@ func queryFlags() []cli.Flag {
 	return flags
 }
 
-func parseWhen(s string) (record.Millis, error) {
+func parseTimeOrAge(s string) (record.Millis, error) {
 	if at, err := time.Parse(time.RFC3339, s); err == nil {
 		return record.At(at), nil
 	}
 	d, err := jobspec.ParseTime(s)
 	if err != nil {
-		return 0, fmt.Errorf("%q is not a time: want one like 2026-12-01T08:00:00Z, or a span before now like 24h", s)
+		return 0, fmt.Errorf("invalid time %q: use a time such as 2026-12-01T08:00:00Z, or a duration ago such as 24h", s)
 	}
 	return record.At(time.Now().Add(-d)), nil
 }
@@ -143,7 +146,7 @@ func parseWhen(s string) (record.Millis, error) {
 func parseIndex(s string) (uint64, error) {
 	n, err := strconv.ParseUint(s, 10, 63)
 	if err != nil {
-		return 0, fmt.Errorf("%q is not an index: want a whole number", s)
+		return 0, fmt.Errorf("invalid index %q: expected a non-negative integer", s)
 	}
 	return n, nil
 }
@@ -155,12 +158,12 @@ func (t Commands) ledgerQuery(c *cli.Context) error {
 	}
 	return t.readLog(c, func(ctx context.Context, src logSource) error {
 		if prefix != "" {
-			if q.Job, err = refOf(ctx, src, prefix); err != nil {
+			if q.Job, err = resolveJob(ctx, src, prefix); err != nil {
 				return err
 			}
 		}
 		if q.Size > 0 {
-			if err := reach(ctx, src, q.Size); err != nil {
+			if err := checkHeight(ctx, src, q.Size); err != nil {
 				return err
 			}
 		}
@@ -171,7 +174,8 @@ func (t Commands) ledgerQuery(c *cli.Context) error {
 	})
 }
 
-// readQuery reads the flags of ledger query, and the beginning of a job's name.
+// readQuery parses the flags of `ledger query`. It returns the ID prefix of --job separately, because resolving it
+// needs the ledger.
 func readQuery(c *cli.Context) (q wire.QueryRequest, job string, err error) {
 	q.Reverse, q.Follow = c.Bool("reverse"), c.Bool("follow")
 	for _, f := range filters {
@@ -185,7 +189,7 @@ func readQuery(c *cli.Context) (q wire.QueryRequest, job string, err error) {
 		return q, "", err
 	}
 	if q.Follow && (q.Reverse || q.Size > 0 || q.Limit > 0 || q.Until > 0) {
-		return q, "", term.Usage("meshctl ledger query --help", "ledger query: --follow does not end, so it goes with none of --reverse, --at, --limit and --until")
+		return q, "", term.Usage("meshctl ledger query --help", "ledger query: --follow cannot be used with --reverse, --at, --limit or --until")
 	}
 	if c.IsSet("job") {
 		job, err = jobspec.JobPrefix(c.String("job"))
@@ -193,7 +197,7 @@ func readQuery(c *cli.Context) (q wire.QueryRequest, job string, err error) {
 	return q, job, err
 }
 
-// printRows prints entries as they come; live, each at once.
+// printRows prints entries. If live is set, each is flushed as soon as it arrives.
 func (t Commands) printRows(c *cli.Context, rows iter.Seq2[wire.Row, error], live bool) error {
 	l := term.NewListing(t.Terminal, c, entryColumns[:], live)
 	for r, err := range rows {
@@ -232,9 +236,9 @@ func (t Commands) ledgerTail(c *cli.Context) error {
 	})
 }
 
-// refOf is a job's reference. A whole one need not be of the caller's: the log is
-// public.
-func refOf(ctx context.Context, src logSource, prefix string) (record.Ref, error) {
+// resolveJob expands a job ID prefix into a reference. A full reference may name any tenant's job, because the ledger
+// is public.
+func resolveJob(ctx context.Context, src logSource, prefix string) (record.Ref, error) {
 	if r, err := record.ParseRef(prefix); err == nil {
 		return r, nil
 	}
@@ -263,7 +267,7 @@ func (t Commands) balance(c *cli.Context, args []string) (err error) {
 		}
 	}
 	return t.readLog(c, func(ctx context.Context, src logSource) error {
-		if err := reach(ctx, src, at); err != nil {
+		if err := checkHeight(ctx, src, at); err != nil {
 			return err
 		}
 		b, err := src.BalanceAt(ctx, of, at)
@@ -275,8 +279,8 @@ func (t Commands) balance(c *cli.Context, args []string) (err error) {
 			{Head: "free", Cell: func(v wire.BalanceReply) string { return humanize.Credits(v.Free) + " cr" }},
 			{Head: "earned", Cell: func(v wire.BalanceReply) string { return humanize.Credits(v.Earned) + " cr" }},
 			{Head: "held back", Cell: func(v wire.BalanceReply) string { return humanize.Credits(v.Held) + " cr" }},
-			{Head: "bond", Cell: func(v wire.BalanceReply) string { return some(v.Staked) }},
-			{Head: "on its way out", Cell: func(v wire.BalanceReply) string { return some(v.Pending) }},
+			{Head: "bond", Cell: func(v wire.BalanceReply) string { return creditsIfAny(v.Staked) }},
+			{Head: "pending", Cell: func(v wire.BalanceReply) string { return creditsIfAny(v.Pending) }},
 		})
 	})
 }

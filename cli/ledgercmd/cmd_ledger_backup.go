@@ -26,13 +26,13 @@ import (
 func (t Commands) backupCommands() []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "backup", Usage: "copy the ledger of this home's keeper to a folder, while it runs", ArgsUsage: "DIR",
+			Name: "backup", Usage: "Copy this keeper's ledger to a directory, even while the keeper runs", ArgsUsage: "DIR",
 			Description: "meshctl ledger backup /mnt/backup/ledger-1\nmeshctl ledger verify --dir /mnt/backup/ledger-1",
 			Action:      term.WithOperands(1, 1, t.ledgerBackup),
 		},
 		{
-			Name: "restore", Usage: "put a backup in the place of this home's ledger; its keeper must not run", ArgsUsage: "DIR",
-			Flags:       []cli.Flag{&cli.BoolFlag{Name: "replace", Usage: "move the ledger that is there aside, and lose what only it has"}},
+			Name: "restore", Usage: "Restore this keeper's ledger from a backup; the keeper must be stopped", ArgsUsage: "DIR",
+			Flags:       []cli.Flag{&cli.BoolFlag{Name: "replace", Usage: "Move the existing ledger aside; entries that are not in the backup are lost"}},
 			Description: "meshctl ledger restore /mnt/backup/ledger-1\nmeshctl ledger restore /mnt/backup/ledger-1 --replace",
 			Action:      term.WithOperands(1, 1, t.ledgerRestore),
 		},
@@ -64,7 +64,7 @@ func (t Commands) ledgerBackup(c *cli.Context, args []string) error {
 	}
 	head, err := backup(c.Context, at, base, m, dir)
 	if errors.Is(err, fs.ErrExist) {
-		return term.Usage("", "ledger backup: %s exists: name a folder that does not", args[0])
+		return term.Usage("", "ledger backup: %s already exists; choose a new directory", args[0])
 	}
 	if err != nil {
 		return err
@@ -73,7 +73,7 @@ func (t Commands) ledgerBackup(c *cli.Context, args []string) error {
 	return term.Show(t.Terminal, c, backupView{args[0], head}, backupColumns)
 }
 
-// backup has the node that runs write the copy, or does it itself when none does.
+// backup asks the running node to write the copy, or writes it directly if no node is running.
 func backup(ctx context.Context, at, base string, m localnode.SignedMesh, dir string) (headView, error) {
 	s, err := localnode.TakeNodeLock(base)
 	if errors.Is(err, localnode.ErrTaken) {
@@ -93,7 +93,7 @@ func backup(ctx context.Context, at, base string, m localnode.SignedMesh, dir st
 	}
 	defer s.Release()
 	if _, err := os.Stat(filepath.Join(base, "ledger")); err != nil {
-		return headView{}, term.Usage("meshctl ledger mirror DIR", "ledger backup: this home keeps no ledger: copy the mesh's with mirror")
+		return headView{}, term.Usage("meshctl ledger mirror DIR", "ledger backup: this node is not a keeper; use ledger mirror to copy the mesh's ledger")
 	}
 	key, err := identity.Open(localnode.NodeKeyFile(at))
 	if err != nil {
@@ -118,20 +118,20 @@ func (t Commands) ledgerRestore(c *cli.Context, args []string) error {
 	}
 	s, err := localnode.TakeNodeLock(base)
 	if errors.Is(err, localnode.ErrTaken) {
-		return &term.Refusal{Status: 1, Text: fmt.Sprintf("ledger restore: process %d runs this home's node", localnode.LockPID(base)), Next: "end it first"}
+		return &term.Refusal{Status: 1, Text: fmt.Sprintf("ledger restore: the node is running (process %d)", localnode.LockPID(base)), Next: "stop it first"}
 	}
 	if err != nil {
 		return err
 	}
 	defer s.Release()
-	head, err := vetBackup(c.Context, t, args[0], m)
+	head, err := verifyBackup(c.Context, t, args[0], m)
 	if err != nil {
 		return err
 	}
 	to := filepath.Join(base, "ledger")
 	if _, err := os.Stat(to); err == nil {
 		if !c.Bool("replace") {
-			return term.Usage("meshctl ledger restore "+args[0]+" --replace", "ledger restore: %s is there, %s; the backup has %d entries", to, sizeOf(to, m), head.Size)
+			return term.Usage("meshctl ledger restore "+args[0]+" --replace", "ledger restore: %s already exists %s; the backup has %d entries", to, sizeOf(to, m), head.Size)
 		}
 		if err := os.Rename(to, to+time.Now().UTC().Format(".20060102T150405.000Z")); err != nil {
 			return fmt.Errorf("ledger restore: %w", err)
@@ -143,8 +143,8 @@ func (t Commands) ledgerRestore(c *cli.Context, args []string) error {
 	return term.Show(t.Terminal, c, backupView{to, headView{head.Size, head.Root}}, backupColumns)
 }
 
-// vetBackup verifies all of a backup.
-func vetBackup(ctx context.Context, t Commands, dir string, m localnode.SignedMesh) (tree.Head, error) {
+// verifyBackup fully verifies a backup and returns its tree head.
+func verifyBackup(ctx context.Context, t Commands, dir string, m localnode.SignedMesh) (tree.Head, error) {
 	l, err := ledger.OpenReadOnly(dir, m, ledger.Config{Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return tree.Head{}, fmt.Errorf("ledger restore: %w", err)
@@ -159,7 +159,7 @@ func vetBackup(ctx context.Context, t Commands, dir string, m localnode.SignedMe
 	return rep.Head, nil
 }
 
-// sizeOf says how long a ledger is that may be damaged.
+// sizeOf describes the size of a possibly damaged ledger, for an error message.
 func sizeOf(dir string, m localnode.SignedMesh) string {
 	l, err := ledger.OpenReadOnly(dir, m, ledger.Config{Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
@@ -169,7 +169,7 @@ func sizeOf(dir string, m localnode.SignedMesh) string {
 	return fmt.Sprintf("with %d entries", l.Head().Size)
 }
 
-// copyLedger copies a ledger's files, so that to is there whole or not at all.
+// copyLedger copies a ledger's files atomically, through a temporary directory and a rename.
 func copyLedger(from, to string) error {
 	fresh := to + ".new"
 	if err := os.RemoveAll(fresh); err != nil {
@@ -189,7 +189,7 @@ func copyLedger(from, to string) error {
 		case rel == "head" || rel == "ballast" || rel == "mesh.cbor" || d.Name() == "LOCK":
 			return nil
 		case !d.Type().IsRegular():
-			return fmt.Errorf("%s is not a file", path)
+			return fmt.Errorf("%s is not a regular file", path)
 		}
 		return copyFile(path, filepath.Join(fresh, rel))
 	})

@@ -20,17 +20,17 @@ import (
 func (t Commands) disputeCommands() []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "challenge", Usage: "say that a payout of your job is for work that was not done, at the cost of as much if it was", ArgsUsage: "PAYOUT",
+			Name: "challenge", Usage: "Dispute a payout for your job; if the work was really done, you pay that amount again", ArgsUsage: "PAYOUT",
 			Flags: []cli.Flag{
-				&cli.StringFlag{Name: "answer-within", Value: "24h", Usage: "give the provider `TIME`, more than an hour and less than seven days"},
-				&cli.BoolFlag{Name: "node", Usage: "as this home's node: a gateway for its tenants"},
+				&cli.StringFlag{Name: "answer-within", Value: "24h", Usage: "`TIME` the provider has to answer, between an hour and seven days"},
+				&cli.BoolFlag{Name: "node", Usage: "Sign with the node's key, as a gateway on behalf of its tenants"},
 			},
 			Description: "meshctl job replay j-5wq2k7rn\nmeshctl ledger challenge 42\nmeshctl ledger challenge 42 --answer-within 72h", Action: term.WithOperands(1, 1, t.challenge),
 		},
 		{
-			Name: "resolve", Usage: "end a challenge: upheld or dismissed by a quorum of keepers, else as its deadline left it", ArgsUsage: "PAYOUT VERDICT",
+			Name: "resolve", Usage: "Resolve a challenge, by a quorum of keepers or after its deadline", ArgsUsage: "PAYOUT VERDICT",
 			Flags:       ApprovalFlags(),
-			Description: "meshctl ledger resolve 42 upheld --approve\nmeshctl ledger resolve 42 dismissed --approval-out consent\nmeshctl ledger resolve 42 undecided", Action: term.WithOperands(2, 2, t.resolve),
+			Description: "meshctl ledger resolve 42 upheld --approve\nmeshctl ledger resolve 42 dismissed --approval-out approval\nmeshctl ledger resolve 42 undecided", Action: term.WithOperands(2, 2, t.resolve),
 		},
 	}
 }
@@ -59,7 +59,7 @@ func (t Commands) resolve(c *cli.Context, args []string) error {
 	return t.Approved(c, record.Entry{Kind: record.TypeResolve, Resolve: &record.Resolve{Lease: lease, Verdict: v}}, nil)
 }
 
-// paidLease returns the lease of a payout that is named as for ledger trace.
+// paidLease returns the lease of a payout, which is specified as for `ledger trace`.
 func (t Commands) paidLease(c *cli.Context, payout string) (lease record.Ref, err error) {
 	q, err := payoutQuery(payout)
 	if err != nil {
@@ -73,7 +73,7 @@ func (t Commands) paidLease(c *cli.Context, payout string) (lease record.Ref, er
 		}
 		p, v, err := tr.proven(ctx, "payout", at)
 		if err == nil && p.Entry.Value.Settle == nil {
-			err = wire.Refuse(wire.Invalid, fmt.Sprintf("entry %d is a %s: a payout is a settle entry", at, v.Kind))
+			err = wire.Refuse(wire.Invalid, fmt.Sprintf("entry %d is a %s entry, but a payout is a settle entry", at, v.Kind))
 		}
 		if err == nil {
 			lease = p.Entry.Value.Settle.Receipt.Value.Lease
@@ -82,7 +82,7 @@ func (t Commands) paidLease(c *cli.Context, payout string) (lease record.Ref, er
 	})
 }
 
-// disputed says what has become of a payout that was challenged.
+// disputed adds a check for each challenge, answer and resolution of a lease's payout.
 func (tr *tracer) disputed(ctx context.Context, lease record.Ref) error {
 	for _, kind := range []record.EntryType{record.TypeChallenge, record.TypeAnswer, record.TypeResolve} {
 		for row, err := range tr.src.Query(ctx, wire.QueryRequest{Lease: lease, Kind: kind}) {
@@ -102,8 +102,8 @@ func (tr *tracer) disputed(ctx context.Context, lease record.Ref) error {
 	return nil
 }
 
-// dispute fills in what an entry about a dispute has; false where it is none.
-func (v *EntryView) dispute(e record.Entry) bool {
+// fillDispute fills in v for an entry about a dispute or fork evidence, and reports whether e is one.
+func (v *EntryView) fillDispute(e record.Entry) bool {
 	switch {
 	case e.Evidence != nil:
 		keeper := e.Evidence.Keeper.ID()
@@ -122,7 +122,7 @@ func (v *EntryView) dispute(e record.Entry) bool {
 
 func (t Commands) accuseCommand() *cli.Command {
 	return &cli.Command{
-		Name: "accuse", Usage: "bring two tree heads of one size with different roots to the log, at the cost of who signed both", ArgsUsage: "HEAD HEAD",
+		Name: "accuse", Usage: "Submit two conflicting tree heads as evidence against the keepers that signed both", ArgsUsage: "HEAD HEAD",
 		Description: "meshctl ledger accuse head.mine head.theirs", Action: term.WithOperands(2, 2, t.accuse),
 	}
 }

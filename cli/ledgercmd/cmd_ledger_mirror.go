@@ -23,10 +23,10 @@ import (
 
 func (t Commands) mirrorCommand() *cli.Command {
 	return &cli.Command{
-		Name: "mirror", Usage: "copy the public log and verify all of it; goes on where it was", ArgsUsage: "DIR",
+		Name: "mirror", Usage: "Copy and fully verify the ledger, resuming an earlier copy", ArgsUsage: "DIR",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "follow", Usage: "and go on with each entry that comes, until Ctrl-C"},
-			&cli.DurationFlag{Name: "every", Usage: "look for new entries each `TIME`", Value: 2 * time.Second},
+			&cli.BoolFlag{Name: "follow", Usage: "Keep copying new entries until Ctrl-C"},
+			&cli.DurationFlag{Name: "every", Usage: "`TIME` between checks for new entries", Value: 2 * time.Second},
 		},
 		Description: "meshctl ledger mirror copy\nmeshctl ledger mirror copy --follow\nmeshctl ledger query --dir copy --limit 5\nmeshctl ledger verify --dir copy",
 		Action:      term.WithOperands(1, 1, t.ledgerMirror),
@@ -41,7 +41,7 @@ type mirrorView struct {
 
 func (t Commands) ledgerMirror(c *cli.Context, args []string) error {
 	if c.Duration("every") < 100*time.Millisecond {
-		return term.Usage("", "ledger mirror: --every: want at least 100ms")
+		return term.Usage("", "ledger mirror: --every: must be at least 100ms")
 	}
 	return t.anonymously(c, func(ctx context.Context, src logSource) error {
 		r, err := openMirror(args[0], src.Mesh())
@@ -74,15 +74,14 @@ func (t Commands) showMirror(c *cli.Context, v mirrorView) error {
 	return term.Show(t.Terminal, c, v, []term.Column[mirrorView]{
 		{Head: "dir", Cell: func(v mirrorView) string { return v.Dir }},
 		{Head: "fetched", Cell: func(v mirrorView) string {
-			return fmt.Sprintf("%d entries, every signature, number, rule and hash", v.Fetched)
+			return fmt.Sprintf("%d entries; all signatures, sequence numbers, rules and hashes verified", v.Fetched)
 		}},
 		{Head: "tree head", Cell: func(v mirrorView) string { return fmt.Sprintf("%d %s", v.Head.Size, v.Head.Root) }},
 	})
 }
 
-// anonymously runs use with a keeper of the mesh that this home has joined, under a key
-// made for it: the log is public, and who reads it is nobody's business. The embedded
-// node is one's own.
+// anonymously calls use with a client that has a throwaway key, because reading the public ledger should not identify
+// the reader. In single-node mode it uses the user's own key.
 func (t Commands) anonymously(c *cli.Context, use func(ctx context.Context, src logSource) error) error {
 	dir, err := localnode.Home(c)
 	if err != nil {
@@ -102,14 +101,13 @@ func (t Commands) anonymously(c *cli.Context, use func(ctx context.Context, src 
 	return localnode.User{Home: dir, Key: key}.Joined(c.Context, m, func(ctx context.Context, cl *client.Client) error { return use(ctx, cl) })
 }
 
-// openMirror opens or makes a copy of a mesh's ledger that takes entries at their own
-// times.
+// openMirror opens or creates a local copy of a mesh's ledger that applies entries with their original timestamps.
 func openMirror(dir string, mesh record.Signed[record.Mesh]) (*Replay, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, fmt.Errorf("ledger mirror: %w", term.PlainError(err))
 	}
 	r := &Replay{name: "ledger mirror", dir: dir}
-	key, err := identity.New() // its own heads are shown to nobody
+	key, err := identity.New() // A throwaway key is enough, because the mirror's own tree heads are never published.
 	if err != nil {
 		return nil, err
 	}
@@ -125,8 +123,8 @@ func openMirror(dir string, mesh record.Signed[record.Mesh]) (*Replay, error) {
 	return r, nil
 }
 
-// catchUp takes what a keeper has more than the copy. The copy must come to the root that
-// the keepers signed: a log that was changed since the last time does not.
+// catchUp fetches and applies the entries that the mirror lacks. The result must match the root that the keepers
+// signed, which detects a ledger that was rewritten since the last call.
 func (t Commands) catchUp(ctx context.Context, src logSource, r *Replay) (fetched uint64, v headView, err error) {
 	rep, err := src.Head(ctx)
 	if err != nil {
@@ -138,7 +136,7 @@ func (t Commands) catchUp(ctx context.Context, src logSource, r *Replay) (fetche
 	}
 	before := r.next
 	if head.Size < before {
-		return 0, v, &term.Refusal{Status: 7, Text: fmt.Sprintf("ledger mirror: the keeper has %d entries, fewer than the %d that it had before", head.Size, before)}
+		return 0, v, &term.Refusal{Status: 7, Text: fmt.Sprintf("ledger mirror: the keeper has %d entries, fewer than the %d it had before", head.Size, before)}
 	}
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
@@ -157,7 +155,7 @@ func (t Commands) catchUp(ctx context.Context, src logSource, r *Replay) (fetche
 		return 0, v, err
 	}
 	if got := r.Ledger.Head(); got.Size != head.Size || got.Root != head.Root {
-		return 0, v, &term.Refusal{Status: 7, Text: fmt.Sprintf("ledger mirror: the copy of %d entries has root %v, but the keepers signed %v at %d: the log has been changed",
+		return 0, v, &term.Refusal{Status: 7, Text: fmt.Sprintf("ledger mirror: the copy of %d entries has root %v, but the keepers signed %v at size %d: the ledger has been altered",
 			got.Size, got.Root, head.Root, head.Size)}
 	}
 	if err := r.Ledger.KeepHead(head); err != nil {

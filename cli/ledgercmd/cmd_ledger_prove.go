@@ -27,7 +27,7 @@ func (t Commands) ledgerProve(c *cli.Context, args []string) error {
 		if c.Bool("cose") {
 			return t.proveCOSE(ctx, c, src, index)
 		}
-		p, err := proveBefore(ctx, src, index, int(c.Uint("witnesses")))
+		p, err := proveWitnessed(ctx, src, index, int(c.Uint("witnesses")))
 		if err != nil {
 			return err
 		}
@@ -42,11 +42,11 @@ func (t Commands) ledgerProve(c *cli.Context, args []string) error {
 	})
 }
 
-// proveBefore returns a proof whose tree head n witnesses have cosigned. They look at the
-// log every second, so what was written just now takes them a moment.
-func proveBefore(ctx context.Context, src logSource, index uint64, n int) (tree.Proof, error) {
+// proveWitnessed returns a proof whose tree head n witnesses have cosigned. Witnesses poll every second, so it may
+// have to wait for a recent entry.
+func proveWitnessed(ctx context.Context, src logSource, index uint64, n int) (tree.Proof, error) {
 	if have := len(src.Mesh().Value.Witnesses); n > have {
-		return tree.Proof{}, term.Usage("meshctl mesh show", "ledger prove: --witnesses %d: the mesh file names %d", n, have)
+		return tree.Proof{}, term.Usage("meshctl mesh show", "ledger prove: --witnesses %d: the mesh file lists only %d", n, have)
 	}
 	for {
 		p, err := src.Prove(ctx, index)
@@ -64,11 +64,11 @@ func proveBefore(ctx context.Context, src logSource, index uint64, n int) (tree.
 	}
 }
 
-// proveCOSE writes a proof that a keeper signs as it makes it.
+// proveCOSE writes a COSE Receipt, which a keeper signs on request.
 func (t Commands) proveCOSE(ctx context.Context, c *cli.Context, src logSource, index uint64) error {
 	cl, ok := src.(*client.Client)
 	if !ok {
-		return term.Usage("", "ledger prove: a COSE Receipt is signed by a keeper when it is asked for: leave out --dir")
+		return term.Usage("", "ledger prove: --cose cannot be used with --dir, because a running keeper must sign the COSE Receipt")
 	}
 	b, proven, err := cl.Receipt(ctx, index)
 	if err != nil {
@@ -103,7 +103,7 @@ type proofView struct {
 	Receipt []byte `json:"cose_receipt,omitempty"` // base64
 }
 
-// verifyFile checks a proof with nothing but the mesh file.
+// verifyFile verifies a proof offline, using only the mesh file.
 func (t Commands) verifyFile(c *cli.Context, path string) error {
 	var text []byte
 	var err error
@@ -125,7 +125,7 @@ func (t Commands) verifyFile(c *cli.Context, path string) error {
 	}
 	witnesses := tree.Witnesses(proven.Head, mesh.Value)
 	if n := c.Uint("witnesses"); uint(len(witnesses)) < n {
-		return &term.Refusal{Status: 7, Text: fmt.Sprintf("ledger verify: %s: %d of the mesh's witnesses have cosigned its tree head, %d must", path, len(witnesses), n),
+		return &term.Refusal{Status: 7, Text: fmt.Sprintf("ledger verify: %s: %d witnesses have cosigned its tree head, but %d are required", path, len(witnesses), n),
 			Next: fmt.Sprintf("meshctl ledger prove %d --witnesses %d", proven.Index, n)}
 	}
 	entry, err := ViewEntry(proven.Index, proven.Time, proven.Entry)
@@ -136,7 +136,7 @@ func (t Commands) verifyFile(c *cli.Context, path string) error {
 	return t.showVerdict(c, v)
 }
 
-// checkProof checks a proof in either of its forms.
+// checkProof verifies a tlog-proof or a COSE Receipt.
 func checkProof(b []byte, mesh record.Signed[record.Mesh]) (tree.Proven, error) {
 	if tree.IsReceipt(b) {
 		return tree.CheckReceipt(b, mesh)
@@ -160,10 +160,10 @@ type verdictView struct {
 	Entries uint64     `json:"entries"`
 	Head    headView   `json:"head"`
 	Mesh    record.Ref `json:"mesh"`
-	Signed  *headView  `json:"signed,omitempty"` // by the keepers, of a copy
-	Entry   *EntryView `json:"entry,omitempty"`  // that a proof is about
+	Signed  *headView  `json:"signed,omitempty"` // keeper-signed tree head stored with a local copy
+	Entry   *EntryView `json:"entry,omitempty"`  // entry that a proof covers
 
-	Witnesses []record.NodeID `json:"witnesses,omitempty"` // that have cosigned a proof's tree head
+	Witnesses []record.NodeID `json:"witnesses,omitempty"` // witnesses that cosigned a proof's tree head
 }
 
 type headView struct {
@@ -175,9 +175,9 @@ func (t Commands) showVerdict(c *cli.Context, v verdictView) error {
 	return term.Show(t.Terminal, c, v, []term.Column[verdictView]{
 		{Head: "result", Cell: func(v verdictView) string {
 			if v.Entry != nil {
-				return fmt.Sprintf("ok: entry %d is in the log", v.Entry.Index)
+				return fmt.Sprintf("ok: entry %d is in the ledger", v.Entry.Index)
 			}
-			return fmt.Sprintf("ok: %d entries, every signature, number, balance and hash", v.Entries)
+			return fmt.Sprintf("ok: %d entries; all signatures, sequence numbers, balances and hashes verified", v.Entries)
 		}},
 		{Head: "entry", Cell: func(v verdictView) string {
 			if v.Entry == nil {
@@ -196,8 +196,8 @@ func (t Commands) showVerdict(c *cli.Context, v verdictView) error {
 	})
 }
 
-// ledgerTile prints what a C2SP tlog-tiles log has at a path, so that any web server, or
-// a reader of such logs, can be given one.
+// ledgerTile prints the resource at a C2SP tlog-tiles path, so that the ledger can be served by any web server and
+// read by standard clients.
 func (t Commands) ledgerTile(c *cli.Context, args []string) (err error) {
 	var q wire.TileRequest
 	if args[0] != "checkpoint" {
@@ -223,8 +223,8 @@ func (t Commands) ledgerTile(c *cli.Context, args []string) (err error) {
 	})
 }
 
-// tileAt reads a path of C2SP tlog-tiles: tile/LEVEL/INDEX or tile/entries/INDEX, with
-// .p/WIDTH for a part. It is tlog's own path without the height, which is always 8.
+// tileAt parses a C2SP tlog-tiles path: tile/LEVEL/INDEX or tile/entries/INDEX, with .p/WIDTH for a partial tile.
+// This is package tlog's path format without the height, which is always 8.
 func tileAt(path string) (wire.TileRequest, error) {
 	level, rest, ok := strings.Cut(strings.TrimPrefix(path, "tile/"), "/")
 	entries := level == "entries"
@@ -233,7 +233,7 @@ func tileAt(path string) (wire.TileRequest, error) {
 	}
 	tile, err := tlog.ParseTilePath("tile/8/" + level + "/" + rest)
 	if !ok || err != nil || !strings.HasPrefix(path, "tile/") || path == "tile/data/"+rest || tile.L > 7 {
-		return wire.TileRequest{}, fmt.Errorf("%q is not a tile: want checkpoint, tile/LEVEL/INDEX or tile/entries/INDEX, such as tile/0/x001/234.p/5", path)
+		return wire.TileRequest{}, fmt.Errorf("invalid tile path %q: use checkpoint, tile/LEVEL/INDEX or tile/entries/INDEX, such as tile/0/x001/234.p/5", path)
 	}
 	return wire.TileRequest{Level: uint8(max(tile.L, 0)), Index: uint64(tile.N), Width: uint16(tile.W), Entries: entries}, nil
 }

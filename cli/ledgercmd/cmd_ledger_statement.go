@@ -21,18 +21,18 @@ import (
 
 func periodFlags() []cli.Flag {
 	return append(dirFlags(),
-		&cli.StringFlag{Name: "month", Usage: "of `MONTH`, such as 2026-12 (UTC)"},
-		&cli.StringFlag{Name: "since", Usage: "from `TIME` on: RFC 3339, or a span before now such as 24h"},
-		&cli.StringFlag{Name: "until", Usage: "before `TIME`"})
+		&cli.StringFlag{Name: "month", Usage: "Cover `MONTH`, such as 2026-12 (UTC)"},
+		&cli.StringFlag{Name: "since", Usage: "Start at `TIME`: RFC 3339, or a duration ago such as 24h"},
+		&cli.StringFlag{Name: "until", Usage: "End before `TIME`"})
 }
 
-// period reads the period that a statement is of: all time, unless flags say less.
+// period returns the time range selected by --month, --since and --until. The default is all time.
 func period(c *cli.Context) (since, until record.Millis, err error) {
 	name := term.Prefix(term.CommandName(c))
 	until = record.At(time.Now()) + 1
 	if c.IsSet("month") {
 		if c.IsSet("since") || c.IsSet("until") {
-			return 0, 0, term.Usage("", "%s--month is a period already: leave out --since and --until", name)
+			return 0, 0, term.Usage("", "%s--month cannot be used with --since or --until", name)
 		}
 		since, until, err = books.Month(c.String("month"))
 		if err != nil {
@@ -45,7 +45,7 @@ func period(c *cli.Context) (since, until record.Millis, err error) {
 		to   *record.Millis
 	}{{"since", &since}, {"until", &until}} {
 		if c.IsSet(f.name) {
-			if *f.to, err = parseWhen(c.String(f.name)); err != nil {
+			if *f.to, err = parseTimeOrAge(c.String(f.name)); err != nil {
 				return 0, 0, term.Usage("", "%s--%s: %v", name, f.name, err)
 			}
 		}
@@ -56,7 +56,7 @@ func period(c *cli.Context) (since, until record.Millis, err error) {
 	return since, until, nil
 }
 
-// ownAccount is the account of this home's key.
+// ownAccount returns the account of the user's key.
 func ownAccount(c *cli.Context) (record.NodeID, error) {
 	_, key, err := localnode.HomeAndKey(c)
 	if err != nil {
@@ -65,7 +65,7 @@ func ownAccount(c *cli.Context) (record.NodeID, error) {
 	return key.ID(), nil
 }
 
-// accounts reads the accounts that a command is about; without any, the user's own.
+// accounts parses up to most account operands. The default is the user's own account.
 func accounts(c *cli.Context, most int) ([]record.NodeID, error) {
 	args, err := term.Operands(c, 0, most)
 	if err != nil {
@@ -84,8 +84,8 @@ func accounts(c *cli.Context, most int) ([]record.NodeID, error) {
 	return out, nil
 }
 
-// StatementOf gathers all that moved a party's accounts until the end of a period, and
-// holds the sums to the balances that the ledger had then.
+// StatementOf collects every entry that changed a party's accounts up to the end of the period, and reconciles the
+// totals with the ledger's balances at that time.
 func StatementOf(ctx context.Context, src logSource, party record.NodeID, since, until record.Millis) (*books.Statement, error) {
 	s := books.NewStatement(party, since, until)
 	size, err := heightAt(ctx, src, until)
@@ -122,7 +122,7 @@ func StatementOf(ctx context.Context, src logSource, party record.NodeID, since,
 	return s, nil
 }
 
-// heightAt is how many entries the log had at a moment.
+// heightAt returns the number of entries that the ledger had at time t.
 func heightAt(ctx context.Context, src logSource, t record.Millis) (uint64, error) {
 	head, err := src.Head(ctx)
 	if err != nil {
@@ -150,7 +150,7 @@ func booksEntry(r wire.Row) (books.Entry, error) {
 	return b, nil
 }
 
-// parseAccount reads what account.ID writes: kind:owner.
+// parseAccount parses the kind:owner form that account.ID prints.
 func parseAccount(s string) (id account.ID, err error) {
 	kind, owner, owned := strings.Cut(s, ":")
 	if id.Kind, err = account.ParseKind(kind); err != nil || !owned {
@@ -172,7 +172,7 @@ func (t Commands) ledgerStatement(c *cli.Context) error {
 	}
 	as := c.String("as")
 	if as != "" && !slices.Contains([]string{"csv", "ledger", "beancount"}, as) {
-		return term.Usage("", "ledger statement: --as: %q is not a format: want csv, ledger or beancount", as)
+		return term.Usage("", "ledger statement: --as: unknown format %q: use csv, ledger or beancount", as)
 	}
 	return t.readLog(c, func(ctx context.Context, src logSource) error {
 		s, err := StatementOf(ctx, src, party[0], since, until)
@@ -281,7 +281,7 @@ func (t Commands) ledgerReport(c *cli.Context) error {
 		return err
 	}
 	if as := c.String("as"); as != "" && as != "csv" {
-		return term.Usage("", "ledger report: --as: %q is not a format: want csv", as)
+		return term.Usage("", "ledger report: --as: unknown format %q: use csv", as)
 	}
 	return t.readLog(c, func(ctx context.Context, src logSource) error {
 		rows := []sumView{}

@@ -13,7 +13,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A checkView is one thing that was checked.
+// A checkView is the result of one check.
 type checkView struct {
 	Check  string `json:"check"`
 	OK     bool   `json:"ok"`
@@ -28,7 +28,7 @@ type traceView struct {
 	Checks []checkView `json:"checks"`
 }
 
-// A tracer follows a payout back through entries that are proven one by one.
+// A tracer follows a payout back to its lease and job, verifying the inclusion proof of each entry.
 type tracer struct {
 	src  logSource
 	view traceView
@@ -38,7 +38,7 @@ func (tr *tracer) check(name string, ok bool, format string, args ...any) {
 	tr.view.Checks = append(tr.view.Checks, checkView{name, ok, fmt.Sprintf(format, args...)})
 }
 
-// proven fetches an entry with its proof, and notes that it holds.
+// proven fetches an entry, verifies its inclusion proof and records that as a passed check.
 func (tr *tracer) proven(ctx context.Context, what string, index uint64) (tree.Proven, EntryView, error) {
 	p, err := tr.src.Prove(ctx, index)
 	if err != nil {
@@ -59,7 +59,7 @@ func (tr *tracer) find(ctx context.Context, what string, q wire.QueryRequest) (u
 	for row, err := range tr.src.Query(ctx, q) {
 		return row.Index, err
 	}
-	return 0, wire.Refuse(wire.NotFound, what+" is not in the log")
+	return 0, wire.Refuse(wire.NotFound, what+" is not in the ledger")
 }
 
 func (t Commands) ledgerTrace(c *cli.Context, args []string) error {
@@ -76,25 +76,25 @@ func (t Commands) ledgerTrace(c *cli.Context, args []string) error {
 			return err
 		}
 		if !tr.view.OK {
-			return &term.Refusal{Status: 7, Text: "ledger trace: a check does not hold"}
+			return &term.Refusal{Status: 7, Text: "ledger trace: a check failed"}
 		}
 		return nil
 	})
 }
 
-// payoutQuery finds a payout by its index, by its entry's hash or by its lease.
+// payoutQuery builds the query for a payout given by its index, its entry's hash or its lease.
 func payoutQuery(s string) (wire.QueryRequest, error) {
 	if r, err := record.ParseRef(s); err == nil {
 		return wire.QueryRequest{Hash: r}, nil
 	}
 	n, err := parseIndex(s)
 	if err != nil {
-		return wire.QueryRequest{}, term.Usage("meshctl ledger query --type settle", "ledger trace: %q is no payout: want the index or the hash of a settle entry, or a lease", s)
+		return wire.QueryRequest{}, term.Usage("meshctl ledger query --type settle", "ledger trace: invalid payout %q: use the index or hash of a settle entry, or a lease", s)
 	}
 	return wire.QueryRequest{From: n, Size: n + 1}, nil
 }
 
-// payout returns the index of the payout that payoutQuery asks for.
+// payout returns the index of the payout that q selects. A hash that matches no entry is tried as a lease.
 func (tr *tracer) payout(ctx context.Context, q wire.QueryRequest) (uint64, error) {
 	at, err := tr.find(ctx, "the payout", q)
 	if wire.Is(err, wire.NotFound) && q.Hash != (record.Ref{}) {
@@ -115,7 +115,7 @@ func (tr *tracer) run(ctx context.Context, q wire.QueryRequest) error {
 	tr.view.Payout = view
 	settle := pay.Entry.Value.Settle
 	if settle == nil {
-		return wire.Refuse(wire.Invalid, fmt.Sprintf("entry %d is a %s: a payout is a settle entry", at, view.Kind))
+		return wire.Refuse(wire.Invalid, fmt.Sprintf("entry %d is a %s entry, but a payout is a settle entry", at, view.Kind))
 	}
 	r := settle.Receipt.Value
 	leased, v, err := tr.entry(ctx, "lease", wire.QueryRequest{Lease: r.Lease, Kind: record.TypeLease})
@@ -130,7 +130,7 @@ func (tr *tracer) run(ctx context.Context, q wire.QueryRequest) error {
 	tr.view.Job = &w
 	lease, job := leased.Entry.Value.Lease, opened.Entry.Value.Job
 	if lease == nil || job == nil {
-		return wire.Refuse(wire.Unverified, "the keeper proved other entries than the lease and the job")
+		return wire.Refuse(wire.Unverified, "the keeper returned proofs for entries other than the lease and the job")
 	}
 	tr.check("order", opened.Index < leased.Index && leased.Index < pay.Index && opened.Time <= leased.Time && leased.Time <= pay.Time,
 		"job %d, lease %d, payout %d", opened.Index, leased.Index, pay.Index)
@@ -166,8 +166,8 @@ func (tr *tracer) entry(ctx context.Context, what string, q wire.QueryRequest) (
 	return tr.proven(ctx, what, at)
 }
 
-// supervisor returns the gateway of an epoch of a job: the one that its tenant named, or the
-// one that had adopted it before the log was so long.
+// supervisor returns the gateway that supervised a job in an epoch: the tenant's delegate in epoch 0, otherwise the
+// gateway that adopted the job within the first size entries.
 func (tr *tracer) supervisor(ctx context.Context, job record.Signed[record.Job], epoch uint32, size uint64) (record.NodeID, error) {
 	if epoch == 0 {
 		return job.Value.Delegate, nil
@@ -184,10 +184,10 @@ func (tr *tracer) supervisor(ctx context.Context, job record.Signed[record.Job],
 			return p.Entry.By(), nil
 		}
 	}
-	return record.NodeID{}, wire.Refuse(wire.Unverified, fmt.Sprintf("nobody adopted %s for epoch %d", job.Ref().JobID(), epoch))
+	return record.NodeID{}, wire.Refuse(wire.Unverified, fmt.Sprintf("no gateway adopted %s for epoch %d", job.Ref().JobID(), epoch))
 }
 
-// posted returns what vouchers of a lease came to when the log was so long.
+// posted returns the amount of the lease's latest voucher within the first size entries.
 func (tr *tracer) posted(ctx context.Context, lease record.Ref, size uint64) (most record.Amount, err error) {
 	for row, err := range tr.src.Query(ctx, wire.QueryRequest{Lease: lease, Kind: record.TypeVoucher, Size: size, Reverse: true, Limit: 1}) {
 		if err != nil {
@@ -198,7 +198,7 @@ func (tr *tracer) posted(ctx context.Context, lease record.Ref, size uint64) (mo
 			return 0, err
 		}
 		if v := p.Entry.Value.Voucher; v != nil && v.Value.Lease == lease {
-			most = v.Value.Amount // none is less than one before it
+			most = v.Value.Amount // Vouchers are cumulative, so the latest is the largest.
 		}
 	}
 	return most, nil
@@ -208,11 +208,11 @@ func (tr *tracer) posted(ctx context.Context, lease record.Ref, size uint64) (mo
 func (tr *tracer) terms(job record.Signed[record.Job], lease record.Signed[record.Lease], gateway record.NodeID) {
 	l, bid := lease.Value, lease.Value.Bid
 	tr.check("lease's signer", lease.By() == job.By() || lease.By() == gateway,
-		"%s; the tenant is %s, their gateway %s", lease.By().Short(), job.By().Short(), gateway.Short())
+		"%s; the tenant is %s and its gateway is %s", lease.By().Short(), job.By().Short(), gateway.Short())
 	tr.check("lease is of the job", l.Job == job.Ref() && l.Shard < job.Value.Shards, "%s, task %d of %d, attempt %d", l.Job.JobID(), l.Shard, job.Value.Shards, l.Attempt)
-	tr.check("bid is for the job", bid.Value.Job == job.Ref(), "by %s: %s an hour of %s; bids that lost are not in the log",
+	tr.check("bid is for the job", bid.Value.Job == job.Ref(), "by %s: %s per hour of %s; losing bids are not recorded",
 		bid.By().Short(), bid.Value.Ask, bid.Value.Device.Model)
-	tr.check("rate is within the job's price", l.Rate <= job.Value.MaxPrice, "%s of at most %s an hour of reference-GPU work", l.Rate, job.Value.MaxPrice)
+	tr.check("rate is within the job's price", l.Rate <= job.Value.MaxPrice, "%s, at most %s per hour of reference-GPU work", l.Rate, job.Value.MaxPrice)
 }
 
 func (tr *tracer) receipt(job record.Signed[record.Job], lease record.Signed[record.Lease], receipt record.Signed[record.Receipt]) {
@@ -222,22 +222,24 @@ func (tr *tracer) receipt(job record.Signed[record.Job], lease record.Signed[rec
 		"%s after %s of work, exit code %d", r.End, r.Usage.Work, r.ExitCode())
 }
 
-// voucher checks what was paid against what the receipt comes to.
+// voucher checks the amount paid against the charge computed from the receipt.
 func (tr *tracer) voucher(job record.Signed[record.Job], lease record.Signed[record.Lease], s record.Settle, gateway record.NodeID, posted record.Amount) {
 	v, r := s.Voucher, s.Receipt.Value
 	due := record.Amount(0)
 	if r.End.Paid() {
 		due = account.Charge(lease.Value.Rate, r.Usage.Work)
 	}
-	due = max(due, posted)                                                  // which stays paid
-	capped := v.Value.Amount < due && v.Value.Amount >= lease.Value.Reserve // topped up or not
+	// Amounts already paid by vouchers are not refunded.
+	due = max(due, posted)
+	// The payment may stop at the lease's reserve, which top-ups can raise.
+	capped := v.Value.Amount < due && v.Value.Amount >= lease.Value.Reserve
 	tr.check("voucher's signer", v.By() == job.By() || v.By() == gateway, "%s", v.By().Short())
 	tr.check("voucher is for the receipt", v.Value.Lease == lease.Ref() && v.Value.Receipt == s.Receipt.Ref(), "voucher %d of the lease", v.Value.N)
-	tr.check("amount", v.Value.Amount == due || capped, "%s paid; %s × %s ms of work come to %s, and %s were reserved",
+	tr.check("amount", v.Value.Amount == due || capped, "%s paid; %s × %s ms of work is %s, and %s was reserved",
 		v.Value.Amount, lease.Value.Rate, r.Usage.Work, due, lease.Value.Reserve)
 }
 
-// legs checks what the entry moved, as the keeper tells it.
+// legs checks that the transfers the keeper reports for the entry add up to the amount paid.
 func (tr *tracer) legs(ctx context.Context, at uint64, s record.Settle) error {
 	var earned, fee record.Amount
 	known := false
@@ -259,7 +261,7 @@ func (tr *tracer) legs(ctx context.Context, at uint64, s record.Settle) error {
 		}
 	}
 	paid := s.Voucher.Value.Amount
-	if known || paid == 0 { // else it went to the account that owns the node
+	if known || paid == 0 { // Otherwise the payout went to the account that owns the node.
 		tr.check("payout, holdback and fee", earned+fee == paid, "%s to the provider, %s to the mesh", earned, fee)
 	}
 	return nil

@@ -24,18 +24,18 @@ import (
 
 func (t Commands) verifyCommand() *cli.Command {
 	return &cli.Command{
-		Name: "verify", Usage: "check a proof with no ledger at hand, or the whole ledger", ArgsUsage: "[FILE | A B]",
+		Name: "verify", Usage: "Verify the whole ledger, or a proof offline", ArgsUsage: "[FILE | A B]",
 		Flags: append(dirFlags(),
-			&cli.BoolFlag{Name: "full", Usage: "the whole ledger, as without FILE: every signature, number, rule, balance and hash"},
-			&cli.BoolFlag{Name: "rebuild", Usage: "make the ledger of --dir anew from its entries, and compare byte for byte"},
-			&cli.StringFlag{Name: "out", Usage: "leave what --rebuild makes in `DIR`"},
-			&cli.BoolFlag{Name: "consistency", Usage: "tree head A is the beginning of B (now): each a file with a tree head or a proof, or the size of the log"},
-			&cli.UintFlag{Name: "witnesses", Usage: "of FILE: demand that `N` of the mesh's witnesses have cosigned its tree head"}),
+			&cli.BoolFlag{Name: "full", Usage: "Verify every signature, sequence number, rule, balance and hash (the default without FILE)"},
+			&cli.BoolFlag{Name: "rebuild", Usage: "Rebuild the ledger in --dir from its entries and compare byte for byte"},
+			&cli.StringFlag{Name: "out", Usage: "Keep the result of --rebuild in `DIR`"},
+			&cli.BoolFlag{Name: "consistency", Usage: "Verify that tree head B extends A; each is a tree head or proof file, a ledger size, or now (the default for B)"},
+			&cli.UintFlag{Name: "witnesses", Usage: "Require that `N` witnesses have cosigned the tree head in FILE"}),
 		Description: "meshctl ledger verify\nmeshctl ledger verify out/proof.tlog\nmeshctl ledger verify proof.tlog --mesh mesh.cbor -o json\n" +
 			"meshctl ledger verify --rebuild --dir copy\nmeshctl ledger verify --consistency old-proof.tlog now",
 		Action: func(c *cli.Context) error {
 			err := t.ledgerVerify(c)
-			if term.Status(err) == 7 { // that it does not hold is data too
+			if term.Status(err) == 7 { // A failed verification is also printed in the -o format.
 				if _, e := t.Encode(c, verdictView{Error: term.Clean(err.Error())}); e != nil {
 					return e
 				}
@@ -45,7 +45,7 @@ func (t Commands) verifyCommand() *cli.Command {
 	}
 }
 
-// maxReplay is how many entries are replayed at a time.
+// maxReplay is the maximum number of entries replayed in one batch.
 const maxReplay = 512
 
 func (t Commands) ledgerVerify(c *cli.Context) error {
@@ -63,13 +63,13 @@ func (t Commands) ledgerVerify(c *cli.Context) error {
 	case c.Bool("consistency"):
 		return t.verifyConsistency(c, args[0], "now")
 	case len(args) == 1 && (c.Bool("full") || c.Bool("rebuild") || c.IsSet("dir")):
-		return term.Usage("meshctl ledger verify --help", "ledger verify: a proof is checked by itself: leave out --full, --rebuild and --dir, or leave out %s", args[0])
+		return term.Usage("meshctl ledger verify --help", "ledger verify: --full, --rebuild and --dir cannot be used with the proof file %s", args[0])
 	case len(args) == 1:
 		return t.verifyFile(c, args[0])
 	case c.IsSet("dir"):
-		return t.verifyFolder(c)
+		return t.verifyDir(c)
 	case c.Bool("rebuild"):
-		return term.Usage("", "ledger verify: --rebuild needs --dir DIR: a copy of the ledger, whose indexes are rebuilt and compared")
+		return term.Usage("", "ledger verify: --rebuild requires --dir DIR, a copy of the ledger whose indexes are rebuilt and compared")
 	}
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
 		mesh := cl.Mesh()
@@ -82,10 +82,10 @@ func (t Commands) ledgerVerify(c *cli.Context) error {
 	})
 }
 
-// verifyFolder recomputes a copy of the ledger, with no node. Where a signed tree head
-// lies beside it, opening it has held the log to that.
-func (t Commands) verifyFolder(c *cli.Context) error {
-	f, err := openFolder(c)
+// verifyDir verifies a local copy of the ledger without a node. If the copy includes a signed tree head, opening it
+// has already checked the entries against that head.
+func (t Commands) verifyDir(c *cli.Context) error {
+	f, err := openLocalLedger(c)
 	if err != nil {
 		return err
 	}
@@ -95,7 +95,7 @@ func (t Commands) verifyFolder(c *cli.Context) error {
 	at := func(done, total uint64) { scr.At("verify", done, total, fmt.Sprintf("%d of %d entries", done, total)) }
 	var rep ledger.Report
 	if c.Bool("rebuild") {
-		rep, err = rebuildFolder(c, f, at)
+		rep, err = rebuildDir(c, f, at)
 	} else {
 		rep, err = f.ledger.Verify(c.Context, at)
 	}
@@ -110,9 +110,8 @@ func (t Commands) verifyFolder(c *cli.Context) error {
 	return t.showVerdict(c, v)
 }
 
-// rebuildFolder rebuilds everything but the entries: in --out, where it stays, or in a
-// folder that goes away.
-func rebuildFolder(c *cli.Context, f *folder, progress func(done, total uint64)) (ledger.Report, error) {
+// rebuildDir rebuilds all derived state from the entries, in --out or else in a temporary directory.
+func rebuildDir(c *cli.Context, f *localLedger, progress func(done, total uint64)) (ledger.Report, error) {
 	out := c.String("out")
 	if out == "" {
 		tmp, err := os.MkdirTemp("", "meshctl-rebuild-")
@@ -125,10 +124,9 @@ func rebuildFolder(c *cli.Context, f *folder, progress func(done, total uint64))
 	return f.ledger.Rebuild(c.Context, out, progress)
 }
 
-// replayLog replays the keeper's log into a ledger of its own, under the mesh's
-// rules and the log's own times: a wrong signature, number or balance is refused there
-// as it would be by a keeper, and the tree that grows must be the one that the keepers
-// signed.
+// replayLog replays the keeper's entries into a temporary ledger, with their original timestamps. That ledger rejects
+// a bad signature, sequence number or balance just as a keeper would, and its final root must match the one that the
+// keepers signed.
 func replayLog(ctx context.Context, cl logSource, mesh record.Signed[record.Mesh], progress func(done, total uint64), then func(*ledger.Ledger) error) error {
 	rep, err := cl.Head(ctx)
 	if err != nil {
@@ -161,7 +159,7 @@ func replayLog(ctx context.Context, cl logSource, mesh record.Signed[record.Mesh
 		return err
 	}
 	if got := r.Ledger.Head(); got.Size != head.Size || got.Root != head.Root {
-		return &term.Refusal{Status: 7, Text: fmt.Sprintf("ledger verify: %d entries lead to root %v, but the keepers signed %d with %v",
+		return &term.Refusal{Status: 7, Text: fmt.Sprintf("ledger verify: %d entries give root %v, but the keepers signed %d entries with root %v",
 			got.Size, got.Root, head.Size, head.Root)}
 	}
 	return then(r.Ledger)
@@ -178,9 +176,9 @@ func (t Commands) verifyStream(ctx context.Context, c *cli.Context, cl logSource
 	})
 }
 
-// A Replay is a ledger that takes another's entries at their own times.
+// A Replay applies another ledger's entries to a local ledger, with their original timestamps.
 type Replay struct {
-	name   string // of the command
+	name   string // command name, for error messages
 	dir    string
 	Ledger *ledger.Ledger
 	now    record.Millis
@@ -188,13 +186,14 @@ type Replay struct {
 	batch  []record.Raw
 }
 
+// NewReplay returns a Replay into a temporary directory, which Close removes.
 func NewReplay(mesh record.Signed[record.Mesh]) (*Replay, error) {
 	dir, err := os.MkdirTemp("", "meshctl-verify-")
 	if err != nil {
 		return nil, err
 	}
 	r := &Replay{name: "ledger verify", dir: dir}
-	key, err := identity.New() // its heads are not shown to anybody
+	key, err := identity.New() // A throwaway key is enough, because this ledger's tree heads are never published.
 	if err == nil {
 		r.Ledger, err = ledger.Open(dir, mesh, key, ledger.Config{Log: slog.New(slog.DiscardHandler), Now: func() time.Time { return r.now.Time() }})
 	}
@@ -205,14 +204,16 @@ func NewReplay(mesh record.Signed[record.Mesh]) (*Replay, error) {
 	return r, nil
 }
 
+// Close closes the ledger and removes its directory.
 func (r *Replay) Close() {
 	r.Ledger.Close()
 	os.RemoveAll(r.dir)
 }
 
+// Add queues the next entry. Entries must arrive in order.
 func (r *Replay) Add(row wire.Row) error {
 	if row.Index != r.next {
-		return &term.Refusal{Status: 7, Text: fmt.Sprintf("%s: entry %d where entry %d should be", r.name, row.Index, r.next)}
+		return &term.Refusal{Status: 7, Text: fmt.Sprintf("%s: got entry %d, expected entry %d", r.name, row.Index, r.next)}
 	}
 	if row.Time != r.now || len(r.batch) == maxReplay {
 		if err := r.Flush(); err != nil {
@@ -220,13 +221,14 @@ func (r *Replay) Add(row wire.Row) error {
 		}
 	}
 	if row.Time < r.now {
-		return &term.Refusal{Status: 7, Text: fmt.Sprintf("%s: entry %d: its time is before that of entry %d", r.name, row.Index, row.Index-1)}
+		return &term.Refusal{Status: 7, Text: fmt.Sprintf("%s: entry %d has an earlier timestamp than entry %d", r.name, row.Index, row.Index-1)}
 	}
 	r.now, r.next = row.Time, r.next+1
 	r.batch = append(r.batch, row.Entry)
 	return nil
 }
 
+// Flush applies the queued entries and fails if the ledger rejects any.
 func (r *Replay) Flush() error {
 	if len(r.batch) == 0 {
 		return nil
@@ -242,7 +244,7 @@ func (r *Replay) Flush() error {
 		case o.Err != nil:
 			return &term.Refusal{Status: 7, Text: fmt.Sprintf("%s: entry %d: %v", r.name, at, o.Err)}
 		case o.Known || o.Index != at:
-			return &term.Refusal{Status: 7, Text: fmt.Sprintf("%s: entry %d is entry %d again", r.name, at, o.Index)}
+			return &term.Refusal{Status: 7, Text: fmt.Sprintf("%s: entry %d is a duplicate of entry %d", r.name, at, o.Index)}
 		}
 	}
 	r.batch = r.batch[:0]
@@ -255,11 +257,11 @@ type consistencyView struct {
 	Newer headView   `json:"newer"`
 	Mesh  record.Ref `json:"mesh"`
 	Error string     `json:"error,omitempty"`
-	// Evidence are the two signed tree heads, where they contradict each other.
+	// Evidence holds the two signed tree heads if they contradict each other.
 	Evidence []string `json:"evidence,omitempty"`
 }
 
-// verifyConsistency shows that one signed tree head is the beginning of another.
+// verifyConsistency verifies that the larger of two signed tree heads extends the smaller.
 func (t Commands) verifyConsistency(c *cli.Context, a, b string) error {
 	return t.readLog(c, func(ctx context.Context, src logSource) error {
 		mesh := src.Mesh()
@@ -293,7 +295,7 @@ func (t Commands) verifyConsistency(c *cli.Context, a, b string) error {
 			return &term.Refusal{Status: 7, Text: "ledger verify: " + err.Error()}
 		}
 		return term.Show(t.Terminal, c, v, []term.Column[consistencyView]{
-			{Head: "result", Cell: func(consistencyView) string { return "ok: nothing was changed or taken out in between" }},
+			{Head: "result", Cell: func(consistencyView) string { return "ok: the newer tree head extends the older one" }},
 			{Head: "older", Cell: func(v consistencyView) string { return fmt.Sprintf("%d %s", v.Older.Size, v.Older.Root) }},
 			{Head: "newer", Cell: func(v consistencyView) string { return fmt.Sprintf("%d %s", v.Newer.Size, v.Newer.Root) }},
 			{Head: "mesh", Cell: func(v consistencyView) string { return v.Mesh.String() }},
@@ -301,11 +303,11 @@ func (t Commands) verifyConsistency(c *cli.Context, a, b string) error {
 	})
 }
 
-// consistent asks the log for the path between two heads that keepers have signed.
+// consistent fetches and verifies the consistency proof between two signed tree heads.
 func consistent(ctx context.Context, src logSource, older, newer tree.Head) error {
 	if older.Size == newer.Size {
 		if older.Root != newer.Root {
-			return fmt.Errorf("the keepers signed two logs of %d entries: both tree heads together prove it", older.Size)
+			return fmt.Errorf("the keepers signed two different ledgers of %d entries; the two tree heads prove it", older.Size)
 		}
 		return nil
 	}
@@ -316,8 +318,8 @@ func consistent(ctx context.Context, src logSource, older, newer tree.Head) erro
 	return tree.CheckConsistency(older, newer, path)
 }
 
-// signedHead reads a tree head: from a file that is one or a proof under one, or by its
-// size from the log.
+// signedHead reads a tree head from a file that holds one or a proof. If no such file exists, name is a ledger size
+// or "now".
 func signedHead(ctx context.Context, src logSource, mesh record.Signed[record.Mesh], name string) (tree.Head, error) {
 	b, err := term.ReadSome(name, maxProofFile)
 	switch {
@@ -329,7 +331,7 @@ func signedHead(ctx context.Context, src logSource, mesh record.Signed[record.Me
 	size := uint64(0)
 	if name != "now" {
 		if size, err = parseIndex(name); err != nil || size == 0 {
-			return tree.Head{}, term.Usage("", "ledger verify: %q is no tree head: want a file that has one, the size of a log, or now", name)
+			return tree.Head{}, term.Usage("", "ledger verify: invalid tree head %q: use a tree head or proof file, a ledger size, or now", name)
 		}
 	}
 	rep, err := src.HeadAt(ctx, size)
@@ -338,7 +340,7 @@ func signedHead(ctx context.Context, src logSource, mesh record.Signed[record.Me
 	}
 	head, err := tree.Open(rep.Note, mesh)
 	if err == nil && size > 0 && head.Size != size {
-		err = fmt.Errorf("%w: of size %d, not %d", tree.ErrHead, head.Size, size)
+		err = fmt.Errorf("%w: its size is %d, not %d", tree.ErrHead, head.Size, size)
 	}
 	if err != nil {
 		return head, &term.Refusal{Status: 7, Text: fmt.Sprintf("ledger verify: %s: %v", name, err)}

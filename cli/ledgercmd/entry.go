@@ -10,8 +10,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// An EntryView is an entry of the log as it is printed. The fields that its kind has
-// are set.
+// An EntryView is the printed form of a ledger entry. Only the fields that apply to its kind are set.
 type EntryView struct {
 	Index  uint64         `json:"index"`
 	Time   term.Stamp     `json:"time"`
@@ -28,24 +27,24 @@ type EntryView struct {
 	Work   record.Work    `json:"work,omitempty"`
 	Rate   record.Amount  `json:"rate_ucr_per_gpu_hour,omitempty"`
 	entryDetail
-	// Of is the account that an entry about keys is about, Next its next key's name.
+	// For an entry about keys, Of is the account and Next is the ID of its new key.
 	Of    *record.NodeID `json:"account,omitempty"`
 	Next  *record.NodeID `json:"next_key,omitempty"`
 	Rec   *ReceiptView   `json:"receipt,omitempty"`
 	Moves []wire.Move    `json:"moves"`
 }
 
-// entryDetail is what only some kinds of entry say.
+// entryDetail holds the fields that only a few kinds of entry have.
 type entryDetail struct {
 	To     *record.NodeID `json:"to,omitempty"`
 	Extern string         `json:"external,omitempty"`
 	Reason string         `json:"reason,omitempty"`
-	Bench  *record.Bench  `json:"bench,omitempty"`  // that a node attests
-	Earned bool           `json:"earned,omitempty"` // it was taken from earnings
-	Paid   *bool          `json:"paid,omitempty"`   // how a withdrawal ended
-	// Withdrawal names one, for account confirm.
+	Bench  *record.Bench  `json:"bench,omitempty"`  // benchmark that a node attests
+	Earned bool           `json:"earned,omitempty"` // whether the amount came from earnings
+	Paid   *bool          `json:"paid,omitempty"`   // whether a withdrawal was paid or cancelled
+	// Withdrawal is the ID to pass to `account confirm`.
 	Withdrawal *record.Ref `json:"withdrawal,omitempty"`
-	Approved   uint        `json:"approved,omitempty"` // by so many keepers
+	Approved   uint        `json:"approved,omitempty"` // number of keepers that approved
 
 	Reservation *record.Ref        `json:"reservation,omitempty"`
 	Measured    *record.Objectives `json:"measured,omitempty"`
@@ -61,7 +60,7 @@ func viewRow(r wire.Row) (EntryView, error) {
 	return v, err
 }
 
-// ViewEntry describes the entry at an index of the log.
+// ViewEntry returns the printed form of the ledger entry at index.
 func ViewEntry(index uint64, at record.Millis, e record.Signed[record.Entry]) (EntryView, error) {
 	b := e.Value
 	v := EntryView{Index: index, Time: term.Stamp(at), Kind: b.Kind.String(), Author: e.By(), Stream: b.Stream, Seq: b.Seq,
@@ -93,14 +92,14 @@ func ViewEntry(index uint64, at record.Millis, e record.Signed[record.Entry]) (E
 		node := b.Attest.By()
 		v.Node, v.Bench = &node, &b.Attest.Value
 	default:
-		if !v.money(b) && !v.keys(b) && !v.supervision(b) && !v.dispute(b) {
+		if !v.fillMoney(b) && !v.fillKeys(b) && !v.fillSupervision(b) && !v.fillDispute(b) {
 			return v, wire.Refuse(wire.Unverified, fmt.Sprintf("entry %d has no body", index))
 		}
 	}
 	return v, nil
 }
 
-// About is what an entry is about, for people.
+// About returns a short human-readable summary of the entry.
 func (v EntryView) About() string {
 	var words []string
 	say := func(format string, a ...any) { words = append(words, fmt.Sprintf(format, a...)) }
@@ -148,7 +147,7 @@ var entryColumns = [...]term.Column[EntryView]{
 	{Head: "about", Cell: func(v EntryView) string { return v.About() }},
 	{Head: "amount", Cell: func(v EntryView) string {
 		if v.Amount == 0 && v.Work == 0 && v.Rec == nil {
-			return "" // the entry does not say what it moves
+			return "" // This kind of entry carries no amount.
 		}
 		return humanize.Credits(v.Amount)
 	}},
@@ -156,6 +155,7 @@ var entryColumns = [...]term.Column[EntryView]{
 	{Head: "hash", Cell: func(v EntryView) string { return v.Hash.String() }, Wide: true},
 }
 
+// A ReceiptView is the printed form of a receipt.
 type ReceiptView struct {
 	Ref      record.Ref    `json:"ref"`
 	Provider record.NodeID `json:"provider"`
@@ -176,6 +176,7 @@ type ReceiptView struct {
 	Ran      string        `json:"ran"`
 }
 
+// ViewReceipt returns the printed form of r.
 func ViewReceipt(r record.Signed[record.Receipt]) *ReceiptView {
 	v := r.Value
 	return &ReceiptView{r.Ref(), r.By(), v.Lease, v.Job, v.Shard, v.Attempt, v.Module, v.Inputs, v.Outputs, v.Device,

@@ -27,7 +27,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A logSource is where a command reads the log: a keeper, or a folder that has a copy.
+// A logSource reads the ledger, from a keeper or from a local copy.
 type logSource interface {
 	Mesh() record.Signed[record.Mesh]
 	Head(context.Context) (wire.HeadReply, error)
@@ -39,11 +39,10 @@ type logSource interface {
 	Tile(context.Context, wire.TileRequest) ([]byte, error)
 }
 
-// pageRows is how many rows a keeper is asked for at a time, so that a slow reader keeps
-// it from nothing.
+// pageRows is the number of rows requested at a time, so that a slow reader does not tie up the keeper.
 const pageRows = 1000
 
-// pages yields the rows of q, all of the log as it was at the start.
+// pages yields the rows that match q, page by page. Entries appended after the call starts are not included.
 func pages(ctx context.Context, src logSource, q wire.QueryRequest) iter.Seq2[wire.Row, error] {
 	return func(yield func(wire.Row, error) bool) {
 		if q.Size == 0 {
@@ -65,7 +64,7 @@ func pages(ctx context.Context, src logSource, q wire.QueryRequest) iter.Seq2[wi
 			n := uint32(0)
 			for row, err := range src.Query(ctx, q) {
 				if err == nil {
-					err = within(q, row, n)
+					err = checkInPage(q, row, n)
 				}
 				if !yield(row, err) || err != nil {
 					return
@@ -84,27 +83,27 @@ func pages(ctx context.Context, src logSource, q wire.QueryRequest) iter.Seq2[wi
 	}
 }
 
-// within refuses a row that the page was not asked for: a keeper may be anybody.
-func within(q wire.QueryRequest, row wire.Row, n uint32) error {
+// checkInPage rejects a row outside the requested page, because the keeper is not trusted.
+func checkInPage(q wire.QueryRequest, row wire.Row, n uint32) error {
 	if row.Index < q.From || row.Index >= q.Size || n >= q.Limit {
 		return wire.Refuse(wire.Unverified, fmt.Sprintf("the keeper sent entry %d out of order", row.Index))
 	}
 	return nil
 }
 
-// heightFlag is of commands that can look at the log as it was.
+// heightFlag returns the --at flag, which reads the ledger at an earlier size.
 func heightFlag() cli.Flag {
-	return &cli.StringFlag{Name: "at", Usage: "as the log was when it had `N` entries"}
+	return &cli.StringFlag{Name: "at", Usage: "Read the ledger as it was when it had `N` entries"}
 }
 
-// height reads --at; zero means now.
+// height parses --at. Zero means the current size.
 func height(c *cli.Context) (uint64, error) {
 	if !c.IsSet("at") {
 		return 0, nil
 	}
 	n, err := parseIndex(c.String("at"))
 	if err == nil && n == 0 {
-		err = fmt.Errorf("0: the log had no entries then")
+		err = fmt.Errorf("must be at least 1")
 	}
 	if err != nil {
 		return 0, term.Usage("", "%s--at: %v", term.Prefix(term.CommandName(c)), err)
@@ -112,33 +111,33 @@ func height(c *cli.Context) (uint64, error) {
 	return n, nil
 }
 
-// reach refuses a height that the log has not come to.
-func reach(ctx context.Context, src logSource, size uint64) error {
+// checkHeight returns an error if the ledger has fewer than size entries.
+func checkHeight(ctx context.Context, src logSource, size uint64) error {
 	head, err := src.Head(ctx)
 	if err == nil && size > head.Size {
-		err = wire.Refuse(wire.NotFound, fmt.Sprintf("--at %d: the log has %d entries", size, head.Size))
+		err = wire.Refuse(wire.NotFound, fmt.Sprintf("--at %d: the ledger has only %d entries", size, head.Size))
 	}
 	return err
 }
 
-// dirFlags are of commands that can read a copy of the ledger instead of asking a keeper.
+// dirFlags returns the flags for reading a local copy of the ledger instead of querying a keeper.
 func dirFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "dir", Usage: "read the ledger in folder `DIR`, such as a mirror or a backup, and ask no keeper"},
+		&cli.StringFlag{Name: "dir", Usage: "Read the ledger from `DIR`, such as a mirror or backup, instead of a keeper"},
 		meshFlag(),
 	}
 }
 
 func meshFlag() cli.Flag {
-	return &cli.StringFlag{Name: "mesh", Usage: "take the keepers' keys from mesh file `FILE`, not from the one joined"}
+	return &cli.StringFlag{Name: "mesh", Usage: "Trust the keepers in the mesh `FILE` instead of those of the joined mesh"}
 }
 
-// readLog runs use with the log that the flags name: that of --dir, or a keeper's.
+// readLog calls use with the ledger in --dir, or else with a keeper's.
 func (t Commands) readLog(c *cli.Context, use func(ctx context.Context, src logSource) error) error {
 	if !c.IsSet("dir") {
 		return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error { return use(ctx, cl) })
 	}
-	f, err := openFolder(c)
+	f, err := openLocalLedger(c)
 	if err != nil {
 		return err
 	}
@@ -146,27 +145,28 @@ func (t Commands) readLog(c *cli.Context, use func(ctx context.Context, src logS
 	return use(c.Context, f)
 }
 
-// A folder is a copy of the ledger on this machine, read as a keeper would read it.
-type folder struct {
+// A localLedger serves a ledger directory through an in-process keeper, so that queries behave as they do over the
+// network.
+type localLedger struct {
 	mesh   record.Signed[record.Mesh]
 	ledger *ledger.Ledger
 	mux    wire.Mux
-	users  sync.WaitGroup
+	conns  sync.WaitGroup
 }
 
-func openFolder(c *cli.Context) (*folder, error) {
+func openLocalLedger(c *cli.Context) (*localLedger, error) {
 	mesh, err := trustedMesh(c)
 	if err != nil {
 		return nil, err
 	}
 	dir := c.String("dir")
 	if _, err := os.Stat(filepath.Join(dir, "store")); err != nil {
-		return nil, term.Usage("meshctl ledger mirror DIR", "--dir: %s holds no ledger: want a mirror, a backup, or the folder ledger of a node that does not run", dir)
+		return nil, term.Usage("meshctl ledger mirror DIR", "--dir: %s contains no ledger; use a mirror, a backup, or the ledger directory of a stopped node", dir)
 	}
-	f := &folder{mesh: mesh}
+	f := &localLedger{mesh: mesh}
 	if f.ledger, err = ledger.OpenReadOnly(dir, mesh, ledger.Config{Log: slog.New(slog.DiscardHandler)}); err != nil {
 		if errors.Is(err, ledger.ErrLocked) {
-			return nil, &term.Refusal{Status: 1, Text: err.Error(), Next: "end it, or leave out --dir and ask it"}
+			return nil, &term.Refusal{Status: 1, Text: err.Error(), Next: "stop the node, or omit --dir to query it"}
 		}
 		return nil, err
 	}
@@ -175,60 +175,60 @@ func openFolder(c *cli.Context) (*folder, error) {
 	return f, nil
 }
 
-func (f *folder) close() {
-	f.users.Wait()
+func (f *localLedger) close() {
+	f.conns.Wait()
 	f.ledger.Close()
 }
 
-// Open implements wire.Opener: every peer is this folder.
-func (f *folder) Open(ctx context.Context, to record.NodeID, _ string) (io.ReadWriteCloser, error) {
+// Open implements wire.Opener. Every connection goes to the in-process keeper.
+func (f *localLedger) Open(ctx context.Context, to record.NodeID, _ string) (io.ReadWriteCloser, error) {
 	here, there := net.Pipe()
-	f.users.Go(func() { f.mux.Serve(context.WithoutCancel(ctx), to, there) })
+	f.conns.Go(func() { f.mux.Serve(context.WithoutCancel(ctx), to, there) })
 	return here, nil
 }
 
-func (f *folder) Mesh() record.Signed[record.Mesh] { return f.mesh }
+func (f *localLedger) Mesh() record.Signed[record.Mesh] { return f.mesh }
 
-func (f *folder) Head(ctx context.Context) (wire.HeadReply, error) {
+func (f *localLedger) Head(ctx context.Context) (wire.HeadReply, error) {
 	return wire.Call(ctx, f, record.NodeID{}, wire.Head, wire.HeadRequest{})
 }
 
-func (f *folder) Query(ctx context.Context, q wire.QueryRequest) iter.Seq2[wire.Row, error] {
+func (f *localLedger) Query(ctx context.Context, q wire.QueryRequest) iter.Seq2[wire.Row, error] {
 	return wire.Stream(ctx, f, record.NodeID{}, wire.Query, q)
 }
 
-func (f *folder) BalanceAt(ctx context.Context, of record.NodeID, size uint64) (wire.BalanceReply, error) {
+func (f *localLedger) BalanceAt(ctx context.Context, of record.NodeID, size uint64) (wire.BalanceReply, error) {
 	return wire.Call(ctx, f, record.NodeID{}, wire.Balance, wire.BalanceRequest{Of: of, At: size})
 }
 
-func (f *folder) Prove(_ context.Context, index uint64) (tree.Proof, error) {
+func (f *localLedger) Prove(_ context.Context, index uint64) (tree.Proof, error) {
 	p, err := f.ledger.Prove(index)
 	if errors.Is(err, ledger.ErrReadOnly) {
-		return p, term.Usage("meshctl ledger backup DIR", "this folder has no tree head that keepers have signed, so nothing in it can be proved: mirrors and backups have one")
+		return p, term.Usage("meshctl ledger backup DIR", "this directory has no tree head signed by the keepers, so its entries cannot be proved; use a mirror or a backup")
 	}
 	return p, err
 }
 
-func (f *folder) HeadAt(ctx context.Context, size uint64) (wire.HeadReply, error) {
+func (f *localLedger) HeadAt(ctx context.Context, size uint64) (wire.HeadReply, error) {
 	h := f.ledger.Signed()
 	if size != 0 && size != h.Size {
-		return wire.HeadReply{}, wire.Refuse(wire.NotFound, "a copy has one signed tree head")
+		return wire.HeadReply{}, wire.Refuse(wire.NotFound, "a local copy has only its latest signed tree head")
 	}
 	return wire.HeadReply{Size: h.Size, Root: h.Root, Note: h.Note}, nil
 }
 
-func (f *folder) Consistency(ctx context.Context, older, newer uint64) ([]record.Ref, error) {
+func (f *localLedger) Consistency(ctx context.Context, older, newer uint64) ([]record.Ref, error) {
 	rep, err := wire.Call(ctx, f, record.NodeID{}, wire.Consistency, wire.ConsistencyRequest{Older: older, Newer: newer})
 	return rep.Path, err
 }
 
-func (f *folder) Tile(ctx context.Context, q wire.TileRequest) ([]byte, error) {
+func (f *localLedger) Tile(ctx context.Context, q wire.TileRequest) ([]byte, error) {
 	rep, err := wire.Call(ctx, f, record.NodeID{}, wire.Tile, q)
 	return rep.Data, err
 }
 
-// trustedMesh returns the mesh file whose keys a proof is checked with: that of --mesh,
-// or the one this home has. A proof never brings its own.
+// trustedMesh returns the mesh file whose keys verify a proof: that of --mesh, or else the home's. Keys are never
+// taken from the proof itself.
 func trustedMesh(c *cli.Context) (record.Signed[record.Mesh], error) {
 	var none record.Signed[record.Mesh]
 	path := c.String("mesh")
@@ -241,7 +241,7 @@ func trustedMesh(c *cli.Context) (record.Signed[record.Mesh], error) {
 	}
 	b, err := term.ReadSome(path, localnode.MaxMeshFile)
 	if errors.Is(err, fs.ErrNotExist) && !c.IsSet("mesh") {
-		return none, term.Usage("meshctl mesh join ADDR#MESHID", "%sthis home has no mesh file, so nobody's keys to check with: join the mesh, or give --mesh FILE", term.Prefix(term.CommandName(c)))
+		return none, term.Usage("meshctl mesh join ADDR#MESHID", "%sno mesh file to take the keepers' keys from; join the mesh or pass --mesh FILE", term.Prefix(term.CommandName(c)))
 	}
 	if err != nil {
 		return none, term.Usage("", "%smesh file: %v", term.Prefix(term.CommandName(c)), term.PlainError(err))

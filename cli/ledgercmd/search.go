@@ -12,8 +12,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Search returns the newest entries below q.Size, q.Limit at most, that ledger query finds with
-// the flags that value gives.
+// Search returns up to q.Limit of the newest entries below q.Size that match the filters of `ledger query`. value
+// returns the value of each filter flag.
 func Search(ctx context.Context, cl *client.Client, q wire.QueryRequest, value func(flag string) string) (found []EntryView, _ error) {
 	q.Reverse = true
 	for _, f := range filters {
@@ -28,7 +28,7 @@ func Search(ctx context.Context, cl *client.Client, q wire.QueryRequest, value f
 		if err != nil {
 			return nil, err
 		}
-		if q.Job, err = record.ParseRef(prefix); err != nil { // anybody's job
+		if q.Job, err = record.ParseRef(prefix); err != nil { // A prefix may match any tenant's job.
 			q.Job, err = jobspec.FindJobIn(pages(ctx, cl, wire.QueryRequest{Kind: record.TypeJob}), prefix)
 		}
 		if err != nil {
@@ -48,7 +48,7 @@ func Search(ctx context.Context, cl *client.Client, q wire.QueryRequest, value f
 	return found, nil
 }
 
-// Totals checks the whole log as ledger verify does, and sums the balances that follow from it.
+// Totals verifies the whole ledger as `ledger verify` does, and returns the total balance of each kind of account.
 func Totals(ctx context.Context, cl *client.Client, progress func(done, total uint64)) (sums map[account.Kind]int64, entries uint64, err error) {
 	err = replayLog(ctx, cl, cl.Mesh(), progress, func(l *ledger.Ledger) (err error) {
 		entries = l.Bare().Size

@@ -25,10 +25,10 @@ import (
 
 const alertEvery = 15 * time.Second
 
-// AlertsFile says which alerts go where.
+// AlertsFile returns the path of the home's alert configuration.
 func AlertsFile(home string) string { return filepath.Join(home, "alerts.yaml") }
 
-// ReadHistory reads what this home's node has kept of its device.
+// ReadHistory reads the device history that the home's node has recorded.
 func ReadHistory(home string, since record.Millis) ([]history.Line, error) {
 	_, base, err := OwnMesh(home)
 	if err != nil {
@@ -47,7 +47,7 @@ func alertStateFile(home string, m SignedMesh) string {
 func ReadAlertConfig(home string) (alert.Config, error) {
 	text, err := term.ReadSome(AlertsFile(home), MaxSmall)
 	if errors.Is(err, fs.ErrNotExist) {
-		return alert.Config{}, term.Usage("echo 'desktop: true' > "+term.ShellWord(AlertsFile(home)), "no alerts are set up")
+		return alert.Config{}, term.Usage("echo 'desktop: true' > "+term.ShellWord(AlertsFile(home)), "no alerts are configured")
 	} else if err != nil {
 		return alert.Config{}, term.PlainError(err)
 	}
@@ -58,7 +58,7 @@ func ReadAlertConfig(home string) (alert.Config, error) {
 	return c, nil
 }
 
-// ReadAlerts reads what was raised in the home's mesh.
+// ReadAlerts reads the saved alert state for the home's mesh.
 func ReadAlerts(home string) (s alert.State, _ error) {
 	m, err := ReadMesh(CurrentMesh(home))
 	var text []byte
@@ -69,19 +69,20 @@ func ReadAlerts(home string) (s alert.State, _ error) {
 	case errors.Is(err, fs.ErrNotExist):
 		return s, nil
 	case err == nil && json.Unmarshal(text, &s) != nil:
-		err = &term.Refusal{Status: 1, Text: alertStateFile(home, m) + " is damaged", Next: "move it away: alerts then begin anew"}
+		err = &term.Refusal{Status: 1, Text: alertStateFile(home, m) + " is damaged", Next: "move the file away to reset the alert state"}
 	}
 	return s, err
 }
 
-// WatchAlerts raises and sends a home's alerts until ctx ends, whenever it has an alerts.yaml.
+// WatchAlerts periodically raises and sends a home's alerts until ctx is cancelled. It does nothing while the home
+// has no alerts.yaml.
 func WatchAlerts(ctx context.Context, home string, log *slog.Logger) {
 	var w alert.Watcher
-	for told := ""; ; {
+	for lastErr := ""; ; {
 		if _, err := os.Stat(AlertsFile(home)); err == nil {
-			if err := LookForAlerts(ctx, home, &w); err != nil && ctx.Err() == nil && err.Error() != told {
-				told = err.Error()
-				log.Warn("alerts are held up, and will be tried again", "err", err)
+			if err := LookForAlerts(ctx, home, &w); err != nil && ctx.Err() == nil && err.Error() != lastErr {
+				lastErr = err.Error()
+				log.Warn("checking or sending alerts failed; will retry", "err", err)
 			}
 		}
 		select {
@@ -92,14 +93,14 @@ func WatchAlerts(ctx context.Context, home string, log *slog.Logger) {
 	}
 }
 
-// watchAlerts runs WatchAlerts beside a node until its stop is called.
+// watchAlerts runs WatchAlerts in the background until stop is called.
 func watchAlerts(ctx context.Context, home string, log *slog.Logger) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		select {
 		case <-ctx.Done():
-		case <-time.After(time.Second): // by then the node has told where it is
+		case <-time.After(time.Second): // Give the node time to announce its address.
 			WatchAlerts(ctx, home, cmp.Or(log, slog.Default()))
 		}
 	})
@@ -109,7 +110,7 @@ func watchAlerts(ctx context.Context, home string, log *slog.Logger) (stop func(
 	}
 }
 
-// LookForAlerts raises and sends what is due now. The processes of a home take turns at it.
+// LookForAlerts raises and sends the alerts that are due now. A file lock serialises the processes that share a home.
 func LookForAlerts(ctx context.Context, home string, w *alert.Watcher) error {
 	lock, err := TakeNodeLock(filepath.Join(home, "alerts"))
 	for errors.Is(err, ErrTaken) && ctx.Err() == nil {
@@ -137,9 +138,9 @@ func LookForAlerts(ctx context.Context, home string, w *alert.Watcher) error {
 		saved = b
 		return durable.WriteFile(alertStateFile(home, m), b)
 	}
-	// The device first: its alerts do not wait for a gateway that is silent.
+	// Deliver device alerts first, so that an unresponsive gateway does not delay them.
 	return errors.Join(w.LookAtDevice(historyDir(base), record.At(time.Now())), w.Deliver(ctx, time.Now(), save),
-		u.lookAtMesh(ctx, m, base, w), w.Deliver(ctx, time.Now(), save))
+		u.checkMesh(ctx, m, base, w), w.Deliver(ctx, time.Now(), save))
 }
 
 func loadWatcher(home string, w *alert.Watcher) (u User, err error) {
@@ -161,8 +162,9 @@ func loadWatcher(home string, w *alert.Watcher) (u User, err error) {
 	return User{Home: home, Key: key}, nil
 }
 
-// lookAtMesh starts no embedded node, which would keep out the one that its owner starts.
-func (u User) lookAtMesh(ctx context.Context, m SignedMesh, base string, w *alert.Watcher) (err error) {
+// checkMesh raises the alerts that depend on the ledger. It never starts an embedded node, because that would hold
+// the lock against the owner's `node run`.
+func (u User) checkMesh(ctx context.Context, m SignedMesh, base string, w *alert.Watcher) (err error) {
 	reached := false
 	look := func(ctx context.Context, cl *client.Client) error {
 		reached = true

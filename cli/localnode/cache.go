@@ -10,25 +10,25 @@ import (
 	"syscall"
 )
 
-// maxCaches is how many commands of one home may use a mesh at once.
+// maxCaches is the maximum number of concurrent commands per home.
 const maxCaches = 256
 
-// openCache returns a folder for a command's blobs that no other process uses, and what
-// gives it back. Mostly it is the first, with what earlier commands left in it. A home that
-// cannot be written has none: the folder is then a new one elsewhere.
+// openCache locks a blob cache directory for this process and returns it with a closer that releases it. It takes the
+// first free one, so blobs of earlier commands are usually reused. If the home is read-only, it uses a temporary
+// directory.
 func openCache(home string) (string, io.Closer, error) {
 	dir, slot, err := homeCache(home)
 	if !errors.Is(err, syscall.EROFS) && !errors.Is(err, fs.ErrPermission) {
 		return dir, slot, err
 	}
 	dir, err = os.MkdirTemp("", "idlemesh-")
-	return dir, scratch(dir), err
+	return dir, tempDir(dir), err
 }
 
-// A scratch is a folder that goes when it is closed.
-type scratch string
+// A tempDir is a directory that Close removes.
+type tempDir string
 
-func (s scratch) Close() error { return os.RemoveAll(string(s)) }
+func (s tempDir) Close() error { return os.RemoveAll(string(s)) }
 
 func homeCache(home string) (string, io.Closer, error) {
 	dir := filepath.Join(home, "cache")
@@ -47,5 +47,5 @@ func homeCache(home string) (string, io.Closer, error) {
 			return "", nil, err
 		}
 	}
-	return "", nil, fmt.Errorf("%d commands use %s at once: wait for some of them", maxCaches, home)
+	return "", nil, fmt.Errorf("%d commands are already using %s; wait for some to finish", maxCaches, home)
 }

@@ -12,16 +12,16 @@ import (
 	"idlemesh/mesh/provider/kube"
 )
 
-// ClusterFlags are those that ReadCluster reads.
+// ClusterFlags returns the Kubernetes flags that ReadCluster reads.
 func ClusterFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "kubelet", Usage: "give the device back when the kubelet's pod-resources `SOCKET` says that a pod has it"},
-		&cli.StringFlag{Name: "kube-node", Usage: "in a pod, drain while the Kubernetes node `NAME` is cordoned"},
+		&cli.StringFlag{Name: "kubelet", Usage: "Release the device when the kubelet's pod-resources `SOCKET` shows that a pod uses it"},
+		&cli.StringFlag{Name: "kube-node", Usage: "In a pod, drain while the Kubernetes node `NAME` is cordoned"},
 		&cli.StringFlag{Name: "kube-account", Value: "/var/run/secrets/kubernetes.io/serviceaccount", Hidden: true},
 	}
 }
 
-// ReadCluster lets a node's sensor watch Kubernetes too, if the flags say so.
+// ReadCluster wraps the node's sensor with one that also watches Kubernetes, if the flags ask for it.
 func ReadCluster(c *cli.Context, cfg *node.Config) error {
 	host := os.Getenv("KUBERNETES_SERVICE_HOST")
 	k := kube.Config{Socket: c.String("kubelet"), Card: cfg.Sensor, Node: c.String("kube-node"), Account: c.String("kube-account"),
@@ -30,12 +30,12 @@ func ReadCluster(c *cli.Context, cfg *node.Config) error {
 		return nil
 	}
 	if k.Node != "" && host == "" {
-		return term.Usage("", "node run: --kube-node works in a pod, and KUBERNETES_SERVICE_HOST is not set")
+		return term.Usage("", "node run: --kube-node works only in a pod, but KUBERNETES_SERVICE_HOST is not set")
 	}
-	if card, is := cfg.Sensor.(provider.Card); is {
-		all, _ := card.Sensors.Read(nil) // without a UUID every card counts
+	if gpu, is := cfg.Sensor.(provider.Card); is {
+		all, _ := gpu.Sensors.Read(nil) // If the UUID stays unknown, a pod on any GPU counts.
 		for _, x := range all {
-			if x.Index == card.Index {
+			if x.Index == gpu.Index {
 				k.UUID = x.UUID
 			}
 		}

@@ -20,37 +20,37 @@ import (
 )
 
 const (
-	// answerTime is how long a process that holds the embedded node may be silent: longer
-	// than a dial takes to fail, which says why.
-	answerTime = 6 * time.Second
-	// LookAgain is how often a node lock that is taken is looked at.
+	// responseTimeout is how long to wait for a node to respond. It is longer than the dial timeout, so that the more
+	// specific dial error is reported.
+	responseTimeout = 6 * time.Second
+	// PollInterval is the polling interval for a held node lock and similar waits.
 	LookAgain = 100 * time.Millisecond
 )
 
-// A User is a person's use of a home: its folder and key.
+// A User is a home directory together with its account key.
 type User struct {
 	Home string
 	Key  identity.Key
-	// sells is whether the embedded node, should this process run it, runs jobs too. A
-	// command that only looks would begin what it cannot end.
-	sells bool
-	// Patience is how long a silent node is waited for. Zero means answerTime.
+	// runsJobs is whether an embedded node started by this process also acts as a provider. A short read-only command
+	// must not start tasks that it would then abandon.
+	runsJobs bool
+	// Patience is the timeout for an unresponsive node. Zero means responseTimeout.
 	Patience time.Duration
 }
 
-func (u User) wait() time.Duration { return cmp.Or(u.Patience, answerTime) }
+func (u User) timeout() time.Duration { return cmp.Or(u.Patience, responseTimeout) }
 
-// A UseFunc uses a mesh. Its client is closed when it returns.
+// A UseFunc does work with a mesh client, which is closed when it returns.
 type UseFunc = func(context.Context, *client.Client) error
 
-// Connect runs use with a client of the mesh that this home joined or, where it joined
-// none, of the embedded one, whose node this process runs meanwhile unless another does.
+// Connect calls use with a client of the joined mesh. If the home has joined none, it uses the embedded single-node
+// mesh and runs its node in this process, unless another process already does.
 func Connect(c *cli.Context, t term.Terminal, use func(context.Context, *client.Client) error) error {
 	dir, key, err := HomeAndKey(c)
 	if err != nil {
 		return err
 	}
-	u := User{Home: dir, Key: key, sells: needsProvider(c)}
+	u := User{Home: dir, Key: key, runsJobs: needsProvider(c)}
 	m, ok, err := JoinedMesh(dir)
 	switch {
 	case err != nil:
@@ -63,7 +63,7 @@ func Connect(c *cli.Context, t term.Terminal, use func(context.Context, *client.
 		}
 	}
 	if c.Command.Name == "submit" {
-		t.State("local", "no mesh was joined, so this runs on this machine alone · to use others: meshctl mesh join ADDR#MESHID")
+		t.State("local", "no mesh joined; running on this machine only · to join one: meshctl mesh join ADDR#MESHID")
 	}
 	return u.embedded(c.Context, use)
 }
@@ -71,7 +71,7 @@ func Connect(c *cli.Context, t term.Terminal, use func(context.Context, *client.
 // needsProvider reports whether a command waits for jobs to be run.
 func needsProvider(c *cli.Context) bool {
 	switch c.Command.Name {
-	case "query", "tail": // what they follow is the log
+	case "query", "tail": // With --follow, these follow the ledger and not a job.
 		return false
 	case "serve", "dashboard":
 		return true
@@ -79,7 +79,7 @@ func needsProvider(c *cli.Context) bool {
 	return c.Command.Name == "submit" || c.Command.Name == "wait" || c.Bool("follow")
 }
 
-// ClientConfig says how this home's commands reach the mesh that it has joined.
+// ClientConfig returns the client configuration for the joined mesh.
 func (u User) ClientConfig() client.Config {
 	cfg := client.Config{Book: AddressBook(u.Home), Proxy: http.ProxyFromEnvironment}
 	if h, ok := FindHolder(NodeBase(u.Home)); ok {
@@ -88,7 +88,7 @@ func (u User) ClientConfig() client.Config {
 	return cfg
 }
 
-// Joined uses the first gateway of m that answers.
+// Joined calls use with a client of the first gateway of m that responds.
 func (u User) Joined(ctx context.Context, m SignedMesh, use UseFunc) error {
 	cfg := u.ClientConfig()
 	var why []string
@@ -100,11 +100,12 @@ func (u User) Joined(ctx context.Context, m SignedMesh, use UseFunc) error {
 		}
 		why = append(why, fmt.Sprintf("%s at %s: %v", cfg.Gateway.Short(), g.Addr, err))
 	}
-	return &term.Refusal{Status: 1, Text: fmt.Sprintf("no gateway reachable of mesh %s: %s", m.Value.Name, strings.Join(why, "; ")),
+	return &term.Refusal{Status: 1, Text: fmt.Sprintf("cannot reach any gateway of mesh %s: %s", m.Value.Name, strings.Join(why, "; ")),
 		Next: "meshctl doctor; if the gateway has moved: meshctl mesh join NEWADDR#" + m.Ref().String()}
 }
 
-// Through runs use with a client of one gateway, and reports whether it came to that.
+// Through calls use with a client of one gateway. done is false only if the gateway was unavailable, so that the
+// caller may try another.
 func (u User) Through(ctx context.Context, m SignedMesh, cfg client.Config, use UseFunc) (done bool, err error) {
 	dir, slot, err := openCache(u.Home)
 	if err != nil {
@@ -123,20 +124,19 @@ func (u User) Through(ctx context.Context, m SignedMesh, cfg client.Config, use 
 	return true, use(ctx, cl)
 }
 
-// ping returns once the gateway has answered.
+// ping waits until the gateway responds.
 func (u User) ping(ctx context.Context, cl *client.Client) error {
-	short, cancel := context.WithTimeout(ctx, u.wait())
+	short, cancel := context.WithTimeout(ctx, u.timeout())
 	defer cancel()
 	err := cl.Connect(short)
 	if err != nil && short.Err() != nil && ctx.Err() == nil {
-		return &wire.Error{Code: wire.Unavailable, Text: fmt.Sprintf("no answer within %v", u.wait())}
+		return &wire.Error{Code: wire.Unavailable, Text: fmt.Sprintf("no response within %v", u.timeout())}
 	}
 	return err
 }
 
-// embedded uses the node of the embedded mesh: its own, or the one that another process
-// runs. A process that is just starting one, or has been killed, is given some time; a
-// lock that passes from one to another is not held by a silent process.
+// embedded calls use with a client of the embedded node, running the node in this process if no other does. It waits
+// for a lock holder that is still starting or was just killed. The timeout restarts whenever the lock changes hands.
 func (u User) embedded(ctx context.Context, use UseFunc) error {
 	base := EmbeddedBase(u.Home)
 	var end time.Time
@@ -149,10 +149,10 @@ func (u User) embedded(ctx context.Context, use UseFunc) error {
 			return fmt.Errorf("embedded node: %w", err)
 		}
 		if now := LockPID(base); now != pid {
-			pid, end = now, time.Now().Add(u.wait())
+			pid, end = now, time.Now().Add(u.timeout())
 		}
 		if h, ok := FindHolder(base); ok {
-			if done, err := u.follow(ctx, h, use); done || ctx.Err() != nil {
+			if done, err := u.useHolder(ctx, h, use); done || ctx.Err() != nil {
 				return err
 			}
 		}
@@ -167,15 +167,16 @@ func (u User) embedded(ctx context.Context, use UseFunc) error {
 	}
 }
 
+// Silent returns the error for a process that holds the node lock in base but does not respond.
 func Silent(base string) error {
-	who, next := "another process", "end it and try again"
+	who, next := "another process", "stop it and try again"
 	if pid := LockPID(base); pid != 0 {
-		who, next = fmt.Sprintf("process %d", pid), fmt.Sprintf("kill -9 %d, then try again: nothing that was acknowledged is lost", pid)
+		who, next = fmt.Sprintf("process %d", pid), fmt.Sprintf("kill -9 %d and try again; no acknowledged data is lost", pid)
 	}
-	return &term.Refusal{Status: 1, Text: fmt.Sprintf("ledger folder %s is held by %s, which does not answer", base, who), Next: next}
+	return &term.Refusal{Status: 1, Text: fmt.Sprintf("ledger directory %s is locked by %s, which is not responding", base, who), Next: next}
 }
 
-// hostNode runs the embedded node for as long as use takes.
+// hostNode runs the embedded node until use returns.
 func (u User) hostNode(ctx context.Context, s *NodeLock, use UseFunc) error {
 	r, err := u.Start(ctx, s, u.config(), false)
 	if err != nil {
@@ -183,9 +184,9 @@ func (u User) hostNode(ctx context.Context, s *NodeLock, use UseFunc) error {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	go func() { // ends with the node
+	go func() { // This goroutine exits when the node stops.
 		<-r.Done
-		cancel() // a node that fails by itself ends use
+		cancel() // If the node fails, use is cancelled.
 	}()
 	_, err = u.Through(ctx, r.Mesh, client.Config{Addrs: r.addrs()}, use)
 	if r.failed() {
@@ -195,8 +196,8 @@ func (u User) hostNode(ctx context.Context, s *NodeLock, use UseFunc) error {
 	return errors.Join(err, r.Stop())
 }
 
-// linger gives the commands that use this process's node a moment to be done with what
-// cannot wait. What takes longer is repeated when the node is back (see again).
+// linger keeps the node running for up to a second while other commands are using it. Requests that take longer are
+// retried against the next node (see client.Retry).
 func (u User) linger(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -217,10 +218,9 @@ func (u User) linger(ctx context.Context) {
 	}
 }
 
-// follow uses the node that h runs, and runs it in its place should it end: then it has
-// the same name and address, and use sees no more than a gateway that was gone for a
-// moment. It reports whether it came to use.
-func (u User) follow(ctx context.Context, h Holder, use UseFunc) (bool, error) {
+// useHolder calls use with a client of the node that h runs. If h exits, this process takes over the node with the
+// same ID and address, so use sees only a brief gateway outage. The result is as for Through.
+func (u User) useHolder(ctx context.Context, h Holder, use UseFunc) (bool, error) {
 	m, err := ReadMesh(EmbeddedFile(u.Home))
 	if err != nil {
 		return false, err
@@ -233,27 +233,27 @@ func (u User) follow(ctx context.Context, h Holder, use UseFunc) (bool, error) {
 	if err := shareLock(users); err != nil && !errors.Is(err, ErrTaken) {
 		return true, err
 	}
-	life, end := context.WithCancel(ctx)
-	defer end()
-	using, lost := context.WithCancel(ctx)
-	defer lost()
-	heir := make(chan error, 1)
+	nodeCtx, stopNode := context.WithCancel(ctx)
+	defer stopNode()
+	useCtx, cancelUse := context.WithCancel(ctx)
+	defer cancelUse()
+	takeover := make(chan error, 1)
 	go func() {
-		err := u.takeOverNode(life, h)
+		err := u.takeOverNode(nodeCtx, h)
 		if err != nil {
-			lost()
+			cancelUse()
 		}
-		heir <- err
+		takeover <- err
 	}()
-	done, err := u.Through(using, m, client.Config{Addrs: map[record.NodeID]string{h.Node: h.Addr}}, use)
-	end()
-	if failed := <-heir; failed != nil && ctx.Err() == nil {
+	done, err := u.Through(useCtx, m, client.Config{Addrs: map[record.NodeID]string{h.Node: h.Addr}}, use)
+	stopNode()
+	if failed := <-takeover; failed != nil && ctx.Err() == nil {
 		err = failed
 	}
 	return done, err
 }
 
-// takeOverNode waits for the node lock and runs the node in it until ctx ends.
+// takeOverNode waits for the node lock, then runs the node until ctx is cancelled.
 func (u User) takeOverNode(ctx context.Context, h Holder) error {
 	for {
 		select {
@@ -282,11 +282,13 @@ func (u User) takeOverNode(ctx context.Context, h Holder) error {
 	}
 }
 
+// NotRunning returns the error for a command that needs the home's node while none is running.
 func NotRunning() error {
-	return &term.Refusal{Status: 1, Text: "this home's node does not run", Next: "meshctl node run"}
+	return &term.Refusal{Status: 1, Text: "no node is running", Next: "meshctl node run"}
 }
 
-// Own speaks with this home's node alone: its owner is obeyed when no gateway is there.
+// Own calls use with a direct connection to the home's node, so that the owner's commands work even when no gateway
+// is reachable.
 func (u User) Own(ctx context.Context, m SignedMesh, base string, use func(context.Context, *client.Client, record.NodeID) error) error {
 	h, found := FindHolder(base)
 	if !found {
@@ -297,16 +299,16 @@ func (u User) Own(ctx context.Context, m SignedMesh, base string, use func(conte
 		return err
 	}
 	defer cl.Close()
-	ctx, cancel := context.WithTimeout(ctx, u.wait())
+	ctx, cancel := context.WithTimeout(ctx, u.timeout())
 	defer cancel()
 	if err := use(ctx, cl, h.Node); !wire.Is(err, wire.Unavailable) && ctx.Err() == nil {
 		return err
 	}
-	return &term.Refusal{Status: 1, Text: fmt.Sprintf("this home's node, process %d, does not answer", h.PID),
-		Next: fmt.Sprintf("kill %d takes the device back in any case", h.PID)}
+	return &term.Refusal{Status: 1, Text: fmt.Sprintf("the node (process %d) is not responding", h.PID),
+		Next: fmt.Sprintf("kill %d to reclaim the device", h.PID)}
 }
 
-// HomeAndKey returns the home folder and the user's key, which is made if there is none.
+// HomeAndKey returns the home directory and the user's key, creating the key if necessary.
 func HomeAndKey(c *cli.Context) (dir string, key identity.Key, err error) {
 	if dir, err = Home(c); err == nil {
 		key, err = identity.Open(KeyFile(dir))
@@ -314,7 +316,7 @@ func HomeAndKey(c *cli.Context) (dir string, key identity.Key, err error) {
 	return dir, key, err
 }
 
-// OwnOffer asks this home's node what it sells in a mesh; nil where none runs or answers.
+// OwnOffer returns the current offer of the home's node, or nil if it is not running or not responding.
 func OwnOffer(ctx context.Context, c *cli.Context, m SignedMesh) (offer *wire.Offer) {
 	dir, key, err := HomeAndKey(c)
 	if err != nil {
@@ -332,7 +334,7 @@ func OwnOffer(ctx context.Context, c *cli.Context, m SignedMesh) (offer *wire.Of
 	return offer
 }
 
-// Submit uploads a job and hands it over. However often that takes, it is one job.
+// Submit uploads and submits a job, retrying as needed. The job is signed once, so retries cannot create duplicates.
 func Submit(ctx context.Context, cl *client.Client, r client.Request) (a wire.Admitted, err error) {
 	var job client.Signed
 	err = client.Retry(ctx, func() (err error) {

@@ -25,7 +25,7 @@ func newUser(t *testing.T) User {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return User{Home: home, Key: key, sells: true, Patience: 20 * time.Second}
+	return User{Home: home, Key: key, runsJobs: true, Patience: 20 * time.Second}
 }
 
 // whoAnswers is a useFunc that notes the gateway and its user's credits.
@@ -134,7 +134,7 @@ func TestHolderThatDoesNotAnswer(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if _, err := u.solo(key, u.Key); err != nil {
+				if _, err := u.embeddedMesh(key, u.Key); err != nil {
 					t.Fatal(err)
 				}
 				if err := s.Announce(Holder{Addr: quiet.LocalAddr().String(), Node: key.ID()}); err != nil {
@@ -192,7 +192,7 @@ func TestEmbeddedRefuses(t *testing.T) {
 			}
 		}, 7, "embedded.cbor"},
 		"mesh file of another node": {func(t *testing.T, u User) {
-			if _, err := u.solo(u.Key, u.Key); err != nil {
+			if _, err := u.embeddedMesh(u.Key, u.Key); err != nil {
 				t.Fatal(err)
 			}
 		}, 2, "do not belong together"},

@@ -24,14 +24,14 @@ import (
 )
 
 const (
-	// Welcome is what the embedded mesh gives its user, once.
+	// Welcome is the starting balance that the embedded mesh deposits for its user, once.
 	Welcome = 100 * record.Credit
-	// CloseTime is how long a node may take to end, once it should.
+	// CloseTime is how long a node may take to shut down.
 	CloseTime = 2 * time.Second
 )
 
-// EmbeddedConfig sells this machine's processor to its owner for next to nothing, and
-// keeps for them all that it can.
+// EmbeddedConfig returns the node configuration for single-node mode: all roles, the lowest possible floor and a
+// large storage quota.
 func EmbeddedConfig() node.Config {
 	c := node.Config{Gateway: true, Provider: true, Keeper: true, Policy: policy.Policy{Floor: 1}, Quota: 10 << 30, Log: slog.New(slog.DiscardHandler)}
 	c.Workers.CPUMemory = OwnMemory()
@@ -40,39 +40,39 @@ func EmbeddedConfig() node.Config {
 
 func (u User) config() node.Config {
 	c := EmbeddedConfig()
-	c.Provider = u.sells
+	c.Provider = u.runsJobs
 	return c
 }
 
-// A Running is a node that this process runs in a node lock.
+// A Running is a node that this process runs while it holds the node lock.
 type Running struct {
 	*node.Node
 	Mesh   SignedMesh
 	lock   *NodeLock
 	cancel context.CancelFunc
-	Done   chan struct{} // closed when Run has returned err
+	Done   chan struct{} // closed after the node has stopped and Err is set
 	Err    error
 
 	stopAlerts func()
 }
 
-// Run runs node key of m in a node lock, and tells where it is once it answers. It goes on
-// when ctx ends, until stop.
+// Run starts the node of mesh m with the given key, in the directory of the lock s, and returns once the node is
+// ready. After that, the node ignores ctx and runs until Stop.
 func Run(ctx context.Context, s *NodeLock, key identity.Key, m SignedMesh, c node.Config) (*Running, error) {
 	c.Dir, c.Version = s.base, Version().Version
 	n, err := node.Open(key, m, c)
 	if err != nil {
 		return nil, Explain(err, c)
 	}
-	life, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	nodeCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	r := &Running{Node: n, Mesh: m, lock: s, cancel: cancel, Done: make(chan struct{})}
 	go func() {
 		defer close(r.Done)
-		r.Err = n.Run(life)
+		r.Err = n.Run(nodeCtx)
 	}()
 	select {
 	case <-n.Ready():
-		r.stopAlerts = watchAlerts(life, filepath.Dir(s.base), c.Log)
+		r.stopAlerts = watchAlerts(nodeCtx, filepath.Dir(s.base), c.Log)
 		return r, nil
 	case <-r.Done:
 	case <-ctx.Done():
@@ -84,7 +84,7 @@ func Run(ctx context.Context, s *NodeLock, key identity.Key, m SignedMesh, c nod
 	return nil, Explain(r.Err, c)
 }
 
-// Start runs the embedded node, gives its user the first credits and announces it.
+// Start runs the embedded node, deposits the user's starting balance and announces the node's address.
 func (u User) Start(ctx context.Context, s *NodeLock, c node.Config, background bool) (*Running, error) {
 	key, err := identity.Open(NodeKeyFile(u.Home))
 	if err != nil {
@@ -94,7 +94,7 @@ func (u User) Start(ctx context.Context, s *NodeLock, c node.Config, background 
 	if err != nil {
 		return nil, err
 	}
-	m, err := u.solo(key, mint)
+	m, err := u.embeddedMesh(key, mint)
 	if err != nil {
 		return nil, err
 	}
@@ -103,18 +103,18 @@ func (u User) Start(ctx context.Context, s *NodeLock, c node.Config, background 
 	if err != nil {
 		return nil, err
 	}
-	err = u.greet(ctx, r, mint)
+	err = u.depositWelcome(ctx, r, mint)
 	if err == nil {
 		err = s.Announce(Holder{Addr: r.Addr().String(), Node: r.ID(), Background: background})
 	}
 	if err != nil {
-		return nil, errors.Join(err, r.end())
+		return nil, errors.Join(err, r.shutdown())
 	}
 	return r, nil
 }
 
-// solo returns the embedded mesh, which is made once.
-func (u User) solo(key, mint identity.Key) (SignedMesh, error) {
+// embeddedMesh returns the embedded mesh file, creating it on first use.
+func (u User) embeddedMesh(key, mint identity.Key) (SignedMesh, error) {
 	path := EmbeddedFile(u.Home)
 	m, err := ReadMesh(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -124,15 +124,14 @@ func (u User) solo(key, mint identity.Key) (SignedMesh, error) {
 		return m, durable.WriteFile(path, m.Raw())
 	}
 	if _, ours := m.Value.Gateway(key.ID()); err == nil && !ours {
-		err = &term.Refusal{Status: 2, Text: fmt.Sprintf("%s and %s do not belong together: the mesh file is another node's", path, NodeKeyFile(u.Home)),
-			Next: "put back the file that was changed"}
+		err = &term.Refusal{Status: 2, Text: fmt.Sprintf("%s and %s do not match: the mesh file belongs to another node", path, NodeKeyFile(u.Home)),
+			Next: "restore the file that was changed"}
 	}
 	return m, err
 }
 
-// greet deposits the welcome. Its reference makes it count once, however often the node
-// starts.
-func (u User) greet(ctx context.Context, r *Running, mint identity.Key) error {
+// depositWelcome deposits the starting balance. Its external reference makes the deposit idempotent across restarts.
+func (u User) depositWelcome(ctx context.Context, r *Running, mint identity.Key) error {
 	cl, err := client.Dial(ctx, mint, r.Mesh, client.Config{Addrs: r.addrs()})
 	if err != nil {
 		return err
@@ -143,7 +142,7 @@ func (u User) greet(ctx context.Context, r *Running, mint identity.Key) error {
 		return err
 	}
 	if _, err = cl.Deposit(ctx, u.Key.ID(), Welcome, "embedded-welcome:"+u.Key.ID().String()); err != nil {
-		return fmt.Errorf("first credits: %w", err)
+		return fmt.Errorf("deposit starting balance: %w", err)
 	}
 	return nil
 }
@@ -152,11 +151,11 @@ func (r *Running) addrs() map[record.NodeID]string {
 	return map[record.NodeID]string{r.ID(): r.Addr().String()}
 }
 
-// Stop ends the node and leaves its node lock. A node that does not end in time is left
-// behind: its ledger holds what was acknowledged, and the process ends anyway. It keeps the
-// lock until then, for the next holder needs its port and its ledger.
+// Stop shuts the node down and releases the node lock. A node that does not stop within CloseTime is abandoned, which
+// is safe because acknowledged entries are durable and the process is about to exit. An abandoned node keeps the lock
+// until it stops, because the next holder needs its port and ledger.
 func (r *Running) Stop() error {
-	err := r.end()
+	err := r.shutdown()
 	select {
 	case <-r.Done:
 		return errors.Join(err, r.lock.Release())
@@ -167,7 +166,7 @@ func (r *Running) Stop() error {
 	}
 }
 
-func (r *Running) end() error {
+func (r *Running) shutdown() error {
 	r.cancel()
 	r.stopAlerts()
 	select {
@@ -178,13 +177,13 @@ func (r *Running) end() error {
 	}
 }
 
-// Explain adds the remedy to an error of a node's start.
+// Explain adds a hint to an error from starting a node.
 func Explain(err error, c node.Config) error {
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return &term.Refusal{Status: 1, Text: err.Error(), Next: "end the process that listens there, or choose another address with --listen"}
+		return &term.Refusal{Status: 1, Text: err.Error(), Next: "stop the process that listens there, or choose another address with --listen"}
 	}
 	if errors.Is(err, syscall.EACCES) && errors.As(err, new(*net.OpError)) {
-		return &term.Refusal{Status: 4, Text: err.Error(), Next: "ports below 1024 need a privilege: on Linux sysctl net.ipv4.ip_unprivileged_port_start=443, or forward the port to 7117"}
+		return &term.Refusal{Status: 4, Text: err.Error(), Next: "ports below 1024 need privileges: on Linux run sysctl net.ipv4.ip_unprivileged_port_start=443, or forward the port to 7117"}
 	}
 	if errors.Is(err, syscall.EADDRNOTAVAIL) {
 		return term.Usage("meshctl node run --help", "%v: %s is not an address of this machine", err, c.Listen)
@@ -192,7 +191,7 @@ func Explain(err error, c node.Config) error {
 	return err
 }
 
-// failed reports whether the node has ended by itself, with an error.
+// failed reports whether the node has stopped on its own with an error.
 func (r *Running) failed() bool {
 	select {
 	case <-r.Done:
@@ -203,15 +202,15 @@ func (r *Running) failed() bool {
 }
 
 const (
-	// IdleTime is how long a node in the background waits for something to do.
+	// IdleTime is how long a background node stays idle before it exits.
 	IdleTime = 10 * time.Minute
-	maxLog   = 1 << 20 // bytes of embedded.log, above which it starts anew
+	maxLog   = 1 << 20 // size in bytes above which embedded.log is truncated
 )
 
 func backgroundLog(home string) string { return filepath.Join(home, "embedded.log") }
 
-// ensureBackground returns once a process in the background runs the embedded node, or
-// will as soon as the one that does so now ends.
+// ensureBackground makes sure that a background process runs the embedded node, or will take over when the current
+// foreground holder exits.
 func ensureBackground(ctx context.Context, home string) error {
 	base := EmbeddedBase(home)
 	s, err := TakeNodeLock(base)
@@ -232,7 +231,7 @@ func ensureBackground(ctx context.Context, home string) error {
 	if err != nil {
 		return err
 	}
-	for end := time.Now().Add(2 * answerTime); time.Now().Before(end); {
+	for end := time.Now().Add(2 * responseTimeout); time.Now().Before(end); {
 		if h, ok := FindHolder(base); ok && (h.PID == pid || h.Background) {
 			return nil
 		}
@@ -240,19 +239,18 @@ func ensureBackground(ctx context.Context, home string) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-ended:
-			return fmt.Errorf("node in the background: %s", lastLine(backgroundLog(home)))
+			return fmt.Errorf("background node: %s", lastLine(backgroundLog(home)))
 		case <-time.After(LookAgain / 2):
 		}
 	}
-	return &term.Refusal{Status: 1, Text: fmt.Sprintf("node in the background: process %d does not answer", pid), Next: "see " + backgroundLog(home)}
+	return &term.Refusal{Status: 1, Text: fmt.Sprintf("background node: process %d is not responding", pid), Next: "see " + backgroundLog(home)}
 }
 
-// spawn starts a background node that outlives this process. The channel is closed if
-// it ends before.
+// spawn starts a background node that outlives this process. The channel is closed if the node exits first.
 func spawn(home string) (pid int, ended <-chan struct{}, err error) {
 	exe, err := os.Executable()
 	if err != nil {
-		return 0, nil, fmt.Errorf("node in the background: %w", err)
+		return 0, nil, fmt.Errorf("background node: %w", err)
 	}
 	flags := os.O_WRONLY | os.O_CREATE | os.O_APPEND
 	if i, err := os.Stat(backgroundLog(home)); err == nil && i.Size() > maxLog {
@@ -260,23 +258,23 @@ func spawn(home string) (pid int, ended <-chan struct{}, err error) {
 	}
 	log, err := os.OpenFile(backgroundLog(home), flags, 0o600)
 	if err != nil {
-		return 0, nil, fmt.Errorf("node in the background: %w", err)
+		return 0, nil, fmt.Errorf("background node: %w", err)
 	}
 	defer log.Close()
 	cmd := &exec.Cmd{Path: exe, Args: []string{"meshctl", "--home", home, "node", "run", "--idle", IdleTime.String()},
 		Env: os.Environ(), Dir: home, Stdout: log, Stderr: log, SysProcAttr: detached()}
 	if err := cmd.Start(); err != nil {
-		return 0, nil, fmt.Errorf("node in the background: %w", err)
+		return 0, nil, fmt.Errorf("background node: %w", err)
 	}
 	gone := make(chan struct{})
-	go func() { // ends with the child or with this process
+	go func() { // This goroutine lives until the child or this process exits.
 		_ = cmd.Wait()
 		close(gone)
 	}()
 	return cmd.Process.Pid, gone, nil
 }
 
-// lastLine is the last that a log says.
+// lastLine returns the last line of a log file.
 func lastLine(path string) string {
 	b, err := os.ReadFile(path)
 	if err != nil {

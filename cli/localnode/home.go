@@ -1,5 +1,8 @@
-// Package localnode is the home folder and the node that runs in it: its files, the lock that lets
-// one process run that node, and Connect, by which a command reaches its mesh.
+// Package localnode manages the home directory and the node that runs in it.
+//
+// The home is meshctl's data directory. A file lock ensures that only one process runs the home's node at a time, and
+// other processes connect to that one. Commands reach their mesh through Connect. Several processes can use one home
+// concurrently.
 package localnode
 
 import (
@@ -20,16 +23,16 @@ import (
 	"idlemesh/mesh/identity"
 )
 
-// Home returns the folder that holds everything meshctl writes, and makes it for its
-// owner alone when it is not there.
+// Home returns the directory that holds everything meshctl writes. If it does not exist, Home creates it with mode
+// 0700.
 func Home(c *cli.Context) (string, error) {
 	dir := c.String("home")
 	if dir == "" {
 		base := os.Getenv("XDG_DATA_HOME")
-		if !filepath.IsAbs(base) { // as the XDG rules have it
+		if !filepath.IsAbs(base) { // The XDG specification says to ignore relative paths.
 			user, err := os.UserHomeDir()
 			if err != nil {
-				return "", term.Usage("meshctl --home DIR …", "no home folder: %v", err)
+				return "", term.Usage("meshctl --home DIR …", "cannot determine the home directory: %v", err)
 			}
 			base = filepath.Join(user, ".local", "share")
 		}
@@ -45,51 +48,55 @@ func Home(c *cli.Context) (string, error) {
 	return dir, nil
 }
 
-// What lies in a home:
+// A home directory contains:
 //
-//	key             the user's key, which is the account
-//	node.key        the key of this home's node
-//	mint.key        the key whose credits the embedded mesh counts in
-//	policy.yaml     what the node sells, unless --policy names another
-//	alerts.yaml     which alerts go where; alerts-MESH.json has those that were raised
-//	mesh.cbor       the mesh that was made or joined; without it the embedded one is used
-//	addresses.json  where its gateways and keepers are, beside what mesh.cbor says
-//	embedded.cbor   the mesh file of the embedded mesh, a mesh of one node
-//	embedded.lock   locked by the process that runs the embedded node (see lock)
-//	embedded.addr   where that node is, while it runs
-//	embedded.users  locked by the commands that use that node without running it
-//	embedded.log    what a node in the background said
+//	key             the user's account key
+//	node.key        the node's key
+//	mint.key        the key of the embedded mesh's mint
+//	policy.yaml     the provider policy, unless --policy names another file
+//	alerts.yaml     the alert configuration; alerts-MESH.json holds the alert state
+//	mesh.cbor       the mesh that was created or joined; without it, the embedded mesh is used
+//	addresses.json  gateway and keeper addresses in addition to those in mesh.cbor
+//	embedded.cbor   the mesh file of the embedded, single-node mesh
+//	embedded.lock   locked by the process that runs the embedded node (see NodeLock)
+//	embedded.addr   the embedded node's address, while it runs
+//	embedded.users  share-locked by commands that use the embedded node of another process
+//	embedded.log    the output of a background node
 //	embedded/       the embedded node's ledger, blobs and compiled modules
-//	node.lock, node.addr, node/    the same of this home's node in mesh.cbor
-//	models/         the catalogue of serve, and files that were fetched for it
-//	api-keys/       the keys of HTTP clients, and what each has spent
+//	node.lock, node.addr, node/    the same for the node of the joined mesh
+//	models/         the model catalogue and downloaded model files
+//	api-keys/       the API keys of HTTP clients and their spending
 //	serve.lock      locked by the process that serves models
-//	cache/          blobs of the commands that use a mesh, a folder for each at a time
+//	cache/          blob caches, one directory per concurrent command
 
-// KeyFile is the user's own key; the node has another.
+// KeyFile returns the path of the user's account key.
 func KeyFile(home string) string { return filepath.Join(home, "key") }
 
+// NodeKeyFile returns the path of the node's key.
 func NodeKeyFile(home string) string { return filepath.Join(home, "node.key") }
 
-// MeshFile is the mesh that was joined, absent where the embedded one is used.
+// MeshFile returns the path of the joined mesh's file, which does not exist in single-node mode.
 func MeshFile(home string) string { return filepath.Join(home, "mesh.cbor") }
 
+// AddressBook returns the home's record of gateway and keeper addresses.
 func AddressBook(home string) address.Book {
 	return address.Book(filepath.Join(home, "addresses.json"))
 }
 
+// PolicyFile returns the path of the default provider policy.
 func PolicyFile(home string) string { return filepath.Join(home, "policy.yaml") }
 
+// EmbeddedFile returns the path of the embedded mesh's file.
 func EmbeddedFile(home string) string { return filepath.Join(home, "embedded.cbor") }
 
-// EmbeddedBase and nodeBase are where the files of a node lock start, and what that node
-// keeps.
+// EmbeddedBase returns the embedded node's data directory, which is also the path prefix of its lock files.
 func EmbeddedBase(home string) string { return filepath.Join(home, "embedded") }
 
+// NodeBase is like EmbeddedBase, for the node of the joined mesh.
 func NodeBase(home string) string { return filepath.Join(home, "node") }
 
-// InitMesh makes m, with the parameters that every mesh begins with, and makes it the home's.
-// A quorum of zero is more than half of the keepers.
+// InitMesh signs m with the default parameters and stores it as the home's mesh. A zero quorum means a majority of
+// the keepers.
 func InitMesh(home string, host identity.Key, m record.Mesh, simulated bool) error {
 	m.Params, m.Created = record.DefaultParams(), record.At(time.Now())
 	m.Params.AllowSimulated = simulated
@@ -101,10 +108,11 @@ func InitMesh(home string, host identity.Key, m record.Mesh, simulated bool) err
 	return StoreMesh(home, signed)
 }
 
+// A SignedMesh is a signed mesh file.
 type SignedMesh = record.Signed[record.Mesh]
 
-// ReadMesh reads a mesh file, signed CBOR. Whoever may change it may redirect all jobs,
-// so it is checked even though it is ours.
+// ReadMesh reads a mesh file. It verifies the signature even of a local file, because a modified mesh file could
+// redirect all jobs.
 func ReadMesh(path string) (SignedMesh, error) {
 	b, err := term.ReadSome(path, MaxMeshFile)
 	if err != nil {
@@ -117,7 +125,7 @@ func ReadMesh(path string) (SignedMesh, error) {
 	return m, nil
 }
 
-// JoinedMesh returns the mesh that this home has made or joined, if it has.
+// JoinedMesh returns the mesh that the home has created or joined, and whether there is one.
 func JoinedMesh(home string) (m SignedMesh, ok bool, err error) {
 	m, err = ReadMesh(MeshFile(home))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -126,8 +134,7 @@ func JoinedMesh(home string) (m SignedMesh, ok bool, err error) {
 	return m, err == nil, err
 }
 
-// StoreMesh keeps the mesh that this home belongs to from now on. It never replaces
-// another.
+// StoreMesh saves m as the home's mesh. It fails if the home already belongs to a different one.
 func StoreMesh(home string, m SignedMesh) error {
 	old, ok, err := JoinedMesh(home)
 	switch {
@@ -136,13 +143,13 @@ func StoreMesh(home string, m SignedMesh) error {
 	case ok && old.Ref() == m.Ref():
 		return nil
 	case ok:
-		return term.Usage("", "this home belongs to mesh %s (%s) already: use another --home, or move %s away",
+		return term.Usage("", "this home already belongs to mesh %s (%s); use another --home, or move %s away",
 			old.Value.Name, old.Ref(), MeshFile(home))
 	}
 	return durable.WriteFile(MeshFile(home), m.Raw())
 }
 
-// CurrentMesh is the file of the mesh that commands of this home use.
+// CurrentMesh returns the path of the mesh file in use: the joined mesh's, or else the embedded one's.
 func CurrentMesh(home string) string {
 	if _, err := os.Lstat(MeshFile(home)); err == nil {
 		return MeshFile(home)
@@ -150,7 +157,7 @@ func CurrentMesh(home string) string {
 	return EmbeddedFile(home)
 }
 
-// OwnMesh is the mesh that this home's node is in.
+// OwnMesh returns the mesh of the home's node and the node's data directory.
 func OwnMesh(dir string) (m SignedMesh, base string, err error) {
 	m, joined, err := JoinedMesh(dir)
 	if err != nil || joined {
@@ -162,5 +169,5 @@ func OwnMesh(dir string) (m SignedMesh, base string, err error) {
 	return m, EmbeddedBase(dir), err
 }
 
-// MaxMeshFile bounds a mesh file in bytes.
+// MaxMeshFile is the maximum size of a mesh file in bytes.
 const MaxMeshFile = 1 << 20

@@ -9,10 +9,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// tryLock locks f until it is closed or its process ends, or returns errTaken.
+// tryLock takes an exclusive lock on f, held until f is closed or the process exits. It returns ErrTaken instead of
+// blocking.
 func tryLock(f *os.File) error { return flock(f, unix.LOCK_EX) }
 
-// shareLock is tryLock for several who keep others from locking f for themselves.
+// shareLock is like tryLock, but takes a shared lock.
 func shareLock(f *os.File) error { return flock(f, unix.LOCK_SH) }
 
 func flock(f *os.File, how int) error {

@@ -7,11 +7,11 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// tryLock locks f until it is closed or its process ends, or returns ErrTaken. What it
-// locks lies behind the file's content, which others may read.
+// tryLock takes an exclusive lock on f, held until f is closed or the process exits. It returns ErrTaken instead of
+// blocking. The locked range is past the end of the file, so that other processes can still read the contents.
 func tryLock(f *os.File) error { return lock(f, windows.LOCKFILE_EXCLUSIVE_LOCK) }
 
-// shareLock is tryLock for several who keep others from locking f for themselves.
+// shareLock is like tryLock, but takes a shared lock.
 func shareLock(f *os.File) error { return lock(f, 0) }
 
 func lock(f *os.File, how uint32) error {

@@ -4,9 +4,10 @@ import (
 	"syscall"
 )
 
-// OwnMemory is the device memory that the processor has for its owner's jobs: half of the machine's.
+// OwnMemory returns the device memory that the CPU backend gives to the owner's own jobs: half of the machine's RAM,
+// and at least 1 GiB.
 func OwnMemory() uint64 {
 	var info syscall.Sysinfo_t
-	_ = syscall.Sysinfo(&info) // which leaves zeros
+	_ = syscall.Sysinfo(&info) // On failure info stays zero, and the minimum applies.
 	return max(uint64(info.Totalram)*uint64(info.Unit)/2, 1<<30)
 }

@@ -2,5 +2,5 @@
 
 package localnode
 
-// OwnMemory is the device memory that the processor has for its owner's jobs.
+// OwnMemory returns the device memory that the CPU backend gives to the owner's own jobs.
 func OwnMemory() uint64 { return 8 << 30 }

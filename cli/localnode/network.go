@@ -17,12 +17,13 @@ import (
 	"idlemesh/mesh/wire"
 )
 
+// An AddressView is one address of a gateway or keeper.
 type AddressView struct {
 	Node record.NodeID `json:"node"`
 	Addr string        `json:"addr"`
 }
 
-// KnownAddresses lists where members are dialled, in the order in which that is tried.
+// KnownAddresses returns the addresses of members, in the order in which they are dialled.
 func KnownAddresses(home string, members []record.Member) (list []AddressView) {
 	book := AddressBook(home).All()
 	for _, x := range members {
@@ -35,7 +36,7 @@ func KnownAddresses(home string, members []record.Member) (list []AddressView) {
 	return list
 }
 
-// ReadListen reads --listen and --listen-tcp.
+// ReadListen parses --listen and --listen-tcp into cfg.
 func ReadListen(c *cli.Context, cfg *node.Config) (err error) {
 	withPort := func(flag, s string) string {
 		if _, _, e := net.SplitHostPort(s); e == nil {
@@ -43,7 +44,7 @@ func ReadListen(c *cli.Context, cfg *node.Config) (err error) {
 		}
 		addr, e := address.Parse(s)
 		if e != nil {
-			err = term.Usage("", "node run: --%s: %q: want HOST:PORT, such as :%s", flag, s, address.Port)
+			err = term.Usage("", "node run: --%s: %q: expected HOST:PORT, such as :%s", flag, s, address.Port)
 		}
 		return addr
 	}
@@ -56,8 +57,8 @@ func ReadListen(c *cli.Context, cfg *node.Config) (err error) {
 	return err
 }
 
-// Listen is where a node of m listens that was not told: the port where others look for
-// it, or any.
+// Listen returns the default listen address of a node of m: its published port if it is a gateway or keeper, and any
+// port otherwise. A node that publishes only loopback addresses listens on loopback only.
 func Listen(home string, id record.NodeID, m record.Mesh) string {
 	x, ok := m.Gateway(id)
 	if !ok {
@@ -76,7 +77,7 @@ func Listen(home string, id record.NodeID, m record.Mesh) string {
 	return addrs[0]
 }
 
-// Loopback is where a node is reached from its own machine.
+// Loopback returns the address at which a listener on a is reached from the same machine.
 func Loopback(a net.Addr) string {
 	u, ok := a.(*net.UDPAddr)
 	if !ok || !u.IP.IsUnspecified() {
@@ -85,8 +86,8 @@ func Loopback(a net.Addr) string {
 	return net.JoinHostPort("localhost", fmt.Sprint(u.Port))
 }
 
-// Join makes the mesh at ADDR#MESHID this home's. Where it is that already, nobody has to
-// answer, and the address is one more to try.
+// Join makes the home a member of the mesh at ADDR#MESHID. If it is already a member, Join succeeds even when the
+// address does not respond, and records the address for later attempts.
 func (u User) Join(ctx context.Context, where string) error {
 	addr, id, err := ParseJoin(where)
 	if err != nil {
@@ -111,18 +112,19 @@ func (u User) Join(ctx context.Context, where string) error {
 	return StoreMesh(u.Home, m)
 }
 
+// ParseJoin splits ADDR#MESHID.
 func ParseJoin(s string) (addr string, id record.Ref, err error) {
 	addr, text, ok := strings.Cut(s, "#")
 	if addr, err = address.Parse(addr); err == nil {
 		id, err = record.ParseRef(strings.ToLower(strings.TrimSpace(text)))
 	}
 	if !ok || err != nil {
-		return "", id, term.Usage("meshctl mesh join --help", "%q is not ADDR#MESHID, such as 192.0.2.7:7117#… with 52 letters after the #", s)
+		return "", id, term.Usage("meshctl mesh join --help", "%q is not ADDR#MESHID, such as 192.0.2.7:7117#… with a 52-character mesh ID", s)
 	}
 	return addr, id, nil
 }
 
-// PathText says which way leads to a node, and why.
+// PathText describes the transport to a node and, for a fallback, why it was needed.
 func PathText(p wire.Path) string {
 	if p.Way == "none" {
 		return "none: " + p.Why
@@ -133,7 +135,7 @@ func PathText(p wire.Path) string {
 	}
 	s += fmt.Sprintf(", round trip %d ms", p.RTT)
 	if p.Why != "" {
-		s += ", since " + p.Why
+		s += ", because " + p.Why
 	}
 	return s
 }

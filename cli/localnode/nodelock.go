@@ -13,15 +13,14 @@ import (
 	"idlemesh/mesh/durable"
 )
 
-// A NodeLock is the right to run one of this home's nodes, which one process has at a
-// time. NAME.lock is locked by that process and has its number; NAME.addr says where it
-// is reached, once it is.
+// A NodeLock is the exclusive right to run one of a home's nodes. The holder locks NAME.lock and writes its PID
+// there. Once the node is reachable, NAME.addr holds its address.
 type NodeLock struct {
 	base string
 	lock *os.File
 }
 
-// A Holder is who has a node lock, as NAME.addr tells it.
+// A Holder describes the process that holds a node lock, as recorded in NAME.addr.
 type Holder struct {
 	Addr       string        `json:"addr"`
 	Node       record.NodeID `json:"node"`
@@ -29,13 +28,13 @@ type Holder struct {
 	Background bool          `json:"background,omitempty"`
 }
 
-// MaxSmall bounds what is read of a file that meshctl or a person wrote, in bytes.
+// MaxSmall is the maximum size in bytes of a configuration or state file.
 const MaxSmall = 1 << 20
 
-// ErrTaken is returned when another process has the node lock.
-var ErrTaken = errors.New("taken by another process")
+// ErrTaken is returned when another process holds the lock.
+var ErrTaken = errors.New("locked by another process")
 
-// TakeNodeLock takes the node lock whose files start with base, or returns errTaken.
+// TakeNodeLock takes the node lock whose files start with base, or returns ErrTaken.
 func TakeNodeLock(base string) (*NodeLock, error) {
 	f, err := os.OpenFile(base+".lock", os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -45,7 +44,7 @@ func TakeNodeLock(base string) (*NodeLock, error) {
 		f.Close()
 		return nil, err
 	}
-	// What a killed holder left is not true any more.
+	// Remove the stale address of a holder that was killed.
 	if err := os.Remove(base + ".addr"); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, errors.Join(err, f.Close())
 	}
@@ -59,7 +58,7 @@ func TakeNodeLock(base string) (*NodeLock, error) {
 	return &NodeLock{base, f}, nil
 }
 
-// Announce tells others where the node is.
+// Announce publishes the node's address to other processes.
 func (s *NodeLock) Announce(h Holder) error {
 	h.PID = os.Getpid()
 	b, err := json.Marshal(h)
@@ -69,10 +68,10 @@ func (s *NodeLock) Announce(h Holder) error {
 	return durable.WriteFile(s.base+".addr", b)
 }
 
-// Release gives the node lock up.
+// Release removes the announced address and unlocks.
 func (s *NodeLock) Release() error { return errors.Join(s.withdraw(), s.lock.Close()) }
 
-// withdraw takes back what Announce said.
+// withdraw removes the address that Announce published.
 func (s *NodeLock) withdraw() error {
 	if err := os.Remove(s.base + ".addr"); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -80,8 +79,8 @@ func (s *NodeLock) withdraw() error {
 	return nil
 }
 
-// FindHolder returns who has the node lock and says that it can be reached. An announcement
-// of another process than the one that has the lock is an old one.
+// FindHolder returns the lock holder that has announced an address, if any. An announcement whose PID differs from
+// the lock file's is stale and is ignored.
 func FindHolder(base string) (Holder, bool) {
 	var h Holder
 	b, err := term.ReadSome(base+".addr", MaxSmall)
@@ -91,7 +90,7 @@ func FindHolder(base string) (Holder, bool) {
 	return h, h.PID != 0 && h.PID == LockPID(base)
 }
 
-// LockPID returns the process that locked the node lock last, 0 if that is not known.
+// LockPID returns the PID of the last process that took the lock, or 0 if it is unknown.
 func LockPID(base string) int {
 	b, err := term.ReadSome(base+".lock", MaxSmall)
 	if err != nil {

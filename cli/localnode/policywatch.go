@@ -12,7 +12,7 @@ import (
 	"idlemesh/mesh/policy"
 )
 
-// ReadPolicy is what the node sells: policy.yaml, and the flags that overrule it.
+// ReadPolicy returns the provider policy from --policy with the flags applied on top, and the file's contents.
 func ReadPolicy(c *cli.Context) (policy.Policy, []byte, error) {
 	var p policy.Policy
 	var text []byte
@@ -33,58 +33,58 @@ func ReadPolicy(c *cli.Context) (policy.Policy, []byte, error) {
 		p.Floor = floor
 	}
 	if c.IsSet("region") {
-		if p.Region = c.String("region"); len(p.Region) > 64 { // as in the file
-			return p, text, term.Usage("", "node run: --region: at most 64 bytes")
+		if p.Region = c.String("region"); len(p.Region) > 64 { // The policy file has the same limit.
+			return p, text, term.Usage("", "node run: --region: must be at most 64 bytes")
 		}
 	}
 	if n := c.Uint("slots"); n > 1024 || c.IsSet("slots") && n == 0 {
-		return p, text, term.Usage("", "node run: --slots: %d: want 1 to 1024", n)
+		return p, text, term.Usage("", "node run: --slots: %d: must be between 1 and 1024", n)
 	} else if n > 0 {
 		p.Slots = uint32(n)
 	}
 	return p, text, nil
 }
 
-// A policyWatch looks at policy.yaml while the node runs.
+// A policyWatch reloads policy.yaml while the node runs.
 type policyWatch struct {
-	c    *cli.Context
-	log  *slog.Logger
-	sell func(policy.Policy)
-	last []byte // as it was looked at last
-	bad  string // what was wrong with it, when it was
+	c       *cli.Context
+	log     *slog.Logger
+	apply   func(policy.Policy)
+	last    []byte // contents that were last applied
+	lastErr string // last error logged, if the file is invalid
 }
 
+// WatchPolicy returns a watcher whose Look method passes each changed policy to sell.
 func WatchPolicy(c *cli.Context, log *slog.Logger, sell func(policy.Policy)) *policyWatch {
-	w := &policyWatch{c: c, log: log, sell: sell}
+	w := &policyWatch{c: c, log: log, apply: sell}
 	if path := c.String("policy"); path != "" {
-		_, w.last, _ = ReadPolicy(c) // a change since the start is seen at the next look
+		_, w.last, _ = ReadPolicy(c) // Later changes are detected by the next call to Look.
 	}
 	return w
 }
 
-// Look takes a policy.yaml that has changed. A bad one changes nothing, and is complained
-// of once.
+// Look applies policy.yaml if it has changed. An invalid file is logged once and otherwise ignored.
 func (w *policyWatch) Look() {
 	if w.c.String("policy") == "" && !AdoptPolicy(w.c, w.log) {
 		return
 	}
 	p, text, err := ReadPolicy(w.c)
 	switch {
-	case err != nil && err.Error() != w.bad:
-		w.bad = err.Error()
-		w.log.Warn("the policy is not taken: the last good one stands", "err", err)
-	case err == nil && (!bytes.Equal(text, w.last) || w.bad != ""):
-		w.bad = ""
+	case err != nil && err.Error() != w.lastErr:
+		w.lastErr = err.Error()
+		w.log.Warn("invalid policy; keeping the previous one", "err", err)
+	case err == nil && (!bytes.Equal(text, w.last) || w.lastErr != ""):
+		w.lastErr = ""
 		if !bytes.Equal(text, w.last) {
-			w.sell(p)
+			w.apply(p)
 		}
-		w.log.Info("policy taken", "floor", p.Floor)
+		w.log.Info("policy reloaded", "floor", p.Floor)
 		w.last = text
 	}
 }
 
-// AdoptPolicy makes the home's policy.yaml, if there is one, that of a node that was given none.
-// A node that submit leaves in the background serves its owner at all hours.
+// AdoptPolicy sets --policy to the home's policy.yaml if that exists and the flag is unset, and reports whether it
+// did. A background node started by submit ignores the file, so that it runs its owner's jobs at any hour.
 func AdoptPolicy(c *cli.Context, log *slog.Logger) bool {
 	home, err := Home(c)
 	if err != nil || c.IsSet("policy") || c.IsSet("idle") {
@@ -93,6 +93,6 @@ func AdoptPolicy(c *cli.Context, log *slog.Logger) bool {
 	if _, err := os.Stat(PolicyFile(home)); err != nil || c.Set("policy", PolicyFile(home)) != nil {
 		return false
 	}
-	log.Info("sells by policy", "file", PolicyFile(home))
+	log.Info("using policy", "file", PolicyFile(home))
 	return true
 }

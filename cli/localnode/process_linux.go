@@ -2,8 +2,8 @@ package localnode
 
 import "syscall"
 
-// Dependent is for a process that ends with its parent, however that ends, and that a
-// terminal's Ctrl-C does not reach: the parent ends it.
+// Dependent returns the attributes of a child that gets SIGTERM when its parent dies. The child has its own process
+// group, so Ctrl-C reaches only the parent, which stops the child.
 func Dependent() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
 }

@@ -4,6 +4,6 @@ package localnode
 
 import "syscall"
 
-// Dependent is for a process that a terminal's Ctrl-C does not reach: the parent ends
-// it.
+// Dependent returns the attributes of a child in its own process group, so that Ctrl-C reaches only the parent, which
+// stops the child.
 func Dependent() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }

@@ -7,8 +7,8 @@ import (
 	"syscall"
 )
 
-// detached is for a process that goes on when its terminal is closed.
+// detached returns the attributes of a process that survives the closing of its terminal.
 func detached() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setsid: true} }
 
-// AskToEnd lets a process end in order.
+// AskToEnd asks a process to shut down gracefully.
 func AskToEnd(p *os.Process) error { return p.Signal(syscall.SIGTERM) }

@@ -7,15 +7,15 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// detached is for a process that goes on when its terminal is closed.
+// detached returns the attributes of a process that survives the closing of its terminal.
 func detached() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{CreationFlags: windows.DETACHED_PROCESS | windows.CREATE_NEW_PROCESS_GROUP}
 }
 
-// Dependent is for a process that its parent ends.
+// Dependent returns the attributes of a child in its own process group, which its parent stops.
 func Dependent() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{CreationFlags: windows.CREATE_NEW_PROCESS_GROUP}
 }
 
-// AskToEnd ends a process: Windows has no way to ask one without a window.
+// AskToEnd kills the process, because Windows cannot ask a process without a window to exit.
 func AskToEnd(p *os.Process) error { return p.Kill() }

@@ -22,13 +22,13 @@ import (
 	"idlemesh/sandbox/frame"
 )
 
-// SensorOf returns what watches a device: the card's own sensors, or a simulated card's
-// simulated owner. Nil is nothing.
+// SensorOf returns the sensor that detects when a device's owner needs it: NVML for a real GPU, or a simulated owner
+// for a simulated one. It returns nil if there is none.
 func SensorOf(device, owner string, log *slog.Logger) (provider.Sensor, error) {
 	kind, _, _ := strings.Cut(device, ":")
 	switch {
 	case owner != "" && kind != "sim":
-		return nil, term.Usage("", "node run: --owner: only a simulated device has a simulated owner: use it with --device sim:MODEL")
+		return nil, term.Usage("", "node run: --owner requires a simulated device; use it with --device sim:MODEL")
 	case owner != "":
 		o, err := simgpu.ParseOwner(owner, time.Now())
 		if err != nil {
@@ -37,27 +37,27 @@ func SensorOf(device, owner string, log *slog.Logger) (provider.Sensor, error) {
 		log.Warn("the owner of this device is simulated", "works", o.Works, "every", o.Every)
 		return provider.Card{Sensors: o}, nil
 	}
-	n, isCard := CardNumber(device)
-	if !isCard {
+	n, isGPU := CardNumber(device)
+	if !isGPU {
 		return nil, nil
 	}
 	s, err := nvml.Open("")
 	if err != nil {
-		log.Warn("the card has no sensors: your own work does not take it back, only meshctl node pause", "err", err)
+		log.Warn("GPU sensors are unavailable, so your own work will not reclaim the GPU; use meshctl node pause", "err", err)
 		return nil, nil
 	}
 	s.Worker = sandbox.IsWorker
-	return provider.Card{Sensors: s, Index: n}, nil // for as long as this process lives
+	return provider.Card{Sensors: s, Index: n}, nil // The NVML handle stays open until the process exits.
 }
 
-// CardNumber reads cuda:N.
+// GPUIndex parses a device name of the form cuda:N.
 func CardNumber(device string) (n int, ok bool) {
 	which, ok := strings.CutPrefix(device, "cuda:")
 	n, err := strconv.Atoi(which)
 	return n, ok && err == nil
 }
 
-// FindCard returns the card that works of those that want names: auto or cuda:N.
+// FindGPU returns a working GPU that matches want, which is auto or cuda:N.
 func FindCard(ctx context.Context, want string) (string, error) {
 	paths, err := Paths(ctx)
 	if err != nil {
@@ -65,21 +65,21 @@ func FindCard(ctx context.Context, want string) (string, error) {
 	}
 	var why error
 	for _, p := range paths {
-		switch meant := p.Device == "cuda" || p.Device == want || want == "auto" && p.Device != "cpu"; {
-		case meant && p.Opens:
+		switch matches := p.Device == "cuda" || p.Device == want || want == "auto" && p.Device != "cpu"; {
+		case matches && p.Opens:
 			return p.Device, nil
-		case meant && (why == nil || TooOld(why)):
+		case matches && (why == nil || TooOld(why)):
 			why = errors.New(p.Why)
 		}
 	}
-	return "", cmp.Or(why, errors.New("there is no such card"))
+	return "", cmp.Or(why, errors.New("no such GPU"))
 }
 
-// TooOld reports whether a worker said of a card what no further try will change.
+// TooOld reports whether a worker rejected a GPU or its driver as too old, which retrying cannot fix.
 func TooOld(why error) bool { return strings.Contains(why.Error(), cuda.ErrOld.Error()) }
 
-// CountCards is how many NVIDIA cards this machine has, whether they work or not: as their
-// driver says, else as the PCI bus does.
+// CountGPUs returns the number of NVIDIA GPUs in this machine, working or not. It asks the driver and falls back to
+// scanning the PCI bus.
 func CountCards() (n int) {
 	if found, err := Cards(); err == nil && len(found) > 0 {
 		return len(found)
@@ -88,19 +88,20 @@ func CountCards() (n int) {
 	for _, d := range devices {
 		vendor, _ := os.ReadFile(d + "/vendor")
 		class, _ := os.ReadFile(d + "/class")
-		if string(vendor) == "0x10de\n" && strings.HasPrefix(string(class), "0x03") { // NVIDIA, display controller
+		// NVIDIA's vendor ID and the display controller class.
+		if string(vendor) == "0x10de\n" && strings.HasPrefix(string(class), "0x03") {
 			n++
 		}
 	}
 	return n
 }
 
-// Paths lists the ways that workers may run kernels, the best first.
+// Paths lists the devices on which workers could run kernels, best first.
 func Paths(ctx context.Context) ([]frame.Path, error) {
 	return sandbox.NewPool(sandbox.Config{Log: slog.New(slog.DiscardHandler), Device: "cpu"}).Paths(ctx)
 }
 
-// Cards says which NVIDIA cards this machine has, in words.
+// DescribeGPUs returns a one-line description of each NVIDIA GPU in this machine.
 func Cards() (found []string, err error) {
 	s, err := nvml.Open("")
 	if err != nil {
@@ -108,13 +109,13 @@ func Cards() (found []string, err error) {
 	}
 	all, err := s.Read(nil)
 	for _, x := range all {
-		found = append(found, card(x))
+		found = append(found, describeGPU(x))
 	}
 	return found, errors.Join(err, s.Close())
 }
 
-// card is one card in words; what its driver cannot tell is left out.
-func card(x nvml.Sample) string {
+// describeGPU formats one GPU's sample, omitting values that the driver does not report.
+func describeGPU(x nvml.Sample) string {
 	text := x.Model
 	if x.Memory > 0 {
 		text += " " + humanize.Size(uint64(x.Memory))
@@ -132,7 +133,7 @@ func card(x nvml.Sample) string {
 		text += fmt.Sprintf(", %d ECC errors", x.ECC)
 	}
 	if len(x.Throttle) > 0 {
-		text += ", slowed down: " + strings.Join(x.Throttle, ", ")
+		text += ", throttled: " + strings.Join(x.Throttle, ", ")
 	}
 	return text
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 )
 
+// BuildInfo identifies a build of meshctl.
 type BuildInfo struct {
 	Version  string `json:"version"`
 	Commit   string `json:"commit,omitempty"`
@@ -17,7 +18,7 @@ type BuildInfo struct {
 // release and releaseCommit are set by the linker when packages are built.
 var release, releaseCommit string
 
-// Version is what the Go linker wrote into the binary.
+// Version returns the build information that the linker embedded in the binary.
 func Version() BuildInfo {
 	v := BuildInfo{Version: "(devel)", Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
 	if release != "" {

@@ -14,22 +14,22 @@ import (
 	"idlemesh/mesh/alert"
 )
 
-// AlertsCommand is `alerts`.
+// AlertsCommand returns `meshctl alerts`.
 func (t Commands) AlertsCommand() *cli.Command {
-	return &cli.Command{Name: "alerts", Usage: "hear of your nodes and jobs, as the home's alerts.yaml says", Subcommands: []*cli.Command{
+	return &cli.Command{Name: "alerts", Usage: "Send notifications about your nodes and jobs, as configured in alerts.yaml", Subcommands: []*cli.Command{
 		{
-			Name: "watch", Usage: "send alerts until Ctrl-C; a node that runs does so by itself",
-			Flags:       []cli.Flag{&cli.BoolFlag{Name: "once", Usage: "send what is due and end, as from cron"}},
+			Name: "watch", Usage: "Send alerts until Ctrl-C (a running node does this itself)",
+			Flags:       []cli.Flag{&cli.BoolFlag{Name: "once", Usage: "Send pending alerts and exit, for use from cron"}},
 			Description: "meshctl alerts watch\nmeshctl alerts watch --once",
 			Action:      term.NoOperands(t.watchAlerts),
 		},
 		{
-			Name: "test", Usage: "send a test alert to every channel",
+			Name: "test", Usage: "Send a test alert to every channel",
 			Description: "meshctl alerts test\nmeshctl alerts test -o json",
 			Action:      term.NoOperands(t.testAlerts),
 		},
 		{
-			Name: "list", Usage: "list the last alerts, and the channels that have not taken them",
+			Name: "list", Usage: "List recent alerts and the channels that have not received them",
 			Description: "meshctl alerts list\nmeshctl alerts list -o json",
 			Action:      term.NoOperands(t.listAlerts),
 		},
@@ -51,7 +51,7 @@ func (t Commands) watchAlerts(c *cli.Context) error {
 	if c.Bool("once") {
 		return localnode.LookForAlerts(c.Context, home, &alert.Watcher{})
 	}
-	t.State("alerts", "are sent as "+localnode.AlertsFile(home)+" says, until Ctrl-C")
+	t.State("alerts", "sending as configured in "+localnode.AlertsFile(home)+", until Ctrl-C")
 	localnode.WatchAlerts(c.Context, home, slog.New(term.NewEventLog(t.Err)))
 	return nil
 }
@@ -68,7 +68,7 @@ func (t Commands) testAlerts(c *cli.Context) error {
 		{Head: "result", Cell: func(x alert.Trial) string { return cmp.Or(term.Clean(x.Error), "sent") }},
 	})
 	if slices.ContainsFunc(trials, func(x alert.Trial) bool { return x.Error != "" }) {
-		return &term.Refusal{Status: 1, Text: "alerts test: a channel did not take the alert", Next: "edit " + localnode.AlertsFile(home)}
+		return &term.Refusal{Status: 1, Text: "alerts test: a channel failed to deliver the alert", Next: "edit " + localnode.AlertsFile(home)}
 	}
 	return err
 }
@@ -85,7 +85,7 @@ func (t Commands) listAlerts(c *cli.Context) error {
 	return term.List(t.Terminal, c, append([]alert.Notice{}, s.Notices...), []term.Column[alert.Notice]{
 		{Head: "type", Cell: func(n alert.Notice) string { return n.Kind }},
 		{Head: "at", Cell: func(n alert.Notice) string { return n.At.Local().Format(time.DateTime) }},
-		{Head: "waits for", Cell: func(n alert.Notice) string { return cmp.Or(strings.Join(n.Waits, ","), "-") }},
+		{Head: "pending", Cell: func(n alert.Notice) string { return cmp.Or(strings.Join(n.Waits, ","), "-") }},
 		{Head: "text", Cell: func(n alert.Notice) string { return n.Text }},
 	})
 }

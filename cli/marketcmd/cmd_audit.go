@@ -21,7 +21,7 @@ import (
 
 func (t Commands) auditCommand() *cli.Command {
 	return &cli.Command{
-		Name: "audit", Usage: "compute anybody's job's awards and prices again, from the ledger and the signed bids", ArgsUsage: "JOB",
+		Name: "audit", Usage: "Recompute any job's auction results from the ledger and the signed bids", ArgsUsage: "JOB",
 		Description: "meshctl market audit j-5wq2k7rn\nmeshctl market audit j-5wq2k7rn -o json",
 		Action:      term.WithOperands(1, 1, t.audit),
 	}
@@ -47,10 +47,10 @@ func (t Commands) audit(c *cli.Context, args []string) error {
 		}
 		if i := slices.IndexFunc(found, func(f auction.Finding) bool { return f.Fault != "" }); i >= 0 {
 			return &wire.Error{Code: wire.Unverified, Text: fmt.Sprintf("market audit: the lease in entry %d: %s", found[i].Entry, found[i].Fault),
-				Next: "meshctl ledger prove " + fmt.Sprint(found[i].Entry) + " shows the lease to others; gateways keep auctions for 30 days"}
+				Next: "meshctl ledger prove " + fmt.Sprint(found[i].Entry) + " exports a proof of the lease; gateways keep auction records for 30 days"}
 		}
 		t.State("checked", fmt.Sprintf("%d %s, against all %d entries under the keepers' signed tree head", len(found), humanize.Plural(len(found), "lease"), head.Size))
-		t.State("believed", "the gateway's signed word on round trips, uptimes and ties, and that it left no bid out")
+		t.State("trusted", "the gateway's signed round-trip times, uptimes and tie-breaks, and that it omitted no bid")
 		return nil
 	})
 }

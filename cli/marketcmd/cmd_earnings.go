@@ -23,12 +23,12 @@ import (
 	"idlemesh/mesh/policy"
 )
 
-// EarningsCommand is `node earnings`.
+// EarningsCommand returns `meshctl node earnings`.
 func (t Commands) EarningsCommand() *cli.Command {
 	return &cli.Command{
-		Name: "earnings", Usage: "show what tenants paid this home's node, or another, and what next week may bring", ArgsUsage: "[NODE]",
-		Flags: []cli.Flag{daysFlag(14), &cli.StringFlag{Name: "as", Usage: "print the days as `FORMAT`: csv, which has more columns with -o wide"},
-			&cli.StringFlag{Name: "policy", Usage: "also show what policy.yaml `FILE` would have earned in the mesh's auctions"}},
+		Name: "earnings", Usage: "Show a node's earnings and a forecast for next week (default: this node)", ArgsUsage: "[NODE]",
+		Flags: []cli.Flag{daysFlag(14), &cli.StringFlag{Name: "as", Usage: "Export the daily figures as `FORMAT`: csv (-o wide adds columns)"},
+			&cli.StringFlag{Name: "policy", Usage: "Also estimate what the policy in `FILE` would have earned in past auctions"}},
 		Description: "meshctl node earnings\nmeshctl node earnings --days 90 --as csv -o wide\nmeshctl node earnings --policy nights.yaml",
 		Action:      term.WithOperands(0, 1, t.nodeEarnings),
 	}
@@ -43,11 +43,11 @@ type earningsView struct {
 func (t Commands) nodeEarnings(c *cli.Context, args []string) error {
 	switch as, days := c.String("as"), c.Uint("days"); {
 	case as != "" && as != "csv":
-		return term.Usage("", "node earnings: --as: %q: want csv", as)
+		return term.Usage("", "node earnings: --as: unknown format %q: use csv", as)
 	case as != "" && c.IsSet("policy"):
-		return term.Usage("meshctl node earnings --policy FILE -o json", "node earnings: CSV has only what was earned, not what a policy would earn")
+		return term.Usage("meshctl node earnings --policy FILE -o json", "node earnings: --as csv cannot be used with --policy")
 	case days < 1 || days > 3660:
-		return term.Usage("", "--days: %d: want 1 to 3660", days)
+		return term.Usage("", "--days: %d: must be between 1 and 3660", days)
 	}
 	node, err := nodeOrOwn(c, args)
 	if err != nil {
@@ -66,7 +66,7 @@ func (t Commands) nodeEarnings(c *cli.Context, args []string) error {
 	if err := t.printDays(c, v.Report); err != nil || c.String("output") == "name" {
 		return err
 	}
-	_, err = fmt.Fprint(t.Out, v.pictures(), v.summary())
+	_, err = fmt.Fprint(t.Out, v.charts(), v.summary())
 	return err
 }
 
@@ -104,7 +104,7 @@ func (t Commands) readEarnings(c *cli.Context, node record.NodeID) (v earningsVi
 	return v, err
 }
 
-// ownHistory is nil for another home's node.
+// ownHistory returns the device history of the local node, or nil for any other node.
 func ownHistory(c *cli.Context, node record.NodeID, since record.Millis) ([]history.Line, error) {
 	if own, err := nodeOrOwn(c, nil); err != nil || own != node {
 		return nil, err
@@ -116,7 +116,7 @@ func ownHistory(c *cli.Context, node record.NodeID, since record.Millis) ([]hist
 	return localnode.ReadHistory(home, since)
 }
 
-// deviceOf is what a node advertises, or else what it sold last.
+// deviceOf returns the device that a node advertises or, if it is offline, the one it last sold.
 func deviceOf(ctx context.Context, cl *client.Client, node record.NodeID, own []sales.Sale) (record.Device, error) {
 	for n, err := range cl.Nodes(ctx) {
 		if err != nil || n.ID == node {
@@ -124,7 +124,7 @@ func deviceOf(ctx context.Context, cl *client.Client, node record.NodeID, own []
 		}
 	}
 	if len(own) == 0 {
-		return record.Device{}, &term.Refusal{Status: 5, Text: "node earnings: the node's device is not known: it is not connected and has sold nothing", Next: "meshctl node run"}
+		return record.Device{}, &term.Refusal{Status: 5, Text: "node earnings: the node's device is unknown because it is offline and has sold nothing", Next: "meshctl node run"}
 	}
 	return own[len(own)-1].Device, nil
 }
@@ -146,7 +146,7 @@ func (t Commands) printDays(c *cli.Context, r earnings.Report) error {
 	})
 }
 
-func (v earningsView) pictures() string {
+func (v earningsView) charts() string {
 	if v.Total.Leases == 0 {
 		return ""
 	}
@@ -174,11 +174,11 @@ func (v earningsView) summary() string {
 	}
 	say("next week", "%s", forecastText(v.Forecast))
 	if f := v.Forecast; f != nil && f.Past != nil {
-		say("last week", "%s cr · the forecast was off by %s, and by %s in an hour (RMS)", humanize.Credits(f.Past.Paid), humanize.Credits(f.Past.Forecast.Week), humanize.Credits(f.Past.Forecast.RMS))
-		say("", "repeating the week before was off by %s and %s", humanize.Credits(f.Past.Naive.Week), humanize.Credits(f.Past.Naive.RMS))
+		say("last week", "%s cr · forecast error %s for the week, %s per hour (RMS)", humanize.Credits(f.Past.Paid), humanize.Credits(f.Past.Forecast.Week), humanize.Credits(f.Past.Forecast.RMS))
+		say("", "naive forecast (repeat the previous week): error %s and %s", humanize.Credits(f.Past.Naive.Week), humanize.Credits(f.Past.Naive.RMS))
 	}
 	if e := v.WithPolicy; e != nil {
-		say("with policy", "simulated: %d %s, %s cr in these days, had you never taken the device back", e.Total.Leases, humanize.Plural(e.Total.Leases, "lease"), humanize.Credits(e.Total.Paid))
+		say("with policy", "simulated: %d %s, %s cr in this period, assuming you never reclaimed the device", e.Total.Leases, humanize.Plural(e.Total.Leases, "lease"), humanize.Credits(e.Total.Paid))
 		say("", "next week: %s", forecastText(e.Forecast))
 	}
 	return b.String() + "\n"
@@ -187,23 +187,23 @@ func (v earningsView) summary() string {
 func electricityText(u history.Use, paid record.Amount) string {
 	switch {
 	case u.Energy == 0:
-		return "none counted · without a sensor it takes price.watts in policy.yaml"
+		return "not measured · without a power sensor, set price.watts in policy.yaml"
 	case u.Electricity == 0:
-		return fmt.Sprintf("%.3f kWh · its cost takes price.electricity in policy.yaml", u.KWh())
+		return fmt.Sprintf("%.3f kWh · set price.electricity in policy.yaml to see the cost", u.KWh())
 	case u.Electricity > paid:
 		return fmt.Sprintf("%.3f kWh, %s cr · a loss of %s cr", u.KWh(), humanize.Credits(u.Electricity), humanize.Credits(u.Electricity-paid))
 	}
-	return fmt.Sprintf("%.3f kWh, %s cr · leaves %s cr", u.KWh(), humanize.Credits(u.Electricity), humanize.Credits(paid-u.Electricity))
+	return fmt.Sprintf("%.3f kWh, %s cr · a profit of %s cr", u.KWh(), humanize.Credits(u.Electricity), humanize.Credits(paid-u.Electricity))
 }
 
 func forecastText(f *earnings.Forecast) string {
 	switch {
 	case f == nil:
-		return "no forecast before a day of selling"
+		return "no forecast until the node has sold for a day"
 	case f.Past == nil:
-		return fmt.Sprintf("about %s cr, from only %d %s; its error is known after 14", humanize.Credits(f.Paid), f.Days, humanize.Plural(f.Days, "day"))
+		return fmt.Sprintf("about %s cr, based on only %d %s; an error estimate needs 14 days", humanize.Credits(f.Paid), f.Days, humanize.Plural(f.Days, "day"))
 	}
-	return fmt.Sprintf("about %s cr, from %d days", humanize.Credits(f.Paid), f.Days)
+	return fmt.Sprintf("about %s cr, based on %d days", humanize.Credits(f.Paid), f.Days)
 }
 
 func nodeOrOwn(c *cli.Context, args []string) (id record.NodeID, err error) {

@@ -21,22 +21,22 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// brief is how many rows of a long list a table shows; -o wide and json have all.
-const brief = 20
+// maxTableRows is how many rows of a long list a table shows. -o wide and -o json show all.
+const maxTableRows = 20
 
-// section prints a titled table of the last rows, and nothing for none.
+// section prints a titled table of the last rows. It prints nothing if there are no rows.
 func section[T any](t Commands, c *cli.Context, title string, rows []T, cols []term.Column[T]) error {
 	if len(rows) == 0 {
 		return nil
 	}
-	if len(rows) > brief && c.String("output") != "wide" {
-		title, rows = fmt.Sprintf("%s (the last %d of %d; -o wide has all)", title, brief, len(rows)), rows[len(rows)-brief:]
+	if len(rows) > maxTableRows && c.String("output") != "wide" {
+		title, rows = fmt.Sprintf("%s (the last %d of %d; -o wide shows all)", title, maxTableRows, len(rows)), rows[len(rows)-maxTableRows:]
 	}
 	fmt.Fprintf(t.Out, "\n%s\n", title)
 	return term.Table(t.Out, cols, rows)
 }
 
-func clock(at record.Millis) string { return at.Time().Local().Format("Jan 02 15:04:05") }
+func formatTime(at record.Millis) string { return at.Time().Local().Format("Jan 02 15:04:05") }
 
 func creditsIf(known bool, a record.Amount) string {
 	if !known {
@@ -45,7 +45,7 @@ func creditsIf(known bool, a record.Amount) string {
 	return humanize.Credits(a)
 }
 
-// ExplainJob is `job explain`.
+// ExplainJob implements `meshctl job explain`.
 func (t Commands) ExplainJob(ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo) error {
 	j, err := explain.OfJob(ctx, cl, info.Job)
 	if err != nil {
@@ -55,24 +55,24 @@ func (t Commands) ExplainJob(ctx context.Context, c *cli.Context, cl *client.Cli
 	if err != nil || !term.ForPeople(c) {
 		return err
 	}
-	err = section(t, c, "what happened", j.Events, []term.Column[explain.Event]{
-		{Head: "time", Cell: func(e explain.Event) string { return clock(e.Time) }},
+	err = section(t, c, "events", j.Events, []term.Column[explain.Event]{
+		{Head: "time", Cell: func(e explain.Event) string { return formatTime(e.Time) }},
 		{Head: "event", Cell: func(e explain.Event) string { return e.Text }},
 	})
 	for i, a := range j.Auctions {
 		if wide := c.String("output") == "wide"; wide || i == 0 || i == len(j.Auctions)-1 {
 			if !wide {
-				a.Bids = a.Bids[:min(len(a.Bids), brief)]
+				a.Bids = a.Bids[:min(len(a.Bids), maxTableRows)]
 			}
 			title := fmt.Sprintf("auction %d of %d, in cr per GPU-hour (score: the ask, plus risk and distance)", i+1, len(j.Auctions))
 			err = cmp.Or(err, section(t, c, title, a.Bids, bidColumns()))
 		}
 	}
-	return cmp.Or(err, section(t, c, "not asked", j.Out, []term.Column[explain.Out]{
+	return cmp.Or(err, section(t, c, "nodes not invited to bid", j.Out, []term.Column[explain.Out]{
 		{Head: "node", Cell: func(o explain.Out) string { return o.Node.Short() }},
 		{Head: "device", Cell: func(o explain.Out) string { return term.Device(o.Device) }},
 		{Head: "why", Cell: func(o explain.Out) string { return o.Why }},
-	}), section(t, c, "more nodes would fit", j.Relax, []term.Column[explain.Relaxation]{
+	}), section(t, c, "relaxing these flags would add nodes", j.Relax, []term.Column[explain.Relaxation]{
 		{Head: "with", Cell: func(r explain.Relaxation) string { return r.Flags }},
 		{Head: "nodes", Cell: func(r explain.Relaxation) string { return fmt.Sprint(r.Nodes) }},
 		{Head: "from cr/gpu-h", Cell: func(r explain.Relaxation) string { return humanize.Credits(r.Ask) }},
@@ -84,7 +84,7 @@ func bidColumns() []term.Column[explain.Bid] {
 		{Head: "node", Cell: func(b explain.Bid) string { return b.Node.Short() }},
 		{Head: "device", Cell: func(b explain.Bid) string { return term.Device(b.Device) }},
 		{Head: "ask", Cell: func(b explain.Bid) string { return humanize.Credits(b.Ask) }},
-		{Head: "reliable", Cell: func(b explain.Bid) string { return term.Share(b.Reliability) }},
+		{Head: "reliability", Cell: func(b explain.Bid) string { return term.Share(b.Reliability) }},
 		{Head: "score", Cell: func(b explain.Bid) string { return humanize.Credits(b.Score) }},
 		{Head: "result", Cell: func(b explain.Bid) string { return b.Result }},
 		{Head: "paid", Cell: func(b explain.Bid) string { return creditsIf(b.Result == explain.Won, b.Paid) }},
@@ -105,11 +105,11 @@ func (t Commands) drawTime(c *cli.Context, spent explain.Time) error {
 	})
 }
 
-// ExplainNodeCommand is `node explain`.
+// ExplainNodeCommand returns `meshctl node explain`.
 func (t Commands) ExplainNodeCommand() *cli.Command {
 	return &cli.Command{
-		Name: "explain", Usage: "say why this home's node, or another, is idle, and what a lower floor would have earned", ArgsUsage: "[NODE]",
-		Flags:       []cli.Flag{&cli.StringFlag{Name: "since", Value: "24h", Usage: "look back for `TIME`, at most 30d"}},
+		Name: "explain", Usage: "Explain why a node is idle and what a lower floor would have earned (default: this node)", ArgsUsage: "[NODE]",
+		Flags:       []cli.Flag{&cli.StringFlag{Name: "since", Value: "24h", Usage: "Cover the last `TIME`, at most 30d"}},
 		Description: "meshctl node explain\nmeshctl node explain --since 7d -o json",
 		Action:      term.WithOperands(0, 1, t.explainNode),
 	}
@@ -118,7 +118,7 @@ func (t Commands) ExplainNodeCommand() *cli.Command {
 func (t Commands) explainNode(c *cli.Context, args []string) error {
 	back, err := jobspec.ParseTime(c.String("since"))
 	if err != nil || back > auction.Kept {
-		return term.Usage("", "node explain: --since: %q: want a time of at most 30d, such as 24h", c.String("since"))
+		return term.Usage("", "node explain: --since: %q: expected a duration of at most 30d, such as 24h", c.String("since"))
 	}
 	id, err := nodeOrOwn(c, args)
 	if err != nil {
@@ -152,13 +152,13 @@ func (t Commands) printNode(c *cli.Context, n explain.Node) error {
 	if err != nil || !term.ForPeople(c) {
 		return err
 	}
-	return cmp.Or(section(t, c, "chances, in cr per hour of this device", n.Chances, []term.Column[explain.Chance]{
-		{Head: "time", Cell: func(x explain.Chance) string { return clock(x.Time) }},
+	return cmp.Or(section(t, c, "auctions, in cr per hour of this device", n.Chances, []term.Column[explain.Chance]{
+		{Head: "time", Cell: func(x explain.Chance) string { return formatTime(x.Time) }},
 		{Head: "job", Cell: func(x explain.Chance) string { return x.Job.JobID() }},
 		{Head: "ask", Cell: func(x explain.Chance) string { return creditsIf(x.Result != explain.GaveUp, x.Ask) }},
 		{Head: "wins at", Cell: func(x explain.Chance) string { return creditsIf(x.WinsAt > 0, x.WinsAt) }},
 		{Head: "result", Cell: func(x explain.Chance) string { return strings.TrimSuffix(x.Result+": "+x.Why, ": ") }},
-	}), section(t, c, "with a lower floor, had the node been free each time", n.Floors, []term.Column[explain.Floor]{
+	}), section(t, c, "with a lower floor, if the node had been free each time", n.Floors, []term.Column[explain.Floor]{
 		{Head: "floor", Cell: func(f explain.Floor) string { return humanize.Credits(f.Floor) }},
 		{Head: "more won", Cell: func(f explain.Floor) string { return fmt.Sprint(f.Auctions) }},
 		{Head: "more earned", Cell: func(f explain.Floor) string { return humanize.Credits(f.Earned) }},

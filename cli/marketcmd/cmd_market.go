@@ -1,5 +1,6 @@
-// Package marketcmd is the meshctl commands that show and explain the market: offers, prices,
-// auctions and earnings.
+// Package marketcmd implements the meshctl commands that show and explain the market.
+//
+// They cover offers, prices, reservations, auctions, earnings and alerts.
 package marketcmd
 
 import (
@@ -24,17 +25,17 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Commands makes the commands, which print to its terminal.
+// Commands builds this package's commands, which print to the embedded terminal.
 type Commands struct{ term.Terminal }
 
-// offerFilters are the options of a job that choose among nodes.
+// offerFilters are the job options that select nodes.
 var offerFilters = []string{"gpu", "min-vram", "max-price", "region", "tier", "min-reliability", "max-rtt"}
 
-// jobFlags are some of submit's options, without their defaults.
+// jobFlags appends the named options of submit to more, without the defaults in their usage text.
 func jobFlags(names []string, more ...cli.Flag) []cli.Flag {
 	for _, o := range jobspec.Known {
 		if slices.Contains(names, o.Name) {
-			usage, _, _ := strings.Cut(o.Usage, " (0")
+			usage, _, _ := strings.Cut(o.Usage, " (default:")
 			more = append(more, &cli.StringFlag{Name: o.Name, Usage: usage})
 		}
 	}
@@ -55,17 +56,17 @@ func readJobFlags(c *cli.Context, names []string) (*jobspec.Options, error) {
 	return wanted, nil
 }
 
-// MarketCommand is `market`.
+// MarketCommand returns `meshctl market`.
 func (t Commands) MarketCommand() *cli.Command {
-	return &cli.Command{Name: "market", Usage: "what is for sale, and what was paid", Subcommands: []*cli.Command{
+	return &cli.Command{Name: "market", Usage: "Show offers and prices, and reserve devices", Subcommands: []*cli.Command{
 		{
-			Name: "offers", Usage: "list the nodes that sell, the cheapest for its speed first",
-			Flags:       jobFlags(offerFilters, &cli.StringFlag{Name: "warm", Usage: "want a node that has had the inputs of `JOB` in the last 24 hours"}),
+			Name: "offers", Usage: "List the nodes for sale, cheapest per unit of work first",
+			Flags:       jobFlags(offerFilters, &cli.StringFlag{Name: "warm", Usage: "Require a node that has run with the inputs of `JOB` in the last 24 hours"}),
 			Description: "meshctl market offers\nmeshctl market offers --gpu 4090 --min-vram 16GiB --max-price 0.30",
 			Action:      term.NoOperands(t.marketOffers),
 		},
 		{
-			Name: "price", Usage: "show what was paid, by device and hour of the week",
+			Name: "price", Usage: "Show past prices by device and hour of the week",
 			Flags:       []cli.Flag{daysFlag(28)},
 			Description: "meshctl market price\nmeshctl market price --days 7 -o json",
 			Action:      term.NoOperands(t.marketPrice),
@@ -84,7 +85,8 @@ func (o marketOffer) meets(r client.Request) bool {
 	return len(a.Tiers) > 0 && market.Meets(r.Needs, cmp.Or(r.Tier, a.Tiers[0]), a, o.RTT, o.Q) && (r.MaxPrice == 0 || o.Rate <= r.MaxPrice)
 }
 
-// warmNodes returns those whose receipts of the last day name the inputs of a job's.
+// warmNodes returns the nodes that ran a task with the named job's inputs in the last 24 hours, according to their
+// receipts.
 func warmNodes(ctx context.Context, cl *client.Client, name string) (map[record.NodeID]bool, error) {
 	prefix, err := jobspec.JobPrefix(name)
 	if err != nil {
@@ -136,7 +138,7 @@ func (t Commands) marketOffers(c *cli.Context) error {
 			return cmp.Or(cmp.Compare(a.Rate, b.Rate), bytes.Compare(a.ID[:], b.ID[:]))
 		})
 		if len(rows) == 0 {
-			t.State("offers", fmt.Sprintf("none of %d %s · meshctl submit --dry-run says why one does not fit a job", all, humanize.Plural(all, "node")))
+			t.State("offers", fmt.Sprintf("none of %d %s · meshctl submit --dry-run explains why a node does not fit a job", all, humanize.Plural(all, "node")))
 		}
 		var cols []term.Column[marketOffer]
 		for _, col := range term.NodeColumns() {
@@ -150,7 +152,7 @@ func (t Commands) marketOffers(c *cli.Context) error {
 type priceView struct {
 	Device string `json:"device"`
 	sales.Sum
-	ByHour map[int]sales.Sum `json:"by_hour_of_week"` // from Monday, in this machine's zone
+	ByHour map[int]sales.Sum `json:"by_hour_of_week"` // keyed by hours since Monday 00:00, local time
 }
 
 func (t Commands) marketPrice(c *cli.Context) error {
@@ -181,20 +183,20 @@ func (t Commands) marketPrice(c *cli.Context) error {
 	return cmp.Or(err, t.drawWeek(c, "median price per GPU-hour", slices.DeleteFunc(list, isReservation), func(s sales.Sum) record.Amount { return s.Median }))
 }
 
-// isReservation tells the sales whose price no auction has set.
+// isReservation reports whether a sale is a reservation, whose price was not set by an auction.
 func isReservation(s sales.Sale) bool { return s.Job == record.Ref{} }
 
 func daysFlag(days uint) cli.Flag {
-	return &cli.UintFlag{Name: "days", Value: days, Usage: "count the leases that began in the last `N` days, today included"}
+	return &cli.UintFlag{Name: "days", Value: days, Usage: "Include leases that began in the last `N` days, including today"}
 }
 
 func hourOfWeek(s sales.Sale) int { return sales.HourOfWeek(s.From.Time().Local()) }
 
-// readSales reads the sales of one node, or of all, from the midnight at which --days begin.
+// readSales reads the sales of one node, or of all if node is zero, since the midnight that starts --days.
 func (t Commands) readSales(c *cli.Context, node record.NodeID) (_ []sales.Sale, since time.Time, _ error) {
 	days := c.Uint("days")
 	if days < 1 || days > 3660 {
-		return nil, since, term.Usage("", "--days: %d: want 1 to 3660", days)
+		return nil, since, term.Usage("", "--days: %d: must be between 1 and 3660", days)
 	}
 	year, month, day := time.Now().Date()
 	since = time.Date(year, month, day+1-int(days), 0, 0, 0, 0, time.Local)
@@ -214,7 +216,7 @@ func (t Commands) readSales(c *cli.Context, node record.NodeID) (_ []sales.Sale,
 	return r.Sales, since, err
 }
 
-// drawWeek draws for people what sales come to in each hour of the week.
+// drawWeek prints a heat map of sales by hour of the week, in the table formats only.
 func (t Commands) drawWeek(c *cli.Context, title string, list []sales.Sale, of func(sales.Sum) record.Amount) error {
 	if format := c.String("output"); len(list) == 0 || format != "table" && format != "wide" {
 		return nil

@@ -22,22 +22,22 @@ import (
 
 var reserveFilters = []string{"node", "gpu", "min-vram", "region", "min-reliability", "max-rtt"}
 
-// reserveLead is how long after the command a reservation for now begins.
+// reserveLead is the delay before a reservation with --from now starts.
 const reserveLead = 2 * time.Second
 
 func (t Commands) reserveCommand() *cli.Command {
 	return &cli.Command{
-		Name: "reserve", Usage: "book a device for a window, in which your jobs run there at no further price",
+		Name: "reserve", Usage: "Reserve a device for a time window, in which your jobs run on it at no extra cost",
 		Flags: jobFlags(reserveFilters,
-			&cli.StringFlag{Name: "from", Value: "now", Usage: "begin at `TIME`: now, 20:00, 2027-01-15 20:00, or in a while such as 2h"},
-			&cli.StringFlag{Name: "for", Value: "1h", Usage: "keep it for `TIME`"},
-			&cli.StringFlag{Name: "max-total", Usage: "book the cheapest, for at most `CREDITS`; without this the offers are only listed"}),
+			&cli.StringFlag{Name: "from", Value: "now", Usage: "Start `TIME`: now, 20:00, 2027-01-15 20:00, or a delay such as 2h"},
+			&cli.StringFlag{Name: "for", Value: "1h", Usage: "`DURATION` of the reservation"},
+			&cli.StringFlag{Name: "max-total", Usage: "Book the cheapest offer for at most `CREDITS`; without this flag, offers are only listed"}),
 		Description: "meshctl market reserve --from 20:00 --for 4h --gpu 4090\nmeshctl market reserve --from 20:00 --for 4h --gpu 4090 --max-total 3",
 		Action:      term.NoOperands(t.reserve),
 	}
 }
 
-// parseStart reads when a reservation begins. A time of day is its next one, in now's zone.
+// parseStart parses the start of a reservation. A time of day means its next occurrence, in the time zone of now.
 func parseStart(s string, now time.Time) (time.Time, error) {
 	if s == "now" {
 		return now.Add(reserveLead), nil
@@ -56,7 +56,7 @@ func parseStart(s string, now time.Time) (time.Time, error) {
 			return at, nil
 		}
 	}
-	return now, fmt.Errorf("%q: want now, 20:00, 2027-01-15 20:00, or a while such as 2h", s)
+	return now, fmt.Errorf("%q: expected now, 20:00, 2027-01-15 20:00, or a delay such as 2h", s)
 }
 
 func readWindow(c *cli.Context) (w record.Window, _ error) {
@@ -70,7 +70,7 @@ func readWindow(c *cli.Context) (w record.Window, _ error) {
 		return w, term.Usage("", "market reserve: --for: %v", err)
 	}
 	if w = (record.Window{From: record.At(from), Until: record.At(from.Add(length))}); from.Before(now) || w.Until > record.At(now)+account.BookAhead {
-		return w, term.Usage("", "market reserve: a reservation lies within the next 30 days")
+		return w, term.Usage("", "market reserve: the reservation must be within the next 30 days")
 	}
 	return w, nil
 }
@@ -81,7 +81,7 @@ func (t Commands) reserve(c *cli.Context) error {
 		return cmp.Or(err, errWindow)
 	}
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
-		w, err := readWindow(c) // connecting took time
+		w, err := readWindow(c) // Read the window again, because "now" has moved while connecting.
 		if err = cmp.Or(err, wanted.ResolveNode(ctx, cl)); err != nil {
 			return err
 		}
@@ -90,13 +90,13 @@ func (t Commands) reserve(c *cli.Context) error {
 			return err
 		}
 		best := offers[0]
-		again := "the same command with --max-total " + humanize.Credits(best.Price)
+		hint := "the same command with --max-total " + humanize.Credits(best.Price)
 		switch {
 		case wanted.MaxTotal == 0:
-			defer t.State("to book", again)
+			defer t.State("to book", hint)
 			return term.List(t.Terminal, c, offers, reservationColumns()[1:])
 		case best.Price > wanted.MaxTotal:
-			return &wire.Error{Code: wire.NoMatch, Text: fmt.Sprintf("market reserve: the cheapest costs %s cr", humanize.Credits(best.Price)), Next: again}
+			return &wire.Error{Code: wire.NoMatch, Text: fmt.Sprintf("market reserve: the cheapest costs %s cr", humanize.Credits(best.Price)), Next: hint}
 		}
 		if err := client.Retry(ctx, func() error { return cl.Reserve(ctx, best.signed) }); err != nil {
 			return err
@@ -105,7 +105,7 @@ func (t Commands) reserve(c *cli.Context) error {
 	})
 }
 
-// vacancies returns at least one offer, the cheapest first.
+// vacancies returns the offers for a window, cheapest first. It fails if there are none.
 func vacancies(ctx context.Context, cl *client.Client, needs record.Needs, w record.Window) (offers []reservationView, _ error) {
 	list, err := cl.Vacancies(ctx, needs, w)
 	if err != nil {
@@ -120,7 +120,7 @@ func vacancies(ctx context.Context, cl *client.Client, needs record.Needs, w rec
 		}
 	}
 	if len(offers) == 0 {
-		return nil, &wire.Error{Code: wire.NoMatch, Text: "market reserve: " + cmp.Or(strings.Join(why, "; "), "no node that sells gold has what you ask for"), Next: "meshctl market offers --tier gold"}
+		return nil, &wire.Error{Code: wire.NoMatch, Text: "market reserve: " + cmp.Or(strings.Join(why, "; "), "no gold-tier node meets the requirements"), Next: "meshctl market offers --tier gold"}
 	}
 	slices.SortFunc(offers, func(x, y reservationView) int { return cmp.Compare(x.Price, y.Price) })
 	return offers, nil
@@ -180,7 +180,7 @@ func reservationColumns() []term.Column[reservationView] {
 		{Head: "reservation", Cell: func(v reservationView) string { return v.ID }},
 		{Head: "node", Cell: func(v reservationView) string { return v.Node.Short() }},
 		{Head: "device", Cell: func(v reservationView) string { return term.Device(v.Device) }},
-		{Head: "from", Cell: func(v reservationView) string { return clock(v.Window.From) }},
+		{Head: "from", Cell: func(v reservationView) string { return formatTime(v.Window.From) }},
 		{Head: "for", Cell: func(v reservationView) string { return humanize.Span(v.Window.Until - v.Window.From) }},
 		{Head: "price", Cell: func(v reservationView) string { return humanize.Credits(v.Price) }},
 		{Head: "guarantee", Cell: func(v reservationView) string { return humanize.Credits(v.Guarantee) }},
@@ -192,8 +192,8 @@ func reservationColumns() []term.Column[reservationView] {
 
 func (t Commands) reservationsCommand() *cli.Command {
 	return &cli.Command{
-		Name: "reservations", Usage: "list your reservations and what they came to",
-		Flags:       []cli.Flag{&cli.BoolFlag{Name: "node", Usage: "list those of this home's node"}},
+		Name: "reservations", Usage: "List your reservations and their outcome",
+		Flags:       []cli.Flag{&cli.BoolFlag{Name: "node", Usage: "List the reservations of this node instead"}},
 		Description: "meshctl market reservations\nmeshctl market reservations --node -o wide",
 		Action: term.NoOperands(func(c *cli.Context) error {
 			return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
@@ -207,8 +207,8 @@ func (t Commands) reservationsCommand() *cli.Command {
 	}
 }
 
-// reservations lists those whose name starts so.
-func reservations(ctx context.Context, c *cli.Context, cl *client.Client, start string) (rows []reservationView, err error) {
+// reservations lists the reservations whose ID has the given prefix.
+func reservations(ctx context.Context, c *cli.Context, cl *client.Client, prefix string) (rows []reservationView, err error) {
 	q := wire.QueryRequest{Account: cl.ID()}
 	if c.Bool("node") {
 		if q.Account, err = nodeOrOwn(c, nil); err != nil {
@@ -218,7 +218,7 @@ func reservations(ctx context.Context, c *cli.Context, cl *client.Client, start 
 	}
 	list, err := cl.Reservations(ctx, q)
 	for _, b := range list {
-		if strings.HasPrefix(b.Ref().String(), strings.TrimPrefix(start, "r-")) {
+		if strings.HasPrefix(b.Ref().String(), strings.TrimPrefix(prefix, "r-")) {
 			rows = append(rows, viewReservation(b))
 		}
 	}
@@ -227,7 +227,7 @@ func reservations(ctx context.Context, c *cli.Context, cl *client.Client, start 
 
 func (t Commands) cancelCommand() *cli.Command {
 	return &cli.Command{
-		Name: "cancel", Usage: "cancel a reservation before it begins, for a tenth of its price", ArgsUsage: "RESERVATION",
+		Name: "cancel", Usage: "Cancel a reservation before it starts, for a tenth of its price", ArgsUsage: "RESERVATION",
 		Description: "meshctl market cancel r-5wq2k7rn",
 		Action: term.WithOperands(1, 1, func(c *cli.Context, args []string) error {
 			return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {

@@ -18,14 +18,14 @@ const maxTraceFile = 64 << 20
 
 func (t Commands) simulateCommand() *cli.Command {
 	return &cli.Command{
-		Name: "simulate", Usage: "run the market in virtual time over traces, beside other schedulers",
+		Name: "simulate", Usage: "Simulate the market on job traces and compare it with other schedulers",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "jobs", Usage: "take jobs from the CSV `FILE`, with the columns of Alibaba's GPU trace (made up)"},
-			&cli.StringFlag{Name: "windows", Usage: "take idle windows from `PATH`: a spot trace of SkyPilot, or a folder of them (made up)"},
-			&cli.StringFlag{Name: "load", Value: "0.2,0.6,0.9", Usage: "let the jobs need `SHARES` of what the nodes offer"},
-			&cli.UintFlag{Name: "nodes", Value: 48, Usage: "simulate `N` nodes"},
-			&cli.UintFlag{Name: "seeds", Value: 5, Usage: "draw nodes, asks and estimates `N` times"},
-			&cli.UintFlag{Name: "first-seed", Value: 1, Usage: "begin with seed `N`"},
+			&cli.StringFlag{Name: "jobs", Usage: "Read jobs from the CSV `FILE`, in the format of Alibaba's GPU trace (default: synthetic)"},
+			&cli.StringFlag{Name: "windows", Usage: "Read idle windows from `PATH`, a SkyPilot spot trace or a directory of them (default: synthetic)"},
+			&cli.StringFlag{Name: "load", Value: "0.2,0.6,0.9", Usage: "Comma-separated `LOADS`, each the demand as a fraction of the supply"},
+			&cli.UintFlag{Name: "nodes", Value: 48, Usage: "Simulate `N` nodes"},
+			&cli.UintFlag{Name: "seeds", Value: 5, Usage: "Repeat with `N` random seeds for nodes, asks and estimates"},
+			&cli.UintFlag{Name: "first-seed", Value: 1, Usage: "Start with seed `N`"},
 		},
 		Description: "meshctl market simulate\nmeshctl market simulate --jobs pods.csv --windows spot/ --seeds 20",
 		Action:      term.NoOperands(t.simulate),
@@ -51,13 +51,13 @@ func (t Commands) simulate(c *cli.Context) error {
 	for word := range strings.SplitSeq(c.String("load"), ",") {
 		load, err := strconv.ParseFloat(strings.TrimSpace(word), 64)
 		if err != nil || !(load >= .01 && load <= 2) {
-			return badSimulation("--load: %q: want 0.01 to 2, with commas between", word)
+			return badSimulation("--load: %q: expected comma-separated values between 0.01 and 2", word)
 		}
 		loads = append(loads, load)
 	}
 	for _, name := range []string{"nodes", "seeds"} {
 		if n := c.Uint(name); n < 2 || n > 1000 {
-			return badSimulation("--%s: %d: want 2 to 1000", name, n)
+			return badSimulation("--%s: %d: must be between 2 and 1000", name, n)
 		}
 	}
 	v := simulation{Jobs: "made up", Windows: "made up", Nodes: int(c.Uint("nodes")), Seeds: int(c.Uint("seeds")), FirstSeed: uint64(c.Uint("first-seed"))}
@@ -109,7 +109,7 @@ func (v *simulation) readTrace(jobs, windows string) (marketsim.Trace, error) {
 	return trace, nil
 }
 
-// jsonFiles are those in a folder, or the path itself if it is none.
+// jsonFiles returns the .json files in the directory path, or path itself if it is not a directory.
 func jsonFiles(path string) (paths []string) {
 	files, err := os.ReadDir(path)
 	if err != nil {
@@ -150,33 +150,33 @@ func intervalColumn[T any](head string, decimals int, of func(T) marketsim.Inter
 func (t Commands) printSimulation(c *cli.Context, v simulation) error {
 	type row = marketsim.Row
 	type forecast = marketsim.ForecastRow
-	t.State("simulated", fmt.Sprintf("%d nodes with drawn asks and speeds, %d seeds, 95 %% intervals · jobs: %s · windows: %s", v.Nodes, v.Seeds, v.Jobs, v.Windows))
+	t.State("simulated", fmt.Sprintf("%d nodes with random asks and speeds, %d seeds, 95 %% confidence intervals · jobs: %s · windows: %s", v.Nodes, v.Seeds, v.Jobs, v.Windows))
 	err := term.List(t.Terminal, c, v.Rows, []term.Column[row]{
 		{Head: "scheduler", Cell: func(r row) string { return string(r.Scheduler) }},
 		{Head: "load", Cell: func(r row) string { return fmt.Sprint(r.Load) }},
 		intervalColumn("cost", 3, func(r row) marketsim.Interval { return r.Cost }),
-		intervalColumn("of easy's", 3, func(r row) marketsim.Interval { return r.CostRatio }),
+		intervalColumn("cost / easy", 3, func(r row) marketsim.Interval { return r.CostRatio }),
 		intervalColumn("bound", 3, func(r row) marketsim.Interval { return r.BoundRatio }),
 		intervalColumn("paid", 3, func(r row) marketsim.Interval { return r.Paid }),
 		intervalColumn("p50 wait", 0, func(r row) marketsim.Interval { return r.P50 }),
 		intervalColumn("p95 wait", 0, func(r row) marketsim.Interval { return r.P95 }),
-		intervalColumn("over easy's", 0, func(r row) marketsim.Interval { return r.P95Longer }),
+		intervalColumn("p95 - easy", 0, func(r row) marketsim.Interval { return r.P95Longer }),
 		{Head: "unfinished", Cell: func(r row) string { return fmt.Sprint(r.Unfinished) }},
 	})
 	if err != nil || c.String("output") == "name" {
 		return err
 	}
-	fmt.Fprint(t.Out, "\nCost is the owners' asks for the time their devices were held; paid is the tenants' bill.\nBoth are credits per useful GPU-hour. Waits are seconds.\n"+
-		"No schedule that ends as soon costs less than bound, as a share of easy's.\n\n")
+	fmt.Fprint(t.Out, "\nCost is what owners asked for the time their devices were held; paid is what tenants were billed.\nBoth are in credits per useful GPU-hour. Waits are in seconds.\n"+
+		"Bound is a lower bound on the cost of any schedule that finishes as early, relative to easy (EASY backfill).\n\n")
 	if v.Forecast == nil {
-		_, err := fmt.Fprintln(t.Out, "To test the forecast takes two weeks of jobs.")
+		_, err := fmt.Fprintln(t.Out, "Testing the forecast requires two weeks of jobs.")
 		return err
 	}
-	fmt.Fprintln(t.Out, "Error in a node's income over the trace's last week, in credits:")
+	fmt.Fprintln(t.Out, "Forecast error for a node's income in the trace's last week, in credits:")
 	return term.List(t.Terminal, c, v.Forecast, []term.Column[forecast]{
 		{Head: "method", Cell: func(r forecast) string { return r.Method }},
-		intervalColumn("an hour, rms", 4, func(r forecast) marketsim.Interval { return r.RMS }),
-		intervalColumn("an hour, mean", 4, func(r forecast) marketsim.Interval { return r.Mean }),
-		intervalColumn("the week", 2, func(r forecast) marketsim.Interval { return r.Week }),
+		intervalColumn("hourly rms", 4, func(r forecast) marketsim.Interval { return r.RMS }),
+		intervalColumn("hourly mean", 4, func(r forecast) marketsim.Interval { return r.Mean }),
+		intervalColumn("whole week", 2, func(r forecast) marketsim.Interval { return r.Week }),
 	})
 }

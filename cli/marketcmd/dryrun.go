@@ -28,8 +28,7 @@ type quoteView struct {
 	Tiers  []wire.TierOutlook `json:"tiers"`
 }
 
-// DryRun prints who fits and for how much. That nobody does is the error that submit
-// would end with.
+// DryRun prints the nodes that could run a job and their prices. If none can, it returns the error that submit would.
 func (t Commands) DryRun(ctx context.Context, c *cli.Context, cl *client.Client, r client.Request) error {
 	q, err := cl.Quote(ctx, r)
 	if err != nil {
@@ -52,7 +51,7 @@ func (t Commands) DryRun(ctx context.Context, c *cli.Context, cl *client.Client,
 			}
 			return priceRange(v.Low, v.High) + " cr per GPU-hour of work"
 		}},
-		{Head: "at most", Cell: func(v quoteView) string {
+		{Head: "max total", Cell: func(v quoteView) string {
 			if v.Most == 0 {
 				return ""
 			}
@@ -61,7 +60,7 @@ func (t Commands) DryRun(ctx context.Context, c *cli.Context, cl *client.Client,
 	})
 	if err == nil && len(offers) > 0 && term.ForPeople(c) {
 		fmt.Fprintln(t.Out)
-		err = cmp.Or(term.List(t.Terminal, c, offers, offerColumns[:]), section(t, c, "estimates for a task of a GPU-minute, or of --timeout if that is shorter", tiers, tierColumns[:]))
+		err = cmp.Or(term.List(t.Terminal, c, offers, offerColumns[:]), section(t, c, "estimates for a task of one GPU-minute, or of --timeout if that is shorter", tiers, tierColumns[:]))
 	}
 	switch {
 	case err != nil:
@@ -71,7 +70,7 @@ func (t Commands) DryRun(ctx context.Context, c *cli.Context, cl *client.Client,
 	case r.Pool && v.Fit < r.Shards:
 		return wire.Refuse(wire.NoMatch, market.TooFewForPool(int(r.Shards), int(v.Fit), int(v.Nodes)))
 	case r.Overflow < 0:
-		t.State("overflow", "never: the job waits for a node that you own or have reserved, and takes none of the others")
+		t.State("overflow", "never: the job waits for your own or reserved nodes and uses no others")
 	}
 	return nil
 }
@@ -111,5 +110,5 @@ var tierColumns = [...]term.Column[wire.TierOutlook]{
 		}
 		return "about " + humanize.Span(o.Wait)
 	}},
-	{Head: "ends at first try", Cell: func(o wire.TierOutlook) string { return fmt.Sprintf("%d %%", o.Chance/10_000) }},
+	{Head: "first-try success", Cell: func(o wire.TierOutlook) string { return fmt.Sprintf("%d %%", o.Chance/10_000) }},
 }

@@ -1,4 +1,4 @@
-// Meshctl sells idle GPU time, or uses it.
+// Meshctl runs WebAssembly jobs on idle GPUs and sells idle GPU time.
 package main
 
 import (
@@ -12,7 +12,7 @@ import (
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	// The second Ctrl-C ends a command that does not heed the first.
+	// Restore the default handler after the first Ctrl-C, so that a second one kills a command that is stuck.
 	context.AfterFunc(ctx, stop)
 	code := cli.Run(ctx, os.Args, os.Stdin, os.Stdout, os.Stderr)
 	stop()

@@ -16,13 +16,13 @@ import (
 	"idlemesh/mesh/serving/web"
 )
 
-// DashboardCommand is meshctl dashboard.
+// DashboardCommand returns `meshctl dashboard`.
 func DashboardCommand(t term.Terminal) *cli.Command {
 	return &cli.Command{
-		Name: "dashboard", Usage: "show your machine, your jobs, the ledger and the mesh in a browser",
-		Flags: append(httpflags.Flags("the pages", "127.0.0.1:7118"),
-			&cli.StringFlag{Name: "policy", Usage: "let the calendar edit `FILE` (the home's policy.yaml)"},
-			&cli.StringFlag{Name: "link", Usage: "only print the link to the pages that node run --http serves at `URL`"}),
+		Name: "dashboard", Usage: "Serve a web dashboard of your machine, jobs, ledger and mesh",
+		Flags: append(httpflags.Flags("the dashboard", "127.0.0.1:7118"),
+			&cli.StringFlag{Name: "policy", Usage: "Policy `FILE` that the calendar edits (default: policy.yaml in the home)"},
+			&cli.StringFlag{Name: "link", Usage: "Only print the login link for the dashboard that 'node run --http' serves at `URL`"}),
 		Description: "meshctl dashboard\nmeshctl dashboard --link http://127.0.0.1:9100",
 		Action:      term.NoOperands(func(c *cli.Context) error { return runDashboard(c, t) }),
 	}
@@ -36,7 +36,7 @@ func runDashboard(c *cli.Context, t term.Terminal) error {
 	if c.IsSet("link") {
 		u, err := url.Parse(c.String("link"))
 		if err != nil || u.Host == "" {
-			return term.Usage("", "dashboard: --link: %q: want a URL such as http://127.0.0.1:9100", c.String("link"))
+			return term.Usage("", "dashboard: --link: %q: expected a URL such as http://127.0.0.1:9100", c.String("link"))
 		}
 		u.Path, u.RawQuery = "/", "token="+web.Token(key)
 		return printLink(c, t, u.String())
@@ -52,13 +52,13 @@ func runDashboard(c *cli.Context, t term.Terminal) error {
 	defer s.Close()
 	pages := dashboard.New(localnode.User{Home: home, Key: key}, dashboard.Config{Policy: c.String("policy")})
 	serve := func(ctx context.Context, _ *client.Client) error {
-		t.State("pages", "open this link, and keep it to yourself: it can spend your credits · Ctrl-C ends")
+		t.State("dashboard", "serving at the link below; keep it private, because it can spend your credits · Ctrl-C stops")
 		if err := printLink(c, t, s.OwnerURL("/")); err != nil {
 			return err
 		}
 		return pages.Run(ctx, s)
 	}
-	if joined { // the machine can be taken back with no gateway in reach
+	if joined { // Do not connect first: the owner must be able to reclaim the machine while no gateway is reachable.
 		return serve(c.Context, nil)
 	}
 	return localnode.Connect(c, t, serve)

@@ -1,4 +1,4 @@
-// Package nodeweb is what node run --http serves beside its node, and meshctl dashboard.
+// Package nodeweb implements meshctl dashboard and the HTTP server of `node run --http`.
 package nodeweb
 
 import (
@@ -17,10 +17,11 @@ import (
 	"idlemesh/mesh/serving/web"
 )
 
-// Flags are those that Start reads.
+// Flags returns the flags that Start reads.
 func Flags() []cli.Flag { return httpflags.Flags("the dashboard, /healthz, /readyz and /metrics", "") }
 
-// Start serves, if the flags say so, for the node that will run in home with cfg, until stop.
+// Start serves the dashboard, health checks and metrics until stop is called, if --http is set. It adds the metrics
+// hooks to cfg, so call it before starting the node.
 func Start(c *cli.Context, home string, cfg *node.Config) (stop func(), err error) {
 	if c.String("http") == "" {
 		return func() {}, nil
@@ -39,27 +40,28 @@ func Start(c *cli.Context, home string, cfg *node.Config) (stop func(), err erro
 	cfg.Network.Refused = refused.Add
 	pages := dashboard.New(localnode.User{Home: home, Key: key}, dashboard.Config{Policy: c.String("policy"), Floor: c.String("floor"), Refused: refused})
 	link := "meshctl dashboard --link " + s.URL()
-	if term.IsTerminal(c.App.ErrWriter) { // logs are read by more people than may spend
+	// The link's token can spend credits, so it is printed to a terminal but never to a log file.
+	if term.IsTerminal(c.App.ErrWriter) {
 		link = s.OwnerURL("/")
 	}
-	log.Info("serves HTTP", "at", s.URL(), "pages", link)
+	log.Info("serving HTTP", "at", s.URL(), "pages", link)
 	ctx, cancel := context.WithCancel(c.Context)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		if err := pages.Run(ctx, s); err != nil {
-			log.Error("serves HTTP no more", "why", err)
+			log.Error("HTTP server stopped", "why", err)
 		}
 	}()
 	return func() { cancel(); <-done }, nil
 }
 
-// ready fails until this process has announced that its node answers.
+// ready returns an error until this process has announced its node's address.
 func ready(home string) error {
 	if _, base, err := localnode.OwnMesh(home); err == nil {
 		if h, found := localnode.FindHolder(base); found && h.PID == os.Getpid() {
 			return nil
 		}
 	}
-	return errors.New("the node does not answer yet")
+	return errors.New("the node is not ready yet")
 }

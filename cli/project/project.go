@@ -1,5 +1,6 @@
-// Package project writes what a module needs to be built outside this repository: a first
-// program, and the guest package as this meshctl was built with it.
+// Package project scaffolds module projects that build outside this repository.
+//
+// A project has a starter program and a copy of the guest package that this meshctl was built with.
 package project
 
 import (
@@ -19,22 +20,23 @@ import (
 	"idlemesh/sandbox/guest"
 )
 
-// Errors of Create.
+// Errors returned by Create.
 var (
-	ErrLanguage = errors.New("want go, c or rust")
-	ErrTaken    = errors.New("the folder is not empty, and nothing in it was changed")
+	ErrLanguage = errors.New("unsupported language: use go, c or rust")
+	ErrTaken    = errors.New("the directory is not empty; nothing was changed")
 )
 
 //go:embed templates
 var templates embed.FS
 
-// library is the guest package's module in a project, whatever address this repository has.
+// library is the module path of the guest package inside a project. It is independent of this repository's import
+// path.
 const library = "idlemesh"
 
-// files are contents by slash-separated path.
+// files maps slash-separated paths to file contents.
 type files map[string][]byte
 
-// Create writes a project into dir, which is new or empty.
+// Create writes a project into dir, which must be empty or not exist.
 func Create(dir, language string) error {
 	all := files{}
 	switch language {
@@ -55,8 +57,8 @@ func Create(dir, language string) error {
 	return all.write(dir)
 }
 
-// Overlay returns a file for go build -overlay by which dir, an absolute path, seems to have
-// a go.mod and the guest package. All that it writes lies in scratch.
+// Overlay returns a file for `go build -overlay` that adds a go.mod and the guest package to dir, which must be
+// absolute. It writes only to scratch.
 func Overlay(dir, scratch string) (string, error) {
 	all, replace := goModule("."+library), map[string]string{}
 	for name := range all {
@@ -70,24 +72,24 @@ func Overlay(dir, scratch string) (string, error) {
 	return filepath.Join(scratch, "overlay.json"), all.write(scratch)
 }
 
-// goModule is a go.mod, and the guest package in a folder beside it.
-func goModule(folder string) files {
+// goModule returns a go.mod and a copy of the guest package in the subdirectory dir.
+func goModule(dir string) files {
 	const head = "module %s\n\ngo 1.26\n"
 	all := files{
-		"go.mod":           fmt.Appendf(nil, head+"\nrequire %s v0.0.0\n\nreplace %[2]s => ./%s\n", "job", library, folder),
-		folder + "/go.mod": fmt.Appendf(nil, head, library),
+		"go.mod":        fmt.Appendf(nil, head+"\nrequire %s v0.0.0\n\nreplace %[2]s => ./%s\n", "job", library, dir),
+		dir + "/go.mod": fmt.Appendf(nil, head, library),
 	}
-	all.add(folder+"/sandbox/guest", guest.Source(), ".")
-	all.add(folder+"/gpu/kernel", kernel.Source(), ".")
+	all.add(dir+"/sandbox/guest", guest.Source(), ".")
+	all.add(dir+"/gpu/kernel", kernel.Source(), ".")
 	for name, text := range all {
 		all[name] = bytes.ReplaceAll(text, []byte(reflect.TypeFor[kernel.Command]().PkgPath()), []byte(library+"/gpu/kernel"))
 	}
 	return all
 }
 
-// add takes the files of one folder, without tests and without what has embedded them.
-func (all files) add(to string, source embed.FS, folder string) {
-	names, _ := fs.Glob(source, path.Join(folder, "*")) // the pattern is sound
+// add copies the files of one embedded directory, except for tests and source.go, which does the embedding.
+func (all files) add(to string, source embed.FS, dir string) {
+	names, _ := fs.Glob(source, path.Join(dir, "*")) // The pattern is always valid.
 	for _, name := range names {
 		if text, err := source.ReadFile(name); err == nil && name != "source.go" && !strings.HasSuffix(name, "_test.go") {
 			all[path.Join(to, strings.TrimSuffix(path.Base(name), ".txt"))] = text

@@ -17,24 +17,24 @@ import (
 )
 
 func (t Commands) askCommand() *cli.Command {
-	return &cli.Command{Name: "ask", Usage: "ask a model that is served, with the key in IDLEMESH_API_KEY", ArgsUsage: "NAME QUESTION [ANSWER QUESTION…]",
+	return &cli.Command{Name: "ask", Usage: "Send a prompt to a served model, using the key in IDLEMESH_API_KEY", ArgsUsage: "NAME QUESTION [ANSWER QUESTION…]",
 		Description: "meshctl models ask llama \"What is a ledger?\"\nmeshctl models ask llama --temperature 0 \"What is a ledger?\" -o json",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "url", Value: "http://" + defaultAddr + "/v1", Usage: "ask the server with that base `URL`"},
-			&cli.StringFlag{Name: "system", Usage: "begin with the system message `TEXT`"},
-			&cli.Float64Flag{Name: "temperature", Value: 1, Usage: "draw tokens at temperature `T`; 0 takes the likeliest"},
-			&cli.IntFlag{Name: "max-tokens", Usage: "end the answer after `N` tokens"},
+			&cli.StringFlag{Name: "url", Value: "http://" + defaultAddr + "/v1", Usage: "Base `URL` of the server"},
+			&cli.StringFlag{Name: "system", Usage: "System prompt `TEXT`"},
+			&cli.Float64Flag{Name: "temperature", Value: 1, Usage: "Sampling temperature `T`; 0 is greedy"},
+			&cli.IntFlag{Name: "max-tokens", Usage: "Generate at most `N` tokens"},
 		}, Action: term.WithOperands(2, math.MaxInt, t.ask)}
 }
 
 func (t Commands) ask(c *cli.Context, args []string) error {
 	if len(args)%2 != 0 {
-		return term.Usage("", "models ask: the last text must be a question: put each in quotes")
+		return term.Usage("", "models ask: the last argument must be a question; put each message in quotes")
 	}
 	plain := c.String("output") != "json" && c.String("output") != "yaml"
-	answer, err := openai.Client{URL: c.String("url"), Key: os.Getenv("IDLEMESH_API_KEY")}.Chat(c.Context, question(c, args[0], args[1:]), func(text string) {
+	answer, err := openai.Client{URL: c.String("url"), Key: os.Getenv("IDLEMESH_API_KEY")}.Chat(c.Context, chatRequest(c, args[0], args[1:]), func(text string) {
 		if plain {
-			fmt.Fprint(t.Out, strings.Map(harmless, text))
+			fmt.Fprint(t.Out, strings.Map(dropControl, text))
 		}
 	})
 	if plain && answer.Text != "" {
@@ -50,7 +50,7 @@ func (t Commands) ask(c *cli.Context, args []string) error {
 	return err
 }
 
-func question(c *cli.Context, model string, turns []string) map[string]any {
+func chatRequest(c *cli.Context, model string, turns []string) map[string]any {
 	var messages []map[string]string
 	if c.IsSet("system") {
 		messages = append(messages, map[string]string{"role": "system", "content": c.String("system")})
@@ -65,8 +65,9 @@ func question(c *cli.Context, model string, turns []string) map[string]any {
 	return fields
 }
 
-// harmless drops what would steer a terminal.
-func harmless(r rune) rune {
+// dropControl drops control characters other than newline and tab, so that model output cannot send escape sequences
+// to the terminal.
+func dropControl(r rune) rune {
 	if unicode.IsControl(r) && r != '\n' && r != '\t' {
 		return -1
 	}

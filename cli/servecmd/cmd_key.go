@@ -18,19 +18,19 @@ import (
 	"idlemesh/mesh/serving/catalogue"
 )
 
-// WithAPIKeys adds api to the command key.
+// WithAPIKeys adds the api subcommand to `meshctl key`.
 func (t Commands) WithAPIKeys(key *cli.Command) *cli.Command {
-	key.Subcommands = append(key.Subcommands, &cli.Command{Name: "api", Usage: "keys by which others use your HTTP server", Subcommands: []*cli.Command{
-		{Name: "new", Usage: "make a key and show it, once", ArgsUsage: "NAME",
+	key.Subcommands = append(key.Subcommands, &cli.Command{Name: "api", Usage: "Manage API keys for your HTTP server", Subcommands: []*cli.Command{
+		{Name: "new", Usage: "Create an API key and print it once", ArgsUsage: "NAME",
 			Description: "meshctl key api new ada --expires 30d --cap 5 --model llama\nkey=$(meshctl key api new ci -o name)",
 			Flags: []cli.Flag{
-				&cli.StringFlag{Name: "expires", Usage: "let it hold for `TIME`, such as 30d (for ever)"},
-				&cli.StringFlag{Name: "cap", Usage: "let it spend at most `CREDITS` in all (no cap)"},
-				&cli.StringSliceFlag{Name: "model", Usage: "let it use only the model `NAME` (repeatable)"},
+				&cli.StringFlag{Name: "expires", Usage: "Expire the key after `TIME`, such as 30d (default: never)"},
+				&cli.StringFlag{Name: "cap", Usage: "Limit total spending to `CREDITS` (default: no limit)"},
+				&cli.StringSliceFlag{Name: "model", Usage: "Restrict the key to the model `NAME` (repeatable)"},
 			}, Action: withKeys(1, t.newKey)},
-		{Name: "ls", Usage: "list keys and what each has spent",
+		{Name: "ls", Usage: "List API keys and their spending",
 			Description: "meshctl key api ls\nmeshctl key api ls -o json", Action: withKeys(0, t.listKeys)},
-		{Name: "rm", Usage: "revoke a key, also for a server that runs", ArgsUsage: "NAME",
+		{Name: "rm", Usage: "Revoke an API key, effective even on a running server", ArgsUsage: "NAME",
 			Description: "meshctl key api rm ada\nmeshctl key api rm ada -o json", Action: withKeys(1, t.removeKey)},
 	}})
 	return key
@@ -49,7 +49,7 @@ func withKeys(operands int, do func(*cli.Context, apikey.Store, []string) error)
 func readKey(c *cli.Context, name string) (k apikey.Key, err error) {
 	k = apikey.Key{Name: name, Created: time.Now().UTC().Truncate(time.Millisecond), Models: c.StringSlice("model")}
 	if name == "" || len(name) > 100 || name != term.Clean(name) {
-		return k, fmt.Errorf("%.100q: want a name of one short line", name)
+		return k, fmt.Errorf("%.100q: the name must be one line of 1 to 100 bytes", name)
 	}
 	for _, model := range k.Models {
 		if err := catalogue.CheckName(model); err != nil {
@@ -65,7 +65,7 @@ func readKey(c *cli.Context, name string) (k apikey.Key, err error) {
 	}
 	if c.IsSet("cap") {
 		if k.Cap, err = record.ParseAmount(c.String("cap")); err != nil || k.Cap == 0 {
-			return k, fmt.Errorf("--cap: %q: want credits above 0, such as 2.50", c.String("cap"))
+			return k, fmt.Errorf("--cap: %q: expected a positive number of credits, such as 2.50", c.String("cap"))
 		}
 	}
 	return k, nil
@@ -82,7 +82,7 @@ func (t Commands) newKey(c *cli.Context, keys apikey.Store, args []string) error
 	} else if err != nil {
 		return fmt.Errorf("key api new: %w", err)
 	}
-	defer t.Hint("note", "the key is not shown again")
+	defer t.Hint("note", "the key will not be shown again")
 	return term.Show(t.Terminal, c, keyView{Key: k, Secret: secret},
 		append([]term.Column[keyView]{{Head: "key", Cell: func(v keyView) string { return v.Secret }}}, keyColumns()[:4]...))
 }

@@ -18,23 +18,23 @@ import (
 	"idlemesh/mesh/serving/catalogue"
 )
 
-// ModelsCommand is meshctl models.
+// ModelsCommand returns `meshctl models`.
 func (t Commands) ModelsCommand() *cli.Command {
-	return &cli.Command{Name: "models", Usage: "the language models that serve offers", Subcommands: []*cli.Command{
-		{Name: "ls", Usage: "list them, with speed, price and where they are loaded",
+	return &cli.Command{Name: "models", Usage: "Manage the catalogue of language models to serve", Subcommands: []*cli.Command{
+		{Name: "ls", Usage: "List models with their speed, price and loaded replicas",
 			Description: "meshctl models ls\nmeshctl models ls -o json", Action: term.NoOperands(t.listModels)},
-		{Name: "show", Usage: "show one, and how each class of devices has done with it", ArgsUsage: "NAME",
+		{Name: "show", Usage: "Show a model and its performance on each kind of device", ArgsUsage: "NAME",
 			Description: "meshctl models show llama\nmeshctl models show llama -o json", Action: term.WithOperands(1, 1, t.showModel)},
-		{Name: "add", Usage: "add a GGUF file, or a new version under a name that is served", ArgsUsage: "FILE|hf:OWNER/REPOSITORY[:QUANTISATION]",
+		{Name: "add", Usage: "Add a GGUF model, or replace one of the same name", ArgsUsage: "FILE|hf:OWNER/REPOSITORY[:QUANTISATION]",
 			Description: "meshctl models add Llama-3.2-1B-Instruct-Q4_K_M.gguf --name llama\nmeshctl models add hf:Qwen/Qwen3-0.6B-GGUF:Q8_0",
 			Flags: []cli.Flag{
-				&cli.StringFlag{Name: "name", Usage: "call it `NAME` (as the file)"},
-				&cli.StringFlag{Name: "licence", Aliases: []string{"license"}, Usage: "say that its licence is `NAME` (as the file says)"},
-				&cli.IntFlag{Name: "context", Value: 4096, Usage: "let a prompt and its answer have `N` tokens, if the model can"},
-				&cli.IntFlag{Name: "cache", Usage: "let all answers on a replica have `N` tokens together (twice the context)"},
-				&cli.IntFlag{Name: "batch", Value: 16, Usage: "let a replica write `N` answers at once"},
+				&cli.StringFlag{Name: "name", Usage: "`NAME` of the model (default: from the file name)"},
+				&cli.StringFlag{Name: "licence", Aliases: []string{"license"}, Usage: "`NAME` of the model's licence (default: from the file's metadata)"},
+				&cli.IntFlag{Name: "context", Value: 4096, Usage: "Context length of `N` tokens per request, up to the model's own limit"},
+				&cli.IntFlag{Name: "cache", Usage: "KV cache size of `N` tokens per replica (default: twice the context)"},
+				&cli.IntFlag{Name: "batch", Value: 16, Usage: "Decode up to `N` requests at once per replica"},
 			}, Action: term.WithOperands(1, 1, t.addModel)},
-		{Name: "rm", Usage: "serve a model no more; its file stays", ArgsUsage: "NAME",
+		{Name: "rm", Usage: "Remove a model from the catalogue; its file is kept", ArgsUsage: "NAME",
 			Description: "meshctl models rm llama\nmeshctl models rm llama -o json", Action: term.WithOperands(1, 1, t.removeModel)},
 		t.askCommand(),
 	}}
@@ -46,9 +46,9 @@ func catalogueOf(c *cli.Context) (catalogue.Catalogue, error) {
 }
 
 func (t Commands) addModel(c *cli.Context, args []string) error {
-	room := llm.BatchLimits{Texts: c.Int("batch"), Context: c.Int("context"), Cache: cmp.Or(c.Int("cache"), 2*c.Int("context"))}
-	if room.Texts < 1 || room.Texts > 64 || room.Context < 2 || room.Cache < room.Context || room.Cache > 1<<22 {
-		return term.Usage("", "models add: want --batch from 1 to 64, --context of at least 2, and --cache from that to %d", 1<<22)
+	limits := llm.BatchLimits{Texts: c.Int("batch"), Context: c.Int("context"), Cache: cmp.Or(c.Int("cache"), 2*c.Int("context"))}
+	if limits.Texts < 1 || limits.Texts > 64 || limits.Context < 2 || limits.Cache < limits.Context || limits.Cache > 1<<22 {
+		return term.Usage("", "models add: --batch must be between 1 and 64, --context at least 2, and --cache between --context and %d", 1<<22)
 	}
 	if err := catalogue.CheckName(c.String("name")); err != nil && c.IsSet("name") {
 		return term.Usage("", "models add: --%v", err)
@@ -57,7 +57,7 @@ func (t Commands) addModel(c *cli.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	e, err := t.describe(c.Context, cat, args[0], room)
+	e, err := t.describe(c.Context, cat, args[0], limits)
 	if err != nil {
 		return cmp.Or(c.Context.Err(), err)
 	}
@@ -72,8 +72,8 @@ func (t Commands) addModel(c *cli.Context, args []string) error {
 	return term.Show(t.Terminal, c, viewOf(cat, e), entryColumns())
 }
 
-// describe makes the entry of a file, which it may have to fetch.
-func (t Commands) describe(ctx context.Context, cat catalogue.Catalogue, source string, room llm.BatchLimits) (e catalogue.Entry, err error) {
+// describe builds the catalogue entry for a model file, downloading it first if source is an hf: reference.
+func (t Commands) describe(ctx context.Context, cat catalogue.Catalogue, source string, limits llm.BatchLimits) (e catalogue.Entry, err error) {
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
 	path, licence := source, ""
@@ -83,20 +83,20 @@ func (t Commands) describe(ctx context.Context, cat catalogue.Catalogue, source 
 			return e, &term.Refusal{Status: 5, Text: fmt.Sprintf("models add: %s: %v", source, err)}
 		} else if err != nil {
 			return e, &term.Refusal{Status: term.Status(err), Text: fmt.Sprintf("models add: %s: %v", source, err),
-				Next: "the same command, which goes on where this broke off; or fetch the file another way and add that"}
+				Next: "run the command again to resume, or download the file another way and add that"}
 		}
 	}
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
-		return e, term.Usage("a .gguf file, or for Hugging Face hf:OWNER/REPOSITORY", "models add: %s is not a file", path)
+		return e, term.Usage("pass a .gguf file, or hf:OWNER/REPOSITORY for Hugging Face", "models add: %s is not a file", path)
 	}
-	if e, err = catalogue.Describe(ctx, path, room, scr.Moved); err != nil {
-		return e, term.Usage("a GGUF file of a family and type that docs/reference/models.md lists, with all its parts", "models add: %s: %v", path, err)
+	if e, err = catalogue.Describe(ctx, path, limits, scr.Moved); err != nil {
+		return e, term.Usage("use a complete GGUF file of a family and type listed in docs/reference/models.md", "models add: %s: %v", path, err)
 	}
 	e.Licence = cmp.Or(e.Licence, licence)
 	return e, nil
 }
 
-func missing(c *cli.Context, name string, err error) error {
+func notFoundError(c *cli.Context, name string, err error) error {
 	if errors.Is(err, catalogue.ErrNotFound) {
 		return &term.Refusal{Status: 5, Text: fmt.Sprintf("%s%q: %v", term.Prefix(term.CommandName(c)), name, err), Next: "meshctl models ls"}
 	}
@@ -110,10 +110,10 @@ func (t Commands) removeModel(c *cli.Context, args []string) error {
 	}
 	e, err := cat.Remove(args[0])
 	if err != nil {
-		return missing(c, args[0], err)
+		return notFoundError(c, args[0], err)
 	}
 	return term.Show(t.Terminal, c, viewOf(cat, e), []term.Column[modelView]{
-		{Head: "removed", Cell: func(v modelView) string { return v.Name }}, {Head: "file stays", Cell: modelView.paths}})
+		{Head: "removed", Cell: func(v modelView) string { return v.Name }}, {Head: "file kept", Cell: modelView.paths}})
 }
 
 func (t Commands) listModels(c *cli.Context) error {
@@ -121,7 +121,7 @@ func (t Commands) listModels(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	entries, wrong := cat.List()
+	entries, listErr := cat.List()
 	if len(entries) == 0 {
 		t.Hint("models", "none yet · meshctl models add FILE.gguf")
 	}
@@ -134,7 +134,7 @@ func (t Commands) listModels(c *cli.Context) error {
 			return f.Cell(v.Figures[0])
 		}})
 	}
-	return errors.Join(term.List(t.Terminal, c, t.survey(c, cat, entries...), append(columns, term.Column[modelView]{Head: "warm", Cell: modelView.warm})), wrong)
+	return errors.Join(term.List(t.Terminal, c, t.withStats(c, cat, entries...), append(columns, term.Column[modelView]{Head: "warm", Cell: modelView.warm})), listErr)
 }
 
 func (t Commands) showModel(c *cli.Context, args []string) error {
@@ -144,23 +144,24 @@ func (t Commands) showModel(c *cli.Context, args []string) error {
 	}
 	e, err := cat.Get(args[0])
 	if err != nil {
-		return missing(c, args[0], err)
+		return notFoundError(c, args[0], err)
 	}
-	v := t.survey(c, cat, e)[0]
+	v := t.withStats(c, cat, e)[0]
 	err = term.Show(t.Terminal, c, v, append(entryColumns(), term.Column[modelView]{Head: "warm", Cell: modelView.warm}))
 	if f := c.String("output"); err != nil || f != "table" && f != "wide" {
 		return err
 	}
 	if len(v.Figures) == 0 {
-		t.Hint("figures", "none yet: they come from the receipts of replicas that have ended")
+		t.Hint("stats", "none yet; they are computed from the receipts of finished replicas")
 		return nil
 	}
 	fmt.Fprintln(t.Out)
 	return term.List(t.Terminal, c, v.Figures, figureColumns())
 }
 
-// survey adds to entries what the mesh knows, if it answers.
-func (t Commands) survey(c *cli.Context, cat catalogue.Catalogue, entries ...catalogue.Entry) (views []modelView) {
+// withStats returns the entries with their performance figures and loaded replicas. If the mesh is unreachable, it
+// warns and omits those.
+func (t Commands) withStats(c *cli.Context, cat catalogue.Catalogue, entries ...catalogue.Entry) (views []modelView) {
 	for _, e := range entries {
 		views = append(views, viewOf(cat, e))
 	}
@@ -174,7 +175,7 @@ func (t Commands) survey(c *cli.Context, cat catalogue.Catalogue, entries ...cat
 		return err
 	})
 	if err != nil {
-		t.State("warning", "figures and replicas are left out: "+err.Error())
+		t.State("warning", "cannot show performance and replicas: "+err.Error())
 	}
 	return views
 }
@@ -208,7 +209,7 @@ func (v modelView) warm() string {
 func (v modelView) template() string {
 	switch {
 	case v.Template == "":
-		return "none: a chat is continued as plain text"
+		return "none: chats are completed as plain text"
 	case v.HasTools():
 		return "chat, with tools"
 	}
@@ -230,7 +231,7 @@ func entryColumns() []term.Column[modelView] {
 		{Head: "memory", Cell: func(v modelView) string { return humanize.Size(v.Memory) }},
 		{Head: "licence", Cell: func(v modelView) string { return cmp.Or(v.Licence, "unknown") }},
 		{Head: "context", Cell: func(v modelView) string {
-			return fmt.Sprintf("%d tokens · %d answers at once in a cache of %d", v.Context, v.Batch, v.Cache)
+			return fmt.Sprintf("%d tokens · batch size %d · KV cache of %d tokens", v.Context, v.Batch, v.Cache)
 		}},
 		{Head: "template", Cell: modelView.template},
 		{Head: "file", Cell: modelView.paths},

@@ -1,4 +1,4 @@
-// Package servecmd is the commands that serve models: serve, models and key api.
+// Package servecmd implements meshctl serve, models and key api.
 package servecmd
 
 import (
@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -29,41 +30,41 @@ import (
 	"idlemesh/mesh/serving/web"
 )
 
-// Commands makes the commands, which print to its terminal.
+// Commands builds this package's commands, which print to the embedded terminal.
 type Commands struct{ term.Terminal }
 
 const defaultAddr = "127.0.0.1:8080"
 
-// jobOptions are those of submit that replicas take.
+// jobOptions are the options of submit that apply to replicas.
 var jobOptions = []string{"tier", "max-price", "max-total", "gpu", "region", "min-reliability"}
 
-// ServeCommand is meshctl serve.
+// ServeCommand returns `meshctl serve`.
 func (t Commands) ServeCommand() *cli.Command {
 	flags := append(httpflags.Flags("the API and the playground", defaultAddr),
-		&cli.IntFlag{Name: "min-replicas", Usage: "keep `N` replicas of each model loaded, each on another node"},
-		&cli.IntFlag{Name: "max-replicas", Value: 4, Usage: "start up to `N` of each as requests queue"},
-		&cli.IntFlag{Name: "queue", Value: 64, Usage: "refuse a key that has `N` requests waiting for a model"},
-		&cli.DurationFlag{Name: "idle", Value: 5 * time.Minute, Usage: "stop a replica that was not needed for `TIME`"},
-		&cli.StringFlag{Name: "module", Usage: "run the chat module in `FILE`, not the one that came with meshctl"})
+		&cli.IntFlag{Name: "min-replicas", Usage: "Keep at least `N` replicas of each model loaded, on separate nodes"},
+		&cli.IntFlag{Name: "max-replicas", Value: 4, Usage: "Scale each model up to `N` replicas as requests queue"},
+		&cli.IntFlag{Name: "queue", Value: 64, Usage: "Reject requests from a key that already has `N` queued for a model"},
+		&cli.DurationFlag{Name: "idle", Value: 5 * time.Minute, Usage: "Stop a replica that has been idle for `TIME`"},
+		&cli.StringFlag{Name: "module", Usage: "Run the chat module in `FILE` instead of the bundled one"})
 	for _, o := range jobspec.Known {
 		if slices.Contains(jobOptions, o.Name) {
-			flags = append(flags, &cli.StringFlag{Name: o.Name, Usage: "for each replica: " + o.Usage})
+			flags = append(flags, &cli.StringFlag{Name: o.Name, Usage: "Per replica: " + strings.ToLower(o.Usage[:1]) + o.Usage[1:]})
 		}
 	}
-	return &cli.Command{Name: "serve", Usage: "answer OpenAI's clients with your models, until Ctrl-C", Flags: flags,
+	return &cli.Command{Name: "serve", Usage: "Serve your models over an OpenAI-compatible API until Ctrl-C", Flags: flags,
 		Description: "meshctl serve\nmeshctl serve --http :8080 --min-replicas 2 --max-price 0.30", Action: term.NoOperands(t.serve)}
 }
 
-// A server is what serve has read and opened.
+// A server holds the state of a running `meshctl serve`.
 type server struct {
 	Commands
-	c         *cli.Context
-	catalogue catalogue.Catalogue
-	cfg       replica.Config
-	http      *web.Server
-	mesh      replica.Mesh
-	pool      *replica.Pool
-	complaint string // about the catalogue, the last
+	c           *cli.Context
+	catalogue   catalogue.Catalogue
+	cfg         replica.Config
+	http        *web.Server
+	mesh        replica.Mesh
+	pool        *replica.Pool
+	lastListErr string // last catalogue error that was logged
 }
 
 func (t Commands) serve(c *cli.Context) (err error) {
@@ -79,7 +80,7 @@ func (t Commands) serve(c *cli.Context) (err error) {
 	base := filepath.Join(s.catalogue.Home, "serve")
 	lock, err := localnode.TakeNodeLock(base)
 	if errors.Is(err, localnode.ErrTaken) {
-		return &term.Refusal{Status: 1, Text: fmt.Sprintf("serve: process %d serves this home already", localnode.LockPID(base)), Next: "use that one: it finds new models and keys by itself"}
+		return &term.Refusal{Status: 1, Text: fmt.Sprintf("serve: a server is already running for this home (process %d)", localnode.LockPID(base)), Next: "use that server; it picks up new models and keys automatically"}
 	} else if err != nil {
 		return err
 	}
@@ -89,12 +90,12 @@ func (t Commands) serve(c *cli.Context) (err error) {
 	}
 	defer s.http.Close()
 	if keys, err := apikey.In(s.catalogue.Home).List(); s.http.NeedsKeys() && len(keys) == 0 {
-		return cmp.Or(err, term.Usage("meshctl key api new NAME", "serve: others can reach this server, so it needs API keys, and there is none"))
+		return cmp.Or(err, term.Usage("meshctl key api new NAME", "serve: this server is reachable from other machines, so it requires API keys, but none exist"))
 	}
 	if err := t.loadModule(c, job); err != nil {
 		return err
 	}
-	host, _ := os.Hostname() // the home alone will do
+	host, _ := os.Hostname() // Without a host name, the home's path alone identifies the server.
 	name := s.catalogue.Key.Secret("server " + host + base)
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
 		s.mesh = replica.Mesh{Client: cl, Terms: job.Request, Server: fmt.Sprintf("%x", name[:8]), Log: log}
@@ -105,9 +106,9 @@ func (t Commands) serve(c *cli.Context) (err error) {
 func (s *server) readFlags() (*jobspec.Options, error) {
 	switch c := s.cfg; {
 	case c.Min < 0 || c.Max < 1 || c.Min > c.Max && s.c.IsSet("max-replicas"):
-		return nil, term.Usage("", "serve: want --max-replicas of at least 1, and --min-replicas from 0 to that")
+		return nil, term.Usage("", "serve: --max-replicas must be at least 1, and --min-replicas between 0 and --max-replicas")
 	case c.Queue < 1 || c.Idle <= 0:
-		return nil, term.Usage("", "serve: want --queue and --idle above 0")
+		return nil, term.Usage("", "serve: --queue and --idle must be positive")
 	}
 	var settings []jobspec.Setting
 	for _, name := range jobOptions {
@@ -125,21 +126,23 @@ func (s *server) run(ctx context.Context) error {
 	s.pool = replica.New(s.models, s.mesh.Launch, s.cfg)
 	meter := apikey.NewMeter(apikey.In(s.catalogue.Home))
 	openai.API{Pool: s.pool, Meter: meter, Price: s.price, Log: s.cfg.Log}.Mount(s.http)
-	if err := s.greet(); err != nil {
+	if err := s.printURLs(); err != nil {
 		return err
 	}
-	life, end := context.WithCancel(context.WithoutCancel(ctx)) // answers under way still need the pool
+	// The pool outlives ctx, because in-flight requests still need it.
+	poolCtx, stopPool := context.WithCancel(context.WithoutCancel(ctx))
 	var work sync.WaitGroup
-	work.Go(func() { s.pool.Run(life) })
-	work.Go(func() { meter.Run(life) })
-	defer context.AfterFunc(ctx, func() { s.cfg.Log.Info("stops once the answers under way have ended") })()
+	work.Go(func() { s.pool.Run(poolCtx) })
+	work.Go(func() { meter.Run(poolCtx) })
+	defer context.AfterFunc(ctx, func() { s.cfg.Log.Info("shutting down after in-flight requests finish") })()
 	err := s.http.Run(ctx)
-	end()
+	stopPool()
 	work.Wait()
 	return errors.Join(err, meter.Close())
 }
 
-func (s *server) greet() error {
+func (s *server) printURLs() error {
+	s.cfg.Log.Info("serving", "at", s.http.URL())
 	if len(s.pool.Models()) == 0 {
 		s.State("models", "none yet · add one while this runs: meshctl models add FILE.gguf")
 	}
@@ -157,9 +160,9 @@ func (s *server) greet() error {
 
 func (s *server) models() []catalogue.Entry {
 	entries, err := s.catalogue.List()
-	if err != nil && err.Error() != s.complaint {
-		s.complaint = err.Error()
-		s.cfg.Log.Warn("not all models are served", "why", err)
+	if err != nil && err.Error() != s.lastListErr {
+		s.lastListErr = err.Error()
+		s.cfg.Log.Warn("some models cannot be served", "why", err)
 	}
 	return entries
 }
@@ -173,7 +176,7 @@ func (s *server) ready(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	if _, err := s.mesh.Client.Status(ctx, record.NodeID{}); err != nil {
-		return errors.New("the gateway does not answer")
+		return errors.New("the gateway is not responding")
 	}
 	if !s.pool.Ready() {
 		return errors.New("a model has no replica")

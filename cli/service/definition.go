@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Definition is what this system's service manager is given.
+// Definition returns the service definition for this platform's service manager.
 func (s Service) Definition() string {
 	switch runtime.GOOS {
 	case "darwin":
@@ -20,7 +20,7 @@ func (s Service) Definition() string {
 	return s.Unit()
 }
 
-// File is where the definition lies; Windows has none.
+// File returns the path of the service definition, or "" on Windows, which has no such file.
 func (s Service) File() string {
 	switch runtime.GOOS {
 	case "darwin":
@@ -31,7 +31,7 @@ func (s Service) File() string {
 	return s.pathFor("/etc/systemd/system", ".config/systemd/user", Name+".service")
 }
 
-// Logs says how to read what the node logs.
+// Logs returns the command or file that shows the node's log.
 func (s Service) Logs() string {
 	switch {
 	case runtime.GOOS == "darwin":
@@ -50,7 +50,7 @@ func (s Service) pathFor(system, user, name string) string {
 	if s.System {
 		return filepath.Join(system, name)
 	}
-	home, _ := os.UserHomeDir() // the library refuses to go on without one
+	home, _ := os.UserHomeDir() // If there is no home directory, the service library reports the error.
 	return filepath.Join(home, user, name)
 }
 
@@ -71,22 +71,22 @@ Description=%s
 ExecStart=%s
 %sRestart=on-failure
 RestartSec=%.0f
-# A node that is stopped while it starts has not failed.
+# Exit status 130 means that the node was stopped during startup, which is not a failure.
 SuccessExitStatus=130
-# Only the node is told to stop, so that its workers can finish their tasks.
+# Signal only the main process, so that its workers can finish their tasks.
 KillMode=mixed
 TimeoutStopSec=%.0f
-# A worker that runs out of memory is no reason to end the node.
+# Keep the node running when a worker runs out of memory.
 OOMPolicy=continue
 SyslogIdentifier=idlemesh
 # Workers confine themselves. NoNewPrivileges and PrivateDevices here would hide the
-# cards, and MemoryDenyWriteExecute would stop the Wasm compiler.
+# GPUs, and MemoryDenyWriteExecute would stop the Wasm compiler.
 
 [Install]
 WantedBy=%s
 `
 
-// Unit is the definition for systemd.
+// Unit returns the systemd unit.
 func (s Service) Unit() string {
 	command := quote(s.Program)
 	for _, a := range s.Args {
@@ -100,10 +100,11 @@ func (s Service) Unit() string {
 	for _, e := range s.Env {
 		settings += "Environment=" + quote(e) + "\n"
 	}
-	return fmt.Sprintf(unit, description, order, command, settings, restartWait.Seconds(), (s.Drain + stopTime).Seconds(), target)
+	return fmt.Sprintf(unit, description, order, command, settings, restartWait.Seconds(), (s.Drain + shutdownTime).Seconds(), target)
 }
 
-// quote makes text one word of a unit. A brace would be read by the library's templates.
+// quote escapes text as one word of a systemd unit. Braces are escaped too, because the service library treats the
+// unit as a Go template.
 func quote(text string) string {
 	var b strings.Builder
 	for _, c := range []byte(text) {
@@ -137,7 +138,7 @@ const plist = `<?xml version="1.0" encoding="UTF-8"?>
 </plist>
 `
 
-// plist is the definition for launchd.
+// plist returns the launchd property list.
 func (s Service) plist() string {
 	command, env, account := element("string", s.Program), "", ""
 	for _, a := range s.Args {
@@ -150,7 +151,7 @@ func (s Service) plist() string {
 	if s.System {
 		account = "\t<key>UserName</key>" + element("string", s.Account) + "\n"
 	}
-	return fmt.Sprintf(plist, element("string", Name), command, env, restartWait.Seconds(), (s.Drain + stopTime).Seconds(),
+	return fmt.Sprintf(plist, element("string", Name), command, env, restartWait.Seconds(), (s.Drain + shutdownTime).Seconds(),
 		element("string", s.logFile()), account)
 }
 

@@ -1,8 +1,7 @@
-// Package service registers a node with the system's service manager: systemd, launchd or
-// that of Windows.
+// Package service installs a node as a systemd, launchd or Windows service.
 //
-// A registered node starts after a boot, is restarted when it fails, and has time to drain
-// when it is stopped. There is one for the system and one for each user.
+// An installed node starts at boot, is restarted when it fails, and has time to drain when it is stopped. There can
+// be one system service and one service per user.
 package service
 
 import (
@@ -16,32 +15,32 @@ import (
 	manager "github.com/kardianos/service"
 )
 
-// Name is what service managers call the node.
+// Name is the service's name.
 const Name = "idlemesh"
 
 const (
 	description = "Idlemesh node"
 	restartWait = 10 * time.Second
-	// stopTime is what a node may take to end after it has drained.
-	stopTime = 20 * time.Second
+	// shutdownTime is how long a node may take to exit after it has drained.
+	shutdownTime = 20 * time.Second
 )
 
 // ErrNotInstalled is returned by Uninstall when there is nothing to remove.
 var ErrNotInstalled = errors.New("no service is installed")
 
-// A Service is a node as a service manager runs it.
+// A Service describes how a service manager runs a node.
 type Service struct {
 	Program string        // absolute path
-	Args    []string      // after the program
+	Args    []string      // arguments, without the program name
 	Env     []string      // NAME=VALUE
-	Home    string        // the node's folder
-	System  bool          // of the machine, not of this user
-	Account string        // that a system service runs as
-	Drain   time.Duration // that a stop may wait for tasks
+	Home    string        // the node's home directory
+	System  bool          // system-wide instead of per-user
+	Account string        // user that a system service runs as
+	Drain   time.Duration // how long a stop waits for running tasks
 }
 
-// Install registers and starts the service in place of one that is there. What does not
-// start is taken out again.
+// Install registers and starts the service, replacing any existing one. If a step fails, the service is removed
+// again.
 func (s Service) Install() error {
 	m, err := s.open()
 	if err != nil {
@@ -50,18 +49,18 @@ func (s Service) Install() error {
 	if err := s.Uninstall(); err != nil && !errors.Is(err, ErrNotInstalled) {
 		return err
 	}
-	for _, step := range []func() error{s.reachable, m.Install, s.grant, m.Start} {
+	for _, step := range []func() error{s.checkManager, m.Install, s.grant, m.Start} {
 		if err := step(); err != nil {
 			s.revoke()
-			_ = m.Uninstall() // as far as it came
-			s.sweep()
+			_ = m.Uninstall() // Best effort: the install may be incomplete.
+			s.removeLeftovers()
 			return fmt.Errorf("%s: %w", m.Platform(), err)
 		}
 	}
 	return nil
 }
 
-// Uninstall stops the service and removes what Install made. The node's home stays.
+// Uninstall stops the service and removes what Install created. The node's home is kept.
 func (s Service) Uninstall() error {
 	m, err := s.open()
 	if err != nil {
@@ -70,7 +69,8 @@ func (s Service) Uninstall() error {
 	if !s.installed(m) {
 		return ErrNotInstalled
 	}
-	// The library gives up on Windows after 20 s, and fails on what is stopped already.
+	// Stop also fails if the service is already stopped, or after 20 s on Windows, so check the state before giving
+	// up.
 	if err := m.Stop(); err != nil {
 		if state, _ := m.Status(); state == manager.StatusRunning {
 			return fmt.Errorf("%s: stop: %w", m.Platform(), err)
@@ -80,7 +80,7 @@ func (s Service) Uninstall() error {
 	if err := m.Uninstall(); err != nil {
 		return fmt.Errorf("%s: %w", m.Platform(), err)
 	}
-	s.sweep()
+	s.removeLeftovers()
 	return nil
 }
 
@@ -99,9 +99,9 @@ func (s Service) open() (manager.Service, error) {
 		return slices.Contains([]string{"linux-systemd", "darwin-launchd", "windows-service"}, x.String())
 	})
 	if i < 0 {
-		return nil, fmt.Errorf("no service manager of %s is supported", runtime.GOOS)
+		return nil, fmt.Errorf("no supported service manager on %s", runtime.GOOS)
 	}
-	// The library's own unit and plist neither wait for a drain nor escape a %.
+	// Use our own unit and plist, because the library's neither wait for a drain nor escape %.
 	return systems[i].New(nil, &manager.Config{Name: Name, DisplayName: description, Description: "Sells this machine's idle time.",
 		Executable: s.Program, Arguments: s.Args, UserName: s.Account, EnvVars: s.variables(),
 		Option: manager.KeyValue{"UserService": !s.System, "SystemdScript": s.Unit(), "LaunchdConfig": s.plist(),

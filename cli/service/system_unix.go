@@ -17,12 +17,12 @@ import (
 	"syscall"
 )
 
-// Run runs a node as its service manager wants it. Here that sends signals and reads log.
+// Run runs node under the service manager. On Unix the manager uses signals and captures log, so Run just calls node.
 func Run(ctx context.Context, log io.Writer, node func(context.Context, io.Writer) error) error {
 	return node(ctx, log)
 }
 
-// AccountFor returns whom a system service with that home runs as: the folder's owner.
+// AccountFor returns the user that a system service runs as, which is the owner of home.
 func AccountFor(home string) (string, error) {
 	var s syscall.Stat_t
 	if err := syscall.Stat(home, &s); err != nil {
@@ -30,18 +30,19 @@ func AccountFor(home string) (string, error) {
 	}
 	u, err := user.LookupId(fmt.Sprint(s.Uid))
 	if err != nil {
-		return "", fmt.Errorf("the owner of %s: %w", home, err)
+		return "", fmt.Errorf("look up the owner of %s: %w", home, err)
 	}
 	return u.Username, nil
 }
 
-// reachable says in systemd's own words, which the library drops, why it will not obey.
-func (s Service) reachable() error {
+// checkManager checks that systemd is usable. It calls systemctl directly, because the service library discards
+// systemd's error messages.
+func (s Service) checkManager() error {
 	if runtime.GOOS != "linux" {
 		return nil
 	}
 	if strings.ContainsAny(s.Program, "\"'\\\n\t") {
-		return fmt.Errorf("systemd runs no program with a quote or backslash in its path: move %s", s.Program)
+		return fmt.Errorf("systemd cannot run a program with a quote or backslash in its path; move %s", s.Program)
 	}
 	return s.systemctl("show", "--property=Version")
 }
@@ -55,7 +56,7 @@ func (s Service) systemctl(args ...string) error {
 	return err
 }
 
-// grant makes the log of a launchd daemon, whose account may not.
+// grant creates the log file of a launchd daemon, whose account cannot write to the log directory.
 func (s Service) grant() error {
 	if runtime.GOOS != "darwin" || !s.System {
 		return nil
@@ -72,8 +73,8 @@ func (s Service) grant() error {
 	return f.Chown(int(home.Uid), -1)
 }
 
-// Linger lets a user's service run from the boot on, and not only while the user is logged
-// in. Uninstall undoes that, unless it was so before.
+// Linger makes a per-user service run from boot, not only while the user is logged in. Uninstall reverts this, unless
+// lingering was already enabled.
 func (s Service) Linger() error {
 	switch {
 	case s.System:
@@ -90,18 +91,19 @@ func (s Service) Linger() error {
 	return os.WriteFile(s.lingerFile(), nil, 0o600)
 }
 
-// lingerFile is there while the user lingers for the node's sake.
+// lingerFile returns the path of the marker that records that Linger enabled lingering.
 func (s Service) lingerFile() string { return filepath.Join(s.Home, "service.linger") }
 
-// revoke lets systemd forget a failure, which it would list after the unit is gone.
+// revoke clears systemd's failed state, which would otherwise stay listed after the unit is removed.
 func (s Service) revoke() {
 	if runtime.GOOS == "linux" {
 		_ = s.systemctl("reset-failed", Name+".service")
 	}
 }
 
-// sweep removes what the library leaves: a definition that was not accepted, empty folders.
-func (s Service) sweep() {
+// removeLeftovers deletes what the service library leaves behind, such as a rejected definition and empty
+// directories, and reverts Linger.
+func (s Service) removeLeftovers() {
 	_ = os.Remove(s.File())
 	if s.System || runtime.GOOS != "linux" {
 		return
@@ -115,9 +117,9 @@ func (s Service) sweep() {
 }
 
 func command(name string, args ...string) (string, error) {
-	said, err := exec.Command(name, args...).CombinedOutput()
-	if said = bytes.TrimSpace(said); err != nil {
-		return "", fmt.Errorf("%s %s: %s (%w)", name, strings.Join(args, " "), said, err)
+	out, err := exec.Command(name, args...).CombinedOutput()
+	if out = bytes.TrimSpace(out); err != nil {
+		return "", fmt.Errorf("%s %s: %s (%w)", name, strings.Join(args, " "), out, err)
 	}
-	return string(said), nil
+	return string(out), nil
 }

@@ -10,12 +10,11 @@ import (
 	manager "github.com/kardianos/service"
 )
 
-// account is a virtual one: it comes and goes with the service, and has few rights.
+// account is a virtual service account, which has few privileges and exists only while the service does.
 const account = `NT SERVICE\` + Name
 
-// Run runs a node as its service manager wants it. Under that of Windows, a stop ends the
-// node's context and its log is the event log. When the node fails, Run returns without
-// having reported a stop, so that the end of the process counts as a failure.
+// Run runs node under the Windows service manager: a stop request cancels its context, and its log goes to the event
+// log. If node fails, Run returns without reporting a stop, so that the manager sees the exit as a failure.
 func Run(ctx context.Context, log io.Writer, node func(context.Context, io.Writer) error) error {
 	if manager.Interactive() {
 		return node(ctx, log)
@@ -73,15 +72,15 @@ func (l eventLog) Write(line []byte) (int, error) {
 	return len(line), write(text)
 }
 
-// AccountFor returns whom a system service runs as.
+// AccountFor returns the user that a system service runs as.
 func AccountFor(string) (string, error) { return account, nil }
 
-// Linger has nothing to do: every service of Windows starts at the boot.
+// Linger does nothing, because Windows services always start at boot.
 func (Service) Linger() error { return nil }
 
-func (Service) reachable() error { return nil }
+func (Service) checkManager() error { return nil }
 
-// grant lets the service's account use the home and run the program.
+// grant gives the service's account access to the home and the program.
 func (s Service) grant() error {
 	for path, rights := range map[string]string{s.Home: "(OI)(CI)M", s.Program: "RX"} {
 		if said, err := exec.Command("icacls", path, "/grant", account+":"+rights).CombinedOutput(); err != nil {
@@ -91,11 +90,11 @@ func (s Service) grant() error {
 	return nil
 }
 
-// revoke undoes grant while the account still has a name.
+// revoke undoes grant. It must run before the service is removed, while the account's name still resolves.
 func (s Service) revoke() {
 	for _, path := range []string{s.Home, s.Program} {
-		_ = exec.Command("icacls", path, "/remove", account).Run() // rights of an account that is gone do no harm
+		_ = exec.Command("icacls", path, "/remove", account).Run() // Leftover rights of a deleted account are harmless.
 	}
 }
 
-func (Service) sweep() {}
+func (Service) removeLeftovers() {}

@@ -19,8 +19,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A Refusal is an error that brings its exit status and, where something helps, the
-// next command. Without text nothing is printed.
+// A Refusal is an error with an exit status and an optional hint, usually the command to run next. If Text is empty,
+// nothing is printed.
 type Refusal struct {
 	Status     int
 	Text, Next string
@@ -28,29 +28,30 @@ type Refusal struct {
 
 func (r *Refusal) Error() string { return r.Text }
 
-// Usage refuses what the user typed. next is a command that helps; it may be empty.
+// Usage returns a usage error, which has exit status 2. next is a hint and may be empty.
 func Usage(next, format string, a ...any) error {
 	return &Refusal{Status: 2, Text: fmt.Sprintf(format, a...), Next: next}
 }
 
+// IsRefusal reports whether err is or wraps a *Refusal.
 func IsRefusal(err error) bool {
 	var r *Refusal
 	return errors.As(err, &r)
 }
 
-// Status is the one place where errors become exit codes.
+// Status returns the exit status for err. All exit codes are decided here.
 func Status(err error) int {
 	var (
-		own *Refusal
-		far *wire.Error
+		own    *Refusal
+		remote *wire.Error
 	)
 	switch {
 	case err == nil:
 		return 0
 	case errors.As(err, &own):
 		return own.Status
-	case errors.As(err, &far) && far.Code != wire.Internal:
-		return Codes[far.Code]
+	case errors.As(err, &remote) && remote.Code != wire.Internal:
+		return Codes[remote.Code]
 	case errors.Is(err, context.DeadlineExceeded):
 		return 124
 	case errors.Is(err, context.Canceled):
@@ -67,21 +68,22 @@ func Status(err error) int {
 	return 1
 }
 
+// Codes maps wire error codes to exit statuses.
 var Codes = [...]int{wire.Internal: 1, wire.Unavailable: 1, wire.Invalid: 2, wire.NoMatch: 3, wire.Denied: 4,
 	wire.NotFound: 5, wire.Funds: 6, wire.Unverified: 7}
 
-// Complain prints an error as one line with cause, and one with the remedy.
+// PrintError prints an error on one line, followed by its hint if it has one.
 func (t Terminal) Complain(err error) {
 	text, next := err.Error(), ""
 	var (
-		own *Refusal
-		far *wire.Error
+		own    *Refusal
+		remote *wire.Error
 	)
 	switch {
 	case errors.As(err, &own):
 		next = own.Next
-	case errors.As(err, &far):
-		next = far.Next
+	case errors.As(err, &remote):
+		next = remote.Next
 	}
 	if text == "" {
 		return
@@ -92,8 +94,7 @@ func (t Terminal) Complain(err error) {
 	}
 }
 
-// Clean makes one printable line of words that may come from a stranger: no control
-// character of theirs reaches a terminal.
+// Clean turns untrusted text into one printable line, so that no control character reaches the terminal.
 func Clean(s string) string {
 	s = strings.ReplaceAll(strings.TrimSpace(s), "\n", "; ")
 	return strings.TrimSpace(strings.Map(func(r rune) rune {
@@ -106,7 +107,7 @@ func Clean(s string) string {
 
 var flagError = regexp.MustCompile(`^invalid (?:boolean )?value (".*") for (?:flag )?-(\S+): (.*)$`)
 
-// BadFlag says in our words what urfave/cli cannot read.
+// BadFlag turns a flag parsing error from urfave/cli into a usage error.
 func BadFlag(c *cli.Context, err error, _ bool) error {
 	name := CommandName(c)
 	m := flagError.FindStringSubmatch(err.Error())
@@ -116,7 +117,7 @@ func BadFlag(c *cli.Context, err error, _ bool) error {
 	why := m[3]
 	switch why {
 	case "parse error", "strconv.ParseBool: parsing " + m[1] + ": invalid syntax":
-		why = "cannot be read"
+		why = "is not a valid value"
 	case "value out of range":
 		why = "is out of range"
 	}

@@ -9,9 +9,10 @@ import (
 	"idlemesh/mesh/humanize"
 )
 
-// StdinName stands for stdin where a path is wanted.
+// StdinName is the path argument that means stdin.
 const StdinName = "-"
 
+// ReadAll reads r to the end. It fails if there are more than most bytes.
 func ReadAll(r io.Reader, most int64) ([]byte, error) {
 	b, err := io.ReadAll(io.LimitReader(r, most+1))
 	if err == nil && int64(len(b)) > most {
@@ -20,7 +21,7 @@ func ReadAll(r io.Reader, most int64) ([]byte, error) {
 	return b, err
 }
 
-// PlainError is a file error without the name of the system call.
+// PlainError removes the name of the system call from a file error.
 func PlainError(err error) error {
 	var p *os.PathError
 	if errors.As(err, &p) {
@@ -29,6 +30,7 @@ func PlainError(err error) error {
 	return err
 }
 
+// ReadFileLimit reads a whole file. It fails if the file has more than most bytes.
 func ReadSome(path string, most int64) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {

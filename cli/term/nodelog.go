@@ -9,13 +9,14 @@ import (
 	"sync"
 )
 
-// An eventLog prints a node's events, a line each, for the person who runs it.
+// An eventLog is a slog.Handler that prints one human-readable line per record. It is safe for concurrent use.
 type eventLog struct {
 	mu    *sync.Mutex
 	w     io.Writer
 	attrs string
 }
 
+// NewEventLog returns a slog.Handler that prints one human-readable line per record to w.
 func NewEventLog(w io.Writer) eventLog { return eventLog{mu: &sync.Mutex{}, w: w} }
 
 // Enabled implements slog.Handler.
@@ -47,7 +48,7 @@ func (e eventLog) WithAttrs(list []slog.Attr) slog.Handler {
 	return e
 }
 
-// WithGroup implements slog.Handler. The names of groups are left out.
+// WithGroup implements slog.Handler. Group names are not printed.
 func (e eventLog) WithGroup(string) slog.Handler { return e }
 
 func attr(a slog.Attr) string { return "  " + Clean(a.Key) + " " + Clean(a.Value.Resolve().String()) }

@@ -10,10 +10,10 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Share writes ppm as --min-reliability takes it, and never more than it is.
+// Share formats parts per million as a fraction, rounded down so that it can be passed to --min-reliability.
 func Share(ppm uint32) string { return fmt.Sprintf("%d.%02d", ppm/1e6, ppm%1e6/1e4) }
 
-// Speed says how fast a device counts as, and since when that is known.
+// Speed formats a device's advertised speed and when it was measured.
 func Speed(o wire.Offer) string {
 	switch {
 	case o.Device.Simulated:
@@ -24,7 +24,7 @@ func Speed(o wire.Offer) string {
 	return fmt.Sprintf("%d ‰, measured %s", o.Device.Speed, o.Measured.Time().Format(time.DateOnly))
 }
 
-// NodeColumns are those of a list of providers.
+// NodeColumns returns the table columns for a list of providers.
 func NodeColumns() []Column[wire.NodeInfo] {
 	return []Column[wire.NodeInfo]{
 		{Head: "node", Cell: func(n wire.NodeInfo) string { return n.ID.Short() }},
@@ -38,14 +38,14 @@ func NodeColumns() []Column[wire.NodeInfo] {
 			return fmt.Sprintf("%d ms", n.RTT)
 		}},
 		{Head: "slots", Cell: func(n wire.NodeInfo) string { return fmt.Sprintf("%d of %d", n.Offer.Leases, n.Offer.Slots) }},
-		{Head: "reliable", Cell: func(n wire.NodeInfo) string { return Share(n.Q) }},
+		{Head: "reliability", Cell: func(n wire.NodeInfo) string { return Share(n.Q) }},
 		{Head: "region", Cell: func(n wire.NodeInfo) string { return n.Offer.Region }},
 		{Head: "speed", Cell: func(n wire.NodeInfo) string { return Speed(n.Offer) }, Wide: true},
-		{Head: "missing walls", Cell: func(n wire.NodeInfo) string { return strings.Join(n.Offer.Grade, ", ") }, Wide: true},
+		{Head: "missing isolation", Cell: func(n wire.NodeInfo) string { return strings.Join(n.Offer.Grade, ", ") }, Wide: true},
 	}
 }
 
-// Device names a device, and says when it is simulated.
+// Device returns a device's model name, marked if it is simulated.
 func Device(d record.Device) string {
 	if d.Simulated {
 		return d.Model + " (simulated)"
@@ -53,7 +53,7 @@ func Device(d record.Device) string {
 	return d.Model
 }
 
-// Fit says how many nodes fit and why others do not.
+// Fit summarises how many nodes fit a job and why the others do not.
 func Fit(a wire.Auction) string {
 	s := fmt.Sprintf("%d of %d %s", a.Fit, a.Nodes, humanize.Plural(int(a.Nodes), "node"))
 	var why []string
@@ -66,7 +66,7 @@ func Fit(a wire.Auction) string {
 	return s
 }
 
-// JobState is a job's state in one word.
+// JobState returns a job's state as one word.
 func JobState(i wire.JobInfo) string {
 	switch {
 	case i.Ended == 0 && i.Running == 0 && i.Done == 0:

@@ -18,26 +18,26 @@ import (
 	"idlemesh/ledger/record"
 )
 
+// Formats lists the values of --output.
 var Formats = []string{"table", "wide", "json", "yaml", "name"}
 
+// CheckFormat validates --output.
 func CheckFormat(c *cli.Context) error {
 	if f := c.String("output"); !slices.Contains(Formats, f) {
-		return Usage("", "--output: %q is not a format: want %s", f, strings.Join(Formats, ", "))
+		return Usage("", "--output: unknown format %q: use %s", f, strings.Join(Formats, ", "))
 	}
 	return nil
 }
 
-// A Column is how one thing about a row reads in a table. The first column of a row
-// is its name.
+// A Column describes one table column. The first column is the row's name, which is what -o name prints.
 type Column[T any] struct {
 	Head string
 	Cell func(T) string
-	Wide bool // only in wide tables
+	Wide bool // shown only with -o wide
 }
 
-// List prints rows, and show one thing, in the format that the user chose. Every
-// command prints data through them, so that every command has every format. JSON and
-// YAML have what T has.
+// List prints rows in the format selected by --output. Commands print all data through List and Show, so that each
+// supports every format. JSON and YAML encode T itself, not the columns.
 func List[T any](t Terminal, c *cli.Context, rows []T, cols []Column[T]) error {
 	if done, err := t.Encode(c, append([]T{}, rows...)); done {
 		return err
@@ -48,9 +48,10 @@ func List[T any](t Terminal, c *cli.Context, rows []T, cols []Column[T]) error {
 		}
 		return nil
 	}
-	return Table(t.Out, shown(c, cols), rows)
+	return Table(t.Out, visibleColumns(c, cols), rows)
 }
 
+// Show prints one value in the format selected by --output. The table formats print one line per non-empty column.
 func Show[T any](t Terminal, c *cli.Context, row T, cols []Column[T]) error {
 	if done, err := t.Encode(c, row); done {
 		return err
@@ -60,7 +61,7 @@ func Show[T any](t Terminal, c *cli.Context, row T, cols []Column[T]) error {
 		return err
 	}
 	w := tabwriter.NewWriter(t.Out, 0, 8, 2, ' ', 0)
-	for _, col := range shown(c, cols) {
+	for _, col := range visibleColumns(c, cols) {
 		if v := Clean(col.Cell(row)); v != "" {
 			fmt.Fprintf(w, "%s\t%s\n", col.Head, v)
 		}
@@ -68,12 +69,12 @@ func Show[T any](t Terminal, c *cli.Context, row T, cols []Column[T]) error {
 	return w.Flush()
 }
 
-// ForPeople reports whether the format is a table, which more tables and pictures may follow.
+// ForPeople reports whether --output is a table format, in which a command may print extra tables and charts.
 func ForPeople(c *cli.Context) bool {
 	return c.String("output") == "table" || c.String("output") == "wide"
 }
 
-// Encode prints v where the format is not for people.
+// Encode prints v if --output is json or yaml, and reports whether it is.
 func (t Terminal) Encode(c *cli.Context, v any) (bool, error) {
 	format := c.String("output")
 	if format != "json" && format != "yaml" {
@@ -90,13 +91,13 @@ func (t Terminal) Encode(c *cli.Context, v any) (bool, error) {
 	return true, err
 }
 
-// toYAML writes JSON as YAML, of which it is a part: names and order stay.
+// toYAML converts JSON to block-style YAML, preserving key order.
 func toYAML(w io.Writer, b []byte) error {
 	var n yaml.Node
 	if err := yaml.Unmarshal(b, &n); err != nil {
 		return err
 	}
-	block(&n)
+	setBlockStyle(&n)
 	e := yaml.NewEncoder(w)
 	e.SetIndent(2)
 	if err := e.Encode(&n); err != nil {
@@ -105,15 +106,16 @@ func toYAML(w io.Writer, b []byte) error {
 	return e.Close()
 }
 
-func block(n *yaml.Node) {
+func setBlockStyle(n *yaml.Node) {
 	if len(n.Content) > 0 || n.Kind == yaml.ScalarNode {
 		n.Style = 0
 	}
 	for _, x := range n.Content {
-		block(x)
+		setBlockStyle(x)
 	}
 }
 
+// Table prints rows as an aligned table with a header.
 func Table[T any](out io.Writer, cols []Column[T], rows []T) error {
 	w := tabwriter.NewWriter(out, 0, 8, 2, ' ', 0)
 	line := func(cell func(Column[T]) string) {
@@ -137,14 +139,14 @@ func Table[T any](out io.Writer, cols []Column[T], rows []T) error {
 	return w.Flush()
 }
 
-func shown[T any](c *cli.Context, cols []Column[T]) []Column[T] {
+func visibleColumns[T any](c *cli.Context, cols []Column[T]) []Column[T] {
 	if c.String("output") == "wide" {
 		return cols
 	}
 	return slices.DeleteFunc(slices.Clone(cols), func(col Column[T]) bool { return col.Wide })
 }
 
-// Live reports whether a person looks at what is printed to err as it comes.
+// Live reports whether stderr is a terminal.
 func (t Terminal) Live() bool { return IsTerminal(t.Err) }
 
 func IsTerminal(w any) bool {
@@ -152,7 +154,7 @@ func IsTerminal(w any) bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// faint renders words that only label others.
+// faint dims a label if the terminal supports that.
 func (t Terminal) faint(s string) string {
 	if !t.Live() || os.Getenv("NO_COLOR") != "" || os.Getenv("TERM") == "dumb" {
 		return s
@@ -160,7 +162,7 @@ func (t Terminal) faint(s string) string {
 	return "\x1b[2m" + s + "\x1b[0m"
 }
 
-// A Stamp is a time as JSON has it; zero is none.
+// A Stamp is a timestamp that prints in RFC 3339. The zero value prints as an empty string.
 type Stamp record.Millis
 
 // MarshalText returns the time in RFC 3339, UTC.
@@ -173,24 +175,22 @@ func (s Stamp) String() string {
 	return record.Millis(s).Time().Format(time.RFC3339Nano)
 }
 
-// tablePage is how many rows are laid out together: so many are held, however long the
-// list is.
+// tablePage is the number of rows aligned together, which bounds memory use for long lists.
 const tablePage = 500
 
-// A listing prints rows as they come, in the format that the user chose: what list
-// prints of all of them at once, but for the width of columns, which is found anew for
-// each page.
+// A listing is the streaming form of List. Its output is the same, except that column widths are computed per page.
 type listing[T any] struct {
 	t      Terminal
 	format string
 	cols   []Column[T]
-	live   bool // rows are not waited for: each is a page, and each JSON value a line
+	live   bool // print each row immediately, and JSON as one value per line
 	page   []T
 	count  int
 }
 
+// NewListing returns a streaming form of List. Call Add for each row, then Close.
 func NewListing[T any](t Terminal, c *cli.Context, cols []Column[T], live bool) *listing[T] {
-	return &listing[T]{t: t, format: c.String("output"), cols: shown(c, cols), live: live}
+	return &listing[T]{t: t, format: c.String("output"), cols: visibleColumns(c, cols), live: live}
 }
 
 func (l *listing[T]) Add(row T) error {
@@ -235,7 +235,7 @@ func (l *listing[T]) json(row T) error {
 	return err
 }
 
-// flush prints the page at hand, with a heading if it is the first.
+// flush prints the buffered page, with a header if it is the first.
 func (l *listing[T]) flush() error {
 	var b bytes.Buffer
 	if err := Table(&b, l.cols, l.page); err != nil {
@@ -249,7 +249,7 @@ func (l *listing[T]) flush() error {
 	return err
 }
 
-// Close prints what is left.
+// Close prints the remaining rows and terminates the output.
 func (l *listing[T]) Close() error {
 	switch {
 	case l.format == "json" && l.live, l.format == "name":
@@ -266,7 +266,7 @@ func (l *listing[T]) Close() error {
 	return l.flush()
 }
 
-// marshal writes v as encode does, each line but the first behind prefix.
+// marshal encodes v as indented JSON, with prefix before every line but the first.
 func marshal(v any, prefix string) ([]byte, error) {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)

@@ -13,31 +13,32 @@ import (
 	"github.com/vbauerster/mpb/v8/decor"
 )
 
-// MaxBars are drawn one a task; more tasks share one.
+// MaxBars is the largest number of tasks that get a progress bar each. Larger jobs share one bar.
 const MaxBars = 16
 
-// barSteps is how finely a bar is drawn.
+// barSteps is the resolution of a progress bar.
 const barSteps = 1000
 
-// A Screen draws how far a job is, for a person at a terminal; for anybody else it
-// draws nothing. Close it. It is used by one goroutine.
+// A Screen draws progress bars if stderr is a terminal, and nothing otherwise. It must be closed, and is not safe for
+// concurrent use.
 type Screen struct {
 	T    Terminal
 	all  *mpb.Progress
 	bars map[string]*bar
-	Off  bool // the module's own words have the terminal now
+	Off  bool // set if there is no terminal, or module output has taken it over
 }
 
 type bar struct {
 	*mpb.Bar
 	mu   sync.Mutex
 	text string
-	pace pace
+	rate rateWindow
 }
 
+// NewScreen returns a Screen that draws on t.Err.
 func NewScreen(t Terminal) *Screen { return &Screen{T: t, bars: map[string]*bar{}, Off: !t.Live()} }
 
-// Close takes the bars away.
+// Close removes all bars.
 func (s *Screen) Close() {
 	for _, b := range s.bars {
 		b.Abort(true)
@@ -48,7 +49,7 @@ func (s *Screen) Close() {
 	s.all, s.bars = nil, map[string]*bar{}
 }
 
-// At sets the bar of that name; without a total it only says the text.
+// At updates the named bar, creating it if necessary. If total is zero, only the text is meaningful.
 func (s *Screen) At(name string, done, total uint64, text string) {
 	if s.Off {
 		return
@@ -69,7 +70,7 @@ func (s *Screen) add(name string) *bar {
 	}
 	b := &bar{}
 	style := mpb.BarStyle().Lbound(" ").Rbound(" ").Filler("█").Tip("█").Padding("░")
-	// One step more than can be reached, since a full bar ends itself.
+	// The total is one step more than can be reached, because mpb removes a full bar.
 	b.Bar = s.all.New(barSteps+1, style, mpb.BarRemoveOnComplete(),
 		mpb.PrependDecorators(decor.Name(fmt.Sprintf("%-9s", name))),
 		mpb.AppendDecorators(decor.Any(func(decor.Statistics) string {
@@ -81,25 +82,25 @@ func (s *Screen) add(name string) *bar {
 	return b
 }
 
-// Moved sets the bar of a transfer, with its rate and the time left.
+// Moved updates the bar of a transfer, showing its rate and remaining time.
 func (s *Screen) Moved(name string, done, total int64) {
 	text := fmt.Sprintf("%s of %s", humanize.Size(uint64(done)), humanize.Size(uint64(total)))
 	if b := s.bars[name]; b != nil {
-		text += b.pace.text(time.Now(), done, total)
+		text += b.rate.text(time.Now(), done, total)
 	}
 	s.At(name, uint64(done), uint64(total), text)
 }
 
-// A pace is how far a transfer was over its last seconds, the oldest first.
-type pace []struct {
+// A rateWindow holds the last few seconds of a transfer's progress samples, oldest first.
+type rateWindow []struct {
 	at   time.Time
 	done int64
 }
 
-func (p *pace) text(now time.Time, done, total int64) string {
+func (p *rateWindow) text(now time.Time, done, total int64) string {
 	const every, kept = 250 * time.Millisecond, 20
 	if n := len(*p); n == 0 || now.Sub((*p)[n-1].at) >= every {
-		*p = append((*p)[max(0, n-kept):], pace{{now, done}}...)
+		*p = append((*p)[max(0, n-kept):], rateWindow{{now, done}}...)
 	}
 	first := (*p)[0]
 	if len(*p) < 3 || done <= first.done || done >= total {
@@ -109,7 +110,7 @@ func (p *pace) text(now time.Time, done, total int64) string {
 	return fmt.Sprintf(" · %s/s · %v left", humanize.Size(uint64(rate)), time.Duration(math.Ceil(float64(total-done)/rate))*time.Second)
 }
 
-// Done takes one bar away.
+// Done removes the named bar.
 func (s *Screen) Done(name string) {
 	if b := s.bars[name]; b != nil {
 		b.Abort(true)
@@ -132,8 +133,8 @@ func (s *Screen) Say(label, text string) {
 	t.State(label, text)
 }
 
-// Words returns a writer for what the module says to w. Where w is a terminal too,
-// its whole lines go above the bars; half a line takes the terminal for good.
+// Words returns a writer for module output that goes to w. If w is a terminal, complete lines are printed above the
+// bars, and a partial line turns the bars off permanently.
 func (s *Screen) Words(w io.Writer) io.Writer { return screenWriter{s, w} }
 
 type screenWriter struct {

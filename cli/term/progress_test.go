@@ -8,7 +8,7 @@ import (
 )
 
 func TestPaceFollowsTheLastSeconds(t *testing.T) {
-	var p pace
+	var p rateWindow
 	var got string
 	done := int64(500e6) // where it was cut
 	for second := range 60 {

@@ -1,5 +1,6 @@
-// Package term is how meshctl speaks: tables, JSON and YAML, progress bars, and refusals with
-// their exit status. Its values are for one goroutine unless they say otherwise.
+// Package term formats meshctl's output and maps errors to exit statuses.
+//
+// It prints tables, JSON, YAML and progress bars. Its types are not safe for concurrent use unless they say so.
 package term
 
 import (
@@ -10,27 +11,26 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Hint tells a person what goes on; a script does not see it.
+// Hint prints a labelled status line to stderr, but only if stderr is a terminal.
 func (t Terminal) Hint(label, text string) {
 	if t.Live() {
 		t.State(label, text)
 	}
 }
 
-// State tells what always must be told.
+// State prints a labelled status line to stderr.
 func (t Terminal) State(label, text string) {
 	fmt.Fprintf(t.Err, "%s%s\n", t.faint(label+strings.Repeat(" ", max(1, 10-len(label)))), Clean(text))
 }
 
-// A Terminal is where a command reads and prints: data to out, everything else to
-// err.
+// A Terminal holds a command's standard streams. Data goes to Out and everything else to Err.
 type Terminal struct {
 	In       io.Reader
 	Out, Err io.Writer
 }
 
-// Operands returns a command's arguments, of which it wants from least to most, named
-// as in its help. The `--` that ends flags is not one.
+// Operands returns a command's positional arguments without the `--` separator. It returns a usage error unless there
+// are between least and most of them.
 func Operands(c *cli.Context, least, most int) ([]string, error) {
 	var args []string
 	for i, a := range c.Args().Slice() {
@@ -43,16 +43,16 @@ func Operands(c *cli.Context, least, most int) ([]string, error) {
 	name := CommandName(c)
 	switch {
 	case len(args) < least:
-		return nil, Usage(name+" --help", "%swant %s", Prefix(name), c.Command.ArgsUsage)
+		return nil, Usage(name+" --help", "%smissing argument: expected %s", Prefix(name), c.Command.ArgsUsage)
 	case len(args) > most && most == 0:
-		return nil, Usage(name+" --help", "%swants no arguments, not %q", Prefix(name), args[0])
+		return nil, Usage(name+" --help", "%stakes no arguments, but got %q", Prefix(name), args[0])
 	case len(args) > most:
-		return nil, Usage(name+" --help", "%swant %s, not also %q", Prefix(name), c.Command.ArgsUsage, args[most])
+		return nil, Usage(name+" --help", "%sunexpected argument %[3]q: expected %[2]s", Prefix(name), c.Command.ArgsUsage, args[most])
 	}
 	return args, nil
 }
 
-// WithOperands is the action of a command that takes from least to most arguments.
+// WithOperands returns the action of a command that takes between least and most arguments.
 func WithOperands(least, most int, do func(*cli.Context, []string) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		args, err := Operands(c, least, most)
@@ -63,12 +63,12 @@ func WithOperands(least, most int, do func(*cli.Context, []string) error) cli.Ac
 	}
 }
 
-// NoOperands is the action of a command that takes none.
+// NoOperands returns the action of a command that takes no arguments.
 func NoOperands(do cli.ActionFunc) cli.ActionFunc {
 	return WithOperands(0, 0, func(c *cli.Context, _ []string) error { return do(c) })
 }
 
-// CommandName is the name of the command that runs, meshctl included.
+// CommandName returns the full name of the running command, such as "meshctl job get".
 func CommandName(c *cli.Context) string {
 	name := ""
 	for _, x := range c.Lineage() {
@@ -79,7 +79,7 @@ func CommandName(c *cli.Context) string {
 	return c.App.Name + name
 }
 
-// Prefix is how a message about a command starts.
+// Prefix returns the error prefix for a full command name, such as "job get: ".
 func Prefix(name string) string {
 	_, path, ok := strings.Cut(name, " ")
 	if !ok {

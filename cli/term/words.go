@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// ShellWord is text as one word of a command that the user may paste.
+// ShellWord quotes text so that it can be pasted into a shell as one argument.
 func ShellWord(text string) string {
 	if runtime.GOOS == "windows" {
 		return `"` + text + `"`
@@ -24,7 +24,7 @@ func YesNo(b bool) string {
 	return "no"
 }
 
-// Nearest returns the name that was likely meant, if any.
+// Nearest returns the name that is closest to the misspelled word typed, or "" if none is close.
 func Nearest(typed string, names []string) string {
 	best, least := "", 1+len(typed)/3
 	for _, n := range names {
@@ -38,7 +38,8 @@ func Nearest(typed string, names []string) string {
 	return best
 }
 
-// Distance counts the letters to insert, delete, replace or swap with a neighbour.
+// Distance returns the edit distance between a and b, counting insertions, deletions, substitutions and adjacent
+// transpositions.
 func Distance(a, b string) int {
 	rows := [3][]int{make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)}
 	for j := range rows[1] {

@@ -18,7 +18,7 @@ import (
 	"time"
 )
 
-const sendTime = 20 * time.Second
+const sendTimeout = 20 * time.Second
 
 type channel struct {
 	name string
@@ -27,10 +27,10 @@ type channel struct {
 
 func (c Config) channels() (all []channel) {
 	if c.Desktop {
-		all = append(all, channel{"desktop", func(ctx context.Context, a Alert) error { return run(ctx, notifier(runtime.GOOS, a), a) }})
+		all = append(all, channel{"desktop", func(ctx context.Context, a Alert) error { return runCommand(ctx, notifier(runtime.GOOS, a), a) }})
 	}
 	if len(c.Command) > 0 {
-		all = append(all, channel{"command", func(ctx context.Context, a Alert) error { return run(ctx, c.Command, a) }})
+		all = append(all, channel{"command", func(ctx context.Context, a Alert) error { return runCommand(ctx, c.Command, a) }})
 	}
 	if c.Mail != nil {
 		all = append(all, channel{"mail", c.Mail.send})
@@ -41,15 +41,16 @@ func (c Config) channels() (all []channel) {
 	return all
 }
 
-// tell goes on for a moment when ctx ends: an alert that is cut off may be told twice.
-func (c channel) tell(ctx context.Context, a Alert) error {
-	short, cancel := context.WithTimeout(context.WithoutCancel(ctx), sendTime)
+// deliver sends one alert. It continues for up to two seconds after ctx is cancelled, because an interrupted send may
+// be delivered twice.
+func (c channel) deliver(ctx context.Context, a Alert) error {
+	short, cancel := context.WithTimeout(context.WithoutCancel(ctx), sendTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(2*time.Second, cancel) })()
 	return c.send(short, a)
 }
 
-// A Trial is what came of a test alert on one channel.
+// A Trial is the result of sending a test alert to one channel.
 type Trial struct {
 	Channel string `json:"channel"`
 	Error   string `json:"error,omitempty"`
@@ -59,7 +60,7 @@ type Trial struct {
 func (c Config) Try(ctx context.Context, now time.Time) (trials []Trial) {
 	for _, ch := range c.channels() {
 		t := Trial{Channel: ch.name}
-		if err := ch.tell(ctx, newAlert("test", "", now, "alerts reach you here")); err != nil {
+		if err := ch.deliver(ctx, newAlert("test", "", now, "this is a test alert")); err != nil {
 			t.Error = err.Error()
 		}
 		trials = append(trials, t)
@@ -67,7 +68,8 @@ func (c Config) Try(ctx context.Context, now time.Time) (trials []Trial) {
 	return trials
 }
 
-// notifier is the command that shows an alert on a desktop. The text is never part of a script.
+// notifier returns the command that shows a desktop notification. The alert's text is passed as an argument or
+// environment variable, never inside a script, to prevent injection.
 func notifier(system string, a Alert) []string {
 	switch system {
 	case "darwin":
@@ -80,21 +82,21 @@ func notifier(system string, a Alert) []string {
 	return []string{"notify-send", "--", "Idlemesh", a.Text}
 }
 
-func run(ctx context.Context, words []string, a Alert) error {
+func runCommand(ctx context.Context, argv []string, a Alert) error {
 	body, err := json.Marshal(a)
 	if err != nil {
 		return err
 	}
-	cmd := exec.CommandContext(ctx, words[0], words[1:]...)
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.Stdin, cmd.WaitDelay = bytes.NewReader(append(body, '\n')), time.Second
 	cmd.Env = append(os.Environ(), "IDLEMESH_ALERT_ID="+a.ID, "IDLEMESH_ALERT_TYPE="+a.Kind, "IDLEMESH_ALERT_TEXT="+a.Text)
-	if said, err := cmd.CombinedOutput(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
-		return fmt.Errorf("%s: %w %.200s", words[0], err, bytes.TrimSpace(said))
+	if out, err := cmd.CombinedOutput(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
+		return fmt.Errorf("%s: %w %.200s", argv[0], err, bytes.TrimSpace(out))
 	}
 	return nil
 }
 
-// A Webhook is sent JSON that is signed as Standard Webhooks has it.
+// A Webhook receives alerts as JSON, signed according to the Standard Webhooks specification.
 type Webhook struct {
 	URL    string `yaml:"url"`
 	Secret string `yaml:"secret"`
@@ -102,11 +104,11 @@ type Webhook struct {
 
 func (w *Webhook) key() ([]byte, error) {
 	if u, err := url.Parse(w.URL); err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http" {
-		return nil, errors.New("webhook: url: want https://HOST/PATH")
+		return nil, errors.New("webhook: url: expected https://HOST/PATH")
 	}
 	key, err := base64.StdEncoding.DecodeString(strings.TrimPrefix(w.Secret, "whsec_"))
 	if err != nil || len(key) < 24 {
-		return nil, errors.New("webhook: secret: want 24 bytes or more in base64, as from openssl rand -base64 32")
+		return nil, errors.New("webhook: secret: expected at least 24 bytes in base64; generate one with openssl rand -base64 32")
 	}
 	return key, nil
 }
@@ -135,10 +137,10 @@ func (w *Webhook) send(ctx context.Context, a Alert) error {
 		"Webhook-Signature": {signature(key, a.ID, stamp, body)}}
 	res, err := (&http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}).Do(req)
 	if err != nil {
-		return errors.Unwrap(err) // without the URL, whose path is often a secret
+		return errors.Unwrap(err) // Unwrapping drops the URL, whose path is often a secret.
 	}
 	if res.Body.Close(); res.StatusCode/100 != 2 {
-		return fmt.Errorf("%s answers %d %s", req.URL.Host, res.StatusCode, http.StatusText(res.StatusCode))
+		return fmt.Errorf("%s responded with %d %s", req.URL.Host, res.StatusCode, http.StatusText(res.StatusCode))
 	}
 	return nil
 }

@@ -1,8 +1,8 @@
-// Package alert tells a person what has happened to their nodes and jobs: on the desktop, by a
-// command, by mail or by a signed webhook.
+// Package alert notifies users about events on their nodes and jobs.
 //
-// What was seen and what each channel was told are kept in one file, so an alert is raised once
-// and sent until it is taken. Only a crash, or an answer that is lost, repeats one, with the same ID.
+// Alerts go to the desktop, a command, mail or a signed webhook. The caller persists one State, which records both
+// the events seen and the deliveries made. Each alert is therefore raised once and delivered at least once. Only a
+// crash or a lost response causes a duplicate, which has the same ID. A Watcher is not safe for concurrent use.
 package alert
 
 import (
@@ -34,7 +34,7 @@ const (
 
 var kinds = []string{Idle, TooHot, HandBackLate, Offline, Payout, Budget, JobEnded, ObjectiveMissed}
 
-// An Alert is one thing that happened.
+// An Alert is a notification about one event.
 type Alert struct {
 	ID      string    `json:"id"`
 	Kind    string    `json:"type"`
@@ -43,16 +43,16 @@ type Alert struct {
 	Text    string    `json:"text"`
 }
 
-// Config is what alerts.yaml says.
+// Config is the contents of alerts.yaml.
 type Config struct {
 	Desktop bool     `yaml:"desktop"`
 	Command []string `yaml:"command"`
 	Mail    *Mail    `yaml:"mail"`
 	Webhook *Webhook `yaml:"webhook"`
 
-	Kinds        []string        `yaml:"kinds"` // none means all
-	Budget       record.Amount   `yaml:"-"`     // for a calendar month; zero is none
-	Nodes        []record.NodeID `yaml:"-"`     // elsewhere, that should be online
+	Kinds        []string        `yaml:"kinds"` // empty means all kinds
+	Budget       record.Amount   `yaml:"-"`     // per calendar month; zero means no budget
+	Nodes        []record.NodeID `yaml:"-"`     // other nodes that are expected to be online
 	IdleAfter    time.Duration   `yaml:"idle-after"`
 	OfflineAfter time.Duration   `yaml:"offline-after"`
 	PayoutEvery  time.Duration   `yaml:"payout-every"`
@@ -60,7 +60,7 @@ type Config struct {
 
 var unknownKey = regexp.MustCompile(`field (\S+) not found in type .*`)
 
-// Parse reads alerts.yaml.
+// Parse parses and validates alerts.yaml.
 func Parse(text []byte) (Config, error) {
 	type settings struct {
 		Config  `yaml:",inline"`
@@ -95,12 +95,12 @@ func Parse(text []byte) (Config, error) {
 func (c Config) check() (err error) {
 	for _, k := range c.Kinds {
 		if !slices.Contains(kinds, k) {
-			return fmt.Errorf("kinds: %q: want %s", k, strings.Join(kinds, ", "))
+			return fmt.Errorf("kinds: unknown kind %q: use %s", k, strings.Join(kinds, ", "))
 		}
 	}
 	switch {
 	case len(c.channels()) == 0:
-		return errors.New("no channel: want desktop, command, mail or webhook")
+		return errors.New("no channel is configured: set desktop, command, mail or webhook")
 	case min(c.IdleAfter, c.OfflineAfter, c.PayoutEvery) < 0:
 		return errors.New("idle-after, offline-after and payout-every cannot be negative")
 	case c.Mail != nil:

@@ -12,25 +12,25 @@ import (
 	"time"
 )
 
-// Mail goes through an SMTP server: in TLS on port 465, else with STARTTLS where that is offered.
-// A password never leaves this machine without TLS.
+// Mail sends alerts through an SMTP server, with implicit TLS on port 465 and otherwise with STARTTLS if the server
+// offers it. The password is never sent to another machine without TLS.
 type Mail struct {
 	Server   string `yaml:"server"` // HOST:PORT
-	To       string `yaml:"to"`     // with commas between
-	From     string `yaml:"from"`   // empty means the first of To
+	To       string `yaml:"to"`     // comma-separated addresses
+	From     string `yaml:"from"`   // defaults to the first address in To
 	User     string `yaml:"user"`
 	Password string `yaml:"password"`
 }
 
 func (m *Mail) addresses() (from *mail.Address, to []*mail.Address, err error) {
 	if _, _, err := net.SplitHostPort(m.Server); err != nil {
-		return nil, nil, fmt.Errorf("mail: server: %q: want HOST:PORT, such as smtp.example.org:587", m.Server)
+		return nil, nil, fmt.Errorf("mail: server: %q: expected HOST:PORT, such as smtp.example.org:587", m.Server)
 	}
 	if to, err = mail.ParseAddressList(m.To); err != nil || len(to) == 0 {
-		return nil, nil, fmt.Errorf("mail: to: %q: want addresses with commas between", m.To)
+		return nil, nil, fmt.Errorf("mail: to: %q: expected comma-separated addresses", m.To)
 	}
 	if from, err = mail.ParseAddress(cmp.Or(m.From, to[0].String())); err != nil {
-		return nil, nil, fmt.Errorf("mail: from: %q: want an address", m.From)
+		return nil, nil, fmt.Errorf("mail: from: %q: expected an email address", m.From)
 	}
 	return from, to, nil
 }
@@ -70,7 +70,7 @@ func (m *Mail) send(ctx context.Context, a Alert) error {
 	if err := cmp.Or(err, w.Close()); err != nil {
 		return err
 	}
-	_ = c.Quit() // the mail is taken
+	_ = c.Quit() // The server has already accepted the message.
 	return nil
 }
 

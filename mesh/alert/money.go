@@ -11,10 +11,10 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// lookBack is how much of the ledger a new Watcher reads, for this month's spending and the jobs that run.
+// lookBack is how far back a new Watcher reads the ledger, to find this month's spending and the running jobs.
 const lookBack = 32 * 86_400_000 // ms
 
-// payouts are those of a node that were not told yet.
+// payouts accumulates a node's payouts since its last payout alert.
 type payouts struct {
 	Next   uint64        `json:"next_entry"`
 	Leases int           `json:"leases"`
@@ -29,14 +29,14 @@ type spending struct {
 	Failed int           `json:"failed_tasks,omitempty"`
 }
 
-// passed returns the highest mark that was reached since the last call, or 0. A larger budget
-// lets marks be reached again.
-func (s *spending) passed() uint64 {
+// crossedThreshold returns the highest budget percentage newly reached since the last call, or 0. Raising the budget
+// re-arms the thresholds.
+func (s *spending) crossedThreshold() uint64 {
 	was := s.Told
 	s.Told = 0
-	for _, mark := range []uint64{50, 80, 100} {
-		if s.Budget > 0 && record.MulDiv(uint64(s.Spent), 100, uint64(s.Budget)) >= mark {
-			s.Told = mark
+	for _, threshold := range []uint64{50, 80, 100} {
+		if s.Budget > 0 && record.MulDiv(uint64(s.Spent), 100, uint64(s.Budget)) >= threshold {
+			s.Told = threshold
 		}
 	}
 	if s.Told > was {
@@ -45,7 +45,7 @@ func (s *spending) passed() uint64 {
 	return 0
 }
 
-func each(ctx context.Context, m Mesh, q wire.QueryRequest, do func(wire.Row, record.Entry)) error {
+func forEachEntry(ctx context.Context, m Mesh, q wire.QueryRequest, do func(wire.Row, record.Entry)) error {
 	for row, err := range m.Query(ctx, q) {
 		if err != nil {
 			return err
@@ -59,14 +59,15 @@ func each(ctx context.Context, m Mesh, q wire.QueryRequest, do func(wire.Row, re
 	return nil
 }
 
-func (w *Watcher) lookAtPayouts(ctx context.Context, m Mesh, node record.NodeID, now record.Millis) error {
+func (w *Watcher) checkPayouts(ctx context.Context, m Mesh, node record.NodeID, now record.Millis) error {
 	p := cmp.Or(w.State.Payouts[node], &payouts{})
 	w.State.Payouts[node] = p
-	err := each(ctx, m, wire.QueryRequest{Node: node, Kind: record.TypeSettle, Since: w.State.Began, From: p.Next}, func(row wire.Row, e record.Entry) {
+	err := forEachEntry(ctx, m, wire.QueryRequest{Node: node, Kind: record.TypeSettle, Since: w.State.Began, From: p.Next}, func(row wire.Row, e record.Entry) {
 		if p.Next = row.Index + 1; e.Settle != nil && e.Settle.Receipt.Value.End.Paid() {
 			p.Leases, p.Paid = p.Leases+1, p.Paid+e.Settle.Voucher.Value.Amount
 		}
-		if node == w.Node && row.Time > w.State.Idle.Since { // a short task falls between two samples
+		// A short task can fall between two history samples, so a payout also resets the idle timer.
+		if node == w.Node && row.Time > w.State.Idle.Since {
 			w.State.Idle = lastingCondition{}
 		}
 	})
@@ -78,9 +79,9 @@ func (w *Watcher) lookAtPayouts(ctx context.Context, m Mesh, node record.NodeID,
 	return err
 }
 
-func (w *Watcher) lookAtJobs(ctx context.Context, m Mesh) error {
+func (w *Watcher) checkJobs(ctx context.Context, m Mesh) error {
 	s := &w.State
-	err := each(ctx, m, wire.QueryRequest{Account: w.Account, Whole: true, Since: s.Began - lookBack, From: s.Next}, func(row wire.Row, e record.Entry) {
+	err := forEachEntry(ctx, m, wire.QueryRequest{Account: w.Account, Whole: true, Since: s.Began - lookBack, From: s.Next}, func(row wire.Row, e record.Entry) {
 		switch s.Next = row.Index + 1; {
 		case !row.Pays:
 		case e.Booking != nil:
@@ -92,15 +93,15 @@ func (w *Watcher) lookAtJobs(ctx context.Context, m Mesh) error {
 		}
 	})
 	for job, j := range s.Jobs {
-		// An end that refunds nothing is not among the account's entries.
+		// A job that ends without a refund has no closing entry among the account's entries, so query the job itself.
 		if err == nil && j.Spent >= j.Budget {
-			err = each(ctx, m, wire.QueryRequest{Job: job, Reverse: true, Limit: 1}, func(row wire.Row, e record.Entry) { w.ended(job, row.Time, e) })
+			err = forEachEntry(ctx, m, wire.QueryRequest{Job: job, Reverse: true, Limit: 1}, func(row wire.Row, e record.Entry) { w.ended(job, row.Time, e) })
 		}
 	}
 	return err
 }
 
-// moved is what an entry gave to, and took from, the account of a kind.
+// moved returns what an entry credited to and debited from accounts of the given kind.
 func moved(row wire.Row, kind account.Kind) (credit, debit record.Amount) {
 	for _, m := range row.Moves {
 		if strings.HasPrefix(m.Account, kind.String()+":") {
@@ -110,8 +111,8 @@ func moved(row wire.Row, kind account.Kind) (credit, debit record.Amount) {
 	return credit, debit
 }
 
-// ending is why an entry ends its job; zero if it does not.
-func ending(e record.Entry) record.Reason {
+// endReason returns the reason with which an entry ends its job, or zero if it does not end it.
+func endReason(e record.Entry) record.Reason {
 	switch {
 	case e.Close != nil:
 		return e.Close.Why
@@ -137,14 +138,14 @@ func (w *Watcher) jobEntry(row wire.Row, e record.Entry) {
 		j.Failed++
 	}
 	j.Budget, j.Spent = j.Budget+in, j.Spent+out-refund
-	if mark := j.passed(); mark > 0 {
-		w.raise(Budget, row.Job, row.Time, "job %s has reached %d %% of its budget: %s of %s cr", row.Job.JobID(), mark, humanize.Credits(j.Spent), humanize.Credits(j.Budget))
+	if threshold := j.crossedThreshold(); threshold > 0 {
+		w.raise(Budget, row.Job, row.Time, "job %s has reached %d %% of its budget: %s of %s cr", row.Job.JobID(), threshold, humanize.Credits(j.Spent), humanize.Credits(j.Budget))
 	}
 	w.ended(row.Job, row.Time, e)
 }
 
 func (w *Watcher) ended(job record.Ref, at record.Millis, e record.Entry) {
-	if why, j := ending(e), w.State.Jobs[job]; why != 0 {
+	if why, j := endReason(e), w.State.Jobs[job]; why != 0 {
 		w.raise(JobEnded, job, at, "job %s ended (%s) for %s cr; %d %s failed or stopped · meshctl job explain %[1]s",
 			job.JobID(), why, humanize.Credits(j.Spent), j.Failed, humanize.Plural(j.Failed, "task"))
 		delete(w.State.Jobs, job)
@@ -168,9 +169,9 @@ func (w *Watcher) spend(at record.Millis, amount record.Amount) {
 		w.State.Month, *s = month, spending{}
 	}
 	if s.Budget, s.Spent = w.Config.Budget, s.Spent+amount; at < w.State.Began {
-		return // its mark is told with the next spending
+		return // A threshold crossed before the watcher began is reported with the next payment.
 	}
-	if mark := s.passed(); mark > 0 {
-		w.raise(Budget, w.Account, at, "you have reached %d %% of the budget for %s: %s of %s cr", mark, w.State.Month, humanize.Credits(s.Spent), humanize.Credits(s.Budget))
+	if threshold := s.crossedThreshold(); threshold > 0 {
+		w.raise(Budget, w.Account, at, "you have reached %d %% of the budget for %s: %s of %s cr", threshold, w.State.Month, humanize.Credits(s.Spent), humanize.Credits(s.Budget))
 	}
 }

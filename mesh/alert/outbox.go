@@ -12,18 +12,18 @@ import (
 )
 
 const (
-	keepTold   = 100  // alerts that are listed after they were sent
-	keepUntold = 5000 // alerts that wait for a channel; above it the oldest go
+	maxDelivered = 100  // delivered alerts kept for listing
+	maxPending   = 5000 // undelivered alerts kept; the oldest are dropped first
 )
 
-// A Notice is an alert and the channels that have not taken it yet.
+// A Notice is an alert and the channels that it has not been delivered to yet.
 type Notice struct {
 	Alert
 	Waits []string `json:"waits_for,omitempty"`
 }
 
-// A failure keeps a channel resting for as long as it has failed, up to an hour.
-type failure struct{ since, until time.Time }
+// A backoff delays retries on a failing channel by as long as it has been failing, up to an hour.
+type backoff struct{ since, until time.Time }
 
 func newAlert(kind, subject string, at time.Time, text string) Alert {
 	return Alert{ID: rand.Text(), Kind: kind, At: at.UTC(), Subject: subject, Text: text}
@@ -38,14 +38,14 @@ func (w *Watcher) raise(kind string, subject fmt.Stringer, at record.Millis, for
 		n.Waits = append(n.Waits, c.name)
 	}
 	all := append(w.State.Notices, n)
-	for len(all) > keepUntold || len(all) > keepTold && len(all[0].Waits) == 0 {
+	for len(all) > maxPending || len(all) > maxDelivered && len(all[0].Waits) == 0 {
 		all = all[1:]
 	}
 	w.State.Notices = all
 }
 
-// Deliver sends what waits, in order. It saves the state before, and after each alert that a
-// channel takes. A channel that fails keeps nothing from the others.
+// Deliver sends the pending alerts in order. It calls save first and again after each successful delivery. A failing
+// channel does not block the others.
 func (w *Watcher) Deliver(ctx context.Context, now time.Time, save func() error) (failed error) {
 	channels := w.Config.channels()
 	for i := range w.State.Notices {
@@ -61,15 +61,15 @@ func (w *Watcher) Deliver(ctx context.Context, now time.Time, save func() error)
 		n := &w.State.Notices[i]
 		for _, c := range channels {
 			at := slices.Index(n.Waits, c.name)
-			if at < 0 || ctx.Err() != nil || now.Before(w.failures[c.name].until) {
+			if at < 0 || ctx.Err() != nil || now.Before(w.backoffs[c.name].until) {
 				continue
 			}
-			if err := c.tell(ctx, n.Alert); err != nil {
-				w.rest(c.name, now)
+			if err := c.deliver(ctx, n.Alert); err != nil {
+				w.backOff(c.name, now)
 				failed = errors.Join(failed, fmt.Errorf("%s: %w", c.name, err))
 				continue
 			}
-			delete(w.failures, c.name)
+			delete(w.backoffs, c.name)
 			n.Waits = slices.Delete(n.Waits, at, at+1)
 			if err := save(); err != nil {
 				return err
@@ -79,14 +79,14 @@ func (w *Watcher) Deliver(ctx context.Context, now time.Time, save func() error)
 	return failed
 }
 
-func (w *Watcher) rest(channel string, now time.Time) {
-	f, known := w.failures[channel]
+func (w *Watcher) backOff(channel string, now time.Time) {
+	f, known := w.backoffs[channel]
 	if !known {
 		f.since = now
 	}
 	f.until = now.Add(min(now.Sub(f.since)+time.Second, time.Hour))
-	if w.failures == nil {
-		w.failures = map[string]failure{}
+	if w.backoffs == nil {
+		w.backoffs = map[string]backoff{}
 	}
-	w.failures[channel] = f
+	w.backoffs[channel] = f
 }

@@ -13,40 +13,41 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A Mesh is what a Watcher asks; a client.Client is one.
+// A Mesh is the part of client.Client that a Watcher needs.
 type Mesh interface {
 	Query(context.Context, wire.QueryRequest) iter.Seq2[wire.Row, error]
 	Nodes(context.Context) iter.Seq2[wire.NodeInfo, error]
 }
 
-// A Watcher raises the alerts of one home. It is for one goroutine.
+// A Watcher raises the alerts of one home. It is not safe for concurrent use.
 type Watcher struct {
 	Config        Config
 	State         State
 	Account, Node record.NodeID
 
-	failures map[string]failure
+	backoffs map[string]backoff
 }
 
-// State is what a Watcher must know after a restart. With the zero value, it tells nothing of what
-// came before its first look.
+// State is what a Watcher must persist across restarts. Starting from the zero value, it raises no alerts for events
+// before its first check.
 type State struct {
 	Began   record.Millis `json:"began_ms"`
 	Notices []Notice      `json:"alerts"`
 
-	History record.Millis                       `json:"history_ms"` // lines before it were seen
+	// history lines before this time have been processed
+	History record.Millis                       `json:"history_ms"`
 	Idle    lastingCondition                    `json:"idle"`
-	Offline map[record.NodeID]*lastingCondition `json:"offline"` // those that were ever online
+	Offline map[record.NodeID]*lastingCondition `json:"offline"` // nodes that are configured or were ever online
 	Payouts map[record.NodeID]*payouts          `json:"payouts"`
 
-	Next         uint64                            `json:"next_entry"`   // of the account's
-	Jobs         map[record.Ref]*spending          `json:"jobs"`         // that have not ended
-	Reservations map[record.Ref]record.Reservation `json:"reservations"` // the same
+	Next         uint64                            `json:"next_entry"`   // next ledger index to read for the account
+	Jobs         map[record.Ref]*spending          `json:"jobs"`         // jobs that have not ended
+	Reservations map[record.Ref]record.Reservation `json:"reservations"` // reservations that have not ended
 	Month        string                            `json:"month"`
-	Spent        spending                          `json:"spent"` // in that month
+	Spent        spending                          `json:"spent"` // spending in Month
 }
 
-// A lastingCondition is a condition that is told once, when it has lasted.
+// A lastingCondition raises one alert once a condition has held for long enough.
 type lastingCondition struct {
 	Since record.Millis `json:"since_ms"`
 	Told  bool          `json:"told"`
@@ -72,7 +73,7 @@ func (w *Watcher) begin(now record.Millis) {
 	}
 }
 
-// LookAtDevice raises what follows from the node's history in dir.
+// LookAtDevice raises the alerts that follow from the node's device history in dir.
 func (w *Watcher) LookAtDevice(dir string, now record.Millis) error {
 	w.begin(now)
 	lines, err := history.Read(dir, w.State.History)
@@ -91,7 +92,7 @@ func (w *Watcher) LookAtDevice(dir string, now record.Millis) error {
 	return err
 }
 
-// LookAtMesh raises what follows from the ledger, and from who is connected.
+// LookAtMesh raises the alerts that follow from the ledger and from the gateway's list of connected nodes.
 func (w *Watcher) LookAtMesh(ctx context.Context, m Mesh, now record.Millis) error {
 	w.begin(now)
 	online := map[record.NodeID]bool{}
@@ -102,20 +103,21 @@ func (w *Watcher) LookAtMesh(ctx context.Context, m Mesh, now record.Millis) err
 		online[n.ID] = true
 	}
 	for _, id := range w.nodes() {
-		w.connected(id, online[id], now, "its gateway has not heard from it")
+		w.connected(id, online[id], now, "its gateway has had no contact with it")
 	}
 	for _, id := range w.nodes() {
-		if err := w.lookAtPayouts(ctx, m, id, now); err != nil {
+		if err := w.checkPayouts(ctx, m, id, now); err != nil {
 			return err
 		}
 	}
-	return w.lookAtJobs(ctx, m)
+	return w.checkJobs(ctx, m)
 }
 
-// Unreachable notes that no gateway answers, which says nothing of nodes elsewhere.
+// Unreachable records that no gateway responds. Only the local node counts as offline, because the state of other
+// nodes is unknown.
 func (w *Watcher) Unreachable(now record.Millis) {
 	w.begin(now)
-	w.connected(w.Node, false, now, "this machine has reached no gateway")
+	w.connected(w.Node, false, now, "this machine has been unable to reach a gateway")
 }
 
 func (w *Watcher) nodes() []record.NodeID { return append([]record.NodeID{w.Node}, w.Config.Nodes...) }
@@ -124,7 +126,7 @@ func (w *Watcher) connected(id record.NodeID, online bool, now record.Millis, wh
 	s := w.State.Offline[id]
 	if s == nil {
 		if !online && !slices.Contains(w.Config.Nodes, id) {
-			return // this home does not sell
+			return // The local node has never been online, so this home is not a provider.
 		}
 		s = &lastingCondition{}
 		w.State.Offline[id] = s

@@ -16,17 +16,18 @@ import (
 	"idlemesh/mesh/serving/web"
 )
 
-// Flags are those of a command that serves what, by default at addr.
+// Flags returns the HTTP flags of a command. what names the content for the help text, and addr is the default
+// address.
 func Flags(what, addr string) []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "http", Value: addr, Usage: "serve " + what + " at `ADDR`; any but loopback needs keys of meshctl key api"},
-		&cli.StringSliceFlag{Name: "http-host", Usage: "answer to the host `NAME` too, and need keys (repeatable)"},
-		&cli.StringFlag{Name: "http-cert", Usage: "serve HTTPS with the certificates and private key in the PEM `FILE`"},
-		&cli.BoolFlag{Name: "public-metrics", Usage: "let /metrics be read without a key"},
+		&cli.StringFlag{Name: "http", Value: addr, Usage: "Serve " + what + " on `ADDR`; a non-loopback address requires API keys (see 'meshctl key api')"},
+		&cli.StringSliceFlag{Name: "http-host", Usage: "Also accept requests for the host `NAME`, which requires API keys (repeatable)"},
+		&cli.StringFlag{Name: "http-cert", Usage: "Serve HTTPS with the certificate chain and private key in the PEM `FILE`"},
+		&cli.BoolFlag{Name: "public-metrics", Usage: "Allow access to /metrics without a key"},
 	}
 }
 
-// Open listens as Flags say, with the keys and the token of the command's home.
+// Open starts listening as the flags specify, with the home's API keys and owner token.
 func Open(c *cli.Context, cfg web.Config) (*web.Server, error) {
 	home, key, err := localnode.HomeAndKey(c)
 	if err != nil {
@@ -37,7 +38,7 @@ func Open(c *cli.Context, cfg web.Config) (*web.Server, error) {
 	cfg.PublicMetrics = c.Bool("public-metrics")
 	for _, name := range cfg.Hosts {
 		if name == "" || strings.ContainsAny(name, ":/*, ") {
-			return nil, term.Usage("", "%s--http-host: %q: want one name without a port, such as mesh.example.org", command, name)
+			return nil, term.Usage("", "%s--http-host: %q: expected one host name without a port, such as mesh.example.org", command, name)
 		}
 	}
 	if file := c.String("http-cert"); file != "" {
@@ -49,9 +50,9 @@ func Open(c *cli.Context, cfg web.Config) (*web.Server, error) {
 	}
 	s, err := web.Listen(c.String("http"), cfg)
 	if errors.As(err, new(*net.AddrError)) {
-		return nil, term.Usage("", "%s--http: %q: want HOST:PORT, such as 127.0.0.1:8080", command, c.String("http"))
+		return nil, term.Usage("", "%s--http: %q: expected HOST:PORT, such as 127.0.0.1:8080", command, c.String("http"))
 	} else if err != nil {
-		return nil, &term.Refusal{Status: 1, Text: fmt.Sprintf("%s--http: %v", command, err), Next: "another address with --http"}
+		return nil, &term.Refusal{Status: 1, Text: fmt.Sprintf("%s--http: %v", command, err), Next: "choose another address with --http"}
 	}
 	return s, nil
 }

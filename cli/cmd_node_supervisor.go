@@ -22,8 +22,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A supervisor is what node run does around the node: it chooses the device, starts the node
-// again when a card has come, and drains it before it stops.
+// A supervisor wraps the node for `node run`. It chooses the device, restarts the node when a GPU becomes available,
+// and drains the node before stopping it.
 type supervisor struct {
 	t    commands
 	c    *cli.Context
@@ -51,23 +51,23 @@ func (s supervisor) run(ctx context.Context) error {
 		return err
 	}
 	localnode.AdoptPolicy(c, s.log)
-	device, trouble, err := s.choose(ctx)
-	for ; err == nil && device != "" && ctx.Err() == nil; trouble = nil {
-		device, err = s.sell(ctx, device, trouble)
+	device, gpuErr, err := s.chooseDevice(ctx)
+	for ; err == nil && device != "" && ctx.Err() == nil; gpuErr = nil {
+		device, err = s.runOn(ctx, device, gpuErr)
 	}
 	return err
 }
 
 func checkDrain(c *cli.Context) error {
 	if d := c.Duration("drain"); d < 0 || d > 24*time.Hour {
-		return term.Usage("", "%s--drain: %v: want between 0s and 24h", term.Prefix(term.CommandName(c)), d)
+		return term.Usage("", "%s--drain: %v: must be between 0s and 24h", term.Prefix(term.CommandName(c)), d)
 	}
 	return nil
 }
 
-// choose names the device that every worker opens, so that none falls back to the processor
-// by itself. trouble is why that is not the card which it should be.
-func (s supervisor) choose(ctx context.Context) (device string, trouble, err error) {
+// chooseDevice picks the device that every worker opens, so that no worker silently falls back to the CPU. If it
+// picks the CPU in place of a GPU that may yet start working, gpuErr says why.
+func (s supervisor) chooseDevice(ctx context.Context) (device string, gpuErr, err error) {
 	c := s.c
 	want := c.String("device")
 	sells := c.Bool("provider") || !c.Bool("gateway") && !c.Bool("keeper") && !c.Bool("witness")
@@ -82,18 +82,18 @@ func (s supervisor) choose(ctx context.Context) (device string, trouble, err err
 	case named && (n >= localnode.CountCards() || localnode.TooOld(err)):
 		return "", nil, &term.Refusal{Status: 1, Text: "--device " + want + ": " + err.Error(), Next: "meshctl doctor"}
 	case named:
-		return s.awaitCard(ctx, want, err, "the node waits for it"), nil, nil
+		return s.awaitGPU(ctx, want, err, "waiting for it"), nil, nil
 	case localnode.TooOld(err):
-		s.log.Error("THE CARD IS NOT SOLD: the processor is", "why", err)
+		s.log.Error("GPU UNAVAILABLE: selling the CPU instead", "why", err)
 		return "cpu", nil, nil
 	}
 	return "cpu", err, nil
 }
 
-// awaitCard complains and tries again until a card works. It returns nothing when ctx ends.
-func (s supervisor) awaitCard(ctx context.Context, want string, why error, meanwhile string) (device string) {
+// awaitGPU logs the error and retries with exponential backoff until a GPU works. It returns "" if ctx is cancelled.
+func (s supervisor) awaitGPU(ctx context.Context, want string, why error, meanwhile string) (device string) {
 	for wait := time.Second; why != nil && ctx.Err() == nil; wait = min(2*wait, 5*time.Minute) {
-		s.log.Error("THE CARD IS NOT SOLD: "+meanwhile, "why", why, "next try in", wait, "try", "meshctl doctor, or --device cpu")
+		s.log.Error("GPU UNAVAILABLE: "+meanwhile, "why", why, "next try in", wait, "try", "meshctl doctor, or --device cpu")
 		if delay.Sleep(ctx, wait) {
 			device, why = localnode.FindCard(ctx, want)
 		}
@@ -101,47 +101,48 @@ func (s supervisor) awaitCard(ctx context.Context, want string, why error, meanw
 	return device
 }
 
-// sell runs the node on a device until ctx ends or, after trouble, until it can return a card
-// to go on with.
-func (s supervisor) sell(ctx context.Context, device string, trouble error) (next string, err error) {
+// runOn runs the node on device until ctx is cancelled. If gpuErr is set, it also stops once a GPU works and returns
+// that GPU.
+func (s supervisor) runOn(ctx context.Context, device string, gpuErr error) (next string, err error) {
 	if err := s.c.Set("device", device); err != nil {
 		return "", err
 	}
 	grace := s.c.Duration("drain")
-	life, end := context.WithCancel(context.WithoutCancel(ctx))
-	ctx, leave := context.WithCancel(ctx)
+	nodeCtx, stopNode := context.WithCancel(context.WithoutCancel(ctx))
+	ctx, stopWatch := context.WithCancel(ctx)
 	var watch sync.WaitGroup
 	watch.Go(func() {
-		defer end()
-		if trouble != nil {
-			if next = s.changeToCard(ctx, trouble); next != "" {
+		defer stopNode()
+		if gpuErr != nil {
+			if next = s.switchToGPU(ctx, gpuErr); next != "" {
 				return
 			}
 		}
 		<-ctx.Done()
-		short, cancel := context.WithTimeout(life, grace)
+		drainCtx, cancel := context.WithTimeout(nodeCtx, grace)
 		defer cancel()
-		s.drain(short)
+		s.drain(drainCtx)
 	})
-	s.c.Context = life
+	s.c.Context = nodeCtx
 	err = s.t.nodeRun(s.c)
-	end()
-	leave()
+	stopNode()
+	stopWatch()
 	watch.Wait()
 	return next, err
 }
 
-// changeToCard returns a card that works, once no task runs on the processor any more.
-func (s supervisor) changeToCard(ctx context.Context, trouble error) string {
-	card := s.awaitCard(ctx, "auto", trouble, "the processor is, until the card works")
-	for ctx.Err() == nil && !s.forSale(ctx) { // a new node would forget its owner's pause
+// switchToGPU waits for a working GPU, drains the tasks that run on the CPU, and returns the GPU.
+func (s supervisor) switchToGPU(ctx context.Context, gpuErr error) string {
+	gpu := s.awaitGPU(ctx, "auto", gpuErr, "selling the CPU until the GPU works")
+	// Do not restart while the node is paused, because the new node would forget the pause.
+	for ctx.Err() == nil && !s.forSale(ctx) {
 		delay.Sleep(ctx, time.Second)
 	}
 	if s.drain(ctx); ctx.Err() != nil {
 		return ""
 	}
-	s.log.Info("the card works now: the node starts again to sell it", "device", card)
-	return card
+	s.log.Info("the GPU works now; restarting the node to sell it", "device", gpu)
+	return gpu
 }
 
 func (s supervisor) forSale(ctx context.Context) bool {
@@ -149,26 +150,27 @@ func (s supervisor) forSale(ctx context.Context) bool {
 	return err == nil && o != nil && o.State == policy.Free.String()
 }
 
-// drain lets nothing begin, and returns when nothing runs, the node does not answer or ctx ends.
+// drain stops new tasks from starting. It returns when no task is running, the node stops responding or ctx is
+// cancelled.
 func (s supervisor) drain(ctx context.Context) {
-	err := s.ask(ctx, func(ctx context.Context, cl *client.Client, id record.NodeID) error {
+	err := s.asOwner(ctx, func(ctx context.Context, cl *client.Client, id record.NodeID) error {
 		_, err := cl.Wish(ctx, id, uint8(policy.Drain))
 		return err
 	})
-	for told := uint32(0); err == nil; delay.Sleep(ctx, 250*time.Millisecond) {
+	for logged := uint32(0); err == nil; delay.Sleep(ctx, 250*time.Millisecond) {
 		o, err := s.offer(ctx)
 		if err != nil || o == nil || o.Leases == 0 {
 			return
 		}
-		if o.Leases != told {
-			told = o.Leases
-			s.log.Info("waits for its tasks to end", "running", told)
+		if o.Leases != logged {
+			logged = o.Leases
+			s.log.Info("waiting for tasks to finish", "running", logged)
 		}
 	}
 }
 
 func (s supervisor) offer(ctx context.Context) (o *wire.Offer, err error) {
-	err = s.ask(ctx, func(ctx context.Context, cl *client.Client, id record.NodeID) error {
+	err = s.asOwner(ctx, func(ctx context.Context, cl *client.Client, id record.NodeID) error {
 		status, err := cl.Status(ctx, id)
 		o = status.Offer
 		return err
@@ -176,8 +178,8 @@ func (s supervisor) offer(ctx context.Context) (o *wire.Offer, err error) {
 	return o, err
 }
 
-// ask speaks with the node as its owner would, if this process runs it.
-func (s supervisor) ask(ctx context.Context, use func(context.Context, *client.Client, record.NodeID) error) error {
+// asOwner connects to the node with its owner's key, provided that this process runs the node.
+func (s supervisor) asOwner(ctx context.Context, use func(context.Context, *client.Client, record.NodeID) error) error {
 	m, base, err := localnode.OwnMesh(s.home)
 	if err := errors.Join(err, ctx.Err()); err != nil {
 		return err
