@@ -7,11 +7,11 @@ import (
 	"testing"
 )
 
-func TestInterrupted(t *testing.T) {
+func TestCompletedCommandIgnoresCancellation(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if got := Run(ctx, []string{"meshctl", "version"}, strings.NewReader(""), new(bytes.Buffer), new(bytes.Buffer)); got != 0 {
-		t.Errorf("a command that was done = %d, want 0", got)
+		t.Errorf("got status %d for a command that completed despite a cancelled context, want 0", got)
 	}
 }
 

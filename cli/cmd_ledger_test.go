@@ -20,21 +20,21 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A bank is a mesh that has only a mint and a keeper, with some deposits.
-type bank struct {
+// A testLedger is a ledger with some deposits, in a mesh that has only a mint and a keeper.
+type testLedger struct {
 	mesh   record.Signed[record.Mesh]
 	ledger *ledger.Ledger
 	rows   []wire.Row
 }
 
-func newBank(t *testing.T, deposits int) bank {
+func newTestLedger(t *testing.T, deposits int) testLedger {
 	t.Helper()
 	keeper, err := identity.New()
 	if err != nil {
 		t.Fatal(err)
 	}
 	member := record.Member{Key: keeper.PublicKey(), Addr: "127.0.0.1:1"}
-	b := bank{}
+	b := testLedger{}
 	b.mesh, err = record.Sign(keeper, record.Mesh{Name: "bank", Keepers: []record.Member{member}, Quorum: 1, Mint: keeper.PublicKey(),
 		Gateways: []record.Member{member}, Params: record.DefaultParams()})
 	if err != nil {
@@ -52,7 +52,7 @@ func newBank(t *testing.T, deposits int) bank {
 		if err != nil {
 			t.Fatal(err)
 		}
-		now = now.Add(time.Duration(i%2) * time.Second) // two entries at each time
+		now = now.Add(time.Duration(i%2) * time.Second) // Each timestamp is shared by two entries.
 		out, err := b.ledger.Apply([]record.Raw{e.Raw()})
 		if err != nil || out[0].Err != nil {
 			t.Fatal(err, out)
@@ -63,7 +63,7 @@ func newBank(t *testing.T, deposits int) bank {
 }
 
 func TestVerifyFile(t *testing.T) {
-	b, other := newBank(t, 5), newBank(t, 1)
+	b, other := newTestLedger(t, 5), newTestLedger(t, 1)
 	dir := t.TempDir()
 	proof, err := b.ledger.Prove(3)
 	if err != nil {
@@ -86,10 +86,10 @@ func TestVerifyFile(t *testing.T) {
 		want int
 		says string
 	}{
-		"holds":           {[]string{good, "--mesh", mesh}, 0, "ok: entry 3 is in the log"},
+		"valid":           {[]string{good, "--mesh", mesh}, 0, "ok: entry 3 is in the ledger"},
 		"on stdin":        {[]string{"-", "--mesh", mesh}, 0, "ok"},
 		"as JSON":         {[]string{good, "--mesh", mesh, "-o", "json"}, 0, `"ok": true`},
-		"no mesh file":    {[]string{good}, 2, "this home has no mesh file"},
+		"no mesh file":    {[]string{good}, 2, "no mesh file to take the keepers' keys from"},
 		"mesh is missing": {[]string{good, "--mesh", filepath.Join(dir, "x")}, 2, "no such file"},
 		"mesh is damaged": {[]string{good, "--mesh", good}, 7, "mesh file"},
 		"another mesh":    {[]string{good, "--mesh", file("other.cbor", other.mesh.Raw())}, 7, "tree head does not verify"},
@@ -110,7 +110,7 @@ func TestVerifyFile(t *testing.T) {
 	if got := Run(t.Context(), []string{"meshctl", "ledger", "verify", "-", "--mesh", mesh, "-o", "json"}, bytes.NewReader(text[1:]), &out, &errs); got != 7 || !strings.Contains(out.String(), `"ok": false`) {
 		t.Errorf("as JSON: status %d, %s; want 7 and ok: false", got, out.String())
 	}
-	for at := range text { // whatever byte is changed
+	for at := range text { // Flipping any single byte must fail verification.
 		bad := bytes.Clone(text)
 		bad[at] ^= 1
 		var out, errs bytes.Buffer
@@ -121,7 +121,7 @@ func TestVerifyFile(t *testing.T) {
 }
 
 func TestVerifyFileJSON(t *testing.T) {
-	b := newBank(t, 2)
+	b := newTestLedger(t, 2)
 	dir := t.TempDir()
 	proof, err := b.ledger.Prove(1)
 	if err != nil {
@@ -153,8 +153,8 @@ func TestVerifyFileJSON(t *testing.T) {
 	}
 }
 
-func TestReplay(t *testing.T) {
-	b := newBank(t, 7)
+func TestReplayDetectsTampering(t *testing.T) {
+	b := newTestLedger(t, 7)
 	head := b.ledger.Head()
 	replayed := func(rows []wire.Row) (*ledgercmd.Replay, error) {
 		r, err := ledgercmd.NewReplay(b.mesh)
@@ -174,24 +174,24 @@ func TestReplay(t *testing.T) {
 		t.Errorf("replay: %d %v, %v; want %d %v", got.Size, got.Root, err, head.Size, head.Root)
 	}
 	for name, change := range map[string]func([]wire.Row) []wire.Row{
-		"an entry is left out": func(r []wire.Row) []wire.Row { return append(r[:2], r[3:]...) },
-		"one is changed": func(r []wire.Row) []wire.Row {
+		"missing entry": func(r []wire.Row) []wire.Row { return append(r[:2], r[3:]...) },
+		"modified entry": func(r []wire.Row) []wire.Row {
 			r[4].Entry = bytes.Clone(r[4].Entry)
 			r[4].Entry[len(r[4].Entry)-1] ^= 1
 			return r
 		},
-		"one comes twice":      func(r []wire.Row) []wire.Row { r[4].Entry = r[3].Entry; return r },
-		"two are swapped":      func(r []wire.Row) []wire.Row { r[2].Entry, r[3].Entry = r[3].Entry, r[2].Entry; return r },
-		"a time goes back":     func(r []wire.Row) []wire.Row { r[5].Time = 1; return r },
-		"one is another's log": func(r []wire.Row) []wire.Row { r[0].Entry = newBank(t, 1).rows[0].Entry; return r },
+		"duplicate entry":           func(r []wire.Row) []wire.Row { r[4].Entry = r[3].Entry; return r },
+		"swapped entries":           func(r []wire.Row) []wire.Row { r[2].Entry, r[3].Entry = r[3].Entry, r[2].Entry; return r },
+		"timestamp goes backwards":  func(r []wire.Row) []wire.Row { r[5].Time = 1; return r },
+		"entry from another ledger": func(r []wire.Row) []wire.Row { r[0].Entry = newTestLedger(t, 1).rows[0].Entry; return r },
 	} {
 		if _, err := replayed(change(append([]wire.Row{}, b.rows...))); term.Status(err) != 7 || !strings.Contains(err.Error(), "entry ") {
-			t.Errorf("%s: %v, want an entry named and status 7", name, err)
+			t.Errorf("%s: got %v, want status 7 and an error that names an entry", name, err)
 		}
 	}
 	moved := append([]wire.Row{}, b.rows...)
 	moved[6].Time++
 	if r, err := replayed(moved); err != nil || r.Ledger.Head().Root == head.Root {
-		t.Errorf("another time gives the same root (%v)", err)
+		t.Errorf("changing a timestamp did not change the root (error: %v)", err)
 	}
 }

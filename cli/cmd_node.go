@@ -41,7 +41,7 @@ func (t commands) nodeCommand() *cli.Command {
 				&cli.StringSliceFlag{Name: "listen-tcp", Usage: "Also accept TCP on `HOST:PORT`; peers behind web-only firewalls try :443 (repeatable)"},
 				&cli.StringFlag{Name: "policy", Usage: "Read the provider policy from `FILE`"},
 				&cli.StringFlag{Name: "device", Usage: "`DEVICE` to sell: auto, cpu, cuda:N, or the simulated sim:MODEL", Value: "auto"},
-				&cli.StringFlag{Name: "owner", Usage: "Simulate an owner who uses a simulated device for `BUSY/PERIOD`, such as 20s/2m"},
+				&cli.StringFlag{Name: "owner", Usage: "Simulate an owner who uses a simulated device for part of each period: `WORKS/EVERY`, such as 20s/2m"},
 				&cli.StringFlag{Name: "floor", Usage: "Minimum price in `CREDITS` per hour of this device"},
 				&cli.StringFlag{Name: "region", Usage: "`REGION` to advertise, such as eu-de"},
 				&cli.StringFlag{Name: "quota", Usage: "As a gateway, store at most `SIZE` of inputs and outputs per account (default: 5GiB)"},

@@ -13,7 +13,7 @@ import (
 	"idlemesh/mesh/node"
 )
 
-func TestRoles(t *testing.T) {
+func TestResolveRoles(t *testing.T) {
 	both, none := record.PublicKey{1}, record.PublicKey{2}
 	m := record.Mesh{Name: "m", Gateways: []record.Member{{Key: both}}, Keepers: []record.Member{{Key: both}}}
 	for name, tc := range map[string]struct {
@@ -22,12 +22,12 @@ func TestRoles(t *testing.T) {
 		want string
 		code int
 	}{
-		"named, no flag":     {both, node.Config{}, "gkp", 0},
-		"not named, no flag": {none, node.Config{}, "p", 0},
-		"named, one role":    {both, node.Config{Keeper: true}, "k", 0},
-		"foreign gateway":    {none, node.Config{Gateway: true, Provider: true}, "", 4},
-		"foreign keeper":     {none, node.Config{Keeper: true}, "", 4},
-		"foreign witness":    {none, node.Config{Witness: true}, "", 4},
+		"listed in the mesh file, no role flag": {both, node.Config{}, "gkp", 0},
+		"not listed, no role flag":              {none, node.Config{}, "p", 0},
+		"listed, one role flag":                 {both, node.Config{Keeper: true}, "k", 0},
+		"unlisted gateway":                      {none, node.Config{Gateway: true, Provider: true}, "", 4},
+		"unlisted keeper":                       {none, node.Config{Keeper: true}, "", 4},
+		"unlisted witness":                      {none, node.Config{Witness: true}, "", 4},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := tc.ask
@@ -105,7 +105,7 @@ func TestEventLog(t *testing.T) {
 	}
 }
 
-func TestPrefixed(t *testing.T) {
+func TestPrefixWriter(t *testing.T) {
 	var b bytes.Buffer
 	p := &prefixWriter{name: "n", to: &sharedWriter{w: &b}}
 	for _, s := range []string{"one\ntw", "o\n", "thr"} {
@@ -122,6 +122,6 @@ func TestPrefixed(t *testing.T) {
 		}
 	}
 	if len(p.partial) > 2*maxLine {
-		t.Errorf("%d bytes of a line without end are kept", len(p.partial))
+		t.Errorf("%d bytes of an unterminated line are buffered", len(p.partial))
 	}
 }

@@ -44,21 +44,21 @@ func TestPermute(t *testing.T) {
 	}
 }
 
-func TestPermuteRefuses(t *testing.T) {
+func TestPermuteUsageErrors(t *testing.T) {
 	for in, want := range map[string][2]string{
 		"submit a --shrads 5":  {"submit: unknown flag --shrads", "m submit --shards"},
 		"submit --zzzzzzz":     {"submit: unknown flag --zzzzzzz", "m submit --help"},
 		"sumbit a":             {`unknown command "sumbit"`, "m submit"},
 		"job lst":              {`job: unknown command "lst"`, "m job list"},
-		"secrte":               {`unknown command "secrte"`, "m --help"}, // hidden ones are not offered
-		"submit a --shards":    {"submit: --shards wants a value", "m submit --help"},
+		"secrte":               {`unknown command "secrte"`, "m --help"}, // Hidden commands are not suggested.
+		"submit a --shards":    {"submit: --shards requires a value", "m submit --help"},
 		"--follow job logs":    {"unknown flag --follow", "m --help"},
 		"job list --follow=no": {"job list: unknown flag --follow", "m job list --help"},
 	} {
 		_, err := permute(testApp(), strings.Fields(in))
 		r, ok := err.(*term.Refusal)
 		if !ok {
-			t.Errorf("%q: %v; want a refusal", in, err)
+			t.Errorf("%q: got %v, want a usage error", in, err)
 			continue
 		}
 		if text := strings.TrimPrefix(r.Text, "m "); text != want[0] || r.Next != want[1] || r.Status != 2 {
@@ -90,7 +90,7 @@ func TestDistance(t *testing.T) {
 	}
 }
 
-// FuzzPermute holds that no argument is lost, invented or split.
+// FuzzPermute checks that permute does not lose, add or split any argument.
 func FuzzPermute(f *testing.F) {
 	for _, s := range []string{"submit a --shards 5", "job logs --follow x -- y", "-o json", "--", "help -- -", "submit --env = --wait"} {
 		f.Add(s)
@@ -103,14 +103,13 @@ func FuzzPermute(f *testing.F) {
 		}
 		joined := strings.ReplaceAll(strings.Join(got.args, ""), "=", "")
 		whole := strings.ReplaceAll(strings.Join(in, ""), "=", "")
-		if n := len(joined) - len(whole); n != 0 && n != 2 { // the one `--` that is added
+		if n := len(joined) - len(whole); n != 0 && n != 2 { // permute may add one `--`.
 			t.Errorf("%q became %q", in, got.args)
 		}
 	})
 }
 
-// Every command that people type has help with examples, and the examples are lines
-// that meshctl takes.
+// Every visible command has a summary and examples, and every example parses.
 func TestHelp(t *testing.T) {
 	app := commands{term.Terminal{In: strings.NewReader(""), Out: io.Discard, Err: io.Discard}}.app()
 	var walk func(name string, cmds []*cli.Command)

@@ -14,7 +14,7 @@ func ExampleRun() {
 	status := cli.Run(context.Background(), args, os.Stdin, os.Stdout, os.Stdout)
 	fmt.Println("exit status", status)
 	// Output:
-	// meshctl: completion: "bahs" is not a shell we know: want bash, zsh or fish
+	// meshctl: completion: unsupported shell "bahs": use bash, zsh or fish
 	//   try: meshctl completion bash
 	// exit status 2
 }

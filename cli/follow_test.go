@@ -38,13 +38,13 @@ func TestFollower(t *testing.T) {
 	}
 	out, errs, f := follow(t, 1, false, events...)
 	if out != "out" || errs != "err" || f.end.Reason != record.Finished {
-		t.Errorf("said %q, %q, ended %v", out, errs, f.end.Reason)
+		t.Errorf("got stdout %q, stderr %q, end reason %v", out, errs, f.end.Reason)
 	}
 	if out, errs, _ := follow(t, 1, true, events...); out != "" || errs != "err" {
-		t.Errorf("with data on stdout: %q, %q", out, errs)
+		t.Errorf("with -o data on stdout: got stdout %q, stderr %q", out, errs)
 	}
 	if out, errs, _ := follow(t, 2, false, events...); out != "" || errs != "" {
-		t.Errorf("several tasks wait for their turn: %q, %q", out, errs)
+		t.Errorf("array job printed live output: stdout %q, stderr %q", out, errs)
 	}
 }
 
@@ -57,27 +57,27 @@ func outcomeOf(reason record.Reason, ends ...record.Receipt) outcome {
 	return o
 }
 
-func TestVerdict(t *testing.T) {
+func TestOutcomeFailure(t *testing.T) {
 	good, bad := record.Receipt{Outcome: record.Outcome{End: record.Exited}}, record.Receipt{Outcome: record.Outcome{End: record.Exited, Exit: 3}}
 	late, trap := record.Receipt{Outcome: record.Outcome{End: record.TimedOut}}, record.Receipt{Outcome: record.Outcome{End: record.Trapped}}
 	noMatch := outcomeOf(record.Expired)
-	noMatch.end.Err = &wire.Error{Code: wire.NoMatch, Text: "nobody has 80 GiB"}
+	noMatch.end.Err = &wire.Error{Code: wire.NoMatch, Text: "no node has 80 GiB"}
 	for name, tc := range map[string]struct {
 		o     outcome
 		code  int
 		state string
 		says  string
 	}{
-		"well":             {outcomeOf(record.Finished, good, good), 0, "done", ""},
-		"module's own":     {outcomeOf(record.Finished, bad), 1, "failed", "exited with code 3"},
-		"one of several":   {outcomeOf(record.Finished, good, bad), 1, "failed", "task 1: the module exited with code 3"},
-		"timeout":          {outcomeOf(record.Finished, late), 124, "failed", "timed-out"},
-		"trap":             {outcomeOf(record.Finished, trap), 1, "failed", "trapped"},
-		"cancelled":        {outcomeOf(record.ByTenant), 1, "cancelled", "cancelled"},
-		"expired":          {outcomeOf(record.Expired), 3, "expired", "expired"},
-		"out of funds":     {outcomeOf(record.Unaffordable), 6, "failed", "out-of-funds"},
-		"node lost often":  {outcomeOf(record.GivenUp), 1, "failed", "gave-up"},
-		"the gateway says": {noMatch, 3, "expired", "nobody has 80 GiB"},
+		"success":                    {outcomeOf(record.Finished, good, good), 0, "done", ""},
+		"nonzero exit code":          {outcomeOf(record.Finished, bad), 1, "failed", "exited with code 3"},
+		"one of several tasks fails": {outcomeOf(record.Finished, good, bad), 1, "failed", "task 1: the module exited with code 3"},
+		"timeout":                    {outcomeOf(record.Finished, late), 124, "failed", "timed-out"},
+		"trap":                       {outcomeOf(record.Finished, trap), 1, "failed", "trapped"},
+		"cancelled":                  {outcomeOf(record.ByTenant), 1, "cancelled", "cancelled"},
+		"expired":                    {outcomeOf(record.Expired), 3, "expired", "expired"},
+		"out of funds":               {outcomeOf(record.Unaffordable), 6, "failed", "out-of-funds"},
+		"retries exhausted":          {outcomeOf(record.GivenUp), 1, "failed", "gave-up"},
+		"error from the gateway":     {noMatch, 3, "expired", "no node has 80 GiB"},
 	} {
 		err := tc.o.failure()
 		if got := term.Status(err); got != tc.code || tc.o.state() != tc.state || err != nil && !strings.Contains(err.Error(), tc.says) {
@@ -89,7 +89,7 @@ func TestVerdict(t *testing.T) {
 func TestBill(t *testing.T) {
 	r := record.Receipt{Outcome: record.Outcome{End: record.Exited, Device: record.Device{Model: "cpu", Simulated: true}, Usage: record.Usage{Work: 5e6, Meter: record.CPUTime}}}
 	o := outcomeOf(record.Finished, r, r)
-	want := "0.000004 cr for 10.000 GPU-ms at 0.400 cr/GPU-h (work by cpu-time) · refunded 0.000006"
+	want := "0.000004 cr for 10.000 GPU-ms at 0.400 cr/GPU-h (metered by cpu-time) · refunded 0.000006"
 	if got := o.billText(); !strings.HasPrefix(got, want) || strings.Count(got, "cpu (simulated)") != 1 {
 		t.Errorf("bill %q, want %q and one node", got, want)
 	}
@@ -99,16 +99,16 @@ func TestBill(t *testing.T) {
 	}
 	var b bytes.Buffer
 	commands{term.Terminal{Err: &b}}.printBill(record.Mesh{Quorum: 1, Keepers: make([]record.Member, 3)}, o, "out", true)
-	for _, want := range []string{"bill ", "proof     entry 1 under tree head 0 · 1 of 3 keepers", "check     meshctl ledger verify out/task-1/proof.tlog"} {
+	for _, want := range []string{"bill ", "proof     ledger entry 1 (tree size 0) · signed by 1 of 3 keepers", "check     meshctl ledger verify out/task-1/proof.tlog"} {
 		if !strings.Contains(b.String(), want) {
 			t.Errorf("no %q in\n%s", want, b.String())
 		}
 	}
-	if strings.Contains(b.String(), "again") {
-		t.Errorf("hints without a terminal:\n%s", b.String())
+	if strings.Contains(b.String(), "rerun") {
+		t.Errorf("hints were printed without a terminal:\n%s", b.String())
 	}
 	if got := outcomeOf(record.Expired).billText(); !strings.Contains(got, "nothing ran") {
-		t.Errorf("bill of nothing: %q", got)
+		t.Errorf("bill of a job that never ran: %q", got)
 	}
 }
 
@@ -120,7 +120,7 @@ func TestSummary(t *testing.T) {
 		t.Errorf("summary: %+v", sum)
 	}
 	if sum := summary(nil); sum.ExitCode != nil || sum.Entry != nil {
-		t.Errorf("summary of nothing: %+v", sum)
+		t.Errorf("summary of no tasks: %+v", sum)
 	}
 }
 
@@ -133,27 +133,26 @@ func TestJobPrefix(t *testing.T) {
 	for _, in := range []string{"", "j-", "j-ABC", "j-1", "task/0", strings.Repeat("a", 53)} {
 		var r *term.Refusal
 		if _, err := jobspec.JobPrefix(in); !errors.As(err, &r) || r.Status != 2 {
-			t.Errorf("%q: %v, want a refusal", in, err)
+			t.Errorf("%q: got %v, want a usage error", in, err)
 		}
 	}
 }
 
-// TestFollowerPaused: who waits is told once of each attempt that it needs more credits, also
-// where nobody looks at a terminal.
+// A paused task is reported once per attempt, even without a terminal.
 func TestFollowerPaused(t *testing.T) {
-	still := wire.JobEvent{Kind: wire.Paused, Attempt: 1}
-	again := wire.JobEvent{Kind: wire.Paused, Attempt: 2}
-	out, errs, _ := follow(t, 1, false, still, still, again, again)
+	first := wire.JobEvent{Kind: wire.Paused, Attempt: 1}
+	second := wire.JobEvent{Kind: wire.Paused, Attempt: 2}
+	out, errs, _ := follow(t, 1, false, first, first, second, second)
 	if out != "" || strings.Count(errs, "meshctl account top-up j-") != 2 {
-		t.Errorf("said %q, %q", out, errs)
+		t.Errorf("got stdout %q, stderr %q; want one top-up hint per attempt on stderr", out, errs)
 	}
 }
 
-// TestCancelledOnce: what the provider says of an end is not said twice.
-func TestCancelledOnce(t *testing.T) {
+// If the provider's error text equals the end reason, the message contains it only once.
+func TestFailureTextIsNotRepeated(t *testing.T) {
 	r := record.Signed[record.Receipt]{Value: record.Receipt{Outcome: record.Outcome{End: record.Cancelled}}}
 	x := taskOutcome{TaskInfo: wire.TaskInfo{Receipt: &r}, manifest: record.Manifest{Error: record.Cancelled.String()}}
 	if err := x.failure("j-1", false); err == nil || err.Error() != "j-1: cancelled" {
-		t.Errorf("verdict: %v", err)
+		t.Errorf("got %v, want j-1: cancelled", err)
 	}
 }

@@ -63,7 +63,11 @@ func flagHelp(f cli.Flag) string {
 	}
 	left := "--" + names[0]
 	if len(names) > 1 {
-		left = "-" + names[1] + ", " + left
+		dashes := "--"
+		if len(names[1]) == 1 {
+			dashes = "-"
+		}
+		left = dashes + names[1] + ", " + left
 	}
 	if !isBool {
 		left += " " + value

@@ -53,9 +53,9 @@ func TestWriteIn(t *testing.T) {
 		t.Error(err)
 	}
 	if err := writeIn(root, "out/secret", write); err == nil {
-		t.Error("wrote through a link to a folder outside")
+		t.Error("wrote through a symlink to a directory outside the root")
 	}
-	if err := writeIn(root, "link", write); err != nil { // the link itself is replaced
+	if err := writeIn(root, "link", write); err != nil { // The symlink itself is replaced.
 		t.Error(err)
 	}
 	if b, err := os.ReadFile(secret); err != nil || string(b) != "mine" {
@@ -66,9 +66,9 @@ func TestWriteIn(t *testing.T) {
 	}
 	full := errors.New("disk full")
 	if err := writeIn(root, "half", func(w io.Writer) error { write(w); return full }); !errors.Is(err, full) {
-		t.Errorf("half a file: %v", err)
+		t.Errorf("failed write: got %v, want the writer's error", err)
 	}
 	if left, err := filepath.Glob(filepath.Join(dir, "[.h]*")); err != nil || len(left) != 0 {
-		t.Errorf("half a file stays: %v, %v", left, err)
+		t.Errorf("a partial file was left behind: %v, %v", left, err)
 	}
 }

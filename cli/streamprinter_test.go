@@ -9,30 +9,30 @@ import (
 	"idlemesh/ledger/record"
 )
 
-type piece struct {
+type chunk struct {
 	at   uint64
 	text string
 }
 
-func TestSpout(t *testing.T) {
+func TestStreamPrinter(t *testing.T) {
 	for name, tc := range map[string]struct {
-		live  []piece
+		live  []chunk
 		whole string
 		want  string
 		same  bool
 	}{
-		"live, then complete":    {[]piece{{0, "ab"}, {2, "cd"}}, "abcdef", "abcdef", true},
-		"all live":               {[]piece{{0, "abcdef"}}, "abcdef", "abcdef", true},
-		"nothing live":           {nil, "abcdef", "abcdef", true},
-		"nothing at all":         {nil, "", "", true},
-		"twice the same":         {[]piece{{0, "ab"}, {0, "ab"}, {1, "bcd"}}, "abcd", "abcd", true},
-		"a piece is lost":        {[]piece{{0, "ab"}, {4, "ef"}, {6, "gh"}}, "abcdefgh", "abcdefgh", true},
-		"lost, then again":       {[]piece{{0, "ab"}, {4, "ef"}, {0, "abcdef"}}, "abcdef", "abcdef", true},
-		"an attempt that starts": {[]piece{{0, "abcd"}, {0, "a"}, {1, "b"}}, "abcdef", "abcdef", true},
-		"another text":           {[]piece{{0, "abcd"}}, "abXXef", "abcd", false},
-		"a shorter text":         {[]piece{{0, "abcd"}}, "ab", "abcd", false},
-		"no text":                {[]piece{{0, "abcd"}}, "", "abcd", false},
-		"an offset too large":    {[]piece{{math.MaxUint64, "ab"}}, "ab", "ab", true},
+		"live, then complete":             {[]chunk{{0, "ab"}, {2, "cd"}}, "abcdef", "abcdef", true},
+		"all live":                        {[]chunk{{0, "abcdef"}}, "abcdef", "abcdef", true},
+		"nothing live":                    {nil, "abcdef", "abcdef", true},
+		"nothing at all":                  {nil, "", "", true},
+		"duplicate chunks":                {[]chunk{{0, "ab"}, {0, "ab"}, {1, "bcd"}}, "abcd", "abcd", true},
+		"missing chunk":                   {[]chunk{{0, "ab"}, {4, "ef"}, {6, "gh"}}, "abcdefgh", "abcdefgh", true},
+		"missing chunk is resent":         {[]chunk{{0, "ab"}, {4, "ef"}, {0, "abcdef"}}, "abcdef", "abcdef", true},
+		"retry starts from the beginning": {[]chunk{{0, "abcd"}, {0, "a"}, {1, "b"}}, "abcdef", "abcdef", true},
+		"final output differs":            {[]chunk{{0, "abcd"}}, "abXXef", "abcd", false},
+		"final output is shorter":         {[]chunk{{0, "abcd"}}, "ab", "abcd", false},
+		"final output is empty":           {[]chunk{{0, "abcd"}}, "", "abcd", false},
+		"an offset too large":             {[]chunk{{math.MaxUint64, "ab"}}, "ab", "ab", true},
 	} {
 		var b bytes.Buffer
 		s := newStreamPrinter(&b)
@@ -42,7 +42,7 @@ func TestSpout(t *testing.T) {
 			}
 		}
 		read := func(_ context.Context, _ record.Blob, w *tail) error {
-			for i := range len(tc.whole) { // in the smallest pieces
+			for i := range len(tc.whole) { // Write one byte at a time.
 				if _, err := w.Write([]byte{tc.whole[i]}); err != nil {
 					return err
 				}

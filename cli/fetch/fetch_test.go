@@ -28,12 +28,12 @@ func TestGet(t *testing.T) {
 		{plain.URL + "/m" + sum, "content"},
 		{plain.URL + "/m", "use https"},
 		{secure.URL + "/down", "use https"},
-		{secure.URL + "/m#sha256=" + strings.Repeat("0", 64), "its SHA-256 is " + sum[8:]},
+		{secure.URL + "/m#sha256=" + strings.Repeat("0", 64), "the file's SHA-256 is " + sum[8:]},
 		{secure.URL + "/m#sha256=", "64 hexadecimal"},
 		{secure.URL + "/m#md5=00", "64 hexadecimal"},
 		{secure.URL + "/large", "more than 7 bytes"},
 		{secure.URL + "/cut", "unexpected EOF"},
-		{secure.URL + "/none", "no such file"},
+		{secure.URL + "/none", "file not found"},
 		{secure.URL + "/loop?token=secret", "redirects"},
 	} {
 		var got []byte

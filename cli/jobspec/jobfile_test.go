@@ -39,22 +39,22 @@ gpu: null-ish
 	}
 }
 
-func TestParseJobFileRefuses(t *testing.T) {
+func TestParseJobFileErrors(t *testing.T) {
 	for in, want := range map[string]string{
 		"shards: 1\nshrads: 2":          `job.yaml:2: unknown key "shrads": did you mean shards?`,
 		"zzzzzzzz: 2":                   `job.yaml:1: unknown key "zzzzzzzz"`,
 		"output-dir: x":                 `job.yaml:1: unknown key "output-dir"`,
-		"\n\nshards: [1]":               "job.yaml:3: shards: want a plain value",
-		"shards:":                       "job.yaml:1: shards: want a plain value",
-		"env: {A: {B: c}}":              "job.yaml:1: env: want a plain value",
-		"arg: {a: b}":                   "job.yaml:1: arg: want a plain value",
-		"env: {a=b: c}":                 `job.yaml:1: env: "a=b": a name has no =`,
-		"env: x":                        `job.yaml:1: env: "x": want NAME=VALUE`,
+		"\n\nshards: [1]":               "job.yaml:3: shards: expected a scalar value",
+		"shards:":                       "job.yaml:1: shards: expected a scalar value",
+		"env: {A: {B: c}}":              "job.yaml:1: env: expected a scalar value",
+		"arg: {a: b}":                   "job.yaml:1: arg: expected a scalar value",
+		"env: {a=b: c}":                 `job.yaml:1: env: "a=b": a name must not contain =`,
+		"env: x":                        `job.yaml:1: env: "x": expected NAME=VALUE`,
 		"shards: 1\nshards: 2":          "job.yaml:2: shards is given twice",
-		"- a":                           "job.yaml:1: want keys and values",
-		"shards: 1\n---\nshards: 2":     "want one YAML document",
+		"- a":                           "job.yaml:1: expected keys and values",
+		"shards: 1\n---\nshards: 2":     "expected a single YAML document",
 		"shards: [":                     "line 1",
-		"arg: &a [x]\nenv: *a":          "job.yaml:2: env: want a plain value",
+		"arg: &a [x]\nenv: *a":          "job.yaml:2: env: expected a scalar value",
 		"? {a: b}\n: c":                 "unknown key",
 		"a: &a [*a]":                    "",
 		strings.Repeat("[", 20_000):     "",
@@ -71,7 +71,7 @@ func TestParseJobFileRefuses(t *testing.T) {
 }
 
 func TestWriteJobFile(t *testing.T) {
-	in := given("/w", "module m.wasm", "input a=x", "input b=-", "arg 1", "arg ", "arg - x: y", "env A=1=2", "shards 3", "max-price 0.40", "gpu yes", "region 1\n2")
+	in := settingsOf("/w", "module m.wasm", "input a=x", "input b=-", "arg 1", "arg ", "arg - x: y", "env A=1=2", "shards 3", "max-price 0.40", "gpu yes", "region 1\n2")
 	var b bytes.Buffer
 	if err := WriteJobFile(&b, in); err != nil {
 		t.Fatal(err)
@@ -99,7 +99,7 @@ func FuzzParseJobFile(f *testing.F) {
 		got, err := parseJobFile("job.yaml", "/jobs", in)
 		if err != nil {
 			if term.Status(err) != 2 {
-				t.Errorf("%v is not a refusal", err)
+				t.Errorf("got %v, want a usage error", err)
 			}
 			return
 		}

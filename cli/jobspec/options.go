@@ -73,7 +73,7 @@ var Known = [...]option{
 	{Name: "gpu", Usage: "Require the GPU `MODEL`", set: stringSetter(func(d *Options) *string { return &d.Needs.Model })},
 	{Name: "region", Usage: "Require a node in `REGION`", set: stringSetter(func(d *Options) *string { return &d.Needs.Region })},
 	{Name: "near", Usage: "Require a node close to the gateway `NODE` (see --max-rtt)", set: stringSetter(func(d *Options) *string { return &d.near })},
-	{Name: "max-rtt", Usage: "Maximum round-trip `TIME` from the --near gateway, such as 50ms", set: setRTT},
+	{Name: "max-rtt", Usage: "Maximum round-trip `TIME` from the gateway, such as 50ms", set: setRTT},
 	{Name: "min-reliability", Usage: "Minimum `FRACTION` of its leases that a node has honoured, such as 0.9", set: setReliability},
 	{Name: "overflow", Usage: "`TIME` to wait for your own or reserved nodes before using others, or never (default: 30s)", set: setOverflow},
 	{Name: "delegate", Usage: "Let the gateway `NODE` take over the job if the first one fails (repeatable)", set: setDelegate, Many: true},

@@ -11,8 +11,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// given makes settings of `name value` lines.
-func given(dir string, lines ...string) []Setting {
+// settingsOf builds settings from lines of the form "name value".
+func settingsOf(dir string, lines ...string) []Setting {
 	var out []Setting
 	for _, l := range lines {
 		name, text, _ := strings.Cut(l, " ")
@@ -22,7 +22,7 @@ func given(dir string, lines ...string) []Setting {
 }
 
 func TestRead(t *testing.T) {
-	d, err := Read(given(t.TempDir(), "module m.wasm", "arg a,b", "arg -x", "env A=1,2", "env B==", "env A=3", "label run=7", "shards 8", "tier gold",
+	d, err := Read(settingsOf(t.TempDir(), "module m.wasm", "arg a,b", "arg -x", "env A=1,2", "env B==", "env A=3", "label run=7", "shards 8", "tier gold",
 		"max-price 0.40", "max-total 1.24", "min-vram 16GiB", "gpu RTX 4090", "region eu", "near abc", "max-rtt 50ms",
 		"min-reliability 0.9", "memory 512MiB", "fuel 1000000", "timeout 90s", "retries 0", "max-preemptions 7", "retention 72h", "input here=."))
 	if err != nil {
@@ -42,7 +42,7 @@ func TestRead(t *testing.T) {
 	}
 }
 
-func TestReadRefuses(t *testing.T) {
+func TestReadRejectsInvalidValues(t *testing.T) {
 	dir := t.TempDir()
 	for _, line := range []string{
 		"env A", "env =1", "env MESH_JOB=1", "env A=\x00", "label x", "shards 0", "shards -1", "shards 1.5", "shards 5000000000", "tier iron",
@@ -51,20 +51,20 @@ func TestReadRefuses(t *testing.T) {
 		"min-reliability 0", "memory lots", "fuel 0", "fuel -1", "fuel 1e9", "timeout 0s", "retries many", "max-preemptions -1", "retention 1x", "retention 99999999d", "input x", "input x=", "input =y",
 		"input x=missing", "input ../x=.", "input a/b=.", "input ..=.", "nothing 1",
 	} {
-		_, err := Read(given(dir, line))
-		if line == "min-vram 16" { // bytes
+		_, err := Read(settingsOf(dir, line))
+		if line == "min-vram 16" { // A bare number is a valid size in bytes.
 			if err != nil {
 				t.Errorf("%q: %v", line, err)
 			}
 			continue
 		}
 		if err == nil || term.Status(err) != 2 {
-			t.Errorf("%q: %v, want a refusal", line, err)
+			t.Errorf("%q: got %v, want a usage error", line, err)
 		}
 	}
 	for _, lines := range [][]string{{"input x=.", "input x=."}, {"input x=-", "input y=-"}} {
-		if _, err := Read(given(dir, lines...)); err == nil {
-			t.Errorf("%q: want a refusal", lines)
+		if _, err := Read(settingsOf(dir, lines...)); err == nil {
+			t.Errorf("%q: got no error", lines)
 		}
 	}
 }
@@ -83,8 +83,8 @@ func TestSizes(t *testing.T) {
 }
 
 func TestMerge(t *testing.T) {
-	file := given("/f", "module a.wasm", "shards 2", "arg one", "arg two", "env A=1", "env B=2", "input m=x", "input n=y")
-	flags := given("/w", "shards 3", "arg three", "env B=9", "input n=z", "input o=q")
+	file := settingsOf("/f", "module a.wasm", "shards 2", "arg one", "arg two", "env A=1", "env B=2", "input m=x", "input n=y")
+	flags := settingsOf("/w", "shards 3", "arg three", "env B=9", "input n=z", "input o=q")
 	var got []string
 	for _, s := range Merge(file, flags) {
 		got = append(got, s.Option+" "+s.Text)
@@ -98,16 +98,16 @@ func TestMerge(t *testing.T) {
 func TestAudit(t *testing.T) {
 	var key record.PublicKey
 	m := record.Mesh{Name: "home", Keepers: []record.Member{{Key: key}}}
-	start := key.ID().Short()
+	prefix := key.ID().Short()
 	for line, want := range map[string]struct {
 		audit record.Audit
 		named int
 		err   string
 	}{
-		"audit none": {audit: record.AuditNone}, "audit any": {audit: record.AuditAny}, "audit " + start: {record.AuditAny, 1, ""},
-		"audit " + start + ",everybody": {err: "self, any, none or a keeper"}, "audit " + start + ",": {err: "with a comma between"}, "audit": {err: "with a comma between"},
+		"audit none": {audit: record.AuditNone}, "audit any": {audit: record.AuditAny}, "audit " + prefix: {record.AuditAny, 1, ""},
+		"audit " + prefix + ",everybody": {err: "self, any, none or a keeper"}, "audit " + prefix + ",": {err: "comma-separated keeper IDs"}, "audit": {err: "comma-separated keeper IDs"},
 	} {
-		d, err := Read(given("", line))
+		d, err := Read(settingsOf("", line))
 		if err == nil {
 			err = d.Resolve(m)
 		}
@@ -121,19 +121,19 @@ func TestAudit(t *testing.T) {
 	}
 }
 
-// TestAmbiguousMember: of two keepers whose names start alike neither is taken for the one that is meant.
+// An ID prefix that matches two keepers is rejected.
 func TestAmbiguousMember(t *testing.T) {
-	byStart := map[string]record.Member{}
-	for i := byte(0); ; i++ { // a name starts with one of 32 letters
+	byPrefix := map[string]record.Member{}
+	for i := byte(0); ; i++ { // IDs start with one of 32 characters, so two soon collide.
 		k := record.Member{Key: record.PublicKey{i}}
-		start := k.Key.ID().String()[:1]
-		other, found := byStart[start]
-		if byStart[start] = k; !found {
+		prefix := k.Key.ID().String()[:1]
+		other, found := byPrefix[prefix]
+		if byPrefix[prefix] = k; !found {
 			continue
 		}
-		d := Options{auditorPrefixes: []string{start}}
-		if err := d.Resolve(record.Mesh{Keepers: []record.Member{other, k}}); err == nil || !strings.Contains(err.Error(), "start of 2 names") {
-			t.Errorf("%q is %v: %v", start, d.Auditors, err)
+		d := Options{auditorPrefixes: []string{prefix}}
+		if err := d.Resolve(record.Mesh{Keepers: []record.Member{other, k}}); err == nil || !strings.Contains(err.Error(), "matches 2 nodes") {
+			t.Errorf("%q is %v: %v", prefix, d.Auditors, err)
 		}
 		return
 	}
@@ -148,6 +148,6 @@ func TestNear(t *testing.T) {
 	}
 	d = Options{near: "zzz"}
 	if err := d.Resolve(m); err == nil || !strings.Contains(err.Error(), key.ID().Short()) {
-		t.Errorf("near nobody: %v, want the gateways there are", err)
+		t.Errorf("unknown gateway: got %v, want an error that lists the gateways", err)
 	}
 }

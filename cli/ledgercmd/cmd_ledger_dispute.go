@@ -20,7 +20,7 @@ import (
 func (t Commands) disputeCommands() []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "challenge", Usage: "Dispute a payout for your job; if the work was really done, you pay that amount again", ArgsUsage: "PAYOUT",
+			Name: "challenge", Usage: "Dispute a payout for your job; you forfeit a deposit if the challenge is dismissed", ArgsUsage: "PAYOUT",
 			Flags: []cli.Flag{
 				&cli.StringFlag{Name: "answer-within", Value: "24h", Usage: "`TIME` the provider has to answer, between an hour and seven days"},
 				&cli.BoolFlag{Name: "node", Usage: "Sign with the node's key, as a gateway on behalf of its tenants"},

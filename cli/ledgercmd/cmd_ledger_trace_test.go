@@ -20,15 +20,15 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A fakeLog is a keeper that signs whatever it is given: entries that no rule would let
-// in, rows that nobody asked for.
+// A fakeLog is a dishonest keeper. It signs entries that break the ledger's rules and can return rows that were not
+// requested.
 type fakeLog struct {
-	key    identity.Key
-	mesh   record.Signed[record.Mesh]
-	rows   []wire.Row
-	leaves [][]byte
-	hashes []tlog.Hash
-	lie    func(*wire.Row)
+	key      identity.Key
+	mesh     record.Signed[record.Mesh]
+	rows     []wire.Row
+	leaves   [][]byte
+	hashes   []tlog.Hash
+	alterRow func(*wire.Row)
 }
 
 func (f *fakeLog) ReadHashes(at []int64) ([]tlog.Hash, error) {
@@ -76,8 +76,8 @@ func (f *fakeLog) Query(_ context.Context, q wire.QueryRequest) iter.Seq2[wire.R
 					continue
 				}
 			}
-			if f.lie != nil {
-				f.lie(&r)
+			if f.alterRow != nil {
+				f.alterRow(&r)
 			}
 			if n++; !yield(r, nil) {
 				return
@@ -123,19 +123,19 @@ func (f *fakeLog) add(t *testing.T, e record.Entry, moves ...wire.Move) {
 	f.rows = append(f.rows, wire.Row{Index: uint64(len(f.rows)), Time: record.Millis(len(f.rows)), Entry: s.Raw(), Moves: moves})
 }
 
-// A deal is a job's records before they are signed, so that a test can spoil them.
-type deal struct {
+// A jobRecords holds a job's records before they are signed, so that a test can tamper with them.
+type jobRecords struct {
 	tenant, gateway, provider ed25519.PrivateKey
 	signsLease, signsReceipt  crypto.Signer
 	signsVoucher              crypto.Signer
-	adopter                   crypto.Signer // the log's key, which writes each entry
-	posted                    record.Amount // by a voucher while it ran
+	adopter                   crypto.Signer // the fake log's key, which signs every entry
+	posted                    record.Amount // amount of a voucher posted while the task ran
 	job                       record.Job
 	bid                       record.Bid
 	lease                     record.Lease
 	receipt                   record.Receipt
 	voucher                   record.Voucher
-	held                      record.Amount // that the keeper says was held back
+	held                      record.Amount // holdback that the keeper reports
 }
 
 func signed[T record.Record](t *testing.T, key crypto.Signer, v T) record.Signed[T] {
@@ -147,8 +147,8 @@ func signed[T record.Record](t *testing.T, key crypto.Signer, v T) record.Signed
 	return s
 }
 
-// log writes the deal, after spoil has had its way, in the order job, lease, settle.
-func (d deal) log(t *testing.T, spoil func(*deal)) *fakeLog {
+// log applies tamper to the records, signs them and appends them in the order job, lease, settle.
+func (d jobRecords) log(t *testing.T, tamper func(*jobRecords)) *fakeLog {
 	t.Helper()
 	key, err := identity.New()
 	if err != nil {
@@ -164,7 +164,7 @@ func (d deal) log(t *testing.T, spoil func(*deal)) *fakeLog {
 	d.held, d.adopter = 20_000, key
 	job := signed(t, d.tenant, d.job)
 	d.bid.Job, d.lease.Job, d.receipt.Job = job.Ref(), job.Ref(), job.Ref()
-	spoil(&d)
+	tamper(&d)
 	job = signed(t, d.tenant, d.job)
 	d.lease.Bid = signed(t, d.provider, d.bid)
 	lease := signed(t, d.signsLease, d.lease)
@@ -190,36 +190,35 @@ func (d deal) log(t *testing.T, spoil func(*deal)) *fakeLog {
 	return f
 }
 
-// TestTrace spoils each step between a job and its payout: the check that is named finds
-// it, and no other.
+// TestTrace tampers with each step between a job and its payout, and requires that exactly the named checks fail.
 func TestTrace(t *testing.T) {
 	key := func(b byte) ed25519.PrivateKey { return ed25519.NewKeyFromSeed(bytes.Repeat([]byte{b}, 32)) }
-	d := deal{tenant: key(1), gateway: key(2), provider: key(3)}
+	d := jobRecords{tenant: key(1), gateway: key(2), provider: key(3)}
 	stranger := key(9)
 	for name, tc := range map[string]struct {
-		spoil func(*deal)
-		fails []string
+		tamper func(*jobRecords)
+		fails  []string
 	}{
-		"nothing":                 {func(*deal) {}, nil},
-		"a stranger's lease":      {func(d *deal) { d.signsLease = stranger }, []string{"lease's signer"}},
-		"no such shard":           {func(d *deal) { d.job.Shards = 1 }, []string{"lease is of the job", "bid is for the job", "receipt is of the lease"}},
-		"a bid for another job":   {func(d *deal) { d.bid.Job = record.Ref{1} }, []string{"bid is for the job"}},
-		"a rate above the price":  {func(d *deal) { d.lease.Rate = 1e6; d.voucher.Amount = 250_000; d.held += 50_000 }, []string{"rate is within the job's price"}},
-		"another's receipt":       {func(d *deal) { d.signsReceipt = stranger }, []string{"receipt's signer"}},
-		"of another attempt":      {func(d *deal) { d.receipt.Attempt = 2 }, []string{"receipt is of the lease"}},
-		"a stranger's voucher":    {func(d *deal) { d.signsVoucher = stranger }, []string{"voucher's signer"}},
-		"for another receipt":     {func(d *deal) { d.voucher.Receipt = record.Ref{1} }, []string{"voucher is for the receipt"}},
-		"a µcredit too much":      {func(d *deal) { d.voucher.Amount++; d.held++ }, []string{"amount"}},
-		"paid for a node's crash": {func(d *deal) { d.receipt.End = record.NodeLost }, []string{"amount"}},
-		"capped by the reserve":   {func(d *deal) { d.voucher.Amount, d.lease.Reserve, d.held = 190_000, 190_000, 10_000 }, nil},
-		"a crash after vouchers":  {func(d *deal) { d.receipt.End, d.posted = record.NodeLost, d.voucher.Amount }, nil},
-		"adopted": {func(d *deal) {
+		"nothing":                        {func(*jobRecords) {}, nil},
+		"a stranger's lease":             {func(d *jobRecords) { d.signsLease = stranger }, []string{"lease's signer"}},
+		"no such shard":                  {func(d *jobRecords) { d.job.Shards = 1 }, []string{"lease is of the job", "bid is for the job", "receipt is of the lease"}},
+		"a bid for another job":          {func(d *jobRecords) { d.bid.Job = record.Ref{1} }, []string{"bid is for the job"}},
+		"a rate above the price":         {func(d *jobRecords) { d.lease.Rate = 1e6; d.voucher.Amount = 250_000; d.held += 50_000 }, []string{"rate is within the job's price"}},
+		"receipt signed by another node": {func(d *jobRecords) { d.signsReceipt = stranger }, []string{"receipt's signer"}},
+		"receipt of another attempt":     {func(d *jobRecords) { d.receipt.Attempt = 2 }, []string{"receipt is of the lease"}},
+		"a stranger's voucher":           {func(d *jobRecords) { d.signsVoucher = stranger }, []string{"voucher's signer"}},
+		"voucher for another receipt":    {func(d *jobRecords) { d.voucher.Receipt = record.Ref{1} }, []string{"voucher is for the receipt"}},
+		"a µcredit too much":             {func(d *jobRecords) { d.voucher.Amount++; d.held++ }, []string{"amount"}},
+		"paid for a node's crash":        {func(d *jobRecords) { d.receipt.End = record.NodeLost }, []string{"amount"}},
+		"capped by the reserve":          {func(d *jobRecords) { d.voucher.Amount, d.lease.Reserve, d.held = 190_000, 190_000, 10_000 }, nil},
+		"a crash after vouchers":         {func(d *jobRecords) { d.receipt.End, d.posted = record.NodeLost, d.voucher.Amount }, nil},
+		"adopted": {func(d *jobRecords) {
 			d.lease.Epoch, d.voucher.Epoch, d.signsLease, d.signsVoucher = 1, 1, d.adopter, d.adopter
 		}, nil},
-		"adopted by another": {func(d *deal) { d.lease.Epoch, d.voucher.Epoch = 1, 1 }, []string{"lease's signer", "voucher's signer"}},
-		"moved otherwise":    {func(d *deal) { d.held-- }, []string{"payout, holdback and fee"}},
+		"adopted by another":      {func(d *jobRecords) { d.lease.Epoch, d.voucher.Epoch = 1, 1 }, []string{"lease's signer", "voucher's signer"}},
+		"transfers do not add up": {func(d *jobRecords) { d.held-- }, []string{"payout, holdback and fee"}},
 	} {
-		log := d.log(t, tc.spoil)
+		log := d.log(t, tc.tamper)
 		tr, last := &tracer{src: log}, uint64(len(log.rows))
 		if err := tr.run(t.Context(), wire.QueryRequest{From: last - 1, Size: last}); err != nil {
 			t.Errorf("%s: %v", name, err)
@@ -233,16 +232,16 @@ func TestTrace(t *testing.T) {
 		}
 		if !slices.Equal(failed, tc.fails) || tr.view.OK != (failed == nil) {
 			b, _ := json.Marshal(tr.view.Checks)
-			t.Errorf("%s: fails %q, want %q\n%s", name, failed, tc.fails, b)
+			t.Errorf("%s: got failed checks %q, want %q\n%s", name, failed, tc.fails, b)
 		}
 	}
-	f := d.log(t, func(*deal) {})
+	f := d.log(t, func(*jobRecords) {})
 	if err := (&tracer{src: f}).run(t.Context(), wire.QueryRequest{From: 1, Size: 2}); !wire.Is(err, wire.Invalid) {
-		t.Errorf("a lease is taken for a payout: %v", err)
+		t.Errorf("tracing a lease entry: got %v, want an Invalid error", err)
 	}
 	f.leaves[1] = append([]byte{}, f.leaves[2]...)
 	if err := (&tracer{src: f}).run(t.Context(), wire.QueryRequest{From: 2, Size: 3}); !errors.Is(err, tree.ErrProof) {
-		t.Errorf("an entry without a proof: %v", err)
+		t.Errorf("entry with a bad proof: got %v, want ErrProof", err)
 	}
 }
 
@@ -265,15 +264,15 @@ func TestPages(t *testing.T) {
 		first, last uint64
 		n           int
 	}{
-		"all":                 {wire.QueryRequest{}, 0, 2499, 2500},
-		"from":                {wire.QueryRequest{From: 1999}, 1999, 2499, 501},
-		"so many":             {wire.QueryRequest{From: 7, Limit: 1001}, 7, 1007, 1001},
-		"a page":              {wire.QueryRequest{Limit: 1000}, 0, 999, 1000},
-		"as it was":           {wire.QueryRequest{Size: 2000}, 0, 1999, 2000},
-		"backwards":           {wire.QueryRequest{Reverse: true}, 2499, 0, 2500},
-		"backwards from":      {wire.QueryRequest{Reverse: true, From: 1000}, 1000, 0, 1001},
-		"backwards so many":   {wire.QueryRequest{Reverse: true, Limit: 1500}, 2499, 1000, 1500},
-		"backwards as it was": {wire.QueryRequest{Reverse: true, Size: 2000, From: 2400}, 1999, 0, 2000},
+		"all":                       {wire.QueryRequest{}, 0, 2499, 2500},
+		"from":                      {wire.QueryRequest{From: 1999}, 1999, 2499, 501},
+		"from with limit":           {wire.QueryRequest{From: 7, Limit: 1001}, 7, 1007, 1001},
+		"exactly one page":          {wire.QueryRequest{Limit: 1000}, 0, 999, 1000},
+		"earlier size":              {wire.QueryRequest{Size: 2000}, 0, 1999, 2000},
+		"backwards":                 {wire.QueryRequest{Reverse: true}, 2499, 0, 2500},
+		"backwards from":            {wire.QueryRequest{Reverse: true, From: 1000}, 1000, 0, 1001},
+		"backwards with limit":      {wire.QueryRequest{Reverse: true, Limit: 1500}, 2499, 1000, 1500},
+		"backwards at earlier size": {wire.QueryRequest{Reverse: true, Size: 2000, From: 2400}, 1999, 0, 2000},
 	} {
 		got, err := read(tc.q)
 		if err != nil || len(got) != tc.n || got[0] != tc.first || got[len(got)-1] != tc.last {
@@ -281,16 +280,16 @@ func TestPages(t *testing.T) {
 		}
 	}
 	for name, lie := range map[string]func(*wire.Row){
-		"an old entry":    func(r *wire.Row) { r.Index = 0 },
-		"one to come":     func(r *wire.Row) { r.Index += 1e6 },
-		"one of the past": func(r *wire.Row) { r.Index = max(r.Index, 5) - 5 },
+		"row before the range":       func(r *wire.Row) { r.Index = 0 },
+		"row after the range":        func(r *wire.Row) { r.Index += 1e6 },
+		"row from the previous page": func(r *wire.Row) { r.Index = max(r.Index, 5) - 5 },
 	} {
-		f.lie = lie
+		f.alterRow = lie
 		if got, err := read(wire.QueryRequest{From: 3}); !wire.Is(err, wire.Unverified) {
 			t.Errorf("%s: %d rows, %v", name, len(got), err)
 		}
 	}
-	f.lie, f.rows = nil, nil
+	f.alterRow, f.rows = nil, nil
 	if got, err := read(wire.QueryRequest{}); err != nil || got != nil {
 		t.Errorf("an empty log: %v, %v", got, err)
 	}

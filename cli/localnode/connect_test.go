@@ -28,8 +28,8 @@ func newUser(t *testing.T) User {
 	return User{Home: home, Key: key, runsJobs: true, Patience: 20 * time.Second}
 }
 
-// whoAnswers is a useFunc that notes the gateway and its user's credits.
-func (u User) whoAnswers(into *record.NodeID, free *record.Amount) UseFunc {
+// recordGateway returns a UseFunc that stores the gateway's ID and the user's free balance.
+func (u User) recordGateway(into *record.NodeID, free *record.Amount) UseFunc {
 	return func(ctx context.Context, cl *client.Client) error {
 		s, err := cl.Status(ctx, record.NodeID{})
 		if err != nil {
@@ -41,19 +41,19 @@ func (u User) whoAnswers(into *record.NodeID, free *record.Amount) UseFunc {
 	}
 }
 
-func TestEmbeddedStaysTheSame(t *testing.T) {
+func TestEmbeddedNodePersistsAcrossRuns(t *testing.T) {
 	u := newUser(t)
 	var ids [2]record.NodeID
 	for i := range ids {
 		var free record.Amount
-		if err := u.embedded(t.Context(), u.whoAnswers(&ids[i], &free)); err != nil {
+		if err := u.embedded(t.Context(), u.recordGateway(&ids[i], &free)); err != nil {
 			t.Fatal(err)
 		}
 		if free != Welcome {
 			t.Errorf("start %d: %v credits, want %v", i+1, free, Welcome)
 		}
 		if _, ok := FindHolder(EmbeddedBase(u.Home)); ok {
-			t.Error("the node is announced after its end")
+			t.Error("the node is still announced after it stopped")
 		}
 	}
 	if ids[0] != ids[1] || ids[0] == (record.NodeID{}) {
@@ -61,9 +61,9 @@ func TestEmbeddedStaysTheSame(t *testing.T) {
 	}
 }
 
-// TestSecondJoinsAndInherits lets a second command in while the first holds the node,
-// and ends the first: the second goes on with the same node.
-func TestSecondJoinsAndInherits(t *testing.T) {
+// A second command uses the node that the first one runs. When the first exits, the second takes over with the same
+// node ID and address.
+func TestSecondCommandTakesOverNode(t *testing.T) {
 	u := newUser(t)
 	holding, leave, left := make(chan record.NodeID), make(chan bool), make(chan error, 1)
 	go func() {
@@ -107,15 +107,15 @@ func TestSecondJoinsAndInherits(t *testing.T) {
 	}
 	s, err := TakeNodeLock(EmbeddedBase(u.Home))
 	if err != nil {
-		t.Fatalf("the heir still has the seat: %v", err)
+		t.Fatalf("the second command did not release the lock: %v", err)
 	}
 	if err := s.Release(); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestHolderThatDoesNotAnswer(t *testing.T) {
-	for name, announced := range map[string]bool{"it never said where it is": false, "it is silent": true} {
+func TestUnresponsiveLockHolder(t *testing.T) {
+	for name, announced := range map[string]bool{"no address announced": false, "announced but unresponsive": true} {
 		t.Run(name, func(t *testing.T) {
 			u := newUser(t)
 			u.Patience = 300 * time.Millisecond
@@ -145,15 +145,14 @@ func TestHolderThatDoesNotAnswer(t *testing.T) {
 				t.Error("used")
 				return nil
 			})
-			if term.Status(err) != 1 || !strings.Contains(err.Error(), "which does not answer") {
+			if term.Status(err) != 1 || !strings.Contains(err.Error(), "which is not responding") {
 				t.Errorf("status %d, %v", term.Status(err), err)
 			}
 		})
 	}
 }
 
-// TestKilledHolder leaves what a killed process leaves: an announcement, and a lock that
-// nobody has.
+// A killed process leaves an address file and an unlocked lock file, which must not block the next command.
 func TestKilledHolder(t *testing.T) {
 	u := newUser(t)
 	base := EmbeddedBase(u.Home)
@@ -164,20 +163,20 @@ func TestKilledHolder(t *testing.T) {
 	}
 	var id record.NodeID
 	var free record.Amount
-	if err := u.embedded(t.Context(), u.whoAnswers(&id, &free)); err != nil || free != Welcome {
+	if err := u.embedded(t.Context(), u.recordGateway(&id, &free)); err != nil || free != Welcome {
 		t.Errorf("%v credits, %v", free, err)
 	}
 }
 
-func TestEmbeddedRefuses(t *testing.T) {
+func TestEmbeddedRejectsBadFiles(t *testing.T) {
 	for name, tc := range map[string]struct {
-		spoil  func(t *testing.T, u User)
-		status int
-		want   string
+		corrupt func(t *testing.T, u User)
+		status  int
+		want    string
 	}{
 		"node key open to others": {func(t *testing.T, u User) {
 			if runtime.GOOS == "windows" {
-				t.Skip("Windows has no such bits")
+				t.Skip("Windows has no Unix permission bits")
 			}
 			if _, err := identity.Open(NodeKeyFile(u.Home)); err != nil {
 				t.Fatal(err)
@@ -195,18 +194,18 @@ func TestEmbeddedRefuses(t *testing.T) {
 			if _, err := u.embeddedMesh(u.Key, u.Key); err != nil {
 				t.Fatal(err)
 			}
-		}, 2, "do not belong together"},
+		}, 2, "do not match"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			u := newUser(t)
-			tc.spoil(t, u)
+			tc.corrupt(t, u)
 			err := u.embedded(t.Context(), func(context.Context, *client.Client) error { return nil })
 			if term.Status(err) != tc.status || !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("status %d, %v; want %d, %q", term.Status(err), err, tc.status, tc.want)
 			}
 			s, err := TakeNodeLock(EmbeddedBase(u.Home))
 			if err != nil {
-				t.Fatalf("the seat is lost: %v", err)
+				t.Fatalf("the lock was not released: %v", err)
 			}
 			s.Release()
 		})
@@ -248,7 +247,7 @@ func TestNoGateway(t *testing.T) {
 	err = u.Joined(t.Context(), m, func(context.Context, *client.Client) error { return nil })
 	var out bytes.Buffer
 	term.Terminal{Err: &out}.Complain(err)
-	if term.Status(err) != 1 || !strings.Contains(out.String(), "no gateway reachable of mesh far") || !strings.Contains(out.String(), "try: meshctl doctor") {
+	if term.Status(err) != 1 || !strings.Contains(out.String(), "cannot reach any gateway of mesh far") || !strings.Contains(out.String(), "try: meshctl doctor") {
 		t.Errorf("status %d, %s", term.Status(err), out.String())
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"idlemesh/sandbox/worker"
 )
 
-// TestMain lets the test binary be the worker that its nodes start.
+// TestMain lets the test binary act as the sandbox worker that nodes re-execute.
 func TestMain(m *testing.M) {
 	if slices.Equal(os.Args, sandbox.Args) {
 		if err := worker.Main(context.Background()); err != nil {

@@ -10,20 +10,20 @@ import (
 	"idlemesh/ledger/record"
 )
 
-func TestSeatIsForOne(t *testing.T) {
+func TestNodeLockIsExclusive(t *testing.T) {
 	base := filepath.Join(t.TempDir(), "embedded")
 	s, err := TakeNodeLock(base)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := TakeNodeLock(base); !errors.Is(err, ErrTaken) {
-		t.Fatalf("taken twice: %v", err)
+		t.Fatalf("second TakeNodeLock: got %v, want ErrTaken", err)
 	}
 	if _, ok := FindHolder(base); ok {
-		t.Error("a holder that has not said where it is was found")
+		t.Error("found a holder that has not announced an address")
 	}
 	if pid := LockPID(base); pid != os.Getpid() {
-		t.Errorf("the lock is process %d's, want %d", pid, os.Getpid())
+		t.Errorf("got lock PID %d, want %d", pid, os.Getpid())
 	}
 	want := Holder{Addr: "127.0.0.1:1", Node: record.NodeID{1}, PID: os.Getpid(), Background: true}
 	if err := s.Announce(want); err != nil {
@@ -36,10 +36,10 @@ func TestSeatIsForOne(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, ok := FindHolder(base); ok {
-		t.Error("a holder that left was found")
+		t.Error("found a holder after Release")
 	}
 	if s, err = TakeNodeLock(base); err != nil {
-		t.Fatalf("after it was left: %v", err)
+		t.Fatalf("TakeNodeLock after Release: %v", err)
 	}
 	if err := s.Release(); err != nil {
 		t.Error(err)
@@ -52,14 +52,14 @@ func TestStaleAnnouncement(t *testing.T) {
 		addr, lock string
 		want       bool
 	}{
-		"of the process that has the lock": {fmt.Sprintf(whole, 77), "77", true},
-		"of an earlier process":            {fmt.Sprintf(whole, 76), "77", false},
-		"of nobody":                        {fmt.Sprintf(whole, 0), "", false},
-		"lock without a number":            {fmt.Sprintf(whole, 77), "x", false},
-		"cut":                              {`{"addr":"127.0`, "77", false},
-		"not JSON":                         {"hello", "77", false},
-		"no node id":                       {`{"addr":"127.0.0.1:1","node":"x","pid":77}`, "77", false},
-		"endless":                          {string(make([]byte, 2<<20)), "77", false},
+		"PID matches the lock":      {fmt.Sprintf(whole, 77), "77", true},
+		"PID of an earlier process": {fmt.Sprintf(whole, 76), "77", false},
+		"no PID":                    {fmt.Sprintf(whole, 0), "", false},
+		"lock file without a PID":   {fmt.Sprintf(whole, 77), "x", false},
+		"cut":                       {`{"addr":"127.0`, "77", false},
+		"not JSON":                  {"hello", "77", false},
+		"no node id":                {`{"addr":"127.0.0.1:1","node":"x","pid":77}`, "77", false},
+		"endless":                   {string(make([]byte, 2<<20)), "77", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			base := filepath.Join(t.TempDir(), "embedded")
@@ -71,19 +71,19 @@ func TestStaleAnnouncement(t *testing.T) {
 			if _, ok := FindHolder(base); ok != tc.want {
 				t.Errorf("found = %v, want %v", ok, tc.want)
 			}
-			s, err := TakeNodeLock(base) // whoever left the files is gone
+			s, err := TakeNodeLock(base) // No process holds the lock, so taking it succeeds.
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer s.Release()
 			if _, err := os.Lstat(base + ".addr"); !errors.Is(err, os.ErrNotExist) {
-				t.Errorf("the announcement stays: %v", err)
+				t.Errorf("the stale address file was not removed: %v", err)
 			}
 		})
 	}
 }
 
-func TestCachesAreApart(t *testing.T) {
+func TestConcurrentCommandsGetSeparateCaches(t *testing.T) {
 	home := t.TempDir()
 	a, slot, err := openCache(home)
 	if err != nil {
@@ -102,14 +102,14 @@ func TestCachesAreApart(t *testing.T) {
 	slot.Close()
 }
 
-// TestCacheElsewhere: a home that cannot be written can still ask a mesh.
-func TestCacheElsewhere(t *testing.T) {
+// With a read-only home, the cache is a temporary directory.
+func TestCacheWithReadOnlyHome(t *testing.T) {
 	home := t.TempDir()
 	if err := os.Chmod(home, 0o500); err != nil {
 		t.Fatal(err)
 	}
 	if os.Mkdir(filepath.Join(home, "any"), 0o700) == nil {
-		t.Skip("this user writes where he may not")
+		t.Skip("this user can write to read-only directories")
 	}
 	dir, slot, err := openCache(home)
 	if err != nil {
@@ -120,6 +120,6 @@ func TestCacheElsewhere(t *testing.T) {
 	}
 	slot.Close()
 	if _, err := os.Lstat(dir); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the folder stays: %v", err)
+		t.Errorf("the temporary directory was not removed: %v", err)
 	}
 }

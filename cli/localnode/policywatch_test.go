@@ -14,8 +14,7 @@ import (
 	"idlemesh/mesh/policy"
 )
 
-// TestPolicyWatch: a changed policy.yaml is taken, a bad one leaves the last good one and
-// is complained of once.
+// A changed policy.yaml is applied. An invalid one is logged once and leaves the previous policy in place.
 func TestPolicyWatch(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "policy.yaml")
 	write := func(text string) {
@@ -32,13 +31,13 @@ func TestPolicyWatch(t *testing.T) {
 	if err := set.Parse([]string{"--policy", path, "--region", "there"}); err != nil {
 		t.Fatal(err)
 	}
-	var sold []policy.Policy
+	var applied []policy.Policy
 	var log bytes.Buffer
-	w := WatchPolicy(cli.NewContext(nil, set, nil), slog.New(slog.NewTextHandler(&log, nil)), func(p policy.Policy) { sold = append(sold, p) })
+	w := WatchPolicy(cli.NewContext(nil, set, nil), slog.New(slog.NewTextHandler(&log, nil)), func(p policy.Policy) { applied = append(applied, p) })
 	for _, step := range []struct {
-		text  string // empty removes the file
-		sold  int
-		warns int
+		text    string // empty removes the file
+		applied int
+		warns   int
 	}{
 		{"floor: \"1\"\nregion: here\n", 0, 0}, {"floor: \"2\"\n", 1, 0}, {"flor: \"3\"\n", 1, 1}, {"flor: \"3\"\n", 1, 1}, {"", 1, 2},
 		{"floor: \"2\"\n", 1, 2}, {"floor: \"4\"\n", 2, 2},
@@ -49,12 +48,12 @@ func TestPolicyWatch(t *testing.T) {
 			write(step.text)
 		}
 		w.Look()
-		if warns := strings.Count(log.String(), "the last good one stands"); len(sold) != step.sold || warns != step.warns {
-			t.Fatalf("after %q: sold %d times, %d warnings", step.text, len(sold), warns)
+		if warns := strings.Count(log.String(), "keeping the previous one"); len(applied) != step.applied || warns != step.warns {
+			t.Fatalf("after %q: policy applied %d times, %d warnings", step.text, len(applied), warns)
 		}
 	}
-	if p := sold[1]; p.Floor != 4_000_000 || p.Region != "there" {
-		t.Errorf("sells %+v: the flags overrule the file", p)
+	if p := applied[1]; p.Floor != 4_000_000 || p.Region != "there" {
+		t.Errorf("got %+v, want the file's floor and the flag's region", p)
 	}
 	if !strings.Contains(log.String(), "unknown key flor") {
 		t.Errorf("the log does not say what is wrong: %s", log.String())

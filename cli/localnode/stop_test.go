@@ -16,7 +16,7 @@ func TestSlowNodeKeepsItsLock(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := TakeNodeLock(base); !errors.Is(err, ErrTaken) {
-			t.Errorf("while it runs: %v", err)
+			t.Errorf("while the node is still running: got %v, want ErrTaken", err)
 		}
 		close(r.Done)
 		synctest.Wait()

@@ -8,13 +8,13 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// TestCases submits the small programs of the folder cases, which lies beside the test data.
+// TestCases submits the small programs in the directory "cases" next to IDLEMESH_TESTDATA.
 func TestCases(t *testing.T) {
 	t.Parallel()
 	data := os.Getenv("IDLEMESH_TESTDATA")
 	cases, err := filepath.Abs(filepath.Join(data, "..", "cases"))
 	if _, missing := os.Stat(cases); data == "" || err != nil || missing != nil {
-		t.Skip("no folder cases lies beside IDLEMESH_TESTDATA")
+		t.Skip("no cases directory next to IDLEMESH_TESTDATA")
 	}
 	testscript.Run(t, testscript.Params{
 		Dir:  "testdata/cases",

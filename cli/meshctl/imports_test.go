@@ -121,7 +121,7 @@ func TestImportGraph(t *testing.T) {
 	for _, name := range slices.Sorted(maps.Keys(graph)) {
 		fmt.Fprintln(&text, strings.Join(append([]string{name + ":"}, graph.dependencies(name)...), " "))
 	}
-	checkGenerated(t, "testdata/imports.txt", text.String())
+	checkGenerated(t, "testdata/imports.golden", text.String())
 }
 
 // TestPackageMap keeps the package map in docs/architecture.md equal to the package comments.

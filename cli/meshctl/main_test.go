@@ -20,16 +20,16 @@ import (
 	"idlemesh/mesh/meshtest"
 )
 
-// TestMain makes the test binary meshctl when it is called so: by a script, and by
-// meshctl itself when it starts a worker.
+// TestMain runs the test binary as meshctl when it is invoked under that name, by a script or to start a worker.
 func TestMain(m *testing.M) {
-	_ = flag.Set("test.parallel", "4") // scripts wait more than they work; the flag overrides this
+	// Scripts mostly wait, so run more of them than there are CPUs. The command line overrides this.
+	_ = flag.Set("test.parallel", "4")
 	testscript.Main(m, map[string]func(){"meshctl": main})
 }
 
 func TestScripts(t *testing.T) {
 	t.Parallel()
-	// Scripts have a home of their own, which must not mean compiling Go's library again.
+	// Scripts have their own HOME. Share the build cache, so that they do not recompile the standard library.
 	cache, err := exec.Command("go", "env", "GOCACHE").Output()
 	if err != nil {
 		t.Fatal(err)
@@ -40,15 +40,15 @@ func TestScripts(t *testing.T) {
 		Setup: func(e *testscript.Env) error {
 			e.Setenv("IDLEMESH_HOME", filepath.Join(e.WorkDir, "home"))
 			e.Setenv("GOCACHE", strings.TrimSpace(string(cache)))
-			e.Setenv("BIN", filepath.SplitList(e.Getenv("PATH"))[0]) // with meshctl and nothing else
+			e.Setenv("BIN", filepath.SplitList(e.Getenv("PATH"))[0]) // This directory contains only meshctl.
 			return addModules(e)
 		},
 	})
 }
 
-// modules are what scripts run, made once. probe.wasm does what it is told, but each home takes
-// seconds to compile it. The others start at once: hello.wasm prints hello, work.wasm does enough
-// to be paid, sleep.wasm takes 15 seconds, long.wasm works for minutes and spin.wasm without a pause.
+// modules builds the modules that scripts run, once. probe.wasm runs the actions in its arguments, but takes seconds
+// to compile in each home. The others start immediately: hello.wasm prints hello, work.wasm does enough work to be
+// paid, sleep.wasm takes 15 seconds, long.wasm works for minutes with pauses, and spin.wasm works without pauses.
 var modules = sync.OnceValues(func() (fs.FS, error) {
 	source, err := os.ReadFile("testdata/probe.src")
 	if err != nil {
@@ -76,7 +76,7 @@ var modules = sync.OnceValues(func() (fs.FS, error) {
 		"long.wasm":  {Data: meshtest.Guest{Steps: 1000, Pause: 300 * time.Millisecond, Spin: 100_000_000}.Wasm()}}, err
 })
 
-// addModules copies them into a script's folder.
+// addModules copies the test modules into a script's directory.
 func addModules(e *testscript.Env) error {
 	m, err := modules()
 	if err != nil {
@@ -85,7 +85,7 @@ func addModules(e *testscript.Env) error {
 	return os.CopyFS(e.WorkDir, m)
 }
 
-// setenv sets a variable to what a file has.
+// setenv implements the script command "setenv NAME FILE", which sets a variable to a file's contents.
 func setenv(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 2 {
 		ts.Fatalf("usage: setenv NAME FILE")
@@ -93,7 +93,7 @@ func setenv(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Setenv(args[0], strings.TrimSpace(ts.ReadFile(args[1])))
 }
 
-// status runs a command that must end with the exit status named first.
+// status implements the script command "status CODE COMMAND", which requires that exit status.
 func status(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: status CODE COMMAND [ARG…]")

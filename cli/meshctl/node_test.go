@@ -21,12 +21,12 @@ func TestNodeScripts(t *testing.T) { runNodeScripts(t, "testdata/node") }
 
 func TestPoolScripts(t *testing.T) { runNodeScripts(t, "testdata/pool", "train") }
 
-// addExample builds one into a script's folder.
+// addExample builds a module from wasm-examples into a script's directory.
 func addExample(e *testscript.Env, name string) error {
 	build := exec.Command("go", "build", "-o", filepath.Join(e.WorkDir, name+".wasm"), "../../wasm-examples/"+name)
 	build.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm")
-	if said, err := build.CombinedOutput(); err != nil {
-		return fmt.Errorf("%w: %s", err, said)
+	if output, err := build.CombinedOutput(); err != nil {
+		return fmt.Errorf("%w: %s", err, output)
 	}
 	return nil
 }
@@ -35,10 +35,10 @@ func runNodeScripts(t *testing.T, dir string, examples ...string) {
 	t.Parallel()
 	testscript.Run(t, testscript.Params{
 		Dir:  dir,
-		Cmds: map[string]func(*testscript.TestScript, bool, []string){"until": until, "crash": crash, "name": setenv, "public": public, "status": status},
+		Cmds: map[string]func(*testscript.TestScript, bool, []string){"until": until, "crash": crash, "setenv": setenv, "public": public, "status": status},
 		Setup: func(e *testscript.Env) error {
 			e.Setenv("IDLEMESH_HOME", filepath.Join(e.WorkDir, "home"))
-			// Below the ports that the system gives to others.
+			// Stay below the ephemeral port range, so that the OS does not give these ports to other processes.
 			port := 20_000 + rand.IntN(10_000)
 			for i, name := range []string{"ADDR", "ADDR2", "ADDR3"} {
 				e.Setenv(name, fmt.Sprintf("127.0.0.1:%d", port+i))
@@ -52,28 +52,28 @@ func runNodeScripts(t *testing.T, dir string, examples ...string) {
 	})
 }
 
-// until runs a command again and again until what it prints matches.
+// until implements the script command "until PATTERN COMMAND", which repeats the command until its stdout matches.
 func until(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: until PATTERN COMMAND [ARG…]")
 	}
 	want, err := regexp.Compile("(?m)" + args[0])
 	ts.Check(err)
-	var out, words bytes.Buffer
+	var out, stderr bytes.Buffer
 	for end := time.Now().Add(3 * time.Minute); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 		out.Reset()
-		words.Reset()
+		stderr.Reset()
 		cmd := exec.Command(args[1], args[2:]...)
 		cmd.Env = append(os.Environ(), "IDLEMESH_HOME="+ts.Getenv("IDLEMESH_HOME"))
-		cmd.Dir, cmd.Stdout, cmd.Stderr = ts.Getenv("WORK"), &out, &words
+		cmd.Dir, cmd.Stdout, cmd.Stderr = ts.Getenv("WORK"), &out, &stderr
 		if err = cmd.Run(); want.Match(out.Bytes()) {
 			return
 		}
 	}
-	ts.Fatalf("%v never printed %q, but %q, %v: %s", args[1:], args[0], &out, err, &words)
+	ts.Fatalf("%v never printed %q; last output %q, error %v: %s", args[1:], args[0], &out, err, &stderr)
 }
 
-// crash kills the process that announced itself in a file.
+// crash implements the script command "crash FILE", which kills the process whose PID is in a node's address file.
 func crash(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 1 {
 		ts.Fatalf("usage: crash FILE")
@@ -85,7 +85,7 @@ func crash(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(p.Kill())
 }
 
-// public writes the public key that a JSON file has to another file.
+// public implements the script command "public FILE JSON", which copies the public_key field of JSON to FILE.
 func public(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 2 {
 		ts.Fatalf("usage: public FILE JSON")

@@ -15,7 +15,7 @@ import (
 
 func median(v []float64) float64 { return slices.Sorted(slices.Values(v))[len(v)/2] }
 
-// BenchmarkStreams takes turns between one stream and eight, on a model with four layers of Llama 3.2 1B.
+// BenchmarkStreams alternates between one and eight concurrent streams, on a model with four layers of Llama 3.2 1B.
 func BenchmarkStreams(b *testing.B) {
 	for _, typ := range []gguf.Type{gguf.Q4K, gguf.Q8, gguf.F16} {
 		b.Run(typ.String(), func(b *testing.B) {
@@ -43,8 +43,8 @@ func BenchmarkStreams(b *testing.B) {
 	}
 }
 
-// BenchmarkFirstToken takes turns between a request through HTTP, gateway and provider, and
-// the same to the module in a sandbox of this process.
+// BenchmarkFirstToken measures the overhead of serving. It alternates between a request through HTTP, gateway and
+// provider, and the same request sent directly to a local sandbox.
 func BenchmarkFirstToken(b *testing.B) {
 	m := newMesh(b, 1)
 	file, err := os.ReadFile(m.add("m", small(gguf.Q8)))
@@ -56,7 +56,7 @@ func BenchmarkFirstToken(b *testing.B) {
 		MaxTokens: 1, Sampling: protocol.Sampling{Temperature: 1, Bias: map[int32]float32{1: -100, 2: -100}}})}}}
 	var served, direct []float64
 	for b.Loop() {
-		time.Sleep(2 * time.Millisecond) // the threads of a device spin for a moment
+		time.Sleep(2 * time.Millisecond) // Let the device's worker threads stop spinning.
 		began := time.Now()
 		first := sync.OnceFunc(func() { served = append(served, 1000*time.Since(began).Seconds()) })
 		m.ask(0, 1, func(string) { first() })

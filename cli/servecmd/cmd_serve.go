@@ -48,7 +48,7 @@ func (t Commands) ServeCommand() *cli.Command {
 		&cli.StringFlag{Name: "module", Usage: "Run the chat module in `FILE` instead of the bundled one"})
 	for _, o := range jobspec.Known {
 		if slices.Contains(jobOptions, o.Name) {
-			flags = append(flags, &cli.StringFlag{Name: o.Name, Usage: "Per replica: " + strings.ToLower(o.Usage[:1]) + o.Usage[1:]})
+			flags = append(flags, &cli.StringFlag{Name: o.Name, Usage: "For each replica, " + strings.ToLower(o.Usage[:1]) + o.Usage[1:]})
 		}
 	}
 	return &cli.Command{Name: "serve", Usage: "Serve your models over an OpenAI-compatible API until Ctrl-C", Flags: flags,

@@ -21,7 +21,8 @@ import (
 	"idlemesh/mesh/serving/openai"
 )
 
-// A mesh is processes of the meshctl that IDLEMESH_MESHCTL names: a gateway, whose home serves, and providers.
+// A mesh runs a gateway and providers as processes of the binary in IDLEMESH_MESHCTL. The server uses the gateway's
+// home.
 type mesh struct {
 	testing.TB
 	openai.Client
@@ -30,11 +31,11 @@ type mesh struct {
 	server    *exec.Cmd
 }
 
-const gateway = -1 // among the numbers of providers
+const gateway = -1 // index of the gateway's home; providers count from 0
 
 func newMesh(t testing.TB, providers int) *mesh {
 	if os.Getenv("IDLEMESH_MESHCTL") == "" {
-		t.Skip("wants IDLEMESH_MESHCTL: see .ci/serve")
+		t.Skip("requires IDLEMESH_MESHCTL: see .ci/serve")
 	}
 	m := &mesh{TB: t, dir: t.TempDir(), providers: make([]*exec.Cmd, providers)}
 	t.Cleanup(func() {
@@ -52,13 +53,13 @@ func newMesh(t testing.TB, providers int) *mesh {
 	m.join = shown.Join
 	m.run(gateway, "account", "deposit", m.run(gateway, "key", "show", "-o", "name"), "100", "--external", "test")
 	for i := range providers {
-		m.provide(i)
+		m.startProvider(i)
 	}
 	m.Key = m.run(gateway, "key", "api", "new", "all", "-o", "name")
 	return m
 }
 
-// freeAddr is below the ports that systems hand out.
+// freeAddr returns an unused address below the ephemeral port range.
 func freeAddr() string {
 	for {
 		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", 10_000+rand.IntN(10_000))); err == nil {
@@ -99,16 +100,16 @@ func (m *mesh) start(cmd *exec.Cmd) *exec.Cmd {
 	defer log.Close()
 	cmd.Stderr = log
 	m.check(cmd.Start())
-	m.Cleanup(func() { end(cmd, os.Kill) })
+	m.Cleanup(func() { stop(cmd, os.Kill) })
 	return cmd
 }
 
-func end(cmd *exec.Cmd, by os.Signal) error {
+func stop(cmd *exec.Cmd, by os.Signal) error {
 	cmd.Process.Signal(by)
 	return cmd.Wait()
 }
 
-func (m *mesh) provide(i int) {
+func (m *mesh) startProvider(i int) {
 	m.providers[i] = m.start(m.command(i, "node", "run", "--join", m.join, "--device", "cpu", "--cpu-memory", "4GiB", "--slots", "4", "--floor", "0.0002"))
 }
 
@@ -154,17 +155,17 @@ func (m *mesh) await(url, text string) {
 	m.Helper()
 	for began := time.Now(); !strings.Contains(m.get(url), text); time.Sleep(20 * time.Millisecond) {
 		if time.Since(began) > 2*time.Minute {
-			m.Fatalf("%s never has %s", url, text)
+			m.Fatalf("%s never contained %s", url, text)
 		}
 	}
 }
 
-// ask gets an answer of exactly so many tokens.
-func (m *mesh) ask(seed, tokens int, tell func(string)) openai.Answer {
+// ask requests a completion of exactly the given number of tokens.
+func (m *mesh) ask(seed, tokens int, onToken func(string)) openai.Answer {
 	a, err := m.Chat(m.Context(), map[string]any{"model": "m", "seed": seed, "max_tokens": tokens, "logit_bias": map[int]int{1: -100, 2: -100},
-		"messages": []map[string]string{{"role": "user", "content": "Hi"}}}, tell)
+		"messages": []map[string]string{{"role": "user", "content": "Hi"}}}, onToken)
 	if err != nil || a.Usage.Completion != tokens {
-		m.Errorf("%d tokens of %d: %v", a.Usage.Completion, tokens, err)
+		m.Errorf("got %d tokens, want %d: %v", a.Usage.Completion, tokens, err)
 	}
 	return a
 }

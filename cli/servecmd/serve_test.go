@@ -18,7 +18,7 @@ import (
 	"idlemesh/mesh/serving/openai"
 )
 
-var losses = flag.Int("losses", 2, "how often TestServe takes a replica away")
+var losses = flag.Int("losses", 2, "number of times that TestServe removes a replica")
 
 func TestServe(t *testing.T) {
 	m := newMesh(t, 2)
@@ -46,8 +46,9 @@ func (m *mesh) useClients() {
 	m.run(gateway, "models", "rm", "other")
 }
 
-// storm has 20 answers written, and calls harm once all have begun. It returns each one's longest pause too.
-func (m *mesh) storm(harm func()) (answers [20]openai.Answer, pauses [20]time.Duration) {
+// runConcurrent streams 20 completions and calls disrupt once all have started. It also returns the longest gap
+// between tokens of each.
+func (m *mesh) runConcurrent(disrupt func()) (answers [20]openai.Answer, pauses [20]time.Duration) {
 	var begun, done sync.WaitGroup
 	for i := range answers {
 		begun.Add(1)
@@ -62,7 +63,7 @@ func (m *mesh) storm(harm func()) (answers [20]openai.Answer, pauses [20]time.Du
 		})
 	}
 	begun.Wait()
-	harm()
+	disrupt()
 	done.Wait()
 	return answers, pauses
 }
@@ -75,75 +76,76 @@ func (m *mesh) metric(name string) (v float64) {
 }
 
 func (m *mesh) loseReplicas() {
-	want, _ := m.storm(func() {})
-	charged, told, pauses := m.metric("credits_total"), 0.0, [2][]time.Duration{}
+	want, _ := m.runConcurrent(func() {})
+	charged, reported, pauses := m.metric("credits_total"), 0.0, [2][]time.Duration{}
 	for n, tries := 0, 0; n < *losses && !m.Failed(); tries++ {
 		victim, kill, moves := (tries+tries/4)%2, n%2 == 1, m.metric("moves_total")
-		got, paused := m.storm(func() {
+		got, paused := m.runConcurrent(func() {
 			if kill {
-				end(m.providers[victim], os.Kill)
+				stop(m.providers[victim], os.Kill)
 			} else {
 				m.run(victim, "node", "pause")
 			}
 		})
 		for i, a := range got {
-			if told += a.Usage.Cost; a.Text != want[i].Text {
+			if reported += a.Usage.Cost; a.Text != want[i].Text {
 				m.Errorf("loss %d: answer %d is %q, want %q", n, i, a.Text, want[i].Text)
 			}
 		}
-		if m.metric("moves_total") > moves { // else that replica had nothing to lose
+		if m.metric("moves_total") > moves { // Otherwise the removed replica had no requests in flight.
 			pauses[n%2], n = append(pauses[n%2], paused[:]...), n+1
 		} else if tries > 3**losses+10 {
-			m.Error("answers do not move")
+			m.Error("no request was migrated to another replica")
 		}
 		if m.await(m.URL+"/models/m", `"replicas":1`); kill {
-			m.provide(victim)
+			m.startProvider(victim)
 		} else {
 			m.run(victim, "node", "resume")
 		}
 		m.await(m.URL+"/models/m", `"replicas":2`)
 	}
-	if more := m.metric("credits_total") - charged; told == 0 || math.Abs(more-told) > 1e-12 {
-		m.Errorf("%g credits were charged for answers that cost %g", more, told)
+	if more := m.metric("credits_total") - charged; reported == 0 || math.Abs(more-reported) > 1e-12 {
+		m.Errorf("%g credits were charged for answers that cost %g", more, reported)
 	}
 	for i, all := range pauses {
 		if slices.Sort(all); len(all) > 0 {
 			m.Logf("%d %s under 20 streams: pause p95 %v", len(all)/20, []string{"reclaims", "kills"}[i], all[len(all)*95/100].Round(time.Millisecond))
 		}
 	}
-	m.Logf("%.0f answers moved; a token cost %.2f of an undisturbed one", m.metric("moves_total"), told/charged*4000/(m.metric("completion_tokens_total")-4000))
+	m.Logf("%.0f requests migrated; a token cost %.2f times as much as without disruption", m.metric("moves_total"), reported/charged*4000/(m.metric("completion_tokens_total")-4000))
 }
 
 func (m *mesh) changeVersion() {
 	old := m.ask(0, 1, func(string) {})
-	got, _ := m.storm(func() { m.add("m", small(gguf.Q6K)) })
-	for began := time.Now(); got[0].Fingerprint == old.Fingerprint && !m.Failed(); got, _ = m.storm(func() {}) {
+	got, _ := m.runConcurrent(func() { m.add("m", small(gguf.Q6K)) })
+	for began := time.Now(); got[0].Fingerprint == old.Fingerprint && !m.Failed(); got, _ = m.runConcurrent(func() {}) {
 		if time.Since(began) > 2*time.Minute {
-			m.Error("the old version still answers")
+			m.Error("the old model version is still being served")
 		}
 	}
 }
 
-// restart wants nothing left of a server that was killed, and the next one's receipt to be what keys were charged.
+// restart checks that a killed server leaves no replica behind, and that the next server charges its keys about as
+// much as its receipt.
 func (m *mesh) restart() {
-	end(m.server, os.Kill)
+	stop(m.server, os.Kill)
 	m.add("m", small(gguf.Q4))
 	m.serve("1")
-	m.storm(func() {})
+	m.runConcurrent(func() {})
 	charged := m.metric("credits_total")
-	m.check(end(m.server, os.Interrupt))
+	m.check(stop(m.server, os.Interrupt))
 	for began := time.Now(); strings.Contains(m.run(gateway, "job", "list", "-o", "json"), `"running": 1`); {
 		if time.Since(began) > time.Minute {
-			m.Fatal("a replica still runs")
+			m.Fatal("a replica is still running")
 		}
 	}
 	var s catalogue.Survey
 	if m.read(&s, "models", "show", "m"); len(s.Figures) != 1 || s.Figures[0].Tokens != 4000 {
-		m.Fatalf("the mesh knows %+v", s)
+		m.Fatalf("got model statistics %+v, want one figure of 4000 tokens", s)
 	}
 	share := charged / (s.Figures[0].PerMillion * 4000 / 1e6)
 	if m.Logf("keys were charged %.3f of the receipt", share); share < 0.9 || share > 1 {
-		m.Error("want all but the loading of the model")
+		m.Error("want keys to be charged for everything except loading the model")
 	}
 	m.run(gateway, "ledger", "verify")
 }

@@ -44,17 +44,17 @@ func TestStatus(t *testing.T) {
 	}
 }
 
-func TestComplain(t *testing.T) {
+func TestPrintError(t *testing.T) {
 	for name, tc := range map[string]struct {
 		err  error
 		want string
 	}{
 		"plain":              {errors.New("submit: no"), "meshctl: submit: no\n"},
-		"with a remedy":      {Usage("meshctl submit --help", "submit: no"), "meshctl: submit: no\n  try: meshctl submit --help\n"},
-		"from afar":          {fmt.Errorf("submit: %w", &wire.Error{Text: "poor", Next: "earn"}), "meshctl: submit: poor\n  try: earn\n"},
+		"with a hint":        {Usage("meshctl submit --help", "submit: no"), "meshctl: submit: no\n  try: meshctl submit --help\n"},
+		"remote error":       {fmt.Errorf("submit: %w", &wire.Error{Text: "poor", Next: "earn"}), "meshctl: submit: poor\n  try: earn\n"},
 		"one line":           {errors.New("a\nb"), "meshctl: a; b\n"},
 		"no escape sequence": {wire.Refuse(wire.Internal, "\x1b]0;owned\x07red\u202e"), "meshctl:  ]0;owned red \n"},
-		"said already":       {&Refusal{Status: 1}, ""},
+		"empty text":         {&Refusal{Status: 1}, ""},
 	} {
 		var b bytes.Buffer
 		Terminal{Err: &b}.Complain(tc.err)

@@ -69,7 +69,7 @@ func TestShow(t *testing.T) {
 	}
 }
 
-func TestForPeople(t *testing.T) {
+func TestHumanReadableFormats(t *testing.T) {
 	for got, want := range map[string]string{
 		humanize.Size(0): "0 B", humanize.Size(999): "999 B", humanize.Size(1000): "1.0 kB", humanize.Size(2_100_000): "2.1 MB", humanize.Size(123_456_789): "123 MB", humanize.Size(1 << 63): "9.2 EB",
 		humanize.Span(7): "7 ms", humanize.Span(1450): "1.4 s", humanize.Span(61_000): "1 min 1 s", humanize.Span(2_700_000): "45 min 0 s", humanize.Span(7_260_000): "2 h 1 min",

@@ -7,10 +7,10 @@ import (
 	"idlemesh/mesh/humanize"
 )
 
-func TestPaceFollowsTheLastSeconds(t *testing.T) {
+func TestRateUsesRecentSamples(t *testing.T) {
 	var p rateWindow
 	var got string
-	done := int64(500e6) // where it was cut
+	done := int64(500e6) // The transfer resumes halfway.
 	for second := range 60 {
 		done += map[bool]int64{true: 10e6, false: 2e6}[second < 30]
 		got = p.text(time.Unix(int64(second), 0), done, 1000e6)

@@ -16,7 +16,7 @@ func formatted(format string) *cli.Context {
 	return cli.NewContext(nil, set, nil)
 }
 
-// TestListing holds what is printed row by row to what list prints at once.
+// A streamed listing prints the same as List.
 func TestListing(t *testing.T) {
 	type row struct {
 		N    int    `json:"n"`

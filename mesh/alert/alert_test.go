@@ -25,7 +25,7 @@ import (
 const (
 	start  record.Millis = 1_800_000_000_000
 	hour                 = 3_600_000
-	secret               = "MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw" // of the example that Standard Webhooks publishes
+	secret               = "MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw" // from the Standard Webhooks example
 )
 
 func must[T any](v T, err error) T {
@@ -39,7 +39,8 @@ func sign[T record.Record](v T) record.Signed[T] {
 	return must(record.Sign(ed25519.NewKeyFromSeed(make([]byte, 32)), v))
 }
 
-// A home has one node and one job at a time, and restarts before every look.
+// A home is a fake mesh with one node and one job at a time. Its watcher is restarted from saved state before every
+// check.
 type home struct {
 	*testing.T
 	Watcher
@@ -76,12 +77,12 @@ func (h *home) post(e record.Entry, moves ...wire.Move) {
 	h.rows = append(h.rows, wire.Row{Index: uint64(len(h.rows)), Time: h.now, Entry: sign(e).Raw(), Job: record.Ref{7}, Pays: true, Moves: moves})
 }
 
-func (h *home) note(l history.Line) {
+func (h *home) addHistory(l history.Line) {
 	l.At = h.now
 	must(0, history.Append(h.dir, l))
 }
 
-// expect looks twice after some time, and wants new alerts that have these words.
+// expect advances time and checks twice. The new alerts must contain the given substrings, in order.
 func (h *home) expect(after record.Millis, want ...string) {
 	h.Helper()
 	h.now += after
@@ -102,17 +103,17 @@ func (h *home) expect(after record.Millis, want ...string) {
 
 func TestNodeAlerts(t *testing.T) {
 	h, unsold := newHome(t, "desktop: true"), history.Line{Use: history.Use{Offered: 1}}
-	h.expect(hour) // it never sold, so it is not missed
+	h.expect(hour) // The node was never online, so no offline alert is raised.
 	for range 2 {
 		h.online = true
-		h.note(unsold)
+		h.addHistory(unsold)
 		h.expect(23 * hour)
-		h.note(unsold)
+		h.addHistory(unsold)
 		h.expect(hour)
-		h.note(unsold)
+		h.addHistory(unsold)
 		h.expect(hour, "sold nothing")
-		h.note(unsold)
-		h.note(history.Line{Use: history.Use{Offered: 1, Sold: 1}, Hot: 93, Overdue: 5000})
+		h.addHistory(unsold)
+		h.addHistory(history.Line{Use: history.Use{Offered: 1, Sold: 1}, Hot: 93, Overdue: 5000})
 		h.expect(1, "93 °C", "did not hand")
 		h.online = false
 		h.Unreachable(h.now)
@@ -165,7 +166,7 @@ func TestObjectiveMissed(t *testing.T) {
 	}
 }
 
-// mailServer takes every mail.
+// mailServer starts an SMTP server that accepts every message, and returns its address.
 func mailServer(t *testing.T, mails chan<- string) string {
 	l := must(net.Listen("tcp", "127.0.0.1:0"))
 	t.Cleanup(func() { l.Close() })
@@ -187,10 +188,10 @@ func mailServer(t *testing.T, mails chan<- string) string {
 	return l.Addr().String()
 }
 
-func TestEachChannelIsToldOnce(t *testing.T) {
+func TestEachChannelReceivesAlertOnce(t *testing.T) {
 	key := must((&Webhook{"https://example.org", "whsec_" + secret}).key())
 	if got := signature(key, "msg_p5jXN8AQM9LWM0D4loKWxJek", "1614265330", []byte(`{"test": 2432232314}`)); got != "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=" {
-		t.Errorf("the published example is signed %s", got)
+		t.Errorf("got signature %s for the published example", got)
 	}
 	var calls atomic.Int32
 	hook := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -202,10 +203,10 @@ func TestEachChannelIsToldOnce(t *testing.T) {
 	defer hook.Close()
 	mails := make(chan string, 9)
 	h := newHome(t, "webhook: {url: '"+hook.URL+"', secret: "+secret+"}\nmail: {to: Zoë <z@example.org>, user: me, password: pw, server: '"+mailServer(t, mails)+"'}")
-	h.note(history.Line{Hot: 93})
+	h.addHistory(history.Line{Hot: 93})
 	h.expect(1, "hot")
 	if err := h.Deliver(t.Context(), start.Time(), func() error { return io.ErrShortWrite }); err == nil || len(mails) > 0 {
-		t.Fatal("an alert that cannot be remembered is sent")
+		t.Fatal("an alert was sent although saving the state failed")
 	}
 	for i, after := range []time.Duration{0, 0, time.Minute, time.Hour} {
 		err := h.Deliver(t.Context(), start.Time().Add(after), func() error { return nil })
@@ -219,7 +220,7 @@ func TestEachChannelIsToldOnce(t *testing.T) {
 	}
 }
 
-func TestParseRefuses(t *testing.T) {
+func TestParseRejectsInvalidConfig(t *testing.T) {
 	for text, want := range map[string]string{"": "no channel", "desktpo: true": "line 1: unknown key desktpo", "kinds: [hot]": "too-hot",
 		"command: ls -l": "a list", "idle-after: 1d": "24h", "budget: much": "budget", "nodes: [x]": "nodes", "desktop: true\nidle-after: -1s": "negative",
 		"mail: {server: x}": "HOST:PORT", `mail: {server: "x:1", to: "a@b\nBcc: c@d"}`: "to:", "webhook: {url: x}": "url", "webhook: {url: 'http://x'}": "secret"} {

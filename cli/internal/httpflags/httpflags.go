@@ -20,7 +20,7 @@ import (
 // address.
 func Flags(what, addr string) []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "http", Value: addr, Usage: "Serve " + what + " on `ADDR`; a non-loopback address requires API keys (see 'meshctl key api')"},
+		&cli.StringFlag{Name: "http", Value: addr, Usage: "Serve " + what + " on `ADDR`; a non-loopback address requires keys from 'meshctl key api'"},
 		&cli.StringSliceFlag{Name: "http-host", Usage: "Also accept requests for the host `NAME`, which requires API keys (repeatable)"},
 		&cli.StringFlag{Name: "http-cert", Usage: "Serve HTTPS with the certificate chain and private key in the PEM `FILE`"},
 		&cli.BoolFlag{Name: "public-metrics", Usage: "Allow access to /metrics without a key"},

@@ -1,4 +1,4 @@
-# The first clang that can link for WASI; make CLANG=... names another.
+# Use the first clang that can link for WASI. Override it with make CLANG=...
 CLANG ?= $(shell for c in "$${WASI_SDK_PATH:-/opt/wasi-sdk}/bin/clang" clang /usr/bin/clang-[0-9]*; do \
 	test -f "$$("$$c" --target=wasm32-wasi -print-libgcc-file-name 2>/dev/null)" && echo "$$c" && break; done)
 MISSING = no clang for WASI: install wasi-sdk, or on Debian: apt install clang lld wasi-libc libclang-rt-dev-wasm32

@@ -1,8 +1,8 @@
-// This module turns scores into probabilities on the provider's device. Run it with
+// This module computes a softmax on the provider's device. Run it with
 //
 //   make && meshctl submit module.wasm
 //
-// What you give as --input NAME=PATH is at /in/NAME; what is written to /out comes back.
+// Each --input NAME=PATH is mounted at /in/NAME. Files written to /out become the job's outputs.
 #include <stdio.h>
 
 #include "idlemesh.h"

@@ -1,6 +1,6 @@
-# This needs only rustc. With other crates: cargo build --release --target wasm32-wasip1
+# This Makefile needs only rustc. To use other crates, run: cargo build --release --target wasm32-wasip1
 
-# The first rustc with a library for WASI, whose target older ones call wasm32-wasi.
+# Use the first rustc that has the WASI standard library. Older versions call the target wasm32-wasi.
 COMPILER ?= $(shell for c in rustc /usr/bin/rustc; do for t in wasm32-wasip1 wasm32-wasi; do \
 	test -d "$$($$c --target $$t --print target-libdir 2>/dev/null)" && echo $$c --target $$t && exit; done; done)
 MISSING = no rustc for WASI: rustup target add wasm32-wasip1, or on Debian: apt install rustc libstd-rust-dev-wasm32

@@ -1,4 +1,4 @@
-// OpenAI's JavaScript client, which finds its base URL and key in the environment.
+// Tests the server with OpenAI's JavaScript client, which reads its base URL and key from the environment.
 import assert from 'node:assert/strict';
 import OpenAI from 'openai';
 

@@ -1,4 +1,4 @@
-"""OpenAI's Python client, which finds its base URL and key in the environment."""
+"""Tests the server with OpenAI's Python client, which reads its base URL and key from the environment."""
 import os
 from unittest import TestCase
 

@@ -1,9 +1,9 @@
-// Drives the playground in Chromium. SCREENSHOTS names a folder for pictures of it.
+// Drives the playground in Chromium. SCREENSHOTS names a directory for screenshots.
 import assert from 'node:assert/strict';
 import { execSync } from 'node:child_process';
 import { chromium } from 'playwright-core';
 
-const { OPENAI_BASE_URL: base, OPENAI_API_KEY: key, SCREENSHOTS: folder } = process.env;
+const { OPENAI_BASE_URL: base, OPENAI_API_KEY: key, SCREENSHOTS: dir } = process.env;
 const run = (command, input) => execSync(command, { input, env: { ...process.env, IDLEMESH_API_KEY: key }, stdio: 'pipe' }).toString();
 const browser = await chromium.launch({ executablePath: run('command -v chromium').trim() });
 const page = await browser.newPage({ viewport: { width: 1200, height: 800 }, permissions: ['clipboard-read', 'clipboard-write'] });
@@ -11,7 +11,7 @@ const errors = [];
 page.setDefaultTimeout(120_000);
 page.on('console', m => m.type() === 'error' && errors.push(m.text()));
 page.on('pageerror', e => errors.push(e.message));
-const picture = name => folder && page.screenshot({ path: `${folder}/${name}.png`, fullPage: true, caret: 'initial' });
+const screenshot = name => dir && page.screenshot({ path: `${dir}/${name}.png`, fullPage: true, caret: 'initial' });
 
 await page.goto(new URL('/', base).href);
 if (key) {
@@ -33,7 +33,7 @@ assert.deepEqual(await page.locator('.user').allTextContents(), [question, quest
 const answers = await page.locator('.assistant').allTextContents();
 assert.equal(answers.filter(Boolean).length, 2);
 for (const figure of await page.locator('dd').allTextContents()) assert.match(figure, /[1-9]/);
-await picture('wide');
+await screenshot('wide');
 
 async function copied(name) {
   await page.getByRole('button', { name }).first().click();
@@ -50,7 +50,7 @@ await page.getByLabel('Compare').click();
 await page.setViewportSize({ width: 375, height: 740 });
 await page.emulateMedia({ colorScheme: 'dark' });
 assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 375);
-await picture('phone');
+await screenshot('phone');
 assert.deepEqual(errors, []);
 await browser.close();
-console.log('ok two chats side by side, their figures, the copies, no console error');
+console.log('ok two chats side by side, their statistics, copied snippets, no console errors');

@@ -1,10 +1,10 @@
-// A fake libcuda.so.1 and libnvidia-ml.so.1 with one card of 24 GiB that computes nothing.
-// All processes share its state in the folder STATE:
+// A fake libcuda.so.1 and libnvidia-ml.so.1 with one 24 GiB GPU that computes nothing.
+// All processes share the driver's state through files in the directory STATE:
 //
-//   uvm            stands for /dev/nvidia-uvm: CUDA does not start without it
+//   uvm            simulates /dev/nvidia-uvm; cuInit fails without it
 //   processes/PID  "GIB LOAD" of each process that has a context
-//   reads          grows by a byte when the sensors list the processes
-//   watched        while it is there, a new context lasts until they were listed three times
+//   reads          grows by one byte each time NVML lists the processes
+//   watched        if it exists, creating a context blocks until NVML has listed the processes three times
 #include <dirent.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -16,8 +16,8 @@
 
 typedef unsigned long long u64;
 
-// take needs more files and data than a worker without a card may have.
-static int take(void) {
+// use_resources opens more files and maps more memory than the limits of a CPU-only worker allow.
+static int use_resources(void) {
   for (int i = 0; i < 200; i++)
     if (open("/dev/null", O_RDONLY) < 0) return 304;
   return mmap(0, 5ull << 29, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0) == MAP_FAILED ? 2 : 0;
@@ -36,18 +36,18 @@ static FILE *process(int pid, const char *mode) {
 
 int cuInit(unsigned flags) {
   static int started;
-  return access(STATE "/uvm", F_OK) ? 999 : started++ ? 0 : take();
+  return access(STATE "/uvm", F_OK) ? 999 : started++ ? 0 : use_resources();
 }
 int cuDevicePrimaryCtxRetain(void **c, int d) {
   FILE *f = process(getpid(), "w");
   fputs("1 90\n", f), fclose(f);
   for (long n = reads(); !access(STATE "/watched", F_OK) && reads() < n + 3;) usleep(10000);
-  return *c = "context", take();
+  return *c = "context", use_resources();
 }
 int cuDevicePrimaryCtxRelease_v2(int d) { return fclose(process(getpid(), "w")); }
 int cuDriverGetVersion(int *v) { return *v = 13000, 0; }
 int cuDeviceGet(int *d, int n) { return *d = n, n ? 101 : 0; }
-int cuDeviceGetName(char *name, int n, int d) { return strcpy(name, "Fake Card"), 0; }
+int cuDeviceGetName(char *name, int n, int d) { return strcpy(name, "Fake GPU"), 0; }
 int cuDeviceTotalMem_v2(size_t *n, int d) { return *n = 24ull << 30, 0; }
 int cuDeviceGetAttribute(int *v, int which, int d) { return *v = 8, 0; }
 int cuGetErrorString(int r, const char **s) { return *s = "fake error", 0; }
@@ -62,7 +62,7 @@ NOTHING(cuEventCreate) NOTHING(cuEventDestroy_v2) NOTHING(cuEventRecord) NOTHING
 NOTHING(nvmlInit_v2) NOTHING(nvmlShutdown)
 
 int nvmlDeviceGetCount_v2(unsigned *n) { return *n = 1, 0; }
-int nvmlDeviceGetHandleByIndex_v2(unsigned i, const char **d) { return *d = "card", 0; }
+int nvmlDeviceGetHandleByIndex_v2(unsigned i, const char **d) { return *d = "gpu", 0; }
 
 struct running { unsigned pid; u64 memory; unsigned instances[2]; };
 struct sample { unsigned pid; u64 time; unsigned load, others[3]; };

@@ -13,12 +13,13 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// TestCardScripts runs nodes beside a fake driver, on a machine that has just booted: nothing
-// works before the driver's helper has run, which fails in a worker and while the file broken is there.
-func TestCardScripts(t *testing.T) {
+// TestGPUScripts runs nodes against a fake NVIDIA driver that simulates a freshly booted machine. CUDA works only
+// after nvidia-modprobe has run, and the fake nvidia-modprobe fails inside a worker or while the file "broken"
+// exists.
+func TestGPUScripts(t *testing.T) {
 	t.Parallel()
 	if _, err := os.Stat("/dev/nvidia-uvm"); err == nil {
-		t.Skip("a real driver is ready here")
+		t.Skip("this machine has a working NVIDIA driver")
 	}
 	const helper = "#!/bin/sh\ntest -n \"$WORK\" && test ! -e \"$WORK/broken\" || exit 1\ntest \"$*\" != '-u -c 0' || touch \"$WORK/uvm\"\n"
 	bin := t.TempDir()
@@ -26,16 +27,16 @@ func TestCardScripts(t *testing.T) {
 		t.Fatal(err)
 	}
 	testscript.Run(t, testscript.Params{
-		Dir:  "testdata/card",
-		Cmds: map[string]func(*testscript.TestScript, bool, []string){"until": until, "name": setenv, "status": status},
+		Dir:  "testdata/gpu",
+		Cmds: map[string]func(*testscript.TestScript, bool, []string){"until": until, "setenv": setenv, "status": status},
 		Setup: func(e *testscript.Env) error {
 			at := func(name string) string { return filepath.Join(e.WorkDir, name) }
 			e.Setenv("IDLEMESH_HOME", at("home"))
 			e.Setenv("LD_LIBRARY_PATH", e.WorkDir)
 			e.Setenv("PATH", bin+":"+e.Getenv("PATH"))
-			said, err := exec.Command("gcc", "-shared", "-fPIC", fmt.Sprintf("-DSTATE=%q", e.WorkDir), "-o", at("libcuda.so.1"), "testdata/card/driver.c").CombinedOutput()
+			output, err := exec.Command("gcc", "-shared", "-fPIC", fmt.Sprintf("-DSTATE=%q", e.WorkDir), "-o", at("libcuda.so.1"), "testdata/gpu/driver.c").CombinedOutput()
 			if err != nil {
-				return fmt.Errorf("%w: %s", err, said)
+				return fmt.Errorf("compile the fake driver: %w: %s", err, output)
 			}
 			return errors.Join(os.Symlink("libcuda.so.1", at("libnvidia-ml.so.1")), os.Mkdir(at("processes"), 0o700), addModules(e))
 		},
