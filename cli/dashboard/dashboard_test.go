@@ -42,7 +42,7 @@ func TestPages(t *testing.T) {
 		"/provider#device":            "°C</span><b>71<",
 		"/tenant":                     "Spent</dt><dd>0.00003 cr",
 		"/tenant?label=<script>=1":    "&lt;script&gt;=1",
-		"/tenant/jobs/j-aaaaaaaa":     "no job of yours",
+		"/tenant/jobs/j-aaaaaaaa":     "none of your jobs",
 		"/auditor":                    "issued 100.000291 cr, and all accounts hold 100.000291 cr",
 		"/auditor?before=100":         "?before=80",
 		"/auditor?by=node&q=<script>": "is not a node id",
