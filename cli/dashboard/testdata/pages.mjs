@@ -148,7 +148,7 @@ await inspect('provider');
 await press('Save');
 await sees('#estimate', 'Saved');
 assert.match(read(home + '/policy.yaml'), /"fri"\], from: "00:00", until: "18:00"[^]*"sun"\], from: "01:00"/);
-await until(() => node.said.includes('policy taken'));
+await until(() => node.said.includes('policy reloaded'));
 
 // Auditor
 await follow('Auditor');
