@@ -11,8 +11,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/jobspec"
-	"idlemesh/cli/ledgercmd"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
@@ -164,18 +164,18 @@ type liveTask struct {
 	Shard   uint32 `json:"shard"`
 	Attempt uint32 `json:"attempt"`
 	// Preempted counts how often a task of a higher tier preempted this one.
-	Preempted uint32                 `json:"preemptions"`
-	State     string                 `json:"state"`
-	Node      *record.NodeID         `json:"provider"`
-	Device    *record.Device         `json:"device"`
-	Rate      record.Amount          `json:"rate_ucr_per_gpu_hour"`
-	Price     record.Amount          `json:"price_ucr"`
-	Done      uint64                 `json:"done"`
-	Total     uint64                 `json:"total"`
-	Text      string                 `json:"text"`
-	Entry     uint64                 `json:"entry,omitempty"`
-	Audit     string                 `json:"audit,omitempty"` // result of the replay by the gateway's auditor
-	Receipt   *ledgercmd.ReceiptView `json:"receipt"`
+	Preempted uint32                  `json:"preemptions"`
+	State     string                  `json:"state"`
+	Node      *record.NodeID          `json:"provider"`
+	Device    *record.Device          `json:"device"`
+	Rate      record.Amount           `json:"rate_ucr_per_gpu_hour"`
+	Price     record.Amount           `json:"price_ucr"`
+	Done      uint64                  `json:"done"`
+	Total     uint64                  `json:"total"`
+	Text      string                  `json:"text"`
+	Entry     uint64                  `json:"entry,omitempty"`
+	Audit     string                  `json:"audit,omitempty"` // result of the replay by the gateway's auditor
+	Receipt   *ledgerview.ReceiptView `json:"receipt"`
 }
 
 func viewTask(x wire.TaskInfo) liveTask {
@@ -185,7 +185,7 @@ func viewTask(x wire.TaskInfo) liveTask {
 		v.Node = &x.Node
 	}
 	if x.Receipt != nil {
-		v.Receipt = ledgercmd.ViewReceipt(*x.Receipt)
+		v.Receipt = ledgerview.ViewReceipt(*x.Receipt)
 	}
 	return v
 }

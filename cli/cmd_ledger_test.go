@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"idlemesh/cli/ledgercmd"
+	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger"
@@ -156,8 +156,8 @@ func TestVerifyFileJSON(t *testing.T) {
 func TestReplayDetectsTampering(t *testing.T) {
 	b := newTestLedger(t, 7)
 	head := b.ledger.Head()
-	replayed := func(rows []wire.Row) (*ledgercmd.Replay, error) {
-		r, err := ledgercmd.NewReplay(b.mesh)
+	replayed := func(rows []wire.Row) (*ledgerview.Replay, error) {
+		r, err := ledgerview.NewReplay(b.mesh)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"idlemesh/cli/ledgercmd"
+	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/tree"
@@ -190,23 +190,23 @@ type resultView struct {
 }
 
 type taskView struct {
-	Shard     *uint32                `json:"shard,omitempty"`
-	Reason    string                 `json:"reason,omitempty"`
-	Error     string                 `json:"error,omitempty"` // why the task failed
-	ExitCode  *uint32                `json:"exit_code"`
-	Provider  *record.NodeID         `json:"provider"`
-	Device    *record.Device         `json:"device,omitempty"`
-	Price     record.Amount          `json:"price_ucr"`
-	Rate      record.Amount          `json:"rate_ucr_per_gpu_hour"`
-	Work      record.Work            `json:"work"` // nanoseconds of the reference GPU
-	Fuel      *uint64                `json:"fuel"`
-	Simulated bool                   `json:"simulated"`
-	Outputs   []outputView           `json:"outputs"`
-	Metrics   []record.Metric        `json:"metrics,omitempty"`
-	Stdout    *string                `json:"stdout,omitempty"`
-	Receipt   *ledgercmd.ReceiptView `json:"receipt"`
-	Entry     *uint64                `json:"entry"`
-	Unsaved   string                 `json:"unsaved,omitempty"` // why no checkpoint could be saved
+	Shard     *uint32                 `json:"shard,omitempty"`
+	Reason    string                  `json:"reason,omitempty"`
+	Error     string                  `json:"error,omitempty"` // why the task failed
+	ExitCode  *uint32                 `json:"exit_code"`
+	Provider  *record.NodeID          `json:"provider"`
+	Device    *record.Device          `json:"device,omitempty"`
+	Price     record.Amount           `json:"price_ucr"`
+	Rate      record.Amount           `json:"rate_ucr_per_gpu_hour"`
+	Work      record.Work             `json:"work"` // nanoseconds of the reference GPU
+	Fuel      *uint64                 `json:"fuel"`
+	Simulated bool                    `json:"simulated"`
+	Outputs   []outputView            `json:"outputs"`
+	Metrics   []record.Metric         `json:"metrics,omitempty"`
+	Stdout    *string                 `json:"stdout,omitempty"`
+	Receipt   *ledgerview.ReceiptView `json:"receipt"`
+	Entry     *uint64                 `json:"entry"`
+	Unsaved   string                  `json:"unsaved,omitempty"` // why no checkpoint could be saved
 }
 
 type outputView struct {
@@ -266,7 +266,7 @@ func (x taskOutcome) view(ctx context.Context, cl *client.Client) (taskView, err
 	}
 	r, by := x.Receipt.Value, x.Receipt.By()
 	v.ExitCode, v.Provider, v.Device, v.Work, v.Simulated = new(r.ExitCode()), &by, &r.Device, r.Usage.Work, r.Device.Simulated
-	v.Metrics, v.Receipt, v.Entry = x.manifest.Metrics, ledgercmd.ViewReceipt(*x.Receipt), &x.Entry
+	v.Metrics, v.Receipt, v.Entry = x.manifest.Metrics, ledgerview.ViewReceipt(*x.Receipt), &x.Entry
 	v.Unsaved, v.Reason, v.Error = x.manifest.Unsaved, x.reason(), x.failureText()
 	if r.Usage.Meter == record.Fuel {
 		v.Fuel = &r.Usage.Fuel

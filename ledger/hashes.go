@@ -3,9 +3,9 @@ package ledger
 import (
 	"fmt"
 
-	"idlemesh/ledger/tree"
-
 	"golang.org/x/mod/sumdb/tlog"
+
+	"idlemesh/ledger/tree"
 )
 
 // The lowest three levels of the Merkle tree are not stored. They make up seven eighths of all hashes, and each can

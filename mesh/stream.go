@@ -6,9 +6,9 @@ import (
 	"io"
 	"time"
 
-	"idlemesh/ledger/record"
-
 	"github.com/quic-go/quic-go"
+
+	"idlemesh/ledger/record"
 )
 
 type stream struct{ *quic.Stream }

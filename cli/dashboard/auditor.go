@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"idlemesh/cli/ledgercmd"
+	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/books"
@@ -41,7 +41,7 @@ func searchValue(r *http.Request, flag string) string {
 }
 
 type entriesView struct {
-	Entries []ledgercmd.EntryView
+	Entries []ledgerview.EntryView
 	Older   string
 }
 
@@ -50,10 +50,10 @@ func entries(r *http.Request, cl *client.Client) (_ any, err error) {
 	q.Size, _ = strconv.ParseUint(r.FormValue("before"), 10, 63)
 	if index := searchValue(r, "index"); index != "" {
 		_, e, err := prove(r.Context(), cl, index)
-		return entriesView{Entries: []ledgercmd.EntryView{e}}, err
+		return entriesView{Entries: []ledgerview.EntryView{e}}, err
 	}
 	var v entriesView
-	v.Entries, err = ledgercmd.Search(r.Context(), cl, q, func(flag string) string { return searchValue(r, flag) })
+	v.Entries, err = ledgerview.Search(r.Context(), cl, q, func(flag string) string { return searchValue(r, flag) })
 	if len(v.Entries) == pageRows && v.Entries[pageRows-1].Index > 0 {
 		next := r.URL.Query()
 		next.Set("before", fmt.Sprint(v.Entries[pageRows-1].Index))
@@ -102,7 +102,7 @@ func sendStatement(w http.ResponseWriter, r *http.Request, cl *client.Client) er
 			return term.Usage("", "%v", err)
 		}
 	}
-	s, err := ledgercmd.StatementOf(r.Context(), cl, id, since, until)
+	s, err := ledgerview.StatementOf(r.Context(), cl, id, since, until)
 	if err != nil {
 		return err
 	}
@@ -119,7 +119,7 @@ type totalsView struct {
 // startVerify starts a replay of the whole ledger. That is expensive, so it runs only on request.
 func (d *Dashboard) startVerify(w http.ResponseWriter, r *http.Request, cl *client.Client) error {
 	d.totals.refresh(d, r, func(ctx context.Context) (totalsView, error) {
-		sums, entries, err := ledgercmd.Totals(ctx, cl, d.totals.progress)
+		sums, entries, err := ledgerview.Totals(ctx, cl, d.totals.progress)
 		v := totalsView{Entries: entries, Issued: -sums[account.Mint]}
 		for _, kind := range slices.Sorted(maps.Keys(sums)) {
 			if kind != account.Mint {

@@ -9,14 +9,14 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
-	"idlemesh/cli/ledgercmd"
+	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/tree"
 	"idlemesh/mesh/client"
 )
 
 type proofView struct {
-	Entry      ledgercmd.EntryView
+	Entry      ledgerview.EntryView
 	Fields     string
 	Text, Mesh []byte
 	Leaf       tlog.Hash
@@ -31,7 +31,7 @@ type step struct {
 	Sibling, Hash tlog.Hash
 }
 
-func prove(ctx context.Context, cl *client.Client, index string) (p tree.Proof, e ledgercmd.EntryView, _ error) {
+func prove(ctx context.Context, cl *client.Client, index string) (p tree.Proof, e ledgerview.EntryView, _ error) {
 	n, err := strconv.ParseUint(index, 10, 63)
 	if err != nil {
 		return p, e, term.Usage("", "invalid entry index %q: use a whole number", index)
@@ -41,7 +41,7 @@ func prove(ctx context.Context, cl *client.Client, index string) (p tree.Proof, 
 	}
 	proven, err := tree.Check(p, cl.Mesh())
 	if err == nil {
-		e, err = ledgercmd.ViewEntry(n, proven.Time, proven.Entry)
+		e, err = ledgerview.ViewEntry(n, proven.Time, proven.Entry)
 	}
 	return p, e, err
 }

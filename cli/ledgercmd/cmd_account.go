@@ -9,6 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
@@ -339,13 +340,13 @@ func (t Commands) printEntry(ctx context.Context, c *cli.Context, cl *client.Cli
 		if err != nil {
 			return err
 		}
-		v, err := viewRow(row)
+		v, err := ledgerview.ViewRow(row)
 		if err != nil {
 			return err
 		}
-		return term.Show(t.Terminal, c, v, append([]term.Column[EntryView]{
-			{Head: "entry", Cell: func(v EntryView) string { return fmt.Sprint(v.Index) }},
-			{Head: "withdrawal", Cell: func(v EntryView) string {
+		return term.Show(t.Terminal, c, v, append([]term.Column[ledgerview.EntryView]{
+			{Head: "entry", Cell: func(v ledgerview.EntryView) string { return fmt.Sprint(v.Index) }},
+			{Head: "withdrawal", Cell: func(v ledgerview.EntryView) string {
 				if v.Withdrawal == nil {
 					return ""
 				}
@@ -371,33 +372,4 @@ func creditsIfAny(a record.Amount) string {
 		return ""
 	}
 	return humanize.Credits(a) + " cr"
-}
-
-// fillMoney fills in v for an entry that moves an account's own credits, and reports whether e is one.
-func (v *EntryView) fillMoney(e record.Entry) bool {
-	switch {
-	case e.Transfer != nil:
-		v.Amount, v.To, v.Earned = e.Transfer.Amount, &e.Transfer.To, e.Transfer.Earned
-	case e.Withdraw != nil:
-		name := e.Name(v.Author)
-		v.Amount, v.Extern, v.Earned, v.Withdrawal = e.Withdraw.Amount, e.Withdraw.External, e.Withdraw.Earned, &name
-	case e.Confirm != nil:
-		v.Withdrawal, v.Paid, v.Extern = &e.Confirm.Withdrawal, &e.Confirm.Paid, e.Confirm.External
-	case e.Stake != nil:
-		v.Amount, v.Earned = e.Stake.Amount, e.Stake.Earned
-	case e.Unstake != nil:
-		v.Amount = e.Unstake.Amount
-	case e.Vest != nil:
-		v.To = &e.Vest.Of
-	case e.Reward != nil:
-		v.Amount, v.To, v.Extern = e.Reward.Amount, &e.Reward.To, e.Reward.External
-	case e.TopUp != nil:
-		v.Job, v.Amount = &e.TopUp.Job, e.TopUp.Amount
-		if e.TopUp.Lease != (record.Ref{}) {
-			v.Lease = &e.TopUp.Lease
-		}
-	default:
-		return false
-	}
-	return true
 }

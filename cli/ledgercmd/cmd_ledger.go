@@ -5,13 +5,11 @@ package ledgercmd
 
 import (
 	"context"
-	"fmt"
 	"iter"
-	"strconv"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
@@ -82,49 +80,15 @@ func (t Commands) LedgerCommand() *cli.Command {
 	}, append(t.backupCommands(), t.disputeCommands()...)...)}
 }
 
-// A filter is one flag of ledger query.
-type filter struct {
-	name, usage string
-	set         func(*wire.QueryRequest, string) error
-}
-
-var filters = [...]filter{
-	{"account", "Only entries that change the balance of `ACCOUNT`", func(q *wire.QueryRequest, s string) error { return q.Account.UnmarshalText([]byte(s)) }},
-	{"author", "Only entries signed by `NODE`", func(q *wire.QueryRequest, s string) error { return q.Author.UnmarshalText([]byte(s)) }},
-	{"node", "Only leases and benchmarks of the provider `NODE`", func(q *wire.QueryRequest, s string) error { return q.Node.UnmarshalText([]byte(s)) }},
-	{"lease", "Only entries about the lease `REF`", func(q *wire.QueryRequest, s string) error { return q.Lease.UnmarshalText([]byte(s)) }},
-	{"hash", "Only the entry with the hash `REF`", func(q *wire.QueryRequest, s string) error { return q.Hash.UnmarshalText([]byte(s)) }},
-	{"type", "Only entries of `TYPE`, such as deposit, job, lease, settle, cancel, transfer or withdraw", func(q *wire.QueryRequest, s string) (err error) {
-		q.Kind, err = record.ParseEntryType(s)
-		return err
-	}},
-	{"since", "Only entries since `TIME`: RFC 3339, or a duration ago such as 24h", func(q *wire.QueryRequest, s string) (err error) {
-		q.Since, err = parseTimeOrAge(s)
-		return err
-	}},
-	{"until", "Only entries before `TIME`", func(q *wire.QueryRequest, s string) (err error) {
-		q.Until, err = parseTimeOrAge(s)
-		return err
-	}},
-	{"from", "Start at index `N`", func(q *wire.QueryRequest, s string) (err error) {
-		q.From, err = parseIndex(s)
-		return err
-	}},
-	{"limit", "List at most `N` entries", func(q *wire.QueryRequest, s string) (err error) {
-		q.Limit, err = jobspec.Count(s)
-		return err
-	}},
-}
-
 func queryFlags() []cli.Flag {
 	flags := append(dirFlags(),
 		&cli.StringFlag{Name: "job", Usage: "Only entries about `JOB`"},
 		&cli.BoolFlag{Name: "reverse", Usage: "List the newest first"},
 		&cli.BoolFlag{Name: "follow", Usage: "Keep printing new entries until Ctrl-C; JSON is then one value per line"},
 		heightFlag())
-	for _, f := range filters {
-		flag := &cli.StringFlag{Name: f.name, Usage: f.usage}
-		if f.name == "type" {
+	for _, f := range ledgerview.Filters {
+		flag := &cli.StringFlag{Name: f.Name, Usage: f.Usage}
+		if f.Name == "type" {
 			flag.Aliases = []string{"kind"}
 		}
 		flags = append(flags, flag)
@@ -132,31 +96,12 @@ func queryFlags() []cli.Flag {
 	return flags
 }
 
-func parseTimeOrAge(s string) (record.Millis, error) {
-	if at, err := time.Parse(time.RFC3339, s); err == nil {
-		return record.At(at), nil
-	}
-	d, err := jobspec.ParseTime(s)
-	if err != nil {
-		return 0, fmt.Errorf("invalid time %q: use a time such as 2026-12-01T08:00:00Z, or a duration ago such as 24h", s)
-	}
-	return record.At(time.Now().Add(-d)), nil
-}
-
-func parseIndex(s string) (uint64, error) {
-	n, err := strconv.ParseUint(s, 10, 63)
-	if err != nil {
-		return 0, fmt.Errorf("invalid index %q: expected a non-negative integer", s)
-	}
-	return n, nil
-}
-
 func (t Commands) ledgerQuery(c *cli.Context) error {
 	q, prefix, err := readQuery(c)
 	if err != nil {
 		return err
 	}
-	return t.readLog(c, func(ctx context.Context, src logSource) error {
+	return t.readLog(c, func(ctx context.Context, src ledgerview.Source) error {
 		if prefix != "" {
 			if q.Job, err = resolveJob(ctx, src, prefix); err != nil {
 				return err
@@ -170,7 +115,7 @@ func (t Commands) ledgerQuery(c *cli.Context) error {
 		if q.Follow {
 			return t.printRows(c, src.Query(ctx, q), true)
 		}
-		return t.printRows(c, pages(ctx, src, q), false)
+		return t.printRows(c, ledgerview.Pages(ctx, src, q), false)
 	})
 }
 
@@ -178,10 +123,10 @@ func (t Commands) ledgerQuery(c *cli.Context) error {
 // needs the ledger.
 func readQuery(c *cli.Context) (q wire.QueryRequest, job string, err error) {
 	q.Reverse, q.Follow = c.Bool("reverse"), c.Bool("follow")
-	for _, f := range filters {
-		if c.IsSet(f.name) {
-			if err := f.set(&q, c.String(f.name)); err != nil {
-				return q, "", term.Usage("meshctl ledger query --help", "ledger query: --%s: %v", f.name, err)
+	for _, f := range ledgerview.Filters {
+		if c.IsSet(f.Name) {
+			if err := f.Set(&q, c.String(f.Name)); err != nil {
+				return q, "", term.Usage("meshctl ledger query --help", "ledger query: --%s: %v", f.Name, err)
 			}
 		}
 	}
@@ -204,7 +149,7 @@ func (t Commands) printRows(c *cli.Context, rows iter.Seq2[wire.Row, error], liv
 		if err != nil {
 			return err
 		}
-		v, err := viewRow(r)
+		v, err := ledgerview.ViewRow(r)
 		if err != nil {
 			return err
 		}
@@ -220,7 +165,7 @@ func (t Commands) ledgerTail(c *cli.Context) error {
 	if err != nil {
 		return term.Usage("", "ledger tail: --lines: %v", err)
 	}
-	return t.readLog(c, func(ctx context.Context, src logSource) error {
+	return t.readLog(c, func(ctx context.Context, src ledgerview.Source) error {
 		head, err := src.Head(ctx)
 		if err != nil {
 			return err
@@ -232,19 +177,19 @@ func (t Commands) ledgerTail(c *cli.Context) error {
 		if q.From == q.Size {
 			return t.printRows(c, func(func(wire.Row, error) bool) {}, false)
 		}
-		return t.printRows(c, pages(ctx, src, q), false)
+		return t.printRows(c, ledgerview.Pages(ctx, src, q), false)
 	})
 }
 
 // resolveJob expands a job ID prefix into a reference. A full reference may name any tenant's job, because the ledger
 // is public.
-func resolveJob(ctx context.Context, src logSource, prefix string) (record.Ref, error) {
+func resolveJob(ctx context.Context, src ledgerview.Source, prefix string) (record.Ref, error) {
 	if r, err := record.ParseRef(prefix); err == nil {
 		return r, nil
 	}
 	cl, ok := src.(*client.Client)
 	if !ok {
-		return jobspec.FindJobIn(pages(ctx, src, wire.QueryRequest{Kind: record.TypeJob}), prefix)
+		return jobspec.FindJobIn(ledgerview.Pages(ctx, src, wire.QueryRequest{Kind: record.TypeJob}), prefix)
 	}
 	info, err := jobspec.FindJob(ctx, cl, prefix)
 	return info.Job, err
@@ -266,7 +211,7 @@ func (t Commands) balance(c *cli.Context, args []string) (err error) {
 			return err
 		}
 	}
-	return t.readLog(c, func(ctx context.Context, src logSource) error {
+	return t.readLog(c, func(ctx context.Context, src ledgerview.Source) error {
 		if err := checkHeight(ctx, src, at); err != nil {
 			return err
 		}

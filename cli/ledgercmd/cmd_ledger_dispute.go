@@ -8,6 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
@@ -92,7 +93,7 @@ func (tr *tracer) disputed(ctx context.Context, lease record.Ref) error {
 			if _, _, err := tr.proven(ctx, kind.String(), row.Index); err != nil {
 				return err
 			}
-			v, err := viewRow(row)
+			v, err := ledgerview.ViewRow(row)
 			if err != nil {
 				return err
 			}
@@ -100,24 +101,6 @@ func (tr *tracer) disputed(ctx context.Context, lease record.Ref) error {
 		}
 	}
 	return nil
-}
-
-// fillDispute fills in v for an entry about a dispute or fork evidence, and reports whether e is one.
-func (v *EntryView) fillDispute(e record.Entry) bool {
-	switch {
-	case e.Evidence != nil:
-		keeper := e.Evidence.Keeper.ID()
-		v.Of, v.Reason = &keeper, fmt.Sprintf("who signed two heads of size %d", e.Evidence.Size)
-	case e.Challenge != nil:
-		v.Lease, v.Reason = &e.Challenge.Lease, fmt.Sprintf("to be answered until %s", term.Stamp(e.Challenge.Deadline))
-	case e.Answer != nil:
-		v.Lease, v.Reason = &e.Answer.Lease, fmt.Sprintf("by the opening %.12s…", e.Answer.Opening)
-	case e.Resolve != nil:
-		v.Lease, v.Reason = &e.Resolve.Lease, e.Resolve.Verdict.String()
-	default:
-		return false
-	}
-	return true
 }
 
 func (t Commands) accuseCommand() *cli.Command {

@@ -3,16 +3,15 @@ package ledgercmd
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
-	"idlemesh/ledger"
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/tree"
 	"idlemesh/mesh/client"
@@ -43,7 +42,7 @@ func (t Commands) ledgerMirror(c *cli.Context, args []string) error {
 	if c.Duration("every") < 100*time.Millisecond {
 		return term.Usage("", "ledger mirror: --every: must be at least 100ms")
 	}
-	return t.anonymously(c, func(ctx context.Context, src logSource) error {
+	return t.anonymously(c, func(ctx context.Context, src ledgerview.Source) error {
 		r, err := openMirror(args[0], src.Mesh())
 		if err != nil {
 			return err
@@ -82,7 +81,7 @@ func (t Commands) showMirror(c *cli.Context, v mirrorView) error {
 
 // anonymously calls use with a client that has a throwaway key, because reading the public ledger should not identify
 // the reader. In single-node mode it uses the user's own key.
-func (t Commands) anonymously(c *cli.Context, use func(ctx context.Context, src logSource) error) error {
+func (t Commands) anonymously(c *cli.Context, use func(ctx context.Context, src ledgerview.Source) error) error {
 	dir, err := localnode.Home(c)
 	if err != nil {
 		return err
@@ -102,20 +101,14 @@ func (t Commands) anonymously(c *cli.Context, use func(ctx context.Context, src 
 }
 
 // openMirror opens or creates a local copy of a mesh's ledger that applies entries with their original timestamps.
-func openMirror(dir string, mesh record.Signed[record.Mesh]) (*Replay, error) {
+func openMirror(dir string, mesh record.Signed[record.Mesh]) (*ledgerview.Replay, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, fmt.Errorf("ledger mirror: %w", term.PlainError(err))
 	}
-	r := &Replay{name: "ledger mirror", dir: dir}
-	key, err := identity.New() // A throwaway key is enough, because the mirror's own tree heads are never published.
-	if err != nil {
-		return nil, err
-	}
-	r.Ledger, err = ledger.Open(dir, mesh, key, ledger.Config{Log: slog.New(slog.DiscardHandler), Now: func() time.Time { return r.now.Time() }})
+	r, err := ledgerview.OpenReplay("ledger mirror", dir, mesh)
 	if err != nil {
 		return nil, fmt.Errorf("ledger mirror: %w", err)
 	}
-	r.now, r.next = r.Ledger.Time(), r.Ledger.Head().Size
 	if err := durable.WriteFile(filepath.Join(dir, "mesh.cbor"), mesh.Raw()); err != nil {
 		r.Ledger.Close()
 		return nil, fmt.Errorf("ledger mirror: %w", term.PlainError(err))
@@ -125,7 +118,7 @@ func openMirror(dir string, mesh record.Signed[record.Mesh]) (*Replay, error) {
 
 // catchUp fetches and applies the entries that the mirror lacks. The result must match the root that the keepers
 // signed, which detects a ledger that was rewritten since the last call.
-func (t Commands) catchUp(ctx context.Context, src logSource, r *Replay) (fetched uint64, v headView, err error) {
+func (t Commands) catchUp(ctx context.Context, src ledgerview.Source, r *ledgerview.Replay) (fetched uint64, v headView, err error) {
 	rep, err := src.Head(ctx)
 	if err != nil {
 		return 0, v, err
@@ -134,21 +127,21 @@ func (t Commands) catchUp(ctx context.Context, src logSource, r *Replay) (fetche
 	if err != nil {
 		return 0, v, &term.Refusal{Status: 7, Text: fmt.Sprintf("ledger mirror: %v", err)}
 	}
-	before := r.next
+	before := r.Next()
 	if head.Size < before {
 		return 0, v, &term.Refusal{Status: 7, Text: fmt.Sprintf("ledger mirror: the keeper has %d entries, fewer than the %d it had before", head.Size, before)}
 	}
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
 	if head.Size > before {
-		for row, err := range pages(ctx, src, wire.QueryRequest{From: before, Size: head.Size}) {
+		for row, err := range ledgerview.Pages(ctx, src, wire.QueryRequest{From: before, Size: head.Size}) {
 			if err == nil {
 				err = r.Add(row)
 			}
 			if err != nil {
 				return 0, v, err
 			}
-			scr.At("mirror", r.next, head.Size, fmt.Sprintf("%d of %d entries", r.next, head.Size))
+			scr.At("mirror", r.Next(), head.Size, fmt.Sprintf("%d of %d entries", r.Next(), head.Size))
 		}
 	}
 	if err := r.Flush(); err != nil {

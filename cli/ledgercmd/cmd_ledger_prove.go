@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/mod/sumdb/tlog"
 
+	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
@@ -19,11 +20,11 @@ import (
 )
 
 func (t Commands) ledgerProve(c *cli.Context, args []string) error {
-	index, err := parseIndex(args[0])
+	index, err := ledgerview.ParseIndex(args[0])
 	if err != nil {
 		return term.Usage("meshctl ledger query", "ledger prove: %v", err)
 	}
-	return t.readLog(c, func(ctx context.Context, src logSource) error {
+	return t.readLog(c, func(ctx context.Context, src ledgerview.Source) error {
 		if c.Bool("cose") {
 			return t.proveCOSE(ctx, c, src, index)
 		}
@@ -44,7 +45,7 @@ func (t Commands) ledgerProve(c *cli.Context, args []string) error {
 
 // proveWitnessed returns a proof whose tree head n witnesses have cosigned. Witnesses poll every second, so it may
 // have to wait for a recent entry.
-func proveWitnessed(ctx context.Context, src logSource, index uint64, n int) (tree.Proof, error) {
+func proveWitnessed(ctx context.Context, src ledgerview.Source, index uint64, n int) (tree.Proof, error) {
 	if have := len(src.Mesh().Value.Witnesses); n > have {
 		return tree.Proof{}, term.Usage("meshctl mesh show", "ledger prove: --witnesses %d: the mesh file lists only %d", n, have)
 	}
@@ -65,7 +66,7 @@ func proveWitnessed(ctx context.Context, src logSource, index uint64, n int) (tr
 }
 
 // proveCOSE writes a COSE Receipt, which a keeper signs on request.
-func (t Commands) proveCOSE(ctx context.Context, c *cli.Context, src logSource, index uint64) error {
+func (t Commands) proveCOSE(ctx context.Context, c *cli.Context, src ledgerview.Source, index uint64) error {
 	cl, ok := src.(*client.Client)
 	if !ok {
 		return term.Usage("", "ledger prove: --cose cannot be used with --dir, because a running keeper must sign the COSE Receipt")
@@ -128,7 +129,7 @@ func (t Commands) verifyFile(c *cli.Context, path string) error {
 		return &term.Refusal{Status: 7, Text: fmt.Sprintf("ledger verify: %s: %d witnesses have cosigned its tree head, but %d are required", path, len(witnesses), n),
 			Next: fmt.Sprintf("meshctl ledger prove %d --witnesses %d", proven.Index, n)}
 	}
-	entry, err := ViewEntry(proven.Index, proven.Time, proven.Entry)
+	entry, err := ledgerview.ViewEntry(proven.Index, proven.Time, proven.Entry)
 	if err != nil {
 		return err
 	}
@@ -155,13 +156,13 @@ func checkProof(b []byte, mesh record.Signed[record.Mesh]) (tree.Proven, error) 
 const maxProofFile = 1 << 20
 
 type verdictView struct {
-	OK      bool       `json:"ok"`
-	Error   string     `json:"error,omitempty"`
-	Entries uint64     `json:"entries"`
-	Head    headView   `json:"head"`
-	Mesh    record.Ref `json:"mesh"`
-	Signed  *headView  `json:"signed,omitempty"` // keeper-signed tree head stored with a local copy
-	Entry   *EntryView `json:"entry,omitempty"`  // entry that a proof covers
+	OK      bool                  `json:"ok"`
+	Error   string                `json:"error,omitempty"`
+	Entries uint64                `json:"entries"`
+	Head    headView              `json:"head"`
+	Mesh    record.Ref            `json:"mesh"`
+	Signed  *headView             `json:"signed,omitempty"` // keeper-signed tree head stored with a local copy
+	Entry   *ledgerview.EntryView `json:"entry,omitempty"`  // entry that a proof covers
 
 	Witnesses []record.NodeID `json:"witnesses,omitempty"` // witnesses that cosigned a proof's tree head
 }
@@ -205,7 +206,7 @@ func (t Commands) ledgerTile(c *cli.Context, args []string) (err error) {
 			return term.Usage("", "ledger tile: %v", err)
 		}
 	}
-	return t.readLog(c, func(ctx context.Context, src logSource) error {
+	return t.readLog(c, func(ctx context.Context, src ledgerview.Source) error {
 		if q.Width == 0 {
 			rep, err := src.HeadAt(ctx, 0)
 			if err != nil {

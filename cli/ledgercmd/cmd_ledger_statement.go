@@ -3,7 +3,6 @@ package ledgercmd
 import (
 	"context"
 	"encoding/csv"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,12 +10,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
-	"idlemesh/ledger/account"
 	"idlemesh/ledger/books"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/wire"
 )
 
 func periodFlags() []cli.Flag {
@@ -45,7 +43,7 @@ func period(c *cli.Context) (since, until record.Millis, err error) {
 		to   *record.Millis
 	}{{"since", &since}, {"until", &until}} {
 		if c.IsSet(f.name) {
-			if *f.to, err = parseTimeOrAge(c.String(f.name)); err != nil {
+			if *f.to, err = ledgerview.ParseTimeOrAge(c.String(f.name)); err != nil {
 				return 0, 0, term.Usage("", "%s--%s: %v", name, f.name, err)
 			}
 		}
@@ -84,83 +82,6 @@ func accounts(c *cli.Context, most int) ([]record.NodeID, error) {
 	return out, nil
 }
 
-// StatementOf collects every entry that changed a party's accounts up to the end of the period, and reconciles the
-// totals with the ledger's balances at that time.
-func StatementOf(ctx context.Context, src logSource, party record.NodeID, since, until record.Millis) (*books.Statement, error) {
-	s := books.NewStatement(party, since, until)
-	size, err := heightAt(ctx, src, until)
-	if err != nil || size == 0 {
-		return s, errors.Join(err, s.Close(nil))
-	}
-	for row, err := range pages(ctx, src, wire.QueryRequest{Account: party, Whole: true, Size: size}) {
-		if err != nil {
-			return nil, err
-		}
-		e, err := booksEntry(row)
-		if err == nil {
-			err = s.Add(e)
-		}
-		if err != nil {
-			return nil, wire.Refuse(wire.Unverified, err.Error())
-		}
-	}
-	b, err := src.BalanceAt(ctx, party, size)
-	if err != nil {
-		return nil, err
-	}
-	var held []books.Move
-	for _, a := range b.Accounts {
-		id, err := parseAccount(a.Account)
-		if err != nil {
-			return nil, err
-		}
-		held = append(held, books.Move{Account: id, Debit: a.Debit, Credit: a.Credit})
-	}
-	if err := s.Close(held); err != nil {
-		return nil, wire.Refuse(wire.Unverified, err.Error())
-	}
-	return s, nil
-}
-
-// heightAt returns the number of entries that the ledger had at time t.
-func heightAt(ctx context.Context, src logSource, t record.Millis) (uint64, error) {
-	head, err := src.Head(ctx)
-	if err != nil {
-		return 0, err
-	}
-	for row, err := range src.Query(ctx, wire.QueryRequest{Since: t, Limit: 1}) {
-		return min(row.Index, head.Size), err
-	}
-	return head.Size, nil
-}
-
-func booksEntry(r wire.Row) (books.Entry, error) {
-	e, err := r.Open(0)
-	if err != nil {
-		return books.Entry{}, err
-	}
-	b := books.Entry{Index: r.Index, Time: r.Time, Kind: e.Value.Kind.String(), Job: r.Job, Pays: r.Pays}
-	for _, m := range r.Moves {
-		id, err := parseAccount(m.Account)
-		if err != nil {
-			return b, fmt.Errorf("entry %d: %w", r.Index, err)
-		}
-		b.Moves = append(b.Moves, books.Move{Account: id, Debit: m.Debit, Credit: m.Credit})
-	}
-	return b, nil
-}
-
-// parseAccount parses the kind:owner form that account.ID prints.
-func parseAccount(s string) (id account.ID, err error) {
-	kind, owner, owned := strings.Cut(s, ":")
-	if id.Kind, err = account.ParseKind(kind); err != nil || !owned {
-		return id, err
-	}
-	r, err := record.ParseRef(owner)
-	id.Owner = r
-	return id, err
-}
-
 func (t Commands) ledgerStatement(c *cli.Context) error {
 	party, err := accounts(c, 1)
 	if err != nil {
@@ -174,8 +95,8 @@ func (t Commands) ledgerStatement(c *cli.Context) error {
 	if as != "" && !slices.Contains([]string{"csv", "ledger", "beancount"}, as) {
 		return term.Usage("", "ledger statement: --as: unknown format %q: use csv, ledger or beancount", as)
 	}
-	return t.readLog(c, func(ctx context.Context, src logSource) error {
-		s, err := StatementOf(ctx, src, party[0], since, until)
+	return t.readLog(c, func(ctx context.Context, src ledgerview.Source) error {
+		s, err := ledgerview.StatementOf(ctx, src, party[0], since, until)
 		if err != nil {
 			return err
 		}
@@ -283,10 +204,10 @@ func (t Commands) ledgerReport(c *cli.Context) error {
 	if as := c.String("as"); as != "" && as != "csv" {
 		return term.Usage("", "ledger report: --as: unknown format %q: use csv", as)
 	}
-	return t.readLog(c, func(ctx context.Context, src logSource) error {
+	return t.readLog(c, func(ctx context.Context, src ledgerview.Source) error {
 		rows := []sumView{}
 		for _, p := range parties {
-			s, err := StatementOf(ctx, src, p, since, until)
+			s, err := ledgerview.StatementOf(ctx, src, p, since, until)
 			if err != nil {
 				return err
 			}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
@@ -21,16 +22,16 @@ type checkView struct {
 }
 
 type traceView struct {
-	OK     bool        `json:"ok"`
-	Payout EntryView   `json:"payout"`
-	Lease  *EntryView  `json:"lease,omitempty"`
-	Job    *EntryView  `json:"job,omitempty"`
-	Checks []checkView `json:"checks"`
+	OK     bool                  `json:"ok"`
+	Payout ledgerview.EntryView  `json:"payout"`
+	Lease  *ledgerview.EntryView `json:"lease,omitempty"`
+	Job    *ledgerview.EntryView `json:"job,omitempty"`
+	Checks []checkView           `json:"checks"`
 }
 
 // A tracer follows a payout back to its lease and job, verifying the inclusion proof of each entry.
 type tracer struct {
-	src  logSource
+	src  ledgerview.Source
 	view traceView
 }
 
@@ -39,16 +40,16 @@ func (tr *tracer) check(name string, ok bool, format string, args ...any) {
 }
 
 // proven fetches an entry, verifies its inclusion proof and records that as a passed check.
-func (tr *tracer) proven(ctx context.Context, what string, index uint64) (tree.Proven, EntryView, error) {
+func (tr *tracer) proven(ctx context.Context, what string, index uint64) (tree.Proven, ledgerview.EntryView, error) {
 	p, err := tr.src.Prove(ctx, index)
 	if err != nil {
-		return tree.Proven{}, EntryView{}, err
+		return tree.Proven{}, ledgerview.EntryView{}, err
 	}
 	got, err := tree.Check(p, tr.src.Mesh())
 	if err != nil {
-		return got, EntryView{}, err
+		return got, ledgerview.EntryView{}, err
 	}
-	v, err := ViewEntry(got.Index, got.Time, got.Entry)
+	v, err := ledgerview.ViewEntry(got.Index, got.Time, got.Entry)
 	tr.check(what+" is in the log", true, "entry %d by %s, under the signed tree head of %d", index, v.Author.Short(), got.Head.Size)
 	return got, v, err
 }
@@ -67,7 +68,7 @@ func (t Commands) ledgerTrace(c *cli.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	return t.readLog(c, func(ctx context.Context, src logSource) error {
+	return t.readLog(c, func(ctx context.Context, src ledgerview.Source) error {
 		tr := &tracer{src: src}
 		if err := tr.run(ctx, q); err != nil {
 			return err
@@ -87,7 +88,7 @@ func payoutQuery(s string) (wire.QueryRequest, error) {
 	if r, err := record.ParseRef(s); err == nil {
 		return wire.QueryRequest{Hash: r}, nil
 	}
-	n, err := parseIndex(s)
+	n, err := ledgerview.ParseIndex(s)
 	if err != nil {
 		return wire.QueryRequest{}, term.Usage("meshctl ledger query --type settle", "ledger trace: invalid payout %q: use the index or hash of a settle entry, or a lease", s)
 	}
@@ -158,10 +159,10 @@ func (tr *tracer) run(ctx context.Context, q wire.QueryRequest) error {
 	return nil
 }
 
-func (tr *tracer) entry(ctx context.Context, what string, q wire.QueryRequest) (tree.Proven, EntryView, error) {
+func (tr *tracer) entry(ctx context.Context, what string, q wire.QueryRequest) (tree.Proven, ledgerview.EntryView, error) {
 	at, err := tr.find(ctx, "the "+what, q)
 	if err != nil {
-		return tree.Proven{}, EntryView{}, err
+		return tree.Proven{}, ledgerview.EntryView{}, err
 	}
 	return tr.proven(ctx, what, at)
 }
@@ -248,7 +249,7 @@ func (tr *tracer) legs(ctx context.Context, at uint64, s record.Settle) error {
 			return err
 		}
 		for _, m := range row.Moves {
-			id, err := parseAccount(m.Account)
+			id, err := ledgerview.ParseAccount(m.Account)
 			if err != nil {
 				return wire.Refuse(wire.Unverified, err.Error())
 			}

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
+	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/tree"
@@ -251,7 +252,7 @@ func TestPages(t *testing.T) {
 		f.rows = append(f.rows, wire.Row{Index: i})
 	}
 	read := func(q wire.QueryRequest) (got []uint64, err error) {
-		for r, err := range pages(t.Context(), f, q) {
+		for r, err := range ledgerview.Pages(t.Context(), f, q) {
 			if err != nil {
 				return got, err
 			}

@@ -5,21 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"os"
 	"path/filepath"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger"
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/tree"
 	"idlemesh/mesh/client"
-	"idlemesh/mesh/identity"
-	"idlemesh/mesh/wire"
 )
 
 func (t Commands) verifyCommand() *cli.Command {
@@ -44,9 +41,6 @@ func (t Commands) verifyCommand() *cli.Command {
 		},
 	}
 }
-
-// maxReplay is the maximum number of entries replayed in one batch.
-const maxReplay = 512
 
 func (t Commands) ledgerVerify(c *cli.Context) error {
 	most := 1
@@ -124,131 +118,15 @@ func rebuildDir(c *cli.Context, f *localLedger, progress func(done, total uint64
 	return f.ledger.Rebuild(c.Context, out, progress)
 }
 
-// replayLog replays the keeper's entries into a temporary ledger, with their original timestamps. That ledger rejects
-// a bad signature, sequence number or balance just as a keeper would, and its final root must match the one that the
-// keepers signed.
-func replayLog(ctx context.Context, cl logSource, mesh record.Signed[record.Mesh], progress func(done, total uint64), then func(*ledger.Ledger) error) error {
-	rep, err := cl.Head(ctx)
-	if err != nil {
-		return err
-	}
-	head, err := tree.Open(rep.Note, mesh)
-	if err != nil {
-		return &term.Refusal{Status: 7, Text: fmt.Sprintf("ledger verify: %v", err)}
-	}
-	r, err := NewReplay(mesh)
-	if err != nil {
-		return fmt.Errorf("ledger verify: %w", err)
-	}
-	defer r.Close()
-	if head.Size > 0 {
-		for row, err := range pages(ctx, cl, wire.QueryRequest{Size: head.Size}) {
-			if err == nil {
-				err = r.Add(row)
-			}
-			if err != nil {
-				return err
-			}
-			progress(r.next, head.Size)
-			if r.next == head.Size {
-				break
-			}
-		}
-	}
-	if err := r.Flush(); err != nil {
-		return err
-	}
-	if got := r.Ledger.Head(); got.Size != head.Size || got.Root != head.Root {
-		return &term.Refusal{Status: 7, Text: fmt.Sprintf("ledger verify: %d entries give root %v, but the keepers signed %d entries with root %v",
-			got.Size, got.Root, head.Size, head.Root)}
-	}
-	return then(r.Ledger)
-}
-
-func (t Commands) verifyStream(ctx context.Context, c *cli.Context, cl logSource, mesh record.Signed[record.Mesh]) error {
+func (t Commands) verifyStream(ctx context.Context, c *cli.Context, cl ledgerview.Source, mesh record.Signed[record.Mesh]) error {
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
 	at := func(done, total uint64) { scr.At("verify", done, total, fmt.Sprintf("%d of %d entries", done, total)) }
-	return replayLog(ctx, cl, mesh, at, func(l *ledger.Ledger) error {
+	return ledgerview.ReplayLog(ctx, cl, mesh, at, func(l *ledger.Ledger) error {
 		scr.Close()
 		head := l.Bare()
 		return t.showVerdict(c, verdictView{OK: true, Entries: head.Size, Head: headView{head.Size, head.Root}, Mesh: mesh.Ref()})
 	})
-}
-
-// A Replay applies another ledger's entries to a local ledger, with their original timestamps.
-type Replay struct {
-	name   string // command name, for error messages
-	dir    string
-	Ledger *ledger.Ledger
-	now    record.Millis
-	next   uint64
-	batch  []record.Raw
-}
-
-// NewReplay returns a Replay into a temporary directory, which Close removes.
-func NewReplay(mesh record.Signed[record.Mesh]) (*Replay, error) {
-	dir, err := os.MkdirTemp("", "meshctl-verify-")
-	if err != nil {
-		return nil, err
-	}
-	r := &Replay{name: "ledger verify", dir: dir}
-	key, err := identity.New() // A throwaway key is enough, because this ledger's tree heads are never published.
-	if err == nil {
-		r.Ledger, err = ledger.Open(dir, mesh, key, ledger.Config{Log: slog.New(slog.DiscardHandler), Now: func() time.Time { return r.now.Time() }})
-	}
-	if err != nil {
-		os.RemoveAll(dir)
-		return nil, err
-	}
-	return r, nil
-}
-
-// Close closes the ledger and removes its directory.
-func (r *Replay) Close() {
-	r.Ledger.Close()
-	os.RemoveAll(r.dir)
-}
-
-// Add queues the next entry. Entries must arrive in order.
-func (r *Replay) Add(row wire.Row) error {
-	if row.Index != r.next {
-		return &term.Refusal{Status: 7, Text: fmt.Sprintf("%s: got entry %d, expected entry %d", r.name, row.Index, r.next)}
-	}
-	if row.Time != r.now || len(r.batch) == maxReplay {
-		if err := r.Flush(); err != nil {
-			return err
-		}
-	}
-	if row.Time < r.now {
-		return &term.Refusal{Status: 7, Text: fmt.Sprintf("%s: entry %d has an earlier timestamp than entry %d", r.name, row.Index, row.Index-1)}
-	}
-	r.now, r.next = row.Time, r.next+1
-	r.batch = append(r.batch, row.Entry)
-	return nil
-}
-
-// Flush applies the queued entries and fails if the ledger rejects any.
-func (r *Replay) Flush() error {
-	if len(r.batch) == 0 {
-		return nil
-	}
-	first := r.next - uint64(len(r.batch))
-	out, err := r.Ledger.Apply(r.batch)
-	if err != nil {
-		return fmt.Errorf("%s: %w", r.name, err)
-	}
-	for i, o := range out {
-		at := first + uint64(i)
-		switch {
-		case o.Err != nil:
-			return &term.Refusal{Status: 7, Text: fmt.Sprintf("%s: entry %d: %v", r.name, at, o.Err)}
-		case o.Known || o.Index != at:
-			return &term.Refusal{Status: 7, Text: fmt.Sprintf("%s: entry %d is a duplicate of entry %d", r.name, at, o.Index)}
-		}
-	}
-	r.batch = r.batch[:0]
-	return nil
 }
 
 type consistencyView struct {
@@ -263,7 +141,7 @@ type consistencyView struct {
 
 // verifyConsistency verifies that the larger of two signed tree heads extends the smaller.
 func (t Commands) verifyConsistency(c *cli.Context, a, b string) error {
-	return t.readLog(c, func(ctx context.Context, src logSource) error {
+	return t.readLog(c, func(ctx context.Context, src ledgerview.Source) error {
 		mesh := src.Mesh()
 		if c.IsSet("mesh") {
 			var err error
@@ -304,7 +182,7 @@ func (t Commands) verifyConsistency(c *cli.Context, a, b string) error {
 }
 
 // consistent fetches and verifies the consistency proof between two signed tree heads.
-func consistent(ctx context.Context, src logSource, older, newer tree.Head) error {
+func consistent(ctx context.Context, src ledgerview.Source, older, newer tree.Head) error {
 	if older.Size == newer.Size {
 		if older.Root != newer.Root {
 			return fmt.Errorf("the keepers signed two different ledgers of %d entries; the two tree heads prove it", older.Size)
@@ -320,7 +198,7 @@ func consistent(ctx context.Context, src logSource, older, newer tree.Head) erro
 
 // signedHead reads a tree head from a file that holds one or a proof. If no such file exists, name is a ledger size
 // or "now".
-func signedHead(ctx context.Context, src logSource, mesh record.Signed[record.Mesh], name string) (tree.Head, error) {
+func signedHead(ctx context.Context, src ledgerview.Source, mesh record.Signed[record.Mesh], name string) (tree.Head, error) {
 	b, err := term.ReadSome(name, maxProofFile)
 	switch {
 	case err == nil:
@@ -330,7 +208,7 @@ func signedHead(ctx context.Context, src logSource, mesh record.Signed[record.Me
 	}
 	size := uint64(0)
 	if name != "now" {
-		if size, err = parseIndex(name); err != nil || size == 0 {
+		if size, err = ledgerview.ParseIndex(name); err != nil || size == 0 {
 			return tree.Head{}, term.Usage("", "ledger verify: invalid tree head %q: use a tree head or proof file, a ledger size, or now", name)
 		}
 	}

@@ -7,10 +7,10 @@ import (
 	"sync"
 	"time"
 
-	"idlemesh/mesh/humanize"
-
 	"github.com/vbauerster/mpb/v8"
 	"github.com/vbauerster/mpb/v8/decor"
+
+	"idlemesh/mesh/humanize"
 )
 
 // MaxBars is the largest number of tasks that get a progress bar each. Larger jobs share one bar.

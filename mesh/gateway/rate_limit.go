@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"idlemesh/mesh/delay"
-
 	"golang.org/x/time/rate"
+
+	"idlemesh/mesh/delay"
 )
 
 // An eventLimiter is a token bucket for the events of one run. It bounds the gateway time that a chatty guest or a

@@ -13,7 +13,6 @@ import (
 	"strings"
 
 	"idlemesh/mesh/identity"
-
 	"idlemesh/mesh/serving/apikey"
 )
 

@@ -1,7 +1,6 @@
 package ledgercmd
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,7 +8,6 @@ import (
 	"io/fs"
 	"iter"
 	"log/slog"
-	"math"
 	"net"
 	"os"
 	"path/filepath"
@@ -17,6 +15,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger"
@@ -26,70 +25,6 @@ import (
 	"idlemesh/mesh/keeper"
 	"idlemesh/mesh/wire"
 )
-
-// A logSource reads the ledger, from a keeper or from a local copy.
-type logSource interface {
-	Mesh() record.Signed[record.Mesh]
-	Head(context.Context) (wire.HeadReply, error)
-	Query(context.Context, wire.QueryRequest) iter.Seq2[wire.Row, error]
-	BalanceAt(ctx context.Context, of record.NodeID, size uint64) (wire.BalanceReply, error)
-	Prove(ctx context.Context, index uint64) (tree.Proof, error)
-	HeadAt(ctx context.Context, size uint64) (wire.HeadReply, error)
-	Consistency(ctx context.Context, older, newer uint64) ([]record.Ref, error)
-	Tile(context.Context, wire.TileRequest) ([]byte, error)
-}
-
-// pageRows is the number of rows requested at a time, so that a slow reader does not tie up the keeper.
-const pageRows = 1000
-
-// pages yields the rows that match q, page by page. Entries appended after the call starts are not included.
-func pages(ctx context.Context, src logSource, q wire.QueryRequest) iter.Seq2[wire.Row, error] {
-	return func(yield func(wire.Row, error) bool) {
-		if q.Size == 0 {
-			head, err := src.Head(ctx)
-			if err != nil {
-				yield(wire.Row{}, err)
-				return
-			}
-			if q.Size = head.Size; q.Size == 0 {
-				return
-			}
-		}
-		left := cmp.Or(q.Limit, math.MaxUint32)
-		if q.Reverse && q.From > 0 {
-			q.Size, q.From = min(q.Size, q.From+1), 0
-		}
-		for left > 0 {
-			q.Limit = min(left, pageRows)
-			n := uint32(0)
-			for row, err := range src.Query(ctx, q) {
-				if err == nil {
-					err = checkInPage(q, row, n)
-				}
-				if !yield(row, err) || err != nil {
-					return
-				}
-				n++
-				if q.Reverse {
-					q.Size = row.Index
-				} else {
-					q.From = row.Index + 1
-				}
-			}
-			if left -= n; n < q.Limit || q.Size == 0 {
-				return
-			}
-		}
-	}
-}
-
-// checkInPage rejects a row outside the requested page, because the keeper is not trusted.
-func checkInPage(q wire.QueryRequest, row wire.Row, n uint32) error {
-	if row.Index < q.From || row.Index >= q.Size || n >= q.Limit {
-		return wire.Refuse(wire.Unverified, fmt.Sprintf("the keeper sent entry %d out of order", row.Index))
-	}
-	return nil
-}
 
 // heightFlag returns the --at flag, which reads the ledger at an earlier size.
 func heightFlag() cli.Flag {
@@ -101,7 +36,7 @@ func height(c *cli.Context) (uint64, error) {
 	if !c.IsSet("at") {
 		return 0, nil
 	}
-	n, err := parseIndex(c.String("at"))
+	n, err := ledgerview.ParseIndex(c.String("at"))
 	if err == nil && n == 0 {
 		err = fmt.Errorf("must be at least 1")
 	}
@@ -112,7 +47,7 @@ func height(c *cli.Context) (uint64, error) {
 }
 
 // checkHeight returns an error if the ledger has fewer than size entries.
-func checkHeight(ctx context.Context, src logSource, size uint64) error {
+func checkHeight(ctx context.Context, src ledgerview.Source, size uint64) error {
 	head, err := src.Head(ctx)
 	if err == nil && size > head.Size {
 		err = wire.Refuse(wire.NotFound, fmt.Sprintf("--at %d: the ledger has only %d entries", size, head.Size))
@@ -133,7 +68,7 @@ func meshFlag() cli.Flag {
 }
 
 // readLog calls use with the ledger in --dir, or else with a keeper's.
-func (t Commands) readLog(c *cli.Context, use func(ctx context.Context, src logSource) error) error {
+func (t Commands) readLog(c *cli.Context, use func(ctx context.Context, src ledgerview.Source) error) error {
 	if !c.IsSet("dir") {
 		return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error { return use(ctx, cl) })
 	}

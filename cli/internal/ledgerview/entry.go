@@ -1,4 +1,4 @@
-package ledgercmd
+package ledgerview
 
 import (
 	"fmt"
@@ -6,7 +6,6 @@ import (
 
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/wire"
 )
 
@@ -50,7 +49,8 @@ type entryDetail struct {
 	Measured    *record.Objectives `json:"measured,omitempty"`
 }
 
-func viewRow(r wire.Row) (EntryView, error) {
+// ViewRow returns the printed form of a query result, including its balance changes.
+func ViewRow(r wire.Row) (EntryView, error) {
 	e, err := r.Open(0)
 	if err != nil {
 		return EntryView{}, err
@@ -99,6 +99,99 @@ func ViewEntry(index uint64, at record.Millis, e record.Signed[record.Entry]) (E
 	return v, nil
 }
 
+// fillMoney fills in v for an entry that moves an account's own credits, and reports whether e is one.
+func (v *EntryView) fillMoney(e record.Entry) bool {
+	switch {
+	case e.Transfer != nil:
+		v.Amount, v.To, v.Earned = e.Transfer.Amount, &e.Transfer.To, e.Transfer.Earned
+	case e.Withdraw != nil:
+		name := e.Name(v.Author)
+		v.Amount, v.Extern, v.Earned, v.Withdrawal = e.Withdraw.Amount, e.Withdraw.External, e.Withdraw.Earned, &name
+	case e.Confirm != nil:
+		v.Withdrawal, v.Paid, v.Extern = &e.Confirm.Withdrawal, &e.Confirm.Paid, e.Confirm.External
+	case e.Stake != nil:
+		v.Amount, v.Earned = e.Stake.Amount, e.Stake.Earned
+	case e.Unstake != nil:
+		v.Amount = e.Unstake.Amount
+	case e.Vest != nil:
+		v.To = &e.Vest.Of
+	case e.Reward != nil:
+		v.Amount, v.To, v.Extern = e.Reward.Amount, &e.Reward.To, e.Reward.External
+	case e.TopUp != nil:
+		v.Job, v.Amount = &e.TopUp.Job, e.TopUp.Amount
+		if e.TopUp.Lease != (record.Ref{}) {
+			v.Lease = &e.TopUp.Lease
+		}
+	default:
+		return false
+	}
+	return true
+}
+
+// fillKeys fills in v for an entry about keys or node ownership, and reports whether e is one.
+func (v *EntryView) fillKeys(e record.Entry) bool {
+	switch {
+	case e.Register != nil:
+		of := e.Register.Account()
+		v.Of = &of
+	case e.Rotate != nil:
+		next := e.Rotate.Next.By()
+		v.Of, v.Next = &e.Rotate.Next.Value.Account, &next
+	case e.Veto != nil:
+		v.Of = &e.Veto.Account
+	case e.Revoke != nil:
+		v.Of = &e.Revoke.Account
+		if e.Revoke.Next != nil {
+			next := e.Revoke.Next.By()
+			v.Next = &next
+		}
+	case e.Own != nil && e.Own.Node != nil:
+		node := e.Own.Node.By()
+		v.Of, v.Node = &e.Own.Node.Value.Owner, &node
+	case e.Own != nil:
+		v.Node = &e.Own.Let
+	default:
+		return false
+	}
+	return true
+}
+
+// fillSupervision fills in v for a voucher, delegation, adoption or parameter change, and reports whether e is one.
+func (v *EntryView) fillSupervision(e record.Entry) bool {
+	switch {
+	case e.Voucher != nil:
+		p := e.Voucher.Value
+		v.Lease, v.Amount, v.Work = &p.Lease, p.Amount, p.Work
+	case e.Delegate != nil:
+		v.Job, v.To, v.Amount, v.Rate = &e.Delegate.Job, &e.Delegate.Gateway, e.Delegate.Amount, e.Delegate.Rate
+	case e.Adopt != nil:
+		v.Job, v.Reason = &e.Adopt.Job, fmt.Sprintf("epoch %d", e.Adopt.Epoch)
+	case e.Change != nil:
+		v.Reason = fmt.Sprintf("change %d from %s on", e.Change.N, term.Stamp(e.Change.From))
+	default:
+		return false
+	}
+	return true
+}
+
+// fillDispute fills in v for an entry about a dispute or fork evidence, and reports whether e is one.
+func (v *EntryView) fillDispute(e record.Entry) bool {
+	switch {
+	case e.Evidence != nil:
+		keeper := e.Evidence.Keeper.ID()
+		v.Of, v.Reason = &keeper, fmt.Sprintf("who signed two heads of size %d", e.Evidence.Size)
+	case e.Challenge != nil:
+		v.Lease, v.Reason = &e.Challenge.Lease, fmt.Sprintf("to be answered until %s", term.Stamp(e.Challenge.Deadline))
+	case e.Answer != nil:
+		v.Lease, v.Reason = &e.Answer.Lease, fmt.Sprintf("by the opening %.12s…", e.Answer.Opening)
+	case e.Resolve != nil:
+		v.Lease, v.Reason = &e.Resolve.Lease, e.Resolve.Verdict.String()
+	default:
+		return false
+	}
+	return true
+}
+
 // About returns a short human-readable summary of the entry.
 func (v EntryView) About() string {
 	var words []string
@@ -137,48 +230,4 @@ func (v EntryView) About() string {
 		say("%s", v.Reason)
 	}
 	return strings.Join(words, " ")
-}
-
-var entryColumns = [...]term.Column[EntryView]{
-	{Head: "index", Cell: func(v EntryView) string { return fmt.Sprint(v.Index) }},
-	{Head: "time", Cell: func(v EntryView) string { return v.Time.String() }},
-	{Head: "kind", Cell: func(v EntryView) string { return v.Kind }},
-	{Head: "author", Cell: func(v EntryView) string { return v.Author.Short() }},
-	{Head: "about", Cell: func(v EntryView) string { return v.About() }},
-	{Head: "amount", Cell: func(v EntryView) string {
-		if v.Amount == 0 && v.Work == 0 && v.Rec == nil {
-			return "" // This kind of entry carries no amount.
-		}
-		return humanize.Credits(v.Amount)
-	}},
-	{Head: "seq", Cell: func(v EntryView) string { return fmt.Sprint(v.Seq) }, Wide: true},
-	{Head: "hash", Cell: func(v EntryView) string { return v.Hash.String() }, Wide: true},
-}
-
-// A ReceiptView is the printed form of a receipt.
-type ReceiptView struct {
-	Ref      record.Ref    `json:"ref"`
-	Provider record.NodeID `json:"provider"`
-	Lease    record.Ref    `json:"lease"`
-	Job      record.Ref    `json:"job"`
-	Shard    uint32        `json:"shard"`
-	Attempt  uint32        `json:"attempt"`
-	Module   record.Ref    `json:"module"`
-	Inputs   record.Ref    `json:"inputs"`
-	Outputs  record.Ref    `json:"outputs"`
-	Device   record.Device `json:"device"`
-	Exit     uint32        `json:"exit"`
-	End      record.End    `json:"end"`
-	Usage    record.Usage  `json:"usage"`
-	Started  term.Stamp    `json:"started"`
-	Phases   record.Phases `json:"phases"`
-	Root     record.Ref    `json:"root"`
-	Ran      string        `json:"ran"`
-}
-
-// ViewReceipt returns the printed form of r.
-func ViewReceipt(r record.Signed[record.Receipt]) *ReceiptView {
-	v := r.Value
-	return &ReceiptView{r.Ref(), r.By(), v.Lease, v.Job, v.Shard, v.Attempt, v.Module, v.Inputs, v.Outputs, v.Device,
-		v.Exit, v.End, v.Usage, term.Stamp(v.Started), v.Phases, v.Root, v.Ran}
 }

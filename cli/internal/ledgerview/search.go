@@ -1,0 +1,106 @@
+package ledgerview
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"time"
+
+	"idlemesh/cli/jobspec"
+	"idlemesh/cli/term"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/wire"
+)
+
+// A Filter is one flag of ledger query.
+type Filter struct {
+	Name, Usage string
+	Set         func(*wire.QueryRequest, string) error
+}
+
+// Filters lists the flags of `ledger query` that the dashboard shares.
+var Filters = [...]Filter{
+	{"account", "Only entries that change the balance of `ACCOUNT`", func(q *wire.QueryRequest, s string) error { return q.Account.UnmarshalText([]byte(s)) }},
+	{"author", "Only entries signed by `NODE`", func(q *wire.QueryRequest, s string) error { return q.Author.UnmarshalText([]byte(s)) }},
+	{"node", "Only leases and benchmarks of the provider `NODE`", func(q *wire.QueryRequest, s string) error { return q.Node.UnmarshalText([]byte(s)) }},
+	{"lease", "Only entries about the lease `REF`", func(q *wire.QueryRequest, s string) error { return q.Lease.UnmarshalText([]byte(s)) }},
+	{"hash", "Only the entry with the hash `REF`", func(q *wire.QueryRequest, s string) error { return q.Hash.UnmarshalText([]byte(s)) }},
+	{"type", "Only entries of `TYPE`, such as deposit, job, lease, settle, cancel, transfer or withdraw", func(q *wire.QueryRequest, s string) (err error) {
+		q.Kind, err = record.ParseEntryType(s)
+		return err
+	}},
+	{"since", "Only entries since `TIME`: RFC 3339, or a duration ago such as 24h", func(q *wire.QueryRequest, s string) (err error) {
+		q.Since, err = ParseTimeOrAge(s)
+		return err
+	}},
+	{"until", "Only entries before `TIME`", func(q *wire.QueryRequest, s string) (err error) {
+		q.Until, err = ParseTimeOrAge(s)
+		return err
+	}},
+	{"from", "Start at index `N`", func(q *wire.QueryRequest, s string) (err error) {
+		q.From, err = ParseIndex(s)
+		return err
+	}},
+	{"limit", "List at most `N` entries", func(q *wire.QueryRequest, s string) (err error) {
+		q.Limit, err = jobspec.Count(s)
+		return err
+	}},
+}
+
+// ParseTimeOrAge parses an RFC 3339 time, or a duration before now.
+func ParseTimeOrAge(s string) (record.Millis, error) {
+	if at, err := time.Parse(time.RFC3339, s); err == nil {
+		return record.At(at), nil
+	}
+	d, err := jobspec.ParseTime(s)
+	if err != nil {
+		return 0, fmt.Errorf("invalid time %q: use a time such as 2026-12-01T08:00:00Z, or a duration ago such as 24h", s)
+	}
+	return record.At(time.Now().Add(-d)), nil
+}
+
+// ParseIndex parses the index of a ledger entry.
+func ParseIndex(s string) (uint64, error) {
+	n, err := strconv.ParseUint(s, 10, 63)
+	if err != nil {
+		return 0, fmt.Errorf("invalid index %q: expected a non-negative integer", s)
+	}
+	return n, nil
+}
+
+// Search returns up to q.Limit of the newest entries below q.Size that match the filters of `ledger query`. value
+// returns the value of each filter flag.
+func Search(ctx context.Context, cl *client.Client, q wire.QueryRequest, value func(flag string) string) (found []EntryView, _ error) {
+	q.Reverse = true
+	for _, f := range Filters {
+		if s := value(f.Name); s != "" && f.Name != "limit" {
+			if err := f.Set(&q, s); err != nil {
+				return nil, term.Usage("", "%s: %v", f.Name, err)
+			}
+		}
+	}
+	if s := value("job"); s != "" {
+		prefix, err := jobspec.JobPrefix(s)
+		if err != nil {
+			return nil, err
+		}
+		if q.Job, err = record.ParseRef(prefix); err != nil { // A prefix may match any tenant's job.
+			q.Job, err = jobspec.FindJobIn(Pages(ctx, cl, wire.QueryRequest{Kind: record.TypeJob}), prefix)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	for row, err := range Pages(ctx, cl, q) {
+		if err != nil {
+			return nil, err
+		}
+		v, err := ViewRow(row)
+		if err != nil {
+			return nil, err
+		}
+		found = append(found, v)
+	}
+	return found, nil
+}

@@ -1,0 +1,25 @@
+package ledgercmd
+
+import (
+	"fmt"
+
+	"idlemesh/cli/internal/ledgerview"
+	"idlemesh/cli/term"
+	"idlemesh/mesh/humanize"
+)
+
+var entryColumns = [...]term.Column[ledgerview.EntryView]{
+	{Head: "index", Cell: func(v ledgerview.EntryView) string { return fmt.Sprint(v.Index) }},
+	{Head: "time", Cell: func(v ledgerview.EntryView) string { return v.Time.String() }},
+	{Head: "kind", Cell: func(v ledgerview.EntryView) string { return v.Kind }},
+	{Head: "author", Cell: func(v ledgerview.EntryView) string { return v.Author.Short() }},
+	{Head: "about", Cell: func(v ledgerview.EntryView) string { return v.About() }},
+	{Head: "amount", Cell: func(v ledgerview.EntryView) string {
+		if v.Amount == 0 && v.Work == 0 && v.Rec == nil {
+			return "" // This kind of entry carries no amount.
+		}
+		return humanize.Credits(v.Amount)
+	}},
+	{Head: "seq", Cell: func(v ledgerview.EntryView) string { return fmt.Sprint(v.Seq) }, Wide: true},
+	{Head: "hash", Cell: func(v ledgerview.EntryView) string { return v.Hash.String() }, Wide: true},
+}
