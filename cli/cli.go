@@ -35,7 +35,7 @@ func Run(ctx context.Context, args []string, in io.Reader, out, errw io.Writer) 
 		err = &term.Refusal{Status: 130, Text: "interrupted"}
 	}
 	if err != nil {
-		t.Complain(err)
+		t.PrintError(err)
 	}
 	return term.Status(err)
 }

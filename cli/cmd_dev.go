@@ -183,7 +183,7 @@ func (d *devMesh) ready(ctx context.Context) ([]wire.NodeInfo, error) {
 		select {
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
-		case <-time.After(localnode.LookAgain):
+		case <-time.After(localnode.PollInterval):
 		}
 	}
 }

@@ -161,8 +161,8 @@ func (h *health) gpu() finding {
 		}
 	}
 	used += others + "; sim:MODEL devices are simulated"
-	switch found, err := localnode.Cards(); {
-	case !strings.HasPrefix(used, "kernels run on cuda") && localnode.CountCards() > 0:
+	switch found, err := localnode.DescribeGPUs(); {
+	case !strings.HasPrefix(used, "kernels run on cuda") && localnode.CountGPUs() > 0:
 		return warn("check that nvidia-smi works; after a reboot, run: sudo nvidia-modprobe -u -c 0", "this machine has an NVIDIA GPU, but %s", used)
 	case errors.Is(err, nvml.ErrNoDriver):
 		return ok("%s; no NVIDIA driver found", used)

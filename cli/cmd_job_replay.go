@@ -111,12 +111,12 @@ func (t commands) replayTask(ctx context.Context, c *cli.Context, cl *client.Cli
 	if err := fetchCase(ctx, c, cl, scr, task, x.manifest.Transcript); err != nil {
 		return v, err
 	}
-	if name := task.Missing(); name != "" {
+	if name := task.MissingSecret(); name != "" {
 		return v, wire.Refuse(wire.Invalid, fmt.Sprintf("the task used the secret %q, which transcripts do not record; supply it with --secret %s=FILE", name, name))
 	}
 	inputs := &inputFiles{ctx: ctx, cl: cl}
 	if c.Bool("compute") {
-		if gpuModel := task.Card(); gpuModel != "" {
+		if gpuModel := task.GPUModel(); gpuModel != "" {
 			return v, wire.Refuse(wire.Invalid, fmt.Sprintf("%s: task %d ran on %s, whose results a CPU cannot reproduce bit for bit; replay it without --compute", v.Job, v.Shard, gpuModel))
 		}
 		defer inputs.close()
@@ -134,7 +134,7 @@ func (t commands) replayTask(ctx context.Context, c *cli.Context, cl *client.Cli
 		return v, errors.Join(err, context.Cause(ctx))
 	}
 	if v.OK {
-		said, ok, err := compareOutputs(ctx, cl, x.manifest, task.Left())
+		said, ok, err := compareOutputs(ctx, cl, x.manifest, task.OutputHashes())
 		if err != nil {
 			return v, err
 		}

@@ -214,7 +214,7 @@ func (t commands) waitForChange(ctx context.Context, cl *client.Client, s member
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(localnode.LookAgain):
+		case <-time.After(localnode.PollInterval):
 		}
 	}
 }

@@ -204,7 +204,7 @@ func lockNode(ctx context.Context, base string, idle time.Duration) (*localnode.
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
-		case <-time.After(localnode.LookAgain):
+		case <-time.After(localnode.PollInterval):
 		}
 	}
 }

@@ -71,15 +71,15 @@ func (s supervisor) chooseDevice(ctx context.Context) (device string, gpuErr, er
 	c := s.c
 	want := c.String("device")
 	sells := c.Bool("provider") || !c.Bool("gateway") && !c.Bool("keeper") && !c.Bool("witness")
-	n, named := localnode.CardNumber(want)
-	if !named && (want != "auto" || !sells || localnode.CountCards() == 0) {
+	n, named := localnode.GPUIndex(want)
+	if !named && (want != "auto" || !sells || localnode.CountGPUs() == 0) {
 		return want, nil, nil
 	}
-	device, err = localnode.FindCard(ctx, want)
+	device, err = localnode.FindGPU(ctx, want)
 	switch {
 	case err == nil:
 		return device, nil, nil
-	case named && (n >= localnode.CountCards() || localnode.TooOld(err)):
+	case named && (n >= localnode.CountGPUs() || localnode.TooOld(err)):
 		return "", nil, &term.Refusal{Status: 1, Text: "--device " + want + ": " + err.Error(), Next: "meshctl doctor"}
 	case named:
 		return s.awaitGPU(ctx, want, err, "waiting for it"), nil, nil
@@ -95,7 +95,7 @@ func (s supervisor) awaitGPU(ctx context.Context, want string, why error, meanwh
 	for wait := time.Second; why != nil && ctx.Err() == nil; wait = min(2*wait, 5*time.Minute) {
 		s.log.Error("GPU UNAVAILABLE: "+meanwhile, "why", why, "next try in", wait, "try", "meshctl doctor, or --device cpu")
 		if delay.Sleep(ctx, wait) {
-			device, why = localnode.FindCard(ctx, want)
+			device, why = localnode.FindGPU(ctx, want)
 		}
 	}
 	return device

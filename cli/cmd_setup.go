@@ -107,7 +107,7 @@ func (q prompter) ask(flag, question string, take func(string) error) error {
 		if err = take(line); err == nil || q.c.Err() != nil {
 			return err
 		}
-		q.t.Complain(err)
+		q.t.PrintError(err)
 	}
 	return nil
 }
@@ -152,7 +152,7 @@ var fileErrorParts = regexp.MustCompile(`policy: |line \d+: |, in quotes`)
 
 // policy writes the answers to the policy file at path and returns its time zone.
 func (q prompter) policy(path string) (zone string, err error) {
-	text, err := term.ReadSome(path, localnode.MaxSmall)
+	text, err := term.ReadFileLimit(path, localnode.MaxSmall)
 	if errors.Is(err, fs.ErrNotExist) {
 		text, err = policy.Amend(nil, policy.Change{Zone: localZone()})
 	}

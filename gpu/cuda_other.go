@@ -10,5 +10,5 @@ import (
 
 // openCUDA always fails in this build, because the CUDA backend needs Linux and cgo.
 func openCUDA(int) (Backend, error) {
-	return nil, fmt.Errorf("%w: CUDA requires a Linux build with cgo", cuda.ErrNoCard)
+	return nil, fmt.Errorf("%w: CUDA requires a Linux build with cgo", cuda.ErrNoGPU)
 }

@@ -25,7 +25,7 @@ func Paths() []Path { return append(probeGPUs(), Path{Device: "cpu", Opens: true
 func probeGPUs() (all []Path) {
 	for n := 0; ; n++ {
 		b, err := openCUDA(n)
-		if errors.Is(err, cuda.ErrNoCard) {
+		if errors.Is(err, cuda.ErrNoGPU) {
 			if n == 0 {
 				all = append(all, Path{Device: "cuda", Why: err.Error()})
 			}
@@ -56,7 +56,7 @@ func smokeTest(b Backend) error {
 func firstGPU() Backend {
 	for n := 0; ; n++ {
 		b, err := openCUDA(n)
-		if err == nil || errors.Is(err, cuda.ErrNoCard) {
+		if err == nil || errors.Is(err, cuda.ErrNoGPU) {
 			return b
 		}
 	}

@@ -16,7 +16,7 @@ var (
 	// ErrBuffer is returned for a handle that the session does not own, and for an out-of-bounds access.
 	ErrBuffer = errors.New("no such place in device memory")
 	// ErrReadOnly is returned for a write to a buffer that was created by Load.
-	ErrFixed = errors.New("an input on the device is read only")
+	ErrReadOnly = errors.New("an input on the device is read only")
 	// ErrClosed is returned by a session that was closed.
 	ErrClosed = errors.New("device session closed")
 )
@@ -150,7 +150,7 @@ func (s *Session) Write(b kernel.Buffer, off uint64, p []byte) error {
 	defer s.mu.Unlock()
 	buf, err := s.checkRangeLocked(b, off, len(p))
 	if err == nil && buf.w != nil {
-		err = fmt.Errorf("%w: handle %d", ErrFixed, b)
+		err = fmt.Errorf("%w: handle %d", ErrReadOnly, b)
 	}
 	if err != nil {
 		return fmt.Errorf("write: %w", err)

@@ -84,7 +84,7 @@ func TestLoadIsReadOnly(t *testing.T) {
 	s := d.Session(0, ref)
 	defer s.Close()
 	w, free := src.load(t, s, "w", 4<<10), [4]kernel.Buffer{alloc(t, s, 4<<10), alloc(t, s, 4<<10), alloc(t, s, 4<<10), alloc(t, s, 4<<10)}
-	if err := s.Write(w, 0, []byte{1}); !errors.Is(err, gpu.ErrFixed) {
+	if err := s.Write(w, 0, []byte{1}); !errors.Is(err, gpu.ErrReadOnly) {
 		t.Errorf("Write = %v, want ErrFixed", err)
 	}
 	refused := 0

@@ -173,7 +173,7 @@ func (p *plan) accept(o verifiedEntry, eff account.Effects) (Outcome, error) {
 // see headFile.
 func (l *Ledger) commit(p *plan) error {
 	start := time.Now()
-	before := l.Bare()
+	before := l.UnsignedHead()
 	if err := l.db.ApplyNoSyncWait(p.batch, pebble.Sync); err != nil {
 		return l.guard.fail(writeError(err))
 	}

@@ -34,17 +34,17 @@ func (c Checked) Good() Checked {
 }
 
 // A Position locates a batch in the replicated log that the keepers share.
-type Place struct {
+type Position struct {
 	Mark uint64        // raft index; non-zero and increasing
 	Time record.Millis // timestamp assigned by the leader
 }
 
 // ErrAlreadyApplied is returned by ApplyAt for a raft index that the ledger has already applied.
-var ErrPlaced = errors.New("batch was already applied")
+var ErrAlreadyApplied = errors.New("batch was already applied")
 
 // ApplyAt appends a batch that the keepers have ordered. It is like Apply, but it uses the leader's timestamp and
 // applies each raft index at most once. The same batches at the same positions produce identical ledgers.
-func (l *Ledger) Place(c Checked, at Place) ([]Outcome, error) {
+func (l *Ledger) ApplyAt(c Checked, at Position) ([]Outcome, error) {
 	if l.key == nil {
 		return nil, ErrReadOnly
 	}
@@ -53,7 +53,7 @@ func (l *Ledger) Place(c Checked, at Place) ([]Outcome, error) {
 
 // RaftIndex returns the raft index of the last batch, or zero if ApplyAt was never used. The index of a batch whose
 // entries were all rejected is not persisted and may be lost on restart.
-func (l *Ledger) Mark() uint64 {
+func (l *Ledger) RaftIndex() uint64 {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.raftIndex
@@ -119,12 +119,12 @@ type stamp struct {
 // completeStamp fills in the time of an unreplicated batch, rejects a raft index that was already applied, and keeps
 // ledger time from decreasing. The caller holds the write lock.
 func (l *Ledger) completeStamp(at *stamp) error {
-	mark, now := l.Mark(), l.Time()
+	mark, now := l.RaftIndex(), l.Time()
 	switch {
 	case at.raftIndex == 0:
 		at.raftIndex, at.time = mark, record.At(l.cfg.Now())
 	case at.raftIndex <= mark:
-		return fmt.Errorf("%w: raft index %d, the ledger is at %d", ErrPlaced, at.raftIndex, mark)
+		return fmt.Errorf("%w: raft index %d, the ledger is at %d", ErrAlreadyApplied, at.raftIndex, mark)
 	}
 	at.time = max(at.time, now)
 	return nil

@@ -19,7 +19,7 @@ import (
 // applyAt appends raws at the given raft index and time, and fails the test on an error.
 func applyAt(t testing.TB, l *ledger.Ledger, mark uint64, at record.Millis, raws ...record.Raw) {
 	t.Helper()
-	outs, err := l.Place(ledger.Check(raws), ledger.Place{Mark: mark, Time: at})
+	outs, err := l.ApplyAt(ledger.Check(raws), ledger.Position{Mark: mark, Time: at})
 	if err != nil || outs[len(outs)-1].Err != nil {
 		t.Fatalf("raft index %d: %+v, %v", mark, outs, err)
 	}
@@ -36,8 +36,8 @@ func TestApplyAt(t *testing.T) {
 		applyAt(t, l, 7, 5000, one)
 		applyAt(t, l, 9, 4000, two) // Ledger time must not go back to 4000.
 	}
-	if a.Head().Root != b.Head().Root || a.Time() != 5000 || a.Mark() != 9 {
-		t.Errorf("%+v at %d and %d, %+v", a.Head(), a.Time(), a.Mark(), b.Head())
+	if a.Head().Root != b.Head().Root || a.Time() != 5000 || a.RaftIndex() != 9 {
+		t.Errorf("%+v at %d and %d, %+v", a.Head(), a.Time(), a.RaftIndex(), b.Head())
 	}
 	if err := b.Close(); err != nil {
 		t.Fatal(err)
@@ -45,7 +45,7 @@ func TestApplyAt(t *testing.T) {
 	b = must(ledger.Open("mesh", w.mesh, w.keeper, w.config(fs[1])))
 	defer b.Close()
 	for mark := range uint64(9) {
-		if _, err := b.Place(ledger.Check([]record.Raw{w.deposit(3)}), ledger.Place{Mark: mark + 1}); !errors.Is(err, ledger.ErrPlaced) {
+		if _, err := b.ApplyAt(ledger.Check([]record.Raw{w.deposit(3)}), ledger.Position{Mark: mark + 1}); !errors.Is(err, ledger.ErrAlreadyApplied) {
 			t.Errorf("reapplying raft index %d: %v", mark+1, err)
 		}
 	}
@@ -135,7 +135,7 @@ func TestReplaceCrash(t *testing.T) {
 				t.Errorf("at %s: %v", op.Path, err)
 				continue
 			}
-			sizes[l.Bare().Size]++
+			sizes[l.UnsignedHead().Size]++
 			if _, err := l.Verify(t.Context(), nil); err != nil {
 				t.Errorf("at %s: %v", op.Path, err)
 			}
@@ -163,8 +163,8 @@ func TestReplaceCrash(t *testing.T) {
 	mu.Lock()
 	on = false
 	mu.Unlock()
-	if l.Head().Root != long.Head().Root || l.Mark() != 12 {
-		t.Errorf("now %+v at %d", l.Head(), l.Mark())
+	if l.Head().Root != long.Head().Root || l.RaftIndex() != 12 {
+		t.Errorf("now %+v at %d", l.Head(), l.RaftIndex())
 	}
 	if len(sizes) != 2 || sizes[4] == 0 || sizes[12] == 0 || ops < 10 {
 		t.Errorf("%d crash points gave ledger sizes %s, want both 4 and 12", ops, fmt.Sprint(sizes))

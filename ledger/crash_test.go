@@ -53,7 +53,7 @@ func (w *fixture) appendJobs(fs vfs.FS, n int, h *history) error {
 		if err != nil {
 			return errors.Join(err, l.Close())
 		}
-		h.ack(l.Head().Root, l.Bare().Size)
+		h.ack(l.Head().Root, l.UnsignedHead().Size)
 	}
 	if h.last != nil {
 		h.last()
@@ -219,8 +219,8 @@ func (w *fixture) flips(t *testing.T, from *vfs.MemFS, path string, h *history, 
 		}
 		l, err := ledger.Open("mesh", w.mesh, w.keeper, w.config(fs))
 		if err == nil {
-			if l.Bare().Size < h.acked {
-				t.Errorf("opened with %d of %d entries", l.Bare().Size, h.acked)
+			if l.UnsignedHead().Size < h.acked {
+				t.Errorf("opened with %d of %d entries", l.UnsignedHead().Size, h.acked)
 			}
 			_, err = l.Verify(t.Context(), nil)
 			l.Close()

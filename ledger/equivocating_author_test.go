@@ -35,7 +35,7 @@ func TestEquivocatingAuthor(t *testing.T) {
 		other := first.Value
 		other.Rate--
 		second := must(record.Sign(w.gateway, other))
-		wantRejected(t, l, w.entry(w.gateway, record.Entry{Kind: record.TypeLease, Lease: &second}), account.ErrOnce)
+		wantRejected(t, l, w.entry(w.gateway, record.Entry{Kind: record.TypeLease, Lease: &second}), account.ErrDuplicate)
 	})
 	t.Run("two vouchers of one number", func(t *testing.T) {
 		w := newFixture()
@@ -46,7 +46,7 @@ func TestEquivocatingAuthor(t *testing.T) {
 			if i == 0 {
 				apply(t, l, raw)
 			} else {
-				wantRejected(t, l, raw, account.ErrOnce)
+				wantRejected(t, l, raw, account.ErrDuplicate)
 			}
 		}
 	})

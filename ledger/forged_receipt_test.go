@@ -40,7 +40,7 @@ func TestForgedReceipt(t *testing.T) {
 			forged.Voucher = must(record.Sign(w.gateway, v))
 			wantRejected(t, l, w.entry(w.provider, record.Entry{Kind: record.TypeSettle, Settle: &forged}), tc.rule)
 			apply(t, l, w.entry(w.gateway, record.Entry{Kind: record.TypeSettle, Settle: good}))
-			wantRejected(t, l, w.entry(w.gateway, record.Entry{Kind: record.TypeSettle, Settle: good}), account.ErrOnce)
+			wantRejected(t, l, w.entry(w.gateway, record.Entry{Kind: record.TypeSettle, Settle: good}), account.ErrDuplicate)
 		})
 	}
 }

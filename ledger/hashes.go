@@ -17,7 +17,7 @@ const (
 )
 
 // deriveTree writes the stored hashes that a new leaf completes.
-func deriveTree(to writer, p positionedEntry, e *tree.Edge) {
+func deriveTree(to writer, p positionedEntry, e *tree.CompactRange) {
 	for level, h := range e.Add(p.index, p.leaf) {
 		if level >= unstoredLevels {
 			to.list([]byte(keyHash), p, h[:]...)
@@ -59,7 +59,7 @@ func (v view) ReadHashes(at []int64) (out []tlog.Hash, err error) {
 
 // computeHash recomputes an unstored low-level hash from its entries.
 func (v view) computeHash(level int, of int64) (tlog.Hash, error) {
-	var e tree.Edge
+	var e tree.CompactRange
 	for i := range uint64(1) << level {
 		at := uint64(of)<<level + i
 		leaf, err := v.get(key(keyEntry, u64(at)))

@@ -112,8 +112,8 @@ type Ledger struct {
 	// writeLock is a semaphore of size one that serialises writers. It is a channel so that waiters can give up with
 	// an error when a commit is stuck in Pebble and never releases it.
 	writeLock    chan struct{}
-	recent       recentStates // guarded by writeLock
-	compactRange tree.Edge    // compact range of the head, guarded by writeLock; nil before the first batch
+	recent       recentStates      // guarded by writeLock
+	compactRange tree.CompactRange // compact range of the head, guarded by writeLock; nil before the first batch
 
 	users sync.WaitGroup // active users of db; none are added after Close
 
@@ -133,7 +133,7 @@ type tip struct {
 
 // Head returns the newest durable tree head, signed unless the ledger is read-only.
 func (l *Ledger) Head() tree.Head {
-	head := l.Bare()
+	head := l.UnsignedHead()
 	if head.Note != "" || l.key == nil {
 		return head
 	}
@@ -152,7 +152,7 @@ func (l *Ledger) Head() tree.Head {
 
 // UnsignedHead returns the newest durable tree head without signing it, so its Note may be empty. It is cheaper than
 // Head, and most callers need only the size.
-func (l *Ledger) Bare() tree.Head {
+func (l *Ledger) UnsignedHead() tree.Head {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.head
@@ -194,7 +194,7 @@ func (l *Ledger) Balance(id account.ID) (b account.Balance, err error) {
 		return b, err
 	}
 	defer release()
-	b, err = balanceIn(l.db, id, l.Bare().Size)
+	b, err = balanceIn(l.db, id, l.UnsignedHead().Size)
 	return b, l.guard.checkRead(err)
 }
 

@@ -156,8 +156,8 @@ func TestOneJob(t *testing.T) {
 	l := w.open(t, vfs.NewMem())
 	raws, job := w.completeJob()
 	outs := apply(t, l, append([]record.Raw{w.deposit(100)}, raws...)...)
-	if outs[3].Index != 3 || l.Bare().Size != 4 {
-		t.Fatalf("outcomes %+v at size %d", outs, l.Bare().Size)
+	if outs[3].Index != 3 || l.UnsignedHead().Size != 4 {
+		t.Fatalf("outcomes %+v at size %d", outs, l.UnsignedHead().Size)
 	}
 	// 0.1 s at 0.25 credits per hour is 6.94 µcredits, rounded down to 6. Holdback and fee round down to 0.
 	for id, want := range map[account.ID]record.Amount{
@@ -209,8 +209,8 @@ func TestIdempotence(t *testing.T) {
 			t.Fatalf("again: %+v, %v", outs, err)
 		}
 	}
-	if b, err := l.Balance(account.ID{Kind: account.Tenant, Owner: public(w.tenant).ID()}); err != nil || b.Free() != 5 || l.Bare().Size != 1 {
-		t.Errorf("balance %v, %v, size %d", b.Free(), err, l.Bare().Size)
+	if b, err := l.Balance(account.ID{Kind: account.Tenant, Owner: public(w.tenant).ID()}); err != nil || b.Free() != 5 || l.UnsignedHead().Size != 1 {
+		t.Errorf("balance %v, %v, size %d", b.Free(), err, l.UnsignedHead().Size)
 	}
 }
 
@@ -254,13 +254,13 @@ func TestReopen(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if l.Bare().Size != size {
-			t.Fatalf("opened %d: size %d, want %d", i, l.Bare().Size, size)
+		if l.UnsignedHead().Size != size {
+			t.Fatalf("opened %d: size %d, want %d", i, l.UnsignedHead().Size, size)
 		}
 		apply(t, l, w.deposit(100))
 		raws, _ := w.completeJob()
 		apply(t, l, raws...)
-		size = l.Bare().Size
+		size = l.UnsignedHead().Size
 		if err := l.Close(); err != nil {
 			t.Fatal(err)
 		}

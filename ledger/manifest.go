@@ -11,7 +11,7 @@ import (
 // SyncManifestFS wraps fs for Pebble so that the directory is synced as soon as a new MANIFEST is created. Pebble
 // itself syncs the directory only after it has written the new marker file and removed the old one, so a crash could
 // leave a marker that points to a missing MANIFEST.
-func Named(fs vfs.FS) vfs.FS { return manifestSyncFS{fs} }
+func SyncManifestFS(fs vfs.FS) vfs.FS { return manifestSyncFS{fs} }
 
 type manifestSyncFS struct{ vfs.FS }
 

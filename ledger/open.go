@@ -264,7 +264,7 @@ func (l *Ledger) replaySavedBatch(h savedHead) error {
 // only under load.
 func (l *Ledger) options(lock *pebble.Lock, readOnly bool) *pebble.Options {
 	o := &pebble.Options{
-		FS: walRetryFS{Named(l.cfg.FS), l.guard}, Lock: lock, ReadOnly: readOnly, ErrorIfNotExists: readOnly,
+		FS: walRetryFS{SyncManifestFS(l.cfg.FS), l.guard}, Lock: lock, ReadOnly: readOnly, ErrorIfNotExists: readOnly,
 		Logger: l.guard, EventListener: l.guard.listener(),
 		FormatMajorVersion: pebble.FormatValueSeparation,
 		MemTableSize:       l.cfg.MemTable, MemTableStopWritesThreshold: 4,

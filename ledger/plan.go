@@ -21,7 +21,7 @@ type plan struct {
 	lists        map[string][]byte // items that the batch appends to each posting list
 	uncommitted  map[string][]byte // entries and idempotency keys written by this batch, which it may read back
 	head         tree.Head
-	compactRange tree.Edge
+	compactRange tree.CompactRange
 	now          record.Millis
 	prior        record.Millis // ledger time of the previous entry
 	raftIndex    uint64
@@ -40,7 +40,7 @@ func (l *Ledger) plan(batch iter.Seq[verifiedEntry], at stamp) (p *plan, outs []
 	defer func() { err = cmp.Or(err, it.Close()) }()
 	p = &plan{
 		batch: l.db.NewBatch(), lists: map[string][]byte{}, uncommitted: map[string][]byte{},
-		now: at.time, prior: l.Time(), raftIndex: at.raftIndex, head: tree.Head{Size: l.Bare().Size},
+		now: at.time, prior: l.Time(), raftIndex: at.raftIndex, head: tree.Head{Size: l.UnsignedHead().Size},
 	}
 	get := func(k []byte) ([]byte, error) {
 		v, err := seek(it, k)
@@ -72,7 +72,7 @@ func (l *Ledger) plan(batch iter.Seq[verifiedEntry], at stamp) (p *plan, outs []
 		return append(old, v...), err
 	}}
 	if p.compactRange = slices.Clone(l.compactRange); p.compactRange == nil {
-		p.compactRange, err = tree.ReadEdge(p.head.Size, p.view)
+		p.compactRange, err = tree.ReadCompactRange(p.head.Size, p.view)
 	}
 	if err != nil {
 		return p, nil, err

@@ -59,7 +59,7 @@ func (l *Ledger) Query(ctx context.Context, q Query) iter.Seq2[Row, error] {
 		defer release()
 		snap := l.db.NewSnapshot()
 		defer snap.Close()
-		size := l.Bare().Size
+		size := l.UnsignedHead().Size
 		if q.Size > 0 {
 			size = min(size, q.Size)
 		}
@@ -142,8 +142,8 @@ func (l *Ledger) ProveUnder(head tree.Head, index uint64) (p tree.Proof, err err
 	}
 	defer release()
 	switch {
-	case head.Size > l.Bare().Size:
-		return p, fmt.Errorf("%w: requested a tree head of size %d, but the log has %d entries", ErrNotFound, head.Size, l.Bare().Size)
+	case head.Size > l.UnsignedHead().Size:
+		return p, fmt.Errorf("%w: requested a tree head of size %d, but the log has %d entries", ErrNotFound, head.Size, l.UnsignedHead().Size)
 	case index >= head.Size:
 		return p, fmt.Errorf("%w: index %d of %d", ErrNotFound, index, head.Size)
 	}
@@ -379,7 +379,7 @@ func (l *Ledger) Accounts(owner record.NodeID, size uint64) (out []Account, err 
 		return nil, err
 	}
 	defer release()
-	if head := l.Bare().Size; size == 0 || size > head {
+	if head := l.UnsignedHead().Size; size == 0 || size > head {
 		size = head
 	}
 	for k := account.Tenant; k <= account.Mint; k++ {

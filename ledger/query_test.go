@@ -214,7 +214,7 @@ func TestAccounts(t *testing.T) {
 	for _, party := range []record.NodeID{public(w.tenant).ID(), public(w.provider).ID(), {7}} {
 		last := map[account.ID]account.Balance{}
 		moves := rows(t, l, ledger.Query{Account: party})
-		for size := uint64(1); size <= l.Bare().Size; size++ {
+		for size := uint64(1); size <= l.UnsignedHead().Size; size++ {
 			if len(moves) > 0 && moves[0].Index == size-1 {
 				for _, m := range moves[0].Moves {
 					last[m.Account] = m.After

@@ -24,9 +24,9 @@ func (w *fixture) withRunningLease(t *testing.T) (*ledger.Ledger, record.Signed[
 // wantRejected applies an entry and checks that it is rejected with the given error and that the log does not grow.
 func wantRejected(t *testing.T, l *ledger.Ledger, raw record.Raw, rule error) {
 	t.Helper()
-	size := l.Bare().Size
+	size := l.UnsignedHead().Size
 	outs, err := l.Apply([]record.Raw{raw})
-	if err != nil || !errors.Is(outs[0].Err, rule) || l.Bare().Size != size {
+	if err != nil || !errors.Is(outs[0].Err, rule) || l.UnsignedHead().Size != size {
 		t.Errorf("got %+v, %v; want rejection with %v", outs, err, rule)
 	}
 }
@@ -52,11 +52,11 @@ func TestReplayedVoucher(t *testing.T) {
 		"latest voucher in a new entry": func() record.Raw { return post(2, 5) },
 		"earlier voucher":               func() record.Raw { return post(1, 3) },
 	} {
-		t.Run(what, func(t *testing.T) { wantRejected(t, l, raw(), account.ErrOnce) })
+		t.Run(what, func(t *testing.T) { wantRejected(t, l, raw(), account.ErrDuplicate) })
 		number()
 	}
 	apply(t, l, w.entry(w.gateway, record.Entry{Kind: record.TypeCut, Cut: &record.Cut{Lease: lease.Ref()}}))
-	wantRejected(t, l, post(3, 9), account.ErrOnce)
+	wantRejected(t, l, post(3, 9), account.ErrDuplicate)
 	if b, err := l.Balance(account.ID{Kind: account.Provider, Owner: public(w.provider).ID()}); err != nil || b.Free() != 5 {
 		t.Errorf("the provider has %v, %v", b.Free(), err)
 	}

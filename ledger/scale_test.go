@@ -102,7 +102,7 @@ func BenchmarkAudit(b *testing.B) {
 			w := newFixture()
 			l := w.onDisk(b, b.TempDir())
 			w.grow(b, l, n, kind.jobs)
-			size := float64(l.Bare().Size)
+			size := float64(l.UnsignedHead().Size)
 			for b.Loop() {
 				if _, err := l.Verify(b.Context(), nil); err != nil {
 					b.Fatal(err)
@@ -160,7 +160,7 @@ func BenchmarkQuery(b *testing.B) {
 	w := newFixture()
 	l := w.onDisk(b, b.TempDir())
 	w.grow(b, l, n, true)
-	tenant, size := public(w.tenant).ID(), l.Bare().Size
+	tenant, size := public(w.tenant).ID(), l.UnsignedHead().Size
 	rng := mathrand.New(mathrand.NewPCG(1, 2))
 	for name, ask := range map[string]func() error{
 		"balance": func() error {
@@ -207,15 +207,15 @@ func TestScale(t *testing.T) {
 	l := w.onDisk(t, dir)
 	var most uint64
 	start := time.Now()
-	for l.Bare().Size < uint64(n) {
-		w.grow(t, l, min(20_000, n-int(l.Bare().Size)), true)
+	for l.UnsignedHead().Size < uint64(n) {
+		w.grow(t, l, min(20_000, n-int(l.UnsignedHead().Size)), true)
 		most = max(most, resident(t))
 		w.sampleReads(t, l)
 	}
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	disk, size := dirSize(t, dir), l.Bare().Size
+	disk, size := dirSize(t, dir), l.UnsignedHead().Size
 	t.Logf("%d entries in %v: %d bytes of disk an entry, at most %d MB resident", size, time.Since(start).Round(time.Second), disk/size, most>>20)
 	if size >= 1_000_000 && disk/size > 650 {
 		t.Errorf("%d bytes of disk an entry, want at most 650", disk/size)
@@ -228,7 +228,7 @@ func TestScale(t *testing.T) {
 // sampleReads reads and proves entries across the log, as a keeper's clients would.
 func (w *fixture) sampleReads(t *testing.T, l *ledger.Ledger) {
 	t.Helper()
-	size := l.Bare().Size
+	size := l.UnsignedHead().Size
 	for at := uint64(0); at < size; at += size/50 + 1 {
 		if _, err := l.Prove(at); err != nil {
 			t.Fatal(err)

@@ -18,7 +18,7 @@ func (l *Ledger) Consistency(older, newer uint64) ([]record.Ref, error) {
 		return nil, err
 	}
 	defer release()
-	if size := l.Bare().Size; older > newer || newer > size {
+	if size := l.UnsignedHead().Size; older > newer || newer > size {
 		return nil, fmt.Errorf("%w: no consistency proof from size %d to %d in a log of %d entries", ErrNotFound, older, newer, size)
 	}
 	if older == 0 || older == newer {
@@ -46,7 +46,7 @@ func (l *Ledger) Tile(level int, index uint64, width int) ([]byte, error) {
 		return nil, err
 	}
 	defer release()
-	size := l.Bare().Size
+	size := l.UnsignedHead().Size
 	if level < 0 || level > 7 || width < 1 || width > 1<<tileHeight || index > size || index<<tileHeight+uint64(width) > size>>(level*tileHeight) {
 		return nil, fmt.Errorf("%w: tile %d/%d with %d hashes, in a log of %d", ErrNotFound, level, index, width, size)
 	}
@@ -62,7 +62,7 @@ func (l *Ledger) Bundle(index uint64, width int) ([]byte, error) {
 		return nil, err
 	}
 	defer release()
-	size := l.Bare().Size
+	size := l.UnsignedHead().Size
 	if width < 1 || width > 1<<tileHeight || index > size || index<<tileHeight+uint64(width) > size {
 		return nil, fmt.Errorf("%w: bundle %d of %d entries, in a log of %d", ErrNotFound, index, width, size)
 	}

@@ -69,7 +69,7 @@ type audit struct {
 	stateCache   // all recomputed state
 	r            pebble.Reader
 	lists        map[string]*[]byte // posting lists of the current bucket
-	compactRange tree.Edge
+	compactRange tree.CompactRange
 	sum          *multisetHash     // hash of all derived keys; if nil, each key is looked up instead
 	write        func(k, v []byte) // if set, receives derived keys instead of comparing them
 	keys         uint64            // number of derived keys, excluding state

@@ -12,7 +12,7 @@ import (
 // DialUnverified connects to any node that responds at addr, a UDP address or a Host, and returns its ID for use with
 // Open. The ID is not checked against an expected one, so the caller must verify what the node sends against a hash
 // or signature obtained elsewhere.
-func (e *Endpoint) Meet(ctx context.Context, addr net.Addr, proto string) (record.NodeID, error) {
+func (e *Endpoint) DialUnverified(ctx context.Context, addr net.Addr, proto string) (record.NodeID, error) {
 	id, err := e.dialUnverified(ctx, addr, proto)
 	if err != nil {
 		if ctx.Err() != nil {

@@ -14,17 +14,17 @@ func TestDialUnverified(t *testing.T) {
 	here, there := start(t, echoHandlers), start(t, echoHandlers)
 	for name, addr := range map[string]net.Addr{"by address": there.Addr(), "by name": mesh.Host(there.Addr().String())} {
 		t.Run(name, func(t *testing.T) {
-			id, err := here.Meet(t.Context(), addr, mesh.Control)
+			id, err := here.DialUnverified(t.Context(), addr, mesh.Control)
 			if err != nil || id != there.ID() {
 				t.Fatalf("DialUnverified = %s, %v; want %s", id.Short(), err, there.ID().Short())
 			}
 			echo(t, here, id)
 		})
 	}
-	if _, err := here.Meet(t.Context(), there.Addr(), "gossip/1"); err == nil {
+	if _, err := here.DialUnverified(t.Context(), there.Addr(), "gossip/1"); err == nil {
 		t.Error("connected with a protocol that the peer does not support")
 	}
-	if _, err := here.Meet(t.Context(), mesh.Host("nowhere"), mesh.Control); !errors.Is(err, mesh.ErrNoPath) {
+	if _, err := here.DialUnverified(t.Context(), mesh.Host("nowhere"), mesh.Control); !errors.Is(err, mesh.ErrNoPath) {
 		t.Errorf("an address without port: %v", err)
 	}
 	silent, err := net.ListenPacket("udp", "127.0.0.1:0")
@@ -34,7 +34,7 @@ func TestDialUnverified(t *testing.T) {
 	defer silent.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if _, err := here.Meet(ctx, silent.LocalAddr(), mesh.Control); !errors.Is(err, context.DeadlineExceeded) {
+	if _, err := here.DialUnverified(ctx, silent.LocalAddr(), mesh.Control); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("unresponsive address: got %v, want DeadlineExceeded", err)
 	}
 }

@@ -38,7 +38,7 @@ type Output struct {
 
 // Diff describes the first difference between e, the recorded ending, and other, the ending of a replay. It returns
 // "" if they are equal.
-func (e Ending) Differs(other Ending) string {
+func (e Ending) Diff(other Ending) string {
 	for _, x := range [...]struct {
 		what    string
 		was, is uint64

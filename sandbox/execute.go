@@ -92,7 +92,7 @@ func (p *Pool) serve(ctx context.Context, w *worker, s Spec, h Host, body []byte
 		out:    outputs{h: h, left: s.Limits.Output, transcript: s.transcriptLimit(), snapshots: s.Every > 0}, began: time.Now(), grace: p.cfg.Grace}
 	w.add(r)
 	defer r.out.abandon()
-	r.killAfter(TimedOut, s.MayTake()+p.cfg.Grace)
+	r.killAfter(TimedOut, s.Timeout()+p.cfg.Grace)
 	defer r.disarm()
 	cancelled := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
@@ -141,7 +141,7 @@ func (r *runSession) hostChannels() (leave <-chan time.Duration, requests <-chan
 	if r.w.compiles {
 		return nil, nil
 	}
-	if h, ok := r.h.(Leaver); ok {
+	if h, ok := r.h.(Preemptible); ok {
 		leave = h.Leave()
 	}
 	if h, ok := r.h.(Server); ok {

@@ -9,7 +9,7 @@ import (
 const replaySlowdown = 10
 
 // Timeout returns the wall-time limit of the run.
-func (s Spec) MayTake() time.Duration {
+func (s Spec) Timeout() time.Duration {
 	wall := min(s.Limits.Wall, 1<<40)
 	if s.Replay.Size > 0 {
 		wall *= replaySlowdown

@@ -17,12 +17,12 @@ var ErrNotFound = catalogue.ErrNotFound
 type (
 	Catalogue = catalogue.Catalogue
 	Entry     = catalogue.Entry
-	Figure    = catalogue.Figure
+	Figure    = catalogue.DeviceStats
 	File      = catalogue.File
 	Hub       = catalogue.Hub
-	Place     = catalogue.Place
+	Place     = catalogue.Placement
 	Progress  = catalogue.Progress
-	Survey    = catalogue.Survey
+	Survey    = catalogue.Stats
 )
 
 func CheckName(name string) error { return catalogue.CheckName(name) }

@@ -32,7 +32,7 @@ type draft struct {
 // readDraft applies the form to the saved policy. It changes only edited fields, so that untouched windows keep their
 // minutes.
 func (d *Dashboard) readDraft(form url.Values) (v draft, err error) {
-	if v.file, err = term.ReadSome(d.cfg.Policy, localnode.MaxSmall); err == nil || errors.Is(err, fs.ErrNotExist) {
+	if v.file, err = term.ReadFileLimit(d.cfg.Policy, localnode.MaxSmall); err == nil || errors.Is(err, fs.ErrNotExist) {
 		v.saved, err = policy.Parse(v.file)
 	}
 	if err != nil {

@@ -124,7 +124,7 @@ func (d *Dashboard) mount(s *web.Server) {
 
 // stayConnected maintains the shared client, and reconnects when a gateway stops responding.
 func (d *Dashboard) stayConnected(ctx context.Context) {
-	for pause := localnode.LookAgain; ; pause = min(2*pause, tick) {
+	for pause := localnode.PollInterval; ; pause = min(2*pause, tick) {
 		d.conn.Store(&connection{err: d.connect(ctx)})
 		if !delay.Sleep(ctx, pause) {
 			return

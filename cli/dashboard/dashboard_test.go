@@ -32,8 +32,8 @@ func TestPages(t *testing.T) {
 		}
 	}
 	var sensors history.Recorder
-	sensors.Observe(policy.Policy{}, policy.Sight{At: record.At(time.Now()), Celsius: 71, Watts: 250}, policy.Claim{}, 0)
-	must(0, history.Append(filepath.Join(localnode.EmbeddedBase(h.Home), "leases", history.Folder), sensors.Take(true)[0]))
+	sensors.Observe(policy.Policy{}, policy.SensorReading{At: record.At(time.Now()), Celsius: 71, Watts: 250}, policy.DeviceState{}, 0)
+	must(0, history.Append(filepath.Join(localnode.EmbeddedBase(h.Home), "leases", history.DirName), sensors.Take(true)[0]))
 	h.settled("/auditor")
 	h.ask("POST", "/auditor/check")
 	for target, want := range map[string]string{
@@ -93,7 +93,7 @@ func TestLostKeeperIsShown(t *testing.T) {
 	d := New(localnode.User{}, Config{})
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.NewQuorum(t, 3)
-		d.conn.Store(&connection{client: m.Rich()})
+		d.conn.Store(&connection{client: m.FundedClient()})
 		m.Keepers[0].Stop()
 		time.Sleep(time.Minute)
 		html := string(d.render(httptest.NewRequestWithContext(t.Context(), "GET", "/", nil), part{"keepers", once, d.online(keepers)}))

@@ -62,7 +62,7 @@ func (h *home) grow(entries uint64, perJob int) {
 	node, mint := must(identity.Open(localnode.NodeKeyFile(h.Home))), must(identity.Open(filepath.Join(h.Home, "mint.key")))
 	l := must(ledger.Open(filepath.Join(localnode.EmbeddedBase(h.Home), "ledger"), h.node.Mesh, node, ledger.Config{Log: slog.New(slog.DiscardHandler)}))
 	defer l.Close()
-	for l.Bare().Size < entries {
+	for l.UnsignedHead().Size < entries {
 		var batch []record.Raw
 		add := func(by identity.Key, e record.Entry) {
 			e.V, e.Idem = 1, unique()

@@ -202,7 +202,7 @@ func download(w http.ResponseWriter, name, mediaType string) {
 // message formats an error as the command line does.
 func message(err error) string {
 	var b strings.Builder
-	term.Terminal{Err: &b}.Complain(err)
+	term.Terminal{Err: &b}.PrintError(err)
 	return strings.TrimSpace(strings.TrimPrefix(b.String(), "meshctl: "))
 }
 

@@ -41,7 +41,7 @@ func (t Commands) Approved(c *cli.Context, e record.Entry, ready readyFunc) erro
 		return writeApproval(out, dir, e)
 	}
 	for _, path := range c.StringSlice("approval") {
-		b, err := term.ReadSome(path, maxApproval)
+		b, err := term.ReadFileLimit(path, maxApproval)
 		if err != nil {
 			return term.Usage("", "%s: %v", term.Prefix(term.CommandName(c)), term.PlainError(err))
 		}

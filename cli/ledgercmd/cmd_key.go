@@ -272,7 +272,7 @@ func (t Commands) own(c *cli.Context) error {
 // nodeConsent returns a node's consent to be owned: read from --consent, or else signed by this node.
 func (t Commands) nodeConsent(c *cli.Context, by record.NodeID) (s record.Signed[record.Owned], err error) {
 	if path := c.String("consent"); path != "" {
-		b, err := term.ReadSome(path, maxApproval)
+		b, err := term.ReadFileLimit(path, maxApproval)
 		if err != nil {
 			return s, term.Usage("", "account own: %v", term.PlainError(err))
 		}

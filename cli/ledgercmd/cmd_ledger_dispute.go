@@ -115,7 +115,7 @@ const maxHeadFile = 64 << 10
 func (t Commands) accuse(c *cli.Context, args []string) error {
 	var heads [2]string
 	for i, path := range args {
-		b, err := term.ReadSome(path, maxHeadFile)
+		b, err := term.ReadFileLimit(path, maxHeadFile)
 		if err != nil {
 			return term.Usage("", "ledger accuse: %v", term.PlainError(err))
 		}

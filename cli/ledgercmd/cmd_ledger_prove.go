@@ -58,7 +58,7 @@ func proveWitnessed(ctx context.Context, src ledgerview.Source, index uint64, n 
 			return p, &term.Refusal{Status: 7, Text: fmt.Sprintf("ledger prove: fewer than %d witnesses have cosigned the copy's tree head", n), Next: "meshctl ledger prove without --dir"}
 		}
 		select {
-		case <-time.After(localnode.LookAgain):
+		case <-time.After(localnode.PollInterval):
 		case <-ctx.Done():
 			return p, context.Cause(ctx)
 		}
@@ -111,7 +111,7 @@ func (t Commands) verifyFile(c *cli.Context, path string) error {
 	if path == term.StdinName {
 		text, err = term.ReadAll(t.In, maxProofFile)
 	} else {
-		text, err = term.ReadSome(path, maxProofFile)
+		text, err = term.ReadFileLimit(path, maxProofFile)
 	}
 	if err != nil {
 		return term.Usage("", "ledger verify: %v", term.PlainError(err))

@@ -124,7 +124,7 @@ func (t Commands) verifyStream(ctx context.Context, c *cli.Context, cl ledgervie
 	at := func(done, total uint64) { scr.At("verify", done, total, fmt.Sprintf("%d of %d entries", done, total)) }
 	return ledgerview.ReplayLog(ctx, cl, mesh, at, func(l *ledger.Ledger) error {
 		scr.Close()
-		head := l.Bare()
+		head := l.UnsignedHead()
 		return t.showVerdict(c, verdictView{OK: true, Entries: head.Size, Head: headView{head.Size, head.Root}, Mesh: mesh.Ref()})
 	})
 }
@@ -199,7 +199,7 @@ func consistent(ctx context.Context, src ledgerview.Source, older, newer tree.He
 // signedHead reads a tree head from a file that holds one or a proof. If no such file exists, name is a ledger size
 // or "now".
 func signedHead(ctx context.Context, src ledgerview.Source, mesh record.Signed[record.Mesh], name string) (tree.Head, error) {
-	b, err := term.ReadSome(name, maxProofFile)
+	b, err := term.ReadFileLimit(name, maxProofFile)
 	switch {
 	case err == nil:
 		return headOf(name, b, mesh)

@@ -37,7 +37,7 @@ func ReadHistory(home string, since record.Millis) ([]history.Line, error) {
 	return history.Read(historyDir(base), since)
 }
 
-func historyDir(base string) string { return filepath.Join(base, "leases", history.Folder) }
+func historyDir(base string) string { return filepath.Join(base, "leases", history.DirName) }
 
 func alertStateFile(home string, m SignedMesh) string {
 	return filepath.Join(home, "alerts-"+m.Ref().String()[:12]+".json")
@@ -45,7 +45,7 @@ func alertStateFile(home string, m SignedMesh) string {
 
 // ReadAlertConfig reads the home's alerts.yaml.
 func ReadAlertConfig(home string) (alert.Config, error) {
-	text, err := term.ReadSome(AlertsFile(home), MaxSmall)
+	text, err := term.ReadFileLimit(AlertsFile(home), MaxSmall)
 	if errors.Is(err, fs.ErrNotExist) {
 		return alert.Config{}, term.Usage("echo 'desktop: true' > "+term.ShellWord(AlertsFile(home)), "no alerts are configured")
 	} else if err != nil {
@@ -114,7 +114,7 @@ func watchAlerts(ctx context.Context, home string, log *slog.Logger) (stop func(
 func LookForAlerts(ctx context.Context, home string, w *alert.Watcher) error {
 	lock, err := TakeNodeLock(filepath.Join(home, "alerts"))
 	for errors.Is(err, ErrTaken) && ctx.Err() == nil {
-		time.Sleep(LookAgain)
+		time.Sleep(PollInterval)
 		lock, err = TakeNodeLock(filepath.Join(home, "alerts"))
 	}
 	if err != nil {

@@ -32,7 +32,7 @@ func ReadCluster(c *cli.Context, cfg *node.Config) error {
 	if k.Node != "" && host == "" {
 		return term.Usage("", "node run: --kube-node works only in a pod, but KUBERNETES_SERVICE_HOST is not set")
 	}
-	if gpu, is := cfg.Sensor.(provider.Card); is {
+	if gpu, is := cfg.Sensor.(provider.GPUSensor); is {
 		all, _ := gpu.Sensors.Read(nil) // If the UUID stays unknown, a pod on any GPU counts.
 		for _, x := range all {
 			if x.Index == gpu.Index {

@@ -24,7 +24,7 @@ const (
 	// specific dial error is reported.
 	responseTimeout = 6 * time.Second
 	// PollInterval is the polling interval for a held node lock and similar waits.
-	LookAgain = 100 * time.Millisecond
+	PollInterval = 100 * time.Millisecond
 )
 
 // A User is a home directory together with its account key.
@@ -162,7 +162,7 @@ func (u User) embedded(ctx context.Context, use UseFunc) error {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(LookAgain):
+		case <-time.After(PollInterval):
 		}
 	}
 }
@@ -213,7 +213,7 @@ func (u User) linger(ctx context.Context) {
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(LookAgain / 4):
+		case <-time.After(PollInterval / 4):
 		}
 	}
 }
@@ -259,7 +259,7 @@ func (u User) takeOverNode(ctx context.Context, h Holder) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(LookAgain):
+		case <-time.After(PollInterval):
 		}
 		s, err := TakeNodeLock(EmbeddedBase(u.Home))
 		if errors.Is(err, ErrTaken) {

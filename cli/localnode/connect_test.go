@@ -246,7 +246,7 @@ func TestNoGateway(t *testing.T) {
 	}
 	err = u.Joined(t.Context(), m, func(context.Context, *client.Client) error { return nil })
 	var out bytes.Buffer
-	term.Terminal{Err: &out}.Complain(err)
+	term.Terminal{Err: &out}.PrintError(err)
 	if term.Status(err) != 1 || !strings.Contains(out.String(), "cannot reach any gateway of mesh far") || !strings.Contains(out.String(), "try: meshctl doctor") {
 		t.Errorf("status %d, %s", term.Status(err), out.String())
 	}

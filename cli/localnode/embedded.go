@@ -240,7 +240,7 @@ func ensureBackground(ctx context.Context, home string) error {
 			return ctx.Err()
 		case <-ended:
 			return fmt.Errorf("background node: %s", lastLine(backgroundLog(home)))
-		case <-time.After(LookAgain / 2):
+		case <-time.After(PollInterval / 2):
 		}
 	}
 	return &term.Refusal{Status: 1, Text: fmt.Sprintf("background node: process %d is not responding", pid), Next: "see " + backgroundLog(home)}

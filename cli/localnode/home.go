@@ -114,7 +114,7 @@ type SignedMesh = record.Signed[record.Mesh]
 // ReadMesh reads a mesh file. It verifies the signature even of a local file, because a modified mesh file could
 // redirect all jobs.
 func ReadMesh(path string) (SignedMesh, error) {
-	b, err := term.ReadSome(path, MaxMeshFile)
+	b, err := term.ReadFileLimit(path, MaxMeshFile)
 	if err != nil {
 		return SignedMesh{}, err
 	}

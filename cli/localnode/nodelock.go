@@ -83,7 +83,7 @@ func (s *NodeLock) withdraw() error {
 // the lock file's is stale and is ignored.
 func FindHolder(base string) (Holder, bool) {
 	var h Holder
-	b, err := term.ReadSome(base+".addr", MaxSmall)
+	b, err := term.ReadFileLimit(base+".addr", MaxSmall)
 	if err != nil || json.Unmarshal(b, &h) != nil {
 		return h, false
 	}
@@ -92,7 +92,7 @@ func FindHolder(base string) (Holder, bool) {
 
 // LockPID returns the PID of the last process that took the lock, or 0 if it is unknown.
 func LockPID(base string) int {
-	b, err := term.ReadSome(base+".lock", MaxSmall)
+	b, err := term.ReadFileLimit(base+".lock", MaxSmall)
 	if err != nil {
 		return 0
 	}

@@ -18,7 +18,7 @@ func ReadPolicy(c *cli.Context) (policy.Policy, []byte, error) {
 	var text []byte
 	if path := c.String("policy"); path != "" {
 		var err error
-		if text, err = term.ReadSome(path, MaxSmall); err != nil {
+		if text, err = term.ReadFileLimit(path, MaxSmall); err != nil {
 			return p, nil, term.Usage("", "node run: --policy: %v", term.PlainError(err))
 		}
 		if p, err = policy.Parse(text); err != nil {

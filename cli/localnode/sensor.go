@@ -35,9 +35,9 @@ func SensorOf(device, owner string, log *slog.Logger) (provider.Sensor, error) {
 			return nil, term.Usage("", "node run: --owner: %v", err)
 		}
 		log.Warn("the owner of this device is simulated", "works", o.Works, "every", o.Every)
-		return provider.Card{Sensors: o}, nil
+		return provider.GPUSensor{Sensors: o}, nil
 	}
-	n, isGPU := CardNumber(device)
+	n, isGPU := GPUIndex(device)
 	if !isGPU {
 		return nil, nil
 	}
@@ -47,18 +47,18 @@ func SensorOf(device, owner string, log *slog.Logger) (provider.Sensor, error) {
 		return nil, nil
 	}
 	s.Worker = sandbox.IsWorker
-	return provider.Card{Sensors: s, Index: n}, nil // The NVML handle stays open until the process exits.
+	return provider.GPUSensor{Sensors: s, Index: n}, nil // The NVML handle stays open until the process exits.
 }
 
 // GPUIndex parses a device name of the form cuda:N.
-func CardNumber(device string) (n int, ok bool) {
+func GPUIndex(device string) (n int, ok bool) {
 	which, ok := strings.CutPrefix(device, "cuda:")
 	n, err := strconv.Atoi(which)
 	return n, ok && err == nil
 }
 
 // FindGPU returns a working GPU that matches want, which is auto or cuda:N.
-func FindCard(ctx context.Context, want string) (string, error) {
+func FindGPU(ctx context.Context, want string) (string, error) {
 	paths, err := Paths(ctx)
 	if err != nil {
 		return "", err
@@ -80,8 +80,8 @@ func TooOld(why error) bool { return strings.Contains(why.Error(), cuda.ErrOld.E
 
 // CountGPUs returns the number of NVIDIA GPUs in this machine, working or not. It asks the driver and falls back to
 // scanning the PCI bus.
-func CountCards() (n int) {
-	if found, err := Cards(); err == nil && len(found) > 0 {
+func CountGPUs() (n int) {
+	if found, err := DescribeGPUs(); err == nil && len(found) > 0 {
 		return len(found)
 	}
 	devices, _ := filepath.Glob("/sys/bus/pci/devices/*")
@@ -102,7 +102,7 @@ func Paths(ctx context.Context) ([]frame.Path, error) {
 }
 
 // DescribeGPUs returns a one-line description of each NVIDIA GPU in this machine.
-func Cards() (found []string, err error) {
+func DescribeGPUs() (found []string, err error) {
 	s, err := nvml.Open("")
 	if err != nil {
 		return nil, err

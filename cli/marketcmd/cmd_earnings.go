@@ -74,7 +74,7 @@ func (t Commands) readEarnings(c *cli.Context, node record.NodeID) (v earningsVi
 	now, days := time.Now(), int(c.Uint("days"))
 	since, seller, whose := earnings.Since(now, days), earnings.Seller{Node: node}, node
 	if c.IsSet("policy") {
-		text, err := term.ReadSome(c.String("policy"), localnode.MaxSmall)
+		text, err := term.ReadFileLimit(c.String("policy"), localnode.MaxSmall)
 		if whose = (record.NodeID{}); err == nil {
 			seller.Policy, err = policy.Parse(text)
 		}

@@ -117,7 +117,7 @@ func (t Commands) ExplainNodeCommand() *cli.Command {
 
 func (t Commands) explainNode(c *cli.Context, args []string) error {
 	back, err := jobspec.ParseTime(c.String("since"))
-	if err != nil || back > auction.Kept {
+	if err != nil || back > auction.Retention {
 		return term.Usage("", "node explain: --since: %q: expected a duration of at most 30d, such as 24h", c.String("since"))
 	}
 	id, err := nodeOrOwn(c, args)
@@ -152,12 +152,12 @@ func (t Commands) printNode(c *cli.Context, n explain.Node) error {
 	if err != nil || !term.ForPeople(c) {
 		return err
 	}
-	return cmp.Or(section(t, c, "auctions, in cr per hour of this device", n.Chances, []term.Column[explain.Chance]{
-		{Head: "time", Cell: func(x explain.Chance) string { return formatTime(x.Time) }},
-		{Head: "job", Cell: func(x explain.Chance) string { return x.Job.JobID() }},
-		{Head: "ask", Cell: func(x explain.Chance) string { return creditsIf(x.Result != explain.GaveUp, x.Ask) }},
-		{Head: "wins at", Cell: func(x explain.Chance) string { return creditsIf(x.WinsAt > 0, x.WinsAt) }},
-		{Head: "result", Cell: func(x explain.Chance) string { return strings.TrimSuffix(x.Result+": "+x.Why, ": ") }},
+	return cmp.Or(section(t, c, "auctions, in cr per hour of this device", n.Chances, []term.Column[explain.Opportunity]{
+		{Head: "time", Cell: func(x explain.Opportunity) string { return formatTime(x.Time) }},
+		{Head: "job", Cell: func(x explain.Opportunity) string { return x.Job.JobID() }},
+		{Head: "ask", Cell: func(x explain.Opportunity) string { return creditsIf(x.Result != explain.GaveUp, x.Ask) }},
+		{Head: "wins at", Cell: func(x explain.Opportunity) string { return creditsIf(x.WinsAt > 0, x.WinsAt) }},
+		{Head: "result", Cell: func(x explain.Opportunity) string { return strings.TrimSuffix(x.Result+": "+x.Why, ": ") }},
 	}), section(t, c, "with a lower floor, if the node had been free each time", n.Floors, []term.Column[explain.Floor]{
 		{Head: "floor", Cell: func(f explain.Floor) string { return humanize.Credits(f.Floor) }},
 		{Head: "more won", Cell: func(f explain.Floor) string { return fmt.Sprint(f.Auctions) }},

@@ -78,7 +78,7 @@ func (v *simulation) readTrace(jobs, windows string) (marketsim.Trace, error) {
 	trace := marketsim.Synthetic()
 	if jobs != "" {
 		skipped := 0
-		text, err := term.ReadSome(jobs, maxTraceFile)
+		text, err := term.ReadFileLimit(jobs, maxTraceFile)
 		if err != nil {
 			return trace, badSimulation("--jobs: %v", term.PlainError(err))
 		}
@@ -92,7 +92,7 @@ func (v *simulation) readTrace(jobs, windows string) (marketsim.Trace, error) {
 	}
 	trace.Machines = nil
 	for _, path := range jsonFiles(windows) {
-		text, err := term.ReadSome(path, maxTraceFile)
+		text, err := term.ReadFileLimit(path, maxTraceFile)
 		if err != nil {
 			return trace, badSimulation("--windows: %v", term.PlainError(err))
 		}

@@ -22,7 +22,7 @@ type (
 	Job      = replica.Job
 	Launcher = replica.Launcher
 	Mesh     = replica.Mesh
-	Order    = replica.Order
+	Order    = replica.RequestGroup
 	Pool     = replica.Pool
 	Status   = replica.Status
 )

@@ -170,7 +170,7 @@ func (t Commands) withStats(c *cli.Context, cat catalogue.Catalogue, entries ...
 	}
 	err := localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) (err error) {
 		for i := 0; i < len(views) && err == nil; i++ {
-			views[i].Survey, err = entries[i].Survey(ctx, cl)
+			views[i].Stats, err = entries[i].Stats(ctx, cl)
 		}
 		return err
 	})
@@ -182,12 +182,12 @@ func (t Commands) withStats(c *cli.Context, cat catalogue.Catalogue, entries ...
 
 type modelView struct {
 	catalogue.Entry
-	catalogue.Survey
+	catalogue.Stats
 	SignedBy string `json:"signed_by"`
 }
 
 func viewOf(cat catalogue.Catalogue, e catalogue.Entry) modelView {
-	return modelView{e, catalogue.Survey{Figures: []catalogue.Figure{}, Warm: []catalogue.Place{}}, cat.Key.ID().String()}
+	return modelView{e, catalogue.Stats{Figures: []catalogue.DeviceStats{}, Warm: []catalogue.Placement{}}, cat.Key.ID().String()}
 }
 
 func (v modelView) paths() string {
@@ -240,13 +240,13 @@ func entryColumns() []term.Column[modelView] {
 	}
 }
 
-func figureColumns() []term.Column[catalogue.Figure] {
-	return []term.Column[catalogue.Figure]{
-		{Head: "device", Cell: func(f catalogue.Figure) string { return device(f.Device, f.Simulated) }},
-		{Head: "tokens/s", Cell: func(f catalogue.Figure) string { return fmt.Sprintf("%.1f", f.PerSecond) }},
-		{Head: "cr/M tokens", Cell: func(f catalogue.Figure) string { return fmt.Sprintf("%.4f", f.PerMillion) }},
-		{Head: "measured", Cell: func(f catalogue.Figure) string { return fmt.Sprintf("%.10s", term.Stamp(f.At)) }},
-		{Head: "tokens", Cell: func(f catalogue.Figure) string { return fmt.Sprintf("%.0f", f.Tokens) }},
-		{Head: "entry", Cell: func(f catalogue.Figure) string { return fmt.Sprint(f.Entry) }},
+func figureColumns() []term.Column[catalogue.DeviceStats] {
+	return []term.Column[catalogue.DeviceStats]{
+		{Head: "device", Cell: func(f catalogue.DeviceStats) string { return device(f.Device, f.Simulated) }},
+		{Head: "tokens/s", Cell: func(f catalogue.DeviceStats) string { return fmt.Sprintf("%.1f", f.PerSecond) }},
+		{Head: "cr/M tokens", Cell: func(f catalogue.DeviceStats) string { return fmt.Sprintf("%.4f", f.PerMillion) }},
+		{Head: "measured", Cell: func(f catalogue.DeviceStats) string { return fmt.Sprintf("%.10s", term.Stamp(f.At)) }},
+		{Head: "tokens", Cell: func(f catalogue.DeviceStats) string { return fmt.Sprintf("%.0f", f.Tokens) }},
+		{Head: "entry", Cell: func(f catalogue.DeviceStats) string { return fmt.Sprint(f.Entry) }},
 	}
 }

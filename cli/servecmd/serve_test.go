@@ -139,7 +139,7 @@ func (m *mesh) restart() {
 			m.Fatal("a replica is still running")
 		}
 	}
-	var s catalogue.Survey
+	var s catalogue.Stats
 	if m.read(&s, "models", "show", "m"); len(s.Figures) != 1 || s.Figures[0].Tokens != 4000 {
 		m.Fatalf("got model statistics %+v, want one figure of 4000 tokens", s)
 	}

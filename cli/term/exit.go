@@ -73,7 +73,7 @@ var Codes = [...]int{wire.Internal: 1, wire.Unavailable: 1, wire.Invalid: 2, wir
 	wire.NotFound: 5, wire.Funds: 6, wire.Unverified: 7}
 
 // PrintError prints an error on one line, followed by its hint if it has one.
-func (t Terminal) Complain(err error) {
+func (t Terminal) PrintError(err error) {
 	text, next := err.Error(), ""
 	var (
 		own    *Refusal

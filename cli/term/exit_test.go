@@ -57,7 +57,7 @@ func TestPrintError(t *testing.T) {
 		"empty text":         {&Refusal{Status: 1}, ""},
 	} {
 		var b bytes.Buffer
-		Terminal{Err: &b}.Complain(tc.err)
+		Terminal{Err: &b}.PrintError(tc.err)
 		if got := b.String(); strings.Join(strings.Fields(got), " ") != strings.Join(strings.Fields(tc.want), " ") {
 			t.Errorf("%s: %q, want %q", name, got, tc.want)
 		}

@@ -31,7 +31,7 @@ func PlainError(err error) error {
 }
 
 // ReadFileLimit reads a whole file. It fails if the file has more than most bytes.
-func ReadSome(path string, most int64) ([]byte, error) {
+func ReadFileLimit(path string, most int64) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err

@@ -69,13 +69,13 @@ func open(library string, number int, cuBLAS ...string) (*Backend, error) {
 	path := C.CString(library)
 	defer C.free(unsafe.Pointer(path))
 	if why := C.open_library(&b.gpu.f, path); why != nil {
-		return nil, fmt.Errorf("%w: %s", ErrNoCard, C.GoString(why))
+		return nil, fmt.Errorf("%w: %s", ErrNoGPU, C.GoString(why))
 	}
 	var name [256]C.char
 	var memory C.size_t
 	var version [3]C.int
 	if r := C.describe(&b.gpu.f, C.int(number), &b.gpu.device, &name[0], &memory, &version[0]); r != 0 {
-		return nil, fmt.Errorf("%w: device %d: %s", ErrNoCard, number, b.errorString(r))
+		return nil, fmt.Errorf("%w: device %d: %s", ErrNoGPU, number, b.errorString(r))
 	}
 	b.model, b.vram = C.GoString(&name[0]), uint64(memory)-min(uint64(memory)/2, max(minReserve, uint64(memory)/reserveDivisor))
 	b.description = fmt.Sprintf("%s, compute capability %d.%d, driver for CUDA %d.%d", b.model, version[1], version[2], version[0]/1000, version[0]%1000/10)

@@ -68,7 +68,7 @@ func library(t testing.TB, name string, flags ...string) string {
 func openGPU(t *testing.T, number int) *cuda.Backend {
 	t.Helper()
 	b, err := cuda.OpenLibrary(driver(t), number)
-	if errors.Is(err, cuda.ErrNoCard) && strings.Contains(err.Error(), "error 100") {
+	if errors.Is(err, cuda.ErrNoGPU) && strings.Contains(err.Error(), "error 100") {
 		t.Skip("OpenCL has no device: install pocl-opencl-icd")
 	}
 	if err != nil {
@@ -99,8 +99,8 @@ func TestOpenErrors(t *testing.T) {
 		dev     int
 		err     error
 		want    string
-	}{{lib, tooOldGPU, cuda.ErrOld, "compute capability 6.1"}, {lib, 9, cuda.ErrNoCard, "invalid device ordinal"},
-		{"libnone.so.1", 0, cuda.ErrNoCard, "libnone.so.1"}, {"libm.so.6", 0, cuda.ErrNoCard, "missing symbol cuInit"}} {
+	}{{lib, tooOldGPU, cuda.ErrOld, "compute capability 6.1"}, {lib, 9, cuda.ErrNoGPU, "invalid device ordinal"},
+		{"libnone.so.1", 0, cuda.ErrNoGPU, "libnone.so.1"}, {"libm.so.6", 0, cuda.ErrNoGPU, "missing symbol cuInit"}} {
 		_, err := cuda.OpenLibrary(tc.library, tc.dev)
 		if !errors.Is(err, tc.err) || !strings.Contains(err.Error(), tc.want) {
 			t.Errorf("%s, GPU %d: got %v, want an error containing %q", tc.library, tc.dev, err, tc.want)

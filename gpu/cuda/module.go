@@ -21,7 +21,7 @@ var compressedPTX []byte
 
 var (
 	// ErrNoGPU is returned by Open if there is no driver or no GPU with the given index.
-	ErrNoCard = errors.New("no NVIDIA GPU")
+	ErrNoGPU = errors.New("no NVIDIA GPU")
 	// ErrOld is returned by Open if the GPU's compute capability is too low for the kernels.
 	// Other code matches its text, so the text must not change.
 	ErrOld = errors.New("the card is too old")

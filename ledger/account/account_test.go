@@ -163,8 +163,8 @@ func TestDeposit(t *testing.T) {
 		e   record.Entry
 		err error
 	}{
-		"again":                {mint, now, deposit(400, "first"), account.ErrOnce},
-		"again, next day":      {mint, now + day, deposit(1, "first"), account.ErrOnce},
+		"again":                {mint, now, deposit(400, "first"), account.ErrDuplicate},
+		"again, next day":      {mint, now + day, deposit(1, "first"), account.ErrDuplicate},
 		"up to the cap":        {mint, now, deposit(600, "x"), nil},
 		"above the cap":        {mint, now, deposit(601, "x"), account.ErrCap},
 		"above 64 bits":        {mint, now, deposit(math.MaxUint64, "x"), account.ErrCap},
@@ -247,7 +247,7 @@ func TestOpenEscrow(t *testing.T) {
 				t.Errorf("post: %v, want %v", err, tc.err)
 			}
 			if err == nil {
-				if again := m.post(stranger, now, jobEntry(j, tenant)); !errors.Is(again, account.ErrOnce) {
+				if again := m.post(stranger, now, jobEntry(j, tenant)); !errors.Is(again, account.ErrDuplicate) {
 					t.Errorf("a second escrow: %v", again)
 				}
 			}
@@ -332,7 +332,7 @@ func TestLeaseAttemptsAreSequential(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.Nonce = 1
-	if err := m.post(gateway, now, lease(l, b)); !errors.Is(err, account.ErrOnce) {
+	if err := m.post(gateway, now, lease(l, b)); !errors.Is(err, account.ErrDuplicate) {
 		t.Errorf("second lease for the same attempt: %v", err)
 	}
 	l.Attempt = 2
@@ -352,7 +352,7 @@ func TestLeaseAttemptsAreSequential(t *testing.T) {
 	if got := m.free(account.Escrow, job); got != 100 || m.lease[first.Lease.Ref()].State != account.Cut {
 		t.Errorf("after the cut the escrow has %v", got)
 	}
-	if err := m.post(tenant, now, cut); !errors.Is(err, account.ErrOnce) {
+	if err := m.post(tenant, now, cut); !errors.Is(err, account.ErrDuplicate) {
 		t.Errorf("cut twice: %v", err)
 	}
 	if err := m.post(tenant, now, by(tenant, l, b)); err != nil {

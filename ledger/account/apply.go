@@ -15,7 +15,7 @@ var (
 	ErrAuthor = errors.New("not allowed for its signer")
 	// ErrDuplicate is returned when a one-time operation is repeated by any author, such as opening a job's escrow,
 	// leasing an attempt, ending a lease or using a deposit reference.
-	ErrOnce = errors.New("already done")
+	ErrDuplicate = errors.New("already done")
 	// ErrClosed is returned when a job's escrow is closed or a deadline has passed.
 	ErrClosed = errors.New("job is closed")
 	// ErrUnknown is returned for a job or lease that is not in the ledger.

@@ -20,7 +20,7 @@ func attest(t entryContext, signed record.Signed[record.Bench]) (Effects, error)
 	case signed.By() != t.by:
 		return Effects{}, rejectf(ErrAuthor, "a node may attest only its own benchmark")
 	case last == today:
-		return Effects{}, rejectf(ErrOnce, "%s has already attested today", t.by.Short())
+		return Effects{}, rejectf(ErrDuplicate, "%s has already attested today", t.by.Short())
 	case b.At < t.now-maxBenchAge || b.At > t.now+maxBenchSkew:
 		return Effects{}, rejectf(ErrEntry, "benchmark time %v is more than 30 days ago or in the future", b.At.Time())
 	case b.FLOPS == 0 || b.Bandwidth == 0:

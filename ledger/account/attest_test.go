@@ -35,7 +35,7 @@ func TestAttest(t *testing.T) {
 	runSteps(t, m,
 		step{"another's", now, stranger, bench(provider, nil), account.ErrAuthor},
 		step{"own benchmark", now, provider, bench(provider, nil), nil},
-		step{"twice a day", now + day - now%day - 1, provider, bench(provider, nil), account.ErrOnce},
+		step{"twice a day", now + day - now%day - 1, provider, bench(provider, nil), account.ErrDuplicate},
 		step{"another node on the same day", now, stranger, bench(stranger, nil), nil},
 		step{"the day after", now + day - now%day, provider, bench(provider, nil), nil},
 	)

@@ -78,7 +78,7 @@ func (v Vesting) deduct(amount record.Amount) Vesting {
 }
 
 // sum returns the total amount that is unbonding.
-func (l Leaving) sum() (sum record.Amount) {
+func (l Unbonding) sum() (sum record.Amount) {
 	for _, p := range l.Parts {
 		sum += p.Amount // This cannot overflow: the sum is at most the bond.
 	}
@@ -86,8 +86,8 @@ func (l Leaving) sum() (sum record.Amount) {
 }
 
 // cap reduces the unbonding parts, newest first, until their sum is at most bond.
-func (l Leaving) cap(bond record.Amount) Leaving {
-	out := Leaving{Parts: slices.Clone(l.Parts)}
+func (l Unbonding) cap(bond record.Amount) Unbonding {
+	out := Unbonding{Parts: slices.Clone(l.Parts)}
 	for over := out.sum() - min(out.sum(), bond); over > 0; {
 		last := &out.Parts[len(out.Parts)-1]
 		less := min(over, last.Amount)
@@ -101,7 +101,7 @@ func (l Leaving) cap(bond record.Amount) Leaving {
 
 // pay removes and returns the amount that has finished unbonding, up to limit. Stake above limit is frozen by a
 // dispute.
-func (l Leaving) pay(now record.Millis, limit record.Amount) (rest Leaving, back record.Amount) {
+func (l Unbonding) pay(now record.Millis, limit record.Amount) (rest Unbonding, back record.Amount) {
 	for _, p := range l.Parts {
 		if p.Ripe <= now {
 			payable := min(p.Amount, limit-back)
@@ -131,7 +131,7 @@ func unstake(t entryContext, e record.Unstake) (Effects, error) {
 	if err != nil {
 		return Effects{}, err
 	}
-	var l Leaving
+	var l Unbonding
 	if err := t.Fact(Name{FactLeaving, t.account}, &l); err != nil {
 		return Effects{}, err
 	}
@@ -151,7 +151,7 @@ func unstake(t entryContext, e record.Unstake) (Effects, error) {
 	if len(l.Parts) >= maxUnbonding {
 		return Effects{}, rejectf(ErrEntry, "%d parts of the bond are already unbonding; vest them first", len(l.Parts))
 	}
-	l.Parts = append(slices.Clone(l.Parts), LeavingPart{Amount: e.Amount, Ripe: t.now + wait})
+	l.Parts = append(slices.Clone(l.Parts), UnbondingPart{Amount: e.Amount, Ripe: t.now + wait})
 	f.setFact(FactLeaving, t.account, l)
 	return f, nil
 }
@@ -168,7 +168,7 @@ func vest(t entryContext, e record.Vest) (Effects, error) {
 	}
 	var (
 		v Vesting
-		l Leaving
+		l Unbonding
 		f = Effects{Parties: []Party{{of, Payer}, {to, Payer}}}
 	)
 	if err := t.Fact(Name{FactVesting, of}, &v); err != nil {
@@ -229,7 +229,7 @@ func (f *Effects) recordLoss(s State, of record.NodeID, bond, held record.Amount
 		if err != nil {
 			return err
 		}
-		var l Leaving
+		var l Unbonding
 		if err := s.Fact(Name{FactLeaving, of}, &l); err != nil {
 			return err
 		}

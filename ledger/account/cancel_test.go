@@ -35,7 +35,7 @@ func TestCancel(t *testing.T) {
 	if err := m.post(stranger, now, cancelBy(tenant, job)); err != nil || !m.job[job].Cancelled || m.free(account.Escrow, job) != before {
 		t.Fatalf("tenant's cancel posted by a third party: %v, job %+v, escrow %v, want %v", err, m.job[job], m.free(account.Escrow, job), before)
 	}
-	if err := m.post(gateway, now, cancelBy(tenant, job)); !errors.Is(err, account.ErrOnce) {
+	if err := m.post(gateway, now, cancelBy(tenant, job)); !errors.Is(err, account.ErrDuplicate) {
 		t.Errorf("twice: %v", err)
 	}
 	l, b := leaseAndBid(job)

@@ -56,7 +56,7 @@ func challenge(t entryContext, c record.Challenge) (Effects, error) {
 	}
 	switch {
 	case d.Deadline != 0:
-		return Effects{}, rejectf(ErrOnce, "the payout was already challenged: %v", d.Verdict)
+		return Effects{}, rejectf(ErrDuplicate, "the payout was already challenged: %v", d.Verdict)
 	case l.Contest == 0:
 		return Effects{}, rejectf(ErrEntry, "a payout can be challenged only if it has a transcript and the job's audit mode is any")
 	case t.now > l.Contest:
@@ -159,7 +159,7 @@ func answer(t entryContext, a record.Answer) (Effects, error) {
 	case d.Deadline == 0:
 		return Effects{}, rejectf(ErrUnknown, "the payout has not been challenged")
 	case d.Answered || d.Verdict != 0:
-		return Effects{}, rejectf(ErrOnce, "the challenge was already answered or has ended: %v", d.Verdict)
+		return Effects{}, rejectf(ErrDuplicate, "the challenge was already answered or has ended: %v", d.Verdict)
 	case t.now > d.Deadline:
 		return Effects{}, rejectf(ErrClosed, "the deadline for an answer has passed")
 	case a.Opening == record.Ref{}:
@@ -191,7 +191,7 @@ func resolve(t entryContext, e record.Entry) (Effects, error) {
 	case d.Deadline == 0:
 		return Effects{}, rejectf(ErrUnknown, "the payout has not been challenged")
 	case d.Verdict != 0:
-		return Effects{}, rejectf(ErrOnce, "the challenge has ended: %v", d.Verdict)
+		return Effects{}, rejectf(ErrDuplicate, "the challenge has ended: %v", d.Verdict)
 	case d.Answered && (r.Verdict == record.Upheld || r.Verdict == record.Dismissed):
 		if err := checkVerdictApprovals(t.originalMesh(), job.Terms, e); err != nil {
 			return Effects{}, err

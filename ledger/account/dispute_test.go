@@ -78,7 +78,7 @@ func TestChallenge(t *testing.T) {
 		step{"gateway spends its balance", now, gateway, transfer(stranger, 21, false), nil},
 		step{"cannot afford the deposit", now, gateway, challenge(l, now+day), errOverdraft},
 		step{"tenant can afford the deposit", now, tenant, challenge(l, now+day), nil},
-		step{"twice", now, tenant, challenge(l, now+day), account.ErrOnce},
+		step{"twice", now, tenant, challenge(l, now+day), account.ErrDuplicate},
 		step{"in another job's stream", now, tenant, record.Entry{Kind: record.TypeAnswer, Stream: record.Ref{3}, Answer: answer(l).Answer}, account.ErrAuthor},
 	)
 	for name, nodes := range map[string][]ed25519.PrivateKey{"same owner": {gateway, provider}, "challenger owns the provider": {provider}} {
@@ -110,7 +110,7 @@ func TestAnswer(t *testing.T) {
 		step{"default verdict before the deadline", now + day, gateway, resolve(l, record.Upheld), account.ErrEntry},
 		step{"dismissal after a missed answer", now + day + 1, provider, resolve(l, record.Dismissed), account.ErrEntry},
 		step{"answer", now + day, provider, answer(l), nil},
-		step{"again", now + day, provider, answer(l), account.ErrOnce},
+		step{"again", now + day, provider, answer(l), account.ErrDuplicate},
 		step{"default verdict despite an answer", now + 2*day, gateway, resolve(l, record.Upheld), account.ErrAuthor},
 		step{"by one keeper", now + 2*day, keeper, approve(m, resolve(l, record.Upheld), keeper), account.ErrAuthor},
 		step{"approvals for a different verdict", now + 2*day, keeper, record.Entry{Kind: record.TypeResolve, Approvals: yes(record.Dismissed).Approvals, Resolve: resolve(l, record.Upheld).Resolve}, account.ErrEntry},
@@ -120,9 +120,9 @@ func TestAnswer(t *testing.T) {
 		step{"undecided by keepers", now + 9*day, stranger, yes(record.Undecided), account.ErrEntry},
 		step{"a late verdict counts", now + 9*day, stranger, yes(record.Dismissed), nil},
 		// -
-		step{"once", now + 9*day, stranger, yes(record.Dismissed), account.ErrOnce},
-		step{"a late answer", now + 9*day, provider, answer(l), account.ErrOnce},
-		step{"another challenge", now + 9*day, gateway, challenge(l, now+10*day), account.ErrOnce},
+		step{"once", now + 9*day, stranger, yes(record.Dismissed), account.ErrDuplicate},
+		step{"a late answer", now + 9*day, provider, answer(l), account.ErrDuplicate},
+		step{"another challenge", now + 9*day, gateway, challenge(l, now+10*day), account.ErrDuplicate},
 		step{"challenge with needless approvals", now, tenant, approve(m, challenge(l, now+day), keeper), account.ErrEntry},
 	)
 }

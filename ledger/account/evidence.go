@@ -28,7 +28,7 @@ func evidence(t entryContext, e record.Evidence) (Effects, error) {
 		return Effects{}, err
 	}
 	if known {
-		return Effects{}, rejectf(ErrOnce, "keeper %s was already slashed for forking this log", keeper.Short())
+		return Effects{}, rejectf(ErrDuplicate, "keeper %s was already slashed for forking this log", keeper.Short())
 	}
 	of, err := AccountOf(t, keeper)
 	if err != nil {

@@ -41,8 +41,8 @@ func TestEvidence(t *testing.T) {
 	runSteps(t, m,
 		step{"accuses a non-keeper", now, stranger, against(provider, nil), account.ErrEntry},
 		step{"proven", now, stranger, against(keeper, nil), nil},
-		step{"again", now, stranger, against(keeper, nil), account.ErrOnce},
-		step{"at another size", now, stranger, against(keeper, func(e *record.Evidence) { e.Size, e.A, e.B = 6, head(keeper, 6, 1), head(keeper, 6, 2) }), account.ErrOnce},
+		step{"again", now, stranger, against(keeper, nil), account.ErrDuplicate},
+		step{"at another size", now, stranger, against(keeper, func(e *record.Evidence) { e.Size, e.A, e.B = 6, head(keeper, 6, 1), head(keeper, 6, 2) }), account.ErrDuplicate},
 		step{"a keeper without a bond", now, stranger, against(keeper2, nil), nil},
 	)
 	if a, b := m.free(account.Stake, id(keeper)), m.free(account.Insurance, [32]byte{}); a != 120 || b != 80 {

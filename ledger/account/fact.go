@@ -52,12 +52,12 @@ type VestDay struct {
 }
 
 // An Unbonding lists the parts of an account's bond that are being withdrawn, oldest first.
-type Leaving struct {
-	Parts []LeavingPart `cbor:"1,keyasint"`
+type Unbonding struct {
+	Parts []UnbondingPart `cbor:"1,keyasint"`
 }
 
 // An UnbondingPart is an unstaked amount that becomes payable at ledger time Ripe.
-type LeavingPart struct {
+type UnbondingPart struct {
 	Amount record.Amount `cbor:"1,keyasint" json:"amount"`
 	Ripe   record.Millis `cbor:"2,keyasint" json:"ripe"`
 }
@@ -86,7 +86,7 @@ func (f *Effects) useReference(s State, kind record.EntryType, external string) 
 		return err
 	}
 	if used {
-		return rejectf(ErrOnce, "external reference %q was already used by a %v", external, kind)
+		return rejectf(ErrDuplicate, "external reference %q was already used by a %v", external, kind)
 	}
 	f.setFact(name.Kind, name.Of, true)
 	return nil

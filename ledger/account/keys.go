@@ -83,7 +83,7 @@ func checkKeyUnused(s State, key record.NodeID) error {
 		return err
 	}
 	if of != key {
-		return rejectf(ErrOnce, "key %s already belongs to account %s", key.Short(), of.Short())
+		return rejectf(ErrDuplicate, "key %s already belongs to account %s", key.Short(), of.Short())
 	}
 	for _, k := range partyKinds {
 		b, err := s.Balance(ID{k, key})
@@ -105,7 +105,7 @@ func register(t entryContext, r record.Register) (Effects, error) {
 	case err != nil:
 		return Effects{}, err
 	case of != t.by:
-		return Effects{}, rejectf(ErrOnce, "the key already belongs to account %s", of.Short())
+		return Effects{}, rejectf(ErrDuplicate, "the key already belongs to account %s", of.Short())
 	case r.Key.ID() != t.by:
 		return Effects{}, rejectf(ErrAuthor, "a key can register only itself")
 	case r.Recovery == r.Key || r.Recovery == record.PublicKey{}:
@@ -131,7 +131,7 @@ func register(t entryContext, r record.Register) (Effects, error) {
 func (f *Effects) moveFacts(s State, from, to record.NodeID) error {
 	var (
 		v     Vesting
-		l     Leaving
+		l     Unbonding
 		owner record.NodeID
 	)
 	for kind, into := range map[FactKind]any{FactVesting: &v, FactLeaving: &l, FactOwner: &owner} {
@@ -144,7 +144,7 @@ func (f *Effects) moveFacts(s State, from, to record.NodeID) error {
 		f.setFact(FactVesting, to, v)
 	}
 	if len(l.Parts) > 0 {
-		f.setFact(FactLeaving, from, Leaving{})
+		f.setFact(FactLeaving, from, Unbonding{})
 		f.setFact(FactLeaving, to, l)
 	}
 	if owner != (record.NodeID{}) {
@@ -236,7 +236,7 @@ func revoke(t entryContext, r record.Revoke) (Effects, error) {
 	case t.by != h.Recovery && r.Next != nil:
 		return Effects{}, rejectf(ErrAuthor, "only the recovery key can name an immediate successor")
 	case r.Next == nil && h.Key == record.NodeID{}:
-		return Effects{}, rejectf(ErrOnce, "the account has no key")
+		return Effects{}, rejectf(ErrDuplicate, "the account has no key")
 	}
 	f := Effects{Parties: []Party{{r.Account, Payer}}}
 	var next record.NodeID
@@ -275,7 +275,7 @@ func ownNode(t entryContext, o record.Own) (Effects, error) {
 	case node == t.account:
 		return Effects{}, rejectf(ErrEntry, "an account cannot own itself")
 	case nodePayee != node:
-		return Effects{}, rejectf(ErrOnce, "the node already has an owner, who must release it first")
+		return Effects{}, rejectf(ErrDuplicate, "the node already has an owner, who must release it first")
 	case authorPayee != t.account:
 		return Effects{}, rejectf(ErrEntry, "an account that has an owner cannot own nodes")
 	}

@@ -59,7 +59,7 @@ func confirm(t entryContext, c record.Confirm) (Effects, error) {
 	case w.Amount == 0:
 		return Effects{}, rejectf(ErrUnknown, "no withdrawal %s", c.Withdrawal)
 	case w.Ended:
-		return Effects{}, rejectf(ErrOnce, "the withdrawal has ended")
+		return Effects{}, rejectf(ErrDuplicate, "the withdrawal has ended")
 	case !c.Paid && c.External != "":
 		return Effects{}, rejectf(ErrEntry, "a cancelled withdrawal must not have a payment reference")
 	}

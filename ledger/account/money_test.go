@@ -161,7 +161,7 @@ func TestWithdrawal(t *testing.T) {
 		"paid without a reference":           {mint, end(name, true, ""), account.ErrEntry, 600},
 		"cancelled with a payment reference": {mint, end(name, false, "tx"), account.ErrEntry, 600},
 		"another's":                          {mint, end(record.Entry{Idem: record.Ref{1}}.Name(id(stranger)), true, "tx"), account.ErrUnknown, 600},
-		"payment reference reused":           {mint, end(name, true, "used"), account.ErrOnce, 600},
+		"payment reference reused":           {mint, end(name, true, "used"), account.ErrDuplicate, 600},
 	} {
 		t.Run(what, func(t *testing.T) {
 			m := funded(t)
@@ -192,7 +192,7 @@ func TestWithdrawal(t *testing.T) {
 			if b := m.balance[account.ID{Kind: account.Mint}]; b.CreditsPending != want {
 				t.Errorf("pending for the mint: %v, want %v", b.CreditsPending, want)
 			}
-			if again := m.post(mint, now, end(name, false, "")); tc.err == nil && !errors.Is(again, account.ErrOnce) {
+			if again := m.post(mint, now, end(name, false, "")); tc.err == nil && !errors.Is(again, account.ErrDuplicate) {
 				t.Errorf("ended twice: %v", again)
 			}
 		})
@@ -233,7 +233,7 @@ func TestApprovals(t *testing.T) {
 			if err := m.post(tc.by, now, e); !errMatches(err, tc.err) {
 				t.Errorf("post: %v, want %v", err, tc.err)
 			} else if err == nil {
-				if again := m.post(tc.by, now, e); !errors.Is(again, account.ErrOnce) {
+				if again := m.post(tc.by, now, e); !errors.Is(again, account.ErrDuplicate) {
 					t.Errorf("reusing the approvals: %v", again)
 				}
 			}
@@ -413,7 +413,7 @@ func TestTopUp(t *testing.T) {
 	if got := m.free(account.Escrow, job); got != 50 {
 		t.Errorf("the escrow has %v", got)
 	}
-	if err := m.post(gateway, now, up(job, l.Ref(), 1)); !errors.Is(err, account.ErrOnce) {
+	if err := m.post(gateway, now, up(job, l.Ref(), 1)); !errors.Is(err, account.ErrDuplicate) {
 		t.Errorf("top-up of an ended lease: %v", err)
 	}
 	if err := m.post(tenant, now, record.Entry{Kind: record.TypeClose, Close: &record.Close{Job: job, Why: record.ByTenant}}); err != nil {

@@ -63,7 +63,7 @@ func change(t entryContext, e record.Entry) (Effects, error) {
 	p := c.Params
 	switch {
 	case c.N <= s.N:
-		return Effects{}, rejectf(ErrOnce, "change %d was already made", c.N)
+		return Effects{}, rejectf(ErrDuplicate, "change %d was already made", c.N)
 	case c.N != s.N+1:
 		return Effects{}, rejectf(ErrEntry, "got change %d, want %d", c.N, s.N+1)
 	case c.From < t.now+changeNotice:

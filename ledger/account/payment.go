@@ -8,7 +8,7 @@ import (
 
 // PaymentTerms describes how a running lease is paid with vouchers. Payer and provider apply the same rules, so each
 // knows when the other will stop, and cheating gains either side at most one interval of work.
-type Pace struct {
+type PaymentTerms struct {
 	Rate     record.Amount // price per hour of reference-GPU work
 	Reserve  record.Amount // upper limit for voucher amounts
 	Interval record.Millis // time within which reported work must be paid
@@ -21,7 +21,7 @@ type Pace struct {
 // signed. Vouchers are issued only in response to reports, so payment stops when a run goes silent. Pay refuses a
 // claim that shows no progress or exceeds maxWork, the most that the device can have done so far. It never pays more
 // than the reserve.
-func (p Pace) Pay(claimed, maxWork record.Work, last record.Voucher) (record.Voucher, bool) {
+func (p PaymentTerms) Pay(claimed, maxWork record.Work, last record.Voucher) (record.Voucher, bool) {
 	amount := p.due(claimed)
 	if claimed <= last.Work || claimed > maxWork || amount < last.Amount || last.N == math.MaxUint32 {
 		return last, false
@@ -31,27 +31,27 @@ func (p Pace) Pay(claimed, maxWork record.Work, last record.Voucher) (record.Vou
 }
 
 // accepts reports whether v is a valid successor of last and pays in full for the work it states.
-func (p Pace) accepts(v, last record.Voucher) bool {
+func (p PaymentTerms) accepts(v, last record.Voucher) bool {
 	return v.Lease == last.Lease && v.Epoch == last.Epoch && v.N > last.N && v.Work >= last.Work &&
 		v.Amount >= last.Amount && v.Amount >= p.due(v.Work) && v.Amount <= p.Reserve
 }
 
 // due returns the charge for w, capped at the reserve.
-func (p Pace) due(w record.Work) record.Amount { return min(Charge(p.Rate, w), p.Reserve) }
+func (p PaymentTerms) due(w record.Work) record.Amount { return min(Charge(p.Rate, w), p.Reserve) }
 
 // An Action tells a provider whether to continue or pause a run.
-type Stand uint8
+type Action uint8
 
 // Possible actions.
 const (
-	Go     Stand = iota // keep running
-	Unpaid              // pause because a voucher is overdue
-	Spent               // pause because the reserve is used up, until it is topped up
+	Continue Action = iota // keep running
+	Unpaid                 // pause because a voucher is overdue
+	Spent                  // pause because the reserve is used up, until it is topped up
 )
 
 // A PaymentState is the provider's record of the payments for one run. To start a run, use the zero value with
 // Paid.Lease and Paid.Epoch set.
-type Tab struct {
+type PaymentState struct {
 	Paid record.Voucher // the last accepted voucher
 	owed []claim        // claims that Paid does not cover, oldest first
 }
@@ -67,7 +67,7 @@ type claim struct {
 const minClaimInterval = 1000
 
 // Claim records the run's cumulative work at time now.
-func (t *Tab) Claim(now record.Millis, work record.Work) {
+func (t *PaymentState) Claim(now record.Millis, work record.Work) {
 	last := claim{at: math.MinInt64, work: t.Paid.Work}
 	if n := len(t.owed); n > 0 {
 		last = t.owed[n-1]
@@ -79,7 +79,7 @@ func (t *Tab) Claim(now record.Millis, work record.Work) {
 
 // Accept records a voucher. It returns false if the voucher is replayed, belongs to another lease or epoch, exceeds
 // the reserve, or pays less than the charge for its work.
-func (t *Tab) Take(p Pace, v record.Voucher) bool {
+func (t *PaymentState) Accept(p PaymentTerms, v record.Voucher) bool {
 	if !p.accepts(v, t.Paid) {
 		return false
 	}
@@ -91,12 +91,12 @@ func (t *Tab) Take(p Pace, v record.Voucher) bool {
 }
 
 // Action returns whether a run with the given cumulative work should continue or pause.
-func (t *Tab) Stand(p Pace, now record.Millis, work record.Work) Stand {
+func (t *PaymentState) Action(p PaymentTerms, now record.Millis, work record.Work) Action {
 	switch {
 	case Charge(p.Rate, work) >= p.Reserve:
 		return Spent
 	case len(t.owed) > 0 && now-t.owed[0].at > p.Interval+p.Credit:
 		return Unpaid
 	}
-	return Go
+	return Continue
 }

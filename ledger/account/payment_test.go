@@ -10,31 +10,31 @@ import (
 )
 
 // This rate is one credit per second of work.
-var paymentTerms = account.Pace{Rate: 3600 * record.Credit, Reserve: 100 * record.Credit, Interval: 1000}
+var paymentTerms = account.PaymentTerms{Rate: 3600 * record.Credit, Reserve: 100 * record.Credit, Interval: 1000}
 
 func TestPaymentAction(t *testing.T) {
 	credit := paymentTerms
 	credit.Credit = 5000
 	for name, tc := range map[string]struct {
-		p    account.Pace
+		p    account.PaymentTerms
 		now  record.Millis
 		work record.Work // cumulative work at time now
-		want account.Stand
+		want account.Action
 	}{
-		"idle":                    {paymentTerms, 90_000, 0, account.Go},
-		"within the interval":     {paymentTerms, 1000, 1e9, account.Go},
+		"idle":                    {paymentTerms, 90_000, 0, account.Continue},
+		"within the interval":     {paymentTerms, 1000, 1e9, account.Continue},
 		"a voucher is missing":    {paymentTerms, 1001, 1e9, account.Unpaid},
-		"within the grace period": {credit, 6000, 6e9, account.Go},
+		"within the grace period": {credit, 6000, 6e9, account.Continue},
 		"after the grace period":  {credit, 6001, 6e9, account.Unpaid},
-		"just below the reserve":  {paymentTerms, 10, 100e9 - 1, account.Go},
+		"just below the reserve":  {paymentTerms, 10, 100e9 - 1, account.Continue},
 		"the reserve is used up":  {paymentTerms, 10, 100e9, account.Spent},
 		"maximum work":            {paymentTerms, 10, math.MaxUint64, account.Spent},
 		"used up and unpaid":      {paymentTerms, 5000, 100e9, account.Spent},
 	} {
-		var tab account.Tab
+		var tab account.PaymentState
 		tab.Claim(0, min(tc.work, 1e8))
 		tab.Claim(tc.now, tc.work)
-		if got := tab.Stand(tc.p, tc.now, tc.work); got != tc.want {
+		if got := tab.Action(tc.p, tc.now, tc.work); got != tc.want {
 			t.Errorf("%s: %v, want %v", name, got, tc.want)
 		}
 	}
@@ -78,9 +78,9 @@ func TestAcceptVoucher(t *testing.T) {
 		"underpays its work":    {func(v *record.Voucher) { v.Amount-- }, false},
 		"above the reserve":     {func(v *record.Voucher) { v.Amount = 101 * record.Credit }, false},
 	} {
-		v, tab := good, account.Tab{Paid: last}
+		v, tab := good, account.PaymentState{Paid: last}
 		tc.change(&v)
-		if got := tab.Take(paymentTerms, v); got != tc.want || (tab.Paid == v) != (got || v == last) {
+		if got := tab.Accept(paymentTerms, v); got != tc.want || (tab.Paid == v) != (got || v == last) {
 			t.Errorf("%s: accepted = %v, last paid voucher is %+v", name, got, tab.Paid)
 		}
 	}
@@ -99,10 +99,10 @@ func TestCheatingLossIsBounded(t *testing.T) {
 		var (
 			done, acknowledged record.Work // actual work, and the work that the payer acknowledges
 			v                  record.Voucher
-			tab                account.Tab
+			tab                account.PaymentState
 		)
 		for now := record.Millis(0); now < 80_000; now += 100 {
-			if tab.Stand(p, now, done) == account.Go && now < stopWork {
+			if tab.Action(p, now, done) == account.Continue && now < stopWork {
 				done += 100e6 // The device is as fast as the reference GPU.
 			}
 			tab.Claim(now, done)
@@ -117,7 +117,7 @@ func TestCheatingLossIsBounded(t *testing.T) {
 				}
 				acknowledged = v.Work + 1
 			}
-			if next, ok := p.Pay(acknowledged, record.Work(now+100)*1e6, v); ok && tab.Take(p, next) {
+			if next, ok := p.Pay(acknowledged, record.Work(now+100)*1e6, v); ok && tab.Accept(p, next) {
 				v = next
 			}
 		}

@@ -154,7 +154,7 @@ func (p *propertyRun) post(by ed25519.PrivateKey, e record.Entry) error {
 	err := p.state.post(by, now+record.Millis(p.oracle.day)*86_400_000, e)
 	var overdraft *account.OverdraftError
 	known := errors.As(err, &overdraft)
-	for _, k := range []error{account.ErrEntry, account.ErrAuthor, account.ErrOnce, account.ErrClosed, account.ErrUnknown, account.ErrCap} {
+	for _, k := range []error{account.ErrEntry, account.ErrAuthor, account.ErrDuplicate, account.ErrClosed, account.ErrUnknown, account.ErrCap} {
 		known = known || errors.Is(err, k)
 	}
 	if err != nil && !known {

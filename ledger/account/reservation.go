@@ -74,9 +74,9 @@ func book(t entryContext, e record.Booking) (Effects, error) {
 	}
 	switch {
 	case was.Terms.Price > 0:
-		return Effects{}, rejectf(ErrOnce, "the reservation is already booked")
+		return Effects{}, rejectf(ErrDuplicate, "the reservation is already booked")
 	case slices.ContainsFunc(calendar, r.Window.Overlaps):
-		return Effects{}, rejectf(ErrOnce, "node %s is reserved in that window", r.Node.Short())
+		return Effects{}, rejectf(ErrDuplicate, "node %s is reserved in that window", r.Node.Short())
 	case len(calendar) >= maxBookings:
 		return Effects{}, rejectf(ErrEntry, "node %s has %d reservations already", r.Node.Short(), maxBookings)
 	}
@@ -152,7 +152,7 @@ func (b booking) mayEnd(t entryContext, measured *record.Objectives) error {
 	case b.Terms.Price == 0:
 		return rejectf(ErrUnknown, "no such reservation")
 	case b.Ended:
-		return rejectf(ErrOnce, "the reservation has ended")
+		return rejectf(ErrDuplicate, "the reservation has ended")
 	case measured == nil && (t.account == b.Payer.Owner && t.now < w.From || t.now >= w.Until+Abandoned):
 		return nil
 	case measured == nil:

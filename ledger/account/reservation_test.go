@@ -41,7 +41,7 @@ func TestReservationBill(t *testing.T) {
 	} {
 		m := funded(t)
 		runSteps(t, m, step{name, now, gateway, booking(nil), nil}, step{name, tc.at, tc.by, bookingEnd(tc.measured), nil},
-			step{name + " twice", tc.at, tc.by, bookingEnd(tc.measured), account.ErrOnce})
+			step{name + " twice", tc.at, tc.by, bookingEnd(tc.measured), account.ErrDuplicate})
 		left, others := m.free(account.Tenant, id(tenant)), m.free(account.Provider, id(provider))+m.free(account.Fees, [32]byte{})
 		if left != tc.left || left+others != 1550 {
 			t.Errorf("%s: the tenant has %d, want %d; node and mesh have %d, and the total should be 1550", name, left, tc.left, others)
@@ -64,14 +64,14 @@ func TestReservationRefused(t *testing.T) {
 		step{"node cannot cover the guarantee", now, gateway, booking(func(r terms) { r.Guarantee = 501 }), errOverdraft},
 		step{"unknown", now, tenant, bookingEnd(nil), account.ErrUnknown},
 		step{"booked", now, gateway, booking(nil), nil},
-		step{"overlap", now, gateway, booking(func(r terms) { r.Window.From = bookedUntil - 1 }), account.ErrOnce},
+		step{"overlap", now, gateway, booking(func(r terms) { r.Window.From = bookedUntil - 1 }), account.ErrDuplicate},
 		step{"adjacent window", now, gateway, booking(func(r terms) { r.Window = record.Window{From: bookedUntil, Until: bookedUntil + 1} }), nil},
 		step{"the node cancels", now, provider, bookingEnd(nil), account.ErrAuthor},
 		step{"cancelled too late", bookedFrom, tenant, bookingEnd(nil), account.ErrAuthor},
 		step{"measured early", bookedUntil - 1, gateway, bookingEnd(kept), account.ErrEntry},
 		step{"measured by the node", bookedUntil, provider, bookingEnd(kept), account.ErrAuthor},
 		step{"cancelled", now, tenant, bookingEnd(nil), nil},
-		step{"booked again", now, gateway, booking(nil), account.ErrOnce},
+		step{"booked again", now, gateway, booking(nil), account.ErrDuplicate},
 		step{"the window is free", now, gateway, booking(func(r terms) { r.Price-- }), nil},
 	)
 }

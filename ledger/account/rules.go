@@ -31,7 +31,7 @@ func deposit(t entryContext, e record.Entry) (Effects, error) {
 	if used, err := t.Deposited(d.External); err != nil {
 		return Effects{}, err
 	} else if used {
-		return Effects{}, rejectf(ErrOnce, "external reference %q was already used by a deposit", d.External)
+		return Effects{}, rejectf(ErrDuplicate, "external reference %q was already used by a deposit", d.External)
 	}
 	sum, err := minted(t, day, e)
 	if err != nil {
@@ -70,7 +70,7 @@ func openEscrow(t entryContext, signed record.Signed[record.Job]) (Effects, erro
 		return Effects{}, err
 	}
 	if have.Known() {
-		return Effects{}, rejectf(ErrOnce, "%s already has an escrow", ref.JobID())
+		return Effects{}, rejectf(ErrDuplicate, "%s already has an escrow", ref.JobID())
 	}
 	if err := checkTerms(t.Mesh(), t.now, job); err != nil {
 		return Effects{}, err
@@ -196,11 +196,11 @@ func checkAttempt(job Job, task TaskState, l record.Lease) error {
 	case l.Attempt == 0 || l.Attempt > job.Terms.Retries+1+task.Preempted:
 		return rejectf(ErrEntry, "attempt %d is out of range: %d are allowed", l.Attempt, job.Terms.Retries+1+task.Preempted)
 	case l.Attempt <= task.Attempts:
-		return rejectf(ErrOnce, "attempt %d of shard %d already has a lease", l.Attempt, l.Shard)
+		return rejectf(ErrDuplicate, "attempt %d of shard %d already has a lease", l.Attempt, l.Shard)
 	case task.Open:
 		return rejectf(ErrEntry, "the last lease of shard %d has not ended", l.Shard)
 	case task.Done:
-		return rejectf(ErrOnce, "shard %d is already complete", l.Shard)
+		return rejectf(ErrDuplicate, "shard %d is already complete", l.Shard)
 	case l.Attempt != task.Attempts+1:
 		return rejectf(ErrEntry, "got attempt %d, want %d", l.Attempt, task.Attempts+1)
 	}
@@ -386,7 +386,7 @@ func cancel(t entryContext, c record.Signed[record.Cancel]) (Effects, error) {
 	case by != tenant: // A delegate closes the job instead of cancelling it.
 		return Effects{}, rejectf(ErrAuthor, "only the tenant can cancel a job")
 	case job.Cancelled:
-		return Effects{}, rejectf(ErrOnce, "%s is already cancelled", c.Value.Job.JobID())
+		return Effects{}, rejectf(ErrDuplicate, "%s is already cancelled", c.Value.Job.JobID())
 	}
 	job.Cancelled = true
 	return Effects{Job: c.Value.Job, JobAfter: &job, Parties: job.parties()}, nil
@@ -460,7 +460,7 @@ func runningLease(s State, ref record.Ref) (Lease, Job, error) {
 	case l.State == 0:
 		return l, Job{}, rejectf(ErrUnknown, "no lease %s", ref)
 	case l.State != Running:
-		return l, Job{}, rejectf(ErrOnce, "the lease has ended: %v", l.State)
+		return l, Job{}, rejectf(ErrDuplicate, "the lease has ended: %v", l.State)
 	}
 	job, err := activeJob(s, l.Job)
 	return l, job, err

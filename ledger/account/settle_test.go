@@ -75,7 +75,7 @@ func TestSettle(t *testing.T) {
 			if got := m.free(account.Escrow, l.Value.Job); got != 100-tc.paid {
 				t.Errorf("the escrow has %v", got)
 			}
-			if again := m.post(gateway, now, settle(r, v, false)); !errors.Is(again, account.ErrOnce) {
+			if again := m.post(gateway, now, settle(r, v, false)); !errors.Is(again, account.ErrDuplicate) {
 				t.Errorf("settled twice: %v", again)
 			}
 		})
@@ -124,7 +124,7 @@ func TestLastSettlementClosesEscrow(t *testing.T) {
 		t.Errorf("finished with a task to do: %v", err)
 	}
 	l, b := leaseAndBid(job)
-	if l.Attempt = 2; !errors.Is(m.post(gateway, now, lease(l, b)), account.ErrOnce) {
+	if l.Attempt = 2; !errors.Is(m.post(gateway, now, lease(l, b)), account.ErrDuplicate) {
 		t.Error("leasing a completed task did not fail as a duplicate")
 	}
 	l.Shard, l.Attempt = 1, 1

@@ -149,7 +149,7 @@ func (s *simulation) post(by int, want bool, e record.Entry) (bool, error) {
 	}
 	var overdraft *account.OverdraftError
 	known := errors.As(err, &overdraft)
-	for _, k := range []error{account.ErrEntry, account.ErrAuthor, account.ErrOnce, account.ErrClosed, account.ErrUnknown, account.ErrCap} {
+	for _, k := range []error{account.ErrEntry, account.ErrAuthor, account.ErrDuplicate, account.ErrClosed, account.ErrUnknown, account.ErrCap} {
 		known = known || errors.Is(err, k)
 	}
 	if !known {

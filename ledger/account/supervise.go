@@ -20,7 +20,7 @@ func postVoucher(t entryContext, signed record.Signed[record.Voucher]) (Effects,
 	case v.Epoch != l.Epoch || v.Epoch != job.Epoch:
 		return Effects{}, rejectf(ErrEntry, "epoch mismatch: voucher has %d, lease has %d, job has %d", v.Epoch, l.Epoch, job.Epoch)
 	case v.N <= l.N:
-		return Effects{}, rejectf(ErrOnce, "voucher %d is not newer than posted voucher %d", v.N, l.N)
+		return Effects{}, rejectf(ErrDuplicate, "voucher %d is not newer than posted voucher %d", v.N, l.N)
 	case v.Amount < l.Vouched || v.Work < l.Work:
 		return Effects{}, rejectf(ErrEntry, "the voucher has a lower amount or less work than the posted one")
 	case v.Amount > l.Reserve:
@@ -92,9 +92,9 @@ func adopt(t entryContext, a record.Adopt) (Effects, error) {
 	case t.by != job.Terms.Delegate && (m.Expires == 0 || m.Expires < t.now):
 		return Effects{}, rejectf(ErrAuthor, "the tenant has not delegated the job to %s", t.by.Short())
 	case t.by == job.supervisor():
-		return Effects{}, rejectf(ErrOnce, "the job is already supervised by %s", t.by.Short())
+		return Effects{}, rejectf(ErrDuplicate, "the job is already supervised by %s", t.by.Short())
 	case a.Epoch <= job.Epoch:
-		return Effects{}, rejectf(ErrOnce, "epoch %d has already begun", job.Epoch)
+		return Effects{}, rejectf(ErrDuplicate, "epoch %d has already begun", job.Epoch)
 	case a.Epoch != job.Epoch+1:
 		return Effects{}, rejectf(ErrEntry, "got epoch %d, want %d", a.Epoch, job.Epoch+1)
 	}

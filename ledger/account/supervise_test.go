@@ -32,8 +32,8 @@ func TestPostVoucher(t *testing.T) {
 		"by the tenant":            {tenant, func(*record.Voucher) {}, nil},
 		"by the provider":          {provider, func(*record.Voucher) {}, account.ErrAuthor},
 		"by a stranger":            {stranger, func(*record.Voucher) {}, account.ErrAuthor},
-		"replayed":                 {gateway, func(v *record.Voucher) { v.N = 3 }, account.ErrOnce},
-		"an older one":             {gateway, func(v *record.Voucher) { v.N, v.Amount = 2, 40 }, account.ErrOnce},
+		"replayed":                 {gateway, func(v *record.Voucher) { v.N = 3 }, account.ErrDuplicate},
+		"an older one":             {gateway, func(v *record.Voucher) { v.N, v.Amount = 2, 40 }, account.ErrDuplicate},
 		"gap in the numbers":       {gateway, func(v *record.Voucher) { v.N = math.MaxUint32 }, nil},
 		"same amount and work":     {gateway, func(v *record.Voucher) { v.Amount, v.Work = 10, 10*ms }, nil},
 		"less":                     {gateway, func(v *record.Voucher) { v.Amount = 9 }, account.ErrEntry},
@@ -70,7 +70,7 @@ func TestPostVoucher(t *testing.T) {
 			if got != want || m.free(account.Escrow, l.Value.Job) != 100-want || m.lease[l.Ref()].Paid != want {
 				t.Errorf("the cut lease earned %v, want %v", got, want)
 			}
-			if err := m.post(stranger, now, voucherEntry(gateway, v)); tc.err == nil && !errors.Is(err, account.ErrOnce) {
+			if err := m.post(stranger, now, voucherEntry(gateway, v)); tc.err == nil && !errors.Is(err, account.ErrDuplicate) {
 				t.Errorf("after the end: %v", err)
 			}
 		})
@@ -131,7 +131,7 @@ func TestDelegate(t *testing.T) {
 		"unknown job":                        {"", now, tenant, delegation(record.Ref{1}, nil), account.ErrUnknown},
 		"adoption without a delegation":      {"", now, backup, adoption(job, 1), account.ErrAuthor},
 		"adopted by a stranger":              {"", now, stranger, adoption(job, 1), account.ErrAuthor},
-		"adoption by the current supervisor": {"", now, gateway, adoption(job, 1), account.ErrOnce},
+		"adoption by the current supervisor": {"", now, gateway, adoption(job, 1), account.ErrDuplicate},
 		"adoption of an unknown job":         {"", now, gateway, adoption(record.Ref{1}, 1), account.ErrUnknown},
 	} {
 		s.what = name
@@ -162,10 +162,10 @@ func TestAdopt(t *testing.T) {
 		step{"a voucher", now, gateway, voucherEntry(gateway, last), nil},
 		step{"delegation expired", now + 1001, backup, adoption(job, 1), account.ErrAuthor},
 		step{"skips an epoch", now, backup, adoption(job, 2), account.ErrEntry},
-		step{"epoch 0", now, backup, adoption(job, 0), account.ErrOnce},
+		step{"epoch 0", now, backup, adoption(job, 0), account.ErrDuplicate},
 		step{"adopt", now, backup, adoption(job, 1), nil},
-		step{"the same epoch again", now, gateway, adoption(job, 1), account.ErrOnce},
-		step{"adoption by the current supervisor", now, backup, adoption(job, 2), account.ErrOnce},
+		step{"the same epoch again", now, gateway, adoption(job, 1), account.ErrDuplicate},
+		step{"adoption by the current supervisor", now, backup, adoption(job, 2), account.ErrDuplicate},
 		step{"old supervisor settles", now, gateway, settle(r, v, false), account.ErrClosed},
 		step{"old supervisor posts a voucher", now, gateway, voucherEntry(gateway, more), account.ErrAuthor},
 		step{"new supervisor posts a voucher for the old lease", now, backup, voucherEntry(backup, more), account.ErrEntry},
@@ -241,7 +241,7 @@ func TestChange(t *testing.T) {
 		step{"vesting period too long", now, keeper, yes(change(1, now+day, func(p *record.Params) { p.VestDays = 367 })), account.ErrEntry},
 		step{"unbonding period too long", now, keeper, yes(change(1, now+day, func(p *record.Params) { p.Unbond = 367 * day })), account.ErrEntry},
 		step{"a cap of 5", now, stranger, yes(change(1, now+2*day, mintable(5))), nil},
-		step{"again", now, stranger, yes(change(1, now+2*day, mintable(5))), account.ErrOnce},
+		step{"again", now, stranger, yes(change(1, now+2*day, mintable(5))), account.ErrDuplicate},
 		step{"before it is in force", now + 2*day - 1, mint, deposit(500, "a"), nil},
 		step{"in force", now + 2*day, mint, deposit(6, "b"), account.ErrCap},
 		step{"within the new cap", now + 3*day, mint, deposit(5, "c"), nil},

@@ -43,8 +43,8 @@ func (m *ledgerFSM) Apply(log *raft.Log) any {
 }
 
 func (m *ledgerFSM) applyLog(log *raft.Log) ([]ledger.Outcome, error) {
-	if log.Index <= m.ledger.Mark() {
-		return nil, ledger.ErrPlaced
+	if log.Index <= m.ledger.RaftIndex() {
+		return nil, ledger.ErrAlreadyApplied
 	}
 	var cmd command
 	// A majority stored this batch, so they must be running an incompatible release.
@@ -57,9 +57,9 @@ func (m *ledgerFSM) applyLog(log *raft.Log) ([]ledger.Outcome, error) {
 		checked = ledger.Check(cmd.Entries)
 	}
 	for {
-		outs, err := m.ledger.Place(checked, ledger.Place{Mark: log.Index, Time: cmd.Time})
+		outs, err := m.ledger.ApplyAt(checked, ledger.Position{Mark: log.Index, Time: cmd.Time})
 		switch {
-		case err == nil, errors.Is(err, ledger.ErrPlaced):
+		case err == nil, errors.Is(err, ledger.ErrAlreadyApplied):
 			return outs, err
 		case !errors.Is(err, ledger.ErrFull):
 			m.halt(fmt.Errorf("apply batch %d of the raft log: %w", log.Index, err))

@@ -157,9 +157,9 @@ func (m *Member) checkLogComplete() error {
 	if err != nil {
 		return err
 	}
-	if last = max(last, m.snaps.index()); last > 0 && last < m.cfg.Ledger.Mark() {
+	if last = max(last, m.snaps.index()); last > 0 && last < m.cfg.Ledger.RaftIndex() {
 		return fmt.Errorf("%w: the raft log ends at %d but the ledger is at %d; move the directory away so that this keeper rejoins",
-			ledger.ErrCorrupt, last, m.cfg.Ledger.Mark())
+			ledger.ErrCorrupt, last, m.cfg.Ledger.RaftIndex())
 	}
 	return nil
 }

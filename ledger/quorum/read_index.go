@@ -79,7 +79,7 @@ func (m *Member) awaitApplied(ctx context.Context, index uint64) error {
 	if err != nil {
 		return err
 	}
-	for m.cfg.Ledger.Mark() < last {
+	for m.cfg.Ledger.RaftIndex() < last {
 		select {
 		case <-time.After(time.Millisecond):
 		case <-ctx.Done():

@@ -78,7 +78,7 @@ func openSnapshots(c Config, dir string, head func(context.Context) tree.Head) (
 	if err := record.Decode(b, &l); err != nil {
 		return nil, fmt.Errorf("%w: %s: %w", ledger.ErrCorrupt, s.path("snapshot"), err)
 	}
-	if s.current = l.Line; l.Next != nil && s.ledger.Mark() >= l.Mark {
+	if s.current = l.Line; l.Next != nil && s.ledger.RaftIndex() >= l.Mark {
 		s.current = l.Next
 	}
 	return s, nil
@@ -172,7 +172,7 @@ func (k *snapshotSink) Close() error {
 		if err != nil {
 			return fmt.Errorf("copy of the ledger: %w", err)
 		}
-		if mark > k.s.ledger.Mark() { // Install the copy only if it is ahead of the local ledger.
+		if mark > k.s.ledger.RaftIndex() { // Install the copy only if it is ahead of the local ledger.
 			if err := k.s.write(metaFile{Line: prior, Next: &k.meta, Mark: mark}); err != nil {
 				return err
 			}

@@ -11,10 +11,10 @@ import (
 
 // A CompactRange holds the roots of the maximal perfect subtrees of a Merkle tree, from left to right. These hashes
 // are enough to append a leaf and to compute the root without reading the store.
-type Edge []tlog.Hash
+type CompactRange []tlog.Hash
 
 // ReadCompactRange reads the compact range of the tree with size leaves.
-func ReadEdge(size uint64, r tlog.HashReader) (Edge, error) {
+func ReadCompactRange(size uint64, r tlog.HashReader) (CompactRange, error) {
 	var at []int64
 	for level := bits.Len64(size) - 1; level >= 0; level-- {
 		if n := size >> level; n&1 == 1 {
@@ -26,7 +26,7 @@ func ReadEdge(size uint64, r tlog.HashReader) (Edge, error) {
 
 // Add appends the leaf at index. It returns the hashes that tlog stores for that leaf: the leaf hash, followed by the
 // root of each subtree that the leaf completes.
-func (e *Edge) Add(index uint64, leaf []byte) []tlog.Hash {
+func (e *CompactRange) Add(index uint64, leaf []byte) []tlog.Hash {
 	h := tlog.RecordHash(leaf)
 	done := []tlog.Hash{h}
 	for ; index&1 == 1; index >>= 1 {
@@ -40,7 +40,7 @@ func (e *Edge) Add(index uint64, leaf []byte) []tlog.Hash {
 }
 
 // Root returns the root of the tree.
-func (e Edge) Root() record.Ref {
+func (e CompactRange) Root() record.Ref {
 	if len(e) == 0 {
 		return sha256.Sum256(nil)
 	}

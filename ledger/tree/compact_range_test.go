@@ -26,12 +26,12 @@ func (h storedHashes) ReadHashes(at []int64) ([]tlog.Hash, error) {
 // tree size.
 func TestCompactRangeMatchesTlog(t *testing.T) {
 	var stored storedHashes
-	var e Edge
+	var e CompactRange
 	for i := range 300 {
 		if root, err := tlog.TreeHash(int64(i), stored); err != nil || record.Ref(root) != e.Root() {
 			t.Fatalf("size %d: root %v, want %v, %v", i, e.Root(), root, err)
 		}
-		if again, err := ReadEdge(uint64(i), stored); err != nil || again.Root() != e.Root() || len(again) != len(e) {
+		if again, err := ReadCompactRange(uint64(i), stored); err != nil || again.Root() != e.Root() || len(again) != len(e) {
 			t.Fatalf("size %d: read %v, %v; want %v", i, again, err, e)
 		}
 		leaf := fmt.Append(nil, "leaf ", i)

@@ -59,13 +59,13 @@ const (
 )
 
 // ErrNeedsQuorum is returned for a COSE Receipt in a mesh whose tree heads need more than one keeper's signature.
-var ErrAlone = errors.New("a COSE Receipt holds only one signature, fewer than the mesh's quorum")
+var ErrNeedsQuorum = errors.New("a COSE Receipt holds only one signature, fewer than the mesh's quorum")
 
 // SignReceipt encodes a proof as a COSE Receipt signed by one keeper. The caller must ensure that the proof's head
 // belongs to that keeper's log.
 func SignReceipt(key crypto.Signer, mesh record.Signed[record.Mesh], p Proof) ([]byte, error) {
 	if mesh.Value.Quorum > 1 {
-		return nil, fmt.Errorf("sign receipt: %w: %d", ErrAlone, mesh.Value.Quorum)
+		return nil, fmt.Errorf("sign receipt: %w: %d", ErrNeedsQuorum, mesh.Value.Quorum)
 	}
 	pub, ok := key.Public().(ed25519.PublicKey)
 	if !ok {
@@ -136,7 +136,7 @@ func receiptHead(r receipt, h receiptHeader, proof inclusion, mesh record.Signed
 		return Head{}, fmt.Errorf("%w: receipt issuer is %q, want %q", ErrHead, h.Claims.Issuer, Origin(mesh.Ref()))
 	}
 	if mesh.Value.Quorum > 1 {
-		return Head{}, fmt.Errorf("%w: %w: %d", ErrHead, ErrAlone, mesh.Value.Quorum)
+		return Head{}, fmt.Errorf("%w: %w: %d", ErrHead, ErrNeedsQuorum, mesh.Value.Quorum)
 	}
 	root, ok := rootFromPath(proof, r.Unprotected.Leaf)
 	if !ok {

@@ -39,9 +39,9 @@ func TestBook(t *testing.T) {
 	err := errors.Join(
 		os.WriteFile(string(b), []byte("{damaged"), 0o600),
 		b.Joined(gateway, "joined"),
-		b.Hear(m, stranger, told{keeper: {"hearsay"}}),
-		b.Hear(m, gateway, told{gateway: {"old"}, keeper: {"keeper"}, stranger: {"stranger"}}),
-		b.Hear(m, gateway, told{gateway: {"new", "not one", "new", "joined"}, keeper: {"stale"}}),
+		b.Merge(m, stranger, told{keeper: {"hearsay"}}),
+		b.Merge(m, gateway, told{gateway: {"old"}, keeper: {"keeper"}, stranger: {"stranger"}}),
+		b.Merge(m, gateway, told{gateway: {"new", "not one", "new", "joined"}, keeper: {"stale"}}),
 	)
 	want := told{gateway: {"joined:7117", "new:7117"}, keeper: {"keeper:7117"}}
 	if got := b.All(); err != nil || !reflect.DeepEqual(got, want) {

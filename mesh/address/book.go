@@ -69,7 +69,7 @@ func (b Book) Tell(id record.NodeID, addrs []string) error {
 
 // Merge stores addresses received from a gateway or keeper of m. The sender is authoritative for its own addresses.
 // Addresses of other nodes are stored only if none are known yet, because the sender's copy may be stale.
-func (b Book) Hear(m record.Mesh, from record.NodeID, told map[record.NodeID][]string) error {
+func (b Book) Merge(m record.Mesh, from record.NodeID, told map[record.NodeID][]string) error {
 	members := slices.Concat(m.Gateways, m.Keepers)
 	if !slices.ContainsFunc(members, func(x record.Member) bool { return x.Key.ID() == from }) {
 		return nil

@@ -48,7 +48,7 @@ type Attempt struct {
 type Bid struct {
 	Signed   record.Signed[record.Bid] `cbor:"1,keyasint"`
 	Owner    record.NodeID             `cbor:"2,keyasint,omitzero"`
-	Standing market.Standing           `cbor:"3,keyasint"`
+	Standing market.Reputation         `cbor:"3,keyasint"`
 	Age      record.Millis             `cbor:"4,keyasint"`
 	RTT      record.Millis             `cbor:"5,keyasint"`
 	Result   market.Row                `cbor:"6,keyasint"`
@@ -58,13 +58,13 @@ type Bid struct {
 // eligible.
 type Census struct {
 	Nodes int                 `cbor:"1,keyasint"` // number of known nodes
-	Out   []Out               `cbor:"2,keyasint"` // the excluded nodes with the fewest reasons
+	Out   []Exclusion         `cbor:"2,keyasint"` // the excluded nodes with the fewest reasons
 	Relax []market.Relaxation `cbor:"3,keyasint"`
 	Own   bool                `cbor:"4,keyasint,omitempty"` // tasks were waiting for their tenant's own nodes
 }
 
 // An Exclusion describes a node that was filtered out before the auction.
-type Out struct {
+type Exclusion struct {
 	Node   record.NodeID   `cbor:"1,keyasint"`
 	Device record.Device   `cbor:"2,keyasint"`
 	Ask    record.Amount   `cbor:"3,keyasint"` // price per device-hour
@@ -112,7 +112,7 @@ func TakeCensus(b *market.Book, now record.Millis, t market.Task, round *Round) 
 	for _, o := range offers {
 		if len(o.Why) > 0 && len(c.Out) < maxExclusions && !slices.Contains(bidders, o.Node) {
 			n := b.Candidate(now, o.Node)
-			c.Out = append(c.Out, Out{o.Node, o.Device, n.Advert.Ask, b.FitsAt(now, t, o.Node, top), o.Why, b.Away(o.Node)})
+			c.Out = append(c.Out, Exclusion{o.Node, o.Device, n.Advert.Ask, b.FitsAt(now, t, o.Node, top), o.Why, b.Away(o.Node)})
 		}
 	}
 	if len(c.Out) > 0 {

@@ -49,7 +49,7 @@ func NewAudit(m record.Mesh, job record.Ref, records []record.Signed[Record]) *A
 	due := slices.DeleteFunc(slices.Clone(records), func(r record.Signed[Record]) bool { return r.Value.Round == nil || r.Value.Job != job })
 	slices.SortStableFunc(due, func(x, y record.Signed[Record]) int { return cmp.Compare(x.Value.Round.Entries, y.Value.Round.Entries) })
 	return &Audit{mesh: m, job: job, pending: due, rounds: map[wonBid]Finding{}, history: reputations{
-		admitted: map[record.Ref]bool{}, leases: map[record.Ref]record.NodeID{}, byNode: map[record.NodeID]market.Standing{}, convicted: map[record.NodeID]record.Millis{}}}
+		admitted: map[record.Ref]bool{}, leases: map[record.Ref]record.NodeID{}, byNode: map[record.NodeID]market.Reputation{}, convicted: map[record.NodeID]record.Millis{}}}
 }
 
 // Add processes the next log entry.
@@ -132,7 +132,7 @@ func (a *Audit) checkBidder(b Bid, at record.Millis) error {
 type reputations struct {
 	admitted  map[record.Ref]bool
 	leases    map[record.Ref]record.NodeID
-	byNode    map[record.NodeID]market.Standing
+	byNode    map[record.NodeID]market.Reputation
 	convicted map[record.NodeID]record.Millis
 }
 

@@ -18,7 +18,7 @@ import (
 
 const (
 	// Retention is how long a journal keeps records.
-	Kept = 30 * 24 * time.Hour
+	Retention = 30 * 24 * time.Hour
 
 	maxJournal = 4 << 30 // total size in bytes; the oldest files are deleted first
 	maxRecord  = 3 << 20 // size in bytes; a record must fit in one RPC message
@@ -133,7 +133,7 @@ func (j *Journal) Expire(now record.Millis) error {
 		if info, e := files[i].Info(); e == nil {
 			size += info.Size()
 		}
-		if size > maxJournal || files[i].Name() < hourOf(now-record.Span(Kept)) {
+		if size > maxJournal || files[i].Name() < hourOf(now-record.Span(Retention)) {
 			err = errors.Join(err, os.Remove(filepath.Join(j.Dir, files[i].Name())))
 		}
 	}

@@ -30,7 +30,7 @@ func FuzzJournal(f *testing.F) {
 		err := errors.Join(os.WriteFile(filepath.Join(j.Dir, hourOf(noon)), torn, 0o600), j.Add(Record{Job: job, Time: noon, Loss: &Loss{Node: node}}),
 			j.Add(Record{Time: noon}), j.Add(Record{Job: job, Time: noon + 3_600_000}))
 		got := [4]int{count(t, j, job.JobID(), noon), count(t, j, job.JobID(), noon+1), count(t, j, node.Short(), 0)}
-		err = errors.Join(err, j.Expire(noon+3_600_000+record.Span(Kept)))
+		err = errors.Join(err, j.Expire(noon+3_600_000+record.Span(Retention)))
 		if got[3] = count(t, j, job.JobID(), 0); got != [4]int{2, 1, 1, 1} || err != nil {
 			t.Errorf("found %v, %v", got, err)
 		}

@@ -74,7 +74,7 @@ func (a *Auditor) audit(ctx context.Context, c wire.Caller, q wire.AuditRequest)
 	if err != nil {
 		return wire.AuditReply{}, wire.Refuse(wire.Unavailable, "audit: "+err.Error())
 	}
-	if x.Missing() != "" {
+	if x.MissingSecret() != "" {
 		return wire.AuditReply{}, wire.Refuse(wire.Invalid, "audit: the task used a secret and cannot be replayed")
 	}
 	ok, found, err := x.Replay(ctx, a.cfg.Pool)

@@ -73,7 +73,7 @@ func (c *Case) Replay(ctx context.Context, pool *sandbox.Pool) (ok bool, found [
 
 // MissingSecret returns the name of a secret that the task used and c.Secrets lacks, or "" if there is none. A replay
 // needs all of the task's secrets.
-func (c *Case) Missing() string {
+func (c *Case) MissingSecret() string {
 	s, err := c.spec()
 	if err != nil {
 		return "" // Replay reports this error
@@ -87,7 +87,7 @@ func (c *Case) Missing() string {
 }
 
 // GPUModel returns the model of the GPU that ran the task, or "" if it ran on a CPU.
-func (c *Case) Card() string {
+func (c *Case) GPUModel() string {
 	if d := c.Receipt.Value.Device; d.Backend != "cpu" && !d.Simulated {
 		return d.Model
 	}
@@ -105,7 +105,7 @@ func (c *Case) input(name string) (io.ReaderAt, error) {
 }
 
 // OutputHashes returns the BLAKE3 hashes of the replay's outputs, keyed by the names passed to sandbox.Host.Create.
-func (c *Case) Left() map[string][32]byte {
+func (c *Case) OutputHashes() map[string][32]byte {
 	sums := map[string][32]byte{}
 	for name := range c.host.out {
 		if name != sandbox.Transcript {

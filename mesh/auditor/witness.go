@@ -98,7 +98,7 @@ func (w *Witness) Run(ctx context.Context) error {
 	defer tick.Stop()
 	for {
 		for _, k := range w.cfg.Mesh.Value.Keepers {
-			v, err := w.Look(ctx, k.Key.ID())
+			v, err := w.Check(ctx, k.Key.ID())
 			w.logChange(k.Key.ID(), v, err)
 		}
 		select {
@@ -127,7 +127,7 @@ const keeperTimeout = 10 * time.Second
 
 // Check verifies a keeper's latest tree head, and either cosigns it or reports a fork. The verdict is zero if the
 // keeper did not respond.
-func (w *Witness) Look(ctx context.Context, keeper record.NodeID) (Verdict, error) {
+func (w *Witness) Check(ctx context.Context, keeper record.NodeID) (Verdict, error) {
 	ctx, cancel := context.WithTimeout(ctx, keeperTimeout)
 	defer cancel()
 	head, err := w.head(ctx, keeper, 0)

@@ -118,14 +118,14 @@ func TestWitnessDetectsByzantineKeeper(t *testing.T) {
 			c.startKeeper(c.suspect, known...)
 			honest := c.startKeeper(c.honest, known...)
 			suspect := member(c.suspect).Key
-			if v, err := c.open(file).Look(t.Context(), suspect.ID()); v != Cosigned || err != nil {
+			if v, err := c.open(file).Check(t.Context(), suspect.ID()); v != Cosigned || err != nil {
 				t.Fatalf("first check: %v, %v; want cosigned", v, err)
 			}
 			c.startKeeper(c.suspect, tc.then...)
 			if tc.want == Cosigned {
 				honest = c.startKeeper(c.honest, tc.then...)
 			}
-			v, err := c.open(file).Look(t.Context(), suspect.ID()) // the reopened witness resumes from its file
+			v, err := c.open(file).Check(t.Context(), suspect.ID()) // the reopened witness resumes from its file
 			if v != tc.want || err != nil {
 				t.Errorf("%v, %v; want %v", v, err, tc.want)
 			}

@@ -40,12 +40,12 @@ type pendingEntry struct {
 }
 
 type outcome struct {
-	at  Place
+	at  Position
 	err error
 }
 
 // A Position describes where an entry is stored in the log.
-type Place struct {
+type Position struct {
 	Index uint64
 	Time  record.Millis // ledger time
 	Known bool          // the entry was already in the log
@@ -81,17 +81,17 @@ func New(key crypto.Signer, o wire.Opener, m record.Mesh) *Author {
 //
 // A rejection is a *wire.Error. After wire.Unavailable or cancellation of ctx, the entry may or may not have been
 // stored, and the caller should append it again.
-func (a *Author) Append(ctx context.Context, e record.Entry) (Place, error) {
+func (a *Author) Append(ctx context.Context, e record.Entry) (Position, error) {
 	at, err := a.AppendAll(ctx, e)
 	if err != nil {
-		return Place{}, err
+		return Position{}, err
 	}
 	return at[0], nil
 }
 
 // AppendAll appends a sequence of dependent entries in one commit. If an entry is rejected, it returns the positions
 // of the entries before it.
-func (a *Author) AppendAll(ctx context.Context, list ...record.Entry) (at []Place, err error) {
+func (a *Author) AppendAll(ctx context.Context, list ...record.Entry) (at []Position, err error) {
 	drafts := make([]*pendingEntry, len(list))
 	for i, e := range list {
 		e.V = 1
@@ -209,7 +209,7 @@ func (a *Author) deliver(drafts []*pendingEntry, rep wire.Appended) (again []*pe
 			if !r.Known {
 				a.next[stream] = d.entry.Seq + 1
 			}
-			d.done <- outcome{at: Place{Index: r.Index, Time: r.Time, Known: r.Known, Size: rep.Size, Root: rep.Root, Promise: rep.Promise}}
+			d.done <- outcome{at: Position{Index: r.Index, Time: r.Time, Known: r.Known, Size: rep.Size, Root: rep.Root, Promise: rep.Promise}}
 		}
 	}
 	return again

@@ -193,11 +193,11 @@ func (c *Client) Head(ctx context.Context) (wire.HeadReply, error) {
 }
 
 // Deposit credits an account, at most once per external reference. Only the mint's key may deposit.
-func (c *Client) Deposit(ctx context.Context, to record.NodeID, amount record.Amount, external string) (author.Place, error) {
+func (c *Client) Deposit(ctx context.Context, to record.NodeID, amount record.Amount, external string) (author.Position, error) {
 	d := record.Deposit{To: to, Amount: amount, External: external}
 	b, err := record.Encode(d)
 	if err != nil {
-		return author.Place{}, fmt.Errorf("deposit: %w", err)
+		return author.Position{}, fmt.Errorf("deposit: %w", err)
 	}
 	return c.author.Append(ctx, record.Entry{Kind: record.TypeDeposit, Idem: blob.Sum(b), Deposit: &d})
 }
@@ -210,7 +210,7 @@ func (c *Client) Keepers(ctx context.Context) iter.Seq2[wire.KeeperInfo, error] 
 // SeatKeeper adds a keeper listed in the mesh file to the quorum or, if remove is true, removes it. The request is
 // signed with by, which must be a keeper's key.
 func (c *Client) SeatKeeper(ctx context.Context, by crypto.Signer, id record.NodeID, remove bool) error {
-	s, err := record.Sign(by, wire.Seating{Mesh: c.mesh.Ref(), Keeper: id, Remove: remove, At: record.At(c.now())})
+	s, err := record.Sign(by, wire.MembershipChange{Mesh: c.mesh.Ref(), Keeper: id, Remove: remove, At: record.At(c.now())})
 	if err != nil {
 		return err
 	}

@@ -27,7 +27,7 @@ func (c Config) Join(ctx context.Context, key identity.Key, addr string, id reco
 		return m, p, fmt.Errorf("join: %w", err)
 	}
 	defer end.Close()
-	who, err := end.Meet(ctx, mesh.Host(addr), mesh.Control)
+	who, err := end.DialUnverified(ctx, mesh.Host(addr), mesh.Control)
 	if ctx.Err() != nil {
 		return m, p, context.Cause(ctx)
 	}
@@ -65,7 +65,7 @@ func askAddresses(ctx context.Context, end *mesh.Endpoint, who record.NodeID, m 
 		return nil
 	}
 	if err == nil {
-		_ = book.Hear(m, who, rep.Of) // if the address book is read-only, keep using the known addresses
+		_ = book.Merge(m, who, rep.Of) // if the address book is read-only, keep using the known addresses
 	}
 	return err
 }

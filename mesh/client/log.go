@@ -86,7 +86,7 @@ func (c *Client) ReadLog(ctx context.Context, each func(row wire.Row, e record.S
 	if err != nil {
 		return head, wire.Refuse(wire.Unverified, err.Error())
 	}
-	var edge tree.Edge
+	var edge tree.CompactRange
 	var read uint64
 	for row, err := range c.Query(ctx, wire.QueryRequest{Size: head.Size}) {
 		if err != nil {

@@ -47,9 +47,9 @@ func TestWeeklyPatternIsForecastAcrossDST(t *testing.T) {
 func TestForecastDoesNotOverfitNoise(t *testing.T) {
 	r, list := rand.New(rand.NewPCG(1, 1)), []sales.Sale{}
 	for range 500 {
-		list = append(list, sale(me, monday.Add(time.Duration(r.Int64N(int64(Memory.Duration()))))))
+		list = append(list, sale(me, monday.Add(time.Duration(r.Int64N(int64(Lookback.Duration()))))))
 	}
-	if p := Predict(list, 0, record.At(monday)+Memory, time.UTC).Past; p.Forecast.RMS > p.Naive.RMS*8/10 {
+	if p := Predict(list, 0, record.At(monday)+Lookback, time.UTC).Past; p.Forecast.RMS > p.Naive.RMS*8/10 {
 		t.Errorf("%+v", p)
 	}
 }

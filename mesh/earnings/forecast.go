@@ -12,8 +12,8 @@ const (
 	hour record.Millis = 3_600_000
 	week               = 7 * 24 // hours in a week
 	// Lookback is how much history Predict uses: four weeks to fit the model, plus one for the backtest.
-	Memory = (weeks + 1) * week * hour
-	weeks  = 4
+	Lookback = (weeks + 1) * week * hour
+	weeks    = 4
 )
 
 // A Forecast is a node's expected earnings over the next seven days, before fees.
@@ -27,12 +27,12 @@ type Forecast struct {
 // A Backtest measures the error of a forecast for the last seven days that used only earlier data.
 type Backtest struct {
 	Paid     record.Amount `json:"paid_ucr"`
-	Forecast Miss          `json:"forecast_error"`
-	Naive    Miss          `json:"naive_error"` // baseline that repeats the same hour of the previous week
+	Forecast ForecastError `json:"forecast_error"`
+	Naive    ForecastError `json:"naive_error"` // baseline that repeats the same hour of the previous week
 }
 
 // A ForecastError holds a forecast's hourly RMS error, hourly mean absolute error, and error in the weekly total.
-type Miss struct {
+type ForecastError struct {
 	RMS  record.Amount `json:"hourly_rms_ucr"`
 	Mean record.Amount `json:"hourly_mean_ucr"`
 	Week record.Amount `json:"week_ucr"`
@@ -41,7 +41,7 @@ type Miss struct {
 // Predict forecasts earnings for the week after now from the sales of a node that began selling at since. It returns
 // nil with less than a full day of history.
 func Predict(list []sales.Sale, since, now record.Millis, zone *time.Location) *Forecast {
-	past := hourly(list, max(since, now-Memory), now, zone)
+	past := hourly(list, max(since, now-Lookback), now, zone)
 	if len(past) < 24 {
 		return nil
 	}
@@ -114,13 +114,13 @@ func addPattern(fitted, past []float64, period int) {
 	}
 }
 
-func forecastError(forecast, paid []float64) Miss {
+func forecastError(forecast, paid []float64) ForecastError {
 	var squares, sizes, sum float64
 	for i := range paid {
 		d := forecast[i] - paid[i]
 		squares, sizes, sum = squares+d*d, sizes+math.Abs(d), sum+d
 	}
-	return Miss{amount(math.Sqrt(squares / week)), amount(sizes / week), amount(math.Abs(sum))}
+	return ForecastError{amount(math.Sqrt(squares / week)), amount(sizes / week), amount(math.Abs(sum))}
 }
 
 func mean(all []float64) (sum float64) {

@@ -69,7 +69,7 @@ func (s Seller) adjustPrice(d *policy.Demand, busyTo, now record.Millis) {
 			if at <= busyTo {
 				busy = 1
 			}
-			s.Policy.Learn(d, policy.Sight{At: at}, busy)
+			s.Policy.Learn(d, policy.SensorReading{At: at}, busy)
 		}
 	}
 }

@@ -39,7 +39,7 @@ type Day struct {
 
 // Since returns the earliest time for which Summarize needs sales and history to report on the given number of days.
 func Since(now time.Time, days int) record.Millis {
-	return record.At(now) - max(Memory, record.Millis(days)*24*hour) - 2*hour
+	return record.At(now) - max(Lookback, record.Millis(days)*24*hour) - 2*hour
 }
 
 // Summarize reports on the given number of days up to now, in now's time zone. lines is nil for a remote node, whose

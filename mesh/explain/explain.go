@@ -99,7 +99,7 @@ func Audit(ctx context.Context, c *client.Client, job record.Ref, progress func(
 }
 
 // exclusionText describes why a node was not asked to bid.
-func exclusionText(o auction.Out) string {
+func exclusionText(o auction.Exclusion) string {
 	var why []string
 	for _, r := range o.Why {
 		if r == market.Busy && o.Away {

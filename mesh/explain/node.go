@@ -19,7 +19,7 @@ import (
 type Node struct {
 	Node    record.NodeID `json:"node"`
 	Now     string        `json:"now"` // current activity, or why the node is idle
-	Chances []Chance      `json:"chances"`
+	Chances []Opportunity `json:"chances"`
 	Floors  []Floor       `json:"floors"` // highest floor first
 }
 
@@ -32,7 +32,7 @@ const (
 )
 
 // An Opportunity is an auction that a node won or could have taken part in. Asks are per device-hour.
-type Chance struct {
+type Opportunity struct {
 	Time   record.Millis `json:"unix_ms"`
 	Job    record.Ref    `json:"job"`
 	Result string        `json:"result"`
@@ -64,7 +64,7 @@ func OfNode(ctx context.Context, c *client.Client, id record.NodeID, own *wire.O
 	if err != nil {
 		return Node{}, err
 	}
-	n := Node{Node: id, Chances: []Chance{}, Floors: []Floor{}}
+	n := Node{Node: id, Chances: []Opportunity{}, Floors: []Floor{}}
 	for _, r := range list {
 		if x := opportunityIn(r.Value, id); x.Result != "" {
 			n.Chances = append(n.Chances, x)
@@ -77,16 +77,16 @@ func OfNode(ctx context.Context, c *client.Client, id record.NodeID, own *wire.O
 	return n, err
 }
 
-func opportunityIn(r auction.Record, id record.NodeID) Chance {
-	x := Chance{Time: r.Time, Job: r.Job}
+func opportunityIn(r auction.Record, id record.NodeID) Opportunity {
+	x := Opportunity{Time: r.Time, Job: r.Job}
 	if r.Loss != nil && r.Loss.Node == id {
 		x.Result, x.Why = GaveUp, r.Loss.Why
 	}
 	if r.Census != nil {
-		if i := slices.IndexFunc(r.Census.Out, func(o auction.Out) bool { return o.Node == id }); i >= 0 {
+		if i := slices.IndexFunc(r.Census.Out, func(o auction.Exclusion) bool { return o.Node == id }); i >= 0 {
 			o := r.Census.Out[i]
 			x.Result, x.Why, x.Ask, x.device = LeftOut, exclusionText(o), o.Ask, o.Device
-			if slices.Equal(o.Why, []market.Reason{market.TooDear}) {
+			if slices.Equal(o.Why, []market.Reason{market.TooExpensive}) {
 				x.WinsAt = o.FitsAt
 			}
 		}
@@ -116,7 +116,7 @@ func opportunityIn(r auction.Record, id record.NodeID) Chance {
 
 // estimateMissed fills in Missed for each lost auction and computes the floors.
 func (n *Node) estimateMissed(ctx context.Context, c *client.Client, since record.Millis) error {
-	var lost []*Chance
+	var lost []*Opportunity
 	for i, x := range n.Chances {
 		if x.WinsAt > 0 {
 			lost = append(lost, &n.Chances[i])
@@ -133,7 +133,7 @@ func (n *Node) estimateMissed(ctx context.Context, c *client.Client, since recor
 		job := e.Value.Settle.Receipt.Value.Job
 		work[job], tasks[job] = work[job]+e.Value.Settle.Voucher.Value.Work, tasks[job]+1
 	}
-	slices.SortFunc(lost, func(x, y *Chance) int { return cmp.Compare(y.WinsAt, x.WinsAt) })
+	slices.SortFunc(lost, func(x, y *Opportunity) int { return cmp.Compare(y.WinsAt, x.WinsAt) })
 	const steps = 5
 	var f Floor
 	counted := map[record.Ref]record.Work{}

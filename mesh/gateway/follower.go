@@ -129,7 +129,7 @@ func (f *follower) await(ctx context.Context, index uint64) error {
 }
 
 // append writes entries in one commit, waits until they are applied, and returns the position of the last one.
-func (f *follower) append(ctx context.Context, list ...record.Entry) (last author.Place, _ error) {
+func (f *follower) append(ctx context.Context, list ...record.Entry) (last author.Position, _ error) {
 	places, err := f.author.AppendAll(ctx, list...)
 	for i, at := range places {
 		if last = at; !at.Known {

@@ -27,7 +27,7 @@ type exchange struct {
 	audited    map[record.NodeID]uint32 // audits per provider since the gateway started
 	owners     account.Owners
 	entries    uint64 // ledger size that book and owners reflect
-	runHistory map[program]market.Past
+	runHistory map[program]market.RunHistory
 	leaseTime  record.Millis // moving average of lease durations
 }
 
@@ -39,7 +39,7 @@ type offer struct {
 
 func newExchange(c Config) *exchange {
 	return &exchange{changed: make(chan struct{}, 1), offered: make(chan struct{}), graceUntil: record.At(c.Now().Add(c.Patience)),
-		book: market.NewBook(c.Mesh.Params, record.Span(c.Patience)), offers: map[record.NodeID]offer{}, audited: map[record.NodeID]uint32{}, runHistory: map[program]market.Past{}}
+		book: market.NewBook(c.Mesh.Params, record.Span(c.Patience)), offers: map[record.NodeID]offer{}, audited: map[record.NodeID]uint32{}, runHistory: map[program]market.RunHistory{}}
 }
 
 // withBook calls f under the exchange's lock.
@@ -87,7 +87,7 @@ func (x *exchange) apply(e entry, file record.Params) {
 	case x.owners.Apply(e.by, e.time, e.Entry):
 		x.entries = e.index + 1
 		for id := range x.offers {
-			x.book.Own(id, x.owners.Of(id))
+			x.book.SetOwner(id, x.owners.Of(id))
 		}
 	case e.Change != nil:
 		x.params = x.params.After(e.time, file, *e.Change)
@@ -107,7 +107,7 @@ func (x *exchange) expire(now record.Millis) {
 func (g *Gateway) updateMarket(ctx context.Context) {
 	x := g.market
 	x.mu.Lock()
-	x.book.Rule(x.params.At(g.cfg.Mesh.Params, g.now()))
+	x.book.SetParams(x.params.At(g.cfg.Mesh.Params, g.now()))
 	verdicts := slices.Clone(x.verdicts)
 	x.mu.Unlock()
 	for _, v := range verdicts {

@@ -18,7 +18,7 @@ import (
 // The reputation penalty of an upheld challenge is the inverse of the audit rate: with one task in fifty audited, it
 // counts as fifty lost leases.
 func TestPenaltyIsInverseOfAuditRate(t *testing.T) {
-	bad := market.Standing{}.After(0, record.Entry{Resolve: &record.Resolve{Verdict: record.Upheld}}).Bad
+	bad := market.Reputation{}.After(0, record.Entry{Resolve: &record.Resolve{Verdict: record.Upheld}}).Bad
 	if share := verify.Rate(1 << 20); bad*uint64(share) != 1e12 {
 		t.Errorf("it counts as %d millionths of a lease, where %d in a million are audited", bad, share)
 	}
@@ -65,7 +65,7 @@ func TestVerdictCountsOnce(t *testing.T) {
 			}
 			g.updateMarket(t.Context())
 		}
-		if got, want := g.market.book.Candidate(g.now(), provider.ID()).Standing.Bad, (market.Standing{}).After(0, record.Entry{Resolve: &record.Resolve{Verdict: record.Upheld}}).Bad; got != want {
+		if got, want := g.market.book.Candidate(g.now(), provider.ID()).Standing.Bad, (market.Reputation{}).After(0, record.Entry{Resolve: &record.Resolve{Verdict: record.Upheld}}).Bad; got != want {
 			t.Errorf("%s: penalty is %d, want %d", name, got, want)
 		}
 	}

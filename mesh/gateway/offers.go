@@ -30,8 +30,8 @@ func (g *Gateway) advertise(_ context.Context, c wire.Caller, q wire.AdvertReque
 	if err == nil {
 		g.market.offers[c.ID] = offer{q.Advert.Value, q.Advert.Key}
 		g.market.firstOffer.Do(func() { close(g.market.offered) })
-		g.market.book.Own(c.ID, g.market.owners.Of(c.ID))
-		g.market.book.Measured(c.ID, g.rtt(c.ID))
+		g.market.book.SetOwner(c.ID, g.market.owners.Of(c.ID))
+		g.market.book.SetRTT(c.ID, g.rtt(c.ID))
 	}
 	g.market.mu.Unlock()
 	if err != nil {
@@ -132,8 +132,8 @@ func (g *Gateway) listOffers(_ context.Context, c wire.Caller, q wire.QuoteReque
 // outlook estimates a job's price, waiting time and probability of success in each tier.
 func (g *Gateway) outlook(_ context.Context, c wire.Caller, q wire.QuoteRequest, send func(wire.TierOutlook) error) error {
 	for q.Terms.Tier = record.Bronze; q.Terms.Tier <= record.Gold; q.Terms.Tier++ {
-		var o market.Outlook
-		g.market.withBook(func(b *market.Book) { o = b.Outlook(g.now(), q.Terms, g.market.leaseTime) })
+		var o market.Estimate
+		g.market.withBook(func(b *market.Book) { o = b.Estimate(g.now(), q.Terms, g.market.leaseTime) })
 		if held := g.heldOffers(c.ID, q.Terms); len(held) > 0 {
 			o = o.WithHeld(len(held))
 		}

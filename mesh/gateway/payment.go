@@ -33,7 +33,7 @@ func (g *Gateway) pay(a *attempt, e wire.LeaseEvent) {
 	a.took = now - a.begin
 	mine := p.last.N
 	p.last.N = max(mine, e.Paid) // the provider may hold vouchers issued before a gateway restart
-	v, more := account.Pace{Rate: a.lease.Value.Rate, Reserve: task.Reserve}.Pay(e.Work, a.maxWork(), p.last)
+	v, more := account.PaymentTerms{Rate: a.lease.Value.Rate, Reserve: task.Reserve}.Pay(e.Work, a.maxWork(), p.last)
 	if p.last = v; !more && e.Paid >= mine {
 		return
 	}

@@ -64,7 +64,7 @@ func (g *Gateway) placeLocked(j *job, tasks []market.Task, now record.Millis) {
 	g.market.withBook(func(b *market.Book) {
 		h.Owned = slices.DeleteFunc(b.Owned(g.market.owners.Account(j.signed.By())), refused)
 		if len(h.Owned)+len(h.Reserved)+len(j.placement.own) == 0 && h.Overflow >= 0 {
-			b.Want(now, tasks...)
+			b.Enqueue(now, tasks...)
 		} else {
 			c = b.Claim(now, h, tasks...)
 		}
@@ -94,7 +94,7 @@ type program struct {
 // maxPrograms limits the number of programs in the run history.
 const maxPrograms = 1 << 16
 
-func (x *exchange) historyOf(p program) market.Past {
+func (x *exchange) historyOf(p program) market.RunHistory {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return x.runHistory[p]

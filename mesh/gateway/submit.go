@@ -131,7 +131,7 @@ func (g *Gateway) checkLoad(q wire.JobRequest) error {
 // escrow writes the job to the ledger and its body to disk, then starts the job. For a tenant whose last escrow
 // succeeded, the two writes run in parallel. For other tenants the ledger write comes first, so that an account
 // without funds cannot fill the disk.
-func (g *Gateway) escrow(ctx context.Context, q wire.JobRequest, body record.Body) (author.Place, error) {
+func (g *Gateway) escrow(ctx context.Context, q wire.JobRequest, body record.Body) (author.Position, error) {
 	store := sync.OnceValue(func() error { return g.storeJob(q.Job.Value, q.Body, body) })
 	var early sync.WaitGroup
 	defer early.Wait()

@@ -16,7 +16,7 @@ import (
 
 const (
 	// DirName is the name of the history directory inside a provider's data directory.
-	Folder    = "history"
+	DirName   = "history"
 	retention = 400 * 86_400_000 // 400 days in ms
 	suffix    = ".jsonl"
 )

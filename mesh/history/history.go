@@ -77,7 +77,7 @@ type Recorder struct {
 }
 
 // Observe records a sensor reading and the number of running tasks. It does no disk I/O.
-func (r *Recorder) Observe(p policy.Policy, s policy.Sight, c policy.Claim, running uint32) {
+func (r *Recorder) Observe(p policy.Policy, s policy.SensorReading, c policy.DeviceState, running uint32) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if passed := s.At - r.seen; passed < 0 || passed > maxGap {
@@ -104,7 +104,7 @@ func (r *Recorder) Observe(p policy.Policy, s policy.Sight, c policy.Claim, runn
 	}
 }
 
-func (r *Recorder) timeHandBackLocked(deadline record.Millis, c policy.Claim, running uint32) {
+func (r *Recorder) timeHandBackLocked(deadline record.Millis, c policy.DeviceState, running uint32) {
 	waits, h := c.State == policy.Reclaimed && running > 0, r.handBack
 	if h == nil {
 		if waits {

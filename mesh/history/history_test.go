@@ -18,7 +18,7 @@ func TestRecorder(t *testing.T) {
 	pass := func(seconds int, state policy.State, running uint32, celsius int) {
 		for range seconds {
 			now += 1000
-			r.Observe(p, policy.Sight{At: now, Watts: policy.Unknown, Celsius: celsius}, policy.Claim{State: state, Why: "a game"}, running)
+			r.Observe(p, policy.SensorReading{At: now, Watts: policy.Unknown, Celsius: celsius}, policy.DeviceState{State: state, Why: "a game"}, running)
 		}
 	}
 	pass(1801, policy.Free, 0, 40)

@@ -61,7 +61,7 @@ func (k *Keeper) Register(m *wire.Mux) {
 }
 
 // Size returns the number of entries in the log.
-func (k *Keeper) Size() uint64 { return k.ledger.Bare().Size }
+func (k *Keeper) Size() uint64 { return k.ledger.UnsignedHead().Size }
 
 // Time returns the ledger timestamp of the newest entry.
 func (k *Keeper) Time() record.Millis { return k.ledger.Time() }
@@ -86,7 +86,7 @@ func (k *Keeper) commitLocal(ctx context.Context, from record.NodeID, q wire.App
 	if err != nil {
 		return wire.Appended{}, err
 	}
-	head := k.ledger.Bare()
+	head := k.ledger.UnsignedHead()
 	rep := wire.Appended{Results: make([]wire.AppendResult, len(outs)), Size: head.Size, Root: head.Root}
 	for i, o := range outs {
 		r := wire.AppendResult{Index: o.Index, Time: o.Time, Known: o.Known}
@@ -209,7 +209,7 @@ func (k *Keeper) prove(ctx context.Context, _ wire.Caller, q wire.ProveRequest) 
 // receipt returns an inclusion proof as a COSE Receipt signed by this keeper alone.
 func (k *Keeper) receipt(index uint64) (wire.ProveReply, error) {
 	b, err := k.ledger.Receipt(index)
-	if errors.Is(err, tree.ErrAlone) {
+	if errors.Is(err, tree.ErrNeedsQuorum) {
 		return wire.ProveReply{}, &wire.Error{Code: wire.Invalid, Text: err.Error(), Next: "meshctl ledger prove INDEX --out proof.tlog"}
 	}
 	if err != nil {

@@ -221,7 +221,7 @@ func (a *auction) losses(n int) []Loss {
 		lost = append(lost, Loss{ID: b.By, WinsAt: a.winsAt(*b, n)})
 	}
 	for _, b := range a.overLimit {
-		lost = append(lost, Loss{ID: b.By, WinsAt: a.winsAt(*b, n), Why: TooDear})
+		lost = append(lost, Loss{ID: b.By, WinsAt: a.winsAt(*b, n), Why: TooExpensive})
 	}
 	slices.SortFunc(lost, func(x, y Loss) int {
 		if c := cmp.Or(cmp.Compare(x.Why, y.Why), cmp.Compare(y.WinsAt, x.WinsAt)); c != 0 {

@@ -17,7 +17,7 @@ func id(n int) record.NodeID { return record.NodeID{byte(n), byte(n >> 8), 1} }
 
 // good returns a candidate that is eligible for the task returned by task().
 func good(n int) Candidate {
-	return Candidate{ID: id(n), RTT: 1, Standing: Standing{Good: 50 * ppm}, Age: 4 * 3_600_000,
+	return Candidate{ID: id(n), RTT: 1, Standing: Reputation{Good: 50 * ppm}, Age: 4 * 3_600_000,
 		Advert: record.Advert{Expires: now + 30_000, Ask: 200_000, Region: "eu-de", Slots: 1, Free: 1,
 			Device:  record.Device{Model: "NVIDIA GeForce RTX 4090", VRAM: 24 << 30, Speed: 1000},
 			Windows: []record.Window{{From: now - 1000, Until: now + 3_600_000}}, Tiers: []record.Tier{record.Bronze}}}
@@ -86,7 +86,7 @@ func TestDecide(t *testing.T) {
 			with(asking(1, 50_000), func(c *Candidate) { c.Advert.Device.Speed = 250 }), asking(2, 250_000)},
 			want: []int{1}, rates: []record.Amount{250_000 - (penalty(new(task()), new(with(good(1), func(c *Candidate) { c.Advert.Device.Speed = 250 })), 500_000) - q)},
 			wins: 200_000 + penalty(new(task()), new(with(good(1), func(c *Candidate) { c.Advert.Device.Speed = 250 })), 500_000) - q},
-		"score above the ceiling": {k: 1, nodes: []Candidate{asking(1, 500_000)}, why: TooDear, wins: 500_000 - q},
+		"score above the ceiling": {k: 1, nodes: []Candidate{asking(1, 500_000)}, why: TooExpensive, wins: 500_000 - q},
 		"a tie goes to the node with the oldest last lease": {k: 1, nodes: []Candidate{
 			with(asking(1, 100_000), func(c *Candidate) { c.Standing.Filled = 9 }), with(asking(2, 100_000), func(c *Candidate) { c.Standing.Filled = 5 })},
 			want: []int{2}, rates: []record.Amount{100_000}, wins: 99_999},
@@ -193,7 +193,7 @@ func randomNodes(r *rand.Rand) (cs []Candidate) {
 			c := asking(len(cs)+1, record.Amount(r.IntN(500)*1000+r.IntN(3)))
 			c.Owner = id(200 + owner)
 			c.Advert.Device.Speed = []uint32{1000, 1000, 730, 3001}[r.IntN(4)]
-			c.Standing = Standing{Good: uint64(r.IntN(3)) * 20 * ppm, Filled: record.Millis(r.IntN(2))}
+			c.Standing = Reputation{Good: uint64(r.IntN(3)) * 20 * ppm, Filled: record.Millis(r.IntN(2))}
 			c.RTT = record.Millis(r.IntN(3) * 40)
 			cs = append(cs, c)
 		}

@@ -4,7 +4,7 @@ import "idlemesh/ledger/record"
 
 // A RunHistory summarises earlier runs of a module to predict the duration of the next. The zero value means no
 // history.
-type Past struct {
+type RunHistory struct {
 	Took  record.Millis // longest recent run, from staging inputs to returning outputs
 	Speed uint32        // speed of the device used for that run
 	Saves bool          // the task can checkpoint and resume on another node
@@ -12,19 +12,19 @@ type Past struct {
 
 // After returns the history updated with one more run. Took is a decaying maximum: each shorter run lowers it by at
 // most a tenth.
-func (p Past) After(took record.Millis, speed uint32) Past {
+func (p RunHistory) After(took record.Millis, speed uint32) RunHistory {
 	p.Took, p.Speed = max(min(took, 1<<40), p.durationAt(speed)*9/10, 1), speed
 	return p
 }
 
 // durationAt estimates the run time on a device of the given speed. It assumes no speed-up on a faster device,
 // because the time may be spent in the module's own CPU code.
-func (p Past) durationAt(speed uint32) record.Millis {
+func (p RunHistory) durationAt(speed uint32) record.Millis {
 	return max(p.Took, record.Millis(min(record.MulDiv(uint64(p.Took), uint64(p.Speed), uint64(max(speed, 1))), 1<<40)))
 }
 
 // work converts Took to the reference-GPU work that the device could have done in that time.
-func (p Past) work() record.Work {
+func (p RunHistory) work() record.Work {
 	return record.Work(record.MulDiv(uint64(p.Took), 1000*uint64(p.Speed), 1))
 }
 

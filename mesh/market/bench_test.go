@@ -14,10 +14,10 @@ func BenchmarkAuction(b *testing.B) {
 		if err := book.Advert(now, c.ID, c.Advert); err != nil {
 			b.Fatal(err)
 		}
-		book.Measured(c.ID, 1)
+		book.SetRTT(c.ID, 1)
 	}
 	for b.Loop() {
-		book.Want(now, task())
+		book.Enqueue(now, task())
 		for _, s := range book.Next(now) {
 			var bids []Bid
 			for _, id := range s.Ask {
@@ -41,13 +41,13 @@ func BenchmarkNextWhileBusy(b *testing.B) {
 		if err := book.Advert(now, c.ID, c.Advert); err != nil {
 			b.Fatal(err)
 		}
-		book.Measured(c.ID, 1)
+		book.SetRTT(c.ID, 1)
 		book.holdSlot(taskKey{record.Ref{1}, uint32(i)}, c.ID, now+slotHoldTimeout)
 	}
 	for i := range 1000 {
 		t := task()
 		t.Job = record.Ref{2, byte(i), byte(i >> 8)}
-		book.Want(now, t)
+		book.Enqueue(now, t)
 	}
 	for b.Loop() {
 		if steps := book.Next(now); len(steps) != 0 {

@@ -56,7 +56,7 @@ type node struct {
 	owner          record.NodeID
 	claimedUntil   record.Millis // until this time, only Claim may use the node
 	poolHeldUntil  record.Millis // until this time, only a pool may use the node
-	reputation     Standing
+	reputation     Reputation
 	busy           uint32
 	backoffUntil   record.Millis // counts as busy until this time or its next advert
 	suspendedUntil record.Millis // counts as busy until this time, regardless of adverts
@@ -97,7 +97,7 @@ func (b *Book) Suspend(id record.NodeID, until record.Millis) {
 }
 
 // SetParams replaces the market parameters.
-func (b *Book) Rule(p record.Params) { b.params = p }
+func (b *Book) SetParams(p record.Params) { b.params = p }
 
 // Advert stores a provider's latest advert. Call Next afterwards, since waiting tasks may now be placeable.
 func (b *Book) Advert(now record.Millis, id record.NodeID, a record.Advert) error {
@@ -127,7 +127,7 @@ func (b *Book) Advert(now record.Millis, id record.NodeID, a record.Advert) erro
 func (b *Book) purge(now record.Millis) bool {
 	was := len(b.nodes)
 	for id, n := range b.nodes {
-		if n.advert.Expires+advertRetention <= now && n.busy == 0 && n.suspendedUntil <= now && n.reputation == (Standing{}) {
+		if n.advert.Expires+advertRetention <= now && n.busy == 0 && n.suspendedUntil <= now && n.reputation == (Reputation{}) {
 			delete(b.nodes, id)
 			b.index = index{}
 		}
@@ -136,7 +136,7 @@ func (b *Book) purge(now record.Millis) bool {
 }
 
 // SetRTT records the round-trip time that the caller measured to the node.
-func (b *Book) Measured(id record.NodeID, rtt record.Millis) {
+func (b *Book) SetRTT(id record.NodeID, rtt record.Millis) {
 	if n := b.nodes[id]; n != nil {
 		n.rtt = rtt
 		b.index.markDirty(n)

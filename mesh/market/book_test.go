@@ -39,7 +39,7 @@ func (w *testBook) advertise(at record.Millis, id record.NodeID, a record.Advert
 	if err := w.Advert(at, id, a); err != nil {
 		w.Fatal(err)
 	}
-	w.Measured(id, 1)
+	w.SetRTT(id, 1)
 }
 
 // bids returns one bid per task from each node in the step, limited by the node's slots.
@@ -104,12 +104,12 @@ func (w *testBook) wantNoSteps(why string) {
 
 func TestBookPlacesWaitsAndFrees(t *testing.T) {
 	w, ids := newTestBook(t, 1, 1)
-	w.Want(now, tasks(3)...)
+	w.Enqueue(now, tasks(3)...)
 	s := w.wantOneStep()
 	if len(s.Tasks) != 2 || len(s.Ask) != 2 {
 		t.Fatalf("got %d tasks and %d nodes, want 2 of each for the two free slots", len(s.Tasks), len(s.Ask))
 	}
-	w.Want(now, tasks(3)...)
+	w.Enqueue(now, tasks(3)...)
 	w.wantNoSteps("asked already")
 	res := w.decide(s, w.bids(s))
 	if len(res.Awards) != 2 {
@@ -153,7 +153,7 @@ func TestBookPlacesWaitsAndFrees(t *testing.T) {
 func TestBookWaits(t *testing.T) {
 	t.Run("a node that does not bid is skipped for a second", func(t *testing.T) {
 		w, _ := newTestBook(t, 1)
-		w.Want(now, task())
+		w.Enqueue(now, task())
 		if res := w.decide(w.wantOneStep(), nil); len(res.Unplaced) != 1 {
 			t.Fatalf("%+v, want the task unplaced", res)
 		}
@@ -168,7 +168,7 @@ func TestBookWaits(t *testing.T) {
 		a := w.nodes[ids[0]].advert
 		a.Seq++
 		w.advertise(now, ids[0], a)
-		w.Want(now, task())
+		w.Enqueue(now, task())
 		w.wantNoSteps("suspended")
 		if steps := w.Next(now + 10_000); len(steps) != 1 || len(steps[0].Ask) != 1 {
 			t.Errorf("after the suspension got %+v, want the node asked again", steps)
@@ -176,11 +176,11 @@ func TestBookWaits(t *testing.T) {
 	})
 	t.Run("an undecided step releases its slots after a timeout", func(t *testing.T) {
 		w, _ := newTestBook(t, 1)
-		w.Want(now, task())
+		w.Enqueue(now, task())
 		w.wantOneStep()
 		other := task()
 		other.Job = record.Ref{8}
-		w.Want(now, other)
+		w.Enqueue(now, other)
 		w.wantNoSteps("held")
 		if steps := w.Next(now + slotHoldTimeout); len(steps) != 1 {
 			t.Errorf("%+v, want the other job's step", steps)
@@ -188,10 +188,10 @@ func TestBookWaits(t *testing.T) {
 	})
 	t.Run("Release frees an award's slot", func(t *testing.T) {
 		w, _ := newTestBook(t, 1)
-		w.Want(now, task())
+		w.Enqueue(now, task())
 		s := w.wantOneStep()
 		a := w.decide(s, w.bids(s)).Awards[0]
-		w.Want(now, a.Task)
+		w.Enqueue(now, a.Task)
 		w.wantNoSteps("held")
 		w.Release(a.Task)
 		w.wantOneStep()
@@ -201,7 +201,7 @@ func TestBookWaits(t *testing.T) {
 		a := w.nodes[ids[0]].advert
 		a.Seq = 1
 		w.advertise(now, ids[1], a)
-		w.Want(now, task())
+		w.Enqueue(now, task())
 		s := w.wantOneStep()
 		if _, err := w.Decide(now, s, w.bids(s), record.Ref{}); !errors.Is(err, ErrTie) {
 			t.Fatalf("Decide: %v, want ErrTie", err)
@@ -212,7 +212,7 @@ func TestBookWaits(t *testing.T) {
 	})
 	t.Run("expired, short-window and unsolicited bids lose", func(t *testing.T) {
 		w, _ := newTestBook(t, 1)
-		w.Want(now, task())
+		w.Enqueue(now, task())
 		s := w.wantOneStep()
 		bids := slices.Repeat(w.bids(s), 3)
 		bids[0].Expires, bids[1].Window.Until, bids[2].By = now, now+1000, id(77)
@@ -224,21 +224,21 @@ func TestBookWaits(t *testing.T) {
 		w, ids := newTestBook(t, 1, 1)
 		k := task()
 		k.Avoid = ids[:1]
-		w.Want(now, k)
+		w.Enqueue(now, k)
 		s := w.wantOneStep()
 		if !slices.Equal(s.Ask, ids[1:]) {
 			t.Fatalf("asks %v, want the other", s.Ask)
 		}
 		w.Drop(k.Job)
 		k.Avoid = ids
-		w.Want(now, k)
+		w.Enqueue(now, k)
 		if s := w.wantOneStep(); len(s.Ask) != 2 {
 			t.Errorf("asks %v, want both", s.Ask)
 		}
 	})
 	t.Run("a job that all nodes decline has no match", func(t *testing.T) {
 		w, ids := newTestBook(t, 1)
-		w.Want(now, task())
+		w.Enqueue(now, task())
 		s := w.wantOneStep()
 		w.Decline(task().Job, ids[0])
 		w.decide(s, nil)
@@ -249,7 +249,7 @@ func TestBookWaits(t *testing.T) {
 	})
 	t.Run("an expired job", func(t *testing.T) {
 		w, _ := newTestBook(t, 1)
-		w.Want(now, tasks(2)...)
+		w.Enqueue(now, tasks(2)...)
 		steps := w.Next(now + 600_001)
 		if len(steps) != 1 || !errors.Is(steps[0].Err, ErrExpired) || len(steps[0].Tasks) != 2 {
 			t.Errorf("%+v, want both tasks expired", steps)
@@ -263,7 +263,7 @@ func TestBookWaits(t *testing.T) {
 		late := w.nodes[ids[0]].advert.Expires
 		k := task()
 		k.Terms.Expires = late + 2*advertRetention
-		w.Want(late, k)
+		w.Enqueue(late, k)
 		for at := late; at < late+advertRetention; at += 1000 {
 			if steps := w.Next(at); len(steps) != 0 {
 				t.Fatalf("%+v, %d ms after the advert's end", steps, at-late)
@@ -275,14 +275,14 @@ func TestBookWaits(t *testing.T) {
 	})
 	t.Run("patience", func(t *testing.T) {
 		b := NewBook(record.DefaultParams(), 3000)
-		b.Want(now, task())
+		b.Enqueue(now, task())
 		if steps := b.Next(now + 2999); len(steps) != 0 {
 			t.Errorf("got %+v before the grace period ended, want no steps", steps)
 		}
 		if steps := b.Next(now + 3000); len(steps) != 1 || steps[0].Err == nil {
 			t.Errorf("%+v, want no match", steps)
 		}
-		b.Want(now+7000, task())
+		b.Enqueue(now+7000, task())
 		if steps := b.Next(now + 7001); len(steps) != 0 {
 			t.Errorf("got %+v, want a new grace period while no node is known", steps)
 		}
@@ -297,8 +297,8 @@ func TestBookIsFair(t *testing.T) {
 	many := tasks(50)
 	few := task()
 	few.Job, few.Since = record.Ref{8}, now+1
-	w.Want(now, many...)
-	w.Want(now, few)
+	w.Enqueue(now, many...)
+	w.Enqueue(now, few)
 	steps := w.Next(now)
 	if len(steps) != 2 || len(steps[0].Tasks) != 3 || len(steps[1].Tasks) != 1 {
 		t.Fatalf("got %d steps, want 3 slots for the large job and 1 for the small one", len(steps))
@@ -313,7 +313,7 @@ func TestBookIsFair(t *testing.T) {
 		a.Seq, a.Slots, a.Free, a.Tiers = 5, 1, 1, append(a.Tiers, record.Gold)
 		w.advertise(now, id, a)
 	}
-	w.Want(now, gold)
+	w.Enqueue(now, gold)
 	if steps := w.Next(now); len(steps) != 2 || steps[0].Tasks[0].Job != gold.Job || steps[1].Tasks[0].Job != few.Job && steps[1].Tasks[0].Job != many[0].Job {
 		t.Errorf("%+v, want gold first", steps)
 	}
@@ -399,7 +399,7 @@ func TestQuote(t *testing.T) {
 		t.Errorf("%+v", q)
 	}
 	terms.MaxPrice = 1
-	if q = w.Quote(now, terms, 0); q.NoMatch == nil || q.Counts[TooDear] != 2 {
+	if q = w.Quote(now, terms, 0); q.NoMatch == nil || q.Counts[TooExpensive] != 2 {
 		t.Errorf("%+v, want no match", q)
 	}
 	terms.Shards, terms.MaxPrice, terms.MaxTotal = math.MaxUint32, 500_000, math.MaxUint64

@@ -3,7 +3,7 @@ package market
 import "idlemesh/ledger/record"
 
 // An Estimate predicts the price, wait and completion probability of a job.
-type Outlook struct {
+type Estimate struct {
 	Quote
 	Wait   record.Millis // time until the first task starts; negative if unknown
 	Chance uint32        // probability in ppm that a task finishes on its first node
@@ -12,8 +12,8 @@ type Outlook struct {
 // Estimate predicts how a job would fare from the queue, the nodes' windows and lease, the typical recent lease
 // duration (zero if unknown). If all eligible nodes are busy, the price range runs from the best node's ask to the
 // ceiling.
-func (b *Book) Outlook(now record.Millis, terms record.Job, lease record.Millis) Outlook {
-	t, o := Task{Terms: terms}, Outlook{Quote: b.Quote(now, terms, 0), Wait: -1}
+func (b *Book) Estimate(now record.Millis, terms record.Job, lease record.Millis) Estimate {
+	t, o := Task{Terms: terms}, Estimate{Quote: b.Quote(now, terms, 0), Wait: -1}
 	var best fit
 	var slots record.Millis
 	for _, c := range b.candidates(now) {
@@ -46,7 +46,7 @@ func (b *Book) Outlook(now record.Millis, terms record.Job, lease record.Millis)
 
 // WithHeld adjusts the estimate for a tenant that has the given number of owned or reserved nodes free to start at no
 // cost. If no other node fits, the completion probability is that of a node that has just come online.
-func (o Outlook) WithHeld(nodes int) Outlook {
+func (o Estimate) WithHeld(nodes int) Estimate {
 	o.Fits, o.Low, o.Wait = max(o.Fits, nodes-o.Busy), 0, 0
 	if o.Chance == 0 {
 		o.Chance = uint32(survival(0, span(DefaultWork, 0, 1000)))
@@ -54,7 +54,7 @@ func (o Outlook) WithHeld(nodes int) Outlook {
 	return o
 }
 
-func (o *Outlook) lowerWait(wait record.Millis) {
+func (o *Estimate) lowerWait(wait record.Millis) {
 	if o.Wait < 0 || wait < o.Wait {
 		o.Wait = wait
 	}

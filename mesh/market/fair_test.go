@@ -18,7 +18,7 @@ func TestTenantsAreServedRoundRobin(t *testing.T) {
 		for _, x := range tasks(shards) {
 			x.Tenant, x.Since = tenant, at
 			binary.BigEndian.PutUint32(x.Job[:], jobs)
-			w.Want(now, x)
+			w.Enqueue(now, x)
 		}
 	}
 	for range 10_000 {

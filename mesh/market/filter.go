@@ -15,26 +15,26 @@ type Reason uint8
 
 // Reasons for excluding a candidate. Avoided, Busy and Later are transient, so a task waits for them to clear.
 const (
-	Stale       Reason = iota + 1 // the advert has expired
-	WrongNode                     // not the node in Needs.Node
-	WrongRegion                   // outside Needs.Region
-	WrongTier                     // the owner does not sell the job's tier
-	WrongModel                    // the GPU does not match Needs.Model
-	TooSmall                      // less memory than Needs.VRAM
-	Simulated                     // a simulated device, which this mesh does not allow
-	NoWindow                      // no availability window is long enough, including the safety margin
-	TooFar                        // the RTT is unknown or above Needs.MaxRTT
-	Unreliable                    // below Needs.Reliability
-	TooDear                       // the score exceeds the job's price ceiling
-	Declined                      // the owner's policy rejects this job
-	OtherOffer                    // the bid does not match the node's advert
-	Avoided                       // the node lost an earlier attempt of this task
-	Busy                          // no slot is free
-	Later                         // a long enough window opens later, before the job expires
+	Stale        Reason = iota + 1 // the advert has expired
+	WrongNode                      // not the node in Needs.Node
+	WrongRegion                    // outside Needs.Region
+	WrongTier                      // the owner does not sell the job's tier
+	WrongModel                     // the GPU does not match Needs.Model
+	TooSmall                       // less memory than Needs.VRAM
+	Simulated                      // a simulated device, which this mesh does not allow
+	NoWindow                       // no availability window is long enough, including the safety margin
+	TooFar                         // the RTT is unknown or above Needs.MaxRTT
+	Unreliable                     // below Needs.Reliability
+	TooExpensive                   // the score exceeds the job's price ceiling
+	Declined                       // the owner's policy rejects this job
+	OtherOffer                     // the bid does not match the node's advert
+	Avoided                        // the node lost an earlier attempt of this task
+	Busy                           // no slot is free
+	Later                          // a long enough window opens later, before the job expires
 )
 
 var reasons = [...]string{Stale: "stale-advert", WrongNode: "node", WrongRegion: "region", WrongTier: "tier", WrongModel: "gpu", TooSmall: "vram",
-	Simulated: "simulated", NoWindow: "window", TooFar: "rtt", Unreliable: "reliability", TooDear: "price", Declined: "declined",
+	Simulated: "simulated", NoWindow: "window", TooFar: "rtt", Unreliable: "reliability", TooExpensive: "price", Declined: "declined",
 	OtherOffer: "other-offer", Avoided: "avoided", Busy: "busy", Later: "later"}
 
 // String returns the reason's name.
@@ -97,7 +97,7 @@ func assess(t *Task, c *Candidate, now record.Millis, p record.Params) (s reason
 	start, ever := earliestStart(t, c, now)
 	s.add(NoWindow, !ever)
 	s.add(Later, start > now)
-	s.add(TooDear, cost > limit)
+	s.add(TooExpensive, cost > limit)
 	s.add(Avoided, !only && slices.Contains(t.Avoid, c.ID))
 	s.add(Busy, c.free() == 0)
 	return s, cost

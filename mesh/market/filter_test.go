@@ -42,14 +42,14 @@ func TestFilters(t *testing.T) {
 		"unknown RTT":                                {task: func(t *Task) { t.Terms.Needs.MaxRTT = 1000 }, node: func(c *Candidate) { c.RTT = -1 }, want: TooFar},
 		"reliable":                                   {task: func(t *Task) { t.Terms.Needs.Reliability = 940_000 }},
 		"not reliable enough":                        {task: func(t *Task) { t.Terms.Needs.Reliability = 960_000 }, want: Unreliable},
-		"a newcomer":                                 {task: func(t *Task) { t.Terms.Needs.Reliability = 1 }, node: func(c *Candidate) { c.Standing = Standing{} }, want: Unreliable},
-		"above the job's max price":                  {task: func(t *Task) { t.Terms.MaxPrice = 200_000 }, want: TooDear},
-		"above the mesh's reserve price":             {node: func(c *Candidate) { c.Advert.Ask = 500_000 }, task: func(t *Task) { t.Terms.MaxPrice = 900_000 }, want: TooDear},
-		"above its share of the total":               {task: func(t *Task) { t.Terms.MaxTotal, t.Terms.Shards = 6000, 2 }, want: TooDear},
+		"a newcomer":                                 {task: func(t *Task) { t.Terms.Needs.Reliability = 1 }, node: func(c *Candidate) { c.Standing = Reputation{} }, want: Unreliable},
+		"above the job's max price":                  {task: func(t *Task) { t.Terms.MaxPrice = 200_000 }, want: TooExpensive},
+		"above the mesh's reserve price":             {node: func(c *Candidate) { c.Advert.Ask = 500_000 }, task: func(t *Task) { t.Terms.MaxPrice = 900_000 }, want: TooExpensive},
+		"above its share of the total":               {task: func(t *Task) { t.Terms.MaxTotal, t.Terms.Shards = 6000, 2 }, want: TooExpensive},
 		"within its share":                           {task: func(t *Task) { t.Terms.MaxTotal, t.Terms.Shards = 7000, 2 }},
-		"an ask that overflows":                      {node: func(c *Candidate) { c.Advert.Ask = math.MaxUint64 }, want: TooDear},
+		"an ask that overflows":                      {node: func(c *Candidate) { c.Advert.Ask = math.MaxUint64 }, want: TooExpensive},
 		"job limits that overflow":                   {task: func(t *Task) { t.Terms.MaxPrice, t.Terms.MaxTotal = math.MaxUint64, math.MaxUint64 }},
-		"unknown device speed":                       {node: func(c *Candidate) { c.Advert.Device.Speed = 0 }, task: func(t *Task) { t.Terms.Limits.Wall = 1 }, want: TooDear},
+		"unknown device speed":                       {node: func(c *Candidate) { c.Advert.Device.Speed = 0 }, task: func(t *Task) { t.Terms.Limits.Wall = 1 }, want: TooExpensive},
 		"lost it before":                             {task: func(t *Task) { t.Avoid = []record.NodeID{id(1)} }, want: Avoided},
 		"busy":                                       {node: func(c *Candidate) { c.Busy = 1 }, want: Busy},
 		"busy according to its advert":               {node: func(c *Candidate) { c.Advert.Free = 0 }, want: Busy},
@@ -77,7 +77,7 @@ func TestScoreOrdering(t *testing.T) {
 		task          func(*Task)
 		better, worse func(*Candidate)
 	}{
-		"a more reliable node wins":            {worse: func(c *Candidate) { c.Standing = Standing{Good: 10 * ppm, Bad: 3 * ppm} }},
+		"a more reliable node wins":            {worse: func(c *Candidate) { c.Standing = Reputation{Good: 10 * ppm, Bad: 3 * ppm} }},
 		"a node with longer uptime wins":       {worse: func(c *Candidate) { c.Age = 0 }},
 		"a closer node wins at the same price": {worse: func(c *Candidate) { c.RTT = 30 }},
 		"price outweighs latency by default":   {better: func(c *Candidate) { c.RTT = 200 }, worse: func(c *Candidate) { c.Advert.Ask += 20_000 }},
@@ -103,7 +103,7 @@ func TestScoreOrdering(t *testing.T) {
 		})
 	}
 	worst := good(1)
-	worst.Standing, worst.RTT, worst.Missing, worst.Age = Standing{}, -1, math.MaxUint64, -5
+	worst.Standing, worst.RTT, worst.Missing, worst.Age = Reputation{}, -1, math.MaxUint64, -5
 	k := task()
 	k.Terms.Needs.Near = id(99)
 	if q := penalty(&k, &worst, 500_000); q > 350_000 {
@@ -113,22 +113,22 @@ func TestScoreOrdering(t *testing.T) {
 
 func TestReliability(t *testing.T) {
 	for name, tc := range map[string]struct {
-		s    Standing
+		s    Reputation
 		want uint32 // computed in floating point; the tolerance is 100 ppm
 	}{
-		"nothing known":       {Standing{}, 0},
-		"one good":            {Standing{Good: ppm}, 269_830},
-		"one bad":             {Standing{Bad: ppm}, 0},
-		"ten good":            {Standing{Good: 10 * ppm}, 787_033},
-		"200 good":            {Standing{Good: 200 * ppm}, 986_650},
-		"90 of a hundred":     {Standing{Good: 90 * ppm, Bad: 10 * ppm}, 839_638},
-		"counts at their cap": {Standing{Good: maxLeaseWeight, Bad: maxLeaseWeight}, 499_418},
+		"nothing known":       {Reputation{}, 0},
+		"one good":            {Reputation{Good: ppm}, 269_830},
+		"one bad":             {Reputation{Bad: ppm}, 0},
+		"ten good":            {Reputation{Good: 10 * ppm}, 787_033},
+		"200 good":            {Reputation{Good: 200 * ppm}, 986_650},
+		"90 of a hundred":     {Reputation{Good: 90 * ppm, Bad: 10 * ppm}, 839_638},
+		"counts at their cap": {Reputation{Good: maxLeaseWeight, Bad: maxLeaseWeight}, 499_418},
 	} {
 		if got := tc.s.Reliability(); max(got, tc.want)-min(got, tc.want) > 100 {
 			t.Errorf("%s: %d, want %d", name, got, tc.want)
 		}
 	}
-	s := Standing{Good: 100 * ppm, Bad: 10 * ppm}
+	s := Reputation{Good: 100 * ppm, Bad: 10 * ppm}
 	if half := s.decayedTo(60 * day); max(half.Good, 50*ppm)-min(half.Good, 50*ppm) > 1000 || half.Day != 60 {
 		t.Errorf("after 60 days %+v, want half of %+v", half, s)
 	}
@@ -147,7 +147,7 @@ func TestUpheldVerdictLowersReputation(t *testing.T) {
 	resolve := func(v record.Verdict) record.Entry {
 		return record.Entry{Kind: record.TypeResolve, Resolve: &record.Resolve{Verdict: v}}
 	}
-	before := Standing{Good: 50 * ppm, Day: 100}
+	before := Reputation{Good: 50 * ppm, Day: 100}
 	for v, want := range map[record.Verdict]uint64{record.Upheld: 50 * ppm, record.Dismissed: 0, record.Undecided: 0} {
 		if got := before.After(at, resolve(v)); got.Bad != want || got.Good != before.Good {
 			t.Errorf("%v: %+v, want %d bad", v, got, want)
@@ -230,9 +230,9 @@ func TestNoMatch(t *testing.T) {
 				}
 				c.Standing.Day = int64(now) / day
 				b.nodes[c.ID].reputation, b.nodes[c.ID].since = c.Standing, now-c.Age
-				b.Measured(c.ID, c.RTT)
+				b.SetRTT(c.ID, c.RTT)
 			}
-			b.Want(now, k)
+			b.Enqueue(now, k)
 			steps := b.Next(now)
 			var e *NoMatchError
 			if len(steps) != 1 || !errors.As(steps[0].Err, &e) {

@@ -28,9 +28,9 @@ func advertiseRandom(t testing.TB, b *Book, r *rand.Rand, at record.Millis, i in
 	if err := b.Advert(at, n.id, a); err != nil {
 		t.Fatal(err)
 	}
-	n.reputation = Standing{Good: r.Uint64N(5) * 40 * ppm, Bad: r.Uint64N(3) * ppm, Day: int64(at / day), Filled: record.Millis(r.IntN(3))}
+	n.reputation = Reputation{Good: r.Uint64N(5) * 40 * ppm, Bad: r.Uint64N(3) * ppm, Day: int64(at / day), Filled: record.Millis(r.IntN(3))}
 	n.since -= record.Millis(r.IntN(4)) * 5 * 3_600_000
-	b.Measured(n.id, record.Millis(r.IntN(8)*25-1))
+	b.SetRTT(n.id, record.Millis(r.IntN(8)*25-1))
 }
 
 func TestIndexEqualsLinearScan(t *testing.T) {
@@ -45,7 +45,7 @@ func TestIndexEqualsLinearScan(t *testing.T) {
 		at += 100
 		for range 10 {
 			advertiseRandom(t, b, r, at, r.IntN(nodes), 20_000)
-			b.Measured(wideID(r.IntN(nodes)), record.Millis(r.IntN(50)))
+			b.SetRTT(wideID(r.IntN(nodes)), record.Millis(r.IntN(50)))
 			b.Suspend(wideID(r.IntN(nodes)), at+1000)
 		}
 		k := task()
@@ -100,12 +100,12 @@ func largeBook(t testing.TB, nodes int) *Book {
 func TestLargeBook(t *testing.T) {
 	b, other := largeBook(t, 3000), task()
 	other.Job = record.Ref{8}
-	b.Want(now, append(tasks(5), other)...)
+	b.Enqueue(now, append(tasks(5), other)...)
 	if got := runAuctions(t, b); len(got) != 6 || b.index.buckets == nil {
 		t.Errorf("%d awards, want 6 by the index", len(got))
 	}
 	other.Terms.Needs.Region = "moon"
-	b.Want(now, other)
+	b.Enqueue(now, other)
 	if s := b.Next(now); len(s) != 1 || s[0].Err.Error() != "no provider fits: 3000 are outside region moon" {
 		t.Errorf("steps %v, want every node counted", s)
 	}
@@ -126,7 +126,7 @@ func TestShortTasksOvertakeUntilLongOnesHaveWaited(t *testing.T) {
 	for waited, first := range map[record.Millis]byte{120_000: 8, day: 7} {
 		b, long, short := NewBook(record.DefaultParams(), 0), task(), task()
 		long.Work, long.Since, short.Job, short.Since = hour, now-waited, record.Ref{8}, now-60_000
-		if b.Want(now, long, short); b.order(now)[0].job[0] != first {
+		if b.Enqueue(now, long, short); b.order(now)[0].job[0] != first {
 			t.Errorf("after %d ms job %d is not first", waited, first)
 		}
 	}
@@ -136,7 +136,7 @@ func TestStartedJobKeepsQueuePosition(t *testing.T) {
 	w, _ := newTestBook(t, 1)
 	old, newer := tasks(2), task()
 	old[0].Since, old[1].Since, newer.Job, newer.Since = now-60_000, now-60_000, record.Ref{8}, now-1000
-	w.Want(now, append(old, newer)...)
+	w.Enqueue(now, append(old, newer)...)
 	if w.wantOneStep(); w.order(now)[0].job != old[0].Job {
 		t.Error("the job's second task is queued behind a newer job")
 	}
@@ -152,7 +152,7 @@ func BenchmarkMillionAdverts(b *testing.B) {
 			t := task()
 			t.Terms.Needs = need
 			for b.Loop() {
-				if book.Want(now, t); len(runAuctions(b, book)) != 1 {
+				if book.Enqueue(now, t); len(runAuctions(b, book)) != 1 {
 					b.Fatal("no award")
 				}
 				book.Release(t)

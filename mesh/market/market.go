@@ -40,7 +40,7 @@ type Task struct {
 	Since   record.Millis   // when the task began to wait
 	Work    record.Work     // estimated work; zero means DefaultWork
 	Avoid   []record.NodeID // nodes that lost this task; used only if no other node fits
-	Past    Past            // earlier runs of the same module
+	Past    RunHistory      // earlier runs of the same module
 }
 
 // A Candidate is a provider as one gateway sees it.
@@ -48,7 +48,7 @@ type Candidate struct {
 	ID       record.NodeID
 	Owner    record.NodeID // owning account; zero means that the node owns itself
 	Advert   record.Advert
-	Standing Standing
+	Standing Reputation
 	Age      record.Millis // how long the node has advertised without interruption
 	RTT      record.Millis // measured by this gateway; negative if unknown
 	Busy     uint32        // slots taken by leases and holds known to this gateway

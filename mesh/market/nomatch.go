@@ -137,7 +137,7 @@ func (n *census) describeReason(r Reason) string {
 		return one("is", "are") + fmt.Sprintf(" farther than %d ms", need.MaxRTT)
 	case Unreliable:
 		return one("is", "are") + fmt.Sprintf(" less reliable than %s", formatPPM(need.Reliability))
-	case TooDear:
+	case TooExpensive:
 		most := Ceiling(n.t, n.p)
 		whose := ""
 		if most == n.p.Reserve {
@@ -153,7 +153,7 @@ func (n *census) describeReason(r Reason) string {
 }
 
 func (n *census) nearestAsk() string {
-	expensive := n.single[TooDear]
+	expensive := n.single[TooExpensive]
 	if len(expensive) == 0 {
 		return ""
 	}
@@ -198,7 +198,7 @@ func (n *census) relax(r Reason, cs []Candidate) (Relaxation, bool) {
 			most = max(most, c.Standing.Reliability())
 		}
 		return n.tryRelaxation(r, "--min-reliability "+formatPPM(most), cs, func(t *Task) { t.Terms.Needs.Reliability = most })
-	case TooDear:
+	case TooExpensive:
 		return n.relaxPrice(cs)
 	}
 	return Relaxation{}, false
@@ -224,7 +224,7 @@ func (n *census) tryRelaxation(r Reason, flags string, cs []Candidate, change fu
 	change(&t)
 	var in []Candidate
 	for _, c := range cs {
-		if s := misfits(&t, &c, n.now, n.p) &^ transientReasons; !s.has(r) && !s.has(TooDear) {
+		if s := misfits(&t, &c, n.now, n.p) &^ transientReasons; !s.has(r) && !s.has(TooExpensive) {
 			in = append(in, c)
 		}
 	}
@@ -255,7 +255,7 @@ func (n *census) relaxPrice(cs []Candidate) (Relaxation, bool) {
 		t.Terms.MaxTotal = record.Amount(each) * record.Amount(max(t.Terms.Shards, 1))
 		flags = append(flags, "--max-total "+formatCredits(t.Terms.MaxTotal))
 	}
-	return n.tryRelaxation(TooDear, strings.Join(flags, " "), cs, func(u *Task) { u.Terms = t.Terms })
+	return n.tryRelaxation(TooExpensive, strings.Join(flags, " "), cs, func(u *Task) { u.Terms = t.Terms })
 }
 
 // minCeiling returns the lowest price ceiling at which c is eligible. Binary search works because the penalty grows

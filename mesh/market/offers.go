@@ -99,7 +99,7 @@ func (b *Book) Params() record.Params { return b.params }
 var explanations = [...]string{Stale: "no longer answers", WrongNode: "is not the node of --node", WrongRegion: "is outside --region",
 	WrongTier: "does not sell this --tier", WrongModel: "is not the model of --gpu", TooSmall: "has less than --min-vram",
 	Simulated: "is simulated, which this mesh does not let earn", NoWindow: "is not for sale long enough", TooFar: "is farther than --max-rtt",
-	Unreliable: "is below --min-reliability", TooDear: "costs more than --max-price, --max-total or the mesh allows",
+	Unreliable: "is below --min-reliability", TooExpensive: "costs more than --max-price, --max-total or the mesh allows",
 	Declined: "declines this job", OtherOffer: "bids other than it advertises", Avoided: "lost this task before", Busy: "is busy now",
 	Later: "has a window that is long enough later"}
 

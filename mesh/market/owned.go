@@ -15,7 +15,7 @@ const (
 )
 
 // SetOwner records which account owns a node; zero means none. Nodes of one owner do not set each other's price.
-func (b *Book) Own(id, owner record.NodeID) {
+func (b *Book) SetOwner(id, owner record.NodeID) {
 	n := b.nodes[id]
 	if n == nil || n.owner == owner {
 		return
@@ -59,7 +59,7 @@ func (b *Book) Claim(now record.Millis, h Holding, tasks ...Task) (c Claim) {
 		n := min(len(tasks), b.census(now, cheap, b.candidates(now), nil).freeSlots())
 		for ; n > 0; n, tasks = n-1, tasks[1:] {
 			tasks[0].Terms = cheap.Terms
-			b.Want(now, tasks[0])
+			b.Enqueue(now, tasks[0])
 		}
 	}
 	for _, x := range held {
@@ -77,7 +77,7 @@ func (b *Book) Claim(now record.Millis, h Holding, tasks ...Task) (c Claim) {
 	}
 	for _, t := range tasks {
 		if h.Overflow >= 0 && (len(held) == 0 || now-t.Since >= cmp.Or(h.Overflow, DefaultOverflow)) {
-			b.Want(now, t)
+			b.Enqueue(now, t)
 		}
 	}
 	return c
@@ -107,7 +107,7 @@ func (b *Book) held(now record.Millis, h Holding, t Task) (list []Candidate, cos
 		if n.backoffUntil <= now {
 			c.Busy = n.busy // ignore claim and pool holds: the node is being held for this tenant
 		}
-		waived, rate := reasonSet(1<<TooDear|1<<WrongTier|1<<Avoided|1<<Busy), c.Advert.Device.Rate(c.Advert.Ask)
+		waived, rate := reasonSet(1<<TooExpensive|1<<WrongTier|1<<Avoided|1<<Busy), c.Advert.Device.Rate(c.Advert.Ask)
 		if i < len(h.Reserved) {
 			waived, rate = waived|1<<NoWindow|1<<Later, 0 // the advert's windows exclude the reserved time
 		}

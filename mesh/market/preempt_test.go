@@ -79,13 +79,13 @@ func TestBookPreempts(t *testing.T) {
 	a := w.Candidate(now, ids[0]).Advert
 	a.Seq, a.Tiers = a.Seq+1, []record.Tier{record.Bronze, record.Silver}
 	w.advertise(now, ids[0], a)
-	w.Want(now, task())
+	w.Enqueue(now, task())
 	s := w.wantOneStep()
 	lease := w.lease(w.decide(s, w.bids(s)).Awards[0])
 	w.Observe(now, lease)
 	waits := task()
 	waits.Job, waits.Terms.Tier, waits.Since = record.Ref{8}, record.Silver, now-120_000
-	w.Want(now, waits)
+	w.Enqueue(now, waits)
 	runs := []Run{{Lease: lease.Lease.Ref(), Node: ids[0], Tier: record.Bronze, Opened: now - 200_000, Since: now - 200_000, Most: 1, Saved: true}}
 	if got := w.Preempt(now, runs); !slices.Equal(got, runs) {
 		t.Errorf("Preempt = %+v, want the one that runs", got)

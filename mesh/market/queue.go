@@ -33,7 +33,7 @@ type queue struct {
 }
 
 // Enqueue adds tasks that need a provider. It ignores tasks that are already waiting or in a Step.
-func (b *Book) Want(now record.Millis, tasks ...Task) {
+func (b *Book) Enqueue(now record.Millis, tasks ...Task) {
 	b.markStarted(now)
 	for _, t := range tasks {
 		q := b.jobs[t.Job]

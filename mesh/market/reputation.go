@@ -8,7 +8,7 @@ import (
 
 // A Reputation is a provider's track record, computed from ledger entries. Applying the same entries with their
 // ledger times always gives the same value. The zero value describes a new provider.
-type Standing struct {
+type Reputation struct {
 	Good, Bad uint64        // time-decayed counts of completed and lost leases, in millionths
 	Day       int64         // day since the Unix epoch to which Good and Bad are decayed
 	Filled    record.Millis // time of the last lease; zero if there was none
@@ -27,7 +27,7 @@ const (
 // After returns the reputation updated with a ledger entry about the provider: a lease, a settlement, a cut or a
 // dispute verdict. Leases ended by the guest, a limit or the tenant count as good, lost leases as bad, and preempted
 // leases as neither. An entry applied late is decayed by its age.
-func (s Standing) After(at record.Millis, e record.Entry) Standing {
+func (s Reputation) After(at record.Millis, e record.Entry) Reputation {
 	s = s.decayedTo(at)
 	late := s.Day - int64(at)/day
 	switch {
@@ -45,7 +45,7 @@ func (s Standing) After(at record.Millis, e record.Entry) Standing {
 }
 
 // decayedTo returns the reputation decayed to the day of at.
-func (s Standing) decayedTo(at record.Millis) Standing {
+func (s Reputation) decayedTo(at record.Millis) Reputation {
 	if to := int64(at) / day; to > s.Day {
 		s.Good, s.Bad, s.Day = decayed(s.Good, to-s.Day), decayed(s.Bad, to-s.Day), to
 	}
@@ -65,7 +65,7 @@ func decayed(x uint64, days int64) uint64 {
 
 // Reliability returns the Wilson lower bound (z = 1.645) on the fraction of leases completed, in ppm. It is 0 for a
 // provider without history.
-func (s Standing) Reliability() uint32 {
+func (s Reputation) Reliability() uint32 {
 	const z, zz = 1_645, 2_706_025 // z in thousandths, z² in millionths
 	n := s.Good + s.Bad
 	if n == 0 {

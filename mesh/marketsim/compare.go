@@ -109,17 +109,17 @@ func (e Experiment) Backtest(ctx context.Context) ([]ForecastRow, error) {
 	if err != nil || slices.ContainsFunc(seeds, func(tests []earnings.Backtest) bool { return tests == nil }) {
 		return nil, err
 	}
-	row := func(method string, miss func(earnings.Backtest) earnings.Miss) ForecastRow {
-		of := func(f func(earnings.Miss) record.Amount) Interval {
+	row := func(method string, miss func(earnings.Backtest) earnings.ForecastError) ForecastRow {
+		of := func(f func(earnings.ForecastError) record.Amount) Interval {
 			return interval(seeds, func(nodes []earnings.Backtest) float64 {
 				return interval(nodes, func(b earnings.Backtest) float64 { return float64(f(miss(b))) / float64(record.Credit) }).Mean
 			})
 		}
-		return ForecastRow{method, of(func(m earnings.Miss) record.Amount { return m.RMS }),
-			of(func(m earnings.Miss) record.Amount { return m.Mean }), of(func(m earnings.Miss) record.Amount { return m.Week })}
+		return ForecastRow{method, of(func(m earnings.ForecastError) record.Amount { return m.RMS }),
+			of(func(m earnings.ForecastError) record.Amount { return m.Mean }), of(func(m earnings.ForecastError) record.Amount { return m.Week })}
 	}
-	return []ForecastRow{row("forecast", func(b earnings.Backtest) earnings.Miss { return b.Forecast }),
-		row("same hour last week", func(b earnings.Backtest) earnings.Miss { return b.Naive })}, nil
+	return []ForecastRow{row("forecast", func(b earnings.Backtest) earnings.ForecastError { return b.Forecast }),
+		row("same hour last week", func(b earnings.Backtest) earnings.ForecastError { return b.Naive })}, nil
 }
 
 func eachSeed[T any](ctx context.Context, e Experiment, load float64, run func(Scenario) (T, error)) ([]T, error) {

@@ -81,7 +81,7 @@ type shard struct {
 
 func (a *marketScheduler) add(t *task) {
 	a.shards[shard{t.Job, t.Shard}] = t
-	a.book.Want(a.now, t.Task)
+	a.book.Enqueue(a.now, t.Task)
 }
 
 func (a *marketScheduler) ended(n *node) { a.book.Ended(a.now, n.lease, n.sale.Lost) }
@@ -92,7 +92,7 @@ func (a *marketScheduler) place() error {
 			if err := a.book.Advert(a.now, n.id, a.advert(n)); err != nil {
 				return err
 			}
-			a.book.Measured(n.id, 0)
+			a.book.SetRTT(n.id, 0)
 			a.book.AdvertisedSince(n.id, n.windows[0].From)
 		}
 	}

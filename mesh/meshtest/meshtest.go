@@ -209,7 +209,7 @@ func (m *Mesh) addrs() map[record.NodeID]string {
 
 // FundedClient deposits 5,000 credits for the tenant, waits for the providers to advertise, and returns the tenant's
 // client.
-func (m *Mesh) Rich() *client.Client {
+func (m *Mesh) FundedClient() *client.Client {
 	m.t.Helper()
 	c := m.Client(m.Tenant)
 	if _, err := c.Deposit(m.t.Context(), c.ID(), 5*Price, "test"); err != nil {

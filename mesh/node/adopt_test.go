@@ -16,7 +16,7 @@ import (
 func TestAdopted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.NewGateways(t, 2, seller(10, 0), seller(20, 0))
-		c := m.Rich()
+		c := m.FundedClient()
 		r := steps(120)
 		r.Delegates = []record.NodeID{m.Keepers[0].Key.ID()}
 		job := submit(t, c, r)

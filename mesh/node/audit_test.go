@@ -40,7 +40,7 @@ func TestAuditSuspendsOverbillingProvider(t *testing.T) {
 		m.Gate.Stop()
 		m.Gate.Config.Auditor = true
 		m.Gate.Start()
-		c := m.Rich()
+		c := m.FundedClient()
 		r := steps(2)
 		r.Record = true
 		for _, want := range []struct {

@@ -17,7 +17,7 @@ import (
 func TestCauseOutlivesGateway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0))
-		c := m.Rich()
+		c := m.FundedClient()
 		time.Sleep(20 * time.Second)
 		far := steps(1)
 		far.Needs.Region = "atlantis"

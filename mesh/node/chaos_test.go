@@ -34,7 +34,7 @@ func TestChaos(t *testing.T) {
 
 func runChaos(t *testing.T, rng *rand.Rand) {
 	m := meshtest.New(t, seller(10, 0), seller(20, 20*time.Millisecond), seller(30, 50*time.Millisecond), seller(40, 0))
-	c := m.Rich()
+	c := m.FundedClient()
 	var jobs []record.Ref
 	for i := range 4 {
 		r := steps(5 + 10*i)

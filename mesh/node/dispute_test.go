@@ -67,7 +67,7 @@ func TestDispute(t *testing.T) {
 			k.Config.Auditor = true
 			k.Start()
 		}
-		c := m.Rich()
+		c := m.FundedClient()
 		if _, err := c.Deposit(t.Context(), m.Gate.Key.ID(), record.Credit, "challenge deposit"); err != nil {
 			t.Fatal(err)
 		}
@@ -106,7 +106,7 @@ func TestNamedAuditors(t *testing.T) {
 			k.Start()
 		}
 		named, other := m.Keepers[0], m.Keepers[1]
-		c := m.Rich()
+		c := m.FundedClient()
 		r := runAuditable(t, c, honest, m.Gate.Key.ID(), named.Key.ID())
 		challenge(t, c, r.Lease)
 		if v, n := awaitVerdict(t, c, r.Lease); v != record.Dismissed || n != 2 {
@@ -135,7 +135,7 @@ func TestUnansweredChallengeIsUpheld(t *testing.T) {
 		m.Gate.Stop()
 		m.Gate.Config.Auditor = true
 		m.Gate.Start()
-		c := m.Rich()
+		c := m.FundedClient()
 		r := runAuditable(t, c, silent)
 		silent.Stop()
 		challenge(t, c, r.Lease)
@@ -152,7 +152,7 @@ func TestChallengeWithoutEvidenceIsDismissed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		honest := seller(10, 0)
 		m := meshtest.NewQuorum(t, 3, honest)
-		c := m.Rich()
+		c := m.FundedClient()
 		r := runAuditable(t, c, honest)
 		challenge(t, c, r.Lease)
 		for answered := false; !answered; time.Sleep(10 * time.Second) {
@@ -201,7 +201,7 @@ func TestReputation(t *testing.T) {
 		silent := seller(10, 0)
 		m := meshtest.NewGateways(t, 2, silent)
 		other := m.Keepers[0]
-		c := m.Rich()
+		c := m.FundedClient()
 		r := runAuditable(t, c, silent)
 		time.Sleep(5 * time.Second) // let the other gateway's keeper replicate all entries
 		other.Stop()                // it replays them when it restarts

@@ -39,7 +39,7 @@ func entries(t *testing.T, c *client.Client, job record.Ref) map[record.EntryTyp
 func TestSubmitIsIdempotent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 0))
-		c := m.Rich()
+		c := m.FundedClient()
 		job, err := c.Prepare(t.Context(), steps(20))
 		if err != nil {
 			t.Fatal(err)
@@ -86,7 +86,7 @@ func TestCancel(t *testing.T) {
 		one := seller(10, 0)
 		one.Config.Policy.Slots = 1
 		m := meshtest.New(t, one)
-		c := m.Rich()
+		c := m.FundedClient()
 		runs, waits := submit(t, c, steps(1000)), submit(t, c, steps(1))
 		until(t, c, runs, wire.Progress)
 		for range 2 {
@@ -134,7 +134,7 @@ func TestCancelOutlivesGateway(t *testing.T) {
 		one := seller(10, 0)
 		one.Config.Policy.Slots = 1
 		m := meshtest.New(t, one)
-		c := m.Rich()
+		c := m.FundedClient()
 		runs, waits := submit(t, c, steps(1000)), submit(t, c, steps(1000))
 		until(t, c, runs, wire.Progress)
 		one.Cut(true) // the provider cannot receive the Stop RPC
@@ -176,7 +176,7 @@ func TestExpiry(t *testing.T) {
 		one := seller(10, 0)
 		one.Config.Policy.Slots = 1
 		m := meshtest.New(t, one)
-		c := m.Rich()
+		c := m.FundedClient()
 		r := steps(300)
 		r.Expires = time.Minute
 		runs := submit(t, c, r)
@@ -202,7 +202,7 @@ func TestExpiry(t *testing.T) {
 func TestRefundWhenAllAttemptsAreLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 0), seller(30, 0))
-		c := m.Rich()
+		c := m.FundedClient()
 		r := steps(300)
 		r.Retries = 1
 		job := submit(t, c, r)
@@ -233,7 +233,7 @@ func TestRefundWhenAllAttemptsAreLost(t *testing.T) {
 func TestTaskMovesWhenProviderShutsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 0))
-		c := m.Rich()
+		c := m.FundedClient()
 		job := submit(t, c, steps(30))
 		until(t, c, job, wire.Progress)
 		begin := time.Now()
@@ -258,7 +258,7 @@ func TestNoMatchSuggestsFlag(t *testing.T) {
 		one.Config.Policy.Region = "eu-west"
 		one.Config.Policy.Tiers = []record.Tier{record.Bronze}
 		m := meshtest.New(t, one)
-		c := m.Rich()
+		c := m.FundedClient()
 		time.Sleep(20 * time.Second)
 		for flag, change := range map[string]func(*client.Request){
 			"--max-price":       func(r *client.Request) { r.MaxPrice = record.Credit },
@@ -284,7 +284,7 @@ func TestNoMatchSuggestsFlag(t *testing.T) {
 func TestJobIsPrivateToItsTenant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 0))
-		c := m.Rich()
+		c := m.FundedClient()
 		r := steps(10)
 		r.Inputs = []client.Input{bytesInput("secret", []byte("an input"))}
 		job, err := c.Prepare(t.Context(), r)
@@ -351,7 +351,7 @@ func TestUploadQuota(t *testing.T) {
 		m.Gate.Stop()
 		m.Gate.Config.Quota = 300_000
 		m.Gate.Start()
-		c := m.Rich()
+		c := m.FundedClient()
 		other := meshtest.NewKey(t)
 		if _, err := c.Deposit(t.Context(), other.ID(), record.Credit, "other"); err != nil {
 			t.Fatal(err)

@@ -62,7 +62,7 @@ func TestOwnNodesFirst(t *testing.T) {
 		own, foreign := seller(10, 0), seller(20, 0)
 		own.Config.Policy.Slots = 1
 		m := meshtest.New(t, own, foreign)
-		c := m.Rich()
+		c := m.FundedClient()
 		ownNode(t, c, own)
 		long, at, _ := submitAndPlace(t, c, steps(100))
 		if at.Node != own.Key.ID() || at.Rate != 0 {
@@ -101,7 +101,7 @@ func TestProvidersBidInConsecutiveAuctions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cheap, expensive := seller(10, 0), seller(20, 0)
 		cheap.Config.Policy.Slots, expensive.Config.Policy.Slots = 1, 1
-		c := meshtest.New(t, cheap, expensive).Rich()
+		c := meshtest.New(t, cheap, expensive).FundedClient()
 		for i, seconds := range []int{0, 0, 15, 0} {
 			job := submit(t, c, steps(seconds))
 			until(t, c, job, wire.Ended)
@@ -146,16 +146,16 @@ func TestReservationKept(t *testing.T) {
 		n, sensorStub := seller(10, 0), &fakeSensor{}
 		n.Config.Sensor = sensorStub
 		m := meshtest.New(t, n)
-		c := m.Rich()
+		c := m.FundedClient()
 		w := reserve(t, m, c, time.Second, 100*time.Second)
 		other := otherTenant(t, m, c)
 		waits := submit(t, other, steps(1))
-		sensorStub.set(policy.Sight{Processes: 1}, nil)
+		sensorStub.set(policy.SensorReading{Processes: 1}, nil)
 		job, at, _ := submitAndPlace(t, c, steps(20))
 		if end := first(until(t, c, job, wire.Ended), wire.Settled); at.Rate != 0 || end.Attempt != 1 || end.Price != 0 {
 			t.Errorf("leased %+v, settled %+v", at, end)
 		}
-		sensorStub.set(policy.Sight{}, nil)
+		sensorStub.set(policy.SensorReading{}, nil)
 		if o := orFatal(c.Offers(t.Context(), steps(1)))(t); len(o) != 1 || o[0].Rate != 0 || len(o[0].Why) > 0 {
 			t.Errorf("offers: %+v", o)
 		}
@@ -183,7 +183,7 @@ func TestReservationKept(t *testing.T) {
 func TestReservationBroken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0))
-		c := m.Rich()
+		c := m.FundedClient()
 		w := reserve(t, m, c, time.Second, 200*time.Second)
 		m.Sellers[0].Stop()
 		job := submit(t, c, steps(1))
@@ -212,7 +212,7 @@ func TestBackfillBeforeReservation(t *testing.T) {
 		n := seller(10, 0)
 		n.Config.SaveEvery, n.Config.Workers.Device, n.Config.Policy.Floor = 10*time.Millisecond, "cpu", 1000
 		m := meshtest.New(t, n)
-		booker := m.Rich()
+		booker := m.FundedClient()
 		c := otherTenant(t, m, booker)
 		saves := steps(0)
 		saves.Module, saves.Retries, saves.Preemptions = meshtest.Guest{Steps: 300, Pause: time.Second, Spin: 200_000, Saves: true}.Wasm(), 0, 1
@@ -239,7 +239,7 @@ func TestBackfillBeforeReservation(t *testing.T) {
 func TestExplainNoMatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(100, 0))
-		c, r := m.Rich(), steps(1)
+		c, r := m.FundedClient(), steps(1)
 		r.MaxPrice, r.MaxTotal = record.Credit, meshtest.Price
 		job := submit(t, c, r)
 		until(t, c, job, wire.Ended)
@@ -261,7 +261,7 @@ func TestExplainNoMatch(t *testing.T) {
 func TestAuditFindsFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 30*time.Millisecond), seller(30, 0))
-		c, many := m.Rich(), steps(1)
+		c, many := m.FundedClient(), steps(1)
 		many.Shards, many.MaxTotal = 15, meshtest.Price
 		before := submit(t, c, many)
 		checkAudit(t, c, before)
@@ -293,7 +293,7 @@ func TestPoolAllOrNone(t *testing.T) {
 		busy, far := seller(10, 0), seller(1, 200*time.Millisecond)
 		busy.Config.Policy.Slots = 1
 		m := meshtest.New(t, busy, seller(20, 0), far)
-		c, long, pool := m.Rich(), steps(20), steps(1)
+		c, long, pool := m.FundedClient(), steps(20), steps(1)
 		long.Needs.Node, pool.Pool, pool.Shards, pool.Needs.MaxRTT = busy.Key.ID(), true, 2, 50
 		submitAndPlace(t, c, long)
 		job, _, waited := submitAndPlace(t, c, pool)

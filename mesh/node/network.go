@@ -155,7 +155,7 @@ func (n *Node) askAddresses(ctx context.Context) {
 		if err != nil {
 			continue // the peer is down, or runs an older release without this RPC
 		}
-		if err := n.cfg.Network.Book.Hear(n.mesh.Value, id, rep.Of); err != nil {
+		if err := n.cfg.Network.Book.Merge(n.mesh.Value, id, rep.Of); err != nil {
 			n.cfg.Log.Warn("cannot store new addresses", "err", err)
 		}
 	}

@@ -52,7 +52,7 @@ func hasBlobs(t *testing.T, n *meshtest.Node, refs ...record.Ref) bool {
 func TestOutputsAreStoredOnTwoNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0))
-		c := m.Rich()
+		c := m.FundedClient()
 		job := submit(t, c, steps(1))
 		settled := first(until(t, c, job, wire.Settled), wire.Settled)
 		one := m.Sellers[0]
@@ -84,7 +84,7 @@ func TestOutputsAreStoredOnTwoNodes(t *testing.T) {
 func TestNoSettlementBeforeUpload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0))
-		c := m.Rich()
+		c := m.FundedClient()
 		r := steps(5)
 		r.Retries = 0
 		job := submit(t, c, r)
@@ -111,7 +111,7 @@ func TestNoSettlementBeforeUpload(t *testing.T) {
 func TestRetention(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0))
-		c := m.Rich()
+		c := m.FundedClient()
 		says := strings.Repeat("a line of a file of its own\n", 2000)
 		r := client.Request{Module: meshtest.Guest{Says: says}.Wasm(), MaxPrice: meshtest.Price, Retention: 90 * time.Minute}
 		settled := first(until(t, c, submit(t, c, r), wire.Ended), wire.Settled)
@@ -144,7 +144,7 @@ func TestRetention(t *testing.T) {
 func TestJobDataStaysEncrypted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 0))
-		c := m.Rich()
+		c := m.FundedClient()
 		secret := func(what string) string { return "zebra-" + what + "-quagga" }
 		guest := meshtest.Guest{Steps: 2, Pause: time.Second, Says: secret("output")}
 		r := client.Request{Name: secret("name"), Module: guest.Wasm(), Args: []string{secret("arg")}, Env: map[string]string{secret("env"): secret("value")},
@@ -241,7 +241,7 @@ func checkNoPlaintext(t *testing.T, where string, b, module []byte) {
 func TestReceiptOutlivesProvider(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0))
-		c, one := m.Rich(), m.Sellers[0]
+		c, one := m.FundedClient(), m.Sellers[0]
 		r := steps(5)
 		r.Retries = 0
 		job := submit(t, c, r)

@@ -39,7 +39,7 @@ func vouchers(t *testing.T, c *client.Client, job record.Ref) (all []record.Vouc
 func TestPaidWhileItRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 0))
-		c := m.Rich()
+		c := m.FundedClient()
 		short := submit(t, c, steps(1))
 		paid := first(until(t, c, short, wire.Ended), wire.Settled).Price
 		job := submit(t, c, steps(150))
@@ -64,7 +64,7 @@ func TestPaidWhileItRuns(t *testing.T) {
 func TestLostAfterVouchers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 0))
-		c := m.Rich()
+		c := m.FundedClient()
 		job := submit(t, c, steps(100))
 		until(t, c, job, wire.Progress)
 		time.Sleep(75 * time.Second)
@@ -144,7 +144,7 @@ func inflateFuel(f frame.Frame) []byte {
 func TestTopUpIsListed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 0))
-		c := m.Rich()
+		c := m.FundedClient()
 		for i, prefix := range []func(record.Ref) string{record.Ref.String, func(record.Ref) string { return "" }} {
 			job := submit(t, c, steps(30))
 			until(t, c, job, wire.Progress)
@@ -173,7 +173,7 @@ func TestOutOfFunds(t *testing.T) {
 				cheap := seller(10, 0)
 				cheap.Config.Workers.Start = inflatingWorker
 				m := meshtest.New(t, cheap, seller(20, 0))
-				c := m.Rich()
+				c := m.FundedClient()
 				r := steps(30)
 				r.MaxTotal = budget
 				job := submit(t, c, r)

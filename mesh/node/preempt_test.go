@@ -29,7 +29,7 @@ func preemption(t *testing.T, g meshtest.Guest, after time.Duration) {
 			s.Config.Policy.Slots, s.Config.SaveEvery = 1, 10*time.Millisecond
 		}
 		m := meshtest.New(t, sellers...)
-		c := m.Rich()
+		c := m.FundedClient()
 		job := func(tier record.Tier, steps int, preemptions uint32) client.Request {
 			g.Steps, g.Pause, g.Spin, g.Says = steps, time.Second, 200_000, "done\n"
 			return client.Request{Module: g.Wasm(), Tier: tier, MaxPrice: meshtest.Price, MaxTotal: meshtest.Price, Preemptions: preemptions}

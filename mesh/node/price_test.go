@@ -19,7 +19,7 @@ func TestAskFollowsDemand(t *testing.T) {
 		s := seller(10, 0)
 		floor := s.Config.Policy.Floor
 		s.Config.Policy.Slots, s.Config.Policy.Price = 1, policy.Price{Ceiling: 2 * floor, Fill: 50}
-		c := meshtest.New(t, s).Rich()
+		c := meshtest.New(t, s).FundedClient()
 		ask := func() (a record.Amount) {
 			for n, err := range c.Nodes(t.Context()) {
 				must(t, err)

@@ -37,7 +37,7 @@ func TestJobSurvivesKeeperLoss(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m := meshtest.NewQuorum(t, 3, seller(10, 0), seller(20, 0))
-				c := m.Rich()
+				c := m.FundedClient()
 				job := submit(t, c, steps(60))
 				until(t, c, job, wire.Progress)
 				lead, lost := awaitLeader(t, m), m.Keepers[0]

@@ -16,17 +16,17 @@ import (
 // A fakeSensor returns the reading that the test has set.
 type fakeSensor struct {
 	mu      sync.Mutex
-	reading policy.Sight
+	reading policy.SensorReading
 	err     error
 }
 
-func (s *fakeSensor) Read([]int) (policy.Sight, error) {
+func (s *fakeSensor) Read([]int) (policy.SensorReading, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.reading, s.err
 }
 
-func (s *fakeSensor) set(x policy.Sight, err error) {
+func (s *fakeSensor) set(x policy.SensorReading, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.reading, s.err = x, err
@@ -39,7 +39,7 @@ func TestOwnerReclaimsDevice(t *testing.T) {
 		cheap, sensorStub := seller(10, 0), &fakeSensor{}
 		cheap.Config.Sensor = sensorStub
 		m := meshtest.New(t, cheap, seller(20, 0))
-		c, node := m.Rich(), m.Client(m.Tenant, cheap)
+		c, node := m.FundedClient(), m.Client(m.Tenant, cheap)
 		state := func() string {
 			s, err := node.Status(t.Context(), cheap.Key.ID())
 			if err != nil {
@@ -49,7 +49,7 @@ func TestOwnerReclaimsDevice(t *testing.T) {
 		}
 		job := submit(t, c, steps(30))
 		until(t, c, job, wire.Progress)
-		sensorStub.set(policy.Sight{Processes: 1}, nil)
+		sensorStub.set(policy.SensorReading{Processes: 1}, nil)
 		begin := time.Now()
 		lost := first(until(t, c, job, wire.Lost), wire.Lost)
 		if d := time.Since(begin); lost.Node != cheap.Key.ID() || d > policy.HandBack.Duration() {
@@ -61,7 +61,7 @@ func TestOwnerReclaimsDevice(t *testing.T) {
 		}
 		checkBalances(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[1]: settled.Price})
 		// a sensor error does not count as owner activity
-		sensorStub.set(policy.Sight{}, errors.New("the driver is being updated"))
+		sensorStub.set(policy.SensorReading{}, errors.New("the driver is being updated"))
 		time.Sleep(178 * time.Second)
 		if s := state(); s != "reclaimed" {
 			t.Errorf("state is %s during the cooldown, want reclaimed", s)
@@ -81,7 +81,7 @@ func TestPause(t *testing.T) {
 		owner, one := meshtest.NewKey(t), seller(10, 0)
 		one.Config.Operator = owner.ID()
 		m := meshtest.New(t, one)
-		c, owners, other := m.Rich(), m.Client(owner, one), m.Client(meshtest.NewKey(t), one)
+		c, owners, other := m.FundedClient(), m.Client(owner, one), m.Client(meshtest.NewKey(t), one)
 		job := submit(t, c, steps(30))
 		until(t, c, job, wire.Progress)
 		_, err := other.Wish(t.Context(), one.Key.ID(), uint8(policy.Pause))
@@ -111,7 +111,7 @@ func TestDrain(t *testing.T) {
 		owner, cheap := meshtest.NewKey(t), seller(10, 0)
 		cheap.Config.Operator = owner.ID()
 		m := meshtest.New(t, cheap, seller(20, 0))
-		c, owners := m.Rich(), m.Client(owner, cheap)
+		c, owners := m.FundedClient(), m.Client(owner, cheap)
 		runs := submit(t, c, steps(30))
 		until(t, c, runs, wire.Progress)
 		if o, err := owners.Wish(t.Context(), cheap.Key.ID(), uint8(policy.Drain)); err != nil || o.State != "draining" || o.Leases != 1 {
@@ -137,7 +137,7 @@ func TestTaskMovesWhenWindowEnds(t *testing.T) {
 		const windowMinutes = 3
 		cheap.Config.Policy.Windows = []policy.Weekly{{Days: every, From: 0, Until: windowMinutes}}
 		m := meshtest.New(t, cheap, seller(20, 0))
-		c := m.Rich()
+		c := m.FundedClient()
 		job := submit(t, c, steps(60*windowMinutes+30))
 		if leased := first(until(t, c, job, wire.Leased), wire.Leased); leased.Node != cheap.Key.ID() {
 			t.Fatalf("leased to %s, want the cheaper node %s", leased.Node.Short(), cheap.Key.ID().Short())

@@ -96,7 +96,7 @@ func TestInputsThatChange(t *testing.T) {
 func TestUploadResumesAfterOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t)
-		c, want, path := m.Rich(), noise(12<<20), filepath.Join(t.TempDir(), "file")
+		c, want, path := m.FundedClient(), noise(12<<20), filepath.Join(t.TempDir(), "file")
 		must(t, os.WriteFile(path, want, 0o600))
 		var cut bool
 		least := int64(len(want)) // lowest progress reported after the outage

@@ -78,7 +78,7 @@ func checkBalances(t *testing.T, m *meshtest.Mesh, c *client.Client, paid record
 func TestCheapestOfThree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(30, 0), seller(10, 0), seller(20, 0))
-		c := m.Rich()
+		c := m.FundedClient()
 		all := until(t, c, submit(t, c, steps(3)), wire.Ended)
 		leased, settled := first(all, wire.Leased), first(all, wire.Settled)
 		if leased.Node != m.Sellers[1].Key.ID() || leased.Rate != 20*record.Credit {
@@ -98,7 +98,7 @@ func TestPlacementByRTT(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		far, middle, close := seller(10, 95*time.Millisecond), seller(150, 15*time.Millisecond), seller(600, time.Millisecond)
 		m := meshtest.New(t, far, middle, close)
-		c := m.Rich()
+		c := m.FundedClient()
 		for name, tc := range map[string]struct {
 			needs record.Needs
 			want  *meshtest.Node
@@ -132,7 +132,7 @@ func TestPlacementByRTT(t *testing.T) {
 func TestLeaseEndsWhenProviderIsSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 0))
-		c := m.Rich()
+		c := m.FundedClient()
 		job := submit(t, c, steps(30))
 		until(t, c, job, wire.Progress)
 		m.Sellers[0].Cut(true)
@@ -164,7 +164,7 @@ func TestGatewayReattachesAfterRestart(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					m := meshtest.New(t, seller(10, 0), seller(20, 0))
-					c := m.Rich()
+					c := m.FundedClient()
 					job := submit(t, c, steps(60))
 					until(t, c, job, wire.Progress)
 					m.Gate.Cut(dies)

@@ -18,7 +18,7 @@ func TestGracefulRestartCostsNoAttempt(t *testing.T) {
 		m.Gate.Stop()
 		m.Gate.Config.Provider = true
 		m.Gate.Start()
-		c := m.Rich()
+		c := m.FundedClient()
 		r := steps(20)
 		r.Retries, r.Shards, r.MaxTotal = 0, 2, 100*record.Credit
 		job := submit(t, c, r)

@@ -1,5 +1,14 @@
 package policy
 
+// Deprecated: Use [DeviceState].
+type Claim = DeviceState
+
+// Deprecated: Use [ReclaimPolicy].
+type Presence = ReclaimPolicy
+
+// Deprecated: Use [SensorReading].
+type Sight = SensorReading
+
 // Sample is the policy.yaml of earlier releases.
 //
 // Deprecated: Use [Template], which has the same values.

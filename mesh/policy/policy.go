@@ -30,7 +30,7 @@ type Policy struct {
 	Slots     uint32          // concurrent tasks; zero lets the node decide
 	HandBack  record.Millis   // deadline for returning the device to its owner; zero means 5 s
 	MinWindow record.Millis   // a window with less time remaining is not sold
-	Presence  Presence        // conditions under which the device is reclaimed
+	Presence  ReclaimPolicy   // conditions under which the device is reclaimed
 	Price     Price           // dynamic pricing above the floor
 
 	Reservations Reservations // terms on which tenants can reserve the device

@@ -47,7 +47,7 @@ hand-back: 2s
 			{all, 720, 810}}, MinWindow: 600_000, Tiers: []record.Tier{record.Bronze, record.Silver}, Tenants: []record.NodeID{id}, Slots: 3, HandBack: 2000}},
 		"a number as floor":              {file: "floor: 0.25", want: Policy{Floor: 250_000}},
 		"days over the end of week":      {file: `windows: [{days: fri-mon, from: "00:00", until: "00:00"}]`, want: Policy{Windows: []Weekly{{[7]bool{true, true, false, false, false, true, true}, 0, 1440}}}},
-		"the sample equals the defaults": {file: Template, want: Policy{Zone: time.UTC, HandBack: HandBack, Presence: Presence{Load: defaultForeignLoad, Quiet: defaultCooldown}}},
+		"the sample equals the defaults": {file: Template, want: Policy{Zone: time.UTC, HandBack: HandBack, Presence: ReclaimPolicy{Load: defaultForeignLoad, Quiet: defaultCooldown}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := Parse([]byte(tc.file))

@@ -46,7 +46,7 @@ func (p Policy) level(d Demand, at record.Millis) (hour int, level int64) {
 
 // Learn updates d from a reading of a device that is for sale and has the given number of busy slots. The ask rises
 // while utilisation is above Price.Fill and falls while it is below.
-func (p Policy) Learn(d *Demand, s Sight, busy uint32) {
+func (p Policy) Learn(d *Demand, s SensorReading, busy uint32) {
 	hour, level := p.level(*d, s.At)
 	step, slots := int64(min(max(s.At-d.At, 0), maxStep)), max(p.Slots, 1)
 	excess := int64(min(busy, slots))*million/int64(slots) - int64(cmp.Or(p.Price.Fill, 70))*million/100

@@ -30,7 +30,7 @@ func TestAskFollowsDemand(t *testing.T) {
 		if ask < p.Floor || ask > p.Price.Ceiling || learned && (ask < worth-5_000 || ask > worth+5_000) {
 			t.Fatalf("%v: ask is %v, want about %v", at, ask, worth)
 		}
-		p.Learn(&d, Sight{At: record.At(at), Watts: Unknown}, busy)
+		p.Learn(&d, SensorReading{At: record.At(at), Watts: Unknown}, busy)
 	}
 }
 
@@ -43,7 +43,7 @@ func TestAskCoversElectricity(t *testing.T) {
 		want  record.Amount
 	}{{Unknown, 1, 60_000}, {20, 0, 60_000}, {400, 1, 120_000}, {100, 1, 50_000}} {
 		for range 1000 {
-			p.Learn(&d, Sight{At: d.At + 1000, Watts: tc.watts}, tc.busy)
+			p.Learn(&d, SensorReading{At: d.At + 1000, Watts: tc.watts}, tc.busy)
 		}
 		if got := p.Ask(d, d.At); got != tc.want {
 			t.Errorf("%d W with %d busy: it asks %v, want %v", tc.watts, tc.busy, got, tc.want)

@@ -50,7 +50,7 @@ const Unknown = -1
 
 // A SensorReading is a snapshot of a device's sensors and its owner's commands. Unavailable values are Unknown, not
 // zero.
-type Sight struct {
+type SensorReading struct {
 	At        record.Millis
 	Processes int // other processes using the device, excluding those that only hold memory
 	Load      int // percent of device time used by other processes
@@ -66,7 +66,7 @@ type Sight struct {
 
 // A DeviceState holds a device's State, the reason for it, and the timers that control transitions. The zero value is
 // Free.
-type Claim struct {
+type DeviceState struct {
 	State State
 	Why   string // human-readable reason; empty when free
 
@@ -83,7 +83,7 @@ const (
 
 // A ReclaimPolicy sets the thresholds at which a device is withdrawn from the market. A zero field means the default,
 // or no cap.
-type Presence struct {
+type ReclaimPolicy struct {
 	Load       int           // percent of device time that other processes may use
 	Quiet      record.Millis // cooldown before a reclaimed device is for sale again
 	MaxCelsius int
@@ -93,29 +93,29 @@ type Presence struct {
 // Next returns the device state after a sensor reading. The owner's command takes precedence over the windows, and
 // the windows over the sensors. A device reclaimed by sensors is free again only after a cooldown; one reclaimed by a
 // command or window is free as soon as that ends.
-func (p Policy) Next(c Claim, s Sight) Claim {
+func (p Policy) Next(c DeviceState, s SensorReading) DeviceState {
 	c.foreignLoadSince = trueSince(c.foreignLoadSince, s.At, s.Load > cmp.Or(p.Presence.Load, defaultForeignLoad))
 	if why := p.scheduleReason(s); why != "" {
-		return Claim{State: Reclaimed, Why: why, foreignLoadSince: c.foreignLoadSince}
+		return DeviceState{State: Reclaimed, Why: why, foreignLoadSince: c.foreignLoadSince}
 	}
 	why := p.sensorReason(c, s)
 	switch {
 	case why != "":
-		return Claim{State: Reclaimed, Why: why, foreignLoadSince: c.foreignLoadSince, lastActivity: s.At}
+		return DeviceState{State: Reclaimed, Why: why, foreignLoadSince: c.foreignLoadSince, lastActivity: s.At}
 	case c.lastActivity != 0 && s.At-c.lastActivity < cmp.Or(p.Presence.Quiet, defaultCooldown):
 		return c
 	case s.Wish == Drain:
-		return Claim{State: Draining, Why: "draining, as its owner asked", foreignLoadSince: c.foreignLoadSince}
+		return DeviceState{State: Draining, Why: "draining, as its owner asked", foreignLoadSince: c.foreignLoadSince}
 	case s.Cordoned != "":
-		return Claim{State: Draining, Why: s.Cordoned, foreignLoadSince: c.foreignLoadSince}
+		return DeviceState{State: Draining, Why: s.Cordoned, foreignLoadSince: c.foreignLoadSince}
 	case s.DiskFull:
-		return Claim{State: Draining, Why: "its disk is full", foreignLoadSince: c.foreignLoadSince}
+		return DeviceState{State: Draining, Why: "its disk is full", foreignLoadSince: c.foreignLoadSince}
 	}
-	return Claim{foreignLoadSince: c.foreignLoadSince}
+	return DeviceState{foreignLoadSince: c.foreignLoadSince}
 }
 
 // scheduleReason returns why a pause, the windows or the cluster keep the device off the market, or an empty string.
-func (p Policy) scheduleReason(s Sight) string {
+func (p Policy) scheduleReason(s SensorReading) string {
 	switch {
 	case s.Wish == Pause:
 		return WhyPaused
@@ -126,7 +126,7 @@ func (p Policy) scheduleReason(s Sight) string {
 }
 
 // sensorReason returns why the sensor reading requires reclaiming the device, or an empty string.
-func (p Policy) sensorReason(c Claim, s Sight) string {
+func (p Policy) sensorReason(c DeviceState, s SensorReading) string {
 	q := p.Presence
 	switch {
 	case s.Processes > 0:

@@ -38,7 +38,7 @@ func (p Policy) Tender(tenant record.NodeID, w record.Window) (r record.Reservat
 
 // NextReserved is like Next for a reserved device. The windows and the owner's own workload no longer reclaim it.
 // Owner commands and the temperature and power caps still do, and count against availability.
-func (p Policy) NextReserved(c Claim, s Sight) Claim {
+func (p Policy) NextReserved(c DeviceState, s SensorReading) DeviceState {
 	p.Windows, s.Processes, s.Load = nil, 0, 0
 	return p.Next(c, s)
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // A GPUSensor is the Sensor of one NVIDIA GPU. Index is the GPU's position in PCI bus order.
-type Card struct {
+type GPUSensor struct {
 	Sensors interface {
 		Read(ours []int) ([]nvml.Sample, error)
 	}
@@ -16,17 +16,17 @@ type Card struct {
 }
 
 // Read implements Sensor.
-func (c Card) Read(ours []int) (policy.Sight, error) {
+func (c GPUSensor) Read(ours []int) (policy.SensorReading, error) {
 	all, err := c.Sensors.Read(ours)
 	if err != nil {
-		return policy.Sight{}, err
+		return policy.SensorReading{}, err
 	}
 	for _, x := range all {
 		if x.Index == c.Index {
-			return policy.Sight{Processes: x.Foreign - x.Settled, Held: x.Held, Load: x.ForeignLoad, Celsius: x.Celsius, Watts: watts(x.Milliwatts)}, nil
+			return policy.SensorReading{Processes: x.Foreign - x.Settled, Held: x.Held, Load: x.ForeignLoad, Celsius: x.Celsius, Watts: watts(x.Milliwatts)}, nil
 		}
 	}
-	return policy.Sight{}, fmt.Errorf("GPU %d does not answer", c.Index)
+	return policy.SensorReading{}, fmt.Errorf("GPU %d does not answer", c.Index)
 }
 
 func watts(mw int) int {

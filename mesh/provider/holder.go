@@ -51,14 +51,14 @@ func (p *Provider) windowsLocked(now record.Millis) []record.Window {
 
 // nextStateLocked computes the device's next state from the policy, taking reservations into account. When a
 // reservation starts or ends, it cancels the runs that are no longer entitled to the device.
-func (p *Provider) nextStateLocked(was policy.Claim, s policy.Sight) policy.Claim {
+func (p *Provider) nextStateLocked(was policy.DeviceState, s policy.SensorReading) policy.DeviceState {
 	var booker record.NodeID
 	b := p.owner.held.at(s.At)
 	if b != nil {
 		booker = b.Value.Tenant
 	}
 	if last := p.owner.held.booker; booker != last {
-		p.owner.held.booker, was = booker, policy.Claim{}
+		p.owner.held.booker, was = booker, policy.DeviceState{}
 		clear(p.slots.reserved)
 		for _, l := range p.leases.all {
 			if b != nil && l.job.By() != booker || l.job.By() == last && l.signed.Value.Rate == 0 {

@@ -15,15 +15,15 @@ import (
 // A Sensor reports the device's current usage. The ours argument lists the PIDs of the provider's own workers. Read
 // is called about once a second and never concurrently. It reports unavailable values as policy.Unknown.
 type Sensor interface {
-	Read(ours []int) (policy.Sight, error)
+	Read(ours []int) (policy.SensorReading, error)
 }
 
 // ownerState tracks who currently has the device, why, and at what price.
 type ownerState struct {
 	held        holders
 	command     policy.OwnerCommand
-	reading     policy.Sight
-	device      policy.Claim
+	reading     policy.SensorReading
+	device      policy.DeviceState
 	price       priceState
 	history     history.Recorder
 	sensorError string // last sensor error that was logged; used only by monitor
@@ -61,7 +61,7 @@ func (p *Provider) flushHistory(last bool) {
 		if p.cfg.Dir == "" {
 			return
 		}
-		if err := history.Append(filepath.Join(p.cfg.Dir, history.Folder), l); err != nil {
+		if err := history.Append(filepath.Join(p.cfg.Dir, history.DirName), l); err != nil {
 			p.cfg.Log.Warn("cannot write the device's history", "err", err)
 		}
 	}
@@ -92,7 +92,7 @@ func (p *Provider) reconcile() {
 	p.owner.history.Observe(p.cfg.Policy, s, is, running)
 	p.mu.Unlock()
 	if is.State == policy.Reclaimed && running == 0 {
-		p.cfg.Pool.Dismiss() // stop idle workers to release their device memory
+		p.cfg.Pool.StopTenantWorkers() // stop idle workers to release their device memory
 	}
 	for _, l := range leases {
 		l.cancel(fmt.Errorf("%w: %s", errReclaimed, is.Why))
@@ -104,10 +104,10 @@ func (p *Provider) reconcile() {
 }
 
 // unknownReading is the reading used when there is no sensor.
-var unknownReading = policy.Sight{Processes: policy.Unknown, Load: policy.Unknown, Celsius: policy.Unknown, Watts: policy.Unknown}
+var unknownReading = policy.SensorReading{Processes: policy.Unknown, Load: policy.Unknown, Celsius: policy.Unknown, Watts: policy.Unknown}
 
 // readSensor returns the current sensor reading. If the sensor fails, the measurements are policy.Unknown.
-func (p *Provider) readSensor() policy.Sight {
+func (p *Provider) readSensor() policy.SensorReading {
 	if p.cfg.Sensor == nil {
 		return unknownReading
 	}

@@ -14,14 +14,14 @@ import (
 
 // A payment tracks the incremental payment of a run. The lease's mutex guards it.
 type payment struct {
-	claims  account.Tab
+	claims  account.PaymentState
 	voucher record.Signed[record.Voucher] // the last one accepted
 	// sequence number of the highest voucher that this node has posted to the ledger
 	posted  uint32
 	reserve record.Amount // the lease's reserve, including top-ups
 	short   bool          // a voucher exceeded the known reserve, so there may be a new top-up
 	work    record.Work   // work done so far
-	action  account.Stand
+	action  account.Action
 	since   record.Millis // when action last changed
 }
 
@@ -42,12 +42,12 @@ var (
 )
 
 func newPayment(l record.Signed[record.Lease]) payment {
-	return payment{reserve: l.Value.Reserve, claims: account.Tab{Paid: record.Voucher{Lease: l.Ref(), Epoch: l.Value.Epoch}}}
+	return payment{reserve: l.Value.Reserve, claims: account.PaymentState{Paid: record.Voucher{Lease: l.Ref(), Epoch: l.Value.Epoch}}}
 }
 
 // termsLocked returns the lease's current payment terms.
-func (l *lease) termsLocked() account.Pace {
-	p := account.Pace{Rate: l.signed.Value.Rate, Reserve: l.payment.reserve, Interval: paymentDeadline}
+func (l *lease) termsLocked() account.PaymentTerms {
+	p := account.PaymentTerms{Rate: l.signed.Value.Rate, Reserve: l.payment.reserve, Interval: paymentDeadline}
 	if len(l.feed.subscribers) == 0 {
 		p.Credit = maxCreditTime
 	}
@@ -70,17 +70,17 @@ func (p *Provider) meter(l *lease, work record.Work) bool {
 	t := &l.payment
 	t.work = work
 	t.claims.Claim(now, work)
-	if is := t.claims.Stand(l.termsLocked(), now, work); is != t.action {
+	if is := t.claims.Action(l.termsLocked(), now, work); is != t.action {
 		t.action, t.since = is, now
 	}
-	if t.action != account.Go && now-t.since > maxStall {
+	if t.action != account.Continue && now-t.since > maxStall {
 		why := errUnpaidWork
 		if t.action == account.Spent {
 			why = errSpent
 		}
 		l.cancel(why)
 	}
-	return t.action == account.Go
+	return t.action == account.Continue
 }
 
 // handleVouchers accepts a batch of vouchers for running leases.
@@ -116,7 +116,7 @@ func (p *Provider) accept(v record.Signed[record.Voucher]) error {
 	defer l.mu.Unlock()
 	t := &l.payment
 	t.short = t.short || v.Value.Amount > t.reserve
-	if !t.claims.Take(l.termsLocked(), v.Value) {
+	if !t.claims.Accept(l.termsLocked(), v.Value) {
 		return fmt.Errorf("voucher %d of %v for %v ms of work does not follow number %d of %v for %v ms",
 			v.Value.N, v.Value.Amount, v.Value.Work, t.claims.Paid.N, t.claims.Paid.Amount, t.claims.Paid.Work)
 	}

@@ -41,7 +41,7 @@ func newPaymentFixture(t *testing.T) *paymentFixture {
 func (c *paymentFixture) run(seconds int) (worked int) {
 	for range seconds {
 		c.second++
-		if c.l.payment.action == account.Go {
+		if c.l.payment.action == account.Continue {
 			c.l.payment.work += 1e9
 			worked++
 		}

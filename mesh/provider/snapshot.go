@@ -114,7 +114,7 @@ func (l *lease) newerSnapshot(of *wire.LeaseEvent) *wire.LeaseEvent {
 	return l.feed.saved
 }
 
-// Leave implements sandbox.Leaver.
+// Leave implements sandbox.Preemptible.
 func (r *run) Leave() <-chan time.Duration { return r.l.preemption }
 
 // shutdownNotice is how long a node that is shutting down waits for tasks to save a snapshot.

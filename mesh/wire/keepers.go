@@ -34,7 +34,7 @@ func KeepersOf(m record.Mesh, o Opener, me record.NodeID) *Keepers {
 }
 
 // Ask calls the RPC v on the keepers and returns the first response that is not Unavailable.
-func Ask[Q, R any](ctx context.Context, k *Keepers, v Verb[Q, R], q Q) (R, error) {
+func Ask[Q, R any](ctx context.Context, k *Keepers, v RPC[Q, R], q Q) (R, error) {
 	for r, err := range AskStream(ctx, k, v, q) {
 		return r, err
 	}
@@ -44,7 +44,7 @@ func Ask[Q, R any](ctx context.Context, k *Keepers, v Verb[Q, R], q Q) (R, error
 
 // AskStream calls the streaming RPC v on a keeper and yields its replies. It fails over only before the first reply.
 // If all other keepers fail, it retries the first one that timed out, with no limit other than ctx.
-func AskStream[Q, R any](ctx context.Context, k *Keepers, v Verb[Q, R], q Q) iter.Seq2[R, error] {
+func AskStream[Q, R any](ctx context.Context, k *Keepers, v RPC[Q, R], q Q) iter.Seq2[R, error] {
 	return func(yield func(R, error) bool) {
 		first, slow := int(k.last.Load()), -1
 		for n := range k.ids {
@@ -67,7 +67,7 @@ var errKeeperTimeout = errors.New("the keeper did not respond")
 
 // askOne calls one keeper. settled means that no other keeper should be tried, and silent means that the call hit
 // failoverTimeout. The timeout applies only if more is set.
-func askOne[Q, R any](ctx context.Context, k *Keepers, at int, more bool, v Verb[Q, R], q Q, yield func(R, error) bool) (settled, silent bool) {
+func askOne[Q, R any](ctx context.Context, k *Keepers, at int, more bool, v RPC[Q, R], q Q, yield func(R, error) bool) (settled, silent bool) {
 	one, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	if more {
@@ -107,7 +107,7 @@ type KeeperInfo struct {
 
 // A MembershipChange adds a keeper listed in the mesh file to the raft group, or removes it. It must be signed by a
 // keeper.
-type Seating struct {
+type MembershipChange struct {
 	Mesh   record.Ref    `cbor:"1,keyasint"`
 	Keeper record.NodeID `cbor:"2,keyasint"`
 	Remove bool          `cbor:"3,keyasint,omitempty"`
@@ -115,7 +115,7 @@ type Seating struct {
 }
 
 // Type implements record.Record.
-func (Seating) Type() record.Type { return "idlemesh/seating" }
+func (MembershipChange) Type() record.Type { return "idlemesh/seating" }
 
 // maxMembershipSkew is how far, in ms, the timestamp of a MembershipChange may differ from the current time.
 const maxMembershipSkew = 5 * 60_000
@@ -137,7 +137,7 @@ func (r SeatRequest) Check(mesh record.Signed[record.Mesh], now record.Millis) e
 
 // A SeatRequest carries a signed MembershipChange.
 type SeatRequest struct {
-	Seating record.Signed[Seating] `cbor:"1,keyasint"`
+	Seating record.Signed[MembershipChange] `cbor:"1,keyasint"`
 	// Direct is set by a keeper that forwards the request to the leader.
 	Direct bool `cbor:"2,keyasint,omitempty"`
 }

@@ -41,7 +41,7 @@ type Mux struct {
 type handler func(ctx context.Context, c Caller, body cbor.RawMessage, send func(r any, last bool) error) error
 
 // Handle registers f as the handler of the unary RPC v.
-func Handle[Q, R any](m *Mux, v Verb[Q, R], f func(context.Context, Caller, Q) (R, error)) {
+func Handle[Q, R any](m *Mux, v RPC[Q, R], f func(context.Context, Caller, Q) (R, error)) {
 	handle(m, v, func(ctx context.Context, c Caller, q Q, send func(any, bool) error) error {
 		r, err := f(ctx, c, q)
 		if err != nil {
@@ -53,7 +53,7 @@ func Handle[Q, R any](m *Mux, v Verb[Q, R], f func(context.Context, Caller, Q) (
 
 // HandleStream registers f as the handler of the streaming RPC v. A reply whose Last method returns true ends the
 // stream. The handler's context is cancelled when the caller disconnects.
-func HandleStream[Q, R any](m *Mux, v Verb[Q, R], f func(ctx context.Context, c Caller, q Q, send func(R) error) error) {
+func HandleStream[Q, R any](m *Mux, v RPC[Q, R], f func(ctx context.Context, c Caller, q Q, send func(R) error) error) {
 	handle(m, v, func(ctx context.Context, c Caller, q Q, send func(any, bool) error) error {
 		return f(ctx, c, q, func(r R) error {
 			l, ok := any(r).(interface{ Last() bool })
@@ -62,7 +62,7 @@ func HandleStream[Q, R any](m *Mux, v Verb[Q, R], f func(ctx context.Context, c 
 	})
 }
 
-func handle[Q, R any](m *Mux, v Verb[Q, R], f func(ctx context.Context, c Caller, q Q, send func(any, bool) error) error) {
+func handle[Q, R any](m *Mux, v RPC[Q, R], f func(ctx context.Context, c Caller, q Q, send func(any, bool) error) error) {
 	if m.handlers == nil {
 		m.handlers = map[string]handler{}
 	}

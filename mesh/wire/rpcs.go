@@ -7,66 +7,66 @@ import (
 // This table lists every RPC. The last field of each gives the roles that may call it; all other callers are denied.
 var (
 	// Gateway RPCs for tenants and providers.
-	Submit    = Verb[JobRequest, Admitted]{"submit", Anyone} // the job's signature identifies the tenant
-	Watch     = Verb[WatchRequest, JobEvent]{"watch", Owner | Gateway}
-	Jobs      = Verb[JobsRequest, JobInfo]{"jobs", Anyone} // callers see only their own jobs
-	Tasks     = Verb[JobQuery, TaskInfo]{"tasks", Owner | Gateway}
-	Cancel    = Verb[CancelRequest, Ack]{"cancel", Owner}
-	Request   = Verb[ServiceRequest, ServiceReply]{"call", Owner}
-	Quote     = Verb[QuoteRequest, QuoteReply]{"quote", Anyone}
-	Offers    = Verb[QuoteRequest, NodeOffer]{"offers", Anyone}
-	Advertise = Verb[AdvertRequest, Ack]{"advertise", Anyone} // the advert's signature identifies the provider
-	Nodes     = Verb[NodesRequest, NodeInfo]{"nodes", Anyone}
+	Submit    = RPC[JobRequest, Admitted]{"submit", Anyone} // the job's signature identifies the tenant
+	Watch     = RPC[WatchRequest, JobEvent]{"watch", Owner | Gateway}
+	Jobs      = RPC[JobsRequest, JobInfo]{"jobs", Anyone} // callers see only their own jobs
+	Tasks     = RPC[JobQuery, TaskInfo]{"tasks", Owner | Gateway}
+	Cancel    = RPC[CancelRequest, Ack]{"cancel", Owner}
+	Request   = RPC[ServiceRequest, ServiceReply]{"call", Owner}
+	Quote     = RPC[QuoteRequest, QuoteReply]{"quote", Anyone}
+	Offers    = RPC[QuoteRequest, NodeOffer]{"offers", Anyone}
+	Advertise = RPC[AdvertRequest, Ack]{"advertise", Anyone} // the advert's signature identifies the provider
+	Nodes     = RPC[NodesRequest, NodeInfo]{"nodes", Anyone}
 
 	// Gateway RPCs for market information and reservations.
-	Auctions  = Verb[AuctionsRequest, AuctionRecord]{"auctions", Anyone}
-	Outlook   = Verb[QuoteRequest, TierOutlook]{"outlook", Anyone}
-	Vacancies = Verb[VacancyRequest, Vacancy]{"vacancies", Anyone}
-	Book      = Verb[record.Booking, Ack]{"book", Anyone} // the booking's signatures identify the parties
+	Auctions  = RPC[AuctionsRequest, AuctionRecord]{"auctions", Anyone}
+	Outlook   = RPC[QuoteRequest, TierOutlook]{"outlook", Anyone}
+	Vacancies = RPC[VacancyRequest, Vacancy]{"vacancies", Anyone}
+	Book      = RPC[record.Booking, Ack]{"book", Anyone} // the booking's signatures identify the parties
 
 	// Provider RPCs that gateways call for the owner's own tasks and for reservations.
-	Claim  = Verb[Solicitation, BidReply]{"claim", Gateway}
-	Tender = Verb[TenderRequest, Vacancy]{"tender", Gateway}
-	Attend = Verb[AttendRequest, Ack]{"attend", Gateway}
+	Claim  = RPC[Solicitation, BidReply]{"claim", Gateway}
+	Tender = RPC[TenderRequest, Vacancy]{"tender", Gateway}
+	Attend = RPC[AttendRequest, Ack]{"attend", Gateway}
 
 	// Provider RPCs that gateways call for auctions and leases.
-	Solicit = Verb[Solicitation, BidReply]{"solicit", Gateway}
-	Release = Verb[ReleaseRequest, Ack]{"release", Gateway}
-	Start   = Verb[StartRequest, LeaseEvent]{"start", Gateway}
-	Stop    = Verb[StopRequest, Ack]{"stop", Gateway}
-	Serve   = Verb[TaskRequest, ServiceReply]{"serve", Gateway}
-	Pay     = Verb[PayRequest, Ack]{"pay", Gateway} // each voucher's signature identifies the payer
+	Solicit = RPC[Solicitation, BidReply]{"solicit", Gateway}
+	Release = RPC[ReleaseRequest, Ack]{"release", Gateway}
+	Start   = RPC[StartRequest, LeaseEvent]{"start", Gateway}
+	Stop    = RPC[StopRequest, Ack]{"stop", Gateway}
+	Serve   = RPC[TaskRequest, ServiceReply]{"serve", Gateway}
+	Pay     = RPC[PayRequest, Ack]{"pay", Gateway} // each voucher's signature identifies the payer
 
 	// Auditor RPC, called by gateways.
-	Audit = Verb[AuditRequest, AuditReply]{"audit", Gateway}
+	Audit = RPC[AuditRequest, AuditReply]{"audit", Gateway}
 
 	// RPC between keepers for resolving disputes.
-	Judge = Verb[JudgeRequest, JudgeReply]{"judge", Keeper}
+	Judge = RPC[JudgeRequest, JudgeReply]{"judge", Keeper}
 
 	// Provider RPC with which the owner pauses, drains or resumes the node.
-	Wish = Verb[WishRequest, Offer]{"wish", Operator}
+	Wish = RPC[WishRequest, Offer]{"wish", Operator}
 
 	// Keeper RPCs. The log is public, so most are open to any caller.
-	Append  = Verb[AppendRequest, Appended]{"append", Anyone} // each entry's signature identifies its author
-	Head    = Verb[HeadRequest, HeadReply]{"head", Anyone}
-	Prove   = Verb[ProveRequest, ProveReply]{"prove", Anyone}
-	Query   = Verb[QueryRequest, Row]{"query", Anyone}
-	Follow  = Verb[FollowRequest, Leaf]{"follow", Anyone}
-	Balance = Verb[BalanceRequest, BalanceReply]{"balance", Anyone}
-	Quorum  = Verb[QuorumRequest, KeeperInfo]{"quorum", Anyone}
-	Seat    = Verb[SeatRequest, Ack]{"seat", Anyone} // the request must be signed by a keeper
+	Append  = RPC[AppendRequest, Appended]{"append", Anyone} // each entry's signature identifies its author
+	Head    = RPC[HeadRequest, HeadReply]{"head", Anyone}
+	Prove   = RPC[ProveRequest, ProveReply]{"prove", Anyone}
+	Query   = RPC[QueryRequest, Row]{"query", Anyone}
+	Follow  = RPC[FollowRequest, Leaf]{"follow", Anyone}
+	Balance = RPC[BalanceRequest, BalanceReply]{"balance", Anyone}
+	Quorum  = RPC[QuorumRequest, KeeperInfo]{"quorum", Anyone}
+	Seat    = RPC[SeatRequest, Ack]{"seat", Anyone} // the request must be signed by a keeper
 
-	Cosign = Verb[CosignRequest, Ack]{"cosign", Anyone} // the cosignature identifies the witness
+	Cosign = RPC[CosignRequest, Ack]{"cosign", Anyone} // the cosignature identifies the witness
 
-	Consistency = Verb[ConsistencyRequest, ConsistencyReply]{"consistency", Anyone}
-	Tile        = Verb[TileRequest, TileReply]{"tile", Anyone}
-	Backup      = Verb[BackupRequest, HeadReply]{"backup", Operator} // writes to the keeper's own disk
+	Consistency = RPC[ConsistencyRequest, ConsistencyReply]{"consistency", Anyone}
+	Tile        = RPC[TileRequest, TileReply]{"tile", Anyone}
+	Backup      = RPC[BackupRequest, HeadReply]{"backup", Operator} // writes to the keeper's own disk
 
 	// RPCs that every node serves.
-	Status    = Verb[StatusRequest, StatusReply]{"status", Anyone}
-	MeshFile  = Verb[MeshRequest, MeshReply]{"mesh", Anyone}
-	Addresses = Verb[AddressesRequest, AddressesReply]{"addresses", Anyone}
-	Paths     = Verb[PathsRequest, PathsReply]{"paths", Operator}
+	Status    = RPC[StatusRequest, StatusReply]{"status", Anyone}
+	MeshFile  = RPC[MeshRequest, MeshReply]{"mesh", Anyone}
+	Addresses = RPC[AddressesRequest, AddressesReply]{"addresses", Anyone}
+	Paths     = RPC[PathsRequest, PathsReply]{"paths", Operator}
 )
 
 // An Ack is an empty reply that indicates success.

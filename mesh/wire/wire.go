@@ -28,7 +28,7 @@ type Opener interface {
 }
 
 // An RPC describes a remote procedure that takes a request of type Q and returns one or more replies of type R.
-type Verb[Q, R any] struct {
+type RPC[Q, R any] struct {
 	name    string
 	allowed Role
 }
@@ -46,7 +46,7 @@ type reply struct {
 }
 
 // Call invokes the unary RPC v on a node and returns the reply.
-func Call[Q, R any](ctx context.Context, o Opener, to record.NodeID, v Verb[Q, R], q Q) (R, error) {
+func Call[Q, R any](ctx context.Context, o Opener, to record.NodeID, v RPC[Q, R], q Q) (R, error) {
 	for r, err := range Stream(ctx, o, to, v, q) {
 		return r, err
 	}
@@ -57,7 +57,7 @@ func Call[Q, R any](ctx context.Context, o Opener, to record.NodeID, v Verb[Q, R
 // Stream invokes the RPC v on a node and yields its replies as they arrive. Breaking out of the loop or cancelling
 // ctx cancels the call on the node. Rejections are returned as an *Error, and an unreachable peer has the code
 // Unavailable.
-func Stream[Q, R any](ctx context.Context, o Opener, to record.NodeID, v Verb[Q, R], q Q) iter.Seq2[R, error] {
+func Stream[Q, R any](ctx context.Context, o Opener, to record.NodeID, v RPC[Q, R], q Q) iter.Seq2[R, error] {
 	return func(yield func(R, error) bool) {
 		var none R
 		s, err := o.Open(ctx, to, Protocol)
@@ -104,7 +104,7 @@ func interrupt(s io.Closer) {
 	s.Close()
 }
 
-func writeRequest[Q, R any](s io.Writer, v Verb[Q, R], q Q) error {
+func writeRequest[Q, R any](s io.Writer, v RPC[Q, R], q Q) error {
 	body, err := record.Encode(q)
 	if err != nil {
 		return err

@@ -128,7 +128,7 @@ func (t *recorder) openReplay(own transcript.Header) error {
 	if err := cbor.Unmarshal(h.Device, &t.r.gpu.info); err != nil {
 		return fmt.Errorf("%w: device: %w", transcript.ErrFormat, err)
 	}
-	if t.recomputes = t.r.eng.cfg.Info.Backend != kernel.Absent; t.recomputes && !t.r.gpu.info.OnProcessor() {
+	if t.recomputes = t.r.eng.cfg.Info.Backend != kernel.Absent; t.recomputes && !t.r.gpu.info.OnCPU() {
 		return fmt.Errorf("the transcript was recorded on %s, whose results a CPU cannot reproduce bit for bit", t.r.gpu.info.Model)
 	}
 	own.Ran, own.Device = h.Ran, h.Device
@@ -473,5 +473,5 @@ func compareEndings(recorded, replayed []byte) error {
 	if err := errors.Join(cbor.Unmarshal(recorded, &was), cbor.Unmarshal(replayed, &is)); err != nil {
 		return fmt.Errorf("%w: end: %w", transcript.ErrFormat, err)
 	}
-	return fmt.Errorf("%w: %s", errDiverged, was.Differs(is))
+	return fmt.Errorf("%w: %s", errDiverged, was.Diff(is))
 }

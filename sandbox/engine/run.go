@@ -137,8 +137,8 @@ func (e *Engine) Run(ctx context.Context, s sandbox.Spec, h sandbox.Host, contro
 		}
 	}()
 	defer context.AfterFunc(ctx, func() { r.stop(sandbox.Cancelled, "cancelled") })()
-	wall := time.AfterFunc(s.MayTake(), func() {
-		r.stop(sandbox.TimedOut, fmt.Sprintf("the time limit of %d ms was reached", s.MayTake().Milliseconds()))
+	wall := time.AfterFunc(s.Timeout(), func() {
+		r.stop(sandbox.TimedOut, fmt.Sprintf("the time limit of %d ms was reached", s.Timeout().Milliseconds()))
 	})
 	defer wall.Stop()
 	defer r.startReporting()()

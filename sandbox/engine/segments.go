@@ -38,7 +38,7 @@ func crossesSegment(before, after, held uint64) bool {
 // recordSegment records a hash of device memory if a segment has ended since the effort was before.
 func (t *recorder) recordSegment(before uint64) error {
 	after := effort(t.acc.Spent())
-	if before/segment == after/segment || !t.r.gpu.info.OnProcessor() {
+	if before/segment == after/segment || !t.r.gpu.info.OnCPU() {
 		return nil
 	}
 	all, held := t.acc.Save().Buffers, uint64(0)

@@ -23,7 +23,7 @@ const maxReplay = 512
 // Totals verifies the whole ledger as `ledger verify` does, and returns the total balance of each kind of account.
 func Totals(ctx context.Context, cl *client.Client, progress func(done, total uint64)) (sums map[account.Kind]int64, entries uint64, err error) {
 	err = ReplayLog(ctx, cl, cl.Mesh(), progress, func(l *ledger.Ledger) (err error) {
-		entries = l.Bare().Size
+		entries = l.UnsignedHead().Size
 		sums, err = l.Totals()
 		return err
 	})

@@ -15,14 +15,14 @@ import (
 const Label = "model"
 
 // Stats describe a model's performance and placement, based on this account's recent jobs.
-type Survey struct {
-	Figures []Figure `json:"figures"`
-	Warm    []Place  `json:"warm"`
+type Stats struct {
+	Figures []DeviceStats `json:"figures"`
+	Warm    []Placement   `json:"warm"`
 }
 
 // DeviceStats are the measured speed and price on one device model, from settled receipts. They count generated
 // tokens, and include the time and cost of prompts.
-type Figure struct {
+type DeviceStats struct {
 	Device     string        `json:"device"`
 	Simulated  bool          `json:"simulated,omitempty"`
 	Tokens     float64       `json:"tokens"`
@@ -35,15 +35,15 @@ type Figure struct {
 }
 
 // A Placement is a node that currently has the model loaded.
-type Place struct {
+type Placement struct {
 	Node   record.NodeID `json:"node"`
 	Device record.Device `json:"device"`
 	Job    string        `json:"job"`
 }
 
 // Stats queries the mesh for the model's 32 most recent replicas.
-func (e *Entry) Survey(ctx context.Context, cl *client.Client) (Survey, error) {
-	s := Survey{Figures: []Figure{}, Warm: []Place{}}
+func (e *Entry) Stats(ctx context.Context, cl *client.Client) (Stats, error) {
+	s := Stats{Figures: []DeviceStats{}, Warm: []Placement{}}
 	for job, err := range cl.Jobs(ctx, wire.JobsRequest{Labels: map[string]string{Label: e.Hash}, Limit: 32}) {
 		if err != nil {
 			return s, err
@@ -53,7 +53,7 @@ func (e *Entry) Survey(ctx context.Context, cl *client.Client) (Survey, error) {
 			case err != nil:
 				return s, err
 			case task.State == "running" && task.Device != nil:
-				s.Warm = append(s.Warm, Place{task.Node, *task.Device, job.Job.JobID()})
+				s.Warm = append(s.Warm, Placement{task.Node, *task.Device, job.Job.JobID()})
 			case task.Receipt != nil && task.Receipt.Value.End.Paid():
 				// The manifest no longer exists after the job's retention period.
 				m, _ := cl.Manifest(ctx, task.Receipt.Value)
@@ -66,11 +66,11 @@ func (e *Entry) Survey(ctx context.Context, cl *client.Client) (Survey, error) {
 	return s, nil
 }
 
-func (s *Survey) add(task wire.TaskInfo, tokens float64, at record.Millis) {
+func (s *Stats) add(task wire.TaskInfo, tokens float64, at record.Millis) {
 	r := task.Receipt.Value
-	i := slices.IndexFunc(s.Figures, func(f Figure) bool { return f.Device == r.Device.Model && f.Simulated == r.Device.Simulated })
+	i := slices.IndexFunc(s.Figures, func(f DeviceStats) bool { return f.Device == r.Device.Model && f.Simulated == r.Device.Simulated })
 	if i < 0 {
-		i, s.Figures = len(s.Figures), append(s.Figures, Figure{Device: r.Device.Model, Simulated: r.Device.Simulated, At: at, Entry: task.Entry})
+		i, s.Figures = len(s.Figures), append(s.Figures, DeviceStats{Device: r.Device.Model, Simulated: r.Device.Simulated, At: at, Entry: task.Entry})
 	}
 	f := &s.Figures[i]
 	f.Tokens += tokens

@@ -55,7 +55,7 @@ func (a API) respond(w http.ResponseWriter, r *http.Request, c completion, promp
 }
 
 // consume processes events until all choices have finished.
-func (c *completion) consume(ctx context.Context, group *replica.Order) error {
+func (c *completion) consume(ctx context.Context, group *replica.RequestGroup) error {
 	var idle <-chan time.Time
 	if c.Stream {
 		idle = time.Tick(keepAlive)

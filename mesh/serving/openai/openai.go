@@ -137,13 +137,13 @@ func (a API) model(r *http.Request, name string) (*catalogue.Entry, error) {
 }
 
 // submit queues requests and charges them to the caller's API key.
-func (a API) submit(r *http.Request, model string, requests []protocol.Request) (*replica.Order, error) {
+func (a API) submit(r *http.Request, model string, requests []protocol.Request) (*replica.RequestGroup, error) {
 	key := web.KeyOf(r)
 	charge := func(cost apikey.Picocredits) error { return a.Meter.Charge(key, cost) }
 	if err := charge(0); err != nil {
 		return nil, err
 	}
-	return a.Pool.Ask(model, key.ID, requests, charge)
+	return a.Pool.Submit(model, key.ID, requests, charge)
 }
 
 type object = map[string]any

@@ -92,7 +92,7 @@ func newServer(t testing.TB) *server {
 	ctx := t.Context() // A fuzz test forbids this call once its target is running.
 	run.Go(func() { s.Pool.Run(ctx) })
 	t.Cleanup(run.Wait)
-	s.Pool.Ask("cold", "", make([]protocol.Request, 64), nil) // These requests fill the queue of "cold".
+	s.Pool.Submit("cold", "", make([]protocol.Request, 64), nil) // These requests fill the queue of "cold".
 	return s
 }
 

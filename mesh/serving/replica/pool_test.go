@@ -124,7 +124,7 @@ func (w *fixture) module(n *node) func(context.Context, []byte) ([]byte, error) 
 // channel reports the longest pause between tokens.
 func (w *fixture) ask(model, owner string, tokens int) <-chan time.Duration {
 	var paid apikey.Picocredits
-	o, err := w.Ask(model, owner, []protocol.Request{{MaxTokens: tokens}}, func(c apikey.Picocredits) error { paid += c; return nil })
+	o, err := w.Submit(model, owner, []protocol.Request{{MaxTokens: tokens}}, func(c apikey.Picocredits) error { paid += c; return nil })
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -245,7 +245,7 @@ func TestFairAndBounded(t *testing.T) {
 		for range 4 + 3 {
 			w.ask("m", "greedy", 500)
 		}
-		if _, err := w.Ask("m", "greedy", make([]protocol.Request, 1), free); err != ErrFull {
+		if _, err := w.Submit("m", "greedy", make([]protocol.Request, 1), free); err != ErrFull {
 			t.Errorf("one more: %v", err)
 		}
 		time.Sleep(time.Second)
@@ -257,7 +257,7 @@ func TestFairAndBounded(t *testing.T) {
 
 func TestCancelFreesItsSlot(t *testing.T) {
 	withFixture(t, 1, Config{}, func(t *testing.T, w *fixture) {
-		o, _ := w.Ask("m", "", slices.Repeat([]protocol.Request{{MaxTokens: 9999}}, 4), free)
+		o, _ := w.Submit("m", "", slices.Repeat([]protocol.Request{{MaxTokens: 9999}}, 4), free)
 		time.Sleep(time.Second)
 		next := w.ask("m", "", 5)
 		if o.Close(); <-next > 2*step {
@@ -293,7 +293,7 @@ func TestIdleModelIsEvicted(t *testing.T) {
 
 func TestReportsErrNoNode(t *testing.T) {
 	withFixture(t, 0, Config{Min: 1}, func(t *testing.T, w *fixture) {
-		o, _ := w.Ask("m", "", make([]protocol.Request, 1), free)
+		o, _ := w.Submit("m", "", make([]protocol.Request, 1), free)
 		if _, err := o.Next(t.Context(), time.After(20*time.Second)); err != ErrNoNode || w.Ready() {
 			t.Errorf("Next: %v; ready: %t", err, w.Ready())
 		}
@@ -313,7 +313,7 @@ func TestSlowReplicaFailsNoRequest(t *testing.T) {
 
 func TestGroupUsesOneModelVersion(t *testing.T) {
 	withFixture(t, 2, Config{}, func(t *testing.T, w *fixture) {
-		o, _ := w.Ask("m", "", slices.Repeat([]protocol.Request{{MaxTokens: 50}}, 40), free)
+		o, _ := w.Submit("m", "", slices.Repeat([]protocol.Request{{MaxTokens: 50}}, 40), free)
 		w.with(func() { w.entries[0].Hash = "v2" })
 		time.Sleep(10 * time.Second)
 		events, err := o.Next(t.Context(), nil)

@@ -11,7 +11,7 @@ import (
 )
 
 // A RequestGroup is a set of requests from one owner that are admitted together and fail together.
-type Order struct {
+type RequestGroup struct {
 	service *service
 	owner   string
 	charge  func(apikey.Picocredits) error
@@ -35,7 +35,7 @@ type Event struct {
 type stream struct {
 	protocol.Start // the ID is new on each replica, and zero while the stream is queued
 
-	group    *Order
+	group    *RequestGroup
 	index    int
 	replica  *replica
 	sent     bool             // whether the current replica has received the request
@@ -49,8 +49,8 @@ type stream struct {
 
 // Submit queues requests, or rejects them immediately. charge is called for all work before its event is delivered,
 // and an error from it fails the group. The caller must close the group.
-func (p *Pool) Ask(model, owner string, requests []protocol.Request, charge func(apikey.Picocredits) error) (*Order, error) {
-	o := &Order{owner: owner, charge: charge, began: time.Now(), notify: make(chan struct{}, 1)}
+func (p *Pool) Submit(model, owner string, requests []protocol.Request, charge func(apikey.Picocredits) error) (*RequestGroup, error) {
+	o := &RequestGroup{owner: owner, charge: charge, began: time.Now(), notify: make(chan struct{}, 1)}
 	for i, r := range requests {
 		r.Owner = owner
 		st := &stream{Start: protocol.Start{Request: protocol.Encode(r)}, group: o, index: i, queued: o.began}
@@ -84,7 +84,7 @@ func (p *Pool) Ask(model, owner string, requests []protocol.Request, charge func
 const MaxRequest = 192 << 10
 
 // Next waits for events. It returns no events and no error if idle fires first.
-func (o *Order) Next(ctx context.Context, idle <-chan time.Time) ([]Event, error) {
+func (o *RequestGroup) Next(ctx context.Context, idle <-chan time.Time) ([]Event, error) {
 	for mu := &o.service.pool.mu; ; {
 		mu.Lock()
 		events, err := o.events, o.err
@@ -106,19 +106,19 @@ func (o *Order) Next(ctx context.Context, idle <-chan time.Time) ([]Event, error
 }
 
 // Cancel ends the request with the given index and frees its slot.
-func (o *Order) Cancel(index int) { o.cancel(o.streams[index]) }
+func (o *RequestGroup) Cancel(index int) { o.cancel(o.streams[index]) }
 
 // Close cancels all requests of the group.
-func (o *Order) Close() { o.cancel(o.streams...) }
+func (o *RequestGroup) Close() { o.cancel(o.streams...) }
 
-func (o *Order) cancel(streams ...*stream) {
+func (o *RequestGroup) cancel(streams ...*stream) {
 	o.service.pool.mu.Lock()
 	defer o.service.pool.mu.Unlock()
 	o.endLocked(streams...)
 	o.service.assignLocked()
 }
 
-func (o *Order) endLocked(streams ...*stream) {
+func (o *RequestGroup) endLocked(streams ...*stream) {
 	for _, st := range streams {
 		st.ended = true
 		st.leaveLocked()
@@ -126,7 +126,7 @@ func (o *Order) endLocked(streams ...*stream) {
 	o.service.waiting = slices.DeleteFunc(o.service.waiting, func(st *stream) bool { return st.ended })
 }
 
-func (o *Order) failLocked(err error) {
+func (o *RequestGroup) failLocked(err error) {
 	if o.err == nil {
 		o.err = err
 		o.endLocked(o.streams...)

@@ -1,0 +1,4 @@
+package cuda
+
+// Deprecated: Use [ErrNoGPU].
+var ErrNoCard = ErrNoGPU

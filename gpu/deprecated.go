@@ -1,0 +1,4 @@
+package gpu
+
+// Deprecated: Use [ErrReadOnly].
+var ErrFixed = ErrReadOnly

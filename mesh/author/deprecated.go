@@ -1,0 +1,4 @@
+package author
+
+// Deprecated: Use [Position].
+type Place = Position

@@ -1,0 +1,4 @@
+package explain
+
+// Deprecated: Use [Opportunity].
+type Chance = Opportunity

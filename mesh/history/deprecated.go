@@ -1,0 +1,4 @@
+package history
+
+// Deprecated: Use [DirName].
+const Folder = DirName

@@ -1,0 +1,4 @@
+package provider
+
+// Deprecated: Use [GPUSensor].
+type Card = GPUSensor

@@ -1,0 +1,15 @@
+package sandbox
+
+import "time"
+
+// Deprecated: Use [Ending.Diff].
+func (e Ending) Differs(other Ending) string { return e.Diff(other) }
+
+// Deprecated: Use [Preemptible].
+type Leaver = Preemptible
+
+// Deprecated: Use [Pool.StopTenantWorkers].
+func (p *Pool) Dismiss() { p.StopTenantWorkers() }
+
+// Deprecated: Use [Spec.Timeout].
+func (s Spec) MayTake() time.Duration { return s.Timeout() }
