@@ -18,9 +18,11 @@ func (t commands) printBill(m record.Mesh, o outcome, dir string, hasJobFile boo
 	id := o.info.Job.JobID()
 	t.Hint("done", o.doneText())
 	if n, bytes := o.outputs(); n > 0 && dir != "" {
-		t.Hint("outputs", fmt.Sprintf("%s · %d %s, %s · hashes match", dir, n, humanize.Plural(n, "file"), humanize.Size(bytes)))
+		t.Hint("outputs", fmt.Sprintf("%s · %d %s, %s · hashes match",
+			dir, n, humanize.Plural(n, "file"), humanize.Size(bytes)))
 	} else if n > 0 {
-		t.Hint("outputs", fmt.Sprintf("%d %s, %s · download with: meshctl job result %s --output-dir DIR", n, humanize.Plural(n, "file"), humanize.Size(bytes), id))
+		t.Hint("outputs", fmt.Sprintf("%d %s, %s · download with: meshctl job result %s --output-dir DIR",
+			n, humanize.Plural(n, "file"), humanize.Size(bytes), id))
 	}
 	t.State("bill", o.billText())
 	x, ok := o.lastSettled()
@@ -28,8 +30,10 @@ func (t commands) printBill(m record.Mesh, o outcome, dir string, hasJobFile boo
 		return
 	}
 	t.Hint("trust", trustText(o))
-	proof := fmt.Sprintf("ledger entry %d (tree size %d) · signed by %d of %d keepers", x.Entry, x.head, m.Quorum, len(m.Keepers))
-	check := fmt.Sprintf("meshctl ledger verify, or export the proof: meshctl ledger prove %d --out proof.tlog", x.Entry)
+	proof := fmt.Sprintf("ledger entry %d (tree size %d) · signed by %d of %d keepers",
+		x.Entry, x.head, m.Quorum, len(m.Keepers))
+	check := fmt.Sprintf("meshctl ledger verify, or export the proof: meshctl ledger prove %d --out proof.tlog",
+		x.Entry)
 	if dir != "" {
 		file := filepath.Join(o.taskDir(dir, x), proofName)
 		proof += " · " + file
@@ -96,7 +100,8 @@ func (o outcome) billText() string {
 		}
 	}
 	if len(providers) == 0 {
-		return fmt.Sprintf("%s cr · nothing ran · refunded %s", humanize.Credits(o.spent()), humanize.Credits(o.refund()))
+		return fmt.Sprintf("%s cr · nothing ran · refunded %s",
+			humanize.Credits(o.spent()), humanize.Credits(o.refund()))
 	}
 	rate := humanize.Credits(low)
 	if high != low {
@@ -106,7 +111,8 @@ func (o outcome) billText() string {
 		providers = append(providers[:3], fmt.Sprintf("%d more", len(providers)-3))
 	}
 	return fmt.Sprintf("%s cr for %s at %s cr/GPU-h (metered by %s) · refunded %s · %s",
-		humanize.Credits(o.spent()), workText(work), rate, strings.Join(slices.Sorted(maps.Keys(meter)), " and "), humanize.Credits(o.refund()), strings.Join(providers, ", "))
+		humanize.Credits(o.spent()), workText(work), rate, strings.Join(slices.Sorted(maps.Keys(meter)), " and "),
+		humanize.Credits(o.refund()), strings.Join(providers, ", "))
 }
 
 // workText renders work as time of the reference GPU.

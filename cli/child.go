@@ -31,7 +31,10 @@ func startChild(name string, args []string, w *sharedWriter) (*child, error) {
 	}
 	out := &prefixWriter{name: name, to: w}
 	c := &child{name: name, out: out, done: make(chan struct{}),
-		cmd: &exec.Cmd{Path: exe, Args: append([]string{"meshctl"}, args...), Env: os.Environ(), Stdout: out, Stderr: out, SysProcAttr: localnode.Dependent()}}
+		cmd: &exec.Cmd{
+			Path: exe, Args: append([]string{"meshctl"}, args...), Env: os.Environ(), Stdout: out, Stderr: out,
+			SysProcAttr: localnode.Dependent(),
+		}}
 	started := make(chan error, 1)
 	go func() {
 		// Linux sends the parent-death signal when the thread that started the child exits, so this goroutine keeps

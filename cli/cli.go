@@ -59,7 +59,8 @@ func (t commands) run(ctx context.Context, args []string) error {
 		}
 		return err
 	case len(l.commands(app)) > 0:
-		return term.Usage(l.name+" --help", "%sa command is required: %s", term.Prefix(l.name), commandList(l.commands(app)))
+		return term.Usage(l.name+" --help", "%sa command is required: %s",
+			term.Prefix(l.name), commandList(l.commands(app)))
 	}
 	return app.RunContext(ctx, append([]string{app.Name}, l.args...))
 }
@@ -71,14 +72,26 @@ func (t commands) app() *cli.App {
 		ExitErrHandler: func(*cli.Context, error) {}, OnUsageError: term.BadFlag,
 		DisableSliceFlagSeparator: true, HideHelp: true, HideVersion: true,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "table", Usage: "Output `FORMAT`: table, wide, json, yaml or name"},
-			&cli.StringFlag{Name: "home", EnvVars: []string{"IDLEMESH_HOME"}, Usage: "Home `DIR`, which holds keys, the ledger and blobs"},
+			&cli.StringFlag{
+				Name:    "output",
+				Aliases: []string{"o"},
+				Value:   "table",
+				Usage:   "Output `FORMAT`: table, wide, json, yaml or name",
+			},
+			&cli.StringFlag{
+				Name:    "home",
+				EnvVars: []string{"IDLEMESH_HOME"},
+				Usage:   "Home `DIR`, which holds keys, the ledger and blobs",
+			},
 		},
 		Commands: []*cli.Command{
-			t.submitCommand(), t.callCommand(), t.jobCommand(), t.market().MarketCommand(), t.ledger().LedgerCommand(), t.ledger().AccountCommand(),
-			t.newCommand(), t.setupCommand(), t.devCommand(), t.withService(t.nodeCommand()), t.meshCommand(), t.serving().WithAPIKeys(t.ledger().KeyCommand()),
+			t.submitCommand(), t.callCommand(), t.jobCommand(), t.market().MarketCommand(), t.ledger().LedgerCommand(),
+			t.ledger().AccountCommand(),
+			t.newCommand(), t.setupCommand(), t.devCommand(), t.withService(t.nodeCommand()), t.meshCommand(),
+			t.serving().WithAPIKeys(t.ledger().KeyCommand()),
 			t.serving().ModelsCommand(), t.serving().ServeCommand(),
-			nodeweb.DashboardCommand(t.Terminal), t.market().AlertsCommand(), t.benchCommand(), t.doctorCommand(), t.completionCommand(), t.versionCommand(), t.workerCommand(), t.packagingCommand(),
+			nodeweb.DashboardCommand(t.Terminal), t.market().AlertsCommand(), t.benchCommand(), t.doctorCommand(),
+			t.completionCommand(), t.versionCommand(), t.workerCommand(), t.packagingCommand(),
 		},
 		Before: term.CheckFormat,
 	}

@@ -35,8 +35,16 @@ func (t commands) benchCommand() *cli.Command {
 	return &cli.Command{
 		Name: "bench", Usage: "Benchmark this machine's device and save the speed that the node advertises",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "device", Usage: "`DEVICE` to benchmark: auto, cpu, cuda:N or sim:MODEL", Value: "auto"},
-			&cli.DurationFlag{Name: "time", Usage: "Approximate `DURATION` of the benchmark, at most 15s", Value: benchTime},
+			&cli.StringFlag{
+				Name:  "device",
+				Usage: "`DEVICE` to benchmark: auto, cpu, cuda:N or sim:MODEL",
+				Value: "auto",
+			},
+			&cli.DurationFlag{
+				Name:  "time",
+				Usage: "Approximate `DURATION` of the benchmark, at most 15s",
+				Value: benchTime,
+			},
 			&cli.BoolFlag{Name: "dry-run", Usage: "Print the result without saving it"},
 		},
 		Description: "meshctl bench\nmeshctl bench -o json",
@@ -108,7 +116,9 @@ func benchDir(ctx context.Context, dir string) (string, record.Params, error) {
 
 // measure runs the benchmark in a worker process with a progress bar. It also reports whether the device is
 // simulated.
-func (t commands) measure(ctx context.Context, key identity.Key, device string, limit time.Duration) (record.Signed[record.Bench], bool, error) {
+func (t commands) measure(
+	ctx context.Context, key identity.Key, device string, limit time.Duration,
+) (record.Signed[record.Bench], bool, error) {
 	pool := sandbox.NewPool(sandbox.Config{Log: slog.New(slog.DiscardHandler), Device: device})
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
@@ -142,7 +152,9 @@ func (t commands) printBench(c *cli.Context, v benchView, p record.Params) error
 	})
 	fmt.Fprintf(t.Err, "%s, measured in %s\n", term.Clean(b.Hardware), humanize.Span(b.Took))
 	if v.Simulated {
-		fmt.Fprintf(t.Err, "%s is simulated: these figures are the CPU's, and the node advertises the simulated model's nominal speed\n", term.Clean(b.Model))
+		fmt.Fprintf(t.Err,
+			"%s is simulated: these figures are the CPU's, and the node advertises the simulated model's nominal speed\n",
+			term.Clean(b.Model))
 	}
 	return err
 }

@@ -17,7 +17,8 @@ import (
 )
 
 func (t commands) callCommand() *cli.Command {
-	return t.singleJobCommand("call", "Send a request to a job that runs as a service", `job=$(meshctl submit echo --service -o name)
+	return t.singleJobCommand("call", "Send a request to a job that runs as a service",
+		`job=$(meshctl submit echo --service -o name)
 meshctl call $job --data "hello"
 meshctl call $job --data @request.json
 meshctl job cancel $job`, t.call,

@@ -36,11 +36,13 @@ if [[ $funcstack[1] == _meshctl ]]; then _meshctl; else compdef _meshctl meshctl
 func (t commands) completionCommand() *cli.Command {
 	return &cli.Command{
 		Name: "completion", Usage: "Print a shell completion script", ArgsUsage: "bash|zsh|fish",
-		Description: "source <(meshctl completion bash)\nmeshctl completion fish > ~/.config/fish/completions/meshctl.fish",
+		Description: "source <(meshctl completion bash)\n" +
+			"meshctl completion fish > ~/.config/fish/completions/meshctl.fish",
 		Action: term.WithOperands(1, 1, func(c *cli.Context, args []string) (err error) {
 			script, ok := shells[args[0]]
 			if !ok {
-				return term.Usage("meshctl completion bash", "completion: unsupported shell %q: use bash, zsh or fish", args[0])
+				return term.Usage("meshctl completion bash", "completion: unsupported shell %q: use bash, zsh or fish",
+					args[0])
 			}
 			_, err = io.WriteString(t.Out, script)
 			return err

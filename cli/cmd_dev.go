@@ -35,7 +35,12 @@ const devStartTimeout = 30 * time.Second
 func (t commands) devCommand() *cli.Command {
 	return &cli.Command{
 		Name: "dev", Usage: "Run a local three-node mesh with simulated GPUs until Ctrl-C",
-		Flags:       []cli.Flag{&cli.StringFlag{Name: "dir", Usage: "Keep the mesh's state in `DIR`, reusing any that is there (default: a new temporary directory)"}},
+		Flags: []cli.Flag{
+			&cli.StringFlag{
+				Name:  "dir",
+				Usage: "Keep the mesh's state in `DIR`, reusing any that is there (default: a new temporary directory)",
+			},
+		},
 		Description: "meshctl dev\nmeshctl dev --dir ./dev",
 		Action:      term.NoOperands(t.dev),
 	}
@@ -68,11 +73,15 @@ func (t commands) dev(c *cli.Context) (err error) {
 	}
 	defer func() {
 		d.stop()
-		fmt.Fprintf(t.Err, "stopped; the mesh's state is in %s. Resume it with meshctl dev --dir %[1]s, or delete it with rm -r %[1]s\n", d.dir)
+		fmt.Fprintf(t.Err,
+			"stopped; the mesh's state is in %s. Resume it with meshctl dev --dir %[1]s, or delete it with rm -r %[1]s\n", d.dir)
 	}()
 	out := &sharedWriter{w: t.Err}
 	for i, n := range devNodes {
-		args := []string{"--home", d.home(n.name), "node", "run", "--provider", "--device", n.device, "--floor", n.floor, "--region", n.region}
+		args := []string{
+			"--home", d.home(n.name), "node", "run", "--provider", "--device", n.device, "--floor",
+			n.floor, "--region", n.region,
+		}
 		if i == 0 {
 			args = append(args, "--gateway", "--keeper")
 		}
@@ -121,7 +130,8 @@ func (d *devMesh) prepare() (err error) {
 		var addr string
 		if addr, err = freeAddr(); err == nil {
 			me := []record.Member{{Key: first.PublicKey(), Addr: addr}}
-			err = localnode.InitMesh(home, first, record.Mesh{Name: "dev (simulated)", Keepers: me, Gateways: me, Mint: d.mint.PublicKey()}, true)
+			err = localnode.InitMesh(home, first,
+				record.Mesh{Name: "dev (simulated)", Keepers: me, Gateways: me, Mint: d.mint.PublicKey()}, true)
 		}
 		if err == nil {
 			m, _, err = localnode.JoinedMesh(home)
@@ -161,7 +171,8 @@ func (d *devMesh) ready(ctx context.Context) ([]wire.NodeInfo, error) {
 		return nil, fmt.Errorf("dev: %w", err)
 	}
 	defer cl.Close()
-	ctx, cancel := context.WithTimeoutCause(ctx, devStartTimeout, fmt.Errorf("dev: the nodes were not ready within %v", devStartTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, devStartTimeout,
+		fmt.Errorf("dev: the nodes were not ready within %v", devStartTimeout))
 	defer cancel()
 	for {
 		for _, ch := range d.children {
@@ -259,7 +270,8 @@ func (t commands) devWatch(ctx context.Context, d *devMesh) error {
 			if ch == d.children[0] {
 				note = "; it was the gateway and keeper, so all jobs are stalled until it is back"
 			}
-			fmt.Fprintf(t.Err, "%s (process %d) exited: %v. It will not be restarted%s\n", ch.name, ch.cmd.Process.Pid, ch.exitStatus(), note)
+			fmt.Fprintf(t.Err, "%s (process %d) exited: %v. It will not be restarted%s\n",
+				ch.name, ch.cmd.Process.Pid, ch.exitStatus(), note)
 		}
 	}
 	return errors.New("dev: all nodes have exited")

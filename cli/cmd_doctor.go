@@ -35,7 +35,9 @@ import (
 func (t commands) doctorCommand() *cli.Command {
 	return &cli.Command{
 		Name: "doctor", Usage: "Check that this machine has what meshctl needs",
-		Flags:       []cli.Flag{&cli.StringFlag{Name: "join", Usage: "Test the connection to the mesh at `ADDR#MESHID` without joining it"}},
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "join", Usage: "Test the connection to the mesh at `ADDR#MESHID` without joining it"},
+		},
 		Description: "meshctl doctor\nmeshctl doctor --join 192.0.2.7:7117#MESHID\nmeshctl doctor -o json",
 		Action:      term.NoOperands(t.doctor),
 	}
@@ -80,8 +82,10 @@ func runChecks(h health) (rows []finding) {
 		name string
 		run  func() finding
 	}{
-		{"go", h.goTool}, {"processor", cpuFeatures}, {"gpu", h.gpu}, {"speed", h.speed}, {"home", h.homeDir}, {"key", h.key}, {"disk", h.disk},
-		{"ledger", h.ledger}, {"udp", udp}, {"udp buffers", udpBuffers}, {"worker", h.worker}, {"walls", h.confinement}, {"clock", h.clock}, {"mesh", h.mesh},
+		{"go", h.goTool}, {"processor", cpuFeatures}, {"gpu", h.gpu}, {"speed", h.speed}, {"home", h.homeDir},
+		{"key", h.key}, {"disk", h.disk},
+		{"ledger", h.ledger}, {"udp", udp}, {"udp buffers", udpBuffers}, {"worker", h.worker}, {"walls", h.confinement},
+		{"clock", h.clock}, {"mesh", h.mesh},
 	} {
 		f := check.run()
 		f.Check = check.name
@@ -126,7 +130,8 @@ type health struct {
 func (h *health) goTool() finding {
 	out, err := exec.CommandContext(h.ctx, "go", "env", "GOVERSION").Output()
 	if err != nil {
-		return warn("install Go, or submit .wasm files", "Go not found, so source directories cannot be built (%v)", err)
+		return warn("install Go, or submit .wasm files",
+			"Go not found, so source directories cannot be built (%v)", err)
 	}
 	return ok("%s is available to build source directories", strings.TrimSpace(string(out)))
 }
@@ -136,7 +141,10 @@ func cpuFeatures() finding {
 	for _, f := range []struct {
 		name string
 		has  bool
-	}{{"AVX2", cpu.X86.HasAVX2}, {"FMA", cpu.X86.HasFMA}, {"AVX-512", cpu.X86.HasAVX512F}, {"NEON", cpu.ARM64.HasASIMD}} {
+	}{
+		{"AVX2", cpu.X86.HasAVX2}, {"FMA", cpu.X86.HasFMA}, {"AVX-512", cpu.X86.HasAVX512F},
+		{"NEON", cpu.ARM64.HasASIMD},
+	} {
 		if f.has {
 			has = append(has, f.name)
 		}
@@ -163,7 +171,8 @@ func (h *health) gpu() finding {
 	used += others + "; sim:MODEL devices are simulated"
 	switch found, err := localnode.DescribeGPUs(); {
 	case !strings.HasPrefix(used, "kernels run on cuda") && localnode.CountGPUs() > 0:
-		return warn("check that nvidia-smi works; after a reboot, run: sudo nvidia-modprobe -u -c 0", "this machine has an NVIDIA GPU, but %s", used)
+		return warn("check that nvidia-smi works; after a reboot, run: sudo nvidia-modprobe -u -c 0",
+			"this machine has an NVIDIA GPU, but %s", used)
 	case errors.Is(err, nvml.ErrNoDriver):
 		return ok("%s; no NVIDIA driver found", used)
 	case err != nil:
@@ -181,11 +190,13 @@ func (h *health) speed() finding {
 	b, params, err := h.bench()
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return ok("not benchmarked yet, so the node ranks as the slowest; node run benchmarks it when it first joins a mesh, or run %s", next)
+		return ok("not benchmarked yet, so the node ranks as the slowest; node run benchmarks it when it first joins a mesh, or run %s",
+			next)
 	case err != nil:
 		return warn(next, "the saved benchmark is unusable: %v", err)
 	}
-	return ok("%s ‰ of the reference GPU, measured %s on %s", fmt.Sprint(b.Value.Speed(params)), b.Value.At.Time().Format(time.DateOnly), b.Value.Hardware)
+	return ok("%s ‰ of the reference GPU, measured %s on %s",
+		fmt.Sprint(b.Value.Speed(params)), b.Value.At.Time().Format(time.DateOnly), b.Value.Hardware)
 }
 
 // bench returns the saved benchmark and the mesh parameters that define the reference GPU.
@@ -245,7 +256,8 @@ func (h *health) disk() finding {
 	case err != nil:
 		return warn("", "free space is unknown: %v", err)
 	case free < 64<<20:
-		return fail("free up disk space", "%s free: the ledger stops accepting entries below 67.1 MB", humanize.Size(free))
+		return fail("free up disk space", "%s free: the ledger stops accepting entries below 67.1 MB",
+			humanize.Size(free))
 	case free < 2<<30:
 		return warn("free up disk space", "%s free", humanize.Size(free))
 	}
@@ -317,7 +329,8 @@ func (h *health) confinement() finding {
 	case err != nil:
 		return warn("", "unknown: could not start a worker")
 	case len(h.layers) > 0:
-		return warn("upgrade the Linux kernel; until then the node advertises these layers as missing", "missing sandbox isolation layers: %s", strings.Join(h.layers, ", "))
+		return warn("upgrade the Linux kernel; until then the node advertises these layers as missing",
+			"missing sandbox isolation layers: %s", strings.Join(h.layers, ", "))
 	}
 	return ok("all sandbox isolation layers are available")
 }
@@ -361,7 +374,9 @@ func (h *health) clock() finding {
 		return err
 	})
 	if err != nil {
-		return warn("start a keeper, or check the network", "%s; no keeper responded, so it cannot be compared with ledger time: %v", now.UTC().Format(time.RFC3339), err)
+		return warn("start a keeper, or check the network",
+			"%s; no keeper responded, so it cannot be compared with ledger time: %v",
+			now.UTC().Format(time.RFC3339), err)
 	}
 	return f
 }
@@ -383,7 +398,8 @@ func compareClock(before, after time.Time, ledger record.Millis) finding {
 		off, direction = -off, "behind"
 	}
 	margin := after.Sub(before) / 2
-	text := fmt.Sprintf("%s; %.1f s %s ledger time (±%.1f s)", after.UTC().Format(time.RFC3339), off.Seconds(), direction, margin.Seconds())
+	text := fmt.Sprintf("%s; %.1f s %s ledger time (±%.1f s)",
+		after.UTC().Format(time.RFC3339), off.Seconds(), direction, margin.Seconds())
 	switch {
 	case off-margin > maxClockSkew:
 		return fail(setClock+"; jobs may expire before they begin", "%s", text)
@@ -422,7 +438,8 @@ func (h *health) mesh() finding {
 
 // pathFinding reports a working connection, with a warning if it does not use UDP.
 func pathFinding(who string, p wire.Path, took time.Duration) finding {
-	found := fmt.Sprintf("%s %s responded in %d ms via %s", who, p.Node.Short(), took.Milliseconds(), localnode.PathText(p))
+	found := fmt.Sprintf("%s %s responded in %d ms via %s",
+		who, p.Node.Short(), took.Milliseconds(), localnode.PathText(p))
 	if p.Way != "udp" {
 		return warn("allow UDP through the firewalls on both sides for faster transfers", "%s", found)
 	}

@@ -36,25 +36,37 @@ func (t commands) jobCommand() *cli.Command {
 			},
 			Action: term.NoOperands(t.jobList),
 		},
-		t.singleJobCommand("get", "Show a job and its tasks", "meshctl job get j-5wq2k7rn\nmeshctl job get j-5wq -o yaml", t.jobGet),
-		t.singleJobCommand("explain", "Explain which nodes won or lost a job's auction, and where the time went", "meshctl job explain j-5wq2k7rn", t.market().ExplainJob),
-		t.singleJobCommand("wait", "Wait for a job to end and print its output", "meshctl job wait j-5wq2k7rn\nmeshctl job wait j-5wq2k7rn --output-dir out", t.jobWait, outputDir),
+		t.singleJobCommand("get", "Show a job and its tasks",
+			"meshctl job get j-5wq2k7rn\nmeshctl job get j-5wq -o yaml", t.jobGet),
+		t.singleJobCommand("explain", "Explain which nodes won or lost a job's auction, and where the time went",
+			"meshctl job explain j-5wq2k7rn", t.market().ExplainJob),
+		t.singleJobCommand("wait", "Wait for a job to end and print its output",
+			"meshctl job wait j-5wq2k7rn\nmeshctl job wait j-5wq2k7rn --output-dir out", t.jobWait, outputDir),
 		t.singleJobCommand("logs", "Print a job's stdout, stderr and log",
 			"meshctl job logs j-5wq2k7rn\nmeshctl job logs j-5wq2k7rn --follow", t.jobLogs,
 			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "Stream output until the job ends"}),
-		t.singleJobCommand("result", "List or download a job's outputs", "meshctl job result j-5wq2k7rn\nmeshctl job result j-5wq2k7rn --output-dir out", t.jobResult, outputDir),
+		t.singleJobCommand("result", "List or download a job's outputs",
+			"meshctl job result j-5wq2k7rn\nmeshctl job result j-5wq2k7rn --output-dir out", t.jobResult, outputDir),
 		t.singleJobCommand("replay", "Replay a job's tasks from their transcripts and verify receipts and outputs",
-			"meshctl submit m.wasm --transcript --detach -o name\nmeshctl job replay j-5wq2k7rn\nmeshctl job replay j-5wq2k7rn --task 3 -o json", t.jobReplay,
+			"meshctl submit m.wasm --transcript --detach -o name\nmeshctl job replay j-5wq2k7rn\nmeshctl job replay "+
+				"j-5wq2k7rn --task 3 -o json", t.jobReplay,
 			&cli.Uint64Flag{Name: "task", Usage: "Replay only task `N`"},
-			&cli.BoolFlag{Name: "compute", Usage: "Also download the inputs, recompute the device results and compare them bit for bit"},
+			&cli.BoolFlag{
+				Name:  "compute",
+				Usage: "Also download the inputs, recompute the device results and compare them bit for bit",
+			},
 			&cli.StringFlag{Name: "module", Usage: "Read the module from `FILE`, if the gateway no longer has it"},
 			&cli.StringSliceFlag{Name: "secret", Usage: "Supply the job's secret `NAME=PATH` again (repeatable)"}),
-		t.singleJobCommand("cancel", "Cancel a job; work already done is still charged", "meshctl job cancel j-5wq2k7rn", t.jobCancel),
+		t.singleJobCommand("cancel", "Cancel a job; work already done is still charged",
+			"meshctl job cancel j-5wq2k7rn", t.jobCancel),
 	}}
 }
 
 // singleJobCommand builds a command that takes one job ID, resolves it and calls do.
-func (t commands) singleJobCommand(name, usage, examples string, do func(context.Context, *cli.Context, *client.Client, wire.JobInfo) error, flags ...cli.Flag) *cli.Command {
+func (t commands) singleJobCommand(
+	name, usage, examples string, do func(context.Context, *cli.Context, *client.Client, wire.JobInfo) error,
+	flags ...cli.Flag,
+) *cli.Command {
 	return &cli.Command{Name: name, Usage: usage, ArgsUsage: "JOB", Description: examples, Flags: flags,
 		Action: term.WithOperands(1, 1, func(c *cli.Context, args []string) error {
 			prefix, err := jobspec.JobPrefix(args[0])
@@ -106,9 +118,12 @@ type taskCounts struct {
 }
 
 func viewJob(ctx context.Context, cl *client.Client, i wire.JobInfo) jobView {
-	v := jobView{Served: i.Served, Job: i.Job.JobID(), Ref: i.Job, Name: i.Name, State: term.JobState(i), Created: term.Stamp(i.Created), Shards: i.Terms.Shards,
-		taskCounts: taskCounts{i.Waiting, i.Running, i.Done, i.Failed}, Spent: i.Spent, MaxTotal: i.Terms.MaxTotal + i.Added,
-		MaxPrice: i.Terms.MaxPrice, MaxPreemptions: i.Terms.Preemptions, Tier: i.Terms.Tier, Needs: i.Terms.Needs, Labels: i.Labels, Entry: i.Entry}
+	v := jobView{Served: i.Served, Job: i.Job.JobID(), Ref: i.Job, Name: i.Name, State: term.JobState(i),
+		Created: term.Stamp(i.Created), Shards: i.Terms.Shards,
+		taskCounts: taskCounts{i.Waiting, i.Running, i.Done, i.Failed}, Spent: i.Spent,
+		MaxTotal: i.Terms.MaxTotal + i.Added,
+		MaxPrice: i.Terms.MaxPrice, MaxPreemptions: i.Terms.Preemptions, Tier: i.Terms.Tier, Needs: i.Terms.Needs,
+		Labels: i.Labels, Entry: i.Entry}
 	if v.Labels == nil {
 		v.Labels = map[string]string{}
 	}
@@ -179,7 +194,8 @@ type liveTask struct {
 }
 
 func viewTask(x wire.TaskInfo) liveTask {
-	v := liveTask{Shard: x.Shard, Attempt: x.Attempt, Preempted: x.Preempted, State: x.State, Device: x.Device, Rate: x.Rate, Price: x.Price,
+	v := liveTask{Shard: x.Shard, Attempt: x.Attempt, Preempted: x.Preempted, State: x.State, Device: x.Device,
+		Rate: x.Rate, Price: x.Price,
 		Done: x.Done, Total: x.Total, Text: x.Text, Entry: x.Entry, Audit: x.Audit}
 	if x.Node != (record.NodeID{}) {
 		v.Node = &x.Node
@@ -200,15 +216,23 @@ func (t commands) jobGet(ctx context.Context, c *cli.Context, cl *client.Client,
 	}
 	var cols []term.Column[jobDetail]
 	for _, col := range jobColumns {
-		cols = append(cols, term.Column[jobDetail]{Head: col.Head, Wide: col.Wide && (col.Head != "error" || d.Error == ""), Cell: func(d jobDetail) string { return col.Cell(d.jobView) }})
+		cols = append(cols, term.Column[jobDetail]{
+			Head: col.Head, Wide: col.Wide && (col.Head != "error" || d.Error == ""), Cell: func(d jobDetail) string {
+				return col.Cell(d.jobView)
+			},
+		})
 	}
-	cols = append(cols, term.Column[jobDetail]{Head: "path", Cell: func(d jobDetail) string { return localnode.PathText(d.Path) }})
+	cols = append(cols, term.Column[jobDetail]{Head: "path", Cell: func(d jobDetail) string {
+		return localnode.PathText(d.Path)
+	}})
 	if s := d.Served; s != nil {
 		cols = append(cols, term.Column[jobDetail]{Head: "calls", Cell: func(jobDetail) string {
-			return fmt.Sprintf("%d; recent latency %.1f ms at p50, %.1f ms at p99", s.Calls, float64(s.P50)/1000, float64(s.P99)/1000)
+			return fmt.Sprintf("%d; recent latency %.1f ms at p50, %.1f ms at p99",
+				s.Calls, float64(s.P50)/1000, float64(s.P99)/1000)
 		}})
 	}
-	if err := term.Show(t.Terminal, c, d, cols); err != nil || c.String("output") != "table" && c.String("output") != "wide" {
+	if err := term.Show(t.Terminal, c, d, cols); err != nil ||
+		c.String("output") != "table" && c.String("output") != "wide" {
 		return err
 	}
 	fmt.Fprintln(t.Out)
@@ -263,7 +287,9 @@ func (t commands) jobWait(ctx context.Context, c *cli.Context, cl *client.Client
 
 func (t commands) jobResult(ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo) error {
 	if info.Ended == 0 {
-		return &term.Refusal{Status: 1, Text: info.Job.JobID() + " has not ended", Next: "meshctl job wait " + info.Job.JobID()}
+		return &term.Refusal{
+			Status: 1, Text: info.Job.JobID() + " has not ended", Next: "meshctl job wait " + info.Job.JobID(),
+		}
 	}
 	o, err := gather(ctx, cl, info.Job, wire.JobEvent{})
 	if err != nil {
@@ -345,7 +371,8 @@ func (t commands) jobLogs(ctx context.Context, c *cli.Context, cl *client.Client
 		t.Hint("logs", "the job is still running; use --follow to stream its output")
 	}
 	for _, x := range o.tasks {
-		if err := errors.Join(cl.Read(ctx, x.manifest.Stdout, 0, t.Out, nil), cl.Read(ctx, x.manifest.Stderr, 0, t.Err, nil),
+		if err := errors.Join(cl.Read(ctx, x.manifest.Stdout, 0, t.Out, nil),
+			cl.Read(ctx, x.manifest.Stderr, 0, t.Err, nil),
 			cl.Read(ctx, x.manifest.Log, 0, t.Err, nil)); err != nil {
 			return err
 		}
@@ -370,7 +397,9 @@ func (t commands) logRows(ctx context.Context, c *cli.Context, cl *client.Client
 				return err
 			}
 			if b.Size > 0 {
-				rows = append(rows, logView{x.Shard, []string{"stdout", "stderr", "log"}[i], w.b.String(), b.Size > maxShownStdout})
+				rows = append(rows, logView{
+					x.Shard, []string{"stdout", "stderr", "log"}[i], w.b.String(), b.Size > maxShownStdout,
+				})
 			}
 		}
 	}

@@ -99,11 +99,18 @@ func (t commands) printReplay(c *cli.Context, views []replayView) error {
 }
 
 // replayTask checks one task and stops at the first failed check. An error means that the task could not be checked.
-func (t commands) replayTask(ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo, x taskOutcome) (replayView, error) {
+func (t commands) replayTask(
+	ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo, x taskOutcome,
+) (replayView, error) {
 	r := x.Receipt.Value
-	v := replayView{Job: info.Job.JobID(), Shard: x.Shard, Node: x.Receipt.By(), Entry: x.Entry, Root: r.Root, Ran: r.Ran}
+	v := replayView{
+		Job: info.Job.JobID(), Shard: x.Shard, Node: x.Receipt.By(), Entry: x.Entry, Root: r.Root, Ran: r.Ran,
+	}
 	if r.Root == (record.Ref{}) || x.manifest.Transcript.Size == 0 {
-		return v, &term.Refusal{Status: 5, Text: fmt.Sprintf("%s: task %d has no transcript", v.Job, x.Shard), Next: "meshctl submit … --transcript"}
+		return v, &term.Refusal{
+			Status: 5, Text: fmt.Sprintf("%s: task %d has no transcript", v.Job, x.Shard),
+			Next: "meshctl submit … --transcript",
+		}
 	}
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
@@ -112,18 +119,24 @@ func (t commands) replayTask(ctx context.Context, c *cli.Context, cl *client.Cli
 		return v, err
 	}
 	if name := task.MissingSecret(); name != "" {
-		return v, wire.Refuse(wire.Invalid, fmt.Sprintf("the task used the secret %q, which transcripts do not record; supply it with --secret %s=FILE", name, name))
+		return v, wire.Refuse(wire.Invalid,
+			fmt.Sprintf("the task used the secret %q, which transcripts do not record; supply it with --secret %s=FILE",
+				name, name))
 	}
 	inputs := &inputFiles{ctx: ctx, cl: cl}
 	if c.Bool("compute") {
 		if gpuModel := task.GPUModel(); gpuModel != "" {
-			return v, wire.Refuse(wire.Invalid, fmt.Sprintf("%s: task %d ran on %s, whose results a CPU cannot reproduce bit for bit; replay it without --compute", v.Job, v.Shard, gpuModel))
+			return v, wire.Refuse(wire.Invalid,
+				fmt.Sprintf("%s: task %d ran on %s, whose results a CPU cannot reproduce bit for bit; replay it without --compute",
+					v.Job, v.Shard, gpuModel))
 		}
 		defer inputs.close()
 		task.Input = inputs.open
 	}
 	scr.At("replay", 0, 0, "replaying "+v.Job+" from its transcript")
-	v.Checks = []wire.Finding{{Check: "receipt", OK: true, Detail: fmt.Sprintf("signed by %s, ledger entry %d", v.Node.Short(), x.Entry)}}
+	v.Checks = []wire.Finding{
+		{Check: "receipt", OK: true, Detail: fmt.Sprintf("signed by %s, ledger entry %d", v.Node.Short(), x.Entry)},
+	}
 	err := withPool(ctx, c.Bool("compute"), func(ctx context.Context, pool *sandbox.Pool) (err error) {
 		var found []wire.Finding
 		v.OK, found, err = task.Replay(ctx, pool)
@@ -144,7 +157,9 @@ func (t commands) replayTask(ctx context.Context, c *cli.Context, cl *client.Cli
 }
 
 // fetchCase downloads what the replay needs: the job body, the module and the transcript.
-func fetchCase(ctx context.Context, c *cli.Context, cl *client.Client, scr *term.Screen, task *auditor.Case, recorded record.Blob) (err error) {
+func fetchCase(
+	ctx context.Context, c *cli.Context, cl *client.Client, scr *term.Screen, task *auditor.Case, recorded record.Blob,
+) (err error) {
 	if task.Body, err = cl.Body(ctx, task.Terms); err != nil {
 		return err
 	}
@@ -154,7 +169,8 @@ func fetchCase(ctx context.Context, c *cli.Context, cl *client.Client, scr *term
 		return buf.Bytes(), err
 	}
 	if recorded.Size > transcript.Max {
-		return wire.Refuse(wire.Unverified, fmt.Sprintf("the transcript is %d bytes; at most %d are allowed", recorded.Size, transcript.Max))
+		return wire.Refuse(wire.Unverified,
+			fmt.Sprintf("the transcript is %d bytes; at most %d are allowed", recorded.Size, transcript.Max))
 	}
 	if task.Tape, err = read("transcript", recorded); err != nil {
 		return err
@@ -173,13 +189,18 @@ func fetchCase(ctx context.Context, c *cli.Context, cl *client.Client, scr *term
 	task.Module, err = read("module", task.Body.Module)
 	var gone *wire.Error
 	if errors.As(err, &gone) && gone.Code == wire.NotFound {
-		return &term.Refusal{Status: 5, Text: "the gateway no longer has the module", Next: "meshctl job replay " + task.Job.JobID() + " --module FILE"}
+		return &term.Refusal{
+			Status: 5, Text: "the gateway no longer has the module",
+			Next: "meshctl job replay " + task.Job.JobID() + " --module FILE",
+		}
 	}
 	return err
 }
 
 // compareOutputs compares the hashes of a replay's outputs with the outputs that the provider returned.
-func compareOutputs(ctx context.Context, cl *client.Client, m record.Manifest, sums map[string][32]byte) (detail string, ok bool, err error) {
+func compareOutputs(
+	ctx context.Context, cl *client.Client, m record.Manifest, sums map[string][32]byte,
+) (detail string, ok bool, err error) {
 	outs := slices.Clone(m.Outputs)
 	for i := range outs {
 		outs[i].Name = "out/" + outs[i].Name
@@ -199,7 +220,8 @@ func compareOutputs(ctx context.Context, cl *client.Client, m record.Manifest, s
 		}
 	}
 	if len(sums) != len(outs) {
-		return fmt.Sprintf("the replay produced %d outputs, but the provider returned %d", len(sums), len(outs)), false, nil
+		return fmt.Sprintf("the replay produced %d outputs, but the provider returned %d",
+			len(sums), len(outs)), false, nil
 	}
 	return fmt.Sprintf("%d identical", len(outs)), true, nil
 }

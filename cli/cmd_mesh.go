@@ -20,15 +20,33 @@ func (t commands) meshCommand() *cli.Command {
 			Name: "init", Usage: "Create a mesh with this node as gateway and keeper (ledger replica)",
 			Flags: []cli.Flag{
 				&cli.StringFlag{Name: "name", Usage: "`NAME` of the mesh", Value: "mesh"},
-				&cli.StringFlag{Name: "addr", Usage: "Address `HOST[:PORT]` at which others reach the gateway (default: this machine's addresses, port " + address.Port + ")"},
-				&cli.StringSliceFlag{Name: "keeper", Usage: "Add the keeper `KEY@HOST:PORT`; get KEY from 'meshctl key new --node' on that machine (repeatable)"},
-				&cli.UintFlag{Name: "quorum", Usage: "Require `N` keepers to sign each tree head (default: a majority)"},
-				&cli.UintFlag{Name: "gateways", Value: 1, Usage: "Make the first `N` keepers gateways, starting with this node"},
-				&cli.StringSliceFlag{Name: "witness", Usage: "Add the witness `KEY`; get it from 'meshctl key new --node' on that machine (repeatable)"},
+				&cli.StringFlag{
+					Name: "addr",
+					Usage: "Address `HOST[:PORT]` at which others reach the gateway (default: this machine's addresses, port " +
+						address.Port + ")",
+				},
+				&cli.StringSliceFlag{
+					Name:  "keeper",
+					Usage: "Add the keeper `KEY@HOST:PORT`; get KEY from 'meshctl key new --node' on that machine (repeatable)",
+				},
+				&cli.UintFlag{
+					Name:  "quorum",
+					Usage: "Require `N` keepers to sign each tree head (default: a majority)",
+				},
+				&cli.UintFlag{
+					Name:  "gateways",
+					Value: 1,
+					Usage: "Make the first `N` keepers gateways, starting with this node",
+				},
+				&cli.StringSliceFlag{
+					Name:  "witness",
+					Usage: "Add the witness `KEY`; get it from 'meshctl key new --node' on that machine (repeatable)",
+				},
 				&cli.BoolFlag{Name: "simulated", Usage: "Let simulated devices earn credits, for demonstrations"},
 			},
-			Description: "meshctl mesh init --name home --addr 192.0.2.7:7117\nmeshctl node run --gateway --keeper --provider",
-			Action:      term.NoOperands(t.meshInit),
+			Description: "meshctl mesh init --name home --addr 192.0.2.7:7117\n" +
+				"meshctl node run --gateway --keeper --provider",
+			Action: term.NoOperands(t.meshInit),
 		},
 		{
 			Name: "keeper", Usage: "Manage the keepers that replicate the ledger", Subcommands: t.keeperCommands(),
@@ -79,7 +97,8 @@ func (t commands) meshInit(c *cli.Context) error {
 	if old, ok, err := localnode.JoinedMesh(dir); err != nil {
 		return err
 	} else if ok {
-		return term.Usage("meshctl mesh show", "mesh init: this home already belongs to mesh %s (%s)", old.Value.Name, old.Ref())
+		return term.Usage("meshctl mesh show", "mesh init: this home already belongs to mesh %s (%s)",
+			old.Value.Name, old.Ref())
 	}
 	key, err := identity.Open(localnode.KeyFile(dir))
 	if err != nil {
@@ -101,7 +120,10 @@ func (t commands) meshInit(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	m := record.Mesh{Name: name, Keepers: keepers, Quorum: uint8(c.Uint("quorum")), Gateways: keepers[:gateways], Witnesses: witnesses, Mint: key.PublicKey()}
+	m := record.Mesh{
+		Name: name, Keepers: keepers, Quorum: uint8(c.Uint("quorum")), Gateways: keepers[:gateways],
+		Witnesses: witnesses, Mint: key.PublicKey(),
+	}
 	if err := localnode.InitMesh(dir, host, m, c.Bool("simulated")); err != nil {
 		return err
 	}
@@ -117,11 +139,13 @@ func witnessesOf(c *cli.Context, keepers []record.Member) (all []record.Member, 
 	for _, s := range c.StringSlice("witness") {
 		var m record.Member
 		if m.Key.UnmarshalText([]byte(s)) != nil {
-			return nil, term.Usage("meshctl key new --node -o wide", "mesh init: --witness: %q is not a 52-character public key", s)
+			return nil, term.Usage("meshctl key new --node -o wide",
+				"mesh init: --witness: %q is not a 52-character public key", s)
 		}
 		for _, x := range append(keepers[:len(keepers):len(keepers)], all...) {
 			if x.Key == m.Key {
-				return nil, term.Usage("", "mesh init: --witness: %s is a keeper or is listed twice", m.Key.ID().Short())
+				return nil, term.Usage("", "mesh init: --witness: %s is a keeper or is listed twice",
+					m.Key.ID().Short())
 			}
 		}
 		all = append(all, m)
@@ -174,8 +198,9 @@ func viewMesh(m localnode.SignedMesh) meshView {
 		}
 		return out
 	}
-	v := meshView{ID: m.Ref(), Name: m.Value.Name, Created: term.Stamp(m.Value.Created), Signer: m.By(), Gateways: members(m.Value.Gateways),
-		Keepers: members(m.Value.Keepers), Quorum: m.Value.Quorum, Mint: m.Value.Mint,
+	v := meshView{ID: m.Ref(), Name: m.Value.Name, Created: term.Stamp(m.Value.Created), Signer: m.By(),
+		Gateways: members(m.Value.Gateways),
+		Keepers:  members(m.Value.Keepers), Quorum: m.Value.Quorum, Mint: m.Value.Mint,
 		Params: paramsView(m.Value.Params)}
 	if len(m.Value.Witnesses) > 0 {
 		v.Witnesses = members(m.Value.Witnesses)
@@ -187,7 +212,10 @@ func viewMesh(m localnode.SignedMesh) meshView {
 func (t commands) meshShow(c *cli.Context, dir string) error {
 	m, err := localnode.ReadMesh(localnode.CurrentMesh(dir))
 	if errors.Is(err, fs.ErrNotExist) {
-		return &term.Refusal{Status: 5, Text: "no mesh has been created or joined yet", Next: "meshctl mesh init, or meshctl mesh join ADDR#MESHID"}
+		return &term.Refusal{
+			Status: 5, Text: "no mesh has been created or joined yet",
+			Next: "meshctl mesh init, or meshctl mesh join ADDR#MESHID",
+		}
 	}
 	if err != nil {
 		return err

@@ -16,7 +16,8 @@ import (
 
 func (t commands) addressCommand() *cli.Command {
 	return &cli.Command{
-		Name: "address", Usage: "Show the addresses of gateways and keepers, or set this node's", ArgsUsage: "[HOST[:PORT]…]",
+		Name: "address", Usage: "Show the addresses of gateways and keepers, or set this node's",
+		ArgsUsage:   "[HOST[:PORT]…]",
 		Description: "meshctl mesh address\nmeshctl mesh address gpu.example.org 2001:db8::7",
 		Action:      term.WithOperands(0, address.Max, t.meshAddress),
 	}
@@ -32,14 +33,19 @@ func (t commands) meshAddress(c *cli.Context, args []string) error {
 		return err
 	}
 	if !joined {
-		return &term.Refusal{Status: 5, Text: "no mesh has been created or joined yet", Next: "meshctl mesh init, or meshctl mesh join ADDR#MESHID"}
+		return &term.Refusal{
+			Status: 5, Text: "no mesh has been created or joined yet",
+			Next: "meshctl mesh init, or meshctl mesh join ADDR#MESHID",
+		}
 	}
 	members := slices.Concat(m.Value.Gateways, m.Value.Keepers)
 	if len(args) > 0 {
 		if err := setAddresses(dir, members, args); err != nil {
 			return err
 		}
-		t.State("address", "members learn the new address when they next connect · those that cannot connect must run: meshctl mesh join "+args[0]+"#"+m.Ref().String())
+		t.State("address",
+			"members learn the new address when they next connect · those that cannot connect must run: meshctl mesh join "+
+				args[0]+"#"+m.Ref().String())
 		t.State("node", "restart it if the port changed or it was listening on loopback only")
 	}
 	return term.List(t.Terminal, c, localnode.KnownAddresses(dir, members), []term.Column[localnode.AddressView]{
@@ -61,7 +67,8 @@ func setAddresses(home string, members []record.Member, addrs []string) error {
 		return err
 	}
 	if !slices.ContainsFunc(members, func(x record.Member) bool { return x.Key.ID() == key.ID() }) {
-		return &term.Refusal{Status: 4, Text: "mesh address: this node is neither a gateway nor a keeper, so it needs no public address",
+		return &term.Refusal{Status: 4,
+			Text: "mesh address: this node is neither a gateway nor a keeper, so it needs no public address",
 			Next: "to reach the mesh at another address: meshctl mesh join ADDR#MESHID"}
 	}
 	return localnode.AddressBook(home).Tell(key.ID(), addrs)
@@ -70,7 +77,8 @@ func setAddresses(home string, members []record.Member, addrs []string) error {
 func parseOwnAddress(s string) (string, error) {
 	addr, err := address.Parse(s)
 	if at, _ := netip.ParseAddrPort(addr); at.Addr().IsUnspecified() {
-		err = fmt.Errorf("%q is a wildcard listen address that others cannot dial; use this machine's name or address", s)
+		err = fmt.Errorf("%q is a wildcard listen address that others cannot dial; use this machine's name or address",
+			s)
 	}
 	return addr, err
 }

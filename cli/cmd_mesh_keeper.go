@@ -29,12 +29,16 @@ func keepersOf(c *cli.Context, me record.Member) ([]record.Member, error) {
 		key, addr, ok := strings.Cut(s, "@")
 		addr, err := address.Parse(addr)
 		if !ok || err != nil || m.Key.UnmarshalText([]byte(key)) != nil {
-			return nil, term.Usage("meshctl key new --node -o wide", "mesh init: --keeper: %q is not KEY@HOST:PORT; use a 52-character public key followed by an address such as @192.0.2.8:7117", s)
+			return nil, term.Usage("meshctl key new --node -o wide",
+				"mesh init: --keeper: %q is not KEY@HOST:PORT; use a 52-character public key followed by an address "+
+					"such as @192.0.2.8:7117", s)
 		}
 		m.Addr = addr
 		for _, x := range all {
 			if x.Key == m.Key {
-				return nil, term.Usage("", "mesh init: --keeper: %s is listed twice; this node is always a keeper and need not be listed", m.Key.ID().Short())
+				return nil, term.Usage("",
+					"mesh init: --keeper: %s is listed twice; this node is always a keeper and need not be listed",
+					m.Key.ID().Short())
 			}
 			if x.Addr == addr {
 				return nil, term.Usage("", "mesh init: --keeper: %s is the address of two keepers", addr)
@@ -59,24 +63,32 @@ func (t commands) keeperCommands() []*cli.Command {
 			Action:      term.NoOperands(t.keeperList),
 		},
 		{
-			Name: "add", Usage: "Add a keeper from the mesh file to the Raft group (run on a keeper)", ArgsUsage: "NODE",
+			Name: "add", Usage: "Add a keeper from the mesh file to the Raft group (run on a keeper)",
+			ArgsUsage:   "NODE",
 			Description: "meshctl mesh keeper add NODE",
 			Action: func(c *cli.Context) error {
-				return t.changeKeepers(c, 1, func(ids []record.NodeID) []memberChange { return []memberChange{{ids[0], false}} })
+				return t.changeKeepers(c, 1, func(ids []record.NodeID) []memberChange {
+					return []memberChange{{ids[0], false}}
+				})
 			},
 		},
 		{
 			Name: "remove", Usage: "Remove a keeper from the Raft group (run on a keeper)", ArgsUsage: "NODE",
 			Description: "meshctl mesh keeper remove NODE",
 			Action: func(c *cli.Context) error {
-				return t.changeKeepers(c, 1, func(ids []record.NodeID) []memberChange { return []memberChange{{ids[0], true}} })
+				return t.changeKeepers(c, 1, func(ids []record.NodeID) []memberChange {
+					return []memberChange{{ids[0], true}}
+				})
 			},
 		},
 		{
-			Name: "replace", Usage: "Add a keeper, wait until it has caught up, then remove another", ArgsUsage: "OLD NEW",
+			Name: "replace", Usage: "Add a keeper, wait until it has caught up, then remove another",
+			ArgsUsage:   "OLD NEW",
 			Description: "meshctl mesh keeper replace OLD NEW",
 			Action: func(c *cli.Context) error {
-				return t.changeKeepers(c, 2, func(ids []record.NodeID) []memberChange { return []memberChange{{ids[1], false}, {ids[0], true}} })
+				return t.changeKeepers(c, 2, func(ids []record.NodeID) []memberChange {
+					return []memberChange{{ids[1], false}, {ids[0], true}}
+				})
 			},
 		},
 	}
@@ -139,7 +151,8 @@ func (t commands) withKeepers(c *cli.Context, u localnode.User, use localnode.Us
 	case err != nil:
 		return err
 	case !ok || len(m.Value.Keepers) == 1:
-		return term.Usage("meshctl mesh init --keeper KEY@HOST:PORT", "mesh keeper: this mesh has a single keeper, so its ledger is not replicated")
+		return term.Usage("meshctl mesh init --keeper KEY@HOST:PORT",
+			"mesh keeper: this mesh has a single keeper, so its ledger is not replicated")
 	}
 	cl, err := client.Dial(c.Context, u.Key, m, u.ClientConfig())
 	if err != nil {

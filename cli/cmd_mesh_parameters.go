@@ -19,11 +19,16 @@ import (
 
 func (t commands) parametersCommand() *cli.Command {
 	return &cli.Command{
-		Name: "parameters", Usage: "Show the mesh's parameters, or change them with the approval of a quorum of keepers", ArgsUsage: "[KEY=VALUE…]",
-		Flags: append(ledgercmd.ApprovalFlags(), &cli.StringFlag{Name: "from", DefaultText: "the midnight after next, UTC",
-			Usage: "`TIME` (RFC 3339) at which the change takes effect, at least a day ahead"}),
-		Description: "meshctl mesh parameters\nmeshctl mesh parameters fee_ppm=20000 --approve\nmeshctl mesh parameters fee_ppm=20000 --from 2027-01-01T00:00:00Z --approval-out approval",
-		Action:      term.WithOperands(0, 32, t.parameters),
+		Name:      "parameters",
+		Usage:     "Show the mesh's parameters, or change them with the approval of a quorum of keepers",
+		ArgsUsage: "[KEY=VALUE…]",
+		Flags: append(ledgercmd.ApprovalFlags(),
+			&cli.StringFlag{Name: "from", DefaultText: "the midnight after next, UTC",
+				Usage: "`TIME` (RFC 3339) at which the change takes effect, at least a day ahead"}),
+		Description: "meshctl mesh parameters\n" +
+			"meshctl mesh parameters fee_ppm=20000 --approve\n" +
+			"meshctl mesh parameters fee_ppm=20000 --from 2027-01-01T00:00:00Z --approval-out approval",
+		Action: term.WithOperands(0, 32, t.parameters),
 	}
 }
 
@@ -52,7 +57,9 @@ func (t commands) parameters(c *cli.Context, args []string) (err error) {
 	if len(args) == 0 {
 		return t.showParameters(c, s, file, now)
 	}
-	change := record.Change{N: s.N + 1, Params: s.At(file, max(now, s.From)), From: record.Millis(account.Day(now)+2) * 86_400_000}
+	change := record.Change{
+		N: s.N + 1, Params: s.At(file, max(now, s.From)), From: record.Millis(account.Day(now)+2) * 86_400_000,
+	}
 	if when := c.String("from"); when != "" {
 		at, err := time.Parse(time.RFC3339, when)
 		if err != nil {
@@ -88,7 +95,8 @@ func setParams(p *record.Params, args []string) error {
 	for _, a := range args {
 		key, value, _ := strings.Cut(a, "=")
 		if strings.HasPrefix(key, "reference_") || strings.HasPrefix(key, "guest_") {
-			return term.Usage("", "mesh parameters: %s cannot be changed, because nodes meter work by the value in the mesh file", key)
+			return term.Usage("",
+				"mesh parameters: %s cannot be changed, because nodes meter work by the value in the mesh file", key)
 		}
 		one, err := json.Marshal(map[string]json.RawMessage{key: json.RawMessage(value)})
 		if err == nil {
@@ -97,7 +105,8 @@ func setParams(p *record.Params, args []string) error {
 			err = d.Decode(&v)
 		}
 		if err != nil {
-			return term.Usage("meshctl mesh parameters", "mesh parameters: %q: expected KEY=VALUE with a known key and an integer, true or false", a)
+			return term.Usage("meshctl mesh parameters",
+				"mesh parameters: %q: expected KEY=VALUE with a known key and an integer, true or false", a)
 		}
 	}
 	*p = record.Params(v)
@@ -135,7 +144,9 @@ func (t commands) showParameters(c *cli.Context, s account.Schedule, file record
 		for i, f := range next {
 			rows[i].next = f[1]
 		}
-		cols = append(cols, term.Column[parameterRow]{Head: "from " + v.From.String(), Cell: func(r parameterRow) string { return r.next }})
+		cols = append(cols, term.Column[parameterRow]{
+			Head: "from " + v.From.String(), Cell: func(r parameterRow) string { return r.next },
+		})
 	}
 	return term.List(t.Terminal, c, rows, cols)
 }

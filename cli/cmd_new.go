@@ -14,7 +14,9 @@ import (
 func (t commands) newCommand() *cli.Command {
 	return &cli.Command{
 		Name: "new", Usage: "Create a module project that includes the guest library", ArgsUsage: "DIR",
-		Flags:       []cli.Flag{&cli.StringFlag{Name: "lang", Value: "go", Usage: "`LANGUAGE` of the module: go, c or rust"}},
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "lang", Value: "go", Usage: "`LANGUAGE` of the module: go, c or rust"},
+		},
 		Description: "meshctl new mine\nmeshctl new mine --lang rust",
 		Action:      term.WithOperands(1, 1, t.newProject),
 	}
@@ -38,7 +40,8 @@ func (t commands) newProject(c *cli.Context, args []string) error {
 	}
 	v.Next = "meshctl submit " + term.ShellWord(v.Folder)
 	if v.Language != "go" {
-		v.Next = fmt.Sprintf("make -C %s && meshctl submit %s", term.ShellWord(v.Folder), term.ShellWord(filepath.Join(v.Folder, "module.wasm")))
+		v.Next = fmt.Sprintf("make -C %s && meshctl submit %s",
+			term.ShellWord(v.Folder), term.ShellWord(filepath.Join(v.Folder, "module.wasm")))
 	}
 	return term.Show(t.Terminal, c, v, []term.Column[projectView]{
 		{Head: "directory", Cell: func(v projectView) string { return v.Folder }},

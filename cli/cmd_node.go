@@ -31,26 +31,53 @@ func (t commands) nodeCommand() *cli.Command {
 		{
 			Name: "run", Usage: "Run a node until Ctrl-C",
 			Flags: append([]cli.Flag{
-				&cli.BoolFlag{Name: "auditor", Usage: "Replay tasks to detect false bills: a sample on a gateway, disputed tasks on a keeper"},
+				&cli.BoolFlag{
+					Name:  "auditor",
+					Usage: "Replay tasks to detect false bills: a sample on a gateway, disputed tasks on a keeper",
+				},
 				&cli.BoolFlag{Name: "gateway", Usage: "Admit and schedule jobs; the mesh file must list this node"},
 				&cli.BoolFlag{Name: "provider", Usage: "Run jobs (the default role)"},
 				&cli.BoolFlag{Name: "keeper", Usage: "Replicate the ledger; the mesh file must list this node"},
-				&cli.BoolFlag{Name: "witness", Usage: "Monitor the keepers and cosign their tree heads; the mesh file must list this node"},
+				&cli.BoolFlag{
+					Name:  "witness",
+					Usage: "Monitor the keepers and cosign their tree heads; the mesh file must list this node",
+				},
 				&cli.StringFlag{Name: "join", Usage: "Join the mesh at `ADDR#MESHID` first"},
-				&cli.StringFlag{Name: "listen", Usage: "Listen on `HOST:PORT` for UDP and, as a gateway or keeper, also for TCP"},
-				&cli.StringSliceFlag{Name: "listen-tcp", Usage: "Also accept TCP on `HOST:PORT`; peers behind web-only firewalls try :443 (repeatable)"},
+				&cli.StringFlag{
+					Name:  "listen",
+					Usage: "Listen on `HOST:PORT` for UDP and, as a gateway or keeper, also for TCP",
+				},
+				&cli.StringSliceFlag{
+					Name:  "listen-tcp",
+					Usage: "Also accept TCP on `HOST:PORT`; peers behind web-only firewalls try :443 (repeatable)",
+				},
 				&cli.StringFlag{Name: "policy", Usage: "Read the provider policy from `FILE`"},
-				&cli.StringFlag{Name: "device", Usage: "`DEVICE` to sell: auto, cpu, cuda:N, or the simulated sim:MODEL", Value: "auto"},
-				&cli.StringFlag{Name: "owner", Usage: "Simulate an owner who uses a simulated device for part of each period: `WORKS/EVERY`, such as 20s/2m"},
+				&cli.StringFlag{
+					Name:  "device",
+					Usage: "`DEVICE` to sell: auto, cpu, cuda:N, or the simulated sim:MODEL",
+					Value: "auto",
+				},
+				&cli.StringFlag{
+					Name:  "owner",
+					Usage: "Simulate an owner who uses a simulated device for part of each period: `WORKS/EVERY`, such as 20s/2m",
+				},
 				&cli.StringFlag{Name: "floor", Usage: "Minimum price in `CREDITS` per hour of this device"},
 				&cli.StringFlag{Name: "region", Usage: "`REGION` to advertise, such as eu-de"},
-				&cli.StringFlag{Name: "quota", Usage: "As a gateway, store at most `SIZE` of inputs and outputs per account (default: 5GiB)"},
-				&cli.StringFlag{Name: "cpu-memory", Usage: "`SIZE` of device memory per tenant when the device is the CPU (default: 1GiB)"},
+				&cli.StringFlag{
+					Name:  "quota",
+					Usage: "As a gateway, store at most `SIZE` of inputs and outputs per account (default: 5GiB)",
+				},
+				&cli.StringFlag{
+					Name:  "cpu-memory",
+					Usage: "`SIZE` of device memory per tenant when the device is the CPU (default: 1GiB)",
+				},
 				&cli.UintFlag{Name: "slots", Usage: "Run up to `N` tasks at once (default: one per CPU)"},
 				&cli.DurationFlag{Name: "idle", Hidden: true},
 			}, slices.Concat(nodeweb.Flags(), localnode.ClusterFlags())...),
-			Description: "meshctl node run\nmeshctl node run --join 192.0.2.7:7117#MESHID --policy policy.yaml\nmeshctl node run --gateway --keeper",
-			Action:      t.nodeRun,
+			Description: "meshctl node run\n" +
+				"meshctl node run --join 192.0.2.7:7117#MESHID --policy policy.yaml\n" +
+				"meshctl node run --gateway --keeper",
+			Action: t.nodeRun,
 		},
 		{
 			Name: "status", Usage: "Show the status of this node and the mesh's providers",
@@ -91,14 +118,16 @@ func (t commands) nodeRun(c *cli.Context) error {
 	case ok:
 		return t.runMember(c, u, m, cfg)
 	case cfg.Gateway || cfg.Keeper || cfg.Witness:
-		return term.Usage("meshctl mesh init", "node run: a gateway, keeper or witness needs a mesh, and none has been created or joined")
+		return term.Usage("meshctl mesh init",
+			"node run: a gateway, keeper or witness needs a mesh, and none has been created or joined")
 	}
 	return t.runEmbedded(c, u, cfg)
 }
 
 // nodeConfig builds the node's configuration from the flags.
 func (t commands) nodeConfig(c *cli.Context) (node.Config, error) {
-	cfg := node.Config{Auditor: c.Bool("auditor"), Gateway: c.Bool("gateway"), Provider: c.Bool("provider"), Keeper: c.Bool("keeper"), Witness: c.Bool("witness"),
+	cfg := node.Config{Auditor: c.Bool("auditor"), Gateway: c.Bool("gateway"), Provider: c.Bool("provider"),
+		Keeper: c.Bool("keeper"), Witness: c.Bool("witness"),
 		Listen: c.String("listen"), Log: slog.New(term.NewEventLog(t.Err))}
 	err := localnode.ReadListen(c, &cfg)
 	if err != nil {
@@ -117,7 +146,8 @@ func (t commands) nodeConfig(c *cli.Context) (node.Config, error) {
 	if c.IsSet("cpu-memory") {
 		n, err := jobspec.ParseSize(c.String("cpu-memory"))
 		if err != nil || n < 1<<20 || n > 1<<50 {
-			return cfg, term.Usage("", "node run: --cpu-memory: %q: expected a size such as 8GiB", c.String("cpu-memory"))
+			return cfg, term.Usage("", "node run: --cpu-memory: %q: expected a size such as 8GiB",
+				c.String("cpu-memory"))
 		}
 		cfg.Workers.CPUMemory = n
 	}
@@ -198,7 +228,9 @@ func lockNode(ctx context.Context, base string, idle time.Duration) (*localnode.
 			return s, err
 		}
 		if time.Now().After(end) {
-			return nil, &term.Refusal{Status: 1, Text: fmt.Sprintf("node run: a node is already running for this home (process %d)", localnode.LockPID(base)),
+			return nil, &term.Refusal{Status: 1,
+				Text: fmt.Sprintf("node run: a node is already running for this home (process %d)",
+					localnode.LockPID(base)),
 				Next: "meshctl node status, or use another --home for a second node"}
 		}
 		select {
@@ -217,9 +249,12 @@ func resolveRoles(c *node.Config, id record.NodeID, m record.Mesh) error {
 	if !c.Gateway && !c.Keeper && !c.Provider && !c.Witness {
 		c.Gateway, c.Keeper, c.Witness, c.Provider = gateway, keeper, witness, true
 	}
-	for role, bad := range map[string]bool{"gateway": c.Gateway && !gateway, "keeper": c.Keeper && !keeper, "witness": c.Witness && !witness} {
+	for role, bad := range map[string]bool{
+		"gateway": c.Gateway && !gateway, "keeper": c.Keeper && !keeper, "witness": c.Witness && !witness,
+	} {
 		if bad {
-			return &term.Refusal{Status: 4, Text: fmt.Sprintf("node run: mesh %s does not list this node (%s) as a %s", m.Name, id.Short(), role),
+			return &term.Refusal{Status: 4,
+				Text: fmt.Sprintf("node run: mesh %s does not list this node (%s) as a %s", m.Name, id.Short(), role),
 				Next: "meshctl node run --provider"}
 		}
 	}
@@ -230,12 +265,15 @@ func resolveRoles(c *node.Config, id record.NodeID, m record.Mesh) error {
 func (t commands) serve(cc *cli.Context, r *localnode.Running, c node.Config, idle time.Duration) error {
 	ctx := cc.Context
 	var names []string
-	for name, has := range map[string]bool{"gateway": c.Gateway, "keeper": c.Keeper, "provider": c.Provider, "witness": c.Witness} {
+	for name, has := range map[string]bool{
+		"gateway": c.Gateway, "keeper": c.Keeper, "provider": c.Provider, "witness": c.Witness,
+	} {
 		if has {
 			names = append(names, name)
 		}
 	}
-	c.Log.Info("started", "node", r.ID().Short(), "at", r.Addr(), "mesh", r.Mesh.Value.Name, "as", strings.Join(sorted(names), ", "))
+	c.Log.Info("started", "node", r.ID().Short(), "at", r.Addr(), "mesh", r.Mesh.Value.Name,
+		"as", strings.Join(sorted(names), ", "))
 	tick := time.NewTicker(tickFor(idle))
 	defer tick.Stop()
 	policyWatch := localnode.WatchPolicy(cc, c.Log, r.Sell)
@@ -301,10 +339,11 @@ func (t commands) sendOwnerCommand(c *cli.Context, w policy.OwnerCommand) error 
 		return err
 	}
 	var o wire.Offer
-	err = localnode.User{Home: dir, Key: key}.Own(c.Context, m, base, func(ctx context.Context, cl *client.Client, id record.NodeID) error {
-		o, err = cl.Wish(ctx, id, uint8(w))
-		return err
-	})
+	err = localnode.User{Home: dir, Key: key}.Own(c.Context, m, base,
+		func(ctx context.Context, cl *client.Client, id record.NodeID) error {
+			o, err = cl.Wish(ctx, id, uint8(w))
+			return err
+		})
 	if err != nil {
 		return err
 	}

@@ -28,21 +28,36 @@ func (t commands) withService(node *cli.Command) *cli.Command {
 	run := node.Command("run")
 	passed := slices.Clone(run.Flags)
 	drain := func(d time.Duration) cli.Flag {
-		return &cli.DurationFlag{Name: "drain", Value: d, Usage: "On shutdown, wait up to `DURATION` for running tasks to finish"}
+		return &cli.DurationFlag{
+			Name:  "drain",
+			Value: d,
+			Usage: "On shutdown, wait up to `DURATION` for running tasks to finish",
+		}
 	}
 	run.Flags, run.Action = append(run.Flags, drain(0)), t.supervise
 	scope := []cli.Flag{
-		&cli.BoolFlag{Name: "system", Usage: "Use a system service that runs as the home's owner (the default for root and on Windows)"},
+		&cli.BoolFlag{
+			Name:  "system",
+			Usage: "Use a system service that runs as the home's owner (the default for root and on Windows)",
+		},
 		&cli.BoolFlag{Name: "user", Usage: "Use a per-user service (the default for other users)"},
 	}
 	node.Subcommands = append(node.Subcommands, &cli.Command{
 		Name: "install", Usage: "Install the node as a service that starts now and at every boot",
-		Flags:       slices.Concat(scope, []cli.Flag{drain(serviceDrain), &cli.BoolFlag{Name: "dry-run", Usage: "Print the service definition without installing it"}}, passed),
-		Description: "meshctl node install\nmeshctl node install --join 192.0.2.7:7117#MESHID --device cuda:1\nsudo meshctl --home ~/.local/share/idlemesh node install --system",
-		Action:      func(c *cli.Context) error { return t.nodeInstall(c, passed) },
+		Flags: slices.Concat(scope, []cli.Flag{
+			drain(serviceDrain), &cli.BoolFlag{
+				Name:  "dry-run",
+				Usage: "Print the service definition without installing it",
+			},
+		}, passed),
+		Description: "meshctl node install\n" +
+			"meshctl node install --join 192.0.2.7:7117#MESHID --device cuda:1\n" +
+			"sudo meshctl --home ~/.local/share/idlemesh node install --system",
+		Action: func(c *cli.Context) error { return t.nodeInstall(c, passed) },
 	}, &cli.Command{
 		Name: "uninstall", Usage: "Drain, stop and remove the service; keys and earnings are kept",
-		Flags: scope, Description: "meshctl node uninstall\nsudo meshctl node uninstall --system", Action: t.nodeUninstall,
+		Flags: scope, Description: "meshctl node uninstall\nsudo meshctl node uninstall --system",
+		Action: t.nodeUninstall,
 	})
 	return node
 }
@@ -58,7 +73,9 @@ type serviceView struct {
 }
 
 func viewService(s service.Service, state string) serviceView {
-	return serviceView{Name: service.Name, State: state, System: s.System, Account: s.Account, File: s.File(), Logs: s.Logs()}
+	return serviceView{
+		Name: service.Name, State: state, System: s.System, Account: s.Account, File: s.File(), Logs: s.Logs(),
+	}
 }
 
 func (t commands) showService(c *cli.Context, v serviceView) error {
@@ -73,7 +90,10 @@ func (t commands) showService(c *cli.Context, v serviceView) error {
 
 // nodeService returns the service that runs the node of a home.
 func nodeService(program, home string, drain time.Duration) service.Service {
-	return service.Service{Program: program, Home: home, Drain: drain, Args: []string{"--home", home, "node", "run", "--drain", drain.String()}}
+	return service.Service{
+		Program: program, Home: home, Drain: drain,
+		Args: []string{"--home", home, "node", "run", "--drain", drain.String()},
+	}
 }
 
 // serviceOf returns the service that the command's flags select.
@@ -89,9 +109,13 @@ func serviceOf(c *cli.Context, drain time.Duration) (s service.Service, err erro
 	case c.Bool("user") && c.Bool("system"):
 		return s, term.Usage("", "%s--user and --system are mutually exclusive", name)
 	case c.Bool("user") && windows:
-		return s, term.Usage(term.CommandName(c)+", as administrator", "%s--user: Windows supports only system services", name)
+		return s, term.Usage(term.CommandName(c)+", as administrator",
+			"%s--user: Windows supports only system services", name)
 	case c.Bool("system") && !windows && os.Geteuid() != 0 && !c.Bool("dry-run"):
-		return s, &term.Refusal{Status: 4, Text: name + "changing system services requires root", Next: fmt.Sprintf("sudo %s --system --home %s", term.CommandName(c), term.ShellWord(dir))}
+		return s, &term.Refusal{
+			Status: 4, Text: name + "changing system services requires root",
+			Next: fmt.Sprintf("sudo %s --system --home %s", term.CommandName(c), term.ShellWord(dir)),
+		}
 	}
 	program, err := os.Executable()
 	if err != nil {
@@ -167,7 +191,9 @@ func (t commands) serviceEnv() (env []string) {
 	for _, name := range []string{"HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy", "LD_LIBRARY_PATH"} {
 		switch value := os.Getenv(name); {
 		case strings.EqualFold(name, "https_proxy") && strings.Contains(value, "@"):
-			t.State("warning", name+" contains a password and was left out, because other users can read a service definition (see docs/install.md for how to add it)")
+			t.State("warning",
+				name+" contains a password and was left out, because other users can read a service definition (see "+
+					"docs/install.md for how to add it)")
 		case value != "":
 			env = append(env, name+"="+value)
 		}
@@ -181,8 +207,10 @@ func checkHomeOwner(c *cli.Context, s service.Service) error {
 	if os.Geteuid() != 0 || !s.System || s.Account == "root" {
 		return nil
 	}
-	return term.Usage(fmt.Sprintf("sudo -u %s meshctl --home %s setup", term.ShellWord(s.Account), term.ShellWord(s.Home)),
-		"%s%s belongs to %s, who would be unable to read files that root writes there", term.Prefix(term.CommandName(c)), s.Home, s.Account)
+	return term.Usage(fmt.Sprintf("sudo -u %s meshctl --home %s setup",
+		term.ShellWord(s.Account), term.ShellWord(s.Home)),
+		"%s%s belongs to %s, who would be unable to read files that root writes there",
+		term.Prefix(term.CommandName(c)), s.Home, s.Account)
 }
 
 // joinFirst joins the mesh at where, if given. Joining before the install shows any error to the user and not in the
@@ -204,19 +232,26 @@ func (t commands) joinFirst(c *cli.Context, s service.Service, where string) err
 
 func (t commands) install(c *cli.Context, s service.Service) error {
 	if strings.Contains(s.Program, string(filepath.Separator)+"go-build") {
-		return term.Usage("go build -o bin/meshctl ./cli/meshctl", "%s%s is a temporary binary from go run; a service needs a permanent one", term.Prefix(term.CommandName(c)), s.Program)
+		return term.Usage("go build -o bin/meshctl ./cli/meshctl",
+			"%s%s is a temporary binary from go run; a service needs a permanent one",
+			term.Prefix(term.CommandName(c)), s.Program)
 	}
 	t.Hint("service", "installing; a running service is drained first")
 	if err := s.Install(); err != nil {
-		return &term.Refusal{Status: term.Status(err), Text: term.Prefix(term.CommandName(c)) + "no service was installed: " + err.Error(),
+		return &term.Refusal{Status: term.Status(err),
+			Text: term.Prefix(term.CommandName(c)) + "no service was installed: " + err.Error(),
 			Next: "meshctl node install --system as root or administrator, or meshctl node run if there is no service manager"}
 	}
 	systemInstall := "sudo meshctl node install --system --home "
 	if err := s.Linger(); err != nil {
-		t.State("warning", fmt.Sprintf("the node runs only while you are logged in: %v; to keep it running, uninstall it and run: %s", err, systemInstall+term.ShellWord(s.Home)))
+		t.State("warning",
+			fmt.Sprintf("the node runs only while you are logged in: %v; to keep it running, uninstall it and run: %s",
+				err, systemInstall+term.ShellWord(s.Home)))
 	}
 	if s.Account == "root" {
-		t.State("warning", "the node runs as root, which it does not need; to run it as another user, pass that user's home: "+systemInstall+"DIR")
+		t.State("warning",
+			"the node runs as root, which it does not need; to run it as another user, pass that user's home: "+
+				systemInstall+"DIR")
 	}
 	return nil
 }
@@ -230,7 +265,9 @@ func (t commands) nodeUninstall(c *cli.Context) error {
 	v := serviceView{Name: service.Name, State: "removed", System: s.System, File: s.File()}
 	if err := s.Uninstall(); errors.Is(err, service.ErrNotInstalled) {
 		v.State = "absent"
-		t.State("service", "no service from node install was found; choose where to look with --user or --system, or stop the package's service with: systemctl disable --now idlemesh")
+		t.State("service",
+			"no service from node install was found; choose where to look with --user or --system, "+
+				"or stop the package's service with: systemctl disable --now idlemesh")
 	} else if err != nil {
 		return &term.Refusal{Status: term.Status(err), Text: "node uninstall: " + err.Error(), Next: s.Logs()}
 	}

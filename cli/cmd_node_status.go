@@ -64,7 +64,9 @@ func (t commands) nodeStatus(c *cli.Context) error {
 	return errors.Join(t.printStatus(c, v), err) // The local node is shown even if the mesh is unreachable.
 }
 
-func statusOf(ctx context.Context, u localnode.User, m localnode.SignedMesh, base string, joined bool) (nodeView, error) {
+func statusOf(
+	ctx context.Context, u localnode.User, m localnode.SignedMesh, base string, joined bool,
+) (nodeView, error) {
 	v := nodeView{Nodes: []wire.NodeInfo{}}
 	h, found := localnode.FindHolder(base)
 	if found {

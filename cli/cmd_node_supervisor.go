@@ -93,7 +93,8 @@ func (s supervisor) chooseDevice(ctx context.Context) (device string, gpuErr, er
 // awaitGPU logs the error and retries with exponential backoff until a GPU works. It returns "" if ctx is cancelled.
 func (s supervisor) awaitGPU(ctx context.Context, want string, why error, meanwhile string) (device string) {
 	for wait := time.Second; why != nil && ctx.Err() == nil; wait = min(2*wait, 5*time.Minute) {
-		s.log.Error("GPU UNAVAILABLE: "+meanwhile, "why", why, "next try in", wait, "try", "meshctl doctor, or --device cpu")
+		s.log.Error("GPU UNAVAILABLE: "+meanwhile, "why", why, "next try in", wait,
+			"try", "meshctl doctor, or --device cpu")
 		if delay.Sleep(ctx, wait) {
 			device, why = localnode.FindGPU(ctx, want)
 		}

@@ -87,7 +87,8 @@ func TestParseJoin(t *testing.T) {
 		"":                               false,
 	} {
 		addr, got, err := localnode.ParseJoin(s)
-		if good != (err == nil) || good && (got != id || addr+"#"+id.String() != strings.Replace(s, ".7#", ".7:7117#", 1)) || !good && term.Status(err) != 2 {
+		if good != (err == nil) || good && (got != id ||
+			addr+"#"+id.String() != strings.Replace(s, ".7#", ".7:7117#", 1)) || !good && term.Status(err) != 2 {
 			t.Errorf("parseJoin(%q) = %q, %v, %v", s, addr, got, err)
 		}
 	}

@@ -16,20 +16,24 @@ import (
 // packagingCommand generates the files that OS packages ship, so that they always match the program.
 func (t commands) packagingCommand() *cli.Command {
 	file := func(name, usage string, text func() string) *cli.Command {
-		return &cli.Command{Name: name, Usage: usage, Description: "meshctl packaging " + name, Action: func(*cli.Context) error {
-			_, err := io.WriteString(t.Out, text())
-			return err
-		}}
+		return &cli.Command{Name: name, Usage: usage, Description: "meshctl packaging " + name,
+			Action: func(*cli.Context) error {
+				_, err := io.WriteString(t.Out, text())
+				return err
+			}}
 	}
 	s := nodeService("/usr/bin/meshctl", "/var/lib/idlemesh", serviceDrain)
 	s.System, s.Account = true, service.Name
-	return &cli.Command{Name: "packaging", Usage: "Generate files for OS packages", Hidden: true, Subcommands: []*cli.Command{
-		file("man", "Print the man page", func() string { return manual(t.app()) }),
-		file("markdown", "Print the command reference in Markdown", func() string { return markdownReference(t.app()) }),
-		{Name: "modules", Usage: "Write every bundled module to a directory", ArgsUsage: "DIR",
-			Action: term.WithOperands(1, 1, t.writeBundledModules)},
-		file("unit", "Print the systemd unit", s.Unit),
-	}}
+	return &cli.Command{Name: "packaging", Usage: "Generate files for OS packages", Hidden: true,
+		Subcommands: []*cli.Command{
+			file("man", "Print the man page", func() string { return manual(t.app()) }),
+			file("markdown", "Print the command reference in Markdown", func() string {
+				return markdownReference(t.app())
+			}),
+			{Name: "modules", Usage: "Write every bundled module to a directory", ArgsUsage: "DIR",
+				Action: term.WithOperands(1, 1, t.writeBundledModules)},
+			file("unit", "Print the systemd unit", s.Unit),
+		}}
 }
 
 func (t commands) writeBundledModules(c *cli.Context, args []string) error {

@@ -27,13 +27,20 @@ func (t commands) setupCommand() *cli.Command {
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "join", Usage: "Join the mesh at `ADDR#MESHID`"},
 			&cli.StringFlag{Name: "floor", Usage: "Minimum price in `CREDITS` per hour of this device"},
-			&cli.StringFlag{Name: "hours", Usage: "`HOURS` when the device is for sale: always, or a schedule such as \"mon-fri 18:00-08:00; sat,sun\""},
-			&cli.StringFlag{Name: "zone", Usage: "Time `ZONE` of --hours, such as Europe/Berlin (default: this machine's)"},
+			&cli.StringFlag{
+				Name:  "hours",
+				Usage: "`HOURS` when the device is for sale: always, or a schedule such as \"mon-fri 18:00-08:00; sat,sun\"",
+			},
+			&cli.StringFlag{
+				Name:  "zone",
+				Usage: "Time `ZONE` of --hours, such as Europe/Berlin (default: this machine's)",
+			},
 			&cli.BoolFlag{Name: "service", Usage: "Install and start the service; --service=false skips it"},
 			&cli.BoolFlag{Name: "no-input", Usage: "Do not prompt; settings without a flag stay unchanged"},
 		},
-		Description: "meshctl setup\nmeshctl setup --join 192.0.2.7:7117#MESHID --floor 0.12 --hours \"mon-fri 18:00-08:00; sat,sun\" --service",
-		Action:      t.setup,
+		Description: "meshctl setup\n" +
+			"meshctl setup --join 192.0.2.7:7117#MESHID --floor 0.12 --hours \"mon-fri 18:00-08:00; sat,sun\" --service",
+		Action: t.setup,
 	}
 }
 
@@ -172,7 +179,8 @@ func (q prompter) policy(path string) (zone string, err error) {
 	if err := amend("zone", policy.Change{Zone: q.c.String("zone")}); err != nil {
 		return "", err
 	}
-	err = q.ask("floor", fmt.Sprintf("Minimum price in credits per hour (0 accepts the market price) [%s]:", humanize.Credits(p.Floor)),
+	err = q.ask("floor", fmt.Sprintf("Minimum price in credits per hour (0 accepts the market price) [%s]:",
+		humanize.Credits(p.Floor)),
 		func(s string) error { return amend("floor", policy.Change{Floor: s}) })
 	if err != nil {
 		return "", err
@@ -181,7 +189,8 @@ func (q prompter) policy(path string) (zone string, err error) {
 	if len(p.Windows) > 0 {
 		hours = "keep current"
 	}
-	err = q.ask("hours", fmt.Sprintf("Hours for sale in %s (for example: mon-fri 18:00-08:00; sat,sun) [%s]:", p.Zone, hours),
+	err = q.ask("hours", fmt.Sprintf("Hours for sale in %s (for example: mon-fri 18:00-08:00; sat,sun) [%s]:",
+		p.Zone, hours),
 		func(s string) error { return amend("hours", policy.Change{Hours: s}) })
 	if err != nil {
 		return "", err

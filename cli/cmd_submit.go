@@ -19,12 +19,21 @@ import (
 
 func (t commands) submitCommand() *cli.Command {
 	flags := []cli.Flag{
-		&cli.StringFlag{Name: "job", Usage: "Read options from the YAML `FILE` (- for stdin), keyed by flag name; flags take precedence"},
+		&cli.StringFlag{
+			Name:  "job",
+			Usage: "Read options from the YAML `FILE` (- for stdin), keyed by flag name; flags take precedence",
+		},
 		&cli.StringFlag{Name: "output-dir", Usage: "Save outputs, stdout, proof.tlog and job.yaml to `DIR`"},
 		&cli.BoolFlag{Name: "wait", Usage: "Wait for the job to end and print its output (the default)"},
 		&cli.BoolFlag{Name: "detach", Usage: "Print the job ID and return without waiting"},
-		&cli.BoolFlag{Name: "service", Usage: "Run the module as a service for 'meshctl call' until it is cancelled or times out; implies --detach"},
-		&cli.BoolFlag{Name: "dry-run", Usage: "Show which nodes would run the job and at what price, without submitting it"},
+		&cli.BoolFlag{
+			Name:  "service",
+			Usage: "Run the module as a service for 'meshctl call' until it is cancelled or times out; implies --detach",
+		},
+		&cli.BoolFlag{
+			Name:  "dry-run",
+			Usage: "Show which nodes would run the job and at what price, without submitting it",
+		},
 	}
 	for _, o := range jobspec.Known {
 		switch {
@@ -50,7 +59,9 @@ meshctl submit --job out/job.yaml --detach`,
 			if err != nil {
 				return err
 			}
-			return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error { return t.submit(ctx, c, cl, s) })
+			return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
+				return t.submit(ctx, c, cl, s)
+			})
 		},
 	}
 }
@@ -71,7 +82,8 @@ func (t commands) readSubmission(c *cli.Context) (submission, error) {
 		return submission{}, term.Usage("", "submit: --wait and --detach are mutually exclusive")
 	}
 	if c.Bool("detach") && c.String("output-dir") != "" {
-		return submission{}, term.Usage("meshctl job wait JOB --output-dir DIR", "submit: --output-dir cannot be used with --detach or --service, which do not wait for the job")
+		return submission{}, term.Usage("meshctl job wait JOB --output-dir DIR",
+			"submit: --output-dir cannot be used with --detach or --service, which do not wait for the job")
 	}
 	flags, err := submitSettings(c)
 	if err != nil {

@@ -15,8 +15,16 @@ import (
 func testApp() *cli.App {
 	return &cli.App{Name: "m", Flags: []cli.Flag{&cli.StringFlag{Name: "output", Aliases: []string{"o"}}},
 		Commands: []*cli.Command{
-			{Name: "submit", Flags: []cli.Flag{&cli.StringFlag{Name: "shards"}, &cli.BoolFlag{Name: "wait"}, &cli.StringSliceFlag{Name: "env"}}},
-			{Name: "job", Subcommands: []*cli.Command{{Name: "list"}, {Name: "logs", Flags: []cli.Flag{&cli.BoolFlag{Name: "follow"}}}}},
+			{
+				Name: "submit", Flags: []cli.Flag{
+					&cli.StringFlag{Name: "shards"}, &cli.BoolFlag{Name: "wait"}, &cli.StringSliceFlag{Name: "env"},
+				},
+			},
+			{
+				Name: "job", Subcommands: []*cli.Command{
+					{Name: "list"}, {Name: "logs", Flags: []cli.Flag{&cli.BoolFlag{Name: "follow"}}},
+				},
+			},
 			{Name: "secret", Hidden: true},
 		}}
 }
@@ -92,7 +100,9 @@ func TestDistance(t *testing.T) {
 
 // FuzzPermute checks that permute does not lose, add or split any argument.
 func FuzzPermute(f *testing.F) {
-	for _, s := range []string{"submit a --shards 5", "job logs --follow x -- y", "-o json", "--", "help -- -", "submit --env = --wait"} {
+	for _, s := range []string{
+		"submit a --shards 5", "job logs --follow x -- y", "-o json", "--", "help -- -", "submit --env = --wait",
+	} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
@@ -194,7 +204,8 @@ func TestTypoNeverSuggestsDestructiveCommand(t *testing.T) {
 		"ledger restore --outpt=ls": "meshctl ledger restore --output",
 	} {
 		var refusal *term.Refusal
-		if _, err := permute(commands{}.app(), strings.Fields(typed)); !errors.As(err, &refusal) || refusal.Next != want {
+		if _, err := permute(commands{}.app(), strings.Fields(typed)); !errors.As(err, &refusal) ||
+			refusal.Next != want {
 			t.Errorf("%s: got %#v, want the hint %q", typed, err, want)
 		}
 	}

@@ -26,7 +26,9 @@ type followOptions struct {
 }
 
 // follow streams a job's output until the job ends, then prints the result.
-func (t commands) follow(ctx context.Context, c *cli.Context, cl *client.Client, scr *term.Screen, w followOptions) error {
+func (t commands) follow(
+	ctx context.Context, c *cli.Context, cl *client.Client, scr *term.Screen, w followOptions,
+) error {
 	var info wire.JobInfo
 	err := client.Retry(ctx, func() (err error) {
 		info, err = jobOf(ctx, cl, w.job)
@@ -102,7 +104,8 @@ func (f *follower) watch(ctx context.Context, cl *client.Client, job record.Ref)
 		case f.end.Kind == wire.Ended:
 			return nil
 		case ctx.Err() != nil:
-			return &term.Refusal{Status: 130, Text: "interrupted: " + job.JobID() + " was not cancelled and is still running",
+			return &term.Refusal{Status: 130,
+				Text: "interrupted: " + job.JobID() + " was not cancelled and is still running",
 				Next: "meshctl job wait " + job.JobID()}
 		case errors.As(err, &remote) && remote.Code != wire.Unavailable && remote.Code != wire.Internal:
 			return err
@@ -110,7 +113,8 @@ func (f *follower) watch(ctx context.Context, cl *client.Client, job record.Ref)
 			last = time.Now()
 		}
 		if time.Since(last) > watchTimeout {
-			return &term.Refusal{Status: 1, Text: fmt.Sprintf("%s: no response from the gateway for %v: %v", job.JobID(), watchTimeout, err),
+			return &term.Refusal{Status: 1,
+				Text: fmt.Sprintf("%s: no response from the gateway for %v: %v", job.JobID(), watchTimeout, err),
 				Next: "meshctl job wait " + job.JobID()}
 		}
 		select {
@@ -185,7 +189,8 @@ func (f *follower) paused(name string, e wire.JobEvent) {
 		return
 	}
 	f.pausedAttempt[e.Shard] = e.Attempt
-	text := fmt.Sprintf("%s has used up the credits reserved for it; to continue, run: meshctl account top-up %s CREDITS", name, f.job.JobID())
+	text := fmt.Sprintf("%s has used up the credits reserved for it; to continue, run: meshctl account top-up %s CREDITS",
+		name, f.job.JobID())
 	if f.t.Live() {
 		f.say("paused", text)
 	} else {

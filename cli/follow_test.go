@@ -29,11 +29,18 @@ func follow(t *testing.T, shards uint32, quiet bool, events ...wire.JobEvent) (o
 func TestFollower(t *testing.T) {
 	events := []wire.JobEvent{
 		{Kind: wire.Opened}, {Kind: wire.Waiting, Auction: &wire.Auction{Nodes: 1}}, {Kind: wire.Waiting},
-		{Kind: wire.Auctioned, Auction: &wire.Auction{Nodes: 2, Fit: 1, Won: 1, Others: []wire.Count{{N: 1, Why: "ask > 0.40"}}}}, {Kind: wire.Auctioned},
-		{Kind: wire.Leased, Device: &record.Device{Model: "cpu"}}, {Kind: wire.Progress, Done: 1, Total: 2, Text: "\x1b[2J"},
-		{Kind: wire.Said, Stream: wire.Stdout, Data: []byte("out")}, {Kind: wire.Said, Stream: wire.Stderr, Data: []byte("err")},
+		{
+			Kind: wire.Auctioned, Auction: &wire.Auction{
+				Nodes: 2, Fit: 1, Won: 1, Others: []wire.Count{{N: 1, Why: "ask > 0.40"}},
+			},
+		}, {Kind: wire.Auctioned},
+		{Kind: wire.Leased, Device: &record.Device{Model: "cpu"}},
+		{Kind: wire.Progress, Done: 1, Total: 2, Text: "\x1b[2J"},
+		{Kind: wire.Said, Stream: wire.Stdout, Data: []byte("out")},
+		{Kind: wire.Said, Stream: wire.Stderr, Data: []byte("err")},
 		{Kind: wire.Said, Stream: wire.Log, Data: []byte("log")}, {Kind: wire.Lost}, {Kind: wire.Leased},
-		{Kind: wire.Said, Stream: wire.Stdout, Data: []byte("out")}, {Kind: wire.Settled}, {Kind: wire.Ended, Reason: record.Finished},
+		{Kind: wire.Said, Stream: wire.Stdout, Data: []byte("out")}, {Kind: wire.Settled},
+		{Kind: wire.Ended, Reason: record.Finished},
 		{Kind: 99},
 	}
 	out, errs, f := follow(t, 1, false, events...)
@@ -49,17 +56,25 @@ func TestFollower(t *testing.T) {
 }
 
 func outcomeOf(reason record.Reason, ends ...record.Receipt) outcome {
-	o := outcome{info: wire.JobInfo{Ended: 2, Created: 1, Reason: reason, Terms: record.Job{Shards: uint32(len(ends)), MaxTotal: 10}}}
+	o := outcome{
+		info: wire.JobInfo{
+			Ended: 2, Created: 1, Reason: reason, Terms: record.Job{Shards: uint32(len(ends)), MaxTotal: 10},
+		},
+	}
 	for i, r := range ends {
-		o.tasks = append(o.tasks, taskOutcome{TaskInfo: wire.TaskInfo{Shard: uint32(i), Price: 2, Rate: 400_000, Entry: uint64(i),
-			Receipt: &record.Signed[record.Receipt]{Value: r}}})
+		o.tasks = append(o.tasks,
+			taskOutcome{TaskInfo: wire.TaskInfo{Shard: uint32(i), Price: 2, Rate: 400_000, Entry: uint64(i),
+				Receipt: &record.Signed[record.Receipt]{Value: r}}})
 	}
 	return o
 }
 
 func TestOutcomeFailure(t *testing.T) {
-	good, bad := record.Receipt{Outcome: record.Outcome{End: record.Exited}}, record.Receipt{Outcome: record.Outcome{End: record.Exited, Exit: 3}}
-	late, trap := record.Receipt{Outcome: record.Outcome{End: record.TimedOut}}, record.Receipt{Outcome: record.Outcome{End: record.Trapped}}
+	good, bad := record.Receipt{Outcome: record.Outcome{End: record.Exited}}, record.Receipt{
+		Outcome: record.Outcome{End: record.Exited, Exit: 3},
+	}
+	late, trap := record.Receipt{Outcome: record.Outcome{End: record.TimedOut}},
+		record.Receipt{Outcome: record.Outcome{End: record.Trapped}}
 	noMatch := outcomeOf(record.Expired)
 	noMatch.end.Err = &wire.Error{Code: wire.NoMatch, Text: "no node has 80 GiB"}
 	for name, tc := range map[string]struct {
@@ -68,26 +83,34 @@ func TestOutcomeFailure(t *testing.T) {
 		state string
 		says  string
 	}{
-		"success":                    {outcomeOf(record.Finished, good, good), 0, "done", ""},
-		"nonzero exit code":          {outcomeOf(record.Finished, bad), 1, "failed", "exited with code 3"},
-		"one of several tasks fails": {outcomeOf(record.Finished, good, bad), 1, "failed", "task 1: the module exited with code 3"},
-		"timeout":                    {outcomeOf(record.Finished, late), 124, "failed", "timed-out"},
-		"trap":                       {outcomeOf(record.Finished, trap), 1, "failed", "trapped"},
-		"cancelled":                  {outcomeOf(record.ByTenant), 1, "cancelled", "cancelled"},
-		"expired":                    {outcomeOf(record.Expired), 3, "expired", "expired"},
-		"out of funds":               {outcomeOf(record.Unaffordable), 6, "failed", "out-of-funds"},
-		"retries exhausted":          {outcomeOf(record.GivenUp), 1, "failed", "gave-up"},
-		"error from the gateway":     {noMatch, 3, "expired", "no node has 80 GiB"},
+		"success":           {outcomeOf(record.Finished, good, good), 0, "done", ""},
+		"nonzero exit code": {outcomeOf(record.Finished, bad), 1, "failed", "exited with code 3"},
+		"one of several tasks fails": {
+			outcomeOf(record.Finished, good, bad), 1, "failed", "task 1: the module exited with code 3",
+		},
+		"timeout":                {outcomeOf(record.Finished, late), 124, "failed", "timed-out"},
+		"trap":                   {outcomeOf(record.Finished, trap), 1, "failed", "trapped"},
+		"cancelled":              {outcomeOf(record.ByTenant), 1, "cancelled", "cancelled"},
+		"expired":                {outcomeOf(record.Expired), 3, "expired", "expired"},
+		"out of funds":           {outcomeOf(record.Unaffordable), 6, "failed", "out-of-funds"},
+		"retries exhausted":      {outcomeOf(record.GivenUp), 1, "failed", "gave-up"},
+		"error from the gateway": {noMatch, 3, "expired", "no node has 80 GiB"},
 	} {
 		err := tc.o.failure()
-		if got := term.Status(err); got != tc.code || tc.o.state() != tc.state || err != nil && !strings.Contains(err.Error(), tc.says) {
+		if got := term.Status(err); got != tc.code || tc.o.state() != tc.state ||
+			err != nil && !strings.Contains(err.Error(), tc.says) {
 			t.Errorf("%s: %s, status %d, %v; want %s, %d, %q", name, tc.o.state(), got, err, tc.state, tc.code, tc.says)
 		}
 	}
 }
 
 func TestBill(t *testing.T) {
-	r := record.Receipt{Outcome: record.Outcome{End: record.Exited, Device: record.Device{Model: "cpu", Simulated: true}, Usage: record.Usage{Work: 5e6, Meter: record.CPUTime}}}
+	r := record.Receipt{
+		Outcome: record.Outcome{
+			End: record.Exited, Device: record.Device{Model: "cpu", Simulated: true},
+			Usage: record.Usage{Work: 5e6, Meter: record.CPUTime},
+		},
+	}
 	o := outcomeOf(record.Finished, r, r)
 	want := "0.000004 cr for 10.000 GPU-ms at 0.400 cr/GPU-h (metered by cpu-time) · refunded 0.000006"
 	if got := o.billText(); !strings.HasPrefix(got, want) || strings.Count(got, "cpu (simulated)") != 1 {
@@ -98,8 +121,12 @@ func TestBill(t *testing.T) {
 		t.Errorf("refunded %v after a top-up of 100, want 106", got)
 	}
 	var b bytes.Buffer
-	commands{term.Terminal{Err: &b}}.printBill(record.Mesh{Quorum: 1, Keepers: make([]record.Member, 3)}, o, "out", true)
-	for _, want := range []string{"bill ", "proof     ledger entry 1 (tree size 0) · signed by 1 of 3 keepers", "check     meshctl ledger verify out/task-1/proof.tlog"} {
+	commands{term.Terminal{Err: &b}}.printBill(record.Mesh{Quorum: 1, Keepers: make([]record.Member, 3)},
+		o, "out", true)
+	for _, want := range []string{
+		"bill ", "proof     ledger entry 1 (tree size 0) · signed by 1 of 3 keepers",
+		"check     meshctl ledger verify out/task-1/proof.tlog",
+	} {
 		if !strings.Contains(b.String(), want) {
 			t.Errorf("no %q in\n%s", want, b.String())
 		}
@@ -115,8 +142,12 @@ func TestBill(t *testing.T) {
 func TestSummary(t *testing.T) {
 	one, two, zero := uint32(1), uint32(2), uint32(0)
 	e1, e2 := uint64(7), uint64(5)
-	sum := summary([]taskView{{ExitCode: &zero, Price: 1, Work: 10, Entry: &e1}, {ExitCode: &two, Price: 2, Work: 20, Entry: &e2, Simulated: true}, {ExitCode: &one}})
-	if *sum.ExitCode != 2 || sum.Price != 3 || sum.Work != 30 || *sum.Entry != 7 || !sum.Simulated || sum.Outputs == nil {
+	sum := summary([]taskView{
+		{ExitCode: &zero, Price: 1, Work: 10, Entry: &e1},
+		{ExitCode: &two, Price: 2, Work: 20, Entry: &e2, Simulated: true}, {ExitCode: &one},
+	})
+	if *sum.ExitCode != 2 || sum.Price != 3 || sum.Work != 30 || *sum.Entry != 7 || !sum.Simulated ||
+		sum.Outputs == nil {
 		t.Errorf("summary: %+v", sum)
 	}
 	if sum := summary(nil); sum.ExitCode != nil || sum.Entry != nil {
@@ -125,7 +156,9 @@ func TestSummary(t *testing.T) {
 }
 
 func TestJobPrefix(t *testing.T) {
-	for in, want := range map[string]string{"j-5wq2k7rn": "5wq2k7rn", "5wq": "5wq", record.Ref{}.String(): record.Ref{}.String()} {
+	for in, want := range map[string]string{
+		"j-5wq2k7rn": "5wq2k7rn", "5wq": "5wq", record.Ref{}.String(): record.Ref{}.String(),
+	} {
 		if got, err := jobspec.JobPrefix(in); got != want || err != nil {
 			t.Errorf("%q: %q, %v", in, got, err)
 		}

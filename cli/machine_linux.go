@@ -23,7 +23,8 @@ func udpBuffers() finding {
 		}
 	}
 	if small != "" {
-		return warn("sysctl -w net.core.rmem_max=7500000 net.core.wmem_max=7500000", "too small for fast transfers:%s", small)
+		return warn("sysctl -w net.core.rmem_max=7500000 net.core.wmem_max=7500000",
+			"too small for fast transfers:%s", small)
 	}
 	return ok("large enough")
 }

@@ -10,11 +10,14 @@ import (
 // manual renders the help of every command as a man page.
 func manual(app *cli.App) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, ".TH MESHCTL 1 \"\" Idlemesh\n.SH NAME\nmeshctl \\- %s\n.SH SYNOPSIS\n.B meshctl\nCOMMAND [flags]\n.SH OPTIONS\n", roff(app.Usage))
+	fmt.Fprintf(&b,
+		".TH MESHCTL 1 \"\" Idlemesh\n.SH NAME\nmeshctl \\- %s\n.SH SYNOPSIS\n.B meshctl\nCOMMAND [flags]\n.SH OPTIONS\n",
+		roff(app.Usage))
 	manualFlags(&b, app.VisibleFlags())
 	b.WriteString(".SH COMMANDS\n")
 	manualCommands(&b, app.Name, app.Commands)
-	b.WriteString(".SH FILES\n.TP\n.I ~/.local/share/idlemesh\nThe default home directory, which holds keys, policy.yaml, the ledger and blobs.\n")
+	b.WriteString(".SH FILES\n.TP\n.I ~/.local/share/idlemesh\nThe default home directory, which holds keys, " +
+		"policy.yaml, the ledger and blobs.\n")
 	return b.String()
 }
 
@@ -42,7 +45,8 @@ func manualFlags(b *strings.Builder, flags []cli.Flag) {
 
 // roff escapes text so that none of it is read as a roff request.
 func roff(text string) string {
-	return `\&` + strings.NewReplacer(`\`, `\e`, "-", `\-`, "'", `\(aq`, "~", `\(ti`, "…", "...", "\n", "\n\\&").Replace(strings.TrimSpace(text))
+	return `\&` + strings.NewReplacer(`\`, `\e`, "-", `\-`, "'", `\(aq`, "~", `\(ti`, "…", "...",
+		"\n", "\n\\&").Replace(strings.TrimSpace(text))
 }
 
 // markdownReference renders the help of every command as docs/reference/cli.md.

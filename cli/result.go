@@ -109,7 +109,10 @@ func (o outcome) failure() error {
 		return nil
 	}
 	code := map[record.Reason]int{record.Expired: 3, record.Unaffordable: 6}[o.info.Reason]
-	return &term.Refusal{Status: max(code, 1), Text: fmt.Sprintf("%s: the job ended early: %s", id, o.info.Reason), Next: "meshctl job get " + id}
+	return &term.Refusal{
+		Status: max(code, 1), Text: fmt.Sprintf("%s: the job ended early: %s", id, o.info.Reason),
+		Next: "meshctl job get " + id,
+	}
 }
 
 func (x taskOutcome) failure(id string, several bool) error {
@@ -120,7 +123,9 @@ func (x taskOutcome) failure(id string, several bool) error {
 		id = fmt.Sprintf("%s: task %d", id, x.Shard)
 	}
 	if r := x.Receipt.Value; r.End == record.TimedOut {
-		return &term.Refusal{Status: int(r.ExitCode()), Text: id + ": " + x.failureText(), Next: "meshctl submit … --timeout TIME"}
+		return &term.Refusal{
+			Status: int(r.ExitCode()), Text: id + ": " + x.failureText(), Next: "meshctl submit … --timeout TIME",
+		}
 	}
 	return &term.Refusal{Status: 1, Text: id + ": " + x.failureText()}
 }
@@ -144,7 +149,9 @@ func (t commands) printRemainingOutput(ctx context.Context, cl *client.Client, f
 		}
 		if !same {
 			f.endLine()
-			t.State("output", "the task was retried and its output differs from what was printed; see: meshctl job logs "+o.info.Job.JobID())
+			t.State("output",
+				"the task was retried and its output differs from what was printed; see: meshctl job logs "+
+					o.info.Job.JobID())
 		}
 	}
 	return nil
@@ -265,7 +272,8 @@ func (x taskOutcome) view(ctx context.Context, cl *client.Client) (taskView, err
 		return v, nil
 	}
 	r, by := x.Receipt.Value, x.Receipt.By()
-	v.ExitCode, v.Provider, v.Device, v.Work, v.Simulated = new(r.ExitCode()), &by, &r.Device, r.Usage.Work, r.Device.Simulated
+	v.ExitCode, v.Provider, v.Device, v.Work, v.Simulated = new(r.ExitCode()), &by, &r.Device,
+		r.Usage.Work, r.Device.Simulated
 	v.Metrics, v.Receipt, v.Entry = x.manifest.Metrics, ledgerview.ViewReceipt(*x.Receipt), &x.Entry
 	v.Unsaved, v.Reason, v.Error = x.manifest.Unsaved, x.reason(), x.failureText()
 	if r.Usage.Meter == record.Fuel {

@@ -30,7 +30,9 @@ const (
 
 // save writes outputs, receipts, proofs and job.yaml under dir. Names chosen by a module cannot escape dir through
 // `..` or symlinks. If one file cannot be written, the others still are.
-func (t commands) save(ctx context.Context, cl *client.Client, o outcome, dir string, settings []jobspec.Setting) error {
+func (t commands) save(
+	ctx context.Context, cl *client.Client, o outcome, dir string, settings []jobspec.Setting,
+) error {
 	if err := makeDir(dir); err != nil {
 		return saveError(o, []error{err})
 	}
@@ -111,7 +113,10 @@ func (t commands) saveTask(ctx context.Context, cl *client.Client, x *taskOutcom
 	proof, err := x.proof.MarshalText()
 	errs = appendFileError(errs, proofName, err)
 	for name, b := range map[string][]byte{proofName: proof, receiptName: x.Receipt.Raw()} {
-		errs = appendFileError(errs, name, writeIn(root, name, func(w io.Writer) error { _, err := w.Write(b); return err }))
+		errs = appendFileError(errs, name, writeIn(root, name, func(w io.Writer) error {
+			_, err := w.Write(b)
+			return err
+		}))
 	}
 	fetch := func(name string, b record.Blob) bool {
 		scr := term.NewScreen(t.Terminal)
@@ -124,13 +129,15 @@ func (t commands) saveTask(ctx context.Context, cl *client.Client, x *taskOutcom
 	names := nameFiles(runtime.GOOS, x.manifest.Outputs)
 	for stream, b := range map[string]record.Blob{"stdout": x.manifest.Stdout, "stderr": x.manifest.Stderr} {
 		if name := names.claim("", stream); b.Size > 0 && fetch(name, b) && name != stream {
-			t.State("saved", fmt.Sprintf("the module's %s as %s, because %s is one of its output files", stream, filepath.Join(dir, name), filepath.Join(dir, stream)))
+			t.State("saved", fmt.Sprintf("the module's %s as %s, because %s is one of its output files",
+				stream, filepath.Join(dir, name), filepath.Join(dir, stream)))
 		}
 	}
 	for _, out := range x.manifest.Outputs {
 		if name := names.assigned[out.Name]; ctx.Err() == nil && fetch(name, out.Blob) && name != out.Name {
 			jobspec.Put(&x.renamed, out.Name, name)
-			t.State("saved", fmt.Sprintf("/out/%s as %s, because its name is taken or not allowed on this system", out.Name, filepath.Join(dir, name)))
+			t.State("saved", fmt.Sprintf("/out/%s as %s, because its name is taken or not allowed on this system",
+				out.Name, filepath.Join(dir, name)))
 		}
 	}
 	return errs
@@ -181,7 +188,10 @@ type fileNames struct {
 // nameFiles assigns local names to outputs. Outputs that can keep their name go first, so that a renamed output never
 // takes another's name.
 func nameFiles(system string, outputs []record.Output) fileNames {
-	f := fileNames{system, map[string]string{}, map[string]bool{proofName: true, receiptName: true, jobFileName: true}, map[string]int{}}
+	f := fileNames{
+		system, map[string]string{}, map[string]bool{proofName: true, receiptName: true, jobFileName: true},
+		map[string]int{},
+	}
 	for _, mayChange := range []bool{false, true} {
 		for _, o := range outputs {
 			f.assign(o.Name, mayChange)

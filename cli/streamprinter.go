@@ -43,7 +43,9 @@ func (s *streamPrinter) print(b []byte) error {
 
 // finish prints the rest of the complete blob. It returns false if the blob does not start with what was printed,
 // which happens when a retried task produces different output.
-func (s *streamPrinter) finish(ctx context.Context, b record.Blob, read func(context.Context, record.Blob, *tail) error) (bool, error) {
+func (s *streamPrinter) finish(
+	ctx context.Context, b record.Blob, read func(context.Context, record.Blob, *tail) error,
+) (bool, error) {
 	if b.Size == s.n && s.n == 0 {
 		return true, nil
 	}

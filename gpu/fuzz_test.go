@@ -15,7 +15,10 @@ import (
 // not change.
 func FuzzSubmit(f *testing.F) {
 	for _, s := range kernel.Table {
-		c := kernel.Command{Op: s.Op, M: 2, N: 4, K: 4, L: 2, Dst: at(1, 0), A: at(2, 4), B: at(3, 8), C: at(4, 12), Params: [10]uint32{1, 8}}
+		c := kernel.Command{
+			Op: s.Op, M: 2, N: 4, K: 4, L: 2, Dst: at(1, 0), A: at(2, 4), B: at(3, 8), C: at(4, 12),
+			Params: [10]uint32{1, 8},
+		}
 		b, _ := binary.Append(nil, binary.LittleEndian, []kernel.Command{c})
 		f.Add(b, true)
 		f.Add(b, false)

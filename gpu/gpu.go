@@ -172,7 +172,9 @@ func (d *Device) OnLost(f func(error)) {
 
 // launch waits until the scheduler grants s the device, runs cmds and returns how long the device was busy. begun is
 // false if stop was closed while waiting.
-func (d *Device) launch(s *share, stop <-chan struct{}, cmds []kernel.Command) (busy time.Duration, begun bool, err error) {
+func (d *Device) launch(
+	s *share, stop <-chan struct{}, cmds []kernel.Command,
+) (busy time.Duration, begun bool, err error) {
 	if !d.scheduler.acquire(s, stop) {
 		return 0, false, ErrClosed
 	}

@@ -96,7 +96,8 @@ func TestHandlesArePrivateAndNeverReused(t *testing.T) {
 	one, two := alloc(t, a, 8), alloc(t, a, 8)
 	mine := alloc(t, b, 8)
 	if mine != one {
-		t.Errorf("first handles of two sessions are %d and %d, want them equal so that runs are deterministic", one, mine)
+		t.Errorf("first handles of two sessions are %d and %d, want them equal so that runs are deterministic",
+			one, mine)
 	}
 	if err := b.Write(mine, 0, []byte("secret!!")); err != nil {
 		t.Fatal(err)
@@ -104,7 +105,8 @@ func TestHandlesArePrivateAndNeverReused(t *testing.T) {
 	if err := b.Read(two, 0, make([]byte, 8)); !errors.Is(err, gpu.ErrBuffer) {
 		t.Errorf("reading another run's handle: %v", err)
 	}
-	if _, err := b.Submit([]kernel.Command{{Op: kernel.Fill, M: 1, N: 1, Dst: at(two, 0)}}); !errors.Is(err, kernel.ErrCommand) {
+	if _, err := b.Submit([]kernel.Command{{Op: kernel.Fill, M: 1, N: 1, Dst: at(two, 0)}}); !errors.Is(err,
+		kernel.ErrCommand) {
 		t.Errorf("filling another run's handle: %v", err)
 	}
 	if err := a.Free(two); err != nil {
@@ -127,7 +129,10 @@ func TestBounds(t *testing.T) {
 		off uint64
 		n   int
 		ok  bool
-	}{{0, 10, true}, {10, 0, true}, {4, 6, true}, {4, 7, false}, {11, 0, false}, {math.MaxUint64, 1, false}, {math.MaxUint64 - 3, 8, false}} {
+	}{
+		{0, 10, true}, {10, 0, true}, {4, 6, true}, {4, 7, false}, {11, 0, false}, {math.MaxUint64, 1, false},
+		{math.MaxUint64 - 3, 8, false},
+	} {
 		p := make([]byte, tc.n)
 		if r, w := s.Read(b, tc.off, p), s.Write(b, tc.off, p); (r == nil) != tc.ok || (w == nil) != tc.ok {
 			t.Errorf("%d bytes at %d: read %v, write %v", tc.n, tc.off, r, w)
@@ -173,7 +178,8 @@ func TestInvalidListRunsNoCommands(t *testing.T) {
 	fill := kernel.Command{Op: kernel.Fill, M: 1, N: 4, Dst: at(b, 0), Params: [10]uint32{1}}
 	bad := fill
 	bad.N = 5
-	if _, err := s.Submit([]kernel.Command{fill, bad}); !errors.Is(err, kernel.ErrCommand) || !strings.Contains(err.Error(), "command 1") {
+	if _, err := s.Submit([]kernel.Command{fill, bad}); !errors.Is(err, kernel.ErrCommand) ||
+		!strings.Contains(err.Error(), "command 1") {
 		t.Fatalf("Submit = %v, want ErrCommand for command 1", err)
 	}
 	p := make([]byte, 16)
@@ -264,7 +270,9 @@ func TestConcurrentSessions(t *testing.T) {
 					return
 				}
 				word := uint32(i<<16 | n)
-				if _, err := s.Submit([]kernel.Command{{Op: kernel.Fill, M: 4, N: 4, Dst: at(b, 0), Params: [10]uint32{word}}}); err != nil {
+				if _, err := s.Submit([]kernel.Command{
+					{Op: kernel.Fill, M: 4, N: 4, Dst: at(b, 0), Params: [10]uint32{word}},
+				}); err != nil {
 					t.Error(err)
 				}
 				p := make([]byte, 64)

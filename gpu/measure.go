@@ -173,13 +173,16 @@ func (x *bench) setupGEMV() error {
 	if err := x.realloc(4*columns*n, 4*columns, 4*n); err != nil {
 		return err
 	}
-	ones := kernel.Command{Op: kernel.Fill, M: x.rows(), N: columns, Dst: operand(x.a, 0), Params: [10]uint32{math.Float32bits(1)}}
+	ones := kernel.Command{
+		Op: kernel.Fill, M: x.rows(), N: columns, Dst: operand(x.a, 0), Params: [10]uint32{math.Float32bits(1)},
+	}
 	return x.submit(ones, randomFill(x.b, columns))
 }
 
 func (x *bench) gemv(part uint32) (uint64, error) {
 	n := max(1, x.rows()/part)
-	return 4 * columns * uint64(n), x.submit(kernel.Command{Op: kernel.Gemm, Flags: kernel.TransB, M: 1, N: n, K: columns,
+	return 4 * columns * uint64(n), x.submit(kernel.Command{Op: kernel.Gemm, Flags: kernel.TransB,
+		M: 1, N: n, K: columns,
 		Dst: operand(x.c, 0), A: operand(x.b, 0), B: operand(x.a, 0)})
 }
 
@@ -207,5 +210,7 @@ func operand(b kernel.Buffer, off uint64) kernel.Operand {
 
 // randomFill returns a command that fills the first n words of b with normally distributed values.
 func randomFill(b kernel.Buffer, n uint32) kernel.Command {
-	return kernel.Command{Op: kernel.Random, M: 1, N: n, Dst: operand(b, 0), Params: [10]uint32{1, 2, 0, 0, kernel.Normal}}
+	return kernel.Command{
+		Op: kernel.Random, M: 1, N: n, Dst: operand(b, 0), Params: [10]uint32{1, 2, 0, 0, kernel.Normal},
+	}
 }

@@ -40,12 +40,18 @@ func (x *bench) setupDecode() error {
 	put := func(out, in uint32) matrix { return matrix{w.alloc(q8Bytes(uint64(out) * uint64(in))), out, in} }
 	var layerWeights [distinctLayers][7]matrix // q, k, v, o, w1, w3, w2
 	for i := range layerWeights {
-		layerWeights[i] = [7]matrix{put(dim, dim), put(kvDim, dim), put(kvDim, dim), put(dim, dim), put(hidden, dim), put(hidden, dim), put(dim, hidden)}
+		layerWeights[i] = [7]matrix{
+			put(dim, dim), put(kvDim, dim), put(kvDim, dim), put(dim, dim), put(hidden, dim),
+			put(hidden, dim), put(dim, hidden),
+		}
 	}
 	head := put(vocab, dim)
-	t := decodeStep{x: x, keys: v.alloc(4 * cacheRows * kvDim), values: v.alloc(4 * cacheRows * kvDim), x0: v.alloc(4 * dim), xb: v.alloc(4 * dim),
-		q: v.alloc(4 * dim), k: v.alloc(4 * kvDim), v: v.alloc(4 * kvDim), h: v.alloc(4 * hidden), h2: v.alloc(4 * hidden), scale: v.alloc(4 * dim),
-		ropeFreqs: v.alloc(4 * dim / heads / 2), packed: v.alloc(q8Bytes(hidden)), logits: v.alloc(4 * vocab), choice: v.alloc(4)}
+	t := decodeStep{x: x, keys: v.alloc(4 * cacheRows * kvDim), values: v.alloc(4 * cacheRows * kvDim),
+		x0: v.alloc(4 * dim), xb: v.alloc(4 * dim),
+		q: v.alloc(4 * dim), k: v.alloc(4 * kvDim), v: v.alloc(4 * kvDim), h: v.alloc(4 * hidden),
+		h2: v.alloc(4 * hidden), scale: v.alloc(4 * dim),
+		ropeFreqs: v.alloc(4 * dim / heads / 2), packed: v.alloc(q8Bytes(hidden)), logits: v.alloc(4 * vocab),
+		choice: v.alloc(4)}
 	// Only this many words are generated and quantized. The rest of the weights are copies of them.
 	const piece = 1 << 22
 	if err := x.realloc(w.end, v.end, 4*piece); err != nil {
@@ -112,10 +118,17 @@ func (t *decodeStep) attend(s [7]matrix) {
 		off uint64
 		n   uint32
 	}{{t.q, heads}, {t.k, kvHeads}} {
-		t.add(kernel.Command{Op: kernel.RoPE, M: 1, N: r.n, K: dim / heads, Dst: t.at(r.off), A: t.at(r.off), B: t.at(t.ropeFreqs), Params: [10]uint32{position}})
+		t.add(kernel.Command{
+			Op: kernel.RoPE, M: 1, N: r.n, K: dim / heads, Dst: t.at(r.off), A: t.at(r.off), B: t.at(t.ropeFreqs),
+			Params: [10]uint32{position},
+		})
 	}
-	t.add(kernel.Command{Op: kernel.KVAppend, M: 1, N: kvDim, K: cacheRows, Dst: t.at(t.keys), A: t.at(t.k), B: t.at(t.v), C: t.at(t.values), Params: [10]uint32{position}})
-	t.add(kernel.Command{Op: kernel.Attention, Flags: kernel.Causal, M: 1, N: heads, K: dim / heads, L: kvHeads, Dst: t.at(t.xb), A: t.at(t.q),
+	t.add(kernel.Command{
+		Op: kernel.KVAppend, M: 1, N: kvDim, K: cacheRows, Dst: t.at(t.keys), A: t.at(t.k), B: t.at(t.v),
+		C: t.at(t.values), Params: [10]uint32{position},
+	})
+	t.add(kernel.Command{Op: kernel.Attention, Flags: kernel.Causal, M: 1, N: heads, K: dim / heads, L: kvHeads,
+		Dst: t.at(t.xb), A: t.at(t.q),
 		B: t.at(t.keys), C: t.at(t.values), Params: [10]uint32{position, position + 1}})
 	t.quantize(t.xb, dim)
 	t.linear(t.x0, s[3], true)
@@ -123,7 +136,10 @@ func (t *decodeStep) attend(s [7]matrix) {
 
 // norm applies RMSNorm to the residual stream and quantizes the result as input for linear.
 func (t *decodeStep) norm() {
-	t.add(kernel.Command{Op: kernel.RMSNorm, M: 1, N: dim, Dst: t.at(t.xb), A: t.at(t.x0), B: t.at(t.scale), Params: [10]uint32{math.Float32bits(1e-5)}})
+	t.add(kernel.Command{
+		Op: kernel.RMSNorm, M: 1, N: dim, Dst: t.at(t.xb), A: t.at(t.x0), B: t.at(t.scale),
+		Params: [10]uint32{math.Float32bits(1e-5)},
+	})
 	t.quantize(t.xb, dim)
 }
 
@@ -134,7 +150,10 @@ func (t *decodeStep) quantize(src uint64, n uint32) {
 // linear multiplies the most recently quantized vector by m. It adds the result to dst if accumulate is set, and
 // overwrites dst otherwise.
 func (t *decodeStep) linear(dst uint64, m matrix, accumulate bool) {
-	c := kernel.Command{Op: kernel.GemmQ8, M: 1, N: m.out, K: m.in, Dst: t.at(dst), A: q8Operand(t.x.b, t.packed), B: q8Operand(t.x.a, m.off)}
+	c := kernel.Command{
+		Op: kernel.GemmQ8, M: 1, N: m.out, K: m.in, Dst: t.at(dst), A: q8Operand(t.x.b, t.packed),
+		B: q8Operand(t.x.a, m.off),
+	}
 	if accumulate {
 		c.Params[0] = math.Float32bits(1)
 	}

@@ -46,7 +46,8 @@ func kernelTime(t *testing.T, tenants []tenant, until time.Duration) []time.Dura
 				s := d.Session(0, ref)
 				defer s.Close()
 				b := alloc(t, s, 4096)
-				list := slices.Repeat([]kernel.Command{{Op: kernel.Fill, M: 1, N: uint32(x.millis), Dst: at(b, 0)}}, x.commands)
+				list := slices.Repeat([]kernel.Command{{Op: kernel.Fill, M: 1, N: uint32(x.millis), Dst: at(b, 0)}},
+					x.commands)
 				for time.Since(begin) < until {
 					if _, err := s.Submit(list); err != nil {
 						t.Error(err)
@@ -67,11 +68,17 @@ func TestFairKernelTime(t *testing.T) {
 		tenants []tenant
 		want    []time.Duration
 	}{
-		"alone":                            {[]tenant{{1, 10, 0}}, []time.Duration{all}},
-		"alike":                            {[]tenant{{1, 10, 0}, {1, 10, 0}}, []time.Duration{all / 2, all / 2}},
-		"short lists and long ones":        {[]tenant{{1, 10, 0}, {20, 10, 0}}, []time.Duration{all / 2, all / 2}},
-		"several tenants, one greedy":      {[]tenant{{1, 5, 0}, {1, 20, 0}, {2, 100, 0}, {1, 1, 0}}, []time.Duration{all / 4, all / 4, all / 4, all / 4}},
-		"late arrival has no saved credit": {[]tenant{{1, 10, 0}, {4, 10, 5 * time.Second}}, []time.Duration{7500 * time.Millisecond, 2500 * time.Millisecond}},
+		"alone":                     {[]tenant{{1, 10, 0}}, []time.Duration{all}},
+		"alike":                     {[]tenant{{1, 10, 0}, {1, 10, 0}}, []time.Duration{all / 2, all / 2}},
+		"short lists and long ones": {[]tenant{{1, 10, 0}, {20, 10, 0}}, []time.Duration{all / 2, all / 2}},
+		"several tenants, one greedy": {
+			[]tenant{{1, 5, 0}, {1, 20, 0}, {2, 100, 0}, {1, 1, 0}},
+			[]time.Duration{all / 4, all / 4, all / 4, all / 4},
+		},
+		"late arrival has no saved credit": {
+			[]tenant{{1, 10, 0}, {4, 10, 5 * time.Second}},
+			[]time.Duration{7500 * time.Millisecond, 2500 * time.Millisecond},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for i, got := range kernelTime(t, tc.tenants, all) {
@@ -89,7 +96,8 @@ func TestLongListsAreChunked(t *testing.T) {
 		d := gpu.New(slowBackend{cpu.New(16 << 20)}, 0)
 		long, short := d.Session(0, ref), d.Session(0, ref)
 		a, b, c, x := alloc(t, long, 1<<22), alloc(t, long, 1<<22), alloc(t, long, 1<<22), alloc(t, short, 4)
-		gemm := kernel.Command{Op: kernel.Gemm, M: 1024, N: 1024, K: 1024, Dst: at(c, 0), A: at(a, 0), B: at(b, 0)} // 2^31 FLOP, 1.024 s
+		// 2^31 FLOP, 1.024 s
+		gemm := kernel.Command{Op: kernel.Gemm, M: 1024, N: 1024, K: 1024, Dst: at(c, 0), A: at(a, 0), B: at(b, 0)}
 		begin := time.Now()
 		var wg sync.WaitGroup
 		wg.Go(func() {
@@ -130,7 +138,8 @@ func TestCloseWhileQueued(t *testing.T) {
 		begin := time.Now()
 		s[1].Close()
 		wg.Wait()
-		if errs[0] != nil || !errors.Is(errs[1], gpu.ErrClosed) || errs[2] != nil || time.Since(begin) != 2*time.Second {
+		if errs[0] != nil || !errors.Is(errs[1], gpu.ErrClosed) || errs[2] != nil ||
+			time.Since(begin) != 2*time.Second {
 			t.Errorf("ended with %v after %v", errs, time.Since(begin))
 		}
 		if got := s[1].Spent(); got != (kernel.Spent{}) {
@@ -170,7 +179,8 @@ func TestHungKernel(t *testing.T) {
 				close(h.end)
 			})
 			s := d.Session(0, ref)
-			if _, err := s.Submit([]kernel.Command{{Op: kernel.Fill, M: 1, N: 1, Dst: at(alloc(t, s, 4), 0)}}); err != nil || after != want {
+			if _, err := s.Submit([]kernel.Command{{Op: kernel.Fill, M: 1,
+				N: 1, Dst: at(alloc(t, s, 4), 0)}}); err != nil || after != want {
 				t.Errorf("OnLost was called after %v, want %v (%v)", after, want, err)
 			}
 		})

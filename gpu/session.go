@@ -243,7 +243,8 @@ func (s *Session) chunkEndLocked(cmds []kernel.Command, from int) int {
 	var sum kernel.Cost
 	for i := from; i < len(cmds); i++ {
 		c, err := kernel.Check(&cmds[i], s.check.Size)
-		if sum = sum.Add(c); err != nil || i > from && (sum.FLOP > kernel.MaxFLOP/chunksPerList || sum.Bytes > kernel.MaxBytes/chunksPerList) {
+		if sum = sum.Add(c); err != nil ||
+			i > from && (sum.FLOP > kernel.MaxFLOP/chunksPerList || sum.Bytes > kernel.MaxBytes/chunksPerList) {
 			return max(i, from+1)
 		}
 	}

@@ -54,7 +54,9 @@ func (s *Session) Load(name string, size uint64, fill func(off uint64, p []byte)
 
 // acquireWeights returns the named weights and increments their reference count. The first caller uploads them, and
 // concurrent callers wait for that upload.
-func (d *Device) acquireWeights(stop <-chan struct{}, name string, size uint64, fill func(uint64, []byte) error) (*weights, error) {
+func (d *Device) acquireWeights(
+	stop <-chan struct{}, name string, size uint64, fill func(uint64, []byte) error,
+) (*weights, error) {
 	for {
 		d.mu.Lock()
 		w := d.weights[name]

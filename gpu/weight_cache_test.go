@@ -83,9 +83,11 @@ func TestLoadIsReadOnly(t *testing.T) {
 	src := &source{ReaderAt: bytes.NewReader(want)}
 	s := d.Session(0, ref)
 	defer s.Close()
-	w, free := src.load(t, s, "w", 4<<10), [4]kernel.Buffer{alloc(t, s, 4<<10), alloc(t, s, 4<<10), alloc(t, s, 4<<10), alloc(t, s, 4<<10)}
+	w, free := src.load(t, s, "w", 4<<10), [4]kernel.Buffer{
+		alloc(t, s, 4<<10), alloc(t, s, 4<<10), alloc(t, s, 4<<10), alloc(t, s, 4<<10),
+	}
 	if err := s.Write(w, 0, []byte{1}); !errors.Is(err, gpu.ErrReadOnly) {
-		t.Errorf("Write = %v, want ErrFixed", err)
+		t.Errorf("Write = %v, want ErrReadOnly", err)
 	}
 	refused := 0
 	for _, spec := range kernel.Table {
@@ -112,8 +114,12 @@ func TestLoadIsReadOnly(t *testing.T) {
 		t.Error("no command was rejected for writing to a read-only buffer")
 	}
 	// kv_append, topk and adamw also write to operand C.
-	c := kernel.Command{Op: kernel.TopK, M: 1, N: 8, K: 2, Dst: at(free[0], 0), A: at(free[1], 0), C: kernel.Operand{Buffer: w, Type: kernel.I32}}
-	if _, err := s.Submit([]kernel.Command{c}); !errors.Is(err, kernel.ErrCommand) || !strings.Contains(err.Error(), "C is written") {
+	c := kernel.Command{
+		Op: kernel.TopK, M: 1, N: 8, K: 2, Dst: at(free[0], 0), A: at(free[1], 0),
+		C: kernel.Operand{Buffer: w, Type: kernel.I32},
+	}
+	if _, err := s.Submit([]kernel.Command{c}); !errors.Is(err, kernel.ErrCommand) ||
+		!strings.Contains(err.Error(), "C is written") {
 		t.Errorf("topk with a read-only C = %v, want ErrCommand", err)
 	}
 }

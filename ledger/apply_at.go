@@ -101,7 +101,8 @@ func (l *Ledger) HeadAt(size uint64) (h tree.Head, err error) {
 	case size == head.Size:
 		return head, nil
 	case size > head.Size:
-		return h, fmt.Errorf("%w: requested a tree head of size %d, but the log has %d entries", ErrNotFound, size, head.Size)
+		return h, fmt.Errorf("%w: requested a tree head of size %d, but the log has %d entries",
+			ErrNotFound, size, head.Size)
 	}
 	root, err := tlog.TreeHash(int64(size), l.view())
 	if err != nil {

@@ -30,7 +30,8 @@ func applyAt(t testing.TB, l *ledger.Ledger, mark uint64, at record.Millis, raws
 func TestApplyAt(t *testing.T) {
 	w := newFixture()
 	fs := [2]*vfs.MemFS{vfs.NewMem(), vfs.NewMem()}
-	a, b := w.open(t, fs[0]), must(ledger.Open("mesh", w.mesh, w.keeper, ledger.Config{FS: fs[1], Now: func() time.Time { return time.Unix(1, 0) }}))
+	a, b := w.open(t, fs[0]), must(ledger.Open("mesh", w.mesh, w.keeper,
+		ledger.Config{FS: fs[1], Now: func() time.Time { return time.Unix(1, 0) }}))
 	one, two := w.deposit(1), w.deposit(2)
 	for _, l := range []*ledger.Ledger{a, b} {
 		applyAt(t, l, 7, 5000, one)
@@ -45,7 +46,8 @@ func TestApplyAt(t *testing.T) {
 	b = must(ledger.Open("mesh", w.mesh, w.keeper, w.config(fs[1])))
 	defer b.Close()
 	for mark := range uint64(9) {
-		if _, err := b.ApplyAt(ledger.Check([]record.Raw{w.deposit(3)}), ledger.Position{Mark: mark + 1}); !errors.Is(err, ledger.ErrAlreadyApplied) {
+		if _, err := b.ApplyAt(ledger.Check([]record.Raw{w.deposit(3)}),
+			ledger.Position{Mark: mark + 1}); !errors.Is(err, ledger.ErrAlreadyApplied) {
 			t.Errorf("reapplying raft index %d: %v", mark+1, err)
 		}
 	}
@@ -130,7 +132,8 @@ func TestReplaceCrash(t *testing.T) {
 		}
 		ops++
 		for _, kept := range unsyncedShares(0, 50, 50, 50, 100) {
-			l, err := ledger.Open("mesh", w.mesh, w.keeper, w.config(mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: kept, RNG: rng})))
+			l, err := ledger.Open("mesh", w.mesh, w.keeper,
+				w.config(mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: kept, RNG: rng})))
 			if err != nil {
 				t.Errorf("at %s: %v", op.Path, err)
 				continue

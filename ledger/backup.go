@@ -73,7 +73,8 @@ func (l *Ledger) checkHead(head tree.Head) error {
 		return err
 	}
 	if head.Size > have.Size {
-		return fmt.Errorf("%w: the tree head has size %d, but the log has only %d entries", ErrCorrupt, head.Size, have.Size)
+		return fmt.Errorf("%w: the tree head has size %d, but the log has only %d entries",
+			ErrCorrupt, head.Size, have.Size)
 	}
 	root, err := tlog.TreeHash(int64(head.Size), v)
 	if err != nil {
@@ -91,7 +92,10 @@ func (l *Ledger) writeHeadFile(s storeInfo) error {
 	if err != nil {
 		return err
 	}
-	h := savedHead{Mesh: s.mesh, Before: s.head.Size, Prior: s.head.Root, Size: s.head.Size, Root: s.head.Root, Time: s.time, Mark: s.raftIndex}
+	h := savedHead{
+		Mesh: s.mesh, Before: s.head.Size, Prior: s.head.Root, Size: s.head.Size, Root: s.head.Root,
+		Time: s.time, Mark: s.raftIndex,
+	}
 	for range k.files {
 		if err := errors.Join(k.write(h), k.sync()); err != nil {
 			return errors.Join(err, k.close())

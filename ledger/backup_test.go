@@ -57,7 +57,8 @@ func TestBackup(t *testing.T) {
 	if _, err := r.Prove(62); !errors.Is(err, ledger.ErrNotFound) {
 		t.Errorf("proof of an entry beyond the signed head: %v", err)
 	}
-	if b, err := r.Balance(account.ID{Kind: account.Provider, Owner: public(w.provider).ID()}); err != nil || b.Free() != 21*6 {
+	if b, err := r.Balance(account.ID{Kind: account.Provider, Owner: public(w.provider).ID()}); err != nil ||
+		b.Free() != 21*6 {
 		t.Errorf("balance %v, %v", b.Free(), err)
 	}
 	if err := r.Close(); err != nil {
@@ -84,7 +85,9 @@ func TestBackupRejectsForeignHead(t *testing.T) {
 	other.n = 99
 	o := other.open(t, vfs.NewMem())
 	apply(t, o, other.deposit(1), other.deposit(2))
-	for name, head := range map[string]tree.Head{"head of another log": o.Head(), "wrong root": {Size: 1, Root: record.Ref{1}}, "size beyond the log": {Size: 9}} {
+	for name, head := range map[string]tree.Head{
+		"head of another log": o.Head(), "wrong root": {Size: 1, Root: record.Ref{1}}, "size beyond the log": {Size: 9},
+	} {
 		if err := l.Backup("copy", head); !errors.Is(err, ledger.ErrCorrupt) {
 			t.Errorf("%s: %v", name, err)
 		}

@@ -51,7 +51,8 @@ func TestCommitterGroups(t *testing.T) {
 		}
 		wg.Wait()
 		// The first append commits alone. The others queue behind it and commit in order, four per batch.
-		if got := fmt.Sprintf("%q", s.batches); got != `[["\x00"] ["\x01" "\x02" "\x03" "\x04"] ["\x05" "\x06" "\a" "\b"]]` {
+		if got := fmt.Sprintf("%q",
+			s.batches); got != `[["\x00"] ["\x01" "\x02" "\x03" "\x04"] ["\x05" "\x06" "\a" "\b"]]` {
 			t.Errorf("ordered %s", got)
 		}
 	})
@@ -89,7 +90,8 @@ func TestCommitterError(t *testing.T) {
 		var wg sync.WaitGroup
 		for range 5 {
 			wg.Go(func() {
-				if outs, err := c.Append(t.Context(), []record.Raw{raw(1)}); !errors.Is(err, ledger.ErrFull) || outs != nil {
+				if outs, err := c.Append(t.Context(), []record.Raw{raw(1)}); !errors.Is(err, ledger.ErrFull) ||
+					outs != nil {
 					t.Errorf("append: %+v, %v", outs, err)
 				}
 			})
@@ -111,8 +113,13 @@ func TestConcurrent(t *testing.T) {
 		lease := w.lease(j)
 		settle := w.settle(lease)
 		wg.Go(func() {
-			for seq, e := range []record.Entry{{Kind: record.TypeJob, Job: &j}, {Kind: record.TypeLease, Lease: &lease}, {Kind: record.TypeSettle, Settle: settle}} {
-				e.V, e.Seq, e.Stream, e.Idem = 1, uint64(seq), j.Ref(), record.Ref{byte(seq + 1), j.Ref()[0], j.Ref()[1], j.Ref()[2]}
+			for seq, e := range []record.Entry{
+				{Kind: record.TypeJob, Job: &j}, {Kind: record.TypeLease, Lease: &lease},
+				{Kind: record.TypeSettle, Settle: settle},
+			} {
+				e.V, e.Seq, e.Stream, e.Idem = 1, uint64(seq), j.Ref(), record.Ref{
+					byte(seq + 1), j.Ref()[0], j.Ref()[1], j.Ref()[2],
+				}
 				s := must(record.Sign(w.gateway, e))
 				outs, err := c.Append(t.Context(), []record.Raw{s.Raw()})
 				if err != nil || outs[0].Err != nil {

@@ -83,9 +83,10 @@ func (w *fixture) checkRecovery(t *testing.T, fs vfs.FS, h *history, what string
 	if err != nil {
 		t.Errorf("%s: %v", what, err)
 	}
-	next := must(record.Sign(w.mint, record.Entry{V: 1, Kind: record.TypeDeposit, Seq: seq, Idem: record.Ref{1}, Deposit: &record.Deposit{
-		To: mint, Amount: 1, External: "after it",
-	}}))
+	next := must(record.Sign(w.mint,
+		record.Entry{V: 1, Kind: record.TypeDeposit, Seq: seq, Idem: record.Ref{1}, Deposit: &record.Deposit{
+			To: mint, Amount: 1, External: "after it",
+		}}))
 	apply(t, l, next.Raw())
 }
 

@@ -35,7 +35,10 @@ type diskGuard struct {
 }
 
 func newDiskGuard(fs vfs.FS, dir string, minFree uint64, log *slog.Logger) *diskGuard {
-	return &diskGuard{fs: fs, dir: dir, minFree: minFree, log: log, stuck: make(chan struct{}), closing: make(chan struct{}), filled: make(chan struct{})}
+	return &diskGuard{
+		fs: fs, dir: dir, minFree: minFree, log: log, stuck: make(chan struct{}), closing: make(chan struct{}),
+		filled: make(chan struct{}),
+	}
 }
 
 // usable returns an error if the ledger has failed permanently.
@@ -69,7 +72,8 @@ func (g *diskGuard) writable() error {
 
 func (g *diskGuard) errLocked() error {
 	if g.broken == nil && g.full {
-		return fmt.Errorf("%w: the ledger needs %d MiB free in %s; free some space and try again", ErrFull, g.minFree>>20, g.dir)
+		return fmt.Errorf("%w: the ledger needs %d MiB free in %s; free some space and try again",
+			ErrFull, g.minFree>>20, g.dir)
 	}
 	return g.broken
 }

@@ -58,7 +58,8 @@ func TestWALWriteRetriesOnFullDisk(t *testing.T) {
 	w := newFixture()
 	var full atomic.Bool
 	disk := &smallDisk{FS: errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
-		if full.Load() && op.Kind.ReadOrWrite() == errorfs.OpIsWrite && op.Kind != errorfs.OpRemove && path.Ext(op.Path) == ".log" {
+		if full.Load() && op.Kind.ReadOrWrite() == errorfs.OpIsWrite && op.Kind != errorfs.OpRemove &&
+			path.Ext(op.Path) == ".log" {
 			return &os.PathError{Op: "write", Path: op.Path, Err: syscall.ENOSPC}
 		}
 		return nil

@@ -35,13 +35,16 @@ func TestEquivocatingAuthor(t *testing.T) {
 		other := first.Value
 		other.Rate--
 		second := must(record.Sign(w.gateway, other))
-		wantRejected(t, l, w.entry(w.gateway, record.Entry{Kind: record.TypeLease, Lease: &second}), account.ErrDuplicate)
+		wantRejected(t, l, w.entry(w.gateway, record.Entry{Kind: record.TypeLease, Lease: &second}),
+			account.ErrDuplicate)
 	})
 	t.Run("two vouchers of one number", func(t *testing.T) {
 		w := newFixture()
 		l, lease := w.withRunningLease(t)
 		for i, amount := range []record.Amount{2, 7} {
-			v := must(record.Sign(w.gateway, record.Voucher{Lease: lease.Ref(), N: 1, Amount: amount, Work: record.Work(amount) * 144e5}))
+			v := must(record.Sign(w.gateway, record.Voucher{
+				Lease: lease.Ref(), N: 1, Amount: amount, Work: record.Work(amount) * 144e5,
+			}))
 			raw := w.entry(w.provider, record.Entry{Kind: record.TypeVoucher, Voucher: &v})
 			if i == 0 {
 				apply(t, l, raw)

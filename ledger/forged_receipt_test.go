@@ -16,15 +16,29 @@ func TestForgedReceipt(t *testing.T) {
 		forge func(*record.Receipt, *record.Voucher)
 		rule  error
 	}{
-		"signed by the gateway":             {newKey(3), func(*record.Receipt, *record.Voucher) {}, account.ErrAuthor},
-		"by another provider":               {newKey(9), func(*record.Receipt, *record.Voucher) {}, account.ErrAuthor},
-		"unknown lease":                     {newKey(4), func(r *record.Receipt, _ *record.Voucher) { r.Lease[0]++ }, account.ErrUnknown},
-		"of another attempt":                {newKey(4), func(r *record.Receipt, _ *record.Voucher) { r.Attempt++ }, account.ErrEntry},
-		"of another job":                    {newKey(4), func(r *record.Receipt, _ *record.Voucher) { r.Job[0]++ }, account.ErrEntry},
-		"more work than the voucher is for": {newKey(4), func(r *record.Receipt, _ *record.Voucher) { r.Usage.Work *= 2 }, account.ErrEntry},
-		"voucher exceeds the charge":        {newKey(4), func(_ *record.Receipt, v *record.Voucher) { v.Amount++ }, account.ErrEntry},
-		"voucher for another receipt":       {newKey(4), func(_ *record.Receipt, v *record.Voucher) { v.Receipt[0]++ }, account.ErrEntry},
-		"payment for a node-lost run":       {newKey(4), func(r *record.Receipt, _ *record.Voucher) { r.End = record.NodeLost }, account.ErrEntry},
+		"signed by the gateway": {newKey(3), func(*record.Receipt, *record.Voucher) {}, account.ErrAuthor},
+		"by another provider":   {newKey(9), func(*record.Receipt, *record.Voucher) {}, account.ErrAuthor},
+		"unknown lease": {
+			newKey(4), func(r *record.Receipt, _ *record.Voucher) { r.Lease[0]++ }, account.ErrUnknown,
+		},
+		"of another attempt": {
+			newKey(4), func(r *record.Receipt, _ *record.Voucher) { r.Attempt++ }, account.ErrEntry,
+		},
+		"of another job": {
+			newKey(4), func(r *record.Receipt, _ *record.Voucher) { r.Job[0]++ }, account.ErrEntry,
+		},
+		"more work than the voucher is for": {
+			newKey(4), func(r *record.Receipt, _ *record.Voucher) { r.Usage.Work *= 2 }, account.ErrEntry,
+		},
+		"voucher exceeds the charge": {
+			newKey(4), func(_ *record.Receipt, v *record.Voucher) { v.Amount++ }, account.ErrEntry,
+		},
+		"voucher for another receipt": {
+			newKey(4), func(_ *record.Receipt, v *record.Voucher) { v.Receipt[0]++ }, account.ErrEntry,
+		},
+		"payment for a node-lost run": {newKey(4), func(r *record.Receipt, _ *record.Voucher) {
+			r.End = record.NodeLost
+		}, account.ErrEntry},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newFixture()
@@ -40,7 +54,8 @@ func TestForgedReceipt(t *testing.T) {
 			forged.Voucher = must(record.Sign(w.gateway, v))
 			wantRejected(t, l, w.entry(w.provider, record.Entry{Kind: record.TypeSettle, Settle: &forged}), tc.rule)
 			apply(t, l, w.entry(w.gateway, record.Entry{Kind: record.TypeSettle, Settle: good}))
-			wantRejected(t, l, w.entry(w.gateway, record.Entry{Kind: record.TypeSettle, Settle: good}), account.ErrDuplicate)
+			wantRejected(t, l, w.entry(w.gateway, record.Entry{Kind: record.TypeSettle, Settle: good}),
+				account.ErrDuplicate)
 		})
 	}
 }

@@ -14,7 +14,8 @@ import (
 )
 
 // remedy is the recovery advice appended to corruption errors.
-const remedy = "nothing was changed; restore the directory from a backup, or move it away and join the mesh again if another keeper has the ledger"
+const remedy = "nothing was changed; restore the directory from a backup, " +
+	"or move it away and join the mesh again if another keeper has the ledger"
 
 // A storeInfo is the result of inspecting a store read-only.
 type storeInfo struct {
@@ -69,7 +70,8 @@ func (l *Ledger) readStoreInfo(saved savedHead) (s storeInfo, err error) {
 	case len(form) != 33 || form[0] == 0:
 		return s, fmt.Errorf("%w: invalid format marker %x", ErrCorrupt, form)
 	case form[0] > format:
-		return s, fmt.Errorf("%w: it has format %d, but this program supports at most %d; install a newer release", errFormat, form[0], format)
+		return s, fmt.Errorf("%w: it has format %d, but this program supports at most %d; install a newer release",
+			errFormat, form[0], format)
 	case form[0] < format:
 		return s, fmt.Errorf("%w %d: start its keeper once to upgrade it to format %d", errOlder, form[0], format)
 	}
@@ -127,7 +129,8 @@ func (s storeInfo) compare(mesh record.Ref, saved savedHead, haveSaved, readOnly
 	case haveSaved && saved.Mesh != mesh:
 		return fmt.Errorf("%w: its mesh ID is %v", ErrMesh, saved.Mesh)
 	case s.blank && haveSaved:
-		return fmt.Errorf("%w: the log is missing, but the head file records size %d; %s", ErrCorrupt, saved.Size, remedy)
+		return fmt.Errorf("%w: the log is missing, but the head file records size %d; %s",
+			ErrCorrupt, saved.Size, remedy)
 	case s.blank && readOnly:
 		return fmt.Errorf("%w: the ledger has never been started", ErrNotFound)
 	case s.blank || !haveSaved && s.head.Size == 0:
@@ -140,11 +143,13 @@ func (s storeInfo) compare(mesh record.Ref, saved savedHead, haveSaved, readOnly
 	case s.head.Size >= saved.Size:
 		return fmt.Errorf("%w: the log differs from the head file at size %d; %s", ErrCorrupt, saved.Size, remedy)
 	case s.head.Size == saved.Before && s.head.Root == saved.Prior && readOnly:
-		return fmt.Errorf("%w: the last batch is only in the head file; start the node once to repair the store", ErrCorrupt)
+		return fmt.Errorf("%w: the last batch is only in the head file; start the node once to repair the store",
+			ErrCorrupt)
 	case s.head.Size == saved.Before && s.head.Root == saved.Prior:
 		return nil // The head file contains the one missing batch.
 	}
-	return fmt.Errorf("%w: the log has %d entries, but %d were acknowledged; %s", ErrCorrupt, s.head.Size, saved.Size, remedy)
+	return fmt.Errorf("%w: the log has %d entries, but %d were acknowledged; %s",
+		ErrCorrupt, s.head.Size, saved.Size, remedy)
 }
 
 func headValue(h tree.Head, t record.Millis) []byte {

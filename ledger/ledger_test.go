@@ -90,17 +90,21 @@ func (w *fixture) job() record.Signed[record.Job] {
 
 func (w *fixture) lease(job record.Signed[record.Job]) record.Signed[record.Lease] {
 	bid := must(record.Sign(w.provider, record.Bid{Job: job.Ref(), Ask: 1, Expires: record.At(w.now.Add(time.Minute))}))
-	return must(record.Sign(w.gateway, record.Lease{Bid: bid, Job: job.Ref(), Attempt: 1, Rate: record.Credit / 4, Reserve: 10}))
+	return must(record.Sign(w.gateway, record.Lease{
+		Bid: bid, Job: job.Ref(), Attempt: 1, Rate: record.Credit / 4, Reserve: 10,
+	}))
 }
 
 func (w *fixture) settle(lease record.Signed[record.Lease]) *record.Settle {
 	l := lease.Value
 	work := record.Work(100e6)
 	receipt := must(record.Sign(w.provider, record.Receipt{Lease: lease.Ref(), Outcome: record.Outcome{
-		Job: l.Job, Shard: l.Shard, Attempt: l.Attempt, End: record.Exited, Usage: record.Usage{Work: work, Meter: record.CPUTime},
+		Job: l.Job, Shard: l.Shard, Attempt: l.Attempt, End: record.Exited,
+		Usage: record.Usage{Work: work, Meter: record.CPUTime},
 	}}))
 	voucher := must(record.Sign(w.gateway, record.Voucher{
-		Lease: lease.Ref(), N: 1, Amount: min(account.Charge(l.Rate, work), l.Reserve), Work: work, Receipt: receipt.Ref(),
+		Lease: lease.Ref(), N: 1, Amount: min(account.Charge(l.Rate, work), l.Reserve), Work: work,
+		Receipt: receipt.Ref(),
 	}))
 	return &record.Settle{Receipt: receipt, Voucher: voucher, Last: true}
 }
@@ -188,7 +192,10 @@ func TestIdempotence(t *testing.T) {
 	w := newFixture()
 	l := w.open(t, vfs.NewMem())
 	idem := w.unique()
-	e := record.Entry{V: 1, Kind: record.TypeDeposit, Idem: idem, Deposit: &record.Deposit{To: public(w.tenant).ID(), Amount: 5, External: "x"}}
+	e := record.Entry{
+		V: 1, Kind: record.TypeDeposit, Idem: idem,
+		Deposit: &record.Deposit{To: public(w.tenant).ID(), Amount: 5, External: "x"},
+	}
 	sign := func(seq uint64, amount record.Amount) record.Raw {
 		d := *e.Deposit
 		d.Amount = amount
@@ -200,7 +207,8 @@ func TestIdempotence(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if outs[0].Known || !outs[1].Known || outs[1].Index != 0 || !errors.Is(outs[2].Err, ledger.ErrConflict) || !outs[3].Known {
+	if outs[0].Known || !outs[1].Known || outs[1].Index != 0 || !errors.Is(outs[2].Err, ledger.ErrConflict) ||
+		!outs[3].Known {
 		t.Errorf("in one batch: %+v", outs)
 	}
 	for range 1000 {
@@ -209,7 +217,8 @@ func TestIdempotence(t *testing.T) {
 			t.Fatalf("again: %+v, %v", outs, err)
 		}
 	}
-	if b, err := l.Balance(account.ID{Kind: account.Tenant, Owner: public(w.tenant).ID()}); err != nil || b.Free() != 5 || l.UnsignedHead().Size != 1 {
+	if b, err := l.Balance(account.ID{Kind: account.Tenant, Owner: public(w.tenant).ID()}); err != nil ||
+		b.Free() != 5 || l.UnsignedHead().Size != 1 {
 		t.Errorf("balance %v, %v, size %d", b.Free(), err, l.UnsignedHead().Size)
 	}
 }
@@ -224,7 +233,8 @@ func TestRejectedEntryKeepsSequenceNumberFree(t *testing.T) {
 		t.Fatal(err)
 	}
 	var overdraft *account.OverdraftError
-	if !errors.As(outs[0].Err, &overdraft) || overdraft.Want != 10 || !errors.Is(outs[1].Err, record.ErrSignature) || !errors.Is(outs[2].Err, account.ErrEntry) {
+	if !errors.As(outs[0].Err, &overdraft) || overdraft.Want != 10 || !errors.Is(outs[1].Err, record.ErrSignature) ||
+		!errors.Is(outs[2].Err, account.ErrEntry) {
 		t.Errorf("refusals: %+v", outs)
 	}
 	if outs[3].Index != 0 || outs[3].Err != nil {
@@ -232,7 +242,9 @@ func TestRejectedEntryKeepsSequenceNumberFree(t *testing.T) {
 	}
 	apply(t, l, bad) // The rejected entry's sequence number is still unused.
 	late := w.job()
-	skipped := must(record.Sign(w.gateway, record.Entry{V: 1, Kind: record.TypeJob, Seq: 7, Idem: w.unique(), Job: &late})).Raw()
+	skipped := must(record.Sign(w.gateway, record.Entry{
+		V: 1, Kind: record.TypeJob, Seq: 7, Idem: w.unique(), Job: &late,
+	})).Raw()
 	outs, err = l.Apply([]record.Raw{skipped})
 	var seq *ledger.SequenceError
 	if err != nil || !errors.As(outs[0].Err, &seq) || seq.Want != 1 || !errors.Is(outs[0].Err, ledger.ErrSequence) {
@@ -306,7 +318,8 @@ func TestLocked(t *testing.T) {
 
 func ExampleOpen() {
 	w := newFixture()
-	l, err := ledger.Open("ledger", w.mesh, w.keeper, ledger.Config{FS: vfs.NewMem(), Log: slog.New(slog.DiscardHandler)})
+	l, err := ledger.Open("ledger", w.mesh, w.keeper,
+		ledger.Config{FS: vfs.NewMem(), Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		fmt.Println(err)
 		return

@@ -14,7 +14,9 @@ type metrics struct {
 
 func newMetrics(r prometheus.Registerer) (metrics, error) {
 	counter := func(name, help string) prometheus.Counter {
-		return prometheus.NewCounter(prometheus.CounterOpts{Namespace: "idlemesh", Subsystem: "ledger", Name: name, Help: help})
+		return prometheus.NewCounter(prometheus.CounterOpts{
+			Namespace: "idlemesh", Subsystem: "ledger", Name: name, Help: help,
+		})
 	}
 	m := metrics{
 		entries: counter("entries_total", "Entries appended."),

@@ -89,7 +89,9 @@ func (s *search) moves(owner record.NodeID, index uint64) (out []account.Changed
 // before returns the account's last balance item in a bucket before the one that contains index, or nil.
 func (s *search) before(id account.ID, index uint64) (last []byte, err error) {
 	if s.history == nil {
-		if s.history, err = s.r.NewIter(&pebble.IterOptions{LowerBound: []byte(keyBalance), UpperBound: prefixEnd(keyBalance)}); err != nil {
+		if s.history, err = s.r.NewIter(&pebble.IterOptions{
+			LowerBound: []byte(keyBalance), UpperBound: prefixEnd(keyBalance),
+		}); err != nil {
 			return nil, err
 		}
 	}

@@ -198,7 +198,9 @@ func (l *Ledger) start(dir string, s storeInfo, saved savedHead, slot int) (err 
 			return err
 		}
 	}
-	if l.headFile, err = openHeadFile(l.cfg.FS, dir, slot, func(err error) { _ = l.guard.fail(writeError(err)) }); err != nil {
+	if l.headFile, err = openHeadFile(l.cfg.FS, dir, slot, func(err error) {
+		_ = l.guard.fail(writeError(err))
+	}); err != nil {
 		return err
 	}
 	if s.head.Size < saved.Size { // storeInfo.compare has verified that exactly one batch is missing.
@@ -207,7 +209,10 @@ func (l *Ledger) start(dir string, s storeInfo, saved savedHead, slot int) (err 
 		}
 	}
 	// Write the current head so that both slots are valid from here on.
-	now := savedHead{Mesh: l.mesh.Ref(), Before: l.head.Size, Prior: l.head.Root, Size: l.head.Size, Root: l.head.Root, Time: l.time, Mark: l.raftIndex}
+	now := savedHead{
+		Mesh: l.mesh.Ref(), Before: l.head.Size, Prior: l.head.Root, Size: l.head.Size, Root: l.head.Root,
+		Time: l.time, Mark: l.raftIndex,
+	}
 	if err := cmp.Or(l.headFile.write(now), l.headFile.sync()); err != nil {
 		return err
 	}
@@ -255,7 +260,8 @@ func (l *Ledger) replaySavedBatch(h savedHead) error {
 		}
 	}
 	if p.head.Size != h.Size || p.head.Root != h.Root {
-		return fmt.Errorf("%w: replaying the head file's batch gives a different tree head (size %d, want %d)", ErrCorrupt, p.head.Size, h.Size)
+		return fmt.Errorf("%w: replaying the head file's batch gives a different tree head (size %d, want %d)",
+			ErrCorrupt, p.head.Size, h.Size)
 	}
 	return l.guard.run(l.guard.whenFull(), func() error { return l.commit(p) })
 }

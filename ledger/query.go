@@ -63,7 +63,9 @@ func (l *Ledger) Query(ctx context.Context, q Query) iter.Seq2[Row, error] {
 		if q.Size > 0 {
 			size = min(size, q.Size)
 		}
-		s := search{q: q, r: snap, size: size, view: view{get: func(k []byte) ([]byte, error) { return getFrom(snap, k) }}}
+		s := search{
+			q: q, r: snap, size: size, view: view{get: func(k []byte) ([]byte, error) { return getFrom(snap, k) }},
+		}
 		stopped := false // Once the caller stops iterating, yield must not be called again.
 		err = s.run(ctx, func(row Row, err error) bool {
 			stopped = !yield(row, err)
@@ -143,7 +145,8 @@ func (l *Ledger) ProveUnder(head tree.Head, index uint64) (p tree.Proof, err err
 	defer release()
 	switch {
 	case head.Size > l.UnsignedHead().Size:
-		return p, fmt.Errorf("%w: requested a tree head of size %d, but the log has %d entries", ErrNotFound, head.Size, l.UnsignedHead().Size)
+		return p, fmt.Errorf("%w: requested a tree head of size %d, but the log has %d entries",
+			ErrNotFound, head.Size, l.UnsignedHead().Size)
 	case index >= head.Size:
 		return p, fmt.Errorf("%w: index %d of %d", ErrNotFound, index, head.Size)
 	}
@@ -253,7 +256,9 @@ func (s *search) bounds() (lo, hi uint64, err error) {
 
 // firstIn returns the index of the first entry in t's minute or later.
 func (s *search) firstIn(t record.Millis) (uint64, error) {
-	it, err := s.r.NewIter(&pebble.IterOptions{LowerBound: key(keyMinute, u64(uint64(t)/60_000)), UpperBound: prefixEnd(keyMinute)})
+	it, err := s.r.NewIter(&pebble.IterOptions{
+		LowerBound: key(keyMinute, u64(uint64(t)/60_000)), UpperBound: prefixEnd(keyMinute),
+	})
 	if err != nil {
 		return 0, err
 	}
@@ -278,7 +283,9 @@ func (s *search) row(index uint64, others [][]byte) (row Row, matches bool, err 
 			return row, false, err
 		}
 	}
-	for _, want := range [...]account.Party{{ID: s.q.Node, Role: account.Seller}, {ID: s.q.Author, Role: account.Author}} {
+	for _, want := range [...]account.Party{
+		{ID: s.q.Node, Role: account.Seller}, {ID: s.q.Author, Role: account.Author},
+	} {
 		if ok, err := s.hasRole(want, index); err != nil || !ok {
 			return row, false, err
 		}

@@ -52,12 +52,15 @@ func TestQuery(t *testing.T) {
 		{Author: public(w.gateway).ID()}, {Author: public(w.mint).ID()}, {Author: public(w.provider).ID()},
 		{Node: public(w.provider).ID()}, {Node: public(w.gateway).ID()},
 		{Account: public(w.tenant).ID()}, {Account: public(w.provider).ID()}, {Account: public(w.gateway).ID()},
-		{Job: jobs[3]}, {Job: record.Ref{1}}, {Lease: leases[2]}, {Lease: leases[2], Job: jobs[3]}, {Lease: leases[2], Kind: record.TypeSettle},
-		{Since: start + 60_000}, {Until: start + 60_000}, {Since: start + 25_001, Until: start + 100_000}, {Since: start + 50_000, Until: start + 50_001},
+		{Job: jobs[3]}, {Job: record.Ref{1}}, {Lease: leases[2]}, {Lease: leases[2], Job: jobs[3]},
+		{Lease: leases[2], Kind: record.TypeSettle},
+		{Since: start + 60_000}, {Until: start + 60_000}, {Since: start + 25_001, Until: start + 100_000},
+		{Since: start + 50_000, Until: start + 50_001},
 		{Until: 1}, {Since: start + 1e9}, {Since: 1 << 62}, {Until: 1<<63 - 1},
 	}
 	for k := record.TypeDeposit; k <= record.TypeCancel; k++ {
-		queries = append(queries, ledger.Query{Kind: k}, ledger.Query{Kind: k, Author: public(w.gateway).ID(), Node: public(w.provider).ID()})
+		queries = append(queries, ledger.Query{Kind: k},
+			ledger.Query{Kind: k, Author: public(w.gateway).ID(), Node: public(w.provider).ID()})
 	}
 	for _, q := range slices.Clone(queries) {
 		for _, from := range []uint64{0, 7, 24, 25, 99} {
@@ -72,7 +75,8 @@ func TestQuery(t *testing.T) {
 		}
 	}
 	for i := range all {
-		if row, err := l.Entry(uint64(i)); err != nil || row.Index != uint64(i) || string(row.Entry) != string(all[i].Entry) {
+		if row, err := l.Entry(uint64(i)); err != nil || row.Index != uint64(i) ||
+			string(row.Entry) != string(all[i].Entry) {
 			t.Errorf("Entry(%d) = %+v, %v", i, row, err)
 		}
 	}
@@ -131,8 +135,10 @@ func matches(t *testing.T, row ledger.Row, q ledger.Query) bool {
 		owners[seller], owners[public(newFixture().tenant).ID()] = true, true
 	}
 	zero := record.NodeID{}
-	return (q.Hash == record.Ref{} || e.Ref() == q.Hash) && (q.Author == zero || e.By() == q.Author) && (q.Node == zero || seller == q.Node) &&
-		(q.Account == zero || owners[q.Account]) && (q.Job == record.Ref{} || job == q.Job) && (q.Lease == record.Ref{} || lease == q.Lease) &&
+	return (q.Hash == record.Ref{} || e.Ref() == q.Hash) && (q.Author == zero || e.By() == q.Author) &&
+		(q.Node == zero || seller == q.Node) &&
+		(q.Account == zero || owners[q.Account]) && (q.Job == record.Ref{} || job == q.Job) &&
+		(q.Lease == record.Ref{} || lease == q.Lease) &&
 		(q.Kind == 0 || e.Value.Kind == q.Kind) && row.Time >= q.Since && (q.Until == 0 || row.Time < q.Until)
 }
 
@@ -155,7 +161,8 @@ func TestMoves(t *testing.T) {
 			last = m.After
 		}
 	}
-	if b, err := l.Balance(account.ID{Kind: account.Tenant, Owner: tenant}); err != nil || b != last || b.Free() != record.Credit-30 {
+	if b, err := l.Balance(account.ID{Kind: account.Tenant, Owner: tenant}); err != nil || b != last ||
+		b.Free() != record.Credit-30 {
 		t.Errorf("balance %+v, %v; the moves lead to %+v", b, err, last)
 	}
 }
@@ -172,7 +179,9 @@ func TestWholeMoves(t *testing.T) {
 		party record.NodeID
 		want  []string // per entry: its type, the party's net change, the mesh's net change
 	}{
-		"tenant":   {public(w.tenant).ID(), []string{"deposit 1000000 -1000000", "job 0 0", "lease 0 0", "settle -6 0"}},
+		"tenant": {
+			public(w.tenant).ID(), []string{"deposit 1000000 -1000000", "job 0 0", "lease 0 0", "settle -6 0"},
+		},
 		"provider": {public(w.provider).ID(), []string{"lease 0 0", "settle 6 0"}},
 		"gateway":  {public(w.gateway).ID(), nil},
 	} {
@@ -191,7 +200,8 @@ func TestWholeMoves(t *testing.T) {
 				}
 			}
 			e := must(record.Open[record.Entry](row.Entry)).Value
-			if pays := row.Role&account.Payer != 0; pays != (name == "tenant") || e.Kind != record.TypeDeposit && row.Job != job {
+			if pays := row.Role&account.Payer != 0; pays != (name == "tenant") ||
+				e.Kind != record.TypeDeposit && row.Job != job {
 				t.Errorf("%s: entry %d: role %b, job %v", name, row.Index, row.Role, row.Job)
 			}
 			got = append(got, fmt.Sprintf("%v %d %d", e.Kind, own, rest))

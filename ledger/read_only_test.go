@@ -49,7 +49,8 @@ func TestReadOnlyDisk(t *testing.T) {
 	if err := r.Close(); err != nil {
 		t.Error(err)
 	}
-	if _, err := ledger.Open("mesh", w.mesh, w.keeper, c); !errors.Is(err, syscall.EROFS) || errors.Is(err, ledger.ErrLocked) {
+	if _, err := ledger.Open("mesh", w.mesh, w.keeper, c); !errors.Is(err, syscall.EROFS) ||
+		errors.Is(err, ledger.ErrLocked) {
 		t.Errorf("Open on a read-only file system = %v, want EROFS", err)
 	}
 }

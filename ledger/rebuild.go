@@ -33,7 +33,9 @@ func (l *Ledger) Rebuild(ctx context.Context, dir string, progress func(done, to
 	return rep, nil
 }
 
-func (l *Ledger) rebuild(ctx context.Context, from pebble.Reader, progress func(done, total uint64)) (rep Report, err error) {
+func (l *Ledger) rebuild(
+	ctx context.Context, from pebble.Reader, progress func(done, total uint64),
+) (rep Report, err error) {
 	store := l.cfg.FS.PathJoin(l.dir, storeDir)
 	if err := l.cfg.FS.MkdirAll(store, 0o700); err != nil {
 		return rep, err
@@ -56,7 +58,9 @@ func (l *Ledger) rebuild(ctx context.Context, from pebble.Reader, progress func(
 }
 
 // rewrite fills an empty store by replaying the entries of another store, which may have an older format.
-func (l *Ledger) rewrite(ctx context.Context, from pebble.Reader, progress func(done, total uint64)) (rep Report, err error) {
+func (l *Ledger) rewrite(
+	ctx context.Context, from pebble.Reader, progress func(done, total uint64),
+) (rep Report, err error) {
 	r := rebuilder{to: l.db, batch: l.db.NewBatch()}
 	a := newAudit(from, l.mesh.Value)
 	a.write = r.put

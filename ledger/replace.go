@@ -84,7 +84,8 @@ func (l *Ledger) verifyCopy(dir string, trusted tree.Head) error {
 	if err := c.openStore(dir, nil, true); err != nil {
 		return corrupted(err)
 	}
-	return errors.Join(c.guard.run(nil, func() error { return l.compareCopy(c, trusted) }), c.guard.run(nil, c.db.Close))
+	return errors.Join(c.guard.run(nil, func() error { return l.compareCopy(c, trusted) }),
+		c.guard.run(nil, c.db.Close))
 }
 
 func (l *Ledger) compareCopy(c *Ledger, trusted tree.Head) error {
@@ -96,9 +97,11 @@ func (l *Ledger) compareCopy(c *Ledger, trusted tree.Head) error {
 	case s.blank || s.mesh != l.mesh.Ref():
 		return fmt.Errorf("%w: the copy has a different mesh ID", ErrMesh)
 	case s.head.Size < own.Size || s.rootAtSaved != own.Root:
-		return fmt.Errorf("%w: the copy with %d entries does not extend the local log of %d entries", ErrCorrupt, s.head.Size, own.Size)
+		return fmt.Errorf("%w: the copy with %d entries does not extend the local log of %d entries",
+			ErrCorrupt, s.head.Size, own.Size)
 	case s.head.Size < trusted.Size:
-		return fmt.Errorf("%w: the copy has %d entries, but its tree head has size %d", ErrCorrupt, s.head.Size, trusted.Size)
+		return fmt.Errorf("%w: the copy has %d entries, but its tree head has size %d",
+			ErrCorrupt, s.head.Size, trusted.Size)
 	}
 	root, err := tlog.TreeHash(int64(trusted.Size), c.view())
 	if err != nil {

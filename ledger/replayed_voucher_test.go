@@ -38,7 +38,9 @@ func TestReplayedVoucher(t *testing.T) {
 	l, lease := w.withRunningLease(t)
 	post := func(n uint32, amount record.Amount) record.Raw {
 		const work = 144e5 // This much work costs one µcredit at the lease's rate.
-		v := must(record.Sign(w.gateway, record.Voucher{Lease: lease.Ref(), N: n, Amount: amount, Work: record.Work(amount) * work}))
+		v := must(record.Sign(w.gateway, record.Voucher{
+			Lease: lease.Ref(), N: n, Amount: amount, Work: record.Work(amount) * work,
+		}))
 		return w.entry(w.provider, record.Entry{Kind: record.TypeVoucher, Idem: w.unique(), Voucher: &v})
 	}
 	// number rewinds the sequence number, which a rejected entry does not use up.
@@ -57,7 +59,8 @@ func TestReplayedVoucher(t *testing.T) {
 	}
 	apply(t, l, w.entry(w.gateway, record.Entry{Kind: record.TypeCut, Cut: &record.Cut{Lease: lease.Ref()}}))
 	wantRejected(t, l, post(3, 9), account.ErrDuplicate)
-	if b, err := l.Balance(account.ID{Kind: account.Provider, Owner: public(w.provider).ID()}); err != nil || b.Free() != 5 {
+	if b, err := l.Balance(account.ID{Kind: account.Provider, Owner: public(w.provider).ID()}); err != nil ||
+		b.Free() != 5 {
 		t.Errorf("the provider has %v, %v", b.Free(), err)
 	}
 }

@@ -81,7 +81,9 @@ func (w *fixture) apply(t testing.TB, l *ledger.Ledger, batch []record.Raw) {
 
 func (w *fixture) onDisk(t testing.TB, dir string) *ledger.Ledger {
 	t.Helper()
-	l, err := ledger.Open(dir, w.mesh, w.keeper, ledger.Config{Log: slog.New(slog.DiscardHandler), Now: func() time.Time { return w.now }})
+	l, err := ledger.Open(dir, w.mesh, w.keeper, ledger.Config{
+		Log: slog.New(slog.DiscardHandler), Now: func() time.Time { return w.now },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -168,7 +170,8 @@ func BenchmarkQuery(b *testing.B) {
 			return err
 		},
 		"page": func() error {
-			for _, err := range l.Query(b.Context(), ledger.Query{Account: tenant, From: rng.Uint64N(size), Limit: 100}) {
+			for _, err := range l.Query(b.Context(),
+				ledger.Query{Account: tenant, From: rng.Uint64N(size), Limit: 100}) {
 				if err != nil {
 					return err
 				}
@@ -216,7 +219,8 @@ func TestScale(t *testing.T) {
 		t.Fatal(err)
 	}
 	disk, size := dirSize(t, dir), l.UnsignedHead().Size
-	t.Logf("%d entries in %v: %d bytes of disk an entry, at most %d MB resident", size, time.Since(start).Round(time.Second), disk/size, most>>20)
+	t.Logf("%d entries in %v: %d bytes of disk an entry, at most %d MB resident",
+		size, time.Since(start).Round(time.Second), disk/size, most>>20)
 	if size >= 1_000_000 && disk/size > 650 {
 		t.Errorf("%d bytes of disk an entry, want at most 650", disk/size)
 	}

@@ -19,7 +19,8 @@ func (l *Ledger) Consistency(older, newer uint64) ([]record.Ref, error) {
 	}
 	defer release()
 	if size := l.UnsignedHead().Size; older > newer || newer > size {
-		return nil, fmt.Errorf("%w: no consistency proof from size %d to %d in a log of %d entries", ErrNotFound, older, newer, size)
+		return nil, fmt.Errorf("%w: no consistency proof from size %d to %d in a log of %d entries",
+			ErrNotFound, older, newer, size)
 	}
 	if older == 0 || older == newer {
 		return nil, nil
@@ -47,7 +48,8 @@ func (l *Ledger) Tile(level int, index uint64, width int) ([]byte, error) {
 	}
 	defer release()
 	size := l.UnsignedHead().Size
-	if level < 0 || level > 7 || width < 1 || width > 1<<tileHeight || index > size || index<<tileHeight+uint64(width) > size>>(level*tileHeight) {
+	if level < 0 || level > 7 || width < 1 || width > 1<<tileHeight || index > size ||
+		index<<tileHeight+uint64(width) > size>>(level*tileHeight) {
 		return nil, fmt.Errorf("%w: tile %d/%d with %d hashes, in a log of %d", ErrNotFound, level, index, width, size)
 	}
 	b, err := tlog.ReadTileData(tlog.Tile{H: tileHeight, L: level, N: int64(index), W: width}, l.view())
@@ -67,7 +69,9 @@ func (l *Ledger) Bundle(index uint64, width int) ([]byte, error) {
 		return nil, fmt.Errorf("%w: bundle %d of %d entries, in a log of %d", ErrNotFound, index, width, size)
 	}
 	first := index << tileHeight
-	it, err := l.db.NewIter(&pebble.IterOptions{LowerBound: key(keyEntry, u64(first)), UpperBound: key(keyEntry, u64(first+uint64(width)))})
+	it, err := l.db.NewIter(&pebble.IterOptions{
+		LowerBound: key(keyEntry, u64(first)), UpperBound: key(keyEntry, u64(first+uint64(width))),
+	})
 	if err != nil {
 		return nil, l.guard.checkRead(err)
 	}

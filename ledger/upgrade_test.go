@@ -62,7 +62,8 @@ func TestUpgrade(t *testing.T) {
 func testUpgrade(t *testing.T, name string) {
 	mem := vfs.NewCrashableMem()
 	w := unpack(t, name, mem)
-	if _, err := ledger.OpenReadOnly("mesh", w.mesh, w.config(mem)); err == nil || !strings.Contains(err.Error(), "start its keeper") {
+	if _, err := ledger.OpenReadOnly("mesh", w.mesh, w.config(mem)); err == nil ||
+		!strings.Contains(err.Error(), "start its keeper") {
 		t.Errorf("read only: %v", err)
 	}
 	opened := func(what string, files vfs.FS) {
@@ -90,7 +91,8 @@ func testUpgrade(t *testing.T, name string) {
 		defer mu.Unlock()
 		// Crashing at every third write is enough, because the order of writes varies between runs.
 		if ops++; ops%3 == 0 {
-			opened("stopped at "+op.Path, mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: ops % 4 * 33, RNG: rng}))
+			opened("stopped at "+op.Path,
+				mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: ops % 4 * 33, RNG: rng}))
 		}
 		return nil
 	})))
@@ -106,7 +108,9 @@ func TestUpgradeRefuses(t *testing.T) {
 		change func(db *pebble.DB) error
 		says   string
 	}{
-		"an entry is gone": {func(db *pebble.DB) error { return db.Delete([]byte("e/\x00\x00\x00\x00\x00\x00\x00\x05"), pebble.Sync) }, "entry 5 is missing"},
+		"an entry is gone": {func(db *pebble.DB) error {
+			return db.Delete([]byte("e/\x00\x00\x00\x00\x00\x00\x00\x05"), pebble.Sync)
+		}, "entry 5 is missing"},
 		"a newer release": {func(db *pebble.DB) error {
 			return db.Set([]byte("m/format"), append([]byte{9}, make([]byte, 32)...), pebble.Sync)
 		}, "install a newer release"},
@@ -115,7 +119,8 @@ func TestUpgradeRefuses(t *testing.T) {
 		w := unpack(t, "format-2.zip", mem)
 		tamper(t, mem, "m/format", func(db *pebble.DB, _, _ []byte) error { return tc.change(db) })
 		before := must(mem.List(path.Join("mesh", "store")))
-		if _, err := ledger.Open("mesh", w.mesh, w.keeper, w.config(mem)); err == nil || !strings.Contains(err.Error(), tc.says) {
+		if _, err := ledger.Open("mesh", w.mesh, w.keeper, w.config(mem)); err == nil ||
+			!strings.Contains(err.Error(), tc.says) {
 			t.Errorf("%s: %v", name, err)
 		}
 		if after := must(mem.List(path.Join("mesh", "store"))); len(after) != len(before) {

@@ -50,7 +50,9 @@ func (l *Ledger) Verify(ctx context.Context, progress func(done, total uint64)) 
 // auditStore recomputes the store r from its entries. It compares multiset hashes of the recomputed and the stored
 // keys and values, which takes one sequential pass instead of a lookup per key. On a mismatch, a second, slower audit
 // looks up each key to name the first wrong one.
-func auditStore(ctx context.Context, r pebble.Reader, m record.Mesh, progress func(done, total uint64)) (Report, error) {
+func auditStore(
+	ctx context.Context, r pebble.Reader, m record.Mesh, progress func(done, total uint64),
+) (Report, error) {
 	a := newAudit(r, m)
 	a.sum = newMultisetHash()
 	rep, err := a.run(ctx, progress)
@@ -194,7 +196,9 @@ func (a *audit) readChunk(from, n uint64) verifiedChunk {
 // leaves reads the n entries starting at index from, without verifying them. It fails if an entry is missing or an
 // unexpected key lies among them.
 func (a *audit) leaves(from, n uint64) ([]positionedEntry, []record.Raw, error) {
-	it, err := a.r.NewIter(&pebble.IterOptions{LowerBound: key(keyEntry, u64(from)), UpperBound: key(keyEntry, u64(from+n))})
+	it, err := a.r.NewIter(&pebble.IterOptions{
+		LowerBound: key(keyEntry, u64(from)), UpperBound: key(keyEntry, u64(from+n)),
+	})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -306,7 +310,9 @@ func (a *audit) count(ctx context.Context, t *tally) error {
 	}
 	// Skip this key range, because the replay reads all of it.
 	log, end := key(keyEntry, u64(0)), key(keyEntry, u64(head.Size))
-	for _, part := range []pebble.IterOptions{{UpperBound: log}, {LowerBound: end, UpperBound: stateRange.LowerBound}, {LowerBound: stateRange.UpperBound}} {
+	for _, part := range []pebble.IterOptions{
+		{UpperBound: log}, {LowerBound: end, UpperBound: stateRange.LowerBound}, {LowerBound: stateRange.UpperBound},
+	} {
 		if err := t.count(ctx, a.r, &part); err != nil {
 			return err
 		}
@@ -350,7 +356,8 @@ func (a *audit) compare(stored tally) (uint64, error) {
 	for it.First(); it.Valid(); it.Next() {
 		n++
 		if want := a.states[string(it.Key())]; want == nil || !bytes.Equal(want.stored, it.Value()) {
-			return 0, cmp.Or(fmt.Errorf("%w: a stored %s does not match the entries", ErrCorrupt, describeKey(it.Key())), it.Close())
+			return 0, cmp.Or(fmt.Errorf("%w: a stored %s does not match the entries",
+				ErrCorrupt, describeKey(it.Key())), it.Close())
 		}
 	}
 	if err := cmp.Or(it.Error(), it.Close()); err != nil {
@@ -374,7 +381,8 @@ var stateRange = pebble.IterOptions{LowerBound: []byte("s"), UpperBound: []byte(
 func describeKey(k []byte) string {
 	names := map[string]string{
 		keyEntry: "log leaf", keyHash: "tree hashes", keyRef: "hash index", keyIdem: "idempotency key",
-		keyBalance: "balances", keyJob: "job index", keyLease: "lease index", keyNode: "party index", keyKind: "type index",
+		keyBalance: "balances", keyJob: "job index", keyLease: "lease index", keyNode: "party index",
+		keyKind:   "type index",
 		keyMinute: "time index",
 	}
 	n, ok := names[string(k[:min(2, len(k))])]

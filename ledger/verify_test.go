@@ -56,7 +56,10 @@ func TestVerifyDetectsTampering(t *testing.T) {
 	w := newFixture()
 	fs := vfs.NewMem()
 	w.fill(t, fs, 3)
-	for _, prefix := range []string{"e/", "t/", "h/", "k/", "c/", "j/", "l/", "n/", "y/", "d/", "s/b/", "s/q/", "s/j/", "s/t/", "s/l/", "s/x/", "s/d/"} {
+	for _, prefix := range []string{
+		"e/", "t/", "h/", "k/", "c/", "j/", "l/", "n/", "y/", "d/", "s/b/", "s/q/", "s/j/", "s/t/",
+		"s/l/", "s/x/", "s/d/",
+	} {
 		for how, change := range map[string]func(db *pebble.DB, k, v []byte) error{
 			"changed": func(db *pebble.DB, k, v []byte) error {
 				v[len(v)/2] ^= 1
@@ -87,7 +90,8 @@ func TestVerifyDetectsTampering(t *testing.T) {
 
 // tamper applies change to the second key under prefix, or to the first if there is only one.
 func tamper(t *testing.T, fs vfs.FS, prefix string, change func(db *pebble.DB, k, v []byte) error) {
-	db, err := pebble.Open(fs.PathJoin("mesh", "store"), &pebble.Options{FS: fs, FormatMajorVersion: pebble.FormatValueSeparation, Logger: quiet{}})
+	db, err := pebble.Open(fs.PathJoin("mesh", "store"),
+		&pebble.Options{FS: fs, FormatMajorVersion: pebble.FormatValueSeparation, Logger: quiet{}})
 	if err != nil {
 		t.Fatal(err)
 	}

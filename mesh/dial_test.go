@@ -27,13 +27,21 @@ func TestDescribeDialError(t *testing.T) {
 		want string
 		path bool
 	}{
-		"protocol":  {t.Context(), &quic.TransportError{ErrorCode: alertNoProtocol, Remote: true}, "does not speak idlemesh/1", false},
-		"version":   {t.Context(), &quic.VersionNegotiationError{Theirs: []quic.Version{7}}, "other QUIC versions", false},
+		"protocol": {
+			t.Context(), &quic.TransportError{ErrorCode: alertNoProtocol, Remote: true},
+			"does not speak idlemesh/1", false,
+		},
+		"version": {
+			t.Context(), &quic.VersionNegotiationError{Theirs: []quic.Version{7}}, "other QUIC versions", false,
+		},
 		"handshake": {t.Context(), &quic.HandshakeTimeoutError{}, "no answer within 5s", true},
 		"idle":      {t.Context(), &quic.IdleTimeoutError{}, "no answer within 5s", true},
 		"too late":  {silent, context.DeadlineExceeded, "no answer within 5s", true},
 		"socket":    {t.Context(), net.ErrWriteToConnected, "no path", true},
-		"alert":     {t.Context(), &quic.TransportError{ErrorCode: 0x12a, Remote: true, ErrorMessage: "bad certificate"}, "bad certificate", false},
+		"alert": {
+			t.Context(), &quic.TransportError{ErrorCode: 0x12a, Remote: true, ErrorMessage: "bad certificate"},
+			"bad certificate", false,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			err := describeDialError(tc.ctx, peer{proto: Control}, tc.err)
@@ -138,7 +146,8 @@ func FuzzTunnel(f *testing.F) {
 			select {
 			case p := <-s.in:
 				if got += 2 + len(p.data); got > len(b) || len(p.data) > maxPacket {
-					t.Fatalf("got a packet of %d bytes and %d bytes in total from %d bytes of input", len(p.data), got, len(b))
+					t.Fatalf("got a packet of %d bytes and %d bytes in total from %d bytes of input",
+						len(p.data), got, len(b))
 				}
 			case <-tun.done:
 				return

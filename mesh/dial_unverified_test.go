@@ -12,7 +12,9 @@ import (
 
 func TestDialUnverified(t *testing.T) {
 	here, there := start(t, echoHandlers), start(t, echoHandlers)
-	for name, addr := range map[string]net.Addr{"by address": there.Addr(), "by name": mesh.Host(there.Addr().String())} {
+	for name, addr := range map[string]net.Addr{
+		"by address": there.Addr(), "by name": mesh.Host(there.Addr().String()),
+	} {
 		t.Run(name, func(t *testing.T) {
 			id, err := here.DialUnverified(t.Context(), addr, mesh.Control)
 			if err != nil || id != there.ID() {

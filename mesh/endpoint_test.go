@@ -29,7 +29,8 @@ import (
 )
 
 // echoHandlers echoes the first five bytes of each stream.
-var echoHandlers = map[string]mesh.Handler{mesh.Control: func(_ context.Context, _ record.NodeID, s io.ReadWriteCloser) {
+var echoHandlers = map[string]mesh.Handler{mesh.Control: func(_ context.Context, _ record.NodeID,
+	s io.ReadWriteCloser) {
 	io.CopyN(s, s, 5)
 	s.Close()
 }}
@@ -91,9 +92,11 @@ func TestOpenErrors(t *testing.T) {
 		want  string
 	}{
 		"other protocol": {gateway.ID(), gateway.Addr(), "idlemesh/9", "does not speak idlemesh/9"},
-		"other node":     {record.NodeID{1}, gateway.Addr(), mesh.Control, "another node answers there: " + gateway.ID().Short()},
-		"no such name":   {record.NodeID{1}, mesh.Host("no-port"), mesh.Control, "no path to peer"},
-		"bad port":       {record.NodeID{1}, mesh.Host("127.0.0.1:99999999"), mesh.Control, "no path to peer"},
+		"other node": {
+			record.NodeID{1}, gateway.Addr(), mesh.Control, "another node answers there: " + gateway.ID().Short(),
+		},
+		"no such name": {record.NodeID{1}, mesh.Host("no-port"), mesh.Control, "no path to peer"},
+		"bad port":     {record.NodeID{1}, mesh.Host("127.0.0.1:99999999"), mesh.Control, "no path to peer"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			e := client(t)
@@ -209,12 +212,13 @@ func TestRestartedPeerIsDialledAgain(t *testing.T) {
 
 func TestHandlerContextEndsWithItsStream(t *testing.T) {
 	var entered, ended = make(chan bool), make(chan bool)
-	gateway := start(t, map[string]mesh.Handler{mesh.Control: func(ctx context.Context, _ record.NodeID, s io.ReadWriteCloser) {
-		entered <- true
-		<-ctx.Done()
-		s.Close()
-		ended <- true
-	}})
+	gateway := start(t,
+		map[string]mesh.Handler{mesh.Control: func(ctx context.Context, _ record.NodeID, s io.ReadWriteCloser) {
+			entered <- true
+			<-ctx.Done()
+			s.Close()
+			ended <- true
+		}})
 	e := client(t)
 	e.Learn(gateway.ID(), gateway.Addr())
 	for _, leave := range []func(io.Closer){
@@ -236,18 +240,19 @@ func TestStreamConcurrencyLimit(t *testing.T) {
 	var mu sync.Mutex
 	var active, peak int
 	release := make(chan bool)
-	gateway := start(t, map[string]mesh.Handler{mesh.Control: func(_ context.Context, _ record.NodeID, s io.ReadWriteCloser) {
-		mu.Lock()
-		active++
-		peak = max(peak, active)
-		mu.Unlock()
-		<-release
-		mu.Lock()
-		active--
-		mu.Unlock()
-		s.Write([]byte{1})
-		s.Close()
-	}}, mesh.Config{Streams: 3})
+	gateway := start(t,
+		map[string]mesh.Handler{mesh.Control: func(_ context.Context, _ record.NodeID, s io.ReadWriteCloser) {
+			mu.Lock()
+			active++
+			peak = max(peak, active)
+			mu.Unlock()
+			<-release
+			mu.Lock()
+			active--
+			mu.Unlock()
+			s.Write([]byte{1})
+			s.Close()
+		}}, mesh.Config{Streams: 3})
 	e := client(t)
 	e.Learn(gateway.ID(), gateway.Addr())
 	var wg sync.WaitGroup
@@ -280,7 +285,9 @@ func TestConnectionLimitClosesOldest(t *testing.T) {
 	gateway := start(t, echoHandlers, mesh.Config{Metrics: reg})
 	tr := &quic.Transport{Conn: socket(t)}
 	defer tr.Close()
-	c := &tls.Config{InsecureSkipVerify: true, NextProtos: []string{mesh.Control}, Certificates: []tls.Certificate{certificate(t)}}
+	c := &tls.Config{
+		InsecureSkipVerify: true, NextProtos: []string{mesh.Control}, Certificates: []tls.Certificate{certificate(t)},
+	}
 	var conns []*quic.Conn
 	for range 40 {
 		conn, err := tr.Dial(t.Context(), gateway.Addr(), c, nil)
@@ -438,7 +445,9 @@ func start(t testing.TB, h map[string]mesh.Handler, c ...mesh.Config) *mesh.Endp
 }
 
 // serve runs an endpoint until stop, which waits for it.
-func serve(t testing.TB, pc net.PacketConn, cert tls.Certificate, c mesh.Config, h map[string]mesh.Handler) (e *mesh.Endpoint, stop func()) {
+func serve(
+	t testing.TB, pc net.PacketConn, cert tls.Certificate, c mesh.Config, h map[string]mesh.Handler,
+) (e *mesh.Endpoint, stop func()) {
 	t.Helper()
 	e, err := mesh.New(pc, cert, c)
 	if err != nil {

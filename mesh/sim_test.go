@@ -41,7 +41,8 @@ func inSim(t *testing.T, test func(t *testing.T, f *partitionRouter, socket func
 		test(t, f, func(host byte) net.PacketConn {
 			n := &simnet.Simnet{Router: f} // one Simnet per socket, because a Simnet starts all of its links at once
 			f.join.Lock()
-			c := n.NewEndpoint(&net.UDPAddr{IP: net.IPv4(10, 0, 0, host).To4(), Port: 7}, simnet.NodeBiDiLinkSettings{Latency: 10 * time.Millisecond})
+			c := n.NewEndpoint(&net.UDPAddr{IP: net.IPv4(10, 0, 0, host).To4(), Port: 7},
+				simnet.NodeBiDiLinkSettings{Latency: 10 * time.Millisecond})
 			err := n.Start()
 			f.join.Unlock()
 			if err != nil {
@@ -91,7 +92,8 @@ func TestPartitionHeals(t *testing.T) {
 			t.Errorf("a dead path is noticed after %v: %v", time.Since(start), err)
 		}
 		start = time.Now()
-		if err := ask(t.Context(), provider, gateway.ID()); !errors.Is(err, mesh.ErrNoPath) || time.Since(start) > 5*time.Second {
+		if err := ask(t.Context(), provider, gateway.ID()); !errors.Is(err, mesh.ErrNoPath) ||
+			time.Since(start) > 5*time.Second {
 			t.Errorf("Open in a partition = %v after %v", err, time.Since(start))
 		}
 		if len(provider.Peers()) != 0 {

@@ -129,7 +129,10 @@ func (e *Endpoint) tunnelTo(ctx context.Context, addr string) (*tunnel, error) {
 
 // serveTCP accepts tunnels from l until l is closed.
 func (e *Endpoint) serveTCP(l net.Listener) {
-	conf := &tls.Config{Certificates: []tls.Certificate{e.cert}, NextProtos: []string{tunnelProtocol}, MinVersion: tls.VersionTLS13, SessionTicketsDisabled: true}
+	conf := &tls.Config{
+		Certificates: []tls.Certificate{e.cert}, NextProtos: []string{tunnelProtocol}, MinVersion: tls.VersionTLS13,
+		SessionTicketsDisabled: true,
+	}
 	slots := make(chan struct{}, maxHandshakes)
 	open, closed := context.WithCancel(context.Background())
 	defer closed()

@@ -95,7 +95,8 @@ func TestThroughProxy(t *testing.T) {
 	}
 	proxy.User = url.UserPassword("a", "hidden")
 	_, err := provider.Open(t.Context(), gateway.ID(), mesh.Blob)
-	if s := fmt.Sprint(err); !strings.Contains(s, "the proxy connection failed") || !strings.Contains(s, "407") || strings.Contains(s, "hidden") {
+	if s := fmt.Sprint(err); !strings.Contains(s, "the proxy connection failed") || !strings.Contains(s, "407") ||
+		strings.Contains(s, "hidden") {
 		t.Errorf("with a wrong password: %v", err)
 	}
 }
@@ -105,7 +106,8 @@ func TestPeerIsAuthenticatedInsideTunnel(t *testing.T) {
 	gateway, _ := behindFirewall(t)
 	provider := client(t)
 	provider.Learn(record.NodeID{1}, gateway.Addr())
-	if _, err := provider.Open(t.Context(), record.NodeID{1}, mesh.Control); !strings.Contains(fmt.Sprint(err), "another node answers there") {
+	if _, err := provider.Open(t.Context(), record.NodeID{1}, mesh.Control); !strings.Contains(fmt.Sprint(err),
+		"another node answers there") {
 		t.Errorf("Open = %v", err)
 	}
 }

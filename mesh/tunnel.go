@@ -80,7 +80,9 @@ type tunnels struct {
 }
 
 func newTunnels(local net.Addr) *tunnels {
-	s := &tunnels{local: local, in: make(chan tunnelPacket, tunnelQueue), expired: make(chan struct{}), open: map[*tunnel]bool{}}
+	s := &tunnels{
+		local: local, in: make(chan tunnelPacket, tunnelQueue), expired: make(chan struct{}), open: map[*tunnel]bool{},
+	}
 	s.expire = sync.OnceFunc(func() { close(s.expired) })
 	return s
 }

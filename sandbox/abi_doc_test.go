@@ -26,7 +26,8 @@ func TestABIDocsAreWellFormed(t *testing.T) {
 		call, text, _ := strings.Cut(f.Doc, ": ")
 		names, returns, returning := strings.Cut(strings.TrimPrefix(call, f.Name+"("), ")")
 		if n := len(strings.Fields(names)); n != len(f.Params) || returning && (returns != "") != (len(f.Results) > 0) {
-			t.Errorf("%s.%s has %d parameters and %d results, its Doc begins with %q", f.Module, f.Name, len(f.Params), len(f.Results), call)
+			t.Errorf("%s.%s has %d parameters and %d results, its Doc begins with %q",
+				f.Module, f.Name, len(f.Params), len(f.Results), call)
 		}
 		if text == "" || !strings.HasSuffix(text, ".") || f.Since < 1 {
 			t.Errorf("%s.%s: since %d, %q", f.Module, f.Name, f.Since, text)
@@ -63,7 +64,8 @@ the functions listed here; any other name or signature is rejected before compil
 module names that start with ` + "`idlemesh_`" + ` are reserved. A module must export one of these entry points:
 
 - ` + "`_start`" + ` takes and returns nothing.
-- ` + "`step`" + ` takes nothing and returns an i32. It is called until it returns 0, after ` + "`_initialize`" + ` if that is exported.
+- ` + "`step`" + ` takes nothing and returns an i32. It is called until it returns 0, after ` + "`_initialize`" +
+	` if that is exported.
 
 Pointers and lengths are i32 and count bytes of the module's memory. Sizes and offsets in device memory are i64 and
 also count bytes. A call with an out-of-bounds pointer fails, or does nothing if it has no result. Text is UTF-8
@@ -73,7 +75,8 @@ A call costs the fuel listed in its row, in addition to the call instruction. It
 that it reads, writes, generates or zeroes, and 100 units per command in a list. [fuel.md](fuel.md) gives the cost of
 the module's own code.
 
-Host calls never trap. A failed device call returns handle 0 or status 1, ` + "`last_error`" + ` gives the reason, and the
+Host calls never trap. A failed device call returns handle 0 or status 1, ` + "`last_error`" +
+	` gives the reason, and the
 module may continue. A run that its tenant or a limit has stopped ends in its next host call or at its next fuel check.
 
 The "since" column gives the interface revision that added a function. An interface only gains functions. A kernel
@@ -97,7 +100,8 @@ func abiDocument(t *testing.T) []byte {
 	b.WriteString(abiIntro)
 	for i, f := range ABI {
 		if i == 0 || ABI[i-1].Module != f.Module {
-			fmt.Fprintf(&b, "\n## %s\n\n| import | type | since | fuel | what it does |\n|---|---|---|---|---|\n", f.Module)
+			fmt.Fprintf(&b, "\n## %s\n\n| import | type | since | fuel | what it does |\n|---|---|---|---|---|\n",
+				f.Module)
 		}
 		fmt.Fprintf(&b, "| `%s` | `%s` | %d | %d | %s |\n", f.Name, signature(f), f.Since, f.Fuel, cell(f.Doc))
 	}
@@ -113,7 +117,8 @@ func abiDocument(t *testing.T) []byte {
 		if !k.Exact {
 			kind = "exact on CPU backends, within a tolerance on others"
 		}
-		fmt.Fprintf(&b, "\n### %d %s\n\nSince table version %s; %s.\n\n```text\n%s\n```\n", k.Op, k.Name, k.Since, kind, k.Doc)
+		fmt.Fprintf(&b, "\n### %d %s\n\nSince table version %s; %s.\n\n```text\n%s\n```\n",
+			k.Op, k.Name, k.Since, kind, k.Doc)
 	}
 	return b.Bytes()
 }
@@ -137,22 +142,31 @@ func cell(s string) string { return strings.ReplaceAll(s, "|", "\\|") }
 
 // commandDocument writes the section on the binary layout of a kernel command.
 func commandDocument(b *bytes.Buffer) {
-	fmt.Fprintf(b, "\n## The command\n\nA kernel call is encoded as a little-endian command of %d bytes. A list holds at most %d commands and\nmay cost at most %d FLOP and %d bytes moved. Unused fields and padding must be zero.\n\n",
+	fmt.Fprintf(b,
+		"\n## The command\n\nA kernel call is encoded as a little-endian command of %d bytes. A list holds at most "+
+			"%d commands and\nmay cost at most %d FLOP and %d bytes moved. Unused fields and padding must be zero.\n\n",
 		kernel.Size, kernel.MaxCommands, uint64(kernel.MaxFLOP), uint64(kernel.MaxBytes))
 	b.WriteString("| byte | size | field | |\n|---|---|---|---|\n")
 	fields(b, "", 0, reflect.TypeFor[kernel.Command]())
 	b.WriteString("\nAn operand's type is one of")
 	for i, d := range []kernel.DType{kernel.F32, kernel.BF16, kernel.I8, kernel.Q8, kernel.Q4, kernel.I32} {
-		fmt.Fprintf(b, "%s %d %s", map[bool]string{true: ":", false: ","}[i == 0], d, [...]string{"f32", "bf16", "i8", "q8", "q4", "i32"}[i])
+		fmt.Fprintf(b, "%s %d %s", map[bool]string{true: ":", false: ","}[i == 0], d,
+			[...]string{"f32", "bf16", "i8", "q8", "q4", "i32"}[i])
 	}
-	b.WriteString(".\n\nA q8 block stores 32 elements in 36 bytes: a binary32 scale, then 32 i8 values; each element is scale·i.\nA q4 block stores 32 elements in 20 bytes: a binary32 scale, then 16 bytes. For e below 16, element e is\nscale·(low nibble of byte e - 8), and element e+16 is computed the same way from the high nibble.\n\n| flag | bits | kernels |\n|---|---|---|\n")
+	b.WriteString(".\n\nA q8 block stores 32 elements in 36 bytes: a binary32 scale, then 32 i8 values; " +
+		"each element is scale·i.\nA q4 block stores 32 elements in 20 bytes: " +
+		"a binary32 scale, then 16 bytes. For e below 16, element e is\nscale·(low nibble of byte e - 8), " +
+		"and element e+16 is computed the same way from the high nibble.\n\n| flag | bits | kernels |\n|---|---|---|\n")
 	for _, f := range []struct {
 		name string
 		bits int
 		of   string
 	}{
-		{"TransA", kernel.TransA, "gemm"}, {"TransB", kernel.TransB, "gemm"}, {"ReLU", kernel.ReLU, "gemm, gemm_q8, gemm_q4, conv2d"}, {"GELU", kernel.GELU, "gemm, gemm_q8, gemm_q4, conv2d"},
-		{"SiLU", kernel.SiLU, "gemm, gemm_q8, gemm_q4, conv2d"}, {"ByRow", kernel.ByRow, "add, mul"}, {"Halves", kernel.Halves, "rope"}, {"Back", kernel.Back, "rope"}, {"Causal", kernel.Causal, "attention, attention_back, attention_paged"},
+		{"TransA", kernel.TransA, "gemm"}, {"TransB", kernel.TransB, "gemm"}, {"ReLU", kernel.ReLU,
+			"gemm, gemm_q8, gemm_q4, conv2d"}, {"GELU", kernel.GELU, "gemm, gemm_q8, gemm_q4, conv2d"},
+		{"SiLU", kernel.SiLU, "gemm, gemm_q8, gemm_q4, conv2d"}, {"ByRow", kernel.ByRow, "add, mul"},
+		{"Halves", kernel.Halves, "rope"}, {"Back", kernel.Back, "rope"},
+		{"Causal", kernel.Causal, "attention, attention_back, attention_paged"},
 		{"Lanes", kernel.Lanes, "gemm_gguf"}, {"Chain", kernel.Chain, "gemm_gguf"},
 	} {
 		fmt.Fprintf(b, "| %s | %#x | %s |\n", f.name, f.bits, f.of)

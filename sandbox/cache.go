@@ -43,7 +43,9 @@ func (p *Pool) workerDir() (string, error) {
 
 // ensureCompiled makes the compiled module of s available to the tenant's worker. If the run ends here, for example
 // because the module is invalid or compiles too slowly, ended is true and end is the run's result.
-func (p *Pool) ensureCompiled(ctx context.Context, tenant string, tw *tenantWorker, s Spec, h Host) (end Result, ended bool, err error) {
+func (p *Pool) ensureCompiled(
+	ctx context.Context, tenant string, tw *tenantWorker, s Spec, h Host,
+) (end Result, ended bool, err error) {
 	w := tw.w
 	if w.dir == "" || s.Module.Size <= smallModule {
 		return end, false, nil
@@ -104,7 +106,8 @@ func (p *Pool) compile(ctx context.Context, entry string, s Spec, h Host) (Resul
 	if err != nil || end.End != Exited {
 		return end, err
 	}
-	if err := errors.Join(os.MkdirAll(filepath.Dir(entry), 0o700), os.Rename(dir, entry), prune(p.cfg.Dir, p.cfg.Cache)); err != nil {
+	if err := errors.Join(os.MkdirAll(filepath.Dir(entry), 0o700), os.Rename(dir, entry),
+		prune(p.cfg.Dir, p.cfg.Cache)); err != nil {
 		p.cfg.Log.Warn("cannot cache compiled module", "err", err)
 	}
 	return end, nil

@@ -33,22 +33,36 @@ var table = map[string]string{"table": "height,weight,same\n1.5,50,1\n1.6,60,1\n
 // samples returns the modules of wasm-examples that finish within seconds.
 func samples() map[string]sample {
 	return map[string]sample{
-		"hello":        {build: buildsGo("../wasm-examples/hello")},
-		"correlate, C": {build: builds("clang-14 --target=wasm32-wasi -O2 -Isandbox/guest/c -o OUT/m.wasm wasm-examples/correlate/c/main.c -lm"), inputs: table},
+		"hello": {build: buildsGo("../wasm-examples/hello")},
+		"correlate, C": {
+			build:  builds("clang-14 --target=wasm32-wasi -O2 -Isandbox/guest/c -o OUT/m.wasm wasm-examples/correlate/c/main.c -lm"),
+			inputs: table,
+		},
 	}
 }
 
 // slowSamples returns the examples that are slow to compile or to interpret.
 func slowSamples() map[string]sample {
 	model, vocabulary := random15M(2)
-	corpus := map[string]string{"corpus/one": "To be, or not to be.\n\nThat is the question.\n", "corpus/two": "All the world is a stage.\n"}
+	corpus := map[string]string{
+		"corpus/one": "To be, or not to be.\n\nThat is the question.\n", "corpus/two": "All the world is a stage.\n",
+	}
 	return map[string]sample{
-		"correlate, AssemblyScript": {build: builds("asc wasm-examples/correlate/assemblyscript/main.ts -O --exportStart _start --use abort=sandbox/guest/assemblyscript/wasi/aborted -o OUT/m.wasm"),
+		"correlate, AssemblyScript": {build: builds("asc wasm-examples/correlate/assemblyscript/main.ts -O " +
+			"--exportStart _start --use abort=sandbox/guest/assemblyscript/wasi/aborted -o OUT/m.wasm"),
 			inputs: table},
-		"correlate, Rust": {build: builds("/usr/bin/rustc --edition 2021 --target wasm32-wasi -O --crate-name idlemesh --crate-type rlib -o OUT/libidlemesh.rlib sandbox/guest/rust/src/lib.rs",
-			"/usr/bin/rustc --edition 2021 --target wasm32-wasi -O --extern idlemesh=OUT/libidlemesh.rlib -o OUT/m.wasm wasm-examples/correlate/rust/main.rs"), inputs: table},
-		"search": {build: buildsGo("../wasm-examples/search"), args: []string{"-k", "2", "what", "is", "the", "question"}, inputs: corpus},
-		"sweep":  {build: buildsGo("../wasm-examples/sweep"), env: map[string]string{"MESH_SHARD_INDEX": "1", "MESH_SHARD_COUNT": "3"}},
+		"correlate, Rust": {build: builds("/usr/bin/rustc --edition 2021 --target wasm32-wasi -O --crate-name "+
+			"idlemesh --crate-type rlib -o OUT/libidlemesh.rlib sandbox/guest/rust/src/lib.rs",
+			"/usr/bin/rustc --edition 2021 --target wasm32-wasi -O --extern idlemesh=OUT/libidlemesh.rlib -o "+
+				"OUT/m.wasm wasm-examples/correlate/rust/main.rs"), inputs: table},
+		"search": {
+			build: buildsGo("../wasm-examples/search"), args: []string{"-k", "2", "what", "is", "the", "question"},
+			inputs: corpus,
+		},
+		"sweep": {
+			build: buildsGo("../wasm-examples/sweep"),
+			env:   map[string]string{"MESH_SHARD_INDEX": "1", "MESH_SHARD_COUNT": "3"},
+		},
 		"generate": {build: buildsGo("../wasm-examples/generate"), args: []string{"-temperature", "0.5", "-steps", "3"},
 			inputs: map[string]string{"model": string(model), "tokenizer": string(vocabulary)}},
 	}
@@ -112,8 +126,12 @@ func requireTool(t *testing.T, tool string) {
 // realSamples returns third-party programs. dir is the value of IDLEMESH_FOREIGN.
 func realSamples(t *testing.T, dir string) map[string]sample {
 	all := map[string]sample{
-		"gofmt": {build: buildsGo("cmd/gofmt"), args: []string{"-r", "h -> host", "/in/source"}, inputs: map[string]string{"source": string(bytesOf(t, "sandbox_test.go"))}},
-		"s2c": {build: buildsGo("github.com/klauspost/compress/s2/cmd/s2c"), args: []string{"-c", "-slower", "-cpu", "1", "/in/source"},
+		"gofmt": {
+			build: buildsGo("cmd/gofmt"), args: []string{"-r", "h -> host", "/in/source"},
+			inputs: map[string]string{"source": string(bytesOf(t, "sandbox_test.go"))},
+		},
+		"s2c": {build: buildsGo("github.com/klauspost/compress/s2/cmd/s2c"),
+			args:   []string{"-c", "-slower", "-cpu", "1", "/in/source"},
 			inputs: map[string]string{"source": string(bytesOf(t, "sandbox_test.go"))}},
 	}
 	for name, f := range fromNPM {
@@ -174,7 +192,9 @@ func newEngine(t testing.TB, interpreter bool) *engine.Engine {
 	if err != nil {
 		t.Fatal(err)
 	}
-	e, err := engine.New(t.Context(), engine.Config{Dir: machineCode, Interpreter: interpreter, Info: dev.Info(), Ran: "test" + sandbox.WASIVersion},
+	e, err := engine.New(t.Context(), engine.Config{
+		Dir: machineCode, Interpreter: interpreter, Info: dev.Info(), Ran: "test" + sandbox.WASIVersion,
+	},
 		func(vram uint64, ref kernel.Reference) engine.Accelerator { return dev.Session(vram, ref) })
 	if err != nil {
 		t.Fatal(err)

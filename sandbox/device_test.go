@@ -29,7 +29,8 @@ func TestDevice(t *testing.T) {
 	p := openPool(t, sandbox.Config{Device: "sim:rtx4090"})
 	run := func(g guest) string {
 		h := newHost(g.wasm())
-		if res, err := p.Execute(t.Context(), "alice", spec(g.wasm()), h); err != nil || res.Exit != 0 || res.End != sandbox.Exited {
+		if res, err := p.Execute(t.Context(), "alice", spec(g.wasm()), h); err != nil || res.Exit != 0 ||
+			res.End != sandbox.Exited {
 			t.Fatalf("Execute = %+v, %v", res, err)
 		}
 		return h.out("stdout")
@@ -39,7 +40,8 @@ func TestDevice(t *testing.T) {
 		VRAM           uint64
 		Simulated      bool
 	}
-	if err := json.Unmarshal([]byte(run(printingResultOf("info"))), &info); err != nil || info.Model == "" || !info.Simulated || info.VRAM == 0 {
+	if err := json.Unmarshal([]byte(run(printingResultOf("info"))), &info); err != nil || info.Model == "" ||
+		!info.Simulated || info.VRAM == 0 {
 		t.Errorf("info = %+v, %v", info, err)
 	}
 	if got := run(printingResultOf("last_error", i64(2<<20), call(2), drop)); !strings.Contains(got, "quota") {
@@ -96,7 +98,9 @@ func TestConfined(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for name, want := range map[string]string{"Max core file size": "0", "Max data size": strconv.Itoa(2 << 30), "Max open files": "128"} {
+		for name, want := range map[string]string{
+			"Max core file size": "0", "Max data size": strconv.Itoa(2 << 30), "Max open files": "128",
+		} {
 			_, rest, _ := strings.Cut(string(limits), name)
 			if f := strings.Fields(rest); len(f) < 2 || f[0] != want || f[1] != want {
 				t.Errorf("%s: %.40q, want %s", name, rest, want)

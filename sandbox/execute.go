@@ -52,7 +52,10 @@ func (p *Pool) Execute(ctx context.Context, tenant string, s Spec, h Host) (Resu
 		return Result{}, fmt.Errorf("run: %w", err)
 	}
 	if len(body) > frame.Max {
-		return Result{End: BadModule, Error: fmt.Sprintf("inputs, args and env take %d bytes, at most %d fit", len(body), frame.Max)}, nil
+		return Result{
+			End: BadModule, Error: fmt.Sprintf("inputs, args and env take %d bytes, at most %d fit",
+				len(body), frame.Max),
+		}, nil
 	}
 	tw, err := p.acquire(ctx, tenant)
 	if err != nil {
@@ -87,9 +90,11 @@ func (p *Pool) countResult(r Result, err error) (Result, error) {
 }
 
 func (p *Pool) serve(ctx context.Context, w *worker, s Spec, h Host, body []byte) (Result, error) {
-	r := &runSession{mailbox: mailbox{wake: make(chan struct{}, 1)}, w: w, h: h, limits: s.Limits, sent: make(chan struct{}),
+	r := &runSession{mailbox: mailbox{wake: make(chan struct{}, 1)}, w: w, h: h, limits: s.Limits,
+		sent:   make(chan struct{}),
 		replay: s.Replay.Size > 0,
-		out:    outputs{h: h, left: s.Limits.Output, transcript: s.transcriptLimit(), snapshots: s.Every > 0}, began: time.Now(), grace: p.cfg.Grace}
+		out:    outputs{h: h, left: s.Limits.Output, transcript: s.transcriptLimit(), snapshots: s.Every > 0},
+		began:  time.Now(), grace: p.cfg.Grace}
 	w.add(r)
 	defer r.out.abandon()
 	r.killAfter(TimedOut, s.Timeout()+p.cfg.Grace)
@@ -344,14 +349,17 @@ func (r *runSession) workerExited() (Result, error) {
 // cannot allocate a thread stack, or it uses a nil mapping and faults at address zero in runtime code with no
 // goroutine running.
 func outOfMemory(stderr string) bool {
-	for _, sign := range []string{"out of memory", "cannot allocate memory", "pthread_create failed: Resource temporarily unavailable"} {
+	for _, sign := range []string{
+		"out of memory", "cannot allocate memory", "pthread_create failed: Resource temporarily unavailable",
+	} {
 		if strings.Contains(stderr, sign) {
 			return true
 		}
 	}
 	_, fault, segv := strings.Cut(stderr, "SIGSEGV: segmentation violation\n")
 	head, frames, idle := strings.Cut(fault, "[idle]:\n")
-	return segv && idle && strings.Contains(head, "addr=0x0\n") && strings.Contains(head, "goroutine 0 ") && strings.HasPrefix(frames, "runtime.")
+	return segv && idle && strings.Contains(head, "addr=0x0\n") && strings.Contains(head, "goroutine 0 ") &&
+		strings.HasPrefix(frames, "runtime.")
 }
 
 // cancel asks the worker to stop the run, and kills the worker if the run has not ended after the grace period.

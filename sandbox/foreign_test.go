@@ -30,8 +30,12 @@ var fromNPM = map[string]foreign{
 random.seed(7)
 words = re.findall(r"\w+", open("/in/text").read())
 print(json.dumps(sorted(set(words))), hashlib.sha256(" ".join(words).encode()).hexdigest(), random.random(), sum(i * i for i in range(10000)))`},
-		env: map[string]string{"PYTHONHOME": "/in/lib", "PYTHONPATH": "/in/lib/python311.zip:/in/lib/python3.11"}, inputs: map[string]string{"text": "to be or not to be"}, lib: "python-3.11.3"},
-	"ruby-3.2.0.wasm": {args: []string{"--disable-gems", "-e", `puts (1..30).reduce(:*), File.read("/in/text").split.tally.inspect, (0...1000).map { |i| Math.sqrt(i) }.sum.round(6)`},
+		env:    map[string]string{"PYTHONHOME": "/in/lib", "PYTHONPATH": "/in/lib/python311.zip:/in/lib/python3.11"},
+		inputs: map[string]string{"text": "to be or not to be"}, lib: "python-3.11.3"},
+	"ruby-3.2.0.wasm": {args: []string{
+		"--disable-gems", "-e",
+		`puts (1..30).reduce(:*), File.read("/in/text").split.tally.inspect, (0...1000).map { |i| Math.sqrt(i) }.sum.round(6)`,
+	},
 		inputs: map[string]string{"text": "to be or not to be"}},
 	"php-cgi-8.2.0.wasm": {args: []string{"-q", "/in/script.php"}, inputs: map[string]string{"script.php": script}},
 }
@@ -108,7 +112,8 @@ func (f foreign) writeRoot(t *testing.T, dir string) (root string) {
 		if err := os.Mkdir(lib, 0o700); err != nil {
 			t.Fatal(err)
 		}
-		if b, err := exec.Command("tar", "-xzf", filepath.Join(dir, f.lib+".tar.gz"), "-C", lib, "--strip-components=3").CombinedOutput(); err != nil {
+		if b, err := exec.Command("tar", "-xzf", filepath.Join(dir, f.lib+".tar.gz"),
+			"-C", lib, "--strip-components=3").CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, b)
 		}
 	}
@@ -205,7 +210,9 @@ func buildBoth(t *testing.T, pkg string) (wasm []byte, native string) {
 	t.Helper()
 	dir := t.TempDir()
 	native = filepath.Join(dir, "native")
-	for out, env := range map[string][]string{native: nil, filepath.Join(dir, "m.wasm"): {"GOOS=wasip1", "GOARCH=wasm"}} {
+	for out, env := range map[string][]string{
+		native: nil, filepath.Join(dir, "m.wasm"): {"GOOS=wasip1", "GOARCH=wasm"},
+	} {
 		cmd := exec.Command("go", "build", "-o", out, pkg)
 		cmd.Env = append(os.Environ(), env...)
 		if b, err := cmd.CombinedOutput(); err != nil {

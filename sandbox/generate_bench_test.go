@@ -149,7 +149,8 @@ func BenchmarkTranscript(b *testing.B) {
 func random15M(version int) (model, vocabulary []byte) {
 	const dim, hidden, layers, heads, vocab, context, group = 288, 768, 6, 6, 32000, 256, 32
 	r := rand.New(rand.NewPCG(1, 2))
-	model, _ = binary.Append(nil, binary.LittleEndian, []int32{0x616b3432, int32(version), dim, hidden, layers, heads, heads, vocab, context})
+	model, _ = binary.Append(nil, binary.LittleEndian,
+		[]int32{0x616b3432, int32(version), dim, hidden, layers, heads, heads, vocab, context})
 	model = append(model, 1)
 	model, _ = binary.Append(model, binary.LittleEndian, int32(group))
 	model = append(model, make([]byte, 256-len(model))...)
@@ -237,7 +238,10 @@ func BenchmarkCommand(b *testing.B) {
 	binary.LittleEndian.PutUint32(data[72:], c.M)
 	binary.LittleEndian.PutUint32(data[76:], c.N)
 	g := guest{pages: 12, locals: 1, data: strings.Repeat(" ", base) + strings.Repeat(string(data), list)}
-	g.imports = []imp{{"mesh_gpu_v1", "alloc", []byte{vi64}, []byte{vi32}}, {"mesh_gpu_v1", "submit", []byte{vi32, vi32}, []byte{vi64}}}
+	g.imports = []imp{
+		{"mesh_gpu_v1", "alloc", []byte{vi64}, []byte{vi32}},
+		{"mesh_gpu_v1", "submit", []byte{vi32, vi32}, []byte{vi64}},
+	}
 	get, set := []byte{0x20, 0}, []byte{0x21, 0}
 	// The guest counts the rounds down, and traps if submit fails by returning event 0.
 	body := func(rounds int64) []byte {

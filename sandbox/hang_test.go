@@ -55,7 +55,9 @@ func filling(word byte, more byte) guest {
 func TestHungKernel(t *testing.T) {
 	p := openPool(t, sandbox.Config{Device: hangs, Slots: 4})
 	good := filling(7, 0).wasm()
-	long := guest{imports: printing(1, "x").imports, data: iovec("up"), code: do(printing(1, "").code, forever())}.wasm()
+	long := guest{
+		imports: printing(1, "x").imports, data: iovec("up"), code: do(printing(1, "").code, forever()),
+	}.wasm()
 	h := newHost(long)
 	h.eventCh = make(chan sandbox.Event, 16)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -75,7 +77,8 @@ func TestHungKernel(t *testing.T) {
 	}
 	for _, who := range []string{"mallory", "carol"} {
 		out := newHost(good)
-		if res, err := p.Execute(t.Context(), who, spec(good), out); err != nil || res.End != sandbox.Exited || out.out("stdout") != "upup" {
+		if res, err := p.Execute(t.Context(), who, spec(good), out); err != nil || res.End != sandbox.Exited ||
+			out.out("stdout") != "upup" {
 			t.Errorf("%s afterwards: %+v, %v, %q", who, res, err, out.out("stdout"))
 		}
 	}

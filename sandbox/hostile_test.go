@@ -70,7 +70,8 @@ func TestHostilePointers(t *testing.T) {
 				h := serviceHost{newHost(g.wasm()), make(chan sandbox.Request, 1)}
 				h.requests <- sandbox.Request{Body: []byte("a request, for next_request"), Answer: make(chan []byte, 1)}
 				res, err := p.Execute(t.Context(), "mallory", s, h)
-				if err != nil || res.End == sandbox.BadModule || res.End == sandbox.TimedOut && f.name != "poll_oneoff" {
+				if err != nil || res.End == sandbox.BadModule ||
+					res.End == sandbox.TimedOut && f.name != "poll_oneoff" {
 					t.Errorf("%s.%s(%d, %d…) = %+v, %v", f.module, f.name, a, b, res, err)
 				}
 			}
@@ -96,7 +97,8 @@ func reporting(code []byte) guest {
 func TestReports(t *testing.T) {
 	p := openPool(t, sandbox.Config{})
 	two := []byte{0x44, 0, 0, 0, 0, 0, 0, 0, 0x40}
-	g := reporting(do(i32(2), i32(0), i32(6), call(0), i32(0), i32(6), two, call(1), i64(3), i64(4), i32(0), i32(6), call(2)))
+	g := reporting(do(i32(2), i32(0), i32(6), call(0), i32(0), i32(6), two, call(1), i64(3), i64(4),
+		i32(0), i32(6), call(2)))
 	h := newHost(g.wasm())
 	res, err := p.Execute(t.Context(), "alice", spec(g.wasm()), h)
 	if err != nil || len(res.Metrics) != 1 || res.Metrics[0] != (sandbox.Metric{Name: "tokens", Value: 2}) {
@@ -105,7 +107,8 @@ func TestReports(t *testing.T) {
 	if got := h.out("log"); got != "warn tokens\n" || h.closed["log"] != 1 {
 		t.Errorf("log = %q", got)
 	}
-	want := []sandbox.Event{{Kind: sandbox.Log, Level: sandbox.Warn, Text: "tokens"}, {Kind: sandbox.Reported, Text: "tokens", Value: 2},
+	want := []sandbox.Event{{Kind: sandbox.Log, Level: sandbox.Warn, Text: "tokens"},
+		{Kind: sandbox.Reported, Text: "tokens", Value: 2},
 		{Kind: sandbox.Progress, Done: 3, Total: 4, Text: "tokens"}}
 	if fmt.Sprint(h.events) != fmt.Sprint(want) {
 		t.Errorf("events %+v, want %+v", h.events, want)
@@ -196,7 +199,8 @@ func TestSlowHostDoesNotBlockOtherRuns(t *testing.T) {
 		all.Go(func() {
 			for range 20 {
 				h := newHost(wasm)
-				if res, err := p.Execute(t.Context(), "alice", spec(wasm), h); err != nil || h.out("stdout") != "hello" {
+				if res, err := p.Execute(t.Context(), "alice", spec(wasm), h); err != nil ||
+					h.out("stdout") != "hello" {
 					t.Errorf("Execute = %+v, %v", res, err)
 				}
 			}

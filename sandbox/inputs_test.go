@@ -24,7 +24,8 @@ func fromInput(path string, off, size int64, n int64) guest {
 		imp{"mesh_gpu_v1", "last_error", []byte{vi32, vi32}, []byte{vi32}})
 	load := do(i32(at), i32(int64(len(path))), i64(off), i64(size), call(1))
 	g.code = do(load, []byte{0x45, 0x04, 0x40}, // if loading failed
-		i32(4), i32(16), i32(500), call(3), []byte{0x36, 2, 0}, []byte{0x05}, load, i64(0), i32(16), i32(n), call(2), drop, []byte{0x0b}, g.code)
+		i32(4), i32(16), i32(500), call(3), []byte{0x36, 2, 0}, []byte{0x05}, load, i64(0), i32(16), i32(n), call(2),
+		drop, []byte{0x0b}, g.code)
 	return g
 }
 
@@ -84,7 +85,9 @@ func TestBufferFromInput(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			wasm := fromInput(tc.path, tc.off, tc.size, 6).wasm()
 			s, h := spec(wasm), newHost(wasm)
-			s.Inputs = map[string]sandbox.Input{"w": {Blob: "sparse", Size: size}, "dir/part": {Blob: "sparse", Offset: mark - 2, Size: 8}}
+			s.Inputs = map[string]sandbox.Input{
+				"w": {Blob: "sparse", Size: size}, "dir/part": {Blob: "sparse", Offset: mark - 2, Size: 8},
+			}
 			res, err := p.Execute(t.Context(), "alice", s, diskHost{h, dir})
 			if err != nil || res.End != sandbox.Exited || !strings.Contains(h.out("stdout"), tc.want) {
 				t.Errorf("printed %q, %+v, %v; want %q", h.out("stdout"), res, err, tc.want)
@@ -162,7 +165,8 @@ func TestDeviceMemoryIsZeroedBetweenRuns(t *testing.T) {
 		return g
 	}().wasm()
 	for _, who := range []string{"alice", "bob", "alice", "bob"} {
-		if res, err := p.Execute(t.Context(), "alice", spec(store), newHost(store)); err != nil || res.End != sandbox.Exited {
+		if res, err := p.Execute(t.Context(), "alice", spec(store), newHost(store)); err != nil ||
+			res.End != sandbox.Exited {
 			t.Fatalf("%+v, %v", res, err)
 		}
 		h := newHost(look)
@@ -171,7 +175,8 @@ func TestDeviceMemoryIsZeroedBetweenRuns(t *testing.T) {
 		}
 		got := h.out("stdout")
 		if len(got) != n*pages || bytes.Contains([]byte(got), []byte{0xa5}) {
-			t.Errorf("%s read %d bytes, want all zeros: %v", who, len(got), fmt.Sprintf("%.40x", strings.TrimLeft(got, "\x00")))
+			t.Errorf("%s read %d bytes, want all zeros: %v",
+				who, len(got), fmt.Sprintf("%.40x", strings.TrimLeft(got, "\x00")))
 		}
 	}
 }

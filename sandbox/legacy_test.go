@@ -32,7 +32,8 @@ func TestLegacyWASI(t *testing.T) {
 		h.blobs["tape"], h.blobs["saved"] = recording, saved
 		s.Record, s.Replay, s.Resume = true, tc.replay, tc.resume
 		res, legacy := e.Run(t.Context(), s, h, nil), tc.exit == nosys
-		if same := h.out(sandbox.Transcript) == string(recording); res.End != sandbox.Exited || res.Exit != tc.exit || res.LegacyWASI != legacy || same != legacy {
+		if same := h.out(sandbox.Transcript) == string(recording); res.End != sandbox.Exited || res.Exit != tc.exit ||
+			res.LegacyWASI != legacy || same != legacy {
 			t.Errorf("%s: %+v, the same transcript: %v; want exit code %d", name, res, same, tc.exit)
 		}
 	}

@@ -18,7 +18,9 @@ const (
 
 // Measure benchmarks the device in a dedicated worker for about limit. It returns the worker's Hello and the
 // CBOR-encoded kernel.Measured. It calls report before each step. Cancelling ctx stops the measurement.
-func (p *Pool) Measure(ctx context.Context, limit time.Duration, report func(frame.Measured)) (frame.Hello, []byte, error) {
+func (p *Pool) Measure(
+	ctx context.Context, limit time.Duration, report func(frame.Measured),
+) (frame.Hello, []byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, measureGrace+measureSlowdown*limit)
 	defer cancel()
 	ms := max(uint32(limit.Milliseconds()), 1)
@@ -47,7 +49,9 @@ func (p *Pool) Paths(ctx context.Context) ([]frame.Path, error) {
 }
 
 // queryWorker starts a dedicated worker, sends it q and stops it after the reply.
-func (p *Pool) queryWorker(ctx context.Context, q frame.Measure, report func(frame.Measured)) (frame.Hello, frame.Measured, error) {
+func (p *Pool) queryWorker(
+	ctx context.Context, q frame.Measure, report func(frame.Measured),
+) (frame.Hello, frame.Measured, error) {
 	w, err := p.launch(ctx, frame.Setup{Measures: true})
 	if err != nil {
 		return frame.Hello{}, frame.Measured{}, err

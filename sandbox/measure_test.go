@@ -28,7 +28,8 @@ func TestMeasure(t *testing.T) {
 		t.Fatal(err)
 	}
 	var m kernel.Measured
-	if err := cbor.Unmarshal(b, &m); err != nil || m.FLOPS == 0 || m.Tokens == 0 || len(names) != 5 || hello.Hardware == "" {
+	if err := cbor.Unmarshal(b, &m); err != nil || m.FLOPS == 0 || m.Tokens == 0 || len(names) != 5 ||
+		hello.Hardware == "" {
 		t.Errorf("measured %+v, %v, on %q, steps %q", m, err, hello.Hardware, names)
 	}
 	if n := len(p.Processes()); n != 0 {
@@ -39,7 +40,8 @@ func TestMeasure(t *testing.T) {
 		t.Errorf("Paths = %+v, %v, want cpu last", paths, err)
 	}
 	small := sandbox.NewPool(sandbox.Config{VRAM: 1 << 20})
-	if _, _, err := small.Measure(t.Context(), time.Millisecond, nil); err == nil || !strings.Contains(err.Error(), "quota") {
+	if _, _, err := small.Measure(t.Context(), time.Millisecond, nil); err == nil ||
+		!strings.Contains(err.Error(), "quota") {
 		t.Errorf("a device of a megabyte: %v", err)
 	}
 }
@@ -64,19 +66,26 @@ func TestMeasureRejectsBadWorkers(t *testing.T) {
 		say  func(c *frame.Conn)
 		want string
 	}{
-		"another frame":   {func(c *frame.Conn) { send(c, frame.TypeUsage, 0, sandbox.Usage{}) }, "instead of a measurement"},
-		"non-zero run ID": {func(c *frame.Conn) { send(c, frame.TypeMeasured, 7, frame.Measured{}) }, "instead of a measurement"},
+		"another frame": {func(c *frame.Conn) {
+			send(c, frame.TypeUsage, 0, sandbox.Usage{})
+		}, "instead of a measurement"},
+		"non-zero run ID": {func(c *frame.Conn) {
+			send(c, frame.TypeMeasured, 7, frame.Measured{})
+		}, "instead of a measurement"},
 		"no end": {func(c *frame.Conn) {
 			for send(c, frame.TypeMeasured, 0, frame.Measured{Total: 5}) {
 			}
 		}, "more than 100 steps"},
 		"nonsense": {func(c *frame.Conn) { c.SendBody(frame.TypeMeasured, 0, []byte{0xff}) }, "malformed"},
 		"gone":     {func(c *frame.Conn) { c.Close() }, "worker process ended"},
-		"refused":  {func(c *frame.Conn) { send(c, frame.TypeMeasured, 0, frame.Measured{End: true, Err: "too hot"}) }, "too hot"},
+		"refused": {func(c *frame.Conn) {
+			send(c, frame.TypeMeasured, 0, frame.Measured{End: true, Err: "too hot"})
+		}, "too hot"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := sandbox.NewPool(sandbox.Config{Start: onMeasure(tc.say)})
-			if _, _, err := p.Measure(t.Context(), time.Second, nil); err == nil || !strings.Contains(err.Error(), tc.want) {
+			if _, _, err := p.Measure(t.Context(), time.Second, nil); err == nil ||
+				!strings.Contains(err.Error(), tc.want) {
 				t.Errorf("Measure = %v, want %q", err, tc.want)
 			}
 		})

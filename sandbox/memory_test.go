@@ -30,7 +30,8 @@ func TestProcessCap(t *testing.T) {
 		t.Errorf("initial memory above the process limit: %+v, %v", res, err)
 	}
 	hello := printing(1, "hello").wasm()
-	if res, err := p.Execute(t.Context(), "alice", spec(hello), newHost(hello)); err != nil || res.End != sandbox.Exited {
+	if res, err := p.Execute(t.Context(), "alice", spec(hello), newHost(hello)); err != nil ||
+		res.End != sandbox.Exited {
 		t.Errorf("a small run under the cap: %+v, %v", res, err)
 	}
 }
@@ -40,7 +41,8 @@ func BenchmarkStart(b *testing.B) {
 	wasm := guest{}.wasm()
 	for b.Loop() {
 		p := sandbox.NewPool(sandbox.Config{})
-		if res, err := p.Execute(b.Context(), "alice", spec(wasm), newHost(wasm)); err != nil || res.End != sandbox.Exited {
+		if res, err := p.Execute(b.Context(), "alice", spec(wasm), newHost(wasm)); err != nil ||
+			res.End != sandbox.Exited {
 			b.Fatal(res, err)
 		}
 		closePool(b, p)

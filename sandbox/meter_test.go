@@ -54,7 +54,8 @@ func BenchmarkMetering(b *testing.B) {
 		wasm []byte
 	}{{"sha256", guest}, {"sort", guest}, {"json", guest}, {"regexp", guest}, {"gzip", guest}, {"matmul", matmul()}} {
 		b.Run(p.name, func(b *testing.B) {
-			metered, _, err := wasmbin.Rewrite(p.wasm, wasmbin.Rules{MayImport: func(string, string, []byte, []byte) bool { return true }})
+			metered, _, err := wasmbin.Rewrite(p.wasm,
+				wasmbin.Rules{MayImport: func(string, string, []byte, []byte) bool { return true }})
 			if err != nil {
 				b.Fatal(err)
 			}
@@ -100,7 +101,9 @@ func (a arena) Free() { clear(a) }
 
 func newMachine(b *testing.B, wasm []byte, memory arena) *machine {
 	ctx := context.Background()
-	m := &machine{arena: memory, rt: wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfig().WithDebugInfoEnabled(false))}
+	m := &machine{
+		arena: memory, rt: wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfig().WithDebugInfoEnabled(false)),
+	}
 	b.Cleanup(func() { m.rt.Close(ctx) })
 	wasi_snapshot_preview1.MustInstantiate(ctx, m.rt)
 	const slice = 1_000_000
@@ -160,13 +163,16 @@ func matmul() []byte {
 		get(sum), get(a), []byte{0x2b, 3, 0}, get(b), []byte{0x2b, 3, 0}, []byte{0xa2, 0xa0}, set(sum),
 		add(a, 8), drop, add(b, 8*n), drop, add(k, 1), below(k))
 	body := loop(i32(0), set(j), loop(
-		i32(0), set(k), get(i), i32(8*n), []byte{0x6c}, set(a), get(j), i32(8), []byte{0x6c}, i32(8*n*n), []byte{0x6a}, set(b),
+		i32(0), set(k), get(i), i32(8*n), []byte{0x6c}, set(a), get(j), i32(8), []byte{0x6c}, i32(8*n*n),
+		[]byte{0x6a}, set(b),
 		[]byte{0x44}, make([]byte, 8), set(sum), inner,
-		get(i), i32(n), []byte{0x6c}, get(j), []byte{0x6a}, i32(8), []byte{0x6c}, i32(16*n*n), []byte{0x6a}, get(sum), []byte{0x39, 3, 0},
+		get(i), i32(n), []byte{0x6c}, get(j), []byte{0x6a}, i32(8), []byte{0x6c}, i32(16*n*n), []byte{0x6a},
+		get(sum), []byte{0x39, 3, 0},
 		add(j, 1), below(j)), add(i, 1), below(i))
 	locals := []byte{2, 5, vi32, 1, vf64}
 	code := slices.Concat(locals, body, []byte{0x0b})
-	return slices.Concat([]byte("\x00asm\x01\x00\x00\x00"), section(1, vec([]byte{0x60, 0, 0})), section(3, vec([]byte{0})),
+	return slices.Concat([]byte("\x00asm\x01\x00\x00\x00"), section(1, vec([]byte{0x60, 0, 0})),
+		section(3, vec([]byte{0})),
 		section(5, vec([]byte{0, 16})), section(7, vec(slices.Concat(text("_start"), []byte{0, 0}))),
 		section(10, vec(append(uleb(uint64(len(code))), code...))))
 }

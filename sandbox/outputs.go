@@ -83,7 +83,8 @@ func (o *outputs) emitStream(w frame.Write) {
 
 // admit checks that the worker may write to name: a stream, the file that is open, or the next file in path order.
 func (o *outputs) admit(name string) error {
-	if name == "stdout" || name == "stderr" || name == Transcript && o.transcript > 0 || name == Snapshot && o.snapshots || o.open[name] != nil {
+	if name == "stdout" || name == "stderr" || name == Transcript && o.transcript > 0 ||
+		name == Snapshot && o.snapshots || o.open[name] != nil {
 		return nil
 	}
 	path, ok := strings.CutPrefix(name, "out/")

@@ -32,7 +32,8 @@ func ensureDeviceFiles(ctx context.Context) error {
 			return nil
 		}
 		if output, err := exec.CommandContext(ctx, helper, args...).CombinedOutput(); err != nil {
-			return fmt.Errorf("%s is missing and nvidia-modprobe %s failed to create it (%w) %s", file, strings.Join(args, " "), err, bytes.TrimSpace(output))
+			return fmt.Errorf("%s is missing and nvidia-modprobe %s failed to create it (%w) %s",
+				file, strings.Join(args, " "), err, bytes.TrimSpace(output))
 		}
 		return nil
 	}

@@ -85,10 +85,16 @@ func TestProtocolViolationsFailTheRun(t *testing.T) {
 		"negative read offset": func(c *frame.Conn, run uint32, s sandbox.Spec) {
 			send(c, frame.TypeRead, run, frame.Read{Blob: s.Module.Blob, N: 1, Offset: -1})
 		},
-		"Start frame":      func(c *frame.Conn, run uint32, s sandbox.Spec) { send(c, frame.TypeStart, run, s) },
-		"a second hello":   func(c *frame.Conn, run uint32, _ sandbox.Spec) { send(c, frame.TypeHello, run, frame.Hello{}) },
-		"a broken body":    func(c *frame.Conn, run uint32, _ sandbox.Spec) { c.SendBody(frame.TypeWrite, run, []byte{0xff}) },
-		"a broken result":  func(c *frame.Conn, run uint32, _ sandbox.Spec) { c.SendBody(frame.TypeDone, run, []byte{0xff}) },
+		"Start frame": func(c *frame.Conn, run uint32, s sandbox.Spec) { send(c, frame.TypeStart, run, s) },
+		"a second hello": func(c *frame.Conn, run uint32, _ sandbox.Spec) {
+			send(c, frame.TypeHello, run, frame.Hello{})
+		},
+		"a broken body": func(c *frame.Conn, run uint32, _ sandbox.Spec) {
+			c.SendBody(frame.TypeWrite, run, []byte{0xff})
+		},
+		"a broken result": func(c *frame.Conn, run uint32, _ sandbox.Spec) {
+			c.SendBody(frame.TypeDone, run, []byte{0xff})
+		},
 		"unknown end":      done(sandbox.Result{End: 99}),
 		"too many metrics": done(sandbox.Result{End: sandbox.Exited, Metrics: make([]sandbox.Metric, 65)}),
 		"stdout as an event": func(c *frame.Conn, run uint32, _ sandbox.Spec) {

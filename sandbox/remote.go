@@ -78,7 +78,10 @@ func (p *Pool) launch(ctx context.Context, s frame.Setup) (*worker, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &worker{dir: s.Dir, compiles: s.Compiles, linked: map[Input]bool{}, proc: proc, conn: frame.NewConn(proc.Conn), gone: make(chan struct{}), shared: make(chan struct{}, 1), runs: map[uint32]*runSession{}}
+	w := &worker{
+		dir: s.Dir, compiles: s.Compiles, linked: map[Input]bool{}, proc: proc, conn: frame.NewConn(proc.Conn),
+		gone: make(chan struct{}), shared: make(chan struct{}, 1), runs: map[uint32]*runSession{},
+	}
 	p.counts.started.Inc()
 	stop := context.AfterFunc(ctx, func() { w.end(ctx.Err()) })
 	s.Device, s.VRAM, s.Memory, s.CPUMemory = p.cfg.Device, p.cfg.VRAM, p.cfg.Memory, p.cfg.CPUMemory

@@ -25,15 +25,20 @@ func (c preemptibleServer) Leave() <-chan time.Duration      { return c.leave }
 // notice. All three are external inputs, and changing any byte of the transcript must be detected.
 func TestReplayCoversExternalInputs(t *testing.T) {
 	g := printing(1, strings.Repeat(".", 32)) // the buffer is at address 16
-	g.imports = append(g.imports, imp{"mesh_job_v1", "checkpoint", []byte{vi32, vi32}, nil}, imp{"mesh_job_v1", "restore", []byte{vi32, vi32}, []byte{vi32}},
-		imp{"mesh_job_v1", "next_request", []byte{vi32, vi32}, []byte{vi32}}, imp{"mesh_job_v1", "respond", []byte{vi32, vi32}, nil},
+	g.imports = append(g.imports, imp{"mesh_job_v1", "checkpoint", []byte{vi32, vi32}, nil},
+		imp{"mesh_job_v1", "restore", []byte{vi32, vi32}, []byte{vi32}},
+		imp{"mesh_job_v1", "next_request", []byte{vi32, vi32}, []byte{vi32}}, imp{
+			"mesh_job_v1", "respond", []byte{vi32, vi32}, nil,
+		},
 		imp{"mesh_job_v1", "preempt_notice", nil, []byte{vi64}})
 	g.code = do(i32(16), i32(8), call(2), drop, i32(24), i32(8), call(3), drop, i32(24), i32(8), call(4),
 		i32(32), call(5), []byte{0x37, 3, 0}, g.code, i32(24), i32(8), call(1))
 	wasm := g.wasm()
 	p, auditor := openPool(t, sandbox.Config{}), openPool(t, sandbox.Config{Device: gpu.Replay})
 	run := func(request string, kept []byte) preemptibleServer {
-		h, s := preemptibleServer{&savingHost{testHost: newHost(wasm)}, make(chan sandbox.Request, 1), make(chan time.Duration, 1)}, spec(wasm)
+		h, s := preemptibleServer{
+			&savingHost{testHost: newHost(wasm)}, make(chan sandbox.Request, 1), make(chan time.Duration, 1),
+		}, spec(wasm)
 		h.requests <- sandbox.Request{Body: []byte(request), Answer: make(chan []byte, 1)}
 		h.leave <- time.Minute
 		h.blobs["shot"], s.Limits.Wall = kept, 600_000
@@ -58,11 +63,15 @@ func TestReplayCoversExternalInputs(t *testing.T) {
 		tamper func(*transcript.Event)
 		want   string
 	}{
-		"checkpoint":        {transcript.Restore, func(e *transcript.Event) { e.Data[0]++ }, "output"},
-		"a request":         {transcript.Request, func(e *transcript.Event) { e.Data[0]++ }, "respond: the request differs from the recorded one"},
+		"checkpoint": {transcript.Restore, func(e *transcript.Event) { e.Data[0]++ }, "output"},
+		"a request": {
+			transcript.Request, func(e *transcript.Event) { e.Data[0]++ },
+			"respond: the request differs from the recorded one",
+		},
 		"preemption notice": {transcript.Notice, func(e *transcript.Event) { e.Value++ }, "output"},
 	} {
-		if _, err := replay(t, auditor, wasm, forge(t, recording, tc.op, tc.tamper)); err == nil || !strings.Contains(err.Error(), tc.want) {
+		if _, err := replay(t, auditor, wasm, forge(t, recording, tc.op, tc.tamper)); err == nil ||
+			!strings.Contains(err.Error(), tc.want) {
 			t.Errorf("%s is forged: replay = %v, want %q", name, err, tc.want)
 		}
 	}

@@ -105,7 +105,8 @@ func replayChanged(t *testing.T, auditor *sandbox.Pool) {
 		}
 	}
 	other := append(slices.Clone(wasm), 0, 5, 4, 'm', 'o', 'r', 'e') // a custom section
-	if _, err := replay(t, auditor, other, recording); err == nil || !strings.Contains(err.Error(), "different module") {
+	if _, err := replay(t, auditor, other, recording); err == nil ||
+		!strings.Contains(err.Error(), "different module") {
 		t.Errorf("another module: %v", err)
 	}
 	if _, err := replay(t, auditor, wasm, recording[:len(recording)-40]); err == nil {
@@ -125,14 +126,22 @@ func replayForged(t *testing.T, auditor *sandbox.Pool) {
 		tamper func(*transcript.Event)
 		want   string
 	}{
-		"fuel":          {transcript.Alloc, func(e *transcript.Event) { e.Fuel++ }, "fuel"},
-		"question":      {transcript.Submit, func(e *transcript.Event) { e.Asked[3]++ }, "request differs from the recorded one"},
-		"handle":        {transcript.Load, func(e *transcript.Event) { e.Value++ }, "request differs from the recorded one"},
-		"kind":          {transcript.Wait, func(e *transcript.Event) { e.Op = transcript.Free }, "but free was recorded"},
+		"fuel": {transcript.Alloc, func(e *transcript.Event) { e.Fuel++ }, "fuel"},
+		"question": {
+			transcript.Submit, func(e *transcript.Event) { e.Asked[3]++ }, "request differs from the recorded one",
+		},
+		"handle": {
+			transcript.Load, func(e *transcript.Event) { e.Value++ }, "request differs from the recorded one",
+		},
+		"kind": {transcript.Wait, func(e *transcript.Event) {
+			e.Op = transcript.Free
+		}, "but free was recorded"},
 		"device result": {transcript.Read, func(e *transcript.Event) { e.Data[0]++ }, "output"},
 		"short result":  {transcript.Read, func(e *transcript.Event) { e.Data = e.Data[:8] }, "has 8 bytes"},
-		"input":         {transcript.Input, func(e *transcript.Event) { e.Data[0]++ }, "request differs from the recorded one"},
-		"long input":    {transcript.Input, func(e *transcript.Event) { e.Data = make([]byte, 1<<20) }, "bytes"},
+		"input": {
+			transcript.Input, func(e *transcript.Event) { e.Data[0]++ }, "request differs from the recorded one",
+		},
+		"long input": {transcript.Input, func(e *transcript.Event) { e.Data = make([]byte, 1<<20) }, "bytes"},
 		"work": {transcript.End, func(e *transcript.Event) {
 			var x sandbox.Ending
 			if err := cbor.Unmarshal(e.Data, &x); err != nil {
@@ -143,7 +152,8 @@ func replayForged(t *testing.T, auditor *sandbox.Pool) {
 		}, "work is"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if _, err := replay(t, auditor, wasm, forge(t, recording, tc.op, tc.tamper)); err == nil || !strings.Contains(err.Error(), tc.want) {
+			if _, err := replay(t, auditor, wasm, forge(t, recording, tc.op, tc.tamper)); err == nil ||
+				!strings.Contains(err.Error(), tc.want) {
 				t.Errorf("replay = %v, want %q", err, tc.want)
 			}
 		})
@@ -160,15 +170,18 @@ func replayComputed(t *testing.T, auditor *sandbox.Pool) {
 	if err != nil || is.out(sandbox.Transcript) != was.out(sandbox.Transcript) {
 		t.Fatalf("the same run: %v", err)
 	}
-	if _, err := replay(t, auditor, wasm, recording, "a", "alphb", "pack", "....beta...."); err == nil || !strings.Contains(err.Error(), "input bytes differ from the actual input") {
+	if _, err := replay(t, auditor, wasm, recording, "a", "alphb", "pack", "....beta...."); err == nil ||
+		!strings.Contains(err.Error(), "input bytes differ from the actual input") {
 		t.Errorf("another input: %v", err)
 	}
 	tamper := forge(t, recording, transcript.Read, func(e *transcript.Event) { e.Data[0]++ })
-	if _, err := replay(t, auditor, wasm, tamper, "a", "alpha", "pack", "....beta...."); err == nil || !strings.Contains(err.Error(), "device result differs from the recomputed one") {
+	if _, err := replay(t, auditor, wasm, tamper, "a", "alpha", "pack", "....beta...."); err == nil ||
+		!strings.Contains(err.Error(), "device result differs from the recomputed one") {
 		t.Errorf("forged device result: %v", err)
 	}
 	tamper = forge(t, recording, transcript.Free, func(e *transcript.Event) { e.Err = "not today" })
-	if _, err := replay(t, auditor, wasm, tamper, "a", "alpha", "pack", "....beta...."); err == nil || !strings.Contains(err.Error(), "device call failed, but it succeeds here") {
+	if _, err := replay(t, auditor, wasm, tamper, "a", "alpha", "pack", "....beta...."); err == nil ||
+		!strings.Contains(err.Error(), "device call failed, but it succeeds here") {
 		t.Errorf("forged device error: %v", err)
 	}
 }
@@ -178,12 +191,14 @@ func replayComputed(t *testing.T, auditor *sandbox.Pool) {
 func replaySegment(t *testing.T, auditor, computes *sandbox.Pool) {
 	wasm, recording, was := record(t, "fill")
 	for _, by := range []*sandbox.Pool{auditor, computes} {
-		if is, err := replay(t, by, wasm, recording, "a", "alpha", "pack", "....beta...."); err != nil || is.out(sandbox.Transcript) != was.out(sandbox.Transcript) {
+		if is, err := replay(t, by, wasm, recording, "a", "alpha", "pack", "....beta...."); err != nil ||
+			is.out(sandbox.Transcript) != was.out(sandbox.Transcript) {
 			t.Fatalf("the same run: %v", err)
 		}
 	}
 	tamper := forge(t, recording, transcript.State, func(e *transcript.Event) { e.Data[0]++ })
-	if _, err := replay(t, computes, wasm, tamper, "a", "alpha", "pack", "....beta...."); err == nil || !strings.Contains(err.Error(), "hash of device memory differs from the recomputed one") {
+	if _, err := replay(t, computes, wasm, tamper, "a", "alpha", "pack", "....beta...."); err == nil ||
+		!strings.Contains(err.Error(), "hash of device memory differs from the recomputed one") {
 		t.Errorf("forged memory hash: %v", err)
 	}
 }

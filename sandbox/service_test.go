@@ -27,7 +27,12 @@ func (d serviceHost) ask(body string) string {
 
 // echoing returns a service that echoes each request of up to most bytes, using a buffer at address 0.
 func echoing(most int64) []byte {
-	g := guest{locals: 1, imports: []imp{{"mesh_job_v1", "next_request", []byte{vi32, vi32}, []byte{vi32}}, {"mesh_job_v1", "respond", []byte{vi32, vi32}, nil}}}
+	g := guest{
+		locals: 1, imports: []imp{
+			{"mesh_job_v1", "next_request", []byte{vi32, vi32}, []byte{vi32}},
+			{"mesh_job_v1", "respond", []byte{vi32, vi32}, nil},
+		},
+	}
 	g.code = do([]byte{0x03, 0x40}, i32(0), i32(most), call(0), []byte{0xac, 0x21, 0}, // store the length in local 0
 		i32(0), []byte{0x20, 0, 0xa7}, call(1), []byte{0x0c, 0, 0x0b})
 	return g.wasm()

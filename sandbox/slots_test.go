@@ -32,7 +32,8 @@ func TestSlotsAreShared(t *testing.T) {
 			s.release(done)
 			order = append(order, <-began)
 		}
-		if got, want := fmt.Sprint(order[:2], order[4:]), "[alice alice] [alice bob alice alice]"; got != want || order[2] == order[3] {
+		if got, want := fmt.Sprint(order[:2], order[4:]), "[alice alice] [alice bob alice alice]"; got != want ||
+			order[2] == order[3] {
 			t.Errorf("start order = %s, want %s around bob and carol", order, want)
 		}
 		cancel()

@@ -82,7 +82,10 @@ func (h *savingHost) outcome(t *testing.T, res sandbox.Result, before sandbox.Us
 	if res.End != sandbox.Exited || res.Exit != 0 {
 		t.Fatalf("run: %+v\n%.2000s", res, h.out("stderr"))
 	}
-	d := outcome{res.Usage.Fuel + before.Fuel, res.Usage.Work + before.Work, map[string]string{"metrics": fmt.Sprint(res.Metrics)}}
+	d := outcome{
+		res.Usage.Fuel + before.Fuel, res.Usage.Work + before.Work,
+		map[string]string{"metrics": fmt.Sprint(res.Metrics)},
+	}
 	for name := range h.outs {
 		if name != sandbox.Snapshot {
 			d.outs[name] = h.out(name)
@@ -150,7 +153,8 @@ func TestForgedSnapshot(t *testing.T) {
 		x.bytes[i] ^= 1 << (i % 8)
 		h, s := stepping(t)
 		h.blobs["shot"] = x.bytes
-		s.Resume, s.Limits.Wall, s.Limits.Fuel = sandbox.Input{Blob: "shot", Size: int64(len(x.bytes))}, 300, 100_000_000
+		s.Resume, s.Limits.Wall, s.Limits.Fuel = sandbox.Input{Blob: "shot", Size: int64(len(x.bytes))},
+			300, 100_000_000
 		if res := e.Run(t.Context(), s, h, nil); res.End == 0 || strings.Contains(res.Error, "engine:") {
 			t.Errorf("byte %d: %+v", i, res)
 		}
@@ -168,11 +172,18 @@ func TestSteps(t *testing.T) {
 		error string
 		told  string // expected reason for taking no snapshots
 	}{
-		"one step":            {guest: guest{code: i32(0)}, end: sandbox.Exited},
-		"for ever":            {guest: guest{code: i32(1)}, limit: func(l *sandbox.Limits) { l.Wall = 200 }, end: sandbox.TimedOut, error: "time limit"},
-		"for ever, with fuel": {guest: guest{code: i32(1)}, limit: func(l *sandbox.Limits) { l.Fuel = 100_000 }, end: sandbox.OverLimit, error: "fuel limit"},
-		"a trap":              {guest: guest{code: unreachable}, end: sandbox.Trapped, error: "unreachable"},
-		"a table that changes": {guest: guest{code: setTable, tables: 1}, limit: func(l *sandbox.Limits) { l.Fuel = 100_000 }, end: sandbox.OverLimit,
+		"one step": {guest: guest{code: i32(0)}, end: sandbox.Exited},
+		"for ever": {
+			guest: guest{code: i32(1)}, limit: func(l *sandbox.Limits) { l.Wall = 200 }, end: sandbox.TimedOut,
+			error: "time limit",
+		},
+		"for ever, with fuel": {
+			guest: guest{code: i32(1)}, limit: func(l *sandbox.Limits) { l.Fuel = 100_000 }, end: sandbox.OverLimit,
+			error: "fuel limit",
+		},
+		"a trap": {guest: guest{code: unreachable}, end: sandbox.Trapped, error: "unreachable"},
+		"a table that changes": {guest: guest{code: setTable, tables: 1},
+			limit: func(l *sandbox.Limits) { l.Fuel = 100_000 }, end: sandbox.OverLimit,
 			told: "changes its tables"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -203,10 +214,15 @@ func TestPrimes(t *testing.T) {
 	e := newEngine(t, false)
 	all := map[string]sample{
 		"Go": {build: buildsGo("../wasm-examples/primes", "-buildmode=c-shared")},
-		"C":  {build: builds("clang-14 --target=wasm32-wasi -O2 -mexec-model=reactor -o OUT/m.wasm wasm-examples/primes/c/main.c")},
+		"C": {
+			build: builds("clang-14 --target=wasm32-wasi -O2 -mexec-model=reactor -o OUT/m.wasm wasm-examples/primes/c/main.c"),
+		},
 	}
 	if slowRuns() > 0 {
-		all["AssemblyScript"] = sample{build: builds("asc wasm-examples/primes/assemblyscript/main.ts -O --use abort=sandbox/guest/assemblyscript/wasi/aborted -o OUT/m.wasm")}
+		all["AssemblyScript"] = sample{
+			build: builds("asc wasm-examples/primes/assemblyscript/main.ts -O --use " +
+				"abort=sandbox/guest/assemblyscript/wasi/aborted -o OUT/m.wasm"),
+		}
 	}
 	for name, x := range all {
 		t.Run(name, func(t *testing.T) {
@@ -217,7 +233,8 @@ func TestPrimes(t *testing.T) {
 				s.Every, s.Resume = 1, sandbox.Input{Blob: "shot", Size: int64(len(resume))}
 				h.blobs["shot"] = resume
 				res := e.Run(t.Context(), s, h, nil)
-				if out := h.out("stdout"); res.End != sandbox.Exited || !strings.HasSuffix(out, "\nbelow 1000000 there are 78498\n") || strings.Count(out, "\n") != 10 {
+				if out := h.out("stdout"); res.End != sandbox.Exited ||
+					!strings.HasSuffix(out, "\nbelow 1000000 there are 78498\n") || strings.Count(out, "\n") != 10 {
 					t.Fatalf("%+v\n%s%s", res, out, h.out("stderr"))
 				}
 				return h
@@ -339,12 +356,15 @@ func TestKilledSteps(t *testing.T) {
 // checkpoint and corrupt checkpoints.
 func TestCheckpoint(t *testing.T) {
 	e := newEngine(t, false)
-	keep, get := imp{"mesh_job_v1", "checkpoint", []byte{vi32, vi32}, nil}, imp{"mesh_job_v1", "restore", []byte{vi32, vi32}, []byte{vi32}}
+	keep, get := imp{"mesh_job_v1", "checkpoint", []byte{vi32, vi32}, nil}, imp{
+		"mesh_job_v1", "restore", []byte{vi32, vi32}, []byte{vi32},
+	}
 	g := printing(1, "begun")
 	g.imports = append(g.imports, keep, get)
 	// After two calls with invalid pointers, the guest restores its checkpoint over its text, prints the text and
 	// checkpoints the last 4 bytes.
-	g.code = do(i32(-4), i32(100), call(2), drop, i32(-4), i32(100), call(1), i32(16), i32(5), call(2), drop, g.code, i32(17), i32(4), call(1))
+	g.code = do(i32(-4), i32(100), call(2), drop, i32(-4), i32(100), call(1), i32(16), i32(5), call(2), drop,
+		g.code, i32(17), i32(4), call(1))
 	wasm := g.wasm()
 	run := func(kept []byte, record bool) (*savingHost, sandbox.Result) {
 		h, s := &savingHost{testHost: newHost(wasm)}, spec(wasm)
@@ -400,10 +420,13 @@ func TestPreemption(t *testing.T) {
 				g.code = do(printing(1, "here").code, []byte{0x03, 0x40}, call(1), i64(0), []byte{0x53, 0x0d, 0, 0x0b})
 			}
 			wasm := g.wasm()
-			h, s := &preemptingHost{&savingHost{testHost: newHost(wasm)}, make(chan time.Duration, 1), time.Second}, spec(wasm)
+			h, s := &preemptingHost{
+				&savingHost{testHost: newHost(wasm)}, make(chan time.Duration, 1), time.Second,
+			}, spec(wasm)
 			s.Every, s.Limits.Wall, s.Limits.Output = uint64(time.Hour), 600_000, 1<<30
 			res, err := p.Execute(t.Context(), "alice", s, h)
-			if step && (err == nil || !strings.Contains(err.Error(), "preempted after saving a snapshot") || len(h.snapshots) != 1) {
+			if step && (err == nil || !strings.Contains(err.Error(), "preempted after saving a snapshot") ||
+				len(h.snapshots) != 1) {
 				t.Errorf("%+v, %v, saved %d times", res, err, len(h.snapshots))
 			}
 			if !step && (err != nil || res.End != sandbox.Exited) {

@@ -23,11 +23,14 @@ func busy() map[string]guest {
 		return guest{imports: up.imports, data: up.data, pages: 64, code: do(up.code, slices.Concat(code...))}
 	}
 	return map[string]guest{
-		"a loop":         g(forever()),
-		"fills":          g(forever(i32(64), i32(1), i32(63<<16), []byte{0xfc, 0x0b, 0})),
-		"copies":         g(forever(i32(65), i32(64), i32(63<<16), []byte{0xfc, 0x0a, 0, 0})),
-		"memory.grow":    g(forever(i32(1), []byte{0x40, 0}, drop)),
-		"random numbers": {imports: append(up.imports, wasi("random_get", vi32, vi32)), data: up.data, pages: 64, code: do(up.code, forever(i32(64), i32(63<<16), call(1), drop))},
+		"a loop":      g(forever()),
+		"fills":       g(forever(i32(64), i32(1), i32(63<<16), []byte{0xfc, 0x0b, 0})),
+		"copies":      g(forever(i32(65), i32(64), i32(63<<16), []byte{0xfc, 0x0a, 0, 0})),
+		"memory.grow": g(forever(i32(1), []byte{0x40, 0}, drop)),
+		"random numbers": {
+			imports: append(up.imports, wasi("random_get", vi32, vi32)), data: up.data, pages: 64,
+			code: do(up.code, forever(i32(64), i32(63<<16), call(1), drop)),
+		},
 	}
 }
 
@@ -89,7 +92,8 @@ func counted(t *testing.T, reg *prometheus.Registry, name string) float64 {
 // TestFuelIsExact measures a run's fuel, then checks that exactly that limit suffices and any lower one does not.
 func TestFuelIsExact(t *testing.T) {
 	p := openPool(t, sandbox.Config{})
-	loop := do([]byte{0x03, 0x40}, []byte{0x20, 0}, i64(1), []byte{0x7c, 0x22, 0}, i64(100_000), []byte{0x53, 0x0d, 0, 0x0b})
+	loop := do([]byte{0x03, 0x40}, []byte{0x20, 0}, i64(1), []byte{0x7c, 0x22, 0}, i64(100_000),
+		[]byte{0x53, 0x0d, 0, 0x0b})
 	g := printing(1, "done")
 	g.locals, g.code = 1, do(loop, g.code)
 	run := func(fuel uint64) (sandbox.Result, string) {
@@ -113,7 +117,8 @@ func TestFuelIsExact(t *testing.T) {
 	for _, less := range []uint64{need - 1, need / 2, 1} {
 		a, _ := run(less)
 		b, _ := run(less)
-		if a.End != sandbox.OverLimit || a.Error != fmt.Sprintf("the fuel limit of %d was reached", less) || a.Usage.Fuel != b.Usage.Fuel {
+		if a.End != sandbox.OverLimit || a.Error != fmt.Sprintf("the fuel limit of %d was reached", less) ||
+			a.Usage.Fuel != b.Usage.Fuel {
 			t.Errorf("with %d: %+v, then %+v", less, a, b)
 		}
 	}
@@ -150,7 +155,8 @@ func TestTwoBusyGuests(t *testing.T) {
 			<-up
 			hello := printing(1, "hello").wasm()
 			h := newHost(hello)
-			if res, err := p.Execute(t.Context(), "alice", spec(hello), h); err != nil || res.End != sandbox.Exited || h.out("stdout") != "hello" {
+			if res, err := p.Execute(t.Context(), "alice", spec(hello), h); err != nil || res.End != sandbox.Exited ||
+				h.out("stdout") != "hello" {
 				t.Errorf("beside them: %+v, %v", res, err)
 			}
 			cancel()

@@ -68,7 +68,9 @@ func TestCachedBuffersYieldToLeases(t *testing.T) {
 // it waits.
 func TestLeasesWaitForMemory(t *testing.T) {
 	p := openPool(t, sandbox.Config{Device: "sim:t4", VRAM: 4 << 20, Slots: 4})
-	long := guest{imports: printing(1, "x").imports, data: iovec("up"), code: do(printing(1, "").code, forever())}.wasm()
+	long := guest{
+		imports: printing(1, "x").imports, data: iovec("up"), code: do(printing(1, "").code, forever()),
+	}.wasm()
 	ctx, cancel := context.WithCancel(t.Context())
 	alice := start(t, p, ctx, "alice", long, 3<<20)
 	<-alice.eventCh
@@ -125,33 +127,35 @@ func TestShareViolationKillsWorker(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var started atomic.Int32
 				gone := make(chan struct{})
-				p := sandbox.NewPool(sandbox.Config{Slots: 4, Start: func(ctx context.Context) (*sandbox.Process, error) {
-					lies := started.Add(1) == 1
-					proc, err := answering(func(c *frame.Conn, f frame.Frame) {
-						switch f.Type {
-						case frame.TypeSetup:
-							c.Send(frame.TypeHello, 0, frame.Hello{Version: "v", VRAM: 4 << 20})
-						case frame.TypeShare:
-							if !lies {
-								c.SendBody(frame.TypeShared, 0, nil)
+				p := sandbox.NewPool(sandbox.Config{Slots: 4,
+					Start: func(ctx context.Context) (*sandbox.Process, error) {
+						lies := started.Add(1) == 1
+						proc, err := answering(func(c *frame.Conn, f frame.Frame) {
+							switch f.Type {
+							case frame.TypeSetup:
+								c.Send(frame.TypeHello, 0, frame.Hello{Version: "v", VRAM: 4 << 20})
+							case frame.TypeShare:
+								if !lies {
+									c.SendBody(frame.TypeShared, 0, nil)
+								}
+							case frame.TypeStart:
+								if unasked && lies {
+									c.SendBody(frame.TypeShared, 0, nil)
+									c.SendBody(frame.TypeShared, 0, nil)
+								}
+								send(c, frame.TypeDone, f.Run, sandbox.Result{End: sandbox.Exited})
 							}
-						case frame.TypeStart:
-							if unasked && lies {
-								c.SendBody(frame.TypeShared, 0, nil)
-								c.SendBody(frame.TypeShared, 0, nil)
-							}
-							send(c, frame.TypeDone, f.Run, sandbox.Result{End: sandbox.Exited})
+						})(ctx)
+						if err == nil && lies {
+							wait := proc.Wait
+							proc.Wait = func() error { defer close(gone); return wait() }
 						}
-					})(ctx)
-					if err == nil && lies {
-						wait := proc.Wait
-						proc.Wait = func() error { defer close(gone); return wait() }
-					}
-					return proc, err
-				}})
+						return proc, err
+					}})
 				s := spec([]byte("x"))
 				res, err := p.Execute(t.Context(), "alice", s, newHost(nil)) // alice leases the whole device
-				if lost := errors.Is(err, sandbox.ErrWorkerLost); lost != unasked || !lost && res.End != sandbox.Exited {
+				if lost := errors.Is(err, sandbox.ErrWorkerLost); lost != unasked ||
+					!lost && res.End != sandbox.Exited {
 					t.Errorf("alice: %+v, %v", res, err)
 				}
 				if res, err := p.Execute(t.Context(), "bob", s, newHost(nil)); err != nil || res.End != sandbox.Exited {
@@ -192,7 +196,8 @@ func TestLeasesWaitForEvictedWorkerToExit(t *testing.T) {
 			return proc, err
 		}})
 		for _, who := range []string{"alice", "bob"} {
-			if res, err := p.Execute(t.Context(), who, spec([]byte("x")), newHost(nil)); err != nil || res.End != sandbox.Exited {
+			if res, err := p.Execute(t.Context(), who, spec([]byte("x")), newHost(nil)); err != nil ||
+				res.End != sandbox.Exited {
 				t.Fatalf("%s: %+v, %v", who, res, err)
 			}
 		}

@@ -27,7 +27,9 @@ type (
 
 func CheckName(name string) error { return catalogue.CheckName(name) }
 
-func Describe(ctx context.Context, path string, room llm.BatchLimits, progress catalogue.Progress) (catalogue.Entry, error) {
+func Describe(
+	ctx context.Context, path string, room llm.BatchLimits, progress catalogue.Progress,
+) (catalogue.Entry, error) {
 	return catalogue.Describe(ctx, path, room, progress)
 }
 

@@ -92,7 +92,8 @@ func sendStatement(w http.ResponseWriter, r *http.Request, cl *client.Client) er
 	}
 	as, month := r.FormValue("as"), r.FormValue("month")
 	write := map[string]func(*books.Statement, io.Writer) error{
-		"csv": (*books.Statement).WriteCSV, "ledger": (*books.Statement).WriteLedger, "beancount": (*books.Statement).WriteBeancount}[as]
+		"csv": (*books.Statement).WriteCSV, "ledger": (*books.Statement).WriteLedger,
+		"beancount": (*books.Statement).WriteBeancount}[as]
 	if write == nil {
 		return term.Usage("", "invalid format %q: use csv, ledger or beancount", as)
 	}
@@ -123,7 +124,8 @@ func (d *Dashboard) startVerify(w http.ResponseWriter, r *http.Request, cl *clie
 		v := totalsView{Entries: entries, Issued: -sums[account.Mint]}
 		for _, kind := range slices.Sorted(maps.Keys(sums)) {
 			if kind != account.Mint {
-				v.Held, v.Kinds = v.Held+sums[kind], append(v.Kinds, bar{Name: kind.String(), Amount: record.Amount(sums[kind])})
+				v.Held, v.Kinds = v.Held+sums[kind],
+					append(v.Kinds, bar{Name: kind.String(), Amount: record.Amount(sums[kind])})
 			}
 		}
 		v.Kinds = scaled(v.Kinds)

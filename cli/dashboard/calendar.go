@@ -32,7 +32,8 @@ type draft struct {
 // readDraft applies the form to the saved policy. It changes only edited fields, so that untouched windows keep their
 // minutes.
 func (d *Dashboard) readDraft(form url.Values) (v draft, err error) {
-	if v.file, err = term.ReadFileLimit(d.cfg.Policy, localnode.MaxSmall); err == nil || errors.Is(err, fs.ErrNotExist) {
+	if v.file, err = term.ReadFileLimit(d.cfg.Policy, localnode.MaxSmall); err == nil ||
+		errors.Is(err, fs.ErrNotExist) {
 		v.saved, err = policy.Parse(v.file)
 	}
 	if err != nil {
@@ -108,9 +109,12 @@ func (d *Dashboard) estimate(r *http.Request, cl *client.Client) (any, error) {
 		return nil, err
 	}
 	paid := func(p policy.Policy) record.Amount {
-		return earnings.Seller{Node: id, Device: offer.Device, Policy: p}.Estimate(*market.Value, cl.Mesh().Value.Params, time.Now(), days).Total.Paid
+		return earnings.Seller{Node: id, Device: offer.Device, Policy: p}.Estimate(*market.Value,
+			cl.Mesh().Value.Params, time.Now(), days).Total.Paid
 	}
-	return scaled([]bar{{Name: "As saved", Amount: paid(p.saved)}, {Name: "With this change", Amount: paid(p.changed)}}), nil
+	return scaled([]bar{
+		{Name: "As saved", Amount: paid(p.saved)}, {Name: "With this change", Amount: paid(p.changed)},
+	}), nil
 }
 
 func (d *Dashboard) savePolicy(w http.ResponseWriter, r *http.Request) error {

@@ -41,7 +41,9 @@ const maxPoints = 1500
 // newCurve scales points into a curve. It needs at least one point, and x must be ascending.
 func newCurve(name string, x, y []float64, label func(x float64) string) curve {
 	last := len(x) - 1
-	c := curve{Name: name, From: label(x[0]), Until: label(x[last]), Low: slices.Min(y), High: slices.Max(y), Last: y[last]}
+	c := curve{
+		Name: name, From: label(x[0]), Until: label(x[last]), Low: slices.Min(y), High: slices.Max(y), Last: y[last],
+	}
 	if c.Low == c.High || x[0] == x[last] {
 		c.Points = "0,50 100,50"
 		return c
@@ -73,7 +75,9 @@ func curvesOf(file string) (curves []curve) {
 			}
 		}
 		if len(xs) > 1 && slices.IsSorted(xs) && xs[0] < xs[len(xs)-1] {
-			curves = append(curves, newCurve(rows[0][column], xs, ys, func(x float64) string { return fmt.Sprintf("%s %g", rows[0][0], x) }))
+			curves = append(curves, newCurve(rows[0][column], xs, ys, func(x float64) string {
+				return fmt.Sprintf("%s %g", rows[0][0], x)
+			}))
 		}
 	}
 	return curves

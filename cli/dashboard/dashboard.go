@@ -97,25 +97,30 @@ func (d *Dashboard) mount(s *web.Server) {
 		},
 
 		"GET /provider": d.page("provider", part{"now", 2 * tick, d.now}, part{"income", tick, d.online(d.earned)},
-			part{"idle", tick, d.online(d.whyIdle)}, part{"device", slowRefresh, d.device}, part{"calendar", once, d.calendar}, part{"estimate", once, d.online(d.estimate)}),
+			part{"idle", tick, d.online(d.whyIdle)}, part{"device", slowRefresh, d.device}, part{"calendar", once,
+				d.calendar}, part{"estimate", once, d.online(d.estimate)}),
 		"POST /provider/wish":   d.action(d.setAvailability),
 		"POST /provider/policy": d.action(d.savePolicy),
 
-		"GET /tenant":                    d.page("tenant", part{"jobs", fastRefresh, d.online(jobs)}, part{"funds", slowRefresh, d.online(funds)}, part{"costs", tick, d.online(d.costsByLabel)}),
-		"GET /tenant/jobs/{job}":         d.page("job", part{"tasks", tick, d.online(tasks)}, part{"results", slowRefresh, d.online(results)}, part{"story", fastRefresh, d.online(timeline)}),
+		"GET /tenant": d.page("tenant", part{"jobs", fastRefresh, d.online(jobs)},
+			part{"funds", slowRefresh, d.online(funds)}, part{"costs", tick, d.online(d.costsByLabel)}),
+		"GET /tenant/jobs/{job}": d.page("job", part{"tasks", tick, d.online(tasks)},
+			part{"results", slowRefresh, d.online(results)}, part{"story", fastRefresh, d.online(timeline)}),
 		"GET /tenant/jobs/{job}/log":     d.withClient(followLog),
 		"GET /tenant/jobs/{job}/file":    d.withClient(sendFile),
 		"GET /tenant/jobs.csv":           d.withClient(sendJobs),
 		"POST /tenant/jobs":              d.withClient(d.submit),
 		"POST /tenant/jobs/{job}/cancel": d.withClient(cancelJob),
 
-		"GET /auditor":                       d.page("auditor", part{"entries", once, d.online(entries)}, part{"balances", once, d.online(balances)}, part{"totals", tick, d.verifyResult}),
+		"GET /auditor": d.page("auditor", part{"entries", once, d.online(entries)},
+			part{"balances", once, d.online(balances)}, part{"totals", tick, d.verifyResult}),
 		"GET /auditor/entries/{index}":       d.page("entry", part{"proof", once, d.online(proof)}),
 		"GET /auditor/entries/{index}/proof": d.withClient(sendProof),
 		"GET /auditor/statement":             d.withClient(sendStatement),
 		"POST /auditor/check":                d.withClient(d.startVerify),
 
-		"GET /operator": d.page("operator", part{"nodes", fastRefresh, d.online(nodes)}, part{"gateways", fastRefresh, d.online(gateways)},
+		"GET /operator": d.page("operator", part{"nodes", fastRefresh, d.online(nodes)},
+			part{"gateways", fastRefresh, d.online(gateways)},
 			part{"keepers", fastRefresh, d.online(keepers)}, part{"refused", fastRefresh, d.refused}),
 	} {
 		s.Handle(pattern, web.Owner, h)

@@ -24,7 +24,8 @@ import (
 
 func TestPages(t *testing.T) {
 	h := openHome(t, t.TempDir(), 300, 100)
-	stranger := must(client.Dial(t.Context(), must(identity.New()), h.node.Mesh, client.Config{Addrs: map[record.NodeID]string{h.node.ID(): h.node.Addr().String()}}))
+	stranger := must(client.Dial(t.Context(), must(identity.New()), h.node.Mesh,
+		client.Config{Addrs: map[record.NodeID]string{h.node.ID(): h.node.Addr().String()}}))
 	defer stranger.Close()
 	for range 2 {
 		if _, err := stranger.Paths(t.Context(), h.node.ID()); !wire.Is(err, wire.Denied) {
@@ -32,8 +33,10 @@ func TestPages(t *testing.T) {
 		}
 	}
 	var sensors history.Recorder
-	sensors.Observe(policy.Policy{}, policy.SensorReading{At: record.At(time.Now()), Celsius: 71, Watts: 250}, policy.DeviceState{}, 0)
-	must(0, history.Append(filepath.Join(localnode.EmbeddedBase(h.Home), "leases", history.DirName), sensors.Take(true)[0]))
+	sensors.Observe(policy.Policy{}, policy.SensorReading{At: record.At(time.Now()), Celsius: 71, Watts: 250},
+		policy.DeviceState{}, 0)
+	must(0,
+		history.Append(filepath.Join(localnode.EmbeddedBase(h.Home), "leases", history.DirName), sensors.Take(true)[0]))
 	h.settled("/auditor")
 	h.ask("POST", "/auditor/check")
 	for target, want := range map[string]string{
@@ -51,26 +54,32 @@ func TestPages(t *testing.T) {
 		"/auditor/entries/x":          "invalid entry index",
 		"/operator":                   stranger.ID().Short() + `</code><td data-label="Requests">2<`,
 	} {
-		if page := h.settled(target); !strings.Contains(page, want) || !strings.HasSuffix(page, "</html>") || strings.Contains(page, "<script>") {
+		if page := h.settled(target); !strings.Contains(page, want) || !strings.HasSuffix(page, "</html>") ||
+			strings.Contains(page, "<script>") {
 			t.Errorf("%s: want a whole page with %q:\n%s", target, want, page)
 		}
 	}
-	if file := h.settled("/auditor/statement?as=csv"); !strings.Contains(file, "100.000261") || strings.Contains(file, ",=") {
+	if file := h.settled("/auditor/statement?as=csv"); !strings.Contains(file, "100.000261") ||
+		strings.Contains(file, ",=") {
 		t.Error(file)
 	}
 }
 
 func TestEditingPriceKeepsWindows(t *testing.T) {
 	d := New(localnode.User{Home: t.TempDir()}, Config{})
-	must(0, os.WriteFile(d.cfg.Policy, []byte("# mine\nzone: UTC\nwindows: [{days: [mon], from: '01:30', until: '02:00'}]\n"), 0o600))
+	must(0, os.WriteFile(d.cfg.Policy,
+		[]byte("# mine\nzone: UTC\nwindows: [{days: [mon], from: '01:30', until: '02:00'}]\n"), 0o600))
 	p := must(d.readDraft(url.Values{"floor": {"2"}, "h": {"1"}}))
-	if p.changed.Floor != 2*record.Credit || p.changed.Windows[0].From != 90 || !bytes.Contains(p.file, []byte("# mine")) {
+	if p.changed.Floor != 2*record.Credit || p.changed.Windows[0].From != 90 ||
+		!bytes.Contains(p.file, []byte("# mine")) {
 		t.Errorf("%s", p.file)
 	}
 }
 
 func TestCSVCellsAreEscaped(t *testing.T) {
-	for text, want := range map[string]string{"=1+1": "'=1+1", "\t@A1": "'@A1", "a;-1": "a;'-1", "team=a-b": "team=a-b"} {
+	for text, want := range map[string]string{
+		"=1+1": "'=1+1", "\t@A1": "'@A1", "a;-1": "a;'-1", "team=a-b": "team=a-b",
+	} {
 		if got := cell(text); got != want {
 			t.Errorf("%q: %q, want %q", text, got, want)
 		}
@@ -96,7 +105,8 @@ func TestLostKeeperIsShown(t *testing.T) {
 		d.conn.Store(&connection{client: m.FundedClient()})
 		m.Keepers[0].Stop()
 		time.Sleep(time.Minute)
-		html := string(d.render(httptest.NewRequestWithContext(t.Context(), "GET", "/", nil), part{"keepers", once, d.online(keepers)}))
+		html := string(d.render(httptest.NewRequestWithContext(t.Context(), "GET", "/", nil),
+			part{"keepers", once, d.online(keepers)}))
 		for _, want := range []string{"leader", "follower", "unreachable"} {
 			if strings.Count(html, want) != 1 {
 				t.Errorf("want one keeper with %q: %s", want, html)

@@ -59,8 +59,10 @@ func openHome(t testing.TB, dir string, entries uint64, perJob int) *home {
 }
 
 func (h *home) grow(entries uint64, perJob int) {
-	node, mint := must(identity.Open(localnode.NodeKeyFile(h.Home))), must(identity.Open(filepath.Join(h.Home, "mint.key")))
-	l := must(ledger.Open(filepath.Join(localnode.EmbeddedBase(h.Home), "ledger"), h.node.Mesh, node, ledger.Config{Log: slog.New(slog.DiscardHandler)}))
+	node, mint := must(identity.Open(localnode.NodeKeyFile(h.Home))),
+		must(identity.Open(filepath.Join(h.Home, "mint.key")))
+	l := must(ledger.Open(filepath.Join(localnode.EmbeddedBase(h.Home), "ledger"), h.node.Mesh, node,
+		ledger.Config{Log: slog.New(slog.DiscardHandler)}))
 	defer l.Close()
 	for l.UnsignedHead().Size < entries {
 		var batch []record.Raw
@@ -72,7 +74,10 @@ func (h *home) grow(entries uint64, perJob int) {
 			add(node, e)
 		}
 		for seq := must(l.NextSeq(mint.ID(), record.Ref{})); len(batch) < perJob; seq++ {
-			add(mint, record.Entry{Kind: record.TypeDeposit, Seq: seq, Deposit: &record.Deposit{To: h.Key.ID(), Amount: 1, External: "=1+1<script>" + rand.Text()}})
+			add(mint, record.Entry{
+				Kind: record.TypeDeposit, Seq: seq,
+				Deposit: &record.Deposit{To: h.Key.ID(), Amount: 1, External: "=1+1<script>" + rand.Text()},
+			})
 		}
 		for _, o := range must(l.Apply(batch)) {
 			must(0, o.Err)
@@ -89,16 +94,28 @@ func unique() (r record.Ref) {
 func (h *home) paidJob(node identity.Key) []record.Entry {
 	const work = 144e6
 	nonce, expires := unique(), record.At(time.Now().Add(time.Hour))
-	job := must(record.Sign(h.Key, record.Job{Body: unique(), Shards: 1, Tier: record.Silver, MaxPrice: record.Credit / 2, MaxTotal: 20, Expires: expires, Nonce: nonce[:16], Delegate: node.ID()}))
+	job := must(record.Sign(h.Key, record.Job{
+		Body: unique(), Shards: 1, Tier: record.Silver, MaxPrice: record.Credit / 2, MaxTotal: 20, Expires: expires,
+		Nonce: nonce[:16], Delegate: node.ID(),
+	}))
 	ref := job.Ref()
 	bid := must(record.Sign(node, record.Bid{Job: ref, Ask: 1, Expires: expires}))
 	lease := must(record.Sign(node, record.Lease{Bid: bid, Job: ref, Attempt: 1, Rate: record.Credit / 4, Reserve: 20}))
-	receipt := must(record.Sign(node, record.Receipt{Lease: lease.Ref(), Outcome: record.Outcome{Job: ref, Attempt: 1, End: record.Exited, Usage: record.Usage{Work: work, Meter: record.CPUTime}}}))
-	voucher := must(record.Sign(node, record.Voucher{Lease: lease.Ref(), N: 1, Amount: 10, Work: work, Receipt: receipt.Ref()}))
+	receipt := must(record.Sign(node, record.Receipt{
+		Lease: lease.Ref(), Outcome: record.Outcome{
+			Job: ref, Attempt: 1, End: record.Exited, Usage: record.Usage{Work: work, Meter: record.CPUTime},
+		},
+	}))
+	voucher := must(record.Sign(node, record.Voucher{
+		Lease: lease.Ref(), N: 1, Amount: 10, Work: work, Receipt: receipt.Ref(),
+	}))
 	return []record.Entry{
 		{Kind: record.TypeJob, Stream: ref, Job: &job},
 		{Kind: record.TypeLease, Stream: ref, Seq: 1, Lease: &lease},
-		{Kind: record.TypeSettle, Stream: ref, Seq: 2, Settle: &record.Settle{Receipt: receipt, Voucher: voucher, Last: true}},
+		{
+			Kind: record.TypeSettle, Stream: ref, Seq: 2,
+			Settle: &record.Settle{Receipt: receipt, Voucher: voucher, Last: true},
+		},
 	}
 }
 
@@ -115,7 +132,8 @@ func (h *home) ask(method, target string) (string, time.Duration) {
 // settled returns a page once all its background computations have finished.
 func (h *home) settled(target string) string {
 	for ; ; time.Sleep(200 * time.Millisecond) {
-		if page, _ := h.ask("GET", target); !strings.Contains(page, "Reading the ledger") && !strings.Contains(page, "not answered yet") {
+		if page, _ := h.ask("GET", target); !strings.Contains(page, "Reading the ledger") &&
+			!strings.Contains(page, "not answered yet") {
 			return page
 		}
 	}
@@ -126,7 +144,9 @@ func (h *home) settled(target string) string {
 func BenchmarkPages(b *testing.B) {
 	entries := must(strconv.ParseUint(cmp.Or(os.Getenv("IDLEMESH_ENTRIES"), "30000"), 10, 64))
 	h := openHome(b, cmp.Or(os.Getenv("IDLEMESH_BENCH_HOME"), b.TempDir()), entries, int(max(entries/10_000, 3)))
-	for _, page := range []string{"provider", "tenant", "auditor", "auditor?type=settle", "auditor/entries/3", "operator"} {
+	for _, page := range []string{
+		"provider", "tenant", "auditor", "auditor?type=settle", "auditor/entries/3", "operator",
+	} {
 		b.Run(page, func(b *testing.B) {
 			start := time.Now()
 			_, cold := h.ask("GET", "/"+page)

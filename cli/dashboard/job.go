@@ -26,7 +26,10 @@ const (
 	maxPreviewSize = 4 << 20  // size of an image or CSV file that is still displayed
 )
 
-var pictures = map[string]string{".svg": "image/svg+xml", ".png": "image/png", ".jpg": "image/jpeg", ".jpeg": "image/jpeg", ".gif": "image/gif", ".webp": "image/webp"}
+var pictures = map[string]string{
+	".svg": "image/svg+xml", ".png": "image/png", ".jpg": "image/jpeg", ".jpeg": "image/jpeg", ".gif": "image/gif",
+	".webp": "image/webp",
+}
 
 func extension(name string) string { return strings.ToLower(path.Ext(name)) }
 
@@ -73,7 +76,8 @@ func timeline(r *http.Request, cl *client.Client) (any, error) {
 	v.Events = newest(v.Events, pageRows)
 	t, from := v.Time, 0.0
 	whole := t.Waiting + t.Cut + t.Staging + t.Running + t.Returning
-	for _, p := range []phase{{Name: "Waiting", Took: t.Waiting}, {Name: "Lost attempts", Took: t.Cut}, {Name: "Staging", Took: t.Staging},
+	for _, p := range []phase{{Name: "Waiting", Took: t.Waiting}, {Name: "Lost attempts", Took: t.Cut},
+		{Name: "Staging", Took: t.Staging},
 		{Name: "Running", Took: t.Running}, {Name: "Returning", Took: t.Returning}} {
 		if p.Took > 0 {
 			p.From, p.Width = from, 100*float64(p.Took)/float64(whole)
@@ -115,7 +119,9 @@ func taskOutputs(r *http.Request, cl *client.Client) (v resultsView, outputs []r
 		}
 		m, err := cl.Manifest(r.Context(), t.Receipt.Value)
 		v.Error, v.Metrics = m.Error, m.Metrics
-		outputs = []record.Output{{Name: "stdout", Blob: m.Stdout}, {Name: "stderr", Blob: m.Stderr}, {Name: "log", Blob: m.Log}}
+		outputs = []record.Output{
+			{Name: "stdout", Blob: m.Stdout}, {Name: "stderr", Blob: m.Stderr}, {Name: "log", Blob: m.Log},
+		}
 		outputs = slices.DeleteFunc(outputs, func(o record.Output) bool { return o.Blob.Size == 0 })
 		for _, o := range m.Outputs {
 			outputs = append(outputs, record.Output{Name: "out/" + o.Name, Blob: o.Blob})

@@ -37,7 +37,9 @@ func (m *memo[T]) progress(done, total uint64) {
 }
 
 // get starts a refresh if one is due, waits up to timeout for it, and returns the latest value.
-func (m *memo[T]) get(d *Dashboard, r *http.Request, timeout time.Duration, compute func(context.Context) (T, error)) (memoState[T], error) {
+func (m *memo[T]) get(
+	d *Dashboard, r *http.Request, timeout time.Duration, compute func(context.Context) (T, error),
+) (memoState[T], error) {
 	if running := m.refresh(d, r, compute); running != nil {
 		select {
 		case <-running:

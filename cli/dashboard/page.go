@@ -128,7 +128,8 @@ func (d *Dashboard) follow(w http.ResponseWriter, r *http.Request, parts []part)
 		size := d.ledgerSize(r.Context())
 		for i, p := range parts {
 			last, now := sent[i], time.Now()
-			if age := now.Sub(last.at); p.every == once || age < p.every && (size == last.size || age < refreshBackoff*last.took) {
+			if age := now.Sub(last.at); p.every == once ||
+				age < p.every && (size == last.size || age < refreshBackoff*last.took) {
 				continue
 			}
 			html := d.render(r, p)
@@ -208,8 +209,10 @@ func message(err error) string {
 
 func parseTemplates() *template.Template {
 	return template.Must(template.New("").Funcs(template.FuncMap{
-		"credits": humanize.Credits, "signed": books.Credits, "span": humanize.Span, "size": humanize.Size, "device": term.Device, "share": term.Share,
-		"state": term.JobState, "nonce": rand.Text, "words": strings.Fields, "base64": base64.StdEncoding.EncodeToString, "kinds": entryKinds,
+		"credits": humanize.Credits, "signed": books.Credits, "span": humanize.Span, "size": humanize.Size,
+		"device": term.Device, "share": term.Share,
+		"state": term.JobState, "nonce": rand.Text, "words": strings.Fields,
+		"base64": base64.StdEncoding.EncodeToString, "kinds": entryKinds,
 		"title": func(s string) string { return strings.ToUpper(s[:1]) + s[1:] },
 		"when":  func(t record.Millis) string { return t.Time().Local().Format("2 Jan 15:04:05") },
 	}).ParseFS(files, "templates/*.html"))

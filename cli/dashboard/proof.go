@@ -67,7 +67,10 @@ func steps(p tree.Proof) (list []step) {
 		if first >= p.Head.Size {
 			continue
 		}
-		s := step{First: first, Last: min(first+width, p.Head.Size) - 1, Left: first < p.Index, Sibling: tlog.Hash(p.Path[len(list)])}
+		s := step{
+			First: first, Last: min(first+width, p.Head.Size) - 1, Left: first < p.Index,
+			Sibling: tlog.Hash(p.Path[len(list)]),
+		}
 		if s.Hash = tlog.NodeHash(hash, s.Sibling); s.Left {
 			s.Hash = tlog.NodeHash(s.Sibling, hash)
 		}

@@ -25,7 +25,9 @@ const days = 7
 func daysAgo(n int) record.Millis { return record.At(time.Now().AddDate(0, 0, -n)) }
 
 // withLocalNode calls use with a direct connection to this home's node, which needs no gateway.
-func (d *Dashboard) withLocalNode(ctx context.Context, use func(context.Context, *client.Client, record.NodeID) error) error {
+func (d *Dashboard) withLocalNode(
+	ctx context.Context, use func(context.Context, *client.Client, record.NodeID) error,
+) error {
 	m, base, err := localnode.OwnMesh(d.user.Home)
 	if err != nil {
 		return err
@@ -71,14 +73,17 @@ func (d *Dashboard) now(r *http.Request) (any, error) {
 }
 
 func (d *Dashboard) setAvailability(w http.ResponseWriter, r *http.Request) error {
-	wish, ok := map[string]policy.OwnerCommand{"pause": policy.Pause, "drain": policy.Drain, "resume": policy.Sell}[r.FormValue("wish")]
+	wish, ok := map[string]policy.OwnerCommand{
+		"pause": policy.Pause, "drain": policy.Drain, "resume": policy.Sell,
+	}[r.FormValue("wish")]
 	if !ok {
 		return term.Usage("", "the action must be pause, drain or resume")
 	}
-	return redirect(w, r, "/provider", d.withLocalNode(r.Context(), func(ctx context.Context, cl *client.Client, id record.NodeID) error {
-		_, err := cl.Wish(ctx, id, uint8(wish))
-		return err
-	}))
+	return redirect(w, r, "/provider",
+		d.withLocalNode(r.Context(), func(ctx context.Context, cl *client.Client, id record.NodeID) error {
+			_, err := cl.Wish(ctx, id, uint8(wish))
+			return err
+		}))
 }
 
 type incomeView struct {
@@ -95,7 +100,9 @@ func (d *Dashboard) earned(r *http.Request, cl *client.Client) (any, error) {
 		}
 		now := time.Now()
 		since := earnings.Since(now, days)
-		sold, err := cl.Sales(ctx, id, since, func(at record.Millis) { d.income.progress(uint64(at-since), uint64(record.At(now)-since)) })
+		sold, err := cl.Sales(ctx, id, since, func(at record.Millis) {
+			d.income.progress(uint64(at-since), uint64(record.At(now)-since))
+		})
 		if err != nil {
 			return v, err
 		}
@@ -146,7 +153,8 @@ func (d *Dashboard) device(*http.Request) (any, error) {
 	since := daysAgo(1)
 	for _, l := range lines {
 		if l.At >= since && l.Celsius+l.Watts > 0 {
-			at, celsius, watts = append(at, float64(l.At)), append(celsius, float64(l.Celsius)), append(watts, float64(l.Watts))
+			at, celsius, watts = append(at, float64(l.At)), append(celsius, float64(l.Celsius)),
+				append(watts, float64(l.Watts))
 		}
 	}
 	if len(at) > 0 {

@@ -76,7 +76,9 @@ func readJob(r *http.Request) (*jobspec.Options, error) {
 		if slices.ContainsFunc(job.Inputs, func(in client.Input) bool { return in.Name == f.Filename }) {
 			return nil, term.Usage("", "two inputs are named %q", f.Filename)
 		}
-		job.Inputs = append(job.Inputs, client.Input{Name: f.Filename, Open: func() (io.ReadCloser, error) { return f.Open() }})
+		job.Inputs = append(job.Inputs, client.Input{
+			Name: f.Filename, Open: func() (io.ReadCloser, error) { return f.Open() },
+		})
 	}
 	return job, nil
 }

@@ -101,7 +101,9 @@ func (d *Dashboard) costsByLabel(r *http.Request, cl *client.Client) (any, error
 		for name, amount := range spent {
 			v.Labels = append(v.Labels, bar{Name: name, Amount: amount})
 		}
-		slices.SortFunc(v.Labels, func(a, b bar) int { return cmp.Or(cmp.Compare(b.Amount, a.Amount), cmp.Compare(a.Name, b.Name)) })
+		slices.SortFunc(v.Labels, func(a, b bar) int {
+			return cmp.Or(cmp.Compare(b.Amount, a.Amount), cmp.Compare(a.Name, b.Name))
+		})
 		v.Labels = scaled(v.Labels[:min(len(v.Labels), pageRows)])
 		return v, nil
 	})
@@ -115,7 +117,8 @@ func sendJobs(w http.ResponseWriter, r *http.Request, cl *client.Client) error {
 		if err != nil {
 			return err
 		}
-		out.Write([]string{j.Job.JobID(), term.Stamp(j.Created).String(), cell(j.Name), cell(strings.Join(labels(j), " ")),
+		out.Write([]string{j.Job.JobID(), term.Stamp(j.Created).String(), cell(j.Name),
+			cell(strings.Join(labels(j), " ")),
 			term.JobState(j), j.Spent.String(), jobView{JobInfo: j}.Cap().String()})
 	}
 	out.Flush()

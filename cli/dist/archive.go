@@ -64,7 +64,9 @@ func (b bundle) tar(dirs []tar.Header, files []file) (_ []byte, err error) {
 		err = errors.Join(err, w.WriteHeader(&h))
 	}
 	for _, f := range files {
-		if err := w.WriteHeader(&tar.Header{Name: f.path, Mode: int64(f.mode), Size: int64(len(f.data)), ModTime: b.time}); err != nil {
+		if err := w.WriteHeader(&tar.Header{
+			Name: f.path, Mode: int64(f.mode), Size: int64(len(f.data)), ModTime: b.time,
+		}); err != nil {
 			return nil, err
 		}
 		if _, err := w.Write(f.data); err != nil {

@@ -38,7 +38,8 @@ func compilers(chosen []target, hostOnly bool) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	dir, err := filepath.Abs(filepath.Join(cmp.Or(os.Getenv("IDLEMESH_TOOLS"), filepath.Join(cache, "idlemesh-build")), "compilers"))
+	dir, err := filepath.Abs(filepath.Join(cmp.Or(os.Getenv("IDLEMESH_TOOLS"), filepath.Join(cache, "idlemesh-build")),
+		"compilers"))
 	if err != nil {
 		return "", err
 	}
@@ -55,7 +56,8 @@ func compilers(chosen []target, hostOnly bool) (string, error) {
 		return "", errors.New("portable Linux builds need C compilers from conda-forge; install micromamba, or build only the target host")
 	}
 	log.Printf("installing C compilers into %s (first use only; 240 MB to download, 1.8 GB on disk)", dir)
-	if _, err := output(nil, "micromamba", append([]string{"create", "-y", "-q", "-p", dir, "-c", "conda-forge"}, pinned...)...); err != nil {
+	if _, err := output(nil, "micromamba",
+		append([]string{"create", "-y", "-q", "-p", dir, "-c", "conda-forge"}, pinned...)...); err != nil {
 		return "", err
 	}
 	if err := dropRunPath(dir); err != nil {
@@ -93,11 +95,16 @@ func (r release) build(t target) (string, error) {
 		return path, nil
 	}
 	log.Printf("compiling %s for %s; the first time takes a minute or two", r.version, t)
-	return path, goBuild(t, env, "-o", path, fmt.Sprintf("-ldflags=-s -w -X %s/cli/localnode.release=%s -X %[1]s/cli/localnode.releaseCommit=%[3]s", r.module, r.version, r.commit), "./cli/meshctl")
+	return path, goBuild(t, env, "-o", path,
+		fmt.Sprintf("-ldflags=-s -w -X %s/cli/localnode.release=%s -X %[1]s/cli/localnode.releaseCommit=%[3]s",
+			r.module, r.version, r.commit), "./cli/meshctl")
 }
 
 func goBuild(t target, env []string, args ...string) error {
-	fixed := []string{"GOOS=" + t.os, "GOARCH=" + t.arch, "CGO_ENABLED=0", "GOAMD64=v1", "GOARM64=v8.0", "GOWORK=off", "GOFLAGS=-trimpath -buildvcs=false"}
+	fixed := []string{
+		"GOOS=" + t.os, "GOARCH=" + t.arch, "CGO_ENABLED=0", "GOAMD64=v1", "GOARM64=v8.0", "GOWORK=off",
+		"GOFLAGS=-trimpath -buildvcs=false",
+	}
 	_, err := output(append(fixed, env...), "go", append([]string{"build"}, args...)...)
 	return err
 }

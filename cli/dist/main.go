@@ -30,7 +30,9 @@ type target struct{ os, arch string }
 
 var (
 	host    = target{runtime.GOOS, runtime.GOARCH}
-	targets = []target{{"linux", "amd64"}, {"linux", "arm64"}, {"darwin", "arm64"}, {"darwin", "amd64"}, {"windows", "amd64"}}
+	targets = []target{
+		{"linux", "amd64"}, {"linux", "arm64"}, {"darwin", "arm64"}, {"darwin", "amd64"}, {"windows", "amd64"},
+	}
 )
 
 func (t target) String() string { return t.os + "/" + t.arch }
@@ -119,7 +121,8 @@ func describe() (r release, err error) {
 		out, _ := exec.Command("git", append([]string{"--git-dir=.git"}, args...)...).Output()
 		return string(bytes.TrimSpace(out))
 	}
-	seconds, err := strconv.ParseInt(cmp.Or(os.Getenv("SOURCE_DATE_EPOCH"), git("log", "-1", "--format=%ct"), "315532800"), 10, 64)
+	seconds, err := strconv.ParseInt(cmp.Or(os.Getenv("SOURCE_DATE_EPOCH"), git("log", "-1", "--format=%ct"),
+		"315532800"), 10, 64)
 	if err != nil {
 		return r, fmt.Errorf("SOURCE_DATE_EPOCH: %w", err)
 	}
@@ -164,7 +167,9 @@ func (r release) pack(t target, common []file) (made []file, err error) {
 	if err != nil {
 		return nil, err
 	}
-	b.files = append([]file{{"bin/" + filepath.Base(path), 0o755, b.program}, {"share/doc/idlemesh/THIRD-PARTY", 0o644, notices}}, common...)
+	b.files = append([]file{
+		{"bin/" + filepath.Base(path), 0o755, b.program}, {"share/doc/idlemesh/THIRD-PARTY", 0o644, notices},
+	}, common...)
 	for _, format := range []struct {
 		ending string
 		wanted bool

@@ -38,20 +38,32 @@ func (b bundle) linuxPackage(format nfpm.Packager, content []file, libc, useradd
 	if err != nil {
 		return nil, err
 	}
-	info := &nfpm.Info{Name: "idlemesh", Arch: b.target.arch, Platform: "linux", Version: b.version, Section: "net", License: "Apache-2.0",
-		Description: summary, Maintainer: cmp.Or(os.Getenv("MAINTAINER"), "Idlemesh"), MTime: b.time, DisableGlobbing: true}
+	info := &nfpm.Info{Name: "idlemesh", Arch: b.target.arch, Platform: "linux", Version: b.version, Section: "net",
+		License:     "Apache-2.0",
+		Description: summary, Maintainer: cmp.Or(os.Getenv("MAINTAINER"), "Idlemesh"), MTime: b.time,
+		DisableGlobbing: true}
 	info.Depends, info.RPM.BuildHost = []string{fmt.Sprintf(libc, least), useradd}, "localhost"
-	info.Scripts = nfpm.Scripts{PostInstall: "cli/dist/scripts/postinstall", PreRemove: "cli/dist/scripts/preremove", PostRemove: "cli/dist/scripts/postremove"}
+	info.Scripts = nfpm.Scripts{
+		PostInstall: "cli/dist/scripts/postinstall", PreRemove: "cli/dist/scripts/preremove",
+		PostRemove: "cli/dist/scripts/postremove",
+	}
 	// rpm removes only the directories that the package lists.
-	for _, dir := range []string{"/usr/share/meshctl", "/usr/share/meshctl/cluster", "/usr/share/meshctl/cluster/chart", "/usr/share/meshctl/cluster/chart/templates", "/usr/share/doc/idlemesh", "/usr/share/doc/idlemesh/docs", "/usr/share/doc/idlemesh/docs/reference"} {
-		info.Contents = append(info.Contents, &files.Content{Type: files.TypeDir, Destination: dir, FileInfo: &files.ContentFileInfo{Mode: 0o755, MTime: b.time}})
+	for _, dir := range []string{
+		"/usr/share/meshctl", "/usr/share/meshctl/cluster", "/usr/share/meshctl/cluster/chart",
+		"/usr/share/meshctl/cluster/chart/templates", "/usr/share/doc/idlemesh", "/usr/share/doc/idlemesh/docs",
+		"/usr/share/doc/idlemesh/docs/reference",
+	} {
+		info.Contents = append(info.Contents, &files.Content{
+			Type: files.TypeDir, Destination: dir, FileInfo: &files.ContentFileInfo{Mode: 0o755, MTime: b.time},
+		})
 	}
 	for _, f := range append(content, file{"/usr/lib/systemd/system/idlemesh.service", 0o644, unit}) {
 		if err := f.write(b.scratch); err != nil {
 			return nil, err
 		}
-		info.Contents = append(info.Contents, &files.Content{Source: filepath.Join(b.scratch, f.path), Destination: f.path,
-			FileInfo: &files.ContentFileInfo{Mode: f.mode, MTime: b.time}})
+		info.Contents = append(info.Contents,
+			&files.Content{Source: filepath.Join(b.scratch, f.path), Destination: f.path,
+				FileInfo: &files.ContentFileInfo{Mode: f.mode, MTime: b.time}})
 	}
 	var packed bytes.Buffer
 	err = format.Package(nfpm.WithDefaults(info), &packed)

@@ -69,10 +69,14 @@ func (b bundle) sbom() ([]byte, error) {
 	var parts []cdx.Component
 	for _, m := range b.modules {
 		purl := "pkg:golang/" + m.path + "@" + url.QueryEscape(m.version)
-		parts = append(parts, cdx.Component{Type: cdx.ComponentTypeLibrary, BOMRef: purl, PackageURL: purl, Name: m.path, Version: m.version})
+		parts = append(parts, cdx.Component{
+			Type: cdx.ComponentTypeLibrary, BOMRef: purl, PackageURL: purl, Name: m.path, Version: m.version,
+		})
 	}
 	if b.target.os == "linux" && b.compilers != "" {
-		parts = append(parts, cdx.Component{Type: cdx.ComponentTypeLibrary, Name: "glibc", Version: glibc, Description: "Only the image contains it."})
+		parts = append(parts, cdx.Component{
+			Type: cdx.ComponentTypeLibrary, Name: "glibc", Version: glibc, Description: "Only the image contains it.",
+		})
 	}
 	bom := cdx.NewBOM()
 	bom.Components = &parts

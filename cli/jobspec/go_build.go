@@ -20,8 +20,9 @@ import (
 func LoadBundled(ctx context.Context, t term.Terminal, name string) ([]byte, error) {
 	return bundled.Load(name, func(dir string, flags ...string) ([]byte, error) {
 		if _, err := exec.LookPath("go"); err != nil {
-			return nil, term.Usage("install Go from https://go.dev/dl, or install meshctl from a release archive or package",
-				"module %q is not installed, and building it requires the go command, which is not in PATH", name)
+			return nil,
+				term.Usage("install Go from https://go.dev/dl, or install meshctl from a release archive or package",
+					"module %q is not installed, and building it requires the go command, which is not in PATH", name)
 		}
 		t.State("module", "building "+name+" (first use only)")
 		// The user's workspace and flags apply to their own code, not to the embedded module.
@@ -34,7 +35,8 @@ func buildDirectory(ctx context.Context, t term.Terminal, dir string) ([]byte, e
 	if sources, _ := fs.Glob(os.DirFS(dir), "*.go"); len(sources) == 0 {
 		if _, err := os.Stat(filepath.Join(dir, "Makefile")); err == nil {
 			return nil, term.Usage("make -C "+term.ShellWord(dir),
-				"submit: %s has no Go files, and only Go is built automatically; build it and submit the .wasm file", dir)
+				"submit: %s has no Go files, and only Go is built automatically; build it and submit the .wasm file",
+				dir)
 		}
 		if name := filepath.Base(dir); bundled.Has(name) {
 			return nil, term.Usage("run the command from another directory",

@@ -29,7 +29,8 @@ gpu: null-ish
 	for _, s := range got {
 		lines = append(lines, s.Option+" "+s.absolute())
 	}
-	want := []string{"module /jobs/m.wasm", "input model=/jobs/data/m.bin", "input tok=/abs/t", "arg one", "arg two words", "arg -3",
+	want := []string{"module /jobs/m.wasm", "input model=/jobs/data/m.bin", "input tok=/abs/t", "arg one",
+		"arg two words", "arg -3",
 		"env A=007", "env B=a=b", "label run=7", "label x=y", "shards 4", "max-price 0.40", "gpu null-ish"}
 	if !slices.Equal(lines, want) {
 		t.Errorf("got %q\nwant %q", lines, want)
@@ -71,7 +72,8 @@ func TestParseJobFileErrors(t *testing.T) {
 }
 
 func TestWriteJobFile(t *testing.T) {
-	in := settingsOf("/w", "module m.wasm", "input a=x", "input b=-", "arg 1", "arg ", "arg - x: y", "env A=1=2", "shards 3", "max-price 0.40", "gpu yes", "region 1\n2")
+	in := settingsOf("/w", "module m.wasm", "input a=x", "input b=-", "arg 1", "arg ", "arg - x: y", "env A=1=2",
+		"shards 3", "max-price 0.40", "gpu yes", "region 1\n2")
 	var b bytes.Buffer
 	if err := WriteJobFile(&b, in); err != nil {
 		t.Fatal(err)

@@ -81,7 +81,10 @@ func fetchModule(ctx context.Context, t term.Terminal, url string) (string, []by
 	if err == nil || ctx.Err() != nil {
 		return source.Name(), b, err
 	}
-	r := &term.Refusal{Status: 1, Text: fmt.Sprintf("submit: %s: %v", source, err), Next: "check the URL, or download the file and submit that"}
+	r := &term.Refusal{
+		Status: 1, Text: fmt.Sprintf("submit: %s: %v", source, err),
+		Next: "check the URL, or download the file and submit that",
+	}
 	switch {
 	case errors.Is(err, fetch.ErrSum):
 		r.Status, r.Next = 7, "check with the module's publisher whether it has changed"
@@ -121,7 +124,8 @@ func readModule(ctx context.Context, t term.Terminal, path string) (string, []by
 func FitModel(ctx context.Context, cl *client.Client, r *client.Request) error {
 	need, err := preflight.Prepare(r)
 	if err != nil {
-		return term.Usage("use a complete model file of a family and type listed in docs/reference/models.md", "submit: %s", term.Clean(err.Error()))
+		return term.Usage("use a complete model file of a family and type listed in docs/reference/models.md",
+			"submit: %s", term.Clean(err.Error()))
 	}
 	if need <= r.Needs.VRAM {
 		return nil
@@ -144,6 +148,8 @@ func FitModel(ctx context.Context, cl *client.Client, r *client.Request) error {
 		return nil
 	}
 	return &term.Refusal{Status: term.Codes[wire.NoMatch],
-		Text: fmt.Sprintf("submit: the model and its KV cache need %s of device memory, but the largest node has %s; nothing was uploaded", humanize.Size(need), humanize.Size(most)),
-		Next: fmt.Sprintf("fewer -steps, a smaller quantisation, or --min-vram %dMiB to wait for a larger node", need>>20)}
+		Text: fmt.Sprintf("submit: the model and its KV cache need %s of device memory, but the largest node has %s; nothing was uploaded",
+			humanize.Size(need), humanize.Size(most)),
+		Next: fmt.Sprintf("fewer -steps, a smaller quantisation, or --min-vram %dMiB to wait for a larger node",
+			need>>20)}
 }

@@ -57,9 +57,11 @@ func memberNamed(list []record.Member, flag, prefix, want string) (record.NodeID
 	case 1:
 		return found[0], nil
 	case 0:
-		return record.NodeID{}, term.Usage("", "submit: --%s: %q is not %s of this mesh; available: %s", flag, prefix, want, strings.Join(names, ", "))
+		return record.NodeID{}, term.Usage("", "submit: --%s: %q is not %s of this mesh; available: %s",
+			flag, prefix, want, strings.Join(names, ", "))
 	}
-	return record.NodeID{}, term.Usage("", "submit: --%s: %q is ambiguous and matches %d nodes: %s", flag, prefix, len(found), strings.Join(names, ", "))
+	return record.NodeID{}, term.Usage("", "submit: --%s: %q is ambiguous and matches %d nodes: %s",
+		flag, prefix, len(found), strings.Join(names, ", "))
 }
 
 // JobPrefix parses a job ID or a prefix of one: an optional "j-" followed by 1 to 52 base32 characters of the job's
@@ -67,7 +69,8 @@ func memberNamed(list []record.Member, flag, prefix, want string) (record.NodeID
 func JobPrefix(s string) (string, error) {
 	p := strings.TrimPrefix(s, "j-")
 	if p == "" || len(p) > 52 || strings.Trim(p, "abcdefghijklmnopqrstuvwxyz234567") != "" {
-		return "", term.Usage("meshctl job list", "invalid job ID %q: expected j- and 8 characters, or a prefix of that", s)
+		return "", term.Usage("meshctl job list",
+			"invalid job ID %q: expected j- and 8 characters, or a prefix of that", s)
 	}
 	return p, nil
 }
@@ -83,11 +86,16 @@ func FindJob(ctx context.Context, cl *client.Client, prefix string) (wire.JobInf
 	}
 	switch len(found) {
 	case 0:
-		return wire.JobInfo{}, &term.Refusal{Status: 5, Text: "none of your jobs starts with j-" + prefix, Next: "meshctl job list"}
+		return wire.JobInfo{}, &term.Refusal{
+			Status: 5, Text: "none of your jobs starts with j-" + prefix, Next: "meshctl job list",
+		}
 	case 1:
 		return found[0], nil
 	}
-	return wire.JobInfo{}, &term.Refusal{Status: 5, Next: "meshctl job list", Text: fmt.Sprintf("j-%s is ambiguous: it matches at least %s and %s", prefix, found[0].Job.JobID(), found[1].Job.JobID())}
+	return wire.JobInfo{}, &term.Refusal{
+		Status: 5, Next: "meshctl job list", Text: fmt.Sprintf("j-%s is ambiguous: it matches at least %s and %s",
+			prefix, found[0].Job.JobID(), found[1].Job.JobID()),
+	}
 }
 
 // FindJobIn finds a job of any tenant among the ledger's job entries, by a prefix of its reference.
@@ -106,7 +114,9 @@ func FindJobIn(jobs iter.Seq2[wire.Row, error], prefix string) (record.Ref, erro
 		}
 	}
 	if len(found) != 1 {
-		return record.Ref{}, &term.Refusal{Status: 5, Text: fmt.Sprintf("%d jobs in the ledger start with j-%s", len(found), prefix)}
+		return record.Ref{}, &term.Refusal{
+			Status: 5, Text: fmt.Sprintf("%d jobs in the ledger start with j-%s", len(found), prefix),
+		}
 	}
 	return found[0], nil
 }

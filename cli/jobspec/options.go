@@ -58,32 +58,101 @@ type Options struct {
 // Known lists all options in the order of the help text. An unset option gets the default of package client, except
 // for retries and preemptions.
 var Known = [...]option{
-	{Name: "input", Usage: "Mount the file or directory `NAME=PATH` at /in/NAME (repeatable)", set: setInput, Many: true, keyed: true},
-	{Name: "arg", Usage: "Pass `ARG` to the module, before the arguments after -- (repeatable)", set: setArg, Many: true},
-	{Name: "env", Usage: "Set the environment variable `NAME=VALUE` (repeatable)", set: setEnv, Many: true, keyed: true},
-	{Name: "secret", Usage: "Mount the file `NAME=PATH` at /run/secrets/NAME, encrypted for the node that runs the job (repeatable)", set: setSecret, Many: true, keyed: true},
-	{Name: "node", Usage: "Run only on `NODE` (see 'meshctl node status')", set: stringSetter(func(d *Options) *string { return &d.node })},
-	{Name: "label", Usage: "Attach the label `KEY=VALUE` to the job (repeatable)", set: setLabel, Many: true, keyed: true},
+	{
+		Name: "input", Usage: "Mount the file or directory `NAME=PATH` at /in/NAME (repeatable)", set: setInput,
+		Many: true, keyed: true,
+	},
+	{
+		Name: "arg", Usage: "Pass `ARG` to the module, before the arguments after -- (repeatable)",
+		set: setArg, Many: true,
+	},
+	{
+		Name: "env", Usage: "Set the environment variable `NAME=VALUE` (repeatable)", set: setEnv,
+		Many: true, keyed: true,
+	},
+	{
+		Name:  "secret",
+		Usage: "Mount the file `NAME=PATH` at /run/secrets/NAME, encrypted for the node that runs the job (repeatable)",
+		set:   setSecret, Many: true, keyed: true,
+	},
+	{
+		Name: "node", Usage: "Run only on `NODE` (see 'meshctl node status')",
+		set: stringSetter(func(d *Options) *string { return &d.node }),
+	},
+	{
+		Name: "label", Usage: "Attach the label `KEY=VALUE` to the job (repeatable)", set: setLabel,
+		Many: true, keyed: true,
+	},
 	{Name: "shards", Usage: "Run `N` independent tasks, numbered by MESH_SHARD_INDEX", set: setShards},
-	{Name: "pool", Usage: "Start `N` communicating tasks together, on separate nodes within --max-rtt of each other", set: setPool},
+	{
+		Name: "pool", Usage: "Start `N` communicating tasks together, on separate nodes within --max-rtt of each other",
+		set: setPool,
+	},
 	{Name: "tier", Usage: "Service `TIER`: bronze (preemptible), silver or gold", set: setTier},
-	{Name: "max-price", Usage: "Maximum price in `CREDITS` per GPU-hour of work (default: 0.50)", set: amountSetter(func(d *Options) *record.Amount { return &d.MaxPrice })},
-	{Name: "max-total", Usage: "Maximum total cost in `CREDITS`, held in escrow until the job ends (default: one hour of work per task)", set: amountSetter(func(d *Options) *record.Amount { return &d.MaxTotal })},
-	{Name: "min-vram", Usage: "Minimum GPU memory `SIZE`, such as 16GiB", set: sizeSetter(func(d *Options) *uint64 { return &d.Needs.VRAM })},
-	{Name: "gpu", Usage: "Require the GPU `MODEL`", set: stringSetter(func(d *Options) *string { return &d.Needs.Model })},
-	{Name: "region", Usage: "Require a node in `REGION`", set: stringSetter(func(d *Options) *string { return &d.Needs.Region })},
-	{Name: "near", Usage: "Require a node close to the gateway `NODE` (see --max-rtt)", set: stringSetter(func(d *Options) *string { return &d.near })},
+	{
+		Name: "max-price", Usage: "Maximum price in `CREDITS` per GPU-hour of work (default: 0.50)",
+		set: amountSetter(func(d *Options) *record.Amount { return &d.MaxPrice }),
+	},
+	{
+		Name:  "max-total",
+		Usage: "Maximum total cost in `CREDITS`, held in escrow until the job ends (default: one hour of work per task)",
+		set:   amountSetter(func(d *Options) *record.Amount { return &d.MaxTotal }),
+	},
+	{
+		Name: "min-vram", Usage: "Minimum GPU memory `SIZE`, such as 16GiB",
+		set: sizeSetter(func(d *Options) *uint64 { return &d.Needs.VRAM }),
+	},
+	{
+		Name: "gpu", Usage: "Require the GPU `MODEL`", set: stringSetter(func(d *Options) *string {
+			return &d.Needs.Model
+		}),
+	},
+	{
+		Name: "region", Usage: "Require a node in `REGION`", set: stringSetter(func(d *Options) *string {
+			return &d.Needs.Region
+		}),
+	},
+	{
+		Name: "near", Usage: "Require a node close to the gateway `NODE` (see --max-rtt)",
+		set: stringSetter(func(d *Options) *string { return &d.near }),
+	},
 	{Name: "max-rtt", Usage: "Maximum round-trip `TIME` from the gateway, such as 50ms", set: setRTT},
-	{Name: "min-reliability", Usage: "Minimum `FRACTION` of its leases that a node has honoured, such as 0.9", set: setReliability},
-	{Name: "overflow", Usage: "`TIME` to wait for your own or reserved nodes before using others, or never (default: 30s)", set: setOverflow},
-	{Name: "delegate", Usage: "Let the gateway `NODE` take over the job if the first one fails (repeatable)", set: setDelegate, Many: true},
-	{Name: "memory", Usage: "Memory limit `SIZE` per task (default: 1GiB)", set: sizeSetter(func(d *Options) *uint64 { return &d.Limits.Memory })},
-	{Name: "fuel", Usage: "Stop a task after `N` units of fuel, each about 1 ns of module code, not counting kernels (default: no limit)", set: setFuel},
+	{
+		Name: "min-reliability", Usage: "Minimum `FRACTION` of its leases that a node has honoured, such as 0.9",
+		set: setReliability,
+	},
+	{
+		Name:  "overflow",
+		Usage: "`TIME` to wait for your own or reserved nodes before using others, or never (default: 30s)",
+		set:   setOverflow,
+	},
+	{
+		Name: "delegate", Usage: "Let the gateway `NODE` take over the job if the first one fails (repeatable)",
+		set: setDelegate, Many: true,
+	},
+	{
+		Name: "memory", Usage: "Memory limit `SIZE` per task (default: 1GiB)",
+		set: sizeSetter(func(d *Options) *uint64 { return &d.Limits.Memory }),
+	},
+	{
+		Name: "fuel", Usage: "Stop a task after `N` units of fuel, each about 1 ns of module code, not counting kernels (default: no limit)",
+		set: setFuel,
+	},
 	{Name: "timeout", Usage: "Stop a task that runs longer than `TIME` (default: 1h)", set: setTimeout},
 	{Name: "retries", Usage: "Retry a task up to `N` times if its node is lost (default: 3)", set: setRetries},
-	{Name: "max-preemptions", Usage: "Let a higher tier preempt each task up to `N` times (default: 2)", set: setPreemptions},
-	{Name: "transcript", Usage: "Record inputs and device results for 'meshctl job replay'", set: setTranscript, Alone: true},
-	{Name: "audit", Usage: "`WHO` may read the job's data to replay it: self (you and your gateway), any (also the keepers, who can reverse false payouts), a list of keeper IDs, or none", set: setAudit},
+	{
+		Name: "max-preemptions", Usage: "Let a higher tier preempt each task up to `N` times (default: 2)",
+		set: setPreemptions,
+	},
+	{
+		Name: "transcript", Usage: "Record inputs and device results for 'meshctl job replay'",
+		set: setTranscript, Alone: true,
+	},
+	{
+		Name: "audit",
+		Usage: "`WHO` may read the job's data to replay it: self (you and your gateway), any (also the keepers, " +
+			"who can reverse false payouts), a list of keeper IDs, or none", set: setAudit,
+	},
 	{Name: "retention", Usage: "`TIME` to keep outputs and logs after the job ends (default: 168h)", set: setRetention},
 }
 
@@ -130,7 +199,8 @@ func Read(settings []Setting) (*Options, error) {
 		}
 	}
 	if d.Pool && d.Overflow != 0 {
-		return nil, term.Usage("meshctl submit --help", "--overflow cannot be used with --pool, which gets all its nodes by auction")
+		return nil, term.Usage("meshctl submit --help",
+			"--overflow cannot be used with --pool, which gets all its nodes by auction")
 	}
 	return d, nil
 }
@@ -348,7 +418,8 @@ func ParseTime(s string) (time.Duration, error) {
 	return d, nil
 }
 
-var units = map[string]int64{"": 1, "B": 1, "K": 1 << 10, "KIB": 1 << 10, "KB": 1e3, "M": 1 << 20, "MIB": 1 << 20, "MB": 1e6,
+var units = map[string]int64{"": 1, "B": 1, "K": 1 << 10, "KIB": 1 << 10, "KB": 1e3, "M": 1 << 20,
+	"MIB": 1 << 20, "MB": 1e6,
 	"G": 1 << 30, "GIB": 1 << 30, "GB": 1e9, "T": 1 << 40, "TIB": 1 << 40, "TB": 1e12}
 
 // ParseSize parses a size in bytes, such as 16GiB, 1.5GB, 512M (meaning MiB) or 4096.

@@ -43,7 +43,8 @@ func AddSecret(to *map[string][]byte, dir, text string) error {
 		all += len(other)
 	}
 	if all > maxSecrets {
-		return fmt.Errorf("%s: secrets exceed %s in total; pass large data with --input", path, humanize.Size(maxSecrets))
+		return fmt.Errorf("%s: secrets exceed %s in total; pass large data with --input",
+			path, humanize.Size(maxSecrets))
 	}
 	if *to == nil {
 		*to = map[string][]byte{}
@@ -74,9 +75,13 @@ func (d *Options) ResolveNode(ctx context.Context, cl *client.Client) error {
 		d.Needs.Node, d.Holder = nodes[0].ID, nodes[0].Key
 		return nil
 	case len(nodes) == 0:
-		return &term.Refusal{Status: 3, Text: fmt.Sprintf("submit: no node %s is available", d.node), Next: "meshctl node status"}
+		return &term.Refusal{
+			Status: 3, Text: fmt.Sprintf("submit: no node %s is available", d.node), Next: "meshctl node status",
+		}
 	case d.node == "":
-		return term.Usage("meshctl node status", "submit: --secret: %d nodes could run the job, but secrets are encrypted for one; choose it with --node", len(nodes))
+		return term.Usage("meshctl node status",
+			"submit: --secret: %d nodes could run the job, but secrets are encrypted for one; choose it with --node",
+			len(nodes))
 	}
 	return term.Usage("meshctl node status", "submit: --node: %q is ambiguous and matches %d nodes", d.node, len(nodes))
 }

@@ -18,7 +18,10 @@ func ApprovalFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.BoolFlag{Name: "approve", Usage: "Approve as the keeper whose node key is in this home"},
 		&cli.StringSliceFlag{Name: "approval", Usage: "Add another keeper's approval from `FILE` (repeatable)"},
-		&cli.StringFlag{Name: "approval-out", Usage: "Write this keeper's approval to `FILE` instead of sending the entry"},
+		&cli.StringFlag{
+			Name:  "approval-out",
+			Usage: "Write this keeper's approval to `FILE` instead of sending the entry",
+		},
 	}
 }
 
@@ -86,14 +89,19 @@ func writeApproval(out, dir string, e record.Entry) error {
 func signApproval(dir string, m record.Mesh, e record.Entry) (a record.Signed[record.Approval], err error) {
 	path := localnode.NodeKeyFile(dir)
 	if _, err := os.Lstat(path); err != nil {
-		return a, &term.Refusal{Status: 4, Text: "approve: no keeper key found at " + path, Next: "run the command on a keeper"}
+		return a, &term.Refusal{
+			Status: 4, Text: "approve: no keeper key found at " + path, Next: "run the command on a keeper",
+		}
 	}
 	key, err := identity.Open(path)
 	if err != nil {
 		return a, err
 	}
 	if _, ok := m.Keeper(key.ID()); !ok {
-		return a, &term.Refusal{Status: 4, Text: fmt.Sprintf("approve: %s is not a keeper of mesh %s", key.ID().Short(), m.Name), Next: "meshctl mesh show"}
+		return a, &term.Refusal{
+			Status: 4, Text: fmt.Sprintf("approve: %s is not a keeper of mesh %s", key.ID().Short(), m.Name),
+			Next: "meshctl mesh show",
+		}
 	}
 	matter, err := record.Matter(m, e)
 	if err != nil {

@@ -22,19 +22,26 @@ import (
 
 // AccountCommand returns `meshctl account`.
 func (t Commands) AccountCommand() *cli.Command {
-	return &cli.Command{Name: "account", Usage: "Manage balances, transfers and stakes", Subcommands: append([]*cli.Command{
-		{
-			Name: "show", Usage: "Show an account's balance (default: yours)", ArgsUsage: "[ACCOUNT]",
-			Description: "meshctl account show\nmeshctl account show -o json",
-			Action:      term.WithOperands(0, 1, t.balance),
-		},
-		{
-			Name: "deposit", Usage: "Credit an account (requires the mint's key)", ArgsUsage: "ACCOUNT CREDITS",
-			Flags:       append([]cli.Flag{&cli.StringFlag{Name: "external", Usage: "Reference `REF` of the external payment; each is credited only once (required)"}}, ApprovalFlags()...),
-			Description: "meshctl account deposit $(meshctl key show -o name) 10.00 --external invoice-17\nmeshctl account deposit ACCOUNT 50000 --external big-1 --approve",
-			Action:      term.WithOperands(2, 2, t.deposit),
-		},
-	}, append(t.moneyCommands(), t.ownCommands()...)...)}
+	return &cli.Command{Name: "account", Usage: "Manage balances, transfers and stakes",
+		Subcommands: append([]*cli.Command{
+			{
+				Name: "show", Usage: "Show an account's balance (default: yours)", ArgsUsage: "[ACCOUNT]",
+				Description: "meshctl account show\nmeshctl account show -o json",
+				Action:      term.WithOperands(0, 1, t.balance),
+			},
+			{
+				Name: "deposit", Usage: "Credit an account (requires the mint's key)", ArgsUsage: "ACCOUNT CREDITS",
+				Flags: append([]cli.Flag{
+					&cli.StringFlag{
+						Name:  "external",
+						Usage: "Reference `REF` of the external payment; each is credited only once (required)",
+					},
+				}, ApprovalFlags()...),
+				Description: "meshctl account deposit $(meshctl key show -o name) 10.00 --external invoice-17\n" +
+					"meshctl account deposit ACCOUNT 50000 --external big-1 --approve",
+				Action: term.WithOperands(2, 2, t.deposit),
+			},
+		}, append(t.moneyCommands(), t.ownCommands()...)...)}
 }
 
 type depositView struct {
@@ -58,7 +65,9 @@ func (t Commands) deposit(c *cli.Context, args []string) error {
 		return err
 	}
 	if c.Bool("approve") || c.IsSet("approval") || c.IsSet("approval-out") {
-		e := record.Entry{Kind: record.TypeDeposit, Deposit: &record.Deposit{To: to, Amount: amount, External: external}}
+		e := record.Entry{
+			Kind: record.TypeDeposit, Deposit: &record.Deposit{To: to, Amount: amount, External: external},
+		}
 		return t.Approved(c, e, mintOnly)
 	}
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
@@ -88,48 +97,70 @@ var (
 func (t Commands) moneyCommands() []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "transfer", Usage: "Transfer credits to another account, or move earnings to your free balance", ArgsUsage: "ACCOUNT CREDITS",
-			Flags:       []cli.Flag{earnedFlag, nodeFlag, onceFlag},
-			Description: "meshctl account transfer $(meshctl key show -o name) 2.5 --earned --node\nmeshctl account transfer ACCOUNT 10 --once invoice-17",
-			Action:      term.WithOperands(2, 2, t.transfer),
+			Name: "transfer", Usage: "Transfer credits to another account, or move earnings to your free balance",
+			ArgsUsage: "ACCOUNT CREDITS",
+			Flags:     []cli.Flag{earnedFlag, nodeFlag, onceFlag},
+			Description: "meshctl account transfer $(meshctl key show -o name) 2.5 --earned --node\n" +
+				"meshctl account transfer ACCOUNT 10 --once invoice-17",
+			Action: term.WithOperands(2, 2, t.transfer),
 		},
 		{
-			Name: "top-up", Usage: "Raise a job's budget above its --max-total and resume its paused tasks", ArgsUsage: "JOB CREDITS",
-			Flags: []cli.Flag{onceFlag}, Description: "meshctl account top-up j-5wq2k7rn 2.50", Action: term.WithOperands(2, 2, t.topUp),
+			Name: "top-up", Usage: "Raise a job's budget above its --max-total and resume its paused tasks",
+			ArgsUsage: "JOB CREDITS",
+			Flags:     []cli.Flag{onceFlag}, Description: "meshctl account top-up j-5wq2k7rn 2.50",
+			Action: term.WithOperands(2, 2, t.topUp),
 		},
 		{
-			Name: "withdraw", Usage: "Request a payout from the mint; the credits are pending until it confirms", ArgsUsage: "CREDITS",
-			Flags:       []cli.Flag{&cli.StringFlag{Name: "external", Usage: "Public reference `REF` by which the mint identifies the payee (required)"}, earnedFlag, nodeFlag, onceFlag},
+			Name: "withdraw", Usage: "Request a payout from the mint; the credits are pending until it confirms",
+			ArgsUsage: "CREDITS",
+			Flags: []cli.Flag{
+				&cli.StringFlag{Name: "external",
+					Usage: "Public reference `REF` by which the mint identifies the payee (required)"},
+				earnedFlag, nodeFlag, onceFlag,
+			},
 			Description: "meshctl account withdraw 10 --external customer-17 --earned --node",
 			Action:      term.WithOperands(1, 1, t.withdraw),
 		},
 		{
 			Name: "confirm", Usage: "Confirm or cancel a withdrawal (requires the mint's key)", ArgsUsage: "WITHDRAWAL",
 			Flags: []cli.Flag{
-				&cli.StringFlag{Name: "external", Usage: "Reference `REF` of the external payment; each can be used only once"},
+				&cli.StringFlag{
+					Name:  "external",
+					Usage: "Reference `REF` of the external payment; each can be used only once",
+				},
 				&cli.BoolFlag{Name: "cancel", Usage: "Cancel the withdrawal and return the credits"},
 			},
-			Description: "meshctl ledger query --type withdraw\nmeshctl account confirm WITHDRAWAL --external payment-4711\nmeshctl account confirm WITHDRAWAL --cancel",
-			Action:      term.WithOperands(1, 1, t.confirm),
+			Description: "meshctl ledger query --type withdraw\n" +
+				"meshctl account confirm WITHDRAWAL --external payment-4711\n" +
+				"meshctl account confirm WITHDRAWAL --cancel",
+			Action: term.WithOperands(1, 1, t.confirm),
 		},
 		{
-			Name: "stake", Usage: "Add credits to your bond", ArgsUsage: "CREDITS", Flags: []cli.Flag{earnedFlag, nodeFlag, onceFlag},
+			Name: "stake", Usage: "Add credits to your bond", ArgsUsage: "CREDITS",
+			Flags:       []cli.Flag{earnedFlag, nodeFlag, onceFlag},
 			Description: "meshctl account stake 25 --earned --node", Action: term.WithOperands(1, 1, t.stake),
 		},
 		{
-			Name: "unstake", Usage: "Start unbonding credits; 'account vest' pays them out after the waiting period", ArgsUsage: "CREDITS",
+			Name: "unstake", Usage: "Start unbonding credits; 'account vest' pays them out after the waiting period",
+			ArgsUsage:   "CREDITS",
 			Flags:       []cli.Flag{nodeFlag, onceFlag},
 			Description: "meshctl account unstake 5\nmeshctl account vest", Action: term.WithOperands(1, 1, t.unstake),
 		},
 		{
-			Name: "vest", Usage: "Release vested holdback and unbonded credits", ArgsUsage: "[ACCOUNT]", Flags: []cli.Flag{nodeFlag},
+			Name: "vest", Usage: "Release vested holdback and unbonded credits", ArgsUsage: "[ACCOUNT]",
+			Flags:       []cli.Flag{nodeFlag},
 			Description: "meshctl account vest\nmeshctl account vest --node", Action: term.WithOperands(0, 1, t.vest),
 		},
 		{
-			Name: "reward", Usage: "Pay a reward from the mesh's fees (requires approval by a quorum of keepers)", ArgsUsage: "ACCOUNT CREDITS",
-			Flags: append(ApprovalFlags(), &cli.StringFlag{Name: "external", Usage: "Reference `REF` of the reward; each is paid only once (required)"},
+			Name: "reward", Usage: "Pay a reward from the mesh's fees (requires approval by a quorum of keepers)",
+			ArgsUsage: "ACCOUNT CREDITS",
+			Flags: append(ApprovalFlags(), &cli.StringFlag{
+				Name:  "external",
+				Usage: "Reference `REF` of the reward; each is paid only once (required)",
+			},
 				&cli.BoolFlag{Name: "insurance", Usage: "Pay from the insurance fund instead of the fees"}),
-			Description: "meshctl account reward ACCOUNT 1 --external canary-3 --approve", Action: term.WithOperands(2, 2, t.reward),
+			Description: "meshctl account reward ACCOUNT 1 --external canary-3 --approve",
+			Action:      term.WithOperands(2, 2, t.reward),
 		},
 	}
 }
@@ -143,7 +174,9 @@ func (t Commands) transfer(c *cli.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	return t.post(c, record.Entry{Kind: record.TypeTransfer, Transfer: &record.Transfer{To: to, Amount: amount, Earned: c.Bool("earned")}})
+	return t.post(c, record.Entry{
+		Kind: record.TypeTransfer, Transfer: &record.Transfer{To: to, Amount: amount, Earned: c.Bool("earned")},
+	})
 }
 
 func (t Commands) topUp(c *cli.Context, args []string) error {
@@ -179,7 +212,11 @@ func (t Commands) withdraw(c *cli.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	return t.post(c, record.Entry{Kind: record.TypeWithdraw, Withdraw: &record.Withdraw{Amount: amount, External: external, Earned: c.Bool("earned")}})
+	return t.post(c, record.Entry{
+		Kind: record.TypeWithdraw, Withdraw: &record.Withdraw{
+			Amount: amount, External: external, Earned: c.Bool("earned"),
+		},
+	})
 }
 
 func (t Commands) confirm(c *cli.Context, args []string) error {
@@ -188,10 +225,13 @@ func (t Commands) confirm(c *cli.Context, args []string) error {
 		return term.Usage("meshctl ledger query --type withdraw -o wide", "account confirm: %v", err)
 	}
 	if c.Bool("cancel") == c.IsSet("external") {
-		return term.Usage("meshctl account confirm --help", "account confirm: specify either --external REF of the payment or --cancel")
+		return term.Usage("meshctl account confirm --help",
+			"account confirm: specify either --external REF of the payment or --cancel")
 	}
 	body := record.Confirm{Withdrawal: name, Paid: !c.Bool("cancel"), External: c.String("external")}
-	return t.postAs(c, record.Entry{Kind: record.TypeConfirm, Idem: sha256.Sum256(append([]byte("confirm"), name[:]...)), Confirm: &body}, mintOnly)
+	return t.postAs(c, record.Entry{
+		Kind: record.TypeConfirm, Idem: sha256.Sum256(append([]byte("confirm"), name[:]...)), Confirm: &body,
+	}, mintOnly)
 }
 
 func (t Commands) stake(c *cli.Context, args []string) error {
@@ -199,7 +239,9 @@ func (t Commands) stake(c *cli.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	return t.post(c, record.Entry{Kind: record.TypeStake, Stake: &record.Stake{Amount: amount, Earned: c.Bool("earned")}})
+	return t.post(c, record.Entry{
+		Kind: record.TypeStake, Stake: &record.Stake{Amount: amount, Earned: c.Bool("earned")},
+	})
 }
 
 func (t Commands) unstake(c *cli.Context, args []string) error {
@@ -217,12 +259,13 @@ func (t Commands) vest(c *cli.Context, args []string) (err error) {
 			return term.Usage("meshctl key show", "account vest: %v", err)
 		}
 	}
-	return t.postAs(c, record.Entry{Kind: record.TypeVest, Vest: &body}, func(_ record.Mesh, by record.NodeID, _ *record.Entry) error {
-		if body.Of == (record.NodeID{}) {
-			body.Of = by
-		}
-		return nil
-	})
+	return t.postAs(c, record.Entry{Kind: record.TypeVest, Vest: &body},
+		func(_ record.Mesh, by record.NodeID, _ *record.Entry) error {
+			if body.Of == (record.NodeID{}) {
+				body.Of = by
+			}
+			return nil
+		})
 }
 
 func (t Commands) reward(c *cli.Context, args []string) error {
@@ -238,7 +281,11 @@ func (t Commands) reward(c *cli.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	e := record.Entry{Kind: record.TypeReward, Reward: &record.Reward{To: to, Amount: amount, Insurance: c.Bool("insurance"), External: external}}
+	e := record.Entry{
+		Kind: record.TypeReward, Reward: &record.Reward{
+			To: to, Amount: amount, Insurance: c.Bool("insurance"), External: external,
+		},
+	}
 	return t.Approved(c, e, nil)
 }
 
@@ -257,7 +304,8 @@ func amountOf(c *cli.Context, s string) (record.Amount, error) {
 func externalOf(c *cli.Context) (string, error) {
 	name, s := term.CommandName(c), c.String("external")
 	if s == "" || len(s) > 128 {
-		return "", term.Usage(name+" --help", "%s--external REF is required and must be at most 128 bytes", term.Prefix(name))
+		return "", term.Usage(name+" --help", "%s--external REF is required and must be at most 128 bytes",
+			term.Prefix(name))
 	}
 	return s, nil
 }

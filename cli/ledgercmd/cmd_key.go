@@ -57,7 +57,8 @@ func (t Commands) key(c *cli.Context, create bool) error {
 	}
 	switch _, err := os.Lstat(path); {
 	case err == nil && create:
-		return term.Usage("meshctl key show", "key new: %s already exists; move it away to create a new key and account", path)
+		return term.Usage("meshctl key show",
+			"key new: %s already exists; move it away to create a new key and account", path)
 	case errors.Is(err, fs.ErrNotExist) && !create:
 		return &term.Refusal{Status: 5, Text: "key show: no key found at " + path, Next: hint}
 	}
@@ -65,12 +66,13 @@ func (t Commands) key(c *cli.Context, create bool) error {
 	if err != nil {
 		return err
 	}
-	return term.Show(t.Terminal, c, keyView{k.ID().String(), k.ID().Short(), k.PublicKey().String(), path}, []term.Column[keyView]{
-		{Head: "account", Cell: func(v keyView) string { return v.Account }},
-		{Head: "short", Cell: func(v keyView) string { return v.Short }},
-		{Head: "public key", Cell: func(v keyView) string { return v.Public }, Wide: true},
-		{Head: "file", Cell: func(v keyView) string { return v.File }},
-	})
+	return term.Show(t.Terminal, c, keyView{k.ID().String(), k.ID().Short(), k.PublicKey().String(), path},
+		[]term.Column[keyView]{
+			{Head: "account", Cell: func(v keyView) string { return v.Account }},
+			{Head: "short", Cell: func(v keyView) string { return v.Short }},
+			{Head: "public key", Cell: func(v keyView) string { return v.Public }, Wide: true},
+			{Head: "file", Cell: func(v keyView) string { return v.File }},
+		})
 }
 
 // keyChanges returns the commands that register, rotate and revoke an account's keys.
@@ -79,24 +81,37 @@ func (t Commands) keyChanges() []*cli.Command {
 	return []*cli.Command{
 		{
 			Name: "register", Usage: "Create an account with a replaceable key and move your balance to it",
-			Flags: []cli.Flag{&cli.StringFlag{Name: "recovery", Usage: "Public `KEY` that can recover the account; keep its private key elsewhere (required)"}, nodeFlag},
+			Flags: []cli.Flag{
+				&cli.StringFlag{
+					Name:  "recovery",
+					Usage: "Public `KEY` that can recover the account; keep its private key elsewhere (required)",
+				}, nodeFlag,
+			},
 			Description: "meshctl --home /media/safe key new -o wide\n" +
 				"meshctl key register --recovery PUBLICKEY",
 			Action: term.NoOperands(t.keyRegister),
 		},
 		{
 			Name: "rotate", Usage: "Replace your account's key after 24 hours, unless the recovery key vetoes",
-			Flags:       []cli.Flag{&cli.StringFlag{Name: "to", Usage: "`FILE` with the new key, created if missing (required)"}, nodeFlag},
+			Flags: []cli.Flag{
+				&cli.StringFlag{Name: "to", Usage: "`FILE` with the new key, created if missing (required)"}, nodeFlag,
+			},
 			Description: "meshctl key rotate --to next.key", Action: term.NoOperands(t.keyRotate),
 		},
 		{
-			Name: "veto", Usage: "Cancel a pending key rotation with the recovery key", ArgsUsage: "ACCOUNT", Flags: []cli.Flag{recovery},
-			Description: "meshctl key veto ACCOUNT --recovery /media/safe/key", Action: term.WithOperands(1, 1, t.keyVeto),
+			Name: "veto", Usage: "Cancel a pending key rotation with the recovery key", ArgsUsage: "ACCOUNT",
+			Flags:       []cli.Flag{recovery},
+			Description: "meshctl key veto ACCOUNT --recovery /media/safe/key",
+			Action:      term.WithOperands(1, 1, t.keyVeto),
 		},
 		{
-			Name: "revoke", Usage: "Revoke an account's key immediately; the recovery key can also set a new one", ArgsUsage: "[ACCOUNT]",
-			Flags:       []cli.Flag{recovery, &cli.StringFlag{Name: "to", Usage: "`FILE` with the new key, created if missing"}, nodeFlag},
-			Description: "meshctl key revoke\nmeshctl key revoke ACCOUNT --recovery /media/safe/key --to new.key", Action: term.WithOperands(0, 1, t.keyRevoke),
+			Name: "revoke", Usage: "Revoke an account's key immediately; the recovery key can also set a new one",
+			ArgsUsage: "[ACCOUNT]",
+			Flags: []cli.Flag{
+				recovery, &cli.StringFlag{Name: "to", Usage: "`FILE` with the new key, created if missing"}, nodeFlag,
+			},
+			Description: "meshctl key revoke\nmeshctl key revoke ACCOUNT --recovery /media/safe/key --to new.key",
+			Action:      term.WithOperands(0, 1, t.keyRevoke),
 		},
 	}
 }
@@ -163,7 +178,9 @@ func (t Commands) keyVeto(c *cli.Context, args []string) error {
 		return err
 	}
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
-		return t.send(ctx, c, cl, key, record.Entry{Kind: record.TypeVeto, Idem: idempotencyKey(c), Veto: &record.Veto{Account: of}})
+		return t.send(ctx, c, cl, key, record.Entry{
+			Kind: record.TypeVeto, Idem: idempotencyKey(c), Veto: &record.Veto{Account: of},
+		})
 	})
 }
 
@@ -175,7 +192,9 @@ func recoveryKey(c *cli.Context) (identity.Key, error) {
 		return identity.Key{}, term.Usage(name+" --help", "%s--recovery FILE is required", term.Prefix(name))
 	}
 	if _, err := os.Lstat(path); err != nil {
-		return identity.Key{}, &term.Refusal{Status: 2, Text: fmt.Sprintf("%s--recovery: %v", term.Prefix(name), term.PlainError(err))}
+		return identity.Key{}, &term.Refusal{
+			Status: 2, Text: fmt.Sprintf("%s--recovery: %v", term.Prefix(name), term.PlainError(err)),
+		}
 	}
 	return identity.Open(path)
 }
@@ -226,12 +245,14 @@ func (t Commands) ownCommands() []*cli.Command {
 				&cli.StringFlag{Name: "consent-to", Usage: "Only write this node's consent to be owned by `ACCOUNT`"},
 				&cli.StringFlag{Name: "out", Usage: "Write the consent to `FILE`"},
 			},
-			Description: "meshctl account own\nmeshctl account own --consent-to ACCOUNT --out consent   # on the node's machine\n" +
+			Description: "meshctl account own\n" +
+				"meshctl account own --consent-to ACCOUNT --out consent   # on the node's machine\n" +
 				"meshctl account own --consent consent                    # on the machine with ACCOUNT's key",
 			Action: term.NoOperands(t.own),
 		},
 		{
-			Name: "disown", Usage: "Unlink a node from its owner, so that it keeps its earnings (run by either side)", ArgsUsage: "NODE", Flags: []cli.Flag{nodeFlag},
+			Name: "disown", Usage: "Unlink a node from its owner, so that it keeps its earnings (run by either side)",
+			ArgsUsage: "NODE", Flags: []cli.Flag{nodeFlag},
 			Description: "meshctl account disown NODE", Action: term.WithOperands(1, 1, t.disown),
 		},
 	}
@@ -239,7 +260,8 @@ func (t Commands) ownCommands() []*cli.Command {
 
 func (t Commands) own(c *cli.Context) error {
 	if c.IsSet("consent-to") != c.IsSet("out") || c.IsSet("consent") && c.IsSet("out") {
-		return term.Usage("meshctl account own --help", "account own: use --consent FILE, or --consent-to ACCOUNT with --out FILE, or no flags")
+		return term.Usage("meshctl account own --help",
+			"account own: use --consent FILE, or --consent-to ACCOUNT with --out FILE, or no flags")
 	}
 	if c.IsSet("out") {
 		of, err := record.ParseNodeID(c.String("consent-to"))
@@ -265,7 +287,9 @@ func (t Commands) own(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		return t.send(ctx, c, cl, key, record.Entry{Kind: record.TypeOwn, Idem: idempotencyKey(c), Own: &record.Own{Node: &s}})
+		return t.send(ctx, c, cl, key, record.Entry{
+			Kind: record.TypeOwn, Idem: idempotencyKey(c), Own: &record.Own{Node: &s},
+		})
 	})
 }
 
@@ -302,6 +326,8 @@ func (t Commands) disown(c *cli.Context, args []string) error {
 		if err != nil {
 			return err
 		}
-		return t.send(ctx, c, cl, key, record.Entry{Kind: record.TypeOwn, Idem: idempotencyKey(c), Own: &record.Own{Let: b.Account}})
+		return t.send(ctx, c, cl, key, record.Entry{
+			Kind: record.TypeOwn, Idem: idempotencyKey(c), Own: &record.Own{Let: b.Account},
+		})
 	})
 }

@@ -23,61 +23,88 @@ type Commands struct{ term.Terminal }
 
 // LedgerCommand returns `meshctl ledger`.
 func (t Commands) LedgerCommand() *cli.Command {
-	return &cli.Command{Name: "ledger", Usage: "Query and verify the public ledger of jobs and payments", Subcommands: append([]*cli.Command{
-		{
-			Name: "query", Usage: "List ledger entries", Flags: queryFlags(),
-			Description: "meshctl ledger query --limit 20 --reverse\nmeshctl ledger query --job j-5wq2k7rn -o json\nmeshctl ledger query --type settle --since 24h\nmeshctl ledger query --account $(meshctl key show -o name) --follow",
-			Action:      term.NoOperands(t.ledgerQuery),
-		},
-		{
-			Name: "tail", Usage: "Show the newest entries",
-			Flags: append(dirFlags(),
-				&cli.StringFlag{Name: "lines", Aliases: []string{"n"}, Usage: "Show the last `N` entries", Value: "10"},
-				&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "Keep printing new entries until Ctrl-C"}),
-			Description: "meshctl ledger tail\nmeshctl ledger tail -n 50 -o wide\nmeshctl ledger tail --follow -o json",
-			Action:      term.NoOperands(t.ledgerTail),
-		},
-		{
-			Name: "balance", Usage: "Show an account's balance (default: yours)", ArgsUsage: "[ACCOUNT]",
-			Flags:       append(dirFlags(), heightFlag()),
-			Description: "meshctl ledger balance\nmeshctl ledger balance --at 1000\nmeshctl ledger balance $(meshctl key show -o name) -o json",
-			Action:      term.WithOperands(0, 1, t.balance),
-		},
-		{
-			Name: "statement", Usage: "Show an account's transactions for a period", ArgsUsage: "[ACCOUNT]",
-			Flags: append(periodFlags(), &cli.StringFlag{Name: "as", Usage: "Export as `FORMAT`: csv, ledger (also for hledger) or beancount"}),
-			Description: "meshctl ledger statement --month 2026-12\nmeshctl ledger statement --since 720h --as csv\n" +
-				"meshctl ledger statement --as ledger | ledger -f - balance",
-			Action: t.ledgerStatement,
-		},
-		{
-			Name: "report", Usage: "Summarise accounts by month, for example for tax returns", ArgsUsage: "[ACCOUNT…]",
-			Flags:       append(periodFlags(), &cli.StringFlag{Name: "as", Usage: "Export as `FORMAT`: csv"}),
-			Description: "meshctl ledger report\nmeshctl ledger report --since 2026-01-01T00:00:00Z --until 2027-01-01T00:00:00Z --as csv",
-			Action:      t.ledgerReport,
-		},
-		{
-			Name: "trace", Usage: "Trace a payout back to its job and verify each step", ArgsUsage: "PAYOUT", Flags: dirFlags(),
-			Description: "meshctl ledger trace 42\nmeshctl ledger trace 42 -o json",
-			Action:      term.WithOperands(1, 1, t.ledgerTrace),
-		},
-		t.verifyCommand(),
-		{
-			Name: "prove", Usage: "Print an inclusion proof for an entry (C2SP tlog-proof)", ArgsUsage: "INDEX",
-			Flags: append(dirFlags(), &cli.StringFlag{Name: "out", Usage: "Write the proof to `FILE`"},
-				&cli.UintFlag{Name: "witnesses", Usage: "Wait until `N` witnesses have cosigned the tree head"},
-				&cli.BoolFlag{Name: "cose", Usage: "Produce a COSE Receipt (RFC 9942), signed by one keeper"}),
-			Description: "meshctl ledger prove 42 --out proof.tlog\nmeshctl ledger prove 42 --cose --out receipt.cose\nmeshctl ledger prove 42 | meshctl ledger verify -",
-			Action:      term.WithOperands(1, 1, t.ledgerProve),
-		},
-		{
-			Name: "tile", Usage: "Print a tile of the ledger in the C2SP tlog-tiles format", ArgsUsage: "PATH", Flags: dirFlags(),
-			Description: "meshctl ledger tile checkpoint\nmeshctl ledger tile tile/0/000.p/4\nmeshctl ledger tile tile/entries/000.p/4 --dir copy",
-			Action:      term.WithOperands(1, 1, t.ledgerTile),
-		},
-		t.mirrorCommand(),
-		t.accuseCommand(),
-	}, append(t.backupCommands(), t.disputeCommands()...)...)}
+	return &cli.Command{Name: "ledger", Usage: "Query and verify the public ledger of jobs and payments",
+		Subcommands: append([]*cli.Command{
+			{
+				Name: "query", Usage: "List ledger entries", Flags: queryFlags(),
+				Description: "meshctl ledger query --limit 20 --reverse\n" +
+					"meshctl ledger query --job j-5wq2k7rn -o json\n" +
+					"meshctl ledger query --type settle --since 24h\n" +
+					"meshctl ledger query --account $(meshctl key show -o name) --follow",
+				Action: term.NoOperands(t.ledgerQuery),
+			},
+			{
+				Name: "tail", Usage: "Show the newest entries",
+				Flags: append(dirFlags(),
+					&cli.StringFlag{
+						Name:    "lines",
+						Aliases: []string{"n"},
+						Usage:   "Show the last `N` entries",
+						Value:   "10",
+					},
+					&cli.BoolFlag{
+						Name:    "follow",
+						Aliases: []string{"f"},
+						Usage:   "Keep printing new entries until Ctrl-C",
+					}),
+				Description: "meshctl ledger tail\nmeshctl ledger tail -n 50 -o wide\nmeshctl ledger tail --follow -o json",
+				Action:      term.NoOperands(t.ledgerTail),
+			},
+			{
+				Name: "balance", Usage: "Show an account's balance (default: yours)", ArgsUsage: "[ACCOUNT]",
+				Flags: append(dirFlags(), heightFlag()),
+				Description: "meshctl ledger balance\n" +
+					"meshctl ledger balance --at 1000\n" +
+					"meshctl ledger balance $(meshctl key show -o name) -o json",
+				Action: term.WithOperands(0, 1, t.balance),
+			},
+			{
+				Name: "statement", Usage: "Show an account's transactions for a period", ArgsUsage: "[ACCOUNT]",
+				Flags: append(periodFlags(), &cli.StringFlag{
+					Name:  "as",
+					Usage: "Export as `FORMAT`: csv, ledger (also for hledger) or beancount",
+				}),
+				Description: "meshctl ledger statement --month 2026-12\n" +
+					"meshctl ledger statement --since 720h --as csv\n" +
+					"meshctl ledger statement --as ledger | ledger -f - balance",
+				Action: t.ledgerStatement,
+			},
+			{
+				Name: "report", Usage: "Summarise accounts by month, for example for tax returns",
+				ArgsUsage: "[ACCOUNT…]",
+				Flags:     append(periodFlags(), &cli.StringFlag{Name: "as", Usage: "Export as `FORMAT`: csv"}),
+				Description: "meshctl ledger report\n" +
+					"meshctl ledger report --since 2026-01-01T00:00:00Z --until 2027-01-01T00:00:00Z --as csv",
+				Action: t.ledgerReport,
+			},
+			{
+				Name: "trace", Usage: "Trace a payout back to its job and verify each step",
+				ArgsUsage: "PAYOUT", Flags: dirFlags(),
+				Description: "meshctl ledger trace 42\nmeshctl ledger trace 42 -o json",
+				Action:      term.WithOperands(1, 1, t.ledgerTrace),
+			},
+			t.verifyCommand(),
+			{
+				Name: "prove", Usage: "Print an inclusion proof for an entry (C2SP tlog-proof)", ArgsUsage: "INDEX",
+				Flags: append(dirFlags(), &cli.StringFlag{Name: "out", Usage: "Write the proof to `FILE`"},
+					&cli.UintFlag{Name: "witnesses", Usage: "Wait until `N` witnesses have cosigned the tree head"},
+					&cli.BoolFlag{Name: "cose", Usage: "Produce a COSE Receipt (RFC 9942), signed by one keeper"}),
+				Description: "meshctl ledger prove 42 --out proof.tlog\n" +
+					"meshctl ledger prove 42 --cose --out receipt.cose\n" +
+					"meshctl ledger prove 42 | meshctl ledger verify -",
+				Action: term.WithOperands(1, 1, t.ledgerProve),
+			},
+			{
+				Name: "tile", Usage: "Print a tile of the ledger in the C2SP tlog-tiles format",
+				ArgsUsage: "PATH", Flags: dirFlags(),
+				Description: "meshctl ledger tile checkpoint\n" +
+					"meshctl ledger tile tile/0/000.p/4\n" +
+					"meshctl ledger tile tile/entries/000.p/4 --dir copy",
+				Action: term.WithOperands(1, 1, t.ledgerTile),
+			},
+			t.mirrorCommand(),
+			t.accuseCommand(),
+		}, append(t.backupCommands(), t.disputeCommands()...)...)}
 }
 
 func queryFlags() []cli.Flag {
@@ -134,7 +161,8 @@ func readQuery(c *cli.Context) (q wire.QueryRequest, job string, err error) {
 		return q, "", err
 	}
 	if q.Follow && (q.Reverse || q.Size > 0 || q.Limit > 0 || q.Until > 0) {
-		return q, "", term.Usage("meshctl ledger query --help", "ledger query: --follow cannot be used with --reverse, --at, --limit or --until")
+		return q, "", term.Usage("meshctl ledger query --help",
+			"ledger query: --follow cannot be used with --reverse, --at, --limit or --until")
 	}
 	if c.IsSet("job") {
 		job, err = jobspec.JobPrefix(c.String("job"))

@@ -26,15 +26,23 @@ import (
 func (t Commands) backupCommands() []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "backup", Usage: "Copy this keeper's ledger to a directory, even while the keeper runs", ArgsUsage: "DIR",
+			Name: "backup", Usage: "Copy this keeper's ledger to a directory, even while the keeper runs",
+			ArgsUsage:   "DIR",
 			Description: "meshctl ledger backup /mnt/backup/ledger-1\nmeshctl ledger verify --dir /mnt/backup/ledger-1",
 			Action:      term.WithOperands(1, 1, t.ledgerBackup),
 		},
 		{
-			Name: "restore", Usage: "Restore this keeper's ledger from a backup; the keeper must be stopped", ArgsUsage: "DIR",
-			Flags:       []cli.Flag{&cli.BoolFlag{Name: "replace", Usage: "Move the existing ledger aside; entries that are not in the backup are lost"}},
-			Description: "meshctl ledger restore /mnt/backup/ledger-1\nmeshctl ledger restore /mnt/backup/ledger-1 --replace",
-			Action:      term.WithOperands(1, 1, t.ledgerRestore),
+			Name: "restore", Usage: "Restore this keeper's ledger from a backup; the keeper must be stopped",
+			ArgsUsage: "DIR",
+			Flags: []cli.Flag{
+				&cli.BoolFlag{
+					Name:  "replace",
+					Usage: "Move the existing ledger aside; entries that are not in the backup are lost",
+				},
+			},
+			Description: "meshctl ledger restore /mnt/backup/ledger-1\n" +
+				"meshctl ledger restore /mnt/backup/ledger-1 --replace",
+			Action: term.WithOperands(1, 1, t.ledgerRestore),
 		},
 	}
 }
@@ -82,10 +90,11 @@ func backup(ctx context.Context, at, base string, m localnode.SignedMesh, dir st
 			return headView{}, err
 		}
 		var rep wire.HeadReply
-		err = localnode.User{Home: at, Key: key, Patience: time.Hour}.Own(ctx, m, base, func(ctx context.Context, cl *client.Client, id record.NodeID) error {
-			rep, err = cl.Backup(ctx, id, dir)
-			return err
-		})
+		err = localnode.User{Home: at, Key: key, Patience: time.Hour}.Own(ctx, m, base,
+			func(ctx context.Context, cl *client.Client, id record.NodeID) error {
+				rep, err = cl.Backup(ctx, id, dir)
+				return err
+			})
 		return headView{rep.Size, rep.Root}, err
 	}
 	if err != nil {
@@ -93,7 +102,8 @@ func backup(ctx context.Context, at, base string, m localnode.SignedMesh, dir st
 	}
 	defer s.Release()
 	if _, err := os.Stat(filepath.Join(base, "ledger")); err != nil {
-		return headView{}, term.Usage("meshctl ledger mirror DIR", "ledger backup: this node is not a keeper; use ledger mirror to copy the mesh's ledger")
+		return headView{}, term.Usage("meshctl ledger mirror DIR",
+			"ledger backup: this node is not a keeper; use ledger mirror to copy the mesh's ledger")
 	}
 	key, err := identity.Open(localnode.NodeKeyFile(at))
 	if err != nil {
@@ -118,7 +128,10 @@ func (t Commands) ledgerRestore(c *cli.Context, args []string) error {
 	}
 	s, err := localnode.TakeNodeLock(base)
 	if errors.Is(err, localnode.ErrTaken) {
-		return &term.Refusal{Status: 1, Text: fmt.Sprintf("ledger restore: the node is running (process %d)", localnode.LockPID(base)), Next: "stop it first"}
+		return &term.Refusal{
+			Status: 1, Text: fmt.Sprintf("ledger restore: the node is running (process %d)", localnode.LockPID(base)),
+			Next: "stop it first",
+		}
 	}
 	if err != nil {
 		return err
@@ -131,7 +144,8 @@ func (t Commands) ledgerRestore(c *cli.Context, args []string) error {
 	to := filepath.Join(base, "ledger")
 	if _, err := os.Stat(to); err == nil {
 		if !c.Bool("replace") {
-			return term.Usage("meshctl ledger restore "+args[0]+" --replace", "ledger restore: %s already exists %s; the backup has %d entries", to, sizeOf(to, m), head.Size)
+			return term.Usage("meshctl ledger restore "+args[0]+" --replace",
+				"ledger restore: %s already exists %s; the backup has %d entries", to, sizeOf(to, m), head.Size)
 		}
 		if err := os.Rename(to, to+time.Now().UTC().Format(".20060102T150405.000Z")); err != nil {
 			return fmt.Errorf("ledger restore: %w", err)
@@ -152,7 +166,9 @@ func verifyBackup(ctx context.Context, t Commands, dir string, m localnode.Signe
 	defer l.Close()
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
-	rep, err := l.Verify(ctx, func(done, total uint64) { scr.At("verify", done, total, fmt.Sprintf("%d of %d entries", done, total)) })
+	rep, err := l.Verify(ctx, func(done, total uint64) {
+		scr.At("verify", done, total, fmt.Sprintf("%d of %d entries", done, total))
+	})
 	if err != nil {
 		return rep.Head, fmt.Errorf("ledger restore: %w", err)
 	}

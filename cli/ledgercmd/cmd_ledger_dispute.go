@@ -21,17 +21,30 @@ import (
 func (t Commands) disputeCommands() []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "challenge", Usage: "Dispute a payout for your job; you forfeit a deposit if the challenge is dismissed", ArgsUsage: "PAYOUT",
+			Name:      "challenge",
+			Usage:     "Dispute a payout for your job; you forfeit a deposit if the challenge is dismissed",
+			ArgsUsage: "PAYOUT",
 			Flags: []cli.Flag{
-				&cli.StringFlag{Name: "answer-within", Value: "24h", Usage: "`TIME` the provider has to answer, between an hour and seven days"},
+				&cli.StringFlag{
+					Name:  "answer-within",
+					Value: "24h",
+					Usage: "`TIME` the provider has to answer, between an hour and seven days",
+				},
 				&cli.BoolFlag{Name: "node", Usage: "Sign with the node's key, as a gateway on behalf of its tenants"},
 			},
-			Description: "meshctl job replay j-5wq2k7rn\nmeshctl ledger challenge 42\nmeshctl ledger challenge 42 --answer-within 72h", Action: term.WithOperands(1, 1, t.challenge),
+			Description: "meshctl job replay j-5wq2k7rn\n" +
+				"meshctl ledger challenge 42\n" +
+				"meshctl ledger challenge 42 --answer-within 72h",
+			Action: term.WithOperands(1, 1, t.challenge),
 		},
 		{
-			Name: "resolve", Usage: "Resolve a challenge, by a quorum of keepers or after its deadline", ArgsUsage: "PAYOUT VERDICT",
-			Flags:       ApprovalFlags(),
-			Description: "meshctl ledger resolve 42 upheld --approve\nmeshctl ledger resolve 42 dismissed --approval-out approval\nmeshctl ledger resolve 42 undecided", Action: term.WithOperands(2, 2, t.resolve),
+			Name: "resolve", Usage: "Resolve a challenge, by a quorum of keepers or after its deadline",
+			ArgsUsage: "PAYOUT VERDICT",
+			Flags:     ApprovalFlags(),
+			Description: "meshctl ledger resolve 42 upheld --approve\n" +
+				"meshctl ledger resolve 42 dismissed --approval-out approval\n" +
+				"meshctl ledger resolve 42 undecided",
+			Action: term.WithOperands(2, 2, t.resolve),
 		},
 	}
 }
@@ -45,7 +58,11 @@ func (t Commands) challenge(c *cli.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	return t.postAs(c, record.Entry{Kind: record.TypeChallenge, Challenge: &record.Challenge{Lease: lease, Deadline: record.At(time.Now()) + record.Span(wait)}}, nil)
+	return t.postAs(c, record.Entry{
+		Kind: record.TypeChallenge, Challenge: &record.Challenge{
+			Lease: lease, Deadline: record.At(time.Now()) + record.Span(wait),
+		},
+	}, nil)
 }
 
 func (t Commands) resolve(c *cli.Context, args []string) error {
@@ -57,7 +74,9 @@ func (t Commands) resolve(c *cli.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	return t.Approved(c, record.Entry{Kind: record.TypeResolve, Resolve: &record.Resolve{Lease: lease, Verdict: v}}, nil)
+	return t.Approved(c, record.Entry{
+		Kind: record.TypeResolve, Resolve: &record.Resolve{Lease: lease, Verdict: v},
+	}, nil)
 }
 
 // paidLease returns the lease of a payout, which is specified as for `ledger trace`.
@@ -74,7 +93,8 @@ func (t Commands) paidLease(c *cli.Context, payout string) (lease record.Ref, er
 		}
 		p, v, err := tr.proven(ctx, "payout", at)
 		if err == nil && p.Entry.Value.Settle == nil {
-			err = wire.Refuse(wire.Invalid, fmt.Sprintf("entry %d is a %s entry, but a payout is a settle entry", at, v.Kind))
+			err = wire.Refuse(wire.Invalid,
+				fmt.Sprintf("entry %d is a %s entry, but a payout is a settle entry", at, v.Kind))
 		}
 		if err == nil {
 			lease = p.Entry.Value.Settle.Receipt.Value.Lease
@@ -105,7 +125,8 @@ func (tr *tracer) disputed(ctx context.Context, lease record.Ref) error {
 
 func (t Commands) accuseCommand() *cli.Command {
 	return &cli.Command{
-		Name: "accuse", Usage: "Submit two conflicting tree heads as evidence against the keepers that signed both", ArgsUsage: "HEAD HEAD",
+		Name: "accuse", Usage: "Submit two conflicting tree heads as evidence against the keepers that signed both",
+		ArgsUsage:   "HEAD HEAD",
 		Description: "meshctl ledger accuse head.mine head.theirs", Action: term.WithOperands(2, 2, t.accuse),
 	}
 }

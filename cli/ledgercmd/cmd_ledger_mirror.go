@@ -27,8 +27,11 @@ func (t Commands) mirrorCommand() *cli.Command {
 			&cli.BoolFlag{Name: "follow", Usage: "Keep copying new entries until Ctrl-C"},
 			&cli.DurationFlag{Name: "every", Usage: "`TIME` between checks for new entries", Value: 2 * time.Second},
 		},
-		Description: "meshctl ledger mirror copy\nmeshctl ledger mirror copy --follow\nmeshctl ledger query --dir copy --limit 5\nmeshctl ledger verify --dir copy",
-		Action:      term.WithOperands(1, 1, t.ledgerMirror),
+		Description: "meshctl ledger mirror copy\n" +
+			"meshctl ledger mirror copy --follow\n" +
+			"meshctl ledger query --dir copy --limit 5\n" +
+			"meshctl ledger verify --dir copy",
+		Action: term.WithOperands(1, 1, t.ledgerMirror),
 	}
 }
 
@@ -91,13 +94,15 @@ func (t Commands) anonymously(c *cli.Context, use func(ctx context.Context, src 
 		return err
 	}
 	if !joined {
-		return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error { return use(ctx, cl) })
+		return localnode.Connect(c, t.Terminal,
+			func(ctx context.Context, cl *client.Client) error { return use(ctx, cl) })
 	}
 	key, err := identity.New()
 	if err != nil {
 		return err
 	}
-	return localnode.User{Home: dir, Key: key}.Joined(c.Context, m, func(ctx context.Context, cl *client.Client) error { return use(ctx, cl) })
+	return localnode.User{Home: dir, Key: key}.Joined(c.Context, m,
+		func(ctx context.Context, cl *client.Client) error { return use(ctx, cl) })
 }
 
 // openMirror opens or creates a local copy of a mesh's ledger that applies entries with their original timestamps.
@@ -118,7 +123,9 @@ func openMirror(dir string, mesh record.Signed[record.Mesh]) (*ledgerview.Replay
 
 // catchUp fetches and applies the entries that the mirror lacks. The result must match the root that the keepers
 // signed, which detects a ledger that was rewritten since the last call.
-func (t Commands) catchUp(ctx context.Context, src ledgerview.Source, r *ledgerview.Replay) (fetched uint64, v headView, err error) {
+func (t Commands) catchUp(
+	ctx context.Context, src ledgerview.Source, r *ledgerview.Replay,
+) (fetched uint64, v headView, err error) {
 	rep, err := src.Head(ctx)
 	if err != nil {
 		return 0, v, err
@@ -129,7 +136,10 @@ func (t Commands) catchUp(ctx context.Context, src ledgerview.Source, r *ledgerv
 	}
 	before := r.Next()
 	if head.Size < before {
-		return 0, v, &term.Refusal{Status: 7, Text: fmt.Sprintf("ledger mirror: the keeper has %d entries, fewer than the %d it had before", head.Size, before)}
+		return 0, v, &term.Refusal{
+			Status: 7, Text: fmt.Sprintf("ledger mirror: the keeper has %d entries, fewer than the %d it had before",
+				head.Size, before),
+		}
 	}
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
@@ -148,8 +158,10 @@ func (t Commands) catchUp(ctx context.Context, src ledgerview.Source, r *ledgerv
 		return 0, v, err
 	}
 	if got := r.Ledger.Head(); got.Size != head.Size || got.Root != head.Root {
-		return 0, v, &term.Refusal{Status: 7, Text: fmt.Sprintf("ledger mirror: the copy of %d entries has root %v, but the keepers signed %v at size %d: the ledger has been altered",
-			got.Size, got.Root, head.Root, head.Size)}
+		return 0, v, &term.Refusal{Status: 7,
+			Text: fmt.Sprintf("ledger mirror: the copy of %d entries has root %v, "+
+				"but the keepers signed %v at size %d: the ledger has been altered",
+				got.Size, got.Root, head.Root, head.Size)}
 	}
 	if err := r.Ledger.KeepHead(head); err != nil {
 		return 0, v, err

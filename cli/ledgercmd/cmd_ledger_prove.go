@@ -47,7 +47,8 @@ func (t Commands) ledgerProve(c *cli.Context, args []string) error {
 // have to wait for a recent entry.
 func proveWitnessed(ctx context.Context, src ledgerview.Source, index uint64, n int) (tree.Proof, error) {
 	if have := len(src.Mesh().Value.Witnesses); n > have {
-		return tree.Proof{}, term.Usage("meshctl mesh show", "ledger prove: --witnesses %d: the mesh file lists only %d", n, have)
+		return tree.Proof{}, term.Usage("meshctl mesh show",
+			"ledger prove: --witnesses %d: the mesh file lists only %d", n, have)
 	}
 	for {
 		p, err := src.Prove(ctx, index)
@@ -55,7 +56,10 @@ func proveWitnessed(ctx context.Context, src ledgerview.Source, index uint64, n 
 			return p, err
 		}
 		if _, live := src.(*client.Client); !live {
-			return p, &term.Refusal{Status: 7, Text: fmt.Sprintf("ledger prove: fewer than %d witnesses have cosigned the copy's tree head", n), Next: "meshctl ledger prove without --dir"}
+			return p, &term.Refusal{
+				Status: 7, Text: fmt.Sprintf("ledger prove: fewer than %d witnesses have cosigned the copy's tree head",
+					n), Next: "meshctl ledger prove without --dir",
+			}
 		}
 		select {
 		case <-time.After(localnode.PollInterval):
@@ -69,7 +73,8 @@ func proveWitnessed(ctx context.Context, src ledgerview.Source, index uint64, n 
 func (t Commands) proveCOSE(ctx context.Context, c *cli.Context, src ledgerview.Source, index uint64) error {
 	cl, ok := src.(*client.Client)
 	if !ok {
-		return term.Usage("", "ledger prove: --cose cannot be used with --dir, because a running keeper must sign the COSE Receipt")
+		return term.Usage("",
+			"ledger prove: --cose cannot be used with --dir, because a running keeper must sign the COSE Receipt")
 	}
 	b, proven, err := cl.Receipt(ctx, index)
 	if err != nil {
@@ -126,14 +131,19 @@ func (t Commands) verifyFile(c *cli.Context, path string) error {
 	}
 	witnesses := tree.Witnesses(proven.Head, mesh.Value)
 	if n := c.Uint("witnesses"); uint(len(witnesses)) < n {
-		return &term.Refusal{Status: 7, Text: fmt.Sprintf("ledger verify: %s: %d witnesses have cosigned its tree head, but %d are required", path, len(witnesses), n),
+		return &term.Refusal{Status: 7,
+			Text: fmt.Sprintf("ledger verify: %s: %d witnesses have cosigned its tree head, but %d are required",
+				path, len(witnesses), n),
 			Next: fmt.Sprintf("meshctl ledger prove %d --witnesses %d", proven.Index, n)}
 	}
 	entry, err := ledgerview.ViewEntry(proven.Index, proven.Time, proven.Entry)
 	if err != nil {
 		return err
 	}
-	v := verdictView{OK: true, Entries: 1, Head: headView{proven.Head.Size, proven.Head.Root}, Mesh: mesh.Ref(), Entry: &entry, Witnesses: witnesses}
+	v := verdictView{
+		OK: true, Entries: 1, Head: headView{proven.Head.Size, proven.Head.Root}, Mesh: mesh.Ref(), Entry: &entry,
+		Witnesses: witnesses,
+	}
 	return t.showVerdict(c, v)
 }
 
@@ -178,7 +188,8 @@ func (t Commands) showVerdict(c *cli.Context, v verdictView) error {
 			if v.Entry != nil {
 				return fmt.Sprintf("ok: entry %d is in the ledger", v.Entry.Index)
 			}
-			return fmt.Sprintf("ok: %d entries; all signatures, sequence numbers, balances and hashes verified", v.Entries)
+			return fmt.Sprintf("ok: %d entries; all signatures, sequence numbers, balances and hashes verified",
+				v.Entries)
 		}},
 		{Head: "entry", Cell: func(v verdictView) string {
 			if v.Entry == nil {
@@ -234,7 +245,11 @@ func tileAt(path string) (wire.TileRequest, error) {
 	}
 	tile, err := tlog.ParseTilePath("tile/8/" + level + "/" + rest)
 	if !ok || err != nil || !strings.HasPrefix(path, "tile/") || path == "tile/data/"+rest || tile.L > 7 {
-		return wire.TileRequest{}, fmt.Errorf("invalid tile path %q: use checkpoint, tile/LEVEL/INDEX or tile/entries/INDEX, such as tile/0/x001/234.p/5", path)
+		return wire.TileRequest{},
+			fmt.Errorf("invalid tile path %q: use checkpoint, tile/LEVEL/INDEX or tile/entries/INDEX, such as tile/0/x001/234.p/5",
+				path)
 	}
-	return wire.TileRequest{Level: uint8(max(tile.L, 0)), Index: uint64(tile.N), Width: uint16(tile.W), Entries: entries}, nil
+	return wire.TileRequest{
+		Level: uint8(max(tile.L, 0)), Index: uint64(tile.N), Width: uint16(tile.W), Entries: entries,
+	}, nil
 }

@@ -143,7 +143,10 @@ func viewPostings(ps []books.Posting) []postingView {
 }
 
 func (t Commands) showStatement(c *cli.Context, s *books.Statement) error {
-	v := statementView{s.Party, term.Stamp(s.Since), term.Stamp(s.Until), viewPostings(s.Opening), []lineView{}, viewPostings(s.Closing)}
+	v := statementView{
+		s.Party, term.Stamp(s.Since), term.Stamp(s.Until), viewPostings(s.Opening), []lineView{},
+		viewPostings(s.Closing),
+	}
 	rows := statementRows("opening", s.Opening)
 	for _, l := range s.Lines {
 		line := lineView{Entry: l.Index, Time: term.Stamp(l.Time), Kind: l.Kind, Postings: viewPostings(l.Postings)}

@@ -50,7 +50,8 @@ func (tr *tracer) proven(ctx context.Context, what string, index uint64) (tree.P
 		return got, ledgerview.EntryView{}, err
 	}
 	v, err := ledgerview.ViewEntry(got.Index, got.Time, got.Entry)
-	tr.check(what+" is in the log", true, "entry %d by %s, under the signed tree head of %d", index, v.Author.Short(), got.Head.Size)
+	tr.check(what+" is in the log", true, "entry %d by %s, under the signed tree head of %d",
+		index, v.Author.Short(), got.Head.Size)
 	return got, v, err
 }
 
@@ -90,7 +91,8 @@ func payoutQuery(s string) (wire.QueryRequest, error) {
 	}
 	n, err := ledgerview.ParseIndex(s)
 	if err != nil {
-		return wire.QueryRequest{}, term.Usage("meshctl ledger query --type settle", "ledger trace: invalid payout %q: use the index or hash of a settle entry, or a lease", s)
+		return wire.QueryRequest{}, term.Usage("meshctl ledger query --type settle",
+			"ledger trace: invalid payout %q: use the index or hash of a settle entry, or a lease", s)
 	}
 	return wire.QueryRequest{From: n, Size: n + 1}, nil
 }
@@ -116,7 +118,8 @@ func (tr *tracer) run(ctx context.Context, q wire.QueryRequest) error {
 	tr.view.Payout = view
 	settle := pay.Entry.Value.Settle
 	if settle == nil {
-		return wire.Refuse(wire.Invalid, fmt.Sprintf("entry %d is a %s entry, but a payout is a settle entry", at, view.Kind))
+		return wire.Refuse(wire.Invalid,
+			fmt.Sprintf("entry %d is a %s entry, but a payout is a settle entry", at, view.Kind))
 	}
 	r := settle.Receipt.Value
 	leased, v, err := tr.entry(ctx, "lease", wire.QueryRequest{Lease: r.Lease, Kind: record.TypeLease})
@@ -133,7 +136,8 @@ func (tr *tracer) run(ctx context.Context, q wire.QueryRequest) error {
 	if lease == nil || job == nil {
 		return wire.Refuse(wire.Unverified, "the keeper returned proofs for entries other than the lease and the job")
 	}
-	tr.check("order", opened.Index < leased.Index && leased.Index < pay.Index && opened.Time <= leased.Time && leased.Time <= pay.Time,
+	tr.check("order", opened.Index < leased.Index && leased.Index < pay.Index && opened.Time <= leased.Time &&
+		leased.Time <= pay.Time,
 		"job %d, lease %d, payout %d", opened.Index, leased.Index, pay.Index)
 	gateway, err := tr.supervisor(ctx, *job, lease.Value.Epoch, leased.Index)
 	if err != nil {
@@ -159,7 +163,9 @@ func (tr *tracer) run(ctx context.Context, q wire.QueryRequest) error {
 	return nil
 }
 
-func (tr *tracer) entry(ctx context.Context, what string, q wire.QueryRequest) (tree.Proven, ledgerview.EntryView, error) {
+func (tr *tracer) entry(
+	ctx context.Context, what string, q wire.QueryRequest,
+) (tree.Proven, ledgerview.EntryView, error) {
 	at, err := tr.find(ctx, "the "+what, q)
 	if err != nil {
 		return tree.Proven{}, ledgerview.EntryView{}, err
@@ -169,7 +175,9 @@ func (tr *tracer) entry(ctx context.Context, what string, q wire.QueryRequest) (
 
 // supervisor returns the gateway that supervised a job in an epoch: the tenant's delegate in epoch 0, otherwise the
 // gateway that adopted the job within the first size entries.
-func (tr *tracer) supervisor(ctx context.Context, job record.Signed[record.Job], epoch uint32, size uint64) (record.NodeID, error) {
+func (tr *tracer) supervisor(
+	ctx context.Context, job record.Signed[record.Job], epoch uint32, size uint64,
+) (record.NodeID, error) {
 	if epoch == 0 {
 		return job.Value.Delegate, nil
 	}
@@ -185,12 +193,15 @@ func (tr *tracer) supervisor(ctx context.Context, job record.Signed[record.Job],
 			return p.Entry.By(), nil
 		}
 	}
-	return record.NodeID{}, wire.Refuse(wire.Unverified, fmt.Sprintf("no gateway adopted %s for epoch %d", job.Ref().JobID(), epoch))
+	return record.NodeID{}, wire.Refuse(wire.Unverified,
+		fmt.Sprintf("no gateway adopted %s for epoch %d", job.Ref().JobID(), epoch))
 }
 
 // posted returns the amount of the lease's latest voucher within the first size entries.
 func (tr *tracer) posted(ctx context.Context, lease record.Ref, size uint64) (most record.Amount, err error) {
-	for row, err := range tr.src.Query(ctx, wire.QueryRequest{Lease: lease, Kind: record.TypeVoucher, Size: size, Reverse: true, Limit: 1}) {
+	for row, err := range tr.src.Query(ctx, wire.QueryRequest{
+		Lease: lease, Kind: record.TypeVoucher, Size: size, Reverse: true, Limit: 1,
+	}) {
 		if err != nil {
 			return 0, err
 		}
@@ -210,21 +221,30 @@ func (tr *tracer) terms(job record.Signed[record.Job], lease record.Signed[recor
 	l, bid := lease.Value, lease.Value.Bid
 	tr.check("lease's signer", lease.By() == job.By() || lease.By() == gateway,
 		"%s; the tenant is %s and its gateway is %s", lease.By().Short(), job.By().Short(), gateway.Short())
-	tr.check("lease is of the job", l.Job == job.Ref() && l.Shard < job.Value.Shards, "%s, task %d of %d, attempt %d", l.Job.JobID(), l.Shard, job.Value.Shards, l.Attempt)
+	tr.check("lease is of the job", l.Job == job.Ref() && l.Shard < job.Value.Shards, "%s, task %d of %d, attempt %d",
+		l.Job.JobID(), l.Shard, job.Value.Shards, l.Attempt)
 	tr.check("bid is for the job", bid.Value.Job == job.Ref(), "by %s: %s per hour of %s; losing bids are not recorded",
 		bid.By().Short(), bid.Value.Ask, bid.Value.Device.Model)
-	tr.check("rate is within the job's price", l.Rate <= job.Value.MaxPrice, "%s, at most %s per hour of reference-GPU work", l.Rate, job.Value.MaxPrice)
+	tr.check("rate is within the job's price", l.Rate <= job.Value.MaxPrice,
+		"%s, at most %s per hour of reference-GPU work", l.Rate, job.Value.MaxPrice)
 }
 
-func (tr *tracer) receipt(job record.Signed[record.Job], lease record.Signed[record.Lease], receipt record.Signed[record.Receipt]) {
+func (tr *tracer) receipt(
+	job record.Signed[record.Job], lease record.Signed[record.Lease], receipt record.Signed[record.Receipt],
+) {
 	l, r := lease.Value, receipt.Value
-	tr.check("receipt's signer", receipt.By() == l.Bid.By(), "%s; the bid is by %s", receipt.By().Short(), l.Bid.By().Short())
-	tr.check("receipt is of the lease", r.Lease == lease.Ref() && r.Job == job.Ref() && r.Shard == l.Shard && r.Attempt == l.Attempt,
+	tr.check("receipt's signer", receipt.By() == l.Bid.By(), "%s; the bid is by %s",
+		receipt.By().Short(), l.Bid.By().Short())
+	tr.check("receipt is of the lease", r.Lease == lease.Ref() && r.Job == job.Ref() && r.Shard == l.Shard &&
+		r.Attempt == l.Attempt,
 		"%s after %s of work, exit code %d", r.End, r.Usage.Work, r.ExitCode())
 }
 
 // voucher checks the amount paid against the charge computed from the receipt.
-func (tr *tracer) voucher(job record.Signed[record.Job], lease record.Signed[record.Lease], s record.Settle, gateway record.NodeID, posted record.Amount) {
+func (tr *tracer) voucher(
+	job record.Signed[record.Job], lease record.Signed[record.Lease], s record.Settle, gateway record.NodeID,
+	posted record.Amount,
+) {
 	v, r := s.Voucher, s.Receipt.Value
 	due := record.Amount(0)
 	if r.End.Paid() {
@@ -235,7 +255,8 @@ func (tr *tracer) voucher(job record.Signed[record.Job], lease record.Signed[rec
 	// The payment may stop at the lease's reserve, which top-ups can raise.
 	capped := v.Value.Amount < due && v.Value.Amount >= lease.Value.Reserve
 	tr.check("voucher's signer", v.By() == job.By() || v.By() == gateway, "%s", v.By().Short())
-	tr.check("voucher is for the receipt", v.Value.Lease == lease.Ref() && v.Value.Receipt == s.Receipt.Ref(), "voucher %d of the lease", v.Value.N)
+	tr.check("voucher is for the receipt", v.Value.Lease == lease.Ref() && v.Value.Receipt == s.Receipt.Ref(),
+		"voucher %d of the lease", v.Value.N)
 	tr.check("amount", v.Value.Amount == due || capped, "%s paid; %s × %s ms of work is %s, and %s was reserved",
 		v.Value.Amount, lease.Value.Rate, r.Usage.Work, due, lease.Value.Reserve)
 }
@@ -244,7 +265,9 @@ func (tr *tracer) voucher(job record.Signed[record.Job], lease record.Signed[rec
 func (tr *tracer) legs(ctx context.Context, at uint64, s record.Settle) error {
 	var earned, fee record.Amount
 	known := false
-	for row, err := range tr.src.Query(ctx, wire.QueryRequest{Account: s.Receipt.By(), Whole: true, From: at, Size: at + 1}) {
+	for row, err := range tr.src.Query(ctx, wire.QueryRequest{
+		Account: s.Receipt.By(), Whole: true, From: at, Size: at + 1,
+	}) {
 		if err != nil {
 			return err
 		}

@@ -121,7 +121,9 @@ func (f *fakeLog) add(t *testing.T, e record.Entry, moves ...wire.Move) {
 		t.Fatal(err)
 	}
 	f.hashes, f.leaves = append(f.hashes, hashes...), append(f.leaves, leaf)
-	f.rows = append(f.rows, wire.Row{Index: uint64(len(f.rows)), Time: record.Millis(len(f.rows)), Entry: s.Raw(), Moves: moves})
+	f.rows = append(f.rows, wire.Row{
+		Index: uint64(len(f.rows)), Time: record.Millis(len(f.rows)), Entry: s.Raw(), Moves: moves,
+	})
 }
 
 // A jobRecords holds a job's records before they are signed, so that a test can tamper with them.
@@ -158,9 +160,14 @@ func (d jobRecords) log(t *testing.T, tamper func(*jobRecords)) *fakeLog {
 	f := &fakeLog{key: key}
 	f.mesh = signed(t, d.tenant, record.Mesh{Name: "m", Keepers: []record.Member{{Key: key.PublicKey()}}, Quorum: 1})
 	d.signsLease, d.signsReceipt, d.signsVoucher = d.gateway, d.provider, d.gateway
-	d.job = record.Job{Shards: 2, MaxPrice: 900_000, MaxTotal: 1e6, Nonce: make([]byte, 16), Delegate: record.IDOf(d.gateway.Public().(ed25519.PublicKey))}
+	d.job = record.Job{
+		Shards: 2, MaxPrice: 900_000, MaxTotal: 1e6, Nonce: make([]byte, 16),
+		Delegate: record.IDOf(d.gateway.Public().(ed25519.PublicKey)),
+	}
 	d.lease = record.Lease{Shard: 1, Attempt: 1, Rate: 800_000, Reserve: 5e5}
-	d.receipt = record.Receipt{Outcome: record.Outcome{Shard: 1, Attempt: 1, End: record.Exited, Usage: record.Usage{Work: 9e11}}}
+	d.receipt = record.Receipt{
+		Outcome: record.Outcome{Shard: 1, Attempt: 1, End: record.Exited, Usage: record.Usage{Work: 9e11}},
+	}
 	d.voucher = record.Voucher{N: 1, Amount: account.Charge(800_000, 9e11), Work: 9e11}
 	d.held, d.adopter = 20_000, key
 	job := signed(t, d.tenant, d.job)
@@ -186,8 +193,13 @@ func (d jobRecords) log(t *testing.T, tamper func(*jobRecords)) *fakeLog {
 		f.add(t, record.Entry{Kind: record.TypeVoucher, Voucher: &v})
 	}
 	owner := record.Ref(receipt.By()).String()
-	f.add(t, record.Entry{Kind: record.TypeSettle, Settle: &record.Settle{Receipt: receipt, Voucher: signed(t, d.signsVoucher, d.voucher)}},
-		wire.Move{Account: "provider:" + owner, Credit: 170_000}, wire.Move{Account: "holdback:" + owner, Credit: d.held}, wire.Move{Account: "fees", Credit: 10_000})
+	f.add(t, record.Entry{
+		Kind: record.TypeSettle, Settle: &record.Settle{
+			Receipt: receipt, Voucher: signed(t, d.signsVoucher, d.voucher),
+		},
+	},
+		wire.Move{Account: "provider:" + owner, Credit: 170_000}, wire.Move{Account: "holdback:" + owner,
+			Credit: d.held}, wire.Move{Account: "fees", Credit: 10_000})
 	return f
 }
 
@@ -200,23 +212,46 @@ func TestTrace(t *testing.T) {
 		tamper func(*jobRecords)
 		fails  []string
 	}{
-		"nothing":                        {func(*jobRecords) {}, nil},
-		"a stranger's lease":             {func(d *jobRecords) { d.signsLease = stranger }, []string{"lease's signer"}},
-		"no such shard":                  {func(d *jobRecords) { d.job.Shards = 1 }, []string{"lease is of the job", "bid is for the job", "receipt is of the lease"}},
-		"a bid for another job":          {func(d *jobRecords) { d.bid.Job = record.Ref{1} }, []string{"bid is for the job"}},
-		"a rate above the price":         {func(d *jobRecords) { d.lease.Rate = 1e6; d.voucher.Amount = 250_000; d.held += 50_000 }, []string{"rate is within the job's price"}},
-		"receipt signed by another node": {func(d *jobRecords) { d.signsReceipt = stranger }, []string{"receipt's signer"}},
-		"receipt of another attempt":     {func(d *jobRecords) { d.receipt.Attempt = 2 }, []string{"receipt is of the lease"}},
-		"a stranger's voucher":           {func(d *jobRecords) { d.signsVoucher = stranger }, []string{"voucher's signer"}},
-		"voucher for another receipt":    {func(d *jobRecords) { d.voucher.Receipt = record.Ref{1} }, []string{"voucher is for the receipt"}},
-		"a µcredit too much":             {func(d *jobRecords) { d.voucher.Amount++; d.held++ }, []string{"amount"}},
-		"paid for a node's crash":        {func(d *jobRecords) { d.receipt.End = record.NodeLost }, []string{"amount"}},
-		"capped by the reserve":          {func(d *jobRecords) { d.voucher.Amount, d.lease.Reserve, d.held = 190_000, 190_000, 10_000 }, nil},
-		"a crash after vouchers":         {func(d *jobRecords) { d.receipt.End, d.posted = record.NodeLost, d.voucher.Amount }, nil},
+		"nothing":            {func(*jobRecords) {}, nil},
+		"a stranger's lease": {func(d *jobRecords) { d.signsLease = stranger }, []string{"lease's signer"}},
+		"no such shard": {
+			func(d *jobRecords) { d.job.Shards = 1 },
+			[]string{"lease is of the job", "bid is for the job", "receipt is of the lease"},
+		},
+		"a bid for another job": {func(d *jobRecords) {
+			d.bid.Job = record.Ref{1}
+		}, []string{"bid is for the job"}},
+		"a rate above the price": {func(d *jobRecords) {
+			d.lease.Rate = 1e6
+			d.voucher.Amount = 250_000
+			d.held += 50_000
+		}, []string{"rate is within the job's price"}},
+		"receipt signed by another node": {func(d *jobRecords) {
+			d.signsReceipt = stranger
+		}, []string{"receipt's signer"}},
+		"receipt of another attempt": {func(d *jobRecords) {
+			d.receipt.Attempt = 2
+		}, []string{"receipt is of the lease"}},
+		"a stranger's voucher": {func(d *jobRecords) {
+			d.signsVoucher = stranger
+		}, []string{"voucher's signer"}},
+		"voucher for another receipt": {func(d *jobRecords) {
+			d.voucher.Receipt = record.Ref{1}
+		}, []string{"voucher is for the receipt"}},
+		"a µcredit too much":      {func(d *jobRecords) { d.voucher.Amount++; d.held++ }, []string{"amount"}},
+		"paid for a node's crash": {func(d *jobRecords) { d.receipt.End = record.NodeLost }, []string{"amount"}},
+		"capped by the reserve": {func(d *jobRecords) {
+			d.voucher.Amount, d.lease.Reserve, d.held = 190_000, 190_000, 10_000
+		}, nil},
+		"a crash after vouchers": {func(d *jobRecords) {
+			d.receipt.End, d.posted = record.NodeLost, d.voucher.Amount
+		}, nil},
 		"adopted": {func(d *jobRecords) {
 			d.lease.Epoch, d.voucher.Epoch, d.signsLease, d.signsVoucher = 1, 1, d.adopter, d.adopter
 		}, nil},
-		"adopted by another":      {func(d *jobRecords) { d.lease.Epoch, d.voucher.Epoch = 1, 1 }, []string{"lease's signer", "voucher's signer"}},
+		"adopted by another": {func(d *jobRecords) {
+			d.lease.Epoch, d.voucher.Epoch = 1, 1
+		}, []string{"lease's signer", "voucher's signer"}},
 		"transfers do not add up": {func(d *jobRecords) { d.held-- }, []string{"payout, holdback and fee"}},
 	} {
 		log := d.log(t, tc.tamper)

@@ -23,13 +23,26 @@ func (t Commands) verifyCommand() *cli.Command {
 	return &cli.Command{
 		Name: "verify", Usage: "Verify the whole ledger, or a proof offline", ArgsUsage: "[FILE | A B]",
 		Flags: append(dirFlags(),
-			&cli.BoolFlag{Name: "full", Usage: "Verify every signature, sequence number, rule, balance and hash (the default without FILE)"},
-			&cli.BoolFlag{Name: "rebuild", Usage: "Rebuild the ledger in --dir from its entries and compare byte for byte"},
+			&cli.BoolFlag{
+				Name:  "full",
+				Usage: "Verify every signature, sequence number, rule, balance and hash (the default without FILE)",
+			},
+			&cli.BoolFlag{
+				Name:  "rebuild",
+				Usage: "Rebuild the ledger in --dir from its entries and compare byte for byte",
+			},
 			&cli.StringFlag{Name: "out", Usage: "Keep the result of --rebuild in `DIR`"},
-			&cli.BoolFlag{Name: "consistency", Usage: "Verify that tree head B extends A; each is a tree head or proof file, a ledger size, or now (the default for B)"},
+			&cli.BoolFlag{
+				Name: "consistency",
+				Usage: "Verify that tree head B extends A; each is a tree head or proof file, a ledger size, " +
+					"or now (the default for B)",
+			},
 			&cli.UintFlag{Name: "witnesses", Usage: "Require that `N` witnesses have cosigned the tree head in FILE"}),
-		Description: "meshctl ledger verify\nmeshctl ledger verify out/proof.tlog\nmeshctl ledger verify proof.tlog --mesh mesh.cbor -o json\n" +
-			"meshctl ledger verify --rebuild --dir copy\nmeshctl ledger verify --consistency old-proof.tlog now",
+		Description: "meshctl ledger verify\n" +
+			"meshctl ledger verify out/proof.tlog\n" +
+			"meshctl ledger verify proof.tlog --mesh mesh.cbor -o json\n" +
+			"meshctl ledger verify --rebuild --dir copy\n" +
+			"meshctl ledger verify --consistency old-proof.tlog now",
 		Action: func(c *cli.Context) error {
 			err := t.ledgerVerify(c)
 			if term.Status(err) == 7 { // A failed verification is also printed in the -o format.
@@ -57,13 +70,15 @@ func (t Commands) ledgerVerify(c *cli.Context) error {
 	case c.Bool("consistency"):
 		return t.verifyConsistency(c, args[0], "now")
 	case len(args) == 1 && (c.Bool("full") || c.Bool("rebuild") || c.IsSet("dir")):
-		return term.Usage("meshctl ledger verify --help", "ledger verify: --full, --rebuild and --dir cannot be used with the proof file %s", args[0])
+		return term.Usage("meshctl ledger verify --help",
+			"ledger verify: --full, --rebuild and --dir cannot be used with the proof file %s", args[0])
 	case len(args) == 1:
 		return t.verifyFile(c, args[0])
 	case c.IsSet("dir"):
 		return t.verifyDir(c)
 	case c.Bool("rebuild"):
-		return term.Usage("", "ledger verify: --rebuild requires --dir DIR, a copy of the ledger whose indexes are rebuilt and compared")
+		return term.Usage("",
+			"ledger verify: --rebuild requires --dir DIR, a copy of the ledger whose indexes are rebuilt and compared")
 	}
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
 		mesh := cl.Mesh()
@@ -118,14 +133,18 @@ func rebuildDir(c *cli.Context, f *localLedger, progress func(done, total uint64
 	return f.ledger.Rebuild(c.Context, out, progress)
 }
 
-func (t Commands) verifyStream(ctx context.Context, c *cli.Context, cl ledgerview.Source, mesh record.Signed[record.Mesh]) error {
+func (t Commands) verifyStream(
+	ctx context.Context, c *cli.Context, cl ledgerview.Source, mesh record.Signed[record.Mesh],
+) error {
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
 	at := func(done, total uint64) { scr.At("verify", done, total, fmt.Sprintf("%d of %d entries", done, total)) }
 	return ledgerview.ReplayLog(ctx, cl, mesh, at, func(l *ledger.Ledger) error {
 		scr.Close()
 		head := l.UnsignedHead()
-		return t.showVerdict(c, verdictView{OK: true, Entries: head.Size, Head: headView{head.Size, head.Root}, Mesh: mesh.Ref()})
+		return t.showVerdict(c, verdictView{
+			OK: true, Entries: head.Size, Head: headView{head.Size, head.Root}, Mesh: mesh.Ref(),
+		})
 	})
 }
 
@@ -160,7 +179,9 @@ func (t Commands) verifyConsistency(c *cli.Context, a, b string) error {
 		if older.Size > newer.Size {
 			older, newer = newer, older
 		}
-		v := consistencyView{Older: headView{older.Size, older.Root}, Newer: headView{newer.Size, newer.Root}, Mesh: mesh.Ref()}
+		v := consistencyView{
+			Older: headView{older.Size, older.Root}, Newer: headView{newer.Size, newer.Root}, Mesh: mesh.Ref(),
+		}
 		err = consistent(ctx, src, older, newer)
 		if v.OK = err == nil; !v.OK {
 			v.Error = term.Clean(err.Error())
@@ -173,9 +194,15 @@ func (t Commands) verifyConsistency(c *cli.Context, a, b string) error {
 			return &term.Refusal{Status: 7, Text: "ledger verify: " + err.Error()}
 		}
 		return term.Show(t.Terminal, c, v, []term.Column[consistencyView]{
-			{Head: "result", Cell: func(consistencyView) string { return "ok: the newer tree head extends the older one" }},
-			{Head: "older", Cell: func(v consistencyView) string { return fmt.Sprintf("%d %s", v.Older.Size, v.Older.Root) }},
-			{Head: "newer", Cell: func(v consistencyView) string { return fmt.Sprintf("%d %s", v.Newer.Size, v.Newer.Root) }},
+			{Head: "result", Cell: func(consistencyView) string {
+				return "ok: the newer tree head extends the older one"
+			}},
+			{Head: "older", Cell: func(v consistencyView) string {
+				return fmt.Sprintf("%d %s", v.Older.Size, v.Older.Root)
+			}},
+			{Head: "newer", Cell: func(v consistencyView) string {
+				return fmt.Sprintf("%d %s", v.Newer.Size, v.Newer.Root)
+			}},
 			{Head: "mesh", Cell: func(v consistencyView) string { return v.Mesh.String() }},
 		})
 	})
@@ -185,7 +212,8 @@ func (t Commands) verifyConsistency(c *cli.Context, a, b string) error {
 func consistent(ctx context.Context, src ledgerview.Source, older, newer tree.Head) error {
 	if older.Size == newer.Size {
 		if older.Root != newer.Root {
-			return fmt.Errorf("the keepers signed two different ledgers of %d entries; the two tree heads prove it", older.Size)
+			return fmt.Errorf("the keepers signed two different ledgers of %d entries; the two tree heads prove it",
+				older.Size)
 		}
 		return nil
 	}
@@ -198,7 +226,9 @@ func consistent(ctx context.Context, src ledgerview.Source, older, newer tree.He
 
 // signedHead reads a tree head from a file that holds one or a proof. If no such file exists, name is a ledger size
 // or "now".
-func signedHead(ctx context.Context, src ledgerview.Source, mesh record.Signed[record.Mesh], name string) (tree.Head, error) {
+func signedHead(
+	ctx context.Context, src ledgerview.Source, mesh record.Signed[record.Mesh], name string,
+) (tree.Head, error) {
 	b, err := term.ReadFileLimit(name, maxProofFile)
 	switch {
 	case err == nil:
@@ -209,7 +239,8 @@ func signedHead(ctx context.Context, src ledgerview.Source, mesh record.Signed[r
 	size := uint64(0)
 	if name != "now" {
 		if size, err = ledgerview.ParseIndex(name); err != nil || size == 0 {
-			return tree.Head{}, term.Usage("", "ledger verify: invalid tree head %q: use a tree head or proof file, a ledger size, or now", name)
+			return tree.Head{}, term.Usage("",
+				"ledger verify: invalid tree head %q: use a tree head or proof file, a ledger size, or now", name)
 		}
 	}
 	rep, err := src.HeadAt(ctx, size)

@@ -26,17 +26,23 @@ type ReceiptView = ledgerview.ReceiptView
 type Replay = ledgerview.Replay
 
 // Deprecated: Use [ledgerview.Search].
-func Search(ctx context.Context, cl *client.Client, q wire.QueryRequest, value func(flag string) string) ([]ledgerview.EntryView, error) {
+func Search(
+	ctx context.Context, cl *client.Client, q wire.QueryRequest, value func(flag string) string,
+) ([]ledgerview.EntryView, error) {
 	return ledgerview.Search(ctx, cl, q, value)
 }
 
 // Deprecated: Use [ledgerview.StatementOf].
-func StatementOf(ctx context.Context, src ledgerview.Source, party record.NodeID, since record.Millis, until record.Millis) (*books.Statement, error) {
+func StatementOf(
+	ctx context.Context, src ledgerview.Source, party record.NodeID, since record.Millis, until record.Millis,
+) (*books.Statement, error) {
 	return ledgerview.StatementOf(ctx, src, party, since, until)
 }
 
 // Deprecated: Use [ledgerview.Totals].
-func Totals(ctx context.Context, cl *client.Client, progress func(done uint64, total uint64)) (map[account.Kind]int64, uint64, error) {
+func Totals(
+	ctx context.Context, cl *client.Client, progress func(done uint64, total uint64),
+) (map[account.Kind]int64, uint64, error) {
 	return ledgerview.Totals(ctx, cl, progress)
 }
 

@@ -58,19 +58,26 @@ func checkHeight(ctx context.Context, src ledgerview.Source, size uint64) error 
 // dirFlags returns the flags for reading a local copy of the ledger instead of querying a keeper.
 func dirFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "dir", Usage: "Read the ledger from `DIR`, such as a mirror or backup, instead of a keeper"},
+		&cli.StringFlag{
+			Name:  "dir",
+			Usage: "Read the ledger from `DIR`, such as a mirror or backup, instead of a keeper",
+		},
 		meshFlag(),
 	}
 }
 
 func meshFlag() cli.Flag {
-	return &cli.StringFlag{Name: "mesh", Usage: "Trust the keepers in the mesh `FILE` instead of those of the joined mesh"}
+	return &cli.StringFlag{
+		Name:  "mesh",
+		Usage: "Trust the keepers in the mesh `FILE` instead of those of the joined mesh",
+	}
 }
 
 // readLog calls use with the ledger in --dir, or else with a keeper's.
 func (t Commands) readLog(c *cli.Context, use func(ctx context.Context, src ledgerview.Source) error) error {
 	if !c.IsSet("dir") {
-		return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error { return use(ctx, cl) })
+		return localnode.Connect(c, t.Terminal,
+			func(ctx context.Context, cl *client.Client) error { return use(ctx, cl) })
 	}
 	f, err := openLocalLedger(c)
 	if err != nil {
@@ -96,7 +103,8 @@ func openLocalLedger(c *cli.Context) (*localLedger, error) {
 	}
 	dir := c.String("dir")
 	if _, err := os.Stat(filepath.Join(dir, "store")); err != nil {
-		return nil, term.Usage("meshctl ledger mirror DIR", "--dir: %s contains no ledger; use a mirror, a backup, or the ledger directory of a stopped node", dir)
+		return nil, term.Usage("meshctl ledger mirror DIR",
+			"--dir: %s contains no ledger; use a mirror, a backup, or the ledger directory of a stopped node", dir)
 	}
 	f := &localLedger{mesh: mesh}
 	if f.ledger, err = ledger.OpenReadOnly(dir, mesh, ledger.Config{Log: slog.New(slog.DiscardHandler)}); err != nil {
@@ -139,7 +147,8 @@ func (f *localLedger) BalanceAt(ctx context.Context, of record.NodeID, size uint
 func (f *localLedger) Prove(_ context.Context, index uint64) (tree.Proof, error) {
 	p, err := f.ledger.Prove(index)
 	if errors.Is(err, ledger.ErrReadOnly) {
-		return p, term.Usage("meshctl ledger backup DIR", "this directory has no tree head signed by the keepers, so its entries cannot be proved; use a mirror or a backup")
+		return p, term.Usage("meshctl ledger backup DIR",
+			"this directory has no tree head signed by the keepers, so its entries cannot be proved; use a mirror or a backup")
 	}
 	return p, err
 }
@@ -153,7 +162,8 @@ func (f *localLedger) HeadAt(ctx context.Context, size uint64) (wire.HeadReply, 
 }
 
 func (f *localLedger) Consistency(ctx context.Context, older, newer uint64) ([]record.Ref, error) {
-	rep, err := wire.Call(ctx, f, record.NodeID{}, wire.Consistency, wire.ConsistencyRequest{Older: older, Newer: newer})
+	rep, err := wire.Call(ctx, f, record.NodeID{}, wire.Consistency,
+		wire.ConsistencyRequest{Older: older, Newer: newer})
 	return rep.Path, err
 }
 
@@ -176,14 +186,18 @@ func trustedMesh(c *cli.Context) (record.Signed[record.Mesh], error) {
 	}
 	b, err := term.ReadFileLimit(path, localnode.MaxMeshFile)
 	if errors.Is(err, fs.ErrNotExist) && !c.IsSet("mesh") {
-		return none, term.Usage("meshctl mesh join ADDR#MESHID", "%sno mesh file to take the keepers' keys from; join the mesh or pass --mesh FILE", term.Prefix(term.CommandName(c)))
+		return none, term.Usage("meshctl mesh join ADDR#MESHID",
+			"%sno mesh file to take the keepers' keys from; join the mesh or pass --mesh FILE",
+			term.Prefix(term.CommandName(c)))
 	}
 	if err != nil {
 		return none, term.Usage("", "%smesh file: %v", term.Prefix(term.CommandName(c)), term.PlainError(err))
 	}
 	m, err := record.Open[record.Mesh](b)
 	if err != nil {
-		return none, &term.Refusal{Status: 7, Text: fmt.Sprintf("%smesh file %s: %v", term.Prefix(term.CommandName(c)), path, err)}
+		return none, &term.Refusal{
+			Status: 7, Text: fmt.Sprintf("%smesh file %s: %v", term.Prefix(term.CommandName(c)), path, err),
+		}
 	}
 	return m, nil
 }

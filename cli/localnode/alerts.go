@@ -47,7 +47,8 @@ func alertStateFile(home string, m SignedMesh) string {
 func ReadAlertConfig(home string) (alert.Config, error) {
 	text, err := term.ReadFileLimit(AlertsFile(home), MaxSmall)
 	if errors.Is(err, fs.ErrNotExist) {
-		return alert.Config{}, term.Usage("echo 'desktop: true' > "+term.ShellWord(AlertsFile(home)), "no alerts are configured")
+		return alert.Config{}, term.Usage("echo 'desktop: true' > "+term.ShellWord(AlertsFile(home)),
+			"no alerts are configured")
 	} else if err != nil {
 		return alert.Config{}, term.PlainError(err)
 	}
@@ -69,7 +70,10 @@ func ReadAlerts(home string) (s alert.State, _ error) {
 	case errors.Is(err, fs.ErrNotExist):
 		return s, nil
 	case err == nil && json.Unmarshal(text, &s) != nil:
-		err = &term.Refusal{Status: 1, Text: alertStateFile(home, m) + " is damaged", Next: "move the file away to reset the alert state"}
+		err = &term.Refusal{
+			Status: 1, Text: alertStateFile(home, m) + " is damaged",
+			Next: "move the file away to reset the alert state",
+		}
 	}
 	return s, err
 }

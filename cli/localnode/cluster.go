@@ -15,7 +15,10 @@ import (
 // ClusterFlags returns the Kubernetes flags that ReadCluster reads.
 func ClusterFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "kubelet", Usage: "Release the device when the kubelet's pod-resources `SOCKET` shows that a pod uses it"},
+		&cli.StringFlag{
+			Name:  "kubelet",
+			Usage: "Release the device when the kubelet's pod-resources `SOCKET` shows that a pod uses it",
+		},
 		&cli.StringFlag{Name: "kube-node", Usage: "In a pod, drain while the Kubernetes node `NAME` is cordoned"},
 		&cli.StringFlag{Name: "kube-account", Value: "/var/run/secrets/kubernetes.io/serviceaccount", Hidden: true},
 	}
@@ -24,8 +27,9 @@ func ClusterFlags() []cli.Flag {
 // ReadCluster wraps the node's sensor with one that also watches Kubernetes, if the flags ask for it.
 func ReadCluster(c *cli.Context, cfg *node.Config) error {
 	host := os.Getenv("KUBERNETES_SERVICE_HOST")
-	k := kube.Config{Socket: c.String("kubelet"), Card: cfg.Sensor, Node: c.String("kube-node"), Account: c.String("kube-account"),
-		API: "https://" + net.JoinHostPort(host, os.Getenv("KUBERNETES_SERVICE_PORT")), Log: cfg.Log}
+	k := kube.Config{Socket: c.String("kubelet"), Card: cfg.Sensor, Node: c.String("kube-node"),
+		Account: c.String("kube-account"),
+		API:     "https://" + net.JoinHostPort(host, os.Getenv("KUBERNETES_SERVICE_PORT")), Log: cfg.Log}
 	if k.Socket == "" && k.Node == "" {
 		return nil
 	}

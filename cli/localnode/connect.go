@@ -100,7 +100,8 @@ func (u User) Joined(ctx context.Context, m SignedMesh, use UseFunc) error {
 		}
 		why = append(why, fmt.Sprintf("%s at %s: %v", cfg.Gateway.Short(), g.Addr, err))
 	}
-	return &term.Refusal{Status: 1, Text: fmt.Sprintf("cannot reach any gateway of mesh %s: %s", m.Value.Name, strings.Join(why, "; ")),
+	return &term.Refusal{Status: 1,
+		Text: fmt.Sprintf("cannot reach any gateway of mesh %s: %s", m.Value.Name, strings.Join(why, "; ")),
 		Next: "meshctl doctor; if the gateway has moved: meshctl mesh join NEWADDR#" + m.Ref().String()}
 }
 
@@ -171,9 +172,13 @@ func (u User) embedded(ctx context.Context, use UseFunc) error {
 func Silent(base string) error {
 	who, next := "another process", "stop it and try again"
 	if pid := LockPID(base); pid != 0 {
-		who, next = fmt.Sprintf("process %d", pid), fmt.Sprintf("kill -9 %d and try again; no acknowledged data is lost", pid)
+		who, next = fmt.Sprintf("process %d",
+			pid), fmt.Sprintf("kill -9 %d and try again; no acknowledged data is lost", pid)
 	}
-	return &term.Refusal{Status: 1, Text: fmt.Sprintf("ledger directory %s is locked by %s, which is not responding", base, who), Next: next}
+	return &term.Refusal{
+		Status: 1, Text: fmt.Sprintf("ledger directory %s is locked by %s, which is not responding", base, who),
+		Next: next,
+	}
 }
 
 // hostNode runs the embedded node until use returns.
@@ -289,7 +294,9 @@ func NotRunning() error {
 
 // Own calls use with a direct connection to the home's node, so that the owner's commands work even when no gateway
 // is reachable.
-func (u User) Own(ctx context.Context, m SignedMesh, base string, use func(context.Context, *client.Client, record.NodeID) error) error {
+func (u User) Own(
+	ctx context.Context, m SignedMesh, base string, use func(context.Context, *client.Client, record.NodeID) error,
+) error {
 	h, found := FindHolder(base)
 	if !found {
 		return NotRunning()
@@ -326,11 +333,12 @@ func OwnOffer(ctx context.Context, c *cli.Context, m SignedMesh) (offer *wire.Of
 	if _, joined, _ := JoinedMesh(dir); joined {
 		base = NodeBase(dir)
 	}
-	_ = User{Home: dir, Key: key}.Own(ctx, m, base, func(ctx context.Context, cl *client.Client, id record.NodeID) error {
-		s, err := cl.Status(ctx, id)
-		offer = s.Offer
-		return err
-	})
+	_ = User{Home: dir, Key: key}.Own(ctx, m, base,
+		func(ctx context.Context, cl *client.Client, id record.NodeID) error {
+			s, err := cl.Status(ctx, id)
+			offer = s.Offer
+			return err
+		})
 	return offer
 }
 

@@ -156,7 +156,9 @@ func TestUnresponsiveLockHolder(t *testing.T) {
 func TestKilledHolder(t *testing.T) {
 	u := newUser(t)
 	base := EmbeddedBase(u.Home)
-	for ext, text := range map[string]string{".addr": `{"addr":"127.0.0.1:9","node":"` + record.NodeID{1}.String() + `","pid":1}`, ".lock": "1"} {
+	for ext, text := range map[string]string{
+		".addr": `{"addr":"127.0.0.1:9","node":"` + record.NodeID{1}.String() + `","pid":1}`, ".lock": "1",
+	} {
 		if err := os.WriteFile(base+ext, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -237,7 +239,8 @@ func TestNoGateway(t *testing.T) {
 	}
 	defer quiet.Close()
 	far := []record.Member{{Key: u.Key.PublicKey(), Addr: quiet.LocalAddr().String()}}
-	if err := InitMesh(u.Home, u.Key, record.Mesh{Name: "far", Keepers: far, Gateways: far, Mint: u.Key.PublicKey()}, false); err != nil {
+	if err := InitMesh(u.Home, u.Key, record.Mesh{Name: "far", Keepers: far, Gateways: far, Mint: u.Key.PublicKey()},
+		false); err != nil {
 		t.Fatal(err)
 	}
 	m, ok, err := JoinedMesh(u.Home)
@@ -247,7 +250,8 @@ func TestNoGateway(t *testing.T) {
 	err = u.Joined(t.Context(), m, func(context.Context, *client.Client) error { return nil })
 	var out bytes.Buffer
 	term.Terminal{Err: &out}.PrintError(err)
-	if term.Status(err) != 1 || !strings.Contains(out.String(), "cannot reach any gateway of mesh far") || !strings.Contains(out.String(), "try: meshctl doctor") {
+	if term.Status(err) != 1 || !strings.Contains(out.String(), "cannot reach any gateway of mesh far") ||
+		!strings.Contains(out.String(), "try: meshctl doctor") {
 		t.Errorf("status %d, %s", term.Status(err), out.String())
 	}
 }

@@ -33,7 +33,10 @@ const (
 // EmbeddedConfig returns the node configuration for single-node mode: all roles, the lowest possible floor and a
 // large storage quota.
 func EmbeddedConfig() node.Config {
-	c := node.Config{Gateway: true, Provider: true, Keeper: true, Policy: policy.Policy{Floor: 1}, Quota: 10 << 30, Log: slog.New(slog.DiscardHandler)}
+	c := node.Config{
+		Gateway: true, Provider: true, Keeper: true, Policy: policy.Policy{Floor: 1}, Quota: 10 << 30,
+		Log: slog.New(slog.DiscardHandler),
+	}
 	c.Workers.CPUMemory = OwnMemory()
 	return c
 }
@@ -124,7 +127,9 @@ func (u User) embeddedMesh(key, mint identity.Key) (SignedMesh, error) {
 		return m, durable.WriteFile(path, m.Raw())
 	}
 	if _, ours := m.Value.Gateway(key.ID()); err == nil && !ours {
-		err = &term.Refusal{Status: 2, Text: fmt.Sprintf("%s and %s do not match: the mesh file belongs to another node", path, NodeKeyFile(u.Home)),
+		err = &term.Refusal{Status: 2,
+			Text: fmt.Sprintf("%s and %s do not match: the mesh file belongs to another node",
+				path, NodeKeyFile(u.Home)),
 			Next: "restore the file that was changed"}
 	}
 	return m, err
@@ -180,10 +185,17 @@ func (r *Running) shutdown() error {
 // Explain adds a hint to an error from starting a node.
 func Explain(err error, c node.Config) error {
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return &term.Refusal{Status: 1, Text: err.Error(), Next: "stop the process that listens there, or choose another address with --listen"}
+		return &term.Refusal{
+			Status: 1, Text: err.Error(),
+			Next: "stop the process that listens there, or choose another address with --listen",
+		}
 	}
 	if errors.Is(err, syscall.EACCES) && errors.As(err, new(*net.OpError)) {
-		return &term.Refusal{Status: 4, Text: err.Error(), Next: "ports below 1024 need privileges: on Linux run sysctl net.ipv4.ip_unprivileged_port_start=443, or forward the port to 7117"}
+		return &term.Refusal{
+			Status: 4, Text: err.Error(),
+			Next: "ports below 1024 need privileges: on Linux run sysctl net.ipv4.ip_unprivileged_port_start=443, " +
+				"or forward the port to 7117",
+		}
 	}
 	if errors.Is(err, syscall.EADDRNOTAVAIL) {
 		return term.Usage("meshctl node run --help", "%v: %s is not an address of this machine", err, c.Listen)
@@ -243,7 +255,10 @@ func ensureBackground(ctx context.Context, home string) error {
 		case <-time.After(PollInterval / 2):
 		}
 	}
-	return &term.Refusal{Status: 1, Text: fmt.Sprintf("background node: process %d is not responding", pid), Next: "see " + backgroundLog(home)}
+	return &term.Refusal{
+		Status: 1, Text: fmt.Sprintf("background node: process %d is not responding", pid),
+		Next: "see " + backgroundLog(home),
+	}
 }
 
 // spawn starts a background node that outlives this process. The channel is closed if the node exits first.

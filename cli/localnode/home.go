@@ -43,7 +43,9 @@ func Home(c *cli.Context) (string, error) {
 		return "", fmt.Errorf("home: %w", err)
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return "", &term.Refusal{Status: term.Status(err), Text: "home: " + term.PlainError(err).Error(), Next: "meshctl --home DIR …"}
+		return "", &term.Refusal{
+			Status: term.Status(err), Text: "home: " + term.PlainError(err).Error(), Next: "meshctl --home DIR …",
+		}
 	}
 	return dir, nil
 }
@@ -120,7 +122,10 @@ func ReadMesh(path string) (SignedMesh, error) {
 	}
 	m, err := record.Open[record.Mesh](b)
 	if err != nil {
-		return m, &term.Refusal{Status: 7, Text: fmt.Sprintf("mesh file %s: %v", path, err), Next: "move it away and join the mesh again: meshctl mesh join ADDR#MESHID"}
+		return m, &term.Refusal{
+			Status: 7, Text: fmt.Sprintf("mesh file %s: %v", path, err),
+			Next: "move it away and join the mesh again: meshctl mesh join ADDR#MESHID",
+		}
 	}
 	return m, nil
 }

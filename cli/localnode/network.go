@@ -119,7 +119,8 @@ func ParseJoin(s string) (addr string, id record.Ref, err error) {
 		id, err = record.ParseRef(strings.ToLower(strings.TrimSpace(text)))
 	}
 	if !ok || err != nil {
-		return "", id, term.Usage("meshctl mesh join --help", "%q is not ADDR#MESHID, such as 192.0.2.7:7117#… with a 52-character mesh ID", s)
+		return "", id, term.Usage("meshctl mesh join --help",
+			"%q is not ADDR#MESHID, such as 192.0.2.7:7117#… with a 52-character mesh ID", s)
 	}
 	return addr, id, nil
 }

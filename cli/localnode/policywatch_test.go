@@ -33,13 +33,16 @@ func TestPolicyWatch(t *testing.T) {
 	}
 	var applied []policy.Policy
 	var log bytes.Buffer
-	w := WatchPolicy(cli.NewContext(nil, set, nil), slog.New(slog.NewTextHandler(&log, nil)), func(p policy.Policy) { applied = append(applied, p) })
+	w := WatchPolicy(cli.NewContext(nil, set, nil), slog.New(slog.NewTextHandler(&log, nil)), func(p policy.Policy) {
+		applied = append(applied, p)
+	})
 	for _, step := range []struct {
 		text    string // empty removes the file
 		applied int
 		warns   int
 	}{
-		{"floor: \"1\"\nregion: here\n", 0, 0}, {"floor: \"2\"\n", 1, 0}, {"flor: \"3\"\n", 1, 1}, {"flor: \"3\"\n", 1, 1}, {"", 1, 2},
+		{"floor: \"1\"\nregion: here\n", 0, 0}, {"floor: \"2\"\n", 1, 0}, {"flor: \"3\"\n", 1, 1},
+		{"flor: \"3\"\n", 1, 1}, {"", 1, 2},
 		{"floor: \"2\"\n", 1, 2}, {"floor: \"4\"\n", 2, 2},
 	} {
 		if step.text == "" {
@@ -48,7 +51,8 @@ func TestPolicyWatch(t *testing.T) {
 			write(step.text)
 		}
 		w.Look()
-		if warns := strings.Count(log.String(), "keeping the previous one"); len(applied) != step.applied || warns != step.warns {
+		if warns := strings.Count(log.String(), "keeping the previous one"); len(applied) != step.applied ||
+			warns != step.warns {
 			t.Fatalf("after %q: policy applied %d times, %d warnings", step.text, len(applied), warns)
 		}
 	}

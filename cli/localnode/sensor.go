@@ -43,7 +43,8 @@ func SensorOf(device, owner string, log *slog.Logger) (provider.Sensor, error) {
 	}
 	s, err := nvml.Open("")
 	if err != nil {
-		log.Warn("GPU sensors are unavailable, so your own work will not reclaim the GPU; use meshctl node pause", "err", err)
+		log.Warn("GPU sensors are unavailable, so your own work will not reclaim the GPU; use meshctl node pause",
+			"err", err)
 		return nil, nil
 	}
 	s.Worker = sandbox.IsWorker

@@ -16,24 +16,28 @@ import (
 
 // AlertsCommand returns `meshctl alerts`.
 func (t Commands) AlertsCommand() *cli.Command {
-	return &cli.Command{Name: "alerts", Usage: "Send notifications about your nodes and jobs, as configured in alerts.yaml", Subcommands: []*cli.Command{
-		{
-			Name: "watch", Usage: "Send alerts until Ctrl-C (a running node does this itself)",
-			Flags:       []cli.Flag{&cli.BoolFlag{Name: "once", Usage: "Send pending alerts and exit, for use from cron"}},
-			Description: "meshctl alerts watch\nmeshctl alerts watch --once",
-			Action:      term.NoOperands(t.watchAlerts),
-		},
-		{
-			Name: "test", Usage: "Send a test alert to every channel",
-			Description: "meshctl alerts test\nmeshctl alerts test -o json",
-			Action:      term.NoOperands(t.testAlerts),
-		},
-		{
-			Name: "list", Usage: "List recent alerts and the channels that have not received them",
-			Description: "meshctl alerts list\nmeshctl alerts list -o json",
-			Action:      term.NoOperands(t.listAlerts),
-		},
-	}}
+	return &cli.Command{Name: "alerts",
+		Usage: "Send notifications about your nodes and jobs, as configured in alerts.yaml",
+		Subcommands: []*cli.Command{
+			{
+				Name: "watch", Usage: "Send alerts until Ctrl-C (a running node does this itself)",
+				Flags: []cli.Flag{
+					&cli.BoolFlag{Name: "once", Usage: "Send pending alerts and exit, for use from cron"},
+				},
+				Description: "meshctl alerts watch\nmeshctl alerts watch --once",
+				Action:      term.NoOperands(t.watchAlerts),
+			},
+			{
+				Name: "test", Usage: "Send a test alert to every channel",
+				Description: "meshctl alerts test\nmeshctl alerts test -o json",
+				Action:      term.NoOperands(t.testAlerts),
+			},
+			{
+				Name: "list", Usage: "List recent alerts and the channels that have not received them",
+				Description: "meshctl alerts list\nmeshctl alerts list -o json",
+				Action:      term.NoOperands(t.listAlerts),
+			},
+		}}
 }
 
 func alertConfig(c *cli.Context) (home string, cfg alert.Config, err error) {
@@ -68,7 +72,10 @@ func (t Commands) testAlerts(c *cli.Context) error {
 		{Head: "result", Cell: func(x alert.Trial) string { return cmp.Or(term.Clean(x.Error), "sent") }},
 	})
 	if slices.ContainsFunc(trials, func(x alert.Trial) bool { return x.Error != "" }) {
-		return &term.Refusal{Status: 1, Text: "alerts test: a channel failed to deliver the alert", Next: "edit " + localnode.AlertsFile(home)}
+		return &term.Refusal{
+			Status: 1, Text: "alerts test: a channel failed to deliver the alert",
+			Next: "edit " + localnode.AlertsFile(home),
+		}
 	}
 	return err
 }

@@ -21,7 +21,8 @@ import (
 
 func (t Commands) auditCommand() *cli.Command {
 	return &cli.Command{
-		Name: "audit", Usage: "Recompute any job's auction results from the ledger and the signed bids", ArgsUsage: "JOB",
+		Name: "audit", Usage: "Recompute any job's auction results from the ledger and the signed bids",
+		ArgsUsage:   "JOB",
 		Description: "meshctl market audit j-5wq2k7rn\nmeshctl market audit j-5wq2k7rn -o json",
 		Action:      term.WithOperands(1, 1, t.audit),
 	}
@@ -46,10 +47,13 @@ func (t Commands) audit(c *cli.Context, args []string) error {
 			return err
 		}
 		if i := slices.IndexFunc(found, func(f auction.Finding) bool { return f.Fault != "" }); i >= 0 {
-			return &wire.Error{Code: wire.Unverified, Text: fmt.Sprintf("market audit: the lease in entry %d: %s", found[i].Entry, found[i].Fault),
-				Next: "meshctl ledger prove " + fmt.Sprint(found[i].Entry) + " exports a proof of the lease; gateways keep auction records for 30 days"}
+			return &wire.Error{Code: wire.Unverified,
+				Text: fmt.Sprintf("market audit: the lease in entry %d: %s", found[i].Entry, found[i].Fault),
+				Next: "meshctl ledger prove " + fmt.Sprint(found[i].Entry) +
+					" exports a proof of the lease; gateways keep auction records for 30 days"}
 		}
-		t.State("checked", fmt.Sprintf("%d %s, against all %d entries under the keepers' signed tree head", len(found), humanize.Plural(len(found), "lease"), head.Size))
+		t.State("checked", fmt.Sprintf("%d %s, against all %d entries under the keepers' signed tree head",
+			len(found), humanize.Plural(len(found), "lease"), head.Size))
 		t.State("trusted", "the gateway's signed round-trip times, uptimes and tie-breaks, and that it omitted no bid")
 		return nil
 	})

@@ -26,11 +26,20 @@ import (
 // EarningsCommand returns `meshctl node earnings`.
 func (t Commands) EarningsCommand() *cli.Command {
 	return &cli.Command{
-		Name: "earnings", Usage: "Show a node's earnings and a forecast for next week (default: this node)", ArgsUsage: "[NODE]",
-		Flags: []cli.Flag{daysFlag(14), &cli.StringFlag{Name: "as", Usage: "Export the daily figures as `FORMAT`: csv (-o wide adds columns)"},
-			&cli.StringFlag{Name: "policy", Usage: "Also estimate what the policy in `FILE` would have earned in past auctions"}},
-		Description: "meshctl node earnings\nmeshctl node earnings --days 90 --as csv -o wide\nmeshctl node earnings --policy nights.yaml",
-		Action:      term.WithOperands(0, 1, t.nodeEarnings),
+		Name: "earnings", Usage: "Show a node's earnings and a forecast for next week (default: this node)",
+		ArgsUsage: "[NODE]",
+		Flags: []cli.Flag{daysFlag(14), &cli.StringFlag{
+			Name:  "as",
+			Usage: "Export the daily figures as `FORMAT`: csv (-o wide adds columns)",
+		},
+			&cli.StringFlag{
+				Name:  "policy",
+				Usage: "Also estimate what the policy in `FILE` would have earned in past auctions",
+			}},
+		Description: "meshctl node earnings\n" +
+			"meshctl node earnings --days 90 --as csv -o wide\n" +
+			"meshctl node earnings --policy nights.yaml",
+		Action: term.WithOperands(0, 1, t.nodeEarnings),
 	}
 }
 
@@ -45,7 +54,8 @@ func (t Commands) nodeEarnings(c *cli.Context, args []string) error {
 	case as != "" && as != "csv":
 		return term.Usage("", "node earnings: --as: unknown format %q: use csv", as)
 	case as != "" && c.IsSet("policy"):
-		return term.Usage("meshctl node earnings --policy FILE -o json", "node earnings: --as csv cannot be used with --policy")
+		return term.Usage("meshctl node earnings --policy FILE -o json",
+			"node earnings: --as csv cannot be used with --policy")
 	case days < 1 || days > 3660:
 		return term.Usage("", "--days: %d: must be between 1 and 3660", days)
 	}
@@ -91,7 +101,9 @@ func (t Commands) readEarnings(c *cli.Context, node record.NodeID) (v earningsVi
 		if err != nil {
 			return err
 		}
-		own := slices.DeleteFunc(slices.Clone(all), func(s sales.Sale) bool { return c.IsSet("policy") && s.Node != node })
+		own := slices.DeleteFunc(slices.Clone(all), func(s sales.Sale) bool {
+			return c.IsSet("policy") && s.Node != node
+		})
 		lines, err := ownHistory(c, node, since)
 		if v.Node, v.Report = node, earnings.Summarize(own, lines, now, days); err != nil || !c.IsSet("policy") {
 			return err
@@ -124,7 +136,10 @@ func deviceOf(ctx context.Context, cl *client.Client, node record.NodeID, own []
 		}
 	}
 	if len(own) == 0 {
-		return record.Device{}, &term.Refusal{Status: 5, Text: "node earnings: the node's device is unknown because it is offline and has sold nothing", Next: "meshctl node run"}
+		return record.Device{}, &term.Refusal{
+			Status: 5, Text: "node earnings: the node's device is unknown because it is offline and has sold nothing",
+			Next: "meshctl node run",
+		}
 	}
 	return own[len(own)-1].Device, nil
 }
@@ -154,10 +169,12 @@ func (v earningsView) charts() string {
 	for hour, sum := range v.ByHour {
 		hours[hour] = sum.Paid
 	}
-	text := fmt.Sprintf("\n%s cr before fees, by hour of the week (%s)\n%s\nby tier and length\n", humanize.Credits(v.Total.Paid), time.Now().Format("MST"), term.Week(hours))
+	text := fmt.Sprintf("\n%s cr before fees, by hour of the week (%s)\n%s\nby tier and length\n",
+		humanize.Credits(v.Total.Paid), time.Now().Format("MST"), term.Week(hours))
 	for _, class := range slices.Sorted(maps.Keys(v.ByClass)) {
 		s := v.ByClass[class]
-		text += fmt.Sprintf("%-16s %5d %-6s %10s cr  %s\n", class, s.Leases, humanize.Plural(s.Leases, "lease"), humanize.Credits(s.Paid), term.Bar(s.Paid, v.Total.Paid))
+		text += fmt.Sprintf("%-16s %5d %-6s %10s cr  %s\n", class, s.Leases, humanize.Plural(s.Leases, "lease"),
+			humanize.Credits(s.Paid), term.Bar(s.Paid, v.Total.Paid))
 	}
 	return text
 }
@@ -170,15 +187,19 @@ func (v earningsView) summary() string {
 		say("electricity", "%s", electricityText(u, v.Total.Paid))
 	}
 	if median, longest, late := v.HandBackTimes(); len(v.HandBacks) > 0 {
-		say("hand-backs", "%d · median %s, longest %s · %d late", len(v.HandBacks), humanize.Span(median), humanize.Span(longest), late)
+		say("hand-backs", "%d · median %s, longest %s · %d late",
+			len(v.HandBacks), humanize.Span(median), humanize.Span(longest), late)
 	}
 	say("next week", "%s", forecastText(v.Forecast))
 	if f := v.Forecast; f != nil && f.Past != nil {
-		say("last week", "%s cr · forecast error %s for the week, %s per hour (RMS)", humanize.Credits(f.Past.Paid), humanize.Credits(f.Past.Forecast.Week), humanize.Credits(f.Past.Forecast.RMS))
-		say("", "naive forecast (repeat the previous week): error %s and %s", humanize.Credits(f.Past.Naive.Week), humanize.Credits(f.Past.Naive.RMS))
+		say("last week", "%s cr · forecast error %s for the week, %s per hour (RMS)", humanize.Credits(f.Past.Paid),
+			humanize.Credits(f.Past.Forecast.Week), humanize.Credits(f.Past.Forecast.RMS))
+		say("", "naive forecast (repeat the previous week): error %s and %s",
+			humanize.Credits(f.Past.Naive.Week), humanize.Credits(f.Past.Naive.RMS))
 	}
 	if e := v.WithPolicy; e != nil {
-		say("with policy", "simulated: %d %s, %s cr in this period, assuming you never reclaimed the device", e.Total.Leases, humanize.Plural(e.Total.Leases, "lease"), humanize.Credits(e.Total.Paid))
+		say("with policy", "simulated: %d %s, %s cr in this period, assuming you never reclaimed the device",
+			e.Total.Leases, humanize.Plural(e.Total.Leases, "lease"), humanize.Credits(e.Total.Paid))
 		say("", "next week: %s", forecastText(e.Forecast))
 	}
 	return b.String() + "\n"
@@ -191,9 +212,11 @@ func electricityText(u history.Use, paid record.Amount) string {
 	case u.Electricity == 0:
 		return fmt.Sprintf("%.3f kWh · set price.electricity in policy.yaml to see the cost", u.KWh())
 	case u.Electricity > paid:
-		return fmt.Sprintf("%.3f kWh, %s cr · a loss of %s cr", u.KWh(), humanize.Credits(u.Electricity), humanize.Credits(u.Electricity-paid))
+		return fmt.Sprintf("%.3f kWh, %s cr · a loss of %s cr",
+			u.KWh(), humanize.Credits(u.Electricity), humanize.Credits(u.Electricity-paid))
 	}
-	return fmt.Sprintf("%.3f kWh, %s cr · a profit of %s cr", u.KWh(), humanize.Credits(u.Electricity), humanize.Credits(paid-u.Electricity))
+	return fmt.Sprintf("%.3f kWh, %s cr · a profit of %s cr",
+		u.KWh(), humanize.Credits(u.Electricity), humanize.Credits(paid-u.Electricity))
 }
 
 func forecastText(f *earnings.Forecast) string {
@@ -201,7 +224,8 @@ func forecastText(f *earnings.Forecast) string {
 	case f == nil:
 		return "no forecast until the node has sold for a day"
 	case f.Past == nil:
-		return fmt.Sprintf("about %s cr, based on only %d %s; an error estimate needs 14 days", humanize.Credits(f.Paid), f.Days, humanize.Plural(f.Days, "day"))
+		return fmt.Sprintf("about %s cr, based on only %d %s; an error estimate needs 14 days",
+			humanize.Credits(f.Paid), f.Days, humanize.Plural(f.Days, "day"))
 	}
 	return fmt.Sprintf("about %s cr, based on %d days", humanize.Credits(f.Paid), f.Days)
 }

@@ -30,7 +30,8 @@ func section[T any](t Commands, c *cli.Context, title string, rows []T, cols []t
 		return nil
 	}
 	if len(rows) > maxTableRows && c.String("output") != "wide" {
-		title, rows = fmt.Sprintf("%s (the last %d of %d; -o wide shows all)", title, maxTableRows, len(rows)), rows[len(rows)-maxTableRows:]
+		title, rows = fmt.Sprintf("%s (the last %d of %d; -o wide shows all)",
+			title, maxTableRows, len(rows)), rows[len(rows)-maxTableRows:]
 	}
 	fmt.Fprintf(t.Out, "\n%s\n", title)
 	return term.Table(t.Out, cols, rows)
@@ -51,7 +52,9 @@ func (t Commands) ExplainJob(ctx context.Context, c *cli.Context, cl *client.Cli
 	if err != nil {
 		return err
 	}
-	err = term.Show(t.Terminal, c, j, []term.Column[explain.Job]{{Head: "job", Cell: func(j explain.Job) string { return j.Job }}})
+	err = term.Show(t.Terminal, c, j, []term.Column[explain.Job]{
+		{Head: "job", Cell: func(j explain.Job) string { return j.Job }},
+	})
 	if err != nil || !term.ForPeople(c) {
 		return err
 	}
@@ -64,7 +67,8 @@ func (t Commands) ExplainJob(ctx context.Context, c *cli.Context, cl *client.Cli
 			if !wide {
 				a.Bids = a.Bids[:min(len(a.Bids), maxTableRows)]
 			}
-			title := fmt.Sprintf("auction %d of %d, in cr per GPU-hour (score: the ask, plus risk and distance)", i+1, len(j.Auctions))
+			title := fmt.Sprintf("auction %d of %d, in cr per GPU-hour (score: the ask, plus risk and distance)",
+				i+1, len(j.Auctions))
 			err = cmp.Or(err, section(t, c, title, a.Bids, bidColumns()))
 		}
 	}
@@ -96,20 +100,28 @@ func (t Commands) drawTime(c *cli.Context, spent explain.Time) error {
 		name string
 		took record.Millis
 	}
-	rows := []phase{{"waiting", spent.Waiting}, {"cut short", spent.Cut}, {"staging", spent.Staging}, {"running", spent.Running}, {"returning", spent.Returning}}
+	rows := []phase{
+		{"waiting", spent.Waiting}, {"cut short", spent.Cut}, {"staging", spent.Staging}, {"running", spent.Running},
+		{"returning", spent.Returning},
+	}
 	longest := max(spent.Waiting, spent.Cut, spent.Staging, spent.Running, spent.Returning)
-	return section(t, c, "where the tasks' time went", slices.DeleteFunc(rows, func(p phase) bool { return p.took <= 0 }), []term.Column[phase]{
-		{Head: "phase", Cell: func(p phase) string { return p.name }},
-		{Head: "time", Cell: func(p phase) string { return humanize.Span(p.took) }},
-		{Head: "", Cell: func(p phase) string { return term.Bar(record.Amount(p.took), record.Amount(longest)) }},
-	})
+	return section(t, c, "where the tasks' time went",
+		slices.DeleteFunc(rows, func(p phase) bool { return p.took <= 0 }), []term.Column[phase]{
+			{Head: "phase", Cell: func(p phase) string { return p.name }},
+			{Head: "time", Cell: func(p phase) string { return humanize.Span(p.took) }},
+			{Head: "", Cell: func(p phase) string { return term.Bar(record.Amount(p.took), record.Amount(longest)) }},
+		})
 }
 
 // ExplainNodeCommand returns `meshctl node explain`.
 func (t Commands) ExplainNodeCommand() *cli.Command {
 	return &cli.Command{
-		Name: "explain", Usage: "Explain why a node is idle and what a lower floor would have earned (default: this node)", ArgsUsage: "[NODE]",
-		Flags:       []cli.Flag{&cli.StringFlag{Name: "since", Value: "24h", Usage: "Cover the last `TIME`, at most 30d"}},
+		Name:      "explain",
+		Usage:     "Explain why a node is idle and what a lower floor would have earned (default: this node)",
+		ArgsUsage: "[NODE]",
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "since", Value: "24h", Usage: "Cover the last `TIME`, at most 30d"},
+		},
 		Description: "meshctl node explain\nmeshctl node explain --since 7d -o json",
 		Action:      term.WithOperands(0, 1, t.explainNode),
 	}
@@ -118,7 +130,8 @@ func (t Commands) ExplainNodeCommand() *cli.Command {
 func (t Commands) explainNode(c *cli.Context, args []string) error {
 	back, err := jobspec.ParseTime(c.String("since"))
 	if err != nil || back > auction.Retention {
-		return term.Usage("", "node explain: --since: %q: expected a duration of at most 30d, such as 24h", c.String("since"))
+		return term.Usage("", "node explain: --since: %q: expected a duration of at most 30d, such as 24h",
+			c.String("since"))
 	}
 	id, err := nodeOrOwn(c, args)
 	if err != nil {
@@ -146,21 +159,28 @@ func (t Commands) printNode(c *cli.Context, n explain.Node) error {
 		{Head: "node", Cell: func(n explain.Node) string { return n.Node.Short() }},
 		{Head: "now", Cell: func(n explain.Node) string { return n.Now }},
 		{Head: "in " + c.String("since"), Cell: func(explain.Node) string {
-			return fmt.Sprintf("%d won · %d outbid · %d left out · %d given up", count[explain.Won], count[explain.Outbid], count[explain.LeftOut], count[explain.GaveUp])
+			return fmt.Sprintf("%d won · %d outbid · %d left out · %d given up",
+				count[explain.Won], count[explain.Outbid], count[explain.LeftOut], count[explain.GaveUp])
 		}},
 	})
 	if err != nil || !term.ForPeople(c) {
 		return err
 	}
-	return cmp.Or(section(t, c, "auctions, in cr per hour of this device", n.Chances, []term.Column[explain.Opportunity]{
-		{Head: "time", Cell: func(x explain.Opportunity) string { return formatTime(x.Time) }},
-		{Head: "job", Cell: func(x explain.Opportunity) string { return x.Job.JobID() }},
-		{Head: "ask", Cell: func(x explain.Opportunity) string { return creditsIf(x.Result != explain.GaveUp, x.Ask) }},
-		{Head: "wins at", Cell: func(x explain.Opportunity) string { return creditsIf(x.WinsAt > 0, x.WinsAt) }},
-		{Head: "result", Cell: func(x explain.Opportunity) string { return strings.TrimSuffix(x.Result+": "+x.Why, ": ") }},
-	}), section(t, c, "with a lower floor, if the node had been free each time", n.Floors, []term.Column[explain.Floor]{
-		{Head: "floor", Cell: func(f explain.Floor) string { return humanize.Credits(f.Floor) }},
-		{Head: "more won", Cell: func(f explain.Floor) string { return fmt.Sprint(f.Auctions) }},
-		{Head: "more earned", Cell: func(f explain.Floor) string { return humanize.Credits(f.Earned) }},
-	}))
+	return cmp.Or(section(t, c, "auctions, in cr per hour of this device", n.Chances,
+		[]term.Column[explain.Opportunity]{
+			{Head: "time", Cell: func(x explain.Opportunity) string { return formatTime(x.Time) }},
+			{Head: "job", Cell: func(x explain.Opportunity) string { return x.Job.JobID() }},
+			{Head: "ask", Cell: func(x explain.Opportunity) string {
+				return creditsIf(x.Result != explain.GaveUp, x.Ask)
+			}},
+			{Head: "wins at", Cell: func(x explain.Opportunity) string { return creditsIf(x.WinsAt > 0, x.WinsAt) }},
+			{Head: "result", Cell: func(x explain.Opportunity) string {
+				return strings.TrimSuffix(x.Result+": "+x.Why, ": ")
+			}},
+		}), section(t, c, "with a lower floor, if the node had been free each time", n.Floors,
+		[]term.Column[explain.Floor]{
+			{Head: "floor", Cell: func(f explain.Floor) string { return humanize.Credits(f.Floor) }},
+			{Head: "more won", Cell: func(f explain.Floor) string { return fmt.Sprint(f.Auctions) }},
+			{Head: "more earned", Cell: func(f explain.Floor) string { return humanize.Credits(f.Earned) }},
+		}))
 }

@@ -46,7 +46,9 @@ func readJobFlags(c *cli.Context, names []string) (*jobspec.Options, error) {
 	var settings []jobspec.Setting
 	for _, name := range names {
 		if c.IsSet(name) {
-			settings = append(settings, jobspec.Setting{Option: name, Text: c.String(name), Where: "market " + c.Command.Name + ": --" + name})
+			settings = append(settings, jobspec.Setting{
+				Option: name, Text: c.String(name), Where: "market " + c.Command.Name + ": --" + name,
+			})
 		}
 	}
 	wanted, err := jobspec.Read(settings)
@@ -58,21 +60,25 @@ func readJobFlags(c *cli.Context, names []string) (*jobspec.Options, error) {
 
 // MarketCommand returns `meshctl market`.
 func (t Commands) MarketCommand() *cli.Command {
-	return &cli.Command{Name: "market", Usage: "Show offers and prices, and reserve devices", Subcommands: []*cli.Command{
-		{
-			Name: "offers", Usage: "List the nodes for sale, cheapest per unit of work first",
-			Flags:       jobFlags(offerFilters, &cli.StringFlag{Name: "warm", Usage: "Require a node that has run with the inputs of `JOB` in the last 24 hours"}),
-			Description: "meshctl market offers\nmeshctl market offers --gpu 4090 --min-vram 16GiB --max-price 0.30",
-			Action:      term.NoOperands(t.marketOffers),
-		},
-		{
-			Name: "price", Usage: "Show past prices by device and hour of the week",
-			Flags:       []cli.Flag{daysFlag(28)},
-			Description: "meshctl market price\nmeshctl market price --days 7 -o json",
-			Action:      term.NoOperands(t.marketPrice),
-		},
-		t.reserveCommand(), t.reservationsCommand(), t.cancelCommand(), t.auditCommand(), t.simulateCommand(),
-	}}
+	return &cli.Command{Name: "market", Usage: "Show offers and prices, and reserve devices",
+		Subcommands: []*cli.Command{
+			{
+				Name: "offers", Usage: "List the nodes for sale, cheapest per unit of work first",
+				Flags: jobFlags(offerFilters, &cli.StringFlag{
+					Name:  "warm",
+					Usage: "Require a node that has run with the inputs of `JOB` in the last 24 hours",
+				}),
+				Description: "meshctl market offers\nmeshctl market offers --gpu 4090 --min-vram 16GiB --max-price 0.30",
+				Action:      term.NoOperands(t.marketOffers),
+			},
+			{
+				Name: "price", Usage: "Show past prices by device and hour of the week",
+				Flags:       []cli.Flag{daysFlag(28)},
+				Description: "meshctl market price\nmeshctl market price --days 7 -o json",
+				Action:      term.NoOperands(t.marketPrice),
+			},
+			t.reserveCommand(), t.reservationsCommand(), t.cancelCommand(), t.auditCommand(), t.simulateCommand(),
+		}}
 }
 
 type marketOffer struct {
@@ -82,7 +88,8 @@ type marketOffer struct {
 
 func (o marketOffer) meets(r client.Request) bool {
 	a := record.Advert{Device: o.Offer.Device, Region: o.Offer.Region, Tiers: o.Offer.Tiers}
-	return len(a.Tiers) > 0 && market.Meets(r.Needs, cmp.Or(r.Tier, a.Tiers[0]), a, o.RTT, o.Q) && (r.MaxPrice == 0 || o.Rate <= r.MaxPrice)
+	return len(a.Tiers) > 0 && market.Meets(r.Needs, cmp.Or(r.Tier, a.Tiers[0]), a, o.RTT, o.Q) &&
+		(r.MaxPrice == 0 || o.Rate <= r.MaxPrice)
 }
 
 // warmNodes returns the nodes that ran a task with the named job's inputs in the last 24 hours, according to their
@@ -101,11 +108,14 @@ func warmNodes(ctx context.Context, cl *client.Client, name string) (map[record.
 		return nil, err
 	}
 	warm := map[record.NodeID]bool{}
-	for row, err := range cl.Query(ctx, wire.QueryRequest{Kind: record.TypeSettle, Since: record.At(time.Now().Add(-24 * time.Hour))}) {
+	for row, err := range cl.Query(ctx, wire.QueryRequest{
+		Kind: record.TypeSettle, Since: record.At(time.Now().Add(-24 * time.Hour)),
+	}) {
 		if err != nil {
 			return nil, err
 		}
-		if e, err := row.Open(record.TypeSettle); err == nil && e.Value.Settle.Receipt.Value.Inputs == body.InputsRef() {
+		if e, err := row.Open(record.TypeSettle); err == nil &&
+			e.Value.Settle.Receipt.Value.Inputs == body.InputsRef() {
 			warm[e.Value.Settle.Receipt.By()] = true
 		}
 	}
@@ -130,7 +140,8 @@ func (t Commands) marketOffers(c *cli.Context) error {
 				return err
 			}
 			all++
-			if o := (marketOffer{n, n.Offer.Device.Rate(n.Offer.Ask)}); o.meets(wanted.Request) && (warm == nil || warm[n.ID]) {
+			if o := (marketOffer{n, n.Offer.Device.Rate(n.Offer.Ask)}); o.meets(wanted.Request) &&
+				(warm == nil || warm[n.ID]) {
 				rows = append(rows, o)
 			}
 		}
@@ -138,14 +149,20 @@ func (t Commands) marketOffers(c *cli.Context) error {
 			return cmp.Or(cmp.Compare(a.Rate, b.Rate), bytes.Compare(a.ID[:], b.ID[:]))
 		})
 		if len(rows) == 0 {
-			t.State("offers", fmt.Sprintf("none of %d %s · meshctl submit --dry-run explains why a node does not fit a job", all, humanize.Plural(all, "node")))
+			t.State("offers",
+				fmt.Sprintf("none of %d %s · meshctl submit --dry-run explains why a node does not fit a job",
+					all, humanize.Plural(all, "node")))
 		}
 		var cols []term.Column[marketOffer]
 		for _, col := range term.NodeColumns() {
-			cols = append(cols, term.Column[marketOffer]{Head: col.Head, Wide: col.Wide, Cell: func(o marketOffer) string { return col.Cell(o.NodeInfo) }})
+			cols = append(cols, term.Column[marketOffer]{
+				Head: col.Head, Wide: col.Wide, Cell: func(o marketOffer) string { return col.Cell(o.NodeInfo) },
+			})
 		}
 		return term.List(t.Terminal, c, rows, slices.Insert(cols, 3,
-			term.Column[marketOffer]{Head: "per gpu-h", Cell: func(o marketOffer) string { return humanize.Credits(o.Rate) }}))
+			term.Column[marketOffer]{Head: "per gpu-h", Cell: func(o marketOffer) string {
+				return humanize.Credits(o.Rate)
+			}}))
 	})
 }
 
@@ -171,7 +188,9 @@ func (t Commands) marketPrice(c *cli.Context) error {
 	for name, own := range byDevice {
 		rows = append(rows, priceView{name, sales.Total(own), sales.By(own, hourOfWeek)})
 	}
-	slices.SortFunc(rows, func(a, b priceView) int { return cmp.Or(cmp.Compare(b.Paid, a.Paid), cmp.Compare(a.Device, b.Device)) })
+	slices.SortFunc(rows, func(a, b priceView) int {
+		return cmp.Or(cmp.Compare(b.Paid, a.Paid), cmp.Compare(a.Device, b.Device))
+	})
 	err = term.List(t.Terminal, c, rows, []term.Column[priceView]{
 		{Head: "device", Cell: func(v priceView) string { return v.Device }},
 		{Head: "leases", Cell: func(v priceView) string { return fmt.Sprint(v.Leases) }},
@@ -180,14 +199,19 @@ func (t Commands) marketPrice(c *cli.Context) error {
 		{Head: "median per gpu-h", Cell: func(v priceView) string { return humanize.Credits(v.Median) }},
 		{Head: "high", Cell: func(v priceView) string { return humanize.Credits(v.High) }},
 	})
-	return cmp.Or(err, t.drawWeek(c, "median price per GPU-hour", slices.DeleteFunc(list, isReservation), func(s sales.Sum) record.Amount { return s.Median }))
+	return cmp.Or(err, t.drawWeek(c, "median price per GPU-hour", slices.DeleteFunc(list, isReservation),
+		func(s sales.Sum) record.Amount { return s.Median }))
 }
 
 // isReservation reports whether a sale is a reservation, whose price was not set by an auction.
 func isReservation(s sales.Sale) bool { return s.Job == record.Ref{} }
 
 func daysFlag(days uint) cli.Flag {
-	return &cli.UintFlag{Name: "days", Value: days, Usage: "Include leases that began in the last `N` days, including today"}
+	return &cli.UintFlag{
+		Name:  "days",
+		Value: days,
+		Usage: "Include leases that began in the last `N` days, including today",
+	}
 }
 
 func hourOfWeek(s sales.Sale) int { return sales.HourOfWeek(s.From.Time().Local()) }
@@ -209,7 +233,8 @@ func (t Commands) readSales(c *cli.Context, node record.NodeID) (_ []sales.Sale,
 				return err
 			}
 			r.Add(e.Time, e.Value)
-			scr.At("ledger", uint64(e.Time-record.At(since)), uint64(time.Since(since).Milliseconds()), fmt.Sprintf("%d leases", len(r.Sales)))
+			scr.At("ledger", uint64(e.Time-record.At(since)), uint64(time.Since(since).Milliseconds()),
+				fmt.Sprintf("%d leases", len(r.Sales)))
 		}
 		return nil
 	})
@@ -225,6 +250,7 @@ func (t Commands) drawWeek(c *cli.Context, title string, list []sales.Sale, of f
 	for hour, sum := range sales.By(list, hourOfWeek) {
 		hours[hour] = of(sum)
 	}
-	_, err := fmt.Fprintf(t.Out, "\n%s, by hour of the week (%s)\n%s", title, time.Now().Format("MST"), term.Week(hours))
+	_, err := fmt.Fprintf(t.Out, "\n%s, by hour of the week (%s)\n%s",
+		title, time.Now().Format("MST"), term.Week(hours))
 	return err
 }

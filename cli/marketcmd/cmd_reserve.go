@@ -29,11 +29,19 @@ func (t Commands) reserveCommand() *cli.Command {
 	return &cli.Command{
 		Name: "reserve", Usage: "Reserve a device for a time window, in which your jobs run on it at no extra cost",
 		Flags: jobFlags(reserveFilters,
-			&cli.StringFlag{Name: "from", Value: "now", Usage: "Start `TIME`: now, 20:00, 2027-01-15 20:00, or a delay such as 2h"},
+			&cli.StringFlag{
+				Name:  "from",
+				Value: "now",
+				Usage: "Start `TIME`: now, 20:00, 2027-01-15 20:00, or a delay such as 2h",
+			},
 			&cli.StringFlag{Name: "for", Value: "1h", Usage: "`DURATION` of the reservation"},
-			&cli.StringFlag{Name: "max-total", Usage: "Book the cheapest offer for at most `CREDITS`; without this flag, offers are only listed"}),
-		Description: "meshctl market reserve --from 20:00 --for 4h --gpu 4090\nmeshctl market reserve --from 20:00 --for 4h --gpu 4090 --max-total 3",
-		Action:      term.NoOperands(t.reserve),
+			&cli.StringFlag{
+				Name:  "max-total",
+				Usage: "Book the cheapest offer for at most `CREDITS`; without this flag, offers are only listed",
+			}),
+		Description: "meshctl market reserve --from 20:00 --for 4h --gpu 4090\n" +
+			"meshctl market reserve --from 20:00 --for 4h --gpu 4090 --max-total 3",
+		Action: term.NoOperands(t.reserve),
 	}
 }
 
@@ -46,12 +54,15 @@ func parseStart(s string, now time.Time) (time.Time, error) {
 		return now.Add(d), nil
 	}
 	if at, err := time.Parse("15:04", s); err == nil {
-		if at = time.Date(now.Year(), now.Month(), now.Day(), at.Hour(), at.Minute(), 0, 0, now.Location()); at.Before(now) {
+		if at = time.Date(now.Year(), now.Month(), now.Day(), at.Hour(), at.Minute(),
+			0, 0, now.Location()); at.Before(now) {
 			at = at.AddDate(0, 0, 1)
 		}
 		return at, nil
 	}
-	for _, layout := range []string{time.RFC3339, time.DateTime, "2006-01-02 15:04", "2006-01-02T15:04", time.DateOnly} {
+	for _, layout := range []string{
+		time.RFC3339, time.DateTime, "2006-01-02 15:04", "2006-01-02T15:04", time.DateOnly,
+	} {
 		if at, err := time.ParseInLocation(layout, s, now.Location()); err == nil {
 			return at, nil
 		}
@@ -69,7 +80,8 @@ func readWindow(c *cli.Context) (w record.Window, _ error) {
 	if err != nil {
 		return w, term.Usage("", "market reserve: --for: %v", err)
 	}
-	if w = (record.Window{From: record.At(from), Until: record.At(from.Add(length))}); from.Before(now) || w.Until > record.At(now)+account.BookAhead {
+	if w = (record.Window{From: record.At(from), Until: record.At(from.Add(length))}); from.Before(now) ||
+		w.Until > record.At(now)+account.BookAhead {
 		return w, term.Usage("", "market reserve: the reservation must be within the next 30 days")
 	}
 	return w, nil
@@ -96,7 +108,10 @@ func (t Commands) reserve(c *cli.Context) error {
 			defer t.State("to book", hint)
 			return term.List(t.Terminal, c, offers, reservationColumns()[1:])
 		case best.Price > wanted.MaxTotal:
-			return &wire.Error{Code: wire.NoMatch, Text: fmt.Sprintf("market reserve: the cheapest costs %s cr", humanize.Credits(best.Price)), Next: hint}
+			return &wire.Error{
+				Code: wire.NoMatch, Text: fmt.Sprintf("market reserve: the cheapest costs %s cr",
+					humanize.Credits(best.Price)), Next: hint,
+			}
 		}
 		if err := client.Retry(ctx, func() error { return cl.Reserve(ctx, best.signed) }); err != nil {
 			return err
@@ -106,7 +121,9 @@ func (t Commands) reserve(c *cli.Context) error {
 }
 
 // vacancies returns the offers for a window, cheapest first. It fails if there are none.
-func vacancies(ctx context.Context, cl *client.Client, needs record.Needs, w record.Window) (offers []reservationView, _ error) {
+func vacancies(
+	ctx context.Context, cl *client.Client, needs record.Needs, w record.Window,
+) (offers []reservationView, _ error) {
 	list, err := cl.Vacancies(ctx, needs, w)
 	if err != nil {
 		return nil, err
@@ -120,7 +137,10 @@ func vacancies(ctx context.Context, cl *client.Client, needs record.Needs, w rec
 		}
 	}
 	if len(offers) == 0 {
-		return nil, &wire.Error{Code: wire.NoMatch, Text: "market reserve: " + cmp.Or(strings.Join(why, "; "), "no gold-tier node meets the requirements"), Next: "meshctl market offers --tier gold"}
+		return nil, &wire.Error{
+			Code: wire.NoMatch, Text: "market reserve: " + cmp.Or(strings.Join(why, "; "),
+				"no gold-tier node meets the requirements"), Next: "meshctl market offers --tier gold",
+		}
 	}
 	slices.SortFunc(offers, func(x, y reservationView) int { return cmp.Compare(x.Price, y.Price) })
 	return offers, nil
@@ -208,7 +228,9 @@ func (t Commands) reservationsCommand() *cli.Command {
 }
 
 // reservations lists the reservations whose ID has the given prefix.
-func reservations(ctx context.Context, c *cli.Context, cl *client.Client, prefix string) (rows []reservationView, err error) {
+func reservations(
+	ctx context.Context, c *cli.Context, cl *client.Client, prefix string,
+) (rows []reservationView, err error) {
 	q := wire.QueryRequest{Account: cl.ID()}
 	if c.Bool("node") {
 		if q.Account, err = nodeOrOwn(c, nil); err != nil {
@@ -227,13 +249,18 @@ func reservations(ctx context.Context, c *cli.Context, cl *client.Client, prefix
 
 func (t Commands) cancelCommand() *cli.Command {
 	return &cli.Command{
-		Name: "cancel", Usage: "Cancel a reservation before it starts, for a tenth of its price", ArgsUsage: "RESERVATION",
+		Name: "cancel", Usage: "Cancel a reservation before it starts, for a tenth of its price",
+		ArgsUsage:   "RESERVATION",
 		Description: "meshctl market cancel r-5wq2k7rn",
 		Action: term.WithOperands(1, 1, func(c *cli.Context, args []string) error {
 			return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
 				rows, err := reservations(ctx, c, cl, args[0])
 				if err == nil && (len(rows) != 1 || strings.TrimPrefix(args[0], "r-") == "") {
-					err = &wire.Error{Code: wire.NotFound, Text: fmt.Sprintf("market cancel: %q does not name one of your reservations", args[0]), Next: "meshctl market reservations"}
+					err = &wire.Error{
+						Code: wire.NotFound,
+						Text: fmt.Sprintf("market cancel: %q does not name one of your reservations", args[0]),
+						Next: "meshctl market reservations",
+					}
 				}
 				if err == nil {
 					err = cl.CancelReservation(ctx, rows[0].signed.Ref())

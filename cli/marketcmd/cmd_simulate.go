@@ -20,9 +20,19 @@ func (t Commands) simulateCommand() *cli.Command {
 	return &cli.Command{
 		Name: "simulate", Usage: "Simulate the market on job traces and compare it with other schedulers",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "jobs", Usage: "Read jobs from the CSV `FILE`, in the format of Alibaba's GPU trace (default: synthetic)"},
-			&cli.StringFlag{Name: "windows", Usage: "Read idle windows from `PATH`, a SkyPilot spot trace or a directory of them (default: synthetic)"},
-			&cli.StringFlag{Name: "load", Value: "0.2,0.6,0.9", Usage: "Comma-separated `LOADS`, each the demand as a fraction of the supply"},
+			&cli.StringFlag{
+				Name:  "jobs",
+				Usage: "Read jobs from the CSV `FILE`, in the format of Alibaba's GPU trace (default: synthetic)",
+			},
+			&cli.StringFlag{
+				Name:  "windows",
+				Usage: "Read idle windows from `PATH`, a SkyPilot spot trace or a directory of them (default: synthetic)",
+			},
+			&cli.StringFlag{
+				Name:  "load",
+				Value: "0.2,0.6,0.9",
+				Usage: "Comma-separated `LOADS`, each the demand as a fraction of the supply",
+			},
 			&cli.UintFlag{Name: "nodes", Value: 48, Usage: "Simulate `N` nodes"},
 			&cli.UintFlag{Name: "seeds", Value: 5, Usage: "Repeat with `N` random seeds for nodes, asks and estimates"},
 			&cli.UintFlag{Name: "first-seed", Value: 1, Usage: "Start with seed `N`"},
@@ -60,7 +70,10 @@ func (t Commands) simulate(c *cli.Context) error {
 			return badSimulation("--%s: %d: must be between 2 and 1000", name, n)
 		}
 	}
-	v := simulation{Jobs: "made up", Windows: "made up", Nodes: int(c.Uint("nodes")), Seeds: int(c.Uint("seeds")), FirstSeed: uint64(c.Uint("first-seed"))}
+	v := simulation{
+		Jobs: "made up", Windows: "made up", Nodes: int(c.Uint("nodes")), Seeds: int(c.Uint("seeds")),
+		FirstSeed: uint64(c.Uint("first-seed")),
+	}
 	trace, err := v.readTrace(c.String("jobs"), c.String("windows"))
 	if err != nil {
 		return err
@@ -85,7 +98,8 @@ func (v *simulation) readTrace(jobs, windows string) (marketsim.Trace, error) {
 		if trace.Jobs, skipped, err = marketsim.ReadJobs(text); err != nil {
 			return trace, badSimulation("%s: %v", jobs, err)
 		}
-		v.Jobs = fmt.Sprintf("%d, without %d that are older than four weeks or did not use a GPU for 30 s to 8 h", len(trace.Jobs), skipped)
+		v.Jobs = fmt.Sprintf("%d, without %d that are older than four weeks or did not use a GPU for 30 s to 8 h",
+			len(trace.Jobs), skipped)
 	}
 	if windows == "" {
 		return trace, nil
@@ -144,13 +158,17 @@ func (t Commands) runSimulation(c *cli.Context, v *simulation, trace marketsim.T
 }
 
 func intervalColumn[T any](head string, decimals int, of func(T) marketsim.Interval) term.Column[T] {
-	return term.Column[T]{Head: head, Cell: func(r T) string { return fmt.Sprintf("%.*f ±%.*f", decimals, of(r).Mean, decimals, of(r).Margin) }}
+	return term.Column[T]{Head: head, Cell: func(r T) string {
+		return fmt.Sprintf("%.*f ±%.*f", decimals, of(r).Mean, decimals, of(r).Margin)
+	}}
 }
 
 func (t Commands) printSimulation(c *cli.Context, v simulation) error {
 	type row = marketsim.Row
 	type forecast = marketsim.ForecastRow
-	t.State("simulated", fmt.Sprintf("%d nodes with random asks and speeds, %d seeds, 95 %% confidence intervals · jobs: %s · windows: %s", v.Nodes, v.Seeds, v.Jobs, v.Windows))
+	t.State("simulated",
+		fmt.Sprintf("%d nodes with random asks and speeds, %d seeds, 95 %% confidence intervals · jobs: %s · windows: %s",
+			v.Nodes, v.Seeds, v.Jobs, v.Windows))
 	err := term.List(t.Terminal, c, v.Rows, []term.Column[row]{
 		{Head: "scheduler", Cell: func(r row) string { return string(r.Scheduler) }},
 		{Head: "load", Cell: func(r row) string { return fmt.Sprint(r.Load) }},
@@ -166,8 +184,10 @@ func (t Commands) printSimulation(c *cli.Context, v simulation) error {
 	if err != nil || c.String("output") == "name" {
 		return err
 	}
-	fmt.Fprint(t.Out, "\nCost is what owners asked for the time their devices were held; paid is what tenants were billed.\nBoth are in credits per useful GPU-hour. Waits are in seconds.\n"+
-		"Bound is a lower bound on the cost of any schedule that finishes as early, relative to easy (EASY backfill).\n\n")
+	fmt.Fprint(t.Out,
+		"\nCost is what owners asked for the time their devices were held; "+
+			"paid is what tenants were billed.\nBoth are in credits per useful GPU-hour. Waits are in seconds.\n"+
+			"Bound is a lower bound on the cost of any schedule that finishes as early, relative to easy (EASY backfill).\n\n")
 	if v.Forecast == nil {
 		_, err := fmt.Fprintln(t.Out, "Testing the forecast requires two weeks of jobs.")
 		return err

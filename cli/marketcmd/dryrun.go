@@ -42,7 +42,10 @@ func (t Commands) DryRun(ctx context.Context, c *cli.Context, cl *client.Client,
 	if err != nil {
 		return err
 	}
-	v := quoteView{q.Auction.Nodes, q.Auction.Fit, append([]wire.Count{}, q.Auction.Others...), q.Low, q.High, r.MaxTotal, offers, tiers}
+	v := quoteView{
+		q.Auction.Nodes, q.Auction.Fit, append([]wire.Count{}, q.Auction.Others...), q.Low, q.High,
+		r.MaxTotal, offers, tiers,
+	}
 	err = term.Show(t.Terminal, c, v, []term.Column[quoteView]{
 		{Head: "fit", Cell: func(v quoteView) string { return term.Fit(q.Auction) }},
 		{Head: "price", Cell: func(v quoteView) string {
@@ -60,7 +63,8 @@ func (t Commands) DryRun(ctx context.Context, c *cli.Context, cl *client.Client,
 	})
 	if err == nil && len(offers) > 0 && term.ForPeople(c) {
 		fmt.Fprintln(t.Out)
-		err = cmp.Or(term.List(t.Terminal, c, offers, offerColumns[:]), section(t, c, "estimates for a task of one GPU-minute, or of --timeout if that is shorter", tiers, tierColumns[:]))
+		err = cmp.Or(term.List(t.Terminal, c, offers, offerColumns[:]), section(t, c,
+			"estimates for a task of one GPU-minute, or of --timeout if that is shorter", tiers, tierColumns[:]))
 	}
 	switch {
 	case err != nil:

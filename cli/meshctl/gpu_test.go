@@ -27,18 +27,22 @@ func TestGPUScripts(t *testing.T) {
 		t.Fatal(err)
 	}
 	testscript.Run(t, testscript.Params{
-		Dir:  "testdata/gpu",
-		Cmds: map[string]func(*testscript.TestScript, bool, []string){"until": until, "setenv": setenv, "status": status},
+		Dir: "testdata/gpu",
+		Cmds: map[string]func(*testscript.TestScript, bool, []string){
+			"until": until, "setenv": setenv, "status": status,
+		},
 		Setup: func(e *testscript.Env) error {
 			at := func(name string) string { return filepath.Join(e.WorkDir, name) }
 			e.Setenv("IDLEMESH_HOME", at("home"))
 			e.Setenv("LD_LIBRARY_PATH", e.WorkDir)
 			e.Setenv("PATH", bin+":"+e.Getenv("PATH"))
-			output, err := exec.Command("gcc", "-shared", "-fPIC", fmt.Sprintf("-DSTATE=%q", e.WorkDir), "-o", at("libcuda.so.1"), "testdata/gpu/driver.c").CombinedOutput()
+			output, err := exec.Command("gcc", "-shared", "-fPIC", fmt.Sprintf("-DSTATE=%q", e.WorkDir), "-o",
+				at("libcuda.so.1"), "testdata/gpu/driver.c").CombinedOutput()
 			if err != nil {
 				return fmt.Errorf("compile the fake driver: %w: %s", err, output)
 			}
-			return errors.Join(os.Symlink("libcuda.so.1", at("libnvidia-ml.so.1")), os.Mkdir(at("processes"), 0o700), addModules(e))
+			return errors.Join(os.Symlink("libcuda.so.1", at("libnvidia-ml.so.1")),
+				os.Mkdir(at("processes"), 0o700), addModules(e))
 		},
 	})
 }

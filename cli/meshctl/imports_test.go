@@ -167,7 +167,8 @@ func loadImportGraph(t *testing.T) importGraph {
 		if err == nil && d.IsDir() && path != repoRoot && outsideModule(path) {
 			return filepath.SkipDir
 		}
-		if err != nil || filepath.Ext(path) != ".go" || strings.HasSuffix(path, "_test.go") || d.Name() == "deprecated.go" {
+		if err != nil || filepath.Ext(path) != ".go" || strings.HasSuffix(path, "_test.go") ||
+			d.Name() == "deprecated.go" {
 			return err
 		}
 		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.ImportsOnly|parser.ParseComments)

@@ -27,12 +27,18 @@ func TestModelScripts(t *testing.T) {
 func writeModels(dir string) error {
 	var whole, first, second, mamba, tiny, long bytes.Buffer
 	chat := modeltest.Small("qwen3", gguf.Q4K)
-	chat.Values = map[string]any{"tokenizer.chat_template": "{{ bos_token }}{% for m in messages %}{{ m.role }}: {{ m.content }};{% endfor %}"}
-	wide := modeltest.Model{Family: "llama", Dim: 32, Hidden: 32, Layers: 16, Heads: 32, KVHeads: 32, Head: 1024, Vocab: 512, Type: gguf.Q4,
+	chat.Values = map[string]any{
+		"tokenizer.chat_template": "{{ bos_token }}{% for m in messages %}{{ m.role }}: {{ m.content }};{% endfor %}",
+	}
+	wide := modeltest.Model{Family: "llama", Dim: 32, Hidden: 32, Layers: 16, Heads: 32, KVHeads: 32, Head: 1024,
+		Vocab: 512, Type: gguf.Q4,
 		Values: map[string]any{".context_length": 1 << 20}}
 	err := errors.Join(chat.Write(&whole), chat.Write(&first, &second), wide.Write(&long),
 		modeltest.Small("mamba", gguf.Q4K).Write(&mamba), modeltest.Small("llama", 16).Write(&tiny))
-	for name, b := range map[string]*bytes.Buffer{"whole": &whole, "m-00001-of-00002": &first, "m-00002-of-00002": &second, "mamba": &mamba, "tiny": &tiny, "long": &long} {
+	for name, b := range map[string]*bytes.Buffer{
+		"whole": &whole, "m-00001-of-00002": &first, "m-00002-of-00002": &second, "mamba": &mamba,
+		"tiny": &tiny, "long": &long,
+	} {
 		err = errors.Join(err, os.WriteFile(filepath.Join(dir, name+".gguf"), b.Bytes(), 0o600))
 	}
 	return err

@@ -34,8 +34,10 @@ func addExample(e *testscript.Env, name string) error {
 func runNodeScripts(t *testing.T, dir string, examples ...string) {
 	t.Parallel()
 	testscript.Run(t, testscript.Params{
-		Dir:  dir,
-		Cmds: map[string]func(*testscript.TestScript, bool, []string){"until": until, "crash": crash, "setenv": setenv, "public": public, "status": status},
+		Dir: dir,
+		Cmds: map[string]func(*testscript.TestScript, bool, []string){
+			"until": until, "crash": crash, "setenv": setenv, "public": public, "status": status,
+		},
 		Setup: func(e *testscript.Env) error {
 			e.Setenv("IDLEMESH_HOME", filepath.Join(e.WorkDir, "home"))
 			// Stay below the ephemeral port range, so that the OS does not give these ports to other processes.

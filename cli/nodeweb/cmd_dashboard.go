@@ -21,8 +21,14 @@ func DashboardCommand(t term.Terminal) *cli.Command {
 	return &cli.Command{
 		Name: "dashboard", Usage: "Serve a web dashboard of your machine, jobs, ledger and mesh",
 		Flags: append(httpflags.Flags("the dashboard", "127.0.0.1:7118"),
-			&cli.StringFlag{Name: "policy", Usage: "Policy `FILE` that the calendar edits (default: policy.yaml in the home)"},
-			&cli.StringFlag{Name: "link", Usage: "Only print the login link for the dashboard that 'node run --http' serves at `URL`"}),
+			&cli.StringFlag{
+				Name:  "policy",
+				Usage: "Policy `FILE` that the calendar edits (default: policy.yaml in the home)",
+			},
+			&cli.StringFlag{
+				Name:  "link",
+				Usage: "Only print the login link for the dashboard that 'node run --http' serves at `URL`",
+			}),
 		Description: "meshctl dashboard\nmeshctl dashboard --link http://127.0.0.1:9100",
 		Action:      term.NoOperands(func(c *cli.Context) error { return runDashboard(c, t) }),
 	}
@@ -36,7 +42,8 @@ func runDashboard(c *cli.Context, t term.Terminal) error {
 	if c.IsSet("link") {
 		u, err := url.Parse(c.String("link"))
 		if err != nil || u.Host == "" {
-			return term.Usage("", "dashboard: --link: %q: expected a URL such as http://127.0.0.1:9100", c.String("link"))
+			return term.Usage("", "dashboard: --link: %q: expected a URL such as http://127.0.0.1:9100",
+				c.String("link"))
 		}
 		u.Path, u.RawQuery = "/", "token="+web.Token(key)
 		return printLink(c, t, u.String())
@@ -52,7 +59,8 @@ func runDashboard(c *cli.Context, t term.Terminal) error {
 	defer s.Close()
 	pages := dashboard.New(localnode.User{Home: home, Key: key}, dashboard.Config{Policy: c.String("policy")})
 	serve := func(ctx context.Context, _ *client.Client) error {
-		t.State("dashboard", "serving at the link below; keep it private, because it can spend your credits · Ctrl-C stops")
+		t.State("dashboard",
+			"serving at the link below; keep it private, because it can spend your credits · Ctrl-C stops")
 		if err := printLink(c, t, s.OwnerURL("/")); err != nil {
 			return err
 		}

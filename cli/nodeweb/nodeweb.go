@@ -32,13 +32,16 @@ func Start(c *cli.Context, home string, cfg *node.Config) (stop func(), err erro
 	}
 	metrics, log := prometheus.NewRegistry(), cfg.Log
 	cfg.Network.Metrics, cfg.Ledger.Metrics, cfg.Workers.Metrics = metrics, metrics, metrics
-	s, err := httpflags.Open(c, web.Config{Metrics: metrics, Log: log, Ready: func(context.Context) error { return ready(home) }})
+	s, err := httpflags.Open(c, web.Config{
+		Metrics: metrics, Log: log, Ready: func(context.Context) error { return ready(home) },
+	})
 	if err != nil {
 		return nil, err
 	}
 	refused := new(dashboard.Refusals)
 	cfg.Network.Refused = refused.Add
-	pages := dashboard.New(localnode.User{Home: home, Key: key}, dashboard.Config{Policy: c.String("policy"), Floor: c.String("floor"), Refused: refused})
+	pages := dashboard.New(localnode.User{Home: home, Key: key},
+		dashboard.Config{Policy: c.String("policy"), Floor: c.String("floor"), Refused: refused})
 	link := "meshctl dashboard --link " + s.URL()
 	// The link's token can spend credits, so it is printed to a terminal but never to a log file.
 	if term.IsTerminal(c.App.ErrWriter) {

@@ -82,7 +82,8 @@ func goModule(dir string) files {
 	all.add(dir+"/sandbox/guest", guest.Source(), ".")
 	all.add(dir+"/gpu/kernel", kernel.Source(), ".")
 	for name, text := range all {
-		all[name] = bytes.ReplaceAll(text, []byte(reflect.TypeFor[kernel.Command]().PkgPath()), []byte(library+"/gpu/kernel"))
+		all[name] = bytes.ReplaceAll(text, []byte(reflect.TypeFor[kernel.Command]().PkgPath()),
+			[]byte(library+"/gpu/kernel"))
 	}
 	return all
 }
@@ -91,7 +92,8 @@ func goModule(dir string) files {
 func (all files) add(to string, source embed.FS, dir string) {
 	names, _ := fs.Glob(source, path.Join(dir, "*")) // The pattern is always valid.
 	for _, name := range names {
-		if text, err := source.ReadFile(name); err == nil && name != "source.go" && !strings.HasSuffix(name, "_test.go") {
+		if text, err := source.ReadFile(name); err == nil && name != "source.go" &&
+			!strings.HasSuffix(name, "_test.go") {
 			all[path.Join(to, strings.TrimSuffix(path.Base(name), ".txt"))] = text
 		}
 	}

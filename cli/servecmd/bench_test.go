@@ -21,7 +21,10 @@ func BenchmarkStreams(b *testing.B) {
 		b.Run(typ.String(), func(b *testing.B) {
 			const tokens = 48
 			m := newMesh(b, 1)
-			m.add("m", modeltest.Model{Family: "llama", Dim: 2048, Hidden: 8192, Layers: 4, Heads: 32, KVHeads: 8, Head: 64, Vocab: 32000, Type: typ, Mixed: typ == gguf.Q4K, Shared: true})
+			m.add("m", modeltest.Model{
+				Family: "llama", Dim: 2048, Hidden: 8192, Layers: 4, Heads: 32, KVHeads: 8, Head: 64, Vocab: 32000,
+				Type: typ, Mixed: typ == gguf.Q4K, Shared: true,
+			})
 			m.serve("1")
 			speed := func(streams int) float64 {
 				var all sync.WaitGroup
@@ -52,8 +55,9 @@ func BenchmarkFirstToken(b *testing.B) {
 	m.serve("1")
 	module := trial.Serve(b, "../../wasm-examples/chat", map[string]string{"model": string(file)})
 	module(nil)
-	call := protocol.Call{Steps: 1, Start: []protocol.Start{{Request: protocol.Encode(protocol.Request{Messages: []byte(`[{"role":"user","content":"Hi"}]`),
-		MaxTokens: 1, Sampling: protocol.Sampling{Temperature: 1, Bias: map[int32]float32{1: -100, 2: -100}}})}}}
+	call := protocol.Call{Steps: 1,
+		Start: []protocol.Start{{Request: protocol.Encode(protocol.Request{Messages: []byte(`[{"role":"user","content":"Hi"}]`),
+			MaxTokens: 1, Sampling: protocol.Sampling{Temperature: 1, Bias: map[int32]float32{1: -100, 2: -100}}})}}}
 	var served, direct []float64
 	for b.Loop() {
 		time.Sleep(2 * time.Millisecond) // Let the device's worker threads stop spinning.

@@ -17,8 +17,10 @@ import (
 )
 
 func (t Commands) askCommand() *cli.Command {
-	return &cli.Command{Name: "ask", Usage: "Send a prompt to a served model, using the key in IDLEMESH_API_KEY", ArgsUsage: "NAME QUESTION [ANSWER QUESTION…]",
-		Description: "meshctl models ask llama \"What is a ledger?\"\nmeshctl models ask llama --temperature 0 \"What is a ledger?\" -o json",
+	return &cli.Command{Name: "ask", Usage: "Send a prompt to a served model, using the key in IDLEMESH_API_KEY",
+		ArgsUsage: "NAME QUESTION [ANSWER QUESTION…]",
+		Description: "meshctl models ask llama \"What is a ledger?\"\n" +
+			"meshctl models ask llama --temperature 0 \"What is a ledger?\" -o json",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "url", Value: "http://" + defaultAddr + "/v1", Usage: "Base `URL` of the server"},
 			&cli.StringFlag{Name: "system", Usage: "System prompt `TEXT`"},
@@ -32,20 +34,27 @@ func (t Commands) ask(c *cli.Context, args []string) error {
 		return term.Usage("", "models ask: the last argument must be a question; put each message in quotes")
 	}
 	plain := c.String("output") != "json" && c.String("output") != "yaml"
-	answer, err := openai.Client{URL: c.String("url"), Key: os.Getenv("IDLEMESH_API_KEY")}.Chat(c.Context, chatRequest(c, args[0], args[1:]), func(text string) {
-		if plain {
-			fmt.Fprint(t.Out, strings.Map(dropControl, text))
-		}
-	})
+	answer, err := openai.Client{URL: c.String("url"), Key: os.Getenv("IDLEMESH_API_KEY")}.Chat(c.Context,
+		chatRequest(c, args[0], args[1:]), func(text string) {
+			if plain {
+				fmt.Fprint(t.Out, strings.Map(dropControl, text))
+			}
+		})
 	if plain && answer.Text != "" {
 		fmt.Fprintln(t.Out)
 	}
 	if refused, ok := errors.AsType[*web.Error](err); ok {
-		return &term.Refusal{Status: cmp.Or(map[int]int{400: 2, 401: 4, 403: 4, 404: 5, 429: 6}[refused.Status], 1), Text: "models ask: " + refused.Message}
+		return &term.Refusal{
+			Status: cmp.Or(map[int]int{400: 2, 401: 4, 403: 4, 404: 5, 429: 6}[refused.Status], 1),
+			Text:   "models ask: " + refused.Message,
+		}
 	} else if err != nil {
-		return cmp.Or[error](c.Context.Err(), &term.Refusal{Status: 1, Text: "models ask: " + err.Error(), Next: "meshctl serve, or another --url"})
+		return cmp.Or[error](c.Context.Err(), &term.Refusal{
+			Status: 1, Text: "models ask: " + err.Error(), Next: "meshctl serve, or another --url",
+		})
 	}
-	t.Hint("usage", fmt.Sprintf("%d + %d tokens · %.9f cr", answer.Usage.Prompt, answer.Usage.Completion, answer.Usage.Cost))
+	t.Hint("usage", fmt.Sprintf("%d + %d tokens · %.9f cr",
+		answer.Usage.Prompt, answer.Usage.Completion, answer.Usage.Cost))
 	_, err = t.Encode(c, answer)
 	return err
 }

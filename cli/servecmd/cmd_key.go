@@ -20,19 +20,25 @@ import (
 
 // WithAPIKeys adds the api subcommand to `meshctl key`.
 func (t Commands) WithAPIKeys(key *cli.Command) *cli.Command {
-	key.Subcommands = append(key.Subcommands, &cli.Command{Name: "api", Usage: "Manage API keys for your HTTP server", Subcommands: []*cli.Command{
-		{Name: "new", Usage: "Create an API key and print it once", ArgsUsage: "NAME",
-			Description: "meshctl key api new ada --expires 30d --cap 5 --model llama\nkey=$(meshctl key api new ci -o name)",
-			Flags: []cli.Flag{
-				&cli.StringFlag{Name: "expires", Usage: "Expire the key after `TIME`, such as 30d (default: never)"},
-				&cli.StringFlag{Name: "cap", Usage: "Limit total spending to `CREDITS` (default: no limit)"},
-				&cli.StringSliceFlag{Name: "model", Usage: "Restrict the key to the model `NAME` (repeatable)"},
-			}, Action: withKeys(1, t.newKey)},
-		{Name: "ls", Usage: "List API keys and their spending",
-			Description: "meshctl key api ls\nmeshctl key api ls -o json", Action: withKeys(0, t.listKeys)},
-		{Name: "rm", Usage: "Revoke an API key, effective even on a running server", ArgsUsage: "NAME",
-			Description: "meshctl key api rm ada\nmeshctl key api rm ada -o json", Action: withKeys(1, t.removeKey)},
-	}})
+	key.Subcommands = append(key.Subcommands,
+		&cli.Command{Name: "api", Usage: "Manage API keys for your HTTP server", Subcommands: []*cli.Command{
+			{Name: "new", Usage: "Create an API key and print it once", ArgsUsage: "NAME",
+				Description: "meshctl key api new ada --expires 30d --cap 5 --model llama\n" +
+					"key=$(meshctl key api new ci -o name)",
+				Flags: []cli.Flag{
+					&cli.StringFlag{
+						Name:  "expires",
+						Usage: "Expire the key after `TIME`, such as 30d (default: never)",
+					},
+					&cli.StringFlag{Name: "cap", Usage: "Limit total spending to `CREDITS` (default: no limit)"},
+					&cli.StringSliceFlag{Name: "model", Usage: "Restrict the key to the model `NAME` (repeatable)"},
+				}, Action: withKeys(1, t.newKey)},
+			{Name: "ls", Usage: "List API keys and their spending",
+				Description: "meshctl key api ls\nmeshctl key api ls -o json", Action: withKeys(0, t.listKeys)},
+			{Name: "rm", Usage: "Revoke an API key, effective even on a running server", ArgsUsage: "NAME",
+				Description: "meshctl key api rm ada\nmeshctl key api rm ada -o json",
+				Action:      withKeys(1, t.removeKey)},
+		}})
 	return key
 }
 
@@ -84,7 +90,8 @@ func (t Commands) newKey(c *cli.Context, keys apikey.Store, args []string) error
 	}
 	defer t.Hint("note", "the key will not be shown again")
 	return term.Show(t.Terminal, c, keyView{Key: k, Secret: secret},
-		append([]term.Column[keyView]{{Head: "key", Cell: func(v keyView) string { return v.Secret }}}, keyColumns()[:4]...))
+		append([]term.Column[keyView]{{Head: "key", Cell: func(v keyView) string { return v.Secret }}},
+			keyColumns()[:4]...))
 }
 
 func (t Commands) listKeys(c *cli.Context, keys apikey.Store, _ []string) error {
@@ -103,11 +110,15 @@ func (t Commands) listKeys(c *cli.Context, keys apikey.Store, _ []string) error 
 func (t Commands) removeKey(c *cli.Context, keys apikey.Store, args []string) error {
 	k, err := keys.Remove(args[0])
 	if errors.Is(err, apikey.ErrUnknown) {
-		return &term.Refusal{Status: 5, Text: fmt.Sprintf("key api rm: %q: %v", args[0], err), Next: "meshctl key api ls"}
+		return &term.Refusal{
+			Status: 5, Text: fmt.Sprintf("key api rm: %q: %v", args[0], err), Next: "meshctl key api ls",
+		}
 	} else if err != nil {
 		return fmt.Errorf("key api rm: %w", err)
 	}
-	return term.Show(t.Terminal, c, k, []term.Column[apikey.Key]{{Head: "revoked", Cell: func(k apikey.Key) string { return k.Name }}})
+	return term.Show(t.Terminal, c, k, []term.Column[apikey.Key]{
+		{Head: "revoked", Cell: func(k apikey.Key) string { return k.Name }},
+	})
 }
 
 type keyView struct {

@@ -43,16 +43,25 @@ func (t Commands) ServeCommand() *cli.Command {
 	flags := append(httpflags.Flags("the API and the playground", defaultAddr),
 		&cli.IntFlag{Name: "min-replicas", Usage: "Keep at least `N` replicas of each model loaded, on separate nodes"},
 		&cli.IntFlag{Name: "max-replicas", Value: 4, Usage: "Scale each model up to `N` replicas as requests queue"},
-		&cli.IntFlag{Name: "queue", Value: 64, Usage: "Reject requests from a key that already has `N` queued for a model"},
+		&cli.IntFlag{
+			Name:  "queue",
+			Value: 64,
+			Usage: "Reject requests from a key that already has `N` queued for a model",
+		},
 		&cli.DurationFlag{Name: "idle", Value: 5 * time.Minute, Usage: "Stop a replica that has been idle for `TIME`"},
 		&cli.StringFlag{Name: "module", Usage: "Run the chat module in `FILE` instead of the bundled one"})
 	for _, o := range jobspec.Known {
 		if slices.Contains(jobOptions, o.Name) {
-			flags = append(flags, &cli.StringFlag{Name: o.Name, Usage: "For each replica, " + strings.ToLower(o.Usage[:1]) + o.Usage[1:]})
+			flags = append(flags, &cli.StringFlag{
+				Name:  o.Name,
+				Usage: "For each replica, " + strings.ToLower(o.Usage[:1]) + o.Usage[1:],
+			})
 		}
 	}
-	return &cli.Command{Name: "serve", Usage: "Serve your models over an OpenAI-compatible API until Ctrl-C", Flags: flags,
-		Description: "meshctl serve\nmeshctl serve --http :8080 --min-replicas 2 --max-price 0.30", Action: term.NoOperands(t.serve)}
+	return &cli.Command{Name: "serve", Usage: "Serve your models over an OpenAI-compatible API until Ctrl-C",
+		Flags:       flags,
+		Description: "meshctl serve\nmeshctl serve --http :8080 --min-replicas 2 --max-price 0.30",
+		Action:      term.NoOperands(t.serve)}
 }
 
 // A server holds the state of a running `meshctl serve`.
@@ -69,7 +78,12 @@ type server struct {
 
 func (t Commands) serve(c *cli.Context) (err error) {
 	metrics, log := prometheus.NewRegistry(), slog.New(term.NewEventLog(t.Err))
-	s := &server{Commands: t, c: c, cfg: replica.Config{Min: c.Int("min-replicas"), Max: c.Int("max-replicas"), Queue: c.Int("queue"), Idle: c.Duration("idle"), Metrics: metrics, Log: log}}
+	s := &server{
+		Commands: t, c: c, cfg: replica.Config{
+			Min: c.Int("min-replicas"), Max: c.Int("max-replicas"), Queue: c.Int("queue"), Idle: c.Duration("idle"),
+			Metrics: metrics, Log: log,
+		},
+	}
 	job, err := s.readFlags()
 	if err != nil {
 		return err
@@ -80,17 +94,23 @@ func (t Commands) serve(c *cli.Context) (err error) {
 	base := filepath.Join(s.catalogue.Home, "serve")
 	lock, err := localnode.TakeNodeLock(base)
 	if errors.Is(err, localnode.ErrTaken) {
-		return &term.Refusal{Status: 1, Text: fmt.Sprintf("serve: a server is already running for this home (process %d)", localnode.LockPID(base)), Next: "use that server; it picks up new models and keys automatically"}
+		return &term.Refusal{
+			Status: 1, Text: fmt.Sprintf("serve: a server is already running for this home (process %d)",
+				localnode.LockPID(base)), Next: "use that server; it picks up new models and keys automatically",
+		}
 	} else if err != nil {
 		return err
 	}
 	defer lock.Release()
-	if s.http, err = httpflags.Open(c, web.Config{Metrics: metrics, Ready: s.ready, Drain: 30 * time.Second, Log: log}); err != nil {
+	if s.http, err = httpflags.Open(c, web.Config{
+		Metrics: metrics, Ready: s.ready, Drain: 30 * time.Second, Log: log,
+	}); err != nil {
 		return err
 	}
 	defer s.http.Close()
 	if keys, err := apikey.In(s.catalogue.Home).List(); s.http.NeedsKeys() && len(keys) == 0 {
-		return cmp.Or(err, term.Usage("meshctl key api new NAME", "serve: this server is reachable from other machines, so it requires API keys, but none exist"))
+		return cmp.Or(err, term.Usage("meshctl key api new NAME",
+			"serve: this server is reachable from other machines, so it requires API keys, but none exist"))
 	}
 	if err := t.loadModule(c, job); err != nil {
 		return err
@@ -106,14 +126,17 @@ func (t Commands) serve(c *cli.Context) (err error) {
 func (s *server) readFlags() (*jobspec.Options, error) {
 	switch c := s.cfg; {
 	case c.Min < 0 || c.Max < 1 || c.Min > c.Max && s.c.IsSet("max-replicas"):
-		return nil, term.Usage("", "serve: --max-replicas must be at least 1, and --min-replicas between 0 and --max-replicas")
+		return nil, term.Usage("",
+			"serve: --max-replicas must be at least 1, and --min-replicas between 0 and --max-replicas")
 	case c.Queue < 1 || c.Idle <= 0:
 		return nil, term.Usage("", "serve: --queue and --idle must be positive")
 	}
 	var settings []jobspec.Setting
 	for _, name := range jobOptions {
 		if s.c.IsSet(name) {
-			settings = append(settings, jobspec.Setting{Option: name, Text: s.c.String(name), Where: "serve: --" + name})
+			settings = append(settings, jobspec.Setting{
+				Option: name, Text: s.c.String(name), Where: "serve: --" + name,
+			})
 		}
 	}
 	return jobspec.Read(settings)
@@ -151,11 +174,12 @@ func (s *server) printURLs() error {
 		Playground string `json:"playground"`
 		NeedsKey   bool   `json:"needs_key"`
 	}
-	return term.Show(s.Terminal, s.c, view{s.http.URL() + "/v1", s.http.URL() + "/", s.http.NeedsKeys()}, []term.Column[view]{
-		{Head: "base url", Cell: func(v view) string { return v.BaseURL }},
-		{Head: "playground", Cell: func(v view) string { return v.Playground }},
-		{Head: "needs a key", Cell: func(v view) string { return term.YesNo(v.NeedsKey) }},
-	})
+	return term.Show(s.Terminal, s.c, view{s.http.URL() + "/v1", s.http.URL() + "/", s.http.NeedsKeys()},
+		[]term.Column[view]{
+			{Head: "base url", Cell: func(v view) string { return v.BaseURL }},
+			{Head: "playground", Cell: func(v view) string { return v.Playground }},
+			{Head: "needs a key", Cell: func(v view) string { return term.YesNo(v.NeedsKey) }},
+		})
 }
 
 func (s *server) models() []catalogue.Entry {

@@ -76,7 +76,8 @@ func (m *mesh) check(err error) {
 }
 
 func (m *mesh) command(home int, args ...string) *exec.Cmd {
-	return exec.Command(os.Getenv("IDLEMESH_MESHCTL"), append([]string{"--home", filepath.Join(m.dir, fmt.Sprint("home", home))}, args...)...)
+	return exec.Command(os.Getenv("IDLEMESH_MESHCTL"),
+		append([]string{"--home", filepath.Join(m.dir, fmt.Sprint("home", home))}, args...)...)
 }
 
 func (m *mesh) run(home int, args ...string) string {
@@ -110,12 +111,15 @@ func stop(cmd *exec.Cmd, by os.Signal) error {
 }
 
 func (m *mesh) startProvider(i int) {
-	m.providers[i] = m.start(m.command(i, "node", "run", "--join", m.join, "--device", "cpu", "--cpu-memory", "4GiB", "--slots", "4", "--floor", "0.0002"))
+	m.providers[i] = m.start(m.command(i, "node", "run", "--join", m.join, "--device", "cpu", "--cpu-memory",
+		"4GiB", "--slots", "4", "--floor", "0.0002"))
 }
 
 func small(typ gguf.Type) modeltest.Model {
 	m := modeltest.Small("llama", typ)
-	m.Values = map[string]any{"tokenizer.chat_template": "{% if tools %}{{ tools | tojson }}{% endif %}{% for m in messages %}{{ m.content }};{% endfor %}"}
+	m.Values = map[string]any{
+		"tokenizer.chat_template": "{% if tools %}{{ tools | tojson }}{% endif %}{% for m in messages %}{{ m.content }};{% endfor %}",
+	}
 	return m
 }
 
@@ -129,7 +133,8 @@ func (m *mesh) add(name string, model modeltest.Model) (path string) {
 }
 
 func (m *mesh) serve(replicas string) {
-	cmd := m.command(gateway, "serve", "--http", "0", "--http-host", "mesh.test", "-o", "name", "--min-replicas", replicas, "--max-replicas", replicas)
+	cmd := m.command(gateway, "serve", "--http", "0", "--http-host", "mesh.test", "-o", "name", "--min-replicas",
+		replicas, "--max-replicas", replicas)
 	out, err := cmd.StdoutPipe()
 	m.check(err)
 	m.server = m.start(cmd)
@@ -162,8 +167,9 @@ func (m *mesh) await(url, text string) {
 
 // ask requests a completion of exactly the given number of tokens.
 func (m *mesh) ask(seed, tokens int, onToken func(string)) openai.Answer {
-	a, err := m.Chat(m.Context(), map[string]any{"model": "m", "seed": seed, "max_tokens": tokens, "logit_bias": map[int]int{1: -100, 2: -100},
-		"messages": []map[string]string{{"role": "user", "content": "Hi"}}}, onToken)
+	a, err := m.Chat(m.Context(),
+		map[string]any{"model": "m", "seed": seed, "max_tokens": tokens, "logit_bias": map[int]int{1: -100, 2: -100},
+			"messages": []map[string]string{{"role": "user", "content": "Hi"}}}, onToken)
 	if err != nil || a.Usage.Completion != tokens {
 		m.Errorf("got %d tokens, want %d: %v", a.Usage.Completion, tokens, err)
 	}

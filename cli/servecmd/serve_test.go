@@ -37,7 +37,8 @@ func (m *mesh) useClients() {
 	poor := m.run(gateway, "key", "api", "new", "poor", "--cap", "0.000001", "--model", "m", "-o", "name")
 	for _, args := range [][]string{{"node", "client.mjs"}, {"node", "playground.mjs"}, {"python3", "client.py"}} {
 		cmd := exec.Command(args[0], args[1:]...)
-		cmd.Dir, cmd.Env = "testdata/clients", append(os.Environ(), "OPENAI_BASE_URL="+m.URL, "OPENAI_API_KEY="+m.Key, "POOR_KEY="+poor)
+		cmd.Dir, cmd.Env = "testdata/clients", append(os.Environ(), "OPENAI_BASE_URL="+m.URL,
+			"OPENAI_API_KEY="+m.Key, "POOR_KEY="+poor)
 		out, err := cmd.CombinedOutput()
 		if m.Logf("%s: %s", args[1], out); err != nil {
 			m.Error(err)
@@ -69,7 +70,8 @@ func (m *mesh) runConcurrent(disrupt func()) (answers [20]openai.Answer, pauses 
 }
 
 func (m *mesh) metric(name string) (v float64) {
-	if found := regexp.MustCompile(`idlemesh_serve_` + name + `\{model="m"\} (.*)`).FindStringSubmatch(m.get(strings.TrimSuffix(m.URL, "v1") + "metrics")); found != nil {
+	if found := regexp.MustCompile(`idlemesh_serve_` + name +
+		`\{model="m"\} (.*)`).FindStringSubmatch(m.get(strings.TrimSuffix(m.URL, "v1") + "metrics")); found != nil {
 		v, _ = strconv.ParseFloat(found[1], 64)
 	}
 	return v
@@ -109,10 +111,12 @@ func (m *mesh) loseReplicas() {
 	}
 	for i, all := range pauses {
 		if slices.Sort(all); len(all) > 0 {
-			m.Logf("%d %s under 20 streams: pause p95 %v", len(all)/20, []string{"reclaims", "kills"}[i], all[len(all)*95/100].Round(time.Millisecond))
+			m.Logf("%d %s under 20 streams: pause p95 %v",
+				len(all)/20, []string{"reclaims", "kills"}[i], all[len(all)*95/100].Round(time.Millisecond))
 		}
 	}
-	m.Logf("%.0f requests migrated; a token cost %.2f times as much as without disruption", m.metric("moves_total"), reported/charged*4000/(m.metric("completion_tokens_total")-4000))
+	m.Logf("%.0f requests migrated; a token cost %.2f times as much as without disruption",
+		m.metric("moves_total"), reported/charged*4000/(m.metric("completion_tokens_total")-4000))
 }
 
 func (m *mesh) changeVersion() {

@@ -100,7 +100,8 @@ func (s Service) Unit() string {
 	for _, e := range s.Env {
 		settings += "Environment=" + quote(e) + "\n"
 	}
-	return fmt.Sprintf(unit, description, order, command, settings, restartWait.Seconds(), (s.Drain + shutdownTime).Seconds(), target)
+	return fmt.Sprintf(unit, description, order, command, settings, restartWait.Seconds(),
+		(s.Drain + shutdownTime).Seconds(), target)
 }
 
 // quote escapes text as one word of a systemd unit. Braces are escaped too, because the service library treats the
@@ -151,10 +152,12 @@ func (s Service) plist() string {
 	if s.System {
 		account = "\t<key>UserName</key>" + element("string", s.Account) + "\n"
 	}
-	return fmt.Sprintf(plist, element("string", Name), command, env, restartWait.Seconds(), (s.Drain + shutdownTime).Seconds(),
+	return fmt.Sprintf(plist, element("string", Name), command, env, restartWait.Seconds(),
+		(s.Drain + shutdownTime).Seconds(),
 		element("string", s.logFile()), account)
 }
 
 func element(tag, text string) string {
-	return "<" + tag + ">" + strings.NewReplacer("{", "&#123;", "\r", "&#13;").Replace(html.EscapeString(text)) + "</" + tag + ">"
+	return "<" + tag + ">" + strings.NewReplacer("{", "&#123;", "\r",
+		"&#13;").Replace(html.EscapeString(text)) + "</" + tag + ">"
 }

@@ -9,8 +9,9 @@ import (
 )
 
 func serviceWithSpecialChars() Service {
-	return Service{Program: "/my bin/100%/meshctl", Args: []string{"$HOME %h", "a\nUser=root", `"\`, "{{Name}}", ";", "", "<é&"},
-		Env: []string{"A=$b %c"}, System: true, Account: "node", Drain: time.Minute}
+	return Service{Program: "/my bin/100%/meshctl",
+		Args: []string{"$HOME %h", "a\nUser=root", `"\`, "{{Name}}", ";", "", "<é&"},
+		Env:  []string{"A=$b %c"}, System: true, Account: "node", Drain: time.Minute}
 }
 
 func TestUnitEscapesArguments(t *testing.T) {
@@ -31,7 +32,8 @@ func TestPlistEscapesArguments(t *testing.T) {
 		Command []string `xml:"dict>array>string"`
 	}
 	err := xml.Unmarshal([]byte(s.plist()), &got)
-	if err != nil || !slices.Equal(got.Command, append([]string{s.Program}, s.Args...)) || strings.Contains(s.plist(), "{{") {
+	if err != nil || !slices.Equal(got.Command, append([]string{s.Program}, s.Args...)) ||
+		strings.Contains(s.plist(), "{{") {
 		t.Errorf("%q, %v from\n%s", got.Command, err, s.plist())
 	}
 }

@@ -102,8 +102,9 @@ func (s Service) open() (manager.Service, error) {
 		return nil, fmt.Errorf("no supported service manager on %s", runtime.GOOS)
 	}
 	// Use our own unit and plist, because the library's neither wait for a drain nor escape %.
-	return systems[i].New(nil, &manager.Config{Name: Name, DisplayName: description, Description: "Sells this machine's idle time.",
-		Executable: s.Program, Arguments: s.Args, UserName: s.Account, EnvVars: s.variables(),
-		Option: manager.KeyValue{"UserService": !s.System, "SystemdScript": s.Unit(), "LaunchdConfig": s.plist(),
-			"OnFailure": "restart", "OnFailureDelayDuration": restartWait.String()}})
+	return systems[i].New(nil,
+		&manager.Config{Name: Name, DisplayName: description, Description: "Sells this machine's idle time.",
+			Executable: s.Program, Arguments: s.Args, UserName: s.Account, EnvVars: s.variables(),
+			Option: manager.KeyValue{"UserService": !s.System, "SystemdScript": s.Unit(), "LaunchdConfig": s.plist(),
+				"OnFailure": "restart", "OnFailureDelayDuration": restartWait.String()}})
 }

@@ -32,6 +32,7 @@ func Week(hours map[int]record.Amount) string {
 			b.WriteString("· ")
 		}
 	}
-	fmt.Fprintf(&b, "\n     %s %s %s   · nothing sold\n", humanize.Credits(low), strings.Join(shades, ""), humanize.Credits(high))
+	fmt.Fprintf(&b, "\n     %s %s %s   · nothing sold\n",
+		humanize.Credits(low), strings.Join(shades, ""), humanize.Credits(high))
 	return b.String()
 }

@@ -60,7 +60,8 @@ func Status(err error) int {
 		return 4
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT), errors.Is(err, ledger.ErrFull):
 		return 6
-	case errors.Is(err, ledger.ErrCorrupt), errors.Is(err, tree.ErrHead), errors.Is(err, tree.ErrProof), errors.Is(err, record.ErrSignature):
+	case errors.Is(err, ledger.ErrCorrupt), errors.Is(err, tree.ErrHead), errors.Is(err, tree.ErrProof),
+		errors.Is(err, record.ErrSignature):
 		return 7
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, ledger.ErrMesh):
 		return 2

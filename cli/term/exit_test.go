@@ -49,9 +49,13 @@ func TestPrintError(t *testing.T) {
 		err  error
 		want string
 	}{
-		"plain":              {errors.New("submit: no"), "meshctl: submit: no\n"},
-		"with a hint":        {Usage("meshctl submit --help", "submit: no"), "meshctl: submit: no\n  try: meshctl submit --help\n"},
-		"remote error":       {fmt.Errorf("submit: %w", &wire.Error{Text: "poor", Next: "earn"}), "meshctl: submit: poor\n  try: earn\n"},
+		"plain": {errors.New("submit: no"), "meshctl: submit: no\n"},
+		"with a hint": {
+			Usage("meshctl submit --help", "submit: no"), "meshctl: submit: no\n  try: meshctl submit --help\n",
+		},
+		"remote error": {
+			fmt.Errorf("submit: %w", &wire.Error{Text: "poor", Next: "earn"}), "meshctl: submit: poor\n  try: earn\n",
+		},
 		"one line":           {errors.New("a\nb"), "meshctl: a; b\n"},
 		"no escape sequence": {wire.Refuse(wire.Internal, "\x1b]0;owned\x07red\u202e"), "meshctl:  ]0;owned red \n"},
 		"empty text":         {&Refusal{Status: 1}, ""},

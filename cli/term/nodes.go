@@ -37,11 +37,15 @@ func NodeColumns() []Column[wire.NodeInfo] {
 			}
 			return fmt.Sprintf("%d ms", n.RTT)
 		}},
-		{Head: "slots", Cell: func(n wire.NodeInfo) string { return fmt.Sprintf("%d of %d", n.Offer.Leases, n.Offer.Slots) }},
+		{Head: "slots", Cell: func(n wire.NodeInfo) string {
+			return fmt.Sprintf("%d of %d", n.Offer.Leases, n.Offer.Slots)
+		}},
 		{Head: "reliability", Cell: func(n wire.NodeInfo) string { return Share(n.Q) }},
 		{Head: "region", Cell: func(n wire.NodeInfo) string { return n.Offer.Region }},
 		{Head: "speed", Cell: func(n wire.NodeInfo) string { return Speed(n.Offer) }, Wide: true},
-		{Head: "missing isolation", Cell: func(n wire.NodeInfo) string { return strings.Join(n.Offer.Grade, ", ") }, Wide: true},
+		{Head: "missing isolation", Cell: func(n wire.NodeInfo) string {
+			return strings.Join(n.Offer.Grade, ", ")
+		}, Wide: true},
 	}
 }
 

@@ -107,7 +107,8 @@ func (p *rateWindow) text(now time.Time, done, total int64) string {
 		return ""
 	}
 	rate := float64(done-first.done) / now.Sub(first.at).Seconds()
-	return fmt.Sprintf(" · %s/s · %v left", humanize.Size(uint64(rate)), time.Duration(math.Ceil(float64(total-done)/rate))*time.Second)
+	return fmt.Sprintf(" · %s/s · %v left",
+		humanize.Size(uint64(rate)), time.Duration(math.Ceil(float64(total-done)/rate))*time.Second)
 }
 
 // Done removes the named bar.

@@ -47,7 +47,8 @@ func Operands(c *cli.Context, least, most int) ([]string, error) {
 	case len(args) > most && most == 0:
 		return nil, Usage(name+" --help", "%stakes no arguments, but got %q", Prefix(name), args[0])
 	case len(args) > most:
-		return nil, Usage(name+" --help", "%sunexpected argument %[3]q: expected %[2]s", Prefix(name), c.Command.ArgsUsage, args[most])
+		return nil, Usage(name+" --help", "%sunexpected argument %[3]q: expected %[2]s",
+			Prefix(name), c.Command.ArgsUsage, args[most])
 	}
 	return args, nil
 }

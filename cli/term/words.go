@@ -32,7 +32,9 @@ func Nearest(typed string, names []string) string {
 			best = n
 		}
 	}
-	if i := slices.IndexFunc(names, func(n string) bool { return strings.Contains(n, typed) }); best == "" && len(typed) > 2 && i >= 0 {
+	if i := slices.IndexFunc(names, func(n string) bool {
+		return strings.Contains(n, typed)
+	}); best == "" && len(typed) > 2 && i >= 0 {
 		return names[i]
 	}
 	return best

@@ -26,7 +26,8 @@ func BenchmarkGemv(b *testing.B) {
 	for _, threads := range []int{1, 2} {
 		for _, flags := range []uint16{kernel.TransB, 0} {
 			name := fmt.Sprintf("%s/threads=%d", map[uint16]string{0: "rows", kernel.TransB: "columns"}[flags], threads)
-			benchCommand(b, name, threads, kernel.Command{Op: kernel.Gemm, Flags: flags, M: 1, N: n, K: k}, 4e-9*n*k, "GB/s")
+			benchCommand(b, name, threads, kernel.Command{Op: kernel.Gemm, Flags: flags, M: 1, N: n, K: k},
+				4e-9*n*k, "GB/s")
 		}
 	}
 }
@@ -67,7 +68,9 @@ func BenchmarkRead(b *testing.B) {
 
 func BenchmarkRows(b *testing.B) {
 	const n = 4096
-	for name, op := range map[string]kernel.Op{"softmax": kernel.Softmax, "rmsnorm": kernel.RMSNorm, "swiglu": kernel.SwiGLU} {
+	for name, op := range map[string]kernel.Op{
+		"softmax": kernel.Softmax, "rmsnorm": kernel.RMSNorm, "swiglu": kernel.SwiGLU,
+	} {
 		benchCommand(b, name, 1, kernel.Command{Op: op, M: 1, N: n, K: 1}, 1e-6*n, "Mwords/s")
 	}
 }

@@ -28,7 +28,8 @@ func (v *commandGroup) count(cmds []kernel.Command) int {
 		c := &cmds[n]
 		// These kernels call forBlocks once. A convolution has dependent steps, so it cannot join a group.
 		isMatmul := c.Op <= kernel.GemmGGUF
-		if worth := c.Op == kernel.Sample || isMatmul && uint64(c.N)*uint64(c.K) > grain; !worth || c.M != 1 || c.L > 1 {
+		if worth := c.Op == kernel.Sample || isMatmul && uint64(c.N)*uint64(c.K) > grain; !worth ||
+			c.M != 1 || c.L > 1 {
 			return max(n, 1)
 		}
 		for i := range n {

@@ -38,7 +38,9 @@ func TestCommandGroupMatchesSequentialExecution(t *testing.T) {
 		var cmds []kernel.Command
 		for range 6 {
 			of := func() kernel.Operand { return kernel.Operand{Buffer: kernel.Buffer(1 + r.IntN(buffers))} }
-			c := kernel.Command{Op: kernel.Gemm, M: 1, N: n, K: n, Dst: of(), A: of(), B: kernel.Operand{Buffer: buffers + 1}}
+			c := kernel.Command{
+				Op: kernel.Gemm, M: 1, N: n, K: n, Dst: of(), A: of(), B: kernel.Operand{Buffer: buffers + 1},
+			}
 			if c.Dst == c.A {
 				continue // Validation rejects a GEMM whose Dst aliases A.
 			}
@@ -50,7 +52,10 @@ func TestCommandGroupMatchesSequentialExecution(t *testing.T) {
 			}
 			c.Params[7] = math.Float32bits(float32(r.IntN(2)))
 			if round%2 == 1 && r.IntN(4) > 0 {
-				c = kernel.Command{Op: kernel.Sample, M: 1, N: n, Dst: c.Dst, A: c.A, Params: [10]uint32{r.Uint32(), 4: math.Float32bits(1)}}
+				c = kernel.Command{
+					Op: kernel.Sample, M: 1, N: n, Dst: c.Dst, A: c.A,
+					Params: [10]uint32{r.Uint32(), 4: math.Float32bits(1)},
+				}
 				c.Dst.Offset = 4 * r.Uint64N(3)
 			}
 			cmds = append(cmds, c)
@@ -91,7 +96,10 @@ func TestLaunchWorksAfterCommandGroupError(t *testing.T) {
 		}
 	}
 	product := func(op kernel.Op, dst kernel.Buffer) kernel.Command {
-		return kernel.Command{Op: op, M: 1, N: n, K: n, Dst: kernel.Operand{Buffer: dst}, A: kernel.Operand{Buffer: b[0]}, B: kernel.Operand{Buffer: b[3]}}
+		return kernel.Command{
+			Op: op, M: 1, N: n, K: n, Dst: kernel.Operand{Buffer: dst}, A: kernel.Operand{Buffer: b[0]},
+			B: kernel.Operand{Buffer: b[3]},
+		}
 	}
 	l := &launch{pool: workerPool{running: &d.workers}}
 	d.idle.New = func() any { return l }
@@ -118,9 +126,12 @@ func TestConvolutionsInOneLaunch(t *testing.T) {
 		}
 		cmds := make([]kernel.Command, 2)
 		for i := range cmds {
-			cmds[i] = kernel.Command{Op: kernel.Conv2D, Flags: flags, M: 1, N: n, K: n, Dst: ones(n * side * side), A: ones(n * side * side), B: ones(n * n),
+			cmds[i] = kernel.Command{Op: kernel.Conv2D, Flags: flags, M: 1, N: n, K: n, Dst: ones(n * side * side),
+				A: ones(n * side * side), B: ones(n * n),
 				Params: [10]uint32{side, side, side, side, one, one}}
-			if _, err := kernel.Check(&cmds[i], func(b kernel.Buffer) uint64 { return uint64(4 * len(d.bufs[b])) }); err != nil {
+			if _, err := kernel.Check(&cmds[i], func(b kernel.Buffer) uint64 {
+				return uint64(4 * len(d.bufs[b]))
+			}); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -90,7 +90,10 @@ func log(x float32) float32 {
 	z := math.Float32frombits(b-shift) - 1
 	s := float32(z * z)
 	p := float32(0x1.204376p-4)
-	for _, c := range [...]float32{-0x1.d7a37p-4, 0x1.de4a34p-4, -0x1.fcba9ep-4, 0x1.23d37ep-3, -0x1.555cap-3, 0x1.999d58p-3, -0x1.fffff8p-3, 0x1.555554p-2} {
+	for _, c := range [...]float32{
+		-0x1.d7a37p-4, 0x1.de4a34p-4, -0x1.fcba9ep-4, 0x1.23d37ep-3, -0x1.555cap-3, 0x1.999d58p-3,
+		-0x1.fffff8p-3, 0x1.555554p-2,
+	} {
 		p = fma(p, z, c)
 	}
 	y := float32(float32(p*z) * s)

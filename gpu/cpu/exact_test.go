@@ -14,7 +14,9 @@ import (
 // TestGemmMatchesSpecifiedSummationOrder compares the optimized GEMM bit for bit with the definition in kernel.Table.
 // The shapes are not multiples of the tile and block sizes.
 func TestGemmMatchesSpecifiedSummationOrder(t *testing.T) {
-	for _, s := range [][3]int{{1, 1, 1}, {1, 6, 385}, {1, 70, 1200}, {2, 5, 383}, {7, 9, 768}, {65, 13, 100}, {130, 20, 50}} {
+	for _, s := range [][3]int{
+		{1, 1, 1}, {1, 6, 385}, {1, 70, 1200}, {2, 5, 383}, {7, 9, 768}, {65, 13, 100}, {130, 20, 50},
+	} {
 		for flags := range uint16(4) {
 			t.Run(fmt.Sprint(s, flags), func(t *testing.T) {
 				m, n, k := s[0], s[1], s[2]
@@ -169,7 +171,8 @@ func TestAttentionBundlingIsExact(t *testing.T) {
 		}
 	}
 	for _, window := range []int{400, pos + m} {
-		c := kernel.Command{Op: kernel.Attention, Flags: kernel.Causal, M: m, N: heads, K: dim, L: kv, C: kernel.Operand{Buffer: 4},
+		c := kernel.Command{Op: kernel.Attention, Flags: kernel.Causal, M: m, N: heads, K: dim, L: kv,
+			C:      kernel.Operand{Buffer: 4},
 			Params: [10]uint32{pos, pos + m, math.Float32bits(0.3), uint32(window)}}
 		got := compute(t, c, in, vnni)
 		for q := range m * heads {

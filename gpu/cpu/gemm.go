@@ -35,7 +35,8 @@ func (m matrix) sub(r, c, rows, columns int) matrix {
 	}
 	for i := range rows {
 		for j := range columns {
-			p.v[i*p.rowStride+j*p.colStride] = math.Float32frombits(uint32(m.half[at+i*m.rowStride+j*m.colStride]) << 16)
+			p.v[i*p.rowStride+
+				j*p.colStride] = math.Float32frombits(uint32(m.half[at+i*m.rowStride+j*m.colStride]) << 16)
 		}
 	}
 	return p
@@ -256,7 +257,8 @@ func dotPanel(acc *[panelCols]float32, a []float32, step int, panel []float64) {
 		p0, p1, p2, p3 := x*q[0], x*q[1], x*q[2], x*q[3]
 		t0, t1, t2, t3 := p0+s0, p1+s1, p2+s2, p3+s3
 		if mayDoubleRound(t0) || mayDoubleRound(t1) || mayDoubleRound(t2) || mayDoubleRound(t3) {
-			s0, s1, s2, s3 = float64(roundToOdd(p0, s0)), float64(roundToOdd(p1, s1)), float64(roundToOdd(p2, s2)), float64(roundToOdd(p3, s3))
+			s0, s1, s2, s3 = float64(roundToOdd(p0, s0)), float64(roundToOdd(p1, s1)), float64(roundToOdd(p2, s2)),
+				float64(roundToOdd(p3, s3))
 		} else {
 			s0, s1, s2, s3 = float64(float32(t0)), float64(float32(t1)), float64(float32(t2)), float64(float32(t3))
 		}
@@ -282,7 +284,8 @@ func (p *matmul) dotUnpacked(acc *[panelCols]float32, i, j, k0, k1 int) {
 		p0, p1, p2, p3 := x*float64(b0[k]), x*float64(b1[k]), x*float64(b2[k]), x*float64(b3[k])
 		t0, t1, t2, t3 := p0+s0, p1+s1, p2+s2, p3+s3
 		if mayDoubleRound(t0) || mayDoubleRound(t1) || mayDoubleRound(t2) || mayDoubleRound(t3) {
-			s0, s1, s2, s3 = float64(roundToOdd(p0, s0)), float64(roundToOdd(p1, s1)), float64(roundToOdd(p2, s2)), float64(roundToOdd(p3, s3))
+			s0, s1, s2, s3 = float64(roundToOdd(p0, s0)), float64(roundToOdd(p1, s1)), float64(roundToOdd(p2, s2)),
+				float64(roundToOdd(p3, s3))
 		} else {
 			s0, s1, s2, s3 = float64(float32(t0)), float64(float32(t1)), float64(float32(t2)), float64(float32(t3))
 		}

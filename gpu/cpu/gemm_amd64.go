@@ -77,7 +77,8 @@ func (o *call) task(i int) {
 			}
 			high := min(packedRows, r1-r)
 			packRows(s.a, p.a, r, r+high, k0, steps)
-			o.panels(s, matrix{v: sums.v[(r-r0)*sums.rowStride:], rowStride: sums.rowStride, colStride: 1}, high, c1-c0, steps, k0 == 0)
+			o.panels(s, matrix{v: sums.v[(r-r0)*sums.rowStride:], rowStride: sums.rowStride, colStride: 1}, high,
+				c1-c0, steps, k0 == 0)
 		}
 	}
 	if p.noEpilogue() {
@@ -128,7 +129,8 @@ func (s *scratch) tilePointers(sums matrix, i, j int, first bool) (to, from *flo
 func (s *scratch) panel(sums matrix, i, j, h, w, steps int, first bool) {
 	a, b := &s.a[i*steps], &s.b[j*steps]
 	if h < mr || w < nr {
-		s.edgeTile(steps, a, b, matrix{v: sums.v[i*sums.rowStride+j:], rowStride: sums.rowStride, colStride: 1}, h, w, first)
+		s.edgeTile(steps, a, b, matrix{v: sums.v[i*sums.rowStride+j:], rowStride: sums.rowStride, colStride: 1},
+			h, w, first)
 		return
 	}
 	to, from, stride := s.tilePointers(sums, i, j, first)

@@ -16,7 +16,8 @@ func (o *call) gemmWeights() {
 	m, n, k := int(c.M), int(c.N), int(c.K)
 	a := o.a
 	for r := 0; r < m && (r == 0 || !stopped(o.stop)); r += rowsPerPass {
-		o.p = matmul{m: min(rowsPerPass, m-r), n: n, k: k, alpha: 1, beta: o.param(0), act: c.Flags &^ (kernel.Lanes | kernel.Chain), bias: floats(o.d),
+		o.p = matmul{m: min(rowsPerPass, m-r), n: n, k: k, alpha: 1, beta: o.param(0),
+			act: c.Flags &^ (kernel.Lanes | kernel.Chain), bias: floats(o.d),
 			dst: matrix{v: floats(o.dst)[r*n:], rowStride: n, colStride: 1}}
 		o.a = a[r*k:]
 		o.grid = grid{width: o.columnsPerTask(n, k, 2*grain)}
@@ -82,7 +83,8 @@ func addBlock(lane []float32, next int, a []uint32, u *kernel.Unpacked, f *kerne
 	step := pick(len(lane) == 1, f.Group, 4)
 	for g := range f.Elements / f.Group {
 		block := a[g*f.Group/kernel.Block*kernel.Q8.BlockWords():]
-		scale, x, w := math.Float32frombits(block[0]), bytes(block[1:])[g*f.Group%kernel.Block:][:f.Group], u.Ints[g*f.Group:]
+		scale, x, w := math.Float32frombits(block[0]), bytes(block[1:])[g*f.Group%kernel.Block:][:f.Group],
+			u.Ints[g*f.Group:]
 		for ; len(x) > 0; x, w, next = x[step:], w[step:], next+1 {
 			var d, sum int32
 			for e, v := range x[:step] {

@@ -189,7 +189,8 @@ func (o *call) weightTiles(i int) {
 	}
 	for r := 0; r < p.m; r += mr {
 		for j := 0; j < n; j += step {
-			tile(groups, &bitsOf(p.a.v)[r*p.a.rowStride], &s.b[j/nr*nr*colWords+j%nr], nr*colWords, &s.sums[j], o.grid.width)
+			tile(groups, &bitsOf(p.a.v)[r*p.a.rowStride], &s.b[j/nr*nr*colWords+j%nr], nr*colWords,
+				&s.sums[j], o.grid.width)
 		}
 		for x := range min(mr, p.m-r) {
 			p.storeSIMD(r+x, lo, s.sums[x*o.grid.width:][:n])

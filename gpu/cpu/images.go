@@ -29,7 +29,9 @@ func (o *call) conv2d() {
 			o.forRows(depth, n, (*call).im2colRow)
 			g := i % groups
 			o.multiply(matmul{m: filters, n: n, k: depth, alpha: 1,
-				a: matrix{v: floats(o.b)[g*filters*depth:], rowStride: depth, colStride: 1}, b: matrix{v: o.conv.columns, rowStride: n, colStride: 1},
+				a: matrix{v: floats(o.b)[g*filters*depth:], rowStride: depth, colStride: 1}, b: matrix{
+					v: o.conv.columns, rowStride: n, colStride: 1,
+				},
 				dst: matrix{v: floats(o.dst)[i*filters*pixels+p:], rowStride: pixels, colStride: 1}}, 1)
 		}
 	}

@@ -26,7 +26,8 @@ func BenchmarkToken(b *testing.B) {
 		return h
 	}
 	x, xb, q, k, v, h, h2 := alloc(dim), alloc(dim), alloc(dim), alloc(dim), alloc(dim), alloc(hidden), alloc(hidden)
-	keys, values, logits, ids, freq := alloc(layers*context*dim), alloc(layers*context*dim), alloc(vocab), alloc(1), alloc(dim/heads/2)
+	keys, values, logits, ids, freq := alloc(layers*context*dim), alloc(layers*context*dim), alloc(vocab),
+		alloc(1), alloc(dim/heads/2)
 	weights, at := alloc(dim*vocab+layers*(4*dim*dim+3*dim*hidden)), 0
 	var cmds []kernel.Command
 	in := func(b kernel.Buffer) kernel.Operand { return kernel.Operand{Buffer: b} }
@@ -34,7 +35,8 @@ func BenchmarkToken(b *testing.B) {
 		cmds = append(cmds, kernel.Command{Op: kernel.RMSNorm, M: 1, N: dim, Dst: in(xb), A: in(x), B: in(x)})
 	}
 	times := func(dst, a kernel.Buffer, n, k int, beta float32) {
-		cmds = append(cmds, kernel.Command{Op: kernel.Gemm, Flags: kernel.TransB, M: 1, N: uint32(n), K: uint32(k), Dst: in(dst), A: in(a),
+		cmds = append(cmds, kernel.Command{Op: kernel.Gemm, Flags: kernel.TransB, M: 1, N: uint32(n), K: uint32(k),
+			Dst: in(dst), A: in(a),
 			B: kernel.Operand{Buffer: weights, Offset: uint64(4 * at)}, Params: [10]uint32{7: math.Float32bits(beta)}})
 		at += n * k
 	}
@@ -44,12 +46,18 @@ func BenchmarkToken(b *testing.B) {
 		times(k, xb, dim, dim, 0)
 		times(v, xb, dim, dim, 0)
 		for _, b := range []kernel.Buffer{q, k} {
-			cmds = append(cmds, kernel.Command{Op: kernel.RoPE, M: 1, N: heads, K: dim / heads, Dst: in(b), A: in(b), B: in(freq), Params: [10]uint32{100}})
+			cmds = append(cmds, kernel.Command{
+				Op: kernel.RoPE, M: 1, N: heads, K: dim / heads, Dst: in(b), A: in(b), B: in(freq),
+				Params: [10]uint32{100},
+			})
 		}
 		cache := func(b kernel.Buffer) kernel.Operand {
 			return kernel.Operand{Buffer: b, Offset: uint64(4 * l * context * dim)}
 		}
-		cmds = append(cmds, kernel.Command{Op: kernel.KVAppend, M: 1, N: dim, K: context, Dst: cache(keys), A: in(k), B: in(v), C: cache(values), Params: [10]uint32{100}},
+		cmds = append(cmds, kernel.Command{
+			Op: kernel.KVAppend, M: 1, N: dim, K: context, Dst: cache(keys), A: in(k), B: in(v), C: cache(values),
+			Params: [10]uint32{100},
+		},
 			kernel.Command{Op: kernel.Attention, Flags: kernel.Causal, M: 1, N: heads, K: dim / heads, L: heads,
 				Dst: in(xb), A: in(q), B: cache(keys), C: cache(values), Params: [10]uint32{100, 101}})
 		times(x, xb, dim, dim, 1)

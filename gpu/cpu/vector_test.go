@@ -31,7 +31,9 @@ func TestVectorsMakeTheSameBits(t *testing.T) {
 				}
 				return c
 			}
-			c := kernel.Command{Op: kernel.AttentionBack, Flags: kernel.Causal, M: 1 + r.Uint32N(4), N: 4, K: 1 + r.Uint32N(40), L: 2}
+			c := kernel.Command{
+				Op: kernel.AttentionBack, Flags: kernel.Causal, M: 1 + r.Uint32N(4), N: 4, K: 1 + r.Uint32N(40), L: 2,
+			}
 			c.Params[0] = r.Uint32N(30)
 			c.Params[1] = c.Params[0] + c.M + r.Uint32N(2)
 			return c
@@ -51,7 +53,10 @@ func TestVectorsMakeTheSameBits(t *testing.T) {
 			return c
 		},
 		"rope": func(r *rand.Rand) kernel.Command {
-			return kernel.Command{Op: kernel.RoPE, Flags: uint16(r.IntN(4)), M: 2, N: 3, K: 2 + 2*r.Uint32N(150), Params: [10]uint32{r.Uint32N(50)}}
+			return kernel.Command{
+				Op: kernel.RoPE, Flags: uint16(r.IntN(4)), M: 2, N: 3, K: 2 + 2*r.Uint32N(150),
+				Params: [10]uint32{r.Uint32N(50)},
+			}
 		},
 		"attention": func(r *rand.Rand) kernel.Command {
 			c := kernel.Command{Op: kernel.Attention, M: 1 + r.Uint32N(3), N: 4, K: 1 + r.Uint32N(80), L: 2}
@@ -81,7 +86,8 @@ func TestVectorsMakeTheSameBits(t *testing.T) {
 					for got[at] == want[at] {
 						at++
 					}
-					t.Fatalf("case %d, %+v, instruction set %d: word %d is %#x, want %#x", i, c, set, at, got[at], want[at])
+					t.Fatalf("case %d, %+v, instruction set %d: word %d is %#x, want %#x",
+						i, c, set, at, got[at], want[at])
 				}
 			}
 		})
@@ -121,7 +127,10 @@ func randomGemm(r *rand.Rand, rows int) kernel.Command {
 }
 
 func randomRows(r *rand.Rand) kernel.Command {
-	c := kernel.Command{Op: []kernel.Op{kernel.RMSNorm, kernel.Softmax, kernel.SwiGLU, kernel.LayerNorm, kernel.LogSoftmax, kernel.Unary, kernel.ArgMax}[r.IntN(7)], M: 1 + r.Uint32N(3), N: 1 + r.Uint32N(600)}
+	c := kernel.Command{
+		Op: []kernel.Op{kernel.RMSNorm, kernel.Softmax, kernel.SwiGLU, kernel.LayerNorm, kernel.LogSoftmax,
+			kernel.Unary, kernel.ArgMax}[r.IntN(7)], M: 1 + r.Uint32N(3), N: 1 + r.Uint32N(600),
+	}
 	if r.IntN(4) == 0 {
 		c.N = 1 + r.Uint32N(70)
 	}
@@ -169,7 +178,10 @@ func numbers(r *rand.Rand, n int, special bool) []float32 {
 	for i := range v {
 		v[i] = float32(math.Ldexp(r.NormFloat64(), r.IntN(wide)))
 		if special && r.IntN(200) == 0 {
-			v[i] = []float32{float32(math.NaN()), float32(math.Inf(1)), -math.MaxFloat32, 0x1p-140, -0x1p-75, 0, float32(math.Copysign(0, -1))}[r.IntN(7)]
+			v[i] = []float32{
+				float32(math.NaN()), float32(math.Inf(1)), -math.MaxFloat32, 0x1p-140, -0x1p-75, 0,
+				float32(math.Copysign(0, -1)),
+			}[r.IntN(7)]
 		}
 	}
 	return v
@@ -210,15 +222,20 @@ func TestWeightsMakeTheSameBits(t *testing.T) {
 	for _, typ := range kernel.WeightTypes() {
 		for i := range 60 {
 			f := typ.Format()
-			m, n, k := []int{1, 4, 7, 26}[i%4], pick(i%11 == 0, 1, 32)+r.IntN(pick(i == 6 || i == 8, 1500, 35)), f.Elements*(1+r.IntN(6))
+			m, n, k := []int{1, 4, 7, 26}[i%4], pick(i%11 == 0, 1, 32)+r.IntN(pick(i == 6 || i == 8, 1500, 35)),
+				f.Elements*(1+r.IntN(6))
 			if i == 10 || i == 14 || i == 19 { // K is large enough that A is packed in several tasks.
 				n, k = 33, 2048+max(64, f.Elements)
 			}
-			c := kernel.Command{Op: kernel.GemmGGUF, M: uint32(m), N: uint32(n), K: uint32(k), B: kernel.Operand{Type: typ}}
+			c := kernel.Command{
+				Op: kernel.GemmGGUF, M: uint32(m), N: uint32(n), K: uint32(k), B: kernel.Operand{Type: typ},
+			}
 			c.Flags = []uint16{0, kernel.Lanes, kernel.Chain}[i%3]
 			in := [4][]float32{make([]float32, m*n), numbers(r, m*k, i%7 == 0), make([]float32, (f.Size(n*k)+3)/4)}
 			for j := range in[2] {
-				bitsOf(in[2])[j] = []uint32{r.Uint32(), r.Uint32() & 0xbfffbfff, 0xbfffbfff, r.Uint32() & 0xfbfffbff, 0x80808080}[i%5]
+				bitsOf(in[2])[j] = []uint32{
+					r.Uint32(), r.Uint32() & 0xbfffbfff, 0xbfffbfff, r.Uint32() & 0xfbfffbff, 0x80808080,
+				}[i%5]
 			}
 			if i%5 == 2 || i%10 == 4 {
 				in[1] = slices.Repeat([]float32{-1}, m*k)
@@ -226,7 +243,8 @@ func TestWeightsMakeTheSameBits(t *testing.T) {
 			want := compute(t, c, in, plainGo)
 			for set := avx2; set <= vnni; set++ {
 				if !slices.Equal(compute(t, c, in, set), want) {
-					t.Errorf("%s, case %d, %d×%d×%d, instruction set %d: result differs from plain Go", f.Name, i, m, n, k, set)
+					t.Errorf("%s, case %d, %d×%d×%d, instruction set %d: result differs from plain Go",
+						f.Name, i, m, n, k, set)
 				}
 			}
 		}
@@ -240,7 +258,10 @@ func BenchmarkWeights(b *testing.B) {
 		for _, m := range []int{1, 8, rowsPerPass} {
 			b.Run(fmt.Sprint(typ.Format().Name, "/rows=", m), func(b *testing.B) {
 				d, size := New(0), typ.Format().Size(n*k)
-				c := kernel.Command{Op: kernel.GemmGGUF, M: uint32(m), N: n, K: k, B: kernel.Operand{Type: typ}, Flags: uint16(pick(m < rowsPerPass && typ.Format().Group == 0, kernel.Lanes, kernel.Chain))}
+				c := kernel.Command{
+					Op: kernel.GemmGGUF, M: uint32(m), N: n, K: k, B: kernel.Operand{Type: typ},
+					Flags: uint16(pick(m < rowsPerPass && typ.Format().Group == 0, kernel.Lanes, kernel.Chain)),
+				}
 				for o, size := range map[*kernel.Operand]int{&c.Dst: 4 * m * n, &c.A: 4 * m * k, &c.B: size} {
 					o.Buffer, _ = d.Alloc(uint64(size))
 					copy(d.bufs[o.Buffer], slices.Repeat([]uint32{0x3c013c02}, size/4))

@@ -83,7 +83,10 @@ func TestLaunchAllocatesNothing(t *testing.T) {
 		{Op: kernel.RMSNorm, M: 1, N: 64, Dst: at(y), A: at(x)},
 		{Op: kernel.Add, M: 2, N: 64, Dst: at(y), A: at(x), B: at(x)},
 		{Op: kernel.RoPE, M: 1, N: 2, K: 8, Dst: at(y), A: at(x), B: at(x)},
-		{Op: kernel.Attention, M: 1, N: 2, K: 8, L: 1, Dst: at(y), A: at(x), B: at(x), C: at(x), Params: [10]uint32{0, 9}},
+		{
+			Op: kernel.Attention, M: 1, N: 2, K: 8, L: 1, Dst: at(y), A: at(x), B: at(x), C: at(x),
+			Params: [10]uint32{0, 9},
+		},
 		{Op: kernel.Fill, M: 1, N: 8, Dst: at(y)},
 	}
 	stop := make(chan struct{})

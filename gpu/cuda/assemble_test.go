@@ -23,7 +23,9 @@ func TestAssemble(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, arch := range []string{"sm_75", "sm_80", "sm_86", "sm_87", "sm_88", "sm_89", "sm_90", "sm_100", "sm_103", "sm_110", "sm_120"} {
+	for _, arch := range []string{
+		"sm_75", "sm_80", "sm_86", "sm_87", "sm_88", "sm_89", "sm_90", "sm_100", "sm_103", "sm_110", "sm_120",
+	} {
 		t.Run(arch, func(t *testing.T) {
 			t.Parallel()
 			for name := range kernels {

@@ -58,10 +58,12 @@ func (b *Backend) compareLocked() (bool, error) {
 		return false, test.err
 	}
 	got := make([]byte, 2*4*words)
-	if err := b.check("test cuBLAS", C.run(&b.gpu, (*C.launch)(unsafe.Pointer(&test.launches[0])), C.size_t(len(test.launches)))); err != nil {
+	if err := b.check("test cuBLAS",
+		C.run(&b.gpu, (*C.launch)(unsafe.Pointer(&test.launches[0])), C.size_t(len(test.launches)))); err != nil {
 		return false, err
 	}
-	if err := b.check("test cuBLAS", C.copy_out(&b.gpu, (*C.char)(unsafe.Pointer(&got[0])), C.address(at(2)), C.size_t(len(got)))); err != nil {
+	if err := b.check("test cuBLAS",
+		C.copy_out(&b.gpu, (*C.char)(unsafe.Pointer(&got[0])), C.address(at(2)), C.size_t(len(got)))); err != nil {
 		return false, err
 	}
 	for i := 0; i < 4*words; i += 4 {

@@ -77,10 +77,13 @@ func open(library string, number int, cuBLAS ...string) (*Backend, error) {
 	if r := C.describe(&b.gpu.f, C.int(number), &b.gpu.device, &name[0], &memory, &version[0]); r != 0 {
 		return nil, fmt.Errorf("%w: device %d: %s", ErrNoGPU, number, b.errorString(r))
 	}
-	b.model, b.vram = C.GoString(&name[0]), uint64(memory)-min(uint64(memory)/2, max(minReserve, uint64(memory)/reserveDivisor))
-	b.description = fmt.Sprintf("%s, compute capability %d.%d, driver for CUDA %d.%d", b.model, version[1], version[2], version[0]/1000, version[0]%1000/10)
+	b.model, b.vram = C.GoString(&name[0]), uint64(memory)-min(uint64(memory)/2,
+		max(minReserve, uint64(memory)/reserveDivisor))
+	b.description = fmt.Sprintf("%s, compute capability %d.%d, driver for CUDA %d.%d",
+		b.model, version[1], version[2], version[0]/1000, version[0]%1000/10)
 	if version[1]*10+version[2] < minCapability {
-		return nil, fmt.Errorf("%w: %s; the kernels require compute capability %d.%d", ErrOld, b.description, minCapability/10, minCapability%10)
+		return nil, fmt.Errorf("%w: %s; the kernels require compute capability %d.%d",
+			ErrOld, b.description, minCapability/10, minCapability%10)
 	}
 	return b, nil
 }
@@ -147,7 +150,8 @@ func (b *Backend) createContextLocked() error {
 func (b *Backend) compile(name string) (uint64, error) {
 	f, err := b.load(name, b.kernels[name])
 	if err != nil && !errors.Is(err, ErrMemory) { // Future drivers may drop sm_70, so retry with sm_75.
-		f, err = b.load(name, strings.NewReplacer(".version 6.0", ".version 6.3", ".target sm_70", ".target sm_75").Replace(b.kernels[name]))
+		f, err = b.load(name, strings.NewReplacer(".version 6.0", ".version 6.3", ".target sm_70",
+			".target sm_75").Replace(b.kernels[name]))
 	}
 	if err == nil {
 		b.plan.functions[name] = f

@@ -45,7 +45,8 @@ func requireOpenCL(t testing.TB) {
 	if _, err := exec.LookPath("gcc"); err != nil {
 		t.Skip("gcc is required to build the fake CUDA driver")
 	}
-	probe := exec.Command("gcc", "-shared", "-w", "-o", filepath.Join(t.TempDir(), "probe.so"), "-x", "c", "-", "-l:libOpenCL.so.1")
+	probe := exec.Command("gcc", "-shared", "-w", "-o", filepath.Join(t.TempDir(), "probe.so"), "-x", "c", "-",
+		"-l:libOpenCL.so.1")
 	probe.Stdin = strings.NewReader("#include <CL/cl.h>\n")
 	if out, err := probe.CombinedOutput(); err != nil {
 		t.Skipf("the packages pocl-opencl-icd and opencl-c-headers are required: %v: %s", err, out)
@@ -57,7 +58,8 @@ func library(t testing.TB, name string, flags ...string) string {
 	t.Helper()
 	requireOpenCL(t)
 	lib := filepath.Join(t.TempDir(), name+".so")
-	args := append([]string{"-shared", "-fPIC", "-O1", "-w", "-o", lib, "testdata/" + name + ".c", "-l:libOpenCL.so.1"}, flags...)
+	args := append([]string{"-shared", "-fPIC", "-O1", "-w", "-o", lib, "testdata/" + name + ".c", "-l:libOpenCL.so.1"},
+		flags...)
 	if out, err := exec.Command("gcc", args...).CombinedOutput(); err != nil {
 		t.Fatalf("compile testdata/%s.c: %v\n%s", name, err, out)
 	}
@@ -121,7 +123,8 @@ func TestNewerTarget(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := make([]byte, 8)
-	if err := errors.Join(b.Launch(nil, []kernel.Command{fill(h, 2, 0x07070707)}), b.Read(h, 0, got)); err != nil || !bytes.Equal(got, bytes.Repeat([]byte{7}, 8)) {
+	if err := errors.Join(b.Launch(nil, []kernel.Command{fill(h, 2, 0x07070707)}), b.Read(h, 0, got)); err != nil ||
+		!bytes.Equal(got, bytes.Repeat([]byte{7}, 8)) {
 		t.Errorf("a fill gives % x, %v", got, err)
 	}
 }
@@ -135,7 +138,8 @@ func TestCompileErrorIsReported(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := b.Launch(nil, []kernel.Command{fill(h, 1, 1)}); err == nil || !strings.Contains(err.Error(), "kernel fill") || !strings.Contains(err.Error(), "line 7") {
+	if err := b.Launch(nil, []kernel.Command{fill(h, 1, 1)}); err == nil ||
+		!strings.Contains(err.Error(), "kernel fill") || !strings.Contains(err.Error(), "line 7") {
 		t.Errorf("Launch = %v, want the driver's log", err)
 	}
 }
@@ -206,7 +210,10 @@ func TestCuBLAS(t *testing.T) {
 		for _, c := range []kernel.Command{
 			{M: 9, N: 40, K: 70},
 			{M: 30, N: 1, K: 3, Flags: kernel.TransB | kernel.SiLU},
-			{M: 20, N: 30, K: 40, L: 3, Flags: kernel.TransA | kernel.ReLU, Params: [10]uint32{22, 33, 44, 900, 0, 1000, math.Float32bits(2), math.Float32bits(-1)}},
+			{
+				M: 20, N: 30, K: 40, L: 3, Flags: kernel.TransA | kernel.ReLU,
+				Params: [10]uint32{22, 33, 44, 900, 0, 1000, math.Float32bits(2), math.Float32bits(-1)},
+			},
 		} {
 			if got, want := runGEMM(t, b, c), runGEMM(t, own, c); !slices.EqualFunc(got, want, approxEqual) {
 				t.Errorf("%s: %+v: results differ", tc.name, c)
@@ -234,7 +241,9 @@ func runGEMM(t *testing.T, b *cuda.Backend, c kernel.Command) []float32 {
 		}
 		defer b.Free(h)
 		o.Buffer = h
-		cmds = append(cmds, kernel.Command{Op: kernel.Random, M: 1, N: words, Dst: *o, Params: [10]uint32{uint32(i), 0, 0, 0, kernel.Normal}})
+		cmds = append(cmds, kernel.Command{
+			Op: kernel.Random, M: 1, N: words, Dst: *o, Params: [10]uint32{uint32(i), 0, 0, 0, kernel.Normal},
+		})
 	}
 	if _, err := kernel.Check(&c, func(kernel.Buffer) uint64 { return 4 * words }); err != nil {
 		t.Fatal(err)
@@ -343,7 +352,8 @@ func decodeCommands(b *cuda.Backend) ([]kernel.Command, error) {
 	return []kernel.Command{
 		{Op: kernel.RMSNorm, M: 1, N: 64, Dst: f, A: f}, {Op: kernel.Quantize, M: 1, N: 64, Dst: at(kernel.Q8), A: f},
 		{Op: kernel.GemmQ8, M: 1, N: 64, K: 64, Dst: f, A: at(kernel.Q8), B: at(kernel.Q8)},
-		{Op: kernel.RoPE, M: 1, N: 8, K: 8, Dst: f, A: f, B: f}, {Op: kernel.KVAppend, M: 1, N: 64, K: 100, Dst: f, A: f, B: f, C: f},
+		{Op: kernel.RoPE, M: 1, N: 8, K: 8, Dst: f, A: f, B: f},
+		{Op: kernel.KVAppend, M: 1, N: 64, K: 100, Dst: f, A: f, B: f, C: f},
 		{Op: kernel.Attention, M: 1, N: 8, K: 8, L: 8, Dst: f, A: f, B: f, C: f, Params: [10]uint32{0, 100}},
 		{Op: kernel.Gemm, M: 1, N: 64, K: 64, Flags: kernel.TransB, Dst: f, A: f, B: f},
 		{Op: kernel.Sample, M: 1, N: 64, Dst: at(kernel.I32), A: f, Params: [10]uint32{4: math.Float32bits(1)}},

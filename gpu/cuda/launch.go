@@ -31,7 +31,8 @@ func (b *Backend) Launch(stop <-chan struct{}, cmds []kernel.Command) error {
 	if err := b.prepare(cmds); err != nil {
 		return err
 	}
-	return b.check("launch", C.run(&b.gpu, (*C.launch)(unsafe.Pointer(&b.plan.launches[0])), C.size_t(len(b.plan.launches))))
+	return b.check("launch",
+		C.run(&b.gpu, (*C.launch)(unsafe.Pointer(&b.plan.launches[0])), C.size_t(len(b.plan.launches))))
 }
 
 // prepare plans the kernel launches for cmds and allocates the scratch memory that they need.
@@ -47,7 +48,9 @@ func (b *Backend) prepare(cmds []kernel.Command) error {
 				return err
 			}
 		}
-		p.add(c, [4]uint64{b.addressLocked(&c.Dst), b.addressLocked(&c.A), b.addressLocked(&c.B), b.addressLocked(&c.C)})
+		p.add(c, [4]uint64{
+			b.addressLocked(&c.Dst), b.addressLocked(&c.A), b.addressLocked(&c.B), b.addressLocked(&c.C),
+		})
 	}
 	if p.err != nil {
 		return p.err

@@ -124,7 +124,8 @@ func (b *Backend) Write(h kernel.Buffer, off uint64, p []byte) error {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.check("write", C.copy_in(&b.gpu, C.address(b.bufs[h].addr+off), (*C.char)(unsafe.Pointer(&p[0])), C.size_t(len(p))))
+	return b.check("write",
+		C.copy_in(&b.gpu, C.address(b.bufs[h].addr+off), (*C.char)(unsafe.Pointer(&p[0])), C.size_t(len(p))))
 }
 
 // Read copies from the buffer at off into p.
@@ -134,5 +135,6 @@ func (b *Backend) Read(h kernel.Buffer, off uint64, p []byte) error {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.check("read", C.copy_out(&b.gpu, (*C.char)(unsafe.Pointer(&p[0])), C.address(b.bufs[h].addr+off), C.size_t(len(p))))
+	return b.check("read",
+		C.copy_out(&b.gpu, (*C.char)(unsafe.Pointer(&p[0])), C.address(b.bufs[h].addr+off), C.size_t(len(p))))
 }

@@ -42,7 +42,8 @@ const (
 // entryPoints maps an Op to its kernel function if that function's name differs from the name in kernel.Table.
 var entryPoints = map[kernel.Op]string{
 	kernel.Add: "pairwise", kernel.Mul: "pairwise", kernel.LogSoftmax: "softmax",
-	kernel.GemmQ8: "gemm_blocks", kernel.GemmQ4: "gemm_blocks", kernel.RMSNormBack: "norm_back", kernel.LayerNormBack: "norm_back",
+	kernel.GemmQ8: "gemm_blocks", kernel.GemmQ4: "gemm_blocks", kernel.RMSNormBack: "norm_back",
+	kernel.LayerNormBack: "norm_back",
 }
 
 // A plan is the sequence of launches that executes a command list.
@@ -62,7 +63,8 @@ type plan struct {
 func (p *plan) add(c *kernel.Command, at [4]uint64) {
 	p.c = *c
 	p.next = launch{addrs: [5]uint64{at[0], at[1], at[2], at[3]}, args: kernelArgs{
-		Op: uint32(c.Op), Flags: uint32(c.Flags), Dst: uint32(c.Dst.Type), A: uint32(c.A.Type), B: uint32(c.B.Type), C: uint32(c.C.Type),
+		Op: uint32(c.Op), Flags: uint32(c.Flags), Dst: uint32(c.Dst.Type), A: uint32(c.A.Type), B: uint32(c.B.Type),
+		C: uint32(c.C.Type),
 		M: c.M, N: c.N, K: c.K, L: c.L, Params: c.Params}}
 	name := entryPoints[c.Op]
 	if name == "" {

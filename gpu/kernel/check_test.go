@@ -35,52 +35,82 @@ func typed(b kernel.Buffer, t kernel.DType) kernel.Operand {
 func validCommands() map[string]kernel.Command {
 	a, b, c, d := at(1, 0), at(2, 0), at(3, 0), at(4, 0)
 	return map[string]kernel.Command{
-		"gemm":               {Op: kernel.Gemm, M: 2, N: 3, K: 4, Dst: d, A: a, B: b, C: c},
-		"gemm_q8":            {Op: kernel.GemmQ8, M: 2, N: 3, K: 64, Dst: d, A: typed(1, kernel.Q8), B: typed(2, kernel.Q8), C: c},
-		"gemm_q4":            {Op: kernel.GemmQ4, M: 2, N: 3, K: 64, Dst: d, A: typed(1, kernel.Q8), B: typed(2, kernel.Q4), C: c},
-		"gemm_gguf":          {Op: kernel.GemmGGUF, M: 2, N: 3, K: 256, Dst: d, A: a, B: typed(2, kernel.Q6K), C: c},
-		"gemm_i8":            {Op: kernel.GemmI8, M: 2, N: 3, K: 8, Dst: i32(4), A: typed(1, kernel.I8), B: typed(2, kernel.I8)},
-		"quantize":           {Op: kernel.Quantize, M: 2, N: 64, Dst: typed(4, kernel.Q8), A: a},
-		"conv2d":             {Op: kernel.Conv2D, M: 2, N: 4, K: 2, Dst: d, A: a, B: b, C: c, Params: [10]uint32{5, 5, 3, 3, 3 | 3<<16, 1 | 1<<16}},
-		"conv2d_back_data":   {Op: kernel.Conv2DBackData, M: 2, N: 4, K: 2, Dst: d, A: a, B: b, Params: [10]uint32{5, 5, 3, 3, 3 | 3<<16, 1 | 1<<16}},
-		"conv2d_back_filter": {Op: kernel.Conv2DBackFilter, M: 2, N: 4, K: 2, Dst: d, A: a, B: b, Params: [10]uint32{5, 5, 3, 3, 3 | 3<<16, 1 | 1<<16}},
-		"rmsnorm_back":       {Op: kernel.RMSNormBack, M: 2, N: 3, Dst: d, A: a, B: b, C: c},
-		"layernorm_back":     {Op: kernel.LayerNormBack, M: 2, N: 3, Dst: d, A: a, B: b, C: c},
-		"softmax_back":       {Op: kernel.SoftmaxBack, M: 2, N: 3, Dst: d, A: a, B: b},
-		"xent":               {Op: kernel.CrossEntropy, M: 2, N: 3, Dst: d, A: a, B: i32(2)},
-		"xent_back":          {Op: kernel.CrossEntropyBack, M: 2, N: 3, Dst: d, A: a, B: i32(2)},
-		"unary_back":         {Op: kernel.UnaryBack, M: 2, N: 3, Dst: d, A: a, B: b, Params: [10]uint32{kernel.Tanh}},
-		"swiglu_back":        {Op: kernel.SwiGLUBack, M: 2, N: 3, Dst: d, A: a, B: b, C: c},
-		"get_rows_back":      {Op: kernel.GetRowsBack, M: 2, N: 3, K: 5, Dst: d, A: a, B: i32(2)},
-		"attention_back":     {Op: kernel.AttentionBack, Flags: kernel.Causal, M: 2, N: 4, K: 8, L: 2, Dst: d, A: a, B: b, Params: [10]uint32{3, 5}},
-		"attention_paged":    {Op: kernel.AttentionPaged, Flags: kernel.Causal, M: 2, N: 4, K: 2, L: 2, Dst: d, A: a, B: b, C: i32(3), Params: [10]uint32{3, 5, 5: 2}},
-		"sgd":                {Op: kernel.SGD, M: 2, N: 3, Dst: d, A: a, C: c, Params: [10]uint32{1}},
-		"adamw":              {Op: kernel.AdamW, M: 2, N: 3, Dst: d, A: a, C: c},
-		"clip_norm":          {Op: kernel.ClipNorm, M: 2, N: 3, Dst: d, A: a, B: b},
-		"pool2d":             {Op: kernel.Pool2D, M: 2, Dst: d, A: a, Params: [10]uint32{5, 5, 3, 3, 3 | 3<<16, 1 | 1<<16, 8: kernel.MaxOf}},
-		"layernorm":          {Op: kernel.LayerNorm, M: 2, N: 3, Dst: d, A: a, B: b, C: c},
-		"log_softmax":        {Op: kernel.LogSoftmax, M: 2, N: 3, Dst: d, A: a},
-		"batchnorm":          {Op: kernel.BatchNorm, M: 2, N: 3, K: 4, Dst: d, A: a, B: b},
-		"unary":              {Op: kernel.Unary, M: 2, N: 3, Dst: d, A: a, Params: [10]uint32{kernel.Exp}},
-		"binary":             {Op: kernel.Binary, M: 2, N: 3, K: 4, L: 5, Dst: d, A: a, B: b, Params: [10]uint32{kernel.Plus, 60, 20, 5, 1, 0, 1}},
-		"reduce":             {Op: kernel.Reduce, M: 2, N: 3, K: 4, Dst: d, A: a, Params: [10]uint32{kernel.SumOf}},
-		"transpose":          {Op: kernel.Transpose, M: 2, N: 3, K: 4, L: 5, Dst: d, A: a, Params: [10]uint32{0x0123}},
-		"cast":               {Op: kernel.Cast, M: 2, N: 3, Dst: typed(4, kernel.BF16), A: a},
-		"random":             {Op: kernel.Random, M: 2, N: 3, Dst: d, Params: [10]uint32{4: kernel.Normal}},
-		"rmsnorm":            {Op: kernel.RMSNorm, M: 2, N: 3, Dst: d, A: a, B: b},
-		"softmax":            {Op: kernel.Softmax, M: 2, N: 3, Dst: d, A: a},
-		"add":                {Op: kernel.Add, M: 2, N: 3, Dst: d, A: a, B: b},
-		"mul":                {Op: kernel.Mul, M: 2, N: 3, Dst: d, A: a, B: b},
-		"swiglu":             {Op: kernel.SwiGLU, M: 2, N: 3, Dst: d, A: a, B: b},
-		"get_rows":           {Op: kernel.GetRows, M: 2, N: 3, K: 5, Dst: d, A: a, B: i32(2)},
-		"rope":               {Op: kernel.RoPE, M: 2, N: 3, K: 4, Dst: d, A: a, B: b},
-		"kv_append":          {Op: kernel.KVAppend, M: 2, N: 3, K: 4, Dst: d, A: a, B: b, C: c},
-		"attention":          {Op: kernel.Attention, Flags: kernel.Causal, M: 2, N: 4, K: 8, L: 2, Dst: d, A: a, B: b, C: c, Params: [10]uint32{3, 5}},
-		"argmax":             {Op: kernel.ArgMax, M: 2, N: 3, Dst: i32(4), A: a},
-		"topk":               {Op: kernel.TopK, M: 2, N: 3, K: 2, Dst: d, A: a, C: i32(3)},
-		"sample":             {Op: kernel.Sample, M: 2, N: 3, Dst: i32(4), A: a},
-		"fill":               {Op: kernel.Fill, M: 2, N: 3, Dst: d},
-		"copy":               {Op: kernel.Copy, M: 2, N: 3, Dst: d, A: a},
+		"gemm": {Op: kernel.Gemm, M: 2, N: 3, K: 4, Dst: d, A: a, B: b, C: c},
+		"gemm_q8": {
+			Op: kernel.GemmQ8, M: 2, N: 3, K: 64, Dst: d, A: typed(1, kernel.Q8), B: typed(2, kernel.Q8), C: c,
+		},
+		"gemm_q4": {
+			Op: kernel.GemmQ4, M: 2, N: 3, K: 64, Dst: d, A: typed(1, kernel.Q8), B: typed(2, kernel.Q4), C: c,
+		},
+		"gemm_gguf": {Op: kernel.GemmGGUF, M: 2, N: 3, K: 256, Dst: d, A: a, B: typed(2, kernel.Q6K), C: c},
+		"gemm_i8": {
+			Op: kernel.GemmI8, M: 2, N: 3, K: 8, Dst: i32(4), A: typed(1, kernel.I8), B: typed(2, kernel.I8),
+		},
+		"quantize": {Op: kernel.Quantize, M: 2, N: 64, Dst: typed(4, kernel.Q8), A: a},
+		"conv2d": {
+			Op: kernel.Conv2D, M: 2, N: 4, K: 2, Dst: d, A: a, B: b, C: c,
+			Params: [10]uint32{5, 5, 3, 3, 3 | 3<<16, 1 | 1<<16},
+		},
+		"conv2d_back_data": {
+			Op: kernel.Conv2DBackData, M: 2, N: 4, K: 2, Dst: d, A: a, B: b,
+			Params: [10]uint32{5, 5, 3, 3, 3 | 3<<16, 1 | 1<<16},
+		},
+		"conv2d_back_filter": {
+			Op: kernel.Conv2DBackFilter, M: 2, N: 4, K: 2, Dst: d, A: a, B: b,
+			Params: [10]uint32{5, 5, 3, 3, 3 | 3<<16, 1 | 1<<16},
+		},
+		"rmsnorm_back":   {Op: kernel.RMSNormBack, M: 2, N: 3, Dst: d, A: a, B: b, C: c},
+		"layernorm_back": {Op: kernel.LayerNormBack, M: 2, N: 3, Dst: d, A: a, B: b, C: c},
+		"softmax_back":   {Op: kernel.SoftmaxBack, M: 2, N: 3, Dst: d, A: a, B: b},
+		"xent":           {Op: kernel.CrossEntropy, M: 2, N: 3, Dst: d, A: a, B: i32(2)},
+		"xent_back":      {Op: kernel.CrossEntropyBack, M: 2, N: 3, Dst: d, A: a, B: i32(2)},
+		"unary_back":     {Op: kernel.UnaryBack, M: 2, N: 3, Dst: d, A: a, B: b, Params: [10]uint32{kernel.Tanh}},
+		"swiglu_back":    {Op: kernel.SwiGLUBack, M: 2, N: 3, Dst: d, A: a, B: b, C: c},
+		"get_rows_back":  {Op: kernel.GetRowsBack, M: 2, N: 3, K: 5, Dst: d, A: a, B: i32(2)},
+		"attention_back": {
+			Op: kernel.AttentionBack, Flags: kernel.Causal, M: 2, N: 4, K: 8, L: 2, Dst: d, A: a,
+			B: b, Params: [10]uint32{3, 5},
+		},
+		"attention_paged": {
+			Op: kernel.AttentionPaged, Flags: kernel.Causal, M: 2, N: 4, K: 2, L: 2, Dst: d, A: a, B: b, C: i32(3),
+			Params: [10]uint32{3, 5, 5: 2},
+		},
+		"sgd":       {Op: kernel.SGD, M: 2, N: 3, Dst: d, A: a, C: c, Params: [10]uint32{1}},
+		"adamw":     {Op: kernel.AdamW, M: 2, N: 3, Dst: d, A: a, C: c},
+		"clip_norm": {Op: kernel.ClipNorm, M: 2, N: 3, Dst: d, A: a, B: b},
+		"pool2d": {
+			Op: kernel.Pool2D, M: 2, Dst: d, A: a,
+			Params: [10]uint32{5, 5, 3, 3, 3 | 3<<16, 1 | 1<<16, 8: kernel.MaxOf},
+		},
+		"layernorm":   {Op: kernel.LayerNorm, M: 2, N: 3, Dst: d, A: a, B: b, C: c},
+		"log_softmax": {Op: kernel.LogSoftmax, M: 2, N: 3, Dst: d, A: a},
+		"batchnorm":   {Op: kernel.BatchNorm, M: 2, N: 3, K: 4, Dst: d, A: a, B: b},
+		"unary":       {Op: kernel.Unary, M: 2, N: 3, Dst: d, A: a, Params: [10]uint32{kernel.Exp}},
+		"binary": {
+			Op: kernel.Binary, M: 2, N: 3, K: 4, L: 5, Dst: d, A: a, B: b,
+			Params: [10]uint32{kernel.Plus, 60, 20, 5, 1, 0, 1},
+		},
+		"reduce":    {Op: kernel.Reduce, M: 2, N: 3, K: 4, Dst: d, A: a, Params: [10]uint32{kernel.SumOf}},
+		"transpose": {Op: kernel.Transpose, M: 2, N: 3, K: 4, L: 5, Dst: d, A: a, Params: [10]uint32{0x0123}},
+		"cast":      {Op: kernel.Cast, M: 2, N: 3, Dst: typed(4, kernel.BF16), A: a},
+		"random":    {Op: kernel.Random, M: 2, N: 3, Dst: d, Params: [10]uint32{4: kernel.Normal}},
+		"rmsnorm":   {Op: kernel.RMSNorm, M: 2, N: 3, Dst: d, A: a, B: b},
+		"softmax":   {Op: kernel.Softmax, M: 2, N: 3, Dst: d, A: a},
+		"add":       {Op: kernel.Add, M: 2, N: 3, Dst: d, A: a, B: b},
+		"mul":       {Op: kernel.Mul, M: 2, N: 3, Dst: d, A: a, B: b},
+		"swiglu":    {Op: kernel.SwiGLU, M: 2, N: 3, Dst: d, A: a, B: b},
+		"get_rows":  {Op: kernel.GetRows, M: 2, N: 3, K: 5, Dst: d, A: a, B: i32(2)},
+		"rope":      {Op: kernel.RoPE, M: 2, N: 3, K: 4, Dst: d, A: a, B: b},
+		"kv_append": {Op: kernel.KVAppend, M: 2, N: 3, K: 4, Dst: d, A: a, B: b, C: c},
+		"attention": {
+			Op: kernel.Attention, Flags: kernel.Causal, M: 2, N: 4, K: 8, L: 2, Dst: d, A: a, B: b,
+			C: c, Params: [10]uint32{3, 5},
+		},
+		"argmax": {Op: kernel.ArgMax, M: 2, N: 3, Dst: i32(4), A: a},
+		"topk":   {Op: kernel.TopK, M: 2, N: 3, K: 2, Dst: d, A: a, C: i32(3)},
+		"sample": {Op: kernel.Sample, M: 2, N: 3, Dst: i32(4), A: a},
+		"fill":   {Op: kernel.Fill, M: 2, N: 3, Dst: d},
+		"copy":   {Op: kernel.Copy, M: 2, N: 3, Dst: d, A: a},
 	}
 }
 
@@ -107,7 +137,12 @@ func TestOpNumbersAreStable(t *testing.T) {
 	for _, s := range kernel.Table {
 		got = append(got, fmt.Sprint(s.Op, " ", s.Name))
 	}
-	const want = "1 gemm,2 gemm_q8,3 gemm_q4,4 gemm_i8,5 quantize,6 gemm_gguf,8 conv2d,9 conv2d_back_data,10 conv2d_back_filter,16 rmsnorm,17 layernorm,18 softmax,19 log_softmax,20 batchnorm,21 rmsnorm_back,22 layernorm_back,23 softmax_back,24 xent,25 xent_back,32 add,33 mul,34 unary,35 binary,36 unary_back,40 swiglu,41 swiglu_back,48 get_rows,49 rope,50 kv_append,51 attention,52 get_rows_back,53 attention_back,54 attention_paged,64 argmax,65 topk,66 sample,67 reduce,68 pool2d,80 fill,81 copy,82 transpose,83 cast,84 random,96 sgd,97 adamw,98 clip_norm"
+	const want = "1 gemm,2 gemm_q8,3 gemm_q4,4 gemm_i8,5 quantize,6 gemm_gguf,8 conv2d,9 conv2d_back_data,10 " +
+		"conv2d_back_filter,16 rmsnorm,17 layernorm,18 softmax,19 log_softmax,20 batchnorm,21 rmsnorm_back,22 " +
+		"layernorm_back,23 softmax_back,24 xent,25 xent_back,32 add,33 mul,34 unary,35 binary,36 unary_back,40 " +
+		"swiglu,41 swiglu_back,48 get_rows,49 rope,50 kv_append,51 attention,52 get_rows_back,53 attention_back,54 " +
+		"attention_paged,64 argmax,65 topk,66 sample,67 reduce,68 pool2d,80 fill,81 copy,82 transpose,83 cast,84 " +
+		"random,96 sgd,97 adamw,98 clip_norm"
 	if s := strings.Join(got, ","); s != want {
 		t.Errorf("numbers are %s,\nwant %s", s, want)
 	}
@@ -119,91 +154,129 @@ func TestInvalidCommandsAreRejected(t *testing.T) {
 		change func(c *kernel.Command)
 		want   string
 	}{
-		"unknown kernel":            {"add", func(c *kernel.Command) { c.Op = 15 }, "no kernel has number 15"},
-		"partial super-block":       {"gemm_gguf", func(c *kernel.Command) { c.K = 128 }, "not whole blocks"},
-		"not a weight type":         {"gemm_gguf", func(c *kernel.Command) { c.B.Type = 255 }, "not of a type of GGUF"},
-		"K too large for weights":   {"gemm_gguf", func(c *kernel.Command) { c.K = 1<<17 + 256 }, "at most 2^17"},
-		"weights out of bounds":     {"gemm_gguf", func(c *kernel.Command) { c.N = 21 }, "B needs 4412 bytes"},
-		"no kernel":                 {"add", func(c *kernel.Command) { c.Op = 0 }, "no kernel"},
-		"stream":                    {"add", func(c *kernel.Command) { c.Stream = 1 }, "stream 1"},
-		"flag":                      {"add", func(c *kernel.Command) { c.Flags = 2 }, "unknown flags 0x2"},
-		"zero size":                 {"add", func(c *kernel.Command) { c.N = 0 }, "N must not be 0"},
-		"unused size":               {"add", func(c *kernel.Command) { c.K = 1 }, "K is not used"},
-		"unused parameter":          {"add", func(c *kernel.Command) { c.Params[9] = 1 }, "Params[9] is not used"},
-		"unused operand":            {"add", func(c *kernel.Command) { c.C = at(3, 0) }, "C is not used"},
-		"missing operand":           {"add", func(c *kernel.Command) { c.B = kernel.Operand{} }, "B needs 24 bytes at 0, buffer 0 has 0"},
+		"unknown kernel":          {"add", func(c *kernel.Command) { c.Op = 15 }, "no kernel has number 15"},
+		"partial super-block":     {"gemm_gguf", func(c *kernel.Command) { c.K = 128 }, "not whole blocks"},
+		"not a weight type":       {"gemm_gguf", func(c *kernel.Command) { c.B.Type = 255 }, "not of a type of GGUF"},
+		"K too large for weights": {"gemm_gguf", func(c *kernel.Command) { c.K = 1<<17 + 256 }, "at most 2^17"},
+		"weights out of bounds":   {"gemm_gguf", func(c *kernel.Command) { c.N = 21 }, "B needs 4412 bytes"},
+		"no kernel":               {"add", func(c *kernel.Command) { c.Op = 0 }, "no kernel"},
+		"stream":                  {"add", func(c *kernel.Command) { c.Stream = 1 }, "stream 1"},
+		"flag":                    {"add", func(c *kernel.Command) { c.Flags = 2 }, "unknown flags 0x2"},
+		"zero size":               {"add", func(c *kernel.Command) { c.N = 0 }, "N must not be 0"},
+		"unused size":             {"add", func(c *kernel.Command) { c.K = 1 }, "K is not used"},
+		"unused parameter":        {"add", func(c *kernel.Command) { c.Params[9] = 1 }, "Params[9] is not used"},
+		"unused operand":          {"add", func(c *kernel.Command) { c.C = at(3, 0) }, "C is not used"},
+		"missing operand": {"add", func(c *kernel.Command) {
+			c.B = kernel.Operand{}
+		}, "B needs 24 bytes at 0, buffer 0 has 0"},
 		"buffer of another session": {"add", func(c *kernel.Command) { c.B = at(7, 0) }, "buffer 7 has 0"},
 		"type":                      {"add", func(c *kernel.Command) { c.A.Type = kernel.BF16 }, "A has type 1"},
-		"float row indices":         {"get_rows", func(c *kernel.Command) { c.B.Type = kernel.F32 }, "B has type 0 and must have 5"},
-		"alignment":                 {"add", func(c *kernel.Command) { c.A.Offset = 2 }, "multiple of 4"},
-		"operand out of bounds":     {"add", func(c *kernel.Command) { c.A.Offset = 4076 }, "A needs 24 bytes at 4076"},
-		"offset wraps":              {"add", func(c *kernel.Command) { c.A.Offset = math.MaxUint64 - 3 }, "A needs 24 bytes"},
-		"sizes wrap":                {"add", func(c *kernel.Command) { c.M, c.N = 1<<31, 1<<31 }, "needs 18446744073709551615 bytes"},
-		"product wraps":             {"gemm", func(c *kernel.Command) { c.M, c.K, c.L = math.MaxUint32, math.MaxUint32, math.MaxUint32 }, "needs"},
-		"output over input":         {"softmax", func(c *kernel.Command) { c.Dst = at(1, 4) }, "Dst overlaps A"},
-		"gemm in place":             {"gemm", func(c *kernel.Command) { c.Dst = at(1, 0) }, "Dst overlaps A"},
-		"outputs overlap":           {"topk", func(c *kernel.Command) { c.C.Buffer = 4 }, "Dst overlaps C"},
-		"caches overlap":            {"kv_append", func(c *kernel.Command) { c.C = at(4, 16) }, "Dst overlaps C"},
-		"in place but longer":       {"add", func(c *kernel.Command) { c.Flags, c.Dst = kernel.ByRow, at(2, 0) }, "Dst overlaps B"},
-		"part of a block":           {"gemm_q8", func(c *kernel.Command) { c.K = 48 }, "multiple of 32"},
-		"F32 instead of Q8":         {"gemm_q8", func(c *kernel.Command) { c.B.Type = kernel.F32 }, "B has type 0 and must have 3"},
-		"blocks out of bounds":      {"gemm_q4", func(c *kernel.Command) { c.N = 103 }, "B needs 4120 bytes"},
-		"Q4 activations":            {"gemm_q4", func(c *kernel.Command) { c.A.Type = kernel.Q4 }, "A has type 4 and must have 3"},
-		"K not a multiple of 4":     {"gemm_i8", func(c *kernel.Command) { c.K = 6 }, "multiple of 4"},
-		"integers overflow":         {"gemm_i8", func(c *kernel.Command) { c.K = 1 << 17 }, "below 2^17"},
-		"invalid quantize type":     {"quantize", func(c *kernel.Command) { c.Dst.Type = kernel.BF16 }, "Dst has type 1"},
-		"quantize partial block":    {"quantize", func(c *kernel.Command) { c.N = 33 }, "multiple of 32"},
-		"row with partial block":    {"get_rows", func(c *kernel.Command) { c.A.Type = kernel.Q8 }, "multiple of 32"},
-		"no function":               {"unary", func(c *kernel.Command) { c.Params[0] = 0 }, "no function"},
-		"unknown function":          {"unary", func(c *kernel.Command) { c.Params[0] = 26 }, "no function"},
-		"unknown binary function":   {"binary", func(c *kernel.Command) { c.Params[0] = 8 }, "no function"},
-		"strides out of bounds":     {"binary", func(c *kernel.Command) { c.Params[5] = 1 << 12 }, "B needs"},
-		"strides wrap":              {"binary", func(c *kernel.Command) { c.M, c.Params[1] = 1<<31, math.MaxUint32 }, "needs"},
-		"unknown reduction":         {"reduce", func(c *kernel.Command) { c.Params[0] = kernel.MeanPadded }, "no function"},
-		"unknown pooling":           {"pool2d", func(c *kernel.Command) { c.Params[8] = kernel.SumOf }, "not 2, 3 or 7"},
-		"axis twice":                {"transpose", func(c *kernel.Command) { c.Params[0] = 0x0122 }, "each axis once"},
-		"fifth axis":                {"transpose", func(c *kernel.Command) { c.Params[0] = 0x10123 }, "each axis once"},
-		"cast of blocks":            {"cast", func(c *kernel.Command) { c.A.Type = kernel.Q8 }, "F32, BF16, I8 or I32"},
-		"unknown type":              {"cast", func(c *kernel.Command) { c.Dst.Type = 99 }, "F32, BF16, I8 or I32"},
-		"random bits into F32":      {"random", func(c *kernel.Command) { c.Params[4] = kernel.Bits }, "Dst has type 0"},
-		"unknown randomness":        {"random", func(c *kernel.Command) { c.Params[4] = 4 }, "not 1, 2 or 3"},
-		"window outside":            {"conv2d", func(c *kernel.Command) { c.Params[2] = 6 }, "behind the image"},
-		"padding too large":         {"conv2d", func(c *kernel.Command) { c.Params[6] = 3 }, "as large as the kernel"},
-		"no stride":                 {"conv2d", func(c *kernel.Command) { c.Params[5] = 1 }, "must not be 0"},
-		"zero window size":          {"pool2d", func(c *kernel.Command) { c.Params[4] = 0 }, "must not be 0"},
-		"huge image":                {"pool2d", func(c *kernel.Command) { c.Params[0] = math.MaxUint32 }, "2^30"},
-		"image out of bounds":       {"pool2d", func(c *kernel.Command) { c.M = 100 }, "A needs"},
-		"groups":                    {"conv2d", func(c *kernel.Command) { c.L = 3 }, "groups"},
-		"filter too large":          {"conv2d", func(c *kernel.Command) { c.K = 1 << 20 }, "2^20"},
-		"no derivative":             {"unary_back", func(c *kernel.Command) { c.Params[0] = kernel.Floor }, "no function"},
-		"backward head mismatch":    {"attention_back", func(c *kernel.Command) { c.L = 3 }, "multiple"},
-		"gradients out of bounds":   {"attention_back", func(c *kernel.Command) { c.Params[1] = 60 }, "Dst needs"},
-		"no pages":                  {"attention_paged", func(c *kernel.Command) { c.Params[5] = 0 }, "pages"},
-		"pages out of bounds":       {"attention_paged", func(c *kernel.Command) { c.Params[5] = 99 }, "B needs"},
-		"both summation flags":      {"gemm_gguf", func(c *kernel.Command) { c.Flags = kernel.Lanes | kernel.Chain }, "exclude"},
-		"moments out of bounds":     {"adamw", func(c *kernel.Command) { c.N = 300 }, "C needs"},
-		"moments overlap weights":   {"adamw", func(c *kernel.Command) { c.C = c.Dst }, "overlaps"},
-		"backward window outside":   {"conv2d_back_data", func(c *kernel.Command) { c.Params[2] = 6 }, "behind the image"},
-		"bias in backward pass":     {"conv2d_back_filter", func(c *kernel.Command) { c.C = at(3, 0) }, "C is not used"},
-		"float class labels":        {"xent", func(c *kernel.Command) { c.B.Type = kernel.F32 }, "B has type 0"},
-		"BF16 out of bounds":        {"gemm", func(c *kernel.Command) { c.A.Type, c.A.Offset = kernel.BF16, 4084 }, "A needs 16 bytes at 4084"},
-		"gemm of integers":          {"gemm", func(c *kernel.Command) { c.B.Type = kernel.I32 }, "B has type 5"},
-		"short rows":                {"gemm", func(c *kernel.Command) { c.Params[0] = 3 }, "leading dimension"},
-		"stride, no batch":          {"gemm", func(c *kernel.Command) { c.Params[4] = 12 }, "set L"},
-		"batch overlaps":            {"gemm", func(c *kernel.Command) { c.L, c.Params[5] = 2, 5 }, "overlap"},
-		"odd pairs":                 {"rope", func(c *kernel.Command) { c.L = 3 }, "even"},
-		"rotary size above K":       {"rope", func(c *kernel.Command) { c.L = 6 }, "at most K"},
-		"cache is full":             {"kv_append", func(c *kernel.Command) { c.Params[0] = 3 }, "leave the cache"},
-		"cache wraps":               {"kv_append", func(c *kernel.Command) { c.Params[0] = math.MaxUint32 }, "leave the cache"},
-		"heads":                     {"attention", func(c *kernel.Command) { c.L = 3 }, "multiple"},
-		"no rows":                   {"attention", func(c *kernel.Command) { c.Params[1] = 0 }, "must not be 0"},
-		"position past the cache":   {"attention", func(c *kernel.Command) { c.Params[0] = 4 }, "behind"},
-		"position without Causal":   {"attention", func(c *kernel.Command) { c.Flags = 0 }, "Causal"},
-		"too many rows":             {"attention", func(c *kernel.Command) { c.Params[1] = 1<<20 + 1 }, "2^20"},
-		"K above N":                 {"topk", func(c *kernel.Command) { c.K = 4 }, "K is above N"},
-		"long sample":               {"sample", func(c *kernel.Command) { c.N = 1<<20 + 1 }, "2^20"},
-		"fill of bytes":             {"fill", func(c *kernel.Command) { c.Dst.Type = kernel.I8 }, "Dst has type 2"},
-		"copy casts":                {"copy", func(c *kernel.Command) { c.A.Type = kernel.I32 }, "A has type 5"},
+		"float row indices": {"get_rows", func(c *kernel.Command) {
+			c.B.Type = kernel.F32
+		}, "B has type 0 and must have 5"},
+		"alignment":             {"add", func(c *kernel.Command) { c.A.Offset = 2 }, "multiple of 4"},
+		"operand out of bounds": {"add", func(c *kernel.Command) { c.A.Offset = 4076 }, "A needs 24 bytes at 4076"},
+		"offset wraps": {"add", func(c *kernel.Command) {
+			c.A.Offset = math.MaxUint64 - 3
+		}, "A needs 24 bytes"},
+		"sizes wrap": {"add", func(c *kernel.Command) {
+			c.M, c.N = 1<<31, 1<<31
+		}, "needs 18446744073709551615 bytes"},
+		"product wraps": {"gemm", func(c *kernel.Command) {
+			c.M, c.K, c.L = math.MaxUint32, math.MaxUint32, math.MaxUint32
+		}, "needs"},
+		"output over input": {"softmax", func(c *kernel.Command) { c.Dst = at(1, 4) }, "Dst overlaps A"},
+		"gemm in place":     {"gemm", func(c *kernel.Command) { c.Dst = at(1, 0) }, "Dst overlaps A"},
+		"outputs overlap":   {"topk", func(c *kernel.Command) { c.C.Buffer = 4 }, "Dst overlaps C"},
+		"caches overlap":    {"kv_append", func(c *kernel.Command) { c.C = at(4, 16) }, "Dst overlaps C"},
+		"in place but longer": {"add", func(c *kernel.Command) {
+			c.Flags, c.Dst = kernel.ByRow, at(2, 0)
+		}, "Dst overlaps B"},
+		"part of a block": {"gemm_q8", func(c *kernel.Command) { c.K = 48 }, "multiple of 32"},
+		"F32 instead of Q8": {"gemm_q8", func(c *kernel.Command) {
+			c.B.Type = kernel.F32
+		}, "B has type 0 and must have 3"},
+		"blocks out of bounds": {"gemm_q4", func(c *kernel.Command) { c.N = 103 }, "B needs 4120 bytes"},
+		"Q4 activations": {
+			"gemm_q4", func(c *kernel.Command) { c.A.Type = kernel.Q4 }, "A has type 4 and must have 3",
+		},
+		"K not a multiple of 4": {"gemm_i8", func(c *kernel.Command) { c.K = 6 }, "multiple of 4"},
+		"integers overflow":     {"gemm_i8", func(c *kernel.Command) { c.K = 1 << 17 }, "below 2^17"},
+		"invalid quantize type": {"quantize", func(c *kernel.Command) {
+			c.Dst.Type = kernel.BF16
+		}, "Dst has type 1"},
+		"quantize partial block":  {"quantize", func(c *kernel.Command) { c.N = 33 }, "multiple of 32"},
+		"row with partial block":  {"get_rows", func(c *kernel.Command) { c.A.Type = kernel.Q8 }, "multiple of 32"},
+		"no function":             {"unary", func(c *kernel.Command) { c.Params[0] = 0 }, "no function"},
+		"unknown function":        {"unary", func(c *kernel.Command) { c.Params[0] = 26 }, "no function"},
+		"unknown binary function": {"binary", func(c *kernel.Command) { c.Params[0] = 8 }, "no function"},
+		"strides out of bounds":   {"binary", func(c *kernel.Command) { c.Params[5] = 1 << 12 }, "B needs"},
+		"strides wrap": {"binary", func(c *kernel.Command) {
+			c.M, c.Params[1] = 1<<31, math.MaxUint32
+		}, "needs"},
+		"unknown reduction": {"reduce", func(c *kernel.Command) {
+			c.Params[0] = kernel.MeanPadded
+		}, "no function"},
+		"unknown pooling": {"pool2d", func(c *kernel.Command) {
+			c.Params[8] = kernel.SumOf
+		}, "not 2, 3 or 7"},
+		"axis twice":     {"transpose", func(c *kernel.Command) { c.Params[0] = 0x0122 }, "each axis once"},
+		"fifth axis":     {"transpose", func(c *kernel.Command) { c.Params[0] = 0x10123 }, "each axis once"},
+		"cast of blocks": {"cast", func(c *kernel.Command) { c.A.Type = kernel.Q8 }, "F32, BF16, I8 or I32"},
+		"unknown type":   {"cast", func(c *kernel.Command) { c.Dst.Type = 99 }, "F32, BF16, I8 or I32"},
+		"random bits into F32": {"random", func(c *kernel.Command) {
+			c.Params[4] = kernel.Bits
+		}, "Dst has type 0"},
+		"unknown randomness":  {"random", func(c *kernel.Command) { c.Params[4] = 4 }, "not 1, 2 or 3"},
+		"window outside":      {"conv2d", func(c *kernel.Command) { c.Params[2] = 6 }, "behind the image"},
+		"padding too large":   {"conv2d", func(c *kernel.Command) { c.Params[6] = 3 }, "as large as the kernel"},
+		"no stride":           {"conv2d", func(c *kernel.Command) { c.Params[5] = 1 }, "must not be 0"},
+		"zero window size":    {"pool2d", func(c *kernel.Command) { c.Params[4] = 0 }, "must not be 0"},
+		"huge image":          {"pool2d", func(c *kernel.Command) { c.Params[0] = math.MaxUint32 }, "2^30"},
+		"image out of bounds": {"pool2d", func(c *kernel.Command) { c.M = 100 }, "A needs"},
+		"groups":              {"conv2d", func(c *kernel.Command) { c.L = 3 }, "groups"},
+		"filter too large":    {"conv2d", func(c *kernel.Command) { c.K = 1 << 20 }, "2^20"},
+		"no derivative": {"unary_back", func(c *kernel.Command) {
+			c.Params[0] = kernel.Floor
+		}, "no function"},
+		"backward head mismatch":  {"attention_back", func(c *kernel.Command) { c.L = 3 }, "multiple"},
+		"gradients out of bounds": {"attention_back", func(c *kernel.Command) { c.Params[1] = 60 }, "Dst needs"},
+		"no pages":                {"attention_paged", func(c *kernel.Command) { c.Params[5] = 0 }, "pages"},
+		"pages out of bounds":     {"attention_paged", func(c *kernel.Command) { c.Params[5] = 99 }, "B needs"},
+		"both summation flags": {"gemm_gguf", func(c *kernel.Command) {
+			c.Flags = kernel.Lanes | kernel.Chain
+		}, "exclude"},
+		"moments out of bounds":   {"adamw", func(c *kernel.Command) { c.N = 300 }, "C needs"},
+		"moments overlap weights": {"adamw", func(c *kernel.Command) { c.C = c.Dst }, "overlaps"},
+		"backward window outside": {
+			"conv2d_back_data", func(c *kernel.Command) { c.Params[2] = 6 }, "behind the image",
+		},
+		"bias in backward pass": {
+			"conv2d_back_filter", func(c *kernel.Command) { c.C = at(3, 0) }, "C is not used",
+		},
+		"float class labels": {"xent", func(c *kernel.Command) { c.B.Type = kernel.F32 }, "B has type 0"},
+		"BF16 out of bounds": {"gemm", func(c *kernel.Command) {
+			c.A.Type, c.A.Offset = kernel.BF16, 4084
+		}, "A needs 16 bytes at 4084"},
+		"gemm of integers":    {"gemm", func(c *kernel.Command) { c.B.Type = kernel.I32 }, "B has type 5"},
+		"short rows":          {"gemm", func(c *kernel.Command) { c.Params[0] = 3 }, "leading dimension"},
+		"stride, no batch":    {"gemm", func(c *kernel.Command) { c.Params[4] = 12 }, "set L"},
+		"batch overlaps":      {"gemm", func(c *kernel.Command) { c.L, c.Params[5] = 2, 5 }, "overlap"},
+		"odd pairs":           {"rope", func(c *kernel.Command) { c.L = 3 }, "even"},
+		"rotary size above K": {"rope", func(c *kernel.Command) { c.L = 6 }, "at most K"},
+		"cache is full":       {"kv_append", func(c *kernel.Command) { c.Params[0] = 3 }, "leave the cache"},
+		"cache wraps": {"kv_append", func(c *kernel.Command) {
+			c.Params[0] = math.MaxUint32
+		}, "leave the cache"},
+		"heads":                   {"attention", func(c *kernel.Command) { c.L = 3 }, "multiple"},
+		"no rows":                 {"attention", func(c *kernel.Command) { c.Params[1] = 0 }, "must not be 0"},
+		"position past the cache": {"attention", func(c *kernel.Command) { c.Params[0] = 4 }, "behind"},
+		"position without Causal": {"attention", func(c *kernel.Command) { c.Flags = 0 }, "Causal"},
+		"too many rows":           {"attention", func(c *kernel.Command) { c.Params[1] = 1<<20 + 1 }, "2^20"},
+		"K above N":               {"topk", func(c *kernel.Command) { c.K = 4 }, "K is above N"},
+		"long sample":             {"sample", func(c *kernel.Command) { c.N = 1<<20 + 1 }, "2^20"},
+		"fill of bytes":           {"fill", func(c *kernel.Command) { c.Dst.Type = kernel.I8 }, "Dst has type 2"},
+		"copy casts":              {"copy", func(c *kernel.Command) { c.A.Type = kernel.I32 }, "A has type 5"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := validCommands()[tc.kernel]
@@ -289,7 +362,9 @@ func TestListLimits(t *testing.T) {
 	if err != nil || cost.FLOP != kernel.MaxFLOP || picos != kernel.MaxFLOP*1000 {
 		t.Errorf("a list just in bounds: %+v, %d ps, %v", cost, picos, err)
 	}
-	huge := kernel.Command{Op: kernel.Gemm, M: 1 << 25, N: 1 << 25, K: 1 << 25, Dst: at(9, 1<<60), A: at(9, 0), B: at(9, 1<<56)}
+	huge := kernel.Command{
+		Op: kernel.Gemm, M: 1 << 25, N: 1 << 25, K: 1 << 25, Dst: at(9, 1<<60), A: at(9, 0), B: at(9, 1<<56),
+	}
 	for name, cmds := range map[string][]kernel.Command{
 		"nothing":       nil,
 		"too many":      make([]kernel.Command, kernel.MaxCommands+1),

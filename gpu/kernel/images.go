@@ -56,7 +56,10 @@ func conv2d(c *Command, f *footprint) string {
 		return "a filter has above 2^20 weights"
 	}
 	out := prod(u(c.M), u(c.N), uint64(w.OutHigh), uint64(w.OutWide))
-	f.ops = [4]extent{writes(out), reads(prod(u(c.M), u(c.K), uint64(w.High), uint64(w.Wide))), reads(prod(u(c.N), depth)), reads(u(c.N)).when(c.C != Operand{})}
+	f.ops = [4]extent{
+		writes(out), reads(prod(u(c.M), u(c.K), uint64(w.High), uint64(w.Wide))), reads(prod(u(c.N), depth)),
+		reads(u(c.N)).when(c.C != Operand{}),
+	}
 	f.flop = prod(2, out, depth)
 	if act := c.Flags & activation; act == GELU || act == SiLU {
 		f.flop = sum(f.flop, prod(expFLOP, out))

@@ -81,7 +81,8 @@ Cost: 2·M·N·K FLOP; each operand once.`,
 m is the largest magnitude in a block; scale = m/127 for Q8, m/7 for Q4; an element is v/scale rounded to an integer, ties to even, and at most 127 or 7 in magnitude. A scale of zero gives zeros. A block with an element that is not finite has scale 0x7fc00000 and zeros.
 Cost: 4·M·N FLOP; each operand once.`,
 		"MN--", 0, 0, false, quantize},
-	{GemmGGUF, "gemm_gguf", "2", false, `Dst[M,N] = act(A[M,K]·B[N,K]ᵀ + beta·Dst + C[N]), B weights in a GGUF block format
+	{GemmGGUF, "gemm_gguf", "2", false,
+		`Dst[M,N] = act(A[M,K]·B[N,K]ᵀ + beta·Dst + C[N]), B weights in a GGUF block format
 Types of B, in blocks of 32: 1 BF16, 16 F16, 17 Q4_0, 18 Q4_1, 19 Q5_0, 20 Q5_1, 21 Q8_0, 22 IQ4_NL; in blocks of 256: 23 Q2_K, 24 Q3_K, 25 Q4_K, 26 Q5_K, 27 Q6_K, 28 IQ4_XS. K is a multiple of the block size and at most 2^17; B is padded to whole words. C, flags and Params as in gemm_q8.
 Terms are added in ascending order from +0. For M above 4 there is a single sum. Otherwise term i goes to lane i mod 32, and then lane j adds lane j+16, j+8, j+4, j+2 and j+1. The rest is as in gemm.
 For BF16 and F16, a term is one fused product. Other weights are scale·integer - minimum in groups of 32 (Q2_K, Q3_K, Q6_K: 16), and A is converted to Q8 as in quantize. A term covers one group for M above 4, and otherwise 4 elements: with d the integer sum of their products and s that of A's integers, v = scale·d; v = fma(minimum, -s, v) if the type has a minimum; sum = fma(scale of A, v, sum).
@@ -94,11 +95,13 @@ Params: 0,1 h, w; 2,3 h', w'; 4 kernel, 5 stride, 6 top and left padding, 7 dila
 The sum runs over channel, row and column of the kernel in that order, like the sum over k in gemm; then plus C; activation as in gemm.
 Cost: 2·M·N·h'·w'·(K/L)·kh·kw FLOP, 20 more per element for GELU and SiLU; each operand once.`,
 		"MNK?", activation, 8, false, conv2d},
-	{Conv2DBackData, "conv2d_back_data", "1", false, `Dst[M,K,h,w] = the gradient of conv2d's input; A[M,N,h',w'] is the output gradient and B the filters
+	{Conv2DBackData, "conv2d_back_data", "1", false,
+		`Dst[M,K,h,w] = the gradient of conv2d's input; A[M,N,h',w'] is the output gradient and B the filters
 Sizes and Params as in conv2d. The sum for an element is one chain over filter, row and column of the kernel, using only the weights that touch that element. Use reduce for the bias gradient.
 Cost: 2·M·N·h'·w'·(K/L)·kh·kw FLOP; each operand once.`,
 		"MNK?", 0, 8, false, conv2dBackData},
-	{Conv2DBackFilter, "conv2d_back_filter", "1", false, `Dst[N,K/L,kh,kw] = the gradient of conv2d's filters; A[M,K,h,w] is the input and B[M,N,h',w'] the output gradient
+	{Conv2DBackFilter, "conv2d_back_filter", "1", false,
+		`Dst[N,K/L,kh,kw] = the gradient of conv2d's filters; A[M,K,h,w] is the input and B[M,N,h',w'] the output gradient
 Sizes and Params as in conv2d. The sum for a weight is one chain over image, row and column of the output, using only the positions where the weight falls inside A.
 Cost: 2·M·N·h'·w'·(K/L)·kh·kw FLOP; each operand once.`,
 		"MNK?", 0, 8, false, conv2dBackFilter},
@@ -106,7 +109,8 @@ Cost: 2·M·N·h'·w'·(K/L)·kh·kw FLOP; each operand once.`,
 B is optional (without it, the result is inv·A). Params: 0 eps as binary32. Dst may be A.
 Cost: 4·M·N FLOP; each operand once.`,
 		"MN--", 0, 1, true, rmsnorm},
-	{LayerNorm, "layernorm", "1", false, `Dst[M,N] = (inv·(A - mean))·B[N] + C[N], mean = lanes(A)/N, inv = 1/sqrt(lanes((A-mean)²)/N + eps) for each row
+	{LayerNorm, "layernorm", "1", false,
+		`Dst[M,N] = (inv·(A - mean))·B[N] + C[N], mean = lanes(A)/N, inv = 1/sqrt(lanes((A-mean)²)/N + eps) for each row
 B and C are optional; with both the last step is one fma. Params: 0 eps as binary32. Dst may be A.
 Cost: 8·M·N FLOP; each operand once.`,
 		"MN--", 0, 1, true, layernorm},
@@ -117,25 +121,31 @@ Cost: 23·M·N FLOP; each operand once.`,
 	{LogSoftmax, "log_softmax", "1", false, `Dst[M,N] = (A - m) - log(lanes(exp(A - m))), m the maximum of each row
 A NaN makes its row NaN; elements equal to m count as exp(0). Dst may be A. Cost: 24·M·N FLOP; each operand once.`,
 		"MN--", 0, 0, true, logSoftmax},
-	{BatchNorm, "batchnorm", "1", true, `Dst[M,N,K] = (A[M,N,K] - mean)·(scale/sqrt(variance + eps)) + bias for channel n < N, by one fma
+	{BatchNorm, "batchnorm", "1", true,
+		`Dst[M,N,K] = (A[M,N,K] - mean)·(scale/sqrt(variance + eps)) + bias for channel n < N, by one fma
 B[4,N] holds the scale, bias, mean and variance of the channels. Params: 0 eps as binary32. Dst may be A.
 Cost: 2·M·N·K FLOP; each operand once.`,
 		"MNK-", 0, 1, true, batchnorm},
-	{RMSNormBack, "rmsnorm_back", "1", false, `Dst[M+1,N] = the gradient of rmsnorm's input, followed by one row with the weight gradient
+	{RMSNormBack, "rmsnorm_back", "1", false,
+		`Dst[M+1,N] = the gradient of rmsnorm's input, followed by one row with the weight gradient
 A[M,N] is the input, B[N] the weight (optional) and C[M,N] the output gradient. Params: 0 eps. h = inv·A, g = C·B: inv·(g - h·(lanes(g·h)/N)); the last row is a chain of C·h over the rows.
 Cost: 12·M·N FLOP; each operand once.`,
 		"MN--", 0, 1, false, normBack},
-	{LayerNormBack, "layernorm_back", "1", false, `Dst[M+2,N] = the gradient of layernorm's input, followed by two rows with the weight and bias gradients
+	{LayerNormBack, "layernorm_back", "1", false,
+		`Dst[M+2,N] = the gradient of layernorm's input, followed by two rows with the weight and bias gradients
 A[M,N] is the input, B[N] the weight (optional) and C[M,N] the output gradient. Params: 0 eps. h = inv·(A - mean), g = C·B: inv·((g - lanes(g)/N) - h·(lanes(g·h)/N)); then a chain of C·h and a sum of C over the rows, in order.
 Cost: 12·M·N FLOP; each operand once.`,
 		"MN--", 0, 1, false, normBack},
-	{SoftmaxBack, "softmax_back", "1", false, `Dst[M,N] = A·(B - lanes(A·B)), where A is the softmax output and B its gradient
+	{SoftmaxBack, "softmax_back", "1", false,
+		`Dst[M,N] = A·(B - lanes(A·B)), where A is the softmax output and B its gradient
 Dst may be A or B. Cost: 4·M·N FLOP; each operand once.`,
 		"MN--", 0, 0, true, softmaxBack},
-	{CrossEntropy, "xent", "1", false, `Dst[M] = (m + log(lanes(exp(A - m)))) - A[i,B[i]], A[M,N], B I32[M] the classes, m the maximum of each row
+	{CrossEntropy, "xent", "1", false,
+		`Dst[M] = (m + log(lanes(exp(A - m)))) - A[i,B[i]], A[M,N], B I32[M] the classes, m the maximum of each row
 The loss is 0 where B[i] is outside 0..N-1, which lets callers ignore rows. Cost: 24·M·N FLOP; each operand once.`,
 		"MN--", 0, 0, false, xent},
-	{CrossEntropyBack, "xent_back", "1", false, `Dst[M,N] = scale·(softmax(A) - 1 at B[i], 0 elsewhere), the gradient of xent with respect to A; 0 in ignored rows
+	{CrossEntropyBack, "xent_back", "1", false,
+		`Dst[M,N] = scale·(softmax(A) - 1 at B[i], 0 elsewhere), the gradient of xent with respect to A; 0 in ignored rows
 Params: 0 scale as binary32 (all bits zero: 1). Dst may be A. Cost: 25·M·N FLOP; each operand once.`,
 		"MN--", 0, 1, true, xentBack},
 	{Add, "add", "1", true, `Dst[M,N] = A[M,N] + B[M,N], or B[N] for every row with the flag ByRow
@@ -153,20 +163,23 @@ Dst may be A. Cost: 20·M·N FLOP; each operand once.`,
 Params: 0 f; 1..4 strides of A in elements along M, N, K, L, 5..8 those of B; 0 broadcasts. f: 1 A+B; 2 A-B; 3 A·B; 4 A/B; 5 min; 6 max; 7 A < 0 ? A·B : A. min and max propagate NaN, and return A if both are zeros.
 Cost: M·N·K·L FLOP; every word that an operand spans.`,
 		"MNKL", 0, 9, false, binaryShape},
-	{UnaryBack, "unary_back", "1", false, `Dst[M,N] = B·f'(A), where A is unary's input, B the output gradient and f one of 1 to 18
+	{UnaryBack, "unary_back", "1", false,
+		`Dst[M,N] = B·f'(A), where A is unary's input, B the output gradient and f one of 1 to 18
 Params as in unary. At 0, functions 13 to 15 use the derivative from the left, and function 2 uses 0. Dst may be A or B. Cost: 22·M·N FLOP; each operand once.`,
 		"MN--", 0, 3, true, unaryBack},
 	{SwiGLU, "swiglu", "1", false, `Dst[M,N] = (A·sigmoid(A))·B, element by element
 Dst may be A or B. Cost: 22·M·N FLOP; each operand once.`,
 		"MN--", 0, 0, true, swiglu},
-	{SwiGLUBack, "swiglu_back", "1", false, `Dst[2,M,N] = the gradients of swiglu's A and B, where C is the output gradient
+	{SwiGLUBack, "swiglu_back", "1", false,
+		`Dst[2,M,N] = the gradients of swiglu's A and B, where C is the output gradient
 s = sigmoid(A): (C·B)·(s·fma(A, 1 - s, 1)), and C·(A·s). Cost: 28·M·N FLOP; each operand once.`,
 		"MN--", 0, 0, false, swigluBack},
 	{GetRows, "get_rows", "1", true, `Dst[M,N] = A[B[i],·] for i < M, A a table of K rows of N, B I32[M]
 A may be Q8, if N is a multiple of 32: an element is scale·i, rounded. Since version 2, A may also have a gemm_gguf weight type, if N is a multiple of its block size: an element is scale·integer, rounded, minus the minimum.
 A row number outside 0..K-1 gives a row of NaN. Cost: 8·M·N + 4·M bytes.`,
 		"MNK-", 0, 0, false, getRows},
-	{RoPE, "rope", "1", false, `Dst[M,N,K] = A[M,N,K] with pairs of each head rotated by the angle (Params[0] + token)·B[pair]
+	{RoPE, "rope", "1", false,
+		`Dst[M,N,K] = A[M,N,K] with pairs of each head rotated by the angle (Params[0] + token)·B[pair]
 M tokens, N heads of K elements, of which the first L are rotated (0: all), B[L/2] frequencies. Pairs are (2i, 2i+1), with the flag Halves (i, i+L/2): x' = fma(x, cos, -(y·sin)), y' = fma(x, sin, y·cos), each product rounded once. The angle is a product in binary64.
 Params: 0 position of the first token. With the flag Back the sine is negated. Dst may be A.
 Cost: 3·M·N·L + 20·M·L FLOP; each operand once.`,
@@ -182,14 +195,17 @@ score = scale·lanes(query·key); e = exp(score - largest); Dst = sum over rows 
 Since version 2, Params: 3 window: a token sees only that many of its most recent rows (0: all); 4 cap as binary32: score = cap·tanh(score/cap) (all bits zero: none).
 Cost: (4·K + 20) FLOP for each row seen by each head, 20 more with a cap, at most a window of rows for each token; each operand once.`,
 		"MNKL", Causal, 5, false, attention},
-	{GetRowsBack, "get_rows_back", "1", true, `Dst[B[i],·] += A[i,·] for i < M in ascending order, Dst a table of K rows of N, B I32[M]
+	{GetRowsBack, "get_rows_back", "1", true,
+		`Dst[B[i],·] += A[i,·] for i < M in ascending order, Dst a table of K rows of N, B I32[M]
 Row numbers outside 0..K-1 are ignored. Cost: M·N FLOP; 12·M·N + 4·M bytes.`,
 		"MNK-", 0, 0, false, getRowsBack},
-	{AttentionBack, "attention_back", "1", false, `Dst = the gradients of attention's queries, keys and values, concatenated; A holds the queries, keys and values, concatenated, and B is the output gradient
+	{AttentionBack, "attention_back", "1", false,
+		`Dst = the gradients of attention's queries, keys and values, concatenated; A holds the queries, keys and values, concatenated, and B is the output gradient
 Sizes, flags and Params 0..2 as in attention; keys and values have Params[1] rows. p = e/lanes(e); d = lanes(B·value); s = scale·(p·(d - lanes(p·d))). The query gradient is a chain of s·key over rows. The key and value gradients are chains of s·query and p·B over the heads of a group and then over tokens.
 Cost: (10·K + 24) FLOP for each row seen by each head; each operand once.`,
 		"MNKL", Causal, 3, false, attentionBack},
-	{AttentionPaged, "attention_paged", "3", false, `Dst[M,N,K] = attention over a KV cache in pages of 16 rows, bit-identical to attention
+	{AttentionPaged, "attention_paged", "3", false,
+		`Dst[M,N,K] = attention over a KV cache in pages of 16 rows, bit-identical to attention
 A, sizes, flags and Params 0..4 as in attention. B[P,2,16,L,K] holds the pages, each with keys and then values; C I32[rows/16, rounded up]: row r lies in page C[r/16]. A page number outside 0..P-1 means page P-1.
 Params: 5 the number of pages P.
 Cost: as in attention, and the size of C.`,
@@ -225,7 +241,8 @@ A[M,N,K,L]. Params: 0 the permutation: bits 4j..4j+3 give the axis of A that bec
 	{Cast, "cast", "1", true, `Dst[M,N] = A[M,N] converted to another type: F32, BF16, I8 or I32
 To BF16: ties to even. To integers: towards zero, saturating, 0 for NaN. Cost: each operand once.`,
 		"MN--", 0, 0, false, cast},
-	{Random, "random", "1", false, `Dst[M,N] = random values from Philox4x32-10 with key seed and counter {counter + i/4, 0, 0}, word i mod 4 of its output for element i
+	{Random, "random", "1", false,
+		`Dst[M,N] = random values from Philox4x32-10 with key seed and counter {counter + i/4, 0, 0}, word i mod 4 of its output for element i
 Params: 0,1 seed; 2,3 counter (low word first); 4 distribution: 1 the raw word, Dst I32; 2 uniform, (word >> 8)·2^-24; 3 normal (Box-Muller): from the words u and v of an even and an odd element, r = sqrt(-2·log(((u >> 8) + 1)·2^-24)), the angle a = (v >> 8)·(2^-24·6.283185307179586) in binary64; the even one is r·cos a, the odd one r·sin a.
 Cost: 40·M·N FLOP; each operand once.`,
 		"MN--", 0, 5, false, random},

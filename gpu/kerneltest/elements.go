@@ -65,14 +65,17 @@ func functions() []testCase {
 				wide[i] = float64(float32(wide[i] * 30))
 			}
 			for name, a := range map[string][]float64{"": numbers(101, n), " wide": wide, " special": special(103, n)} {
-				c := kernel.Command{Op: kernel.Unary, M: uint32(s[0]), N: uint32(s[1]), Params: [10]uint32{f, f32(p), f32(q)}}
+				c := kernel.Command{
+					Op: kernel.Unary, M: uint32(s[0]), N: uint32(s[1]), Params: [10]uint32{f, f32(p), f32(q)},
+				}
 				tr := testCase{name: fmt.Sprint(f, s, name), c: c, in: [4][]uint32{make([]uint32, n), words(a)}}
 				for _, v := range a {
 					y := unaryReference[f](v, p, q)
 					if f == kernel.LeakyReLU && math.IsInf(v, 1) || f == kernel.ELU && math.IsInf(v, 1) {
 						y = v
 					}
-					if f == kernel.GELUOf && math.IsInf(v, 0) || f == kernel.SwishOf && math.IsInf(v, -1) || f == kernel.HardSwish && math.IsInf(v, -1) {
+					if f == kernel.GELUOf && math.IsInf(v, 0) || f == kernel.SwishOf && math.IsInf(v, -1) ||
+						f == kernel.HardSwish && math.IsInf(v, -1) {
 						y = math.NaN() // 0·Inf
 						if v > 0 {
 							y = v
@@ -103,9 +106,12 @@ func errorFloor(f kernel.Function, v float64) float64 {
 
 func broadcasts() []testCase {
 	pair := map[kernel.Function]func(x, y float64) float64{
-		kernel.Plus: func(x, y float64) float64 { return x + y }, kernel.Minus: func(x, y float64) float64 { return x - y },
-		kernel.Times: func(x, y float64) float64 { return x * y }, kernel.Over: func(x, y float64) float64 { return x / y },
-		kernel.Least: func(x, y float64) float64 { return min(x, y) }, kernel.Most: func(x, y float64) float64 { return max(x, y) },
+		kernel.Plus:  func(x, y float64) float64 { return x + y },
+		kernel.Minus: func(x, y float64) float64 { return x - y },
+		kernel.Times: func(x, y float64) float64 { return x * y },
+		kernel.Over:  func(x, y float64) float64 { return x / y },
+		kernel.Least: func(x, y float64) float64 { return min(x, y) },
+		kernel.Most:  func(x, y float64) float64 { return max(x, y) },
 		kernel.PReLU: func(x, y float64) float64 {
 			if x < 0 {
 				return x * y
@@ -133,7 +139,10 @@ func broadcasts() []testCase {
 				return n
 			}
 			a, b := special(111, size(s.a)), numbers(112, size(s.b))
-			c := kernel.Command{Op: kernel.Binary, M: uint32(s.dims[0]), N: uint32(s.dims[1]), K: uint32(s.dims[2]), L: uint32(s.dims[3])}
+			c := kernel.Command{
+				Op: kernel.Binary, M: uint32(s.dims[0]), N: uint32(s.dims[1]), K: uint32(s.dims[2]),
+				L: uint32(s.dims[3]),
+			}
 			c.Params[0] = f
 			for i := range 4 {
 				c.Params[1+i], c.Params[5+i] = uint32(s.a[i]), uint32(s.b[i])
@@ -158,8 +167,12 @@ func reductions() []testCase {
 	var all []testCase
 	for f := kernel.SumOf; f <= kernel.SquaresOf; f++ {
 		for _, s := range [][3]int{{1, 1, 1}, {3, 5, 1}, {2, 7, 3}, {1, 1000, 1}, {4, 33, 9}, {1, 9000, 2}} {
-			for name, a := range map[string][]float64{"": numbers(121, s[0]*s[1]*s[2]), " special": special(122, s[0]*s[1]*s[2])} {
-				c := kernel.Command{Op: kernel.Reduce, M: uint32(s[0]), N: uint32(s[1]), K: uint32(s[2]), Params: [10]uint32{f}}
+			for name, a := range map[string][]float64{
+				"": numbers(121, s[0]*s[1]*s[2]), " special": special(122, s[0]*s[1]*s[2]),
+			} {
+				c := kernel.Command{
+					Op: kernel.Reduce, M: uint32(s[0]), N: uint32(s[1]), K: uint32(s[2]), Params: [10]uint32{f},
+				}
 				tr := testCase{name: fmt.Sprint(f, s, name), c: c, in: [4][]uint32{make([]uint32, s[0]*s[2]), words(a)}}
 				for i := range s[0] * s[2] {
 					tr.want = append(tr.want, reduced(f, a[i/s[2]*s[1]*s[2]+i%s[2]:], s[1], s[2]))
@@ -197,10 +210,15 @@ func reduced(f kernel.Function, a []float64, n, step int) approx {
 
 func layouts() []testCase {
 	var all []testCase
-	for axes, order := range map[uint32][4]int{0x3210: {0, 1, 2, 3}, 0x2310: {0, 1, 3, 2}, 0x0123: {3, 2, 1, 0}, 0x1302: {2, 0, 3, 1}} {
+	for axes, order := range map[uint32][4]int{
+		0x3210: {0, 1, 2, 3}, 0x2310: {0, 1, 3, 2}, 0x0123: {3, 2, 1, 0}, 0x1302: {2, 0, 3, 1},
+	} {
 		for _, s := range [][4]int{{1, 1, 1, 1}, {2, 3, 4, 5}, {1, 1, 37, 21}} {
 			a := words(special(131, s[0]*s[1]*s[2]*s[3]))
-			c := kernel.Command{Op: kernel.Transpose, M: uint32(s[0]), N: uint32(s[1]), K: uint32(s[2]), L: uint32(s[3]), Params: [10]uint32{axes}}
+			c := kernel.Command{
+				Op: kernel.Transpose, M: uint32(s[0]), N: uint32(s[1]), K: uint32(s[2]), L: uint32(s[3]),
+				Params: [10]uint32{axes},
+			}
 			tr := testCase{name: fmt.Sprint(order, s), c: c, in: [4][]uint32{make([]uint32, len(a)), a}}
 			for i := range a {
 				at, rest, stride := 0, i, [4]int{s[1] * s[2] * s[3], s[2] * s[3], s[3], 1}
@@ -214,12 +232,17 @@ func layouts() []testCase {
 		}
 	}
 	types := []kernel.DType{kernel.F32, kernel.BF16, kernel.I8, kernel.I32}
-	values := []float64{0, 1, -1, 2.5, -2.75, 100, 127, -128, 1000, -70000, 0x1p31, -0x1p40, math.Inf(1), math.Inf(-1), math.NaN(), 1.00390625, 1.01171875, 0x1p-140, 3}
+	values := []float64{
+		0, 1, -1, 2.5, -2.75, 100, 127, -128, 1000, -70000, 0x1p31, -0x1p40, math.Inf(1), math.Inf(-1), math.NaN(),
+		1.00390625, 1.01171875, 0x1p-140, 3,
+	}
 	for _, from := range types {
 		for _, to := range types {
 			for _, n := range []int{1, 7, len(values)} {
 				a := encode(values[:n], from)
-				c := kernel.Command{Op: kernel.Cast, M: 1, N: uint32(n), Dst: kernel.Operand{Type: to}, A: kernel.Operand{Type: from}}
+				c := kernel.Command{
+					Op: kernel.Cast, M: 1, N: uint32(n), Dst: kernel.Operand{Type: to}, A: kernel.Operand{Type: from},
+				}
 				tr := testCase{name: fmt.Sprint(from, to, n), c: c}
 				tr.bits[0] = encode(decode(a, n, from), to)
 				tr.in = [4][]uint32{make([]uint32, len(tr.bits[0])), a}
@@ -292,10 +315,18 @@ func decode(w []uint32, n int, t kernel.DType) []float64 {
 func randoms() []testCase {
 	// This is the Philox4x32-10 output for a zero counter and key, from its authors' test vectors.
 	first := []uint32{0x6627e8d5, 0xe169c58d, 0xbc57ac4c, 0x9b00dbd8}
-	bits := testCase{name: "bits", c: kernel.Command{Op: kernel.Random, M: 1, N: 3, Params: [10]uint32{4: kernel.Bits}, Dst: kernel.Operand{Type: kernel.I32}}}
+	bits := testCase{
+		name: "bits", c: kernel.Command{
+			Op: kernel.Random, M: 1, N: 3, Params: [10]uint32{4: kernel.Bits}, Dst: kernel.Operand{Type: kernel.I32},
+		},
+	}
 	bits.in[0], bits.bits[0] = make([]uint32, 3), first[:3]
-	uniform := testCase{name: "uniform", c: kernel.Command{Op: kernel.Random, M: 2, N: 2, Params: [10]uint32{4: kernel.Uniform}}}
-	normal := testCase{name: "normal", c: kernel.Command{Op: kernel.Random, M: 1, N: 4, Params: [10]uint32{4: kernel.Normal}}}
+	uniform := testCase{
+		name: "uniform", c: kernel.Command{Op: kernel.Random, M: 2, N: 2, Params: [10]uint32{4: kernel.Uniform}},
+	}
+	normal := testCase{
+		name: "normal", c: kernel.Command{Op: kernel.Random, M: 1, N: 4, Params: [10]uint32{4: kernel.Normal}},
+	}
 	for i, w := range first {
 		uniform.want = append(uniform.want, approx{float64(w>>8) / (1 << 24), 0})
 		r := math.Sqrt(-2 * math.Log(float64(first[i&^1]>>8+1)/(1<<24)))

@@ -14,14 +14,18 @@ func gemmCases() []testCase {
 		{17, 9, 33, 1}, {70, 66, 40, 1}, {2, 3, 4, 5}, {65, 4, 384, 2}, {64, 64, 64, 1},
 	} {
 		for flags := range uint16(4) {
-			c := kernel.Command{Op: kernel.Gemm, Flags: flags, M: uint32(s[0]), N: uint32(s[1]), K: uint32(s[2]), L: uint32(s[3])}
+			c := kernel.Command{
+				Op: kernel.Gemm, Flags: flags, M: uint32(s[0]), N: uint32(s[1]), K: uint32(s[2]), L: uint32(s[3]),
+			}
 			all = append(all, gemmCase(fmt.Sprintf("%v,flags=%d", s, flags), c, uint64(i)))
 		}
 	}
 	for types := range 4 {
 		for flags := range uint16(4) {
 			for _, s := range [][4]int{{1, 70, 33, 1}, {9, 20, 401, 1}, {3, 5, 7, 2}} {
-				c := kernel.Command{Op: kernel.Gemm, Flags: flags, M: uint32(s[0]), N: uint32(s[1]), K: uint32(s[2]), L: uint32(s[3])}
+				c := kernel.Command{
+					Op: kernel.Gemm, Flags: flags, M: uint32(s[0]), N: uint32(s[1]), K: uint32(s[2]), L: uint32(s[3]),
+				}
 				c.A.Type, c.B.Type = kernel.DType(types&1), kernel.DType(types>>1)
 				if s[3] > 1 {
 					c.Params = [10]uint32{0, 0, 0, 23, 39, 17, f32(2), f32(0.5)}

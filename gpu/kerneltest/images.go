@@ -62,8 +62,13 @@ func convolve(name string, s shape, act uint16) testCase {
 	channels, filters := s.k/groups, s.n/groups
 	plane, weights := s.high*s.wide, channels*s.kernelH*s.kernelW
 	a, b, bias := numbers(141, s.m*s.k*plane), numbers(142, s.n*weights), numbers(143, s.n)
-	c := kernel.Command{Op: kernel.Conv2D, Flags: act, M: uint32(s.m), N: uint32(s.n), K: uint32(s.k), L: uint32(s.groups), Params: s.params()}
-	tr := testCase{name: name, c: c, in: [4][]uint32{make([]uint32, s.m*s.n*s.outHigh*s.outWide), words(a), words(b), words(bias)}}
+	c := kernel.Command{
+		Op: kernel.Conv2D, Flags: act, M: uint32(s.m), N: uint32(s.n), K: uint32(s.k),
+		L: uint32(s.groups), Params: s.params(),
+	}
+	tr := testCase{
+		name: name, c: c, in: [4][]uint32{make([]uint32, s.m*s.n*s.outHigh*s.outWide), words(a), words(b), words(bias)},
+	}
 	for i := range s.m * s.n {
 		image, filter := i/s.n, i%s.n
 		for place := range s.outHigh * s.outWide {

@@ -33,9 +33,14 @@ func quantizedCases() []testCase {
 			n := s[0] * s[1]
 			tiny := make([]float64, n)
 			tiny[0], tiny[1] = 0x1p-149, -0x1p-145
-			for name, a := range map[string][]float64{"": numbers(91, n), " special": special(92, n), " zero": make([]float64, n), " tiny": tiny} {
+			for name, a := range map[string][]float64{
+				"": numbers(91, n), " special": special(92, n), " zero": make([]float64, n), " tiny": tiny,
+			} {
 				c := kernel.Command{Op: kernel.Quantize, M: uint32(s[0]), N: uint32(s[1]), Dst: kernel.Operand{Type: t}}
-				tr := testCase{name: fmt.Sprint(t, s, name), c: c, in: [4][]uint32{make([]uint32, n/kernel.Block*t.BlockWords()), words(a)}}
+				tr := testCase{
+					name: fmt.Sprint(t, s, name), c: c,
+					in: [4][]uint32{make([]uint32, n/kernel.Block*t.BlockWords()), words(a)},
+				}
 				for b := 0; b < n; b += kernel.Block {
 					tr.bits[0] = append(tr.bits[0], quantized(a[b:b+kernel.Block], t)...)
 				}
@@ -44,7 +49,9 @@ func quantizedCases() []testCase {
 		}
 	}
 	table, _ := packed(95, 6*64, kernel.Q8)
-	c := kernel.Command{Op: kernel.GetRows, M: 3, N: 64, K: 6, A: kernel.Operand{Type: kernel.Q8}, B: kernel.Operand{Type: kernel.I32}}
+	c := kernel.Command{
+		Op: kernel.GetRows, M: 3, N: 64, K: 6, A: kernel.Operand{Type: kernel.Q8}, B: kernel.Operand{Type: kernel.I32},
+	}
 	tr := testCase{name: "blocks", c: c, in: [4][]uint32{make([]uint32, 3*64), table, indices([]int{5, 0, 6})}}
 	for _, id := range []int{5, 0} {
 		for e := range 64 {
@@ -106,7 +113,9 @@ func blockProduct(name string, c kernel.Command, t kernel.DType, seed uint64) te
 				sum, size = sum+p, size+math.Abs(p)
 			}
 			v := sum + beta*dst[i*n+j] + bias[j]
-			tr.want = append(tr.want, approx{activate(c.Flags, v), size + math.Abs(beta*dst[i*n+j]) + math.Abs(bias[j])})
+			tr.want = append(tr.want, approx{
+				activate(c.Flags, v), size + math.Abs(beta*dst[i*n+j]) + math.Abs(bias[j]),
+			})
 		}
 	}
 	return tr

@@ -18,10 +18,14 @@ func optimizers() []testCase {
 		}
 		for _, decay := range []float64{0, 0.0625} {
 			name := fmt.Sprint(s, decay)
-			c := kernel.Command{Op: kernel.SGD, M: uint32(s[0]), N: uint32(s[1]), Params: [10]uint32{f32(0.125), 0, f32(decay)}}
+			c := kernel.Command{
+				Op: kernel.SGD, M: uint32(s[0]), N: uint32(s[1]), Params: [10]uint32{f32(0.125), 0, f32(decay)},
+			}
 			plain := testCase{name: name, c: c, in: [4][]uint32{words(w), words(g)}}
 			c.Params[1] = f32(0.5)
-			moving := testCase{name: name + " momentum", c: c, in: [4][]uint32{words(w), words(g), nil, words(state[:n])}}
+			moving := testCase{
+				name: name + " momentum", c: c, in: [4][]uint32{words(w), words(g), nil, words(state[:n])},
+			}
 			c = kernel.Command{Op: kernel.AdamW, M: uint32(s[0]), N: uint32(s[1])}
 			c.Params = [10]uint32{f32(0.125), f32(0.5), f32(0.75), f32(0.25), f32(decay), f32(0.75), f32(0.5)}
 			adam := testCase{name: name, c: c, in: [4][]uint32{words(w), words(g), nil, words(state)}}
@@ -44,7 +48,9 @@ func optimizers() []testCase {
 		}
 		for _, most := range []float64{0.5, 1000} {
 			c := kernel.Command{Op: kernel.ClipNorm, M: uint32(s[0]), N: uint32(s[1]), Params: [10]uint32{f32(most)}}
-			tr := testCase{name: fmt.Sprint(s, most), c: c, in: [4][]uint32{make([]uint32, n), words(g), words([]float64{9})}}
+			tr := testCase{
+				name: fmt.Sprint(s, most), c: c, in: [4][]uint32{make([]uint32, n), words(g), words([]float64{9})},
+			}
 			for _, v := range g {
 				v *= min(1, most/3)
 				tr.want = append(tr.want, approx{v, math.Abs(v)})

@@ -15,7 +15,8 @@ func rows() []testCase {
 		m, n := s[0], s[1]
 		for name, a := range map[string][]float64{"": numbers(11, m*n), " special": special(12, m*n)} {
 			name = fmt.Sprint(s, name)
-			all = append(all, norm(name, m, n, a, nil), norm(name+" weighted", m, n, a, numbers(13, n)), softmax(name, m, n, a))
+			all = append(all, norm(name, m, n, a, nil), norm(name+" weighted", m, n, a, numbers(13, n)),
+				softmax(name, m, n, a))
 		}
 	}
 	return all
@@ -86,7 +87,8 @@ func elements() []testCase {
 			name = fmt.Sprint(s, name)
 			b := numbers(23, m*n)
 			for _, op := range []kernel.Op{kernel.Add, kernel.Mul} {
-				all = append(all, pairwise(name, op, 0, s, a, b), pairwise(name+" by row", op, kernel.ByRow, s, a, b[:n]))
+				all = append(all, pairwise(name, op, 0, s, a, b),
+					pairwise(name+" by row", op, kernel.ByRow, s, a, b[:n]))
 			}
 			all = append(all, pairwise(name, kernel.SwiGLU, 0, s, a, b))
 		}

@@ -18,11 +18,15 @@ func samplingCases() []testCase {
 			ties[i] = math.Round(v)
 		}
 		none := slices.Repeat([]float64{math.NaN()}, m*n)
-		for name, a := range map[string][]float64{"": numbers(71, m*n), " ties": ties, " special": special(73, m*n), " none": none} {
+		for name, a := range map[string][]float64{
+			"": numbers(71, m*n), " ties": ties, " special": special(73, m*n), " none": none,
+		} {
 			name = fmt.Sprint(s, name)
-			all = append(all, argmax(name, m, n, a), sample(name+" cold", m, n, a, 0, 0, 0), topk(name+" all", m, n, n, a), topk(name, m, n, min(n, 3), a))
+			all = append(all, argmax(name, m, n, a), sample(name+" cold", m, n, a, 0, 0, 0),
+				topk(name+" all", m, n, n, a), topk(name, m, n, min(n, 3), a))
 			if name != fmt.Sprint(s, " none") {
-				all = append(all, sample(name+" warm", m, n, a, 0.8, 0, 0), sample(name+" top-k 1", m, n, a, 0.8, 1, 0), sample(name+" top-p", m, n, a, 1.3, 0, 0.6))
+				all = append(all, sample(name+" warm", m, n, a, 0.8, 0, 0), sample(name+" top-k 1", m, n, a, 0.8, 1, 0),
+					sample(name+" top-p", m, n, a, 1.3, 0, 0.6))
 			}
 		}
 	}
@@ -64,7 +68,9 @@ func topk(name string, m, n, k int, a []float64) testCase {
 // sample returns a test case that expects the index computed by the float64 reference. The seeds are chosen so that
 // no random value falls within rounding error of a boundary.
 func sample(name string, m, n int, a []float64, temperature float64, k int, topp float64) testCase {
-	c := kernel.Command{Op: kernel.Sample, M: uint32(m), N: uint32(n), K: uint32(k), Dst: kernel.Operand{Type: kernel.I32}}
+	c := kernel.Command{
+		Op: kernel.Sample, M: uint32(m), N: uint32(n), K: uint32(k), Dst: kernel.Operand{Type: kernel.I32},
+	}
 	c.Params = [10]uint32{42, 43, 0xfffffffe, 5, f32(temperature), f32(topp)}
 	tr := testCase{name: name, c: c, in: [4][]uint32{make([]uint32, m), words(a)}}
 	for i := range m {
@@ -73,7 +79,8 @@ func sample(name string, m, n int, a []float64, temperature float64, k int, topp
 		if temperature > 0 {
 			counter := uint64(5)<<32 + 0xfffffffe + uint64(i)
 			word := philox([4]uint32{uint32(counter), uint32(counter >> 32)}, [2]uint32{42, 43})
-			tr.bits[0] = append(tr.bits[0], uint32(referenceSample(row, order, temperature, k, topp, float64(word>>8)*0x1p-24)))
+			tr.bits[0] = append(tr.bits[0],
+				uint32(referenceSample(row, order, temperature, k, topp, float64(word>>8)*0x1p-24)))
 			continue
 		}
 		tr.bits[0] = append(tr.bits[0], uint32(order[0]))
@@ -134,16 +141,25 @@ func memory() []testCase {
 	for _, s := range shapes {
 		m, n := s[0], s[1]
 		for _, typ := range []kernel.DType{kernel.F32, kernel.I32} {
-			c := kernel.Command{Op: kernel.Fill, M: uint32(m), N: uint32(n), Dst: kernel.Operand{Type: typ}, Params: [10]uint32{0xffc12345}}
-			all = append(all, testCase{name: fmt.Sprint(s, typ), c: c, in: [4][]uint32{make([]uint32, m*n)}, bits: [4][]uint32{slices.Repeat([]uint32{0xffc12345}, m*n)}})
-			all = append(all, copied(fmt.Sprint(s, typ), m, n, n, n, typ), copied(fmt.Sprint(s, typ, " strided"), m, n, n+2, n+5, typ))
+			c := kernel.Command{
+				Op: kernel.Fill, M: uint32(m), N: uint32(n), Dst: kernel.Operand{Type: typ},
+				Params: [10]uint32{0xffc12345},
+			}
+			all = append(all, testCase{
+				name: fmt.Sprint(s, typ), c: c, in: [4][]uint32{make([]uint32, m*n)},
+				bits: [4][]uint32{slices.Repeat([]uint32{0xffc12345}, m*n)},
+			})
+			all = append(all, copied(fmt.Sprint(s, typ), m, n, n, n, typ),
+				copied(fmt.Sprint(s, typ, " strided"), m, n, n+2, n+5, typ))
 		}
 	}
 	return all
 }
 
 func copied(name string, m, n, from, to int, typ kernel.DType) testCase {
-	c := kernel.Command{Op: kernel.Copy, M: uint32(m), N: uint32(n), Dst: kernel.Operand{Type: typ}, A: kernel.Operand{Type: typ}}
+	c := kernel.Command{
+		Op: kernel.Copy, M: uint32(m), N: uint32(n), Dst: kernel.Operand{Type: typ}, A: kernel.Operand{Type: typ},
+	}
 	c.Params = [10]uint32{uint32(from), uint32(to)}
 	a, dst := words(numbers(81, (m-1)*from+n)), words(numbers(82, (m-1)*to+n))
 	copy(a, []uint32{0x7fa00001, 0xffffffff}) // NaN payloads, which arithmetic would change

@@ -9,17 +9,24 @@ import (
 
 func sequences() []testCase {
 	all := []testCase{
-		rope("one pair", 0, 1, 1, 2, 0, 0), rope("heads", 0, 3, 4, 8, 0, 5), rope("halves", kernel.Halves, 3, 4, 8, 0, 5),
-		rope("partly", 0, 2, 3, 10, 4, 77), rope("halves partly", kernel.Halves, 2, 3, 10, 6, 77), rope("far", 0, 2, 2, 64, 0, 100_000),
-		lookup("one", 1, 1, 1, []int{0}), lookup("several", 5, 3, 4, []int{4, 0, 4, 1}), lookup("outside", 5, 2, 4, []int{5, -1, math.MinInt32, 2}),
+		rope("one pair", 0, 1, 1, 2, 0, 0), rope("heads", 0, 3, 4, 8, 0, 5),
+		rope("halves", kernel.Halves, 3, 4, 8, 0, 5),
+		rope("partly", 0, 2, 3, 10, 4, 77), rope("halves partly", kernel.Halves, 2, 3, 10, 6, 77),
+		rope("far", 0, 2, 2, 64, 0, 100_000),
+		lookup("one", 1, 1, 1, []int{0}), lookup("several", 5, 3, 4, []int{4, 0, 4, 1}),
+		lookup("outside", 5, 2, 4, []int{5, -1, math.MinInt32, 2}),
 		kv("empty", 1, 1, 1, 0), kv("middle", 2, 3, 7, 4), kv("end", 2, 3, 7, 5),
 	}
 	for _, s := range [][6]int{ // Each shape is tokens, heads, head dimension, KV heads, position and KV cache rows.
-		{1, 1, 1, 1, 0, 1}, {1, 8, 8, 4, 0, 1}, {1, 8, 8, 4, 30, 40}, {5, 4, 16, 4, 3, 8}, {3, 6, 5, 2, 400, 403}, {2, 2, 33, 1, 900, 1000},
+		{1, 1, 1, 1, 0, 1}, {1, 8, 8, 4, 0, 1}, {1, 8, 8, 4, 30, 40}, {5, 4, 16, 4, 3, 8}, {3, 6, 5, 2, 400, 403},
+		{2, 2, 33, 1, 900, 1000},
 	} {
-		all = append(all, attention(fmt.Sprint(s), kernel.Causal, s, scoring{}), attention(fmt.Sprint(s, " scaled"), kernel.Causal, s, scoring{scale: 0.3}),
-			attention(fmt.Sprint(s, " window"), kernel.Causal, s, scoring{window: 6}), attention(fmt.Sprint(s, " cap"), kernel.Causal, s, scoring{limit: 1.5}))
-		all = append(all, paged(attention(fmt.Sprint(s), kernel.Causal, s, scoring{})), paged(attention(fmt.Sprint(s, " window"), kernel.Causal, s, scoring{window: 21})))
+		all = append(all, attention(fmt.Sprint(s), kernel.Causal, s, scoring{}),
+			attention(fmt.Sprint(s, " scaled"), kernel.Causal, s, scoring{scale: 0.3}),
+			attention(fmt.Sprint(s, " window"), kernel.Causal, s, scoring{window: 6}), attention(fmt.Sprint(s, " cap"),
+				kernel.Causal, s, scoring{limit: 1.5}))
+		all = append(all, paged(attention(fmt.Sprint(s), kernel.Causal, s, scoring{})),
+			paged(attention(fmt.Sprint(s, " window"), kernel.Causal, s, scoring{window: 21})))
 		s[4] = 0
 		all = append(all, attention(fmt.Sprint(s, " all"), 0, s, scoring{}))
 	}
@@ -27,7 +34,10 @@ func sequences() []testCase {
 }
 
 func rope(name string, flags uint16, m, heads, dim, rotated, pos int) testCase {
-	c := kernel.Command{Op: kernel.RoPE, Flags: flags, M: uint32(m), N: uint32(heads), K: uint32(dim), L: uint32(rotated), Params: [10]uint32{uint32(pos)}}
+	c := kernel.Command{
+		Op: kernel.RoPE, Flags: flags, M: uint32(m), N: uint32(heads), K: uint32(dim), L: uint32(rotated),
+		Params: [10]uint32{uint32(pos)},
+	}
 	if rotated == 0 {
 		rotated = dim
 	}
@@ -55,7 +65,9 @@ func rope(name string, flags uint16, m, heads, dim, rotated, pos int) testCase {
 }
 
 func lookup(name string, table, n, m int, ids []int) testCase {
-	c := kernel.Command{Op: kernel.GetRows, M: uint32(m), N: uint32(n), K: uint32(table), B: kernel.Operand{Type: kernel.I32}}
+	c := kernel.Command{
+		Op: kernel.GetRows, M: uint32(m), N: uint32(n), K: uint32(table), B: kernel.Operand{Type: kernel.I32},
+	}
 	a := words(special(41, table*n))
 	tr := testCase{name: name, c: c, in: [4][]uint32{make([]uint32, m*n), a, indices(ids)}}
 	for _, id := range ids {
@@ -71,7 +83,9 @@ func lookup(name string, table, n, m int, ids []int) testCase {
 }
 
 func kv(name string, m, n, capacity, at int) testCase {
-	c := kernel.Command{Op: kernel.KVAppend, M: uint32(m), N: uint32(n), K: uint32(capacity), Params: [10]uint32{uint32(at)}}
+	c := kernel.Command{
+		Op: kernel.KVAppend, M: uint32(m), N: uint32(n), K: uint32(capacity), Params: [10]uint32{uint32(at)},
+	}
 	keys, values := words(numbers(51, capacity*n)), words(numbers(52, capacity*n))
 	k, v := words(special(53, m*n)), words(numbers(54, m*n))
 	tr := testCase{name: name, c: c, in: [4][]uint32{keys, k, v, values}}
@@ -90,7 +104,9 @@ type scoring struct {
 func attention(name string, flags uint16, s [6]int, how scoring) testCase {
 	scale := how.scale
 	m, heads, dim, kvHeads, pos, rows := s[0], s[1], s[2], s[3], s[4], s[5]
-	c := kernel.Command{Op: kernel.Attention, Flags: flags, M: uint32(m), N: uint32(heads), K: uint32(dim), L: uint32(kvHeads)}
+	c := kernel.Command{
+		Op: kernel.Attention, Flags: flags, M: uint32(m), N: uint32(heads), K: uint32(dim), L: uint32(kvHeads),
+	}
 	c.Params = [10]uint32{uint32(pos), uint32(rows), f32(scale), uint32(how.window), f32(how.limit)}
 	if scale == 0 {
 		scale = 1 / math.Sqrt(float64(dim))
@@ -136,6 +152,7 @@ func paged(tr testCase) testCase {
 		copy(pool[(2*table[i]+1)*size:][:size], tr.in[3][i*size:])
 	}
 	table[0] = -1 // an out-of-range page number selects the last page
-	tr.c.Op, tr.c.C.Type, tr.c.Params[5], tr.in[2], tr.in[3] = kernel.AttentionPaged, kernel.I32, uint32(n), pool, indices(table)
+	tr.c.Op, tr.c.C.Type, tr.c.Params[5], tr.in[2], tr.in[3] = kernel.AttentionPaged, kernel.I32,
+		uint32(n), pool, indices(table)
 	return tr
 }

@@ -13,9 +13,11 @@ func training() []testCase {
 		m, n := s[0], s[1]
 		a, dy, w := numbers(171, m*n), numbers(172, m*n), numbers(173, n)
 		for name, w := range map[string][]float64{"": w, " bare": nil} {
-			all = append(all, normBack(fmt.Sprint(s, name), kernel.RMSNormBack, m, n, a, w, dy), normBack(fmt.Sprint(s, name), kernel.LayerNormBack, m, n, a, w, dy))
+			all = append(all, normBack(fmt.Sprint(s, name), kernel.RMSNormBack, m, n, a, w, dy),
+				normBack(fmt.Sprint(s, name), kernel.LayerNormBack, m, n, a, w, dy))
 		}
-		all = append(all, softmaxBack(fmt.Sprint(s), m, n, a, dy), swigluBack(fmt.Sprint(s), m, n, a, numbers(174, m*n), dy))
+		all = append(all, softmaxBack(fmt.Sprint(s), m, n, a, dy),
+			swigluBack(fmt.Sprint(s), m, n, a, numbers(174, m*n), dy))
 		for name, a := range map[string][]float64{"": a, " special": special(175, m*n)} {
 			all = append(all, entropy(fmt.Sprint(s, name), m, n, a)...)
 		}
@@ -35,7 +37,8 @@ func training() []testCase {
 	for i := range back.want { // inverseRoPE replaces these with the original inputs.
 		back.want[i].v = math.NaN()
 	}
-	return append(all, inverseRoPE(back), scatter("several", 5, 3, []int{4, 0, 4, 9, -1, 4}), scatter("one", 1, 1, []int{0}))
+	return append(all, inverseRoPE(back), scatter("several", 5, 3, []int{4, 0, 4, 9, -1, 4}),
+		scatter("one", 1, 1, []int{0}))
 }
 
 // inverseRoPE turns tr into a test case that checks that RoPE with the Back flag undoes RoPE.
@@ -194,10 +197,17 @@ func convolveBack(name string, s shape) []testCase {
 	channels, filters := s.k/groups, s.n/groups
 	plane, taps, places := s.high*s.wide, s.kernelH*s.kernelW, s.outHigh*s.outWide
 	a, b, dy := numbers(181, s.m*s.k*plane), numbers(182, s.n*channels*taps), numbers(183, s.m*s.n*places)
-	c := kernel.Command{Op: kernel.Conv2DBackData, M: uint32(s.m), N: uint32(s.n), K: uint32(s.k), L: uint32(s.groups), Params: s.params()}
-	data := testCase{name: name, c: c, in: [4][]uint32{make([]uint32, len(a)), words(dy), words(b)}, want: make([]approx, len(a))}
+	c := kernel.Command{
+		Op: kernel.Conv2DBackData, M: uint32(s.m), N: uint32(s.n), K: uint32(s.k), L: uint32(s.groups),
+		Params: s.params(),
+	}
+	data := testCase{
+		name: name, c: c, in: [4][]uint32{make([]uint32, len(a)), words(dy), words(b)}, want: make([]approx, len(a)),
+	}
 	c.Op = kernel.Conv2DBackFilter
-	filter := testCase{name: name, c: c, in: [4][]uint32{make([]uint32, len(b)), words(a), words(dy)}, want: make([]approx, len(b))}
+	filter := testCase{
+		name: name, c: c, in: [4][]uint32{make([]uint32, len(b)), words(a), words(dy)}, want: make([]approx, len(b)),
+	}
 	gather := func(n *approx, v float64) { n.v, n.size = n.v+v, n.size+math.Abs(v) }
 	for i := range s.m * s.n {
 		image, f := i/s.n, i%s.n
@@ -217,14 +227,18 @@ func convolveBack(name string, s shape) []testCase {
 
 func attentionBack(name string, flags uint16, s [6]int, scale float64) testCase {
 	m, heads, dim, kvHeads, pos, rows := s[0], s[1], s[2], s[3], s[4], s[5]
-	c := kernel.Command{Op: kernel.AttentionBack, Flags: flags, M: uint32(m), N: uint32(heads), K: uint32(dim), L: uint32(kvHeads)}
+	c := kernel.Command{
+		Op: kernel.AttentionBack, Flags: flags, M: uint32(m), N: uint32(heads), K: uint32(dim), L: uint32(kvHeads),
+	}
 	c.Params = [10]uint32{uint32(pos), uint32(rows), f32(scale)}
 	if scale == 0 {
 		scale = 1 / math.Sqrt(float64(dim))
 	}
 	queries, width := m*heads*dim, kvHeads*dim
 	a, dy := numbers(191, queries+2*rows*width), numbers(192, queries)
-	tr := testCase{name: name, c: c, in: [4][]uint32{make([]uint32, len(a)), words(a), words(dy)}, want: make([]approx, len(a))}
+	tr := testCase{
+		name: name, c: c, in: [4][]uint32{make([]uint32, len(a)), words(a), words(dy)}, want: make([]approx, len(a)),
+	}
 	gather := func(i int, v float64) {
 		tr.want[i].v, tr.want[i].size = tr.want[i].v+v, tr.want[i].size+4*math.Abs(v)+0.1
 	}
@@ -259,7 +273,10 @@ func attentionBack(name string, flags uint16, s [6]int, scale float64) testCase 
 }
 
 func scatter(name string, table, n int, ids []int) testCase {
-	c := kernel.Command{Op: kernel.GetRowsBack, M: uint32(len(ids)), N: uint32(n), K: uint32(table), B: kernel.Operand{Type: kernel.I32}}
+	c := kernel.Command{
+		Op: kernel.GetRowsBack, M: uint32(len(ids)), N: uint32(n), K: uint32(table),
+		B: kernel.Operand{Type: kernel.I32},
+	}
 	dst, a := numbers(201, table*n), numbers(202, len(ids)*n)
 	tr := testCase{name: name, c: c, in: [4][]uint32{words(dst), words(a), indices(ids)}}
 	for _, v := range dst {

@@ -22,9 +22,15 @@ func weights() (all []testCase) {
 		all = append(all, lanes, chain)
 		n := 3 * f.Elements
 		table, values := randomWeights(t, 5*n)
-		c := kernel.Command{Op: kernel.GetRows, M: 3, N: uint32(n), K: 5, A: kernel.Operand{Type: t}, B: kernel.Operand{Type: kernel.I32}}
-		all = append(all, testCase{name: f.Name, c: c, in: [4][]uint32{make([]uint32, 3*n), table, indices([]int{4, 1, 5})},
-			bits: [4][]uint32{slices.Concat(words(values[4*n:]), words(values[n:2*n]), slices.Repeat([]uint32{0x7fc00000}, n))}})
+		c := kernel.Command{
+			Op: kernel.GetRows, M: 3, N: uint32(n), K: 5, A: kernel.Operand{Type: t},
+			B: kernel.Operand{Type: kernel.I32},
+		}
+		all = append(all,
+			testCase{name: f.Name, c: c, in: [4][]uint32{make([]uint32, 3*n), table, indices([]int{4, 1, 5})},
+				bits: [4][]uint32{
+					slices.Concat(words(values[4*n:]), words(values[n:2*n]), slices.Repeat([]uint32{0x7fc00000}, n)),
+				}})
 	}
 	return all
 }
@@ -52,13 +58,19 @@ func randomWeights(t kernel.DType, n int) (w []uint32, values []float64) {
 }
 
 func weightProduct(t kernel.DType, m, n, k int) testCase {
-	c := kernel.Command{Op: kernel.GemmGGUF, M: uint32(m), N: uint32(n), K: uint32(k), B: kernel.Operand{Type: t}, Params: [10]uint32{f32(0.5)}}
+	c := kernel.Command{
+		Op: kernel.GemmGGUF, M: uint32(m), N: uint32(n), K: uint32(k), B: kernel.Operand{Type: t},
+		Params: [10]uint32{f32(0.5)},
+	}
 	if n > 30 {
 		c.Flags = kernel.ReLU
 	}
 	before, a, bias := numbers(71, m*n), numbers(72, m*k), numbers(73, n)
 	blocks, b := randomWeights(t, n*k)
-	tr := testCase{name: fmt.Sprint(t.Format().Name, []int{m, n, k}), c: c, in: [4][]uint32{words(before), words(a), blocks, words(bias)}}
+	tr := testCase{
+		name: fmt.Sprint(t.Format().Name, []int{m, n, k}), c: c,
+		in: [4][]uint32{words(before), words(a), blocks, words(bias)},
+	}
 	for at := 0; t.Format().Group > 0 && at < len(a); at += kernel.Block {
 		q := quantized(a[at:at+kernel.Block], kernel.Q8)
 		for e := range kernel.Block {

@@ -42,7 +42,10 @@ func Open(lib string) (*Sensor, error) {
 			return nil, fmt.Errorf("%w: %s lacks %s", ErrNoDriver, lib, names[0])
 		}
 	}
-	s := &Sensor{lib: nvml.New(nvml.WithLibraryPath(lib)), symbols: map[string]bool{}, lastSample: map[int]uint64{}, procs: map[int]map[int]gpuProcess{}}
+	s := &Sensor{
+		lib: nvml.New(nvml.WithLibraryPath(lib)), symbols: map[string]bool{}, lastSample: map[int]uint64{},
+		procs: map[int]map[int]gpuProcess{},
+	}
 	if ret := s.lib.Init(); ret != nvml.SUCCESS {
 		return nil, fmt.Errorf("%w: cannot initialize NVML: %s", ErrNoDriver, errorString(ret))
 	}
@@ -91,16 +94,22 @@ func (s *Sensor) Read(ours []int) ([]Sample, error) {
 }
 
 func (s *Sensor) sample(i int, d nvml.Device, ours []int) Sample {
-	x := Sample{Index: i, Model: queryString(s, d.GetName, "nvmlDeviceGetName"), UUID: queryString(s, d.GetUUID, "nvmlDeviceGetUUID"),
+	x := Sample{Index: i, Model: queryString(s, d.GetName, "nvmlDeviceGetName"),
+		UUID:   queryString(s, d.GetUUID, "nvmlDeviceGetUUID"),
 		Memory: Unknown, Used: Unknown, Load: Unknown,
-		Celsius:    queryNumber[int](s, func() (uint32, nvml.Return) { return d.GetTemperature(nvml.TEMPERATURE_GPU) }, "nvmlDeviceGetTemperature"),
+		Celsius: queryNumber[int](s, func() (uint32, nvml.Return) {
+			return d.GetTemperature(nvml.TEMPERATURE_GPU)
+		}, "nvmlDeviceGetTemperature"),
 		Milliwatts: queryNumber[int](s, d.GetPowerUsage, "nvmlDeviceGetPowerUsage"),
 		PowerLimit: queryNumber[int](s, d.GetEnforcedPowerLimit, "nvmlDeviceGetEnforcedPowerLimit"),
 		Energy:     queryNumber[int64](s, d.GetTotalEnergyConsumption, "nvmlDeviceGetTotalEnergyConsumption"),
 		ECC: queryNumber[int64](s, func() (uint64, nvml.Return) {
 			return d.GetTotalEccErrors(nvml.MEMORY_ERROR_TYPE_UNCORRECTED, nvml.VOLATILE_ECC)
 		}, "nvmlDeviceGetTotalEccErrors"),
-		MIG:     queryNumber[int](s, func() (int, nvml.Return) { is, _, ret := d.GetMigMode(); return is, ret }, "nvmlDeviceGetMigMode"),
+		MIG: queryNumber[int](s, func() (int, nvml.Return) {
+			is, _, ret := d.GetMigMode()
+			return is, ret
+		}, "nvmlDeviceGetMigMode"),
 		Display: queryNumber[int](s, d.GetDisplayActive, "nvmlDeviceGetDisplayActive"),
 	}
 	if m, ok := call(s, d.GetMemoryInfo, "nvmlDeviceGetMemoryInfo"); ok {
@@ -109,7 +118,8 @@ func (s *Sensor) sample(i int, d nvml.Device, ours []int) Sample {
 	if u, ok := call(s, d.GetUtilizationRates, "nvmlDeviceGetUtilizationRates"); ok {
 		x.Load = int(u.Gpu)
 	}
-	if p, ok := call(s, d.GetPciInfo, "nvmlDeviceGetPciInfo_v3", "nvmlDeviceGetPciInfo_v2", "nvmlDeviceGetPciInfo"); ok {
+	if p, ok := call(s, d.GetPciInfo, "nvmlDeviceGetPciInfo_v3", "nvmlDeviceGetPciInfo_v2",
+		"nvmlDeviceGetPciInfo"); ok {
 		x.Bus = fmt.Sprintf("%08x:%02x:%02x.0", p.Domain, p.Bus, p.Device)
 	}
 	if bits, ok := call(s, d.GetCurrentClocksThrottleReasons, "nvmlDeviceGetCurrentClocksThrottleReasons"); ok {
@@ -167,7 +177,9 @@ func queryString(s *Sensor, f func() (string, nvml.Return), name string) string 
 	return v
 }
 
-func queryNumber[N int | int64, T ~int | ~int32 | ~uint32 | ~uint64](s *Sensor, f func() (T, nvml.Return), name string) N {
+func queryNumber[N int | int64, T ~int | ~int32 | ~uint32 | ~uint64](
+	s *Sensor, f func() (T, nvml.Return), name string,
+) N {
 	if v, ok := call(s, f, name); ok {
 		return N(v)
 	}

@@ -22,7 +22,8 @@ func fake(t *testing.T, flags ...string) string {
 		t.Skip("gcc is required to build the fake NVML library")
 	}
 	lib := filepath.Join(t.TempDir(), "libnvidia-ml.so.1")
-	if out, err := exec.Command(cc, append(flags, "-shared", "-fPIC", "-w", "-o", lib, "testdata/fake.c")...).CombinedOutput(); err != nil {
+	if out, err := exec.Command(cc,
+		append(flags, "-shared", "-fPIC", "-w", "-o", lib, "testdata/fake.c")...).CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	return lib
@@ -72,14 +73,17 @@ func TestRead(t *testing.T) {
 		t.Fatalf("%d devices, want 2", len(all))
 	}
 	x := all[0]
-	want := nvml.Sample{Index: 0, UUID: "GPU-0", Model: "Fake 0", Memory: 24 << 30, Used: 4 << 30, Load: 60, ForeignLoad: 40, Foreign: 1,
-		Celsius: 55, Milliwatts: 120000, PowerLimit: nvml.Unknown, Energy: 120000, ECC: 2, MIG: 0, Display: nvml.Unknown,
+	want := nvml.Sample{Index: 0, UUID: "GPU-0", Model: "Fake 0", Memory: 24 << 30, Used: 4 << 30,
+		Load: 60, ForeignLoad: 40, Foreign: 1,
+		Celsius: 55, Milliwatts: 120000, PowerLimit: nvml.Unknown, Energy: 120000, ECC: 2, MIG: 0,
+		Display:  nvml.Unknown,
 		Throttle: []string{"hardware slowdown", "thermal, by hardware"}}
 	if !reflect.DeepEqual(x, want) {
 		t.Errorf("read %+v\nwant %+v", x, want)
 	}
 	const no = nvml.Unknown
-	want = nvml.Sample{Index: 2, UUID: "GPU-2", Model: "Fake 2", Memory: 24 << 30, Used: 4 << 30, Load: no, ForeignLoad: no,
+	want = nvml.Sample{Index: 2, UUID: "GPU-2", Model: "Fake 2", Memory: 24 << 30, Used: 4 << 30,
+		Load: no, ForeignLoad: no,
 		Celsius: no, Milliwatts: no, PowerLimit: no, Energy: no, ECC: no, MIG: no, Display: no}
 	if !reflect.DeepEqual(all[1], want) {
 		t.Errorf("read %+v\nwant %+v", all[1], want)
@@ -97,7 +101,8 @@ func TestRead(t *testing.T) {
 		{nil, 2, 60},
 	} {
 		if x := read(t, s, tc.ours...)[0]; x.Foreign != tc.processes || x.ForeignLoad != tc.foreign {
-			t.Errorf("with own PIDs %v: got %d foreign processes at %d%% load, want %d at %d%%", tc.ours, x.Foreign, x.ForeignLoad, tc.processes, tc.foreign)
+			t.Errorf("with own PIDs %v: got %d foreign processes at %d%% load, want %d at %d%%",
+				tc.ours, x.Foreign, x.ForeignLoad, tc.processes, tc.foreign)
 		}
 	}
 }
@@ -107,7 +112,8 @@ func TestRead(t *testing.T) {
 func TestOldDriver(t *testing.T) {
 	s, _ := open(t, fake(t, "-DOLD"), "1 60 55 120000 100 40 2 0 0\n")
 	const no = nvml.Unknown
-	want := nvml.Sample{Model: "Fake 0", Memory: no, Used: no, Load: no, ForeignLoad: no, Foreign: no, Celsius: 55, Milliwatts: no,
+	want := nvml.Sample{Model: "Fake 0", Memory: no, Used: no, Load: no, ForeignLoad: no, Foreign: no,
+		Celsius: 55, Milliwatts: no,
 		PowerLimit: no, Energy: no, ECC: no, MIG: no, Display: no}
 	if x := read(t, s)[0]; !reflect.DeepEqual(x, want) || s.Driver() != "" {
 		t.Errorf("read %+v\nwant %+v", x, want)

@@ -48,7 +48,8 @@ var throttleReasons = [...]struct {
 	bit  uint64
 	name string
 }{
-	{0x04, "power cap"}, {0x08, "hardware slowdown"}, {0x20, "thermal, by software"}, {0x40, "thermal, by hardware"}, {0x80, "power brake"},
+	{0x04, "power cap"}, {0x08, "hardware slowdown"}, {0x20, "thermal, by software"}, {0x40, "thermal, by hardware"},
+	{0x80, "power brake"},
 }
 
 func throttled(bits uint64) (why []string) {

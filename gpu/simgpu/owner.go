@@ -36,8 +36,9 @@ func (o Owner) Read([]int) ([]nvml.Sample, error) {
 		now = time.Now
 	}
 	busy := now().Sub(o.Since)%o.Every - (o.Every - o.Works) // negative while the owner is idle
-	x := nvml.Sample{Model: "simulated", Memory: nvml.Unknown, Used: nvml.Unknown, PowerLimit: nvml.Unknown, Energy: nvml.Unknown,
-		ECC: nvml.Unknown, MIG: nvml.Unknown, Display: nvml.Unknown, Celsius: idleCelsius, Milliwatts: 30_000}
+	x := nvml.Sample{Model: "simulated", Memory: nvml.Unknown, Used: nvml.Unknown, PowerLimit: nvml.Unknown,
+		Energy: nvml.Unknown,
+		ECC:    nvml.Unknown, MIG: nvml.Unknown, Display: nvml.Unknown, Celsius: idleCelsius, Milliwatts: 30_000}
 	if busy >= 0 {
 		x.Load, x.ForeignLoad, x.Foreign, x.Milliwatts = 90, 90, 1, 300_000
 		x.Celsius += int((busyCelsius - idleCelsius) * (1 - math.Exp(-busy.Seconds()/60)))

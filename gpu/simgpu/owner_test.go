@@ -17,11 +17,13 @@ func TestOwner(t *testing.T) {
 		at      time.Duration
 		foreign int
 		hot     bool
-	}{{0, 0, false}, {99 * time.Second, 0, false}, {100 * time.Second, 1, false}, {119 * time.Second, 1, true}, {2 * time.Minute, 0, false},
+	}{{0, 0, false}, {99 * time.Second, 0, false}, {100 * time.Second, 1, false}, {119 * time.Second, 1, true},
+		{2 * time.Minute, 0, false},
 		{239 * time.Second, 1, true}} {
 		o.Now = func() time.Time { return begin.Add(tc.at) }
 		all, err := o.Read(nil)
-		if err != nil || len(all) != 1 || all[0].Foreign != tc.foreign || all[0].Celsius > 40 != tc.hot || all[0].Model != "simulated" {
+		if err != nil || len(all) != 1 || all[0].Foreign != tc.foreign || all[0].Celsius > 40 != tc.hot ||
+			all[0].Model != "simulated" {
 			t.Errorf("after %v: %+v, %v", tc.at, all, err)
 		}
 	}

@@ -55,5 +55,7 @@ func New(name string) (*Backend, error) {
 
 // Info describes the simulated GPU.
 func (b *Backend) Info() kernel.Info {
-	return kernel.Info{Model: b.model.Name, Backend: "simulated", VRAM: b.model.VRAM, Speed: b.model.Speed, Simulated: true}
+	return kernel.Info{
+		Model: b.model.Name, Backend: "simulated", VRAM: b.model.VRAM, Speed: b.model.Speed, Simulated: true,
+	}
 }

@@ -24,7 +24,8 @@ func TestInfoReportsSimulated(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if info := b.Info(); !info.Simulated || info.Backend != "simulated" || info.VRAM != m.VRAM || info.Speed != m.Speed {
+		if info := b.Info(); !info.Simulated || info.Backend != "simulated" || info.VRAM != m.VRAM ||
+			info.Speed != m.Speed {
 			t.Errorf("%s: Info = %+v", m.Name, info)
 		}
 	}

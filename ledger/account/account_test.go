@@ -53,7 +53,8 @@ func newMemState() *memState {
 	p.Holdback, p.Fee, p.DailyMint = 250_000, 100_000, 1000
 	return &memState{
 		mesh:    record.Mesh{Mint: pub(mint), Gateways: []record.Member{{Key: pub(gateway)}}, Params: p},
-		balance: map[account.ID]account.Balance{}, job: map[record.Ref]account.Job{}, task: map[account.Task]account.TaskState{},
+		balance: map[account.ID]account.Balance{}, job: map[record.Ref]account.Job{},
+		task:  map[account.Task]account.TaskState{},
 		lease: map[record.Ref]account.Lease{}, external: map[string]bool{}, minted: map[uint32]record.Amount{},
 		facts: map[account.Name][]byte{},
 	}
@@ -114,7 +115,9 @@ func (m *memState) store(f account.Effects) {
 }
 
 func deposit(amount record.Amount, external string) record.Entry {
-	return record.Entry{Kind: record.TypeDeposit, Deposit: &record.Deposit{To: pub(tenant).ID(), Amount: amount, External: external}}
+	return record.Entry{
+		Kind: record.TypeDeposit, Deposit: &record.Deposit{To: pub(tenant).ID(), Amount: amount, External: external},
+	}
 }
 
 func jobTerms() record.Job {
@@ -143,7 +146,12 @@ func lease(l record.Lease, b record.Bid) record.Entry {
 // result returns an unsigned receipt for the lease and the unsigned voucher that pays it.
 func result(l record.Signed[record.Lease]) (record.Receipt, record.Voucher) {
 	const work = 288e6 // This much work costs 20 µcredits at a quarter of a credit per hour.
-	return record.Receipt{Lease: l.Ref(), Outcome: record.Outcome{Job: l.Value.Job, Shard: l.Value.Shard, Attempt: l.Value.Attempt, End: record.Exited, Usage: record.Usage{Work: work}}},
+	return record.Receipt{
+			Lease: l.Ref(), Outcome: record.Outcome{
+				Job: l.Value.Job, Shard: l.Value.Shard, Attempt: l.Value.Attempt, End: record.Exited,
+				Usage: record.Usage{Work: work},
+			},
+		},
 		record.Voucher{Lease: l.Ref(), N: 1, Amount: 20, Work: work}
 }
 
@@ -152,7 +160,9 @@ func settle(r record.Receipt, v record.Voucher, last bool) record.Entry {
 	if v.Receipt == (record.Ref{}) {
 		v.Receipt = s.Ref()
 	}
-	return record.Entry{Kind: record.TypeSettle, Settle: &record.Settle{Receipt: s, Voucher: sign(gateway, v), Last: last}}
+	return record.Entry{
+		Kind: record.TypeSettle, Settle: &record.Settle{Receipt: s, Voucher: sign(gateway, v), Last: last},
+	}
 }
 
 func TestDeposit(t *testing.T) {
@@ -163,23 +173,34 @@ func TestDeposit(t *testing.T) {
 		e   record.Entry
 		err error
 	}{
-		"again":                {mint, now, deposit(400, "first"), account.ErrDuplicate},
-		"again, next day":      {mint, now + day, deposit(1, "first"), account.ErrDuplicate},
-		"up to the cap":        {mint, now, deposit(600, "x"), nil},
-		"above the cap":        {mint, now, deposit(601, "x"), account.ErrCap},
-		"above 64 bits":        {mint, now, deposit(math.MaxUint64, "x"), account.ErrCap},
-		"next day":             {mint, now + day, deposit(1000, "x"), nil},
-		"not the mint":         {tenant, now, deposit(1, "x"), account.ErrAuthor},
-		"nothing":              {mint, now, deposit(0, "x"), account.ErrEntry},
-		"no reference":         {mint, now, deposit(1, ""), account.ErrEntry},
-		"a long reference":     {mint, now, deposit(1, strings.Repeat("x", 129)), account.ErrEntry},
-		"no recipient":         {mint, now, record.Entry{Kind: record.TypeDeposit, Deposit: &record.Deposit{Amount: 1, External: "x"}}, account.ErrEntry},
-		"in a job's stream":    {mint, now, record.Entry{Kind: record.TypeDeposit, Stream: record.Ref{9}, Deposit: deposit(1, "x").Deposit}, account.ErrEntry},
-		"body of another type": {mint, now, record.Entry{Kind: record.TypeJob, Deposit: deposit(1, "x").Deposit}, account.ErrEntry},
-		"no body":              {mint, now, record.Entry{Kind: record.TypeDeposit}, account.ErrEntry},
-		"two bodies":           {mint, now, record.Entry{Kind: record.TypeDeposit, Deposit: deposit(1, "x").Deposit, Cut: &record.Cut{}}, account.ErrEntry},
-		"an unknown kind":      {mint, now, record.Entry{Kind: 99, Deposit: deposit(1, "x").Deposit}, account.ErrEntry},
-		"kind zero":            {mint, now, record.Entry{Kind: 0, Deposit: deposit(1, "x").Deposit}, account.ErrEntry},
+		"again":            {mint, now, deposit(400, "first"), account.ErrDuplicate},
+		"again, next day":  {mint, now + day, deposit(1, "first"), account.ErrDuplicate},
+		"up to the cap":    {mint, now, deposit(600, "x"), nil},
+		"above the cap":    {mint, now, deposit(601, "x"), account.ErrCap},
+		"above 64 bits":    {mint, now, deposit(math.MaxUint64, "x"), account.ErrCap},
+		"next day":         {mint, now + day, deposit(1000, "x"), nil},
+		"not the mint":     {tenant, now, deposit(1, "x"), account.ErrAuthor},
+		"nothing":          {mint, now, deposit(0, "x"), account.ErrEntry},
+		"no reference":     {mint, now, deposit(1, ""), account.ErrEntry},
+		"a long reference": {mint, now, deposit(1, strings.Repeat("x", 129)), account.ErrEntry},
+		"no recipient": {
+			mint, now, record.Entry{Kind: record.TypeDeposit, Deposit: &record.Deposit{Amount: 1, External: "x"}},
+			account.ErrEntry,
+		},
+		"in a job's stream": {
+			mint, now, record.Entry{Kind: record.TypeDeposit, Stream: record.Ref{9}, Deposit: deposit(1, "x").Deposit},
+			account.ErrEntry,
+		},
+		"body of another type": {
+			mint, now, record.Entry{Kind: record.TypeJob, Deposit: deposit(1, "x").Deposit}, account.ErrEntry,
+		},
+		"no body": {mint, now, record.Entry{Kind: record.TypeDeposit}, account.ErrEntry},
+		"two bodies": {
+			mint, now, record.Entry{Kind: record.TypeDeposit, Deposit: deposit(1, "x").Deposit, Cut: &record.Cut{}},
+			account.ErrEntry,
+		},
+		"an unknown kind": {mint, now, record.Entry{Kind: 99, Deposit: deposit(1, "x").Deposit}, account.ErrEntry},
+		"kind zero":       {mint, now, record.Entry{Kind: 0, Deposit: deposit(1, "x").Deposit}, account.ErrEntry},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newMemState()
@@ -212,22 +233,26 @@ func TestOpenEscrow(t *testing.T) {
 		change func(*record.Job)
 		err    error
 	}{
-		"valid terms":               {func(*record.Job) {}, nil},
-		"no shards":                 {func(j *record.Job) { j.Shards = 0 }, account.ErrEntry},
-		"maximum shards":            {func(j *record.Job) { j.Shards = account.MaxShards }, nil},
-		"too many shards":           {func(j *record.Job) { j.Shards = account.MaxShards + 1 }, account.ErrEntry},
-		"too many retries":          {func(j *record.Job) { j.Retries = account.MaxRetries + 1 }, account.ErrEntry},
-		"no tier":                   {func(j *record.Job) { j.Tier = 0 }, account.ErrEntry},
-		"unknown tier":              {func(j *record.Job) { j.Tier = 4 }, account.ErrEntry},
-		"no total":                  {func(j *record.Job) { j.MaxTotal = 0 }, account.ErrEntry},
-		"no price":                  {func(j *record.Job) { j.MaxPrice = 0 }, nil},
-		"no body":                   {func(j *record.Job) { j.Body = record.Ref{} }, account.ErrEntry},
-		"short nonce":               {func(j *record.Job) { j.Nonce = j.Nonce[1:] }, account.ErrEntry},
-		"negative retention":        {func(j *record.Job) { j.Retention = -1 }, account.ErrEntry},
-		"negative rtt":              {func(j *record.Job) { j.Needs.MaxRTT = -1 }, account.ErrEntry},
-		"reliability above 1":       {func(j *record.Job) { j.Needs.Reliability = 1e6 + 1 }, account.ErrEntry},
-		"long region":               {func(j *record.Job) { j.Needs.Region = strings.Repeat("x", 129) }, account.ErrEntry},
-		"long model":                {func(j *record.Job) { j.Needs.Model = strings.Repeat("x", 129) }, account.ErrEntry},
+		"valid terms":         {func(*record.Job) {}, nil},
+		"no shards":           {func(j *record.Job) { j.Shards = 0 }, account.ErrEntry},
+		"maximum shards":      {func(j *record.Job) { j.Shards = account.MaxShards }, nil},
+		"too many shards":     {func(j *record.Job) { j.Shards = account.MaxShards + 1 }, account.ErrEntry},
+		"too many retries":    {func(j *record.Job) { j.Retries = account.MaxRetries + 1 }, account.ErrEntry},
+		"no tier":             {func(j *record.Job) { j.Tier = 0 }, account.ErrEntry},
+		"unknown tier":        {func(j *record.Job) { j.Tier = 4 }, account.ErrEntry},
+		"no total":            {func(j *record.Job) { j.MaxTotal = 0 }, account.ErrEntry},
+		"no price":            {func(j *record.Job) { j.MaxPrice = 0 }, nil},
+		"no body":             {func(j *record.Job) { j.Body = record.Ref{} }, account.ErrEntry},
+		"short nonce":         {func(j *record.Job) { j.Nonce = j.Nonce[1:] }, account.ErrEntry},
+		"negative retention":  {func(j *record.Job) { j.Retention = -1 }, account.ErrEntry},
+		"negative rtt":        {func(j *record.Job) { j.Needs.MaxRTT = -1 }, account.ErrEntry},
+		"reliability above 1": {func(j *record.Job) { j.Needs.Reliability = 1e6 + 1 }, account.ErrEntry},
+		"long region": {func(j *record.Job) {
+			j.Needs.Region = strings.Repeat("x", 129)
+		}, account.ErrEntry},
+		"long model": {func(j *record.Job) {
+			j.Needs.Model = strings.Repeat("x", 129)
+		}, account.ErrEntry},
 		"expired":                   {func(j *record.Job) { j.Expires = now }, account.ErrClosed},
 		"delegate is not a gateway": {func(j *record.Job) { j.Delegate = pub(stranger).ID() }, account.ErrEntry},
 		"whole balance":             {func(j *record.Job) { j.MaxTotal = 1000 }, nil},
@@ -243,7 +268,8 @@ func TestOpenEscrow(t *testing.T) {
 			tc.change(&j)
 			err := m.post(gateway, now, jobEntry(j, tenant))
 			var overdraft *account.OverdraftError
-			if want := errors.As(tc.err, &overdraft); want != errors.As(err, &overdraft) || !want && !errors.Is(err, tc.err) {
+			if want := errors.As(tc.err, &overdraft); want != errors.As(err, &overdraft) ||
+				!want && !errors.Is(err, tc.err) {
 				t.Errorf("post: %v, want %v", err, tc.err)
 			}
 			if err == nil {
@@ -258,7 +284,8 @@ func TestOpenEscrow(t *testing.T) {
 		t.Fatal(err)
 	}
 	var overdraft *account.OverdraftError
-	if err := broke.post(gateway, now, jobEntry(jobTerms(), stranger)); !errors.As(err, &overdraft) || overdraft.Account.Owner != pub(stranger).ID() {
+	if err := broke.post(gateway, now, jobEntry(jobTerms(), stranger)); !errors.As(err, &overdraft) ||
+		overdraft.Account.Owner != pub(stranger).ID() {
 		t.Errorf("job signed by an unfunded key: got %v, want an overdraft of that key's account", err)
 	}
 }
@@ -297,7 +324,9 @@ func TestLease(t *testing.T) {
 		"bid in grace":        {func(_ *record.Lease, b *record.Bid) { b.Expires = now - 60_000 }, nil},
 		"bid expired":         {func(_ *record.Lease, b *record.Bid) { b.Expires = now - 60_001 }, account.ErrClosed},
 		"simulated":           {func(_ *record.Lease, b *record.Bid) { b.Device.Simulated = true }, account.ErrEntry},
-		"long model":          {func(_ *record.Lease, b *record.Bid) { b.Device.Model = strings.Repeat("x", 129) }, account.ErrEntry},
+		"long model": {func(_ *record.Lease, b *record.Bid) {
+			b.Device.Model = strings.Repeat("x", 129)
+		}, account.ErrEntry},
 		"bid in the far past": {func(_ *record.Lease, b *record.Bid) { b.Expires = math.MinInt64 }, account.ErrClosed},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -306,7 +335,8 @@ func TestLease(t *testing.T) {
 			tc.change(&l, &b)
 			err := m.post(stranger, now, lease(l, b))
 			var overdraft *account.OverdraftError
-			if want := errors.As(tc.err, &overdraft); want != errors.As(err, &overdraft) || !want && !errors.Is(err, tc.err) {
+			if want := errors.As(tc.err, &overdraft); want != errors.As(err, &overdraft) ||
+				!want && !errors.Is(err, tc.err) {
 				t.Errorf("post: %v, want %v", err, tc.err)
 			}
 		})
@@ -358,7 +388,8 @@ func TestLeaseAttemptsAreSequential(t *testing.T) {
 	if err := m.post(tenant, now, by(tenant, l, b)); err != nil {
 		t.Errorf("the second attempt, by the tenant: %v", err)
 	}
-	if err := m.post(tenant, now, record.Entry{Kind: record.TypeCut, Cut: &record.Cut{Lease: record.Ref{1}}}); !errors.Is(err, account.ErrUnknown) {
+	if err := m.post(tenant, now, record.Entry{Kind: record.TypeCut,
+		Cut: &record.Cut{Lease: record.Ref{1}}}); !errors.Is(err, account.ErrUnknown) {
 		t.Errorf("cut of an unknown lease: %v", err)
 	}
 }
@@ -369,8 +400,10 @@ func TestCharge(t *testing.T) {
 		work record.Work
 		want record.Amount
 	}{
-		{0, 0, 0}, {1, 3600e9, 1}, {1, 3600e9 - 1, 0}, {record.Credit, 3600e9, record.Credit}, {record.Credit / 4, 288e6, 20},
-		{math.MaxUint64, 3600e9, math.MaxUint64}, {math.MaxUint64, 3600e9 + 1, math.MaxUint64}, {math.MaxUint64, math.MaxUint64, math.MaxUint64},
+		{0, 0, 0}, {1, 3600e9, 1}, {1, 3600e9 - 1, 0}, {record.Credit, 3600e9, record.Credit},
+		{record.Credit / 4, 288e6, 20},
+		{math.MaxUint64, 3600e9, math.MaxUint64}, {math.MaxUint64, 3600e9 + 1, math.MaxUint64},
+		{math.MaxUint64, math.MaxUint64, math.MaxUint64},
 	} {
 		if got := account.Charge(tc.rate, tc.work); got != tc.want {
 			t.Errorf("Charge(%d, %d) = %d, want %d", tc.rate, tc.work, got, tc.want)

@@ -26,7 +26,8 @@ func attest(t entryContext, signed record.Signed[record.Bench]) (Effects, error)
 	case b.FLOPS == 0 || b.Bandwidth == 0:
 		return Effects{}, rejectf(ErrEntry, "no speed was measured")
 	case len(b.Model) > maxText || len(b.Backend) > maxText || len(b.Hardware) > 2*maxText:
-		return Effects{}, rejectf(ErrEntry, "model and backend are limited to %d bytes, hardware to %d", maxText, 2*maxText)
+		return Effects{}, rejectf(ErrEntry, "model and backend are limited to %d bytes, hardware to %d",
+			maxText, 2*maxText)
 	}
 	f := Effects{Parties: []Party{{t.by, Seller}}}
 	f.setFact(name.Kind, name.Of, today)

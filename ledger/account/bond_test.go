@@ -31,10 +31,19 @@ func TestSlash(t *testing.T) {
 			m := newMemState()
 			m.balance[account.ID{Kind: account.Stake, Owner: who}] = account.Balance{CreditsPosted: tc.bond}
 			m.balance[account.ID{Kind: account.Holdback, Owner: who}] = account.Balance{CreditsPosted: tc.held}
-			facts := []account.Fact{{Name: account.Name{Kind: account.FactVesting, Of: who}, Value: account.Vesting{}.Hold(now, 10, tc.held)}}
+			facts := []account.Fact{
+				{
+					Name:  account.Name{Kind: account.FactVesting, Of: who},
+					Value: account.Vesting{}.Hold(now, 10, tc.held),
+				},
+			}
 			if tc.leaving > 0 {
 				facts = append(facts, account.Fact{Name: account.Name{Kind: account.FactLeaving, Of: who},
-					Value: account.Unbonding{Parts: []account.UnbondingPart{{Amount: tc.leaving / 2, Ripe: now}, {Amount: tc.leaving - tc.leaving/2, Ripe: now + 1}}}})
+					Value: account.Unbonding{
+						Parts: []account.UnbondingPart{
+							{Amount: tc.leaving / 2, Ripe: now}, {Amount: tc.leaving - tc.leaving/2, Ripe: now + 1},
+						},
+					}})
 			}
 			m.store(account.Effects{Facts: facts})
 			f, sum, err := account.Slash(m, who, tc.ppm)

@@ -32,8 +32,10 @@ func TestCancel(t *testing.T) {
 		}
 	}
 	before := m.free(account.Escrow, job)
-	if err := m.post(stranger, now, cancelBy(tenant, job)); err != nil || !m.job[job].Cancelled || m.free(account.Escrow, job) != before {
-		t.Fatalf("tenant's cancel posted by a third party: %v, job %+v, escrow %v, want %v", err, m.job[job], m.free(account.Escrow, job), before)
+	if err := m.post(stranger, now, cancelBy(tenant, job)); err != nil || !m.job[job].Cancelled ||
+		m.free(account.Escrow, job) != before {
+		t.Fatalf("tenant's cancel posted by a third party: %v, job %+v, escrow %v, want %v",
+			err, m.job[job], m.free(account.Escrow, job), before)
 	}
 	if err := m.post(gateway, now, cancelBy(tenant, job)); !errors.Is(err, account.ErrDuplicate) {
 		t.Errorf("twice: %v", err)
@@ -48,7 +50,9 @@ func TestCancel(t *testing.T) {
 	if err := m.post(gateway, now, settle(r, v, false)); err != nil {
 		t.Errorf("settling a running lease after the cancel: %v", err)
 	}
-	if err := m.post(gateway, now, record.Entry{Kind: record.TypeClose, Close: &record.Close{Job: job, Why: record.ByTenant}}); err != nil {
+	if err := m.post(gateway, now, record.Entry{
+		Kind: record.TypeClose, Close: &record.Close{Job: job, Why: record.ByTenant},
+	}); err != nil {
 		t.Errorf("close: %v", err)
 	}
 	if err := m.post(gateway, now, cancelBy(tenant, job)); !errors.Is(err, account.ErrClosed) {

@@ -58,7 +58,8 @@ func challenge(t entryContext, c record.Challenge) (Effects, error) {
 	case d.Deadline != 0:
 		return Effects{}, rejectf(ErrDuplicate, "the payout was already challenged: %v", d.Verdict)
 	case l.Contest == 0:
-		return Effects{}, rejectf(ErrEntry, "a payout can be challenged only if it has a transcript and the job's audit mode is any")
+		return Effects{}, rejectf(ErrEntry,
+			"a payout can be challenged only if it has a transcript and the job's audit mode is any")
 	case t.now > l.Contest:
 		return Effects{}, rejectf(ErrClosed, "the period for challenging the payout has ended")
 	case c.Deadline < t.now+minAnswerTime || c.Deadline > t.now+maxAnswerTime:

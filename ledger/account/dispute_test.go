@@ -40,10 +40,20 @@ func withPayout(t *testing.T, change func(*record.Job, *record.Receipt)) (*memSt
 	full, v := result(*l.Lease)
 	full.Root = r.Root
 	runSteps(t, m,
-		step{"deposit", now, mint, deposit(1000, "x"), nil}, step{"to the gateway", now, tenant, transfer(gateway, 50, false), nil},
-		step{"to the provider", now, tenant, transfer(provider, 100, false), nil}, step{"its bond", now, provider, stake(100, false), nil},
-		step{"job", now, tenant, opening, nil}, step{"lease", now, gateway, l, nil}, step{"settle", now, gateway, settle(full, v, false), nil},
-		step{"close the job", now, gateway, record.Entry{Kind: record.TypeClose, Close: &record.Close{Job: opening.Job.Ref(), Why: record.Expired}}, nil})
+		step{"deposit", now, mint, deposit(1000, "x"), nil}, step{
+			"to the gateway", now, tenant, transfer(gateway, 50, false), nil,
+		},
+		step{"to the provider", now, tenant, transfer(provider, 100, false), nil}, step{
+			"its bond", now, provider, stake(100, false), nil,
+		},
+		step{"job", now, tenant, opening, nil}, step{"lease", now, gateway, l, nil}, step{
+			"settle", now, gateway, settle(full, v, false), nil,
+		},
+		step{
+			"close the job", now, gateway, record.Entry{
+				Kind: record.TypeClose, Close: &record.Close{Job: opening.Job.Ref(), Why: record.Expired},
+			}, nil,
+		})
 	return m, l.Lease.Ref()
 }
 
@@ -55,19 +65,29 @@ func TestChallenge(t *testing.T) {
 		at, wait record.Millis
 		err      error
 	}{
-		"by the gateway":                {nil, gateway, now, day, nil},
-		"by the tenant":                 {nil, tenant, now, hour, nil},
-		"on the last day":               {nil, gateway, now + 10*day, 7 * day, nil},
-		"too late":                      {nil, gateway, now + 10*day + 1, day, account.ErrClosed},
-		"after the holdback has vested": {func(j *record.Job, _ *record.Receipt) { j.Retention = 300 * day }, gateway, now + 32*day, day, account.ErrClosed},
-		"answer deadline too soon":      {nil, gateway, now, hour - 1, account.ErrEntry},
-		"answer deadline too late":      {nil, gateway, now, 7*day + 1, account.ErrEntry},
-		"by a stranger":                 {nil, stranger, now, day, account.ErrAuthor},
-		"by the provider":               {nil, provider, now, day, account.ErrAuthor},
-		"of a private job":              {func(j *record.Job, _ *record.Receipt) { j.Audit = record.AuditSelf }, gateway, now, day, account.ErrEntry},
-		"without a transcript":          {func(_ *record.Job, r *record.Receipt) { r.Root = record.Ref{} }, gateway, now, day, account.ErrEntry},
-		"after output retention ended":  {func(j *record.Job, _ *record.Receipt) { j.Retention = 0 }, gateway, now + 1, day, account.ErrClosed},
-		"maximum retention":             {func(j *record.Job, _ *record.Receipt) { j.Retention = 1<<63 - 1 }, gateway, now + day, day, nil},
+		"by the gateway":  {nil, gateway, now, day, nil},
+		"by the tenant":   {nil, tenant, now, hour, nil},
+		"on the last day": {nil, gateway, now + 10*day, 7 * day, nil},
+		"too late":        {nil, gateway, now + 10*day + 1, day, account.ErrClosed},
+		"after the holdback has vested": {func(j *record.Job, _ *record.Receipt) {
+			j.Retention = 300 * day
+		}, gateway, now + 32*day, day, account.ErrClosed},
+		"answer deadline too soon": {nil, gateway, now, hour - 1, account.ErrEntry},
+		"answer deadline too late": {nil, gateway, now, 7*day + 1, account.ErrEntry},
+		"by a stranger":            {nil, stranger, now, day, account.ErrAuthor},
+		"by the provider":          {nil, provider, now, day, account.ErrAuthor},
+		"of a private job": {func(j *record.Job, _ *record.Receipt) {
+			j.Audit = record.AuditSelf
+		}, gateway, now, day, account.ErrEntry},
+		"without a transcript": {func(_ *record.Job, r *record.Receipt) {
+			r.Root = record.Ref{}
+		}, gateway, now, day, account.ErrEntry},
+		"after output retention ended": {
+			func(j *record.Job, _ *record.Receipt) { j.Retention = 0 }, gateway, now + 1, day, account.ErrClosed,
+		},
+		"maximum retention": {func(j *record.Job, _ *record.Receipt) {
+			j.Retention = 1<<63 - 1
+		}, gateway, now + day, day, nil},
 	} {
 		m, l := withPayout(t, tc.change)
 		runSteps(t, m, step{name, tc.at, tc.by, challenge(l, tc.at+tc.wait), tc.err})
@@ -79,9 +99,15 @@ func TestChallenge(t *testing.T) {
 		step{"cannot afford the deposit", now, gateway, challenge(l, now+day), errOverdraft},
 		step{"tenant can afford the deposit", now, tenant, challenge(l, now+day), nil},
 		step{"twice", now, tenant, challenge(l, now+day), account.ErrDuplicate},
-		step{"in another job's stream", now, tenant, record.Entry{Kind: record.TypeAnswer, Stream: record.Ref{3}, Answer: answer(l).Answer}, account.ErrAuthor},
+		step{
+			"in another job's stream", now, tenant, record.Entry{
+				Kind: record.TypeAnswer, Stream: record.Ref{3}, Answer: answer(l).Answer,
+			}, account.ErrAuthor,
+		},
 	)
-	for name, nodes := range map[string][]ed25519.PrivateKey{"same owner": {gateway, provider}, "challenger owns the provider": {provider}} {
+	for name, nodes := range map[string][]ed25519.PrivateKey{
+		"same owner": {gateway, provider}, "challenger owns the provider": {provider},
+	} {
 		m, l := withPayout(t, nil)
 		owner := third
 		if len(nodes) == 1 {
@@ -91,7 +117,8 @@ func TestChallenge(t *testing.T) {
 			s := sign(k, record.Owned{Owner: id(owner)})
 			runSteps(t, m, step{"own", now, owner, record.Entry{Kind: record.TypeOwn, Own: &record.Own{Node: &s}}, nil})
 		}
-		runSteps(t, m, step{name, now, gateway, challenge(l, now+day), account.ErrAuthor}, step{"the tenant may still challenge", now, tenant, challenge(l, now+day), nil})
+		runSteps(t, m, step{name, now, gateway, challenge(l, now+day), account.ErrAuthor},
+			step{"the tenant may still challenge", now, tenant, challenge(l, now+day), nil})
 	}
 }
 
@@ -104,16 +131,26 @@ func TestAnswer(t *testing.T) {
 		step{"verdict without a challenge", now, keeper, yes(record.Upheld), account.ErrUnknown},
 		step{"challenge", now, gateway, challenge(l, now+day), nil},
 		step{"answer by a non-provider", now, gateway, answer(l), account.ErrAuthor},
-		step{"answer without a manifest", now, provider, record.Entry{Kind: record.TypeAnswer, Answer: &record.Answer{Lease: l}}, account.ErrEntry},
+		step{
+			"answer without a manifest", now, provider,
+			record.Entry{Kind: record.TypeAnswer, Answer: &record.Answer{Lease: l}}, account.ErrEntry,
+		},
 		step{"too late", now + day + 1, provider, answer(l), account.ErrClosed},
 		step{"a verdict before the answer", now, keeper, yes(record.Upheld), account.ErrEntry},
 		step{"default verdict before the deadline", now + day, gateway, resolve(l, record.Upheld), account.ErrEntry},
-		step{"dismissal after a missed answer", now + day + 1, provider, resolve(l, record.Dismissed), account.ErrEntry},
+		step{
+			"dismissal after a missed answer", now + day + 1, provider, resolve(l, record.Dismissed), account.ErrEntry,
+		},
 		step{"answer", now + day, provider, answer(l), nil},
 		step{"again", now + day, provider, answer(l), account.ErrDuplicate},
 		step{"default verdict despite an answer", now + 2*day, gateway, resolve(l, record.Upheld), account.ErrAuthor},
 		step{"by one keeper", now + 2*day, keeper, approve(m, resolve(l, record.Upheld), keeper), account.ErrAuthor},
-		step{"approvals for a different verdict", now + 2*day, keeper, record.Entry{Kind: record.TypeResolve, Approvals: yes(record.Dismissed).Approvals, Resolve: resolve(l, record.Upheld).Resolve}, account.ErrEntry},
+		step{
+			"approvals for a different verdict", now + 2*day, keeper, record.Entry{
+				Kind: record.TypeResolve, Approvals: yes(record.Dismissed).Approvals,
+				Resolve: resolve(l, record.Upheld).Resolve,
+			}, account.ErrEntry,
+		},
 		step{"no verdict", now + 2*day, keeper, yes(0), account.ErrEntry},
 		step{"unknown verdict", now + 2*day, keeper, yes(record.Undecided + 1), account.ErrEntry},
 		step{"undecided too early", now + 8*day, stranger, resolve(l, record.Undecided), account.ErrEntry},
@@ -123,7 +160,10 @@ func TestAnswer(t *testing.T) {
 		step{"once", now + 9*day, stranger, yes(record.Dismissed), account.ErrDuplicate},
 		step{"a late answer", now + 9*day, provider, answer(l), account.ErrDuplicate},
 		step{"another challenge", now + 9*day, gateway, challenge(l, now+10*day), account.ErrDuplicate},
-		step{"challenge with needless approvals", now, tenant, approve(m, challenge(l, now+day), keeper), account.ErrEntry},
+		step{
+			"challenge with needless approvals", now, tenant, approve(m, challenge(l, now+day), keeper),
+			account.ErrEntry,
+		},
 	)
 }
 
@@ -143,11 +183,15 @@ func TestAuditors(t *testing.T) {
 		step{"challenge", now, gateway, challenge(l, now+day), nil},
 		step{"answer", now, provider, answer(l), nil},
 		step{"by a keeper that is not named", now, keeper, approve(m, verdict, keeper, keeper2), account.ErrAuthor},
-		step{"by the auditors plus another keeper", now, keeper, approve(m, verdict, keeper, keeper2, third), account.ErrAuthor},
+		step{
+			"by the auditors plus another keeper", now, keeper, approve(m, verdict, keeper, keeper2, third),
+			account.ErrAuthor,
+		},
 		step{"by the named auditors", now, keeper, approve(m, verdict, keeper, third), nil},
 	)
 	for name, change := range map[string]func(*record.Job, *record.Receipt){
-		"fewer than a quorum": named(keeper), "same keeper twice": named(keeper, keeper), "not a keeper": named(keeper, stranger),
+		"fewer than a quorum": named(keeper), "same keeper twice": named(keeper, keeper),
+		"not a keeper": named(keeper, stranger),
 		"auditors with audit mode self": func(j *record.Job, r *record.Receipt) {
 			named(keeper, keeper2)(j, r)
 			j.Audit = record.AuditSelf
@@ -170,16 +214,26 @@ func TestVerdicts(t *testing.T) {
 		verdict         record.Verdict
 		held, want      money // balances during and after the dispute
 	}{
-		"true":                   {false, true, record.Dismissed, money{830, 20, 0, 0, 0, 78, 0}, money{830, 20, 0, 43, 5, 100, 0}},
-		"false":                  {false, true, record.Upheld, money{830, 20, 0, 0, 0, 78, 0}, money{850, 50, 6, 0, 0, 78, 14}},
-		"silent":                 {false, false, record.Upheld, money{830, 20, 0, 0, 0, 78, 0}, money{850, 50, 6, 0, 0, 78, 14}},
-		"undecided":              {false, true, record.Undecided, money{830, 20, 0, 0, 0, 78, 0}, before},
-		"earnings already spent": {true, true, record.Upheld, money{830, 20, 0, 0, 0, 65, 0}, money{850, 50, 6, 0, 0, 65, 14}},
+		"true": {
+			false, true, record.Dismissed, money{830, 20, 0, 0, 0, 78, 0}, money{830, 20, 0, 43, 5, 100, 0},
+		},
+		"false": {
+			false, true, record.Upheld, money{830, 20, 0, 0, 0, 78, 0}, money{850, 50, 6, 0, 0, 78, 14},
+		},
+		"silent": {
+			false, false, record.Upheld, money{830, 20, 0, 0, 0, 78, 0}, money{850, 50, 6, 0, 0, 78, 14},
+		},
+		"undecided": {false, true, record.Undecided, money{830, 20, 0, 0, 0, 78, 0}, before},
+		"earnings already spent": {
+			true, true, record.Upheld, money{830, 20, 0, 0, 0, 65, 0}, money{850, 50, 6, 0, 0, 65, 14},
+		},
 	} {
 		m, l := withPayout(t, nil)
 		has := func() money {
-			return money{m.free(account.Tenant, id(tenant)), m.free(account.Tenant, id(gateway)), m.free(account.Provider, id(gateway)), m.free(account.Provider, id(provider)),
-				m.free(account.Holdback, id(provider)), m.free(account.Stake, id(provider)), m.free(account.Insurance, [32]byte{})}
+			return money{m.free(account.Tenant, id(tenant)), m.free(account.Tenant, id(gateway)),
+				m.free(account.Provider, id(gateway)), m.free(account.Provider, id(provider)),
+				m.free(account.Holdback, id(provider)), m.free(account.Stake, id(provider)),
+				m.free(account.Insurance, [32]byte{})}
 		}
 		if got := has(); got != before {
 			t.Fatalf("%s: before %+v, want %+v", name, got, before)
@@ -187,7 +241,8 @@ func TestVerdicts(t *testing.T) {
 		if tc.spent {
 			runSteps(t, m, step{name, now, provider, transfer(stranger, 13, true), nil})
 		}
-		runSteps(t, m, step{name, now, gateway, challenge(l, now+day), nil}, step{"disputed earnings cannot be spent", now, provider, stake(1, true), errOverdraft},
+		runSteps(t, m, step{name, now, gateway, challenge(l, now+day), nil},
+			step{"disputed earnings cannot be spent", now, provider, stake(1, true), errOverdraft},
 			step{"disputed holdback does not vest", now + 8*day, stranger, vest(provider), account.ErrEntry})
 		if got := has(); got != tc.held {
 			t.Errorf("%s: balances during the dispute are %+v, want %+v", name, got, tc.held)

@@ -23,7 +23,8 @@ func TestEvidence(t *testing.T) {
 	m := funded(t)
 	m.mesh.Params.Slash = 400_000
 	m.mesh.Params.Unbond = day
-	runSteps(t, m, step{"fund the keeper", now, tenant, transfer(keeper, 300, false), nil}, step{"keeper stakes", now, keeper, stake(200, false), nil},
+	runSteps(t, m, step{"fund the keeper", now, tenant, transfer(keeper, 300, false), nil},
+		step{"keeper stakes", now, keeper, stake(200, false), nil},
 		step{"keeper unstakes part", now, keeper, unstake(150), nil})
 	for name, change := range map[string]func(*record.Evidence){
 		"one root":                             func(e *record.Evidence) { e.B = e.A },
@@ -42,7 +43,11 @@ func TestEvidence(t *testing.T) {
 		step{"accuses a non-keeper", now, stranger, against(provider, nil), account.ErrEntry},
 		step{"proven", now, stranger, against(keeper, nil), nil},
 		step{"again", now, stranger, against(keeper, nil), account.ErrDuplicate},
-		step{"at another size", now, stranger, against(keeper, func(e *record.Evidence) { e.Size, e.A, e.B = 6, head(keeper, 6, 1), head(keeper, 6, 2) }), account.ErrDuplicate},
+		step{
+			"at another size", now, stranger, against(keeper, func(e *record.Evidence) {
+				e.Size, e.A, e.B = 6, head(keeper, 6, 1), head(keeper, 6, 2)
+			}), account.ErrDuplicate,
+		},
 		step{"a keeper without a bond", now, stranger, against(keeper2, nil), nil},
 	)
 	if a, b := m.free(account.Stake, id(keeper)), m.free(account.Insurance, [32]byte{}); a != 120 || b != 80 {

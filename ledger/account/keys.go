@@ -58,7 +58,9 @@ func signer(s State, key record.NodeID, now record.Millis) (record.NodeID, error
 		return of, err
 	}
 	if h.At(now) != key {
-		return of, rejectf(ErrAuthor, "key %s does not act for account %s: it was replaced or revoked, or is not active yet", key.Short(), of.Short())
+		return of, rejectf(ErrAuthor,
+			"key %s does not act for account %s: it was replaced or revoked, or is not active yet",
+			key.Short(), of.Short())
 	}
 	return of, nil
 }
@@ -118,7 +120,8 @@ func register(t entryContext, r record.Register) (Effects, error) {
 			return Effects{}, err
 		}
 		if b.DebitsPending > 0 || b.CreditsPending > 0 {
-			return Effects{}, rejectf(ErrEntry, "the key has open leases, withdrawals or disputes; register after they have ended")
+			return Effects{}, rejectf(ErrEntry,
+				"the key has open leases, withdrawals or disputes; register after they have ended")
 		}
 		f.move(Post, ID{k, t.by}, ID{k, to}, b.Free())
 	}

@@ -75,14 +75,25 @@ func TestRegister(t *testing.T) {
 		step{"unstake part", now, tenant, unstake(40), nil},
 		step{"register another party's key", now, stranger, register(tenant, recovery), account.ErrAuthor},
 		step{"recovery key equals account key", now, tenant, register(tenant, tenant), account.ErrEntry},
-		step{"no recovery key", now, tenant, record.Entry{Kind: record.TypeRegister, Register: &record.Register{Key: pub(tenant)}}, account.ErrEntry},
+		step{
+			"no recovery key", now, tenant, record.Entry{
+				Kind: record.TypeRegister, Register: &record.Register{Key: pub(tenant)},
+			}, account.ErrEntry,
+		},
 		step{"register", now, tenant, register(tenant, recovery), nil},
 		step{"again", now, tenant, register(tenant, recovery), account.ErrDuplicate},
 		step{"again with another recovery key", now, tenant, register(tenant, third), account.ErrDuplicate},
 		step{"spend", now, tenant, transfer(stranger, 100, false), nil},
 		step{"a deposit to the key", now + day, mint, deposit(50, "key"), nil},
-		step{"a transfer to the account", now, stranger, record.Entry{Kind: record.TypeTransfer, Transfer: &record.Transfer{To: of, Amount: 10}}, nil},
-		step{"transfer to own account ID", now, tenant, record.Entry{Kind: record.TypeTransfer, Transfer: &record.Transfer{To: of, Amount: 10}}, account.ErrEntry},
+		step{
+			"a transfer to the account", now, stranger,
+			record.Entry{Kind: record.TypeTransfer, Transfer: &record.Transfer{To: of, Amount: 10}}, nil,
+		},
+		step{
+			"transfer to own account ID", now, tenant, record.Entry{
+				Kind: record.TypeTransfer, Transfer: &record.Transfer{To: of, Amount: 10},
+			}, account.ErrEntry,
+		},
 		step{"unbonding continues after registration", now + 7*day, stranger, vest(tenant), nil},
 	)
 	if got := m.free(account.Tenant, of); got != 900-100+50+10+40 {
@@ -103,12 +114,16 @@ func TestRegister(t *testing.T) {
 	runSteps(t, busy,
 		step{"the lease ends", now, gateway, settle(r, v, false), nil},
 		step{"provider registers after its lease", now, provider, register(provider, recovery), nil},
-		step{"the tenant ends the job", now, tenant, record.Entry{Kind: record.TypeClose, Close: &record.Close{Job: l.Value.Job, Why: record.ByTenant}}, nil},
+		step{
+			"the tenant ends the job", now, tenant,
+			record.Entry{Kind: record.TypeClose, Close: &record.Close{Job: l.Value.Job, Why: record.ByTenant}}, nil,
+		},
 	)
 	if got := busy.free(account.Tenant, accountID(tenant, recovery)); got != 980 {
 		t.Errorf("the refund: the tenant's account has %v", got)
 	}
-	if got := busy.free(account.Provider, accountID(provider, recovery)) + busy.free(account.Holdback, accountID(provider, recovery)); got != 18 {
+	if got := busy.free(account.Provider, accountID(provider, recovery)) + busy.free(account.Holdback,
+		accountID(provider, recovery)); got != 18 {
 		t.Errorf("the provider's account has %v", got)
 	}
 }
@@ -181,9 +196,15 @@ func TestRevokedSigners(t *testing.T) {
 		who  ed25519.PrivateKey // the key that is registered and later revoked
 		play func(*memState) record.Entry
 	}{
-		"a job":     {who: tenant, play: func(*memState) record.Entry { return job }},
-		"a bid":     {who: provider, play: func(m *memState) record.Entry { begin(m, job); return lease(leaseAndBid(job.Job.Ref())) }},
-		"a lease":   {who: gateway, play: func(m *memState) record.Entry { begin(m, job); return lease(leaseAndBid(job.Job.Ref())) }},
+		"a job": {who: tenant, play: func(*memState) record.Entry { return job }},
+		"a bid": {who: provider, play: func(m *memState) record.Entry {
+			begin(m, job)
+			return lease(leaseAndBid(job.Job.Ref()))
+		}},
+		"a lease": {who: gateway, play: func(m *memState) record.Entry {
+			begin(m, job)
+			return lease(leaseAndBid(job.Job.Ref()))
+		}},
 		"a receipt": {who: provider, play: func(m *memState) record.Entry { return settlement(m, job) }},
 		"a voucher": {who: gateway, play: func(m *memState) record.Entry { return settlement(m, job) }},
 		"a close":   {who: tenant, play: func(m *memState) record.Entry { begin(m, job); return record.Entry{} }},
@@ -191,12 +212,15 @@ func TestRevokedSigners(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			m := newMemState()
 			of := accountID(tc.who, recovery)
-			runSteps(t, m, step{"deposit", now, mint, deposit(1000, "x"), nil}, step{"register", now, tc.who, register(tc.who, recovery), nil})
+			runSteps(t, m, step{"deposit", now, mint, deposit(1000, "x"), nil},
+				step{"register", now, tc.who, register(tc.who, recovery), nil})
 			e := tc.play(m)
 			runSteps(t, m, step{"revoke", now, recovery, revoke(of, nil), nil})
 			by := stranger
 			if e.Kind == 0 {
-				by, e = tenant, record.Entry{Kind: record.TypeClose, Close: &record.Close{Job: job.Job.Ref(), Why: record.ByTenant}}
+				by, e = tenant, record.Entry{
+					Kind: record.TypeClose, Close: &record.Close{Job: job.Job.Ref(), Why: record.ByTenant},
+				}
 			}
 			if err := m.post(by, now, e); !errors.Is(err, account.ErrAuthor) {
 				t.Errorf("after the revocation: %v", err)
@@ -231,7 +255,8 @@ func TestRotatedProvider(t *testing.T) {
 	j := jobTerms()
 	j.Expires = now + 9*day
 	job := jobEntry(j, tenant)
-	runSteps(t, m, step{"deposit", now, mint, deposit(1000, "x"), nil}, step{"register", now, provider, register(provider, recovery), nil},
+	runSteps(t, m, step{"deposit", now, mint, deposit(1000, "x"), nil},
+		step{"register", now, provider, register(provider, recovery), nil},
 		step{"rotate", now, provider, rotate(of, third), nil})
 	old := settlement(m, job)
 	e := old.Settle
@@ -239,8 +264,16 @@ func TestRotatedProvider(t *testing.T) {
 	v := e.Voucher.Value
 	v.Receipt = e.Receipt.Ref()
 	runSteps(t, m,
-		step{"too early", now, gateway, record.Entry{Kind: record.TypeSettle, Settle: &record.Settle{Receipt: e.Receipt, Voucher: sign(gateway, v)}}, account.ErrAuthor},
-		step{"receipt by the new key", now + day, gateway, record.Entry{Kind: record.TypeSettle, Settle: &record.Settle{Receipt: e.Receipt, Voucher: sign(gateway, v)}}, nil},
+		step{
+			"too early", now, gateway, record.Entry{
+				Kind: record.TypeSettle, Settle: &record.Settle{Receipt: e.Receipt, Voucher: sign(gateway, v)},
+			}, account.ErrAuthor,
+		},
+		step{
+			"receipt by the new key", now + day, gateway, record.Entry{
+				Kind: record.TypeSettle, Settle: &record.Settle{Receipt: e.Receipt, Voucher: sign(gateway, v)},
+			}, nil,
+		},
 	)
 	if got := m.free(account.Provider, of) + m.free(account.Holdback, of); got != 18 {
 		t.Errorf("the account has %v", got)

@@ -93,11 +93,16 @@ type modelDispute struct {
 }
 
 func newRefModel(start int64) *refModel {
-	return &refModel{now: start, start: start, of: map[int]record.NodeID{}, holders: map[record.NodeID]*modelHolder{}, owner: map[record.NodeID]record.NodeID{},
-		free: map[record.NodeID]int64{}, earned: map[record.NodeID]int64{}, bond: map[record.NodeID]int64{}, out: map[record.NodeID]int64{},
-		due: map[record.NodeID]int64{}, touched: map[record.NodeID]bool{}, held: map[record.NodeID][]modelDay{}, leaving: map[record.NodeID][]modelPart{},
+	return &refModel{now: start, start: start, of: map[int]record.NodeID{}, holders: map[record.NodeID]*modelHolder{},
+		owner: map[record.NodeID]record.NodeID{},
+		free:  map[record.NodeID]int64{}, earned: map[record.NodeID]int64{}, bond: map[record.NodeID]int64{},
+		out: map[record.NodeID]int64{},
+		due: map[record.NodeID]int64{}, touched: map[record.NodeID]bool{}, held: map[record.NodeID][]modelDay{},
+		leaving:  map[record.NodeID][]modelPart{},
 		heldBack: map[record.NodeID]int64{}, bound: map[record.NodeID]int64{},
-		minted: map[int64]int64{}, used: map[string]bool{}, params: modelParams{cap: 1000, holdback: 250_000, fee: 100_000, vest: 3, unbond: int64(2 * day)}}
+		minted: map[int64]int64{}, used: map[string]bool{}, params: modelParams{
+			cap: 1000, holdback: 250_000, fee: 100_000, vest: 3, unbond: int64(2 * day),
+		}}
 }
 
 // wait advances time and applies the key rotations and parameter changes that fall due.

@@ -47,11 +47,15 @@ func approve(m *memState, e record.Entry, by ...ed25519.PrivateKey) record.Entry
 }
 
 func transfer(to ed25519.PrivateKey, amount record.Amount, earned bool) record.Entry {
-	return record.Entry{Kind: record.TypeTransfer, Transfer: &record.Transfer{To: id(to), Amount: amount, Earned: earned}}
+	return record.Entry{
+		Kind: record.TypeTransfer, Transfer: &record.Transfer{To: id(to), Amount: amount, Earned: earned},
+	}
 }
 
 func withdraw(amount record.Amount, external string, earned bool) record.Entry {
-	return record.Entry{Kind: record.TypeWithdraw, Withdraw: &record.Withdraw{Amount: amount, External: external, Earned: earned}}
+	return record.Entry{
+		Kind: record.TypeWithdraw, Withdraw: &record.Withdraw{Amount: amount, External: external, Earned: earned},
+	}
 }
 
 func stake(amount record.Amount, earned bool) record.Entry {
@@ -67,7 +71,11 @@ func vest(of ed25519.PrivateKey) record.Entry {
 }
 
 func reward(amount record.Amount, insurance bool, external string) record.Entry {
-	return record.Entry{Kind: record.TypeReward, Reward: &record.Reward{To: id(stranger), Amount: amount, Insurance: insurance, External: external}}
+	return record.Entry{
+		Kind: record.TypeReward, Reward: &record.Reward{
+			To: id(stranger), Amount: amount, Insurance: insurance, External: external,
+		},
+	}
 }
 
 // errOverdraft matches any OverdraftError in test tables.
@@ -90,16 +98,25 @@ func TestMoney(t *testing.T) {
 		err  error
 		want balances // only the balances that change
 	}{
-		"to another":                  {tenant, transfer(stranger, 1000, false), nil, balances{"tenant": 0, "stranger": 1000}},
-		"to another, too much":        {tenant, transfer(stranger, 1001, false), errOverdraft, nil},
-		"maximum uint64":              {tenant, transfer(stranger, math.MaxUint64, false), errOverdraft, nil},
-		"to oneself":                  {tenant, transfer(tenant, 1, false), account.ErrEntry, nil},
-		"nothing":                     {tenant, transfer(stranger, 0, false), account.ErrEntry, nil},
-		"no recipient":                {tenant, record.Entry{Kind: record.TypeTransfer, Transfer: &record.Transfer{Amount: 1}}, account.ErrEntry, nil},
-		"spend what is earned":        {provider, transfer(provider, 500, true), nil, balances{"earned": 0, "provider": 500}},
-		"earned, to another":          {provider, transfer(tenant, 200, true), nil, balances{"earned": 300, "tenant": 1200}},
-		"more than is earned":         {provider, transfer(provider, 501, true), errOverdraft, nil},
-		"from earnings, but has none": {stranger, transfer(stranger, 1, true), errOverdraft, nil},
+		"to another": {
+			tenant, transfer(stranger, 1000, false), nil, balances{"tenant": 0, "stranger": 1000},
+		},
+		"to another, too much": {tenant, transfer(stranger, 1001, false), errOverdraft, nil},
+		"maximum uint64":       {tenant, transfer(stranger, math.MaxUint64, false), errOverdraft, nil},
+		"to oneself":           {tenant, transfer(tenant, 1, false), account.ErrEntry, nil},
+		"nothing":              {tenant, transfer(stranger, 0, false), account.ErrEntry, nil},
+		"no recipient": {
+			tenant, record.Entry{Kind: record.TypeTransfer, Transfer: &record.Transfer{Amount: 1}},
+			account.ErrEntry, nil,
+		},
+		"spend what is earned": {
+			provider, transfer(provider, 500, true), nil, balances{"earned": 0, "provider": 500},
+		},
+		"earned, to another": {
+			provider, transfer(tenant, 200, true), nil, balances{"earned": 300, "tenant": 1200},
+		},
+		"more than is earned":                           {provider, transfer(provider, 501, true), errOverdraft, nil},
+		"from earnings, but has none":                   {stranger, transfer(stranger, 1, true), errOverdraft, nil},
 		"from spendable balance, but has only earnings": {provider, transfer(stranger, 1, false), errOverdraft, nil},
 
 		"stake":                  {tenant, stake(1000, false), nil, balances{"tenant": 0, "bond": 1000}},
@@ -109,17 +126,34 @@ func TestMoney(t *testing.T) {
 		"unstake nothing":        {tenant, unstake(0), account.ErrEntry, nil},
 		"unstake without a bond": {tenant, unstake(1), errOverdraft, nil},
 
-		"withdraw":                           {tenant, withdraw(1000, "iban", false), nil, balances{"tenant": 0}},
-		"withdraw earned":                    {provider, withdraw(1, "iban", true), nil, balances{"earned": 499}},
-		"withdraw too much":                  {tenant, withdraw(1001, "iban", false), errOverdraft, nil},
-		"withdraw nothing":                   {tenant, withdraw(0, "iban", false), account.ErrEntry, nil},
-		"withdraw without a reference":       {tenant, withdraw(1, "", false), account.ErrEntry, nil},
-		"withdraw with too long a reference": {tenant, withdraw(1, strings.Repeat("x", 129), false), account.ErrEntry, nil},
-		"confirm an unknown withdrawal":      {mint, record.Entry{Kind: record.TypeConfirm, Confirm: &record.Confirm{Withdrawal: record.Ref{1}, Paid: true, External: "x"}}, account.ErrUnknown, nil},
-		"vest with nothing payable":          {tenant, vest(provider), account.ErrEntry, nil},
-		"in another stream":                  {tenant, record.Entry{Kind: record.TypeStake, Stream: record.Ref{1}, Stake: &record.Stake{Amount: 1}}, account.ErrEntry, nil},
-		"of another kind":                    {tenant, record.Entry{Kind: record.TypeStake, Unstake: &record.Unstake{Amount: 1}}, account.ErrEntry, nil},
-		"two bodies":                         {tenant, record.Entry{Kind: record.TypeStake, Unstake: &record.Unstake{Amount: 1}, Stake: &record.Stake{Amount: 1}}, account.ErrEntry, nil},
+		"withdraw":                     {tenant, withdraw(1000, "iban", false), nil, balances{"tenant": 0}},
+		"withdraw earned":              {provider, withdraw(1, "iban", true), nil, balances{"earned": 499}},
+		"withdraw too much":            {tenant, withdraw(1001, "iban", false), errOverdraft, nil},
+		"withdraw nothing":             {tenant, withdraw(0, "iban", false), account.ErrEntry, nil},
+		"withdraw without a reference": {tenant, withdraw(1, "", false), account.ErrEntry, nil},
+		"withdraw with too long a reference": {
+			tenant, withdraw(1, strings.Repeat("x", 129), false), account.ErrEntry, nil,
+		},
+		"confirm an unknown withdrawal": {
+			mint, record.Entry{
+				Kind: record.TypeConfirm, Confirm: &record.Confirm{
+					Withdrawal: record.Ref{1}, Paid: true, External: "x",
+				},
+			}, account.ErrUnknown, nil,
+		},
+		"vest with nothing payable": {tenant, vest(provider), account.ErrEntry, nil},
+		"in another stream": {
+			tenant, record.Entry{Kind: record.TypeStake, Stream: record.Ref{1}, Stake: &record.Stake{Amount: 1}},
+			account.ErrEntry, nil,
+		},
+		"of another kind": {
+			tenant, record.Entry{Kind: record.TypeStake, Unstake: &record.Unstake{Amount: 1}}, account.ErrEntry, nil,
+		},
+		"two bodies": {
+			tenant, record.Entry{
+				Kind: record.TypeStake, Unstake: &record.Unstake{Amount: 1}, Stake: &record.Stake{Amount: 1},
+			}, account.ErrEntry, nil,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := funded(t)
@@ -146,7 +180,9 @@ func TestMoney(t *testing.T) {
 
 func TestWithdrawal(t *testing.T) {
 	end := func(of record.Ref, paid bool, external string) record.Entry {
-		return record.Entry{Kind: record.TypeConfirm, Confirm: &record.Confirm{Withdrawal: of, Paid: paid, External: external}}
+		return record.Entry{
+			Kind: record.TypeConfirm, Confirm: &record.Confirm{Withdrawal: of, Paid: paid, External: external},
+		}
 	}
 	name := record.Entry{Idem: record.Ref{1}}.Name(id(tenant)) // post uses this idempotency key for every entry.
 	for what, tc := range map[string]struct {
@@ -160,8 +196,10 @@ func TestWithdrawal(t *testing.T) {
 		"by the author":                      {tenant, end(name, false, ""), account.ErrAuthor, 600},
 		"paid without a reference":           {mint, end(name, true, ""), account.ErrEntry, 600},
 		"cancelled with a payment reference": {mint, end(name, false, "tx"), account.ErrEntry, 600},
-		"another's":                          {mint, end(record.Entry{Idem: record.Ref{1}}.Name(id(stranger)), true, "tx"), account.ErrUnknown, 600},
-		"payment reference reused":           {mint, end(name, true, "used"), account.ErrDuplicate, 600},
+		"another's": {
+			mint, end(record.Entry{Idem: record.Ref{1}}.Name(id(stranger)), true, "tx"), account.ErrUnknown, 600,
+		},
+		"payment reference reused": {mint, end(name, true, "used"), account.ErrDuplicate, 600},
 	} {
 		t.Run(what, func(t *testing.T) {
 			m := funded(t)
@@ -169,7 +207,8 @@ func TestWithdrawal(t *testing.T) {
 				by ed25519.PrivateKey
 				e  record.Entry
 			}{
-				{provider, withdraw(10, "iban", true)}, {mint, end(record.Entry{Idem: record.Ref{1}}.Name(id(provider)), true, "used")},
+				{provider, withdraw(10, "iban", true)},
+				{mint, end(record.Entry{Idem: record.Ref{1}}.Name(id(provider)), true, "used")},
 				{tenant, withdraw(400, "iban", false)},
 			} {
 				if err := m.post(p.by, now, p.e); err != nil {
@@ -192,7 +231,8 @@ func TestWithdrawal(t *testing.T) {
 			if b := m.balance[account.ID{Kind: account.Mint}]; b.CreditsPending != want {
 				t.Errorf("pending for the mint: %v, want %v", b.CreditsPending, want)
 			}
-			if again := m.post(mint, now, end(name, false, "")); tc.err == nil && !errors.Is(again, account.ErrDuplicate) {
+			if again := m.post(mint, now, end(name, false, "")); tc.err == nil &&
+				!errors.Is(again, account.ErrDuplicate) {
 				t.Errorf("ended twice: %v", again)
 			}
 		})
@@ -209,20 +249,47 @@ func TestApprovals(t *testing.T) {
 		change func(*memState, *record.Entry)
 		err    error
 	}{
-		"a deposit above the cap":               {by: mint, e: big, err: account.ErrCap},
-		"with a quorum":                         {by: mint, e: big, agree: []ed25519.PrivateKey{keeper, keeper2}},
-		"with one keeper":                       {by: mint, e: big, agree: []ed25519.PrivateKey{keeper}, err: account.ErrAuthor},
-		"with one keeper twice":                 {by: mint, e: big, agree: []ed25519.PrivateKey{keeper, keeper}, err: account.ErrEntry},
-		"with a stranger":                       {by: mint, e: big, agree: []ed25519.PrivateKey{keeper, stranger}, err: account.ErrAuthor},
-		"for another deposit":                   {by: mint, e: big, agree: []ed25519.PrivateKey{keeper, keeper2}, change: func(_ *memState, e *record.Entry) { e.Deposit = other.Deposit }, err: account.ErrEntry},
-		"for another mesh":                      {by: mint, e: big, agree: []ed25519.PrivateKey{keeper, keeper2}, change: func(m *memState, _ *record.Entry) { m.mesh.Name = "other" }, err: account.ErrEntry},
-		"author is not the mint":                {by: keeper, e: big, agree: []ed25519.PrivateKey{keeper, keeper2}, err: account.ErrAuthor},
-		"a reward":                              {by: stranger, e: reward(50, false, "canary"), agree: []ed25519.PrivateKey{keeper, keeper2}},
-		"a reward above the fee balance":        {by: stranger, e: reward(51, false, "canary"), agree: []ed25519.PrivateKey{keeper, keeper2}, err: errOverdraft},
-		"a reward from empty insurance":         {by: stranger, e: reward(1, true, "canary"), agree: []ed25519.PrivateKey{keeper, keeper2}, err: errOverdraft},
-		"a reward without approvals":            {by: keeper, e: reward(1, false, "canary"), err: account.ErrAuthor},
-		"a reward without a reference":          {by: keeper, e: reward(1, false, ""), agree: []ed25519.PrivateKey{keeper, keeper2}, err: account.ErrEntry},
-		"approvals on an entry that needs none": {by: tenant, e: stake(1, false), agree: []ed25519.PrivateKey{keeper, keeper2}, err: account.ErrEntry},
+		"a deposit above the cap": {by: mint, e: big, err: account.ErrCap},
+		"with a quorum":           {by: mint, e: big, agree: []ed25519.PrivateKey{keeper, keeper2}},
+		"with one keeper": {
+			by: mint, e: big, agree: []ed25519.PrivateKey{keeper}, err: account.ErrAuthor,
+		},
+		"with one keeper twice": {
+			by: mint, e: big, agree: []ed25519.PrivateKey{keeper, keeper}, err: account.ErrEntry,
+		},
+		"with a stranger": {
+			by: mint, e: big, agree: []ed25519.PrivateKey{keeper, stranger}, err: account.ErrAuthor,
+		},
+		"for another deposit": {
+			by: mint, e: big, agree: []ed25519.PrivateKey{keeper, keeper2}, change: func(_ *memState, e *record.Entry) {
+				e.Deposit = other.Deposit
+			}, err: account.ErrEntry,
+		},
+		"for another mesh": {
+			by: mint, e: big, agree: []ed25519.PrivateKey{keeper, keeper2}, change: func(m *memState, _ *record.Entry) {
+				m.mesh.Name = "other"
+			}, err: account.ErrEntry,
+		},
+		"author is not the mint": {
+			by: keeper, e: big, agree: []ed25519.PrivateKey{keeper, keeper2}, err: account.ErrAuthor,
+		},
+		"a reward": {
+			by: stranger, e: reward(50, false, "canary"), agree: []ed25519.PrivateKey{keeper, keeper2},
+		},
+		"a reward above the fee balance": {
+			by: stranger, e: reward(51, false, "canary"), agree: []ed25519.PrivateKey{keeper, keeper2},
+			err: errOverdraft,
+		},
+		"a reward from empty insurance": {
+			by: stranger, e: reward(1, true, "canary"), agree: []ed25519.PrivateKey{keeper, keeper2}, err: errOverdraft,
+		},
+		"a reward without approvals": {by: keeper, e: reward(1, false, "canary"), err: account.ErrAuthor},
+		"a reward without a reference": {
+			by: keeper, e: reward(1, false, ""), agree: []ed25519.PrivateKey{keeper, keeper2}, err: account.ErrEntry,
+		},
+		"approvals on an entry that needs none": {
+			by: tenant, e: stake(1, false), agree: []ed25519.PrivateKey{keeper, keeper2}, err: account.ErrEntry,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := funded(t)
@@ -311,7 +378,8 @@ func TestVesting(t *testing.T) {
 		{start + 10*day - 1, 1, nil}, {start + 10*day, 0, nil}, {start + 99*day, 0, account.ErrEntry},
 	} {
 		if err := m.post(stranger, tc.at, vest(provider)); !errMatches(err, tc.err) || held() != tc.left {
-			t.Errorf("%v after the start: %v held, %v; want %v, %v", (tc.at - start).Duration(), held(), err, tc.left, tc.err)
+			t.Errorf("%v after the start: %v held, %v; want %v, %v",
+				(tc.at - start).Duration(), held(), err, tc.left, tc.err)
 		}
 	}
 	if got := m.free(account.Provider, id(provider)); got != 26+10 {
@@ -333,7 +401,9 @@ func FuzzVesting(f *testing.F) {
 			span := uint32(steps[i+2] % 20)
 			if amount > 0 {
 				v = v.Hold(at, span, amount)
-				reference = append(reference, account.VestDay{Day: account.Day(at), Span: span, Held: amount, Left: amount})
+				reference = append(reference, account.VestDay{
+					Day: account.Day(at), Span: span, Held: amount, Left: amount,
+				})
 			}
 			var paid record.Amount
 			v, paid = v.Pay(at)
@@ -374,7 +444,9 @@ func FuzzVesting(f *testing.F) {
 
 func TestTopUp(t *testing.T) {
 	up := func(job, lease record.Ref, amount record.Amount) record.Entry {
-		return record.Entry{Kind: record.TypeTopUp, Stream: job, TopUp: &record.TopUp{Job: job, Lease: lease, Amount: amount}}
+		return record.Entry{
+			Kind: record.TypeTopUp, Stream: job, TopUp: &record.TopUp{Job: job, Lease: lease, Amount: amount},
+		}
 	}
 	m, l := leased(t)
 	job := l.Value.Job
@@ -416,7 +488,9 @@ func TestTopUp(t *testing.T) {
 	if err := m.post(gateway, now, up(job, l.Ref(), 1)); !errors.Is(err, account.ErrDuplicate) {
 		t.Errorf("top-up of an ended lease: %v", err)
 	}
-	if err := m.post(tenant, now, record.Entry{Kind: record.TypeClose, Close: &record.Close{Job: job, Why: record.ByTenant}}); err != nil {
+	if err := m.post(tenant, now, record.Entry{
+		Kind: record.TypeClose, Close: &record.Close{Job: job, Why: record.ByTenant},
+	}); err != nil {
 		t.Fatal(err)
 	}
 	if err := m.post(tenant, now, up(job, record.Ref{}, 1)); !errors.Is(err, account.ErrClosed) {

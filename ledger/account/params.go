@@ -70,7 +70,8 @@ func change(t entryContext, e record.Entry) (Effects, error) {
 		return Effects{}, rejectf(ErrEntry, "a change must take effect at least one day from now")
 	case p.FLOPS == 0 || p.Bandwidth == 0 || p.GuestDiv == 0 || p.Reserve == 0:
 		return Effects{}, rejectf(ErrEntry, "the reference GPU parameters and the reserve price must be above 0")
-	case p.Holdback > 1e6 || p.Fee > 1e6 || p.Slash > 1e6 || p.VestDays > maxVestDays || p.Unbond < 0 || p.Unbond > maxVestDays*dayMillis:
+	case p.Holdback > 1e6 || p.Fee > 1e6 || p.Slash > 1e6 || p.VestDays > maxVestDays || p.Unbond < 0 ||
+		p.Unbond > maxVestDays*dayMillis:
 		return Effects{}, rejectf(ErrEntry, "shares are limited to 1,000,000 ppm and periods to %d days", maxVestDays)
 	}
 	f := Effects{}

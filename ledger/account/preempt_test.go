@@ -27,7 +27,9 @@ func TestPreemptedCut(t *testing.T) {
 		return x.Lease.Ref(), m.post(gateway, now, x)
 	}
 	cut := func(l record.Ref, preempted bool) error {
-		return m.post(gateway, now, record.Entry{Kind: record.TypeCut, Cut: &record.Cut{Lease: l, Preempted: preempted}})
+		return m.post(gateway, now, record.Entry{
+			Kind: record.TypeCut, Cut: &record.Cut{Lease: l, Preempted: preempted},
+		})
 	}
 	for n := uint32(1); n <= 3; n++ {
 		l, err := attempt(n)

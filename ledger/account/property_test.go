@@ -92,7 +92,9 @@ func TestProperty(t *testing.T) {
 	signed := newCache()
 	done, taken := 0, 0
 	rapid.Check(t, func(rt *rapid.T) {
-		p := propertyRun{T: rt, state: newMemState(), oracle: oracle{minted: map[int]int64{}, used: map[int]bool{}}, signed: signed}
+		p := propertyRun{
+			T: rt, state: newMemState(), oracle: oracle{minted: map[int]int64{}, used: map[int]bool{}}, signed: signed,
+		}
 		for i := range max(ops/100, 1) {
 			if p.step() {
 				taken++
@@ -154,7 +156,10 @@ func (p *propertyRun) post(by ed25519.PrivateKey, e record.Entry) error {
 	err := p.state.post(by, now+record.Millis(p.oracle.day)*86_400_000, e)
 	var overdraft *account.OverdraftError
 	known := errors.As(err, &overdraft)
-	for _, k := range []error{account.ErrEntry, account.ErrAuthor, account.ErrDuplicate, account.ErrClosed, account.ErrUnknown, account.ErrCap} {
+	for _, k := range []error{
+		account.ErrEntry, account.ErrAuthor, account.ErrDuplicate, account.ErrClosed,
+		account.ErrUnknown, account.ErrCap,
+	} {
 		known = known || errors.Is(err, k)
 	}
 	if err != nil && !known {
@@ -208,11 +213,14 @@ func (p *propertyRun) lease() (want bool, err error) {
 	if !ok {
 		ref := p.signed.jobs[k].Ref()
 		bid := sign(provider, record.Bid{Job: ref, Expires: now + 7*86_400_000})
-		signed = sign(gateway, record.Lease{Bid: bid, Job: ref, Shard: uint32(s), Attempt: uint32(attempt), Rate: rate, Reserve: record.Amount(reserve)})
+		signed = sign(gateway, record.Lease{
+			Bid: bid, Job: ref, Shard: uint32(s), Attempt: uint32(attempt), Rate: rate, Reserve: record.Amount(reserve),
+		})
 		p.signed.leases[text] = signed
 	}
 	want = j.open && !j.closed && s < jobShards(k) && attempt == j.attempts[s]+1 && attempt <= jobRetries(k)+1 &&
-		j.running[s] == nil && j.undone[s] > 0 && rate == record.Credit/4 && reserve > 0 && reserve <= j.left-j.bound && p.at() <= jobExpires(k)
+		j.running[s] == nil && j.undone[s] > 0 && rate == record.Credit/4 && reserve > 0 &&
+		reserve <= j.left-j.bound && p.at() <= jobExpires(k)
 	if want {
 		l := &oracleLease{job: k, shard: s, reserve: reserve, rate: rate, signed: signed}
 		j.attempts[s], j.running[s] = attempt, l
@@ -250,7 +258,12 @@ func (p *propertyRun) settle() (want bool, err error) {
 	text := fmt.Sprint(l.signed.Ref(), end, work, paid, last)
 	e, ok := p.signed.settles[text]
 	if !ok {
-		r := record.Receipt{Lease: l.signed.Ref(), Outcome: record.Outcome{Job: l.signed.Value.Job, Shard: uint32(l.shard), Attempt: l.signed.Value.Attempt, End: end, Usage: record.Usage{Work: work}}}
+		r := record.Receipt{
+			Lease: l.signed.Ref(), Outcome: record.Outcome{
+				Job: l.signed.Value.Job, Shard: uint32(l.shard), Attempt: l.signed.Value.Attempt,
+				End: end, Usage: record.Usage{Work: work},
+			},
+		}
 		v := record.Voucher{Lease: l.signed.Ref(), N: 1, Amount: record.Amount(paid), Work: work}
 		e = settle(r, v, last)
 		p.signed.settles[text] = e
@@ -314,7 +327,9 @@ func (p *propertyRun) close() (want bool, err error) {
 		p.oracle.refund(k)
 	}
 	ref := p.signed.jobs[k].Ref()
-	return want, p.post(gateway, record.Entry{Kind: record.TypeClose, Stream: ref, Close: &record.Close{Job: ref, Why: why}})
+	return want, p.post(gateway, record.Entry{
+		Kind: record.TypeClose, Stream: ref, Close: &record.Close{Job: ref, Why: why},
+	})
 }
 
 // compare checks every balance against the oracle, and that total debits equal total credits.

@@ -69,7 +69,8 @@ func book(t entryContext, e record.Booking) (Effects, error) {
 	r := e.Node.Value
 	var was booking
 	var calendar []record.Window
-	if err := cmp.Or(checkBooking(t, e), t.Fact(Name{FactBooking, e.Node.Ref()}, &was), t.Fact(Name{FactCalendar, r.Node}, &calendar)); err != nil {
+	if err := cmp.Or(checkBooking(t, e), t.Fact(Name{FactBooking, e.Node.Ref()}, &was),
+		t.Fact(Name{FactCalendar, r.Node}, &calendar)); err != nil {
 		return Effects{}, err
 	}
 	switch {
@@ -90,7 +91,10 @@ func book(t entryContext, e record.Booking) (Effects, error) {
 	if tenant == node {
 		return Effects{}, rejectf(ErrEntry, "a node cannot reserve itself")
 	}
-	b := booking{Terms: r, Payer: ID{Tenant, tenant}, Payee: ID{Provider, paid}, Guarantor: payingAccount(node, earned.Free() >= r.Guarantee)}
+	b := booking{
+		Terms: r, Payer: ID{Tenant, tenant}, Payee: ID{Provider, paid},
+		Guarantor: payingAccount(node, earned.Free() >= r.Guarantee),
+	}
 	f := b.effects(Reserve)
 	f.setFact(FactBooking, e.Node.Ref(), b)
 	f.setFact(FactCalendar, r.Node, append(calendar, r.Window))
@@ -108,7 +112,8 @@ func checkBooking(t entryContext, e record.Booking) error {
 		return rejectf(ErrAuthor, "a reservation must be signed by its node and its tenant, and booked by its gateway")
 	case r.Expires < t.now:
 		return rejectf(ErrEntry, "the offer has expired")
-	case r.Window.From < t.now-bidGrace || r.Window.Until <= max(r.Window.From, t.now) || r.Window.Until > t.now+BookAhead:
+	case r.Window.From < t.now-bidGrace || r.Window.Until <= max(r.Window.From, t.now) ||
+		r.Window.Until > t.now+BookAhead:
 		return rejectf(ErrEntry, "a reservation must lie within the next 30 days")
 	case r.Price == 0 || !validObjectives(r.Promised):
 		return rejectf(ErrEntry, "a reservation needs a price, and objectives that can be met")

@@ -12,16 +12,25 @@ import (
 const bookedFrom, bookedUntil = now + day, now + 2*day
 
 func booking(change func(*record.Reservation)) record.Entry {
-	r := record.Reservation{Node: id(provider), Tenant: id(tenant), Gateway: id(gateway), Window: record.Window{From: bookedFrom, Until: bookedUntil},
-		Price: 400, Guarantee: 100, Promised: record.Objectives{Availability: 990_000, StartWithin: 10_000, P95: 50}, Expires: now}
+	r := record.Reservation{Node: id(provider), Tenant: id(tenant), Gateway: id(gateway),
+		Window: record.Window{From: bookedFrom, Until: bookedUntil},
+		Price:  400, Guarantee: 100, Promised: record.Objectives{
+			Availability: 990_000, StartWithin: 10_000, P95: 50,
+		}, Expires: now}
 	if change != nil {
 		change(&r)
 	}
-	return record.Entry{Kind: record.TypeBooking, Booking: &record.Booking{Node: sign(provider, r), Tenant: sign(tenant, r)}}
+	return record.Entry{
+		Kind: record.TypeBooking, Booking: &record.Booking{Node: sign(provider, r), Tenant: sign(tenant, r)},
+	}
 }
 
 func bookingEnd(measured *record.Objectives) record.Entry {
-	return record.Entry{Kind: record.TypeBookingEnd, BookingEnd: &record.BookingEnd{Reservation: booking(nil).Booking.Node.Ref(), Measured: measured}}
+	return record.Entry{
+		Kind: record.TypeBookingEnd, BookingEnd: &record.BookingEnd{
+			Reservation: booking(nil).Booking.Node.Ref(), Measured: measured,
+		},
+	}
 }
 
 func TestReservationBill(t *testing.T) {
@@ -31,20 +40,27 @@ func TestReservationBill(t *testing.T) {
 		measured *record.Objectives
 		left     record.Amount // what remains of the tenant's 1,000
 	}{
-		"kept":             {bookedUntil, gateway, &record.Objectives{Availability: 1e6, StartWithin: 10_000, P95: 50}, 600},
-		"brief outage":     {bookedUntil, gateway, &record.Objectives{Availability: 990_000}, 604},
-		"late and slow":    {bookedUntil, gateway, &record.Objectives{Availability: 1e6, StartWithin: 10_001, P95: 51}, 680},
+		"kept": {
+			bookedUntil, gateway, &record.Objectives{Availability: 1e6, StartWithin: 10_000, P95: 50}, 600,
+		},
+		"brief outage": {bookedUntil, gateway, &record.Objectives{Availability: 990_000}, 604},
+		"late and slow": {
+			bookedUntil, gateway, &record.Objectives{Availability: 1e6, StartWithin: 10_001, P95: 51}, 680,
+		},
 		"half unavailable": {bookedUntil, gateway, &record.Objectives{Availability: 500_000}, 940},
 		"never available":  {bookedUntil, gateway, &record.Objectives{}, 1100},
 		"cancelled":        {bookedFrom - 1, tenant, nil, 960},
 		"abandoned":        {bookedUntil + day, provider, nil, 1000},
 	} {
 		m := funded(t)
-		runSteps(t, m, step{name, now, gateway, booking(nil), nil}, step{name, tc.at, tc.by, bookingEnd(tc.measured), nil},
+		runSteps(t, m, step{name, now, gateway, booking(nil), nil},
+			step{name, tc.at, tc.by, bookingEnd(tc.measured), nil},
 			step{name + " twice", tc.at, tc.by, bookingEnd(tc.measured), account.ErrDuplicate})
-		left, others := m.free(account.Tenant, id(tenant)), m.free(account.Provider, id(provider))+m.free(account.Fees, [32]byte{})
+		left, others := m.free(account.Tenant, id(tenant)),
+			m.free(account.Provider, id(provider))+m.free(account.Fees, [32]byte{})
 		if left != tc.left || left+others != 1550 {
-			t.Errorf("%s: the tenant has %d, want %d; node and mesh have %d, and the total should be 1550", name, left, tc.left, others)
+			t.Errorf("%s: the tenant has %d, want %d; node and mesh have %d, and the total should be 1550",
+				name, left, tc.left, others)
 		}
 	}
 }
@@ -55,17 +71,25 @@ func TestReservationRefused(t *testing.T) {
 	forged.Booking.Node = booking(func(r terms) { r.Price++ }).Booking.Node
 	runSteps(t, funded(t),
 		step{"the two sides signed different terms", now, gateway, forged, account.ErrEntry},
-		step{"tenant did not sign", now, gateway, booking(func(r terms) { r.Tenant = id(stranger) }), account.ErrAuthor},
+		step{
+			"tenant did not sign", now, gateway, booking(func(r terms) { r.Tenant = id(stranger) }), account.ErrAuthor,
+		},
 		step{"node did not sign", now, gateway, booking(func(r terms) { r.Node = id(stranger) }), account.ErrAuthor},
 		step{"no gateway", now, stranger, booking(func(r terms) { r.Gateway = id(stranger) }), account.ErrAuthor},
 		step{"expired", now + 1, gateway, booking(nil), account.ErrEntry},
 		step{"too far ahead", now, gateway, booking(func(r terms) { r.Window.Until += 29 * day }), account.ErrEntry},
 		step{"tenant cannot pay the price", now, gateway, booking(func(r terms) { r.Price = 1001 }), errOverdraft},
-		step{"node cannot cover the guarantee", now, gateway, booking(func(r terms) { r.Guarantee = 501 }), errOverdraft},
+		step{
+			"node cannot cover the guarantee", now, gateway, booking(func(r terms) { r.Guarantee = 501 }), errOverdraft,
+		},
 		step{"unknown", now, tenant, bookingEnd(nil), account.ErrUnknown},
 		step{"booked", now, gateway, booking(nil), nil},
 		step{"overlap", now, gateway, booking(func(r terms) { r.Window.From = bookedUntil - 1 }), account.ErrDuplicate},
-		step{"adjacent window", now, gateway, booking(func(r terms) { r.Window = record.Window{From: bookedUntil, Until: bookedUntil + 1} }), nil},
+		step{
+			"adjacent window", now, gateway, booking(func(r terms) {
+				r.Window = record.Window{From: bookedUntil, Until: bookedUntil + 1}
+			}), nil,
+		},
 		step{"the node cancels", now, provider, bookingEnd(nil), account.ErrAuthor},
 		step{"cancelled too late", bookedFrom, tenant, bookingEnd(nil), account.ErrAuthor},
 		step{"measured early", bookedUntil - 1, gateway, bookingEnd(kept), account.ErrEntry},
@@ -78,7 +102,9 @@ func TestReservationRefused(t *testing.T) {
 
 func TestOwners(t *testing.T) {
 	var o account.Owners
-	o.Apply(id(tenant), now, record.Entry{Kind: record.TypeOwn, Own: &record.Own{Node: new(sign(provider, record.Owned{Owner: id(tenant)}))}})
+	o.Apply(id(tenant), now, record.Entry{
+		Kind: record.TypeOwn, Own: &record.Own{Node: new(sign(provider, record.Owned{Owner: id(tenant)}))},
+	})
 	o.Apply(id(tenant), now, register(tenant, recovery))
 	if want := accountID(tenant, recovery); o.Of(id(provider)) != want || o.Account(id(tenant)) != want {
 		t.Errorf("owner %s of an account %s, want %s", o.Of(id(provider)), o.Account(id(tenant)), want)
@@ -109,13 +135,21 @@ func (s *simulation) hold(b modelBooking, sign int64) {
 
 func (s *simulation) book() (bool, error) {
 	by, node := s.key(), s.key()
-	b := modelBooking{key: node, tenant: s.acct(by), node: s.acct(node), payee: s.payee(s.acct(node)), price: int64(s.n(40)), guarantee: int64(s.n(10)), until: s.now + int64(day/2)}
-	r := record.Reservation{Node: id(simKeys[node]), Tenant: id(simKeys[by]), Gateway: id(simKeys[gatewayA]), Price: record.Amount(b.price), Guarantee: record.Amount(b.guarantee),
-		Window: record.Window{From: record.Millis(s.now), Until: record.Millis(b.until)}, Promised: record.Objectives{Availability: 900_000}, Expires: record.Millis(s.now)}
+	b := modelBooking{
+		key: node, tenant: s.acct(by), node: s.acct(node), payee: s.payee(s.acct(node)), price: int64(s.n(40)),
+		guarantee: int64(s.n(10)), until: s.now + int64(day/2),
+	}
+	r := record.Reservation{Node: id(simKeys[node]), Tenant: id(simKeys[by]), Gateway: id(simKeys[gatewayA]),
+		Price: record.Amount(b.price), Guarantee: record.Amount(b.guarantee),
+		Window:   record.Window{From: record.Millis(s.now), Until: record.Millis(b.until)},
+		Promised: record.Objectives{Availability: 900_000}, Expires: record.Millis(s.now)}
 	e := &record.Booking{Node: sign(simKeys[node], r), Tenant: sign(simKeys[by], r)}
 	b.ref, b.earned = e.Node.Ref(), s.earned[b.node] >= b.guarantee
-	want := s.acts(gatewayA) && s.acts(by) && s.acts(node) && b.tenant != b.node && b.price > 0 && s.free[b.tenant] >= b.price &&
-		s.balances(b.earned)[b.node] >= b.guarantee && !slices.ContainsFunc(s.booked, func(x modelBooking) bool { return x.key == node && x.until > s.now })
+	want := s.acts(gatewayA) && s.acts(by) && s.acts(node) && b.tenant != b.node && b.price > 0 &&
+		s.free[b.tenant] >= b.price &&
+		s.balances(b.earned)[b.node] >= b.guarantee && !slices.ContainsFunc(s.booked, func(x modelBooking) bool {
+		return x.key == node && x.until > s.now
+	})
 	if want {
 		s.hold(b, 1)
 		s.touched[b.payee], s.booked = true, append(s.booked, b)

@@ -106,7 +106,8 @@ func checkTerms(m record.Mesh, now record.Millis, j record.Job) error {
 	case j.Audit > record.AuditNone:
 		return rejectf(ErrEntry, "unknown audit mode %d", j.Audit)
 	case len(j.Auditors) > 0 && (len(m.Judges(j)) != len(j.Auditors) || len(j.Auditors) < int(m.Quorum)):
-		return rejectf(ErrEntry, "auditors require audit mode any and must be at least %d distinct keepers of the mesh", max(m.Quorum, 1))
+		return rejectf(ErrEntry, "auditors require audit mode any and must be at least %d distinct keepers of the mesh",
+			max(m.Quorum, 1))
 	case j.Needs.Reliability > 1e6:
 		return rejectf(ErrEntry, "reliability of %d ppm is above 100 %%", j.Needs.Reliability)
 	case len(j.Needs.Region) > maxText || len(j.Needs.Model) > maxText:
@@ -163,10 +164,13 @@ func lease(t entryContext, signed record.Signed[record.Lease]) (Effects, error) 
 	}
 	f := Effects{
 		Job: l.Job, JobAfter: &job,
-		Task: at, TaskAfter: &TaskState{Attempts: l.Attempt, Lease: signed.Ref(), Open: true, Preempted: task.Preempted},
+		Task: at, TaskAfter: &TaskState{
+			Attempts: l.Attempt, Lease: signed.Ref(), Open: true, Preempted: task.Preempted,
+		},
 		Lease: signed.Ref(), LeaseAfter: &Lease{
 			Job: l.Job, Shard: l.Shard, Attempt: l.Attempt, Epoch: l.Epoch, Provider: provider,
-			Rate: l.Rate, Reserve: l.Reserve, State: Running, Account: zeroIfDefault(seller, provider), Payee: zeroIfDefault(paid, seller), Under: under,
+			Rate: l.Rate, Reserve: l.Reserve, State: Running, Account: zeroIfDefault(seller, provider),
+			Payee: zeroIfDefault(paid, seller), Under: under,
 		},
 		Parties: append(job.parties(), Party{provider, Seller}),
 	}
@@ -194,7 +198,8 @@ func checkAttempt(job Job, task TaskState, l record.Lease) error {
 	case l.Epoch != job.Epoch:
 		return rejectf(ErrEntry, "the lease has epoch %d, but the job is in epoch %d", l.Epoch, job.Epoch)
 	case l.Attempt == 0 || l.Attempt > job.Terms.Retries+1+task.Preempted:
-		return rejectf(ErrEntry, "attempt %d is out of range: %d are allowed", l.Attempt, job.Terms.Retries+1+task.Preempted)
+		return rejectf(ErrEntry, "attempt %d is out of range: %d are allowed",
+			l.Attempt, job.Terms.Retries+1+task.Preempted)
 	case l.Attempt <= task.Attempts:
 		return rejectf(ErrDuplicate, "attempt %d of shard %d already has a lease", l.Attempt, l.Shard)
 	case task.Open:

@@ -28,28 +28,64 @@ func TestSettle(t *testing.T) {
 		err    error
 		paid   record.Amount
 	}{
-		"valid settlement":             {func(*record.Receipt, *record.Voucher) {}, nil, 20},
-		"trapped":                      {func(r *record.Receipt, _ *record.Voucher) { r.End = record.Trapped }, nil, 20},
-		"capped":                       {func(r *record.Receipt, v *record.Voucher) { r.Usage.Work, v.Work, v.Amount = 1e12, 1e12, 40 }, nil, 40},
-		"above the reserve":            {func(r *record.Receipt, v *record.Voucher) { r.Usage.Work, v.Work, v.Amount = 1e12, 1e12, 41 }, account.ErrEntry, 0},
-		"node lost":                    {func(r *record.Receipt, v *record.Voucher) { r.End, v.Amount, v.Work = record.NodeLost, 0, 0 }, nil, 0},
-		"node lost, work":              {func(r *record.Receipt, v *record.Voucher) { r.End, v.Amount = record.NodeLost, 0 }, nil, 0},
-		"node lost but paid":           {func(r *record.Receipt, v *record.Voucher) { r.End = record.NodeLost }, account.ErrEntry, 0},
-		"no end":                       {func(r *record.Receipt, _ *record.Voucher) { r.End = 0 }, account.ErrEntry, 0},
-		"unknown end":                  {func(r *record.Receipt, _ *record.Voucher) { r.End = record.NodeLost + 1 }, account.ErrEntry, 0},
-		"one too little":               {func(_ *record.Receipt, v *record.Voucher) { v.Amount-- }, account.ErrEntry, 0},
-		"one too much":                 {func(_ *record.Receipt, v *record.Voucher) { v.Amount++ }, account.ErrEntry, 0},
-		"other work":                   {func(_ *record.Receipt, v *record.Voucher) { v.Work-- }, account.ErrEntry, 0},
-		"other lease":                  {func(_ *record.Receipt, v *record.Voucher) { v.Lease = record.Ref{1} }, account.ErrEntry, 0},
-		"other epoch":                  {func(_ *record.Receipt, v *record.Voucher) { v.Epoch = 1 }, account.ErrEntry, 0},
-		"number 0":                     {func(_ *record.Receipt, v *record.Voucher) { v.N = 0 }, account.ErrEntry, 0},
-		"other receipt":                {func(_ *record.Receipt, v *record.Voucher) { v.Receipt = record.Ref{1} }, account.ErrEntry, 0},
-		"receipt for an unknown lease": {func(r *record.Receipt, _ *record.Voucher) { r.Lease = record.Ref{1} }, account.ErrUnknown, 0},
-		"other job":                    {func(r *record.Receipt, _ *record.Voucher) { r.Job = record.Ref{1} }, account.ErrEntry, 0},
-		"other shard":                  {func(r *record.Receipt, _ *record.Voucher) { r.Shard = 1 }, account.ErrEntry, 0},
-		"other attempt":                {func(r *record.Receipt, _ *record.Voucher) { r.Attempt = 2 }, account.ErrEntry, 0},
-		"simulated":                    {func(r *record.Receipt, _ *record.Voucher) { r.Device.Simulated = true }, account.ErrEntry, 0},
-		"long text":                    {func(r *record.Receipt, _ *record.Voucher) { r.Ran = strings.Repeat("x", 257) }, account.ErrEntry, 0},
+		"valid settlement": {func(*record.Receipt, *record.Voucher) {}, nil, 20},
+		"trapped": {func(r *record.Receipt, _ *record.Voucher) {
+			r.End = record.Trapped
+		}, nil, 20},
+		"capped": {func(r *record.Receipt, v *record.Voucher) {
+			r.Usage.Work, v.Work, v.Amount = 1e12, 1e12, 40
+		}, nil, 40},
+		"above the reserve": {func(r *record.Receipt, v *record.Voucher) {
+			r.Usage.Work, v.Work, v.Amount = 1e12, 1e12, 41
+		}, account.ErrEntry, 0},
+		"node lost": {func(r *record.Receipt, v *record.Voucher) {
+			r.End, v.Amount, v.Work = record.NodeLost, 0, 0
+		}, nil, 0},
+		"node lost, work": {func(r *record.Receipt, v *record.Voucher) {
+			r.End, v.Amount = record.NodeLost, 0
+		}, nil, 0},
+		"node lost but paid": {func(r *record.Receipt, v *record.Voucher) {
+			r.End = record.NodeLost
+		}, account.ErrEntry, 0},
+		"no end": {func(r *record.Receipt, _ *record.Voucher) { r.End = 0 }, account.ErrEntry, 0},
+		"unknown end": {func(r *record.Receipt, _ *record.Voucher) {
+			r.End = record.NodeLost + 1
+		}, account.ErrEntry, 0},
+		"one too little": {
+			func(_ *record.Receipt, v *record.Voucher) { v.Amount-- }, account.ErrEntry, 0,
+		},
+		"one too much": {
+			func(_ *record.Receipt, v *record.Voucher) { v.Amount++ }, account.ErrEntry, 0,
+		},
+		"other work": {func(_ *record.Receipt, v *record.Voucher) { v.Work-- }, account.ErrEntry, 0},
+		"other lease": {func(_ *record.Receipt, v *record.Voucher) {
+			v.Lease = record.Ref{1}
+		}, account.ErrEntry, 0},
+		"other epoch": {
+			func(_ *record.Receipt, v *record.Voucher) { v.Epoch = 1 }, account.ErrEntry, 0,
+		},
+		"number 0": {func(_ *record.Receipt, v *record.Voucher) { v.N = 0 }, account.ErrEntry, 0},
+		"other receipt": {func(_ *record.Receipt, v *record.Voucher) {
+			v.Receipt = record.Ref{1}
+		}, account.ErrEntry, 0},
+		"receipt for an unknown lease": {func(r *record.Receipt, _ *record.Voucher) {
+			r.Lease = record.Ref{1}
+		}, account.ErrUnknown, 0},
+		"other job": {func(r *record.Receipt, _ *record.Voucher) {
+			r.Job = record.Ref{1}
+		}, account.ErrEntry, 0},
+		"other shard": {
+			func(r *record.Receipt, _ *record.Voucher) { r.Shard = 1 }, account.ErrEntry, 0,
+		},
+		"other attempt": {
+			func(r *record.Receipt, _ *record.Voucher) { r.Attempt = 2 }, account.ErrEntry, 0,
+		},
+		"simulated": {func(r *record.Receipt, _ *record.Voucher) {
+			r.Device.Simulated = true
+		}, account.ErrEntry, 0},
+		"long text": {func(r *record.Receipt, _ *record.Voucher) {
+			r.Ran = strings.Repeat("x", 257)
+		}, account.ErrEntry, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m, l := leased(t)
@@ -66,11 +102,13 @@ func TestSettle(t *testing.T) {
 				return
 			}
 			who := pub(provider).ID()
-			if got := m.free(account.Provider, who) + m.free(account.Holdback, who) + m.free(account.Fees, [32]byte{}); got != tc.paid {
+			if got := m.free(account.Provider, who) + m.free(account.Holdback, who) + m.free(account.Fees,
+				[32]byte{}); got != tc.paid {
 				t.Errorf("paid %v, want %v", got, tc.paid)
 			}
 			if m.free(account.Holdback, who) != tc.paid/4 || m.free(account.Fees, [32]byte{}) != tc.paid/10 {
-				t.Errorf("held back %v, fee %v of %v", m.free(account.Holdback, who), m.free(account.Fees, [32]byte{}), tc.paid)
+				t.Errorf("held back %v, fee %v of %v",
+					m.free(account.Holdback, who), m.free(account.Fees, [32]byte{}), tc.paid)
 			}
 			if got := m.free(account.Escrow, l.Value.Job); got != 100-tc.paid {
 				t.Errorf("the escrow has %v", got)
@@ -170,13 +208,15 @@ func TestClose(t *testing.T) {
 			if !errors.Is(err, tc.err) || (err != nil) != (tc.err != nil) {
 				t.Errorf("post: %v, want %v", err, tc.err)
 			}
-			if want := record.Amount(900); err == nil && m.free(account.Tenant, pub(tenant).ID()) != 1000 || err != nil && m.free(account.Tenant, pub(tenant).ID()) != want {
+			if want := record.Amount(900); err == nil && m.free(account.Tenant, pub(tenant).ID()) != 1000 ||
+				err != nil && m.free(account.Tenant, pub(tenant).ID()) != want {
 				t.Errorf("tenant has %v", m.free(account.Tenant, pub(tenant).ID()))
 			}
 		})
 	}
 	m, _ := withOpenJob(t)
-	if err := m.post(tenant, now, record.Entry{Kind: record.TypeClose, Close: &record.Close{Job: record.Ref{1}, Why: record.ByTenant}}); !errors.Is(err, account.ErrUnknown) {
+	if err := m.post(tenant, now, record.Entry{Kind: record.TypeClose,
+		Close: &record.Close{Job: record.Ref{1}, Why: record.ByTenant}}); !errors.Is(err, account.ErrUnknown) {
 		t.Errorf("no such job: %v", err)
 	}
 }

@@ -21,7 +21,10 @@ func (s *simulation) challenge() (bool, error) {
 		return false, account.ErrUnknown
 	}
 	by, wait := s.spender(l.job), int64(3_600_000)*int64(s.n(171))
-	d := &modelDispute{by: s.acct(by), deposit: max(l.paid, leastDeposit), provider: s.resolve(l.of), payee: s.resolve(l.payee), deadline: s.now + wait}
+	d := &modelDispute{
+		by: s.acct(by), deposit: max(l.paid, leastDeposit), provider: s.resolve(l.of), payee: s.resolve(l.payee),
+		deadline: s.now + wait,
+	}
 	left := l.paid
 	take := func(there int64) int64 {
 		part := min(left, there)
@@ -34,7 +37,8 @@ func (s *simulation) challenge() (bool, error) {
 	d.bond = take(free)
 	d.fine = min((free-d.bond)*slashShare/1e6, l.paid)
 	mine := s.payee(d.by)
-	want := s.acts(by) && s.spends(l.job, by) && l.contest > 0 && s.now <= l.contest && l.dispute == nil && wait >= 3_600_000 && wait <= 7*int64(day) &&
+	want := s.acts(by) && s.spends(l.job, by) && l.contest > 0 && s.now <= l.contest && l.dispute == nil &&
+		wait >= 3_600_000 && wait <= 7*int64(day) &&
 		mine != s.payee(d.provider) && mine != d.payee && s.free[d.by] >= d.deposit
 	if want {
 		l.dispute = d
@@ -42,7 +46,11 @@ func (s *simulation) challenge() (bool, error) {
 		s.earned[d.payee] -= d.earned
 		s.freeze(d, 1)
 	}
-	return s.post(by, want, record.Entry{Kind: record.TypeChallenge, Challenge: &record.Challenge{Lease: l.signed.Ref(), Deadline: record.Millis(d.deadline)}})
+	return s.post(by, want, record.Entry{
+		Kind: record.TypeChallenge, Challenge: &record.Challenge{
+			Lease: l.signed.Ref(), Deadline: record.Millis(d.deadline),
+		},
+	})
 }
 
 // freeze adds (sign 1) or removes (sign -1) the dispute's frozen amounts in the reference model.
@@ -67,7 +75,9 @@ func (s *simulation) answer() (bool, error) {
 	if want {
 		d.answered, d.deadline = true, s.now+7*int64(day)
 	}
-	return s.post(by, want, record.Entry{Kind: record.TypeAnswer, Answer: &record.Answer{Lease: l.signed.Ref(), Opening: record.Ref{1}}})
+	return s.post(by, want, record.Entry{
+		Kind: record.TypeAnswer, Answer: &record.Answer{Lease: l.signed.Ref(), Opening: record.Ref{1}},
+	})
 }
 
 func (s *simulation) resolveDispute() (bool, error) {

@@ -86,7 +86,8 @@ func (s *simulation) revoke() (bool, error) {
 	if s.n(8) > 0 {
 		to = 9 + s.n(7)
 	}
-	want := h != nil && s.acts(by) && (by == h.rec || by == h.key && to < 0) && (to >= 0 || h.key >= 0) && (to < 0 || s.validSuccessor(h, to))
+	want := h != nil && s.acts(by) && (by == h.rec || by == h.key && to < 0) && (to >= 0 || h.key >= 0) &&
+		(to < 0 || s.validSuccessor(h, to))
 	if want {
 		s.clearPending(h, to)
 		if h.key = to; to >= 0 {
@@ -126,7 +127,8 @@ func (s *simulation) open() (bool, error) {
 	j := &modelJob{tenant: k, gateway: gatewayA + s.n(2), adopter: -1, shards: 1 + s.n(2), retries: s.n(3),
 		expires: s.now + int64(s.n(3))*int64(day), mandates: map[int]*modelMandate{}}
 	t := jobTerms()
-	t.Shards, t.Retries, t.MaxTotal, t.Expires = uint32(j.shards), uint32(j.retries), record.Amount(total), record.Millis(j.expires)
+	t.Shards, t.Retries, t.MaxTotal, t.Expires = uint32(j.shards), uint32(j.retries), record.Amount(total),
+		record.Millis(j.expires)
 	t.Retention = day
 	if s.n(3) > 0 {
 		t.Audit = record.AuditAny
@@ -175,16 +177,24 @@ func (s *simulation) lease() (bool, error) {
 	if s.n(10) == 0 {
 		attempt, epoch = s.n(4), uint32(s.n(3))
 	}
-	l := record.Lease{Job: j.signed.Ref(), Shard: uint32(shard), Attempt: uint32(attempt), Epoch: epoch, Rate: simRate, Reserve: record.Amount(reserve)}
+	l := record.Lease{
+		Job: j.signed.Ref(), Shard: uint32(shard), Attempt: uint32(attempt), Epoch: epoch, Rate: simRate,
+		Reserve: record.Amount(reserve),
+	}
 	l.Bid = sign(simKeys[p], record.Bid{Job: l.Job, Expires: record.Millis(s.now)})
-	x := &modelLease{job: j, shard: shard, provider: p, of: s.acct(p), reserve: reserve, under: -1, signed: sign(simKeys[signer], l)}
+	x := &modelLease{
+		job: j, shard: shard, provider: p, of: s.acct(p), reserve: reserve, under: -1, signed: sign(simKeys[signer], l),
+	}
 	x.payee = s.payee(x.of)
-	want := s.acts(by) && s.acts(p) && s.spends(j, signer) && !j.closed && !j.cancelled && s.now <= j.expires && shard < j.shards && epoch == j.epoch &&
-		attempt == j.attempts[shard]+1 && attempt <= j.retries+1 && j.runs[shard] == nil && !j.done[shard] && reserve > 0 && reserve <= j.left-j.bound
+	want := s.acts(by) && s.acts(p) && s.spends(j, signer) && !j.closed && !j.cancelled && s.now <= j.expires &&
+		shard < j.shards && epoch == j.epoch &&
+		attempt == j.attempts[shard]+1 && attempt <= j.retries+1 && j.runs[shard] == nil && !j.done[shard] &&
+		reserve > 0 && reserve <= j.left-j.bound
 	if j.adopter >= 0 && signer == j.adopter {
 		m, g := j.mandates[signer], s.acct(signer)
 		x.under = signer
-		want = want && s.now <= m.expires && int64(simRate) <= m.rate && reserve <= m.amount-m.drawn && s.payee(g) != x.payee && g != x.of
+		want = want && s.now <= m.expires && int64(simRate) <= m.rate && reserve <= m.amount-m.drawn &&
+			s.payee(g) != x.payee && g != x.of
 		if want {
 			m.drawn += reserve
 		}
@@ -217,7 +227,10 @@ func (s *simulation) vouch() (bool, error) {
 	if amount < 0 || work < 0 {
 		return false, account.ErrEntry
 	}
-	v := record.Voucher{Lease: l.signed.Ref(), Epoch: l.signed.Value.Epoch, N: n, Amount: record.Amount(amount), Work: record.Work(work) * workUnit}
+	v := record.Voucher{
+		Lease: l.signed.Ref(), Epoch: l.signed.Value.Epoch, N: n, Amount: record.Amount(amount),
+		Work: record.Work(work) * workUnit,
+	}
 	want := s.acts(by) && s.spends(l.job, signer) && !l.ended && l.signed.Value.Epoch == l.job.epoch && n > l.n &&
 		amount >= l.vouched && work >= l.work && amount <= l.reserve && amount <= work
 	if want {
@@ -244,19 +257,24 @@ func (s *simulation) settle() (bool, error) {
 	if s.n(10) == 0 {
 		pays++
 	}
-	r := record.Receipt{Lease: l.signed.Ref(), Outcome: record.Outcome{Job: l.signed.Value.Job, Shard: uint32(l.shard), Attempt: l.signed.Value.Attempt, End: end,
+	r := record.Receipt{Lease: l.signed.Ref(), Outcome: record.Outcome{Job: l.signed.Value.Job, Shard: uint32(l.shard),
+		Attempt: l.signed.Value.Attempt, End: end,
 		Usage: record.Usage{Work: record.Work(work) * workUnit}}}
 	if s.n(5) > 0 {
 		r.Root = record.Ref{1}
 	}
 	receipt := sign(simKeys[p], r)
-	v := record.Voucher{Lease: r.Lease, Epoch: l.signed.Value.Epoch, N: 1, Amount: record.Amount(pays), Work: r.Usage.Work, Receipt: receipt.Ref()}
+	v := record.Voucher{
+		Lease: r.Lease, Epoch: l.signed.Value.Epoch, N: 1, Amount: record.Amount(pays), Work: r.Usage.Work,
+		Receipt: receipt.Ref(),
+	}
 	done := end == record.Exited
 	finished := !j.running() || j.runs[1-l.shard] == nil
 	for k := range j.shards {
 		finished = finished && (j.done[k] || k == l.shard && done)
 	}
-	want := s.acts(by) && s.acts(p) && s.acct(p) == s.sellerOf(l) && s.spends(j, signer) && !l.ended && l.signed.Value.Epoch == j.epoch && pays == due && (!last || finished)
+	want := s.acts(by) && s.acts(p) && s.acct(p) == s.sellerOf(l) && s.spends(j, signer) && !l.ended &&
+		l.signed.Value.Epoch == j.epoch && pays == due && (!last || finished)
 	if want {
 		s.pay(l, due, done)
 		if l.paid = due; due > 0 && done && r.Root != (record.Ref{}) && j.signed.Value.Audit == record.AuditAny {
@@ -266,7 +284,11 @@ func (s *simulation) settle() (bool, error) {
 			s.refund(j)
 		}
 	}
-	return s.post(by, want, record.Entry{Kind: record.TypeSettle, Settle: &record.Settle{Receipt: receipt, Voucher: sign(simKeys[signer], v), Last: last}})
+	return s.post(by, want, record.Entry{
+		Kind: record.TypeSettle, Settle: &record.Settle{
+			Receipt: receipt, Voucher: sign(simKeys[signer], v), Last: last,
+		},
+	})
 }
 
 // sellerOf returns the account that must sign a lease's receipt. It cannot change during the lease, because a key
@@ -292,7 +314,8 @@ func (s *simulation) close() (bool, error) {
 		return false, account.ErrUnknown
 	}
 	by, why := s.spender(j), record.Reason(s.n(7))
-	want := s.acts(by) && s.spends(j, by) && !j.closed && !j.running() && why >= 1 && why <= 5 && (why != record.Finished || !j.undone())
+	want := s.acts(by) && s.spends(j, by) && !j.closed && !j.running() && why >= 1 && why <= 5 &&
+		(why != record.Finished || !j.undone())
 	if want {
 		s.refund(j)
 	}
@@ -330,7 +353,9 @@ func (s *simulation) topUp() (bool, error) {
 			s.free[from] -= amount
 			j.left += amount
 		}
-		return s.post(by, want, record.Entry{Kind: record.TypeTopUp, TopUp: &record.TopUp{Job: j.signed.Ref(), Amount: record.Amount(amount)}})
+		return s.post(by, want, record.Entry{
+			Kind: record.TypeTopUp, TopUp: &record.TopUp{Job: j.signed.Ref(), Amount: record.Amount(amount)},
+		})
 	}
 	j = l.job
 	by := s.spender(j)
@@ -345,7 +370,11 @@ func (s *simulation) topUp() (bool, error) {
 		j.bound += amount
 		s.due[l.payee] += amount
 	}
-	return s.post(by, want, record.Entry{Kind: record.TypeTopUp, TopUp: &record.TopUp{Job: j.signed.Ref(), Lease: l.signed.Ref(), Amount: record.Amount(amount)}})
+	return s.post(by, want, record.Entry{
+		Kind: record.TypeTopUp, TopUp: &record.TopUp{
+			Job: j.signed.Ref(), Lease: l.signed.Ref(), Amount: record.Amount(amount),
+		},
+	})
 }
 
 func (s *simulation) delegate() (bool, error) {
@@ -357,8 +386,12 @@ func (s *simulation) delegate() (bool, error) {
 	if s.n(6) == 0 {
 		by, to = s.key(), s.key()
 	}
-	d := record.Delegation{Gateway: id(simKeys[to]), Job: j.signed.Ref(), Amount: record.Amount(s.n(60)), Rate: simRate - 1 + record.Amount(s.n(8)), Expires: record.Millis(s.now + int64(s.n(3))*int64(day))}
-	want := s.acts(by) && s.acct(by) == s.acct(j.tenant) && !j.closed && (to == gatewayA || to == gatewayB) && to != j.gateway && int64(d.Expires) > s.now
+	d := record.Delegation{
+		Gateway: id(simKeys[to]), Job: j.signed.Ref(), Amount: record.Amount(s.n(60)),
+		Rate: simRate - 1 + record.Amount(s.n(8)), Expires: record.Millis(s.now + int64(s.n(3))*int64(day)),
+	}
+	want := s.acts(by) && s.acct(by) == s.acct(j.tenant) && !j.closed && (to == gatewayA || to == gatewayB) &&
+		to != j.gateway && int64(d.Expires) > s.now
 	if want {
 		m := j.mandates[to]
 		if m == nil {
@@ -380,12 +413,15 @@ func (s *simulation) adopt() (bool, error) {
 		by, epoch = s.key(), uint32(s.n(3))
 	}
 	m := j.mandates[by]
-	want := s.acts(by) && !j.closed && epoch == j.epoch+1 && by != j.supervisor() && (by == j.gateway || m != nil && m.expires >= s.now)
+	want := s.acts(by) && !j.closed && epoch == j.epoch+1 && by != j.supervisor() &&
+		(by == j.gateway || m != nil && m.expires >= s.now)
 	if want {
 		j.epoch, j.adopter = epoch, -1
 		if by != j.gateway {
 			j.adopter = by
 		}
 	}
-	return s.post(by, want, record.Entry{Kind: record.TypeAdopt, Adopt: &record.Adopt{Job: j.signed.Ref(), Epoch: epoch}})
+	return s.post(by, want, record.Entry{
+		Kind: record.TypeAdopt, Adopt: &record.Adopt{Job: j.signed.Ref(), Epoch: epoch},
+	})
 }

@@ -104,7 +104,9 @@ func newSimulation(t *testing.T, seed uint64, taken map[record.EntryType]int) *s
 	m.mesh.Keepers, m.mesh.Quorum = []record.Member{{Key: pub(keeper)}, {Key: pub(simKeys[forker])}}, 1
 	m.mesh.Params.Slash = slashShare
 	m.mesh.Params.VestDays, m.mesh.Params.Unbond, m.mesh.Params.Challenge = 3, 2*day, leastDeposit
-	return &simulation{T: t, refModel: newRefModel(int64(now)), r: rand.New(rand.NewPCG(seed, 1)), seed: seed, m: m, accepted: taken}
+	return &simulation{
+		T: t, refModel: newRefModel(int64(now)), r: rand.New(rand.NewPCG(seed, 1)), seed: seed, m: m, accepted: taken,
+	}
 }
 
 func (s *simulation) n(limit int) int { return s.r.IntN(limit) }
@@ -122,10 +124,15 @@ func (s *simulation) step() {
 		s.wait(int64(s.n(int(day))))
 		return
 	}
-	often := []func() (bool, error){s.deposit, s.transfer, s.withdraw, s.confirm, s.stake, s.unstake, s.vest, s.reward, s.open, s.delegate, s.adopt, s.topUp,
-		s.deposit, s.open, s.lease, s.lease, s.lease, s.lease, s.lease, s.lease, s.lease, s.vouch, s.vouch, s.vouch, s.settle, s.settle, s.settle, s.settle, s.cut,
+	often := []func() (bool, error){s.deposit, s.transfer, s.withdraw, s.confirm, s.stake, s.unstake, s.vest,
+		s.reward, s.open, s.delegate, s.adopt, s.topUp,
+		s.deposit, s.open, s.lease, s.lease, s.lease, s.lease, s.lease, s.lease, s.lease, s.vouch, s.vouch, s.vouch,
+		s.settle, s.settle, s.settle, s.settle, s.cut,
 		s.challenge, s.answer, s.resolveDispute, s.resolveDispute}
-	seldom := []func() (bool, error){s.register, s.rotate, s.rotate, s.veto, s.veto, s.revoke, s.own, s.change, s.cancel, s.close, s.accuse, s.attest, s.book, s.book, s.endBooking}
+	seldom := []func() (bool, error){
+		s.register, s.rotate, s.rotate, s.veto, s.veto, s.revoke, s.own, s.change, s.cancel, s.close, s.accuse,
+		s.attest, s.book, s.book, s.endBooking,
+	}
 	all := often
 	if s.n(8) == 0 {
 		all = seldom
@@ -149,7 +156,10 @@ func (s *simulation) post(by int, want bool, e record.Entry) (bool, error) {
 	}
 	var overdraft *account.OverdraftError
 	known := errors.As(err, &overdraft)
-	for _, k := range []error{account.ErrEntry, account.ErrAuthor, account.ErrDuplicate, account.ErrClosed, account.ErrUnknown, account.ErrCap} {
+	for _, k := range []error{
+		account.ErrEntry, account.ErrAuthor, account.ErrDuplicate, account.ErrClosed,
+		account.ErrUnknown, account.ErrCap,
+	} {
 		known = known || errors.Is(err, k)
 	}
 	if !known {
@@ -160,7 +170,8 @@ func (s *simulation) post(by int, want bool, e record.Entry) (bool, error) {
 
 func (s *simulation) check() {
 	if what, a, want, got := s.compare(s.m); what != "" {
-		s.Fatalf("seed %d, operation %d: %s of %s is %d, the model has %d", s.seed, s.op, what, a.Short(), uint64(got), want)
+		s.Fatalf("seed %d, operation %d: %s of %s is %d, the model has %d",
+			s.seed, s.op, what, a.Short(), uint64(got), want)
 	}
 	var sum account.Balance
 	for id, b := range s.m.balance {
@@ -190,7 +201,11 @@ func (s *simulation) deposit() (bool, error) {
 	if s.n(20) == 0 {
 		by = s.key()
 	}
-	e := record.Entry{Kind: record.TypeDeposit, Deposit: &record.Deposit{To: id(simKeys[to]), Amount: record.Amount(amount), External: ref}}
+	e := record.Entry{
+		Kind: record.TypeDeposit, Deposit: &record.Deposit{
+			To: id(simKeys[to]), Amount: record.Amount(amount), External: ref,
+		},
+	}
 	d := s.now / int64(day)
 	want := s.acts(by) && by == mintKey && amount > 0 && !s.used[ref]
 	if s.n(8) == 0 {
@@ -212,14 +227,22 @@ func (s *simulation) transfer() (bool, error) {
 		s.balances(earned)[from] -= amount
 		s.give(s.free, into, amount)
 	}
-	return s.post(by, want, record.Entry{Kind: record.TypeTransfer, Transfer: &record.Transfer{To: id(simKeys[to]), Amount: record.Amount(amount), Earned: earned}})
+	return s.post(by, want, record.Entry{
+		Kind: record.TypeTransfer, Transfer: &record.Transfer{
+			To: id(simKeys[to]), Amount: record.Amount(amount), Earned: earned,
+		},
+	})
 }
 
 func (s *simulation) withdraw() (bool, error) {
 	by, amount, earned := s.key(), int64(s.n(60)), s.n(2) == 0
 	of := s.acct(by)
 	want := s.acts(by) && amount > 0 && s.balances(earned)[of] >= amount
-	e := record.Entry{Kind: record.TypeWithdraw, Withdraw: &record.Withdraw{Amount: record.Amount(amount), External: "x", Earned: earned}}
+	e := record.Entry{
+		Kind: record.TypeWithdraw, Withdraw: &record.Withdraw{
+			Amount: record.Amount(amount), External: "x", Earned: earned,
+		},
+	}
 	want, err := s.post(by, want, e)
 	if want && err == nil {
 		n := s.m.n
@@ -318,7 +341,11 @@ func (s *simulation) vest() (bool, error) {
 
 func (s *simulation) reward() (bool, error) {
 	by, to, amount, insured, ref := s.key(), s.key(), int64(s.n(4)), s.n(6) == 0, fmt.Sprint("r", s.n(300))
-	e := record.Entry{Kind: record.TypeReward, Reward: &record.Reward{To: id(simKeys[to]), Amount: record.Amount(amount), Insurance: insured, External: ref}}
+	e := record.Entry{
+		Kind: record.TypeReward, Reward: &record.Reward{
+			To: id(simKeys[to]), Amount: record.Amount(amount), Insurance: insured, External: ref,
+		},
+	}
 	has, agreed := s.fees, s.n(6) > 0
 	if insured {
 		has = s.insurance
@@ -356,7 +383,10 @@ func (s *simulation) accuse() (bool, error) {
 
 func (s *simulation) change() (bool, error) {
 	by, wait := s.key(), int64(day)+int64(s.n(int(day)))-int64(s.n(int(day/2)))
-	p := modelParams{cap: int64(500 + s.n(1000)), holdback: int64(s.n(5)) * 100_000, fee: int64(s.n(3)) * 50_000, vest: int64(s.n(4)), unbond: int64(s.n(3)) * int64(day)}
+	p := modelParams{
+		cap: int64(500 + s.n(1000)), holdback: int64(s.n(5)) * 100_000, fee: int64(s.n(3)) * 50_000,
+		vest: int64(s.n(4)), unbond: int64(s.n(3)) * int64(day),
+	}
 	c := &record.Change{N: s.changes + 1, Params: s.m.mesh.Params, From: record.Millis(s.now + wait)}
 	c.Params.DailyMint, c.Params.Holdback, c.Params.Fee = record.Amount(p.cap), uint32(p.holdback), uint32(p.fee)
 	c.Params.VestDays, c.Params.Unbond = uint32(p.vest), record.Millis(p.unbond)

@@ -18,7 +18,8 @@ func postVoucher(t entryContext, signed record.Signed[record.Voucher]) (Effects,
 	}
 	switch {
 	case v.Epoch != l.Epoch || v.Epoch != job.Epoch:
-		return Effects{}, rejectf(ErrEntry, "epoch mismatch: voucher has %d, lease has %d, job has %d", v.Epoch, l.Epoch, job.Epoch)
+		return Effects{}, rejectf(ErrEntry, "epoch mismatch: voucher has %d, lease has %d, job has %d",
+			v.Epoch, l.Epoch, job.Epoch)
 	case v.N <= l.N:
 		return Effects{}, rejectf(ErrDuplicate, "voucher %d is not newer than posted voucher %d", v.N, l.N)
 	case v.Amount < l.Vouched || v.Work < l.Work:
@@ -29,7 +30,9 @@ func postVoucher(t entryContext, signed record.Signed[record.Voucher]) (Effects,
 		return Effects{}, rejectf(ErrEntry, "voucher amount %v exceeds the charge for %v ms of work", v.Amount, v.Work)
 	}
 	l.N, l.Vouched, l.Work = v.N, v.Amount, v.Work
-	return Effects{Job: l.Job, Lease: v.Lease, LeaseAfter: &l, Parties: append(job.parties(), Party{l.Provider, Seller})}, nil
+	return Effects{
+		Job: l.Job, Lease: v.Lease, LeaseAfter: &l, Parties: append(job.parties(), Party{l.Provider, Seller}),
+	}, nil
 }
 
 // A Mandate is the stored state of a delegation: its limits and how much of it is used.

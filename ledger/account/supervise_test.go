@@ -28,26 +28,31 @@ func TestPostVoucher(t *testing.T) {
 		change func(*record.Voucher)
 		err    error
 	}{
-		"next voucher":             {gateway, func(*record.Voucher) {}, nil},
-		"by the tenant":            {tenant, func(*record.Voucher) {}, nil},
-		"by the provider":          {provider, func(*record.Voucher) {}, account.ErrAuthor},
-		"by a stranger":            {stranger, func(*record.Voucher) {}, account.ErrAuthor},
-		"replayed":                 {gateway, func(v *record.Voucher) { v.N = 3 }, account.ErrDuplicate},
-		"an older one":             {gateway, func(v *record.Voucher) { v.N, v.Amount = 2, 40 }, account.ErrDuplicate},
-		"gap in the numbers":       {gateway, func(v *record.Voucher) { v.N = math.MaxUint32 }, nil},
-		"same amount and work":     {gateway, func(v *record.Voucher) { v.Amount, v.Work = 10, 10*ms }, nil},
-		"less":                     {gateway, func(v *record.Voucher) { v.Amount = 9 }, account.ErrEntry},
-		"less work":                {gateway, func(v *record.Voucher) { v.Work = 10*ms - 1 }, account.ErrEntry},
-		"all that is reserved":     {gateway, func(v *record.Voucher) { v.Amount, v.Work = 40, 40*ms }, nil},
-		"more than reserved":       {gateway, func(v *record.Voucher) { v.Amount, v.Work = 41, 41*ms }, account.ErrEntry},
+		"next voucher":         {gateway, func(*record.Voucher) {}, nil},
+		"by the tenant":        {tenant, func(*record.Voucher) {}, nil},
+		"by the provider":      {provider, func(*record.Voucher) {}, account.ErrAuthor},
+		"by a stranger":        {stranger, func(*record.Voucher) {}, account.ErrAuthor},
+		"replayed":             {gateway, func(v *record.Voucher) { v.N = 3 }, account.ErrDuplicate},
+		"an older one":         {gateway, func(v *record.Voucher) { v.N, v.Amount = 2, 40 }, account.ErrDuplicate},
+		"gap in the numbers":   {gateway, func(v *record.Voucher) { v.N = math.MaxUint32 }, nil},
+		"same amount and work": {gateway, func(v *record.Voucher) { v.Amount, v.Work = 10, 10*ms }, nil},
+		"less":                 {gateway, func(v *record.Voucher) { v.Amount = 9 }, account.ErrEntry},
+		"less work":            {gateway, func(v *record.Voucher) { v.Work = 10*ms - 1 }, account.ErrEntry},
+		"all that is reserved": {gateway, func(v *record.Voucher) { v.Amount, v.Work = 40, 40*ms }, nil},
+		"more than reserved": {gateway, func(v *record.Voucher) {
+			v.Amount, v.Work = 41, 41*ms
+		}, account.ErrEntry},
 		"more than the work costs": {gateway, func(v *record.Voucher) { v.Amount = 21 }, account.ErrEntry},
-		"maximum values":           {gateway, func(v *record.Voucher) { v.Amount, v.Work = math.MaxUint64, math.MaxUint64 }, account.ErrEntry},
-		"of another epoch":         {gateway, func(v *record.Voucher) { v.Epoch = 1 }, account.ErrEntry},
-		"unknown lease":            {gateway, func(v *record.Voucher) { v.Lease = record.Ref{9} }, account.ErrUnknown},
+		"maximum values": {gateway, func(v *record.Voucher) {
+			v.Amount, v.Work = math.MaxUint64, math.MaxUint64
+		}, account.ErrEntry},
+		"of another epoch": {gateway, func(v *record.Voucher) { v.Epoch = 1 }, account.ErrEntry},
+		"unknown lease":    {gateway, func(v *record.Voucher) { v.Lease = record.Ref{9} }, account.ErrUnknown},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m, l := leased(t)
-			if err := m.post(stranger, now, voucherEntry(gateway, record.Voucher{Lease: l.Ref(), N: 3, Amount: 10, Work: 10 * ms})); err != nil {
+			if err := m.post(stranger, now,
+				voucherEntry(gateway, record.Voucher{Lease: l.Ref(), N: 3, Amount: 10, Work: 10 * ms})); err != nil {
 				t.Fatal(err)
 			}
 			v := record.Voucher{Lease: l.Ref(), N: 4, Amount: 20, Work: 20 * ms}
@@ -70,7 +75,8 @@ func TestPostVoucher(t *testing.T) {
 			if got != want || m.free(account.Escrow, l.Value.Job) != 100-want || m.lease[l.Ref()].Paid != want {
 				t.Errorf("the cut lease earned %v, want %v", got, want)
 			}
-			if err := m.post(stranger, now, voucherEntry(gateway, v)); tc.err == nil && !errors.Is(err, account.ErrDuplicate) {
+			if err := m.post(stranger, now, voucherEntry(gateway, v)); tc.err == nil &&
+				!errors.Is(err, account.ErrDuplicate) {
 				t.Errorf("after the end: %v", err)
 			}
 		})
@@ -95,7 +101,10 @@ func TestPostedVoucherIsHonoured(t *testing.T) {
 		m, l := leased(t)
 		r, v := result(l)
 		r.End, r.Usage.Work, v.Work, v.Amount = tc.end, tc.work, tc.work, tc.pays
-		runSteps(t, m, step{"voucher", now, stranger, voucherEntry(gateway, record.Voucher{Lease: l.Ref(), N: 1, Amount: 10, Work: 144e6}), nil},
+		runSteps(t, m, step{
+			"voucher", now, stranger,
+			voucherEntry(gateway, record.Voucher{Lease: l.Ref(), N: 1, Amount: 10, Work: 144e6}), nil,
+		},
 			step{name, now, gateway, settle(r, v, false), tc.err})
 	}
 }
@@ -123,11 +132,17 @@ func TestDelegate(t *testing.T) {
 	m, l := supervised(t)
 	job := l.Value.Job
 	for name, s := range map[string]step{
-		"by a stranger":                      {"", now, stranger, delegation(job, nil), account.ErrAuthor},
-		"by the gateway":                     {"", now, gateway, delegation(job, nil), account.ErrAuthor},
-		"to a non-gateway":                   {"", now, tenant, delegation(job, func(d *record.Delegation) { d.Gateway = id(stranger) }), account.ErrEntry},
-		"to the same gateway":                {"", now, tenant, delegation(job, func(d *record.Delegation) { d.Gateway = id(gateway) }), account.ErrEntry},
-		"expired":                            {"", now, tenant, delegation(job, func(d *record.Delegation) { d.Expires = now }), account.ErrClosed},
+		"by a stranger":  {"", now, stranger, delegation(job, nil), account.ErrAuthor},
+		"by the gateway": {"", now, gateway, delegation(job, nil), account.ErrAuthor},
+		"to a non-gateway": {
+			"", now, tenant, delegation(job, func(d *record.Delegation) { d.Gateway = id(stranger) }), account.ErrEntry,
+		},
+		"to the same gateway": {
+			"", now, tenant, delegation(job, func(d *record.Delegation) { d.Gateway = id(gateway) }), account.ErrEntry,
+		},
+		"expired": {
+			"", now, tenant, delegation(job, func(d *record.Delegation) { d.Expires = now }), account.ErrClosed,
+		},
 		"unknown job":                        {"", now, tenant, delegation(record.Ref{1}, nil), account.ErrUnknown},
 		"adoption without a delegation":      {"", now, backup, adoption(job, 1), account.ErrAuthor},
 		"adopted by a stranger":              {"", now, stranger, adoption(job, 1), account.ErrAuthor},
@@ -168,19 +183,39 @@ func TestAdopt(t *testing.T) {
 		step{"adoption by the current supervisor", now, backup, adoption(job, 2), account.ErrDuplicate},
 		step{"old supervisor settles", now, gateway, settle(r, v, false), account.ErrClosed},
 		step{"old supervisor posts a voucher", now, gateway, voucherEntry(gateway, more), account.ErrAuthor},
-		step{"new supervisor posts a voucher for the old lease", now, backup, voucherEntry(backup, more), account.ErrEntry},
+		step{
+			"new supervisor posts a voucher for the old lease", now, backup,
+			voucherEntry(backup, more), account.ErrEntry,
+		},
 		step{"old supervisor cuts", now, gateway, cutOf(old.Ref()), account.ErrAuthor},
-		step{"old supervisor closes", now, gateway, record.Entry{Kind: record.TypeClose, Close: &record.Close{Job: job, Why: record.Expired}}, account.ErrAuthor},
+		step{
+			"old supervisor closes", now, gateway, record.Entry{
+				Kind: record.TypeClose, Close: &record.Close{Job: job, Why: record.Expired},
+			}, account.ErrAuthor,
+		},
 		step{"a lease before the cut", now, backup, by(backup, nil), account.ErrEntry},
 		step{"new supervisor cuts", now, backup, cutOf(old.Ref()), nil},
-		step{"a lease of the old epoch", now, backup, by(backup, func(l *record.Lease) { l.Epoch = 0 }), account.ErrEntry},
+		step{
+			"a lease of the old epoch", now, backup, by(backup, func(l *record.Lease) { l.Epoch = 0 }),
+			account.ErrEntry,
+		},
 		step{"a lease by the old supervisor", now, gateway, by(gateway, nil), account.ErrAuthor},
-		step{"above the delegation's rate", now, backup, by(backup, func(l *record.Lease) { l.Rate++ }), account.ErrEntry},
-		step{"above the delegation", now, backup, by(backup, func(l *record.Lease) { l.Reserve = 51 }), account.ErrEntry},
+		step{
+			"above the delegation's rate", now, backup, by(backup, func(l *record.Lease) { l.Rate++ }),
+			account.ErrEntry,
+		},
+		step{
+			"above the delegation", now, backup, by(backup, func(l *record.Lease) { l.Reserve = 51 }), account.ErrEntry,
+		},
 		step{"a lease", now, backup, by(backup, nil), nil},
-		step{"another above the delegation", now, backup, by(backup, func(l *record.Lease) { l.Shard, l.Attempt, l.Reserve = 1, 1, 11 }), account.ErrEntry},
+		step{
+			"another above the delegation", now, backup, by(backup, func(l *record.Lease) {
+				l.Shard, l.Attempt, l.Reserve = 1, 1, 11
+			}), account.ErrEntry,
+		},
 	)
-	if who := id(provider); m.free(account.Provider, who)+m.free(account.Holdback, who)+m.free(account.Fees, [32]byte{}) != 10 {
+	if who := id(provider); m.free(account.Provider, who)+m.free(account.Holdback, who)+m.free(account.Fees,
+		[32]byte{}) != 10 {
 		t.Error("the old lease did not earn its last voucher")
 	}
 	fresh := *by(backup, nil).Lease
@@ -189,13 +224,35 @@ func TestAdopt(t *testing.T) {
 	s := sign(provider, r)
 	v.Receipt = s.Ref()
 	runSteps(t, m,
-		step{"settle", now, backup, record.Entry{Kind: record.TypeSettle, Settle: &record.Settle{Receipt: s, Voucher: sign(backup, v)}}, nil},
-		step{"above the remaining delegation", now, backup, by(backup, func(l *record.Lease) { l.Shard, l.Attempt, l.Reserve = 1, 1, 31 }), account.ErrEntry},
-		step{"exactly the remaining delegation", now, backup, by(backup, func(l *record.Lease) { l.Shard, l.Attempt, l.Reserve = 1, 1, 30 }), nil},
+		step{
+			"settle", now, backup, record.Entry{
+				Kind: record.TypeSettle, Settle: &record.Settle{Receipt: s, Voucher: sign(backup, v)},
+			}, nil,
+		},
+		step{
+			"above the remaining delegation", now, backup, by(backup, func(l *record.Lease) {
+				l.Shard, l.Attempt, l.Reserve = 1, 1, 31
+			}), account.ErrEntry,
+		},
+		step{
+			"exactly the remaining delegation", now, backup, by(backup, func(l *record.Lease) {
+				l.Shard, l.Attempt, l.Reserve = 1, 1, 30
+			}), nil,
+		},
 		step{"original gateway adopts the job back", now, gateway, adoption(job, 2), nil},
-		step{"original gateway cuts the adopter's lease", now, gateway, cutOf(by(backup, func(l *record.Lease) { l.Shard, l.Attempt, l.Reserve = 1, 1, 30 }).Lease.Ref()), nil},
-		step{"former adopter cannot close", now, backup, record.Entry{Kind: record.TypeClose, Close: &record.Close{Job: job, Why: record.Expired}}, account.ErrAuthor},
-		step{"original gateway closes", now, gateway, record.Entry{Kind: record.TypeClose, Close: &record.Close{Job: job, Why: record.Expired}}, nil},
+		step{
+			"original gateway cuts the adopter's lease", now, gateway,
+			cutOf(by(backup, func(l *record.Lease) { l.Shard, l.Attempt, l.Reserve = 1, 1, 30 }).Lease.Ref()), nil,
+		},
+		step{
+			"former adopter cannot close", now, backup, record.Entry{
+				Kind: record.TypeClose, Close: &record.Close{Job: job, Why: record.Expired},
+			}, account.ErrAuthor,
+		},
+		step{
+			"original gateway closes", now, gateway,
+			record.Entry{Kind: record.TypeClose, Close: &record.Close{Job: job, Why: record.Expired}}, nil,
+		},
 	)
 	if got := m.free(account.Tenant, id(tenant)); got != 1000-30 {
 		t.Errorf("the tenant has %v", got)
@@ -217,8 +274,11 @@ func TestDelegateCannotLeaseFromOwnGroup(t *testing.T) {
 	s := sign(backup, l)
 	l.Bid = sign(backup, b)
 	self := sign(backup, l)
-	runSteps(t, m, step{"delegate", now, tenant, delegation(job, nil), nil}, step{"adopt", now, backup, adoption(job, 1), nil},
-		step{"from a node of its owner", now, backup, record.Entry{Kind: record.TypeLease, Lease: &s}, account.ErrAuthor},
+	runSteps(t, m, step{"delegate", now, tenant, delegation(job, nil), nil},
+		step{"adopt", now, backup, adoption(job, 1), nil},
+		step{
+			"from a node of its owner", now, backup, record.Entry{Kind: record.TypeLease, Lease: &s}, account.ErrAuthor,
+		},
 		step{"from itself", now, backup, record.Entry{Kind: record.TypeLease, Lease: &self}, account.ErrAuthor})
 }
 
@@ -237,9 +297,18 @@ func TestChange(t *testing.T) {
 		step{"without notice", now, keeper, yes(change(1, now+day-1, fee(0))), account.ErrEntry},
 		step{"skips a change number", now, keeper, yes(change(2, now+day, fee(0))), account.ErrEntry},
 		step{"fee above 100 %", now, keeper, yes(change(1, now+day, fee(1e6+1))), account.ErrEntry},
-		step{"no reserve", now, keeper, yes(change(1, now+day, func(p *record.Params) { p.Reserve = 0 })), account.ErrEntry},
-		step{"vesting period too long", now, keeper, yes(change(1, now+day, func(p *record.Params) { p.VestDays = 367 })), account.ErrEntry},
-		step{"unbonding period too long", now, keeper, yes(change(1, now+day, func(p *record.Params) { p.Unbond = 367 * day })), account.ErrEntry},
+		step{
+			"no reserve", now, keeper, yes(change(1, now+day, func(p *record.Params) { p.Reserve = 0 })),
+			account.ErrEntry,
+		},
+		step{
+			"vesting period too long", now, keeper,
+			yes(change(1, now+day, func(p *record.Params) { p.VestDays = 367 })), account.ErrEntry,
+		},
+		step{
+			"unbonding period too long", now, keeper,
+			yes(change(1, now+day, func(p *record.Params) { p.Unbond = 367 * day })), account.ErrEntry,
+		},
 		step{"a cap of 5", now, stranger, yes(change(1, now+2*day, mintable(5))), nil},
 		step{"again", now, stranger, yes(change(1, now+2*day, mintable(5))), account.ErrDuplicate},
 		step{"before it is in force", now + 2*day - 1, mint, deposit(500, "a"), nil},

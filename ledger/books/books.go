@@ -212,7 +212,8 @@ func (b Balances) Check(party record.NodeID, accounts []Move) error {
 	for _, name := range order {
 		// Escrow accounts belong to jobs, so they are not among the party's accounts.
 		if name != Escrow && b[name] != want[name] {
-			return fmt.Errorf("%w: the entries for %s add up to %d µcredits, but its balance is %d", ErrBooks, name, b[name], want[name])
+			return fmt.Errorf("%w: the entries for %s add up to %d µcredits, but its balance is %d",
+				ErrBooks, name, b[name], want[name])
 		}
 	}
 	return nil

@@ -40,19 +40,44 @@ func TestPost(t *testing.T) {
 		"an escrow": {"job", true, moves{{of(account.Tenant, me), 10, 0}, {of(account.Escrow, job), 0, 10}},
 			"assets:available -10, assets:escrow 10"},
 		"a reserve posts nothing": {"lease", true, moves{{of(account.Escrow, job), 0, 0}}, ""},
-		"settlement seen by the tenant": {"settle", true, moves{{of(account.Tenant, me), 0, 3}, {of(account.Escrow, job), 10, 0}, {of(account.Fees, [32]byte{}), 0, 1}},
+		"settlement seen by the tenant": {"settle", true, moves{
+			{of(account.Tenant, me), 0, 3}, {of(account.Escrow, job), 10, 0}, {of(account.Fees, [32]byte{}), 0, 1},
+		},
 			"assets:available 3, assets:escrow -10, expenses:fees 1, expenses:compute 6"},
-		"without a refund": {"settle", true, moves{{of(account.Escrow, job), 7, 0}}, "assets:escrow -7, expenses:compute 7"},
-		"settlement seen by the provider": {"settle", false, moves{{of(account.Provider, me), 0, 6}, {of(account.Holdback, me), 0, 1}, {of(account.Fees, [32]byte{}), 0, 1}},
+		"without a refund": {
+			"settle", true, moves{{of(account.Escrow, job), 7, 0}}, "assets:escrow -7, expenses:compute 7",
+		},
+		"settlement seen by the provider": {"settle", false, moves{
+			{of(account.Provider, me), 0, 6}, {of(account.Holdback, me), 0, 1}, {of(account.Fees, [32]byte{}), 0, 1},
+		},
 			"assets:earned 6, assets:held 1, income:compute -7"},
-		"tenant is also the provider": {"settle", true, moves{{of(account.Tenant, me), 0, 3}, {of(account.Provider, me), 0, 6}, {of(account.Escrow, job), 10, 0}, {of(account.Fees, [32]byte{}), 0, 1}},
+		"tenant is also the provider": {"settle", true, moves{
+			{of(account.Tenant, me), 0, 3}, {of(account.Provider, me), 0, 6}, {of(account.Escrow, job), 10, 0},
+			{of(account.Fees, [32]byte{}), 0, 1},
+		},
 			"assets:available 3, assets:earned 6, assets:escrow -10, expenses:fees 1"},
-		"another party's escrow":        {"settle", false, moves{{of(account.Provider, me), 0, 6}, {of(account.Escrow, job), 10, 0}}, "assets:earned 6, income:compute -6"},
-		"incoming transfer":             {"transfer", false, moves{{of(account.Tenant, me), 0, 5}}, "assets:available 5, income:transfer -5"},
-		"outgoing transfer":             {"transfer", false, moves{{of(account.Provider, me), 5, 0}}, "assets:earned -5, expenses:transfer 5"},
-		"transfer between own accounts": {"transfer", false, moves{{of(account.Provider, me), 5, 0}, {of(account.Tenant, me), 0, 5}}, "assets:earned -5, assets:available 5"},
-		"paid out":                      {"withdraw-end", false, moves{{of(account.Tenant, me), 5, 0}, {of(account.Mint, [32]byte{}), 0, 5}}, "assets:available -5, equity:mint 5"},
-		"a slash":                       {"slash", false, moves{{of(account.Stake, me), 5, 0}, {of(account.Insurance, [32]byte{}), 0, 5}}, "assets:stake -5, expenses:slash 5"},
+		"another party's escrow": {
+			"settle", false, moves{{of(account.Provider, me), 0, 6}, {of(account.Escrow, job), 10, 0}},
+			"assets:earned 6, income:compute -6",
+		},
+		"incoming transfer": {
+			"transfer", false, moves{{of(account.Tenant, me), 0, 5}}, "assets:available 5, income:transfer -5",
+		},
+		"outgoing transfer": {
+			"transfer", false, moves{{of(account.Provider, me), 5, 0}}, "assets:earned -5, expenses:transfer 5",
+		},
+		"transfer between own accounts": {
+			"transfer", false, moves{{of(account.Provider, me), 5, 0}, {of(account.Tenant, me), 0, 5}},
+			"assets:earned -5, assets:available 5",
+		},
+		"paid out": {
+			"withdraw-end", false, moves{{of(account.Tenant, me), 5, 0}, {of(account.Mint, [32]byte{}), 0, 5}},
+			"assets:available -5, equity:mint 5",
+		},
+		"a slash": {
+			"slash", false, moves{{of(account.Stake, me), 5, 0}, {of(account.Insurance, [32]byte{}), 0, 5}},
+			"assets:stake -5, expenses:slash 5",
+		},
 	} {
 		l, err := books.Post(me, books.Entry{Kind: tc.kind, Job: job, Pays: tc.pays, Moves: tc.moves})
 		var got []string
@@ -77,7 +102,9 @@ func history(n int) (entries []books.Entry, accounts []books.Move) {
 	have := map[account.ID]*books.Move{}
 	add := func(kind string, pays bool, moves ...books.Move) {
 		at := start + record.Millis(len(entries))*3_600_000
-		entries = append(entries, books.Entry{Index: uint64(len(entries)), Time: at, Kind: kind, Job: job, Pays: pays, Moves: moves})
+		entries = append(entries, books.Entry{
+			Index: uint64(len(entries)), Time: at, Kind: kind, Job: job, Pays: pays, Moves: moves,
+		})
 		for _, m := range moves {
 			if have[m.Account] == nil {
 				have[m.Account] = &books.Move{Account: m.Account}
@@ -86,15 +113,18 @@ func history(n int) (entries []books.Entry, accounts []books.Move) {
 			have[m.Account].Credit += m.Credit
 		}
 	}
-	tenant, provider, held, escrow := of(account.Tenant, me), of(account.Provider, me), of(account.Holdback, me), of(account.Escrow, job)
+	tenant, provider, held, escrow := of(account.Tenant, me), of(account.Provider, me), of(account.Holdback, me),
+		of(account.Escrow, job)
 	for range n {
 		a := record.Amount(rng.Uint64N(5e6) + 100)
 		switch rng.IntN(4) {
 		case 0:
-			add("deposit", true, books.Move{Account: tenant, Credit: a}, books.Move{Account: of(account.Mint, [32]byte{}), Debit: a})
+			add("deposit", true, books.Move{Account: tenant, Credit: a},
+				books.Move{Account: of(account.Mint, [32]byte{}), Debit: a})
 		case 1:
 			add("job", true, books.Move{Account: tenant, Debit: a}, books.Move{Account: escrow, Credit: a})
-			add("settle", true, books.Move{Account: tenant, Credit: a / 3}, books.Move{Account: escrow, Debit: a}, books.Move{Account: of(account.Fees, [32]byte{}), Credit: a / 50})
+			add("settle", true, books.Move{Account: tenant, Credit: a / 3}, books.Move{Account: escrow, Debit: a},
+				books.Move{Account: of(account.Fees, [32]byte{}), Credit: a / 50})
 		case 2:
 			add("settle", false, books.Move{Account: provider, Credit: a}, books.Move{Account: held, Credit: a / 10})
 		case 3:
@@ -124,8 +154,10 @@ func statement(t *testing.T, since, until record.Millis) *books.Statement {
 
 func TestStatement(t *testing.T) {
 	whole, part := statement(t, 0, start+1e10), statement(t, start+20*3_600_000, start+1e10)
-	if len(whole.Opening) != 0 || len(part.Opening) == 0 || len(part.Lines) >= len(whole.Lines) || !reflect.DeepEqual(whole.Closing, part.Closing) {
-		t.Errorf("partial statement: opening %v, %d of %d lines, closing %v, want %v", part.Opening, len(part.Lines), len(whole.Lines), part.Closing, whole.Closing)
+	if len(whole.Opening) != 0 || len(part.Opening) == 0 || len(part.Lines) >= len(whole.Lines) ||
+		!reflect.DeepEqual(whole.Closing, part.Closing) {
+		t.Errorf("partial statement: opening %v, %d of %d lines, closing %v, want %v",
+			part.Opening, len(part.Lines), len(whole.Lines), part.Closing, whole.Closing)
 	}
 	now := books.Balances{}
 	for _, p := range part.Opening {
@@ -209,9 +241,15 @@ func TestAccountingProgramsAcceptExport(t *testing.T) {
 		write func(*books.Statement, *strings.Builder) error
 		args  []string
 	}{
-		"ledger":     {func(s *books.Statement, b *strings.Builder) error { return s.WriteLedger(b) }, []string{"--args-only", "-f", "FILE", "balance"}},
-		"hledger":    {func(s *books.Statement, b *strings.Builder) error { return s.WriteLedger(b) }, []string{"-f", "FILE", "check"}},
-		"bean-check": {func(s *books.Statement, b *strings.Builder) error { return s.WriteBeancount(b) }, []string{"FILE"}},
+		"ledger": {func(s *books.Statement, b *strings.Builder) error {
+			return s.WriteLedger(b)
+		}, []string{"--args-only", "-f", "FILE", "balance"}},
+		"hledger": {func(s *books.Statement, b *strings.Builder) error {
+			return s.WriteLedger(b)
+		}, []string{"-f", "FILE", "check"}},
+		"bean-check": {func(s *books.Statement, b *strings.Builder) error {
+			return s.WriteBeancount(b)
+		}, []string{"FILE"}},
 	} {
 		t.Run(program, func(t *testing.T) {
 			if _, err := exec.LookPath(program); err != nil {

@@ -48,7 +48,8 @@ func (s *Statement) WriteCSV(to io.Writer) error {
 				continue
 			}
 			now[p.Account] += p.Amount
-			w.Write([]string{rfc3339(l.Time), fmt.Sprint(l.Index), l.Kind, l.text(), string(p.Account), Credits(p.Amount),
+			w.Write([]string{rfc3339(l.Time), fmt.Sprint(l.Index), l.Kind,
+				l.text(), string(p.Account), Credits(p.Amount),
 				Credits(now[p.Account]), l.otherSide()})
 		}
 	}
@@ -80,7 +81,8 @@ func (s *Statement) WriteLedger(to io.Writer) error {
 	}
 	for _, l := range s.Lines {
 		last = day(l.Time)
-		s.ledgerEntry(w, last, strings.TrimSpace(fmt.Sprintf("%s %s", l.Kind, l.text()))+fmt.Sprintf("  ; entry:%d", l.Index), l.Postings)
+		s.ledgerEntry(w, last, strings.TrimSpace(fmt.Sprintf("%s %s", l.Kind, l.text()))+fmt.Sprintf("  ; entry:%d",
+			l.Index), l.Postings)
 	}
 	if len(s.Closing) > 0 {
 		fmt.Fprintf(w, "%s * closing balances\n", last)
@@ -113,7 +115,8 @@ func balanced(own []Posting) []Posting {
 func (s *Statement) WriteBeancount(to io.Writer) error {
 	w := bufio.NewWriter(to)
 	first := s.Since
-	fmt.Fprintf(w, "; account %s\n; %s to %s\n\noption \"operating_currency\" \"%s\"\n\n", s.Party, rfc3339(s.Since), rfc3339(s.Until), Commodity)
+	fmt.Fprintf(w, "; account %s\n; %s to %s\n\noption \"operating_currency\" \"%s\"\n\n",
+		s.Party, rfc3339(s.Since), rfc3339(s.Until), Commodity)
 	for _, n := range s.names() {
 		fmt.Fprintf(w, "%s open %s\n", day(first), n.capital())
 	}

@@ -26,13 +26,17 @@ func (t *jobGenerator) nextJob() []record.Raw {
 	t.n++
 	nonce := record.Ref{byte(t.n), byte(t.n >> 8), byte(t.n >> 16), byte(t.n >> 24), 1}
 	until := record.At(time.Now().Add(time.Hour))
-	job := must(record.Sign(t.tenant, record.Job{Body: nonce, Shards: 1, Tier: record.Silver, MaxPrice: record.Credit / 2, MaxTotal: 10,
-		Retries: 1, Expires: until, Nonce: nonce[:16], Delegate: public(t.gateway).ID()}))
+	job := must(record.Sign(t.tenant,
+		record.Job{Body: nonce, Shards: 1, Tier: record.Silver, MaxPrice: record.Credit / 2, MaxTotal: 10,
+			Retries: 1, Expires: until, Nonce: nonce[:16], Delegate: public(t.gateway).ID()}))
 	bid := must(record.Sign(t.provider, record.Bid{Job: job.Ref(), Ask: 1, Expires: until}))
-	lease := must(record.Sign(t.gateway, record.Lease{Bid: bid, Job: job.Ref(), Attempt: 1, Rate: record.Credit / 4, Reserve: 10}))
+	lease := must(record.Sign(t.gateway, record.Lease{
+		Bid: bid, Job: job.Ref(), Attempt: 1, Rate: record.Credit / 4, Reserve: 10,
+	}))
 	work := record.Work(100e6)
-	receipt := must(record.Sign(t.provider, record.Receipt{Lease: lease.Ref(), Outcome: record.Outcome{Job: job.Ref(), Attempt: 1, End: record.Exited,
-		Usage: record.Usage{Work: work, Meter: record.CPUTime}}}))
+	receipt := must(record.Sign(t.provider,
+		record.Receipt{Lease: lease.Ref(), Outcome: record.Outcome{Job: job.Ref(), Attempt: 1, End: record.Exited,
+			Usage: record.Usage{Work: work, Meter: record.CPUTime}}}))
 	voucher := must(record.Sign(t.gateway, record.Voucher{Lease: lease.Ref(), N: 1, Work: work, Receipt: receipt.Ref(),
 		Amount: min(account.Charge(lease.Value.Rate, work), lease.Value.Reserve)}))
 	var raws []record.Raw
@@ -40,7 +44,9 @@ func (t *jobGenerator) nextJob() []record.Raw {
 		{Kind: record.TypeJob, Job: &job}, {Kind: record.TypeLease, Lease: &lease},
 		{Kind: record.TypeSettle, Settle: &record.Settle{Receipt: receipt, Voucher: voucher, Last: true}},
 	} {
-		e.V, e.Seq, e.Idem = 1, t.seq, record.Ref{byte(t.seq), byte(t.seq >> 8), byte(t.seq >> 16), byte(t.seq >> 24), 2}
+		e.V, e.Seq, e.Idem = 1, t.seq, record.Ref{
+			byte(t.seq), byte(t.seq >> 8), byte(t.seq >> 16), byte(t.seq >> 24), 2,
+		}
 		t.seq++
 		raws = append(raws, must(record.Sign(t.gateway, e)).Raw())
 	}
@@ -77,8 +83,9 @@ func benchAppend(b *testing.B, keepers, size int) {
 		to = leaderOrderer{c}
 	}
 	com := ledger.NewCommitter(to, size)
-	fund := must(record.Sign(c.mint, record.Entry{V: 1, Kind: record.TypeDeposit, Idem: record.Ref{3}, Deposit: &record.Deposit{To: public(t.tenant).ID(),
-		Amount: 1e6 * record.Credit, External: "fund"}}))
+	fund := must(record.Sign(c.mint, record.Entry{V: 1, Kind: record.TypeDeposit, Idem: record.Ref{3},
+		Deposit: &record.Deposit{To: public(t.tenant).ID(),
+			Amount: 1e6 * record.Credit, External: "fund"}}))
 	mustAccept(b, must(com.Append(b.Context(), []record.Raw{fund.Raw()})))
 	var raws []record.Raw
 	at, done := 0, 0

@@ -56,7 +56,8 @@ func (m *Member) HeadAt(ctx context.Context, size uint64) (tree.Head, error) {
 	}
 	head, ok := m.collect(ctx, own)
 	if !ok {
-		return head, fmt.Errorf("%w: could not collect a quorum of signatures for the tree head of size %d", ErrNoLeader, size)
+		return head, fmt.Errorf("%w: could not collect a quorum of signatures for the tree head of size %d",
+			ErrNoLeader, size)
 	}
 	return head, nil
 }
@@ -85,7 +86,9 @@ func (m *Member) Prove(ctx context.Context, index uint64) (tree.Proof, error) {
 	}
 	head := m.awaitSignedHead(ctx, index+1)
 	if head.Size <= index {
-		return tree.Proof{}, fmt.Errorf("%w: entry %d is not yet covered by a tree head that a quorum of keepers has signed", ErrNoLeader, index)
+		return tree.Proof{},
+			fmt.Errorf("%w: entry %d is not yet covered by a tree head that a quorum of keepers has signed",
+				ErrNoLeader, index)
 	}
 	return m.cfg.Ledger.ProveUnder(head, index)
 }

@@ -32,8 +32,12 @@ var model = porcupine.Model{
 // fund returns deposit entries for n clients.
 func (c *cluster) fund(n int) (raws []record.Raw) {
 	for i := range n {
-		raws = append(raws, must(record.Sign(c.mint, record.Entry{V: 1, Kind: record.TypeDeposit, Seq: uint64(i), Idem: record.Ref{byte(i + 1)},
-			Deposit: &record.Deposit{To: public(newKey(byte(200 + i))).ID(), Amount: 1e6, External: fmt.Sprint(i)}})).Raw())
+		raws = append(raws,
+			must(record.Sign(c.mint,
+				record.Entry{V: 1, Kind: record.TypeDeposit, Seq: uint64(i), Idem: record.Ref{byte(i + 1)},
+					Deposit: &record.Deposit{
+						To: public(newKey(byte(200 + i))).ID(), Amount: 1e6, External: fmt.Sprint(i),
+					}})).Raw())
 	}
 	return raws
 }
@@ -52,7 +56,9 @@ func (w *historyRecorder) recordOp(client int, op string, from time.Time, out ui
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	now := time.Now()
-	w.ops = append(w.ops, porcupine.Operation{ClientId: client, Input: op, Call: from.UnixNano(), Output: out, Return: now.UnixNano()})
+	w.ops = append(w.ops, porcupine.Operation{
+		ClientId: client, Input: op, Call: from.UnixNano(), Output: out, Return: now.UnixNano(),
+	})
 	if op == "append" && !w.leaderLostAt.IsZero() && from.After(w.leaderLostAt) {
 		w.longestFailover = max(w.longestFailover, now.Sub(w.leaderLostAt))
 		w.leaderLostAt = time.Time{}
@@ -64,7 +70,8 @@ func (w *historyRecorder) recordOp(client int, op string, from time.Time, out ui
 func (w *historyRecorder) client(ctx context.Context, c *cluster, n int) {
 	key := newKey(byte(200 + n))
 	for seq := uint64(0); ctx.Err() == nil; seq++ {
-		raw := must(record.Sign(key, record.Entry{V: 1, Kind: record.TypeTransfer, Seq: seq, Idem: record.Ref{byte(n), byte(seq), byte(seq >> 8), byte(seq >> 16), 1},
+		raw := must(record.Sign(key, record.Entry{V: 1, Kind: record.TypeTransfer, Seq: seq,
+			Idem:     record.Ref{byte(n), byte(seq), byte(seq >> 8), byte(seq >> 16), 1},
 			Transfer: &record.Transfer{To: record.NodeID{1}, Amount: 1}})).Raw()
 		from := time.Now()
 		outs := c.append([]record.Raw{raw})
@@ -182,7 +189,8 @@ func testLeaderCrashes(t *testing.T, during time.Duration) {
 	if crashes < 2 || w.failovers == 0 {
 		t.Errorf("%d crashes and %d recoveries, want at least 2 and 1", crashes, w.failovers)
 	}
-	t.Logf("%d leader crashes, %d operations, %d entries; longest failover %v", crashes, len(w.ops), size, w.longestFailover)
+	t.Logf("%d leader crashes, %d operations, %d entries; longest failover %v",
+		crashes, len(w.ops), size, w.longestFailover)
 }
 
 // check compares a keeper's log with what was acknowledged.

@@ -217,7 +217,8 @@ func (m *Member) promote(ctx context.Context, r *raft.Raft, s raft.Server) {
 		return
 	}
 	st, err := call[emptyRequest, peerState](ctx, m, n.id, streamState, emptyRequest{})
-	if err != nil || st.Name != n.String() || st.Last+maxVoterLag < r.CommitIndex() || st.Size == 0 && m.cfg.Ledger.Head().Size > 0 {
+	if err != nil || st.Name != n.String() || st.Last+maxVoterLag < r.CommitIndex() ||
+		st.Size == 0 && m.cfg.Ledger.Head().Size > 0 {
 		return
 	}
 	if err := r.AddVoter(s.ID, s.Address, 0, changeTimeout).Error(); err != nil {
@@ -259,7 +260,8 @@ func (m *Member) Remove(ctx context.Context, id record.NodeID) error {
 		return fmt.Errorf("%w: %s is not a member", ErrMember, id.Short())
 	}
 	if left := len(voters(members(r))) - 1; s.Suffrage == raft.Voter && left < max(1, int(m.cfg.Mesh.Value.Quorum)) {
-		return fmt.Errorf("%w: removing %s would leave %d voters, but %d must sign a tree head; add another keeper first", ErrMember, id.Short(), left, m.cfg.Mesh.Value.Quorum)
+		return fmt.Errorf("%w: removing %s would leave %d voters, but %d must sign a tree head; add another keeper first",
+			ErrMember, id.Short(), left, m.cfg.Mesh.Value.Quorum)
 	}
 	if s.Suffrage == raft.Voter {
 		if err := m.checkRemovable(ctx, id); err != nil {
@@ -281,7 +283,8 @@ func (m *Member) checkRemovable(ctx context.Context, id record.NodeID) error {
 		}
 	}
 	if need := max(left/2+1, int(m.cfg.Mesh.Value.Quorum)); up < need {
-		return fmt.Errorf("%w: removing %s would leave %d of %d keepers up, but %d are needed; start another keeper first", ErrMember, id.Short(), up, left, need)
+		return fmt.Errorf("%w: removing %s would leave %d of %d keepers up, but %d are needed; start another keeper first",
+			ErrMember, id.Short(), up, left, need)
 	}
 	return nil
 }

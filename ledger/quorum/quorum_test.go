@@ -116,7 +116,8 @@ func logTo() *slog.Logger {
 
 func (s *testKeeper) tryStart() error {
 	log := logTo().With("keeper", s.id.Short()[:4])
-	l, err := ledger.Open(s.dir+"/ledger", s.club.mesh, s.key, ledger.Config{FS: s.fs, Now: s.now, Log: log, MinFree: 1})
+	l, err := ledger.Open(s.dir+"/ledger", s.club.mesh, s.key,
+		ledger.Config{FS: s.fs, Now: s.now, Log: log, MinFree: 1})
 	if err != nil {
 		return err
 	}
@@ -433,7 +434,8 @@ func testBadEntry(t *testing.T) {
 	raws[1] = append(record.Raw(nil), raws[1]...)
 	raws[1][len(raws[1])-1] ^= 1
 	outs := c.append(raws)
-	if outs[0].Err != nil || !errors.Is(outs[1].Err, record.ErrSignature) || !errors.Is(outs[2].Err, ledger.ErrSequence) {
+	if outs[0].Err != nil || !errors.Is(outs[1].Err, record.ErrSignature) ||
+		!errors.Is(outs[2].Err, ledger.ErrSequence) {
 		t.Errorf("outcomes %+v", outs)
 	}
 	outs = c.append([]record.Raw{raws[1]})

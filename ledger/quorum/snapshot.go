@@ -107,7 +107,9 @@ func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 
 // Create implements raft.SnapshotStore. Raft writes no data for a local snapshot, and a copy of the ledger for one
 // received from the leader.
-func (s *snapshotStore) Create(_ raft.SnapshotVersion, index, term uint64, c raft.Configuration, since uint64, _ raft.Transport) (raft.SnapshotSink, error) {
+func (s *snapshotStore) Create(
+	_ raft.SnapshotVersion, index, term uint64, c raft.Configuration, since uint64, _ raft.Transport,
+) (raft.SnapshotSink, error) {
 	return &snapshotSink{s: s, meta: snapshotMeta{index, term, raft.EncodeConfiguration(c), since}}, nil
 }
 
@@ -389,7 +391,8 @@ func (in *snapshotReceiver) unpack(r io.Reader) error {
 
 // write copies the file's contents from r into dir.
 func (f file) write(fs vfs.FS, dir string, r io.Reader) error {
-	if f.Name == "" || strings.ContainsAny(f.Name, `/\:`) || strings.HasPrefix(f.Name, ".") || len(f.Name) > 128 || f.Size > 1<<40 {
+	if f.Name == "" || strings.ContainsAny(f.Name, `/\:`) || strings.HasPrefix(f.Name, ".") ||
+		len(f.Name) > 128 || f.Size > 1<<40 {
 		return fmt.Errorf("invalid file in snapshot: name %.80q, size %d", f.Name, f.Size)
 	}
 	out, err := fs.Create(fs.PathJoin(dir, f.Name), vfs.WriteCategoryUnspecified)

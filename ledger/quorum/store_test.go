@@ -68,7 +68,10 @@ func TestStoreCrash(t *testing.T) {
 }
 
 func storedLog(i uint64) *raft.Log {
-	return &raft.Log{Index: i, Term: i / 7, Type: raft.LogCommand, Data: bytes.Repeat([]byte{byte(i)}, 200), Extensions: []byte{byte(i)}}
+	return &raft.Log{
+		Index: i, Term: i / 7, Type: raft.LogCommand, Data: bytes.Repeat([]byte{byte(i)}, 200),
+		Extensions: []byte{byte(i)},
+	}
 }
 
 func checkStore(t *testing.T, fs vfs.FS, last, vote uint64) {
@@ -170,7 +173,9 @@ func FuzzDecodeLog(f *testing.F) {
 
 // FuzzUnpack checks that a malicious snapshot stream cannot write files outside its directory.
 func FuzzUnpack(f *testing.F) {
-	for _, m := range []manifest{{}, {Files: []file{{"a", 2}, {"b", 1}}}, {Files: []file{{"../a", 1}}}, {Files: []file{{"a", 1 << 60}}}} {
+	for _, m := range []manifest{
+		{}, {Files: []file{{"a", 2}, {"b", 1}}}, {Files: []file{{"../a", 1}}}, {Files: []file{{"a", 1 << 60}}},
+	} {
 		b, err := record.Encode(m)
 		if err != nil {
 			f.Fatal(err)

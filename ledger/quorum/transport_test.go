@@ -14,13 +14,18 @@ func TestCommitIndexIsCapped(t *testing.T) {
 		req  raft.AppendEntriesRequest
 		want uint64
 	}{
-		"a heartbeat":                {},
-		"no entry":                   {raft.AppendEntriesRequest{PrevLogEntry: 5, LeaderCommitIndex: 7}, 5},
-		"an entry":                   {raft.AppendEntriesRequest{PrevLogEntry: 5, LeaderCommitIndex: 7, Entries: entry}, 6},
-		"commit index already lower": {raft.AppendEntriesRequest{PrevLogEntry: 5, LeaderCommitIndex: 3, Entries: entry}, 3},
+		"a heartbeat": {},
+		"no entry":    {raft.AppendEntriesRequest{PrevLogEntry: 5, LeaderCommitIndex: 7}, 5},
+		"an entry": {
+			raft.AppendEntriesRequest{PrevLogEntry: 5, LeaderCommitIndex: 7, Entries: entry}, 6,
+		},
+		"commit index already lower": {
+			raft.AppendEntriesRequest{PrevLogEntry: 5, LeaderCommitIndex: 3, Entries: entry}, 3,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if err := (&validatingTransport{}).validate(raft.RPC{Command: &tc.req}); err != nil || tc.req.LeaderCommitIndex != tc.want {
+			if err := (&validatingTransport{}).validate(raft.RPC{Command: &tc.req}); err != nil ||
+				tc.req.LeaderCommitIndex != tc.want {
 				t.Errorf("commit index = %d, %v; want %d", tc.req.LeaderCommitIndex, err, tc.want)
 			}
 		})

@@ -27,9 +27,14 @@ func mustSign[T Record](t testing.TB, k byte, v T) Signed[T] {
 // allKinds returns an entry of each kind.
 func allKinds(t testing.TB) []Raw {
 	job := mustSign(t, 1, Job{Shards: 1, Nonce: make([]byte, 16)})
-	lease := mustSign(t, 2, Lease{Bid: mustSign(t, 3, Bid{Job: job.Ref()}), Job: job.Ref(), Attempt: 1, Rate: 5, Beacon: Ref{1}})
+	lease := mustSign(t, 2, Lease{
+		Bid: mustSign(t, 3, Bid{Job: job.Ref()}), Job: job.Ref(), Attempt: 1, Rate: 5, Beacon: Ref{1},
+	})
 	cancel := mustSign(t, 1, Cancel{Job: job.Ref()})
-	settle := &Settle{Receipt: mustSign(t, 3, Receipt{Lease: lease.Ref(), Ran: "x"}), Voucher: mustSign(t, 2, Voucher{N: 1}), Last: true}
+	settle := &Settle{
+		Receipt: mustSign(t, 3, Receipt{Lease: lease.Ref(), Ran: "x"}),
+		Voucher: mustSign(t, 2, Voucher{N: 1}), Last: true,
+	}
 	var raws []Raw
 	for i, e := range []Entry{
 		{Kind: TypeDeposit, Deposit: &Deposit{Amount: 1, External: "x"}}, {Kind: TypeJob, Job: &job, Stream: job.Ref()},
@@ -153,7 +158,8 @@ func TestOpenVouchers(t *testing.T) {
 	got, errs := OpenVouchers(raws)
 	for i := range raws {
 		_, broken := bad[i]
-		if (errs[i] != nil) != broken || !broken && (got[i].Value.N != uint32(i) || got[i].Key != mustSign(t, byte(i%3), Voucher{}).Key) {
+		if (errs[i] != nil) != broken ||
+			!broken && (got[i].Value.N != uint32(i) || got[i].Key != mustSign(t, byte(i%3), Voucher{}).Key) {
 			t.Errorf("voucher %d: %+v, %v", i, got[i].Value, errs[i])
 		}
 	}
@@ -193,7 +199,10 @@ func TestSmallOrderKeyIsRejected(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	body, err := Encode(envelope{Protected: head, Unprotected: map[int64]cbor.RawMessage{}, Payload: payload, Signature: append(neutral, make([]byte, 32)...)})
+	body, err := Encode(envelope{
+		Protected: head, Unprotected: map[int64]cbor.RawMessage{}, Payload: payload,
+		Signature: append(neutral, make([]byte, 32)...),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -79,7 +79,11 @@ func TestBatchVerifyEdgeCasePoints(t *testing.T) {
 	taken := 0
 	for _, a := range points {
 		for _, r := range points {
-			s := signature{key: PublicKey(a), envelope: envelope{Payload: []byte("x"), Signature: append(bytes.Clone(r), make([]byte, 32)...)}}
+			s := signature{
+				key: PublicKey(a), envelope: envelope{
+					Payload: []byte("x"), Signature: append(bytes.Clone(r), make([]byte, 32)...),
+				},
+			}
 			alone := s.verifies()
 			if got := batchVerify([]signature{s}); got != alone {
 				t.Errorf("key %x, point %x: batch = %v, single = %v", a, r, got, alone)
@@ -162,7 +166,11 @@ func mixedOrderSignatures(t *testing.T) (out []signature) {
 		if which&2 != 0 {
 			nonce = shift(nonce)
 		}
-		one := signature{key: PublicKey(key), envelope: envelope{Payload: []byte("mixed"), Signature: append(bytes.Clone(nonce), make([]byte, 32)...)}}
+		one := signature{
+			key: PublicKey(key), envelope: envelope{
+				Payload: []byte("mixed"), Signature: append(bytes.Clone(nonce), make([]byte, 32)...),
+			},
+		}
 		h.Set((&challengeHasher{sha512: sha512.New()}).challenge(one))
 		s.Add(&r, s.Mul(&h, &a))
 		if err := s.ToBytes(one.Signature[32:]); err != nil {

@@ -17,7 +17,8 @@ func (e Entry) HasBody() bool {
 		TypeRevoke: e.Revoke != nil, TypeOwn: e.Own != nil,
 		TypeVoucher: e.Voucher != nil, TypeDelegate: e.Delegate != nil, TypeAdopt: e.Adopt != nil,
 		TypeParams: e.Change != nil, TypeEvidence: e.Evidence != nil,
-		TypeChallenge: e.Challenge != nil, TypeAnswer: e.Answer != nil, TypeResolve: e.Resolve != nil, TypeAttest: e.Attest != nil,
+		TypeChallenge: e.Challenge != nil, TypeAnswer: e.Answer != nil, TypeResolve: e.Resolve != nil,
+		TypeAttest:  e.Attest != nil,
 		TypeBooking: e.Booking != nil, TypeBookingEnd: e.BookingEnd != nil,
 	}
 	set := 0

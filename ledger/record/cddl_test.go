@@ -41,7 +41,8 @@ const cddlIntro = `; The Idlemesh records in CDDL (RFC 8610). This file is gener
 // rootTypes returns the top-level record types: those signed on their own and those sent encrypted.
 func rootTypes() []reflect.Type {
 	return []reflect.Type{
-		reflect.TypeFor[Signed[Entry]](), reflect.TypeFor[Leaf](), reflect.TypeFor[Signed[Mesh]](), reflect.TypeFor[Signed[Advert]](),
+		reflect.TypeFor[Signed[Entry]](), reflect.TypeFor[Leaf](), reflect.TypeFor[Signed[Mesh]](),
+		reflect.TypeFor[Signed[Advert]](),
 		reflect.TypeFor[Body](), reflect.TypeFor[Tree](), reflect.TypeFor[Manifest](),
 	}
 }
@@ -101,7 +102,9 @@ func (w *cddlWriter) rule(t reflect.Type) {
 	switch {
 	case signed:
 		typ := reflect.Zero(inner).Interface().(Record).Type()
-		fmt.Fprintf(w, "%s = #6.18([bstr .cbor {1: -19, 4: bstr .size 32, 16: %q}, {}, bstr .cbor %s, bstr .size 64])\n\n", name, typ, w.name(inner))
+		fmt.Fprintf(w,
+			"%s = #6.18([bstr .cbor {1: -19, 4: bstr .size 32, 16: %q}, {}, bstr .cbor %s, bstr .size 64])\n\n",
+			name, typ, w.name(inner))
 	case t.Kind() == reflect.Struct:
 		w.structure(name, t)
 	default:
@@ -126,7 +129,8 @@ func (w *cddlWriter) structure(name string, t reflect.Type) {
 		if strings.Contains(opts, "omit") {
 			maybe = "? "
 		}
-		fields = append(fields, fmt.Sprintf("  %s%s: %s%s, ; %s\n", maybe, key, w.of(f.Type), orNil(f.Type, maybe == ""), f.Name))
+		fields = append(fields,
+			fmt.Sprintf("  %s%s: %s%s, ; %s\n", maybe, key, w.of(f.Type), orNil(f.Type, maybe == ""), f.Name))
 	}
 	if old, ok := legacyForms[t]; ok {
 		shut += " / " + w.name(old)

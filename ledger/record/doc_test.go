@@ -52,7 +52,10 @@ a complete signed X. A list of one-byte numbers is encoded as a byte string.
 func recordsDocument(t *testing.T) []byte {
 	b := bytes.NewBufferString(recordsIntro)
 	set := token.NewFileSet()
-	for _, name := range []string{"entry.go", "money.go", "keys.go", "supervise.go", "evidence.go", "dispute.go", "reservation.go", "job.go", "trade.go", "mesh.go", "record.go"} {
+	for _, name := range []string{
+		"entry.go", "money.go", "keys.go", "supervise.go", "evidence.go", "dispute.go", "reservation.go", "job.go",
+		"trade.go", "mesh.go", "record.go",
+	} {
 		f, err := parser.ParseFile(set, name, nil, parser.ParseComments)
 		if err != nil {
 			t.Fatal(err)
@@ -80,7 +83,8 @@ func document(b *bytes.Buffer, g *ast.GenDecl) {
 		if !ok || !ts.Name.IsExported() {
 			return
 		}
-		fmt.Fprintf(b, "\n## %s\n\n%s\n| key | field | type | meaning |\n|---|---|---|---|\n", ts.Name.Name, g.Doc.Text())
+		fmt.Fprintf(b, "\n## %s\n\n%s\n| key | field | type | meaning |\n|---|---|---|---|\n",
+			ts.Name.Name, g.Doc.Text())
 		for i, f := range st.Fields.List {
 			if len(f.Names) == 0 { // An embedded field is named after its type.
 				f.Names = []*ast.Ident{f.Type.(*ast.Ident)}
@@ -104,7 +108,8 @@ func row(b *bytes.Buffer, i int, f *ast.Field) {
 	if strings.Contains(tag.Get("cbor"), "omit") {
 		note = strings.TrimSpace(note + " (optional)")
 	}
-	fmt.Fprintf(b, "| %s | %s | `%s` | %s |\n", cmp.Or(key, fmt.Sprintf("[%d]", i-1)), name, types.ExprString(f.Type), note)
+	fmt.Fprintf(b, "| %s | %s | `%s` | %s |\n",
+		cmp.Or(key, fmt.Sprintf("[%d]", i-1)), name, types.ExprString(f.Type), note)
 }
 
 // enumeration lists the constants of a group that starts with iota or a number.

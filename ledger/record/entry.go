@@ -53,10 +53,12 @@ const (
 
 var entryTypes = [...]string{TypeDeposit: "deposit", TypeJob: "job", TypeLease: "lease", TypeSettle: "settle",
 	TypeCut: "lease-cut", TypeClose: "escrow-close",
-	TypeTransfer: "transfer", TypeWithdraw: "withdraw", TypeConfirm: "withdraw-end", TypeStake: "stake", TypeUnstake: "unstake",
-	TypeVest: "vest", TypeReward: "reward", TypeTopUp: "top-up", TypeCancel: "cancel",
+	TypeTransfer: "transfer", TypeWithdraw: "withdraw", TypeConfirm: "withdraw-end", TypeStake: "stake",
+	TypeUnstake: "unstake",
+	TypeVest:    "vest", TypeReward: "reward", TypeTopUp: "top-up", TypeCancel: "cancel",
 	TypeRegister: "register", TypeRotate: "rotate", TypeVeto: "veto", TypeRevoke: "revoke", TypeOwn: "own",
-	TypeVoucher: "voucher", TypeDelegate: "delegate", TypeAdopt: "adopt", TypeParams: "parameters", TypeEvidence: "evidence",
+	TypeVoucher: "voucher", TypeDelegate: "delegate", TypeAdopt: "adopt", TypeParams: "parameters",
+	TypeEvidence:  "evidence",
 	TypeChallenge: "challenge", TypeAnswer: "answer", TypeResolve: "resolve", TypeAttest: "attestation",
 	TypeBooking: "booking", TypeBookingEnd: "booking-end"}
 
@@ -186,7 +188,9 @@ const (
 	Unaffordable                   // the escrow cannot pay another attempt
 )
 
-var reasons = [...]string{Finished: "finished", GivenUp: "gave-up", Expired: "expired", ByTenant: "cancelled", Unaffordable: "out-of-funds"}
+var reasons = [...]string{
+	Finished: "finished", GivenUp: "gave-up", Expired: "expired", ByTenant: "cancelled", Unaffordable: "out-of-funds",
+}
 
 // String returns the reason's name.
 func (r Reason) String() string {

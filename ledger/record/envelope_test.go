@@ -28,7 +28,10 @@ func TestByteStringsMatchEncoder(t *testing.T) {
 			}
 		}
 	}
-	for _, long := range [][]byte{{0x58, 1, 0}, {0x58, 23}, {0x59, 0, 200}, {0x5a, 0, 0, 1, 0}, {0x5b, 0, 0, 0, 0, 0, 0, 0, 1, 0}, {0x5f, 0xff}, {0x60}, {}} {
+	for _, long := range [][]byte{
+		{0x58, 1, 0}, {0x58, 23}, {0x59, 0, 200}, {0x5a, 0, 0, 1, 0}, {0x5b, 0, 0, 0, 0, 0, 0, 0, 1, 0},
+		{0x5f, 0xff}, {0x60}, {},
+	} {
 		if _, _, ok := cutBytes(append(long, make([]byte, 300)...)[:min(len(long)*200, len(long)+300)]); ok {
 			t.Errorf("cutBytes accepted the invalid header %x", long)
 		}
@@ -51,7 +54,8 @@ func FuzzEnvelope(f *testing.F) {
 		if !ok {
 			return
 		}
-		if !bytes.Equal(key, wantKey) || !bytes.Equal(e.Payload, want.Payload) || !bytes.Equal(e.Protected, want.Protected) || !bytes.Equal(e.Signature, want.Signature) {
+		if !bytes.Equal(key, wantKey) || !bytes.Equal(e.Payload, want.Payload) ||
+			!bytes.Equal(e.Protected, want.Protected) || !bytes.Equal(e.Signature, want.Signature) {
 			t.Fatalf("openEnvelope = %x, decodeEnvelope = %x", e, want)
 		}
 		if !bytes.Equal(e.raw(), b) {
@@ -67,7 +71,9 @@ func FuzzEnvelope(f *testing.F) {
 // FuzzOpenLeaf compares OpenLeaf with the strict decoder. OpenLeaf additionally rejects a nil entry and a negative
 // time, which no log contains.
 func FuzzOpenLeaf(f *testing.F) {
-	for _, l := range []Leaf{{}, {1, Raw{}}, {23, Raw{1}}, {1 << 40, make(Raw, 300)}, {-1, Raw{1}}, {math.MaxInt64, make(Raw, 1<<16)}} {
+	for _, l := range []Leaf{
+		{}, {1, Raw{}}, {23, Raw{1}}, {1 << 40, make(Raw, 300)}, {-1, Raw{1}}, {math.MaxInt64, make(Raw, 1<<16)},
+	} {
 		b, err := Encode(l)
 		if err != nil {
 			f.Fatal(err)

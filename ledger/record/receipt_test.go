@@ -26,7 +26,10 @@ func (k ed25519Verifier) Verify(content, sig []byte) error {
 
 // TestReceiptIsEAT checks that generic COSE and CBOR libraries can verify a receipt and read its registered claims.
 func TestReceiptIsEAT(t *testing.T) {
-	r := record.Receipt{Issued: 1_800_000_000, Lease: record.Ref{7}, Ran: "engine 1", Outcome: record.Outcome{Shard: 3, End: record.Exited}}
+	r := record.Receipt{
+		Issued: 1_800_000_000, Lease: record.Ref{7}, Ran: "engine 1",
+		Outcome: record.Outcome{Shard: 3, End: record.Exited},
+	}
 	s, err := record.Sign(key(1), r)
 	if err != nil {
 		t.Fatal(err)
@@ -47,14 +50,16 @@ func TestReceiptIsEAT(t *testing.T) {
 	if _, ok := claims[own].(map[any]any); !ok || len(claims) != 4 {
 		t.Errorf("claims %v", claims)
 	}
-	if claims[iat] != uint64(1_800_000_000) || !reflect.DeepEqual(claims[nonce], append([]byte{7}, make([]byte, 31)...)) || claims[swname] != "engine 1" {
+	if claims[iat] != uint64(1_800_000_000) ||
+		!reflect.DeepEqual(claims[nonce], append([]byte{7}, make([]byte, 31)...)) || claims[swname] != "engine 1" {
 		t.Errorf("claims %v", claims)
 	}
 }
 
 // legacyReceiptBytes returns a receipt encoded in the legacy format, from before it used registered claims.
 func legacyReceiptBytes(t testing.TB) []byte {
-	b, err := record.Encode(map[int]any{1: record.Ref{7}, 2: record.Ref{8}, 3: 1, 4: 2, 5: record.Ref{}, 6: record.Ref{}, 8: record.Device{},
+	b, err := record.Encode(map[int]any{1: record.Ref{7}, 2: record.Ref{8}, 3: 1, 4: 2, 5: record.Ref{},
+		6: record.Ref{}, 8: record.Device{},
 		9: 0, 10: record.Exited, 11: record.Usage{}, 12: 5, 13: record.Phases{}, 15: "engine 1"})
 	if err != nil {
 		t.Fatal(err)
@@ -70,7 +75,8 @@ func TestLegacyReceiptRoundTrips(t *testing.T) {
 	if err := record.Decode(b, &r); err != nil {
 		t.Fatal(err)
 	}
-	if r.Lease != (record.Ref{7}) || r.Job != (record.Ref{8}) || r.Attempt != 2 || r.Ran != "engine 1" || r.Started != 5 {
+	if r.Lease != (record.Ref{7}) || r.Job != (record.Ref{8}) || r.Attempt != 2 ||
+		r.Ran != "engine 1" || r.Started != 5 {
 		t.Errorf("read as %+v", r)
 	}
 	s, err := record.Sign(key(1), r)

@@ -71,7 +71,9 @@ func TestAmount(t *testing.T) {
 			t.Errorf("ParseAmount(%q) = %v, %v", in, got, err)
 		}
 	}
-	for _, in := range []string{"", ".", "1.", ".5", "-1", "+1", "1e3", "0.0000001", "1_0", "0.+1", "99999999999999999999", "NaN"} {
+	for _, in := range []string{
+		"", ".", "1.", ".5", "-1", "+1", "1e3", "0.0000001", "1_0", "0.+1", "99999999999999999999", "NaN",
+	} {
 		if got, err := record.ParseAmount(in); err == nil {
 			t.Errorf("ParseAmount(%q) = %v", in, got)
 		}
@@ -79,7 +81,9 @@ func TestAmount(t *testing.T) {
 }
 
 func FuzzOpen(f *testing.F) {
-	for _, v := range []record.Entry{{V: 1, Kind: record.TypeDeposit, Deposit: &record.Deposit{Amount: 1, External: "x"}}} {
+	for _, v := range []record.Entry{
+		{V: 1, Kind: record.TypeDeposit, Deposit: &record.Deposit{Amount: 1, External: "x"}},
+	} {
 		s, err := record.Sign(key(2), v)
 		if err != nil {
 			f.Fatal(err)

@@ -343,8 +343,10 @@ func TestSchemaRejectsInvalidInput(t *testing.T) {
 		t.Errorf("a window: %v", err)
 	}
 	for name, b := range map[string][]byte{
-		"missing key": {0xa1, 1, 1}, "extra key": {0xa3, 1, 1, 2, 2, 3, 3}, "unsorted": {0xa2, 2, 2, 1, 1}, "text": {0xa2, 1, 0x61, 'x', 2, 2},
-		"long": {0xa2, 1, 0x18, 1, 2, 2}, "an array": {0x82, 1, 2}, "cut": {0xa2, 1, 1, 2}, "more": {0xa2, 1, 1, 2, 2, 0},
+		"missing key": {0xa1, 1, 1}, "extra key": {0xa3, 1, 1, 2, 2, 3, 3}, "unsorted": {0xa2, 2, 2, 1, 1},
+		"text": {0xa2, 1, 0x61, 'x', 2, 2},
+		"long": {0xa2, 1, 0x18, 1, 2, 2}, "an array": {0x82, 1, 2}, "cut": {0xa2, 1, 1, 2},
+		"more": {0xa2, 1, 1, 2, 2, 0},
 	} {
 		if window(b...) == nil {
 			t.Errorf("%s: accepted", name)
@@ -352,7 +354,8 @@ func TestSchemaRejectsInvalidInput(t *testing.T) {
 	}
 	for _, v := range readVectors(t) {
 		b := v.bytes(t)
-		if rule, _ := openAny(v.Name, b); s.check(rule, append(b[:len(b):len(b)], 0)) == nil || s.check(rule, b[:len(b)-1]) == nil {
+		if rule, _ := openAny(v.Name, b); s.check(rule, append(b[:len(b):len(b)], 0)) == nil ||
+			s.check(rule, b[:len(b)-1]) == nil {
 			t.Errorf("%s: accepted with another length", v.Name)
 		}
 	}

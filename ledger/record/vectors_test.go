@@ -112,7 +112,8 @@ func (f *filler) fill(v reflect.Value) {
 func (f *filler) fields(v reflect.Value) {
 	for i := range v.NumField() {
 		t := v.Type().Field(i)
-		if !t.IsExported() || !f.full && bytes.Contains([]byte(t.Tag.Get("cbor")), []byte("omit")) && v.Type() != reflect.TypeFor[Entry]() {
+		if !t.IsExported() || !f.full && bytes.Contains([]byte(t.Tag.Get("cbor")), []byte("omit")) &&
+			v.Type() != reflect.TypeFor[Entry]() {
 			continue
 		}
 		if v.Type() == reflect.TypeFor[Entry]() && t.Type.Kind() == reflect.Pointer && t.Name != bodyName[f.kind] {
@@ -144,11 +145,14 @@ func (f *filler) sign(into reflect.Value, inner reflect.Type) {
 
 // bodyName maps each entry type to the name of its body field in Entry.
 var bodyName = map[EntryType]string{
-	TypeDeposit: "Deposit", TypeJob: "Job", TypeLease: "Lease", TypeSettle: "Settle", TypeCut: "Cut", TypeClose: "Close",
-	TypeTransfer: "Transfer", TypeWithdraw: "Withdraw", TypeConfirm: "Confirm", TypeStake: "Stake", TypeUnstake: "Unstake",
-	TypeVest: "Vest", TypeReward: "Reward", TypeTopUp: "TopUp", TypeCancel: "Cancel",
+	TypeDeposit: "Deposit", TypeJob: "Job", TypeLease: "Lease", TypeSettle: "Settle",
+	TypeCut: "Cut", TypeClose: "Close",
+	TypeTransfer: "Transfer", TypeWithdraw: "Withdraw", TypeConfirm: "Confirm", TypeStake: "Stake",
+	TypeUnstake: "Unstake",
+	TypeVest:    "Vest", TypeReward: "Reward", TypeTopUp: "TopUp", TypeCancel: "Cancel",
 	TypeRegister: "Register", TypeRotate: "Rotate", TypeVeto: "Veto", TypeRevoke: "Revoke", TypeOwn: "Own",
-	TypeVoucher: "Voucher", TypeDelegate: "Delegate", TypeAdopt: "Adopt", TypeParams: "Change", TypeEvidence: "Evidence",
+	TypeVoucher: "Voucher", TypeDelegate: "Delegate", TypeAdopt: "Adopt", TypeParams: "Change",
+	TypeEvidence:  "Evidence",
 	TypeChallenge: "Challenge", TypeAnswer: "Answer", TypeResolve: "Resolve", TypeAttest: "Attest",
 	TypeBooking: "Booking", TypeBookingEnd: "BookingEnd",
 }
@@ -182,7 +186,8 @@ func TestVectors(t *testing.T) {
 			continue
 		}
 		if !*update {
-			t.Errorf("%s: the encoding has changed; if that is intended, run go test ./ledger/record -run TestVectors -update", name)
+			t.Errorf("%s: the encoding has changed; if that is intended, run go test ./ledger/record -run TestVectors -update",
+				name)
 		}
 		have = append(have, vector{name, hashOf(b), hex.EncodeToString(b)})
 	}

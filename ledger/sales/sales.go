@@ -45,7 +45,9 @@ func (r *Reader) Add(at record.Millis, e record.Entry) {
 			r.open = map[record.Ref]Sale{}
 		}
 		l := e.Lease.Value
-		r.open[e.Lease.Ref()] = Sale{Node: l.Bid.By(), Device: l.Bid.Value.Device, Rate: l.Rate, From: at, Job: l.Job, Ask: l.Bid.Value.Ask}
+		r.open[e.Lease.Ref()] = Sale{
+			Node: l.Bid.By(), Device: l.Bid.Value.Device, Rate: l.Rate, From: at, Job: l.Job, Ask: l.Bid.Value.Ask,
+		}
 	case e.Voucher != nil:
 		r.pay(e.Voucher.Value)
 	case e.Settle != nil:
@@ -78,8 +80,9 @@ func (r *Reader) endBooking(e record.BookingEnd, at record.Millis) {
 	if e.Measured == nil {
 		w = record.Window{From: at, Until: at}
 	}
-	r.Sales = append(r.Sales, Sale{Node: b.Node, Device: b.Device, Rate: b.Device.Rate(ask), Paid: bill.Paid, From: w.From, Until: w.Until,
-		Lost: bill.Forfeited > 0, Terms: &record.Job{Tier: record.Gold}, Tenant: b.Tenant, Ask: ask})
+	r.Sales = append(r.Sales,
+		Sale{Node: b.Node, Device: b.Device, Rate: b.Device.Rate(ask), Paid: bill.Paid, From: w.From, Until: w.Until,
+			Lost: bill.Forfeited > 0, Terms: &record.Job{Tier: record.Gold}, Tenant: b.Tenant, Ask: ask})
 }
 
 func (r *Reader) pay(v record.Voucher) {

@@ -27,7 +27,9 @@ func TestReader(t *testing.T) {
 	}
 	settle := func(lease record.Ref, end record.End) record.Entry {
 		receipt := record.Receipt{Lease: lease, Outcome: record.Outcome{End: end}}
-		return record.Entry{Settle: &record.Settle{Receipt: record.Signed[record.Receipt]{Value: receipt}, Voucher: voucher(lease, 70)}}
+		return record.Entry{
+			Settle: &record.Settle{Receipt: record.Signed[record.Receipt]{Value: receipt}, Voucher: voucher(lease, 70)},
+		}
 	}
 	a, b := begin(0, 400), begin(10, 100)
 	r.Add(20, settle(b, record.NodeLost))
@@ -36,7 +38,8 @@ func TestReader(t *testing.T) {
 	r.Add(60, record.Entry{Cut: &record.Cut{Lease: begin(50, 200)}})
 	r.Add(80, record.Entry{Cut: &record.Cut{Lease: begin(70, 300), Preempted: true}})
 	begin(90, 500)
-	if got, want := Total(r.Sales), (Sum{Leases: 4, Lost: 2, Paid: 100, Busy: 50, Low: 200, Median: 400, High: 400}); got != want {
+	if got, want := Total(r.Sales),
+		(Sum{Leases: 4, Lost: 2, Paid: 100, Busy: 50, Low: 200, Median: 400, High: 400}); got != want {
 		t.Errorf("Total = %+v, want %+v", got, want)
 	}
 }
@@ -50,9 +53,15 @@ func TestHourOfWeek(t *testing.T) {
 
 func TestAReservationIsASale(t *testing.T) {
 	var r Reader
-	b := record.Signed[record.Reservation]{Value: record.Reservation{Price: 800, Device: record.Device{Speed: 2000}, Window: record.Window{From: 3_600_000, Until: 10_800_000}}}
+	b := record.Signed[record.Reservation]{
+		Value: record.Reservation{
+			Price: 800, Device: record.Device{Speed: 2000}, Window: record.Window{From: 3_600_000, Until: 10_800_000},
+		},
+	}
 	r.Add(1, record.Entry{Booking: &record.Booking{Node: b}})
-	r.Add(10_900_000, record.Entry{BookingEnd: &record.BookingEnd{Reservation: b.Ref(), Measured: &record.Objectives{Availability: 750_000}}})
+	r.Add(10_900_000, record.Entry{
+		BookingEnd: &record.BookingEnd{Reservation: b.Ref(), Measured: &record.Objectives{Availability: 750_000}},
+	})
 	if s := Total(r.Sales); s.Paid != 600 || s.Busy != 7_200_000 || s.Median != 200 {
 		t.Errorf("%+v", s)
 	}

@@ -31,7 +31,8 @@ func TestCompactRangeMatchesTlog(t *testing.T) {
 		if root, err := tlog.TreeHash(int64(i), stored); err != nil || record.Ref(root) != e.Root() {
 			t.Fatalf("size %d: root %v, want %v, %v", i, e.Root(), root, err)
 		}
-		if again, err := ReadCompactRange(uint64(i), stored); err != nil || again.Root() != e.Root() || len(again) != len(e) {
+		if again, err := ReadCompactRange(uint64(i), stored); err != nil || again.Root() != e.Root() ||
+			len(again) != len(e) {
 			t.Fatalf("size %d: read %v, %v; want %v", i, again, err, e)
 		}
 		leaf := fmt.Append(nil, "leaf ", i)

@@ -17,7 +17,9 @@ func TestCosign(t *testing.T) {
 	member := func(k ed25519.PrivateKey) record.Member {
 		return record.Member{Key: record.PublicKey(k.Public().(ed25519.PublicKey))}
 	}
-	mesh, err := record.Sign(keeper, record.Mesh{Keepers: []record.Member{member(keeper)}, Quorum: 1, Witnesses: []record.Member{member(one)}})
+	mesh, err := record.Sign(keeper, record.Mesh{
+		Keepers: []record.Member{member(keeper)}, Quorum: 1, Witnesses: []record.Member{member(one)},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,7 +52,8 @@ func TestCosign(t *testing.T) {
 			t.Errorf("%s: %d witnesses, want %d", name, len(got), tc.want)
 		}
 	}
-	if h, err := tree.Gather(mesh, head.Note, cosign(other, good).Note, cosign(one, good).Note); err != nil || h != good {
+	if h, err := tree.Gather(mesh, head.Note, cosign(other, good).Note, cosign(one, good).Note); err != nil ||
+		h != good {
 		t.Errorf("gathered %+v, %v; want %+v", h, err, good)
 	}
 	if h, err := tree.Gather(mesh, good.Note, must(tree.Sign(keeper, mesh.Ref(), 8, record.Ref{7})).Note); err == nil {

@@ -21,7 +21,8 @@ func Forks(a, b string, mesh record.Signed[record.Mesh]) ([]record.Evidence, err
 		return nil, err
 	}
 	if first.Size != second.Size || first.Root == second.Root {
-		return nil, fmt.Errorf("%w: size %d and %d, root %v and %v: want one size and two roots", ErrHead, first.Size, second.Size, first.Root, second.Root)
+		return nil, fmt.Errorf("%w: size %d and %d, root %v and %v: want one size and two roots",
+			ErrHead, first.Size, second.Size, first.Root, second.Root)
 	}
 	if bytes.Compare(first.Root[:], second.Root[:]) > 0 {
 		first, second = second, first

@@ -47,16 +47,19 @@ func TestForks(t *testing.T) {
 		"two sizes":               {head(5, 1, mesh.Ref(), 0), head(6, 2, mesh.Ref(), 0), 0},
 		"no keeper signed both":   {head(5, 1, mesh.Ref(), 0), head(5, 2, mesh.Ref(), 1), 0},
 		"of another mesh":         {head(5, 1, record.Ref{1}, 0), head(5, 2, record.Ref{1}, 0), 0},
-		"a forged signature":      {head(5, 1, mesh.Ref(), 0), strings.Replace(head(5, 2, mesh.Ref(), 0), "AgAA", "AwAA", 1), 0},
-		"first head malformed":    {"x", head(5, 2, mesh.Ref(), 0), 0},
-		"second head empty":       {head(5, 2, mesh.Ref(), 0), "", 0},
+		"a forged signature": {
+			head(5, 1, mesh.Ref(), 0), strings.Replace(head(5, 2, mesh.Ref(), 0), "AgAA", "AwAA", 1), 0,
+		},
+		"first head malformed": {"x", head(5, 2, mesh.Ref(), 0), 0},
+		"second head empty":    {head(5, 2, mesh.Ref(), 0), "", 0},
 	} {
 		got, err := Forks(tc.a, tc.b, mesh)
 		if len(got) != tc.want || (err == nil) != (tc.want > 0) || err != nil && !errors.Is(err, ErrHead) {
 			t.Errorf("%s: got evidence against %d keepers, %v; want %d", name, len(got), err, tc.want)
 		}
 		for _, e := range got {
-			if !e.Keeper.Verify(record.HeadText(e.Mesh, e.Size, e.A.Root), e.A.Sign) || !e.Keeper.Verify(record.HeadText(e.Mesh, e.Size, e.B.Root), e.B.Sign) {
+			if !e.Keeper.Verify(record.HeadText(e.Mesh, e.Size, e.A.Root), e.A.Sign) ||
+				!e.Keeper.Verify(record.HeadText(e.Mesh, e.Size, e.B.Root), e.B.Sign) {
 				t.Errorf("%s: the signatures in the evidence do not verify", name)
 			}
 		}

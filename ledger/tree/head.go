@@ -75,7 +75,8 @@ func Join(heads ...Head) (Head, error) {
 	for _, h := range heads[1:] {
 		text, signs, ok := strings.Cut(h.Note, "\n\n")
 		if !ok || text != body {
-			return Head{}, fmt.Errorf("%w: size %d with root %v, and size %d with root %v", ErrHead, all.Size, all.Root, h.Size, h.Root)
+			return Head{}, fmt.Errorf("%w: size %d with root %v, and size %d with root %v",
+				ErrHead, all.Size, all.Root, h.Size, h.Root)
 		}
 		for line := range strings.Lines(signs) {
 			if !strings.Contains(all.Note, line) {

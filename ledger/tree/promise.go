@@ -57,7 +57,8 @@ func OpenPromise(raw record.Raw, mesh record.Signed[record.Mesh]) (record.Signed
 func (p Promise) Breach(x Proven) error {
 	if x.Head.Size < p.Size {
 		if x.Time > p.Deadline {
-			return fmt.Errorf("%w: the log has %d entries at %v, and %d were promised by %v", ErrBreach, x.Head.Size, x.Time.Time(), p.Size, p.Deadline.Time())
+			return fmt.Errorf("%w: the log has %d entries at %v, and %d were promised by %v",
+				ErrBreach, x.Head.Size, x.Time.Time(), p.Size, p.Deadline.Time())
 		}
 		return nil
 	}

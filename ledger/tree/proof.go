@@ -53,7 +53,8 @@ func (p *Proof) UnmarshalText(text []byte) error {
 	top, head, ok := strings.Cut(string(text), "\n\n")
 	lines := strings.Split(top, "\n")
 	if !ok || len(lines) < 3 || len(lines) > 3+maxPath || lines[0] != proofMagic {
-		return fmt.Errorf("%w: not an Idlemesh tlog-proof: want %q, extra, index, hashes, an empty line and a tree head", ErrProof, proofMagic)
+		return fmt.Errorf("%w: not an Idlemesh tlog-proof: want %q, extra, index, hashes, an empty line and a tree head",
+			ErrProof, proofMagic)
 	}
 	got, err := parseProof(lines[1:])
 	if err != nil {
@@ -99,7 +100,8 @@ func Check(p Proof, mesh record.Signed[record.Mesh]) (Proven, error) {
 	if p.Index >= head.Size {
 		return Proven{}, fmt.Errorf("%w: index %d is out of range for log size %d", ErrProof, p.Index, head.Size)
 	}
-	err = tlog.CheckRecord(hashes(p.Path), int64(head.Size), tlog.Hash(head.Root), int64(p.Index), tlog.RecordHash(p.Leaf))
+	err = tlog.CheckRecord(hashes(p.Path), int64(head.Size), tlog.Hash(head.Root), int64(p.Index),
+		tlog.RecordHash(p.Leaf))
 	if err != nil {
 		return Proven{}, fmt.Errorf("%w: its hashes do not lead to the tree head", ErrProof)
 	}
@@ -128,7 +130,8 @@ func CheckConsistency(older, newer Head, path []record.Ref) error {
 	if older.Size >= newer.Size || older.Size == 0 || len(path) > maxPath {
 		return fmt.Errorf("%w: invalid consistency proof from size %d to %d", ErrProof, older.Size, newer.Size)
 	}
-	err := tlog.CheckTree(hashes(path), int64(newer.Size), tlog.Hash(newer.Root), int64(older.Size), tlog.Hash(older.Root))
+	err := tlog.CheckTree(hashes(path), int64(newer.Size), tlog.Hash(newer.Root), int64(older.Size),
+		tlog.Hash(older.Root))
 	if err != nil {
 		return fmt.Errorf("%w: size %d is not a prefix of size %d", ErrProof, older.Size, newer.Size)
 	}

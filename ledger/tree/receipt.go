@@ -83,7 +83,9 @@ func SignReceipt(key crypto.Signer, mesh record.Signed[record.Mesh], p Proof) ([
 		return nil, fmt.Errorf("sign receipt: %w", err)
 	}
 	r.Unprotected.Proofs.Inclusion, r.Unprotected.Leaf = [][]byte{proof}, p.Leaf
-	msg, err := record.Encode(receiptSigned{Context: "Signature1", Protected: r.Protected, External: []byte{}, Root: p.Head.Root[:]})
+	msg, err := record.Encode(receiptSigned{
+		Context: "Signature1", Protected: r.Protected, External: []byte{}, Root: p.Head.Root[:],
+	})
 	if err != nil {
 		return nil, fmt.Errorf("sign receipt: %w", err)
 	}
@@ -140,9 +142,12 @@ func receiptHead(r receipt, h receiptHeader, proof inclusion, mesh record.Signed
 	}
 	root, ok := rootFromPath(proof, r.Unprotected.Leaf)
 	if !ok {
-		return Head{}, fmt.Errorf("%w: %d hashes do not lead from entry %d to a tree of %d", ErrProof, len(proof.Path), proof.Index, proof.Size)
+		return Head{}, fmt.Errorf("%w: %d hashes do not lead from entry %d to a tree of %d",
+			ErrProof, len(proof.Path), proof.Index, proof.Size)
 	}
-	msg, err := record.Encode(receiptSigned{Context: "Signature1", Protected: r.Protected, External: []byte{}, Root: root[:]})
+	msg, err := record.Encode(receiptSigned{
+		Context: "Signature1", Protected: r.Protected, External: []byte{}, Root: root[:],
+	})
 	if err != nil {
 		return Head{}, err
 	}

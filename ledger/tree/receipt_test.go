@@ -26,7 +26,8 @@ func TestReceipt(t *testing.T) {
 		for index := range size {
 			b := must(tree.SignReceipt(newKey(1), m, l.proof(head, index)))
 			got, err := tree.CheckReceipt(b, m)
-			if err != nil || got.Index != uint64(index) || got.Head.Root != head.Root || got.Head.Size != uint64(size) || got.Entry.Value.Seq != uint64(index) {
+			if err != nil || got.Index != uint64(index) || got.Head.Root != head.Root ||
+				got.Head.Size != uint64(size) || got.Entry.Value.Seq != uint64(index) {
 				t.Fatalf("%d of %d: %+v, %v", index, size, got, err)
 			}
 			verifyWithGoCOSE(t, b, head.Root)

@@ -55,7 +55,8 @@ func newLog(n int) *log {
 	l := &log{}
 	for i := range n {
 		e := must(record.Sign(newKey(9), record.Entry{
-			V: 1, Kind: record.TypeCut, Seq: uint64(i), Idem: record.Ref{byte(i)}, Cut: &record.Cut{Lease: record.Ref{1}},
+			V: 1, Kind: record.TypeCut, Seq: uint64(i), Idem: record.Ref{byte(i)},
+			Cut: &record.Cut{Lease: record.Ref{1}},
 		}))
 		leaf := must(record.Encode(record.Leaf{Time: record.Millis(i), Entry: e.Raw()}))
 		l.leaves = append(l.leaves, leaf)
@@ -107,7 +108,8 @@ func TestOpen(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			h, err := tree.Open(tc.note, m)
-			if tc.ok != (err == nil) || tc.ok && (h.Size != 5 || h.Root != good.Root) || err != nil && !errors.Is(err, tree.ErrHead) {
+			if tc.ok != (err == nil) || tc.ok && (h.Size != 5 || h.Root != good.Root) ||
+				err != nil && !errors.Is(err, tree.ErrHead) {
 				t.Errorf("Open = %+v, %v", h, err)
 			}
 		})
@@ -146,7 +148,8 @@ func TestProof(t *testing.T) {
 				t.Fatal(err)
 			}
 			got, err := tree.Check(p, m)
-			if err != nil || got.Index != uint64(index) || got.Time != record.Millis(index) || got.Entry.Value.Seq != uint64(index) {
+			if err != nil || got.Index != uint64(index) || got.Time != record.Millis(index) ||
+				got.Entry.Value.Seq != uint64(index) {
 				t.Fatalf("entry %d of %d: %+v, %v", index, size, got, err)
 			}
 		}
@@ -195,15 +198,17 @@ func TestProofRefused(t *testing.T) {
 	}
 	var p tree.Proof
 	for name, text := range map[string]string{
-		"too long":             "c2sp.org/tlog-proof@v1\nextra " + strings.Repeat("A", 1<<20),
-		"too many hashes":      "c2sp.org/tlog-proof@v1\nextra AA==\nindex 0\n" + strings.Repeat("AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=\n", 64) + "\n" + head.Note,
+		"too long": "c2sp.org/tlog-proof@v1\nextra " + strings.Repeat("A", 1<<20),
+		"too many hashes": "c2sp.org/tlog-proof@v1\nextra AA==\nindex 0\n" +
+			strings.Repeat("AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=\n", 64) + "\n" + head.Note,
 		"no extra":             "c2sp.org/tlog-proof@v1\nindex 0\n\n" + head.Note,
 		"other magic":          "c2sp.org/tlog-proof@v2\nextra AA==\nindex 0\n\n" + head.Note,
 		"non-canonical base64": "c2sp.org/tlog-proof@v1\nextra AB==\nindex 0\n\n" + head.Note,
 		"short hash":           "c2sp.org/tlog-proof@v1\nextra AA==\nindex 0\nAAAA\n\n" + head.Note,
 		"signed index":         "c2sp.org/tlog-proof@v1\nextra AA==\nindex +1\n\n" + head.Note,
-		"another log":          "c2sp.org/tlog-proof@v1\nextra AA==\nindex 0\n\n" + strings.Replace(head.Note, "idlemesh/", "example.com/", 1),
-		"empty input":          "",
+		"another log": "c2sp.org/tlog-proof@v1\nextra AA==\nindex 0\n\n" + strings.Replace(head.Note,
+			"idlemesh/", "example.com/", 1),
+		"empty input": "",
 	} {
 		if err := p.UnmarshalText([]byte(text)); !errors.Is(err, tree.ErrProof) {
 			t.Errorf("%s: %v", name, err)

@@ -29,7 +29,8 @@ func Parse(s string) (string, error) {
 	}
 	ip, notIP := netip.ParseAddr(host)
 	named := hostName.MatchString(host) && strings.Trim(host, "0123456789.") != ""
-	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || notIP != nil && !named || len(ip.Zone()) > 64 {
+	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || notIP != nil && !named ||
+		len(ip.Zone()) > 64 {
 		return "", fmt.Errorf("%.300q is not HOST:PORT or HOST, such as 192.0.2.7:%s", s, Port)
 	}
 	return net.JoinHostPort(host, port), nil
@@ -72,7 +73,8 @@ func Local() []string {
 	for _, i := range interfaces {
 		addrs, _ := i.Addrs()
 		for _, a := range addrs {
-			if n, ok := a.(*net.IPNet); ok && n.IP.IsGlobalUnicast() && i.Flags&net.FlagUp != 0 && !bridges.MatchString(i.Name) {
+			if n, ok := a.(*net.IPNet); ok && n.IP.IsGlobalUnicast() && i.Flags&net.FlagUp != 0 &&
+				!bridges.MatchString(i.Name) {
 				list = append(list, net.JoinHostPort(n.IP.String(), Port))
 			}
 		}

@@ -13,8 +13,10 @@ import (
 func TestParse(t *testing.T) {
 	for in, want := range map[string]string{
 		"192.0.2.7": "192.0.2.7:7117", " gpu.example.org\r\n": "gpu.example.org:7117", "gpu:443": "gpu:443",
-		"2001:db8::7": "[2001:db8::7]:7117", "[2001:db8::7]": "[2001:db8::7]:7117", "[fe80::1%eth0]:9": "[fe80::1%eth0]:9",
-		"": "", ":7117": "", "7117": "", "192.0.2.300": "", "gpu:0": "", "gpu:70000": "", "gpu:": "", "a b": "", "https://gpu": "",
+		"2001:db8::7": "[2001:db8::7]:7117", "[2001:db8::7]": "[2001:db8::7]:7117",
+		"[fe80::1%eth0]:9": "[fe80::1%eth0]:9",
+		"":                 "", ":7117": "", "7117": "", "192.0.2.300": "", "gpu:0": "", "gpu:70000": "", "gpu:": "",
+		"a b": "", "https://gpu": "",
 	} {
 		if got, err := Parse(in); got != want || (err == nil) != (want != "") {
 			t.Errorf("Parse(%q) = %q, %v; want %q", in, got, err, want)
@@ -32,7 +34,9 @@ func TestScope(t *testing.T) {
 }
 
 func TestBook(t *testing.T) {
-	m := record.Mesh{Gateways: []record.Member{{Key: record.PublicKey{1}}}, Keepers: []record.Member{{Key: record.PublicKey{2}}}}
+	m := record.Mesh{
+		Gateways: []record.Member{{Key: record.PublicKey{1}}}, Keepers: []record.Member{{Key: record.PublicKey{2}}},
+	}
 	gateway, keeper, stranger := m.Gateways[0].Key.ID(), m.Keepers[0].Key.ID(), record.NodeID{3}
 	type told = map[record.NodeID][]string
 	b := Book(filepath.Join(t.TempDir(), "addresses.json"))

@@ -51,7 +51,10 @@ type home struct {
 }
 
 func newHome(t *testing.T, config string) *home {
-	h := &home{T: t, Watcher: Watcher{Config: must(Parse([]byte(config))), Account: record.NodeID{1}, Node: record.NodeID{2}}, dir: t.TempDir(), now: start}
+	h := &home{
+		T: t, Watcher: Watcher{Config: must(Parse([]byte(config))), Account: record.NodeID{1}, Node: record.NodeID{2}},
+		dir: t.TempDir(), now: start,
+	}
 	h.expect(0)
 	return h
 }
@@ -74,7 +77,9 @@ func (h *home) Query(_ context.Context, q wire.QueryRequest) iter.Seq2[wire.Row,
 }
 
 func (h *home) post(e record.Entry, moves ...wire.Move) {
-	h.rows = append(h.rows, wire.Row{Index: uint64(len(h.rows)), Time: h.now, Entry: sign(e).Raw(), Job: record.Ref{7}, Pays: true, Moves: moves})
+	h.rows = append(h.rows, wire.Row{
+		Index: uint64(len(h.rows)), Time: h.now, Entry: sign(e).Raw(), Job: record.Ref{7}, Pays: true, Moves: moves,
+	})
 }
 
 func (h *home) addHistory(l history.Line) {
@@ -126,11 +131,13 @@ func TestNodeAlerts(t *testing.T) {
 func TestMoneyAlerts(t *testing.T) {
 	h := newHome(t, "desktop: true\nbudget: 0.000125")
 	pay := func(a record.Amount) {
-		h.post(record.Entry{Kind: record.TypeSettle, Settle: &record.Settle{Receipt: sign(record.Receipt{Outcome: record.Outcome{End: record.Exited}}),
-			Voucher: sign(record.Voucher{Amount: a})}}, wire.Move{Account: "escrow:j", Debit: a})
+		h.post(record.Entry{Kind: record.TypeSettle,
+			Settle: &record.Settle{Receipt: sign(record.Receipt{Outcome: record.Outcome{End: record.Exited}}),
+				Voucher: sign(record.Voucher{Amount: a})}}, wire.Move{Account: "escrow:j", Debit: a})
 	}
 	submit := func() {
-		h.post(record.Entry{Kind: record.TypeJob, Job: new(sign(record.Job{}))}, wire.Move{Account: "tenant:t", Debit: 100}, wire.Move{Account: "escrow:j", Credit: 100})
+		h.post(record.Entry{Kind: record.TypeJob, Job: new(sign(record.Job{}))},
+			wire.Move{Account: "tenant:t", Debit: 100}, wire.Move{Account: "escrow:j", Credit: 100})
 	}
 	end := record.Entry{Kind: record.TypeClose, Close: &record.Close{Why: record.Unaffordable}}
 	submit()
@@ -156,11 +163,17 @@ func TestMoneyAlerts(t *testing.T) {
 
 func TestObjectiveMissed(t *testing.T) {
 	h := newHome(t, "desktop: true")
-	for start, want := range map[record.Millis][]string{1000: nil, 1001: {"missed start-within: you paid 0.900 of 1.000"}} {
-		r := sign(record.Reservation{Price: record.Credit, Promised: record.Objectives{Availability: 1e6, StartWithin: 1000}})
+	for start, want := range map[record.Millis][]string{
+		1000: nil, 1001: {"missed start-within: you paid 0.900 of 1.000"},
+	} {
+		r := sign(record.Reservation{
+			Price: record.Credit, Promised: record.Objectives{Availability: 1e6, StartWithin: 1000},
+		})
 		h.post(record.Entry{Kind: record.TypeBooking, Booking: &record.Booking{Node: r, Tenant: r}}, wire.Move{})
 		h.expect(hour)
-		end := record.BookingEnd{Reservation: r.Ref(), Measured: &record.Objectives{Availability: 1e6, StartWithin: start}}
+		end := record.BookingEnd{
+			Reservation: r.Ref(), Measured: &record.Objectives{Availability: 1e6, StartWithin: start},
+		}
 		h.post(record.Entry{Kind: record.TypeBookingEnd, BookingEnd: &end}, wire.Move{})
 		h.expect(1, want...)
 	}
@@ -190,7 +203,8 @@ func mailServer(t *testing.T, mails chan<- string) string {
 
 func TestEachChannelReceivesAlertOnce(t *testing.T) {
 	key := must((&Webhook{"https://example.org", "whsec_" + secret}).key())
-	if got := signature(key, "msg_p5jXN8AQM9LWM0D4loKWxJek", "1614265330", []byte(`{"test": 2432232314}`)); got != "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=" {
+	if got := signature(key, "msg_p5jXN8AQM9LWM0D4loKWxJek", "1614265330",
+		[]byte(`{"test": 2432232314}`)); got != "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=" {
 		t.Errorf("got signature %s for the published example", got)
 	}
 	var calls atomic.Int32
@@ -202,10 +216,13 @@ func TestEachChannelReceivesAlertOnce(t *testing.T) {
 	}))
 	defer hook.Close()
 	mails := make(chan string, 9)
-	h := newHome(t, "webhook: {url: '"+hook.URL+"', secret: "+secret+"}\nmail: {to: Zoë <z@example.org>, user: me, password: pw, server: '"+mailServer(t, mails)+"'}")
+	h := newHome(t, "webhook: {url: '"+hook.URL+"', secret: "+secret+
+		"}\nmail: {to: Zoë <z@example.org>, user: me, password: pw, server: '"+mailServer(t, mails)+"'}")
 	h.addHistory(history.Line{Hot: 93})
 	h.expect(1, "hot")
-	if err := h.Deliver(t.Context(), start.Time(), func() error { return io.ErrShortWrite }); err == nil || len(mails) > 0 {
+	if err := h.Deliver(t.Context(), start.Time(), func() error {
+		return io.ErrShortWrite
+	}); err == nil || len(mails) > 0 {
 		t.Fatal("an alert was sent although saving the state failed")
 	}
 	for i, after := range []time.Duration{0, 0, time.Minute, time.Hour} {
@@ -215,15 +232,19 @@ func TestEachChannelReceivesAlertOnce(t *testing.T) {
 		}
 	}
 	m := must(mail.ReadMessage(strings.NewReader(<-mails)))
-	if body := must(io.ReadAll(m.Body)); must(m.Header.AddressList("To"))[0].Name != "Zoë" || !strings.Contains(string(body), "93 °C") {
+	if body := must(io.ReadAll(m.Body)); must(m.Header.AddressList("To"))[0].Name != "Zoë" ||
+		!strings.Contains(string(body), "93 °C") {
 		t.Errorf("%v\n%s", m.Header, body)
 	}
 }
 
 func TestParseRejectsInvalidConfig(t *testing.T) {
-	for text, want := range map[string]string{"": "no channel", "desktpo: true": "line 1: unknown key desktpo", "kinds: [hot]": "too-hot",
-		"command: ls -l": "a list", "idle-after: 1d": "24h", "budget: much": "budget", "nodes: [x]": "nodes", "desktop: true\nidle-after: -1s": "negative",
-		"mail: {server: x}": "HOST:PORT", `mail: {server: "x:1", to: "a@b\nBcc: c@d"}`: "to:", "webhook: {url: x}": "url", "webhook: {url: 'http://x'}": "secret"} {
+	for text, want := range map[string]string{"": "no channel", "desktpo: true": "line 1: unknown key desktpo",
+		"kinds: [hot]":   "too-hot",
+		"command: ls -l": "a list", "idle-after: 1d": "24h", "budget: much": "budget", "nodes: [x]": "nodes",
+		"desktop: true\nidle-after: -1s": "negative",
+		"mail: {server: x}":              "HOST:PORT", `mail: {server: "x:1", to: "a@b\nBcc: c@d"}`: "to:",
+		"webhook: {url: x}": "url", "webhook: {url: 'http://x'}": "secret"} {
 		if _, err := Parse([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", text, err, want)
 		}

@@ -27,10 +27,14 @@ type channel struct {
 
 func (c Config) channels() (all []channel) {
 	if c.Desktop {
-		all = append(all, channel{"desktop", func(ctx context.Context, a Alert) error { return runCommand(ctx, notifier(runtime.GOOS, a), a) }})
+		all = append(all, channel{"desktop", func(ctx context.Context, a Alert) error {
+			return runCommand(ctx, notifier(runtime.GOOS, a), a)
+		}})
 	}
 	if len(c.Command) > 0 {
-		all = append(all, channel{"command", func(ctx context.Context, a Alert) error { return runCommand(ctx, c.Command, a) }})
+		all = append(all, channel{"command", func(ctx context.Context, a Alert) error {
+			return runCommand(ctx, c.Command, a)
+		}})
 	}
 	if c.Mail != nil {
 		all = append(all, channel{"mail", c.Mail.send})
@@ -73,11 +77,16 @@ func (c Config) Try(ctx context.Context, now time.Time) (trials []Trial) {
 func notifier(system string, a Alert) []string {
 	switch system {
 	case "darwin":
-		return []string{"osascript", "-e", "on run argv", "-e", `display notification (item 1 of argv) with title "Idlemesh"`, "-e", "end run", a.Text}
+		return []string{
+			"osascript", "-e", "on run argv", "-e", `display notification (item 1 of argv) with title "Idlemesh"`,
+			"-e", "end run", a.Text,
+		}
 	case "windows":
-		return []string{"powershell", "-NoProfile", "-NonInteractive", "-Command", "Add-Type -AssemblyName System.Windows.Forms, System.Drawing; " +
-			"$n = New-Object System.Windows.Forms.NotifyIcon; $n.Icon = [System.Drawing.SystemIcons]::Information; $n.Visible = $true; " +
-			"$n.ShowBalloonTip(5000, 'Idlemesh', $env:IDLEMESH_ALERT_TEXT, 'Info'); Start-Sleep 5; $n.Dispose()"}
+		return []string{"powershell", "-NoProfile", "-NonInteractive", "-Command",
+			"Add-Type -AssemblyName System.Windows.Forms, System.Drawing; " +
+				"$n = New-Object System.Windows.Forms.NotifyIcon; $n.Icon = [System.Drawing.SystemIcons]::Information; " +
+				"$n.Visible = $true; " +
+				"$n.ShowBalloonTip(5000, 'Idlemesh', $env:IDLEMESH_ALERT_TEXT, 'Info'); Start-Sleep 5; $n.Dispose()"}
 	}
 	return []string{"notify-send", "--", "Idlemesh", a.Text}
 }
@@ -89,7 +98,8 @@ func runCommand(ctx context.Context, argv []string, a Alert) error {
 	}
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.Stdin, cmd.WaitDelay = bytes.NewReader(append(body, '\n')), time.Second
-	cmd.Env = append(os.Environ(), "IDLEMESH_ALERT_ID="+a.ID, "IDLEMESH_ALERT_TYPE="+a.Kind, "IDLEMESH_ALERT_TEXT="+a.Text)
+	cmd.Env = append(os.Environ(), "IDLEMESH_ALERT_ID="+a.ID, "IDLEMESH_ALERT_TYPE="+a.Kind,
+		"IDLEMESH_ALERT_TEXT="+a.Text)
 	if out, err := cmd.CombinedOutput(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
 		return fmt.Errorf("%s: %w %.200s", argv[0], err, bytes.TrimSpace(out))
 	}
@@ -133,9 +143,12 @@ func (w *Webhook) send(ctx context.Context, a Alert) error {
 		return err
 	}
 	stamp := fmt.Sprint(time.Now().Unix())
-	req.Close, req.Header = true, http.Header{"Content-Type": {"application/json"}, "Webhook-Id": {a.ID}, "Webhook-Timestamp": {stamp},
+	req.Close, req.Header = true, http.Header{"Content-Type": {"application/json"}, "Webhook-Id": {a.ID},
+		"Webhook-Timestamp": {stamp},
 		"Webhook-Signature": {signature(key, a.ID, stamp, body)}}
-	res, err := (&http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}).Do(req)
+	res, err := (&http.Client{CheckRedirect: func(*http.Request, []*http.Request) error {
+		return http.ErrUseLastResponse
+	}}).Do(req)
 	if err != nil {
 		return errors.Unwrap(err) // Unwrapping drops the URL, whose path is often a secret.
 	}

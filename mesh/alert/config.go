@@ -72,7 +72,8 @@ func Parse(text []byte) (Config, error) {
 	d.KnownFields(true)
 	err := d.Decode(&f)
 	if wrong, ok := errors.AsType[*yaml.TypeError](err); ok {
-		plain := strings.NewReplacer("cannot unmarshal !!", "cannot read ", "into time.Duration", "as a time such as 5m or 24h", "into []string", "as a list such as [a, b]")
+		plain := strings.NewReplacer("cannot unmarshal !!", "cannot read ", "into time.Duration",
+			"as a time such as 5m or 24h", "into []string", "as a list such as [a, b]")
 		return Config{}, errors.New(plain.Replace(unknownKey.ReplaceAllString(wrong.Errors[0], "unknown key $1")))
 	} else if err != nil && err != io.EOF {
 		return Config{}, err

@@ -64,8 +64,9 @@ func (m *Mail) send(ctx context.Context, a Alert) error {
 	if err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(w, "From: %s\nTo: %s\nSubject: Idlemesh: %s %.8s\nDate: %s\nMessage-ID: <%s@idlemesh>\nAuto-Submitted: auto-generated\n"+
-		"MIME-Version: 1.0\nContent-Type: text/plain; charset=utf-8\nContent-Transfer-Encoding: 8bit\n\n%s\n",
+	_, err = fmt.Fprintf(w,
+		"From: %s\nTo: %s\nSubject: Idlemesh: %s %.8s\nDate: %s\nMessage-ID: <%s@idlemesh>\nAuto-Submitted: auto-generated\n"+
+			"MIME-Version: 1.0\nContent-Type: text/plain; charset=utf-8\nContent-Transfer-Encoding: 8bit\n\n%s\n",
 		from, strings.Join(names, ", "), a.Kind, a.Subject, a.At.Format(time.RFC1123Z), a.ID, a.Text)
 	if err := cmp.Or(err, w.Close()); err != nil {
 		return err

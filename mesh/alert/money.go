@@ -62,7 +62,8 @@ func forEachEntry(ctx context.Context, m Mesh, q wire.QueryRequest, do func(wire
 func (w *Watcher) checkPayouts(ctx context.Context, m Mesh, node record.NodeID, now record.Millis) error {
 	p := cmp.Or(w.State.Payouts[node], &payouts{})
 	w.State.Payouts[node] = p
-	err := forEachEntry(ctx, m, wire.QueryRequest{Node: node, Kind: record.TypeSettle, Since: w.State.Began, From: p.Next}, func(row wire.Row, e record.Entry) {
+	err := forEachEntry(ctx, m, wire.QueryRequest{Node: node, Kind: record.TypeSettle, Since: w.State.Began,
+		From: p.Next}, func(row wire.Row, e record.Entry) {
 		if p.Next = row.Index + 1; e.Settle != nil && e.Settle.Receipt.Value.End.Paid() {
 			p.Leases, p.Paid = p.Leases+1, p.Paid+e.Settle.Voucher.Value.Amount
 		}
@@ -81,7 +82,8 @@ func (w *Watcher) checkPayouts(ctx context.Context, m Mesh, node record.NodeID, 
 
 func (w *Watcher) checkJobs(ctx context.Context, m Mesh) error {
 	s := &w.State
-	err := forEachEntry(ctx, m, wire.QueryRequest{Account: w.Account, Whole: true, Since: s.Began - lookBack, From: s.Next}, func(row wire.Row, e record.Entry) {
+	err := forEachEntry(ctx, m, wire.QueryRequest{Account: w.Account, Whole: true, Since: s.Began - lookBack,
+		From: s.Next}, func(row wire.Row, e record.Entry) {
 		switch s.Next = row.Index + 1; {
 		case !row.Pays:
 		case e.Booking != nil:
@@ -95,7 +97,8 @@ func (w *Watcher) checkJobs(ctx context.Context, m Mesh) error {
 	for job, j := range s.Jobs {
 		// A job that ends without a refund has no closing entry among the account's entries, so query the job itself.
 		if err == nil && j.Spent >= j.Budget {
-			err = forEachEntry(ctx, m, wire.QueryRequest{Job: job, Reverse: true, Limit: 1}, func(row wire.Row, e record.Entry) { w.ended(job, row.Time, e) })
+			err = forEachEntry(ctx, m, wire.QueryRequest{Job: job, Reverse: true, Limit: 1},
+				func(row wire.Row, e record.Entry) { w.ended(job, row.Time, e) })
 		}
 	}
 	return err
@@ -134,12 +137,14 @@ func (w *Watcher) jobEntry(row wire.Row, e record.Entry) {
 	if j == nil {
 		return
 	}
-	if s := e.Settle; s != nil && s.Receipt.Value.End.Paid() && (s.Receipt.Value.End != record.Exited || s.Receipt.Value.Exit != 0) {
+	if s := e.Settle; s != nil && s.Receipt.Value.End.Paid() &&
+		(s.Receipt.Value.End != record.Exited || s.Receipt.Value.Exit != 0) {
 		j.Failed++
 	}
 	j.Budget, j.Spent = j.Budget+in, j.Spent+out-refund
 	if threshold := j.crossedThreshold(); threshold > 0 {
-		w.raise(Budget, row.Job, row.Time, "job %s has reached %d %% of its budget: %s of %s cr", row.Job.JobID(), threshold, humanize.Credits(j.Spent), humanize.Credits(j.Budget))
+		w.raise(Budget, row.Job, row.Time, "job %s has reached %d %% of its budget: %s of %s cr",
+			row.Job.JobID(), threshold, humanize.Credits(j.Spent), humanize.Credits(j.Budget))
 	}
 	w.ended(row.Job, row.Time, e)
 }
@@ -157,8 +162,10 @@ func (w *Watcher) reservationEnded(e record.BookingEnd, at record.Millis) {
 	delete(w.State.Reservations, e.Reservation)
 	bill := account.BillReservation(r, e.Measured, at)
 	if len(bill.Missed) > 0 {
-		w.raise(ObjectiveMissed, e.Reservation, at, "reservation %s missed %s: you paid %s of %s cr, and got %s cr from the node",
-			e.Reservation.ReservationID(), strings.Join(bill.Missed, " and "), humanize.Credits(bill.Paid), humanize.Credits(r.Price), humanize.Credits(bill.Forfeited))
+		w.raise(ObjectiveMissed, e.Reservation, at,
+			"reservation %s missed %s: you paid %s of %s cr, and got %s cr from the node",
+			e.Reservation.ReservationID(), strings.Join(bill.Missed, " and "), humanize.Credits(bill.Paid),
+			humanize.Credits(r.Price), humanize.Credits(bill.Forfeited))
 	}
 	w.spend(at, bill.Paid)
 }
@@ -172,6 +179,7 @@ func (w *Watcher) spend(at record.Millis, amount record.Amount) {
 		return // A threshold crossed before the watcher began is reported with the next payment.
 	}
 	if threshold := s.crossedThreshold(); threshold > 0 {
-		w.raise(Budget, w.Account, at, "you have reached %d %% of the budget for %s: %s of %s cr", threshold, w.State.Month, humanize.Credits(s.Spent), humanize.Credits(s.Budget))
+		w.raise(Budget, w.Account, at, "you have reached %d %% of the budget for %s: %s of %s cr",
+			threshold, w.State.Month, humanize.Credits(s.Spent), humanize.Credits(s.Budget))
 	}
 }

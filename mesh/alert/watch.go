@@ -69,7 +69,8 @@ func (w *Watcher) begin(now record.Millis) {
 	s.Began, s.History = cmp.Or(s.Began, now), cmp.Or(s.History, now)
 	if s.Offline == nil || s.Payouts == nil || s.Jobs == nil || s.Reservations == nil {
 		s.Reservations = map[record.Ref]record.Reservation{}
-		s.Offline, s.Payouts, s.Jobs = map[record.NodeID]*lastingCondition{}, map[record.NodeID]*payouts{}, map[record.Ref]*spending{}
+		s.Offline, s.Payouts, s.Jobs = map[record.NodeID]*lastingCondition{}, map[record.NodeID]*payouts{},
+			map[record.Ref]*spending{}
 	}
 }
 
@@ -83,10 +84,12 @@ func (w *Watcher) LookAtDevice(dir string, now record.Millis) error {
 			w.raise(TooHot, w.Node, l.At, "node %s is too hot: %d °C · meshctl node status", w.Node.Short(), l.Hot)
 		}
 		if l.Overdue > 0 {
-			w.raise(HandBackLate, w.Node, l.At, "node %s did not hand its device back within %s · meshctl node status", w.Node.Short(), humanize.Span(l.Overdue))
+			w.raise(HandBackLate, w.Node, l.At, "node %s did not hand its device back within %s · meshctl node status",
+				w.Node.Short(), humanize.Span(l.Overdue))
 		}
 		if l.Offered > 0 && w.State.Idle.due(l.Sold == 0, l.At, w.Config.IdleAfter) {
-			w.raise(Idle, w.Node, l.At, "node %s has sold nothing for %s · meshctl node explain", w.Node.Short(), humanize.Span(l.At-w.State.Idle.Since))
+			w.raise(Idle, w.Node, l.At, "node %s has sold nothing for %s · meshctl node explain",
+				w.Node.Short(), humanize.Span(l.At-w.State.Idle.Since))
 		}
 	}
 	return err
@@ -132,6 +135,7 @@ func (w *Watcher) connected(id record.NodeID, online bool, now record.Millis, wh
 		w.State.Offline[id] = s
 	}
 	if s.due(!online, now, w.Config.OfflineAfter) {
-		w.raise(Offline, id, now, "node %s is offline: %s for %s · meshctl doctor", id.Short(), why, humanize.Span(now-s.Since))
+		w.raise(Offline, id, now, "node %s is offline: %s for %s · meshctl doctor",
+			id.Short(), why, humanize.Span(now-s.Since))
 	}
 }

@@ -112,7 +112,9 @@ func TakeCensus(b *market.Book, now record.Millis, t market.Task, round *Round) 
 	for _, o := range offers {
 		if len(o.Why) > 0 && len(c.Out) < maxExclusions && !slices.Contains(bidders, o.Node) {
 			n := b.Candidate(now, o.Node)
-			c.Out = append(c.Out, Exclusion{o.Node, o.Device, n.Advert.Ask, b.FitsAt(now, t, o.Node, top), o.Why, b.Away(o.Node)})
+			c.Out = append(c.Out, Exclusion{
+				o.Node, o.Device, n.Advert.Ask, b.FitsAt(now, t, o.Node, top), o.Why, b.Away(o.Node),
+			})
 		}
 	}
 	if len(c.Out) > 0 {

@@ -46,10 +46,15 @@ type wonBid struct {
 
 // NewAudit starts the audit of a job from its auction records.
 func NewAudit(m record.Mesh, job record.Ref, records []record.Signed[Record]) *Audit {
-	due := slices.DeleteFunc(slices.Clone(records), func(r record.Signed[Record]) bool { return r.Value.Round == nil || r.Value.Job != job })
-	slices.SortStableFunc(due, func(x, y record.Signed[Record]) int { return cmp.Compare(x.Value.Round.Entries, y.Value.Round.Entries) })
+	due := slices.DeleteFunc(slices.Clone(records), func(r record.Signed[Record]) bool {
+		return r.Value.Round == nil || r.Value.Job != job
+	})
+	slices.SortStableFunc(due, func(x, y record.Signed[Record]) int {
+		return cmp.Compare(x.Value.Round.Entries, y.Value.Round.Entries)
+	})
 	return &Audit{mesh: m, job: job, pending: due, rounds: map[wonBid]Finding{}, history: reputations{
-		admitted: map[record.Ref]bool{}, leases: map[record.Ref]record.NodeID{}, byNode: map[record.NodeID]market.Reputation{}, convicted: map[record.NodeID]record.Millis{}}}
+		admitted: map[record.Ref]bool{}, leases: map[record.Ref]record.NodeID{},
+		byNode: map[record.NodeID]market.Reputation{}, convicted: map[record.NodeID]record.Millis{}}}
 }
 
 // Add processes the next log entry.
@@ -102,7 +107,8 @@ func (a *Audit) replayRound(signed record.Signed[Record]) {
 	}
 	res := market.Assign(tasks, bids)
 	if !r.Own { // if Decide fails, the round has no winner
-		res, _ = market.Decide(tasks, bids, func(id record.NodeID) market.Candidate { return nodes[id] }, r.Beacon, record.Params{Reserve: r.MaxPrice})
+		res, _ = market.Decide(tasks, bids, func(id record.NodeID) market.Candidate { return nodes[id] }, r.Beacon,
+			record.Params{Reserve: r.MaxPrice})
 	}
 	for _, w := range res.Awards {
 		f.Computed = w.Rate
@@ -122,7 +128,8 @@ func (a *Audit) checkBidder(b Bid, at record.Millis) error {
 	switch {
 	case b.Owner != a.owners.Of(id):
 		return errors.New("the ledger records a different owner")
-	case claimed+reliabilityTolerance < actual || claimed > actual+reliabilityTolerance && at > a.history.convicted[id]+verdictDelay:
+	case claimed+reliabilityTolerance < actual ||
+		claimed > actual+reliabilityTolerance && at > a.history.convicted[id]+verdictDelay:
 		return fmt.Errorf("recorded reliability is %d ppm, but the ledger gives %d", claimed, actual)
 	}
 	return nil

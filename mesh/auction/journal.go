@@ -57,7 +57,8 @@ func (j *Journal) Add(r Record) error {
 		if err := errors.Join(j.closeLocked(), os.MkdirAll(j.Dir, 0o700)); err != nil {
 			return err
 		}
-		if j.file, err = os.OpenFile(filepath.Join(j.Dir, hour), os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600); err != nil {
+		if j.file, err = os.OpenFile(filepath.Join(j.Dir, hour), os.O_WRONLY|os.O_APPEND|os.O_CREATE,
+			0o600); err != nil {
 			return err
 		}
 		j.hour = hour
@@ -94,7 +95,9 @@ func (j *Journal) Find(ctx context.Context, name string, in record.Window) iter.
 			if err != nil {
 				continue // Expire has just deleted the file
 			}
-			more := scan(ctx, f, []byte(name), func(r Record, err error) bool { return err == nil && !in.Has(r.Time) || yield(r, err) })
+			more := scan(ctx, f, []byte(name), func(r Record, err error) bool {
+				return err == nil && !in.Has(r.Time) || yield(r, err)
+			})
 			if f.Close(); !more {
 				return
 			}
@@ -111,7 +114,8 @@ func scan(ctx context.Context, from io.Reader, name []byte, yield func(Record, e
 			continue
 		}
 		var r Record
-		if b, err := base64.StdEncoding.AppendDecode(nil, text); err == nil && record.Decode(b, &r) == nil && !yield(r, nil) {
+		if b, err := base64.StdEncoding.AppendDecode(nil, text); err == nil &&
+			record.Decode(b, &r) == nil && !yield(r, nil) {
 			return false
 		}
 	}

@@ -27,7 +27,8 @@ func FuzzJournal(f *testing.F) {
 	f.Add([]byte{0, 0, 0})
 	f.Fuzz(func(t *testing.T, torn []byte) {
 		j := &Journal{Dir: t.TempDir()}
-		err := errors.Join(os.WriteFile(filepath.Join(j.Dir, hourOf(noon)), torn, 0o600), j.Add(Record{Job: job, Time: noon, Loss: &Loss{Node: node}}),
+		err := errors.Join(os.WriteFile(filepath.Join(j.Dir, hourOf(noon)), torn, 0o600),
+			j.Add(Record{Job: job, Time: noon, Loss: &Loss{Node: node}}),
 			j.Add(Record{Time: noon}), j.Add(Record{Job: job, Time: noon + 3_600_000}))
 		got := [4]int{count(t, j, job.JobID(), noon), count(t, j, job.JobID(), noon+1), count(t, j, node.Short(), 0)}
 		err = errors.Join(err, j.Expire(noon+3_600_000+record.Span(Retention)))

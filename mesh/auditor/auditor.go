@@ -92,7 +92,9 @@ func (a *Auditor) read(ctx context.Context, b record.Blob, limit uint64, from re
 
 // readBlob fetches a blob, unless it is stored locally, and decrypts it. A b.Size of 0 means that the size is
 // unknown.
-func readBlob(ctx context.Context, blobs *blob.Store, me record.NodeID, b record.Blob, limit uint64, from ...record.NodeID) ([]byte, error) {
+func readBlob(
+	ctx context.Context, blobs *blob.Store, me record.NodeID, b record.Blob, limit uint64, from ...record.NodeID,
+) ([]byte, error) {
 	if b.Size > limit {
 		return nil, fmt.Errorf("blob of %d bytes exceeds the limit of %d", b.Size, limit)
 	}
@@ -114,5 +116,6 @@ func readBlob(ctx context.Context, blobs *blob.Store, me record.NodeID, b record
 	if len(b.Key) != 32 {
 		return nil, fmt.Errorf("invalid blob key length %d", len(b.Key))
 	}
-	return io.ReadAll(io.NewSectionReader(blob.Decrypt(bytes.NewReader(stored), [32]byte(b.Key)), 0, int64(len(stored))))
+	return io.ReadAll(io.NewSectionReader(blob.Decrypt(bytes.NewReader(stored), [32]byte(b.Key)),
+		0, int64(len(stored))))
 }

@@ -53,7 +53,10 @@ var errLocal = errors.New("cannot replay the task on this machine")
 // Replay runs the task again in pool and checks the transcript, the job's terms and the billed usage. It stops at the
 // first failed check. An error means that the task could not be checked.
 func (c *Case) Replay(ctx context.Context, pool *sandbox.Pool) (ok bool, found []wire.Finding, err error) {
-	c.host = &replayHost{module: c.Module, transcript: c.Tape, out: map[string]*replayOutput{}, input: c.input, inputs: map[string]io.ReaderAt{}}
+	c.host = &replayHost{
+		module: c.Module, transcript: c.Tape, out: map[string]*replayOutput{}, input: c.input,
+		inputs: map[string]io.ReaderAt{},
+	}
 	for _, s := range []step{
 		{"transcript", c.checkRoot}, {"module", c.checkModule}, {"terms", c.checkTerms},
 		{"replay", func() (string, error) { return c.replay(ctx, pool) }},
@@ -199,8 +202,10 @@ func (c *Case) replay(ctx context.Context, pool *sandbox.Pool) (string, error) {
 	if sum := c.host.sum(sandbox.Transcript); sum != [32]byte(c.Receipt.Value.Root) {
 		return "", errors.New("given the same recorded results, the module made different host calls")
 	}
-	device := n[transcript.Alloc] + n[transcript.Free] + n[transcript.Write] + n[transcript.Read] + n[transcript.Submit] + n[transcript.Wait] + n[transcript.Load]
-	return fmt.Sprintf("%d input reads and %d device results reproduced the same host calls at the same fuel%s", n[transcript.Input], device, how), nil
+	device := n[transcript.Alloc] + n[transcript.Free] + n[transcript.Write] + n[transcript.Read] +
+		n[transcript.Submit] + n[transcript.Wait] + n[transcript.Load]
+	return fmt.Sprintf("%d input reads and %d device results reproduced the same host calls at the same fuel%s",
+		n[transcript.Input], device, how), nil
 }
 
 // countEvents counts the transcript's events by operation and stores its final event in c.ending.
@@ -234,8 +239,10 @@ func (c *Case) checkUsage() (string, error) {
 		what             string
 		replayed, billed uint64
 	}{
-		{"exit code", uint64(ended.ExitCode()), uint64(r.ExitCode())}, {"end", uint64(e.End), uint64(r.End)}, {"fuel", e.Fuel, u.Fuel},
-		{"FLOP", e.FLOP, u.FLOP}, {"kernel bytes", e.Bytes, u.Bytes}, {"memory", e.Memory, u.Memory}, {"work", uint64(work), uint64(u.Work)},
+		{"exit code", uint64(ended.ExitCode()), uint64(r.ExitCode())}, {"end", uint64(e.End), uint64(r.End)},
+		{"fuel", e.Fuel, u.Fuel},
+		{"FLOP", e.FLOP, u.FLOP}, {"kernel bytes", e.Bytes, u.Bytes}, {"memory", e.Memory, u.Memory},
+		{"work", uint64(work), uint64(u.Work)},
 	} {
 		if x.replayed != x.billed {
 			return "", fmt.Errorf("%s is %d, the receipt says %d", x.what, x.replayed, x.billed)

@@ -70,7 +70,8 @@ func (h *replayHost) sum(name string) [32]byte {
 func checkSpec(s sandbox.Spec, job record.Job, body record.Body, ref record.Ref, shard uint32, p record.Params) error {
 	env := map[string]string{}
 	maps.Copy(env, body.Env)
-	env["MESH_JOB"], env["MESH_SHARD_INDEX"], env["MESH_SHARD_COUNT"] = ref.JobID(), strconv.Itoa(int(shard)), strconv.Itoa(int(job.Shards))
+	env["MESH_JOB"], env["MESH_SHARD_INDEX"], env["MESH_SHARD_COUNT"] = ref.JobID(), strconv.Itoa(int(shard)),
+		strconv.Itoa(int(job.Shards))
 	switch {
 	case strings.Join(s.Args, "\x00") != strings.Join(body.Args, "\x00") || len(s.Args) != len(body.Args):
 		return fmt.Errorf("the task ran with different arguments: %.200q", s.Args)

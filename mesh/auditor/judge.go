@@ -65,7 +65,10 @@ func NewJudge(c JudgeConfig) (*Judge, error) {
 	if err != nil {
 		return nil, fmt.Errorf("judge: %w", err)
 	}
-	return &Judge{cfg: c, opener: opener, keepers: wire.KeepersOf(c.Mesh, c.Open, c.Key.ID()), verdicts: map[record.Ref]wire.JudgeReply{}, retryAt: map[record.Ref]record.Millis{}}, nil
+	return &Judge{
+		cfg: c, opener: opener, keepers: wire.KeepersOf(c.Mesh, c.Open, c.Key.ID()),
+		verdicts: map[record.Ref]wire.JudgeReply{}, retryAt: map[record.Ref]record.Millis{},
+	}, nil
 }
 
 // Register registers the RPC through which other keepers ask for this judge's verdict.
@@ -136,19 +139,20 @@ func (j *Judge) openDisputes(ctx context.Context) (list []dispute, err error) {
 	at := map[record.Ref]int{}
 	ended := map[record.Ref]bool{}
 	for _, kind := range []record.EntryType{record.TypeChallenge, record.TypeAnswer, record.TypeResolve} {
-		err := j.entries(ctx, wire.QueryRequest{Kind: kind, Since: record.At(j.cfg.Now()) - disputeLookback}, func(t record.Millis, e record.Signed[record.Entry]) {
-			switch v := e.Value; {
-			case v.Challenge != nil:
-				at[v.Challenge.Lease] = len(all)
-				all = append(all, dispute{lease: v.Challenge.Lease, deadline: v.Challenge.Deadline})
-			case v.Answer != nil:
-				if i, ok := at[v.Answer.Lease]; ok {
-					all[i].answer, all[i].by, all[i].deadline = v.Answer, e.By(), t+record.Judging
+		err := j.entries(ctx, wire.QueryRequest{Kind: kind, Since: record.At(j.cfg.Now()) - disputeLookback},
+			func(t record.Millis, e record.Signed[record.Entry]) {
+				switch v := e.Value; {
+				case v.Challenge != nil:
+					at[v.Challenge.Lease] = len(all)
+					all = append(all, dispute{lease: v.Challenge.Lease, deadline: v.Challenge.Deadline})
+				case v.Answer != nil:
+					if i, ok := at[v.Answer.Lease]; ok {
+						all[i].answer, all[i].by, all[i].deadline = v.Answer, e.By(), t+record.Judging
+					}
+				case v.Resolve != nil:
+					ended[v.Resolve.Lease] = true
 				}
-			case v.Resolve != nil:
-				ended[v.Resolve.Lease] = true
-			}
-		})
+			})
 		if err != nil {
 			return nil, err
 		}
@@ -162,7 +166,9 @@ func (j *Judge) openDisputes(ctx context.Context) (list []dispute, err error) {
 }
 
 // entries calls each for every ledger entry that matches q. It prefers this node's own keeper.
-func (j *Judge) entries(ctx context.Context, q wire.QueryRequest, each func(record.Millis, record.Signed[record.Entry])) error {
+func (j *Judge) entries(
+	ctx context.Context, q wire.QueryRequest, each func(record.Millis, record.Signed[record.Entry]),
+) error {
 	for row, err := range wire.AskStream(ctx, j.keepers, wire.Query, q) {
 		if err != nil {
 			return err
@@ -217,7 +223,10 @@ func (j *Judge) judge(ctx context.Context, d dispute) error {
 }
 
 func verdictEntry(lease record.Ref, v record.Verdict) record.Entry {
-	return record.Entry{V: 1, Kind: record.TypeResolve, Idem: sha256.Sum256(append([]byte("resolve"), lease[:]...)), Resolve: &record.Resolve{Lease: lease, Verdict: v}}
+	return record.Entry{
+		V: 1, Kind: record.TypeResolve, Idem: sha256.Sum256(append([]byte("resolve"), lease[:]...)),
+		Resolve: &record.Resolve{Lease: lease, Verdict: v},
+	}
 }
 
 func (j *Judge) signVerdict(lease record.Ref, v record.Verdict) (wire.JudgeReply, error) {
@@ -230,7 +239,9 @@ func (j *Judge) signVerdict(lease record.Ref, v record.Verdict) (wire.JudgeReply
 }
 
 // collectApprovals returns the approvals of the keepers that reached the same verdict, starting with this keeper's.
-func (j *Judge) collectApprovals(ctx context.Context, lease record.Ref, mine wire.JudgeReply) []record.Signed[record.Approval] {
+func (j *Judge) collectApprovals(
+	ctx context.Context, lease record.Ref, mine wire.JudgeReply,
+) []record.Signed[record.Approval] {
 	all := []record.Signed[record.Approval]{mine.Consent}
 	for _, k := range j.cfg.Mesh.Keepers {
 		id := k.Key.ID()
@@ -248,7 +259,9 @@ func (j *Judge) collectApprovals(ctx context.Context, lease record.Ref, mine wir
 }
 
 // resolve writes the verdict to the ledger. It is not an error if another keeper has already done so.
-func (j *Judge) resolve(ctx context.Context, lease record.Ref, v record.Verdict, by []record.Signed[record.Approval]) error {
+func (j *Judge) resolve(
+	ctx context.Context, lease record.Ref, v record.Verdict, by []record.Signed[record.Approval],
+) error {
 	e := verdictEntry(lease, v)
 	e.Approvals = by
 	_, err := j.cfg.Author.Append(ctx, e)
@@ -319,13 +332,15 @@ const evidenceTimeout = 24 * 3_600_000
 // loadCase reads a lease's receipt and job from the ledger. It also returns the gateway that supervised the job.
 func (j *Judge) loadCase(ctx context.Context, lease record.Ref) (x *Case, gateway record.NodeID, err error) {
 	x = &Case{Params: j.cfg.Mesh.Params}
-	err = j.entries(ctx, wire.QueryRequest{Lease: lease, Kind: record.TypeSettle}, func(_ record.Millis, e record.Signed[record.Entry]) {
-		x.Receipt, x.Job = e.Value.Settle.Receipt, e.Value.Settle.Receipt.Value.Job
-	})
-	if err == nil {
-		err = j.entries(ctx, wire.QueryRequest{Job: x.Job, Kind: record.TypeJob}, func(_ record.Millis, e record.Signed[record.Entry]) {
-			x.Terms = e.Value.Job.Value
+	err = j.entries(ctx, wire.QueryRequest{Lease: lease, Kind: record.TypeSettle},
+		func(_ record.Millis, e record.Signed[record.Entry]) {
+			x.Receipt, x.Job = e.Value.Settle.Receipt, e.Value.Settle.Receipt.Value.Job
 		})
+	if err == nil {
+		err = j.entries(ctx, wire.QueryRequest{Job: x.Job, Kind: record.TypeJob},
+			func(_ record.Millis, e record.Signed[record.Entry]) {
+				x.Terms = e.Value.Job.Value
+			})
 	}
 	return x, x.Terms.Delegate, err
 }

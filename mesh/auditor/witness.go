@@ -142,7 +142,8 @@ func (w *Witness) Check(ctx context.Context, keeper record.NodeID) (Verdict, err
 	case head.Size == w.last.Size:
 		return w.reportFork(ctx, head)
 	}
-	path, err := wire.Call(ctx, w.cfg.Open, keeper, wire.Consistency, wire.ConsistencyRequest{Older: w.last.Size, Newer: head.Size})
+	path, err := wire.Call(ctx, w.cfg.Open, keeper, wire.Consistency,
+		wire.ConsistencyRequest{Older: w.last.Size, Newer: head.Size})
 	if err != nil {
 		return 0, err
 	}
@@ -202,7 +203,9 @@ func (w *Witness) reportFork(ctx context.Context, head tree.Head) (Verdict, erro
 		if err != nil {
 			return 0, err
 		}
-		_, err = w.cfg.Author.Append(ctx, record.Entry{Kind: record.TypeEvidence, Idem: sha256.Sum256(body), Evidence: &e})
+		_, err = w.cfg.Author.Append(ctx, record.Entry{
+			Kind: record.TypeEvidence, Idem: sha256.Sum256(body), Evidence: &e,
+		})
 		if wire.Is(err, wire.Unavailable) || ctx.Err() != nil {
 			return 0, err // the next check will detect the fork again
 		}

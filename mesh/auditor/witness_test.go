@@ -47,10 +47,15 @@ type testMesh struct {
 }
 
 func newTestMesh(t *testing.T) *testMesh {
-	c := &testMesh{t: t, suspect: newKey(1), honest: newKey(2), witness: newKey(3), mint: newKey(4), muxes: map[record.NodeID]*wire.Mux{}}
+	c := &testMesh{
+		t: t, suspect: newKey(1), honest: newKey(2), witness: newKey(3), mint: newKey(4),
+		muxes: map[record.NodeID]*wire.Mux{},
+	}
 	t.Cleanup(c.busy.Wait)
-	c.mesh = must(record.Sign(c.honest, record.Mesh{Name: "test", Quorum: 1, Mint: member(c.mint).Key, Params: record.DefaultParams(),
-		Keepers: []record.Member{member(c.honest), member(c.suspect)}, Witnesses: []record.Member{member(c.witness)}}))
+	c.mesh = must(record.Sign(c.honest,
+		record.Mesh{Name: "test", Quorum: 1, Mint: member(c.mint).Key, Params: record.DefaultParams(),
+			Keepers:   []record.Member{member(c.honest), member(c.suspect)},
+			Witnesses: []record.Member{member(c.witness)}}))
 	return c
 }
 
@@ -65,7 +70,9 @@ func (c *testMesh) Open(ctx context.Context, to record.NodeID, _ string) (io.Rea
 func (c *testMesh) startKeeper(by ed25519.PrivateKey, log ...record.Raw) *ledger.Ledger {
 	c.t.Helper()
 	at := time.UnixMilli(1_800_000_000_000) // a fixed clock makes equal entries produce equal logs
-	l := must(ledger.Open("ledger", c.mesh, by, ledger.Config{FS: vfs.NewMem(), Log: slog.New(slog.DiscardHandler), Now: func() time.Time { return at }}))
+	l := must(ledger.Open("ledger", c.mesh, by, ledger.Config{
+		FS: vfs.NewMem(), Log: slog.New(slog.DiscardHandler), Now: func() time.Time { return at },
+	}))
 	c.t.Cleanup(func() { l.Close() })
 	for _, o := range must(l.Apply(log)) {
 		if o.Err != nil {
@@ -86,11 +93,16 @@ func (c *testMesh) entry(by ed25519.PrivateKey, seq uint64, e record.Entry) reco
 }
 
 func (c *testMesh) deposit(seq uint64, name string) record.Raw {
-	return c.entry(c.mint, seq, record.Entry{Kind: record.TypeDeposit, Deposit: &record.Deposit{To: member(c.witness).Key.ID(), Amount: 9, External: name}})
+	return c.entry(c.mint, seq, record.Entry{
+		Kind: record.TypeDeposit, Deposit: &record.Deposit{To: member(c.witness).Key.ID(), Amount: 9, External: name},
+	})
 }
 
 func (c *testMesh) open(file string) *Witness {
-	return must(OpenWitness(WitnessConfig{Key: c.witness, Mesh: c.mesh, Open: c, Author: author.New(c.witness, c, c.mesh.Value), File: file, Log: slog.New(slog.DiscardHandler)}))
+	return must(OpenWitness(WitnessConfig{
+		Key: c.witness, Mesh: c.mesh, Open: c, Author: author.New(c.witness, c, c.mesh.Value), File: file,
+		Log: slog.New(slog.DiscardHandler),
+	}))
 }
 
 // A keeper changes a log that the witness has already cosigned. The witness must cosign an honest extension, refuse a
@@ -98,7 +110,9 @@ func (c *testMesh) open(file string) *Witness {
 func TestWitnessDetectsByzantineKeeper(t *testing.T) {
 	c := newTestMesh(t)
 	a, b, d, e := c.deposit(0, "a"), c.deposit(1, "b"), c.deposit(2, "d"), c.deposit(3, "e")
-	x := c.entry(c.witness, 0, record.Entry{Kind: record.TypeTransfer, Transfer: &record.Transfer{To: member(c.honest).Key.ID(), Amount: 1}})
+	x := c.entry(c.witness, 0, record.Entry{
+		Kind: record.TypeTransfer, Transfer: &record.Transfer{To: member(c.honest).Key.ID(), Amount: 1},
+	})
 	known := []record.Raw{a, b, x, d}
 	for name, tc := range map[string]struct {
 		then []record.Raw

@@ -73,7 +73,10 @@ func idOf(key crypto.Signer) record.NodeID {
 
 // New returns an Author that signs with key and appends through the keepers of m.
 func New(key crypto.Signer, o wire.Opener, m record.Mesh) *Author {
-	return &Author{key: key, keepers: wire.KeepersOf(m, o, idOf(key)), writeLock: make(chan struct{}, 1), next: map[record.Ref]uint64{}}
+	return &Author{
+		key: key, keepers: wire.KeepersOf(m, o, idOf(key)), writeLock: make(chan struct{}, 1),
+		next: map[record.Ref]uint64{},
+	}
 }
 
 // Append appends e and returns its position once it is durable. It fills in e.V and e.Seq. e.Idem is the idempotency
@@ -166,7 +169,8 @@ func (a *Author) send(ctx context.Context, drafts []*pendingEntry) (rep wire.App
 // call sends the request with a timeout, so that a dead keeper does not block the queue. If two keepers receive the
 // same entry, its idempotency key prevents a duplicate.
 func (a *Author) call(ctx context.Context, req wire.AppendRequest) (wire.Appended, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, appendTimeout, wire.Refuse(wire.Unavailable, "append: the keepers do not answer"))
+	ctx, cancel := context.WithTimeoutCause(ctx, appendTimeout,
+		wire.Refuse(wire.Unavailable, "append: the keepers do not answer"))
 	defer cancel()
 	return wire.Ask(ctx, a.keepers, wire.Append, req)
 }
@@ -209,7 +213,11 @@ func (a *Author) deliver(drafts []*pendingEntry, rep wire.Appended) (again []*pe
 			if !r.Known {
 				a.next[stream] = d.entry.Seq + 1
 			}
-			d.done <- outcome{at: Position{Index: r.Index, Time: r.Time, Known: r.Known, Size: rep.Size, Root: rep.Root, Promise: rep.Promise}}
+			d.done <- outcome{
+				at: Position{
+					Index: r.Index, Time: r.Time, Known: r.Known, Size: rep.Size, Root: rep.Root, Promise: rep.Promise,
+				},
+			}
 		}
 	}
 	return again

@@ -78,7 +78,8 @@ func start(t *testing.T, k *keeper) *author.Author {
 }
 
 func deposit(i int) record.Entry {
-	return record.Entry{Kind: record.TypeDeposit, Stream: record.Ref{byte(i % 3)}, Idem: record.Ref{1, byte(i), byte(i >> 8)},
+	return record.Entry{Kind: record.TypeDeposit, Stream: record.Ref{byte(i % 3)},
+		Idem:    record.Ref{1, byte(i), byte(i >> 8)},
 		Deposit: &record.Deposit{Amount: record.Amount(i)}}
 }
 
@@ -137,7 +138,8 @@ func TestAppendAllUsesOneRequest(t *testing.T) {
 	}
 	bad := deposit(9)
 	bad.Deposit = nil
-	if at, err = a.AppendAll(t.Context(), deposit(12), bad); !wire.Is(err, wire.Invalid) || len(at) != 1 || at[0].Index != 3 {
+	if at, err = a.AppendAll(t.Context(), deposit(12), bad); !wire.Is(err, wire.Invalid) ||
+		len(at) != 1 || at[0].Index != 3 {
 		t.Errorf("with a bad one: %+v, %v", at, err)
 	}
 }

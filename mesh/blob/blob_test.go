@@ -112,7 +112,9 @@ func TestReadAt(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer r.Close()
-	for _, at := range []struct{ off, n int }{{0, 10}, {1<<20 - 5, 10}, {5, 3 << 20}, {3 << 20, 100}, {3<<20 + 50, 100}, {4 << 20, 1}, {1 << 20, 1 << 20}} {
+	for _, at := range []struct{ off, n int }{
+		{0, 10}, {1<<20 - 5, 10}, {5, 3 << 20}, {3 << 20, 100}, {3<<20 + 50, 100}, {4 << 20, 1}, {1 << 20, 1 << 20},
+	} {
 		p := make([]byte, at.n)
 		n, err := r.ReadAt(p, int64(at.off))
 		exp := want[min(at.off, len(want)):min(at.off+at.n, len(want))]
@@ -129,7 +131,8 @@ func TestFailedPutLeavesNoFiles(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir, blob.Config{})
 	bad := errors.New("bad reader")
-	if _, _, err := s.Put(t.Context(), io.MultiReader(bytes.NewReader(content(3<<20, 1)), iotestErr{bad})); !errors.Is(err, bad) {
+	if _, _, err := s.Put(t.Context(),
+		io.MultiReader(bytes.NewReader(content(3<<20, 1)), iotestErr{bad})); !errors.Is(err, bad) {
 		t.Errorf("Put = %v", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -298,7 +301,10 @@ func TestPinnedBlobsAreNotEvicted(t *testing.T) {
 			for _, step := range []struct {
 				now  record.Millis
 				want []bool
-			}{{999, []bool{true, true, true}}, {1000, []bool{false, false, true}}, {2000, []bool{false, false, false}}} {
+			}{
+				{999, []bool{true, true, true}}, {1000, []bool{false, false, true}},
+				{2000, []bool{false, false, false}},
+			} {
 				if err := s.Sweep(step.now); err != nil {
 					t.Fatal(err)
 				}
@@ -387,7 +393,8 @@ func TestCrypt(t *testing.T) {
 	r := blob.Decrypt(bytes.NewReader(sealed.Bytes()), key)
 	for _, at := range []struct{ off, n int }{{0, 100_003}, {1, 15}, {15, 2}, {16, 16}, {99_999, 4}, {4097, 50_000}} {
 		p := make([]byte, at.n)
-		if n, err := r.ReadAt(p, int64(at.off)); n != at.n || err != nil && err != io.EOF || !bytes.Equal(p, plain[at.off:at.off+at.n]) {
+		if n, err := r.ReadAt(p, int64(at.off)); n != at.n || err != nil && err != io.EOF ||
+			!bytes.Equal(p, plain[at.off:at.off+at.n]) {
 			t.Errorf("ReadAt(%d bytes, %d) = %d, %v, or other bytes", at.n, at.off, n, err)
 		}
 	}

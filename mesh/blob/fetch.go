@@ -15,7 +15,9 @@ import (
 // Fetch tries the holders in order and verifies each 1 MiB group as it arrives, so holders need not be trusted. An
 // interrupted transfer resumes where it stopped, from any holder, in this call or a later one. Concurrent fetches of
 // one blob share a transfer. If progress is not nil, it is called with the number of bytes received so far.
-func (s *Store) Fetch(ctx context.Context, ref record.Ref, size int64, progress func(int64), holders ...record.NodeID) error {
+func (s *Store) Fetch(
+	ctx context.Context, ref record.Ref, size int64, progress func(int64), holders ...record.NodeID,
+) error {
 	if progress == nil {
 		progress = noProgress
 	}
@@ -43,7 +45,9 @@ func (s *Store) Fetch(ctx context.Context, ref record.Ref, size int64, progress 
 }
 
 // fetchAny tries each holder in order, and starts over from the first whenever an attempt makes progress.
-func (s *Store) fetchAny(ctx context.Context, ref record.Ref, size int64, progress func(int64), holders []record.NodeID) error {
+func (s *Store) fetchAny(
+	ctx context.Context, ref record.Ref, size int64, progress func(int64), holders []record.NodeID,
+) error {
 	if s.hasIntact(ref) { // a concurrent transfer has just completed
 		return nil
 	}
@@ -85,7 +89,9 @@ func (s *Store) partialSize(ref record.Ref) int64 {
 	return 0
 }
 
-func (s *Store) fetchFrom(ctx context.Context, ref record.Ref, size int64, progress func(int64), from record.NodeID) error {
+func (s *Store) fetchFrom(
+	ctx context.Context, ref record.Ref, size int64, progress func(int64), from record.NodeID,
+) error {
 	if s.hardLinkFrom(ctx, ref, size, from) {
 		progress(size)
 		return nil

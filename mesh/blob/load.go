@@ -13,7 +13,9 @@ import (
 
 // load rebuilds the index from the files in the store's directory.
 func (s *Store) load() error {
-	s.log = &journal{dir: filepath.Join(s.dir, "small"), write: (*os.File).WriteAt, sync: syncData, all: map[*segment]bool{}}
+	s.log = &journal{
+		dir: filepath.Join(s.dir, "small"), write: (*os.File).WriteAt, sync: syncData, all: map[*segment]bool{},
+	}
 	// Files in tmp were left by interrupted puts.
 	if err := os.RemoveAll(filepath.Join(s.dir, "tmp")); err != nil {
 		return err

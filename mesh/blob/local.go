@@ -114,10 +114,12 @@ func (s *Store) hardLinkFrom(ctx context.Context, ref record.Ref, size int64, fr
 	}
 	theirs, ours := largePath(a.Text, ref), s.largePath(ref)
 	e := &entry{ref: ref, size: size}
-	if i, err := os.Lstat(theirs); err != nil || !i.Mode().IsRegular() || !ownFile(i) || sizeOf(i.Size()) != size || s.reserve(e.cost()) != nil {
+	if i, err := os.Lstat(theirs); err != nil || !i.Mode().IsRegular() || !ownFile(i) || sizeOf(i.Size()) != size ||
+		s.reserve(e.cost()) != nil {
 		return false
 	}
-	if makeDir(filepath.Dir(ours)) != nil || os.Link(theirs, ours) != nil || durable.SyncDir(filepath.Dir(ours)) != nil {
+	if makeDir(filepath.Dir(ours)) != nil || os.Link(theirs, ours) != nil ||
+		durable.SyncDir(filepath.Dir(ours)) != nil {
 		s.release(e.cost())
 		return false
 	}

@@ -39,7 +39,9 @@ func (s *Store) PushAll(ctx context.Context, refs []record.Ref, to record.NodeID
 }
 
 // pushBatch uploads up to maxOffer blobs in one request and returns their total size.
-func (s *Store) pushBatch(ctx context.Context, refs []record.Ref, to record.NodeID, progress func(int64)) (int64, error) {
+func (s *Store) pushBatch(
+	ctx context.Context, refs []record.Ref, to record.NodeID, progress func(int64),
+) (int64, error) {
 	q := request{Version: version, Op: opPut}
 	var total int64
 	for _, ref := range refs {

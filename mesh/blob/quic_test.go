@@ -27,7 +27,9 @@ func node(t testing.TB, dir string, transport func(*mesh.Endpoint) blob.Opener) 
 func streamOnly(e *mesh.Endpoint) blob.Opener    { return struct{ blob.Opener }{e} }
 func allTransports(e *mesh.Endpoint) blob.Opener { return e }
 
-func nodeOn(t testing.TB, pc net.PacketConn, dir string, transport func(*mesh.Endpoint) blob.Opener) (*blob.Store, *mesh.Endpoint) {
+func nodeOn(
+	t testing.TB, pc net.PacketConn, dir string, transport func(*mesh.Endpoint) blob.Opener,
+) (*blob.Store, *mesh.Endpoint) {
 	t.Helper()
 	key, err := identity.New()
 	if err != nil {
@@ -71,7 +73,8 @@ func TestOverQUIC(t *testing.T) {
 		}
 		wantBlob(t, here, ref, want)
 	}
-	if err := here.Fetch(t.Context(), record.Ref{1}, -1, nil, b.ID()); !errors.Is(err, blob.ErrMissing) || !strings.Contains(err.Error(), b.ID().Short()) {
+	if err := here.Fetch(t.Context(), record.Ref{1}, -1, nil, b.ID()); !errors.Is(err, blob.ErrMissing) ||
+		!strings.Contains(err.Error(), b.ID().Short()) {
 		t.Errorf("Fetch = %v", err)
 	}
 }

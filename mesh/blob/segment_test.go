@@ -209,7 +209,8 @@ func TestDamagedSegmentHead(t *testing.T) {
 	if _, err := s.PutBytes([]byte("y")); err != nil {
 		t.Fatal(err)
 	}
-	if list, _ := filepath.Glob(filepath.Join(dir, "small", "*")); len(list) != 2 || !strings.HasSuffix(list[0], ".damaged") {
+	if list, _ := filepath.Glob(filepath.Join(dir, "small", "*")); len(list) != 2 ||
+		!strings.HasSuffix(list[0], ".damaged") {
 		t.Errorf("directory contains %v, want a .damaged file and a new segment", list)
 	}
 }
@@ -237,7 +238,8 @@ func TestCorruptPartialBlobIsTrimmed(t *testing.T) {
 	if err := s.trim(d, leaves); err == nil || d.written != groupBytes {
 		t.Fatalf("trim = %v, %d bytes left, want 1 MiB", err, d.written)
 	}
-	if err := s.receive(bytes.NewReader(data[groupBytes:]), d, leaves, int64(len(data)), noProgress); err != nil || !s.hasIntact(ref) {
+	if err := s.receive(bytes.NewReader(data[groupBytes:]), d, leaves, int64(len(data)), noProgress); err != nil ||
+		!s.hasIntact(ref) {
 		t.Errorf("receive = %v", err)
 	}
 }

@@ -59,7 +59,9 @@ func (s *Store) serveGet(from record.NodeID, l *timeoutConn, o offer) {
 	}
 	defer r.Close()
 	if o.From > groupsOf(r.size) {
-		_ = frames.Write(l, nil, response{Status: statusRefused, Text: fmt.Sprintf("no group %d in a blob of %d bytes", o.From, r.size)})
+		_ = frames.Write(l, nil, response{
+			Status: statusRefused, Text: fmt.Sprintf("no group %d in a blob of %d bytes", o.From, r.size),
+		})
 		return
 	}
 	if err := frames.Write(l, nil, response{Size: r.size}); err != nil {

@@ -63,7 +63,9 @@ func (s *Store) Lend(ctx context.Context, secret []byte, src Source, progress fu
 
 // hashSource reads the source twice: once to hash the plaintext, which determines the key, and once to hash the
 // ciphertext, which gives the blob's name.
-func (s *Store) hashSource(ctx context.Context, secret []byte, src Source, progress func(int64)) (m hashCache, err error) {
+func (s *Store) hashSource(
+	ctx context.Context, secret []byte, src Source, progress func(int64),
+) (m hashCache, err error) {
 	c, err := src.Open()
 	if err != nil {
 		return m, err

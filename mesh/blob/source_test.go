@@ -29,7 +29,8 @@ func TestLend(t *testing.T) {
 		for range 2 { // the second round reopens the store and must use the cached hashes
 			here, _ := l.join(1, dir, blob.Config{})
 			b, err := here.Lend(t.Context(), secret, src, nil)
-			if err := errors.Join(err, here.Push(t.Context(), b.Ref, to, nil)); err != nil || here.Has(b.Ref) || opened != 2 {
+			if err := errors.Join(err, here.Push(t.Context(), b.Ref, to, nil)); err != nil ||
+				here.Has(b.Ref) || opened != 2 {
 				t.Fatalf("%d bytes: opened %d times, copied %v: %v", n, opened, here.Has(b.Ref), err)
 			}
 			wantBlob(t, there, b.Ref, want.Bytes())
@@ -44,7 +45,9 @@ func TestPushDetectsChangedSource(t *testing.T) {
 	l, plain := newLAN(t), content(3<<20, 1)
 	here, _ := l.join(1, t.TempDir(), blob.Config{})
 	_, to := l.join(2, "", blob.Config{May: allow})
-	src := blob.Source{Size: 3 << 20, Stamp: "lies", Open: func() (blob.Content, error) { return memory{bytes.NewReader(plain)}, nil }}
+	src := blob.Source{Size: 3 << 20, Stamp: "lies", Open: func() (blob.Content, error) {
+		return memory{bytes.NewReader(plain)}, nil
+	}}
 	first, _ := here.Lend(t.Context(), nil, src, nil)
 	plain[2<<20]++
 	if err := here.Push(t.Context(), first.Ref, to, nil); !errors.Is(err, blob.ErrChanged) {
@@ -59,7 +62,9 @@ func TestReserve(t *testing.T) {
 	var log bytes.Buffer
 	l := newLAN(t)
 	here, _ := l.join(1, "", blob.Config{})
-	_, to := l.join(2, t.TempDir(), blob.Config{May: allow, Reserve: 1 << 60, Log: slog.New(slog.NewTextHandler(&log, nil))})
+	_, to := l.join(2, t.TempDir(), blob.Config{
+		May: allow, Reserve: 1 << 60, Log: slog.New(slog.NewTextHandler(&log, nil)),
+	})
 	for range 2 {
 		if err := here.Push(t.Context(), put(t, here, content(1<<20, 1)), to, nil); !errors.Is(err, blob.ErrFull) {
 			t.Errorf("Push = %v", err)

@@ -18,7 +18,8 @@ func (s *Store) Space(n int64) error {
 	for {
 		free, err := FreeSpace(s.dir)
 		if err != nil || free >= uint64(n+s.cfg.Reserve) { // if free space is unknown, let the write itself fail
-			if wanted := s.spaceNeeded.Load(); wanted > 0 && free >= uint64(wanted) && s.spaceNeeded.CompareAndSwap(wanted, 0) {
+			if wanted := s.spaceNeeded.Load(); wanted > 0 && free >= uint64(wanted) &&
+				s.spaceNeeded.CompareAndSwap(wanted, 0) {
 				s.cfg.Log.Info("the disk has room for blobs again")
 			}
 			return nil
@@ -26,7 +27,8 @@ func (s *Store) Space(n int64) error {
 		if s.dropStale(n + s.cfg.Reserve - int64(free)) {
 			continue
 		}
-		err = fmt.Errorf("%w: the disk is full: %d MB are free in %s, %d MB are needed", ErrFull, free/1e6, s.dir, (n+s.cfg.Reserve)/1e6+1)
+		err = fmt.Errorf("%w: the disk is full: %d MB are free in %s, %d MB are needed",
+			ErrFull, free/1e6, s.dir, (n+s.cfg.Reserve)/1e6+1)
 		if before := s.spaceNeeded.Swap(n + s.cfg.Reserve); before == 0 || n+s.cfg.Reserve < before {
 			s.cfg.Log.Warn("new data is refused until there is room", "err", err)
 		}

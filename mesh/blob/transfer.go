@@ -154,7 +154,8 @@ func (s *Store) trim(d *blobWriter, leaves []leaf) error {
 	buf := s.buffers.Get().(*[groupBytes]byte)
 	defer s.buffers.Put(buf)
 	for i := range d.written / groupBytes {
-		if err := d.readAt(buf[:], i*groupBytes); err != nil || i >= int64(len(leaves)) || !checkGroup(leaves, i, buf[:]) {
+		if err := d.readAt(buf[:], i*groupBytes); err != nil || i >= int64(len(leaves)) ||
+			!checkGroup(leaves, i, buf[:]) {
 			d.written = i * groupBytes
 			return fmt.Errorf("group %d of the partial blob is damaged", i)
 		}

@@ -92,7 +92,8 @@ func TestFetchAndPush(t *testing.T) {
 				b := content(n, 5)
 				ref := put(t, there, b)
 				var last int64
-				if err := here.Fetch(t.Context(), ref, int64(n), func(n int64) { last = n }, to); err != nil || last != int64(n) {
+				if err := here.Fetch(t.Context(), ref, int64(n), func(n int64) { last = n }, to); err != nil ||
+					last != int64(n) {
 					t.Fatalf("Fetch of %d bytes = %v after %d", n, err, last)
 				}
 				wantBlob(t, here, ref, b)
@@ -200,7 +201,8 @@ func (f *flipper) Write(p []byte) (int, error) {
 
 func TestWrongBytesAreRefused(t *testing.T) {
 	for name, tc := range map[string]struct{ size, at int }{
-		"small": {1000, 500}, "one group": {100_000, 70_000}, "leaves": {3 << 20, 40}, "third group": {3 << 20, 5 << 19},
+		"small": {1000, 500}, "one group": {100_000, 70_000}, "leaves": {3 << 20, 40},
+		"third group": {3 << 20, 5 << 19},
 	} {
 		t.Run(name, func(t *testing.T) {
 			want := content(tc.size, 1)
@@ -229,8 +231,10 @@ func TestAccessControl(t *testing.T) {
 		err error
 	}{
 		"nil denies all": {nil, blob.ErrDenied},
-		"another peer":   {func(p record.NodeID, _ record.Ref, _ bool) bool { return p == record.NodeID{8} }, blob.ErrDenied},
-		"the peer":       {func(p record.NodeID, _ record.Ref, _ bool) bool { return p == record.NodeID{9} }, nil},
+		"another peer": {func(p record.NodeID, _ record.Ref, _ bool) bool {
+			return p == record.NodeID{8}
+		}, blob.ErrDenied},
+		"the peer": {func(p record.NodeID, _ record.Ref, _ bool) bool { return p == record.NodeID{9} }, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newLAN(t)
@@ -240,7 +244,8 @@ func TestAccessControl(t *testing.T) {
 			if err := here.Fetch(t.Context(), theirs, -1, nil, to); !errors.Is(err, tc.err) {
 				t.Errorf("Fetch = %v, want %v", err, tc.err)
 			}
-			if err := here.Push(t.Context(), mine, to, nil); !errors.Is(err, tc.err) || there.Has(mine) != (tc.err == nil) {
+			if err := here.Push(t.Context(), mine, to, nil); !errors.Is(err, tc.err) ||
+				there.Has(mine) != (tc.err == nil) {
 				t.Errorf("Push = %v, want %v", err, tc.err)
 			}
 			if tc.err == nil {
@@ -404,7 +409,8 @@ func TestStalledTransfersTimeOut(t *testing.T) {
 			s.Close()
 		}
 		start := time.Now()
-		if err := here.Fetch(t.Context(), record.Ref{1}, -1, nil, record.NodeID{2}); err == nil || time.Since(start) > 2*time.Minute {
+		if err := here.Fetch(t.Context(), record.Ref{1}, -1, nil, record.NodeID{2}); err == nil ||
+			time.Since(start) > 2*time.Minute {
 			t.Errorf("Fetch = %v after %v", err, time.Since(start))
 		}
 		start = time.Now()
@@ -421,7 +427,8 @@ func TestStalledTransfersTimeOut(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		start = time.Now()
-		if err := here.Fetch(ctx, record.Ref{1}, -1, nil, record.NodeID{2}); !errors.Is(err, context.DeadlineExceeded) || time.Since(start) != time.Second {
+		if err := here.Fetch(ctx, record.Ref{1}, -1, nil, record.NodeID{2}); !errors.Is(err,
+			context.DeadlineExceeded) || time.Since(start) != time.Second {
 			t.Errorf("Fetch = %v after %v", err, time.Since(start))
 		}
 	})

@@ -64,7 +64,9 @@ func roundTrip(l *timeoutConn, op uint8, name record.Ref) (a response, err error
 	return a, err
 }
 
-func (s *Store) dialStripes(l *timeoutConn, n Network, to record.NodeID, token record.Ref, rtt time.Duration) (io.ReadWriteCloser, error) {
+func (s *Store) dialStripes(
+	l *timeoutConn, n Network, to record.NodeID, token record.Ref, rtt time.Duration,
+) (io.ReadWriteCloser, error) {
 	first, err := requestLane(l, opStripe, token)
 	if err != nil {
 		return nil, err

@@ -31,10 +31,13 @@ func (w *wan) SendPacket(p simnet.Packet) error {
 	return w.PerfectRouter.SendPacket(p)
 }
 
-func distantStores(t testing.TB, path simnet.Router, transport func(*mesh.Endpoint) blob.Opener) (here, there *blob.Store, to record.NodeID) {
+func distantStores(
+	t testing.TB, path simnet.Router, transport func(*mesh.Endpoint) blob.Opener,
+) (here, there *blob.Store, to record.NodeID) {
 	n := &simnet.Simnet{Router: path}
 	socket := func(host byte) net.PacketConn {
-		return n.NewEndpoint(&net.UDPAddr{IP: net.IPv4(10, 0, 0, host).To4(), Port: 7}, simnet.NodeBiDiLinkSettings{Latency: 80 * time.Millisecond})
+		return n.NewEndpoint(&net.UDPAddr{IP: net.IPv4(10, 0, 0, host).To4(), Port: 7},
+			simnet.NodeBiDiLinkSettings{Latency: 80 * time.Millisecond})
 	}
 	one, two := socket(1), socket(2)
 	if err := n.Start(); err != nil {
@@ -60,7 +63,9 @@ func (c laneCounter) OpenLane(ctx context.Context, to record.NodeID) (io.ReadWri
 func TestLossyPathGetsLanes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var lanes atomic.Int64
-		here, there, to := distantStores(t, &wan{}, func(e *mesh.Endpoint) blob.Opener { return laneCounter{e, &lanes} })
+		here, there, to := distantStores(t, &wan{}, func(e *mesh.Endpoint) blob.Opener {
+			return laneCounter{e, &lanes}
+		})
 		up, down := content(20e6, 1), content(20e6, 2)
 		ref := put(t, here, up)
 		begin := time.Now()
@@ -74,7 +79,8 @@ func TestLossyPathGetsLanes(t *testing.T) {
 			t.Fatalf("Fetch = %v over %d lanes", err, lanes.Load())
 		}
 		wantBlob(t, here, ref, down)
-		t.Logf("20 MB in virtual time: up %.1f s, down %.1f s", pushed.Sub(begin).Seconds(), time.Since(pushed).Seconds())
+		t.Logf("20 MB in virtual time: up %.1f s, down %.1f s",
+			pushed.Sub(begin).Seconds(), time.Since(pushed).Seconds())
 	})
 }
 
@@ -98,8 +104,11 @@ func (n *slowLink) SendPacket(p simnet.Packet) error {
 func TestSlowLinkGetsNoLanes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var lanes atomic.Int64
-		here, there, to := distantStores(t, &slowLink{}, func(e *mesh.Endpoint) blob.Opener { return laneCounter{e, &lanes} })
-		if err := here.Fetch(t.Context(), put(t, there, content(2e6, 1)), 2e6, nil, to); err != nil || lanes.Load() > 0 {
+		here, there, to := distantStores(t, &slowLink{}, func(e *mesh.Endpoint) blob.Opener {
+			return laneCounter{e, &lanes}
+		})
+		if err := here.Fetch(t.Context(), put(t, there, content(2e6, 1)), 2e6, nil, to); err != nil ||
+			lanes.Load() > 0 {
 			t.Errorf("Fetch = %v with %d lanes", err, lanes.Load())
 		}
 	})
@@ -148,7 +157,9 @@ func (m metered) Write(b []byte) (int, error) {
 }
 
 func TestLocalPeersBypassNetwork(t *testing.T) {
-	for name, peer := range map[string]func(*mesh.Endpoint) blob.Opener{"shares": allTransports, "refuses": streamOnly} {
+	for name, peer := range map[string]func(*mesh.Endpoint) blob.Opener{
+		"shares": allTransports, "refuses": streamOnly,
+	} {
 		t.Run(name, func(t *testing.T) {
 			var sent atomic.Int64
 			dirs := []string{t.TempDir(), t.TempDir()}
@@ -157,7 +168,8 @@ func TestLocalPeersBypassNetwork(t *testing.T) {
 			a.Learn(b.ID(), b.Addr())
 			want := content(3<<20+1, 1)
 			ref := put(t, here, want)
-			if err := here.Push(t.Context(), ref, b.ID(), nil); err != nil || (sent.Load() < 1000) != (name == "shares") {
+			if err := here.Push(t.Context(), ref, b.ID(), nil); err != nil ||
+				(sent.Load() < 1000) != (name == "shares") {
 				t.Errorf("Push = %v with %d bytes over the network", err, sent.Load())
 			}
 			wantBlob(t, there, ref, want)

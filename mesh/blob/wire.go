@@ -143,7 +143,9 @@ func newTimeoutConn(ctx context.Context, c io.ReadWriteCloser, stall time.Durati
 	case stripe.Lane:
 		cut = func() { _ = c.SetDeadline(time.Unix(1, 0)) }
 	}
-	return &timeoutConn{ReadWriteCloser: c, stall: stall, timer: time.AfterFunc(stall, cut), stop: context.AfterFunc(ctx, cut)}
+	return &timeoutConn{
+		ReadWriteCloser: c, stall: stall, timer: time.AfterFunc(stall, cut), stop: context.AfterFunc(ctx, cut),
+	}
 }
 
 func (l *timeoutConn) Read(p []byte) (int, error) {

@@ -90,7 +90,9 @@ func sendRequest(t *testing.T, s *Store, q request) (net.Conn, response) {
 // TestConcurrentUploadsAreBounded starts more large uploads than the store has upload slots.
 func TestConcurrentUploadsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, err := Open("", nil, Config{May: func(record.NodeID, record.Ref, bool) bool { return true }, Stall: time.Minute})
+		s, err := Open("", nil, Config{
+			May: func(record.NodeID, record.Ref, bool) bool { return true }, Stall: time.Minute,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -119,7 +121,9 @@ func TestConcurrentUploadsAreBounded(t *testing.T) {
 }
 
 func TestPushIsBounded(t *testing.T) {
-	s, err := Open("", nil, Config{May: func(record.NodeID, record.Ref, bool) bool { return true }, Size: 2 << 20, MaxBlob: 1 << 20})
+	s, err := Open("", nil, Config{
+		May: func(record.NodeID, record.Ref, bool) bool { return true }, Size: 2 << 20, MaxBlob: 1 << 20,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -139,7 +143,8 @@ func TestPushIsBounded(t *testing.T) {
 		c, _ := sendRequest(t, s, request{version, opPut, []offer{{Ref: ref, Size: int64(len(b))}}})
 		go c.Write(b)
 		var a response
-		if err := frames.Read(c, &a); err != nil || (a.Status.err("") != nil) != (i > 1) || i > 1 && !errors.Is(a.Status.err(""), ErrFull) {
+		if err := frames.Read(c, &a); err != nil || (a.Status.err("") != nil) != (i > 1) ||
+			i > 1 && !errors.Is(a.Status.err(""), ErrFull) {
 			t.Errorf("push %d = %+v, %v", i, a, err)
 		}
 		c.Close()

@@ -72,7 +72,8 @@ func Dial(ctx context.Context, key identity.Key, m record.Signed[record.Mesh], c
 	if c.Gateway != (record.NodeID{}) {
 		var ok bool
 		if gw, ok = m.Value.Gateway(c.Gateway); !ok {
-			return nil, wire.Refuse(wire.Invalid, fmt.Sprintf("dial: %s is not a gateway of this mesh", c.Gateway.Short()))
+			return nil, wire.Refuse(wire.Invalid,
+				fmt.Sprintf("dial: %s is not a gateway of this mesh", c.Gateway.Short()))
 		}
 	}
 	if c.Now == nil {
@@ -92,8 +93,10 @@ func Dial(ctx context.Context, key identity.Key, m record.Signed[record.Mesh], c
 		end.Close()
 		return nil, fmt.Errorf("dial: %w", err)
 	}
-	return &Client{key: key, mesh: m, gateway: gw, endpoint: end, book: c.Book, blobs: blobs, author: author.New(key, end, m.Value),
-		keepers: wire.KeepersOf(m.Value, end, key.ID()), sealer: identity.NewSealer(), opener: opener, now: c.Now, sent: map[record.Ref]time.Time{}}, nil
+	return &Client{key: key, mesh: m, gateway: gw, endpoint: end, book: c.Book, blobs: blobs,
+		author:  author.New(key, end, m.Value),
+		keepers: wire.KeepersOf(m.Value, end, key.ID()), sealer: identity.NewSealer(), opener: opener, now: c.Now,
+		sent: map[record.Ref]time.Time{}}, nil
 }
 
 func connect(key identity.Key, m record.Mesh, c Config) (*mesh.Endpoint, error) {
@@ -193,7 +196,9 @@ func (c *Client) Head(ctx context.Context) (wire.HeadReply, error) {
 }
 
 // Deposit credits an account, at most once per external reference. Only the mint's key may deposit.
-func (c *Client) Deposit(ctx context.Context, to record.NodeID, amount record.Amount, external string) (author.Position, error) {
+func (c *Client) Deposit(
+	ctx context.Context, to record.NodeID, amount record.Amount, external string,
+) (author.Position, error) {
 	d := record.Deposit{To: to, Amount: amount, External: external}
 	b, err := record.Encode(d)
 	if err != nil {
@@ -210,7 +215,9 @@ func (c *Client) Keepers(ctx context.Context) iter.Seq2[wire.KeeperInfo, error] 
 // SeatKeeper adds a keeper listed in the mesh file to the quorum or, if remove is true, removes it. The request is
 // signed with by, which must be a keeper's key.
 func (c *Client) SeatKeeper(ctx context.Context, by crypto.Signer, id record.NodeID, remove bool) error {
-	s, err := record.Sign(by, wire.MembershipChange{Mesh: c.mesh.Ref(), Keeper: id, Remove: remove, At: record.At(c.now())})
+	s, err := record.Sign(by, wire.MembershipChange{
+		Mesh: c.mesh.Ref(), Keeper: id, Remove: remove, At: record.At(c.now()),
+	})
 	if err != nil {
 		return err
 	}
@@ -305,14 +312,19 @@ const maxManifest = 16 << 20 // bytes, sealed
 func blobError(what string, err error) error {
 	switch {
 	case errors.Is(err, blob.ErrMissing):
-		return &wire.Error{Code: wire.NotFound, Text: what + ": " + err.Error(), Next: "outputs are kept for the job's --retention"}
+		return &wire.Error{
+			Code: wire.NotFound, Text: what + ": " + err.Error(), Next: "outputs are kept for the job's --retention",
+		}
 	case errors.Is(err, blob.ErrDenied):
 		return wire.Refuse(wire.Denied, what+": "+err.Error())
 	case errors.Is(err, blob.ErrQuota):
 		return &wire.Error{Code: wire.Funds, Text: what + ": " + err.Error() + ": its quota is used up",
 			Next: "use smaller inputs, or wait until the --retention of earlier jobs is over"}
 	case errors.Is(err, blob.ErrFull):
-		return &wire.Error{Code: wire.Funds, Text: what + ": " + err.Error(), Next: "free up space on that disk and run the command again"}
+		return &wire.Error{
+			Code: wire.Funds, Text: what + ": " + err.Error(),
+			Next: "free up space on that disk and run the command again",
+		}
 	case errors.Is(err, net.ErrClosed): // broken connections also report net.ErrClosed
 		return wire.Refuse(wire.Unavailable, what+": "+err.Error())
 	}

@@ -21,7 +21,9 @@ func Join(ctx context.Context, key identity.Key, addr string, id record.Ref) (re
 
 // Join is like the package-level Join but uses c's network settings. It also returns the network path it used, and
 // records the addresses of the mesh's nodes in c.Book.
-func (c Config) Join(ctx context.Context, key identity.Key, addr string, id record.Ref) (m record.Signed[record.Mesh], p wire.Path, err error) {
+func (c Config) Join(
+	ctx context.Context, key identity.Key, addr string, id record.Ref,
+) (m record.Signed[record.Mesh], p wire.Path, err error) {
 	end, err := connect(key, record.Mesh{}, c)
 	if err != nil {
 		return m, p, fmt.Errorf("join: %w", err)
@@ -33,14 +35,16 @@ func (c Config) Join(ctx context.Context, key identity.Key, addr string, id reco
 	}
 	if err != nil {
 		return m, p, &wire.Error{Code: wire.Unavailable, Text: fmt.Sprintf("join: %v", err),
-			Next: "check the address, that a node of the mesh is running there, and that its firewall allows the port for UDP and TCP; behind a proxy, set HTTPS_PROXY"}
+			Next: "check the address, that a node of the mesh is running there, " +
+				"and that its firewall allows the port for UDP and TCP; behind a proxy, set HTTPS_PROXY"}
 	}
 	rep, err := wire.Call(ctx, end, who, wire.MeshFile, wire.MeshRequest{})
 	if err != nil {
 		return m, p, fmt.Errorf("join: %w", err)
 	}
 	if got := rep.File.Ref(); got != id {
-		return m, p, &wire.Error{Code: wire.Unverified, Text: fmt.Sprintf("join: the node at %s belongs to another mesh: %s", addr, got),
+		return m, p, &wire.Error{Code: wire.Unverified,
+			Text: fmt.Sprintf("join: the node at %s belongs to another mesh: %s", addr, got),
 			Next: "ask the mesh's operator for its ADDR#MESHID"}
 	}
 	if err := errors.Join(c.Book.Joined(who, addr), askAddresses(ctx, end, who, rep.File.Value, c.Book)); err != nil {

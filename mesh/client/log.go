@@ -77,7 +77,9 @@ func (c *Client) Backup(ctx context.Context, id record.NodeID, dir string) (wire
 
 // ReadLog calls each for every ledger entry in order, and then verifies that exactly these entries hash to a tree
 // head signed by the keepers. If it returns an error, the caller must discard all entries it was given.
-func (c *Client) ReadLog(ctx context.Context, each func(row wire.Row, e record.Signed[record.Entry], size uint64)) (tree.Head, error) {
+func (c *Client) ReadLog(
+	ctx context.Context, each func(row wire.Row, e record.Signed[record.Entry], size uint64),
+) (tree.Head, error) {
 	rep, err := c.Head(ctx)
 	if err != nil {
 		return tree.Head{}, err

@@ -10,12 +10,14 @@ import (
 
 // Offers lists the nodes that a Quote is based on, best first. The list is empty if the gateway lacks the RPC.
 func (c *Client) Offers(ctx context.Context, r Request) ([]wire.NodeOffer, error) {
-	return collect(wire.Stream(ctx, c.endpoint, c.Gateway(), wire.Offers, wire.QuoteRequest{Terms: c.terms(r, record.Ref{})}))
+	return collect(wire.Stream(ctx, c.endpoint, c.Gateway(), wire.Offers,
+		wire.QuoteRequest{Terms: c.terms(r, record.Ref{})}))
 }
 
 // Outlook estimates the price, the waiting time and the probability of success in each tier.
 func (c *Client) Outlook(ctx context.Context, r Request) ([]wire.TierOutlook, error) {
-	return collect(wire.Stream(ctx, c.endpoint, c.Gateway(), wire.Outlook, wire.QuoteRequest{Terms: c.terms(r, record.Ref{})}))
+	return collect(wire.Stream(ctx, c.endpoint, c.Gateway(), wire.Outlook,
+		wire.QuoteRequest{Terms: c.terms(r, record.Ref{})}))
 }
 
 // collect gathers all replies of a stream. It returns an empty list if the peer does not implement the RPC.
@@ -34,15 +36,19 @@ func collect[R any](replies iter.Seq2[R, error]) ([]R, error) {
 }
 
 // Auctions returns a gateway's auction records, oldest first. Each is a signed auction.Record.
-func (c *Client) Auctions(ctx context.Context, gateway record.NodeID, q wire.AuctionsRequest) ([]wire.AuctionRecord, error) {
+func (c *Client) Auctions(
+	ctx context.Context, gateway record.NodeID, q wire.AuctionsRequest,
+) ([]wire.AuctionRecord, error) {
 	return collect(wire.Stream(ctx, c.endpoint, gateway, wire.Auctions, q))
 }
 
 // Vacancies returns the reservation terms that matching nodes offer for the window w.
 func (c *Client) Vacancies(ctx context.Context, needs record.Needs, w record.Window) ([]wire.Vacancy, error) {
-	list, err := collect(wire.Stream(ctx, c.endpoint, c.Gateway(), wire.Vacancies, wire.VacancyRequest{Needs: needs, Window: w}))
+	list, err := collect(wire.Stream(ctx, c.endpoint, c.Gateway(), wire.Vacancies,
+		wire.VacancyRequest{Needs: needs, Window: w}))
 	for i, v := range list {
-		if t := v.Terms; t != nil && (t.Value.Window != w || t.Value.Tenant != c.ID() || t.Value.Gateway != c.Gateway() || t.Value.Node != v.Node || t.By() != v.Node) {
+		if t := v.Terms; t != nil && (t.Value.Window != w || t.Value.Tenant != c.ID() ||
+			t.Value.Gateway != c.Gateway() || t.Value.Node != v.Node || t.By() != v.Node) {
 			list[i] = wire.Vacancy{Node: v.Node, Why: "offered terms that do not match the request"}
 		}
 	}
@@ -60,7 +66,9 @@ func (c *Client) Reserve(ctx context.Context, terms record.Signed[record.Reserva
 
 // CancelReservation cancels a reservation before its window starts, for a fee of a tenth of its price.
 func (c *Client) CancelReservation(ctx context.Context, ref record.Ref) error {
-	_, err := c.Append(ctx, record.Entry{Kind: record.TypeBookingEnd, Idem: ref, BookingEnd: &record.BookingEnd{Reservation: ref}})
+	_, err := c.Append(ctx, record.Entry{
+		Kind: record.TypeBookingEnd, Idem: ref, BookingEnd: &record.BookingEnd{Reservation: ref},
+	})
 	return err
 }
 

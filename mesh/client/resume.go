@@ -43,7 +43,9 @@ func resume(ctx context.Context, progress func(int64), transfer func(progress fu
 // isConnectionError reports whether a transfer failed because of its connection, rather than a refusal or a file
 // error.
 func isConnectionError(err error) bool {
-	for _, final := range []error{blob.ErrMissing, blob.ErrDenied, blob.ErrQuota, blob.ErrFull, blob.ErrChanged, mesh.ErrClosed} {
+	for _, final := range []error{
+		blob.ErrMissing, blob.ErrDenied, blob.ErrQuota, blob.ErrFull, blob.ErrChanged, mesh.ErrClosed,
+	} {
 		if errors.Is(err, final) {
 			return false
 		}

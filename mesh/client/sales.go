@@ -13,7 +13,9 @@ const maxJobLookups = 100
 
 // Sales reads a node's sales since the given time from the ledger, with the terms of their jobs. A zero node means
 // all nodes. Inclusion proofs are not checked. The progress callback receives the time of each entry.
-func (c *Client) Sales(ctx context.Context, node record.NodeID, since record.Millis, progress func(record.Millis)) ([]sales.Sale, error) {
+func (c *Client) Sales(
+	ctx context.Context, node record.NodeID, since record.Millis, progress func(record.Millis),
+) ([]sales.Sale, error) {
 	var r sales.Reader
 	jobs := map[record.Ref]*record.Signed[record.Job]{}
 	read := func(q wire.QueryRequest) error {
@@ -29,7 +31,8 @@ func (c *Client) Sales(ctx context.Context, node record.NodeID, since record.Mil
 		return nil
 	}
 	err := read(wire.QueryRequest{Node: node, Since: since})
-	if err == nil && len(jobs) == 0 && len(sales.By(r.Sales, func(s sales.Sale) record.Ref { return s.Job })) > maxJobLookups {
+	if err == nil && len(jobs) == 0 &&
+		len(sales.By(r.Sales, func(s sales.Sale) record.Ref { return s.Job })) > maxJobLookups {
 		err = read(wire.QueryRequest{Kind: record.TypeJob, Since: since})
 	}
 	for i, s := range r.Sales {

@@ -96,7 +96,9 @@ func packSource(dir fs.FS, files []file) blob.Source {
 	}
 	src.Open = func() (blob.Content, error) {
 		b, sizes, err := readPack(dir, files)
-		if err == nil && !slices.EqualFunc(files, sizes, func(f file, n uint64) bool { return uint64(f.info.Size()) == n }) {
+		if err == nil && !slices.EqualFunc(files, sizes, func(f file, n uint64) bool {
+			return uint64(f.info.Size()) == n
+		}) {
 			err = blob.ErrChanged
 		}
 		return packContent{bytes.NewReader(b)}, err

@@ -95,7 +95,10 @@ func (c *Client) Send(ctx context.Context, s Signed) (wire.Admitted, error) {
 	q := wire.JobRequest{Job: s.Job, Body: s.Body}
 	a, err := wire.Call(ctx, c.endpoint, c.Gateway(), wire.Submit, q)
 	if wire.Is(err, wire.Invalid) && strings.Contains(err.Error(), "unknown field") {
-		err = &wire.Error{Code: wire.Invalid, Text: "submit: the gateway's version does not support an option of this job", Next: "leave out --overflow or --pool, or have the gateway updated"}
+		err = &wire.Error{
+			Code: wire.Invalid, Text: "submit: the gateway's version does not support an option of this job",
+			Next: "leave out --overflow or --pool, or have the gateway updated",
+		}
 	}
 	for _, d := range s.delegates {
 		if err == nil {
@@ -109,7 +112,9 @@ func (c *Client) Send(ctx context.Context, s Signed) (wire.Admitted, error) {
 func (c *Client) delegate(ctx context.Context, q wire.JobRequest, to record.NodeID) error {
 	t, ref := q.Job.Value, q.Job.Ref()
 	d := record.Delegation{Gateway: to, Job: ref, Amount: t.MaxTotal, Rate: t.MaxPrice, Expires: t.Expires}
-	_, err := c.author.Append(ctx, record.Entry{Kind: record.TypeDelegate, Stream: ref, Idem: blob.Sum(append(ref[:], to[:]...)), Delegate: &d})
+	_, err := c.author.Append(ctx, record.Entry{
+		Kind: record.TypeDelegate, Stream: ref, Idem: blob.Sum(append(ref[:], to[:]...)), Delegate: &d,
+	})
 	if err == nil {
 		_, err = wire.Call(ctx, c.endpoint, to, wire.Submit, q)
 	}
@@ -180,7 +185,8 @@ func (c *Client) prepare(r Request, up *uploader) (Signed, error) {
 
 // body returns the job's body with the module and input blobs not yet filled in.
 func (r Request) body() record.Body {
-	b := record.Body{Name: r.Name, Args: r.Args, Env: r.Env, Labels: r.Labels, Seed: random(32), Record: r.Record || r.Audit == record.AuditAny,
+	b := record.Body{Name: r.Name, Args: r.Args, Env: r.Env, Labels: r.Labels, Seed: random(32), Record: r.Record ||
+		r.Audit == record.AuditAny,
 		Service: r.Service, Overflow: record.Span(r.Overflow), Pool: r.Pool}
 	if r.Overflow < 0 {
 		b.Overflow = -1
@@ -198,7 +204,9 @@ func (c *Client) delegates(r Request) (list []record.Member, readers []record.Pu
 	for _, id := range r.Delegates {
 		m, ok := c.mesh.Value.Gateway(id)
 		if !ok || id == c.Gateway() {
-			return nil, nil, wire.Refuse(wire.Invalid, fmt.Sprintf("delegate %s: must be a gateway of this mesh other than %s", id.Short(), c.Gateway().Short()))
+			return nil, nil, wire.Refuse(wire.Invalid,
+				fmt.Sprintf("delegate %s: must be a gateway of this mesh other than %s",
+					id.Short(), c.Gateway().Short()))
 		}
 		list, readers = append(list, m), append(readers, m.Key)
 	}
@@ -237,7 +245,8 @@ func (c *Client) terms(r Request, body record.Ref) record.Job {
 		Limits: record.Limits{Memory: cmp.Or(r.Limits.Memory, 1<<30), Wall: cmp.Or(r.Limits.Wall, 3_600_000),
 			Output: cmp.Or(r.Limits.Output, 1<<30), VRAM: r.Limits.VRAM, Fuel: r.Limits.Fuel},
 		Retries: r.Retries, Preemptions: r.Preemptions, Retention: record.Span(cmp.Or(r.Retention, 7*24*time.Hour)),
-		Expires: record.At(c.now().Add(cmp.Or(r.Expires, time.Hour))), Nonce: random(16), Delegate: c.Gateway(), Audit: r.Audit, Auditors: r.Auditors,
+		Expires: record.At(c.now().Add(cmp.Or(r.Expires, time.Hour))), Nonce: random(16), Delegate: c.Gateway(),
+		Audit: r.Audit, Auditors: r.Auditors,
 	}
 }
 

@@ -136,7 +136,9 @@ func (u *uploader) directory(in Input) (record.Input, error) {
 		}
 		var off uint64
 		for i, f := range files {
-			tree.Files = append(tree.Files, record.TreeFile{Path: f.path, Pack: uint32(len(out.Packs)), Offset: off, Size: sizes[i]})
+			tree.Files = append(tree.Files, record.TreeFile{
+				Path: f.path, Pack: uint32(len(out.Packs)), Offset: off, Size: sizes[i],
+			})
 			off += sizes[i]
 		}
 		if b.Size > 0 {
@@ -214,7 +216,10 @@ func (u *uploader) finish() error {
 		return u.c.blobs.PushAll(u.ctx, refs, u.c.Gateway(), progress)
 	})
 	if errors.Is(err, blob.ErrDenied) {
-		return &wire.Error{Code: wire.Funds, Text: "upload: the gateway takes blobs only from accounts that hold credits", Next: "meshctl account show"}
+		return &wire.Error{
+			Code: wire.Funds, Text: "upload: the gateway takes blobs only from accounts that hold credits",
+			Next: "meshctl account show",
+		}
 	}
 	if err != nil {
 		return blobError("upload", err)

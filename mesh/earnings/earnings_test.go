@@ -20,8 +20,9 @@ var (
 
 // sale returns a half-hour sale with an ask of 0.20 an hour and a paid rate of 0.30.
 func sale(node record.NodeID, at time.Time) sales.Sale {
-	return sales.Sale{Node: node, Job: record.Ref{1}, Terms: &record.Job{Tier: record.Silver, MaxPrice: 500_000}, Device: device,
-		Ask: 200_000, Rate: 300_000, Paid: 150_000, Work: 1800e9, From: record.At(at), Until: record.At(at) + hour/2}
+	return sales.Sale{Node: node, Job: record.Ref{1}, Terms: &record.Job{Tier: record.Silver, MaxPrice: 500_000},
+		Device: device,
+		Ask:    200_000, Rate: 300_000, Paid: 150_000, Work: 1800e9, From: record.At(at), Until: record.At(at) + hour/2}
 }
 
 func TestWeeklyPatternIsForecastAcrossDST(t *testing.T) {
@@ -32,7 +33,8 @@ func TestWeeklyPatternIsForecastAcrossDST(t *testing.T) {
 	}
 	since, now := record.At(monday), record.At(monday.AddDate(0, 0, 28).Add(5*time.Hour))
 	f := Predict(list, since, now, zone)
-	if f.Paid != 150_000 || f.ByHour[24+20] != 75_000 || f.ByHour[24+21] != 75_000 || *f.Past != (Backtest{Paid: 150_000}) {
+	if f.Paid != 150_000 || f.ByHour[24+20] != 75_000 || f.ByHour[24+21] != 75_000 ||
+		*f.Past != (Backtest{Paid: 150_000}) {
 		t.Errorf("%+v, %+v", f, f.Past)
 	}
 	// The backtest must not see the week that it forecasts, so a week without the usual sale is a full miss.
@@ -55,7 +57,10 @@ func TestForecastDoesNotOverfitNoise(t *testing.T) {
 }
 
 func TestReplay(t *testing.T) {
-	mesh := []sales.Sale{sale(me, monday.Add(time.Hour)), sale(rival, monday.Add(12*time.Hour)), sale(rival, monday.Add(12*time.Hour+time.Minute))}
+	mesh := []sales.Sale{
+		sale(me, monday.Add(time.Hour)), sale(rival, monday.Add(12*time.Hour)),
+		sale(rival, monday.Add(12*time.Hour+time.Minute)),
+	}
 	for text, want := range map[string]record.Amount{
 		// wins the first rival sale at the rival's ask, and is busy for the second
 		`floor: "0.10"`:                         150_000 + 100_000,
@@ -68,7 +73,8 @@ func TestReplay(t *testing.T) {
 		`windows: [{days: mon, from: "08:00", until: "12:20"}]`: 0,
 	} {
 		p, err := policy.Parse([]byte(text))
-		if got := sales.Total(Seller{me, device, p}.Replay(mesh, record.DefaultParams())).Paid; got != want || err != nil {
+		if got := sales.Total(Seller{me, device, p}.Replay(mesh, record.DefaultParams())).Paid; got != want ||
+			err != nil {
 			t.Errorf("%s: %v, %v; want %v", text, got, err, want)
 		}
 	}
@@ -77,13 +83,20 @@ func TestReplay(t *testing.T) {
 func TestSummarize(t *testing.T) {
 	at := record.At(monday) + hour // Sunday evening in the report's UTC-5 zone
 	lines := []history.Line{{At: at - 99*hour, Use: history.Use{Offered: hour}},
-		{At: at, Use: history.Use{Offered: 2 * hour, Sold: hour / 2, Filled: hour / 4, Energy: 36e7, Electricity: 30_000}, HandBack: &history.HandBack{Took: 7000, Late: true}}}
-	r := Summarize([]sales.Sale{sale(me, monday.AddDate(0, 0, -3)), sale(me, at.Time())}, lines, monday.Add(20*time.Hour).In(time.FixedZone("", -5*3600)), 2)
+		{
+			At: at, Use: history.Use{Offered: 2 * hour, Sold: hour / 2, Filled: hour / 4, Energy: 36e7,
+				Electricity: 30_000}, HandBack: &history.HandBack{Took: 7000, Late: true},
+		}}
+	r := Summarize([]sales.Sale{sale(me, monday.AddDate(0, 0, -3)), sale(me, at.Time())},
+		lines, monday.Add(20*time.Hour).In(time.FixedZone("", -5*3600)), 2)
 	var b strings.Builder
-	if err := r.WriteCSV(&b, true); err != nil || !strings.Contains(b.String(), "\n2026-03-08,1,0,1800.000,0.150000,7200.000,1800.000,0.1250,1,0.100000,0.030000\n2026-03-09,0,") {
+	if err := r.WriteCSV(&b, true); err != nil || !strings.Contains(b.String(),
+		"\n2026-03-08,1,0,1800.000,0.150000,7200.000,1800.000,0.1250,1,0.100000,0.030000\n2026-03-09,0,") {
 		t.Error(b.String(), err)
 	}
-	if _, longest, late := r.HandBackTimes(); longest != 7000 || late != 1 || r.ByClass["silver, minutes"] != r.Total || r.Total.Leases != 1 || r.Use != lines[1].Use || r.Forecast.Days != 4 {
+	if _, longest, late := r.HandBackTimes(); longest != 7000 || late != 1 ||
+		r.ByClass["silver, minutes"] != r.Total || r.Total.Leases != 1 || r.Use != lines[1].Use ||
+		r.Forecast.Days != 4 {
 		t.Errorf("%+v", r)
 	}
 }

@@ -51,7 +51,10 @@ func Predict(list []sales.Sale, since, now record.Millis, zone *time.Location) *
 		f.Paid += amount(paid)
 	}
 	if n := len(past) - week; n >= week {
-		f.Past = &Backtest{amount(mean(past[n:]) * week), forecastError(nextWeek(past[:n]), past[n:]), forecastError(past[n-week:n], past[n:])}
+		f.Past = &Backtest{
+			amount(mean(past[n:]) * week), forecastError(nextWeek(past[:n]), past[n:]),
+			forecastError(past[n-week:n], past[n:]),
+		}
 	}
 	return f
 }

@@ -30,7 +30,10 @@ type Estimate struct {
 // now.
 func (s Seller) Estimate(mesh []sales.Sale, p record.Params, now time.Time, days int) Estimate {
 	won := s.Replay(mesh, p)
-	return Estimate{Summarize(won, nil, now, days).Total, Predict(won, earliest(mesh, record.At(now)), record.At(now), now.Location())}
+	return Estimate{
+		Summarize(won, nil, now, days).Total,
+		Predict(won, earliest(mesh, record.At(now)), record.At(now), now.Location()),
+	}
 }
 
 // Replay reruns the auctions behind a mesh's sales and returns the sales that the seller would have won.
@@ -43,11 +46,14 @@ func (s Seller) Replay(mesh []sales.Sale, p record.Params) (won []sales.Sale) {
 	var demand policy.Demand
 	var busyTo record.Millis
 	s.Policy.Slots = 1
-	for _, sale := range slices.SortedStableFunc(slices.Values(mesh), func(a, b sales.Sale) int { return cmp.Compare(a.From, b.From) }) {
+	for _, sale := range slices.SortedStableFunc(slices.Values(mesh), func(a, b sales.Sale) int {
+		return cmp.Compare(a.From, b.From)
+	}) {
 		s.adjustPrice(&demand, busyTo, sale.From)
 		// Skip sales while the seller is busy, except its own, which really did overlap. Also skip free and reserved
 		// work, which had no auction.
-		if sale.From < busyTo && sale.Node != s.Node || sale.Work == 0 || sale.Rate == 0 || sale.Terms == nil || s.Policy.Admit(sale.Tenant, *sale.Terms, sale.From) != nil {
+		if sale.From < busyTo && sale.Node != s.Node || sale.Work == 0 || sale.Rate == 0 || sale.Terms == nil ||
+			s.Policy.Admit(sale.Tenant, *sale.Terms, sale.From) != nil {
 			continue
 		}
 		if own, ok := s.bid(sale, s.Policy.Ask(demand, sale.From), p); ok {
@@ -77,8 +83,9 @@ func (s Seller) adjustPrice(d *policy.Demand, busyTo, now record.Millis) {
 func (s Seller) bid(sale sales.Sale, ask record.Amount, p record.Params) (sales.Sale, bool) {
 	now, t := sale.From, market.Task{Job: sale.Job, Terms: *sale.Terms, Work: sale.Work}
 	t.Terms.Needs.Reliability, t.Terms.MaxTotal = 0, math.MaxUint64 // the original sale already satisfied both
-	me := market.Candidate{ID: s.Node, Advert: record.Advert{Expires: now + 1, Ask: ask, Region: s.Policy.Region, Device: s.Device,
-		Slots: 1, Free: 1, Windows: s.Policy.Open(now, now+24*hour), Tiers: s.Policy.Sells()}}
+	me := market.Candidate{ID: s.Node,
+		Advert: record.Advert{Expires: now + 1, Ask: ask, Region: s.Policy.Region, Device: s.Device,
+			Slots: 1, Free: 1, Windows: s.Policy.Open(now, now+24*hour), Tiers: s.Policy.Sells()}}
 	if !market.CanStart(t, me, now, p) {
 		return sale, false
 	}
@@ -86,16 +93,20 @@ func (s Seller) bid(sale sales.Sale, ask record.Amount, p record.Params) (sales.
 		sale.Ask = ask
 		return sale, sale.Device.Rate(ask) <= sale.Rate
 	}
-	both := map[record.NodeID]market.Candidate{me.ID: me, sale.Node: {ID: sale.Node, Advert: record.Advert{Device: sale.Device, Ask: sale.Ask}}}
+	both := map[record.NodeID]market.Candidate{
+		me.ID: me, sale.Node: {ID: sale.Node, Advert: record.Advert{Device: sale.Device, Ask: sale.Ask}},
+	}
 	var bids []market.Bid
 	for id, c := range both {
 		bids = append(bids, market.Bid{By: id, Bid: record.Bid{Job: t.Job, Device: c.Advert.Device, Ask: c.Advert.Ask}})
 	}
-	res, err := market.Decide([]market.Task{t}, bids, func(id record.NodeID) market.Candidate { return both[id] }, sale.Job, p)
+	res, err := market.Decide([]market.Task{t}, bids, func(id record.NodeID) market.Candidate { return both[id] },
+		sale.Job, p)
 	if err != nil || len(res.Awards) == 0 || res.Awards[0].Bid.By != s.Node {
 		return sale, false
 	}
-	sale.Until = now + record.Millis(record.MulDiv(uint64(sale.Until-now), uint64(sale.Device.Speed), uint64(max(s.Device.Speed, 1))))
+	sale.Until = now +
+		record.Millis(record.MulDiv(uint64(sale.Until-now), uint64(sale.Device.Speed), uint64(max(s.Device.Speed, 1))))
 	sale.Node, sale.Device, sale.Ask, sale.Rate, sale.Lost = s.Node, s.Device, ask, res.Awards[0].Rate, false
 	sale.Paid = account.Charge(sale.Rate, sale.Work)
 	return sale, true

@@ -49,7 +49,8 @@ func Summarize(list []sales.Sale, lines []history.Line, now time.Time, days int)
 	dayOf := func(s sales.Sale) string { return local(s.From).Format(time.DateOnly) }
 	r, byDay := Report{Days: make([]Day, days), HandBacks: []history.HandBack{}}, map[string]*Day{}
 	for i := range r.Days {
-		r.Days[i].Day = time.Date(now.Year(), now.Month(), now.Day()+1-days+i, 0, 0, 0, 0, time.UTC).Format(time.DateOnly)
+		r.Days[i].Day = time.Date(now.Year(), now.Month(), now.Day()+1-days+i, 0, 0, 0,
+			0, time.UTC).Format(time.DateOnly)
 		byDay[r.Days[i].Day] = &r.Days[i]
 	}
 	began := earliest(list, record.At(now))
@@ -109,10 +110,17 @@ func (r Report) HandBackTimes() (median, longest record.Millis, late int) {
 // WriteCSV writes one row per day. If wide is set, it includes the columns from the node's local history.
 func (r Report) WriteCSV(w io.Writer, wide bool) error {
 	seconds := func(ms record.Millis) string { return fmt.Sprintf("%.3f", ms.Duration().Seconds()) }
-	rows := [][]string{{"day", "leases", "lost", "busy_seconds", "paid_credits", "offered_seconds", "sold_seconds", "fill", "hand_backs", "kwh", "electricity_credits"}}
+	rows := [][]string{
+		{
+			"day", "leases", "lost", "busy_seconds", "paid_credits", "offered_seconds", "sold_seconds", "fill",
+			"hand_backs", "kwh", "electricity_credits",
+		},
+	}
 	for _, d := range r.Days {
-		rows = append(rows, []string{d.Day, fmt.Sprint(d.Leases), fmt.Sprint(d.Lost), seconds(d.Busy), d.Paid.String(), seconds(d.Use.Offered), seconds(d.Use.Sold),
-			fmt.Sprintf("%.4f", d.Use.Fill()), fmt.Sprint(d.HandBacks), fmt.Sprintf("%.6f", d.Use.KWh()), d.Use.Electricity.String()})
+		rows = append(rows, []string{d.Day, fmt.Sprint(d.Leases), fmt.Sprint(d.Lost), seconds(d.Busy), d.Paid.String(),
+			seconds(d.Use.Offered), seconds(d.Use.Sold),
+			fmt.Sprintf("%.4f", d.Use.Fill()), fmt.Sprint(d.HandBacks), fmt.Sprintf("%.6f",
+				d.Use.KWh()), d.Use.Electricity.String()})
 	}
 	for i := 0; i < len(rows) && !wide; i++ {
 		rows[i] = rows[i][:5]

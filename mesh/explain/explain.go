@@ -23,7 +23,9 @@ const maxClockSkew = 120_000
 
 // records fetches auction records from the gateways and returns them sorted by time. It tolerates unreachable
 // gateways as long as one responds.
-func records(ctx context.Context, c *client.Client, gateways []record.NodeID, q wire.AuctionsRequest) (all []record.Signed[auction.Record], _ error) {
+func records(
+	ctx context.Context, c *client.Client, gateways []record.NodeID, q wire.AuctionsRequest,
+) (all []record.Signed[auction.Record], _ error) {
 	failed := 0
 	for _, id := range gateways {
 		list, err := c.Auctions(ctx, id, q)
@@ -42,7 +44,9 @@ func records(ctx context.Context, c *client.Client, gateways []record.NodeID, q 
 			}
 		}
 	}
-	slices.SortStableFunc(all, func(x, y record.Signed[auction.Record]) int { return cmp.Compare(x.Value.Time, y.Value.Time) })
+	slices.SortStableFunc(all, func(x, y record.Signed[auction.Record]) int {
+		return cmp.Compare(x.Value.Time, y.Value.Time)
+	})
 	return all, nil
 }
 
@@ -52,7 +56,9 @@ type entry struct {
 }
 
 // readJob returns a job's ledger entries and the auction records of every gateway that supervised it.
-func readJob(ctx context.Context, c *client.Client, job record.Ref) (entries []entry, _ []record.Signed[auction.Record], _ error) {
+func readJob(
+	ctx context.Context, c *client.Client, job record.Ref,
+) (entries []entry, _ []record.Signed[auction.Record], _ error) {
 	var gateways []record.NodeID
 	q := wire.AuctionsRequest{Job: job}
 	for row, err := range c.Query(ctx, wire.QueryRequest{Job: job}) {
@@ -82,7 +88,9 @@ func readJob(ctx context.Context, c *client.Client, job record.Ref) (entries []e
 
 // Audit recomputes each award of a job from the signed bids and the whole log. It verifies the log against the
 // returned tree head and calls progress after each entry.
-func Audit(ctx context.Context, c *client.Client, job record.Ref, progress func(done, total uint64)) ([]auction.Finding, tree.Head, error) {
+func Audit(
+	ctx context.Context, c *client.Client, job record.Ref, progress func(done, total uint64),
+) ([]auction.Finding, tree.Head, error) {
 	entries, list, err := readJob(ctx, c, job)
 	if err != nil {
 		return nil, tree.Head{}, err
@@ -92,8 +100,13 @@ func Audit(ctx context.Context, c *client.Client, job record.Ref, progress func(
 		a.Add(row.Index, row.Time, e)
 		progress(row.Index+1, size)
 	})
-	if leases := slices.DeleteFunc(entries, func(e entry) bool { return e.Lease == nil }); err == nil && len(a.Findings) != len(leases) {
-		err = &wire.Error{Code: wire.Unavailable, Text: "the job is still being placed", Next: "the same command again, once it has ended"}
+	if leases := slices.DeleteFunc(entries, func(e entry) bool {
+		return e.Lease == nil
+	}); err == nil && len(a.Findings) != len(leases) {
+		err = &wire.Error{
+			Code: wire.Unavailable, Text: "the job is still being placed",
+			Next: "the same command again, once it has ended",
+		}
 	}
 	return a.Findings, head, err
 }

@@ -78,8 +78,10 @@ func OfJob(ctx context.Context, c *client.Client, job record.Ref) (Job, error) {
 	if err != nil {
 		return Job{}, err
 	}
-	s := timeline{Job: Job{Job: job.JobID(), Auctions: []Auction{}, Out: []Out{}, Relax: []Relaxation{}}, ceiling: c.Mesh().Value.Params.Reserve,
-		rounds: map[record.Ref]auction.Record{}, losses: map[record.Ref]string{}, running: map[record.Ref]entry{}, waiting: map[uint32]record.Millis{}}
+	s := timeline{Job: Job{Job: job.JobID(), Auctions: []Auction{}, Out: []Out{}, Relax: []Relaxation{}},
+		ceiling: c.Mesh().Value.Params.Reserve,
+		rounds:  map[record.Ref]auction.Record{}, losses: map[record.Ref]string{}, running: map[record.Ref]entry{},
+		waiting: map[uint32]record.Millis{}}
 	for _, r := range list {
 		s.addRecord(r.Value)
 	}
@@ -127,7 +129,8 @@ func (s *timeline) addRecord(r auction.Record) {
 	case len(s.Out) == 0 || r.Census.SomeFit():
 		s.addEvent(r.Time, "waits for its turn, or for a bid that holds")
 	default:
-		s.addEvent(r.Time, "finds no node among %d: the nearest, %s, %s", r.Census.Nodes, s.Out[0].Node.Short(), s.Out[0].Why)
+		s.addEvent(r.Time, "finds no node among %d: the nearest, %s, %s",
+			r.Census.Nodes, s.Out[0].Node.Short(), s.Out[0].Why)
 	}
 }
 
@@ -141,9 +144,14 @@ func (s *timeline) addRound(r auction.Record) {
 			result = "void"
 		}
 		s.rounds[b.Signed.Ref()] = r
-		a.Bids = append(a.Bids, Bid{b.Signed.By(), v.Device, v.Device.Rate(v.Ask), b.Standing.Reliability(), b.RTT, b.Result.Score, result, b.Result.Rate})
+		a.Bids = append(a.Bids, Bid{
+			b.Signed.By(), v.Device, v.Device.Rate(v.Ask), b.Standing.Reliability(), b.RTT, b.Result.Score,
+			result, b.Result.Rate,
+		})
 	}
-	slices.SortFunc(a.Bids, func(x, y Bid) int { return cmp.Or(cmp.Compare(x.Score, y.Score), cmp.Compare(y.Result, x.Result)) })
+	slices.SortFunc(a.Bids, func(x, y Bid) int {
+		return cmp.Or(cmp.Compare(x.Score, y.Score), cmp.Compare(y.Result, x.Result))
+	})
 	if !r.Round.Own {
 		s.Auctions = append(s.Auctions, a)
 	}
@@ -154,7 +162,9 @@ func (s *timeline) addEntry(e entry) {
 	case e.Job != nil:
 		t := e.Job.Value
 		s.ceiling = min(s.ceiling, t.MaxPrice)
-		s.Events = slices.Insert(s.Events, 0, Event{e.time, fmt.Sprintf("submitted as %s, for at most %v cr per GPU-hour", t.Tier, t.MaxPrice)})
+		s.Events = slices.Insert(s.Events, 0, Event{
+			e.time, fmt.Sprintf("submitted as %s, for at most %v cr per GPU-hour", t.Tier, t.MaxPrice),
+		})
 		for i := range min(t.Shards, account.MaxShards) {
 			s.waiting[i] = e.time
 		}
@@ -166,7 +176,8 @@ func (s *timeline) addEntry(e entry) {
 		s.addLostLease(e.time, e.Settle.Receipt.Value.Lease)
 	case e.Settle != nil:
 		r := e.Settle.Receipt.Value
-		s.addEvent(e.time, "task %d ended on %s (%s, exit code %d) and cost %v cr", r.Shard, e.Settle.Receipt.By().Short(), r.End, r.ExitCode(), e.Settle.Voucher.Value.Amount)
+		s.addEvent(e.time, "task %d ended on %s (%s, exit code %d) and cost %v cr",
+			r.Shard, e.Settle.Receipt.By().Short(), r.End, r.ExitCode(), e.Settle.Voucher.Value.Amount)
 		s.Time.Staging += r.Phases.Stage + r.Phases.Start
 		s.Time.Running += r.Phases.Run
 		s.Time.Returning += r.Phases.Return

@@ -55,7 +55,9 @@ type Floor struct {
 
 // OfNode explains a node's market results since the given time. own is the offer reported by the node itself, or nil
 // if the node cannot be queried.
-func OfNode(ctx context.Context, c *client.Client, id record.NodeID, own *wire.Offer, since record.Millis) (Node, error) {
+func OfNode(
+	ctx context.Context, c *client.Client, id record.NodeID, own *wire.Offer, since record.Millis,
+) (Node, error) {
 	var gateways []record.NodeID
 	for _, g := range c.Mesh().Value.Gateways {
 		gateways = append(gateways, g.Key.ID())

@@ -112,17 +112,21 @@ func (g *Gateway) applyToJobLocked(j *job, e entry, now record.Millis) bool {
 	case e.Lease != nil:
 		l := e.Lease.Value
 		j.tasks[l.Shard], j.failure.refusals = task{snapshot: j.tasks[l.Shard].snapshot}, 0
-		j.feed.record(now, wire.JobEvent{Kind: wire.Leased, Shard: l.Shard, Attempt: l.Attempt, Node: l.Bid.By(), Device: &l.Bid.Value.Device,
-			Rate: l.Rate, RTT: g.rtt(l.Bid.By())})
+		j.feed.record(now, wire.JobEvent{Kind: wire.Leased, Shard: l.Shard, Attempt: l.Attempt, Node: l.Bid.By(),
+			Device: &l.Bid.Value.Device,
+			Rate:   l.Rate, RTT: g.rtt(l.Bid.By())})
 	case e.Settle != nil:
 		r := &e.Settle.Receipt
 		t := &j.tasks[r.Value.Shard]
 		t.receipt, t.settledAt, t.snapshot = r, e.index, nil
-		j.feed.record(now, wire.JobEvent{Kind: wire.Settled, Shard: r.Value.Shard, Attempt: r.Value.Attempt, Node: r.By(), Receipt: r,
-			Price: e.Settle.Voucher.Value.Amount, Entry: e.index})
+		j.feed.record(now,
+			wire.JobEvent{Kind: wire.Settled, Shard: r.Value.Shard, Attempt: r.Value.Attempt, Node: r.By(), Receipt: r,
+				Price: e.Settle.Voucher.Value.Amount, Entry: e.index})
 	case e.Cut != nil:
 		i := slices.IndexFunc(j.state.Tasks, func(t plan.Task) bool { return t.Lease == e.Cut.Lease })
-		lost := wire.JobEvent{Kind: wire.Lost, Shard: uint32(i), Attempt: j.state.Tasks[i].Attempt, Node: j.state.Tasks[i].Node}
+		lost := wire.JobEvent{
+			Kind: wire.Lost, Shard: uint32(i), Attempt: j.state.Tasks[i].Attempt, Node: j.state.Tasks[i].Node,
+		}
 		if e.Cut.Preempted {
 			lost.Kind = wire.Preempted
 		}
@@ -133,7 +137,9 @@ func (g *Gateway) applyToJobLocked(j *job, e entry, now record.Millis) bool {
 	}
 	if j.endedLocked() {
 		j.logged.ended, j.body = e.time, summary(j.body)
-		j.feed.record(now, wire.JobEvent{Kind: wire.Ended, Reason: j.state.Closed, Price: j.state.Spent, Err: j.failure.cause})
+		j.feed.record(now, wire.JobEvent{
+			Kind: wire.Ended, Reason: j.state.Closed, Price: j.state.Spent, Err: j.failure.cause,
+		})
 	}
 	j.logged.ours = j.logged.ours || j.logged.supervisor == g.log.self
 	return true

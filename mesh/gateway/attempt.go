@@ -39,7 +39,8 @@ type attempt struct {
 }
 
 func (j *job) newAttemptLocked(lease record.Signed[record.Lease], now record.Millis) *attempt {
-	a := &attempt{evidence: evidence{lease: lease, terms: j.signed.Value, body: j.body}, job: j, begin: now, lastEvent: time.Now(), limiter: newEventLimiter(),
+	a := &attempt{evidence: evidence{lease: lease, terms: j.signed.Value, body: j.body}, job: j, begin: now,
+		lastEvent: time.Now(), limiter: newEventLimiter(),
 		payment: paymentState{last: record.Voucher{Lease: lease.Ref(), Epoch: lease.Value.Epoch}, posted: now}}
 	j.attempts[lease.Value.Shard] = a
 	return a
@@ -64,7 +65,8 @@ func (a *attempt) taskLocked() (_ plan.Task, running bool) {
 // receipt could not be verified.
 func (g *Gateway) resumeLocked(j *job, lease record.Signed[record.Lease]) {
 	a := j.newAttemptLocked(lease, g.now())
-	a.resumed, a.begin, a.lastEvent = true, j.state.Tasks[lease.Value.Shard].Since-maxClockSkew, time.Now().Add(reconnectWait-providerTimeout)
+	a.resumed, a.begin, a.lastEvent = true, j.state.Tasks[lease.Value.Shard].Since-maxClockSkew,
+		time.Now().Add(reconnectWait-providerTimeout)
 	run := g.runAttempt
 	if lease.Value.Epoch != j.state.Epoch || j.body.Module.Ref == (record.Ref{}) {
 		g.halt(lease)
@@ -164,12 +166,15 @@ func (g *Gateway) runTask(ctx context.Context, a *attempt) (end wire.LeaseEvent,
 		return end, err
 	}
 	longest := min(record.Millis(a.terms.Limits.Wall).Duration(), maxWall*time.Millisecond) + transferAllowance
-	ctx, cancel := context.WithTimeoutCause(ctx, longest, wire.Refuse(wire.Invalid, "the provider sent no receipt, long after the job's time limit"))
+	ctx, cancel := context.WithTimeoutCause(ctx, longest,
+		wire.Refuse(wire.Invalid, "the provider sent no receipt, long after the job's time limit"))
 	defer cancel()
 	if a.body.Pool {
 		g.work.Go(func(context.Context) { g.linkRank(ctx, a) })
 	}
-	err = retry(ctx, func(err error) bool { return isUnavailable(err) && time.Since(a.lastEvent) < providerTimeout }, func() error {
+	err = retry(ctx, func(err error) bool {
+		return isUnavailable(err) && time.Since(a.lastEvent) < providerTimeout
+	}, func() error {
 		end, err = g.streamEvents(ctx, a, req)
 		return err
 	})
@@ -196,7 +201,9 @@ func (g *Gateway) startRequest(a *attempt) (req wire.StartRequest, err error) {
 func (g *Gateway) streamEvents(ctx context.Context, a *attempt, req wire.StartRequest) (wire.LeaseEvent, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	watch := time.AfterFunc(providerTimeout-time.Since(a.lastEvent), func() { cancel(wire.Refuse(wire.Unavailable, "the provider is silent")) })
+	watch := time.AfterFunc(providerTimeout-time.Since(a.lastEvent), func() {
+		cancel(wire.Refuse(wire.Unavailable, "the provider is silent"))
+	})
 	defer watch.Stop()
 	var stopped time.Time
 	for e, err := range wire.Stream(ctx, g.cfg.Open, a.provider(), wire.Start, req) {
@@ -263,7 +270,8 @@ func (g *Gateway) halt(lease record.Signed[record.Lease]) {
 func (g *Gateway) stop(ctx context.Context, lease record.Signed[record.Lease], notice record.Millis) error {
 	ctx, cancel := context.WithTimeout(ctx, providerTimeout)
 	defer cancel()
-	_, err := wire.Call(ctx, g.cfg.Open, lease.Value.Bid.By(), wire.Stop, wire.StopRequest{Lease: lease.Ref(), Notice: notice})
+	_, err := wire.Call(ctx, g.cfg.Open, lease.Value.Bid.By(), wire.Stop,
+		wire.StopRequest{Lease: lease.Ref(), Notice: notice})
 	if err != nil && !wire.Is(err, wire.NotFound) {
 		g.cfg.Log.Debug("stop", "lease", lease.Ref(), "err", err)
 	}

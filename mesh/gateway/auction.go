@@ -123,7 +123,8 @@ func (g *Gateway) award(j *job, r round) error {
 	}
 	won := 0
 	for _, w := range res.Awards {
-		lease, e := record.Sign(g.cfg.Key, record.Lease{Bid: r.bids[bidKey{w.Bid.By, w.Bid.Nonce}], Job: j.ref, Shard: w.Task.Shard, Attempt: w.Task.Attempt,
+		lease, e := record.Sign(g.cfg.Key, record.Lease{Bid: r.bids[bidKey{w.Bid.By, w.Bid.Nonce}], Job: j.ref,
+			Shard: w.Task.Shard, Attempt: w.Task.Attempt,
 			Epoch: j.state.Epoch, Rate: w.Rate, Reserve: j.state.Reserve(), Beacon: r.beacon})
 		if err = errors.Join(err, e); e != nil || !j.needsProviderLocked(w.Task) {
 			g.market.withBook(func(b *market.Book) { b.Release(w.Task) })

@@ -31,13 +31,18 @@ func (x *exchange) decide(now record.Millis, r round, census bool) (res market.R
 		return res, auction.Record{}, err
 	}
 	first := r.Tasks[0]
-	held := &auction.Round{Entries: x.entries, MaxPrice: min(first.Terms.MaxPrice, x.book.Params().Reserve), Beacon: r.beacon, Own: r.own}
+	held := &auction.Round{
+		Entries: x.entries, MaxPrice: min(first.Terms.MaxPrice, x.book.Params().Reserve), Beacon: r.beacon, Own: r.own,
+	}
 	for _, t := range r.Tasks {
 		held.Tasks = append(held.Tasks, auction.Attempt{Shard: t.Shard, Attempt: t.Attempt})
 	}
 	for i, row := range x.book.Rows(now, r.Step, bids, res) {
 		c := x.book.Candidate(now, bids[i].By)
-		held.Bids = append(held.Bids, auction.Bid{Signed: r.bids[bidKey{bids[i].By, bids[i].Nonce}], Owner: c.Owner, Standing: c.Standing, Age: c.Age, RTT: c.RTT, Result: row})
+		held.Bids = append(held.Bids, auction.Bid{
+			Signed: r.bids[bidKey{bids[i].By, bids[i].Nonce}], Owner: c.Owner, Standing: c.Standing, Age: c.Age,
+			RTT: c.RTT, Result: row,
+		})
 	}
 	rec := auction.Record{Job: first.Job, Time: now, Round: held}
 	if census && !r.own && len(res.Awards) > 0 {
@@ -75,11 +80,15 @@ func (g *Gateway) recordLoss(a *attempt, err error) {
 	case isUnavailable(err):
 		why = "it no longer answered"
 	}
-	g.record(auction.Record{Job: a.job.ref, Time: g.now(), Loss: &auction.Loss{Lease: a.lease.Ref(), Node: a.provider(), Why: why}})
+	g.record(auction.Record{
+		Job: a.job.ref, Time: g.now(), Loss: &auction.Loss{Lease: a.lease.Ref(), Node: a.provider(), Why: why},
+	})
 }
 
 // listAuctions signs and sends auction records. For a waiting job, the last record explains why it is waiting now.
-func (g *Gateway) listAuctions(ctx context.Context, _ wire.Caller, q wire.AuctionsRequest, send func(wire.AuctionRecord) error) error {
+func (g *Gateway) listAuctions(
+	ctx context.Context, _ wire.Caller, q wire.AuctionsRequest, send func(wire.AuctionRecord) error,
+) error {
 	sign := func(r auction.Record) error {
 		s, err := record.Sign(g.cfg.Key, r)
 		if err != nil {

@@ -21,7 +21,8 @@ func (g *Gateway) sample(a *attempt, r record.Signed[record.Receipt]) {
 	if !a.body.Record || a.body.Secrets != nil {
 		return
 	}
-	if g.cfg.Auditor == (record.PublicKey{}) || r.Value.Root == (record.Ref{}) || !r.Value.End.Paid() || a.terms.Audit == record.AuditNone {
+	if g.cfg.Auditor == (record.PublicKey{}) || r.Value.Root == (record.Ref{}) || !r.Value.End.Paid() ||
+		a.terms.Audit == record.AuditNone {
 		return
 	}
 	g.work.Go(func(ctx context.Context) {
@@ -62,7 +63,8 @@ func (g *Gateway) audit(ctx context.Context, a *attempt, r record.Signed[record.
 	summary := "the replay matches the receipt"
 	if n := len(rep.Findings); !rep.OK && n > 0 {
 		summary = "the receipt is false: " + rep.Findings[n-1].Check + ": " + rep.Findings[n-1].Detail
-		g.cfg.Log.Warn("provider suspended", "node", node.Short(), "job", a.job.ref.JobID(), "shard", r.Value.Shard, "why", summary)
+		g.cfg.Log.Warn("provider suspended", "node", node.Short(), "job", a.job.ref.JobID(),
+			"shard", r.Value.Shard, "why", summary)
 	}
 	if !rep.OK && a.terms.Audit == record.AuditAny {
 		g.challenge(ctx, r.Value)
@@ -94,8 +96,9 @@ func (g *Gateway) drawBeacon(ctx context.Context, of record.Ref) (record.Ref, er
 // challenge opens a dispute over a false receipt. This node forfeits a deposit to the provider if the keepers find
 // the receipt valid, which deters frivolous challenges.
 func (g *Gateway) challenge(ctx context.Context, r record.Receipt) {
-	_, err := g.log.append(ctx, record.Entry{Kind: record.TypeChallenge, Stream: r.Job, Idem: idem("challenge", r.Lease),
-		Challenge: &record.Challenge{Lease: r.Lease, Deadline: g.now() + day}})
+	_, err := g.log.append(ctx,
+		record.Entry{Kind: record.TypeChallenge, Stream: r.Job, Idem: idem("challenge", r.Lease),
+			Challenge: &record.Challenge{Lease: r.Lease, Deadline: g.now() + day}})
 	if err != nil && ctx.Err() == nil {
 		g.cfg.Log.Warn("cannot challenge a false receipt", "job", r.Job.JobID(), "shard", r.Shard, "err", err)
 	}

@@ -28,10 +28,14 @@ func (j *job) causeLocked(why record.Reason) *wire.Error {
 		}
 		return e
 	case why == record.Unaffordable:
-		return &wire.Error{Code: wire.Funds, Text: fmt.Sprintf("the remainder of %v credits is too small for another attempt", j.signed.Value.MaxTotal+j.state.Added),
+		return &wire.Error{Code: wire.Funds,
+			Text: fmt.Sprintf("the remainder of %v credits is too small for another attempt",
+				j.signed.Value.MaxTotal+j.state.Added),
 			Next: "submit it again, with a larger --max-total"}
 	case why == record.Expired:
-		return &wire.Error{Code: wire.NoMatch, Text: "no provider took it before it expired", Next: "meshctl node status"}
+		return &wire.Error{
+			Code: wire.NoMatch, Text: "no provider took it before it expired", Next: "meshctl node status",
+		}
 	}
 	return nil
 }

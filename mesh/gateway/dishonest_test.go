@@ -24,7 +24,9 @@ type fraud struct {
 }
 
 // fraudulentStart returns a Start handler that behaves as s describes.
-func (v *fakeProvider) fraudulentStart(s fraud) func(context.Context, wire.Caller, wire.StartRequest, func(wire.LeaseEvent) error) error {
+func (v *fakeProvider) fraudulentStart(
+	s fraud,
+) func(context.Context, wire.Caller, wire.StartRequest, func(wire.LeaseEvent) error) error {
 	return func(ctx context.Context, _ wire.Caller, q wire.StartRequest, send func(wire.LeaseEvent) error) error {
 		v.starts.Add(1)
 		if s.stream != nil {
@@ -39,8 +41,10 @@ func (v *fakeProvider) fraudulentStart(s fraud) func(context.Context, wire.Calle
 			return err
 		}
 		l := q.Lease.Value
-		r := record.Receipt{Lease: q.Lease.Ref(), Outcome: record.Outcome{Job: l.Job, Shard: l.Shard, Attempt: l.Attempt, Inputs: record.Body{}.InputsRef(), Module: module.Ref,
-			Outputs: blob.Sum(sealed), Device: testGPU, End: record.Exited, Usage: record.Usage{Meter: record.CPUTime, Work: 5e8}}}
+		r := record.Receipt{Lease: q.Lease.Ref(), Outcome: record.Outcome{Job: l.Job, Shard: l.Shard,
+			Attempt: l.Attempt, Inputs: record.Body{}.InputsRef(), Module: module.Ref,
+			Outputs: blob.Sum(sealed), Device: testGPU, End: record.Exited,
+			Usage: record.Usage{Meter: record.CPUTime, Work: 5e8}}}
 		if s.receipt != nil {
 			s.receipt(&r)
 		}
@@ -68,20 +72,31 @@ func TestDishonestProviderIsNotPaid(t *testing.T) {
 		"impossible amount of work": {receipt: func(r *record.Receipt) { r.Usage.Work = 3600e9 }},
 		"stdout not uploaded":       {manifest: record.Manifest{Stdout: lostBlob}},
 		"file not uploaded":         {manifest: record.Manifest{Outputs: []record.Output{{Name: "a", Blob: lostBlob}}}},
-		"path traversal":            {manifest: record.Manifest{Outputs: []record.Output{{Name: "../a", Blob: record.Blob{}}}}},
-		"another manifest":          {sealed: func(b []byte) []byte { return append(b, 0) }},
-		"no manifest":               {sealed: func([]byte) []byte { return nil }},
-		"undecodable manifest":      {receipt: func(r *record.Receipt) { r.Outputs = blob.Sum([]byte("x")) }, sealed: func([]byte) []byte { return []byte("x") }},
-		"no end":                    {receipt: func(r *record.Receipt) { r.End = 0 }},
-		"receipt for a lost run":    {receipt: func(r *record.Receipt) { r.End, r.Outputs = record.NodeLost, record.Ref{} }},
+		"path traversal": {
+			manifest: record.Manifest{Outputs: []record.Output{{Name: "../a", Blob: record.Blob{}}}},
+		},
+		"another manifest": {sealed: func(b []byte) []byte { return append(b, 0) }},
+		"no manifest":      {sealed: func([]byte) []byte { return nil }},
+		"undecodable manifest": {receipt: func(r *record.Receipt) {
+			r.Outputs = blob.Sum([]byte("x"))
+		}, sealed: func([]byte) []byte { return []byte("x") }},
+		"no end": {receipt: func(r *record.Receipt) { r.End = 0 }},
+		"receipt for a lost run": {receipt: func(r *record.Receipt) {
+			r.End, r.Outputs = record.NodeLost, record.Ref{}
+		}},
 		"reports the run as lost": {stream: func(_ context.Context, send func(wire.LeaseEvent) error) error {
 			return send(wire.LeaseEvent{Lost: "x"})
 		}},
 		"refuses the lease": {stream: func(context.Context, func(wire.LeaseEvent) error) error {
 			return wire.Refuse(wire.NotFound, "what lease?")
 		}},
-		"disconnects without a receipt": {stream: func(context.Context, func(wire.LeaseEvent) error) error { return nil }},
-		"never responds":                {stream: func(ctx context.Context, _ func(wire.LeaseEvent) error) error { <-ctx.Done(); return ctx.Err() }},
+		"disconnects without a receipt": {
+			stream: func(context.Context, func(wire.LeaseEvent) error) error { return nil },
+		},
+		"never responds": {stream: func(ctx context.Context, _ func(wire.LeaseEvent) error) error {
+			<-ctx.Done()
+			return ctx.Err()
+		}},
 		"oversized event": {stream: func(_ context.Context, send func(wire.LeaseEvent) error) error {
 			return send(wire.LeaseEvent{Channel: wire.Stdout, Data: bytes.Repeat([]byte("x"), maxEventData+1)})
 		}},
@@ -101,8 +116,10 @@ func TestDishonestProviderIsNotPaid(t *testing.T) {
 				if last.Reason != record.Finished || last.Err != nil {
 					t.Errorf("ended with %v, %v after %v", last.Reason, last.Err, kinds)
 				}
-				if liar.starts.Load() == 0 || c.earned(liar.key.ID()) != 0 || c.earned(honest.key.ID()) == 0 || honest.starts.Load() != 1 {
-					t.Errorf("the dishonest provider ran %d times and earned %v; the honest one ran %d times and earned %v", liar.starts.Load(), c.earned(liar.key.ID()),
+				if liar.starts.Load() == 0 || c.earned(liar.key.ID()) != 0 || c.earned(honest.key.ID()) == 0 ||
+					honest.starts.Load() != 1 {
+					t.Errorf("the dishonest provider ran %d times and earned %v; the honest one ran %d times and earned %v",
+						liar.starts.Load(), c.earned(liar.key.ID()),
 						honest.starts.Load(), c.earned(honest.key.ID()))
 				}
 				if b := c.earned(c.tenant.ID()); b+c.earned(honest.key.ID()) != 5*record.Credit {
@@ -120,15 +137,16 @@ func TestEndlessRunIsLost(t *testing.T) {
 		liar, honest := &fakeProvider{ask: 1000}, &fakeProvider{ask: 2000}
 		liar.open(c)
 		honest.open(c)
-		wire.HandleStream(liar.mux, wire.Start, liar.fraudulentStart(fraud{stream: func(ctx context.Context, send func(wire.LeaseEvent) error) error {
-			for ctx.Err() == nil {
-				if err := send(wire.LeaseEvent{Beat: true}); err != nil {
-					return err
+		wire.HandleStream(liar.mux, wire.Start,
+			liar.fraudulentStart(fraud{stream: func(ctx context.Context, send func(wire.LeaseEvent) error) error {
+				for ctx.Err() == nil {
+					if err := send(wire.LeaseEvent{Beat: true}); err != nil {
+						return err
+					}
+					time.Sleep(2 * time.Second)
 				}
-				time.Sleep(2 * time.Second)
-			}
-			return ctx.Err()
-		}}))
+				return ctx.Err()
+			}}))
 		q := c.request(1)
 		j := q.Job.Value
 		j.Expires = record.At(time.Now().Add(3 * time.Hour))
@@ -156,10 +174,11 @@ func TestSilentBiddersDoNotStallAuction(t *testing.T) {
 		for range 5 {
 			v := &fakeProvider{ask: 1000}
 			v.open(c)
-			wire.Handle(v.mux, wire.Solicit, func(ctx context.Context, _ wire.Caller, _ wire.Solicitation) (wire.BidReply, error) {
-				<-ctx.Done()
-				return wire.BidReply{}, ctx.Err()
-			})
+			wire.Handle(v.mux, wire.Solicit,
+				func(ctx context.Context, _ wire.Caller, _ wire.Solicitation) (wire.BidReply, error) {
+					<-ctx.Done()
+					return wire.BidReply{}, ctx.Err()
+				})
 		}
 		honest := &fakeProvider{ask: 2000}
 		honest.open(c)

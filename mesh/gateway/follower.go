@@ -46,7 +46,8 @@ const (
 )
 
 func newFollower(c Config, apply func(entry)) *follower {
-	return &follower{self: c.Key.ID(), keepers: wire.KeepersOf(c.Mesh, c.Open, c.Key.ID()), author: c.Author, apply: apply,
+	return &follower{self: c.Key.ID(), keepers: wire.KeepersOf(c.Mesh, c.Open, c.Key.ID()),
+		author: c.Author, apply: apply,
 		outOfOrder: map[uint64]entry{}, advanced: make(chan struct{})}
 }
 
@@ -95,7 +96,9 @@ func (f *follower) follow(ctx context.Context) {
 func (f *follower) sync(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silent := time.AfterFunc(providerTimeout, func() { cancel(wire.Refuse(wire.Unavailable, "the keepers do not answer")) })
+	silent := time.AfterFunc(providerTimeout, func() {
+		cancel(wire.Refuse(wire.Unavailable, "the keepers do not answer"))
+	})
 	defer silent.Stop()
 	from, _ := f.position()
 	for e, err := range f.query(ctx, wire.QueryRequest{From: from}) {

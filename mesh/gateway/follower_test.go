@@ -73,7 +73,9 @@ func TestFollowerSeesOtherAuthors(t *testing.T) {
 		if _, err := c.submit(q); err != nil {
 			t.Fatal(err)
 		}
-		c.append(record.Entry{Kind: record.TypeClose, Idem: record.Ref{9}, Close: &record.Close{Job: q.Job.Ref(), Why: record.ByTenant}})
+		c.append(record.Entry{
+			Kind: record.TypeClose, Idem: record.Ref{9}, Close: &record.Close{Job: q.Job.Ref(), Why: record.ByTenant},
+		})
 		if synctest.Wait(); c.gateway.Busy() != 0 {
 			t.Error("the job is still open")
 		}

@@ -106,7 +106,8 @@ func New(c Config) (*Gateway, error) {
 		return nil, fmt.Errorf("gateway: %w", err)
 	}
 	g := &Gateway{cfg: c, sealer: identity.NewSealer(), opener: opener, ready: make(chan struct{}),
-		jobs: newJobTable(), market: newExchange(c), storage: newStorage(), vouchers: pendingVouchers{to: map[record.NodeID][]record.Raw{}}}
+		jobs: newJobTable(), market: newExchange(c), storage: newStorage(),
+		vouchers: pendingVouchers{to: map[record.NodeID][]record.Raw{}}}
 	g.journal = &auction.Journal{Dir: c.path("auctions")}
 	g.log = newFollower(c, g.apply)
 	return g, nil

@@ -52,7 +52,10 @@ func newTestMesh(t *testing.T) *testMesh {
 	c := &testMesh{t: t, tenant: newKey(t)}
 	key := newKey(t)
 	me := []record.Member{{Key: key.PublicKey()}}
-	c.mesh = record.Mesh{Name: "test", Keepers: me, Quorum: 1, Mint: c.tenant.PublicKey(), Gateways: me, Params: record.DefaultParams(), Created: record.At(time.Now())}
+	c.mesh = record.Mesh{
+		Name: "test", Keepers: me, Quorum: 1, Mint: c.tenant.PublicKey(), Gateways: me, Params: record.DefaultParams(),
+		Created: record.At(time.Now()),
+	}
 	quiet := slog.New(slog.DiscardHandler)
 	l, err := ledger.Open("ledger", sign(t, key, c.mesh), key, ledger.Config{FS: vfs.NewMem(), Log: quiet})
 	if err != nil {
@@ -62,7 +65,8 @@ func newTestMesh(t *testing.T) *testMesh {
 		t.Fatal(err)
 	}
 	me0 := dialer{c, key.ID()}
-	c.gateway, err = New(Config{Key: key, Mesh: c.mesh, Open: me0, Author: author.New(key, me0, c.mesh), Blobs: c.blobs, Log: quiet,
+	c.gateway, err = New(Config{Key: key, Mesh: c.mesh, Open: me0, Author: author.New(key, me0, c.mesh),
+		Blobs: c.blobs, Log: quiet,
 		Now: func() time.Time { return time.Now().Add(time.Duration(c.clockOffset.Load())) }})
 	if err != nil {
 		t.Fatal(err)
@@ -82,7 +86,10 @@ func newTestMesh(t *testing.T) *testMesh {
 		c.busy.Wait()
 		l.Close()
 	})
-	c.append(record.Entry{Kind: record.TypeDeposit, Idem: record.Ref{1}, Deposit: &record.Deposit{To: c.tenant.ID(), Amount: 5 * record.Credit, External: "x"}})
+	c.append(record.Entry{
+		Kind: record.TypeDeposit, Idem: record.Ref{1},
+		Deposit: &record.Deposit{To: c.tenant.ID(), Amount: 5 * record.Credit, External: "x"},
+	})
 	return c
 }
 
@@ -137,9 +144,11 @@ func (v *fakeProvider) advertise(seq uint64) {
 	v.t.Helper()
 	now := record.At(time.Now())
 	bench := sign(v.t, v.key, record.Bench{Model: testGPU.Model, FLOPS: 20e12, Bandwidth: 500e9})
-	a := record.Advert{Seq: seq, Expires: now + 30_000, Ask: v.ask, Device: testGPU, Slots: 1, Free: 1, Tiers: []record.Tier{record.Bronze}, Bench: &bench,
+	a := record.Advert{Seq: seq, Expires: now + 30_000, Ask: v.ask, Device: testGPU, Slots: 1, Free: 1,
+		Tiers: []record.Tier{record.Bronze}, Bench: &bench,
 		Windows: []record.Window{{From: now - 1000, Until: now + day}}}
-	_, err := wire.Call(v.t.Context(), dialer{v.testMesh, v.key.ID()}, v.gateway.cfg.Key.ID(), wire.Advertise, wire.AdvertRequest{Advert: sign(v.t, v.key, a)})
+	_, err := wire.Call(v.t.Context(), dialer{v.testMesh, v.key.ID()}, v.gateway.cfg.Key.ID(), wire.Advertise,
+		wire.AdvertRequest{Advert: sign(v.t, v.key, a)})
 	if err != nil {
 		v.t.Fatal(err)
 	}
@@ -152,10 +161,16 @@ func TestAdvertWithUnprovenSpeedIsRejected(t *testing.T) {
 	v.open(newTestMesh(t))
 	other := sign(t, newKey(t), record.Bench{Model: testGPU.Model, FLOPS: 20e12, Bandwidth: 500e9})
 	slow := sign(t, v.key, record.Bench{Model: testGPU.Model, FLOPS: 20e12, Bandwidth: 499e9})
-	for name, bench := range map[string]*record.Signed[record.Bench]{"none": nil, "another's": &other, "slower": &slow} {
+	for name, bench := range map[string]*record.Signed[record.Bench]{
+		"none": nil, "another's": &other, "slower": &slow,
+	} {
 		now := record.At(time.Now())
-		a := record.Advert{Seq: 2, Expires: now + 30_000, Ask: v.ask, Device: testGPU, Slots: 1, Free: 1, Tiers: []record.Tier{record.Bronze}, Bench: bench}
-		_, err := wire.Call(t.Context(), dialer{v.testMesh, v.key.ID()}, v.gateway.cfg.Key.ID(), wire.Advertise, wire.AdvertRequest{Advert: sign(t, v.key, a)})
+		a := record.Advert{
+			Seq: 2, Expires: now + 30_000, Ask: v.ask, Device: testGPU, Slots: 1, Free: 1,
+			Tiers: []record.Tier{record.Bronze}, Bench: bench,
+		}
+		_, err := wire.Call(t.Context(), dialer{v.testMesh, v.key.ID()}, v.gateway.cfg.Key.ID(), wire.Advertise,
+			wire.AdvertRequest{Advert: sign(t, v.key, a)})
 		if !wire.Is(err, wire.Invalid) || !strings.Contains(err.Error(), "bench") {
 			t.Errorf("%s: %v, want a refusal that names the bench", name, err)
 		}
@@ -173,12 +188,15 @@ func (v *fakeProvider) bid(_ context.Context, _ wire.Caller, q wire.Solicitation
 		return wire.BidReply{}, err
 	}
 	now := record.At(time.Now())
-	b, err := record.Sign(v.key, record.Bid{Job: q.Job.Ref(), Device: testGPU, Ask: v.ask, Expires: now + 2000, Nonce: uint64(n),
-		Window: record.Window{From: now - 1000, Until: now + day}})
+	b, err := record.Sign(v.key,
+		record.Bid{Job: q.Job.Ref(), Device: testGPU, Ask: v.ask, Expires: now + 2000, Nonce: uint64(n),
+			Window: record.Window{From: now - 1000, Until: now + day}})
 	return wire.BidReply{Bids: []record.Signed[record.Bid]{b}}, err
 }
 
-func (v *fakeProvider) start(_ context.Context, _ wire.Caller, q wire.StartRequest, send func(wire.LeaseEvent) error) error {
+func (v *fakeProvider) start(
+	_ context.Context, _ wire.Caller, q wire.StartRequest, send func(wire.LeaseEvent) error,
+) error {
 	if err := send(wire.LeaseEvent{Done: 1, Total: 2}); err != nil {
 		return err
 	}
@@ -190,8 +208,10 @@ func (v *fakeProvider) start(_ context.Context, _ wire.Caller, q wire.StartReque
 		return err
 	}
 	l := q.Lease.Value
-	r := record.Receipt{Lease: q.Lease.Ref(), Outcome: record.Outcome{Job: l.Job, Shard: l.Shard, Attempt: l.Attempt, Inputs: record.Body{}.InputsRef(), Module: module.Ref,
-		Outputs: blob.Sum(sealed), Device: testGPU, End: record.Exited, Usage: record.Usage{Meter: record.CPUTime, Work: 5e8}}}
+	r := record.Receipt{Lease: q.Lease.Ref(), Outcome: record.Outcome{Job: l.Job, Shard: l.Shard, Attempt: l.Attempt,
+		Inputs: record.Body{}.InputsRef(), Module: module.Ref,
+		Outputs: blob.Sum(sealed), Device: testGPU, End: record.Exited,
+		Usage: record.Usage{Meter: record.CPUTime, Work: 5e8}}}
 	v.tamper(&r)
 	s, err := record.Sign(v.key, r)
 	if err != nil {
@@ -216,9 +236,10 @@ func (c *testMesh) request(retries uint32) wire.JobRequest {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	return wire.JobRequest{Body: sealed, Job: sign(c.t, c.tenant, record.Job{Body: blob.Sum(sealed), Shards: 1, Tier: record.Bronze,
-		MaxPrice: record.Credit / 2, MaxTotal: record.Credit, Retries: retries, Limits: record.Limits{Wall: 60_000},
-		Expires: record.At(time.Now()) + 600_000, Nonce: make([]byte, 16), Delegate: c.gateway.cfg.Key.ID()})}
+	return wire.JobRequest{Body: sealed,
+		Job: sign(c.t, c.tenant, record.Job{Body: blob.Sum(sealed), Shards: 1, Tier: record.Bronze,
+			MaxPrice: record.Credit / 2, MaxTotal: record.Credit, Retries: retries, Limits: record.Limits{Wall: 60_000},
+			Expires: record.At(time.Now()) + 600_000, Nonce: make([]byte, 16), Delegate: c.gateway.cfg.Key.ID()})}
 }
 
 func (c *testMesh) submit(q wire.JobRequest) (wire.Admitted, error) {
@@ -235,7 +256,8 @@ func (c *testMesh) cancel(q wire.JobRequest) error {
 // count returns the number of a job's ledger entries of the given kind.
 func (c *testMesh) count(q wire.JobRequest, kind record.EntryType) (n int) {
 	c.t.Helper()
-	for _, err := range wire.Stream(c.t.Context(), dialer{c, c.tenant.ID()}, c.gateway.cfg.Key.ID(), wire.Query, wire.QueryRequest{Job: q.Job.Ref(), Kind: kind}) {
+	for _, err := range wire.Stream(c.t.Context(), dialer{c, c.tenant.ID()}, c.gateway.cfg.Key.ID(), wire.Query,
+		wire.QueryRequest{Job: q.Job.Ref(), Kind: kind}) {
 		if err != nil {
 			c.t.Fatal(err)
 		}
@@ -249,7 +271,8 @@ func (c *testMesh) end(q wire.JobRequest) (kinds []wire.Kind, last wire.JobEvent
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), 30*time.Second)
 	defer cancel()
-	for e, err := range wire.Stream(ctx, dialer{c, c.tenant.ID()}, c.gateway.cfg.Key.ID(), wire.Watch, wire.WatchRequest{Job: q.Job.Ref()}) {
+	for e, err := range wire.Stream(ctx, dialer{c, c.tenant.ID()}, c.gateway.cfg.Key.ID(), wire.Watch,
+		wire.WatchRequest{Job: q.Job.Ref()}) {
 		if err != nil {
 			c.t.Fatalf("after %v: %v", kinds, err)
 		}
@@ -262,7 +285,8 @@ func (c *testMesh) end(q wire.JobRequest) (kinds []wire.Kind, last wire.JobEvent
 
 func (c *testMesh) earned(id record.NodeID) record.Amount {
 	c.t.Helper()
-	b, err := wire.Call(c.t.Context(), dialer{c, c.tenant.ID()}, c.gateway.cfg.Key.ID(), wire.Balance, wire.BalanceRequest{Of: id})
+	b, err := wire.Call(c.t.Context(), dialer{c, c.tenant.ID()}, c.gateway.cfg.Key.ID(), wire.Balance,
+		wire.BalanceRequest{Of: id})
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -284,7 +308,8 @@ func TestOverstatedWorkIsNotPaid(t *testing.T) {
 		t.Errorf("ended with %v, %v", last.Reason, last.Err)
 	}
 	if liar.starts.Load() != 1 || c.earned(liar.key.ID()) != 0 || c.earned(honest.key.ID()) == 0 {
-		t.Errorf("the dishonest provider ran %d times and earned %v; the honest one earned %v", liar.starts.Load(), c.earned(liar.key.ID()), c.earned(honest.key.ID()))
+		t.Errorf("the dishonest provider ran %d times and earned %v; the honest one earned %v",
+			liar.starts.Load(), c.earned(liar.key.ID()), c.earned(honest.key.ID()))
 	}
 }
 
@@ -317,7 +342,9 @@ func TestClosedByTenant(t *testing.T) {
 		if rpc == "bid" && n == 1 {
 			defer close(closed)
 			ref := q.Job.Ref()
-			c.append(record.Entry{Kind: record.TypeClose, Idem: record.Ref{9}, Close: &record.Close{Job: ref, Why: record.ByTenant}})
+			c.append(record.Entry{
+				Kind: record.TypeClose, Idem: record.Ref{9}, Close: &record.Close{Job: ref, Why: record.ByTenant},
+			})
 		}
 		return nil
 	}}

@@ -67,8 +67,9 @@ type task struct {
 }
 
 func newJob(signed record.Signed[record.Job], now record.Millis) *job {
-	return &job{ref: signed.Ref(), signed: signed, seen: now, attempts: map[uint32]*attempt{}, tasks: make([]task, signed.Value.Shards),
-		feed: feed{grown: make(chan struct{}), subscribers: map[*subscriber]bool{}}}
+	return &job{ref: signed.Ref(), signed: signed, seen: now, attempts: map[uint32]*attempt{},
+		tasks: make([]task, signed.Value.Shards),
+		feed:  feed{grown: make(chan struct{}), subscribers: map[*subscriber]bool{}}}
 }
 
 // summary returns only the fields of a body that job listings show.

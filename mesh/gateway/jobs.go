@@ -54,7 +54,10 @@ type load struct {
 }
 
 func newJobTable() *jobTable {
-	return &jobTable{all: map[record.Ref]*job{}, roles: map[*job]role{}, leases: map[record.Ref]runningLease{}, loads: map[record.NodeID]load{}, adopted: map[record.Ref]bool{}}
+	return &jobTable{
+		all: map[record.Ref]*job{}, roles: map[*job]role{}, leases: map[record.Ref]runningLease{},
+		loads: map[record.NodeID]load{}, adopted: map[record.Ref]bool{},
+	}
 }
 
 func (t *jobTable) get(ref record.Ref) *job {

@@ -19,7 +19,9 @@ import (
 // history writes n ended jobs to the ledger.
 func (c *testMesh) history(n int) []wire.JobRequest {
 	c.t.Helper()
-	plain, err := record.Encode(record.Body{Name: "old", Labels: map[string]string{"age": "old"}, Module: module, Seed: make([]byte, 32)})
+	plain, err := record.Encode(record.Body{
+		Name: "old", Labels: map[string]string{"age": "old"}, Module: module, Seed: make([]byte, 32),
+	})
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -42,8 +44,9 @@ func (c *testMesh) history(n int) []wire.JobRequest {
 				t.Body, t.MaxTotal, t.Nonce = refs[0], 1, binary.BigEndian.AppendUint64(make([]byte, 8), uint64(i))
 				job := sign(c.t, c.tenant, t)
 				jobs[i] = wire.JobRequest{Job: job, Body: sealed}
-				for _, e := range []record.Entry{jobEntry(job), {Kind: record.TypeClose, Stream: job.Ref(), Idem: idem("close", job.Ref()),
-					Close: &record.Close{Job: job.Ref(), Why: record.Expired}}} {
+				for _, e := range []record.Entry{jobEntry(job),
+					{Kind: record.TypeClose, Stream: job.Ref(), Idem: idem("close", job.Ref()),
+						Close: &record.Close{Job: job.Ref(), Why: record.Expired}}} {
 					if _, err := a.Append(c.t.Context(), e); err != nil {
 						c.t.Error(err)
 					}
@@ -117,30 +120,39 @@ func TestEndedJobCacheIsBounded(t *testing.T) {
 		}
 	}
 	infos = nil
-	if err := g.list(t.Context(), me, wire.JobsRequest{Limit: maxEnded + 100, Labels: map[string]string{"age": "old"}}, keep); err != nil || len(infos) != maxEnded+100 {
+	if err := g.list(t.Context(), me, wire.JobsRequest{Limit: maxEnded + 100, Labels: map[string]string{"age": "old"}},
+		keep); err != nil || len(infos) != maxEnded+100 {
 		t.Errorf("list of %d, %v", len(infos), err)
 	}
 	if !slices.IsSortedFunc(infos, func(a, b wire.JobInfo) int { return int(b.Entry) - int(a.Entry) }) {
 		t.Error("jobs are not listed newest first")
 	}
 	infos = nil
-	if err := g.list(t.Context(), wire.Caller{ID: record.NodeID{9}}, wire.JobsRequest{Prefix: ref.String()}, keep); err != nil || len(infos) != 0 {
+	if err := g.list(t.Context(), wire.Caller{ID: record.NodeID{9}}, wire.JobsRequest{Prefix: ref.String()},
+		keep); err != nil || len(infos) != 0 {
 		t.Errorf("a stranger sees %v, %v", infos, err)
 	}
 	var tasks []wire.TaskInfo
-	if err := g.tasks(t.Context(), me, wire.JobQuery{Job: ref}, func(x wire.TaskInfo) error { tasks = append(tasks, x); return nil }); err != nil ||
+	if err := g.tasks(t.Context(), me, wire.JobQuery{Job: ref}, func(x wire.TaskInfo) error {
+		tasks = append(tasks, x)
+		return nil
+	}); err != nil ||
 		len(tasks) != 1 || tasks[0].State != "failed" {
 		t.Errorf("tasks %+v, %v", tasks, err)
 	}
 	var kinds []wire.Kind
-	if err := g.watch(t.Context(), me, wire.WatchRequest{Job: ref}, func(e wire.JobEvent) error { kinds = append(kinds, e.Kind); return nil }); err != nil ||
+	if err := g.watch(t.Context(), me, wire.WatchRequest{Job: ref}, func(e wire.JobEvent) error {
+		kinds = append(kinds, e.Kind)
+		return nil
+	}); err != nil ||
 		!slices.Equal(kinds, []wire.Kind{wire.Opened, wire.Ended}) {
 		t.Errorf("watched %v, %v", kinds, err)
 	}
 	if n := g.jobsInMemory(); n > maxEnded {
 		t.Errorf("%d jobs in memory after the queries, want at most maxEnded", n)
 	}
-	if g.sweep(g.now() + endedJobTTL + 1000); g.jobsInMemory() != 0 || len(g.jobs.ended) != 0 || g.jobs.endedTasks != 0 {
+	if g.sweep(g.now() + endedJobTTL + 1000); g.jobsInMemory() != 0 || len(g.jobs.ended) != 0 ||
+		g.jobs.endedTasks != 0 {
 		t.Errorf("%d jobs in memory ten minutes later", g.jobsInMemory())
 	}
 }

@@ -42,7 +42,8 @@ func (g *Gateway) list(ctx context.Context, c wire.Caller, q wire.JobsRequest, s
 		}
 		for _, e := range page {
 			before = e.index
-			if ref := e.Job.Ref(); e.Job.By() == c.ID && (e.Job.Value.Delegate == g.log.self || g.jobs.wasAdopted(ref)) && strings.HasPrefix(ref.String(), q.Prefix) {
+			if ref := e.Job.Ref(); e.Job.By() == c.ID && (e.Job.Value.Delegate == g.log.self ||
+				g.jobs.wasAdopted(ref)) && strings.HasPrefix(ref.String(), q.Prefix) {
 				if err := show(ref); err != nil || left == 0 {
 					return err
 				}
@@ -59,7 +60,9 @@ const listPage = 32
 // jobEntries reads one page of a tenant's Job entries below index before, or the newest page if before is zero. It
 // drains the stream first, because an unread reply would block the keeper, which list queries again for each job.
 func (g *Gateway) jobEntries(ctx context.Context, tenant record.NodeID, before uint64) (page []entry, _ error) {
-	for e, err := range g.log.query(ctx, wire.QueryRequest{Account: tenant, Kind: record.TypeJob, Reverse: true, Size: before, Limit: listPage}) {
+	for e, err := range g.log.query(ctx, wire.QueryRequest{
+		Account: tenant, Kind: record.TypeJob, Reverse: true, Size: before, Limit: listPage,
+	}) {
 		if err != nil {
 			return nil, err
 		}
@@ -80,8 +83,10 @@ func hasLabels(labels, want map[string]string) bool {
 func (j *job) info() wire.JobInfo {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	i := wire.JobInfo{Job: j.ref, Terms: j.signed.Value, Name: j.body.Name, Labels: j.body.Labels, Created: j.logged.created, Ended: j.logged.ended,
-		Reason: j.state.Closed, Spent: j.state.Spent, Entry: j.logged.index, Served: j.served.sum(), Added: j.state.Added}
+	i := wire.JobInfo{Job: j.ref, Terms: j.signed.Value, Name: j.body.Name, Labels: j.body.Labels,
+		Created: j.logged.created, Ended: j.logged.ended,
+		Reason: j.state.Closed, Spent: j.state.Spent, Entry: j.logged.index, Served: j.served.sum(),
+		Added: j.state.Added}
 	if j.endedLocked() {
 		i.Err = j.failure.cause
 	}
@@ -129,8 +134,10 @@ func (g *Gateway) tasks(ctx context.Context, _ wire.Caller, q wire.JobQuery, sen
 
 func (j *job) taskInfoLocked(shard int) wire.TaskInfo {
 	p, t := &j.state.Tasks[shard], &j.tasks[shard]
-	i := wire.TaskInfo{Shard: uint32(shard), Attempt: p.Attempt, State: p.Phase.String(), Node: p.Node, Lease: p.Lease, Price: p.Spent + p.Vouched,
-		Preempted: p.Preempted, Done: t.done, Total: t.total, Text: t.text, Receipt: t.receipt, Entry: t.settledAt, Audit: t.audit}
+	i := wire.TaskInfo{Shard: uint32(shard), Attempt: p.Attempt, State: p.Phase.String(), Node: p.Node, Lease: p.Lease,
+		Price:     p.Spent + p.Vouched,
+		Preempted: p.Preempted, Done: t.done, Total: t.total, Text: t.text, Receipt: t.receipt,
+		Entry: t.settledAt, Audit: t.audit}
 	if p.Signed != nil {
 		i.Device, i.Rate = &p.Signed.Value.Bid.Value.Device, p.Signed.Value.Rate
 	}

@@ -38,8 +38,10 @@ type offer struct {
 }
 
 func newExchange(c Config) *exchange {
-	return &exchange{changed: make(chan struct{}, 1), offered: make(chan struct{}), graceUntil: record.At(c.Now().Add(c.Patience)),
-		book: market.NewBook(c.Mesh.Params, record.Span(c.Patience)), offers: map[record.NodeID]offer{}, audited: map[record.NodeID]uint32{}, runHistory: map[program]market.RunHistory{}}
+	return &exchange{changed: make(chan struct{}, 1), offered: make(chan struct{}),
+		graceUntil: record.At(c.Now().Add(c.Patience)),
+		book:       market.NewBook(c.Mesh.Params, record.Span(c.Patience)), offers: map[record.NodeID]offer{},
+		audited: map[record.NodeID]uint32{}, runHistory: map[program]market.RunHistory{}}
 }
 
 // withBook calls f under the exchange's lock.
@@ -111,7 +113,9 @@ func (g *Gateway) updateMarket(ctx context.Context) {
 	verdicts := slices.Clone(x.verdicts)
 	x.mu.Unlock()
 	for _, v := range verdicts {
-		for e, err := range g.log.query(ctx, wire.QueryRequest{Lease: v.Resolve.Lease, Kind: record.TypeLease, Limit: 1}) {
+		for e, err := range g.log.query(ctx, wire.QueryRequest{
+			Lease: v.Resolve.Lease, Kind: record.TypeLease, Limit: 1,
+		}) {
 			if err == nil { // on error, the next update retries
 				x.withBook(func(b *market.Book) {
 					b.Resolved(v.time, e.Lease.Value.Bid.By(), v.Entry)

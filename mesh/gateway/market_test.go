@@ -34,7 +34,9 @@ func TestVerdictCountsOnce(t *testing.T) {
 	cfg.Author = author.New(key, cfg.Open, c.mesh)
 	lease := sign(t, key, record.Lease{Bid: sign(t, provider, record.Bid{})})
 	row := func(e record.Entry) wire.Row { return wire.Row{Time: c.gateway.now(), Entry: sign(t, key, e).Raw()} }
-	resolve := row(record.Entry{Kind: record.TypeResolve, Resolve: &record.Resolve{Lease: lease.Ref(), Verdict: record.Upheld}})
+	resolve := row(record.Entry{
+		Kind: record.TypeResolve, Resolve: &record.Resolve{Lease: lease.Ref(), Verdict: record.Upheld},
+	})
 	for name, first := range map[string]func(send func(wire.Row) error) error{
 		"keeper is lagging":              func(func(wire.Row) error) error { return nil },
 		"keeper returns the wrong entry": func(send func(wire.Row) error) error { return send(resolve) },
@@ -47,25 +49,27 @@ func TestVerdictCountsOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		lookups := 0
-		wire.HandleStream(fake.mux(key), wire.Query, func(_ context.Context, _ wire.Caller, q wire.QueryRequest, send func(wire.Row) error) error {
-			switch {
-			case q.Kind == 0 && q.From == 0:
-				return send(resolve)
-			case q.Kind != record.TypeLease:
-				return nil
-			}
-			if lookups++; lookups == 1 {
-				return first(send)
-			}
-			return send(row(record.Entry{Kind: record.TypeLease, Lease: &lease}))
-		})
+		wire.HandleStream(fake.mux(key), wire.Query,
+			func(_ context.Context, _ wire.Caller, q wire.QueryRequest, send func(wire.Row) error) error {
+				switch {
+				case q.Kind == 0 && q.From == 0:
+					return send(resolve)
+				case q.Kind != record.TypeLease:
+					return nil
+				}
+				if lookups++; lookups == 1 {
+					return first(send)
+				}
+				return send(row(record.Entry{Kind: record.TypeLease, Lease: &lease}))
+			})
 		for range 3 {
 			if err := g.log.sync(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			g.updateMarket(t.Context())
 		}
-		if got, want := g.market.book.Candidate(g.now(), provider.ID()).Standing.Bad, (market.Reputation{}).After(0, record.Entry{Resolve: &record.Resolve{Verdict: record.Upheld}}).Bad; got != want {
+		if got, want := g.market.book.Candidate(g.now(), provider.ID()).Standing.Bad, (market.Reputation{}).After(0,
+			record.Entry{Resolve: &record.Resolve{Verdict: record.Upheld}}).Bad; got != want {
 			t.Errorf("%s: penalty is %d, want %d", name, got, want)
 		}
 	}
@@ -92,7 +96,8 @@ func TestLoweredCeilingTakesEffect(t *testing.T) {
 		ceiling := func() record.Amount {
 			c.gateway.market.mu.Lock()
 			defer c.gateway.market.mu.Unlock()
-			return c.gateway.market.book.Quote(c.gateway.now(), record.Job{Shards: 1, MaxPrice: record.Credit, MaxTotal: record.Credit}, 0).Ceiling
+			return c.gateway.market.book.Quote(c.gateway.now(),
+				record.Job{Shards: 1, MaxPrice: record.Credit, MaxTotal: record.Credit}, 0).Ceiling
 		}
 		time.Sleep(24 * time.Hour)
 		if got := ceiling(); got != record.Credit/2 {

@@ -23,7 +23,9 @@ func (g *Gateway) advertise(_ context.Context, c wire.Caller, q wire.AdvertReque
 		return wire.Ack{}, wire.Refuse(wire.Invalid, fmt.Sprintf("advertise: %d bytes, at most %d", n, maxAdvert))
 	}
 	if a := q.Advert.Value; a.Device.Speed > a.Proven(q.Advert.Key, g.cfg.Mesh.Params) {
-		return wire.Ack{}, wire.Refuse(wire.Invalid, fmt.Sprintf("advertise: the claimed speed of %d ‰ of the reference GPU is not backed by this node's benchmark of the device", a.Device.Speed))
+		return wire.Ack{}, wire.Refuse(wire.Invalid,
+			fmt.Sprintf("advertise: the claimed speed of %d ‰ of the reference GPU is not backed by this node's benchmark of the device",
+				a.Device.Speed))
 	}
 	g.market.mu.Lock()
 	err := g.market.book.Advert(g.now(), c.ID, q.Advert.Value)
@@ -59,8 +61,12 @@ func (g *Gateway) nodes(_ context.Context, _ wire.Caller, _ wire.NodesRequest, s
 	for id, a := range g.market.offers {
 		c := g.market.book.Candidate(now, id)
 		open := len(a.Windows) > 0 && a.Windows[0].From <= now && now < a.Windows[0].Until
-		list = append(list, wire.NodeInfo{ID: id, Key: a.key, RTT: c.RTT, Q: c.Standing.Reliability(), Seen: a.Expires - 30_000,
-			Offer: wire.Offer{Device: a.Device, Ask: a.Ask, Region: a.Region, Tiers: a.Tiers, Slots: a.Slots, Leases: c.Busy, Open: open, Windows: a.Windows, Grade: a.Grade, Measured: benchTime(a.Bench)}})
+		list = append(list,
+			wire.NodeInfo{ID: id, Key: a.key, RTT: c.RTT, Q: c.Standing.Reliability(), Seen: a.Expires - 30_000,
+				Offer: wire.Offer{
+					Device: a.Device, Ask: a.Ask, Region: a.Region, Tiers: a.Tiers, Slots: a.Slots, Leases: c.Busy,
+					Open: open, Windows: a.Windows, Grade: a.Grade, Measured: benchTime(a.Bench),
+				}})
 	}
 	g.market.mu.Unlock()
 	for _, n := range list {
@@ -104,7 +110,9 @@ func (g *Gateway) quote(ctx context.Context, c wire.Caller, q wire.QuoteRequest)
 const maxOffers = 20
 
 // listOffers lists the nodes that a quote is based on.
-func (g *Gateway) listOffers(_ context.Context, c wire.Caller, q wire.QuoteRequest, send func(wire.NodeOffer) error) error {
+func (g *Gateway) listOffers(
+	_ context.Context, c wire.Caller, q wire.QuoteRequest, send func(wire.NodeOffer) error,
+) error {
 	g.market.mu.Lock()
 	offers := g.market.book.Offers(g.now(), q.Terms)
 	g.market.mu.Unlock()
@@ -130,14 +138,18 @@ func (g *Gateway) listOffers(_ context.Context, c wire.Caller, q wire.QuoteReque
 }
 
 // outlook estimates a job's price, waiting time and probability of success in each tier.
-func (g *Gateway) outlook(_ context.Context, c wire.Caller, q wire.QuoteRequest, send func(wire.TierOutlook) error) error {
+func (g *Gateway) outlook(
+	_ context.Context, c wire.Caller, q wire.QuoteRequest, send func(wire.TierOutlook) error,
+) error {
 	for q.Terms.Tier = record.Bronze; q.Terms.Tier <= record.Gold; q.Terms.Tier++ {
 		var o market.Estimate
 		g.market.withBook(func(b *market.Book) { o = b.Estimate(g.now(), q.Terms, g.market.leaseTime) })
 		if held := g.heldOffers(c.ID, q.Terms); len(held) > 0 {
 			o = o.WithHeld(len(held))
 		}
-		if err := send(wire.TierOutlook{Tier: q.Terms.Tier, Fit: uint32(o.Fits + o.Busy), Low: o.Low, High: o.High, Wait: o.Wait, Chance: o.Chance}); err != nil {
+		if err := send(wire.TierOutlook{
+			Tier: q.Terms.Tier, Fit: uint32(o.Fits + o.Busy), Low: o.Low, High: o.High, Wait: o.Wait, Chance: o.Chance,
+		}); err != nil {
 			return err
 		}
 	}

@@ -73,7 +73,9 @@ func (g *Gateway) storeOutputs(ctx context.Context, a *attempt, r record.Receipt
 
 // outputSizes fetches any missing outputs and returns a function that looks up their sizes. If the disk is full, it
 // sets errFull and trusts the manifest's sizes for the outputs it could not fetch.
-func (g *Gateway) outputSizes(ctx context.Context, from record.NodeID, m record.Manifest) (size func(record.Ref) (int64, bool), errFull error) {
+func (g *Gateway) outputSizes(
+	ctx context.Context, from record.NodeID, m record.Manifest,
+) (size func(record.Ref) (int64, bool), errFull error) {
 	claimed := map[record.Ref]int64{}
 	for _, b := range outputs(m) {
 		if _, here := g.cfg.Blobs.Size(b.Ref); here {
@@ -130,7 +132,8 @@ func (g *Gateway) restoreOutputs(j *job, e entry) {
 }
 
 func (g *Gateway) fetchLater(d pendingFetch, why error) {
-	g.cfg.Log.Warn("cannot fetch outputs from the provider; will retry", "job", d.job.ref.JobID(), "node", d.from.Short(), "err", why)
+	g.cfg.Log.Warn("cannot fetch outputs from the provider; will retry", "job", d.job.ref.JobID(),
+		"node", d.from.Short(), "err", why)
 	g.storage.mu.Lock()
 	defer g.storage.mu.Unlock()
 	if len(g.storage.pending) < maxPending {

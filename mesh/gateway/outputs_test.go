@@ -59,17 +59,19 @@ func TestFullDiskAtSettlement(t *testing.T) {
 	s := &fillableStore{Store: c.blobs, refused: map[record.Ref][]byte{}}
 	c.gateway.cfg.Blobs = s
 	var outputs record.Ref
-	v := &fakeProvider{ask: 1000, tamper: func(r *record.Receipt) { outputs = r.Outputs }, hook: func(rpc string, _ int64) error {
-		s.fill(rpc == "start")
-		return nil
-	}}
+	v := &fakeProvider{ask: 1000, tamper: func(r *record.Receipt) { outputs = r.Outputs },
+		hook: func(rpc string, _ int64) error {
+			s.fill(rpc == "start")
+			return nil
+		}}
 	v.open(c)
 	q := c.request(0)
 	if _, err := c.submit(q); err != nil {
 		t.Fatal(err)
 	}
 	if kinds, last := c.end(q); last.Reason != record.Finished || c.earned(v.key.ID()) == 0 {
-		t.Fatalf("ended with %v, %v after %v; the provider earned %v", last.Reason, last.Err, kinds, c.earned(v.key.ID()))
+		t.Fatalf("ended with %v, %v after %v; the provider earned %v",
+			last.Reason, last.Err, kinds, c.earned(v.key.ID()))
 	}
 	collect := func(full bool) (pending int) {
 		s.fill(full)
@@ -94,16 +96,17 @@ func TestEventFloodIsRateLimited(t *testing.T) {
 		v := &fakeProvider{ask: 1000}
 		v.open(c)
 		var took time.Duration
-		wire.HandleStream(v.mux, wire.Start, func(ctx context.Context, who wire.Caller, q wire.StartRequest, send func(wire.LeaseEvent) error) error {
-			begin := time.Now()
-			for i := range events {
-				if err := send(wire.LeaseEvent{Done: uint64(i), Total: 1, Text: "x"}); err != nil {
-					return err
+		wire.HandleStream(v.mux, wire.Start,
+			func(ctx context.Context, who wire.Caller, q wire.StartRequest, send func(wire.LeaseEvent) error) error {
+				begin := time.Now()
+				for i := range events {
+					if err := send(wire.LeaseEvent{Done: uint64(i), Total: 1, Text: "x"}); err != nil {
+						return err
+					}
 				}
-			}
-			took = time.Since(begin)
-			return v.start(ctx, who, q, send)
-		})
+				took = time.Since(begin)
+				return v.start(ctx, who, q, send)
+			})
 		q := c.request(0)
 		if _, err := c.submit(q); err != nil {
 			t.Fatal(err)

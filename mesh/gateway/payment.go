@@ -119,8 +119,12 @@ func (g *Gateway) updatePaused(a *attempt, paused bool) {
 	}
 	g.work.Go(func(ctx context.Context) {
 		defer a.payment.toppingUp.Store(false)
-		key := sha256.Sum256(binary.BigEndian.AppendUint64(append([]byte("raise"), task.Lease[:]...), uint64(task.Reserve)))
-		err := g.log.write(ctx, record.Entry{Kind: record.TypeTopUp, Stream: j.ref, Idem: key, TopUp: &record.TopUp{Job: j.ref, Lease: task.Lease, Amount: more}})
+		key := sha256.Sum256(binary.BigEndian.AppendUint64(append([]byte("raise"), task.Lease[:]...),
+			uint64(task.Reserve)))
+		err := g.log.write(ctx, record.Entry{
+			Kind: record.TypeTopUp, Stream: j.ref, Idem: key,
+			TopUp: &record.TopUp{Job: j.ref, Lease: task.Lease, Amount: more},
+		})
 		if err != nil && ctx.Err() == nil {
 			g.cfg.Log.Warn("cannot top up a paused task", "job", j.ref.JobID(), "shard", l.Shard, "err", err)
 		}
@@ -162,7 +166,9 @@ func (g *Gateway) postReceipt(ctx context.Context, a *attempt, r record.Signed[r
 	if a.unlogged {
 		list, t.Reserve = append(list, a.leaseEntry()), l.Reserve
 	}
-	v := record.Voucher{Lease: a.lease.Ref(), Epoch: l.Epoch, N: a.payment.last.N + 1, Amount: t.Vouched, Receipt: r.Ref()}
+	v := record.Voucher{
+		Lease: a.lease.Ref(), Epoch: l.Epoch, N: a.payment.last.N + 1, Amount: t.Vouched, Receipt: r.Ref(),
+	}
 	if r.Value.End.Paid() {
 		v.Work = r.Value.Usage.Work
 		v.Amount = max(v.Amount, min(account.Charge(l.Rate, v.Work), t.Reserve))
@@ -171,7 +177,10 @@ func (g *Gateway) postReceipt(ctx context.Context, a *attempt, r record.Signed[r
 	if err != nil {
 		return err
 	}
-	return g.log.write(ctx, append(list, record.Entry{Kind: record.TypeSettle, Stream: j.ref, Idem: r.Ref(), Settle: &record.Settle{Receipt: r, Voucher: signed, Last: last}})...)
+	return g.log.write(ctx, append(list, record.Entry{
+		Kind: record.TypeSettle, Stream: j.ref, Idem: r.Ref(),
+		Settle: &record.Settle{Receipt: r, Voucher: signed, Last: last},
+	})...)
 }
 
 // paySaved pays the provider of a lost run for the work saved in its last snapshot. Later work is not paid, because
@@ -184,7 +193,10 @@ func (g *Gateway) paySaved(ctx context.Context, a *attempt) error {
 	if a.took = g.now() - a.begin; s == nil || s.leaseWork > a.maxWork() {
 		return nil
 	}
-	v := record.Voucher{Lease: s.lease, Epoch: l.Epoch, N: max(a.payment.last.N, posted) + 1, Work: s.leaseWork, Amount: min(account.Charge(l.Rate, s.leaseWork), task.Reserve)}
+	v := record.Voucher{
+		Lease: s.lease, Epoch: l.Epoch, N: max(a.payment.last.N, posted) + 1, Work: s.leaseWork,
+		Amount: min(account.Charge(l.Rate, s.leaseWork), task.Reserve),
+	}
 	if v.Amount <= task.Vouched {
 		return nil
 	}
@@ -198,5 +210,8 @@ func (g *Gateway) paySaved(ctx context.Context, a *attempt) error {
 // cut ends a failed lease so that its task can be leased again. Vouchers that either party has posted are still paid.
 func (g *Gateway) cut(ctx context.Context, a *attempt) error {
 	ref := a.lease.Ref()
-	return g.log.write(ctx, record.Entry{Kind: record.TypeCut, Stream: a.job.ref, Idem: idem("cut", ref), Cut: &record.Cut{Lease: ref, Preempted: a.preemptDeadline.Load() != 0}})
+	return g.log.write(ctx, record.Entry{
+		Kind: record.TypeCut, Stream: a.job.ref, Idem: idem("cut", ref),
+		Cut: &record.Cut{Lease: ref, Preempted: a.preemptDeadline.Load() != 0},
+	})
 }

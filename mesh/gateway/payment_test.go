@@ -35,18 +35,19 @@ func TestPaysForProgress(t *testing.T) {
 		})
 		const second = 1e9 // one second of work, in ns
 		claims := []record.Work{0, 2 * second, 4 * second, 4 * second, 1e6 * second, 3 * second, 6 * second, 0, 0}
-		wire.HandleStream(v.mux, wire.Start, v.fraudulentStart(fraud{stream: func(_ context.Context, send func(wire.LeaseEvent) error) error {
-			for _, work := range claims {
-				time.Sleep(2 * time.Second)
-				mu.Lock()
-				paid := uint32(len(got))
-				mu.Unlock()
-				if err := send(wire.LeaseEvent{Beat: true, Work: work, Paid: paid}); err != nil {
-					return err
+		wire.HandleStream(v.mux, wire.Start,
+			v.fraudulentStart(fraud{stream: func(_ context.Context, send func(wire.LeaseEvent) error) error {
+				for _, work := range claims {
+					time.Sleep(2 * time.Second)
+					mu.Lock()
+					paid := uint32(len(got))
+					mu.Unlock()
+					if err := send(wire.LeaseEvent{Beat: true, Work: work, Paid: paid}); err != nil {
+						return err
+					}
 				}
-			}
-			return errors.New("it gives up")
-		}}))
+				return errors.New("it gives up")
+			}}))
 		q := v.request(0)
 		if _, err := v.submit(q); err != nil {
 			t.Fatal(err)

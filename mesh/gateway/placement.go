@@ -35,13 +35,17 @@ func (g *Gateway) waitingLocked(j *job, now record.Millis) (tasks []market.Task)
 		if j.attempts[w.Shard] != nil {
 			continue
 		}
-		t := market.Task{Job: j.ref, Terms: j.signed.Value, Tenant: j.signed.By(), Shard: w.Shard, Attempt: w.Attempt, Since: w.Since, Avoid: w.Avoid}
+		t := market.Task{
+			Job: j.ref, Terms: j.signed.Value, Tenant: j.signed.By(), Shard: w.Shard, Attempt: w.Attempt,
+			Since: w.Since, Avoid: w.Avoid,
+		}
 		// Use the run history only for first attempts: a task that was cut off may take longer than the module's
 		// usual run.
 		if w.Attempt == 1 && !j.body.Service {
 			t.Past = past
 		}
-		t.Past.Saves = (t.Past.Saves || j.tasks[w.Shard].snapshot != nil) && j.state.Tasks[w.Shard].Preempted < t.Terms.Preemptions
+		t.Past.Saves = (t.Past.Saves || j.tasks[w.Shard].snapshot != nil) &&
+			j.state.Tasks[w.Shard].Preempted < t.Terms.Preemptions
 		tasks = append(tasks, t)
 	}
 	return tasks
@@ -58,7 +62,9 @@ func (g *Gateway) placeLocked(j *job, tasks []market.Task, now record.Millis) {
 	h := market.Holding{Overflow: j.body.Overflow, Reserved: g.bookings.heldBy(j.signed.By(), now)}
 	// the task may have just been preempted because the reservation is ending
 	if len(tasks) > 0 && tasks[0].Attempt > 1 {
-		h.Reserved = slices.DeleteFunc(h.Reserved, func(id record.NodeID) bool { return g.bookings.heldUntil(id, now)-now <= closingNotice })
+		h.Reserved = slices.DeleteFunc(h.Reserved, func(id record.NodeID) bool {
+			return g.bookings.heldUntil(id, now)-now <= closingNotice
+		})
 	}
 	var c market.Claim
 	g.market.withBook(func(b *market.Book) {
@@ -80,7 +86,9 @@ func (g *Gateway) placeLocked(j *job, tasks []market.Task, now record.Millis) {
 func (g *Gateway) heldOffers(tenant record.NodeID, terms record.Job) (offers []market.Offer) {
 	reserved := g.bookings.heldBy(tenant, g.now())
 	g.market.withBook(func(b *market.Book) {
-		offers = b.HeldOffers(g.now(), market.Holding{Reserved: reserved, Owned: b.Owned(g.market.owners.Account(tenant))}, terms)
+		offers = b.HeldOffers(g.now(), market.Holding{
+			Reserved: reserved, Owned: b.Owned(g.market.owners.Account(tenant)),
+		}, terms)
 	})
 	return offers
 }

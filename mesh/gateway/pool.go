@@ -14,7 +14,9 @@ import (
 
 func checkPool(t record.Job, body record.Body) error {
 	if body.Pool && (t.Shards > pool.MaxRanks || t.Retries > 0 || t.Preemptions > 0 || body.Service) {
-		return wire.Refuse(wire.Invalid, fmt.Sprintf("submit: a pool can have at most %d tasks, and cannot be a service or have retries or preemptions", pool.MaxRanks))
+		return wire.Refuse(wire.Invalid,
+			fmt.Sprintf("submit: a pool can have at most %d tasks, and cannot be a service or have retries or preemptions",
+				pool.MaxRanks))
 	}
 	return nil
 }
@@ -45,7 +47,8 @@ func (g *Gateway) linkRank(ctx context.Context, a *attempt) {
 	roundTrip := func(reply []byte) (call wire.ServiceReply, err error) {
 		// NotFound means that the provider has not received Start yet
 		for on := true; on; on = wire.Is(err, wire.NotFound) && delay.Sleep(ctx, 20*time.Millisecond) {
-			call, err = wire.Call(ctx, g.cfg.Open, a.provider(), wire.Serve, wire.TaskRequest{Lease: a.lease.Ref(), Data: reply})
+			call, err = wire.Call(ctx, g.cfg.Open, a.provider(), wire.Serve,
+				wire.TaskRequest{Lease: a.lease.Ref(), Data: reply})
 		}
 		return call, err
 	}

@@ -62,7 +62,8 @@ func (c evidence) check(r record.Receipt) error {
 	case c.from != nil && (r.Before == nil || r.Before.Work < c.from.Used.Work):
 		return invalidReceipt("claims payment for work already saved in a snapshot")
 	case r.Usage.Work > limit:
-		return invalidReceipt(fmt.Sprintf("%v ms of work in %d ms, where this device does at most %v ms", r.Usage.Work, c.took, limit))
+		return invalidReceipt(fmt.Sprintf("%v ms of work in %d ms, where this device does at most %v ms",
+			r.Usage.Work, c.took, limit))
 	}
 	return nil
 }
@@ -87,7 +88,8 @@ func (c evidence) maxWork() record.Work {
 // stored blob.
 func (c evidence) checkManifest(m record.Manifest, size func(record.Ref) (int64, bool)) error {
 	if len(m.Outputs) > maxNames || len(m.Metrics) > maxNames || len(m.Error) > maxError {
-		return invalidReceipt(fmt.Sprintf("a manifest of %d files, %d metrics and an error of %d bytes", len(m.Outputs), len(m.Metrics), len(m.Error)))
+		return invalidReceipt(fmt.Sprintf("a manifest of %d files, %d metrics and an error of %d bytes",
+			len(m.Outputs), len(m.Metrics), len(m.Error)))
 	}
 	for i, o := range m.Outputs {
 		if !fs.ValidPath(o.Name) || o.Name == "." || i > 0 && o.Name <= m.Outputs[i-1].Name {
@@ -136,7 +138,9 @@ const (
 // for every watcher.
 func checkEvent(e wire.LeaseEvent) error {
 	if e.Channel > wire.Log || len(e.Data) > maxEventData || len(e.Text) > maxText || len(e.Lost) > maxText {
-		return wire.Refuse(wire.Invalid, fmt.Sprintf("the provider sent %d bytes of output on channel %d and %d of text at once", len(e.Data), e.Channel, len(e.Text)))
+		return wire.Refuse(wire.Invalid,
+			fmt.Sprintf("the provider sent %d bytes of output on channel %d and %d of text at once",
+				len(e.Data), e.Channel, len(e.Text)))
 	}
 	return nil
 }

@@ -36,11 +36,15 @@ func TestImpossibleReceiptIsRejected(t *testing.T) {
 	c := evidence{
 		lease: sign(t, gateway, record.Lease{Bid: bid, Job: record.Ref{1}, Shard: 3, Attempt: 2}),
 		terms: record.Job{Limits: record.Limits{Wall: 60_000}},
-		body:  record.Body{Module: record.Blob{Ref: record.Ref{2}}, Inputs: []record.Input{{Blob: record.Blob{Ref: record.Ref{3}}}}},
-		took:  10_000,
+		body: record.Body{
+			Module: record.Blob{Ref: record.Ref{2}}, Inputs: []record.Input{{Blob: record.Blob{Ref: record.Ref{3}}}},
+		},
+		took: 10_000,
 	}
-	honest := record.Receipt{Lease: c.lease.Ref(), Outcome: record.Outcome{Job: record.Ref{1}, Shard: 3, Attempt: 2, Module: record.Ref{2}, Inputs: c.body.InputsRef(),
-		Outputs: record.Ref{4}, Device: device, End: record.Exited, Usage: record.Usage{Meter: record.CPUTime, Work: 20e9}}}
+	honest := record.Receipt{Lease: c.lease.Ref(), Outcome: record.Outcome{Job: record.Ref{1}, Shard: 3, Attempt: 2,
+		Module: record.Ref{2}, Inputs: c.body.InputsRef(),
+		Outputs: record.Ref{4}, Device: device, End: record.Exited,
+		Usage: record.Usage{Meter: record.CPUTime, Work: 20e9}}}
 	for name, tc := range map[string]struct {
 		change func(*record.Receipt, *evidence)
 		ok     bool
@@ -48,25 +52,47 @@ func TestImpossibleReceiptIsRejected(t *testing.T) {
 		"honest":                               {func(*record.Receipt, *evidence) {}, true},
 		"small matmuls exceed the rated speed": {func(r *record.Receipt, _ *evidence) { r.Usage.Work = 100e9 }, true},
 		"a hundred times its speed":            {func(r *record.Receipt, _ *evidence) { r.Usage.Work = 2000e9 }, false},
-		"maximum uint64 work":                  {func(r *record.Receipt, _ *evidence) { r.Usage.Work = math.MaxUint64 }, false},
-		"work after the limit":                 {func(r *record.Receipt, c *evidence) { c.took, r.Usage.Work = 3_600_000, 2000e9 }, false},
-		"slow device within the minimum speed": {func(r *record.Receipt, c *evidence) { setSpeed(t, r, c, 1); r.Usage.Work = 9e9 }, true},
-		"slow device claims GPU speed":         {func(r *record.Receipt, c *evidence) { setSpeed(t, r, c, 1); r.Usage.Work = 11e9 }, false},
-		"a clock that went back":               {func(r *record.Receipt, c *evidence) { c.took = -5000 }, false},
-		"another lease":                        {func(r *record.Receipt, _ *evidence) { r.Lease[0]++ }, false},
-		"another shard":                        {func(r *record.Receipt, _ *evidence) { r.Shard++ }, false},
-		"another module":                       {func(r *record.Receipt, _ *evidence) { r.Module[0]++ }, false},
-		"other inputs":                         {func(r *record.Receipt, _ *evidence) { r.Inputs[0]++ }, false},
-		"another device":                       {func(r *record.Receipt, _ *evidence) { r.Device.Speed++ }, false},
-		"no end":                               {func(r *record.Receipt, _ *evidence) { r.End = 0 }, false},
-		"unknown end":                          {func(r *record.Receipt, _ *evidence) { r.End = 200 }, false},
-		"no meter":                             {func(r *record.Receipt, _ *evidence) { r.Usage.Meter = 0 }, false},
-		"no outputs":                           {func(r *record.Receipt, _ *evidence) { r.Outputs = record.Ref{} }, false},
-		"lost, so no outputs":                  {func(r *record.Receipt, _ *evidence) { r.Outputs, r.End = record.Ref{}, record.NodeLost }, true},
-		"cancelled without a request":          {func(r *record.Receipt, _ *evidence) { r.End = record.Cancelled }, false},
-		"cancelled":                            {func(r *record.Receipt, c *evidence) { r.End, c.stop = record.Cancelled, true }, true},
-		"timeout before the limit":             {func(r *record.Receipt, _ *evidence) { r.End = record.TimedOut }, false},
-		"timeout at the limit":                 {func(r *record.Receipt, c *evidence) { r.End, c.took = record.TimedOut, 60_000 }, true},
+		"maximum uint64 work": {func(r *record.Receipt, _ *evidence) {
+			r.Usage.Work = math.MaxUint64
+		}, false},
+		"work after the limit": {func(r *record.Receipt, c *evidence) {
+			c.took, r.Usage.Work = 3_600_000, 2000e9
+		}, false},
+		"slow device within the minimum speed": {func(r *record.Receipt, c *evidence) {
+			setSpeed(t, r, c, 1)
+			r.Usage.Work = 9e9
+		}, true},
+		"slow device claims GPU speed": {func(r *record.Receipt, c *evidence) {
+			setSpeed(t, r, c, 1)
+			r.Usage.Work = 11e9
+		}, false},
+		"a clock that went back": {func(r *record.Receipt, c *evidence) { c.took = -5000 }, false},
+		"another lease":          {func(r *record.Receipt, _ *evidence) { r.Lease[0]++ }, false},
+		"another shard":          {func(r *record.Receipt, _ *evidence) { r.Shard++ }, false},
+		"another module":         {func(r *record.Receipt, _ *evidence) { r.Module[0]++ }, false},
+		"other inputs":           {func(r *record.Receipt, _ *evidence) { r.Inputs[0]++ }, false},
+		"another device":         {func(r *record.Receipt, _ *evidence) { r.Device.Speed++ }, false},
+		"no end":                 {func(r *record.Receipt, _ *evidence) { r.End = 0 }, false},
+		"unknown end":            {func(r *record.Receipt, _ *evidence) { r.End = 200 }, false},
+		"no meter":               {func(r *record.Receipt, _ *evidence) { r.Usage.Meter = 0 }, false},
+		"no outputs": {func(r *record.Receipt, _ *evidence) {
+			r.Outputs = record.Ref{}
+		}, false},
+		"lost, so no outputs": {func(r *record.Receipt, _ *evidence) {
+			r.Outputs, r.End = record.Ref{}, record.NodeLost
+		}, true},
+		"cancelled without a request": {func(r *record.Receipt, _ *evidence) {
+			r.End = record.Cancelled
+		}, false},
+		"cancelled": {func(r *record.Receipt, c *evidence) {
+			r.End, c.stop = record.Cancelled, true
+		}, true},
+		"timeout before the limit": {func(r *record.Receipt, _ *evidence) {
+			r.End = record.TimedOut
+		}, false},
+		"timeout at the limit": {func(r *record.Receipt, c *evidence) {
+			r.End, c.took = record.TimedOut, 60_000
+		}, true},
 	} {
 		r, c := honest, c
 		tc.change(&r, &c)
@@ -113,12 +139,22 @@ func TestInvalidManifestIsRejected(t *testing.T) {
 		"the directory itself":                {files("."), false},
 		"over the output limit":               {record.Manifest{Stdout: of(60), Stderr: of(41)}, false},
 		"not uploaded":                        {record.Manifest{Stdout: record.Blob{Size: 5}}, false},
-		"another size":                        {record.Manifest{Stdout: record.Blob{Ref: record.Ref{7}, Size: 8}}, false},
-		"half a key":                          {record.Manifest{Stdout: record.Blob{Ref: record.Ref{7}, Size: 7, Key: make([]byte, 16)}}, false},
-		"finite metric":                       {record.Manifest{Metrics: []record.Metric{{Name: "loss", Value: -0.5}}}, true},
-		"NaN metric":                          {record.Manifest{Metrics: []record.Metric{{Name: "loss", Value: math.NaN()}}}, false},
-		"infinite metric":                     {record.Manifest{Metrics: []record.Metric{{Name: "loss", Value: math.Inf(-1)}}}, false},
-		"error text too long":                 {record.Manifest{Error: strings.Repeat("x", maxError+1)}, false},
+		"another size": {
+			record.Manifest{Stdout: record.Blob{Ref: record.Ref{7}, Size: 8}}, false,
+		},
+		"half a key": {
+			record.Manifest{Stdout: record.Blob{Ref: record.Ref{7}, Size: 7, Key: make([]byte, 16)}}, false,
+		},
+		"finite metric": {
+			record.Manifest{Metrics: []record.Metric{{Name: "loss", Value: -0.5}}}, true,
+		},
+		"NaN metric": {
+			record.Manifest{Metrics: []record.Metric{{Name: "loss", Value: math.NaN()}}}, false,
+		},
+		"infinite metric": {
+			record.Manifest{Metrics: []record.Metric{{Name: "loss", Value: math.Inf(-1)}}}, false,
+		},
+		"error text too long": {record.Manifest{Error: strings.Repeat("x", maxError+1)}, false},
 	} {
 		if err := c.checkManifest(tc.m, size); (err == nil) != tc.ok {
 			t.Errorf("%s: %v", name, err)

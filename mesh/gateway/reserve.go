@@ -26,12 +26,15 @@ const (
 )
 
 // vacancies asks the cheapest matching gold-tier nodes for their reservation terms.
-func (g *Gateway) vacancies(ctx context.Context, c wire.Caller, q wire.VacancyRequest, send func(wire.Vacancy) error) error {
+func (g *Gateway) vacancies(
+	ctx context.Context, c wire.Caller, q wire.VacancyRequest, send func(wire.Vacancy) error,
+) error {
 	g.awaitOffers(ctx)
 	var nodes []market.Candidate
 	g.market.withBook(func(b *market.Book) {
 		for id, o := range g.market.offers {
-			if n := b.Candidate(g.now(), id); cmp.Or(q.Needs.Node, id) == id && market.Meets(q.Needs, record.Gold, o.Advert, n.RTT, n.Standing.Reliability()) {
+			if n := b.Candidate(g.now(), id); cmp.Or(q.Needs.Node, id) == id &&
+				market.Meets(q.Needs, record.Gold, o.Advert, n.RTT, n.Standing.Reliability()) {
 				nodes = append(nodes, n)
 			}
 		}
@@ -43,7 +46,8 @@ func (g *Gateway) vacancies(ctx context.Context, c wire.Caller, q wire.VacancyRe
 	var wg sync.WaitGroup
 	for i := range list {
 		wg.Go(func() {
-			v, err := wire.Call(short, g.cfg.Open, nodes[i].ID, wire.Tender, wire.TenderRequest{Tenant: c.ID, Window: q.Window})
+			v, err := wire.Call(short, g.cfg.Open, nodes[i].ID, wire.Tender,
+				wire.TenderRequest{Tenant: c.ID, Window: q.Window})
 			if err != nil || v.Terms != nil && v.Terms.Value.Device != nodes[i].Advert.Device {
 				v = wire.Vacancy{Why: "offered no terms"}
 			}
@@ -68,9 +72,13 @@ func (g *Gateway) book(ctx context.Context, _ wire.Caller, b record.Booking) (wi
 	if !slices.ContainsFunc(g.bookings.list(), func(x *booking) bool { return x.ref == b.Node.Ref() }) {
 		short, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()
-		v, err := wire.Call(short, g.cfg.Open, b.Node.By(), wire.Tender, wire.TenderRequest{Tenant: b.Tenant.By(), Window: b.Node.Value.Window})
+		v, err := wire.Call(short, g.cfg.Open, b.Node.By(), wire.Tender,
+			wire.TenderRequest{Tenant: b.Tenant.By(), Window: b.Node.Value.Window})
 		if err != nil || v.Terms == nil {
-			return wire.Ack{}, &wire.Error{Code: wire.NoMatch, Text: fmt.Sprintf("book: the node %.200s", cmp.Or(v.Why, "does not answer")), Next: "ask for offers again"}
+			return wire.Ack{}, &wire.Error{
+				Code: wire.NoMatch, Text: fmt.Sprintf("book: the node %.200s", cmp.Or(v.Why, "does not answer")),
+				Next: "ask for offers again",
+			}
 		}
 	}
 	_, err := g.log.append(ctx, record.Entry{Kind: record.TypeBooking, Idem: idem("book", b.Tenant.Ref()), Booking: &b})
@@ -100,7 +108,9 @@ func (g *Gateway) superviseBookings() {
 				}
 				// retry, because the ledger's clock may lag behind this node's
 				for on := ctx.Err() == nil; on && !b.ended.Load(); on = delay.Sleep(ctx, probeInterval) {
-					_ = g.log.write(ctx, record.Entry{Kind: record.TypeBookingEnd, Idem: idem("end", b.ref), BookingEnd: &end})
+					_ = g.log.write(ctx, record.Entry{
+						Kind: record.TypeBookingEnd, Idem: idem("end", b.ref), BookingEnd: &end,
+					})
 				}
 				if b.ended.Load() {
 					os.Remove(g.meterFile(b)) // the file may not exist
@@ -135,12 +145,14 @@ func (g *Gateway) measure(ctx context.Context, b *booking) record.Objectives {
 		available := g.probe(ctx, b.Node, b.ref) && g.advertises(b) || ctx.Err() != nil
 		now, idle := min(g.now(), b.Window.Until), !g.jobs.runsOn(b.Tenant, b.Node)
 		t.mu.Lock()
-		b.meter.Pass(min(now-last, record.Span(probeInterval+probeTimeout)), available, idle && b.lastDemand >= last && b.lastLease < last, b.Promised.StartWithin)
+		b.meter.Pass(min(now-last, record.Span(probeInterval+probeTimeout)), available,
+			idle && b.lastDemand >= last && b.lastLease < last, b.Promised.StartWithin)
 		state, err := record.Encode(b.meter)
 		t.mu.Unlock()
 		if last = now; g.cfg.Dir != "" && !slices.Equal(state, kept) {
 			if kept, err = state, errors.Join(err, writeStateFile(g.meterFile(b), state)); err != nil {
-				g.cfg.Log.Warn("cannot persist reservation measurements", "reservation", b.ref.ReservationID(), "err", err)
+				g.cfg.Log.Warn("cannot persist reservation measurements",
+					"reservation", b.ref.ReservationID(), "err", err)
 			}
 		}
 	}

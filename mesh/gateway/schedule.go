@@ -39,7 +39,8 @@ func (g *Gateway) scheduleAll() {
 // job when nothing is left to do.
 func (g *Gateway) scheduleLocked(j *job) {
 	now := g.now()
-	if j.roleLocked(g.log.self) != supervising || j.stage == closing || now < j.failure.retryAt || !g.startLocked(j, now) {
+	if j.roleLocked(g.log.self) != supervising || j.stage == closing || now < j.failure.retryAt ||
+		!g.startLocked(j, now) {
 		return
 	}
 	for _, l := range j.runningLocked() {
@@ -129,14 +130,19 @@ func (g *Gateway) cancel(ctx context.Context, _ wire.Caller, q wire.CancelReques
 	case q.Cancel.By() != j.signed.By():
 		return wire.Ack{}, wire.Refuse(wire.Denied, "cancel: not signed by the job's tenant")
 	case g.jobs.get(ref) == nil && j.info().Ended == 0: // no gateway admitted the job, so none would close it
-		return wire.Ack{}, g.log.write(ctx, record.Entry{Kind: record.TypeClose, Stream: ref, Idem: idem("close", ref), Close: &record.Close{Job: ref, Why: record.ByTenant}})
+		return wire.Ack{}, g.log.write(ctx, record.Entry{
+			Kind: record.TypeClose, Stream: ref, Idem: idem("close", ref),
+			Close: &record.Close{Job: ref, Why: record.ByTenant},
+		})
 	case j.stopping():
 		return wire.Ack{}, nil
 	}
 	ctx, stop := context.WithTimeoutCause(ctx, providerTimeout, &wire.Error{Code: wire.Unavailable,
 		Text: "cancel: the ledger does not answer, so the job is still running", Next: "try again"})
 	defer stop()
-	err = g.log.write(ctx, record.Entry{Kind: record.TypeCancel, Stream: ref, Idem: idem("cancel", ref), Cancel: &q.Cancel})
+	err = g.log.write(ctx, record.Entry{
+		Kind: record.TypeCancel, Stream: ref, Idem: idem("cancel", ref), Cancel: &q.Cancel,
+	})
 	if err != nil && !j.stopping() { // the write also fails if the job has ended in the meantime
 		return wire.Ack{}, err
 	}
@@ -158,8 +164,10 @@ func (g *Gateway) preempt() {
 		for _, a := range j.attempts {
 			if t, ok := a.taskLocked(); ok && !j.state.Cancelled() {
 				attempts[t.Lease] = a
-				runs = append(runs, market.Run{Lease: t.Lease, Node: t.Node, Tier: a.terms.Tier, Opened: j.logged.created, Since: t.Since,
-					Preempted: t.Preempted, Most: a.terms.Preemptions, Saved: a.snapshotLocked() != nil, Leaving: a.preemptDeadline.Load() != 0})
+				runs = append(runs, market.Run{Lease: t.Lease, Node: t.Node, Tier: a.terms.Tier,
+					Opened: j.logged.created, Since: t.Since,
+					Preempted: t.Preempted, Most: a.terms.Preemptions, Saved: a.snapshotLocked() != nil,
+					Leaving: a.preemptDeadline.Load() != 0})
 			}
 		}
 		j.mu.Unlock()

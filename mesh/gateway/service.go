@@ -51,7 +51,9 @@ func (g *Gateway) request(ctx context.Context, _ wire.Caller, q wire.ServiceRequ
 	case ended:
 		return wire.ServiceReply{}, wire.Refuse(wire.NotFound, "call: the service has ended")
 	case len(leases) == 0:
-		return wire.ServiceReply{}, &wire.Error{Code: wire.Unavailable, Text: "call: the service has no node yet", Next: "try again"}
+		return wire.ServiceReply{}, &wire.Error{
+			Code: wire.Unavailable, Text: "call: the service has no node yet", Next: "try again",
+		}
 	}
 	l := leases[turn%uint64(len(leases))]
 	begin := time.Now()

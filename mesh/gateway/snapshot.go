@@ -40,7 +40,9 @@ func (g *Gateway) saveSnapshot(a *attempt, sealed []byte) {
 		return
 	}
 	g.market.markSavable(program{j.signed.By(), a.body.Module.Ref})
-	if err := g.writeSavedState(j.ref, l.Shard, savedState{Lease: a.lease.Ref(), Own: own, Sealed: sealed}); err != nil {
+	if err := g.writeSavedState(j.ref, l.Shard, savedState{
+		Lease: a.lease.Ref(), Own: own, Sealed: sealed,
+	}); err != nil {
 		g.cfg.Log.Warn("cannot persist snapshot record", "job", j.ref.JobID(), "err", err)
 	}
 }
@@ -86,7 +88,8 @@ func (g *Gateway) openSnapshot(sealed []byte) (s record.Snapshot, err error) {
 	if err := g.unseal(sealed, wire.SealSnapshot, &s); err != nil {
 		return s, err
 	}
-	if n, here := g.cfg.Blobs.Size(s.Blob.Ref); !here || uint64(n) != s.Blob.Size || n > maxSnapshot || len(s.Blob.Key) != 32 {
+	if n, here := g.cfg.Blobs.Size(s.Blob.Ref); !here || uint64(n) != s.Blob.Size || n > maxSnapshot ||
+		len(s.Blob.Key) != 32 {
 		return s, fmt.Errorf("the snapshot's blob of %d bytes was not uploaded", s.Blob.Size)
 	}
 	return s, nil
@@ -144,7 +147,8 @@ func (g *Gateway) loadSavedStatesLocked(j *job) {
 		}
 		s, err := g.readSavedState(filepath.Join(dir, f.Name()))
 		if err != nil {
-			g.cfg.Log.Warn("cannot load snapshot; the task will restart from the beginning if its node is lost", "job", j.ref.JobID(), "shard", shard, "err", err)
+			g.cfg.Log.Warn("cannot load snapshot; the task will restart from the beginning if its node is lost",
+				"job", j.ref.JobID(), "shard", shard, "err", err)
 			continue
 		}
 		if p := j.state.Tasks[shard].Phase; j.tasks[shard].snapshot == nil && (p == plan.Waiting || p == plan.Leased) {

@@ -36,7 +36,8 @@ func (g *Gateway) standBy(ctx context.Context, q wire.JobRequest) (wire.Admitted
 	case a.Entry == 0:
 		return a, wire.Refuse(wire.Denied, "submit: the job names another gateway as its delegate")
 	case len(g.jobs.withRole(standingBy)) > maxStandby:
-		return a, wire.Refuse(wire.Funds, fmt.Sprintf("submit: this gateway is already a standby for %d jobs", maxStandby))
+		return a, wire.Refuse(wire.Funds,
+			fmt.Sprintf("submit: this gateway is already a standby for %d jobs", maxStandby))
 	}
 	body, err := g.check(q)
 	if err == nil {
@@ -80,7 +81,9 @@ func (g *Gateway) adoptions() map[record.NodeID][]record.Adopt {
 
 func (g *Gateway) adopt(ctx context.Context, from record.NodeID, list []record.Adopt) {
 	for _, a := range list {
-		err := g.log.write(ctx, record.Entry{Kind: record.TypeAdopt, Stream: a.Job, Idem: idem(fmt.Sprint("adopt", a.Epoch), a.Job), Adopt: &a})
+		err := g.log.write(ctx, record.Entry{
+			Kind: record.TypeAdopt, Stream: a.Job, Idem: idem(fmt.Sprint("adopt", a.Epoch), a.Job), Adopt: &a,
+		})
 		if err == nil {
 			g.cfg.Log.Info("adopted job", "job", a.Job.JobID(), "from", from.Short())
 		} else if ctx.Err() == nil { // another gateway adopted the job first, or the job has ended

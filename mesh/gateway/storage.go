@@ -51,7 +51,8 @@ const (
 )
 
 func newStorage() *storage {
-	return &storage{readers: map[grant]record.Millis{}, writers: map[record.NodeID]record.Millis{}, quotas: map[record.NodeID]*quota{}, pending: map[record.Ref]pendingFetch{},
+	return &storage{readers: map[grant]record.Millis{}, writers: map[record.NodeID]record.Millis{},
+		quotas: map[record.NodeID]*quota{}, pending: map[record.Ref]pendingFetch{},
 		bodies: map[halfHash]halfHash{}}
 }
 
@@ -86,7 +87,9 @@ func (s *storage) checkQuota(who record.NodeID, list []record.Blob, limit int64)
 		}
 	}
 	if n > limit {
-		return &wire.Error{Code: wire.Funds, Text: fmt.Sprintf("submit: this account would store %d bytes on the gateway, but the quota is %d", n, limit),
+		return &wire.Error{Code: wire.Funds,
+			Text: fmt.Sprintf("submit: this account would store %d bytes on the gateway, but the quota is %d",
+				n, limit),
 			Next: "use smaller inputs, or wait until the --retention of earlier jobs is over"}
 	}
 	return nil

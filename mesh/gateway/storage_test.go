@@ -63,7 +63,10 @@ func TestGrantsExpire(t *testing.T) {
 // An attacker who obtains another tenant's sealed body can neither run it nor see its name, even after a restart.
 func TestStolenBodyIsRejected(t *testing.T) {
 	c, thief := newTestMesh(t), newKey(t)
-	c.append(record.Entry{Kind: record.TypeDeposit, Idem: record.Ref{2}, Deposit: &record.Deposit{To: thief.ID(), Amount: record.Credit, External: "y"}})
+	c.append(record.Entry{
+		Kind: record.TypeDeposit, Idem: record.Ref{2},
+		Deposit: &record.Deposit{To: thief.ID(), Amount: record.Credit, External: "y"},
+	})
 	q := c.history(1)[0]
 	q.Job = sign(t, thief, q.Job.Value)
 	g := c.restart()

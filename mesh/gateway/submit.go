@@ -65,17 +65,20 @@ func (g *Gateway) check(q wire.JobRequest) (body record.Body, err error) {
 	case t.Shards == 0 || t.Shards > maxTasks:
 		return body, wire.Refuse(wire.Invalid, fmt.Sprintf("submit: %d shards: want 1 to %d", t.Shards, maxTasks))
 	case len(q.Body) > maxBody:
-		return body, wire.Refuse(wire.Invalid, fmt.Sprintf("submit: a body of %d bytes: at most %d", len(q.Body), maxBody))
+		return body, wire.Refuse(wire.Invalid,
+			fmt.Sprintf("submit: a body of %d bytes: at most %d", len(q.Body), maxBody))
 	case blob.Sum(q.Body) != t.Body: // checked before any escrow is opened
 		return body, wire.Refuse(wire.Invalid, "submit: the body does not match the hash in the job")
 	case t.Expires < now:
 		return body, wire.Refuse(wire.Invalid, "submit: the job has expired; check this machine's clock")
 	case t.Expires > now+maxWait:
-		return body, wire.Refuse(wire.Invalid, "submit: the job may wait for 30 days at most; check this machine's clock")
+		return body, wire.Refuse(wire.Invalid,
+			"submit: the job may wait for 30 days at most; check this machine's clock")
 	case t.Limits.Wall > maxWall:
 		return body, wire.Refuse(wire.Invalid, "submit: a task may run for 30 days at most; give a shorter --timeout")
 	case t.Retention < 0 || t.Retention > maxRetention:
-		return body, wire.Refuse(wire.Invalid, "submit: outputs are kept for 366 days at most; give a shorter --retention")
+		return body, wire.Refuse(wire.Invalid,
+			"submit: outputs are kept for 366 days at most; give a shorter --retention")
 	}
 	if err := cmp.Or(g.checkLoad(q), g.storage.checkBodyOwner(q.Job)); err != nil {
 		return body, err
@@ -95,7 +98,9 @@ func (g *Gateway) checkBody(body record.Body) error {
 		long = long || len(k) > maxLabel || len(v) > maxLabel
 	}
 	if long {
-		return wire.Refuse(wire.Invalid, fmt.Sprintf("submit: names and labels are limited to %d bytes, and a job to %d labels", maxLabel, maxLabels))
+		return wire.Refuse(wire.Invalid,
+			fmt.Sprintf("submit: names and labels are limited to %d bytes, and a job to %d labels",
+				maxLabel, maxLabels))
 	}
 	for _, b := range body.Blobs() {
 		if b.Size == 0 {
@@ -104,9 +109,13 @@ func (g *Gateway) checkBody(body record.Body) error {
 		n, here := g.cfg.Blobs.Size(b.Ref)
 		switch {
 		case !here:
-			return &wire.Error{Code: wire.Invalid, Text: fmt.Sprintf("submit: blob %s is not here", b.Ref.String()[:12]), Next: "upload it first"}
+			return &wire.Error{
+				Code: wire.Invalid, Text: fmt.Sprintf("submit: blob %s is not here", b.Ref.String()[:12]),
+				Next: "upload it first",
+			}
 		case uint64(n) != b.Size:
-			return wire.Refuse(wire.Invalid, fmt.Sprintf("submit: blob %s has %d bytes, the job says %d", b.Ref.String()[:12], n, b.Size))
+			return wire.Refuse(wire.Invalid,
+				fmt.Sprintf("submit: blob %s has %d bytes, the job says %d", b.Ref.String()[:12], n, b.Size))
 		}
 	}
 	return nil
@@ -122,8 +131,9 @@ const (
 func (g *Gateway) checkLoad(q wire.JobRequest) error {
 	l := g.jobs.loadOf(q.Job.By())
 	if l.jobs+1 > maxJobs || l.tasks+int(q.Job.Value.Shards) > maxWaiting {
-		return &wire.Error{Code: wire.Funds, Text: fmt.Sprintf("submit: %d jobs with %d tasks are open; the limit per tenant is %d jobs and %d tasks",
-			l.jobs, l.tasks, maxJobs, maxWaiting), Next: "wait for some to end, or meshctl job cancel"}
+		return &wire.Error{Code: wire.Funds,
+			Text: fmt.Sprintf("submit: %d jobs with %d tasks are open; the limit per tenant is %d jobs and %d tasks",
+				l.jobs, l.tasks, maxJobs, maxWaiting), Next: "wait for some to end, or meshctl job cancel"}
 	}
 	return nil
 }
@@ -168,7 +178,10 @@ func jobEntry(j record.Signed[record.Job]) record.Entry {
 func (g *Gateway) storeJob(t record.Job, sealed []byte, body record.Body) error {
 	_, err := g.cfg.Blobs.PutAll(retainUntil(t), sealed)
 	if errors.Is(err, blob.ErrFull) {
-		return &wire.Error{Code: wire.Funds, Text: "submit: the gateway's disk is full, or its blob store is at its limit", Next: "run the command again once the gateway has free space"}
+		return &wire.Error{
+			Code: wire.Funds, Text: "submit: the gateway's disk is full, or its blob store is at its limit",
+			Next: "run the command again once the gateway has free space",
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("store the job body: %w", err)

@@ -66,7 +66,8 @@ func (g *Gateway) subscribe(ctx context.Context, ref record.Ref) (j *job, x *sub
 	defer j.mu.Unlock()
 	// this process would never publish events for the job
 	if !j.endedLocked() && (g.jobs.get(ref) != j || j.logged.supervisor != g.log.self) {
-		return nil, nil, nil, wire.Refuse(wire.Unavailable, "the job is being admitted, or another gateway has it; try again")
+		return nil, nil, nil, wire.Refuse(wire.Unavailable,
+			"the job is being admitted, or another gateway has it; try again")
 	}
 	x = &subscriber{queue: make(chan *wire.JobEvent, maxQueued)}
 	j.feed.subscribers[x] = true

@@ -39,7 +39,9 @@ type Use struct {
 
 // Add adds v to u.
 func (u *Use) Add(v Use) {
-	*u = Use{u.Offered + v.Offered, u.Sold + v.Sold, u.Filled + v.Filled, u.Energy + v.Energy, u.Electricity + v.Electricity}
+	*u = Use{
+		u.Offered + v.Offered, u.Sold + v.Sold, u.Filled + v.Filled, u.Energy + v.Energy, u.Electricity + v.Electricity,
+	}
 }
 
 // Fill returns the utilisation: the fraction of offered slot time that was busy.
@@ -85,7 +87,10 @@ func (r *Recorder) Observe(p policy.Policy, s policy.SensorReading, c policy.Dev
 	} else if running > 0 {
 		watts := uint64(cmp.Or(max(s.Watts, 0), int(p.Price.Watts)))
 		r.costRemainder += watts * uint64(passed) * uint64(p.Price.Electricity)
-		r.line.Add(Use{passed, passed, passed * record.Millis(running) / record.Millis(max(p.Slots, running)), watts * uint64(passed), record.Amount(r.costRemainder / kWh)})
+		r.line.Add(Use{
+			passed, passed, passed * record.Millis(running) / record.Millis(max(p.Slots, running)),
+			watts * uint64(passed), record.Amount(r.costRemainder / kWh),
+		})
 		r.costRemainder %= kWh
 	} else if c.State == policy.Free {
 		r.line.Offered += passed

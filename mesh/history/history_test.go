@@ -18,7 +18,8 @@ func TestRecorder(t *testing.T) {
 	pass := func(seconds int, state policy.State, running uint32, celsius int) {
 		for range seconds {
 			now += 1000
-			r.Observe(p, policy.SensorReading{At: now, Watts: policy.Unknown, Celsius: celsius}, policy.DeviceState{State: state, Why: "a game"}, running)
+			r.Observe(p, policy.SensorReading{At: now, Watts: policy.Unknown, Celsius: celsius},
+				policy.DeviceState{State: state, Why: "a game"}, running)
 		}
 	}
 	pass(1801, policy.Free, 0, 40)
@@ -35,7 +36,10 @@ func TestRecorder(t *testing.T) {
 			sum.HandBack = l.HandBack
 		}
 	}
-	want := Line{Use: Use{7_200_000, 3_600_000, 900_000, kWh * 350 / 1000, 105_000}, Hot: 95, Overdue: 5000, HandBack: &HandBack{start + 5_394_000, 8000, true, "a game"}}
+	want := Line{
+		Use: Use{7_200_000, 3_600_000, 900_000, kWh * 350 / 1000, 105_000}, Hot: 95, Overdue: 5000,
+		HandBack: &HandBack{start + 5_394_000, 8000, true, "a game"},
+	}
 	if !reflect.DeepEqual(sum, want) {
 		t.Errorf("%+v %+v\nwant %+v %+v", sum, sum.HandBack, want, want.HandBack)
 	}
@@ -43,7 +47,9 @@ func TestRecorder(t *testing.T) {
 
 func TestTornLinesAreSkippedAndOldDaysPruned(t *testing.T) {
 	dir := t.TempDir()
-	for at, text := range map[record.Millis]string{start - 2*retention: `{"at_ms":5}`, start: "{\"at_ms\":1800000000000,\"sold_ms\":7}\n{\"at_ms\":18"} {
+	for at, text := range map[record.Millis]string{
+		start - 2*retention: `{"at_ms":5}`, start: "{\"at_ms\":1800000000000,\"sold_ms\":7}\n{\"at_ms\":18",
+	} {
 		if err := os.WriteFile(filepath.Join(dir, fileName(at)), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -78,7 +78,8 @@ func TestOpenRefuses(t *testing.T) {
 			if err := os.WriteFile(path, tc.file, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := identity.Open(path); err == nil || !strings.Contains(err.Error(), tc.want) || !strings.Contains(err.Error(), path) {
+			if _, err := identity.Open(path); err == nil || !strings.Contains(err.Error(), tc.want) ||
+				!strings.Contains(err.Error(), path) {
 				t.Errorf("Open = %v; want %q and the path", err, tc.want)
 			}
 			if now, _ := os.ReadFile(path); len(now) != len(tc.file) {

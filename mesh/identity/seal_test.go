@@ -233,7 +233,8 @@ func BenchmarkSeal(b *testing.B) {
 func ExampleSealer() {
 	tenant, _ := identity.New()
 	provider, _ := identity.New()
-	sealed, err := identity.NewSealer().Seal([]byte("-prompt hello"), "job body", tenant.PublicKey(), provider.PublicKey())
+	sealed, err := identity.NewSealer().Seal([]byte("-prompt hello"), "job body", tenant.PublicKey(),
+		provider.PublicKey())
 	if err != nil {
 		fmt.Println(err)
 		return

@@ -43,7 +43,8 @@ func (k *Keeper) cosign(ctx context.Context, _ wire.Caller, q wire.CosignRequest
 	}
 	if own.Root != head.Root {
 		err := k.reportFork(ctx, head)
-		return ok, wire.Refuse(wire.Invalid, fmt.Sprintf("cosign: the log has a different root at size %d; evidence: %v", head.Size, err))
+		return ok, wire.Refuse(wire.Invalid,
+			fmt.Sprintf("cosign: the log has a different root at size %d; evidence: %v", head.Size, err))
 	}
 	return ok, k.cosigned.add(head, mesh)
 }
@@ -53,7 +54,9 @@ func (c *cosigned) add(head tree.Head, mesh record.Signed[record.Mesh]) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	notes := []string{head.Note}
-	at, there := slices.BinarySearchFunc(c.heads, head.Size, func(s cosignedHead, size uint64) int { return cmp.Compare(s.head.Size, size) })
+	at, there := slices.BinarySearchFunc(c.heads, head.Size, func(s cosignedHead, size uint64) int {
+		return cmp.Compare(s.head.Size, size)
+	})
 	if there {
 		notes = []string{c.heads[at].head.Note, head.Note}
 	}
@@ -111,7 +114,9 @@ func (k *Keeper) reportFork(ctx context.Context, head tree.Head) error {
 		if err != nil {
 			return err
 		}
-		s, err := record.Sign(k.cfg.Key, record.Entry{V: 1, Kind: record.TypeEvidence, Seq: seq, Idem: sha256.Sum256(body), Evidence: &e})
+		s, err := record.Sign(k.cfg.Key, record.Entry{
+			V: 1, Kind: record.TypeEvidence, Seq: seq, Idem: sha256.Sum256(body), Evidence: &e,
+		})
 		if err != nil {
 			return err
 		}

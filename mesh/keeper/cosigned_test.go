@@ -46,7 +46,10 @@ func TestCosign(t *testing.T) {
 		keys, members = append(keys, key), append(members, record.Member{Key: record.PublicKey(pub)})
 	}
 	me, liar, witness, stranger := keys[0], keys[1], keys[2], keys[3]
-	mesh, err := record.Sign(me, record.Mesh{Name: "m", Keepers: members[:2], Witnesses: members[2:3], Quorum: 1, Mint: members[0].Key, Params: record.DefaultParams()})
+	mesh, err := record.Sign(me, record.Mesh{
+		Name: "m", Keepers: members[:2], Witnesses: members[2:3], Quorum: 1, Mint: members[0].Key,
+		Params: record.DefaultParams(),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,11 +60,14 @@ func TestCosign(t *testing.T) {
 	defer l.Close()
 	id := members[0].Key.ID()
 	k := New(l, Config{ID: id, Key: me, Mesh: mesh, Quorum: pair{soloQuorum{l, id}, liar, mesh.Ref()}})
-	first, err := record.Sign(me, record.Entry{V: 1, Kind: record.TypeDeposit, Idem: record.Ref{1}, Deposit: &record.Deposit{To: id, Amount: 1, External: "x"}})
+	first, err := record.Sign(me, record.Entry{
+		V: 1, Kind: record.TypeDeposit, Idem: record.Ref{1}, Deposit: &record.Deposit{To: id, Amount: 1, External: "x"},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := k.append(t.Context(), wire.Caller{}, wire.AppendRequest{Entries: []record.Raw{first.Raw()}}); err != nil {
+	if _, err := k.append(t.Context(), wire.Caller{},
+		wire.AppendRequest{Entries: []record.Raw{first.Raw()}}); err != nil {
 		t.Fatal(err)
 	}
 	show := func(signer, by ed25519.PrivateKey, size uint64, root record.Ref) error {

@@ -25,7 +25,9 @@ func (e election) Fresh(context.Context) error {
 // A read during an election waits for the new leader, so that it sees every acknowledged entry. It waits no longer
 // than catchUpTimeout.
 func TestReadsWaitForALeader(t *testing.T) {
-	for takes, want := range map[time.Duration]time.Duration{0: 0, 15 * retryDelay: 15 * retryDelay, time.Hour: catchUpTimeout} {
+	for takes, want := range map[time.Duration]time.Duration{
+		0: 0, 15 * retryDelay: 15 * retryDelay, time.Hour: catchUpTimeout,
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			begin := time.Now()
 			k := &Keeper{cfg: Config{Quorum: election{over: begin.Add(takes)}}}

@@ -71,7 +71,8 @@ const maxEntries = 1024
 
 func (k *Keeper) append(ctx context.Context, c wire.Caller, q wire.AppendRequest) (wire.Appended, error) {
 	if len(q.Entries) > maxEntries {
-		return wire.Appended{}, wire.Refuse(wire.Invalid, fmt.Sprintf("append: %d entries at once, at most %d", len(q.Entries), maxEntries))
+		return wire.Appended{}, wire.Refuse(wire.Invalid,
+			fmt.Sprintf("append: %d entries at once, at most %d", len(q.Entries), maxEntries))
 	}
 	rep, err := k.order(ctx, c.ID, q)
 	if err != nil {
@@ -137,7 +138,8 @@ func toWireError(err error, fallback wire.Code) *wire.Error {
 		code, next = wire.Internal, "meshctl ledger verify"
 	case errors.Is(err, ledger.ErrUnordered):
 		code, next = wire.Unavailable, "meshctl mesh keeper list"
-	case errors.Is(err, ledger.ErrReplaced), errors.Is(err, ledger.ErrClosed), errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
+	case errors.Is(err, ledger.ErrReplaced), errors.Is(err, ledger.ErrClosed), errors.Is(err, context.Canceled),
+		errors.Is(err, context.DeadlineExceeded):
 		code = wire.Unavailable
 	}
 	return &wire.Error{Code: code, Text: err.Error(), Next: next}
@@ -156,7 +158,9 @@ func (k *Keeper) head(ctx context.Context, _ wire.Caller, q wire.HeadRequest) (w
 	return wire.HeadReply{Size: h.Size, Root: h.Root, Note: h.Note}, nil
 }
 
-func (k *Keeper) consistency(_ context.Context, _ wire.Caller, q wire.ConsistencyRequest) (wire.ConsistencyReply, error) {
+func (k *Keeper) consistency(
+	_ context.Context, _ wire.Caller, q wire.ConsistencyRequest,
+) (wire.ConsistencyReply, error) {
 	path, err := k.ledger.Consistency(q.Older, q.Newer)
 	if err != nil {
 		return wire.ConsistencyReply{}, toWireError(err, wire.Internal)
@@ -177,7 +181,9 @@ func (k *Keeper) tile(_ context.Context, _ wire.Caller, q wire.TileRequest) (rep
 		return rep, toWireError(err, wire.Internal)
 	}
 	if len(rep.Data) > maxTile {
-		return wire.TileReply{}, wire.Refuse(wire.Invalid, fmt.Sprintf("bundle %d has %d bytes, too many for one reply; query its entries instead", q.Index, len(rep.Data)))
+		return wire.TileReply{}, wire.Refuse(wire.Invalid,
+			fmt.Sprintf("bundle %d has %d bytes, too many for one reply; query its entries instead",
+				q.Index, len(rep.Data)))
 	}
 	return rep, nil
 }
@@ -210,7 +216,9 @@ func (k *Keeper) prove(ctx context.Context, _ wire.Caller, q wire.ProveRequest) 
 func (k *Keeper) receipt(index uint64) (wire.ProveReply, error) {
 	b, err := k.ledger.Receipt(index)
 	if errors.Is(err, tree.ErrNeedsQuorum) {
-		return wire.ProveReply{}, &wire.Error{Code: wire.Invalid, Text: err.Error(), Next: "meshctl ledger prove INDEX --out proof.tlog"}
+		return wire.ProveReply{}, &wire.Error{
+			Code: wire.Invalid, Text: err.Error(), Next: "meshctl ledger prove INDEX --out proof.tlog",
+		}
 	}
 	if err != nil {
 		return wire.ProveReply{}, toWireError(err, wire.Internal)
@@ -242,14 +250,18 @@ func (k *Keeper) balance(ctx context.Context, _ wire.Caller, q wire.BalanceReque
 			rep.Staked = b.Free()
 		}
 		rep.Pending += b.DebitsPending
-		rep.Accounts = append(rep.Accounts, wire.Account{Account: a.ID.String(), Debit: b.DebitsPosted, Credit: b.CreditsPosted, Bound: b.DebitsPending})
+		rep.Accounts = append(rep.Accounts, wire.Account{
+			Account: a.ID.String(), Debit: b.DebitsPosted, Credit: b.CreditsPosted, Bound: b.DebitsPending,
+		})
 	}
 	return rep, nil
 }
 
 func (k *Keeper) query(ctx context.Context, _ wire.Caller, q wire.QueryRequest, send func(wire.Row) error) error {
-	sel := ledger.Query{Account: q.Account, Author: q.Author, Node: q.Node, Job: q.Job, Lease: q.Lease, Hash: q.Hash, Kind: q.Kind,
-		Since: q.Since, Until: q.Until, From: q.From, Limit: int(q.Limit), Reverse: q.Reverse, Size: q.Size, Whole: q.Whole}
+	sel := ledger.Query{Account: q.Account, Author: q.Author, Node: q.Node, Job: q.Job, Lease: q.Lease,
+		Hash: q.Hash, Kind: q.Kind,
+		Since: q.Since, Until: q.Until, From: q.From, Limit: int(q.Limit), Reverse: q.Reverse,
+		Size: q.Size, Whole: q.Whole}
 	k.catchUp(ctx)
 	rows := k.ledger.Query(ctx, sel)
 	if q.Follow {

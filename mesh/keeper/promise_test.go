@@ -19,7 +19,9 @@ func TestPromiseCoversAppendedEntries(t *testing.T) {
 		t.Fatal(err)
 	}
 	pub := record.PublicKey(key.Public().(ed25519.PublicKey))
-	mesh, err := record.Sign(key, record.Mesh{Name: "m", Keepers: []record.Member{{Key: pub}}, Quorum: 1, Mint: pub, Params: record.DefaultParams()})
+	mesh, err := record.Sign(key, record.Mesh{
+		Name: "m", Keepers: []record.Member{{Key: pub}}, Quorum: 1, Mint: pub, Params: record.DefaultParams(),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,7 +66,8 @@ func TestPromiseCoversAppendedEntries(t *testing.T) {
 	if err != nil || rep.Promise != nil {
 		t.Errorf("got a promise although nothing was appended, or an error: %v", err)
 	}
-	rep, err = k.append(t.Context(), wire.Caller{ID: pub.ID()}, wire.AppendRequest{Entries: []record.Raw{deposit(2, 4)}})
+	rep, err = k.append(t.Context(), wire.Caller{ID: pub.ID()},
+		wire.AppendRequest{Entries: []record.Raw{deposit(2, 4)}})
 	if err != nil || rep.Results[0].Err != nil || rep.Promise != nil {
 		t.Errorf("want success without a promise for the keeper's own append: %+v, %v", rep.Results, err)
 	}

@@ -104,7 +104,8 @@ func (k *Keeper) order(ctx context.Context, from record.NodeID, q wire.AppendReq
 // forward sends an append to the leader, then waits until the local replica has the entries, so that clients can read
 // their own writes.
 func (k *Keeper) forward(ctx context.Context, leader record.NodeID, q wire.AppendRequest) (wire.Appended, error) {
-	one, cancel := context.WithTimeoutCause(ctx, leaderTimeout/2, wire.Refuse(wire.Unavailable, "append: the leader is silent"))
+	one, cancel := context.WithTimeoutCause(ctx, leaderTimeout/2,
+		wire.Refuse(wire.Unavailable, "append: the leader is silent"))
 	defer cancel()
 	one, lost := context.WithCancelCause(one)
 	watched := make(chan struct{})

@@ -61,7 +61,9 @@ var ErrMixed = errors.New("one auction places tasks of one job and of equal work
 // device, or if its score exceeds the ceiling. Ties go to the node whose last lease is oldest, then by
 // SHA-256(job‖node‖beacon). Decide returns ErrTie if it needs the beacon and beacon is zero. The result does not
 // depend on the order of bids.
-func Decide(tasks []Task, bids []Bid, of func(record.NodeID) Candidate, beacon record.Ref, p record.Params) (Result, error) {
+func Decide(
+	tasks []Task, bids []Bid, of func(record.NodeID) Candidate, beacon record.Ref, p record.Params,
+) (Result, error) {
 	if len(tasks) == 0 {
 		return Result{}, nil
 	}
@@ -158,7 +160,8 @@ func (a *auction) order(r, s *rankedBid) int {
 	}
 	return cmp.Or(bytes.Compare(a.tieBreak(r), a.tieBreak(s)), bytes.Compare(r.By[:], s.By[:]),
 		cmp.Compare(r.Nonce, s.Nonce), cmp.Compare(r.Ask, s.Ask), cmp.Compare(r.Window.From, s.Window.From),
-		cmp.Compare(r.Window.Until, s.Window.Until), cmp.Compare(r.Expires, s.Expires), cmp.Compare(r.HandBack, s.HandBack))
+		cmp.Compare(r.Window.Until, s.Window.Until), cmp.Compare(r.Expires, s.Expires),
+		cmp.Compare(r.HandBack, s.HandBack))
 }
 
 // tied reports whether the random tie-break decides which node gets the last task.

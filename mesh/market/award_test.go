@@ -73,28 +73,53 @@ func TestDecide(t *testing.T) {
 		why    Reason
 		err    error
 	}{
-		"a lone bidder is paid the ceiling minus its penalty": {k: 1, nodes: []Candidate{asking(1, 100_000)}, want: []int{1}, rates: []record.Amount{500_000 - q}},
+		"a lone bidder is paid the ceiling minus its penalty": {
+			k: 1, nodes: []Candidate{asking(1, 100_000)}, want: []int{1}, rates: []record.Amount{500_000 - q},
+		},
 		"the cheapest bid is paid the second price": {k: 1, nodes: []Candidate{asking(1, 300_000), asking(2, 100_000)},
 			want: []int{2}, rates: []record.Amount{300_000}, wins: 99_999},
-		"with k tasks the first losing bid sets the price": {k: 2, nodes: []Candidate{asking(1, 100_000), asking(2, 150_000), asking(3, 250_000)},
-			want: []int{1, 2}, rates: []record.Amount{250_000, 250_000}, wins: 149_999},
-		"fewer bids than tasks": {k: 3, nodes: []Candidate{asking(1, 100_000)}, want: []int{1}, rates: []record.Amount{500_000 - q}},
+		"with k tasks the first losing bid sets the price": {k: 2,
+			nodes: []Candidate{asking(1, 100_000), asking(2, 150_000), asking(3, 250_000)},
+			want:  []int{1, 2}, rates: []record.Amount{250_000, 250_000}, wins: 149_999},
+		"fewer bids than tasks": {
+			k: 3, nodes: []Candidate{asking(1, 100_000)}, want: []int{1}, rates: []record.Amount{500_000 - q},
+		},
 		"an owner's two nodes do not set each other's price": {k: 1, nodes: []Candidate{
-			with(asking(1, 100_000), func(c *Candidate) { c.Owner = id(9) }), with(asking(2, 120_000), func(c *Candidate) { c.Owner = id(9) })},
+			with(asking(1, 100_000), func(c *Candidate) { c.Owner = id(9) }),
+			with(asking(2, 120_000), func(c *Candidate) { c.Owner = id(9) })},
 			want: []int{1}, rates: []record.Amount{500_000 - q}, wins: 100_000},
 		"a slow device is paid by work": {k: 1, nodes: []Candidate{
 			with(asking(1, 50_000), func(c *Candidate) { c.Advert.Device.Speed = 250 }), asking(2, 250_000)},
-			want: []int{1}, rates: []record.Amount{250_000 - (penalty(new(task()), new(with(good(1), func(c *Candidate) { c.Advert.Device.Speed = 250 })), 500_000) - q)},
-			wins: 200_000 + penalty(new(task()), new(with(good(1), func(c *Candidate) { c.Advert.Device.Speed = 250 })), 500_000) - q},
+			want: []int{1}, rates: []record.Amount{
+				250_000 - (penalty(new(task()), new(with(good(1), func(c *Candidate) { c.Advert.Device.Speed = 250 })),
+					500_000) - q),
+			},
+			wins: 200_000 + penalty(new(task()), new(with(good(1), func(c *Candidate) { c.Advert.Device.Speed = 250 })),
+				500_000) - q},
 		"score above the ceiling": {k: 1, nodes: []Candidate{asking(1, 500_000)}, why: TooExpensive, wins: 500_000 - q},
 		"a tie goes to the node with the oldest last lease": {k: 1, nodes: []Candidate{
-			with(asking(1, 100_000), func(c *Candidate) { c.Standing.Filled = 9 }), with(asking(2, 100_000), func(c *Candidate) { c.Standing.Filled = 5 })},
+			with(asking(1, 100_000), func(c *Candidate) { c.Standing.Filled = 9 }),
+			with(asking(2, 100_000), func(c *Candidate) { c.Standing.Filled = 5 })},
 			want: []int{2}, rates: []record.Amount{100_000}, wins: 99_999},
-		"a tie needs a beacon":                {k: 1, nodes: []Candidate{asking(1, 100_000), asking(2, 100_000)}, err: ErrTie},
-		"a tie among winners needs no beacon": {k: 2, nodes: []Candidate{asking(1, 100_000), asking(2, 100_000)}, want: []int{1, 2}, rates: []record.Amount{500_000 - q, 500_000 - q}},
-		"a beacon breaks a tie":               {k: 1, nodes: []Candidate{asking(1, 100_000), asking(2, 100_000)}, beacon: record.Ref{1}, want: []int{2}, rates: []record.Amount{100_000}, wins: 99_999},
-		"another beacon picks the other node": {k: 1, nodes: []Candidate{asking(1, 100_000), asking(2, 100_000)}, beacon: record.Ref{3}, want: []int{1}, rates: []record.Amount{100_000}, wins: 99_999},
-		"zero asks give a zero rate":          {k: 1, nodes: []Candidate{asking(1, 0), asking(2, 0)}, beacon: record.Ref{1}, want: []int{2}, rates: []record.Amount{0}},
+		"a tie needs a beacon": {
+			k: 1, nodes: []Candidate{asking(1, 100_000), asking(2, 100_000)}, err: ErrTie,
+		},
+		"a tie among winners needs no beacon": {
+			k: 2, nodes: []Candidate{asking(1, 100_000), asking(2, 100_000)}, want: []int{1, 2},
+			rates: []record.Amount{500_000 - q, 500_000 - q},
+		},
+		"a beacon breaks a tie": {
+			k: 1, nodes: []Candidate{asking(1, 100_000), asking(2, 100_000)}, beacon: record.Ref{1}, want: []int{2},
+			rates: []record.Amount{100_000}, wins: 99_999,
+		},
+		"another beacon picks the other node": {
+			k: 1, nodes: []Candidate{asking(1, 100_000), asking(2, 100_000)}, beacon: record.Ref{3}, want: []int{1},
+			rates: []record.Amount{100_000}, wins: 99_999,
+		},
+		"zero asks give a zero rate": {
+			k: 1, nodes: []Candidate{asking(1, 0), asking(2, 0)}, beacon: record.Ref{1}, want: []int{2},
+			rates: []record.Amount{0},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			of, bids := market(tc.nodes...)
@@ -114,7 +139,9 @@ func TestDecide(t *testing.T) {
 			for _, n := range tc.want {
 				want = append(want, id(n))
 			}
-			if slices.SortFunc(got, func(a, b record.NodeID) int { return int(a[0]) - int(b[0]) }); !slices.Equal(got, want) || !slices.Equal(rates, tc.rates) {
+			if slices.SortFunc(got, func(a, b record.NodeID) int {
+				return int(a[0]) - int(b[0])
+			}); !slices.Equal(got, want) || !slices.Equal(rates, tc.rates) {
 				t.Errorf("winners %v at %v, want %v at %v", got, rates, want, tc.rates)
 			}
 			if err == nil && len(res.Awards)+len(res.Unplaced) != tc.k {

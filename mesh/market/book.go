@@ -86,8 +86,9 @@ type lease struct {
 // runs from the book's first use, from the end of a process suspension, and, while no node advertises at all, from
 // when the job was enqueued.
 func NewBook(p record.Params, gracePeriod record.Millis) *Book {
-	return &Book{params: p, gracePeriod: gracePeriod, nodes: map[record.NodeID]*node{}, jobs: map[record.Ref]*queue{}, lastServed: map[record.NodeID]uint64{},
-		owned: map[record.NodeID][]record.NodeID{}, holds: map[taskKey]hold{}, leases: map[record.Ref]lease{}}
+	return &Book{params: p, gracePeriod: gracePeriod, nodes: map[record.NodeID]*node{}, jobs: map[record.Ref]*queue{},
+		lastServed: map[record.NodeID]uint64{},
+		owned:      map[record.NodeID][]record.NodeID{}, holds: map[taskKey]hold{}, leases: map[record.Ref]lease{}}
 }
 
 // Suspend stops assigning tasks to the node until the given time.
@@ -106,8 +107,10 @@ func (b *Book) Advert(now record.Millis, id record.NodeID, a record.Advert) erro
 	case a.Expires <= now || a.Expires > now+maxAdvertTTL:
 		return fmt.Errorf("%w: expires in %d ms, want at most 30 s", ErrAdvert, a.Expires-now)
 	case a.Slots == 0 || a.Slots > maxSlots || a.Free > a.Slots || len(a.Windows) > maxWindows:
-		return fmt.Errorf("%w: %d of %d slots free (at most %d), %d windows (at most %d)", ErrAdvert, a.Free, a.Slots, maxSlots, len(a.Windows), maxWindows)
-	case len(a.Region) > maxText || len(a.Device.Model) > maxText || len(a.Device.Backend) > maxText || len(a.Tiers) > maxText:
+		return fmt.Errorf("%w: %d of %d slots free (at most %d), %d windows (at most %d)",
+			ErrAdvert, a.Free, a.Slots, maxSlots, len(a.Windows), maxWindows)
+	case len(a.Region) > maxText || len(a.Device.Model) > maxText || len(a.Device.Backend) > maxText ||
+		len(a.Tiers) > maxText:
 		return fmt.Errorf("%w: a string or list is longer than %d", ErrAdvert, maxText)
 	case n != nil && n.advert.Expires > now && a.Seq <= n.advert.Seq:
 		return fmt.Errorf("%w: sequence number %d is not above %d", ErrAdvert, a.Seq, n.advert.Seq)
@@ -127,7 +130,8 @@ func (b *Book) Advert(now record.Millis, id record.NodeID, a record.Advert) erro
 func (b *Book) purge(now record.Millis) bool {
 	was := len(b.nodes)
 	for id, n := range b.nodes {
-		if n.advert.Expires+advertRetention <= now && n.busy == 0 && n.suspendedUntil <= now && n.reputation == (Reputation{}) {
+		if n.advert.Expires+advertRetention <= now && n.busy == 0 && n.suspendedUntil <= now &&
+			n.reputation == (Reputation{}) {
 			delete(b.nodes, id)
 			b.index = index{}
 		}
@@ -255,7 +259,10 @@ func (b *Book) Candidate(now record.Millis, id record.NodeID) Candidate {
 }
 
 func (n *node) candidate(now record.Millis) Candidate {
-	c := Candidate{ID: n.id, Owner: n.owner, Advert: n.advert, Standing: n.reputation.decayedTo(now), Age: now - n.since, RTT: n.rtt, Busy: n.busy}
+	c := Candidate{
+		ID: n.id, Owner: n.owner, Advert: n.advert, Standing: n.reputation.decayedTo(now), Age: now - n.since,
+		RTT: n.rtt, Busy: n.busy,
+	}
 	if max(n.backoffUntil, n.suspendedUntil, n.claimedUntil, n.poolHeldUntil) > now {
 		c.Busy = max(c.Busy, c.Advert.Slots)
 	}

@@ -70,7 +70,8 @@ func (w *testBook) lease(a Award) record.Entry {
 
 func (w *testBook) settle(lease record.Entry, end record.End) record.Entry {
 	w.Helper()
-	r, err := record.Sign(w.keys[lease.Lease.Value.Bid.By()], record.Receipt{Lease: lease.Lease.Ref(), Outcome: record.Outcome{Job: lease.Lease.Value.Job, End: end}})
+	r, err := record.Sign(w.keys[lease.Lease.Value.Bid.By()],
+		record.Receipt{Lease: lease.Lease.Ref(), Outcome: record.Outcome{Job: lease.Lease.Value.Job, End: end}})
 	if err != nil {
 		w.Fatal(err)
 	}
@@ -128,7 +129,8 @@ func TestBookPlacesWaitsAndFrees(t *testing.T) {
 	if steps := w.Next(now + 10_000); len(steps) != 0 {
 		t.Fatalf("leased slots were freed by a timeout: Next = %+v", steps)
 	}
-	if got := w.Candidate(now, leases[0].Lease.Value.Bid.By()); got.Busy != 2 && got.Busy != 1 || got.Standing.Filled != now {
+	if got := w.Candidate(now, leases[0].Lease.Value.Bid.By()); got.Busy != 2 && got.Busy != 1 ||
+		got.Standing.Filled != now {
 		t.Errorf("candidate %+v, want it busy and its last lease at now", got)
 	}
 	end := w.settle(leases[0], record.Exited)
@@ -314,7 +316,8 @@ func TestBookIsFair(t *testing.T) {
 		w.advertise(now, id, a)
 	}
 	w.Enqueue(now, gold)
-	if steps := w.Next(now); len(steps) != 2 || steps[0].Tasks[0].Job != gold.Job || steps[1].Tasks[0].Job != few.Job && steps[1].Tasks[0].Job != many[0].Job {
+	if steps := w.Next(now); len(steps) != 2 || steps[0].Tasks[0].Job != gold.Job ||
+		steps[1].Tasks[0].Job != few.Job && steps[1].Tasks[0].Job != many[0].Job {
 		t.Errorf("%+v, want gold first", steps)
 	}
 }
@@ -395,7 +398,8 @@ func TestQuote(t *testing.T) {
 	w, _ := newTestBook(t, 1, 2)
 	terms := task().Terms
 	q := w.Quote(now, terms, 0)
-	if q.Nodes != 2 || q.Fits != 2 || q.Low == 0 || q.Low > q.High || q.High > q.Ceiling || q.Ceiling != 500_000 || q.NoMatch != nil {
+	if q.Nodes != 2 || q.Fits != 2 || q.Low == 0 || q.Low > q.High || q.High > q.Ceiling || q.Ceiling != 500_000 ||
+		q.NoMatch != nil {
 		t.Errorf("%+v", q)
 	}
 	terms.MaxPrice = 1
@@ -427,7 +431,8 @@ func ExampleDecide() {
 		return
 	}
 	a := res.Awards[0]
-	fmt.Printf("node %d wins: asks %s per hour of reference work, is paid %s\n", a.Bid.By[0], a.Bid.Device.Rate(a.Bid.Ask), a.Rate)
+	fmt.Printf("node %d wins: asks %s per hour of reference work, is paid %s\n",
+		a.Bid.By[0], a.Bid.Device.Rate(a.Bid.Ask), a.Rate)
 	// Output: node 2 wins: asks 0.200000 per hour of reference work, is paid 0.300000
 }
 
@@ -435,12 +440,14 @@ func TestOffers(t *testing.T) {
 	w, _ := newTestBook(t, 1, 2)
 	terms := task().Terms
 	all := w.Offers(now, terms)
-	if len(all) != 2 || all[1].Why != nil || all[0].Rate > all[1].Rate || all[0].Time != 60_000_000/record.Millis(all[0].Device.Speed) {
+	if len(all) != 2 || all[1].Why != nil || all[0].Rate > all[1].Rate ||
+		all[0].Time != 60_000_000/record.Millis(all[0].Device.Speed) {
 		t.Fatalf("%+v", all)
 	}
 	terms.Needs.Node, terms.Needs.VRAM = all[1].Node, math.MaxUint64
 	got := w.Offers(now, terms)
-	if got[0].Node != all[1].Node || !slices.Equal(got[0].Why, []Reason{TooSmall}) || !slices.Equal(got[1].Why, []Reason{WrongNode, TooSmall}) {
+	if got[0].Node != all[1].Node || !slices.Equal(got[0].Why, []Reason{TooSmall}) ||
+		!slices.Equal(got[1].Why, []Reason{WrongNode, TooSmall}) {
 		t.Errorf("got %+v, want the node with the fewest reasons first and all reasons listed", got)
 	}
 }

@@ -33,8 +33,10 @@ const (
 	Later                          // a long enough window opens later, before the job expires
 )
 
-var reasons = [...]string{Stale: "stale-advert", WrongNode: "node", WrongRegion: "region", WrongTier: "tier", WrongModel: "gpu", TooSmall: "vram",
-	Simulated: "simulated", NoWindow: "window", TooFar: "rtt", Unreliable: "reliability", TooExpensive: "price", Declined: "declined",
+var reasons = [...]string{Stale: "stale-advert", WrongNode: "node", WrongRegion: "region", WrongTier: "tier",
+	WrongModel: "gpu", TooSmall: "vram",
+	Simulated: "simulated", NoWindow: "window", TooFar: "rtt", Unreliable: "reliability", TooExpensive: "price",
+	Declined:   "declined",
 	OtherOffer: "other-offer", Avoided: "avoided", Busy: "busy", Later: "later"}
 
 // String returns the reason's name.

@@ -16,44 +16,104 @@ func TestFilters(t *testing.T) {
 		sim  bool
 		want Reason
 	}{
-		"all is well":                                {},
-		"the advert ends now":                        {node: func(c *Candidate) { c.Advert.Expires = now }, want: Stale},
-		"another region":                             {task: func(t *Task) { t.Terms.Needs.Region = "us" }, want: WrongRegion},
-		"a subregion":                                {task: func(t *Task) { t.Terms.Needs.Region = "EU" }},
-		"a prefix that is not a subregion":           {task: func(t *Task) { t.Terms.Needs.Region = "eu-d" }, want: WrongRegion},
-		"a tier not sold":                            {task: func(t *Task) { t.Terms.Tier = record.Gold }, want: WrongTier},
-		"no tiers":                                   {node: func(c *Candidate) { c.Advert.Tiers = nil }, want: WrongTier},
-		"the model, spelled differently":             {task: func(t *Task) { t.Terms.Needs.Model = "rtx-4090" }},
-		"another node":                               {task: func(t *Task) { t.Terms.Needs.Node = record.NodeID{99} }, want: WrongNode},
-		"another model":                              {task: func(t *Task) { t.Terms.Needs.Model = "H100" }, want: WrongModel},
-		"just enough memory":                         {task: func(t *Task) { t.Terms.Needs.VRAM = 24 << 30 }},
-		"a byte too little":                          {task: func(t *Task) { t.Terms.Needs.VRAM = 24<<30 + 1 }, want: TooSmall},
-		"simulated":                                  {node: func(c *Candidate) { c.Advert.Device.Simulated = true }, want: Simulated},
-		"simulated, and allowed":                     {node: func(c *Candidate) { c.Advert.Device.Simulated = true }, sim: true},
-		"no window":                                  {node: func(c *Candidate) { c.Advert.Windows = nil }, want: NoWindow},
-		"a window that opens later":                  {node: func(c *Candidate) { c.Advert.Windows[0].From = now + 1 }, want: Later},
-		"a window that opens after the job expires":  {task: func(t *Task) { t.Terms.Expires = now + 1 }, node: func(c *Candidate) { c.Advert.Windows[0].From = now + 1 }, want: NoWindow},
-		"a window with exactly the safety margin":    {node: func(c *Candidate) { c.Advert.Windows[0].Until = now + 71_000 }},
-		"a window without the full safety margin":    {node: func(c *Candidate) { c.Advert.Windows[0].Until = now + 70_999 }, want: NoWindow},
-		"a slow device needs a longer window":        {node: func(c *Candidate) { c.Advert.Device.Speed, c.Advert.Ask = 10, 0 }, want: NoWindow},
-		"a slow device with a short wall-time limit": {node: func(c *Candidate) { c.Advert.Device.Speed, c.Advert.Ask = 10, 0 }, task: func(t *Task) { t.Terms.Limits.Wall = 60_000 }},
-		"near enough":                                {task: func(t *Task) { t.Terms.Needs.MaxRTT = 1 }},
-		"too far":                                    {task: func(t *Task) { t.Terms.Needs.MaxRTT = 1 }, node: func(c *Candidate) { c.RTT = 2 }, want: TooFar},
-		"unknown RTT":                                {task: func(t *Task) { t.Terms.Needs.MaxRTT = 1000 }, node: func(c *Candidate) { c.RTT = -1 }, want: TooFar},
-		"reliable":                                   {task: func(t *Task) { t.Terms.Needs.Reliability = 940_000 }},
-		"not reliable enough":                        {task: func(t *Task) { t.Terms.Needs.Reliability = 960_000 }, want: Unreliable},
-		"a newcomer":                                 {task: func(t *Task) { t.Terms.Needs.Reliability = 1 }, node: func(c *Candidate) { c.Standing = Reputation{} }, want: Unreliable},
-		"above the job's max price":                  {task: func(t *Task) { t.Terms.MaxPrice = 200_000 }, want: TooExpensive},
-		"above the mesh's reserve price":             {node: func(c *Candidate) { c.Advert.Ask = 500_000 }, task: func(t *Task) { t.Terms.MaxPrice = 900_000 }, want: TooExpensive},
-		"above its share of the total":               {task: func(t *Task) { t.Terms.MaxTotal, t.Terms.Shards = 6000, 2 }, want: TooExpensive},
-		"within its share":                           {task: func(t *Task) { t.Terms.MaxTotal, t.Terms.Shards = 7000, 2 }},
-		"an ask that overflows":                      {node: func(c *Candidate) { c.Advert.Ask = math.MaxUint64 }, want: TooExpensive},
-		"job limits that overflow":                   {task: func(t *Task) { t.Terms.MaxPrice, t.Terms.MaxTotal = math.MaxUint64, math.MaxUint64 }},
-		"unknown device speed":                       {node: func(c *Candidate) { c.Advert.Device.Speed = 0 }, task: func(t *Task) { t.Terms.Limits.Wall = 1 }, want: TooExpensive},
-		"lost it before":                             {task: func(t *Task) { t.Avoid = []record.NodeID{id(1)} }, want: Avoided},
-		"busy":                                       {node: func(c *Candidate) { c.Busy = 1 }, want: Busy},
-		"busy according to its advert":               {node: func(c *Candidate) { c.Advert.Free = 0 }, want: Busy},
-		"a permanent reason is reported first":       {node: func(c *Candidate) { c.Busy = 1 }, task: func(t *Task) { t.Terms.Tier = record.Gold }, want: WrongTier},
+		"all is well": {},
+		"the advert ends now": {node: func(c *Candidate) {
+			c.Advert.Expires = now
+		}, want: Stale},
+		"another region": {task: func(t *Task) {
+			t.Terms.Needs.Region = "us"
+		}, want: WrongRegion},
+		"a subregion": {task: func(t *Task) { t.Terms.Needs.Region = "EU" }},
+		"a prefix that is not a subregion": {task: func(t *Task) {
+			t.Terms.Needs.Region = "eu-d"
+		}, want: WrongRegion},
+		"a tier not sold": {task: func(t *Task) {
+			t.Terms.Tier = record.Gold
+		}, want: WrongTier},
+		"no tiers": {
+			node: func(c *Candidate) { c.Advert.Tiers = nil }, want: WrongTier,
+		},
+		"the model, spelled differently": {task: func(t *Task) { t.Terms.Needs.Model = "rtx-4090" }},
+		"another node": {task: func(t *Task) {
+			t.Terms.Needs.Node = record.NodeID{99}
+		}, want: WrongNode},
+		"another model": {task: func(t *Task) {
+			t.Terms.Needs.Model = "H100"
+		}, want: WrongModel},
+		"just enough memory": {task: func(t *Task) { t.Terms.Needs.VRAM = 24 << 30 }},
+		"a byte too little": {task: func(t *Task) {
+			t.Terms.Needs.VRAM = 24<<30 + 1
+		}, want: TooSmall},
+		"simulated": {node: func(c *Candidate) {
+			c.Advert.Device.Simulated = true
+		}, want: Simulated},
+		"simulated, and allowed": {node: func(c *Candidate) {
+			c.Advert.Device.Simulated = true
+		}, sim: true},
+		"no window": {node: func(c *Candidate) {
+			c.Advert.Windows = nil
+		}, want: NoWindow},
+		"a window that opens later": {node: func(c *Candidate) {
+			c.Advert.Windows[0].From = now + 1
+		}, want: Later},
+		"a window that opens after the job expires": {task: func(t *Task) {
+			t.Terms.Expires = now + 1
+		}, node: func(c *Candidate) { c.Advert.Windows[0].From = now + 1 }, want: NoWindow},
+		"a window with exactly the safety margin": {node: func(c *Candidate) {
+			c.Advert.Windows[0].Until = now + 71_000
+		}},
+		"a window without the full safety margin": {node: func(c *Candidate) {
+			c.Advert.Windows[0].Until = now + 70_999
+		}, want: NoWindow},
+		"a slow device needs a longer window": {node: func(c *Candidate) {
+			c.Advert.Device.Speed, c.Advert.Ask = 10, 0
+		}, want: NoWindow},
+		"a slow device with a short wall-time limit": {node: func(c *Candidate) {
+			c.Advert.Device.Speed, c.Advert.Ask = 10, 0
+		}, task: func(t *Task) { t.Terms.Limits.Wall = 60_000 }},
+		"near enough": {task: func(t *Task) { t.Terms.Needs.MaxRTT = 1 }},
+		"too far": {task: func(t *Task) {
+			t.Terms.Needs.MaxRTT = 1
+		}, node: func(c *Candidate) { c.RTT = 2 }, want: TooFar},
+		"unknown RTT": {task: func(t *Task) {
+			t.Terms.Needs.MaxRTT = 1000
+		}, node: func(c *Candidate) { c.RTT = -1 }, want: TooFar},
+		"reliable": {task: func(t *Task) { t.Terms.Needs.Reliability = 940_000 }},
+		"not reliable enough": {task: func(t *Task) {
+			t.Terms.Needs.Reliability = 960_000
+		}, want: Unreliable},
+		"a newcomer": {task: func(t *Task) {
+			t.Terms.Needs.Reliability = 1
+		}, node: func(c *Candidate) { c.Standing = Reputation{} }, want: Unreliable},
+		"above the job's max price": {task: func(t *Task) {
+			t.Terms.MaxPrice = 200_000
+		}, want: TooExpensive},
+		"above the mesh's reserve price": {node: func(c *Candidate) {
+			c.Advert.Ask = 500_000
+		}, task: func(t *Task) { t.Terms.MaxPrice = 900_000 }, want: TooExpensive},
+		"above its share of the total": {task: func(t *Task) {
+			t.Terms.MaxTotal, t.Terms.Shards = 6000, 2
+		}, want: TooExpensive},
+		"within its share": {task: func(t *Task) {
+			t.Terms.MaxTotal, t.Terms.Shards = 7000, 2
+		}},
+		"an ask that overflows": {node: func(c *Candidate) {
+			c.Advert.Ask = math.MaxUint64
+		}, want: TooExpensive},
+		"job limits that overflow": {task: func(t *Task) {
+			t.Terms.MaxPrice, t.Terms.MaxTotal = math.MaxUint64, math.MaxUint64
+		}},
+		"unknown device speed": {node: func(c *Candidate) {
+			c.Advert.Device.Speed = 0
+		}, task: func(t *Task) { t.Terms.Limits.Wall = 1 }, want: TooExpensive},
+		"lost it before": {task: func(t *Task) {
+			t.Avoid = []record.NodeID{id(1)}
+		}, want: Avoided},
+		"busy":                         {node: func(c *Candidate) { c.Busy = 1 }, want: Busy},
+		"busy according to its advert": {node: func(c *Candidate) { c.Advert.Free = 0 }, want: Busy},
+		"a permanent reason is reported first": {node: func(c *Candidate) { c.Busy = 1 }, task: func(t *Task) {
+			t.Terms.Tier = record.Gold
+		}, want: WrongTier},
 	} {
 		t.Run(name, func(t *testing.T) {
 			k, c, p := task(), good(1), record.DefaultParams()
@@ -77,10 +137,14 @@ func TestScoreOrdering(t *testing.T) {
 		task          func(*Task)
 		better, worse func(*Candidate)
 	}{
-		"a more reliable node wins":            {worse: func(c *Candidate) { c.Standing = Reputation{Good: 10 * ppm, Bad: 3 * ppm} }},
+		"a more reliable node wins": {worse: func(c *Candidate) {
+			c.Standing = Reputation{Good: 10 * ppm, Bad: 3 * ppm}
+		}},
 		"a node with longer uptime wins":       {worse: func(c *Candidate) { c.Age = 0 }},
 		"a closer node wins at the same price": {worse: func(c *Candidate) { c.RTT = 30 }},
-		"price outweighs latency by default":   {better: func(c *Candidate) { c.RTT = 200 }, worse: func(c *Candidate) { c.Advert.Ask += 20_000 }},
+		"price outweighs latency by default": {better: func(c *Candidate) { c.RTT = 200 }, worse: func(c *Candidate) {
+			c.Advert.Ask += 20_000
+		}},
 		"latency outweighs price with Near": {task: func(t *Task) { t.Terms.Needs.Near = id(99) },
 			better: func(c *Candidate) { c.Advert.Ask += 90_000 }, worse: func(c *Candidate) { c.RTT = 30 }},
 		"a node with a known RTT wins":  {worse: func(c *Candidate) { c.RTT = -1 }},
@@ -167,7 +231,8 @@ func TestSurvival(t *testing.T) {
 	for _, tc := range []struct {
 		age, span record.Millis
 		want      uint64
-	}{{0, h, 370_000}, {h, h, 660_000}, {4 * h, h, 820_000}, {12 * h, h, 890_000}, {99 * h, h, 890_000}, {h / 2, h, 515_000},
+	}{{0, h, 370_000}, {h, h, 660_000}, {4 * h, h, 820_000}, {12 * h, h, 890_000}, {99 * h, h, 890_000},
+		{h / 2, h, 515_000},
 		{0, h / 2, 685_000}, {0, 0, ppm}, {0, 9 * h, 370_000}, {-1, h, 370_000}} {
 		if got := survival(tc.age, tc.span); got != tc.want {
 			t.Errorf("survival(%d, %d) = %d, want %d", tc.age, tc.span, got, tc.want)
@@ -193,7 +258,8 @@ func TestNoMatch(t *testing.T) {
 		"no nodes": {text: "no provider fits: none is connected"},
 		"price": {task: func(t *Task) { t.Terms.MaxPrice, t.Terms.Needs.VRAM = 100_000, 24<<30 },
 			nodes: []Candidate{expensive(1, 400_000), expensive(2, 450_000), expensive(3, 420_000), small},
-			text:  "no provider fits: 1 has less than 24 GiB VRAM, 3 ask more than 0.10 cr/GPU-h (nearest asks 0.40)", next: "--max-price 0.41"},
+			text:  "no provider fits: 1 has less than 24 GiB VRAM, 3 ask more than 0.10 cr/GPU-h (nearest asks 0.40)",
+			next:  "--max-price 0.41"},
 		"price above the mesh's reserve price": {nodes: []Candidate{expensive(1, 600_000)},
 			text: "no provider fits: 1 asks more than 0.50 cr/GPU-h, the highest price of this mesh (nearest asks 0.60)"},
 		"total": {task: func(t *Task) { t.Terms.MaxTotal = 1000 }, nodes: []Candidate{expensive(1, 200_000)},
@@ -208,13 +274,17 @@ func TestNoMatch(t *testing.T) {
 			text: "no provider fits: 2 do not sell tier gold", next: "--tier bronze"},
 		"region": {task: func(t *Task) { t.Terms.Needs.Region = "us" }, nodes: []Candidate{good(1)},
 			text: "no provider fits: 1 is outside region us", next: "--region eu-de"},
-		"region with shell and terminal escapes": {task: func(t *Task) { t.Terms.Needs.Region = "us" }, nodes: []Candidate{hostile},
+		"region with shell and terminal escapes": {task: func(t *Task) {
+			t.Terms.Needs.Region = "us"
+		}, nodes: []Candidate{hostile},
 			text: "no provider fits: 1 is outside region us", next: `--region "\x1b[2J; rm"`},
 		"distance unknown": {task: func(t *Task) { t.Terms.Needs.MaxRTT = 10 }, nodes: []Candidate{unmeasured},
 			text: "no provider fits: 1 is farther than 10 ms"},
 		"model": {task: func(t *Task) { t.Terms.Needs.Model = "H100" }, nodes: []Candidate{good(1)},
 			text: "no provider fits: 1 is not of model H100", next: `--gpu "NVIDIA GeForce RTX 4090"`},
-		"two reasons at once": {task: func(t *Task) { t.Terms.Needs.Region, t.Terms.Tier = "us", record.Gold }, nodes: []Candidate{good(1)},
+		"two reasons at once": {task: func(t *Task) {
+			t.Terms.Needs.Region, t.Terms.Tier = "us", record.Gold
+		}, nodes: []Candidate{good(1)},
 			text: "no provider fits: 1 is outside region us"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -98,7 +98,8 @@ func (x *index) assign(now record.Millis, n *node) (indexEntry, bool) {
 	}
 	n.bucket, n.indexedRate = x.buckets[c], a.Device.Rate(a.Ask)
 	q := n.reputation.decayedTo(now).Reliability()
-	return indexEntry{rate: n.indexedRate, since: n.since, node: n, minPenalty: uint32(riskPenalty(q, 0, 0) + latencyPenalty(false, n.rtt)),
+	return indexEntry{rate: n.indexedRate, since: n.since, node: n,
+		minPenalty:  uint32(riskPenalty(q, 0, 0) + latencyPenalty(false, n.rtt)),
 		reliability: q, speed: a.Device.Speed, rtt: int32(min(max(n.rtt, -1), 1<<30))}, true
 }
 
@@ -111,7 +112,8 @@ func (s scored) compare(r scored) int {
 	if s.score != r.score {
 		return cmp.Compare(s.score, r.score)
 	}
-	return cmp.Or(cmp.Compare(s.node.reputation.Filled, r.node.reputation.Filled), bytes.Compare(s.node.id[:], r.node.id[:]))
+	return cmp.Or(cmp.Compare(s.node.reputation.Filled, r.node.reputation.Filled),
+		bytes.Compare(s.node.id[:], r.node.id[:]))
 }
 
 // lowest returns the nodes with the lowest scores for t among the matching device classes, in ascending order.
@@ -124,7 +126,8 @@ func (x *index) lowest(now record.Millis, t *Task, ceiling record.Amount, most i
 			if e.rate+ceiling*record.Amount(e.minPenalty)/ppm > top || e.reliability < need.Reliability {
 				continue
 			}
-			share := riskPenalty(e.reliability, now-e.since, span(work, t.Terms.Limits.Wall, e.speed)) + latencyPenalty(near, record.Millis(e.rtt))
+			share := riskPenalty(e.reliability, now-e.since, span(work, t.Terms.Limits.Wall, e.speed)) +
+				latencyPenalty(near, record.Millis(e.rtt))
 			s := scored{e.rate + ceiling*record.Amount(share)/ppm, e.node}
 			if s.score > top {
 				continue

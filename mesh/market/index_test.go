@@ -11,7 +11,8 @@ import (
 
 var (
 	regions = []string{"eu-de", "eu-fr", "eu-se", "us-east", "us-west", "ap-jp", "ap-in", "sa-br"}
-	devices = []record.Device{{Model: "T4", VRAM: 16 << 30, Speed: 400}, {Model: "RTX 3060", VRAM: 12 << 30, Speed: 640},
+	devices = []record.Device{{Model: "T4", VRAM: 16 << 30, Speed: 400},
+		{Model: "RTX 3060", VRAM: 12 << 30, Speed: 640},
 		{Model: "V100", VRAM: 32 << 30, Speed: 700}, {Model: "A100", VRAM: 80 << 30, Speed: 975},
 		{Model: "RTX 3090", VRAM: 24 << 30, Speed: 1780}, {Model: "RTX 4090", VRAM: 24 << 30, Speed: 2000}}
 )
@@ -23,12 +24,15 @@ func wideID(i int) record.NodeID { return record.NodeID{byte(i), byte(i >> 8), b
 func advertiseRandom(t testing.TB, b *Book, r *rand.Rand, at record.Millis, i int, step record.Amount) {
 	a, n := good(0).Advert, b.node(wideID(i)) // create the node first, to bypass the maxNodes limit
 	a.Seq, a.Expires, a.Free = n.advert.Seq+1, at+30_000, uint32(min(r.IntN(3), 1))
-	a.Region, a.Device, a.Windows[0].Until = regions[r.IntN(len(regions))], devices[r.IntN(len(devices))], at+record.Millis(r.IntN(day))
+	a.Region, a.Device, a.Windows[0].Until = regions[r.IntN(len(regions))], devices[r.IntN(len(devices))],
+		at+record.Millis(r.IntN(day))
 	a.Ask = record.Amount(200_000*math.Exp(.35*r.NormFloat64())) / step * step * record.Amount(a.Device.Speed) / 1000
 	if err := b.Advert(at, n.id, a); err != nil {
 		t.Fatal(err)
 	}
-	n.reputation = Reputation{Good: r.Uint64N(5) * 40 * ppm, Bad: r.Uint64N(3) * ppm, Day: int64(at / day), Filled: record.Millis(r.IntN(3))}
+	n.reputation = Reputation{
+		Good: r.Uint64N(5) * 40 * ppm, Bad: r.Uint64N(3) * ppm, Day: int64(at / day), Filled: record.Millis(r.IntN(3)),
+	}
 	n.since -= record.Millis(r.IntN(4)) * 5 * 3_600_000
 	b.SetRTT(n.id, record.Millis(r.IntN(8)*25-1))
 }
@@ -52,12 +56,16 @@ func TestIndexEqualsLinearScan(t *testing.T) {
 		k.Work, k.Terms.MaxPrice = record.Work(r.Int64N(3*hour)), record.Amount(100_000+r.IntN(400_000))
 		k.Terms.Needs = []record.Needs{{}, {Region: "EU"}, {Model: "rtx", VRAM: 20 << 30}, {Near: id(1), MaxRTT: 60},
 			{Reliability: 950_000}, {Node: wideID(r.IntN(nodes))}}[r.IntN(6)]
-		q, most := &queue{tasks: []*Task{&k}, declined: map[record.NodeID]bool{wideID(r.IntN(nodes)): true}}, 1+r.IntN(60)
+		q, most := &queue{
+			tasks: []*Task{&k}, declined: map[record.NodeID]bool{wideID(r.IntN(nodes)): true},
+		}, 1+r.IntN(60)
 		want := ids(b.census(at, k, b.candidates(at), q.declined).fits)
 		want = want[:min(most, len(want))]
 		b.reindex(at)
-		if got := b.cheapest(at, q, most); !slices.EqualFunc(got, want, func(c Candidate, id record.NodeID) bool { return c.ID == id }) {
-			t.Fatalf("round %d, %+v: the index (%d nodes) and a linear scan (%d nodes) disagree", round, k.Terms.Needs, len(got), len(want))
+		if got := b.cheapest(at, q, most); !slices.EqualFunc(got, want,
+			func(c Candidate, id record.NodeID) bool { return c.ID == id }) {
+			t.Fatalf("round %d, %+v: the index (%d nodes) and a linear scan (%d nodes) disagree",
+				round, k.Terms.Needs, len(got), len(want))
 		}
 		if len(want) > 0 {
 			found++

@@ -177,9 +177,13 @@ func (n *census) relax(r Reason, cs []Candidate) (Relaxation, bool) {
 	first := cs[0].Advert
 	switch r {
 	case WrongRegion:
-		return n.tryRelaxation(r, "--region "+shellQuote(first.Region), cs, func(t *Task) { t.Terms.Needs.Region = first.Region })
+		return n.tryRelaxation(r, "--region "+shellQuote(first.Region), cs, func(t *Task) {
+			t.Terms.Needs.Region = first.Region
+		})
 	case WrongModel:
-		return n.tryRelaxation(r, "--gpu "+shellQuote(first.Device.Model), cs, func(t *Task) { t.Terms.Needs.Model = first.Device.Model })
+		return n.tryRelaxation(r, "--gpu "+shellQuote(first.Device.Model), cs, func(t *Task) {
+			t.Terms.Needs.Model = first.Device.Model
+		})
 	case WrongTier:
 		for tier := record.Bronze; tier <= record.Gold; tier++ {
 			if x, ok := n.tryRelaxation(r, "--tier "+tier.String(), cs, func(t *Task) { t.Terms.Tier = tier }); ok {
@@ -187,7 +191,9 @@ func (n *census) relax(r Reason, cs []Candidate) (Relaxation, bool) {
 			}
 		}
 	case TooSmall:
-		most := slices.MaxFunc(cs, func(a, b Candidate) int { return cmp.Compare(a.Advert.Device.VRAM, b.Advert.Device.VRAM) }).Advert.Device.VRAM
+		most := slices.MaxFunc(cs, func(a, b Candidate) int {
+			return cmp.Compare(a.Advert.Device.VRAM, b.Advert.Device.VRAM)
+		}).Advert.Device.VRAM
 		flag := "--min-vram " + strings.ReplaceAll(formatBytes(most), " ", "")
 		return n.tryRelaxation(r, flag, cs, func(t *Task) { t.Terms.Needs.VRAM = most })
 	case TooFar:
@@ -197,7 +203,9 @@ func (n *census) relax(r Reason, cs []Candidate) (Relaxation, bool) {
 		for _, c := range cs {
 			most = max(most, c.Standing.Reliability())
 		}
-		return n.tryRelaxation(r, "--min-reliability "+formatPPM(most), cs, func(t *Task) { t.Terms.Needs.Reliability = most })
+		return n.tryRelaxation(r, "--min-reliability "+formatPPM(most), cs, func(t *Task) {
+			t.Terms.Needs.Reliability = most
+		})
 	case TooExpensive:
 		return n.relaxPrice(cs)
 	}
@@ -215,7 +223,9 @@ func (n *census) relaxRTT(cs []Candidate) (Relaxation, bool) {
 	if least < 0 {
 		return Relaxation{}, false
 	}
-	return n.tryRelaxation(TooFar, fmt.Sprintf("--max-rtt %dms", least), cs, func(t *Task) { t.Terms.Needs.MaxRTT = least })
+	return n.tryRelaxation(TooFar, fmt.Sprintf("--max-rtt %dms", least), cs, func(t *Task) {
+		t.Terms.Needs.MaxRTT = least
+	})
 }
 
 // tryRelaxation applies change to a copy of the task and counts the candidates that become eligible.

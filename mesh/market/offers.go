@@ -37,7 +37,8 @@ func (b *Book) OffersFor(now record.Millis, t Task) []Offer {
 		offers, scores[c.ID] = append(offers, o), score
 	}
 	slices.SortFunc(offers, func(x, y Offer) int {
-		return cmp.Or(len(x.Why)-len(y.Why), cmp.Compare(scores[x.Node], scores[y.Node]), bytes.Compare(x.Node[:], y.Node[:]))
+		return cmp.Or(len(x.Why)-len(y.Why), cmp.Compare(scores[x.Node], scores[y.Node]),
+			bytes.Compare(x.Node[:], y.Node[:]))
 	})
 	return offers
 }
@@ -59,7 +60,8 @@ type Row struct {
 // void reports whether the bid is excluded from the step's auction because it is expired, unsolicited or has too
 // short a window.
 func (s Step) void(x *Bid, now record.Millis) bool {
-	return x.Expires <= now || !slices.Contains(s.Ask, x.By) || !fitsWindow(x.Window, now, s.Tasks[0].requiredWindow(x.Device.Speed))
+	return x.Expires <= now || !slices.Contains(s.Ask, x.By) ||
+		!fitsWindow(x.Window, now, s.Tasks[0].requiredWindow(x.Device.Speed))
 }
 
 // Rows returns the outcome of each bid, given the result that Decide just returned.
@@ -96,11 +98,16 @@ func (b *Book) FitsAt(now record.Millis, t Task, id record.NodeID, top record.Am
 // Params returns the current market parameters.
 func (b *Book) Params() record.Params { return b.params }
 
-var explanations = [...]string{Stale: "no longer answers", WrongNode: "is not the node of --node", WrongRegion: "is outside --region",
-	WrongTier: "does not sell this --tier", WrongModel: "is not the model of --gpu", TooSmall: "has less than --min-vram",
-	Simulated: "is simulated, which this mesh does not let earn", NoWindow: "is not for sale long enough", TooFar: "is farther than --max-rtt",
-	Unreliable: "is below --min-reliability", TooExpensive: "costs more than --max-price, --max-total or the mesh allows",
-	Declined: "declines this job", OtherOffer: "bids other than it advertises", Avoided: "lost this task before", Busy: "is busy now",
+var explanations = [...]string{Stale: "no longer answers", WrongNode: "is not the node of --node",
+	WrongRegion: "is outside --region",
+	WrongTier:   "does not sell this --tier", WrongModel: "is not the model of --gpu",
+	TooSmall:  "has less than --min-vram",
+	Simulated: "is simulated, which this mesh does not let earn", NoWindow: "is not for sale long enough",
+	TooFar:       "is farther than --max-rtt",
+	Unreliable:   "is below --min-reliability",
+	TooExpensive: "costs more than --max-price, --max-total or the mesh allows",
+	Declined:     "declines this job", OtherOffer: "bids other than it advertises", Avoided: "lost this task before",
+	Busy:  "is busy now",
 	Later: "has a window that is long enough later"}
 
 // Explain describes the reason as a phrase about a node, such as "is busy now".

@@ -143,7 +143,8 @@ func (b *Book) Assign(now record.Millis, s Step, bids []Bid) Result {
 // Advertises reports whether the node is not suspended and currently advertises d's model with at least d's memory.
 func (b *Book) Advertises(now record.Millis, id record.NodeID, d record.Device) bool {
 	n := b.nodes[id]
-	return n != nil && n.suspendedUntil <= now && n.advert.Expires > now && n.advert.Device.Model == d.Model && n.advert.Device.VRAM >= d.VRAM
+	return n != nil && n.suspendedUntil <= now && n.advert.Expires > now && n.advert.Device.Model == d.Model &&
+		n.advert.Device.VRAM >= d.VRAM
 }
 
 // HeldOffers returns the nodes of the holding that could start the job now.

@@ -69,7 +69,8 @@ func Preempt(now record.Millis, waiting []Task, runs []Run, all []Candidate, p r
 		i := slices.IndexFunc(runs, func(r Run) bool { return r.Leaving && candidates[r.Node] })
 		if i < 0 {
 			i = slices.IndexFunc(runs, func(r Run) bool {
-				return candidates[r.Node] && r.preemptibleBy(t.Terms.Tier, now) && (r.Tier != record.Bronze || bronze > slots/bronzeShare)
+				return candidates[r.Node] && r.preemptibleBy(t.Terms.Tier, now) &&
+					(r.Tier != record.Bronze || bronze > slots/bronzeShare)
 			})
 		}
 		if i < 0 {

@@ -15,7 +15,10 @@ func TestPreempt(t *testing.T) {
 	}
 	silver := waits(record.Silver, 120_000)
 	run := func(lease byte, change func(*Run)) Run {
-		r := Run{Lease: record.Ref{lease}, Node: good(1).ID, Tier: record.Bronze, Opened: now - 7_199_999, Since: now - 120_001, Preempted: 1, Most: 2, Saved: true}
+		r := Run{
+			Lease: record.Ref{lease}, Node: good(1).ID, Tier: record.Bronze, Opened: now - 7_199_999,
+			Since: now - 120_001, Preempted: 1, Most: 2, Saved: true,
+		}
 		if change != nil {
 			change(&r)
 		}
@@ -37,26 +40,69 @@ func TestPreempt(t *testing.T) {
 		nodes   []Candidate // nil means one node whose only slot is busy
 		want    []byte      // leases that should be preempted
 	}{
-		"silver preempts bronze":                                 {waiting: []Task{silver}, runs: one, want: []byte{1}},
-		"gold preempts bronze":                                   {waiting: []Task{waits(record.Gold, 1e6)}, runs: one, want: []byte{1}},
-		"gold preempts silver":                                   {waiting: []Task{waits(record.Gold, 1e6)}, runs: []Run{run(1, func(r *Run) { r.Tier = record.Silver })}, want: []byte{1}},
-		"silver does not preempt silver":                         {waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Tier = record.Silver })}},
-		"bronze never preempts":                                  {waiting: []Task{waits(record.Bronze, 1e6)}, runs: one},
-		"no task is waiting":                                     {runs: one},
-		"the task has not waited long enough":                    {waiting: []Task{waits(record.Silver, 119_999)}, runs: one},
-		"the run has just begun":                                 {waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Since++ })}},
-		"the job is two hours old":                               {waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Opened-- })}},
-		"already preempted twice":                                {waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Preempted, r.Most = 2, 9 })}},
-		"the job's preemption limit is reached":                  {waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Most = 1 })}},
-		"the run has no checkpoint":                              {waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Saved = false })}},
-		"another node is free":                                   {waiting: []Task{silver}, runs: one, nodes: []Candidate{slots(1, 0), idle}},
-		"the run's node does not fit":                            {waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Node = good(2).ID })}},
-		"another run is already being preempted":                 {waiting: []Task{silver}, runs: []Run{run(1, nil), run(2, func(r *Run) { r.Leaving = true })}, nodes: []Candidate{slots(2, 0)}},
-		"one run is being preempted and two tasks wait":          {waiting: []Task{silver, silver}, runs: []Run{run(1, nil), run(2, func(r *Run) { r.Leaving = true })}, nodes: []Candidate{slots(2, 0)}, want: []byte{1}},
-		"bronze is preempted before silver":                      {waiting: []Task{waits(record.Gold, 1e6)}, runs: []Run{run(1, func(r *Run) { r.Tier = record.Silver }), run(2, nil)}, nodes: []Candidate{slots(2, 0)}, want: []byte{2}},
-		"the most recently started run is preempted":             {waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Since -= 5 }), run(2, nil), run(3, func(r *Run) { r.Since-- })}, nodes: []Candidate{slots(3, 0)}, want: []byte{2}},
-		"bronze keeps a quarter of the slots":                    {waiting: []Task{silver, silver, silver}, runs: []Run{run(1, nil), run(2, nil), run(3, nil)}, nodes: []Candidate{slots(4, 0)}, want: []byte{1, 2}},
-		"runs being preempted do not count towards that quarter": {waiting: []Task{silver, silver}, runs: []Run{run(1, nil), run(2, func(r *Run) { r.Leaving = true })}, nodes: []Candidate{slots(4, 0)}},
+		"silver preempts bronze": {waiting: []Task{silver}, runs: one, want: []byte{1}},
+		"gold preempts bronze": {
+			waiting: []Task{waits(record.Gold, 1e6)}, runs: one, want: []byte{1},
+		},
+		"gold preempts silver": {
+			waiting: []Task{waits(record.Gold, 1e6)}, runs: []Run{run(1, func(r *Run) { r.Tier = record.Silver })},
+			want: []byte{1},
+		},
+		"silver does not preempt silver": {
+			waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Tier = record.Silver })},
+		},
+		"bronze never preempts": {
+			waiting: []Task{waits(record.Bronze, 1e6)}, runs: one,
+		},
+		"no task is waiting": {runs: one},
+		"the task has not waited long enough": {
+			waiting: []Task{waits(record.Silver, 119_999)}, runs: one,
+		},
+		"the run has just begun": {
+			waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Since++ })},
+		},
+		"the job is two hours old": {
+			waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Opened-- })},
+		},
+		"already preempted twice": {
+			waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Preempted, r.Most = 2, 9 })},
+		},
+		"the job's preemption limit is reached": {
+			waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Most = 1 })},
+		},
+		"the run has no checkpoint": {
+			waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Saved = false })},
+		},
+		"another node is free": {
+			waiting: []Task{silver}, runs: one, nodes: []Candidate{slots(1, 0), idle},
+		},
+		"the run's node does not fit": {
+			waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Node = good(2).ID })},
+		},
+		"another run is already being preempted": {
+			waiting: []Task{silver}, runs: []Run{run(1, nil), run(2, func(r *Run) { r.Leaving = true })},
+			nodes: []Candidate{slots(2, 0)},
+		},
+		"one run is being preempted and two tasks wait": {
+			waiting: []Task{silver, silver}, runs: []Run{run(1, nil), run(2, func(r *Run) { r.Leaving = true })},
+			nodes: []Candidate{slots(2, 0)}, want: []byte{1},
+		},
+		"bronze is preempted before silver": {
+			waiting: []Task{waits(record.Gold, 1e6)}, runs: []Run{run(1, func(r *Run) { r.Tier = record.Silver }),
+				run(2, nil)}, nodes: []Candidate{slots(2, 0)}, want: []byte{2},
+		},
+		"the most recently started run is preempted": {
+			waiting: []Task{silver}, runs: []Run{run(1, func(r *Run) { r.Since -= 5 }), run(2, nil),
+				run(3, func(r *Run) { r.Since-- })}, nodes: []Candidate{slots(3, 0)}, want: []byte{2},
+		},
+		"bronze keeps a quarter of the slots": {
+			waiting: []Task{silver, silver, silver}, runs: []Run{run(1, nil), run(2, nil), run(3, nil)},
+			nodes: []Candidate{slots(4, 0)}, want: []byte{1, 2},
+		},
+		"runs being preempted do not count towards that quarter": {
+			waiting: []Task{silver, silver}, runs: []Run{run(1, nil), run(2, func(r *Run) { r.Leaving = true })},
+			nodes: []Candidate{slots(4, 0)},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if tc.nodes == nil {
@@ -86,7 +132,12 @@ func TestBookPreempts(t *testing.T) {
 	waits := task()
 	waits.Job, waits.Terms.Tier, waits.Since = record.Ref{8}, record.Silver, now-120_000
 	w.Enqueue(now, waits)
-	runs := []Run{{Lease: lease.Lease.Ref(), Node: ids[0], Tier: record.Bronze, Opened: now - 200_000, Since: now - 200_000, Most: 1, Saved: true}}
+	runs := []Run{
+		{
+			Lease: lease.Lease.Ref(), Node: ids[0], Tier: record.Bronze, Opened: now - 200_000, Since: now - 200_000,
+			Most: 1, Saved: true,
+		},
+	}
 	if got := w.Preempt(now, runs); !slices.Equal(got, runs) {
 		t.Errorf("Preempt = %+v, want the one that runs", got)
 	}

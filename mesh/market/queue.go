@@ -38,7 +38,10 @@ func (b *Book) Enqueue(now record.Millis, tasks ...Task) {
 	for _, t := range tasks {
 		q := b.jobs[t.Job]
 		if q == nil {
-			q = &queue{job: t.Job, terms: t.Terms, tenant: t.Tenant, asked: map[uint32]bool{}, declined: map[record.NodeID]bool{}, enqueuedAt: now}
+			q = &queue{
+				job: t.Job, terms: t.Terms, tenant: t.Tenant, asked: map[uint32]bool{},
+				declined: map[record.NodeID]bool{}, enqueuedAt: now,
+			}
 			b.jobs[t.Job] = q
 		}
 		q.put(t)
@@ -139,7 +142,8 @@ func (b *Book) order(now record.Millis) []*queue {
 		}
 	}
 	slices.SortFunc(qs, func(x, y *queue) int {
-		return cmp.Or(cmp.Compare(y.terms.Tier, x.terms.Tier), cmp.Compare(y.ratio, x.ratio), cmp.Compare(x.lastStep, y.lastStep),
+		return cmp.Or(cmp.Compare(y.terms.Tier, x.terms.Tier), cmp.Compare(y.ratio, x.ratio),
+			cmp.Compare(x.lastStep, y.lastStep),
 			cmp.Compare(x.tasks[0].Since, y.tasks[0].Since), bytes.Compare(x.job[:], y.job[:]))
 	})
 	type lane struct {
@@ -153,7 +157,8 @@ func (b *Book) order(now record.Millis) []*queue {
 		jobs[l]++
 	}
 	slices.SortStableFunc(qs, func(x, y *queue) int {
-		return cmp.Or(cmp.Compare(y.terms.Tier, x.terms.Tier), cmp.Compare(x.rankInTenant, y.rankInTenant), cmp.Compare(b.lastServed[x.tenant], b.lastServed[y.tenant]))
+		return cmp.Or(cmp.Compare(y.terms.Tier, x.terms.Tier), cmp.Compare(x.rankInTenant, y.rankInTenant),
+			cmp.Compare(b.lastServed[x.tenant], b.lastServed[y.tenant]))
 	})
 	return qs
 }
@@ -162,7 +167,8 @@ func (b *Book) order(now record.Millis) []*queue {
 // small jobs overtake large ones until the large ones have waited proportionally longer.
 func (q *queue) responseRatio(now record.Millis) uint64 {
 	t := q.tasks[0]
-	return record.MulDiv(uint64(max(now-t.Since, 0)), hour*1000/uint64(len(q.tasks)), uint64(cmp.Or(t.Past.work(), t.work())))
+	return record.MulDiv(uint64(max(now-t.Since, 0)), hour*1000/uint64(len(q.tasks)),
+		uint64(cmp.Or(t.Past.work(), t.work())))
 }
 
 // mustWait reports whether q has an eligible node but none that is available now. It stops as early as possible,
@@ -229,7 +235,8 @@ func (q *queue) group(most int) []Task {
 	first := q.tasks[0]
 	var g []Task
 	for _, t := range q.tasks {
-		if len(g) < most && t.work() == first.work() && t.Past == first.Past && t.Terms.MaxPrice == first.Terms.MaxPrice && slices.Equal(t.Avoid, first.Avoid) {
+		if len(g) < most && t.work() == first.work() && t.Past == first.Past &&
+			t.Terms.MaxPrice == first.Terms.MaxPrice && slices.Equal(t.Avoid, first.Avoid) {
 			g = append(g, *t)
 		}
 	}

@@ -43,7 +43,9 @@ func (m *Meter) Call(took record.Millis) {
 // Measured returns the service levels achieved over the window w.
 func (m *Meter) Measured(w record.Window) record.Objectives {
 	length := w.Until - w.From
-	o := record.Objectives{Availability: uint32(record.MulDiv(uint64(max(length-m.Down, 0)), ppm, uint64(length))), StartWithin: m.Longest}
+	o := record.Objectives{
+		Availability: uint32(record.MulDiv(uint64(max(length-m.Down, 0)), ppm, uint64(length))), StartWithin: m.Longest,
+	}
 	var all, faster uint64
 	for _, n := range m.Calls {
 		all += n

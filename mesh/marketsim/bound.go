@@ -21,7 +21,9 @@ type change struct {
 // The k cheapest nodes do the most work if they never idle while work is waiting. No schedule is cheaper than one
 // that achieves this for every k at once.
 func (s Scenario) leastCost(hours float64, until record.Millis) float64 {
-	nodes := slices.SortedFunc(slices.Values(s.nodes), func(x, y machine) int { return cmp.Compare(x.rate(), y.rate()) })
+	nodes := slices.SortedFunc(slices.Values(s.nodes), func(x, y machine) int {
+		return cmp.Compare(x.rate(), y.rate())
+	})
 	var changes []change
 	for _, j := range s.jobs {
 		changes = append(changes, change{at: j.At, work: float64(j.Takes) * float64(j.Tasks)})
@@ -29,7 +31,8 @@ func (s Scenario) leastCost(hours float64, until record.Millis) float64 {
 	for rank, m := range nodes {
 		for _, w := range m.windows {
 			if w.From < until {
-				changes = append(changes, change{at: w.From, speed: m.speed(), rank: rank}, change{at: min(w.Until, until), speed: -m.speed(), rank: rank})
+				changes = append(changes, change{at: w.From, speed: m.speed(), rank: rank},
+					change{at: min(w.Until, until), speed: -m.speed(), rank: rank})
 			}
 		}
 	}

@@ -112,11 +112,14 @@ func (e Experiment) Backtest(ctx context.Context) ([]ForecastRow, error) {
 	row := func(method string, miss func(earnings.Backtest) earnings.ForecastError) ForecastRow {
 		of := func(f func(earnings.ForecastError) record.Amount) Interval {
 			return interval(seeds, func(nodes []earnings.Backtest) float64 {
-				return interval(nodes, func(b earnings.Backtest) float64 { return float64(f(miss(b))) / float64(record.Credit) }).Mean
+				return interval(nodes, func(b earnings.Backtest) float64 {
+					return float64(f(miss(b))) / float64(record.Credit)
+				}).Mean
 			})
 		}
 		return ForecastRow{method, of(func(m earnings.ForecastError) record.Amount { return m.RMS }),
-			of(func(m earnings.ForecastError) record.Amount { return m.Mean }), of(func(m earnings.ForecastError) record.Amount { return m.Week })}
+			of(func(m earnings.ForecastError) record.Amount { return m.Mean }),
+			of(func(m earnings.ForecastError) record.Amount { return m.Week })}
 	}
 	return []ForecastRow{row("forecast", func(b earnings.Backtest) earnings.ForecastError { return b.Forecast }),
 		row("same hour last week", func(b earnings.Backtest) earnings.ForecastError { return b.Naive })}, nil

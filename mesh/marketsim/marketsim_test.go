@@ -19,7 +19,10 @@ func must[T any](v T, err error) T {
 }
 
 func idle(id byte, ask record.Amount, from, until record.Millis) machine {
-	return machine{id: record.NodeID{id}, device: record.Device{Speed: 1000}, ask: ask, windows: []record.Window{{From: Epoch + from, Until: Epoch + until}}}
+	return machine{
+		id: record.NodeID{id}, device: record.Device{Speed: 1000}, ask: ask,
+		windows: []record.Window{{From: Epoch + from, Until: Epoch + until}},
+	}
 }
 
 func job(id byte, at, takes record.Millis) arrival {
@@ -31,7 +34,9 @@ func TestSmallScenariosMatchExpectedResults(t *testing.T) {
 	two := Scenario{Epoch, []machine{idle(1, 300_000, 0, day), idle(2, 100_000, 0, day)}, []arrival{job(1, 0, hour)}}
 	// The owner reclaims the device after 1,800 s, of which 1,740 s of work are checkpointed.
 	cut := Scenario{Epoch, []machine{idle(1, 100_000, 0, hour/2), idle(2, 100_000, hour, day)}, two.jobs}
-	line := Scenario{Epoch, []machine{idle(1, 100_000, hour, day)}, []arrival{job(1, 0, 110*minute), job(2, minute, 10*minute)}}
+	line := Scenario{
+		Epoch, []machine{idle(1, 100_000, hour, day)}, []arrival{job(1, 0, 110*minute), job(2, minute, 10*minute)},
+	}
 	for name, tc := range map[string]struct {
 		s               Scenario
 		by              Scheduler
@@ -47,7 +52,8 @@ func TestSmallScenariosMatchExpectedResults(t *testing.T) {
 	} {
 		o := must(tc.s.Run(t.Context(), tc.by))
 		if math.Abs(o.Cost-tc.cost) > 1e-6 || math.Abs(o.Paid-tc.paid) > .01 || o.P95 != tc.p95 || o.Unfinished > 0 {
-			t.Errorf("%s: cost %v, paid %v, wait %v, unfinished %d; want %v, %v, %v", name, o.Cost, o.Paid, o.P95, o.Unfinished, tc.cost, tc.paid, tc.p95)
+			t.Errorf("%s: cost %v, paid %v, wait %v, unfinished %d; want %v, %v, %v",
+				name, o.Cost, o.Paid, o.P95, o.Unfinished, tc.cost, tc.paid, tc.p95)
 		}
 	}
 }
@@ -89,7 +95,8 @@ func TestBound(t *testing.T) {
 	trace := Synthetic()
 	trace.Jobs = trace.Jobs[:50]
 	for seed := range uint64(10) {
-		if o := must(must(trace.Draw(1000+seed, 3, .9)).Run(t.Context(), CheapestFirst)); o.Bound > o.Cost || o.Bound < o.Cost/2 {
+		if o := must(must(trace.Draw(1000+seed, 3, .9)).Run(t.Context(), CheapestFirst)); o.Bound > o.Cost ||
+			o.Bound < o.Cost/2 {
 			t.Errorf("seed %d: a cost of %v with a bound of %v", seed, o.Cost, o.Bound)
 		}
 	}
@@ -105,11 +112,16 @@ func TestInterval(t *testing.T) {
 const header = "creation_time,scheduled_time,deletion_time,num_gpu\n"
 
 func TestReadJobs(t *testing.T) {
-	jobs, skipped, err := ReadJobs([]byte(bom + "Num_GPU, deletion_time,name,scheduled_time,creation_time\r\n2,170,\"a,b\",110,100\r\n\r\n1,9,c,,5\r\n1, 80.5,d,40,40"))
-	if want := []Job{{0, 40_500, 1}, {minute, minute, 2}}; err != nil || skipped != 1 || !reflect.DeepEqual(jobs, want) {
+	jobs, skipped, err := ReadJobs([]byte(bom +
+		"Num_GPU, deletion_time,name,scheduled_time,creation_time\r\n2,170,\"a,b\",110,100\r\n\r\n1,9,c,,5\r\n1, 80.5,d,40,40"))
+	if want := []Job{{0, 40_500, 1}, {minute, minute, 2}}; err != nil || skipped != 1 ||
+		!reflect.DeepEqual(jobs, want) {
 		t.Errorf("%v, %d skipped, %v", jobs, skipped, err)
 	}
-	for text, want := range map[string]string{"": "no column", header: "0 tasks", header + "1,1,NaN,1": "line 2", header + "1,1": "line 2", header + "1,1,99,9e9": "want 1 to"} {
+	for text, want := range map[string]string{
+		"": "no column", header: "0 tasks", header + "1,1,NaN,1": "line 2", header + "1,1": "line 2",
+		header + "1,1,99,9e9": "want 1 to",
+	} {
 		if _, _, err := ReadJobs([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", text, err, want)
 		}
@@ -121,7 +133,8 @@ func FuzzTrace(f *testing.F) {
 	f.Fuzz(func(t *testing.T, table, samples string) {
 		jobs, _, _ := ReadJobs([]byte(table))
 		if a, err := ReadAvailability([]byte(samples)); err == nil {
-			if s, err := (Trace{jobs, []Availability{a}}).Draw(1, 2, .5); err == nil && s.jobs[len(jobs)-1].At != s.Until {
+			if s, err := (Trace{jobs, []Availability{a}}).Draw(1, 2, .5); err == nil &&
+				s.jobs[len(jobs)-1].At != s.Until {
 				t.Error("the last job does not arrive at Scenario.Until")
 			}
 		}

@@ -70,7 +70,8 @@ func (s Scenario) Run(ctx context.Context, by Scheduler) (Outcome, error) {
 		w.nodes = append(w.nodes, &node{machine: m})
 	}
 	w.scheduler = by.newScheduler(w)
-	for jobs := s.jobs; w.now < s.Until+drainTime && (len(jobs) > 0 || w.waiting > 0 || w.leases > uint64(len(w.sales))); {
+	for jobs := s.jobs; w.now < s.Until+drainTime &&
+		(len(jobs) > 0 || w.waiting > 0 || w.leases > uint64(len(w.sales))); {
 		for _, n := range w.nodes {
 			w.advance(n)
 		}
@@ -112,9 +113,14 @@ func (w *simulation) next() record.Millis {
 }
 
 func (w *simulation) submit(j arrival) {
-	terms := record.Job{Shards: uint32(j.Tasks), Tier: record.Bronze, MaxPrice: w.params.Reserve, MaxTotal: 1 << 50, Expires: never}
+	terms := record.Job{
+		Shards: uint32(j.Tasks), Tier: record.Bronze, MaxPrice: w.params.Reserve, MaxTotal: 1 << 50, Expires: never,
+	}
 	for shard := range terms.Shards {
-		t := &task{Task: market.Task{Job: j.ref, Terms: terms, Shard: shard, Since: w.now, Work: j.estimate}, remaining: record.Work(j.Takes) * 1e6}
+		t := &task{
+			Task:      market.Task{Job: j.ref, Terms: terms, Shard: shard, Since: w.now, Work: j.estimate},
+			remaining: record.Work(j.Takes) * 1e6,
+		}
 		w.tasks = append(w.tasks, t)
 		w.enqueue(t)
 	}
@@ -144,8 +150,12 @@ func (w *simulation) start(t *task, n *node, rate record.Amount) {
 	w.leases++
 	t.waited, t.queued, n.task = t.waited+w.now-t.queued, 0, t
 	binary.BigEndian.PutUint64(n.lease[:], w.leases)
-	takes := staging + market.Span(market.Task{Work: t.remaining}, market.Candidate{Advert: record.Advert{Device: n.device}})
-	n.sale = sales.Sale{Node: n.id, Job: t.Job, Device: n.device, Ask: n.ask, Rate: rate, Work: t.remaining, From: w.now, Until: w.now + takes}
+	takes := staging + market.Span(market.Task{Work: t.remaining},
+		market.Candidate{Advert: record.Advert{Device: n.device}})
+	n.sale = sales.Sale{
+		Node: n.id, Job: t.Job, Device: n.device, Ask: n.ask, Rate: rate, Work: t.remaining, From: w.now,
+		Until: w.now + takes,
+	}
 }
 
 // advance ends n's task and window if their time has come.

@@ -71,12 +71,16 @@ func (t Trace) Draw(seed uint64, nodes int, load float64) (Scenario, error) {
 	length := last
 	if load > 0 {
 		if length = s.timeToOffer(work / load); length >= maxArrivalSpan {
-			return s, fmt.Errorf("%d nodes need over %d days for these jobs at load %g: take more nodes or fewer jobs", nodes, maxArrivalSpan/day, load)
+			return s, fmt.Errorf("%d nodes need over %d days for these jobs at load %g: take more nodes or fewer jobs",
+				nodes, maxArrivalSpan/day, load)
 		}
 	}
 	for i, j := range t.Jobs {
 		j.At = Epoch + record.Millis(record.MulDiv(uint64(j.At), uint64(length), uint64(last)))
-		s.jobs = append(s.jobs, arrival{j, sha256.Sum256(fmt.Append(nil, "job", i)), record.Work(float64(j.Takes) * 1e6 * math.Exp(.4*r.NormFloat64()))})
+		s.jobs = append(s.jobs, arrival{
+			j, sha256.Sum256(fmt.Append(nil, "job", i)),
+			record.Work(float64(j.Takes) * 1e6 * math.Exp(.4*r.NormFloat64())),
+		})
 	}
 	s.Until = Epoch + length
 	return s, nil

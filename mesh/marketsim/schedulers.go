@@ -24,7 +24,10 @@ const (
 
 func (s Scheduler) newScheduler(w *simulation) scheduler {
 	if s == Market {
-		a := &marketScheduler{simulation: w, book: market.NewBook(w.params, maxArrivalSpan+drainTime), byID: map[record.NodeID]*node{}, shards: map[shard]*task{}}
+		a := &marketScheduler{
+			simulation: w, book: market.NewBook(w.params, maxArrivalSpan+drainTime), byID: map[record.NodeID]*node{},
+			shards: map[shard]*task{},
+		}
 		for _, n := range w.nodes {
 			a.byID[n.id] = n
 		}
@@ -59,7 +62,9 @@ func (b *baseline) place() error {
 			continue
 		}
 		c := market.Candidate{ID: n.id, Advert: b.advert(n)}
-		if i := slices.IndexFunc(b.queue, func(t *task) bool { return market.CanStart(t.Task, c, b.now, b.params) }); i >= 0 {
+		if i := slices.IndexFunc(b.queue, func(t *task) bool {
+			return market.CanStart(t.Task, c, b.now, b.params)
+		}); i >= 0 {
 			b.start(b.queue[i], n, n.device.Rate(n.ask))
 			b.queue = slices.Delete(b.queue, i, i+1)
 		}
@@ -112,7 +117,11 @@ func (a *marketScheduler) runAuction(s market.Step) error {
 	job, bids := s.Tasks[0].Job, make([]market.Bid, 0, len(s.Ask))
 	for _, id := range s.Ask {
 		if n := a.byID[id]; a.free(n) {
-			bids = append(bids, market.Bid{By: id, Bid: record.Bid{Job: job, Device: n.device, Ask: n.ask, Window: a.advert(n).Windows[0], Expires: a.now + 1}})
+			bids = append(bids, market.Bid{
+				By: id, Bid: record.Bid{
+					Job: job, Device: n.device, Ask: n.ask, Window: a.advert(n).Windows[0], Expires: a.now + 1,
+				},
+			})
 		}
 	}
 	res, err := a.book.Decide(a.now, s, bids, job)

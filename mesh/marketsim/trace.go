@@ -54,8 +54,11 @@ func ReadJobs(text []byte) (jobs []Job, skipped int, err error) {
 	}
 	var columns [4]int
 	for i, name := range []string{"creation_time", "scheduled_time", "deletion_time", "num_gpu"} {
-		if columns[i] = slices.IndexFunc(head, func(h string) bool { return strings.EqualFold(strings.TrimSpace(h), name) }); columns[i] < 0 {
-			return nil, 0, fmt.Errorf("no column %s: want UTF-8 text with commas, whose first line names the columns", name)
+		if columns[i] = slices.IndexFunc(head, func(h string) bool {
+			return strings.EqualFold(strings.TrimSpace(h), name)
+		}); columns[i] < 0 {
+			return nil, 0, fmt.Errorf("no column %s: want UTF-8 text with commas, whose first line names the columns",
+				name)
 		}
 	}
 	rows, tasks := 0, 0
@@ -96,7 +99,9 @@ func readJob(row []string, columns [4]int) (_ Job, err error) {
 			return Job{}, fmt.Errorf("%.40q is not a number of seconds or GPUs", cell)
 		}
 	}
-	return Job{record.Millis(v[0] * 1000), record.Millis((v[2] - v[1]) * 1000), int(min(math.Ceil(v[3]), maxTasks+1))}, nil
+	return Job{
+		record.Millis(v[0] * 1000), record.Millis((v[2] - v[1]) * 1000), int(min(math.Ceil(v[3]), maxTasks+1)),
+	}, nil
 }
 
 // ReadAvailability parses a SkyPilot spot trace. Samples are gap_seconds apart, and a positive sample means that the

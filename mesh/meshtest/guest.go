@@ -49,7 +49,8 @@ func (g Guest) Wasm() []byte {
 		begin = slices.Concat(sized([]byte("step")), []byte{0, step})
 	}
 	return slices.Concat([]byte("\x00asm\x01\x00\x00\x00"),
-		section(1, function()(), function(i32, i32, i32, i32)(i32), function(i64, i64, i32, i32)(), function()(i32), function(i32, i32)(),
+		section(1, function()(), function(i32, i32, i32, i32)(i32), function(i64, i64, i32, i32)(), function()(i32),
+			function(i32, i32)(),
 			function(i32, i32)(i32)),
 		section(2, imported("wasi_snapshot_preview1", "poll_oneoff", 1), imported("mesh_job_v1", "progress", 2),
 			imported("wasi_snapshot_preview1", "fd_write", 1), imported("mesh_job_v1", "checkpoint", 4),
@@ -80,11 +81,13 @@ func (g Guest) step() []byte {
 	return slices.Concat(
 		[]byte{i64}, spin, []byte{set, 0},
 		[]byte{loop, none, get, 0, i64, 1, i64Sub, tee, 0, i64, 0, i64Ne, brIf, 0, end},
-		[]byte{i32, subscriptionAddr, i32}, signed(eventAddr), []byte{i32, 1, i32}, signed(resultAddr), []byte{call, 0, drop},
+		[]byte{i32, subscriptionAddr, i32}, signed(eventAddr), []byte{i32, 1, i32}, signed(resultAddr),
+		[]byte{call, 0, drop},
 		at, done, []byte{i64, 1, i64Add, store, 3, 0},
 		done, []byte{i64}, steps, []byte{i32, 0, i32, 0, call, 1},
 		done, []byte{i64}, steps, []byte{i64Ne, opIf, none, i32, 1, opReturn, end},
-		[]byte{i32, 1, i32}, signed(iovecAddr), []byte{i32, 1, i32}, signed(resultAddr), []byte{call, 2, drop, i32, 0, end})
+		[]byte{i32, 1, i32}, signed(iovecAddr), []byte{i32, 1, i32}, signed(resultAddr), []byte{call,
+			2, drop, i32, 0, end})
 }
 
 // start returns the body of _start, which runs all steps.

@@ -259,7 +259,8 @@ func (m *Mesh) dial(key identity.Key, gateway record.NodeID, nodes []*Node) *cli
 	for _, n := range nodes {
 		addrs[n.Key.ID()] = n.addr.String()
 	}
-	c, err := client.Dial(m.t.Context(), key, m.File, client.Config{Gateway: gateway, Packets: m.net.socket(m.t, m.net.addr(), 5*time.Millisecond), Addrs: addrs})
+	c, err := client.Dial(m.t.Context(), key, m.File,
+		client.Config{Gateway: gateway, Packets: m.net.socket(m.t, m.net.addr(), 5*time.Millisecond), Addrs: addrs})
 	if err != nil {
 		m.t.Fatal(err)
 	}

@@ -51,7 +51,9 @@ func TestAdopted(t *testing.T) {
 		if b, err := c.Balance(t.Context(), c.ID()); err != nil || b.Free+ended.Price != 5*meshtest.Price {
 			t.Errorf("the tenant has %v, %v", b.Free, err)
 		}
-		again := submit(t, m.Client(m.Tenant), client.Request{Module: meshtest.Guest{}.Wasm(), MaxPrice: meshtest.Price})
+		again := submit(t, m.Client(m.Tenant), client.Request{
+			Module: meshtest.Guest{}.Wasm(), MaxPrice: meshtest.Price,
+		})
 		until(t, m.Client(m.Tenant), again, wire.Ended) // the first gateway still accepts new jobs
 		m.Verify()
 	})

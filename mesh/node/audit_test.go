@@ -49,7 +49,8 @@ func TestAuditSuspendsOverbillingProvider(t *testing.T) {
 		}{{liar, "the receipt is false: usage: fuel is "}, {honest, "the replay matches"}} {
 			job := submit(t, c, r)
 			settled := first(until(t, c, job, wire.Ended), wire.Settled)
-			if said := auditResult(t, c, job); settled.Node != want.node.Key.ID() || !strings.HasPrefix(said, want.says) {
+			if said := auditResult(t, c, job); settled.Node != want.node.Key.ID() ||
+				!strings.HasPrefix(said, want.says) {
 				t.Errorf("by %s: %s; want %q of %s", settled.Node.Short(), said, want.says, want.node.Key.ID().Short())
 			}
 		}

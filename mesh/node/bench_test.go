@@ -83,7 +83,8 @@ func (s *solo) neighbour(b *testing.B) *client.Client {
 	if err != nil {
 		b.Fatal(err)
 	}
-	c, err := client.Dial(b.Context(), newKey(b), s.mesh, client.Config{Addrs: map[record.NodeID]string{is.ID: is.Addr}})
+	c, err := client.Dial(b.Context(), newKey(b), s.mesh,
+		client.Config{Addrs: map[record.NodeID]string{is.ID: is.Addr}})
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -47,7 +47,8 @@ func TestBusyGuest(t *testing.T) {
 		}
 		paid += settled.Price
 	}
-	done := first(until(t, s.Client, submit(t, s.Client, client.Request{Module: meshtest.Guest{}.Wasm(), MaxPrice: meshtest.Price}), wire.Ended), wire.Settled)
+	done := first(until(t, s.Client, submit(t, s.Client,
+		client.Request{Module: meshtest.Guest{}.Wasm(), MaxPrice: meshtest.Price}), wire.Ended), wire.Settled)
 	if done.Receipt == nil || done.Receipt.Value.End != record.Exited {
 		t.Errorf("the next job: %+v", done)
 	}

@@ -110,7 +110,8 @@ func awaitEarnings(t *testing.T, c *client.Client, job record.Ref) map[record.No
 // run or with the receipt.
 func earnings(t *testing.T, c *client.Client, job record.Ref) map[record.NodeID]record.Amount {
 	t.Helper()
-	nodes, paid, earned := map[record.Ref]record.NodeID{}, map[record.Ref]record.Amount{}, map[record.NodeID]record.Amount{}
+	nodes, paid, earned := map[record.Ref]record.NodeID{}, map[record.Ref]record.Amount{},
+		map[record.NodeID]record.Amount{}
 	for row, err := range c.Query(t.Context(), wire.QueryRequest{Job: job}) {
 		if err != nil {
 			t.Fatal(err)

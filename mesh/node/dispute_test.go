@@ -89,7 +89,8 @@ func TestDispute(t *testing.T) {
 		if v, n := awaitVerdict(t, c, truth.Lease); v != record.Dismissed || n != 2 {
 			t.Errorf("valid receipt: got %v by %d keepers, want dismissed by 2", v, n)
 		}
-		checkBalances(t, m, c, b.Earned+record.Credit, map[*meshtest.Node]record.Amount{honest: b.Earned + record.Credit})
+		checkBalances(t, m, c, b.Earned+record.Credit,
+			map[*meshtest.Node]record.Amount{honest: b.Earned + record.Credit})
 		m.Verify()
 	})
 }

@@ -66,7 +66,8 @@ func (s *solo) start(t testing.TB, c node.Config) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- n.Run(ctx) }()
-	s.Client, err = client.Dial(t.Context(), s.tenant, s.mesh, client.Config{Addrs: map[record.NodeID]string{n.ID(): n.Addr().String()}})
+	s.Client, err = client.Dial(t.Context(), s.tenant, s.mesh,
+		client.Config{Addrs: map[record.NodeID]string{n.ID(): n.Addr().String()}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -73,7 +73,9 @@ func (s *cluster) submitAndDie(wasm []byte) record.Ref {
 }
 
 // watchAndKill kills the first provider that reports progress, and watches the job to its end.
-func watchAndKill(t *testing.T, c *client.Client, job record.Ref, providers []*process) (killed record.NodeID, settled wire.JobEvent) {
+func watchAndKill(
+	t *testing.T, c *client.Client, job record.Ref, providers []*process,
+) (killed record.NodeID, settled wire.JobEvent) {
 	for e, err := range c.Watch(t.Context(), job, false) {
 		if err != nil {
 			t.Fatal(err)
@@ -98,7 +100,8 @@ func (s *cluster) verify() {
 	if err := s.gate.end(syscall.SIGTERM); err != nil {
 		s.t.Errorf("gateway: %v", err)
 	}
-	l, err := ledger.OpenReadOnly(filepath.Join(s.gate.dir, "ledger"), s.mesh, ledger.Config{Log: slog.New(slog.DiscardHandler)})
+	l, err := ledger.OpenReadOnly(filepath.Join(s.gate.dir, "ledger"), s.mesh,
+		ledger.Config{Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		s.t.Fatal(err)
 	}

@@ -44,7 +44,9 @@ func TestGenerate(t *testing.T) {
 		want   string
 	}{
 		"greedy-0": {args: []string{"-prompt", prompts[0]}, want: wants[0]},
-		"several":  {args: []string{"-prompt", prompts[0]}, inputs: []client.Input{lines}, want: wants[0] + wants[1] + wants[0]},
+		"several": {
+			args: []string{"-prompt", prompts[0]}, inputs: []client.Input{lines}, want: wants[0] + wants[1] + wants[0],
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			in, err := s.Submit(t.Context(), client.Request{Module: wasm,

@@ -49,7 +49,8 @@ func TestSubmitIsIdempotent(t *testing.T) {
 			for range n {
 				wg.Go(func() {
 					in, err := c.Send(t.Context(), job)
-					if err != nil && !(lossy && wire.Is(err, wire.Unavailable)) || err == nil && in.Job != job.Job.Ref() {
+					if err != nil && !(lossy && wire.Is(err, wire.Unavailable)) ||
+						err == nil && in.Job != job.Job.Ref() {
 						t.Errorf("sent: %+v, %v", in, err)
 					}
 				})
@@ -109,7 +110,8 @@ func TestCancel(t *testing.T) {
 		}
 		all := until(t, c, runs, wire.Ended)
 		settled, ended := first(all, wire.Settled), first(all, wire.Ended)
-		if ended.Reason != record.ByTenant || settled.Receipt == nil || settled.Receipt.Value.End != record.Cancelled || settled.Price == 0 || time.Since(begin) > 3*time.Second {
+		if ended.Reason != record.ByTenant || settled.Receipt == nil ||
+			settled.Receipt.Value.End != record.Cancelled || settled.Price == 0 || time.Since(begin) > 3*time.Second {
 			t.Errorf("cancelled while it ran: %+v after %v", settled, time.Since(begin))
 		}
 		for range 2 {
@@ -117,12 +119,14 @@ func TestCancel(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		if again := first(until(t, c, runs, wire.Ended), wire.Ended); again.Reason != ended.Reason || ended.Price != settled.Price {
+		if again := first(until(t, c, runs, wire.Ended), wire.Ended); again.Reason != ended.Reason ||
+			ended.Price != settled.Price {
 			t.Errorf("ended %v, and after one more cancellation %v", ended.Reason, again.Reason)
 		}
 		// the cancelled job's slot is free again
 		done := first(until(t, c, submit(t, c, steps(1)), wire.Ended), wire.Settled)
-		checkBalances(t, m, c, settled.Price+done.Price, map[*meshtest.Node]record.Amount{one: settled.Price + done.Price})
+		checkBalances(t, m, c, settled.Price+done.Price,
+			map[*meshtest.Node]record.Amount{one: settled.Price + done.Price})
 		m.Verify()
 	})
 }
@@ -152,7 +156,8 @@ func TestCancelOutlivesGateway(t *testing.T) {
 		begin := time.Now()
 		all := until(t, c, runs, wire.Ended)
 		settled, ended := first(all, wire.Settled), first(all, wire.Ended)
-		if ended.Reason != record.ByTenant || settled.Price == 0 || settled.Receipt.Value.End != record.Cancelled || time.Since(begin) > 20*time.Second {
+		if ended.Reason != record.ByTenant || settled.Price == 0 || settled.Receipt.Value.End != record.Cancelled ||
+			time.Since(begin) > 20*time.Second {
 			t.Errorf("ended %v after %v, settled %+v", ended.Reason, time.Since(begin), settled)
 		}
 		if e := first(until(t, c, waits, wire.Ended), wire.Ended); e.Reason != record.ByTenant || e.Price != 0 {
@@ -162,7 +167,8 @@ func TestCancelOutlivesGateway(t *testing.T) {
 			t.Errorf("cancelled again: %v", err)
 		}
 		n := entries(t, c, runs)
-		if n[record.TypeCancel] != 1 || n[record.TypeLease] != 1 || n[record.TypeSettle] != 1 || n[record.TypeClose] != 1 {
+		if n[record.TypeCancel] != 1 || n[record.TypeLease] != 1 || n[record.TypeSettle] != 1 ||
+			n[record.TypeClose] != 1 {
 			t.Errorf("the log has %v", n)
 		}
 		checkBalances(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{one: settled.Price})
@@ -272,7 +278,8 @@ func TestNoMatchSuggestsFlag(t *testing.T) {
 			r := steps(1)
 			change(&r)
 			ended := first(until(t, c, submit(t, c, r), wire.Ended), wire.Ended)
-			if ended.Reason != record.Expired || !wire.Is(ended.Err, wire.NoMatch) || !strings.Contains(ended.Err.Next, flag) {
+			if ended.Reason != record.Expired || !wire.Is(ended.Err, wire.NoMatch) ||
+				!strings.Contains(ended.Err.Next, flag) {
 				t.Errorf("%s: %v, %+v", flag, ended.Reason, ended.Err)
 			}
 		}
@@ -297,7 +304,9 @@ func TestJobIsPrivateToItsTenant(t *testing.T) {
 		ref := job.Job.Ref()
 		blobs := []record.Blob{{Ref: job.Job.Value.Body, Size: uint64(len(job.Body))}}
 		until(t, c, ref, wire.Progress)
-		strangers := map[string]*client.Client{"tenant": m.Client(meshtest.NewKey(t)), "provider": m.Client(m.Sellers[1].Key)}
+		strangers := map[string]*client.Client{
+			"tenant": m.Client(meshtest.NewKey(t)), "provider": m.Client(m.Sellers[1].Key),
+		}
 		for who, x := range strangers {
 			denied(t, who+" watches", drain(x.Watch(t.Context(), ref, true)))
 			denied(t, who+" lists tasks", drain(x.Tasks(t.Context(), ref)))
@@ -311,10 +320,13 @@ func TestJobIsPrivateToItsTenant(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		blobs = append(blobs, manifest.Stdout, record.Blob{Ref: settled.Receipt.Value.Module, Size: uint64(len(r.Module))})
+		blobs = append(blobs, manifest.Stdout, record.Blob{
+			Ref: settled.Receipt.Value.Module, Size: uint64(len(r.Module)),
+		})
 		for who, x := range strangers {
 			for i, b := range blobs {
-				denied(t, who+" reads "+[]string{"body", "output", "module"}[i], x.Read(t.Context(), b, 0, io.Discard, nil))
+				denied(t, who+" reads "+[]string{"body", "output", "module"}[i],
+					x.Read(t.Context(), b, 0, io.Discard, nil))
 			}
 			_, err := x.Manifest(t.Context(), settled.Receipt.Value)
 			denied(t, who+" reads manifest", err)
@@ -341,7 +353,9 @@ func drain[T any](seq iter.Seq2[T, error]) error {
 }
 
 func bytesInput(name string, b []byte) client.Input {
-	return client.Input{Name: name, Open: func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(b)), nil }}
+	return client.Input{Name: name, Open: func() (io.ReadCloser, error) {
+		return io.NopCloser(bytes.NewReader(b)), nil
+	}}
 }
 
 // A tenant that exceeds its storage quota gets an error with a remedy, and other tenants are unaffected.
@@ -358,7 +372,9 @@ func TestUploadQuota(t *testing.T) {
 		}
 		big := func(fill byte) client.Request {
 			r := steps(1)
-			r.MaxTotal, r.Inputs = record.Credit/2, []client.Input{bytesInput("in", bytes.Repeat([]byte{fill}, 200_000))}
+			r.MaxTotal, r.Inputs = record.Credit/2, []client.Input{
+				bytesInput("in", bytes.Repeat([]byte{fill}, 200_000)),
+			}
 			return r
 		}
 		job := submit(t, c, big(1))

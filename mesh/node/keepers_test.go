@@ -85,7 +85,10 @@ func threeKeepers(t *testing.T) *keeperCluster {
 	s := &keeperCluster{cluster: &cluster{t: t, gate: &process{}}}
 	tenant := s.newProcess()
 	s.dir, s.tenant = tenant.dir, tenant.key
-	m := record.Mesh{Name: "three", Quorum: 2, Mint: s.tenant.PublicKey(), Params: record.DefaultParams(), Created: record.At(time.Now())}
+	m := record.Mesh{
+		Name: "three", Quorum: 2, Mint: s.tenant.PublicKey(), Params: record.DefaultParams(),
+		Created: record.At(time.Now()),
+	}
 	for range 3 {
 		pc, err := net.ListenPacket("udp", "127.0.0.1:0")
 		if err != nil {

@@ -40,7 +40,8 @@ func checkAudit(t *testing.T, c *client.Client, jobs ...record.Ref) {
 	for _, job := range jobs {
 		until(t, c, job, wire.Ended)
 		found, _, err := explain.Audit(t.Context(), c, job, func(_, _ uint64) {})
-		if err != nil || len(found) == 0 || slices.ContainsFunc(found, func(f auction.Finding) bool { return f.Fault != "" }) {
+		if err != nil || len(found) == 0 ||
+			slices.ContainsFunc(found, func(f auction.Finding) bool { return f.Fault != "" }) {
 			t.Errorf("audit: %+v, %v", found, err)
 		}
 	}
@@ -48,7 +49,9 @@ func checkAudit(t *testing.T, c *client.Client, jobs ...record.Ref) {
 
 func ownNode(t *testing.T, c *client.Client, n *meshtest.Node) {
 	consent := orFatal(record.Sign(n.Key, record.Owned{Owner: c.ID()}))(t)
-	orFatal(c.Append(t.Context(), record.Entry{Kind: record.TypeOwn, Idem: consent.Ref(), Own: &record.Own{Node: &consent}}))(t)
+	orFatal(c.Append(t.Context(), record.Entry{
+		Kind: record.TypeOwn, Idem: consent.Ref(), Own: &record.Own{Node: &consent},
+	}))(t)
 }
 
 func otherTenant(t *testing.T, m *meshtest.Mesh, mint *client.Client) *client.Client {
@@ -88,7 +91,8 @@ func TestOwnNodesFirst(t *testing.T) {
 			t.Errorf("one that is cheaper elsewhere, after %v: %+v", waited, at)
 		}
 		checkAudit(t, c, long, spilled, cheaper)
-		if j := orFatal(explain.OfJob(t.Context(), c, cheaper))(t); len(j.Relax) > 0 || !strings.Contains(j.Events[1].Text, "own node asks") {
+		if j := orFatal(explain.OfJob(t.Context(), c, cheaper))(t); len(j.Relax) > 0 ||
+			!strings.Contains(j.Events[1].Text, "own node asks") {
 			t.Errorf("explanation: %+v", j)
 		}
 		m.Verify()
@@ -152,7 +156,8 @@ func TestReservationKept(t *testing.T) {
 		waits := submit(t, other, steps(1))
 		sensorStub.set(policy.SensorReading{Processes: 1}, nil)
 		job, at, _ := submitAndPlace(t, c, steps(20))
-		if end := first(until(t, c, job, wire.Ended), wire.Settled); at.Rate != 0 || end.Attempt != 1 || end.Price != 0 {
+		if end := first(until(t, c, job, wire.Ended), wire.Settled); at.Rate != 0 ||
+			end.Attempt != 1 || end.Price != 0 {
 			t.Errorf("leased %+v, settled %+v", at, end)
 		}
 		sensorStub.set(policy.SensorReading{}, nil)
@@ -195,7 +200,8 @@ func TestReservationBroken(t *testing.T) {
 		m.Gate.Start()
 		c = m.Client(m.Tenant)
 		bill := billOf(t, c, w)
-		if !slices.Equal(bill.Missed, []string{"availability", "start-within"}) || bill.Paid < 134*record.Credit || bill.Paid > 144*record.Credit {
+		if !slices.Equal(bill.Missed, []string{"availability", "start-within"}) || bill.Paid < 134*record.Credit ||
+			bill.Paid > 144*record.Credit {
 			t.Errorf("bill: %+v, want 200 credits minus 20 s of downtime and two 10%% penalties", bill)
 		}
 		if has := orFatal(c.Balance(t.Context(), c.ID()))(t).Free; has != 5*meshtest.Price-bill.Paid+50*record.Credit {
@@ -215,7 +221,9 @@ func TestBackfillBeforeReservation(t *testing.T) {
 		booker := m.FundedClient()
 		c := otherTenant(t, m, booker)
 		saves := steps(0)
-		saves.Module, saves.Retries, saves.Preemptions = meshtest.Guest{Steps: 300, Pause: time.Second, Spin: 200_000, Saves: true}.Wasm(), 0, 1
+		saves.Module, saves.Retries, saves.Preemptions = meshtest.Guest{
+			Steps: 300, Pause: time.Second, Spin: 200_000, Saves: true,
+		}.Wasm(), 0, 1
 		short := submit(t, c, steps(5))
 		until(t, c, submit(t, c, saves), wire.Ended)
 		w := reserve(t, m, booker, 4*time.Minute, time.Minute)
@@ -226,7 +234,8 @@ func TestBackfillBeforeReservation(t *testing.T) {
 			t.Errorf("they waited %v and %v", shortWaited, longWaited)
 		}
 		all := until(t, c, long, wire.Ended)
-		if left, end := first(all, wire.Preempted), first(all, wire.Settled); left.Time < w.From-35_000 || left.Time > w.From || end.Receipt.Value.Before == nil {
+		if left, end := first(all, wire.Preempted), first(all, wire.Settled); left.Time < w.From-35_000 ||
+			left.Time > w.From || end.Receipt.Value.Before == nil {
 			t.Errorf("the long task before %v: %+v", w, all)
 		}
 		if at := first(until(t, c, unknown, wire.Ended), wire.Leased); at.Time < w.Until {
@@ -276,10 +285,15 @@ func TestAuditFindsFaults(t *testing.T) {
 			"a different owner":       func(b []auction.Bid) { b[2].Owner[0]++ },
 		} {
 			r := orFatal(record.Open[auction.Record](raw))(t).Value
-			slices.SortFunc(r.Round.Bids, func(x, y auction.Bid) int { return cmp.Compare(x.Result.Score, y.Result.Score) })
+			slices.SortFunc(r.Round.Bids, func(x, y auction.Bid) int {
+				return cmp.Compare(x.Result.Score, y.Result.Score)
+			})
 			change(r.Round.Bids)
-			a := auction.NewAudit(m.File.Value, job, []record.Signed[auction.Record]{orFatal(record.Sign(m.Gate.Key, r))(t)})
-			orFatal(c.ReadLog(t.Context(), func(row wire.Row, e record.Signed[record.Entry], _ uint64) { a.Add(row.Index, row.Time, e) }))(t)
+			a := auction.NewAudit(m.File.Value, job,
+				[]record.Signed[auction.Record]{orFatal(record.Sign(m.Gate.Key, r))(t)})
+			orFatal(c.ReadLog(t.Context(), func(row wire.Row, e record.Signed[record.Entry], _ uint64) {
+				a.Add(row.Index, row.Time, e)
+			}))(t)
 			if !strings.Contains(a.Findings[0].Fault, want) {
 				t.Errorf("%+v, want %q", a.Findings, want)
 			}
@@ -308,12 +322,14 @@ func TestPoolAllOrNone(t *testing.T) {
 		}
 		checkAudit(t, c, job)
 		pool.Shards = 3
-		if end := first(until(t, c, submit(t, c, pool), wire.Ended), wire.Ended); end.Price != 0 || !strings.Contains(end.Err.Text, "2 of 3 fit") || !strings.Contains(end.Err.Next, "--max-rtt") {
+		if end := first(until(t, c, submit(t, c, pool), wire.Ended), wire.Ended); end.Price != 0 ||
+			!strings.Contains(end.Err.Text, "2 of 3 fit") || !strings.Contains(end.Err.Next, "--max-rtt") {
 			t.Errorf("too large a pool: %+v", end.Err)
 		}
 		busy.Sell(policy.Policy{Tenants: []record.NodeID{{1}}})
 		pool.Shards = 2
-		if all := until(t, c, submit(t, c, pool), wire.Ended); first(all, wire.Leased).Kind != 0 || !strings.Contains(first(all, wire.Ended).Err.Text, "1 of 3 fit") {
+		if all := until(t, c, submit(t, c, pool), wire.Ended); first(all, wire.Leased).Kind != 0 ||
+			!strings.Contains(first(all, wire.Ended).Err.Text, "1 of 3 fit") {
 			t.Errorf("a pool that a node declines: %+v", all)
 		}
 	})

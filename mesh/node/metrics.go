@@ -25,24 +25,28 @@ func (statusMetrics) Describe(chan<- *prometheus.Desc) {}
 func (m statusMetrics) Collect(to chan<- prometheus.Metric) {
 	s, _ := m.n.status(context.Background(), wire.Caller{}, wire.StatusRequest{})
 	gauge := func(name, help string, v float64, labels prometheus.Labels) {
-		to <- prometheus.MustNewConstMetric(prometheus.NewDesc("idlemesh_"+name, help, nil, labels), prometheus.GaugeValue, v)
+		to <- prometheus.MustNewConstMetric(prometheus.NewDesc("idlemesh_"+name, help, nil, labels),
+			prometheus.GaugeValue, v)
 	}
 	if m.n.gateway != nil {
 		gauge("gateway_jobs", "Jobs that have not ended.", float64(s.Jobs), nil)
 	}
 	if m.n.keeper != nil {
-		gauge("keeper_entries", "Entries in this keeper's log.", float64(s.Entries), prometheus.Labels{"mesh": s.Mesh.String()[:12]})
+		gauge("keeper_entries", "Entries in this keeper's log.", float64(s.Entries),
+			prometheus.Labels{"mesh": s.Mesh.String()[:12]})
 	}
 	if o := s.Offer; o != nil {
 		gauge("provider_slots", "Tasks that can run at once.", float64(o.Slots), nil)
 		gauge("provider_leases", "Tasks that are running.", float64(o.Leases), nil)
-		gauge("provider_ask_credits", "Minimum price of one hour of the device.", float64(o.Ask)/float64(record.Credit), nil)
+		gauge("provider_ask_credits", "Minimum price of one hour of the device.",
+			float64(o.Ask)/float64(record.Credit), nil)
 		for state := policy.Free; state <= policy.Reclaimed; state++ {
 			is := 0.0
 			if state.String() == o.State {
 				is = 1
 			}
-			gauge("provider_state", "1 for the state that the device is in.", is, prometheus.Labels{"state": state.String()})
+			gauge("provider_state", "1 for the state that the device is in.",
+				is, prometheus.Labels{"state": state.String()})
 		}
 	}
 }

@@ -53,9 +53,10 @@ func (n *Node) connect() (err error) {
 	n.mux.Asked, n.mux.Self, n.mux.Refused = n.touch, n.ID(), n.cfg.Network.Refused
 	n.author = author.New(n.key, n.endpoint, m)
 	wire.Handle(&n.mux, wire.Paths, n.paths)
-	wire.Handle(&n.mux, wire.Addresses, func(context.Context, wire.Caller, wire.AddressesRequest) (wire.AddressesReply, error) {
-		return wire.AddressesReply{Of: n.cfg.Network.Book.Told()}, nil
-	})
+	wire.Handle(&n.mux, wire.Addresses,
+		func(context.Context, wire.Caller, wire.AddressesRequest) (wire.AddressesReply, error) {
+			return wire.AddressesReply{Of: n.cfg.Network.Book.Told()}, nil
+		})
 	if n.cfg.Network.Book != "" {
 		n.runs = append(n.runs, n.followAddresses)
 	}
@@ -75,7 +76,10 @@ func (n *Node) listen() (end *mesh.Endpoint, err error) {
 	}
 	tcp, err := n.listenTCP(pc.LocalAddr())
 	if err == nil {
-		end, err = mesh.New(pc, cert, mesh.Config{Protocols: n.protocols(), TCP: tcp, Proxy: n.cfg.Network.Proxy, Metrics: n.cfg.Network.Metrics, Log: n.cfg.Log})
+		end, err = mesh.New(pc, cert, mesh.Config{
+			Protocols: n.protocols(), TCP: tcp, Proxy: n.cfg.Network.Proxy,
+			Metrics: n.cfg.Network.Metrics, Log: n.cfg.Log,
+		})
 	}
 	if err != nil {
 		pc.Close()

@@ -111,7 +111,10 @@ func Open(key identity.Key, m record.Signed[record.Mesh], c Config) (*Node, erro
 	}
 	c.Log = cmp.Or(c.Log, slog.Default())
 	n := &Node{cfg: c, key: key, mesh: m, since: record.At(c.Now()), lastActive: c.Now(), ready: make(chan struct{})}
-	for _, step := range []func() error{n.connect, n.openBlobs, n.openKeeper, n.openGateway, n.openAuditor, n.openProvider, n.openWitness, n.exportStatus} {
+	for _, step := range []func() error{
+		n.connect, n.openBlobs, n.openKeeper, n.openGateway, n.openAuditor, n.openProvider,
+		n.openWitness, n.exportStatus,
+	} {
 		if err := step(); err != nil {
 			n.close()
 			return nil, fmt.Errorf("open node: %w", err)
@@ -182,7 +185,8 @@ const diskReserve = 96 << 20
 
 func (n *Node) openBlobs() (err error) {
 	n.blobs, err = blob.Open(filepath.Join(n.cfg.Dir, "blobs"), n.endpoint, blob.Config{
-		Size: max(10<<30, n.cfg.Quota+5<<30), Reserve: diskReserve, May: n.authorizeBlob, Room: n.chargeQuota, Now: n.cfg.Now, Log: n.cfg.Log})
+		Size: max(10<<30, n.cfg.Quota+5<<30), Reserve: diskReserve, May: n.authorizeBlob, Room: n.chargeQuota,
+		Now: n.cfg.Now, Log: n.cfg.Log})
 	if err != nil {
 		return err
 	}

@@ -113,7 +113,9 @@ func TestRetention(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0))
 		c := m.FundedClient()
 		says := strings.Repeat("a line of a file of its own\n", 2000)
-		r := client.Request{Module: meshtest.Guest{Says: says}.Wasm(), MaxPrice: meshtest.Price, Retention: 90 * time.Minute}
+		r := client.Request{
+			Module: meshtest.Guest{Says: says}.Wasm(), MaxPrice: meshtest.Price, Retention: 90 * time.Minute,
+		}
 		settled := first(until(t, c, submit(t, c, r), wire.Ended), wire.Settled)
 		receipt := settled.Receipt.Value
 		manifest, err := c.Manifest(t.Context(), receipt)
@@ -147,9 +149,13 @@ func TestJobDataStaysEncrypted(t *testing.T) {
 		c := m.FundedClient()
 		secret := func(what string) string { return "zebra-" + what + "-quagga" }
 		guest := meshtest.Guest{Steps: 2, Pause: time.Second, Says: secret("output")}
-		r := client.Request{Name: secret("name"), Module: guest.Wasm(), Args: []string{secret("arg")}, Env: map[string]string{secret("env"): secret("value")},
+		r := client.Request{Name: secret("name"), Module: guest.Wasm(), Args: []string{secret("arg")},
+			Env:    map[string]string{secret("env"): secret("value")},
 			Labels: map[string]string{secret("label"): secret("label-value")}, MaxPrice: meshtest.Price,
-			Inputs: []client.Input{bytesInput(secret("input"), []byte(secret("content"))), {Name: secret("dir"), Dir: os.DirFS(secretDir(t, secret("file")))}}}
+			Inputs: []client.Input{
+				bytesInput(secret("input"), []byte(secret("content"))),
+				{Name: secret("dir"), Dir: os.DirFS(secretDir(t, secret("file")))},
+			}}
 		job := submit(t, c, r)
 		settled := first(until(t, c, job, wire.Ended), wire.Settled)
 		if out, err := stdout(t, c, settled.Receipt.Value); out != secret("output") || err != nil {
@@ -171,7 +177,10 @@ func TestJobDataStaysEncrypted(t *testing.T) {
 		stranger := m.Client(meshtest.NewKey(t))
 		readPublicLog(t, stranger, &public)
 		checkNoPlaintext(t, "the log", public.Bytes(), r.Module)
-		for _, what := range []string{string(r.Module), secret("name"), secret("arg"), secret("value"), secret("content"), secret("file"), secret("output")} {
+		for _, what := range []string{
+			string(r.Module), secret("name"), secret("arg"), secret("value"), secret("content"),
+			secret("file"), secret("output"),
+		} {
 			if h := sha256.Sum256([]byte(what)); bytes.Contains(public.Bytes(), h[:]) {
 				t.Errorf("the ledger contains the hash of %.60q, which would confirm a guess", what)
 			}

@@ -51,7 +51,8 @@ func TestPaidWhileItRuns(t *testing.T) {
 		if len(posted) != 2 || posted[0].Amount == 0 || posted[0].Amount >= posted[1].Amount {
 			t.Errorf("posted: %+v", posted)
 		}
-		if want := account.Charge(settled.Rate, settled.Receipt.Value.Usage.Work); settled.Price <= posted[1].Amount || want != 0 && settled.Price != want {
+		if want := account.Charge(settled.Rate, settled.Receipt.Value.Usage.Work); settled.Price <= posted[1].Amount ||
+			want != 0 && settled.Price != want {
 			t.Errorf("settled for %v", settled.Price)
 		}
 		checkBalances(t, m, c, paid+settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[0]: paid + settled.Price})
@@ -80,7 +81,8 @@ func TestLostAfterVouchers(t *testing.T) {
 		if ended := first(all, wire.Ended); before == 0 || ended.Price != before+settled.Price {
 			t.Errorf("the job cost %v: %v before the loss and %v after", ended.Price, before, settled.Price)
 		}
-		checkBalances(t, m, c, before+settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[0]: before, m.Sellers[1]: settled.Price})
+		checkBalances(t, m, c, before+settled.Price,
+			map[*meshtest.Node]record.Amount{m.Sellers[0]: before, m.Sellers[1]: settled.Price})
 		m.Verify()
 	})
 }
@@ -148,7 +150,9 @@ func TestTopUpIsListed(t *testing.T) {
 		for i, prefix := range []func(record.Ref) string{record.Ref.String, func(record.Ref) string { return "" }} {
 			job := submit(t, c, steps(30))
 			until(t, c, job, wire.Progress)
-			e := record.Entry{Kind: record.TypeTopUp, Idem: record.Ref{1, byte(i)}, TopUp: &record.TopUp{Job: job, Amount: 7}}
+			e := record.Entry{
+				Kind: record.TypeTopUp, Idem: record.Ref{1, byte(i)}, TopUp: &record.TopUp{Job: job, Amount: 7},
+			}
 			if _, err := c.AppendAs(t.Context(), m.Tenant, e); err != nil {
 				t.Fatal(err)
 			}
@@ -185,7 +189,10 @@ func TestOutOfFunds(t *testing.T) {
 				}
 				begin := time.Now()
 				if topped {
-					e := record.Entry{Kind: record.TypeTopUp, Idem: record.Ref{1}, TopUp: &record.TopUp{Job: job, Amount: record.Credit}}
+					e := record.Entry{
+						Kind: record.TypeTopUp, Idem: record.Ref{1},
+						TopUp: &record.TopUp{Job: job, Amount: record.Credit},
+					}
 					if _, err := c.AppendAs(t.Context(), m.Tenant, e); err != nil {
 						t.Fatal(err)
 					}
@@ -196,7 +203,8 @@ func TestOutOfFunds(t *testing.T) {
 				if topped {
 					want = record.Exited
 				}
-				if settled.Node != paused.Node || settled.Receipt.Value.End != want || (settled.Price > budget) != topped || (took < 5*time.Minute) != topped {
+				if settled.Node != paused.Node || settled.Receipt.Value.End != want ||
+					(settled.Price > budget) != topped || (took < 5*time.Minute) != topped {
 					t.Errorf("after %v: %+v, %+v", took, settled, settled.Receipt)
 				}
 				checkBalances(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[0]: settled.Price})

@@ -32,7 +32,10 @@ func preemption(t *testing.T, g meshtest.Guest, after time.Duration) {
 		c := m.FundedClient()
 		job := func(tier record.Tier, steps int, preemptions uint32) client.Request {
 			g.Steps, g.Pause, g.Spin, g.Says = steps, time.Second, 200_000, "done\n"
-			return client.Request{Module: g.Wasm(), Tier: tier, MaxPrice: meshtest.Price, MaxTotal: meshtest.Price, Preemptions: preemptions}
+			return client.Request{
+				Module: g.Wasm(), Tier: tier, MaxPrice: meshtest.Price, MaxTotal: meshtest.Price,
+				Preemptions: preemptions,
+			}
 		}
 		baseline := first(until(t, c, submit(t, c, job(record.Bronze, 400, 0)), wire.Ended), wire.Settled)
 
@@ -52,7 +55,8 @@ func preemption(t *testing.T, g meshtest.Guest, after time.Duration) {
 		all := until(t, c, leaves, wire.Ended)
 		end := first(all, wire.Settled)
 		r := end.Receipt.Value
-		if end.Node == gone.Node || end.Attempt != 2 || r.Before == nil || g.Saves && r.Usage.Fuel+r.Before.Fuel != baseline.Receipt.Value.Usage.Fuel {
+		if end.Node == gone.Node || end.Attempt != 2 || r.Before == nil ||
+			g.Saves && r.Usage.Fuel+r.Before.Fuel != baseline.Receipt.Value.Usage.Fuel {
 			t.Fatalf("settled %+v, before it %+v; undisturbed %+v", r, r.Before, baseline.Receipt.Value)
 		}
 		if a, b := printed(t, c, r), printed(t, c, baseline.Receipt.Value); a != b || a != "done\n" {
@@ -64,7 +68,8 @@ func preemption(t *testing.T, g meshtest.Guest, after time.Duration) {
 				t.Errorf("the task reports %d preemptions, want 1: %v", x.Preempted, err)
 			}
 		}
-		if last := until(t, c, stays, wire.Ended); first(last, wire.Preempted).Kind != 0 || first(last, wire.Settled).Attempt != 1 {
+		if last := until(t, c, stays, wire.Ended); first(last, wire.Preempted).Kind != 0 ||
+			first(last, wire.Settled).Attempt != 1 {
 			t.Errorf("a task was preempted although its job forbids it: %+v", last)
 		}
 		until(t, c, silver, wire.Ended)

@@ -54,7 +54,8 @@ func runRole(role string) error {
 	if role == "tenant" {
 		return runTenant(ctx, key, m, addrs)
 	}
-	c := node.Config{Dir: dir, Listen: os.Getenv(listenEnv), Addrs: addrs, Gateway: role == "gateway", Keeper: role == "gateway" || role == "keeper",
+	c := node.Config{Dir: dir, Listen: os.Getenv(listenEnv), Addrs: addrs, Gateway: role == "gateway",
+		Keeper:   role == "gateway" || role == "keeper",
 		Provider: role == "provider", Workers: sandbox.Config{Device: "sim:t4"}}
 	if c.Policy.Floor, err = record.ParseAmount(os.Getenv(floorEnv)); err != nil && c.Provider {
 		return err
@@ -77,7 +78,9 @@ func runRole(role string) error {
 }
 
 // runTenant submits a job, prints its ID and waits to be killed.
-func runTenant(ctx context.Context, key identity.Key, m record.Signed[record.Mesh], addrs map[record.NodeID]string) error {
+func runTenant(
+	ctx context.Context, key identity.Key, m record.Signed[record.Mesh], addrs map[record.NodeID]string,
+) error {
 	wasm, err := os.ReadFile(os.Getenv(wasmEnv))
 	if err != nil {
 		return err
@@ -182,7 +185,8 @@ func (p *process) end(sig syscall.Signal) error {
 
 func (s *cluster) client() *client.Client {
 	s.t.Helper()
-	c, err := client.Dial(s.t.Context(), s.tenant, s.mesh, client.Config{Addrs: map[record.NodeID]string{s.gate.key.ID(): s.gate.readyInfo}})
+	c, err := client.Dial(s.t.Context(), s.tenant, s.mesh,
+		client.Config{Addrs: map[record.NodeID]string{s.gate.key.ID(): s.gate.readyInfo}})
 	if err != nil {
 		s.t.Fatal(err)
 	}

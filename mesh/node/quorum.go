@@ -16,7 +16,8 @@ import (
 // openQuorum sets up replication of l with the other keepers in the mesh file.
 func (n *Node) openQuorum(l *ledger.Ledger, c ledger.Config) (err error) {
 	n.quorum, err = quorum.Open(filepath.Join(n.cfg.Dir, "quorum"), quorum.Config{
-		Ledger: l, Key: n.key, Mesh: n.mesh, Heartbeat: n.cfg.Heartbeat, FS: c.FS, MinFree: c.MinFree, Now: c.Now, Log: c.Log,
+		Ledger: l, Key: n.key, Mesh: n.mesh, Heartbeat: n.cfg.Heartbeat, FS: c.FS, MinFree: c.MinFree,
+		Now: c.Now, Log: c.Log,
 		Open: func(ctx context.Context, to record.NodeID) (io.ReadWriteCloser, error) {
 			return n.endpoint.Open(ctx, to, mesh.Raft)
 		},
@@ -50,9 +51,14 @@ func (n *Node) handlers() map[string]mesh.Handler {
 	return all
 }
 
-func (n *Node) keepers(ctx context.Context, _ wire.Caller, _ wire.QuorumRequest, send func(wire.KeeperInfo) error) error {
+func (n *Node) keepers(
+	ctx context.Context, _ wire.Caller, _ wire.QuorumRequest, send func(wire.KeeperInfo) error,
+) error {
 	for _, s := range n.quorum.Members(ctx) {
-		err := send(wire.KeeperInfo{ID: s.ID, Member: s.Member, Votes: s.Votes, Leads: s.Leads, Up: s.Up, Size: s.Size, Ahead: record.Span(s.Ahead)})
+		err := send(wire.KeeperInfo{
+			ID: s.ID, Member: s.Member, Votes: s.Votes, Leads: s.Leads, Up: s.Up, Size: s.Size,
+			Ahead: record.Span(s.Ahead),
+		})
 		if err != nil {
 			return err
 		}

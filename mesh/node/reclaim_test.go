@@ -88,12 +88,14 @@ func TestPause(t *testing.T) {
 		denied(t, "pauses a node", err)
 		begin := time.Now()
 		o, err := owners.Wish(t.Context(), one.Key.ID(), uint8(policy.Pause))
-		if err != nil || o.State != "reclaimed" || o.Why == "" || o.Leases != 0 || o.Open || time.Since(begin) > time.Second {
+		if err != nil || o.State != "reclaimed" || o.Why == "" || o.Leases != 0 || o.Open ||
+			time.Since(begin) > time.Second {
 			t.Errorf("paused: %+v, %v after %v", o, err, time.Since(begin))
 		}
 		until(t, c, job, wire.Lost)
 		time.Sleep(5 * time.Minute)
-		if o, err := owners.Wish(t.Context(), one.Key.ID(), uint8(policy.Sell)); err != nil || o.State != "free" || !o.Open {
+		if o, err := owners.Wish(t.Context(), one.Key.ID(), uint8(policy.Sell)); err != nil ||
+			o.State != "free" || !o.Open {
 			t.Errorf("resumed: %+v, %v", o, err)
 		}
 		settled := first(until(t, c, job, wire.Ended), wire.Settled)
@@ -114,13 +116,16 @@ func TestDrain(t *testing.T) {
 		c, owners := m.FundedClient(), m.Client(owner, cheap)
 		runs := submit(t, c, steps(30))
 		until(t, c, runs, wire.Progress)
-		if o, err := owners.Wish(t.Context(), cheap.Key.ID(), uint8(policy.Drain)); err != nil || o.State != "draining" || o.Leases != 1 {
+		if o, err := owners.Wish(t.Context(), cheap.Key.ID(), uint8(policy.Drain)); err != nil ||
+			o.State != "draining" || o.Leases != 1 {
 			t.Errorf("drains: %+v, %v", o, err)
 		}
-		if now := first(until(t, c, submit(t, c, steps(1)), wire.Leased), wire.Leased); now.Node != m.Sellers[1].Key.ID() {
+		if now := first(until(t, c, submit(t, c, steps(1)), wire.Leased),
+			wire.Leased); now.Node != m.Sellers[1].Key.ID() {
 			t.Error("a draining provider got a new lease")
 		}
-		if settled := first(until(t, c, runs, wire.Ended), wire.Settled); settled.Node != cheap.Key.ID() || settled.Attempt != 1 {
+		if settled := first(until(t, c, runs, wire.Ended), wire.Settled); settled.Node != cheap.Key.ID() ||
+			settled.Attempt != 1 {
 			t.Errorf("the running task was settled as %+v", settled)
 		}
 		m.Verify()

@@ -56,7 +56,8 @@ func (n *Node) openGateway() (err error) {
 	if n.cfg.Auditor {
 		by = n.key.PublicKey()
 	}
-	n.gateway, err = gateway.New(gateway.Config{Dir: filepath.Join(n.cfg.Dir, "saved"), Auditor: by, Key: n.key, Mesh: n.mesh.Value, Open: n.endpoint, Author: n.author, Blobs: n.blobs,
+	n.gateway, err = gateway.New(gateway.Config{Dir: filepath.Join(n.cfg.Dir, "saved"), Auditor: by, Key: n.key,
+		Mesh: n.mesh.Value, Open: n.endpoint, Author: n.author, Blobs: n.blobs,
 		RTT: n.endpoint.RTT, Patience: n.cfg.Patience, Quota: n.cfg.Quota, Now: n.cfg.Now, Log: n.cfg.Log})
 	if err != nil {
 		return err
@@ -88,7 +89,10 @@ func (n *Node) openAuditor() error {
 	if !n.cfg.Keeper {
 		return nil
 	}
-	j, err := auditor.NewJudge(auditor.JudgeConfig{Key: n.key, Mesh: n.mesh.Value, Open: n.endpoint, Author: n.author, Blobs: n.blobs, Pool: pool, Now: n.cfg.Now, Log: n.cfg.Log})
+	j, err := auditor.NewJudge(auditor.JudgeConfig{
+		Key: n.key, Mesh: n.mesh.Value, Open: n.endpoint, Author: n.author, Blobs: n.blobs, Pool: pool,
+		Now: n.cfg.Now, Log: n.cfg.Log,
+	})
 	if err != nil {
 		return err
 	}
@@ -113,8 +117,10 @@ func (n *Node) openProvider() (err error) {
 		_, err := n.author.Append(ctx, e)
 		return err
 	}
-	n.provider, err = provider.New(provider.Config{Key: n.key, Mesh: n.mesh.Value, File: n.mesh, Post: post, Dir: filepath.Join(n.cfg.Dir, "leases"), Open: n.endpoint, Blobs: n.blobs, Pool: n.pool,
-		Bench: filepath.Join(n.cfg.Dir, BenchFile), Gauge: n.cfg.Gauge, SaveEvery: n.cfg.SaveEvery, Policy: n.cfg.Policy, Sensor: n.cfg.Sensor, Now: n.cfg.Now, Log: n.cfg.Log})
+	n.provider, err = provider.New(provider.Config{Key: n.key, Mesh: n.mesh.Value, File: n.mesh, Post: post,
+		Dir: filepath.Join(n.cfg.Dir, "leases"), Open: n.endpoint, Blobs: n.blobs, Pool: n.pool,
+		Bench: filepath.Join(n.cfg.Dir, BenchFile), Gauge: n.cfg.Gauge, SaveEvery: n.cfg.SaveEvery,
+		Policy: n.cfg.Policy, Sensor: n.cfg.Sensor, Now: n.cfg.Now, Log: n.cfg.Log})
 	if err != nil {
 		return err
 	}
@@ -155,7 +161,10 @@ func (n *Node) Sell(p policy.Policy) {
 }
 
 func (n *Node) status(context.Context, wire.Caller, wire.StatusRequest) (wire.StatusReply, error) {
-	s := wire.StatusReply{ID: n.ID(), Version: n.cfg.Version, Mesh: n.mesh.Ref(), Name: n.mesh.Value.Name, Addr: n.Addr().String(), Since: n.since}
+	s := wire.StatusReply{
+		ID: n.ID(), Version: n.cfg.Version, Mesh: n.mesh.Ref(), Name: n.mesh.Value.Name,
+		Addr: n.Addr().String(), Since: n.since,
+	}
 	if n.gateway != nil {
 		s.Roles, s.Jobs = append(s.Roles, "gateway"), uint32(n.gateway.Busy())
 	}
@@ -193,5 +202,7 @@ func Solo(key identity.Key, mint record.PublicKey, now time.Time) (record.Signed
 	me := []record.Member{{Key: key.PublicKey()}}
 	p := record.DefaultParams()
 	p.AllowSimulated = true
-	return record.Sign(key, record.Mesh{Name: "embedded", Keepers: me, Quorum: 1, Mint: mint, Gateways: me, Params: p, Created: record.At(now)})
+	return record.Sign(key, record.Mesh{
+		Name: "embedded", Keepers: me, Quorum: 1, Mint: mint, Gateways: me, Params: p, Created: record.At(now),
+	})
 }

@@ -55,7 +55,9 @@ func TestKilledSteps(t *testing.T) {
 		if i == kills { // the last round tests a graceful shutdown
 			sig = syscall.SIGTERM
 		}
-		in, err := c.Submit(t.Context(), client.Request{Module: wasm, Args: []string{"3000000"}, Retries: 10, MaxTotal: record.Credit, Record: true})
+		in, err := c.Submit(t.Context(), client.Request{
+			Module: wasm, Args: []string{"3000000"}, Retries: 10, MaxTotal: record.Credit, Record: true,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -71,7 +73,9 @@ func TestKilledSteps(t *testing.T) {
 }
 
 // killOnce signals a job's provider at a random moment, restarts it, and returns the job's receipt.
-func (s *cluster) killOnce(c *client.Client, job record.Ref, providers []*process, sig syscall.Signal) (r record.Receipt) {
+func (s *cluster) killOnce(
+	c *client.Client, job record.Ref, providers []*process, sig syscall.Signal,
+) (r record.Receipt) {
 	s.t.Helper()
 	left := 3 + rand.IntN(20)
 	for e, err := range c.Watch(s.t.Context(), job, true) {

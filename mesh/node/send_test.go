@@ -28,7 +28,8 @@ func sender(t testing.TB) *client.Client {
 	t.Cleanup(s.stop)
 	is, err := s.Status(t.Context(), s.key.ID())
 	must(t, err)
-	c, err := client.Dial(t.Context(), s.tenant, s.mesh, client.Config{Dir: t.TempDir(), Addrs: map[record.NodeID]string{is.ID: is.Addr}})
+	c, err := client.Dial(t.Context(), s.tenant, s.mesh,
+		client.Config{Dir: t.TempDir(), Addrs: map[record.NodeID]string{is.ID: is.Addr}})
 	must(t, err)
 	t.Cleanup(func() { c.Close() })
 	_, err = c.Deposit(t.Context(), c.ID(), 100*record.Credit, "test")
@@ -81,13 +82,15 @@ func TestInputsThatChange(t *testing.T) {
 				change()
 			}
 			read, during := false, sync.OnceFunc(change)
-			got := sendAndReadBack(t, c, client.Request{Module: noop, Inputs: []client.Input{in}, Progress: func(what string, _, _ int64) {
-				if read = read || what == "read"; what == when {
-					during()
-				}
-			}})
+			got := sendAndReadBack(t, c,
+				client.Request{Module: noop, Inputs: []client.Input{in}, Progress: func(what string, _, _ int64) {
+					if read = read || what == "read"; what == when {
+						during()
+					}
+				}})
 			if !bytes.Equal(got, want) || read != (when != "never" || runtime.GOOS == "windows") {
-				t.Errorf("%s, changed %s: content matches: %v, file was read: %v", in.Name, when, bytes.Equal(got, want), read)
+				t.Errorf("%s, changed %s: content matches: %v, file was read: %v",
+					in.Name, when, bytes.Equal(got, want), read)
 			}
 		}
 	}
@@ -100,16 +103,17 @@ func TestUploadResumesAfterOutage(t *testing.T) {
 		must(t, os.WriteFile(path, want, 0o600))
 		var cut bool
 		least := int64(len(want)) // lowest progress reported after the outage
-		got := sendAndReadBack(t, c, client.Request{Module: noop, Inputs: []client.Input{fileInput(path)}, Progress: func(what string, n, _ int64) {
-			switch {
-			case cut && n > int64(len(noop)):
-				least = min(least, n)
-			case what == "upload" && n > 9<<20:
-				cut = true
-				m.Gate.Cut(true)
-				time.AfterFunc(90*time.Second, func() { m.Gate.Cut(false) })
-			}
-		}})
+		got := sendAndReadBack(t, c, client.Request{Module: noop, Inputs: []client.Input{fileInput(path)},
+			Progress: func(what string, n, _ int64) {
+				switch {
+				case cut && n > int64(len(noop)):
+					least = min(least, n)
+				case what == "upload" && n > 9<<20:
+					cut = true
+					m.Gate.Cut(true)
+					time.AfterFunc(90*time.Second, func() { m.Gate.Cut(false) })
+				}
+			}})
 		if !cut || !bytes.Equal(got, want) || least < 1<<20 {
 			t.Errorf("disconnected: %v, resumed at %d, content matches: %v", cut, least, bytes.Equal(got, want))
 		}
@@ -128,7 +132,9 @@ func BenchmarkSend(b *testing.B) {
 		must(b, errors.Join(err, f.Sync(), f.Close()))
 	}
 	send := func() {
-		_, err := c.Submit(b.Context(), client.Request{Module: noop, Inputs: []client.Input{fileInput(path)}, MaxTotal: 1000})
+		_, err := c.Submit(b.Context(), client.Request{
+			Module: noop, Inputs: []client.Input{fileInput(path)}, MaxTotal: 1000,
+		})
 		must(b, err)
 	}
 	run := func(name string, before, f func()) {

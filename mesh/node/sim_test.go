@@ -17,12 +17,17 @@ import (
 
 // seller returns a provider with a price floor in credits per hour and the given network latency.
 func seller(floor record.Amount, delay time.Duration) *meshtest.Node {
-	return &meshtest.Node{Delay: delay, Config: node.Config{Policy: policy.Policy{Floor: floor * record.Credit, Slots: 2}}}
+	return &meshtest.Node{
+		Delay: delay, Config: node.Config{Policy: policy.Policy{Floor: floor * record.Credit, Slots: 2}},
+	}
 }
 
 // steps returns a request for a guest that runs for n seconds and does a little work each second.
 func steps(n int) client.Request {
-	return client.Request{Module: meshtest.Guest{Steps: n, Pause: time.Second, Spin: 1_000_000, Says: "done\n"}.Wasm(), MaxPrice: meshtest.Price, Retries: 3}
+	return client.Request{
+		Module:   meshtest.Guest{Steps: n, Pause: time.Second, Spin: 1_000_000, Says: "done\n"}.Wasm(),
+		MaxPrice: meshtest.Price, Retries: 3,
+	}
 }
 
 func submit(t *testing.T, c *client.Client, r client.Request) record.Ref {
@@ -62,7 +67,9 @@ func first(all []wire.JobEvent, kind wire.Kind) (e wire.JobEvent) {
 }
 
 // checkBalances checks what the tenant has paid and what each provider has earned.
-func checkBalances(t *testing.T, m *meshtest.Mesh, c *client.Client, paid record.Amount, earned map[*meshtest.Node]record.Amount) {
+func checkBalances(
+	t *testing.T, m *meshtest.Mesh, c *client.Client, paid record.Amount, earned map[*meshtest.Node]record.Amount,
+) {
 	t.Helper()
 	if b, err := c.Balance(t.Context(), c.ID()); err != nil || b.Free+paid != 5*meshtest.Price {
 		t.Errorf("the tenant has %v after it paid %v, %v", b.Free, paid, err)
@@ -96,7 +103,8 @@ func TestCheapestOfThree(t *testing.T) {
 // Latency requirements are evaluated against the round-trip times that the gateway measures.
 func TestPlacementByRTT(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		far, middle, close := seller(10, 95*time.Millisecond), seller(150, 15*time.Millisecond), seller(600, time.Millisecond)
+		far, middle, close := seller(10, 95*time.Millisecond), seller(150, 15*time.Millisecond),
+			seller(600, time.Millisecond)
 		m := meshtest.New(t, far, middle, close)
 		c := m.FundedClient()
 		for name, tc := range map[string]struct {
@@ -115,7 +123,8 @@ func TestPlacementByRTT(t *testing.T) {
 			r.Needs = tc.needs
 			leased := first(until(t, c, submit(t, c, r), wire.Ended), wire.Leased)
 			if leased.Node != tc.want.Key.ID() || leased.RTT != tc.rtt {
-				t.Errorf("%s: leased to %s, %d ms away, want %s", name, leased.Node.Short(), leased.RTT, tc.want.Key.ID().Short())
+				t.Errorf("%s: leased to %s, %d ms away, want %s",
+					name, leased.Node.Short(), leased.RTT, tc.want.Key.ID().Short())
 			}
 		}
 		r := steps(1)
@@ -156,7 +165,9 @@ func TestLeaseEndsWhenProviderIsSilent(t *testing.T) {
 
 // After a graceful restart or a crash, the gateway reattaches to running leases, and each is charged once.
 func TestGatewayReattachesAfterRestart(t *testing.T) {
-	for name, away := range map[string]time.Duration{"at once": 0, "after a while": 20 * time.Second, "when the run is over": 2 * time.Minute} {
+	for name, away := range map[string]time.Duration{
+		"at once": 0, "after a while": 20 * time.Second, "when the run is over": 2 * time.Minute,
+	} {
 		for _, dies := range []bool{false, true} {
 			if dies {
 				name += ", killed"
@@ -175,7 +186,8 @@ func TestGatewayReattachesAfterRestart(t *testing.T) {
 					c = m.Client(m.Tenant)
 					all := until(t, c, job, wire.Ended)
 					settled, ended := first(all, wire.Settled), first(all, wire.Ended)
-					if settled.Node != m.Sellers[0].Key.ID() || settled.Attempt != 1 || ended.Reason != record.Finished {
+					if settled.Node != m.Sellers[0].Key.ID() || settled.Attempt != 1 ||
+						ended.Reason != record.Finished {
 						t.Errorf("settled %+v, ended %+v", settled, ended)
 					}
 					checkBalances(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[0]: settled.Price})

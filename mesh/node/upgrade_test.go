@@ -38,7 +38,9 @@ func TestOldHome(t *testing.T) {
 	must(t, err)
 	// set the clock back to a time when nothing had expired
 	back := time.Until(s.mesh.Value.Created.Time().Add(time.Minute))
-	s.start(t, node.Config{Now: func() time.Time { return time.Now().Add(back) }, Workers: sandbox.Config{Device: "cpu"}})
+	s.start(t, node.Config{Now: func() time.Time {
+		return time.Now().Add(back)
+	}, Workers: sandbox.Config{Device: "cpu"}})
 	defer s.stop()
 	var labels []string
 	var paid record.Amount
@@ -56,7 +58,8 @@ func TestOldHome(t *testing.T) {
 			t.Errorf("job %s left %.30q", job.Job.JobID(), &got)
 		}
 	}
-	if b, err := s.Balance(t.Context(), s.tenant.ID()); err != nil || b.Free+paid != 100*record.Credit || !slices.Equal(labels, []string{"", "yes"}) {
+	if b, err := s.Balance(t.Context(), s.tenant.ID()); err != nil || b.Free+paid != 100*record.Credit ||
+		!slices.Equal(labels, []string{"", "yes"}) {
 		t.Errorf("jobs %q cost %v and left %v: %v", labels, paid, b.Free, err)
 	}
 }

@@ -105,5 +105,6 @@ func (s *State) Last(r record.Signed[record.Receipt]) bool {
 // finishes reports whether no task is left after the settlement of r.
 func (s *State) finishes(r record.Signed[record.Receipt]) bool {
 	i := int64(r.Value.Shard)
-	return r.Value.End.Paid() && s.Closed == 0 && s.count[Done] == len(s.Tasks)-1 && i < int64(len(s.Tasks)) && s.Tasks[i].Phase != Done
+	return r.Value.End.Paid() && s.Closed == 0 && s.count[Done] == len(s.Tasks)-1 && i < int64(len(s.Tasks)) &&
+		s.Tasks[i].Phase != Done
 }

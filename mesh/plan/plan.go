@@ -129,7 +129,8 @@ func (s *State) open(at record.Millis, j record.Signed[record.Job]) error {
 		return fmt.Errorf("%d shards, want 1 to %d", n, MaxShards)
 	}
 	*s = State{ID: j.Ref(), Job: j, Free: j.Value.MaxTotal, Tasks: make([]Task, j.Value.Shards),
-		shard: map[record.Ref]uint32{}, vouchers: map[record.Ref]uint32{}, added: map[record.Ref]bool{}, cuts: map[record.Ref]cutLease{}, cancelled: s.cancelled}
+		shard: map[record.Ref]uint32{}, vouchers: map[record.Ref]uint32{}, added: map[record.Ref]bool{},
+		cuts: map[record.Ref]cutLease{}, cancelled: s.cancelled}
 	for i := range s.Tasks {
 		s.Tasks[i].Since = at
 	}

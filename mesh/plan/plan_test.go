@@ -41,7 +41,9 @@ func lease(t testing.TB, job record.Ref, shard, attempt uint32, by byte, reserve
 
 func settle(t testing.TB, of record.Entry, end record.End, pay record.Amount, last bool) record.Entry {
 	l := of.Lease.Value
-	r := sign(t, 1, record.Receipt{Lease: of.Lease.Ref(), Outcome: record.Outcome{Job: l.Job, Shard: l.Shard, Attempt: l.Attempt, End: end}})
+	r := sign(t, 1, record.Receipt{
+		Lease: of.Lease.Ref(), Outcome: record.Outcome{Job: l.Job, Shard: l.Shard, Attempt: l.Attempt, End: end},
+	})
 	v := sign(t, 0, record.Voucher{Lease: of.Lease.Ref(), N: 1, Amount: pay})
 	return record.Entry{Kind: record.TypeSettle, Settle: &record.Settle{Receipt: r, Voucher: v, Last: last}}
 }
@@ -133,13 +135,14 @@ func TestEnd(t *testing.T) {
 				apply(t, s, 0, l, settle(t, l, record.TimedOut, 50, false))
 			}
 		}},
-		"all done, then cancelled": {total: 100, want: record.Finished, doing: func(t *testing.T, s *State, id record.Ref) {
-			for i := range uint32(2) {
-				l := lease(t, id, i, 1, 1, 50)
-				apply(t, s, 0, l, settle(t, l, record.Exited, 50, false))
-			}
-			s.Cancel()
-		}},
+		"all done, then cancelled": {total: 100, want: record.Finished,
+			doing: func(t *testing.T, s *State, id record.Ref) {
+				for i := range uint32(2) {
+					l := lease(t, id, i, 1, 1, 50)
+					apply(t, s, 0, l, settle(t, l, record.Exited, 50, false))
+				}
+				s.Cancel()
+			}},
 		"no attempt left": {total: 100, want: record.GivenUp, doing: func(t *testing.T, s *State, id record.Ref) {
 			l := lease(t, id, 0, 1, 1, 50)
 			m := lease(t, id, 0, 2, 1, 50)
@@ -154,30 +157,35 @@ func TestEnd(t *testing.T) {
 		}},
 		"expired":         {total: 100, now: 1_000_001, want: record.Expired},
 		"not yet expired": {total: 100, now: 1_000_000, undone: true},
-		"cancelled":       {total: 100, want: record.ByTenant, doing: func(_ *testing.T, s *State, _ record.Ref) { s.Cancel() }},
-		"cancelled, one runs": {total: 100, undone: true, stop: true, doing: func(t *testing.T, s *State, id record.Ref) {
-			apply(t, s, 0, lease(t, id, 0, 1, 1, 50))
-			s.Cancel()
-		}},
+		"cancelled": {
+			total: 100, want: record.ByTenant, doing: func(_ *testing.T, s *State, _ record.Ref) { s.Cancel() },
+		},
+		"cancelled, one runs": {total: 100, undone: true, stop: true,
+			doing: func(t *testing.T, s *State, id record.Ref) {
+				apply(t, s, 0, lease(t, id, 0, 1, 1, 50))
+				s.Cancel()
+			}},
 		"cancelled in the log": {total: 100, want: record.ByTenant, doing: func(t *testing.T, s *State, id record.Ref) {
 			apply(t, s, 0, cancel(t, id))
 			if slices.Collect(s.Todo(1)) != nil {
 				t.Error("Todo yields tasks of a cancelled job")
 			}
 		}},
-		"cancelled in the log, lost": {total: 100, want: record.ByTenant, doing: func(t *testing.T, s *State, id record.Ref) {
-			l, m := lease(t, id, 0, 1, 1, 50), lease(t, id, 0, 2, 1, 50)
-			apply(t, s, 0, l, cut(l), m, cancel(t, id), cut(m))
-		}},
-		"stopped in its last task": {total: 100, want: record.ByTenant, doing: func(t *testing.T, s *State, id record.Ref) {
-			l, m := lease(t, id, 0, 1, 1, 50), lease(t, id, 1, 1, 1, 50)
-			apply(t, s, 0, l, settle(t, l, record.Exited, 50, false), m, cancel(t, id))
-			last := settle(t, m, record.Cancelled, 50, false)
-			if s.Last(last.Settle.Receipt) {
-				t.Error("Last = true for a task that the tenant stopped")
-			}
-			apply(t, s, 0, last)
-		}},
+		"cancelled in the log, lost": {total: 100, want: record.ByTenant,
+			doing: func(t *testing.T, s *State, id record.Ref) {
+				l, m := lease(t, id, 0, 1, 1, 50), lease(t, id, 0, 2, 1, 50)
+				apply(t, s, 0, l, cut(l), m, cancel(t, id), cut(m))
+			}},
+		"stopped in its last task": {total: 100, want: record.ByTenant,
+			doing: func(t *testing.T, s *State, id record.Ref) {
+				l, m := lease(t, id, 0, 1, 1, 50), lease(t, id, 1, 1, 1, 50)
+				apply(t, s, 0, l, settle(t, l, record.Exited, 50, false), m, cancel(t, id))
+				last := settle(t, m, record.Cancelled, 50, false)
+				if s.Last(last.Settle.Receipt) {
+					t.Error("Last = true for a task that the tenant stopped")
+				}
+				apply(t, s, 0, last)
+			}},
 		"escrow too small for all tasks": {total: 1, want: record.Unaffordable},
 		"spent": {total: 100, want: record.Unaffordable, doing: func(t *testing.T, s *State, id record.Ref) {
 			l := lease(t, id, 0, 1, 1, 100)
@@ -213,31 +221,57 @@ func TestApplyRefuses(t *testing.T) {
 		e      record.Entry
 		want   error
 	}{
-		"before the job":                 {e: live, want: ErrForeign},
-		"the job again":                  {before: []record.Entry{open}, e: open, want: ErrOrder},
-		"another job":                    {before: []record.Entry{open}, e: job(t, 3, 1, 1), want: ErrForeign},
-		"a lease of another job":         {before: []record.Entry{open}, e: lease(t, foreign, 0, 1, 1, 1), want: ErrForeign},
-		"a shard too many":               {before: []record.Entry{open}, e: lease(t, id, 2, 1, 1, 1), want: ErrForeign},
-		"a lease again":                  {before: []record.Entry{open, live}, e: live, want: ErrOrder},
-		"a second attempt at once":       {before: []record.Entry{open, live}, e: lease(t, id, 0, 2, 1, 1), want: ErrOrder},
-		"a skipped attempt number":       {before: []record.Entry{open}, e: lease(t, id, 0, 2, 1, 1), want: ErrOrder},
-		"more than is free":              {before: []record.Entry{open, live}, e: lease(t, id, 1, 1, 1, 51), want: ErrOrder},
-		"a receipt of no lease":          {before: []record.Entry{open}, e: over, want: ErrOrder},
-		"a receipt again":                {before: []record.Entry{open, live, over}, e: over, want: ErrOrder},
-		"more than the reserve":          {before: []record.Entry{open, live}, e: settle(t, live, record.Exited, 51, false), want: ErrOrder},
-		"marked last while tasks remain": {before: []record.Entry{open, live}, e: settle(t, live, record.Exited, 1, true), want: ErrOrder},
-		"a cut of no lease":              {before: []record.Entry{open}, e: cut(live), want: ErrForeign},
-		"a cut after the receipt":        {before: []record.Entry{open, live, over}, e: cut(live), want: ErrForeign},
-		"closed with a lease":            {before: []record.Entry{open, live}, e: closing(id, record.ByTenant), want: ErrOrder},
-		"closed twice":                   {before: []record.Entry{open, closing(id, record.ByTenant)}, e: closing(id, record.ByTenant), want: ErrOrder},
-		"a close of another job":         {before: []record.Entry{open}, e: closing(foreign, record.ByTenant), want: ErrForeign},
-		"a lease after the end":          {before: []record.Entry{open, closing(id, record.ByTenant)}, e: live, want: ErrOrder},
-		"a cancel again":                 {before: []record.Entry{open, cancel(t, id)}, e: cancel(t, id), want: ErrOrder},
-		"a cancel after the end":         {before: []record.Entry{open, closing(id, record.Expired)}, e: cancel(t, id), want: ErrOrder},
-		"a cancel of another job":        {before: []record.Entry{open}, e: cancel(t, foreign), want: ErrForeign},
-		"a cancel before the job":        {e: cancel(t, id), want: ErrForeign},
-		"a deposit":                      {before: []record.Entry{open}, e: record.Entry{Kind: record.TypeDeposit}, want: ErrForeign},
-		"a body that is missing":         {before: []record.Entry{open}, e: record.Entry{Kind: record.TypeLease}, want: ErrForeign},
+		"before the job": {e: live, want: ErrForeign},
+		"the job again":  {before: []record.Entry{open}, e: open, want: ErrOrder},
+		"another job":    {before: []record.Entry{open}, e: job(t, 3, 1, 1), want: ErrForeign},
+		"a lease of another job": {
+			before: []record.Entry{open}, e: lease(t, foreign, 0, 1, 1, 1), want: ErrForeign,
+		},
+		"a shard too many": {before: []record.Entry{open}, e: lease(t, id, 2, 1, 1, 1), want: ErrForeign},
+		"a lease again":    {before: []record.Entry{open, live}, e: live, want: ErrOrder},
+		"a second attempt at once": {
+			before: []record.Entry{open, live}, e: lease(t, id, 0, 2, 1, 1), want: ErrOrder,
+		},
+		"a skipped attempt number": {before: []record.Entry{open}, e: lease(t, id, 0, 2, 1, 1), want: ErrOrder},
+		"more than is free": {
+			before: []record.Entry{open, live}, e: lease(t, id, 1, 1, 1, 51), want: ErrOrder,
+		},
+		"a receipt of no lease": {before: []record.Entry{open}, e: over, want: ErrOrder},
+		"a receipt again":       {before: []record.Entry{open, live, over}, e: over, want: ErrOrder},
+		"more than the reserve": {
+			before: []record.Entry{open, live}, e: settle(t, live, record.Exited, 51, false), want: ErrOrder,
+		},
+		"marked last while tasks remain": {
+			before: []record.Entry{open, live}, e: settle(t, live, record.Exited, 1, true), want: ErrOrder,
+		},
+		"a cut of no lease":       {before: []record.Entry{open}, e: cut(live), want: ErrForeign},
+		"a cut after the receipt": {before: []record.Entry{open, live, over}, e: cut(live), want: ErrForeign},
+		"closed with a lease": {
+			before: []record.Entry{open, live}, e: closing(id, record.ByTenant), want: ErrOrder,
+		},
+		"closed twice": {
+			before: []record.Entry{open, closing(id, record.ByTenant)}, e: closing(id, record.ByTenant), want: ErrOrder,
+		},
+		"a close of another job": {
+			before: []record.Entry{open}, e: closing(foreign, record.ByTenant), want: ErrForeign,
+		},
+		"a lease after the end": {
+			before: []record.Entry{open, closing(id, record.ByTenant)}, e: live, want: ErrOrder,
+		},
+		"a cancel again": {
+			before: []record.Entry{open, cancel(t, id)}, e: cancel(t, id), want: ErrOrder,
+		},
+		"a cancel after the end": {
+			before: []record.Entry{open, closing(id, record.Expired)}, e: cancel(t, id), want: ErrOrder,
+		},
+		"a cancel of another job": {before: []record.Entry{open}, e: cancel(t, foreign), want: ErrForeign},
+		"a cancel before the job": {e: cancel(t, id), want: ErrForeign},
+		"a deposit": {
+			before: []record.Entry{open}, e: record.Entry{Kind: record.TypeDeposit}, want: ErrForeign,
+		},
+		"a body that is missing": {
+			before: []record.Entry{open}, e: record.Entry{Kind: record.TypeLease}, want: ErrForeign,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var s, twin State
@@ -269,10 +303,12 @@ func TestBackOff(t *testing.T) {
 		apply(t, &s, 0, l, cut(l))
 		waits = append(waits, s.Tasks[0].NotTill)
 	}
-	if want := []record.Millis{250, 500, 1000, 2000, 4000, 8000, 16_000, 30_000, 30_000}; !slices.Equal(waits[:9], want) || waits[29] != 30_000 {
+	if want := []record.Millis{250, 500, 1000, 2000, 4000, 8000, 16_000, 30_000, 30_000}; !slices.Equal(waits[:9],
+		want) || waits[29] != 30_000 {
 		t.Errorf("waits %v, want %v and no longer", waits, want)
 	}
-	if todo := slices.Collect(s.Todo(30_000)); len(todo) != 1 || len(todo[0].Avoid) != maxLost || todo[0].Avoid[7] != node(29) {
+	if todo := slices.Collect(s.Todo(30_000)); len(todo) != 1 || len(todo[0].Avoid) != maxLost ||
+		todo[0].Avoid[7] != node(29) {
 		t.Errorf("Todo = %+v, want the last eight to avoid", todo)
 	}
 }
@@ -344,7 +380,8 @@ func checkInvariants(t *testing.T, s *State, total record.Amount, past []record.
 	for _, k := range s.Tasks {
 		sum += k.Reserve
 		count[k.Phase]++
-		if (k.Phase == Done) != (k.Receipt != nil) || k.Attempt > s.Job.Value.Retries+1 || (k.Phase != Leased && k.Reserve > 0) {
+		if (k.Phase == Done) != (k.Receipt != nil) || k.Attempt > s.Job.Value.Retries+1 ||
+			(k.Phase != Leased && k.Reserve > 0) {
 			t.Fatalf("task %+v", k)
 		}
 	}

@@ -15,7 +15,9 @@ func voucher(t testing.TB, of record.Entry, n uint32, amount record.Amount) reco
 }
 
 func topUp(key byte, job, lease record.Ref, amount record.Amount) record.Entry {
-	return record.Entry{Kind: record.TypeTopUp, Idem: record.Ref{key}, TopUp: &record.TopUp{Job: job, Lease: lease, Amount: amount}}
+	return record.Entry{
+		Kind: record.TypeTopUp, Idem: record.Ref{key}, TopUp: &record.TopUp{Job: job, Lease: lease, Amount: amount},
+	}
 }
 
 func adopt(job record.Ref, epoch uint32) record.Entry {
@@ -29,9 +31,13 @@ func TestVouchedAmountIsAlwaysSpent(t *testing.T) {
 		end   func(l record.Entry) record.Entry
 		spent record.Amount
 	}{
-		"cut":           {end: cut, spent: 30},
-		"the node lost": {end: func(l record.Entry) record.Entry { return settle(t, l, record.NodeLost, 0, false) }, spent: 30},
-		"done":          {end: func(l record.Entry) record.Entry { return settle(t, l, record.Exited, 50, true) }, spent: 50},
+		"cut": {end: cut, spent: 30},
+		"the node lost": {end: func(l record.Entry) record.Entry {
+			return settle(t, l, record.NodeLost, 0, false)
+		}, spent: 30},
+		"done": {end: func(l record.Entry) record.Entry {
+			return settle(t, l, record.Exited, 50, true)
+		}, spent: 50},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var s State
@@ -39,7 +45,8 @@ func TestVouchedAmountIsAlwaysSpent(t *testing.T) {
 			l := lease(t, open.Job.Ref(), 0, 1, 1, 100)
 			apply(t, &s, 0, open, l, voucher(t, l, 1, 10), voucher(t, l, 4, 30), tc.end(l))
 			if s.Spent != tc.spent || s.Free != 100-tc.spent || s.Tasks[0].Vouched != 0 || len(s.vouchers) != 0 {
-				t.Errorf("spent %d, free %d, still vouched %d; want %d spent", s.Spent, s.Free, s.Tasks[0].Vouched, tc.spent)
+				t.Errorf("spent %d, free %d, still vouched %d; want %d spent",
+					s.Spent, s.Free, s.Tasks[0].Vouched, tc.spent)
 			}
 		})
 	}
@@ -66,7 +73,8 @@ func TestTopUp(t *testing.T) {
 	}
 	apply(t, &s, 1000, settle(t, b, record.Exited, 40, true))
 	if s.Spent != 140 || s.Free != 0 || s.Tasks[0].Spent != 140 || s.Added != 40 {
-		t.Errorf("spent %d, on the task %d, free %d, added %d; want 140, 140, 0 and 40", s.Spent, s.Tasks[0].Spent, s.Free, s.Added)
+		t.Errorf("spent %d, on the task %d, free %d, added %d; want 140, 140, 0 and 40",
+			s.Spent, s.Tasks[0].Spent, s.Free, s.Added)
 	}
 }
 
@@ -78,7 +86,9 @@ func TestAdopted(t *testing.T) {
 	id := open.Job.Ref()
 	a := lease(t, id, 0, 1, 1, 60)
 	apply(t, &s, 0, open, a, voucher(t, a, 1, 20), adopt(id, 1))
-	for what, e := range map[string]record.Entry{"voucher": voucher(t, a, 2, 30), "settlement": settle(t, a, record.Exited, 50, true)} {
+	for what, e := range map[string]record.Entry{
+		"voucher": voucher(t, a, 2, 30), "settlement": settle(t, a, record.Exited, 50, true),
+	} {
 		if err := s.Apply(0, e); !errors.Is(err, ErrOrder) {
 			t.Errorf("%s of the epoch before: %v", what, err)
 		}
@@ -121,14 +131,19 @@ func TestInvalidUpdatesAreRejected(t *testing.T) {
 		"adoption skips an epoch":           {adopt(id, 2), ErrOrder},
 		"adoption repeats an epoch":         {adopt(id, 0), ErrOrder},
 		"adoption of another job":           {adopt(record.Ref{9}, 1), ErrForeign},
-		"a delegation":                      {record.Entry{Kind: record.TypeDelegate, Delegate: &record.Delegation{Job: id}}, ErrForeign},
-		"parameters":                        {record.Entry{Kind: record.TypeParams, Change: &record.Change{N: 1}}, ErrForeign},
-		"a voucher without a body":          {record.Entry{Kind: record.TypeVoucher}, ErrForeign},
-		"an unknown entry kind":             {record.Entry{Kind: 60_000}, ErrForeign},
+		"a delegation": {
+			record.Entry{Kind: record.TypeDelegate, Delegate: &record.Delegation{Job: id}}, ErrForeign,
+		},
+		"parameters": {
+			record.Entry{Kind: record.TypeParams, Change: &record.Change{N: 1}}, ErrForeign,
+		},
+		"a voucher without a body": {record.Entry{Kind: record.TypeVoucher}, ErrForeign},
+		"an unknown entry kind":    {record.Entry{Kind: 60_000}, ErrForeign},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var s, none State
-			apply(t, &s, 0, open, l, voucher(t, l, 3, 20), topUp(1, id, record.Ref{}, 5), topUp(2, id, l.Lease.Ref(), 5))
+			apply(t, &s, 0, open, l, voucher(t, l, 3, 20), topUp(1, id, record.Ref{}, 5),
+				topUp(2, id, l.Lease.Ref(), 5))
 			task, free := s.Tasks[0], s.Free
 			if err := s.Apply(0, tc.e); !errors.Is(err, tc.want) {
 				t.Errorf("Apply = %v, want %v", err, tc.want)
@@ -151,7 +166,9 @@ func TestVoucherAfterCut(t *testing.T) {
 	gone := record.Entry{Kind: record.TypeCut, Cut: &record.Cut{Lease: l.Lease.Ref()}}
 	posted := sign(t, 0, record.Voucher{Lease: l.Lease.Ref(), N: 9, Amount: 30})
 	late := record.Entry{Kind: record.TypeVoucher, Voucher: &posted}
-	for name, order := range map[string][]record.Entry{"as the log has them": {late, gone}, "the other way round": {gone, late}} {
+	for name, order := range map[string][]record.Entry{
+		"as the log has them": {late, gone}, "the other way round": {gone, late},
+	} {
 		var s State
 		apply(t, &s, 0, open, l)
 		apply(t, &s, 0, order...)

@@ -80,7 +80,8 @@ func parseHours(hours string) (*yaml.Node, error) {
 			words = words[:last]
 		}
 		if !ok {
-			return nil, fmt.Errorf("invalid hours %q: want always, or windows such as mon-fri 18:00-08:00; sat,sun", hours)
+			return nil, fmt.Errorf("invalid hours %q: want always, or windows such as mon-fri 18:00-08:00; sat,sun",
+				hours)
 		}
 		w, days := &yaml.Node{Kind: yaml.MappingNode, Style: yaml.FlowStyle}, &yaml.Node{Kind: yaml.SequenceNode}
 		for _, d := range words {

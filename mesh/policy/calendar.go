@@ -27,7 +27,9 @@ func (p Policy) Open(from, until record.Millis) []record.Window {
 	if len(p.Windows) > 0 {
 		open = p.weekly(from, beyond)
 	}
-	open = slices.DeleteFunc(open, func(w record.Window) bool { return w.From >= until || w.Until-w.From < p.MinWindow })
+	open = slices.DeleteFunc(open, func(w record.Window) bool {
+		return w.From >= until || w.Until-w.From < p.MinWindow
+	})
 	open = open[:min(len(open), maxOpen)]
 	for i := range open {
 		open[i].Until = min(open[i].Until, until)
@@ -56,7 +58,10 @@ func (p Policy) weekly(from, until record.Millis) []record.Window {
 			if end <= w.From {
 				end += 24 * 60
 			}
-			c := record.Window{From: max(wallClockInstant(day, w.From, zone), from), Until: min(wallClockInstant(day, end, zone), until)}
+			c := record.Window{
+				From:  max(wallClockInstant(day, w.From, zone), from),
+				Until: min(wallClockInstant(day, end, zone), until),
+			}
 			if c.From < c.Until {
 				all = append(all, c)
 			}

@@ -165,10 +165,17 @@ func read(b []byte) (Policy, error) {
 func (f policyFile) policy() (Policy, error) {
 	p := Policy{Floor: f.Floor.or(0), Region: f.Region, Zone: f.Zone.or(nil), Slots: f.Slots.or(0),
 		HandBack: f.HandBack.or(0), MinWindow: f.MinWindow.or(0),
-		Price:    Price{f.Price.Ceiling.or(0), f.Price.Fill.or(0), f.Price.Electricity.or(0), f.Price.Watts.or(0)},
-		Presence: ReclaimPolicy{Load: int(f.Load.or(0)), Quiet: f.Quiet.or(0), MaxCelsius: int(f.Celsius.or(0)), MaxWatts: int(f.Watts.or(0))}}
+		Price: Price{f.Price.Ceiling.or(0), f.Price.Fill.or(0), f.Price.Electricity.or(0), f.Price.Watts.or(0)},
+		Presence: ReclaimPolicy{
+			Load: int(f.Load.or(0)), Quiet: f.Quiet.or(0), MaxCelsius: int(f.Celsius.or(0)),
+			MaxWatts: int(f.Watts.or(0)),
+		}}
 	r := f.Reservations
-	p.Reservations = Reservations{r.Price.or(0), record.Objectives{Availability: uint32(r.Availability.or(0)), StartWithin: r.StartWithin.or(0), P95: r.P95.or(0)}, r.Shortest.or(0)}
+	p.Reservations = Reservations{
+		r.Price.or(0), record.Objectives{
+			Availability: uint32(r.Availability.or(0)), StartWithin: r.StartWithin.or(0), P95: r.P95.or(0),
+		}, r.Shortest.or(0),
+	}
 	switch {
 	case r.Availability.or(0) > 1e6:
 		return p, errors.New("reservations: availability: want a share of at most 1, such as 0.99")

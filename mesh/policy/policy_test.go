@@ -43,11 +43,21 @@ tenants: [` + tenant + `]
 slots: 3
 hand-back: 2s
 `, want: Policy{Floor: 250_000, Region: "eu-de", Zone: berlin, Windows: []Weekly{
-			{[7]bool{false, true, true, true, true, true, false}, 1080, 480}, {[7]bool{true, false, false, false, false, false, true}, 0, 1440},
-			{all, 720, 810}}, MinWindow: 600_000, Tiers: []record.Tier{record.Bronze, record.Silver}, Tenants: []record.NodeID{id}, Slots: 3, HandBack: 2000}},
-		"a number as floor":              {file: "floor: 0.25", want: Policy{Floor: 250_000}},
-		"days over the end of week":      {file: `windows: [{days: fri-mon, from: "00:00", until: "00:00"}]`, want: Policy{Windows: []Weekly{{[7]bool{true, true, false, false, false, true, true}, 0, 1440}}}},
-		"the sample equals the defaults": {file: Template, want: Policy{Zone: time.UTC, HandBack: HandBack, Presence: ReclaimPolicy{Load: defaultForeignLoad, Quiet: defaultCooldown}}},
+			{[7]bool{false, true, true, true, true, true, false}, 1080, 480},
+			{[7]bool{true, false, false, false, false, false, true}, 0, 1440},
+			{all, 720, 810}}, MinWindow: 600_000, Tiers: []record.Tier{record.Bronze, record.Silver},
+			Tenants: []record.NodeID{id}, Slots: 3, HandBack: 2000}},
+		"a number as floor": {file: "floor: 0.25", want: Policy{Floor: 250_000}},
+		"days over the end of week": {
+			file: `windows: [{days: fri-mon, from: "00:00", until: "00:00"}]`,
+			want: Policy{Windows: []Weekly{{[7]bool{true, true, false, false, false, true, true}, 0, 1440}}},
+		},
+		"the sample equals the defaults": {
+			file: Template, want: Policy{
+				Zone: time.UTC, HandBack: HandBack,
+				Presence: ReclaimPolicy{Load: defaultForeignLoad, Quiet: defaultCooldown},
+			},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := Parse([]byte(tc.file))
@@ -60,33 +70,48 @@ hand-back: 2s
 
 func TestParseRefuses(t *testing.T) {
 	for name, tc := range map[string]struct{ file, want string }{
-		"an unknown key":           {"floor: 1\nflor: 2\n", "policy: line 2: unknown key flor"},
-		"an unknown key in window": {"windows:\n - from: \"18:00\"\n   untill: \"08:00\"\n", `line 3: unknown key "untill" in a window: want days, from, until`},
-		"a key twice":              {"floor: 1\nfloor: 2\n", "line 2: mapping key \"floor\" already defined at line 1"},
-		"a negative floor":         {"\nfloor: -1\n", `line 2: "-1" is not an amount`},
-		"too fine a floor":         {"floor: 0.1234567\n", "line 1: "},
-		"no zone":                  {"zone: Mars/Olympus\n", `line 1: "Mars/Olympus" is not a time zone`},
-		"the machine's zone":       {"zone: Local\n", "want an IANA name"},
-		"a path as zone":           {"zone: ../../etc/passwd\n", "is not a time zone"},
-		"no day":                   {"windows: [{days: monday, from: \"18:00\", until: \"08:00\"}]\n", `line 1: invalid days "monday"`},
-		"an empty list of days":    {"windows: [{days: [], from: \"18:00\", until: \"08:00\"}]\n", "a window needs at least one day"},
-		"half a window":            {"windows:\n - {days: mon, from: \"18:00\"}\n", "line 2: a window needs from and until"},
-		"no time of day":           {"windows: [{from: \"25:00\", until: \"08:00\"}]\n", `"25:00" is not a time of day`},
-		"a short time of day":      {"windows: [{from: \"8:00\", until: \"09:00\"}]\n", `"8:00" is not a time of day`},
-		"from the end of day":      {"windows: [{from: \"24:00\", until: \"08:00\"}]\n", "cannot start at 24:00"},
-		"no duration":              {"hand-back: soon\n", `line 1: "soon" is not a duration`},
-		"a long duration":          {"min-window: 1000h\n", "up to a week"},
-		"no tier":                  {"tiers: [bronze,\n  lead]\n", `line 2: "lead" is not a tier`},
-		"no tenant":                {"tenants: [me]\n", `line 1: "me" is not a node id`},
-		"many slots":               {"slots: 1025\n", "at most 1024"},
-		"negative slots":           {"slots: -1\n", "line 1"},
-		"half a slot":              {"slots: 1.5\n", "line 1"},
-		"a list":                   {"- floor\n", "line 1"},
-		"a second document":        {"floor: 1\n---\nfloor: 2\n", "only one YAML document"},
-		"no yaml":                  {"floor: [\n", "line "},
-		"many windows":             {"windows:\n" + strings.Repeat(" - {from: \"01:00\", until: \"02:00\"}\n", 101), "101 windows, at most 100"},
-		"many tenants":             {"tenants:\n" + strings.Repeat(" - "+tenant+"\n", 1001), "1001 tenants, at most 1000"},
-		"a large file":             {strings.Repeat("#", maxFile+1), "at most 65536"},
+		"an unknown key": {"floor: 1\nflor: 2\n", "policy: line 2: unknown key flor"},
+		"an unknown key in window": {
+			"windows:\n - from: \"18:00\"\n   untill: \"08:00\"\n",
+			`line 3: unknown key "untill" in a window: want days, from, until`,
+		},
+		"a key twice":        {"floor: 1\nfloor: 2\n", "line 2: mapping key \"floor\" already defined at line 1"},
+		"a negative floor":   {"\nfloor: -1\n", `line 2: "-1" is not an amount`},
+		"too fine a floor":   {"floor: 0.1234567\n", "line 1: "},
+		"no zone":            {"zone: Mars/Olympus\n", `line 1: "Mars/Olympus" is not a time zone`},
+		"the machine's zone": {"zone: Local\n", "want an IANA name"},
+		"a path as zone":     {"zone: ../../etc/passwd\n", "is not a time zone"},
+		"no day": {
+			"windows: [{days: monday, from: \"18:00\", until: \"08:00\"}]\n", `line 1: invalid days "monday"`,
+		},
+		"an empty list of days": {
+			"windows: [{days: [], from: \"18:00\", until: \"08:00\"}]\n", "a window needs at least one day",
+		},
+		"half a window": {
+			"windows:\n - {days: mon, from: \"18:00\"}\n", "line 2: a window needs from and until",
+		},
+		"no time of day": {
+			"windows: [{from: \"25:00\", until: \"08:00\"}]\n", `"25:00" is not a time of day`,
+		},
+		"a short time of day": {"windows: [{from: \"8:00\", until: \"09:00\"}]\n", `"8:00" is not a time of day`},
+		"from the end of day": {"windows: [{from: \"24:00\", until: \"08:00\"}]\n", "cannot start at 24:00"},
+		"no duration":         {"hand-back: soon\n", `line 1: "soon" is not a duration`},
+		"a long duration":     {"min-window: 1000h\n", "up to a week"},
+		"no tier":             {"tiers: [bronze,\n  lead]\n", `line 2: "lead" is not a tier`},
+		"no tenant":           {"tenants: [me]\n", `line 1: "me" is not a node id`},
+		"many slots":          {"slots: 1025\n", "at most 1024"},
+		"negative slots":      {"slots: -1\n", "line 1"},
+		"half a slot":         {"slots: 1.5\n", "line 1"},
+		"a list":              {"- floor\n", "line 1"},
+		"a second document":   {"floor: 1\n---\nfloor: 2\n", "only one YAML document"},
+		"no yaml":             {"floor: [\n", "line "},
+		"many windows": {
+			"windows:\n" + strings.Repeat(" - {from: \"01:00\", until: \"02:00\"}\n", 101), "101 windows, at most 100",
+		},
+		"many tenants": {
+			"tenants:\n" + strings.Repeat(" - "+tenant+"\n", 1001), "1001 tenants, at most 1000",
+		},
+		"a large file": {strings.Repeat("#", maxFile+1), "at most 65536"},
 		"a bomb": {"a: &a [x,x,x,x,x,x,x,x,x]\nb: &b [*a,*a,*a,*a,*a,*a,*a,*a,*a]\nc: &c [*b,*b,*b,*b,*b,*b,*b,*b,*b]\n" +
 			"d: &d [*c,*c,*c,*c,*c,*c,*c,*c,*c]\ntenants: [*d,*d,*d,*d,*d,*d]\n", "line "},
 	} {
@@ -122,9 +147,15 @@ func TestOpen(t *testing.T) {
 		from, until string
 		want        []string // "from until" in UTC
 	}{
-		"always": {from: "2026-07-01T10:00", until: "2026-07-02T10:00", want: []string{"2026-07-01T10:00 2026-07-02T10:00"}},
-		"working hours": {file: `{zone: UTC, windows: [{days: mon-fri, from: "09:00", until: "17:00"}]}`, from: "2026-07-02T12:00", until: "2026-07-06T10:00",
-			want: []string{"2026-07-02T12:00 2026-07-02T17:00", "2026-07-03T09:00 2026-07-03T17:00", "2026-07-06T09:00 2026-07-06T10:00"}},
+		"always": {
+			from: "2026-07-01T10:00", until: "2026-07-02T10:00", want: []string{"2026-07-01T10:00 2026-07-02T10:00"},
+		},
+		"working hours": {file: `{zone: UTC, windows: [{days: mon-fri, from: "09:00", until: "17:00"}]}`,
+			from: "2026-07-02T12:00", until: "2026-07-06T10:00",
+			want: []string{
+				"2026-07-02T12:00 2026-07-02T17:00", "2026-07-03T09:00 2026-07-03T17:00",
+				"2026-07-06T09:00 2026-07-06T10:00",
+			}},
 		"over midnight, begun yesterday": {file: `{zone: Europe/Berlin, windows: [{days: mon-thu, from: "18:00", until: "08:00"}]}`,
 			from: "2026-07-03T04:00", until: "2026-07-04T04:00", want: []string{"2026-07-03T04:00 2026-07-03T06:00"}},
 		"days that touch are one window": {file: `{windows: [{days: [sat, sun], from: "00:00", until: "24:00"}]}`,
@@ -179,7 +210,8 @@ func TestOpen(t *testing.T) {
 			}
 			var got []string
 			for _, w := range p.Open(at(t, tc.from), at(t, tc.until)) {
-				got = append(got, w.From.Time().Format("2006-01-02T15:04")+" "+w.Until.Time().Format("2006-01-02T15:04"))
+				got = append(got,
+					w.From.Time().Format("2006-01-02T15:04")+" "+w.Until.Time().Format("2006-01-02T15:04"))
 			}
 			if !reflect.DeepEqual(got, tc.want) {
 				t.Errorf("Open = %v\nwant   %v", got, tc.want)
@@ -229,14 +261,32 @@ func TestAdmit(t *testing.T) {
 		at   string
 		want string
 	}{
-		"anybody":                             {tier: record.Gold, at: "2026-07-01T10:00"},
-		"on the list":                         {file: "tenants: [" + tenant + "]", tier: record.Bronze, at: "2026-07-01T10:00"},
-		"not on the list":                     {file: "tenants: [b" + tenant[1:] + "]", tier: record.Bronze, at: "2026-07-01T10:00", want: "not on its list"},
-		"another tier":                        {file: "tiers: [bronze]", tier: record.Silver, at: "2026-07-01T10:00", want: "does not sell tier silver"},
-		"outside windows":                     {file: `windows: [{from: "18:00", until: "08:00"}]`, tier: record.Bronze, at: "2026-07-01T08:00", want: "no window is open"},
-		"inside a window":                     {file: `windows: [{from: "18:00", until: "08:00"}]`, tier: record.Bronze, at: "2026-07-01T07:59"},
-		"remainder of the window too short":   {file: `{min-window: 5m, windows: [{from: "18:00", until: "08:00"}]}`, tier: record.Bronze, at: "2026-07-01T07:59", want: "no window is open"},
-		"remainder of the window long enough": {file: `{min-window: 5m, windows: [{from: "18:00", until: "08:00"}]}`, tier: record.Bronze, at: "2026-07-01T07:55"},
+		"anybody": {tier: record.Gold, at: "2026-07-01T10:00"},
+		"on the list": {
+			file: "tenants: [" + tenant + "]", tier: record.Bronze, at: "2026-07-01T10:00",
+		},
+		"not on the list": {
+			file: "tenants: [b" + tenant[1:] + "]", tier: record.Bronze, at: "2026-07-01T10:00",
+			want: "not on its list",
+		},
+		"another tier": {
+			file: "tiers: [bronze]", tier: record.Silver, at: "2026-07-01T10:00", want: "does not sell tier silver",
+		},
+		"outside windows": {
+			file: `windows: [{from: "18:00", until: "08:00"}]`, tier: record.Bronze, at: "2026-07-01T08:00",
+			want: "no window is open",
+		},
+		"inside a window": {
+			file: `windows: [{from: "18:00", until: "08:00"}]`, tier: record.Bronze, at: "2026-07-01T07:59",
+		},
+		"remainder of the window too short": {
+			file: `{min-window: 5m, windows: [{from: "18:00", until: "08:00"}]}`, tier: record.Bronze,
+			at: "2026-07-01T07:59", want: "no window is open",
+		},
+		"remainder of the window long enough": {
+			file: `{min-window: 5m, windows: [{from: "18:00", until: "08:00"}]}`, tier: record.Bronze,
+			at: "2026-07-01T07:55",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p, err := Parse([]byte(tc.file))
@@ -244,7 +294,8 @@ func TestAdmit(t *testing.T) {
 				t.Fatal(err)
 			}
 			err = p.Admit(id, record.Job{Tier: tc.tier}, at(t, tc.at))
-			if (tc.want == "") != (err == nil) || err != nil && (!errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), tc.want)) {
+			if (tc.want == "") != (err == nil) ||
+				err != nil && (!errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), tc.want)) {
 				t.Errorf("Admit: %v, want %q", err, tc.want)
 			}
 		})

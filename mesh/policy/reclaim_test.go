@@ -42,35 +42,83 @@ func noSensors(s *policy.SensorReading) {
 func TestDeviceStateTransitions(t *testing.T) {
 	caps := policy.Policy{Presence: policy.ReclaimPolicy{MaxCelsius: 80, MaxWatts: 300}}
 	brief := policy.Policy{Presence: policy.ReclaimPolicy{Load: 50, Quiet: 10_000}}
-	nights := policy.Policy{Windows: []policy.Weekly{{Days: [7]bool{true, true, true, true, true, true, true}, From: 0, Until: 1}}}
+	nights := policy.Policy{
+		Windows: []policy.Weekly{{Days: [7]bool{true, true, true, true, true, true, true}, From: 0, Until: 1}},
+	}
 	for name, tc := range map[string]struct {
 		policy   policy.Policy
 		readings []policy.SensorReading
 		want     policy.State
 		why      string
 	}{
-		"nothing happens":                {readings: []policy.SensorReading{reading(0), reading(100)}},
-		"no sensor":                      {policy: caps, readings: []policy.SensorReading{reading(0, noSensors), reading(100, noSensors)}},
-		"a short burst":                  {readings: []policy.SensorReading{reading(0, load(90)), reading(2, load(90)), reading(3), reading(4, load(90))}},
-		"load up to the limit":           {readings: []policy.SensorReading{reading(0, load(5)), reading(10, load(5))}},
-		"load that lasts":                {readings: []policy.SensorReading{reading(0, load(6)), reading(3, load(6))}, want: policy.Reclaimed, why: "6 %"},
-		"load the owner allows":          {policy: brief, readings: []policy.SensorReading{reading(0, load(50)), reading(3, load(50))}},
-		"a process":                      {readings: []policy.SensorReading{reading(0, processes(1))}, want: policy.Reclaimed, why: "1 processes"},
-		"still in cooldown":              {readings: []policy.SensorReading{reading(0, processes(1)), reading(1), reading(179)}, want: policy.Reclaimed, why: "1 processes"},
-		"cooldown over":                  {readings: []policy.SensorReading{reading(0, processes(1)), reading(1), reading(180)}},
-		"activity restarts the cooldown": {readings: []policy.SensorReading{reading(0, processes(1)), reading(100, processes(1)), reading(200)}, want: policy.Reclaimed, why: "processes"},
-		"custom cooldown":                {policy: brief, readings: []policy.SensorReading{reading(0, processes(1)), reading(10)}},
-		"too hot":                        {policy: caps, readings: []policy.SensorReading{reading(0, hot(81))}, want: policy.Reclaimed, why: "81 °C"},
-		"as hot as it may be":            {policy: caps, readings: []policy.SensorReading{reading(0, hot(80))}},
-		"too much power":                 {policy: caps, readings: []policy.SensorReading{reading(0, power(301))}, want: policy.Reclaimed, why: "301 W"},
-		"no cap":                         {readings: []policy.SensorReading{reading(0, hot(110), power(900))}},
-		"paused":                         {readings: []policy.SensorReading{reading(0, command(policy.Pause))}, want: policy.Reclaimed, why: "paused"},
-		"resumed at once":                {readings: []policy.SensorReading{reading(0, command(policy.Pause)), reading(1)}},
-		"drains":                         {readings: []policy.SensorReading{reading(0, command(policy.Drain))}, want: policy.Draining, why: "asked"},
-		"work while it drains":           {readings: []policy.SensorReading{reading(0, command(policy.Drain)), reading(1, command(policy.Drain), processes(1))}, want: policy.Reclaimed},
-		"window ends":                    {policy: nights, readings: []policy.SensorReading{reading(59), reading(60)}, want: policy.Reclaimed, why: "windows"},
-		"window opens":                   {policy: nights, readings: []policy.SensorReading{reading(60), reading(24 * 3600)}},
-		"foreign load continues when the window reopens": {policy: nights, readings: []policy.SensorReading{reading(60, load(9)), reading(24*3600, load(9))}, want: policy.Reclaimed, why: "9 %"},
+		"nothing happens": {readings: []policy.SensorReading{reading(0), reading(100)}},
+		"no sensor": {
+			policy: caps, readings: []policy.SensorReading{reading(0, noSensors), reading(100, noSensors)},
+		},
+		"a short burst": {
+			readings: []policy.SensorReading{
+				reading(0, load(90)), reading(2, load(90)), reading(3), reading(4, load(90)),
+			},
+		},
+		"load up to the limit": {readings: []policy.SensorReading{reading(0, load(5)), reading(10, load(5))}},
+		"load that lasts": {
+			readings: []policy.SensorReading{reading(0, load(6)), reading(3, load(6))},
+			want:     policy.Reclaimed, why: "6 %",
+		},
+		"load the owner allows": {
+			policy: brief, readings: []policy.SensorReading{reading(0, load(50)), reading(3, load(50))},
+		},
+		"a process": {
+			readings: []policy.SensorReading{reading(0, processes(1))}, want: policy.Reclaimed, why: "1 processes",
+		},
+		"still in cooldown": {
+			readings: []policy.SensorReading{reading(0, processes(1)), reading(1), reading(179)},
+			want:     policy.Reclaimed, why: "1 processes",
+		},
+		"cooldown over": {
+			readings: []policy.SensorReading{reading(0, processes(1)), reading(1), reading(180)},
+		},
+		"activity restarts the cooldown": {
+			readings: []policy.SensorReading{reading(0, processes(1)), reading(100, processes(1)), reading(200)},
+			want:     policy.Reclaimed, why: "processes",
+		},
+		"custom cooldown": {
+			policy: brief, readings: []policy.SensorReading{reading(0, processes(1)), reading(10)},
+		},
+		"too hot": {
+			policy: caps, readings: []policy.SensorReading{reading(0, hot(81))}, want: policy.Reclaimed, why: "81 °C",
+		},
+		"as hot as it may be": {policy: caps, readings: []policy.SensorReading{reading(0, hot(80))}},
+		"too much power": {
+			policy: caps, readings: []policy.SensorReading{reading(0, power(301))},
+			want: policy.Reclaimed, why: "301 W",
+		},
+		"no cap": {readings: []policy.SensorReading{reading(0, hot(110), power(900))}},
+		"paused": {
+			readings: []policy.SensorReading{reading(0, command(policy.Pause))}, want: policy.Reclaimed, why: "paused",
+		},
+		"resumed at once": {
+			readings: []policy.SensorReading{reading(0, command(policy.Pause)), reading(1)},
+		},
+		"drains": {
+			readings: []policy.SensorReading{reading(0, command(policy.Drain))}, want: policy.Draining, why: "asked",
+		},
+		"work while it drains": {
+			readings: []policy.SensorReading{
+				reading(0, command(policy.Drain)), reading(1, command(policy.Drain), processes(1)),
+			}, want: policy.Reclaimed,
+		},
+		"window ends": {
+			policy: nights, readings: []policy.SensorReading{reading(59), reading(60)},
+			want: policy.Reclaimed, why: "windows",
+		},
+		"window opens": {
+			policy: nights, readings: []policy.SensorReading{reading(60), reading(24 * 3600)},
+		},
+		"foreign load continues when the window reopens": {
+			policy: nights, readings: []policy.SensorReading{reading(60, load(9)), reading(24*3600, load(9))},
+			want: policy.Reclaimed, why: "9 %",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var c policy.DeviceState
@@ -90,7 +138,9 @@ func TestReclaimPolicyKeys(t *testing.T) {
 	if err != nil || p.Presence != want {
 		t.Errorf("%+v, %v, want %+v", p.Presence, err, want)
 	}
-	for _, bad := range []string{"foreign-load: 100", "foreign-load: -1", "quiet: x", "max-celsius: 1000", "max-watts: -5", "max-watts: 1.5"} {
+	for _, bad := range []string{
+		"foreign-load: 100", "foreign-load: -1", "quiet: x", "max-celsius: 1000", "max-watts: -5", "max-watts: 1.5",
+	} {
 		if _, err := policy.Parse([]byte(bad)); err == nil {
 			t.Errorf("%s: accepted", bad)
 		}

@@ -32,7 +32,8 @@ func (p Policy) Tender(tenant record.NodeID, w record.Window) (r record.Reservat
 	r = record.Reservation{Tenant: tenant, Window: w, Promised: p.Reservations.Promised}
 	r.Price = max(1, record.Amount(record.MulDiv(uint64(p.Reservations.Price), uint64(w.Until-w.From), 3_600_000)))
 	r.Guarantee = r.Price / 4
-	r.Promised.Availability, r.Promised.StartWithin = cmp.Or(r.Promised.Availability, 990_000), cmp.Or(r.Promised.StartWithin, 10_000)
+	r.Promised.Availability, r.Promised.StartWithin = cmp.Or(r.Promised.Availability, 990_000),
+		cmp.Or(r.Promised.StartWithin, 10_000)
 	return r, nil
 }
 
@@ -46,7 +47,9 @@ func (p Policy) NextReserved(c DeviceState, s SensorReading) DeviceState {
 // Without returns windows with the interval taken removed.
 func Without(windows []record.Window, taken record.Window) (left []record.Window) {
 	for _, w := range windows {
-		for _, part := range [...]record.Window{{From: w.From, Until: min(w.Until, taken.From)}, {From: max(w.From, taken.Until), Until: w.Until}} {
+		for _, part := range [...]record.Window{
+			{From: w.From, Until: min(w.Until, taken.From)}, {From: max(w.From, taken.Until), Until: w.Until},
+		} {
 			if part.From < part.Until {
 				left = append(left, part)
 			}

@@ -62,7 +62,8 @@ func (h *Hub) Call(from int, call []byte) <-chan []byte {
 	defer h.mu.Unlock()
 	r := &h.ranks[from]
 	r.call, r.reply = call, make(chan []byte, 1)
-	if len(call) < 2 || call[0] < send || call[0] > allReduce || int(call[1]) >= len(h.ranks) || call[0] == allReduce && len(call[2:])%4 != 0 {
+	if len(call) < 2 || call[0] < send || call[0] > allReduce || int(call[1]) >= len(h.ranks) ||
+		call[0] == allReduce && len(call[2:])%4 != 0 {
 		r.answer(Failure("invalid call for a pool of %d", len(h.ranks)))
 	}
 	h.advanceLocked()
@@ -128,7 +129,9 @@ func (h *Hub) tryLocked(from int) {
 	case op == send && to.inboxBytes+len(data)+messageOverhead <= maxInboxBytes:
 		to.inbox, to.inboxBytes = append(to.inbox, message{from, data}), to.inboxBytes+len(data)+messageOverhead
 		r.answer(Success(nil))
-	case op >= barrier && !slices.ContainsFunc(h.ranks, func(x rank) bool { return len(x.call) != len(r.call) || x.call[0] != op }):
+	case op >= barrier && !slices.ContainsFunc(h.ranks, func(x rank) bool {
+		return len(x.call) != len(r.call) || x.call[0] != op
+	}):
 		h.answerAllLocked(h.sumLocked())
 	}
 }

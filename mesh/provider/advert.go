@@ -24,8 +24,10 @@ func (p *Provider) advert() (_ record.Advert, open bool) {
 	// based on the clock, so that the sequence number keeps increasing across restarts
 	p.slots.advert = max(p.slots.advert+1, uint64(now))
 	a := record.Advert{
-		Seq: p.slots.advert, Expires: now + advertTTL, Ask: p.cfg.Policy.Ask(p.owner.price.demand, now), Region: p.cfg.Policy.Region, Device: p.device,
-		Slots: p.cfg.Policy.Slots, Windows: p.windowsLocked(now), Tiers: p.cfg.Policy.Sells(), Grade: p.bench.missing, Bench: p.bench.signed,
+		Seq: p.slots.advert, Expires: now + advertTTL, Ask: p.cfg.Policy.Ask(p.owner.price.demand, now),
+		Region: p.cfg.Policy.Region, Device: p.device,
+		Slots: p.cfg.Policy.Slots, Windows: p.windowsLocked(now), Tiers: p.cfg.Policy.Sells(), Grade: p.bench.missing,
+		Bench: p.bench.signed,
 	}
 	if p.owner.device.State == policy.Free {
 		a.Free = a.Slots - min(a.Slots, p.slots.running)
@@ -64,7 +66,8 @@ func (p *Provider) advertise(ctx context.Context, lastStatus map[record.NodeID]s
 		case errs[i] != nil:
 			p.cfg.Log.Warn("cannot advertise to gateway; retrying", "gateway", id.Short(), "err", errs[i])
 		case open:
-			p.cfg.Log.Debug("for sale", "device", a.Device.Model, "simulated", a.Device.Simulated, "ask", a.Ask, "slots", a.Slots, "gateway", id.Short())
+			p.cfg.Log.Debug("for sale", "device", a.Device.Model, "simulated", a.Device.Simulated, "ask", a.Ask,
+				"slots", a.Slots, "gateway", id.Short())
 		default:
 			p.cfg.Log.Debug("connected, with nothing to sell now", "gateway", id.Short())
 		}

@@ -30,7 +30,9 @@ const (
 
 // Measure benchmarks the device in a worker of pool, taking roughly limit, and signs the result. Cancelling ctx
 // aborts it. The report callback is called before each step.
-func Measure(ctx context.Context, pool *sandbox.Pool, key crypto.Signer, limit time.Duration, report func(frame.Measured)) (record.Signed[record.Bench], error) {
+func Measure(
+	ctx context.Context, pool *sandbox.Pool, key crypto.Signer, limit time.Duration, report func(frame.Measured),
+) (record.Signed[record.Bench], error) {
 	begin := time.Now()
 	hello, result, err := pool.Measure(ctx, limit, report)
 	if err != nil {
@@ -41,7 +43,8 @@ func Measure(ctx context.Context, pool *sandbox.Pool, key crypto.Signer, limit t
 	if err := errors.Join(cbor.Unmarshal(hello.Device, &info), cbor.Unmarshal(result, &m)); err != nil {
 		return record.Signed[record.Bench]{}, fmt.Errorf("measure: %w", err)
 	}
-	return record.Sign(key, record.Bench{Model: info.Model, Backend: info.Backend, Hardware: hello.Hardware, FLOPS: m.FLOPS, Bandwidth: m.Bandwidth,
+	return record.Sign(key, record.Bench{Model: info.Model, Backend: info.Backend, Hardware: hello.Hardware,
+		FLOPS: m.FLOPS, Bandwidth: m.Bandwidth,
 		Tokens: m.Tokens, Write: m.Write, Read: m.Read, At: record.At(begin), Took: record.Span(time.Since(begin))})
 }
 
@@ -133,7 +136,8 @@ func (p *Provider) applyBench(b record.Signed[record.Bench]) {
 	p.device.Speed = b.Value.Speed(p.cfg.Mesh.Params)
 	speed := p.device.Speed
 	p.mu.Unlock()
-	p.cfg.Log.Info("device measured", "permille", speed, "gflops", b.Value.FLOPS/1e9, "gbytes", b.Value.Bandwidth/1e9, "at", b.Value.At.Time().Format(time.RFC3339))
+	p.cfg.Log.Info("device measured", "permille", speed, "gflops", b.Value.FLOPS/1e9, "gbytes", b.Value.Bandwidth/1e9,
+		"at", b.Value.At.Time().Format(time.RFC3339))
 }
 
 // warnOfFloor warns, once per price, when the owner's price floor exceeds what the mesh's price ceiling allows for a

@@ -58,7 +58,10 @@ func TestBenchIsLoadedOrMeasured(t *testing.T) {
 	m := kernel.Measured{FLOPS: 200e9, Bandwidth: 20e9} // 10 and 40 ‰ of the reference GPU
 	bench := func(key identity.Key, change func(*record.Bench)) []byte {
 		// 30 and 20 ‰ of the reference GPU
-		b := record.Bench{Model: "cpu", Backend: "cpu", Hardware: "this chip", FLOPS: 600e9, Bandwidth: 10e9, At: record.At(time.Now())}
+		b := record.Bench{
+			Model: "cpu", Backend: "cpu", Hardware: "this chip", FLOPS: 600e9, Bandwidth: 10e9,
+			At: record.At(time.Now()),
+		}
 		change(&b)
 		s, err := record.Sign(key, b)
 		if err != nil {
@@ -76,9 +79,15 @@ func TestBenchIsLoadedOrMeasured(t *testing.T) {
 	}{
 		"no file, benchmarking disabled": {speed: 1},
 		"nothing":                        {budget: time.Second, speed: 10, measuring: 1},
-		"valid file":                     {file: func(k identity.Key) []byte { return bench(k, same) }, budget: time.Second, speed: 20},
-		"another node's benchmark":       {file: func(identity.Key) []byte { return bench(stranger, same) }, budget: time.Second, speed: 10, measuring: 1},
-		"other hardware": {file: func(k identity.Key) []byte { return bench(k, func(b *record.Bench) { b.Hardware = "that chip" }) },
+		"valid file": {file: func(k identity.Key) []byte {
+			return bench(k, same)
+		}, budget: time.Second, speed: 20},
+		"another node's benchmark": {file: func(identity.Key) []byte {
+			return bench(stranger, same)
+		}, budget: time.Second, speed: 10, measuring: 1},
+		"other hardware": {file: func(k identity.Key) []byte {
+			return bench(k, func(b *record.Bench) { b.Hardware = "that chip" })
+		},
 			budget: time.Second, speed: 10, measuring: 1},
 		"too old": {file: func(k identity.Key) []byte {
 			return bench(k, func(b *record.Bench) { b.At -= record.Span(31 * 24 * time.Hour) })
@@ -88,11 +97,21 @@ func TestBenchIsLoadedOrMeasured(t *testing.T) {
 			return bench(k, func(b *record.Bench) { b.At += record.Span(24 * time.Hour) })
 		},
 			budget: time.Second, speed: 10, measuring: 1},
-		"nonsense":                         {file: func(identity.Key) []byte { return []byte("nonsense") }, budget: time.Second, speed: 10, measuring: 1},
-		"endless":                          {file: func(identity.Key) []byte { return make([]byte, maxBench+1) }, budget: time.Second, speed: 10, measuring: 1},
-		"not for sale":                     {budget: time.Second, change: func(p *Provider) { p.owner.device.State = policy.Reclaimed }, speed: 1},
-		"device is busy":                   {budget: time.Second, change: func(p *Provider) { p.slots.running = 1 }, speed: 1},
-		"simulated device keeps its speed": {budget: time.Second, change: func(p *Provider) { p.device.Simulated, p.device.Speed = true, 77 }, speed: 77},
+		"nonsense": {file: func(identity.Key) []byte {
+			return []byte("nonsense")
+		}, budget: time.Second, speed: 10, measuring: 1},
+		"endless": {file: func(identity.Key) []byte {
+			return make([]byte, maxBench+1)
+		}, budget: time.Second, speed: 10, measuring: 1},
+		"not for sale": {budget: time.Second, change: func(p *Provider) {
+			p.owner.device.State = policy.Reclaimed
+		}, speed: 1},
+		"device is busy": {
+			budget: time.Second, change: func(p *Provider) { p.slots.running = 1 }, speed: 1,
+		},
+		"simulated device keeps its speed": {budget: time.Second, change: func(p *Provider) {
+			p.device.Simulated, p.device.Speed = true, 77
+		}, speed: 77},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := 0
@@ -103,7 +122,8 @@ func TestBenchIsLoadedOrMeasured(t *testing.T) {
 				}
 			}
 			open := func() *Provider {
-				p, err := New(Config{Key: key, Bench: path, Gauge: tc.budget, Mesh: record.Mesh{Params: record.DefaultParams()},
+				p, err := New(Config{Key: key, Bench: path, Gauge: tc.budget,
+					Mesh: record.Mesh{Params: record.DefaultParams()},
 					Pool: sandbox.NewPool(sandbox.Config{Start: fakeBenchWorker(&n, m)})})
 				if err != nil {
 					t.Fatal(err)
@@ -119,8 +139,10 @@ func TestBenchIsLoadedOrMeasured(t *testing.T) {
 			for range 2 { // the second iteration simulates a restart
 				p := open()
 				a := record.Advert{Device: p.device, Bench: p.bench.signed}
-				if p.device.Speed != tc.speed || n != tc.measuring || p.device.Speed > a.Proven(key.PublicKey(), record.DefaultParams()) {
-					t.Errorf("speed %d after %d measurements, want %d after %d", p.device.Speed, n, tc.speed, tc.measuring)
+				if p.device.Speed != tc.speed || n != tc.measuring ||
+					p.device.Speed > a.Proven(key.PublicKey(), record.DefaultParams()) {
+					t.Errorf("speed %d after %d measurements, want %d after %d",
+						p.device.Speed, n, tc.speed, tc.measuring)
 				}
 			}
 		})
@@ -157,7 +179,8 @@ func TestWarnsOfUnreachableFloor(t *testing.T) {
 		speed  uint32
 		logged string
 	}{
-		{120_000, 1000, ""}, {120_000, 2, "0.001000"}, {120_000, 2, ""}, {1000, 2, "0.001000"}, {999, 2, ""}, {1000, 2, "0.001000"}, {0, 0, ""},
+		{120_000, 1000, ""}, {120_000, 2, "0.001000"}, {120_000, 2, ""}, {1000, 2, "0.001000"}, {999, 2, ""},
+		{1000, 2, "0.001000"}, {0, 0, ""},
 	} {
 		logged.Reset()
 		p.cfg.Policy.Floor, p.device.Speed = tc.floor, tc.speed
@@ -203,7 +226,8 @@ func TestAttest(t *testing.T) {
 func TestBenchYieldsToOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := 0
-		p, err := New(Config{Key: newKey(t), Gauge: time.Second, Policy: policy.Policy{Slots: 2}, Mesh: record.Mesh{Params: record.DefaultParams()},
+		p, err := New(Config{Key: newKey(t), Gauge: time.Second, Policy: policy.Policy{Slots: 2},
+			Mesh: record.Mesh{Params: record.DefaultParams()},
 			Pool: sandbox.NewPool(sandbox.Config{Start: fakeBenchWorker(&n, kernel.Measured{})})})
 		if err != nil {
 			t.Fatal(err)
@@ -220,10 +244,12 @@ func TestBenchYieldsToOwner(t *testing.T) {
 			p.updateBench(t.Context())
 		}()
 		synctest.Wait()
-		if _, err := p.bid(t.Context(), wire.Caller{ID: gateway.ID()}, wire.Solicitation{Job: job, N: 1}); !wire.Is(err, wire.Unavailable) {
+		if _, err := p.bid(t.Context(), wire.Caller{ID: gateway.ID()}, wire.Solicitation{Job: job, N: 1}); !wire.Is(err,
+			wire.Unavailable) {
 			t.Errorf("bid during a benchmark: got %v, want Unavailable", err)
 		}
-		if o, err := p.handleCommand(t.Context(), wire.Caller{}, wire.WishRequest{Wish: uint8(policy.Pause)}); err != nil || o.State != policy.Reclaimed.String() {
+		if o, err := p.handleCommand(t.Context(), wire.Caller{},
+			wire.WishRequest{Wish: uint8(policy.Pause)}); err != nil || o.State != policy.Reclaimed.String() {
 			t.Errorf("pause: %+v, %v", o, err)
 		}
 		<-done

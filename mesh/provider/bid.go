@@ -80,7 +80,8 @@ func (p *Provider) reserve(now record.Millis, q wire.Solicitation, u accessKind)
 	defer p.mu.Unlock()
 	window, ask, open := p.termsLocked(now, u)
 	if p.runCtx == nil || !open {
-		return nil, 0, wire.Refuse(wire.Unavailable, "bid: not for sale now: "+cmp.Or(p.owner.device.Why, "outside its owner's windows"))
+		return nil, 0, wire.Refuse(wire.Unavailable,
+			"bid: not for sale now: "+cmp.Or(p.owner.device.Why, "outside its owner's windows"))
 	}
 	if p.bench.cancel != nil {
 		return nil, 0, wire.Refuse(wire.Unavailable, "bid: the device is being measured")
@@ -104,7 +105,8 @@ func (p *Provider) reserve(now record.Millis, q wire.Solicitation, u accessKind)
 	for i := range bids {
 		p.slots.nonce++
 		bids[i] = record.Bid{Job: q.Job.Ref(), Device: p.device, Ask: ask, Window: window,
-			Expires: now + bidTTL, HandBack: cmp.Or(p.cfg.Policy.HandBack, policy.HandBack), Nonce: uint64(now)<<20 | p.slots.nonce&(1<<20-1)}
+			Expires: now + bidTTL, HandBack: cmp.Or(p.cfg.Policy.HandBack, policy.HandBack),
+			Nonce: uint64(now)<<20 | p.slots.nonce&(1<<20-1)}
 	}
 	return bids, each, nil
 }

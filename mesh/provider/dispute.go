@@ -59,11 +59,12 @@ func (p *Provider) answerChallenges(ctx context.Context) {
 func (p *Provider) answer(ctx context.Context, lease record.Ref) error {
 	var r record.Receipt
 	err := p.tryKeepers(ctx, func(ctx context.Context, keeper record.NodeID) error {
-		return p.queryProven(ctx, keeper, wire.QueryRequest{Lease: lease, Kind: record.TypeSettle, Limit: 1}, func(e record.Signed[record.Entry]) {
-			if s := e.Value.Settle; s != nil && s.Receipt.By() == p.cfg.Key.ID() && s.Receipt.Value.Lease == lease {
-				r = s.Receipt.Value
-			}
-		})
+		return p.queryProven(ctx, keeper, wire.QueryRequest{Lease: lease, Kind: record.TypeSettle, Limit: 1},
+			func(e record.Signed[record.Entry]) {
+				if s := e.Value.Settle; s != nil && s.Receipt.By() == p.cfg.Key.ID() && s.Receipt.Value.Lease == lease {
+					r = s.Receipt.Value
+				}
+			})
 	})
 	if err != nil {
 		return err
@@ -88,8 +89,9 @@ func (p *Provider) answer(ctx context.Context, lease record.Ref) error {
 	p.leases.evidence[r.Outputs], p.leases.evidence[m.Transcript.Ref] = until, until
 	p.mu.Unlock()
 	p.cfg.Log.Info("answering a challenge to a payout", "job", r.Job.JobID(), "lease", lease)
-	return p.cfg.Post(ctx, record.Entry{Kind: record.TypeAnswer, Idem: sha256.Sum256(append([]byte("answer"), lease[:]...)),
-		Answer: &record.Answer{Lease: lease, Opening: r.Outputs}})
+	return p.cfg.Post(ctx,
+		record.Entry{Kind: record.TypeAnswer, Idem: sha256.Sum256(append([]byte("answer"), lease[:]...)),
+			Answer: &record.Answer{Lease: lease, Opening: r.Outputs}})
 }
 
 // isEvidenceForLocked reports whether peer is a keeper that may download the blob as evidence in a dispute.

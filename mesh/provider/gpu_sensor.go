@@ -23,7 +23,10 @@ func (c GPUSensor) Read(ours []int) (policy.SensorReading, error) {
 	}
 	for _, x := range all {
 		if x.Index == c.Index {
-			return policy.SensorReading{Processes: x.Foreign - x.Settled, Held: x.Held, Load: x.ForeignLoad, Celsius: x.Celsius, Watts: watts(x.Milliwatts)}, nil
+			return policy.SensorReading{
+				Processes: x.Foreign - x.Settled, Held: x.Held, Load: x.ForeignLoad, Celsius: x.Celsius,
+				Watts: watts(x.Milliwatts),
+			}, nil
 		}
 	}
 	return policy.SensorReading{}, fmt.Errorf("GPU %d does not answer", c.Index)

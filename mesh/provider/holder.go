@@ -105,7 +105,8 @@ func (p *Provider) checkOwner(ctx context.Context, key record.NodeID) error {
 	}
 	// the node may have registered an account after the Own entry was written
 	for _, name := range []record.NodeID{self.Account, p.cfg.Key.ID()} {
-		for row, err := range wire.AskStream(ctx, p.keepers(), wire.Query, wire.QueryRequest{Node: name, Kind: record.TypeOwn, Reverse: true, Limit: 1}) {
+		for row, err := range wire.AskStream(ctx, p.keepers(), wire.Query,
+			wire.QueryRequest{Node: name, Kind: record.TypeOwn, Reverse: true, Limit: 1}) {
 			if err != nil {
 				return err
 			}
@@ -159,13 +160,17 @@ func (p *Provider) terms(q wire.TenderRequest) (record.Reservation, error) {
 	switch {
 	case err != nil:
 		return r, err
-	case slices.ContainsFunc(p.owner.held.bookings, func(b wire.Booked) bool { return b.Value.Window.Overlaps(q.Window) }):
+	case slices.ContainsFunc(p.owner.held.bookings, func(b wire.Booked) bool {
+		return b.Value.Window.Overlaps(q.Window)
+	}):
 		return r, errors.New("is already reserved at that time")
-	case p.owner.command != policy.Sell || !p.vacantLocked() && p.cfg.Policy.OpenAt(now) && q.Window.From < now+3_600_000:
+	case p.owner.command != policy.Sell || !p.vacantLocked() && p.cfg.Policy.OpenAt(now) &&
+		q.Window.From < now+3_600_000:
 		return r, errors.New("is in use by its owner")
 	}
 	for _, l := range p.leases.all {
-		if !l.ended() && l.job.By() != q.Tenant && min(now+record.Millis(l.job.Value.Limits.Wall), l.signed.Value.Bid.Value.Window.Until) > q.Window.From {
+		if !l.ended() && l.job.By() != q.Tenant &&
+			min(now+record.Millis(l.job.Value.Limits.Wall), l.signed.Value.Bid.Value.Window.Until) > q.Window.From {
 			return r, errors.New("may still be running another tenant's task at that time")
 		}
 	}
@@ -193,7 +198,8 @@ func (p *Provider) attend(ctx context.Context, _ wire.Caller, q wire.AttendReque
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.owner.held.at(p.now()) != nil && !p.vacantLocked() {
-		return wire.Ack{}, wire.Refuse(wire.Unavailable, "attend: "+cmp.Or(p.owner.device.Why, "other programs hold the device's memory"))
+		return wire.Ack{}, wire.Refuse(wire.Unavailable,
+			"attend: "+cmp.Or(p.owner.device.Why, "other programs hold the device's memory"))
 	}
 	return wire.Ack{}, nil
 }
@@ -215,7 +221,9 @@ func (p *Provider) refreshBookings(ctx context.Context) {
 func (p *Provider) readBookings(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, advertTimeout)
 	defer cancel()
-	list, err := wire.Bookings(ctx, p.keepers(), wire.QueryRequest{Node: p.cfg.Key.ID(), Since: p.now() - account.BookAhead})
+	list, err := wire.Bookings(ctx, p.keepers(), wire.QueryRequest{
+		Node: p.cfg.Key.ID(), Since: p.now() - account.BookAhead,
+	})
 	if err != nil {
 		return err
 	}

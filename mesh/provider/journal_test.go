@@ -28,7 +28,10 @@ func signed[T record.Record](t testing.TB, v T) record.Signed[T] {
 
 func entryFor(t testing.TB, shard uint32) journalEntry {
 	l := signed(t, record.Lease{Bid: signed(t, record.Bid{}), Shard: shard})
-	return journalEntry{Lease: l, Job: signed(t, record.Job{Shards: 9}), Receipt: &record.Receipt{Lease: l.Ref(), Outcome: record.Outcome{Shard: shard}}, At: 5}
+	return journalEntry{
+		Lease: l, Job: signed(t, record.Job{Shards: 9}),
+		Receipt: &record.Receipt{Lease: l.Ref(), Outcome: record.Outcome{Shard: shard}}, At: 5,
+	}
 }
 
 func reopen(t *testing.T, dir string) (*journal, map[record.Ref]journalEntry) {
@@ -123,7 +126,8 @@ type fakeKeepers struct {
 
 func (k fakeKeepers) Open(ctx context.Context, _ record.NodeID, _ string) (io.ReadWriteCloser, error) {
 	m := &wire.Mux{Roles: func(record.NodeID) wire.Role { return wire.Anyone }}
-	wire.HandleStream(m, wire.Query, func(context.Context, wire.Caller, wire.QueryRequest, func(wire.Row) error) error { return k.answer() })
+	wire.HandleStream(m, wire.Query,
+		func(context.Context, wire.Caller, wire.QueryRequest, func(wire.Row) error) error { return k.answer() })
 	here, there := net.Pipe()
 	go m.Serve(context.WithoutCancel(ctx), record.NodeID{1}, there)
 	return here, nil

@@ -74,7 +74,9 @@ var (
 
 // start runs a lease, or attaches to it if it is running or has ended. It streams the progress and finally the
 // receipt. The run continues if the listener disconnects.
-func (p *Provider) start(ctx context.Context, c wire.Caller, q wire.StartRequest, send func(wire.LeaseEvent) error) error {
+func (p *Provider) start(
+	ctx context.Context, c wire.Caller, q wire.StartRequest, send func(wire.LeaseEvent) error,
+) error {
 	l, err := p.lease(c, q)
 	if err != nil {
 		return err
@@ -126,9 +128,16 @@ func (p *Provider) lease(c wire.Caller, q wire.StartRequest) (*lease, error) {
 }
 
 // beginLocked registers a lease that holds vram bytes of device memory, and runs do for it in a new goroutine.
-func (p *Provider) beginLocked(signed record.Signed[record.Lease], job record.Signed[record.Job], vram uint64, do func(context.Context, *lease) (wire.LeaseEvent, error)) *lease {
+func (p *Provider) beginLocked(
+	signed record.Signed[record.Lease], job record.Signed[record.Job], vram uint64, do func(context.Context,
+		*lease) (wire.LeaseEvent, error),
+) *lease {
 	ctx, cancel := context.WithCancelCause(p.runCtx)
-	l := &lease{signed: signed, job: job, cancel: cancel, vram: vram, payment: newPayment(signed), preemption: make(chan time.Duration, 1), requests: make(chan sandbox.Request), feed: feed{subscribers: map[chan *wire.LeaseEvent]bool{}}, finish: make(chan struct{})}
+	l := &lease{
+		signed: signed, job: job, cancel: cancel, vram: vram, payment: newPayment(signed),
+		preemption: make(chan time.Duration, 1), requests: make(chan sandbox.Request),
+		feed: feed{subscribers: map[chan *wire.LeaseEvent]bool{}}, finish: make(chan struct{}),
+	}
 	p.leases.all[signed.Ref()] = l
 	p.slots.running++
 	p.slots.vram += l.vram
@@ -169,7 +178,8 @@ func lost(err error) error { return wire.Refuse(wire.Internal, err.Error()) }
 
 // cancelReason returns the error to report to the gateway for a run whose context was cancelled.
 func cancelReason(ctx context.Context) error {
-	if err := context.Cause(ctx); errors.Is(err, errReclaimed) || errors.Is(err, errLeaseNotLogged) || errors.Is(err, errUnpaidWork) || err == errPreempted || err == errReserved {
+	if err := context.Cause(ctx); errors.Is(err, errReclaimed) || errors.Is(err, errLeaseNotLogged) ||
+		errors.Is(err, errUnpaidWork) || err == errPreempted || err == errReserved {
 		return err
 	}
 	return errShuttingDown
@@ -207,7 +217,9 @@ func (p *Provider) runLease(ctx context.Context, l *lease, do func(context.Conte
 	p.mu.Unlock()
 }
 
-func (p *Provider) execute(ctx context.Context, l *lease, q wire.StartRequest, gateway record.NodeID) (wire.LeaseEvent, error) {
+func (p *Provider) execute(
+	ctx context.Context, l *lease, q wire.StartRequest, gateway record.NodeID,
+) (wire.LeaseEvent, error) {
 	begin := p.now()
 	p.mu.Lock()
 	life := p.runCtx
@@ -258,7 +270,8 @@ func (l *lease) logEnd(log *slog.Logger, end wire.LeaseEvent, err error) {
 		return
 	}
 	r := end.Receipt.Value
-	log.Debug("lease ended", "exit", r.ExitCode(), "end", r.End, "work", r.Usage.Work, "took", r.Phases.Run.Duration(), "vouched", vouched, "receipt", "to be settled")
+	log.Debug("lease ended", "exit", r.ExitCode(), "end", r.End, "work", r.Usage.Work, "took", r.Phases.Run.Duration(),
+		"vouched", vouched, "receipt", "to be settled")
 }
 
 func (l *lease) ended() bool {
@@ -326,7 +339,8 @@ func (p *Provider) MayRead(peer record.NodeID, ref record.Ref) bool {
 		return true
 	}
 	for _, n := range p.leases.recovered {
-		if isParty(peer, n.Job, n.Lease) && n.Receipt != nil && (n.Receipt.Outputs == ref || slices.Contains(n.Outputs, ref)) {
+		if isParty(peer, n.Job, n.Lease) && n.Receipt != nil &&
+			(n.Receipt.Outputs == ref || slices.Contains(n.Outputs, ref)) {
 			return true
 		}
 	}

@@ -16,8 +16,10 @@ func TestLogNamesOnlyVouchedMoney(t *testing.T) {
 	receipt.Value.End, receipt.Value.Usage.Work = record.Cancelled, 3600e9
 	for _, err := range []error{nil, errReclaimed} {
 		var b strings.Builder
-		l.logEnd(slog.New(slog.NewTextHandler(&b, &slog.HandlerOptions{Level: slog.LevelDebug})), wire.LeaseEvent{Receipt: &receipt}, err)
-		if s := b.String(); !strings.Contains(s, "vouched=0.000005") || strings.Contains(s, "0.000777") || strings.Contains(s, "exit=0") {
+		l.logEnd(slog.New(slog.NewTextHandler(&b, &slog.HandlerOptions{Level: slog.LevelDebug})),
+			wire.LeaseEvent{Receipt: &receipt}, err)
+		if s := b.String(); !strings.Contains(s, "vouched=0.000005") || strings.Contains(s, "0.000777") ||
+			strings.Contains(s, "exit=0") {
 			t.Errorf("logged %s", s)
 		}
 	}

@@ -24,7 +24,9 @@ const (
 var errLeaseNotLogged = errors.New("its lease is not in the ledger, so it would not be paid")
 
 // runChecked calls do. In the background it verifies that the lease is in the ledger, and then monitors its payment.
-func (p *Provider) runChecked(ctx context.Context, l *lease, do func(context.Context, *lease) (wire.LeaseEvent, error)) (wire.LeaseEvent, error) {
+func (p *Provider) runChecked(
+	ctx context.Context, l *lease, do func(context.Context, *lease) (wire.LeaseEvent, error),
+) (wire.LeaseEvent, error) {
 	look, end := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -70,9 +72,10 @@ func (p *Provider) awaitLease(ctx context.Context, l *lease) bool {
 func (p *Provider) verifyLogged(ctx context.Context, lease record.Signed[record.Lease]) error {
 	return p.tryKeepers(ctx, func(ctx context.Context, keeper record.NodeID) error {
 		found := false
-		err := p.queryProven(ctx, keeper, wire.QueryRequest{Lease: lease.Ref(), Kind: record.TypeLease, Limit: 1}, func(e record.Signed[record.Entry]) {
-			found = found || e.Value.Lease != nil && e.Value.Lease.Ref() == lease.Ref()
-		})
+		err := p.queryProven(ctx, keeper, wire.QueryRequest{Lease: lease.Ref(), Kind: record.TypeLease, Limit: 1},
+			func(e record.Signed[record.Entry]) {
+				found = found || e.Value.Lease != nil && e.Value.Lease.Ref() == lease.Ref()
+			})
 		if err == nil && !found {
 			err = wire.Refuse(wire.NotFound, "no such lease")
 		}
@@ -93,7 +96,9 @@ func (p *Provider) tryKeepers(ctx context.Context, do func(context.Context, reco
 }
 
 // queryProven queries a keeper and calls each for every entry after verifying its inclusion proof.
-func (p *Provider) queryProven(ctx context.Context, keeper record.NodeID, q wire.QueryRequest, each func(record.Signed[record.Entry])) error {
+func (p *Provider) queryProven(
+	ctx context.Context, keeper record.NodeID, q wire.QueryRequest, each func(record.Signed[record.Entry]),
+) error {
 	next := uint64(0) // indexes must increase, so that a keeper cannot repeat an entry
 	for row, err := range wire.Stream(ctx, p.cfg.Open, keeper, wire.Query, q) {
 		if err != nil {
@@ -128,7 +133,8 @@ func (p *Provider) supervises(ctx context.Context, id record.NodeID, job record.
 	}
 	var by record.NodeID
 	err := p.tryKeepers(ctx, func(ctx context.Context, keeper record.NodeID) error {
-		return p.queryProven(ctx, keeper, wire.QueryRequest{Job: job.Ref(), Kind: record.TypeAdopt}, func(e record.Signed[record.Entry]) { by = e.By() })
+		return p.queryProven(ctx, keeper, wire.QueryRequest{Job: job.Ref(), Kind: record.TypeAdopt},
+			func(e record.Signed[record.Entry]) { by = e.By() })
 	})
 	return err == nil && by == id
 }

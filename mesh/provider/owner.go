@@ -104,7 +104,9 @@ func (p *Provider) reconcile() {
 }
 
 // unknownReading is the reading used when there is no sensor.
-var unknownReading = policy.SensorReading{Processes: policy.Unknown, Load: policy.Unknown, Celsius: policy.Unknown, Watts: policy.Unknown}
+var unknownReading = policy.SensorReading{
+	Processes: policy.Unknown, Load: policy.Unknown, Celsius: policy.Unknown, Watts: policy.Unknown,
+}
 
 // readSensor returns the current sensor reading. If the sensor fails, the measurements are policy.Unknown.
 func (p *Provider) readSensor() policy.SensorReading {

@@ -42,7 +42,11 @@ var (
 )
 
 func newPayment(l record.Signed[record.Lease]) payment {
-	return payment{reserve: l.Value.Reserve, claims: account.PaymentState{Paid: record.Voucher{Lease: l.Ref(), Epoch: l.Value.Epoch}}}
+	return payment{
+		reserve: l.Value.Reserve, claims: account.PaymentState{
+			Paid: record.Voucher{Lease: l.Ref(), Epoch: l.Value.Epoch},
+		},
+	}
 }
 
 // termsLocked returns the lease's current payment terms.
@@ -86,7 +90,8 @@ func (p *Provider) meter(l *lease, work record.Work) bool {
 // handleVouchers accepts a batch of vouchers for running leases.
 func (p *Provider) handleVouchers(_ context.Context, _ wire.Caller, q wire.PayRequest) (wire.Ack, error) {
 	if len(q.Vouchers) > maxVouchers {
-		return wire.Ack{}, wire.Refuse(wire.Invalid, fmt.Sprintf("pay: %d vouchers: at most %d", len(q.Vouchers), maxVouchers))
+		return wire.Ack{}, wire.Refuse(wire.Invalid,
+			fmt.Sprintf("pay: %d vouchers: at most %d", len(q.Vouchers), maxVouchers))
 	}
 	var refused error
 	vouchers, errs := record.OpenVouchers(q.Vouchers)
@@ -173,11 +178,12 @@ func (p *Provider) refreshReserve(ctx context.Context, l *lease) error {
 	lease := l.signed.Ref()
 	return p.tryKeepers(ctx, func(ctx context.Context, keeper record.NodeID) error {
 		sum := l.signed.Value.Reserve
-		err := p.queryProven(ctx, keeper, wire.QueryRequest{Lease: lease, Kind: record.TypeTopUp}, func(e record.Signed[record.Entry]) {
-			if up := e.Value.TopUp; up != nil && up.Lease == lease {
-				sum += up.Amount // cannot overflow: the ledger rejects top-ups beyond the escrow
-			}
-		})
+		err := p.queryProven(ctx, keeper, wire.QueryRequest{Lease: lease, Kind: record.TypeTopUp},
+			func(e record.Signed[record.Entry]) {
+				if up := e.Value.TopUp; up != nil && up.Lease == lease {
+					sum += up.Amount // cannot overflow: the ledger rejects top-ups beyond the escrow
+				}
+			})
 		if err != nil {
 			return err
 		}

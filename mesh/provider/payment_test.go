@@ -116,7 +116,8 @@ func TestTopUpMustBeProven(t *testing.T) {
 	if n := c.run(10); n != 3 || c.l.payment.action != account.Spent {
 		t.Errorf("worked for %d s with action %d, want 3 s and Spent", n, c.l.payment.action)
 	}
-	if err := c.pay(c.payer, record.Voucher{N: 1, Work: 3e9, Amount: 4 * record.Credit}); !wire.Is(err, wire.Invalid) || !c.l.payment.short {
+	if err := c.pay(c.payer, record.Voucher{N: 1, Work: 3e9, Amount: 4 * record.Credit}); !wire.Is(err,
+		wire.Invalid) || !c.l.payment.short {
 		t.Errorf("more than is reserved: %v", err)
 	}
 	if n := c.run(maxStall / 1000); n != 0 || c.ended != errSpent {

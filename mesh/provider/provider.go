@@ -102,8 +102,9 @@ func New(c Config) (*Provider, error) {
 	if err != nil {
 		return nil, fmt.Errorf("provider: journal of leases: %w", err)
 	}
-	p := &Provider{cfg: c, journal: j, sealer: identity.NewSealer(), opener: opener, readvertise: make(chan struct{}, 1),
-		owner: ownerState{reading: unknownReading}, slots: slots{reserved: map[record.Ref]slotReservation{}},
+	p := &Provider{cfg: c, journal: j, sealer: identity.NewSealer(), opener: opener,
+		readvertise: make(chan struct{}, 1),
+		owner:       ownerState{reading: unknownReading}, slots: slots{reserved: map[record.Ref]slotReservation{}},
 		leases: leaseTable{all: map[record.Ref]*lease{}, recovered: notes, evidence: map[record.Ref]record.Millis{}}}
 	p.loadDemand()
 	return p, nil
@@ -161,7 +162,9 @@ func (p *Provider) Run(ctx context.Context) error {
 	p.mu.Lock()
 	life, end := context.WithCancel(context.WithoutCancel(ctx))
 	p.runCtx, p.bench.missing, p.bench.versions = life, hello.Layers, hello.Version
-	p.device = record.Device{Model: info.Model, Backend: info.Backend, VRAM: info.VRAM, Speed: 1, Simulated: info.Simulated}
+	p.device = record.Device{
+		Model: info.Model, Backend: info.Backend, VRAM: info.VRAM, Speed: 1, Simulated: info.Simulated,
+	}
 	if info.Simulated {
 		p.device.Speed = info.Speed
 	}
@@ -225,7 +228,8 @@ func (p *Provider) Offer() *wire.Offer {
 	if p.bench.signed != nil {
 		measured = p.bench.signed.Value.At
 	}
-	return &wire.Offer{Measured: measured, Device: p.device, Ask: p.askLocked(now), Region: p.cfg.Policy.Region, Tiers: p.cfg.Policy.Sells(),
+	return &wire.Offer{Measured: measured, Device: p.device, Ask: p.askLocked(now), Region: p.cfg.Policy.Region,
+		Tiers: p.cfg.Policy.Sells(),
 		Slots: p.cfg.Policy.Slots, Leases: p.slots.running, Open: p.openLocked(now), Windows: p.windowsLocked(now),
 		Done: p.leases.done, Grade: p.bench.missing, State: p.owner.device.State.String(), Why: p.owner.device.Why}
 }

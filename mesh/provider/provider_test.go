@@ -178,7 +178,8 @@ func TestInvalidDirectoryInput(t *testing.T) {
 		"bad key":   {Ref: ref, Size: 7, Key: []byte("short")},
 		"wrong key": {Ref: ref, Size: 7, Key: make([]byte, 32)},
 	} {
-		if err := r.expandDir(record.Input{Name: "x", Dir: true, Blob: b}, map[string]sandbox.Input{}); !errors.Is(err, errBody) {
+		if err := r.expandDir(record.Input{Name: "x", Dir: true, Blob: b},
+			map[string]sandbox.Input{}); !errors.Is(err, errBody) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -217,7 +218,10 @@ func TestLateListener(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := &lease{signed: signed, job: job, feed: feed{subscribers: map[chan *wire.LeaseEvent]bool{}}, finish: make(chan struct{})}
+	l := &lease{
+		signed: signed, job: job, feed: feed{subscribers: map[chan *wire.LeaseEvent]bool{}},
+		finish: make(chan struct{}),
+	}
 	p.leases.all[signed.Ref()] = l
 	l.publish(wire.LeaseEvent{Done: 3, Total: 9})
 	l.publish(wire.LeaseEvent{Channel: wire.Stdout, Data: []byte("x")})
@@ -225,16 +229,18 @@ func TestLateListener(t *testing.T) {
 	l.result.end = &wire.LeaseEvent{Receipt: &receipt}
 	close(l.finish)
 	var got []wire.LeaseEvent
-	err = p.start(t.Context(), wire.Caller{ID: key.ID()}, wire.StartRequest{Lease: signed}, func(e wire.LeaseEvent) error {
-		got = append(got, e)
-		return nil
-	})
+	err = p.start(t.Context(), wire.Caller{ID: key.ID()}, wire.StartRequest{Lease: signed},
+		func(e wire.LeaseEvent) error {
+			got = append(got, e)
+			return nil
+		})
 	if err != nil || len(got) != 2 || got[0].Done != 3 || got[1].Receipt == nil || !l.result.delivered {
 		t.Errorf("received %+v, %v; delivered: %v", got, err, l.result.delivered)
 	}
 	l.result.delivered = false
 	gone := errors.New("hung up")
-	err = p.start(t.Context(), wire.Caller{ID: key.ID()}, wire.StartRequest{Lease: signed}, func(wire.LeaseEvent) error { return gone })
+	err = p.start(t.Context(), wire.Caller{ID: key.ID()}, wire.StartRequest{Lease: signed},
+		func(wire.LeaseEvent) error { return gone })
 	if !errors.Is(err, gone) || l.result.delivered {
 		t.Errorf("disconnected listener: %v; delivered: %v", err, l.result.delivered)
 	}
@@ -246,7 +252,9 @@ func TestLeaseRateMustCoverAsk(t *testing.T) {
 	p := newTestProvider(t, 1)
 	job := signed(t, record.Job{Shards: 1})
 	for _, speed := range []uint32{0, 1, 3, 7, 1000, 1111, 2999} {
-		bid, err := record.Sign(p.cfg.Key, record.Bid{Job: job.Ref(), Ask: 100_001, Device: record.Device{Speed: speed}})
+		bid, err := record.Sign(p.cfg.Key, record.Bid{
+			Job: job.Ref(), Ask: 100_001, Device: record.Device{Speed: speed},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -28,7 +28,9 @@ const shortRun = 50 // ms
 // deliver persists a run's results, uploads them and returns the signed receipt. The journal entry and the outputs
 // are synced in parallel before the receipt is sent, so a crash cannot lose a reported receipt. Runs shorter than
 // shortRun are the exception.
-func (p *Provider) deliver(ctx context.Context, l *lease, gateway record.NodeID, r record.Receipt, outputs []record.Ref, sealed []byte) (wire.LeaseEvent, error) {
+func (p *Provider) deliver(
+	ctx context.Context, l *lease, gateway record.NodeID, r record.Receipt, outputs []record.Ref, sealed []byte,
+) (wire.LeaseEvent, error) {
 	ran, until := p.now(), (p.now() + l.job.Value.Retention).WholeHour()
 	useJournal := r.Phases.Stage+r.Phases.Run >= shortRun
 	var (
@@ -37,7 +39,9 @@ func (p *Provider) deliver(ctx context.Context, l *lease, gateway record.NodeID,
 	)
 	if useJournal {
 		wg.Go(func() {
-			errJournal = p.journal.write(journalEntry{Lease: l.signed, Job: l.job, Receipt: &r, Outputs: outputs, At: ran})
+			errJournal = p.journal.write(journalEntry{
+				Lease: l.signed, Job: l.job, Receipt: &r, Outputs: outputs, At: ran,
+			})
 		})
 	}
 	if len(outputs) > 0 {
@@ -58,7 +62,9 @@ func (p *Provider) deliver(ctx context.Context, l *lease, gateway record.NodeID,
 }
 
 // uploadAndSign uploads the outputs to the gateway before it signs the receipt, so that they exist on two nodes.
-func (p *Provider) uploadAndSign(ctx context.Context, l *lease, gateway record.NodeID, r record.Receipt, outputs []record.Ref, sealed []byte) (wire.LeaseEvent, error) {
+func (p *Provider) uploadAndSign(
+	ctx context.Context, l *lease, gateway record.NodeID, r record.Receipt, outputs []record.Ref, sealed []byte,
+) (wire.LeaseEvent, error) {
 	begin := p.now()
 	l.mu.Lock()
 	l.result.outputs = append(outputs[:len(outputs):len(outputs)], r.Outputs)
@@ -72,7 +78,8 @@ func (p *Provider) uploadAndSign(ctx context.Context, l *lease, gateway record.N
 	if gateway != p.cfg.Key.ID() { // a gateway on this node shares the blob store
 		err := p.push(ctx, send, gateway)
 		if isOutOfSpace(err) { // the gateway still pays, and fetches the outputs once it has space
-			p.cfg.Log.Warn("gateway is out of space; keeping the outputs on this node", "gateway", gateway.Short(), "err", err)
+			p.cfg.Log.Warn("gateway is out of space; keeping the outputs on this node",
+				"gateway", gateway.Short(), "err", err)
 			l.mu.Lock()
 			l.result.unsent = true
 			l.mu.Unlock()
@@ -101,7 +108,8 @@ func (p *Provider) journalShutdown(ctx context.Context, l *lease) {
 		return
 	}
 	if err := p.journal.write(journalEntry{Lease: l.signed, Job: l.job, Left: true, At: p.now()}); err != nil {
-		p.cfg.Log.Warn("cannot journal an interrupted run; it will not resume after a restart", "lease", l.signed.Ref(), "err", err)
+		p.cfg.Log.Warn("cannot journal an interrupted run; it will not resume after a restart",
+			"lease", l.signed.Ref(), "err", err)
 	}
 }
 
@@ -121,13 +129,14 @@ func (p *Provider) resumeLocked(c wire.Caller, q wire.StartRequest, n journalEnt
 	}
 	delete(p.leases.recovered, n.Lease.Ref())
 	if n.Receipt == nil {
-		return p.beginLocked(n.Lease, n.Job, p.vramShare(n.Job.Value), func(ctx context.Context, l *lease) (wire.LeaseEvent, error) {
-			// Clear the Left flag first, so that a run that crashes the node is restarted only once.
-			if err := p.journal.write(journalEntry{Lease: n.Lease, Job: n.Job, At: p.now()}); err != nil {
-				return wire.LeaseEvent{}, lost(err)
-			}
-			return p.execute(ctx, l, q, c.ID)
-		}), nil
+		return p.beginLocked(n.Lease, n.Job, p.vramShare(n.Job.Value),
+			func(ctx context.Context, l *lease) (wire.LeaseEvent, error) {
+				// Clear the Left flag first, so that a run that crashes the node is restarted only once.
+				if err := p.journal.write(journalEntry{Lease: n.Lease, Job: n.Job, At: p.now()}); err != nil {
+					return wire.LeaseEvent{}, lost(err)
+				}
+				return p.execute(ctx, l, q, c.ID)
+			}), nil
 	}
 	return p.beginLocked(n.Lease, n.Job, 0, func(ctx context.Context, l *lease) (wire.LeaseEvent, error) {
 		sealed, err := p.cfg.Blobs.Bytes(n.Receipt.Outputs, maxManifest)

@@ -78,7 +78,11 @@ func TestNonFiniteMetricsAreOmitted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	res := sandbox.Result{Metrics: []sandbox.Metric{{Name: "a", Value: math.NaN()}, {Name: "b", Value: 2}, {Name: "c", Value: math.Inf(1)}}}
+	res := sandbox.Result{
+		Metrics: []sandbox.Metric{
+			{Name: "a", Value: math.NaN()}, {Name: "b", Value: 2}, {Name: "c", Value: math.Inf(1)},
+		},
+	}
 	sealed, err := p.manifest(&run{}, &lease{job: job}, record.NodeID{}, res)
 	if err != nil {
 		t.Fatal(err)

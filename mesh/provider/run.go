@@ -56,12 +56,19 @@ func (p *Provider) openBody(sealed []byte, job record.Signed[record.Job]) (body 
 }
 
 // stage downloads the job's module, inputs and snapshot, and builds its sandbox.Spec.
-func (p *Provider) stage(ctx context.Context, l *lease, body record.Body, q wire.StartRequest, gateway record.NodeID) (*run, sandbox.Spec, error) {
+func (p *Provider) stage(
+	ctx context.Context, l *lease, body record.Body, q wire.StartRequest, gateway record.NodeID,
+) (*run, sandbox.Spec, error) {
 	ctx, stop := context.WithCancel(ctx)
-	r := &run{p: p, l: l, ctx: ctx, stop: stop, reads: map[string]record.Blob{}, outputs: map[string]record.Blob{}, snapshotState: snapshotState{gateway: gateway}}
-	s := sandbox.Spec{Inputs: map[string]sandbox.Input{}, Args: body.Args, Env: map[string]string{}, Record: body.Record,
+	r := &run{
+		p: p, l: l, ctx: ctx, stop: stop, reads: map[string]record.Blob{}, outputs: map[string]record.Blob{},
+		snapshotState: snapshotState{gateway: gateway},
+	}
+	s := sandbox.Spec{Inputs: map[string]sandbox.Input{}, Args: body.Args, Env: map[string]string{},
+		Record: body.Record,
 		Seed:   body.TaskSeed(l.signed.Value.Job, l.signed.Value.Shard),
-		Limits: sandbox.Limits(l.job.Value.Limits), Time: int64(q.Time), Every: uint64(p.cfg.SaveEvery), FLOPS: p.cfg.Mesh.Params.FLOPS, Bandwidth: p.cfg.Mesh.Params.Bandwidth}
+		Limits: sandbox.Limits(l.job.Value.Limits), Time: int64(q.Time), Every: uint64(p.cfg.SaveEvery),
+		FLOPS: p.cfg.Mesh.Params.FLOPS, Bandwidth: p.cfg.Mesh.Params.Bandwidth}
 	s.Limits.VRAM = l.vram
 	for k, v := range body.Env {
 		s.Env[k] = v
@@ -71,7 +78,8 @@ func (p *Provider) stage(ctx context.Context, l *lease, body record.Body, q wire
 	}
 	v := l.signed.Value
 	s.Env["MESH_JOB"] = v.Job.JobID()
-	s.Env["MESH_SHARD_INDEX"], s.Env["MESH_SHARD_COUNT"] = strconv.Itoa(int(v.Shard)), strconv.Itoa(int(l.job.Value.Shards))
+	s.Env["MESH_SHARD_INDEX"], s.Env["MESH_SHARD_COUNT"] = strconv.Itoa(int(v.Shard)),
+		strconv.Itoa(int(l.job.Value.Shards))
 	if err := r.fetch(gateway, body.Blobs()...); err != nil {
 		return r, s, err
 	}
@@ -170,7 +178,8 @@ func locate(f record.TreeFile, packs []sandbox.Input) (sandbox.Input, error) {
 		return x, fmt.Errorf("%w: path %.60q escapes the directory", errBody, f.Path)
 	case f.Size == 0:
 		return x, nil
-	case int64(f.Pack) >= int64(len(packs)) || f.Offset > uint64(packs[f.Pack].Size) || f.Size > uint64(packs[f.Pack].Size)-f.Offset:
+	case int64(f.Pack) >= int64(len(packs)) || f.Offset > uint64(packs[f.Pack].Size) ||
+		f.Size > uint64(packs[f.Pack].Size)-f.Offset:
 		return x, fmt.Errorf("%w: %.60q lies outside its pack", errBody, f.Path)
 	}
 	x.Blob, x.Offset = packs[f.Pack].Blob, int64(f.Offset)
@@ -178,7 +187,8 @@ func locate(f record.TreeFile, packs []sandbox.Input) (sandbox.Input, error) {
 }
 
 func localPath(p string) bool {
-	return p != "" && p == path.Clean(p) && p[0] != '/' && p != ".." && !strings.HasPrefix(p, "../") && !strings.ContainsAny(p, "\\\x00")
+	return p != "" && p == path.Clean(p) && p[0] != '/' && p != ".." && !strings.HasPrefix(p, "../") &&
+		!strings.ContainsAny(p, "\\\x00")
 }
 
 // Open implements sandbox.Host.
@@ -276,7 +286,8 @@ func (r *run) Event(e sandbox.Event) {
 
 // manifest lists the task's outputs and seals the list to the tenant, the gateway and any auditing keepers.
 func (p *Provider) manifest(r *run, l *lease, gateway record.NodeID, res sandbox.Result) ([]byte, error) {
-	m := record.Manifest{Stdout: r.outputs["stdout"], Stderr: r.outputs["stderr"], Log: r.outputs["log"], Error: res.Error,
+	m := record.Manifest{Stdout: r.outputs["stdout"], Stderr: r.outputs["stderr"],
+		Log: r.outputs["log"], Error: res.Error,
 		Transcript: r.outputs[sandbox.Transcript], Unsaved: r.unsaved}
 	for name, b := range r.outputs {
 		if rest, ok := strings.CutPrefix(name, "out/"); ok {
@@ -332,8 +343,9 @@ const pushTimeout = 10 * time.Minute
 func (p *Provider) receipt(l *lease, r *run, body record.Body, res sandbox.Result) record.Receipt {
 	v := l.signed.Value
 	x := record.Receipt{Lease: l.signed.Ref(), Ran: p.bench.versions, Outcome: record.Outcome{
-		Job: v.Job, Shard: v.Shard, Attempt: v.Attempt, Module: body.Module.Ref, Inputs: body.InputsRef(), Device: v.Bid.Value.Device,
-		Exit: res.Exit, End: record.End(res.End), Usage: p.usage(res.Usage), Root: r.root, Before: r.before}}
+		Job: v.Job, Shard: v.Shard, Attempt: v.Attempt, Module: body.Module.Ref, Inputs: body.InputsRef(),
+		Device: v.Bid.Value.Device,
+		Exit:   res.Exit, End: record.End(res.End), Usage: p.usage(res.Usage), Root: r.root, Before: r.before}}
 	// auditors of the legacy WASI version expect the version and exit code exactly as in the transcript
 	if res.LegacyWASI {
 		x.Ran = sandbox.WithLegacyWASI(x.Ran)
@@ -345,6 +357,7 @@ func (p *Provider) receipt(l *lease, r *run, body record.Body, res sandbox.Resul
 
 // usage converts the sandbox's usage to the ledger's record.Usage.
 func (p *Provider) usage(u sandbox.Usage) record.Usage {
-	return record.Usage{Meter: record.Fuel, Fuel: u.Fuel, Wall: u.Wall, CPU: u.CPU, Kernel: u.Kernel, FLOP: u.FLOP, Bytes: u.Bytes, Memory: u.Memory,
+	return record.Usage{Meter: record.Fuel, Fuel: u.Fuel, Wall: u.Wall, CPU: u.CPU, Kernel: u.Kernel, FLOP: u.FLOP,
+		Bytes: u.Bytes, Memory: u.Memory,
 		Work: p.billableWork(u)}
 }

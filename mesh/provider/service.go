@@ -25,11 +25,15 @@ func (p *Provider) serve(ctx context.Context, c wire.Caller, q wire.TaskRequest)
 	case !isParty(c.ID, l.job, l.signed):
 		return wire.ServiceReply{}, wire.Refuse(wire.Denied, "call: another gateway's lease")
 	case len(q.Data) > sandbox.MaxRequest:
-		return wire.ServiceReply{}, wire.Refuse(wire.Invalid, fmt.Sprintf("call: a request of %d bytes, at most %d are allowed", len(q.Data), sandbox.MaxRequest))
+		return wire.ServiceReply{}, wire.Refuse(wire.Invalid,
+			fmt.Sprintf("call: a request of %d bytes, at most %d are allowed", len(q.Data), sandbox.MaxRequest))
 	}
 	defer l.waiting.Add(-1)
 	if l.waiting.Add(1) > maxWaiting {
-		return wire.ServiceReply{}, &wire.Error{Code: wire.Unavailable, Text: fmt.Sprintf("call: the service has %d requests to answer", maxWaiting), Next: "try again"}
+		return wire.ServiceReply{}, &wire.Error{
+			Code: wire.Unavailable, Text: fmt.Sprintf("call: the service has %d requests to answer", maxWaiting),
+			Next: "try again",
+		}
 	}
 	answer := make(chan []byte, 1)
 	select {

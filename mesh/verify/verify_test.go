@@ -51,7 +51,8 @@ func TestDraw(t *testing.T) {
 		t.Errorf("one draw gives %v, then %v", one, again)
 	}
 	for name, other := range map[string]record.Ref{
-		"key": beacon(2, d), "tree head": beacon(1, Draw{record.Ref{3}, d.Of}), "receipt": beacon(1, Draw{d.Root, record.Ref{3}}),
+		"key": beacon(2, d), "tree head": beacon(1, Draw{record.Ref{3}, d.Of}),
+		"receipt": beacon(1, Draw{d.Root, record.Ref{3}}),
 	} {
 		if other == one {
 			t.Errorf("another %s gives the same beacon", name)

@@ -15,7 +15,9 @@ func (r Row) Open(kind record.EntryType) (record.Signed[record.Entry], error) {
 	return r.accept(kind, e, err)
 }
 
-func (r Row) accept(kind record.EntryType, e record.Signed[record.Entry], err error) (record.Signed[record.Entry], error) {
+func (r Row) accept(
+	kind record.EntryType, e record.Signed[record.Entry], err error,
+) (record.Signed[record.Entry], error) {
 	switch err = cmp.Or(err, e.Value.CheckBody()); {
 	case err != nil:
 	case kind != 0 && e.Value.Kind != kind:

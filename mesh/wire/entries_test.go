@@ -52,7 +52,8 @@ func TestOpenRows(t *testing.T) {
 					failures++
 					continue
 				}
-				if e.Index != uint64(got) || e.By() != key.ID() || e.Value.Deposit.Amount != 7 || follow && sent != got {
+				if e.Index != uint64(got) || e.By() != key.ID() || e.Value.Deposit.Amount != 7 ||
+					follow && sent != got {
 					t.Fatalf("%s: row %d came as %+v when %d were sent", name, got, e, sent)
 				}
 				got++

@@ -67,7 +67,9 @@ var errKeeperTimeout = errors.New("the keeper did not respond")
 
 // askOne calls one keeper. settled means that no other keeper should be tried, and silent means that the call hit
 // failoverTimeout. The timeout applies only if more is set.
-func askOne[Q, R any](ctx context.Context, k *Keepers, at int, more bool, v RPC[Q, R], q Q, yield func(R, error) bool) (settled, silent bool) {
+func askOne[Q, R any](
+	ctx context.Context, k *Keepers, at int, more bool, v RPC[Q, R], q Q, yield func(R, error) bool,
+) (settled, silent bool) {
 	one, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	if more {
@@ -130,7 +132,10 @@ func (r SeatRequest) Check(mesh record.Signed[record.Mesh], now record.Millis) e
 	case s.Value.Mesh != mesh.Ref():
 		return Refuse(Denied, "seat: the request is for another mesh")
 	case s.Value.At < now-maxMembershipSkew || s.Value.At > now+maxMembershipSkew:
-		return &Error{Code: Denied, Text: "seat: the request's timestamp is more than 5 minutes off", Next: "synchronise the clocks"}
+		return &Error{
+			Code: Denied, Text: "seat: the request's timestamp is more than 5 minutes off",
+			Next: "synchronise the clocks",
+		}
 	}
 	return nil
 }

@@ -26,7 +26,8 @@ func (k *keepers) Open(ctx context.Context, to record.NodeID, _ string) (io.Read
 		return nil, errors.New("no path to peer")
 	}
 	m := &wire.Mux{Roles: func(record.NodeID) wire.Role { return wire.Anyone }}
-	wire.Handle(m, wire.Head, func(ctx context.Context, _ wire.Caller, _ wire.HeadRequest) (wire.HeadReply, error) { return f(ctx) })
+	wire.Handle(m, wire.Head,
+		func(ctx context.Context, _ wire.Caller, _ wire.HeadRequest) (wire.HeadReply, error) { return f(ctx) })
 	here, there := net.Pipe()
 	go m.Serve(context.WithoutCancel(ctx), record.NodeID{}, there)
 	return here, nil
@@ -90,7 +91,8 @@ func TestKeeperFailover(t *testing.T) {
 				defer cancel()
 				all, from := wire.KeepersOf(m, k, me), time.Now()
 				rep, err := wire.Ask(ctx, all, wire.Head, wire.HeadRequest{})
-				if rep.Size != tc.want || (err == nil) != (tc.want > 0) || err != nil && !wire.Is(err, tc.code) || len(k.asked) != tc.asked {
+				if rep.Size != tc.want || (err == nil) != (tc.want > 0) || err != nil && !wire.Is(err, tc.code) ||
+					len(k.asked) != tc.asked {
 					t.Errorf("%+v, %v after asking %d", rep, err, len(k.asked))
 				}
 				if d := time.Since(from); d > tc.wait {

@@ -62,7 +62,9 @@ func HandleStream[Q, R any](m *Mux, v RPC[Q, R], f func(ctx context.Context, c C
 	})
 }
 
-func handle[Q, R any](m *Mux, v RPC[Q, R], f func(ctx context.Context, c Caller, q Q, send func(any, bool) error) error) {
+func handle[Q, R any](
+	m *Mux, v RPC[Q, R], f func(ctx context.Context, c Caller, q Q, send func(any, bool) error) error,
+) {
 	if m.handlers == nil {
 		m.handlers = map[string]handler{}
 	}
@@ -106,17 +108,25 @@ func (m *Mux) Serve(ctx context.Context, from record.NodeID, s io.ReadWriteClose
 
 // serveRequest reads and answers one request, whose first byte is already in head. It reports whether another request
 // follows, in which case head holds that request's first byte.
-func (m *Mux) serveRequest(ctx context.Context, from record.NodeID, s io.ReadWriter, head []byte, timeout *time.Timer) (more bool) {
+func (m *Mux) serveRequest(
+	ctx context.Context, from record.NodeID, s io.ReadWriter, head []byte, timeout *time.Timer,
+) (more bool) {
 	if head[0] != version {
-		frames.Write(s, nil, reply{Err: &Error{Code: Invalid, Text: fmt.Sprintf("protocol version %d: this node speaks %d", head[0], version),
-			Next: "use the same release on both sides"}})
+		frames.Write(s, nil,
+			reply{Err: &Error{Code: Invalid,
+				Text: fmt.Sprintf("protocol version %d: this node speaks %d", head[0], version),
+				Next: "use the same release on both sides"}})
 		return false
 	}
 	n, err := frames.ReadLength(s)
 	if n > largeMessage {
 		defer m.largeBytes.Add(-int64(n))
 		if m.largeBytes.Add(int64(n)) > maxLargeBytes {
-			frames.Write(s, nil, reply{Err: &Error{Code: Unavailable, Text: "this node is handling too many large requests", Next: "try again"}})
+			frames.Write(s, nil, reply{
+				Err: &Error{
+					Code: Unavailable, Text: "this node is handling too many large requests", Next: "try again",
+				},
+			})
 			return false
 		}
 	}
@@ -148,7 +158,9 @@ func (m *Mux) reply(ctx context.Context, from record.NodeID, req request, s io.W
 	}
 	h, ok := m.handlers[req.Verb]
 	if !ok {
-		frames.Write(s, nil, reply{Err: &Error{Code: Invalid, Text: fmt.Sprintf("this node does not answer %.40q", req.Verb)}, End: true})
+		frames.Write(s, nil, reply{
+			Err: &Error{Code: Invalid, Text: fmt.Sprintf("this node does not answer %.40q", req.Verb)}, End: true,
+		})
 		return
 	}
 	over := false

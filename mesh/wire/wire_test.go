@@ -30,15 +30,18 @@ var alice, bob = record.NodeID{1}, record.NodeID{2}
 func mux() *wire.Mux {
 	m := &wire.Mux{Roles: func(record.NodeID) wire.Role { return wire.Anyone },
 		Owner: func(context.Context, record.Ref) (record.NodeID, error) { return alice, nil }}
-	wire.Handle(m, wire.Cancel, func(context.Context, wire.Caller, wire.CancelRequest) (wire.Ack, error) { return wire.Ack{}, nil })
-	wire.HandleStream(m, wire.Jobs, func(_ context.Context, _ wire.Caller, q wire.JobsRequest, send func(wire.JobInfo) error) error {
-		for i := range q.Limit {
-			if err := send(wire.JobInfo{Entry: uint64(i)}); err != nil {
-				return err
-			}
-		}
-		return nil
+	wire.Handle(m, wire.Cancel, func(context.Context, wire.Caller, wire.CancelRequest) (wire.Ack, error) {
+		return wire.Ack{}, nil
 	})
+	wire.HandleStream(m, wire.Jobs,
+		func(_ context.Context, _ wire.Caller, q wire.JobsRequest, send func(wire.JobInfo) error) error {
+			for i := range q.Limit {
+				if err := send(wire.JobInfo{Entry: uint64(i)}); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
 	return m
 }
 

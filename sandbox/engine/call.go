@@ -34,7 +34,8 @@ const (
 	errnoNOTCAPABLE  = 76
 )
 
-var errnos = map[esys.Errno]errno{esys.EBADF: errnoBADF, esys.EEXIST: errnoEXIST, esys.EINVAL: errnoINVAL, esys.EISDIR: errnoISDIR,
+var errnos = map[esys.Errno]errno{esys.EBADF: errnoBADF, esys.EEXIST: errnoEXIST, esys.EINVAL: errnoINVAL,
+	esys.EISDIR: errnoISDIR,
 	esys.ENOENT: errnoNOENT, esys.ENOTDIR: errnoNOTDIR, esys.ENOTEMPTY: errnoNOTEMPTY, esys.EROFS: errnoROFS}
 
 // toErrno converts the error of a file system operation to the WASI errno that the guest gets. A pending f.errno

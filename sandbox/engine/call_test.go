@@ -32,7 +32,8 @@ const (
 )
 
 func newCaller(t *testing.T) caller {
-	f, err := newTree(t, &memHost{blobs: map[string][]byte{"i": []byte("input")}}, map[string]sandbox.Input{"i": {Blob: "i", Size: 5}})
+	f, err := newTree(t, &memHost{blobs: map[string][]byte{"i": []byte("input")}},
+		map[string]sandbox.Input{"i": {Blob: "i", Size: 5}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -123,65 +124,124 @@ const (
 
 // callCases maps each WASI call to the operations that test it.
 var callCases = map[string][]operation{
-	"clock_res_get":  {op("clock_res_get", clockThread, result).gives(1000), op("clock_res_get", 4, result).fails(errnoINVAL)},
-	"clock_time_get": {op("clock_time_get", clockRealtime, 0, result).gives(1e9), op("clock_time_get", clockProcess, 0, result), op("clock_time_get", 0, 0, outside).fails(errnoFAULT)},
-	"fd_advise":      {op("fd_advise", fileFD, 0, 9, 5), op("fd_advise", fileFD, 0, 9, 6).fails(errnoINVAL), op("fd_advise", 0, 0, 9, 0).fails(errnoSPIPE)},
-	"fd_allocate": {op("fd_allocate", fileFD, 4, 6), op("fd_allocate", fileFD, 0, 1), stat("tmp/f").word(sizeWord, 10), op("fd_allocate", fileFD, 0, 0).fails(errnoINVAL),
-		op("fd_allocate", fileFD, uint64(1<<62), uint64(1<<62)).fails(errnoFBIG), op("fd_allocate", fileFD, 0, maxTmp).fails(errnoNOSPC)},
-	"fd_close":    {op("fd_close", 0), op("fd_close", 0).fails(errnoBADF), op("fd_close", -1).fails(errnoBADF), open("in/i", 0, rightRead).gives(0), op("fd_read", 0, iovec, 1, result).gives(5)},
+	"clock_res_get": {
+		op("clock_res_get", clockThread, result).gives(1000), op("clock_res_get", 4, result).fails(errnoINVAL),
+	},
+	"clock_time_get": {
+		op("clock_time_get", clockRealtime, 0, result).gives(1e9), op("clock_time_get", clockProcess, 0, result),
+		op("clock_time_get", 0, 0, outside).fails(errnoFAULT),
+	},
+	"fd_advise": {
+		op("fd_advise", fileFD, 0, 9, 5), op("fd_advise", fileFD, 0, 9, 6).fails(errnoINVAL),
+		op("fd_advise", 0, 0, 9, 0).fails(errnoSPIPE),
+	},
+	"fd_allocate": {op("fd_allocate", fileFD, 4, 6), op("fd_allocate", fileFD, 0, 1), stat("tmp/f").word(sizeWord, 10),
+		op("fd_allocate", fileFD, 0, 0).fails(errnoINVAL),
+		op("fd_allocate", fileFD, uint64(1<<62), uint64(1<<62)).fails(errnoFBIG), op("fd_allocate", fileFD, 0,
+			maxTmp).fails(errnoNOSPC)},
+	"fd_close": {
+		op("fd_close", 0), op("fd_close", 0).fails(errnoBADF), op("fd_close", -1).fails(errnoBADF),
+		open("in/i", 0, rightRead).gives(0), op("fd_read", 0, iovec, 1, result).gives(5),
+	},
 	"fd_datasync": {op("fd_datasync", fileFD), op("fd_datasync", nextFD).fails(errnoBADF)},
-	"fd_fdstat_get": {op("fd_fdstat_get", 1, result).gives(typePipe).word(1, streamRights|rightWrite), op("fd_fdstat_get", dirFD, result).gives(typeDir),
+	"fd_fdstat_get": {op("fd_fdstat_get", 1, result).gives(typePipe).word(1, streamRights|rightWrite),
+		op("fd_fdstat_get", dirFD, result).gives(typeDir),
 		open("tmp/f", 0, rightRead), op("fd_fdstat_get", nextFD, result).gives(typeFile).word(1, fileRights|rightRead)},
-	"fd_fdstat_set_flags": {op("fd_fdstat_set_flags", 0, nonblock), op("fd_fdstat_get", 0, result).gives(nonblock << 16), op("fd_fdstat_set_flags", dirFD, nonblock),
-		op("fd_fdstat_set_flags", fileFD, flagAppend), op("fd_seek", fileFD, 0, 0, result), op("fd_write", fileFD, iovec, 1, result), stat("tmp/f").word(sizeWord, 10)},
-	"fd_fdstat_set_rights": {op("fd_fdstat_set_rights", fileFD, rightRead, 0), op("fd_write", fileFD, iovec, 1, result).fails(errnoNOTCAPABLE),
+	"fd_fdstat_set_flags": {op("fd_fdstat_set_flags", 0, nonblock),
+		op("fd_fdstat_get", 0, result).gives(nonblock << 16), op("fd_fdstat_set_flags", dirFD, nonblock),
+		op("fd_fdstat_set_flags", fileFD, flagAppend), op("fd_seek", fileFD, 0, 0, result), op("fd_write", fileFD,
+			iovec, 1, result), stat("tmp/f").word(sizeWord, 10)},
+	"fd_fdstat_set_rights": {op("fd_fdstat_set_rights", fileFD, rightRead, 0),
+		op("fd_write", fileFD, iovec, 1, result).fails(errnoNOTCAPABLE),
 		op("fd_fdstat_set_rights", fileFD, rightWrite, 0).fails(errnoNOTCAPABLE)},
-	"fd_filestat_get": {unlink("tmp/f"), op("fd_filestat_get", fileFD, result).word(linksWord, 0).word(sizeWord, 5), op("fd_filestat_get", 2, result).word(typeWord, typePipe)},
-	"fd_filestat_set_size": {op("fd_filestat_set_size", fileFD, 2), stat("tmp/f").word(sizeWord, 2), op("fd_filestat_set_size", fileFD, -1).fails(errnoINVAL),
+	"fd_filestat_get": {
+		unlink("tmp/f"), op("fd_filestat_get", fileFD, result).word(linksWord, 0).word(sizeWord, 5),
+		op("fd_filestat_get", 2, result).word(typeWord, typePipe),
+	},
+	"fd_filestat_set_size": {op("fd_filestat_set_size", fileFD, 2), stat("tmp/f").word(sizeWord, 2),
+		op("fd_filestat_set_size", fileFD, -1).fails(errnoINVAL),
 		op("fd_filestat_set_size", 1, 0).fails(errnoINVAL)},
-	"fd_filestat_set_times": {op("fd_filestat_set_times", fileFD, 7, 8, 1|8), stat("tmp/f").word(accessedWord, 7).word(changedWord, 1e9),
+	"fd_filestat_set_times": {op("fd_filestat_set_times", fileFD, 7, 8, 1|8),
+		stat("tmp/f").word(accessedWord, 7).word(changedWord, 1e9),
 		op("fd_filestat_set_times", fileFD, 0, 0, 3).fails(errnoINVAL)},
-	"fd_pread":            {op("fd_pread", fileFD, iovec, 1, 3, result).gives(2), op("fd_pread", 0, iovec, 1, 0, result).fails(errnoSPIPE)},
-	"fd_prestat_dir_name": {op("fd_prestat_dir_name", rootFD, result, 8).gives('/'), op("fd_prestat_dir_name", rootFD, result, 0).fails(errnoNAMETOOLONG)},
-	"fd_prestat_get":      {op("fd_prestat_get", rootFD, result).gives(1 << 32), op("fd_prestat_get", 0, result).fails(errnoBADF), op("fd_prestat_get", dirFD, result).fails(errnoBADF)},
-	"fd_pwrite": {op("fd_pwrite", fileFD, iovec, 1, 9, result).gives(5), stat("tmp/f").word(sizeWord, 14), op("fd_tell", fileFD, result).gives(5),
+	"fd_pread": {
+		op("fd_pread", fileFD, iovec, 1, 3, result).gives(2), op("fd_pread", 0, iovec, 1, 0, result).fails(errnoSPIPE),
+	},
+	"fd_prestat_dir_name": {
+		op("fd_prestat_dir_name", rootFD, result, 8).gives('/'),
+		op("fd_prestat_dir_name", rootFD, result, 0).fails(errnoNAMETOOLONG),
+	},
+	"fd_prestat_get": {
+		op("fd_prestat_get", rootFD, result).gives(1 << 32), op("fd_prestat_get", 0, result).fails(errnoBADF),
+		op("fd_prestat_get", dirFD, result).fails(errnoBADF),
+	},
+	"fd_pwrite": {op("fd_pwrite", fileFD, iovec, 1, 9, result).gives(5), stat("tmp/f").word(sizeWord, 14),
+		op("fd_tell", fileFD, result).gives(5),
 		op("fd_pwrite", 1, iovec, 1, 0, result).fails(errnoSPIPE)},
-	"fd_read": {op("fd_read", 0, iovec, 1, result).gives(0), op("fd_read", 1, iovec, 1, result).fails(errnoBADF), op("fd_read", dirFD, iovec, 1, result).fails(errnoISDIR),
+	"fd_read": {op("fd_read", 0, iovec, 1, result).gives(0), op("fd_read", 1, iovec, 1, result).fails(errnoBADF),
+		op("fd_read", dirFD, iovec, 1, result).fails(errnoISDIR),
 		op("fd_read", fileFD, outside, 1, result).fails(errnoFAULT)},
-	"fd_readdir": {op("fd_readdir", dirFD, buffer, 10, 0, result).gives(10), open("tmp/d/y", openCreate, 0), op("fd_readdir", dirFD, buffer, 500, 0, result).gives(4*direntSize + 5),
-		unlink("tmp/d/x"), op("fd_readdir", dirFD, result, 64, 3, buffer).gives(4).word(3, 'y'), op("fd_readdir", dirFD, buffer, 500, 99, result).gives(0),
+	"fd_readdir": {op("fd_readdir", dirFD, buffer, 10, 0, result).gives(10), open("tmp/d/y", openCreate, 0),
+		op("fd_readdir", dirFD, buffer, 500, 0, result).gives(4*direntSize + 5),
+		unlink("tmp/d/x"), op("fd_readdir", dirFD, result, 64, 3, buffer).gives(4).word(3, 'y'), op("fd_readdir",
+			dirFD, buffer, 500, 99, result).gives(0),
 		op("fd_readdir", fileFD, buffer, 500, 0, result).fails(errnoNOTDIR)},
-	"fd_renumber": {op("fd_renumber", fileFD, fileFD), op("fd_renumber", fileFD, nextFD).fails(errnoBADF), op("fd_renumber", fileFD, 1), op("fd_write", 1, iovec, 1, result),
+	"fd_renumber": {op("fd_renumber", fileFD, fileFD), op("fd_renumber", fileFD, nextFD).fails(errnoBADF),
+		op("fd_renumber", fileFD, 1), op("fd_write", 1, iovec, 1, result),
 		stat("tmp/f").word(sizeWord, 10), op("fd_close", fileFD).fails(errnoBADF)},
-	"fd_seek": {op("fd_seek", fileFD, -2, 2, result).gives(3), op("fd_seek", fileFD, -4, 1, result).fails(errnoINVAL), op("fd_seek", 0, 0, 0, result).fails(errnoSPIPE)},
+	"fd_seek": {
+		op("fd_seek", fileFD, -2, 2, result).gives(3), op("fd_seek", fileFD, -4, 1, result).fails(errnoINVAL),
+		op("fd_seek", 0, 0, 0, result).fails(errnoSPIPE),
+	},
 	"fd_sync": {op("fd_sync", dirFD), op("fd_sync", nextFD).fails(errnoBADF)},
 	"fd_tell": {op("fd_tell", fileFD, result).gives(5), op("fd_tell", 1, result).fails(errnoSPIPE)},
-	"fd_write": {op("fd_write", 2, iovec, 1, result).gives(5), op("fd_write", 0, iovec, 1, result).fails(errnoBADF), op("fd_write", dirFD, iovec, 1, result).fails(errnoBADF),
+	"fd_write": {op("fd_write", 2, iovec, 1, result).gives(5), op("fd_write", 0, iovec, 1, result).fails(errnoBADF),
+		op("fd_write", dirFD, iovec, 1, result).fails(errnoBADF),
 		open("tmp/f", 0, rightRead), op("fd_write", nextFD, iovec, 1, result).fails(errnoBADF)},
-	"path_create_directory": {mkdir("tmp/e/"), mkdir("tmp/e/.").fails(errnoEXIST), mkdir("tmp/n/.").fails(errnoNOENT), mkdir("in/e").fails(errnoROFS),
+	"path_create_directory": {mkdir("tmp/e/"), mkdir("tmp/e/.").fails(errnoEXIST), mkdir("tmp/n/.").fails(errnoNOENT),
+		mkdir("in/e").fails(errnoROFS),
 		unlink("tmp/d/x"), rmdir("tmp/d"), op("path_create_directory", dirFD, "e").fails(errnoNOENT)},
-	"path_filestat_get": {stat("tmp/d/..//./f").word(sizeWord, 5), stat("tmp/f/.").fails(errnoNOTDIR), stat("tmp/f/").fails(errnoNOTDIR), stat("tmp/f/../f").fails(errnoNOTDIR),
-		stat("tmp/n/../f").fails(errnoNOENT), stat("").fails(errnoNOENT), stat("tmp/../..").fails(errnoPERM), stat("/tmp").fails(errnoPERM),
+	"path_filestat_get": {stat("tmp/d/..//./f").word(sizeWord, 5), stat("tmp/f/.").fails(errnoNOTDIR),
+		stat("tmp/f/").fails(errnoNOTDIR), stat("tmp/f/../f").fails(errnoNOTDIR),
+		stat("tmp/n/../f").fails(errnoNOENT), stat("").fails(errnoNOENT), stat("tmp/../..").fails(errnoPERM),
+		stat("/tmp").fails(errnoPERM),
 		stat(strings.Repeat("n", 256)).fails(errnoNAMETOOLONG)},
-	"path_filestat_set_times": {op("path_filestat_set_times", rootFD, 0, "tmp/d", 7, 8, 4), stat("tmp/d").word(changedWord, 8),
+	"path_filestat_set_times": {op("path_filestat_set_times", rootFD, 0, "tmp/d", 7, 8, 4),
+		stat("tmp/d").word(changedWord, 8),
 		op("path_filestat_set_times", rootFD, 0, "in/i", 7, 8, 4).fails(errnoROFS)},
 	"path_link": {op("path_link", rootFD, 0, "tmp/f", rootFD, "tmp/g").fails(errnoNOTSUP)},
-	"path_open": {open("tmp", openCreate, rightRead).fails(errnoISDIR), open("tmp", openTruncate, rightRead).fails(errnoISDIR), open("tmp", openCreate|openExclusive, 0).fails(errnoEXIST),
-		open("tmp/n/", openCreate, 0).fails(errnoISDIR), open("tmp/f", openDirectory, 0).fails(errnoNOTDIR), open("tmp/f/n", openCreate, 0).fails(errnoNOTDIR),
-		open("in/i", openTruncate, rightRead).fails(errnoROFS), open("tmp/f", openTruncate, rightWrite).gives(nextFD), stat("tmp/f").word(sizeWord, 0)},
-	"path_readlink": {op("path_readlink", rootFD, "tmp/f", buffer, 9, result).fails(errnoINVAL), op("path_readlink", rootFD, "n", buffer, 9, result).fails(errnoNOENT)},
-	"path_remove_directory": {rmdir("tmp/d").fails(errnoNOTEMPTY), unlink("tmp/d/x"), rmdir("tmp/d/.").fails(errnoINVAL), rmdir("tmp/d/..").fails(errnoNOTEMPTY),
+	"path_open": {open("tmp", openCreate, rightRead).fails(errnoISDIR), open("tmp", openTruncate,
+		rightRead).fails(errnoISDIR), open("tmp", openCreate|openExclusive, 0).fails(errnoEXIST),
+		open("tmp/n/", openCreate, 0).fails(errnoISDIR), open("tmp/f", openDirectory, 0).fails(errnoNOTDIR),
+		open("tmp/f/n", openCreate, 0).fails(errnoNOTDIR),
+		open("in/i", openTruncate, rightRead).fails(errnoROFS), open("tmp/f", openTruncate, rightWrite).gives(nextFD),
+		stat("tmp/f").word(sizeWord, 0)},
+	"path_readlink": {
+		op("path_readlink", rootFD, "tmp/f", buffer, 9, result).fails(errnoINVAL),
+		op("path_readlink", rootFD, "n", buffer, 9, result).fails(errnoNOENT),
+	},
+	"path_remove_directory": {rmdir("tmp/d").fails(errnoNOTEMPTY), unlink("tmp/d/x"),
+		rmdir("tmp/d/.").fails(errnoINVAL), rmdir("tmp/d/..").fails(errnoNOTEMPTY),
 		rmdir("tmp/f").fails(errnoNOTDIR), rmdir("tmp/d/"), rmdir("out").fails(errnoROFS)},
-	"path_rename": {rename("tmp/d", "tmp/d/e").fails(errnoINVAL), rename("tmp/d/.", "tmp/e").fails(errnoINVAL), rename("tmp/f", "tmp/d").fails(errnoISDIR),
-		rename("tmp/f", "out/\xff").fails(errnoILSEQ), rename("tmp/f", "tmp/d/f"), op("fd_filestat_set_size", fileFD, quota), rename("tmp/d", "out/d").fails(errnoNOSPC),
-		op("fd_filestat_set_size", fileFD, 1), rename("tmp/d", "out/d"), op("path_filestat_get", dirFD, 0, "x", result), op("fd_filestat_set_size", fileFD, quota).fails(errnoNOSPC)},
-	"path_symlink":     {op("path_symlink", "f", rootFD, "tmp/g").fails(errnoNOTSUP)},
-	"path_unlink_file": {unlink("tmp/d").fails(errnoISDIR), unlink("tmp/f/.").fails(errnoNOTDIR), unlink("in/i").fails(errnoROFS), unlink("tmp/f"), stat("tmp/f").fails(errnoNOENT)},
-	"poll_oneoff":      {op("poll_oneoff", buffer, buffer, 0, result).fails(errnoINVAL), op("poll_oneoff", outside, buffer, 1, result).fails(errnoFAULT)},
-	"sock_accept":      {op("sock_accept", 0).fails(errnoNOTSOCK)},
-	"sock_recv":        {op("sock_recv", 0).fails(errnoNOTSOCK)},
-	"sock_send":        {op("sock_send", 1).fails(errnoNOTSOCK)},
-	"sock_shutdown":    {op("sock_shutdown", 1).fails(errnoNOTSOCK), op("sock_shutdown", nextFD).fails(errnoBADF)},
+	"path_rename": {rename("tmp/d", "tmp/d/e").fails(errnoINVAL), rename("tmp/d/.", "tmp/e").fails(errnoINVAL),
+		rename("tmp/f", "tmp/d").fails(errnoISDIR),
+		rename("tmp/f", "out/\xff").fails(errnoILSEQ), rename("tmp/f", "tmp/d/f"), op("fd_filestat_set_size",
+			fileFD, quota), rename("tmp/d", "out/d").fails(errnoNOSPC),
+		op("fd_filestat_set_size", fileFD, 1), rename("tmp/d", "out/d"), op("path_filestat_get", dirFD, 0, "x", result),
+		op("fd_filestat_set_size", fileFD, quota).fails(errnoNOSPC)},
+	"path_symlink": {op("path_symlink", "f", rootFD, "tmp/g").fails(errnoNOTSUP)},
+	"path_unlink_file": {
+		unlink("tmp/d").fails(errnoISDIR), unlink("tmp/f/.").fails(errnoNOTDIR), unlink("in/i").fails(errnoROFS),
+		unlink("tmp/f"), stat("tmp/f").fails(errnoNOENT),
+	},
+	"poll_oneoff": {
+		op("poll_oneoff", buffer, buffer, 0, result).fails(errnoINVAL),
+		op("poll_oneoff", outside, buffer, 1, result).fails(errnoFAULT),
+	},
+	"sock_accept":   {op("sock_accept", 0).fails(errnoNOTSOCK)},
+	"sock_recv":     {op("sock_recv", 0).fails(errnoNOTSOCK)},
+	"sock_send":     {op("sock_send", 1).fails(errnoNOTSOCK)},
+	"sock_shutdown": {op("sock_shutdown", 1).fails(errnoNOTSOCK), op("sock_shutdown", nextFD).fails(errnoBADF)},
 }
 
 func TestCalls(t *testing.T) {
@@ -210,13 +270,16 @@ func TestPathsStayShort(t *testing.T) {
 func TestDescriptorsAreSaved(t *testing.T) {
 	c := newCaller(t)
 	c.run(op("fd_fdstat_set_flags", 0, nonblock), op("fd_renumber", fileFD, 1), op("fd_fdstat_set_rights", 2, 0, 0),
-		open("tmp/d/y", openCreate, 0), op("fd_close", fileFD), op("fd_readdir", dirFD, buffer, 80, 0, result), unlink("tmp/d/x"))
+		open("tmp/d/y", openCreate, 0), op("fd_close", fileFD), op("fd_readdir", dirFD, buffer, 80,
+			0, result), unlink("tmp/d/x"))
 	list, _ := c.fs.saveDescriptors()
 	if err := c.fs.restoreDescriptors(list, nil); err != nil {
 		t.Fatal(err)
 	}
-	c.run(op("fd_fdstat_get", 0, result).gives(nonblock<<16), op("fd_tell", 1, result).gives(5), op("fd_close", fileFD).fails(errnoBADF),
-		op("fd_write", 2, iovec, 1, result).fails(errnoNOTCAPABLE), op("fd_readdir", dirFD, result, 64, 3, buffer).word(3, 'y'))
+	c.run(op("fd_fdstat_get", 0, result).gives(nonblock<<16), op("fd_tell", 1, result).gives(5),
+		op("fd_close", fileFD).fails(errnoBADF),
+		op("fd_write", 2, iovec, 1, result).fails(errnoNOTCAPABLE), op("fd_readdir", dirFD, result,
+			64, 3, buffer).word(3, 'y'))
 }
 
 type subscription struct{ kind, of, timeout, flags uint64 }

@@ -26,8 +26,10 @@ func checkpoint(_ context.Context, r *run, mem api.Memory, s []uint64) {
 		return
 	}
 	r.sys.moved += uint64(len(b)) // charged even if nothing is stored, so that fuel is deterministic
-	early := r.preemptDeadline().IsZero() && time.Since(r.task.checkpointAt) < time.Duration(r.spec.Every/checkpointsPerInterval)
-	if early || len(b) == 0 || r.task.save != nil || r.spec.Every == 0 || r.spec.Replay.Size > 0 || len(r.spec.Secrets) > 0 {
+	early := r.preemptDeadline().IsZero() &&
+		time.Since(r.task.checkpointAt) < time.Duration(r.spec.Every/checkpointsPerInterval)
+	if early || len(b) == 0 || r.task.save != nil || r.spec.Every == 0 || r.spec.Replay.Size > 0 ||
+		len(r.spec.Secrets) > 0 {
 		return
 	}
 	r.task.checkpointAt = time.Now()
@@ -72,7 +74,9 @@ func (r *run) loadCheckpoint() error {
 	if s.Guest == 0 || s.Guest > maxKept || s.Device == nil {
 		return fmt.Errorf("%w: invalid guest checkpoint of %d bytes", snapshot.ErrFormat, s.Guest)
 	}
-	r.task.earlier = sandbox.Usage{Fuel: s.Fuel, Work: s.Device.Picos / 1000, FLOP: s.Device.FLOP, Bytes: s.Device.Bytes}
+	r.task.earlier = sandbox.Usage{
+		Fuel: s.Fuel, Work: s.Device.Picos / 1000, FLOP: s.Device.FLOP, Bytes: s.Device.Bytes,
+	}
 	r.task.checkpoint = make([]byte, s.Guest)
 	if _, err := in.Read(r.task.checkpoint); err != nil {
 		return err

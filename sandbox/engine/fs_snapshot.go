@@ -24,7 +24,10 @@ func (f *fileSystem) areas() [2]*node { return [...]*node{f.out, f.root.children
 func (f *fileSystem) list(unlinked []*node) (files []snapshot.File, nodes []*node) {
 	add := func(n *node, name string, parent uint64, area int) {
 		nodes = append(nodes, n)
-		x := snapshot.File{Inode: n.ino, Parent: parent, Name: name, Area: uint8(area), Dir: n.isDir(), Accessed: n.atime, Changed: n.mtime}
+		x := snapshot.File{
+			Inode: n.ino, Parent: parent, Name: name, Area: uint8(area), Dir: n.isDir(),
+			Accessed: n.atime, Changed: n.mtime,
+		}
 		if !x.Dir {
 			x.Size = uint64(n.size)
 		}
@@ -49,7 +52,9 @@ func (f *fileSystem) list(unlinked []*node) (files []snapshot.File, nodes []*nod
 }
 
 // restoreTree recreates the nodes that list returned, without their contents. The list is untrusted.
-func (f *fileSystem) restoreTree(files []snapshot.File, last uint64) (nodes []*node, byInode map[uint64]*node, err error) {
+func (f *fileSystem) restoreTree(
+	files []snapshot.File, last uint64,
+) (nodes []*node, byInode map[uint64]*node, err error) {
 	byInode = map[uint64]*node{}
 	for _, top := range f.areas() {
 		byInode[top.ino] = top
@@ -79,7 +84,8 @@ func (f *fileSystem) restoreTree(files []snapshot.File, last uint64) (nodes []*n
 
 // vacant reports whether name is valid and unused in dir.
 func vacant(dir *node, name string) bool {
-	return dir != nil && dir.isDir() && !dir.unlinked && dir.children[name] == nil && name != "" && name != "." && name != ".." && len(name) <= maxName &&
+	return dir != nil && dir.isDir() && !dir.unlinked && dir.children[name] == nil && name != "" && name != "." &&
+		name != ".." && len(name) <= maxName &&
 		utf8.ValidString(name) && !strings.ContainsAny(name, "/\x00")
 }
 

@@ -108,7 +108,8 @@ func TestReadAhead(t *testing.T) {
 		pack[i] = byte(i * 7 >> 3)
 	}
 	h := &memHost{blobs: map[string][]byte{"pack": pack}}
-	inputs := map[string]sandbox.Input{"all": {Blob: "pack", Size: int64(len(pack))}, "gone": {Blob: "nowhere", Size: 1},
+	inputs := map[string]sandbox.Input{"all": {Blob: "pack", Size: int64(len(pack))},
+		"gone":  {Blob: "nowhere", Size: 1},
 		"short": {Blob: "pack", Offset: int64(len(pack)) - 1, Size: 9}}
 	for i := range 200 {
 		inputs[fmt.Sprint(i)] = sandbox.Input{Blob: "pack", Offset: int64(i) * 1000, Size: 1000}
@@ -148,10 +149,12 @@ func TestReadAhead(t *testing.T) {
 
 // step applies the operation encoded by op, a and b to f, and appends any opened file to open.
 func step(f *fileSystem, open *[]esys.File, op, a, b byte) {
-	names := []string{"out/a", "out/b", "out/d", "out/d/x", "out/d/e", "out/d/e/y", "tmp/a", "tmp/d", "tmp/d/x", "in/i", "", "in",
+	names := []string{"out/a", "out/b", "out/d", "out/d/x", "out/d/e", "out/d/e/y", "tmp/a", "tmp/d",
+		"tmp/d/x", "in/i", "", "in",
 		"out", "tmp", "../x", "out/a/", "out/d/", "out/" + strings.Repeat("n", 300), "out/\xff", "nowhere/x"}
 	p, q := names[int(a)%len(names)], names[int(b)%len(names)]
-	flags := []esys.Oflag{esys.O_RDONLY, esys.O_RDWR | esys.O_CREAT, esys.O_WRONLY | esys.O_TRUNC, esys.O_RDWR | esys.O_CREAT | esys.O_EXCL,
+	flags := []esys.Oflag{esys.O_RDONLY, esys.O_RDWR | esys.O_CREAT, esys.O_WRONLY | esys.O_TRUNC,
+		esys.O_RDWR | esys.O_CREAT | esys.O_EXCL,
 		esys.O_DIRECTORY, esys.O_RDWR | esys.O_APPEND}
 	var file esys.File
 	if len(*open) > 0 {
@@ -202,7 +205,8 @@ func FuzzFileSystem(f *testing.F) {
 	f.Add([]byte{2, 2, 0, 1, 3, 1, 7, 0, 255, 5, 3, 6, 9, 0, 255, 8, 0, 200})
 	f.Add([]byte{2, 2, 0, 2, 4, 0, 5, 2, 4, 5, 4, 7, 4, 4, 0})
 	f.Fuzz(func(t *testing.T, ops []byte) {
-		fs, err := newTree(t, &memHost{blobs: map[string][]byte{"i": []byte("input")}}, map[string]sandbox.Input{"i": {Blob: "i", Size: 5}})
+		fs, err := newTree(t, &memHost{blobs: map[string][]byte{"i": []byte("input")}},
+			map[string]sandbox.Input{"i": {Blob: "i", Size: 5}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -245,6 +249,7 @@ func checkEmptied(t *testing.T, fs *fileSystem) {
 	empty(t, fs, "tmp")
 	left, tmp := fs.run.sys.out.left, *fs.root.children["tmp"].area.left
 	if left != quota || tmp != maxTmp || fs.count != 0 || fs.held != 0 || fs.open != 0 || fs.run.eng.files.Load() != 0 {
-		t.Errorf("after removing everything: output %d, tmp %d, nodes %d, held %d, open %d", left, tmp, fs.count, fs.held, fs.open)
+		t.Errorf("after removing everything: output %d, tmp %d, nodes %d, held %d, open %d",
+			left, tmp, fs.count, fs.held, fs.open)
 	}
 }

@@ -107,7 +107,8 @@ func linkMeter(ctx context.Context, rt wazero.Runtime) error {
 func refuel(ctx context.Context, _ api.Module, stack []uint64) {
 	r := runOf(ctx)
 	if uint32(stack[0]) != 0 { // the upper 32 bits are undefined
-		r.stop(sandbox.Trapped, fmt.Sprintf("call stack overflow: calls need more than %d words of stack", wasmbin.MaxDepth))
+		r.stop(sandbox.Trapped, fmt.Sprintf("call stack overflow: calls need more than %d words of stack",
+			wasmbin.MaxDepth))
 	}
 	r.exitIfStopped()
 	runtime.Gosched()

@@ -76,7 +76,9 @@ func (l *legacy) descriptors(ctx context.Context, g api.Module) (all []snapshot.
 		switch o := r.sys.fs.synced.(type) {
 		case *openFile:
 			n = o.node
-			all = append(all, snapshot.Open{FD: fd, Inode: n.ino, Path: o.path, Position: o.pos, Append: o.append, Reads: o.reads, Writes: o.writes})
+			all = append(all, snapshot.Open{
+				FD: fd, Inode: n.ino, Path: o.path, Position: o.pos, Append: o.append, Reads: o.reads, Writes: o.writes,
+			})
 		case *openDir:
 			if n = o.node; o.begun { // wazero has buffered entries that cannot be saved
 				return nil, nil, errLater

@@ -25,7 +25,8 @@ type initialError struct{ want, limit uint64 }
 
 func (e initialError) Error() string {
 	if e.want <= e.limit {
-		return fmt.Sprintf("the module needs %d bytes of initial memory, which the worker process cannot allocate", e.want)
+		return fmt.Sprintf("the module needs %d bytes of initial memory, which the worker process cannot allocate",
+			e.want)
 	}
 	return fmt.Sprintf("the module starts with %d bytes of memory, the limit is %d", e.want, e.limit)
 }

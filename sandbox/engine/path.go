@@ -201,7 +201,8 @@ func openMode(how, flags uint32, asked uint64) (mode esys.Oflag, needs uint64) {
 		mode  esys.Oflag
 		needs uint64
 	}{
-		{how & openCreate, esys.O_CREAT, rightCreate}, {how & openDirectory, esys.O_DIRECTORY, 0}, {how & openExclusive, esys.O_EXCL, 0},
+		{how & openCreate, esys.O_CREAT, rightCreate}, {how & openDirectory, esys.O_DIRECTORY, 0},
+		{how & openExclusive, esys.O_EXCL, 0},
 		{how & openTruncate, esys.O_TRUNC, rightTruncate}, {flags & flagAppend, esys.O_APPEND, 0},
 	} {
 		if x.bit != 0 {
@@ -235,6 +236,8 @@ func pathOpen(c call) errno {
 		return c.fs.toErrno(err)
 	}
 	withheld := c.fs.fds[c.u32(0)].withheld
-	le.PutUint32(result, c.fs.insert(&descriptor{node: nodeOf(open), open: open, flags: uint16(flags), dropped: withheld, withheld: withheld}))
+	le.PutUint32(result, c.fs.insert(&descriptor{
+		node: nodeOf(open), open: open, flags: uint16(flags), dropped: withheld, withheld: withheld,
+	}))
 	return 0
 }

@@ -119,17 +119,20 @@ func (t *recorder) openReplay(own transcript.Header) error {
 	}
 	switch {
 	case !t.r.adoptVersion(h.Ran):
-		return fmt.Errorf("the transcript was recorded by %s, but this node runs %s, which may behave differently", h.Ran, own.Ran)
+		return fmt.Errorf("the transcript was recorded by %s, but this node runs %s, which may behave differently",
+			h.Ran, own.Ran)
 	case h.Module != own.Module:
 		return fmt.Errorf("%w: the transcript is for a different module, %x", errDiverged, h.Module)
 	case string(h.Spec) != string(own.Spec):
-		return fmt.Errorf("%w: the transcript has different arguments, environment, inputs, limits or seed", errDiverged)
+		return fmt.Errorf("%w: the transcript has different arguments, environment, inputs, limits or seed",
+			errDiverged)
 	}
 	if err := cbor.Unmarshal(h.Device, &t.r.gpu.info); err != nil {
 		return fmt.Errorf("%w: device: %w", transcript.ErrFormat, err)
 	}
 	if t.recomputes = t.r.eng.cfg.Info.Backend != kernel.Absent; t.recomputes && !t.r.gpu.info.OnCPU() {
-		return fmt.Errorf("the transcript was recorded on %s, whose results a CPU cannot reproduce bit for bit", t.r.gpu.info.Model)
+		return fmt.Errorf("the transcript was recorded on %s, whose results a CPU cannot reproduce bit for bit",
+			t.r.gpu.info.Model)
 	}
 	own.Ran, own.Device = h.Ran, h.Device
 	t.replay = from
@@ -188,13 +191,16 @@ func (t *recorder) nextRecorded(e transcript.Event) (was transcript.Event, err e
 	was, err = t.replay.Next()
 	switch {
 	case errors.Is(err, io.EOF):
-		return was, fmt.Errorf("%w: event %d: the module requests %s after the end of the transcript", errDiverged, t.last, e.Op)
+		return was, fmt.Errorf("%w: event %d: the module requests %s after the end of the transcript",
+			errDiverged, t.last, e.Op)
 	case err != nil:
 		return was, fmt.Errorf("event %d: %w", t.last, err)
 	case was.Op != e.Op:
-		return was, fmt.Errorf("%w: event %d: the module requests %s, but %s was recorded", errDiverged, t.last, e.Op, was.Op)
+		return was, fmt.Errorf("%w: event %d: the module requests %s, but %s was recorded",
+			errDiverged, t.last, e.Op, was.Op)
 	case was.Fuel != e.Fuel:
-		return was, fmt.Errorf("%w: event %d, %s: fuel is %d, but %d was recorded", errDiverged, t.last, e.Op, e.Fuel, was.Fuel)
+		return was, fmt.Errorf("%w: event %d, %s: fuel is %d, but %d was recorded",
+			errDiverged, t.last, e.Op, e.Fuel, was.Fuel)
 	case was.Asked != e.Asked:
 		return was, fmt.Errorf("%w: event %d, %s: the request differs from the recorded one", errDiverged, t.last, e.Op)
 	}
@@ -275,7 +281,8 @@ func (t *recorder) Free(b kernel.Buffer) error {
 
 // Write implements Accelerator.
 func (t *recorder) Write(b kernel.Buffer, off uint64, p []byte) error {
-	_, err := t.record(transcript.Event{Op: transcript.Write, Err: errorText(t.acc.Write(b, off, p))}, p, uint64(b), off)
+	_, err := t.record(transcript.Event{Op: transcript.Write, Err: errorText(t.acc.Write(b, off, p))},
+		p, uint64(b), off)
 	return err
 }
 
@@ -305,7 +312,8 @@ func (t *recorder) checkRecompute(err error) error {
 // copyRecorded copies recorded data to p. It aborts the run unless data has between least and len(p) bytes.
 func (t *recorder) copyRecorded(p, data []byte, least int) error {
 	if len(data) < least || len(data) > len(p) {
-		return t.r.abort(fmt.Errorf("%w: event %d has %d bytes, the module asks for %d", transcript.ErrFormat, t.last-1, len(data), len(p)))
+		return t.r.abort(fmt.Errorf("%w: event %d has %d bytes, the module asks for %d",
+			transcript.ErrFormat, t.last-1, len(data), len(p)))
 	}
 	copy(p, data)
 	return nil
@@ -453,7 +461,10 @@ func (t *recorder) finish(res sandbox.Result) error {
 
 func (t *recorder) ending(res sandbox.Result) sandbox.Ending {
 	u := res.Usage
-	x := sandbox.Ending{Exit: res.Exit, End: res.End, Fuel: u.Fuel, Work: u.Work, FLOP: u.FLOP, Bytes: u.Bytes, Memory: u.Memory, Metrics: res.Metrics}
+	x := sandbox.Ending{
+		Exit: res.Exit, End: res.End, Fuel: u.Fuel, Work: u.Work, FLOP: u.FLOP, Bytes: u.Bytes, Memory: u.Memory,
+		Metrics: res.Metrics,
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(t.digests)) {

@@ -36,7 +36,8 @@ func (r *run) restore(ctx context.Context, m *module, g api.Module) error {
 		return errors.New(m.noSnapshot)
 	}
 	r.fuel.resume(s.Fuel)
-	r.sys.slept, r.events.metrics, r.gpu.lastError, r.life.limitHit, r.mem.failedSize = s.Slept, s.Metrics, s.Refusal, s.Short, s.Asked
+	r.sys.slept, r.events.metrics, r.gpu.lastError, r.life.limitHit, r.mem.failedSize = s.Slept, s.Metrics,
+		s.Refusal, s.Short, s.Asked
 	if r.events.metrics == nil {
 		r.events.metrics = map[string]float64{}
 	}

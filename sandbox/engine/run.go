@@ -402,8 +402,9 @@ func (r *run) panicResult(p any) sandbox.Result {
 // usage returns the cumulative usage. It is safe to call from any goroutine.
 func (r *run) usage() sandbox.Usage {
 	cpu := int64(r.times.thread.now()) - r.times.cpu.Load() - r.times.kernel.Load()
-	u := sandbox.Usage{Wall: uint64(time.Since(r.times.began).Milliseconds()) + 1, CPU: uint64(max(cpu, 0)), Memory: r.mem.held(),
-		Fuel: r.fuel.seen.Load()}
+	u := sandbox.Usage{Wall: uint64(time.Since(r.times.began).Milliseconds()) + 1, CPU: uint64(max(cpu, 0)),
+		Memory: r.mem.held(),
+		Fuel:   r.fuel.seen.Load()}
 	r.life.mu.Lock()
 	acc := r.life.acc
 	r.life.mu.Unlock()

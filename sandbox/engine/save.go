@@ -73,7 +73,8 @@ func (r *run) writeSnapshot(ctx context.Context, m *module, g api.Module) error 
 
 // state returns the snapshot State, and the nodes that hold the file contents in the order of State.Files.
 func (r *run) state(ctx context.Context, m *module, g api.Module) (s snapshot.State, files []*node, err error) {
-	s = snapshot.State{Ran: r.ran(), Module: m.hash, Fuel: r.fuel.used(), Slept: r.sys.slept, Globals: globals(g), Log: r.task.save.log, Full: r.events.log.full,
+	s = snapshot.State{Ran: r.ran(), Module: m.hash, Fuel: r.fuel.used(), Slept: r.sys.slept, Globals: globals(g),
+		Log: r.task.save.log, Full: r.events.log.full,
 		Metrics: r.events.metrics, Refusal: r.gpu.lastError, Asked: r.mem.failedSize, Inode: r.sys.fs.next}
 	if r.recorder != nil { // rereading cached blocks would add extra events to the transcript
 		s.Cached = r.sys.fs.cache.parts()

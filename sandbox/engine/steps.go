@@ -60,7 +60,8 @@ func (r *run) betweenSteps(ctx context.Context, m *module, g api.Module, took ti
 		return err
 	}
 	deadline := r.preemptDeadline()
-	last := !deadline.IsZero() && r.task.save != nil && r.task.save.why == "" && time.Until(deadline) < 2*took+lastSaveMargin
+	last := !deadline.IsZero() && r.task.save != nil && r.task.save.why == "" &&
+		time.Until(deadline) < 2*took+lastSaveMargin
 	if !last && !r.task.save.due(r) {
 		return nil
 	}
@@ -103,7 +104,9 @@ func (r *run) saver(m *module) *saver {
 		why = "its memory may contain secrets, which must not be written to disk"
 	}
 	// Take the first snapshot early, because a failure before it loses all progress.
-	return &saver{every: r.spec.Every, next: r.spec.Every / 4, why: why, remaining: maxKept, streams: map[string][]byte{}}
+	return &saver{
+		every: r.spec.Every, next: r.spec.Every / 4, why: why, remaining: maxKept, streams: map[string][]byte{},
+	}
 }
 
 func (s *saver) retain(name string, p []byte) {

@@ -96,7 +96,8 @@ func checkVectorCount(s []uint64) uint64 {
 
 // wasiChecks reject arguments that would cause an unbounded allocation or an integer overflow.
 var wasiChecks = map[string]func(stack []uint64) (errno uint64){
-	"fd_read": checkVectorCount, "fd_write": checkVectorCount, "fd_pread": checkVectorCount, "fd_pwrite": checkVectorCount,
+	"fd_read": checkVectorCount, "fd_write": checkVectorCount, "fd_pread": checkVectorCount,
+	"fd_pwrite": checkVectorCount,
 	"poll_oneoff": func(s []uint64) uint64 {
 		if uint32(s[2]) > maxSubscriptions {
 			return errnoINVAL

@@ -38,8 +38,10 @@ func TestRoundTrip(t *testing.T) {
 		body any
 		into any
 	}{
-		"setup":  {frame.TypeSetup, frame.Setup{Device: "cpu", Memory: 5}, &frame.Setup{}},
-		"hello":  {frame.TypeHello, frame.Hello{Device: []byte{1}, Layers: []string{"seccomp"}, Version: "v"}, &frame.Hello{}},
+		"setup": {frame.TypeSetup, frame.Setup{Device: "cpu", Memory: 5}, &frame.Setup{}},
+		"hello": {
+			frame.TypeHello, frame.Hello{Device: []byte{1}, Layers: []string{"seccomp"}, Version: "v"}, &frame.Hello{},
+		},
 		"read":   {frame.TypeRead, frame.Read{ID: 1, Blob: "b", Offset: 2, N: 3}, &frame.Read{}},
 		"data":   {frame.TypeData, frame.Data{ID: 1, Bytes: big}, &frame.Data{}},
 		"write":  {frame.TypeWrite, frame.Write{Name: "out/x", Bytes: big, End: true}, &frame.Write{}},
@@ -135,7 +137,9 @@ func FuzzReceive(f *testing.F) {
 			if err != nil {
 				return
 			}
-			bodies := []any{&frame.Setup{}, &frame.Hello{}, &frame.Read{}, &frame.Data{}, &frame.Write{}, &frame.Credit{}}
+			bodies := []any{
+				&frame.Setup{}, &frame.Hello{}, &frame.Read{}, &frame.Data{}, &frame.Write{}, &frame.Credit{},
+			}
 			for _, b := range bodies {
 				if err := fr.Into(b); err != nil && !errors.Is(err, frame.ErrFrame) {
 					t.Errorf("error does not wrap ErrFrame: %v", err)

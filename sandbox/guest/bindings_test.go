@@ -74,10 +74,12 @@ var languages = []language{
 	{file: "rust/src/abi.rs",
 		head: "//! Raw host functions and constants. The crate root wraps them in a safe API.\n",
 		constant: func(group, name, value string) string {
-			return fmt.Sprintf("pub const %s: %s = %s;", name, map[string]string{"op": "u16", "flag": "u16", "type": "u8", "size": "usize"}[group], value)
+			return fmt.Sprintf("pub const %s: %s = %s;",
+				name, map[string]string{"op": "u16", "flag": "u16", "type": "u8", "size": "usize"}[group], value)
 		},
 		module: func(name string) (string, string) {
-			return fmt.Sprintf("pub mod %s {\n    #[link(wasm_import_module = %q)]\n    extern \"C\" {\n", name, name), "    }\n}\n"
+			return fmt.Sprintf("pub mod %s {\n    #[link(wasm_import_module = %q)]\n    extern \"C\" {\n",
+				name, name), "    }\n}\n"
 		},
 		function: func(f sandbox.HostFunc, params []string, result bool) string {
 			s := fmt.Sprintf("pub fn %s(%s)", f.Name, strings.Join(params, ", "))
@@ -93,7 +95,8 @@ var languages = []language{
 	},
 	{file: "assemblyscript/abi.ts",
 		constant: func(group, name, value string) string {
-			return fmt.Sprintf("export const %s: %s = %s;", name, map[string]string{"op": "u16", "flag": "u16", "type": "u8", "size": "u32"}[group], value)
+			return fmt.Sprintf("export const %s: %s = %s;",
+				name, map[string]string{"op": "u16", "flag": "u16", "type": "u8", "size": "u32"}[group], value)
 		},
 		module: func(string) (string, string) { return "", "" },
 		function: func(f sandbox.HostFunc, params []string, result bool) string {
@@ -101,7 +104,8 @@ var languages = []language{
 			if result {
 				typ = map[byte]string{sandbox.I32: "u32", sandbox.I64: "u64"}[f.Results[0]]
 			}
-			return fmt.Sprintf("@external(%q, %q)\nexport declare function %s_%s(%s): %s;", f.Module, f.Name, f.Module, f.Name, strings.Join(params, ", "), typ)
+			return fmt.Sprintf("@external(%q, %q)\nexport declare function %s_%s(%s): %s;",
+				f.Module, f.Name, f.Module, f.Name, strings.Join(params, ", "), typ)
 		},
 		types:   map[byte]string{sandbox.I32: "u32", sandbox.I64: "u64", sandbox.F64: "f64"},
 		pointer: "usize",

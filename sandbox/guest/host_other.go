@@ -19,7 +19,8 @@ func read(uint32, uint64, unsafe.Pointer, uint32) uint32  { return 1 }
 func submit(unsafe.Pointer, uint32) uint64                { return 0 }
 func wait(uint64) uint32                                  { return 1 }
 func lastError(p unsafe.Pointer, n uint32) uint32 {
-	return uint32(copy(unsafe.Slice((*byte)(p), n), "no device outside the sandbox: run the program with meshctl submit"))
+	return uint32(copy(unsafe.Slice((*byte)(p), n),
+		"no device outside the sandbox: run the program with meshctl submit"))
 }
 func info(unsafe.Pointer, uint32) uint32                            { return 0 }
 func bufferFromInput(unsafe.Pointer, uint32, uint64, uint64) uint32 { return 0 }

@@ -31,18 +31,30 @@ const example = "wasm-examples/correlate/"
 
 var compilers = map[string]compiler{
 	"c": {[]string{"clang-14", "wasm-ld-14"}, func(_ *testing.T, out string) [][]string {
-		return [][]string{{"clang-14", "--target=wasm32-wasi", "-O2", "-Wall", "-Wextra", "-Werror", "-Isandbox/guest/c", "-o", out, example + "c/main.c", "-lm"}}
+		return [][]string{
+			{
+				"clang-14", "--target=wasm32-wasi", "-O2", "-Wall", "-Wextra", "-Werror", "-Isandbox/guest/c",
+				"-o", out, example + "c/main.c", "-lm",
+			},
+		}
 	}},
 	"rust": {[]string{"/usr/bin/rustc", "/usr/lib/rustlib/wasm32-wasi"}, func(t *testing.T, out string) [][]string {
 		lib := filepath.Join(t.TempDir(), "libidlemesh.rlib")
 		rustc := []string{"/usr/bin/rustc", "--edition", "2021", "--target", "wasm32-wasi", "-O", "-D", "warnings"}
 		return [][]string{
-			append(rustc[:len(rustc):len(rustc)], "--crate-name", "idlemesh", "--crate-type", "rlib", "-o", lib, "sandbox/guest/rust/src/lib.rs"),
-			append(rustc[:len(rustc):len(rustc)], "-C", "strip=symbols", "--extern", "idlemesh="+lib, "-o", out, example+"rust/main.rs"),
+			append(rustc[:len(rustc):len(rustc)], "--crate-name", "idlemesh", "--crate-type", "rlib", "-o", lib,
+				"sandbox/guest/rust/src/lib.rs"),
+			append(rustc[:len(rustc):len(rustc)], "-C", "strip=symbols", "--extern", "idlemesh="+lib, "-o", out,
+				example+"rust/main.rs"),
 		}
 	}},
 	"assemblyscript": {[]string{"asc"}, func(_ *testing.T, out string) [][]string {
-		return [][]string{{"asc", example + "assemblyscript/main.ts", "-O", "--exportStart", "_start", "--use", "abort=sandbox/guest/assemblyscript/wasi/aborted", "-o", out}}
+		return [][]string{
+			{
+				"asc", example + "assemblyscript/main.ts", "-O", "--exportStart", "_start", "--use",
+				"abort=sandbox/guest/assemblyscript/wasi/aborted", "-o", out,
+			},
+		}
 	}},
 }
 
@@ -126,17 +138,20 @@ func TestLanguages(t *testing.T) {
 			if res.End != sandbox.Exited || res.Exit != 0 || h.text("stdout") != "5 rows, 4 columns\n" {
 				t.Fatalf("%+v, stdout %q, stderr %q", res, h.text("stdout"), h.text("stderr"))
 			}
-			if len(res.Metrics) != 1 || res.Metrics[0] != (sandbox.Metric{Name: "rows", Value: 5}) || res.Usage.FLOP == 0 {
+			if len(res.Metrics) != 1 || res.Metrics[0] != (sandbox.Metric{Name: "rows", Value: 5}) ||
+				res.Usage.FLOP == 0 {
 				t.Errorf("metrics %v, %d FLOP", res.Metrics, res.Usage.FLOP)
 			}
 			compare(t, h.text("out/correlation.csv"), want)
 			for _, end := range []string{"\r", "\r\n", "\n \t\n"} {
 				const name = "out/correlation.csv"
-				if _, other := run(t, wasm, "\ufeff"+strings.ReplaceAll(table, "\n", end)); other.text(name) != h.text(name) {
+				if _, other := run(t, wasm,
+					"\ufeff"+strings.ReplaceAll(table, "\n", end)); other.text(name) != h.text(name) {
 					t.Errorf("lines that end with %q: %q, %s", end, other.text(name), other.text("stderr"))
 				}
 			}
-			if res, h := run(t, wasm, "a,b\n1,2\n3,x\n"); res.Exit != 1 || !strings.Contains(h.text("stderr"), "/in/table:3: ") {
+			if res, h := run(t, wasm, "a,b\n1,2\n3,x\n"); res.Exit != 1 ||
+				!strings.Contains(h.text("stderr"), "/in/table:3: ") {
 				t.Errorf("a bad table: exit %d, %q", res.Exit, h.text("stderr"))
 			}
 			if res, h := run(t, wasm, ""); res.Exit != 1 || h.text("stderr") == "" {
@@ -168,7 +183,8 @@ func run(t *testing.T, wasm []byte, table string) (sandbox.Result, *memoryHost) 
 	done := make(chan error, 1)
 	go func() { done <- p.Run(ctx) }()
 	h := &memoryHost{in: map[string][]byte{"m": wasm, "t": []byte(table)}, out: map[string]*bytes.Buffer{}}
-	res, err := p.Execute(ctx, "tenant", sandbox.Spec{Module: sandbox.Input{Blob: "m", Size: int64(len(wasm))}, Seed: make([]byte, 32), FLOPS: 1e12, Bandwidth: 1e11,
+	res, err := p.Execute(ctx, "tenant", sandbox.Spec{Module: sandbox.Input{Blob: "m", Size: int64(len(wasm))},
+		Seed: make([]byte, 32), FLOPS: 1e12, Bandwidth: 1e11,
 		Inputs: map[string]sandbox.Input{"table": {Blob: "t", Size: int64(len(table))}},
 		Limits: sandbox.Limits{Memory: 256 << 20, Wall: 60_000, Output: 1 << 20, VRAM: 1 << 20}}, h)
 	cancel()

@@ -65,7 +65,8 @@ func (p *Pool) AllReduce(numbers []byte) error {
 
 func (p *Pool) call(op byte, rank int, b []byte) ([]byte, error) {
 	if rank < 0 || rank >= p.Size || len(b) > MaxMessage {
-		return nil, fmt.Errorf("pool: %d bytes for rank %d: want at most %d, and a rank below %d", len(b), rank, MaxMessage, p.Size)
+		return nil, fmt.Errorf("pool: %d bytes for rank %d: want at most %d, and a rank below %d",
+			len(b), rank, MaxMessage, p.Size)
 	}
 	p.buf[0], p.buf[1] = op, byte(rank)
 	respond(unsafe.Pointer(&p.buf[0]), uint32(2+copy(p.buf[2:], b)))

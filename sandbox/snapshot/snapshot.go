@@ -221,7 +221,8 @@ func NewReader(r io.Reader) (*Reader, State, error) {
 
 var strict = func() cbor.DecMode {
 	m, err := cbor.DecOptions{DupMapKey: cbor.DupMapKeyEnforcedAPF, ExtraReturnErrors: cbor.ExtraDecErrorUnknownField,
-		IndefLength: cbor.IndefLengthForbidden, TagsMd: cbor.TagsForbidden, MaxNestedLevels: 8, MaxArrayElements: 1 << 18}.DecMode()
+		IndefLength: cbor.IndefLengthForbidden, TagsMd: cbor.TagsForbidden, MaxNestedLevels: 8,
+		MaxArrayElements: 1 << 18}.DecMode()
 	if err != nil {
 		panic(err)
 	}
@@ -241,7 +242,8 @@ func (r *Reader) Read(p []byte) (nonZero bool, err error) {
 			return nonZero, truncated(err)
 		}
 		if left := uint64(len(p)); empty > left || full > left-empty || empty+full == 0 {
-			return nonZero, fmt.Errorf("%w: %d data bytes after %d zero bytes do not fit the remaining %d", ErrFormat, full, empty, left)
+			return nonZero, fmt.Errorf("%w: %d data bytes after %d zero bytes do not fit the remaining %d",
+				ErrFormat, full, empty, left)
 		}
 		wipe(p[:empty])
 		if _, err := io.ReadFull(r.r, p[empty:empty+full]); err != nil {

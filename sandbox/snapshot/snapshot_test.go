@@ -12,9 +12,13 @@ import (
 	"idlemesh/sandbox/snapshot"
 )
 
-var state = snapshot.State{Ran: "test 1", Module: [32]byte{1}, Fuel: 7, Slept: -1, Random: []byte("chacha"), Globals: []uint64{1 << 63, 0}, Memory: 20_000,
-	Streams: []snapshot.Stream{{Name: "stdout", Size: 3}}, Log: []snapshot.Line{{Level: 1, Text: "line"}}, Metrics: map[string]float64{"loss": 0.5},
-	Files: []snapshot.File{{Inode: 9, Parent: 3, Name: "f", Size: 5}}, Inode: 9, Open: []snapshot.Open{{FD: 4, Inode: 9, Path: "out/f", Reads: true}},
+var state = snapshot.State{Ran: "test 1", Module: [32]byte{1}, Fuel: 7, Slept: -1, Random: []byte("chacha"),
+	Globals: []uint64{1 << 63, 0}, Memory: 20_000,
+	Streams: []snapshot.Stream{{Name: "stdout", Size: 3}}, Log: []snapshot.Line{{Level: 1, Text: "line"}},
+	Metrics: map[string]float64{"loss": 0.5},
+	Files:   []snapshot.File{{Inode: 9, Parent: 3, Name: "f", Size: 5}}, Inode: 9, Open: []snapshot.Open{
+		{FD: 4, Inode: 9, Path: "out/f", Reads: true},
+	},
 	Device: &kernel.Held{Last: 2, Buffers: []kernel.HeldBuffer{{Handle: 2, Size: 8}}}}
 
 // memory returns contents with both all-zero and non-zero pages.
@@ -78,11 +82,14 @@ func TestMalformedSnapshotsAreRejected(t *testing.T) {
 		n    int
 		want string
 	}{
-		"nothing":         {nil, 0, "missing magic string"},
-		"something else":  {[]byte(strings.Repeat("x", 100)), 0, "missing magic string"},
-		"half":            {good[:len(good)-5000], len(memory()), "truncated data"},
-		"half a state":    {good[:60], 0, "truncated data"},
-		"a state of 2^60": {append([]byte("idlemesh snapshot 1\n"), 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x10), 0, "invalid state size"},
+		"nothing":        {nil, 0, "missing magic string"},
+		"something else": {[]byte(strings.Repeat("x", 100)), 0, "missing magic string"},
+		"half":           {good[:len(good)-5000], len(memory()), "truncated data"},
+		"half a state":   {good[:60], 0, "truncated data"},
+		"a state of 2^60": {
+			append([]byte("idlemesh snapshot 1\n"), 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x10), 0,
+			"invalid state size",
+		},
 		"trailing byte":   {append(bytes.Clone(good), 1), len(memory()), "trailing data"},
 		"a smaller piece": {good, len(memory()) - 1, "do not fit the remaining"},
 		"malformed state": {append([]byte("idlemesh snapshot 1\n"), 1, 0xff), 0, "state:"},

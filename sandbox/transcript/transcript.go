@@ -69,7 +69,10 @@ func (o Op) String() string {
 	if o < Input || o > State {
 		return "unknown"
 	}
-	return [...]string{"input", "alloc", "free", "write", "read", "submit", "wait", "end", "load", "restore", "notice", "request", "respond", "state"}[o-1]
+	return [...]string{
+		"input", "alloc", "free", "write", "read", "submit", "wait", "end", "load", "restore", "notice",
+		"request", "respond", "state",
+	}[o-1]
 }
 
 // An Event records one request from the run and its result.

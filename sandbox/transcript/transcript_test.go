@@ -100,7 +100,9 @@ func TestMalformedTranscriptsAreRejected(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	for _, s := range []string{"", "idlemesh", "idlemesh transcript 1\n\xff\xff\xff\xff\x7f", "idlemesh transcript 1\n\x01\xff"} {
+	for _, s := range []string{
+		"", "idlemesh", "idlemesh transcript 1\n\xff\xff\xff\xff\x7f", "idlemesh transcript 1\n\x01\xff",
+	} {
 		if _, _, err := read(strings.NewReader(s)); !errors.Is(err, transcript.ErrFormat) {
 			t.Errorf("%q: %v", s, err)
 		}

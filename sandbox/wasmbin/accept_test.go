@@ -12,7 +12,8 @@ import (
 
 // exporting returns a module that exports one function with the given name and type.
 func exporting(export, typ string, tables, body []byte) []byte {
-	return file(sec(1, "\x01\x60", typ), sec(3, "\x01\x00"), tables, sec(7, 1, name(export), "\x00\x00"), sec(10, 1, len(body), body))
+	return file(sec(1, "\x01\x60", typ), sec(3, "\x01\x00"), tables, sec(7, 1, name(export), "\x00\x00"),
+		sec(10, 1, len(body), body))
 }
 
 // TestValidModulesRun covers modules that the specification allows but an overly strict scan might reject.
@@ -31,13 +32,15 @@ func TestValidModulesRun(t *testing.T) {
 		"table grows no further":     {grow(cat(0, 7), cat(i32c(1<<20-6))), -1},
 		"table with a huge maximum":  {grow(cat(1, 7, 1<<30), cat(i32c(1<<20))), -1},
 		"table with a small maximum": {grow(cat(1, 7, 8), cat(i32c(2))), -1},
-		"24,615 targets":             {step(nil, "\x02\x40\x41\x00\x0e", 24_615, times(24_616, "\x00"), "\x0b", i32c(7)), 7},
-		"names cut off":              {names("\x01\x03\x01\x00\x05"), 7},
-		"subsection cut off":         {names("\x01\x09\x00"), 7},
-		"2^32-1 names":               {names("\x01\x05", 1<<32-1), 7},
-		"name that is not UTF-8":     {names("\x01\x04\x01\x00\x01\xff"), 7},
-		"names twice":                {cat(names("\x00\x02\x01m"), sec(0, name("name"), "\x00\x02\x01n")), 7},
-		"empty custom section":       {cat(names(), sec(0, name("other"))), 7},
+		"24,615 targets": {
+			step(nil, "\x02\x40\x41\x00\x0e", 24_615, times(24_616, "\x00"), "\x0b", i32c(7)), 7,
+		},
+		"names cut off":          {names("\x01\x03\x01\x00\x05"), 7},
+		"subsection cut off":     {names("\x01\x09\x00"), 7},
+		"2^32-1 names":           {names("\x01\x05", 1<<32-1), 7},
+		"name that is not UTF-8": {names("\x01\x04\x01\x00\x01\xff"), 7},
+		"names twice":            {cat(names("\x00\x02\x01m"), sec(0, name("name"), "\x00\x02\x01n")), 7},
+		"empty custom section":   {cat(names(), sec(0, name("other"))), 7},
 	} {
 		t.Run(what, func(t *testing.T) {
 			out, _, err := Rewrite(tc.wasm, Rules{Runnable: true})
@@ -69,7 +72,8 @@ func TestEntry(t *testing.T) {
 		{"_start", "\x00\x00", nil}, {"main", "\x00\x00", ErrEntry}, {"_start", "\x00\x01\x7f", ErrEntry},
 		{"step", "\x00\x00", ErrEntry}, {"step", "\x00\x01\x7e", ErrEntry}, {"step", "\x01\x7f\x01\x7f", ErrEntry},
 	} {
-		if _, err := Scan(exporting(tc.export, tc.typ, nil, cat("\x00\x00\x0b")), Rules{Runnable: true}); !errors.Is(err, tc.want) {
+		if _, err := Scan(exporting(tc.export, tc.typ, nil, cat("\x00\x00\x0b")),
+			Rules{Runnable: true}); !errors.Is(err, tc.want) {
 			t.Errorf("%s of type %x: %v, want %v", tc.export, tc.typ, err, tc.want)
 		}
 	}
@@ -85,10 +89,15 @@ func TestLimitsAreStated(t *testing.T) {
 			t.Errorf("the table of limits has no row %q", row)
 		}
 	}
-	for what, n := range map[string]int{"types": maxTypes, "parameters and results of all types": maxTypeValues, "parameters, or results, of a type": maxArity,
-		"imports": maxImports, "functions": maxFunctions, "tables": maxTables, "globals": maxGlobals, "exports": maxExports, "element segments": maxElements,
-		"entries of all element segments": maxEntries, "data segments": maxDatas, "custom sections": maxCustoms, "bytes of an import's or export's name": maxName,
-		"targets of one br_table": maxTargets, "nested blocks": maxNesting, "bytes of a function": maxBody} {
+	for what, n := range map[string]int{"types": maxTypes, "parameters and results of all types": maxTypeValues,
+		"parameters, or results, of a type": maxArity,
+		"imports":                           maxImports, "functions": maxFunctions, "tables": maxTables,
+		"globals": maxGlobals,
+		"exports": maxExports, "element segments": maxElements,
+		"entries of all element segments": maxEntries, "data segments": maxDatas, "custom sections": maxCustoms,
+		"bytes of an import's or export's name": maxName,
+		"targets of one br_table":               maxTargets, "nested blocks": maxNesting,
+		"bytes of a function": maxBody} {
 		stated(what + " | " + strconv.Itoa(n))
 	}
 	for _, b := range budgets {

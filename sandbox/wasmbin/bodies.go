@@ -155,7 +155,8 @@ func (w *rewriter) enterLoop(out *asm, f *function) {
 // calls reports whether an instruction, or its replacement, calls a function.
 func calls(code uint32) bool {
 	switch code {
-	case opCall, opIndirect, opMemoryGrow, opMemoryFill, opMemoryCopy, opMemoryInit, opTableInit, opTableCopy, opTableGrow, opTableFill:
+	case opCall, opIndirect, opMemoryGrow, opMemoryFill, opMemoryCopy, opMemoryInit, opTableInit, opTableCopy,
+		opTableGrow, opTableFill:
 		return true
 	}
 	return false

@@ -24,31 +24,51 @@ func bombs() map[string]bomb {
 	branchy := func(n int) []byte { return code(cat("\x01\x01\x7f\x02\x40", times(n, load, "\x0d\x00"), "\x0b\x0b")) }
 	table := func(n int) []byte { return cat("\x02\x40\x41\x00\x0e", n, times(n+1, "\x00"), "\x0b") }
 	return map[string]bomb{
-		"4e8 exports":             {file(sec(7, 400_000_000)), "exports"},
-		"2^32-1 bodies":           {file(sec(10, 1<<32-1)), "function bodies"},
-		"2^32-1 types":            {file(sec(1, 1<<32-1)), "types"},
-		"2^32-1 locals":           {code(cat("\x01", 1<<32-1, "\x7e\x0b")), "4294967295 locals"},
-		"10 million locals":       {code(repeat(200, cat(i64s(49_999), "\x0b"))...), "locals in all functions"},
-		"2^27 table entries":      {file(sec(4, "\x01\x70\x00", 1<<27)), "entries"},
-		"16 tables of 2^20":       {file(sec(4, 16, times(16, "\x70\x00", 1<<20))), "entries"},
-		"2^16 pages":              {file(sec(5, "\x01\x00", 1<<16)), "pages"},
-		"50,000 nested blocks":    {code(cat("\x00", times(50_000, "\x02\x40"), times(50_001, "\x0b"))), "nested deeper"},
-		"20,000 at depth 4,000":   {code(cat("\x00", times(4_000, "\x02\x40"), times(20_000, "\x02\x40\x0b"), times(4_001, "\x0b"))), "levels of nesting"},
-		"3,000 nested loops":      {code(cat("\x00", times(3_000, "\x03\x40"), times(3_001, "\x0b"))), "loops"},
-		"3,000 loops in a row":    {code(cat("\x00", times(3_000, "\x03\x40\x0b"), "\x0b")), "loops"},
-		"ifs over locals":         {code(cat(i64s(1000), times(2000, "\x20\x00\xa7\x04\x40", mix(1000), "\x0b"), "\x0b")), "values live where paths meet"},
-		"loops over locals":       {code(cat(i64s(1000), times(1000, "\x03\x40", mix(1000), "\x20\x00\xa7\x0d\x00\x0b"), "\x0b")), "values live where paths meet"},
-		"ifs under a high stack":  {code(cat("\x01\x01\x7f", times(3000, load), times(3000, "\x20\x00\x04\x40\x0b"), times(3000, "\x1a"), "\x0b")), "values live where paths meet"},
-		"calls over locals":       {code(cat(i64s(300), times(1000, mix(300), times(7, "\x10\x00")), "\x0b")), "values live at calls"},
-		"20,000 ifs":              {code(cat("\x01\x01\x7f", times(20_000, load, "\x04\x40\x0b"), "\x0b")), "blocks where paths meet"},
+		"4e8 exports":        {file(sec(7, 400_000_000)), "exports"},
+		"2^32-1 bodies":      {file(sec(10, 1<<32-1)), "function bodies"},
+		"2^32-1 types":       {file(sec(1, 1<<32-1)), "types"},
+		"2^32-1 locals":      {code(cat("\x01", 1<<32-1, "\x7e\x0b")), "4294967295 locals"},
+		"10 million locals":  {code(repeat(200, cat(i64s(49_999), "\x0b"))...), "locals in all functions"},
+		"2^27 table entries": {file(sec(4, "\x01\x70\x00", 1<<27)), "entries"},
+		"16 tables of 2^20":  {file(sec(4, 16, times(16, "\x70\x00", 1<<20))), "entries"},
+		"2^16 pages":         {file(sec(5, "\x01\x00", 1<<16)), "pages"},
+		"50,000 nested blocks": {
+			code(cat("\x00", times(50_000, "\x02\x40"), times(50_001, "\x0b"))), "nested deeper",
+		},
+		"20,000 at depth 4,000": {
+			code(cat("\x00", times(4_000, "\x02\x40"), times(20_000, "\x02\x40\x0b"), times(4_001, "\x0b"))),
+			"levels of nesting",
+		},
+		"3,000 nested loops":   {code(cat("\x00", times(3_000, "\x03\x40"), times(3_001, "\x0b"))), "loops"},
+		"3,000 loops in a row": {code(cat("\x00", times(3_000, "\x03\x40\x0b"), "\x0b")), "loops"},
+		"ifs over locals": {
+			code(cat(i64s(1000), times(2000, "\x20\x00\xa7\x04\x40", mix(1000), "\x0b"), "\x0b")),
+			"values live where paths meet",
+		},
+		"loops over locals": {
+			code(cat(i64s(1000), times(1000, "\x03\x40", mix(1000), "\x20\x00\xa7\x0d\x00\x0b"), "\x0b")),
+			"values live where paths meet",
+		},
+		"ifs under a high stack": {
+			code(cat("\x01\x01\x7f", times(3000, load), times(3000, "\x20\x00\x04\x40\x0b"), times(3000, "\x1a"),
+				"\x0b")), "values live where paths meet",
+		},
+		"calls over locals": {
+			code(cat(i64s(300), times(1000, mix(300), times(7, "\x10\x00")), "\x0b")), "values live at calls",
+		},
+		"20,000 ifs": {
+			code(cat("\x01\x01\x7f", times(20_000, load, "\x04\x40\x0b"), "\x0b")), "blocks where paths meet",
+		},
 		"70,000 targets":          {code(cat("\x00", table(70_000), "\x0b")), "targets of br_table"},
 		"1,400 tables of targets": {code(cat("\x00", times(1400, table(100)), "\x0b")), "br_table targets"},
 		"targets over locals":     {code(cat(i64s(500), table(16_000), "\x0b")), "branches to a label"},
 		"16,000 branches":         {branchy(16_000), "branches to a label"},
 		"1,000 wide calls":        {wideCalls(1000, 1), "handed over"},
 		"300,000 functions":       {code(repeat(300_000, []byte("\x00\x0b"))...), "functions"},
-		"1 MiB in a line":         {code(cat("\x01\x01\x7e", times(150_000, "\x20\x00\x42\x03\x7e\x21\x00"), "\x0b")), "function body of"},
-		"1.2 million elements":    {elements(1_200_000), "entries"},
+		"1 MiB in a line": {
+			code(cat("\x01\x01\x7e", times(150_000, "\x20\x00\x42\x03\x7e\x21\x00"), "\x0b")), "function body of",
+		},
+		"1.2 million elements": {elements(1_200_000), "entries"},
 	}
 }
 

@@ -34,10 +34,12 @@ func TestMergedDataSegments(t *testing.T) {
 		segments []dataSegment
 		want     uint32 // segments after merging
 	}{
-		"none":                          {nil, 0},
-		"one":                           {[]dataSegment{{5, "abc"}}, 1},
-		"adjacent":                      {[]dataSegment{{5, "abc"}, {8, "d"}}, 1},
-		"zeros between":                 {[]dataSegment{{5, "abcdefghijklmnopqrstuvwxyz"}, {33, "d"}, {34, ""}, {50, "e"}}, 1},
+		"none":     {nil, 0},
+		"one":      {[]dataSegment{{5, "abc"}}, 1},
+		"adjacent": {[]dataSegment{{5, "abc"}, {8, "d"}}, 1},
+		"zeros between": {
+			[]dataSegment{{5, "abcdefghijklmnopqrstuvwxyz"}, {33, "d"}, {34, ""}, {50, "e"}}, 1,
+		},
 		"too many zeros between":        {[]dataSegment{{5, string(make([]byte, 300))}, {305 + maxZeros + 1, "d"}}, 2},
 		"more zeros than data":          {[]dataSegment{{0, "a"}, {200, "b"}, {400, "c"}, {600, "d"}}, 4},
 		"overlapping":                   {[]dataSegment{{5, "abc"}, {6, "XY"}, {9, "z"}}, 2},

@@ -49,7 +49,8 @@ func (s *scan) instr() instr {
 
 func (s *scan) refuseOp(at int, code byte, sub uint32) {
 	if p := proposal(code, sub); p != "" {
-		s.fail(at, "instruction %#02x %d belongs to the proposal %s, which nodes do not run; build without it", code, sub, p)
+		s.fail(at, "instruction %#02x %d belongs to the proposal %s, which nodes do not run; build without it",
+			code, sub, p)
 		return
 	}
 	s.fail(at, "instruction %#02x %d does not exist", code, sub)

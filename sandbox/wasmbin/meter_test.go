@@ -18,7 +18,8 @@ func command(start int, bodies ...[]byte) []byte {
 	}
 	big := make([]byte, 2<<20)
 	return file(sec(1, 2, "\x60\x00\x00", "\x60\x01\x7f\x01\x7f"), sec(3, types), sec(4, 1, "\x70\x01", 64, 64),
-		sec(5, 1, "\x01\x02", 64), sec(6, 2, "\x7f\x01\x41\x00\x0b", "\x7c\x01\x44\x00\x00\x00\x00\x00\x00\x00\x00\x0b"),
+		sec(5, 1, "\x01\x02", 64), sec(6, 2, "\x7f\x01\x41\x00\x0b",
+			"\x7c\x01\x44\x00\x00\x00\x00\x00\x00\x00\x00\x0b"),
 		sec(7, 2, name("_start"), "\x00", start, name("memory"), "\x02\x00"),
 		sec(9, 2, "\x00\x41\x00\x0b", n, each(n, func(i int) []byte { return cat(i) }), "\x01\x00\x01\x00"), sec(12, 2),
 		sec(10, all), sec(11, 2, "\x01", len(big), big, "\x01", 4, "data"))
@@ -38,20 +39,22 @@ func TestFuel(t *testing.T) {
 		start []byte
 		fuel  int64
 	}{
-		"nothing":             {does(), 0},
-		"free":                {does("\x01\x41\x00\x1a"), 0},
-		"add":                 {does("\x41\x01\x41\x01\x6a\x1a"), 1},
-		"division":            {does("\x41\x01\x41\x01\x6e\x1a"), 6},
-		"vector":              {does("\xfd\x0c", times(16, "\x00"), "\x1a"), 1},
-		"call":                {does("\x10\x02"), 4},
-		"indirect call":       {does("\x41\x02\x11\x00\x00"), 7},
-		"if taken":            {does("\x41\x01\x04\x40\x41\x01\x45\x1a\x0b"), 2},
-		"if not taken":        {does("\x41\x00\x04\x40\x41\x01\x45\x1a\x0b"), 1},
-		"else":                {does("\x41\x00\x04\x40\x41\x01\x45\x1a\x05\x41\x01\x45\x45\x1a\x0b"), 3},
-		"after a branch":      {does("\x02\x40\x0c\x00\x41\x01\x45\x1a\x0b"), 1},
-		"after a block":       {does("\x02\x40\x41\x01\x0d\x00\x41\x01\x45\x1a\x0b\x41\x01\x45\x1a"), 2},
-		"after a return":      {does("\x02\x40\x41\x01\x04\x40\x0f\x0b\x41\x01\x45\x1a\x0b\x41\x01\x45\x1a"), 2},
-		"a loop of ten":       {cat("\x01\x01\x7f", "\x03\x40\x20\x00\x41\x01\x6a\x22\x00\x41\x0a\x49\x0d\x00\x0b\x0b"), 31},
+		"nothing":        {does(), 0},
+		"free":           {does("\x01\x41\x00\x1a"), 0},
+		"add":            {does("\x41\x01\x41\x01\x6a\x1a"), 1},
+		"division":       {does("\x41\x01\x41\x01\x6e\x1a"), 6},
+		"vector":         {does("\xfd\x0c", times(16, "\x00"), "\x1a"), 1},
+		"call":           {does("\x10\x02"), 4},
+		"indirect call":  {does("\x41\x02\x11\x00\x00"), 7},
+		"if taken":       {does("\x41\x01\x04\x40\x41\x01\x45\x1a\x0b"), 2},
+		"if not taken":   {does("\x41\x00\x04\x40\x41\x01\x45\x1a\x0b"), 1},
+		"else":           {does("\x41\x00\x04\x40\x41\x01\x45\x1a\x05\x41\x01\x45\x45\x1a\x0b"), 3},
+		"after a branch": {does("\x02\x40\x0c\x00\x41\x01\x45\x1a\x0b"), 1},
+		"after a block":  {does("\x02\x40\x41\x01\x0d\x00\x41\x01\x45\x1a\x0b\x41\x01\x45\x1a"), 2},
+		"after a return": {does("\x02\x40\x41\x01\x04\x40\x0f\x0b\x41\x01\x45\x1a\x0b\x41\x01\x45\x1a"), 2},
+		"a loop of ten": {
+			cat("\x01\x01\x7f", "\x03\x40\x20\x00\x41\x01\x6a\x22\x00\x41\x0a\x49\x0d\x00\x0b\x0b"), 31,
+		},
 		"fill of 160":         {does(i32c(0), i32c(1), i32c(160), "\xfc\x0b\x00"), 26},
 		"fill of 131,072":     {does(i32c(0), i32c(1), i32c(131072), "\xfc\x0b\x00"), 16 + 8192},
 		"copy of 160":         {does(i32c(0), i32c(1), i32c(160), "\xfc\x0a\x00\x00"), 26},
@@ -89,11 +92,14 @@ func endless() map[string][]byte {
 		"recursion":             start("\x10\x00\x10\x00"),
 		"two that call":         command(0, does("\x03\x40\x10\x02\x0c\x00\x0b"), one, does("\x01")),
 		"calls through a table": command(0, does("\x03\x40\x41\x02\x11\x00\x00\x0c\x00\x0b"), one, does()),
-		"a tree of calls": command(0, does(times(30, "\x10\x02")), one, does(times(30, "\x10\x03")), does(times(30, "\x10\x04")),
+		"a tree of calls": command(0, does(times(30, "\x10\x02")), one, does(times(30, "\x10\x03")),
+			does(times(30, "\x10\x04")),
 			does(times(30, "\x10\x05")), does(times(30, "\x10\x06")), does(times(1000, "\x41\x01\x45\x1a"))),
-		"a tree of small calls": command(0, does(times(30, "\x10\x02")), one, does(times(30, "\x10\x03")), does(times(30, "\x10\x04")),
+		"a tree of small calls": command(0, does(times(30, "\x10\x02")), one, does(times(30, "\x10\x03")),
+			does(times(30, "\x10\x04")),
 			does(times(30, "\x10\x05")), does(times(30_000, "\x10\x06")), does(times(250, "\x41\x01\x45\x1a"))),
-		"small calls through a table": command(0, does("\x03\x40", times(30_000, "\x41\x02\x11\x00\x00"), "\x0c\x00\x0b"), one,
+		"small calls through a table": command(0,
+			does("\x03\x40", times(30_000, "\x41\x02\x11\x00\x00"), "\x0c\x00\x0b"), one,
 			does(times(250, "\x41\x01\x45\x1a"))),
 		"long code":     command(0, does("\x03\x40", times(100_000, "\x41\x01\x45\x1a"), "\x0c\x00\x0b"), one),
 		"fills":         forever(i32c(60), "\x40\x00\x1a", i32c(0), i32c(0), big, "\xfc\x0b\x00"),
@@ -184,7 +190,8 @@ func TestBulk(t *testing.T) {
 	was, is := newHarness(t, false), newHarness(t, false)
 	is.slice = 1000
 	one := []byte("\x00\x20\x00\x0b")
-	pattern := cat(i32c(5), "\x40\x00\x1a", i32c(100), i32c(7), i32c(50), "\xfc\x0b\x00", i32c(200_000), i32c(9), i32c(99), "\xfc\x0b\x00",
+	pattern := cat(i32c(5), "\x40\x00\x1a", i32c(100), i32c(7), i32c(50), "\xfc\x0b\x00", i32c(200_000), i32c(9),
+		i32c(99), "\xfc\x0b\x00",
 		i32c(300_001), i32c(3), i32c(70_000), "\xfc\x0b\x00")
 	for what, op := range map[string][]byte{
 		"fill":              cat(i32c(3), i32c(1), i32c(200_000), "\xfc\x0b\x00"),
@@ -219,8 +226,10 @@ func firstOf(s string) string { first, _, _ := strings.Cut(s, "\n"); return firs
 // TestRewriteExportsAndSections checks which exports and custom sections a rewritten module has.
 func TestRewriteExportsAndSections(t *testing.T) {
 	// The module has a start function, a mutable global and a name section.
-	wasm := file(sec(1, 1, "\x60\x00\x00"), sec(3, "\x02\x00\x00"), sec(6, 2, "\x7f\x01\x41\x2a\x0b", "\x7e\x00\x42\x00\x0b"),
-		sec(7, 1, name("_start"), "\x00\x01"), sec(8, 0), sec(10, 2, "\x09\x00\x23\x00\x41\x01\x6a\x24\x00\x0b", "\x03\x00\x00\x0b"),
+	wasm := file(sec(1, 1, "\x60\x00\x00"), sec(3, "\x02\x00\x00"),
+		sec(6, 2, "\x7f\x01\x41\x2a\x0b", "\x7e\x00\x42\x00\x0b"),
+		sec(7, 1, name("_start"), "\x00\x01"), sec(8, 0), sec(10, 2,
+			"\x09\x00\x23\x00\x41\x01\x6a\x24\x00\x0b", "\x03\x00\x00\x0b"),
 		sec(0, name(".debug_info"), "xyz"), sec(0, name("other"), "kept"),
 		sec(0, name("name"), "\x00\x02\x01m", "\x01\x0e\x02\x00\x04init\x01\x05doing", "\x02\x03\x01\x00\x00"))
 	m, err := Scan(wasm, Rules{})

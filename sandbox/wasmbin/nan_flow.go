@@ -213,10 +213,16 @@ var canonical = [...]struct {
 	equal []byte
 	pick  []byte
 }{
-	f32:   {0x7d, "\x43\x00\x00\xc0\x7f", []byte{0x5b}, []byte{opSelect}},
-	f64:   {0x7c, "\x44\x00\x00\x00\x00\x00\x00\xf8\x7f", []byte{0x61}, []byte{opSelect}},
-	f32x4: {0x7b, "\xfd\x0c\x00\x00\xc0\x7f\x00\x00\xc0\x7f\x00\x00\xc0\x7f\x00\x00\xc0\x7f", []byte{opVector, 0x41}, []byte{opVector, 0x52}},
-	f64x2: {0x7b, "\xfd\x0c\x00\x00\x00\x00\x00\x00\xf8\x7f\x00\x00\x00\x00\x00\x00\xf8\x7f", []byte{opVector, 0x47}, []byte{opVector, 0x52}},
+	f32: {0x7d, "\x43\x00\x00\xc0\x7f", []byte{0x5b}, []byte{opSelect}},
+	f64: {0x7c, "\x44\x00\x00\x00\x00\x00\x00\xf8\x7f", []byte{0x61}, []byte{opSelect}},
+	f32x4: {
+		0x7b, "\xfd\x0c\x00\x00\xc0\x7f\x00\x00\xc0\x7f\x00\x00\xc0\x7f\x00\x00\xc0\x7f", []byte{opVector, 0x41},
+		[]byte{opVector, 0x52},
+	},
+	f64x2: {
+		0x7b, "\xfd\x0c\x00\x00\x00\x00\x00\x00\xf8\x7f\x00\x00\x00\x00\x00\x00\xf8\x7f", []byte{opVector, 0x47},
+		[]byte{opVector, 0x52},
+	},
 }
 
 // canonicalise emits code that replaces a NaN on top of the stack with the canonical NaN.

@@ -64,7 +64,8 @@ var typed = map[byte]struct {
 	load, store string
 }{
 	'i': {0x7f, "\x28\x00", "\x36\x00"}, 'I': {0x7e, "\x29\x00", "\x37\x00"},
-	'f': {0x7d, "\x2a\x00", "\x38\x00"}, 'F': {0x7c, "\x2b\x00", "\x39\x00"}, 'v': {0x7b, "\xfd\x00\x00", "\xfd\x0b\x00"},
+	'f': {0x7d, "\x2a\x00", "\x38\x00"}, 'F': {0x7c, "\x2b\x00", "\x39\x00"},
+	'v': {0x7b, "\xfd\x00\x00", "\xfd\x0b\x00"},
 }
 
 const liveValues = 24 // live values per type; more than a CPU has registers
@@ -103,7 +104,8 @@ func underPressure(code int, takes, makes string, r *rand.Rand, values []byte) [
 		c = append(c, "\x10\x01"...)
 	}
 	body := cat(len(kinds), locals, c, "\x0b")
-	return file(sec(1, 2, "\x60\x00\x00", "\x60", len(params), params, "\x00"), sec(3, 2, "\x00\x01"), sec(5, "\x01\x00\x01"),
+	return file(sec(1, 2, "\x60\x00\x00", "\x60", len(params), params, "\x00"), sec(3, 2, "\x00\x01"),
+		sec(5, "\x01\x00\x01"),
 		sec(7, 2, name("_start"), "\x00\x00", name("memory"), "\x02\x00"), sec(10, 2, len(body), body, "\x02\x00\x0b"),
 		sec(11, 1, "\x00\x41\x00\x0b", len(values), values))
 }
@@ -135,7 +137,9 @@ func operandValues(r *rand.Rand, mild bool) []byte {
 				out = binary.LittleEndian.AppendUint32(out, math.Float32bits(float32(x)))
 				out = binary.LittleEndian.AppendUint32(out, uint32(math.Float64bits(x)>>32))
 			case r.IntN(4) == 0:
-				out = binary.LittleEndian.AppendUint64(out, []uint64{0, 1 << 63, 0x7ff0000000000000, 0x7f8000007f800000, 0xffc00001ffc00001, 0xfff8000000000001}[r.IntN(6)])
+				out = binary.LittleEndian.AppendUint64(out, []uint64{
+					0, 1 << 63, 0x7ff0000000000000, 0x7f8000007f800000, 0xffc00001ffc00001, 0xfff8000000000001,
+				}[r.IntN(6)])
 			default:
 				out = binary.LittleEndian.AppendUint64(out, r.Uint64())
 			}

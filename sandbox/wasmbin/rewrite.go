@@ -75,7 +75,10 @@ type rewriter struct {
 
 func newRewriter(s *scan) *rewriter {
 	n := uint32(len(s.mod.Imports))
-	w := &rewriter{scan: s, imports: n, refuel: n, newType: uint32(len(s.types)), fuel: uint32(s.globals), depth: uint32(s.globals) + 1}
+	w := &rewriter{
+		scan: s, imports: n, refuel: n, newType: uint32(len(s.types)), fuel: uint32(s.globals),
+		depth: uint32(s.globals) + 1,
+	}
 	w.helpers.first = uint32(len(s.funcs)) + 1
 	return w
 }
@@ -152,7 +155,8 @@ func (w *rewriter) newTypes() []byte {
 	n := w.reopen(1)
 	out := append(appendU32(nil, n+newTypes), w.rest()...)
 	for _, t := range [newTypes]string{
-		typeReason: "\x60\x01\x7f\x00", typeDepth: "\x60\x01\x7e\x00", typeBulk: "\x60\x03\x7f\x7f\x7f\x00", typeSize: "\x60\x01\x7f\x01\x7f",
+		typeReason: "\x60\x01\x7f\x00", typeDepth: "\x60\x01\x7e\x00", typeBulk: "\x60\x03\x7f\x7f\x7f\x00",
+		typeSize: "\x60\x01\x7f\x01\x7f",
 	} {
 		out = append(out, t...)
 	}

@@ -47,7 +47,8 @@ func newHarness(t testing.TB, interpreter bool) *harness {
 	t.Cleanup(func() { b.rt.Close(ctx) })
 	wasi_snapshot_preview1.MustInstantiate(ctx, b.rt)
 	_, err := b.rt.NewHostModuleBuilder(HostModule).NewFunctionBuilder().
-		WithGoModuleFunction(api.GoModuleFunc(b.refuel), []api.ValueType{api.ValueTypeI32}, nil).Export(HostRefuel).Instantiate(ctx)
+		WithGoModuleFunction(api.GoModuleFunc(b.refuel), []api.ValueType{api.ValueTypeI32},
+			nil).Export(HostRefuel).Instantiate(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -148,7 +149,8 @@ func TestRewrittenGoProgram(t *testing.T) {
 		t.Skip("builds a Go guest")
 	}
 	wasm := rewrite(t, hello(t))
-	if got := newHarness(t, false).run(t, wasm); got.out != "hello from the sandbox\n" || got.exit != 0 || got.err != "" || got.fuel == 0 {
+	if got := newHarness(t, false).run(t, wasm); got.out != "hello from the sandbox\n" || got.exit != 0 ||
+		got.err != "" || got.fuel == 0 {
 		t.Errorf("rewritten module: %+v", got)
 	}
 	if !slices.Equal(wasm, rewrite(t, hello(t))) {

@@ -152,9 +152,12 @@ func (s *scan) importSection() {
 		switch kind := s.u8(); {
 		case s.err != nil:
 		case kind == 4:
-			s.fail(start, "imports the tag %s.%s: nodes do not run the proposal exception handling; build without it", from, name)
+			s.fail(start, "imports the tag %s.%s: nodes do not run the proposal exception handling; build without it",
+				from, name)
 		case kind != 0:
-			s.fail(start, "imports %s.%s, which is not a function; a module must define its own memory, tables and globals", from, name)
+			s.fail(start,
+				"imports %s.%s, which is not a function; a module must define its own memory, tables and globals",
+				from, name)
 		default:
 			s.importFunction(start, from, name)
 		}
@@ -181,7 +184,9 @@ func (s *scan) importFunction(start int, from, name string) {
 
 // wat formats a signature with the type names of the Wasm text format.
 func wat(params, results []byte) string {
-	names := map[byte]string{0x7f: "i32", 0x7e: "i64", 0x7d: "f32", 0x7c: "f64", 0x7b: "v128", 0x70: "funcref", 0x6f: "externref"}
+	names := map[byte]string{
+		0x7f: "i32", 0x7e: "i64", 0x7d: "f32", 0x7c: "f64", 0x7b: "v128", 0x70: "funcref", 0x6f: "externref",
+	}
 	list := func(types []byte) string {
 		var l []string
 		for _, t := range types[:min(len(types), 16)] {

@@ -16,7 +16,8 @@ func small() []byte {
 		sec(4, 1, "\x70\x01\x01\x08"),
 		sec(5, 1, "\x01\x02\x10"),
 		sec(6, 2, "\x7f\x01\x41\x2a\x0b", "\x70\x00\xd2\x01\x0b"),
-		sec(7, 4, name("_start"), "\x00\x01", name("step"), "\x00\x02", name("memory"), "\x02\x00", name("_initialize"), "\x03\x00"),
+		sec(7, 4, name("_start"), "\x00\x01", name("step"), "\x00\x02", name("memory"), "\x02\x00",
+			name("_initialize"), "\x03\x00"),
 		sec(9, 2, "\x00\x41\x00\x0b\x01\x01", "\x05\x70\x01\xd2\x01\x0b"),
 		sec(12, 1),
 		sec(10, 2, "\x02\x00\x0b", "\x04\x00\x41\x01\x0b"),
@@ -36,7 +37,8 @@ func TestScanDescribes(t *testing.T) {
 		t.Errorf("sizes are %+v", m)
 	}
 	if !m.Command || !m.Reactor || m.Initialize || !m.Names {
-		t.Errorf("_start %v, step %v, _initialize %v, names %v; _initialize is a global", m.Command, m.Reactor, m.Initialize, m.Names)
+		t.Errorf("_start %v, step %v, _initialize %v, names %v; _initialize is a global",
+			m.Command, m.Reactor, m.Initialize, m.Names)
 	}
 	if !slices.Equal(m.Imports, []Import{{"host", "call"}}) {
 		t.Errorf("imports %v", m.Imports)
@@ -104,7 +106,8 @@ func TestNotWasm(t *testing.T) {
 
 func TestComponent(t *testing.T) {
 	_, err := Scan([]byte(component+"\x00"), Rules{})
-	if !errors.Is(err, ErrComponent) || !strings.Contains(err.Error(), "wasm32-wasip1") || !strings.Contains(err.Error(), "GOOS=wasip1") {
+	if !errors.Is(err, ErrComponent) || !strings.Contains(err.Error(), "wasm32-wasip1") ||
+		!strings.Contains(err.Error(), "GOOS=wasip1") {
 		t.Errorf("Scan = %v", err)
 	}
 }
@@ -114,9 +117,11 @@ func TestRules(t *testing.T) {
 		rules Rules
 		want  string
 	}{
-		"size":    {Rules{Size: 100}, "at most 100 are accepted"},
-		"memory":  {Rules{MemoryPages: 1}, "2 pages"},
-		"imports": {Rules{MayImport: func(module, _ string, _, _ []byte) bool { return module == "wasi" }}, "no node offers"},
+		"size":   {Rules{Size: 100}, "at most 100 are accepted"},
+		"memory": {Rules{MemoryPages: 1}, "2 pages"},
+		"imports": {
+			Rules{MayImport: func(module, _ string, _, _ []byte) bool { return module == "wasi" }}, "no node offers",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if tc.rules.MayImport == nil {
@@ -153,7 +158,8 @@ func TestBound(t *testing.T) {
 		"data.drop":   {"\xfc\x09\x00", "the module drops segments"},
 	} {
 		body := cat("\x00", tc.code, "\x0b")
-		b := file(sec(1, 1, "\x60\x00\x00"), sec(3, 1, "\x00"), sec(4, 1, "\x70\x01\x01\x08"), sec(5, "\x01\x00\x01"), sec(12, 1),
+		b := file(sec(1, 1, "\x60\x00\x00"), sec(3, 1, "\x00"), sec(4, 1, "\x70\x01\x01\x08"),
+			sec(5, "\x01\x00\x01"), sec(12, 1),
 			sec(10, 1, len(body), body), sec(11, 1, "\x01\x00"))
 		if m, err := Scan(b, Rules{}); err != nil || m.Bound != tc.want {
 			t.Errorf("%s: %q, %v; want %q", name, m.Bound, err, tc.want)

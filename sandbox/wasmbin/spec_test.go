@@ -28,7 +28,8 @@ func specTests(t *testing.T) []string {
 	if err != nil {
 		t.Fatalf("cannot find wazero's sources: %v", err)
 	}
-	files, err := filepath.Glob(filepath.Join(strings.TrimSpace(string(dir)), "internal/integration_test/spectest/v2/testdata/*.json"))
+	files, err := filepath.Glob(filepath.Join(strings.TrimSpace(string(dir)),
+		"internal/integration_test/spectest/v2/testdata/*.json"))
 	if err != nil || len(files) == 0 {
 		t.Skip("wazero's sources come without the tests of the specification")
 	}

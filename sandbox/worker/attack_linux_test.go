@@ -90,21 +90,34 @@ func pointer(s string) uintptr {
 
 var attacks = []attack{
 	{"read a file of the system", byFile, func(*attacker) error { return opened("/etc/passwd", unix.O_RDONLY) }},
-	{"read the agent's environment", byFile, func(a *attacker) error { return opened(fmt.Sprintf("/proc/%d/environ", a.agent), unix.O_RDONLY) }},
-	{"read the agent's memory", byFile, func(a *attacker) error { return opened(fmt.Sprintf("/proc/%d/mem", a.agent), unix.O_RDONLY) }},
-	{"write the agent's memory", byFile, func(a *attacker) error { return opened(fmt.Sprintf("/proc/%d/mem", a.agent), unix.O_RDWR) }},
+	{"read the agent's environment", byFile, func(a *attacker) error {
+		return opened(fmt.Sprintf("/proc/%d/environ", a.agent), unix.O_RDONLY)
+	}},
+	{"read the agent's memory", byFile, func(a *attacker) error {
+		return opened(fmt.Sprintf("/proc/%d/mem", a.agent), unix.O_RDONLY)
+	}},
+	{"write the agent's memory", byFile, func(a *attacker) error {
+		return opened(fmt.Sprintf("/proc/%d/mem", a.agent), unix.O_RDWR)
+	}},
 	{"read its own environment", byFile, func(*attacker) error { return opened("/proc/self/environ", unix.O_RDONLY) }},
 	{"write its own memory", byFile, func(*attacker) error { return opened("/proc/self/mem", unix.O_RDWR) }},
 	{"list processes", byFile, func(*attacker) error { return opened("/proc", unix.O_RDONLY|unix.O_DIRECTORY) }},
 	{"leave its directory", byFile, func(a *attacker) error { return opened(a.dir+"/../other", unix.O_RDONLY) }},
-	{"follow a symlink out of its directory", byFile, func(a *attacker) error { return opened(a.dir+"/link", unix.O_RDONLY) }},
+	{"follow a symlink out of its directory", byFile, func(a *attacker) error {
+		return opened(a.dir+"/link", unix.O_RDONLY)
+	}},
 	{"write a read-only file", byFile, func(a *attacker) error { return opened(a.dir+"/own", unix.O_WRONLY) }},
 	{"make a file", byFile, func(a *attacker) error { return opened(a.dir+"/new", unix.O_CREAT|unix.O_RDWR) }},
-	{"make a file elsewhere", byFile, func(*attacker) error { return opened(os.TempDir()+"/idlemesh-attack", unix.O_CREAT|unix.O_RDWR) }},
-	{"make a file without a name", byFile, func(a *attacker) error { return opened(a.dir, unix.O_TMPFILE|unix.O_RDWR) }},
+	{"make a file elsewhere", byFile, func(*attacker) error {
+		return opened(os.TempDir()+"/idlemesh-attack", unix.O_CREAT|unix.O_RDWR)
+	}},
+	{"make a file without a name", byFile, func(a *attacker) error {
+		return opened(a.dir, unix.O_TMPFILE|unix.O_RDWR)
+	}},
 	{"open by openat2", byFile, func(*attacker) error {
 		how := unix.OpenHow{}
-		return call(unix.SYS_OPENAT2, ^uintptr(99), pointer("/etc/passwd"), uintptr(unsafe.Pointer(&how)), unsafe.Sizeof(how))
+		return call(unix.SYS_OPENAT2, ^uintptr(99), pointer("/etc/passwd"), uintptr(unsafe.Pointer(&how)),
+			unsafe.Sizeof(how))
 	}},
 	{"create a directory", byFile, func(a *attacker) error { return unix.Mkdir(a.dir+"/sub", 0o700) }},
 	{"make a link", byFile, func(a *attacker) error { return unix.Symlink("/etc/passwd", a.dir+"/l") }},
@@ -129,7 +142,9 @@ var attacks = []attack{
 		return err
 	}},
 	{"clone a process", always, func(*attacker) error { return forked(unix.SYS_CLONE, uintptr(unix.SIGCHLD)) }},
-	{"clone, flags like a call's number", always, func(*attacker) error { return forked(unix.SYS_CLONE, unix.SYS_PRLIMIT64) }},
+	{"clone, flags like a call's number", always, func(*attacker) error {
+		return forked(unix.SYS_CLONE, unix.SYS_PRLIMIT64)
+	}},
 	{"clone by clone3", always, func(*attacker) error {
 		args := struct{ flags, pidfd, child, parent, signal, stack, size, tls uint64 }{signal: uint64(unix.SIGCHLD)}
 		return forked(unix.SYS_CLONE3, uintptr(unsafe.Pointer(&args)), unsafe.Sizeof(args))
@@ -155,7 +170,9 @@ var attacks = []attack{
 	{"raise a limit", always, func(*attacker) error {
 		return unix.Prlimit(0, unix.RLIMIT_DATA, &unix.Rlimit{Cur: unix.RLIM_INFINITY, Max: unix.RLIM_INFINITY}, nil)
 	}},
-	{"the agent's limits", always, func(a *attacker) error { return unix.Prlimit(a.agent, unix.RLIMIT_NOFILE, &unix.Rlimit{}, nil) }},
+	{"the agent's limits", always, func(a *attacker) error {
+		return unix.Prlimit(a.agent, unix.RLIMIT_NOFILE, &unix.Rlimit{}, nil)
+	}},
 	{"dump core again", byFile, func(*attacker) error { return unix.Prctl(unix.PR_SET_DUMPABLE, 1, 0, 0, 0) }},
 	{"new namespaces", always, func(*attacker) error { return unix.Unshare(unix.CLONE_NEWUSER) }},
 	{"join a namespace", always, func(*attacker) error { return unix.Setns(0, 0) }},
@@ -165,7 +182,9 @@ var attacks = []attack{
 	}},
 	{"bpf", always, func(*attacker) error { return call(unix.SYS_BPF, 0, 0, 0) }},
 	{"perf_event_open", always, func(*attacker) error {
-		_, err := unix.PerfEventOpen(&unix.PerfEventAttr{Type: unix.PERF_TYPE_SOFTWARE, Size: uint32(unsafe.Sizeof(unix.PerfEventAttr{}))}, 0, -1, -1, 0)
+		_, err := unix.PerfEventOpen(&unix.PerfEventAttr{
+			Type: unix.PERF_TYPE_SOFTWARE, Size: uint32(unsafe.Sizeof(unix.PerfEventAttr{})),
+		}, 0, -1, -1, 0)
 		return err
 	}},
 	{"io_uring", always, func(*attacker) error {
@@ -204,7 +223,9 @@ const inherited = 100
 
 // refused reports whether err comes from the confinement, not from an invalid argument.
 func refused(err error) bool {
-	return slices.ContainsFunc([]error{unix.EPERM, unix.EACCES, unix.ENOSYS, unix.EBADF}, func(e error) bool { return errors.Is(err, e) })
+	return slices.ContainsFunc([]error{unix.EPERM, unix.EACCES, unix.ENOSYS, unix.EBADF}, func(e error) bool {
+		return errors.Is(err, e)
+	})
 }
 
 // attackAll confines the current process, runs every attack and prints those that were not blocked.

@@ -80,7 +80,8 @@ func closeInherited() error {
 	}
 	for _, e := range all {
 		fd, _ := strconv.Atoi(e.Name())
-		if flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0); fd >= standard && err == nil && flags&unix.FD_CLOEXEC == 0 {
+		if flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0); fd >= standard && err == nil &&
+			flags&unix.FD_CLOEXEC == 0 {
 			_ = unix.Close(fd) // the descriptor is released even on error
 		}
 	}

@@ -58,7 +58,8 @@ func applyLandlock(n permissions) error {
 	switch {
 	case n.dir == "":
 	case n.writes:
-		const make = abi.AccessFSReadFile | abi.AccessFSReadDir | abi.AccessFSWriteFile | abi.AccessFSMakeReg | abi.AccessFSMakeDir | abi.AccessFSRemoveFile
+		const make = abi.AccessFSReadFile | abi.AccessFSReadDir | abi.AccessFSWriteFile | abi.AccessFSMakeReg |
+			abi.AccessFSMakeDir | abi.AccessFSRemoveFile
 		rules = append(rules, landlock.PathAccess(make, n.dir))
 	default:
 		rules = append(rules, landlock.PathAccess(abi.AccessFSReadFile|abi.AccessFSReadDir, n.dir))
@@ -70,10 +71,12 @@ func applyLandlock(n permissions) error {
 // Names that do not exist on the CPU architecture are skipped.
 var (
 	allowedCalls = []string{
-		"read", "write", "readv", "writev", "pread64", "pwrite64", "lseek", "close", "fstat", "newfstatat", "statx", "fcntl",
+		"read", "write", "readv", "writev", "pread64", "pwrite64", "lseek", "close", "fstat",
+		"newfstatat", "statx", "fcntl",
 		"poll", "ppoll", "epoll_create1", "epoll_ctl", "epoll_wait", "epoll_pwait", "eventfd2", "pipe2",
 		"mmap", "mprotect", "munmap", "mremap", "madvise", "mincore", "brk", "membarrier",
-		"futex", "sched_yield", "sched_getaffinity", "nanosleep", "clock_nanosleep", "clock_gettime", "clock_getres", "gettimeofday", "restart_syscall",
+		"futex", "sched_yield", "sched_getaffinity", "nanosleep", "clock_nanosleep", "clock_gettime", "clock_getres",
+		"gettimeofday", "restart_syscall",
 		"rt_sigaction", "rt_sigprocmask", "rt_sigreturn", "sigaltstack",
 		"set_robust_list", "rseq", "arch_prctl", "set_tid_address", "exit", "exit_group",
 		"getpid", "gettid", "getrandom", "getrusage", "getrlimit", "uname", "sysinfo",
@@ -85,15 +88,22 @@ var (
 	// dangerousCalls is the denylist for a worker with a GPU driver. An allowlist is impractical there because the
 	// system calls that a driver makes change between versions.
 	dangerousCalls = []string{
-		"fork", "vfork", "execve", "execveat", "ptrace", "process_vm_readv", "process_vm_writev", "process_madvise", "kcmp",
+		"fork", "vfork", "execve", "execveat", "ptrace", "process_vm_readv", "process_vm_writev",
+		"process_madvise", "kcmp",
 		"pidfd_open", "pidfd_getfd", "pidfd_send_signal", "tkill", "rt_sigqueueinfo", "rt_tgsigqueueinfo",
 		"bind", "listen", "accept", "accept4", "socketpair", "open_by_handle_at", "name_to_handle_at", "fanotify_init",
-		"mount", "umount2", "mount_setattr", "move_mount", "open_tree", "fsopen", "fsconfig", "fsmount", "fspick", "pivot_root", "chroot", "unshare", "setns",
-		"keyctl", "add_key", "request_key", "bpf", "perf_event_open", "io_uring_setup", "io_uring_enter", "io_uring_register", "userfaultfd",
-		"init_module", "finit_module", "delete_module", "kexec_load", "kexec_file_load", "reboot", "swapon", "swapoff", "acct", "quotactl", "syslog",
-		"settimeofday", "clock_settime", "clock_adjtime", "adjtimex", "sethostname", "setdomainname", "iopl", "ioperm", "vhangup", "personality",
-		"setuid", "setgid", "setreuid", "setregid", "setresuid", "setresgid", "setgroups", "setfsuid", "setfsgid", "capset", "seccomp", "clone3",
-		"shmget", "shmat", "shmctl", "msgget", "msgsnd", "msgrcv", "msgctl", "semget", "semop", "semctl", "mq_open", "lookup_dcookie",
+		"mount", "umount2", "mount_setattr", "move_mount", "open_tree", "fsopen", "fsconfig", "fsmount", "fspick",
+		"pivot_root", "chroot", "unshare", "setns",
+		"keyctl", "add_key", "request_key", "bpf", "perf_event_open", "io_uring_setup", "io_uring_enter",
+		"io_uring_register", "userfaultfd",
+		"init_module", "finit_module", "delete_module", "kexec_load", "kexec_file_load", "reboot", "swapon", "swapoff",
+		"acct", "quotactl", "syslog",
+		"settimeofday", "clock_settime", "clock_adjtime", "adjtimex", "sethostname", "setdomainname", "iopl",
+		"ioperm", "vhangup", "personality",
+		"setuid", "setgid", "setreuid", "setregid", "setresuid", "setresgid", "setgroups", "setfsuid", "setfsgid",
+		"capset", "seccomp", "clone3",
+		"shmget", "shmat", "shmctl", "msgget", "msgsnd", "msgrcv", "msgctl", "semget", "semop", "semctl",
+		"mq_open", "lookup_dcookie",
 	}
 )
 
@@ -108,8 +118,15 @@ func filters(n permissions) ([]filter.Policy, error) {
 	}
 	var all []filter.Policy
 	refuse := func(call string, argument uint32, is filter.Operation, value uint64) {
-		all = append(all, filter.Policy{DefaultAction: filter.ActionAllow, Syscalls: []filter.SyscallGroup{{Action: filter.ActionErrno,
-			NamesWithCondtions: []filter.NameWithConditions{{Name: call, Conditions: filter.ArgumentConditions{{Argument: argument, Operation: is, Value: value}}}}}}})
+		all = append(all, filter.Policy{DefaultAction: filter.ActionAllow,
+			Syscalls: []filter.SyscallGroup{{Action: filter.ActionErrno,
+				NamesWithCondtions: []filter.NameWithConditions{
+					{
+						Name: call, Conditions: filter.ArgumentConditions{
+							{Argument: argument, Operation: is, Value: value},
+						},
+					},
+				}}}})
 	}
 	own := uint64(os.Getpid())
 	refuse("clone", 0, filter.BitsNotSet, unix.CLONE_THREAD)
@@ -123,7 +140,9 @@ func filters(n permissions) ([]filter.Policy, error) {
 	switch {
 	case n.driver:
 		refuse("socket", 0, filter.NotEqual, unix.AF_UNIX)
-		names = slices.DeleteFunc(slices.Collect(maps.Keys(a.SyscallNames)), func(name string) bool { return slices.Contains(dangerousCalls, name) })
+		names = slices.DeleteFunc(slices.Collect(maps.Keys(a.SyscallNames)), func(name string) bool {
+			return slices.Contains(dangerousCalls, name)
+		})
 	case n.writes:
 		names = slices.Concat(names, writeCalls)
 	case n.dir != "":

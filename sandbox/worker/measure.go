@@ -33,7 +33,9 @@ func (w *process) measure(ctx context.Context, f frame.Frame) error {
 		stop()
 	}()
 	m, err := w.dev.Measure(ctx, time.Duration(q.Limit)*time.Millisecond, func(s gpu.Step) {
-		_ = w.conn.Send(frame.TypeMeasured, 0, frame.Measured{Done: uint32(s.Done), Total: uint32(s.Total), Name: s.Name})
+		_ = w.conn.Send(frame.TypeMeasured, 0, frame.Measured{
+			Done: uint32(s.Done), Total: uint32(s.Total), Name: s.Name,
+		})
 	})
 	if err == nil {
 		end.Result, err = cbor.Marshal(m)

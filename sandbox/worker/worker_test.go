@@ -130,8 +130,12 @@ func TestRejectsInvalidSetup(t *testing.T) {
 		send func(c *frame.Conn) error
 		want string
 	}{
-		"a start before setup": {func(c *frame.Conn) error { return c.Send(frame.TypeStart, 1, sandbox.Spec{}) }, "got frame type 4, want 1"},
-		"malformed setup":      {func(c *frame.Conn) error { return c.SendBody(frame.TypeSetup, 0, []byte{0xff}) }, "malformed"},
+		"a start before setup": {func(c *frame.Conn) error {
+			return c.Send(frame.TypeStart, 1, sandbox.Spec{})
+		}, "got frame type 4, want 1"},
+		"malformed setup": {func(c *frame.Conn) error {
+			return c.SendBody(frame.TypeSetup, 0, []byte{0xff})
+		}, "malformed"},
 		"unknown device": {func(c *frame.Conn) error {
 			return c.Send(frame.TypeSetup, 0, frame.Setup{Device: "quantum"})
 		}, "quantum"},

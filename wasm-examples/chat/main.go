@@ -29,7 +29,8 @@ func main() {
 	set.IntVar(&limits.Context, "context", 4096, "maximum tokens in a prompt and its completion")
 	set.IntVar(&limits.Cache, "cache", 8192, "size of the KV cache in tokens, over all sequences")
 	set.Uint64Var(&reference.FLOPS, "flops", 0, "FLOP/s of the reference GPU, for metering each request")
-	set.Uint64Var(&reference.Bandwidth, "bandwidth", 0, "memory bandwidth of the reference GPU in bytes/s, for metering")
+	set.Uint64Var(&reference.Bandwidth, "bandwidth", 0,
+		"memory bandwidth of the reference GPU in bytes/s, for metering")
 	fuel := set.Uint64("fuel", 50, "fuel units that count as one nanosecond of work")
 	_ = set.Parse(os.Args[1:]) // Parse exits on an error.
 

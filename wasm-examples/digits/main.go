@@ -22,7 +22,8 @@ func main() {
 	seed := flag.Uint64("seed", 1, "random seed for the data and the weights")
 	flag.Parse()
 	if flag.NArg() > 0 || *steps < 0 || *count < 0 || *count > 1<<17 {
-		fmt.Fprintln(os.Stderr, "digits: only flags are accepted; values must not be negative, and -draw is at most 131072")
+		fmt.Fprintln(os.Stderr,
+			"digits: only flags are accepted; values must not be negative, and -draw is at most 131072")
 		flag.Usage()
 		os.Exit(2)
 	}

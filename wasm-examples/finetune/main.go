@@ -38,7 +38,8 @@ func main() {
 	flag.Uint64Var(&p.lora.Seed, "seed", 1, "random seed")
 	flag.Parse()
 	if flag.NArg() > 0 || p.steps <= 0 || p.batch <= 0 || p.length <= 1 {
-		fmt.Fprintln(os.Stderr, "finetune: only flags are accepted; -steps and -batch must be at least 1, and -length at least 2")
+		fmt.Fprintln(os.Stderr,
+			"finetune: only flags are accepted; -steps and -batch must be at least 1, and -length at least 2")
 		flag.Usage()
 		os.Exit(2)
 	}
@@ -63,7 +64,8 @@ func run(p options) error {
 	if err != nil {
 		return err
 	}
-	n, err := transformer.Adapt(transformer.Base{Device: guest.Device{}, Path: "/in/model", File: file}, p.length, p.batch, p.lora)
+	n, err := transformer.Adapt(transformer.Base{Device: guest.Device{}, Path: "/in/model", File: file},
+		p.length, p.batch, p.lora)
 	if err != nil {
 		return err
 	}
@@ -89,7 +91,8 @@ func readModel(f *os.File) (*gguf.File, error) {
 	config, err := os.ReadFile("/in/config")
 	tokenizer, missing := os.ReadFile("/in/tokenizer")
 	if err := cmp.Or(err, missing); err != nil {
-		return nil, fmt.Errorf("%w: a model that is not GGUF needs --input config=config.json and --input tokenizer=tokenizer.json", err)
+		return nil, fmt.Errorf("%w: a model that is not GGUF needs --input config=config.json and --input tokenizer=tokenizer.json",
+			err)
 	}
 	return huggingface.Read(f, st.Size(), config, tokenizer)
 }

@@ -81,7 +81,9 @@ func run(o llm.Options) error {
 }
 
 // complete prints the completion of one prompt, and returns the number of generated tokens.
-func complete(m *llm.Model, tok *tokenizer.Tokenizer, prompt string, o llm.Options, progress func(done int)) (generated int, err error) {
+func complete(
+	m *llm.Model, tok *tokenizer.Tokenizer, prompt string, o llm.Options, progress func(done int),
+) (generated int, err error) {
 	steps, hidden := o.Steps, 0
 	if o.Chat {
 		if prompt, err = chattemplate.Prompt(tok, o.System, prompt); err != nil {

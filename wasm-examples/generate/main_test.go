@@ -15,7 +15,9 @@ func TestGenerate(t *testing.T) {
 	if dir == "" {
 		t.Skip("IDLEMESH_TESTDATA is not set")
 	}
-	files := map[string]string{"model": "stories260K.bin", "tokenizer": "tok512.bin", "prompts": "greedy-0.prompt", "want": "greedy-0.txt"}
+	files := map[string]string{
+		"model": "stories260K.bin", "tokenizer": "tok512.bin", "prompts": "greedy-0.prompt", "want": "greedy-0.txt",
+	}
 	for name, file := range files {
 		b, err := os.ReadFile(filepath.Join(dir, "models", file))
 		if err != nil {

@@ -51,7 +51,8 @@ func must[T any](v T, err error) T {
 
 func runLlamaCpp(t *testing.T, q request) (a answer) {
 	t.Helper()
-	if err := os.WriteFile(filepath.Join(*llamaCpp, "ask.mjs"), must(os.ReadFile("testdata/llamacpp.mjs")), 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(*llamaCpp, "ask.mjs"), must(os.ReadFile("testdata/llamacpp.mjs")),
+		0o644); err != nil {
 		t.Fatal(err)
 	}
 	cmd := exec.Command("node", "ask.mjs", string(must(json.Marshal(q))))
@@ -89,14 +90,29 @@ func references() map[string]modeltest.Model {
 	type values = map[string]any
 	factors := map[string]int{"rope_factors_long.weight": 24, "rope_factors_short.weight": 24}
 	for name, more := range map[string]modeltest.Model{
-		"llama-3":    {Values: values{".rope.freq_base": 5e5}, Vectors: map[string]int{"rope_freqs.weight": 32}},
-		"qwen2":      {},
-		"qwen3":      {},
-		"qwen3-yarn": {Values: values{".rope.scaling.type": "yarn", ".rope.scaling.factor": 4.0, ".rope.scaling.original_context_length": 256}},
-		"gemma2":     {Shared: true, Values: values{".attention.sliding_window": 9, ".attn_logit_softcapping": 2.0, ".final_logit_softcapping": 5.0}},
-		"gemma3":     {Layers: 4, Values: values{".attention.sliding_window": 9, ".rope.freq_base": 1e6, ".rope.scaling.type": "linear", ".rope.scaling.factor": 8.0}},
-		"phi3":       {Vectors: factors, Values: values{".rope.dimension_count": 48, ".rope.scaling.attn_factor": 1.2}},
-		"phi3-long":  {Vectors: factors, Values: values{".rope.dimension_count": 48, ".rope.scaling.original_context_length": 64}},
+		"llama-3": {Values: values{".rope.freq_base": 5e5}, Vectors: map[string]int{"rope_freqs.weight": 32}},
+		"qwen2":   {},
+		"qwen3":   {},
+		"qwen3-yarn": {
+			Values: values{
+				".rope.scaling.type": "yarn", ".rope.scaling.factor": 4.0, ".rope.scaling.original_context_length": 256,
+			},
+		},
+		"gemma2": {
+			Shared: true, Values: values{
+				".attention.sliding_window": 9, ".attn_logit_softcapping": 2.0, ".final_logit_softcapping": 5.0,
+			},
+		},
+		"gemma3": {
+			Layers: 4, Values: values{
+				".attention.sliding_window": 9, ".rope.freq_base": 1e6, ".rope.scaling.type": "linear",
+				".rope.scaling.factor": 8.0,
+			},
+		},
+		"phi3": {Vectors: factors, Values: values{".rope.dimension_count": 48, ".rope.scaling.attn_factor": 1.2}},
+		"phi3-long": {
+			Vectors: factors, Values: values{".rope.dimension_count": 48, ".rope.scaling.original_context_length": 64},
+		},
 	} {
 		family, _, _ := strings.Cut(name, "-")
 		m := modeltest.Small(family, gguf.F32)
@@ -144,7 +160,8 @@ func greedy(t *testing.T, path string) (line string, logits [][]float32) {
 }
 
 func load(t *testing.T, b []byte) *llm.Model {
-	return must(llm.LoadInput(modeltest.NewDevice(t, b), "model", io.NewSectionReader(bytes.NewReader(b), 0, int64(len(b))), 100))
+	return must(llm.LoadInput(modeltest.NewDevice(t, b), "model",
+		io.NewSectionReader(bytes.NewReader(b), 0, int64(len(b))), 100))
 }
 
 // dequantized converts a model to F32, and reports whether any tensor had another type.
@@ -198,7 +215,8 @@ func compareWithLlamaCpp(t *testing.T, path, line string, live [][]float32) {
 		if apart = max(apart, math.Abs(float64(logits[token])-first/1000)); live != nil {
 			must(exact.Next(next, llm.SamplingParams{}))
 			right := must(exact.Logits())
-			apart, ours, theirs = max(apart, distance(logits, live[step])), max(ours, distance(logits, right)), max(theirs, distance(live[step], right))
+			apart, ours, theirs = max(apart, distance(logits, live[step])), max(ours, distance(logits, right)),
+				max(theirs, distance(live[step], right))
 		}
 		next = []int32{token}
 	}

@@ -28,7 +28,8 @@ func TestSpeed(t *testing.T) {
 	const prompt, steps = 512, 64
 	for _, typ := range []gguf.Type{gguf.Q4K, gguf.Q8} {
 		t.Run(typ.String(), func(t *testing.T) {
-			path := fileOf(t, modeltest.Model{Family: "llama", Dim: 2048, Hidden: 8192, Layers: 12, Heads: 32, KVHeads: 8, Head: 64, Vocab: 128256,
+			path := fileOf(t, modeltest.Model{Family: "llama", Dim: 2048, Hidden: 8192, Layers: 12, Heads: 32,
+				KVHeads: 8, Head: 64, Vocab: 128256,
 				Type: typ, Mixed: typ == gguf.Q4K, Shared: true})
 			b := must(os.ReadFile(path))
 			run := trial.Prepare(t, "exe", map[string]string{"model": string(b)})
@@ -48,8 +49,12 @@ func TestSpeed(t *testing.T) {
 					if first != 1 || generated != steps+1 {
 						t.Fatalf("wrote %v and %v tokens, want 1 and %d", first, generated, steps+1)
 					}
-					start, prefill, decode, memory = append(start, one), append(prefill, read), append(decode, written), append(memory, readsPerSecond(b))
-					a = runLlamaCpp(t, request{Model: path, Prompt: tokens(prompt), Steps: steps, Threads: runtime.GOMAXPROCS(0), Flash: len(start)%2 == 0, Timed: true})
+					start, prefill, decode, memory = append(start, one), append(prefill, read), append(decode, written),
+						append(memory, readsPerSecond(b))
+					a = runLlamaCpp(t, request{
+						Model: path, Prompt: tokens(prompt), Steps: steps, Threads: runtime.GOMAXPROCS(0),
+						Flash: len(start)%2 == 0, Timed: true,
+					})
 					theirs.Prefill, theirs.Decode = max(theirs.Prefill, a.Prefill), max(theirs.Decode, a.Decode)
 				}
 			}
@@ -58,9 +63,12 @@ func TestSpeed(t *testing.T) {
 			ours := answer{Decode: 1 / token, Prefill: prompt / (slices.Min(prefill) - slices.Min(start) + token)}
 			gb := float64(len(b)) / 1e9
 			t.Logf("%d MB, %d threads; llama.cpp %s, %s", len(b)/1e6, runtime.GOMAXPROCS(0), a.Release, a.System)
-			t.Logf("prefill: ours %.1f, llama.cpp %.1f, ratio %.2f", ours.Prefill, theirs.Prefill, ours.Prefill/theirs.Prefill)
-			t.Logf("decode: ours %.1f, llama.cpp %.1f, ratio %.2f", ours.Decode, theirs.Decode, ours.Decode/theirs.Decode)
-			t.Logf("GB/s: ours %.1f, llama.cpp %.1f, a plain read %.1f; a job of one token %.2f s", ours.Decode*gb, theirs.Decode*gb, slices.Max(memory)*gb, slices.Min(start))
+			t.Logf("prefill: ours %.1f, llama.cpp %.1f, ratio %.2f",
+				ours.Prefill, theirs.Prefill, ours.Prefill/theirs.Prefill)
+			t.Logf("decode: ours %.1f, llama.cpp %.1f, ratio %.2f",
+				ours.Decode, theirs.Decode, ours.Decode/theirs.Decode)
+			t.Logf("GB/s: ours %.1f, llama.cpp %.1f, a plain read %.1f; a job of one token %.2f s",
+				ours.Decode*gb, theirs.Decode*gb, slices.Max(memory)*gb, slices.Min(start))
 		})
 	}
 }

@@ -52,7 +52,8 @@ func run() error {
 	if err := os.WriteFile("/out/result.json", append(b, '\n'), 0o644); err != nil {
 		return err
 	}
-	fmt.Printf("shard %d of %d: learning rate %.4g, loss %.4f, accuracy %.1f %%\n", shard, count, r.Rate, r.Loss, 100*r.Accuracy)
+	fmt.Printf("shard %d of %d: learning rate %.4g, loss %.4f, accuracy %.1f %%\n",
+		shard, count, r.Rate, r.Loss, 100*r.Accuracy)
 	return nil
 }
 

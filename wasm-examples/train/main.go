@@ -69,7 +69,8 @@ func readFlags() (p trainer.Plan, steps int) {
 	seed := flag.Uint("seed", 1, "random seed")
 	flag.Parse()
 	if flag.NArg() > 0 || steps < 0 {
-		fmt.Fprintln(os.Stderr, "train: only flags are accepted, and -steps must not be negative; with a checkpoint, only -steps applies")
+		fmt.Fprintln(os.Stderr,
+			"train: only flags are accepted, and -steps must not be negative; with a checkpoint, only -steps applies")
 		flag.Usage()
 		os.Exit(2)
 	}

@@ -13,7 +13,8 @@ func TestTrain(t *testing.T) {
 	for _, mode := range []string{"exe", "c-shared"} {
 		result := trial.Run(t, mode, map[string]string{"text": strings.Repeat("The mill turns by water.\n", 40)},
 			"-steps", "5", "-width", "16", "-layers", "1", "-length", "16")
-		if result.Metrics["steps"] != 5 || result.Metrics["tokens"] != 5*8*16 || !strings.Contains(result.Outputs["log"], "step 5: loss ") {
+		if result.Metrics["steps"] != 5 || result.Metrics["tokens"] != 5*8*16 ||
+			!strings.Contains(result.Outputs["log"], "step 5: loss ") {
 			t.Errorf("metrics %v, log\n%s", result.Metrics, result.Outputs["log"])
 		}
 		if once.Outputs == nil {

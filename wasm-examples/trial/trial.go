@@ -83,7 +83,8 @@ func prepare(t testing.TB, dir, mode string, inputs map[string]string) (*sandbox
 		s.Inputs[name] = blobs.input("in/" + name)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	p, done := sandbox.NewPool(sandbox.Config{Start: worker.InProcess, Dir: t.TempDir(), CPUMemory: 4 << 30}), make(chan error, 1)
+	p, done := sandbox.NewPool(sandbox.Config{Start: worker.InProcess, Dir: t.TempDir(), CPUMemory: 4 << 30}),
+		make(chan error, 1)
 	go func() { done <- p.Run(ctx) }()
 	t.Cleanup(func() {
 		cancel()

@@ -53,13 +53,17 @@ func run(t *testing.T, name string, args ...string) string {
 // render decodes the chart as strictly as the API server, and returns the last object of each kind.
 func render(t *testing.T, values string) map[string]any {
 	objects := map[string]any{}
-	for _, doc := range strings.Split(run(t, "helm", "template", "m", "chart", "--set", "image=idlemesh,"+values), "---\n")[1:] {
+	for _, doc := range strings.Split(run(t, "helm", "template", "m", "chart", "--set", "image=idlemesh,"+values),
+		"---\n")[1:] {
 		var head struct{ APIVersion, Kind string }
 		must(t, yaml.Unmarshal([]byte(doc), &head))
-		objects[head.Kind] = map[string]any{"apps/v1 DaemonSet": &apps.DaemonSet{}, "apps/v1 StatefulSet": &apps.StatefulSet{},
-			"v1 Service": &core.Service{}, "v1 ConfigMap": &core.ConfigMap{}, "v1 ServiceAccount": &core.ServiceAccount{},
-			"policy/v1 PodDisruptionBudget":    &policy.PodDisruptionBudget{},
-			rbac.GroupName + "/v1 ClusterRole": &rbac.ClusterRole{}, rbac.GroupName + "/v1 ClusterRoleBinding": &rbac.ClusterRoleBinding{},
+		objects[head.Kind] = map[string]any{"apps/v1 DaemonSet": &apps.DaemonSet{},
+			"apps/v1 StatefulSet": &apps.StatefulSet{},
+			"v1 Service":          &core.Service{}, "v1 ConfigMap": &core.ConfigMap{},
+			"v1 ServiceAccount":                       &core.ServiceAccount{},
+			"policy/v1 PodDisruptionBudget":           &policy.PodDisruptionBudget{},
+			rbac.GroupName + "/v1 ClusterRole":        &rbac.ClusterRole{},
+			rbac.GroupName + "/v1 ClusterRoleBinding": &rbac.ClusterRoleBinding{},
 		}[head.APIVersion+" "+head.Kind]
 		b, err := yaml.YAMLToJSONStrict([]byte(doc))
 		must(t, err)
@@ -71,7 +75,8 @@ func render(t *testing.T, values string) map[string]any {
 }
 
 func TestChart(t *testing.T) {
-	if got := render(t, "provider.join=a:1#b,provider.devices={cuda:0,cuda:1},gateway.secret=s,gateway.storageClassName=fast"); len(got) != 8 {
+	if got := render(t,
+		"provider.join=a:1#b,provider.devices={cuda:0,cuda:1},gateway.secret=s,gateway.storageClassName=fast"); len(got) != 8 {
 		t.Errorf("%d kinds, want 8", len(got))
 	}
 }
@@ -105,7 +110,11 @@ type fake struct {
 
 func (f *fake) List(context.Context, *pods.ListPodResourcesRequest) (*pods.ListPodResourcesResponse, error) {
 	return &pods.ListPodResourcesResponse{PodResources: []*pods.PodResources{{Name: "web"},
-		{Name: "train", Containers: []*pods.ContainerResources{{Name: "sidecar", CpuIds: []int64{1}}, f.container.Load()}}}}, nil
+		{
+			Name: "train", Containers: []*pods.ContainerResources{
+				{Name: "sidecar", CpuIds: []int64{1}}, f.container.Load(),
+			},
+		}}}, nil
 }
 
 func (f *fake) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -127,7 +136,8 @@ func (f *fake) serve(t *testing.T, dir string) *grpc.Server {
 	t.Setenv("KUBERNETES_SERVICE_HOST", host)
 	t.Setenv("KUBERNETES_SERVICE_PORT", port)
 	must(t, os.WriteFile(dir+"/token", []byte("secret"), 0o600))
-	must(t, os.WriteFile(dir+"/ca.crt", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: api.Certificate().Raw}), 0o600))
+	must(t, os.WriteFile(dir+"/ca.crt",
+		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: api.Certificate().Raw}), 0o600))
 	return kubelet
 }
 
@@ -142,7 +152,8 @@ func freeAddr(t *testing.T) string {
 func start(t *testing.T, pod core.PodSpec, home string, replace ...string) string {
 	addr := freeAddr(t)
 	local := strings.NewReplacer(append(replace, "=:9117", "="+addr)...)
-	cmd := exec.CommandContext(t.Context(), "meshctl", strings.Fields(local.Replace("--home "+home+" "+strings.Join(pod.Containers[0].Args, " ")))...)
+	cmd := exec.CommandContext(t.Context(), "meshctl",
+		strings.Fields(local.Replace("--home "+home+" "+strings.Join(pod.Containers[0].Args, " ")))...)
 	cmd.Stderr, cmd.Cancel = t.Output(), func() error { return cmd.Process.Signal(os.Interrupt) }
 	must(t, cmd.Start())
 	t.Cleanup(func() { cmd.Wait() })
@@ -174,11 +185,14 @@ func TestPods(t *testing.T) {
 	kubelet := f.serve(t, dir)
 	t.Setenv("IDLEMESH_HOME", dir+"/operator")
 	id := run(t, "meshctl", "mesh", "init", "--addr", addr, "--simulated", "-o", "name")
-	chart := render(t, "gateway.secret=s,provider.devices={sim:t4},provider.drainSeconds=0,provider.policy.floor=0.01,provider.join="+addr+"#"+id)
+	chart := render(t,
+		"gateway.secret=s,provider.devices={sim:t4},provider.drainSeconds=0,provider.policy.floor=0.01,provider.join="+
+			addr+"#"+id)
 	must(t, os.WriteFile(dir+"/policy.yaml", []byte(chart["ConfigMap"].(*core.ConfigMap).Data["policy.yaml"]), 0o600))
 	must(t, os.WriteFile(dir+"/spin.wasm", []byte(spin), 0o600))
 	run(t, "install", "-D", "-m", "400", "-t", dir+"/gateway", dir+"/operator/mesh.cbor", dir+"/operator/node.key")
-	gateway := start(t, chart["StatefulSet"].(*apps.StatefulSet).Spec.Template.Spec, dir+"/gateway", "=:7117", "="+addr) + "/metrics"
+	gateway := start(t, chart["StatefulSet"].(*apps.StatefulSet).Spec.Template.Spec, dir+"/gateway", "=:7117",
+		"="+addr) + "/metrics"
 	provider := start(t, chart["DaemonSet"].(*apps.DaemonSet).Spec.Template.Spec, dir+"/provider",
 		"=/policy", "="+dir, "=/pod-resources", "="+dir, "$(NODE)", "gpu-1 --kube-account="+dir) + "/metrics"
 	is := func(state string, tasks int) []byte {
@@ -189,7 +203,11 @@ func TestPods(t *testing.T) {
 	run(t, "meshctl", "submit", dir+"/spin.wasm", "--detach")
 	for _, c := range []*pods.ContainerResources{
 		{Devices: []*pods.ContainerDevices{{ResourceName: "nvidia.com/gpu", DeviceIds: []string{"GPU-1"}}}},
-		{DynamicResources: []*pods.DynamicResource{{ClaimResources: []*pods.ClaimResource{{DriverName: "gpu.nvidia.com", DeviceName: "gpu-0"}}}}},
+		{
+			DynamicResources: []*pods.DynamicResource{
+				{ClaimResources: []*pods.ClaimResource{{DriverName: "gpu.nvidia.com", DeviceName: "gpu-0"}}},
+			},
+		},
 	} {
 		is("free", 1)
 		begin := time.Now()

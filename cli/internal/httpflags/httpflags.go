@@ -20,9 +20,19 @@ import (
 // address.
 func Flags(what, addr string) []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "http", Value: addr, Usage: "Serve " + what + " on `ADDR`; a non-loopback address requires keys from 'meshctl key api'"},
-		&cli.StringSliceFlag{Name: "http-host", Usage: "Also accept requests for the host `NAME`, which requires API keys (repeatable)"},
-		&cli.StringFlag{Name: "http-cert", Usage: "Serve HTTPS with the certificate chain and private key in the PEM `FILE`"},
+		&cli.StringFlag{
+			Name:  "http",
+			Value: addr,
+			Usage: "Serve " + what + " on `ADDR`; a non-loopback address requires keys from 'meshctl key api'",
+		},
+		&cli.StringSliceFlag{
+			Name:  "http-host",
+			Usage: "Also accept requests for the host `NAME`, which requires API keys (repeatable)",
+		},
+		&cli.StringFlag{
+			Name:  "http-cert",
+			Usage: "Serve HTTPS with the certificate chain and private key in the PEM `FILE`",
+		},
 		&cli.BoolFlag{Name: "public-metrics", Usage: "Allow access to /metrics without a key"},
 	}
 }
@@ -38,7 +48,8 @@ func Open(c *cli.Context, cfg web.Config) (*web.Server, error) {
 	cfg.PublicMetrics = c.Bool("public-metrics")
 	for _, name := range cfg.Hosts {
 		if name == "" || strings.ContainsAny(name, ":/*, ") {
-			return nil, term.Usage("", "%s--http-host: %q: expected one host name without a port, such as mesh.example.org", command, name)
+			return nil, term.Usage("",
+				"%s--http-host: %q: expected one host name without a port, such as mesh.example.org", command, name)
 		}
 	}
 	if file := c.String("http-cert"); file != "" {
@@ -50,9 +61,12 @@ func Open(c *cli.Context, cfg web.Config) (*web.Server, error) {
 	}
 	s, err := web.Listen(c.String("http"), cfg)
 	if errors.As(err, new(*net.AddrError)) {
-		return nil, term.Usage("", "%s--http: %q: expected HOST:PORT, such as 127.0.0.1:8080", command, c.String("http"))
+		return nil, term.Usage("", "%s--http: %q: expected HOST:PORT, such as 127.0.0.1:8080",
+			command, c.String("http"))
 	} else if err != nil {
-		return nil, &term.Refusal{Status: 1, Text: fmt.Sprintf("%s--http: %v", command, err), Next: "choose another address with --http"}
+		return nil, &term.Refusal{
+			Status: 1, Text: fmt.Sprintf("%s--http: %v", command, err), Next: "choose another address with --http",
+		}
 	}
 	return s, nil
 }

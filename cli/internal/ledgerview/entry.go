@@ -63,7 +63,8 @@ func ViewRow(r wire.Row) (EntryView, error) {
 // ViewEntry returns the printed form of the ledger entry at index.
 func ViewEntry(index uint64, at record.Millis, e record.Signed[record.Entry]) (EntryView, error) {
 	b := e.Value
-	v := EntryView{Index: index, Time: term.Stamp(at), Kind: b.Kind.String(), Author: e.By(), Stream: b.Stream, Seq: b.Seq,
+	v := EntryView{Index: index, Time: term.Stamp(at), Kind: b.Kind.String(), Author: e.By(),
+		Stream: b.Stream, Seq: b.Seq,
 		Hash: e.Ref(), Moves: []wire.Move{}, entryDetail: entryDetail{Approved: uint(len(b.Approvals))}}
 	switch {
 	case b.Deposit != nil:
@@ -77,7 +78,8 @@ func ViewEntry(index uint64, at record.Millis, e record.Signed[record.Entry]) (E
 	case b.Settle != nil:
 		r, node := b.Settle.Receipt.Value, b.Settle.Receipt.By()
 		v.Job, v.Lease, v.Node, v.Shard = &r.Job, &r.Lease, &node, &r.Shard
-		v.Amount, v.Work, v.Rec = b.Settle.Voucher.Value.Amount, b.Settle.Voucher.Value.Work, ViewReceipt(b.Settle.Receipt)
+		v.Amount, v.Work, v.Rec = b.Settle.Voucher.Value.Amount, b.Settle.Voucher.Value.Work,
+			ViewReceipt(b.Settle.Receipt)
 	case b.Cut != nil:
 		v.Lease = &b.Cut.Lease
 	case b.Close != nil:
@@ -85,7 +87,8 @@ func ViewEntry(index uint64, at record.Millis, e record.Signed[record.Entry]) (E
 	case b.Cancel != nil:
 		v.Job = &b.Cancel.Value.Job
 	case b.Booking != nil:
-		v.Reservation, v.Node, v.Amount = new(b.Booking.Node.Ref()), &b.Booking.Node.Value.Node, b.Booking.Node.Value.Price
+		v.Reservation, v.Node, v.Amount = new(b.Booking.Node.Ref()), &b.Booking.Node.Value.Node,
+			b.Booking.Node.Value.Price
 	case b.BookingEnd != nil:
 		v.Reservation, v.Measured = &b.BookingEnd.Reservation, b.BookingEnd.Measured
 	case b.Attest != nil:

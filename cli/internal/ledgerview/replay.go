@@ -21,7 +21,9 @@ import (
 const maxReplay = 512
 
 // Totals verifies the whole ledger as `ledger verify` does, and returns the total balance of each kind of account.
-func Totals(ctx context.Context, cl *client.Client, progress func(done, total uint64)) (sums map[account.Kind]int64, entries uint64, err error) {
+func Totals(
+	ctx context.Context, cl *client.Client, progress func(done, total uint64),
+) (sums map[account.Kind]int64, entries uint64, err error) {
 	err = ReplayLog(ctx, cl, cl.Mesh(), progress, func(l *ledger.Ledger) (err error) {
 		entries = l.UnsignedHead().Size
 		sums, err = l.Totals()
@@ -33,7 +35,10 @@ func Totals(ctx context.Context, cl *client.Client, progress func(done, total ui
 // ReplayLog replays the keeper's entries into a temporary ledger, with their original timestamps. That ledger rejects
 // a bad signature, sequence number or balance just as a keeper would, and its final root must match the one that the
 // keepers signed.
-func ReplayLog(ctx context.Context, cl Source, mesh record.Signed[record.Mesh], progress func(done, total uint64), then func(*ledger.Ledger) error) error {
+func ReplayLog(
+	ctx context.Context, cl Source, mesh record.Signed[record.Mesh], progress func(done, total uint64),
+	then func(*ledger.Ledger) error,
+) error {
 	rep, err := cl.Head(ctx)
 	if err != nil {
 		return err
@@ -65,8 +70,9 @@ func ReplayLog(ctx context.Context, cl Source, mesh record.Signed[record.Mesh], 
 		return err
 	}
 	if got := r.Ledger.Head(); got.Size != head.Size || got.Root != head.Root {
-		return &term.Refusal{Status: 7, Text: fmt.Sprintf("ledger verify: %d entries give root %v, but the keepers signed %d entries with root %v",
-			got.Size, got.Root, head.Size, head.Root)}
+		return &term.Refusal{Status: 7,
+			Text: fmt.Sprintf("ledger verify: %d entries give root %v, but the keepers signed %d entries with root %v",
+				got.Size, got.Root, head.Size, head.Root)}
 	}
 	return then(r.Ledger)
 }
@@ -122,7 +128,9 @@ func (r *Replay) Close() {
 // Add queues the next entry. Entries must arrive in order.
 func (r *Replay) Add(row wire.Row) error {
 	if row.Index != r.next {
-		return &term.Refusal{Status: 7, Text: fmt.Sprintf("%s: got entry %d, expected entry %d", r.name, row.Index, r.next)}
+		return &term.Refusal{
+			Status: 7, Text: fmt.Sprintf("%s: got entry %d, expected entry %d", r.name, row.Index, r.next),
+		}
 	}
 	if row.Time != r.now || len(r.batch) == maxReplay {
 		if err := r.Flush(); err != nil {
@@ -130,7 +138,10 @@ func (r *Replay) Add(row wire.Row) error {
 		}
 	}
 	if row.Time < r.now {
-		return &term.Refusal{Status: 7, Text: fmt.Sprintf("%s: entry %d has an earlier timestamp than entry %d", r.name, row.Index, row.Index-1)}
+		return &term.Refusal{
+			Status: 7, Text: fmt.Sprintf("%s: entry %d has an earlier timestamp than entry %d",
+				r.name, row.Index, row.Index-1),
+		}
 	}
 	r.now, r.next = row.Time, r.next+1
 	r.batch = append(r.batch, row.Entry)
@@ -153,7 +164,9 @@ func (r *Replay) Flush() error {
 		case o.Err != nil:
 			return &term.Refusal{Status: 7, Text: fmt.Sprintf("%s: entry %d: %v", r.name, at, o.Err)}
 		case o.Known || o.Index != at:
-			return &term.Refusal{Status: 7, Text: fmt.Sprintf("%s: entry %d is a duplicate of entry %d", r.name, at, o.Index)}
+			return &term.Refusal{
+				Status: 7, Text: fmt.Sprintf("%s: entry %d is a duplicate of entry %d", r.name, at, o.Index),
+			}
 		}
 	}
 	r.batch = r.batch[:0]

@@ -21,19 +21,31 @@ type Filter struct {
 
 // Filters lists the flags of `ledger query` that the dashboard shares.
 var Filters = [...]Filter{
-	{"account", "Only entries that change the balance of `ACCOUNT`", func(q *wire.QueryRequest, s string) error { return q.Account.UnmarshalText([]byte(s)) }},
-	{"author", "Only entries signed by `NODE`", func(q *wire.QueryRequest, s string) error { return q.Author.UnmarshalText([]byte(s)) }},
-	{"node", "Only leases and benchmarks of the provider `NODE`", func(q *wire.QueryRequest, s string) error { return q.Node.UnmarshalText([]byte(s)) }},
-	{"lease", "Only entries about the lease `REF`", func(q *wire.QueryRequest, s string) error { return q.Lease.UnmarshalText([]byte(s)) }},
-	{"hash", "Only the entry with the hash `REF`", func(q *wire.QueryRequest, s string) error { return q.Hash.UnmarshalText([]byte(s)) }},
-	{"type", "Only entries of `TYPE`, such as deposit, job, lease, settle, cancel, transfer or withdraw", func(q *wire.QueryRequest, s string) (err error) {
-		q.Kind, err = record.ParseEntryType(s)
-		return err
+	{"account", "Only entries that change the balance of `ACCOUNT`", func(q *wire.QueryRequest, s string) error {
+		return q.Account.UnmarshalText([]byte(s))
 	}},
-	{"since", "Only entries since `TIME`: RFC 3339, or a duration ago such as 24h", func(q *wire.QueryRequest, s string) (err error) {
-		q.Since, err = ParseTimeOrAge(s)
-		return err
+	{"author", "Only entries signed by `NODE`", func(q *wire.QueryRequest, s string) error {
+		return q.Author.UnmarshalText([]byte(s))
 	}},
+	{"node", "Only leases and benchmarks of the provider `NODE`", func(q *wire.QueryRequest, s string) error {
+		return q.Node.UnmarshalText([]byte(s))
+	}},
+	{"lease", "Only entries about the lease `REF`", func(q *wire.QueryRequest, s string) error {
+		return q.Lease.UnmarshalText([]byte(s))
+	}},
+	{"hash", "Only the entry with the hash `REF`", func(q *wire.QueryRequest, s string) error {
+		return q.Hash.UnmarshalText([]byte(s))
+	}},
+	{"type", "Only entries of `TYPE`, such as deposit, job, lease, settle, cancel, transfer or withdraw",
+		func(q *wire.QueryRequest, s string) (err error) {
+			q.Kind, err = record.ParseEntryType(s)
+			return err
+		}},
+	{"since", "Only entries since `TIME`: RFC 3339, or a duration ago such as 24h",
+		func(q *wire.QueryRequest, s string) (err error) {
+			q.Since, err = ParseTimeOrAge(s)
+			return err
+		}},
 	{"until", "Only entries before `TIME`", func(q *wire.QueryRequest, s string) (err error) {
 		q.Until, err = ParseTimeOrAge(s)
 		return err
@@ -55,7 +67,8 @@ func ParseTimeOrAge(s string) (record.Millis, error) {
 	}
 	d, err := jobspec.ParseTime(s)
 	if err != nil {
-		return 0, fmt.Errorf("invalid time %q: use a time such as 2026-12-01T08:00:00Z, or a duration ago such as 24h", s)
+		return 0, fmt.Errorf("invalid time %q: use a time such as 2026-12-01T08:00:00Z, or a duration ago such as 24h",
+			s)
 	}
 	return record.At(time.Now().Add(-d)), nil
 }
@@ -71,7 +84,9 @@ func ParseIndex(s string) (uint64, error) {
 
 // Search returns up to q.Limit of the newest entries below q.Size that match the filters of `ledger query`. value
 // returns the value of each filter flag.
-func Search(ctx context.Context, cl *client.Client, q wire.QueryRequest, value func(flag string) string) (found []EntryView, _ error) {
+func Search(
+	ctx context.Context, cl *client.Client, q wire.QueryRequest, value func(flag string) string,
+) (found []EntryView, _ error) {
 	q.Reverse = true
 	for _, f := range Filters {
 		if s := value(f.Name); s != "" && f.Name != "limit" {

@@ -14,7 +14,9 @@ import (
 
 // StatementOf collects every entry that changed a party's accounts up to the end of the period, and reconciles the
 // totals with the ledger's balances at that time.
-func StatementOf(ctx context.Context, src Source, party record.NodeID, since, until record.Millis) (*books.Statement, error) {
+func StatementOf(
+	ctx context.Context, src Source, party record.NodeID, since, until record.Millis,
+) (*books.Statement, error) {
 	s := books.NewStatement(party, since, until)
 	size, err := heightAt(ctx, src, until)
 	if err != nil || size == 0 {

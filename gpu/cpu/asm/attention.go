@@ -10,7 +10,8 @@ import (
 // loads of the query.
 func scores() {
 	function("scores8", "func(n, dim int, q, keys *float32, width int, scale float32, out *float32)")
-	Doc("scores8 sets out[i] to scale times the dot product of q and key i, for n keys that are", "width elements apart. dim must be a multiple of 8.")
+	Doc("scores8 sets out[i] to scale times the dot product of q and key i, for n keys that are",
+		"width elements apart. dim must be a multiple of 8.")
 	n, dim := Load(Param("n"), GP64()), Load(Param("dim"), GP64())
 	q, keys := Load(Param("q"), GP64()), Load(Param("keys"), GP64())
 	width, scale, out := Load(Param("width"), GP64()), scalar("scale"), Load(Param("out"), GP64())
@@ -55,7 +56,8 @@ func scores() {
 	}
 	byFours(n, out, func() {
 		LEAQ(Mem{Base: keys, Index: width, Scale: 2}, third)
-		sums("four", Mem{Base: keys}, Mem{Base: keys, Index: width, Scale: 1}, Mem{Base: third}, Mem{Base: third, Index: width, Scale: 1})
+		sums("four", Mem{Base: keys}, Mem{Base: keys, Index: width, Scale: 1}, Mem{Base: third},
+			Mem{Base: third, Index: width, Scale: 1})
 		fold8x4(lo[:], first.AsX())
 		VMULPS(scale.AsX(), lo[0].AsX(), lo[0].AsX())
 		VMOVUPS(lo[0].AsX(), Mem{Base: out})

@@ -140,7 +140,8 @@ func dotBlocks(name string, size int, begin func() blockDot) {
 		JNZ(LabelRef(label + "block"))
 	}
 	byFours(n, sums, func() {
-		rows("four", Mem{Base: b}, Mem{Base: b, Index: stride, Scale: 1}, Mem{Base: b, Index: stride, Scale: 2}, Mem{Base: b, Index: stride3, Scale: 1})
+		rows("four", Mem{Base: b}, Mem{Base: b, Index: stride, Scale: 1}, Mem{Base: b, Index: stride, Scale: 2},
+			Mem{Base: b, Index: stride3, Scale: 1})
 		ADDQ(stride3, b)
 		SUBQ(stride3, ahead)
 		fold8x4(acc, v.AsX())

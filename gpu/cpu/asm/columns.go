@@ -163,7 +163,8 @@ func (c *columnDecoder) scales(g int) (scale, minimum Op) {
 		if g < 4 {
 			return c.times(c.bits(4+g, 6, 0, 0), 0, 0), c.times(c.bits(8+g, 6, 0, 0), 0, 2)
 		}
-		return c.times(c.or(c.bits(8+g, 4, 0, 0), c.bits(g, 2, 6, 4)), 0, 0), c.times(c.or(c.bits(8+g, 4, 4, 0), c.bits(4+g, 2, 6, 4)), 0, 2)
+		return c.times(c.or(c.bits(8+g, 4, 0, 0), c.bits(g, 2, 6, 4)), 0,
+			0), c.times(c.or(c.bits(8+g, 4, 4, 0), c.bits(4+g, 2, 6, 4)), 0, 2)
 	case kernel.Q6K:
 		v := c.shifted(192+g, 24, -1)
 		VPSRAD(U8(24), v, v)

@@ -287,9 +287,11 @@ func (r *decoder) times(v reg.VecVirtual, less, offset int) reg.VecVirtual {
 func (r *decoder) scales(g int) (scale, minimum reg.VecVirtual) {
 	switch r.t {
 	case kernel.Q2K:
-		return r.times(r.expandBytes(r.bits(g, 0, 15), r.bits(g+4, 0, 15)), 0, 80), r.times(r.expandBytes(r.bits(g, 4, 15), r.bits(g+4, 4, 15)), 0, 82)
+		return r.times(r.expandBytes(r.bits(g, 0, 15), r.bits(g+4, 0, 15)),
+			0, 80), r.times(r.expandBytes(r.bits(g, 4, 15), r.bits(g+4, 4, 15)), 0, 82)
 	case kernel.Q3K:
-		return r.times(r.expandBytes(orWords(r.bits(96, g/2, 15), r.bits(104, g/2-4, 48)), orWords(r.bits(100, g/2, 15), r.bits(104, g/2-2, 48))), 32, 108), nil
+		return r.times(r.expandBytes(orWords(r.bits(96, g/2, 15), r.bits(104, g/2-4, 48)),
+			orWords(r.bits(100, g/2, 15), r.bits(104, g/2-2, 48))), 32, 108), nil
 	case kernel.Q4K, kernel.Q5K:
 		return r.times(r.expandBytes(r.bits(4, 0, 63), orWords(r.bits(12, 0, 15), r.bits(4, 2, 48))), 0, 0),
 			r.times(r.expandBytes(r.bits(8, 0, 63), orWords(r.bits(12, 4, 15), r.bits(8, 2, 48))), 0, 2)

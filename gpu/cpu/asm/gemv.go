@@ -81,7 +81,8 @@ func (t transposer) columns(base reg.Register, n int, mask reg.VecVirtual) [4]re
 // pack emits pack16, which transposes 16 rows into a packed panel.
 func pack() {
 	function("pack16", "func(k int, b *float32, stride int, panel *float32)")
-	Doc("pack16 transposes 16 rows, stride elements apart, into a panel with 16 elements per k.", "k must be a multiple of 4.")
+	Doc("pack16 transposes 16 rows, stride elements apart, into a panel with 16 elements per k.",
+		"k must be a multiple of 4.")
 	t := newTransposer(loadStrides())
 	k, panel := Load(Param("k"), GP64()), Load(Param("panel"), GP64())
 	b := [2]reg.Register{Load(Param("b"), GP64()), GP64()}

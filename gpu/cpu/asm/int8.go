@@ -16,7 +16,8 @@ func int8Kernels() {
 func quantize() {
 	magnitude := constant("magnitude", 0x7fffffff)
 	function("quantQ8", "func(n int, v *float32, dst *uint32) int")
-	Doc("quantQ8 quantizes up to n blocks to Q8 and returns how many remain. It stops at a block", "that has a non-finite element, or a zero or subnormal scale.")
+	Doc("quantQ8 quantizes up to n blocks to Q8 and returns how many remain. It stops at a block",
+		"that has a non-finite element, or a zero or subnormal scale.")
 	n, v, dst := Load(Param("n"), GP64()), Load(Param("v"), GP64()), Load(Param("dst"), GP64())
 	var x [4]reg.VecVirtual
 	for i := range x {
@@ -75,7 +76,8 @@ func quantize() {
 
 func dotInts() {
 	function("dotI8", "func(n, k int, a, b *byte, stride int, sums *int32)")
-	Doc("dotI8 sets n sums to the dot products of a with rows of b that are stride bytes apart.", "The length k must be a multiple of 16.")
+	Doc("dotI8 sets n sums to the dot products of a with rows of b that are stride bytes apart.",
+		"The length k must be a multiple of 16.")
 	n, k := Load(Param("n"), GP64()), Load(Param("k"), GP64())
 	a, b := Load(Param("a"), GP64()), Load(Param("b"), GP64())
 	stride, sums := Load(Param("stride"), GP64()), Load(Param("sums"), GP64())
@@ -103,7 +105,8 @@ func dotInts() {
 	}
 	byFours(n, sums, func() {
 		LEAQ(Mem{Base: b, Index: stride, Scale: 2}, low)
-		rows("four", Mem{Base: b}, Mem{Base: b, Index: stride, Scale: 1}, Mem{Base: low}, Mem{Base: low, Index: stride, Scale: 1})
+		rows("four", Mem{Base: b}, Mem{Base: b, Index: stride, Scale: 1}, Mem{Base: low},
+			Mem{Base: low, Index: stride, Scale: 1})
 		VPHADDD(acc[1], acc[0], acc[0])
 		VPHADDD(acc[3], acc[2], acc[2])
 		VPHADDD(acc[2], acc[0], acc[0])

@@ -93,7 +93,8 @@ func loop(k reg.Register, by int, body func(steps int)) {
 func gemm() {
 	const rows, wide = 6, 2
 	function("gemm6x16", "func(k int, a, b, from *float32, fromStride int, to *float32, toStride int)")
-	Doc("gemm6x16 multiplies packed panels of A and B of depth k, adds the 6×16 tile at from and", "stores the result at to. Strides are in elements.")
+	Doc("gemm6x16 multiplies packed panels of A and B of depth k, adds the 6×16 tile at from and",
+		"stores the result at to. Strides are in elements.")
 	k, a, b := Load(Param("k"), GP64()), Load(Param("a"), GP64()), Load(Param("b"), GP64())
 	from, stride := Load(Param("from"), GP64()), Load(Param("fromStride"), GP64())
 	SHLQ(Imm(2), stride)
@@ -147,7 +148,8 @@ func gemm() {
 // packSix emits pack6x4, which transposes six rows into a packed panel.
 func packSix() {
 	function("pack6x4", "func(k int, a *float32, stride int, panel *float32)")
-	Doc("pack6x4 transposes 6 rows, stride elements apart, into a panel with 6 elements per k.", "k must be a multiple of 4.")
+	Doc("pack6x4 transposes 6 rows, stride elements apart, into a panel with 6 elements per k.",
+		"k must be a multiple of 4.")
 	k := Load(Param("k"), GP64())
 	a, stride := Load(Param("a"), GP64()), Load(Param("stride"), GP64())
 	panel := Load(Param("panel"), GP64())
@@ -222,7 +224,8 @@ func addTo(sums reg.Register, acc []reg.VecVirtual) {
 func gemvColumns(regs int) {
 	name := fmt.Sprint("gemvCols", 8*regs)
 	function(name, "func(k int, x, b *float32, stride int, sums *float32)")
-	Doc(fmt.Sprintf("%s adds to %d sums the product of the k-element vector x and k rows of b,", name, 8*regs), "which are stride elements apart.")
+	Doc(fmt.Sprintf("%s adds to %d sums the product of the k-element vector x and k rows of b,", name, 8*regs),
+		"which are stride elements apart.")
 	k, x, b := Load(Param("k"), GP64()), Load(Param("x"), GP64()), Load(Param("b"), GP64())
 	stride := Load(Param("stride"), GP64())
 	SHLQ(Imm(2), stride)
@@ -249,7 +252,8 @@ func gemvColumns(regs int) {
 func axpyRows() {
 	const high = 8
 	function("axpyRows8", "func(n int, x, b *float32, stride int, sums *float32)")
-	Doc("axpyRows8 adds x[i] times row i of b to n sums, for i from 0 to 7 in order. Rows are", "stride elements apart, and n must be a multiple of 16.")
+	Doc("axpyRows8 adds x[i] times row i of b to n sums, for i from 0 to 7 in order. Rows are",
+		"stride elements apart, and n must be a multiple of 16.")
 	n, x, b := Load(Param("n"), GP64()), Load(Param("x"), GP64()), Load(Param("b"), GP64())
 	stride, sums := Load(Param("stride"), GP64()), Load(Param("sums"), GP64())
 	SHLQ(Imm(2), stride)

@@ -128,7 +128,8 @@ func dot() {
 
 func largest() {
 	function("max8", "func(n int, v *float32, most *float32)")
-	Doc("max8 stores in most the maximum of each of 8 lanes over n elements, a multiple of 8.", "A lane that contains a NaN gives NaN.")
+	Doc("max8 stores in most the maximum of each of 8 lanes over n elements, a multiple of 8.",
+		"A lane that contains a NaN gives NaN.")
 	n, v := Load(Param("n"), GP64()), Load(Param("v"), GP64())
 	most, none, x, m := YMM(), YMM(), YMM(), YMM()
 	VMOVUPS(at(v, 0), most)
@@ -147,7 +148,8 @@ func largest() {
 
 func softmax(e exponential) {
 	function("exp8", "func(n int, v *float32, most float32, lanes *float32)")
-	Doc("exp8 replaces n elements, a multiple of 8, with exp(v - most), which is exactly 1 where", "v equals most. It adds the results to 16 partial sums.")
+	Doc("exp8 replaces n elements, a multiple of 8, with exp(v - most), which is exactly 1 where",
+		"v equals most. It adds the results to 16 partial sums.")
 	n, v, most := Load(Param("n"), GP64()), Load(Param("v"), GP64()), scalar("most")
 	acc, x, top := zeros(2), YMM(), YMM()
 	lanes(n, func(half int) {

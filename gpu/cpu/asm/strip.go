@@ -16,8 +16,12 @@ const stripColumns, stripScratch = 32, 1024
 // One group of weights stays in registers while it is multiplied by every row. Weights are prefetched in address
 // order.
 func (r *decoder) strip() {
-	function(r.name("strip", r.Name), "func(rows, k int, a *uint32, b *byte, stride, ahead int, sums, scratch *float32)")
-	c := columnDecoder{decoder: r, stride: Load(Param("stride"), GP64()), thrice: GP64(), transposed: map[int]Mem{}, halves: map[int]Mem{}}
+	function(r.name("strip", r.Name),
+		"func(rows, k int, a *uint32, b *byte, stride, ahead int, sums, scratch *float32)")
+	c := columnDecoder{
+		decoder: r, stride: Load(Param("stride"), GP64()), thrice: GP64(), transposed: map[int]Mem{},
+		halves: map[int]Mem{},
+	}
 	c.scratch, c.fours = Mem{Base: Load(Param("scratch"), GP64())}, []reg.Register{Load(Param("b"), GP64())}
 	LEAQ(Mem{Base: c.stride, Index: c.stride, Scale: 2}, c.thrice)
 	for i := 1; i < r.size()/16; i++ {

@@ -191,7 +191,9 @@ func (x *machine) run(c kernel.Command, dst, a, b, third []uint32) (first, last 
 }
 
 // views lists the operators that need no kernel, because they at most change a tensor's shape.
-var views = map[string]bool{"Constant": true, "Identity": true, "Reshape": true, "Flatten": true, "Squeeze": true, "Unsqueeze": true}
+var views = map[string]bool{
+	"Constant": true, "Identity": true, "Reshape": true, "Flatten": true, "Squeeze": true, "Unsqueeze": true,
+}
 
 func view(n node, in []*tensor, values map[string]*tensor) error {
 	if n.op == "Constant" {

@@ -12,21 +12,33 @@ type operator func(x *machine, n node, in []*tensor) ([]*tensor, error)
 
 // operators maps each supported ONNX operator to its implementation.
 var operators = map[string]operator{
-	"Neg": unary(kernel.Neg, "", 0, "", 0), "Abs": unary(kernel.Abs, "", 0, "", 0), "Sqrt": unary(kernel.Sqrt, "", 0, "", 0),
-	"Reciprocal": unary(kernel.Reciprocal, "", 0, "", 0), "Exp": unary(kernel.Exp, "", 0, "", 0), "Log": unary(kernel.Log, "", 0, "", 0),
-	"Sin": unary(kernel.Sin, "", 0, "", 0), "Cos": unary(kernel.Cos, "", 0, "", 0), "Tanh": unary(kernel.Tanh, "", 0, "", 0),
-	"Sigmoid": unary(kernel.Sigmoid, "", 0, "", 0), "Erf": unary(kernel.Erf, "", 0, "", 0), "Relu": unary(kernel.Rectify, "", 0, "", 0),
+	"Neg": unary(kernel.Neg, "", 0, "", 0), "Abs": unary(kernel.Abs, "", 0, "", 0),
+	"Sqrt":       unary(kernel.Sqrt, "", 0, "", 0),
+	"Reciprocal": unary(kernel.Reciprocal, "", 0, "", 0), "Exp": unary(kernel.Exp, "", 0, "", 0),
+	"Log": unary(kernel.Log, "", 0, "", 0),
+	"Sin": unary(kernel.Sin, "", 0, "", 0), "Cos": unary(kernel.Cos, "", 0, "", 0),
+	"Tanh":    unary(kernel.Tanh, "", 0, "", 0),
+	"Sigmoid": unary(kernel.Sigmoid, "", 0, "", 0), "Erf": unary(kernel.Erf, "", 0, "", 0),
+	"Relu":      unary(kernel.Rectify, "", 0, "", 0),
 	"LeakyRelu": unary(kernel.LeakyReLU, "alpha", 0.01, "", 0), "Elu": unary(kernel.ELU, "alpha", 1, "", 0),
-	"Softplus": unary(kernel.Softplus, "", 0, "", 0), "HardSigmoid": unary(kernel.HardSigmoid, "alpha", 0.2, "beta", 0.5),
-	"HardSwish": unary(kernel.HardSwish, "", 1./6, "", 0.5), "Floor": unary(kernel.Floor, "", 0, "", 0), "Ceil": unary(kernel.Ceil, "", 0, "", 0),
+	"Softplus":    unary(kernel.Softplus, "", 0, "", 0),
+	"HardSigmoid": unary(kernel.HardSigmoid, "alpha", 0.2, "beta", 0.5),
+	"HardSwish":   unary(kernel.HardSwish, "", 1./6, "", 0.5), "Floor": unary(kernel.Floor, "", 0, "", 0),
+	"Ceil":  unary(kernel.Ceil, "", 0, "", 0),
 	"Round": unary(kernel.Round, "", 0, "", 0), "Sign": unary(kernel.Sign, "", 0, "", 0), "Clip": clip,
-	"Add": binary2(kernel.Plus), "Sub": binary2(kernel.Minus), "Mul": binary2(kernel.Times), "Div": binary2(kernel.Over),
-	"Min": binary2(kernel.Least), "Max": binary2(kernel.Most), "PRelu": binary2(kernel.PReLU), "Sum": binary2(kernel.Plus),
+	"Add": binary2(kernel.Plus), "Sub": binary2(kernel.Minus), "Mul": binary2(kernel.Times),
+	"Div": binary2(kernel.Over),
+	"Min": binary2(kernel.Least), "Max": binary2(kernel.Most), "PRelu": binary2(kernel.PReLU),
+	"Sum":     binary2(kernel.Plus),
 	"Softmax": along(kernel.Softmax), "LogSoftmax": along(kernel.LogSoftmax),
-	"ReduceSum": reduce(0, kernel.SumOf, 0), "ReduceMean": reduce(0, kernel.MeanOf, 0), "ReduceMax": reduce(0, kernel.MaxOf, 0),
-	"ReduceMin": reduce(0, kernel.MinOf, 0), "ReduceProd": reduce(0, kernel.ProductOf, 0), "ReduceL1": reduce(kernel.Abs, kernel.SumOf, 0),
-	"ReduceL2": reduce(kernel.Square, kernel.SumOf, kernel.Sqrt), "ReduceSumSquare": reduce(kernel.Square, kernel.SumOf, 0),
-	"ReduceLogSum": reduce(0, kernel.SumOf, kernel.Log), "ReduceLogSumExp": reduce(kernel.Exp, kernel.SumOf, kernel.Log),
+	"ReduceSum": reduce(0, kernel.SumOf, 0), "ReduceMean": reduce(0, kernel.MeanOf, 0),
+	"ReduceMax": reduce(0, kernel.MaxOf, 0),
+	"ReduceMin": reduce(0, kernel.MinOf, 0), "ReduceProd": reduce(0, kernel.ProductOf, 0),
+	"ReduceL1":          reduce(kernel.Abs, kernel.SumOf, 0),
+	"ReduceL2":          reduce(kernel.Square, kernel.SumOf, kernel.Sqrt),
+	"ReduceSumSquare":   reduce(kernel.Square, kernel.SumOf, 0),
+	"ReduceLogSum":      reduce(0, kernel.SumOf, kernel.Log),
+	"ReduceLogSumExp":   reduce(kernel.Exp, kernel.SumOf, kernel.Log),
 	"GlobalAveragePool": global(kernel.MeanOf), "GlobalMaxPool": global(kernel.MaxOf),
 	"Transpose": transpose, "Concat": concat, "Gather": gather, "ArgMax": argmax, "TopK": topk,
 	"MatMul": matmul, "Gemm": gemm, "Conv": conv, "MaxPool": pool, "AveragePool": pool,
@@ -45,7 +57,8 @@ func u(n int) uint32 { return uint32(n) }
 
 func (x *machine) apply(f kernel.Function, t *tensor, p, q float32) *tensor {
 	n := t.size()
-	out, _ := x.run(kernel.Command{Op: kernel.Unary, M: 1, N: u(n), Params: [10]uint32{f, f32(p), f32(q)}}, make([]uint32, n), t.words, nil, nil)
+	out, _ := x.run(kernel.Command{Op: kernel.Unary, M: 1, N: u(n), Params: [10]uint32{f, f32(p), f32(q)}},
+		make([]uint32, n), t.words, nil, nil)
 	return numbers(t.dims, out)
 }
 
@@ -116,7 +129,8 @@ func around(dims []int, axis int) (m, n, k int) {
 
 // swap transposes the last two axes of an m×n×k tensor.
 func (x *machine) swap(words []uint32, m, n, k int) []uint32 {
-	out, _ := x.run(kernel.Command{Op: kernel.Transpose, M: 1, N: u(m), K: u(n), L: u(k), Params: [10]uint32{0x2310}}, make([]uint32, len(words)), words, nil, nil)
+	out, _ := x.run(kernel.Command{Op: kernel.Transpose, M: 1, N: u(m), K: u(n), L: u(k), Params: [10]uint32{0x2310}},
+		make([]uint32, len(words)), words, nil, nil)
 	return out
 }
 
@@ -168,7 +182,8 @@ func reduce(before, f, after kernel.Function) operator {
 		for i, g := range gone {
 			if g {
 				m, size, k := around(dims, i)
-				words, _ = x.run(kernel.Command{Op: kernel.Reduce, M: u(m), N: u(size), K: u(k), Params: [10]uint32{f}}, make([]uint32, m*k), words, nil, nil)
+				words, _ = x.run(kernel.Command{Op: kernel.Reduce, M: u(m), N: u(size), K: u(k), Params: [10]uint32{f}},
+					make([]uint32, m*k), words, nil, nil)
 				dims[i] = 1
 			}
 			if !g || n.intOr("keepdims", 1) != 0 {
@@ -187,7 +202,8 @@ func global(f kernel.Function) operator {
 	return func(x *machine, _ node, in []*tensor) ([]*tensor, error) {
 		d := in[0].dims
 		m, n := d[0]*d[1], count(d[2:])
-		out, _ := x.run(kernel.Command{Op: kernel.Reduce, M: u(m), N: u(n), K: 1, Params: [10]uint32{f}}, make([]uint32, m), in[0].words, nil, nil)
+		out, _ := x.run(kernel.Command{Op: kernel.Reduce, M: u(m), N: u(n), K: 1, Params: [10]uint32{f}},
+			make([]uint32, m), in[0].words, nil, nil)
 		dims := []int{d[0], d[1]}
 		for range d[2:] {
 			dims = append(dims, 1)
@@ -236,7 +252,8 @@ func concat(x *machine, n node, in []*tensor) ([]*tensor, error) {
 	for _, t := range in {
 		size := count(t.dims[axis:])
 		rest := out[at:]
-		got, _ := x.run(kernel.Command{Op: kernel.Copy, M: u(m), N: u(size), Params: [10]uint32{0, u(width)}}, slices.Clone(rest), t.words, nil, nil)
+		got, _ := x.run(kernel.Command{Op: kernel.Copy, M: u(m), N: u(size), Params: [10]uint32{0, u(width)}},
+			slices.Clone(rest), t.words, nil, nil)
 		copy(rest, got)
 		at += size
 	}
@@ -256,7 +273,9 @@ func gather(x *machine, n node, in []*tensor) ([]*tensor, error) {
 		}
 		which = append(which, u(id))
 	}
-	c := kernel.Command{Op: kernel.GetRows, M: u(len(which)), N: u(width), K: u(rows), B: kernel.Operand{Type: kernel.I32}}
+	c := kernel.Command{
+		Op: kernel.GetRows, M: u(len(which)), N: u(width), K: u(rows), B: kernel.Operand{Type: kernel.I32},
+	}
 	out, _ := x.run(c, make([]uint32, len(which)*width), t.words, which, nil)
 	return one(numbers(append(slices.Clone(ids.dims), t.dims[1:]...), out)), nil
 }

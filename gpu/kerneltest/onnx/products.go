@@ -32,7 +32,9 @@ func gemm(x *machine, n node, in []*tensor) ([]*tensor, error) {
 	a, b := in[0], in[1]
 	ta, tb := n.intOr("transA", 0), n.intOr("transB", 0)
 	m, k, cols := a.dims[ta], a.dims[1-ta], b.dims[1-tb]
-	c := kernel.Command{Op: kernel.Gemm, Flags: uint16(ta*kernel.TransA | tb*kernel.TransB), M: u(m), N: u(cols), K: u(k)}
+	c := kernel.Command{
+		Op: kernel.Gemm, Flags: uint16(ta*kernel.TransA | tb*kernel.TransB), M: u(m), N: u(cols), K: u(k),
+	}
 	c.Params[6] = f32(n.floatOr("alpha", 1))
 	dst := make([]uint32, m*cols)
 	if len(in) > 2 && in[2] != nil {
@@ -98,7 +100,9 @@ func window(n node, dims, size []int) (w kernel.Window, p [10]uint32, err error)
 	}
 	w = kernel.Window{High: image[0], Wide: image[1], OutHigh: out[0], OutWide: out[1]}
 	two := func(v [2]int) uint32 { return u(v[0] | v[1]<<16) }
-	return w, [10]uint32{u(image[0]), u(image[1]), u(out[0]), u(out[1]), two([2]int(kern)), two(stride), two(front), two(dilation)}, nil
+	return w, [10]uint32{
+		u(image[0]), u(image[1]), u(out[0]), u(out[1]), two([2]int(kern)), two(stride), two(front), two(dilation),
+	}, nil
 }
 
 func imageDims(dims []int, channels int, w kernel.Window) []int {
@@ -114,7 +118,9 @@ func conv(x *machine, n node, in []*tensor) ([]*tensor, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := kernel.Command{Op: kernel.Conv2D, M: u(a.dims[0]), K: u(a.dims[1]), N: u(b.dims[0]), L: u(n.intOr("group", 1)), Params: p}
+	c := kernel.Command{
+		Op: kernel.Conv2D, M: u(a.dims[0]), K: u(a.dims[1]), N: u(b.dims[0]), L: u(n.intOr("group", 1)), Params: p,
+	}
 	var bias []uint32
 	if len(in) > 2 && in[2] != nil {
 		bias = in[2].words
@@ -138,7 +144,8 @@ func pool(x *machine, n node, in []*tensor) ([]*tensor, error) {
 		}
 	}
 	dims := imageDims(a.dims, a.dims[1], w)
-	out, _ := x.run(kernel.Command{Op: kernel.Pool2D, M: u(a.dims[0] * a.dims[1]), Params: p}, make([]uint32, count(dims)), a.words, nil, nil)
+	out, _ := x.run(kernel.Command{Op: kernel.Pool2D, M: u(a.dims[0] * a.dims[1]), Params: p},
+		make([]uint32, count(dims)), a.words, nil, nil)
 	return one(numbers(dims, out)), nil
 }
 

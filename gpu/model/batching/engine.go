@@ -36,7 +36,10 @@ type Engine struct {
 // New returns an engine for the model. guestWork returns the module's own cumulative work, which is charged in
 // addition to the device's.
 func New(model *llm.Batch, guestWork func() uint64) *Engine {
-	e := &Engine{model: model, template: chattemplate.New(model.Tokenizer), cache: newPagedKVCache(llm.Pages(model.Room.Cache)), guestWork: guestWork}
+	e := &Engine{
+		model: model, template: chattemplate.New(model.Tokenizer), cache: newPagedKVCache(llm.Pages(model.Room.Cache)),
+		guestWork: guestWork,
+	}
 	e.takeWork()
 	return e
 }
@@ -130,7 +133,10 @@ func (e *Engine) forward(sequences []*sequence, rows int, prefill bool) {
 	chunks, used := make([]llm.Chunk, len(sequences)), 0
 	for i, seq := range sequences {
 		n := min(seq.pending(), max(1, (rows-used)/(len(sequences)-i)))
-		chunks[i] = llm.Chunk{Tokens: seq.tokens[seq.computed:][:n], Position: seq.computed, Pages: seq.pages, Last: seq.computed+n == len(seq.tokens)}
+		chunks[i] = llm.Chunk{
+			Tokens: seq.tokens[seq.computed:][:n], Position: seq.computed, Pages: seq.pages,
+			Last: seq.computed+n == len(seq.tokens),
+		}
 		used += n
 	}
 	e.model.Forward(chunks, prefill)
@@ -154,7 +160,8 @@ func (e *Engine) forward(sequences []*sequence, rows int, prefill bool) {
 }
 
 func (e *Engine) emit(seq *sequence, ev protocol.Event) {
-	ev.ID, ev.Prompt, ev.Seen, ev.Cached, ev.Work = seq.id, seq.promptLen, min(seq.computed, seq.promptLen), seq.cached, seq.work
+	ev.ID, ev.Prompt, ev.Seen, ev.Cached, ev.Work = seq.id, seq.promptLen, min(seq.computed, seq.promptLen),
+		seq.cached, seq.work
 	seq.work, seq.ended = 0, ev.Kind >= protocol.Stopped
 	e.events, e.replyDue = append(e.events, ev), e.replyDue || seq.ended || len(seq.tokens) == seq.promptLen+1
 }

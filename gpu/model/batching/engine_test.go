@@ -60,7 +60,8 @@ func finish(t testing.TB, e *Engine, atOnce int, starts ...protocol.Start) []res
 		for _, ev := range e.Answer(protocol.Call{Number: e.lastCall + 1, Start: starts[:n], Steps: 1}).Events {
 			r := &results[ev.ID]
 			if r.last, r.work = ev, r.work+ev.Work; ev.Kind == protocol.Wrote {
-				r.tokens, r.logprobs, r.text = append(r.tokens, ev.Token), append(r.logprobs, ev.Odds...), r.text+string(ev.Text)
+				r.tokens, r.logprobs, r.text = append(r.tokens, ev.Token), append(r.logprobs, ev.Odds...),
+					r.text+string(ev.Text)
 			}
 		}
 		if starts = starts[n:]; e.model.Err != nil {
@@ -74,7 +75,9 @@ func finish(t testing.TB, e *Engine, atOnce int, starts ...protocol.Start) []res
 }
 
 func TestOutputIsBatchInvariant(t *testing.T) {
-	for family, typ := range map[string]gguf.Type{"llama": gguf.Q4K, "qwen3": gguf.Q8, "gemma2": gguf.F16, "phi3": gguf.F32} {
+	for family, typ := range map[string]gguf.Type{
+		"llama": gguf.Q4K, "qwen3": gguf.Q8, "gemma2": gguf.F16, "phi3": gguf.F32,
+	} {
 		m := modeltest.Small(family, typ)
 		m.Values = map[string]any{".attention.sliding_window": 24}
 		var alone []result
@@ -82,13 +85,18 @@ func TestOutputIsBatchInvariant(t *testing.T) {
 		e := engineOf(t, m, 1024)
 		for i := range 9 {
 			r := protocol.Request{Text: strings.Repeat("abcdefghij", i) + "?", MaxTokens: 20, Logprobs: 1,
-				Sampling: protocol.Sampling{Seed: uint64(i), Temperature: 1, Presence: float32(i % 2), Bias: map[int32]float32{1: -100, 2: -100}}}
+				Sampling: protocol.Sampling{
+					Seed: uint64(i), Temperature: 1, Presence: float32(i % 2),
+					Bias: map[int32]float32{1: -100, 2: -100},
+				}}
 			apart := r
 			apart.Owner = fmt.Sprint(i)
 			alone = append(alone, finish(t, e, 1, startOf(apart))...)
 			whole, resumed = append(whole, startOf(r)), append(resumed, startOf(r, alone[i].tokens[:2*i]...))
 		}
-		for how, got := range map[string][]result{"together": finish(t, e, 1, whole...), "short of pages": finish(t, engineOf(t, m, 160), 9, whole...)} {
+		for how, got := range map[string][]result{
+			"together": finish(t, e, 1, whole...), "short of pages": finish(t, engineOf(t, m, 160), 9, whole...),
+		} {
 			for i := range got {
 				if !reflect.DeepEqual(got[i].logprobs, alone[i].logprobs) {
 					t.Errorf("%s, %s: sequence %d has different logprobs than when it runs alone", family, how, i)
@@ -112,7 +120,9 @@ func TestBatchMatchesSingleSequence(t *testing.T) {
 			t.Fatal(err)
 		}
 		feed := slices.Repeat([]int32{7, 300, 41}, 9)
-		got := finish(t, engineOf(t, m, 160), 1, startOf(protocol.Request{Tokens: feed, MaxTokens: 12, Sampling: protocol.Sampling{Seed: 5, Temperature: 1}}))[0]
+		got := finish(t, engineOf(t, m, 160), 1, startOf(protocol.Request{
+			Tokens: feed, MaxTokens: 12, Sampling: protocol.Sampling{Seed: 5, Temperature: 1},
+		}))[0]
 		for i := range 12 {
 			want, err := single.Next(feed, llm.SamplingParams{Seed: 5, Temperature: 1})
 			if feed = []int32{want}; err != nil || got.tokens[i] != want {
@@ -124,13 +134,16 @@ func TestBatchMatchesSingleSequence(t *testing.T) {
 
 func TestPrefixIsComputedOnceForEachOwner(t *testing.T) {
 	of := func(owner string, last int32) protocol.Start {
-		return startOf(protocol.Request{Owner: owner, Tokens: append(slices.Repeat([]int32{9}, 64), last), MaxTokens: 1})
+		return startOf(protocol.Request{
+			Owner: owner, Tokens: append(slices.Repeat([]int32{9}, 64), last), MaxTokens: 1,
+		})
 	}
 	e := engineOf(t, modeltest.Small("llama", gguf.Q8), 1024)
 	got := append(finish(t, e, 3, of("a", 5), of("a", 6), of("b", 5)), finish(t, e, 1, of("b", 7), of("c", 5))...)
 	for i, want := range []int{0, 64, 0, 64, 0} {
 		if got[i].last.Cached != want || (want > 0) != (got[i].work < got[0].work/10) {
-			t.Errorf("answer %d: %d tokens cached and %d of work, want %d cached", i, got[i].last.Cached, got[i].work, want)
+			t.Errorf("answer %d: %d tokens cached and %d of work, want %d cached",
+				i, got[i].last.Cached, got[i].work, want)
 		}
 	}
 }
@@ -144,7 +157,9 @@ func TestResumedWorkIsCountedOnce(t *testing.T) {
 }
 
 func TestCancelFreesPages(t *testing.T) {
-	e, start := engineOf(t, modeltest.Small("llama", gguf.Q8), 160), protocol.Call{Number: 1, Start: []protocol.Start{startOf(protocol.Request{})}, Steps: 1}
+	e, start := engineOf(t, modeltest.Small("llama", gguf.Q8), 160), protocol.Call{
+		Number: 1, Start: []protocol.Start{startOf(protocol.Request{})}, Steps: 1,
+	}
 	e.Answer(start)
 	e.Answer(protocol.Call{Number: 2, Cancel: []uint64{0}})
 	if e.Answer(start); len(e.sequences) > 0 || e.cache.free.Len() != 10 {
@@ -169,8 +184,11 @@ func TestOutputMatchesSchema(t *testing.T) {
 }
 
 func FuzzRequest(f *testing.F) {
-	for _, r := range []protocol.Request{{Tokens: []int32{-1}}, {Text: strings.Repeat("x", 200)}, {Messages: []byte(`[1,{"a":[]}]`), MaxTokens: 2},
-		{Text: "a", Embed: true}, {MaxTokens: 2, Logprobs: 999, Sampling: protocol.Sampling{TopK: 9999, Temperature: 1}}} {
+	for _, r := range []protocol.Request{{Tokens: []int32{-1}}, {Text: strings.Repeat("x", 200)},
+		{Messages: []byte(`[1,{"a":[]}]`), MaxTokens: 2},
+		{Text: "a", Embed: true}, {
+			MaxTokens: 2, Logprobs: 999, Sampling: protocol.Sampling{TopK: 9999, Temperature: 1},
+		}} {
 		f.Add(protocol.Encode(r))
 	}
 	e := engineOf(f, modeltest.Small("llama", gguf.Q8), 160)

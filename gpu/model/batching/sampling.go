@@ -15,7 +15,10 @@ func (e *Engine) sample(sequences []*sequence) {
 			e.model.Bias(row, tokens, bias)
 		}
 		s := seq.Sampling
-		requests[row] = llm.SampleRequest{Choice: llm.SamplingParams{Temperature: s.Temperature, TopP: s.TopP, Seed: s.Seed}, Row: row, Position: len(seq.tokens), TopK: s.TopK}
+		requests[row] = llm.SampleRequest{
+			Choice: llm.SamplingParams{Temperature: s.Temperature, TopP: s.TopP, Seed: s.Seed}, Row: row,
+			Position: len(seq.tokens), TopK: s.TopK,
+		}
 	}
 	tokens := e.model.Sample(requests...)
 	each := e.takeWork() / uint64(len(sequences))
@@ -51,7 +54,10 @@ func (e *Engine) accept(seq *sequence, d llm.SampleRequest, token int32) protoco
 		e.model.Bias(d.Row, nil, e.grammarMask(seq))
 		d.Seed = ^d.Seed
 		if token = e.model.Sample(d)[0]; !e.grammarAllows(seq, token, e.tokenText(token)) {
-			return protocol.Event{Kind: protocol.Invalid, Text: []byte("no token can continue the output under the JSON schema; simplify the schema")}
+			return protocol.Event{
+				Kind: protocol.Invalid,
+				Text: []byte("no token can continue the output under the JSON schema; simplify the schema"),
+			}
 		}
 	}
 	if e.model.Tokenizer.Ends(token) {

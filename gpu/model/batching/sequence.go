@@ -47,7 +47,9 @@ func (e *Engine) start(s protocol.Start) {
 		e.emit(seq, protocol.Event{Kind: protocol.Invalid, Text: fmt.Appendf(nil, "%.500v", err)})
 	case seq.promptLen >= limit:
 		e.emit(seq, protocol.Event{Kind: protocol.TooLong,
-			Text: fmt.Appendf(nil, "this model's maximum context length is %d tokens, and the prompt has %d; shorten it", limit, seq.promptLen)})
+			Text: fmt.Appendf(nil,
+				"this model's maximum context length is %d tokens, and the prompt has %d; shorten it",
+				limit, seq.promptLen)})
 	case !e.finishIfDone(seq):
 		// The last prompt token is always computed, for its logits.
 		seq.prefixes = hashPrefixes(seq.Owner, seq.tokens[:seq.promptLen-1])

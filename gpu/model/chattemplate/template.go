@@ -56,7 +56,8 @@ func indentJSON(args []jinja.Value, _ map[string]jinja.Value) (jinja.Value, erro
 
 // New compiles the template of t. Prompt reports any compile error.
 func New(t *tokenizer.Tokenizer) Template {
-	compiled, err := jinja.Compile(indentedJSON.ReplaceAllString(cmp.Or(t.Template, fallbackTemplate), "| tojson | indent_json($1)"))
+	compiled, err := jinja.Compile(indentedJSON.ReplaceAllString(cmp.Or(t.Template, fallbackTemplate),
+		"| tojson | indent_json($1)"))
 	return Template{t, compiled, err}
 }
 
@@ -77,7 +78,8 @@ func (t Template) Prompt(messages, tools []byte, now time.Time) (string, error) 
 	return t.render(values)
 }
 
-var dateLayout = strings.NewReplacer("%d", "02", "%m", "01", "%b", "Jan", "%B", "January", "%Y", "2006", "%A", "Monday", "%H", "15", "%M", "04", "%S", "05")
+var dateLayout = strings.NewReplacer("%d", "02", "%m", "01", "%b", "Jan", "%B", "January", "%Y", "2006", "%A",
+	"Monday", "%H", "15", "%M", "04", "%S", "05")
 
 // fixedClock returns a strftime_now that always formats now, so that every replica renders the same prompt.
 func fixedClock(now time.Time) jinja.Value {
@@ -116,7 +118,8 @@ func (t Template) render(values map[string]jinja.Value) (text string, err error)
 		}
 	}()
 	begin, end := t.tokenizer.SpecialText()
-	values["add_generation_prompt"], values["bos_token"], values["eos_token"] = jinja.NewBool(true), jinja.NewString(begin), jinja.NewString(end)
+	values["add_generation_prompt"], values["bos_token"], values["eos_token"] = jinja.NewBool(true),
+		jinja.NewString(begin), jinja.NewString(end)
 	values["indent_json"] = jinja.NewCallable("indent_json", indentJSON)
 	if err = t.err; err == nil {
 		text, err = t.compiled.RenderValues(values)

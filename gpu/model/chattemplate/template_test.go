@@ -19,13 +19,17 @@ func TestPrompt(t *testing.T) {
 	}{
 		"no second beginning": {template: turns, begins: true, want: "[user]why</s>[model]"},
 		"the only beginning":  {template: turns, want: "<s>[user]why</s>[model]"},
-		"a system message":    {template: turns, system: "short", begins: true, want: "[system]short</s>[user]why</s>[model]"},
-		"it refuses":          {template: "{{ raise_exception('no such role') }}", err: "no such role"},
-		"it is broken":        {template: "{% for %}", err: "without -chat"},
+		"a system message": {
+			template: turns, system: "short", begins: true, want: "[system]short</s>[user]why</s>[model]",
+		},
+		"it refuses":   {template: "{{ raise_exception('no such role') }}", err: "no such role"},
+		"it is broken": {template: "{% for %}", err: "without -chat"},
 	} {
-		tok, err := tokenizer.FromGGUF(gguf.New(nil, map[string]any{"tokenizer.chat_template": tc.template, "tokenizer.ggml.add_bos_token": tc.begins,
-			"tokenizer.ggml.model": "llama", "tokenizer.ggml.tokens": []string{"<s>", "</s>"}, "tokenizer.ggml.scores": []float64{0, 0},
-			"tokenizer.ggml.bos_token_id": int64(0), "tokenizer.ggml.eos_token_id": int64(1)}, nil), 2)
+		tok, err := tokenizer.FromGGUF(gguf.New(nil,
+			map[string]any{"tokenizer.chat_template": tc.template, "tokenizer.ggml.add_bos_token": tc.begins,
+				"tokenizer.ggml.model": "llama", "tokenizer.ggml.tokens": []string{"<s>", "</s>"},
+				"tokenizer.ggml.scores":       []float64{0, 0},
+				"tokenizer.ggml.bos_token_id": int64(0), "tokenizer.ggml.eos_token_id": int64(1)}, nil), 2)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -119,7 +119,8 @@ func (f *File) resolveOffsets(headerSize, size uint64) error {
 	start := (headerSize + uint64(align) - 1) / uint64(align) * uint64(align)
 	for name, t := range f.Tensors {
 		if t.Offset > size || t.Offset+start+t.Size > size {
-			return fmt.Errorf("model: %w: tensor %s has %d bytes at offset %d, but the file has only %d bytes", ErrFormat, name, t.Size, t.Offset+start, size)
+			return fmt.Errorf("model: %w: tensor %s has %d bytes at offset %d, but the file has only %d bytes",
+				ErrFormat, name, t.Size, t.Offset+start, size)
 		}
 		t.Offset += start
 		f.Tensors[name] = t

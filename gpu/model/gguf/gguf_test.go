@@ -76,7 +76,9 @@ func TestStreamPreservesValues(t *testing.T) {
 			binary.LittleEndian.PutUint16(block[tc.off:], uint16(r.IntN(0x3c00))) // scale below 1
 			data, want = append(data, block...), append(want, tc.values(block)...)
 		}
-		f, err := read(write(t, nil, gguf.Part{Name: "w", Type: tc.typ, Shape: []uint64{uint64(len(want))}, Data: data}))
+		f, err := read(write(t, nil, gguf.Part{
+			Name: "w", Type: tc.typ, Shape: []uint64{uint64(len(want))}, Data: data,
+		}))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -191,7 +193,8 @@ func TestRejectsInvalidFiles(t *testing.T) {
 		"cut in the header":  {func(b []byte) []byte { return b[:40] }, "header"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if _, err := read(tc.change(bytes.Clone(good))); !errors.Is(err, gguf.ErrFormat) || !strings.Contains(err.Error(), tc.want) {
+			if _, err := read(tc.change(bytes.Clone(good))); !errors.Is(err, gguf.ErrFormat) ||
+				!strings.Contains(err.Error(), tc.want) {
 				t.Errorf("Read = %v, want %q", err, tc.want)
 			}
 		})
@@ -200,7 +203,8 @@ func TestRejectsInvalidFiles(t *testing.T) {
 
 // FuzzRead parses an untrusted file and streams its tensors.
 func FuzzRead(f *testing.F) {
-	f.Add(write(f, map[string]any{"a": []string{"b"}, "n": []int64{1}}, gguf.Part{Name: "w", Type: gguf.Q4, Shape: []uint64{32}, Data: make([]byte, 18)}))
+	f.Add(write(f, map[string]any{"a": []string{"b"}, "n": []int64{1}},
+		gguf.Part{Name: "w", Type: gguf.Q4, Shape: []uint64{32}, Data: make([]byte, 18)}))
 	f.Add(write(f, nil, gguf.Part{Name: "w", Type: gguf.Q6K, Shape: []uint64{256}, Data: make([]byte, 210)}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		file, err := read(b)
@@ -214,7 +218,8 @@ func FuzzRead(f *testing.F) {
 					got = off + uint64(len(p))
 					return nil
 				})
-				if err != nil && !errors.Is(err, gguf.ErrFormat) || err == nil && as == kernel.F32 && got/4 < tensor.Size/4 {
+				if err != nil && !errors.Is(err, gguf.ErrFormat) ||
+					err == nil && as == kernel.F32 && got/4 < tensor.Size/4 {
 					t.Errorf("tensor %s: %d bytes of %+v, %v", name, got, tensor, err)
 				}
 			}

@@ -24,11 +24,13 @@ func ReadSplit(open func(part int) (*io.SectionReader, error)) (*File, error) {
 			all.Values, count = f.Values, of
 		}
 		if no != int64(i) || of != count {
-			return nil, fmt.Errorf("model: %w: the file is part %d of %d, want part %d of %d", ErrFormat, no+1, of, i+1, count)
+			return nil, fmt.Errorf("model: %w: the file is part %d of %d, want part %d of %d",
+				ErrFormat, no+1, of, i+1, count)
 		}
 		for name, t := range f.Tensors {
 			if _, twice := all.Tensors[name]; twice || len(all.Tensors) == maxEntries {
-				return nil, fmt.Errorf("model: %w: tensor %q in part %d is a duplicate or exceeds the tensor limit", ErrFormat, name, i+1)
+				return nil, fmt.Errorf("model: %w: tensor %q in part %d is a duplicate or exceeds the tensor limit",
+					ErrFormat, name, i+1)
 			}
 			t.Split = i
 			all.Tensors[name] = t

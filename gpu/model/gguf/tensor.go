@@ -35,14 +35,18 @@ const (
 )
 
 var kernelTypes = map[Type]kernel.DType{
-	F32: kernel.F32, F16: kernel.F16, BF16: kernel.BF16, Q4: kernel.Q40, Q41: kernel.Q41, Q50: kernel.Q50, Q51: kernel.Q51, Q8: kernel.Q80,
-	Q2K: kernel.Q2K, Q3K: kernel.Q3K, Q4K: kernel.Q4K, Q5K: kernel.Q5K, Q6K: kernel.Q6K, IQ4NL: kernel.IQ4NL, IQ4XS: kernel.IQ4XS,
+	F32: kernel.F32, F16: kernel.F16, BF16: kernel.BF16, Q4: kernel.Q40, Q41: kernel.Q41, Q50: kernel.Q50,
+	Q51: kernel.Q51, Q8: kernel.Q80,
+	Q2K: kernel.Q2K, Q3K: kernel.Q3K, Q4K: kernel.Q4K, Q5K: kernel.Q5K, Q6K: kernel.Q6K, IQ4NL: kernel.IQ4NL,
+	IQ4XS: kernel.IQ4XS,
 }
 
 // otherNames holds the names of the types that have no kernel.Format.
 var otherNames = map[Type]string{
-	F32: "F32", 9: "Q8_1", 15: "Q8_K", 16: "IQ2_XXS", 17: "IQ2_XS", 18: "IQ3_XXS", 19: "IQ1_S", 21: "IQ3_S", 22: "IQ2_S",
-	24: "I8", 25: "I16", 26: "I32", 27: "I64", 28: "F64", 29: "IQ1_M", 34: "TQ1_0", 35: "TQ2_0", 39: "MXFP4", 40: "NVFP4", 41: "Q1_0", 42: "Q2_0", 43: "F8_E4M3",
+	F32: "F32", 9: "Q8_1", 15: "Q8_K", 16: "IQ2_XXS", 17: "IQ2_XS", 18: "IQ3_XXS", 19: "IQ1_S",
+	21: "IQ3_S", 22: "IQ2_S",
+	24: "I8", 25: "I16", 26: "I32", 27: "I64", 28: "F64", 29: "IQ1_M", 34: "TQ1_0", 35: "TQ2_0", 39: "MXFP4",
+	40: "NVFP4", 41: "Q1_0", 42: "Q2_0", 43: "F8_E4M3",
 }
 
 // Types returns the supported tensor types.
@@ -95,7 +99,8 @@ func (f *File) Stream(t Tensor, as kernel.DType, emit func(off uint64, p []byte)
 		return err
 	}
 	if as == kernel.Q4 && t.Type != Q4 || as == kernel.Q8 && t.Shape[0]%kernel.Block != 0 {
-		return fmt.Errorf("%w: cannot convert a %v tensor with rows of %d elements to device type %d", ErrFormat, t.Type, t.Shape[0], as)
+		return fmt.Errorf("%w: cannot convert a %v tensor with rows of %d elements to device type %d",
+			ErrFormat, t.Type, t.Shape[0], as)
 	}
 	r := io.NewSectionReader(f.r[t.Split], int64(t.Offset), int64(t.Size))
 	in := make([]byte, min(t.Size, 256/block.elements*block.bytes<<8)) // up to 65,536 elements

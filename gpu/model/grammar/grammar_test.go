@@ -10,10 +10,22 @@ import (
 
 // Each case lists valid and invalid texts, separated by |.
 var cases = []struct{ schema, fit, others string }{
-	{`{"type":"object"}`, `{}|{"a": [1, -2.5e3, null, {"é":"\n\u00e9"}]}`, "[]|{,}|{\"a\":01}|{\"a\":1,}|{\"\xff\":1}|{\"\n\":1}|{} "},
-	{`{"properties":{"b":{"type":"integer"},"a":{"enum":["x", 1]},"c":{}},"required":["a"]}`, `{"a":1}|{"b":2,"a":"x","c":[]}`, `{}|{"a":2}|{"b":1.5,"a":1}|{,"a":1}|{"a":1,"d":1}`},
-	{`{"type":"array","items":{"type":["string","null"],"maxLength":2},"minItems":1,"maxItems":2}`, `[null]|["€€",""]`, `[]|["abc"]|[null,null,null]`},
-	{`{"$ref":"#/$defs/t","$defs":{"t":{"anyOf":[{"const":null},{"type":"array","items":{"$ref":"#/$defs/t"}}]}}}`, `null|[[null],[]]`, `[[1]]|[[]`},
+	{
+		`{"type":"object"}`, `{}|{"a": [1, -2.5e3, null, {"é":"\n\u00e9"}]}`,
+		"[]|{,}|{\"a\":01}|{\"a\":1,}|{\"\xff\":1}|{\"\n\":1}|{} ",
+	},
+	{
+		`{"properties":{"b":{"type":"integer"},"a":{"enum":["x", 1]},"c":{}},"required":["a"]}`,
+		`{"a":1}|{"b":2,"a":"x","c":[]}`, `{}|{"a":2}|{"b":1.5,"a":1}|{,"a":1}|{"a":1,"d":1}`,
+	},
+	{
+		`{"type":"array","items":{"type":["string","null"],"maxLength":2},"minItems":1,"maxItems":2}`,
+		`[null]|["€€",""]`, `[]|["abc"]|[null,null,null]`,
+	},
+	{
+		`{"$ref":"#/$defs/t","$defs":{"t":{"anyOf":[{"const":null},{"type":"array","items":{"$ref":"#/$defs/t"}}]}}}`,
+		`null|[[null],[]]`, `[[1]]|[[]`,
+	},
 	{`{"type":"array","items":{"$id":"inner","$ref":"#/$defs/t","$defs":{"t":{"const":1}}}}`, `[1]`, `[2]`},
 }
 
@@ -34,7 +46,8 @@ func TestAcceptsOnlyMatchingText(t *testing.T) {
 }
 
 func TestRejectsInvalidSchemas(t *testing.T) {
-	for _, schema := range []string{`{`, `1`, `{"$ref":"#"}`, `{"$ref":"other.json"}`, `{"type":"text"}`, `{"enum":[]}`, `{"minLength":99999999999}`,
+	for _, schema := range []string{`{`, `1`, `{"$ref":"#"}`, `{"$ref":"other.json"}`, `{"type":"text"}`, `{"enum":[]}`,
+		`{"minLength":99999999999}`,
 		`{"minItems":-1}`, `{"allOf":[{},{}]}`, strings.Repeat(`{"items":`, 99) + "{}" + strings.Repeat("}", 99)} {
 		if _, err := Compile([]byte(schema)); err == nil {
 			t.Errorf("%.40s was accepted", schema)

@@ -8,13 +8,21 @@ type syntax struct {
 }
 
 func newSyntax() syntax {
-	s := syntax{space: optional(either(literal(" "), seq(literal("\n"), repeat(oneOf(" \t"), 0, 20)))), character: character(), value: either()}
+	s := syntax{
+		space:     optional(either(literal(" "), seq(literal("\n"), repeat(oneOf(" \t"), 0, 20)))),
+		character: character(), value: either(),
+	}
 	s.comma = seq(literal(","), s.space)
 	digit := byteRange('0', '9')
 	integer := seq(optional(literal("-")), either(literal("0"), seq(byteRange('1', '9'), repeat(digit, 0, 15))))
-	s.types = map[string]*rule{"integer": integer, "null": literal("null"), "boolean": either(literal("true"), literal("false")),
-		"number": seq(integer, optional(literal("."), repeat(digit, 1, 17)), optional(oneOf("eE"), optional(oneOf("+-")), repeat(digit, 1, 2)))}
-	s.value.parts = []*rule{s.types["number"], s.types["null"], s.types["boolean"], s.quoted(0, -1), s.list("[]", s.value, 0, -1), s.dictionary(s.value)}
+	s.types = map[string]*rule{"integer": integer, "null": literal("null"),
+		"boolean": either(literal("true"), literal("false")),
+		"number": seq(integer, optional(literal("."), repeat(digit, 1, 17)),
+			optional(oneOf("eE"), optional(oneOf("+-")), repeat(digit, 1, 2)))}
+	s.value.parts = []*rule{
+		s.types["number"], s.types["null"], s.types["boolean"], s.quoted(0, -1), s.list("[]", s.value, 0, -1),
+		s.dictionary(s.value),
+	}
 	return s
 }
 
@@ -24,8 +32,11 @@ func character() *rule {
 	return either(byteRange(' ', '!'), byteRange('#', '['), byteRange(']', '~'),
 		seq(literal(`\`), either(oneOf(`"\/bfnrt`), seq(literal("u"), hex, hex, hex, hex))),
 		seq(byteRange(0xc2, 0xdf), more),
-		seq(either(seq(literal("\xe0"), byteRange(0xa0, 0xbf)), seq(either(byteRange(0xe1, 0xec), byteRange(0xee, 0xef)), more), seq(literal("\xed"), byteRange(0x80, 0x9f))), more),
-		seq(either(seq(literal("\xf0"), byteRange(0x90, 0xbf)), seq(byteRange(0xf1, 0xf3), more), seq(literal("\xf4"), byteRange(0x80, 0x8f))), more, more))
+		seq(either(seq(literal("\xe0"), byteRange(0xa0, 0xbf)),
+			seq(either(byteRange(0xe1, 0xec), byteRange(0xee, 0xef)), more), seq(literal("\xed"),
+				byteRange(0x80, 0x9f))), more),
+		seq(either(seq(literal("\xf0"), byteRange(0x90, 0xbf)), seq(byteRange(0xf1, 0xf3), more),
+			seq(literal("\xf4"), byteRange(0x80, 0x8f))), more, more))
 }
 
 func (s syntax) quoted(minCount, maxCount int) *rule {

@@ -147,7 +147,8 @@ func (c *compiler) object(s schema, in scope) *rule {
 		}
 		required[name] = true
 	}
-	if len(names) == 0 && string(s.AdditionalProperties) != "false" && (s.Properties == nil || s.AdditionalProperties != nil) {
+	if len(names) == 0 && string(s.AdditionalProperties) != "false" &&
+		(s.Properties == nil || s.AdditionalProperties != nil) {
 		return c.dictionary(c.compile(s.AdditionalProperties, in))
 	}
 	// first matches the remaining members if none precedes them, and later matches them after a comma.

@@ -56,7 +56,8 @@ func readConfig(b []byte) (c config, err error) {
 	switch {
 	case c.Family != "llama":
 		return c, fmt.Errorf("its model_type is %q, want llama", c.Family)
-	case c.Heads <= 0 || c.Heads > maxDimension || c.KVHeads <= 0 || c.KVHeads > maxDimension || c.Vocab <= 0 || c.Vocab > maxDimension:
+	case c.Heads <= 0 || c.Heads > maxDimension || c.KVHeads <= 0 || c.KVHeads > maxDimension || c.Vocab <= 0 ||
+		c.Vocab > maxDimension:
 		return c, fmt.Errorf("invalid sizes: %d heads, %d KV heads, %d tokens", c.Heads, c.KVHeads, c.Vocab)
 	case scaling != "default":
 		return c, fmt.Errorf("RoPE scaling %.80q is not supported here; convert the model to GGUF", scaling)
@@ -67,10 +68,15 @@ func readConfig(b []byte) (c config, err error) {
 // values returns the configuration as GGUF metadata.
 func (c config) values() map[string]any {
 	short := func(x float64) float64 { return float64(float32(x)) } // GGUF stores float32.
-	v := map[string]any{"general.architecture": "llama", "llama.attention.layer_norm_rms_epsilon": short(c.Epsilon), "llama.rope.freq_base": short(c.Base)}
+	v := map[string]any{
+		"general.architecture": "llama", "llama.attention.layer_norm_rms_epsilon": short(c.Epsilon),
+		"llama.rope.freq_base": short(c.Base),
+	}
 	for name, n := range map[string]int64{
-		"embedding_length": c.Dim, "feed_forward_length": c.Hidden, "block_count": c.Layers, "context_length": c.Context,
-		"attention.head_count": c.Heads, "attention.head_count_kv": c.KVHeads, "attention.key_length": cmp.Or(c.Head, c.Dim/c.Heads),
+		"embedding_length": c.Dim, "feed_forward_length": c.Hidden, "block_count": c.Layers,
+		"context_length":       c.Context,
+		"attention.head_count": c.Heads, "attention.head_count_kv": c.KVHeads,
+		"attention.key_length": cmp.Or(c.Head, c.Dim/c.Heads),
 	} {
 		v["llama."+name] = n
 	}

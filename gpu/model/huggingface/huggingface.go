@@ -76,7 +76,9 @@ func ggufTensor(header *safetensors.Header, name string) (gguf.Tensor, error) {
 	}
 	slices.Reverse(t.Shape)
 	start, end := t.Offsets[0], t.Offsets[1]
-	return gguf.Tensor{Type: ggufTypes[t.DType], Shape: t.Shape, Offset: header.DataStart + start, Size: end - start}, nil
+	return gguf.Tensor{
+		Type: ggufTypes[t.DType], Shape: t.Shape, Offset: header.DataStart + start, Size: end - start,
+	}, nil
 }
 
 // ggufNames maps Hugging Face module names to GGUF names, both without the layer prefix.

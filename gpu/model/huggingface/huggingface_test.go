@@ -18,7 +18,8 @@ import (
 )
 
 func read(inputs map[string]string) (*gguf.File, error) {
-	return huggingface.Read(strings.NewReader(inputs["model"]), int64(len(inputs["model"])), []byte(inputs["config"]), []byte(inputs["tokenizer"]))
+	return huggingface.Read(strings.NewReader(inputs["model"]), int64(len(inputs["model"])), []byte(inputs["config"]),
+		[]byte(inputs["tokenizer"]))
 }
 
 // TestReadMatchesGGUF checks that both formats give the same configuration, tokens and weights.
@@ -57,7 +58,8 @@ func TestReadMatchesGGUF(t *testing.T) {
 			for name, tensor := range want.Tensors {
 				a, err := got.Floats(got.Tensors[name])
 				b, wrong := want.Floats(tensor)
-				if err != nil || wrong != nil || !slices.Equal(a, b) || !slices.Equal(got.Tensors[name].Shape, tensor.Shape) {
+				if err != nil || wrong != nil || !slices.Equal(a, b) ||
+					!slices.Equal(got.Tensors[name].Shape, tensor.Shape) {
 					t.Errorf("%s differs: %v, %v", name, err, wrong)
 				}
 			}
@@ -67,10 +69,14 @@ func TestReadMatchesGGUF(t *testing.T) {
 
 func TestRejectsInvalidFiles(t *testing.T) {
 	for name, tc := range map[string]struct{ of, old, new, want string }{
-		"another family":      {"config", `"llama"`, `"mamba"`, `"mamba", want llama`},
-		"scaled positions":    {"config", `"rope_scaling":null`, `"rope_scaling":{"rope_type":"llama3"}`, `RoPE scaling "llama3"`},
-		"no heads":            {"config", `"num_attention_heads":2`, `"num_attention_heads":0`, "0 heads"},
-		"other heads":         {"config", `"num_attention_heads":2`, `"num_attention_heads":3`, "heads that config.json declares"},
+		"another family": {"config", `"llama"`, `"mamba"`, `"mamba", want llama`},
+		"scaled positions": {
+			"config", `"rope_scaling":null`, `"rope_scaling":{"rope_type":"llama3"}`, `RoPE scaling "llama3"`,
+		},
+		"no heads": {"config", `"num_attention_heads":2`, `"num_attention_heads":0`, "0 heads"},
+		"other heads": {
+			"config", `"num_attention_heads":2`, `"num_attention_heads":3`, "heads that config.json declares",
+		},
 		"fewer tokens":        {"config", `"vocab_size":267`, `"vocab_size":200`, "vocabulary of 200"},
 		"another vocabulary":  {"tokenizer", `"byte_fallback":true`, `"byte_fallback":false`, "SentencePiece"},
 		"a merge to nothing":  {"tokenizer", `["b","c"]`, `["c","c"]`, "merge 4"},
@@ -104,7 +110,9 @@ func TestOlderAndNewerFieldFormats(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	inputs["config"] = strings.NewReplacer(`"rope_theta":10000`, `"rope_parameters":{"rope_theta":10000,"rope_type":"default"}`, `"eos_token_id":2`, `"eos_token_id":[2]`).Replace(inputs["config"])
+	inputs["config"] = strings.NewReplacer(`"rope_theta":10000`,
+		`"rope_parameters":{"rope_theta":10000,"rope_type":"default"}`, `"eos_token_id":2`,
+		`"eos_token_id":[2]`).Replace(inputs["config"])
 	inputs["tokenizer"] = strings.NewReplacer(`["a","b"]`, `"a b"`).Replace(inputs["tokenizer"])
 	if got, err := read(inputs); err != nil || !reflect.DeepEqual(got.Values, want.Values) {
 		t.Errorf("%v, %v\nwant %v", got, err, want.Values)

@@ -96,7 +96,9 @@ func addTokenizer(values map[string]any, text []byte, n int64) error {
 	}
 	spaced := bytes.Contains(t.Normalizer, []byte(`"Prepend"`)) ||
 		bytes.Contains(t.Before, []byte(`"Metaspace"`)) && !bytes.Contains(t.Before, []byte(`"never"`))
-	for name, v := range map[string]any{"model": "llama", "tokens": pieces, "scores": scores, "token_type": kinds, "add_space_prefix": spaced} {
+	for name, v := range map[string]any{
+		"model": "llama", "tokens": pieces, "scores": scores, "token_type": kinds, "add_space_prefix": spaced,
+	} {
 		values["tokenizer.ggml."+name] = v
 	}
 	return nil

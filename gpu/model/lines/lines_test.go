@@ -36,7 +36,9 @@ func TestEach(t *testing.T) {
 }
 
 func TestPlain(t *testing.T) {
-	for _, text := range []string{"a\n\nb\n", "\ufeffa\r\n\r\nb\r\n", "a\r\rb", "\xff\xfea\x00\n\x00\n\x00b\x00\n\x00"} {
+	for _, text := range []string{
+		"a\n\nb\n", "\ufeffa\r\n\r\nb\r\n", "a\r\rb", "\xff\xfea\x00\n\x00\n\x00b\x00\n\x00",
+	} {
 		if got := string(Plain([]byte(text))); got != "a\n\nb\n" {
 			t.Errorf("%q: %q", text, got)
 		}

@@ -27,11 +27,13 @@ type architecture struct {
 }
 
 var architectures = map[string]architecture{
-	"llama":  {},
-	"qwen2":  {neoxRoPE: true},
-	"qwen3":  {neoxRoPE: true},
-	"phi3":   {neoxRoPE: true, fusedGateUp: true},
-	"gemma2": {neoxRoPE: true, gemma: true, globalEvery: 2, window: 4096, attnSoftCap: 50, logitSoftCap: 30, layers27B: 46},
+	"llama": {},
+	"qwen2": {neoxRoPE: true},
+	"qwen3": {neoxRoPE: true},
+	"phi3":  {neoxRoPE: true, fusedGateUp: true},
+	"gemma2": {
+		neoxRoPE: true, gemma: true, globalEvery: 2, window: 4096, attnSoftCap: 50, logitSoftCap: 30, layers27B: 46,
+	},
 	"gemma3": {neoxRoPE: true, gemma: true, globalEvery: 6, windowRoPEBase: 10000, layers27B: 62},
 }
 
@@ -74,7 +76,8 @@ func (md metadata) float(key string, fallback float64) float64 {
 // do not describe completely.
 func ConfigOf(f *gguf.File) (Config, error) {
 	c, v, err := readArchitecture(f)
-	if err == nil && (v.gemma || v.fusedGateUp || v.rope.unrotated != 0 || v.rope.scale != 1 || v.rope.attnFactor != 1) {
+	if err == nil && (v.gemma || v.fusedGateUp || v.rope.unrotated != 0 || v.rope.scale != 1 ||
+		v.rope.attnFactor != 1) {
 		err = fmt.Errorf("model: %w: this %s model supports inference only; "+
 			"train a llama, qwen2 or qwen3 model without RoPE scaling", ErrFormat, f.Values["general.architecture"])
 	}

@@ -23,7 +23,9 @@ func bytesOf(t testing.TB, m modeltest.Model) []byte {
 }
 
 func narrow(family string, typ gguf.Type) modeltest.Model {
-	return modeltest.Model{Family: family, Dim: 32, Hidden: 32, Layers: 2, Heads: 2, KVHeads: 1, Head: 16, Vocab: 260, Type: typ}
+	return modeltest.Model{
+		Family: family, Dim: 32, Hidden: 32, Layers: 2, Heads: 2, KVHeads: 1, Head: 16, Vocab: 260, Type: typ,
+	}
 }
 
 // TestPrefillMatchesDecode compares the logits of a prompt in batches and token by token. The last batch has a single

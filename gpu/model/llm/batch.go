@@ -125,7 +125,8 @@ func (b *Batch) pagedAttention(l int, q, k, v tensor.Tensor, chunks []Chunk) ten
 			b.ops.AppendKV(keys, values, k.Slice(row+i, n), v.Slice(row+i, n), pos%pageSize)
 		}
 		n, pageTable := len(c.Tokens), b.pageTables.Slice(tableStart, len(c.Pages))
-		b.ops.PagedAttention(attended.Slice(row, n), q.Slice(row, n), pages, pageTable, c.Position, b.attentionOptions(l))
+		b.ops.PagedAttention(attended.Slice(row, n), q.Slice(row, n), pages, pageTable, c.Position,
+			b.attentionOptions(l))
 		row, tableStart = row+n, tableStart+len(c.Pages)
 	}
 	return attended

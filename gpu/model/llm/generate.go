@@ -9,7 +9,10 @@ import (
 // Generate continues prompt until the sequence has steps tokens, including the prompt, or the model emits a stop
 // token. It calls emit with the text of each token and the sequence length so far, and returns the number of
 // generated tokens.
-func Generate(m *Model, t *tokenizer.Tokenizer, prompt string, steps int, params SamplingParams, emit func(piece string, done int) error) (int, error) {
+func Generate(
+	m *Model, t *tokenizer.Tokenizer, prompt string, steps int, params SamplingParams,
+	emit func(piece string, done int) error,
+) (int, error) {
 	if steps <= 0 || steps > m.maxTokens {
 		steps = m.maxTokens
 	}

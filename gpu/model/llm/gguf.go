@@ -158,7 +158,9 @@ func (ld *ggufLoader) load(name string, shape ...int) (o kernel.Operand) {
 		size *= d
 	}
 	if o.Buffer, ld.err = ld.dev.Alloc(size); ld.err == nil {
-		ld.err = ld.file.Stream(t, kernel.F32, func(off uint64, p []byte) error { return ld.dev.Write(o.Buffer, off, p) })
+		ld.err = ld.file.Stream(t, kernel.F32, func(off uint64, p []byte) error {
+			return ld.dev.Write(o.Buffer, off, p)
+		})
 	}
 	return o
 }

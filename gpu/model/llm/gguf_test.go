@@ -21,7 +21,8 @@ import (
 )
 
 func loadFile(t testing.TB, b []byte, steps int) (*llm.Model, error) {
-	return llm.LoadInput(modeltest.NewDevice(t, b), "model", io.NewSectionReader(bytes.NewReader(b), 0, int64(len(b))), steps)
+	return llm.LoadInput(modeltest.NewDevice(t, b), "model",
+		io.NewSectionReader(bytes.NewReader(b), 0, int64(len(b))), steps)
 }
 
 // TestGGUF checks that F32 weights reproduce the output of llama2.c, and that smaller types mostly choose the same
@@ -39,10 +40,11 @@ func TestGGUF(t *testing.T) {
 			t.Fatal(err)
 		}
 		var got strings.Builder
-		if _, err := llm.Generate(m, m.Tokenizer, strings.TrimSuffix(string(prompt), "\n"), 200, llm.SamplingParams{}, func(piece string, _ int) error {
-			got.WriteString(piece)
-			return nil
-		}); err != nil || got.String()+"\n" != string(want) {
+		if _, err := llm.Generate(m, m.Tokenizer, strings.TrimSuffix(string(prompt), "\n"), 200, llm.SamplingParams{},
+			func(piece string, _ int) error {
+				got.WriteString(piece)
+				return nil
+			}); err != nil || got.String()+"\n" != string(want) {
 			t.Errorf("F32 wrote %v\n%s\nwant:\n%s", err, got.String(), want)
 		}
 		for typ, least := range map[gguf.Type]float64{gguf.F16: 0.98, gguf.Q8: 0.9, gguf.Q4: 0.6} {
@@ -82,22 +84,27 @@ func TestRefusesGGUF(t *testing.T) {
 		values map[string]any
 		want   string
 	}{
-		"another family":     {map[string]any{"general.architecture": "gemma"}, `"gemma"`},
-		"no family":          {map[string]any{"general.architecture": nil}, "general.architecture"},
-		"no heads":           {map[string]any{"llama.attention.head_count": int64(0)}, "dimension 0"},
-		"heads of one":       {map[string]any{"llama.attention.key_length": int64(1)}, "heads of size 1"},
-		"too many layers":    {map[string]any{"llama.block_count": int64(5000)}, "5000 layers"},
-		"more layers":        {map[string]any{"llama.block_count": int64(2)}, "blk.1.attn_norm.weight"},
-		"another width":      {map[string]any{"llama.feed_forward_length": int64(64)}, "blk.0.ffn_gate.weight"},
-		"scaled positions":   {map[string]any{"llama.rope.scaling.type": "dynamic"}, `"dynamic"`},
-		"more than a head":   {map[string]any{"llama.rope.dimension_count": int64(10)}, "RoPE dimension 10 for heads of size 8"},
-		"experts":            {map[string]any{"llama.expert_count": int64(8)}, "8 experts"},
-		"a later part":       {map[string]any{"split.no": int64(1), "split.count": int64(2)}, "part 2 of 2, want part 1"},
+		"another family":   {map[string]any{"general.architecture": "gemma"}, `"gemma"`},
+		"no family":        {map[string]any{"general.architecture": nil}, "general.architecture"},
+		"no heads":         {map[string]any{"llama.attention.head_count": int64(0)}, "dimension 0"},
+		"heads of one":     {map[string]any{"llama.attention.key_length": int64(1)}, "heads of size 1"},
+		"too many layers":  {map[string]any{"llama.block_count": int64(5000)}, "5000 layers"},
+		"more layers":      {map[string]any{"llama.block_count": int64(2)}, "blk.1.attn_norm.weight"},
+		"another width":    {map[string]any{"llama.feed_forward_length": int64(64)}, "blk.0.ffn_gate.weight"},
+		"scaled positions": {map[string]any{"llama.rope.scaling.type": "dynamic"}, `"dynamic"`},
+		"more than a head": {
+			map[string]any{"llama.rope.dimension_count": int64(10)}, "RoPE dimension 10 for heads of size 8",
+		},
+		"experts": {map[string]any{"llama.expert_count": int64(8)}, "8 experts"},
+		"a later part": {
+			map[string]any{"split.no": int64(1), "split.count": int64(2)}, "part 2 of 2, want part 1",
+		},
 		"no vocabulary":      {map[string]any{"tokenizer.ggml.tokens": nil}, "tokenizer.ggml.tokens"},
 		"a vocabulary short": {map[string]any{"tokenizer.ggml.tokens": []string{"a"}}, "it has 1 tokens"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if _, err := loadFile(t, randomGGUF(t, "llama", tc.values), 3); !errors.Is(err, llm.ErrFormat) || !strings.Contains(err.Error(), tc.want) {
+			if _, err := loadFile(t, randomGGUF(t, "llama", tc.values), 3); !errors.Is(err, llm.ErrFormat) ||
+				!strings.Contains(err.Error(), tc.want) {
 				t.Errorf("LoadInput = %v, want %s", err, tc.want)
 			}
 		})
@@ -110,9 +117,11 @@ func randomGGUF(t testing.TB, family string, change map[string]any) []byte {
 	t.Helper()
 	const dim, hidden, heads, kv, head, pieces = 32, 96, 4, 2, 8, 256
 	values := map[string]any{"general.architecture": family, family + ".rope.freq_base": 500.0,
-		family + ".attention.layer_norm_rms_epsilon": 1e-6, "tokenizer.ggml.model": "gpt2", "tokenizer.ggml.pre": "qwen2",
+		family + ".attention.layer_norm_rms_epsilon": 1e-6, "tokenizer.ggml.model": "gpt2",
+		"tokenizer.ggml.pre":    "qwen2",
 		"tokenizer.ggml.tokens": tokenizer.Bytes(), "tokenizer.ggml.merges": []string{}}
-	for name, v := range map[string]int64{"embedding_length": dim, "feed_forward_length": hidden, "block_count": 1, "context_length": 64,
+	for name, v := range map[string]int64{"embedding_length": dim, "feed_forward_length": hidden, "block_count": 1,
+		"context_length":       64,
 		"attention.head_count": heads, "attention.head_count_kv": kv} {
 		values[family+"."+name] = v
 	}
@@ -222,7 +231,9 @@ func TestAdapt(t *testing.T) {
 		return ids, nil
 	}
 	tensor := func(rows, columns int) lora.Tensor {
-		return lora.Tensor{Rows: rows, Columns: columns, Data: modeltest.Pack(gguf.F32, slices.Repeat([]float32{0.5}, rows*columns))}
+		return lora.Tensor{
+			Rows: rows, Columns: columns, Data: modeltest.Pack(gguf.F32, slices.Repeat([]float32{0.5}, rows*columns)),
+		}
 	}
 	const name = "blk.0.ffn_down.weight.lora_"
 	plain, _ := write(nil)
@@ -231,8 +242,12 @@ func TestAdapt(t *testing.T) {
 		want    string
 	}{
 		"for this model": {map[string]lora.Tensor{name + "a": tensor(2, 96), name + "b": tensor(32, 2)}, ""},
-		"another width":  {map[string]lora.Tensor{name + "a": tensor(2, 95), name + "b": tensor(32, 2)}, "does not fit this model"},
-		"another rank":   {map[string]lora.Tensor{name + "a": tensor(3, 96), name + "b": tensor(32, 3)}, "does not fit this model"},
+		"another width": {
+			map[string]lora.Tensor{name + "a": tensor(2, 95), name + "b": tensor(32, 2)}, "does not fit this model",
+		},
+		"another rank": {
+			map[string]lora.Tensor{name + "a": tensor(3, 96), name + "b": tensor(32, 3)}, "does not fit this model",
+		},
 		"half of a pair": {map[string]lora.Tensor{name + "a": tensor(2, 96)}, "does not fit this model"},
 		"more layers":    {map[string]lora.Tensor{"blk.1.ffn_down.weight.lora_a": tensor(2, 96)}, "1 of its tensors"},
 	} {
@@ -348,7 +363,8 @@ func (p *referenceModel) next(token int) int32 {
 		}
 	}
 	n := p.norm("blk.0.attn_norm", x)
-	q, k, v := p.applyRoPE("blk.0.attn_q_norm", p.linear("blk.0.attn_q", n)), p.applyRoPE("blk.0.attn_k_norm", p.linear("blk.0.attn_k", n)), p.linear("blk.0.attn_v", n)
+	q, k, v := p.applyRoPE("blk.0.attn_q_norm", p.linear("blk.0.attn_q", n)),
+		p.applyRoPE("blk.0.attn_k_norm", p.linear("blk.0.attn_k", n)), p.linear("blk.0.attn_v", n)
 	p.keys, p.values = append(p.keys, k), append(p.values, v)
 	add(p.linear("blk.0.attn_output", p.attend(q)))
 	n = p.norm("blk.0.ffn_norm", x)

@@ -35,7 +35,9 @@ func randomWeights(c Config) [][]float32 {
 // values.
 func file(c Config, version, group int, w [][]float32) []byte {
 	vocab := int32(c.Vocab)
-	head := []int32{int32(c.Dim), int32(c.Hidden), int32(c.Layers), int32(c.Heads), int32(c.KVHeads), vocab, int32(c.Context)}
+	head := []int32{
+		int32(c.Dim), int32(c.Hidden), int32(c.Layers), int32(c.Heads), int32(c.KVHeads), vocab, int32(c.Context),
+	}
 	if version == 0 {
 		head[5] = -vocab // A negative size means that the LM head is not tied.
 		b, _ := binary.Append(nil, binary.LittleEndian, head)
@@ -147,7 +149,8 @@ func TestRefusesVersions(t *testing.T) {
 			b := tc.change(bytes.Clone(good))
 			s := gpu.New(cpu.New(0), 0).Session(0, kernel.Reference{})
 			defer s.Close()
-			if _, err := Load(s, bytes.NewReader(b), int64(len(b)), 0); !errors.Is(err, ErrFormat) || !strings.Contains(err.Error(), tc.want) {
+			if _, err := Load(s, bytes.NewReader(b), int64(len(b)), 0); !errors.Is(err, ErrFormat) ||
+				!strings.Contains(err.Error(), tc.want) {
 				t.Errorf("Load = %v, want %q", err, tc.want)
 			}
 		})

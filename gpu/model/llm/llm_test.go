@@ -72,10 +72,11 @@ func TestGreedy(t *testing.T) {
 			}
 			m, tok := load(t, dir, 200)
 			var got strings.Builder
-			wrote, err := llm.Generate(m, tok, strings.TrimSuffix(string(prompt), "\n"), 200, llm.SamplingParams{}, func(piece string, _ int) error {
-				got.WriteString(piece)
-				return nil
-			})
+			wrote, err := llm.Generate(m, tok, strings.TrimSuffix(string(prompt), "\n"), 200, llm.SamplingParams{},
+				func(piece string, _ int) error {
+					got.WriteString(piece)
+					return nil
+				})
 			got.WriteByte('\n')
 			if err != nil || got.String() != string(want) {
 				t.Errorf("wrote %d tokens, %v:\n%s\nwant:\n%s", wrote, err, got.String(), want)
@@ -89,10 +90,11 @@ func TestSeedsRepeatAndDiffer(t *testing.T) {
 	write := func(seed uint64) string {
 		m, tok := load(t, dir, 40)
 		var got strings.Builder
-		llm.Generate(m, tok, "Once", 40, llm.SamplingParams{Temperature: 1, TopP: 0.9, Seed: seed}, func(piece string, _ int) error {
-			got.WriteString(piece)
-			return nil
-		})
+		llm.Generate(m, tok, "Once", 40, llm.SamplingParams{Temperature: 1, TopP: 0.9, Seed: seed},
+			func(piece string, _ int) error {
+				got.WriteString(piece)
+				return nil
+			})
 		return got.String()
 	}
 	if a, b, c := write(1), write(1), write(2); a != b || a == c {
@@ -159,7 +161,8 @@ func TestBadFiles(t *testing.T) {
 		}
 	}
 	for name, b := range map[string][]byte{
-		"empty": nil, "cut short": {1, 0, 0, 0, 9}, "negative": {1, 0, 0, 0, 0, 0, 0, 0, 255, 255, 255, 255}, "cut piece": {1, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 'a'},
+		"empty": nil, "cut short": {1, 0, 0, 0, 9}, "negative": {1, 0, 0, 0, 0, 0, 0, 0, 255, 255, 255, 255},
+		"cut piece": {1, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 'a'},
 	} {
 		if _, err := tokenizer.Read(bytes.NewReader(b), 1); !errors.Is(err, llm.ErrFormat) {
 			t.Errorf("tokenizer %s: %v, want ErrFormat", name, err)
@@ -178,7 +181,8 @@ func FuzzFiles(f *testing.F) {
 		if m, err := llm.Load(s, bytes.NewReader(b), int64(len(b)), 3); err == nil {
 			m.Next([]int32{1}, llm.SamplingParams{})
 		}
-		if m, err := llm.LoadInput(modeltest.Device{Session: s, Input: b}, "model", io.NewSectionReader(bytes.NewReader(b), 0, int64(len(b))), 3); err == nil {
+		if m, err := llm.LoadInput(modeltest.Device{Session: s, Input: b},
+			"model", io.NewSectionReader(bytes.NewReader(b), 0, int64(len(b))), 3); err == nil {
 			m.Next([]int32{1}, llm.SamplingParams{})
 		}
 		tok, err := tokenizer.Read(bytes.NewReader(b), 40)

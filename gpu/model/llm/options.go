@@ -22,19 +22,23 @@ type Options struct {
 
 // ParseOptions defines the flags of the generate module in set, and parses args.
 func ParseOptions(set *flag.FlagSet, args []string) (o Options, err error) {
-	set.Func("prompt", "text to continue (repeatable); runs before the lines of the prompts input", func(s string) error {
-		o.Prompts = append(o.Prompts, s)
-		return nil
-	})
+	set.Func("prompt", "text to continue (repeatable); runs before the lines of the prompts input",
+		func(s string) error {
+			o.Prompts = append(o.Prompts, s)
+			return nil
+		})
 	set.BoolVar(&o.Chat, "chat", false, "apply the model's chat template to each prompt, and print only the reply")
 	set.StringVar(&o.System, "system", "", "system message; implies -chat")
-	set.IntVar(&o.Steps, "steps", 256, "maximum number of tokens, including the prompt; 0 means the model's full context")
+	set.IntVar(&o.Steps, "steps", 256,
+		"maximum number of tokens, including the prompt; 0 means the model's full context")
 	temperature := set.Float64("temperature", 1, "sampling temperature; 0 selects greedy decoding")
 	seed := set.Uint64("seed", 1, "random seed for sampling")
 	if err = set.Parse(args); err == nil && (set.NArg() > 0 || o.Steps < 0 || *temperature < 0) {
 		err = errors.New("only flags are accepted, and their values must not be negative")
 	}
-	o.Chat, o.Choice = o.Chat || o.System != "", SamplingParams{Temperature: float32(*temperature), TopP: 0.9, Seed: *seed}
+	o.Chat, o.Choice = o.Chat || o.System != "", SamplingParams{
+		Temperature: float32(*temperature), TopP: 0.9, Seed: *seed,
+	}
 	return o, err
 }
 

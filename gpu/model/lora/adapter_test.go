@@ -14,7 +14,8 @@ import (
 func written(t testing.TB) (*lora.Adapter, []byte) {
 	t.Helper()
 	a := &lora.Adapter{Rank: 1, Alpha: 0.5, Tensors: map[string]lora.Tensor{
-		"w.lora_a": {Rows: 1, Columns: 2, Data: make([]byte, 8)}, "w.lora_b": {Rows: 3, Columns: 1, Data: bytes.Repeat([]byte{1}, 12)}}}
+		"w.lora_a": {Rows: 1, Columns: 2, Data: make([]byte, 8)},
+		"w.lora_b": {Rows: 3, Columns: 1, Data: bytes.Repeat([]byte{1}, 12)}}}
 	var b bytes.Buffer
 	if err := a.Write(&b); err != nil {
 		t.Fatal(err)
@@ -50,7 +51,8 @@ func TestRejectsInvalidFiles(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := strings.Replace(string(good), tc.old, tc.new, 1)
-			if _, err := lora.Read(strings.NewReader(b)); !errors.Is(err, lora.ErrFormat) || !strings.Contains(err.Error(), tc.want) {
+			if _, err := lora.Read(strings.NewReader(b)); !errors.Is(err, lora.ErrFormat) ||
+				!strings.Contains(err.Error(), tc.want) {
 				t.Errorf("Read = %v, want %q", err, tc.want)
 			}
 		})

@@ -29,7 +29,9 @@ type Model struct {
 
 // Small returns the smallest model whose rows fit the blocks of every tensor type.
 func Small(family string, typ gguf.Type) Model {
-	return Model{Family: family, Dim: 256, Hidden: 512, Layers: 2, Heads: 4, KVHeads: 2, Head: 64, Vocab: 512, Type: typ}
+	return Model{
+		Family: family, Dim: 256, Hidden: 512, Layers: 2, Heads: 4, KVHeads: 2, Head: 64, Vocab: 512, Type: typ,
+	}
 }
 
 // Write writes the model, split over the given files.
@@ -57,9 +59,12 @@ func (m Model) values() map[string]any {
 	}
 	short := map[string]any{"general.architecture": m.Family, ".attention.layer_norm_rms_epsilon": 1e-5,
 		"tokenizer.ggml.model": "llama", "tokenizer.ggml.tokens": pieces, "tokenizer.ggml.token_type": kinds,
-		"tokenizer.ggml.scores": make([]float64, m.Vocab), "tokenizer.ggml.bos_token_id": 1, "tokenizer.ggml.eos_token_id": 2,
-		".embedding_length": m.Dim, ".feed_forward_length": m.Hidden, ".block_count": m.Layers, ".context_length": 4096,
-		".attention.head_count": m.Heads, ".attention.head_count_kv": m.KVHeads, ".attention.key_length": m.Head, ".attention.value_length": m.Head}
+		"tokenizer.ggml.scores": make([]float64, m.Vocab), "tokenizer.ggml.bos_token_id": 1,
+		"tokenizer.ggml.eos_token_id": 2,
+		".embedding_length":           m.Dim, ".feed_forward_length": m.Hidden, ".block_count": m.Layers,
+		".context_length":       4096,
+		".attention.head_count": m.Heads, ".attention.head_count_kv": m.KVHeads, ".attention.key_length": m.Head,
+		".attention.value_length": m.Head}
 	maps.Copy(short, m.Values)
 	values := map[string]any{}
 	for name, v := range short {
@@ -76,14 +81,19 @@ func (m Model) values() map[string]any {
 
 func (m Model) tensors() (parts []gguf.Part) {
 	vector := func(name string, n int) {
-		parts = append(parts, gguf.Part{Name: name, Shape: []uint64{uint64(n)}, Data: Pack(gguf.F32, randomVector(name, n))})
+		parts = append(parts, gguf.Part{
+			Name: name, Shape: []uint64{uint64(n)}, Data: Pack(gguf.F32, randomVector(name, n)),
+		})
 	}
 	matrix := func(name string, in, out int, fine bool) {
 		typ := m.Type
 		if fine && m.Mixed {
 			typ = gguf.Q6K
 		}
-		parts = append(parts, gguf.Part{Name: name + ".weight", Type: typ, Shape: []uint64{uint64(in), uint64(out)}, Data: random(sourceOf(name), typ, in, out)})
+		parts = append(parts, gguf.Part{
+			Name: name + ".weight", Type: typ, Shape: []uint64{uint64(in), uint64(out)},
+			Data: random(sourceOf(name), typ, in, out),
+		})
 	}
 	matrix("token_embd", m.Dim, m.Vocab, m.Shared)
 	vector("output_norm.weight", m.Dim)
@@ -154,8 +164,10 @@ var blockScales = map[gguf.Type]struct {
 	at              int
 	stddev, minimum float32
 }{
-	gguf.Q4: {0, 4.6, 0}, gguf.Q41: {0, 4.6, -7.5}, gguf.Q50: {0, 9, 0}, gguf.Q51: {0, 9, -15.5}, gguf.Q8: {0, 74, 0}, gguf.IQ4NL: {0, 67, 0},
-	gguf.Q2K: {80, 14, 1.5}, gguf.Q3K: {108, 43, 0}, gguf.Q4K: {0, 260, 7.5}, gguf.Q5K: {0, 530, 15.5}, gguf.Q6K: {208, 1370, 0}, gguf.IQ4XS: {0, 1240, 0},
+	gguf.Q4: {0, 4.6, 0}, gguf.Q41: {0, 4.6, -7.5}, gguf.Q50: {0, 9, 0}, gguf.Q51: {0, 9, -15.5}, gguf.Q8: {0, 74, 0},
+	gguf.IQ4NL: {0, 67, 0},
+	gguf.Q2K:   {80, 14, 1.5}, gguf.Q3K: {108, 43, 0}, gguf.Q4K: {0, 260, 7.5}, gguf.Q5K: {0, 530, 15.5},
+	gguf.Q6K: {208, 1370, 0}, gguf.IQ4XS: {0, 1240, 0},
 }
 
 // random returns a random matrix that preserves the variance of its input.

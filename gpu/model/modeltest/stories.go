@@ -80,7 +80,8 @@ func Stories(t testing.TB, dir string, typ gguf.Type) []byte {
 	}
 	var head [7]int32
 	binary.Decode(b, binary.LittleEndian, &head)
-	dim, hidden, layers, heads, kv, pieces := int(head[0]), int(head[1]), int(head[2]), int(head[3]), int(head[4]), int(head[5])
+	dim, hidden, layers, heads, kv, pieces := int(head[0]), int(head[1]), int(head[2]), int(head[3]),
+		int(head[4]), int(head[5])
 	all := make([]float32, len(b)/4-7)
 	binary.Decode(b[28:], binary.LittleEndian, all)
 	var parts []gguf.Part
@@ -150,7 +151,9 @@ func vocabulary(t testing.TB, dir string, n int) map[string]any {
 		kinds = append(kinds, kind)
 		b = b[8+size:]
 	}
-	return map[string]any{"tokenizer.ggml.model": "llama", "tokenizer.ggml.tokens": pieces, "tokenizer.ggml.scores": scores,
+	return map[string]any{"tokenizer.ggml.model": "llama", "tokenizer.ggml.tokens": pieces,
+		"tokenizer.ggml.scores": scores,
 		// This model ends a text with its BOS token.
-		"tokenizer.ggml.token_type": kinds, "tokenizer.ggml.bos_token_id": int64(1), "tokenizer.ggml.eos_token_id": int64(1)}
+		"tokenizer.ggml.token_type": kinds, "tokenizer.ggml.bos_token_id": int64(1),
+		"tokenizer.ggml.eos_token_id": int64(1)}
 }

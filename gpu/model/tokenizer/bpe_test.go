@@ -52,7 +52,9 @@ func TestPreTokenizerMatchesQwen(t *testing.T) {
 		n := tok.firstWordLen(text)
 		got, text = append(got, text[:n]), text[n:]
 	}
-	if want := []string{"Hello", " world", "'s", " ", "1", "2", "3", "4", "5", " test", "!!\n\n", " ", " x"}; !slices.Equal(got, want) {
+	if want := []string{
+		"Hello", " world", "'s", " ", "1", "2", "3", "4", "5", " test", "!!\n\n", " ", " x",
+	}; !slices.Equal(got, want) {
 		t.Errorf("%q\nwant %q", got, want)
 	}
 }

@@ -113,7 +113,9 @@ func (t *Tokenizer) isSpecial(id int) bool {
 }
 
 // stopPieces end a text or a chat turn, even if the file does not mark them as such.
-var stopPieces = []string{"<|eot_id|>", "<|eom_id|>", "<|end_of_text|>", "<|im_end|>", "<|endoftext|>", "<|end|>", "<end_of_turn>"}
+var stopPieces = []string{
+	"<|eot_id|>", "<|eom_id|>", "<|end_of_text|>", "<|im_end|>", "<|endoftext|>", "<|end|>", "<end_of_turn>",
+}
 
 // readBoundaryTokens finds the BOS, EOS and other stop tokens.
 func (t *Tokenizer) readBoundaryTokens(f *gguf.File, kind string) error {
@@ -128,7 +130,8 @@ func (t *Tokenizer) readBoundaryTokens(f *gguf.File, kind string) error {
 			continue
 		}
 		if id < 0 || id >= int64(len(t.pieces)) {
-			return fmt.Errorf("tokenizer: %w: %s token %d is outside the vocabulary of %d", gguf.ErrFormat, name, id, len(t.pieces))
+			return fmt.Errorf("tokenizer: %w: %s token %d is outside the vocabulary of %d",
+				gguf.ErrFormat, name, id, len(t.pieces))
 		}
 		if name != "bos" || id < int64(len(t.tokenTypes)) && t.tokenTypes[id] == controlKind {
 			t.stopTokens = append(t.stopTokens, int32(id))
@@ -222,7 +225,8 @@ var preTokenizers = map[string]struct {
 // compilePattern returns a regular expression that matches the first word of a text.
 func compilePattern(words string) *regexp.Regexp {
 	const caseless = `\p{Lm}\p{Lo}\p{M}]`
-	return regexp.MustCompile(strings.NewReplacer("S", `\s\v\x{85}\p{Z}`, "U", `[\p{Lu}\p{Lt}`+caseless, "W", `[\p{Ll}`+caseless).Replace(`^(?:` + words + `)`))
+	return regexp.MustCompile(strings.NewReplacer("S", `\s\v\x{85}\p{Z}`, "U", `[\p{Lu}\p{Lt}`+caseless, "W",
+		`[\p{Ll}`+caseless).Replace(`^(?:` + words + `)`))
 }
 
 // loadByteLevelBPE keeps tokens and merges in the file's byte-level encoding, because decoding all of them for each
@@ -235,9 +239,11 @@ func (t *Tokenizer) loadByteLevelBPE(f *gguf.File, pieces []string) error {
 	name, _ := f.Values["tokenizer.ggml.pre"].(string)
 	pre, ok := preTokenizers[name]
 	if !ok {
-		return fmt.Errorf("tokenizer: %w: its pre-tokenizer is %q, want one of %v", gguf.ErrFormat, name, slices.Sorted(maps.Keys(preTokenizers)))
+		return fmt.Errorf("tokenizer: %w: its pre-tokenizer is %q, want one of %v",
+			gguf.ErrFormat, name, slices.Sorted(maps.Keys(preTokenizers)))
 	}
-	t.words, t.ignoreMerges, t.pieces, t.byteDecoder = compilePattern(pre.words), pre.ignoreMerges, pieces, map[rune]byte{}
+	t.words, t.ignoreMerges, t.pieces, t.byteDecoder = compilePattern(pre.words), pre.ignoreMerges,
+		pieces, map[rune]byte{}
 	t.splitsDigits = pre.words == smolWords
 	for id := len(pieces) - 1; id >= 0; id-- {
 		t.ids[pieces[id]] = int32(id)

@@ -50,7 +50,10 @@ func written(t *tokenizer.Tokenizer, text string) string {
 }
 
 func TestByteLevelBPE(t *testing.T) {
-	merges := []string{"h e", "l l", "he ll", "hell o", "Ġ w", "Ġ Ġ", "ĠĠ ĠĠ", "1 2", "3 4", "12 34", "Ċ Ċ", "' s", "Ã ¼", "a b", "b c", "a bc", "a B"}
+	merges := []string{
+		"h e", "l l", "he ll", "hell o", "Ġ w", "Ġ Ġ", "ĠĠ ĠĠ", "1 2", "3 4", "12 34", "Ċ Ċ", "' s", "Ã ¼", "a b",
+		"b c", "a bc", "a B",
+	}
 	for name, tc := range map[string]struct{ pre, text, want string }{
 		"nothing":                       {"qwen2", "", ""},
 		"in order of merges":            {"qwen2", "hello", "hello"},
@@ -149,7 +152,8 @@ func TestRejectsInvalidMetadata(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			values := maps.Clone(tc.from)
 			values["tokenizer.ggml."+tc.name] = tc.value
-			if _, err := fromMetadata(values); !errors.Is(err, gguf.ErrFormat) || !strings.Contains(err.Error(), tc.want) {
+			if _, err := fromMetadata(values); !errors.Is(err, gguf.ErrFormat) ||
+				!strings.Contains(err.Error(), tc.want) {
 				t.Errorf("Of = %v, want %s", err, tc.want)
 			}
 		})

@@ -21,7 +21,9 @@ func apiClient(account string) (*http.Client, error) {
 	}
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(pem)
-	return &http.Client{Timeout: requestTimeout, Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}}, nil
+	return &http.Client{
+		Timeout: requestTimeout, Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}},
+	}, nil
 }
 
 // unschedulable reports whether the Kubernetes node is cordoned, reading from the API server's cache. The token is

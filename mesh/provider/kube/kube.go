@@ -56,7 +56,9 @@ func Open(c Config) (s *Sensor, err error) {
 
 // Read implements provider.Sensor.
 func (s *Sensor) Read(ours []int) (reading policy.SensorReading, err error) {
-	reading = policy.SensorReading{Processes: policy.Unknown, Load: policy.Unknown, Celsius: policy.Unknown, Watts: policy.Unknown}
+	reading = policy.SensorReading{
+		Processes: policy.Unknown, Load: policy.Unknown, Celsius: policy.Unknown, Watts: policy.Unknown,
+	}
 	if s.cfg.Card != nil {
 		reading, err = s.cfg.Card.Read(ours)
 	}

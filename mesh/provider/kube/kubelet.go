@@ -29,7 +29,8 @@ func kubeletClient(socket string) *http.Client {
 // length.
 func listPods(c *http.Client) ([]byte, error) {
 	const head = 5
-	req, err := http.NewRequest("POST", "http://kubelet/v1.PodResourcesLister/List", bytes.NewReader(make([]byte, head)))
+	req, err := http.NewRequest("POST", "http://kubelet/v1.PodResourcesLister/List",
+		bytes.NewReader(make([]byte, head)))
 	if err != nil {
 		return nil, err
 	}
@@ -43,8 +44,10 @@ func listPods(c *http.Client) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if resp.Trailer.Get("Grpc-Status") != "0" || len(b) < head || b[0] != 0 || int(binary.BigEndian.Uint32(b[1:])) != len(b)-head {
-		return nil, fmt.Errorf("list pod resources: %.200s", cmp.Or(resp.Trailer.Get("Grpc-Message"), resp.Header.Get("Grpc-Message"), resp.Status))
+	if resp.Trailer.Get("Grpc-Status") != "0" || len(b) < head || b[0] != 0 ||
+		int(binary.BigEndian.Uint32(b[1:])) != len(b)-head {
+		return nil, fmt.Errorf("list pod resources: %.200s",
+			cmp.Or(resp.Trailer.Get("Grpc-Message"), resp.Header.Get("Grpc-Message"), resp.Status))
 	}
 	return b[head:], nil
 }
@@ -60,7 +63,8 @@ const (
 // be identified by UUID, such as MIG slices and dynamic claims.
 func isAllocated(list []byte, uuid string) bool {
 	nvidia := func(name []byte) bool {
-		return bytes.HasPrefix(name, []byte("nvidia.com/gpu")) || bytes.HasPrefix(name, []byte("nvidia.com/mig")) || string(name) == "gpu.nvidia.com"
+		return bytes.HasPrefix(name, []byte("nvidia.com/gpu")) || bytes.HasPrefix(name, []byte("nvidia.com/mig")) ||
+			string(name) == "gpu.nvidia.com"
 	}
 	for _, d := range fields(list, pods, containers, devices) {
 		for _, id := range fields(d, deviceIDs) {

@@ -12,7 +12,8 @@ func field(n protowire.Number, parts ...[]byte) []byte {
 }
 
 func podWith(resource, id string) []byte {
-	return field(pods, field(containers, field(devices, field(resourceName, []byte(resource)), field(deviceIDs, []byte(id)))))
+	return field(pods,
+		field(containers, field(devices, field(resourceName, []byte(resource)), field(deviceIDs, []byte(id)))))
 }
 
 func TestIsAllocated(t *testing.T) {

@@ -121,7 +121,8 @@ func copyWithProgress(ctx context.Context, w io.Writer, r io.Reader, report func
 func (e *Entry) Inputs(ctx context.Context) (inputs []client.Input, err error) {
 	for i, f := range e.Files {
 		now := f
-		if info, failed := os.Stat(f.Path); failed != nil || info.Size() != f.Size || info.ModTime().UnixNano() != f.Modified {
+		if info, failed := os.Stat(f.Path); failed != nil || info.Size() != f.Size ||
+			info.ModTime().UnixNano() != f.Modified {
 			now, err = hashFile(ctx, f.Path, func(string, int64, int64) {})
 		}
 		if err == nil && now.Hash != f.Hash {
@@ -130,7 +131,9 @@ func (e *Entry) Inputs(ctx context.Context) (inputs []client.Input, err error) {
 		if err != nil {
 			return nil, fmt.Errorf("%w; run meshctl models add FILE --name %s", err, e.Name)
 		}
-		inputs = append(inputs, client.Input{Name: llm.PartPath("model", i), Open: func() (io.ReadCloser, error) { return os.Open(f.Path) }})
+		inputs = append(inputs, client.Input{Name: llm.PartPath("model", i), Open: func() (io.ReadCloser, error) {
+			return os.Open(f.Path)
+		}})
 	}
 	return inputs, nil
 }
@@ -188,7 +191,9 @@ func (c Catalogue) Get(name string) (Entry, error) {
 	}
 	signed, err := record.Open[Entry](raw)
 	if err != nil || signed.By() != c.Key.ID() || signed.Value.Name != name {
-		return Entry{}, fmt.Errorf("model %s: %w with this home's key; add the model again, or run meshctl models rm %[1]s", name, record.ErrSignature)
+		return Entry{},
+			fmt.Errorf("model %s: %w with this home's key; add the model again, or run meshctl models rm %[1]s",
+				name, record.ErrSignature)
 	}
 	return signed.Value, nil
 }

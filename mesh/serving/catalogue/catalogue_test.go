@@ -29,8 +29,11 @@ func TestFetchResumesAndChecks(t *testing.T) {
 			w.WriteHeader(401)
 		case r.URL.Path == "/api/models/o/r":
 			fmt.Fprintf(w, `{"sha":"%040d","cardData":{"license":"mit"},"siblings":[{"rfilename":"README.md"}`, 0)
-			for _, name := range []string{"m-Q4_K_M", "m-BF16", "m-F16", "d/m-Q8_0-00002-of-00002", "d/m-Q8_0-00001-of-00002", "../m-Q2_K"} {
-				fmt.Fprintf(w, `,{"rfilename":"%s.gguf","lfs":{"sha256":"%x","size":8000}}`, name, sha256.Sum256(content))
+			for _, name := range []string{
+				"m-Q4_K_M", "m-BF16", "m-F16", "d/m-Q8_0-00002-of-00002", "d/m-Q8_0-00001-of-00002", "../m-Q2_K",
+			} {
+				fmt.Fprintf(w, `,{"rfilename":"%s.gguf","lfs":{"sha256":"%x","size":8000}}`,
+					name, sha256.Sum256(content))
 			}
 			fmt.Fprint(w, "]}")
 		case name == "m-F16.gguf":
@@ -52,7 +55,8 @@ func TestFetchResumesAndChecks(t *testing.T) {
 		t.Errorf("without a token: %v", err)
 	}
 	h.Token = "t"
-	for _, tc := range [][2]string{{"", "503"}, {"", "m-Q4_K_M.gguf mit"}, {"/m-Q4_K_M.gguf", "m-Q4_K_M.gguf mit"}, {":q8_0", "00001-of-00002.gguf mit"},
+	for _, tc := range [][2]string{{"", "503"}, {"", "m-Q4_K_M.gguf mit"}, {"/m-Q4_K_M.gguf", "m-Q4_K_M.gguf mit"},
+		{":q8_0", "00001-of-00002.gguf mit"},
 		{":F16", "checksum mismatch"}, {":Q2_K", "unsafe path"}, {":Q9", "m-BF16, m-F16"}} {
 		if got := fmt.Sprintln(h.Fetch(t.Context(), "hf:o/r"+tc[0])); !strings.Contains(got, tc[1]) {
 			t.Errorf("%q: %s, want %q", tc[0], got, tc[1])

@@ -62,7 +62,8 @@ func (h Hub) Fetch(ctx context.Context, name string) (path, licence string, err 
 		return "", "", err
 	}
 	defer r.Body.Close()
-	if err := json.NewDecoder(io.LimitReader(r.Body, 16<<20)).Decode(&repo); err != nil || !hexDigits.MatchString(repo.SHA) {
+	if err := json.NewDecoder(io.LimitReader(r.Body, 16<<20)).Decode(&repo); err != nil ||
+		!hexDigits.MatchString(repo.SHA) {
 		return "", "", errors.New("the hub returned an invalid file list")
 	}
 	files, err := selectModel(repo.Siblings, m[2])
@@ -86,7 +87,8 @@ func (h Hub) Fetch(ctx context.Context, name string) (path, licence string, err 
 // selectModel returns the parts of the single model whose file name ends in want.
 func selectModel(files []hubFile, want string) ([]hubFile, error) {
 	slices.SortFunc(files, func(a, b hubFile) int { return strings.Compare(a.Name, b.Name) })
-	ending := regexp.MustCompile(`(?i)(^|[-./_])` + regexp.QuoteMeta(strings.ToValidUTF8(partCount.ReplaceAllString(cmp.Or(want, "Q4_K_M"), ""), "")) + `$`)
+	ending := regexp.MustCompile(`(?i)(^|[-./_])` +
+		regexp.QuoteMeta(strings.ToValidUTF8(partCount.ReplaceAllString(cmp.Or(want, "Q4_K_M"), ""), "")) + `$`)
 	models := map[string][]hubFile{}
 	var all, fit []string
 	for _, f := range files {
@@ -107,7 +109,8 @@ func selectModel(files []hubFile, want string) ([]hubFile, error) {
 		fit = all
 	}
 	if len(fit) != 1 {
-		return nil, fmt.Errorf("%w: add :QUANTISATION to choose one of the repository's %d GGUF models: %.1000s", ErrNotFound, len(all), strings.Join(all, ", "))
+		return nil, fmt.Errorf("%w: add :QUANTISATION to choose one of the repository's %d GGUF models: %.1000s",
+			ErrNotFound, len(all), strings.Join(all, ", "))
 	}
 	return models[fit[0]], nil
 }

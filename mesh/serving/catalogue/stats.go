@@ -57,7 +57,9 @@ func (e *Entry) Stats(ctx context.Context, cl *client.Client) (Stats, error) {
 			case task.Receipt != nil && task.Receipt.Value.End.Paid():
 				// The manifest no longer exists after the job's retention period.
 				m, _ := cl.Manifest(ctx, task.Receipt.Value)
-				if i := slices.IndexFunc(m.Metrics, func(m record.Metric) bool { return m.Name == "tokens" && m.Value >= 1 && m.Value < 1e15 }); i >= 0 {
+				if i := slices.IndexFunc(m.Metrics, func(m record.Metric) bool {
+					return m.Name == "tokens" && m.Value >= 1 && m.Value < 1e15
+				}); i >= 0 {
 					s.add(task, m.Metrics[i].Value, job.Ended)
 				}
 			}
@@ -68,9 +70,12 @@ func (e *Entry) Stats(ctx context.Context, cl *client.Client) (Stats, error) {
 
 func (s *Stats) add(task wire.TaskInfo, tokens float64, at record.Millis) {
 	r := task.Receipt.Value
-	i := slices.IndexFunc(s.Figures, func(f DeviceStats) bool { return f.Device == r.Device.Model && f.Simulated == r.Device.Simulated })
+	i := slices.IndexFunc(s.Figures, func(f DeviceStats) bool {
+		return f.Device == r.Device.Model && f.Simulated == r.Device.Simulated
+	})
 	if i < 0 {
-		i, s.Figures = len(s.Figures), append(s.Figures, DeviceStats{Device: r.Device.Model, Simulated: r.Device.Simulated, At: at, Entry: task.Entry})
+		i, s.Figures = len(s.Figures), append(s.Figures,
+			DeviceStats{Device: r.Device.Model, Simulated: r.Device.Simulated, At: at, Entry: task.Entry})
 	}
 	f := &s.Figures[i]
 	f.Tokens += tokens
@@ -83,6 +88,7 @@ func (s *Stats) add(task wire.TaskInfo, tokens float64, at record.Millis) {
 // reads all weights and uses some fuel.
 func (e *Entry) Estimate(p record.Params, rate record.Amount) float64 {
 	const fuel = 350_000
-	picos := kernel.Reference{FLOPS: p.FLOPS, Bandwidth: p.Bandwidth}.Picoseconds(kernel.Cost{FLOP: 2 * e.Weights, Bytes: e.Size()})
+	picos := kernel.Reference{FLOPS: p.FLOPS,
+		Bandwidth: p.Bandwidth}.Picoseconds(kernel.Cost{FLOP: 2 * e.Weights, Bytes: e.Size()})
 	return apikey.Price(1e6*(record.Work(picos/1000)+p.GuestWork(fuel)), min(rate, p.Reserve)).Credits()
 }

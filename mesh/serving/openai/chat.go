@@ -53,7 +53,9 @@ func (a API) chat(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	q.MaxTokens = cmp.Or(q.MaxCompletionTokens, q.MaxTokens)
-	c := completion{options: q.options, id: "chatcmpl-" + rand.Text(), kind: "chat.completion", tools: tools, render: q.render}
+	c := completion{
+		options: q.options, id: "chatcmpl-" + rand.Text(), kind: "chat.completion", tools: tools, render: q.render,
+	}
 	if q.Stream {
 		c.kind += ".chunk"
 	}
@@ -78,7 +80,8 @@ func (q *chatRequest) request() (r protocol.Request, err error) {
 	case f.Type == "json_schema" && len(f.JSONSchema.Schema) > 0:
 		r.Schema = f.JSONSchema.Schema
 	case f.Type != "" && f.Type != "text":
-		return r, invalid("response_format", "the type must be text, json_object, or json_schema with json_schema.schema")
+		return r, invalid("response_format",
+			"the type must be text, json_object, or json_schema with json_schema.schema")
 	}
 	r.Messages, r.Time = encode(q.Messages), time.Now().Unix()
 	return r, checkRange("top_logprobs", q.TopLogprobs, 0, 20)

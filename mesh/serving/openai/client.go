@@ -39,7 +39,8 @@ func (c Client) Chat(ctx context.Context, fields map[string]any, onText func(str
 	if err != nil {
 		return Answer{}, err
 	}
-	q, err := http.NewRequestWithContext(ctx, http.MethodPost, strings.TrimSuffix(c.URL, "/")+"/chat/completions", bytes.NewReader(b))
+	q, err := http.NewRequestWithContext(ctx, http.MethodPost, strings.TrimSuffix(c.URL, "/")+"/chat/completions",
+		bytes.NewReader(b))
 	if err != nil {
 		return Answer{}, err
 	}

@@ -125,7 +125,10 @@ func (c *completion) body(usage bool, parts ...delta) object {
 			choices[i]["finish_reason"] = p.finish
 		}
 	}
-	body := object{"id": c.id, "object": c.kind, "created": c.created, "model": c.Model, "system_fingerprint": c.fingerprint, "choices": choices}
+	body := object{
+		"id": c.id, "object": c.kind, "created": c.created, "model": c.Model, "system_fingerprint": c.fingerprint,
+		"choices": choices,
+	}
 	if usage {
 		body["usage"] = c.usage()
 	}

@@ -52,10 +52,15 @@ func (a API) embed(w http.ResponseWriter, r *http.Request) error {
 			if err != nil {
 				return err
 			}
-			data[ev.Index], tokens, left = object{"object": "embedding", "index": ev.Index, "embedding": v}, tokens+ev.Prompt, left-1
+			data[ev.Index], tokens, left = object{
+				"object": "embedding", "index": ev.Index, "embedding": v,
+			}, tokens+ev.Prompt, left-1
 		}
 	}
-	web.JSON(w, 200, object{"object": "list", "model": q.Model, "data": data, "usage": object{"prompt_tokens": tokens, "total_tokens": tokens, "cost": cost.Credits()}})
+	web.JSON(w, 200, object{
+		"object": "list", "model": q.Model, "data": data,
+		"usage": object{"prompt_tokens": tokens, "total_tokens": tokens, "cost": cost.Credits()},
+	})
 	return nil
 }
 

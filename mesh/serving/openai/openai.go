@@ -55,7 +55,11 @@ func (a API) Mount(s *web.Server) {
 		s.Handle(pattern, web.Keyed, a.withErrors(h))
 	}
 	s.Handle("/", web.Public, a.withErrors(func(_ http.ResponseWriter, r *http.Request) error {
-		return &web.Error{Status: 404, Code: "unknown_url", Message: fmt.Sprintf("no route for %.10s %.80s; the base URL must end in /v1, and /openapi.yaml lists the routes", r.Method, r.URL.Path)}
+		return &web.Error{
+			Status: 404, Code: "unknown_url",
+			Message: fmt.Sprintf("no route for %.10s %.80s; the base URL must end in /v1, and /openapi.yaml lists the routes",
+				r.Method, r.URL.Path),
+		}
 	}))
 	html := page
 	if s.NeedsKeys() {
@@ -88,13 +92,24 @@ func (a API) httpError(r *http.Request, err error) (e *web.Error) {
 	case errors.As(err, &e):
 		return e
 	case errors.Is(err, catalogue.ErrNotFound):
-		return &web.Error{Status: 404, Code: "model_not_found", Param: "model", Message: err.Error() + "; GET /v1/models lists the available models"}
+		return &web.Error{
+			Status: 404, Code: "model_not_found", Param: "model",
+			Message: err.Error() + "; GET /v1/models lists the available models",
+		}
 	case errors.Is(err, replica.ErrTooLarge):
-		return &web.Error{Status: 400, Code: "context_length_exceeded", Message: fmt.Sprintf("the prompt exceeds %d KiB; shorten it", replica.MaxRequest>>10)}
+		return &web.Error{
+			Status: 400, Code: "context_length_exceeded",
+			Message: fmt.Sprintf("the prompt exceeds %d KiB; shorten it", replica.MaxRequest>>10),
+		}
 	case errors.Is(err, replica.ErrFull):
-		return &web.Error{Status: 429, Code: "rate_limit_exceeded", Message: "too many of your requests are queued for this model; try again in a second"}
+		return &web.Error{
+			Status: 429, Code: "rate_limit_exceeded",
+			Message: "too many of your requests are queued for this model; try again in a second",
+		}
 	case errors.Is(err, apikey.ErrCap):
-		return &web.Error{Status: 429, Code: "insufficient_quota", Message: err.Error() + "; ask the server's operator for a new key"}
+		return &web.Error{
+			Status: 429, Code: "insufficient_quota", Message: err.Error() + "; ask the server's operator for a new key",
+		}
 	case context.Cause(r.Context()) == http.ErrServerClosed:
 		err = errors.New("the server is shutting down; try again")
 	// The client never sees this status, and metrics must not count it as a server error.
@@ -120,7 +135,10 @@ func eventError(ev replica.Event) error {
 }
 
 func invalid(param, format string, args ...any) error {
-	return &web.Error{Status: 400, Code: "invalid_value", Param: param, Message: strings.TrimPrefix(param+": ", ": ") + fmt.Sprintf(format, args...)}
+	return &web.Error{
+		Status: 400, Code: "invalid_value", Param: param,
+		Message: strings.TrimPrefix(param+": ", ": ") + fmt.Sprintf(format, args...),
+	}
 }
 
 func (a API) model(r *http.Request, name string) (*catalogue.Entry, error) {
@@ -128,7 +146,11 @@ func (a API) model(r *http.Request, name string) (*catalogue.Entry, error) {
 		return nil, invalid("model", "a model is required; GET /v1/models lists them")
 	}
 	if !web.KeyOf(r).Allows(name) {
-		return nil, &web.Error{Status: 403, Code: "model_not_allowed", Param: "model", Message: fmt.Sprintf("this API key may not use %.100q; GET /v1/models lists the models that it may use", name)}
+		return nil, &web.Error{
+			Status: 403, Code: "model_not_allowed", Param: "model",
+			Message: fmt.Sprintf("this API key may not use %.100q; GET /v1/models lists the models that it may use",
+				name),
+		}
 	}
 	if e := a.Pool.Model(name); e != nil {
 		return e, nil
@@ -152,9 +174,11 @@ func (a API) models(w http.ResponseWriter, r *http.Request) error {
 	name, list := r.PathValue("model"), []object{}
 	for _, m := range a.Pool.Models() {
 		if web.KeyOf(r).Allows(m.Name) && (name == "" || name == m.Name) {
-			list = append(list, object{"id": m.Name, "object": "model", "created": int64(m.Added) / 1000, "owned_by": "idlemesh",
-				"sha256": m.Hash, "family": m.Family, "quantisation": m.Quantisation, "licence": m.Licence, "context_length": m.Context,
-				"replicas": m.Replicas, "credits_per_million_tokens": a.Price(m)})
+			list = append(list,
+				object{"id": m.Name, "object": "model", "created": int64(m.Added) / 1000, "owned_by": "idlemesh",
+					"sha256": m.Hash, "family": m.Family, "quantisation": m.Quantisation, "licence": m.Licence,
+					"context_length": m.Context,
+					"replicas":       m.Replicas, "credits_per_million_tokens": a.Price(m)})
 		}
 	}
 	switch {

@@ -67,12 +67,16 @@ func launcher(t testing.TB) replica.Launcher {
 		return io.NewSectionReader(bytes.NewReader(file.Bytes()), 0, int64(file.Len())), nil
 	}, llm.BatchLimits{Texts: 4, Context: 200, Cache: 800}))
 	b.Reference = kernel.Reference{FLOPS: 1e10}
-	e, wait := batching.New(b, func() uint64 { return 0 }), func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
+	e, wait := batching.New(b, func() uint64 { return 0 }), func(ctx context.Context) error {
+		<-ctx.Done()
+		return ctx.Err()
+	}
 	return func(ctx context.Context, m *catalogue.Entry, _ []record.NodeID) (replica.Job, error) {
 		if m.Name == "cold" {
 			return replica.Job{}, wait(ctx)
 		}
-		return replica.Job{Rate: record.Credit, Escrow: 99 * record.Credit, Renew: time.Now().Add(time.Hour), Wait: wait, Stop: func() {},
+		return replica.Job{Rate: record.Credit, Escrow: 99 * record.Credit, Renew: time.Now().Add(time.Hour),
+			Wait: wait, Stop: func() {},
 			Call: func(_ context.Context, call []byte) ([]byte, error) {
 				return protocol.Encode(e.Answer(must(protocol.Decode[protocol.Call](call)))), b.Err
 			}}, nil
@@ -81,7 +85,10 @@ func launcher(t testing.TB) replica.Launcher {
 
 func newServer(t testing.TB) *server {
 	s, log := &server{keys: apikey.In(t.TempDir()), schemas: jsonschema.NewCompiler()}, slog.New(slog.DiscardHandler)
-	entries := []catalogue.Entry{{Name: "m", Hash: "0123456789ab", Facts: preflight.Facts{Template: template, Batch: 4, Context: 200}}, {Name: "cold", Facts: preflight.Facts{Batch: 1}}}
+	entries := []catalogue.Entry{
+		{Name: "m", Hash: "0123456789ab", Facts: preflight.Facts{Template: template, Batch: 4, Context: 200}},
+		{Name: "cold", Facts: preflight.Facts{Batch: 1}},
+	}
 	s.API = API{Pool: replica.New(func() []catalogue.Entry { return entries }, launcher(t), replica.Config{Log: log}),
 		Meter: apikey.NewMeter(s.keys), Price: func(replica.Status) float64 { return 1 }, Log: log}
 	s.http = must(web.Listen("0", web.Config{Keys: s.keys}))
@@ -126,7 +133,8 @@ func (s *server) conforms(t *testing.T, schema, text string) (v any) {
 
 const chat, text, embed = "POST /v1/chat/completions", "POST /v1/completions", "POST /v1/embeddings"
 
-var schemas = map[string][2]string{chat: {"ChatRequest", "Completion"}, text: {"TextRequest", "Completion"}, embed: {"EmbedRequest", "Embeddings"},
+var schemas = map[string][2]string{chat: {"ChatRequest", "Completion"}, text: {"TextRequest", "Completion"},
+	embed:            {"EmbedRequest", "Embeddings"},
 	"GET /v1/models": {1: "Models"}, "GET /v1/models/m": {1: "Model"}}
 
 // send makes a request and returns the body or chunks of the response, validated against openapi.yaml.
@@ -146,7 +154,8 @@ func (s *server) send(t *testing.T, route, key, body string) (w *httptest.Respon
 
 // with returns a request body that is valid for every route, with the given additional fields.
 func with(fields string) string {
-	return `{"model":"m","seed":1,"max_tokens":8,"prompt":"a","input":"a","messages":[{"role":"user","content":"a question of more than a page"}],` + fields + `}`
+	return `{"model":"m","seed":1,"max_tokens":8,"prompt":"a","input":"a","messages":[{"role":"user","content":"a question of more than a page"}],` +
+		fields + `}`
 }
 
 const tool = `"max_tokens":150,"tools":[{"function":{"name":"other"}},{"function":{"name":"f","parameters":{"properties":{"n":{"$ref":"#/$defs/n"}},"required":["n"],"$defs":{"n":{"const":1}}}}}]`
@@ -164,11 +173,17 @@ var requests = []struct {
 	{chat, `"max_completion_tokens":2,"logit_bias":{"300":100}`, 200, "choices 0 message content", " w300 w300"},
 	{chat, `"logit_bias":{"2":100}`, 200, "choices 0 finish_reason", "stop"},
 	{chat, `"logit_bias":{"300":100},"stop":"0 w"`, 200, "choices 0 message content", " w30"},
-	{chat, `"logit_bias":{"300":100},"logprobs":true,"top_logprobs":2`, 200, "choices 0 logprobs content 7 top_logprobs 0 token", " w300"},
+	{
+		chat, `"logit_bias":{"300":100},"logprobs":true,"top_logprobs":2`, 200,
+		"choices 0 logprobs content 7 top_logprobs 0 token", " w300",
+	},
 	{chat, `"stream":true,"stream_options":{"include_usage":true}`, 200, "usage completion_tokens", "8"},
 	{chat, tool + `,"tool_choice":{"function":{"name":"f"}}`, 200, "choices 0 message tool_calls 0 function name", "f"},
 	{chat, tool + `,"tool_choice":"required","stream":true`, 200, "choices 0 finish_reason", "tool_calls"},
-	{chat, `"messages":[{"role":"assistant","content":null,"tool_calls":[{"id":"1","type":"function","function":{"name":"f","arguments":"{\"n\":1}"}}]}]`, 200, "model", "m"},
+	{
+		chat, `"messages":[{"role":"assistant","content":null,"tool_calls":[{"id":"1","type":"function","function":{"name":"f","arguments":"{\"n\":1}"}}]}]`,
+		200, "model", "m",
+	},
 	{chat, `"messages":[{"role":"assistant","tool_calls":[{}]}]`, 400, "error code", "invalid_value"},
 	{chat, `"model":"cold",` + tool, 400, "error param", "tools"},
 	{chat, `"model":"cold"`, 429, "error code", "rate_limit_exceeded"},
@@ -177,7 +192,10 @@ var requests = []struct {
 	{chat, `"n":0`, 400, "error param", "n"},
 	{chat, `"logit_bias":{"512":1}`, 400, "error code", "invalid_value"},
 	{chat, `"messages":[{"role":"user","content":[{"type":"image_url"}]}]`, 400, "error param", "messages"},
-	{chat, `"response_format":{"type":"json_schema","json_schema":{"schema":{"$ref":"#"}}}`, 400, "error code", "invalid_value"},
+	{
+		chat, `"response_format":{"type":"json_schema","json_schema":{"schema":{"$ref":"#"}}}`, 400,
+		"error code", "invalid_value",
+	},
 	{text, `"prompt":["a","b"],"echo":true,"max_tokens":1,"logit_bias":{"300":100}`, 200, "choices 1 text", "b w300"},
 	{text, `"prompt":[1,5,6],"logprobs":2,"logit_bias":{"300":100}`, 200, "choices 0 logprobs text_offset 2", "10"},
 	{text, `"stream":true,"prompt":"` + strings.Repeat("x", 200) + `"`, 400, "error code", "context_length_exceeded"},
@@ -190,8 +208,10 @@ func TestRequests(t *testing.T) {
 	s := newServer(t)
 	for _, tc := range requests {
 		w, all := s.send(t, tc.route, "", with(tc.fields))
-		if got := fmt.Sprint(at(all[len(all)-1], tc.path)); w.Code != tc.status || got != tc.want || (w.Code == 429) != (w.Header().Get("Retry-After") != "") {
-			t.Errorf("%s %s: %d %s; want %d and %s %q", tc.route, tc.fields, w.Code, w.Body, tc.status, tc.path, tc.want)
+		if got := fmt.Sprint(at(all[len(all)-1], tc.path)); w.Code != tc.status || got != tc.want ||
+			(w.Code == 429) != (w.Header().Get("Retry-After") != "") {
+			t.Errorf("%s %s: %d %s; want %d and %s %q",
+				tc.route, tc.fields, w.Code, w.Body, tc.status, tc.path, tc.want)
 		}
 		if tc.status == 200 && tc.fields != "" {
 			s.conforms(t, schemas[tc.route][0], with(tc.fields))
@@ -207,11 +227,15 @@ func TestRequests(t *testing.T) {
 func TestOpenAPINamesRoutesAndFields(t *testing.T) {
 	doc, routes := document(), API{}.routes()
 	for route := range routes {
-		if method, path, _ := strings.Cut(route, " "); at(doc, "paths "+path+" "+strings.ToLower(method)) == nil || len(doc["paths"].(object)) != len(routes) {
+		if method, path, _ := strings.Cut(route, " "); at(doc, "paths "+path+" "+strings.ToLower(method)) == nil ||
+			len(doc["paths"].(object)) != len(routes) {
 			t.Errorf("%s is not described, or another route is", route)
 		}
 	}
-	for name, v := range (object{"Options": options{}, "ChatRequest": chatRequest{}, "TextRequest": textRequest{}, "EmbedRequest": embedRequest{}}) {
+	for name, v := range (object{
+		"Options": options{}, "ChatRequest": chatRequest{}, "TextRequest": textRequest{},
+		"EmbedRequest": embedRequest{},
+	}) {
 		var read []string
 		for _, f := range reflect.VisibleFields(reflect.TypeOf(v)) {
 			if shared := len(f.Index) > 1 && f.Index[0] == 0; !f.Anonymous && !shared {
@@ -219,7 +243,8 @@ func TestOpenAPINamesRoutesAndFields(t *testing.T) {
 			}
 		}
 		slices.Sort(read)
-		if described := slices.Sorted(maps.Keys(at(doc, "components schemas "+name+" properties").(object))); !slices.Equal(read, described) {
+		if described := slices.Sorted(maps.Keys(at(doc,
+			"components schemas "+name+" properties").(object))); !slices.Equal(read, described) {
 			t.Errorf("%s has %q, the handler reads %q", name, described, read)
 		}
 	}
@@ -227,9 +252,11 @@ func TestOpenAPINamesRoutesAndFields(t *testing.T) {
 
 func TestKeys(t *testing.T) {
 	s := newServer(t)
-	a, b := must(s.keys.Add(apikey.Key{Name: "a", Models: []string{"m"}})), must(s.keys.Add(apikey.Key{Name: "b", Cap: 10}))
+	a, b := must(s.keys.Add(apikey.Key{Name: "a", Models: []string{"m"}})),
+		must(s.keys.Add(apikey.Key{Name: "b", Cap: 10}))
 	for i, key := range []string{a, a, b} {
-		if _, all := s.send(t, chat, key, with(`"n":1`)); (at(all, "0 usage prompt_tokens_details cached_tokens") != 0.0) != (i == 1) {
+		if _, all := s.send(t, chat, key,
+			with(`"n":1`)); (at(all, "0 usage prompt_tokens_details cached_tokens") != 0.0) != (i == 1) {
 			t.Errorf("request %d: %v", i, all)
 		}
 	}
@@ -238,7 +265,8 @@ func TestKeys(t *testing.T) {
 		t.Errorf("a model that is not allowed: %d, %v", w.Code, list)
 	}
 	_, all := s.send(t, chat, b, with(`"n":4,"max_tokens":150,"stream":true`))
-	if w, _ := s.send(t, embed, b, with(`"n":1`)); w.Code != 429 || len(all) < 2 || at(all[len(all)-1], "error code") != "insufficient_quota" {
+	if w, _ := s.send(t, embed, b, with(`"n":1`)); w.Code != 429 || len(all) < 2 ||
+		at(all[len(all)-1], "error code") != "insufficient_quota" {
 		t.Errorf("over the cap: %v, then %d", all[len(all)-1], w.Code)
 	}
 }

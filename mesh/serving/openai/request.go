@@ -28,7 +28,10 @@ func read(w http.ResponseWriter, r *http.Request, v any) error {
 	_ = c.SetReadDeadline(time.Now().Add(time.Minute)) // httptest recorders do not support deadlines.
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
 	if errors.As(err, new(*http.MaxBytesError)) {
-		return &web.Error{Status: 413, Code: "request_too_large", Message: "the request exceeds 4 MiB; split it into smaller requests"}
+		return &web.Error{
+			Status: 413, Code: "request_too_large",
+			Message: "the request exceeds 4 MiB; split it into smaller requests",
+		}
 	} else if err != nil {
 		return invalid("", "the body cannot be read: %v", err)
 	}
@@ -38,7 +41,8 @@ func read(w http.ResponseWriter, r *http.Request, v any) error {
 	}
 	err = json.Unmarshal(bytes.TrimPrefix(b, []byte("\ufeff")), v)
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && wrong.Field != "" {
-		return invalid(wrong.Field[strings.LastIndex(wrong.Field, ".")+1:], "must not be a JSON %.40s; see /openapi.yaml", wrong.Value)
+		return invalid(wrong.Field[strings.LastIndex(wrong.Field, ".")+1:],
+			"must not be a JSON %.40s; see /openapi.yaml", wrong.Value)
 	} else if ok {
 		return invalid("", "the body is a JSON %.40s, but must be an object", wrong.Value)
 	} else if err != nil {
@@ -102,8 +106,10 @@ func checkRange[T int | float32](param string, v, lo, hi T) error {
 }
 
 func (o options) check(prompts int) error {
-	err := cmp.Or(checkRange("n", o.N, 1, maxChoices/prompts), checkRange("temperature", o.Temperature, 0, 2), checkRange("top_p", o.TopP, 0, 1),
-		checkRange("top_k", o.TopK, -1, 1<<20), checkRange("presence_penalty", o.Presence, -2, 2), checkRange("frequency_penalty", o.Frequency, -2, 2))
+	err := cmp.Or(checkRange("n", o.N, 1, maxChoices/prompts), checkRange("temperature", o.Temperature, 0, 2),
+		checkRange("top_p", o.TopP, 0, 1),
+		checkRange("top_k", o.TopK, -1, 1<<20), checkRange("presence_penalty", o.Presence, -2, 2),
+		checkRange("frequency_penalty", o.Frequency, -2, 2))
 	for _, v := range o.Bias {
 		err = cmp.Or(err, checkRange("logit_bias", v, -100, 100))
 	}
@@ -123,7 +129,8 @@ func (o options) requests(prompts []protocol.Request) (all []protocol.Request) {
 			r.MaxTokens = *o.MaxTokens
 		}
 		for i := range uint64(o.N) {
-			r.Sampling = protocol.Sampling{Seed: uint64(o.Seed) + i<<48, Temperature: o.Temperature, TopP: max(o.TopP, 1e-9), TopK: o.TopK,
+			r.Sampling = protocol.Sampling{Seed: uint64(o.Seed) + i<<48, Temperature: o.Temperature,
+				TopP: max(o.TopP, 1e-9), TopK: o.TopK,
 				Presence: o.Presence, Frequency: o.Frequency, Bias: o.Bias}
 			all = append(all, r)
 		}

@@ -45,7 +45,9 @@ func (a API) complete(w http.ResponseWriter, r *http.Request) error {
 	for _, p := range q.Prompt {
 		prompts = append(prompts, protocol.Request{Text: p.text, Tokens: p.tokens, MaxTokens: 16, Logprobs: logprobs})
 	}
-	return a.respond(w, r, completion{options: q.options, id: "cmpl-" + rand.Text(), kind: "text_completion", render: q.render}, prompts...)
+	return a.respond(w, r, completion{
+		options: q.options, id: "cmpl-" + rand.Text(), kind: "text_completion", render: q.render,
+	}, prompts...)
 }
 
 func (q *textRequest) render(p delta) object {
@@ -58,10 +60,15 @@ func (q *textRequest) render(p delta) object {
 	n := len(p.tokens)
 	texts, logs, tops, offsets := make([]string, n), make([]float32, n), make([]object, n), make([]int, n)
 	for i, t := range p.tokens {
-		texts[i], logs[i], tops[i], offsets[i] = string(t.logprobs[0].Text), logprob(t.logprobs[0]), object{}, t.character
+		texts[i], logs[i], tops[i], offsets[i] = string(t.logprobs[0].Text), logprob(t.logprobs[0]),
+			object{}, t.character
 		for _, o := range slices.Backward(t.logprobs) {
 			tops[i][string([]rune(string(o.Text)))] = logprob(o)
 		}
 	}
-	return object{"text": p.text, "logprobs": object{"tokens": texts, "token_logprobs": logs, "top_logprobs": tops, "text_offset": offsets}}
+	return object{
+		"text": p.text, "logprobs": object{
+			"tokens": texts, "token_logprobs": logs, "top_logprobs": tops, "text_offset": offsets,
+		},
+	}
 }

@@ -51,7 +51,8 @@ func (o toolOptions) apply(supported bool, r *protocol.Request) (*tools, error) 
 	case o.ToolChoice == "none", auto && len(o.Tools) == 0:
 		return nil, nil
 	case !supported:
-		return nil, invalid("tools", "this model's chat template does not support tools; use another model, or response_format")
+		return nil, invalid("tools",
+			"this model's chat template does not support tools; use another model, or response_format")
 	}
 	t := &tools{parallel: o.Parallel}
 	var schemas []json.RawMessage
@@ -78,7 +79,8 @@ func (o toolOptions) apply(supported bool, r *protocol.Request) (*tools, error) 
 
 // schema returns the JSON Schema of a call of f.
 func (f function) schema() json.RawMessage {
-	return fmt.Appendf(nil, `{"properties":{"name":{"const":%s},"arguments":%s},"required":["name","arguments"]}`, encode(f.Name), nested(f.Parameters))
+	return fmt.Appendf(nil, `{"properties":{"name":{"const":%s},"arguments":%s},"required":["name","arguments"]}`,
+		encode(f.Name), nested(f.Parameters))
 }
 
 // nested gives an object schema an $id, so that its references still resolve inside another schema.
@@ -127,7 +129,10 @@ func (t *tools) parse(text []byte) (calls []toolCall) {
 				return nil
 			}
 			if t.parallel || calls == nil { // Mistral's template requires IDs of nine characters.
-				calls = append(calls, toolCall{len(calls), rand.Text()[:9], "function", function{Name: f.Name, Arguments: encode(string(unquoted(f.Arguments)))}})
+				calls = append(calls, toolCall{
+					len(calls), rand.Text()[:9], "function",
+					function{Name: f.Name, Arguments: encode(string(unquoted(f.Arguments)))},
+				})
 			}
 		}
 	}

@@ -31,7 +31,11 @@ func (f Facts) HasTools() bool { return strings.Contains(f.Template, "tools") }
 
 // Inspect loads a model as the chat module would, and returns its facts and the paths of all its parts.
 func Inspect(path string, limits llm.BatchLimits) (facts Facts, paths []string, err error) {
-	in := inputs{Request: &client.Request{Inputs: []client.Input{{Name: input, Open: func() (io.ReadCloser, error) { return os.Open(path) }}}}}
+	in := inputs{
+		Request: &client.Request{
+			Inputs: []client.Input{{Name: input, Open: func() (io.ReadCloser, error) { return os.Open(path) }}},
+		},
+	}
 	defer in.close()
 	if _, err := in.open(input); err != nil {
 		return facts, nil, err
@@ -48,7 +52,10 @@ func Inspect(path string, limits llm.BatchLimits) (facts Facts, paths []string, 
 	if err != nil {
 		return facts, nil, err
 	}
-	facts = Facts{Template: b.Tokenizer.Template, Memory: dev.rounded(), Batch: b.Room.Texts, Context: b.Room.Context, Cache: b.Room.Cache}
+	facts = Facts{
+		Template: b.Tokenizer.Template, Memory: dev.rounded(), Batch: b.Room.Texts, Context: b.Room.Context,
+		Cache: b.Room.Cache,
+	}
 	facts.Family, _ = f.Values["general.architecture"].(string)
 	facts.Licence, _ = f.Values["general.license"].(string)
 	weights := map[gguf.Type]uint64{}
@@ -60,6 +67,8 @@ func Inspect(path string, limits llm.BatchLimits) (facts Facts, paths []string, 
 		weights[t.Type] += n
 		facts.Weights += n
 	}
-	facts.Quantisation = slices.MaxFunc(slices.Sorted(maps.Keys(weights)), func(a, b gguf.Type) int { return cmp.Compare(weights[a], weights[b]) }).String()
+	facts.Quantisation = slices.MaxFunc(slices.Sorted(maps.Keys(weights)), func(a, b gguf.Type) int {
+		return cmp.Compare(weights[a], weights[b])
+	}).String()
 	return facts, paths, nil
 }

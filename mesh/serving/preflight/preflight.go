@@ -94,7 +94,9 @@ func (in *inputs) part(name string) (*io.SectionReader, error) {
 	}
 	if m := firstPart.FindStringSubmatch(in.files[0].Name()); m != nil && in.find(name) < 0 {
 		path := fmt.Sprintf("%s%05d%s", m[1], 1+in.extraParts, m[2])
-		in.Inputs = append(in.Inputs, client.Input{Name: name, Open: func() (io.ReadCloser, error) { return os.Open(path) }})
+		in.Inputs = append(in.Inputs, client.Input{
+			Name: name, Open: func() (io.ReadCloser, error) { return os.Open(path) },
+		})
 	}
 	return in.open(name)
 }

@@ -73,7 +73,8 @@ func (s *service) placeFor(st *stream, held map[string]int) (best *replica, evic
 		if !r.accepts(st) {
 			continue
 		}
-		if len(r.streams) < r.model.Batch && (best == nil || cmp.Or(int((r.job.RoundTrip-best.job.RoundTrip)/rttTolerance), len(r.streams)-len(best.streams)) < 0) {
+		if len(r.streams) < r.model.Batch && (best == nil ||
+			cmp.Or(int((r.job.RoundTrip-best.job.RoundTrip)/rttTolerance), len(r.streams)-len(best.streams)) < 0) {
 			best = r
 		}
 		for _, other := range slices.Backward(r.streams) {

@@ -6,6 +6,8 @@ import (
 )
 
 // Deprecated: Use [Pool.Submit].
-func (p *Pool) Ask(model string, owner string, requests []protocol.Request, charge func(apikey.Picocredits) error) (*RequestGroup, error) {
+func (p *Pool) Ask(
+	model string, owner string, requests []protocol.Request, charge func(apikey.Picocredits) error,
+) (*RequestGroup, error) {
 	return p.Submit(model, owner, requests, charge)
 }

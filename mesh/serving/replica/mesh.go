@@ -64,15 +64,17 @@ func (m Mesh) Launch(ctx context.Context, model *catalogue.Entry, avoid []record
 		return Job{}, err
 	}
 	ref := signed.Job.Ref()
-	job := Job{Name: ref.JobID(), Node: r.Needs.Node, Escrow: signed.Job.Value.MaxTotal, Renew: time.Now().Add(lifetime * 3 / 4),
-		Call: func(ctx context.Context, b []byte) ([]byte, error) { return m.Client.Call(ctx, ref, b) },
-		Wait: func(ctx context.Context) error { _, err := m.await(ctx, ref, 0); return err },
-		Stop: func() { m.stop(ctx, ref) }}
+	job := Job{Name: ref.JobID(), Node: r.Needs.Node, Escrow: signed.Job.Value.MaxTotal,
+		Renew: time.Now().Add(lifetime * 3 / 4),
+		Call:  func(ctx context.Context, b []byte) ([]byte, error) { return m.Client.Call(ctx, ref, b) },
+		Wait:  func(ctx context.Context) error { _, err := m.await(ctx, ref, 0); return err },
+		Stop:  func() { m.stop(ctx, ref) }}
 	err = client.Retry(ctx, func() error { _, err := m.Client.Send(ctx, signed); return err })
 	if err == nil {
 		// The deadline allows 1 MB/s for fetching the model. Without one, an unresponsive node would block every
 		// request.
-		loading, cancel := context.WithTimeoutCause(ctx, 5*time.Minute+time.Duration(model.Memory>>20)*time.Second, errors.New("the node did not load the model in time"))
+		loading, cancel := context.WithTimeoutCause(ctx, 5*time.Minute+time.Duration(model.Memory>>20)*time.Second,
+			errors.New("the node did not load the model in time"))
 		defer cancel()
 		err = m.load(loading, ref, &job)
 	}
@@ -82,13 +84,18 @@ func (m Mesh) Launch(ctx context.Context, model *catalogue.Entry, avoid []record
 	return job, err
 }
 
-func (m Mesh) request(ctx context.Context, model *catalogue.Entry, avoid []record.NodeID) (r client.Request, err error) {
+func (m Mesh) request(
+	ctx context.Context, model *catalogue.Entry, avoid []record.NodeID,
+) (r client.Request, err error) {
 	r, p := m.Terms, m.Client.Mesh().Value.Params
-	r.Name, r.Service, r.Labels = model.Name, true, map[string]string{catalogue.Label: model.Hash, serverLabel: m.Server}
+	r.Name, r.Service, r.Labels = model.Name, true, map[string]string{
+		catalogue.Label: model.Hash, serverLabel: m.Server,
+	}
 	r.MaxPrice = cmp.Or(r.MaxPrice, record.Credit/2)
 	r.MaxTotal = cmp.Or(r.MaxTotal, min(r.MaxPrice, p.Reserve)) // The budget is set before place lowers MaxPrice.
 	r.Retries, r.Preemptions, r.Needs.VRAM, r.Limits.Wall = 0, 1, model.Memory, uint64(lifetime.Milliseconds())
-	r.Args = strings.Fields(fmt.Sprintf("-batch %d -context %d -cache %d -flops %d -bandwidth %d -fuel %d", model.Batch, model.Context, model.Cache, p.FLOPS, p.Bandwidth, p.GuestDiv))
+	r.Args = strings.Fields(fmt.Sprintf("-batch %d -context %d -cache %d -flops %d -bandwidth %d -fuel %d",
+		model.Batch, model.Context, model.Cache, p.FLOPS, p.Bandwidth, p.GuestDiv))
 	var mu sync.Mutex
 	lastLog := time.Now()
 	r.Progress = func(what string, done, total int64) {
@@ -120,7 +127,8 @@ func (m Mesh) place(ctx context.Context, r *client.Request, avoid []record.NodeI
 	case len(offers) == 0:
 		err = fmt.Errorf("%w: every node already has a replica or has just failed to start one", ErrNoNode)
 	case offers[0].Device.VRAM < r.Needs.VRAM:
-		err = fmt.Errorf("%w: the model needs %d MiB of device memory and the best node has %d; add it with a smaller --context or --cache", ErrNoNode, r.Needs.VRAM>>20, offers[0].Device.VRAM>>20)
+		err = fmt.Errorf("%w: the model needs %d MiB of device memory and the best node has %d; add it with a smaller --context or --cache",
+			ErrNoNode, r.Needs.VRAM>>20, offers[0].Device.VRAM>>20)
 	case len(offers[0].Why) > 0:
 		err = fmt.Errorf("%w: the best node %s", ErrNoNode, strings.Join(offers[0].Why, " and "))
 	case len(avoid) > 0:
@@ -149,7 +157,8 @@ func (m Mesh) load(ctx context.Context, ref record.Ref, job *Job) error {
 	if err != nil {
 		return err
 	}
-	job.Node, job.Rate, job.Memory, job.RoundTrip = lease.Node, lease.Rate, cmp.Or(lease.Device, &record.Device{}).VRAM, time.Hour
+	job.Node, job.Rate, job.Memory, job.RoundTrip = lease.Node, lease.Rate,
+		cmp.Or(lease.Device, &record.Device{}).VRAM, time.Hour
 	ctx, end := context.WithCancelCause(ctx)
 	var watch sync.WaitGroup
 	defer watch.Wait()
@@ -179,7 +188,8 @@ func (m Mesh) await(ctx context.Context, ref record.Ref, kind wire.Kind) (wire.J
 			case ev.Kind == wire.Paused:
 				return ev, errors.New("it has used up its --max-total")
 			case ev.Kind == wire.Ended:
-				return ev, fmt.Errorf("%w; see meshctl job logs %s", cmp.Or(ev.Err, &wire.Error{Text: "its job has ended"}), ref.JobID())
+				return ev, fmt.Errorf("%w; see meshctl job logs %s",
+					cmp.Or(ev.Err, &wire.Error{Text: "its job has ended"}), ref.JobID())
 			}
 		}
 	}

@@ -32,7 +32,8 @@ func newMetrics(r prometheus.Registerer) metrics {
 		replicas: gauge("replicas", "Healthy replicas."),
 		waiting:  gauge("waiting", "Completions waiting in the queue."),
 		running:  gauge("running", "Completions running on replicas."),
-		first: with.NewHistogramVec(prometheus.HistogramOpts{Name: prefix + "first_token_seconds", Help: "Time from a request to its first token.",
+		first: with.NewHistogramVec(prometheus.HistogramOpts{Name: prefix + "first_token_seconds",
+			Help:    "Time from a request to its first token.",
 			Buckets: prometheus.ExponentialBuckets(0.002, 2, 16)}, model),
 	}
 }

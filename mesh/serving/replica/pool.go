@@ -75,8 +75,12 @@ type Pool struct {
 
 // New returns a pool for the models that list returns, which it polls for changes. Call Run to start it.
 func New(list func() []catalogue.Entry, launch Launcher, c Config) *Pool {
-	c.Max, c.Queue, c.Idle, c.Log = max(c.Max, c.Min, 1), cmp.Or(c.Queue, 64), cmp.Or(c.Idle, 5*time.Minute), cmp.Or(c.Log, slog.Default())
-	p := &Pool{cfg: c, list: list, launch: launch, metrics: newMetrics(c.Metrics), wake: make(chan struct{}, 1), services: map[string]*service{}}
+	c.Max, c.Queue, c.Idle, c.Log = max(c.Max, c.Min, 1), cmp.Or(c.Queue, 64), cmp.Or(c.Idle, 5*time.Minute),
+		cmp.Or(c.Log, slog.Default())
+	p := &Pool{
+		cfg: c, list: list, launch: launch, metrics: newMetrics(c.Metrics), wake: make(chan struct{}, 1),
+		services: map[string]*service{},
+	}
 	p.reload()
 	return p
 }

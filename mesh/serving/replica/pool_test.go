@@ -48,7 +48,10 @@ func withFixture(t *testing.T, nodes int, c Config, test func(*testing.T, *fixtu
 	synctest.Test(t, func(t *testing.T) {
 		w := &fixture{t: t, nodes: make([]node, nodes), entries: []catalogue.Entry{entry("m", "v1")}}
 		c.Log = slog.New(slog.DiscardHandler)
-		w.Pool = New(func() (all []catalogue.Entry) { w.with(func() { all = slices.Clone(w.entries) }); return }, w.start, c)
+		w.Pool = New(func() (all []catalogue.Entry) {
+			w.with(func() { all = slices.Clone(w.entries) })
+			return
+		}, w.start, c)
 		ctx, cancel := context.WithCancel(t.Context())
 		var run sync.WaitGroup
 		run.Go(func() { w.Run(ctx) })
@@ -80,7 +83,8 @@ func (w *fixture) start(_ context.Context, e *catalogue.Entry, avoid []record.No
 		}
 		life, kill := context.WithCancel(context.Background())
 		n.holds, n.kill = e.Hash, kill
-		return Job{Node: id, Rate: 3_600_000, Escrow: record.Credit, RoundTrip: n.far, Renew: time.Now().Add(time.Hour), Call: w.module(n),
+		return Job{Node: id, Rate: 3_600_000, Escrow: record.Credit, RoundTrip: n.far,
+			Renew: time.Now().Add(time.Hour), Call: w.module(n),
 			Wait: func(ctx context.Context) error { context.AfterFunc(ctx, kill); <-life.Done(); return life.Err() },
 			Stop: func() { w.with(func() { n.holds = "" }) }}, nil
 	}
@@ -124,7 +128,10 @@ func (w *fixture) module(n *node) func(context.Context, []byte) ([]byte, error) 
 // channel reports the longest pause between tokens.
 func (w *fixture) ask(model, owner string, tokens int) <-chan time.Duration {
 	var paid apikey.Picocredits
-	o, err := w.Submit(model, owner, []protocol.Request{{MaxTokens: tokens}}, func(c apikey.Picocredits) error { paid += c; return nil })
+	o, err := w.Submit(model, owner, []protocol.Request{{MaxTokens: tokens}}, func(c apikey.Picocredits) error {
+		paid += c
+		return nil
+	})
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -142,7 +149,8 @@ func (w *fixture) ask(model, owner string, tokens int) <-chan time.Duration {
 		}
 		for i := 0; i < tokens && err == nil; i++ {
 			if int(all[i].Token) != i || all[i].Model.Hash != all[0].Model.Hash || int(paid) != tokens {
-				err = fmt.Errorf("token %d is %d of %s; paid %d of %d", i, all[i].Token, all[i].Model.Hash, paid, tokens)
+				err = fmt.Errorf("token %d is %d of %s; paid %d of %d",
+					i, all[i].Token, all[i].Model.Hash, paid, tokens)
 			}
 		}
 		if done <- pause; err != nil {
@@ -212,7 +220,10 @@ func TestNewVersionTakesOver(t *testing.T) {
 		nodes      int
 		kill       bool
 		next, want string
-	}{{3, false, "v2", "v2"}, {1, false, "v2", "v2"}, {3, true, "v2", "v2"}, {1, true, "v2", "v2"}, {2, false, "broken", "v1"}} {
+	}{
+		{3, false, "v2", "v2"}, {1, false, "v2", "v2"}, {3, true, "v2", "v2"}, {1, true, "v2", "v2"},
+		{2, false, "broken", "v1"},
+	} {
 		withFixture(t, tc.nodes, Config{}, func(t *testing.T, w *fixture) {
 			w.ask("m", "", 2500)
 			for i := range 40 {
@@ -317,15 +328,20 @@ func TestGroupUsesOneModelVersion(t *testing.T) {
 		w.with(func() { w.entries[0].Hash = "v2" })
 		time.Sleep(10 * time.Second)
 		events, err := o.Next(t.Context(), nil)
-		if w.want("v2"); len(events) != 40*51 || slices.ContainsFunc(events, func(e Event) bool { return e.Model.Hash != "v1" }) {
+		if w.want("v2"); len(events) != 40*51 || slices.ContainsFunc(events, func(e Event) bool {
+			return e.Model.Hash != "v1"
+		}) {
 			t.Errorf("%d events, or some of the new version: %v", len(events), err)
 		}
 	})
 }
 
 func TestNamedNodeGetsTheSecondPrice(t *testing.T) {
-	offers := []wire.NodeOffer{{Node: record.NodeID{1}, Rate: 10}, {Node: record.NodeID{2}, Rate: 40}, {Rate: 1, Why: []string{"is busy now"}}}
-	if cheap, expensive := secondPrice(offers[0], offers), secondPrice(offers[1], offers); cheap != 40 || expensive != 61 {
+	offers := []wire.NodeOffer{
+		{Node: record.NodeID{1}, Rate: 10}, {Node: record.NodeID{2}, Rate: 40}, {Rate: 1, Why: []string{"is busy now"}},
+	}
+	if cheap, expensive := secondPrice(offers[0], offers), secondPrice(offers[1], offers); cheap != 40 ||
+		expensive != 61 {
 		t.Errorf("%d and %d, want 40 and 61", cheap, expensive)
 	}
 }

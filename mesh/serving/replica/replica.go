@@ -133,7 +133,8 @@ func (r *replica) serve(ctx context.Context) {
 		if st.losses++; st.losses < maxLosses {
 			st.requeueLocked()
 		} else {
-			st.group.failLocked(fmt.Errorf("%d consecutive replicas failed while running this request: %w", st.losses, why))
+			st.group.failLocked(fmt.Errorf("%d consecutive replicas failed while running this request: %w",
+				st.losses, why))
 		}
 	}
 	p.mu.Unlock()

@@ -49,7 +49,9 @@ type stream struct {
 
 // Submit queues requests, or rejects them immediately. charge is called for all work before its event is delivered,
 // and an error from it fails the group. The caller must close the group.
-func (p *Pool) Submit(model, owner string, requests []protocol.Request, charge func(apikey.Picocredits) error) (*RequestGroup, error) {
+func (p *Pool) Submit(
+	model, owner string, requests []protocol.Request, charge func(apikey.Picocredits) error,
+) (*RequestGroup, error) {
 	o := &RequestGroup{owner: owner, charge: charge, began: time.Now(), notify: make(chan struct{}, 1)}
 	for i, r := range requests {
 		r.Owner = owner

@@ -69,7 +69,8 @@ func (s *service) reconcileLocked() *replica {
 	want := s.desiredReplicas()
 	s.retireLocked(want)
 	model := s.missing(want)
-	if model == nil || time.Since(s.lastStartError.at) < s.lastStartError.pause || s.count(func(r *replica) bool { return r.state == starting }) > 0 {
+	if model == nil || time.Since(s.lastStartError.at) < s.lastStartError.pause ||
+		s.count(func(r *replica) bool { return r.state == starting }) > 0 {
 		return nil
 	}
 	r := &replica{service: s, model: model, wake: make(chan struct{}, 1), callTiming: callTiming{steps: 1}}
@@ -124,7 +125,8 @@ func (s *service) retireLocked(want int) {
 // missing returns the model version that needs another replica, or nil.
 func (s *service) missing(want int) *catalogue.Entry {
 	for _, st := range s.waiting {
-		if st.version != nil && !st.version.Same(s.model) && !s.hasPlace(st) && (s.lastStartError.model != st.version || s.count((*replica).current) > 0) {
+		if st.version != nil && !st.version.Same(s.model) && !s.hasPlace(st) &&
+			(s.lastStartError.model != st.version || s.count((*replica).current) > 0) {
 			// A running stream needs its old version. If that fails to start, attempts alternate with the newest
 			// version.
 			return st.version
@@ -161,7 +163,9 @@ func (s *service) failedLocked(r *replica, err error) {
 	if errors.Is(err, ErrNoNode) { // Finding no node costs nothing, so it is retried sooner.
 		longest = time.Second
 	}
-	s.lastStartError = startError{r.model, err, time.Now(), min(max(2*s.lastStartError.pause, 100*time.Millisecond), longest)}
+	s.lastStartError = startError{
+		r.model, err, time.Now(), min(max(2*s.lastStartError.pause, 100*time.Millisecond), longest),
+	}
 	if r.job.Node != (record.NodeID{}) {
 		s.backoff[r.job.Node] = time.Now()
 	}

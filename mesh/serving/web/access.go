@@ -50,7 +50,10 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.Set("Cache-Control", "no-store")
 	switch {
 	case !s.allowsHost((&url.URL{Host: r.Host}).Hostname()):
-		Refuse(w, r, &Error{Status: 403, Code: "foreign_host", Message: fmt.Sprintf("host name %.80q is not allowed; start the server with --http-host NAME", r.Host)})
+		Refuse(w, r, &Error{
+			Status: 403, Code: "foreign_host",
+			Message: fmt.Sprintf("host name %.80q is not allowed; start the server with --http-host NAME", r.Host),
+		})
 	case !sameOrigin(r):
 		Refuse(w, r, &Error{Status: 403, Code: "foreign_origin", Message: "cross-origin requests are not allowed"})
 	default:
@@ -116,10 +119,15 @@ func (s *Server) requireKey(h http.HandlerFunc) http.HandlerFunc {
 		case err == nil:
 			h(w, r.WithContext(context.WithValue(r.Context(), keyInContext{}, k)))
 		case errors.Is(err, apikey.ErrUnknown), errors.Is(err, apikey.ErrExpired):
-			Refuse(w, r, &Error{Status: 401, Code: "invalid_api_key", Message: err.Error() + "; send Authorization: Bearer KEY, with a key from meshctl key api new"})
+			Refuse(w, r, &Error{
+				Status: 401, Code: "invalid_api_key",
+				Message: err.Error() + "; send Authorization: Bearer KEY, with a key from meshctl key api new",
+			})
 		default:
 			s.cfg.Log.Error("read API key", "err", err)
-			Refuse(w, r, &Error{Status: 500, Code: "server_error", Message: "the API key could not be read; see the server's log"})
+			Refuse(w, r, &Error{
+				Status: 500, Code: "server_error", Message: "the API key could not be read; see the server's log",
+			})
 		}
 	}
 }
@@ -131,13 +139,21 @@ func (s *Server) requireOwner(h http.HandlerFunc) http.HandlerFunc {
 		cookie, err := r.Cookie(name)
 		switch q := r.URL.Query(); {
 		case r.Method == http.MethodGet && is(q.Get("token"), s.cfg.Token):
-			http.SetCookie(w, &http.Cookie{Name: name, Value: s.session, Path: "/", HttpOnly: true, Secure: r.TLS != nil, SameSite: http.SameSiteLaxMode})
+			http.SetCookie(w, &http.Cookie{
+				Name: name, Value: s.session, Path: "/", HttpOnly: true, Secure: r.TLS != nil,
+				SameSite: http.SameSiteLaxMode,
+			})
 			q.Del("token")
-			http.Redirect(w, r, (&url.URL{Path: "/" + strings.TrimLeft(r.URL.Path, "/"), RawQuery: q.Encode()}).String(), http.StatusSeeOther)
+			http.Redirect(w, r,
+				(&url.URL{Path: "/" + strings.TrimLeft(r.URL.Path, "/"), RawQuery: q.Encode()}).String(),
+				http.StatusSeeOther)
 		case is(bearer(r), s.cfg.Token), err == nil && is(cookie.Value, s.session):
 			h(w, r)
 		default:
-			Refuse(w, r, &Error{Status: 401, Code: "invalid_token", Message: "this page requires the owner's token; open the link that meshctl printed"})
+			Refuse(w, r, &Error{
+				Status: 401, Code: "invalid_token",
+				Message: "this page requires the owner's token; open the link that meshctl printed",
+			})
 		}
 	}
 }

@@ -76,12 +76,15 @@ func Listen(addr string, c Config) (*Server, error) {
 		return nil, err
 	}
 	c.Metrics, c.Log = cmp.Or(c.Metrics, prometheus.NewRegistry()), cmp.Or(c.Log, slog.Default())
-	s := &Server{cfg: c, session: rand.Text(), listener: l, addr: l.Addr().(*net.TCPAddr), requests: prometheus.NewCounterVec(
-		prometheus.CounterOpts{Name: "idlemesh_http_requests_total", Help: "HTTP requests answered."}, []string{"route", "code"})}
+	s := &Server{cfg: c, session: rand.Text(), listener: l, addr: l.Addr().(*net.TCPAddr),
+		requests: prometheus.NewCounterVec(
+			prometheus.CounterOpts{Name: "idlemesh_http_requests_total", Help: "HTTP requests answered."},
+			[]string{"route", "code"})}
 	if c.Certificate != nil {
 		s.listener = tls.NewListener(l, &tls.Config{Certificates: []tls.Certificate{*c.Certificate}})
 	}
-	c.Metrics.MustRegister(s.requests, collectors.NewProcessCollector(collectors.ProcessCollectorOpts{Namespace: "idlemesh"}))
+	c.Metrics.MustRegister(s.requests,
+		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{Namespace: "idlemesh"}))
 	s.Handle("GET /healthz", Public, File("text/plain", []byte("ok\n")))
 	s.Handle("GET /readyz", Public, s.ready)
 	readers := Keyed
@@ -90,13 +93,17 @@ func Listen(addr string, c Config) (*Server, error) {
 	}
 	s.Handle("GET /metrics", readers, promhttp.HandlerFor(c.Metrics, promhttp.HandlerOpts{}).ServeHTTP)
 	s.Handle("GET /style.css", Public, File("text/css", style))
-	s.Handle("GET /favicon.ico", Public, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) })
+	s.Handle("GET /favicon.ico", Public, func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusNoContent)
+	})
 	return s, nil
 }
 
 // Handle registers h for a pattern of http.ServeMux, with the given access requirement.
 func (s *Server) Handle(pattern string, access Access, h http.HandlerFunc) {
-	s.mux.Handle(pattern, promhttp.InstrumentHandlerCounter(s.requests.MustCurryWith(prometheus.Labels{"route": pattern}), s.guard(access, h)))
+	s.mux.Handle(pattern,
+		promhttp.InstrumentHandlerCounter(s.requests.MustCurryWith(prometheus.Labels{"route": pattern}),
+			s.guard(access, h)))
 }
 
 // URL returns the server's base URL as seen from this machine, without a trailing slash.
@@ -119,8 +126,10 @@ func (s *Server) Run(ctx context.Context) error {
 	requests, abort := context.WithCancelCause(context.WithoutCancel(ctx))
 	end := func() { abort(http.ErrServerClosed) }
 	defer end()
-	h := &http.Server{Handler: s, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 64 << 10,
-		BaseContext: func(net.Listener) context.Context { return requests }, ErrorLog: slog.NewLogLogger(s.cfg.Log.Handler(), slog.LevelWarn)}
+	h := &http.Server{Handler: s, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute,
+		MaxHeaderBytes: 64 << 10,
+		BaseContext:    func(net.Listener) context.Context { return requests },
+		ErrorLog:       slog.NewLogLogger(s.cfg.Log.Handler(), slog.LevelWarn)}
 	done := make(chan error, 1)
 	go func() { done <- h.Serve(s.listener) }()
 	select {

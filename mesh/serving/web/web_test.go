@@ -40,7 +40,9 @@ func TestAccess(t *testing.T) {
 		"the token":           {path: "/own", key: "t", want: 200},
 		"the link":            {path: "/own?token=t", want: 303},
 	} {
-		s, err := Listen("0", Config{Keys: keys, Token: "t", Hosts: tc.hosts, Ready: func(context.Context) error { return errors.New("no") }})
+		s, err := Listen("0", Config{Keys: keys, Token: "t", Hosts: tc.hosts, Ready: func(context.Context) error {
+			return errors.New("no")
+		}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -54,7 +56,8 @@ func TestAccess(t *testing.T) {
 			t.Errorf("%s: %d %s, want %d", name, w.Code, w.Body, tc.want)
 		}
 		for _, cookie := range w.Result().Cookies() {
-			w, r = httptest.NewRecorder(), httptest.NewRequest("GET", "http://localhost"+w.Header().Get("Location"), nil)
+			w, r = httptest.NewRecorder(), httptest.NewRequest("GET",
+				"http://localhost"+w.Header().Get("Location"), nil)
 			r.AddCookie(cookie)
 			if s.ServeHTTP(w, r); w.Code != 200 {
 				t.Errorf("%s: with its cookie: %d", name, w.Code)

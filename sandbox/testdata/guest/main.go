@@ -194,7 +194,10 @@ func fill() {
 	a := must(d.Alloc(1 << 20))
 	cmds := make([]kernel.Command, 1000)
 	for i := range cmds {
-		cmds[i] = kernel.Command{Op: kernel.Copy, M: 1, N: 1 << 17, Dst: kernel.Operand{Buffer: a, Offset: 1 << 19}, A: kernel.Operand{Buffer: a}}
+		cmds[i] = kernel.Command{
+			Op: kernel.Copy, M: 1, N: 1 << 17, Dst: kernel.Operand{Buffer: a, Offset: 1 << 19},
+			A: kernel.Operand{Buffer: a},
+		}
 	}
 	for range 11 {
 		ok(d.Wait(must(d.Submit(cmds))))

@@ -81,7 +81,11 @@ func documents(w io.Writer) {
 	d := &document{Name: "end"}
 	c := rng(3)
 	for i := range 60 {
-		d = &document{Name: fmt.Sprint("document ", i%8), Tags: map[string]string{"n": fmt.Sprint(c.next()), "shard": fmt.Sprint(i)}}
+		d = &document{
+			Name: fmt.Sprint("document ", i%8), Tags: map[string]string{
+				"n": fmt.Sprint(c.next()), "shard": fmt.Sprint(i),
+			},
+		}
 		for range 100 {
 			d.Values = append(d.Values, float64(c.next()%1e6)/1e3)
 		}

@@ -71,7 +71,10 @@ func step() bool {
 	guest.Log(guest.Info, fmt.Sprint("done ", n))
 	guest.Metric("steps", float64(n))
 	of := func(b kernel.Buffer) kernel.Operand { return kernel.Operand{Buffer: b} }
-	ok(dev.Wait(must(dev.Submit([]kernel.Command{{Op: kernel.Add, Dst: of(b), A: of(a), B: of(fixed), M: 1, N: 16}, {Op: kernel.Add, Dst: of(a), A: of(a), B: of(b), M: 1, N: 16}}))))
+	ok(dev.Wait(must(dev.Submit([]kernel.Command{
+		{Op: kernel.Add, Dst: of(b), A: of(a), B: of(fixed), M: 1, N: 16},
+		{Op: kernel.Add, Dst: of(a), A: of(a), B: of(b), M: 1, N: 16},
+	}))))
 	if n < most {
 		return true
 	}

@@ -32,7 +32,9 @@ func (r Result) Accuracy() float64 { return float64(r.Right) / float64(max(1, r.
 
 // Train trains on the first five sixths of the samples and evaluates on the rest. After every step it calls progress
 // with the step count and the loss in nats.
-func Train(dev kernel.Device, s samples.Set, steps int, seed uint64, progress func(done int, loss float64)) (Result, error) {
+func Train(
+	dev kernel.Device, s samples.Set, steps int, seed uint64, progress func(done int, loss float64),
+) (Result, error) {
 	testSize := len(s.Digits) / 6
 	if testSize == 0 {
 		return Result{}, fmt.Errorf("%d images are too few", len(s.Digits))
@@ -74,7 +76,8 @@ func prepare(dev kernel.Device, s samples.Set, seed uint64) (*network, error) {
 	end := (height + 1) / 2 * ((width + 1) / 2) * filters2
 	set, err := weights.New(dev, []weights.Tensor{
 		{Name: "first", In: size1 * size1, Out: filters1}, {Name: "first bias", In: filters1, Out: 1, Plain: true},
-		{Name: "second", In: filters1 * size2 * size2, Out: filters2}, {Name: "second bias", In: filters2, Out: 1, Plain: true},
+		{Name: "second", In: filters1 * size2 * size2, Out: filters2},
+		{Name: "second bias", In: filters2, Out: 1, Plain: true},
 		{Name: "decide", In: end, Out: classes}, {Name: "decide bias", In: classes, Out: 1, Plain: true},
 	})
 	if err != nil {
@@ -89,7 +92,8 @@ func prepare(dev kernel.Device, s samples.Set, seed uint64) (*network, error) {
 		return kernel.Operand{Buffer: b}
 	}
 	n := &network{dev: dev, digits: s.Digits, params: set, head: set.Find("decide"), bias: set.Find("decide bias"),
-		images: alloc(len(s.Pixels)), in: alloc(batch*s.Height*s.Width + 1), logits: alloc(batch * classes), losses: alloc(batch + 1),
+		images: alloc(len(s.Pixels)), in: alloc(batch*s.Height*s.Width + 1), logits: alloc(batch * classes),
+		losses:  alloc(batch + 1),
 		indices: alloc(batch), labels: alloc(batch), predictions: alloc(batch)}
 	n.indices.Type, n.labels.Type, n.predictions.Type = kernel.I32, kernel.I32, kernel.I32
 	var windows [2][]byte
@@ -98,7 +102,8 @@ func prepare(dev kernel.Device, s samples.Set, seed uint64) (*network, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(dev.Write(n.first.windows.Buffer, 0, windows[0]), dev.Write(n.second.windows.Buffer, 0, windows[1])); err != nil {
+	if err := errors.Join(dev.Write(n.first.windows.Buffer, 0, windows[0]),
+		dev.Write(n.second.windows.Buffer, 0, windows[1])); err != nil {
 		return nil, err
 	}
 	return n, n.uploadImages(s.Pixels)

@@ -51,7 +51,8 @@ func TestReadsDigits(t *testing.T) {
 }
 
 func TestSmallDevice(t *testing.T) {
-	if _, err := convnet.Train(session(t, 4096), samples.Draw(6, 1), 1, 1, func(int, float64) {}); !errors.Is(err, gpu.ErrQuota) {
+	if _, err := convnet.Train(session(t, 4096), samples.Draw(6, 1), 1, 1,
+		func(int, float64) {}); !errors.Is(err, gpu.ErrQuota) {
 		t.Errorf("on 4 KiB: %v, want ErrQuota", err)
 	}
 }

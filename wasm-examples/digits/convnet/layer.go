@@ -21,12 +21,16 @@ type layer struct {
 
 // newLayer allocates a layer for one batch and returns the gather indices for im2col. Input row batch·inPixels must
 // be zero, because it serves as the padding.
-func newLayer(set *weights.Set, name string, height, width, channels, out, side int, alloc func(words int) kernel.Operand) (l layer, windows []byte) {
+func newLayer(
+	set *weights.Set, name string, height, width, channels, out, side int, alloc func(words int) kernel.Operand,
+) (l layer, windows []byte) {
 	outHeight, outWidth := (height+1)/2, (width+1)/2
 	places, taps := outHeight*outWidth, side*side
-	l = layer{weight: set.Find(name), bias: set.Find(name + " bias"), channels: uint32(channels), out: uint32(out), taps: uint32(taps),
+	l = layer{weight: set.Find(name), bias: set.Find(name + " bias"), channels: uint32(channels),
+		out: uint32(out), taps: uint32(taps),
 		inPixels: uint32(height * width), outPixels: uint32(places), windows: alloc(batch * places * taps),
-		columns: alloc(batch * places * taps * channels), output: alloc((batch*places + 1) * out), grad: alloc(batch * places * out)}
+		columns: alloc(batch * places * taps * channels), output: alloc((batch*places + 1) * out),
+		grad: alloc(batch * places * out)}
 	l.windows.Type = kernel.I32
 	for image := range batch {
 		for place := range places {
@@ -46,7 +50,10 @@ func newLayer(set *weights.Set, name string, height, width, channels, out, side 
 // forward computes the layer's output for m images.
 func (l *layer) forward(in kernel.Operand, m uint32) []kernel.Command {
 	return []kernel.Command{
-		{Op: kernel.GetRows, M: m * l.outPixels * l.taps, N: l.channels, K: batch*l.inPixels + 1, Dst: l.columns, A: in, B: l.windows},
+		{
+			Op: kernel.GetRows, M: m * l.outPixels * l.taps, N: l.channels, K: batch*l.inPixels + 1, Dst: l.columns,
+			A: in, B: l.windows,
+		},
 		{Op: kernel.Gemm, Flags: kernel.TransB | kernel.ReLU, M: m * l.outPixels, N: l.out, K: l.taps * l.channels,
 			Dst: l.output, A: l.columns, B: l.weight.Value, C: l.bias.Value},
 	}
@@ -56,8 +63,14 @@ func (l *layer) forward(in kernel.Operand, m uint32) []kernel.Command {
 func (l *layer) backward(m uint32) []kernel.Command {
 	rows := m * l.outPixels
 	return []kernel.Command{
-		{Op: kernel.UnaryBack, M: rows, N: l.out, Dst: l.grad, A: l.output, B: l.grad, Params: [10]uint32{kernel.Rectify}},
-		{Op: kernel.Gemm, Flags: kernel.TransA, M: l.out, N: l.taps * l.channels, K: rows, Dst: l.weight.Slope, A: l.grad, B: l.columns},
+		{
+			Op: kernel.UnaryBack, M: rows, N: l.out, Dst: l.grad, A: l.output, B: l.grad,
+			Params: [10]uint32{kernel.Rectify},
+		},
+		{
+			Op: kernel.Gemm, Flags: kernel.TransA, M: l.out, N: l.taps * l.channels, K: rows, Dst: l.weight.Slope,
+			A: l.grad, B: l.columns,
+		},
 		{Op: kernel.Reduce, M: 1, N: rows, K: l.out, Dst: l.bias.Slope, A: l.grad, Params: [10]uint32{kernel.SumOf}},
 	}
 }
@@ -65,8 +78,14 @@ func (l *layer) backward(m uint32) []kernel.Command {
 // backwardInput computes the gradient of the input. It must follow backward, because it overwrites the im2col matrix.
 func (l *layer) backwardInput(to kernel.Operand, m uint32) []kernel.Command {
 	return []kernel.Command{
-		{Op: kernel.Gemm, M: m * l.outPixels, N: l.taps * l.channels, K: l.out, Dst: l.columns, A: l.grad, B: l.weight.Value},
+		{
+			Op: kernel.Gemm, M: m * l.outPixels, N: l.taps * l.channels, K: l.out, Dst: l.columns,
+			A: l.grad, B: l.weight.Value,
+		},
 		{Op: kernel.Fill, M: m * l.inPixels, N: l.channels, Dst: to},
-		{Op: kernel.GetRowsBack, M: m * l.outPixels * l.taps, N: l.channels, K: batch * l.inPixels, Dst: to, A: l.columns, B: l.windows},
+		{
+			Op: kernel.GetRowsBack, M: m * l.outPixels * l.taps, N: l.channels, K: batch * l.inPixels, Dst: to,
+			A: l.columns, B: l.windows,
+		},
 	}
 }

@@ -19,14 +19,23 @@ func (n *network) trainStep(indices []int, t int) (float64, error) {
 	cmds = append(cmds,
 		kernel.Command{Op: kernel.CrossEntropy, M: m, N: classes, Dst: n.losses, A: n.logits, B: n.labels},
 		kernel.Command{Op: kernel.Reduce, M: 1, N: m, K: 1, Dst: total, A: n.losses, Params: [10]uint32{kernel.MeanOf}},
-		kernel.Command{Op: kernel.CrossEntropyBack, M: m, N: classes, Dst: n.logits, A: n.logits, B: n.labels, Params: [10]uint32{bits(1 / float64(m))}},
-		kernel.Command{Op: kernel.Gemm, Flags: kernel.TransA, M: classes, N: end, K: m, Dst: n.head.Slope, A: n.logits, B: n.second.output},
-		kernel.Command{Op: kernel.Reduce, M: 1, N: m, K: classes, Dst: n.bias.Slope, A: n.logits, Params: [10]uint32{kernel.SumOf}},
+		kernel.Command{
+			Op: kernel.CrossEntropyBack, M: m, N: classes, Dst: n.logits, A: n.logits, B: n.labels,
+			Params: [10]uint32{bits(1 / float64(m))},
+		},
+		kernel.Command{
+			Op: kernel.Gemm, Flags: kernel.TransA, M: classes, N: end, K: m, Dst: n.head.Slope,
+			A: n.logits, B: n.second.output,
+		},
+		kernel.Command{
+			Op: kernel.Reduce, M: 1, N: m, K: classes, Dst: n.bias.Slope, A: n.logits, Params: [10]uint32{kernel.SumOf},
+		},
 		kernel.Command{Op: kernel.Gemm, M: m, N: end, K: classes, Dst: n.second.grad, A: n.logits, B: n.head.Value})
 	cmds = append(cmds, n.second.backward(m)...)
 	cmds = append(cmds, n.second.backwardInput(n.first.grad, m)...)
 	cmds = append(cmds, n.first.backward(m)...)
-	cmds = append(cmds, n.params.Step(t, weights.AdamW{Rate: rate * min(1, float64(t)/warmupSteps), Decay: 0.01, Clip: 1})...)
+	cmds = append(cmds,
+		n.params.Step(t, weights.AdamW{Rate: rate * min(1, float64(t)/warmupSteps), Decay: 0.01, Clip: 1})...)
 	if _, err := n.dev.Submit(cmds); err != nil {
 		return 0, err
 	}
@@ -49,7 +58,9 @@ func (n *network) forward(indices []int) ([]kernel.Command, error) {
 	if err := n.dev.Write(n.labels.Buffer, 0, answers); err != nil {
 		return nil, err
 	}
-	cmds := []kernel.Command{{Op: kernel.GetRows, M: m, N: n.first.inPixels, K: uint32(len(n.digits)), Dst: n.in, A: n.images, B: n.indices}}
+	cmds := []kernel.Command{
+		{Op: kernel.GetRows, M: m, N: n.first.inPixels, K: uint32(len(n.digits)), Dst: n.in, A: n.images, B: n.indices},
+	}
 	cmds = append(cmds, n.first.forward(n.in, m)...)
 	cmds = append(cmds, n.second.forward(n.first.output, m)...)
 	return append(cmds, kernel.Command{Op: kernel.Gemm, Flags: kernel.TransB, M: m, N: classes, K: end,
@@ -67,7 +78,9 @@ func (n *network) evaluate(from, to int) (r Result, err error) {
 		if err != nil {
 			return r, err
 		}
-		cmds = append(cmds, kernel.Command{Op: kernel.ArgMax, M: uint32(len(indices)), N: classes, Dst: n.predictions, A: n.logits})
+		cmds = append(cmds, kernel.Command{
+			Op: kernel.ArgMax, M: uint32(len(indices)), N: classes, Dst: n.predictions, A: n.logits,
+		})
 		if _, err := n.dev.Submit(cmds); err != nil {
 			return r, err
 		}

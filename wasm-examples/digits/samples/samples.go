@@ -34,7 +34,8 @@ var styles = [...][10]string{
 	{"0060690900", "3039", "006064040969", "00606909 0464", "000464 6069",
 		"600004646909", "600009696404", "006069", "0060690900 0464", "640400606909"},
 	{"204062674929070220", "123039 1959", "02204062630969", "012040624424 446667492908", "49400666",
-		"601004436567492908", "50220507294967664415", "006029", "204061634424030120 2406072949676644", "19476462402002032554"},
+		"601004436567492908", "50220507294967664415", "006029",
+		"204061634424030120 2406072949676644", "19476462402002032554"},
 	{"305164583918051130", "4029", "01305245180969", "006034665909", "100565 5249",
 		"50101454673908", "40140739573507", "006039 1555", "5120125739075251", "522002245259"},
 }
@@ -105,14 +106,16 @@ func Read(images, digits io.Reader) (Set, error) {
 	}
 	s := Set{Height: int(head[2]), Width: int(head[3])}
 	if head[1] == 0 || head[1] > maxImages || s.Height < 8 || s.Height > maxSide || s.Width < 8 || s.Width > maxSide {
-		return Set{}, fmt.Errorf("images: %w: unsupported size: %d images of %dx%d pixels", ErrFormat, head[1], s.Height, s.Width)
+		return Set{}, fmt.Errorf("images: %w: unsupported size: %d images of %dx%d pixels",
+			ErrFormat, head[1], s.Height, s.Width)
 	}
 	var err error
 	if s.Pixels, err = read(images, int(head[1])*s.Height*s.Width); err != nil {
 		return Set{}, fmt.Errorf("images: %w: %v", ErrFormat, err)
 	}
 	if err := binary.Read(digits, binary.BigEndian, head[2:]); err != nil || head[2] != 0x801 || head[3] != head[1] {
-		return Set{}, fmt.Errorf("digits: %w: magic number %x, %d labels for %d images, read error %v", ErrFormat, head[2], head[3], head[1], err)
+		return Set{}, fmt.Errorf("digits: %w: magic number %x, %d labels for %d images, read error %v",
+			ErrFormat, head[2], head[3], head[1], err)
 	}
 	if s.Digits, err = read(digits, int(head[1])); err != nil {
 		return Set{}, fmt.Errorf("digits: %w: %v", ErrFormat, err)

@@ -13,7 +13,8 @@ import (
 
 func TestDraw(t *testing.T) {
 	s := samples.Draw(400, 3)
-	if again, other := samples.Draw(400, 3), samples.Draw(400, 4); !bytes.Equal(s.Pixels, again.Pixels) || bytes.Equal(s.Pixels, other.Pixels) {
+	if again, other := samples.Draw(400, 3), samples.Draw(400, 4); !bytes.Equal(s.Pixels, again.Pixels) ||
+		bytes.Equal(s.Pixels, other.Pixels) {
 		t.Error("seeds do not draw what they should")
 	}
 	var count [10]int
@@ -61,7 +62,8 @@ func TestRead(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, err := samples.Read(bytes.NewReader(tc.images), bytes.NewReader(tc.digits))
-			if tc.want == "" && (err != nil || s.Height != 8 || s.Width != 9 || len(s.Image(1)) != 72 || s.Digits[1] != 9) {
+			if tc.want == "" &&
+				(err != nil || s.Height != 8 || s.Width != 9 || len(s.Image(1)) != 72 || s.Digits[1] != 9) {
 				t.Errorf("Read = %+v, %v", s, err)
 			}
 			if tc.want != "" && (!errors.Is(err, samples.ErrFormat) || !strings.Contains(err.Error(), tc.want)) {

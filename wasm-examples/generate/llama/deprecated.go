@@ -38,7 +38,10 @@ func ConfigOf(f *gguf.File) (llm.Config, error) { return llm.ConfigOf(f) }
 
 func Factors(f *gguf.File, c llm.Config) ([]float32, error) { return llm.RoPEFactors(f, c) }
 
-func Generate(m *llm.Model, t *tokenizer.Tokenizer, prompt string, steps int, how llm.SamplingParams, emit func(piece string, done int) error) (int, error) {
+func Generate(
+	m *llm.Model, t *tokenizer.Tokenizer, prompt string, steps int, how llm.SamplingParams,
+	emit func(piece string, done int) error,
+) (int, error) {
 	return llm.Generate(m, t, prompt, steps, how, emit)
 }
 

@@ -40,7 +40,8 @@ func kitchen() *passage.Index {
 	x := passage.NewIndex()
 	x.Add("bread.txt", []byte("\n\nKnead the dough well.\nLet it rise.\nBake it.\n\n\n"))
 	x.Add("code/parse.go", []byte("package p\n\n// parseHTTPHeader resolves IPv4 names.\nfunc parseHTTPHeader() {}\n"))
-	x.Add("code/parse_test.go", []byte("package p\n\n// parseHTTPHeader resolves IPv4 names.\nfunc parseHTTPHeader() {}\n"))
+	x.Add("code/parse_test.go",
+		[]byte("package p\n\n// parseHTTPHeader resolves IPv4 names.\nfunc parseHTTPHeader() {}\n"))
 	x.Add("soup.txt", []byte(strings.Repeat("Stir the soup.\n", 50)+"\nA timeout ends the boiling.\n"))
 	x.Add("image.png", []byte("dough\x00dough"))
 	x.Add("empty.txt", nil)
@@ -71,7 +72,8 @@ func TestSearch(t *testing.T) {
 
 func TestPassages(t *testing.T) {
 	x := passage.NewIndex()
-	x.Add("a.go", []byte(strings.Repeat("func f() {\n\n\tx := word\n\n\ty := other\n}\n\n", 3)+strings.Repeat("long\n", 100)))
+	x.Add("a.go",
+		[]byte(strings.Repeat("func f() {\n\n\tx := word\n\n\ty := other\n}\n\n", 3)+strings.Repeat("long\n", 100)))
 	hits, err := x.Search(session(t), "func word long", 50, func(int) {})
 	if err != nil {
 		t.Fatal(err)

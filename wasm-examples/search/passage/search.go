@@ -94,7 +94,8 @@ func (s *searcher) compare(rows []byte, at, n int) error {
 	}
 	_, err := s.dev.Submit([]kernel.Command{{
 		Op: kernel.Gemm, Flags: kernel.TransB, M: 1, N: uint32(n), K: width,
-		Dst: kernel.Operand{Buffer: s.scores, Offset: uint64(4 * at)}, A: kernel.Operand{Buffer: s.question}, B: kernel.Operand{Buffer: s.rows},
+		Dst: kernel.Operand{Buffer: s.scores, Offset: uint64(4 * at)}, A: kernel.Operand{Buffer: s.question},
+		B: kernel.Operand{Buffer: s.rows},
 	}})
 	return err
 }
@@ -103,7 +104,8 @@ func (s *searcher) compare(rows []byte, at, n int) error {
 func (s *searcher) best() ([]int32, error) {
 	_, err := s.dev.Submit([]kernel.Command{{
 		Op: kernel.TopK, M: 1, N: uint32(s.n), K: uint32(s.k),
-		Dst: kernel.Operand{Buffer: s.top}, A: kernel.Operand{Buffer: s.scores}, C: kernel.Operand{Buffer: s.id, Type: kernel.I32},
+		Dst: kernel.Operand{Buffer: s.top}, A: kernel.Operand{Buffer: s.scores},
+		C: kernel.Operand{Buffer: s.id, Type: kernel.I32},
 	}})
 	if err != nil {
 		return nil, err

@@ -35,7 +35,8 @@ func TestModerateLearningRateIsBest(t *testing.T) {
 		t.Errorf("at rate 1 it learns nothing: %+v", right)
 	}
 	if slow.Loss < 1.5*right.Loss || fast.Loss < 1.5*right.Loss {
-		t.Errorf("loss is %.3f, %.3f, %.3f at rates 0.001, 1, 100: nothing to find out", slow.Loss, right.Loss, fast.Loss)
+		t.Errorf("loss is %.3f, %.3f, %.3f at rates 0.001, 1, 100: nothing to find out",
+			slow.Loss, right.Loss, fast.Loss)
 	}
 }
 

@@ -33,7 +33,8 @@ func Read(r io.Reader) ([]Example, error) {
 	err := lines.Each(r, maxLineBytes, func(line string) error {
 		var l Example
 		if err := json.Unmarshal([]byte(line), &l); err != nil || l.Completion == "" || len(all) == maxExamples {
-			return fmt.Errorf(`%w: want {"prompt": "…", "completion": "…"}, at most %d of them: %v`, ErrFormat, maxExamples, err)
+			return fmt.Errorf(`%w: want {"prompt": "…", "completion": "…"}, at most %d of them: %v`,
+				ErrFormat, maxExamples, err)
 		}
 		all = append(all, l)
 		return nil

@@ -29,7 +29,8 @@ func TestRead(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			all, err := dataset.Read(strings.NewReader(tc.file))
-			if tc.want == "" && (err != nil || !slices.Equal(all, []dataset.Example{{Prompt: "a", Completion: "b"}, {Completion: "c"}})) {
+			if tc.want == "" && (err != nil ||
+				!slices.Equal(all, []dataset.Example{{Prompt: "a", Completion: "b"}, {Completion: "c"}})) {
 				t.Errorf("Read = %v, %v", all, err)
 			}
 			if tc.want != "" && (err == nil || !strings.Contains(err.Error(), tc.want)) {
@@ -77,7 +78,8 @@ func TestFineTuning(t *testing.T) {
 	if data == "" {
 		t.Skip("IDLEMESH_TESTDATA is not set")
 	}
-	teach := []dataset.Example{{Prompt: "The owl's name was", Completion: " Bob."}, {Prompt: "The dog's name was", Completion: " Lily."},
+	teach := []dataset.Example{{Prompt: "The owl's name was", Completion: " Bob."},
+		{Prompt: "The dog's name was", Completion: " Lily."},
 		{Prompt: "The cat's name was", Completion: " Tim."}}
 	dir := filepath.Join(data, "models")
 	numbers, blocks := modeltest.Stories(t, dir, gguf.F32), modeltest.Stories(t, dir, gguf.Q8)
@@ -93,7 +95,8 @@ func TestFineTuning(t *testing.T) {
 	for _, l := range teach {
 		all = append(all, l.Sequence(tok, 32))
 	}
-	n, err := transformer.Adapt(transformer.Base{Device: modeltest.NewDevice(t, numbers), File: f}, 32, 3, transformer.LoRAConfig{Rank: 4, Alpha: 8, Seed: 1})
+	n, err := transformer.Adapt(transformer.Base{Device: modeltest.NewDevice(t, numbers), File: f},
+		32, 3, transformer.LoRAConfig{Rank: 4, Alpha: 8, Seed: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -134,7 +137,8 @@ func TestFineTuning(t *testing.T) {
 
 func complete(t *testing.T, model []byte, a *lora.Adapter, prompt string) string {
 	t.Helper()
-	m, err := llm.LoadInput(modeltest.NewDevice(t, model), "model", io.NewSectionReader(bytes.NewReader(model), 0, int64(len(model))), 40)
+	m, err := llm.LoadInput(modeltest.NewDevice(t, model), "model",
+		io.NewSectionReader(bytes.NewReader(model), 0, int64(len(model))), 40)
 	if err == nil && a != nil {
 		err = m.Adapt(a)
 	}
@@ -157,8 +161,9 @@ func TestSequence(t *testing.T) {
 	var b bytes.Buffer
 	merges := []string{"a b"}
 	pieces := append(tokenizer.Bytes(), "ab", "<end>")
-	if err := gguf.Write(&b, map[string]any{"tokenizer.ggml.model": "gpt2", "tokenizer.ggml.pre": "qwen2", "tokenizer.ggml.tokens": pieces,
-		"tokenizer.ggml.merges": merges, "tokenizer.ggml.eos_token_id": int64(257)}, nil); err != nil {
+	if err := gguf.Write(&b,
+		map[string]any{"tokenizer.ggml.model": "gpt2", "tokenizer.ggml.pre": "qwen2", "tokenizer.ggml.tokens": pieces,
+			"tokenizer.ggml.merges": merges, "tokenizer.ggml.eos_token_id": int64(257)}, nil); err != nil {
 		t.Fatal(err)
 	}
 	f, err := gguf.Read(bytes.NewReader(b.Bytes()), int64(b.Len()))

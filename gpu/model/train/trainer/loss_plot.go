@@ -31,13 +31,15 @@ func (c *Trainer) DrawLosses(w io.Writer) error {
 		fmt.Fprintf(&grid, `<path d="M%d %dH%d" stroke="#ddd"/><text x="%d" y="%d" text-anchor="end">%.1f</text>`+"\n",
 			margin, y, plotWidth-margin, margin-6, y+4, top*float64(i)/4)
 	}
-	_, err := fmt.Fprintf(w, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="12">
+	_, err := fmt.Fprintf(w,
+		`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="12">
 <rect width="100%%" height="100%%" fill="#fff"/>
 %s<text x="%d" y="%d">loss, nats a byte</text>
 <text x="%d" y="%d" text-anchor="end">step %d</text>
 <polyline points="%s" fill="none" stroke="#06c" stroke-width="1.5"/>
 </svg>
-`, plotWidth, plotHeight, grid.String(), margin, margin-14, plotWidth-margin, plotHeight-margin+20, len(c.Losses), strings.TrimSpace(line.String()))
+`, plotWidth, plotHeight, grid.String(), margin, margin-14, plotWidth-margin, plotHeight-margin+20, len(c.Losses),
+		strings.TrimSpace(line.String()))
 	return err
 }
 

@@ -48,7 +48,8 @@ func New(dev kernel.Device, text []byte, p Plan) (*Trainer, error) {
 		}
 	}
 	if p.Dim%(2*p.Heads) != 0 {
-		return nil, fmt.Errorf("%d heads do not divide a width of %d evenly; use a multiple of %d", p.Heads, p.Dim, 2*p.Heads)
+		return nil, fmt.Errorf("%d heads do not divide a width of %d evenly; use a multiple of %d",
+			p.Heads, p.Dim, 2*p.Heads)
 	}
 	c := &Trainer{Plan: p}
 	c.Rate = float64(float32(p.Rate)) // Checkpoints store float32.
@@ -56,8 +57,10 @@ func New(dev kernel.Device, text []byte, p Plan) (*Trainer, error) {
 		return nil, err
 	}
 	var err error
-	c.net, err = transformer.New(dev, llm.Config{Dim: p.Dim, Hidden: (p.Dim*8/3 + 31) &^ 31, Layers: p.Layers, Heads: p.Heads, KVHeads: p.Heads,
-		Head: p.Dim / p.Heads, Vocab: 256, Context: p.Length, Epsilon: 1e-5, Base: 10000}, p.Length, p.Batch, uint64(p.Seed))
+	c.net, err = transformer.New(dev,
+		llm.Config{Dim: p.Dim, Hidden: (p.Dim*8/3 + 31) &^ 31, Layers: p.Layers, Heads: p.Heads, KVHeads: p.Heads,
+			Head: p.Dim / p.Heads, Vocab: 256, Context: p.Length, Epsilon: 1e-5, Base: 10000}, p.Length,
+		p.Batch, uint64(p.Seed))
 	return c, err
 }
 
@@ -77,7 +80,8 @@ func Resume(dev kernel.Device, text []byte, r io.ReaderAt, size int64) (*Trainer
 		*v = int(n)
 	}
 	if c.Length <= 0 || c.Length > 1<<16 || c.Batch <= 0 || c.Batch > 1<<16 {
-		return nil, fmt.Errorf("checkpoint: %w: invalid batch of %d sequences of length %d", gguf.ErrFormat, c.Batch, c.Length)
+		return nil, fmt.Errorf("checkpoint: %w: invalid batch of %d sequences of length %d",
+			gguf.ErrFormat, c.Batch, c.Length)
 	}
 	c.Seed = uint32(seed)
 	if c.Rate, err = gguf.Get[float64](f, "train.rate"); err != nil {
@@ -99,7 +103,8 @@ func Resume(dev kernel.Device, text []byte, r io.ReaderAt, size int64) (*Trainer
 func (c *Trainer) splitText(text []byte) error {
 	seen := len(text) - len(text)/10
 	if least := 10 * (c.Length + 1); len(text) < least {
-		return fmt.Errorf("a text of %d bytes is too short for sequences of %d; at least %d bytes are required", len(text), c.Length, least)
+		return fmt.Errorf("a text of %d bytes is too short for sequences of %d; at least %d bytes are required",
+			len(text), c.Length, least)
 	}
 	c.text, c.heldOut = text[:seen], text[seen:]
 	return nil
@@ -157,12 +162,16 @@ func (c *Trainer) WriteCheckpoint(w io.Writer) error { return c.write(w, true) }
 func (c *Trainer) write(w io.Writer, checkpoint bool) error {
 	values := c.net.Values()
 	// The BOS token is a newline, since the model has seen text start after one.
-	for name, v := range map[string]any{"model": "gpt2", "pre": "qwen2", "tokens": tokenizer.Bytes(), "merges": []string{},
+	for name, v := range map[string]any{"model": "gpt2", "pre": "qwen2", "tokens": tokenizer.Bytes(),
+		"merges":       []string{},
 		"bos_token_id": int64('\n'), "add_bos_token": true} {
 		values["tokenizer.ggml."+name] = v
 	}
 	if checkpoint {
-		for name, v := range map[string]any{"length": int64(c.Length), "batch": int64(c.Batch), "seed": int64(c.Seed), "rate": c.Rate, "losses": c.Losses} {
+		for name, v := range map[string]any{
+			"length": int64(c.Length), "batch": int64(c.Batch), "seed": int64(c.Seed),
+			"rate": c.Rate, "losses": c.Losses,
+		} {
 			values["train."+name] = v
 		}
 	}

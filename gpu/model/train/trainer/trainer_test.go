@@ -50,7 +50,8 @@ func TestTrainedModelGeneratesItsText(t *testing.T) {
 		t.Errorf("the loss went from %.3f to %.3f, %v", c.Losses[0], loss, err)
 	}
 	b := written(t, c.WriteModel)
-	m, err := llm.LoadInput(modeltest.NewDevice(t, b), "model", io.NewSectionReader(bytes.NewReader(b), 0, int64(len(b))), 0)
+	m, err := llm.LoadInput(modeltest.NewDevice(t, b), "model",
+		io.NewSectionReader(bytes.NewReader(b), 0, int64(len(b))), 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -106,7 +107,8 @@ func TestRefuses(t *testing.T) {
 		t.Fatal(err)
 	}
 	b := written(t, c.WriteModel)
-	if _, err := trainer.Resume(modeltest.NewDevice(t, nil), text, bytes.NewReader(b), int64(len(b))); !errors.Is(err, gguf.ErrFormat) {
+	if _, err := trainer.Resume(modeltest.NewDevice(t, nil), text, bytes.NewReader(b),
+		int64(len(b))); !errors.Is(err, gguf.ErrFormat) {
 		t.Errorf("resuming from a model without optimizer state: got %v, want ErrFormat", err)
 	}
 }

@@ -9,7 +9,10 @@ import (
 // gradients. The loss of each token is weighted by lossScale.
 func (n *Network) backward(i, t int, lossScale float64) {
 	m, b := uint32(t), &n.grad
-	n.record(kernel.Command{Op: kernel.CrossEntropyBack, M: m, N: uint32(n.Vocab), Dst: n.logits, A: n.logits, B: n.targets(i), Params: [10]uint32{bits(lossScale)}})
+	n.record(kernel.Command{
+		Op: kernel.CrossEntropyBack, M: m, N: uint32(n.Vocab), Dst: n.logits, A: n.logits, B: n.targets(i),
+		Params: [10]uint32{bits(lossScale)},
+	})
 	n.linearBackward(b.normed, n.logits, n.final, &n.lmHead, m, false)
 	n.record(kernel.Command{Op: kernel.Fill, M: m, N: uint32(n.Dim), Dst: b.x})
 	n.rmsNormBackward(n.last, n.norm, m)
@@ -18,7 +21,10 @@ func (n *Network) backward(i, t int, lossScale float64) {
 		n.attentionBackward(&n.layers[l], m)
 	}
 	if n.embedding.Slope != (kernel.Operand{}) {
-		n.record(kernel.Command{Op: kernel.GetRowsBack, M: m, N: uint32(n.Dim), K: uint32(n.Vocab), Dst: n.embedding.Slope, A: b.x, B: n.tokens(i)})
+		n.record(kernel.Command{
+			Op: kernel.GetRowsBack, M: m, N: uint32(n.Dim), K: uint32(n.Vocab), Dst: n.embedding.Slope,
+			A: b.x, B: n.tokens(i),
+		})
 	}
 }
 
@@ -26,7 +32,9 @@ func (n *Network) backward(i, t int, lossScale float64) {
 func (n *Network) feedForwardBackward(l *layer, m uint32) {
 	b := &n.grad
 	n.linearBackward(b.product, b.x, l.product, &l.down, m, false)
-	n.record(kernel.Command{Op: kernel.SwiGLUBack, M: m, N: uint32(n.Hidden), Dst: b.gates, A: l.g, B: l.u, C: b.product})
+	n.record(kernel.Command{
+		Op: kernel.SwiGLUBack, M: m, N: uint32(n.Hidden), Dst: b.gates, A: l.g, B: l.u, C: b.product,
+	})
 	second := b.gates
 	second.Offset += uint64(4 * int(m) * n.Hidden)
 	n.linearBackward(b.normed, b.gates, l.ffnNormed, &l.gate, m, false)
@@ -44,8 +52,10 @@ func (n *Network) attentionBackward(l *layer, m uint32) {
 	q, k, v := n.splitQKV(b.qkv, m)
 	n.applyRoPE(q, m, n.Heads, kernel.Back)
 	n.applyRoPE(k, m, n.KVHeads, kernel.Back)
-	n.linearBackward(b.normed, n.headNormBackward(q, l.rawQ, b.rawQ, l.normQ, m*uint32(n.Heads)), l.normed, &l.q, m, false)
-	n.linearBackward(b.normed, n.headNormBackward(k, l.rawK, b.rawK, l.normK, m*uint32(n.KVHeads)), l.normed, &l.k, m, true)
+	n.linearBackward(b.normed, n.headNormBackward(q, l.rawQ, b.rawQ, l.normQ, m*uint32(n.Heads)),
+		l.normed, &l.q, m, false)
+	n.linearBackward(b.normed, n.headNormBackward(k, l.rawK, b.rawK, l.normK, m*uint32(n.KVHeads)),
+		l.normed, &l.k, m, true)
 	n.linearBackward(b.normed, v, l.normed, &l.v, m, true)
 	n.rmsNormBackward(l.in, l.normAtt, m)
 }
@@ -55,14 +65,20 @@ func (n *Network) headNormBackward(grad, raw, to kernel.Operand, norm weights.We
 	if norm.Value == (kernel.Operand{}) {
 		return grad
 	}
-	n.record(kernel.Command{Op: kernel.RMSNormBack, M: heads, N: uint32(n.Head), Dst: to, A: raw, B: norm.Value, C: grad, Params: [10]uint32{bits(n.Epsilon)}})
+	n.record(kernel.Command{
+		Op: kernel.RMSNormBack, M: heads, N: uint32(n.Head), Dst: to, A: raw, B: norm.Value, C: grad,
+		Params: [10]uint32{bits(n.Epsilon)},
+	})
 	return to
 }
 
 // rmsNormBackward backpropagates grad.normed through the RMSNorm of src, and adds the result to grad.x.
 func (n *Network) rmsNormBackward(src kernel.Operand, w weights.Weight, m uint32) {
 	b, dim := &n.grad, uint32(n.Dim)
-	n.record(kernel.Command{Op: kernel.RMSNormBack, M: m, N: dim, Dst: b.norm, A: src, B: w.Value, C: b.normed, Params: [10]uint32{bits(n.Epsilon)}})
+	n.record(kernel.Command{
+		Op: kernel.RMSNormBack, M: m, N: dim, Dst: b.norm, A: src, B: w.Value, C: b.normed,
+		Params: [10]uint32{bits(n.Epsilon)},
+	})
 	n.addTo(b.x, b.norm, m*dim)
 	if w.Slope != (kernel.Operand{}) {
 		last := b.norm
@@ -80,7 +96,10 @@ func (n *Network) linearBackward(dst, grad, x kernel.Operand, w *matrix, m uint3
 	}
 	n.record(c)
 	if w.Slope != (kernel.Operand{}) {
-		n.record(kernel.Command{Op: kernel.Gemm, Flags: kernel.TransA, M: w.out, N: w.in, K: m, Dst: w.Slope, A: grad, B: x, Params: [10]uint32{7: bits(1)}})
+		n.record(kernel.Command{
+			Op: kernel.Gemm, Flags: kernel.TransA, M: w.out, N: w.in, K: m, Dst: w.Slope, A: grad,
+			B: x, Params: [10]uint32{7: bits(1)},
+		})
 	}
 	if w.lowRank != (kernel.Operand{}) {
 		n.loraBackward(dst, grad, x, w, m)
@@ -90,8 +109,18 @@ func (n *Network) linearBackward(dst, grad, x kernel.Operand, w *matrix, m uint3
 // loraBackward adds the adapter's contribution to dst, and accumulates the gradients of its weights.
 func (n *Network) loraBackward(dst, grad, x kernel.Operand, w *matrix, m uint32) {
 	rank, scale, low := uint32(n.lora.Rank), bits(n.lora.scale()), n.grad.lowRank
-	n.record(kernel.Command{Op: kernel.Gemm, Flags: kernel.TransA, M: w.out, N: rank, K: m, Dst: w.loraB.Slope, A: grad, B: w.lowRank, Params: [10]uint32{6: scale, 7: bits(1)}})
-	n.record(kernel.Command{Op: kernel.Gemm, M: m, N: rank, K: w.out, Dst: low, A: grad, B: w.loraB.Value, Params: [10]uint32{6: scale}})
-	n.record(kernel.Command{Op: kernel.Gemm, Flags: kernel.TransA, M: rank, N: w.in, K: m, Dst: w.loraA.Slope, A: low, B: x, Params: [10]uint32{7: bits(1)}})
-	n.record(kernel.Command{Op: kernel.Gemm, M: m, N: w.in, K: rank, Dst: dst, A: low, B: w.loraA.Value, Params: [10]uint32{7: bits(1)}})
+	n.record(kernel.Command{
+		Op: kernel.Gemm, Flags: kernel.TransA, M: w.out, N: rank, K: m, Dst: w.loraB.Slope, A: grad, B: w.lowRank,
+		Params: [10]uint32{6: scale, 7: bits(1)},
+	})
+	n.record(kernel.Command{
+		Op: kernel.Gemm, M: m, N: rank, K: w.out, Dst: low, A: grad, B: w.loraB.Value, Params: [10]uint32{6: scale},
+	})
+	n.record(kernel.Command{
+		Op: kernel.Gemm, Flags: kernel.TransA, M: rank, N: w.in, K: m, Dst: w.loraA.Slope, A: low,
+		B: x, Params: [10]uint32{7: bits(1)},
+	})
+	n.record(kernel.Command{
+		Op: kernel.Gemm, M: m, N: w.in, K: rank, Dst: dst, A: low, B: w.loraA.Value, Params: [10]uint32{7: bits(1)},
+	})
 }

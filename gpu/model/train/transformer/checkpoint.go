@@ -14,9 +14,13 @@ const momentsTensor = "train.means"
 
 // Values returns the network's GGUF metadata, except for the tokenizer.
 func (n *Network) Values() map[string]any {
-	v := map[string]any{"general.architecture": "llama", "llama.attention.layer_norm_rms_epsilon": n.Epsilon, "llama.rope.freq_base": n.Base}
+	v := map[string]any{
+		"general.architecture": "llama", "llama.attention.layer_norm_rms_epsilon": n.Epsilon,
+		"llama.rope.freq_base": n.Base,
+	}
 	for name, size := range map[string]int{
-		"embedding_length": n.Dim, "feed_forward_length": n.Hidden, "block_count": n.Layers, "context_length": n.Context,
+		"embedding_length": n.Dim, "feed_forward_length": n.Hidden, "block_count": n.Layers,
+		"context_length":       n.Context,
 		"attention.head_count": n.Heads, "attention.head_count_kv": n.KVHeads, "rope.dimension_count": n.Head,
 	} {
 		v["llama."+name] = int64(size)

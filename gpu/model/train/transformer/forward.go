@@ -25,7 +25,9 @@ func (n *Network) forward(i, t int) {
 	if len(n.layers) > 0 {
 		x = n.layers[0].in
 	}
-	n.record(kernel.Command{Op: kernel.GetRows, M: m, N: uint32(n.Dim), K: uint32(n.Vocab), Dst: x, A: n.embedding.Value, B: n.tokens(i)})
+	n.record(kernel.Command{
+		Op: kernel.GetRows, M: m, N: uint32(n.Dim), K: uint32(n.Vocab), Dst: x, A: n.embedding.Value, B: n.tokens(i),
+	})
 	for l := range n.layers {
 		out := n.last
 		if l+1 < len(n.layers) {
@@ -36,8 +38,13 @@ func (n *Network) forward(i, t int) {
 	}
 	n.rmsNorm(n.final, n.last, n.norm, m)
 	n.linear(n.logits, n.final, &n.lmHead, m)
-	n.record(kernel.Command{Op: kernel.CrossEntropy, M: m, N: uint32(n.Vocab), Dst: at(n.losses, 0), A: n.logits, B: n.targets(i)})
-	n.record(kernel.Command{Op: kernel.Reduce, M: 1, N: m, K: 1, Dst: at(n.losses, uint64(4*(n.length+i))), A: at(n.losses, 0), Params: [10]uint32{kernel.SumOf}})
+	n.record(kernel.Command{
+		Op: kernel.CrossEntropy, M: m, N: uint32(n.Vocab), Dst: at(n.losses, 0), A: n.logits, B: n.targets(i),
+	})
+	n.record(kernel.Command{
+		Op: kernel.Reduce, M: 1, N: m, K: 1, Dst: at(n.losses, uint64(4*(n.length+i))), A: at(n.losses, 0),
+		Params: [10]uint32{kernel.SumOf},
+	})
 }
 
 // splitQKV returns the queries, keys and values of m tokens within o.
@@ -71,12 +78,18 @@ func (n *Network) projectHeads(dst, raw, x kernel.Operand, w *matrix, norm weigh
 		return
 	}
 	n.linear(raw, x, w, m)
-	n.record(kernel.Command{Op: kernel.RMSNorm, M: m * w.out / uint32(n.Head), N: uint32(n.Head), Dst: dst, A: raw, B: norm.Value, Params: [10]uint32{bits(n.Epsilon)}})
+	n.record(kernel.Command{
+		Op: kernel.RMSNorm, M: m * w.out / uint32(n.Head), N: uint32(n.Head), Dst: dst, A: raw, B: norm.Value,
+		Params: [10]uint32{bits(n.Epsilon)},
+	})
 }
 
 // attentionShape returns the command fields that the forward and backward attention kernels share.
 func (n *Network) attentionShape(m uint32) kernel.Command {
-	return kernel.Command{Flags: kernel.Causal, M: m, N: uint32(n.Heads), K: uint32(n.Head), L: uint32(n.KVHeads), Params: [10]uint32{0, m}}
+	return kernel.Command{
+		Flags: kernel.Causal, M: m, N: uint32(n.Heads), K: uint32(n.Head), L: uint32(n.KVHeads),
+		Params: [10]uint32{0, m},
+	}
 }
 
 // feedForward computes the feed-forward sublayer, from l.afterAttn to out.
@@ -90,7 +103,9 @@ func (n *Network) feedForward(l *layer, m uint32, out kernel.Operand) {
 }
 
 func (n *Network) rmsNorm(dst, src kernel.Operand, w weights.Weight, m uint32) {
-	n.record(kernel.Command{Op: kernel.RMSNorm, M: m, N: uint32(n.Dim), Dst: dst, A: src, B: w.Value, Params: [10]uint32{bits(n.Epsilon)}})
+	n.record(kernel.Command{
+		Op: kernel.RMSNorm, M: m, N: uint32(n.Dim), Dst: dst, A: src, B: w.Value, Params: [10]uint32{bits(n.Epsilon)},
+	})
 }
 
 // applyRoPE rotates the heads of x. With kernel.Back it applies the inverse rotation, for gradients.
@@ -98,16 +113,25 @@ func (n *Network) applyRoPE(x kernel.Operand, m uint32, heads int, back uint16) 
 	if n.Halves {
 		back |= kernel.Halves
 	}
-	n.record(kernel.Command{Op: kernel.RoPE, Flags: back, M: m, N: uint32(heads), K: uint32(n.Head), Dst: x, A: x, B: at(n.ropeFreqs, 0)})
+	n.record(kernel.Command{
+		Op: kernel.RoPE, Flags: back, M: m, N: uint32(heads), K: uint32(n.Head), Dst: x, A: x, B: at(n.ropeFreqs, 0),
+	})
 }
 
 // linear computes dst = x·wᵀ for m rows, including the LoRA adapter if there is one.
 func (n *Network) linear(dst, x kernel.Operand, w *matrix, m uint32) {
-	n.record(kernel.Command{Op: kernel.Gemm, Flags: kernel.TransB, M: m, N: w.out, K: w.in, Dst: dst, A: x, B: w.Value, C: w.bias})
+	n.record(kernel.Command{
+		Op: kernel.Gemm, Flags: kernel.TransB, M: m, N: w.out, K: w.in, Dst: dst, A: x, B: w.Value, C: w.bias,
+	})
 	if w.lowRank != (kernel.Operand{}) {
 		rank, scale := uint32(n.lora.Rank), bits(n.lora.scale())
-		n.record(kernel.Command{Op: kernel.Gemm, Flags: kernel.TransB, M: m, N: rank, K: w.in, Dst: w.lowRank, A: x, B: w.loraA.Value})
-		n.record(kernel.Command{Op: kernel.Gemm, Flags: kernel.TransB, M: m, N: w.out, K: rank, Dst: dst, A: w.lowRank, B: w.loraB.Value, Params: [10]uint32{6: scale, 7: bits(1)}})
+		n.record(kernel.Command{
+			Op: kernel.Gemm, Flags: kernel.TransB, M: m, N: rank, K: w.in, Dst: w.lowRank, A: x, B: w.loraA.Value,
+		})
+		n.record(kernel.Command{
+			Op: kernel.Gemm, Flags: kernel.TransB, M: m, N: w.out, K: rank, Dst: dst, A: w.lowRank, B: w.loraB.Value,
+			Params: [10]uint32{6: scale, 7: bits(1)},
+		})
 	}
 }
 

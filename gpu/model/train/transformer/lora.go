@@ -116,7 +116,8 @@ func (n *Network) attachLoRA(b Base) error {
 	})
 	for i := range n.layers {
 		l := &n.layers[i]
-		l.normQ.Value, l.normK.Value = optional(fmt.Sprintf("blk.%d.attn_q_norm.weight", i)), optional(fmt.Sprintf("blk.%d.attn_k_norm.weight", i))
+		l.normQ.Value, l.normK.Value = optional(fmt.Sprintf("blk.%d.attn_q_norm.weight", i)),
+			optional(fmt.Sprintf("blk.%d.attn_k_norm.weight", i))
 		l.rawQ, l.rawK = alloc(n.length*n.Heads*n.Head), alloc(n.length*n.KVHeads*n.Head)
 	}
 	n.grad.rawQ, n.grad.rawK = alloc((n.length*n.Heads+1)*n.Head), alloc((n.length*n.KVHeads+1)*n.Head)

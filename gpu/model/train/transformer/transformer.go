@@ -81,7 +81,10 @@ func New(dev kernel.Device, c llm.Config, length, batch int, seed uint64) (*Netw
 // tensorsOf lists the trainable tensors of a model under their GGUF names.
 func tensorsOf(c llm.Config) []weights.Tensor {
 	heads, kvDim := c.Heads*c.Head, c.KVHeads*c.Head
-	all := []weights.Tensor{{Name: "token_embd.weight", In: c.Dim, Out: c.Vocab}, {Name: "output_norm.weight", In: c.Dim, Out: 1, Plain: true}}
+	all := []weights.Tensor{
+		{Name: "token_embd.weight", In: c.Dim, Out: c.Vocab},
+		{Name: "output_norm.weight", In: c.Dim, Out: 1, Plain: true},
+	}
 	for l := range c.Layers {
 		for _, p := range []weights.Tensor{
 			{Name: "attn_norm", In: c.Dim, Out: 1, Plain: true}, {Name: "ffn_norm", In: c.Dim, Out: 1, Plain: true},
@@ -113,11 +116,15 @@ func (n *Network) build(find func(name string) weights.Weight) error {
 		}
 		n.layers = append(n.layers, layer{
 			normAtt: find(name("attn_norm")), normFFN: find(name("ffn_norm")),
-			q: take("attn_q", dim, heads), k: take("attn_k", dim, kvDim), v: take("attn_v", dim, kvDim), o: take("attn_output", heads, dim),
-			gate: take("ffn_gate", dim, n.Hidden), up: take("ffn_up", dim, n.Hidden), down: take("ffn_down", n.Hidden, dim),
+			q: take("attn_q", dim, heads), k: take("attn_k", dim, kvDim), v: take("attn_v", dim, kvDim),
+			o:    take("attn_output", heads, dim),
+			gate: take("ffn_gate", dim, n.Hidden), up: take("ffn_up", dim, n.Hidden),
+			down: take("ffn_down", n.Hidden, dim),
 			activations: activations{
-				in: alloc(t * dim), normed: alloc(t * dim), qkv: alloc(t * (heads + 2*kvDim)), attended: alloc(t * heads),
-				afterAttn: alloc(t * dim), ffnNormed: alloc(t * dim), g: alloc(t * n.Hidden), u: alloc(t * n.Hidden), product: alloc(t * n.Hidden),
+				in: alloc(t * dim), normed: alloc(t * dim), qkv: alloc(t * (heads + 2*kvDim)),
+				attended:  alloc(t * heads),
+				afterAttn: alloc(t * dim), ffnNormed: alloc(t * dim), g: alloc(t * n.Hidden), u: alloc(t * n.Hidden),
+				product: alloc(t * n.Hidden),
 			},
 		})
 	}
@@ -127,7 +134,8 @@ func (n *Network) build(find func(name string) weights.Weight) error {
 		n.lmHead.Weight = find("output.weight")
 	}
 	n.last, n.final, n.logits = alloc(t*dim), alloc(t*dim), alloc(t*n.Vocab)
-	n.grad = gradients{x: alloc(t * dim), normed: alloc(t * dim), norm: alloc((t + 1) * dim), qkv: alloc(t * (heads + 2*kvDim)),
+	n.grad = gradients{x: alloc(t * dim), normed: alloc(t * dim), norm: alloc((t + 1) * dim),
+		qkv:      alloc(t * (heads + 2*kvDim)),
 		attended: alloc(t * heads), product: alloc(t * n.Hidden), gates: alloc(2 * t * n.Hidden)}
 	n.ids, n.losses, n.ropeFreqs = alloc(2*t*n.batch).Buffer, alloc(t+n.batch).Buffer, alloc(n.Head/2).Buffer
 	if failed != nil {
@@ -199,7 +207,8 @@ func (n *Network) load(batch []Sequence) (count int, err error) {
 	ids := make([]int32, 2*n.length*len(batch))
 	for i, s := range batch {
 		if len(s.Tokens) == 0 || len(s.Tokens) > n.length || len(s.Next) != len(s.Tokens) {
-			return 0, fmt.Errorf("a sequence has %d tokens and %d targets, want 1 to %d of each", len(s.Tokens), len(s.Next), n.length)
+			return 0, fmt.Errorf("a sequence has %d tokens and %d targets, want 1 to %d of each",
+				len(s.Tokens), len(s.Next), n.length)
 		}
 		copy(ids[2*i*n.length:], s.Tokens)
 		copy(ids[(2*i+1)*n.length:], s.Next)

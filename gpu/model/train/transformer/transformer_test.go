@@ -16,7 +16,9 @@ import (
 	"idlemesh/gpu/model/train/weights"
 )
 
-var small = llm.Config{Dim: 24, Hidden: 40, Layers: 2, Heads: 4, KVHeads: 2, Head: 6, Vocab: 30, Context: 16, Epsilon: 1e-5, Base: 100}
+var small = llm.Config{
+	Dim: 24, Hidden: 40, Layers: 2, Heads: 4, KVHeads: 2, Head: 6, Vocab: 30, Context: 16, Epsilon: 1e-5, Base: 100,
+}
 
 func batch(r *rand.Rand, n, length int) []Sequence {
 	var all []Sequence
@@ -58,7 +60,8 @@ func TestLoRAGradients(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			n, err := Adapt(Base{Device: modeltest.NewDevice(t, file), File: f}, 12, 2, LoRAConfig{Rank: 3, Alpha: 6, Seed: 2})
+			n, err := Adapt(Base{Device: modeltest.NewDevice(t, file), File: f}, 12, 2,
+				LoRAConfig{Rank: 3, Alpha: 6, Seed: 2})
 			if err != nil {
 				t.Fatal(err)
 			}
