@@ -1,4 +1,4 @@
-// Meshctl runs WebAssembly jobs on idle GPUs and sells idle GPU time.
+// Command meshctl runs WebAssembly jobs on idle GPUs and sells idle GPU time.
 package main
 
 import (
