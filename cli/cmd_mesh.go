@@ -42,7 +42,7 @@ func (t commands) meshCommand() *cli.Command {
 					Name:  "witness",
 					Usage: "Add the witness `KEY`; get it from 'meshctl key new --node' on that machine (repeatable)",
 				},
-				&cli.BoolFlag{Name: "simulated", Usage: "Let simulated devices earn credits, for demonstrations"},
+				&cli.BoolFlag{Name: "simulated", Usage: "Let simulated devices earn credits (for demos)"},
 			},
 			Description: "meshctl mesh init --name home --addr 192.0.2.7:7117\n" +
 				"meshctl node run --gateway --keeper --provider",
@@ -68,7 +68,7 @@ func (t commands) meshCommand() *cli.Command {
 			}),
 		},
 		{
-			Name: "show", Usage: "Show the current mesh file",
+			Name: "show", Usage: "Show the mesh's members and settings",
 			Description: "meshctl mesh show\nmeshctl mesh show -o json",
 			Action: term.NoOperands(func(c *cli.Context) error {
 				dir, err := localnode.Home(c)

@@ -23,7 +23,7 @@ func (t commands) parametersCommand() *cli.Command {
 		Usage:     "Show the mesh's parameters, or change them with the approval of a quorum of keepers",
 		ArgsUsage: "[KEY=VALUE…]",
 		Flags: append(ledgercmd.ApprovalFlags(),
-			&cli.StringFlag{Name: "from", DefaultText: "the midnight after next, UTC",
+			&cli.StringFlag{Name: "from", DefaultText: "the first midnight UTC that is at least a day away",
 				Usage: "`TIME` (RFC 3339) at which the change takes effect, at least a day ahead"}),
 		Description: "meshctl mesh parameters\n" +
 			"meshctl mesh parameters fee_ppm=20000 --approve\n" +

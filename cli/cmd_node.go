@@ -33,7 +33,7 @@ func (t commands) nodeCommand() *cli.Command {
 			Flags: append([]cli.Flag{
 				&cli.BoolFlag{
 					Name:  "auditor",
-					Usage: "Replay tasks to detect false bills: a sample on a gateway, disputed tasks on a keeper",
+					Usage: "Replay tasks to detect overbilling; a gateway replays a random sample, a keeper replays disputed tasks",
 				},
 				&cli.BoolFlag{Name: "gateway", Usage: "Admit and schedule jobs; the mesh file must list this node"},
 				&cli.BoolFlag{Name: "provider", Usage: "Run jobs (the default role)"},
@@ -42,14 +42,14 @@ func (t commands) nodeCommand() *cli.Command {
 					Name:  "witness",
 					Usage: "Monitor the keepers and cosign their tree heads; the mesh file must list this node",
 				},
-				&cli.StringFlag{Name: "join", Usage: "Join the mesh at `ADDR#MESHID` first"},
+				&cli.StringFlag{Name: "join", Usage: "Join the mesh at `ADDR#MESHID` before starting"},
 				&cli.StringFlag{
 					Name:  "listen",
 					Usage: "Listen on `HOST:PORT` for UDP and, as a gateway or keeper, also for TCP",
 				},
 				&cli.StringSliceFlag{
 					Name:  "listen-tcp",
-					Usage: "Also accept TCP on `HOST:PORT`; peers behind web-only firewalls try :443 (repeatable)",
+					Usage: "Also accept TCP on `HOST:PORT`; peers whose firewall allows only web traffic try port 443 (repeatable)",
 				},
 				&cli.StringFlag{Name: "policy", Usage: "Read the provider policy from `FILE`"},
 				&cli.StringFlag{
@@ -58,8 +58,9 @@ func (t commands) nodeCommand() *cli.Command {
 					Value: "auto",
 				},
 				&cli.StringFlag{
-					Name:  "owner",
-					Usage: "Simulate an owner who uses a simulated device for part of each period: `WORKS/EVERY`, such as 20s/2m",
+					Name: "owner",
+					Usage: "Simulate the owner's own use of a simulated device: " +
+						"`WORKS/EVERY`, such as 20s/2m for 20 seconds every 2 minutes",
 				},
 				&cli.StringFlag{Name: "floor", Usage: "Minimum price in `CREDITS` per hour of this device"},
 				&cli.StringFlag{Name: "region", Usage: "`REGION` to advertise, such as eu-de"},

@@ -79,7 +79,8 @@ func (x *taskOutcome) check(ctx context.Context, cl *client.Client) (err error) 
 	x.head = proven.Head.Size
 	s := proven.Entry.Value.Settle
 	if s == nil || s.Receipt.Ref() != x.Receipt.Ref() || proven.Index != x.Entry {
-		return wire.Refuse(wire.Unverified, fmt.Sprintf("ledger entry %d does not settle this receipt", x.Entry))
+		return wire.Refuse(wire.Unverified,
+			fmt.Sprintf("ledger entry %d is not the payment for this task's receipt", x.Entry))
 	}
 	x.Price = max(x.Price, s.Voucher.Value.Amount) // The voucher also covers attempts that were lost.
 	return nil

@@ -125,7 +125,7 @@ func (l *Ledger) completeStamp(at *stamp) error {
 	case at.raftIndex == 0:
 		at.raftIndex, at.time = mark, record.At(l.cfg.Now())
 	case at.raftIndex <= mark:
-		return fmt.Errorf("%w: raft index %d, the ledger is at %d", ErrAlreadyApplied, at.raftIndex, mark)
+		return fmt.Errorf("%w: got raft index %d, but the ledger is at index %d", ErrAlreadyApplied, at.raftIndex, mark)
 	}
 	at.time = max(at.time, now)
 	return nil

@@ -50,7 +50,7 @@ func (v view) ReadHashes(at []int64) (out []tlog.Hash, err error) {
 		first := tlog.StoredHashIndex(0, int64(last*bucketSize/hashGroupSize))
 		p := list[min(len(list), int(tlog.StoredHashIndex(level-unstoredLevels, of)-first)*tlog.HashSize):]
 		if len(p) < tlog.HashSize {
-			return nil, fmt.Errorf("%w: a tree hash at %d is missing", ErrCorrupt, leaf)
+			return nil, fmt.Errorf("%w: the Merkle tree hash at position %d is missing", ErrCorrupt, leaf)
 		}
 		out[i] = tlog.Hash(p[:tlog.HashSize])
 	}

@@ -61,7 +61,7 @@ var (
 	// ErrConflict is returned when an idempotency key is reused with a different body.
 	ErrConflict = errors.New("idempotency key was already used for a different entry")
 	// ErrSequence is wrapped by every SequenceError.
-	ErrSequence = errors.New("entry is out of its author's sequence")
+	ErrSequence = errors.New("the entry's sequence number is not the next one for its author")
 	// ErrLocked is returned when another process has locked the ledger's directory.
 	ErrLocked = errors.New("ledger directory is in use by another process")
 	// ErrCorrupt is returned when files are damaged or contain less than was acknowledged. The files are left

@@ -148,7 +148,7 @@ func (l *Ledger) ProveUnder(head tree.Head, index uint64) (p tree.Proof, err err
 		return p, fmt.Errorf("%w: requested a tree head of size %d, but the log has %d entries",
 			ErrNotFound, head.Size, l.UnsignedHead().Size)
 	case index >= head.Size:
-		return p, fmt.Errorf("%w: index %d of %d", ErrNotFound, index, head.Size)
+		return p, fmt.Errorf("%w: index %d is out of range for a log of %d entries", ErrNotFound, index, head.Size)
 	}
 	v := l.view()
 	leaf, err := v.get(key(keyEntry, u64(index)))

@@ -129,7 +129,8 @@ func sameStore(a, b pebble.Reader) (keys uint64, err error) {
 	for more, also := x.First(), y.First(); more || also; more, also = x.Next(), y.Next() {
 		switch {
 		case !also || more && bytes.Compare(x.Key(), y.Key()) < 0:
-			return keys, fmt.Errorf("%w: stored %s is not derived from any entry", ErrCorrupt, describeKey(x.Key()))
+			return keys, fmt.Errorf("%w: the stored %s does not correspond to any ledger entry",
+				ErrCorrupt, describeKey(x.Key()))
 		case !more || bytes.Compare(x.Key(), y.Key()) > 0:
 			return keys, fmt.Errorf("%w: %s is missing", ErrCorrupt, describeKey(y.Key()))
 		case !bytes.Equal(x.Value(), y.Value()):

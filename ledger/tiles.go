@@ -50,7 +50,8 @@ func (l *Ledger) Tile(level int, index uint64, width int) ([]byte, error) {
 	size := l.UnsignedHead().Size
 	if level < 0 || level > 7 || width < 1 || width > 1<<tileHeight || index > size ||
 		index<<tileHeight+uint64(width) > size>>(level*tileHeight) {
-		return nil, fmt.Errorf("%w: tile %d/%d with %d hashes, in a log of %d", ErrNotFound, level, index, width, size)
+		return nil, fmt.Errorf("%w: tile %d/%d with %d hashes does not exist in a log of %d entries",
+			ErrNotFound, level, index, width, size)
 	}
 	b, err := tlog.ReadTileData(tlog.Tile{H: tileHeight, L: level, N: int64(index), W: width}, l.view())
 	return b, l.guard.checkRead(err)
@@ -66,7 +67,8 @@ func (l *Ledger) Bundle(index uint64, width int) ([]byte, error) {
 	defer release()
 	size := l.UnsignedHead().Size
 	if width < 1 || width > 1<<tileHeight || index > size || index<<tileHeight+uint64(width) > size {
-		return nil, fmt.Errorf("%w: bundle %d of %d entries, in a log of %d", ErrNotFound, index, width, size)
+		return nil, fmt.Errorf("%w: bundle %d with %d entries does not exist in a log of %d entries",
+			ErrNotFound, index, width, size)
 	}
 	first := index << tileHeight
 	it, err := l.db.NewIter(&pebble.IterOptions{

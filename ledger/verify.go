@@ -127,7 +127,7 @@ func (a *audit) replay(ctx context.Context, progress func(done, total uint64)) (
 		return rep, err
 	}
 	if err := cmp.Or(a.flushBucket(), a.mismatch); err != nil {
-		return rep, fmt.Errorf("%w: the last entries: %w", ErrCorrupt, err)
+		return rep, fmt.Errorf("%w: in the last batch of entries: %w", ErrCorrupt, err)
 	}
 	if a.time != last {
 		return rep, fmt.Errorf("%w: the head has time %d, but the last entry has time %d", ErrCorrupt, last, a.time)
@@ -231,7 +231,7 @@ func (a *audit) replayEntry(p positionedEntry) error {
 	case e.Seq != next:
 		return &SequenceError{Have: e.Seq, Want: next}
 	case p.time < a.time:
-		return fmt.Errorf("ledger time goes back from %d to %d", a.time, p.time)
+		return fmt.Errorf("the ledger's timestamps decrease from %d to %d", a.time, p.time)
 	}
 	if p.index%bucketSize == 0 {
 		if err := a.flushBucket(); err != nil {
@@ -290,9 +290,9 @@ func (a *audit) set(k, v []byte) {
 	case err != nil:
 		a.mismatch = err
 	case have == nil:
-		a.mismatch = fmt.Errorf("its %s is missing", describeKey(k))
+		a.mismatch = fmt.Errorf("the entry's %s is missing", describeKey(k))
 	case isPrefixKey(k) && !containsIndex(have, v), !isPrefixKey(k) && !bytes.Equal(have, v):
-		a.mismatch = fmt.Errorf("its %s differs", describeKey(k))
+		a.mismatch = fmt.Errorf("the entry's stored %s differs from the recomputed one", describeKey(k))
 	}
 }
 

@@ -65,7 +65,7 @@ func (e *Endpoint) conn(ctx context.Context, p peer) (*quic.Conn, error) {
 
 func (e *Endpoint) dial(ctx context.Context, p peer, addrs []net.Addr) (*quic.Conn, error) {
 	if len(addrs) == 0 {
-		return nil, fmt.Errorf("%w: it is not connected and has no known address", ErrNoPath)
+		return nil, fmt.Errorf("%w: the peer is not connected and has no known address", ErrNoPath)
 	}
 	f, err := e.dialAny(ctx, p, e.clientTLS(p), addrs)
 	e.countDial(err)

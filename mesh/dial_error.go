@@ -111,7 +111,8 @@ func describeDialError(ctx context.Context, p peer, err error) error {
 	)
 	switch {
 	case errors.As(err, &crypto) && crypto.ErrorCode == alertNoProtocol:
-		return fmt.Errorf("the peer does not speak %s: is it another version of idlemesh, or not a node?", p.proto)
+		return fmt.Errorf("the peer does not support protocol %s; it runs another version of Idlemesh or is not a node",
+			p.proto)
 	case errors.As(err, &version):
 		return fmt.Errorf("the peer uses other QUIC versions (%v); upgrade the older side", version.Theirs)
 	case errors.As(err, &refused):

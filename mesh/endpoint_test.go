@@ -93,7 +93,8 @@ func TestOpenErrors(t *testing.T) {
 	}{
 		"other protocol": {gateway.ID(), gateway.Addr(), "idlemesh/9", "does not speak idlemesh/9"},
 		"other node": {
-			record.NodeID{1}, gateway.Addr(), mesh.Control, "another node answers there: " + gateway.ID().Short(),
+			record.NodeID{1}, gateway.Addr(), mesh.Control,
+			"a different node responded at that address: " + gateway.ID().Short(),
 		},
 		"no such name": {record.NodeID{1}, mesh.Host("no-port"), mesh.Control, "no path to peer"},
 		"bad port":     {record.NodeID{1}, mesh.Host("127.0.0.1:99999999"), mesh.Control, "no path to peer"},

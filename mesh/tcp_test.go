@@ -107,7 +107,7 @@ func TestPeerIsAuthenticatedInsideTunnel(t *testing.T) {
 	provider := client(t)
 	provider.Learn(record.NodeID{1}, gateway.Addr())
 	if _, err := provider.Open(t.Context(), record.NodeID{1}, mesh.Control); !strings.Contains(fmt.Sprint(err),
-		"another node answers there") {
+		"a different node responded at that address") {
 		t.Errorf("Open = %v", err)
 	}
 }

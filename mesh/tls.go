@@ -48,7 +48,7 @@ func (e *Endpoint) clientTLS(p peer) *tls.Config {
 		VerifyConnection: func(s tls.ConnectionState) error {
 			id, err := idOf(s.PeerCertificates)
 			if err == nil && id != p.id {
-				err = fmt.Errorf("another node answers there: %s", id.Short())
+				err = fmt.Errorf("a different node responded at that address: %s", id.Short())
 			}
 			return err
 		},
@@ -71,14 +71,16 @@ func idOfRaw(raw [][]byte) (record.NodeID, error) {
 // private key.
 func idOf(certs []*x509.Certificate) (record.NodeID, error) {
 	if len(certs) != 1 {
-		return record.NodeID{}, fmt.Errorf("%d certificates: want one", len(certs))
+		return record.NodeID{}, fmt.Errorf("the peer sent %d certificates, want 1", len(certs))
 	}
 	pub, ok := certs[0].PublicKey.(ed25519.PublicKey)
 	if !ok {
-		return record.NodeID{}, fmt.Errorf("certificate of a %v key: want Ed25519", certs[0].PublicKeyAlgorithm)
+		return record.NodeID{}, fmt.Errorf("the peer's certificate has a %v key, want Ed25519",
+			certs[0].PublicKeyAlgorithm)
 	}
 	if smallOrder(pub) {
-		return record.NodeID{}, errors.New("key of small order: anyone could sign for it")
+		return record.NodeID{},
+			errors.New("the peer's public key is a small-order point, so its signatures could be forged")
 	}
 	return record.IDOf(pub), nil
 }

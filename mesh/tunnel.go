@@ -29,7 +29,7 @@ const (
 
 var (
 	errTunnelFull = errors.New("too many connections over TCP")
-	errNoTunnel   = errors.New("not the address of a tunnel")
+	errNoTunnel   = errors.New("the address does not belong to a TCP tunnel")
 )
 
 // A tunnel is a TLS-over-TCP connection that carries the packets of one QUIC connection. It also serves as the

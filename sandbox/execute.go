@@ -240,7 +240,7 @@ func (r *runSession) read(f frame.Frame, aborted bool) error {
 		return err
 	}
 	if q.Offset < 0 || q.N > frame.Chunk {
-		return fmt.Errorf("%w: read of %d bytes at %d", errProtocol, q.N, q.Offset)
+		return fmt.Errorf("%w: invalid read of %d bytes at offset %d", errProtocol, q.N, q.Offset)
 	}
 	d := frame.Data{ID: q.ID, Err: "the run was aborted"}
 	var err error
@@ -299,7 +299,7 @@ func (r *runSession) finish(f frame.Frame) (Result, error) {
 
 func checkResult(r Result, replay bool) error {
 	if r.End < Exited || r.End > Diverged || r.End == Diverged && !replay || len(r.Metrics) > 64 {
-		return fmt.Errorf("%w: a result with end %d and %d metrics", errProtocol, r.End, len(r.Metrics))
+		return fmt.Errorf("%w: invalid result with end code %d and %d metrics", errProtocol, r.End, len(r.Metrics))
 	}
 	for _, m := range r.Metrics {
 		if len(m.Name) > 256 || math.IsNaN(m.Value) || math.IsInf(m.Value, 0) {

@@ -87,7 +87,7 @@ func (w *worker) measure(q frame.Measure, report func(frame.Measured)) (frame.Me
 		}
 		var m frame.Measured
 		if f.Type != frame.TypeMeasured || f.Run != 0 {
-			return m, fmt.Errorf("%w: frame %d instead of a measurement", errProtocol, f.Type)
+			return m, fmt.Errorf("%w: got frame type %d, want a benchmark result", errProtocol, f.Type)
 		}
 		if err := f.Into(&m); err != nil {
 			return m, err
@@ -99,5 +99,5 @@ func (w *worker) measure(q frame.Measure, report func(frame.Measured)) (frame.Me
 			report(m)
 		}
 	}
-	return frame.Measured{}, fmt.Errorf("%w: more than %d steps", errProtocol, most)
+	return frame.Measured{}, fmt.Errorf("%w: the benchmark reported more than %d steps", errProtocol, most)
 }

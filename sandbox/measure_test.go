@@ -68,10 +68,10 @@ func TestMeasureRejectsBadWorkers(t *testing.T) {
 	}{
 		"another frame": {func(c *frame.Conn) {
 			send(c, frame.TypeUsage, 0, sandbox.Usage{})
-		}, "instead of a measurement"},
+		}, "want a benchmark result"},
 		"non-zero run ID": {func(c *frame.Conn) {
 			send(c, frame.TypeMeasured, 7, frame.Measured{})
-		}, "instead of a measurement"},
+		}, "want a benchmark result"},
 		"no end": {func(c *frame.Conn) {
 			for send(c, frame.TypeMeasured, 0, frame.Measured{Total: 5}) {
 			}

@@ -127,7 +127,7 @@ func (w *worker) handshake(s frame.Setup) error {
 		return err
 	}
 	if f.Type != frame.TypeHello || f.Run != 0 {
-		return fmt.Errorf("%w: frame %d instead of a hello", errProtocol, f.Type)
+		return fmt.Errorf("%w: got frame type %d, want the initial hello frame", errProtocol, f.Type)
 	}
 	return f.Into(&w.hello)
 }
@@ -167,7 +167,7 @@ func (w *worker) dispatch(f frame.Frame) error {
 		case w.shared <- struct{}{}:
 			return nil
 		default:
-			return fmt.Errorf("%w: unsolicited share acknowledgement", errProtocol)
+			return fmt.Errorf("%w: it acknowledged a device memory limit that was never sent", errProtocol)
 		}
 	}
 	w.mu.Lock()
@@ -177,7 +177,7 @@ func (w *worker) dispatch(f frame.Frame) error {
 	}
 	w.mu.Unlock()
 	if s == nil {
-		return fmt.Errorf("%w: frame %d for unknown run %d", errProtocol, f.Type, f.Run)
+		return fmt.Errorf("%w: frame of type %d for unknown run %d", errProtocol, f.Type, f.Run)
 	}
 	return s.accept(f)
 }
@@ -240,7 +240,7 @@ func (m *mailbox) accept(f frame.Frame) error {
 	switch f.Type {
 	case frame.TypeWrite, frame.TypeEvent:
 		if m.bytes += cost(f); m.bytes > frame.Window {
-			return fmt.Errorf("%w: run %d sends without credit", errProtocol, f.Run)
+			return fmt.Errorf("%w: run %d exceeded its flow-control window", errProtocol, f.Run)
 		}
 	case frame.TypeRead:
 		if m.reads++; m.reads > frame.Reads {
@@ -254,7 +254,7 @@ func (m *mailbox) accept(f frame.Frame) error {
 		return m.answeredLocked(f)
 	case frame.TypeDone:
 	default:
-		return fmt.Errorf("%w: unexpected frame %d", errProtocol, f.Type)
+		return fmt.Errorf("%w: unexpected frame type %d", errProtocol, f.Type)
 	}
 	m.queue = append(m.queue, f)
 	m.notify()

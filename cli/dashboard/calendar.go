@@ -47,7 +47,7 @@ func (d *Dashboard) readDraft(form url.Values) (v draft, err error) {
 		week[h] = slices.Contains(form["h"], strconv.Itoa(h))
 	}
 	if week == (policy.Week{}) {
-		return v, term.Usage("", "no hours are selected; to stop selling, take the machine back instead")
+		return v, term.Usage("", "no hours are selected; to stop selling, pause the node instead")
 	}
 	change := policy.Change{Floor: strings.TrimSpace(form.Get("floor")), Zone: strings.TrimSpace(form.Get("zone"))}
 	if week != v.saved.Week() {
@@ -119,7 +119,7 @@ func (d *Dashboard) estimate(r *http.Request, cl *client.Client) (any, error) {
 
 func (d *Dashboard) savePolicy(w http.ResponseWriter, r *http.Request) error {
 	if r.ParseForm() != nil || !r.PostForm.Has("floor") {
-		return term.Usage("", "the request is not the calendar form")
+		return term.Usage("", "invalid calendar form; reload the page and try again")
 	}
 	p, err := d.readDraft(r.PostForm)
 	if err != nil {

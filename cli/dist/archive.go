@@ -32,7 +32,7 @@ func (f file) write(dir string) error {
 func readFiles(dir, pattern, to string) (all []file, err error) {
 	names, _ := fs.Glob(os.DirFS(dir), pattern)
 	if len(names) == 0 {
-		return nil, fmt.Errorf("%s has no %s", dir, pattern)
+		return nil, fmt.Errorf("directory %s has no files that match %s", dir, pattern)
 	}
 	for _, name := range names {
 		data, err := os.ReadFile(filepath.Join(dir, name))

@@ -22,7 +22,7 @@ import (
 
 // Errors returned by Get.
 var (
-	ErrSum      = errors.New("checksum mismatch")
+	ErrSum      = errors.New("the download does not match its SHA-256 checksum")
 	ErrSize     = errors.New("too large for a module")
 	ErrNotFound = errors.New("file not found on the server")
 )

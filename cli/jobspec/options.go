@@ -88,7 +88,11 @@ var Known = [...]option{
 		Name: "pool", Usage: "Start `N` communicating tasks together, on separate nodes within --max-rtt of each other",
 		set: setPool,
 	},
-	{Name: "tier", Usage: "Service `TIER`: bronze (preemptible), silver or gold", set: setTier},
+	{
+		Name:  "tier",
+		Usage: "Priority `TIER`: bronze, silver or gold; a higher tier can preempt a lower one (default: bronze)",
+		set:   setTier,
+	},
 	{
 		Name: "max-price", Usage: "Maximum price in `CREDITS` per GPU-hour of work (default: 0.50)",
 		set: amountSetter(func(d *Options) *record.Amount { return &d.MaxPrice }),
@@ -118,16 +122,17 @@ var Known = [...]option{
 	},
 	{Name: "max-rtt", Usage: "Maximum round-trip `TIME` from the gateway, such as 50ms", set: setRTT},
 	{
-		Name: "min-reliability", Usage: "Minimum `FRACTION` of its leases that a node has honoured, such as 0.9",
-		set: setReliability,
+		Name:  "min-reliability",
+		Usage: "Require a node that completed at least this `FRACTION` of its tasks, such as 0.9",
+		set:   setReliability,
 	},
 	{
 		Name:  "overflow",
-		Usage: "`TIME` to wait for your own or reserved nodes before using others, or never (default: 30s)",
+		Usage: "`TIME` to wait for your own or reserved nodes before using others; 'never' waits indefinitely (default: 30s)",
 		set:   setOverflow,
 	},
 	{
-		Name: "delegate", Usage: "Let the gateway `NODE` take over the job if the first one fails (repeatable)",
+		Name: "delegate", Usage: "Let the gateway `NODE` take over the job if its gateway fails (repeatable)",
 		set: setDelegate, Many: true,
 	},
 	{

@@ -20,7 +20,7 @@ func ApprovalFlags() []cli.Flag {
 		&cli.StringSliceFlag{Name: "approval", Usage: "Add another keeper's approval from `FILE` (repeatable)"},
 		&cli.StringFlag{
 			Name:  "approval-out",
-			Usage: "Write this keeper's approval to `FILE` instead of sending the entry",
+			Usage: "Write this keeper's approval to `FILE` instead of submitting the ledger entry",
 		},
 	}
 }

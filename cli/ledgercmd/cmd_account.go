@@ -34,7 +34,7 @@ func (t Commands) AccountCommand() *cli.Command {
 				Flags: append([]cli.Flag{
 					&cli.StringFlag{
 						Name:  "external",
-						Usage: "Reference `REF` of the external payment; each is credited only once (required)",
+						Usage: "Unique reference `REF` of the external payment, which prevents crediting it twice (required)",
 					},
 				}, ApprovalFlags()...),
 				Description: "meshctl account deposit $(meshctl key show -o name) 10.00 --external invoice-17\n" +
@@ -111,7 +111,8 @@ func (t Commands) moneyCommands() []*cli.Command {
 			Action: term.WithOperands(2, 2, t.topUp),
 		},
 		{
-			Name: "withdraw", Usage: "Request a payout from the mint; the credits are pending until it confirms",
+			Name:      "withdraw",
+			Usage:     "Request a payout; the credits are held until the mint (the credit issuer) confirms payment",
 			ArgsUsage: "CREDITS",
 			Flags: []cli.Flag{
 				&cli.StringFlag{Name: "external",
@@ -126,7 +127,7 @@ func (t Commands) moneyCommands() []*cli.Command {
 			Flags: []cli.Flag{
 				&cli.StringFlag{
 					Name:  "external",
-					Usage: "Reference `REF` of the external payment; each can be used only once",
+					Usage: "Unique reference `REF` of the external payment",
 				},
 				&cli.BoolFlag{Name: "cancel", Usage: "Cancel the withdrawal and return the credits"},
 			},
@@ -136,18 +137,21 @@ func (t Commands) moneyCommands() []*cli.Command {
 			Action: term.WithOperands(1, 1, t.confirm),
 		},
 		{
-			Name: "stake", Usage: "Add credits to your bond", ArgsUsage: "CREDITS",
+			Name: "stake", Usage: "Add credits to your bond, a security deposit that can be slashed for misbehaviour",
+			ArgsUsage:   "CREDITS",
 			Flags:       []cli.Flag{earnedFlag, nodeFlag, onceFlag},
 			Description: "meshctl account stake 25 --earned --node", Action: term.WithOperands(1, 1, t.stake),
 		},
 		{
-			Name: "unstake", Usage: "Start unbonding credits; 'account vest' pays them out after the waiting period",
+			Name:        "unstake",
+			Usage:       "Withdraw credits from your bond; 'account vest' releases them after the waiting period",
 			ArgsUsage:   "CREDITS",
 			Flags:       []cli.Flag{nodeFlag, onceFlag},
 			Description: "meshctl account unstake 5\nmeshctl account vest", Action: term.WithOperands(1, 1, t.unstake),
 		},
 		{
-			Name: "vest", Usage: "Release vested holdback and unbonded credits", ArgsUsage: "[ACCOUNT]",
+			Name: "vest", Usage: "Release held-back earnings and unstaked credits whose waiting period has ended",
+			ArgsUsage:   "[ACCOUNT]",
 			Flags:       []cli.Flag{nodeFlag},
 			Description: "meshctl account vest\nmeshctl account vest --node", Action: term.WithOperands(0, 1, t.vest),
 		},
@@ -156,7 +160,7 @@ func (t Commands) moneyCommands() []*cli.Command {
 			ArgsUsage: "ACCOUNT CREDITS",
 			Flags: append(ApprovalFlags(), &cli.StringFlag{
 				Name:  "external",
-				Usage: "Reference `REF` of the reward; each is paid only once (required)",
+				Usage: "Unique reference `REF` of the reward, which prevents paying it twice (required)",
 			},
 				&cli.BoolFlag{Name: "insurance", Usage: "Pay from the insurance fund instead of the fees"}),
 			Description: "meshctl account reward ACCOUNT 1 --external canary-3 --approve",
@@ -314,7 +318,8 @@ func externalOf(c *cli.Context) (string, error) {
 func mintOnly(m record.Mesh, by record.NodeID, _ *record.Entry) error {
 	if mint := m.Mint.ID(); mint != by {
 		return &wire.Error{Code: wire.Denied, Next: "meshctl key show",
-			Text: fmt.Sprintf("this requires the mint's key (%s), but yours is %s", mint.Short(), by.Short())}
+			Text: fmt.Sprintf("this command requires the mint's key (%s), but your key is %s",
+				mint.Short(), by.Short())}
 	}
 	return nil
 }

@@ -34,7 +34,10 @@ func (t Commands) KeyCommand() *cli.Command {
 	}, t.keyChanges()...)}
 }
 
-var nodeKeyFlag = &cli.BoolFlag{Name: "node", Usage: "Use the node's key, which identifies it in a mesh file"}
+var nodeKeyFlag = &cli.BoolFlag{
+	Name:  "node",
+	Usage: "Use the node's key instead of your account key; a mesh file lists nodes by this key",
+}
 
 type keyView struct {
 	Account string `json:"account"`
@@ -92,7 +95,8 @@ func (t Commands) keyChanges() []*cli.Command {
 			Action: term.NoOperands(t.keyRegister),
 		},
 		{
-			Name: "rotate", Usage: "Replace your account's key after 24 hours, unless the recovery key vetoes",
+			Name:  "rotate",
+			Usage: "Replace your account's key; this takes effect after 24 hours unless vetoed with the recovery key",
 			Flags: []cli.Flag{
 				&cli.StringFlag{Name: "to", Usage: "`FILE` with the new key, created if missing (required)"}, nodeFlag,
 			},
@@ -239,10 +243,13 @@ func (t Commands) keyRevoke(c *cli.Context, args []string) (err error) {
 func (t Commands) ownCommands() []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "own", Usage: "Receive the earnings of this node, or of another node that consents",
+			Name: "own", Usage: "Become a node's owner and receive its earnings; another machine's node must consent",
 			Flags: []cli.Flag{
 				&cli.StringFlag{Name: "consent", Usage: "Read the node's consent from `FILE`"},
-				&cli.StringFlag{Name: "consent-to", Usage: "Only write this node's consent to be owned by `ACCOUNT`"},
+				&cli.StringFlag{
+					Name:  "consent-to",
+					Usage: "Write this node's consent to be owned by `ACCOUNT`, without linking it yet",
+				},
 				&cli.StringFlag{Name: "out", Usage: "Write the consent to `FILE`"},
 			},
 			Description: "meshctl account own\n" +
@@ -251,7 +258,8 @@ func (t Commands) ownCommands() []*cli.Command {
 			Action: term.NoOperands(t.own),
 		},
 		{
-			Name: "disown", Usage: "Unlink a node from its owner, so that it keeps its earnings (run by either side)",
+			Name:      "disown",
+			Usage:     "Unlink a node from its owner, so that the node keeps its earnings (run as the node or the owner)",
 			ArgsUsage: "NODE", Flags: []cli.Flag{nodeFlag},
 			Description: "meshctl account disown NODE", Action: term.WithOperands(1, 1, t.disown),
 		},

@@ -30,7 +30,10 @@ func (t Commands) disputeCommands() []*cli.Command {
 					Value: "24h",
 					Usage: "`TIME` the provider has to answer, between an hour and seven days",
 				},
-				&cli.BoolFlag{Name: "node", Usage: "Sign with the node's key, as a gateway on behalf of its tenants"},
+				&cli.BoolFlag{
+					Name:  "node",
+					Usage: "Sign with the node's key, so that a gateway can challenge on behalf of its tenants",
+				},
 			},
 			Description: "meshctl job replay j-5wq2k7rn\n" +
 				"meshctl ledger challenge 42\n" +
@@ -38,7 +41,8 @@ func (t Commands) disputeCommands() []*cli.Command {
 			Action: term.WithOperands(1, 1, t.challenge),
 		},
 		{
-			Name: "resolve", Usage: "Resolve a challenge, by a quorum of keepers or after its deadline",
+			Name:      "resolve",
+			Usage:     "Decide a challenge with the approval of a quorum of keepers, or close it after its deadline",
 			ArgsUsage: "PAYOUT VERDICT",
 			Flags:     ApprovalFlags(),
 			Description: "meshctl ledger resolve 42 upheld --approve\n" +

@@ -48,7 +48,7 @@ func (t Commands) ledgerProve(c *cli.Context, args []string) error {
 func proveWitnessed(ctx context.Context, src ledgerview.Source, index uint64, n int) (tree.Proof, error) {
 	if have := len(src.Mesh().Value.Witnesses); n > have {
 		return tree.Proof{}, term.Usage("meshctl mesh show",
-			"ledger prove: --witnesses %d: the mesh file lists only %d", n, have)
+			"ledger prove: --witnesses %d: the mesh file lists only %d witnesses", n, have)
 	}
 	for {
 		p, err := src.Prove(ctx, index)

@@ -194,7 +194,7 @@ func (tr *tracer) supervisor(
 		}
 	}
 	return record.NodeID{}, wire.Refuse(wire.Unverified,
-		fmt.Sprintf("no gateway adopted %s for epoch %d", job.Ref().JobID(), epoch))
+		fmt.Sprintf("the ledger records no gateway taking over job %s in epoch %d", job.Ref().JobID(), epoch))
 }
 
 // posted returns the amount of the lease's latest voucher within the first size entries.

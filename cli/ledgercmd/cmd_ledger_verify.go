@@ -34,7 +34,8 @@ func (t Commands) verifyCommand() *cli.Command {
 			&cli.StringFlag{Name: "out", Usage: "Keep the result of --rebuild in `DIR`"},
 			&cli.BoolFlag{
 				Name: "consistency",
-				Usage: "Verify that tree head B extends A; each is a tree head or proof file, a ledger size, " +
+				Usage: "Given the arguments A and B, verify that tree head B extends A; " +
+					"each is a tree head or proof file, a ledger size, " +
 					"or now (the default for B)",
 			},
 			&cli.UintFlag{Name: "witnesses", Usage: "Require that `N` witnesses have cosigned the tree head in FILE"}),
@@ -212,7 +213,7 @@ func (t Commands) verifyConsistency(c *cli.Context, a, b string) error {
 func consistent(ctx context.Context, src ledgerview.Source, older, newer tree.Head) error {
 	if older.Size == newer.Size {
 		if older.Root != newer.Root {
-			return fmt.Errorf("the keepers signed two different ledgers of %d entries; the two tree heads prove it",
+			return fmt.Errorf("the keepers signed two different ledgers of %d entries; keep both tree heads as evidence",
 				older.Size)
 		}
 		return nil

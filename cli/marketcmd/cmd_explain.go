@@ -117,7 +117,7 @@ func (t Commands) drawTime(c *cli.Context, spent explain.Time) error {
 func (t Commands) ExplainNodeCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "explain",
-		Usage:     "Explain why a node is idle and what a lower floor would have earned (default: this node)",
+		Usage:     "Explain why a node is idle and what a lower minimum price would have earned (default: this node)",
 		ArgsUsage: "[NODE]",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "since", Value: "24h", Usage: "Cover the last `TIME`, at most 30d"},

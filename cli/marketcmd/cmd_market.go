@@ -63,10 +63,10 @@ func (t Commands) MarketCommand() *cli.Command {
 	return &cli.Command{Name: "market", Usage: "Show offers and prices, and reserve devices",
 		Subcommands: []*cli.Command{
 			{
-				Name: "offers", Usage: "List the nodes for sale, cheapest per unit of work first",
+				Name: "offers", Usage: "List the providers that offer compute, cheapest per unit of work first",
 				Flags: jobFlags(offerFilters, &cli.StringFlag{
 					Name:  "warm",
-					Usage: "Require a node that has run with the inputs of `JOB` in the last 24 hours",
+					Usage: "Require a node that used the inputs of `JOB` in the last 24 hours and may still cache them",
 				}),
 				Description: "meshctl market offers\nmeshctl market offers --gpu 4090 --min-vram 16GiB --max-price 0.30",
 				Action:      term.NoOperands(t.marketOffers),

@@ -109,7 +109,7 @@ func (t Commands) reserve(c *cli.Context) error {
 			return term.List(t.Terminal, c, offers, reservationColumns()[1:])
 		case best.Price > wanted.MaxTotal:
 			return &wire.Error{
-				Code: wire.NoMatch, Text: fmt.Sprintf("market reserve: the cheapest costs %s cr",
+				Code: wire.NoMatch, Text: fmt.Sprintf("market reserve: the cheapest reservation costs %s cr",
 					humanize.Credits(best.Price)), Next: hint,
 			}
 		}
@@ -249,7 +249,7 @@ func reservations(
 
 func (t Commands) cancelCommand() *cli.Command {
 	return &cli.Command{
-		Name: "cancel", Usage: "Cancel a reservation before it starts, for a tenth of its price",
+		Name: "cancel", Usage: "Cancel a reservation before it starts; the fee is 10% of its price",
 		ArgsUsage:   "RESERVATION",
 		Description: "meshctl market cancel r-5wq2k7rn",
 		Action: term.WithOperands(1, 1, func(c *cli.Context, args []string) error {

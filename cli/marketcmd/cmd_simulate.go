@@ -34,7 +34,7 @@ func (t Commands) simulateCommand() *cli.Command {
 				Usage: "Comma-separated `LOADS`, each the demand as a fraction of the supply",
 			},
 			&cli.UintFlag{Name: "nodes", Value: 48, Usage: "Simulate `N` nodes"},
-			&cli.UintFlag{Name: "seeds", Value: 5, Usage: "Repeat with `N` random seeds for nodes, asks and estimates"},
+			&cli.UintFlag{Name: "seeds", Value: 5, Usage: "Repeat the simulation with `N` random seeds"},
 			&cli.UintFlag{Name: "first-seed", Value: 1, Usage: "Start with seed `N`"},
 		},
 		Description: "meshctl market simulate\nmeshctl market simulate --jobs pods.csv --windows spot/ --seeds 20",

@@ -27,7 +27,7 @@ func DashboardCommand(t term.Terminal) *cli.Command {
 			},
 			&cli.StringFlag{
 				Name:  "link",
-				Usage: "Only print the login link for the dashboard that 'node run --http' serves at `URL`",
+				Usage: "Print, without starting a server, the login link for the dashboard that 'node run --http' serves at `URL`",
 			}),
 		Description: "meshctl dashboard\nmeshctl dashboard --link http://127.0.0.1:9100",
 		Action:      term.NoOperands(func(c *cli.Context) error { return runDashboard(c, t) }),

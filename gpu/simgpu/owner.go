@@ -24,7 +24,8 @@ func ParseOwner(s string, now time.Time) (Owner, error) {
 	w, err := time.ParseDuration(works)
 	e, err2 := time.ParseDuration(every)
 	if !ok || err != nil || err2 != nil || w <= 0 || e <= w {
-		return Owner{}, fmt.Errorf("%q is not WORKS/EVERY, such as 20s/2m", s)
+		return Owner{},
+			fmt.Errorf("invalid schedule %q: use WORKS/EVERY, such as 20s/2m for 20 seconds of use every 2 minutes", s)
 	}
 	return Owner{Since: now, Works: w, Every: e}, nil
 }

@@ -101,7 +101,7 @@ func (b Balance) AppendBinary(to []byte) ([]byte, error) {
 // UnmarshalBinary reads what AppendBinary wrote.
 func (b *Balance) UnmarshalBinary(p []byte) error {
 	if len(p) != 32 {
-		return fmt.Errorf("balance of %d bytes: want 32", len(p))
+		return fmt.Errorf("stored balance has %d bytes, want 32", len(p))
 	}
 	for i, a := range [...]*record.Amount{&b.DebitsPending, &b.DebitsPosted, &b.CreditsPending, &b.CreditsPosted} {
 		*a = record.Amount(binary.BigEndian.Uint64(p[8*i:]))

@@ -82,7 +82,8 @@ func (m *Member) awaitSignedHead(ctx context.Context, size uint64) tree.Head {
 // Prove returns an inclusion proof for the entry at index under a quorum-signed tree head.
 func (m *Member) Prove(ctx context.Context, index uint64) (tree.Proof, error) {
 	if size := m.cfg.Ledger.Head().Size; index >= size {
-		return tree.Proof{}, fmt.Errorf("%w: index %d of %d", ledger.ErrNotFound, index, size)
+		return tree.Proof{}, fmt.Errorf("%w: index %d is out of range for a log of %d entries",
+			ledger.ErrNotFound, index, size)
 	}
 	head := m.awaitSignedHead(ctx, index+1)
 	if head.Size <= index {

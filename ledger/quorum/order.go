@@ -118,7 +118,8 @@ func (m *Member) propose(r *raft.Raft, batch []record.Raw, outs []ledger.Outcome
 	now := record.At(m.cfg.Now())
 	if cmd.Time = max(now, m.cfg.Ledger.Time()); cmd.Time-now > record.Span(maxClockSkew) {
 		m.stepDown("its clock is behind ledger time")
-		return p, fmt.Errorf("%w: the clock is %v behind", ErrClock, (cmd.Time - now).Duration())
+		return p, fmt.Errorf("%w: this keeper's clock is %v behind the ledger's time",
+			ErrClock, (cmd.Time - now).Duration())
 	}
 	data, err := record.Encode(cmd)
 	if err != nil {
@@ -150,7 +151,7 @@ func (m *Member) await(p proposal) error {
 	}
 	res, ok := p.future.Response().(result)
 	if !ok || res.err == nil && len(res.outs) != len(p.good) {
-		return errors.New("the batch was applied without its outcomes")
+		return errors.New("internal error: raft applied the batch but returned no results")
 	}
 	for i, o := range res.outs {
 		*p.good[i] = o

@@ -102,9 +102,9 @@ func checkBatchTime(batch, now record.Millis, fresh bool) error {
 	ahead := (batch - now).Duration()
 	switch {
 	case ahead > maxClockSkew:
-		return fmt.Errorf("%w: the batch is %v ahead", ErrClock, ahead)
+		return fmt.Errorf("%w: the batch's timestamp is %v ahead of this keeper's clock", ErrClock, ahead)
 	case fresh && -ahead > maxClockSkew:
-		return fmt.Errorf("%w: the batch is %v behind", ErrClock, -ahead)
+		return fmt.Errorf("%w: the batch's timestamp is %v behind this keeper's clock", ErrClock, -ahead)
 	}
 	return nil
 }

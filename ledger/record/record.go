@@ -118,9 +118,9 @@ type Tier uint8
 
 // Tiers, from the lowest service level to the highest.
 const (
-	Bronze Tier = iota + 1 // preemptible
-	Silver                 // on demand
-	Gold                   // reserved
+	Bronze Tier = iota + 1 // preemptible by silver and gold
+	Silver                 // preemptible by gold
+	Gold                   // never preempted by another tier
 )
 
 var tiers = [...]string{Bronze: "bronze", Silver: "silver", Gold: "gold"}

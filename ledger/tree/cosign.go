@@ -64,7 +64,7 @@ func Gather(mesh record.Signed[record.Mesh], notes ...string) (Head, error) {
 	for _, s := range notes {
 		n, err := note.Open([]byte(s), note.VerifierList(known...))
 		if err != nil || text != "" && n.Text != text {
-			return Head{}, fmt.Errorf("%w: not the same signed head: %w", ErrHead, err)
+			return Head{}, fmt.Errorf("%w: the signatures are not for the same tree head: %w", ErrHead, err)
 		}
 		text = n.Text
 		for _, sig := range n.Sigs {

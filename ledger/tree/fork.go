@@ -21,7 +21,7 @@ func Forks(a, b string, mesh record.Signed[record.Mesh]) ([]record.Evidence, err
 		return nil, err
 	}
 	if first.Size != second.Size || first.Root == second.Root {
-		return nil, fmt.Errorf("%w: size %d and %d, root %v and %v: want one size and two roots",
+		return nil, fmt.Errorf("%w: a fork needs two tree heads of equal size with different roots; got sizes %d and %d, roots %v and %v",
 			ErrHead, first.Size, second.Size, first.Root, second.Root)
 	}
 	if bytes.Compare(first.Root[:], second.Root[:]) > 0 {
@@ -36,7 +36,7 @@ func Forks(a, b string, mesh record.Signed[record.Mesh]) ([]record.Evidence, err
 		}
 	}
 	if len(out) == 0 {
-		return nil, fmt.Errorf("%w: no keeper of the mesh has signed both", ErrHead)
+		return nil, fmt.Errorf("%w: no keeper of the mesh has signed both tree heads", ErrHead)
 	}
 	return out, nil
 }

@@ -68,14 +68,14 @@ func Sign(key crypto.Signer, mesh record.Ref, size uint64, root record.Ref) (Hea
 // Join merges the signatures of several copies of the same tree head. It fails if the heads differ.
 func Join(heads ...Head) (Head, error) {
 	if len(heads) == 0 {
-		return Head{}, fmt.Errorf("%w: none given", ErrHead)
+		return Head{}, fmt.Errorf("%w: no tree heads were given", ErrHead)
 	}
 	all := heads[0]
 	body, _, _ := strings.Cut(all.Note, "\n\n")
 	for _, h := range heads[1:] {
 		text, signs, ok := strings.Cut(h.Note, "\n\n")
 		if !ok || text != body {
-			return Head{}, fmt.Errorf("%w: size %d with root %v, and size %d with root %v",
+			return Head{}, fmt.Errorf("%w: the tree heads differ: size %d with root %v, and size %d with root %v",
 				ErrHead, all.Size, all.Root, h.Size, h.Root)
 		}
 		for line := range strings.Lines(signs) {
@@ -150,7 +150,7 @@ func canonical(signs string) bool {
 func parseNumber(s string) (uint64, error) {
 	n, err := strconv.ParseUint(s, 10, 64)
 	if err != nil || n > math.MaxInt64 || strconv.FormatUint(n, 10) != s {
-		return 0, fmt.Errorf("%.24q: want a decimal", s)
+		return 0, fmt.Errorf("%.24q: want a decimal number", s)
 	}
 	return n, nil
 }

@@ -29,9 +29,9 @@ func (Promise) Type() record.Type { return "idlemesh/promise" }
 
 var (
 	// ErrPromise is returned for a promise that is malformed or not signed by a keeper of the mesh.
-	ErrPromise = errors.New("promise does not verify")
+	ErrPromise = errors.New("the keeper's inclusion promise does not verify")
 	// ErrBreach is returned for a promise that was not kept.
-	ErrBreach = errors.New("a keeper has broken its promise")
+	ErrBreach = errors.New("a keeper did not include an entry that it promised to include")
 )
 
 // OpenPromise verifies a promise of one of mesh's keepers.
@@ -57,14 +57,15 @@ func OpenPromise(raw record.Raw, mesh record.Signed[record.Mesh]) (record.Signed
 func (p Promise) Breach(x Proven) error {
 	if x.Head.Size < p.Size {
 		if x.Time > p.Deadline {
-			return fmt.Errorf("%w: the log has %d entries at %v, and %d were promised by %v",
+			return fmt.Errorf("%w: the log has only %d entries at %v, but a size of %d was promised by %v",
 				ErrBreach, x.Head.Size, x.Time.Time(), p.Size, p.Deadline.Time())
 		}
 		return nil
 	}
 	for _, e := range p.Entries {
 		if e.Index == x.Index && e.Entry != x.Entry.Ref() {
-			return fmt.Errorf("%w: entry %d is %v, and %v was promised", ErrBreach, x.Index, x.Entry.Ref(), e.Entry)
+			return fmt.Errorf("%w: entry %d has hash %v, but %v was promised",
+				ErrBreach, x.Index, x.Entry.Ref(), e.Entry)
 		}
 	}
 	return nil

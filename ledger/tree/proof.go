@@ -103,7 +103,7 @@ func Check(p Proof, mesh record.Signed[record.Mesh]) (Proven, error) {
 	err = tlog.CheckRecord(hashes(p.Path), int64(head.Size), tlog.Hash(head.Root), int64(p.Index),
 		tlog.RecordHash(p.Leaf))
 	if err != nil {
-		return Proven{}, fmt.Errorf("%w: its hashes do not lead to the tree head", ErrProof)
+		return Proven{}, fmt.Errorf("%w: the inclusion proof does not produce the tree head's root hash", ErrProof)
 	}
 	return openLeaf(p.Index, p.Leaf, head)
 }
@@ -133,7 +133,8 @@ func CheckConsistency(older, newer Head, path []record.Ref) error {
 	err := tlog.CheckTree(hashes(path), int64(newer.Size), tlog.Hash(newer.Root), int64(older.Size),
 		tlog.Hash(older.Root))
 	if err != nil {
-		return fmt.Errorf("%w: size %d is not a prefix of size %d", ErrProof, older.Size, newer.Size)
+		return fmt.Errorf("%w: the log of size %d is not a prefix of the log of size %d",
+			ErrProof, older.Size, newer.Size)
 	}
 	return nil
 }

@@ -65,7 +65,7 @@ var ErrNeedsQuorum = errors.New("a COSE Receipt holds only one signature, fewer 
 // belongs to that keeper's log.
 func SignReceipt(key crypto.Signer, mesh record.Signed[record.Mesh], p Proof) ([]byte, error) {
 	if mesh.Value.Quorum > 1 {
-		return nil, fmt.Errorf("sign receipt: %w: %d", ErrNeedsQuorum, mesh.Value.Quorum)
+		return nil, fmt.Errorf("sign receipt: %w: the quorum is %d", ErrNeedsQuorum, mesh.Value.Quorum)
 	}
 	pub, ok := key.Public().(ed25519.PublicKey)
 	if !ok {
@@ -142,7 +142,7 @@ func receiptHead(r receipt, h receiptHeader, proof inclusion, mesh record.Signed
 	}
 	root, ok := rootFromPath(proof, r.Unprotected.Leaf)
 	if !ok {
-		return Head{}, fmt.Errorf("%w: %d hashes do not lead from entry %d to a tree of %d",
+		return Head{}, fmt.Errorf("%w: an inclusion proof of %d hashes is invalid for entry %d in a tree of size %d",
 			ErrProof, len(proof.Path), proof.Index, proof.Size)
 	}
 	msg, err := record.Encode(receiptSigned{
@@ -156,7 +156,7 @@ func receiptHead(r receipt, h receiptHeader, proof inclusion, mesh record.Signed
 			return Head{Size: proof.Size, Root: root}, nil
 		}
 	}
-	return Head{}, fmt.Errorf("%w: no keeper of the mesh has signed the root that the receipt leads to", ErrHead)
+	return Head{}, fmt.Errorf("%w: no keeper of the mesh has signed the root hash computed from the receipt", ErrHead)
 }
 
 // rootFromPath computes the root hash from a leaf and its inclusion path (RFC 9162, section 2.1.3.2).

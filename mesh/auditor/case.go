@@ -137,7 +137,8 @@ func (c *Case) checkModule() (string, error) {
 	case head.Module != sha256.Sum256(c.Module):
 		return "", errors.New("the transcript was recorded for a different module")
 	case head.Ran != r.Ran:
-		return "", fmt.Errorf("the transcript was made by %s, the receipt says %s", head.Ran, r.Ran)
+		return "", fmt.Errorf("the transcript was recorded by engine version %s, but the receipt says %s",
+			head.Ran, r.Ran)
 	}
 	return fmt.Sprintf("%d bytes; the job, the receipt and the transcript agree", len(c.Module)), nil
 }
@@ -245,7 +246,7 @@ func (c *Case) checkUsage() (string, error) {
 		{"work", uint64(work), uint64(u.Work)},
 	} {
 		if x.replayed != x.billed {
-			return "", fmt.Errorf("%s is %d, the receipt says %d", x.what, x.replayed, x.billed)
+			return "", fmt.Errorf("%s is %d in the replay, but %d in the receipt", x.what, x.replayed, x.billed)
 		}
 	}
 	return fmt.Sprintf("%d fuel and %d FLOP account for the %v ms of work billed", e.Fuel, e.FLOP, work), nil

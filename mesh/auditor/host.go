@@ -131,7 +131,7 @@ func checkInputs(s sandbox.Spec, body record.Body) error {
 		}
 	}
 	if files != len(s.Inputs) {
-		return fmt.Errorf("the task ran with %d inputs, of which %d belong to the job", len(s.Inputs), files)
+		return fmt.Errorf("the task ran with %d inputs, but only %d of them belong to the job", len(s.Inputs), files)
 	}
 	return nil
 }

@@ -79,7 +79,7 @@ func (j *Judge) handleVerdict(_ context.Context, _ wire.Caller, q wire.JudgeRequ
 	defer j.mu.Unlock()
 	r, ok := j.verdicts[q.Lease]
 	if !ok {
-		return r, wire.Refuse(wire.NotFound, "judge: not decided yet")
+		return r, wire.Refuse(wire.NotFound, "judge: the dispute has not been decided yet")
 	}
 	return r, nil
 }
@@ -361,7 +361,7 @@ func (j *Judge) fetchTranscript(ctx context.Context, x *Case, a record.Answer, f
 		return fmt.Errorf("opening: %w", err)
 	}
 	if m.Transcript.Size == 0 {
-		return errors.New("the manifest in the provider's answer has no transcript")
+		return errors.New("the provider answered the challenge with an output manifest that lists no transcript")
 	}
 	x.Tape, err = j.read(ctx, m.Transcript, transcript.Max, from...)
 	return err

@@ -75,7 +75,7 @@ func (s *Store) fetchAny(
 		}
 	}
 	if len(failed) == 0 {
-		return fmt.Errorf("%w, and no holder is known", ErrMissing)
+		return fmt.Errorf("%w, and no node is known to have it", ErrMissing)
 	}
 	return errors.Join(failed...)
 }
@@ -113,7 +113,7 @@ func (s *Store) fetchFrom(
 		return err
 	}
 	if a.Size < 0 || size >= 0 && a.Size != size || a.Size > s.cfg.MaxBlob {
-		return fmt.Errorf("holder has a blob of %d bytes, want %d", a.Size, size)
+		return fmt.Errorf("the peer's copy of the blob has %d bytes, want %d", a.Size, size)
 	}
 	if a.Size <= maxSmallBlob {
 		b, err := receiveSmall(c, ref, a.Size)

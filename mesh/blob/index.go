@@ -35,7 +35,7 @@ func (s *Store) reserve(n int64) error {
 		}
 		last := s.lru.Back()
 		if last == nil || n > s.cfg.Size {
-			return fmt.Errorf("%w: %d bytes wanted, %d of %d in use by pinned blobs; raise the store's size or wait for retention to end",
+			return fmt.Errorf("%w: %d bytes are needed, but pinned blobs use %d of %d; raise the store's size or wait for retention to end",
 				ErrFull, n, s.used, s.cfg.Size)
 		}
 		s.dropLocked(last.Value.(*entry))

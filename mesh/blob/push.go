@@ -68,7 +68,7 @@ func (s *Store) pushBatch(
 		return 0, err
 	}
 	if len(a.Fates) != len(refs) {
-		return 0, fmt.Errorf("peer replied to %d offers, want %d", len(a.Fates), len(refs))
+		return 0, fmt.Errorf("the peer replied about %d blobs, but %d were offered", len(a.Fates), len(refs))
 	}
 	return s.sendWanted(c, q.Offers, a.Fates, progress)
 }
@@ -90,7 +90,8 @@ func (s *Store) sendWanted(c *timeoutConn, offers []offer, replies []offerReply,
 		}
 		if f.Status == statusWanted {
 			if f.From < 0 || f.From > groupsOf(o.Size) {
-				return 0, fmt.Errorf("peer wants group %d of %d", f.From, groupsOf(o.Size))
+				return 0, fmt.Errorf("the peer requested chunk group %d, but the blob has only %d",
+					f.From, groupsOf(o.Size))
 			}
 			sent = true
 			if err := s.sendOne(c, o, f.From, func(n int64) { progress(done + n) }); err != nil {

@@ -86,7 +86,7 @@ func scan(f io.Reader, size int64, each func(r segRecord, off, n int64)) (salt [
 	br := bufio.NewReaderSize(f, 256<<10)
 	head := make([]byte, segHeaderSize)
 	if _, err := io.ReadFull(br, head); err != nil || string(head[:len(segMagic)]) != segMagic {
-		return nil, 0, errors.Join(errors.New("not a segment"), err)
+		return nil, 0, errors.Join(errors.New("not a blob segment file"), err)
 	}
 	salt, end = head[len(segMagic):], int64(segHeaderSize)
 	for pos := end; ; {

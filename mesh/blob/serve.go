@@ -60,7 +60,8 @@ func (s *Store) serveGet(from record.NodeID, l *timeoutConn, o offer) {
 	defer r.Close()
 	if o.From > groupsOf(r.size) {
 		_ = frames.Write(l, nil, response{
-			Status: statusRefused, Text: fmt.Sprintf("no group %d in a blob of %d bytes", o.From, r.size),
+			Status: statusRefused,
+			Text:   fmt.Sprintf("chunk group %d is out of range for a blob of %d bytes", o.From, r.size),
 		})
 		return
 	}

@@ -28,7 +28,7 @@ type Content interface {
 }
 
 // ErrChanged is returned when a Source's content changes after or during hashing.
-var ErrChanged = errors.New("it changed while it was read")
+var ErrChanged = errors.New("the file changed while it was being read")
 
 // A lazyBlob is a blob that is not stored, but is encrypted from its source each time it is pushed.
 type lazyBlob struct {

@@ -157,7 +157,7 @@ func (s *Store) trim(d *blobWriter, leaves []leaf) error {
 		if err := d.readAt(buf[:], i*groupBytes); err != nil || i >= int64(len(leaves)) ||
 			!checkGroup(leaves, i, buf[:]) {
 			d.written = i * groupBytes
-			return fmt.Errorf("group %d of the partial blob is damaged", i)
+			return fmt.Errorf("chunk group %d of the partly downloaded blob is corrupt", i)
 		}
 	}
 	return nil

@@ -81,11 +81,11 @@ func (s status) err(text string) error {
 	case statusDenied:
 		return ErrDenied
 	case statusFull:
-		return fmt.Errorf("%w: the peer's disk is full, or its store", ErrFull)
+		return fmt.Errorf("%w: the peer's disk is full, or its blob store is at its limit", ErrFull)
 	case statusOverQuota:
 		return ErrQuota
 	}
-	return fmt.Errorf("peer refuses: %q", text)
+	return fmt.Errorf("the peer rejected the request: %q", text)
 }
 
 // statusOf converts an error to the status sent to the peer.
@@ -110,15 +110,15 @@ func readRequest(r io.Reader) (request, error) {
 	}
 	switch {
 	case q.Version != version:
-		return q, fmt.Errorf("version %d, this node speaks %d", q.Version, version)
+		return q, fmt.Errorf("unsupported blob protocol version %d; this node supports version %d", q.Version, version)
 	case q.Op < opGet || q.Op > opStoreDir:
-		return q, fmt.Errorf("unknown request %d", q.Op)
+		return q, fmt.Errorf("unknown request type %d", q.Op)
 	case len(q.Offers) == 0, q.Op != opPut && len(q.Offers) > 1, len(q.Offers) > maxOffer:
 		return q, fmt.Errorf("request has %d blobs, the limit is %d", len(q.Offers), maxOffer)
 	}
 	for _, o := range q.Offers {
 		if o.Size < 0 && q.Op == opPut || o.From < 0 || o.From > groupsOf(o.Size) && o.Size >= 0 {
-			return q, fmt.Errorf("blob of %d bytes from group %d", o.Size, o.From)
+			return q, fmt.Errorf("invalid request: a blob of %d bytes cannot start at chunk group %d", o.Size, o.From)
 		}
 	}
 	return q, nil

@@ -28,7 +28,7 @@ func (c *Client) Prove(ctx context.Context, index uint64) (tree.Proof, error) {
 		_, err = tree.Check(p, c.mesh)
 	}
 	if err == nil && p.Index != index {
-		err = fmt.Errorf("the keeper proved entry %d", p.Index)
+		err = fmt.Errorf("the keeper returned a proof for the wrong entry (%d)", p.Index)
 	}
 	if err != nil {
 		return p, wire.Refuse(wire.Unverified, fmt.Sprintf("prove entry %d: %v", index, err))
@@ -44,7 +44,7 @@ func (c *Client) Receipt(ctx context.Context, index uint64) ([]byte, tree.Proven
 	}
 	got, err := tree.CheckReceipt(rep.Receipt, c.mesh)
 	if err == nil && got.Index != index {
-		err = fmt.Errorf("the keeper proved entry %d", got.Index)
+		err = fmt.Errorf("the keeper returned a proof for the wrong entry (%d)", got.Index)
 	}
 	if err != nil {
 		return nil, got, wire.Refuse(wire.Unverified, fmt.Sprintf("prove entry %d: %v", index, err))

@@ -167,7 +167,7 @@ func (g *Gateway) runTask(ctx context.Context, a *attempt) (end wire.LeaseEvent,
 	}
 	longest := min(record.Millis(a.terms.Limits.Wall).Duration(), maxWall*time.Millisecond) + transferAllowance
 	ctx, cancel := context.WithTimeoutCause(ctx, longest,
-		wire.Refuse(wire.Invalid, "the provider sent no receipt, long after the job's time limit"))
+		wire.Refuse(wire.Invalid, "the provider sent no receipt, and the job's time limit has long passed"))
 	defer cancel()
 	if a.body.Pool {
 		g.work.Go(func(context.Context) { g.linkRank(ctx, a) })
@@ -202,7 +202,7 @@ func (g *Gateway) streamEvents(ctx context.Context, a *attempt, req wire.StartRe
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	watch := time.AfterFunc(providerTimeout-time.Since(a.lastEvent), func() {
-		cancel(wire.Refuse(wire.Unavailable, "the provider is silent"))
+		cancel(wire.Refuse(wire.Unavailable, "the provider stopped responding"))
 	})
 	defer watch.Stop()
 	var stopped time.Time

@@ -15,7 +15,10 @@ func (j *job) causeLocked(why record.Reason) *wire.Error {
 	case j.failure.cause != nil:
 		return j.failure.cause
 	case why == record.GivenUp:
-		e := &wire.Error{Code: wire.Internal, Text: "no attempt is left", Next: "submit it again, with more --retries"}
+		e := &wire.Error{
+			Code: wire.Internal, Text: "the task has used all of its retries",
+			Next: "submit it again, with more --retries",
+		}
 		if j.body.Pool {
 			e.Next = "submit it again: a pool cannot continue after losing a task"
 		}
@@ -29,12 +32,12 @@ func (j *job) causeLocked(why record.Reason) *wire.Error {
 		return e
 	case why == record.Unaffordable:
 		return &wire.Error{Code: wire.Funds,
-			Text: fmt.Sprintf("the remainder of %v credits is too small for another attempt",
+			Text: fmt.Sprintf("the remaining budget of %v credits is too small for another attempt",
 				j.signed.Value.MaxTotal+j.state.Added),
 			Next: "submit it again, with a larger --max-total"}
 	case why == record.Expired:
 		return &wire.Error{
-			Code: wire.NoMatch, Text: "no provider took it before it expired", Next: "meshctl node status",
+			Code: wire.NoMatch, Text: "no provider accepted the job before it expired", Next: "meshctl node status",
 		}
 	}
 	return nil

@@ -17,10 +17,11 @@ const maxAdvert = 8 << 10
 // advertise stores a provider's latest advert and its current round-trip time.
 func (g *Gateway) advertise(_ context.Context, c wire.Caller, q wire.AdvertRequest) (wire.Ack, error) {
 	if q.Advert.By() != c.ID {
-		return wire.Ack{}, wire.Refuse(wire.Denied, "advertise: signed by another node")
+		return wire.Ack{}, wire.Refuse(wire.Denied, "advertise: the advert is signed by another node")
 	}
 	if n := len(q.Advert.Raw()); n > maxAdvert {
-		return wire.Ack{}, wire.Refuse(wire.Invalid, fmt.Sprintf("advertise: %d bytes, at most %d", n, maxAdvert))
+		return wire.Ack{}, wire.Refuse(wire.Invalid,
+			fmt.Sprintf("advertise: the advert has %d bytes, the limit is %d", n, maxAdvert))
 	}
 	if a := q.Advert.Value; a.Device.Speed > a.Proven(q.Advert.Key, g.cfg.Mesh.Params) {
 		return wire.Ack{}, wire.Refuse(wire.Invalid,

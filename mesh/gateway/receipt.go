@@ -139,7 +139,7 @@ const (
 func checkEvent(e wire.LeaseEvent) error {
 	if e.Channel > wire.Log || len(e.Data) > maxEventData || len(e.Text) > maxText || len(e.Lost) > maxText {
 		return wire.Refuse(wire.Invalid,
-			fmt.Sprintf("the provider sent %d bytes of output on channel %d and %d of text at once",
+			fmt.Sprintf("the provider sent an invalid or oversized event: %d bytes of output on channel %d and %d bytes of text",
 				len(e.Data), e.Channel, len(e.Text)))
 	}
 	return nil

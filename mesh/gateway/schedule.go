@@ -138,7 +138,7 @@ func (g *Gateway) cancel(ctx context.Context, _ wire.Caller, q wire.CancelReques
 		return wire.Ack{}, nil
 	}
 	ctx, stop := context.WithTimeoutCause(ctx, providerTimeout, &wire.Error{Code: wire.Unavailable,
-		Text: "cancel: the ledger does not answer, so the job is still running", Next: "try again"})
+		Text: "cancel: the ledger is unavailable, so the job is still running", Next: "try again"})
 	defer stop()
 	err = g.log.write(ctx, record.Entry{
 		Kind: record.TypeCancel, Stream: ref, Idem: idem("cancel", ref), Cancel: &q.Cancel,

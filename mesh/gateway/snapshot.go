@@ -163,7 +163,7 @@ func (g *Gateway) readSavedState(name string) (*snapshot, error) {
 		return nil, err
 	}
 	if info.Size() > maxSavedState {
-		return nil, fmt.Errorf("%s has %d bytes, at most %d", name, info.Size(), maxSavedState)
+		return nil, fmt.Errorf("%s has %d bytes, the limit is %d", name, info.Size(), maxSavedState)
 	}
 	b, err := os.ReadFile(name)
 	if err != nil {

@@ -34,7 +34,7 @@ func (g *Gateway) standBy(ctx context.Context, q wire.JobRequest) (wire.Admitted
 	case err != nil && !wire.Is(err, wire.NotFound):
 		return a, err
 	case a.Entry == 0:
-		return a, wire.Refuse(wire.Denied, "submit: the job names another gateway as its delegate")
+		return a, wire.Refuse(wire.Denied, "submit: the job is delegated to another gateway")
 	case len(g.jobs.withRole(standingBy)) > maxStandby:
 		return a, wire.Refuse(wire.Funds,
 			fmt.Sprintf("submit: this gateway is already a standby for %d jobs", maxStandby))

@@ -140,7 +140,7 @@ func (s *storage) checkBodyOwner(j record.Signed[record.Job]) error {
 	defer s.mu.Unlock()
 	tenant := j.By()
 	if owner, claimed := s.bodies[halfHash(j.Value.Body[:])]; claimed && owner != halfHash(tenant[:]) {
-		return wire.Refuse(wire.Denied, "submit: the body belongs to another tenant's job")
+		return wire.Refuse(wire.Denied, "submit: the job's body blob belongs to another tenant's job")
 	}
 	return nil
 }

@@ -63,10 +63,11 @@ func (g *Gateway) check(q wire.JobRequest) (body record.Body, err error) {
 	t, now := q.Job.Value, g.now()
 	switch {
 	case t.Shards == 0 || t.Shards > maxTasks:
-		return body, wire.Refuse(wire.Invalid, fmt.Sprintf("submit: %d shards: want 1 to %d", t.Shards, maxTasks))
+		return body, wire.Refuse(wire.Invalid,
+			fmt.Sprintf("submit: the job has %d shards, want 1 to %d", t.Shards, maxTasks))
 	case len(q.Body) > maxBody:
 		return body, wire.Refuse(wire.Invalid,
-			fmt.Sprintf("submit: a body of %d bytes: at most %d", len(q.Body), maxBody))
+			fmt.Sprintf("submit: the job's body has %d bytes, the limit is %d", len(q.Body), maxBody))
 	case blob.Sum(q.Body) != t.Body: // checked before any escrow is opened
 		return body, wire.Refuse(wire.Invalid, "submit: the body does not match the hash in the job")
 	case t.Expires < now:
@@ -110,12 +111,13 @@ func (g *Gateway) checkBody(body record.Body) error {
 		switch {
 		case !here:
 			return &wire.Error{
-				Code: wire.Invalid, Text: fmt.Sprintf("submit: blob %s is not here", b.Ref.String()[:12]),
+				Code: wire.Invalid, Text: fmt.Sprintf("submit: blob %s has not been uploaded to this gateway",
+					b.Ref.String()[:12]),
 				Next: "upload it first",
 			}
 		case uint64(n) != b.Size:
 			return wire.Refuse(wire.Invalid,
-				fmt.Sprintf("submit: blob %s has %d bytes, the job says %d", b.Ref.String()[:12], n, b.Size))
+				fmt.Sprintf("submit: blob %s has %d bytes, but the job declares %d", b.Ref.String()[:12], n, b.Size))
 		}
 	}
 	return nil

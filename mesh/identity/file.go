@@ -17,7 +17,7 @@ import (
 
 // ErrReadable is returned for a key file that users other than its owner can read or write. The error text includes
 // the chmod command that fixes it.
-var ErrReadable = errors.New("others may read the key file")
+var ErrReadable = errors.New("other users can read the key file")
 
 // maxFile bounds a key file in bytes.
 const maxFile = 4 << 10

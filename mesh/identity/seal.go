@@ -45,7 +45,7 @@ const (
 
 // ErrSealed is returned when a document cannot be decrypted because it was sealed for other recipients or another
 // context, or was modified.
-var ErrSealed = errors.New("sealed for another key or context, or damaged")
+var ErrSealed = errors.New("cannot decrypt: the data is corrupt, or was encrypted for another key or purpose")
 
 const (
 	sessionTTL       = time.Hour
@@ -116,7 +116,7 @@ func canonicalRecipients(to []record.PublicKey) (string, []record.PublicKey, err
 	slices.SortFunc(to, func(a, b record.PublicKey) int { return bytes.Compare(a[:], b[:]) })
 	to = slices.Compact(to)
 	if len(to) == 0 || len(to) > maxRecipients {
-		return "", nil, fmt.Errorf("%d recipients: want 1 to %d", len(to), maxRecipients)
+		return "", nil, fmt.Errorf("cannot encrypt for %d recipients: want 1 to %d", len(to), maxRecipients)
 	}
 	name := make([]byte, 0, len(to)*len(to[0]))
 	for _, k := range to {

@@ -35,7 +35,7 @@ func (k *Keeper) cosign(ctx context.Context, _ wire.Caller, q wire.CosignRequest
 		return ok, wire.Refuse(wire.Unverified, err.Error())
 	}
 	if len(tree.Witnesses(head, mesh.Value)) == 0 {
-		return ok, wire.Refuse(wire.Denied, "cosign: none of the mesh's witnesses has cosigned this head")
+		return ok, wire.Refuse(wire.Denied, "cosign: none of the mesh's witnesses has cosigned this tree head")
 	}
 	own, err := k.ledger.HeadAt(head.Size)
 	if err != nil {

@@ -72,7 +72,7 @@ const maxEntries = 1024
 func (k *Keeper) append(ctx context.Context, c wire.Caller, q wire.AppendRequest) (wire.Appended, error) {
 	if len(q.Entries) > maxEntries {
 		return wire.Appended{}, wire.Refuse(wire.Invalid,
-			fmt.Sprintf("append: %d entries at once, at most %d", len(q.Entries), maxEntries))
+			fmt.Sprintf("append: the request has %d entries, the limit is %d", len(q.Entries), maxEntries))
 	}
 	rep, err := k.order(ctx, c.ID, q)
 	if err != nil {

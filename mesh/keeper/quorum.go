@@ -86,7 +86,7 @@ func (k *Keeper) order(ctx context.Context, from record.NodeID, q wire.AppendReq
 		case ok && !q.Direct:
 			rep, err = k.forward(ctx, leader, q)
 		default:
-			err = toWireError(fmt.Errorf("%w: no keeper leads", ledger.ErrUnordered), wire.Unavailable)
+			err = toWireError(fmt.Errorf("%w: the keepers have no leader", ledger.ErrUnordered), wire.Unavailable)
 		}
 		if err == nil || q.Direct || !errors.Is(err, ledger.ErrUnordered) && !wire.Is(err, wire.Unavailable) {
 			return rep, err
@@ -105,7 +105,7 @@ func (k *Keeper) order(ctx context.Context, from record.NodeID, q wire.AppendReq
 // their own writes.
 func (k *Keeper) forward(ctx context.Context, leader record.NodeID, q wire.AppendRequest) (wire.Appended, error) {
 	one, cancel := context.WithTimeoutCause(ctx, leaderTimeout/2,
-		wire.Refuse(wire.Unavailable, "append: the leader is silent"))
+		wire.Refuse(wire.Unavailable, "append: the leader is not responding"))
 	defer cancel()
 	one, lost := context.WithCancelCause(one)
 	watched := make(chan struct{})
@@ -127,7 +127,7 @@ func (k *Keeper) forward(ctx context.Context, leader record.NodeID, q wire.Appen
 func (k *Keeper) watchLeader(ctx context.Context, leader record.NodeID, lost context.CancelCauseFunc) {
 	for ctx.Err() == nil {
 		if id, ok := k.cfg.Quorum.Leader(); ok && id != leader {
-			lost(wire.Refuse(wire.Unavailable, "append: another keeper leads"))
+			lost(wire.Refuse(wire.Unavailable, "append: this keeper is not the leader"))
 			return
 		}
 		select {

@@ -44,10 +44,10 @@ type Result struct {
 
 // ErrTie means that breaking a tie needs a random beacon. Call Decide again with a beacon that was unpredictable
 // until bidding closed.
-var ErrTie = errors.New("equal bids need a beacon from after the bids closed")
+var ErrTie = errors.New("tied bids need a random tie-break value drawn after bidding closed")
 
 // ErrMixed is returned when the tasks of one auction belong to different jobs or differ in estimated work.
-var ErrMixed = errors.New("one auction places tasks of one job and of equal work")
+var ErrMixed = errors.New("all tasks in one auction must belong to the same job and have equal work")
 
 // Decide runs a VCG auction that assigns tasks to the bids with the lowest scores. The tasks must belong to one job
 // and have equal work. A bid's score is its rate plus a penalty for risk and distance.

@@ -105,17 +105,19 @@ func (b *Book) Advert(now record.Millis, id record.NodeID, a record.Advert) erro
 	b.markStarted(now)
 	switch n := b.nodes[id]; {
 	case a.Expires <= now || a.Expires > now+maxAdvertTTL:
-		return fmt.Errorf("%w: expires in %d ms, want at most 30 s", ErrAdvert, a.Expires-now)
+		return fmt.Errorf("%w: it expires in %d ms, but the limit is 30 s", ErrAdvert, a.Expires-now)
 	case a.Slots == 0 || a.Slots > maxSlots || a.Free > a.Slots || len(a.Windows) > maxWindows:
-		return fmt.Errorf("%w: %d of %d slots free (at most %d), %d windows (at most %d)",
+		return fmt.Errorf("%w: it offers %d of %d slots (limit %d) and %d time windows (limit %d)",
 			ErrAdvert, a.Free, a.Slots, maxSlots, len(a.Windows), maxWindows)
 	case len(a.Region) > maxText || len(a.Device.Model) > maxText || len(a.Device.Backend) > maxText ||
 		len(a.Tiers) > maxText:
-		return fmt.Errorf("%w: a string or list is longer than %d", ErrAdvert, maxText)
+		return fmt.Errorf("%w: a string or list exceeds the length limit of %d", ErrAdvert, maxText)
 	case n != nil && n.advert.Expires > now && a.Seq <= n.advert.Seq:
-		return fmt.Errorf("%w: sequence number %d is not above %d", ErrAdvert, a.Seq, n.advert.Seq)
+		return fmt.Errorf("%w: sequence number %d is not greater than the previous one, %d",
+			ErrAdvert, a.Seq, n.advert.Seq)
 	case n == nil && len(b.nodes) >= maxNodes && !b.purge(now):
-		return fmt.Errorf("%w: this gateway knows %d nodes already; join another", ErrAdvert, len(b.nodes))
+		return fmt.Errorf("%w: this gateway has reached its limit of %d nodes; use another gateway",
+			ErrAdvert, len(b.nodes))
 	}
 	n := b.node(id)
 	if n.advert.Expires <= now {

@@ -119,7 +119,7 @@ func TestReadJobs(t *testing.T) {
 		t.Errorf("%v, %d skipped, %v", jobs, skipped, err)
 	}
 	for text, want := range map[string]string{
-		"": "no column", header: "0 tasks", header + "1,1,NaN,1": "line 2", header + "1,1": "line 2",
+		"": "is missing", header: "0 usable tasks", header + "1,1,NaN,1": "line 2", header + "1,1": "line 2",
 		header + "1,1,99,9e9": "want 1 to",
 	} {
 		if _, _, err := ReadJobs([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {

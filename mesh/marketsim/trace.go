@@ -57,7 +57,7 @@ func ReadJobs(text []byte) (jobs []Job, skipped int, err error) {
 		if columns[i] = slices.IndexFunc(head, func(h string) bool {
 			return strings.EqualFold(strings.TrimSpace(h), name)
 		}); columns[i] < 0 {
-			return nil, 0, fmt.Errorf("no column %s: want UTF-8 text with commas, whose first line names the columns",
+			return nil, 0, fmt.Errorf("column %s is missing: want a UTF-8 CSV file whose first line names the columns",
 				name)
 		}
 	}
@@ -76,7 +76,8 @@ func ReadJobs(text []byte) (jobs []Job, skipped int, err error) {
 		}
 	}
 	if tasks == 0 || tasks > maxTasks {
-		return nil, 0, fmt.Errorf("%d tasks ran on a GPU for 30 seconds to 8 hours: want 1 to %d", tasks, maxTasks)
+		return nil, 0, fmt.Errorf("the trace has %d usable tasks (GPU tasks of 30 seconds to 8 hours), want 1 to %d",
+			tasks, maxTasks)
 	}
 	slices.SortStableFunc(jobs, func(x, y Job) int { return cmp.Compare(x.At, y.At) })
 	start := max(jobs[0].At, jobs[len(jobs)-1].At-traceLength)
@@ -96,7 +97,7 @@ func readJob(row []string, columns [4]int) (_ Job, err error) {
 			return Job{}, nil
 		}
 		if v[i], err = strconv.ParseFloat(cell, 64); err != nil || !(v[i] >= 0 && v[i] < 1e10) {
-			return Job{}, fmt.Errorf("%.40q is not a number of seconds or GPUs", cell)
+			return Job{}, fmt.Errorf("invalid value %.40q: want a non-negative number", cell)
 		}
 	}
 	return Job{
@@ -127,7 +128,7 @@ func ReadAvailability(text []byte) (a Availability, err error) {
 		a.Length += gap
 	}
 	if len(a.Windows) == 0 {
-		return a, errors.New("no sample in data is above 0: the machine is never idle")
+		return a, errors.New("the availability trace has no sample above 0, so the machine is never idle")
 	}
 	return a, nil
 }

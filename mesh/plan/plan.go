@@ -19,10 +19,10 @@ const MaxShards = 100_000
 // Errors returned by Apply. After an error the state is unchanged.
 var (
 	// ErrForeign means that the entry does not belong to this job.
-	ErrForeign = errors.New("entry of another job")
+	ErrForeign = errors.New("the entry belongs to another job")
 	// ErrOrder means that the entry is not valid in the current state, because it was already applied or came too
 	// early.
-	ErrOrder = errors.New("entry out of order")
+	ErrOrder = errors.New("the entry is not valid in the job's current state")
 )
 
 // A Phase is the lifecycle state of a task.
@@ -151,7 +151,7 @@ func (s *State) lease(at record.Millis, l record.Signed[record.Lease]) error {
 	case t.Phase != Waiting || v.Attempt != t.Attempt+1 || v.Epoch != s.Epoch:
 		return ErrOrder
 	case v.Reserve > s.Free:
-		return fmt.Errorf("%w: reserves %s of the %s that are free", ErrOrder, v.Reserve, s.Free)
+		return fmt.Errorf("%w: the lease reserves %s credits, but only %s are unreserved", ErrOrder, v.Reserve, s.Free)
 	}
 	s.Free -= v.Reserve
 	s.setPhase(t, Leased, at)
@@ -177,10 +177,10 @@ func (s *State) settle(at record.Millis, e record.Settle) error {
 		pay = max(pay, e.Voucher.Value.Amount)
 	}
 	if pay > t.Reserve {
-		return fmt.Errorf("%w: pays %s of a reserve of %s", ErrOrder, pay, t.Reserve)
+		return fmt.Errorf("%w: it pays %s credits, but the lease reserved only %s", ErrOrder, pay, t.Reserve)
 	}
 	if e.Last && !s.finishes(e.Receipt) {
-		return fmt.Errorf("%w: closes a job that has tasks left", ErrOrder)
+		return fmt.Errorf("%w: it closes a job that has unfinished tasks", ErrOrder)
 	}
 	s.releaseReserve(t, pay)
 	s.stopped = s.stopped || r.End == record.Cancelled

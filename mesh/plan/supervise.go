@@ -31,7 +31,7 @@ func (s *State) topUp(key record.Ref, e record.TopUp) error {
 	}
 	if e.Lease == (record.Ref{}) {
 		if e.Amount > math.MaxUint64-s.Free {
-			return fmt.Errorf("%w: adds %s to the %s that are free", ErrOrder, e.Amount, s.Free)
+			return fmt.Errorf("%w: adding %s credits to the %s unreserved would overflow", ErrOrder, e.Amount, s.Free)
 		}
 		s.Free += e.Amount
 		s.Added += e.Amount
@@ -43,7 +43,7 @@ func (s *State) topUp(key record.Ref, e record.TopUp) error {
 	case !live:
 		return ErrOrder
 	case e.Amount > s.Free || e.Amount > math.MaxUint64-s.Tasks[i].Reserve:
-		return fmt.Errorf("%w: reserves %s of the %s that are free", ErrOrder, e.Amount, s.Free)
+		return fmt.Errorf("%w: it reserves %s credits, but only %s are unreserved", ErrOrder, e.Amount, s.Free)
 	}
 	s.Free -= e.Amount
 	s.Tasks[i].Reserve += e.Amount
@@ -74,7 +74,8 @@ func (s *State) applyVoucher(v record.Voucher) error {
 	}
 	t := &s.Tasks[i]
 	if v.Amount < t.Vouched || v.Amount > t.Reserve {
-		return fmt.Errorf("%w: pays %s, after %s, of a reserve of %s", ErrOrder, v.Amount, t.Vouched, t.Reserve)
+		return fmt.Errorf("%w: invalid payment of %s credits after %s already paid, with %s reserved",
+			ErrOrder, v.Amount, t.Vouched, t.Reserve)
 	}
 	t.Vouched, s.vouchers[v.Lease] = v.Amount, v.N
 	return nil

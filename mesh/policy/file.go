@@ -146,7 +146,7 @@ func Parse(b []byte) (Policy, error) {
 
 func read(b []byte) (Policy, error) {
 	if len(b) > maxFile {
-		return Policy{}, fmt.Errorf("%d bytes, at most %d", len(b), maxFile)
+		return Policy{}, fmt.Errorf("the file has %d bytes, the limit is %d", len(b), maxFile)
 	}
 	var f policyFile
 	d := yaml.NewDecoder(bytes.NewReader(b))
@@ -180,11 +180,11 @@ func (f policyFile) policy() (Policy, error) {
 	case r.Availability.or(0) > 1e6:
 		return p, errors.New("reservations: availability: want a share of at most 1, such as 0.99")
 	case len(f.Windows) > maxWindows:
-		return p, fmt.Errorf("%d windows, at most %d", len(f.Windows), maxWindows)
+		return p, fmt.Errorf("the policy has %d windows, the limit is %d", len(f.Windows), maxWindows)
 	case len(f.Tenants) > maxTenants:
-		return p, fmt.Errorf("%d tenants, at most %d", len(f.Tenants), maxTenants)
+		return p, fmt.Errorf("the policy lists %d tenants, the limit is %d", len(f.Tenants), maxTenants)
 	case p.Slots > maxSlots:
-		return p, fmt.Errorf("slots: %d, at most %d", p.Slots, maxSlots)
+		return p, fmt.Errorf("slots: %d exceeds the limit of %d", p.Slots, maxSlots)
 	case p.Presence.Load > 99:
 		return p, fmt.Errorf("foreign-load: %d percent: want 1 to 99, or 0 for the default", p.Presence.Load)
 	case p.Presence.MaxCelsius > 200:
@@ -196,13 +196,13 @@ func (f policyFile) policy() (Policy, error) {
 	case p.Price.Fill > 99:
 		return p, fmt.Errorf("price: fill: %d percent: want 1 to 99", p.Price.Fill)
 	case p.Price.Watts > 5000 || p.Price.Electricity > 0 && p.Price.Watts == 0:
-		return p, errors.New("price: electricity requires watts, 1 to 5000: the power draw under load, used when no sensor reports it")
+		return p, errors.New("price: electricity also requires watts (1 to 5000), the power draw under load to assume when no sensor reports it")
 	case len(f.Region) > 64:
-		return p, errors.New("region: at most 64 bytes")
+		return p, errors.New("region: must be at most 64 bytes")
 	}
 	for _, w := range f.Windows {
 		if w.From == nil || w.Until == nil {
-			return p, fmt.Errorf("line %d: a window needs from and until", w.line)
+			return p, fmt.Errorf("line %d: a window needs the keys \"from\" and \"until\"", w.line)
 		}
 		if w.From.v == 24*60 {
 			return p, fmt.Errorf("line %d: a window cannot start at 24:00; use 00:00 of the next day", w.line)

@@ -50,11 +50,11 @@ var ErrRefused = errors.New("the owner's policy refuses")
 func (p Policy) Admit(tenant record.NodeID, terms record.Job, now record.Millis) error {
 	switch {
 	case len(p.Tenants) > 0 && !slices.Contains(p.Tenants, tenant):
-		return fmt.Errorf("%w: tenant %s is not on its list", ErrRefused, tenant.Short())
+		return fmt.Errorf("%w: tenant %s is not on the list of allowed tenants", ErrRefused, tenant.Short())
 	case !slices.Contains(p.Sells(), terms.Tier):
-		return fmt.Errorf("%w: it does not sell tier %s", ErrRefused, terms.Tier)
+		return fmt.Errorf("%w: tier %s is not offered", ErrRefused, terms.Tier)
 	case !p.OpenAt(now):
-		return fmt.Errorf("%w: no window is open now", ErrRefused)
+		return fmt.Errorf("%w: the node is outside its selling hours", ErrRefused)
 	}
 	return nil
 }

@@ -88,7 +88,7 @@ func TestParseRefuses(t *testing.T) {
 			"windows: [{days: [], from: \"18:00\", until: \"08:00\"}]\n", "a window needs at least one day",
 		},
 		"half a window": {
-			"windows:\n - {days: mon, from: \"18:00\"}\n", "line 2: a window needs from and until",
+			"windows:\n - {days: mon, from: \"18:00\"}\n", "line 2: a window needs the keys \"from\" and \"until\"",
 		},
 		"no time of day": {
 			"windows: [{from: \"25:00\", until: \"08:00\"}]\n", `"25:00" is not a time of day`,
@@ -99,19 +99,20 @@ func TestParseRefuses(t *testing.T) {
 		"a long duration":     {"min-window: 1000h\n", "up to a week"},
 		"no tier":             {"tiers: [bronze,\n  lead]\n", `line 2: "lead" is not a tier`},
 		"no tenant":           {"tenants: [me]\n", `line 1: "me" is not a node id`},
-		"many slots":          {"slots: 1025\n", "at most 1024"},
+		"many slots":          {"slots: 1025\n", "exceeds the limit of 1024"},
 		"negative slots":      {"slots: -1\n", "line 1"},
 		"half a slot":         {"slots: 1.5\n", "line 1"},
 		"a list":              {"- floor\n", "line 1"},
 		"a second document":   {"floor: 1\n---\nfloor: 2\n", "only one YAML document"},
 		"no yaml":             {"floor: [\n", "line "},
 		"many windows": {
-			"windows:\n" + strings.Repeat(" - {from: \"01:00\", until: \"02:00\"}\n", 101), "101 windows, at most 100",
+			"windows:\n" + strings.Repeat(" - {from: \"01:00\", until: \"02:00\"}\n", 101),
+			"101 windows, the limit is 100",
 		},
 		"many tenants": {
-			"tenants:\n" + strings.Repeat(" - "+tenant+"\n", 1001), "1001 tenants, at most 1000",
+			"tenants:\n" + strings.Repeat(" - "+tenant+"\n", 1001), "1001 tenants, the limit is 1000",
 		},
-		"a large file": {strings.Repeat("#", maxFile+1), "at most 65536"},
+		"a large file": {strings.Repeat("#", maxFile+1), "the limit is 65536"},
 		"a bomb": {"a: &a [x,x,x,x,x,x,x,x,x]\nb: &b [*a,*a,*a,*a,*a,*a,*a,*a,*a]\nc: &c [*b,*b,*b,*b,*b,*b,*b,*b,*b]\n" +
 			"d: &d [*c,*c,*c,*c,*c,*c,*c,*c,*c]\ntenants: [*d,*d,*d,*d,*d,*d]\n", "line "},
 	} {
@@ -267,21 +268,21 @@ func TestAdmit(t *testing.T) {
 		},
 		"not on the list": {
 			file: "tenants: [b" + tenant[1:] + "]", tier: record.Bronze, at: "2026-07-01T10:00",
-			want: "not on its list",
+			want: "not on the list of allowed tenants",
 		},
 		"another tier": {
-			file: "tiers: [bronze]", tier: record.Silver, at: "2026-07-01T10:00", want: "does not sell tier silver",
+			file: "tiers: [bronze]", tier: record.Silver, at: "2026-07-01T10:00", want: "tier silver is not offered",
 		},
 		"outside windows": {
 			file: `windows: [{from: "18:00", until: "08:00"}]`, tier: record.Bronze, at: "2026-07-01T08:00",
-			want: "no window is open",
+			want: "outside its selling hours",
 		},
 		"inside a window": {
 			file: `windows: [{from: "18:00", until: "08:00"}]`, tier: record.Bronze, at: "2026-07-01T07:59",
 		},
 		"remainder of the window too short": {
 			file: `{min-window: 5m, windows: [{from: "18:00", until: "08:00"}]}`, tier: record.Bronze,
-			at: "2026-07-01T07:59", want: "no window is open",
+			at: "2026-07-01T07:59", want: "outside its selling hours",
 		},
 		"remainder of the window long enough": {
 			file: `{min-window: 5m, windows: [{from: "18:00", until: "08:00"}]}`, tier: record.Bronze,

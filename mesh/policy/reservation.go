@@ -25,9 +25,9 @@ func (p Policy) Tender(tenant record.NodeID, w record.Window) (r record.Reservat
 	case len(p.Tenants) > 0 && !slices.Contains(p.Tenants, tenant):
 		return r, errors.New("does not serve this tenant")
 	case w.Until-w.From < shortest:
-		return r, fmt.Errorf("is booked for at least %v", shortest.Duration())
+		return r, fmt.Errorf("takes only reservations of at least %v", shortest.Duration())
 	case !slices.Equal(p.Open(w.From, w.Until), []record.Window{w}):
-		return r, errors.New("is not for sale for all of that time")
+		return r, errors.New("is not for sale during the whole period")
 	}
 	r = record.Reservation{Tenant: tenant, Window: w, Promised: p.Reservations.Promised}
 	r.Price = max(1, record.Amount(record.MulDiv(uint64(p.Reservations.Price), uint64(w.Until-w.From), 3_600_000)))

@@ -46,7 +46,7 @@ func (p *Provider) advertise(ctx context.Context, lastStatus map[record.NodeID]s
 		p.cfg.Log.Error("advertise", "err", err)
 		return false
 	}
-	short, cancel := context.WithTimeoutCause(ctx, advertTimeout, errors.New("it does not answer"))
+	short, cancel := context.WithTimeoutCause(ctx, advertTimeout, errors.New("the gateway is not responding"))
 	defer cancel()
 	errs := make([]error, len(p.cfg.Mesh.Gateways))
 	var wg sync.WaitGroup

@@ -84,7 +84,7 @@ func (p *Provider) reserve(now record.Millis, q wire.Solicitation, u accessKind)
 			"bid: not for sale now: "+cmp.Or(p.owner.device.Why, "outside its owner's windows"))
 	}
 	if p.bench.cancel != nil {
-		return nil, 0, wire.Refuse(wire.Unavailable, "bid: the device is being measured")
+		return nil, 0, wire.Refuse(wire.Unavailable, "bid: the device is being benchmarked")
 	}
 	used := p.slots.running + p.reservedLocked(now) + p.slots.bidding
 	free := min(p.cfg.Policy.Slots-min(p.cfg.Policy.Slots, used), max(q.N, 1))

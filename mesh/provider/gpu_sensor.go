@@ -29,7 +29,7 @@ func (c GPUSensor) Read(ours []int) (policy.SensorReading, error) {
 			}, nil
 		}
 	}
-	return policy.SensorReading{}, fmt.Errorf("GPU %d does not answer", c.Index)
+	return policy.SensorReading{}, fmt.Errorf("GPU %d is not responding", c.Index)
 }
 
 func watts(mw int) int {

@@ -120,7 +120,7 @@ func (p *Provider) checkOwner(ctx context.Context, key record.NodeID) error {
 	return errNotOwner
 }
 
-var errNotOwner = errors.New("the tenant neither owns this node nor has it reserved now")
+var errNotOwner = errors.New("the tenant does not own this node and has no current reservation for it")
 
 func (p *Provider) checkAccount(ctx context.Context, key, owner record.NodeID) error {
 	of, errKey := wire.Ask(ctx, p.keepers(), wire.Balance, wire.BalanceRequest{Of: key})
@@ -192,7 +192,7 @@ func (p *Provider) attend(ctx context.Context, _ wire.Caller, q wire.AttendReque
 	begun := p.runCtx != nil
 	p.mu.Unlock()
 	if !begun || !known && p.readBookings(ctx) != nil {
-		return wire.Ack{}, wire.Refuse(wire.Unavailable, "attend: the node does not know its reservations yet")
+		return wire.Ack{}, wire.Refuse(wire.Unavailable, "attend: the node has not loaded its reservations yet")
 	}
 	p.reconcile()
 	p.mu.Lock()

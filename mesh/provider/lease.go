@@ -109,7 +109,7 @@ func (p *Provider) lease(c wire.Caller, q wire.StartRequest) (*lease, error) {
 	defer p.mu.Unlock()
 	if l := p.leases.all[ref]; l != nil {
 		if !isParty(c.ID, l.job, l.signed) {
-			return nil, wire.Refuse(wire.Denied, "start: another gateway's lease")
+			return nil, wire.Refuse(wire.Denied, "start: the lease belongs to another gateway")
 		}
 		return l, nil
 	}
@@ -153,13 +153,13 @@ func (p *Provider) validateLocked(l record.Signed[record.Lease], h slotReservati
 	v := l.Value
 	switch {
 	case v.Bid.By() != p.cfg.Key.ID():
-		return wire.Refuse(wire.Denied, "start: the bid is another node's")
+		return wire.Refuse(wire.Denied, "start: the bid belongs to another node")
 	case h.expires < p.now(): // expires is zero if there is no reservation
 		return wire.Refuse(wire.NotFound, "start: the bid has expired")
 	case v.Job != h.job.Ref() || v.Bid.Value.Job != v.Job || v.Shard >= h.job.Value.Shards:
 		return wire.Refuse(wire.Invalid, "start: the lease is for another job")
 	case l.By() != h.job.By() && l.By() != h.gateway:
-		return wire.Refuse(wire.Denied, "start: signed by neither the tenant nor its delegate")
+		return wire.Refuse(wire.Denied, "start: the lease is signed by neither the tenant nor the tenant's gateway")
 	case v.Rate < v.Bid.Value.Device.Rate(v.Bid.Value.Ask):
 		return wire.Refuse(wire.Invalid, "start: the rate is below the bid's ask")
 	case v.Reserve == 0:
@@ -290,10 +290,10 @@ func (p *Provider) stop(ctx context.Context, c wire.Caller, q wire.StopRequest) 
 	l := p.leases.all[q.Lease]
 	p.mu.Unlock()
 	if l == nil {
-		return wire.Ack{}, wire.Refuse(wire.NotFound, "stop: no such lease here")
+		return wire.Ack{}, wire.Refuse(wire.NotFound, "stop: this node has no such lease")
 	}
 	if l.signed.By() != c.ID && !p.supervises(ctx, c.ID, l.job) {
-		return wire.Ack{}, wire.Refuse(wire.Denied, "stop: another gateway's lease")
+		return wire.Ack{}, wire.Refuse(wire.Denied, "stop: the lease belongs to another gateway")
 	}
 	if q.Notice > 0 {
 		l.preempt(min(q.Notice.Duration(), maxNotice))

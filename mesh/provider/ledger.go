@@ -21,7 +21,7 @@ const (
 )
 
 // errLeaseNotLogged ends a run whose lease is missing from the ledger.
-var errLeaseNotLogged = errors.New("its lease is not in the ledger, so it would not be paid")
+var errLeaseNotLogged = errors.New("the task's lease is not in the ledger, so the task would not be paid")
 
 // runChecked calls do. In the background it verifies that the lease is in the ledger, and then monitors its payment.
 func (p *Provider) runChecked(

@@ -139,7 +139,8 @@ func (p *Provider) advertiseSoon() {
 func (p *Provider) handleCommand(ctx context.Context, _ wire.Caller, q wire.WishRequest) (wire.Offer, error) {
 	command := policy.OwnerCommand(q.Wish)
 	if command > policy.Pause {
-		return wire.Offer{}, wire.Refuse(wire.Invalid, fmt.Sprintf("wish: unknown command %d", q.Wish))
+		return wire.Offer{}, wire.Refuse(wire.Invalid,
+			fmt.Sprintf("unknown owner command %d: want pause, drain or resume", q.Wish))
 	}
 	p.mu.Lock()
 	p.owner.command = command
@@ -155,7 +156,7 @@ func (p *Provider) handleCommand(ctx context.Context, _ wire.Caller, q wire.Wish
 	p.reconcile()
 	o := p.Offer()
 	if o == nil {
-		return wire.Offer{}, wire.Refuse(wire.Unavailable, "wish: the device is not known yet")
+		return wire.Offer{}, wire.Refuse(wire.Unavailable, "the node has not opened its device yet; try again")
 	}
 	return *o, nil
 }

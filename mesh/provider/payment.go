@@ -35,7 +35,7 @@ const (
 
 var (
 	// errUnpaidWork ends a run whose gateway has stopped paying.
-	errUnpaidWork = errors.New("its work was not paid")
+	errUnpaidWork = errors.New("the gateway did not pay for the task's work")
 	// errSpent ends a run that stayed paused for lack of funds. It is treated like any other limit: the work is paid
 	// and the outputs are delivered.
 	errSpent = errors.New("the credits reserved for the task were used up, and the job was not topped up")
@@ -91,7 +91,7 @@ func (p *Provider) meter(l *lease, work record.Work) bool {
 func (p *Provider) handleVouchers(_ context.Context, _ wire.Caller, q wire.PayRequest) (wire.Ack, error) {
 	if len(q.Vouchers) > maxVouchers {
 		return wire.Ack{}, wire.Refuse(wire.Invalid,
-			fmt.Sprintf("pay: %d vouchers: at most %d", len(q.Vouchers), maxVouchers))
+			fmt.Sprintf("pay: the request has %d vouchers, the limit is %d", len(q.Vouchers), maxVouchers))
 	}
 	var refused error
 	vouchers, errs := record.OpenVouchers(q.Vouchers)
@@ -115,14 +115,14 @@ func (p *Provider) accept(v record.Signed[record.Voucher]) error {
 		return errors.New("voucher for an unknown lease")
 	}
 	if by := v.By(); by != l.signed.By() && by != l.job.By() {
-		return errors.New("voucher signed by neither the tenant nor its delegate")
+		return errors.New("the voucher is signed by neither the tenant nor the tenant's gateway")
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t := &l.payment
 	t.short = t.short || v.Value.Amount > t.reserve
 	if !t.claims.Accept(l.termsLocked(), v.Value) {
-		return fmt.Errorf("voucher %d of %v for %v ms of work does not follow number %d of %v for %v ms",
+		return fmt.Errorf("voucher %d (%v credits for %v ms of work) is not a valid successor of voucher %d (%v credits for %v ms)",
 			v.Value.N, v.Value.Amount, v.Value.Work, t.claims.Paid.N, t.claims.Paid.Amount, t.claims.Paid.Work)
 	}
 	t.voucher = v

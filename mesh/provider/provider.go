@@ -100,7 +100,7 @@ func New(c Config) (*Provider, error) {
 	}
 	j, notes, err := openJournal(c.Dir)
 	if err != nil {
-		return nil, fmt.Errorf("provider: journal of leases: %w", err)
+		return nil, fmt.Errorf("provider: open the lease journal: %w", err)
 	}
 	p := &Provider{cfg: c, journal: j, sealer: identity.NewSealer(), opener: opener,
 		readvertise: make(chan struct{}, 1),

@@ -117,13 +117,13 @@ func (p *Provider) journalShutdown(ctx context.Context, l *lease) {
 func (p *Provider) resumeLocked(c wire.Caller, q wire.StartRequest, n journalEntry) (*lease, error) {
 	switch {
 	case !isParty(c.ID, n.Job, n.Lease):
-		return nil, wire.Refuse(wire.Denied, "start: another gateway's lease")
+		return nil, wire.Refuse(wire.Denied, "start: the lease belongs to another gateway")
 	case p.runCtx == nil:
 		return nil, wire.Refuse(wire.Unavailable, "start: the node is starting")
 	case p.runCtx.Err() != nil || p.closed:
 		return nil, lost(errShuttingDown)
 	case n.Receipt == nil && !n.Left:
-		return nil, wire.Refuse(wire.NotFound, "start: the run was lost with the node")
+		return nil, wire.Refuse(wire.NotFound, "start: the run was lost when the node restarted")
 	case n.Receipt == nil && p.owner.device.State == policy.Reclaimed:
 		return nil, lost(fmt.Errorf("%w: %s", errReclaimed, p.owner.device.Why))
 	}

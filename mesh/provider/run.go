@@ -146,7 +146,7 @@ func (r *run) expandDir(in record.Input, into map[string]sandbox.Input) error {
 	}
 	const most = 16 << 20
 	if in.Blob.Size > most {
-		return fmt.Errorf("%w: a list of files of %d bytes: at most %d", errBody, in.Blob.Size, most)
+		return fmt.Errorf("%w: an input's file list has %d bytes, the limit is %d", errBody, in.Blob.Size, most)
 	}
 	b, err := io.ReadAll(io.NewSectionReader(at, 0, int64(in.Blob.Size)))
 	if err != nil {
@@ -154,7 +154,7 @@ func (r *run) expandDir(in record.Input, into map[string]sandbox.Input) error {
 	}
 	var tree record.Tree
 	if err := record.Decode(b, &tree); err != nil {
-		return fmt.Errorf("%w: list of files: %w", errBody, err)
+		return fmt.Errorf("%w: read an input's file list: %w", errBody, err)
 	}
 	packs := make([]sandbox.Input, len(in.Packs))
 	for i, p := range in.Packs {
@@ -180,7 +180,7 @@ func locate(f record.TreeFile, packs []sandbox.Input) (sandbox.Input, error) {
 		return x, nil
 	case int64(f.Pack) >= int64(len(packs)) || f.Offset > uint64(packs[f.Pack].Size) ||
 		f.Size > uint64(packs[f.Pack].Size)-f.Offset:
-		return x, fmt.Errorf("%w: %.60q lies outside its pack", errBody, f.Path)
+		return x, fmt.Errorf("%w: file %.60q extends beyond the blob that contains it", errBody, f.Path)
 	}
 	x.Blob, x.Offset = packs[f.Pack].Blob, int64(f.Offset)
 	return x, nil
@@ -195,7 +195,7 @@ func localPath(p string) bool {
 func (r *run) Open(name string) (io.ReaderAt, error) {
 	b, ok := r.reads[name]
 	if !ok {
-		return nil, fmt.Errorf("no blob %.20q", name)
+		return nil, fmt.Errorf("unknown blob %.20q", name)
 	}
 	return r.openBlob(b)
 }

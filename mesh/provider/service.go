@@ -21,17 +21,17 @@ func (p *Provider) serve(ctx context.Context, c wire.Caller, q wire.TaskRequest)
 	p.mu.Unlock()
 	switch {
 	case l == nil:
-		return wire.ServiceReply{}, wire.Refuse(wire.NotFound, "call: no such lease here")
+		return wire.ServiceReply{}, wire.Refuse(wire.NotFound, "call: this node has no such lease")
 	case !isParty(c.ID, l.job, l.signed):
-		return wire.ServiceReply{}, wire.Refuse(wire.Denied, "call: another gateway's lease")
+		return wire.ServiceReply{}, wire.Refuse(wire.Denied, "call: the lease belongs to another gateway")
 	case len(q.Data) > sandbox.MaxRequest:
 		return wire.ServiceReply{}, wire.Refuse(wire.Invalid,
-			fmt.Sprintf("call: a request of %d bytes, at most %d are allowed", len(q.Data), sandbox.MaxRequest))
+			fmt.Sprintf("call: the request has %d bytes, the limit is %d", len(q.Data), sandbox.MaxRequest))
 	}
 	defer l.waiting.Add(-1)
 	if l.waiting.Add(1) > maxWaiting {
 		return wire.ServiceReply{}, &wire.Error{
-			Code: wire.Unavailable, Text: fmt.Sprintf("call: the service has %d requests to answer", maxWaiting),
+			Code: wire.Unavailable, Text: fmt.Sprintf("call: the service is busy with %d pending requests", maxWaiting),
 			Next: "try again",
 		}
 	}

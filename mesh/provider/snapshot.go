@@ -150,7 +150,7 @@ func (p *Provider) snapshotAll() {
 }
 
 // errPreempted ends a run that did not exit within its notice period.
-var errPreempted = errors.New("it was preempted by another task")
+var errPreempted = errors.New("the task was preempted by another task")
 
 // maxNotice caps the notice period that a gateway may request.
 const maxNotice = 10 * time.Minute

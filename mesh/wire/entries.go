@@ -21,7 +21,7 @@ func (r Row) accept(
 	switch err = cmp.Or(err, e.Value.CheckBody()); {
 	case err != nil:
 	case kind != 0 && e.Value.Kind != kind:
-		err = fmt.Errorf("it is a %v, not a %v", e.Value.Kind, kind)
+		err = fmt.Errorf("the entry has type %v, want %v", e.Value.Kind, kind)
 	default:
 		return e, nil
 	}

@@ -130,10 +130,11 @@ func (r SeatRequest) Check(mesh record.Signed[record.Mesh], now record.Millis) e
 	case !ok:
 		return Refuse(Denied, "seat: "+s.By().Short()+" is not a keeper of this mesh")
 	case s.Value.Mesh != mesh.Ref():
-		return Refuse(Denied, "seat: the request is for another mesh")
+		return Refuse(Denied, "the membership change is for another mesh")
 	case s.Value.At < now-maxMembershipSkew || s.Value.At > now+maxMembershipSkew:
 		return &Error{
-			Code: Denied, Text: "seat: the request's timestamp is more than 5 minutes off",
+			Code: Denied,
+			Text: "the membership change's timestamp differs from the keeper's clock by more than 5 minutes",
 			Next: "synchronise the clocks",
 		}
 	}

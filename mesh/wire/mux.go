@@ -75,7 +75,7 @@ func handle[Q, R any](
 		}
 		c.Roles |= m.owns(ctx, c.ID, q)
 		if !allowed(v.allowed, c.Roles) {
-			return &Error{Code: Denied, Text: fmt.Sprintf("%s: not allowed for %s", v.name, c.ID.Short())}
+			return &Error{Code: Denied, Text: fmt.Sprintf("%s: permission denied for %s", v.name, c.ID.Short())}
 		}
 		return f(ctx, c, q, send)
 	}
@@ -114,7 +114,7 @@ func (m *Mux) serveRequest(
 	if head[0] != version {
 		frames.Write(s, nil,
 			reply{Err: &Error{Code: Invalid,
-				Text: fmt.Sprintf("protocol version %d: this node speaks %d", head[0], version),
+				Text: fmt.Sprintf("unsupported protocol version %d; this node supports version %d", head[0], version),
 				Next: "use the same release on both sides"}})
 		return false
 	}
@@ -159,7 +159,8 @@ func (m *Mux) reply(ctx context.Context, from record.NodeID, req request, s io.W
 	h, ok := m.handlers[req.Verb]
 	if !ok {
 		frames.Write(s, nil, reply{
-			Err: &Error{Code: Invalid, Text: fmt.Sprintf("this node does not answer %.40q", req.Verb)}, End: true,
+			Err: &Error{Code: Invalid, Text: fmt.Sprintf("this node does not serve the RPC %.40q", req.Verb)},
+			End: true,
 		})
 		return
 	}

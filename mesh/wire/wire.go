@@ -140,7 +140,7 @@ func streamError(ctx context.Context, rpc string, err error) error {
 		return context.Cause(ctx)
 	}
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		err = errors.New("the peer hung up")
+		err = errors.New("the peer closed the stream")
 	}
 	return &Error{Code: Unavailable, Text: fmt.Sprintf("%s: %v", rpc, err)}
 }

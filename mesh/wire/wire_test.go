@@ -162,7 +162,7 @@ func TestVersionMismatchIsReported(t *testing.T) {
 	go mux().Serve(t.Context(), alice, there)
 	go here.Write([]byte{9, 0, 0, 0, 0})
 	b, err := io.ReadAll(here)
-	if err != nil || !strings.Contains(string(b), "protocol version 9: this node speaks 1") {
+	if err != nil || !strings.Contains(string(b), "protocol version 9; this node supports version 1") {
 		t.Errorf("answer %q, %v", b, err)
 	}
 }

@@ -18,7 +18,7 @@ func (f *fileSystem) mountInputs(in *node, inputs map[string]sandbox.Input) erro
 		i := inputs[path]
 		switch {
 		case !fs.ValidPath(path) || path == "." || len(path) > maxPath || strings.ContainsRune(path, 0):
-			return badModule{fmt.Errorf("input %q: want a relative path of clean names", path)}
+			return badModule{fmt.Errorf("input %q: want a relative path without empty, . or .. components", path)}
 		case i.Size < 0 || i.Offset < 0 || i.Offset+i.Size < 0:
 			return badModule{fmt.Errorf("input %q: invalid range of %d bytes at offset %d", path, i.Size, i.Offset)}
 		}

@@ -15,7 +15,7 @@ const (
 	streamDelay  = 20 * time.Millisecond // how long printed text is buffered at most
 )
 
-var errStopped = errors.New("the run is stopped")
+var errStopped = errors.New("the run has been stopped")
 
 // outputs holds a run's stdout and stderr, and the quota that all its outputs share.
 type outputs struct {

@@ -48,7 +48,7 @@ type digest struct {
 }
 
 // errDiverged ends a replay that differs from its transcript.
-var errDiverged = errors.New("the replay differs")
+var errDiverged = errors.New("the replay diverged from the transcript")
 
 // begin opens the transcript output for a run of module m.
 func (t *recorder) begin(m *module) error {

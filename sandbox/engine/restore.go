@@ -27,11 +27,11 @@ func (r *run) restore(ctx context.Context, m *module, g api.Module) error {
 	}
 	switch {
 	case s.Module != m.hash:
-		return fmt.Errorf("%w of this module, but of %x", snapshot.ErrFormat, s.Module)
+		return fmt.Errorf("%w of this module; it was taken from module %x", snapshot.ErrFormat, s.Module)
 	case !r.adoptVersion(s.Ran):
 		return fmt.Errorf("the snapshot was taken by %s, but this node runs %s", s.Ran, r.eng.cfg.Ran)
 	case s.Guest > 0:
-		return fmt.Errorf("%w: it is a guest checkpoint", snapshot.ErrFormat)
+		return fmt.Errorf("%w: the file is a checkpoint that the module wrote itself", snapshot.ErrFormat)
 	case m.noSnapshot != "":
 		return errors.New(m.noSnapshot)
 	}
@@ -96,7 +96,7 @@ func (r *run) grow(g api.Module, size uint64) error {
 	}
 	mem := g.Memory()
 	if mem == nil || size < r.mem.held() || size%page != 0 {
-		return fmt.Errorf("%w: %d bytes of memory", snapshot.ErrFormat, size)
+		return fmt.Errorf("%w: invalid memory size of %d bytes", snapshot.ErrFormat, size)
 	}
 	if _, ok := mem.Grow(uint32((size - r.mem.held()) / page)); !ok {
 		return errors.New(r.mem.growError())
@@ -108,7 +108,7 @@ func (r *run) restoreMemory(in *snapshot.Reader, g api.Module, s snapshot.State)
 	if s.Memory > 0 {
 		b, ok := g.Memory().Read(0, uint32(s.Memory))
 		if !ok {
-			return fmt.Errorf("%w: %d bytes of memory", snapshot.ErrFormat, s.Memory)
+			return fmt.Errorf("%w: cannot restore %d bytes of memory", snapshot.ErrFormat, s.Memory)
 		}
 		if _, err := in.Read(b); err != nil {
 			return err
@@ -132,7 +132,7 @@ func (r *run) restoreOutputs(in *snapshot.Reader, s snapshot.State) error {
 	total := uint64(0)
 	for _, x := range s.Streams {
 		if total += x.Size; x.Size > maxKept || total > maxKept {
-			return fmt.Errorf("%w: streams of %d bytes", snapshot.ErrFormat, total)
+			return fmt.Errorf("%w: its saved output streams are too large (%d bytes)", snapshot.ErrFormat, total)
 		}
 		b := make([]byte, x.Size)
 		if _, err := in.Read(b); err != nil {
@@ -154,7 +154,7 @@ func (r *run) restoreOutputs(in *snapshot.Reader, s snapshot.State) error {
 		}
 	}
 	if r.recorder != nil && r.recorder.w == nil {
-		return fmt.Errorf("%w of a run that was recorded", snapshot.ErrFormat)
+		return fmt.Errorf("%w of a recorded run: it holds no transcript state", snapshot.ErrFormat)
 	}
 	for _, l := range s.Log {
 		r.events.log.lines, r.events.log.bytes = r.events.log.lines+1, r.events.log.bytes+len(l.Text)

@@ -25,7 +25,7 @@ func (e *Engine) linkWASI(ctx context.Context) error {
 	for name, def := range compiled.ExportedFunctions() {
 		body, ok := def.GoFunction().(api.GoModuleFunction)
 		if !ok {
-			return fmt.Errorf("wasi function %s has no Go body", name)
+			return fmt.Errorf("WASI function %s has no implementation", name)
 		}
 		e.wasi[name] = body
 		b.NewFunctionBuilder().WithGoModuleFunction(wrapWASI(name, body), def.ParamTypes(), def.ResultTypes()).

@@ -139,7 +139,7 @@ func (h host) input(name string) sandbox.Input {
 func (h host) Open(name string) (io.ReaderAt, error) {
 	b, ok := h.blobs[name]
 	if !ok {
-		return nil, fmt.Errorf("no blob %s", name)
+		return nil, fmt.Errorf("unknown blob %s", name)
 	}
 	return strings.NewReader(b), nil
 }

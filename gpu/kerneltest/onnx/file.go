@@ -51,7 +51,7 @@ type model struct {
 	constant map[string]*tensor
 }
 
-var errFile = errors.New("not an ONNX file")
+var errFile = errors.New("not a valid ONNX file")
 
 // fields calls do for each field of a protobuf message. Numeric values are passed in v and length-delimited values in
 // b.

@@ -69,7 +69,7 @@ func (t Template) Prompt(messages, tools []byte, now time.Time) (string, error) 
 			continue
 		}
 		if !json.Valid(text) {
-			return "", fmt.Errorf("%s are not JSON", name)
+			return "", fmt.Errorf("the %s are not valid JSON", name)
 		}
 		d := json.NewDecoder(bytes.NewReader(text))
 		d.UseNumber()

@@ -60,7 +60,7 @@ func (t Type) String() string {
 func (t Type) Kernel() (kernel.DType, error) {
 	as, ok := kernelTypes[t]
 	if !ok {
-		return 0, fmt.Errorf("%w: its type is %v, want one of %v", ErrFormat, t, Types())
+		return 0, fmt.Errorf("%w: the tensor's type is %v, want one of %v", ErrFormat, t, Types())
 	}
 	return as, nil
 }

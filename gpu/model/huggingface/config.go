@@ -55,7 +55,7 @@ func readConfig(b []byte) (c config, err error) {
 	scaling := cmp.Or(c.Scaling.Type, c.Scaling.Old, c.Rope.Type, "default")
 	switch {
 	case c.Family != "llama":
-		return c, fmt.Errorf("its model_type is %q, want llama", c.Family)
+		return c, fmt.Errorf("model_type is %q, want llama", c.Family)
 	case c.Heads <= 0 || c.Heads > maxDimension || c.KVHeads <= 0 || c.KVHeads > maxDimension || c.Vocab <= 0 ||
 		c.Vocab > maxDimension:
 		return c, fmt.Errorf("invalid sizes: %d heads, %d KV heads, %d tokens", c.Heads, c.KVHeads, c.Vocab)

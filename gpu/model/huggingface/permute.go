@@ -22,12 +22,12 @@ type permutedTensor struct{ from, to, size, head uint64 }
 func (t *permutedReader) permute(x gguf.Tensor, heads uint64) error {
 	n := x.Shape[len(x.Shape)-1]
 	if n%(2*heads) != 0 {
-		return errors.New("its rows do not divide into the heads that config.json declares")
+		return errors.New("the tensor's rows do not divide evenly into the attention heads that config.json declares")
 	}
 	r := permutedTensor{x.Offset, x.Offset + x.Size, x.Size / n, n / heads}
 	at, _ := slices.BinarySearchFunc(t.permuted, r.from, compareOffset)
 	if at > 0 && t.permuted[at-1].to > r.from || at < len(t.permuted) && t.permuted[at].from < r.to {
-		return errors.New("it overlaps another tensor")
+		return errors.New("the tensor's data overlaps another tensor")
 	}
 	t.permuted = slices.Insert(t.permuted, at, r)
 	return nil

@@ -249,7 +249,7 @@ func TestAdapt(t *testing.T) {
 			map[string]lora.Tensor{name + "a": tensor(3, 96), name + "b": tensor(32, 3)}, "does not fit this model",
 		},
 		"half of a pair": {map[string]lora.Tensor{name + "a": tensor(2, 96)}, "does not fit this model"},
-		"more layers":    {map[string]lora.Tensor{"blk.1.ffn_down.weight.lora_a": tensor(2, 96)}, "1 of its tensors"},
+		"more layers":    {map[string]lora.Tensor{"blk.1.ffn_down.weight.lora_a": tensor(2, 96)}, "1 of the adapter's tensors"},
 	} {
 		got, err := write(&lora.Adapter{Rank: 2, Alpha: 4, Tensors: tc.tensors})
 		if tc.want == "" && (err != nil || slices.Equal(got, plain)) {

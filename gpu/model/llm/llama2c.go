@@ -99,8 +99,9 @@ func readVersionedHeader(r io.Reader, h [7]int32) (Config, int64, error) {
 	}
 	c.Group = int(rest.Group)
 	if c.Group <= 0 || c.Group%kernel.Block != 0 || c.Dim%c.Group != 0 || c.Hidden%kernel.Block != 0 {
-		return Config{}, 0, fmt.Errorf("model: %w: groups of %d do not fit blocks of %d and rows of %d and %d; "+
-			"export the model with a group size of 32", ErrFormat, c.Group, kernel.Block, c.Dim, c.Hidden)
+		return Config{}, 0,
+			fmt.Errorf("model: %w: the quantisation group size %d is incompatible with blocks of %d and rows of %d and %d; "+
+				"export the model with a group size of 32", ErrFormat, c.Group, kernel.Block, c.Dim, c.Hidden)
 	}
 	return c, headerSize, nil
 }

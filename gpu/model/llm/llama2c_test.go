@@ -139,9 +139,9 @@ func TestRefusesVersions(t *testing.T) {
 	}{
 		"version 3":       {func(b []byte) []byte { b[4] = 3; return b }, "version 3"},
 		"no heads":        {func(b []byte) []byte { b[20] = 0; return b }, "dimension 0"},
-		"groups of 48":    {func(b []byte) []byte { b[37] = 48; return b }, "groups of 48"},
-		"groups of 0":     {func(b []byte) []byte { b[37] = 0; return b }, "groups of 0"},
-		"groups too long": {func(b []byte) []byte { b[37] = 128; return b }, "groups of 128"},
+		"groups of 48":    {func(b []byte) []byte { b[37] = 48; return b }, "group size 48"},
+		"groups of 0":     {func(b []byte) []byte { b[37] = 0; return b }, "group size 0"},
+		"groups too long": {func(b []byte) []byte { b[37] = 128; return b }, "group size 128"},
 		"cut header":      {func(b []byte) []byte { return b[:100] }, "header"},
 		"cut weights":     {func(b []byte) []byte { return b[:len(b)-1] }, "header declares"},
 	} {

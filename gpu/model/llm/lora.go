@@ -28,7 +28,7 @@ func (m *Model) Adapt(a *lora.Adapter) error {
 		}
 	}
 	if used != len(a.Tensors) {
-		return fmt.Errorf("adapter: %w: %d of its tensors match no weight of the model",
+		return fmt.Errorf("adapter: %w: %d of the adapter's tensors match no weight of the model",
 			lora.ErrFormat, len(a.Tensors)-used)
 	}
 	m.decodeLists = nil

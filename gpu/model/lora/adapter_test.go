@@ -42,7 +42,7 @@ func TestRejectsInvalidFiles(t *testing.T) {
 		"no JSON":          {"{", "[", "header: "},
 		"no rank":          {`"rank":"1"`, `"bank":"1"`, "rank and alpha"},
 		"a rank of 0":      {`"rank":"1"`, `"rank":"0"`, "rank and alpha"},
-		"another type":     {"F32", "F16", "F16 of shape"},
+		"another type":     {"F32", "F16", "F16 tensor of shape"},
 		"one side":         {"[1,2]", "[2  ]", "shape [2]"},
 		"a side below 0":   {"[1,2]", "[-1,2", "header"},
 		"other offsets":    {"[0,8]", "[4,8]", "offsets [4 8]"},

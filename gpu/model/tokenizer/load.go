@@ -170,7 +170,7 @@ func (t *Tokenizer) loadSentencePiece(f *gguf.File, pieces []string) error {
 		return err
 	}
 	if len(scores) != len(pieces) {
-		return fmt.Errorf("tokenizer: %w: %d scores for %d pieces", gguf.ErrFormat, len(scores), len(pieces))
+		return fmt.Errorf("tokenizer: %w: it has %d scores but %d tokens", gguf.ErrFormat, len(scores), len(pieces))
 	}
 	for i, p := range pieces {
 		p = strings.ReplaceAll(p, "▁", " ")

@@ -184,12 +184,12 @@ func (m Mesh) await(ctx context.Context, ref record.Ref, kind wire.Kind) (wire.J
 			case err != nil, ev.Kind == kind:
 				return ev, err
 			case ev.Kind == wire.Lost, ev.Kind == wire.Preempted:
-				return ev, errors.New("its node was lost or reclaimed")
+				return ev, errors.New("the replica's node was lost or reclaimed by its owner")
 			case ev.Kind == wire.Paused:
-				return ev, errors.New("it has used up its --max-total")
+				return ev, errors.New("the replica has used up its --max-total budget")
 			case ev.Kind == wire.Ended:
 				return ev, fmt.Errorf("%w; see meshctl job logs %s",
-					cmp.Or(ev.Err, &wire.Error{Text: "its job has ended"}), ref.JobID())
+					cmp.Or(ev.Err, &wire.Error{Text: "the replica's job has ended"}), ref.JobID())
 			}
 		}
 	}

@@ -37,7 +37,7 @@ func Train(
 ) (Result, error) {
 	testSize := len(s.Digits) / 6
 	if testSize == 0 {
-		return Result{}, fmt.Errorf("%d images are too few", len(s.Digits))
+		return Result{}, fmt.Errorf("%d images are too few to train on", len(s.Digits))
 	}
 	n, err := prepare(dev, s, seed)
 	if err != nil {

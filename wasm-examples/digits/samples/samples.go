@@ -132,7 +132,7 @@ func Read(images, digits io.Reader) (Set, error) {
 func read(r io.Reader, n int) ([]byte, error) {
 	b, err := io.ReadAll(io.LimitReader(bufio.NewReader(r), int64(n)))
 	if err == nil && len(b) < n {
-		err = fmt.Errorf("%d bytes, want %d", len(b), n)
+		err = fmt.Errorf("got %d bytes, want %d", len(b), n)
 	}
 	return b, err
 }

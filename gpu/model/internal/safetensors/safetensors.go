@@ -50,7 +50,8 @@ func ReadHeader(r io.ReaderAt, size uint64) (*Header, error) {
 	}
 	n := binary.LittleEndian.Uint64(length[:])
 	if n > maxHeaderSize || n+8 > size {
-		return nil, fmt.Errorf("not a safetensors file: it declares a header of %d bytes and has %d", n, size)
+		return nil, fmt.Errorf("not a safetensors file: invalid header of %d bytes in a file of %d bytes",
+			n, size)
 	}
 	h := &Header{DataStart: 8 + n, dataSize: size - 8 - n}
 	if err := json.NewDecoder(io.NewSectionReader(r, 8, int64(n))).Decode(&h.entries); err != nil {
@@ -83,7 +84,7 @@ func (h *Header) Tensor(name string) (t Tensor, err error) {
 		size *= d
 	}
 	if start, end := t.Offsets[0], t.Offsets[1]; start > end || end > h.dataSize || end-start != size {
-		return t, fmt.Errorf("%s of shape %d does not fit the offsets %d in %d bytes of data",
+		return t, fmt.Errorf("%s tensor of shape %d does not match its data offsets %d within %d bytes of data",
 			t.DType, t.Shape, t.Offsets, h.dataSize)
 	}
 	return t, nil

@@ -103,7 +103,7 @@ func Resume(dev kernel.Device, text []byte, r io.ReaderAt, size int64) (*Trainer
 func (c *Trainer) splitText(text []byte) error {
 	seen := len(text) - len(text)/10
 	if least := 10 * (c.Length + 1); len(text) < least {
-		return fmt.Errorf("a text of %d bytes is too short for sequences of %d; at least %d bytes are required",
+		return fmt.Errorf("a text of %d bytes is too short for sequences of %d tokens; at least %d bytes are required",
 			len(text), c.Length, least)
 	}
 	c.text, c.heldOut = text[:seen], text[seen:]
