@@ -91,7 +91,7 @@ func (o outcome) billText() string {
 		}
 		high = max(high, x.Rate)
 		work += r.Usage.Work
-		if r.Before != nil { // Earlier attempts on other nodes are paid with this receipt.
+		if r.Before != nil { // This receipt also pays for earlier attempts on other nodes.
 			work += r.Before.Work
 		}
 		meter[r.Usage.Meter.String()] = true
@@ -115,7 +115,7 @@ func (o outcome) billText() string {
 		humanize.Credits(o.refund()), strings.Join(providers, ", "))
 }
 
-// workText renders work as time of the reference GPU.
+// workText formats an amount of work as the time that the reference GPU would need for it.
 func workText(w record.Work) string {
 	hours := float64(w) / 3.6e12
 	switch {

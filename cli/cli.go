@@ -17,7 +17,7 @@ import (
 	"idlemesh/cli/term"
 )
 
-// commands builds the command tree. All commands print to the embedded terminal.
+// The commands type builds the command tree. All commands print to the embedded terminal.
 type commands struct{ term.Terminal }
 
 func (t commands) ledger() ledgercmd.Commands { return ledgercmd.Commands(t) }

@@ -50,8 +50,8 @@ func (t commands) completionCommand() *cli.Command {
 	}
 }
 
-// complete prints the completions for the last word of typed, one per line. If it prints nothing, the shell falls
-// back to file names.
+// complete prints the completions for the last word that the user typed, one per line. If there are none, the shell
+// falls back to file names.
 func (t commands) complete(app *cli.App, typed []string) error {
 	if len(typed) == 0 {
 		typed = []string{""}

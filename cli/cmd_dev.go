@@ -46,7 +46,7 @@ func (t commands) devCommand() *cli.Command {
 	}
 }
 
-// A devMesh is a directory with one home for each node and one for a tenant.
+// A devMesh is a local development mesh, stored as one home directory for each node and one for a tenant.
 type devMesh struct {
 	dir      string
 	mesh     localnode.SignedMesh

@@ -117,7 +117,7 @@ func checksError(rows []finding) error {
 	return &term.Refusal{Status: 1, Text: fmt.Sprintf("doctor: %d of %d checks failed", bad, len(rows))}
 }
 
-// health holds the inputs and cached results that the checks share.
+// The health type holds the inputs and cached results that the checks share.
 type health struct {
 	ctx    context.Context
 	home   string
@@ -383,12 +383,12 @@ func (h *health) clock() finding {
 
 const (
 	setClock = "set this machine's clock and enable NTP: timedatectl set-ntp true on Linux, w32tm /resync on Windows"
-	// maxClockSkew is how far a keeper's clock may differ from those of other keepers before they reject it.
+	// maxClockSkew is how far one keeper's clock may differ before the other keepers reject that keeper.
 	maxClockSkew = 30 * time.Second
 )
 
-// compareClock estimates the local clock's offset from ledger time. before and after are the local times at which the
-// request was sent and the reply arrived.
+// compareClock estimates the local clock's offset from ledger time. The before and after parameters are the local
+// times at which the request was sent and the reply arrived.
 func compareClock(before, after time.Time, ledger record.Millis) finding {
 	if ledger == 0 {
 		return warn("update the keeper", "%s; the keeper does not report ledger time", after.UTC().Format(time.RFC3339))

@@ -62,7 +62,7 @@ func (t commands) jobCommand() *cli.Command {
 	}}
 }
 
-// singleJobCommand builds a command that takes one job ID, resolves it and calls do.
+// singleJobCommand builds a command that resolves one job ID and then runs the given callback.
 func (t commands) singleJobCommand(
 	name, usage, examples string, do func(context.Context, *cli.Context, *client.Client, wire.JobInfo) error,
 	flags ...cli.Flag,
@@ -331,7 +331,7 @@ func (t commands) jobCancel(ctx context.Context, c *cli.Context, cl *client.Clie
 	if err := cl.Cancel(ctx, info.Job); err != nil {
 		return err
 	}
-	// Wait until the tasks are stopped and settled, because an embedded node exits with this command.
+	// Wait until the tasks are stopped and settled, because a node running in this process exits with this command.
 	waitCtx, cancel := context.WithTimeout(ctx, cancelWait)
 	defer cancel()
 	for e, err := range cl.Watch(waitCtx, info.Job, false) {

@@ -267,8 +267,8 @@ func (in *inputFiles) close() {
 	}
 }
 
-// withPool calls do with a worker pool. The workers use the CPU as their device if compute is set, and no real device
-// otherwise.
+// withPool passes a worker pool to the callback. The workers use the CPU as their device if the compute parameter is
+// true, and no real device otherwise.
 func withPool(ctx context.Context, compute bool, do func(context.Context, *sandbox.Pool) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	cfg := sandbox.Config{Log: slog.New(slog.DiscardHandler), Device: auditor.Device}

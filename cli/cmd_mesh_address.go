@@ -55,7 +55,7 @@ func (t commands) meshAddress(c *cli.Context, args []string) error {
 	})
 }
 
-// setAddresses records the addresses at which others reach this node, which must be one of members.
+// setAddresses records the addresses at which peers reach this node. The node must be in the members list.
 func setAddresses(home string, members []record.Member, addrs []string) error {
 	for _, s := range addrs {
 		if _, err := parseOwnAddress(s); err != nil {

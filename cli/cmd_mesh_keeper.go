@@ -144,7 +144,7 @@ func keepers(ctx context.Context, cl *client.Client) (all []keeperView, err erro
 	return all, nil
 }
 
-// withKeepers calls use with a client of the joined mesh. It works even while the gateways are down.
+// withKeepers passes a client of the joined mesh to the callback. It works even while the gateways are down.
 func (t commands) withKeepers(c *cli.Context, u localnode.User, use localnode.UseFunc) error {
 	m, ok, err := localnode.JoinedMesh(u.Home)
 	switch {

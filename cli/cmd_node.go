@@ -221,7 +221,8 @@ func (t commands) runMember(c *cli.Context, u localnode.User, m localnode.Signed
 	return t.serve(c, r, cfg, 0)
 }
 
-// lockNode takes the node lock. It waits up to idle for it, because the current holder may be about to exit.
+// lockNode takes the node lock. The current holder may be about to exit, so lockNode waits for up to the idle
+// duration.
 func lockNode(ctx context.Context, base string, idle time.Duration) (*localnode.NodeLock, error) {
 	for end := time.Now().Add(idle); ; {
 		s, err := localnode.TakeNodeLock(base)
@@ -262,7 +263,8 @@ func resolveRoles(c *node.Config, id record.NodeID, m record.Mesh) error {
 	return nil
 }
 
-// serve runs a node until ctx is cancelled or, if idle is positive, until the node has been idle that long.
+// serve runs a node until ctx is cancelled or, if the idle timeout is positive, until the node has been idle that
+// long.
 func (t commands) serve(cc *cli.Context, r *localnode.Running, c node.Config, idle time.Duration) error {
 	ctx := cc.Context
 	var names []string

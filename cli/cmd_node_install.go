@@ -23,7 +23,7 @@ import (
 // user's services at shutdown.
 const serviceDrain = 90 * time.Second
 
-// withService adds install and uninstall to the node command, and makes `node run` supervised.
+// withService adds the install and uninstall subcommands to the node command, and wraps `node run` in a supervisor.
 func (t commands) withService(node *cli.Command) *cli.Command {
 	run := node.Command("run")
 	passed := slices.Clone(run.Flags)
@@ -162,8 +162,8 @@ func (t commands) nodeInstall(c *cli.Context, passed []cli.Flag) error {
 	return t.showService(c, viewService(s, "installed"))
 }
 
-// flagArgs returns the flags that were set as arguments for the service. Paths are made absolute, and --join is
-// dropped because the install command has already joined.
+// flagArgs converts the flags that the user set into command-line arguments for the service. Paths are made absolute,
+// and --join is dropped because the install command has already joined the mesh.
 func flagArgs(c *cli.Context, flags []cli.Flag) (args []string, err error) {
 	for _, f := range flags {
 		name := f.Names()[0]
@@ -213,8 +213,8 @@ func checkHomeOwner(c *cli.Context, s service.Service) error {
 		term.Prefix(term.CommandName(c)), s.Home, s.Account)
 }
 
-// joinFirst joins the mesh at where, if given. Joining before the install shows any error to the user and not in the
-// service's log.
+// joinFirst joins a mesh if the "where" parameter names one. Joining before the service is installed shows any error
+// to the user instead of leaving it in the service's log.
 func (t commands) joinFirst(c *cli.Context, s service.Service, where string) error {
 	if where == "" {
 		return nil

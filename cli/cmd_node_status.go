@@ -30,7 +30,7 @@ type nodeView struct {
 	Background bool              `json:"background,omitempty"`
 	Node       *wire.StatusReply `json:"node,omitempty"`
 	Nodes      []wire.NodeInfo   `json:"nodes"`
-	// Paths are the connections to the gateways, from the node or, if none is running, from this command.
+	// Paths are the node's connections to the gateways. If no node is running, they are this command's connections.
 	Paths []wire.Path `json:"paths,omitempty"`
 }
 
@@ -70,7 +70,7 @@ func statusOf(
 	v := nodeView{Nodes: []wire.NodeInfo{}}
 	h, found := localnode.FindHolder(base)
 	if found {
-		// The lock is free, so the process that announced itself was killed.
+		// If the node lock is free, the process that wrote the address file must have been killed.
 		if s, err := localnode.TakeNodeLock(base); err == nil {
 			found = false
 			if err := s.Release(); err != nil {

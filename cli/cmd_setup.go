@@ -100,7 +100,8 @@ func (t commands) setup(c *cli.Context) error {
 	}))
 }
 
-// ask passes the flag's value or the user's answer to take. It prompts again if take rejects an answer.
+// ask passes the flag's value or the user's answer to the callback, and prompts again if the callback rejects an
+// answer.
 func (q prompter) ask(flag, question string, take func(string) error) error {
 	if q.c.IsSet(flag) {
 		return take(q.c.String(flag))
@@ -195,7 +196,8 @@ func (q prompter) policy(path string) (zone string, err error) {
 	if err != nil {
 		return "", err
 	}
-	// Replace the file atomically. A running node that saw it empty would sell without restrictions.
+	// Replace the policy file atomically. A running node that read an empty file would sell its GPU without
+	// restrictions.
 	return p.Zone.String(), durable.WriteFile(path, text)
 }
 

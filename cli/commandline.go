@@ -162,7 +162,7 @@ func findInGroups(groups []*cli.Command, name string) string {
 	return ""
 }
 
-// destructive lists the commands and flags that delete data, stop work, move credits or cannot be undone.
+// The destructive list names the commands and flags that delete data, stop work, move credits or cannot be undone.
 var destructive = []string{
 	"accuse", "cancel", "challenge", "confirm", "deposit", "disown", "drain", "force", "pause", "remove", "replace",
 	"resolve", "restore", "revoke", "reward", "rm", "rotate", "stake", "top-up", "transfer", "uninstall", "unstake",

@@ -16,7 +16,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// watchTimeout is how long a job is watched without any event from its gateway.
+// watchTimeout is how long to keep watching a job while its gateway sends no events.
 const watchTimeout = time.Minute
 
 // followOptions selects the job to follow and what to save with its outputs.
@@ -195,7 +195,8 @@ func (f *follower) paused(name string, e wire.JobEvent) {
 		f.say("paused", text)
 	} else {
 		f.endLine()
-		f.t.State("paused", text) // Printed without a terminal too, or a script would hang with no explanation.
+		// This is printed even without a terminal, because a script would otherwise hang with no explanation.
+		f.t.State("paused", text)
 	}
 }
 

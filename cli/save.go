@@ -56,7 +56,8 @@ func (t commands) save(
 	return saveError(o, errs)
 }
 
-// makeDir creates the output directory. submit calls it first, so that a bad path fails before the job is paid for.
+// makeDir creates the output directory. `meshctl submit` calls it before submitting, so that a bad path fails before
+// the job is paid for.
 func makeDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o777); err != nil {
 		return term.PlainError(err)
@@ -215,8 +216,8 @@ func (f fileNames) assign(output string, mayChange bool) {
 	}
 }
 
-// claim reserves a name in dir, which is empty or ends with a slash. If the name is taken or too long, a number is
-// inserted before its extension.
+// claim reserves a file name in dir. The dir argument is empty or ends with a slash. If the name is taken or too
+// long, a number is inserted before its extension.
 func (f fileNames) claim(dir, name string) string {
 	const longestExtension, longestStem = 16, 224
 	wanted, ext := f.key(dir+name), path.Ext(name)

@@ -56,8 +56,8 @@ func (s *streamPrinter) finish(
 	return tail.skip == 0 && !tail.differs, nil
 }
 
-// A tail skips the prefix that its printer has already printed and forwards the rest, provided that the prefix
-// matches.
+// A tail is a writer that skips the bytes that a streamPrinter has already printed. It forwards the remaining bytes
+// only if the skipped ones match what was printed.
 type tail struct {
 	printer *streamPrinter
 	skip    uint64

@@ -445,7 +445,7 @@ func start(t testing.TB, h map[string]mesh.Handler, c ...mesh.Config) *mesh.Endp
 	return e
 }
 
-// serve runs an endpoint until stop, which waits for it.
+// serve runs an endpoint in the background. The returned function stops the endpoint and waits for it to exit.
 func serve(
 	t testing.TB, pc net.PacketConn, cert tls.Certificate, c mesh.Config, h map[string]mesh.Handler,
 ) (e *mesh.Endpoint, stop func()) {

@@ -9,7 +9,7 @@ import (
 type attempt func(context.Context) (dialResult, error)
 
 // race starts the attempts in order and returns the first connection that succeeds (Happy Eyeballs). Each attempt
-// starts after delay, or as soon as another one fails. All attempts have finished when race returns.
+// starts after the given delay, or as soon as another attempt fails. All attempts have finished when race returns.
 func race(ctx context.Context, delay time.Duration, tries []attempt) (dialResult, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

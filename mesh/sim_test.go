@@ -34,7 +34,7 @@ func (f *partitionRouter) SendPacket(p simnet.Packet) error {
 	return nil
 }
 
-// inSim runs test in virtual time on a simulated network with a 20 ms round trip between sockets.
+// inSim runs the test function in virtual time on a simulated network with a 20 ms round trip between sockets.
 func inSim(t *testing.T, test func(t *testing.T, f *partitionRouter, socket func(host byte) net.PacketConn)) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &partitionRouter{}

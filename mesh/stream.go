@@ -19,7 +19,7 @@ func (s stream) Close() error {
 	return s.Stream.Close()
 }
 
-// An outgoing is a stream that this side opened.
+// The outgoing type is a stream that this side opened.
 type outgoing struct {
 	stream
 	e    *Endpoint

@@ -15,7 +15,7 @@ import (
 
 const (
 	udpHeadStart      = 500 * time.Millisecond // how long UDP is tried alone before TCP is dialled too
-	shortUDPHeadStart = 50 * time.Millisecond  // used instead if UDP failed last time
+	shortUDPHeadStart = 50 * time.Millisecond  // replaces udpHeadStart if UDP failed on the previous dial
 	udpRetryInterval  = time.Minute            // interval between attempts to switch from TCP back to UDP
 )
 
@@ -155,7 +155,7 @@ func (e *Endpoint) serveTCP(l net.Listener) {
 				raw.Close()
 				return
 			}
-			// add closes the connection if there are too many tunnels
+			// The error can be ignored: if there are too many tunnels, the add method closes the connection itself.
 			_, _ = e.tunnels.add(c, tunnel{to: raw.RemoteAddr().String()})
 		})
 	}

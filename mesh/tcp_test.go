@@ -16,7 +16,7 @@ import (
 	"idlemesh/mesh"
 )
 
-// A firewall drops incoming packets unless open is set.
+// A firewall drops incoming packets unless its "open" flag is set.
 type firewall struct {
 	net.PacketConn
 	open atomic.Bool

@@ -15,8 +15,8 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// Where a network blocks UDP, QUIC packets are tunnelled through TLS over TCP, each with a two-byte length prefix.
-// The outer TLS only gets the traffic through firewalls. Peers are authenticated by the inner QUIC handshake, as over
+// When a network blocks UDP, QUIC packets are tunnelled through TLS over TCP, each with a two-byte length prefix. The
+// outer TLS only gets the traffic through firewalls. Peers are authenticated by the inner QUIC handshake, as over
 // UDP.
 
 const (
@@ -66,7 +66,7 @@ type tunnelPacket struct {
 	data []byte
 }
 
-// tunnels multiplexes all tunnels of an endpoint into one net.PacketConn.
+// The tunnels type multiplexes all TCP tunnels of an endpoint into one net.PacketConn.
 type tunnels struct {
 	local   net.Addr
 	in      chan tunnelPacket

@@ -29,8 +29,8 @@ type draft struct {
 	file           []byte
 }
 
-// readDraft applies the form to the saved policy. It changes only edited fields, so that untouched windows keep their
-// minutes.
+// readDraft applies the form to the saved policy. Only edited fields change, so that unedited time windows are not
+// rounded to whole hours.
 func (d *Dashboard) readDraft(form url.Values) (v draft, err error) {
 	if v.file, err = term.ReadFileLimit(d.cfg.Policy, localnode.MaxSmall); err == nil ||
 		errors.Is(err, fs.ErrNotExist) {

@@ -33,7 +33,8 @@ var files embed.FS
 type Config struct {
 	// Policy is the policy file that the calendar edits. Empty means the one in the home directory.
 	Policy string
-	// Floor is the node's --floor flag, which overrides that file. Empty means that it is not set.
+	// Floor is the node's --floor flag (its minimum price), which overrides the policy file. Empty means that the
+	// flag is not set.
 	Floor string
 	// Refused lists the requests that this process's node has rejected. Nil means that no node runs in this process.
 	Refused *Refusals

@@ -29,15 +29,15 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// A home runs a single-node mesh without a provider, and its dashboard.
+// The home fixture runs a single-node mesh that has no provider, and serves that mesh's dashboard.
 type home struct {
 	localnode.User
 	node *localnode.Running
 	url  string
 }
 
-// openHome serves a home directory whose ledger has been filled to the given number of entries. Every perJob entries
-// include one paid job, which takes three.
+// openHome serves a home directory whose ledger has been filled to the given number of entries. Each run of perJob
+// entries includes one paid job, which accounts for three of the entries.
 func openHome(t testing.TB, dir string, entries uint64, perJob int) *home {
 	h := &home{User: localnode.User{Home: dir, Key: must(identity.Open(localnode.KeyFile(dir)))}}
 	cfg, refused := localnode.EmbeddedConfig(), new(Refusals)

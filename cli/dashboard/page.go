@@ -23,7 +23,7 @@ import (
 	"idlemesh/mesh/serving/web"
 )
 
-// These are the refresh intervals of a part while the ledger is not growing.
+// These are the intervals at which a page section is refreshed while the ledger is not growing.
 const (
 	once        = 0
 	tick        = 2 * time.Second
@@ -34,18 +34,20 @@ const (
 const (
 	// staleWait is how long a page waits for a fresh total before it shows the previous one.
 	staleWait = 50 * time.Millisecond
-	// refreshBackoff limits the load from open pages: work is repeated only after this multiple of its duration.
+	// refreshBackoff limits the load from open pages: a computation that took time d is repeated no sooner than
+	// refreshBackoff × d later.
 	refreshBackoff = 100
 )
 
-// A part is one section of a page: the template with that name, executed on the result of load.
+// A part is one section of a page. It is rendered by executing the template of the same name on the result of its
+// load function.
 type part struct {
 	name  string
 	every time.Duration
 	load  func(*http.Request) (any, error)
 }
 
-// online adapts a loader that needs a mesh client.
+// The online method adapts a loader function that needs a mesh client.
 func (d *Dashboard) online(load func(*http.Request, *client.Client) (any, error)) func(*http.Request) (any, error) {
 	return func(r *http.Request) (any, error) {
 		cl, err := d.client(r.Context())
@@ -56,7 +58,8 @@ func (d *Dashboard) online(load func(*http.Request, *client.Client) (any, error)
 	}
 }
 
-// render returns the HTML of a part. An error is displayed in its place, so the rest of the page still works.
+// render returns the HTML of a page section. If the section fails, its error is displayed instead, so the rest of the
+// page still works.
 func (d *Dashboard) render(r *http.Request, p part) template.HTML {
 	var b strings.Builder
 	v, err := p.load(r)
@@ -81,7 +84,7 @@ type pageData struct {
 // Section returns the first element of the URL path.
 func (v pageData) Section() string { return strings.Split(v.URL.Path, "/")[1] }
 
-// Part flushes the page so far, and waits for the named part.
+// Part flushes the HTML written so far, then waits for the named page section to be rendered.
 func (v pageData) Part(name string) template.HTML {
 	_ = http.NewResponseController(v.w).Flush() // If this flush fails, so does the next write.
 	return <-v.parts[name]

@@ -19,12 +19,12 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// days is the period that the provider page covers.
+// The provider page covers this many days.
 const days = 7
 
 func daysAgo(n int) record.Millis { return record.At(time.Now().AddDate(0, 0, -n)) }
 
-// withLocalNode calls use with a direct connection to this home's node, which needs no gateway.
+// withLocalNode passes the callback a direct connection to this home's node. The connection needs no gateway.
 func (d *Dashboard) withLocalNode(
 	ctx context.Context, use func(context.Context, *client.Client, record.NodeID) error,
 ) error {
@@ -123,7 +123,8 @@ func (d *Dashboard) whyIdle(r *http.Request, cl *client.Client) (any, error) {
 		if err != nil {
 			return n, err
 		}
-		own, _ := d.offer(ctx) // A node that is not running is itself an explanation, so the error is ignored.
+		// The error is ignored, because "the node is not running" is one of the explanations that the page can give.
+		own, _ := d.offer(ctx)
 		n, err = explain.OfNode(ctx, cl, id, own, daysAgo(1))
 		n.Chances, n.Floors = newest(n.Chances, 5), n.Floors[:min(len(n.Floors), 3)]
 		return n, err

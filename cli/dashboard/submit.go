@@ -17,7 +17,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// These limit the size of a form in bytes. Uploads beyond inMemory are buffered in temporary files.
+// These constants limit the size of a form in bytes. Uploads larger than inMemory are buffered in temporary files.
 const (
 	maxUpload = 16 << 30
 	inMemory  = 8 << 20
@@ -39,7 +39,8 @@ func (d *Dashboard) submit(w http.ResponseWriter, r *http.Request, cl *client.Cl
 	}
 	nonce := cmp.Or(r.FormValue("nonce"), rand.Text())
 	send, _ := d.submitted.LoadOrStore(nonce, sync.OnceValues(func() (wire.Admitted, error) {
-		// A second click cancels the first request, whose job may already be in escrow.
+		// A second click cancels the first HTTP request. Submission continues anyway, because the job's budget may
+		// already be in escrow.
 		return localnode.Submit(context.WithoutCancel(r.Context()), cl, job.Request)
 	}))
 	a, err := send.(func() (wire.Admitted, error))()
@@ -49,7 +50,7 @@ func (d *Dashboard) submit(w http.ResponseWriter, r *http.Request, cl *client.Cl
 	return redirect(w, r, "/tenant/jobs/"+a.Job.String(), err)
 }
 
-// readJob parses form fields as submit parses its flags. No field can name a local file.
+// readJob parses form fields the way `meshctl submit` parses its flags. No field can name a local file.
 func readJob(r *http.Request) (*jobspec.Options, error) {
 	settings := []jobspec.Setting{{Option: "module", Text: term.StdinName}}
 	for _, option := range []string{"arg", "label", "shards", "tier", "max-total", "max-price", "min-vram"} {

@@ -27,8 +27,8 @@ func (f file) write(dir string) error {
 	return os.WriteFile(name, f.data, f.mode)
 }
 
-// readFiles reads the files in dir that match pattern, and prefixes their paths with to. At least one file must
-// match.
+// readFiles reads the files in dir that match pattern, and prefixes their paths with the "to" argument. At least one
+// file must match.
 func readFiles(dir, pattern, to string) (all []file, err error) {
 	names, _ := fs.Glob(os.DirFS(dir), pattern)
 	if len(names) == 0 {
@@ -51,7 +51,8 @@ func withPrefix(dir string, files []file) (moved []file) {
 	return moved
 }
 
-// tarball has no directory entries, so that unpacking it into ~/.local does not change permissions there.
+// tarball returns an archive without directory entries, so that unpacking it into ~/.local does not change
+// permissions there.
 func (b bundle) tarball() ([]byte, error) { return b.tar(nil, withPrefix(b.target.name(), b.files)) }
 
 // tar returns a gzip-compressed tar archive.

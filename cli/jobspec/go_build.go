@@ -25,7 +25,8 @@ func LoadBundled(ctx context.Context, t term.Terminal, name string) ([]byte, err
 					"module %q is not installed, and building it requires the go command, which is not in PATH", name)
 		}
 		t.State("module", "building "+name+" (first use only)")
-		// The user's workspace and flags apply to their own code, not to the embedded module.
+		// The user's Go workspace and build flags are meant for the user's own code, so they are disabled for the
+		// bundled module.
 		return compile(ctx, t, dir, []string{"GOWORK=off", "GOFLAGS=-mod=readonly"}, flags...)
 	})
 }
@@ -90,8 +91,8 @@ func compile(ctx context.Context, t term.Terminal, dir string, env []string, fla
 	return b, nil
 }
 
-// goBuildCommand returns the command that builds dir into the file out. If dir is not in a Go module, an overlay
-// next to out supplies a go.mod and the guest package, so nothing is written to dir.
+// goBuildCommand returns the command that builds dir into the output file. If dir is not in a Go module, a build
+// overlay next to the output file supplies a go.mod and the guest package, so nothing is written to dir.
 func goBuildCommand(ctx context.Context, dir, out string) (*exec.Cmd, error) {
 	dir, err := filepath.Abs(dir)
 	if err == nil {

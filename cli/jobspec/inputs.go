@@ -35,7 +35,7 @@ func setInput(d *Options, s Setting) error {
 	}
 	in := client.Input{Name: name}
 	if path == term.StdinName {
-		d.Inputs = append(d.Inputs, in) // Pipe fills it in later.
+		d.Inputs = append(d.Inputs, in) // The Pipe method reads this input's contents from stdin later.
 		return d.TakeStdin()
 	}
 	path = resolvePath(s.dir, path)
@@ -85,7 +85,7 @@ func (d *Options) TakeStdin() error {
 	return nil
 }
 
-// Pipe reads in as the contents of the input whose path is "-", if there is one.
+// Pipe fills the input whose path is "-", if there is one, with the contents of the given reader.
 func (d *Options) Pipe(in io.Reader) error {
 	for i, x := range d.Inputs {
 		if x.Dir != nil || x.Open != nil {

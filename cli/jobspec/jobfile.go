@@ -18,8 +18,8 @@ import (
 // maxJobFile is the maximum size of job.yaml in bytes.
 const maxJobFile = 1 << 20
 
-// ReadJobFile reads settings from the job file at path, or from in if path is "-". The keys are submit's options and
-// `module`. Relative paths are resolved against the file's directory.
+// ReadJobFile reads settings from the job file at path, or from the given reader if path is "-". The keys are the
+// options of `meshctl submit`, plus `module`. Relative paths are resolved against the file's directory.
 func ReadJobFile(path string, in io.Reader) ([]Setting, error) {
 	dir := "."
 	if path == term.StdinName {

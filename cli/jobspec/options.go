@@ -55,8 +55,8 @@ type Options struct {
 	stdin            bool     // whether stdin is already in use
 }
 
-// Known lists all options in the order of the help text. An unset option gets the default of package client, except
-// for retries and preemptions.
+// Known lists all options in the order of the help text. An unset option gets its default from the client package,
+// except for the retry and preemption limits.
 var Known = [...]option{
 	{
 		Name: "input", Usage: "Mount the file or directory `NAME=PATH` at /in/NAME (repeatable)", set: setInput,

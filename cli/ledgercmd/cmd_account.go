@@ -327,10 +327,10 @@ func mintOnly(m record.Mesh, by record.NodeID, _ *record.Entry) error {
 // post signs and appends an entry, then prints it.
 func (t Commands) post(c *cli.Context, e record.Entry) error { return t.postAs(c, e, nil) }
 
-// A readyFunc checks or completes an entry just before by signs it.
+// A readyFunc checks or completes an entry just before it is signed. The "by" parameter identifies the signer.
 type readyFunc = func(m record.Mesh, by record.NodeID, e *record.Entry) error
 
-// postAs is like post, but calls ready first if it is not nil.
+// postAs is like the post method, but first runs the ready callback, if there is one.
 func (t Commands) postAs(c *cli.Context, e record.Entry, ready readyFunc) error {
 	if e.Idem == (record.Ref{}) {
 		e.Idem = idempotencyKey(c)

@@ -137,7 +137,7 @@ func (t Commands) keyRegister(c *cli.Context) error {
 	return err
 }
 
-// nextKey opens the key in --to and signs with it the consent to become the key of the account.
+// nextKey opens the key file named by --to. That key then signs its consent to become the account's new key.
 func nextKey(c *cli.Context, of record.NodeID) (s record.Signed[record.Successor], err error) {
 	key, err := identity.Open(c.String("to"))
 	if err != nil {

@@ -170,7 +170,7 @@ func readQuery(c *cli.Context) (q wire.QueryRequest, job string, err error) {
 	return q, job, err
 }
 
-// printRows prints entries. If live is set, each is flushed as soon as it arrives.
+// printRows prints entries. If the live parameter is true, each entry is flushed as soon as it arrives.
 func (t Commands) printRows(c *cli.Context, rows iter.Seq2[wire.Row, error], live bool) error {
 	l := term.NewListing(t.Terminal, c, entryColumns[:], live)
 	for r, err := range rows {

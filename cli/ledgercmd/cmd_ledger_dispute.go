@@ -107,7 +107,7 @@ func (t Commands) paidLease(c *cli.Context, payout string) (lease record.Ref, er
 	})
 }
 
-// disputed adds a check for each challenge, answer and resolution of a lease's payout.
+// The disputed method adds a check for each challenge, answer and resolution in a dispute over a lease's payout.
 func (tr *tracer) disputed(ctx context.Context, lease record.Ref) error {
 	for _, kind := range []record.EntryType{record.TypeChallenge, record.TypeAnswer, record.TypeResolve} {
 		for row, err := range tr.src.Query(ctx, wire.QueryRequest{Lease: lease, Kind: kind}) {

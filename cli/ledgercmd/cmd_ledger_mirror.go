@@ -82,8 +82,8 @@ func (t Commands) showMirror(c *cli.Context, v mirrorView) error {
 	})
 }
 
-// anonymously calls use with a client that has a throwaway key, because reading the public ledger should not identify
-// the reader. In single-node mode it uses the user's own key.
+// The anonymously method passes the callback a client with a throwaway key, because reading the public ledger should
+// not identify the reader. In single-node mode the client has the user's own key.
 func (t Commands) anonymously(c *cli.Context, use func(ctx context.Context, src ledgerview.Source) error) error {
 	dir, err := localnode.Home(c)
 	if err != nil {

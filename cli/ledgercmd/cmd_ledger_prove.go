@@ -43,8 +43,8 @@ func (t Commands) ledgerProve(c *cli.Context, args []string) error {
 	})
 }
 
-// proveWitnessed returns a proof whose tree head n witnesses have cosigned. Witnesses poll every second, so it may
-// have to wait for a recent entry.
+// proveWitnessed returns a proof with a tree head cosigned by n witnesses. Witnesses poll every second, so the call
+// may have to wait if the entry is recent.
 func proveWitnessed(ctx context.Context, src ledgerview.Source, index uint64, n int) (tree.Proof, error) {
 	if have := len(src.Mesh().Value.Witnesses); n > have {
 		return tree.Proof{}, term.Usage("meshctl mesh show",

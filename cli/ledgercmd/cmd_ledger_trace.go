@@ -173,8 +173,8 @@ func (tr *tracer) entry(
 	return tr.proven(ctx, what, at)
 }
 
-// supervisor returns the gateway that supervised a job in an epoch: the tenant's delegate in epoch 0, otherwise the
-// gateway that adopted the job within the first size entries.
+// supervisor returns the gateway that supervised a job in an epoch. In epoch 0 that is the tenant's delegate. In
+// later epochs it is the gateway that adopted the job, according to the ledger at the given size.
 func (tr *tracer) supervisor(
 	ctx context.Context, job record.Signed[record.Job], epoch uint32, size uint64,
 ) (record.NodeID, error) {
@@ -197,7 +197,7 @@ func (tr *tracer) supervisor(
 		fmt.Sprintf("the ledger records no gateway taking over job %s in epoch %d", job.Ref().JobID(), epoch))
 }
 
-// posted returns the amount of the lease's latest voucher within the first size entries.
+// The posted method returns the amount of the lease's latest voucher in the ledger at the given size.
 func (tr *tracer) posted(ctx context.Context, lease record.Ref, size uint64) (most record.Amount, err error) {
 	for row, err := range tr.src.Query(ctx, wire.QueryRequest{
 		Lease: lease, Kind: record.TypeVoucher, Size: size, Reverse: true, Limit: 1,
@@ -216,7 +216,7 @@ func (tr *tracer) posted(ctx context.Context, lease record.Ref, size uint64) (mo
 	return most, nil
 }
 
-// terms checks the lease and the bid inside it against the job.
+// The terms method checks a lease and its embedded bid against the job.
 func (tr *tracer) terms(job record.Signed[record.Job], lease record.Signed[record.Lease], gateway record.NodeID) {
 	l, bid := lease.Value, lease.Value.Bid
 	tr.check("lease's signer", lease.By() == job.By() || lease.By() == gateway,
@@ -261,7 +261,7 @@ func (tr *tracer) voucher(
 		v.Value.Amount, lease.Value.Rate, r.Usage.Work, due, lease.Value.Reserve)
 }
 
-// legs checks that the transfers the keeper reports for the entry add up to the amount paid.
+// The legs method checks that the entry's transfers, as reported by the keeper, add up to the amount paid.
 func (tr *tracer) legs(ctx context.Context, at uint64, s record.Settle) error {
 	var earned, fee record.Amount
 	known := false

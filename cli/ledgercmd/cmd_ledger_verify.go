@@ -225,8 +225,8 @@ func consistent(ctx context.Context, src ledgerview.Source, older, newer tree.He
 	return tree.CheckConsistency(older, newer, path)
 }
 
-// signedHead reads a tree head from a file that holds one or a proof. If no such file exists, name is a ledger size
-// or "now".
+// signedHead reads a signed tree head from the named file, which holds either a tree head or a proof. If no such file
+// exists, the name is parsed as a ledger size or "now".
 func signedHead(
 	ctx context.Context, src ledgerview.Source, mesh record.Signed[record.Mesh], name string,
 ) (tree.Head, error) {

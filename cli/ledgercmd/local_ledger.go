@@ -73,7 +73,8 @@ func meshFlag() cli.Flag {
 	}
 }
 
-// readLog calls use with the ledger in --dir, or else with a keeper's.
+// readLog passes a ledger to the callback: the local copy in --dir if that flag is set, and a keeper's ledger
+// otherwise.
 func (t Commands) readLog(c *cli.Context, use func(ctx context.Context, src ledgerview.Source) error) error {
 	if !c.IsSet("dir") {
 		return localnode.Connect(c, t.Terminal,

@@ -37,7 +37,8 @@ func ReadCluster(c *cli.Context, cfg *node.Config) error {
 		return term.Usage("", "node run: --kube-node works only in a pod, but KUBERNETES_SERVICE_HOST is not set")
 	}
 	if gpu, is := cfg.Sensor.(provider.GPUSensor); is {
-		all, _ := gpu.Sensors.Read(nil) // If the UUID stays unknown, a pod on any GPU counts.
+		// If the GPU's UUID cannot be read, a pod on any GPU is treated as using this GPU.
+		all, _ := gpu.Sensors.Read(nil)
 		for _, x := range all {
 			if x.Index == gpu.Index {
 				k.UUID = x.UUID

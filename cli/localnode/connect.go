@@ -40,11 +40,11 @@ type User struct {
 
 func (u User) timeout() time.Duration { return cmp.Or(u.Patience, responseTimeout) }
 
-// A UseFunc does work with a mesh client, which is closed when it returns.
+// A UseFunc does work with a mesh client. The client is closed when the function returns.
 type UseFunc = func(context.Context, *client.Client) error
 
-// Connect calls use with a client of the joined mesh. If the home has joined none, it uses the embedded single-node
-// mesh and runs its node in this process, unless another process already does.
+// Connect passes a client of the joined mesh to the callback. If the home has not joined a mesh, Connect uses the
+// embedded single-node mesh and runs its node in this process, unless another process already runs it.
 func Connect(c *cli.Context, t term.Terminal, use func(context.Context, *client.Client) error) error {
 	dir, key, err := HomeAndKey(c)
 	if err != nil {
@@ -71,7 +71,7 @@ func Connect(c *cli.Context, t term.Terminal, use func(context.Context, *client.
 // needsProvider reports whether a command waits for jobs to be run.
 func needsProvider(c *cli.Context) bool {
 	switch c.Command.Name {
-	case "query", "tail": // With --follow, these follow the ledger and not a job.
+	case "query", "tail": // With --follow, these two commands follow the ledger and not a job.
 		return false
 	case "serve", "dashboard":
 		return true
@@ -88,7 +88,7 @@ func (u User) ClientConfig() client.Config {
 	return cfg
 }
 
-// Joined calls use with a client of the first gateway of m that responds.
+// Joined passes the callback a client of the first gateway in mesh m that responds.
 func (u User) Joined(ctx context.Context, m SignedMesh, use UseFunc) error {
 	cfg := u.ClientConfig()
 	var why []string
@@ -105,8 +105,8 @@ func (u User) Joined(ctx context.Context, m SignedMesh, use UseFunc) error {
 		Next: "meshctl doctor; if the gateway has moved: meshctl mesh join NEWADDR#" + m.Ref().String()}
 }
 
-// Through calls use with a client of one gateway. done is false only if the gateway was unavailable, so that the
-// caller may try another.
+// Through passes a client of one gateway to the callback. The done result is false only if the gateway was
+// unavailable, in which case the caller may try another gateway.
 func (u User) Through(ctx context.Context, m SignedMesh, cfg client.Config, use UseFunc) (done bool, err error) {
 	dir, slot, err := openCache(u.Home)
 	if err != nil {
@@ -136,8 +136,9 @@ func (u User) ping(ctx context.Context, cl *client.Client) error {
 	return err
 }
 
-// embedded calls use with a client of the embedded node, running the node in this process if no other does. It waits
-// for a lock holder that is still starting or was just killed. The timeout restarts whenever the lock changes hands.
+// The embedded method passes a client of the embedded node to the callback, and runs the node in this process if no
+// other process does. It waits for a lock holder that is still starting or was just killed. The timeout restarts
+// whenever the lock changes hands.
 func (u User) embedded(ctx context.Context, use UseFunc) error {
 	base := EmbeddedBase(u.Home)
 	var end time.Time
@@ -181,7 +182,7 @@ func Silent(base string) error {
 	}
 }
 
-// hostNode runs the embedded node until use returns.
+// hostNode runs the embedded node until the callback returns.
 func (u User) hostNode(ctx context.Context, s *NodeLock, use UseFunc) error {
 	r, err := u.Start(ctx, s, u.config(), false)
 	if err != nil {
@@ -191,7 +192,7 @@ func (u User) hostNode(ctx context.Context, s *NodeLock, use UseFunc) error {
 	defer cancel()
 	go func() { // This goroutine exits when the node stops.
 		<-r.Done
-		cancel() // If the node fails, use is cancelled.
+		cancel() // If the node fails, the callback's context is cancelled.
 	}()
 	_, err = u.Through(ctx, r.Mesh, client.Config{Addrs: r.addrs()}, use)
 	if r.failed() {
@@ -223,8 +224,9 @@ func (u User) linger(ctx context.Context) {
 	}
 }
 
-// useHolder calls use with a client of the node that h runs. If h exits, this process takes over the node with the
-// same ID and address, so use sees only a brief gateway outage. The result is as for Through.
+// useHolder passes the callback a client of the node that lock holder h runs. If h exits, this process takes over the
+// node with the same ID and address, so the callback sees only a brief gateway outage. The results mean the same as
+// those of User.Through.
 func (u User) useHolder(ctx context.Context, h Holder, use UseFunc) (bool, error) {
 	m, err := ReadMesh(EmbeddedFile(u.Home))
 	if err != nil {
@@ -292,8 +294,8 @@ func NotRunning() error {
 	return &term.Refusal{Status: 1, Text: "no node is running", Next: "meshctl node run"}
 }
 
-// Own calls use with a direct connection to the home's node, so that the owner's commands work even when no gateway
-// is reachable.
+// Own passes the callback a direct connection to the home's node, so that the owner's commands work even when no
+// gateway is reachable.
 func (u User) Own(
 	ctx context.Context, m SignedMesh, base string, use func(context.Context, *client.Client, record.NodeID) error,
 ) error {

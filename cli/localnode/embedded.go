@@ -30,8 +30,8 @@ const (
 	CloseTime = 2 * time.Second
 )
 
-// EmbeddedConfig returns the node configuration for single-node mode: all roles, the lowest possible floor and a
-// large storage quota.
+// EmbeddedConfig returns the node configuration for single-node mode: all roles, the lowest possible floor price and
+// a large storage quota.
 func EmbeddedConfig() node.Config {
 	c := node.Config{
 		Gateway: true, Provider: true, Keeper: true, Policy: policy.Policy{Floor: 1}, Quota: 10 << 30,
@@ -59,8 +59,8 @@ type Running struct {
 	stopAlerts func()
 }
 
-// Run starts the node of mesh m with the given key, in the directory of the lock s, and returns once the node is
-// ready. After that, the node ignores ctx and runs until Stop.
+// Run starts the node of mesh m with the given key, in the directory that lock s guards, and returns once the node is
+// ready. After that, the node ignores ctx and runs until Stop is called.
 func Run(ctx context.Context, s *NodeLock, key identity.Key, m SignedMesh, c node.Config) (*Running, error) {
 	c.Dir, c.Version = s.base, Version().Version
 	n, err := node.Open(key, m, c)

@@ -23,7 +23,7 @@ type AddressView struct {
 	Addr string        `json:"addr"`
 }
 
-// KnownAddresses returns the addresses of members, in the order in which they are dialled.
+// KnownAddresses returns the addresses of the given members, in the order in which they are dialled.
 func KnownAddresses(home string, members []record.Member) (list []AddressView) {
 	book := AddressBook(home).All()
 	for _, x := range members {
@@ -77,7 +77,7 @@ func Listen(home string, id record.NodeID, m record.Mesh) string {
 	return addrs[0]
 }
 
-// Loopback returns the address at which a listener on a is reached from the same machine.
+// Loopback returns the address at which the same machine reaches a listener bound to the given address.
 func Loopback(a net.Addr) string {
 	u, ok := a.(*net.UDPAddr)
 	if !ok || !u.IP.IsUnspecified() {

@@ -54,7 +54,7 @@ type policyWatch struct {
 	lastErr string // last error logged, if the file is invalid
 }
 
-// WatchPolicy returns a watcher whose Look method passes each changed policy to sell.
+// WatchPolicy returns a watcher whose Look method passes each changed policy to the sell callback.
 func WatchPolicy(c *cli.Context, log *slog.Logger, sell func(policy.Policy)) *policyWatch {
 	w := &policyWatch{c: c, log: log, apply: sell}
 	if path := c.String("policy"); path != "" {
@@ -83,8 +83,9 @@ func (w *policyWatch) Look() {
 	}
 }
 
-// AdoptPolicy sets --policy to the home's policy.yaml if that exists and the flag is unset, and reports whether it
-// did. A background node started by submit ignores the file, so that it runs its owner's jobs at any hour.
+// AdoptPolicy sets --policy to the home's policy.yaml if that file exists and the flag is unset, and reports whether
+// it set the flag. A background node started by `meshctl submit` ignores the file, so that the node runs its owner's
+// jobs at any hour.
 func AdoptPolicy(c *cli.Context, log *slog.Logger) bool {
 	home, err := Home(c)
 	if err != nil || c.IsSet("policy") || c.IsSet("idle") {

@@ -22,8 +22,8 @@ import (
 	"idlemesh/sandbox/frame"
 )
 
-// SensorOf returns the sensor that detects when a device's owner needs it: NVML for a real GPU, or a simulated owner
-// for a simulated one. It returns nil if there is none.
+// SensorOf returns the sensor that detects when the owner needs the device back: NVML for a real GPU, or a simulated
+// owner for a simulated GPU. It returns nil if the device has no sensor.
 func SensorOf(device, owner string, log *slog.Logger) (provider.Sensor, error) {
 	kind, _, _ := strings.Cut(device, ":")
 	switch {
@@ -58,7 +58,7 @@ func GPUIndex(device string) (n int, ok bool) {
 	return n, ok && err == nil
 }
 
-// FindGPU returns a working GPU that matches want, which is auto or cuda:N.
+// FindGPU returns a working GPU that matches the requested device name, which is "auto" or "cuda:N".
 func FindGPU(ctx context.Context, want string) (string, error) {
 	paths, err := Paths(ctx)
 	if err != nil {
@@ -89,7 +89,7 @@ func CountGPUs() (n int) {
 	for _, d := range devices {
 		vendor, _ := os.ReadFile(d + "/vendor")
 		class, _ := os.ReadFile(d + "/class")
-		// NVIDIA's vendor ID and the display controller class.
+		// 0x10de is NVIDIA's PCI vendor ID, and class 0x03 is a display controller.
 		if string(vendor) == "0x10de\n" && strings.HasPrefix(string(class), "0x03") {
 			n++
 		}

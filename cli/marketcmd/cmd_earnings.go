@@ -128,7 +128,7 @@ func ownHistory(c *cli.Context, node record.NodeID, since record.Millis) ([]hist
 	return localnode.ReadHistory(home, since)
 }
 
-// deviceOf returns the device that a node advertises or, if it is offline, the one it last sold.
+// deviceOf returns the device that a node advertises or, if the node is offline, the device in its latest sale.
 func deviceOf(ctx context.Context, cl *client.Client, node record.NodeID, own []sales.Sale) (record.Device, error) {
 	for n, err := range cl.Nodes(ctx) {
 		if err != nil || n.ID == node {

@@ -31,7 +31,7 @@ type Commands struct{ term.Terminal }
 // offerFilters are the job options that select nodes.
 var offerFilters = []string{"gpu", "min-vram", "max-price", "region", "tier", "min-reliability", "max-rtt"}
 
-// jobFlags appends the named options of submit to more, without the defaults in their usage text.
+// jobFlags returns the extra flags plus the named options of `meshctl submit`, whose usage text omits the defaults.
 func jobFlags(names []string, more ...cli.Flag) []cli.Flag {
 	for _, o := range jobspec.Known {
 		if slices.Contains(names, o.Name) {
@@ -216,7 +216,8 @@ func daysFlag(days uint) cli.Flag {
 
 func hourOfWeek(s sales.Sale) int { return sales.HourOfWeek(s.From.Time().Local()) }
 
-// readSales reads the sales of one node, or of all if node is zero, since the midnight that starts --days.
+// readSales reads the sales of one node, or of all nodes if the node ID is zero. The period covers --days days and
+// starts at midnight.
 func (t Commands) readSales(c *cli.Context, node record.NodeID) (_ []sales.Sale, since time.Time, _ error) {
 	days := c.Uint("days")
 	if days < 1 || days > 3660 {

@@ -22,7 +22,7 @@ import (
 
 var reserveFilters = []string{"node", "gpu", "min-vram", "region", "min-reliability", "max-rtt"}
 
-// reserveLead is the delay before a reservation with --from now starts.
+// reserveLead is how far in the future a reservation starts when the user passes `--from now`.
 const reserveLead = 2 * time.Second
 
 func (t Commands) reserveCommand() *cli.Command {
@@ -45,7 +45,8 @@ func (t Commands) reserveCommand() *cli.Command {
 	}
 }
 
-// parseStart parses the start of a reservation. A time of day means its next occurrence, in the time zone of now.
+// parseStart parses the start of a reservation. A time of day means its next occurrence, in the time zone of the
+// "now" parameter.
 func parseStart(s string, now time.Time) (time.Time, error) {
 	if s == "now" {
 		return now.Add(reserveLead), nil

@@ -28,7 +28,8 @@ type quoteView struct {
 	Tiers  []wire.TierOutlook `json:"tiers"`
 }
 
-// DryRun prints the nodes that could run a job and their prices. If none can, it returns the error that submit would.
+// DryRun prints the nodes that could run a job and their prices. If no node can run it, DryRun returns the same error
+// as a real submission.
 func (t Commands) DryRun(ctx context.Context, c *cli.Context, cl *client.Client, r client.Request) error {
 	q, err := cl.Quote(ctx, r)
 	if err != nil {

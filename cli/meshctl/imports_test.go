@@ -21,7 +21,8 @@ const (
 	examples = "wasm-examples"
 )
 
-// layers lists the top-level directories. A package imports only from its own directory and from later ones.
+// layers lists the top-level directories. A package may import only from its own directory and from directories later
+// in this list.
 var layers = []string{examples, "cli", "mesh", "sandbox", "gpu", "ledger"}
 
 // forbidden lists the packages that a package must not depend on, even indirectly.
@@ -59,7 +60,7 @@ type sourcePackage struct {
 
 type importGraph map[string]*sourcePackage
 
-// dependencies returns the packages of this module that name imports directly, sorted.
+// dependencies returns the sorted packages of this module that the named package imports directly.
 func (g importGraph) dependencies(name string) (deps []string) {
 	for _, path := range slices.Sorted(maps.Keys(g[name].imports)) {
 		if dep, ours := strings.CutPrefix(path, module+"/"); ours {
@@ -69,7 +70,8 @@ func (g importGraph) dependencies(name string) (deps []string) {
 	return deps
 }
 
-// firstHop returns the direct import through which from depends on to, or "" if it does not.
+// firstHop returns the direct import through which the first package depends on the second, or "" if there is no such
+// dependency.
 func (g importGraph) firstHop(from, to string) string {
 	for _, dep := range g.dependencies(from) {
 		if dep == to || g[dep] != nil && g.firstHop(dep, to) != "" {

@@ -20,7 +20,8 @@ import (
 	"idlemesh/mesh/meshtest"
 )
 
-// TestMain runs the test binary as meshctl when it is invoked under that name, by a script or to start a worker.
+// TestMain makes the test binary act as meshctl when a script or a node that starts a worker invokes it under that
+// name.
 func TestMain(m *testing.M) {
 	// Scripts mostly wait, so run more of them than there are CPUs. The command line overrides this.
 	_ = flag.Set("test.parallel", "4")

@@ -54,7 +54,8 @@ func runNodeScripts(t *testing.T, dir string, examples ...string) {
 	})
 }
 
-// until implements the script command "until PATTERN COMMAND", which repeats the command until its stdout matches.
+// This function implements the script command "until PATTERN COMMAND", which repeats COMMAND until its stdout matches
+// PATTERN.
 func until(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: until PATTERN COMMAND [ARG…]")

@@ -88,7 +88,8 @@ func goModule(dir string) files {
 	return all
 }
 
-// add copies the files of one embedded directory, except for tests and source.go, which does the embedding.
+// add copies the files of one embedded directory. It skips tests, and source.go, which only holds the embed
+// directive.
 func (all files) add(to string, source embed.FS, dir string) {
 	names, _ := fs.Glob(source, path.Join(dir, "*")) // The pattern is always valid.
 	for _, name := range names {

@@ -35,7 +35,7 @@ type Commands struct{ term.Terminal }
 
 const defaultAddr = "127.0.0.1:8080"
 
-// jobOptions are the options of submit that apply to replicas.
+// jobOptions are the options of `meshctl submit` that apply to replicas.
 var jobOptions = []string{"tier", "max-price", "max-total", "gpu", "region", "min-reliability"}
 
 // ServeCommand returns `meshctl serve`.

@@ -11,7 +11,7 @@ import (
 )
 
 // loadModule loads the module that replicas run: the bundled chat module, or the one named by --module. Unlike
-// submit, it ignores a file named chat in the working directory.
+// `meshctl submit`, it ignores a file named "chat" in the working directory.
 func (t Commands) loadModule(c *cli.Context, job *jobspec.Options) (err error) {
 	if c.IsSet("module") {
 		job.Source.Text = c.String("module")

@@ -47,8 +47,8 @@ func (m *mesh) useClients() {
 	m.run(gateway, "models", "rm", "other")
 }
 
-// runConcurrent streams 20 completions and calls disrupt once all have started. It also returns the longest gap
-// between tokens of each.
+// runConcurrent streams 20 completions and runs the disrupt callback once all have started. It also returns each
+// completion's longest gap between tokens.
 func (m *mesh) runConcurrent(disrupt func()) (answers [20]openai.Answer, pauses [20]time.Duration) {
 	var begun, done sync.WaitGroup
 	for i := range answers {
@@ -129,8 +129,8 @@ func (m *mesh) changeVersion() {
 	}
 }
 
-// restart checks that a killed server leaves no replica behind, and that the next server charges its keys about as
-// much as its receipt.
+// restart checks that a killed server leaves no replica behind, and that the next server charges the API keys roughly
+// the amount on the replica's receipt.
 func (m *mesh) restart() {
 	stop(m.server, os.Kill)
 	m.add("m", small(gguf.Q4))

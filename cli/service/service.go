@@ -69,8 +69,8 @@ func (s Service) Uninstall() error {
 	if !s.installed(m) {
 		return ErrNotInstalled
 	}
-	// Stop also fails if the service is already stopped, or after 20 s on Windows, so check the state before giving
-	// up.
+	// Stop returns an error if the service is already stopped, and on Windows it times out after 20 s. Check the
+	// service's state before giving up.
 	if err := m.Stop(); err != nil {
 		if state, _ := m.Status(); state == manager.StatusRunning {
 			return fmt.Errorf("%s: stop: %w", m.Platform(), err)
@@ -101,7 +101,8 @@ func (s Service) open() (manager.Service, error) {
 	if i < 0 {
 		return nil, fmt.Errorf("no supported service manager on %s", runtime.GOOS)
 	}
-	// Use our own unit and plist, because the library's neither wait for a drain nor escape %.
+	// Use our own systemd unit and launchd plist, because the library's templates neither wait for a drain nor escape
+	// "%".
 	return systems[i].New(nil,
 		&manager.Config{Name: Name, DisplayName: description, Description: "Sells this machine's idle time.",
 			Executable: s.Program, Arguments: s.Args, UserName: s.Account, EnvVars: s.variables(),

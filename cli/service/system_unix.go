@@ -17,7 +17,8 @@ import (
 	"syscall"
 )
 
-// Run runs node under the service manager. On Unix the manager uses signals and captures log, so Run just calls node.
+// Run runs the node function under the service manager. Unix managers send signals and capture the log themselves, so
+// Run just calls the function.
 func Run(ctx context.Context, log io.Writer, node func(context.Context, io.Writer) error) error {
 	return node(ctx, log)
 }

@@ -13,8 +13,9 @@ import (
 // account is a virtual service account, which has few privileges and exists only while the service does.
 const account = `NT SERVICE\` + Name
 
-// Run runs node under the Windows service manager: a stop request cancels its context, and its log goes to the event
-// log. If node fails, Run returns without reporting a stop, so that the manager sees the exit as a failure.
+// Run runs the node function under the Windows service manager: a stop request cancels the function's context, and
+// its log goes to the event log. If the function fails, Run returns without reporting a stop, so that the manager
+// sees the exit as a failure.
 func Run(ctx context.Context, log io.Writer, node func(context.Context, io.Writer) error) error {
 	if manager.Interactive() {
 		return node(ctx, log)

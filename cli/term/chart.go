@@ -11,12 +11,13 @@ import (
 	"idlemesh/mesh/humanize"
 )
 
-// Bar returns a bar whose length shows n relative to largest. Any nonzero amount gets at least one block.
+// Bar returns a bar whose length shows n relative to the largest amount. Any nonzero amount gets at least one block.
 func Bar(n, largest record.Amount) string {
 	return strings.Repeat("█", int(max(record.MulDiv(uint64(n), 30, uint64(max(largest, 1))), uint64(min(n, 1)))))
 }
 
-// Week returns a heat map, with a legend, of amounts by hour of the week from Monday. hours must not be empty.
+// Week returns a heat map, with a legend, of amounts by hour of the week, starting on Monday. The hours map must not
+// be empty.
 func Week(hours map[int]record.Amount) string {
 	shades, all := []string{"░░", "▒▒", "▓▓", "██"}, slices.Sorted(maps.Values(hours))
 	low, high := all[0], all[len(all)-1]

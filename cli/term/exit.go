@@ -28,7 +28,7 @@ type Refusal struct {
 
 func (r *Refusal) Error() string { return r.Text }
 
-// Usage returns a usage error, which has exit status 2. next is a hint and may be empty.
+// Usage returns a usage error, which has exit status 2. The "next" parameter is a hint for the user and may be empty.
 func Usage(next, format string, a ...any) error {
 	return &Refusal{Status: 2, Text: fmt.Sprintf(format, a...), Next: next}
 }

@@ -12,7 +12,7 @@ import (
 // StdinName is the path argument that means stdin.
 const StdinName = "-"
 
-// ReadAll reads r to the end. It fails if there are more than most bytes.
+// ReadAll reads r to the end. It fails if the data exceeds the given limit in bytes.
 func ReadAll(r io.Reader, most int64) ([]byte, error) {
 	b, err := io.ReadAll(io.LimitReader(r, most+1))
 	if err == nil && int64(len(b)) > most {
@@ -30,7 +30,7 @@ func PlainError(err error) error {
 	return err
 }
 
-// ReadFileLimit reads a whole file. It fails if the file has more than most bytes.
+// ReadFileLimit reads a whole file. It fails if the file exceeds the given limit in bytes.
 func ReadFileLimit(path string, most int64) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {

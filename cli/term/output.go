@@ -74,7 +74,7 @@ func ForPeople(c *cli.Context) bool {
 	return c.String("output") == "table" || c.String("output") == "wide"
 }
 
-// Encode prints v if --output is json or yaml, and reports whether it is.
+// Encode prints v and returns true if --output is json or yaml. Otherwise it returns false.
 func (t Terminal) Encode(c *cli.Context, v any) (bool, error) {
 	format := c.String("output")
 	if format != "json" && format != "yaml" {

@@ -29,8 +29,8 @@ type Terminal struct {
 	Out, Err io.Writer
 }
 
-// Operands returns a command's positional arguments without the `--` separator. It returns a usage error unless there
-// are between least and most of them.
+// Operands returns a command's positional arguments without the `--` separator. It returns a usage error unless their
+// number is in the range [least, most].
 func Operands(c *cli.Context, least, most int) ([]string, error) {
 	var args []string
 	for i, a := range c.Args().Slice() {
@@ -53,7 +53,7 @@ func Operands(c *cli.Context, least, most int) ([]string, error) {
 	return args, nil
 }
 
-// WithOperands returns the action of a command that takes between least and most arguments.
+// WithOperands returns the action of a command whose argument count must be in the range [least, most].
 func WithOperands(least, most int, do func(*cli.Context, []string) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		args, err := Operands(c, least, most)

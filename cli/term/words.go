@@ -24,7 +24,7 @@ func YesNo(b bool) string {
 	return "no"
 }
 
-// Nearest returns the name that is closest to the misspelled word typed, or "" if none is close.
+// Nearest returns the name that is closest to a misspelled word, or "" if none is close.
 func Nearest(typed string, names []string) string {
 	best, least := "", 1+len(typed)/3
 	for _, n := range names {

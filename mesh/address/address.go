@@ -46,7 +46,7 @@ const (
 	Machine
 )
 
-// shared is the address range used by carrier-grade NAT and some VPNs (RFC 6598).
+// The shared prefix is the address range used by carrier-grade NAT and some VPNs (RFC 6598).
 var shared = netip.MustParsePrefix("100.64.0.0/10")
 
 // ScopeOf returns the scope of host:port.

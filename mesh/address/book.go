@@ -15,8 +15,8 @@ import (
 // Max is the maximum number of addresses that a node announces for itself.
 const Max = 5
 
-// maxJoined is the number of addresses kept per node that were used to join the mesh. Together with the announced
-// addresses and the one in the mesh file, they make up the eight that an endpoint tries.
+// maxJoined is how many of the addresses used to join the mesh are kept per node. With the five announced addresses
+// and the one in the mesh file, that makes the eight addresses that an endpoint tries.
 const maxJoined = 2
 
 // A Book is the path of a JSON address book that supplements the addresses in the immutable mesh file. An empty Book
@@ -67,8 +67,8 @@ func (b Book) Tell(id record.NodeID, addrs []string) error {
 	return b.update(id, func(p *nodeAddrs) { p.Told = normalize(addrs, Max) })
 }
 
-// Merge stores addresses received from a gateway or keeper of m. The sender is authoritative for its own addresses.
-// Addresses of other nodes are stored only if none are known yet, because the sender's copy may be stale.
+// Merge stores addresses received from a gateway or keeper of mesh m. The sender is authoritative for its own
+// addresses. Addresses of other nodes are stored only if none are known yet, because the sender's copy may be stale.
 func (b Book) Merge(m record.Mesh, from record.NodeID, told map[record.NodeID][]string) error {
 	members := slices.Concat(m.Gateways, m.Keepers)
 	if !slices.ContainsFunc(members, func(x record.Member) bool { return x.Key.ID() == from }) {

@@ -104,7 +104,7 @@ func (w *Watcher) checkJobs(ctx context.Context, m Mesh) error {
 	return err
 }
 
-// moved returns what an entry credited to and debited from accounts of the given kind.
+// The moved function returns the amounts that an entry credited to, and debited from, accounts of the given kind.
 func moved(row wire.Row, kind account.Kind) (credit, debit record.Amount) {
 	for _, m := range row.Moves {
 		if strings.HasPrefix(m.Account, kind.String()+":") {

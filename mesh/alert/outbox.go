@@ -44,8 +44,8 @@ func (w *Watcher) raise(kind string, subject fmt.Stringer, at record.Millis, for
 	w.State.Notices = all
 }
 
-// Deliver sends the pending alerts in order. It calls save first and again after each successful delivery. A failing
-// channel does not block the others.
+// Deliver sends the pending alerts in order. It runs the save callback first, and again after each successful
+// delivery. A failing channel does not block the others.
 func (w *Watcher) Deliver(ctx context.Context, now time.Time, save func() error) (failed error) {
 	channels := w.Config.channels()
 	for i := range w.State.Notices {

@@ -34,7 +34,7 @@ type State struct {
 	Began   record.Millis `json:"began_ms"`
 	Notices []Notice      `json:"alerts"`
 
-	// history lines before this time have been processed
+	// History is the time up to which the device history has been processed.
 	History record.Millis                       `json:"history_ms"`
 	Idle    lastingCondition                    `json:"idle"`
 	Offline map[record.NodeID]*lastingCondition `json:"offline"` // nodes that are configured or were ever online

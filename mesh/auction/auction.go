@@ -13,8 +13,8 @@ import (
 	"idlemesh/mesh/market"
 )
 
-// A Record is one market event of a job. The gateway signs it when serving it. A record with only a Census explains
-// why tasks found no node.
+// A Record is one market event of a job. The gateway signs the record when a client requests it. A record with only a
+// Census explains why tasks found no node.
 type Record struct {
 	Job    record.Ref    `cbor:"1,keyasint"`
 	Time   record.Millis `cbor:"2,keyasint"` // gateway's clock
@@ -29,12 +29,13 @@ func (Record) Type() record.Type { return "idlemesh/auction" }
 // A Round is one call for bids. Together with the job's terms it holds every input of the award.
 type Round struct {
 	Entries uint64 `cbor:"1,keyasint"` // number of log entries that the gateway had applied
-	// lowest of the job's limit, the mesh's limit and the ask of the tenant's own nodes
+	// MaxPrice is the lowest of three prices: the job's limit, the mesh's limit, and the ask of the tenant's own
+	// nodes.
 	MaxPrice record.Amount `cbor:"2,keyasint"`
 	Beacon   record.Ref    `cbor:"3,keyasint,omitzero"`
 	Tasks    []Attempt     `cbor:"4,keyasint"`
 	Bids     []Bid         `cbor:"5,keyasint"`
-	// only a node that the tenant owns or has reserved was asked to bid
+	// Own is set if the only node asked to bid was one that the tenant owns or has reserved.
 	Own bool `cbor:"6,keyasint,omitempty"`
 }
 
@@ -104,7 +105,8 @@ const maxExclusions = 20
 // SomeFit reports whether at least one node is known not to have been excluded.
 func (c *Census) SomeFit() bool { return len(c.Out) < min(c.Nodes, maxExclusions) }
 
-// TakeCensus checks every node in the book against t. It omits the bidders of round, which may be nil.
+// TakeCensus checks every node in the order book against task t. It omits the nodes that bid in the given round,
+// which may be nil.
 func TakeCensus(b *market.Book, now record.Millis, t market.Task, round *Round) *Census {
 	top, bidders := round.maxWinningScore(), Record{Round: round}.nodes()
 	offers := b.OffersFor(now, t)

@@ -97,7 +97,7 @@ func (c *Case) GPUModel() string {
 	return ""
 }
 
-// input opens the job input whose hash starts with name.
+// input opens the job input whose hash has the given name as its prefix.
 func (c *Case) input(name string) (io.ReaderAt, error) {
 	for _, b := range c.Body.Blobs()[1:] {
 		if c.Input != nil && strings.HasPrefix(b.Ref.String(), name) {

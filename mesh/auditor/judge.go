@@ -165,7 +165,7 @@ func (j *Judge) openDisputes(ctx context.Context) (list []dispute, err error) {
 	return list, nil
 }
 
-// entries calls each for every ledger entry that matches q. It prefers this node's own keeper.
+// entries runs the callback for every ledger entry that matches q. It prefers to read from this node's own keeper.
 func (j *Judge) entries(
 	ctx context.Context, q wire.QueryRequest, each func(record.Millis, record.Signed[record.Entry]),
 ) error {

@@ -109,7 +109,8 @@ func (w *Witness) Run(ctx context.Context) error {
 	}
 }
 
-// logChange logs a keeper's verdict when it changes. It leaves an unreachable keeper to that keeper's operator.
+// logChange logs the verdict on a keeper when that verdict changes. An unreachable keeper is not logged, because
+// monitoring its availability is its operator's job.
 func (w *Witness) logChange(keeper record.NodeID, v Verdict, err error) {
 	switch {
 	case v == 0 || v == w.logged[keeper]:
@@ -192,7 +193,7 @@ func (w *Witness) cosign(ctx context.Context, head tree.Head) (Verdict, error) {
 	return Cosigned, errors.Join(errs...)
 }
 
-// reportFork writes fork evidence against the keepers that signed both head and the last cosigned head.
+// reportFork writes fork evidence against the keepers that signed both the given tree head and the last cosigned one.
 func (w *Witness) reportFork(ctx context.Context, head tree.Head) (Verdict, error) {
 	all, err := tree.Forks(w.last.Note, head.Note, w.cfg.Mesh)
 	if err != nil {

@@ -175,7 +175,8 @@ func (a *Author) call(ctx context.Context, req wire.AppendRequest) (wire.Appende
 	return wire.Ask(ctx, a.keepers, wire.Append, req)
 }
 
-// sign signs the entries into raws in parallel, because signing costs as much as the rest of an append.
+// sign signs the entries in parallel and stores the results in the raws slice. Signing costs as much as the rest of
+// an append.
 func (a *Author) sign(drafts []*pendingEntry, raws []record.Raw) error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(drafts))
@@ -199,7 +200,9 @@ func (a *Author) deliver(drafts []*pendingEntry, rep wire.Appended) (again []*pe
 	seen := map[record.Ref]bool{}
 	for i, d := range drafts {
 		r, stream := rep.Results[i], d.entry.Stream
-		if !seen[stream] { // Count a try only for a stream's first entry; later entries may fail just because it did.
+		// Count a retry only against a stream's first entry, because later entries may fail merely because the first
+		// one failed.
+		if !seen[stream] {
 			d.tries++
 			seen[stream] = true
 		}

@@ -11,7 +11,7 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// ContentKey derives the encryption key for the content whose BLAKE3 hash is plain, as an HMAC under the owner's
+// ContentKey derives the encryption key for some content, as an HMAC of the plaintext's BLAKE3 hash under the owner's
 // secret. This is convergent encryption per owner: one owner's identical content is deduplicated, while the same
 // content of two owners looks unrelated.
 func ContentKey(secret []byte, plain record.Ref) [32]byte {

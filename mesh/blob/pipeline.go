@@ -13,18 +13,18 @@ const maxWorkers = 8
 // A step processes group i of a blob, whose bytes are in b.
 type step func(i int64, b []byte) error
 
-// A pipeline passes each group of a blob through up to three steps. The first and last steps run sequentially in
-// group order, and work runs in parallel on all cores.
+// A pipeline passes each 1 MiB group of a blob through up to three steps. The "first" and "last" steps run
+// sequentially in group order, and the "work" step runs in parallel on all cores.
 type pipeline struct{ first, work, last step }
 
-// runPipeline passes the groups of a blob of the given size through p, starting at group from. After an error, p.last
-// has been called for exactly the groups before the failed one.
+// runPipeline passes the 1 MiB groups of a blob of the given size through p, starting at the group index "from".
+// After an error, p.last has been called for exactly the groups before the failed one.
 func (s *Store) runPipeline(p pipeline, size, from int64) error {
 	n := groupsOf(size)
 	var (
 		taking  = make(chan struct{}, 1) // mutex held during p.first, which may block on a peer
 		next    = from
-		before  = make(chan error, 1) // delivers the combined result of all groups before next
+		before  = make(chan error, 1) // delivers the combined result of all groups started so far
 		failed  atomic.Bool
 		workers sync.WaitGroup
 	)

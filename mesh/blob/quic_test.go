@@ -23,7 +23,8 @@ func node(t testing.TB, dir string, transport func(*mesh.Endpoint) blob.Opener) 
 	return nodeOn(t, pc, dir, transport)
 }
 
-// streamOnly limits a store to plain QUIC streams. allTransports also enables lanes and local sockets.
+// streamOnly limits a store to plain QUIC streams, whereas allTransports also enables parallel connections and local
+// sockets.
 func streamOnly(e *mesh.Endpoint) blob.Opener    { return struct{ blob.Opener }{e} }
 func allTransports(e *mesh.Endpoint) blob.Opener { return e }
 
@@ -67,7 +68,7 @@ func TestOverQUIC(t *testing.T) {
 		wantBlob(t, here, ref, want)
 		want = content(n, 8)
 		ref = put(t, there, want)
-		// reuses the connection that endpoint a dialled
+		// This push reuses the connection that the other endpoint dialled.
 		if err := there.Push(t.Context(), ref, a.ID(), nil); err != nil {
 			t.Fatal(err)
 		}

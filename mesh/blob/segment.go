@@ -41,8 +41,8 @@ type segRecord struct {
 
 func (r segRecord) size() int64 { return recHeaderSize + int64(len(r.data)) }
 
-// appendTo encodes the record as kind, magic, length, until, ref, checksum and data. The checksum covers only the
-// header; the data is verified against ref when it is read.
+// appendTo encodes the record as kind, magic, length, pin expiry, ref, checksum and data. The checksum covers only
+// the header; the data is verified against the ref when it is read.
 func (r segRecord) appendTo(b []byte, salt []byte) []byte {
 	start, kind := len(b), byte(kindBlob)
 	if r.pin {
@@ -80,8 +80,8 @@ func parseHeader(salt, b []byte) (r segRecord, n int, ok bool) {
 	return r, int(length), true
 }
 
-// scan reads a segment of the given size and calls each with every record's header, data offset and data length. It
-// skips corrupt bytes and returns the offset at which the last complete record ends.
+// scan reads a segment of the given size and passes every record's header, data offset and data length to the
+// callback. It skips corrupt bytes and returns the offset at which the last complete record ends.
 func scan(f io.Reader, size int64, each func(r segRecord, off, n int64)) (salt []byte, end int64, err error) {
 	br := bufio.NewReaderSize(f, 256<<10)
 	head := make([]byte, segHeaderSize)
@@ -113,7 +113,7 @@ func scan(f io.Reader, size int64, each func(r segRecord, off, n int64)) (salt [
 	}
 }
 
-// A segment is an open segment file. Readers hold inUse for reading.
+// A segment is an open segment file. Readers hold a read lock on its inUse mutex.
 type segment struct {
 	inUse     sync.RWMutex
 	f         *os.File
@@ -212,8 +212,8 @@ func (j *journal) commitLocked(b *batch) error {
 	return nil
 }
 
-// rollLocked starts a new segment. It syncs the old one first, because a later pin syncs only the active segment but
-// must also make its blob durable.
+// rollLocked starts a new segment, after syncing the old one. A later pin must make its blob durable, but syncs only
+// the active segment.
 func (j *journal) rollLocked() error {
 	if j.active != nil {
 		if err := j.sync(j.active.f); err != nil {

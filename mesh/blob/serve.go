@@ -114,7 +114,7 @@ type upload struct {
 	n    int64       // total size of recs in bytes
 }
 
-// admit decides whether to accept an offered blob, and from which group.
+// admit decides whether to accept an offered blob, and at which 1 MiB group the transfer starts.
 func (p *upload) admit(ctx context.Context, from record.NodeID, o offer) (offerReply, error) {
 	s := p.s
 	switch {

@@ -37,7 +37,7 @@ func (s *Store) claimTransfer(ctx context.Context, ref record.Ref) (end func(), 
 	}
 }
 
-// send writes all of a blob's leaf hashes, followed by its data starting at group from.
+// send writes all of a blob's leaf hashes, followed by its data starting at the group index "from".
 func send(w io.Writer, r *Reader, from int64, progress func(int64)) error {
 	if r.size > groupBytes {
 		if err := sendLeaves(w, r.tree()); err != nil {

@@ -17,8 +17,8 @@ import (
 	"idlemesh/mesh/blob"
 )
 
-// A lan connects stores with in-memory pipes. If cut is set, it returns the number of bytes that can be read from a
-// peer before the stream breaks.
+// A lan connects stores with in-memory pipes. Its optional cut function returns the number of bytes that can be read
+// from a peer before the stream breaks.
 type lan struct {
 	t      testing.TB
 	me     record.NodeID
@@ -157,7 +157,7 @@ func TestResumeAfterRestart(t *testing.T) {
 	there, to := l.join(2, "", blob.Config{May: allow})
 	ref := put(t, there, want)
 	here, _ := l.join(1, dir, blob.Config{})
-	// break the first stream after 2.5 MiB and later ones after 0.5 MiB
+	// Break the first stream after 2.5 MiB and later ones after 0.5 MiB.
 	l.cut = func(record.NodeID) int64 { return 5<<19 - 2<<20*(l.opened.Load()/2) }
 	if err := here.Fetch(t.Context(), ref, int64(len(want)), nil, to); err == nil {
 		t.Fatal("fetched through cut streams")
@@ -178,7 +178,7 @@ func TestResumeAfterRestart(t *testing.T) {
 	wantBlob(t, here, ref, want)
 }
 
-// flipping wraps a handler so that one bit of its output, at byte offset at, is flipped.
+// flipping wraps a handler so that one bit of its output is flipped at the given byte offset.
 func flipping(h mesh.Handler, at int) mesh.Handler {
 	return func(ctx context.Context, from record.NodeID, s io.ReadWriteCloser) {
 		h(ctx, from, &flipper{s, at})

@@ -101,7 +101,7 @@ type stripeKey struct {
 	token record.Ref
 }
 
-// serveStripes serves one request on a striped stream whose first lane is l.
+// serveStripes serves one request on a stream that is striped over several connections (lanes). l is the first lane.
 func (s *Store) serveStripes(ctx context.Context, l *timeoutConn, name stripeKey) {
 	first, ok := acceptLane(l, true)
 	if !ok {
@@ -120,7 +120,8 @@ func (s *Store) serveLane(l *timeoutConn, name stripeKey) {
 	}
 }
 
-// acceptLane responds to a request to use l as a lane. It refuses the request if yes is false.
+// acceptLane responds to a request to use l as one lane of a striped stream. The "yes" parameter says whether to
+// accept.
 func acceptLane(l *timeoutConn, yes bool) (stripe.Lane, bool) {
 	lane, ok := l.ReadWriteCloser.(stripe.Lane)
 	if !ok || !yes {

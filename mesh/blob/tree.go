@@ -127,8 +127,8 @@ func subtree(b []byte, chunk uint64) guts.Node {
 	return guts.ParentNode(left, right, &guts.IV, 0)
 }
 
-// padded handles inputs shorter than simdBytes for subtree. It is a separate, non-inlined function because its large
-// frame would force a stack growth in every new goroutine that hashes a small blob.
+// The padded function hashes inputs shorter than simdBytes on behalf of the subtree function. It is separate and not
+// inlined, because its large frame would force a stack growth in every new goroutine that hashes a small blob.
 //
 //go:noinline
 func padded(b []byte, chunk uint64) guts.Node {

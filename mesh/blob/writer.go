@@ -72,7 +72,7 @@ func (d *blobWriter) reserve(n int64) error {
 	return nil
 }
 
-// add hashes and writes the next group of a Put.
+// add hashes b, the next 1 MiB group of the blob that Store.Put is storing, and writes it out.
 func (d *blobWriter) add(b []byte) error {
 	if d.written+int64(len(b)) > d.s.cfg.MaxBlob {
 		return errTooLarge(d.s.cfg.MaxBlob)
@@ -112,13 +112,13 @@ func (d *blobWriter) readAt(b []byte, off int64) error {
 	return err
 }
 
-// name returns the hash of all data passed to add.
+// name returns the blob's name: the hash of all data passed to the add method.
 func (d *blobWriter) name() record.Ref {
 	ref, _ := d.tree.sum()
 	return ref
 }
 
-// finish publishes a blob that was written with add.
+// finish publishes a blob that was written with the add method.
 func (d *blobWriter) finish(ref record.Ref) error {
 	_, leaves := d.tree.sum()
 	return d.publish(ref, leaves)

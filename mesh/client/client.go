@@ -212,8 +212,8 @@ func (c *Client) Keepers(ctx context.Context) iter.Seq2[wire.KeeperInfo, error] 
 	return wire.AskStream(ctx, c.keepers, wire.Quorum, wire.QuorumRequest{})
 }
 
-// SeatKeeper adds a keeper listed in the mesh file to the quorum or, if remove is true, removes it. The request is
-// signed with by, which must be a keeper's key.
+// SeatKeeper adds a keeper listed in the mesh file to the quorum or, if remove is true, removes it. The "by" key
+// signs the request and must belong to a keeper.
 func (c *Client) SeatKeeper(ctx context.Context, by crypto.Signer, id record.NodeID, remove bool) error {
 	s, err := record.Sign(by, wire.MembershipChange{
 		Mesh: c.mesh.Ref(), Keeper: id, Remove: remove, At: record.At(c.now()),
@@ -230,7 +230,8 @@ func (c *Client) Balance(ctx context.Context, of record.NodeID) (wire.BalanceRep
 	return c.BalanceAt(ctx, of, 0)
 }
 
-// BalanceAt returns an account's balance when the ledger had size entries. Zero means now.
+// BalanceAt returns an account's balance at an earlier ledger size, counted in entries. A size of zero means the
+// current balance.
 func (c *Client) BalanceAt(ctx context.Context, of record.NodeID, size uint64) (wire.BalanceReply, error) {
 	return wire.Ask(ctx, c.keepers, wire.Balance, wire.BalanceRequest{Of: of, At: size})
 }
@@ -278,8 +279,8 @@ func (c *Client) Body(ctx context.Context, j record.Job) (record.Body, error) {
 	return body, nil
 }
 
-// Read writes a blob's content to w, starting at offset from, and verifies it against its hash. If progress is not
-// nil, it is called with the number of bytes received so far.
+// Read writes a blob's content to w, starting at the byte offset "from", and verifies the content against its hash.
+// If progress is not nil, it is called with the number of bytes received so far.
 func (c *Client) Read(ctx context.Context, b record.Blob, from uint64, w io.Writer, progress func(int64)) error {
 	if b.Size == 0 || from >= b.Size {
 		return nil
@@ -306,7 +307,7 @@ func (c *Client) Read(ctx context.Context, b record.Blob, from uint64, w io.Writ
 	return err
 }
 
-const maxManifest = 16 << 20 // bytes, sealed
+const maxManifest = 16 << 20 // maximum size of a sealed manifest in bytes
 
 // blobError converts an error from package blob to a wire.Error with a code that callers can branch on.
 func blobError(what string, err error) error {

@@ -75,8 +75,8 @@ func (c *Client) Backup(ctx context.Context, id record.NodeID, dir string) (wire
 	return wire.Call(ctx, c.endpoint, id, wire.Backup, wire.BackupRequest{Dir: dir})
 }
 
-// ReadLog calls each for every ledger entry in order, and then verifies that exactly these entries hash to a tree
-// head signed by the keepers. If it returns an error, the caller must discard all entries it was given.
+// ReadLog runs the callback for every ledger entry in order, and then verifies that exactly these entries hash to a
+// tree head signed by the keepers. If ReadLog returns an error, the caller must discard all entries it was given.
 func (c *Client) ReadLog(
 	ctx context.Context, each func(row wire.Row, e record.Signed[record.Entry], size uint64),
 ) (tree.Head, error) {

@@ -55,9 +55,10 @@ type Request struct {
 	Auditors []record.NodeID
 	// Delegates lists standby gateways that may take over the job, on the same terms, if its gateway fails.
 	Delegates []record.NodeID
-	// Secrets are files that the module sees under /run/secrets, by name. They are encrypted for Holder, which must
-	// be the key of Needs.Node, so only that node can read them. The node must be chosen in advance: otherwise the
-	// tenant would have to be online after the auction, or the gateway would have to know the secrets.
+	// Secrets are files that the module sees under /run/secrets, by name. They are encrypted for the Holder field,
+	// which must be the key of the node in Needs.Node, so only that node can read them. The node must be chosen in
+	// advance: otherwise the tenant would have to be online after the auction, or the gateway would have to know the
+	// secrets.
 	Secrets map[string][]byte
 	Holder  record.PublicKey
 	// Progress, if not nil, is called with byte counts, first for the "read" phase and then for the "upload" phase.
@@ -233,7 +234,7 @@ func (c *Client) sealSecrets(body *record.Body, r Request) error {
 
 // terms returns the job's terms with defaults applied.
 func (c *Client) terms(r Request, body record.Ref) record.Job {
-	if r.Pool { // pool messages are relayed by the gateway, so its nodes should be near it
+	if r.Pool { // The gateway relays messages between a pool's tasks, so their nodes should be near the gateway.
 		r.Retries, r.Preemptions, r.Needs.Near = 0, 0, c.Gateway()
 	}
 	shards := max(r.Shards, 1)

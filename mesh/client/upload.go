@@ -72,7 +72,7 @@ func (u *uploader) lend(src blob.Source) (record.Blob, error) {
 	return b, err
 }
 
-// file adds the content that open yields as a blob, without loading it into memory.
+// The file method adds the content from the open callback as a blob, without loading it into memory.
 func (u *uploader) file(open func() (io.ReadCloser, error)) (record.Blob, error) {
 	if src, ok := fileSource(open); ok && u.lends(src) {
 		return u.lend(src)

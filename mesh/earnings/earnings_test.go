@@ -37,7 +37,8 @@ func TestWeeklyPatternIsForecastAcrossDST(t *testing.T) {
 		*f.Past != (Backtest{Paid: 150_000}) {
 		t.Errorf("%+v, %+v", f, f.Past)
 	}
-	// The backtest must not see the week that it forecasts, so a week without the usual sale is a full miss.
+	// The backtest must not see the week that it forecasts. It therefore predicts the usual sale even for a week that
+	// had none.
 	if f := Predict(list[:3], since, now, zone); f.Past.Forecast.Week != 150_000 || f.Past.Naive != f.Past.Forecast {
 		t.Errorf("%+v", f.Past)
 	}
@@ -62,7 +63,7 @@ func TestReplay(t *testing.T) {
 		sale(rival, monday.Add(12*time.Hour+time.Minute)),
 	}
 	for text, want := range map[string]record.Amount{
-		// wins the first rival sale at the rival's ask, and is busy for the second
+		// With this floor the seller wins the rival's first sale at the rival's ask, and is busy during the second.
 		`floor: "0.10"`:                         150_000 + 100_000,
 		`floor: "0.25"`:                         150_000,
 		`floor: "0.31"`:                         0,

@@ -50,8 +50,8 @@ func (s Seller) Replay(mesh []sales.Sale, p record.Params) (won []sales.Sale) {
 		return cmp.Compare(a.From, b.From)
 	}) {
 		s.adjustPrice(&demand, busyTo, sale.From)
-		// Skip sales while the seller is busy, except its own, which really did overlap. Also skip free and reserved
-		// work, which had no auction.
+		// Skip sales that start while the seller is busy, except the seller's own sales, which really did overlap.
+		// Also skip free and reserved work, which had no auction.
 		if sale.From < busyTo && sale.Node != s.Node || sale.Work == 0 || sale.Rate == 0 || sale.Terms == nil ||
 			s.Policy.Admit(sale.Tenant, *sale.Terms, sale.From) != nil {
 			continue
@@ -82,7 +82,8 @@ func (s Seller) adjustPrice(d *policy.Demand, busyTo, now record.Millis) {
 
 func (s Seller) bid(sale sales.Sale, ask record.Amount, p record.Params) (sales.Sale, bool) {
 	now, t := sale.From, market.Task{Job: sale.Job, Terms: *sale.Terms, Work: sale.Work}
-	t.Terms.Needs.Reliability, t.Terms.MaxTotal = 0, math.MaxUint64 // the original sale already satisfied both
+	// The original sale already satisfied the reliability and budget limits, so both are cleared.
+	t.Terms.Needs.Reliability, t.Terms.MaxTotal = 0, math.MaxUint64
 	me := market.Candidate{ID: s.Node,
 		Advert: record.Advert{Expires: now + 1, Ask: ask, Region: s.Policy.Region, Device: s.Device,
 			Slots: 1, Free: 1, Windows: s.Policy.Open(now, now+24*hour), Tiers: s.Policy.Sells()}}

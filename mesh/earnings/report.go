@@ -42,8 +42,8 @@ func Since(now time.Time, days int) record.Millis {
 	return record.At(now) - max(Lookback, record.Millis(days)*24*hour) - 2*hour
 }
 
-// Summarize reports on the given number of days up to now, in now's time zone. lines is nil for a remote node, whose
-// history is not available.
+// Summarize reports on the given number of days up to now, in the time zone of the "now" parameter. The history lines
+// are nil for a remote node, whose history is not available.
 func Summarize(list []sales.Sale, lines []history.Line, now time.Time, days int) Report {
 	local := func(at record.Millis) time.Time { return at.Time().In(now.Location()) }
 	dayOf := func(s sales.Sale) string { return local(s.From).Format(time.DateOnly) }

@@ -48,7 +48,7 @@ type Bid struct {
 	Paid        record.Amount `json:"paid_ucr_per_gpu_hour"`
 }
 
-// An Out is a node that was not asked to bid, with the reason.
+// An Out is an excluded node, one that was not asked to bid, together with the reason.
 type Out struct {
 	Node   record.NodeID `json:"node"`
 	Device record.Device `json:"device"`
@@ -192,7 +192,7 @@ func (s *timeline) addLease(e entry) {
 	l := e.Lease.Value
 	how := fmt.Sprintf("at %v cr per GPU-hour", l.Rate)
 	if r, known := s.rounds[l.Bid.Ref()]; known {
-		// the lease reaches the log after the auction, so prefer the auction's time
+		// The lease reaches the log only after the auction, so prefer the auction's time.
 		e.time = min(e.time, max(r.Time, s.waiting[l.Shard]))
 		switch n := len(r.Round.Bids); {
 		case r.Round.Own:

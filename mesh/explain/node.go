@@ -45,16 +45,16 @@ type Opportunity struct {
 	device record.Device
 }
 
-// A Floor estimates the extra earnings from a lower ask, assuming that the node was free each time. Auctions that it
-// already won would pay the same, because a winner's ask does not set its price.
+// A Floor estimates the extra earnings from a lower ask, assuming that the node was free for every auction. Auctions
+// that the node already won would pay the same, because a winner's ask does not set the price.
 type Floor struct {
 	Floor    record.Amount `json:"floor_ucr"`
 	Auctions int           `json:"more_auctions"`
 	Earned   record.Amount `json:"more_earned_ucr"`
 }
 
-// OfNode explains a node's market results since the given time. own is the offer reported by the node itself, or nil
-// if the node cannot be queried.
+// OfNode explains a node's market results since the given time. The "own" parameter is the offer reported by the node
+// itself, or nil if the node cannot be queried.
 func OfNode(
 	ctx context.Context, c *client.Client, id record.NodeID, own *wire.Offer, since record.Millis,
 ) (Node, error) {
@@ -116,7 +116,7 @@ func opportunityIn(r auction.Record, id record.NodeID) Opportunity {
 	return x
 }
 
-// estimateMissed fills in Missed for each lost auction and computes the floors.
+// estimateMissed fills in the Missed field of each lost auction, and estimates the earnings at lower floor prices.
 func (n *Node) estimateMissed(ctx context.Context, c *client.Client, since record.Millis) error {
 	var lost []*Opportunity
 	for i, x := range n.Chances {

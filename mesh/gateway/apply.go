@@ -36,7 +36,8 @@ func (g *Gateway) apply(e entry) {
 	mine := j.logged.supervisor == g.log.self
 	switch {
 	case e.Job != nil && mine && !e.own, e.Adopt != nil && mine:
-		_ = g.loadBodyLocked(j) // startLocked retries, and reports a body that stays missing
+		// The error is ignored: startLocked retries the load, and reports a body that is still missing.
+		_ = g.loadBodyLocked(j)
 	case e.Lease != nil:
 		g.jobs.beginLease(j, e)
 		if mine {
@@ -52,7 +53,7 @@ func (g *Gateway) apply(e entry) {
 		}
 	case e.Cut != nil:
 		g.market.observe(g.jobs.endLease(e.Cut.Lease), e)
-	// the runs of an unstarted job are stopped when the gateway reattaches to them
+	// If this process has not started the job yet, its runs are stopped later, when the gateway reattaches to them.
 	case e.Cancel != nil && j.stage != unstarted:
 		for _, l := range j.runningLocked() {
 			g.halt(l)
@@ -131,7 +132,8 @@ func (g *Gateway) applyToJobLocked(j *job, e entry, now record.Millis) bool {
 			lost.Kind = wire.Preempted
 		}
 		j.feed.record(now, lost)
-	// Trust Detail only in this gateway's own entries: a tenant could point it at another job's cause.
+	// Trust the Detail field only in this gateway's own entries. A tenant could otherwise make it refer to another
+	// job's failure cause.
 	case e.Close != nil && j.failure.cause == nil && e.by == g.log.self:
 		j.failure.cause = g.readCause(e.Close.Detail)
 	}

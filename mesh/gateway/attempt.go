@@ -60,9 +60,9 @@ func (a *attempt) taskLocked() (_ plan.Task, running bool) {
 	return t, t.Phase == plan.Leased && t.Lease == a.lease.Ref()
 }
 
-// resumeLocked reattaches to a lease that is in the ledger but has no attempt in this process. It cuts the lease
-// instead if another gateway signed it, since the receipt would not count, or if the job's body is missing, since the
-// receipt could not be verified.
+// resumeLocked reattaches to a lease that is in the ledger but has no attempt in this process. In two cases it cuts
+// the lease (ends it without a receipt) instead: if another gateway signed the lease, because the receipt would not
+// count, and if the job's body is missing, because the receipt could not be verified.
 func (g *Gateway) resumeLocked(j *job, lease record.Signed[record.Lease]) {
 	a := j.newAttemptLocked(lease, g.now())
 	a.resumed, a.begin, a.lastEvent = true, j.state.Tasks[lease.Value.Shard].Since-maxClockSkew,
@@ -100,7 +100,7 @@ func (g *Gateway) runAttempt(ctx context.Context, a *attempt) error {
 			return nil
 		}
 	}
-	// log the lease anyway, so that the failure counts as an attempt
+	// Write the lease to the ledger even though the run failed, so that the failure counts as an attempt.
 	if _, running := a.task(); a.unlogged && !running {
 		if err := g.logLease(ctx, a); err != nil {
 			return err
@@ -131,7 +131,8 @@ func (g *Gateway) endAttempt(ctx context.Context, a *attempt, err error) {
 		g.cfg.Log.Warn("task", "job", j.ref.JobID(), "shard", shard, "node", a.provider().Short(), "err", err)
 		j.failure.lastLoss = fmt.Sprintf("%.*s", maxText, err)
 		if j.state.Tasks[shard].Phase == plan.Leased {
-			g.backOffLocked(j, err) // the lease could not be cut either, so wait before retrying
+			// The entry that ends the lease could not be written either, so wait before retrying.
+			g.backOffLocked(j, err)
 		}
 	}
 	g.scheduleLocked(j)
@@ -237,7 +238,7 @@ func (g *Gateway) streamEvents(ctx context.Context, a *attempt, req wire.StartRe
 		if by := record.Millis(a.preemptDeadline.Load()); by != 0 && g.now() > by+record.Span(providerTimeout) {
 			return e, wire.Refuse(wire.Internal, "the provider did not stop a preempted run")
 		}
-		// repeat the Stop RPC, which may have arrived before Start
+		// Repeat the Stop RPC, because the first one may have reached the provider before the Start RPC.
 		if a.job.stopping() && time.Since(stopped) > time.Second {
 			stopped = time.Now()
 			g.halt(req.Lease)

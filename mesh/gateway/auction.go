@@ -47,12 +47,13 @@ func (g *Gateway) auction(ctx context.Context, r round) {
 // A round is the state of one auction round.
 type round struct {
 	market.Step
-	begin   record.Millis
-	bids    map[bidKey]record.Signed[record.Bid]
-	beacon  record.Ref
-	offered record.Amount // the job's price limit; its tasks' limit is lower while a tenant-owned node could run them
-	own     bool          // the step comes from a market.Claim on owned or reserved nodes
-	pool    bool          // the step comes from Book.Assemble, for a pool job
+	begin  record.Millis
+	bids   map[bidKey]record.Signed[record.Bid]
+	beacon record.Ref
+	// This is the job's own price limit. A task's limit is lower while one of the tenant's nodes could run the task.
+	offered record.Amount
+	own     bool // the step comes from a market.Claim on owned or reserved nodes
+	pool    bool // the step comes from Book.Assemble, for a pool job
 }
 
 type bidKey struct {
@@ -80,7 +81,7 @@ func (g *Gateway) solicit(ctx context.Context, j *job, s round) map[bidKey]recor
 			r, err := wire.Call(ctx, g.cfg.Open, id, rpc, wire.Solicitation{Job: j.signed, N: uint32(perNode)})
 			mu.Lock()
 			defer mu.Unlock()
-			// Invalid comes from an older node without the Claim RPC
+			// An older node that lacks the Claim RPC replies with wire.Invalid.
 			if (s.own || s.pool) && (wire.Is(err, wire.Denied) || wire.Is(err, wire.Invalid)) {
 				j.refusedBy(id)
 			} else if wire.Is(err, wire.Denied) {

@@ -17,7 +17,7 @@ const (
 
 // sample starts a background audit of a settled task, if the task is eligible for one.
 func (g *Gateway) sample(a *attempt, r record.Signed[record.Receipt]) {
-	// a replay needs a transcript, and secrets cannot be shared with an auditor
+	// A replay needs a transcript, and secrets cannot be shared with an auditor.
 	if !a.body.Record || a.body.Secrets != nil {
 		return
 	}
@@ -37,7 +37,8 @@ func (g *Gateway) sample(a *attempt, r record.Signed[record.Receipt]) {
 func (g *Gateway) audit(ctx context.Context, a *attempt, r record.Signed[record.Receipt]) error {
 	ctx, cancel := context.WithTimeout(ctx, auditTimeout)
 	defer cancel()
-	// the settlement is already in the ledger, so the provider cannot adapt to the draw
+	// The settlement is already in the ledger, so the provider cannot change its receipt after seeing the random
+	// draw.
 	beacon, err := g.drawBeacon(ctx, r.Ref())
 	if err != nil {
 		return err

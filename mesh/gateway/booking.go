@@ -57,7 +57,7 @@ func (t *bookingTable) list() []*booking {
 	return slices.Collect(maps.Values(t.all))
 }
 
-// forEachActive calls f, with the lock held, for each reservation whose window contains now.
+// forEachActive calls f, with the lock held, for each reservation that is active at the given time.
 func (t *bookingTable) forEachActive(now record.Millis, f func(*booking)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -60,7 +60,8 @@ func (v *fakeProvider) fraudulentStart(
 	}
 }
 
-// However the cheapest provider cheats, it is not paid, and the job finishes on the honest provider.
+// The cheapest provider cheats in various ways. In every case it is not paid, and the job finishes on the honest
+// provider.
 func TestDishonestProviderIsNotPaid(t *testing.T) {
 	lostBlob := record.Blob{Ref: record.Ref{8}, Size: 5}
 	for name, s := range map[string]fraud{

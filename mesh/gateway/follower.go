@@ -23,8 +23,8 @@ type entry struct {
 	own   bool // applied directly from this process's write, not read from the ledger
 }
 
-// A follower passes every ledger entry to apply exactly once, in order and one at a time. Entries that it writes
-// itself are applied without being read back.
+// A follower passes every ledger entry to its apply callback exactly once, in order and one at a time. Entries that
+// the follower writes itself are applied without being read back.
 type follower struct {
 	self    record.NodeID
 	keepers *wire.Keepers
@@ -34,14 +34,15 @@ type follower struct {
 	mu         sync.Mutex
 	next       uint64           // index of the next entry to apply
 	outOfOrder map[uint64]entry // entries received out of order, waiting for their predecessors
-	advanced   chan struct{}    // closed and replaced when next grows
+	advanced   chan struct{}    // closed and replaced each time an entry is applied
 }
 
 const (
 	// gapTimeout is how long a writer waits for the entries that precede its own before it fetches them.
 	gapTimeout = 5 * time.Millisecond
-	// maxEcho is how many consecutive entries of its own the follower reads before it pauses for a second. A gateway
-	// that writes this often notices other authors' entries anyway, as gaps in the indexes of its writes.
+	// maxEcho is how many of this gateway's own entries the follower reads in a row before it pauses reading for a
+	// second. A gateway that writes so frequently still notices other authors' entries, because they leave gaps in
+	// the indexes of its own writes.
 	maxEcho = 8
 )
 
@@ -92,7 +93,7 @@ func (f *follower) follow(ctx context.Context) {
 	}
 }
 
-// sync applies every entry that the keepers have acknowledged so far, to any author.
+// sync applies every entry that the keepers have acknowledged so far, whichever author wrote it.
 func (f *follower) sync(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -145,8 +146,9 @@ func (f *follower) append(ctx context.Context, list ...record.Entry) (last autho
 	return last, f.await(ctx, last.Index)
 }
 
-// write is like append but retries while the keepers are unreachable or out of disk space, because finished work must
-// be paid. After a rejection it syncs, to apply any entry that may have caused the rejection.
+// write is like the append method, but retries while the keepers are unreachable or out of disk space, because
+// finished work must be paid. After a rejection it catches up with the ledger, to apply any entry that may have
+// caused the rejection.
 func (f *follower) write(ctx context.Context, list ...record.Entry) error {
 	retryable := func(err error) bool {
 		return isUnavailable(err) || wire.Is(err, wire.Internal) || wire.IsDiskFull(err)

@@ -131,8 +131,8 @@ func (g *Gateway) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Book, g.book)
 }
 
-// Owner returns the tenant of a job, for use as wire.Mux.Owner. Any peer can trigger this lookup, so it reads only
-// the first ledger entry of a job that is not in memory.
+// Owner returns the tenant of a job, for use as wire.Mux.Owner. Any peer can trigger this lookup, so it must be
+// cheap: for a job that is not in memory, it reads only the job's first ledger entry.
 func (g *Gateway) Owner(ctx context.Context, ref record.Ref) (record.NodeID, error) {
 	if err := g.awaitReady(ctx); err != nil {
 		return record.NodeID{}, err

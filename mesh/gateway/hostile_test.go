@@ -34,7 +34,7 @@ type testMesh struct {
 	clockOffset atomic.Int64 // offset added to the gateway's clock, in nanoseconds
 }
 
-// A dialer is a wire.Opener that connects as node id over in-memory pipes.
+// A dialer is a wire.Opener that connects over in-memory pipes, using its id field as the caller's node ID.
 type dialer struct {
 	*testMesh
 	id record.NodeID
@@ -107,8 +107,8 @@ func (c *testMesh) append(e record.Entry) {
 	}
 }
 
-// A fakeProvider bids at the price ask. Its tamper function modifies otherwise honest receipts. Its optional hook is
-// called before each bid and each run.
+// A fakeProvider bids the price in its ask field. Its tamper function modifies otherwise honest receipts. Its
+// optional hook is called before each bid and each run.
 type fakeProvider struct {
 	*testMesh
 	mux    *wire.Mux
@@ -383,8 +383,8 @@ func TestCancelDuringAuction(t *testing.T) {
 	}
 }
 
-// cancellingProvider returns a provider that, on Start, calls first, cancels the job as the tenant, and then blocks
-// until it receives a Stop.
+// cancellingProvider returns a provider that handles the Start RPC by running the "first" callback, cancelling the
+// job as the tenant, and then blocking until it receives a Stop RPC.
 func (c *testMesh) cancellingProvider(q wire.JobRequest, first func()) *fakeProvider {
 	v := &fakeProvider{ask: 1000, tamper: func(r *record.Receipt) { r.End = record.Cancelled }}
 	v.hook = func(rpc string, _ int64) error {

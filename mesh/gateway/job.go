@@ -36,7 +36,7 @@ type ledgerInfo struct {
 	created, ended record.Millis // ledger time
 	supervisor     record.NodeID
 	ours           bool   // this gateway is or was the supervisor
-	delegation     uint64 // index of the entry that made this gateway a standby; zero if there is none
+	delegation     uint64 // index of the ledger entry that made this gateway the job's standby; zero if there is none
 }
 
 type stage uint8

@@ -174,7 +174,8 @@ func TestEvictedJobIsNotRestarted(t *testing.T) {
 			t.Errorf("cancelled: %v", err)
 		}
 	}
-	c.clockOffset.Store(int64(365 * 24 * time.Hour)) // by then a new job with these terms would be rejected as expired
+	// A year later, a new job with these terms would be rejected as expired.
+	c.clockOffset.Store(int64(365 * 24 * time.Hour))
 	if a, err := g.submit(t.Context(), wire.Caller{ID: c.tenant.ID()}, q); err != nil || !a.Known {
 		t.Errorf("sent again after a year: %+v, %v", a, err)
 	}

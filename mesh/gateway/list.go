@@ -15,7 +15,8 @@ func (g *Gateway) list(ctx context.Context, c wire.Caller, q wire.JobsRequest, s
 	if err := g.awaitReady(ctx); err != nil {
 		return err
 	}
-	// best effort: lets a tenant see its latest entries; if the keepers are down, serve the known state
+	// Catch up with the ledger, so that a tenant sees its latest entries. If the keepers are down, serve the known
+	// state.
 	_ = g.log.sync(ctx)
 	left := cmp.Or(q.Limit, 1000)
 	show := func(ref record.Ref) error {
@@ -57,8 +58,9 @@ func (g *Gateway) list(ctx context.Context, c wire.Caller, q wire.JobsRequest, s
 
 const listPage = 32
 
-// jobEntries reads one page of a tenant's Job entries below index before, or the newest page if before is zero. It
-// drains the stream first, because an unread reply would block the keeper, which list queries again for each job.
+// jobEntries reads one page of a tenant's Job entries with an index below the "before" parameter, or the newest page
+// if that is zero. It reads the whole page before returning: the caller queries the keeper again for each job, and an
+// unread reply would block the keeper.
 func (g *Gateway) jobEntries(ctx context.Context, tenant record.NodeID, before uint64) (page []entry, _ error) {
 	for e, err := range g.log.query(ctx, wire.QueryRequest{
 		Account: tenant, Kind: record.TypeJob, Reverse: true, Size: before, Limit: listPage,

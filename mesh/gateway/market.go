@@ -26,7 +26,7 @@ type exchange struct {
 	verdicts   []entry                  // upheld challenges whose provider has not been looked up yet
 	audited    map[record.NodeID]uint32 // audits per provider since the gateway started
 	owners     account.Owners
-	entries    uint64 // ledger size that book and owners reflect
+	entries    uint64 // number of ledger entries applied to the order book and the node owners
 	runHistory map[program]market.RunHistory
 	leaseTime  record.Millis // moving average of lease durations
 }
@@ -70,8 +70,8 @@ func (x *exchange) quote(now record.Millis, terms record.Job) (q market.Quote) {
 
 func (x *exchange) drop(job record.Ref) { x.withBook(func(b *market.Book) { b.Drop(job) }) }
 
-// observe reports lease starts and ends to the book. Callers report another gateway's lease only once it has ended,
-// because a lease whose gateway has failed never ends and would occupy a slot forever.
+// observe reports lease starts and ends to the order book. Callers report another gateway's lease only after it has
+// ended: if that gateway failed, the lease would never end and would occupy a slot forever.
 func (x *exchange) observe(list ...entry) {
 	x.mu.Lock()
 	defer x.mu.Unlock()

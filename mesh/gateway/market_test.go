@@ -24,11 +24,13 @@ func TestPenaltyIsInverseOfAuditRate(t *testing.T) {
 	}
 }
 
-// A verdict counts once against a provider, even if a keeper misbehaves while its lease is looked up.
+// A dispute verdict counts against a provider exactly once, even if a keeper misbehaves while the gateway looks up
+// the disputed lease.
 func TestVerdictCountsOnce(t *testing.T) {
 	c := newTestMesh(t)
 	key, provider := c.gateway.cfg.Key, newKey(t)
-	fake := &testMesh{t: t, mesh: c.mesh} // a fake keeper; the real one is still needed by the first gateway
+	// This keeper is a fake. The real keeper is left alone, because the first gateway still needs it.
+	fake := &testMesh{t: t, mesh: c.mesh}
 	cfg := c.gateway.cfg
 	cfg.Open = dialer{fake, key.ID()}
 	cfg.Author = author.New(key, cfg.Open, c.mesh)

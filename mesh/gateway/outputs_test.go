@@ -13,7 +13,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A fillableStore returns blob.ErrFull while full is set. Blobs that it refused can be fetched later.
+// A fillableStore returns blob.ErrFull while its "full" flag is set. Blobs that it refused can be fetched later.
 type fillableStore struct {
 	*blob.Store
 	mu      sync.Mutex

@@ -45,11 +45,11 @@ func (g *Gateway) pay(a *attempt, e wire.LeaseEvent) {
 	g.sendVoucher(a.provider(), signed)
 	a.job.mu.Lock()
 	defer a.job.mu.Unlock()
-	// Do not post for a run that has a snapshot. If the run is lost, paySaved pays for the saved work only, and the
-	// rest goes to the provider that redoes it.
+	// Do not post vouchers to the ledger for a run that has a snapshot. If such a run is lost, paySaved pays only for
+	// the work in the snapshot, and later work is paid to the provider that redoes it.
 	if more && now-p.posted >= postEvery && a.snapshotLocked() == nil {
 		p.posted = now
-		// the write fails harmlessly if the run has ended
+		// The ledger write fails harmlessly if the run has already ended.
 		g.work.Go(func(ctx context.Context) { _ = g.postVoucher(ctx, a, signed) })
 	}
 }
@@ -103,7 +103,7 @@ func (g *Gateway) sendVoucher(to record.NodeID, v record.Signed[record.Voucher])
 }
 
 // updatePaused records whether a run is paused for lack of funds. A paused run is topped up with a share of the
-// escrow's unreserved funds, such as those that the tenant has added.
+// escrow's unreserved funds, for example credits that the tenant has added since.
 func (g *Gateway) updatePaused(a *attempt, paused bool) {
 	j, l := a.job, a.lease.Value
 	j.mu.Lock()
@@ -149,7 +149,7 @@ func (g *Gateway) settle(ctx context.Context, a *attempt, end wire.LeaseEvent) e
 			g.sample(a, r)
 			return nil
 		}
-		// retry only if the provider posted a higher voucher in the meantime
+		// Retry only if the provider has posted a higher voucher in the meantime.
 		if after, _ := a.task(); after.Vouched <= before.Vouched {
 			return err
 		}
@@ -183,8 +183,8 @@ func (g *Gateway) postReceipt(ctx context.Context, a *attempt, r record.Signed[r
 	})...)
 }
 
-// paySaved pays the provider of a lost run for the work saved in its last snapshot. Later work is not paid, because
-// another provider is paid to redo it.
+// paySaved pays the provider of a lost run for the work saved in the run's last snapshot. Later work is not paid,
+// because another provider is paid to redo it.
 func (g *Gateway) paySaved(ctx context.Context, a *attempt) error {
 	j, l := a.job, a.lease.Value
 	j.mu.Lock()

@@ -60,7 +60,7 @@ func (g *Gateway) placeLocked(j *job, tasks []market.Task, now record.Millis) {
 	defer g.market.wake()
 	refused := func(id record.NodeID) bool { return slices.Contains(j.placement.refused, id) }
 	h := market.Holding{Overflow: j.body.Overflow, Reserved: g.bookings.heldBy(j.signed.By(), now)}
-	// the task may have just been preempted because the reservation is ending
+	// Keep a retried task off nodes whose reservation is ending: it may have just been preempted for that reason.
 	if len(tasks) > 0 && tasks[0].Attempt > 1 {
 		h.Reserved = slices.DeleteFunc(h.Reserved, func(id record.NodeID) bool {
 			return g.bookings.heldUntil(id, now)-now <= closingNotice

@@ -21,8 +21,8 @@ func checkPool(t record.Job, body record.Body) error {
 	return nil
 }
 
-// assembleLocked gang-schedules a pool job. A pool is placed only once, so a task left over afterwards aborts the
-// job.
+// assembleLocked gang-schedules a pool job, whose tasks must all start together. A pool is placed only once, so the
+// job is aborted if a task needs a node after that.
 func (g *Gateway) assembleLocked(j *job, tasks []market.Task, now record.Millis) {
 	if len(tasks) == 0 {
 		return
@@ -45,7 +45,7 @@ func (g *Gateway) linkRank(ctx context.Context, a *attempt) {
 	hub, rank := a.job.placement.hub, int(a.lease.Value.Shard)
 	a.job.mu.Unlock()
 	roundTrip := func(reply []byte) (call wire.ServiceReply, err error) {
-		// NotFound means that the provider has not received Start yet
+		// A wire.NotFound error means that the provider has not received the Start RPC yet.
 		for on := true; on; on = wire.Is(err, wire.NotFound) && delay.Sleep(ctx, 20*time.Millisecond) {
 			call, err = wire.Call(ctx, g.cfg.Open, a.provider(), wire.Serve,
 				wire.TaskRequest{Lease: a.lease.Ref(), Data: reply})

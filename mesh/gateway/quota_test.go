@@ -19,7 +19,7 @@ func TestQuota(t *testing.T) {
 		size int64
 		may  bool
 	}{
-		// a repeated blob counts once
+		// A repeated blob counts against the quota only once.
 		{me, 1, 1001, false}, {me, 1, 1 << 62, false}, {me, 1, 600, true}, {me, 1, 600, true},
 		{me, 2, 401, false}, {other, 2, 1000, true}, {me, 2, 400, true}, {me, 3, 1, false}, {me, 4, 0, true},
 	} {

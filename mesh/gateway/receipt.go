@@ -10,7 +10,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// evidence is what the gateway knows first-hand about a run. The run's receipt is checked against it.
+// The evidence type holds what the gateway knows first-hand about a run. The run's receipt is checked against these
+// facts.
 type evidence struct {
 	lease record.Signed[record.Lease]
 	terms record.Job
@@ -76,7 +77,8 @@ func (c evidence) maxWork() record.Work {
 		ms = min(ms, wall+grace)
 	}
 	speed := speedTolerance * max(uint64(c.lease.Value.Bid.Value.Device.Speed), minSpeed)
-	// speed is in thousandths and work in ns: 1 ms at speed 1000 is 1e6 ns
+	// Speed is in thousandths of the reference GPU and work is in nanoseconds, so 1 ms at speed 1000 is 1e6 ns of
+	// work.
 	hi, work := bits.Mul64(ms+clockTolerance, speed*1000)
 	if hi != 0 {
 		return math.MaxUint64

@@ -106,7 +106,7 @@ func (g *Gateway) superviseBookings() {
 				if !abandoned {
 					end.Measured = new(g.measure(ctx, b))
 				}
-				// retry, because the ledger's clock may lag behind this node's
+				// Retry, because the ledger's clock may lag behind this node's.
 				for on := ctx.Err() == nil; on && !b.ended.Load(); on = delay.Sleep(ctx, probeInterval) {
 					_ = g.log.write(ctx, record.Entry{
 						Kind: record.TypeBookingEnd, Idem: idem("end", b.ref), BookingEnd: &end,
@@ -120,8 +120,8 @@ func (g *Gateway) superviseBookings() {
 	}
 }
 
-// advertises reports whether the reserved device has a current advert. During the startup grace period it is assumed
-// to.
+// advertises reports whether the reserved device has a current advert. During the gateway's startup grace period it
+// always reports true.
 func (g *Gateway) advertises(r *booking) (does bool) {
 	g.market.withBook(func(b *market.Book) { does = b.Advertises(g.now(), r.Node, r.Device) })
 	return does || g.now() < g.market.graceUntil

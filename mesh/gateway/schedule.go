@@ -15,7 +15,8 @@ const (
 	// maxQueuedTasks is how many tasks of one job are in the market at a time. Without a limit, all of a job's tasks
 	// would be requeued whenever one ends, which delays other tenants.
 	maxQueuedTasks = 256
-	// maxRefused is how many consecutive ledger rejections a job survives. With backoff they take about 30 seconds.
+	// maxRefused is how many consecutive ledger rejections a job survives. With backoff, that many rejections take
+	// about 30 seconds.
 	maxRefused = 6
 
 	waitNoticeDelay = 2_000  // ms that a task waits before watchers are told why
@@ -25,7 +26,7 @@ const (
 // scheduleAll schedules every supervised job. This picks up expired timers and jobs that were read from the ledger.
 func (g *Gateway) scheduleAll() {
 	jobs := g.jobs.withRole(supervising)
-	// tenant-owned nodes serve jobs in this order
+	// The sort order decides which job gets a tenant's own nodes first.
 	slices.SortFunc(jobs, func(x, y *job) int { return cmp.Compare(x.seen, y.seen) })
 	for _, j := range jobs {
 		j.mu.Lock()
@@ -44,7 +45,8 @@ func (g *Gateway) scheduleLocked(j *job) {
 		return
 	}
 	for _, l := range j.runningLocked() {
-		// the lease predates a restart, or the ledger rejected its settlement or cut
+		// A lease has no attempt if it predates a restart, or if the ledger rejected the entry that would have ended
+		// it.
 		if j.attempts[l.Value.Shard] == nil {
 			g.resumeLocked(j, l)
 		}
@@ -154,8 +156,8 @@ func (g *Gateway) cancel(ctx context.Context, _ wire.Caller, q wire.CancelReques
 	return wire.Ack{}, nil
 }
 
-// preempt gives notice to runs whose window is about to close, and to runs that the market wants to replace with
-// waiting tasks of a higher tier.
+// preempt sends a preemption notice to two kinds of runs: those whose availability window is about to close, and
+// those that the market wants to replace with waiting tasks of a higher tier.
 func (g *Gateway) preempt() {
 	var runs []market.Run
 	attempts := map[record.Ref]*attempt{}
@@ -189,9 +191,9 @@ const (
 	closingMargin = 2_000  // a run must have exited this many ms before its window closes
 )
 
-// timeLeft returns the time until a run's window closes, or a negative value if the run should get no notice. A run
-// without a snapshot gains nothing from stopping early, so it gets notice only at the end of a reservation, where an
-// overrun would count against the node.
+// timeLeft returns the time until a run's availability window closes, or a negative value if the run should get no
+// preemption notice. A run without a snapshot gains nothing from stopping early. Such a run gets notice only when a
+// reservation ends, because overrunning a reservation would count against the node.
 func (g *Gateway) timeLeft(r market.Run) record.Millis {
 	now := g.now()
 	until := g.bookings.heldUntil(r.Node, now)

@@ -64,8 +64,8 @@ func (g *Gateway) acceptSnapshot(a *attempt, s record.Snapshot) (own record.Work
 	switch {
 	case a.from != nil:
 		own -= min(own, a.from.Used.Work)
-	// After a gateway restart, the previous snapshot is either from this lease or the one that the lease resumed
-	// from.
+	// After a gateway restart, the previous snapshot was either produced by this lease or is the snapshot that this
+	// lease resumed from.
 	case a.resumed && was != nil:
 		own -= was.Used.Work
 		if was.lease == a.lease.Ref() {
@@ -111,7 +111,7 @@ func (j *job) resumePointLocked(shard uint32) *record.Snapshot {
 // A savedState is the record of a task's snapshot in the file DIR/JOB/SHARD. The snapshot data is a separate blob.
 type savedState struct {
 	Lease  record.Ref  `cbor:"1,keyasint"`
-	Own    record.Work `cbor:"2,keyasint"` // work done under that lease
+	Own    record.Work `cbor:"2,keyasint"` // work in the snapshot that was done under the lease that produced it
 	Sealed []byte      `cbor:"3,keyasint"` // the record.Snapshot, as the provider sent it
 }
 

@@ -11,14 +11,15 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// storage controls who may download and upload blobs, and tracks each account's storage quota.
+// The storage type controls who may download and upload blobs, and tracks each account's storage quota.
 type storage struct {
 	mu      sync.Mutex
 	readers map[grant]record.Millis // read grants and their expiry times
 	writers map[record.NodeID]record.Millis
 	quotas  map[record.NodeID]*quota
 	pending map[record.Ref]pendingFetch // keyed by manifest hash
-	// maps each job body to the first tenant that submitted it; never pruned, at 32 bytes per job
+	// The bodies map records the first tenant that submitted each job body. It is never pruned, and costs 32 bytes
+	// per job.
 	bodies map[halfHash]halfHash
 }
 
@@ -31,8 +32,8 @@ type grant struct {
 	blob record.Ref
 }
 
-// A quota counts the bytes stored for one account: its uploads and its jobs' inputs and outputs, each blob once. A
-// quota is needed because refunded escrow costs nothing, so payment alone does not limit disk use.
+// A quota counts the bytes stored for one account: its uploads and its jobs' inputs and outputs, each blob once.
+// Payment alone does not limit disk use, because a job whose escrow is refunded costs the tenant nothing.
 type quota struct {
 	bytes int64
 	items map[record.Ref]quotaItem
@@ -122,8 +123,8 @@ func (s *storage) grant(who record.NodeID, until record.Millis, list ...record.B
 	}
 }
 
-// claimBody records the tenant of the first job that references a sealed body as the body's owner. No other party can
-// know the body's hash before that job is in the ledger.
+// claimBody makes the tenant of the first job that references a sealed body the owner of that body. No other party
+// can know the body's hash before that job is in the ledger.
 func (s *storage) claimBody(j record.Signed[record.Job]) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -209,8 +210,8 @@ func (g *Gateway) isReady() bool {
 	return g.awaitReady(ctx) == nil
 }
 
-// MayWrite reports whether a peer may upload blobs. To protect the disk, only providers with a lease from this
-// gateway and tenants with credits may.
+// MayWrite reports whether a peer may upload blobs. To protect the disk, uploads are limited to tenants that have
+// credits and providers that hold a lease from this gateway.
 func (g *Gateway) MayWrite(peer record.NodeID) bool {
 	if !g.isReady() {
 		return false

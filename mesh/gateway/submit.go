@@ -36,7 +36,8 @@ func (g *Gateway) submit(ctx context.Context, _ wire.Caller, q wire.JobRequest) 
 	return wire.Admitted{Job: ref, Entry: at.Index, Known: at.Known}, err
 }
 
-// admitted returns the reply to a resubmission of j, which may be nil. Known is set if the job has started or ended.
+// The admitted function returns the reply to a resubmitted job; j may be nil. The reply's Known field is set if the
+// job has started or ended.
 func admitted(j *job) wire.Admitted {
 	if j == nil {
 		return wire.Admitted{}
@@ -123,7 +124,8 @@ func (g *Gateway) checkBody(body record.Body) error {
 	return nil
 }
 
-// These constants limit a tenant's open jobs and tasks. Refunded escrow costs nothing, so funds alone are no limit.
+// These constants limit a tenant's open jobs and tasks. Funds alone are no limit, because a job whose escrow is
+// refunded costs the tenant nothing.
 const (
 	maxJobs    = 10_000
 	maxWaiting = 100_000 // tasks

@@ -11,7 +11,7 @@ import (
 // A feed delivers a job's events to its watchers. The job's lock guards it.
 type feed struct {
 	events      []wire.JobEvent // history that is replayed to watchers that subscribe later
-	grown       chan struct{}   // closed and replaced whenever events grows
+	grown       chan struct{}   // closed and replaced whenever an event is added to the history
 	subscribers map[*subscriber]bool
 
 	auctionReported, waitingReported bool
@@ -57,14 +57,14 @@ func (f *feed) broadcast(now record.Millis, e wire.JobEvent) {
 	}
 }
 
-// subscribe registers a watcher of a job. The caller must call leave to unsubscribe.
+// subscribe registers a watcher of a job. The caller must call the returned function to unsubscribe.
 func (g *Gateway) subscribe(ctx context.Context, ref record.Ref) (j *job, x *subscriber, leave func(), err error) {
 	if j, err = g.find(ctx, ref); err != nil {
 		return nil, nil, nil, err
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	// this process would never publish events for the job
+	// Reject an open job that this gateway does not supervise, because the watcher would never receive any events.
 	if !j.endedLocked() && (g.jobs.get(ref) != j || j.logged.supervisor != g.log.self) {
 		return nil, nil, nil, wire.Refuse(wire.Unavailable,
 			"the job is being admitted, or another gateway has it; try again")

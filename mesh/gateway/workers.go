@@ -9,7 +9,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// workers is a pool of background goroutines that Run waits for.
+// The workers type is a pool of background goroutines. Gateway.Run waits for them before it returns.
 type workers struct {
 	running sync.WaitGroup
 

@@ -53,8 +53,8 @@ func prune(dir, oldest string) error {
 	return err
 }
 
-// Read returns the lines in dir recorded at or after since, skipping lines torn by a crash. It is safe to call while
-// a node is writing.
+// Read returns the lines in dir recorded at or after the given time, skipping lines torn by a crash. It is safe to
+// call while a node is writing.
 func Read(dir string, since record.Millis) (lines []Line, _ error) {
 	files, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -18,7 +18,8 @@ type Line struct {
 	At record.Millis `json:"at_ms"`
 	Use
 	HandBack *HandBack `json:"hand_back,omitempty"`
-	// Overdue is the hand-back deadline. It is set only in the line in which a hand-back first exceeds it.
+	// Overdue is the time limit for handing the device back to its owner. It is set only in the line in which a
+	// hand-back first exceeds the limit.
 	Overdue record.Millis `json:"overdue_ms,omitempty"`
 	// Hot is the temperature in °C. It is set only in the line in which the device starts to overheat.
 	Hot int `json:"hot_celsius,omitempty"`
@@ -50,8 +51,8 @@ func (u Use) Fill() float64 { return float64(u.Filled) / float64(max(u.Offered, 
 // KWh is the energy in kilowatt-hours.
 func (u Use) KWh() float64 { return float64(u.Energy) / kWh }
 
-// A HandBack records the return of a device from running tasks to its owner. Took runs from when the node detected
-// the reason until it saw that no task was running.
+// A HandBack records the return of a device from running tasks to its owner. The Took field is the time from when the
+// node detected the reason until no task was running.
 type HandBack struct {
 	At   record.Millis `json:"at_ms"`
 	Took record.Millis `json:"took_ms"`
@@ -62,7 +63,7 @@ type HandBack struct {
 const (
 	lineEvery  = 60_000        // ms between lines
 	maxGap     = 10_000        // ms; longer gaps between readings are not counted
-	coolAfter  = 3_600_000     // ms without overheating before it is reported again
+	coolAfter  = 3_600_000     // ms without overheating before overheating is reported again
 	hotCelsius = 90            // threshold if the policy sets no temperature cap
 	kWh        = 3_600_000_000 // millijoules per kWh
 )
@@ -132,7 +133,8 @@ func (r *Recorder) endLineLocked() {
 	r.line = Line{}
 }
 
-// Take returns the lines completed since the last call. If last is set, it also ends and returns the current line.
+// Take returns the lines completed since the previous call. If the "last" parameter is true, it also ends and returns
+// the current line.
 func (r *Recorder) Take(last bool) (lines []Line) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

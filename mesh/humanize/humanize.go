@@ -9,8 +9,7 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Credits renders an amount for people: three decimals, more where they say
-// something.
+// Credits formats an amount with three decimals, or with more if the amount is too small for three.
 func Credits(a record.Amount) string {
 	s := a.String()
 	for strings.HasSuffix(s, "0") && len(s)-strings.IndexByte(s, '.') > 4 {
@@ -19,7 +18,7 @@ func Credits(a record.Amount) string {
 	return s
 }
 
-// Size renders bytes.
+// Size formats a size in bytes with a readable unit.
 func Size(n uint64) string {
 	units := [...]string{"B", "kB", "MB", "GB", "TB", "PB", "EB"}
 	f, i := float64(n), 0
@@ -32,7 +31,7 @@ func Size(n uint64) string {
 	return fmt.Sprintf("%.1f %s", f, units[i])
 }
 
-// Span renders a time that passed.
+// Span formats an elapsed time.
 func Span(ms record.Millis) string {
 	d := ms.Duration()
 	switch {

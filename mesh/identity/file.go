@@ -89,7 +89,8 @@ func parse(path string, b []byte) (Key, error) {
 }
 
 // create writes a new key to a temporary file and hard-links it into place. Readers never see a partial file, and the
-// first of several racing processes wins. With a rename, the last would overwrite a key that others already use.
+// first of several racing processes wins. With a rename, the last process would overwrite a key that the others
+// already use.
 func create(path string) error {
 	k, err := New()
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// cosigned holds the most recent tree heads that witnesses have cosigned, oldest first.
+// The cosigned type holds the most recent tree heads that witnesses have cosigned, oldest first.
 type cosigned struct {
 	mu    sync.Mutex
 	heads []cosignedHead
@@ -24,7 +24,8 @@ type cosignedHead struct {
 	witnesses int // number of witnesses that cosigned the head
 }
 
-// maxCosigned is how many heads are kept. It is enough for witnesses that poll a growing log a second apart.
+// maxCosigned is how many cosigned tree heads are kept. Witnesses poll up to a second apart and so sign different
+// heads of a growing log; this many covers that spread.
 const maxCosigned = 16
 
 // cosign stores a witness's cosignature, provided that the head matches this keeper's log.
@@ -95,7 +96,8 @@ func (k *Keeper) proof(ctx context.Context, index uint64) (tree.Proof, error) {
 	return k.cfg.Quorum.Prove(ctx, index)
 }
 
-// reportFork writes fork evidence against the keepers that signed both head and this keeper's conflicting head.
+// reportFork writes fork evidence against the keepers that signed both the given tree head and this keeper's
+// conflicting one.
 func (k *Keeper) reportFork(ctx context.Context, head tree.Head) error {
 	own, err := k.cfg.Quorum.HeadAt(ctx, head.Size)
 	if err != nil {

@@ -39,7 +39,7 @@ func TestPromiseCoversAppendedEntries(t *testing.T) {
 		}
 		return s.Raw()
 	}
-	// accepted, out of order, duplicate, accepted
+	// The expected results are, in order: accepted, out of order, duplicate, accepted.
 	raws := []record.Raw{deposit(0, 1), deposit(7, 2), deposit(1, 1), deposit(1, 3)}
 	rep, err := k.append(t.Context(), wire.Caller{}, wire.AppendRequest{Entries: raws})
 	if err != nil {

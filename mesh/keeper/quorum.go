@@ -51,7 +51,8 @@ const maxMergeDelay = 60_000
 func (k *Keeper) promise(entries []record.Raw, rep wire.Appended) (record.Raw, error) {
 	p := tree.Promise{Mesh: k.cfg.Mesh.Ref(), Size: rep.Size}
 	for i, r := range rep.Results {
-		// a duplicate may have been logged with another sequence number, and so another hash
+		// Skip duplicates: the original may have been logged with a different sequence number, and so with a
+		// different hash.
 		if r.Err == nil && !r.Known {
 			p.Entries = append(p.Entries, tree.Promised{Entry: sha256.Sum256(entries[i]), Index: r.Index})
 			p.Deadline = max(p.Deadline, r.Time+maxMergeDelay)
@@ -122,8 +123,8 @@ func (k *Keeper) forward(ctx context.Context, leader record.NodeID, q wire.Appen
 	return rep, nil
 }
 
-// watchLeader calls lost when another keeper becomes the leader, because a killed leader never fails the pending RPC.
-// It returns when ctx is cancelled.
+// watchLeader runs the "lost" callback when another keeper becomes the leader, because an RPC to a killed leader
+// hangs instead of failing. It returns when ctx is cancelled.
 func (k *Keeper) watchLeader(ctx context.Context, leader record.NodeID, lost context.CancelCauseFunc) {
 	for ctx.Err() == nil {
 		if id, ok := k.cfg.Quorum.Leader(); ok && id != leader {

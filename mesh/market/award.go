@@ -25,11 +25,11 @@ type Award struct {
 	Cost record.Amount // the bid's score applied to the task's work, in µcredits
 }
 
-// A Loss tells a bidder why it lost.
+// A Loss tells a bidder why its bid lost.
 type Loss struct {
 	ID record.NodeID
-	// WinsAt is the highest ask per device-hour at which this bid would have won, or zero if no positive ask would
-	// have.
+	// WinsAt is the highest ask per device-hour at which this bid would have won, or zero if the bid would have lost
+	// at any positive ask.
 	WinsAt record.Amount
 	Why    Reason // zero means that the bid was outbid
 }
@@ -57,9 +57,9 @@ var ErrMixed = errors.New("all tasks in one auction must belong to the same job 
 // winning bids. Bidding anything but the true cost, withholding devices or posing as several owners therefore gains
 // nothing. The sum is divided exactly among the leases, and no lease's rate is below its ask or above Ceiling.
 //
-// A bid is rejected if the function of does not know its node, if it exceeds the advertised ask or names another
-// device, or if its score exceeds the ceiling. Ties go to the node whose last lease is oldest, then by
-// SHA-256(job‖node‖beacon). Decide returns ErrTie if it needs the beacon and beacon is zero. The result does not
+// A bid is rejected if the lookup callback does not know its node, if the bid exceeds the advertised ask or names
+// another device, or if its score exceeds the ceiling. Ties go to the node whose last lease is oldest, then by
+// SHA-256(job‖node‖beacon). Decide returns ErrTie if it needs the beacon and the beacon is zero. The result does not
 // depend on the order of bids.
 func Decide(
 	tasks []Task, bids []Bid, of func(record.NodeID) Candidate, beacon record.Ref, p record.Params,
@@ -181,9 +181,9 @@ func (a *auction) tied() bool {
 	return false
 }
 
-// rates returns the VCG payment per hour of work for each of the first n ranked bids. An owner's total is split
-// evenly, and the remainder goes to its best-ranked bids. Every score in the total is at least that of any winner, so
-// no rate falls below its bid's ask.
+// rates returns the VCG payment per hour of work for each of the first n ranked bids. An owner's total payment is
+// split evenly among its winning bids, and the remainder goes to the best-ranked ones. The total is a sum of losing
+// scores, each at least as high as any winning score, so no rate falls below its bid's ask.
 func (a *auction) rates(n int) []record.Amount {
 	rates := make([]record.Amount, n)
 	mine := map[record.NodeID][]int{}
@@ -249,7 +249,8 @@ func (a *auction) winsAt(b rankedBid, n int) record.Amount {
 	return level
 }
 
-// highestAsk returns the highest ask for device d whose score, including the penalty q, is at most top.
+// highestAsk returns the highest ask for device d at which the score, including the penalty q, does not exceed the
+// "top" score.
 func highestAsk(d record.Device, top, q record.Amount) record.Amount {
 	if top < q {
 		return 0

@@ -15,7 +15,7 @@ const now record.Millis = 1_800_000_000_000
 
 func id(n int) record.NodeID { return record.NodeID{byte(n), byte(n >> 8), 1} }
 
-// good returns a candidate that is eligible for the task returned by task().
+// The good helper returns a candidate node that is eligible for the default test task.
 func good(n int) Candidate {
 	return Candidate{ID: id(n), RTT: 1, Standing: Reputation{Good: 50 * ppm}, Age: 4 * 3_600_000,
 		Advert: record.Advert{Expires: now + 30_000, Ask: 200_000, Region: "eu-de", Slots: 1, Free: 1,
@@ -228,7 +228,8 @@ func randomNodes(r *rand.Rand) (cs []Candidate) {
 	return cs
 }
 
-// profit returns an owner's profit in µcredits per hour of work: the rates paid minus the true costs given in mine.
+// profit returns an owner's profit in µcredits per hour of work: the rates paid minus the true costs in the "mine"
+// map.
 func profit(res Result, mine map[record.NodeID]record.Amount) (sum int64) {
 	for _, a := range res.Awards {
 		if cost, ok := mine[a.Bid.By]; ok {

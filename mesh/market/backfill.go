@@ -10,8 +10,8 @@ type RunHistory struct {
 	Saves bool          // the task can checkpoint and resume on another node
 }
 
-// After returns the history updated with one more run. Took is a decaying maximum: each shorter run lowers it by at
-// most a tenth.
+// After returns the history updated with one more run. The Took field is a decaying maximum: each shorter run lowers
+// it by at most a tenth.
 func (p RunHistory) After(took record.Millis, speed uint32) RunHistory {
 	p.Took, p.Speed = max(min(took, 1<<40), p.durationAt(speed)*9/10, 1), speed
 	return p
@@ -23,7 +23,7 @@ func (p RunHistory) durationAt(speed uint32) record.Millis {
 	return max(p.Took, record.Millis(min(record.MulDiv(uint64(p.Took), uint64(p.Speed), uint64(max(speed, 1))), 1<<40)))
 }
 
-// work converts Took to the reference-GPU work that the device could have done in that time.
+// work converts the recorded run time to the reference-GPU work that the device could have done in that time.
 func (p RunHistory) work() record.Work {
 	return record.Work(record.MulDiv(uint64(p.Took), 1000*uint64(p.Speed), 1))
 }
@@ -32,8 +32,9 @@ func (p RunHistory) work() record.Work {
 // first snapshot, the preemption notice and an equal amount of useful work.
 const minCheckpointWindow = 180_000
 
-// requiredWindow returns how long a window t needs on a device of the given speed. Reservations and owners' hours are
-// fixed, so a task may run ahead of them only if it finishes or checkpoints in time (EASY backfill).
+// requiredWindow returns the length of the availability window that task t needs on a device of the given speed.
+// Reservations and owners' hours cannot move, so a task may start before them only if it finishes or checkpoints in
+// time (EASY backfill).
 func (t *Task) requiredWindow(speed uint32) record.Millis {
 	need := span(t.work(), t.Terms.Limits.Wall, speed)
 	if t.Past.Took > 0 {

@@ -83,8 +83,8 @@ type lease struct {
 // NewBook returns an empty book with the parameters p.
 //
 // Adverts take time to arrive, so the book does not fail a job for lack of providers during gracePeriod. The period
-// runs from the book's first use, from the end of a process suspension, and, while no node advertises at all, from
-// when the job was enqueued.
+// starts at the book's first use, and again after the process resumes from a suspension. While no node advertises at
+// all, it is counted from when the job was enqueued.
 func NewBook(p record.Params, gracePeriod record.Millis) *Book {
 	return &Book{params: p, gracePeriod: gracePeriod, nodes: map[record.NodeID]*node{}, jobs: map[record.Ref]*queue{},
 		lastServed: map[record.NodeID]uint64{},
@@ -251,7 +251,7 @@ func (b *Book) node(id record.NodeID) *node {
 	return n
 }
 
-// Candidate returns the book's view of a node at now, or the zero Candidate if the node is unknown.
+// Candidate returns the book's view of a node at the given time, or the zero Candidate if the node is unknown.
 func (b *Book) Candidate(now record.Millis, id record.NodeID) Candidate {
 	n := b.nodes[id]
 	if n == nil {
@@ -282,7 +282,8 @@ func (b *Book) candidates(now record.Millis) []Candidate {
 	return all
 }
 
-// census classifies all candidates by whether they can run t. Nodes in declined are permanently ineligible.
+// census classifies all candidates by whether they can run t. Nodes that have declined the job are permanently
+// ineligible.
 func (b *Book) census(now record.Millis, t Task, all []Candidate, declined map[record.NodeID]bool) *census {
 	n := &census{t: t, now: now, p: b.params, counts: map[Reason]int{}, single: map[Reason][]Candidate{}}
 	n.fits = make([]fit, 0, min(len(all), 32))
@@ -331,8 +332,8 @@ type Quote struct {
 	NoMatch   *NoMatchError  // set if no node can ever fit
 }
 
-// Quote simulates an auction for a job with these terms, in which every node bids its advertised ask. work is the
-// estimate per task; zero means DefaultWork. Quote does not modify the book.
+// Quote simulates an auction for a job with these terms, in which every node bids its advertised ask. The work
+// parameter is the estimate per task; zero means DefaultWork. Quote does not modify the book.
 func (b *Book) Quote(now record.Millis, terms record.Job, work record.Work) Quote {
 	t := Task{Terms: terms, Work: work}
 	n := b.census(now, t, b.candidates(now), nil)

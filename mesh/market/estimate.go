@@ -9,9 +9,9 @@ type Estimate struct {
 	Chance uint32        // probability in ppm that a task finishes on its first node
 }
 
-// Estimate predicts how a job would fare from the queue, the nodes' windows and lease, the typical recent lease
-// duration (zero if unknown). If all eligible nodes are busy, the price range runs from the best node's ask to the
-// ceiling.
+// Estimate predicts a job's price, wait and completion probability from the queue and the nodes' availability
+// windows. The lease parameter is the typical duration of recent leases, or zero if that is unknown. If all eligible
+// nodes are busy, the price range runs from the best node's ask to the ceiling.
 func (b *Book) Estimate(now record.Millis, terms record.Job, lease record.Millis) Estimate {
 	t, o := Task{Terms: terms}, Estimate{Quote: b.Quote(now, terms, 0), Wait: -1}
 	var best fit

@@ -13,7 +13,8 @@ import (
 // A Reason says why a candidate cannot run a task. Zero means that it can.
 type Reason uint8
 
-// Reasons for excluding a candidate. Avoided, Busy and Later are transient, so a task waits for them to clear.
+// These are the reasons for excluding a candidate. The reasons Avoided, Busy and Later are transient, so a task waits
+// for them to clear.
 const (
 	Stale        Reason = iota + 1 // the advert has expired
 	WrongNode                      // not the node in Needs.Node
@@ -81,7 +82,7 @@ func unmet(need *record.Needs, tier record.Tier, a *record.Advert, rtt record.Mi
 	return s
 }
 
-// misfits returns every reason why c cannot run t at now.
+// misfits returns every reason why candidate c cannot run task t at the given time.
 func misfits(t *Task, c *Candidate, now record.Millis, p record.Params) reasonSet {
 	s, _ := assess(t, c, now, p)
 	return s
@@ -105,8 +106,8 @@ func assess(t *Task, c *Candidate, now record.Millis, p record.Params) (s reason
 	return s, cost
 }
 
-// free returns how many more tasks c can take. The advertised count lags behind this gateway's recent leases, so it
-// is used only to detect that another gateway or the owner occupies the node.
+// free returns how many more tasks c can take. The node's advertised count of free slots lags behind this gateway's
+// recent leases, so that count is used only to detect that another gateway or the owner occupies the node.
 func (c *Candidate) free() uint32 {
 	if c.Busy >= c.Advert.Slots || c.Busy == 0 && c.Advert.Free == 0 {
 		return 0
@@ -114,13 +115,13 @@ func (c *Candidate) free() uint32 {
 	return c.Advert.Slots - c.Busy
 }
 
-// fitsWindow reports whether a run of length span that starts at now ends inside w, with a margin of 10 % plus 5
-// seconds. The margin allows for estimation error, since work cut off by the end of a window is lost.
+// fitsWindow reports whether a run of the given length that starts now ends inside window w, with a margin of 10 %
+// plus 5 seconds. The margin allows for estimation error, since work cut off by the end of a window is lost.
 func fitsWindow(w record.Window, now, span record.Millis) bool {
 	return w.From <= now && now+span+span/10+5000 <= w.Until
 }
 
-// inRegion reports whether region equals want or is a subregion of it. For example, eu-west is in eu.
+// inRegion reports whether a region is the wanted region or a subregion of it. For example, eu-west is in eu.
 func inRegion(region, want string) bool {
 	if want == "" {
 		return true
@@ -129,7 +130,7 @@ func inRegion(region, want string) bool {
 	return ok && (part == "" || part[0] == '-')
 }
 
-// isModel reports whether the GPU model name contains want, ignoring case and punctuation.
+// isModel reports whether the GPU model name contains the wanted text, ignoring case and punctuation.
 func isModel(model, want string) bool {
 	return strings.Contains(model, want) || strings.Contains(normalizeModel(model), normalizeModel(want))
 }

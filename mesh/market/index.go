@@ -12,8 +12,9 @@ import (
 // indexThreshold is the number of nodes up to which a Book scans all nodes instead of using the index.
 const indexThreshold = 1024
 
-// An index holds the nodes with a free slot, grouped by device class and sorted by rate. A score is never below its
-// rate, so a search can stop scanning a class at the first rate above the worst score it has kept.
+// An index holds the nodes with a free slot, grouped by device class and sorted by rate. A node's score is never
+// below its rate, so a search can stop scanning a class once the rate exceeds the worst score among the results so
+// far.
 type index struct {
 	day     record.Millis // day to which the reliabilities are decayed
 	buckets map[deviceClass]*bucket
@@ -138,7 +139,7 @@ func (x *index) lowest(now record.Millis, t *Task, ceiling record.Amount, most i
 			}
 		}
 	}
-	// Scan the two cheapest nodes of every class first, because they lower the cut-off score top most quickly.
+	// Scan the two cheapest nodes of every device class first, because they lower the cut-off score most quickly.
 	rests, model := make([][]indexEntry, 0, 64), normalizeModel(need.Model)
 	for _, k := range x.buckets {
 		if k.vram >= need.VRAM && strings.Contains(k.name, model) && inRegion(k.region, need.Region) {
@@ -184,8 +185,9 @@ func (b *Book) cheapest(now record.Millis, q *queue, most int) []Candidate {
 	return nil
 }
 
-// contenders returns the nodes that Next considers. In a large book these are the cheapest nodes for each job, 1.5
-// times the shortlist size. If a job has no eligible node, it returns all nodes, so that the reasons can be reported.
+// contenders returns the nodes that Book.Next considers. In a large book these are the cheapest nodes for each job,
+// 1.5 times as many as a shortlist holds. If a job has no eligible node, all nodes are returned, so that the reasons
+// can be reported.
 func (b *Book) contenders(now record.Millis, waiting []*queue) (some []Candidate) {
 	tasks := 0
 	for _, q := range waiting {

@@ -19,8 +19,8 @@ var (
 
 func wideID(i int) record.NodeID { return record.NodeID{byte(i), byte(i >> 8), byte(i >> 16), 1} }
 
-// advertiseRandom posts an advert with a log-normal rate that is a multiple of step. A third of the adverts have no
-// free slot.
+// advertiseRandom posts an advert with a log-normal rate, rounded to a multiple of the step parameter. A third of the
+// adverts have no free slot.
 func advertiseRandom(t testing.TB, b *Book, r *rand.Rand, at record.Millis, i int, step record.Amount) {
 	a, n := good(0).Advert, b.node(wideID(i)) // create the node first, to bypass the maxNodes limit
 	a.Seq, a.Expires, a.Free = n.advert.Seq+1, at+30_000, uint32(min(r.IntN(3), 1))
@@ -40,7 +40,7 @@ func advertiseRandom(t testing.TB, b *Book, r *rand.Rand, at record.Millis, i in
 func TestIndexEqualsLinearScan(t *testing.T) {
 	const nodes, rounds = 2000, 400
 	r, b := rand.New(rand.NewPCG(3, 4)), NewBook(record.DefaultParams(), 0)
-	// start just before midnight, so that the day changes and adverts expire during the test
+	// Start just before midnight, so that the day changes and adverts expire during the test.
 	at, found := now/day*day+day-20_000, 0
 	for i := range nodes {
 		advertiseRandom(t, b, r, at, i, 20_000)

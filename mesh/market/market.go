@@ -57,7 +57,8 @@ type Candidate struct {
 
 func (c *Candidate) owner() record.NodeID { return cmp.Or(c.Owner, c.ID) }
 
-// askFor is the inverse of record.Device.Rate: it returns the highest ask per device-hour whose rate is at most rate.
+// askFor is the inverse of record.Device.Rate: it returns the highest ask per device-hour that does not exceed the
+// given rate.
 func askFor(rate record.Amount, speed uint32) record.Amount {
 	return record.Amount((record.MulDiv(uint64(rate)+1, uint64(max(speed, 1)), 1) - 1) / 1000)
 }
@@ -82,7 +83,7 @@ func (t *Task) work() record.Work { return cmp.Or(t.Work, DefaultWork) }
 
 func (t *Task) near() bool { return t.Terms.Needs.Near != record.NodeID{} }
 
-// CanStart reports whether c passes every hard filter for t at now and has a free slot.
+// CanStart reports whether candidate c passes every hard filter for task t at the given time and has a free slot.
 func CanStart(t Task, c Candidate, now record.Millis, p record.Params) bool {
 	return misfits(&t, &c, now, p) == 0
 }
@@ -158,7 +159,8 @@ var survivalByAge = [...]struct {
 	lives uint64
 }{{0, 370_000}, {3_600_000, 660_000}, {4 * 3_600_000, 820_000}, {12 * 3_600_000, 890_000}}
 
-// survival returns the probability, in ppm, that a node which has been idle for age stays available for span.
+// survival returns the probability, in ppm, that a node stays available for the duration "span", given that it has
+// been idle for the duration "age".
 func survival(age, span record.Millis) uint64 {
 	lives := survivalByAge[0].lives
 	for i := 1; i < len(survivalByAge) && age > 0; i++ {

@@ -168,7 +168,7 @@ func cheapest(cs []Candidate) record.Amount {
 	return best
 }
 
-// relax returns the smallest change to the constraint behind r that makes one of cs eligible.
+// relax returns the smallest change to the job that removes exclusion reason r for at least one of the candidates.
 func (n *census) relax(r Reason, cs []Candidate) (Relaxation, bool) {
 	slices.SortFunc(cs, func(a, b Candidate) int {
 		return cmp.Or(cmp.Compare(a.Advert.Device.Rate(a.Advert.Ask), b.Advert.Device.Rate(b.Advert.Ask)),
@@ -212,7 +212,7 @@ func (n *census) relax(r Reason, cs []Candidate) (Relaxation, bool) {
 	return Relaxation{}, false
 }
 
-// relaxRTT suggests raising --max-rtt to the lowest known round-trip time among cs.
+// relaxRTT suggests raising --max-rtt to the lowest known round-trip time among the candidates.
 func (n *census) relaxRTT(cs []Candidate) (Relaxation, bool) {
 	least := record.Millis(-1)
 	for _, c := range cs {
@@ -228,7 +228,7 @@ func (n *census) relaxRTT(cs []Candidate) (Relaxation, bool) {
 	})
 }
 
-// tryRelaxation applies change to a copy of the task and counts the candidates that become eligible.
+// tryRelaxation applies the given change to a copy of the task and counts the candidates that become eligible.
 func (n *census) tryRelaxation(r Reason, flags string, cs []Candidate, change func(*Task)) (Relaxation, bool) {
 	t := n.t
 	change(&t)
@@ -241,8 +241,8 @@ func (n *census) tryRelaxation(r Reason, flags string, cs []Candidate, change fu
 	return Relaxation{Reason: r, Flags: flags, Fits: len(in), Price: cheapest(in)}, len(in) > 0
 }
 
-// relaxPrice suggests the --max-price and --max-total at which the cheapest of cs becomes eligible. It returns false
-// if that exceeds the mesh's reserve price.
+// relaxPrice suggests the --max-price and --max-total at which the cheapest candidate becomes eligible. It returns
+// false if that price exceeds the mesh's reserve price.
 func (n *census) relaxPrice(cs []Candidate) (Relaxation, bool) {
 	low := maxRate
 	for _, c := range cs {

@@ -88,8 +88,8 @@ func (c *Candidate) advertises(x *Bid) bool {
 	return c.ID == x.By && x.Device == c.Advert.Device && x.Ask <= c.Advert.Ask
 }
 
-// FitsAt returns the highest ask per device-hour at which the node's score for t exceeds neither top nor t's price
-// ceiling.
+// FitsAt returns the highest ask per device-hour at which the node's score for task t stays within both the "top"
+// score and the task's price ceiling.
 func (b *Book) FitsAt(now record.Millis, t Task, id record.NodeID, top record.Amount) record.Amount {
 	c, limit := b.Candidate(now, id), Ceiling(t, b.params)
 	return highestAsk(c.Advert.Device, min(top, limit), penalty(&t, &c, limit))

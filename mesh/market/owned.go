@@ -54,7 +54,7 @@ func (b *Book) Claim(now record.Millis, h Holding, tasks ...Task) (c Claim) {
 	cheap := tasks[0]
 	tasks = b.withdraw(tasks)
 	cheap.Terms.MaxPrice = min(cheap.Terms.MaxPrice, max(cost, 1)-1)
-	// only briefly, since the cheaper node may never bid
+	// Skip the tenant's own nodes in favour of a cheaper node only briefly, because the cheaper node may never bid.
 	if len(held) > 0 && cost > 0 && h.Overflow >= 0 && now-cheap.Since < claimHold {
 		n := min(len(tasks), b.census(now, cheap, b.candidates(now), nil).freeSlots())
 		for ; n > 0; n, tasks = n-1, tasks[1:] {
@@ -95,7 +95,8 @@ func (b *Book) withdraw(tasks []Task) []Task {
 	})
 }
 
-// held returns the nodes of h that can run t, and the lowest rate that any of them forgoes by doing so.
+// The held method returns the tenant's owned or reserved nodes that can run t, and the lowest market rate that any of
+// them gives up by doing so.
 func (b *Book) held(now record.Millis, h Holding, t Task) (list []Candidate, cost record.Amount) {
 	cost = math.MaxUint64
 	for i, id := range slices.Concat(h.Reserved, h.Owned) {

@@ -6,9 +6,9 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// poolHoldCycle controls gang scheduling: a waiting pool withholds free nodes from other jobs during one in every
-// poolHoldCycle periods of preemptAfter. Without this a pool would never start on a busy mesh, and holding longer
-// would leave nodes idle and unpaid.
+// poolHoldCycle controls gang scheduling. Time is divided into periods of length preemptAfter, and in one of every
+// poolHoldCycle periods a waiting pool withholds free nodes from other jobs. Without this a pool would never start on
+// a busy mesh, and holding longer would leave nodes idle and unpaid.
 const poolHoldCycle = 5
 
 // Assemble gang-schedules the tasks of a pool, which must start together on separate nodes. It replaces Enqueue and
@@ -55,7 +55,7 @@ func TooFewForPool(size, fit, nodes int) string {
 	return fmt.Sprintf("a pool of %d wants as many nodes, and %d of %d fit", size, fit, nodes)
 }
 
-// DecideAll is like Decide for a pool, but places either all tasks or none. bids must have at most one bid per node.
+// DecideAll is like Decide for a pool, but places either all tasks or none. There must be at most one bid per node.
 func (b *Book) DecideAll(now record.Millis, s Step, bids []Bid, beacon record.Ref) (Result, error) {
 	res, err := b.Decide(now, s, bids, beacon)
 	if err != nil || len(res.Unplaced) == 0 {

@@ -39,7 +39,7 @@ type Run struct {
 	Leaving   bool          // has already been given notice of preemption
 }
 
-// preemptibleBy reports whether a task of tier to may preempt r.
+// preemptibleBy reports whether a task of the given tier may preempt r.
 func (r Run) preemptibleBy(to record.Tier, now record.Millis) bool {
 	return r.Saved && !r.Leaving && r.Tier < to && now-r.Since > minRunTime && now-r.Opened < preemptMaxJobAge &&
 		r.Preempted < min(r.Most, maxPreempted)

@@ -77,8 +77,8 @@ func (b *Book) Decline(job record.Ref, id record.NodeID) {
 	}
 }
 
-// Next returns the steps to perform at now. Call it after every Enqueue, Advert and Observe, and at least once a
-// second while tasks are waiting.
+// Next returns the steps to perform at the given time. Call it after every Enqueue, Advert and Observe, and at least
+// once a second while tasks are waiting.
 //
 // Higher tiers are served first. Within a tier, free slots go round-robin to tenants, one task at a time, starting
 // with the least recently served tenant. Each tenant's slots go round-robin to its jobs, starting with the highest

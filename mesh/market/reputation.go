@@ -25,8 +25,8 @@ const (
 )
 
 // After returns the reputation updated with a ledger entry about the provider: a lease, a settlement, a cut or a
-// dispute verdict. Leases ended by the guest, a limit or the tenant count as good, lost leases as bad, and preempted
-// leases as neither. An entry applied late is decayed by its age.
+// dispute verdict. A lease counts as good if the guest, a resource limit or the tenant ended it, and as bad if it was
+// lost. A preempted lease does not count. An entry applied late is decayed by its age.
 func (s Reputation) After(at record.Millis, e record.Entry) Reputation {
 	s = s.decayedTo(at)
 	late := s.Day - int64(at)/day
@@ -44,7 +44,7 @@ func (s Reputation) After(at record.Millis, e record.Entry) Reputation {
 	return s
 }
 
-// decayedTo returns the reputation decayed to the day of at.
+// decayedTo returns the reputation decayed to the day that contains the given time.
 func (s Reputation) decayedTo(at record.Millis) Reputation {
 	if to := int64(at) / day; to > s.Day {
 		s.Good, s.Bad, s.Day = decayed(s.Good, to-s.Day), decayed(s.Bad, to-s.Day), to

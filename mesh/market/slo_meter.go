@@ -12,15 +12,15 @@ import (
 type Meter struct {
 	Down    record.Millis `cbor:"1,keyasint"`
 	Longest record.Millis `cbor:"2,keyasint"` // longest time that a task waited while the node was idle
-	// histogram of call durations, rounded down to 6 significant bits
+	// Calls is a histogram of call durations, which are rounded down to 6 significant bits.
 	Calls map[record.Millis]uint64 `cbor:"3,keyasint"`
 
 	waited record.Millis
 }
 
-// Pass records an interval of length span, whether the device was available during it, and whether a task was waiting
-// to start. Once a task has waited longer than startWithin, the time counts as downtime even if the node reports
-// being available.
+// Pass records one observed interval: its length, whether the device was available, and whether a task was waiting to
+// start. Once a task has waited longer than startWithin, the time counts as downtime even if the node reports being
+// available.
 func (m *Meter) Pass(span record.Millis, available, waiting bool, startWithin record.Millis) {
 	if m.waited += span; !waiting {
 		m.waited = 0

@@ -15,8 +15,8 @@ type change struct {
 	rank  int     // the node's position when sorted by rate
 }
 
-// leastCost returns a lower bound on Outcome.Cost for any schedule that completes the given hours of work by until.
-// The bound holds even for a schedule that knows the future and can split and migrate tasks for free.
+// leastCost returns a lower bound on Outcome.Cost for any schedule that completes the given hours of work by the
+// given time. The bound holds even for a schedule that knows the future and can split and migrate tasks for free.
 //
 // The k cheapest nodes do the most work if they never idle while work is waiting. No schedule is cheaper than one
 // that achieves this for every k at once.

@@ -39,7 +39,7 @@ type task struct {
 }
 
 type node struct {
-	machine // windows holds only those that have not ended
+	machine // the embedded machine keeps only the availability windows that have not ended
 	task    *task
 	lease   record.Ref
 	sale    sales.Sale // sale.Until is when the running task will finish

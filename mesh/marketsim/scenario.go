@@ -49,8 +49,8 @@ type arrival struct {
 	estimate record.Work // noisy estimate; schedulers do not see the true work
 }
 
-// Draw generates a scenario with the given number of nodes. It scales arrival times so that the jobs' work equals
-// load times the nodes' capacity over the same period. A load of zero keeps the trace's original times.
+// Draw generates a scenario with the given number of nodes. It scales arrival times so that the ratio of the jobs'
+// work to the nodes' capacity equals the load parameter. A load of zero keeps the trace's original times.
 func (t Trace) Draw(seed uint64, nodes int, load float64) (Scenario, error) {
 	if len(t.Jobs) < 2 || t.Jobs[len(t.Jobs)-1].At == 0 || len(t.Machines) == 0 {
 		return Scenario{}, errors.New("a trace needs at least one machine and jobs with two different arrival times")
@@ -111,7 +111,8 @@ func extend(all []record.Window, w record.Window) []record.Window {
 	return append(all, w)
 }
 
-// offered returns the work that m can do before until, in milliseconds on the reference GPU.
+// The offered method returns the work that machine m can do before the given time, in milliseconds on the reference
+// GPU.
 func (m machine) offered(until record.Millis) (work float64) {
 	for _, w := range m.windows {
 		work += float64(max(min(w.Until, until)-w.From, 0))

@@ -16,8 +16,9 @@ type Scheduler string
 const (
 	FirstFit      Scheduler = "first-fit"      // the oldest task, on the first node
 	CheapestFirst Scheduler = "cheapest-first" // the oldest task, on the node with the lowest rate
-	// EasyHRRN places the task with the highest response ratio on the first free node. Every task needs one device,
-	// so backfilling nodes that the head of the queue cannot use never delays it, as EASY backfill requires.
+	// EasyHRRN places the task with the highest response ratio on the first free node. It satisfies the EASY backfill
+	// rule: every task needs only one device, so giving a later task a node that the first task cannot use never
+	// delays the first task.
 	EasyHRRN Scheduler = "easy+hrrn"
 	Market   Scheduler = "market" // a market.Book, driven as by a gateway
 )

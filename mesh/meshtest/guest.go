@@ -7,15 +7,17 @@ import (
 )
 
 // A Guest describes a tiny hand-assembled Wasm module that compiles instantly. In each step it spins, sleeps and
-// reports progress. It prints Says at the end.
+// reports progress. At the end it prints the text in the Says field.
 type Guest struct {
 	Steps int
 	Pause time.Duration // sleep time per step
 	Spin  int           // busy-loop iterations per step
 	Says  string        // text written to stdout, at most 60,000 bytes
-	// Saves exports a step function instead of _start, so that the host can snapshot the guest between steps.
+	// If Saves is true, the module exports a step function instead of _start, so that the host can snapshot the guest
+	// between steps.
 	Saves bool
-	// Keeps makes the _start function checkpoint its step counter at each step, and restore it when it starts.
+	// If Keeps is true, the _start function checkpoints its step counter at each step and restores the counter on
+	// startup.
 	Keeps bool
 }
 

@@ -53,8 +53,8 @@ type Node struct {
 	stop func()
 }
 
-// New starts a mesh with one provider for each of sellers, and fills in their roles and directories. The mesh is
-// stopped when the test ends.
+// New starts a mesh with the given provider nodes, and fills in their roles and directories. The mesh is stopped when
+// the test ends.
 func New(t *testing.T, sellers ...*Node) *Mesh {
 	t.Helper()
 	return NewQuorum(t, 1, sellers...)

@@ -205,7 +205,7 @@ func TestReputation(t *testing.T) {
 		c := m.FundedClient()
 		r := runAuditable(t, c, silent)
 		time.Sleep(5 * time.Second) // let the other gateway's keeper replicate all entries
-		other.Stop()                // it replays them when it restarts
+		other.Stop()                // This gateway replays the ledger entries when it restarts.
 		other.Config.Auditor = true
 		other.Start()
 		before := reliability(t, m, m.Gate, silent)

@@ -39,7 +39,7 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
-	// the parallel tests mostly wait for timeouts after a kill, so they need little CPU
+	// The parallel tests mostly wait for timeouts after a kill, so they need little CPU.
 	_ = flag.Set("test.parallel", "6")
 	os.Exit(m.Run())
 }
@@ -54,7 +54,7 @@ type solo struct {
 	stop func()
 }
 
-// start starts the node and connects a client. s.stop shuts down both.
+// start starts the node and connects a client. Calling s.stop shuts down the node and the client.
 func (s *solo) start(t testing.TB, c node.Config) {
 	t.Helper()
 	c.Dir, c.Gateway, c.Provider, c.Keeper = s.dir, true, true, true

@@ -21,7 +21,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// slow is a guest that reports progress every 50 ms for three seconds.
+// The slow guest reports progress every 50 ms for three seconds.
 var slow = meshtest.Guest{Steps: 60, Pause: 50 * time.Millisecond, Says: "slept\n"}
 
 // TestKilledProvider runs three providers and a gateway as separate processes. It kills the tenant's process after it

@@ -123,7 +123,7 @@ func TestCancel(t *testing.T) {
 			ended.Price != settled.Price {
 			t.Errorf("ended %v, and after one more cancellation %v", ended.Reason, again.Reason)
 		}
-		// the cancelled job's slot is free again
+		// The cancelled job's slot must be free for the next job.
 		done := first(until(t, c, submit(t, c, steps(1)), wire.Ended), wire.Settled)
 		checkBalances(t, m, c, settled.Price+done.Price,
 			map[*meshtest.Node]record.Amount{one: settled.Price + done.Price})

@@ -143,8 +143,8 @@ func billOf(t *testing.T, c *client.Client, w record.Window) account.Reservation
 	return account.BillReservation(list[0].Value, list[0].End.Measured, list[0].Ended)
 }
 
-// During a reservation neither the owner's processes nor another tenant get the device. A task that is still running
-// when it ends is charged from then on.
+// During a reservation, neither the owner's processes nor another tenant get the device. A task that outlasts the
+// reservation is charged from the moment the reservation ends.
 func TestReservationKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, sensorStub := seller(10, 0), &fakeSensor{}
@@ -211,8 +211,8 @@ func TestReservationBroken(t *testing.T) {
 	})
 }
 
-// The gap before a reservation is backfilled with a module that is known to be short and one that can be snapshotted.
-// A module with no run history waits until after the reservation.
+// The gap before a reservation is backfilled with two modules: one that is known to be short and one that can be
+// snapshotted. A module with no run history waits until after the reservation.
 func TestBackfillBeforeReservation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := seller(10, 0)
@@ -259,7 +259,8 @@ func TestExplainNoMatch(t *testing.T) {
 		raised := r
 		raised.MaxPrice = orFatal(record.ParseAmount(strings.TrimPrefix(j.Relax[0].Flags, "--max-price ")))(t)
 		n := orFatal(explain.OfNode(t.Context(), c, m.Sellers[0].Key.ID(), nil, 0))(t)
-		submitAndPlace(t, c, raised) // the advice to the tenant works, and below so does the advice to the provider
+		// Following the advice given to the tenant gets the job placed. The advice to the provider is checked below.
+		submitAndPlace(t, c, raised)
 		m.Sellers[0].Sell(policy.Policy{Floor: n.Floors[0].Floor})
 		time.Sleep(5 * time.Second)
 		submitAndPlace(t, c, r)

@@ -21,8 +21,8 @@ import (
 
 // Network holds optional network settings. The zero value is usable.
 type Network struct {
-	// Book holds additional addresses of gateways and keepers. The node shares them with peers, and stores the
-	// addresses that it learns there.
+	// Book is an address book with additional addresses of gateways and keepers. The node shares these with peers,
+	// and adds the addresses that it learns from peers.
 	Book address.Book
 	// TCP lists additional addresses to listen on, such as ":443".
 	TCP []string

@@ -46,7 +46,7 @@ type Config struct {
 	Sensor provider.Sensor
 	// Gauge is the time budget for benchmarking an unmeasured device. See provider.Config.
 	Gauge time.Duration
-	// Operator is a key that may pause, drain and resume the provider. The node's own key always may.
+	// Operator is a key that may pause, drain and resume the provider. The node's own key always has that right.
 	Operator record.NodeID
 	// Workers configures the pool of worker processes.
 	Workers sandbox.Config

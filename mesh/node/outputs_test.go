@@ -90,7 +90,7 @@ func TestNoSettlementBeforeUpload(t *testing.T) {
 		job := submit(t, c, r)
 		until(t, c, job, wire.Progress)
 		time.Sleep(3500 * time.Millisecond)
-		m.Sellers[0].Cut(true) // disconnect it a second before the task finishes
+		m.Sellers[0].Cut(true) // Disconnect the provider a second before the task finishes.
 		time.Sleep(3 * time.Second)
 		if n := entries(t, c, job); n[record.TypeSettle] != 0 {
 			t.Errorf("the log has %v", n)
@@ -211,7 +211,7 @@ func secretDir(t *testing.T, name string) string {
 	return dir
 }
 
-// readPublicLog appends every ledger entry that c can read to into.
+// readPublicLog appends every ledger entry that client c can read to the given buffer.
 func readPublicLog(t *testing.T, c *client.Client, into *bytes.Buffer) {
 	t.Helper()
 	head, err := c.Head(t.Context())

@@ -20,8 +20,8 @@ func TestPreemption(t *testing.T) {
 	t.Run("a command", func(t *testing.T) { preemption(t, meshtest.Guest{Keeps: true}, 149*time.Second) })
 }
 
-// preemption runs the preemption scenario with guest g, which must exit no sooner than after, counted from the silver
-// job's submission.
+// preemption runs the preemption scenario with guest g. The "after" parameter is the minimum time from the silver
+// job's submission until the guest exits.
 func preemption(t *testing.T, g meshtest.Guest, after time.Duration) {
 	synctest.Test(t, func(t *testing.T) {
 		sellers := []*meshtest.Node{seller(10, 0), seller(10, 0)}
@@ -77,7 +77,7 @@ func preemption(t *testing.T, g meshtest.Guest, after time.Duration) {
 	})
 }
 
-// printed returns a task's stdout.
+// The printed helper returns a task's stdout.
 func printed(t *testing.T, c *client.Client, r record.Receipt) string {
 	t.Helper()
 	m, err := c.Manifest(t.Context(), r)

@@ -41,7 +41,7 @@ func TestJobSurvivesKeeperLoss(t *testing.T) {
 				job := submit(t, c, steps(60))
 				until(t, c, job, wire.Progress)
 				lead, lost := awaitLeader(t, m), m.Keepers[0]
-				// move the leadership away from the gateway, which has to stay up
+				// Move the Raft leadership away from the gateway's node, which has to stay up.
 				for ; lead == m.Gate; lead = awaitLeader(t, m) {
 					m.Gate.Cut(true)
 					time.Sleep(3 * time.Second)

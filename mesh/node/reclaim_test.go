@@ -60,7 +60,7 @@ func TestOwnerReclaimsDevice(t *testing.T) {
 			t.Errorf("settled %+v", settled)
 		}
 		checkBalances(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[1]: settled.Price})
-		// a sensor error does not count as owner activity
+		// A sensor error does not count as owner activity.
 		sensorStub.set(policy.SensorReading{}, errors.New("the driver is being updated"))
 		time.Sleep(178 * time.Second)
 		if s := state(); s != "reclaimed" {

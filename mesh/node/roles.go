@@ -197,7 +197,7 @@ func (n *Node) Idle() (since time.Time, idle bool) {
 	return n.lastActive, !busy
 }
 
-// Solo returns a mesh file for single-node mode, in which mint issues the credits.
+// Solo returns a mesh file for single-node mode. The mint parameter is the key that may issue credits.
 func Solo(key identity.Key, mint record.PublicKey, now time.Time) (record.Signed[record.Mesh], error) {
 	me := []record.Member{{Key: key.PublicKey()}}
 	p := record.DefaultParams()

@@ -110,7 +110,7 @@ func TestKilledWithGateway(t *testing.T) {
 		t.Fatal(err)
 	}
 	g := slow
-	g.Steps, g.Saves, g.Spin = 30, true, 40_000_000 // ten steps must exceed the tolerance of checkPaidOnce
+	g.Steps, g.Saves, g.Spin = 30, true, 40_000_000 // The work of ten steps must exceed the tolerance of checkPaidOnce.
 	wasm := g.Wasm()
 	in, err := c.Submit(t.Context(), client.Request{Module: wasm, Retries: 10, MaxTotal: record.Credit, Record: true})
 	if err != nil {
@@ -176,7 +176,7 @@ func checkPaidOnce(t *testing.T, c *client.Client, r record.Receipt) {
 }
 
 // checkUndisturbed replays a task from its transcript without interruption, and checks that the fuel, transcript and
-// stdout match. Stdout must end with end.
+// stdout match. Stdout must also end with the given suffix.
 func checkUndisturbed(t *testing.T, c *client.Client, wasm []byte, r record.Receipt, end string) {
 	t.Helper()
 	m, err := c.Manifest(t.Context(), r)

@@ -39,7 +39,7 @@ func submit(t *testing.T, c *client.Client, r client.Request) record.Ref {
 	return in.Job
 }
 
-// until watches a job until an event of the given kind, and returns all events so far.
+// The until helper watches a job until an event of the given kind arrives, and returns all events so far.
 func until(t *testing.T, c *client.Client, job record.Ref, kind wire.Kind) (all []wire.JobEvent) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
@@ -151,7 +151,8 @@ func TestLeaseEndsWhenProviderIsSilent(t *testing.T) {
 			t.Errorf("lost %s after %v", lost.Node.Short(), d)
 		}
 		time.Sleep(10 * time.Second)
-		m.Sellers[0].Cut(false) // it reconnects with a receipt for a lease that was already cut
+		// The provider reconnects with a receipt for a lease that the gateway has already ended.
+		m.Sellers[0].Cut(false)
 		all := until(t, c, job, wire.Ended)
 		settled := first(all, wire.Settled)
 		if settled.Node != m.Sellers[1].Key.ID() || settled.Attempt != 2 || settled.Price == 0 {

@@ -36,7 +36,7 @@ func TestOldHome(t *testing.T) {
 	s := &solo{dir: filepath.Join(home, "embedded"), tenant: key("key"), key: key("node.key")}
 	s.mesh, err = record.Open[record.Mesh](raw)
 	must(t, err)
-	// set the clock back to a time when nothing had expired
+	// Set the clock back to a time when nothing in the old data directory had expired.
 	back := time.Until(s.mesh.Value.Created.Time().Add(time.Minute))
 	s.start(t, node.Config{Now: func() time.Time {
 		return time.Now().Add(back)

@@ -15,9 +15,9 @@ type Want struct {
 	Avoid   []record.NodeID // distinct nodes that lost earlier attempts
 }
 
-// Cancel stops scheduling the job's tasks. End reports ByTenant once no lease is live. A tenant's own cancellation
-// arrives as a ledger entry; this method is for a gateway's local decision, which the ledger learns of only when the
-// job is closed.
+// Cancel stops scheduling the job's tasks. Once no lease is live, State.End reports the reason ByTenant. This method
+// is for a gateway's local decision, which reaches the ledger only when the job is closed. A tenant's own
+// cancellation arrives as a ledger entry instead.
 func (s *State) Cancel() { s.cancelled = true }
 
 // Cancelled reports whether the job has been cancelled.
@@ -31,8 +31,8 @@ func (s *State) Begun() bool {
 	return slices.ContainsFunc(s.Tasks, func(t Task) bool { return t.Attempt > 0 })
 }
 
-// Todo yields, in shard order, the tasks that need a provider at now and are not backing off. It yields nothing if a
-// task has failed permanently or the job is expired, cancelled or closed.
+// Todo yields, in shard order, the tasks that need a provider at the given time and are not backing off. It yields
+// nothing if a task has failed permanently or the job is expired, cancelled or closed.
 func (s *State) Todo(now record.Millis) iter.Seq[Want] {
 	return func(yield func(Want) bool) {
 		if s.over() || now > s.Job.Value.Expires || s.count[Waiting] == 0 {
@@ -72,8 +72,8 @@ func (s *State) Extra() record.Amount {
 	return s.Free / record.Amount(s.count[Waiting]+1)
 }
 
-// End reports whether the job should be closed at now, and why. It returns false while any lease is live, and for a
-// job that is already closed.
+// End reports whether the job should be closed at the given time, and why. It returns false while any lease is live,
+// and for a job that is already closed.
 func (s *State) End(now record.Millis) (record.Reason, bool) {
 	switch {
 	case s.Closed != 0 || s.count[Leased] > 0 || len(s.Tasks) == 0:

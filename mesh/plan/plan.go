@@ -200,7 +200,8 @@ func (s *State) cut(at record.Millis, c record.Cut) error {
 	i, live := s.shard[c.Lease]
 	switch {
 	case s.ID == (record.Ref{}) || !live:
-		return ErrForeign // a cut names no job, so another job's cut looks like a duplicate
+		// A Cut entry does not name its job, so a duplicate cannot be told apart from another job's entry.
+		return ErrForeign
 	case s.Closed != 0:
 		return ErrOrder
 	}
@@ -238,7 +239,8 @@ func (s *State) cancel(c record.Cancel) error {
 	return nil
 }
 
-// releaseReserve charges pay for an ended lease and returns the rest of its reserve to the free escrow.
+// releaseReserve charges the given amount for an ended lease and returns the rest of the lease's reserve to the free
+// escrow.
 func (s *State) releaseReserve(t *Task, pay record.Amount) {
 	delete(s.shard, t.Lease)
 	delete(s.vouchers, t.Lease)

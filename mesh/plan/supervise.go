@@ -20,8 +20,9 @@ func (s *State) applyUpdate(e record.Entry) error {
 	return ErrForeign
 }
 
-// topUp adds funds to the escrow, or moves free escrow into one lease's reserve. The ledger rejects top-ups of closed
-// jobs, so an escrow top-up seen after the close must precede it in the log and is still applied.
+// topUp adds funds to the escrow, or moves free escrow into one lease's reserve. An escrow top-up is applied even if
+// it is seen after the job's Close entry: the ledger rejects top-ups of closed jobs, so this one must come earlier in
+// the log.
 func (s *State) topUp(key record.Ref, e record.TopUp) error {
 	switch {
 	case s.ID == (record.Ref{}) || e.Job != s.ID:
@@ -54,8 +55,9 @@ func (s *State) topUp(key record.Ref, e record.TopUp) error {
 // Posted returns the highest voucher number in the log for a live lease.
 func (s *State) Posted(lease record.Ref) uint32 { return s.vouchers[lease] }
 
-// applyVoucher records the cumulative amount owed for a running lease. The ledger rejects vouchers after a cut, so a
-// voucher seen after the cut must precede it in the log: the provider posted it and was paid.
+// applyVoucher records the cumulative amount owed for a running lease. A voucher counts as paid even if it is seen
+// after the lease's Cut entry: the ledger rejects vouchers for ended leases, so the provider must have posted this
+// one earlier.
 func (s *State) applyVoucher(v record.Voucher) error {
 	if c, cut := s.cuts[v.Lease]; cut && v.Amount > c.paid && s.Closed == 0 {
 		more := v.Amount - c.paid
@@ -68,7 +70,8 @@ func (s *State) applyVoucher(v record.Voucher) error {
 	i, live := s.shard[v.Lease]
 	switch {
 	case s.ID == (record.Ref{}) || !live:
-		return ErrForeign // a voucher names no job, so an ended lease looks like another job's
+		// A voucher does not name its job, so one for an ended lease cannot be told apart from another job's voucher.
+		return ErrForeign
 	case s.Closed != 0 || v.Epoch != s.Epoch || v.Epoch != s.Tasks[i].Epoch || v.N <= s.vouchers[v.Lease]:
 		return ErrOrder
 	}

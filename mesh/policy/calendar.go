@@ -14,15 +14,16 @@ const (
 	maxOpen = 64
 )
 
-// Open returns the windows in which the device is for sale between from and until. They are in UTC, sorted, disjoint
-// and truncated at until. A window is omitted if the part after from is shorter than MinWindow. Open looks at most 35
-// days ahead and returns at most 64 windows.
+// Open returns the windows in which the device is for sale during the given time range. They are in UTC, sorted,
+// disjoint and truncated at the end of the range. A window is omitted if less than MinWindow of it remains after the
+// start of the range. Open looks at most 35 days ahead and returns at most 64 windows.
 //
 // A wall-clock time maps to the first instant at which the owner's clock reaches or passes it. Across daylight saving
 // changes, a repeated time therefore means its first occurrence, and a skipped time means the moment of the change.
 func (p Policy) Open(from, until record.Millis) []record.Window {
 	until = min(until, from+record.Span(horizon))
-	beyond := until + p.MinWindow // look past until, so that truncation does not make a window too short
+	// Look past the end of the range, so that truncation does not make a window too short.
+	beyond := until + p.MinWindow
 	open := []record.Window{{From: from, Until: beyond}}
 	if len(p.Windows) > 0 {
 		open = p.weekly(from, beyond)
@@ -37,7 +38,7 @@ func (p Policy) Open(from, until record.Millis) []record.Window {
 	return open
 }
 
-// OpenAt reports whether now is inside one of the policy's windows.
+// OpenAt reports whether the given time is inside one of the policy's windows.
 func (p Policy) OpenAt(now record.Millis) bool { return len(p.Open(now, now+1)) > 0 }
 
 func (p Policy) weekly(from, until record.Millis) []record.Window {
@@ -70,8 +71,8 @@ func (p Policy) weekly(from, until record.Millis) []record.Window {
 	return merge(all)
 }
 
-// wallClockInstant returns the first instant at which the clock in zone reaches or passes the given minute of day.
-// day is that date's midnight in UTC.
+// wallClockInstant returns the first instant at which the zone's clock reaches or passes the given minute of a date.
+// The day parameter gives that date as midnight UTC.
 func wallClockInstant(day time.Time, minute int, zone *time.Location) record.Millis {
 	wall := day.Unix() + int64(minute)*60
 	// Start 26 hours earlier. No two zones differ by more, so the zone's clock is still before the target.

@@ -40,13 +40,13 @@ type Policy struct {
 type Weekly struct {
 	Days  [7]bool // days on which the window starts, Sunday first
 	From  int     // minute of the day, 0 to 1439
-	Until int     // minute of the day, 1 to 1440; on the next day if not after From
+	Until int     // minute of the day, 1 to 1440; a value at or before From means the next day
 }
 
 // ErrRefused is wrapped by every error that Admit returns.
 var ErrRefused = errors.New("the owner's policy refuses")
 
-// Admit returns nil if the policy accepts the tenant's job at now, and otherwise an error with the reason.
+// Admit returns nil if the policy accepts the tenant's job at the given time, and otherwise an error with the reason.
 func (p Policy) Admit(tenant record.NodeID, terms record.Job, now record.Millis) error {
 	switch {
 	case len(p.Tenants) > 0 && !slices.Contains(p.Tenants, tenant):

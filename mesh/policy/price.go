@@ -17,8 +17,8 @@ type Price struct {
 
 const (
 	million = 1_000_000
-	// askRampTime is how long the ask would take to rise from floor to ceiling if utilisation were 100 points above
-	// its target.
+	// askRampTime is how long the ask would take to rise from floor to ceiling if utilisation were 100 percentage
+	// points above its target.
 	askRampTime = 20 * 60_000 // ms
 	// maxStep caps the time that one reading accounts for, for example after the machine was suspended.
 	maxStep = 10_000 // ms
@@ -27,7 +27,7 @@ const (
 // Demand is the state of a node's price controller. The zero value starts at the floor.
 type Demand struct {
 	// Levels holds, for each hour of the week starting on Sunday, the last position of the ask between floor and
-	// ceiling, in ppm. An hour without an entry starts from Level.
+	// ceiling, in ppm. An hour without an entry starts from the Level field.
 	Levels     map[int]int64 `cbor:"1,keyasint,omitempty"`
 	Level      int64         `cbor:"2,keyasint"`
 	At         record.Millis `cbor:"3,keyasint"`
@@ -44,8 +44,9 @@ func (p Policy) level(d Demand, at record.Millis) (hour int, level int64) {
 	return hour, min(max(level, 0), million)
 }
 
-// Learn updates d from a reading of a device that is for sale and has the given number of busy slots. The ask rises
-// while utilisation is above Price.Fill and falls while it is below.
+// Learn updates the demand estimate d from one sensor reading, taken while the device is for sale and has the given
+// number of busy slots. The ask rises while utilisation is above the target in Price.Fill, and falls while it is
+// below.
 func (p Policy) Learn(d *Demand, s SensorReading, busy uint32) {
 	hour, level := p.level(*d, s.At)
 	step, slots := int64(min(max(s.At-d.At, 0), maxStep)), max(p.Slots, 1)

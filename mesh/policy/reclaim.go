@@ -59,8 +59,8 @@ type SensorReading struct {
 	Wish      OwnerCommand
 	DiskFull  bool   // the node has no disk space for inputs and outputs
 	Held      uint64 // bytes of device memory known to be held by other processes
-	// Taken and Cordoned are set when the machine's cluster scheduler wants the device back immediately or drained,
-	// respectively. They hold the reason.
+	// Taken is set when the machine's cluster scheduler wants the device back immediately. Cordoned is set when the
+	// scheduler wants the device drained. Each field holds the reason as text.
 	Taken, Cordoned string
 }
 
@@ -90,9 +90,9 @@ type ReclaimPolicy struct {
 	MaxWatts   int
 }
 
-// Next returns the device state after a sensor reading. The owner's command takes precedence over the windows, and
-// the windows over the sensors. A device reclaimed by sensors is free again only after a cooldown; one reclaimed by a
-// command or window is free as soon as that ends.
+// Next returns the device state after a sensor reading. The owner's command takes precedence over the sale windows,
+// which take precedence over the sensors. A device reclaimed because of the sensors is free again only after a
+// cooldown. A device reclaimed by a command or by the schedule is free as soon as that reason no longer applies.
 func (p Policy) Next(c DeviceState, s SensorReading) DeviceState {
 	c.foreignLoadSince = trueSince(c.foreignLoadSince, s.At, s.Load > cmp.Or(p.Presence.Load, defaultForeignLoad))
 	if why := p.scheduleReason(s); why != "" {
@@ -114,7 +114,8 @@ func (p Policy) Next(c DeviceState, s SensorReading) DeviceState {
 	return DeviceState{foreignLoadSince: c.foreignLoadSince}
 }
 
-// scheduleReason returns why a pause, the windows or the cluster keep the device off the market, or an empty string.
+// scheduleReason returns why the device is off the market because of a pause, the sale windows or the cluster
+// scheduler. It returns an empty string if none of these applies.
 func (p Policy) scheduleReason(s SensorReading) string {
 	switch {
 	case s.Wish == Pause:

@@ -11,13 +11,15 @@ import (
 
 // Reservations holds the terms on which a tenant can reserve the device for a time window.
 type Reservations struct {
-	Price    record.Amount     // price per device-hour; zero disables reservations
-	Promised record.Objectives // service-level objectives; zeros mean 0.99 availability, 10 s to start and no p95
-	Shortest record.Millis     // minimum length; zero means 30 minutes, as short bookings fragment the calendar
+	Price record.Amount // price per device-hour; zero disables reservations
+	// Promised holds the service-level objectives. Zero fields mean 0.99 availability, at most 10 s to start a task,
+	// and no p95 latency target.
+	Promised record.Objectives
+	Shortest record.Millis // minimum length; zero means 30 minutes, as short bookings fragment the calendar
 }
 
-// Tender returns the reservation terms for a tenant and window, or the reason for refusing. The guarantee is a
-// quarter of the price.
+// Tender returns the reservation terms for a tenant and window, or the reason for refusing. The node's guarantee,
+// which compensates the tenant if the reservation is broken, is a quarter of the price.
 func (p Policy) Tender(tenant record.NodeID, w record.Window) (r record.Reservation, _ error) {
 	switch shortest := cmp.Or(p.Reservations.Shortest, 30*60_000); {
 	case p.Reservations.Price == 0 || !slices.Contains(p.Sells(), record.Gold):
@@ -37,14 +39,15 @@ func (p Policy) Tender(tenant record.NodeID, w record.Window) (r record.Reservat
 	return r, nil
 }
 
-// NextReserved is like Next for a reserved device. The windows and the owner's own workload no longer reclaim it.
-// Owner commands and the temperature and power caps still do, and count against availability.
+// NextReserved is like Policy.Next, but for a reserved device. Neither the sale windows nor the owner's own workload
+// reclaim a reserved device. Owner commands and the temperature and power caps still reclaim it, and that time counts
+// against the promised availability.
 func (p Policy) NextReserved(c DeviceState, s SensorReading) DeviceState {
 	p.Windows, s.Processes, s.Load = nil, 0, 0
 	return p.Next(c, s)
 }
 
-// Without returns windows with the interval taken removed.
+// Without returns the given windows minus the "taken" interval.
 func Without(windows []record.Window, taken record.Window) (left []record.Window) {
 	for _, w := range windows {
 		for _, part := range [...]record.Window{

@@ -28,7 +28,8 @@ const (
 	allReduce
 )
 
-// Success encodes the reply to a successful call. An empty Success reply also starts the exchange with a task.
+// Success encodes the reply to a successful call. An empty success reply is also the first message sent to a task,
+// and prompts its first call.
 func Success(data []byte) []byte { return append([]byte{0}, data...) }
 
 // Failure encodes the reply to a failed call.

@@ -13,7 +13,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// advertTimeout is how long a gateway has to respond. It exceeds the dial timeout, whose error is more informative.
+// advertTimeout is how long a gateway has to respond. It exceeds the dial timeout, so that a failed dial reports its
+// own, more informative error.
 const advertTimeout = 6 * time.Second
 
 // advert returns the node's current advert, and whether its device is for sale.
@@ -21,7 +22,7 @@ func (p *Provider) advert() (_ record.Advert, open bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := p.now()
-	// based on the clock, so that the sequence number keeps increasing across restarts
+	// The sequence number is based on the clock, so that it keeps increasing across restarts.
 	p.slots.advert = max(p.slots.advert+1, uint64(now))
 	a := record.Advert{
 		Seq: p.slots.advert, Expires: now + advertTTL, Ask: p.cfg.Policy.Ask(p.owner.price.demand, now),

@@ -28,8 +28,8 @@ const (
 	maxBench = 64 << 10
 )
 
-// Measure benchmarks the device in a worker of pool, taking roughly limit, and signs the result. Cancelling ctx
-// aborts it. The report callback is called before each step.
+// Measure benchmarks the device in one of the pool's workers and signs the result. The limit parameter is the
+// approximate duration. Cancelling ctx aborts the benchmark. The report callback is called before each step.
 func Measure(
 	ctx context.Context, pool *sandbox.Pool, key crypto.Signer, limit time.Duration, report func(frame.Measured),
 ) (record.Signed[record.Bench], error) {
@@ -65,8 +65,8 @@ type benchState struct {
 	warnedRate record.Amount // rate for which warnOfFloor last logged a warning
 }
 
-// updateBench keeps the advertised speed backed by a benchmark. It loads the stored benchmark, or runs one once if
-// the stored one is missing or invalid.
+// updateBench keeps the advertised speed backed by a benchmark. It loads the stored benchmark. If that is missing or
+// invalid, it runs a new benchmark, but only once.
 func (p *Provider) updateBench(ctx context.Context) {
 	if p.device.Simulated { // no lock is needed: only Run's goroutine, which is the caller, writes p.device
 		return
@@ -98,8 +98,8 @@ func (p *Provider) attest(ctx context.Context) {
 	}
 }
 
-// measure benchmarks the device if it is for sale and idle, and otherwise returns why, the reason that a benchmark is
-// needed. If the owner reclaims the device, the benchmark is aborted and retried later.
+// measure benchmarks the device if it is for sale and idle. Otherwise it returns its "why" argument, which explains
+// why a benchmark is needed. If the owner reclaims the device, the benchmark is aborted and retried later.
 func (p *Provider) measure(ctx context.Context, why error) (b record.Signed[record.Bench], err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -145,7 +145,7 @@ func (p *Provider) applyBench(b record.Signed[record.Bench]) {
 func (p *Provider) warnOfFloor() {
 	p.mu.Lock()
 	d, floor := p.device, p.cfg.Policy.Least(p.owner.price.demand)
-	// otherwise wait for the benchmark to determine the speed
+	// Do not warn until the device's speed is known, which may take a benchmark.
 	known := d.Simulated || p.bench.signed != nil || p.bench.tried || p.cfg.Gauge == 0
 	p.mu.Unlock()
 	most := p.cfg.Mesh.Params.Reserve

@@ -23,8 +23,8 @@ import (
 	"idlemesh/sandbox/frame"
 )
 
-// fakeBenchWorker starts workers that report m immediately, and counts them in n. If m is zero, the benchmark never
-// finishes.
+// fakeBenchWorker starts workers that immediately report measurement m, and counts the workers in n. If m is zero,
+// the benchmark never finishes.
 func fakeBenchWorker(n *int, m kernel.Measured) sandbox.StartFunc {
 	return func(context.Context) (*sandbox.Process, error) {
 		*n++
@@ -55,9 +55,9 @@ func fakeBenchWorker(n *int, m kernel.Measured) sandbox.StartFunc {
 // The advertised speed comes from the stored benchmark if that is valid for this device. Otherwise the device is
 // benchmarked once and the result is stored.
 func TestBenchIsLoadedOrMeasured(t *testing.T) {
-	m := kernel.Measured{FLOPS: 200e9, Bandwidth: 20e9} // 10 and 40 ‰ of the reference GPU
+	m := kernel.Measured{FLOPS: 200e9, Bandwidth: 20e9} // FLOPS are 1 % and bandwidth is 4 % of the reference GPU's
 	bench := func(key identity.Key, change func(*record.Bench)) []byte {
-		// 30 and 20 ‰ of the reference GPU
+		// This benchmark has 3 % of the reference GPU's FLOPS and 2 % of its bandwidth.
 		b := record.Bench{
 			Model: "cpu", Backend: "cpu", Hardware: "this chip", FLOPS: 600e9, Bandwidth: 10e9,
 			At: record.At(time.Now()),

@@ -10,7 +10,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// slots tracks how much of the device is committed to bids and running leases.
+// The slots type tracks how much of the device is committed to bids and running leases.
 type slots struct {
 	reserved       map[record.Ref]slotReservation // keyed by bid hash
 	bidding        uint32                         // slots held by bids that are being signed
@@ -20,7 +20,7 @@ type slots struct {
 	advertisedFull bool   // the last advert reported no free slots
 }
 
-// A slotReservation keeps a slot for a bid until it expires.
+// A slotReservation keeps a slot for a bid until the bid expires.
 type slotReservation struct {
 	job     record.Signed[record.Job]
 	gateway record.NodeID // gateway that solicited the bid and supervises the job
@@ -93,7 +93,8 @@ func (p *Provider) reserve(now record.Millis, q wire.Solicitation, u accessKind)
 	}
 	capacity := p.vramCapacityLocked(q.Job.Value)
 	if u == forBooker && used == 0 {
-		capacity = max(capacity, 1) // always bid, or a tenant could make the node miss its guaranteed start time
+		// Always bid during a reservation. Otherwise the tenant could make the node miss its guaranteed start time.
+		capacity = max(capacity, 1)
 	}
 	if free = min(free, capacity); free == 0 {
 		return nil, 0, wire.Refuse(wire.Unavailable, "bid: the device's memory is in use")

@@ -46,7 +46,7 @@ func (p *Provider) answerChallenges(ctx context.Context) {
 		}
 		for _, lease := range open {
 			err := p.answer(ctx, lease)
-			// a rejection means that the dispute is over
+			// If the ledger rejects the answer, the dispute is already over, so do not retry.
 			answered[lease] = err == nil || wire.Is(err, wire.Invalid) || wire.Is(err, wire.Denied)
 			if err != nil && ctx.Err() == nil {
 				p.cfg.Log.Warn("cannot answer challenge", "lease", lease, "err", err)

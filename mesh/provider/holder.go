@@ -13,8 +13,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// holders caches, from the ledger, the tenants that use the device free of charge: its owner and those with
-// reservations.
+// The holders type caches, from the ledger, which tenants use the device free of charge: the device's owner and
+// tenants with reservations.
 type holders struct {
 	bookings  []wire.Booked // open reservations
 	loaded    bool          // bookings have been loaded at least once
@@ -73,7 +73,7 @@ func (p *Provider) nextStateLocked(was policy.DeviceState, s policy.SensorReadin
 	return p.cfg.Policy.Next(was, s)
 }
 
-// claim is like bid, but free of charge, for a tenant that owns or has reserved the node.
+// claim is like the bid method, but bids a price of zero for a tenant that owns or has reserved the node.
 func (p *Provider) claim(ctx context.Context, c wire.Caller, q wire.Solicitation) (wire.BidReply, error) {
 	if !p.supervises(ctx, c.ID, q.Job) {
 		return wire.BidReply{}, wire.Refuse(wire.Denied, "claim: the job's tenant chose another gateway")
@@ -85,7 +85,8 @@ func (p *Provider) claim(ctx context.Context, c wire.Caller, q wire.Solicitation
 		return p.signBids(c.ID, q, forBooker)
 	}
 	if h.ownerKey != q.Job.By() || p.now() > h.ownerSeen+ownerCacheTTL {
-		// reported as Unavailable, because the gateway's view of the ledger may be slightly newer
+		// A failed ownership check is reported as Unavailable (retryable), because the gateway's view of the ledger
+		// may be slightly newer than this node's.
 		if err := p.checkOwner(ctx, q.Job.By()); err != nil {
 			return wire.BidReply{}, wire.Refuse(wire.Unavailable, "claim: "+err.Error())
 		}
@@ -103,7 +104,7 @@ func (p *Provider) checkOwner(ctx context.Context, key record.NodeID) error {
 	if err != nil {
 		return err
 	}
-	// the node may have registered an account after the Own entry was written
+	// Try both of the node's IDs, because it may have registered an account after its ownership entry was written.
 	for _, name := range []record.NodeID{self.Account, p.cfg.Key.ID()} {
 		for row, err := range wire.AskStream(ctx, p.keepers(), wire.Query,
 			wire.QueryRequest{Node: name, Kind: record.TypeOwn, Reverse: true, Limit: 1}) {
@@ -179,8 +180,8 @@ func (p *Provider) terms(q wire.TenderRequest) (record.Reservation, error) {
 	return r, nil
 }
 
-// vacantLocked reports whether the device is free. Other programs, such as a desktop, may hold a quarter of its
-// memory.
+// vacantLocked reports whether the device is free. It counts as free even if other programs, such as a desktop, hold
+// up to a quarter of its memory.
 func (p *Provider) vacantLocked() bool {
 	return p.owner.device.State == policy.Free && p.owner.reading.Held <= p.device.VRAM/4
 }

@@ -16,8 +16,8 @@ import (
 	"idlemesh/mesh/durable"
 )
 
-// A journalEntry holds what a provider needs to know about a lease after a restart. With it, a restart costs the
-// provider no payment and the job no attempt.
+// A journalEntry holds what a provider needs to know about a lease after a restart. With this entry, the provider is
+// still paid and the job does not use up a retry.
 type journalEntry struct {
 	Lease record.Signed[record.Lease] `cbor:"1,keyasint"`
 	Job   record.Signed[record.Job]   `cbor:"2,keyasint"`
@@ -83,7 +83,7 @@ func openJournal(dir string) (*journal, map[record.Ref]journalEntry, error) {
 func (j *journal) newer() string { return filepath.Join(j.dir, "leases.new") }
 func (j *journal) older() string { return filepath.Join(j.dir, "leases.old") }
 
-// readEntries adds a file's entries to into, and returns the offset after the last complete entry.
+// readEntries adds a file's entries to the given map, and returns the offset after the last complete entry.
 func readEntries(path string, into map[record.Ref]journalEntry) (end int64, err error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -128,8 +128,8 @@ func ignoreEOF(err error) error {
 	return err
 }
 
-// write returns once n is on disk. It uses group commit: the first caller to start a batch writes it for all callers
-// that join while the previous write is in progress.
+// write returns once the entry is on disk. It uses group commit: the first caller to start a batch writes it for all
+// callers that join while the previous write is in progress.
 func (j *journal) write(n journalEntry) error {
 	if j.dir == "" {
 		return nil

@@ -119,7 +119,7 @@ func FuzzNotes(f *testing.F) {
 	})
 }
 
-// fakeKeepers responds to wire.Query with no rows and the error that answer returns.
+// fakeKeepers responds to wire.Query with no rows and with the error from its answer callback.
 type fakeKeepers struct {
 	answer func() error
 }

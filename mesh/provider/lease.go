@@ -26,8 +26,8 @@ type leaseTable struct {
 	evidence  map[record.Ref]record.Millis // blobs that keepers may download as dispute evidence, with expiry times
 }
 
-// A lease is one run of a task. It streams events to its listeners and keeps its result for later ones. A second
-// Start for the same lease only adds a listener.
+// A lease is one run of a task. It streams events to its listeners and keeps its result for listeners that attach
+// later. A second Start RPC for the same lease only adds a listener.
 type lease struct {
 	signed     record.Signed[record.Lease]
 	job        record.Signed[record.Job]
@@ -44,7 +44,7 @@ type lease struct {
 	result  result
 }
 
-// A result records how a lease ended and how much of that has reached the gateway.
+// A result records how a lease ended, and whether the gateway has received the final event and the outputs.
 type result struct {
 	end         *wire.LeaseEvent
 	err         error
@@ -62,7 +62,8 @@ const (
 	deliveredTTL      = 10 * 60_000           // ms that an ended lease is kept after its result was delivered
 	undeliveredTTL    = 24 * 3_600_000        // ms that an ended lease is kept while its result is undelivered
 	maxEnded          = 4096                  // maximum number of ended leases kept
-	// largest manifest, in bytes, that is sent inline with the receipt; larger ones are uploaded as blobs
+	// maxInline is the size in bytes of the largest manifest that is sent inline with the receipt. Larger manifests
+	// are uploaded as blobs.
 	maxInline = 1 << 20
 	maxQueued = 256 // capacity of one listener's event queue
 )
@@ -127,7 +128,8 @@ func (p *Provider) lease(c wire.Caller, q wire.StartRequest) (*lease, error) {
 	}), nil
 }
 
-// beginLocked registers a lease that holds vram bytes of device memory, and runs do for it in a new goroutine.
+// beginLocked registers a lease that holds the given bytes of device memory, and runs the callback for that lease in
+// a new goroutine.
 func (p *Provider) beginLocked(
 	signed record.Signed[record.Lease], job record.Signed[record.Job], vram uint64, do func(context.Context,
 		*lease) (wire.LeaseEvent, error),
@@ -148,13 +150,14 @@ func (p *Provider) beginLocked(
 	return l
 }
 
-// validateLocked checks a lease against the slot reservation of its bid, and returns an error if it must not run.
+// validateLocked returns an error if lease l must not run. It compares the lease with h, the slot that this provider
+// set aside when it bid for the job.
 func (p *Provider) validateLocked(l record.Signed[record.Lease], h slotReservation) error {
 	v := l.Value
 	switch {
 	case v.Bid.By() != p.cfg.Key.ID():
 		return wire.Refuse(wire.Denied, "start: the bid belongs to another node")
-	case h.expires < p.now(): // expires is zero if there is no reservation
+	case h.expires < p.now(): // h.expires is zero if no slot was set aside for the bid
 		return wire.Refuse(wire.NotFound, "start: the bid has expired")
 	case v.Job != h.job.Ref() || v.Bid.Value.Job != v.Job || v.Shard >= h.job.Value.Shards:
 		return wire.Refuse(wire.Invalid, "start: the lease is for another job")
@@ -172,8 +175,8 @@ func (p *Provider) validateLocked(l record.Signed[record.Lease], h slotReservati
 	return nil
 }
 
-// lost wraps the error of a run that this node has lost. It uses the code Internal, which is final, because a gateway
-// would retry after Unavailable.
+// The lost function wraps the error of a run that this node has given up. It uses the final error code Internal,
+// because the code Unavailable would make the gateway retry.
 func lost(err error) error { return wire.Refuse(wire.Internal, err.Error()) }
 
 // cancelReason returns the error to report to the gateway for a run whose context was cancelled.
@@ -255,7 +258,8 @@ func (p *Provider) execute(
 	r := p.receipt(l, run, body, res)
 	r.Outputs = blob.Sum(sealed)
 	r.Started, r.Phases = begin, record.Phases{Stage: staged - begin, Run: ran - staged}
-	// Deliver under the provider's context, so that results are uploaded even if the tenant stopped the run.
+	// Deliver under the provider's context, not the run's, so that results are uploaded even if the tenant stopped
+	// the run.
 	return p.deliver(life, l, gateway, r, run.refs(), sealed)
 }
 

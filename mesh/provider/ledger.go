@@ -14,7 +14,7 @@ import (
 
 const (
 	// leaseCheckDelay is how long a task runs before the provider looks for its lease in the ledger. Most tasks
-	// finish sooner, and risk too little to justify a query.
+	// finish sooner, and their possible unpaid work is too small to justify a query.
 	leaseCheckDelay = time.Second
 	// leaseTimeout is how long a task may keep running while the keepers report that its lease is not in the ledger.
 	leaseTimeout = 30 * time.Second
@@ -23,7 +23,8 @@ const (
 // errLeaseNotLogged ends a run whose lease is missing from the ledger.
 var errLeaseNotLogged = errors.New("the task's lease is not in the ledger, so the task would not be paid")
 
-// runChecked calls do. In the background it verifies that the lease is in the ledger, and then monitors its payment.
+// runChecked runs the callback. In the background it verifies that the lease is in the ledger, and then monitors the
+// lease's payment.
 func (p *Provider) runChecked(
 	ctx context.Context, l *lease, do func(context.Context, *lease) (wire.LeaseEvent, error),
 ) (wire.LeaseEvent, error) {
@@ -83,7 +84,7 @@ func (p *Provider) verifyLogged(ctx context.Context, lease record.Signed[record.
 	})
 }
 
-// tryKeepers calls do for each keeper in turn until one call succeeds.
+// tryKeepers runs the callback for each keeper in turn until one call succeeds.
 func (p *Provider) tryKeepers(ctx context.Context, do func(context.Context, record.NodeID) error) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, advertEvery)
 	defer cancel()
@@ -95,7 +96,7 @@ func (p *Provider) tryKeepers(ctx context.Context, do func(context.Context, reco
 	return err
 }
 
-// queryProven queries a keeper and calls each for every entry after verifying its inclusion proof.
+// queryProven queries a keeper, verifies each entry's inclusion proof, and then passes the entry to the callback.
 func (p *Provider) queryProven(
 	ctx context.Context, keeper record.NodeID, q wire.QueryRequest, each func(record.Signed[record.Entry]),
 ) error {
@@ -125,8 +126,8 @@ func (p *Provider) queryProven(
 	return nil
 }
 
-// supervises reports whether a gateway supervises a job, either because the tenant named it or because the ledger
-// proves that it was the last to adopt the job.
+// supervises reports whether a gateway supervises a job: either the tenant named that gateway, or the ledger proves
+// that it was the last gateway to adopt the job.
 func (p *Provider) supervises(ctx context.Context, id record.NodeID, job record.Signed[record.Job]) bool {
 	if job.Value.Delegate == id {
 		return true

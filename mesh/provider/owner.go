@@ -12,8 +12,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A Sensor reports the device's current usage. The ours argument lists the PIDs of the provider's own workers. Read
-// is called about once a second and never concurrently. It reports unavailable values as policy.Unknown.
+// A Sensor reports the device's current usage. The argument of Read lists the PIDs of the provider's own workers.
+// Read is called about once a second and never concurrently. It reports unavailable values as policy.Unknown.
 type Sensor interface {
 	Read(ours []int) (policy.SensorReading, error)
 }

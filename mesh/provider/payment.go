@@ -16,13 +16,13 @@ import (
 type payment struct {
 	claims  account.PaymentState
 	voucher record.Signed[record.Voucher] // the last one accepted
-	// sequence number of the highest voucher that this node has posted to the ledger
+	// The posted field is the sequence number of the highest voucher that this node has posted to the ledger.
 	posted  uint32
 	reserve record.Amount // the lease's reserve, including top-ups
 	short   bool          // a voucher exceeded the known reserve, so there may be a new top-up
 	work    record.Work   // work done so far
 	action  account.Action
-	since   record.Millis // when action last changed
+	since   record.Millis // when the action field last changed
 }
 
 const (

@@ -26,7 +26,7 @@ func newPaymentFixture(t *testing.T) *paymentFixture {
 	begin := time.Now()
 	c.p.cfg.Now = func() time.Time { return begin.Add(time.Duration(c.second) * time.Second) }
 	c.p.cfg.Mesh.Params = record.DefaultParams()
-	// one credit per second
+	// The lease's rate is one credit per second.
 	signed, err := record.Sign(c.payer, record.Lease{Rate: 3600 * record.Credit, Reserve: 1000 * record.Credit})
 	if err != nil {
 		t.Fatal(err)
@@ -37,7 +37,8 @@ func newPaymentFixture(t *testing.T) *paymentFixture {
 	return c
 }
 
-// run advances the clock by seconds, and returns for how many of them the guest was allowed to work.
+// run advances the clock by the given number of seconds, and returns the number of seconds during which the guest was
+// allowed to work.
 func (c *paymentFixture) run(seconds int) (worked int) {
 	for range seconds {
 		c.second++

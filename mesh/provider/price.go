@@ -16,8 +16,8 @@ type priceState struct {
 	savedAt    record.Millis // when demand was last saved; used only by Run
 }
 
-// saveDemandEvery is the interval, in milliseconds, at which the demand estimate is saved. A crash loses at most this
-// much.
+// saveDemandEvery is the interval, in milliseconds, at which the demand estimate is saved. A crash loses at most one
+// interval of updates.
 const saveDemandEvery = 10 * 60_000
 
 // askLocked returns the price to bid now. Gateways reject bids above the advertised ask, so a price increase takes

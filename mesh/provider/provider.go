@@ -202,8 +202,8 @@ func (p *Provider) Run(ctx context.Context) error {
 	}
 }
 
-// shutdown stops accepting leases, lets tasks that support snapshots save one, and cancels the rest. It returns once
-// all leases have ended and their listeners have been told.
+// shutdown stops accepting leases, lets tasks that support snapshots save their state, and cancels the other tasks.
+// It returns once all leases have ended and their listeners have been told.
 func (p *Provider) shutdown(end context.CancelFunc) {
 	p.mu.Lock()
 	p.closed = true

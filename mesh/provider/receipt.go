@@ -98,8 +98,9 @@ func isOutOfSpace(err error) bool {
 	return errors.Is(err, blob.ErrFull) || errors.Is(err, blob.ErrQuota)
 }
 
-// journalShutdown records that a graceful shutdown interrupted a run. If the gateway requests the lease again, as it
-// does when both were restarted, the run restarts under the same lease and the job loses no attempt.
+// journalShutdown records in the journal that a graceful shutdown interrupted a run. If the gateway later asks for
+// the same lease again, for example because it restarted together with this provider, the task runs again under that
+// lease and the job does not use up a retry.
 func (p *Provider) journalShutdown(ctx context.Context, l *lease) {
 	l.mu.Lock()
 	journaled := l.result.journaled
@@ -131,7 +132,8 @@ func (p *Provider) resumeLocked(c wire.Caller, q wire.StartRequest, n journalEnt
 	if n.Receipt == nil {
 		return p.beginLocked(n.Lease, n.Job, p.vramShare(n.Job.Value),
 			func(ctx context.Context, l *lease) (wire.LeaseEvent, error) {
-				// Clear the Left flag first, so that a run that crashes the node is restarted only once.
+				// Clear the journal entry's Left (interrupted) flag first, so that a run that crashes the node is
+				// restarted only once.
 				if err := p.journal.write(journalEntry{Lease: n.Lease, Job: n.Job, At: p.now()}); err != nil {
 					return wire.LeaseEvent{}, lost(err)
 				}
@@ -147,4 +149,4 @@ func (p *Provider) resumeLocked(c wire.Caller, q wire.StartRequest, n journalEnt
 	}), nil
 }
 
-const maxManifest = 16 << 20 // bytes, sealed
+const maxManifest = 16 << 20 // maximum size of a sealed manifest in bytes

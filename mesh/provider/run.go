@@ -129,16 +129,16 @@ func (r *run) fetch(gateway record.NodeID, blobs ...record.Blob) error {
 	return nil
 }
 
-// register makes a blob readable by the worker under a short name. Half of the hash is unique enough among one
-// tenant's blobs.
+// register makes a blob readable by the worker under a short name, the first half of the blob's hash. That is unique
+// enough among one tenant's blobs.
 func (r *run) register(b record.Blob) sandbox.Input {
 	name := b.Ref.String()[:26]
 	r.reads[name] = b
 	return sandbox.Input{Blob: name, Size: int64(b.Size)}
 }
 
-// expandDir adds each file of a directory input to into. The file listing comes from the tenant, so it is validated
-// as untrusted input.
+// expandDir adds each file of a directory input to the given map. The file listing comes from the tenant, so it is
+// validated as untrusted input.
 func (r *run) expandDir(in record.Input, into map[string]sandbox.Input) error {
 	at, err := r.openBlob(in.Blob)
 	if err != nil {
@@ -211,7 +211,7 @@ func (r *run) Create(name string) (io.WriteCloser, error) {
 		o.plain = io.MultiWriter(o.sum, o.plain)
 	}
 	// Output written before a cancellation is paid for and belongs to the tenant, so the write must outlive the run's
-	// context. It ends when the sandbox closes the output, which it always does.
+	// context. The write still ends, because the sandbox always closes the output.
 	ctx := context.WithoutCancel(r.ctx)
 	go func() {
 		ref, n, err := r.p.cfg.Blobs.Put(ctx, in)
@@ -309,7 +309,7 @@ func (p *Provider) manifest(r *run, l *lease, gateway record.NodeID, res sandbox
 	if g, ok := p.cfg.Mesh.Gateway(gateway); ok {
 		to = append(to, g.Key)
 	}
-	// in a dispute, both this node and the judges must be able to read the manifest
+	// In a dispute, both this node and the judging keepers must be able to read the manifest.
 	if judges := p.cfg.Mesh.Judges(l.job.Value); len(judges) > 0 {
 		to = append(append(to, p.cfg.Key.PublicKey()), judges...)
 	}
@@ -346,7 +346,8 @@ func (p *Provider) receipt(l *lease, r *run, body record.Body, res sandbox.Resul
 		Job: v.Job, Shard: v.Shard, Attempt: v.Attempt, Module: body.Module.Ref, Inputs: body.InputsRef(),
 		Device: v.Bid.Value.Device,
 		Exit:   res.Exit, End: record.End(res.End), Usage: p.usage(res.Usage), Root: r.root, Before: r.before}}
-	// auditors of the legacy WASI version expect the version and exit code exactly as in the transcript
+	// Auditors that replay the legacy WASI version expect the version and exit code exactly as recorded in the
+	// transcript.
 	if res.LegacyWASI {
 		x.Ran = sandbox.WithLegacyWASI(x.Ran)
 	} else {

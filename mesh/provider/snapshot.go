@@ -11,8 +11,8 @@ import (
 	"idlemesh/sandbox"
 )
 
-// snapshotState tracks the upload of a run's snapshots to its gateway. The gateway and before fields are fixed during
-// staging, and run.mu guards the rest.
+// snapshotState tracks the upload of a run's snapshots to its gateway. The "gateway" and "before" fields are fixed
+// during staging, and run.mu guards the other fields.
 type snapshotState struct {
 	gateway record.NodeID
 	before  *record.Usage // usage at the snapshot that the run resumed from; nil for a fresh start
@@ -104,7 +104,7 @@ func (l *lease) publishSnapshot(sealed []byte) {
 	}
 }
 
-// newerSnapshot returns the latest snapshot event, or nil if that is the one the listener last received.
+// newerSnapshot returns the latest snapshot event, or nil if the listener has already received that event.
 func (l *lease) newerSnapshot(of *wire.LeaseEvent) *wire.LeaseEvent {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -121,7 +121,8 @@ func (r *run) Leave() <-chan time.Duration { return r.l.preemption }
 const shutdownNotice = 5 * time.Second
 
 // snapshotAll asks tasks to save a final snapshot and exit, and waits up to shutdownNotice. It skips tasks that have
-// never saved one, which would not be ready in time, and tasks whose gateway is this node, which is stopping too.
+// never saved a snapshot, because they would not be ready in time. It also skips tasks whose gateway runs on this
+// node, because that gateway is stopping too.
 func (p *Provider) snapshotAll() {
 	p.mu.Lock()
 	var leaving []*lease

@@ -6,9 +6,9 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// vramShare returns the fixed amount of device memory that a task of j gets: its limit if set, else its stated need,
-// else one slot's share. Fixed shares prevent overcommitment from failing a task mid-run. On a CPU each tenant's
-// worker has its own memory, so only the limit applies, and zero means unlimited.
+// vramShare returns the fixed amount of device memory that a task of job j gets: the job's memory limit if set, else
+// its stated memory need, else one slot's share. Fixed shares prevent overcommitment from failing a task mid-run. On
+// a CPU each tenant's worker has its own memory, so only the limit applies, and zero means unlimited.
 func (p *Provider) vramShare(j record.Job) uint64 {
 	if p.device.Backend == "cpu" {
 		return j.Limits.VRAM

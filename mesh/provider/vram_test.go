@@ -7,7 +7,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Bids never promise more device memory than exists. Each promises what its job specifies, or one slot's share.
+// Bids never promise more device memory than exists. Each bid promises the amount that its job specifies, or else one
+// slot's share.
 func TestVRAMShares(t *testing.T) {
 	const g = 1 << 30
 	gateway, tenant := newKey(t), newKey(t)

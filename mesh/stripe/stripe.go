@@ -70,7 +70,8 @@ type Stream struct {
 	err       error // error that Read returns
 }
 
-// Accept returns the accepting side of a stream whose first lane is first. Use Carry to add further lanes.
+// Accept returns the accepting side of a stream that starts with the given lane (connection). Use Carry to add
+// further lanes.
 func Accept(first Lane) *Stream { return newStream(first, false) }
 
 func newStream(first Lane, dialled bool) *Stream {
@@ -89,8 +90,8 @@ func (s *Stream) Carry(c Lane) {
 	}
 }
 
-// add registers c as a lane, and the caller must then call run. If the stream has ended, add closes c and returns
-// nil.
+// add registers connection c as a lane of the stream, which the caller must then run. If the stream has ended, add
+// closes c and returns nil.
 func (s *Stream) add(c Lane) *lane {
 	l := &lane{Lane: c}
 	s.mu.Lock()

@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// widths lists the lane counts that the tuner chooses from.
+// The widths array lists the numbers of parallel connections (lanes) that the tuner chooses from.
 var widths = [...]int{1, 4, 16, 48}
 
 const (
-	minSpeedup = 1.3 // throughput factor needed to justify the larger of two widths
+	minSpeedup = 1.3 // factor by which throughput must improve to justify more lanes
 	minPause   = 12  // measurements between trials; doubles after each failed trial
 	maxPause   = 200
 	// minRate is the throughput, in bytes per lane and round trip, below which the path is limited by bandwidth
@@ -51,8 +51,9 @@ func (t *tuner) next(rate float64) int {
 	return widths[t.step]
 }
 
-// endTrials ends a series of trials and doubles the pause. If again is set, the trial is repeated immediately. That
-// is done after the first failure, because a new connection's early throughput overstates the baseline.
+// endTrials ends a series of lane-count trials and doubles the pause before the next series. If the "again" parameter
+// is true, the trial is repeated immediately. Callers request that after the first failed trial, because a new
+// connection's early throughput overstates the baseline.
 func (t *tuner) endTrials(again bool) {
 	t.trial, t.pause = 0, min(max(2*t.pause, minPause), maxPause)
 	if !again {
@@ -60,8 +61,9 @@ func (t *tuner) endTrials(again bool) {
 	}
 }
 
-// Dial returns the dialling side of a stream whose first lane is first, on a path with the given round-trip time.
-// open must return an additional lane that the peer passes to Carry. Errors from open are harmless.
+// Dial returns the dialling side of a stream that starts with the given lane (connection), on a path with the given
+// round-trip time. The open callback must return an additional lane that the peer passes to Carry. Errors from that
+// callback are harmless.
 func Dial(first Lane, rtt time.Duration, open func(context.Context) (Lane, error)) *Stream {
 	s := newStream(first, true)
 	s.running.Go(func() { s.tune(max(rtt, 50*time.Millisecond), open) })
@@ -81,7 +83,7 @@ func (s *Stream) tune(rtt time.Duration, open func(context.Context) (Lane, error
 	var retire []func() // one cancel function per additional lane
 	for {
 		before, trips := s.transferred.Load(), 0
-		// measure long enough for the sample to be meaningful
+		// Measure for enough round trips and bytes to get a meaningful throughput sample.
 		for ; trips < 3 || s.transferred.Load()-before < int64(3+len(retire))*chunkSize; trips++ {
 			if !sleep(rtt) {
 				return
@@ -103,8 +105,8 @@ func (s *Stream) tune(rtt time.Duration, open func(context.Context) (Lane, error
 	}
 }
 
-// runExtraLane opens a lane and uses it until wanted is cancelled. The lane counts as a reader from the start,
-// because the peer may write to it before open returns.
+// runExtraLane opens a lane and uses it until the "wanted" context is cancelled. The lane counts as a reader from the
+// start, because the peer may write to it before the open callback returns.
 func (s *Stream) runExtraLane(wanted context.Context, open func(context.Context) (Lane, error)) {
 	s.mu.Lock()
 	s.readers++

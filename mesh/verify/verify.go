@@ -36,8 +36,8 @@ type Draw struct {
 // Type implements record.Record.
 func (Draw) Type() record.Type { return "idlemesh/draw" }
 
-// Drawn reports whether the receipt is selected for audit at the given rate in ppm. beacon must come from a Draw for
-// that receipt.
+// Drawn reports whether the receipt is selected for audit at the given rate in ppm. The beacon must come from a Draw
+// record for that receipt.
 func Drawn(beacon, receipt record.Ref, rate uint32) bool {
 	h := sha256.Sum256(append(beacon[:], receipt[:]...))
 	return binary.BigEndian.Uint64(h[:8])%1e6 < uint64(rate)

@@ -8,8 +8,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Open decodes and verifies the row's entry. It rejects an entry of a different kind, unless kind is zero, so callers
-// can use the entry's body without trusting the keeper.
+// Open decodes and verifies the row's entry. If the kind argument is not zero, entries of any other kind are
+// rejected, so callers can use the entry's body without trusting the keeper.
 func (r Row) Open(kind record.EntryType) (record.Signed[record.Entry], error) {
 	e, err := record.Open[record.Entry](r.Entry)
 	return r.accept(kind, e, err)
@@ -48,7 +48,7 @@ func OpenRows(q QueryRequest, rows iter.Seq2[Row, error]) iter.Seq2[OpenRow, err
 				_ = openBatch(batch, q.Kind, yield) && yield(OpenRow{}, err)
 				return
 			}
-			// do not batch when following: the next row may never arrive
+			// Do not wait for a full batch when following the log, because the next row may never arrive.
 			if batch = append(batch, row); q.Follow || len(batch) == verifyBatchSize {
 				if !openBatch(batch, q.Kind, yield) {
 					return

@@ -11,8 +11,9 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Keepers is a failover client for a mesh's keepers (ledger replicas). Any keeper can handle a request, so it goes to
-// the one that responded last, and to the next if that one does not respond. Keepers is safe for concurrent use.
+// Keepers is a failover client for a mesh's keepers (ledger replicas). Any keeper can handle a request. Each request
+// goes first to the keeper that responded most recently, and then to the next keeper if there is no response. Keepers
+// is safe for concurrent use.
 type Keepers struct {
 	open Opener
 	ids  []record.NodeID
@@ -23,7 +24,8 @@ type Keepers struct {
 // the keeper may be waiting for.
 const failoverTimeout = 1500 * time.Millisecond
 
-// KeepersOf returns a client for m's keepers that connects through o. If me is a keeper, it is tried first.
+// KeepersOf returns a client for the keepers of mesh m that connects through o. If the calling node ("me") is itself
+// a keeper, it is tried first.
 func KeepersOf(m record.Mesh, o Opener, me record.NodeID) *Keepers {
 	k := &Keepers{open: o}
 	for _, x := range m.Keepers {
@@ -65,8 +67,8 @@ func AskStream[Q, R any](ctx context.Context, k *Keepers, v RPC[Q, R], q Q) iter
 
 var errKeeperTimeout = errors.New("the keeper did not respond")
 
-// askOne calls one keeper. settled means that no other keeper should be tried, and silent means that the call hit
-// failoverTimeout. The timeout applies only if more is set.
+// askOne calls one keeper. The "settled" result means that no other keeper should be tried, and "silent" means that
+// the call hit failoverTimeout. That timeout applies only if the "more" parameter says that other keepers remain.
 func askOne[Q, R any](
 	ctx context.Context, k *Keepers, at int, more bool, v RPC[Q, R], q Q, yield func(R, error) bool,
 ) (settled, silent bool) {
@@ -122,7 +124,8 @@ func (MembershipChange) Type() record.Type { return "idlemesh/seating" }
 // maxMembershipSkew is how far, in ms, the timestamp of a MembershipChange may differ from the current time.
 const maxMembershipSkew = 5 * 60_000
 
-// Check rejects a MembershipChange that is not signed by a keeper of mesh, is for another mesh, or is not recent.
+// Check rejects a MembershipChange that is not signed by a keeper of the given mesh, is for another mesh, or is not
+// recent.
 func (r SeatRequest) Check(mesh record.Signed[record.Mesh], now record.Millis) error {
 	s := r.Seating
 	_, ok := mesh.Value.Keeper(s.By())

@@ -13,7 +13,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// keepers is a fake set of keepers, each with its own Head handler.
+// The keepers type is a fake set of keepers, each with its own handler for the Head RPC.
 type keepers struct {
 	asked []record.NodeID
 	heads map[record.NodeID]func(context.Context) (wire.HeadReply, error)

@@ -44,7 +44,7 @@ type LeaseEvent struct {
 	// Lost is the reason why the node abandoned the run. No further events follow.
 	Lost string `cbor:"10,keyasint,omitempty"`
 	// Work is the cumulative work so far, which the next voucher should pay for. Very short runs do not report it.
-	// Paid is the number of the last voucher that the provider received.
+	// The Paid field is the sequence number of the last voucher that the provider received.
 	Work record.Work `cbor:"11,keyasint,omitempty"`
 	Paid uint32      `cbor:"12,keyasint,omitempty"`
 	// Spent reports that the run is paused because it has used up the lease's reserve.

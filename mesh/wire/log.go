@@ -103,13 +103,13 @@ type QueryRequest struct {
 	From    uint64           `cbor:"10,keyasint,omitempty"` // log index to start from
 	Limit   uint32           `cbor:"11,keyasint,omitempty"` // zero means all
 	Reverse bool             `cbor:"12,keyasint,omitempty"` // newest first
-	// query the log as of this size; zero means the current size
+	// Size runs the query against the log as it was at this number of entries. Zero means the current log.
 	Size uint64 `cbor:"13,keyasint,omitempty"`
-	// Follow keeps the stream open and delivers new entries until the caller disconnects. Reverse, Size and Limit are
-	// then ignored.
+	// Follow keeps the stream open and delivers new entries until the caller disconnects. The Reverse, Size and Limit
+	// fields are then ignored.
 	Follow bool `cbor:"14,keyasint,omitempty"`
-	// Whole treats the escrows of Account's jobs as part of the account, and includes the movements of the mesh's own
-	// accounts.
+	// If Whole is set, the escrows of the queried account's jobs count as part of that account, and results include
+	// the balance changes of the mesh's own accounts.
 	Whole bool `cbor:"15,keyasint,omitempty"`
 }
 
@@ -119,7 +119,7 @@ type Row struct {
 	Time  record.Millis `cbor:"2,keyasint"`
 	Entry record.Raw    `cbor:"3,keyasint"`
 	Moves []Move        `cbor:"4,keyasint,omitempty"`
-	Job   record.Ref    `cbor:"5,keyasint,omitzero"`  // set only for a query with Whole
+	Job   record.Ref    `cbor:"5,keyasint,omitzero"`  // set only if the query's Whole field was set
 	Pays  bool          `cbor:"6,keyasint,omitempty"` // the queried account pays for the job
 }
 
@@ -156,7 +156,8 @@ type BalanceReply struct {
 	Staked record.Amount `cbor:"5,keyasint" json:"staked_ucr"`
 	// Pending is the amount locked by unfinished withdrawals and disputes.
 	Pending record.Amount `cbor:"6,keyasint" json:"pending_ucr"`
-	// Account is the account that the queried key acts or acted for. If an account was queried, it is that account.
+	// Account is the account on whose behalf the queried key signs, or used to sign. If the query named an account,
+	// this is the same account.
 	Account record.NodeID `cbor:"7,keyasint" json:"account"`
 
 	Accounts []Account `cbor:"10,keyasint,omitempty" json:"accounts,omitempty"` // all accounts that have had a movement

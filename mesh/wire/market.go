@@ -6,11 +6,12 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// An AuctionsRequest asks a gateway for its auction records about Job or, if Job is zero, about Node.
+// An AuctionsRequest asks a gateway for its auction records about one job or, if the Job field is zero, about one
+// node.
 type AuctionsRequest struct {
 	Job    record.Ref    `cbor:"1,keyasint,omitzero"`
 	Node   record.NodeID `cbor:"2,keyasint,omitzero"`
-	Window record.Window `cbor:"3,keyasint"` // an Until of zero means now
+	Window record.Window `cbor:"3,keyasint"` // if the window's Until field is zero, the window ends now
 }
 
 // An AuctionRecord carries a signed auction.Record.
@@ -53,8 +54,8 @@ type Vacancy struct {
 	Why   string                             `cbor:"3,keyasint,omitempty"`
 }
 
-// An AttendRequest is a health check for a reservation. The node confirms that it knows the reservation and, during
-// its window, that the device is available to the tenant.
+// An AttendRequest is a health check for a reservation. The node confirms that it knows the reservation. During the
+// reserved window, it also confirms that the device is available to the tenant.
 type AttendRequest struct {
 	Reservation record.Ref `cbor:"1,keyasint"`
 }

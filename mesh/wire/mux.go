@@ -29,7 +29,7 @@ type Mux struct {
 
 	// Asked, if not nil, is called when a request arrives and again when it has been answered.
 	Asked func()
-	// Self is this node's ID. Its own requests do not trigger Asked.
+	// Self is this node's ID. Requests from this node do not trigger the Asked callback.
 	Self record.NodeID
 	// Refused, if not nil, is called for each request that fails with Denied.
 	Refused func(peer record.NodeID, why error)
@@ -106,8 +106,8 @@ func (m *Mux) Serve(ctx context.Context, from record.NodeID, s io.ReadWriteClose
 	}
 }
 
-// serveRequest reads and answers one request, whose first byte is already in head. It reports whether another request
-// follows, in which case head holds that request's first byte.
+// serveRequest reads and answers one request, whose first byte is already in the head buffer. It reports whether
+// another request follows, in which case the buffer holds that request's first byte.
 func (m *Mux) serveRequest(
 	ctx context.Context, from record.NodeID, s io.ReadWriter, head []byte, timeout *time.Timer,
 ) (more bool) {
@@ -140,7 +140,7 @@ func (m *Mux) serveRequest(
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	next := make(chan int, 1)
-	// The caller sends nothing until it has the reply, so an earlier return from Read means that it disconnected.
+	// The client sends nothing until it has the reply, so if Read returns before then, the client has disconnected.
 	go func() {
 		n, _ := s.Read(head)
 		cancel()

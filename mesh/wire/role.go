@@ -30,5 +30,5 @@ func RolesIn(m record.Mesh, id record.NodeID) Role {
 // role must implement it.
 type Owned interface{ Object() record.Ref }
 
-// allowed is the only authorisation check: the caller must have at least one of the permitted roles.
+// The allowed function is the only authorisation check: the caller must have at least one of the permitted roles.
 func allowed(may, has Role) bool { return may&has != 0 }

@@ -85,7 +85,7 @@ type StatusReply struct {
 	Addr    string        `cbor:"6,keyasint" json:"addr"`
 	Since   record.Millis `cbor:"7,keyasint" json:"since_ms"`
 	Offer   *Offer        `cbor:"8,keyasint,omitempty" json:"offer,omitempty"`
-	// number of unfinished jobs that the node supervises
+	// Jobs is the number of unfinished jobs that the node supervises.
 	Jobs    uint32 `cbor:"9,keyasint,omitempty" json:"jobs"`
 	Entries uint64 `cbor:"10,keyasint,omitempty" json:"entries"`
 	// Ledger is the current ledger time, if the node is a keeper.

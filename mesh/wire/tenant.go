@@ -104,7 +104,7 @@ type Count struct {
 
 // A JobsRequest asks for the caller's jobs, the newest first.
 type JobsRequest struct {
-	// Prefix selects jobs whose Ref, in text form, starts with it. Empty selects all.
+	// Prefix selects the jobs whose Ref, in text form, starts with this string. Empty selects all jobs.
 	Prefix string `cbor:"1,keyasint,omitempty"`
 	Limit  uint32 `cbor:"2,keyasint"` // zero means 1,000
 	// Labels selects jobs that have all of these labels.
@@ -146,7 +146,7 @@ type TaskInfo struct {
 	Receipt *record.Signed[record.Receipt] `cbor:"11,keyasint,omitempty"`
 	Entry   uint64                         `cbor:"12,keyasint,omitempty"` // log index of the settlement
 	Lease   record.Ref                     `cbor:"13,keyasint,omitzero"`
-	// result of the replay, if the task was selected for audit
+	// Audit is the result of the replay, if the task was selected for audit.
 	Audit string `cbor:"14,keyasint,omitempty"`
 	// Preempted is how many times the task was preempted by a higher tier.
 	Preempted uint32 `cbor:"15,keyasint,omitempty"`
@@ -171,7 +171,7 @@ type NodeOffer struct {
 	Node   record.NodeID `cbor:"1,keyasint" json:"node"`
 	Device record.Device `cbor:"2,keyasint" json:"device"`
 	Rate   record.Amount `cbor:"3,keyasint" json:"ask_ucr_per_gpu_hour"`
-	// run time of one minute of reference-GPU work
+	// Time is how long this node takes for one minute of reference-GPU work.
 	Time record.Millis `cbor:"4,keyasint" json:"ms_per_gpu_minute"`
 	Why  []string      `cbor:"5,keyasint,omitempty" json:"why_not,omitempty"` // why the node cannot start a task now
 }

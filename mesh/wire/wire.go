@@ -85,7 +85,8 @@ func Stream[Q, R any](ctx context.Context, o Opener, to record.NodeID, v RPC[Q, 
 	}
 }
 
-// releaseStream returns s to the idle pool if again is set and s supports reuse. Otherwise it closes s.
+// releaseStream returns stream s to the idle pool if the "again" parameter is true and s supports reuse. Otherwise it
+// closes s.
 func releaseStream(s io.Closer, again bool) {
 	if k, ok := s.(interface{ Keep() }); ok && again {
 		k.Keep()
@@ -115,7 +116,7 @@ func writeRequest[Q, R any](s io.Writer, v RPC[Q, R], q Q) error {
 // errEndOfStream means that the stream of replies ended without another reply.
 var errEndOfStream = errors.New("end of stream")
 
-// readReply reads one reply. last reports whether it is the final one.
+// readReply reads one reply. The "last" result reports whether it is the final reply.
 func readReply[R any](ctx context.Context, s io.Reader, rpc string) (r R, last bool, err error) {
 	var rep reply
 	if err := frames.Read(s, &rep); err != nil {

@@ -13,7 +13,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// pipe is an Opener that connects to one Mux in memory, as the peer from.
+// A pipe is an Opener that connects to one Mux in memory. Its "from" field is the caller's node ID.
 type pipe struct {
 	mux  *wire.Mux
 	from record.NodeID

@@ -83,7 +83,7 @@ await page.goto(link);
 await sees('#now', 'For sale');
 assert(!node.said.includes(token) && !page.url().includes(token));
 
-// Tenant
+// These steps test the tenant page.
 await submit({ name: markup, label: 'team=vision\nnote=<script>' });
 await sees('#results pre', 'read ' + markup);
 await sees('.curve', 'step 49');
@@ -110,7 +110,7 @@ await sees('#jobs', markup);
 assert.match(read(await saved(() => follow('CSV'))), /,'=1\+1,/);
 await inspect('tenant');
 
-// Operator
+// These steps test the operator page.
 await follow('Operator');
 await sees('#nodes', 'working');
 await sees('#keepers', 'leader');
@@ -118,7 +118,7 @@ await sees('#gateways td', /^[12]\s*$/);
 await sees('.map circle.running');
 await inspect('operator');
 
-// Provider
+// These steps test the provider page.
 await follow('Provider');
 await sees('#now', 'Working');
 await press('Take my machine back');
@@ -150,7 +150,7 @@ await sees('#estimate', 'Saved');
 assert.match(read(home + '/policy.yaml'), /"fri"\], from: "00:00", until: "18:00"[^]*"sun"\], from: "01:00"/);
 await until(() => node.said.includes('policy reloaded'));
 
-// Auditor
+// These steps test the auditor page.
 await follow('Auditor');
 await press('Verify the whole ledger');
 await sees('#totals', 'Yes. The mint has issued 100.000000 cr');
@@ -182,7 +182,7 @@ for (const [id, text, verdict] of [
 await inspect('entry');
 await page.close();
 
-// Access control
+// These steps test access control.
 const key = meshctl('key', 'api', 'new', 'models', '-o', 'name'), owner = { authorization: 'Bearer ' + token };
 for (const [method, paths] of Object.entries({
   GET: ['/provider', '/tenant', '/auditor', '/operator', job, job + '/log', picture, '/tenant/jobs.csv', '/auditor/statement', '/auditor/entries/0'],
@@ -197,7 +197,7 @@ for (const [method, paths] of Object.entries({
 }
 console.log('ok no token, an API key, a foreign Host or Origin are refused');
 
-// meshctl dashboard, without scripts
+// These steps test `meshctl dashboard` with JavaScript disabled.
 const alone = await start('--home', home + '/other', 'dashboard');
 page = await browser.newPage({ javaScriptEnabled: false });
 page.setDefaultTimeout(120_000);

@@ -17,7 +17,8 @@ type generator struct {
 	uses             int
 }
 
-// generateProgram returns the file, for a module now named newPath, and the number of uses in it.
+// generateProgram returns the generated Go source and the number of API uses in it. newPath is the module's current
+// import path.
 func generateProgram(old *apidiff.Module, newPath string) (source string, uses int) {
 	g := &generator{oldPath: old.Path, newPath: newPath, imports: map[string]string{}}
 	for _, pkg := range old.Packages {
@@ -54,7 +55,7 @@ func (g *generator) useObject(obj types.Object) {
 	g.body.WriteString("}\n")
 }
 
-// useType uses the underlying type, fields and methods of a type.
+// useType emits code that uses a type's underlying type, fields and methods.
 func (g *generator) useType(name string, t types.Type) {
 	fmt.Fprintf(&g.body, "var x %s\n_ = x\n", name)
 	g.uses++
@@ -84,7 +85,7 @@ func (g *generator) useType(name string, t types.Type) {
 	}
 }
 
-// unexported matches a type that another package cannot write down.
+// The unexported pattern matches a type name that another package cannot refer to.
 var unexported = regexp.MustCompile(`\bp\d+\.[a-z]|untyped |struct\{[a-z_]`)
 
 func (g *generator) assign(t types.Type, expr string) {

@@ -21,8 +21,8 @@ func Names() []string {
 // Has reports whether name is a bundled module.
 func Has(name string) bool { return slices.Contains(Names(), name) }
 
-// BuildMode returns the go build -buildmode of a module. A module that exports step is built as a library, which
-// lets a node snapshot it between steps.
+// BuildMode returns the go build -buildmode of a module. A module that exports a "step" function is built as a
+// library, which lets a node snapshot it between steps.
 func BuildMode(name string) string {
 	if name == "primes" || name == "train" {
 		return "c-shared"

@@ -50,7 +50,8 @@ func sourceTree() (fileTree, error) {
 	return tree, nil
 }
 
-// goMod declares the module path that this program was built with, because the embedded sources import by it.
+// goMod returns a go.mod file with the module path that this program was built with, because the imports in the
+// embedded sources use that path.
 func goMod() []byte {
 	module := strings.TrimSuffix(reflect.TypeFor[kernel.Command]().PkgPath(), "/gpu/kernel")
 	text := fmt.Appendf(nil, "module %s\n\ngo 1.26.0\n\n", module)

@@ -26,7 +26,7 @@ type EntryView struct {
 	Work   record.Work    `json:"work,omitempty"`
 	Rate   record.Amount  `json:"rate_ucr_per_gpu_hour,omitempty"`
 	entryDetail
-	// For an entry about keys, Of is the account and Next is the ID of its new key.
+	// In an entry about keys, the Of field is the account and the Next field is the ID of the account's new key.
 	Of    *record.NodeID `json:"account,omitempty"`
 	Next  *record.NodeID `json:"next_key,omitempty"`
 	Rec   *ReceiptView   `json:"receipt,omitempty"`

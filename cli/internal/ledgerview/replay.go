@@ -100,8 +100,8 @@ func NewReplay(mesh record.Signed[record.Mesh]) (*Replay, error) {
 	return r, err
 }
 
-// OpenReplay returns a Replay that continues the ledger in dir, or starts one. Its errors begin with command. To keep
-// the directory, close r.Ledger instead of r.
+// OpenReplay returns a Replay that continues the ledger in dir, or starts one. Error messages are prefixed with the
+// command name. To keep the directory, close the Replay's Ledger instead of the Replay.
 func OpenReplay(command, dir string, mesh record.Signed[record.Mesh]) (*Replay, error) {
 	key, err := identity.New() // A throwaway key is enough, because this ledger's tree heads are never published.
 	if err != nil {

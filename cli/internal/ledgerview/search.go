@@ -13,7 +13,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A Filter is one flag of ledger query.
+// A Filter is one flag of `meshctl ledger query`.
 type Filter struct {
 	Name, Usage string
 	Set         func(*wire.QueryRequest, string) error
@@ -82,8 +82,8 @@ func ParseIndex(s string) (uint64, error) {
 	return n, nil
 }
 
-// Search returns up to q.Limit of the newest entries below q.Size that match the filters of `ledger query`. value
-// returns the value of each filter flag.
+// Search returns up to q.Limit of the newest entries with an index below q.Size that match the filters of `ledger
+// query`. The value callback looks up each filter flag.
 func Search(
 	ctx context.Context, cl *client.Client, q wire.QueryRequest, value func(flag string) string,
 ) (found []EntryView, _ error) {

@@ -71,8 +71,8 @@ func (s *Sensor) Read(ours []int) (reading policy.SensorReading, err error) {
 	return reading, err
 }
 
-// takenReason returns why the device is unavailable, or "" if it is free. An unreachable kubelet counts as taken,
-// because a pod's allocation could not be noticed in time.
+// takenReason returns why the device is unavailable, or "" if it is free. While the kubelet is unreachable the device
+// counts as taken, because its allocation to a pod would go unnoticed.
 func (s *Sensor) takenReason() string {
 	pods, err := listPods(s.kubelet)
 	if err == nil {

@@ -30,8 +30,8 @@ func (p Picocredits) Amount() record.Amount { return record.Amount(p / perAmount
 // Credits returns the amount in credits, for display.
 func (p Picocredits) Credits() float64 { return float64(p) / 1e12 }
 
-// A usage is the spending of one key. Reserved is written to disk before Spent may reach it, so a crash never forgets
-// a charge.
+// A usage is the spending of one key. The Reserved field is an upper bound on Spent that is written to disk in
+// advance, so a crash never forgets a charge.
 type usage struct {
 	Spent    Picocredits `json:"spent_pcr"`
 	Reserved Picocredits `json:"reserved_pcr"`
@@ -51,8 +51,8 @@ func (s Store) readUsage(k Key) (t usage, err error) {
 	return t, err
 }
 
-// A Meter charges API keys. Only one may be open for a store. A crash overcharges a key by at most 1 % of its cap or
-// 0.001 credits, whichever is less.
+// A Meter charges API keys. Only one Meter may be open for a store. A crash overcharges a key by at most 1 % of its
+// cap or 0.001 credits, whichever is less.
 type Meter struct {
 	store Store
 
@@ -63,8 +63,8 @@ type Meter struct {
 // NewMeter returns a meter for a store. The caller must close it.
 func NewMeter(s Store) *Meter { return &Meter{store: s, usages: map[string]*usage{}} }
 
-// Charge adds cost to the spending of k. A charge that exceeds the cap uses it up and returns ErrCap, as do all later
-// charges, including zero ones.
+// Charge adds the cost to the spending of key k. A charge that exceeds the key's cap uses up the cap and returns
+// ErrCap. All later charges return ErrCap too, even those of zero.
 func (m *Meter) Charge(k Key, cost Picocredits) error {
 	if k.ID == "" {
 		return nil
@@ -98,7 +98,7 @@ func (m *Meter) Charge(k Key, cost Picocredits) error {
 	return nil
 }
 
-// Run flushes spending to disk every second, for Store.Spent, until ctx is cancelled.
+// Run flushes spending to disk every second, so that Store.Spent can read it, until ctx is cancelled.
 func (m *Meter) Run(ctx context.Context) {
 	for tick := time.Tick(time.Second); ; {
 		select {

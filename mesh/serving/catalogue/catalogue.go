@@ -156,7 +156,7 @@ func CheckName(name string) error {
 	return nil
 }
 
-// A Catalogue is the set of entries in a home directory that are signed by Key.
+// A Catalogue is the set of model entries in a home directory that are signed by the key in its Key field.
 type Catalogue struct {
 	Home string
 	Key  identity.Key
@@ -217,8 +217,8 @@ func (c Catalogue) List() (entries []Entry, invalid error) {
 	return entries, invalid
 }
 
-// Remove deletes an entry, even a damaged one, and returns the part that was readable. It does not delete the model's
-// files.
+// Remove deletes an entry, even a damaged one, and returns as much of the entry as was readable. It does not delete
+// the model's files.
 func (c Catalogue) Remove(name string) (Entry, error) {
 	e, err := c.Get(name)
 	if e.Name = name; err == ErrNotFound {

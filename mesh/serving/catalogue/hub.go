@@ -84,7 +84,7 @@ func (h Hub) Fetch(ctx context.Context, name string) (path, licence string, err 
 	return path, licence, nil
 }
 
-// selectModel returns the parts of the single model whose file name ends in want.
+// selectModel returns the parts of the single model whose file name ends in the wanted suffix.
 func selectModel(files []hubFile, want string) ([]hubFile, error) {
 	slices.SortFunc(files, func(a, b hubFile) int { return strings.Compare(a.Name, b.Name) })
 	ending := regexp.MustCompile(`(?i)(^|[-./_])` +

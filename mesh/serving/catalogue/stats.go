@@ -20,8 +20,8 @@ type Stats struct {
 	Warm    []Placement   `json:"warm"`
 }
 
-// DeviceStats are the measured speed and price on one device model, from settled receipts. They count generated
-// tokens, and include the time and cost of prompts.
+// DeviceStats are the measured speed and price on one device model, from settled receipts. The figures are per
+// generated token, but include the time and cost of processing prompts.
 type DeviceStats struct {
 	Device     string        `json:"device"`
 	Simulated  bool          `json:"simulated,omitempty"`
@@ -79,13 +79,14 @@ func (s *Stats) add(task wire.TaskInfo, tokens float64, at record.Millis) {
 	}
 	f := &s.Figures[i]
 	f.Tokens += tokens
-	f.seconds += float64(max(r.Usage.Kernel+r.Usage.Fuel, 1)) / 1e9 // Wall time would include idle hours.
+	// Wall time is not used, because it would include the hours that the replica sat idle.
+	f.seconds += float64(max(r.Usage.Kernel+r.Usage.Fuel, 1)) / 1e9
 	f.credits += apikey.Price(r.Usage.Work, task.Rate).Credits()
 	f.PerSecond, f.PerMillion = f.Tokens/f.seconds, 1e6*f.credits/f.Tokens
 }
 
-// Estimate returns the approximate price in credits of a million tokens for a single unbatched request. Each token
-// reads all weights and uses some fuel.
+// Estimate returns the approximate price in credits of a million tokens for a single unbatched request. It assumes
+// that each token reads all weights and uses some fuel (metered guest CPU work).
 func (e *Entry) Estimate(p record.Params, rate record.Amount) float64 {
 	const fuel = 350_000
 	picos := kernel.Reference{FLOPS: p.FLOPS,

@@ -29,7 +29,7 @@ type token struct {
 	logprobs      []protocol.Logprob
 }
 
-// A delta is the output of a choice since the previous one.
+// A delta is the output that a choice has produced since its previous delta.
 type delta struct {
 	index  int
 	first  bool
@@ -110,8 +110,8 @@ func (c *choice) safeLen() int {
 	return max(end, c.emitted)
 }
 
-// partialMatch returns the start of the longest suffix of text that is a prefix of mark, or len(text) if there is
-// none.
+// partialMatch returns the start of the longest suffix of the text that is a prefix of the marker, or len(text) if
+// there is none.
 func partialMatch(text []byte, mark string) int {
 	n := min(len(text), len(mark))
 	for string(text[len(text)-n:]) != mark[:n] {

@@ -96,14 +96,14 @@ func newServer(t testing.TB) *server {
 	s.Mount(s.http)
 	s.schemas.AddResource("openapi.json", document())
 	var run sync.WaitGroup
-	ctx := t.Context() // A fuzz test forbids this call once its target is running.
+	ctx := t.Context() // Get the context now, because a fuzz test may not call Context once its target is running.
 	run.Go(func() { s.Pool.Run(ctx) })
 	t.Cleanup(run.Wait)
 	s.Pool.Submit("cold", "", make([]protocol.Request, 64), nil) // These requests fill the queue of "cold".
 	return s
 }
 
-// at looks up a space-separated path of keys and indices in a JSON value.
+// The "at" helper looks up a space-separated path of keys and indices in a JSON value.
 func at(v any, path string) any {
 	for step := range strings.FieldsSeq(path) {
 		if list, ok := v.([]any); ok && int(step[0]-'0') < len(list) {
@@ -152,7 +152,7 @@ func (s *server) send(t *testing.T, route, key, body string) (w *httptest.Respon
 	return w, all
 }
 
-// with returns a request body that is valid for every route, with the given additional fields.
+// The "with" helper returns a request body that is valid for every route and has the given additional fields.
 func with(fields string) string {
 	return `{"model":"m","seed":1,"max_tokens":8,"prompt":"a","input":"a","messages":[{"role":"user","content":"a question of more than a page"}],` +
 		fields + `}`

@@ -95,7 +95,7 @@ class Pane {
     return p;
   }
 
-  // ask resolves to whether the model replied.
+  // The ask method returns a promise that resolves to true if the model replied.
   async ask(content, signal) {
     const question = { role: 'user', content };
     this.say('user', content);
@@ -139,7 +139,7 @@ class Pane {
     }
   }
 
-  // copy uses the message being typed, or else the last one sent.
+  // The copied snippet contains the message being typed, or else the last message sent.
   async copy(kind) {
     const draft = $('#message').value, pre = $('pre', this.root);
     const messages = draft || !this.messages.length ? [...this.messages, { role: 'user', content: draft || 'Hello' }] : this.messages.slice(0, -1);

@@ -76,7 +76,7 @@ func (p *prompt) UnmarshalJSON(b []byte) error {
 	return json.Unmarshal(b, &p.text)
 }
 
-// options holds the fields that chat and text completions share.
+// The options type holds the fields that chat and text completions share.
 type options struct {
 	Model         string            `json:"model"`
 	MaxTokens     *int              `json:"max_tokens"`
@@ -122,7 +122,7 @@ func (o options) check(prompts int) error {
 	return err
 }
 
-// requests returns N requests for each prompt, with distinct seeds.
+// The requests method returns o.N requests for each prompt, with distinct seeds.
 func (o options) requests(prompts []protocol.Request) (all []protocol.Request) {
 	for _, r := range prompts {
 		if o.MaxTokens != nil {

@@ -29,20 +29,20 @@ type function struct {
 	Parameters json.RawMessage `json:"parameters,omitempty"`
 }
 
-// tools lists the functions that a completion may call.
+// The tools type lists the functions that a completion may call.
 type tools struct {
 	names    []string
 	parallel bool
 }
 
-// callMarks are the markers before a tool call in the formats of Qwen and Hermes, Mistral, and Llama 3. Llama 3, and
-// any model under a required tool_choice, may also start directly with the JSON.
+// callMarks are the markers that precede a tool call in three formats: Qwen/Hermes, Mistral and Llama 3. A call may
+// also start directly with JSON, either in Llama 3 or when tool_choice requires a call.
 var callMarks = []string{"<tool_call>", "[TOOL_CALLS]", "<|python_tag|>"}
 
 const callEnd = "</tool_call>"
 
-// apply adds the tools to r, and constrains the output to a call if tool_choice requires one. supported says whether
-// the model's template handles tools.
+// apply adds the tools to r, and constrains the output to a tool call if tool_choice requires one. The "supported"
+// parameter says whether the model's template handles tools.
 func (o toolOptions) apply(supported bool, r *protocol.Request) (*tools, error) {
 	named, _ := o.ToolChoice.(object)
 	wanted, _ := named["function"].(object)
@@ -83,7 +83,8 @@ func (f function) schema() json.RawMessage {
 		encode(f.Name), nested(f.Parameters))
 }
 
-// nested gives an object schema an $id, so that its references still resolve inside another schema.
+// The nested function gives an object schema an $id, so that its references still resolve when it is embedded in
+// another schema.
 func nested(schema json.RawMessage) json.RawMessage {
 	var keywords map[string]json.RawMessage
 	if json.Unmarshal(schema, &keywords) != nil || len(keywords) == 0 {
@@ -93,7 +94,7 @@ func nested(schema json.RawMessage) json.RawMessage {
 	return encode(keywords)
 }
 
-// start returns the offset from which text is a tool call or could become one.
+// start returns the offset in the text at which a tool call begins or could still begin.
 func (t *tools) start(text []byte) int {
 	if rest := bytes.TrimSpace(text); len(rest) == 0 || rest[0] == '{' {
 		return 0
@@ -152,7 +153,8 @@ func (t *tools) next(text []byte) (called oneOrMany[function], rest []byte) {
 	return called, text[d.InputOffset():]
 }
 
-// unquoted returns the JSON contained in the string v, or v itself if it is not such a string.
+// unquoted returns the JSON that is encoded inside the JSON string v. If v is not a string that contains JSON, it
+// returns v unchanged.
 func unquoted(v json.RawMessage) json.RawMessage {
 	var s string
 	if json.Unmarshal(v, &s) == nil && json.Valid([]byte(s)) {

@@ -16,7 +16,7 @@ import (
 // Facts hold the metadata of a GGUF model and the resources needed to serve it.
 type Facts struct {
 	Family       string `json:"family"`
-	Quantisation string `json:"quantisation"` // tensor type of the most weights
+	Quantisation string `json:"quantisation"` // tensor type that holds the largest number of weights
 	Licence      string `json:"licence"`
 	Template     string `json:"template"`
 	Weights      uint64 `json:"weights"`

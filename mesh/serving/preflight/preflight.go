@@ -55,7 +55,7 @@ func Prepare(r *client.Request) (uint64, error) {
 	return dev.rounded(), nil
 }
 
-// inputs opens the inputs of a request and tracks the open files, of which the model is the first.
+// The inputs type opens the input files of a request and tracks the open files. The first of them is the model.
 type inputs struct {
 	*client.Request
 	files      []*os.File
@@ -87,7 +87,8 @@ func (in *inputs) open(name string) (*io.SectionReader, error) {
 
 var firstPart = regexp.MustCompile(`^(.*-)00001(-of-\d{5}\.gguf)$`)
 
-// part opens the next part of the model. If the request does not list it, part looks for it next to the first file.
+// The part method opens the next file of a split model. If the request does not list that file, the method looks for
+// it in the directory of the first file.
 func (in *inputs) part(name string) (*io.SectionReader, error) {
 	if name != input {
 		in.extraParts++
@@ -110,7 +111,8 @@ func (in *inputs) close() {
 // A countingDevice adds up allocations and computes nothing.
 type countingDevice struct{ bytes uint64 }
 
-// rounded adds headroom for the device's allocation granularity and an adapter's scratch buffer.
+// The rounded method returns the allocated bytes plus headroom for the device's allocation granularity and an
+// adapter's scratch buffer.
 func (c *countingDevice) rounded() uint64 {
 	const step = 16 << 20
 	return (c.bytes/step + 2) * step

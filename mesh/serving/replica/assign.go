@@ -10,7 +10,8 @@ import (
 const rttTolerance = 10 * time.Millisecond
 
 // assignLocked assigns waiting streams to replicas with max-min fairness: the owner with the fewest running streams
-// goes first. If no slot is free, an owner with at least two more streams is preempted.
+// goes first. If no slot is free, it preempts a stream of an owner that runs at least two more streams than the
+// waiting owner.
 func (s *service) assignLocked() {
 	if len(s.waiting) == 0 {
 		return
@@ -65,8 +66,8 @@ func (s *service) dequeue(next *stream) {
 	s.waiting = append(others, own...)
 }
 
-// placeFor returns the nearest replica with a free slot, preferring the least loaded. If there is none, it may return
-// a replica and the stream to evict from it.
+// placeFor returns the nearest replica with a free slot, preferring the least loaded. If no replica has a free slot,
+// it may return a replica and the stream to evict from it.
 func (s *service) placeFor(st *stream, held map[string]int) (best *replica, evicted *stream) {
 	most := held[st.group.owner] + 1
 	for _, r := range s.replicas {
@@ -89,8 +90,8 @@ func (s *service) placeFor(st *stream, held map[string]int) (best *replica, evic
 	return best, nil
 }
 
-// accepts reports whether the replica may run a stream. A stream that has produced tokens needs the same model
-// version, and may use a draining replica for it.
+// accepts reports whether the replica may run a stream. A stream that has produced tokens must stay on the same model
+// version, and may therefore use a replica that is draining.
 func (r *replica) accepts(st *stream) bool {
 	if st.version != nil {
 		return r.healthy() && r.model.Same(st.version)

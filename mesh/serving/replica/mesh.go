@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// lifetime is the timeout of a replica's job, which ends a replica that was never cancelled.
+	// lifetime is the timeout of a replica's job. It ensures that a replica ends even if the server never cancels it.
 	lifetime = time.Hour
 	// leaseWait is how long to wait for a lease on a node that appeared to be free.
 	leaseWait   = 10 * time.Second
@@ -52,7 +52,7 @@ func (m Mesh) Sweep(ctx context.Context) error {
 	return nil
 }
 
-// Launch implements Launcher. On failure, the returned Job still names the node, if there was one.
+// Launch implements Launcher. On failure, the returned Job still names the node if one had been chosen.
 func (m Mesh) Launch(ctx context.Context, model *catalogue.Entry, avoid []record.NodeID) (Job, error) {
 	r, err := m.request(ctx, model, avoid)
 	if err != nil {
@@ -71,8 +71,8 @@ func (m Mesh) Launch(ctx context.Context, model *catalogue.Entry, avoid []record
 		Stop:  func() { m.stop(ctx, ref) }}
 	err = client.Retry(ctx, func() error { _, err := m.Client.Send(ctx, signed); return err })
 	if err == nil {
-		// The deadline allows 1 MB/s for fetching the model. Without one, an unresponsive node would block every
-		// request.
+		// The deadline allows for fetching the model at 1 MB/s. Without a deadline, an unresponsive node would block
+		// every request.
 		loading, cancel := context.WithTimeoutCause(ctx, 5*time.Minute+time.Duration(model.Memory>>20)*time.Second,
 			errors.New("the node did not load the model in time"))
 		defer cancel()
@@ -92,7 +92,8 @@ func (m Mesh) request(
 		catalogue.Label: model.Hash, serverLabel: m.Server,
 	}
 	r.MaxPrice = cmp.Or(r.MaxPrice, record.Credit/2)
-	r.MaxTotal = cmp.Or(r.MaxTotal, min(r.MaxPrice, p.Reserve)) // The budget is set before place lowers MaxPrice.
+	// Compute the budget now, because Mesh.place may lower MaxPrice later.
+	r.MaxTotal = cmp.Or(r.MaxTotal, min(r.MaxPrice, p.Reserve))
 	r.Retries, r.Preemptions, r.Needs.VRAM, r.Limits.Wall = 0, 1, model.Memory, uint64(lifetime.Milliseconds())
 	r.Args = strings.Fields(fmt.Sprintf("-batch %d -context %d -cache %d -flops %d -bandwidth %d -fuel %d",
 		model.Batch, model.Context, model.Cache, p.FLOPS, p.Bandwidth, p.GuestDiv))
@@ -112,8 +113,8 @@ func (m Mesh) request(
 	return r, err
 }
 
-// place checks that some node can run r. If there are nodes to avoid, it pins r to the best of the others; otherwise
-// the auction chooses.
+// place checks that some node can run request r. If there are nodes to avoid, it pins the request to the best
+// remaining node; otherwise the auction chooses.
 func (m Mesh) place(ctx context.Context, r *client.Request, avoid []record.NodeID) error {
 	offers, err := m.Client.Offers(ctx, *r)
 	if err != nil {
@@ -137,8 +138,9 @@ func (m Mesh) place(ctx context.Context, r *client.Request, avoid []record.NodeI
 	return err
 }
 
-// secondPrice returns the price limit for a pinned node, which would otherwise be paid the job's maximum for lack of
-// competition. It is the lowest other ask, but at least 1.5 times the node's own, to cover the auction's penalties.
+// secondPrice returns the price limit for a job pinned to one node, which would otherwise be paid the job's maximum
+// for lack of competition. The limit is the lowest ask of any other node, but at least 1.5 times the pinned node's
+// ask, to cover the auction's score penalties.
 func secondPrice(named wire.NodeOffer, offers []wire.NodeOffer) record.Amount {
 	price := record.Amount(math.MaxUint64)
 	for _, o := range offers {

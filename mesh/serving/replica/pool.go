@@ -27,7 +27,7 @@ var (
 	ErrNoNode   = errors.New("no node can run the model")
 )
 
-// A Launcher starts a replica on a node that is not in avoid, and returns once the replica responds.
+// A Launcher starts a replica on a node that is not in the avoid list, and returns once the replica responds.
 type Launcher func(ctx context.Context, model *catalogue.Entry, avoid []record.NodeID) (Job, error)
 
 // A Job is the mesh job behind a replica.
@@ -73,7 +73,8 @@ type Pool struct {
 	lastStreamID uint64
 }
 
-// New returns a pool for the models that list returns, which it polls for changes. Call Run to start it.
+// New returns a pool for the models from the list callback, which the pool polls for changes. Call Run to start the
+// pool.
 func New(list func() []catalogue.Entry, launch Launcher, c Config) *Pool {
 	c.Max, c.Queue, c.Idle, c.Log = max(c.Max, c.Min, 1), cmp.Or(c.Queue, 64), cmp.Or(c.Idle, 5*time.Minute),
 		cmp.Or(c.Log, slog.Default())
@@ -186,7 +187,7 @@ func (p *Pool) known(name string) *catalogue.Entry {
 	return nil
 }
 
-// Ready reports whether every model has a healthy replica, if Config.Min requires one.
+// Ready reports whether every model has a healthy replica. If Config.Min is zero, no replica is required.
 func (p *Pool) Ready() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -21,7 +21,8 @@ import (
 
 const step = 10 * time.Millisecond
 
-// A fixture is a pool over fake one-slot nodes, whose models count up from zero at one picocredit per token.
+// A fixture is a pool over fake one-slot nodes. Their models generate the tokens 0, 1, 2 and so on, at one picocredit
+// per token.
 type fixture struct {
 	*Pool
 	t       *testing.T

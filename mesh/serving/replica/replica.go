@@ -58,8 +58,8 @@ type callTiming struct {
 	prefilling                    bool          // whether the call in progress includes prefill
 }
 
-// overdue reports whether the current call is late. It triggers long before the mesh gives up on a node, because a
-// needless failover only repeats some work.
+// overdue reports whether the current call is late. It triggers long before the mesh would give up on the node, which
+// is acceptable because an unnecessary failover only repeats some work.
 func (p *callTiming) overdue() bool {
 	timeout := 500*time.Millisecond + 3*p.slowestDecode
 	if p.prefilling {
@@ -112,7 +112,7 @@ func (r *replica) run(ctx context.Context) {
 	defer p.mu.Unlock()
 	s.replicas = slices.DeleteFunc(s.replicas, func(x *replica) bool { return x == r })
 	for _, st := range s.waiting {
-		if r.draining { // Waiting streams were waiting for this replica's memory, so their timeout restarts.
+		if r.draining { // The queued streams needed this replica's memory to be freed, so restart their timeout now.
 			st.queued = time.Now()
 		}
 	}
@@ -173,8 +173,8 @@ func (r *replica) drive(ctx context.Context) error {
 	return nil
 }
 
-// nextCall builds the next call and returns the streams that its reply may refer to. The map is nil if there is
-// nothing to do.
+// nextCall builds the next call to the module and returns the streams that the reply may refer to. The map is nil if
+// there is nothing to do.
 func (r *replica) nextCall(c protocol.Call) (protocol.Call, map[uint64]*stream) {
 	r.service.pool.mu.Lock()
 	defer r.service.pool.mu.Unlock()

@@ -38,17 +38,19 @@ type stream struct {
 	group    *RequestGroup
 	index    int
 	replica  *replica
-	sent     bool             // whether the current replica has received the request
-	decoding bool             // whether the current replica has produced a token
-	version  *catalogue.Entry // model version that the stream is bound to, once it has a token or its group has a slot
-	seen     int              // prompt tokens already charged
-	queued   time.Time
-	losses   int // replicas lost since the last token
-	ended    bool
+	sent     bool // whether the current replica has received the request
+	decoding bool // whether the current replica has produced a token
+	// The stream must stay on this model version, which is set at its first token or when its group gets a slot.
+	version *catalogue.Entry
+	seen    int // prompt tokens already charged
+	queued  time.Time
+	losses  int // replicas lost since the last token
+	ended   bool
 }
 
-// Submit queues requests, or rejects them immediately. charge is called for all work before its event is delivered,
-// and an error from it fails the group. The caller must close the group.
+// Submit queues requests, or rejects them immediately. The charge callback is called for each piece of work before
+// the corresponding event is delivered, and an error from the callback fails the group. The caller must close the
+// group.
 func (p *Pool) Submit(
 	model, owner string, requests []protocol.Request, charge func(apikey.Picocredits) error,
 ) (*RequestGroup, error) {
@@ -81,11 +83,11 @@ func (p *Pool) Submit(
 	return o, nil
 }
 
-// MaxRequest limits the encoded size of a request in bytes. The rest of a call is left for its generated tokens, in
-// case it moves to another replica.
+// MaxRequest limits the encoded size of a request in bytes. A call to a replica has more space than this, because a
+// request that moves to another replica is resent with the tokens generated so far.
 const MaxRequest = 192 << 10
 
-// Next waits for events. It returns no events and no error if idle fires first.
+// Next waits for events. It returns no events and no error if the idle channel fires first.
 func (o *RequestGroup) Next(ctx context.Context, idle <-chan time.Time) ([]Event, error) {
 	for mu := &o.service.pool.mu; ; {
 		mu.Lock()
@@ -178,7 +180,7 @@ func (st *stream) deliverLocked(ev Event) {
 		o.endLocked(st)
 	case ev.Kind == protocol.Wrote:
 		st.Written, st.version, st.decoding = append(st.Written, ev.Token), ev.Model, true
-		// A longer stream could no longer be moved to another replica.
+		// Enforce the size limit, because a stream beyond it could not be resent to another replica after a failure.
 		if st.Size() > protocol.MaxBytes || len(st.Written) > ev.Model.Context {
 			ev.Kind, ev.Cost = protocol.Cut, 0
 			o.events = append(o.events, ev)

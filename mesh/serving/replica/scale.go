@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	// These limit how long a stream waits while no replica can be started, before and after its first token.
+	// These timeouts limit how long a stream waits while no replica can be started: queueTimeout before the stream's
+	// first token, and resumeTimeout after it.
 	queueTimeout, resumeTimeout = 15 * time.Second, 10 * time.Minute
 	// nodeBackoff is how long a node is avoided after a replica failed to start on it.
 	nodeBackoff = 10 * time.Second
@@ -122,13 +123,13 @@ func (s *service) retireLocked(want int) {
 	}
 }
 
-// missing returns the model version that needs another replica, or nil.
+// The missing method returns the model version that needs another replica, or nil.
 func (s *service) missing(want int) *catalogue.Entry {
 	for _, st := range s.waiting {
 		if st.version != nil && !st.version.Same(s.model) && !s.hasPlace(st) &&
 			(s.lastStartError.model != st.version || s.count((*replica).current) > 0) {
-			// A running stream needs its old version. If that fails to start, attempts alternate with the newest
-			// version.
+			// A running stream needs the old model version that it started on. If that version fails to start, launch
+			// attempts alternate between it and the newest version.
 			return st.version
 		}
 	}
@@ -191,8 +192,9 @@ func (s *service) failedLocked(r *replica, err error) {
 	}
 }
 
-// freeMemoryLocked drains a replica whose node could hold the model: an outdated replica or, if streams are starving,
-// an idle replica of another model. It reports whether memory is being freed.
+// freeMemoryLocked makes space for the model by draining a replica on a node that is large enough. It picks an
+// outdated replica or, if streams are starving, an idle replica of another model. It reports whether memory is being
+// freed.
 func (s *service) freeMemoryLocked(model *catalogue.Entry) bool {
 	if s.count(func(r *replica) bool { return r.draining }) > 0 {
 		return true

@@ -106,7 +106,8 @@ func bearer(r *http.Request) string {
 func (s *Server) requireKey(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		secret := bearer(r)
-		// OpenAI clients always send some key, so foreign keys are ignored on loopback.
+		// OpenAI clients always send an API key, so on loopback a key without our prefix is ignored rather than
+		// rejected.
 		if !s.NeedsKeys() && !strings.HasPrefix(secret, apikey.Prefix) {
 			h(w, r)
 			return
@@ -133,7 +134,8 @@ func (s *Server) requireKey(h http.HandlerFunc) http.HandlerFunc {
 }
 
 func (s *Server) requireOwner(h http.HandlerFunc) http.HandlerFunc {
-	name := fmt.Sprint("idlemesh-", s.addr.Port) // Cookies are not scoped by port, so the name includes it.
+	// Cookies are not scoped by port, so the cookie's name includes the port.
+	name := fmt.Sprint("idlemesh-", s.addr.Port)
 	is := func(t, want string) bool { return t != "" && subtle.ConstantTimeCompare([]byte(t), []byte(want)) == 1 }
 	return func(w http.ResponseWriter, r *http.Request) {
 		cookie, err := r.Cookie(name)

@@ -34,8 +34,8 @@ type Config struct {
 	Keys apikey.Store
 	// Token is the owner's token for Owner routes. Empty disables those routes.
 	Token string
-	// Hosts lists the accepted host names, in addition to localhost and IP addresses. Setting any implies that a
-	// proxy may be in front, so loopback requires keys too.
+	// Hosts lists the accepted host names, in addition to localhost and IP addresses. A non-empty list implies that a
+	// proxy may be in front, so API keys are then required even on loopback.
 	Hosts []string
 	// Certificate enables HTTPS. Nil means HTTP.
 	Certificate *tls.Certificate
@@ -58,8 +58,8 @@ type Server struct {
 	addr     *net.TCPAddr
 	mux      http.ServeMux
 	requests *prometheus.CounterVec
-	// session is the value of the owner's cookie. Browsers also send it to other ports of the host, so it is valid
-	// only for this process.
+	// The session field is the value of the owner's cookie. Browsers also send the cookie to other ports of the same
+	// host, so the value is made valid only for this process.
 	session string
 }
 
