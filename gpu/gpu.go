@@ -51,7 +51,7 @@ type Device struct {
 	used    uint64
 	weights map[string]*weights // weight cache, keyed by name
 	warm    uint64              // bytes of cached weights that no session uses
-	maxWarm uint64              // upper bound for warm
+	maxWarm uint64              // upper bound for the warm field
 	clock   uint64
 }
 
@@ -104,8 +104,8 @@ func (d *Device) Info() kernel.Info { return d.b.Info() }
 // Quota returns the maximum number of bytes that all sessions together can allocate.
 func (d *Device) Quota() uint64 { return d.maxQuota }
 
-// Resize sets the total memory limit for all sessions to most bytes, capped at Quota. It evicts unused cached weights
-// to fit, but never takes memory away from a session.
+// Resize sets the total memory limit for all sessions to the given number of bytes, capped at Quota. It evicts unused
+// cached weights to fit, but never takes memory away from a session.
 func (d *Device) Resize(most uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -116,7 +116,8 @@ func (d *Device) Resize(most uint64) {
 // Close frees all device memory. Calls on sessions that are still open fail afterwards.
 func (d *Device) Close() error { return d.b.Close() }
 
-// alloc allocates size bytes and counts charge bytes against the quota that all sessions share.
+// alloc allocates size bytes. The charge parameter is the number of bytes to count against the quota that all
+// sessions share.
 func (d *Device) alloc(size, charge uint64) (kernel.Buffer, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -170,8 +171,8 @@ func (d *Device) OnLost(f func(error)) {
 	}
 }
 
-// launch waits until the scheduler grants s the device, runs cmds and returns how long the device was busy. begun is
-// false if stop was closed while waiting.
+// launch waits until the scheduler grants the device to s, runs cmds and returns how long the device was busy. The
+// begun result is false if the stop channel was closed during the wait.
 func (d *Device) launch(
 	s *share, stop <-chan struct{}, cmds []kernel.Command,
 ) (busy time.Duration, begun bool, err error) {

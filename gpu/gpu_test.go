@@ -140,7 +140,7 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// freeSpy is a backend that calls freed after every Free.
+// freeSpy is a backend that calls its freed callback after every Free.
 type freeSpy struct {
 	*cpu.Backend
 	freed func()
@@ -220,7 +220,7 @@ func TestMeter(t *testing.T) {
 	}
 }
 
-// launchSpy is a backend that closes begun when a launch starts.
+// launchSpy is a backend that closes its begun channel when a launch starts.
 type launchSpy struct {
 	*cpu.Backend
 	begun chan struct{}

@@ -17,8 +17,8 @@ type Step struct {
 	Name        string // benchmark that is about to run
 }
 
-// A benchmark measures one operation. runOnce performs 1/part of the operation, so that slow devices finish in time,
-// and returns the amount of work done.
+// A benchmark measures one operation. Its runOnce function takes a divisor and performs only that fraction of the
+// operation, so that slow devices finish in time. It returns the amount of work done.
 type benchmark struct {
 	name    string
 	setup   func() error
@@ -42,12 +42,13 @@ type bench struct {
 	a, b, c      kernel.Buffer
 	host         []byte
 	token        []kernel.Command
-	cmdsPerLayer int // number of commands in token per transformer layer
+	cmdsPerLayer int // number of decode commands per transformer layer
 }
 
-// Measure benchmarks the device through a Session, so the results include the validation overhead that a run pays. It
-// takes about limit in total and needs an otherwise idle device. Each result is the median of several runs, which are
-// scaled to fit the time limit. If report is not nil, it is called before each step.
+// Measure benchmarks the device through a Session, so the results include the validation overhead that a run pays.
+// The limit parameter is the approximate total duration, and the device must be otherwise idle. Each result is the
+// median of several runs, which are scaled to fit the time limit. If the report callback is not nil, it is called
+// before each step.
 func (d *Device) Measure(ctx context.Context, limit time.Duration, report func(Step)) (m kernel.Measured, err error) {
 	x := &bench{s: d.Session(0, kernel.Reference{}), vram: d.maxQuota, host: make([]byte, copySize)}
 	defer context.AfterFunc(ctx, func() { x.s.Close() })()

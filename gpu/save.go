@@ -26,7 +26,7 @@ func (s *Session) Save() kernel.Held {
 }
 
 // Restore recreates a saved state in a new session, with the same handles and subject to the new session's quota.
-// Writable buffers start zeroed. fill supplies the contents of read-only buffers, as in Load.
+// Writable buffers start zeroed. The fill callback supplies the contents of read-only buffers, as in Load.
 func (s *Session) Restore(h kernel.Held, fill func(name string, off uint64, p []byte) error) error {
 	for _, b := range h.Buffers {
 		s.mu.Lock()

@@ -69,7 +69,7 @@ func (t *fairScheduler) acquire(s *share, stop <-chan struct{}) bool {
 	return false
 }
 
-// release ends the turn of s and adds took to its virtual time.
+// release ends the turn of s and adds the turn's duration to the virtual time of s.
 func (t *fairScheduler) release(s *share, took time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

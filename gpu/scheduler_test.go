@@ -13,7 +13,7 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// slowBackend sleeps for N milliseconds per command.
+// slowBackend sleeps for each command, for as many milliseconds as the command's N field says.
 type slowBackend struct{ *cpu.Backend }
 
 func (slowBackend) Launch(stop <-chan struct{}, cmds []kernel.Command) error {
@@ -27,7 +27,8 @@ func (slowBackend) Launch(stop <-chan struct{}, cmds []kernel.Command) error {
 	return nil
 }
 
-// A tenant repeatedly submits a list of commands that take millis milliseconds each, starting at time from.
+// A tenant repeatedly submits the same command list. Its fields give the number of commands, the milliseconds that
+// each takes, and the time at which the tenant starts.
 type tenant struct {
 	commands, millis int
 	from             time.Duration
@@ -148,7 +149,7 @@ func TestCloseWhileQueued(t *testing.T) {
 	})
 }
 
-// hanging is a backend whose launches block until end is closed.
+// hanging is a backend whose launches block until its end channel is closed.
 type hanging struct {
 	*cpu.Backend
 	end chan struct{}

@@ -22,7 +22,7 @@ var (
 )
 
 const (
-	// Allocations are charged in multiples of page bytes, so that even a tiny buffer uses up quota.
+	// Allocations are charged in multiples of this many bytes, so that even a tiny buffer uses up quota.
 	page = 256
 	// maxBuffers is the maximum number of live buffers per session.
 	maxBuffers = 1 << 16
@@ -219,8 +219,8 @@ func (s *Session) Submit(cmds []kernel.Command) (kernel.Event, error) {
 // to wait for a long list to finish.
 const chunksPerList = 16
 
-// launchLocked runs s.cmds in chunks, one scheduler turn each. cmds is the same list with the session's handles, and
-// cost is its total cost.
+// launchLocked runs s.cmds in chunks, one scheduler turn each. The cmds parameter is the same list with the session's
+// handles instead of the backend's, and the cost parameter is the list's total cost.
 func (s *Session) launchLocked(cmds []kernel.Command, cost kernel.Cost) (begun bool, err error) {
 	for from := 0; from < len(cmds); {
 		to := len(cmds)
@@ -238,7 +238,7 @@ func (s *Session) launchLocked(cmds []kernel.Command, cost kernel.Cost) (begun b
 	return true, nil
 }
 
-// chunkEndLocked returns the end index of the chunk that starts at from. A chunk has at least one command.
+// chunkEndLocked returns the end index of the chunk that starts at the given index. A chunk has at least one command.
 func (s *Session) chunkEndLocked(cmds []kernel.Command, from int) int {
 	var sum kernel.Cost
 	for i := from; i < len(cmds); i++ {

@@ -230,8 +230,8 @@ func TestLoadFails(t *testing.T) {
 	}
 }
 
-// TestConcurrentLoads checks that a second Load of the same name waits for the first, and takes over if the first
-// session is closed.
+// TestConcurrentLoads checks that a second Load of the same name waits for the first Load, and takes over the upload
+// if the first session is closed.
 func TestConcurrentLoads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := gpu.New(cpu.New(8<<20), 0)

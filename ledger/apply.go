@@ -84,7 +84,8 @@ func (l *Ledger) apply(batch iter.Seq[verifiedEntry], at stamp) ([]Outcome, erro
 	case <-l.guard.closing:
 		return nil, ErrClosed
 	}
-	// Register as a user only after taking the write lock, because the lock's holder may wait for all users.
+	// Register as a user of the store only after taking the write lock. The lock's holder may be waiting for all
+	// users to finish, so the opposite order could deadlock.
 	release, err := l.acquire()
 	if err != nil {
 		<-l.writeLock

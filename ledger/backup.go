@@ -16,9 +16,10 @@ import (
 // copy contains. A keeper signs its own heads and does not need the file.
 const headName = "head"
 
-// Backup writes a copy of the running ledger to dir, which must not exist. The copy can be opened like any ledger and
-// proves entries under head, which must be a durable, signed head of this log. On the same file system the copy
-// hard-links the store's tables, so copy dir elsewhere to get it onto a second disk.
+// Backup writes a copy of the running ledger to dir, which must not exist. The copy can be opened like any ledger. It
+// proves entries under the given tree head, which must be a durable, signed head of this log. If dir is on the same
+// file system as the ledger, the copy hard-links the store's tables, so copy dir elsewhere to get the backup onto a
+// second disk.
 func (l *Ledger) Backup(dir string, head tree.Head) error {
 	if _, err := l.cfg.FS.Stat(dir); !isNotExist(err) {
 		return fmt.Errorf("back up to %s: %w", dir, errors.Join(err, fs.ErrExist))
@@ -51,7 +52,8 @@ func (l *Ledger) backup(dir string, head tree.Head) error {
 	return syncDir(files, files.PathDir(dir))
 }
 
-// inspectCopy reads a copy of the store that is not being written and checks that it contains head.
+// inspectCopy reads a copy of the store that is not being written, and checks that the copy contains the given tree
+// head.
 func (l *Ledger) inspectCopy(head tree.Head) (s storeInfo, err error) {
 	if err := l.openStore(l.cfg.FS.PathJoin(l.dir, storeDir), nil, true); err != nil {
 		return s, corrupted(err)
@@ -128,8 +130,8 @@ func (l *Ledger) KeepHead(head tree.Head) error {
 	return nil
 }
 
-// Signed returns the tree head to use for proofs. For a keeper that is Head. For a read-only copy it is the saved
-// quorum-signed head, which may be older than Head and is empty if none was saved.
+// Signed returns the tree head to use for proofs. For a keeper it is the same as the result of Head. For a read-only
+// copy it is the saved quorum-signed head, which may be older than Head and is empty if none was saved.
 func (l *Ledger) Signed() tree.Head {
 	if l.key == nil {
 		return l.signed

@@ -48,7 +48,7 @@ func NewCommitter(to Orderer, max int) *Committer {
 }
 
 // Append returns once the entries are durable, in the order given. After an error their outcome is unknown, so retry
-// with the same idempotency keys. If ctx is cancelled while the append is still queued, it is dropped.
+// with the same idempotency keys. If ctx is cancelled while the append is still queued, the append is dropped.
 func (c *Committer) Append(ctx context.Context, batch []record.Raw) ([]Outcome, error) {
 	w := &pendingAppend{batch, make(chan appendResult, 1)}
 	c.mu.Lock()
@@ -56,7 +56,9 @@ func (c *Committer) Append(ctx context.Context, batch []record.Raw) ([]Outcome, 
 	c.mu.Unlock()
 	for {
 		select {
-		case r := <-w.done: // Check for a result first, so that a finished caller does not commit for others.
+		// Check for a result first, so that a caller whose append has finished does not go on to commit other
+		// callers' appends.
+		case r := <-w.done:
 			return r.outs, r.err
 		default:
 		}

@@ -170,8 +170,8 @@ func TestDiskError(t *testing.T) {
 }
 
 // TestFlip flips single bits in each file of a ledger. The ledger must either recover fully or report corruption
-// without changing its files, and must never silently lose entries. IDLEMESH_LONG=1 flips a bit in every byte of a
-// small ledger instead of 24 per file.
+// without changing its files, and must never silently lose entries. By default the test flips 24 bits per file. With
+// IDLEMESH_LONG=1 it flips a bit in every byte of a small ledger.
 func TestFlip(t *testing.T) {
 	jobs := 20
 	if os.Getenv("IDLEMESH_LONG") != "" {

@@ -31,7 +31,7 @@ type diskGuard struct {
 	mu     sync.Mutex
 	broken error         // the permanent failure, if any
 	full   bool          // set until disk space is freed
-	filled chan struct{} // closed when full became true
+	filled chan struct{} // closed when the full field becomes true
 }
 
 func newDiskGuard(fs vfs.FS, dir string, minFree uint64, log *slog.Logger) *diskGuard {
@@ -102,8 +102,9 @@ func (g *diskGuard) fail(err error) error {
 	return g.broken
 }
 
-// run calls f, which uses Pebble, and waits for it. It returns early after a fatal Pebble error or when until, which
-// may be nil, is closed. In that case f keeps running in the background, because Pebble calls cannot be cancelled.
+// run calls f, which uses Pebble, and waits for it. It returns early after a fatal Pebble error or when the until
+// channel is closed; that channel may be nil. After an early return f keeps running in the background, because Pebble
+// calls cannot be cancelled.
 func (g *diskGuard) run(until <-chan struct{}, f func() error) error {
 	done := make(chan error, 1)
 	go func() {
@@ -132,7 +133,7 @@ func (g *diskGuard) whenFull() <-chan struct{} {
 	return g.filled
 }
 
-// checkRead returns err, first failing the ledger permanently if err indicates corruption.
+// checkRead returns err. If err indicates corruption, it first marks the ledger as permanently failed.
 func (g *diskGuard) checkRead(err error) error {
 	if err == nil || !pebble.IsCorruptionError(err) && !errors.Is(err, ErrCorrupt) {
 		return err

@@ -32,8 +32,8 @@ type headFile struct {
 
 	mu    sync.Mutex
 	files [2]vfs.File
-	next  int  // slot to write next, never the durable one
-	dirty bool // slot next has unsynced data
+	next  int  // index of the slot to write next, never the durable slot
+	dirty bool // the slot at index next has unsynced data
 }
 
 // headSyncDelay is the longest time between a commit and the sync of its head file slot.
@@ -98,8 +98,8 @@ func parseSlot(b []byte) (h savedHead, ok bool) {
 	return h, record.Decode(rest[4:4+n], &h) == nil
 }
 
-// openHeadFile opens both slots for writing. The argument slot is the one with the newest head, or -1 if there is
-// none.
+// openHeadFile opens both slots for writing. The slot parameter is the index of the slot with the newest head, or -1
+// if neither slot has a head.
 func openHeadFile(fs vfs.FS, dir string, slot int, failed func(error)) (*headFile, error) {
 	k := &headFile{fs: fs, failed: failed, next: (slot + 1) % 2}
 	for i := range k.files {

@@ -99,9 +99,9 @@ func (l *Ledger) readStoreInfo(saved savedHead) (s storeInfo, err error) {
 	return s, l.checkEntryCount(s.head.Size)
 }
 
-// checkEntryCount counts the entries using the type index, which is the smallest. All keys of a commit reach the
-// SSTables in one MANIFEST edit, so an edit lost behind a newer WAL leaves a gap in this index that the tree head
-// alone would not reveal.
+// checkEntryCount counts the entries using the entry-type index, which is the smallest index. This detects data loss
+// that the tree head alone would not reveal. All keys of a commit reach the SSTables in one MANIFEST edit, so if
+// Pebble loses that edit but keeps a newer WAL, the head is current while this index has a gap.
 func (l *Ledger) checkEntryCount(size uint64) error {
 	it, err := l.db.NewIter(&pebble.IterOptions{LowerBound: []byte(keyKind), UpperBound: prefixEnd(keyKind)})
 	if err != nil {

@@ -43,8 +43,8 @@ const (
 	metaMark   = "m/mark"   // raft index of the last batch; see ApplyAt
 )
 
-// format is the version of this key layout. Every version keeps its entries under e/ and its head under m/head, which
-// is all that upgrade reads from an older store.
+// format is the version of this key layout. Every version keeps its entries under e/ and its head under m/head,
+// because these are the only keys that the upgrade method reads from an older store.
 const format = 3
 
 func key(prefix string, parts ...[]byte) []byte {
@@ -55,7 +55,7 @@ func key(prefix string, parts ...[]byte) []byte {
 	return keyIn(make([]byte, 0, n), prefix, parts...)
 }
 
-// keyIn is like key but builds the result in b, for keys that are not retained.
+// keyIn is like the key function, but builds the result in b. Use it for keys that are not retained.
 func keyIn(b []byte, prefix string, parts ...[]byte) []byte {
 	b = append(b[:0], prefix...)
 	for _, p := range parts {
@@ -102,7 +102,8 @@ type writer interface {
 	list(k []byte, p positionedEntry, item ...byte)
 }
 
-// derive writes the entry p and all indexes and state derived from it and its effects, except the tree hashes.
+// derive writes the entry p, and all indexes and state that follow from the entry and its effects. It does not write
+// the tree hashes.
 func derive(to writer, p positionedEntry, f account.Effects) error {
 	at, by, e, ref := u64(p.index), p.entry.By(), p.entry.Value, p.entry.Ref()
 	b := make([]byte, 0, 96) // The buffer is reused, because writers do not retain keys.
@@ -136,7 +137,7 @@ func derive(to writer, p positionedEntry, f account.Effects) error {
 	return deriveState(to, at, f)
 }
 
-// parties returns each party that an entry concerns once, with its roles merged.
+// parties returns the parties that an entry concerns. Each party appears once, with its roles merged.
 func parties(author record.NodeID, f account.Effects) []account.Party {
 	out := append(make([]account.Party, 0, 1+len(f.Parties)), account.Party{ID: author, Role: account.Author})
 	for _, party := range f.Parties {

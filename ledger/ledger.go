@@ -79,7 +79,7 @@ var (
 )
 
 // A SequenceError reports an entry whose sequence number is not the next in its stream. It wraps ErrSequence. A
-// rejected entry does not use up its number, so an honest author may sign two entries with the same one.
+// rejected entry does not use up its sequence number, so an honest author may sign two entries with the same number.
 type SequenceError struct{ Have, Want uint64 }
 
 // Error reports the actual and the expected sequence number.
@@ -110,7 +110,7 @@ type Ledger struct {
 	signed tree.Head // quorum-signed head saved with a read-only copy
 
 	// writeLock is a semaphore of size one that serialises writers. It is a channel so that waiters can give up with
-	// an error when a commit is stuck in Pebble and never releases it.
+	// an error when a commit is stuck in Pebble and never releases the lock.
 	writeLock    chan struct{}
 	recent       recentStates      // guarded by writeLock
 	compactRange tree.CompactRange // compact range of the head, guarded by writeLock; nil before the first batch

@@ -12,16 +12,16 @@ import (
 // entry of the bucket that matches its key, in log order.
 //
 // A few parties write most entries, so a batch mostly appends to the same lists, and each list is written once per
-// batch with a Pebble merge. This needs a quarter of the keys that one key per entry and index would. Each key ends
-// with the bucket number, so lists sort by log position and stay short.
+// batch with a Pebble merge. This takes a quarter as many keys as storing a separate key for each entry in each
+// index. Each key ends with the bucket number, so lists sort by log position and stay short.
 const bucketSize = 64
 
 func bucketKey(k []byte, index uint64) []byte {
 	return binary.BigEndian.AppendUint64(k, index/bucketSize)
 }
 
-// itemSize returns the size in bytes of an item in the posting list under k. Each item starts with its entry's offset
-// in the bucket. The result is zero for e/, which has one key per entry.
+// itemSize returns the size in bytes of an item in the posting list under key k. Each item starts with its entry's
+// offset in the bucket. The result is zero for the e/ prefix, which has one key per entry instead of posting lists.
 func itemSize(k []byte) int {
 	switch k[0] {
 	case keyJob[0], keyLease[0], keyKind[0]:

@@ -86,7 +86,8 @@ func (s *search) moves(owner record.NodeID, index uint64) (out []account.Changed
 	return out, nil
 }
 
-// before returns the account's last balance item in a bucket before the one that contains index, or nil.
+// before returns the account's last balance item from any bucket earlier than the bucket that contains the given
+// index. It returns nil if there is none.
 func (s *search) before(id account.ID, index uint64) (last []byte, err error) {
 	if s.history == nil {
 		if s.history, err = s.r.NewIter(&pebble.IterOptions{

@@ -154,9 +154,9 @@ type noLockFS struct{ vfs.FS }
 
 func (noLockFS) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }
 
-// initMarkerName returns the path of a marker file that exists from before the store is created until its head file
-// is written. A crash in between leaves an empty store that Pebble may refuse to open; the marker shows that
-// recreating it is safe.
+// initMarkerName returns the path of a marker file that is created before the store and removed once the head file is
+// written. A crash in between leaves an empty store that Pebble may refuse to open. The marker shows that such a
+// store can safely be recreated.
 func initMarkerName(fs vfs.FS, dir string) string { return fs.PathJoin(dir, "unborn") }
 
 func (l *Ledger) createInitMarker(dir string) error {

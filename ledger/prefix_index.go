@@ -40,7 +40,7 @@ func (v view) lookupPrefix(k []byte) (at []uint64, err error) {
 	return at, nil
 }
 
-// containsIndex reports whether the hash-prefix value v lists the 8-byte entry index at.
+// containsIndex reports whether the hash-prefix value v lists the given 8-byte entry index.
 func containsIndex(v, at []byte) bool {
 	for ; len(v) >= 8; v = v[8:] {
 		if bytes.Equal(v[:8], at) {

@@ -31,8 +31,8 @@ type Query struct {
 	Size    uint64        // query only the first Size entries; zero means the whole log
 	Limit   int           // maximum number of rows; zero means no limit
 	Reverse bool          // newest first
-	// Whole extends Row.Moves with the escrows of Account's jobs and the mesh's own accounts, so that only other
-	// parties' accounts are omitted.
+	// Whole extends Row.Moves to include the mesh's own accounts and the escrows of the jobs of Query.Account. Only
+	// other parties' accounts are then omitted.
 	Whole bool
 }
 
@@ -277,7 +277,7 @@ func (s *search) firstIn(t record.Millis) (uint64, error) {
 func (s *search) row(index uint64, others [][]byte) (row Row, matches bool, err error) {
 	for _, k := range others {
 		if itemSize(k) == 0 {
-			continue // Every entry is under e/, so there is nothing to check.
+			continue // Every entry matches the e/ prefix, so this filter needs no check.
 		}
 		if there, err := s.item(k, index); err != nil || there == nil {
 			return row, false, err
@@ -340,7 +340,7 @@ func (s *search) addRelatedMoves(row *Row) error {
 func (s *search) jobOf(e record.Entry) (record.Ref, error) {
 	switch {
 	case e.Stream != record.Ref{}:
-		return e.Stream, nil // A non-zero stream is always the job's Ref.
+		return e.Stream, nil // If an entry's Stream field is set, it is always the job's Ref.
 	case e.Job != nil:
 		return e.Job.Ref(), nil
 	case e.Lease != nil:

@@ -41,7 +41,7 @@ func (l *Ledger) storedRaftIndex() uint64 {
 }
 
 // Replace replaces this ledger's store with the Checkpoint of another keeper's store in dir. The copy must extend
-// this log, pass the checks of Verify, and contain trusted, a tree head that the caller has verified. Concurrent
+// this log, pass the checks of Verify, and contain the trusted tree head, which the caller has verified. Concurrent
 // readers get ErrReplaced and should retry.
 func (l *Ledger) Replace(dir string, trusted tree.Head) error {
 	if l.key == nil {
@@ -114,7 +114,8 @@ func (l *Ledger) compareCopy(c *Ledger, trusted tree.Head) error {
 	return err
 }
 
-// swap replaces the store with dir. Once dir is renamed to replaceDir, open completes the swap, even after a crash.
+// swap replaces the store with dir. Once dir has been renamed to replaceDir, opening the ledger completes the swap,
+// even after a crash.
 func (l *Ledger) swap(dir string) error {
 	fs := l.cfg.FS
 	if err := fs.Rename(dir, fs.PathJoin(l.dir, replaceDir)); err != nil {

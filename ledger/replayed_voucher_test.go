@@ -43,7 +43,7 @@ func TestReplayedVoucher(t *testing.T) {
 		}))
 		return w.entry(w.provider, record.Entry{Kind: record.TypeVoucher, Idem: w.unique(), Voucher: &v})
 	}
-	// number rewinds the sequence number, which a rejected entry does not use up.
+	// The number helper rewinds the provider's sequence number, because a rejected entry does not use up its number.
 	number := func() { w.seq[public(w.provider).ID()]-- }
 	first, second := post(1, 3), post(2, 5)
 	apply(t, l, first, second)

@@ -42,7 +42,7 @@ func entries(t testing.TB, otherwise int) int {
 	return n
 }
 
-// grow appends n entries: complete jobs if jobs is set, otherwise deposits with one signature each.
+// grow appends n entries: complete jobs if the jobs flag is set, otherwise deposits with one signature each.
 func (w *fixture) grow(t testing.TB, l *ledger.Ledger, n int, jobs bool) {
 	t.Helper()
 	if jobs {

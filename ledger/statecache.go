@@ -20,7 +20,7 @@ type stateCache struct {
 // A state is a cached value of a key under s/.
 type state struct {
 	key     string
-	stored  []byte // encoded form; nil if the key is absent or value is newer
+	stored  []byte // encoded form; nil if the key is absent or the value field is newer
 	value   any    // decoded *account.Job, *TaskState or *Lease, if any; never modified in place
 	changed bool
 }
@@ -57,7 +57,7 @@ func (s *stateCache) state(k []byte, v any) {
 	}
 }
 
-// flush encodes the states modified since the last flush and calls each for every one of them.
+// flush encodes the states modified since the last flush and passes each of them to the callback.
 func (s *stateCache) flush(each func(h *state)) (err error) {
 	for _, h := range s.changed {
 		h.changed = false

@@ -10,8 +10,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Consistency returns the proof that the log of size older is a prefix of the log of size newer. The log must have
-// reached both sizes.
+// Consistency returns the proof that the log at the older size is a prefix of the log at the newer size. The log must
+// have reached both sizes.
 func (l *Ledger) Consistency(older, newer uint64) ([]record.Ref, error) {
 	release, err := l.acquire()
 	if err != nil {
@@ -39,8 +39,9 @@ func (l *Ledger) Consistency(older, newer uint64) ([]record.Ref, error) {
 // tileHeight is the tile height that C2SP tlog-tiles specifies. A full tile has 256 hashes.
 const tileHeight = 8
 
-// Tile returns the first width hashes of the C2SP tlog-tile with the given tile level and index. All requested hashes
-// must exist in the log. The ledger has no HTTP server; `meshctl ledger tile` can export tiles for one.
+// Tile returns the leading hashes of the C2SP tlog-tile with the given tile level and index. The width parameter is
+// the number of hashes, all of which must exist in the log. The ledger has no HTTP server, but `meshctl ledger tile`
+// can export tiles for a separate server to publish.
 func (l *Ledger) Tile(level int, index uint64, width int) ([]byte, error) {
 	release, err := l.acquire()
 	if err != nil {
@@ -57,8 +58,8 @@ func (l *Ledger) Tile(level int, index uint64, width int) ([]byte, error) {
 	return b, l.guard.checkRead(err)
 }
 
-// Bundle returns a C2SP entry bundle of width leaves, starting at entry 256·index. Each leaf is prefixed with its
-// two-byte length.
+// Bundle returns a C2SP entry bundle that starts at entry 256·index. The width parameter is the number of leaves.
+// Each leaf is prefixed with its two-byte length.
 func (l *Ledger) Bundle(index uint64, width int) ([]byte, error) {
 	release, err := l.acquire()
 	if err != nil {

@@ -89,7 +89,8 @@ func testUpgrade(t *testing.T, name string) {
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		// Crashing at every third write is enough, because the order of writes varies between runs.
+		// The test crashes at only every third write. Repeated runs still cover the other writes, because the order
+		// of writes varies between runs.
 		if ops++; ops%3 == 0 {
 			opened("stopped at "+op.Path,
 				mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: ops % 4 * 33, RNG: rng}))

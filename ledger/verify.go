@@ -73,7 +73,7 @@ type audit struct {
 	lists        map[string]*[]byte // posting lists of the current bucket
 	compactRange tree.CompactRange
 	sum          *multisetHash     // hash of all derived keys; if nil, each key is looked up instead
-	write        func(k, v []byte) // if set, receives derived keys instead of comparing them
+	write        func(k, v []byte) // if set, receives the derived keys, which are then not compared
 	keys         uint64            // number of derived keys, excluding state
 	size         uint64            // log size, set after the replay
 	time         record.Millis     // ledger time of the previous entry
@@ -193,8 +193,8 @@ func (a *audit) readChunk(from, n uint64) verifiedChunk {
 	return verifiedChunk{entries: placed}
 }
 
-// leaves reads the n entries starting at index from, without verifying them. It fails if an entry is missing or an
-// unexpected key lies among them.
+// leaves reads n entries starting at the given index, without verifying them. It fails if an entry is missing or an
+// unexpected key lies among the entries.
 func (a *audit) leaves(from, n uint64) ([]positionedEntry, []record.Raw, error) {
 	it, err := a.r.NewIter(&pebble.IterOptions{
 		LowerBound: key(keyEntry, u64(from)), UpperBound: key(keyEntry, u64(from+n)),

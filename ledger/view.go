@@ -65,7 +65,7 @@ func (v view) Minted(day uint32) (record.Amount, error) {
 
 func (v view) Fact(n account.Name, into any) error { return v.decode(factKey(n), into) }
 
-// nextSeq returns the next sequence number in the given stream of author by.
+// nextSeq returns the next sequence number in the given author's stream.
 func (v view) nextSeq(by record.NodeID, stream record.Ref) (uint64, error) {
 	return v.number(key(stateSeq, by[:], stream[:]))
 }

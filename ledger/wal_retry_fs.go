@@ -10,8 +10,9 @@ import (
 )
 
 // A walRetryFS never returns a WAL write error to Pebble, because Pebble then panics, sometimes with a mutex in a
-// state that makes the runtime abort the process. On a full disk the call retries until space is freed, while the
-// diskGuard rejects new appends. On any other error the call fails the ledger and blocks forever.
+// state that makes the runtime abort the process. On a full disk a write is retried until space is freed, while the
+// diskGuard rejects new appends. On any other error the write marks the ledger as permanently failed and blocks
+// forever.
 type walRetryFS struct {
 	vfs.FS
 	guard *diskGuard
@@ -126,7 +127,7 @@ func (g *diskGuard) parkOnError(err error) error {
 	return nil
 }
 
-// park fails the ledger permanently, marks Pebble as unusable and blocks the calling goroutine forever.
+// park marks the ledger as permanently failed and Pebble as unusable, and blocks the calling goroutine forever.
 func (g *diskGuard) park(err error) {
 	if g.fail(err) == err {
 		close(g.stuck)

@@ -41,8 +41,9 @@ func (p *Pool) workerDir() (string, error) {
 	return os.MkdirTemp(all, "")
 }
 
-// ensureCompiled makes the compiled module of s available to the tenant's worker. If the run ends here, for example
-// because the module is invalid or compiles too slowly, ended is true and end is the run's result.
+// ensureCompiled makes the compiled module of s available to the tenant's worker. The run may end at this stage, for
+// example because the module is invalid or compiles too slowly. In that case the ended result is true and the end
+// result is the run's Result.
 func (p *Pool) ensureCompiled(
 	ctx context.Context, tenant string, tw *tenantWorker, s Spec, h Host,
 ) (end Result, ended bool, err error) {
@@ -50,7 +51,7 @@ func (p *Pool) ensureCompiled(
 	if w.dir == "" || s.Module.Size <= smallModule {
 		return end, false, nil
 	}
-	select { // compile one module at a time per tenant
+	select { // Compile one module at a time per tenant.
 	case tw.compiling <- struct{}{}:
 		defer func() { <-tw.compiling }()
 	case <-ctx.Done():

@@ -31,7 +31,7 @@ func TestPruneEvictsLeastRecentlyUsed(t *testing.T) {
 	}
 	for _, tc := range []struct {
 		size int64
-		left []bool // old, mid, new
+		left []bool // whether the old, mid and new entries remain
 	}{
 		{300, []bool{true, true, true}},
 		{299, []bool{false, true, true}},

@@ -123,7 +123,7 @@ func requireTool(t *testing.T, tool string) {
 	}
 }
 
-// realSamples returns third-party programs. dir is the value of IDLEMESH_FOREIGN.
+// realSamples returns third-party programs. The dir parameter is the value of IDLEMESH_FOREIGN.
 func realSamples(t *testing.T, dir string) map[string]sample {
 	all := map[string]sample{
 		"gofmt": {
@@ -243,7 +243,7 @@ func (x sample) run(t *testing.T, e *engine.Engine, wasm []byte) outcome {
 	return d
 }
 
-// diff describes how other differs from d, or returns "" if they are equal.
+// diff describes how the other outcome differs from d, or returns "" if they are equal.
 func (d outcome) diff(other outcome) string {
 	if d.fuel != other.fuel || d.work != other.work {
 		return fmt.Sprintf("fuel %d and work %d, want %d and %d", other.fuel, other.work, d.fuel, d.work)

@@ -71,7 +71,8 @@ func TestConfined(t *testing.T) {
 		t.Skip("confinement is only implemented on Linux")
 	}
 	t.Setenv("SECRET", "of the agent")
-	p := sandbox.NewPool(sandbox.Config{}) // Run is not called, so no spare can be halfway through starting
+	// The test does not call p.Run yet, so no spare worker is starting, and still unconfined, during the checks.
+	p := sandbox.NewPool(sandbox.Config{})
 	defer func() {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()

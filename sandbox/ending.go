@@ -36,8 +36,8 @@ type Output struct {
 	Sum  [32]byte `cbor:"3,keyasint"` // BLAKE3
 }
 
-// Diff describes the first difference between e, the recorded ending, and other, the ending of a replay. It returns
-// "" if they are equal.
+// Diff describes the first difference between the recorded ending e and the other ending, which comes from a replay.
+// It returns "" if they are equal.
 func (e Ending) Diff(other Ending) string {
 	for _, x := range [...]struct {
 		what    string

@@ -38,9 +38,9 @@ type runSession struct {
 // A run ended by the guest, a limit or ctx yields a Result. An error means that the node failed and the run's outcome
 // is unknown.
 //
-// A guest is stopped at its next host call or at the end of its current fuel slice, within a few milliseconds. A
-// worker that fails to stop it is killed Config.Grace after the wall-time limit or the cancellation; the tenant's
-// other runs then fail with ErrWorkerLost.
+// A guest is stopped at its next host call or at the end of its current fuel slice, within a few milliseconds. If the
+// guest is still running Config.Grace after the wall-time limit or the cancellation, its worker is killed, and the
+// tenant's other runs fail with ErrWorkerLost.
 func (p *Pool) Execute(ctx context.Context, tenant string, s Spec, h Host) (Result, error) {
 	if !p.slots.acquire(ctx, tenant) {
 		return Result{End: Cancelled, Error: "cancelled before it started"}, nil
@@ -215,9 +215,9 @@ func (r *runSession) handle(f frame.Frame) error {
 	if err != nil {
 		return err
 	}
-	r.handled(f) // release the window before the worker gets the credit and sends more
+	r.handled(f) // Free the frame's share of the flow-control window before the worker gets the credit and sends more.
 
-	// Batch small credits: the worker still has most of its window.
+	// Hold back small credits and send them together, because the worker still has most of its flow-control window.
 	if r.pendingCredit += cost(f); r.pendingCredit < frame.Window/4 {
 		return nil
 	}
@@ -290,7 +290,8 @@ func (r *runSession) finish(f frame.Frame) (Result, error) {
 		return Result{}, err
 	case res.End == NodeLost:
 		return Result{}, fmt.Errorf("worker: %s", res.Error)
-	case end == Cancelled && res.End == TimedOut: // both happened, but the cancellation came first
+	// The run was cancelled and also timed out, but the cancellation came first.
+	case end == Cancelled && res.End == TimedOut:
 		res.End = Cancelled
 	}
 	r.clampUsage(&res.Usage)

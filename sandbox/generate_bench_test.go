@@ -20,9 +20,9 @@ import (
 // BenchmarkGenerate measures end-to-end token generation by a Go guest in a worker process. Startup and upload are
 // excluded by subtracting a one-token run. The 15M models have random weights.
 //
-// The weights are read once per token. The of-memory metric is that read rate as a fraction of the two-thread memory
-// bandwidth, measured right after each text. The of-again metric is the fraction of the rate for rereading a
-// model-sized buffer, which benefits from CPU caches.
+// The weights are read once per token, and two metrics put that read rate in context. The "of-memory" metric divides
+// it by the two-thread memory bandwidth, measured right after generating. The "of-again" metric divides it by the
+// rate of rereading a model-sized buffer, which benefits from CPU caches.
 func BenchmarkGenerate(b *testing.B) {
 	wasm := buildGenerate(b)
 	b.Run("stories260K", func(b *testing.B) {
@@ -76,7 +76,7 @@ func newGenerator(b *testing.B, wasm, model, vocabulary []byte) generator {
 	return g
 }
 
-// run generates the given number of texts, with steps tokens each.
+// run generates the given number of texts. The steps parameter is the number of tokens in each text.
 func (g generator) run(b *testing.B, texts, steps int) (wrote float64, took time.Duration) {
 	g.s.Args = []string{"-temperature", "0", "-steps", fmt.Sprint(steps)}
 	for range texts {
@@ -96,7 +96,8 @@ func (g generator) run(b *testing.B, texts, steps int) (wrote float64, took time
 	return wrote, took
 }
 
-// generate reports the fastest text's rate, and the medians of of-memory and of-again.
+// generate reports the highest token rate of any iteration, and the medians of the "of-memory" and "of-again"
+// metrics.
 func generate(b *testing.B, wasm, model, vocabulary []byte, steps int) {
 	const texts = 10 // enough texts to hide the variance of startup time
 	g := newGenerator(b, wasm, model, vocabulary)
@@ -120,8 +121,8 @@ func generate(b *testing.B, wasm, model, vocabulary []byte, steps int) {
 }
 
 // BenchmarkTranscript measures the per-token overhead of recording, excluding startup and inputs as BenchmarkGenerate
-// does. start-ms is the overhead for a one-token run, which reads 1 MB of weights. Recorded and plain runs alternate,
-// and the fastest of each is used.
+// does. The "start-ms" metric is the overhead for a one-token run, which reads 1 MB of weights. Recorded and plain
+// runs alternate, and the fastest run of each kind is used.
 func BenchmarkTranscript(b *testing.B) {
 	dir := os.Getenv("IDLEMESH_TESTDATA")
 	if dir == "" {
@@ -191,8 +192,8 @@ func random15M(version int) (model, vocabulary []byte) {
 // for four times the last-level cache: https://www.cs.virginia.edu/stream/ref.html.
 const beyondCaches = 1 << 30
 
-// ones returns size bytes of memory filled with ones. It must be written, because untouched pages all map to one zero
-// page.
+// ones returns size bytes of memory filled with ones. The memory must be written to, because untouched pages all map
+// to the same zero page.
 func ones(size int) []uint64 {
 	words := make([]uint64, size/128*16)
 	for i := range words {
@@ -201,7 +202,8 @@ func ones(size int) []uint64 {
 	return words
 }
 
-// readRate returns the bytes per second at which two threads repeatedly read words, as the best of three trials.
+// readRate returns the bytes per second at which two threads repeatedly read the given slice, as the best of three
+// trials.
 func readRate(words []uint64) float64 {
 	rounds := 1 + beyondCaches/(8*len(words))
 	least := time.Hour

@@ -12,7 +12,7 @@ import (
 	"idlemesh/sandbox"
 )
 
-// hangs names a fake device on which a Fill kernel with the value hangValue never returns.
+// The hangs constant names a fake device on which a Fill kernel with the value hangValue never returns.
 const (
 	hangs     = "hangs"
 	hangValue = 0xdead

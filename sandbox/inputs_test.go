@@ -114,7 +114,7 @@ func TestBufferFromInput(t *testing.T) {
 }
 
 // TestWarmInputs checks that a tenant's next run reuses an input that is cached on the device, at the same fuel cost.
-// Another tenant does not, even with the same blob name.
+// Another tenant's run must not reuse the cached input, even with the same blob name.
 func TestWarmInputs(t *testing.T) {
 	p := openPool(t, sandbox.Config{})
 	run := func(tenant, content string) (string, uint64) {

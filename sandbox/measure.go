@@ -9,15 +9,16 @@ import (
 	"idlemesh/sandbox/frame"
 )
 
-// A measurement times out after measureSlowdown times the requested duration plus measureGrace, because even the
-// smallest benchmark is slow on a busy machine.
+// The timeout of a measurement is measureSlowdown × the requested duration + measureGrace. It is generous because
+// even the smallest benchmark is slow on a busy machine.
 const (
 	measureSlowdown = 4
 	measureGrace    = 3 * time.Minute
 )
 
-// Measure benchmarks the device in a dedicated worker for about limit. It returns the worker's Hello and the
-// CBOR-encoded kernel.Measured. It calls report before each step. Cancelling ctx stops the measurement.
+// Measure benchmarks the device in a dedicated worker for about the given duration. It returns the worker's Hello and
+// the CBOR-encoded kernel.Measured. It calls the report callback before each step. Cancelling ctx stops the
+// measurement.
 func (p *Pool) Measure(
 	ctx context.Context, limit time.Duration, report func(frame.Measured),
 ) (frame.Hello, []byte, error) {

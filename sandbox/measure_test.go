@@ -97,7 +97,7 @@ func TestMeasureRejectsBadWorkers(t *testing.T) {
 	}
 }
 
-// onMeasure starts fake workers that complete the handshake and call say when they get a Measure frame.
+// onMeasure starts fake workers that complete the handshake and run the given callback when they get a Measure frame.
 func onMeasure(say func(c *frame.Conn)) sandbox.StartFunc {
 	return answering(func(c *frame.Conn, f frame.Frame) {
 		switch f.Type {
@@ -109,7 +109,7 @@ func onMeasure(say func(c *frame.Conn)) sandbox.StartFunc {
 	})
 }
 
-// answering starts fake workers that call answer for each frame.
+// answering starts fake workers that run the given callback for each frame.
 func answering(answer func(c *frame.Conn, f frame.Frame)) sandbox.StartFunc {
 	return func(context.Context) (*sandbox.Process, error) {
 		agent, own := net.Pipe()

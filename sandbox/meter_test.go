@@ -40,9 +40,9 @@ func build(dir string) ([]byte, error) {
 
 var meterGuest = sync.OnceValues(func() ([]byte, error) { return build("./testdata/meter") })
 
-// BenchmarkMetering compares the run time of programs with and without metering. Both kinds alternate and the fastest
-// run of each is used, to reduce noise from other load. All runs share one memory arena, because a different address
-// can change the speed by 10%.
+// BenchmarkMetering compares the run time of programs with and without metering. Metered and unmetered runs alternate
+// and the fastest run of each kind is used, to reduce noise from other load. All runs share one memory arena, because
+// a different address can change the speed by 10%.
 func BenchmarkMetering(b *testing.B) {
 	guest, err := meterGuest()
 	if err != nil {
@@ -148,7 +148,7 @@ func (m *machine) run(b *testing.B, args ...string) (took time.Duration, fuel in
 }
 
 // matmul returns a module that multiplies two 200×200 f64 matrices with the three nested loops that a C compiler
-// would emit. Local a points into a row and local b into a column.
+// would emit. The Wasm local named a points into a row, and the local named b points into a column.
 func matmul() []byte {
 	const n = 200
 	get := func(x byte) []byte { return []byte{0x20, x} }

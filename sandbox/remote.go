@@ -146,7 +146,7 @@ func (p *Pool) watch(w *worker) {
 	}
 	_ = w.proc.Wait() // the exit status adds nothing to w.why
 	if !w.compiles {
-		_ = os.RemoveAll(w.dir) // on failure, the next pool removes it
+		_ = os.RemoveAll(w.dir) // on failure, the next pool removes the directory
 	}
 	w.mu.Lock()
 	why := w.why

@@ -34,8 +34,8 @@ func record(t testing.TB, mode string) (wasm, recording []byte, h *testHost) {
 	return wasm, []byte(h.out(sandbox.Transcript)), h
 }
 
-// replay replays a transcript. The Host serves only the module, the transcript and inputs, which are pairs of blob
-// name and content.
+// replay replays a transcript. The Host serves only the module, the transcript and the inputs parameter, which lists
+// pairs of blob name and content.
 func replay(t testing.TB, p *sandbox.Pool, wasm, recording []byte, inputs ...string) (*testHost, error) {
 	t.Helper()
 	_, head, err := transcript.NewReader(bytes.NewReader(recording))
@@ -81,7 +81,8 @@ func TestReplay(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			// this mode also writes a log, which the agent creates, so the order may vary
+			// The "device" mode also writes a log. The agent creates that output itself, so the order of outputs may
+			// vary in this mode.
 			if !slices.Equal(was.order, is.order) && mode != "device" {
 				t.Errorf("outputs %q, were %q", is.order, was.order)
 			}

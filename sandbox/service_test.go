@@ -25,7 +25,8 @@ func (d serviceHost) ask(body string) string {
 	return string(<-answer)
 }
 
-// echoing returns a service that echoes each request of up to most bytes, using a buffer at address 0.
+// echoing returns a service that echoes each request, using a buffer at address 0. The parameter is the buffer's size
+// in bytes.
 func echoing(most int64) []byte {
 	g := guest{
 		locals: 1, imports: []imp{

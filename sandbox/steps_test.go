@@ -76,7 +76,7 @@ func stepping(t testing.TB) (*savingHost, sandbox.Spec) {
 	return h, s
 }
 
-// outcome returns the run's outputs without snapshots, and its usage added to before.
+// outcome returns the run's outputs without snapshots, and the sum of the run's usage and the given earlier usage.
 func (h *savingHost) outcome(t *testing.T, res sandbox.Result, before sandbox.Usage) outcome {
 	t.Helper()
 	if res.End != sandbox.Exited || res.Exit != 0 {
@@ -99,8 +99,8 @@ func (h *savingHost) outcome(t *testing.T, res sandbox.Result, before sandbox.Us
 	return d
 }
 
-// TestResume takes a snapshot after each step and resumes from each in another engine. Outputs, fuel and transcript
-// must equal those of an uninterrupted run.
+// TestResume takes a snapshot after each step and resumes from each snapshot in another engine. Outputs, fuel and
+// transcript must equal those of an uninterrupted run.
 func TestResume(t *testing.T) {
 	h, s := stepping(t)
 	first := func() outcome {
@@ -352,8 +352,8 @@ func TestKilledSteps(t *testing.T) {
 	}
 }
 
-// TestCheckpoint has a command store a checkpoint and restart from it. It also covers invalid pointers, a missing
-// checkpoint and corrupt checkpoints.
+// TestCheckpoint checks that a WASI command can store a checkpoint and restart from it. It also covers invalid
+// pointers, a missing checkpoint and corrupt checkpoints.
 func TestCheckpoint(t *testing.T) {
 	e := newEngine(t, false)
 	keep, get := imp{"mesh_job_v1", "checkpoint", []byte{vi32, vi32}, nil}, imp{
@@ -361,8 +361,8 @@ func TestCheckpoint(t *testing.T) {
 	}
 	g := printing(1, "begun")
 	g.imports = append(g.imports, keep, get)
-	// After two calls with invalid pointers, the guest restores its checkpoint over its text, prints the text and
-	// checkpoints the last 4 bytes.
+	// The guest first makes two calls with invalid pointers. It then restores its checkpoint into the buffer that
+	// holds its text, prints that buffer and stores the last 4 bytes as a new checkpoint.
 	g.code = do(i32(-4), i32(100), call(2), drop, i32(-4), i32(100), call(1), i32(16), i32(5), call(2), drop,
 		g.code, i32(17), i32(4), call(1))
 	wasm := g.wasm()
@@ -407,8 +407,8 @@ func (l *preemptingHost) Event(e sandbox.Event) {
 	}
 }
 
-// TestPreemption checks that a step module is snapshotted and stopped on preemption, while a command sees the notice
-// and keeps running.
+// TestPreemption checks that on preemption a module that exports step is snapshotted and stopped, whereas an ordinary
+// WASI command sees the notice and keeps running.
 func TestPreemption(t *testing.T) {
 	p := openPool(t, sandbox.Config{})
 	notice := imp{"mesh_job_v1", "preempt_notice", nil, []byte{vi64}}

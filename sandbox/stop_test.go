@@ -35,7 +35,7 @@ func busy() map[string]guest {
 }
 
 // TestStopsWithoutKilling stops busy guests by fuel limit, cancellation and time limit. The grace period is so long
-// that only the worker itself can have stopped them, and the worker must survive.
+// that the agent never kills the worker, so the worker must stop the guests itself and survive.
 func TestStopsWithoutKilling(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	p := openPool(t, sandbox.Config{Grace: time.Hour, Metrics: reg})
@@ -48,8 +48,8 @@ func TestStopsWithoutKilling(t *testing.T) {
 		}{
 			{"fuel", func(l *sandbox.Limits) { l.Fuel = 3_000_000 }, sandbox.OverLimit, "the fuel limit of 3000000"},
 			{"cancel", func(*sandbox.Limits) {}, sandbox.Cancelled, "cancelled"},
-			// The time limit comes last, when the module is already compiled, so that the guest runs within the
-			// limit.
+			// The time-limit case comes last, when the module is already compiled, so that compiling does not use up
+			// the limit before the guest runs.
 			{"time", func(l *sandbox.Limits) { l.Wall = 400 }, sandbox.TimedOut, "the time limit of 400 ms"},
 		} {
 			t.Run(name+", "+tc.why, func(t *testing.T) {
@@ -231,7 +231,7 @@ func stopOutOfFuel(b *testing.B, p *sandbox.Pool, wasm []byte) time.Duration {
 	return time.Since(began)
 }
 
-// stopTimedOut returns the time beyond the limit, which includes the run's startup.
+// stopTimedOut returns how long a run lasts beyond its time limit. The figure includes the run's startup.
 func stopTimedOut(b *testing.B, p *sandbox.Pool, wasm []byte) time.Duration {
 	const limit = 10
 	s := spec(wasm)

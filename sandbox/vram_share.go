@@ -60,9 +60,9 @@ func (p *Pool) leasedLocked() (sum uint64) {
 	return sum
 }
 
-// rebalance sends each worker its share of device memory: its runs' reservations plus an equal part of the remainder
-// for cached buffers. To avoid overcommitting, it first waits for killed workers to exit, then shrinks shares, and
-// only then grows them.
+// rebalance sends each worker its share of device memory. A share is the memory reserved for the worker's runs, plus
+// an equal part of the unreserved memory for cached buffers. To avoid overcommitting, rebalance first waits for
+// killed workers to exit, then sends the shares that shrink, and only then those that grow.
 func (p *Pool) rebalance(ctx context.Context, total uint64) error {
 	select {
 	case p.sharing <- struct{}{}:

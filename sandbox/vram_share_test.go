@@ -119,8 +119,8 @@ func start(t *testing.T, p *sandbox.Pool, ctx context.Context, tenant string, wa
 	return r
 }
 
-// TestShareViolationKillsWorker checks that a worker is killed if it does not acknowledge a smaller share, or
-// acknowledges one that it was not sent. The run that needs the memory then proceeds.
+// TestShareViolationKillsWorker checks that a worker is killed if it does not acknowledge a smaller memory share, or
+// if it acknowledges a share that the agent never sent. The run that needs the memory then proceeds.
 func TestShareViolationKillsWorker(t *testing.T) {
 	for name, unasked := range map[string]bool{"silent": false, "unasked": true} {
 		t.Run(name, func(t *testing.T) {

@@ -38,7 +38,7 @@ func (o *call) visible(token int) (first, rows int) {
 	return 0, rows
 }
 
-// cached returns the KV cache's keys, or its values, starting at the given row.
+// cached returns the KV cache's keys, or its values if the values parameter is set, starting at the given row.
 func (o *call) cached(values bool, row int) []float32 {
 	from := o.b
 	if o.c.Op == kernel.AttentionPaged {
@@ -59,10 +59,10 @@ func (o *call) attendBundle(i int) {
 	queries := tokens * g.width
 	s := o.getScratch()
 	defer o.scratch.Put(s)
-	// Round up, so that the next token's extra row needs no reallocation.
+	// Round the row count up, so that the buffer need not be reallocated when the next token adds a row.
 	s.a, s.sums = grow(s.a, queries*(rows|255)), grow(s.sums, queries+dim)
-	// each calls do for every query that attends to any of the n rows starting at from. It passes the query's row in
-	// A and the query's scores for those rows.
+	// each calls the do callback for every query that attends to a KV cache row in [from, from+n). It passes the
+	// query's row in A and the query's scores for those cache rows.
 	each := func(from, n int, do func(q, row int, e []float32)) {
 		for t := range tokens {
 			_, seen := o.visible(token + t)

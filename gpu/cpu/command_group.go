@@ -4,7 +4,7 @@ import "idlemesh/gpu/kernel"
 
 // A commandGroup runs up to four consecutive, independent commands in parallel. It groups large single-row matmuls,
 // which are common in token decoding, because each alone is too short to saturate memory bandwidth. It also groups
-// the Sample commands of several sequences, because a single one cannot be parallelized.
+// the Sample commands of several sequences, because a single Sample command cannot be parallelized.
 type commandGroup struct {
 	calls          [4]call
 	collecting     bool
@@ -26,7 +26,8 @@ func (v *commandGroup) count(cmds []kernel.Command) int {
 	most := min(len(cmds), len(v.calls))
 	for n := range most {
 		c := &cmds[n]
-		// These kernels call forBlocks once. A convolution has dependent steps, so it cannot join a group.
+		// Matmul kernels have a single parallel phase (one forBlocks call), so they can join a group. A convolution
+		// has dependent phases, so it cannot.
 		isMatmul := c.Op <= kernel.GemmGGUF
 		if worth := c.Op == kernel.Sample || isMatmul && uint64(c.N)*uint64(c.K) > grain; !worth ||
 			c.M != 1 || c.L > 1 {
@@ -41,7 +42,7 @@ func (v *commandGroup) count(cmds []kernel.Command) int {
 	return most
 }
 
-// writes reports whether a writes to a buffer that b uses.
+// writes reports whether command a writes to a buffer that command b uses.
 func writes(a, b *kernel.Command) bool {
 	d := a.Dst.Buffer
 	// Each Sample writes only one word.

@@ -40,7 +40,7 @@ func gelu(x float32) float32 {
 	return float32(x * sigmoid(u))
 }
 
-// sincos returns sine and cosine of a as kernel.Table defines them.
+// sincos returns the sine and cosine of the angle a, as kernel.Table defines them.
 func sincos(a float64) (sin, cos float32) {
 	if !(math.Abs(a) <= 1<<20) {
 		nan := float32(math.NaN())

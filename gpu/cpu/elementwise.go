@@ -104,7 +104,7 @@ func sign(v float32) float32 {
 	return v // ±0 or NaN
 }
 
-// larger and smaller propagate NaN, and return x if the arguments are equal.
+// The larger and smaller functions propagate NaN, and return x if the arguments are equal.
 func larger(x, y float32) float32 {
 	if y > x || y != y {
 		return y
@@ -267,7 +267,7 @@ func integer(v, lo, hi float64) int64 {
 	return int64(min(max(v, lo), hi))
 }
 
-// random fills words 4·lo to 4·hi.
+// random fills the words of Dst from index 4·lo up to 4·hi with random values.
 func (o *call) random(lo, hi int) {
 	p := o.c.Params
 	counter := uint64(p[2]) | uint64(p[3])<<32

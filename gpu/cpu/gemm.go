@@ -82,7 +82,8 @@ func (o *call) gemm() {
 	o.multiply(p, int(max(c.L, 1)))
 }
 
-// multiply computes a batch of l matrix multiplications, the first of which is p.
+// multiply computes a batch of matrix multiplications. The l parameter is the batch size, and p describes the first
+// multiplication.
 func (o *call) multiply(p matmul, l int) {
 	o.p = p
 	m, n, k := p.m, p.n, p.k
@@ -101,7 +102,7 @@ func (o *call) multiply(p matmul, l int) {
 	}
 }
 
-// A grid divides a matrix into rowBlocks × colBlocks blocks of height rows and width columns.
+// A grid divides a matrix into rowBlocks × colBlocks blocks, each with height × width elements.
 type grid struct{ rowBlocks, colBlocks, height, width int }
 
 // gridBlock returns the matmul that block i of the grid belongs to, and the block's row and column ranges.
@@ -140,9 +141,9 @@ func (o *call) rowBlock(i int) {
 	p.computeBlock(o.stop, r0, r1, c0, c1)
 }
 
-// columnsPerTask returns how many of a GEMV's n columns, each of k elements, one thread takes at a time. least is the
-// minimum work per task. Tasks are large because data prefetched past the end of a task is wasted. A large matrix
-// gets two tasks per thread, in case some threads run slowly.
+// columnsPerTask returns how many of a GEMV's n columns, each of k elements, one thread takes at a time. The least
+// parameter is the minimum work per task. Tasks are large because data prefetched past the end of a task is wasted. A
+// large matrix gets two tasks per thread, in case some threads run slowly.
 func (o *call) columnsPerTask(n, k, least int) int {
 	const large = 1 << 20
 	if n*k < large {
@@ -185,7 +186,7 @@ func grow(v []float32, n int) []float32 {
 	return v[:n]
 }
 
-// from returns the view of m that starts at elements further on.
+// from returns a view of m whose start is advanced by the given number of elements.
 func (m matrix) from(at int) matrix {
 	if m.half != nil {
 		m.half = m.half[at:]
@@ -247,8 +248,8 @@ func (p *matmul) pack(panel *[blockK * panelCols]float64, k0, k1, j, w int) {
 	}
 }
 
-// dotPanel adds to acc the dot products of one row of A, whose elements are step apart, with the four columns of a
-// packed panel. It inlines fma by hand for the four accumulators.
+// dotPanel adds to acc the dot products of one row of A with the four columns of a packed panel. The step parameter
+// is the stride between the row's elements. The fma function is inlined by hand for the four accumulators.
 func dotPanel(acc *[panelCols]float32, a []float32, step int, panel []float64) {
 	var s0, s1, s2, s3 float64
 	at := 0

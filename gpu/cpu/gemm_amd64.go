@@ -31,7 +31,7 @@ const (
 )
 
 // tasks divides a batch of l matmuls into tasks. Each task packs its own parts of A and B, so large, tall tasks are
-// the most efficient. There should still be several per thread, because other processes can slow a thread down.
+// the most efficient. There should still be several tasks per thread, because other processes can slow a thread down.
 func (o *call) tasks(m, n, k, l int) grid {
 	down, across := ceilDiv(m, taskRows), ceilDiv(n, taskColumns)
 	if work := float64(m) * float64(n) * float64(k); work > 4*grain {
@@ -94,8 +94,8 @@ func (p *matmul) noEpilogue() bool {
 	return p.alpha == 1 && p.beta == 0 && len(p.bias) == 0 && p.act == 0
 }
 
-// panels runs the microkernels over the packed panels in s and accumulates into rows × columns of sums. If first is
-// set, the sums start from zero.
+// panels runs the microkernels over the packed panels in s and accumulates into a rows × columns block of the sums
+// matrix. If the parameter named first is true, the sums start from zero.
 func (o *call) panels(s *scratch, sums matrix, rows, columns, steps int, first bool) {
 	width := nr
 	for j := 0; j < columns; j += width {
@@ -115,8 +115,8 @@ func (o *call) panels(s *scratch, sums matrix, rows, columns, steps int, first b
 	}
 }
 
-// tilePointers returns the microkernel's output and input pointers for the tile at (i, j). If first is set, the input
-// is zeros.
+// tilePointers returns the microkernel's output and input pointers for the tile at (i, j). If the parameter named
+// first is true, the input points to zeros.
 func (s *scratch) tilePointers(sums matrix, i, j int, first bool) (to, from *float32, stride int) {
 	to = &sums.v[i*sums.rowStride+j]
 	if first {
@@ -195,8 +195,9 @@ func packRows(to []float32, a matrix, r0, r1, k0, steps int) {
 	}
 }
 
-// packEdge packs n lines into a panel that is size lines wide and zeroes the rest. In the source, lines are
-// lineStride apart and successive k are kStride apart.
+// packEdge packs n lines (rows or columns) into a panel whose width is the size parameter, and zeroes the rest of the
+// panel. In the source, lineStride is the distance between lines and kStride is the distance between the elements of
+// a line.
 func packEdge(panel, from []float32, size, n, kStride, lineStride int) {
 	for k := range len(panel) / size {
 		q := panel[k*size:][:size]

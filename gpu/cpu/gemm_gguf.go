@@ -32,7 +32,7 @@ func (o *call) gemmWeights() {
 	}
 }
 
-// toQ8 quantizes a into dst, exactly like the Quantize kernel.
+// toQ8 quantizes the float32 values in the slice a to Q8 blocks in dst, exactly like the Quantize kernel.
 func (o *call) toQ8(dst []float32, a []uint32) {
 	q := call{c: &kernel.Command{Dst: kernel.Operand{Type: kernel.Q8}}, dst: bitsOf(dst), a: a, simd: o.simd}
 	q.quantize(0, len(a)/kernel.Block)
@@ -77,8 +77,9 @@ func (o *call) weightColumns(i int) {
 	}
 }
 
-// addBlock accumulates the dot product of one weight block and the matching Q8 blocks of a. With a single lane it
-// adds one term per group. Otherwise it adds one term per four elements to successive lanes, starting at lane next.
+// addBlock accumulates the dot product of one weight block and the matching Q8 blocks of A into the partial sums in
+// the lane slice. With a single partial sum, it adds one term per quantization group. Otherwise it adds one term per
+// four elements to successive partial sums, starting at lane[next].
 func addBlock(lane []float32, next int, a []uint32, u *kernel.Unpacked, f *kernel.Format) {
 	step := pick(len(lane) == 1, f.Group, 4)
 	for g := range f.Elements / f.Group {

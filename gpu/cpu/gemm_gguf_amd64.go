@@ -17,7 +17,8 @@ type weightKernels struct {
 	// unpack decodes k weights into groups. A quantized group is unsigned integers, a scale and a minimum. An F16 or
 	// BF16 group is four float32 values.
 	unpack func(k int, b *byte, to *float32)
-	// tile computes 6 × 8 sums. The AVX-512 versions compute 6 × 32 sums from two panels that are apart words apart.
+	// tile computes 6 × 8 sums. The AVX-512 versions compute 6 × 32 sums from two panels, and their apart parameter
+	// is the distance between the panels in words.
 	tile, tileWide, tileVNNI func(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 }
 
@@ -71,8 +72,8 @@ func (o *call) gemmWeightsSIMD() bool {
 	return true
 }
 
-// prepare runs n tasks that pack A. A single task runs immediately, because a command group would defer it until the
-// multiplication.
+// prepare runs n tasks that pack A. If there is only one task, prepare calls it directly, because a command group
+// would otherwise defer the packing until the multiplication runs.
 func (o *call) prepare(n int, do func(o *call, i int)) {
 	if n == 1 {
 		do(o, 0)
@@ -129,7 +130,8 @@ func (o *call) interleave(i int) {
 	}
 }
 
-// packGroups writes Q8 blocks as groups that are stride words apart. Each group is its integers, a scale and a bias.
+// packGroups writes Q8 blocks as groups, with stride words from one group to the next. Each group consists of its
+// integers, a scale and a bias.
 func packGroups(to []uint32, stride int, q []uint32, f kernel.Format) {
 	for at := 0; len(q) > 0; at, q = at+stride, q[9:] {
 		sum := moveBytes(to[at:], q[1:])
@@ -155,8 +157,9 @@ func moveBytes(to, from []uint32) int {
 	return int((x&even+x>>8&even+y&even+y>>8&even)*ones>>48) - 16*128
 }
 
-// bias returns the correction term for a group of A whose integers add up to sum. For weights with a zero point, it
-// is the integer that cancels that offset. Otherwise it is the float32 that the weights' minimum is multiplied by.
+// bias returns the correction term for a group of A, given the sum of the group's integers. For weights with a zero
+// point, the term is the integer that cancels the zero point's contribution. Otherwise it is the float32 by which the
+// weights' minimum is multiplied.
 func bias(sum, zero int) uint32 {
 	if zero == 0 {
 		return math.Float32bits(float32(-sum))

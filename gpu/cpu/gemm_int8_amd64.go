@@ -17,8 +17,8 @@ func (o *call) blockRow(sums []float32, a, b []uint32, t kernel.DType) {
 	}
 }
 
-// intColumns computes the dot products of a with each row of b over a prefix of the elements, using SIMD. It returns
-// the length of that prefix.
+// intColumns uses SIMD to compute the dot products of the vector a with each row of b, over a prefix of the elements.
+// It returns the length of that prefix.
 func (o *call) intColumns(a, b []byte, dst []int32) int {
 	n := len(a) &^ 15
 	if !o.simd || n == 0 {

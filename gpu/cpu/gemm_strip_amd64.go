@@ -14,8 +14,8 @@ const (
 	stripScratch = 64 * nr // scratch words for one block of each column
 )
 
-// A stripKernel accumulates into sums the products of packed rows of A and weight columns that are stride bytes
-// apart. It prefetches the weights that lie ahead bytes past those that it reads.
+// A stripKernel accumulates into sums the products of packed rows of A and weight columns. Its stride parameter is
+// the distance between columns, and its ahead parameter is the prefetch distance for the weights. Both are in bytes.
 type stripKernel func(rows, k int, a *uint32, b *byte, stride, ahead int, sums, scratch *float32)
 
 var stripKernels = [...]struct{ narrow, wide, vnni stripKernel }{
@@ -85,8 +85,9 @@ func packSignMagnitude(to []uint32, stride int, q []uint32) {
 	}
 }
 
-// weightStrips claims and computes columns until none are left. It claims few at a time so that all threads finish
-// together, and it claims one strip early so that the weights can be prefetched.
+// weightStrips claims and computes output columns until none are left. It claims only a few columns at a time, so
+// that all threads finish together. It claims the next range one strip early, so that the next weights can be
+// prefetched.
 func (o *call) weightStrips(int) {
 	p, use, stride := &o.p, stripKernels[o.c.B.Type], o.c.B.Type.Format().Size(o.p.k)
 	strip, lanes := use.narrow, nr/2

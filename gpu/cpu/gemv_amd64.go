@@ -38,9 +38,9 @@ func (o *call) gemvColumnMajor(p *matmul, s *scratch, c0, c1 int) {
 	}
 }
 
-// gemvRowMajorWide computes most columns of a wide GEMV whose B has contiguous rows. It returns how many it did, and
-// gemvRowMajor does the rest. Rows can be pages apart and sequential reads are fastest, so it sweeps all columns of a
-// few rows before moving on.
+// gemvRowMajorWide computes most columns of a wide GEMV whose B has contiguous rows. It returns the number of columns
+// computed, and gemvRowMajor does the rest. Rows can be pages apart and sequential reads are fastest, so it sweeps
+// all columns of a few rows before moving on.
 func (p *matmul) gemvRowMajorWide(stop <-chan struct{}, s *scratch, c0, c1 int) int {
 	n := (c1 - c0) &^ 15
 	if n < 256 {
@@ -85,7 +85,7 @@ func (p *matmul) gemvRowMajor(stop <-chan struct{}, s *scratch, c0, c1 int) {
 	}
 }
 
-// paddedRow returns steps contiguous elements of A starting at k0, padded with zeros to a multiple of 16.
+// paddedRow returns the elements [k0, k0+steps) of A as a contiguous slice, padded with zeros to a multiple of 16.
 func (p *matmul) paddedRow(s *scratch, k0, steps int) []float32 {
 	from, n := p.a.v[k0*p.a.colStride:], ceilDiv(steps, 16)*16
 	if p.a.colStride == 1 && steps == n {

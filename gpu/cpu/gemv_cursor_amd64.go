@@ -36,8 +36,8 @@ func newGEMVScan(p *matmul, c0, c1, discard int) (w gemvScan) {
 // column returns the offset in B of a group of eight columns. The last group may overlap the previous one.
 func (w *gemvScan) column(group int) int { return min(w.c0+8*group, w.c1-8) * w.colStride }
 
-// step advances all cursors until one finishes a partial sum or its start delay, and returns the number of elements
-// advanced. It fills in w.args for the kernel call.
+// step advances all cursors until one of them completes a partial sum or reaches the end of its start delay. It
+// returns the number of elements advanced, and fills in w.args for the kernel call.
 func (w *gemvScan) step() (steps int) {
 	steps = blockK
 	for _, v := range w.cursors {

@@ -6,11 +6,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Buffers of at least mmapThreshold words are allocated with mmap. On the Go heap they would let garbage grow as
-// large as a model, and would still count against the process's data limit after being freed.
+// Buffers of at least mmapThreshold words are allocated with mmap. On the Go heap, such buffers would raise the GC
+// target so far that garbage could grow as large as a model. They would also still count against the process's data
+// limit after being freed.
 const mmapThreshold = 16 << 20
 
-// allocate returns n zeroed words. Free them with release.
+// allocate returns n zeroed words. The caller must free them with the release function.
 func allocate(n uint64) (words []uint32, err error) {
 	if n < mmapThreshold {
 		words = make([]uint32, n)

@@ -107,9 +107,9 @@ func (o *call) softmaxWeights(w, a []float32, m, temperature float32) {
 	}
 }
 
-// radixArgsort returns the indices of a in the order defined by rank. The result aliases spare, which must be four
-// times as long as a. It uses radix sort because a comparison sort of a vocabulary's logits takes longer than
-// computing them.
+// radixArgsort returns the indices of the slice a in the order defined by the rank function. The result aliases the
+// spare buffer, whose length must be 4·len(a). Radix sort is used because a comparison sort of a vocabulary's logits
+// takes longer than computing them.
 func radixArgsort(a []float32, spare []uint32) []int32 {
 	const digit = 1<<11 - 1
 	n := len(a)
@@ -175,7 +175,7 @@ func (o *call) sampleIndex(a, w []float32, spare []uint32, u float64) int {
 	return last
 }
 
-// prefix returns the shortest prefix of order whose total weight is at least enough.
+// prefix returns the shortest prefix of the order slice whose total weight in w reaches the given threshold.
 func prefix(w []float32, order []int32, enough float64) []int32 {
 	run := 0.0
 	for i, id := range order {

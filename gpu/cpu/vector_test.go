@@ -195,7 +195,7 @@ const (
 	vnni
 )
 
-// compute runs c with the operands in and the given instruction set, and returns the words of Dst.
+// compute runs c on the given operands with the given instruction set, and returns the words of Dst.
 func compute(t testing.TB, c kernel.Command, in [4][]float32, set int) []uint32 {
 	t.Helper()
 	d := New(0)

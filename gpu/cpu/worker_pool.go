@@ -35,7 +35,7 @@ const (
 	yieldInterval = 100
 )
 
-// run calls do for each block below n and waits for all of them.
+// run calls the do callback for each block in [0, n) and waits for all calls to finish.
 func (t *workerPool) run(o *call, n int, do func(o *call, block int)) {
 	t.start()
 	t.o, t.n, t.do = o, n, do
@@ -48,7 +48,8 @@ func (t *workerPool) run(o *call, n int, do func(o *call, block int)) {
 
 // start starts workers until there are GOMAXPROCS-1 of them.
 func (t *workerPool) start() {
-	if t.active { // Only the launching goroutine writes active, so it can read it without the lock.
+	// Only the launching goroutine writes t.active, so that goroutine can read the field without the lock.
+	if t.active {
 		return
 	}
 	t.mu.Lock()

@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// A GPU keeps minReserve bytes or 1/reserveDivisor of its memory, whichever is more, for the contexts of several
-	// workers, scratch memory and the display. That memory is not available for buffers.
+	// The backend reserves minReserve bytes or 1/reserveDivisor of the GPU's memory, whichever is more. The reserve
+	// is not available for buffers. It covers scratch memory, the display and the CUDA contexts of several workers.
 	minReserve, reserveDivisor = 1 << 30, 12
 	// idleTimeout is how long the CUDA context is kept for the next run after the last buffer is freed.
 	idleTimeout = 10 * time.Second

@@ -290,8 +290,8 @@ func TestIdleContextIsReleased(t *testing.T) {
 	})
 }
 
-// TestNoDataLeaksBetweenTenants checks that one tenant's worker never reads what another wrote, whether it allocates
-// while the other is running or after it has closed.
+// TestNoDataLeaksBetweenTenants checks that one tenant's worker never reads what another tenant's worker wrote,
+// whether the reader allocates while the writer is running or after the writer has closed.
 func TestNoDataLeaksBetweenTenants(t *testing.T) {
 	lib := driver(t)
 	openGPU(t, healthyGPU)

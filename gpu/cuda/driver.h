@@ -69,7 +69,7 @@ typedef struct {
   void *handle; // null if cuBLAS is not in use
 } cublas;
 
-// A gpu is one device and the resources that begin creates on it.
+// A gpu is one device and the resources that the begin function creates on it.
 typedef struct {
   library f;
   cublas p;

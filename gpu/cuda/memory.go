@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// Buffer sizes are rounded up to page bytes, which matches how package gpu charges them.
+	// Buffer sizes are rounded up to a multiple of this many bytes, which matches how package gpu charges for
+	// buffers.
 	page = 256
 	// maxPooledBytes limits how much freed memory is kept for reuse by allocations of the same size.
 	maxPooledBytes = 64 << 20
@@ -111,7 +112,7 @@ func (b *Backend) trimLocked() {
 // releaseLocked zeroes m and returns it to the driver.
 func (b *Backend) releaseLocked(m *buffer) {
 	if m.size > 0 {
-		// check reports failures through onLost
+		// The error can be ignored, because b.check reports failures to the onLost callback.
 		_ = b.check("free", C.release(&b.gpu, C.address(m.addr), C.size_t(m.size)))
 	}
 	*m = buffer{}

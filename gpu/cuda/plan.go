@@ -137,7 +137,8 @@ func ceilDiv(n, size uint64) uint64 { return (n + size - 1) / size }
 // groupColumns returns the number of columns that one work-group handles: min(n, most), rounded up to a power of two.
 func groupColumns(n, most uint32) uint32 { return 1 << bits.Len32(min(n, most)-1) }
 
-// batchSize returns how many of n items fit in the scratch budget if each takes the given bytes. It is at least 1.
+// batchSize returns how many of n items fit in the scratch budget if each item takes the given number of bytes. The
+// result is at least 1.
 func batchSize(n, bytes uint64) uint64 { return max(1, min(n, scratchBudget/bytes)) }
 
 // suitsCuBLAS reports whether c is a float32 GEMM with more than 8 rows and dimensions that cuBLAS accepts.
@@ -222,7 +223,9 @@ func strides(stride, dilation int) (step, inverse uint32) {
 
 func (p *plan) reduce() {
 	m, n, k, columns := uint64(p.c.M), uint64(p.c.N), uint64(p.c.K), groupColumns(p.c.K, 32)
-	if p.c.Params[0] == kernel.ProductOf { // A product must run in order, or it could underflow or overflow midway.
+	// A product reduction must multiply its elements in order, because a partial product could otherwise underflow or
+	// overflow.
+	if p.c.Params[0] == kernel.ProductOf {
 		p.run("reduce", m*ceilDiv(k, groupSize), groupSize, 1)
 		return
 	}
@@ -280,7 +283,8 @@ func (p *plan) sample() {
 const approxEqual = 9
 
 // withSortKeys splits the rows into batches that fit in scratch memory. For each batch it appends launches that build
-// the sort keys and, if sorted is set, sort them. It then calls use with the batch's row count and kernel arguments.
+// the sort keys and, if the sorted flag is set, sort them. It then calls the use callback with the batch's row count
+// and kernel arguments.
 func (p *plan) withSortKeys(sorted bool, use func(rows uint64, q [5]uint32)) {
 	logLen := uint32(max(approxEqual, bits.Len32(p.c.N-1)))
 	m, batch := uint64(p.c.M), batchSize(uint64(p.c.M), uint64(8)<<logLen)

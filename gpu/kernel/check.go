@@ -11,7 +11,8 @@ type footprint struct {
 	readOnly func(Buffer) bool // reports whether a buffer is read-only; may be nil
 }
 
-// An extent is the size, type and access mode that an operand must have. Zero words means the operand is unused.
+// An extent is the size, type and access mode that an operand must have. If the words field is zero, the operand is
+// unused.
 type extent struct {
 	words  uint64
 	typ    DType
@@ -27,7 +28,7 @@ func elements(n uint64, t DType) uint64 { return add(mul(n, u(uint32(t.bytes()))
 // as sets the operand's element type, which defaults to F32.
 func (n extent) as(t DType) extent { n.typ = t; return n }
 
-// when returns n if used is true, and an unused operand otherwise.
+// when returns n if the used parameter is true. Otherwise it returns the extent of an unused operand.
 func (n extent) when(used bool) extent {
 	if !used {
 		return extent{}
@@ -38,8 +39,8 @@ func (n extent) when(used bool) extent {
 var operandName = [...]string{"Dst", "A", "B", "C"}
 
 // Check validates c against its entry in Table, checks that every operand lies within its buffer and returns the
-// command's cost. size returns a buffer's length in bytes, or zero for a handle that the caller does not own.
-// Backends only receive commands that passed these checks.
+// command's cost. The size callback returns a buffer's length in bytes, or zero for a handle that the caller does not
+// own. Backends only receive commands that passed these checks.
 func Check(c *Command, size func(Buffer) uint64) (Cost, error) {
 	return new(footprint).check(c, size)
 }
@@ -78,9 +79,9 @@ type Checker struct {
 	footprint footprint
 }
 
-// List validates a command list. It returns the total cost and the picoseconds that the list would take on ref, where
-// each command takes the longer of its compute time and its memory time. List rejects an empty list and one that
-// exceeds MaxCommands, MaxFLOP or MaxBytes.
+// List validates a command list. It returns the total cost and the picoseconds that the list would take on the
+// reference GPU ref, counting for each command the longer of its compute time and its memory time. List rejects a
+// list that is empty or exceeds MaxCommands, MaxFLOP or MaxBytes.
 func (k *Checker) List(cmds []Command, ref Reference) (total Cost, picos uint64, err error) {
 	if len(cmds) == 0 || len(cmds) > MaxCommands {
 		return Cost{}, 0, fmt.Errorf("%w: a list has 1 to %d commands, not %d", ErrCommand, MaxCommands, len(cmds))

@@ -12,7 +12,7 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// size defines buffers 1 to 4 with 4 KiB each, and buffer 9 with 2^62 bytes.
+// size returns the sizes of the test buffers: buffers 1 to 4 have 4 KiB each, and buffer 9 has 2^62 bytes.
 func size(b kernel.Buffer) uint64 {
 	switch {
 	case b >= 1 && b <= 4:

@@ -48,7 +48,8 @@ func floatType(t DType) DType {
 	return F32
 }
 
-// matrix returns the number of elements spanned by l strided matrices. ok is false if ld is shorter than a row.
+// matrix returns the number of elements spanned by a batch of l strided matrices. The ok result is false if the
+// leading dimension ld is shorter than a row.
 func matrix(rows, cols uint64, trans bool, ld, l, stride uint64) (n uint64, ok bool) {
 	if trans {
 		rows, cols = cols, rows
@@ -59,8 +60,8 @@ func matrix(rows, cols uint64, trans bool, ld, l, stride uint64) (n uint64, ok b
 	return sum(prod(rows-1, ld), cols, prod(l-1, stride)), ld >= cols
 }
 
-// BatchStride returns the distance in words between consecutive matrices of a Gemm's Dst. It is Params[5], or M rows
-// if that is zero. Backends use it too.
+// BatchStride returns the distance in words between consecutive matrices of a Gemm's Dst. The distance is Params[5],
+// or the size of M rows if Params[5] is zero. Backends call this method too.
 func (c *Command) BatchStride() uint64 {
 	if c.Params[5] != 0 {
 		return u(c.Params[5])

@@ -86,7 +86,7 @@ func attentionBack(c *Command, f *footprint) string {
 	}
 	q, cache := f.ops[0].words, f.ops[2].words
 	all := sum(q, prod(2, cache))
-	// flop can only have saturated for sizes that fail the bounds check
+	// If f.flop has saturated, this quotient is wrong, but sizes that large fail the bounds check anyway.
 	seen := f.flop / sum(prod(4, u(c.K)), expFLOP)
 	f.ops = [4]extent{writes(all), reads(all), reads(q)}
 	f.flop = prod(seen, sum(prod(10, u(c.K)), expFLOP+4))

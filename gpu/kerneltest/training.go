@@ -34,7 +34,7 @@ func training() []testCase {
 		all = append(all, attentionBack(fmt.Sprint(s, " all"), 0, s, 0.4))
 	}
 	back := rope("back", kernel.Back, 3, 4, 8, 0, 5)
-	for i := range back.want { // inverseRoPE replaces these with the original inputs.
+	for i := range back.want { // inverseRoPE replaces these expected values with the original inputs.
 		back.want[i].v = math.NaN()
 	}
 	return append(all, inverseRoPE(back), scatter("several", 5, 3, []int{4, 0, 4, 9, -1, 4}),

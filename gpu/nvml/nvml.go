@@ -76,7 +76,8 @@ func (s *Sensor) Driver() string {
 	return queryString(s, s.lib.SystemGetDriverVersion, "nvmlSystemGetDriverVersion")
 }
 
-// Read samples every GPU, skipping those that are unreachable. ours lists the PIDs of this node's workers.
+// Read samples every GPU, skipping those that are unreachable. The ours parameter lists the PIDs of this node's
+// workers.
 func (s *Sensor) Read(ours []int) ([]Sample, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -129,8 +130,8 @@ func (s *Sensor) sample(i int, d nvml.Device, ours []int) Sample {
 	return x
 }
 
-// foreignUtilization returns the total GPU utilization, in percent, of the processes not listed in ours. It uses the
-// newest sample of each process.
+// foreignUtilization returns the total GPU utilization, in percent, of the processes whose PIDs are not in the ours
+// list. It uses the newest sample of each process.
 func (s *Sensor) foreignUtilization(i int, d nvml.Device, ours []int) (load int, ok bool) {
 	samples, ok := call(s, func() ([]nvml.ProcessUtilizationSample, nvml.Return) {
 		all, ret := d.GetProcessUtilization(s.lastSample[i])

@@ -29,7 +29,8 @@ func fake(t *testing.T, flags ...string) string {
 	return lib
 }
 
-// open loads a fake library that reports the GPUs described by gpus. Call show to change them.
+// open loads a fake library that reports the GPUs described by the gpus string. Call the returned show function to
+// change them.
 func open(t *testing.T, lib, gpus string) (s *nvml.Sensor, show func(string)) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "gpus")

@@ -29,7 +29,8 @@ func (s *Sensor) processes(x *Sample, d nvml.Device, ours []int) {
 	for _, p := range running {
 		pid := int(p.Pid)
 		was, known := before[pid]
-		// The driver still lists a process briefly after it exits, when Worker no longer recognizes it.
+		// Keep the earlier classification, because the driver still lists a process briefly after it exits, and by
+		// then s.Worker no longer recognizes it.
 		is := gpuProcess{worker: was.worker || s.Worker != nil && s.Worker(pid)}
 		if p.UsedGpuMemory != math.MaxUint64 {
 			is.memory = p.UsedGpuMemory

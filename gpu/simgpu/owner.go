@@ -9,9 +9,9 @@ import (
 	"idlemesh/gpu/nvml"
 )
 
-// An Owner is a fake sensor, with the same Read method as nvml.Sensor, that simulates a GPU's owner using it
-// periodically. Starting at Since, the owner is active for the last Works of each period of length Every. The
-// readings do not include load from the mesh's own tasks.
+// An Owner is a fake sensor that simulates a GPU's owner using the GPU periodically. It has the same Read method as
+// nvml.Sensor. The Since field is the start of the first period, Every is the length of a period, and Works is how
+// long the owner is active at the end of each period. The readings do not include load from the mesh's own tasks.
 type Owner struct {
 	Since        time.Time
 	Works, Every time.Duration

@@ -20,7 +20,7 @@ const HostMemory = 1 << 30
 type Model struct {
 	Name  string
 	VRAM  uint64 // bytes
-	Speed uint32 // thousandths of the reference GPU
+	Speed uint32 // speed in thousandths of the reference GPU's speed
 }
 
 // Models lists the GPU models that New accepts.

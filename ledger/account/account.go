@@ -126,15 +126,15 @@ type Leg struct {
 	Move          Move
 }
 
-// Charge returns the cost of work at rate µcredits per hour of reference-GPU work, rounded down and saturating at the
-// largest Amount. Callers pass cumulative work rather than increments, so rounding loses at most one µcredit in
-// total.
+// Charge returns the cost of the given work, rounded down and saturating at the largest Amount. The rate is in
+// µcredits per hour of reference-GPU work. Callers pass cumulative work rather than increments, so rounding loses at
+// most one µcredit in total.
 func Charge(rate record.Amount, work record.Work) record.Amount {
 	const hour = 3600 * 1e9 // Work is in nanoseconds
 	return record.Amount(record.MulDiv(uint64(rate), uint64(work), hour))
 }
 
-// share returns ppm millionths of a, rounded down.
+// share returns the given fraction of an amount, rounded down. The fraction is in parts per million.
 func share(a record.Amount, ppm uint32) record.Amount {
 	return record.Amount(record.MulDiv(uint64(a), uint64(min(ppm, 1e6)), 1e6))
 }

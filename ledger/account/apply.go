@@ -35,9 +35,9 @@ func (e *OverdraftError) Error() string {
 	return fmt.Sprintf("account %v holds %v credits, %v are needed", e.Account, e.Have, e.Want)
 }
 
-// Apply returns the effects of entry e, signed by the key by, on state s at ledger time now, or the reason for
-// rejecting it. It enforces the account invariants: sums fit in 64 bits, no balance falls below zero even counting
-// pending debits, and each pending amount is released only once.
+// Apply returns the effects of entry e on state s at ledger time now, or the reason for rejecting the entry. The by
+// parameter identifies the key that signed the entry. Apply enforces the account invariants: sums fit in 64 bits, no
+// balance falls below zero even counting pending debits, and each pending amount is released only once.
 func Apply(s State, by record.NodeID, now record.Millis, e record.Entry) (Effects, error) {
 	if err := check(e); err != nil {
 		return Effects{}, err

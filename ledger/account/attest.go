@@ -5,7 +5,7 @@ import "idlemesh/ledger/record"
 // Limits on the timestamp of an attested benchmark, in milliseconds relative to ledger time.
 const (
 	maxBenchAge  = 30 * dayMillis // maximum age
-	maxBenchSkew = 3_600_000      // maximum lead, to allow for the node's clock skew
+	maxBenchSkew = 3_600_000      // maximum time in the future, to allow for the node's clock skew
 )
 
 // attest records a node's device benchmark. The entry costs nothing, so other rules limit it: a node may attest only

@@ -28,8 +28,8 @@ func (d VestDay) vested(now record.Millis) record.Amount {
 	return d.Left - min(d.Left, rest)
 }
 
-// withhold adds amount to the current day's holdback. Fully vested days are merged into one, so the list never grows
-// much longer than the vesting period.
+// withhold adds amount to the current day's holdback. Fully vested days are merged into a single item, so the list
+// never has many more items than the vesting period has days.
 func (v Vesting) withhold(now record.Millis, span uint32, amount record.Amount) Vesting {
 	day := VestDay{Day: Day(now), Span: min(span, maxVestDays), Held: amount, Left: amount}
 	out := Vesting{Days: make([]VestDay, 0, len(v.Days)+1)}
@@ -52,7 +52,7 @@ func (v Vesting) withhold(now record.Millis, span uint32, amount record.Amount) 
 	return out
 }
 
-// pay removes and returns the vested amount, up to limit. Holdback above limit is frozen by a dispute.
+// pay removes and returns the vested amount, up to limit. The limit excludes any holdback that a dispute has frozen.
 func (v Vesting) pay(now record.Millis, limit record.Amount) (Vesting, record.Amount) {
 	var sum record.Amount
 	out := Vesting{}
@@ -99,8 +99,8 @@ func (l Unbonding) cap(bond record.Amount) Unbonding {
 	return out
 }
 
-// pay removes and returns the amount that has finished unbonding, up to limit. Stake above limit is frozen by a
-// dispute.
+// pay removes and returns the amount that has finished unbonding, up to limit. The limit excludes any stake that a
+// dispute has frozen.
 func (l Unbonding) pay(now record.Millis, limit record.Amount) (rest Unbonding, back record.Amount) {
 	for _, p := range l.Parts {
 		if p.Ripe <= now {
@@ -199,8 +199,8 @@ func vest(t entryContext, e record.Vest) (Effects, error) {
 	return f, nil
 }
 
-// slash moves ppm millionths of an account's bond plus holdback to the insurance account, taking from the bond first.
-// It returns the amount slashed.
+// slash moves a fraction of an account's bond plus holdback to the insurance account, taking from the bond first. The
+// fraction is in parts per million. It returns the amount slashed.
 func (f *Effects) slash(s State, of record.NodeID, ppm uint32) (record.Amount, error) {
 	bond, err := s.Balance(ID{Stake, of})
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// TestCancel checks that only the tenant can sign a cancel, any party can post it, and it applies once. It moves no
-// money and blocks new leases, but running leases are still paid.
+// TestCancel checks that only the tenant can sign a cancellation, that any party can post it, and that it applies
+// only once. A cancellation moves no money and blocks new leases, but running leases are still paid.
 func TestCancel(t *testing.T) {
 	cancelBy := func(k ed25519.PrivateKey, job record.Ref) record.Entry {
 		c := sign(k, record.Cancel{Job: job})

@@ -22,8 +22,8 @@ type Dispute struct {
 
 	Provider record.NodeID `cbor:"3,keyasint"` // account of the lease's provider
 	Payee    record.NodeID `cbor:"4,keyasint"` // account that received the payout
-	// Held, Earned and Bond are the parts of the payout that were frozen in the holdback, the earnings and the bond,
-	// in that order and as far as funds allowed. Fine is also frozen in the bond.
+	// Held, Earned and Bond are the amounts frozen to cover a refund of the payout. They come from the holdback, the
+	// earnings and the bond, in that order and as far as funds allowed. The Fine amount is also frozen in the bond.
 	Held   record.Amount `cbor:"5,keyasint,omitempty"`
 	Earned record.Amount `cbor:"6,keyasint,omitempty"`
 	Bond   record.Amount `cbor:"7,keyasint,omitempty"`
@@ -34,8 +34,9 @@ type Dispute struct {
 	Verdict  record.Verdict `cbor:"11,keyasint,omitempty"` // zero while the dispute is open
 }
 
-// challengeDeadline returns the time until which a payout can be challenged, which is as long as its holdback is
-// vesting and its transcript is retained. It returns 0 if there is no transcript or the keepers may not read it.
+// challengeDeadline returns the time until which a payout can be challenged. A challenge is possible while the
+// payout's holdback is vesting and the task's transcript is retained. The result is 0 if there is no transcript or
+// the keepers may not read it.
 func challengeDeadline(t entryContext, job Job, r record.Receipt, paid record.Amount) record.Millis {
 	if job.Terms.Audit != record.AuditAny || r.Root == (record.Ref{}) || !r.End.Paid() || paid == 0 {
 		return 0
@@ -131,13 +132,13 @@ func (d *Dispute) assess(t entryContext, l Lease) (err error) {
 	return nil
 }
 
-// freeze reserves or releases the amounts of a dispute, depending on how.
+// freeze reserves or releases the amounts of a dispute. The how parameter is Reserve or Release.
 func (f *Effects) freeze(how Move, d Dispute) {
 	insurance := ID{Kind: Insurance}
 	f.move(how, ID{Tenant, d.Challenger}, insurance, d.Deposit)
 	f.move(how, ID{Holdback, d.Provider}, insurance, d.Held)
 	f.move(how, ID{Provider, d.Payee}, insurance, d.Earned)
-	// The payout's remainder and the fine both come from the bond.
+	// The bond covers the fine, and the part of the payout that the holdback and the earnings could not cover.
 	f.move(how, ID{Stake, d.Provider}, insurance, d.Bond+d.Fine)
 }
 
@@ -172,8 +173,8 @@ func answer(t entryContext, a record.Answer) (Effects, error) {
 	return f, nil
 }
 
-// resolve ends a challenge. It needs either a verdict approved by a quorum of keepers or a missed deadline, after
-// which any party may submit the default verdict.
+// resolve ends a challenge. It needs either a verdict that a quorum of keepers has approved, or a missed deadline.
+// After a missed deadline, any party may submit the default verdict.
 func resolve(t entryContext, e record.Entry) (Effects, error) {
 	r := *e.Resolve
 	l, d, err := loadDispute(t, r.Lease)

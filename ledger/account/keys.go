@@ -2,7 +2,7 @@ package account
 
 import "idlemesh/ledger/record"
 
-// rotateWait is how long a rotation can be vetoed, in ledger time.
+// rotateWait is how long a key rotation can be vetoed, in milliseconds of ledger time.
 const rotateWait = dayMillis
 
 // A KeyState records which account a key belongs to. An unregistered key is its own account.
@@ -46,8 +46,9 @@ func AccountOf(s State, key record.NodeID) (record.NodeID, error) {
 	return k.Account, nil
 }
 
-// signer returns the account that a key acts for at now. It rejects a key that was replaced or revoked or is not yet
-// active. That includes records signed before a revocation, because only log order proves when a record existed.
+// signer returns the account that a key acts for at ledger time now. It rejects a key that was replaced or revoked or
+// is not yet active. A revoked key is rejected even for a record that it signed before the revocation, because only
+// log order proves when a record existed.
 func signer(s State, key record.NodeID, now record.Millis) (record.NodeID, error) {
 	of, err := AccountOf(s, key)
 	if err != nil || of == key {
@@ -72,10 +73,11 @@ func payee(s State, of record.NodeID) (record.NodeID, error) {
 	if err := s.Fact(Name{FactOwner, of}, &owner); err != nil || owner == (record.NodeID{}) {
 		return of, err
 	}
-	return AccountOf(s, owner) // The owner may have registered an account in the meantime.
+	return AccountOf(s, owner) // The owner's key may have registered an account since it became the owner.
 }
 
-// partyKinds lists the kinds of account that a party owns. All of them move when its key registers.
+// partyKinds lists the kinds of account that a party owns. When the party's key registers an account, the balances of
+// all these kinds move to the new account.
 var partyKinds = [...]Kind{Tenant, Provider, Holdback, Stake}
 
 // checkKeyUnused rejects a key that belongs to an account or has ever had a balance.
@@ -187,7 +189,7 @@ func (f *Effects) bindSuccessor(s State, of record.NodeID, h Holder, next record
 	return nil
 }
 
-// unbindPending unbinds the key of a pending rotation from the account, unless that key is keep.
+// unbindPending unbinds the key of a pending rotation from the account, unless that key equals the keep parameter.
 func (f *Effects) unbindPending(h Holder, keep record.NodeID) {
 	if h.Next != (record.NodeID{}) && h.Next != keep {
 		f.setFact(FactKey, h.Next, KeyState{})

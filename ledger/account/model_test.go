@@ -284,8 +284,8 @@ func (p *refModel) refund(j *modelJob) {
 	j.left, j.closed = 0, true
 }
 
-// compare returns the first balance that differs between the model and m: its description, owner, and expected and
-// actual values. The description is empty if none differs.
+// compare finds the first balance that differs between the model and m. It returns a description of that balance, its
+// owner, and the expected and actual values. The description is empty if no balance differs.
 func (p *refModel) compare(m *memState) (string, record.NodeID, int64, record.Amount) {
 	names := map[record.NodeID]bool{}
 	for k := range simKeys {

@@ -6,8 +6,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// payingAccount returns the account that a party pays from: its earnings if earned is set, otherwise its spendable
-// balance.
+// payingAccount returns the account that a party pays from: its earnings if the earned flag is set, otherwise its
+// spendable balance.
 func payingAccount(of record.NodeID, earned bool) ID {
 	if earned {
 		return ID{Provider, of}
@@ -158,7 +158,8 @@ func (f *Effects) extendReserve(t entryContext, e record.TopUp) error {
 		return err
 	case l.Job != e.Job:
 		return rejectf(ErrEntry, "the lease belongs to another job")
-	case t.by != job.supervisor(): // The supervisor signs the vouchers, so it must know the current reserve.
+	// Only the supervising gateway may extend the reserve, because it signs the vouchers and must know their limit.
+	case t.by != job.supervisor():
 		return rejectf(ErrAuthor, "only the job's supervisor can top up a lease")
 	case l.Reserve > math.MaxUint64-e.Amount:
 		return rejectf(ErrEntry, "%v", errOverflow)

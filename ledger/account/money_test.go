@@ -415,7 +415,7 @@ func FuzzVesting(f *testing.F) {
 				}
 				all := reference[k].Held
 				if full := record.Millis(reference[k].Span) * day; since < full {
-					// Add 1 for the rounding when payouts of one day are merged.
+					// Add 1 µcredit to allow for rounding when the payouts of one day are merged.
 					all = record.Amount(uint64(reference[k].Held)*uint64(since)/uint64(full)) + 1
 				}
 				most += all - min(all, reference[k].Held-reference[k].Left)

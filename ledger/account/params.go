@@ -13,7 +13,8 @@ type Schedule struct {
 	From record.Millis  `cbor:"4,keyasint"`
 }
 
-// At returns the parameters in force at ledger time now. The argument file holds the parameters of the mesh file.
+// At returns the parameters in force at ledger time now. The file argument holds the original parameters from the
+// mesh file.
 func (c Schedule) At(file record.Params, now record.Millis) record.Params {
 	switch {
 	case c.N > 0 && now >= c.From:
@@ -24,7 +25,7 @@ func (c Schedule) At(file record.Params, now record.Millis) record.Params {
 	return file
 }
 
-// After returns the schedule that results from appending change x at ledger time at.
+// After returns the schedule that results from appending change x at the given ledger time.
 func (c Schedule) After(at record.Millis, file record.Params, x record.Change) Schedule {
 	now := c.At(file, at)
 	return Schedule{N: x.N, Now: &now, Next: x.Params, From: x.From}
@@ -79,7 +80,8 @@ func change(t entryContext, e record.Entry) (Effects, error) {
 	return f, nil
 }
 
-// originalMesh returns the mesh with the parameters of its file. Keepers' approvals are always computed against it.
+// originalMesh returns the mesh with the original parameters from the mesh file. Keepers' approvals are always
+// computed against this original mesh.
 func (t entryContext) originalMesh() record.Mesh {
 	if r, ok := t.State.(stateWithParams); ok {
 		return r.State.Mesh()

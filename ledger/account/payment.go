@@ -17,10 +17,10 @@ type PaymentTerms struct {
 	Credit record.Millis
 }
 
-// Pay returns the voucher that follows last when the provider reports claimed work, or false if none should be
-// signed. Vouchers are issued only in response to reports, so payment stops when a run goes silent. Pay refuses a
-// claim that shows no progress or exceeds maxWork, the most that the device can have done so far. It never pays more
-// than the reserve.
+// Pay returns the next voucher when the provider reports its cumulative work, or false if no voucher should be
+// signed. The last parameter is the previous voucher. Vouchers are issued only in response to reports, so payment
+// stops when a run stops reporting. Pay refuses a claim that shows no progress or exceeds maxWork, the most that the
+// device can have done so far. It never pays more than the reserve.
 func (p PaymentTerms) Pay(claimed, maxWork record.Work, last record.Voucher) (record.Voucher, bool) {
 	amount := p.due(claimed)
 	if claimed <= last.Work || claimed > maxWork || amount < last.Amount || last.N == math.MaxUint32 {
@@ -30,7 +30,7 @@ func (p PaymentTerms) Pay(claimed, maxWork record.Work, last record.Voucher) (re
 	return last, true
 }
 
-// accepts reports whether v is a valid successor of last and pays in full for the work it states.
+// accepts reports whether v is a valid successor of the last voucher and pays in full for the work that v states.
 func (p PaymentTerms) accepts(v, last record.Voucher) bool {
 	return v.Lease == last.Lease && v.Epoch == last.Epoch && v.N > last.N && v.Work >= last.Work &&
 		v.Amount >= last.Amount && v.Amount >= p.due(v.Work) && v.Amount <= p.Reserve

@@ -79,8 +79,8 @@ func newCache() *cache {
 	return c
 }
 
-// TestProperty applies 200,000 random entries, or IDLEMESH_OPERATIONS, to the rules and to an oracle. A failure
-// prints the seed that reproduces it.
+// TestProperty applies random entries to both the rules and an oracle. IDLEMESH_OPERATIONS sets the number of
+// entries, which defaults to 200,000. A failure prints the seed that reproduces it.
 func TestProperty(t *testing.T) {
 	ops := 200_000
 	if s := os.Getenv("IDLEMESH_OPERATIONS"); s != "" {
@@ -108,7 +108,7 @@ func TestProperty(t *testing.T) {
 	})
 	t.Logf("%d operations, %d accepted", done, taken)
 	if testing.Short() {
-		ops /= 5 // rapid also runs a fifth of its checks in short mode.
+		ops /= 5 // Short mode runs a fifth of the operations, as the rapid library does with its own checks.
 	}
 	if !t.Failed() && (done < ops || taken < ops/20) {
 		t.Errorf("only %d operations ran and %d were accepted, want %d operations", done, taken, ops)

@@ -10,7 +10,8 @@ import (
 const (
 	// BookAhead is how far in the future a reservation may end.
 	BookAhead record.Millis = 30 * dayMillis
-	// Abandoned is how long after the end of its window any party may cancel an unsettled reservation.
+	// Abandoned is the delay after a reservation's window ends before any party may cancel the reservation if it is
+	// still unsettled.
 	Abandoned record.Millis = dayMillis
 
 	maxBookings = 32      // open reservations per node
@@ -41,8 +42,8 @@ type ReservationBill struct {
 	Missed    []string      `json:"missed,omitempty"` // names of the missed objectives
 }
 
-// BillReservation returns the bill for a reservation that ends at ledger time at. The tenant pays for the time in
-// which the device was available, minus 10 % of the price for each missed objective.
+// BillReservation returns the bill for a reservation that ends at the given ledger time. The tenant pays for the time
+// in which the device was available, minus 10 % of the price for each missed objective.
 func BillReservation(r record.Reservation, measured *record.Objectives, at record.Millis) (b ReservationBill) {
 	if measured == nil {
 		if at < r.Window.From {
@@ -64,7 +65,8 @@ func BillReservation(r record.Reservation, measured *record.Objectives, at recor
 }
 
 // book puts a reservation's price and guarantee on hold. The guarantee comes from the node's own earnings or
-// spendable balance: the node's key may not spend its owner's credits, and a bond on hold could not be slashed.
+// spendable balance. It cannot come from the node's owner, whose credits the node's key may not spend. Nor can it
+// come from the bond, because the part on hold could then not be slashed.
 func book(t entryContext, e record.Booking) (Effects, error) {
 	r := e.Node.Value
 	var was booking
@@ -98,7 +100,8 @@ func book(t entryContext, e record.Booking) (Effects, error) {
 	f := b.effects(Reserve)
 	f.setFact(FactBooking, e.Node.Ref(), b)
 	f.setFact(FactCalendar, r.Node, append(calendar, r.Window))
-	// The tenant's signature is single use, or the node could sign the same terms again and book twice.
+	// The tenant's signature can be used only once. Otherwise the node could sign the same terms again and book
+	// twice.
 	return f, f.useReference(t, record.TypeBooking, e.Tenant.Ref().String())
 }
 

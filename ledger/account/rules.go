@@ -12,8 +12,8 @@ const (
 	MaxRetries = 100
 	// maxText is the longest free text in a public record, in bytes.
 	maxText = 128
-	// bidGrace is how long after its expiry a bid may still be leased. It allows for skew between the bidder's clock
-	// and ledger time.
+	// bidGrace is how long after its expiry a bid may still be accepted by a lease. It allows for skew between the
+	// bidder's clock and ledger time.
 	bidGrace record.Millis = 60_000
 )
 
@@ -339,7 +339,8 @@ func cut(t entryContext, c record.Cut) (Effects, error) {
 	if err != nil {
 		return Effects{}, err
 	}
-	if t.by != job.supervisor() { // A tenant must not cut, or it could avoid paying for work already done.
+	// A tenant must not end a lease without a receipt, because it could then avoid paying for work already done.
+	if t.by != job.supervisor() {
 		return Effects{}, rejectf(ErrAuthor, "only the job's supervisor can cut a lease")
 	}
 	f, err := endLease(t, c.Lease, l, job, Cut)
@@ -388,7 +389,8 @@ func cancel(t entryContext, c record.Signed[record.Cancel]) (Effects, error) {
 	switch {
 	case err != nil:
 		return Effects{}, err
-	case by != tenant: // A delegate closes the job instead of cancelling it.
+	// Only the tenant may cancel. A gateway that acts for the tenant ends a job with a Close entry instead.
+	case by != tenant:
 		return Effects{}, rejectf(ErrAuthor, "only the tenant can cancel a job")
 	case job.Cancelled:
 		return Effects{}, rejectf(ErrDuplicate, "%s is already cancelled", c.Value.Job.JobID())

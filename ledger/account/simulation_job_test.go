@@ -34,7 +34,7 @@ func (s *simulation) validSuccessor(h *modelHolder, k int) bool {
 	return k != h.rec && (k == h.next || s.unused(k))
 }
 
-// clearPending cancels a pending rotation and unbinds its key, unless that key is stays.
+// clearPending cancels a pending rotation and unbinds the rotation's key, unless that key equals the stays parameter.
 func (s *simulation) clearPending(h *modelHolder, stays int) {
 	if h.next >= 0 && h.next != stays {
 		delete(s.of, h.next)
@@ -106,7 +106,9 @@ func (s *simulation) own() (bool, error) {
 	if s.n(3) == 0 {
 		_, has := s.owner[n]
 		want := s.acts(by) && has && (who == n || who == s.payee(n))
-		if s.payee(n) == n { // The node and its owner now resolve to the same account, so there is no owner to release.
+		// A release entry must be rejected if the node's earnings already go to the node's own account, because the
+		// node then has no separate owner.
+		if s.payee(n) == n {
 			want = false
 		}
 		if want {
@@ -291,8 +293,8 @@ func (s *simulation) settle() (bool, error) {
 	})
 }
 
-// sellerOf returns the account that must sign a lease's receipt. It cannot change during the lease, because a key
-// cannot register while a payment to it is pending.
+// sellerOf returns the account that must sign a lease's receipt. That account cannot change during the lease, because
+// a key cannot register a new account while a payment to the key is pending.
 func (s *simulation) sellerOf(l *modelLease) record.NodeID { return l.of }
 
 func (s *simulation) cut() (bool, error) {

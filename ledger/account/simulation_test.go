@@ -47,8 +47,9 @@ type simulation struct {
 	accepted map[record.EntryType]int
 }
 
-// TestRulesMatchReferenceModel applies 60,000 random entries of every type, or IDLEMESH_OPS, to the rules and to a
-// reference model. A failure prints its seed; set IDLEMESH_SEED to replay only that run.
+// TestRulesMatchReferenceModel applies random entries of every type to both the rules and a reference model.
+// IDLEMESH_OPS sets the number of entries, which defaults to 60,000. A failure prints its seed; set IDLEMESH_SEED to
+// replay only that run.
 func TestRulesMatchReferenceModel(t *testing.T) {
 	ops, seed := envInt(t, "IDLEMESH_OPS", defaultOps), envInt(t, "IDLEMESH_SEED", 0)
 	if testing.Short() {
@@ -188,7 +189,8 @@ func (s *simulation) check() {
 	}
 }
 
-// use marks an external reference as used if the entry is accepted, and returns taken.
+// use marks an external reference as used if the taken parameter says that the entry is accepted. It returns that
+// parameter unchanged.
 func (s *simulation) use(ref string, taken bool) bool {
 	if taken {
 		s.used[ref] = true

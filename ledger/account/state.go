@@ -18,8 +18,8 @@ type State interface {
 	Deposited(external string) (bool, error)
 	// Minted is the sum of the deposits of a day (see Day).
 	Minted(day uint32) (record.Amount, error)
-	// Fact decodes the fact named n into the value that into points to. It leaves that value unchanged if the fact
-	// does not exist.
+	// Fact decodes the fact named n into the pointer given as the second argument. It leaves the pointed-to value
+	// unchanged if the fact does not exist.
 	Fact(n Name, into any) error
 }
 
@@ -85,8 +85,8 @@ type Lease struct {
 	// lease. Each is zero if there was none.
 	Account record.NodeID `cbor:"10,keyasint,omitzero" json:"account,omitzero"`
 	Payee   record.NodeID `cbor:"11,keyasint,omitzero" json:"payee,omitzero"`
-	// N, Vouched and Work are the number, amount and work of the highest posted voucher. Vouched is paid however the
-	// lease ends.
+	// N, Vouched and Work are the sequence number, amount and work of the highest posted voucher. The Vouched amount
+	// is paid regardless of how the lease ends.
 	N       uint32        `cbor:"12,keyasint,omitempty" json:"vouchers"`
 	Vouched record.Amount `cbor:"13,keyasint,omitempty" json:"vouched"`
 	Work    record.Work   `cbor:"14,keyasint,omitempty" json:"vouched_work"`
@@ -103,7 +103,7 @@ func (l Lease) account() record.NodeID { return cmp.Or(l.Account, l.Provider) }
 // payee returns the account that receives the payout.
 func (l Lease) payee() record.NodeID { return cmp.Or(l.Payee, l.account()) }
 
-// zeroIfDefault returns zero if id equals usual, and id otherwise, so that default values are not stored.
+// zeroIfDefault returns zero if id equals the given default, and id otherwise, so that default values are not stored.
 func zeroIfDefault(id, usual record.NodeID) record.NodeID {
 	if id == usual {
 		return record.NodeID{}

@@ -6,7 +6,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// postVoucher records the highest voucher of a running lease. Its amount is then paid however the lease ends.
+// postVoucher records the highest voucher of a running lease. The voucher's amount is then paid regardless of how the
+// lease ends.
 func postVoucher(t entryContext, signed record.Signed[record.Voucher]) (Effects, error) {
 	v := signed.Value
 	l, job, err := runningLease(t, v.Lease)
@@ -105,8 +106,8 @@ func adopt(t entryContext, a record.Adopt) (Effects, error) {
 	return Effects{Job: a.Job, JobAfter: &job, Parties: job.parties()}, nil
 }
 
-// useDelegation checks a new lease against the delegation that it is signed under and charges its reserve to it. A
-// gateway may not use a delegation to pay nodes of its own owner group.
+// useDelegation checks a new lease against the delegation that it is signed under, and charges the lease's reserve to
+// that delegation. A gateway may not use a delegation to pay itself or a node with the same owner.
 func (f *Effects) useDelegation(t entryContext, signed record.Lease, l Lease) error {
 	if l.Under == (record.NodeID{}) {
 		return nil

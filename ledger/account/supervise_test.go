@@ -121,7 +121,7 @@ func adoption(job record.Ref, epoch uint32) record.Entry {
 	return record.Entry{Kind: record.TypeAdopt, Stream: job, Adopt: &record.Adopt{Job: job, Epoch: epoch}}
 }
 
-// supervised returns a state with one shard of two leased and a second gateway.
+// supervised returns a state with a second gateway and a two-shard job, one shard of which is leased.
 func supervised(t *testing.T) (*memState, record.Signed[record.Lease]) {
 	m, l := leased(t)
 	m.mesh.Gateways = append(m.mesh.Gateways, record.Member{Key: pub(backup)})

@@ -129,7 +129,7 @@ func ownAccount(party record.NodeID, pays bool, job record.Ref, id account.ID) (
 func counterAccount(kind string, gain int64) Name {
 	what := Name(kind)
 	switch kind {
-	// A cut pays the posted vouchers of a lost lease, so it counts as compute too.
+	// A cut entry pays the posted vouchers of a lease that ended without a receipt, so it is booked as compute too.
 	case record.TypeSettle.String(), record.TypeCut.String(), record.TypeBookingEnd.String():
 		what = Compute
 	}

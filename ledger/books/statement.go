@@ -51,8 +51,8 @@ func (s *Statement) begin() {
 	}
 }
 
-// Close computes the closing balances and checks them against accounts, the ledger's balances for the party at the
-// end of the period.
+// Close computes the closing balances and checks them against the accounts parameter, which holds the ledger's
+// balances for the party at the end of the period.
 func (s *Statement) Close(accounts []Move) error {
 	s.begin()
 	s.Closing = s.balances.Own()

@@ -15,7 +15,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A jobGenerator produces the job, lease and settle entries of complete jobs, like BenchmarkAppend in package ledger.
+// A jobGenerator produces the three ledger entries of a complete job: job, lease and settlement. This is the same
+// workload that BenchmarkAppend in package ledger uses.
 type jobGenerator struct {
 	c                         *cluster
 	tenant, gateway, provider ed25519.PrivateKey
@@ -53,8 +54,9 @@ func (t *jobGenerator) nextJob() []record.Raw {
 	return raws
 }
 
-// BenchmarkAppend appends complete jobs through three keepers that share one disk and each verify all signatures, and
-// through a single ledger for comparison. IDLEMESH_BENCH_DIR selects a directory on the disk to measure.
+// BenchmarkAppend appends complete jobs through a cluster of three keepers, and through a single ledger for
+// comparison. The keepers share one disk, and each keeper verifies all signatures. IDLEMESH_BENCH_DIR selects a
+// directory on the disk to measure.
 func BenchmarkAppend(b *testing.B) {
 	for _, n := range []int{1, 3} {
 		for _, size := range []int{1, 64, 512} {

@@ -114,7 +114,8 @@ func TestWrongClock(t *testing.T) {
 				a := c.author()
 				mustAccept(t, c.append(a.next(5)))
 				if off < 0 {
-					// Without this wait the leader would stamp the last ledger time, which is still recent enough.
+					// Ledger time never decreases, so a leader with a slow clock stamps its batch with the last
+					// ledger time. Wait until that time is too old for the followers to accept.
 					time.Sleep(2 * time.Minute)
 				}
 				wrong := c.leader()

@@ -15,7 +15,7 @@ import (
 type quorumHead struct {
 	mu      sync.Mutex
 	best    tree.Head
-	changed chan struct{} // closed and replaced when best changes
+	changed chan struct{} // closed and replaced when the best field changes
 }
 
 func (h *quorumHead) init(l *ledger.Ledger) {
@@ -42,8 +42,8 @@ func (h *quorumHead) set(head tree.Head) {
 // signTimeout is how long to wait for the other keepers to sign a tree head.
 const signTimeout = 3 * time.Second
 
-// Head returns a tree head signed by a quorum of keepers. It covers the current log if they sign within signTimeout,
-// and is the latest available head otherwise.
+// Head returns a tree head signed by a quorum of keepers. The head covers the current log if the keepers sign within
+// signTimeout. Otherwise it is the latest signed head available.
 func (m *Member) Head(ctx context.Context) tree.Head {
 	return m.awaitSignedHead(ctx, m.cfg.Ledger.Head().Size)
 }
@@ -147,7 +147,8 @@ func (m *Member) sign(ctx context.Context, q signRequest) signReply {
 	return signReply{h.Note}
 }
 
-// collect requests signatures for own from the other keepers until it has a quorum, and reports whether it succeeded.
+// collect requests signatures for this keeper's own tree head from the other keepers until a quorum has signed, and
+// reports whether it succeeded.
 func (m *Member) collect(ctx context.Context, own tree.Head) (tree.Head, bool) {
 	ctx, cancel := context.WithTimeout(ctx, signTimeout)
 	defer cancel()
@@ -213,8 +214,9 @@ func (m *Member) requestSignature(ctx context.Context, k record.Member, own tree
 // maxConflicts limits how many conflict files a process writes.
 const maxConflicts = 16
 
-// recordConflict saves two tree heads of the same size with different roots. One of the two keepers is dishonest or
-// corrupt, and the notes let an operator with access to both logs find out which.
+// recordConflict saves two tree heads of the same size with different roots. One of the two keepers that signed them
+// is dishonest or corrupt. With the saved heads, an operator who has access to both logs can find out which keeper it
+// is.
 func (m *Member) recordConflict(ours, theirs tree.Head) {
 	m.mu.Lock()
 	m.conflicts++

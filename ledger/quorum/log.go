@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// logger forwards raft's log output to log at trace level. What raft reports as errors, such as an unreachable peer,
-// is routine and only useful for debugging.
+// logger forwards raft's log output to the given slog.Logger at trace level. What raft reports as errors, such as an
+// unreachable peer, is routine and only useful for debugging.
 func logger(log *slog.Logger) hclog.Logger {
 	return hclog.New(&hclog.LoggerOptions{Name: "raft", Level: hclog.Info, Output: slogWriter{log}, JSONFormat: true})
 }

@@ -82,8 +82,9 @@ func (m *Member) joinOnce(ctx context.Context, r *raft.Raft) error {
 		}
 		first.Servers = append(first.Servers, raft.Server{ID: n.server(), Address: n.address()})
 	}
-	// All keepers are up and none has a raft log, so the first one bootstraps the cluster. If a majority were enough,
-	// two keepers that lost their disks could start a new ledger and fork the one that the third still has.
+	// All keepers are up and none has a raft log, so the first keeper bootstraps the cluster. Bootstrapping needs all
+	// keepers, not just a majority. Otherwise two keepers that lost their disks could start a new ledger, and so fork
+	// the ledger that the third keeper still has.
 	if first.Servers[0].ID != m.name.server() || m.cfg.Ledger.Head().Size > 0 {
 		return nil
 	}

@@ -8,8 +8,8 @@ import (
 	"idlemesh/ledger/quorum"
 )
 
-// TestRemove checks that a keeper cannot be removed if too few live keepers would remain for a quorum, but that a
-// keeper that is down can be.
+// TestRemove checks that a keeper cannot be removed if too few live keepers would remain for a quorum. Removing a
+// keeper that is down must succeed.
 func TestRemove(t *testing.T) { synctest.Test(t, testRemove) }
 
 func testRemove(t *testing.T) {

@@ -64,7 +64,7 @@ func (m *Member) order(batch []record.Raw) ([]ledger.Outcome, error) {
 	return outs, nil
 }
 
-// commandLen returns how many leading entries of batch fit in one command, and at least one.
+// commandLen returns how many leading entries of batch fit in one raft command. The result is at least 1.
 func commandLen(batch []record.Raw) int {
 	size := 0
 	for i, raw := range batch {
@@ -99,8 +99,8 @@ type proposal struct {
 	good   []*ledger.Outcome
 }
 
-// propose submits the valid entries of batch to raft. Malformed or badly signed entries are left out, because
-// followers would reject the whole command for one of them.
+// propose submits the valid entries of batch to raft. Malformed or badly signed entries are left out, because a
+// single such entry would make the followers reject the whole command.
 func (m *Member) propose(r *raft.Raft, batch []record.Raw, outs []ledger.Outcome) (proposal, error) {
 	checked := ledger.Check(batch)
 	var (

@@ -29,8 +29,8 @@ import (
 // Config configures a Member.
 type Config struct {
 	// Ledger, Key, Mesh and Open are required. Ledger is this keeper's ledger, Key signs its tree heads, and Mesh
-	// lists all keepers. Open opens a stream to another keeper, which must pass its end to Serve. Streams should
-	// support SetDeadline like a net.Conn.
+	// lists all keepers. Open opens a stream to another keeper, which must pass its end of the stream to Serve.
+	// Streams should support SetDeadline like a net.Conn.
 	Ledger *ledger.Ledger
 	Key    crypto.Signer
 	Mesh   record.Signed[record.Mesh]
@@ -75,8 +75,7 @@ var (
 	// ErrNoLeader is returned when there is no leader, or the leader was lost while a batch was in flight. The
 	// batch's outcome is unknown, so retry it with the same idempotency keys.
 	ErrNoLeader = fmt.Errorf("%w: the keepers have no leader", ledger.ErrUnordered)
-	// ErrClock is returned where a batch's time and a keeper's clock are more than 30 s
-	// apart.
+	// ErrClock is returned when a batch's timestamp differs from a keeper's clock by more than 30 seconds.
 	ErrClock = errors.New("ledger time and the keeper's clock are too far apart")
 	// ErrMember is returned for an invalid membership change.
 	ErrMember = errors.New("invalid keeper membership change")
@@ -150,8 +149,8 @@ func (m *Member) open(dir string) (err error) {
 	return m.checkLogComplete()
 }
 
-// checkLogComplete rejects a raft log that ends before the last batch in the ledger. An empty log is allowed, because
-// it starts a new incarnation; see serverName.
+// checkLogComplete rejects a raft log that ends before the last batch in the ledger. An empty raft log is allowed,
+// because the keeper then joins raft under a new identity (a new incarnation); see serverName.
 func (m *Member) checkLogComplete() error {
 	last, err := m.logs.LastIndex()
 	if err != nil {

@@ -477,7 +477,7 @@ func testLostDisk(t *testing.T) {
 	if lost.member.Index() == 0 {
 		t.Error("the keeper caught up from the raft log, want a snapshot")
 	}
-	c.all[0].shutdown() // With this keeper down, a quorum needs the restarted one.
+	c.all[0].shutdown() // With this keeper down, a quorum must include the keeper that lost its disk.
 	mustAccept(t, c.append(a.next(5)))
 	c.checkConverged(310)
 	if rep, err := lost.ledger.Verify(t.Context(), nil); err != nil || rep.Entries != 310 {

@@ -52,8 +52,9 @@ func (l snapshotMeta) meta() *raft.SnapshotMeta {
 		Configuration: raft.DecodeConfiguration(l.Config), ConfigurationIndex: l.Since}
 }
 
-// A metaFile is the content of the snapshot metadata file. Line is the current snapshot. An incoming snapshot is
-// first written as Next, and becomes current only once its copy has replaced the ledger.
+// A metaFile is the content of the snapshot metadata file. The Line field is the current snapshot. An incoming
+// snapshot is first written to the Next field, and becomes current only once its copy of the ledger has replaced the
+// local ledger.
 type metaFile struct {
 	Line *snapshotMeta `cbor:"1,keyasint,omitempty"`
 	Next *snapshotMeta `cbor:"2,keyasint,omitempty"`
@@ -105,8 +106,8 @@ func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	return []*raft.SnapshotMeta{s.current.meta()}, nil
 }
 
-// Create implements raft.SnapshotStore. Raft writes no data for a local snapshot, and a copy of the ledger for one
-// received from the leader.
+// Create implements raft.SnapshotStore. For a local snapshot, raft writes no data to the sink. For a snapshot
+// received from the leader, raft writes a copy of the ledger.
 func (s *snapshotStore) Create(
 	_ raft.SnapshotVersion, index, term uint64, c raft.Configuration, since uint64, _ raft.Transport,
 ) (raft.SnapshotSink, error) {
@@ -327,7 +328,7 @@ type snapshotReceiver struct {
 func receive(s *snapshotStore) *snapshotReceiver {
 	r, w := io.Pipe()
 	in := &snapshotReceiver{s: s, pipe: w, end: make(chan struct{})}
-	go func() { // Both done and cancel wait for this goroutine.
+	go func() { // The done and cancel methods both wait for this goroutine.
 		defer close(in.end)
 		in.err = in.unpack(bufio.NewReader(r))
 		r.CloseWithError(errors.Join(in.err, io.ErrClosedPipe))

@@ -82,7 +82,7 @@ func (s *store) options() *pebble.Options {
 	}
 }
 
-// keyIncarnation is the key of the random ID that distinguishes this store from the keeper's earlier ones.
+// keyIncarnation is the key of the random ID that distinguishes this store from any earlier store of the same keeper.
 const keyIncarnation = "born"
 
 func (s *store) incarnation() (string, error) {
@@ -200,7 +200,7 @@ func (s *store) GetLog(i uint64, l *raft.Log) error {
 }
 
 // lastCommand returns the index of the last batch at or before raft index i. It returns zero if that part of the log
-// was truncated, which means that it has been applied.
+// was truncated, because truncated batches have already been applied.
 func (s *store) lastCommand(i uint64) (uint64, error) {
 	for ; i > 0; i-- {
 		v, closer, err := s.db.Get(logKey(i))

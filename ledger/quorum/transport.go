@@ -54,9 +54,9 @@ func (g *validatingTransport) validate(rpc raft.RPC) error {
 	if !ok {
 		return nil
 	}
-	// Cap the commit index at the last entry that this request shows to match the leader's log (Ongaro, Raft, figure
-	// 3.1). Otherwise the library would apply up to its own last entry, which may be left over from an earlier
-	// leader.
+	// Cap the commit index at the last entry that this request proves to match the leader's log (Ongaro, Raft, figure
+	// 3.1). Otherwise the raft library would apply entries up to the end of this follower's log, which may contain
+	// leftovers from an earlier leader.
 	known := req.PrevLogEntry
 	if n := len(req.Entries); n > 0 {
 		known = req.Entries[n-1].Index
@@ -77,7 +77,7 @@ func (g *validatingTransport) validate(rpc raft.RPC) error {
 }
 
 // validateCommand checks a batch's timestamp and signatures and caches the result for the FSM. The timestamp must be
-// recent only if fresh is set, since a batch from an earlier term or one already committed may be old.
+// recent only if the fresh flag is set, since a batch may be old if it is from an earlier term or already committed.
 func (m *Member) validateCommand(data []byte, fresh bool) error {
 	var cmd command
 	if err := record.Decode(data, &cmd); err != nil {
@@ -96,8 +96,9 @@ func (m *Member) validateCommand(data []byte, fresh bool) error {
 	return nil
 }
 
-// checkBatchTime rejects a batch stamped more than maxClockSkew in the future or, if fresh is set, in the past. The
-// clock is checked before a batch is stored, because applying it must give the same result on every replay.
+// checkBatchTime rejects a batch whose timestamp is more than maxClockSkew in the future. If the fresh flag is set,
+// it also rejects a timestamp that far in the past. This check runs before a batch is stored and not when it is
+// applied, because applying a batch must give the same result on every replay.
 func checkBatchTime(batch, now record.Millis, fresh bool) error {
 	ahead := (batch - now).Duration()
 	switch {

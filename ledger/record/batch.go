@@ -161,8 +161,8 @@ type verifyQueue struct {
 	recordIndex int // index in the batch of the record whose signatures are being added
 }
 
-// enqueue adds the signature of l to q and returns value as the record that l signs. The result must not leave the
-// package until q has been verified.
+// enqueue adds the signature of the unverified record l to q, and returns the value parameter as a Signed record with
+// that signature. The result must not leave the package until q has been verified.
 func enqueue[T, U Record](q *verifyQueue, l *unverifiedRecord[T], value U) Signed[U] {
 	l.recordIndex = q.recordIndex
 	q.sigs = append(q.sigs, l.signature)

@@ -93,8 +93,9 @@ func TestBatchVerifyEdgeCasePoints(t *testing.T) {
 			}
 		}
 	}
-	// None of the signatures above was made with a private key, so none may verify. Signatures with mixed-order
-	// points, where the signer adds a small-order point to its key or R, must verify under ZIP 215.
+	// None of the signatures above was made with a private key, so none may verify. In contrast, the mixed-order
+	// signatures tested next must verify under ZIP 215. Their signer has added a small-order point to its public key
+	// or to R.
 	if taken != 0 {
 		t.Errorf("%d signatures made without a private key were accepted", taken)
 	}

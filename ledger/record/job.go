@@ -24,7 +24,7 @@ type Job struct {
 	// the tenant's behalf, so the tenant need not stay online.
 	Delegate NodeID `cbor:"12,keyasint"`
 	// Preemptions is how many times each task may be preempted by a task of a higher tier. A preempted task resumes
-	// on another node from its last snapshot and does not use up an attempt.
+	// from its last snapshot on another node and does not use up an attempt.
 	Preemptions uint32 `cbor:"13,keyasint,omitempty"`
 	// Audit says who may read the data needed to replay the job's tasks.
 	Audit Audit `cbor:"14,keyasint,omitempty"`
@@ -42,9 +42,9 @@ type Needs struct {
 	VRAM   uint64 `cbor:"3,keyasint,omitempty" json:"min_vram,omitempty"` // minimum device memory in bytes
 	Near   NodeID `cbor:"4,keyasint,omitzero" json:"near,omitzero"`       // gateway from which MaxRTT is measured
 	MaxRTT Millis `cbor:"5,keyasint,omitempty" json:"max_rtt,omitempty"`
-	// minimum provider reliability in ppm
+	// Reliability is the minimum reliability of the provider, in ppm.
 	Reliability uint32 `cbor:"6,keyasint,omitempty" json:"min_reliability,omitempty"`
-	// the only node that may run the job
+	// Node, if set, is the only node that may run the job.
 	Node NodeID `cbor:"7,keyasint,omitzero" json:"node,omitzero"`
 }
 
@@ -134,8 +134,8 @@ type TreeFile struct {
 type Blob struct {
 	Ref  Ref    `cbor:"1,keyasint"` // BLAKE3 hash of the stored bytes
 	Size uint64 `cbor:"2,keyasint"` // size in bytes; encryption does not change it
-	// Key is the AES-256-CTR key. The counter starts at zero, so each key must encrypt only one content. Nil means
-	// that the blob is not encrypted.
+	// Key is the AES-256-CTR key. The counter starts at zero, so a key must never be reused for different contents.
+	// Nil means that the blob is not encrypted.
 	Key []byte `cbor:"3,keyasint,omitempty"`
 }
 
@@ -150,8 +150,7 @@ type Manifest struct {
 	// Transcript records the external inputs that the task received, for replay. The receipt's Root is its BLAKE3
 	// hash.
 	Transcript Blob `cbor:"7,keyasint,omitzero"`
-	// Unsaved explains why the task could not be snapshotted and would have restarted from scratch had its node been
-	// lost.
+	// Unsaved explains why the task could not be snapshotted. Such a task restarts from scratch if its node is lost.
 	Unsaved string `cbor:"8,keyasint,omitempty"`
 }
 

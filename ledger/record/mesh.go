@@ -2,8 +2,9 @@ package record
 
 import "slices"
 
-// A Mesh is the mesh file. It lists the keepers, which replicate the ledger, the gateways, which admit jobs, and the
-// economic parameters. Commands display it as YAML, but it is signed and stored as CBOR. Its Ref is the mesh ID.
+// A Mesh is the mesh file, which defines a mesh's keepers, gateways and economic parameters. Keepers are the nodes
+// that replicate the ledger, and gateways are the nodes that admit jobs. Commands display the file as YAML, but it is
+// signed and stored as CBOR. Its Ref is the mesh ID.
 type Mesh struct {
 	Name     string    `cbor:"1,keyasint"`
 	Keepers  []Member  `cbor:"2,keyasint"`
@@ -12,8 +13,9 @@ type Mesh struct {
 	Gateways []Member  `cbor:"5,keyasint"`
 	Params   Params    `cbor:"6,keyasint"`
 	Created  Millis    `cbor:"7,keyasint"`
-	// Witnesses lists the parties whose cosignatures of tree heads the keepers collect, so that a count of
-	// cosignatures is a count of known parties. Witnesses connect to the keepers and need no address.
+	// Witnesses lists the parties that may cosign tree heads. The keepers collect cosignatures only from these
+	// parties, so every cosignature that is counted comes from a known party. Witnesses connect to the keepers and
+	// need no address.
 	Witnesses []Member `cbor:"8,keyasint,omitempty"`
 }
 
@@ -59,7 +61,7 @@ type Params struct {
 	FLOPS     uint64 `cbor:"1,keyasint"` // floating-point operations per second of the reference GPU
 	Bandwidth uint64 `cbor:"2,keyasint"` // memory bandwidth of the reference GPU in bytes per second
 	GuestDiv  uint64 `cbor:"3,keyasint"` // guest CPU milliseconds, or millions of fuel, per work unit
-	// price ceiling per hour of reference-GPU work, regardless of the tenant's offer
+	// Reserve is the price ceiling per hour of reference-GPU work, regardless of the tenant's offer.
 	Reserve   Amount `cbor:"4,keyasint"`
 	Holdback  uint32 `cbor:"5,keyasint"` // share of each payout that is held back, in ppm
 	Fee       uint32 `cbor:"6,keyasint"` // share of each payout that goes to the mesh, in ppm

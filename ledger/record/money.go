@@ -36,7 +36,8 @@ type Unstake struct {
 	Amount Amount `cbor:"1,keyasint"`
 }
 
-// A Vest pays out an account's vested holdback and the stake that has finished unbonding. Any party may write it.
+// A Vest pays out an account's vested holdback and the stake that has finished unbonding. Any party may post a Vest
+// entry.
 type Vest struct {
 	Of NodeID `cbor:"1,keyasint"`
 }
@@ -66,8 +67,9 @@ type Approval struct {
 // Type implements Record.
 func (Approval) Type() Type { return "idlemesh/approval" }
 
-// Matter returns the hash that keepers approve. It covers the mesh and the entry without its sequence number, stream,
-// idempotency key and approvals, so it does not depend on who submits the entry or when.
+// Matter returns the hash that keepers approve. The hash covers the mesh and the entry, but omits the entry's
+// sequence number, stream, idempotency key and approvals. It therefore does not depend on who submits the entry or
+// when.
 func Matter(m Mesh, e Entry) (Ref, error) {
 	e.Seq, e.Stream, e.Idem, e.Approvals = 0, Ref{}, Ref{}, nil
 	b, err := Encode([]any{m, e})

@@ -33,8 +33,8 @@ func (r *Receipt) UnmarshalCBOR(b []byte) error {
 	return err
 }
 
-// ExitCode returns the module's exit code if it exited. Otherwise it returns 124 for a timeout, like timeout(1), and
-// 1 for any other end. The Exit field is ignored in those cases because it may be 0.
+// ExitCode returns the module's exit code if the module exited. Otherwise it returns 124 for a timeout, like
+// timeout(1), and 1 if the task ended in any other way. The Exit field is ignored in those cases because it may be 0.
 func (o Outcome) ExitCode() uint32 {
 	switch o.End {
 	case Exited:

@@ -93,8 +93,8 @@ func At(t time.Time) Millis { return Millis(t.UnixMilli()) }
 // Span returns d as Millis, rounded down.
 func Span(d time.Duration) Millis { return Millis(d.Milliseconds()) }
 
-// WholeHour rounds m up to a full hour. Blob pins expire at such times: extending a pin costs an fsync, and rounding
-// means that a blob shared by many jobs is re-pinned at most once an hour.
+// WholeHour rounds m up to a full hour. The pins that keep blobs in storage expire on full hours. Extending a pin
+// costs an fsync, and the rounding ensures that a blob shared by many jobs is re-pinned at most once an hour.
 func (m Millis) WholeHour() Millis {
 	const hour = 3_600_000
 	return (m + hour - 1) / hour * hour
@@ -106,8 +106,7 @@ func (m Millis) Time() time.Time { return time.UnixMilli(int64(m)).UTC() }
 // Duration returns m as a time.Duration.
 func (m Millis) Duration() time.Duration { return time.Duration(m) * time.Millisecond }
 
-// A Work is metered work in nanoseconds of the reference GPU: 1e6 of them are one
-// work unit.
+// A Work is metered work in nanoseconds of reference-GPU time. One work unit is 1e6 nanoseconds.
 type Work uint64
 
 // String returns work in reference-GPU milliseconds.

@@ -1,7 +1,7 @@
 package record
 
-// A Reservation gives one tenant a node's device for a time window at a fixed price. The tenant's tasks run there at
-// a rate of 0. Its ID is the Ref of the copy that the node signed.
+// A Reservation gives one tenant a node's device for a time window at a fixed price. The tenant's tasks run on that
+// device at no further charge. A reservation's ID is the Ref of the copy that the node signed.
 type Reservation struct {
 	Node    NodeID `cbor:"1,keyasint" json:"node"`
 	Tenant  NodeID `cbor:"2,keyasint" json:"tenant"`
@@ -9,7 +9,7 @@ type Reservation struct {
 	Device  Device `cbor:"4,keyasint" json:"device"`
 	Window  Window `cbor:"5,keyasint" json:"window"`
 	Price   Amount `cbor:"6,keyasint" json:"price_ucr"` // price of the whole window
-	// penalty that the node pays the tenant if availability is missed
+	// Guarantee is the penalty that the node pays the tenant if the availability objective is missed.
 	Guarantee Amount     `cbor:"7,keyasint" json:"guarantee_ucr"`
 	Promised  Objectives `cbor:"8,keyasint" json:"promised"`
 	Expires   Millis     `cbor:"9,keyasint" json:"-"` // deadline for booking the offer
@@ -21,9 +21,9 @@ func (Reservation) Type() Type { return "idlemesh/reservation" }
 // Objectives holds service-level objectives, either as promised or as measured. A zero field promises nothing.
 type Objectives struct {
 	Availability uint32 `cbor:"1,keyasint" json:"availability_ppm"` // available share of the window, in ppm
-	// task start latency when the tenant has no other task on the node
+	// StartWithin is the start latency of a task when the tenant has no other task on the node.
 	StartWithin Millis `cbor:"2,keyasint" json:"start_within_ms"`
-	// 95th-percentile latency of calls to the tenant's services on the node
+	// P95 is the 95th-percentile latency of calls to the tenant's services on the node.
 	P95 Millis `cbor:"3,keyasint" json:"p95_ms"`
 }
 
@@ -34,7 +34,8 @@ type Booking struct {
 }
 
 // A BookingEnd settles a reservation. If Measured is nil, it cancels the reservation instead. The tenant may cancel
-// before the window starts, and any party may cancel a day after it ends if the gateway has not settled it.
+// before the window starts. Any party may cancel a day after the window ends, if the gateway has not settled the
+// reservation by then.
 type BookingEnd struct {
 	Reservation Ref         `cbor:"1,keyasint"`
 	Measured    *Objectives `cbor:"2,keyasint,omitempty"`
@@ -43,7 +44,7 @@ type BookingEnd struct {
 // ReservationID returns the display form of a reservation's Ref: "r-" and its first 8 characters.
 func (r Ref) ReservationID() string { return "r-" + r.String()[:8] }
 
-// Has reports whether the time at is within the window.
+// Has reports whether the given time is within the window.
 func (w Window) Has(at Millis) bool { return w.From <= at && at < w.Until }
 
 // Overlaps reports whether the two windows intersect.

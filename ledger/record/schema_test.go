@@ -152,7 +152,7 @@ func (r *reader) item(p *grammar) error {
 	return r.plain(w, p, major, arg)
 }
 
-// skipTo advances to the alternative want, if the current type has it.
+// skipTo advances to the given alternative of the current CDDL type, if the type has that alternative.
 func (p *grammar) skipTo(want string) {
 	rest := slices.Clone(p.words)
 	for len(rest) > 0 && rest[0] != "," && rest[0] != "]" && rest[0] != "}" {

@@ -1,7 +1,7 @@
 package record
 
-// A Delegation authorises a second gateway to take over a job and to spend the job's escrow while it supervises it.
-// The job's tenant is its author.
+// A Delegation authorises a second gateway to take over a job, and to spend the job's escrow while that gateway
+// supervises the job. The author of a Delegation is the job's tenant.
 type Delegation struct {
 	Gateway NodeID `cbor:"1,keyasint"`
 	Job     Ref    `cbor:"2,keyasint"`

@@ -11,12 +11,12 @@ type Advert struct {
 	Device  Device `cbor:"5,keyasint"`
 	Slots   uint32 `cbor:"6,keyasint"` // number of tasks that the node can run at once
 	Free    uint32 `cbor:"7,keyasint"` // number of unused slots
-	// upcoming availability in UTC; the provider's recurring schedule is not published
+	// Windows lists upcoming availability in UTC. The provider's recurring schedule is not published.
 	Windows []Window `cbor:"8,keyasint"`
 	Tiers   []Tier   `cbor:"9,keyasint"`
 	Grade   []string `cbor:"10,keyasint,omitempty"` // sandbox layers that are missing
-	// Bench is the device's benchmark, signed by the same key as the advert. A real device without one is ranked as
-	// the slowest possible.
+	// Bench is the device's benchmark, signed by the same key as the advert. A real device without a benchmark is
+	// ranked as the slowest possible.
 	Bench *Signed[Bench] `cbor:"11,keyasint,omitempty"`
 }
 
@@ -28,7 +28,7 @@ type Device struct {
 	Model     string `cbor:"1,keyasint" json:"model"`
 	Backend   string `cbor:"2,keyasint" json:"backend"`
 	VRAM      uint64 `cbor:"3,keyasint" json:"vram"`  // bytes
-	Speed     uint32 `cbor:"4,keyasint" json:"speed"` // thousandths of the reference GPU
+	Speed     uint32 `cbor:"4,keyasint" json:"speed"` // speed in thousandths of the reference GPU's speed
 	Simulated bool   `cbor:"5,keyasint,omitempty" json:"simulated,omitempty"`
 }
 
@@ -45,7 +45,7 @@ type Bench struct {
 	Hardware  string `cbor:"3,keyasint" json:"hardware"`  // hardware that was measured: chip, count and driver
 	FLOPS     uint64 `cbor:"4,keyasint" json:"flops"`     // float32 operations per second in a large matmul
 	Bandwidth uint64 `cbor:"5,keyasint" json:"bandwidth"` // device memory bandwidth in bytes per second
-	// thousandths of a token per second for a model with 1.1e9 8-bit weights
+	// Tokens is the decode rate in thousandths of a token per second, for a model with 1.1e9 8-bit weights.
 	Tokens uint64 `cbor:"6,keyasint" json:"millitokens"`
 	Write  uint64 `cbor:"7,keyasint" json:"host_to_device"`   // host-to-device bytes per second
 	Read   uint64 `cbor:"8,keyasint" json:"device_to_host"`   // device-to-host bytes per second
@@ -63,8 +63,8 @@ func (b Bench) Speed(p Params) uint32 {
 	return uint32(max(1, min(s, math.MaxUint32)))
 }
 
-// Proven returns the highest device speed that an advert signed by the key by may claim. Simulated devices need no
-// benchmark, because the mesh file decides whether they earn at all.
+// Proven returns the highest device speed that the advert may claim, given the key that signed the advert. Simulated
+// devices need no benchmark, because the mesh file decides whether they earn at all.
 func (a Advert) Proven(by PublicKey, p Params) uint32 {
 	switch b := a.Bench; {
 	case a.Device.Simulated:
@@ -122,7 +122,8 @@ func (Voucher) Type() Type { return "idlemesh/voucher" }
 
 // A Receipt is the provider's signed statement of a lease's result. It is an Entity Attestation Token (RFC 9711), so
 // that third-party tools can read it. Positive labels are claims registered with IANA. All other fields share one
-// private label, because each such label costs five bytes per receipt. The issuer is the signing key.
+// private label, because every additional private label would add five bytes to each receipt. The issuer is the
+// signing key.
 type Receipt struct {
 	Issued  uint64 `cbor:"6,keyasint,omitempty"` // iat: seconds since 1970, by the provider's clock
 	Lease   Ref    `cbor:"10,keyasint"`          // eat_nonce: the lease's Ref, which prevents reuse of the receipt
@@ -200,7 +201,7 @@ type Phases struct {
 type End uint8
 
 // Ways in which a task ends. Work is paid if the guest, a limit or the tenant ended the task, but not if the node
-// did.
+// ended it.
 const (
 	Exited    End = iota + 1 // the module returned or called exit
 	Trapped                  // unreachable, out of bounds, stack overflow

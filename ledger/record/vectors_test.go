@@ -126,7 +126,8 @@ func (f *filler) fields(v reflect.Value) {
 	}
 }
 
-// sign fills and signs a record of type inner and stores it in the Signed value into.
+// sign fills and signs a record whose type is the inner parameter. It stores the record in the first argument, which
+// is a Signed value.
 func (f *filler) sign(into reflect.Value, inner reflect.Type) {
 	v := reflect.New(inner).Elem()
 	f.fill(v)

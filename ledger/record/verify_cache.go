@@ -7,12 +7,12 @@ import (
 	"sync/atomic"
 )
 
-// verified caches the hashes of records that this process has signed or verified. A job and its bid, lease and
-// receipt are decoded by several packages, and signature verification is the most expensive step each time.
+// The verified cache holds the hashes of records that this process has signed or verified. A job and its bid, lease
+// and receipt are decoded by several packages, and signature verification is the most expensive step each time.
 //
 // The cache is package state, but it cannot change a result: a hash identifies exactly the bytes that were verified,
-// and those bytes are known to be canonical. It is bounded and safe for concurrent use. An audit ignores the cache
-// and verifies every signature again.
+// and those bytes are known to be canonical. The cache is bounded and safe for concurrent use. An audit ignores the
+// cache and verifies every signature again.
 var verified verifyCache
 
 type verifyCache [1 << 12]atomic.Pointer[cacheEntry]

@@ -17,7 +17,7 @@ import (
 )
 
 // Cosign returns h with a witness's cosignature added (C2SP tlog-cosignature, version 1). The cosignature states that
-// every tree head the witness has seen up to now is consistent with h.
+// h is consistent with every tree head that the witness has seen up to the given time.
 func Cosign(key crypto.Signer, h Head, now time.Time) (Head, error) {
 	pub, ok := key.Public().(ed25519.PublicKey)
 	body, _, signed := strings.Cut(h.Note, "\n\n")

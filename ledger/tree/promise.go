@@ -8,9 +8,9 @@ import (
 )
 
 // A Promise is a keeper's commitment for entries that it has acknowledged but that no quorum-signed tree head covers
-// yet. It states that each entry is at its index in every log of at least Size entries, and that the log reaches that
-// size by Deadline. If either turns out false, the submitter can use the signed promise as evidence against the
-// keeper.
+// yet. It makes two claims: each entry is at its promised index in every log of at least Size entries, and the log
+// reaches that size by Deadline. If either claim turns out false, the submitter can use the signed promise as
+// evidence against the keeper.
 type Promise struct {
 	Mesh     record.Ref    `cbor:"1,keyasint"`
 	Entries  []Promised    `cbor:"2,keyasint"`

@@ -121,8 +121,8 @@ func openLeaf(index uint64, raw []byte, head Head) (Proven, error) {
 	return Proven{Index: index, Time: leaf.Time, Entry: entry, Head: head}, nil
 }
 
-// CheckConsistency verifies that the log of older is a prefix of the log of newer. It does not check the heads'
-// signatures; use Open for that.
+// CheckConsistency verifies that the log under the older head is a prefix of the log under the newer head. It does
+// not check the heads' signatures; use Open for that.
 func CheckConsistency(older, newer Head, path []record.Ref) error {
 	if older.Size == 0 && len(path) == 0 || older.Size == newer.Size && older.Root == newer.Root && len(path) == 0 {
 		return nil

@@ -27,7 +27,8 @@ type caller struct {
 
 const (
 	rootFD, fileFD, dirFD, nextFD = 3, 4, 5, 6
-	// Addresses in the caller's memory. iovec is a single iovec for the five bytes at data.
+	// These are addresses in the caller's memory. The iovec address holds a single iovec, which points to five bytes
+	// at the data address.
 	result, iovec, data, buffer, texts, outside = 0, 128, 256, 1024, 8192, 1 << 16
 )
 
@@ -58,7 +59,7 @@ type operation struct {
 	name  string
 	args  []any
 	errno errno
-	words map[uint32]uint64 // expected 64-bit words at result, by index
+	words map[uint32]uint64 // expected 64-bit words at the result address, by index
 }
 
 func op(name string, args ...any) operation {
@@ -349,7 +350,8 @@ func FuzzCalls(f *testing.F) {
 	f.Fuzz(func(t *testing.T, picks []byte) {
 		c := newCaller(t)
 		for _, i := range picks {
-			// skip printing, whose quota is never returned
+			// Skip writes to stdout and stderr. They use up output quota that removing files does not give back,
+			// which would fail the final quota check.
 			if o := ops[int(i)%len(ops)]; o.name != "fd_write" || o.args[0] == fileFD {
 				c.try(o)
 			}

@@ -39,7 +39,7 @@ func checkpoint(_ context.Context, r *run, mem api.Memory, s []uint64) {
 }
 
 func (r *run) writeCheckpoint(b []byte) error {
-	r.fuel.used() // refreshes the value that usage reads
+	r.fuel.used() // This call refreshes the cached fuel count that r.usage reads.
 	used := r.usage()
 	used.Fuel, used.Work = used.Fuel+r.task.earlier.Fuel, used.Work+r.task.earlier.Work
 	used.FLOP, used.Bytes = used.FLOP+r.task.earlier.FLOP, used.Bytes+r.task.earlier.Bytes
@@ -92,7 +92,7 @@ func (r *run) preemptDeadline() time.Time {
 	return r.control.Leave()
 }
 
-// preemptNotice returns the milliseconds until preemption to the guest. The value is external input, so it is
+// preemptNotice tells the guest how many milliseconds remain until preemption. The value is external input, so it is
 // recorded in the transcript.
 func preemptNotice(_ context.Context, r *run, _ api.Memory, s []uint64) {
 	left := int64(-1)

@@ -9,7 +9,7 @@ import (
 	"idlemesh/sandbox"
 )
 
-// A smallModuleHost serves the module small for every blob name.
+// A smallModuleHost serves the same small test module for every blob name.
 type smallModuleHost struct{ sandbox.Host }
 
 func (smallModuleHost) Open(string) (io.ReaderAt, error) { return bytes.NewReader(small), nil }

@@ -80,8 +80,8 @@ type descriptor struct {
 	node    *node     // nil for a stream
 	open    esys.File // nil for a preopened descriptor
 	flags   uint16
-	// dropped holds the rights that the guest gave up for this descriptor. withheld holds those that it gave up for
-	// files opened through this directory.
+	// The dropped field holds the rights that the guest gave up for this descriptor. The withheld field holds the
+	// rights that the guest gave up for files opened through this directory.
 	dropped, withheld uint64
 	listing           []string // directory entries, captured when reading starts
 }
@@ -103,7 +103,7 @@ func (f *fileSystem) descriptor(fd uint32, rights uint64) (*descriptor, errno) {
 	return f.fds[fd], 0
 }
 
-// descriptor returns the descriptor in argument i. It fails if the descriptor has dropped any of rights.
+// descriptor returns the descriptor in argument i. It fails if the descriptor has dropped any of the given rights.
 func (c call) descriptor(i int, rights uint64) (*descriptor, errno) {
 	return c.fs.descriptor(c.u32(i), rights)
 }

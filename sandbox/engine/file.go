@@ -28,7 +28,8 @@ func (n *node) ordered() []string {
 	return names
 }
 
-// openEntry opens the node at p, creating a file if flag asks for it. Only legacy runs need path.
+// openEntry opens the node at p, creating a file if the open flags ask for it. The path parameter is needed only by
+// runs that use legacy WASI.
 func (f *fileSystem) openEntry(p dirEntry, path string, flag esys.Oflag) (_ esys.File, errno esys.Errno) {
 	if f.open >= maxOpen {
 		return nil, f.fail(errnoMFILE)
@@ -114,8 +115,8 @@ func (o *openNode) Close() esys.Errno {
 	return 0
 }
 
-// offset is an alias that keeps go vet from expecting io.Seeker's signature for sys.File's Seek. Vet compares type
-// names.
+// offset is an alias for int64. Because go vet compares type names, using the alias keeps vet from demanding
+// io.Seeker's signature for sys.File's Seek method.
 type offset = int64
 
 // An openDir is an open directory. It lists the entries that existed when the listing began.

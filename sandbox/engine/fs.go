@@ -34,8 +34,9 @@ type fileSystem struct {
 	cache  blockCache
 	fds    []*descriptor // indexed by descriptor number; nil entries are free
 	legacy *legacy       // nil unless the run uses wazero's WASI
-	// wazero does not expose its descriptor table, so legacy snapshots go through these fields. synced is the file on
-	// which Sync was last called, and reopen is the file that the next OpenFile returns.
+	// wazero does not expose its descriptor table, so legacy snapshots use these fields to reach it. The synced field
+	// is the file on which Sync was last called, and the reopen field is the file that the next OpenFile call
+	// returns.
 	synced, reopen esys.File
 	// errno overrides the result of the current call, for errors that wazero's Errno type cannot express.
 	errno uint32

@@ -51,7 +51,8 @@ func (f *fileSystem) list(unlinked []*node) (files []snapshot.File, nodes []*nod
 	return files, nodes
 }
 
-// restoreTree recreates the nodes that list returned, without their contents. The list is untrusted.
+// restoreTree recreates the nodes that the list method returned, without their contents. The listed nodes are
+// untrusted input.
 func (f *fileSystem) restoreTree(
 	files []snapshot.File, last uint64,
 ) (nodes []*node, byInode map[uint64]*node, err error) {
@@ -188,8 +189,8 @@ func (b *blockCache) parts() (all []snapshot.Part) {
 	return slices.SortedFunc(maps.Keys(used), func(x, y snapshot.Part) int { return cmp.Compare(used[x], used[y]) })
 }
 
-// refill loads the listed blocks into the cache. It reads directly from h, because the transcript already contains
-// these reads.
+// refill loads the listed blocks into the cache. It reads directly from the Host without recording, because the
+// transcript already contains these reads.
 func (b *blockCache) refill(h sandbox.Host, parts []snapshot.Part) error {
 	if len(parts) > blockCount {
 		return fmt.Errorf("%w: too many cached input blocks (%d)", snapshot.ErrFormat, len(parts))

@@ -136,7 +136,7 @@ func readFull(r io.ReaderAt, p []byte, off int64) error {
 	return nil
 }
 
-// block returns the block of r at offset at. Only the last block of a blob is shorter than blockSize.
+// block returns the block of blob r at the given offset. Only the last block of a blob is shorter than blockSize.
 func (b *blockCache) block(r *blob, at int64) ([]byte, error) {
 	b.clock++
 	for i := range r.cached {

@@ -24,8 +24,8 @@ type legacy struct {
 	rewired bool // the guest has closed or renumbered a preopened descriptor
 }
 
-// adoptVersion switches the run to legacy WASI if the version string ran requires it, and reports whether the run now
-// matches ran.
+// adoptVersion switches the run to legacy WASI if the given version string requires it. It reports whether the run's
+// own version string now equals the given one.
 func (r *run) adoptVersion(ran string) bool {
 	if own := r.eng.cfg.Ran; ran != own && ran == sandbox.WithLegacyWASI(own) {
 		r.sys.fs.legacy = &legacy{r: r}
@@ -80,7 +80,8 @@ func (l *legacy) descriptors(ctx context.Context, g api.Module) (all []snapshot.
 				FD: fd, Inode: n.ino, Path: o.path, Position: o.pos, Append: o.append, Reads: o.reads, Writes: o.writes,
 			})
 		case *openDir:
-			if n = o.node; o.begun { // wazero has buffered entries that cannot be saved
+			// An open directory listing cannot be saved, because wazero has buffered some of its entries.
+			if n = o.node; o.begun {
 				return nil, nil, errLater
 			}
 			all = append(all, snapshot.Open{FD: fd, Inode: n.ino, Path: o.path})
@@ -97,7 +98,7 @@ func (l *legacy) descriptors(ctx context.Context, g api.Module) (all []snapshot.
 func (l *legacy) reopen(ctx context.Context, g api.Module, list []snapshot.Open, byInode map[uint64]*node) error {
 	r := l.r
 	const root = firstFile - 1
-	if len(list) > 0 { // wazero opens the root lazily; force that first, as in the original run
+	if len(list) > 0 { // wazero opens the root directory lazily. Force it open first, as happened in the original run.
 		r.eng.wasi["fd_sync"].Call(ctx, g, []uint64{root})
 	}
 	last := uint32(root)

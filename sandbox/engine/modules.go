@@ -15,8 +15,8 @@ import (
 // maxModule is the maximum module size in bytes. It matches the admission limit.
 const maxModule = 64 << 20
 
-// expansion estimates the memory of a compiled module per byte of Wasm. Machine code was measured at 2 to 4 bytes,
-// and other data takes about as much again.
+// expansion estimates the bytes of memory that a compiled module takes per byte of Wasm. Machine code was measured at
+// 2 to 4 bytes per byte of Wasm, and other data takes about as much again.
 const expansion = 6
 
 // A module is compiled once and instantiated by many runs.
@@ -25,11 +25,11 @@ type module struct {
 	size uint64
 	code wazero.CompiledModule
 
-	steps      bool   // it exports step and not _start
+	steps      bool   // the module exports step instead of _start
 	noSnapshot string // why the module cannot be snapshotted; empty if it can
 
-	// first serialises instantiations until one succeeds, because wazero builds tables during the first one and later
-	// reads them without a lock.
+	// The mutex named first serialises instantiations until one has succeeded, because wazero builds internal tables
+	// during the first instantiation and later reads them without a lock.
 	first sync.Mutex
 	ready bool
 

@@ -68,7 +68,8 @@ func (c call) wantDir(i int, rights uint64) (*descriptor, errno) {
 	return d, e
 }
 
-// entryAt resolves the path in arguments path and path+1, relative to the directory in argument fd.
+// entryAt resolves a path relative to a directory descriptor. The fd and path parameters are positions in the WASI
+// call's arguments: argument fd is the descriptor, and arguments path and path+1 are the path's address and length.
 func (c call) entryAt(fd, path int, rights uint64) (dirEntry, errno) {
 	d, e1 := c.wantDir(fd, rights)
 	b, e2 := c.bytes(path, c.u32(path+1))

@@ -67,7 +67,7 @@ type event struct {
 	kind     byte
 	errno    errno
 	bytes    uint64 // bytes available for reading
-	after    uint64 // nanoseconds until the event is due, or never
+	after    uint64 // nanoseconds until the event is due, or the never constant
 }
 
 // poll implements poll_oneoff. It sleeps until the first subscription is due and reports all that are due by then.
@@ -84,7 +84,8 @@ func poll(c call) errno {
 	if e := cmp.Or(e1, e2, e3); e != 0 {
 		return e
 	}
-	events, first := make([]event, 0, 4), uint64(never) // read all subscriptions first, because in and out may overlap
+	// Read all subscriptions first, because the guest's input and output arrays may overlap.
+	events, first := make([]event, 0, 4), uint64(never)
 	for s := range slices.Chunk(in, subscriptionSize) {
 		ev := event{userdata: le.Uint64(s), kind: s[8]}
 		switch ev.kind {

@@ -22,8 +22,8 @@ import (
 
 // A recorder intercepts a run's access to its inputs and its device. When recording, it writes every result to the
 // transcript. When replaying, it returns the recorded results and checks that the run makes the same requests at the
-// same fuel. A replay's device normally only counts costs; if it really computes, its results and the inputs must
-// match the transcript. The recorder also hashes the run's outputs.
+// same fuel counts. A replay's device normally only counts costs. If the device really computes, its results and the
+// run's inputs must match the transcript. The recorder also hashes the run's outputs.
 //
 // Only the run's goroutine may call its methods, except those that handle outputs.
 type recorder struct {
@@ -61,7 +61,7 @@ func (t *recorder) begin(m *module) error {
 	}
 	t.out = t.r.task.save.tee(t.out)
 	if m.steps && t.r.spec.Resume.Size > 0 {
-		return nil // restore supplies the transcript written so far
+		return nil // run.restore supplies the transcript written so far
 	}
 	if t.r.spec.Replay.Size > 0 {
 		return t.openReplay(h)
@@ -207,12 +207,13 @@ func (t *recorder) nextRecorded(e transcript.Event) (was transcript.Event, err e
 	return was, nil
 }
 
-// verify compares the recorded result was with the recomputed result is.
+// verify compares a recorded event (the was parameter) with the recomputed event (the is parameter).
 func (t *recorder) verify(was, is transcript.Event) error {
 	mismatch := ""
 	switch {
 	case is.Op == transcript.Alloc, is.Op == transcript.Load, is.Op == transcript.End:
-		return nil // allocations may fail on only one machine, and finish compares End events
+		// An allocation may fail on just one of the two machines. End events are compared by the finish method.
+		return nil
 	case is.Err != "" && was.Err == "":
 		return recomputeError(errors.New(is.Err))
 	case is.Err == "" && was.Err != "":
@@ -248,7 +249,7 @@ func (t *recorder) Alloc(size uint64) (kernel.Buffer, error) {
 	}
 	e, err := t.record(e, nil, size)
 	if t.replay != nil && err == nil {
-		_, err = t.acc.Alloc(size) // allocate here too, so that handles stay in step
+		_, err = t.acc.Alloc(size) // allocate on the replay's device too, so that buffer handles match
 		err = t.checkRecompute(err)
 	}
 	return kernel.Buffer(e.Value), err
@@ -309,7 +310,7 @@ func (t *recorder) checkRecompute(err error) error {
 	return t.r.abort(recomputeError(err))
 }
 
-// copyRecorded copies recorded data to p. It aborts the run unless data has between least and len(p) bytes.
+// copyRecorded copies recorded data to p. It aborts the run unless least <= len(data) <= len(p).
 func (t *recorder) copyRecorded(p, data []byte, least int) error {
 	if len(data) < least || len(data) > len(p) {
 		return t.r.abort(fmt.Errorf("%w: event %d has %d bytes, the module asks for %d",

@@ -49,7 +49,7 @@ func (r *run) restore(ctx context.Context, m *module, g api.Module) error {
 		return err
 	}
 	r.sys.moved = 0 // already charged in the earlier run
-	r.fuel.used()   // refreshes the value that usage reads
+	r.fuel.used()   // This call refreshes the cached fuel count that r.usage reads.
 	r.task.before = r.usage()
 	if r.task.save != nil {
 		r.task.save.next = r.busy() + r.task.save.every
@@ -66,7 +66,7 @@ func (r *run) restoreContents(ctx context.Context, in *snapshot.Reader, g api.Mo
 	if err == nil && r.sys.fs.legacy == nil {
 		err = r.sys.fs.restoreDescriptors(s.Open, byInode)
 	} else if err == nil {
-		// overwrites guest memory, so it must come before restoreMemory
+		// Reopening files overwrites guest memory, so it must come before restoreMemory.
 		err = r.sys.fs.legacy.reopen(ctx, g, s.Open, byInode)
 	}
 	if err == nil {

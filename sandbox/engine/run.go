@@ -27,8 +27,8 @@ import (
 
 type runKey struct{}
 
-// A run is the state that host functions act on. They get it from the call's context. Only the run's goroutine may
-// use its fields, unless a field says otherwise.
+// A run is the state that host functions act on. Host functions get the run from the call's context. Only the run's
+// goroutine may use its fields, unless a field says otherwise.
 type run struct {
 	eng      *Engine
 	spec     sandbox.Spec
@@ -123,8 +123,8 @@ type RunControl interface {
 	Leave() time.Time
 }
 
-// Run executes s with I/O served by h until the run ends or ctx is cancelled. control may be nil. The Result says
-// whether the guest, a limit or ctx ended the run; an End of NodeLost means that the node failed.
+// Run executes s with I/O served by h until the run ends or ctx is cancelled. The control parameter may be nil. The
+// Result says whether the guest, a limit or ctx ended the run; an End of NodeLost means that the node failed.
 func (e *Engine) Run(ctx context.Context, s sandbox.Spec, h sandbox.Host, control RunControl) (res sandbox.Result) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -181,7 +181,8 @@ func (r *run) do() sandbox.Result {
 	}
 	defer r.eng.mods.put(m)
 	r.times.cpu.Store(int64(r.times.thread.now())) // exclude compile time, so that caching does not change the bill
-	if !r.life.stopping.Load() {                   // a short guest might finish without ever checking for the stop
+	// Check for a stop now, because a short guest might finish without ever checking.
+	if !r.life.stopping.Load() {
 		err = r.call(m)
 	}
 	res := r.result(err)
@@ -238,7 +239,7 @@ func (r *run) call(m *module) error {
 	if err := r.fuel.start(g); err != nil {
 		return err
 	}
-	defer r.fuel.used() // caches the final value for usage
+	defer r.fuel.used() // caches the final fuel count for r.usage
 	if m.steps && r.spec.Resume.Size > 0 {
 		if err := r.restore(ctx, m, g); err != nil {
 			return r.abort(fmt.Errorf("resume: %w", err))
@@ -311,7 +312,7 @@ func (r *run) config() (wazero.ModuleConfig, error) {
 		WithNanotime(r.monotonic, sys.ClockResolution(tick)).
 		WithNanosleep(r.sleep).WithRandSource(randomReader{r})
 	env := maps.Clone(r.spec.Env)
-	if _, ok := env["PWD"]; !ok { // Go's runtime takes its working directory from here
+	if _, ok := env["PWD"]; !ok { // Go's runtime takes its working directory from the PWD variable.
 		cfg = cfg.WithEnv("PWD", "/")
 	}
 	for _, k := range slices.Sorted(maps.Keys(env)) {
@@ -422,8 +423,8 @@ func (r *run) sinceResume(u sandbox.Usage) sandbox.Usage {
 	return u
 }
 
-// startReporting reports usage to the RunControl every second until stop is called. It also reports as soon as the
-// run is stopped, in case the worker is killed before it sends a result.
+// startReporting reports usage to the RunControl every second until the returned function is called. It also reports
+// as soon as the run is stopped, in case the worker is killed before it sends a result.
 func (r *run) startReporting() (stop func()) {
 	if r.control == nil {
 		return func() {}

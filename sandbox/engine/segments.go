@@ -14,19 +14,22 @@ import (
 // bills for kernels without running them when the module never reads their results.
 
 const (
-	// segment is about one second of CPU work, measured in bytes that kernels read and write.
+	// segment is the length of a segment, measured in bytes that kernels read and write. It corresponds to about one
+	// second of CPU work.
 	segment = 10_000_000_000
 	// flopPerByte is the number of FLOP that take as long as moving one byte.
 	flopPerByte = 8
-	// hashCost is fifty times the effort of hashing one byte, so that hashing takes at most 2% of the time.
+	// hashCost is the minimum segment length per byte of device memory that is hashed. It is fifty times the effort
+	// of hashing one byte, so that hashing takes at most 2% of the time.
 	hashCost = 250
 )
 
 // effort converts kernel usage to a single figure, in bytes.
 func effort(s kernel.Spent) uint64 { return s.Bytes + s.FLOP/flopPerByte }
 
-// crossesSegment reports whether a segment boundary lies between the efforts before and after, for a run with held
-// bytes of writable buffers. It depends on nothing else, so a resumed run has the same segments.
+// crossesSegment reports whether a segment boundary lies between two cumulative efforts. The held parameter is the
+// size in bytes of the run's writable buffers. The result depends only on the arguments, so a resumed run has the
+// same segments.
 func crossesSegment(before, after, held uint64) bool {
 	every := uint64(segment)
 	for every/hashCost < held {
@@ -35,7 +38,8 @@ func crossesSegment(before, after, held uint64) bool {
 	return before/every != after/every
 }
 
-// recordSegment records a hash of device memory if a segment has ended since the effort was before.
+// recordSegment records a hash of device memory if a segment boundary lies between the given earlier effort and the
+// current effort.
 func (t *recorder) recordSegment(before uint64) error {
 	after := effort(t.acc.Spent())
 	if before/segment == after/segment || !t.r.gpu.info.OnCPU() {

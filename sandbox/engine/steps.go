@@ -43,7 +43,7 @@ func (r *run) steps(ctx context.Context, m *module, g api.Module) error {
 }
 
 // betweenSteps refuels the guest and takes a snapshot if one is due. Refuelling is needed here because a very short
-// step may never check its fuel. took is the duration of the last step.
+// step may never check its fuel. The took parameter is the duration of the last step.
 func (r *run) betweenSteps(ctx context.Context, m *module, g api.Module, took time.Duration) error {
 	r.fuel.take(sandbox.EachFuel)
 	short := int64(r.fuel.left.Get()) < 0
@@ -72,8 +72,8 @@ func (r *run) betweenSteps(ctx context.Context, m *module, g api.Module, took ti
 	return r.abort(errPreempted)
 }
 
-// lastSaveMargin is how long before the preemption deadline the final snapshot is taken, in addition to the duration
-// of two steps.
+// lastSaveMargin is the safety margin for the final snapshot. That snapshot is taken when the time left until the
+// preemption deadline falls below this margin plus the duration of two steps.
 const lastSaveMargin = 5 * time.Second
 
 // errPreempted ends a run that was snapshotted so that another node can continue it.

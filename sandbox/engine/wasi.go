@@ -10,7 +10,7 @@ import (
 	"idlemesh/sandbox"
 )
 
-// maxSubscriptions bounds poll_oneoff.
+// maxSubscriptions is the maximum number of subscriptions in one poll_oneoff call.
 const maxSubscriptions = 4096
 
 // linkWASI instantiates WASI preview 1 from this package's calls and wazero's. Each function is wrapped to charge

@@ -8,7 +8,8 @@ import (
 	esys "github.com/tetratelabs/wazero/experimental/sys"
 )
 
-// file returns the open file for the descriptor in argument 0. It returns onStream if the descriptor is a stream.
+// file returns the open file for the descriptor in argument 0. If the descriptor is a stream, it returns the errno
+// given as onStream.
 func (c call) file(rights uint64, onStream errno) (*openFile, errno) {
 	d, e := c.descriptor(0, rights)
 	if e != 0 {
@@ -27,8 +28,9 @@ func (c call) file(rights uint64, onStream errno) (*openFile, errno) {
 	return nil, errnoBADF
 }
 
-// transfer applies move to each iovec given by arguments 1 and 2, and stores the total byte count at the address in
-// argument result. An error after a partial transfer is left for the next call to report.
+// transfer calls the move callback for each iovec given by arguments 1 and 2. It stores the total byte count at a
+// guest address, and the result parameter is the position of the argument that holds this address. An error after a
+// partial transfer is left for the next call to report.
 func (c call) transfer(result int, move func([]byte) (int, esys.Errno)) errno {
 	parts, e1 := c.bytes(1, 8*c.u32(2))
 	count, e2 := c.bytes(result, 4)
@@ -205,7 +207,7 @@ func (c call) setTimes(n *node, i int) errno {
 }
 
 // fdReaddir fills the whole buffer, truncating the last entry if necessary. A cookie is an index into a saved
-// listing, so it stays valid while the guest removes entries that it has read.
+// listing, so cookies stay valid while the guest removes entries that it has already read.
 func fdReaddir(c call) errno {
 	d, e1 := c.wantDir(0, rightReaddir)
 	buf, e2 := c.bytes(1, c.u32(2))

@@ -162,7 +162,7 @@ func zeroPrefix(p []byte) (n int) {
 	return n
 }
 
-// Write appends contents. They must be read back by Read calls of the same sizes.
+// Write appends contents to the snapshot. Each Write must later be matched by a Read call of the same size.
 func (w *Writer) Write(p []byte) (int, error) {
 	n := len(p)
 	for len(p) > 0 {

@@ -115,7 +115,8 @@ func NewWriter(w io.Writer, h Header) (*Writer, error) {
 	return t, t.put(binary.AppendUvarint([]byte(magic), uint64(len(b))), b)
 }
 
-// Continue returns a Writer that appends to a transcript whose first written bytes are already in w.
+// Continue returns a Writer that appends to a partly written transcript. The written parameter is the number of bytes
+// already in w.
 func Continue(w io.Writer, written uint64) *Writer {
 	return &Writer{w: bufio.NewWriterSize(w, 64<<10), size: written}
 }

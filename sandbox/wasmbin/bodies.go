@@ -183,7 +183,7 @@ func (w *rewriter) beforeCall(out *asm, in instr) {
 }
 
 // copysign32 and copysign64 emulate copysign with integer instructions, because wazero 1.12 on amd64 treats every
-// sign as negative when the operands are not in registers. from is a scratch local of the operand type.
+// sign as negative when the operands are not in registers. The from parameter is a scratch local of the operand type.
 func copysign32(out *asm, from uint32) {
 	out.set(from)
 	out.op(i32Reinterpret)
@@ -238,7 +238,7 @@ func (e *extraLocals) scratch(typ byte) uint32 {
 	return e.add(typ)
 }
 
-// declare appends the declarations of all locals. groups holds the function's original declarations.
+// declare appends the declarations of all locals. The groups parameter holds the function's original declarations.
 func (e *extraLocals) declare(out asm, groups []byte) asm {
 	r := reader{b: groups, end: len(groups)}
 	n := r.u32()

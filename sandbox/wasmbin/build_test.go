@@ -55,7 +55,7 @@ func file(sections ...[]byte) []byte {
 // code returns a module with a memory and one () → () function per body.
 func code(bodies ...[]byte) []byte { return codeWith(nil, bodies...) }
 
-// codeWith is like code but inserts tables between the function and memory sections.
+// codeWith is like the code helper, but inserts the given tables between the function and memory sections.
 func codeWith(tables []byte, bodies ...[]byte) []byte {
 	n := len(bodies)
 	all := cat(n)

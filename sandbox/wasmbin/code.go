@@ -163,8 +163,9 @@ func (s *scan) branch(in instr) {
 	}
 }
 
-// A repeated br_table target costs the compiler a fraction of a branch, (repeatShare + locals) / wholeBranch. For
-// scale, 65,520 equal targets without locals compile in one second.
+// Each repeated br_table target is charged as a fraction of a branch, because it costs the compiler less. The
+// fraction is (repeatShare + number of locals) / wholeBranch. For comparison, 65,520 equal targets without locals
+// compile in one second.
 const repeatShare, wholeBranch = 16, 2048
 
 func (s *scan) branchTo(label uint32, at int) {

@@ -64,7 +64,8 @@ func (j *joiner) add(at uint32, data []byte) {
 	j.note(uint64(at), uint64(at)+uint64(len(data)))
 }
 
-// canPad reports whether the gap from end to at is small enough to fill with zeros and overlaps no earlier segment.
+// canPad reports whether the address range [end, at) is small enough to fill with zeros and overlaps no earlier
+// segment.
 func (j *joiner) canPad(end, at uint64) bool {
 	if at-end > maxZeros || int(at-end) > j.zeros || len(j.runs) > maxRuns {
 		return false
@@ -77,7 +78,7 @@ func (j *joiner) canPad(end, at uint64) bool {
 	return true
 }
 
-// note extends the current run to cover low to high, or starts a new run.
+// note extends the current run to cover the addresses [low, high), or starts a new run.
 func (j *joiner) note(low, high uint64) {
 	if n := len(j.runs); n > 0 && low >= j.runs[n-1].high && low-j.runs[n-1].high <= maxZeros {
 		j.runs[n-1].high = high

@@ -46,7 +46,9 @@ func FuzzRewrite(f *testing.F) {
 			return
 		}
 		if n := bytes.Count(wasm, []byte("name")); n > 1 || n == 1 && !m.Names {
-			return // the dropped name section could be a compiler bomb in the original module
+			// Skip a module whose name section Rewrite may have dropped. That section could be a compiler bomb, and
+			// the test also compiles the original module.
+			return
 		}
 		ctx := context.Background()
 		was, err := b.rt.CompileModule(ctx, wasm)

@@ -128,7 +128,7 @@ func (g *generator) block(op byte, f int) {
 	g.op(0x0b)
 }
 
-// drop discards the condition of an if that will not be generated.
+// drop discards the condition of an if instruction that will not be generated.
 func (g *generator) drop(op byte) {
 	if op == 0x04 {
 		g.op(0x1a)
@@ -178,7 +178,7 @@ func (g *generator) dispatch(f int) {
 	g.op(0x0b)
 }
 
-// again appends code that pushes whether the loop may repeat, which is true only a few times.
+// again appends code that pushes a condition for repeating the loop. The condition is true only a few times.
 func (g *generator) again(loop int) {
 	g.op(0x20, genCounter(loop), 0x41, 1, 0x6a, 0x22, genCounter(loop), 0x41, byte(2+g.IntN(5)), 0x49)
 }

@@ -89,8 +89,8 @@ const (
 	f64Reinterpret = 0xbf
 )
 
-// enter generates the helper that a function calls on entry when the fuel or the remaining depth, its parameter, is
-// negative.
+// enter generates the helper that a function calls on entry if the remaining fuel or the remaining call depth is
+// negative. The helper's parameter is the remaining depth.
 func (w *rewriter) enter() asm {
 	c := asm{0}
 	w.appendCheck(&c)
@@ -131,8 +131,8 @@ func (w *rewriter) chargeChunk(c *asm) {
 	w.appendCheck(c)
 }
 
-// skipChunking emits a branch out of the enclosing block if the operation is small or out of bounds. It then runs as
-// a single instruction, so an out-of-bounds operation traps before it writes anything.
+// skipChunking emits a branch out of the enclosing block if the operation is small or out of bounds. Such an
+// operation then runs as a single instruction, so that an out-of-bounds operation traps before it writes anything.
 func (w *rewriter) skipChunking(c *asm, moves bool, limit int64) {
 	c.get(size)
 	c.i32(bulkChunk)
@@ -172,9 +172,9 @@ func (w *rewriter) remainder(c *asm, op []byte) {
 	c.op(op...)
 }
 
-// chunked generates a helper that runs the bulk operation op in ascending chunks. If moves is true, the second
-// parameter is a source offset that advances too. The source has limit bytes, or is linear memory if limit is
-// negative.
+// chunked generates a helper that runs the bulk operation op in ascending chunks. If the moves flag is true, the
+// helper's second parameter is a source offset that advances too. The limit parameter is the size of the source in
+// bytes, or negative if the source is linear memory.
 func (w *rewriter) chunked(op []byte, moves bool, limit int64) asm {
 	c := asm{0, opBlock, emptyBlock}
 	w.skipChunking(&c, moves, limit)

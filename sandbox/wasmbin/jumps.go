@@ -32,7 +32,7 @@ const (
 	atJump // the target number has been stored in the local
 )
 
-// follow advances the matcher by one instruction. open is the number of open blocks.
+// follow advances the matcher by one instruction. The open parameter is the number of open blocks.
 func (d *dispatch) follow(in instr, open int) {
 	if d.stage < dispatched {
 		d.find(in, open)
@@ -71,8 +71,8 @@ func (d *dispatch) find(in instr, open int) {
 	}
 }
 
-// directTarget returns the label that a branch would reach through the dispatch, if it is known and is a forward
-// jump.
+// directTarget returns the label that a branch would reach through the dispatch, if that label is known and the jump
+// goes forward.
 func (d *dispatch) directTarget(in instr, open int) (label uint32, ok bool) {
 	if in.code != opBr || d.stage != atJump || open-1-int(in.x) != d.loop {
 		return 0, false

@@ -7,13 +7,13 @@ import (
 
 // TestJumpThreading checks which jumps through a dispatch become direct branches, and their targets.
 func TestJumpThreading(t *testing.T) {
-	// targets 0 and 1; the default is the loop header
+	// This code opens a dispatch loop. Its br_table has targets 0 and 1, and the default target is the loop header.
 	const begin = "\x03\x40\x02\x40\x02\x40\x20\x01\x0e\x02\x00\x01\x02\x0b"
 	jump := func(to int64, back int) []byte { return cat(i32c(to), "\x21\x01\x0c", back) }
 	const no = -1
 	for what, tc := range map[string]struct {
 		code []byte
-		want []int // new label of each br, or no
+		want []int // new label of each br; the constant no (-1) if it is not threaded
 	}{
 		"ahead":               {cat(begin, jump(1, 1), "\x0b\x0b"), []int{0}},
 		"from within a block": {cat(begin, "\x41\x00\x04\x40", jump(1, 2), "\x0b\x0b\x0b"), []int{1}},

@@ -1,6 +1,7 @@
 package wasmbin
 
-// Fixed limits in addition to Rules. The largest program that they were sized for is the Go compiler built for Wasm.
+// These fixed limits apply in addition to Rules. They are sized for programs as large as the Go compiler built for
+// Wasm.
 const (
 	maxTypes      = 1 << 16
 	maxTypeValues = 1 << 18 // parameters and results of all types

@@ -44,7 +44,8 @@ const loopWraps = 3
 // nesting depth.
 const maxWrapDepth = 256
 
-// wrappable reports whether the loop in can be wrapped. It must be called before the loop's block is opened.
+// wrappable reports whether the given loop instruction can be wrapped. It must be called before the loop's block is
+// opened.
 func (w *rewriter) wrappable(in instr) bool {
 	return !w.dead && len(w.blocks) < maxWrapDepth && (in.block < 0 || w.scan.types[in.block].params == 0)
 }
@@ -54,8 +55,8 @@ func (w *rewriter) wrapped() bool {
 	return last > 0 && w.blocks[last].wraps > w.blocks[last-1].wraps
 }
 
-// beginWrap emits the opening wrapper blocks and the loop instruction. loop holds the opcode followed by the block
-// type.
+// beginWrap emits the opening wrapper blocks and the loop instruction. The loop parameter holds the opcode followed
+// by the block type.
 func (w *rewriter) beginWrap(out *asm, loop []byte) {
 	out.op(opBlock)
 	out.op(loop[1:]...)

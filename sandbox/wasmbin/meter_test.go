@@ -7,8 +7,9 @@ import (
 	"github.com/tetratelabs/wazero/api"
 )
 
-// command returns a module with a memory of 2 to 64 pages, a table of its functions and two data segments. Function
-// start is exported as _start. Function 1 has type i32 → i32; the others take and return nothing.
+// command returns a module with a memory of 2 to 64 pages, a table of its functions and two data segments. The start
+// parameter is the index of the function to export as _start. Function 1 has type i32 → i32; the others take and
+// return nothing.
 func command(start int, bodies ...[]byte) []byte {
 	n := len(bodies)
 	all, types := cat(n), cat(n)

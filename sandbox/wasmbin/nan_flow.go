@@ -120,7 +120,7 @@ func (w *rewriter) takesAs(v value, s shape) bool {
 	}
 	if read := w.sites[v].read; read >= 0 {
 		l := &w.nans.locals[read]
-		if l.shape == noFloat { // the local may be assigned later in the code
+		if l.shape == noFloat { // The local has no shape yet if its first write comes later in the code.
 			l.shape = s
 		}
 		return l.shape == s
@@ -168,7 +168,8 @@ func resultCount(in instr) int {
 	return 1
 }
 
-// decide chooses which locals are canonicalised lazily (on read), and from that which sites need canonicalisation.
+// decide chooses which locals are canonicalised lazily (on read). From that choice it derives which sites need
+// canonicalisation.
 func (w *rewriter) decide() {
 	all := w.nans.locals
 	for _, s := range w.sites {
@@ -192,8 +193,8 @@ func (w *rewriter) decide() {
 	}
 }
 
-// needsCanonical reports whether the result of the instruction at offset at must be canonicalised, and its shape.
-// Calls must come in increasing order of offset.
+// needsCanonical reports whether the result of the instruction at the given offset must be canonicalised, and returns
+// the result's shape. Calls must come in increasing order of offset.
 func (w *rewriter) needsCanonical(at int) (shape, bool) {
 	for w.next < len(w.sites) && w.sites[w.next].at < at {
 		w.next++

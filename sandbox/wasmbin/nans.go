@@ -1,9 +1,10 @@
 package wasmbin
 
 // The bit pattern of a NaN result depends on the CPU. A rewritten module therefore canonicalises each result whose
-// bits can be observed because it is stored, passed on or reinterpreted. Checking every operation would double the
-// time of a loop, so a result that only feeds other arithmetic, or locals that hold only such results, is
-// canonicalised where it escapes. Values from other sources keep their bits, because programs may use NaN boxing.
+// bits can be observed, that is, each result that is stored, passed on or reinterpreted. Checking every operation
+// would double the time of a loop. A result is therefore left unchecked while it only feeds other arithmetic, or
+// locals that hold only arithmetic results, and is canonicalised at the point where it escapes. Values from other
+// sources keep their bits, because programs may use NaN boxing.
 
 // A shape is the float type or lane layout that an instruction operates on.
 type shape uint8
@@ -16,8 +17,8 @@ const (
 	f64x2
 )
 
-// A use describes an instruction's floats: the shape that it consumes without observing NaN bits, and the shape that
-// it produces, which may be an arbitrary NaN.
+// A use describes how an instruction handles floats. The takes field is the shape that it consumes without observing
+// NaN bits. The makes field is the shape of its result, which may be an arbitrary NaN.
 type use struct{ takes, makes shape }
 
 type useSpan struct {
@@ -96,7 +97,7 @@ type site struct {
 	set    int32 // the local that receives the value, or -1
 	shape  shape // shape of the arithmetic result
 	weight int32 // estimated execution frequency, from the loop depth
-	seen   bool  // the bits may be observed; after decide, the site needs canonicalisation
+	seen   bool  // the bits may be observed; once decide has run, true if the site needs canonicalisation
 }
 
 // A localUse holds the analysis results for one local.

@@ -86,8 +86,8 @@ func (r *reader) bytes(n uint32, what string) []byte {
 	return r.b[r.at-int(n) : r.at]
 }
 
-// count reads the length of a vector whose elements take at least size bytes each. It fails if the length exceeds
-// most or the remaining data.
+// count reads the length of a vector whose elements take at least size bytes each. It fails if the length exceeds the
+// given maximum, or if so many elements cannot fit in the remaining data.
 func (r *reader) count(what string, most, size int) int {
 	start := r.at
 	n := int64(r.u32())

@@ -1,12 +1,12 @@
 package wasmbin
 
 // Fuel is charged per region, a basic block that runs straight through to the next branch or merge. A region's cost
-// is either charged at its start or deferred ("owed") and added to the charge of each successor. Only one branch of
-// an if runs, so deferring saves one of two charges. In total, a run pays for exactly the instructions that it
-// executed.
+// is either charged at its start or deferred ("owed") and added to the charge of each successor. Deferring saves
+// work: before an if/else, for example, the cost joins the charge of whichever branch runs, so one charge executes
+// instead of two. In total, a run pays for exactly the instructions that it executed.
 //
-// Nothing is owed where the fuel is observable or much code may follow: at the start and end of loops and functions,
-// and at calls. A trap inside a region may leave the whole region charged, or the owed amount unpaid.
+// No fuel may be owed at points where the fuel is observable or much code may follow: at the start and end of loops
+// and functions, and at calls. A trap inside a region may leave the whole region charged, or the owed amount unpaid.
 //
 // The remaining fuel is checked at the start of loops and functions, and within long stretches of other code.
 
@@ -112,7 +112,7 @@ func (r *regions) charge(from junction, c check) {
 
 func (r *regions) current() *charge { return &r.charges[len(r.charges)-1] }
 
-// leave ends the current region, which leads to the junction to.
+// leave ends the current region, which leads to the given junction.
 func (r *regions) leave(to junction) {
 	if r.dead {
 		return

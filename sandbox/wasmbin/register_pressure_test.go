@@ -127,7 +127,7 @@ func encoded(code int, r *rand.Rand) []byte {
 	return op
 }
 
-// operandValues returns random operands. If mild is true, they avoid NaNs and infinities, which can trap.
+// operandValues returns random operands. If the mild flag is true, it avoids NaNs and infinities, which can trap.
 func operandValues(r *rand.Rand, mild bool) []byte {
 	out := make([]byte, 0, 16*liveValues)
 	for range liveValues {

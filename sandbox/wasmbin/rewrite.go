@@ -30,8 +30,8 @@ const (
 )
 
 // MaxDepth bounds the call stack in 8-byte words. It counts words instead of calls because frame sizes differ between
-// compilers. Frame sizes are machine-independent estimates that machine code rarely reaches, and wazero allows 50 MB
-// of stack.
+// compilers. The counted frame sizes are machine-independent estimates, which the real frames rarely reach. For
+// comparison, wazero allows 50 MB of stack.
 const MaxDepth = 5_000_000
 
 // Rewrite validates b like Scan and returns an equivalent module that also counts fuel, limits the call depth and

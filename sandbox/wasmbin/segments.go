@@ -2,8 +2,8 @@ package wasmbin
 
 import "unicode/utf8"
 
-// elementSection reads the table initialisers. The flag bits of a segment are: 1 not active, 2 explicit table or
-// kind, 4 expressions instead of function indices.
+// elementSection reads the table initialisers. A segment has three flag bits: 1 means that it is not active, 2 that
+// it names its table or element kind explicitly, and 4 that it holds expressions instead of function indices.
 func (s *scan) elementSection() {
 	n := s.count("element segments", maxElements, 3)
 	for i := 0; i < n && s.err == nil; i++ {
@@ -40,7 +40,7 @@ func (s *scan) element() {
 }
 
 func (s *scan) elementEntries(exprs bool) {
-	// Entries are limited because the compiler uses about 40 bytes for each.
+	// The number of entries is limited because the compiler uses about 40 bytes per entry.
 	n := s.count("entries", maxEntries-s.entries, 1)
 	s.entries += n
 	for i := 0; i < n && s.err == nil; i++ {

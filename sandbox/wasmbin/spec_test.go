@@ -81,7 +81,7 @@ func laneBits(raw json.RawMessage) uint64 {
 	return uint64(n)
 }
 
-// sameBits reports whether two results are equal, allowing a NaN in a to be the canonical NaN in b.
+// sameBits reports whether results a and b are equal. Where a holds any NaN, b may hold the canonical NaN.
 func (v specValue) sameBits(a, b []uint64) bool {
 	kind := v.Type
 	if kind == "v128" {

@@ -21,8 +21,9 @@ import (
 // attacking is the argument that makes the test binary confine itself and then try to escape.
 const attacking = "attack"
 
-// An attack is an operation that confinement must block. It got through if it returns nil or, for harmful calls that
-// are given invalid arguments on purpose, an error about those arguments.
+// An attack is an operation that confinement must block. An attack counts as successful if its try function returns
+// nil. Harmful calls are given invalid arguments on purpose, so an error about those arguments also counts as
+// success.
 type attack struct {
 	name string
 	file bool // allowed in a worker with a GPU driver

@@ -13,8 +13,8 @@ const (
 	// maxFiles is a worker's limit on open files. It covers the standard streams, the Go runtime and the compile
 	// cache.
 	maxFiles = 128
-	// driverFiles replaces maxFiles when a GPU driver is loaded, which opens dozens of files per GPU and context.
-	// NVIDIA documents no bound; this is four times the usual default limit.
+	// driverFiles replaces maxFiles when a GPU driver is loaded, because the driver opens dozens of files per GPU and
+	// context. NVIDIA documents no bound; this is four times the usual default limit.
 	driverFiles = 4096
 	// driverData is the extra memory in bytes that a GPU driver may allocate after it has started, for a context, its
 	// compiler and cuBLAS.
@@ -70,8 +70,8 @@ func (osConfinement) limit(memory uint64, driver bool) (missing []string, err er
 	return missing, nil
 }
 
-// closeInherited closes descriptors that a library in the agent leaked to child processes. They are the ones without
-// FD_CLOEXEC, which Go sets on every file that this process opens.
+// closeInherited closes descriptors that a library in the agent leaked to child processes. Leaked descriptors are
+// recognised by their lack of FD_CLOEXEC, since Go sets that flag on every file that this process opens.
 func closeInherited() error {
 	const standard = 3
 	all, err := os.ReadDir("/proc/self/fd")

@@ -1,8 +1,8 @@
 package worker
 
-// A confinement restricts a worker in three stages. The worker drops privileges before it opens its device and sets
-// resource limits afterwards. Before it is bound to a tenant, it loses the ability to open files and sockets and to
-// start processes.
+// A confinement restricts a worker in three stages. First, the worker drops privileges before it opens its device.
+// Second, it sets resource limits once the device is open. Third, before it is bound to a tenant, it loses the
+// ability to open files and sockets and to start processes.
 type confinement interface {
 	// drop gives up privileges and inherited files.
 	drop() error

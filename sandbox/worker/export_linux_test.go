@@ -2,7 +2,7 @@ package worker
 
 import "strconv"
 
-// Attack runs the attacks if args is the command line that TestAttacks uses, and reports whether it was.
+// Attack reports whether args is the command line that TestAttacks uses, and if so runs the attacks.
 func Attack(args []string) (bool, error) {
 	if len(args) != 6 || args[1] != attacking {
 		return false, nil

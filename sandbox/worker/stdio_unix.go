@@ -24,9 +24,9 @@ func takeOver() (*stdio, error) {
 	return &stdio{in, out}, unix.Dup2(unix.Stderr, unix.Stdout)
 }
 
-// dupPollable duplicates f and, if it is a pipe, registers it with Go's network poller. A blocking read would hold
-// one of the GOMAXPROCS scheduler slots until the runtime retakes it, which can take 10 ms. A kernel worker thread
-// would miss several 1 ms command lists in that time.
+// dupPollable duplicates f and, if f is a pipe, registers the duplicate with Go's network poller. A blocking read
+// would hold one of the GOMAXPROCS scheduler slots until the runtime retakes it, which can take 10 ms. During that
+// time, a goroutine that runs compute kernels could not use the slot and would miss several 1 ms command lists.
 func dupPollable(f *os.File) (*os.File, error) {
 	fd, err := unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {

@@ -1,7 +1,7 @@
 // Chat is the inference service behind meshctl serve. It runs a language model with continuous batching.
 //
-// Its input model is a GGUF file; further parts of a split model are model.2 and so on. Package protocol defines its
-// requests.
+// The job input named "model" is a GGUF file. Further parts of a split model are named "model.2" and so on. Package
+// protocol defines the service's requests.
 package main
 
 import (
@@ -20,8 +20,9 @@ import (
 )
 
 func main() {
-	debug.SetGCPercent(300)         // A vocabulary is many small, long-lived objects, so frequent collection is wasted.
-	debug.SetMemoryLimit(768 << 20) // A job has 1 GiB by default.
+	// A vocabulary consists of many small, long-lived objects, so frequent garbage collection would waste time.
+	debug.SetGCPercent(300)
+	debug.SetMemoryLimit(768 << 20) // A job has 1 GiB of memory by default.
 	var limits llm.BatchLimits
 	var reference kernel.Reference
 	set := flag.NewFlagSet(protocol.Signature, flag.ExitOnError)

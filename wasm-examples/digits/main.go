@@ -1,7 +1,7 @@
 // Digits trains a small convolutional network to classify handwritten digits, and reports its test accuracy.
 //
-// The optional inputs images and digits are IDX files of images and labels, such as MNIST's. Without them, the
-// program generates synthetic digits.
+// The optional job inputs "images" and "digits" are IDX files of images and labels, such as MNIST's. Without them,
+// the program generates synthetic digits.
 package main
 
 import (

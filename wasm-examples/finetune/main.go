@@ -1,7 +1,8 @@
 // Finetune trains a LoRA adapter for a language model, which the generate module can apply.
 //
-// The input model is a GGUF file, or a safetensors file together with the inputs config and tokenizer. The input data
-// has one {"prompt": "…", "completion": "…"} on each line. The output is adapter.safetensors.
+// The job input "model" is a GGUF file, or a safetensors file that is accompanied by the inputs "config" and
+// "tokenizer". The input "data" has one {"prompt": "…", "completion": "…"} on each line. The output is
+// adapter.safetensors.
 package main
 
 import (

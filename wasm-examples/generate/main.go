@@ -1,8 +1,9 @@
 // Generate continues prompts with a language model in GGUF or llama2.c format.
 //
-// Its inputs are model (with model.2 and so on for a split file), tokenizer if the model file has none, and
-// optionally a LoRA adapter and a file of prompts, one on each line. It streams each prompt and its completion to
-// standard output, followed by a newline. With -chat it prints only the completion.
+// The job input "model" is the model file, with "model.2" and so on for a split model. The input "tokenizer" is
+// needed if the model file has no tokenizer. A LoRA adapter and a file with one prompt on each line are optional
+// inputs. The program streams each prompt and its completion to standard output, followed by a newline. With -chat it
+// prints only the completion.
 package main
 
 import (
@@ -23,7 +24,7 @@ import (
 )
 
 func main() {
-	// A vocabulary is many small, long-lived objects, so frequent collection is wasted.
+	// A vocabulary consists of many small, long-lived objects, so frequent garbage collection would waste time.
 	debug.SetGCPercent(300)
 	o, err := llm.ParseOptions(flag.NewFlagSet(llm.Signature, flag.ExitOnError), os.Args[1:])
 	if err != nil {
@@ -108,7 +109,7 @@ func complete(
 		return generated, err
 	}
 	fmt.Println()
-	progress(steps) // Generation may stop before the step limit.
+	progress(steps) // Report full progress, even if generation stopped before the step limit.
 	return generated, nil
 }
 

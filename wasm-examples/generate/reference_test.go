@@ -25,8 +25,8 @@ var (
 	update   = flag.Bool("update", false, "write what llama.cpp answers to "+recorded)
 )
 
-// recorded has one line for each model: its name, then for each token that llama.cpp generated, the token and the two
-// highest logits in thousandths.
+// The recorded file has one line for each model. A line starts with the model's name. For each token that llama.cpp
+// generated, it then lists the token and the two highest logits in thousandths.
 const recorded = "testdata/greedy.txt"
 
 type request struct {
@@ -186,12 +186,12 @@ func distance(a, b []float32) (most float64) {
 	return most
 }
 
-// compareWithLlamaCpp feeds llama.cpp's tokens to our model. Our choice may differ only where its two best logits are
-// within the tolerance.
+// compareWithLlamaCpp feeds llama.cpp's tokens to our model. Our model may choose a different token only when the two
+// best logits are within the tolerance of each other.
 //
-// The logits have a standard deviation of about 1. With F32 weights they differ because llama.cpp keeps its KV cache
-// in 16 bits. With quantized weights both programs round activations to 8 bits, and the dequantized model measures
-// that error.
+// The logits have a standard deviation of about 1. With F32 weights, the two programs' logits differ because
+// llama.cpp keeps its KV cache in 16 bits. With quantized weights both programs round activations to 8 bits, and a
+// dequantized copy of the model is used to measure that error.
 func compareWithLlamaCpp(t *testing.T, path, line string, live [][]float32) {
 	const ofCache, ofRounding = 0.02, 0.2
 	b := must(os.ReadFile(path))

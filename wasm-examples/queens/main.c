@@ -11,7 +11,7 @@ static int size;
 // place counts the placements from a row on, given the attacked columns and diagonals.
 static long place(int row, unsigned columns, unsigned left, unsigned right) {
   if (row == size) return 1;
-  if (row == 2) mesh_pause(); // some hundred times in all
+  if (row == 2) mesh_pause(); // pauses a few hundred times over the whole run
   long ways = 0;
   for (unsigned free = ~(columns | left | right) & ((1u << size) - 1); free; free &= free - 1) {
     unsigned queen = free & -free;

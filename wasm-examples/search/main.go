@@ -1,6 +1,6 @@
 // Search prints the passages in a directory of text files that best match a question.
 //
-// Its input corpus is the directory, and its arguments are the question.
+// The job input named "corpus" is the directory, and the command-line arguments form the question.
 package main
 
 import (

@@ -1,7 +1,8 @@
 // Train trains a small byte-level language model on a text.
 //
-// Its inputs are text and, to resume a run, checkpoint. Its outputs are model.gguf, checkpoint.gguf and losses.svg.
-// In a pool, training is data-parallel, and rank 0 writes the same model that a single task would.
+// The job input "text" is the training text, and the optional input "checkpoint" resumes an earlier run. The outputs
+// are model.gguf, checkpoint.gguf and losses.svg. When the job runs as a pool of tasks, training is data-parallel,
+// and rank 0 writes the same model that a single task would.
 package main
 
 import (

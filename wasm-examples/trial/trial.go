@@ -30,7 +30,7 @@ func Run(t *testing.T, mode string, inputs map[string]string, args ...string) Re
 	return Prepare(t, mode, inputs)(args...)
 }
 
-// Prepare is Run for several consecutive runs in the same worker.
+// Prepare is like Run, but for several consecutive runs in the same worker.
 func Prepare(t *testing.T, mode string, inputs map[string]string) func(args ...string) Result {
 	t.Helper()
 	p, s, blobs := prepare(t, ".", mode, inputs)
@@ -48,7 +48,8 @@ func Serve(t testing.TB, dir string, inputs map[string]string) (call func([]byte
 	h, ended := server{blobs, make(chan sandbox.Request, 1)}, make(chan struct{})
 	go func() {
 		defer close(ended)
-		_, _ = p.Execute(t.Context(), "tenant", s, h) // The call function reports an early exit.
+		// The error can be ignored, because the returned call function reports an early exit.
+		_, _ = p.Execute(t.Context(), "tenant", s, h)
 	}()
 	t.Cleanup(func() { <-ended })
 	return func(b []byte) []byte {

@@ -61,7 +61,8 @@ func gemmWide() {
 	finish()
 }
 
-// storeWide adds the sums to the rows at from and stores them, each NaN as the canonical one. nan is a free register.
+// storeWide emits code that adds the sums in acc to the rows that the from parameter points to, and stores the
+// results with each NaN replaced by the canonical NaN. The nan parameter is a scratch register.
 func storeWide(acc [][2]reg.VecVirtual, from, stride reg.Register, nan reg.VecVirtual) {
 	to, toStride := Load(Param("to"), GP64()), Load(Param("toStride"), GP64())
 	SHLQ(Imm(2), toStride)

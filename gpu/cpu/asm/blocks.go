@@ -41,8 +41,8 @@ func blocks() {
 	}))
 }
 
-// A blockDot emits the integer dot product of two blocks as eight partial sums. take loads A's block, and sum
-// multiplies it by a block of B.
+// A blockDot emits the integer dot product of two blocks as eight partial sums. Its take function loads a block of A,
+// and its sum function multiplies that block by a block of B.
 type blockDot struct {
 	take func(a Mem)
 	sum  func(b Mem, to reg.VecVirtual)
@@ -68,8 +68,8 @@ func widened(load func(b Mem, lo, hi reg.VecVirtual)) func() blockDot {
 }
 
 // vnniDot returns a blockDot that uses VPDPBUSD, which adds four byte products to each sum. The elements are permuted
-// so that each sum gets two neighbours and the two elements 16 further on. The instruction needs unsigned elements of
-// B, so load adds excess to them and the sums start with a compensating negative value.
+// so that each sum gets elements i, i+1, i+16 and i+17. The instruction needs unsigned elements of B, so the load
+// callback adds the excess constant to them, and the sums start from a negative value that cancels this offset.
 func vnniDot(order, excess Mem, load func(b Mem, turn, v reg.VecVirtual)) func() blockDot {
 	return func() blockDot {
 		turn, x, less, v := YMM(), YMM(), YMM(), YMM()

@@ -51,7 +51,8 @@ func (c *columnDecoder) word(offset, bytes, i int) Mem {
 	return c.transposed[offset].Offset(i / 4 * c.size())
 }
 
-// gather loads 16 bytes at offset from every fourth column. If bytes is 32, rest holds the next 16.
+// gather loads 16 bytes at offset from every fourth column. If the bytes parameter is 32, the second result holds the
+// next 16 bytes.
 func (c *columnDecoder) gather(column, offset, bytes int) (first, rest reg.VecVirtual) {
 	first = c.vector()
 	if c.wide && bytes == 32 {
@@ -92,7 +93,7 @@ func (c *columnDecoder) transpose(q [4]reg.VecVirtual) {
 	}
 }
 
-// extract sets v to (from >> by) & mask in each word. A negative by shifts left.
+// extract sets each word of v to (from >> by) & mask. If the shift count is negative, it shifts left instead.
 func (c *columnDecoder) extract(from Op, by, mask int, v reg.VecVirtual) reg.VecVirtual {
 	if !c.wide || by == 0 && mask == -1 {
 		VMOVUPS(from, v)
@@ -113,14 +114,15 @@ func (c *columnDecoder) extract(from Op, by, mask int, v reg.VecVirtual) reg.Vec
 	return v
 }
 
-// shifted returns the word that contains the byte at offset, shifted so that the byte starts at bit to, and then
-// masked.
+// shifted returns the word that contains the byte at offset, shifted and then masked. The to parameter is the bit
+// position at which that byte starts after the shift.
 func (c *columnDecoder) shifted(offset, to, mask int) reg.VecVirtual {
 	from := min(offset&^15, c.Bytes-16) // Never read past the end of the block.
 	return c.extract(c.word(from, 16, offset-from), (offset-from)%4*8-to, mask, c.vector())
 }
 
-// bits extracts n bits starting at bit from of the byte at offset, and places them at bit to.
+// bits extracts an n-bit field from the byte at offset. The from and to parameters are the field's bit positions in
+// that byte and in the result.
 func (c *columnDecoder) bits(offset, n, from, to int) reg.VecVirtual {
 	return c.shifted(offset, to-from, (1<<n-1)<<to)
 }
@@ -142,7 +144,7 @@ func (c *columnDecoder) half(offset int) Mem {
 	return c.halves[offset]
 }
 
-// times returns (v - less) times the float16 at offset.
+// times returns (v - less) * s, where s is the float16 at offset.
 func (c *columnDecoder) times(v reg.VecVirtual, less, offset int) reg.VecVirtual {
 	if less != 0 {
 		VPSUBD(c.constant(all(less)), v, v)

@@ -30,7 +30,8 @@ func (r *decoder) vector() reg.VecVirtual {
 	return YMM()
 }
 
-// op emits the AVX2 instruction narrow or its AVX-512 equivalent wide, depending on the vector width.
+// op emits one of two equivalent instructions, depending on the vector width: the narrow argument for AVX2, or the
+// wide argument for AVX-512.
 func (r *decoder) op(narrow func(a, b, c Op), wide func(...Op), a, b, c Op) {
 	if r.wide {
 		wide(a, b, c)
@@ -47,7 +48,8 @@ func (r *decoder) zero() reg.VecVirtual {
 
 func (r *decoder) at(offset int) Mem { return Mem{Base: r.b, Disp: offset} }
 
-// signed reports whether the weights use all 8 bits. Treated as unsigned, they would overflow AVX2's 16-bit sums.
+// signed reports whether the weights use all 8 bits. If such weights were treated as unsigned, they would overflow
+// AVX2's 16-bit sums.
 func (r *decoder) signed() bool { return r.Zero == 128 }
 
 // table returns a constant of 16 words in memory. Equal tables are emitted only once.
@@ -86,7 +88,7 @@ func (r *decoder) constant(word func(lane int) int) Op {
 	return constRegister(len(r.held) - 1)
 }
 
-// loaded is like constant, but always returns a register.
+// loaded is like the constant method, but always returns a register.
 func (r *decoder) loaded(word func(lane int) int) Op {
 	if r.wide {
 		return r.constant(word)
@@ -96,8 +98,8 @@ func (r *decoder) loaded(word func(lane int) int) Op {
 	return v
 }
 
-// constants emits code that loads the constant registers and then jumps to the label then. The constants are only
-// known once the body has been emitted, so each function starts by jumping here.
+// constants emits code that loads the constant registers and then jumps to the given label. The constants are only
+// known once a function's body has been emitted, so each function starts by jumping to this code.
 func (r *decoder) constants(then string) {
 	Label("constants")
 	for i, m := range r.held {
@@ -106,7 +108,8 @@ func (r *decoder) constants(then string) {
 	JMP(LabelRef(then))
 }
 
-// A field is a bit field in each of 32 bytes. It supplies the bits of a run's integers starting at bit to.
+// A field is a bit field in each of 32 bytes. It supplies some of the bits of the 32 quantized integers in a run, and
+// field.to is the position of those bits in each integer.
 type field struct {
 	bits, to int
 	place    func(run int) (offset, shift int)
@@ -127,7 +130,7 @@ var fieldsOf = map[kernel.DType][]field{
 	kernel.Q6K: {{4, 0, func(i int) (int, int) { return i/4*64 + i%2*32, i / 2 % 2 * 4 }}, packed(128, 2, 4)},
 }
 
-// or returns the bitwise OR of two vectors. low may be nil.
+// or returns the bitwise OR of two vectors. The first vector may be nil.
 func (r *decoder) or(low, high reg.VecVirtual) reg.VecVirtual {
 	return join(func(v ...Op) { r.op(VPOR, VPORD, v[0], v[1], v[2]) }, low, high)
 }
@@ -204,7 +207,8 @@ func (r *decoder) levels(v reg.VecVirtual) reg.VecVirtual {
 	return v
 }
 
-// integers returns a run's quantized integers, offset by Zero. Without VNNI, 8-bit integers stay signed instead.
+// integers returns the quantized integers of a run of 32 elements, made unsigned by adding the format's zero point.
+// Without VNNI, 8-bit integers stay signed instead.
 func (r *decoder) integers(run int) (v reg.VecVirtual) {
 	for _, f := range fieldsOf[r.t] {
 		v = r.or(v, r.field(run, f))
@@ -272,7 +276,7 @@ func (r *decoder) expandBytes(low, high reg.GPVirtual) reg.VecVirtual {
 	return v
 }
 
-// times returns (v - less) times the float16 at offset, for eight integers.
+// times returns (v - less) * s for the eight integers in v, where s is the float16 at offset.
 func (r *decoder) times(v reg.VecVirtual, less, offset int) reg.VecVirtual {
 	if less != 0 {
 		VPSUBD(r.table(all(less)), v.AsY(), v.AsY())
@@ -317,7 +321,7 @@ func (r *decoder) scales(g int) (scale, minimum reg.VecVirtual) {
 	return r.half(0), minimum
 }
 
-// block calls use for each vector of integers in a block, with the scale and minimum of each lane.
+// block calls the use callback for each vector of integers in a block, passing the scale and minimum of each lane.
 func (r *decoder) block(use func(run int, ints, scale, minimum reg.VecVirtual)) {
 	var scale, minimum reg.VecVirtual
 	for run := 0; run < r.Elements/32; run += r.size() / 32 {

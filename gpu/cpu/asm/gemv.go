@@ -111,10 +111,11 @@ const (
 )
 
 // A gemvScan holds the registers of a GEMV over four groups of eight rows, which advances one cache line per row at a
-// time. Each group has a cursor of four offsets: current in B, next in B, in x and in sums.
+// time. Each group has a cursor that consists of four offsets: its current and next offsets in B, its offset in x and
+// its offset in the sums buffer.
 type gemvScan struct {
 	strides
-	b, x, cursors, gone, left reg.Register // gone and left count bytes
+	b, x, cursors, gone, left reg.Register // the gone and left registers count bytes
 }
 
 // pointer returns base plus the i-th offset in a group's cursor.
@@ -151,9 +152,9 @@ func (w gemvScan) store(group int, v, chains, sums reg.Register) {
 	VMOVUPS(v, p)
 }
 
-// A gemvEmitter supplies the instruction-set-specific parts of the GEMV kernel. begin loads the partial sums, step
-// processes one cache line of each row (a partial line if short is set), and end returns the register with a group's
-// partial sums.
+// A gemvEmitter supplies the instruction-set-specific parts of the GEMV kernel as three functions. The begin function
+// loads the partial sums. The step function processes one cache line of each row, or a partial line if its short
+// parameter is set. The end function returns the register that holds a group's partial sums.
 type gemvEmitter struct {
 	begin func(w gemvScan, chains reg.Register)
 	step  func(w gemvScan, short bool)
@@ -191,8 +192,8 @@ func (do gemvEmitter) function(name string) {
 }
 
 // gemvTransposed emits the AVX2 GEMV for a matrix with contiguous columns, which this file calls rows. Each dot
-// product must be accumulated in order, so each lane holds a different one and the matrix is transposed as it is
-// loaded.
+// product must be accumulated in order, so each lane holds a different dot product and the matrix is transposed as it
+// is loaded.
 func gemvTransposed() {
 	masks := GLOBL("masks", RODATA|NOPTR)
 	for i := range 32 {

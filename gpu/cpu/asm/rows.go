@@ -8,7 +8,7 @@ import (
 	"github.com/mmcloughlin/avo/reg"
 )
 
-// constant emits a vector constant that repeats bits in all eight lanes.
+// constant emits a vector constant that repeats the given bit pattern in all eight lanes.
 func constant(name string, bits uint32) Mem {
 	m := GLOBL(name, RODATA|NOPTR)
 	for i := range 8 {
@@ -77,7 +77,7 @@ func each(n reg.Register, body func(), pointers ...reg.Register) {
 	Label("done")
 }
 
-// lanes is like each, but alternates between the lower and the upper half of 16 partial sums.
+// lanes is like the each helper, but its loop alternates between the lower and the upper half of 16 partial sums.
 func lanes(n reg.Register, body func(half int), pointers ...reg.Register) {
 	Label("loop")
 	for half := range 2 {

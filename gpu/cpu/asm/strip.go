@@ -8,13 +8,13 @@ import (
 	"github.com/mmcloughlin/avo/reg"
 )
 
-// These must match package cpu. stripColumns is the row stride of the sums and stripScratch is the scratch size, both
-// in words.
+// These constants must match those in package cpu. stripColumns is the row stride of the sums and stripScratch is the
+// size of the scratch buffer. Both are counted in words.
 const stripColumns, stripScratch = 32, 1024
 
-// strip emits a kernel that computes the same sums as tile directly from the weight blocks, for any number of rows.
-// One group of weights stays in registers while it is multiplied by every row. Weights are prefetched in address
-// order.
+// strip emits a kernel for any number of rows that reads the weight blocks directly, and computes the same sums as
+// the tile kernel. One group of weights stays in registers while it is multiplied by every row. Weights are
+// prefetched in address order.
 func (r *decoder) strip() {
 	function(r.name("strip", r.Name),
 		"func(rows, k int, a *uint32, b *byte, stride, ahead int, sums, scratch *float32)")
@@ -80,7 +80,8 @@ func (c *columnDecoder) block(a, ahead reg.Register) {
 	ADDQ(U32(bytes), ahead)
 }
 
-// goToGroup emits a binary search that jumps to the label of group number, between first and last.
+// goToGroup emits a binary search that jumps to the label of the group whose index is in the number register. That
+// index lies between first and last.
 func goToGroup(number reg.Register, first, last int) {
 	if first == last {
 		JMP(LabelRef(fmt.Sprint("group", first)))
@@ -98,7 +99,7 @@ func goToGroup(number reg.Register, first, last int) {
 	goToGroup(number, middle+1, last)
 }
 
-// rows emits the loop that adds the group's products to each row's sums and advances a.
+// rows emits the loop that adds the group's products to each row's sums and advances the pointer into A.
 func (g group) rows() {
 	g.sums = Load(Param("sums"), GP64())
 	rows := Load(Param("rows"), GP64())
@@ -149,7 +150,7 @@ func (r *decoder) broadcast(m Mem) reg.VecVirtual {
 	return v
 }
 
-// with emits an instruction whose first operand is word, broadcast to all lanes.
+// with emits an instruction whose first operand is the given word, broadcast to all lanes.
 func (r *decoder) with(word Mem, narrow, wide func(...Op), b, c Op) {
 	if r.wide {
 		wide(word, b, c)
@@ -192,8 +193,8 @@ func (g group) pair(row, i int) reg.VecVirtual {
 	return v
 }
 
-// pairs returns how many pairs of products a 16-bit sum can hold without overflow. It derives the integer width from
-// the bits per weight, of which at most one is overhead for scales.
+// pairs returns how many pairs of products a 16-bit sum can hold without overflow. It derives the width of the
+// quantized integers from the format's bits per weight, which include at most one bit of overhead for scales.
 func (r *decoder) pairs() int {
 	if r.signed() {
 		return 1

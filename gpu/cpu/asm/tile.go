@@ -91,7 +91,8 @@ func (t tile) columns(w int) (b []reg.VecVirtual) {
 	return b
 }
 
-// eachProduct calls add for every accumulator and each of the first words of a group.
+// eachProduct calls add once for every accumulator and each leading word of a group. The words parameter is the
+// number of leading words.
 func (t tile) eachProduct(words int, add func(sum int, a, b reg.VecVirtual)) {
 	for w := range words {
 		b := t.columns(w)
@@ -108,7 +109,8 @@ func (t tile) eachProduct(words int, add func(sum int, a, b reg.VecVirtual)) {
 	}
 }
 
-// eachSignedProduct calls add with the magnitudes of the weights, after transferring their signs to A.
+// eachSignedProduct transfers the signs of the weights to the elements of A, and then calls add with the magnitudes
+// of the weights.
 func (t tile) eachSignedProduct(w int, columns []reg.VecVirtual, add func(sum int, a, b reg.VecVirtual)) {
 	for j, b := range columns {
 		magnitude := t.vector()

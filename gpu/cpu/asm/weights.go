@@ -123,7 +123,7 @@ func (r *decoder) dot() {
 	r.constants("row")
 }
 
-// step emits code that accumulates the products of the given number of elements and advances a.
+// step emits code that accumulates the products of the given number of elements and advances the pointer into A.
 func (r *decoder) step(a, k reg.Register, elements int, lanes func(vector int) reg.VecVirtual, acc []reg.VecVirtual) {
 	if r.Group == 0 {
 		for i := range 4 * elements / r.size() {

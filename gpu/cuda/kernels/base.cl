@@ -61,7 +61,7 @@ static float gelu(float x) {
   return x * sigmoid(0x1.988454p+0f * fma(u, x * x, x));
 }
 
-// sincos_ returns the sine of a and stores the cosine in *cos.
+// sincos_ returns the sine of the angle a and stores the cosine in *cos.
 static float sincos_(double a, float *cos) {
   if (!(fabs(a) <= 1 << 20)) return *cos = NAN;
   double q = rint(a * 0.6366197723675814);
@@ -149,7 +149,7 @@ static float activate(uint flags, float v) {
   return v;
 }
 
-// larger and smaller propagate NaN, and return x if the arguments are equal.
+// The larger and smaller functions propagate NaN, and return x if the arguments are equal.
 static float larger(float x, float y) { return y > x || y != y ? y : x; }
 static float smaller(float x, float y) { return y < x || y != y ? y : x; }
 
@@ -164,8 +164,9 @@ static float join(uint how, float v, float w) {
   return v + w;
 }
 
-// group_reduce combines v across all threads whose index is equal modulo columns, which is a power of two. The
-// order is deterministic. Every thread of the work-group must call it, with SIZE words of local memory in s.
+// group_reduce combines v across all threads whose indices are equal modulo the columns parameter, which must be a
+// power of two. The order is deterministic. Every thread of the work-group must call it, with SIZE words of local
+// memory in s.
 static float group_reduce(uint how, float v, uint columns, local float *s) {
   uint t = get_local_id(0);
   s[t] = v;

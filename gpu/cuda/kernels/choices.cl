@@ -81,9 +81,9 @@ KERNEL(topk) {
 
 static double candidate_weight(ulong candidate) { return as_float((uint)(candidate >> 32)); }
 
-// search_cdf returns the first of n candidates at which the cumulative weight reaches the fraction part of the
-// total, or exceeds it if pass is set. Every thread of the work-group must call it, with SIZE + 1 elements of
-// local memory in s.
+// search_cdf returns the first of n candidates at which the cumulative weight reaches a threshold. The part parameter
+// gives the threshold as a fraction of the total weight. If the pass flag is set, the weight must exceed the
+// threshold. Every thread of the work-group must call it, with SIZE + 1 elements of local memory in s.
 static size_t search_cdf(global const ulong *candidates, size_t n, double part, bool pass, local double *s) {
   size_t t = get_local_id(0), piece = (n + SIZE - 1) / SIZE, from = min(t * piece, n), end = min(from + piece, n);
   double run = 0;

@@ -72,9 +72,9 @@ KERNEL(conv2d_wide) {
   }
 }
 
-// first_tap returns the first filter tap that touches the input position place in any window, and stores the end
-// of the range in *end. Such taps are step apart. back is the inverse of the dilation modulo step, after
-// dividing stride and dilation by their GCD.
+// first_tap returns the first filter tap that touches the given input position in any window, and stores the end of
+// the range of such taps in *end. The step parameter is the distance between those taps. The back parameter is the
+// modular inverse of the dilation modulo step, after dividing stride and dilation by their GCD.
 static long first_tap(const axis *v, long place, long step, long back, long *end) {
   long at = place + v->pad, common = v->stride / step, behind = at - (v->out - 1) * v->stride;
   *end = at % common ? 0 : min(v->taps, at / v->dilation + 1);

@@ -42,8 +42,8 @@ static void keep_gemm(global float *dst, global const float *bias, const call *x
   store_result(dst + batch * from + row * ld, bias, column, v, param(x, 7), x->flags);
 }
 
-// multiply adds the product of the tiles ta and tb to part. part is this thread's 4 × 4 block, at (ty, tx), of
-// the work-group's TILE × TILE output.
+// multiply adds the product of the tiles ta and tb to the partial sums in part[]. That array is this thread's 4 × 4
+// block, at (ty, tx), of the work-group's TILE × TILE output.
 static void multiply(local const float (*ta)[TILE + 4], local const float (*tb)[TILE + 4], uint ty, uint tx, float *part) {
 #pragma unroll
   for (uint k = 0; k < DEEP; k++)
@@ -51,7 +51,7 @@ static void multiply(local const float (*ta)[TILE + 4], local const float (*tb)[
     for (uint i = 0; i < 16; i++) part[i] = fma(ta[k][ty + i / 4], tb[k][tx + i % 4], part[i]);
 }
 
-// flush_partial adds the partial sums to the totals and resets them to zero.
+// flush_partial adds each partial sum in part[] to its total in all[], and then resets the partial sum to zero.
 static void flush_partial(float *part, float *all) {
 #pragma unroll
   for (uint i = 0; i < 16; i++) {

@@ -64,8 +64,8 @@ KERNEL(softmax) {
   }
 }
 
-// reduce_axis reduces the elements from index from up to end, which are step apart, with function f. Threads are
-// assigned to columns as in group_reduce.
+// reduce_axis reduces with function f the elements at indices [from, end) along one axis. The step parameter is the
+// stride of that axis. Threads are assigned to columns as in group_reduce.
 static float reduce_axis(uint f, global const float *a, size_t from, size_t end, size_t step, uint columns, local float *s) {
   uint how = f == 3 ? LARGEST : f == 4 ? SMALLEST : f == 5 ? PRODUCT : SUM;
   float v = f == 3 ? -INFINITY : f == 4 ? INFINITY : f == 5 ? 1 : 0;

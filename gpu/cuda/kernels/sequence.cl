@@ -55,7 +55,8 @@ static size_t seen(const call *x, size_t token) { return x->flags & CAUSAL ? x->
 
 enum { PAGE_ROWS = 16 };
 
-// A cache is a view of one head's keys or values, starting at row first. Rows are width apart and may be paged.
+// A cache is a view of one head's keys or values. Its fields give the first row and the row stride (width). The rows
+// may be paged.
 typedef struct {
   global const float *at;
   size_t width, first;
@@ -80,7 +81,8 @@ static void scores(global float *e, size_t rows, global const float *v, cache c,
   barrier(CLK_GLOBAL_MEM_FENCE);
 }
 
-// mix returns the sum over rows r of e[r] times element d of row r. Threads are assigned to columns as in sum.
+// mix returns the sum over rows r of e[r] times element d of row r. Threads are assigned to columns as in
+// group_reduce.
 static float mix(global const float *e, size_t rows, cache c, size_t d, bool inside, uint columns, local float *s) {
   float v = 0;
   for (size_t r = get_local_id(0) / columns; inside && r < rows; r += SIZE / columns) v = fma(e[r], row_of(c, r)[d], v);
@@ -141,8 +143,8 @@ KERNEL(attention_back) {
   }
 }
 
-// attention_back_cache adds those pairs' contributions to the key and value gradients. It uses one work-group
-// per KV cache row and head.
+// attention_back_cache adds to the key and value gradients the contributions of the (head, token) pairs that
+// attention_back has just processed. It uses one work-group per KV cache row and head.
 KERNEL(attention_back_cache) {
   local float s[SIZE];
   uint columns = x.q[2], t = get_local_id(0), group = x.n / x.l;

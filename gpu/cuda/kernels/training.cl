@@ -27,7 +27,8 @@ KERNEL(norm_back) {
   }
 }
 
-// norm_back_weights adds those rows' contributions to the weight gradients, with q[2] columns per work-group.
+// norm_back_weights adds to the weight gradients the contributions of the rows that norm_back has just processed,
+// with q[2] columns per work-group.
 KERNEL(norm_back_weights) {
   local float s[SIZE];
   uint columns = x.q[2], t = get_local_id(0);
@@ -114,8 +115,8 @@ KERNEL(swiglu_back) {
   dst[area(&x) + i] = canon(g * (v * t));
 }
 
-// get_rows_back needs no atomics: each thread scans all indices in order and updates one column of the table
-// rows that are equal modulo q[0].
+// get_rows_back needs no atomics, because no two threads update the same element. Each thread owns one column of the
+// table rows whose indices have a given remainder modulo q[0], and scans all indices in order.
 KERNEL(get_rows_back) {
   size_t i = get_global_id(0), column = i % x.n, part = i / x.n;
   if (part >= x.q[0]) return;

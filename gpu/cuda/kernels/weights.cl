@@ -7,7 +7,8 @@ enum { F16 = 16, Q4_0, Q4_1, Q5_0, Q5_1, Q8_0, IQ4_NL, Q2_K, Q3_K, Q4_K, Q5_K, Q
 
 typedef global const uchar *bytes;
 
-// A piece is 16 decoded weights, each scale·integer - minimum. Four integers are packed per word.
+// A piece holds 16 decoded weights. The value of each weight is scale·integer - minimum. Four integers are packed per
+// word.
 typedef struct {
   uint4 ints;
   float scale, minimum;
@@ -89,8 +90,8 @@ KERNEL(gemm_gguf_rows) {
   if (i < (size_t)x.q[1] * x.k / 32) quantize_block((global uint *)scratch + i * Q8_WORDS, a + (size_t)x.q[0] * x.k + i * 32, false);
 }
 
-// gemm_gguf multiplies those rows by weight blocks of q[2] bytes. Each warp reads one row of weights in its
-// stored format and decodes it once for ROWS rows of A.
+// gemm_gguf multiplies the rows that gemm_gguf_rows has quantized by weight blocks of q[2] bytes. Each warp reads one
+// row of weights in its stored format and decodes it once for ROWS rows of A.
 KERNEL(gemm_gguf) {
   local float s[ROWS][COLUMNS][WARP + 1];
   uint t = get_local_id(0), down = (x.q[1] + ROWS - 1) / ROWS, first = get_group_id(0) % down * ROWS, rows = min((uint)ROWS, x.q[1] - first);

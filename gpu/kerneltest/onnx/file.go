@@ -14,7 +14,7 @@ import (
 // A tensor holds either float32 values or integers.
 type tensor struct {
 	dims   []int
-	words  []uint32 // float32 bit patterns, if floats is set
+	words  []uint32 // float32 bit patterns, if the floats field is set
 	ints   []int    // values of an integer tensor
 	floats bool
 }
@@ -53,8 +53,8 @@ type model struct {
 
 var errFile = errors.New("not a valid ONNX file")
 
-// fields calls do for each field of a protobuf message. Numeric values are passed in v and length-delimited values in
-// b.
+// fields calls the do callback for each field of a protobuf message. Numeric values are passed in v and
+// length-delimited values in b.
 func fields(p []byte, do func(field int, v uint64, b []byte) error) error {
 	for len(p) > 0 {
 		key, n := binary.Uvarint(p)

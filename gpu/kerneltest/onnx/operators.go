@@ -158,8 +158,8 @@ func along(op kernel.Op) operator {
 	}
 }
 
-// reduce returns an operator that applies the unary function before, reduces with f and then applies after. Zero
-// means no function.
+// reduce returns an operator that reduces with f. The before and after parameters are unary functions to apply before
+// and after the reduction; zero means no function.
 func reduce(before, f, after kernel.Function) operator {
 	return func(x *machine, n node, in []*tensor) ([]*tensor, error) {
 		t := in[0]

@@ -113,7 +113,9 @@ func (e *Engine) schedule() []*sequence {
 	for ; n < min(len(e.sequences), e.model.Room.Texts); n++ {
 		seq, spare := e.sequences[n], 0
 		if len(seq.pages) == 0 {
-			spare = n // A new sequence must leave a page for each running one, or it would be preempted at once.
+			// A new sequence must leave a free page for each running sequence, or the new one would be preempted at
+			// once.
+			spare = n
 		}
 		for last := len(e.sequences) - 1; !e.cache.reserve(seq, spare); last-- {
 			if e.cache.release(e.sequences[last]); last == n {
@@ -124,7 +126,8 @@ func (e *Engine) schedule() []*sequence {
 	return e.sequences[:n]
 }
 
-// forward divides a budget of rows evenly among sequences, and samples for those that reach their last token.
+// forward runs a forward pass with a budget of token rows divided evenly among the sequences. It samples a token for
+// each sequence whose last token was computed.
 func (e *Engine) forward(sequences []*sequence, rows int, prefill bool) {
 	if len(sequences) == 0 {
 		return

@@ -49,7 +49,8 @@ func startOf(r protocol.Request, written ...int32) protocol.Start {
 	return protocol.Start{Request: protocol.Encode(r), Written: written}
 }
 
-// finish starts atOnce sequences at each step, and runs all of them to completion.
+// finish runs all the given sequences to completion. The atOnce parameter is the number of sequences to start at each
+// step.
 func finish(t testing.TB, e *Engine, atOnce int, starts ...protocol.Start) []result {
 	results := make([]result, len(starts))
 	for i := range starts {

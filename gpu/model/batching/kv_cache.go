@@ -23,8 +23,8 @@ func hashPrefixes(owner string, tokens []int32) (all []prefixHash) {
 	return all
 }
 
-// sharesNextPage reports whether other is about to compute the page that seq needs next, so that seq can wait and
-// reuse it.
+// sharesNextPage reports whether the other sequence is about to compute the KV cache page that seq needs next. If so,
+// seq can wait and reuse that page.
 func (seq *sequence) sharesNextPage(other *sequence) bool {
 	i := seq.computed / kernel.PageRows
 	return i < min(len(seq.prefixes), len(other.prefixes)) && seq.prefixes[i] == other.prefixes[i]
@@ -87,7 +87,8 @@ func (c *pagedKVCache) reusePrefix(seq *sequence) {
 	}
 }
 
-// reserve allocates pages for all tokens of seq. It fails if fewer than spare pages would stay free.
+// reserve allocates pages for all tokens of seq. The spare parameter is the number of pages that must stay free;
+// reserve fails if fewer would.
 func (c *pagedKVCache) reserve(seq *sequence, spare int) bool {
 	c.reusePrefix(seq)
 	more := llm.Pages(len(seq.tokens)) - len(seq.pages)
@@ -103,7 +104,7 @@ func (c *pagedKVCache) reserve(seq *sequence, spare int) bool {
 	return true
 }
 
-// publish adds to the prefix cache the prompt pages that seq has completed since token position from.
+// publish adds to the prefix cache the prompt pages that seq has completed since the given token position.
 func (c *pagedKVCache) publish(seq *sequence, from int) {
 	for i := from / kernel.PageRows; i < min(seq.computed/kernel.PageRows, len(seq.prefixes)); i++ {
 		if _, ok := c.byPrefix[seq.prefixes[i]]; !ok {

@@ -51,7 +51,7 @@ func (e *Engine) start(s protocol.Start) {
 				"this model's maximum context length is %d tokens, and the prompt has %d; shorten it",
 				limit, seq.promptLen)})
 	case !e.finishIfDone(seq):
-		// The last prompt token is always computed, for its logits.
+		// The last prompt token never comes from the prefix cache, because its logits are needed for sampling.
 		seq.prefixes = hashPrefixes(seq.Owner, seq.tokens[:seq.promptLen-1])
 		e.sequences = append(e.sequences, seq)
 	}

@@ -44,8 +44,9 @@ type Template struct {
 // fallbackTemplate concatenates the messages, for a model that has no template.
 const fallbackTemplate = `{% for m in messages %}{% if not loop.first and m.role != 'assistant' %}{{ '\n' }}{% endif %}{{ m.content }}{% endfor %}`
 
-// indentedJSON matches tojson(indent=N), with which Llama 3 lists its tools. The Jinja library's version sorts keys
-// and escapes < and &, unlike the training data, and the release that fixes this requires Go 1.27.
+// indentedJSON matches the filter tojson(indent=N), which Llama 3's template uses to list tools. The Jinja library's
+// own tojson sorts keys and escapes < and &, so its output differs from the model's training data. The library
+// release that fixes this requires Go 1.27.
 var indentedJSON = regexp.MustCompile(`\|\s*tojson\(\s*indent\s*=\s*(\d)\s*(?:,\s*ensure_ascii\s*=\s*[Ff]alse\s*)?\)`)
 
 func indentJSON(args []jinja.Value, _ map[string]jinja.Value) (jinja.Value, error) {
@@ -81,7 +82,8 @@ func (t Template) Prompt(messages, tools []byte, now time.Time) (string, error) 
 var dateLayout = strings.NewReplacer("%d", "02", "%m", "01", "%b", "Jan", "%B", "January", "%Y", "2006", "%A",
 	"Monday", "%H", "15", "%M", "04", "%S", "05")
 
-// fixedClock returns a strftime_now that always formats now, so that every replica renders the same prompt.
+// fixedClock returns a strftime_now function that always formats the given time, so that every replica renders the
+// same prompt.
 func fixedClock(now time.Time) jinja.Value {
 	return jinja.NewCallable("strftime_now", func(args []jinja.Value, _ map[string]jinja.Value) (jinja.Value, error) {
 		if len(args) != 1 || !args[0].IsString() {

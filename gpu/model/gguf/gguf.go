@@ -19,7 +19,7 @@ var ErrFormat = errors.New("invalid or unsupported file")
 // These limits bound what a header may declare. The largest vocabularies have about 300,000 tokens.
 const (
 	maxHeaderSize = 1 << 26 // bytes before the tensor data
-	maxEntries    = 1 << 16 // metadata keys, and separately tensors
+	maxEntries    = 1 << 16 // limit on metadata keys, and a separate limit on tensors
 	maxArrayLen   = 1 << 20
 	maxArrayDepth = 3
 	maxStringLen  = 1 << 20
@@ -106,8 +106,8 @@ func Read(r io.ReaderAt, size int64) (*File, error) {
 	return f, f.resolveOffsets(uint64(min(size, maxHeaderSize))-h.left, uint64(size))
 }
 
-// resolveOffsets makes the tensor offsets relative to the start of the file, given the size of the header, and checks
-// that they lie within it.
+// resolveOffsets makes the tensor offsets relative to the start of the file, given the size of the header. It checks
+// that every tensor lies within the file.
 func (f *File) resolveOffsets(headerSize, size uint64) error {
 	align := int64(32)
 	if v, ok := f.Values["general.alignment"].(int64); ok {
@@ -181,8 +181,8 @@ func (h *headerReader) uint(size uint64) uint64 {
 
 func (h *headerReader) uint32() uint32 { return uint32(h.uint(4)) }
 
-// count reads an item count, and checks it against a limit and the remaining bytes, given the minimum size of an
-// item.
+// count reads an item count. It checks that the count is within the limit and that so many items fit in the remaining
+// bytes. The size parameter is the minimum size of an item in bytes.
 func (h *headerReader) count(limit, size uint64) uint64 {
 	n := h.uint(8)
 	if h.err == nil && (n > limit || n*size > h.left) {
@@ -216,7 +216,7 @@ func (h *headerReader) value() any {
 	return h.array(0)
 }
 
-// array reads an array that is nested in depth other arrays.
+// array reads an array. The depth parameter is the number of arrays that enclose it.
 func (h *headerReader) array(depth int) any {
 	kind := h.uint32()
 	if depth > maxArrayDepth || kind >= uint32(len(valueSizes)) {

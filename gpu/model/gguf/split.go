@@ -5,8 +5,8 @@ import (
 	"io"
 )
 
-// ReadSplit reads a model that may be split over several files, which open returns by index from 0. The metadata
-// comes from the first file.
+// ReadSplit reads a model that may be split over several files. The open callback returns each file by its index,
+// counted from 0. The metadata comes from the first file.
 func ReadSplit(open func(part int) (*io.SectionReader, error)) (*File, error) {
 	all, count := &File{Tensors: map[string]Tensor{}}, int64(1)
 	for i := 0; int64(i) < count; i++ {

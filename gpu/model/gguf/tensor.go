@@ -80,7 +80,7 @@ func (t Type) blockSize() (blockSize, error) {
 	}
 }
 
-// Device returns the closest of the types that Stream can convert to.
+// Device returns the element type that is closest to t among those that Stream can convert to.
 func (t Type) Device() kernel.DType {
 	switch t {
 	case Q4:

@@ -51,8 +51,8 @@ type frame struct {
 	below stack
 }
 
-// These limits bound the cost of an ambiguous or recursive schema. Reaching one can reject valid text, but never
-// accepts invalid text.
+// These limits bound the cost of an ambiguous or recursive schema. When a limit is reached, the grammar may reject
+// valid text, but it never accepts invalid text.
 const (
 	maxVisits = 1 << 13 // stacks expanded in one transition
 	maxFrames = 1 << 17

@@ -151,7 +151,8 @@ func (c *compiler) object(s schema, in scope) *rule {
 		(s.Properties == nil || s.AdditionalProperties != nil) {
 		return c.dictionary(c.compile(s.AdditionalProperties, in))
 	}
-	// first matches the remaining members if none precedes them, and later matches them after a comma.
+	// Two rules are built from the last member backwards. The rule named first matches the remaining members when no
+	// member precedes them. The rule named later matches them after an earlier member, so it expects a comma.
 	first, later := seq(), c.space
 	for _, name := range slices.Backward(names) {
 		quoted, _ := json.Marshal(name) // Encoding a string cannot fail.

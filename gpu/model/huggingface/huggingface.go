@@ -36,7 +36,8 @@ func Read(r io.ReaderAt, size int64, config, tokenizer []byte) (*gguf.File, erro
 	return gguf.New(data, values, tensors), nil
 }
 
-// readTensors returns the tensors by their GGUF names, and registers with data those whose rows need reordering.
+// readTensors returns the tensors by their GGUF names. Tensors whose rows need reordering are registered with the
+// permutedReader.
 func readTensors(data *permutedReader, size uint64, c config) (map[string]gguf.Tensor, error) {
 	header, err := safetensors.ReadHeader(data.r, size)
 	if err != nil {

@@ -15,7 +15,8 @@ type permutedReader struct {
 	permuted []permutedTensor // sorted by offset
 }
 
-// A permutedTensor occupies the bytes [from, to). It has rows of size bytes, and head rows for each head.
+// A permutedTensor occupies the bytes [from, to). Its size field is the number of bytes per row, and its head field
+// is the number of rows per attention head.
 type permutedTensor struct{ from, to, size, head uint64 }
 
 // permute registers x, which has the given number of heads, for reordering.
@@ -33,7 +34,7 @@ func (t *permutedReader) permute(x gguf.Tensor, heads uint64) error {
 	return nil
 }
 
-// compareOffset orders a tensor relative to an offset, and returns zero if the tensor contains it.
+// compareOffset orders a tensor relative to an offset, and returns zero if the offset lies within the tensor.
 func compareOffset(r permutedTensor, off uint64) int {
 	switch {
 	case r.to <= off:
@@ -63,7 +64,8 @@ func (t *permutedReader) ReadAt(p []byte, off int64) (n int, err error) {
 	return n, err
 }
 
-// locate maps an offset in GGUF order to the file, and returns how many of length bytes are contiguous there.
+// locate maps an offset in GGUF order to its offset in the file. It also returns how many bytes are contiguous from
+// there, up to the given length.
 func (r permutedTensor) locate(off, length uint64) (uint64, uint64) {
 	row, in := (off-r.from)/r.size, (off-r.from)%r.size
 	i := row % r.head

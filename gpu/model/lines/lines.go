@@ -1,6 +1,7 @@
 // Package lines reads text files with one item on each line.
 //
-// It accepts UTF-8 with or without a byte order mark, UTF-16 with one, and LF, CRLF or CR line endings.
+// It accepts UTF-8 with or without a byte order mark, and UTF-16 with a byte order mark. Lines may end with LF, CRLF
+// or CR.
 package lines
 
 import (
@@ -15,8 +16,8 @@ import (
 	"unicode/utf8"
 )
 
-// Each calls do for every non-blank line, without its line ending. A line must be shorter than limit bytes. Errors,
-// including those of do, start with the line number.
+// Each calls the do callback for every non-blank line, without its line ending. A line must be shorter than limit
+// bytes. Errors, including those that the callback returns, start with the line number.
 func Each(r io.Reader, limit int, do func(line string) error) error {
 	s := bufio.NewScanner(decode(r))
 	s.Buffer(nil, limit+1)
@@ -66,7 +67,8 @@ func splitLines(b []byte, atEOF bool) (advance int, line []byte, err error) {
 	}
 }
 
-// Plain converts a whole text to UTF-8 with LF line endings, keeping blank lines. Binary data is not made valid text.
+// Plain converts a whole text to UTF-8 with LF line endings, keeping blank lines. If the input is binary data, the
+// result may not be valid UTF-8.
 func Plain(text []byte) []byte {
 	if utf16Order(text) != nil {
 		if b, err := io.ReadAll(decode(bytes.NewReader(text))); err == nil {
@@ -98,7 +100,7 @@ func utf16Order(start []byte) binary.ByteOrder {
 
 func decode(r io.Reader) io.Reader {
 	b := bufio.NewReader(r)
-	start, _ := b.Peek(2) // The next read returns the same error.
+	start, _ := b.Peek(2) // The error can be ignored, because the next read returns it again.
 	if o := utf16Order(start); o != nil {
 		return &utf16Reader{from: b, order: o}
 	}

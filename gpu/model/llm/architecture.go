@@ -17,12 +17,14 @@ type architecture struct {
 	fusedGateUp bool // one tensor holds the gate and up projections
 	gemma       bool // scaled embeddings, GeGLU, and an RMSNorm after each sublayer
 
-	// Every globalEvery-th layer attends to all tokens, and the others to a sliding window of window tokens.
+	// One layer in every globalEvery layers attends to all tokens. The other layers use a sliding window, whose size
+	// in tokens is the window field.
 	globalEvery, window int
 	windowRoPEBase      float64 // RoPE base of sliding-window layers; zero means Config.Base
 
 	attnSoftCap, logitSoftCap float64
-	// layers27B identifies the 27B model by its layer count. That model scales scores by 1/sqrt(Dim/Heads).
+	// layers27B is the layer count that identifies the family's 27B model, which scales attention scores by
+	// 1/sqrt(Dim/Heads).
 	layers27B int
 }
 

@@ -82,7 +82,8 @@ func (b *Batch) Rows() int { return b.maxBatch }
 // Forward appends the chunks to the KV cache, and computes one row of logits for each chunk that has Last set.
 //
 // With 16-bit weights, prefill and decode use different summation orders, each the fastest for its batch size. For
-// reproducible results, a token that is recomputed must therefore have the same value of prefill as the first time.
+// reproducible results, the caller must therefore pass the same prefill flag when it recomputes a token as it did the
+// first time.
 func (b *Batch) Forward(chunks []Chunk, prefill bool) {
 	var tokens, pageTables []int32
 	for _, c := range chunks {
@@ -134,7 +135,8 @@ func (b *Batch) pagedAttention(l int, q, k, v tensor.Tensor, chunks []Chunk) ten
 
 func (b *Batch) flush() { b.submitMetered(b.ops.Take()) }
 
-// submitMetered submits commands and adds their cost to Picos. It halves a list that exceeds the device's limits.
+// submitMetered submits commands and adds their cost to Picos. It splits a list in two if the list exceeds the
+// device's limits.
 func (b *Batch) submitMetered(cmds []kernel.Command) {
 	if len(cmds) == 0 || b.Err != nil {
 		return
@@ -193,7 +195,7 @@ func (b *Batch) Sample(requests ...SampleRequest) []int32 {
 	return read[int32](b, b.buf.tokens.Slice(0, len(requests)))
 }
 
-// Logprobs returns token followed by the k most likely tokens of a row, with the log probability of each.
+// Logprobs returns the given token followed by the k most likely tokens of a row, with the log probability of each.
 func (b *Batch) Logprobs(row int, token int32, k int) (tokens []int32, logprobs []float32) {
 	all := b.values.Row(0)
 	b.ops.LogSoftmax(all, b.buf.logits.Row(row))

@@ -37,8 +37,8 @@ type buffers struct {
 // maxPrefillTokens is the number of prompt tokens that share one pass over the weights.
 const maxPrefillTokens = 264
 
-// newModel allocates a model without its weights. sequences is the capacity of a Batch, or zero for a Model with its
-// own KV cache.
+// newModel allocates a model without its weights. The sequences parameter is the capacity of a Batch, or zero for a
+// Model with its own KV cache.
 func newModel(dev kernel.Device, c Config, v variant, steps, sequences int) (*Model, error) {
 	m := &Model{Config: c, variant: v, dev: dev, maxTokens: c.contextFor(steps)}
 	// The batch is small enough that no single command exceeds the FLOP limit of a command list.
@@ -75,7 +75,8 @@ func (m *Model) uploadConstants(alloc *tensor.Allocator) {
 	if m.windowRoPEBase != 0 {
 		b.windowRoPEFreqs = alloc.Vector(ropeConfig{unrotated: r.unrotated}.frequencies(m.Head, m.windowRoPEBase))
 	}
-	// The attention factor applies to queries and keys alike, so its square is applied to the queries alone.
+	// The attention factor multiplies both queries and keys, which is equivalent to multiplying only the queries by
+	// its square.
 	if f := float32(r.attnFactor * r.attnFactor); f != 0 && f != 1 {
 		b.queryScale = alloc.Vector(append(repeat(f, m.Head-r.unrotated), repeat(1, r.unrotated)...))
 	}

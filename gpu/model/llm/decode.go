@@ -80,8 +80,8 @@ func (m *Model) prefill(tokens []int32) (x tensor.Tensor, err error) {
 	return x, nil
 }
 
-// decodeStep computes one token by resubmitting the commands of the previous one with new positions. For a small
-// model, recording the commands in Wasm takes longer than running them on the device.
+// decodeStep computes one token by resubmitting the previous token's commands with new positions. For a small model,
+// recording the commands in Wasm takes longer than running them on the device.
 func (m *Model) decodeStep(token int32, params SamplingParams) (int32, error) {
 	if m.pos == m.maxTokens {
 		return 0, ErrFull
@@ -101,8 +101,9 @@ func (m *Model) decodeStep(token int32, params SamplingParams) (int32, error) {
 	return m.readSampled()
 }
 
-// saveDecodeCommands keeps the recorded commands for decodeStep. It splits them for the last position, where
-// attention costs the most, so that the lists stay within the device's limits at every position.
+// saveDecodeCommands keeps the recorded commands for decodeStep. It splits them into lists by their cost at the last
+// position of the context, where attention costs the most, so that the lists stay within the device's limits at every
+// position.
 func (m *Model) saveDecodeCommands() {
 	cmds := slices.Clone(m.ops.Commands)
 	tensor.Reposition(cmds, m.maxTokens-1, tensor.Sampling{})

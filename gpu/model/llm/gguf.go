@@ -129,8 +129,8 @@ func (ld *ggufLoader) optionalVector(name string, n int) tensor.Tensor {
 	return ld.vector(name, n)
 }
 
-// load returns the device location of a tensor with the given GGUF shape. Kernels read most tensors in place; one
-// with an unsupported alignment or row length is converted to a float32 copy.
+// load returns the device location of a tensor with the given GGUF shape. Kernels read most tensors in place. A
+// tensor with an unsupported alignment or row length is converted to a float32 copy.
 func (ld *ggufLoader) load(name string, shape ...int) (o kernel.Operand) {
 	t, ok := ld.file.Tensors[name]
 	if ld.err != nil {

@@ -111,8 +111,8 @@ func TestRefusesGGUF(t *testing.T) {
 	}
 }
 
-// randomGGUF returns a small random model with a byte vocabulary. change overrides its metadata, and a nil value
-// deletes a key.
+// randomGGUF returns a small random model with a byte vocabulary. The change map overrides the model's metadata, and
+// a nil value in it deletes a key.
 func randomGGUF(t testing.TB, family string, change map[string]any) []byte {
 	t.Helper()
 	const dim, hidden, heads, kv, head, pieces = 32, 96, 4, 2, 8, 256

@@ -10,7 +10,7 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// inputs is a device with a single input, which counts how often it is loaded.
+// The inputs type is a device that has a single job input and counts how often that input is loaded.
 type inputs struct {
 	*gpu.Session
 	file  []byte

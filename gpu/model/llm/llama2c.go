@@ -15,8 +15,8 @@ const (
 	headerSize       = 256
 )
 
-// Load reads a llama2.c checkpoint of size bytes and copies it to the device. The KV cache holds steps tokens, at
-// most the model's context; zero means the full context.
+// Load reads a llama2.c checkpoint of size bytes and copies it to the device. The steps parameter is the capacity of
+// the KV cache in tokens, capped at the model's context length. Zero means the full context.
 func Load(dev kernel.Device, r io.Reader, size int64, steps int) (*Model, error) {
 	m, l, _, err := newLlama2cModel(dev, r, size, steps)
 	if err != nil {
@@ -115,8 +115,8 @@ func (c Config) withLlama2Defaults() Config {
 	return c
 }
 
-// A layout gives the byte offset of each weight in the device buffer. A weight is stored for all layers in a row, and
-// float32 weights have the same layout as in the file.
+// A layout gives the byte offset of each weight in the device buffer. Each kind of weight is stored contiguously for
+// all layers, and float32 weights have the same layout as in the file.
 type layout struct {
 	embedding, attnNorm, q, k, v, out, ffnNorm, gate, down, up, outputNorm, lmHead uint64
 
@@ -244,7 +244,8 @@ func (m *Model) uploadFloats(r io.Reader, buffer kernel.Buffer, t storedTensor) 
 	return nil
 }
 
-// uploadQ8 interleaves the int8 values of a tensor with its scales, which the file stores after them.
+// uploadQ8 interleaves the int8 values of a tensor with their scales. The file stores all the values first and then
+// all the scales.
 func (m *Model) uploadQ8(r io.Reader, buffer kernel.Buffer, t storedTensor) error {
 	values, scales := make([]byte, t.elements), make([]byte, 4*t.elements/uint64(m.Group))
 	for _, p := range [][]byte{values, scales} {

@@ -63,7 +63,8 @@ func (c Config) qDim() int { return c.Head * c.Heads }
 // kvDim returns the width of the keys, or the values, of one token.
 func (c Config) kvDim() int { return c.Head * c.KVHeads }
 
-// contextFor returns the context length for a run of at most steps tokens. Zero steps mean the model's full context.
+// contextFor returns the context length for a run that is limited to the given number of tokens. A limit of zero
+// means the model's full context.
 func (c Config) contextFor(steps int) int {
 	if steps > 0 {
 		return min(steps, c.Context)
@@ -101,9 +102,9 @@ type InputDevice interface {
 // An Opener opens the job input at path.
 type Opener func(path string) (*io.SectionReader, error)
 
-// Open loads the model at path, in any supported format, with a KV cache for steps tokens. Zero steps mean the
-// model's full context. Except for quantized llama2.c checkpoints, the weights go directly from the input to the
-// device, where they stay cached for the tenant's next run.
+// Open loads the model at path, in any supported format. The steps parameter is the capacity of the KV cache in
+// tokens; zero means the model's full context. Except for quantized llama2.c checkpoints, the weights go directly
+// from the input to the device, where they stay cached for the tenant's next run.
 func Open(dev InputDevice, path string, open Opener, steps int) (*Model, error) {
 	r, err := open(path)
 	if err != nil {

@@ -7,8 +7,9 @@ import (
 	"idlemesh/gpu/model/tokenizer"
 )
 
-// Signature marks a module that parses Options and passes its model input to Open, so that meshctl can check both
-// before it uploads the model. It must change when their requirements change.
+// Signature marks a module that parses Options and passes its model input to Open. For such a module, meshctl can
+// validate the arguments and the model file before it uploads the model. The string must change whenever Options or
+// Open changes what it accepts.
 const Signature = "generate, reader 2 of GGUF models"
 
 // Options are the command-line arguments of the generate module.
@@ -20,7 +21,7 @@ type Options struct {
 	Choice  SamplingParams
 }
 
-// ParseOptions defines the flags of the generate module in set, and parses args.
+// ParseOptions defines the flags of the generate module in the given flag set, and parses args.
 func ParseOptions(set *flag.FlagSet, args []string) (o Options, err error) {
 	set.Func("prompt", "text to continue (repeatable); runs before the lines of the prompts input",
 		func(s string) error {

@@ -13,7 +13,7 @@ type ropeConfig struct {
 	unrotated       int       // elements at the end of each head that RoPE leaves unchanged
 	originalContext int       // context length in pretraining
 	scale           float64   // linear scaling factor, which divides the frequencies
-	yarn            bool      // YaRN applies scale only to the low frequencies
+	yarn            bool      // YaRN applies the scale field only to the low frequencies
 	factors         []float32 // per-frequency divisors of Llama 3 and LongRoPE
 	attnFactor      float64   // multiplies the rotated elements of queries and keys
 }
@@ -71,8 +71,8 @@ func RoPEFactors(f *gguf.File, c Config) ([]float32, error) {
 func (r ropeConfig) frequencies(headDim int, base float64) []float32 {
 	freqs := make([]float32, (headDim-r.unrotated)/2)
 	pairs := float64(len(freqs))
-	// YaRN leaves pairs unscaled that complete 32 or more rotations in the original context, fully scales those that
-	// complete at most one, and interpolates in between.
+	// YaRN does not scale a pair of elements that completes 32 or more rotations within the original context. It
+	// fully scales a pair that completes at most one rotation, and interpolates in between.
 	pairWith := func(rotations float64) float64 {
 		return pairs * math.Log(float64(r.originalContext)/(2*math.Pi*rotations)) / math.Log(base)
 	}

@@ -32,7 +32,8 @@ type linear struct {
 	loraScale    float64
 }
 
-// slice returns the projection onto n outputs, starting at first. It splits fused QKV and gate-up weights.
+// slice returns the part of the projection that computes outputs [first, first+n). It is used to split fused QKV and
+// gate-up weights.
 func (l linear) slice(first, n int) linear {
 	l.weight = l.weight.Slice(first, n)
 	if l.bias.Exists() {

@@ -137,8 +137,8 @@ func (m Model) tensors() (parts []gguf.Part) {
 	return parts
 }
 
-// randomVector returns values near 1. It varies the output norm and value biases, which would otherwise make the
-// model repeat one token.
+// randomVector returns values near 1, with two exceptions: the output norm gets random signs, and value biases are
+// scaled down. Otherwise the model would repeat one token.
 func randomVector(name string, n int) []float32 {
 	r, v := rand.New(sourceOf(name)), make([]float32, n)
 	for i := range v {
@@ -158,8 +158,8 @@ func sourceOf(name string) *rand.ChaCha8 {
 	return rand.NewChaCha8(seed)
 }
 
-// blockScales gives, for each quantized type, the offset of a block's scale, the standard deviation of random weights
-// at scale 1, and the block minimum that centres them on zero.
+// blockScales gives three values for each quantized type: the offset of a block's scale, the standard deviation of
+// random weights at scale 1, and the block minimum that centres those weights on zero.
 var blockScales = map[gguf.Type]struct {
 	at              int
 	stddev, minimum float32

@@ -9,7 +9,8 @@ import "github.com/fxamacker/cbor/v2"
 // Signature marks a module that implements this protocol. It must change when the protocol does.
 const Signature = "chat, protocol 1 of meshctl serve"
 
-// MaxBytes limits the requests in a Call and the events in a Reply, so that either fits a service message.
+// MaxBytes limits the total size of the requests in a Call and of the events in a Reply, so that a Call or a Reply
+// fits in one service message.
 const MaxBytes = 248 << 10
 
 // A Call starts and cancels sequences, and runs the engine for some steps.

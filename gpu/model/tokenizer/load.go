@@ -160,7 +160,7 @@ func (t *Tokenizer) indexSpecialTokens(f *gguf.File) {
 	}
 	name, _ := f.Values["general.name"].(string)
 	name = strings.ToLower(name)
-	// Only the model name tells that special tokens strip the whitespace after them.
+	// Phi-3's special tokens strip the whitespace after them, and only the model name in the file reveals this.
 	t.stripAfterSpecial = strings.Contains(name, "phi-3") || strings.Contains(name, "phi3")
 }
 

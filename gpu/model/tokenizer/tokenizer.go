@@ -35,13 +35,14 @@ type Tokenizer struct {
 	bosText           string        // text of the BOS token, even if it is not added
 	stripAfterSpecial bool          // whether whitespace after a special token is dropped
 
-	scores         []float32        // SentencePiece merge priority of each token
-	ranks          map[string]int32 // byte-level BPE merge ranks; nil for SentencePiece
-	byteDecoder    map[rune]byte    // inverse of the byte-level encoding
-	words          *regexp.Regexp   // pre-tokenizer; merges never cross its word boundaries
-	ignoreMerges   bool             // whether a word in the vocabulary is used without applying merges
-	splitsDigits   bool             // whether a run of whitespace stays whole before a digit, instead of at a line end
-	addSpacePrefix bool             // whether a space is prepended when encoding and removed when decoding
+	scores       []float32        // SentencePiece merge priority of each token
+	ranks        map[string]int32 // byte-level BPE merge ranks; nil for SentencePiece
+	byteDecoder  map[rune]byte    // inverse of the byte-level encoding
+	words        *regexp.Regexp   // pre-tokenizer; merges never cross its word boundaries
+	ignoreMerges bool             // whether a word in the vocabulary is used without applying merges
+	// splitsDigits keeps a run of whitespace as one word when a digit follows it, instead of when it ends in a newline.
+	splitsDigits   bool
+	addSpacePrefix bool // whether a space is prepended when encoding and removed when decoding
 }
 
 // Ends reports whether token ends generation.
@@ -165,7 +166,7 @@ func (t *Tokenizer) lookupMerge(a, b int32) (id int32, score float32, ok bool) {
 	return id, t.scores[id], true
 }
 
-// Decode returns the text of token, given the token before it. It omits control characters.
+// Decode returns the text of a token, given the token that precedes it. The text omits control characters.
 func (t *Tokenizer) Decode(before, token int32) string {
 	if token < 0 || int(token) >= len(t.pieces) {
 		return ""

@@ -40,9 +40,9 @@ static inline size_t mesh_restore(void *data, size_t size) { return mesh_job_v1_
 // no preemption is pending.
 static inline int64_t mesh_preempt_notice(void) { return (int64_t)mesh_job_v1_preempt_notice(); }
 
-// mesh_next_request waits for a service request, copies it to data and returns its length. A request
-// longer than size is not copied, and the next call returns it again. The result is -1 if the run
-// cannot receive requests.
+// mesh_next_request waits for a service request, copies it to data and returns its length. A request longer than size
+// bytes is not copied, and the next call returns the same request again. The result is -1 if the run cannot receive
+// requests.
 static inline int32_t mesh_next_request(void *data, size_t size) { return (int32_t)mesh_job_v1_next_request(data, size); }
 
 // mesh_respond answers the most recent request.
@@ -183,12 +183,12 @@ static inline mesh_command mesh_rope(mesh_operand dst, mesh_operand a, mesh_oper
   return (mesh_command){.op = MESH_ROPE, .dst = dst, .a = a, .b = freqs, .m = tokens, .n = heads, .k = dim, .params = {position}};
 }
 
-// Writes keys[m,n] and values[m,n] into the KV caches[size,n], starting at row `at`.
+// Writes key[m,n] and value[m,n] into the KV caches keys[size,n] and values[size,n], starting at row `at`.
 static inline mesh_command mesh_kv_append(mesh_operand keys, mesh_operand values, mesh_operand key, mesh_operand value, uint32_t m, uint32_t n, uint32_t size, uint32_t at) {
   return (mesh_command){.op = MESH_KV_APPEND, .dst = keys, .a = key, .b = value, .c = values, .m = m, .n = n, .k = size, .params = {at}};
 }
 
-// dst[tokens,heads,dim] = attention of the queries a over the KV caches, which have kv heads
+// dst[tokens,heads,dim] = attention of the queries a over the KV caches. The kv parameter is the number of KV heads.
 static inline mesh_command mesh_attention(mesh_operand dst, mesh_operand a, mesh_operand keys, mesh_operand values, uint32_t tokens, uint32_t heads, uint32_t dim, uint32_t kv, uint32_t position, uint32_t rows) {
   return (mesh_command){.op = MESH_ATTENTION, .dst = dst, .a = a, .b = keys, .c = values, .m = tokens, .n = heads, .k = dim, .l = kv, .params = {position, rows}};
 }

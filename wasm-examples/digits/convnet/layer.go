@@ -19,8 +19,8 @@ type layer struct {
 	output, grad        kernel.Operand // output, and the gradient of the loss with respect to it
 }
 
-// newLayer allocates a layer for one batch and returns the gather indices for im2col. Input row batch·inPixels must
-// be zero, because it serves as the padding.
+// newLayer allocates a layer for one batch and returns the gather indices for im2col. The input must have an all-zero
+// row at index batch·inPixels, because the indices use that row as padding.
 func newLayer(
 	set *weights.Set, name string, height, width, channels, out, side int, alloc func(words int) kernel.Operand,
 ) (l layer, windows []byte) {
@@ -75,7 +75,8 @@ func (l *layer) backward(m uint32) []kernel.Command {
 	}
 }
 
-// backwardInput computes the gradient of the input. It must follow backward, because it overwrites the im2col matrix.
+// backwardInput computes the gradient of the input. It must run after the backward method, because it overwrites the
+// im2col matrix.
 func (l *layer) backwardInput(to kernel.Operand, m uint32) []kernel.Command {
 	return []kernel.Command{
 		{

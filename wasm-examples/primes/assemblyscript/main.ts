@@ -5,7 +5,7 @@ import { print } from "../../../sandbox/guest/assemblyscript/wasi";
 
 const part = 100000, below = 1000000;
 
-const small = new Array<i32>(); // primes whose squares were reached
+const small = new Array<i32>(); // primes below 2^16, for trial division
 let next = 2, primes = 0;
 
 function isPrime(n: i32): bool {

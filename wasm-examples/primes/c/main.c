@@ -6,7 +6,7 @@
 
 enum { part = 100000, below = 1000000 };
 
-static int small[1 << 16], smalls; // primes whose squares were reached
+static int small[1 << 16], smalls; // primes below 2^16, for trial division
 static int next = 2, primes;
 
 static bool is_prime(int n) {
@@ -19,6 +19,6 @@ static bool is_prime(int n) {
 __attribute__((export_name("step"))) bool step(void) {
   for (int end = next + part < below ? next + part : below; next < end; next++) primes += is_prime(next);
   printf("below %d there are %d\n", next, primes);
-  fflush(stdout); // a library is not told when it ends
+  fflush(stdout); // a WASI reactor never calls exit, which would flush stdout
   return next < below;
 }

@@ -87,7 +87,7 @@ func (s *searcher) prepare(q question) error {
 	return s.dev.Write(s.question, 0, row)
 }
 
-// compare scores n passage vectors, starting with passage at.
+// compare scores n passage vectors, starting at the given passage index.
 func (s *searcher) compare(rows []byte, at, n int) error {
 	if err := s.dev.Write(s.rows, 0, rows); err != nil {
 		return err

@@ -5,7 +5,8 @@ type feature uint32
 
 const features = 1 << 20
 
-// words calls each for every lower-cased, stemmed word in text. An identifier yields its parts as well as the whole.
+// words calls the callback for every lower-cased, stemmed word in text. An identifier yields its parts as well as the
+// whole.
 func words(text []byte, each func(feature)) {
 	for i := 0; i < len(text); {
 		if !letter(text[i]) {

@@ -96,7 +96,8 @@ func normal(r *rand.Rand, n int) []float32 {
 	return v
 }
 
-// label generates points and labels each with the class that scores highest under rule plus noise.
+// label generates points and labels each point with the class that has the highest score. The scores come from the
+// given linear rule, plus noise.
 func label(r *rand.Rand, rule []float32) (x []float32, class []int) {
 	x = normal(r, points*features)
 	for i := range points {

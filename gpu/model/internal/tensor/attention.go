@@ -40,8 +40,8 @@ func (r *Recorder) Attention(dst, q, keys, values Tensor, pos int, o AttentionOp
 	r.attention(kernel.Attention, dst, q, keys, values, pos, o)
 }
 
-// PagedAttention is Attention over a paged KV cache. Each row of pages is one page, with its keys before its values,
-// and pageTable lists the pages of the sequence in order.
+// PagedAttention is like Attention, but over a paged KV cache. Each row of the pages tensor is one page, with its
+// keys before its values. The pageTable tensor lists the pages of the sequence in order.
 func (r *Recorder) PagedAttention(dst, q, pages, pageTable Tensor, pos int, o AttentionOptions) {
 	r.attention(kernel.AttentionPaged, dst, q, pages, pageTable, pos, o).Params[5] = uint32(pages.Rows)
 }

@@ -73,7 +73,8 @@ func (r *Recorder) ScatterAdd(table, src, indices Tensor) {
 	c.M, c.K = uint32(src.Rows), uint32(table.Rows)
 }
 
-// TopK writes the largest values of each row of x to values, and their columns to indices. The width of values is k.
+// TopK writes the k largest elements of each row of x to the values tensor, and their columns to the indices tensor.
+// The width of the values tensor determines k.
 func (r *Recorder) TopK(values, indices, x Tensor) {
 	c := r.record(kernel.TopK, values, x, Tensor{})
 	c.N, c.K, c.C = uint32(x.Cols), uint32(values.Cols), indices.Operand
@@ -114,7 +115,8 @@ func (r *Recorder) MatMul(dst, x, w Tensor, o MatMulOptions) {
 	}
 }
 
-// Sampling holds the parameters of one random draw, which depends only on them and on the logits.
+// Sampling holds the parameters for sampling one token. The result depends only on these parameters and on the
+// logits.
 type Sampling struct {
 	Seed              uint64
 	Position          int // selects the random number within the stream of Seed

@@ -48,8 +48,8 @@ func Read(r io.Reader) ([]Example, error) {
 	return all, nil
 }
 
-// Sequence tokenizes the example and truncates it to length tokens. The loss covers only the completion and the EOS
-// token.
+// Sequence tokenizes the example and truncates it to the given length in tokens. The loss covers only the completion
+// and the EOS token.
 func (l Example) Sequence(t *tokenizer.Tokenizer, length int) transformer.Sequence {
 	tokens, given := t.Encode(l.Prompt+l.Completion), t.Encode(l.Prompt)
 	same := 0

@@ -126,7 +126,8 @@ func (c *Trainer) Step() error {
 	return nil
 }
 
-// sequence returns the training sequence at offset from. At least Length+1 bytes must follow that offset.
+// sequence returns the training sequence that starts at the given offset in text. At least Length+1 bytes must follow
+// that offset.
 func (c *Trainer) sequence(text []byte, from int) transformer.Sequence {
 	s := transformer.Sequence{Tokens: make([]int32, c.Length), Next: make([]int32, c.Length)}
 	for i := range c.Length {
@@ -161,7 +162,7 @@ func (c *Trainer) WriteCheckpoint(w io.Writer) error { return c.write(w, true) }
 
 func (c *Trainer) write(w io.Writer, checkpoint bool) error {
 	values := c.net.Values()
-	// The BOS token is a newline, since the model has seen text start after one.
+	// The BOS token is a newline, because in the training data text starts after a newline.
 	for name, v := range map[string]any{"model": "gpt2", "pre": "qwen2", "tokens": tokenizer.Bytes(),
 		"merges":       []string{},
 		"bos_token_id": int64('\n'), "add_bos_token": true} {

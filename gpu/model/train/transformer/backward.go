@@ -5,8 +5,8 @@ import (
 	"idlemesh/gpu/model/train/weights"
 )
 
-// backward backpropagates through sequence i, of t tokens, directly after forward, and accumulates the parameter
-// gradients. The loss of each token is weighted by lossScale.
+// backward backpropagates through sequence i, which has t tokens, and accumulates the parameter gradients. It must be
+// called directly after the forward method. The loss of each token is weighted by lossScale.
 func (n *Network) backward(i, t int, lossScale float64) {
 	m, b := uint32(t), &n.grad
 	n.record(kernel.Command{
@@ -87,8 +87,8 @@ func (n *Network) rmsNormBackward(src kernel.Operand, w weights.Weight, m uint32
 	}
 }
 
-// linearBackward computes the gradient of x from that of x·wᵀ, into dst or added to it, and accumulates the gradient
-// of w.
+// linearBackward takes grad, the gradient of x·wᵀ, and computes the gradient of x. It writes that gradient to dst, or
+// adds it to dst if the accumulate flag is set. It also accumulates the gradient of w.
 func (n *Network) linearBackward(dst, grad, x kernel.Operand, w *matrix, m uint32, accumulate bool) {
 	c := kernel.Command{Op: kernel.Gemm, M: m, N: w.in, K: w.out, Dst: dst, A: grad, B: w.Value}
 	if accumulate {

@@ -7,7 +7,7 @@ import (
 	"idlemesh/gpu/model/train/weights"
 )
 
-// A DataParallelGroup trains one network on several devices. The zero value is a group of one.
+// A DataParallelGroup trains one network on several devices. The zero value is a group with a single device.
 type DataParallelGroup struct {
 	Rank, Size int
 	// Sum is an in-place all-reduce of little-endian float32 values, which adds in rank order.
@@ -51,7 +51,8 @@ func (t *DataParallelGroup) Learn(n *Network, batch []Sequence, r weights.AdamW)
 	return n.optimizerStep(batch, count, r)
 }
 
-// allReduce sums count values at o over the devices of the group.
+// allReduce sums a range of values element-wise across the devices of the group. The range starts at operand o and
+// has count elements.
 func (t *DataParallelGroup) allReduce(n *Network, o kernel.Operand, count uint32) error {
 	if err := n.submit(); err != nil || t.Size < 2 {
 		return err

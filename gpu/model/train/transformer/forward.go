@@ -7,7 +7,8 @@ import (
 
 func (n *Network) record(c kernel.Command) { n.cmds = append(n.cmds, c) }
 
-// tokens returns the input tokens of sequence i of the batch. Its targets follow them.
+// tokens returns the input tokens of sequence i of the batch. The sequence's targets follow the tokens in the same
+// buffer.
 func (n *Network) tokens(i int) kernel.Operand {
 	return kernel.Operand{Buffer: n.ids, Type: kernel.I32, Offset: uint64(8 * i * n.length)}
 }

@@ -53,7 +53,7 @@ type activations struct {
 // gradients holds the gradients of activations during the backward pass.
 type gradients struct{ x, normed, norm, qkv, attended, product, gates, rawQ, rawK, lowRank kernel.Operand }
 
-// A matrix is a linear projection with out rows of in weights.
+// A matrix is a linear projection whose weight has the shape out × in.
 type matrix struct {
 	weights.Weight
 	out, in uint32
@@ -63,8 +63,8 @@ type matrix struct {
 	lowRank      kernel.Operand
 }
 
-// New returns a network with random weights and tied embeddings, for batches of up to batch sequences of length
-// tokens.
+// New returns a network with random weights and tied embeddings. The batch parameter is the maximum number of
+// sequences in a batch, and length is the maximum number of tokens in a sequence.
 func New(dev kernel.Device, c llm.Config, length, batch int, seed uint64) (*Network, error) {
 	c.Shared = true
 	set, err := weights.New(dev, tensorsOf(c))
@@ -100,7 +100,7 @@ func tensorsOf(c llm.Config) []weights.Tensor {
 	return all
 }
 
-// build allocates the activations and gradients, and binds the weights that find returns.
+// build allocates the activations and gradients, and binds the weights that the find callback returns.
 func (n *Network) build(find func(name string) weights.Weight) error {
 	var failed error
 	alloc := func(words int) kernel.Operand {

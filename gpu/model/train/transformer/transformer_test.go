@@ -65,7 +65,8 @@ func TestLoRAGradients(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			// At their initial zeros, half of the weights would have no gradient.
+			// Randomize the adapter, because each B matrix starts at zero, which would give each A matrix a zero
+			// gradient.
 			if err := n.params.Init(3, 0.5, 0.1); err != nil {
 				t.Fatal(err)
 			}

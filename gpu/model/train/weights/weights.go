@@ -12,7 +12,7 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// A Tensor is a parameter with Out rows of In elements.
+// A Tensor is a parameter matrix with the shape Out × In.
 type Tensor struct {
 	Name    string
 	In, Out int
@@ -32,7 +32,7 @@ type Set struct {
 	Tensors []Tensor
 
 	dev                                 kernel.Device
-	decay, size                         uint64 // elements with weight decay, and in total
+	decay, size                         uint64 // number of elements with weight decay, and total number of elements
 	values, grads, moments, squaredNorm kernel.Buffer
 }
 
@@ -77,8 +77,8 @@ func (s *Set) Find(name string) Weight {
 	panic("no weight " + name)
 }
 
-// Init draws the weight-decayed parameters from a normal distribution with standard deviation gain/sqrt(In), and sets
-// the others to plain.
+// Init draws the weight-decayed parameters from a normal distribution with standard deviation gain/sqrt(In). It sets
+// all other parameters to the value of the plain argument.
 func (s *Set) Init(seed uint64, gain, plain float64) error {
 	r := rand.New(rand.NewPCG(seed, 0))
 	for _, t := range s.Tensors {
