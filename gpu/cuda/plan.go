@@ -279,19 +279,19 @@ func (p *plan) sample() {
 	p.withSortKeys(p.c.K > 0 || topP > 0 && topP < 1, func(rows uint64, q [5]uint32) { p.run("sample", rows, q[:]...) })
 }
 
-// approxEqual is log2 of the number of keys that one work-group sorts in local memory.
-const approxEqual = 9
+// logLocalSort is log2 of the number of keys that one work-group sorts in local memory.
+const logLocalSort = 9
 
 // withSortKeys splits the rows into batches that fit in scratch memory. For each batch it appends launches that build
 // the sort keys and, if the sorted flag is set, sort them. It then calls the use callback with the batch's row count
 // and kernel arguments.
 func (p *plan) withSortKeys(sorted bool, use func(rows uint64, q [5]uint32)) {
-	logLen := uint32(max(approxEqual, bits.Len32(p.c.N-1)))
+	logLen := uint32(max(logLocalSort, bits.Len32(p.c.N-1)))
 	m, batch := uint64(p.c.M), batchSize(uint64(p.c.M), uint64(8)<<logLen)
 	p.needScratch(batch * 8 << logLen)
 	for from := uint64(0); from < m; from += batch {
 		rows := min(batch, m-from)
-		q := [5]uint32{uint32(from), uint32(rows), logLen, 1, approxEqual}
+		q := [5]uint32{uint32(from), uint32(rows), logLen, 1, logLocalSort}
 		p.threads("ranks", rows<<logLen, q[:]...)
 		if sorted {
 			p.sort(rows, q)
@@ -302,11 +302,11 @@ func (p *plan) withSortKeys(sorted bool, use func(rows uint64, q [5]uint32)) {
 
 func (p *plan) sort(rows uint64, q [5]uint32) {
 	logLen := q[2]
-	groups := rows << (logLen - approxEqual)
+	groups := rows << (logLen - logLocalSort)
 	p.run("sort_near", groups, q[:]...)
-	for run := uint32(approxEqual + 1); run <= logLen; run++ {
+	for run := uint32(logLocalSort + 1); run <= logLen; run++ {
 		q[3] = run
-		for q[4] = run - 1; q[4] >= approxEqual; q[4]-- {
+		for q[4] = run - 1; q[4] >= logLocalSort; q[4]-- {
 			p.threads("sort_far", rows<<(logLen-1), q[:]...)
 		}
 		q[4] = run

@@ -27,7 +27,7 @@ func fromMetadata(values map[string]any) (*tokenizer.Tokenizer, error) {
 }
 
 // byteLevelBPE returns the metadata of a tokenizer with all bytes, the given merges and two special tokens.
-func mergeQueue(pre string, merges ...string) map[string]any {
+func byteLevelBPE(pre string, merges ...string) map[string]any {
 	pieces := tokenizer.Bytes()
 	for _, m := range merges {
 		pieces = append(pieces, strings.Replace(m, " ", "", 1))
@@ -77,7 +77,7 @@ func TestByteLevelBPE(t *testing.T) {
 		"punctuation takes a space too": {"qwen2", "he !", "he| |!"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			tok, err := fromMetadata(mergeQueue(tc.pre, merges...))
+			tok, err := fromMetadata(byteLevelBPE(tc.pre, merges...))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -142,12 +142,12 @@ func TestRejectsInvalidMetadata(t *testing.T) {
 		value any
 		want  string
 	}{
-		"another kind":        {sentencePiece(), "model", "bert", `"bert"`},
-		"fewer scores":        {sentencePiece(), "scores", []float64{1}, "1 scores"},
-		"no scores":           {sentencePiece(), "scores", int64(1), "scores"},
-		"a beginning outside": {sentencePiece(), "bos_token_id", int64(11), "token 11 is outside the vocabulary of 10"},
-		"another way to cut":  {mergeQueue("gpt-2"), "model", "gpt2", `"gpt-2"`},
-		"no merges":           {mergeQueue("qwen2"), "merges", int64(1), "merges"},
+		"another kind":          {sentencePiece(), "model", "bert", `"bert"`},
+		"fewer scores":          {sentencePiece(), "scores", []float64{1}, "1 scores"},
+		"no scores":             {sentencePiece(), "scores", int64(1), "scores"},
+		"BOS token too large":   {sentencePiece(), "bos_token_id", int64(11), "token 11 is outside the vocabulary of 10"},
+		"unknown pre-tokenizer": {byteLevelBPE("gpt-2"), "model", "gpt2", `"gpt-2"`},
+		"no merges":             {byteLevelBPE("qwen2"), "merges", int64(1), "merges"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			values := maps.Clone(tc.from)
@@ -162,7 +162,7 @@ func TestRejectsInvalidMetadata(t *testing.T) {
 
 // FuzzEncode checks that text survives a round trip when every byte has a token.
 func FuzzEncode(f *testing.F) {
-	tok, err := fromMetadata(mergeQueue("llama-bpe", "h e", "Ġ Ġ", "Ċ Ċ", "Ã ¼"))
+	tok, err := fromMetadata(byteLevelBPE("llama-bpe", "h e", "Ġ Ġ", "Ċ Ċ", "Ã ¼"))
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -186,8 +186,8 @@ func FuzzEncode(f *testing.F) {
 }
 
 // FuzzOf loads an untrusted tokenizer.
-func FuzzOf(f *testing.F) {
-	for _, values := range []map[string]any{sentencePiece(), mergeQueue("qwen2", "h e")} {
+func FuzzFromGGUF(f *testing.F) {
+	for _, values := range []map[string]any{sentencePiece(), byteLevelBPE("qwen2", "h e")} {
 		var b bytes.Buffer
 		if err := gguf.Write(&b, values, nil); err != nil {
 			f.Fatal(err)
