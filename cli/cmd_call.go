@@ -66,7 +66,8 @@ func (t commands) requestData(text string) ([]byte, error) {
 	}
 	b, err := io.ReadAll(io.LimitReader(from, sandbox.MaxRequest+1))
 	if err == nil && len(b) > sandbox.MaxRequest {
-		err = term.Usage("", "call: %s: at most %d KiB can be sent", fmt.Sprintf("%.40q", text), sandbox.MaxRequest>>10)
+		err = term.Usage("", "call: %s: the request exceeds the limit of %d KiB",
+			fmt.Sprintf("%.40q", text), sandbox.MaxRequest>>10)
 	}
 	return b, err
 }

@@ -140,7 +140,7 @@ func witnessesOf(c *cli.Context, keepers []record.Member) (all []record.Member, 
 		var m record.Member
 		if m.Key.UnmarshalText([]byte(s)) != nil {
 			return nil, term.Usage("meshctl key new --node -o wide",
-				"mesh init: --witness: %q is not a 52-character public key", s)
+				"mesh init: --witness: %q is not a valid public key (52 characters)", s)
 		}
 		for _, x := range append(keepers[:len(keepers):len(keepers)], all...) {
 			if x.Key == m.Key {

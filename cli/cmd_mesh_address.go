@@ -16,7 +16,7 @@ import (
 
 func (t commands) addressCommand() *cli.Command {
 	return &cli.Command{
-		Name: "address", Usage: "Show the addresses of gateways and keepers, or set this node's",
+		Name: "address", Usage: "Show the addresses of gateways and keepers, or set this node's address",
 		ArgsUsage:   "[HOST[:PORT]…]",
 		Description: "meshctl mesh address\nmeshctl mesh address gpu.example.org 2001:db8::7",
 		Action:      term.WithOperands(0, address.Max, t.meshAddress),

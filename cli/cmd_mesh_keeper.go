@@ -47,7 +47,7 @@ func keepersOf(c *cli.Context, me record.Member) ([]record.Member, error) {
 		all = append(all, m)
 	}
 	if n := c.Uint("quorum"); c.IsSet("quorum") && (n > uint(len(all)) || n < uint(len(all))/2+1) {
-		return nil, term.Usage("", "mesh init: --quorum: %d of %d keepers: must be a majority", n, len(all))
+		return nil, term.Usage("", "mesh init: --quorum: %d of %d keepers is not a valid majority", n, len(all))
 	}
 	if len(all) == 1 || len(all)%2 == 1 && len(all) <= maxKeepers {
 		return all, nil

@@ -96,7 +96,8 @@ func setParams(p *record.Params, args []string) error {
 		key, value, _ := strings.Cut(a, "=")
 		if strings.HasPrefix(key, "reference_") || strings.HasPrefix(key, "guest_") {
 			return term.Usage("",
-				"mesh parameters: %s cannot be changed, because nodes meter work by the value in the mesh file", key)
+				"mesh parameters: %s cannot be changed, because nodes read this value from the mesh file to meter work",
+				key)
 		}
 		one, err := json.Marshal(map[string]json.RawMessage{key: json.RawMessage(value)})
 		if err == nil {

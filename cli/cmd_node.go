@@ -49,7 +49,7 @@ func (t commands) nodeCommand() *cli.Command {
 				},
 				&cli.StringSliceFlag{
 					Name:  "listen-tcp",
-					Usage: "Also accept TCP on `HOST:PORT`; peers whose firewall allows only web traffic try port 443 (repeatable)",
+					Usage: "Also accept TCP on `HOST:PORT`; use port 443 for peers whose firewall allows only web traffic (repeatable)",
 				},
 				&cli.StringFlag{Name: "policy", Usage: "Read the provider policy from `FILE`"},
 				&cli.StringFlag{
@@ -59,8 +59,8 @@ func (t commands) nodeCommand() *cli.Command {
 				},
 				&cli.StringFlag{
 					Name: "owner",
-					Usage: "Simulate the owner's own use of a simulated device: " +
-						"`WORKS/EVERY`, such as 20s/2m for 20 seconds every 2 minutes",
+					Usage: "Simulate the owner using the device on the schedule `BUSY/PERIOD`; " +
+						"for example, 20s/2m is 20 seconds every 2 minutes",
 				},
 				&cli.StringFlag{Name: "floor", Usage: "Minimum price in `CREDITS` per hour of this device"},
 				&cli.StringFlag{Name: "region", Usage: "`REGION` to advertise, such as eu-de"},

@@ -60,7 +60,7 @@ func (s supervisor) run(ctx context.Context) error {
 
 func checkDrain(c *cli.Context) error {
 	if d := c.Duration("drain"); d < 0 || d > 24*time.Hour {
-		return term.Usage("", "%s--drain: %v: must be between 0s and 24h", term.Prefix(term.CommandName(c)), d)
+		return term.Usage("", "%s--drain: %v is not between 0s and 24h", term.Prefix(term.CommandName(c)), d)
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ func (t commands) submitCommand() *cli.Command {
 		&cli.BoolFlag{Name: "detach", Usage: "Print the job ID and return without waiting"},
 		&cli.BoolFlag{
 			Name:  "service",
-			Usage: "Run the module as a service for 'meshctl call' until it is cancelled or times out; implies --detach",
+			Usage: "Run the module as a service that answers 'meshctl call', until the job is cancelled or times out; implies --detach",
 		},
 		&cli.BoolFlag{
 			Name:  "dry-run",

@@ -26,7 +26,7 @@ const storeDir = "store"
 // fails without changing them.
 func Open(dir string, m record.Signed[record.Mesh], key crypto.Signer, c Config) (*Ledger, error) {
 	if key == nil {
-		return nil, errors.New("open ledger: a keeper needs its key")
+		return nil, errors.New("open ledger: the keeper's key is required")
 	}
 	return open(dir, m, key, c.withDefaults())
 }

@@ -63,7 +63,7 @@ func run(args []string) error {
 		return err
 	}
 	if _, err := os.Stat("../meshctl"); err != nil || os.Chdir("../..") != nil {
-		return errors.New("wrong directory; in the repository root, run go run -C cli/dist . host")
+		return errors.New("wrong directory; run 'go run -C cli/dist . host' from the repository root")
 	}
 	r, err := describe()
 	if err != nil {

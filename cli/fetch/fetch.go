@@ -23,7 +23,7 @@ import (
 // Errors returned by Get.
 var (
 	ErrSum      = errors.New("the download does not match its SHA-256 checksum")
-	ErrSize     = errors.New("too large for a module")
+	ErrSize     = errors.New("the file exceeds the size limit for a module")
 	ErrNotFound = errors.New("file not found on the server")
 )
 

@@ -41,7 +41,8 @@ func buildDirectory(ctx context.Context, t term.Terminal, dir string) ([]byte, e
 		}
 		if name := filepath.Base(dir); bundled.Has(name) {
 			return nil, term.Usage("run the command from another directory",
-				"submit: directory %s has no Go files, and takes precedence over the bundled module %q", dir, name)
+				"submit: directory %s has no Go files; it was chosen because a local directory takes precedence over "+
+					"the bundled module %q", dir, name)
 		}
 	}
 	if _, err := exec.LookPath("go"); err != nil {

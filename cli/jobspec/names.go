@@ -70,7 +70,7 @@ func JobPrefix(s string) (string, error) {
 	p := strings.TrimPrefix(s, "j-")
 	if p == "" || len(p) > 52 || strings.Trim(p, "abcdefghijklmnopqrstuvwxyz234567") != "" {
 		return "", term.Usage("meshctl job list",
-			"invalid job ID %q: expected j- and 8 characters, or a prefix of that", s)
+			"invalid job ID %q: expected \"j-\" followed by 8 characters, or a prefix of such an ID", s)
 	}
 	return p, nil
 }

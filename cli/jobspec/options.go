@@ -90,7 +90,7 @@ var Known = [...]option{
 	},
 	{
 		Name:  "tier",
-		Usage: "Priority `TIER`: bronze, silver or gold; a higher tier can preempt a lower one (default: bronze)",
+		Usage: "Service `TIER`: bronze, silver or gold; a higher tier can preempt a lower one (default: bronze)",
 		set:   setTier,
 	},
 	{
@@ -132,15 +132,17 @@ var Known = [...]option{
 		set:   setOverflow,
 	},
 	{
-		Name: "delegate", Usage: "Let the gateway `NODE` take over the job if its gateway fails (repeatable)",
-		set: setDelegate, Many: true,
+		Name:  "delegate",
+		Usage: "Let the standby gateway `NODE` take over the job if the original gateway fails (repeatable)",
+		set:   setDelegate, Many: true,
 	},
 	{
 		Name: "memory", Usage: "Memory limit `SIZE` per task (default: 1GiB)",
 		set: sizeSetter(func(d *Options) *uint64 { return &d.Limits.Memory }),
 	},
 	{
-		Name: "fuel", Usage: "Stop a task after `N` units of fuel, each about 1 ns of module code, not counting kernels (default: no limit)",
+		Name: "fuel", Usage: "Stop a task after it uses `N` units of fuel; one unit is about 1 ns of module code, " +
+			"and time in kernels is not counted (default: no limit)",
 		set: setFuel,
 	},
 	{Name: "timeout", Usage: "Stop a task that runs longer than `TIME` (default: 1h)", set: setTimeout},
@@ -155,8 +157,8 @@ var Known = [...]option{
 	},
 	{
 		Name: "audit",
-		Usage: "`WHO` may read the job's data to replay it: self (you and your gateway), any (also the keepers, " +
-			"who can reverse false payouts), a list of keeper IDs, or none", set: setAudit,
+		Usage: "Set `WHO` may read and replay the job: self (you and your gateway), any (also the keepers, " +
+			"who can reverse fraudulent payouts), a list of keeper IDs, or none", set: setAudit,
 	},
 	{Name: "retention", Usage: "`TIME` to keep outputs and logs after the job ends (default: 168h)", set: setRetention},
 }
@@ -205,7 +207,7 @@ func Read(settings []Setting) (*Options, error) {
 	}
 	if d.Pool && d.Overflow != 0 {
 		return nil, term.Usage("meshctl submit --help",
-			"--overflow cannot be used with --pool, which gets all its nodes by auction")
+			"--overflow cannot be used with --pool, because a pool's nodes are always chosen by auction")
 	}
 	return d, nil
 }
@@ -389,7 +391,7 @@ func setOverflow(d *Options, s Setting) (err error) {
 func setFuel(d *Options, s Setting) error {
 	n, err := strconv.ParseUint(s.Text, 10, 63)
 	if err != nil || n == 0 {
-		return fmt.Errorf("%q: expected a positive integer, such as 60000000000 for about a minute", s.Text)
+		return fmt.Errorf("%q: expected a positive integer, such as 60000000000 (about one minute of run time)", s.Text)
 	}
 	d.Limits.Fuel = n
 	return nil

@@ -80,7 +80,7 @@ func (d *Options) ResolveNode(ctx context.Context, cl *client.Client) error {
 		}
 	case d.node == "":
 		return term.Usage("meshctl node status",
-			"submit: --secret: %d nodes could run the job, but secrets are encrypted for one; choose it with --node",
+			"submit: --secret: %d nodes could run the job, but secrets are encrypted for a single node; choose one with --node",
 			len(nodes))
 	}
 	return term.Usage("meshctl node status", "submit: --node: %q is ambiguous and matches %d nodes", d.node, len(nodes))

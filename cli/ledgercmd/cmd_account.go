@@ -116,7 +116,7 @@ func (t Commands) moneyCommands() []*cli.Command {
 			ArgsUsage: "CREDITS",
 			Flags: []cli.Flag{
 				&cli.StringFlag{Name: "external",
-					Usage: "Public reference `REF` by which the mint identifies the payee (required)"},
+					Usage: "Public reference `REF` that tells the mint whom to pay (required)"},
 				earnedFlag, nodeFlag, onceFlag,
 			},
 			Description: "meshctl account withdraw 10 --external customer-17 --earned --node",
@@ -162,7 +162,7 @@ func (t Commands) moneyCommands() []*cli.Command {
 				Name:  "external",
 				Usage: "Unique reference `REF` of the reward, which prevents paying it twice (required)",
 			},
-				&cli.BoolFlag{Name: "insurance", Usage: "Pay from the insurance fund instead of the fees"}),
+				&cli.BoolFlag{Name: "insurance", Usage: "Pay from the insurance fund instead of from the mesh's fees"}),
 			Description: "meshctl account reward ACCOUNT 1 --external canary-3 --approve",
 			Action:      term.WithOperands(2, 2, t.reward),
 		},
@@ -230,7 +230,7 @@ func (t Commands) confirm(c *cli.Context, args []string) error {
 	}
 	if c.Bool("cancel") == c.IsSet("external") {
 		return term.Usage("meshctl account confirm --help",
-			"account confirm: specify either --external REF of the payment or --cancel")
+			"account confirm: specify either --external REF (the payment's reference) or --cancel")
 	}
 	body := record.Confirm{Withdrawal: name, Paid: !c.Bool("cancel"), External: c.String("external")}
 	return t.postAs(c, record.Entry{

@@ -243,12 +243,13 @@ func (t Commands) keyRevoke(c *cli.Context, args []string) (err error) {
 func (t Commands) ownCommands() []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "own", Usage: "Become a node's owner and receive its earnings; another machine's node must consent",
+			Name:  "own",
+			Usage: "Become a node's owner and receive its earnings; a node on another machine must consent first",
 			Flags: []cli.Flag{
 				&cli.StringFlag{Name: "consent", Usage: "Read the node's consent from `FILE`"},
 				&cli.StringFlag{
 					Name:  "consent-to",
-					Usage: "Write this node's consent to be owned by `ACCOUNT`, without linking it yet",
+					Usage: "Write a consent file that lets `ACCOUNT` become this node's owner",
 				},
 				&cli.StringFlag{Name: "out", Usage: "Write the consent to `FILE`"},
 			},

@@ -98,7 +98,7 @@ func (t Commands) paidLease(c *cli.Context, payout string) (lease record.Ref, er
 		p, v, err := tr.proven(ctx, "payout", at)
 		if err == nil && p.Entry.Value.Settle == nil {
 			err = wire.Refuse(wire.Invalid,
-				fmt.Sprintf("entry %d is a %s entry, but a payout is a settle entry", at, v.Kind))
+				fmt.Sprintf("entry %d is not a payout: its type is %s, not settle", at, v.Kind))
 		}
 		if err == nil {
 			lease = p.Entry.Value.Settle.Receipt.Value.Lease

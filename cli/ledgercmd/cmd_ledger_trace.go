@@ -119,7 +119,7 @@ func (tr *tracer) run(ctx context.Context, q wire.QueryRequest) error {
 	settle := pay.Entry.Value.Settle
 	if settle == nil {
 		return wire.Refuse(wire.Invalid,
-			fmt.Sprintf("entry %d is a %s entry, but a payout is a settle entry", at, view.Kind))
+			fmt.Sprintf("entry %d is not a payout: its type is %s, not settle", at, view.Kind))
 	}
 	r := settle.Receipt.Value
 	leased, v, err := tr.entry(ctx, "lease", wire.QueryRequest{Lease: r.Lease, Kind: record.TypeLease})
@@ -134,7 +134,8 @@ func (tr *tracer) run(ctx context.Context, q wire.QueryRequest) error {
 	tr.view.Job = &w
 	lease, job := leased.Entry.Value.Lease, opened.Entry.Value.Job
 	if lease == nil || job == nil {
-		return wire.Refuse(wire.Unverified, "the keeper returned proofs for entries other than the lease and the job")
+		return wire.Refuse(wire.Unverified,
+			"the keeper returned proofs for the wrong entries; expected the lease and job entries")
 	}
 	tr.check("order", opened.Index < leased.Index && leased.Index < pay.Index && opened.Time <= leased.Time &&
 		leased.Time <= pay.Time,

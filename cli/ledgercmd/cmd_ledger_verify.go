@@ -25,7 +25,7 @@ func (t Commands) verifyCommand() *cli.Command {
 		Flags: append(dirFlags(),
 			&cli.BoolFlag{
 				Name:  "full",
-				Usage: "Verify every signature, sequence number, rule, balance and hash (the default without FILE)",
+				Usage: "Replay the whole ledger and verify every entry; this is the default when no proof file is given",
 			},
 			&cli.BoolFlag{
 				Name:  "rebuild",
@@ -34,9 +34,8 @@ func (t Commands) verifyCommand() *cli.Command {
 			&cli.StringFlag{Name: "out", Usage: "Keep the result of --rebuild in `DIR`"},
 			&cli.BoolFlag{
 				Name: "consistency",
-				Usage: "Given the arguments A and B, verify that tree head B extends A; " +
-					"each is a tree head or proof file, a ledger size, " +
-					"or now (the default for B)",
+				Usage: "Verify that tree head B extends tree head A; each argument is a tree head file, " +
+					"a proof file, a ledger size, or 'now' (the default for B)",
 			},
 			&cli.UintFlag{Name: "witnesses", Usage: "Require that `N` witnesses have cosigned the tree head in FILE"}),
 		Description: "meshctl ledger verify\n" +
@@ -79,7 +78,7 @@ func (t Commands) ledgerVerify(c *cli.Context) error {
 		return t.verifyDir(c)
 	case c.Bool("rebuild"):
 		return term.Usage("",
-			"ledger verify: --rebuild requires --dir DIR, a copy of the ledger whose indexes are rebuilt and compared")
+			"ledger verify: --rebuild requires --dir DIR, the copy of the ledger to rebuild")
 	}
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
 		mesh := cl.Mesh()

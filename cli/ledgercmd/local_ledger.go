@@ -188,7 +188,7 @@ func trustedMesh(c *cli.Context) (record.Signed[record.Mesh], error) {
 	b, err := term.ReadFileLimit(path, localnode.MaxMeshFile)
 	if errors.Is(err, fs.ErrNotExist) && !c.IsSet("mesh") {
 		return none, term.Usage("meshctl mesh join ADDR#MESHID",
-			"%sno mesh file to take the keepers' keys from; join the mesh or pass --mesh FILE",
+			"%sa mesh file is required to verify the keepers' signatures; join the mesh or pass --mesh FILE",
 			term.Prefix(term.CommandName(c)))
 	}
 	if err != nil {

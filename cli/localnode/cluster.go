@@ -17,9 +17,12 @@ func ClusterFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{
 			Name:  "kubelet",
-			Usage: "Release the device when the kubelet's pod-resources `SOCKET` shows that a pod uses it",
+			Usage: "Watch the kubelet's pod-resources `SOCKET` and release the device when a pod uses it",
 		},
-		&cli.StringFlag{Name: "kube-node", Usage: "In a pod, drain while the Kubernetes node `NAME` is cordoned"},
+		&cli.StringFlag{
+			Name:  "kube-node",
+			Usage: "When running in a pod, accept no new tasks while the Kubernetes node `NAME` is cordoned",
+		},
 		&cli.StringFlag{Name: "kube-account", Value: "/var/run/secrets/kubernetes.io/serviceaccount", Hidden: true},
 	}
 }

@@ -137,8 +137,9 @@ func deviceOf(ctx context.Context, cl *client.Client, node record.NodeID, own []
 	}
 	if len(own) == 0 {
 		return record.Device{}, &term.Refusal{
-			Status: 5, Text: "node earnings: the node's device is unknown because it is offline and has sold nothing",
-			Next: "meshctl node run",
+			Status: 5,
+			Text:   "node earnings: the node's device is unknown, because the node is offline and has no past leases",
+			Next:   "meshctl node run",
 		}
 	}
 	return own[len(own)-1].Device, nil

@@ -66,7 +66,7 @@ func (t Commands) MarketCommand() *cli.Command {
 				Name: "offers", Usage: "List the providers that offer compute, cheapest per unit of work first",
 				Flags: jobFlags(offerFilters, &cli.StringFlag{
 					Name:  "warm",
-					Usage: "Require a node that used the inputs of `JOB` in the last 24 hours and may still cache them",
+					Usage: "List only nodes that may have the inputs of `JOB` cached, because they used them in the last 24 hours",
 				}),
 				Description: "meshctl market offers\nmeshctl market offers --gpu 4090 --min-vram 16GiB --max-price 0.30",
 				Action:      term.NoOperands(t.marketOffers),

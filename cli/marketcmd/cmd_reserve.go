@@ -27,14 +27,14 @@ const reserveLead = 2 * time.Second
 
 func (t Commands) reserveCommand() *cli.Command {
 	return &cli.Command{
-		Name: "reserve", Usage: "Reserve a device for a time window, in which your jobs run on it at no extra cost",
+		Name: "reserve", Usage: "Reserve a device for a time window; your jobs then run on it at no extra cost",
 		Flags: jobFlags(reserveFilters,
 			&cli.StringFlag{
 				Name:  "from",
 				Value: "now",
 				Usage: "Start `TIME`: now, 20:00, 2027-01-15 20:00, or a delay such as 2h",
 			},
-			&cli.StringFlag{Name: "for", Value: "1h", Usage: "`DURATION` of the reservation"},
+			&cli.StringFlag{Name: "for", Value: "1h", Usage: "Reserve the device for `DURATION`"},
 			&cli.StringFlag{
 				Name:  "max-total",
 				Usage: "Book the cheapest offer for at most `CREDITS`; without this flag, offers are only listed",

@@ -31,7 +31,7 @@ func (t Commands) simulateCommand() *cli.Command {
 			&cli.StringFlag{
 				Name:  "load",
 				Value: "0.2,0.6,0.9",
-				Usage: "Comma-separated `LOADS`, each the demand as a fraction of the supply",
+				Usage: "Comma-separated `LOADS` to simulate; a load is the ratio of demand to supply",
 			},
 			&cli.UintFlag{Name: "nodes", Value: 48, Usage: "Simulate `N` nodes"},
 			&cli.UintFlag{Name: "seeds", Value: 5, Usage: "Repeat the simulation with `N` random seeds"},

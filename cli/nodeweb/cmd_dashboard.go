@@ -23,11 +23,11 @@ func DashboardCommand(t term.Terminal) *cli.Command {
 		Flags: append(httpflags.Flags("the dashboard", "127.0.0.1:7118"),
 			&cli.StringFlag{
 				Name:  "policy",
-				Usage: "Policy `FILE` that the calendar edits (default: policy.yaml in the home)",
+				Usage: "Policy `FILE` that the dashboard's calendar edits (default: policy.yaml in the home)",
 			},
 			&cli.StringFlag{
 				Name:  "link",
-				Usage: "Print, without starting a server, the login link for the dashboard that 'node run --http' serves at `URL`",
+				Usage: "Print the login link for the dashboard that 'node run --http' serves at `URL`, then exit",
 			}),
 		Description: "meshctl dashboard\nmeshctl dashboard --link http://127.0.0.1:9100",
 		Action:      term.NoOperands(func(c *cli.Context) error { return runDashboard(c, t) }),

@@ -35,7 +35,7 @@ func (t Commands) WithAPIKeys(key *cli.Command) *cli.Command {
 				}, Action: withKeys(1, t.newKey)},
 			{Name: "ls", Usage: "List API keys and their spending",
 				Description: "meshctl key api ls\nmeshctl key api ls -o json", Action: withKeys(0, t.listKeys)},
-			{Name: "rm", Usage: "Revoke an API key, effective even on a running server", ArgsUsage: "NAME",
+			{Name: "rm", Usage: "Revoke an API key; a running server also stops accepting it", ArgsUsage: "NAME",
 				Description: "meshctl key api rm ada\nmeshctl key api rm ada -o json",
 				Action:      withKeys(1, t.removeKey)},
 		}})

@@ -46,7 +46,7 @@ func (t Commands) ServeCommand() *cli.Command {
 		&cli.IntFlag{
 			Name:  "queue",
 			Value: 64,
-			Usage: "Reject requests from a key that already has `N` queued for a model",
+			Usage: "Queue at most `N` requests per API key and model, and reject the rest",
 		},
 		&cli.DurationFlag{Name: "idle", Value: 5 * time.Minute, Usage: "Stop a replica that has been idle for `TIME`"},
 		&cli.StringFlag{Name: "module", Usage: "Run the chat module in `FILE` instead of the bundled one"})

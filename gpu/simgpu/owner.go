@@ -18,14 +18,14 @@ type Owner struct {
 	Now          func() time.Time // nil means time.Now
 }
 
-// ParseOwner parses a duty cycle of the form WORKS/EVERY, such as 20s/2m.
+// ParseOwner parses a duty cycle of the form BUSY/PERIOD, such as 20s/2m.
 func ParseOwner(s string, now time.Time) (Owner, error) {
 	works, every, ok := strings.Cut(s, "/")
 	w, err := time.ParseDuration(works)
 	e, err2 := time.ParseDuration(every)
 	if !ok || err != nil || err2 != nil || w <= 0 || e <= w {
 		return Owner{},
-			fmt.Errorf("invalid schedule %q: use WORKS/EVERY, such as 20s/2m for 20 seconds of use every 2 minutes", s)
+			fmt.Errorf("invalid schedule %q: use BUSY/PERIOD, such as 20s/2m for 20 seconds of use every 2 minutes", s)
 	}
 	return Owner{Since: now, Works: w, Every: e}, nil
 }

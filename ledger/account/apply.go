@@ -12,7 +12,7 @@ var (
 	// ErrEntry is returned for an entry that breaks a rule regardless of balances.
 	ErrEntry = errors.New("entry refused")
 	// ErrAuthor is returned when the signer is not authorised for the operation.
-	ErrAuthor = errors.New("not allowed for its signer")
+	ErrAuthor = errors.New("the signer is not allowed to submit this entry")
 	// ErrDuplicate is returned when a one-time operation is repeated by any author, such as opening a job's escrow,
 	// leasing an attempt, ending a lease or using a deposit reference.
 	ErrDuplicate = errors.New("already done")
@@ -21,7 +21,7 @@ var (
 	// ErrUnknown is returned for a job or lease that is not in the ledger.
 	ErrUnknown = errors.New("not in the ledger")
 	// ErrCap is returned for a deposit that would exceed the mint's daily cap.
-	ErrCap = errors.New("above the mint's daily cap")
+	ErrCap = errors.New("the amount exceeds the mint's daily cap")
 )
 
 // An OverdraftError reports a leg larger than the payer's free balance.

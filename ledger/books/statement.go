@@ -117,7 +117,7 @@ func (s *Sum) add(p Posting) {
 func Month(s string) (since, until record.Millis, err error) {
 	t, err := time.Parse("2006-01", s)
 	if err != nil {
-		return 0, 0, fmt.Errorf("%q is not a month: want one like 2026-12", s)
+		return 0, 0, fmt.Errorf("invalid month %q: use YYYY-MM, such as 2026-12", s)
 	}
 	return record.At(t), record.At(t.AddDate(0, 1, 0)), nil
 }

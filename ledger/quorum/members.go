@@ -240,7 +240,7 @@ func (m *Member) Add(ctx context.Context, id record.NodeID) error {
 	}
 	st, err := call[emptyRequest, peerState](ctx, m, id, streamState, emptyRequest{})
 	if err != nil {
-		return fmt.Errorf("%w: keeper %s does not answer, start it first: %w", ErrMember, id.Short(), err)
+		return fmt.Errorf("%w: keeper %s is not responding; start it first: %w", ErrMember, id.Short(), err)
 	}
 	n, err := parseName(st.Name)
 	if err != nil || n.id != id {
@@ -261,7 +261,7 @@ func (m *Member) Remove(ctx context.Context, id record.NodeID) error {
 		return fmt.Errorf("%w: %s is not a member", ErrMember, id.Short())
 	}
 	if left := len(voters(members(r))) - 1; s.Suffrage == raft.Voter && left < max(1, int(m.cfg.Mesh.Value.Quorum)) {
-		return fmt.Errorf("%w: removing %s would leave %d voters, but %d must sign a tree head; add another keeper first",
+		return fmt.Errorf("%w: removing %s would leave %d voters, but a tree head needs %d signatures; add another keeper first",
 			ErrMember, id.Short(), left, m.cfg.Mesh.Value.Quorum)
 	}
 	if s.Suffrage == raft.Voter {

@@ -17,7 +17,7 @@ const Credit Amount = 1e6
 // ParseAmount parses a number of credits with at most six decimals, such as 0.40.
 func ParseAmount(s string) (Amount, error) {
 	whole, frac, point := strings.Cut(s, ".")
-	bad := fmt.Errorf("%q is not an amount: want credits with at most six decimals, such as 0.40", s)
+	bad := fmt.Errorf("invalid amount %q: use a number of credits with at most six decimal places, such as 0.40", s)
 	if len(frac) > 6 || point && frac == "" || whole == "" || strings.ContainsAny(s, "+-_") {
 		return 0, bad
 	}

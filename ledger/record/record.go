@@ -78,7 +78,7 @@ func encodeBase32(b []byte) string { return strings.ToLower(base32NoPad.EncodeTo
 func parseBase32(into []byte, what, s string) error {
 	b, err := base32NoPad.DecodeString(strings.ToUpper(s))
 	if err != nil || len(b) != len(into) || encodeBase32(b) != s {
-		return fmt.Errorf("%q is not a %s: want 52 letters a-z, 2-7", s, what)
+		return fmt.Errorf("%q is not a valid %s: expected 52 base32 characters (a-z, 2-7)", s, what)
 	}
 	copy(into, b)
 	return nil

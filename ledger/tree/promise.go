@@ -57,7 +57,7 @@ func OpenPromise(raw record.Raw, mesh record.Signed[record.Mesh]) (record.Signed
 func (p Promise) Breach(x Proven) error {
 	if x.Head.Size < p.Size {
 		if x.Time > p.Deadline {
-			return fmt.Errorf("%w: the log has only %d entries at %v, but a size of %d was promised by %v",
+			return fmt.Errorf("%w: the log has only %d entries at %v, but the keeper promised %d entries by %v",
 				ErrBreach, x.Head.Size, x.Time.Time(), p.Size, p.Deadline.Time())
 		}
 		return nil

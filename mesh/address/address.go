@@ -31,7 +31,7 @@ func Parse(s string) (string, error) {
 	named := hostName.MatchString(host) && strings.Trim(host, "0123456789.") != ""
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || notIP != nil && !named ||
 		len(ip.Zone()) > 64 {
-		return "", fmt.Errorf("%.300q is not HOST:PORT or HOST, such as 192.0.2.7:%s", s, Port)
+		return "", fmt.Errorf("invalid address %.300q: use HOST or HOST:PORT, such as 192.0.2.7:%s", s, Port)
 	}
 	return net.JoinHostPort(host, port), nil
 }

@@ -201,7 +201,7 @@ func (c *Case) replay(ctx context.Context, pool *sandbox.Pool) (string, error) {
 		}
 	}
 	if sum := c.host.sum(sandbox.Transcript); sum != [32]byte(c.Receipt.Value.Root) {
-		return "", errors.New("given the same recorded results, the module made different host calls")
+		return "", errors.New("the module made different host calls in the replay than in the recorded run")
 	}
 	device := n[transcript.Alloc] + n[transcript.Free] + n[transcript.Write] + n[transcript.Read] +
 		n[transcript.Submit] + n[transcript.Wait] + n[transcript.Load]

@@ -217,7 +217,7 @@ func (u *uploader) finish() error {
 	})
 	if errors.Is(err, blob.ErrDenied) {
 		return &wire.Error{
-			Code: wire.Funds, Text: "upload: the gateway takes blobs only from accounts that hold credits",
+			Code: wire.Funds, Text: "upload: the gateway accepts uploads only from accounts that have credits",
 			Next: "meshctl account show",
 		}
 	}

@@ -168,7 +168,7 @@ func (g *Gateway) runTask(ctx context.Context, a *attempt) (end wire.LeaseEvent,
 	}
 	longest := min(record.Millis(a.terms.Limits.Wall).Duration(), maxWall*time.Millisecond) + transferAllowance
 	ctx, cancel := context.WithTimeoutCause(ctx, longest,
-		wire.Refuse(wire.Invalid, "the provider sent no receipt, and the job's time limit has long passed"))
+		wire.Refuse(wire.Invalid, "the provider sent no receipt, even well after the job's time limit"))
 	defer cancel()
 	if a.body.Pool {
 		g.work.Go(func(context.Context) { g.linkRank(ctx, a) })

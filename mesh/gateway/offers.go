@@ -25,7 +25,7 @@ func (g *Gateway) advertise(_ context.Context, c wire.Caller, q wire.AdvertReque
 	}
 	if a := q.Advert.Value; a.Device.Speed > a.Proven(q.Advert.Key, g.cfg.Mesh.Params) {
 		return wire.Ack{}, wire.Refuse(wire.Invalid,
-			fmt.Sprintf("advertise: the claimed speed of %d ‰ of the reference GPU is not backed by this node's benchmark of the device",
+			fmt.Sprintf("advertise: the advertised speed (%d ‰ of the reference GPU) is not supported by the node's benchmark result",
 				a.Device.Speed))
 	}
 	g.market.mu.Lock()

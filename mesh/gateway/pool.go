@@ -15,7 +15,7 @@ import (
 func checkPool(t record.Job, body record.Body) error {
 	if body.Pool && (t.Shards > pool.MaxRanks || t.Retries > 0 || t.Preemptions > 0 || body.Service) {
 		return wire.Refuse(wire.Invalid,
-			fmt.Sprintf("submit: a pool can have at most %d tasks, and cannot be a service or have retries or preemptions",
+			fmt.Sprintf("submit: a pool can have at most %d tasks, cannot be a service, and cannot allow retries or preemptions",
 				pool.MaxRanks))
 	}
 	return nil

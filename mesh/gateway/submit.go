@@ -75,7 +75,7 @@ func (g *Gateway) check(q wire.JobRequest) (body record.Body, err error) {
 		return body, wire.Refuse(wire.Invalid, "submit: the job has expired; check this machine's clock")
 	case t.Expires > now+maxWait:
 		return body, wire.Refuse(wire.Invalid,
-			"submit: the job may wait for 30 days at most; check this machine's clock")
+			"submit: the job must expire within 30 days; check this machine's clock")
 	case t.Limits.Wall > maxWall:
 		return body, wire.Refuse(wire.Invalid, "submit: a task may run for 30 days at most; give a shorter --timeout")
 	case t.Retention < 0 || t.Retention > maxRetention:

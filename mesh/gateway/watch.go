@@ -67,7 +67,7 @@ func (g *Gateway) subscribe(ctx context.Context, ref record.Ref) (j *job, x *sub
 	// Reject an open job that this gateway does not supervise, because the watcher would never receive any events.
 	if !j.endedLocked() && (g.jobs.get(ref) != j || j.logged.supervisor != g.log.self) {
 		return nil, nil, nil, wire.Refuse(wire.Unavailable,
-			"the job is being admitted, or another gateway has it; try again")
+			"the job is still being admitted, or is managed by another gateway; try again")
 	}
 	x = &subscriber{queue: make(chan *wire.JobEvent, maxQueued)}
 	j.feed.subscribers[x] = true

@@ -74,7 +74,8 @@ func checkPermissions(f *os.File) error {
 func parse(path string, b []byte) (Key, error) {
 	p, rest := pem.Decode(b)
 	if p == nil || p.Type != "PRIVATE KEY" || len(rest) != 0 {
-		return Key{}, fmt.Errorf("%s is not a key file: want one PEM block PRIVATE KEY; restore it from a backup, or move it away to get a new key",
+		return Key{}, fmt.Errorf("%s is not a key file (expected one PEM block of type PRIVATE KEY); "+
+			"restore it from a backup, or move it away to get a new key",
 			path)
 	}
 	v, err := x509.ParsePKCS8PrivateKey(p.Bytes)

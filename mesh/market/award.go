@@ -44,7 +44,7 @@ type Result struct {
 
 // ErrTie means that breaking a tie needs a random beacon. Call Decide again with a beacon that was unpredictable
 // until bidding closed.
-var ErrTie = errors.New("tied bids need a random tie-break value drawn after bidding closed")
+var ErrTie = errors.New("breaking a tie between bids requires a random value generated after bidding closed")
 
 // ErrMixed is returned when the tasks of one auction belong to different jobs or differ in estimated work.
 var ErrMixed = errors.New("all tasks in one auction must belong to the same job and have equal work")

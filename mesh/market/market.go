@@ -28,7 +28,7 @@ const hour = 3_600_000_000_000
 const maxRate record.Amount = 1 << 40
 
 // ErrExpired says that a task found no provider before its job expired.
-var ErrExpired = errors.New("the job expired before a provider was found; submit it again with a later --timeout")
+var ErrExpired = errors.New("the job expired before a provider was found; submit it again with a longer --timeout")
 
 // A Task is one shard of a job that needs a provider.
 type Task struct {

@@ -53,7 +53,8 @@ type arrival struct {
 // work to the nodes' capacity equals the load parameter. A load of zero keeps the trace's original times.
 func (t Trace) Draw(seed uint64, nodes int, load float64) (Scenario, error) {
 	if len(t.Jobs) < 2 || t.Jobs[len(t.Jobs)-1].At == 0 || len(t.Machines) == 0 {
-		return Scenario{}, errors.New("a trace needs at least one machine and jobs with two different arrival times")
+		return Scenario{},
+			errors.New("a trace needs at least one machine, and at least two jobs that arrive at different times")
 	}
 	r, s := rand.New(rand.NewPCG(seed, 0)), Scenario{}
 	for i := range nodes {

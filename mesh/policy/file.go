@@ -178,7 +178,7 @@ func (f policyFile) policy() (Policy, error) {
 	}
 	switch {
 	case r.Availability.or(0) > 1e6:
-		return p, errors.New("reservations: availability: want a share of at most 1, such as 0.99")
+		return p, errors.New("reservations: availability: expected a fraction of at most 1, such as 0.99")
 	case len(f.Windows) > maxWindows:
 		return p, fmt.Errorf("the policy has %d windows, the limit is %d", len(f.Windows), maxWindows)
 	case len(f.Tenants) > maxTenants:
@@ -196,7 +196,8 @@ func (f policyFile) policy() (Policy, error) {
 	case p.Price.Fill > 99:
 		return p, fmt.Errorf("price: fill: %d percent: want 1 to 99", p.Price.Fill)
 	case p.Price.Watts > 5000 || p.Price.Electricity > 0 && p.Price.Watts == 0:
-		return p, errors.New("price: electricity also requires watts (1 to 5000), the power draw under load to assume when no sensor reports it")
+		return p, errors.New("price: electricity also requires watts (1 to 5000), " +
+			"which is the assumed power draw under load when no sensor reports it")
 	case len(f.Region) > 64:
 		return p, errors.New("region: must be at most 64 bytes")
 	}
@@ -291,7 +292,7 @@ func parseMinute(s string) (int, error) {
 	case s == "24:00":
 		return 24 * 60, nil
 	case err != nil || len(s) != len("15:04"):
-		return 0, fmt.Errorf("%q is not a time of day: want \"18:00\", in quotes", s)
+		return 0, fmt.Errorf("invalid time of day %q: use a quoted time such as \"18:00\"", s)
 	}
 	return t.Hour()*60 + t.Minute(), nil
 }
@@ -308,7 +309,7 @@ func parseCount(s string) (uint32, error) {
 func parseDuration(s string) (record.Millis, error) {
 	d, err := time.ParseDuration(s)
 	if err != nil || d < 0 || d > 7*24*time.Hour {
-		return 0, fmt.Errorf("%q is not a duration up to a week: want 5s, 30m or 2h", s)
+		return 0, fmt.Errorf("invalid duration %q: use a duration of at most one week, such as 5s, 30m or 2h", s)
 	}
 	return record.Span(d), nil
 }
@@ -323,7 +324,8 @@ func parseDays(words []string) (set [7]bool, err error) {
 			to = from
 		}
 		if from < 0 || to < 0 {
-			return set, fmt.Errorf("invalid days %q: want mon, mon-fri or a list of them", w)
+			return set, fmt.Errorf("invalid days %q: use a day such as mon, a range such as mon-fri, or a list of days and ranges",
+				w)
 		}
 		for i := from; ; i = (i + 1) % 7 {
 			if set[i] = true; i == to {

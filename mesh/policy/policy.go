@@ -44,7 +44,7 @@ type Weekly struct {
 }
 
 // ErrRefused is wrapped by every error that Admit returns.
-var ErrRefused = errors.New("the owner's policy refuses")
+var ErrRefused = errors.New("refused by the owner's policy")
 
 // Admit returns nil if the policy accepts the tenant's job at the given time, and otherwise an error with the reason.
 func (p Policy) Admit(tenant record.NodeID, terms record.Job, now record.Millis) error {

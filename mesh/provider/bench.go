@@ -168,7 +168,7 @@ var errOtherHardware = errors.New("the stored benchmark is for different hardwar
 func (p *Provider) loadBench() (b record.Signed[record.Bench], err error) {
 	raw, err := readBench(p.cfg.Bench)
 	if errors.Is(err, fs.ErrNotExist) {
-		return b, errors.New("the device has not been measured yet")
+		return b, errors.New("the device has not been benchmarked yet")
 	}
 	if err == nil {
 		b, err = record.Open[record.Bench](raw)

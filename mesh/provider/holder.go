@@ -29,7 +29,7 @@ const (
 	ownerCacheTTL = 10_000 // ms for which an ownership check is cached
 )
 
-var errReserved = errors.New("a reservation begins or ends")
+var errReserved = errors.New("a reservation is starting or ending")
 
 func (h *holders) at(now record.Millis) *wire.Booked {
 	for i, b := range h.bookings {

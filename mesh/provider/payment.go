@@ -122,7 +122,7 @@ func (p *Provider) accept(v record.Signed[record.Voucher]) error {
 	t := &l.payment
 	t.short = t.short || v.Value.Amount > t.reserve
 	if !t.claims.Accept(l.termsLocked(), v.Value) {
-		return fmt.Errorf("voucher %d (%v credits for %v ms of work) is not a valid successor of voucher %d (%v credits for %v ms)",
+		return fmt.Errorf("voucher %d (%v credits for %v ms of work) cannot follow voucher %d (%v credits for %v ms)",
 			v.Value.N, v.Value.Amount, v.Value.Work, t.claims.Paid.N, t.claims.Paid.Amount, t.claims.Paid.Work)
 	}
 	t.voucher = v

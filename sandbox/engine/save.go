@@ -144,7 +144,7 @@ func (r *run) writeContents(w io.Writer, g api.Module, s snapshot.State, files [
 	if s.Memory > 0 {
 		b, ok := g.Memory().Read(0, uint32(s.Memory))
 		if !ok {
-			return errors.New("the guest's memory is smaller than its size")
+			return errors.New("the guest's memory is smaller than its reported size")
 		}
 		if _, err := w.Write(b); err != nil {
 			return err

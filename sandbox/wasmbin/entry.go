@@ -31,7 +31,7 @@ func (e entry) check(b []byte) error {
 		return fmt.Errorf("%w: the module exports neither _start nor step: build it as a command, or export a step function",
 			ErrEntry)
 	case e.step.params != 0 || e.step.results != 1 || b[e.step.resultsAt] != 0x7f:
-		return fmt.Errorf("%w: the module's step function must take nothing and return an i32 that is non-zero while work remains",
+		return fmt.Errorf("%w: the module's step function must take no parameters and return an i32 that is non-zero while work remains",
 			ErrEntry)
 	}
 	return nil

@@ -70,7 +70,7 @@ func position() (shard, count int, err error) {
 		}
 	}
 	if shard < 0 || shard >= count {
-		return 0, 0, fmt.Errorf("MESH_SHARD_INDEX %d is not below MESH_SHARD_COUNT %d", shard, count)
+		return 0, 0, fmt.Errorf("MESH_SHARD_INDEX (%d) must be less than MESH_SHARD_COUNT (%d)", shard, count)
 	}
 	return shard, count, nil
 }

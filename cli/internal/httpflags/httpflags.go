@@ -27,7 +27,7 @@ func Flags(what, addr string) []cli.Flag {
 		},
 		&cli.StringSliceFlag{
 			Name:  "http-host",
-			Usage: "Also accept requests for the host `NAME`, which requires API keys (repeatable)",
+			Usage: "Also accept requests for the host `NAME`; API keys are then required (repeatable)",
 		},
 		&cli.StringFlag{
 			Name:  "http-cert",

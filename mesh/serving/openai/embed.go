@@ -93,7 +93,7 @@ func (q embedRequest) embedding(v []float32) (any, error) {
 		length = math.Hypot(length, float64(x))
 	}
 	if !(length > 0) || math.IsInf(length, 0) {
-		return nil, errors.New("the model's embedding is zero or not a number")
+		return nil, errors.New("the model returned an embedding that is zero or NaN")
 	}
 	for i, x := range v {
 		v[i] = float32(float64(x) / length)
