@@ -12,8 +12,8 @@ import (
 	"idlemesh/mesh/humanize"
 )
 
-// printBill prints a job's summary to stderr. The price, the ledger proof and the command that verifies it are always
-// printed; the other lines only on a terminal.
+// printBill prints a job's summary to stderr. It always prints the price, the ledger proof and the command that
+// verifies the proof. It prints the other lines only on a terminal.
 func (t commands) printBill(m record.Mesh, o outcome, dir string, hasJobFile bool) {
 	id := o.info.Job.JobID()
 	t.Hint("done", o.doneText())

@@ -114,7 +114,7 @@ func benchDir(ctx context.Context, dir string) (string, record.Params, error) {
 	return base, m.Value.Params, err
 }
 
-// measure runs the benchmark in a worker process with a progress bar. It also reports whether the device is
+// measure runs the benchmark in a worker process and shows a progress bar. It also reports whether the device is
 // simulated.
 func (t commands) measure(
 	ctx context.Context, key identity.Key, device string, limit time.Duration,

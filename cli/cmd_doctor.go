@@ -152,8 +152,8 @@ func cpuFeatures() finding {
 	return ok("%d CPUs %s with %s", runtime.NumCPU(), runtime.GOARCH, strings.Join(has, ", "))
 }
 
-// gpu reports which device will run kernels and why better ones were skipped, quoting the backends and the NVIDIA
-// driver.
+// The gpu check reports which device will run kernels and why faster devices were skipped. It includes the error
+// messages of the backends and the NVIDIA driver.
 func (h *health) gpu() finding {
 	paths, err := localnode.Paths(h.ctx)
 	if err != nil {

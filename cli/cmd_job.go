@@ -346,7 +346,7 @@ func (t commands) jobCancel(ctx context.Context, c *cli.Context, cl *client.Clie
 	return term.Show(t.Terminal, c, viewJob(ctx, cl, info), jobColumns[:])
 }
 
-// jobLogs prints the output of finished tasks. With --follow it also streams that of running tasks.
+// jobLogs prints the output of finished tasks. With --follow it also streams the output of running tasks.
 func (t commands) jobLogs(ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo) error {
 	if info.Ended == 0 && c.Bool("follow") {
 		scr := &term.Screen{T: t.Terminal, Off: true}

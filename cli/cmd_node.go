@@ -221,8 +221,8 @@ func (t commands) runMember(c *cli.Context, u localnode.User, m localnode.Signed
 	return t.serve(c, r, cfg, 0)
 }
 
-// lockNode takes the node lock. The current holder may be about to exit, so lockNode waits for up to the idle
-// duration.
+// lockNode takes the node lock. The process that holds the lock may be about to exit, so lockNode waits for it. The
+// idle parameter limits that wait.
 func lockNode(ctx context.Context, base string, idle time.Duration) (*localnode.NodeLock, error) {
 	for end := time.Now().Add(idle); ; {
 		s, err := localnode.TakeNodeLock(base)

@@ -65,8 +65,8 @@ func checkDrain(c *cli.Context) error {
 	return nil
 }
 
-// chooseDevice picks the device that every worker opens, so that no worker silently falls back to the CPU. If it
-// picks the CPU in place of a GPU that may yet start working, gpuErr says why.
+// chooseDevice picks one device for all workers, so that no worker silently falls back to the CPU. If a GPU is
+// unusable now but may work later, chooseDevice picks the CPU and returns the GPU's error as gpuErr.
 func (s supervisor) chooseDevice(ctx context.Context) (device string, gpuErr, err error) {
 	c := s.c
 	want := c.String("device")
@@ -102,8 +102,8 @@ func (s supervisor) awaitGPU(ctx context.Context, want string, why error, meanwh
 	return device
 }
 
-// runOn runs the node on device until ctx is cancelled. If gpuErr is set, it also stops once a GPU works and returns
-// that GPU.
+// runOn runs the node on the given device until ctx is cancelled. If gpuErr is set, runOn also stops the node as soon
+// as a GPU becomes usable, and returns that GPU.
 func (s supervisor) runOn(ctx context.Context, device string, gpuErr error) (next string, err error) {
 	if err := s.c.Set("device", device); err != nil {
 		return "", err

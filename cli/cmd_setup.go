@@ -154,8 +154,8 @@ func (q prompter) mesh(s service.Service) (name string, err error) {
 	return m.Value.Name, err
 }
 
-// fileErrorParts matches the parts of a policy error that refer to the file, which would confuse a user who typed an
-// answer.
+// fileErrorParts matches the parts of a policy error that mention the policy file. They are removed because the user
+// typed the value at a prompt.
 var fileErrorParts = regexp.MustCompile(`policy: |line \d+: |, in quotes`)
 
 // policy writes the answers to the policy file at path and returns its time zone.

@@ -334,8 +334,8 @@ func (x taskOutcome) failureText() string {
 	return x.reason() + ": " + x.manifest.Error
 }
 
-// ending returns why a job ended, as a one-word reason and a full text. The ledger marks a job finished once every
-// task has a receipt, but the tenant is shown the reason of the first failed task.
+// The ending method returns why a job ended, as a one-word reason and as full text. If a task failed, it returns the
+// first such failure, even though the ledger marks a job as finished once every task has a receipt.
 func (o outcome) ending() (reason, text string) {
 	if o.info.Reason != 0 {
 		reason = o.info.Reason.String()
@@ -351,8 +351,8 @@ func (o outcome) ending() (reason, text string) {
 	return reason, text
 }
 
-// endingOf is like outcome.ending for a job whose results were not gathered. If the gateway has dropped the tasks or
-// their manifests, the text is less detailed.
+// endingOf is like outcome.ending, for a job whose results have not been fetched. The text is less detailed if the
+// gateway no longer has the tasks or their manifests.
 func endingOf(ctx context.Context, cl *client.Client, info wire.JobInfo) (reason, text string) {
 	o := outcome{info: info}
 	if info.Reason != record.Finished || info.Err == nil {

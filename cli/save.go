@@ -28,8 +28,8 @@ const (
 	jobFileName = "job.yaml"
 )
 
-// save writes outputs, receipts, proofs and job.yaml under dir. Names chosen by a module cannot escape dir through
-// `..` or symlinks. If one file cannot be written, the others still are.
+// The save method writes outputs, receipts, proofs and job.yaml under dir. Names chosen by a module cannot escape dir
+// through `..` or symlinks. If one file cannot be written, the remaining files are still saved.
 func (t commands) save(
 	ctx context.Context, cl *client.Client, o outcome, dir string, settings []jobspec.Setting,
 ) error {

@@ -14,9 +14,10 @@ import (
 )
 
 const (
-	udpHeadStart      = 500 * time.Millisecond // how long UDP is tried alone before TCP is dialled too
-	shortUDPHeadStart = 50 * time.Millisecond  // replaces udpHeadStart if UDP failed on the previous dial
-	udpRetryInterval  = time.Minute            // interval between attempts to switch from TCP back to UDP
+	// udpHeadStart is how long a dial tries only UDP before it also tries TCP.
+	udpHeadStart      = 500 * time.Millisecond
+	shortUDPHeadStart = 50 * time.Millisecond // replaces udpHeadStart if UDP failed on the previous dial
+	udpRetryInterval  = time.Minute           // interval between attempts to switch from TCP back to UDP
 )
 
 func (e *Endpoint) udpHeadStartFor(id record.NodeID) time.Duration {

@@ -36,8 +36,8 @@ type home struct {
 	url  string
 }
 
-// openHome serves a home directory whose ledger has been filled to the given number of entries. Each run of perJob
-// entries includes one paid job, which accounts for three of the entries.
+// openHome fills a home directory's ledger with the given number of entries and serves its dashboard. There is one
+// paid job in every perJob entries. Each job takes three entries.
 func openHome(t testing.TB, dir string, entries uint64, perJob int) *home {
 	h := &home{User: localnode.User{Home: dir, Key: must(identity.Open(localnode.KeyFile(dir)))}}
 	cfg, refused := localnode.EmbeddedConfig(), new(Refusals)

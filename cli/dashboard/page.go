@@ -34,8 +34,8 @@ const (
 const (
 	// staleWait is how long a page waits for a fresh total before it shows the previous one.
 	staleWait = 50 * time.Millisecond
-	// refreshBackoff limits the load from open pages: a computation that took time d is repeated no sooner than
-	// refreshBackoff × d later.
+	// refreshBackoff limits the load from open pages. After a computation, the dashboard waits refreshBackoff times
+	// as long as the computation took before repeating it.
 	refreshBackoff = 100
 )
 

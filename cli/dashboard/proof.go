@@ -24,7 +24,8 @@ type proofView struct {
 	Head       tree.Head
 }
 
-// A step of an inclusion proof combines the hash so far with the hash of the entries from First to Last.
+// A step is one level of an inclusion proof. It combines the running hash with the sibling hash, which covers the
+// entries First to Last.
 type step struct {
 	First, Last   uint64
 	Left          bool // whether the sibling is on the left

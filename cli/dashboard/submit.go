@@ -23,7 +23,7 @@ const (
 	inMemory  = 8 << 20
 )
 
-// submit creates one job for a form, however often the browser sends it.
+// The submit handler creates one job per form, even if the browser sends the form several times.
 func (d *Dashboard) submit(w http.ResponseWriter, r *http.Request, cl *client.Client) error {
 	r.Body = http.MaxBytesReader(w, r.Body, maxUpload)
 	if err := r.ParseMultipartForm(inMemory); err != nil {

@@ -27,8 +27,8 @@ func (b bundle) rpm() ([]byte, error) {
 	return b.linuxPackage(rpm.DefaultRPM, withPrefix("/usr", b.files), "glibc >= %s", "/usr/sbin/useradd")
 }
 
-// linuxPackage builds an OS package that holds the given content and the systemd unit. The libc and useradd
-// parameters are the names of those two dependencies in the package format.
+// linuxPackage builds an OS package with the given content and the systemd unit. The libc and useradd parameters give
+// the package names of those two dependencies, which differ between distributions.
 func (b bundle) linuxPackage(format nfpm.Packager, content []file, libc, useradd string) ([]byte, error) {
 	least, err := minGlibc(b.program)
 	if err != nil {

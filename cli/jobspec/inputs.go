@@ -85,7 +85,8 @@ func (d *Options) TakeStdin() error {
 	return nil
 }
 
-// Pipe fills the input whose path is "-", if there is one, with the contents of the given reader.
+// Pipe reads the contents of the input whose path is "-" from the given reader. It does nothing if there is no such
+// input.
 func (d *Options) Pipe(in io.Reader) error {
 	for i, x := range d.Inputs {
 		if x.Dir != nil || x.Open != nil {

@@ -119,8 +119,8 @@ func readModule(ctx context.Context, t term.Terminal, path string) (string, []by
 	return filepath.Base(path), b, nil
 }
 
-// FitModel rejects, before upload, a language model that is unsupported or that no node has enough memory for. A
-// tenant who sets --min-vram high enough skips the memory check and can wait for a larger node.
+// FitModel checks a language model before it is uploaded. It fails if the model is unsupported or too large for every
+// node. A tenant can skip the memory check, and wait for a larger node, by setting --min-vram high enough.
 func FitModel(ctx context.Context, cl *client.Client, r *client.Request) error {
 	need, err := preflight.Prepare(r)
 	if err != nil {

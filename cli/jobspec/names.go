@@ -12,8 +12,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Resolve expands the ID prefixes given to --near and --delegate into gateways, and those given to --audit into
-// keepers.
+// Resolve expands ID prefixes into full IDs. The prefixes in --near and --delegate must match gateways, and those in
+// --audit must match keepers.
 func (d *Options) Resolve(m record.Mesh) (err error) {
 	if d.near != "" {
 		if d.Needs.Near, err = gatewayNamed(m, "near", d.near); err != nil {

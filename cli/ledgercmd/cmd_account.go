@@ -314,7 +314,8 @@ func externalOf(c *cli.Context) (string, error) {
 	return s, nil
 }
 
-// mintOnly fails early, with a clearer message than the ledger's, if the signer is not the mint.
+// mintOnly returns an error if the signer is not the mint. The ledger would also reject the entry, but with a less
+// helpful message.
 func mintOnly(m record.Mesh, by record.NodeID, _ *record.Entry) error {
 	if mint := m.Mint.ID(); mint != by {
 		return &wire.Error{Code: wire.Denied, Next: "meshctl key show",

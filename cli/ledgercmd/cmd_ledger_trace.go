@@ -97,7 +97,8 @@ func payoutQuery(s string) (wire.QueryRequest, error) {
 	return wire.QueryRequest{From: n, Size: n + 1}, nil
 }
 
-// payout returns the index of the payout that q selects. A hash that matches no entry is tried as a lease.
+// The payout method returns the index of the payout that q selects. If q has a hash that matches no entry, the method
+// looks it up as a lease reference instead.
 func (tr *tracer) payout(ctx context.Context, q wire.QueryRequest) (uint64, error) {
 	at, err := tr.find(ctx, "the payout", q)
 	if wire.Is(err, wire.NotFound) && q.Hash != (record.Ref{}) {
@@ -174,8 +175,9 @@ func (tr *tracer) entry(
 	return tr.proven(ctx, what, at)
 }
 
-// supervisor returns the gateway that supervised a job in an epoch. In epoch 0 that is the tenant's delegate. In
-// later epochs it is the gateway that adopted the job, according to the ledger at the given size.
+// The supervisor method returns the gateway that supervised a job in the given epoch. In epoch 0, this is the gateway
+// that the tenant chose. In later epochs, it is the gateway that took over the job. Only the first "size" ledger
+// entries are searched.
 func (tr *tracer) supervisor(
 	ctx context.Context, job record.Signed[record.Job], epoch uint32, size uint64,
 ) (record.NodeID, error) {
@@ -253,7 +255,7 @@ func (tr *tracer) voucher(
 	}
 	// Amounts already paid by vouchers are not refunded.
 	due = max(due, posted)
-	// The payment may stop at the lease's reserve, which top-ups can raise.
+	// The payment may be capped at the amount reserved for the lease. Top-ups can raise that amount.
 	capped := v.Value.Amount < due && v.Value.Amount >= lease.Value.Reserve
 	tr.check("voucher's signer", v.By() == job.By() || v.By() == gateway, "%s", v.By().Short())
 	tr.check("voucher is for the receipt", v.Value.Lease == lease.Ref() && v.Value.Receipt == s.Receipt.Ref(),

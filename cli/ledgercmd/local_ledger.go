@@ -173,8 +173,8 @@ func (f *localLedger) Tile(ctx context.Context, q wire.TileRequest) ([]byte, err
 	return rep.Data, err
 }
 
-// trustedMesh returns the mesh file whose keys verify a proof: that of --mesh, or else the home's. Keys are never
-// taken from the proof itself.
+// trustedMesh returns the mesh file that supplies the keys for verifying a proof. It uses the file given by --mesh,
+// or else the home's mesh file. Keys are never taken from the proof itself.
 func trustedMesh(c *cli.Context) (record.Signed[record.Mesh], error) {
 	var none record.Signed[record.Mesh]
 	path := c.String("mesh")

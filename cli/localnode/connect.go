@@ -31,8 +31,8 @@ const (
 type User struct {
 	Home string
 	Key  identity.Key
-	// runsJobs is whether an embedded node started by this process also acts as a provider. A short read-only command
-	// must not start tasks that it would then abandon.
+	// runsJobs makes an embedded node that this process starts also act as a provider. It is false for short
+	// read-only commands, which would otherwise start tasks and then abandon them.
 	runsJobs bool
 	// Patience is the timeout for an unresponsive node. Zero means responseTimeout.
 	Patience time.Duration
@@ -136,9 +136,9 @@ func (u User) ping(ctx context.Context, cl *client.Client) error {
 	return err
 }
 
-// The embedded method passes a client of the embedded node to the callback, and runs the node in this process if no
-// other process does. It waits for a lock holder that is still starting or was just killed. The timeout restarts
-// whenever the lock changes hands.
+// The embedded method calls the callback with a client of the embedded node. It runs the node in this process if no
+// other process is running it. If another process holds the node lock but is still starting or was just killed, the
+// method waits. The timeout restarts whenever a different process takes the lock.
 func (u User) embedded(ctx context.Context, use UseFunc) error {
 	base := EmbeddedBase(u.Home)
 	var end time.Time
@@ -224,9 +224,9 @@ func (u User) linger(ctx context.Context) {
 	}
 }
 
-// useHolder passes the callback a client of the node that lock holder h runs. If h exits, this process takes over the
-// node with the same ID and address, so the callback sees only a brief gateway outage. The results mean the same as
-// those of User.Through.
+// useHolder calls the callback with a client of the node in process h, which holds the node lock. If that process
+// exits, this process restarts the node with the same ID and address, so the callback sees only a brief outage. See
+// User.Through for the results.
 func (u User) useHolder(ctx context.Context, h Holder, use UseFunc) (bool, error) {
 	m, err := ReadMesh(EmbeddedFile(u.Home))
 	if err != nil {

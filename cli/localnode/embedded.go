@@ -59,8 +59,8 @@ type Running struct {
 	stopAlerts func()
 }
 
-// Run starts the node of mesh m with the given key, in the directory that lock s guards, and returns once the node is
-// ready. After that, the node ignores ctx and runs until Stop is called.
+// Run starts a node of mesh m in the directory locked by s, and returns when the node is ready. From then on,
+// cancelling ctx has no effect, and the node runs until Stop is called.
 func Run(ctx context.Context, s *NodeLock, key identity.Key, m SignedMesh, c node.Config) (*Running, error) {
 	c.Dir, c.Version = s.base, Version().Version
 	n, err := node.Open(key, m, c)
@@ -221,8 +221,8 @@ const (
 
 func backgroundLog(home string) string { return filepath.Join(home, "embedded.log") }
 
-// ensureBackground makes sure that a background process runs the embedded node, or will take over when the current
-// foreground holder exits.
+// ensureBackground makes sure that the embedded node has a background process. If a foreground command is running the
+// node, the background process takes over when that command exits.
 func ensureBackground(ctx context.Context, home string) error {
 	base := EmbeddedBase(home)
 	s, err := TakeNodeLock(base)

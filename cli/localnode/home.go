@@ -154,7 +154,8 @@ func StoreMesh(home string, m SignedMesh) error {
 	return durable.WriteFile(MeshFile(home), m.Raw())
 }
 
-// CurrentMesh returns the path of the mesh file in use: the joined mesh's, or else the embedded one's.
+// CurrentMesh returns the path of the mesh file in use. This is the joined mesh's file if there is one, and otherwise
+// the embedded mesh's file.
 func CurrentMesh(home string) string {
 	if _, err := os.Lstat(MeshFile(home)); err == nil {
 		return MeshFile(home)

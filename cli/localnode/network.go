@@ -57,8 +57,8 @@ func ReadListen(c *cli.Context, cfg *node.Config) (err error) {
 	return err
 }
 
-// Listen returns the default listen address of a node of m: its published port if it is a gateway or keeper, and any
-// port otherwise. A node that publishes only loopback addresses listens on loopback only.
+// Listen returns the default listen address for a node of mesh m. A gateway or keeper listens on its published port,
+// and other nodes listen on any free port. A node that publishes only loopback addresses listens on loopback only.
 func Listen(home string, id record.NodeID, m record.Mesh) string {
 	x, ok := m.Gateway(id)
 	if !ok {
@@ -77,7 +77,7 @@ func Listen(home string, id record.NodeID, m record.Mesh) string {
 	return addrs[0]
 }
 
-// Loopback returns the address at which the same machine reaches a listener bound to the given address.
+// Loopback converts a listener's address to an address that local processes can dial.
 func Loopback(a net.Addr) string {
 	u, ok := a.(*net.UDPAddr)
 	if !ok || !u.IP.IsUnspecified() {
@@ -86,8 +86,8 @@ func Loopback(a net.Addr) string {
 	return net.JoinHostPort("localhost", fmt.Sprint(u.Port))
 }
 
-// Join makes the home a member of the mesh at ADDR#MESHID. If it is already a member, Join succeeds even when the
-// address does not respond, and records the address for later attempts.
+// Join makes the home a member of the mesh at ADDR#MESHID. If the home is already a member, Join succeeds even when
+// the address does not respond, and saves the address for later attempts.
 func (u User) Join(ctx context.Context, where string) error {
 	addr, id, err := ParseJoin(where)
 	if err != nil {

@@ -34,7 +34,7 @@ const MaxSmall = 1 << 20
 // ErrTaken is returned when another process holds the lock.
 var ErrTaken = errors.New("locked by another process")
 
-// TakeNodeLock takes the node lock whose files start with base, or returns ErrTaken.
+// TakeNodeLock takes the node lock, or returns ErrTaken. The base parameter is the path prefix of the lock's files.
 func TakeNodeLock(base string) (*NodeLock, error) {
 	f, err := os.OpenFile(base+".lock", os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {

@@ -83,9 +83,9 @@ func (w *policyWatch) Look() {
 	}
 }
 
-// AdoptPolicy sets --policy to the home's policy.yaml if that file exists and the flag is unset, and reports whether
-// it set the flag. A background node started by `meshctl submit` ignores the file, so that the node runs its owner's
-// jobs at any hour.
+// AdoptPolicy makes the home's policy.yaml the default for --policy, if that file exists. It reports whether it set
+// the flag. A background node started by `meshctl submit` ignores the file, so that it can run its owner's jobs at
+// any hour.
 func AdoptPolicy(c *cli.Context, log *slog.Logger) bool {
 	home, err := Home(c)
 	if err != nil || c.IsSet("policy") || c.IsSet("idle") {

@@ -31,7 +31,8 @@ type Commands struct{ term.Terminal }
 // offerFilters are the job options that select nodes.
 var offerFilters = []string{"gpu", "min-vram", "max-price", "region", "tier", "min-reliability", "max-rtt"}
 
-// jobFlags returns the extra flags plus the named options of `meshctl submit`, whose usage text omits the defaults.
+// jobFlags returns flags for the named options of `meshctl submit`, plus the extra flags given. The usage text of
+// those options does not mention their defaults.
 func jobFlags(names []string, more ...cli.Flag) []cli.Flag {
 	for _, o := range jobspec.Known {
 		if slices.Contains(names, o.Name) {

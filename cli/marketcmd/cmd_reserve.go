@@ -94,7 +94,8 @@ func (t Commands) reserve(c *cli.Context) error {
 		return cmp.Or(err, errWindow)
 	}
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
-		w, err := readWindow(c) // Read the window again, because "now" has moved while connecting.
+		// Parse the window again, because `--from now` depends on the current time and connecting took a while.
+		w, err := readWindow(c)
 		if err = cmp.Or(err, wanted.ResolveNode(ctx, cl)); err != nil {
 			return err
 		}

@@ -123,7 +123,8 @@ func (v *simulation) readTrace(jobs, windows string) (marketsim.Trace, error) {
 	return trace, nil
 }
 
-// jsonFiles returns the .json files in the directory path, or path itself if it is not a directory.
+// jsonFiles lists the .json files in a directory. If the argument is not a directory, it is returned as the only
+// element.
 func jsonFiles(path string) (paths []string) {
 	files, err := os.ReadDir(path)
 	if err != nil {

@@ -20,8 +20,8 @@ import (
 	"idlemesh/mesh/meshtest"
 )
 
-// TestMain makes the test binary act as meshctl when a script or a node that starts a worker invokes it under that
-// name.
+// TestMain makes the test binary act as meshctl when it is invoked under that name. Test scripts do this, and so do
+// nodes when they start a worker.
 func TestMain(m *testing.M) {
 	// Scripts mostly wait, so run more of them than there are CPUs. The command line overrides this.
 	_ = flag.Set("test.parallel", "4")

@@ -91,7 +91,8 @@ func (s Service) grant() error {
 	return nil
 }
 
-// revoke undoes grant. It must run before the service is removed, while the account's name still resolves.
+// The revoke method removes the access rights that the grant method added. It must run before the service is removed,
+// while the account's name still resolves.
 func (s Service) revoke() {
 	for _, path := range []string{s.Home, s.Program} {
 		_ = exec.Command("icacls", path, "/remove", account).Run() // Leftover rights of a deleted account are harmless.

@@ -13,7 +13,7 @@ import (
 // Share formats parts per million as a fraction, rounded down so that it can be passed to --min-reliability.
 func Share(ppm uint32) string { return fmt.Sprintf("%d.%02d", ppm/1e6, ppm%1e6/1e4) }
 
-// Speed formats a device's advertised speed and when it was measured.
+// Speed formats a device's advertised speed and the time of its last benchmark.
 func Speed(o wire.Offer) string {
 	switch {
 	case o.Device.Simulated:

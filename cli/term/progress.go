@@ -25,7 +25,7 @@ type Screen struct {
 	T    Terminal
 	all  *mpb.Progress
 	bars map[string]*bar
-	Off  bool // set if there is no terminal, or module output has taken it over
+	Off  bool // Off disables the bars. It is set if there is no terminal, or if module output is using the terminal.
 }
 
 type bar struct {

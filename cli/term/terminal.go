@@ -29,8 +29,8 @@ type Terminal struct {
 	Out, Err io.Writer
 }
 
-// Operands returns a command's positional arguments without the `--` separator. It returns a usage error unless their
-// number is in the range [least, most].
+// Operands returns a command's positional arguments without the `--` separator. It returns a usage error if there are
+// fewer than "least" or more than "most" arguments.
 func Operands(c *cli.Context, least, most int) ([]string, error) {
 	var args []string
 	for i, a := range c.Args().Slice() {

@@ -15,8 +15,8 @@ import (
 // Max is the maximum number of addresses that a node announces for itself.
 const Max = 5
 
-// maxJoined is how many of the addresses used to join the mesh are kept per node. With the five announced addresses
-// and the one in the mesh file, that makes the eight addresses that an endpoint tries.
+// maxJoined is how many join addresses are kept per node. An endpoint tries eight addresses: these two, five that the
+// node announces, and one from the mesh file.
 const maxJoined = 2
 
 // A Book is the path of a JSON address book that supplements the addresses in the immutable mesh file. An empty Book

@@ -67,7 +67,7 @@ func (w *Watcher) checkPayouts(ctx context.Context, m Mesh, node record.NodeID, 
 		if p.Next = row.Index + 1; e.Settle != nil && e.Settle.Receipt.Value.End.Paid() {
 			p.Leases, p.Paid = p.Leases+1, p.Paid+e.Settle.Voucher.Value.Amount
 		}
-		// A short task can fall between two history samples, so a payout also resets the idle timer.
+		// A payout also resets the idle timer, because a short task may start and end between two history samples.
 		if node == w.Node && row.Time > w.State.Idle.Since {
 			w.State.Idle = lastingCondition{}
 		}
@@ -95,7 +95,8 @@ func (w *Watcher) checkJobs(ctx context.Context, m Mesh) error {
 		}
 	})
 	for job, j := range s.Jobs {
-		// A job that ends without a refund has no closing entry among the account's entries, so query the job itself.
+		// The account's entries show a job's end only if there was a refund. This job has spent its whole budget, so
+		// query the job itself.
 		if err == nil && j.Spent >= j.Budget {
 			err = forEachEntry(ctx, m, wire.QueryRequest{Job: job, Reverse: true, Limit: 1},
 				func(row wire.Row, e record.Entry) { w.ended(job, row.Time, e) })
@@ -114,7 +115,7 @@ func moved(row wire.Row, kind account.Kind) (credit, debit record.Amount) {
 	return credit, debit
 }
 
-// endReason returns the reason with which an entry ends its job, or zero if it does not end it.
+// If an entry ends its job, endReason returns the reason. Otherwise it returns zero.
 func endReason(e record.Entry) record.Reason {
 	switch {
 	case e.Close != nil:

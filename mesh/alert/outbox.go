@@ -22,7 +22,8 @@ type Notice struct {
 	Waits []string `json:"waits_for,omitempty"`
 }
 
-// A backoff delays retries on a failing channel by as long as it has been failing, up to an hour.
+// A backoff delays retries on a failing channel. The delay equals the time that the channel has been failing, up to
+// an hour.
 type backoff struct{ since, until time.Time }
 
 func newAlert(kind, subject string, at time.Time, text string) Alert {

@@ -74,7 +74,7 @@ func (w *Watcher) begin(now record.Millis) {
 	}
 }
 
-// LookAtDevice raises the alerts that follow from the node's device history in dir.
+// LookAtDevice reads the node's device history in dir and raises any resulting alerts.
 func (w *Watcher) LookAtDevice(dir string, now record.Millis) error {
 	w.begin(now)
 	lines, err := history.Read(dir, w.State.History)
@@ -95,7 +95,7 @@ func (w *Watcher) LookAtDevice(dir string, now record.Millis) error {
 	return err
 }
 
-// LookAtMesh raises the alerts that follow from the ledger and from the gateway's list of connected nodes.
+// LookAtMesh reads the ledger and the gateway's list of connected nodes, and raises any resulting alerts.
 func (w *Watcher) LookAtMesh(ctx context.Context, m Mesh, now record.Millis) error {
 	w.begin(now)
 	online := map[record.NodeID]bool{}

@@ -102,7 +102,7 @@ func (r Record) nodes() (list []record.NodeID) {
 // maxExclusions is the maximum number of nodes listed in a census.
 const maxExclusions = 20
 
-// SomeFit reports whether at least one node is known not to have been excluded.
+// SomeFit reports whether the census shows that at least one node was eligible.
 func (c *Census) SomeFit() bool { return len(c.Out) < min(c.Nodes, maxExclusions) }
 
 // TakeCensus checks every node in the order book against task t. It omits the nodes that bid in the given round,
@@ -136,7 +136,7 @@ func (r *Round) Losers() map[record.NodeID][]record.Ref {
 	return lost
 }
 
-// maxWinningScore returns the highest score with which an additional bid would have won.
+// maxWinningScore returns the highest score that one more bid could have had and still won.
 func (r *Round) maxWinningScore() record.Amount {
 	if r == nil {
 		return math.MaxUint64

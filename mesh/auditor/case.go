@@ -32,9 +32,9 @@ type Case struct {
 	Tape    []byte // the transcript
 	// Secrets holds the task's secrets by name. They are needed separately because a transcript omits them.
 	Secrets map[string][]byte
-	// Input opens an input of the job, and is called once per input. Set it when the pool has a real device: the
-	// replay then also checks the recorded reads against the inputs and recomputes the device results. A CPU can
-	// reproduce the results of another CPU. Nil means that the pool uses the replay Device.
+	// Input opens one of the job's inputs, and is called once per input. Set it if the pool has a real device. The
+	// replay then also checks the recorded reads against the inputs, and recomputes the device results. Results from
+	// one CPU are reproducible on any other CPU. Leave Input nil if the pool uses the replay Device.
 	Input func(record.Blob) (io.ReaderAt, error)
 
 	ending sandbox.Ending // how the run ended, according to the transcript
@@ -97,7 +97,7 @@ func (c *Case) GPUModel() string {
 	return ""
 }
 
-// input opens the job input whose hash has the given name as its prefix.
+// The input method opens a job input, given a prefix of its hash.
 func (c *Case) input(name string) (io.ReaderAt, error) {
 	for _, b := range c.Body.Blobs()[1:] {
 		if c.Input != nil && strings.HasPrefix(b.Ref.String(), name) {

@@ -104,8 +104,9 @@ func checkLimits(ran sandbox.Limits, asked record.Limits) error {
 	return nil
 }
 
-// checkInputs compares input names and blobs. For a directory it checks only that each file comes from one of the
-// directory's packs, because the offsets are in the file listing, which is a separate blob.
+// checkInputs compares the names and blobs of the inputs. For a directory, it checks only that each file comes from
+// one of the directory's packs. It cannot check the offsets, because they are in the file listing, which is a
+// separate blob.
 func checkInputs(s sandbox.Spec, body record.Body) error {
 	short := func(b record.Blob) string { return b.Ref.String()[:26] }
 	files := 0

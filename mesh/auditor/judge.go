@@ -182,7 +182,7 @@ func (j *Judge) entries(
 	return nil
 }
 
-// judge advances a dispute as far as is currently possible.
+// The judge method takes every step in a dispute that is possible now.
 func (j *Judge) judge(ctx context.Context, d dispute) error {
 	expired := record.At(j.cfg.Now()) > d.deadline
 	if d.answer == nil {
@@ -284,9 +284,9 @@ const replayRetryDelay = 3_600_000
 // errNotAuditor means that the tenant chose other keepers to audit the job.
 var errNotAuditor = errors.New("this keeper is not an auditor of the job")
 
-// evaluate replays a challenged task and returns the verdict. An error means that no verdict is possible yet. A party
-// that withholds its evidence for a day loses: the challenger's gateway must serve the body and the module, and the
-// provider must serve the transcript.
+// The evaluate method replays a challenged task and returns the verdict. An error means that no verdict is possible
+// yet. The challenger's gateway must supply the job's body and module, and the provider must supply the transcript. A
+// party that has not done so after a day loses the dispute.
 func (j *Judge) evaluate(ctx context.Context, d dispute) (record.Verdict, error) {
 	now := record.At(j.cfg.Now())
 	if now < j.retryAt[d.lease] {
@@ -326,7 +326,7 @@ func (j *Judge) evaluate(ctx context.Context, d dispute) (record.Verdict, error)
 	return record.Upheld, nil
 }
 
-// evidenceTimeout is how many milliseconds each party has to serve its evidence, counted from the answer.
+// evidenceTimeout is how long each party has to supply its evidence after the provider answers, in ms.
 const evidenceTimeout = 24 * 3_600_000
 
 // loadCase reads a lease's receipt and job from the ledger. It also returns the gateway that supervised the job.

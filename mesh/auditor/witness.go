@@ -172,8 +172,8 @@ func (w *Witness) head(ctx context.Context, keeper record.NodeID, size uint64) (
 	return head, err
 }
 
-// cosign stores the head on disk and then sends the cosignature to every keeper. In that order, a crash cannot make
-// the witness forget a head that it has signed.
+// The cosign method stores the head on disk and then sends the cosignature to every keeper. Storing it first ensures
+// that a crash cannot make the witness forget a head that it has signed.
 func (w *Witness) cosign(ctx context.Context, head tree.Head) (Verdict, error) {
 	if head.Size > w.last.Size || w.last.Note == "" {
 		if err := durable.WriteFile(w.cfg.File, []byte(head.Note)); err != nil {

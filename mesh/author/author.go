@@ -113,7 +113,8 @@ func (a *Author) AppendAll(ctx context.Context, list ...record.Entry) (at []Posi
 	return at, nil
 }
 
-// await waits for the outcome of d. Whenever it gets the write lock, it sends the queued entries of all callers.
+// The await method waits for the result of pending entry d. Whenever it gets the write lock, it sends the queued
+// entries of all callers.
 func (a *Author) await(ctx context.Context, d *pendingEntry) outcome {
 	for {
 		select {

@@ -21,8 +21,8 @@ import (
 // socketWait is how long a Unix socket listens for the peer that requested it.
 const socketWait = 5 * time.Second
 
-// socketOf derives the socket address from the hash of the peer's secret token. Neither side can redirect the other
-// to an unrelated socket, and the address does not reveal the token.
+// socketOf derives the socket address from the hash of the peer's secret token. Because the address is a hash, it
+// does not reveal the token, and neither side can point the other at an unrelated socket.
 func socketOf(token record.Ref) *net.UnixAddr {
 	name := "idlemesh-" + Sum(token[:]).String()[:26]
 	if runtime.GOOS == "linux" {

@@ -17,8 +17,8 @@ type step func(i int64, b []byte) error
 // sequentially in group order, and the "work" step runs in parallel on all cores.
 type pipeline struct{ first, work, last step }
 
-// runPipeline passes the 1 MiB groups of a blob of the given size through p, starting at the group index "from".
-// After an error, p.last has been called for exactly the groups before the failed one.
+// runPipeline passes a blob of the given size through pipeline p, one 1 MiB group at a time. The "from" parameter is
+// the index of the first group. If a group fails, p.last has run for all earlier groups and for no others.
 func (s *Store) runPipeline(p pipeline, size, from int64) error {
 	n := groupsOf(size)
 	var (

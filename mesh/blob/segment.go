@@ -212,8 +212,8 @@ func (j *journal) commitLocked(b *batch) error {
 	return nil
 }
 
-// rollLocked starts a new segment, after syncing the old one. A later pin must make its blob durable, but syncs only
-// the active segment.
+// rollLocked syncs the current segment and starts a new one. The sync is needed because pinning a blob must make it
+// durable, and Pin syncs only the active segment.
 func (j *journal) rollLocked() error {
 	if j.active != nil {
 		if err := j.sync(j.active.f); err != nil {

@@ -38,9 +38,9 @@ type lazyBlob struct {
 	cacheKey record.Ref // name of the hashCache file
 }
 
-// Lend makes src available to Push without copying it into the store, until Return is called. It returns the blob
-// that results from encrypting src under its ContentKey. If progress is not nil, it is called with values up to
-// src.Size while the source is hashed.
+// Lend makes src available to Push until Return is called, without copying it into the store. It returns the blob
+// that describes src encrypted with its ContentKey. If the progress callback is not nil, it receives byte counts up
+// to src.Size while src is hashed.
 func (s *Store) Lend(ctx context.Context, secret []byte, src Source, progress func(int64)) (record.Blob, error) {
 	if progress == nil {
 		progress = noProgress
@@ -89,7 +89,7 @@ func (s *Store) hashSource(
 		return m, err
 	}
 	m.Plain = root(m.Leaves)
-	// Decrypt encrypts here, because the two operations are the same in CTR mode.
+	// Decrypt is used to encrypt here, because encryption and decryption are the same operation in CTR mode.
 	err = hash(Decrypt(c, ContentKey(secret, m.Plain)), src.Size)
 	m.Ref = root(m.Leaves)
 	return m, err

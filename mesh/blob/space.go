@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// evictAfter is how long an unpinned blob must be unused before it may be evicted from a full disk. More recently
-// used blobs may be uploads for a job not yet submitted, or inputs of a running task.
+// evictAfter is how long an unpinned blob must be unused before it may be evicted from a full disk. A blob used more
+// recently may be the input of a running task, or of a job that is about to be submitted.
 const evictAfter = time.Hour
 
 // Space returns ErrFull unless the disk has n free bytes in addition to Config.Reserve. It evicts stale cached blobs

@@ -60,7 +60,8 @@ func send(w io.Writer, r *Reader, from int64, progress func(int64)) error {
 	return nil
 }
 
-// sendLeaves writes the leaf hashes. It writes nothing for a single-group blob, whose only leaf equals its name.
+// sendLeaves writes the leaf hashes. It writes nothing for a blob with a single group, because that leaf hash equals
+// the blob's hash.
 func sendLeaves(w io.Writer, leaves []leaf) (err error) {
 	if len(leaves) > 1 {
 		_, err = w.Write(flatten(leaves))

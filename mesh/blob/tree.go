@@ -127,8 +127,9 @@ func subtree(b []byte, chunk uint64) guts.Node {
 	return guts.ParentNode(left, right, &guts.IV, 0)
 }
 
-// The padded function hashes inputs shorter than simdBytes on behalf of the subtree function. It is separate and not
-// inlined, because its large frame would force a stack growth in every new goroutine that hashes a small blob.
+// The padded function is the part of the subtree function that hashes inputs shorter than simdBytes. It has a large
+// stack frame and must not be inlined. Otherwise every new goroutine that hashes a small blob would have to grow its
+// stack.
 //
 //go:noinline
 func padded(b []byte, chunk uint64) guts.Node {

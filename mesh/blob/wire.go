@@ -26,12 +26,14 @@ const (
 )
 
 const (
-	opGet      = 1
-	opPut      = 2
-	opStripe   = 3 // make this stream the first lane of a striped get or put; the offer's Ref is a token
-	opLane     = 4 // add this stream as a lane to the striped stream with that token
-	opSocket   = 5 // continue with a get or put on the Unix socket for that token
-	opStoreDir = 6 // return the store's directory in response.Text
+	opGet = 1
+	opPut = 2
+	// opStripe makes this stream the first lane of a striped transfer. The offer's Ref is a token that identifies the
+	// transfer.
+	opStripe   = 3
+	opLane     = 4 // opLane adds this stream as a lane to the striped transfer that the token identifies.
+	opSocket   = 5 // opSocket moves the transfer to the Unix socket that the token identifies.
+	opStoreDir = 6 // opStoreDir asks for the path of the store's directory, which is returned in response.Text.
 )
 
 type request struct {

@@ -212,8 +212,8 @@ func (c *Client) Keepers(ctx context.Context) iter.Seq2[wire.KeeperInfo, error] 
 	return wire.AskStream(ctx, c.keepers, wire.Quorum, wire.QuorumRequest{})
 }
 
-// SeatKeeper adds a keeper listed in the mesh file to the quorum or, if remove is true, removes it. The "by" key
-// signs the request and must belong to a keeper.
+// SeatKeeper adds a keeper to the quorum, or removes it if the remove parameter is true. The keeper must be listed in
+// the mesh file. The request is signed with the "by" key, which must belong to a keeper.
 func (c *Client) SeatKeeper(ctx context.Context, by crypto.Signer, id record.NodeID, remove bool) error {
 	s, err := record.Sign(by, wire.MembershipChange{
 		Mesh: c.mesh.Ref(), Keeper: id, Remove: remove, At: record.At(c.now()),

@@ -12,8 +12,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Join fetches the mesh file with the given id from the node at addr (host:port). The node need not be trusted,
-// because id is the file's hash and is verified.
+// Join fetches a mesh file from the node at addr (host:port). The node need not be trusted, because Join checks that
+// the file's hash equals the given mesh ID.
 func Join(ctx context.Context, key identity.Key, addr string, id record.Ref) (record.Signed[record.Mesh], error) {
 	m, _, err := Config{}.Join(ctx, key, addr, id)
 	return m, err

@@ -57,8 +57,8 @@ func unchanged(a, b fs.FileInfo) bool {
 	return a.Size() == b.Size() && x == y && before.Equal(after)
 }
 
-// fileSource wraps the open callback in a blob.Source, provided that the callback yields a regular *os.File at offset
-// 0.
+// fileSource returns a blob.Source for the file that the callback opens. This works only if the callback returns a
+// regular *os.File positioned at offset 0.
 func fileSource(open func() (io.ReadCloser, error)) (_ blob.Source, ok bool) {
 	r, err := open()
 	if err != nil {

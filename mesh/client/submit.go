@@ -49,16 +49,18 @@ type Request struct {
 	// Overflow is how long tasks wait for the tenant's owned or reserved nodes before they go to the open market.
 	// Zero means 30 seconds, and a negative value means that they never do.
 	Overflow time.Duration
-	// Audit says who else may see the data needed for a replay. AuditAny implies Record and rules out Secrets.
+	// Audit says who else may read the data needed for a replay. AuditAny also enables the Record option, and cannot
+	// be combined with Secrets.
 	Audit record.Audit
-	// Auditors lists the keepers that may audit the job, at least a quorum of them. With AuditAny, nil means all.
+	// Auditors lists the keepers that may audit the job. It must include at least a quorum. With AuditAny, nil means
+	// all keepers.
 	Auditors []record.NodeID
 	// Delegates lists standby gateways that may take over the job, on the same terms, if its gateway fails.
 	Delegates []record.NodeID
-	// Secrets are files that the module sees under /run/secrets, by name. They are encrypted for the Holder field,
-	// which must be the key of the node in Needs.Node, so only that node can read them. The node must be chosen in
-	// advance: otherwise the tenant would have to be online after the auction, or the gateway would have to know the
-	// secrets.
+	// Secrets maps file names to the contents that the module sees under /run/secrets. They are encrypted with the
+	// public key in Holder, which must belong to the node in Needs.Node. Only that node can read them. The node must
+	// be chosen in advance. Otherwise the tenant would have to be online after the auction, or the gateway would have
+	// to know the secrets.
 	Secrets map[string][]byte
 	Holder  record.PublicKey
 	// Progress, if not nil, is called with byte counts, first for the "read" phase and then for the "upload" phase.

@@ -24,7 +24,8 @@ type Forecast struct {
 	Past   *Backtest             `json:"last_week"`           // nil with less than two weeks of history
 }
 
-// A Backtest measures the error of a forecast for the last seven days that used only earlier data.
+// A Backtest measures forecast accuracy. It predicts the last seven days from earlier data, and compares the
+// prediction with the actual earnings.
 type Backtest struct {
 	Paid     record.Amount `json:"paid_ucr"`
 	Forecast ForecastError `json:"forecast_error"`
@@ -59,8 +60,8 @@ func Predict(list []sales.Sale, since, now record.Millis, zone *time.Location) *
 	return f
 }
 
-// hourly distributes payments over the hours of the local wall clock, because owners and tenants follow that clock
-// across daylight saving changes.
+// The hourly function splits payments into hours of local time. It uses local time because owners and tenants keep
+// their local routines across daylight saving changes.
 func hourly(list []sales.Sale, since, now record.Millis, zone *time.Location) []float64 {
 	wall := func(at record.Millis) record.Millis {
 		_, offset := at.Time().In(zone).Zone()
@@ -77,8 +78,8 @@ func hourly(list []sales.Sale, since, now record.Millis, zone *time.Location) []
 	return paid
 }
 
-// nextWeek predicts hourly earnings as the mean plus the daily and weekly seasonal patterns, shrunk according to
-// their noise.
+// nextWeek predicts hourly earnings as the mean plus daily and weekly seasonal patterns. The noisier a pattern is,
+// the less weight it gets.
 func nextWeek(past []float64) []float64 {
 	whole := week // use whole weeks or days, so that all days have equal weight
 	if len(past) < week {

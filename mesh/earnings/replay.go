@@ -26,8 +26,8 @@ type Estimate struct {
 	Forecast *Forecast `json:"forecast"`
 }
 
-// Estimate replays the sales of the whole mesh and totals the seller's earnings over the given number of days up to
-// now.
+// Estimate replays the sales of the whole mesh and totals what the seller would have earned in the given number of
+// most recent days.
 func (s Seller) Estimate(mesh []sales.Sale, p record.Params, now time.Time, days int) Estimate {
 	won := s.Replay(mesh, p)
 	return Estimate{
@@ -50,8 +50,8 @@ func (s Seller) Replay(mesh []sales.Sale, p record.Params) (won []sales.Sale) {
 		return cmp.Compare(a.From, b.From)
 	}) {
 		s.adjustPrice(&demand, busyTo, sale.From)
-		// Skip sales that start while the seller is busy, except the seller's own sales, which really did overlap.
-		// Also skip free and reserved work, which had no auction.
+		// Skip sales that start while the seller is busy. The seller's own sales are kept, because they did run
+		// concurrently. Also skip free and reserved work, which had no auction.
 		if sale.From < busyTo && sale.Node != s.Node || sale.Work == 0 || sale.Rate == 0 || sale.Terms == nil ||
 			s.Policy.Admit(sale.Tenant, *sale.Terms, sale.From) != nil {
 			continue
@@ -63,7 +63,7 @@ func (s Seller) Replay(mesh []sales.Sale, p record.Params) (won []sales.Sale) {
 	return won
 }
 
-// adjustPrice simulates dynamic pricing up to now, given that the node is busy until busyTo.
+// adjustPrice simulates dynamic pricing up to the given current time. The node counts as busy until busyTo.
 func (s Seller) adjustPrice(d *policy.Demand, busyTo, now record.Millis) {
 	const step = 10_000 // ms; the longest interval that one Learn call accounts for
 	if d.At = cmp.Or(d.At, now); s.Policy.Price.Ceiling == 0 {

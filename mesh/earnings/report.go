@@ -42,8 +42,8 @@ func Since(now time.Time, days int) record.Millis {
 	return record.At(now) - max(Lookback, record.Millis(days)*24*hour) - 2*hour
 }
 
-// Summarize reports on the given number of days up to now, in the time zone of the "now" parameter. The history lines
-// are nil for a remote node, whose history is not available.
+// Summarize returns a report for the given number of most recent days. The "now" parameter sets the end of the period
+// and the time zone. The history lines are nil for a remote node, whose history is not available.
 func Summarize(list []sales.Sale, lines []history.Line, now time.Time, days int) Report {
 	local := func(at record.Millis) time.Time { return at.Time().In(now.Location()) }
 	dayOf := func(s sales.Sale) string { return local(s.From).Format(time.DateOnly) }
@@ -73,7 +73,8 @@ func Summarize(list []sales.Sale, lines []history.Line, now time.Time, days int)
 	return r
 }
 
-// earliest returns the start time of the earliest sale, or now if there is none.
+// The earliest function returns the start time of the earliest sale. If there are no sales, it returns its "now"
+// argument.
 func earliest(list []sales.Sale, now record.Millis) record.Millis {
 	for _, s := range list {
 		now = min(now, s.From)

@@ -9,8 +9,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// apply applies the next ledger entry to the gateway's state, regardless of its author and age. It is the only way in
-// which the logged state of a job, task or lease changes.
+// The apply method applies the next ledger entry to the gateway's state, regardless of the entry's author and age. No
+// other code changes the job, task and lease state that comes from the ledger.
 func (g *Gateway) apply(e entry) {
 	g.market.apply(e, g.cfg.Mesh.Params)
 	g.bookings.apply(e)

@@ -60,9 +60,9 @@ func (a *attempt) taskLocked() (_ plan.Task, running bool) {
 	return t, t.Phase == plan.Leased && t.Lease == a.lease.Ref()
 }
 
-// resumeLocked reattaches to a lease that is in the ledger but has no attempt in this process. In two cases it cuts
-// the lease (ends it without a receipt) instead: if another gateway signed the lease, because the receipt would not
-// count, and if the job's body is missing, because the receipt could not be verified.
+// resumeLocked reattaches to a lease that is in the ledger but has no attempt in this process. In two cases, it ends
+// the lease with a Cut entry instead. If another gateway signed the lease, the receipt would not be valid. If the
+// job's body is missing, the receipt could not be verified.
 func (g *Gateway) resumeLocked(j *job, lease record.Signed[record.Lease]) {
 	a := j.newAttemptLocked(lease, g.now())
 	a.resumed, a.begin, a.lastEvent = true, j.state.Tasks[lease.Value.Shard].Since-maxClockSkew,

@@ -167,8 +167,8 @@ func (j *job) needsProviderLocked(t market.Task) bool {
 	return is.Phase == plan.Waiting && is.Attempt+1 == t.Attempt
 }
 
-// giveUp closes a job that no node can run. A job that has already run on some node keeps waiting instead, because
-// that node or a similar one is likely to return.
+// giveUp closes a job that no node can run. If the job has already run on some node, it keeps waiting instead,
+// because that node or a similar one is likely to come back.
 func (g *Gateway) giveUp(j *job, s market.Step) {
 	cause := &wire.Error{Code: wire.NoMatch, Text: s.Err.Error()}
 	j.mu.Lock()

@@ -12,7 +12,7 @@ import (
 
 const (
 	auditTimeout     = time.Hour // maximum duration of a replay
-	suspensionPeriod = day       // ms for which a provider gets no tasks after a false receipt
+	suspensionPeriod = day       // suspensionPeriod is how long a provider gets no tasks after a false receipt, in ms.
 )
 
 // sample starts a background audit of a settled task, if the task is eligible for one.
@@ -79,9 +79,8 @@ func (g *Gateway) audit(ctx context.Context, a *attempt, r record.Signed[record.
 	return nil
 }
 
-// drawBeacon returns a random value tied to a record that is already committed. The value is the hash of the
-// gateway's signature over the current tree head, so neither providers nor keepers can predict it, yet it can be
-// verified afterwards.
+// drawBeacon returns a random value for a record that is already committed. The value is the hash of the gateway's
+// signature over the current tree head. Providers and keepers cannot predict it, but they can verify it afterwards.
 func (g *Gateway) drawBeacon(ctx context.Context, of record.Ref) (record.Ref, error) {
 	head, err := wire.Ask(ctx, g.log.keepers, wire.Head, wire.HeadRequest{})
 	if err != nil {

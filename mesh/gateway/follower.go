@@ -20,7 +20,8 @@ type entry struct {
 	index uint64
 	time  record.Millis // ledger time
 	by    record.NodeID
-	own   bool // applied directly from this process's write, not read from the ledger
+	// The own field is true if this process wrote the entry and applied it without reading it back from the ledger.
+	own bool
 }
 
 // A follower passes every ledger entry to its apply callback exactly once, in order and one at a time. Entries that
@@ -40,9 +41,9 @@ type follower struct {
 const (
 	// gapTimeout is how long a writer waits for the entries that precede its own before it fetches them.
 	gapTimeout = 5 * time.Millisecond
-	// maxEcho is how many of this gateway's own entries the follower reads in a row before it pauses reading for a
-	// second. A gateway that writes so frequently still notices other authors' entries, because they leave gaps in
-	// the indexes of its own writes.
+	// maxEcho limits wasted reads. After reading this many of the gateway's own entries in a row, the follower stops
+	// reading for a second. It still notices entries by other authors, because they leave gaps between the indexes of
+	// the gateway's own writes.
 	maxEcho = 8
 )
 
@@ -146,9 +147,9 @@ func (f *follower) append(ctx context.Context, list ...record.Entry) (last autho
 	return last, f.await(ctx, last.Index)
 }
 
-// write is like the append method, but retries while the keepers are unreachable or out of disk space, because
-// finished work must be paid. After a rejection it catches up with the ledger, to apply any entry that may have
-// caused the rejection.
+// The write method is like the append method, but retries while the keepers are unreachable or out of disk space,
+// because finished work must be paid. If the ledger rejects an entry, the method reads the latest entries, since one
+// of them may have caused the rejection.
 func (f *follower) write(ctx context.Context, list ...record.Entry) error {
 	retryable := func(err error) bool {
 		return isUnavailable(err) || wire.Is(err, wire.Internal) || wire.IsDiskFull(err)

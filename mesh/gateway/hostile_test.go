@@ -383,8 +383,8 @@ func TestCancelDuringAuction(t *testing.T) {
 	}
 }
 
-// cancellingProvider returns a provider that handles the Start RPC by running the "first" callback, cancelling the
-// job as the tenant, and then blocking until it receives a Stop RPC.
+// cancellingProvider returns a provider that cancels its own job. On a Start RPC it runs the given callback, cancels
+// the job with the tenant's key, and blocks until it receives a Stop RPC.
 func (c *testMesh) cancellingProvider(q wire.JobRequest, first func()) *fakeProvider {
 	v := &fakeProvider{ask: 1000, tamper: func(r *record.Receipt) { r.End = record.Cancelled }}
 	v.hook = func(rpc string, _ int64) error {

@@ -174,7 +174,8 @@ func (t *jobTable) runsOn(tenant, node record.NodeID) bool {
 	return false
 }
 
-// outputOverhead is what a provider may upload per lease on top of the output limit, for the log and the manifest.
+// outputOverhead is the extra upload allowance per lease for the log and the manifest, on top of the job's output
+// limit.
 const outputOverhead = 64 << 20 // bytes
 
 // outputAllowance returns how many bytes a provider may upload for its running leases with this gateway.

@@ -58,9 +58,9 @@ func (g *Gateway) list(ctx context.Context, c wire.Caller, q wire.JobsRequest, s
 
 const listPage = 32
 
-// jobEntries reads one page of a tenant's Job entries with an index below the "before" parameter, or the newest page
-// if that is zero. It reads the whole page before returning: the caller queries the keeper again for each job, and an
-// unread reply would block the keeper.
+// jobEntries reads one page of a tenant's Job entries. The "before" parameter is an exclusive upper bound on their
+// indexes, and zero selects the newest page. The whole page is read before returning, because the caller makes
+// further queries and an unread reply would block the keeper.
 func (g *Gateway) jobEntries(ctx context.Context, tenant record.NodeID, before uint64) (page []entry, _ error) {
 	for e, err := range g.log.query(ctx, wire.QueryRequest{
 		Account: tenant, Kind: record.TypeJob, Reverse: true, Size: before, Limit: listPage,
@@ -93,7 +93,8 @@ func (j *job) info() wire.JobInfo {
 		i.Err = j.failure.cause
 	}
 	for n, t := range j.state.Tasks {
-		i.Spent += t.Vouched // posted vouchers are paid however the task ends
+		// Vouchers in the ledger count as spent, because they are paid no matter how the task ends.
+		i.Spent += t.Vouched
 		if i.Err == nil && j.state.Closed == record.Finished && t.Receipt != nil {
 			i.Err = taskFailure(n, t.Receipt.Value, j.body.Service)
 		}

@@ -70,8 +70,9 @@ func (x *exchange) quote(now record.Millis, terms record.Job) (q market.Quote) {
 
 func (x *exchange) drop(job record.Ref) { x.withBook(func(b *market.Book) { b.Drop(job) }) }
 
-// observe reports lease starts and ends to the order book. Callers report another gateway's lease only after it has
-// ended: if that gateway failed, the lease would never end and would occupy a slot forever.
+// The observe method tells the order book about leases that have started or ended. Callers must report another
+// gateway's lease only after it has ended. Otherwise, a failure of that gateway would leave the slot occupied
+// forever.
 func (x *exchange) observe(list ...entry) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -81,7 +82,8 @@ func (x *exchange) observe(list ...entry) {
 	}
 }
 
-// apply handles the entries that concern no open job: node ownership, parameter changes and dispute verdicts.
+// The apply method handles entries that do not belong to an open job: node ownership, parameter changes and dispute
+// verdicts.
 func (x *exchange) apply(e entry, file record.Params) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -104,8 +106,8 @@ func (x *exchange) expire(now record.Millis) {
 	maps.DeleteFunc(x.offers, func(_ record.NodeID, o offer) bool { return o.Expires < now })
 }
 
-// updateMarket gives the book the parameters now in force, because the ledger rejects leases above a lowered price
-// ceiling. It also counts upheld challenges against their providers' reputation.
+// updateMarket passes the current mesh parameters to the order book, so that no lease exceeds a newly lowered price
+// ceiling. It also lowers the reputation of providers that have lost a dispute.
 func (g *Gateway) updateMarket(ctx context.Context) {
 	x := g.market
 	x.mu.Lock()

@@ -72,7 +72,7 @@ func (g *Gateway) storeOutputs(ctx context.Context, a *attempt, r record.Receipt
 }
 
 // outputSizes fetches any missing outputs and returns a function that looks up their sizes. If the disk is full, it
-// sets errFull and trusts the manifest's sizes for the outputs it could not fetch.
+// sets errFull. For outputs that could not be fetched, it then uses the sizes in the manifest.
 func (g *Gateway) outputSizes(
 	ctx context.Context, from record.NodeID, m record.Manifest,
 ) (size func(record.Ref) (int64, bool), errFull error) {

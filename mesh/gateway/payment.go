@@ -45,8 +45,8 @@ func (g *Gateway) pay(a *attempt, e wire.LeaseEvent) {
 	g.sendVoucher(a.provider(), signed)
 	a.job.mu.Lock()
 	defer a.job.mu.Unlock()
-	// Do not post vouchers to the ledger for a run that has a snapshot. If such a run is lost, paySaved pays only for
-	// the work in the snapshot, and later work is paid to the provider that redoes it.
+	// If the run has a snapshot, do not write its vouchers to the ledger. Should the run be lost, paySaved pays only
+	// for the work in the snapshot. The provider that redoes the later work is paid for that work instead.
 	if more && now-p.posted >= postEvery && a.snapshotLocked() == nil {
 		p.posted = now
 		// The ledger write fails harmlessly if the run has already ended.
@@ -102,8 +102,8 @@ func (g *Gateway) sendVoucher(to record.NodeID, v record.Signed[record.Voucher])
 	})
 }
 
-// updatePaused records whether a run is paused for lack of funds. A paused run is topped up with a share of the
-// escrow's unreserved funds, for example credits that the tenant has added since.
+// updatePaused records whether a run is paused because its credits ran out. It tops up a paused run from the
+// unreserved part of the escrow, which may include credits that the tenant has added.
 func (g *Gateway) updatePaused(a *attempt, paused bool) {
 	j, l := a.job, a.lease.Value
 	j.mu.Lock()

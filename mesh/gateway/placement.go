@@ -39,8 +39,8 @@ func (g *Gateway) waitingLocked(j *job, now record.Millis) (tasks []market.Task)
 			Job: j.ref, Terms: j.signed.Value, Tenant: j.signed.By(), Shard: w.Shard, Attempt: w.Attempt,
 			Since: w.Since, Avoid: w.Avoid,
 		}
-		// Use the run history only for first attempts: a task that was cut off may take longer than the module's
-		// usual run.
+		// Use the run history only for first attempts. An earlier attempt may have been interrupted because this task
+		// takes longer than usual.
 		if w.Attempt == 1 && !j.body.Service {
 			t.Past = past
 		}

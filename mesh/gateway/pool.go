@@ -21,8 +21,8 @@ func checkPool(t record.Job, body record.Body) error {
 	return nil
 }
 
-// assembleLocked gang-schedules a pool job, whose tasks must all start together. A pool is placed only once, so the
-// job is aborted if a task needs a node after that.
+// assembleLocked gang-schedules a pool job, whose tasks must all start together. A pool is placed only once. If one
+// of its tasks needs a new node later, the job is aborted.
 func (g *Gateway) assembleLocked(j *job, tasks []market.Task, now record.Millis) {
 	if len(tasks) == 0 {
 		return
@@ -38,8 +38,8 @@ func (g *Gateway) assembleLocked(j *job, tasks []market.Task, now record.Millis)
 	}
 }
 
-// linkRank relays a task's calls to its pool's hub, and the replies back, until ctx is cancelled. After an RPC with
-// an unknown outcome or a gateway restart, every call of the task fails with a broken-link error.
+// linkRank relays calls and replies between a task and its pool's hub until ctx is cancelled. The link breaks if the
+// gateway restarts or an RPC has an unknown outcome. All later calls by the task then fail.
 func (g *Gateway) linkRank(ctx context.Context, a *attempt) {
 	a.job.mu.Lock()
 	hub, rank := a.job.placement.hub, int(a.lease.Value.Shard)

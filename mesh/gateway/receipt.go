@@ -69,8 +69,8 @@ func (c evidence) check(r record.Receipt) error {
 	return nil
 }
 
-// maxWork returns an upper bound on the work that the lease's device can have done, given the elapsed time and the
-// job's time limit.
+// maxWork returns the most work that the lease's device could have done, given the elapsed time and the job's time
+// limit.
 func (c evidence) maxWork() record.Work {
 	ms := uint64(max(c.took, 0))
 	if wall := c.terms.Limits.Wall; wall > 0 {

@@ -15,12 +15,14 @@ const (
 	// maxQueuedTasks is how many tasks of one job are in the market at a time. Without a limit, all of a job's tasks
 	// would be requeued whenever one ends, which delays other tenants.
 	maxQueuedTasks = 256
-	// maxRefused is how many consecutive ledger rejections a job survives. With backoff, that many rejections take
-	// about 30 seconds.
+	// maxRefused is how many times in a row the ledger may reject a job's entries before the job fails. With backoff,
+	// this takes about 30 seconds.
 	maxRefused = 6
 
-	waitNoticeDelay = 2_000  // ms that a task waits before watchers are told why
-	bodyDelay       = 30_000 // ms that a job found in the ledger waits for its body, which may still be uploading
+	// waitNoticeDelay is how long a task waits before the job's watchers are told the reason, in ms.
+	waitNoticeDelay = 2_000
+	// bodyDelay is how long a job found in the ledger waits for its body, which may still be uploading, in ms.
+	bodyDelay = 30_000
 )
 
 // scheduleAll schedules every supervised job. This picks up expired timers and jobs that were read from the ledger.
@@ -45,8 +47,8 @@ func (g *Gateway) scheduleLocked(j *job) {
 		return
 	}
 	for _, l := range j.runningLocked() {
-		// A lease has no attempt if it predates a restart, or if the ledger rejected the entry that would have ended
-		// it.
+		// The gateway has no attempt for a lease that began before a restart, or whose final entry the ledger
+		// rejected.
 		if j.attempts[l.Value.Shard] == nil {
 			g.resumeLocked(j, l)
 		}
@@ -187,13 +189,14 @@ func (g *Gateway) preempt() {
 }
 
 const (
-	closingNotice = 32_000 // a run gets notice this many ms before its window closes
-	closingMargin = 2_000  // a run must have exited this many ms before its window closes
+	// closingNotice is how long before the end of its window a run gets a preemption notice, in ms.
+	closingNotice = 32_000
+	closingMargin = 2_000 // closingMargin is how long before the end of its window a run must have exited, in ms.
 )
 
-// timeLeft returns the time until a run's availability window closes, or a negative value if the run should get no
-// preemption notice. A run without a snapshot gains nothing from stopping early. Such a run gets notice only when a
-// reservation ends, because overrunning a reservation would count against the node.
+// timeLeft returns the time until a run's availability window closes. It returns a negative value if the run should
+// not get a preemption notice. A run without a snapshot gains nothing from stopping early, so it normally gets no
+// notice. The exception is the end of a reservation, because an overrun would count against the node.
 func (g *Gateway) timeLeft(r market.Run) record.Millis {
 	now := g.now()
 	until := g.bookings.heldUntil(r.Node, now)

@@ -64,8 +64,7 @@ func (g *Gateway) acceptSnapshot(a *attempt, s record.Snapshot) (own record.Work
 	switch {
 	case a.from != nil:
 		own -= min(own, a.from.Used.Work)
-	// After a gateway restart, the previous snapshot was either produced by this lease or is the snapshot that this
-	// lease resumed from.
+	// The gateway has restarted. The previous snapshot is one that this lease either produced or resumed from.
 	case a.resumed && was != nil:
 		own -= was.Used.Work
 		if was.lease == a.lease.Ref() {

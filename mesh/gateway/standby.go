@@ -46,9 +46,9 @@ func (g *Gateway) standBy(ctx context.Context, q wire.JobRequest) (wire.Admitted
 	return a, err
 }
 
-// watchGateways health-checks the supervisors of this gateway's standby jobs until ctx is cancelled, and adopts the
-// jobs of a supervisor that is down. A false positive is safe: the ledger accepts one adopter per epoch, and a
-// supervisor that was only partitioned learns of the adoption from the ledger.
+// watchGateways checks the health of the gateways that supervise this gateway's standby jobs, until ctx is cancelled.
+// If one is down, this gateway adopts its jobs. A false alarm is safe: the ledger accepts only one adopter per epoch,
+// and the old supervisor learns of the adoption from the ledger.
 func (g *Gateway) watchGateways(ctx context.Context) {
 	lastSeen := map[record.NodeID]time.Time{}
 	for delay.Sleep(ctx, pingEvery) {
@@ -70,7 +70,8 @@ func (g *Gateway) adoptions() map[record.NodeID][]record.Adopt {
 	by := map[record.NodeID][]record.Adopt{}
 	for _, j := range g.jobs.withRole(standingBy) {
 		j.mu.Lock()
-		_, hasBody := g.cfg.Blobs.Size(j.signed.Value.Body) // without the body, adopting the job could only fail it
+		// This gateway cannot run a job without its body, so adopting such a job would make it fail.
+		_, hasBody := g.cfg.Blobs.Size(j.signed.Value.Body)
 		if from := j.logged.supervisor; hasBody && j.signed.Value.Expires >= g.now() {
 			by[from] = append(by[from], record.Adopt{Job: j.ref, Epoch: j.state.Epoch + 1})
 		}

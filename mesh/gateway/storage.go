@@ -32,8 +32,8 @@ type grant struct {
 	blob record.Ref
 }
 
-// A quota counts the bytes stored for one account: its uploads and its jobs' inputs and outputs, each blob once.
-// Payment alone does not limit disk use, because a job whose escrow is refunded costs the tenant nothing.
+// A quota counts the bytes stored for one account: its uploads and its jobs' inputs and outputs. Each blob counts
+// once. Quotas are needed because a tenant could otherwise fill the disk for free, with jobs that are refunded.
 type quota struct {
 	bytes int64
 	items map[record.Ref]quotaItem
@@ -45,8 +45,10 @@ type quotaItem struct {
 }
 
 const (
-	uploadTTL       = 3_600_000        // ms for which an upload that no job references counts against the quota
-	balanceCacheTTL = 60_000           // ms for which a positive balance check is cached
+	// uploadTTL is how long an upload counts against the quota if no job references it, in ms.
+	uploadTTL = 3_600_000
+	// balanceCacheTTL is how long the gateway remembers that an account has credits, in ms.
+	balanceCacheTTL = 60_000
 	balanceTimeout  = time.Second      // timeout of a balance check
 	readyTimeout    = 20 * time.Second // how long a peer waits for a starting gateway to catch up with the ledger
 )
@@ -123,8 +125,8 @@ func (s *storage) grant(who record.NodeID, until record.Millis, list ...record.B
 	}
 }
 
-// claimBody makes the tenant of the first job that references a sealed body the owner of that body. No other party
-// can know the body's hash before that job is in the ledger.
+// claimBody records the job's tenant as the owner of the job's sealed body, unless the body already has an owner. The
+// first claim is genuine, because only the tenant knows the body's hash before the job is in the ledger.
 func (s *storage) claimBody(j record.Signed[record.Job]) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -152,7 +154,7 @@ func (s *storage) allowUploads(who record.NodeID, until record.Millis) {
 	s.writers[who] = max(s.writers[who], until)
 }
 
-// allowOutputs lets a provider upload outputs for as long as a lease of the job can last.
+// allowOutputs lets a provider upload outputs for the maximum duration of one of the job's leases.
 func (s *storage) allowOutputs(provider record.NodeID, t record.Job, now record.Millis) {
 	s.allowUploads(provider, now+record.Millis(t.Limits.Wall)+record.Span(transferAllowance))
 }

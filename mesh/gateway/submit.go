@@ -124,8 +124,8 @@ func (g *Gateway) checkBody(body record.Body) error {
 	return nil
 }
 
-// These constants limit a tenant's open jobs and tasks. Funds alone are no limit, because a job whose escrow is
-// refunded costs the tenant nothing.
+// These constants limit a tenant's open jobs and tasks. The tenant's balance is not a sufficient limit, because a
+// refunded job costs nothing.
 const (
 	maxJobs    = 10_000
 	maxWaiting = 100_000 // tasks

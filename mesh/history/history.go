@@ -18,8 +18,8 @@ type Line struct {
 	At record.Millis `json:"at_ms"`
 	Use
 	HandBack *HandBack `json:"hand_back,omitempty"`
-	// Overdue is the time limit for handing the device back to its owner. It is set only in the line in which a
-	// hand-back first exceeds the limit.
+	// Overdue is set when returning the device to its owner takes too long. It holds the time limit, and appears only
+	// in the first line after the limit is exceeded.
 	Overdue record.Millis `json:"overdue_ms,omitempty"`
 	// Hot is the temperature in °C. It is set only in the line in which the device starts to overheat.
 	Hot int `json:"hot_celsius,omitempty"`
@@ -51,8 +51,8 @@ func (u Use) Fill() float64 { return float64(u.Filled) / float64(max(u.Offered, 
 // KWh is the energy in kilowatt-hours.
 func (u Use) KWh() float64 { return float64(u.Energy) / kWh }
 
-// A HandBack records the return of a device from running tasks to its owner. The Took field is the time from when the
-// node detected the reason until no task was running.
+// A HandBack records one return of the device to its owner. Took is the time from the decision to reclaim the device
+// until the last task stopped.
 type HandBack struct {
 	At   record.Millis `json:"at_ms"`
 	Took record.Millis `json:"took_ms"`
@@ -61,9 +61,10 @@ type HandBack struct {
 }
 
 const (
-	lineEvery  = 60_000        // ms between lines
-	maxGap     = 10_000        // ms; longer gaps between readings are not counted
-	coolAfter  = 3_600_000     // ms without overheating before overheating is reported again
+	lineEvery = 60_000 // ms between lines
+	maxGap    = 10_000 // ms; longer gaps between readings are not counted
+	// coolAfter is how long the device must stay cool before overheating is reported again, in ms.
+	coolAfter  = 3_600_000
 	hotCelsius = 90            // threshold if the policy sets no temperature cap
 	kWh        = 3_600_000_000 // millijoules per kWh
 )

@@ -24,8 +24,8 @@ type cosignedHead struct {
 	witnesses int // number of witnesses that cosigned the head
 }
 
-// maxCosigned is how many cosigned tree heads are kept. Witnesses poll up to a second apart and so sign different
-// heads of a growing log; this many covers that spread.
+// maxCosigned is how many cosigned tree heads are kept. Witnesses poll at different times, up to a second apart, so
+// they sign different heads while the log grows. The limit is large enough to cover that second.
 const maxCosigned = 16
 
 // cosign stores a witness's cosignature, provided that the head matches this keeper's log.
@@ -96,8 +96,8 @@ func (k *Keeper) proof(ctx context.Context, index uint64) (tree.Proof, error) {
 	return k.cfg.Quorum.Prove(ctx, index)
 }
 
-// reportFork writes fork evidence against the keepers that signed both the given tree head and this keeper's
-// conflicting one.
+// reportFork handles a tree head that conflicts with this keeper's log. It writes evidence to the ledger against the
+// keepers that signed both versions.
 func (k *Keeper) reportFork(ctx context.Context, head tree.Head) error {
 	own, err := k.cfg.Quorum.HeadAt(ctx, head.Size)
 	if err != nil {

@@ -69,7 +69,8 @@ const (
 	// leaderTimeout is how long an append waits for a leader. It is shorter than the callers' RPC timeout, so that
 	// they receive the error.
 	leaderTimeout = 4 * time.Second
-	// catchUpTimeout is how long a read waits for this replica to catch up before it is served possibly stale data.
+	// catchUpTimeout is how long a read waits for this replica to catch up. After that, the read may return stale
+	// data.
 	catchUpTimeout = time.Second
 	retryDelay     = 20 * time.Millisecond
 )

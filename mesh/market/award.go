@@ -52,15 +52,16 @@ var ErrMixed = errors.New("all tasks in one auction must belong to the same job 
 // Decide runs a VCG auction that assigns tasks to the bids with the lowest scores. The tasks must belong to one job
 // and have equal work. A bid's score is its rate plus a penalty for risk and distance.
 //
-// An owner who wins m tasks is paid what the tenant would have paid without that owner: the m lowest scores among
-// other owners' losing bids, with the price ceiling filling in for missing bids, minus the penalties of the owner's
-// winning bids. Bidding anything but the true cost, withholding devices or posing as several owners therefore gains
-// nothing. The sum is divided exactly among the leases, and no lease's rate is below its ask or above Ceiling.
+// Each winning owner is paid what the tenant would have paid without that owner. For an owner who wins m tasks, this
+// is the sum of the m lowest scores among other owners' losing bids, minus the penalties of the owner's winning bids.
+// If there are fewer than m such bids, the price ceiling is used for the rest. An owner therefore gains nothing by
+// misstating its cost, withholding devices or posing as several owners. The payment is divided exactly among the
+// owner's leases. No lease's rate is below its ask or above Ceiling.
 //
 // A bid is rejected if the lookup callback does not know its node, if the bid exceeds the advertised ask or names
-// another device, or if its score exceeds the ceiling. Ties go to the node whose last lease is oldest, then by
-// SHA-256(job‖node‖beacon). Decide returns ErrTie if it needs the beacon and the beacon is zero. The result does not
-// depend on the order of bids.
+// another device, or if its score exceeds the ceiling. Ties go to the node whose last lease is oldest, and are then
+// broken by SHA-256(job‖node‖beacon). Decide returns ErrTie if it needs the beacon and the beacon is zero. The result
+// does not depend on the order of bids.
 func Decide(
 	tasks []Task, bids []Bid, of func(record.NodeID) Candidate, beacon record.Ref, p record.Params,
 ) (Result, error) {
@@ -202,8 +203,8 @@ func (a *auction) rates(n int) []record.Amount {
 	return rates
 }
 
-// replacementCost sums the m lowest scores among the losing bids of other owners. The price ceiling fills in for
-// missing bids.
+// replacementCost sums the m lowest scores among the losing bids of other owners. If there are fewer than m such
+// bids, it uses the price ceiling for the rest.
 func (a *auction) replacementCost(owner record.NodeID, n, m int) (sum record.Amount) {
 	for _, r := range a.ranked[n:] {
 		if m == 0 {
@@ -235,8 +236,8 @@ func (a *auction) losses(n int) []Loss {
 	return lost
 }
 
-// winsAt returns the highest ask at which b would have displaced the last of the n winners, or would have won a task
-// that was left unplaced.
+// winsAt returns the highest ask at which bid b would have won, either by beating the last of the n winners or by
+// taking an unplaced task.
 func (a *auction) winsAt(b rankedBid, n int) record.Amount {
 	if n < a.k {
 		return highestAsk(b.Device, a.limit, b.penalty)
@@ -249,8 +250,8 @@ func (a *auction) winsAt(b rankedBid, n int) record.Amount {
 	return level
 }
 
-// highestAsk returns the highest ask for device d at which the score, including the penalty q, does not exceed the
-// "top" score.
+// highestAsk returns the highest price that device d can ask without its score exceeding the "top" parameter. The
+// score includes the penalty q.
 func highestAsk(d record.Device, top, q record.Amount) record.Amount {
 	if top < q {
 		return 0

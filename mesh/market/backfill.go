@@ -28,13 +28,12 @@ func (p RunHistory) work() record.Work {
 	return record.Work(record.MulDiv(uint64(p.Took), 1000*uint64(p.Speed), 1))
 }
 
-// minCheckpointWindow is the shortest window, in ms, in which a task that can checkpoint is started. It covers the
-// first snapshot, the preemption notice and an equal amount of useful work.
+// minCheckpointWindow is the shortest availability window, in ms, that a task with checkpoints may start in. It
+// allows time for the first snapshot and the preemption notice, and as much time again for useful work.
 const minCheckpointWindow = 180_000
 
-// requiredWindow returns the length of the availability window that task t needs on a device of the given speed.
-// Reservations and owners' hours cannot move, so a task may start before them only if it finishes or checkpoints in
-// time (EASY backfill).
+// requiredWindow returns how long an availability window task t needs on a device of the given speed. A task must
+// finish or checkpoint before the next reservation starts or the owner needs the device (EASY backfill).
 func (t *Task) requiredWindow(speed uint32) record.Millis {
 	need := span(t.work(), t.Terms.Limits.Wall, speed)
 	if t.Past.Took > 0 {

@@ -17,12 +17,14 @@ const (
 	maxTenantsTracked = 1 << 16 // tenants whose last scheduling step is remembered
 	maxWindows        = 64
 	maxText           = 128
-	maxSlots          = 4096    // per node; keeps the sum over untrusted adverts within 32 bits
-	maxAdvertTTL      = 35_000  // ms: 30 s plus an allowance for clock skew
-	advertRetention   = 300_000 // ms after expiry until a node's advert is ignored entirely
-	slotHoldTimeout   = 5_000   // ms that a Step holds its slots while waiting for Decide
-	noBidBackoff      = 1_000   // ms that a node counts as busy after not answering a call for bids
-	suspendThreshold  = 5_000   // a gap of this many ms between Next calls means the process was suspended
+	maxSlots          = 4096   // per node; keeps the sum over untrusted adverts within 32 bits
+	maxAdvertTTL      = 35_000 // ms: 30 s plus an allowance for clock skew
+	// advertRetention is how long a node is still considered after its advert has expired, in ms.
+	advertRetention = 300_000
+	slotHoldTimeout = 5_000 // slotHoldTimeout is how long a Step holds its slots while waiting for Decide, in ms.
+	// noBidBackoff is how long a node counts as busy after it fails to answer a bid request, in ms.
+	noBidBackoff     = 1_000
+	suspendThreshold = 5_000 // a gap of this many ms between Next calls means the process was suspended
 )
 
 // ErrAdvert is returned for an advert that is malformed, expired, older than the stored one, or valid for too long.
@@ -82,9 +84,9 @@ type lease struct {
 
 // NewBook returns an empty book with the parameters p.
 //
-// Adverts take time to arrive, so the book does not fail a job for lack of providers during gracePeriod. The period
-// starts at the book's first use, and again after the process resumes from a suspension. While no node advertises at
-// all, it is counted from when the job was enqueued.
+// Adverts take time to arrive, so no job fails for lack of providers during gracePeriod. The grace period starts when
+// the book is first used, and restarts when the process resumes from a suspension. If no node is advertising, each
+// job's grace period starts when the job is enqueued.
 func NewBook(p record.Params, gracePeriod record.Millis) *Book {
 	return &Book{params: p, gracePeriod: gracePeriod, nodes: map[record.NodeID]*node{}, jobs: map[record.Ref]*queue{},
 		lastServed: map[record.NodeID]uint64{},

@@ -44,8 +44,9 @@ func (b *Book) Estimate(now record.Millis, terms record.Job, lease record.Millis
 	return o
 }
 
-// WithHeld adjusts the estimate for a tenant that has the given number of owned or reserved nodes free to start at no
-// cost. If no other node fits, the completion probability is that of a node that has just come online.
+// WithHeld adjusts the estimate for a tenant that owns or has reserved nodes. The argument is the number of those
+// nodes that could start a task now, free of charge. If no other node is eligible, the completion probability is
+// estimated as for a node that has just come online.
 func (o Estimate) WithHeld(nodes int) Estimate {
 	o.Fits, o.Low, o.Wait = max(o.Fits, nodes-o.Busy), 0, 0
 	if o.Chance == 0 {

@@ -23,15 +23,15 @@ const (
 	WrongModel                     // the GPU does not match Needs.Model
 	TooSmall                       // less memory than Needs.VRAM
 	Simulated                      // a simulated device, which this mesh does not allow
-	NoWindow                       // no availability window is long enough, including the safety margin
+	NoWindow                       // The node has no availability window long enough for the task plus a safety margin.
 	TooFar                         // the RTT is unknown or above Needs.MaxRTT
-	Unreliable                     // below Needs.Reliability
+	Unreliable                     // The node's reliability is below Needs.Reliability.
 	TooExpensive                   // the score exceeds the job's price ceiling
 	Declined                       // the owner's policy rejects this job
 	OtherOffer                     // the bid does not match the node's advert
-	Avoided                        // the node lost an earlier attempt of this task
+	Avoided                        // An earlier attempt of this task was lost on this node.
 	Busy                           // no slot is free
-	Later                          // a long enough window opens later, before the job expires
+	Later                          // The node has a long enough window, but it opens later (before the job expires).
 )
 
 var reasons = [...]string{Stale: "stale-advert", WrongNode: "node", WrongRegion: "region", WrongTier: "tier",
@@ -106,8 +106,9 @@ func assess(t *Task, c *Candidate, now record.Millis, p record.Params) (s reason
 	return s, cost
 }
 
-// free returns how many more tasks c can take. The node's advertised count of free slots lags behind this gateway's
-// recent leases, so that count is used only to detect that another gateway or the owner occupies the node.
+// The free method returns how many more tasks candidate c can take. The advertised number of free slots may not
+// reflect this gateway's latest leases. It is therefore used only to detect that another gateway or the owner is
+// using the node.
 func (c *Candidate) free() uint32 {
 	if c.Busy >= c.Advert.Slots || c.Busy == 0 && c.Advert.Free == 0 {
 		return 0
@@ -115,8 +116,8 @@ func (c *Candidate) free() uint32 {
 	return c.Advert.Slots - c.Busy
 }
 
-// fitsWindow reports whether a run of the given length that starts now ends inside window w, with a margin of 10 %
-// plus 5 seconds. The margin allows for estimation error, since work cut off by the end of a window is lost.
+// fitsWindow reports whether a run of the given length, started now, would end inside window w. It adds a margin of
+// 10 % plus 5 seconds for estimation error, because a run is interrupted when its window ends.
 func fitsWindow(w record.Window, now, span record.Millis) bool {
 	return w.From <= now && now+span+span/10+5000 <= w.Until
 }

@@ -9,14 +9,14 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// indexThreshold is the number of nodes up to which a Book scans all nodes instead of using the index.
+// indexThreshold is the largest number of nodes that a Book scans linearly. With more nodes it uses the index.
 const indexThreshold = 1024
 
-// An index holds the nodes with a free slot, grouped by device class and sorted by rate. A node's score is never
-// below its rate, so a search can stop scanning a class once the rate exceeds the worst score among the results so
-// far.
+// An index holds the nodes that have a free slot, grouped by device class and sorted by rate. A node's score is never
+// below its rate. A search can therefore stop scanning a class when the rate exceeds the worst score that it has
+// kept.
 type index struct {
-	day     record.Millis // day to which the reliabilities are decayed
+	day     record.Millis // The day field is the day for which the indexed reliabilities were computed.
 	buckets map[deviceClass]*bucket
 	dirty   map[*node]bool // nodes changed since they were indexed
 	found   []Candidate    // scratch buffer for search results
@@ -154,9 +154,9 @@ func (x *index) lowest(now record.Millis, t *Task, ceiling record.Amount, most i
 	return best
 }
 
-// cheapest uses the index to return the lowest-scoring eligible nodes for q, enough for a shortlist of the given
-// size. The result is a prefix of what a full census would find. It is nil if too many cheap nodes are ineligible.
-// The next call overwrites the result.
+// The cheapest method uses the index to find the eligible nodes with the lowest scores for q. It returns enough nodes
+// for a shortlist of the given size, in the same order as a full scan. It returns nil if too many cheap nodes are
+// ineligible. The next call overwrites the result.
 func (b *Book) cheapest(now record.Millis, q *queue, most int) []Candidate {
 	t := q.tasks[0]
 	b.index.found = slices.Grow(b.index.found, most)
@@ -185,9 +185,9 @@ func (b *Book) cheapest(now record.Millis, q *queue, most int) []Candidate {
 	return nil
 }
 
-// contenders returns the nodes that Book.Next considers. In a large book these are the cheapest nodes for each job,
-// 1.5 times as many as a shortlist holds. If a job has no eligible node, all nodes are returned, so that the reasons
-// can be reported.
+// The contenders method returns the nodes that Book.Next considers. For a large book, it returns only each job's
+// cheapest nodes, up to 1.5 times the shortlist size. If a job has no eligible node, it returns all nodes, so that
+// Next can report why each was excluded.
 func (b *Book) contenders(now record.Millis, waiting []*queue) (some []Candidate) {
 	tasks := 0
 	for _, q := range waiting {

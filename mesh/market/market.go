@@ -37,10 +37,11 @@ type Task struct {
 	Tenant  record.NodeID // free slots are shared fairly among tenants, not among jobs
 	Shard   uint32
 	Attempt uint32
-	Since   record.Millis   // when the task began to wait
-	Work    record.Work     // estimated work; zero means DefaultWork
-	Avoid   []record.NodeID // nodes that lost this task; used only if no other node fits
-	Past    RunHistory      // earlier runs of the same module
+	Since   record.Millis // when the task began to wait
+	Work    record.Work   // estimated work; zero means DefaultWork
+	// Avoid lists the nodes on which earlier attempts were lost. They are used only if no other node is eligible.
+	Avoid []record.NodeID
+	Past  RunHistory // earlier runs of the same module
 }
 
 // A Candidate is a provider as one gateway sees it.
@@ -52,7 +53,7 @@ type Candidate struct {
 	Age      record.Millis // how long the node has advertised without interruption
 	RTT      record.Millis // measured by this gateway; negative if unknown
 	Busy     uint32        // slots taken by leases and holds known to this gateway
-	Missing  uint64        // bytes of input that the node does not have yet
+	Missing  uint64        // Missing is the number of input bytes that the node would have to download.
 }
 
 func (c *Candidate) owner() record.NodeID { return cmp.Or(c.Owner, c.ID) }
@@ -102,15 +103,16 @@ func (t *Task) amount(rate record.Amount) record.Amount {
 	return record.Amount(record.MulDiv(uint64(rate), uint64(t.work()), hour))
 }
 
-// score returns a bid's rate plus its penalty, per hour of reference-GPU work. The tasks of one auction have equal
-// work, so this ranks bids like their total cost does, but avoids rounding errors for tasks that cost only a few
-// µcredits.
+// The score function returns a bid's rate plus its penalty, per hour of reference-GPU work. All tasks in an auction
+// have equal work, so ranking by score is the same as ranking by total cost. Using rates avoids rounding errors for
+// tasks that cost only a few µcredits.
 func score(t *Task, c *Candidate, ask, ceiling record.Amount) record.Amount {
 	return saturatingAdd(c.Advert.Device.Rate(ask), penalty(t, c, ceiling))
 }
 
-// Weights of the score penalty, in ppm of the price ceiling, which represents the work's value to the tenant. The
-// caps add up to less than 100 %, so a low enough ask is always eligible.
+// These are the weights of the score penalty, in ppm of the job's price ceiling. The ceiling stands for the value of
+// the work to the tenant. The maximum penalties add up to less than 100 %, so a node can always qualify by lowering
+// its price.
 const (
 	lossWeight = 100_000 // share of the work's value that a failure wastes
 	rttFree    = 2       // ms of round-trip time without penalty
@@ -159,8 +161,8 @@ var survivalByAge = [...]struct {
 	lives uint64
 }{{0, 370_000}, {3_600_000, 660_000}, {4 * 3_600_000, 820_000}, {12 * 3_600_000, 890_000}}
 
-// survival returns the probability, in ppm, that a node stays available for the duration "span", given that it has
-// been idle for the duration "age".
+// The survival function returns the probability, in ppm, that a node stays available for a further period (span),
+// given how long it has already been idle (age).
 func survival(age, span record.Millis) uint64 {
 	lives := survivalByAge[0].lives
 	for i := 1; i < len(survivalByAge) && age > 0; i++ {

@@ -17,8 +17,8 @@ type Offer struct {
 	Why    []Reason      // why the node cannot start a task now; empty if it can
 }
 
-// Offers lists every node for a job with these terms. Eligible nodes come first, in auction order, followed by the
-// others in order of their number of reasons. It does not modify the book.
+// Offers lists every node's offer for a job with the given terms. Eligible nodes come first, in auction order. The
+// other nodes follow, sorted by how many requirements they fail. Offers does not modify the book.
 func (b *Book) Offers(now record.Millis, terms record.Job) []Offer {
 	return b.OffersFor(now, Task{Terms: terms})
 }
@@ -88,8 +88,8 @@ func (c *Candidate) advertises(x *Bid) bool {
 	return c.ID == x.By && x.Device == c.Advert.Device && x.Ask <= c.Advert.Ask
 }
 
-// FitsAt returns the highest ask per device-hour at which the node's score for task t stays within both the "top"
-// score and the task's price ceiling.
+// FitsAt returns the highest price per device-hour that the node could ask for task t. At that price, its score
+// exceeds neither the "top" parameter nor the task's price ceiling.
 func (b *Book) FitsAt(now record.Millis, t Task, id record.NodeID, top record.Amount) record.Amount {
 	c, limit := b.Candidate(now, id), Ceiling(t, b.params)
 	return highestAsk(c.Advert.Device, min(top, limit), penalty(&t, &c, limit))

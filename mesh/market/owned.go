@@ -43,9 +43,10 @@ type Claim struct {
 	Fit []record.NodeID
 }
 
-// Claim is like Enqueue for the tasks of one job whose tenant owns or has reserved nodes. Tasks go to reserved nodes
-// first, then to owned nodes, and to auction after waiting for h.Overflow. They go to auction immediately if another
-// node is cheaper than an owned node's ask, which is the owner's opportunity cost.
+// Claim is like Enqueue, but for a job whose tenant owns or has reserved nodes. It assigns tasks to reserved nodes
+// first, then to owned nodes. Tasks that have waited for h.Overflow go to auction. If another node is cheaper than an
+// owned node's asking price, the tasks go to auction immediately, because the owned node could earn more by selling
+// its time.
 func (b *Book) Claim(now record.Millis, h Holding, tasks ...Task) (c Claim) {
 	if len(tasks) == 0 {
 		return c
@@ -54,7 +55,7 @@ func (b *Book) Claim(now record.Millis, h Holding, tasks ...Task) (c Claim) {
 	cheap := tasks[0]
 	tasks = b.withdraw(tasks)
 	cheap.Terms.MaxPrice = min(cheap.Terms.MaxPrice, max(cost, 1)-1)
-	// Skip the tenant's own nodes in favour of a cheaper node only briefly, because the cheaper node may never bid.
+	// A cheaper node is preferred over the tenant's own nodes only for a short time, because it may never bid.
 	if len(held) > 0 && cost > 0 && h.Overflow >= 0 && now-cheap.Since < claimHold {
 		n := min(len(tasks), b.census(now, cheap, b.candidates(now), nil).freeSlots())
 		for ; n > 0; n, tasks = n-1, tasks[1:] {
@@ -95,8 +96,8 @@ func (b *Book) withdraw(tasks []Task) []Task {
 	})
 }
 
-// The held method returns the tenant's owned or reserved nodes that can run t, and the lowest market rate that any of
-// them gives up by doing so.
+// The held method returns the tenant's owned or reserved nodes that can run t. It also returns their lowest
+// opportunity cost, which is the rate that such a node could earn on the market.
 func (b *Book) held(now record.Millis, h Holding, t Task) (list []Candidate, cost record.Amount) {
 	cost = math.MaxUint64
 	for i, id := range slices.Concat(h.Reserved, h.Owned) {

@@ -6,9 +6,9 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// poolHoldCycle controls gang scheduling. Time is divided into periods of length preemptAfter, and in one of every
-// poolHoldCycle periods a waiting pool withholds free nodes from other jobs. Without this a pool would never start on
-// a busy mesh, and holding longer would leave nodes idle and unpaid.
+// poolHoldCycle controls gang scheduling. Time is divided into periods of length preemptAfter. During one period in
+// every poolHoldCycle, free nodes are held for a waiting pool. Otherwise a pool would never start on a busy mesh.
+// Holding nodes more often would leave them idle and unpaid.
 const poolHoldCycle = 5
 
 // Assemble gang-schedules the tasks of a pool, which must start together on separate nodes. It replaces Enqueue and

@@ -10,11 +10,13 @@ import (
 
 // These limits keep preemption rare and bound its cost for the preempted job.
 const (
-	preemptAfter     = 120_000       // ms that a task must wait before it may preempt another
-	minRunTime       = 120_000       // ms that a run is safe from preemption after it starts
+	// preemptAfter is how long a task must wait before it may preempt another task, in ms.
+	preemptAfter = 120_000
+	// minRunTime is how long a run is protected from preemption after it starts, in ms.
+	minRunTime       = 120_000
 	preemptMaxJobAge = 2 * 3_600_000 // job age in ms after which its tasks are no longer preempted
 	maxPreempted     = 2             // preemptions per task
-	bronzeShare      = 4             // bronze tasks keep at least one in this many slots
+	bronzeShare      = 4             // At least 1/bronzeShare of the slots stay with bronze tasks.
 	maxPreemptors    = 64            // waiting tasks considered for preemption per call
 )
 
@@ -45,9 +47,9 @@ func (r Run) preemptibleBy(to record.Tier, now record.Millis) bool {
 		r.Preempted < min(r.Most, maxPreempted)
 }
 
-// Preempt selects the runs to preempt for the waiting tasks, at most one per task, counting runs that are already
-// being preempted. A task may preempt a run of a lower tier once it has waited two minutes and all of its eligible
-// providers are full. The lowest tier is preempted first, and within a tier the most recently started run.
+// Preempt selects the runs to preempt for the waiting tasks. Each task gets at most one run, including any run that
+// is already being preempted. A task may preempt a lower-tier run if it has waited two minutes and all its eligible
+// providers are full. Preempt picks the lowest tier first, and within a tier the most recently started run.
 func Preempt(now record.Millis, waiting []Task, runs []Run, all []Candidate, p record.Params) (victims []Run) {
 	var slots, bronze uint32
 	for _, c := range all {

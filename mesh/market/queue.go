@@ -19,12 +19,14 @@ type Step struct {
 
 // A queue holds the waiting tasks of one job.
 type queue struct {
-	job          record.Ref
-	terms        record.Job
-	tenant       record.NodeID
-	tasks        []*Task         // sorted by Since, then by shard
-	asked        map[uint32]bool // known shards: false if waiting, true if in a step
-	steps        int             // steps awaiting Decide
+	job    record.Ref
+	terms  record.Job
+	tenant record.NodeID
+	tasks  []*Task // sorted by Since, then by shard
+	// The asked map has an entry for each known shard. The value is true if the shard is in a Step, and false if it
+	// is waiting.
+	asked        map[uint32]bool
+	steps        int // steps awaiting Decide
 	declined     map[record.NodeID]bool
 	enqueuedAt   record.Millis
 	lastStep     uint64 // stepSeq of the job's last step; breaks ties in favour of the least recently served
@@ -171,8 +173,8 @@ func (q *queue) responseRatio(now record.Millis) uint64 {
 		uint64(cmp.Or(t.Past.work(), t.work())))
 }
 
-// mustWait reports whether q has an eligible node but none that is available now. It stops as early as possible,
-// because Next calls it for every job.
+// mustWait reports whether job q has eligible nodes, but all of them are unavailable now. It returns as early as
+// possible, because Next calls it for every job.
 func (b *Book) mustWait(now record.Millis, q *queue, all []Candidate, full bool) bool {
 	later := false
 	for i := range all {
@@ -229,8 +231,8 @@ type allocation struct {
 	at    int // index into fits; all earlier nodes are full
 }
 
-// group returns the oldest tasks, up to the given number, that can share an auction because they have the same work,
-// run history, price limit and avoided nodes.
+// The group method returns the oldest tasks that can share an auction, up to the given limit. Tasks can share an
+// auction if they have the same work, run history, price limit and avoided nodes.
 func (q *queue) group(most int) []Task {
 	first := q.tasks[0]
 	var g []Task
@@ -320,10 +322,10 @@ func (b *Book) step(w *allocation) Step {
 	return s
 }
 
-// Decide runs the auction for a step. Winners' slots stay held until their bids expire or the lease is observed, and
-// unplaced tasks return to the queue. A node that was asked but neither bid nor declined counts as busy for a second.
-// Bids that have expired or whose window is too short lose. If Decide returns ErrTie, the book is unchanged; call it
-// again with a beacon.
+// Decide runs the auction for a step. The winners' slots stay held until their bids expire or their leases are
+// observed. Unplaced tasks return to the queue. A node that neither bid nor declined is treated as busy for a second.
+// A bid loses if it has expired or its window is too short. If Decide returns ErrTie, the book is unchanged, and the
+// caller must call again with a random beacon value.
 func (b *Book) Decide(now record.Millis, s Step, bids []Bid, beacon record.Ref) (Result, error) {
 	if len(s.Tasks) == 0 {
 		return Result{}, nil

@@ -9,9 +9,10 @@ import (
 // A Reputation is a provider's track record, computed from ledger entries. Applying the same entries with their
 // ledger times always gives the same value. The zero value describes a new provider.
 type Reputation struct {
-	Good, Bad uint64        // time-decayed counts of completed and lost leases, in millionths
-	Day       int64         // day since the Unix epoch to which Good and Bad are decayed
-	Filled    record.Millis // time of the last lease; zero if there was none
+	Good, Bad uint64 // time-decayed counts of completed and lost leases, in millionths
+	// Day is the day, counted from the Unix epoch, up to which decay has been applied to Good and Bad.
+	Day    int64
+	Filled record.Millis // time of the last lease; zero if there was none
 }
 
 const (
@@ -19,8 +20,8 @@ const (
 	// dailyDecay is the factor per day, in ppm, that gives a half-life of 60 days.
 	dailyDecay     = 988_514
 	maxLeaseWeight = 1e12 // caps Good and Bad at a million leases each
-	// fraudWeight is the number of lost leases that an upheld dispute counts as. Only one task in 50 is audited, so
-	// each false result that is caught represents about 50 in total.
+	// fraudWeight is the penalty for an upheld dispute, expressed as a number of lost leases. Only one task in 50 is
+	// audited, so each detected false result suggests about 50 in total.
 	fraudWeight = 50
 )
 
@@ -44,7 +45,7 @@ func (s Reputation) After(at record.Millis, e record.Entry) Reputation {
 	return s
 }
 
-// decayedTo returns the reputation decayed to the day that contains the given time.
+// decayedTo returns the reputation after applying the daily decay up to the given time.
 func (s Reputation) decayedTo(at record.Millis) Reputation {
 	if to := int64(at) / day; to > s.Day {
 		s.Good, s.Bad, s.Day = decayed(s.Good, to-s.Day), decayed(s.Bad, to-s.Day), to

@@ -19,7 +19,7 @@ type Meter struct {
 }
 
 // Pass records one observed interval: its length, whether the device was available, and whether a task was waiting to
-// start. Once a task has waited longer than startWithin, the time counts as downtime even if the node reports being
+// start. Any time that a task waits beyond startWithin counts as downtime, even if the node reports that it is
 // available.
 func (m *Meter) Pass(span record.Millis, available, waiting bool, startWithin record.Millis) {
 	if m.waited += span; !waiting {

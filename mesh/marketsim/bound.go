@@ -18,8 +18,8 @@ type change struct {
 // leastCost returns a lower bound on Outcome.Cost for any schedule that completes the given hours of work by the
 // given time. The bound holds even for a schedule that knows the future and can split and migrate tasks for free.
 //
-// The k cheapest nodes do the most work if they never idle while work is waiting. No schedule is cheaper than one
-// that achieves this for every k at once.
+// For each k, it computes how much work the k cheapest nodes could do if they never idled while work was waiting. No
+// schedule can be cheaper than one that reaches this maximum for every k.
 func (s Scenario) leastCost(hours float64, until record.Millis) float64 {
 	nodes := slices.SortedFunc(slices.Values(s.nodes), func(x, y machine) int {
 		return cmp.Compare(x.rate(), y.rate())

@@ -49,8 +49,8 @@ type arrival struct {
 	estimate record.Work // noisy estimate; schedulers do not see the true work
 }
 
-// Draw generates a scenario with the given number of nodes. It scales arrival times so that the ratio of the jobs'
-// work to the nodes' capacity equals the load parameter. A load of zero keeps the trace's original times.
+// Draw generates a scenario with the given number of nodes. The load parameter is the ratio of the jobs' work to the
+// nodes' capacity, and Draw scales the arrival times to reach it. A load of zero keeps the trace's original times.
 func (t Trace) Draw(seed uint64, nodes int, load float64) (Scenario, error) {
 	if len(t.Jobs) < 2 || t.Jobs[len(t.Jobs)-1].At == 0 || len(t.Machines) == 0 {
 		return Scenario{},

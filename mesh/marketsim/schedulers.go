@@ -8,19 +8,20 @@ import (
 	"idlemesh/mesh/market"
 )
 
-// A Scheduler names a placement algorithm. All schedulers see the same adverts and estimates, apply the same hard
-// filters, and let a task overtake one that fits no free node.
+// A Scheduler names a placement algorithm. All schedulers see the same adverts and estimates, and apply the same hard
+// filters. If a task fits no free node, all of them let later tasks go first.
 type Scheduler string
 
 // The available schedulers. All except Market pay the node's ask.
 const (
-	FirstFit      Scheduler = "first-fit"      // the oldest task, on the first node
-	CheapestFirst Scheduler = "cheapest-first" // the oldest task, on the node with the lowest rate
-	// EasyHRRN places the task with the highest response ratio on the first free node. It satisfies the EASY backfill
-	// rule: every task needs only one device, so giving a later task a node that the first task cannot use never
-	// delays the first task.
+	FirstFit Scheduler = "first-fit" // FirstFit places the oldest task on the first free node.
+	// CheapestFirst places the oldest task on the free node with the lowest rate.
+	CheapestFirst Scheduler = "cheapest-first"
+	// EasyHRRN places the task with the highest response ratio on the first free node. It also satisfies the EASY
+	// backfill rule, which forbids delaying the first task. Every task needs only one device, so a later task only
+	// gets a node that the first task cannot use.
 	EasyHRRN Scheduler = "easy+hrrn"
-	Market   Scheduler = "market" // a market.Book, driven as by a gateway
+	Market   Scheduler = "market" // Market places tasks by auction, using a market.Book as a gateway does.
 )
 
 func (s Scheduler) newScheduler(w *simulation) scheduler {

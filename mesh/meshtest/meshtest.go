@@ -66,7 +66,7 @@ func NewQuorum(t *testing.T, keepers int, sellers ...*Node) *Mesh {
 	return newMesh(t, keepers, 1, sellers)
 }
 
-// NewGateways starts a mesh with three keepers, the given number of which are also gateways.
+// NewGateways starts a mesh with three keepers. The gateways parameter says how many of them are also gateways.
 func NewGateways(t *testing.T, gateways int, sellers ...*Node) *Mesh {
 	t.Helper()
 	return newMesh(t, 3, gateways, sellers)
@@ -96,7 +96,8 @@ func newMesh(t *testing.T, keepers, gateways int, sellers []*Node) *Mesh {
 	return m
 }
 
-// sign creates the mesh file. It prices guest work highly, so that even a short task has a visible cost.
+// The sign method creates the mesh file. It sets a high price for guest work, so that even a short task has a
+// measurable cost.
 func (m *Mesh) sign() {
 	m.t.Helper()
 	f, err := node.Solo(m.Gate.Key, m.Tenant.PublicKey(), time.Now())

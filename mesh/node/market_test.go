@@ -211,8 +211,8 @@ func TestReservationBroken(t *testing.T) {
 	})
 }
 
-// The gap before a reservation is backfilled with two modules: one that is known to be short and one that can be
-// snapshotted. A module with no run history waits until after the reservation.
+// Two modules may run in the gap before a reservation: one that is known to be short, and one that supports
+// snapshots. A module with no run history waits until the reservation has ended.
 func TestBackfillBeforeReservation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := seller(10, 0)

@@ -44,7 +44,8 @@ type Config struct {
 	// Policy says what the provider sells, and Sensor monitors its device.
 	Policy policy.Policy
 	Sensor provider.Sensor
-	// Gauge is the time budget for benchmarking an unmeasured device. See provider.Config.
+	// Gauge is the approximate duration of the benchmark that runs if the device has no stored result. See
+	// provider.Config.
 	Gauge time.Duration
 	// Operator is a key that may pause, drain and resume the provider. The node's own key always has that right.
 	Operator record.NodeID
@@ -54,7 +55,8 @@ type Config struct {
 	Ledger ledger.Config
 	// Heartbeat is the raft heartbeat timeout. See quorum.Config.
 	Heartbeat time.Duration
-	// Packets carries QUIC. Nil means UDP at Listen.
+	// Packets is the packet connection that QUIC uses. If it is nil, the node opens a UDP socket on the Listen
+	// address.
 	Packets net.PacketConn
 	// Listen is the UDP address to listen on. Empty means any loopback port. A gateway or keeper that has an address
 	// in the mesh file also accepts TCP there.

@@ -34,8 +34,8 @@ func vouchers(t *testing.T, c *client.Client, job record.Ref) (all []record.Vouc
 	return all
 }
 
-// A long run's highest voucher is posted once a minute, and the settlement pays the total. A short run posts no
-// vouchers.
+// During a long run, the latest voucher is written to the ledger once a minute, and the settlement pays the total. A
+// short run writes no vouchers.
 func TestPaidWhileItRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 0))

@@ -12,8 +12,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// With dynamic pricing, a busy node raises its ask, keeps it across a restart, wins at that ask, and returns to its
-// floor when idle. The sales in the ledger add up to its earnings.
+// With dynamic pricing, a busy node raises its price, keeps that price across a restart and wins an auction at that
+// price. When idle, the node returns to its minimum price. Its sales in the ledger add up to its earnings.
 func TestAskFollowsDemand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := seller(10, 0)

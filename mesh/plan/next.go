@@ -15,9 +15,9 @@ type Want struct {
 	Avoid   []record.NodeID // distinct nodes that lost earlier attempts
 }
 
-// Cancel stops scheduling the job's tasks. Once no lease is live, State.End reports the reason ByTenant. This method
-// is for a gateway's local decision, which reaches the ledger only when the job is closed. A tenant's own
-// cancellation arrives as a ledger entry instead.
+// Cancel stops scheduling the job's tasks. After the last lease has ended, State.End reports the reason ByTenant. A
+// gateway calls Cancel when it decides locally to cancel a job, and the ledger learns of this only when the job is
+// closed. A cancellation by the tenant arrives as a ledger entry instead.
 func (s *State) Cancel() { s.cancelled = true }
 
 // Cancelled reports whether the job has been cancelled.
@@ -59,9 +59,9 @@ func (s *State) Todo(now record.Millis) iter.Seq[Want] {
 // over reports whether the job is cancelled, closed or permanently failed, so that no new attempt should start.
 func (s *State) over() bool { return s.cancelled || s.Closed != 0 || s.count[Failed] > 0 }
 
-// Reserve returns how much of the escrow the next lease may use: the free amount divided evenly among the waiting
-// tasks, rounded down. Leases therefore never exceed MaxTotal together, and every task can start. Unused reserves
-// return to the free amount for later leases.
+// Reserve returns how much of the escrow the next lease may use. This is the free amount divided evenly among the
+// waiting tasks, rounded down. Every task can therefore start, and all leases together never exceed MaxTotal. Credits
+// that a lease does not use become free again.
 func (s *State) Reserve() record.Amount {
 	return s.Free / record.Amount(max(s.count[Waiting], 1))
 }
@@ -96,8 +96,8 @@ func (s *State) End(now record.Millis) (record.Reason, bool) {
 // run to completion and are paid.
 func (s *State) Stop() bool { return s.cancelled && s.count[Leased] > 0 }
 
-// Last reports whether settling r finishes the job, in which case the same entry can close the escrow. A job in which
-// the tenant had a task stopped does not count as finished; it is closed as cancelled.
+// Last reports whether settling receipt r finishes the job. If so, the settlement entry can also close the escrow.
+// Last returns false if the tenant stopped any task, because such a job is closed as cancelled.
 func (s *State) Last(r record.Signed[record.Receipt]) bool {
 	return s.finishes(r) && r.Value.End != record.Cancelled && !s.stopped
 }

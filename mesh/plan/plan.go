@@ -200,7 +200,7 @@ func (s *State) cut(at record.Millis, c record.Cut) error {
 	i, live := s.shard[c.Lease]
 	switch {
 	case s.ID == (record.Ref{}) || !live:
-		// A Cut entry does not name its job, so a duplicate cannot be told apart from another job's entry.
+		// A Cut entry has no job ID, so a duplicate looks the same as an entry of another job.
 		return ErrForeign
 	case s.Closed != 0:
 		return ErrOrder
@@ -250,9 +250,9 @@ func (s *State) releaseReserve(t *Task, pay record.Amount) {
 	t.Reserve, t.Vouched = 0, 0
 }
 
-// The backoff after a lost attempt starts at 250 ms and doubles up to 30 seconds. The last eight nodes that lost a
-// task are remembered. They are avoided rather than banned, or a single-node mesh could never finish the task after a
-// restart.
+// The backoff after a lost attempt starts at 250 ms and doubles up to 30 seconds. A task remembers the last eight
+// nodes on which it was lost. Those nodes are avoided but not banned, because a single-node mesh must be able to
+// rerun the task after a restart.
 const (
 	backOff    = 250
 	maxBackOff = 30_000

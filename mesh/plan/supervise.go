@@ -20,9 +20,9 @@ func (s *State) applyUpdate(e record.Entry) error {
 	return ErrForeign
 }
 
-// topUp adds funds to the escrow, or moves free escrow into one lease's reserve. An escrow top-up is applied even if
-// it is seen after the job's Close entry: the ledger rejects top-ups of closed jobs, so this one must come earlier in
-// the log.
+// topUp adds funds to the escrow, or moves free escrow into one lease's reserve. It accepts an escrow top-up even
+// after the job's Close entry. The ledger rejects top-ups for closed jobs, so such a top-up must have been written
+// earlier and delivered out of order.
 func (s *State) topUp(key record.Ref, e record.TopUp) error {
 	switch {
 	case s.ID == (record.Ref{}) || e.Job != s.ID:
@@ -55,9 +55,9 @@ func (s *State) topUp(key record.Ref, e record.TopUp) error {
 // Posted returns the highest voucher number in the log for a live lease.
 func (s *State) Posted(lease record.Ref) uint32 { return s.vouchers[lease] }
 
-// applyVoucher records the cumulative amount owed for a running lease. A voucher counts as paid even if it is seen
-// after the lease's Cut entry: the ledger rejects vouchers for ended leases, so the provider must have posted this
-// one earlier.
+// applyVoucher records the cumulative amount owed for a running lease. It accepts a voucher even after the lease's
+// Cut entry. The ledger rejects vouchers for ended leases, so such a voucher must have been written earlier and
+// delivered out of order.
 func (s *State) applyVoucher(v record.Voucher) error {
 	if c, cut := s.cuts[v.Lease]; cut && v.Amount > c.paid && s.Closed == 0 {
 		more := v.Amount - c.paid
@@ -70,7 +70,7 @@ func (s *State) applyVoucher(v record.Voucher) error {
 	i, live := s.shard[v.Lease]
 	switch {
 	case s.ID == (record.Ref{}) || !live:
-		// A voucher does not name its job, so one for an ended lease cannot be told apart from another job's voucher.
+		// A voucher has no job ID, so a voucher for an ended lease looks the same as a voucher of another job.
 		return ErrForeign
 	case s.Closed != 0 || v.Epoch != s.Epoch || v.Epoch != s.Tasks[i].Epoch || v.N <= s.vouchers[v.Lease]:
 		return ErrOrder
@@ -84,7 +84,8 @@ func (s *State) applyVoucher(v record.Voucher) error {
 	return nil
 }
 
-// adopt starts a new epoch when another gateway takes over the job. Leases from earlier epochs can then only be cut.
+// The adopt method starts a new epoch when another gateway takes over the job. Leases from earlier epochs can no
+// longer be settled; they can only be ended by a Cut entry.
 func (s *State) adopt(a record.Adopt) error {
 	switch {
 	case s.ID == (record.Ref{}) || a.Job != s.ID:

@@ -14,15 +14,15 @@ const (
 	maxOpen = 64
 )
 
-// Open returns the windows in which the device is for sale during the given time range. They are in UTC, sorted,
-// disjoint and truncated at the end of the range. A window is omitted if less than MinWindow of it remains after the
-// start of the range. Open looks at most 35 days ahead and returns at most 64 windows.
+// Open returns the windows in which the device is for sale during the given time range. The windows are in UTC,
+// sorted, disjoint and truncated at the end of the range. A window is omitted if its remaining length is below
+// MinWindow. Open looks at most 35 days ahead and returns at most 64 windows.
 //
-// A wall-clock time maps to the first instant at which the owner's clock reaches or passes it. Across daylight saving
-// changes, a repeated time therefore means its first occurrence, and a skipped time means the moment of the change.
+// Daylight saving changes can repeat or skip a local time. A repeated time means its first occurrence. A skipped time
+// means the moment at which the clocks change.
 func (p Policy) Open(from, until record.Millis) []record.Window {
 	until = min(until, from+record.Span(horizon))
-	// Look past the end of the range, so that truncation does not make a window too short.
+	// Compute windows beyond the end of the range, so that the MinWindow check is not affected by truncation.
 	beyond := until + p.MinWindow
 	open := []record.Window{{From: from, Until: beyond}}
 	if len(p.Windows) > 0 {
@@ -71,11 +71,11 @@ func (p Policy) weekly(from, until record.Millis) []record.Window {
 	return merge(all)
 }
 
-// wallClockInstant returns the first instant at which the zone's clock reaches or passes the given minute of a date.
-// The day parameter gives that date as midnight UTC.
+// wallClockInstant converts a local date and minute of the day to an instant. The result is the first instant at
+// which the zone's clock shows that time or a later one. The day parameter gives the date as midnight UTC.
 func wallClockInstant(day time.Time, minute int, zone *time.Location) record.Millis {
 	wall := day.Unix() + int64(minute)*60
-	// Start 26 hours earlier. No two zones differ by more, so the zone's clock is still before the target.
+	// Start the search 26 hours early. No zone offset is that large, so the local time at t is before the target.
 	t := time.Unix(wall-26*3600, 0).In(zone)
 	for {
 		_, offset := t.Zone()

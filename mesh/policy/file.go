@@ -134,8 +134,8 @@ type windowSpec struct {
 	line  int
 }
 
-// Parse parses policy.yaml. Unknown keys and invalid values are errors that name the line, so that a typo cannot put
-// a device up for sale against its owner's intent.
+// Parse parses policy.yaml. It rejects unknown keys and invalid values, so that a typo cannot put a device up for
+// sale by accident. Errors include the line number.
 func Parse(b []byte) (Policy, error) {
 	p, err := read(b)
 	if err != nil {
@@ -235,7 +235,7 @@ func (w *windowSpec) UnmarshalYAML(n *yaml.Node) error {
 	return n.Decode((*plain)(w))
 }
 
-// A yamlValue is a YAML value that is parsed by this package's own parser for T.
+// A yamlValue wraps a value of type T so that this package parses it, instead of the YAML decoder.
 type yamlValue[T any] struct{ v T }
 
 func (t *yamlValue[T]) or(def T) T {

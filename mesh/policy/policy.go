@@ -21,26 +21,29 @@ const HandBack record.Millis = 5000
 // A Policy is a parsed policy.yaml. The zero value sells every tier to every tenant at all times, with no minimum
 // price.
 type Policy struct {
-	Floor     record.Amount   // minimum price per device-hour
-	Region    string          // self-declared region; may be empty
-	Zone      *time.Location  // time zone of Windows; nil means UTC
-	Windows   []Weekly        // when the device is for sale; empty means always
-	Tiers     []record.Tier   // tiers for sale; empty means all
-	Tenants   []record.NodeID // allowed tenants; empty means all
-	Slots     uint32          // concurrent tasks; zero lets the node decide
-	HandBack  record.Millis   // deadline for returning the device to its owner; zero means 5 s
-	MinWindow record.Millis   // a window with less time remaining is not sold
-	Presence  ReclaimPolicy   // conditions under which the device is reclaimed
-	Price     Price           // dynamic pricing above the floor
+	Floor    record.Amount   // minimum price per device-hour
+	Region   string          // self-declared region; may be empty
+	Zone     *time.Location  // time zone of Windows; nil means UTC
+	Windows  []Weekly        // when the device is for sale; empty means always
+	Tiers    []record.Tier   // tiers for sale; empty means all
+	Tenants  []record.NodeID // allowed tenants; empty means all
+	Slots    uint32          // concurrent tasks; zero lets the node decide
+	HandBack record.Millis   // deadline for returning the device to its owner; zero means 5 s
+	// MinWindow is the shortest sale window. A window with less time remaining is not offered.
+	MinWindow record.Millis
+	Presence  ReclaimPolicy // Presence sets the conditions under which the device is returned to its owner.
+	Price     Price         // dynamic pricing above the floor
 
 	Reservations Reservations // terms on which tenants can reserve the device
 }
 
 // A Weekly is a window that recurs every week, in wall-clock time.
 type Weekly struct {
-	Days  [7]bool // days on which the window starts, Sunday first
-	From  int     // minute of the day, 0 to 1439
-	Until int     // minute of the day, 1 to 1440; a value at or before From means the next day
+	Days [7]bool // days on which the window starts, Sunday first
+	From int     // minute of the day, 0 to 1439
+	// Until is the minute of the day at which the window ends, 1 to 1440. If Until <= From, the window ends on the
+	// next day.
+	Until int
 }
 
 // ErrRefused is wrapped by every error that Admit returns.

@@ -7,27 +7,29 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A Price configures dynamic pricing above the floor. With the zero value the ask stays at the floor.
+// A Price configures dynamic pricing. With the zero value, the asking price always equals the owner's minimum price.
 type Price struct {
-	Ceiling     record.Amount // highest ask per device-hour
-	Fill        uint32        // target utilisation of the slots in percent; zero means 70
-	Electricity record.Amount // price per kWh; the ask always covers this cost
-	Watts       uint32        // power draw under load, used when no sensor reports it
+	Ceiling record.Amount // highest ask per device-hour
+	Fill    uint32        // target utilisation of the slots in percent; zero means 70
+	// Electricity is the price per kWh. The asking price never falls below the cost of electricity.
+	Electricity record.Amount
+	Watts       uint32 // power draw under load, used when no sensor reports it
 }
 
 const (
 	million = 1_000_000
-	// askRampTime is how long the ask would take to rise from floor to ceiling if utilisation were 100 percentage
-	// points above its target.
+	// askRampTime sets how fast the asking price changes. If utilisation were 100 percentage points above the target,
+	// the price would rise from the floor to the ceiling in this time.
 	askRampTime = 20 * 60_000 // ms
-	// maxStep caps the time that one reading accounts for, for example after the machine was suspended.
+	// maxStep caps the elapsed time used in one price update, so that a long gap such as a suspend cannot cause a
+	// jump.
 	maxStep = 10_000 // ms
 )
 
 // Demand is the state of a node's price controller. The zero value starts at the floor.
 type Demand struct {
-	// Levels holds, for each hour of the week starting on Sunday, the last position of the ask between floor and
-	// ceiling, in ppm. An hour without an entry starts from the Level field.
+	// Levels maps each hour of the week, counted from Sunday, to the last price level in that hour. A level is in
+	// ppm, from 0 (the floor) to 1,000,000 (the ceiling). An hour without an entry uses the Level field.
 	Levels     map[int]int64 `cbor:"1,keyasint,omitempty"`
 	Level      int64         `cbor:"2,keyasint"`
 	At         record.Millis `cbor:"3,keyasint"`
@@ -44,9 +46,9 @@ func (p Policy) level(d Demand, at record.Millis) (hour int, level int64) {
 	return hour, min(max(level, 0), million)
 }
 
-// Learn updates the demand estimate d from one sensor reading, taken while the device is for sale and has the given
-// number of busy slots. The ask rises while utilisation is above the target in Price.Fill, and falls while it is
-// below.
+// Learn updates the demand estimate d from a sensor reading and the number of busy slots. Call it only while the
+// device is for sale. The asking price rises while utilisation is above the target (Price.Fill) and falls while
+// utilisation is below the target.
 func (p Policy) Learn(d *Demand, s SensorReading, busy uint32) {
 	hour, level := p.level(*d, s.At)
 	step, slots := int64(min(max(s.At-d.At, 0), maxStep)), max(p.Slots, 1)

@@ -17,9 +17,9 @@ type Wish = OwnerCommand
 
 // Owner commands.
 const (
-	Sell  OwnerCommand = iota // follow the policy
-	Drain                     // finish running tasks but start no new ones
-	Pause                     // return the device to the owner now
+	Sell  OwnerCommand = iota // Sell offers the device whenever the policy allows.
+	Drain                     // Drain lets running tasks finish but starts no new ones.
+	Pause                     // Pause stops all tasks and returns the device to the owner immediately.
 )
 
 // WhyPaused is the value of DeviceState.Why after Pause.
@@ -51,8 +51,10 @@ const Unknown = -1
 // A SensorReading is a snapshot of a device's sensors and its owner's commands. Unavailable values are Unknown, not
 // zero.
 type SensorReading struct {
-	At        record.Millis
-	Processes int // other processes using the device, excluding those that only hold memory
+	At record.Millis
+	// Processes counts the other processes that compute on the device. Processes that only hold memory are not
+	// counted.
+	Processes int
 	Load      int // percent of device time used by other processes
 	Celsius   int
 	Watts     int
@@ -71,7 +73,8 @@ type DeviceState struct {
 	Why   string // human-readable reason; empty when free
 
 	foreignLoadSince record.Millis // when load from other processes began; zero if there is none
-	lastActivity     record.Millis // when the sensors last gave a reason to reclaim; starts the cooldown
+	// lastActivity is the last time a sensor reading required reclaiming the device. The cooldown starts then.
+	lastActivity record.Millis
 }
 
 // Defaults for the reclaim policy.
@@ -90,9 +93,9 @@ type ReclaimPolicy struct {
 	MaxWatts   int
 }
 
-// Next returns the device state after a sensor reading. The owner's command takes precedence over the sale windows,
-// which take precedence over the sensors. A device reclaimed because of the sensors is free again only after a
-// cooldown. A device reclaimed by a command or by the schedule is free as soon as that reason no longer applies.
+// Next returns the device state after a sensor reading. It considers the owner's command first, then the sale
+// windows, then the sensors. If the sensors caused a reclaim, the device stays reclaimed for a cooldown period. If a
+// command or the schedule caused it, there is no cooldown.
 func (p Policy) Next(c DeviceState, s SensorReading) DeviceState {
 	c.foreignLoadSince = trueSince(c.foreignLoadSince, s.At, s.Load > cmp.Or(p.Presence.Load, defaultForeignLoad))
 	if why := p.scheduleReason(s); why != "" {
@@ -114,8 +117,8 @@ func (p Policy) Next(c DeviceState, s SensorReading) DeviceState {
 	return DeviceState{foreignLoadSince: c.foreignLoadSince}
 }
 
-// scheduleReason returns why the device is off the market because of a pause, the sale windows or the cluster
-// scheduler. It returns an empty string if none of these applies.
+// scheduleReason checks whether a pause, the sale windows or the cluster scheduler keep the device off the market. It
+// returns the reason, or an empty string if none applies.
 func (p Policy) scheduleReason(s SensorReading) string {
 	switch {
 	case s.Wish == Pause:

@@ -15,11 +15,14 @@ type Reservations struct {
 	// Promised holds the service-level objectives. Zero fields mean 0.99 availability, at most 10 s to start a task,
 	// and no p95 latency target.
 	Promised record.Objectives
-	Shortest record.Millis // minimum length; zero means 30 minutes, as short bookings fragment the calendar
+	// Shortest is the minimum length of a reservation, which keeps short ones from fragmenting the calendar. Zero
+	// means 30 minutes.
+	Shortest record.Millis
 }
 
-// Tender returns the reservation terms for a tenant and window, or the reason for refusing. The node's guarantee,
-// which compensates the tenant if the reservation is broken, is a quarter of the price.
+// Tender returns the terms on which a tenant can reserve the given window, or an error that says why it cannot. The
+// terms include a guarantee of a quarter of the price, which the node pays to the tenant if it fails to honour the
+// reservation.
 func (p Policy) Tender(tenant record.NodeID, w record.Window) (r record.Reservation, _ error) {
 	switch shortest := cmp.Or(p.Reservations.Shortest, 30*60_000); {
 	case p.Reservations.Price == 0 || !slices.Contains(p.Sells(), record.Gold):
@@ -39,15 +42,15 @@ func (p Policy) Tender(tenant record.NodeID, w record.Window) (r record.Reservat
 	return r, nil
 }
 
-// NextReserved is like Policy.Next, but for a reserved device. Neither the sale windows nor the owner's own workload
-// reclaim a reserved device. Owner commands and the temperature and power caps still reclaim it, and that time counts
-// against the promised availability.
+// NextReserved is like Policy.Next, but for a reserved device. It ignores the sale windows and the owner's own
+// workload. The device is still reclaimed by an owner command or by the temperature and power caps, and the time lost
+// counts as downtime for the reservation.
 func (p Policy) NextReserved(c DeviceState, s SensorReading) DeviceState {
 	p.Windows, s.Processes, s.Load = nil, 0, 0
 	return p.Next(c, s)
 }
 
-// Without returns the given windows minus the "taken" interval.
+// Without removes one time interval from the given windows and returns what remains.
 func Without(windows []record.Window, taken record.Window) (left []record.Window) {
 	for _, w := range windows {
 		for _, part := range [...]record.Window{

@@ -38,8 +38,8 @@ func (p *Provider) advert() (_ record.Advert, open bool) {
 	return a, p.openLocked(now)
 }
 
-// advertise sends the current advert to every gateway and reports whether all accepted it. It logs only changes:
-// lastStatus holds the last logged status of each gateway.
+// The advertise method sends the current advert to every gateway and reports whether all of them accepted it. It logs
+// a gateway's status only when it differs from the one in lastStatus.
 func (p *Provider) advertise(ctx context.Context, lastStatus map[record.NodeID]string) bool {
 	a, open := p.advert()
 	s, err := record.Sign(p.cfg.Key, a)

@@ -65,8 +65,8 @@ type benchState struct {
 	warnedRate record.Amount // rate for which warnOfFloor last logged a warning
 }
 
-// updateBench keeps the advertised speed backed by a benchmark. It loads the stored benchmark. If that is missing or
-// invalid, it runs a new benchmark, but only once.
+// updateBench makes sure that the advertised speed comes from a valid benchmark. It loads the stored benchmark. If
+// that is missing or invalid, it benchmarks the device, at most once.
 func (p *Provider) updateBench(ctx context.Context) {
 	if p.device.Simulated { // no lock is needed: only Run's goroutine, which is the caller, writes p.device
 		return
@@ -98,8 +98,9 @@ func (p *Provider) attest(ctx context.Context) {
 	}
 }
 
-// measure benchmarks the device if it is for sale and idle. Otherwise it returns its "why" argument, which explains
-// why a benchmark is needed. If the owner reclaims the device, the benchmark is aborted and retried later.
+// The measure method benchmarks the device if the device is for sale and idle. If not, it returns the "why" argument
+// unchanged, which is the reason that a benchmark is needed. If the owner reclaims the device, the benchmark is
+// aborted and retried later.
 func (p *Provider) measure(ctx context.Context, why error) (b record.Signed[record.Bench], err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -129,7 +130,7 @@ func (p *Provider) measure(ctx context.Context, why error) (b record.Signed[reco
 	return b, err
 }
 
-// applyBench makes b the source of the advertised speed.
+// applyBench sets the advertised speed from benchmark b.
 func (p *Provider) applyBench(b record.Signed[record.Bench]) {
 	p.mu.Lock()
 	p.bench.signed = &b
@@ -140,12 +141,12 @@ func (p *Provider) applyBench(b record.Signed[record.Bench]) {
 		"at", b.Value.At.Time().Format(time.RFC3339))
 }
 
-// warnOfFloor warns, once per price, when the owner's price floor exceeds what the mesh's price ceiling allows for a
-// device of this speed. No job could then hire the device.
+// warnOfFloor logs a warning if the owner's minimum price is too high for any job to use the device. The limit is the
+// mesh's price ceiling, scaled by the device's speed. It warns once for each price.
 func (p *Provider) warnOfFloor() {
 	p.mu.Lock()
 	d, floor := p.device, p.cfg.Policy.Least(p.owner.price.demand)
-	// Do not warn until the device's speed is known, which may take a benchmark.
+	// Do not warn until the device's speed is known. A benchmark may have to run first.
 	known := d.Simulated || p.bench.signed != nil || p.bench.tried || p.cfg.Gauge == 0
 	p.mu.Unlock()
 	most := p.cfg.Mesh.Params.Reserve

@@ -169,7 +169,7 @@ func TestNewBenchFileIsPickedUp(t *testing.T) {
 	}
 }
 
-// The provider warns once per price floor that is too high for any job.
+// If the owner's minimum price is too high for any job, the provider logs a warning, once for each price.
 func TestWarnsOfUnreachableFloor(t *testing.T) {
 	p := newTestProvider(t, 1)
 	var logged bytes.Buffer

@@ -48,8 +48,8 @@ type accessKind uint8
 
 const (
 	forSale   accessKind = iota
-	forOwner             // free of charge, because the tenant owns the node
-	forBooker            // free of charge, during the tenant's reservation
+	forOwner             // The tenant owns the node and uses it free of charge.
+	forBooker            // The tenant has an active reservation and pays nothing extra.
 )
 
 func (p *Provider) signBids(gateway record.NodeID, q wire.Solicitation, u accessKind) (wire.BidReply, error) {
@@ -73,8 +73,8 @@ func (p *Provider) signBids(gateway record.NodeID, q wire.Solicitation, u access
 	return rep, err
 }
 
-// reserve holds free slots and device memory for a solicitation. It returns the unsigned bids and the bytes of device
-// memory that each one promises.
+// The reserve method sets aside free slots and device memory in response to a bid request. It returns the unsigned
+// bids and the device memory per bid, in bytes.
 func (p *Provider) reserve(now record.Millis, q wire.Solicitation, u accessKind) ([]record.Bid, uint64, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -93,7 +93,8 @@ func (p *Provider) reserve(now record.Millis, q wire.Solicitation, u accessKind)
 	}
 	capacity := p.vramCapacityLocked(q.Job.Value)
 	if u == forBooker && used == 0 {
-		// Always bid during a reservation. Otherwise the tenant could make the node miss its guaranteed start time.
+		// Always bid during a reservation, even if the device's memory appears to be in use. Otherwise the tenant
+		// could make the node miss its guaranteed start time.
 		capacity = max(capacity, 1)
 	}
 	if free = min(free, capacity); free == 0 {

@@ -92,8 +92,8 @@ func (l *lease) relay(ctx context.Context, events chan *wire.LeaseEvent, send fu
 	}
 }
 
-// sendLost tells a listener that the run was lost, and waits for the listener to disconnect. Without the wait, a node
-// that is shutting down could close its socket while the message is in flight.
+// sendLost tells a listener that the run was lost, and waits for the listener to disconnect. The wait keeps a
+// stopping node from closing its socket before the message arrives.
 func (l *lease) sendLost(ctx context.Context, send func(wire.LeaseEvent) error) error {
 	err := send(wire.LeaseEvent{Lost: l.result.err.Error()})
 	if err == nil {

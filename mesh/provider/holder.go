@@ -13,20 +13,20 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// The holders type caches, from the ledger, which tenants use the device free of charge: the device's owner and
-// tenants with reservations.
+// The holders type caches which tenants may use the device free of charge: the device's owner and tenants with
+// reservations. The data comes from the ledger.
 type holders struct {
 	bookings  []wire.Booked // open reservations
 	loaded    bool          // bookings have been loaded at least once
-	tendered  record.Millis // until this time, terms that were offered may still be booked
+	tendered  record.Millis // The tendered field is when the most recently offered reservation terms expire.
 	booker    record.NodeID // tenant whose reservation is active now
 	ownerKey  record.NodeID // last key verified to belong to the owner
 	ownerSeen record.Millis
 }
 
 const (
-	tenderTTL     = 60_000 // ms for which offered terms can be booked
-	ownerCacheTTL = 10_000 // ms for which an ownership check is cached
+	tenderTTL     = 60_000 // tenderTTL is how long offered reservation terms stay valid, in ms.
+	ownerCacheTTL = 10_000 // ownerCacheTTL is how long the result of an ownership check is cached, in ms.
 )
 
 var errReserved = errors.New("a reservation is starting or ending")
@@ -73,7 +73,8 @@ func (p *Provider) nextStateLocked(was policy.DeviceState, s policy.SensorReadin
 	return p.cfg.Policy.Next(was, s)
 }
 
-// claim is like the bid method, but bids a price of zero for a tenant that owns or has reserved the node.
+// The claim method handles a bid request for a tenant that owns or has reserved the node. It works like the bid
+// method, but bids a price of zero.
 func (p *Provider) claim(ctx context.Context, c wire.Caller, q wire.Solicitation) (wire.BidReply, error) {
 	if !p.supervises(ctx, c.ID, q.Job) {
 		return wire.BidReply{}, wire.Refuse(wire.Denied, "claim: the job's tenant chose another gateway")
@@ -104,7 +105,8 @@ func (p *Provider) checkOwner(ctx context.Context, key record.NodeID) error {
 	if err != nil {
 		return err
 	}
-	// Try both of the node's IDs, because it may have registered an account after its ownership entry was written.
+	// The node has two IDs, its account ID and its key. Try both, because the ownership entry may predate the
+	// account.
 	for _, name := range []record.NodeID{self.Account, p.cfg.Key.ID()} {
 		for row, err := range wire.AskStream(ctx, p.keepers(), wire.Query,
 			wire.QueryRequest{Node: name, Kind: record.TypeOwn, Reverse: true, Limit: 1}) {
@@ -180,8 +182,8 @@ func (p *Provider) terms(q wire.TenderRequest) (record.Reservation, error) {
 	return r, nil
 }
 
-// vacantLocked reports whether the device is free. It counts as free even if other programs, such as a desktop, hold
-// up to a quarter of its memory.
+// vacantLocked reports whether the device is free. Other programs, such as a desktop, may use up to a quarter of the
+// memory of a free device.
 func (p *Provider) vacantLocked() bool {
 	return p.owner.device.State == policy.Free && p.owner.reading.Held <= p.device.VRAM/4
 }

@@ -16,8 +16,8 @@ import (
 	"idlemesh/mesh/durable"
 )
 
-// A journalEntry holds what a provider needs to know about a lease after a restart. With this entry, the provider is
-// still paid and the job does not use up a retry.
+// A journalEntry holds the state of a lease that must survive a provider restart. It lets the provider get paid after
+// the restart, and saves the job from using up a retry.
 type journalEntry struct {
 	Lease record.Signed[record.Lease] `cbor:"1,keyasint"`
 	Job   record.Signed[record.Job]   `cbor:"2,keyasint"`
@@ -128,8 +128,8 @@ func ignoreEOF(err error) error {
 	return err
 }
 
-// write returns once the entry is on disk. It uses group commit: the first caller to start a batch writes it for all
-// callers that join while the previous write is in progress.
+// The write method appends an entry and returns once it is on disk. It uses group commit: entries that arrive during
+// a write form the next batch, and the first caller in that batch writes all of them.
 func (j *journal) write(n journalEntry) error {
 	if j.dir == "" {
 		return nil

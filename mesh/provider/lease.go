@@ -19,10 +19,11 @@ import (
 
 // A leaseTable holds the running leases and the recently ended ones.
 type leaseTable struct {
-	all       map[record.Ref]*lease
-	ended     []record.Ref                 // ended leases, oldest first
-	done      uint64                       // number of leases ended since the provider started
-	recovered map[record.Ref]journalEntry  // leases from before a restart that no gateway has asked for yet
+	all   map[record.Ref]*lease
+	ended []record.Ref // ended leases, oldest first
+	done  uint64       // number of leases ended since the provider started
+	// The recovered map holds leases loaded from the journal after a restart, until a gateway asks for them.
+	recovered map[record.Ref]journalEntry
 	evidence  map[record.Ref]record.Millis // blobs that keepers may download as dispute evidence, with expiry times
 }
 
@@ -59,9 +60,11 @@ type result struct {
 const (
 	heartbeatInterval = 2 * time.Second
 	progressInterval  = 50 * time.Millisecond // minimum time between progress events
-	deliveredTTL      = 10 * 60_000           // ms that an ended lease is kept after its result was delivered
-	undeliveredTTL    = 24 * 3_600_000        // ms that an ended lease is kept while its result is undelivered
-	maxEnded          = 4096                  // maximum number of ended leases kept
+	// deliveredTTL is how long an ended lease is kept after its result was delivered, in ms.
+	deliveredTTL = 10 * 60_000
+	// undeliveredTTL is how long an ended lease is kept if its result has not been delivered, in ms.
+	undeliveredTTL = 24 * 3_600_000
+	maxEnded       = 4096 // maximum number of ended leases kept
 	// maxInline is the size in bytes of the largest manifest that is sent inline with the receipt. Larger manifests
 	// are uploaded as blobs.
 	maxInline = 1 << 20
@@ -73,8 +76,8 @@ var (
 	errShuttingDown = errors.New(wire.LostToShutdown)
 )
 
-// start runs a lease, or attaches to it if it is running or has ended. It streams the progress and finally the
-// receipt. The run continues if the listener disconnects.
+// The start method handles the Start RPC. It runs a new lease, or attaches to a lease that is running or has ended.
+// It streams progress events and then the receipt. The run continues if the caller disconnects.
 func (p *Provider) start(
 	ctx context.Context, c wire.Caller, q wire.StartRequest, send func(wire.LeaseEvent) error,
 ) error {
@@ -103,7 +106,8 @@ func (p *Provider) start(
 	return err
 }
 
-// lease returns the existing run of a lease, or validates the untrusted lease and starts it.
+// The lease method returns the existing run for the requested lease. If there is none, it validates the lease, which
+// is untrusted input, and starts a run.
 func (p *Provider) lease(c wire.Caller, q wire.StartRequest) (*lease, error) {
 	ref, v := q.Lease.Ref(), q.Lease.Value
 	p.mu.Lock()
@@ -128,8 +132,7 @@ func (p *Provider) lease(c wire.Caller, q wire.StartRequest) (*lease, error) {
 	}), nil
 }
 
-// beginLocked registers a lease that holds the given bytes of device memory, and runs the callback for that lease in
-// a new goroutine.
+// beginLocked registers a lease and its share of device memory. It then runs the callback in a new goroutine.
 func (p *Provider) beginLocked(
 	signed record.Signed[record.Lease], job record.Signed[record.Job], vram uint64, do func(context.Context,
 		*lease) (wire.LeaseEvent, error),
@@ -175,8 +178,8 @@ func (p *Provider) validateLocked(l record.Signed[record.Lease], h slotReservati
 	return nil
 }
 
-// The lost function wraps the error of a run that this node has given up. It uses the final error code Internal,
-// because the code Unavailable would make the gateway retry.
+// The lost function wraps the error of a run that this node has abandoned. It uses the non-retryable code Internal,
+// because the gateway would retry on Unavailable.
 func lost(err error) error { return wire.Refuse(wire.Internal, err.Error()) }
 
 // cancelReason returns the error to report to the gateway for a run whose context was cancelled.
@@ -188,7 +191,7 @@ func cancelReason(ctx context.Context) error {
 	return errShuttingDown
 }
 
-// runLease runs the lease to its receipt.
+// runLease runs the lease's task and produces the receipt.
 func (p *Provider) runLease(ctx context.Context, l *lease, do func(context.Context, *lease) (wire.LeaseEvent, error)) {
 	log := p.cfg.Log.With("job", l.signed.Value.Job.JobID(), "shard", l.signed.Value.Shard)
 	log.Debug("lease begun", "rate", l.signed.Value.Rate)
@@ -263,8 +266,8 @@ func (p *Provider) execute(
 	return p.deliver(life, l, gateway, r, run.refs(), sealed)
 }
 
-// logEnd logs the end of a lease. It reports only the amount covered by vouchers. The receipt may never be paid,
-// because the task may have moved to another node while this one was disconnected.
+// logEnd logs the end of a lease and the amount that vouchers have paid so far. It omits the receipt's amount, which
+// may never be paid: the task may have moved to another node while this node was disconnected.
 func (l *lease) logEnd(log *slog.Logger, end wire.LeaseEvent, err error) {
 	l.mu.Lock()
 	vouched := l.payment.claims.Paid.Amount
@@ -287,8 +290,8 @@ func (l *lease) ended() bool {
 	}
 }
 
-// stop ends a run. Without a notice period it is a cancellation by the tenant, and the work so far is paid. With a
-// notice period it is a preemption.
+// The stop method ends a run. A request without a notice period is a cancellation by the tenant, who still pays for
+// the work so far. A request with a notice period is a preemption.
 func (p *Provider) stop(ctx context.Context, c wire.Caller, q wire.StopRequest) (wire.Ack, error) {
 	p.mu.Lock()
 	l := p.leases.all[q.Lease]

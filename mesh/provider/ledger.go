@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// leaseCheckDelay is how long a task runs before the provider looks for its lease in the ledger. Most tasks
-	// finish sooner, and their possible unpaid work is too small to justify a query.
+	// leaseCheckDelay is how long a task runs before the provider checks that its lease is in the ledger. Most tasks
+	// finish sooner, and so little work is at risk that a query is not worthwhile.
 	leaseCheckDelay = time.Second
 	// leaseTimeout is how long a task may keep running while the keepers report that its lease is not in the ledger.
 	leaseTimeout = 30 * time.Second
@@ -40,8 +40,8 @@ func (p *Provider) runChecked(
 	return do(ctx, l)
 }
 
-// awaitLease returns true once the lease is in the ledger, and cancels the run if the lease stays missing. An
-// unreachable keeper proves nothing, so the query is simply retried.
+// awaitLease returns true once the lease is in the ledger. It cancels the run if the keepers keep reporting the lease
+// as missing. If no keeper is reachable, it retries the query.
 func (p *Provider) awaitLease(ctx context.Context, l *lease) bool {
 	if len(p.cfg.File.Raw()) == 0 {
 		return false
@@ -126,8 +126,8 @@ func (p *Provider) queryProven(
 	return nil
 }
 
-// supervises reports whether a gateway supervises a job: either the tenant named that gateway, or the ledger proves
-// that it was the last gateway to adopt the job.
+// The supervises method reports whether a gateway is in charge of a job. This is true if the tenant named that
+// gateway, or if the ledger proves that it was the last gateway to take over the job.
 func (p *Provider) supervises(ctx context.Context, id record.NodeID, job record.Signed[record.Job]) bool {
 	if job.Value.Delegate == id {
 		return true

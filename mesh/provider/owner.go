@@ -134,8 +134,9 @@ func (p *Provider) advertiseSoon() {
 	}
 }
 
-// handleCommand applies the owner's sell, drain or pause command. A pause returns once nothing is running. The
-// command is not persisted, because a forgotten pause would look like a broken node after a restart.
+// handleCommand applies the owner's sell, drain or pause command. For a pause, it waits until no task is running. The
+// command does not survive a restart, because an owner who had forgotten about a pause would think that the node was
+// broken.
 func (p *Provider) handleCommand(ctx context.Context, _ wire.Caller, q wire.WishRequest) (wire.Offer, error) {
 	command := policy.OwnerCommand(q.Wish)
 	if command > policy.Pause {

@@ -18,26 +18,28 @@ type payment struct {
 	voucher record.Signed[record.Voucher] // the last one accepted
 	// The posted field is the sequence number of the highest voucher that this node has posted to the ledger.
 	posted  uint32
-	reserve record.Amount // the lease's reserve, including top-ups
-	short   bool          // a voucher exceeded the known reserve, so there may be a new top-up
-	work    record.Work   // work done so far
-	action  account.Action
-	since   record.Millis // when the action field last changed
+	reserve record.Amount // The reserve field is the amount of credits set aside for the lease, including top-ups.
+	// The short field is set when a voucher exceeds the known reserve, which suggests a new top-up in the ledger.
+	short  bool
+	work   record.Work // work done so far
+	action account.Action
+	since  record.Millis // when the action field last changed
 }
 
 const (
-	paymentDeadline = 5_000       // ms within which a connected gateway must pay
-	maxCreditTime   = 15 * 60_000 // ms that a run may continue unpaid while its gateway is disconnected
-	maxStall        = 10 * 60_000 // ms that a run may stay paused before it is ended
-	paymentEvery    = 2 * time.Second
-	maxVouchers     = 4096 // maximum vouchers per request
+	paymentDeadline = 5_000 // paymentDeadline is how long a connected gateway may take to pay, in ms.
+	// maxCreditTime is how long a run may continue unpaid while its gateway is disconnected, in ms.
+	maxCreditTime = 15 * 60_000
+	maxStall      = 10 * 60_000 // maxStall is how long a run may stay paused before it is ended, in ms.
+	paymentEvery  = 2 * time.Second
+	maxVouchers   = 4096 // maximum vouchers per request
 )
 
 var (
 	// errUnpaidWork ends a run whose gateway has stopped paying.
 	errUnpaidWork = errors.New("the gateway did not pay for the task's work")
-	// errSpent ends a run that stayed paused for lack of funds. It is treated like any other limit: the work is paid
-	// and the outputs are delivered.
+	// errSpent ends a run that was paused too long because its credits ran out. As with any other resource limit, the
+	// work is paid and the outputs are delivered.
 	errSpent = errors.New("the credits reserved for the task were used up, and the job was not topped up")
 )
 
@@ -129,8 +131,8 @@ func (p *Provider) accept(v record.Signed[record.Voucher]) error {
 	return nil
 }
 
-// watchPayment monitors a run's payment until ctx is cancelled. It checks the ledger for top-ups when the reserve is
-// exhausted, and posts the highest voucher itself when the gateway is disconnected or has stopped paying.
+// watchPayment monitors a run's payment until ctx is cancelled. When the lease's credits run out, it checks the
+// ledger for top-ups. When the gateway disconnects or stops paying, it writes the highest voucher to the ledger.
 func (p *Provider) watchPayment(ctx context.Context, l *lease) {
 	tick := time.NewTicker(paymentEvery)
 	defer tick.Stop()
@@ -158,8 +160,8 @@ func (p *Provider) logPaymentError(l *lease, err error) {
 	}
 }
 
-// post writes a voucher to the ledger, which guarantees its payment however the lease ends. A rejection is final: the
-// lease has ended, or a higher voucher is already posted.
+// The post method writes a voucher to the ledger, so that the voucher is paid no matter how the lease ends. A
+// rejected voucher is not retried, because the lease has ended or the ledger already has a higher voucher.
 func (p *Provider) post(ctx context.Context, l *lease, v record.Signed[record.Voucher]) error {
 	if p.cfg.Post == nil {
 		return nil

@@ -43,8 +43,9 @@ type Config struct {
 	Dir string
 	// Bench is the path of the file that stores the device benchmark. Empty means that it is not stored.
 	Bench string
-	// Gauge is the approximate time budget for benchmarking the device when it first goes on sale without a valid
-	// stored benchmark. Zero disables the benchmark, and an unmeasured device is advertised at the lowest speed.
+	// Gauge is the approximate duration of the start-up benchmark. That benchmark runs when the device first goes on
+	// sale, unless a valid result is stored. Zero disables it. A device without a benchmark is advertised at the
+	// lowest speed.
 	Gauge time.Duration
 	// SaveEvery is the interval between snapshots of a task that supports them. Zero means one minute.
 	SaveEvery time.Duration

@@ -246,8 +246,8 @@ func TestLateListener(t *testing.T) {
 	}
 }
 
-// A lease at exactly the bid's ask is accepted, even if the device speed does not divide the ask evenly. A lease at a
-// lower rate is rejected.
+// A lease whose rate equals the bid price is accepted, even if converting the price to a rate requires rounding. A
+// lease at a lower rate is rejected.
 func TestLeaseRateMustCoverAsk(t *testing.T) {
 	p := newTestProvider(t, 1)
 	job := signed(t, record.Job{Shards: 1})

@@ -21,8 +21,8 @@ func (r *run) refs() []record.Ref {
 	return refs
 }
 
-// shortRun is the duration, including staging, below which a run's receipt is not journaled. Repeating such a run
-// after a crash is cheaper than the fsync.
+// shortRun is the minimum duration, including input downloads, of a run whose receipt is written to the journal. For
+// a shorter run, the fsync costs more than repeating the run after a crash.
 const shortRun = 50 // ms
 
 // deliver persists a run's results, uploads them and returns the signed receipt. The journal entry and the outputs
@@ -98,9 +98,9 @@ func isOutOfSpace(err error) bool {
 	return errors.Is(err, blob.ErrFull) || errors.Is(err, blob.ErrQuota)
 }
 
-// journalShutdown records in the journal that a graceful shutdown interrupted a run. If the gateway later asks for
-// the same lease again, for example because it restarted together with this provider, the task runs again under that
-// lease and the job does not use up a retry.
+// journalShutdown records in the journal that a graceful shutdown interrupted a run. The gateway may later request
+// the same lease again, for example after both nodes restarted. The task then reruns under that lease, and the job
+// does not use up a retry.
 func (p *Provider) journalShutdown(ctx context.Context, l *lease) {
 	l.mu.Lock()
 	journaled := l.result.journaled
@@ -132,8 +132,8 @@ func (p *Provider) resumeLocked(c wire.Caller, q wire.StartRequest, n journalEnt
 	if n.Receipt == nil {
 		return p.beginLocked(n.Lease, n.Job, p.vramShare(n.Job.Value),
 			func(ctx context.Context, l *lease) (wire.LeaseEvent, error) {
-				// Clear the journal entry's Left (interrupted) flag first, so that a run that crashes the node is
-				// restarted only once.
+				// Clear the journal entry's Left flag, which marks the run as restartable, before running it. A run
+				// that crashes the node is then restarted only once.
 				if err := p.journal.write(journalEntry{Lease: n.Lease, Job: n.Job, At: p.now()}); err != nil {
 					return wire.LeaseEvent{}, lost(err)
 				}

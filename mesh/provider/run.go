@@ -129,8 +129,8 @@ func (r *run) fetch(gateway record.NodeID, blobs ...record.Blob) error {
 	return nil
 }
 
-// register makes a blob readable by the worker under a short name, the first half of the blob's hash. That is unique
-// enough among one tenant's blobs.
+// The register method makes a blob available to the worker. The worker refers to the blob by the first half of its
+// hash, which is long enough to be unique among one tenant's blobs.
 func (r *run) register(b record.Blob) sandbox.Input {
 	name := b.Ref.String()[:26]
 	r.reads[name] = b
@@ -170,7 +170,8 @@ func (r *run) expandDir(in record.Input, into map[string]sandbox.Input) error {
 	return nil
 }
 
-// locate returns the pack and offset of a file in a directory input.
+// The locate function finds a file of a directory input. It returns the pack (a blob of concatenated files) that
+// holds the file, and the file's offset in that pack.
 func locate(f record.TreeFile, packs []sandbox.Input) (sandbox.Input, error) {
 	x := sandbox.Input{Size: int64(f.Size)}
 	switch {
@@ -210,8 +211,8 @@ func (r *run) Create(name string) (io.WriteCloser, error) {
 		o.sum = blake3.New(len(r.root), nil)
 		o.plain = io.MultiWriter(o.sum, o.plain)
 	}
-	// Output written before a cancellation is paid for and belongs to the tenant, so the write must outlive the run's
-	// context. The write still ends, because the sandbox always closes the output.
+	// The tenant pays for output written before a cancellation, so cancelling the run must not abort this write. The
+	// write cannot hang, because the sandbox always closes the output.
 	ctx := context.WithoutCancel(r.ctx)
 	go func() {
 		ref, n, err := r.p.cfg.Blobs.Put(ctx, in)
@@ -284,7 +285,8 @@ func (r *run) Event(e sandbox.Event) {
 	r.l.publish(ev)
 }
 
-// manifest lists the task's outputs and seals the list to the tenant, the gateway and any auditing keepers.
+// The manifest method builds the list of the task's outputs. It encrypts the list for the tenant, the gateway and any
+// keepers that audit the job.
 func (p *Provider) manifest(r *run, l *lease, gateway record.NodeID, res sandbox.Result) ([]byte, error) {
 	m := record.Manifest{Stdout: r.outputs["stdout"], Stderr: r.outputs["stderr"],
 		Log: r.outputs["log"], Error: res.Error,
@@ -346,8 +348,8 @@ func (p *Provider) receipt(l *lease, r *run, body record.Body, res sandbox.Resul
 		Job: v.Job, Shard: v.Shard, Attempt: v.Attempt, Module: body.Module.Ref, Inputs: body.InputsRef(),
 		Device: v.Bid.Value.Device,
 		Exit:   res.Exit, End: record.End(res.End), Usage: p.usage(res.Usage), Root: r.root, Before: r.before}}
-	// Auditors that replay the legacy WASI version expect the version and exit code exactly as recorded in the
-	// transcript.
+	// For a run that used the legacy WASI implementation, report the version and exit code as the transcript records
+	// them. Auditors compare the two.
 	if res.LegacyWASI {
 		x.Ran = sandbox.WithLegacyWASI(x.Ran)
 	} else {

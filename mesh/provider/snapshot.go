@@ -38,8 +38,8 @@ func (r *run) resume(sealed []byte, into *sandbox.Spec) error {
 	return err
 }
 
-// save handles a snapshot event from the sandbox. The upload runs in the background, and only the newest of the
-// snapshots that arrive in the meantime is sent next.
+// The save method handles a snapshot event from the sandbox and uploads the snapshot in the background. If several
+// snapshots arrive during an upload, only the newest is uploaded next.
 func (r *run) save(e sandbox.Event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -6,9 +6,11 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// vramShare returns the fixed amount of device memory that a task of job j gets: the job's memory limit if set, else
-// its stated memory need, else one slot's share. Fixed shares prevent overcommitment from failing a task mid-run. On
-// a CPU each tenant's worker has its own memory, so only the limit applies, and zero means unlimited.
+// vramShare returns how much device memory a task of job j gets. This is the job's memory limit if it has one, or
+// else the job's minimum memory requirement, or else an equal share per slot. Shares are fixed, so that
+// overcommitment cannot make a running task fail.
+//
+// On a CPU, each tenant's worker has its own memory, so only the job's limit applies. Zero then means unlimited.
 func (p *Provider) vramShare(j record.Job) uint64 {
 	if p.device.Backend == "cpu" {
 		return j.Limits.VRAM
@@ -22,8 +24,8 @@ func (p *Provider) spareLocked() uint64 {
 	return p.device.VRAM - min(p.device.VRAM, p.owner.reading.Held)
 }
 
-// vramCapacityLocked returns how many tasks of j fit in the device memory that is neither leased nor promised in a
-// bid.
+// vramCapacityLocked returns how many tasks of job j fit in the free device memory. Memory that is leased or promised
+// in a bid is not free.
 func (p *Provider) vramCapacityLocked(j record.Job) uint32 {
 	if p.device.Backend == "cpu" {
 		return p.cfg.Policy.Slots

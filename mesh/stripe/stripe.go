@@ -1,10 +1,11 @@
 // Package stripe carries one byte stream over several parallel connections, called lanes, and adapts their number to
 // the measured throughput.
 //
-// At 2 % packet loss, congestion control keeps only about a dozen packets in flight regardless of bandwidth, which is
-// 100 kB/s at 160 ms. Separate connections add up. Each lane sends the next numbered chunk when it is ready, and the
-// receiver reorders the chunks. The dialling side opens and retires lanes. If any lane fails, the stream fails. A
-// Stream supports one concurrent reader and one concurrent writer.
+// At 2 % packet loss, congestion control keeps only about a dozen packets in flight regardless of bandwidth. With a
+// 160 ms round trip, that limits a connection to 100 kB/s. Each additional connection adds its own throughput. Each
+// lane sends the next numbered chunk when it is ready, and the receiver reorders the chunks. The dialling side opens
+// and retires lanes. If any lane fails, the stream fails. A Stream supports one concurrent reader and one concurrent
+// writer.
 package stripe
 
 import (
@@ -90,8 +91,8 @@ func (s *Stream) Carry(c Lane) {
 	}
 }
 
-// add registers connection c as a lane of the stream, which the caller must then run. If the stream has ended, add
-// closes c and returns nil.
+// The add method registers connection c as a lane of the stream. The caller must then run the returned lane. If the
+// stream has ended, the method closes c and returns nil.
 func (s *Stream) add(c Lane) *lane {
 	l := &lane{Lane: c}
 	s.mu.Lock()

@@ -12,8 +12,8 @@ const (
 	minSpeedup = 1.3 // factor by which throughput must improve to justify more lanes
 	minPause   = 12  // measurements between trials; doubles after each failed trial
 	maxPause   = 200
-	// minRate is the throughput, in bytes per lane and round trip, below which the path is limited by bandwidth
-	// rather than loss. More lanes would only compete with each other.
+	// minRate is a throughput threshold, in bytes per lane and round trip. Below it, the path is limited by bandwidth
+	// rather than by loss, so more lanes would only compete with each other.
 	minRate = 4000
 )
 
@@ -51,9 +51,9 @@ func (t *tuner) next(rate float64) int {
 	return widths[t.step]
 }
 
-// endTrials ends a series of lane-count trials and doubles the pause before the next series. If the "again" parameter
-// is true, the trial is repeated immediately. Callers request that after the first failed trial, because a new
-// connection's early throughput overstates the baseline.
+// endTrials ends a series of trials with different lane counts, and doubles the pause before the next series. If the
+// "again" parameter is true, the trial is repeated immediately. The first failed trial is repeated in this way,
+// because a new connection starts fast and inflates the baseline.
 func (t *tuner) endTrials(again bool) {
 	t.trial, t.pause = 0, min(max(2*t.pause, minPause), maxPause)
 	if !again {

@@ -67,8 +67,9 @@ func AskStream[Q, R any](ctx context.Context, k *Keepers, v RPC[Q, R], q Q) iter
 
 var errKeeperTimeout = errors.New("the keeper did not respond")
 
-// askOne calls one keeper. The "settled" result means that no other keeper should be tried, and "silent" means that
-// the call hit failoverTimeout. That timeout applies only if the "more" parameter says that other keepers remain.
+// askOne calls one keeper. It returns settled = true if no other keeper should be tried, and silent = true if the
+// call hit failoverTimeout. The timeout applies only if the "more" parameter is true, meaning that other keepers are
+// left to try.
 func askOne[Q, R any](
 	ctx context.Context, k *Keepers, at int, more bool, v RPC[Q, R], q Q, yield func(R, error) bool,
 ) (settled, silent bool) {
@@ -106,7 +107,8 @@ type KeeperInfo struct {
 	Leads  bool          `cbor:"4,keyasint,omitempty" json:"leads"`  // is the raft leader
 	Up     bool          `cbor:"5,keyasint,omitempty" json:"up"`     // responds to requests
 	Size   uint64        `cbor:"6,keyasint,omitempty" json:"entries"`
-	Ahead  record.Millis `cbor:"7,keyasint,omitempty" json:"clock_ahead_ms"` // clock offset from the responding keeper
+	// Ahead is how far this keeper's clock is ahead of the clock of the keeper that answered the request.
+	Ahead record.Millis `cbor:"7,keyasint,omitempty" json:"clock_ahead_ms"`
 }
 
 // A MembershipChange adds a keeper listed in the mesh file to the raft group, or removes it. It must be signed by a

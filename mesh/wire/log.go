@@ -108,8 +108,8 @@ type QueryRequest struct {
 	// Follow keeps the stream open and delivers new entries until the caller disconnects. The Reverse, Size and Limit
 	// fields are then ignored.
 	Follow bool `cbor:"14,keyasint,omitempty"`
-	// If Whole is set, the escrows of the queried account's jobs count as part of that account, and results include
-	// the balance changes of the mesh's own accounts.
+	// Whole widens an account query. The escrows of the account's jobs are treated as part of the account, and the
+	// results also include balance changes of the mesh's own accounts.
 	Whole bool `cbor:"15,keyasint,omitempty"`
 }
 
@@ -156,11 +156,12 @@ type BalanceReply struct {
 	Staked record.Amount `cbor:"5,keyasint" json:"staked_ucr"`
 	// Pending is the amount locked by unfinished withdrawals and disputes.
 	Pending record.Amount `cbor:"6,keyasint" json:"pending_ucr"`
-	// Account is the account on whose behalf the queried key signs, or used to sign. If the query named an account,
-	// this is the same account.
+	// Account is the account that the queried key signs for, now or in the past. If the query named an account,
+	// Account repeats it.
 	Account record.NodeID `cbor:"7,keyasint" json:"account"`
 
-	Accounts []Account `cbor:"10,keyasint,omitempty" json:"accounts,omitempty"` // all accounts that have had a movement
+	// Accounts lists each of the party's accounts whose balance has ever changed.
+	Accounts []Account `cbor:"10,keyasint,omitempty" json:"accounts,omitempty"`
 }
 
 // An Account is one of a party's accounts.

@@ -140,7 +140,8 @@ func (m *Mux) serveRequest(
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	next := make(chan int, 1)
-	// The client sends nothing until it has the reply, so if Read returns before then, the client has disconnected.
+	// The client sends nothing while it waits for the reply. If Read returns during that time, the client has
+	// disconnected.
 	go func() {
 		n, _ := s.Read(head)
 		cancel()

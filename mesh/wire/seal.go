@@ -7,7 +7,7 @@ const (
 	SealManifest = "idlemesh/manifest"
 	SealCause    = "idlemesh/cause" // an Error that says why a job failed
 	SealSnapshot = "idlemesh/snapshot"
-	// SealSecrets, followed by the tenant's NodeID, is the context for named secret files that only that tenant's
-	// jobs may read.
+	// SealSecrets is the context prefix for secret files. The tenant's NodeID is appended, so that only that tenant's
+	// jobs can read them.
 	SealSecrets = "idlemesh/secrets/"
 )

@@ -171,7 +171,7 @@ type NodeOffer struct {
 	Node   record.NodeID `cbor:"1,keyasint" json:"node"`
 	Device record.Device `cbor:"2,keyasint" json:"device"`
 	Rate   record.Amount `cbor:"3,keyasint" json:"ask_ucr_per_gpu_hour"`
-	// Time is how long this node takes for one minute of reference-GPU work.
+	// Time is how long this node needs for work that takes one minute on the reference GPU.
 	Time record.Millis `cbor:"4,keyasint" json:"ms_per_gpu_minute"`
 	Why  []string      `cbor:"5,keyasint,omitempty" json:"why_not,omitempty"` // why the node cannot start a task now
 }
@@ -186,7 +186,7 @@ type NodeInfo struct {
 	RTT   record.Millis `cbor:"3,keyasint" json:"rtt_ms"` // -1 if unknown
 	Q     uint32        `cbor:"4,keyasint" json:"reliability_ppm"`
 	Seen  record.Millis `cbor:"5,keyasint" json:"seen_ms"`
-	// Key is the node's public key, of which ID is the hash. Tenants use it to seal secrets for this node alone.
+	// Key is the node's public key, and ID is its hash. Tenants use the key to encrypt secrets for this node.
 	Key record.PublicKey `cbor:"6,keyasint" json:"-"`
 }
 

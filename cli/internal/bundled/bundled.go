@@ -18,7 +18,7 @@ func Names() []string {
 	return []string{"chat", "digits", "echo", "finetune", "generate", "hello", "primes", "search", "sweep", "train"}
 }
 
-// Has reports whether name is a bundled module.
+// Has reports whether a bundled module has the given name.
 func Has(name string) bool { return slices.Contains(Names(), name) }
 
 // BuildMode returns the go build -buildmode of a module. A module that exports a "step" function is built as a

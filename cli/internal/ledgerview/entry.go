@@ -26,7 +26,8 @@ type EntryView struct {
 	Work   record.Work    `json:"work,omitempty"`
 	Rate   record.Amount  `json:"rate_ucr_per_gpu_hour,omitempty"`
 	entryDetail
-	// In an entry about keys, the Of field is the account and the Next field is the ID of the account's new key.
+	// These fields are set for entries that change an account's key. Of is the account, and Next is the ID of its new
+	// key.
 	Of    *record.NodeID `json:"account,omitempty"`
 	Next  *record.NodeID `json:"next_key,omitempty"`
 	Rec   *ReceiptView   `json:"receipt,omitempty"`
@@ -102,7 +103,7 @@ func ViewEntry(index uint64, at record.Millis, e record.Signed[record.Entry]) (E
 	return v, nil
 }
 
-// fillMoney fills in v for an entry that moves an account's own credits, and reports whether e is one.
+// fillMoney fills in v if e moves an account's own credits. It returns false for any other kind of entry.
 func (v *EntryView) fillMoney(e record.Entry) bool {
 	switch {
 	case e.Transfer != nil:
@@ -131,7 +132,7 @@ func (v *EntryView) fillMoney(e record.Entry) bool {
 	return true
 }
 
-// fillKeys fills in v for an entry about keys or node ownership, and reports whether e is one.
+// fillKeys fills in v if e changes a key or a node's owner. It returns false for any other kind of entry.
 func (v *EntryView) fillKeys(e record.Entry) bool {
 	switch {
 	case e.Register != nil:
@@ -159,7 +160,8 @@ func (v *EntryView) fillKeys(e record.Entry) bool {
 	return true
 }
 
-// fillSupervision fills in v for a voucher, delegation, adoption or parameter change, and reports whether e is one.
+// fillSupervision fills in v if e is a voucher, delegation, adoption or parameter change. It returns false for any
+// other kind of entry.
 func (v *EntryView) fillSupervision(e record.Entry) bool {
 	switch {
 	case e.Voucher != nil:
@@ -177,7 +179,8 @@ func (v *EntryView) fillSupervision(e record.Entry) bool {
 	return true
 }
 
-// fillDispute fills in v for an entry about a dispute or fork evidence, and reports whether e is one.
+// fillDispute fills in v if e belongs to a dispute or holds evidence of a fork. It returns false for any other kind
+// of entry.
 func (v *EntryView) fillDispute(e record.Entry) bool {
 	switch {
 	case e.Evidence != nil:

@@ -60,7 +60,7 @@ var Filters = [...]Filter{
 	}},
 }
 
-// ParseTimeOrAge parses an RFC 3339 time, or a duration before now.
+// ParseTimeOrAge parses an RFC 3339 time, or an age such as 24h, which means 24 hours ago.
 func ParseTimeOrAge(s string) (record.Millis, error) {
 	if at, err := time.Parse(time.RFC3339, s); err == nil {
 		return record.At(at), nil
@@ -82,8 +82,8 @@ func ParseIndex(s string) (uint64, error) {
 	return n, nil
 }
 
-// Search returns up to q.Limit of the newest entries with an index below q.Size that match the filters of `ledger
-// query`. The value callback looks up each filter flag.
+// Search returns the newest entries that match the filters of `ledger query`. It returns at most q.Limit entries, and
+// only considers indexes below q.Size. The value callback returns the value of a filter flag.
 func Search(
 	ctx context.Context, cl *client.Client, q wire.QueryRequest, value func(flag string) string,
 ) (found []EntryView, _ error) {

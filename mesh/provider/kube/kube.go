@@ -71,8 +71,8 @@ func (s *Sensor) Read(ours []int) (reading policy.SensorReading, err error) {
 	return reading, err
 }
 
-// takenReason returns why the device is unavailable, or "" if it is free. While the kubelet is unreachable the device
-// counts as taken, because its allocation to a pod would go unnoticed.
+// takenReason returns why the device is unavailable, or "" if it is free. The device counts as unavailable while the
+// kubelet is unreachable, because a pod could then get the device unnoticed.
 func (s *Sensor) takenReason() string {
 	pods, err := listPods(s.kubelet)
 	if err == nil {

@@ -30,8 +30,8 @@ func (p Picocredits) Amount() record.Amount { return record.Amount(p / perAmount
 // Credits returns the amount in credits, for display.
 func (p Picocredits) Credits() float64 { return float64(p) / 1e12 }
 
-// A usage is the spending of one key. The Reserved field is an upper bound on Spent that is written to disk in
-// advance, so a crash never forgets a charge.
+// A usage records the spending of one key. Reserved is an upper bound on Spent. It is written to disk before the
+// credits are spent, so a crash cannot lose a charge.
 type usage struct {
 	Spent    Picocredits `json:"spent_pcr"`
 	Reserved Picocredits `json:"reserved_pcr"`
@@ -63,8 +63,8 @@ type Meter struct {
 // NewMeter returns a meter for a store. The caller must close it.
 func NewMeter(s Store) *Meter { return &Meter{store: s, usages: map[string]*usage{}} }
 
-// Charge adds the cost to the spending of key k. A charge that exceeds the key's cap uses up the cap and returns
-// ErrCap. All later charges return ErrCap too, even those of zero.
+// Charge adds a cost to the spending of key k. If the total would exceed the key's cap, Charge sets the total to the
+// cap and returns ErrCap. Every later call also returns ErrCap, even for a cost of zero.
 func (m *Meter) Charge(k Key, cost Picocredits) error {
 	if k.ID == "" {
 		return nil

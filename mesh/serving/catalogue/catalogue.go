@@ -32,7 +32,8 @@ var ErrNotFound = errors.New("no such model")
 // An Entry describes one model. Its JSON field names are also its stored format.
 type Entry struct {
 	Name string `json:"name"`
-	Hash string `json:"sha256"` // SHA-256 of the file; for a split model, of the parts' hashes
+	// Hash is the SHA-256 of the model file. For a split model, it is the SHA-256 of the hashes of all parts.
+	Hash string `json:"sha256"`
 	preflight.Facts
 	Files []File        `json:"files"`
 	Added record.Millis `json:"added_unix_ms"`
@@ -148,7 +149,7 @@ func NameOf(path string) string {
 	return strings.Trim(notInName.ReplaceAllString(strings.ToLower(filepath.Base(path)), "-"), "-._")
 }
 
-// CheckName returns an error if name is not a valid model name.
+// CheckName returns an error if its argument is not a valid model name.
 func CheckName(name string) error {
 	if !validName.MatchString(name) {
 		return fmt.Errorf("invalid model name %q: use up to 100 lower-case letters, digits, dots, underscores or hyphens", name)
@@ -156,7 +157,7 @@ func CheckName(name string) error {
 	return nil
 }
 
-// A Catalogue is the set of model entries in a home directory that are signed by the key in its Key field.
+// A Catalogue is the set of models in a home directory. Every entry must be signed by Key.
 type Catalogue struct {
 	Home string
 	Key  identity.Key

@@ -7,8 +7,8 @@ import (
 	"idlemesh/gpu/model/protocol"
 )
 
-// A choice assembles the text of one completion from its tokens. It withholds text that may still become a stop
-// sequence, a multi-byte character or a tool call.
+// A choice assembles the text of one completion from its tokens. It holds back trailing text that could be the start
+// of a stop sequence, a multi-byte character or a tool call.
 type choice struct {
 	index int
 	stop  []string
@@ -93,7 +93,7 @@ func (c *choice) flush() delta {
 	return p
 }
 
-// safeLen returns the length of the text that can be emitted whatever tokens follow.
+// safeLen returns how many bytes of the text can be sent now, because no later token can change their meaning.
 func (c *choice) safeLen() int {
 	end := len(c.text)
 	for at := end - 1; at >= max(0, len(c.text)-utf8.UTFMax); at-- {
@@ -110,8 +110,8 @@ func (c *choice) safeLen() int {
 	return max(end, c.emitted)
 }
 
-// partialMatch returns the start of the longest suffix of the text that is a prefix of the marker, or len(text) if
-// there is none.
+// partialMatch checks whether the text ends with the beginning of the marker. It returns the offset of the longest
+// such match, or len(text) if there is none.
 func partialMatch(text []byte, mark string) int {
 	n := min(len(text), len(mark))
 	for string(text[len(text)-n:]) != mark[:n] {

@@ -10,8 +10,8 @@ import (
 const rttTolerance = 10 * time.Millisecond
 
 // assignLocked assigns waiting streams to replicas with max-min fairness: the owner with the fewest running streams
-// goes first. If no slot is free, it preempts a stream of an owner that runs at least two more streams than the
-// waiting owner.
+// goes first. If no slot is free, it may preempt another owner's stream. That owner must have at least two more
+// running streams than the waiting owner.
 func (s *service) assignLocked() {
 	if len(s.waiting) == 0 {
 		return

@@ -138,9 +138,9 @@ func (m Mesh) place(ctx context.Context, r *client.Request, avoid []record.NodeI
 	return err
 }
 
-// secondPrice returns the price limit for a job pinned to one node, which would otherwise be paid the job's maximum
-// for lack of competition. The limit is the lowest ask of any other node, but at least 1.5 times the pinned node's
-// ask, to cover the auction's score penalties.
+// secondPrice returns the price limit for a job that is pinned to one node. Such a node has no competition, so the
+// auction would pay it the job's maximum price. The limit is the lowest ask of any other node. It is at least 1.5
+// times the pinned node's ask, to leave room for the auction's score penalties.
 func secondPrice(named wire.NodeOffer, offers []wire.NodeOffer) record.Amount {
 	price := record.Amount(math.MaxUint64)
 	for _, o := range offers {

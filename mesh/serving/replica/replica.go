@@ -27,8 +27,8 @@ const (
 )
 
 const (
-	// maxLosses is how many replicas a stream may lose without progress before the request is assumed to be the
-	// cause.
+	// maxLosses is how many replicas may fail in a row while running one stream that makes no progress. After that,
+	// the request is assumed to cause the failures.
 	maxLosses  = 5
 	maxCall    = 10 * time.Minute
 	maxFailing = time.Minute // how long consecutive calls may fail before the replica is given up
@@ -58,8 +58,8 @@ type callTiming struct {
 	prefilling                    bool          // whether the call in progress includes prefill
 }
 
-// overdue reports whether the current call is late. It triggers long before the mesh would give up on the node, which
-// is acceptable because an unnecessary failover only repeats some work.
+// The overdue method reports whether the current call is taking too long. Its timeout is much shorter than the mesh's
+// timeout for a lost node. That is safe, because an unnecessary failover only repeats some work.
 func (p *callTiming) overdue() bool {
 	timeout := 500*time.Millisecond + 3*p.slowestDecode
 	if p.prefilling {
@@ -112,7 +112,8 @@ func (r *replica) run(ctx context.Context) {
 	defer p.mu.Unlock()
 	s.replicas = slices.DeleteFunc(s.replicas, func(x *replica) bool { return x == r })
 	for _, st := range s.waiting {
-		if r.draining { // The queued streams needed this replica's memory to be freed, so restart their timeout now.
+		// The queued streams were waiting for this replica to free its memory, so restart their timeout now.
+		if r.draining {
 			st.queued = time.Now()
 		}
 	}

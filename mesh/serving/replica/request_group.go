@@ -40,7 +40,8 @@ type stream struct {
 	replica  *replica
 	sent     bool // whether the current replica has received the request
 	decoding bool // whether the current replica has produced a token
-	// The stream must stay on this model version, which is set at its first token or when its group gets a slot.
+	// The version field is the model version that the stream must keep using. It is set at the stream's first token,
+	// or when its group gets a slot.
 	version *catalogue.Entry
 	seen    int // prompt tokens already charged
 	queued  time.Time
@@ -83,7 +84,7 @@ func (p *Pool) Submit(
 	return o, nil
 }
 
-// MaxRequest limits the encoded size of a request in bytes. A call to a replica has more space than this, because a
+// MaxRequest limits the encoded size of a request in bytes. The limit for a call to a replica is higher, because a
 // request that moves to another replica is resent with the tokens generated so far.
 const MaxRequest = 192 << 10
 

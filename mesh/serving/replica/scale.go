@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// These timeouts limit how long a stream waits while no replica can be started: queueTimeout before the stream's
-	// first token, and resumeTimeout after it.
+	// These timeouts limit how long a stream waits when no replica can be started. queueTimeout applies before the
+	// stream's first token, and resumeTimeout applies afterwards.
 	queueTimeout, resumeTimeout = 15 * time.Second, 10 * time.Minute
 	// nodeBackoff is how long a node is avoided after a replica failed to start on it.
 	nodeBackoff = 10 * time.Second
@@ -161,7 +161,7 @@ func (s *service) failedLocked(r *replica, err error) {
 		s.pool.cfg.Log.Warn("replica failed to start", "model", s.model.Name, "why", err)
 	}
 	longest, again := 15*time.Second, s.lastStartError.err != nil
-	if errors.Is(err, ErrNoNode) { // Finding no node costs nothing, so it is retried sooner.
+	if errors.Is(err, ErrNoNode) { // An attempt that finds no node costs no credits, so retry sooner.
 		longest = time.Second
 	}
 	s.lastStartError = startError{
@@ -192,9 +192,9 @@ func (s *service) failedLocked(r *replica, err error) {
 	}
 }
 
-// freeMemoryLocked makes space for the model by draining a replica on a node that is large enough. It picks an
-// outdated replica or, if streams are starving, an idle replica of another model. It reports whether memory is being
-// freed.
+// freeMemoryLocked frees device memory for the model by draining a replica on a node that is large enough. It picks
+// an outdated replica. If streams are starving, it may instead pick an idle replica of another model. It reports
+// whether memory is being freed.
 func (s *service) freeMemoryLocked(model *catalogue.Entry) bool {
 	if s.count(func(r *replica) bool { return r.draining }) > 0 {
 		return true

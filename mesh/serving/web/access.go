@@ -20,8 +20,8 @@ import (
 type Access int
 
 const (
-	// Owner routes require the owner's token, even on loopback: as a bearer token, or through the cookie that ?token=
-	// sets.
+	// Owner routes require the owner's token, even on loopback. Clients send it as a bearer token, or use the cookie
+	// that is set by visiting a URL with ?token=.
 	Owner Access = iota
 	// Keyed routes require an API key if Server.NeedsKeys is true.
 	Keyed
