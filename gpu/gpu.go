@@ -51,7 +51,7 @@ type Device struct {
 	used    uint64
 	weights map[string]*weights // weight cache, keyed by name
 	warm    uint64              // bytes of cached weights that no session uses
-	maxWarm uint64              // upper bound for the warm field
+	maxWarm uint64              // maximum bytes of unused weights to keep cached
 	clock   uint64
 }
 
@@ -171,8 +171,8 @@ func (d *Device) OnLost(f func(error)) {
 	}
 }
 
-// launch waits until the scheduler grants the device to s, runs cmds and returns how long the device was busy. The
-// begun result is false if the stop channel was closed during the wait.
+// launch waits for the session's turn on the device, runs the commands and returns how long the device was busy. Its
+// boolean result is false if the stop channel was closed before the commands started.
 func (d *Device) launch(
 	s *share, stop <-chan struct{}, cmds []kernel.Command,
 ) (busy time.Duration, begun bool, err error) {

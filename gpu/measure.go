@@ -17,8 +17,8 @@ type Step struct {
 	Name        string // benchmark that is about to run
 }
 
-// A benchmark measures one operation. Its runOnce function takes a divisor and performs only that fraction of the
-// operation, so that slow devices finish in time. It returns the amount of work done.
+// A benchmark times one operation. Its runOnce function runs the operation and returns the amount of work done. The
+// argument of runOnce is a divisor that shrinks the workload, so that slow devices finish in time.
 type benchmark struct {
 	name    string
 	setup   func() error
@@ -35,7 +35,7 @@ const (
 	copySize = 16 << 20
 )
 
-// A bench holds the session and buffers used to measure a device.
+// A bench holds the session and buffers that are used to benchmark a device.
 type bench struct {
 	s            *Session
 	vram         uint64
@@ -45,10 +45,9 @@ type bench struct {
 	cmdsPerLayer int // number of decode commands per transformer layer
 }
 
-// Measure benchmarks the device through a Session, so the results include the validation overhead that a run pays.
-// The limit parameter is the approximate total duration, and the device must be otherwise idle. Each result is the
-// median of several runs, which are scaled to fit the time limit. If the report callback is not nil, it is called
-// before each step.
+// Measure benchmarks the device for about the given duration. The device must be otherwise idle. The benchmarks run
+// through a Session, so they include the same validation overhead as real runs. Each result is the median of several
+// repetitions. If the report callback is not nil, it is called before each step.
 func (d *Device) Measure(ctx context.Context, limit time.Duration, report func(Step)) (m kernel.Measured, err error) {
 	x := &bench{s: d.Session(0, kernel.Reference{}), vram: d.maxQuota, host: make([]byte, copySize)}
 	defer context.AfterFunc(ctx, func() { x.s.Close() })()
@@ -75,7 +74,7 @@ func (x *bench) benchmarks(m *kernel.Measured) []benchmark {
 	}
 }
 
-// run repeats a benchmark for the duration of limit and returns its median rate.
+// run repeats a benchmark for the given duration and returns its median rate.
 func (x *bench) run(ctx context.Context, t benchmark, limit time.Duration) (uint64, error) {
 	end := time.Now().Add(limit)
 	if t.setup != nil {
@@ -99,8 +98,8 @@ func (x *bench) run(ctx context.Context, t benchmark, limit time.Duration) (uint
 	return uint64(rates[len(rates)/2]), nil
 }
 
-// calibrate returns the smallest divisor of the workload for which one run fits within limit. It discards the first
-// run as a warm-up, because the device may have to compile kernels.
+// calibrate finds how much the workload must shrink for one run to fit the time limit, and returns that divisor. It
+// discards the first run as a warm-up, because the device may have to compile kernels.
 func (x *bench) calibrate(ctx context.Context, t benchmark, limit time.Duration) (uint32, error) {
 	if _, _, err := t.rate(ctx, initialDivisor); err != nil {
 		return 0, err

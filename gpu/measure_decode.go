@@ -6,9 +6,9 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// The decode benchmark uses a model shaped like TinyLlama, with 1.1e9 weights in Q8. The layers alternate between two
-// sets of weights and the output projection has its full size, so the model fits in any device's memory but in no
-// cache.
+// The decode benchmark uses a model shaped like TinyLlama, with 1.1e9 weights in Q8. To save memory, the layers
+// alternate between just two sets of weights. The output projection keeps its full size. The model then fits on any
+// device, but is still too large for any cache.
 const (
 	dim, hidden, vocab     = 2048, 5632, 32000
 	heads, kvHeads         = 32, 4
@@ -73,7 +73,8 @@ func q8Operand(b kernel.Buffer, off uint64) kernel.Operand {
 	return kernel.Operand{Buffer: b, Type: kernel.Q8, Offset: off}
 }
 
-// decode runs one decode step, or 1/part of its layers, and returns the work done in thousandths of a token.
+// decode runs one decode step and returns the work done, in thousandths of a token. The argument is a divisor: a
+// value of 2 runs only half of the layers.
 func (x *bench) decode(part uint32) (uint64, error) {
 	if part == 1 {
 		return 1000, x.submit(x.token...)

@@ -10,7 +10,7 @@ import (
 	"idlemesh/gpu/cpu"
 )
 
-// TestMeasure runs the shortest possible measurement and checks that every result is set and all memory is freed.
+// TestMeasure runs the shortest possible benchmark and checks that every result is set and all memory is freed.
 func TestMeasure(t *testing.T) {
 	d := gpu.New(cpu.New(256<<20), 0)
 	var steps []gpu.Step

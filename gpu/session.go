@@ -61,8 +61,8 @@ type buffer struct {
 	w    *weights // shared read-only weights; nil for a writable buffer
 }
 
-// Session opens a session that may allocate up to vram bytes, capped at the device's quota. Zero means the whole
-// quota. Work is metered in time on the reference GPU ref.
+// Session opens a session with the given device memory limit in bytes, capped at the device's quota. Zero means the
+// whole quota. The session meters work as the time that the given reference GPU would need.
 func (d *Device) Session(vram uint64, ref kernel.Reference) *Session {
 	if vram == 0 || vram > d.maxQuota {
 		vram = d.maxQuota

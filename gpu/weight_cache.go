@@ -21,10 +21,10 @@ type weights struct {
 // uploadChunk is the size of the host staging buffer used to copy an input to the device.
 const uploadChunk = 1 << 20
 
-// Load returns a read-only buffer of size bytes, whose contents the fill callback supplies in chunks in ascending
-// order. On one device, equal names must mean equal contents, because the callback is not called if the name is
-// already cached. The session is charged the full size either way, so that a run's limits do not depend on earlier
-// runs. Close interrupts a Load.
+// Load returns a read-only buffer of the given size. The fill callback supplies the contents, chunk by chunk in
+// ascending order. If a buffer with this name is already cached on the device, Load reuses it without calling the
+// callback, so equal names must mean equal contents. A cached buffer still counts fully against the session's quota,
+// so a run's limits do not depend on earlier runs. Close interrupts a Load.
 func (s *Session) Load(name string, size uint64, fill func(off uint64, p []byte) error) (kernel.Buffer, error) {
 	s.mu.Lock()
 	err := s.checkAllocLocked(size)

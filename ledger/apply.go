@@ -144,8 +144,8 @@ func (p *plan) add(o verifiedEntry) (Outcome, error) {
 	return p.accept(o, eff)
 }
 
-// duplicateOutcome returns the outcome for an entry that reuses the idempotency key of k: the original's index if the
-// bodies match, and ErrConflict otherwise.
+// duplicateOutcome handles an entry that has the same idempotency key as the existing entry k. If the two bodies
+// match, the outcome holds the existing entry's index. Otherwise it holds ErrConflict.
 func (k *existingEntry) duplicateOutcome(e record.Entry) (Outcome, error) {
 	same, err := sameBody(k.entry, e)
 	if err == nil && !same {
@@ -192,8 +192,8 @@ func (l *Ledger) commit(p *plan) error {
 	return p.batch.Close()
 }
 
-// writeError adds recovery advice to a write error. A restart is needed because it is unknown how much reached the
-// disk.
+// writeError adds advice to restart to a write error. After a failed write, the ledger cannot know how much data
+// reached the disk.
 func writeError(err error) error {
 	if errors.Is(err, syscall.ENOSPC) {
 		return fmt.Errorf("%w: free some space and start again: %w", ErrFull, err)

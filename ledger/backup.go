@@ -16,10 +16,10 @@ import (
 // copy contains. A keeper signs its own heads and does not need the file.
 const headName = "head"
 
-// Backup writes a copy of the running ledger to dir, which must not exist. The copy can be opened like any ledger. It
-// proves entries under the given tree head, which must be a durable, signed head of this log. If dir is on the same
-// file system as the ledger, the copy hard-links the store's tables, so copy dir elsewhere to get the backup onto a
-// second disk.
+// Backup copies the running ledger to the directory dir, which must not exist yet. The copy can be opened like any
+// ledger. Its inclusion proofs use the given tree head, which must be a durable, signed head of this log. On the same
+// file system, the backup shares the store's tables through hard links. Copy the directory to another disk to survive
+// a disk failure.
 func (l *Ledger) Backup(dir string, head tree.Head) error {
 	if _, err := l.cfg.FS.Stat(dir); !isNotExist(err) {
 		return fmt.Errorf("back up to %s: %w", dir, errors.Join(err, fs.ErrExist))

@@ -102,9 +102,9 @@ func (g *diskGuard) fail(err error) error {
 	return g.broken
 }
 
-// run calls f, which uses Pebble, and waits for it. It returns early after a fatal Pebble error or when the until
-// channel is closed; that channel may be nil. After an early return f keeps running in the background, because Pebble
-// calls cannot be cancelled.
+// run calls f, a function that uses Pebble, and waits for it to finish. run returns early if Pebble has a fatal error
+// or the given channel is closed. The channel may be nil. Pebble calls cannot be cancelled, so f then keeps running
+// in the background.
 func (g *diskGuard) run(until <-chan struct{}, f func() error) error {
 	done := make(chan error, 1)
 	go func() {

@@ -14,32 +14,33 @@ import (
 // source of truth; everything else is derived from them, and Verify recomputes it. Entries are never pruned, because
 // the rules could not be replayed without them.
 const (
-	keyEntry  = "e/" // index → encoded record.Leaf
-	keyMinute = "d/" // minute of ledger time → its first index
+	keyEntry  = "e/" // maps an entry's index to its encoded record.Leaf
+	keyMinute = "d/" // maps a minute of ledger time to the index of its first entry
 
 	// Hash-prefix indexes; see prefix_index.go.
-	keyRef  = "h/" // prefix of the signed entry's Ref → indexes
-	keyIdem = "k/" // prefix of the hash of author and idempotency key → indexes
+	keyRef  = "h/" // finds entries by a prefix of their hash (Ref)
+	keyIdem = "k/" // finds entries by a hash prefix of their author and idempotency key
 
-	// Posting lists, one per bucket of 64 entries; see list.go. An offset is an entry's position in its bucket.
-	keyHash    = "t/" // bucket → tree hashes that its entries complete; see hashes.go
-	keyBalance = "c/" // kind, owner, bucket → offset, balance after
-	keyJob     = "j/" // job, bucket → offset
-	keyLease   = "l/" // lease, bucket → offset
-	keyNode    = "n/" // party, bucket → offset, roles
-	keyKind    = "y/" // entry type, bucket → offset
+	// These keys hold posting lists, one for each bucket of 64 entries; see list.go. Each key ends with the bucket
+	// number. A list identifies an entry by its offset in the bucket.
+	keyHash    = "t/" // stores the Merkle tree hashes that a bucket's entries complete; see hashes.go
+	keyBalance = "c/" // lists the entries that changed an account, each with the resulting balance
+	keyJob     = "j/" // lists the entries of a job
+	keyLease   = "l/" // lists the entries of a lease
+	keyNode    = "n/" // lists the entries that involve a party, each with the party's roles
+	keyKind    = "y/" // lists the entries of one entry type
 
-	stateBalance = "s/b/" // kind, owner → balance
-	stateSeq     = "s/q/" // author, stream → next seq
-	stateJob     = "s/j/" // job → account.Job
-	stateTask    = "s/t/" // job, shard → account.TaskState
-	stateLease   = "s/l/" // lease → account.Lease
-	stateDeposit = "s/x/" // SHA-256 of an external reference → index
-	stateMinted  = "s/d/" // day → amount
-	stateFact    = "s/f/" // kind, subject → account.Fact value in CBOR
+	stateBalance = "s/b/" // maps an account's kind and owner to its balance
+	stateSeq     = "s/q/" // maps an author and stream to the next sequence number
+	stateJob     = "s/j/" // maps a job to its account.Job
+	stateTask    = "s/t/" // maps a job and shard to the account.TaskState
+	stateLease   = "s/l/" // maps a lease to its account.Lease
+	stateDeposit = "s/x/" // maps the SHA-256 of a deposit's external reference to the entry's index
+	stateMinted  = "s/d/" // maps a day to the total amount deposited on it
+	stateFact    = "s/f/" // maps a fact's kind and subject to its CBOR-encoded value
 
-	metaFormat = "m/format" // version, mesh id
-	metaHead   = "m/head"   // size, root, time
+	metaFormat = "m/format" // stores the layout version and the mesh ID
+	metaHead   = "m/head"   // stores the log's size, root hash and ledger time
 	metaMark   = "m/mark"   // raft index of the last batch; see ApplyAt
 )
 

@@ -125,7 +125,7 @@ func (w *indexIter) close() error {
 	return err
 }
 
-// balanceIn returns an account's balance as of the first size entries.
+// balanceIn returns the balance that an account had when the log had the given size.
 func balanceIn(r pebble.Reader, id account.ID, size uint64) (b account.Balance, err error) {
 	w, err := newIndexIter(r, accountKey(keyBalance, id), 0, size, true)
 	if err != nil {

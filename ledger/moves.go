@@ -86,8 +86,8 @@ func (s *search) moves(owner record.NodeID, index uint64) (out []account.Changed
 	return out, nil
 }
 
-// before returns the account's last balance item from any bucket earlier than the bucket that contains the given
-// index. It returns nil if there is none.
+// before returns the account's most recent balance record from an earlier bucket, or nil if there is none. The search
+// starts just before the bucket of the given entry index.
 func (s *search) before(id account.ID, index uint64) (last []byte, err error) {
 	if s.history == nil {
 		if s.history, err = s.r.NewIter(&pebble.IterOptions{

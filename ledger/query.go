@@ -31,8 +31,8 @@ type Query struct {
 	Size    uint64        // query only the first Size entries; zero means the whole log
 	Limit   int           // maximum number of rows; zero means no limit
 	Reverse bool          // newest first
-	// Whole extends Row.Moves to include the mesh's own accounts and the escrows of the jobs of Query.Account. Only
-	// other parties' accounts are then omitted.
+	// Whole adds more accounts to Row.Moves: the mesh's own accounts, and the escrows of the queried party's jobs.
+	// Other parties' accounts are still omitted.
 	Whole bool
 }
 
@@ -378,8 +378,9 @@ type Account struct {
 	Balance account.Balance
 }
 
-// Accounts returns the accounts of owner that had any activity in the first size entries, with their balances at that
-// point. A zero owner selects the mesh's own accounts, and a zero size means the whole log.
+// Accounts returns an owner's accounts and their balances at the point when the log had the given size. It omits
+// accounts with no activity up to that point. A zero owner selects the mesh's own accounts, and a zero size means the
+// whole log.
 func (l *Ledger) Accounts(owner record.NodeID, size uint64) (out []Account, err error) {
 	release, err := l.acquire()
 	if err != nil {

@@ -40,9 +40,9 @@ func (l *Ledger) storedRaftIndex() uint64 {
 	return n
 }
 
-// Replace replaces this ledger's store with the Checkpoint of another keeper's store in dir. The copy must extend
-// this log, pass the checks of Verify, and contain the trusted tree head, which the caller has verified. Concurrent
-// readers get ErrReplaced and should retry.
+// Replace swaps this ledger's store for a copy of another keeper's store, which Checkpoint wrote to dir. The copy
+// must extend this log, pass the checks of Verify, and contain the trusted tree head. The caller must have verified
+// that head. Concurrent readers get ErrReplaced and should retry.
 func (l *Ledger) Replace(dir string, trusted tree.Head) error {
 	if l.key == nil {
 		return ErrReadOnly

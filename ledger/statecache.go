@@ -19,9 +19,11 @@ type stateCache struct {
 
 // A state is a cached value of a key under s/.
 type state struct {
-	key     string
-	stored  []byte // encoded form; nil if the key is absent or the value field is newer
-	value   any    // decoded *account.Job, *TaskState or *Lease, if any; never modified in place
+	key string
+	// stored is the encoded value. It is nil if the key does not exist, or if the decoded value has changed and is
+	// not encoded yet.
+	stored  []byte
+	value   any // decoded *account.Job, *TaskState or *Lease, if any; never modified in place
 	changed bool
 }
 

@@ -39,9 +39,9 @@ func (l *Ledger) Consistency(older, newer uint64) ([]record.Ref, error) {
 // tileHeight is the tile height that C2SP tlog-tiles specifies. A full tile has 256 hashes.
 const tileHeight = 8
 
-// Tile returns the leading hashes of the C2SP tlog-tile with the given tile level and index. The width parameter is
-// the number of hashes, all of which must exist in the log. The ledger has no HTTP server, but `meshctl ledger tile`
-// can export tiles for a separate server to publish.
+// Tile returns a tile of Merkle tree hashes in the C2SP tlog-tiles format. The level and index select the tile, and
+// the width is the number of hashes to return. All of those hashes must exist. The ledger has no HTTP server, but
+// `meshctl ledger tile` can export tiles for a separate server to publish.
 func (l *Ledger) Tile(level int, index uint64, width int) ([]byte, error) {
 	release, err := l.acquire()
 	if err != nil {

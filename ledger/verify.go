@@ -47,9 +47,9 @@ func (l *Ledger) Verify(ctx context.Context, progress func(done, total uint64)) 
 	return rep, nil
 }
 
-// auditStore recomputes the store r from its entries. It compares multiset hashes of the recomputed and the stored
-// keys and values, which takes one sequential pass instead of a lookup per key. On a mismatch, a second, slower audit
-// looks up each key to name the first wrong one.
+// auditStore recomputes a store's indexes and state from its entries, and compares them with the stored ones. It
+// compares multiset hashes of all keys and values, which takes one sequential pass instead of a lookup per key. If
+// the hashes differ, a slower second pass looks up each key to find the first wrong one.
 func auditStore(
 	ctx context.Context, r pebble.Reader, m record.Mesh, progress func(done, total uint64),
 ) (Report, error) {

@@ -9,10 +9,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// A walRetryFS never returns a WAL write error to Pebble, because Pebble then panics, sometimes with a mutex in a
-// state that makes the runtime abort the process. On a full disk a write is retried until space is freed, while the
-// diskGuard rejects new appends. On any other error the write marks the ledger as permanently failed and blocks
-// forever.
+// A walRetryFS hides WAL write errors from Pebble. Pebble panics on such errors, and the panic can abort the whole
+// process. If the disk is full, the write is retried until space is freed, and the diskGuard rejects new appends
+// meanwhile. On any other error, the ledger is marked as permanently failed and the write blocks forever.
 type walRetryFS struct {
 	vfs.FS
 	guard *diskGuard

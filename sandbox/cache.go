@@ -41,9 +41,9 @@ func (p *Pool) workerDir() (string, error) {
 	return os.MkdirTemp(all, "")
 }
 
-// ensureCompiled makes the compiled module of s available to the tenant's worker. The run may end at this stage, for
-// example because the module is invalid or compiles too slowly. In that case the ended result is true and the end
-// result is the run's Result.
+// ensureCompiled makes sure that the tenant's worker can load the run's module as machine code. Compilation can end
+// the run, for example if the module is invalid or compiles too slowly. ensureCompiled then returns the run's Result
+// and true.
 func (p *Pool) ensureCompiled(
 	ctx context.Context, tenant string, tw *tenantWorker, s Spec, h Host,
 ) (end Result, ended bool, err error) {

@@ -71,7 +71,8 @@ func TestConfined(t *testing.T) {
 		t.Skip("confinement is only implemented on Linux")
 	}
 	t.Setenv("SECRET", "of the agent")
-	// The test does not call p.Run yet, so no spare worker is starting, and still unconfined, during the checks.
+	// Do not call p.Run yet. It would start a spare worker, and the checks could see that worker before it is
+	// confined.
 	p := sandbox.NewPool(sandbox.Config{})
 	defer func() {
 		ctx, cancel := context.WithCancel(t.Context())

@@ -28,16 +28,16 @@ type Ending struct {
 	Outputs []Output `cbor:"9,keyasint,omitempty"` // sorted by name
 }
 
-// An Output is the digest of one output of a run, under the name passed to Host.Create. The output "log" has one line
-// per log event: the numeric level, a space and the text.
+// An Output holds the size and hash of one output of a run. Its name is the one passed to Host.Create. The output
+// "log" has one line per log event: the numeric level, a space and the text.
 type Output struct {
 	Name string   `cbor:"1,keyasint"`
 	Size uint64   `cbor:"2,keyasint"` // bytes
 	Sum  [32]byte `cbor:"3,keyasint"` // BLAKE3
 }
 
-// Diff describes the first difference between the recorded ending e and the other ending, which comes from a replay.
-// It returns "" if they are equal.
+// Diff compares a recorded Ending with the Ending of a replay. It describes the first difference, or returns "" if
+// they are equal.
 func (e Ending) Diff(other Ending) string {
 	for _, x := range [...]struct {
 		what    string

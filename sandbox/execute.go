@@ -79,7 +79,7 @@ func (p *Pool) Execute(ctx context.Context, tenant string, s Spec, h Host) (Resu
 	return p.countResult(p.serve(ctx, tw.w, s, h, body))
 }
 
-// countResult updates the metrics for a finished run and passes its result through.
+// countResult updates the metrics for a finished run and returns its arguments unchanged.
 func (p *Pool) countResult(r Result, err error) (Result, error) {
 	if err != nil {
 		p.counts.runs.WithLabelValues(NodeLost.String()).Inc()
@@ -172,8 +172,8 @@ func (r *runSession) handleAll() (res Result, done bool, err error) {
 	return Result{}, false, r.reportUsage()
 }
 
-// reportUsage passes new usage to a Host that is a UsageListener, and pauses or resumes the guest as the Host
-// decides.
+// reportUsage passes the latest usage to the Host, if the Host implements UsageListener. It then pauses or resumes
+// the guest, depending on the Host's answer.
 func (r *runSession) reportUsage() error {
 	h, has := r.h.(UsageListener)
 	u, fresh := r.takeUsage()
@@ -217,7 +217,8 @@ func (r *runSession) handle(f frame.Frame) error {
 	}
 	r.handled(f) // Free the frame's share of the flow-control window before the worker gets the credit and sends more.
 
-	// Hold back small credits and send them together, because the worker still has most of its flow-control window.
+	// Batch small credits into one frame. The worker does not stall, because most of its flow-control window is still
+	// free.
 	if r.pendingCredit += cost(f); r.pendingCredit < frame.Window/4 {
 		return nil
 	}
@@ -346,9 +347,10 @@ func (r *runSession) workerExited() (Result, error) {
 }
 
 // outOfMemory reports whether a worker's stderr shows that the Go runtime ran out of memory. Guests cannot write to
-// that stream. Near the memory limit the runtime fails in one of three ways: it reports a failed allocation, it
-// cannot allocate a thread stack, or it uses a nil mapping and faults at address zero in runtime code with no
-// goroutine running.
+// that stream. Near the memory limit, the runtime fails in one of three ways:
+//   - It reports a failed allocation.
+//   - It cannot allocate a thread stack.
+//   - It uses a nil mapping, and faults at address zero while no goroutine is running.
 func outOfMemory(stderr string) bool {
 	for _, sign := range []string{
 		"out of memory", "cannot allocate memory", "pthread_create failed: Resource temporarily unavailable",

@@ -17,12 +17,12 @@ import (
 	"idlemesh/sandbox"
 )
 
-// BenchmarkGenerate measures end-to-end token generation by a Go guest in a worker process. Startup and upload are
-// excluded by subtracting a one-token run. The 15M models have random weights.
+// BenchmarkGenerate measures end-to-end token generation by a Go guest in a worker process. It excludes startup and
+// upload by subtracting the time of a one-token run. The 15M models have random weights.
 //
-// The weights are read once per token, and two metrics put that read rate in context. The "of-memory" metric divides
-// it by the two-thread memory bandwidth, measured right after generating. The "of-again" metric divides it by the
-// rate of rereading a model-sized buffer, which benefits from CPU caches.
+// Each token reads all weights once, and two metrics compare that read rate with a baseline. For "of-memory", the
+// baseline is the memory bandwidth of two threads, measured right after generating. For "of-again", the baseline is
+// the rate of rereading a model-sized buffer, which benefits from CPU caches.
 func BenchmarkGenerate(b *testing.B) {
 	wasm := buildGenerate(b)
 	b.Run("stories260K", func(b *testing.B) {

@@ -9,16 +9,16 @@ import (
 	"idlemesh/sandbox/frame"
 )
 
-// The timeout of a measurement is measureSlowdown × the requested duration + measureGrace. It is generous because
-// even the smallest benchmark is slow on a busy machine.
+// A device benchmark times out after measureSlowdown × the requested duration + measureGrace. The timeout is generous
+// because even the smallest benchmark is slow on a busy machine.
 const (
 	measureSlowdown = 4
 	measureGrace    = 3 * time.Minute
 )
 
 // Measure benchmarks the device in a dedicated worker for about the given duration. It returns the worker's Hello and
-// the CBOR-encoded kernel.Measured. It calls the report callback before each step. Cancelling ctx stops the
-// measurement.
+// the result, a CBOR-encoded kernel.Measured. It calls the report callback before each step. Cancelling ctx stops the
+// benchmark.
 func (p *Pool) Measure(
 	ctx context.Context, limit time.Duration, report func(frame.Measured),
 ) (frame.Hello, []byte, error) {
@@ -49,7 +49,7 @@ func (p *Pool) Paths(ctx context.Context) ([]frame.Path, error) {
 	return end.Paths, err
 }
 
-// queryWorker starts a dedicated worker, sends it q and stops it after the reply.
+// queryWorker starts a dedicated worker, sends it the request q, and stops the worker once it has replied.
 func (p *Pool) queryWorker(
 	ctx context.Context, q frame.Measure, report func(frame.Measured),
 ) (frame.Hello, frame.Measured, error) {
@@ -75,7 +75,8 @@ func (p *Pool) queryWorker(
 	return w.hello, end, err
 }
 
-// measure sends q to the worker, passes progress frames to report and returns the final frame.
+// measure sends a benchmark request to the worker. It passes each progress frame to the report callback and returns
+// the final frame.
 func (w *worker) measure(q frame.Measure, report func(frame.Measured)) (frame.Measured, error) {
 	if err := w.conn.Send(frame.TypeMeasure, 0, q); err != nil {
 		return frame.Measured{}, errors.Join(ErrWorkerLost, err)

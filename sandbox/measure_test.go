@@ -46,8 +46,8 @@ func TestMeasure(t *testing.T) {
 	}
 }
 
-// TestHardwareHasOneName checks that the unconfined measuring worker and a confined worker report the same hardware
-// name, so that the measurement applies to both.
+// TestHardwareHasOneName checks that the unconfined benchmark worker and a confined worker report the same hardware
+// name. Otherwise the benchmark results would not apply to confined workers.
 func TestHardwareHasOneName(t *testing.T) {
 	p := sandbox.NewPool(sandbox.Config{VRAM: 256 << 20})
 	defer closePool(t, p)
@@ -60,7 +60,7 @@ func TestHardwareHasOneName(t *testing.T) {
 	}
 }
 
-// TestMeasureRejectsBadWorkers checks the errors for workers that violate the measurement protocol.
+// TestMeasureRejectsBadWorkers checks the errors for workers that violate the protocol during a benchmark.
 func TestMeasureRejectsBadWorkers(t *testing.T) {
 	for name, tc := range map[string]struct {
 		say  func(c *frame.Conn)

@@ -81,7 +81,8 @@ func (o *outputs) emitStream(w frame.Write) {
 	}
 }
 
-// admit checks that the worker may write to name: a stream, the file that is open, or the next file in path order.
+// admit checks that the worker may write to the named output. The output must be a stream, the currently open file,
+// or a new file whose path sorts after the previous one.
 func (o *outputs) admit(name string) error {
 	if name == "stdout" || name == "stderr" || name == Transcript && o.transcript > 0 ||
 		name == Snapshot && o.snapshots || o.open[name] != nil {

@@ -215,8 +215,8 @@ func (w *worker) onlyRun(s *runSession) bool {
 	return len(w.runs) == 0 || len(w.runs) == 1 && w.runs[s.id] == s
 }
 
-// A mailbox queues the frames that a worker sent for one run until the run's goroutine handles them. The flow-control
-// window bounds its size.
+// A mailbox queues a worker's frames for one run. The run's goroutine takes frames from the queue and handles them.
+// The flow-control window bounds the queue's size.
 type mailbox struct {
 	wake chan struct{}
 
@@ -226,7 +226,7 @@ type mailbox struct {
 	last    uint32                   // last request ID assigned
 	bytes   int
 	reads   int
-	usage   Usage // as last reported
+	usage   Usage // latest usage that the worker reported
 	fresh   bool  // usage has changed since takeUsage was last called
 }
 

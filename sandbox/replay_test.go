@@ -34,8 +34,8 @@ func record(t testing.TB, mode string) (wasm, recording []byte, h *testHost) {
 	return wasm, []byte(h.out(sandbox.Transcript)), h
 }
 
-// replay replays a transcript. The Host serves only the module, the transcript and the inputs parameter, which lists
-// pairs of blob name and content.
+// replay replays a transcript. The Host serves only the module, the transcript and any extra inputs. Extra inputs are
+// passed as alternating blob names and contents.
 func replay(t testing.TB, p *sandbox.Pool, wasm, recording []byte, inputs ...string) (*testHost, error) {
 	t.Helper()
 	_, head, err := transcript.NewReader(bytes.NewReader(recording))

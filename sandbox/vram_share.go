@@ -12,9 +12,9 @@ import (
 // shareTimeout is how long a worker may take to evict cached buffers after its share shrinks.
 const shareTimeout = 10 * time.Second
 
-// reserveVRAM waits until vram bytes of device memory are available, reserves them for a run in the tenant's worker
-// and updates every worker's share. Zero reserves the whole device. The returned function releases the reservation.
-// reserveVRAM never waits if workers do not share device memory.
+// reserveVRAM reserves device memory for a run in the tenant's worker, and then updates every worker's memory share.
+// It waits until the requested number of bytes is available, unless workers do not share device memory. A request for
+// zero bytes reserves the whole device. The returned function releases the reservation.
 func (p *Pool) reserveVRAM(ctx context.Context, tw *tenantWorker, vram uint64) (release func(), err error) {
 	total := tw.w.hello.VRAM
 	if total == 0 {

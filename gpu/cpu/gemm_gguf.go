@@ -32,7 +32,8 @@ func (o *call) gemmWeights() {
 	}
 }
 
-// toQ8 quantizes the float32 values in the slice a to Q8 blocks in dst, exactly like the Quantize kernel.
+// toQ8 quantizes float32 values to Q8 blocks and writes them to dst. The result is identical to the Quantize
+// kernel's.
 func (o *call) toQ8(dst []float32, a []uint32) {
 	q := call{c: &kernel.Command{Dst: kernel.Operand{Type: kernel.Q8}}, dst: bitsOf(dst), a: a, simd: o.simd}
 	q.quantize(0, len(a)/kernel.Block)

@@ -157,9 +157,9 @@ func moveBytes(to, from []uint32) int {
 	return int((x&even+x>>8&even+y&even+y>>8&even)*ones>>48) - 16*128
 }
 
-// bias returns the correction term for a group of A, given the sum of the group's integers. For weights with a zero
-// point, the term is the integer that cancels the zero point's contribution. Otherwise it is the float32 by which the
-// weights' minimum is multiplied.
+// bias returns the correction term for a group of A, given the sum of the group's integers. If the weights have a
+// zero point, the term is an integer that cancels it. Otherwise the term is a float32, and the kernel multiplies it
+// by the weights' minimum.
 func bias(sum, zero int) uint32 {
 	if zero == 0 {
 		return math.Float32bits(float32(-sum))

@@ -42,7 +42,8 @@ func (o *call) quantizedColumns(i int) {
 	}
 }
 
-// blockRow sets sums[j] to the dot product of the Q8 row a and row j of b, which has type t.
+// blockRow computes one output row. It sets sums[j] to the dot product of a Q8 input row and row j of the matrix b.
+// The element type of b is t.
 func blockRow(sums []float32, a, b []uint32, t kernel.DType) {
 	const wa = 9
 	wb := t.BlockWords()

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// Hardware identifies the hardware that a measurement applies to: the CPU model, the number of usable cores and the
-// kernel implementation. Stored benchmarks are matched against this text, so changing it invalidates them.
+// Hardware returns a description of the CPU model, the number of usable cores and the kernel implementation. Stored
+// benchmark results are matched against this text, so changing it invalidates them.
 func (b *Backend) Hardware() string {
 	return fmt.Sprintf("%s, %d × %s, %s", model(), runtime.GOMAXPROCS(0), runtime.GOARCH, How())
 }

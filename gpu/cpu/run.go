@@ -29,7 +29,7 @@ type call struct {
 	axes  axes
 }
 
-// A split holds the state with which forRows or forSpans divides a kernel into blocks.
+// A split describes how forRows or forSpans divides a kernel's work into parallel blocks.
 type split struct {
 	each       func(o *call, i int)      // callback of forRows
 	span       func(o *call, lo, hi int) // callback of forSpans

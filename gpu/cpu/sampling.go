@@ -107,9 +107,9 @@ func (o *call) softmaxWeights(w, a []float32, m, temperature float32) {
 	}
 }
 
-// radixArgsort returns the indices of the slice a in the order defined by the rank function. The result aliases the
-// spare buffer, whose length must be 4·len(a). Radix sort is used because a comparison sort of a vocabulary's logits
-// takes longer than computing them.
+// radixArgsort returns the indices of the input slice, sorted in the order that the rank function defines. The result
+// aliases the spare buffer, whose length must be 4·len(a). It uses radix sort because a comparison sort of the logits
+// would take longer than computing them.
 func radixArgsort(a []float32, spare []uint32) []int32 {
 	const digit = 1<<11 - 1
 	n := len(a)
@@ -143,8 +143,8 @@ func radixArgsort(a []float32, spare []uint32) []int32 {
 	return ints(order)
 }
 
-// sampleIndex applies top-k and top-p filtering to the logits a, then samples an index from the cumulative
-// distribution of their weights w. u is a uniform random number in [0, 1).
+// sampleIndex applies top-k and top-p filtering to the logits, and then samples one of the remaining indices by
+// weight. The slice "a" holds the logits, w holds their weights, and u is a uniform random number in [0, 1).
 func (o *call) sampleIndex(a, w []float32, spare []uint32, u float64) int {
 	k, topp, order := int(o.c.K), o.param(5), ints(spare[:len(w)])
 	for i := range order {

@@ -140,7 +140,8 @@ func randomRows(r *rand.Rand) kernel.Command {
 	return c
 }
 
-// words returns the sizes in words of Dst, A, B and C for a random command.
+// words returns the sizes of a random command's four operands (Dst, A, B and C). Each size is a count of 32-bit
+// words.
 func words(c *kernel.Command) [4]int {
 	m, n, k, l := int(c.M), int(c.N), int(c.K), int(max(c.L, 1))
 	if c.Op == kernel.Attention {

@@ -93,7 +93,7 @@ func (b *Backend) Info() kernel.Info {
 	return kernel.Info{Model: b.model, Backend: "cuda", VRAM: b.vram, Speed: 1}
 }
 
-// Hardware identifies the GPU model and driver that a measurement applies to.
+// Hardware returns a description of the GPU model and driver, which identifies where a benchmark was run.
 func (b *Backend) Hardware() string { return b.description }
 
 // MaxLaunch is how long a launch may take before it counts as hung.

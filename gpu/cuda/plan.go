@@ -205,8 +205,9 @@ func (p *plan) images(name string) {
 	}
 }
 
-// strides returns the distance between the filter taps that touch one input position, and the modular inverse of the
-// dilation modulo that distance. Stride and dilation are first divided by their GCD.
+// strides returns two values that the backward convolution kernel needs. The first is the distance between the filter
+// taps that touch one input position. The second is the modular inverse of the dilation, modulo that distance. Stride
+// and dilation are first divided by their GCD.
 func strides(stride, dilation int) (step, inverse uint32) {
 	common, rest := stride, dilation
 	for rest != 0 {
@@ -282,9 +283,9 @@ func (p *plan) sample() {
 // logLocalSort is log2 of the number of keys that one work-group sorts in local memory.
 const logLocalSort = 9
 
-// withSortKeys splits the rows into batches that fit in scratch memory. For each batch it appends launches that build
-// the sort keys and, if the sorted flag is set, sort them. It then calls the use callback with the batch's row count
-// and kernel arguments.
+// withSortKeys splits the rows into batches that fit in scratch memory. For each batch, it appends launches that
+// build the sort keys and optionally sort them. It then passes the batch's row count and kernel arguments to the
+// callback.
 func (p *plan) withSortKeys(sorted bool, use func(rows uint64, q [5]uint32)) {
 	logLen := uint32(max(logLocalSort, bits.Len32(p.c.N-1)))
 	m, batch := uint64(p.c.M), batchSize(uint64(p.c.M), uint64(8)<<logLen)

@@ -28,7 +28,8 @@ func elements(n uint64, t DType) uint64 { return add(mul(n, u(uint32(t.bytes()))
 // as sets the operand's element type, which defaults to F32.
 func (n extent) as(t DType) extent { n.typ = t; return n }
 
-// when returns n if the used parameter is true. Otherwise it returns the extent of an unused operand.
+// when describes an optional operand. It returns n if the argument is true, and the extent of an unused operand
+// otherwise.
 func (n extent) when(used bool) extent {
 	if !used {
 		return extent{}
@@ -79,9 +80,9 @@ type Checker struct {
 	footprint footprint
 }
 
-// List validates a command list. It returns the total cost and the picoseconds that the list would take on the
-// reference GPU ref, counting for each command the longer of its compute time and its memory time. List rejects a
-// list that is empty or exceeds MaxCommands, MaxFLOP or MaxBytes.
+// List validates a command list. It returns the total cost, and the time in picoseconds that the list would take on
+// the reference GPU. Each command counts with its compute time or its memory time, whichever is longer. List rejects
+// a list that is empty or exceeds MaxCommands, MaxFLOP or MaxBytes.
 func (k *Checker) List(cmds []Command, ref Reference) (total Cost, picos uint64, err error) {
 	if len(cmds) == 0 || len(cmds) > MaxCommands {
 		return Cost{}, 0, fmt.Errorf("%w: a list has 1 to %d commands, not %d", ErrCommand, MaxCommands, len(cmds))

@@ -97,8 +97,8 @@ func (u *Unpacked) Unpack(t DType, b []byte) {
 	}
 }
 
-// field extracts a bit field of the given shift and width from each byte of b. It shifts each field left to the bit
-// position given by the to parameter, and ORs the results into Ints[at:].
+// field extracts one bit field from each byte of b and ORs it into the matching quantized integer, starting at
+// Ints[at]. The shift and width locate the field in the byte, and "to" is its bit position in the integer.
 func (u *Unpacked) field(at int, b []byte, shift, bits, to int) {
 	ints, mask := u.Ints[at:][:len(b)], byte(1<<bits-1)
 	for e, v := range b {

@@ -72,7 +72,7 @@ func (c *Command) BatchStride() uint64 {
 	return prod(u(c.M), u(c.N))
 }
 
-// blocks returns the size in words of n rows of k elements of type Q8 or Q4.
+// blocks returns how many 32-bit words an n × k matrix of type Q8 or Q4 occupies.
 func blocks(t DType, n, k uint64) uint64 { return prod(n, k/Block, u(uint32(t.BlockWords()))) }
 
 func gemmBlocks(c *Command, f *footprint) string {

@@ -90,8 +90,8 @@ func functions() []testCase {
 	return all
 }
 
-// errorFloor returns the minimum magnitude that the tolerance is scaled by, for functions whose result can be near
-// zero.
+// errorFloor returns a lower bound for the magnitude from which the tolerance is computed. Without it, the tolerance
+// would vanish for results near zero.
 func errorFloor(f kernel.Function, v float64) float64 {
 	switch f {
 	case kernel.Sin, kernel.Cos, kernel.Erf, kernel.HardSigmoid:

@@ -36,8 +36,9 @@ type Sample struct {
 
 	Throttle []string // current reasons for clock throttling; nil if none or unknown
 
-	// Settled counts the foreign processes that were in the previous sample and have not allocated more memory since.
-	// Their activity shows in ForeignLoad. Settled is zero if the driver does not report per-process utilization.
+	// Settled counts the non-Idlemesh processes whose GPU memory use has not grown since the previous sample.
+	// ForeignLoad shows whether they are active. Settled is zero if the driver does not report per-process
+	// utilization.
 	Settled int
 	// Held is the known GPU memory use, in bytes, of compute processes other than this node's workers.
 	Held uint64

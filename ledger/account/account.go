@@ -23,8 +23,8 @@ const (
 	Tenant    Kind = iota + 1 // a party's spendable balance
 	Escrow                    // a job's budget; the owner is the job's Ref
 	Provider                  // a party's earnings
-	Holdback                  // earned, but not yet payable
-	Stake                     // a party's bond
+	Holdback                  // a provider's earnings that are withheld until they vest
+	Stake                     // a party's security deposit (bond), which can be slashed
 	Insurance                 // the mesh's fund of slashed credits; no owner
 	Fees                      // the mesh's collected fees; no owner
 	Mint                      // the source of all credits; no owner
@@ -114,9 +114,9 @@ type Move uint8
 
 // Operations of a Leg, modelled on a two-phase transfer.
 const (
-	Post    Move = iota + 1 // transfers the amount immediately
-	Reserve                 // makes the amount pending on both accounts
-	Release                 // cancels a Reserve without paying anything
+	Post    Move = iota + 1 // Post transfers the amount immediately.
+	Reserve                 // Reserve puts the amount on hold, as a pending debit and a pending credit.
+	Release                 // Release cancels an earlier hold without transferring anything.
 )
 
 // A Leg debits one account and credits another by the same amount, so every Leg balances by itself.
@@ -142,7 +142,7 @@ func share(a record.Amount, ppm uint32) record.Amount {
 // errOverflow means that an account's total debits or credits no longer fit in 64 bits.
 var errOverflow = errors.New("balance would overflow")
 
-// apply returns b after applying the debit or the credit side of l.
+// apply returns the balance after applying one side of a leg, either the debit or the credit.
 func (b Balance) apply(l Leg, debit bool) (Balance, error) {
 	pending, posted := &b.CreditsPending, &b.CreditsPosted
 	if debit {

@@ -13,8 +13,9 @@ var (
 	ErrEntry = errors.New("entry refused")
 	// ErrAuthor is returned when the signer is not authorised for the operation.
 	ErrAuthor = errors.New("the signer is not allowed to submit this entry")
-	// ErrDuplicate is returned when a one-time operation is repeated by any author, such as opening a job's escrow,
-	// leasing an attempt, ending a lease or using a deposit reference.
+	// ErrDuplicate is returned when an entry repeats an operation that may happen only once, even if its author is
+	// different. Examples are opening a job's escrow, leasing an attempt, ending a lease and using a deposit
+	// reference.
 	ErrDuplicate = errors.New("already done")
 	// ErrClosed is returned when a job's escrow is closed or a deadline has passed.
 	ErrClosed = errors.New("job is closed")
@@ -24,7 +25,7 @@ var (
 	ErrCap = errors.New("the amount exceeds the mint's daily cap")
 )
 
-// An OverdraftError reports a leg larger than the payer's free balance.
+// An OverdraftError reports an attempt to move more credits than the payer has available.
 type OverdraftError struct {
 	Account    ID
 	Have, Want record.Amount
@@ -35,9 +36,11 @@ func (e *OverdraftError) Error() string {
 	return fmt.Sprintf("account %v holds %v credits, %v are needed", e.Account, e.Have, e.Want)
 }
 
-// Apply returns the effects of entry e on state s at ledger time now, or the reason for rejecting the entry. The by
-// parameter identifies the key that signed the entry. Apply enforces the account invariants: sums fit in 64 bits, no
-// balance falls below zero even counting pending debits, and each pending amount is released only once.
+// Apply returns the effects that an entry has on the state, or an error if the entry is rejected. Its other arguments
+// are the key that signed the entry and the current ledger time.
+//
+// Apply enforces three invariants. Sums fit in 64 bits. No balance falls below zero, even when pending debits are
+// counted. Each pending amount is released only once.
 func Apply(s State, by record.NodeID, now record.Millis, e record.Entry) (Effects, error) {
 	if err := check(e); err != nil {
 		return Effects{}, err

@@ -8,14 +8,14 @@ import (
 
 const (
 	dayMillis = 86_400_000
-	// maxVestDays limits Params.VestDays. Holdback is stored per day of payout, so this bounds an account's vesting
-	// state to about a year of rows.
+	// maxVestDays is the upper limit for Params.VestDays. The ledger stores one row of withheld earnings per account
+	// and day, so this limit keeps each account to about a year of rows.
 	maxVestDays = 366
-	// maxUnbonding is how many parts of a bond may be unbonding at once.
+	// maxUnbonding is the maximum number of stake withdrawals that an account may have in progress.
 	maxUnbonding = 32
 )
 
-// vested returns the part of d that is payable at ledger time now.
+// vested returns how much of this day's holdback can be paid out at the given time.
 func (d VestDay) vested(now record.Millis) record.Amount {
 	since, span := now-record.Millis(d.Day+1)*dayMillis, record.Millis(d.Span)*dayMillis
 	switch {
@@ -52,7 +52,8 @@ func (v Vesting) withhold(now record.Millis, span uint32, amount record.Amount) 
 	return out
 }
 
-// pay removes and returns the vested amount, up to limit. The limit excludes any holdback that a dispute has frozen.
+// pay removes the vested amount from the schedule and returns it. The amount is capped by the limit argument, which
+// the caller uses to exclude holdback frozen by a dispute.
 func (v Vesting) pay(now record.Millis, limit record.Amount) (Vesting, record.Amount) {
 	var sum record.Amount
 	out := Vesting{}
@@ -85,7 +86,7 @@ func (l Unbonding) sum() (sum record.Amount) {
 	return sum
 }
 
-// cap reduces the unbonding parts, newest first, until their sum is at most bond.
+// cap shrinks the pending stake withdrawals, newest first, until their total does not exceed the given bond.
 func (l Unbonding) cap(bond record.Amount) Unbonding {
 	out := Unbonding{Parts: slices.Clone(l.Parts)}
 	for over := out.sum() - min(out.sum(), bond); over > 0; {
@@ -99,8 +100,8 @@ func (l Unbonding) cap(bond record.Amount) Unbonding {
 	return out
 }
 
-// pay removes and returns the amount that has finished unbonding, up to limit. The limit excludes any stake that a
-// dispute has frozen.
+// pay removes the stake whose unbonding period has ended and returns its amount. The amount is capped by the limit
+// argument, which the caller uses to exclude stake frozen by a dispute.
 func (l Unbonding) pay(now record.Millis, limit record.Amount) (rest Unbonding, back record.Amount) {
 	for _, p := range l.Parts {
 		if p.Ripe <= now {

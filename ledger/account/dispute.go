@@ -22,14 +22,17 @@ type Dispute struct {
 
 	Provider record.NodeID `cbor:"3,keyasint"` // account of the lease's provider
 	Payee    record.NodeID `cbor:"4,keyasint"` // account that received the payout
-	// Held, Earned and Bond are the amounts frozen to cover a refund of the payout. They come from the holdback, the
-	// earnings and the bond, in that order and as far as funds allowed. The Fine amount is also frozen in the bond.
+	// Held, Earned and Bond are the amounts that are frozen in case the payout must be refunded. They are taken first
+	// from the provider's holdback, then from its earnings and then from its bond, as far as each has funds. The fine
+	// is also frozen in the bond.
 	Held   record.Amount `cbor:"5,keyasint,omitempty"`
 	Earned record.Amount `cbor:"6,keyasint,omitempty"`
 	Bond   record.Amount `cbor:"7,keyasint,omitempty"`
 	Fine   record.Amount `cbor:"8,keyasint,omitempty"`
 
-	Deadline record.Millis  `cbor:"9,keyasint"` // deadline for the answer or, once answered, for the verdict
+	// Deadline is when the provider's answer is due. After the provider answers, it is when the keepers' verdict is
+	// due.
+	Deadline record.Millis  `cbor:"9,keyasint"`
 	Answered bool           `cbor:"10,keyasint,omitempty"`
 	Verdict  record.Verdict `cbor:"11,keyasint,omitempty"` // zero while the dispute is open
 }
@@ -132,7 +135,7 @@ func (d *Dispute) assess(t entryContext, l Lease) (err error) {
 	return nil
 }
 
-// freeze reserves or releases the amounts of a dispute. The how parameter is Reserve or Release.
+// freeze puts the disputed amounts on hold or releases them, depending on whether the Move is Reserve or Release.
 func (f *Effects) freeze(how Move, d Dispute) {
 	insurance := ID{Kind: Insurance}
 	f.move(how, ID{Tenant, d.Challenger}, insurance, d.Deposit)
@@ -142,7 +145,8 @@ func (f *Effects) freeze(how Move, d Dispute) {
 	f.move(how, ID{Stake, d.Provider}, insurance, d.Bond+d.Fine)
 }
 
-// answer records the provider's disclosure to the keepers, who then have a week to decide.
+// answer records that the provider has disclosed its evidence to the keepers. The keepers then have a week to reach a
+// verdict.
 func answer(t entryContext, a record.Answer) (Effects, error) {
 	l, d, err := loadDispute(t, a.Lease)
 	if err != nil {

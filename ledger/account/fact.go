@@ -15,21 +15,26 @@ type Name struct {
 // A FactKind identifies the type of a fact. The numbers are stored and must never change.
 type FactKind uint8
 
-// Kinds of facts. Each comment gives the key and then the type of the value.
+// These are the kinds of facts that the ledger stores.
 const (
-	FactUsed       FactKind = iota + 1 // hash of an external reference → bool
-	FactVesting                        // account → Vesting
-	FactLeaving                        // account → Unbonding
-	FactWithdrawal                     // withdrawal → Withdrawal
-	FactKey                            // key → KeyState
-	FactHolder                         // registered account → Holder
-	FactOwner                          // owned account → the owner's record.NodeID
-	FactDelegation                     // hash of job and gateway → Mandate
-	FactParams                         // zero key → the mesh's parameter Schedule
-	FactDispute                        // lease → Dispute
-	FactAttested                       // node → Day of its last attestation, a uint32
-	FactBooking                        // reservation → booking
-	FactCalendar                       // node → windows of its open reservations
+	// FactUsed marks an external reference as used. The key is the reference's hash, and the value is a bool.
+	FactUsed       FactKind = iota + 1
+	FactVesting             // FactVesting stores an account's vesting schedule, as a Vesting.
+	FactLeaving             // FactLeaving stores an account's pending stake withdrawals, as an Unbonding.
+	FactWithdrawal          // FactWithdrawal stores the state of one withdrawal, as a Withdrawal.
+	FactKey                 // FactKey stores which account a signing key belongs to, as a KeyState.
+	FactHolder              // FactHolder stores the keys of a registered account, as a Holder.
+	FactOwner               // FactOwner stores the owner of a node's account, as a record.NodeID.
+	// FactDelegation stores a gateway's spending limits for a job, as a Mandate. The key is a hash of the job and the
+	// gateway.
+	FactDelegation
+	// FactParams stores the mesh's parameters, as a Schedule. There is only one such fact, and its key is zero.
+	FactParams
+	FactDispute // FactDispute stores the state of a challenged lease, as a Dispute.
+	// FactAttested stores the day on which a node last posted a benchmark, as a uint32 from the Day function.
+	FactAttested
+	FactBooking  // FactBooking stores the state of one device reservation, as a booking struct.
+	FactCalendar // FactCalendar stores the time windows of a node's open reservations.
 )
 
 // A Fact is a key-value pair that an entry writes to the state. The value must be encodable with record.Encode.
@@ -56,7 +61,8 @@ type Unbonding struct {
 	Parts []UnbondingPart `cbor:"1,keyasint"`
 }
 
-// An UnbondingPart is an unstaked amount that becomes payable at ledger time Ripe.
+// An UnbondingPart is one pending stake withdrawal. Its Ripe field is the ledger time at which the amount can be paid
+// out.
 type UnbondingPart struct {
 	Amount record.Amount `cbor:"1,keyasint" json:"amount"`
 	Ripe   record.Millis `cbor:"2,keyasint" json:"ripe"`

@@ -18,7 +18,7 @@ type Holder struct {
 	Ripe     record.Millis `cbor:"4,keyasint,omitempty"` // ledger time at which Next replaces Key
 }
 
-// At returns the key that acts for the account at ledger time now, or zero if there is none.
+// At returns the account's active key at the given time, or zero if there is none.
 func (h Holder) At(now record.Millis) record.NodeID {
 	if h.Next != (record.NodeID{}) && now >= h.Ripe {
 		return h.Next
@@ -26,7 +26,7 @@ func (h Holder) At(now record.Millis) record.NodeID {
 	return h.Key
 }
 
-// advance returns h with its pending rotation applied, if that is due at now.
+// advance returns a copy of h in which the pending key rotation is applied, if the rotation is due at the given time.
 func (h Holder) advance(now record.Millis) Holder {
 	if key := h.At(now); key != h.Key {
 		h.Key, h.Next, h.Ripe = key, record.NodeID{}, 0
@@ -46,9 +46,9 @@ func AccountOf(s State, key record.NodeID) (record.NodeID, error) {
 	return k.Account, nil
 }
 
-// signer returns the account that a key acts for at ledger time now. It rejects a key that was replaced or revoked or
-// is not yet active. A revoked key is rejected even for a record that it signed before the revocation, because only
-// log order proves when a record existed.
+// signer returns the account that a key signs for at the given time. It rejects a key that has been replaced or
+// revoked, or is not active yet. Records signed before a revocation are rejected too, because a signature does not
+// prove when it was made.
 func signer(s State, key record.NodeID, now record.Millis) (record.NodeID, error) {
 	of, err := AccountOf(s, key)
 	if err != nil || of == key {
@@ -159,7 +159,7 @@ func (f *Effects) moveFacts(s State, from, to record.NodeID) error {
 	return nil
 }
 
-// holder returns the keys of a registered account at ledger time now.
+// holder returns the keys that a registered account has at the given time.
 func holder(s State, of record.NodeID, now record.Millis) (Holder, error) {
 	var h Holder
 	if err := s.Fact(Name{FactHolder, of}, &h); err != nil {
@@ -189,7 +189,8 @@ func (f *Effects) bindSuccessor(s State, of record.NodeID, h Holder, next record
 	return nil
 }
 
-// unbindPending unbinds the key of a pending rotation from the account, unless that key equals the keep parameter.
+// unbindPending detaches the new key of a pending rotation from the account. It does nothing if that key is the one
+// passed as "keep".
 func (f *Effects) unbindPending(h Holder, keep record.NodeID) {
 	if h.Next != (record.NodeID{}) && h.Next != keep {
 		f.setFact(FactKey, h.Next, KeyState{})

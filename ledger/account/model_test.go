@@ -10,7 +10,7 @@ import (
 type refModel struct {
 	now, start int64
 
-	of      map[int]record.NodeID // key → its account, once registered
+	of      map[int]record.NodeID // maps a key index to the key's registered account
 	holders map[record.NodeID]*modelHolder
 	owner   map[record.NodeID]record.NodeID
 
@@ -284,8 +284,9 @@ func (p *refModel) refund(j *modelJob) {
 	j.left, j.closed = 0, true
 }
 
-// compare finds the first balance that differs between the model and m. It returns a description of that balance, its
-// owner, and the expected and actual values. The description is empty if no balance differs.
+// compare looks for a balance that differs between the reference model and the real state. For the first difference,
+// it returns a description, the account's owner, and the expected and actual values. The description is empty if all
+// balances match.
 func (p *refModel) compare(m *memState) (string, record.NodeID, int64, record.Amount) {
 	names := map[record.NodeID]bool{}
 	for k := range simKeys {

@@ -6,8 +6,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// payingAccount returns the account that a party pays from: its earnings if the earned flag is set, otherwise its
-// spendable balance.
+// payingAccount returns the account that a party pays from. This is the party's earnings account if "earned" is true,
+// and its spendable balance otherwise.
 func payingAccount(of record.NodeID, earned bool) ID {
 	if earned {
 		return ID{Provider, of}
@@ -31,7 +31,7 @@ func transfer(t entryContext, e record.Transfer) (Effects, error) {
 	return f, nil
 }
 
-// withdraw makes credits pending until the mint has paid them out.
+// withdraw starts a withdrawal. It puts the credits on hold until the mint confirms the payout.
 func withdraw(t entryContext, e record.Entry) (Effects, error) {
 	w := *e.Withdraw
 	switch {
@@ -158,7 +158,8 @@ func (f *Effects) extendReserve(t entryContext, e record.TopUp) error {
 		return err
 	case l.Job != e.Job:
 		return rejectf(ErrEntry, "the lease belongs to another job")
-	// Only the supervising gateway may extend the reserve, because it signs the vouchers and must know their limit.
+	// Only the job's supervising gateway may increase the reserved amount. That gateway signs the payment vouchers,
+	// so it must always know how much it can pay.
 	case t.by != job.supervisor():
 		return rejectf(ErrAuthor, "only the job's supervisor can top up a lease")
 	case l.Reserve > math.MaxUint64-e.Amount:

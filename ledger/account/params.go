@@ -2,18 +2,20 @@ package account
 
 import "idlemesh/ledger/record"
 
-// changeNotice is the minimum ledger time between announcing a parameter change and its taking effect.
+// changeNotice is the minimum delay before an announced parameter change takes effect.
 const changeNotice = dayMillis
 
 // A Schedule holds the mesh's current parameters and their latest scheduled change.
 type Schedule struct {
-	N    uint32         `cbor:"1,keyasint"`           // number of changes so far
-	Now  *record.Params `cbor:"2,keyasint,omitempty"` // in force until From; nil means the mesh file's parameters
+	N uint32 `cbor:"1,keyasint"` // number of changes so far
+	// Now holds the parameters that apply before the time in the From field. Nil means the parameters in the mesh
+	// file.
+	Now  *record.Params `cbor:"2,keyasint,omitempty"`
 	Next record.Params  `cbor:"3,keyasint"`
 	From record.Millis  `cbor:"4,keyasint"`
 }
 
-// At returns the parameters in force at ledger time now. The file argument holds the original parameters from the
+// At returns the parameters that apply at the given time. The first argument holds the original parameters from the
 // mesh file.
 func (c Schedule) At(file record.Params, now record.Millis) record.Params {
 	switch {
@@ -39,7 +41,7 @@ type stateWithParams struct {
 
 func (r stateWithParams) Mesh() record.Mesh { return r.mesh }
 
-// withCurrentParams returns s with the mesh parameters that are in force at now.
+// withCurrentParams returns a view of the state that uses the mesh parameters in force at the given time.
 func withCurrentParams(s State, now record.Millis) (State, error) {
 	var c Schedule
 	if err := s.Fact(Name{Kind: FactParams}, &c); err != nil || c.N == 0 {
@@ -50,8 +52,8 @@ func withCurrentParams(s State, now record.Millis) (State, error) {
 	return stateWithParams{s, m}, nil
 }
 
-// change schedules new mesh parameters, which needs advance notice and a quorum of keepers. It replaces a change that
-// has not taken effect yet, and the notice period starts again.
+// change schedules new mesh parameters. The entry must give advance notice and be approved by a quorum of keepers. If
+// an earlier change is still pending, the new one replaces it and the notice period restarts.
 func change(t entryContext, e record.Entry) (Effects, error) {
 	c := *e.Change
 	var s Schedule

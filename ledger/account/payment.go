@@ -6,8 +6,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// PaymentTerms describes how a running lease is paid with vouchers. Payer and provider apply the same rules, so each
-// knows when the other will stop, and cheating gains either side at most one interval of work.
+// PaymentTerms describes how a running lease is paid with vouchers. The payer and the provider apply the same rules,
+// so each knows when the other will stop. Neither can gain more than one interval of work by cheating.
 type PaymentTerms struct {
 	Rate     record.Amount // price per hour of reference-GPU work
 	Reserve  record.Amount // upper limit for voucher amounts
@@ -17,10 +17,10 @@ type PaymentTerms struct {
 	Credit record.Millis
 }
 
-// Pay returns the next voucher when the provider reports its cumulative work, or false if no voucher should be
-// signed. The last parameter is the previous voucher. Vouchers are issued only in response to reports, so payment
-// stops when a run stops reporting. Pay refuses a claim that shows no progress or exceeds maxWork, the most that the
-// device can have done so far. It never pays more than the reserve.
+// Pay returns the voucher that pays for the total work that a provider has reported. It returns false if the report
+// shows no progress since the previous voucher, or exceeds maxWork, the most that the device could have done. A
+// voucher never exceeds the lease's reserve. Vouchers are issued only in response to reports, so payment stops when a
+// run stops reporting.
 func (p PaymentTerms) Pay(claimed, maxWork record.Work, last record.Voucher) (record.Voucher, bool) {
 	amount := p.due(claimed)
 	if claimed <= last.Work || claimed > maxWork || amount < last.Amount || last.N == math.MaxUint32 {
@@ -30,7 +30,7 @@ func (p PaymentTerms) Pay(claimed, maxWork record.Work, last record.Voucher) (re
 	return last, true
 }
 
-// accepts reports whether v is a valid successor of the last voucher and pays in full for the work that v states.
+// accepts reports whether voucher v validly follows the previous voucher and pays the full price of its stated work.
 func (p PaymentTerms) accepts(v, last record.Voucher) bool {
 	return v.Lease == last.Lease && v.Epoch == last.Epoch && v.N > last.N && v.Work >= last.Work &&
 		v.Amount >= last.Amount && v.Amount >= p.due(v.Work) && v.Amount <= p.Reserve
@@ -66,7 +66,7 @@ type claim struct {
 // the next claim.
 const minClaimInterval = 1000
 
-// Claim records the run's cumulative work at time now.
+// Claim records the total work that the run has done up to the given time.
 func (t *PaymentState) Claim(now record.Millis, work record.Work) {
 	last := claim{at: math.MinInt64, work: t.Paid.Work}
 	if n := len(t.owed); n > 0 {

@@ -18,7 +18,7 @@ func TestPaymentAction(t *testing.T) {
 	for name, tc := range map[string]struct {
 		p    account.PaymentTerms
 		now  record.Millis
-		work record.Work // cumulative work at time now
+		work record.Work // total work done so far
 		want account.Action
 	}{
 		"idle":                    {paymentTerms, 90_000, 0, account.Continue},

@@ -10,8 +10,8 @@ import (
 const (
 	// BookAhead is how far in the future a reservation may end.
 	BookAhead record.Millis = 30 * dayMillis
-	// Abandoned is the delay after a reservation's window ends before any party may cancel the reservation if it is
-	// still unsettled.
+	// Abandoned is the time after which an unsettled reservation counts as abandoned, measured from the end of its
+	// window. Any party may then cancel the reservation.
 	Abandoned record.Millis = dayMillis
 
 	maxBookings = 32      // open reservations per node
@@ -64,9 +64,9 @@ func BillReservation(r record.Reservation, measured *record.Objectives, at recor
 	return b
 }
 
-// book puts a reservation's price and guarantee on hold. The guarantee comes from the node's own earnings or
-// spendable balance. It cannot come from the node's owner, whose credits the node's key may not spend. Nor can it
-// come from the bond, because the part on hold could then not be slashed.
+// book puts the tenant's payment and the node's guarantee on hold for a reservation. The guarantee is taken from the
+// node's own earnings or spendable balance. The owner's credits are not used, because the node's key may not spend
+// them. The bond is not used either, because credits on hold cannot be slashed.
 func book(t entryContext, e record.Booking) (Effects, error) {
 	r := e.Node.Value
 	var was booking

@@ -12,8 +12,8 @@ const (
 	MaxRetries = 100
 	// maxText is the longest free text in a public record, in bytes.
 	maxText = 128
-	// bidGrace is how long after its expiry a bid may still be accepted by a lease. It allows for skew between the
-	// bidder's clock and ledger time.
+	// bidGrace is how long an expired bid can still be used for a lease. It allows for skew between the bidder's
+	// clock and ledger time.
 	bidGrace record.Millis = 60_000
 )
 
@@ -46,8 +46,8 @@ func deposit(t entryContext, e record.Entry) (Effects, error) {
 	return f, nil
 }
 
-// minted returns the day's total after a deposit and enforces the daily cap. A deposit approved by a quorum of
-// keepers is exempt from the cap and not counted.
+// minted returns the total deposited on a day, including this deposit, or an error if the total exceeds the daily
+// cap. A deposit that a quorum of keepers approved does not count towards the cap.
 func minted(t entryContext, day uint32, e record.Entry) (record.Amount, error) {
 	p := t.Mesh().Params
 	before, err := t.Minted(day)
@@ -295,7 +295,7 @@ func checkVoucher(t entryContext, job Job, l Lease, e record.Settle) error {
 	if !r.End.Paid() {
 		due, work = 0, 0
 	}
-	due = max(due, l.Vouched) // A voucher that was already posted is always honoured.
+	due = max(due, l.Vouched) // Pay at least the amount of any voucher that is already in the ledger.
 	if err := checkSpender(t, job, e.Voucher.By(), "a voucher"); err != nil {
 		return err
 	}
@@ -333,7 +333,8 @@ func (f *Effects) pay(t entryContext, l Lease, amount record.Amount) error {
 	return nil
 }
 
-// cut ends a lease that has no receipt and pays only its highest posted voucher.
+// cut ends a lease for which the provider sent no receipt. The provider is paid the amount of the highest voucher in
+// the ledger.
 func cut(t entryContext, c record.Cut) (Effects, error) {
 	l, job, err := runningLease(t, c.Lease)
 	if err != nil {
@@ -416,7 +417,8 @@ func closeJob(t entryContext, c record.Close) (Effects, error) {
 	return f, f.closeEscrow(t, c.Why)
 }
 
-// closeEscrow refunds to the tenant what remains in the escrow after the legs already in f.
+// closeEscrow refunds the rest of a job's escrow to the tenant. It takes into account the transfers that this entry
+// has already made.
 func (f *Effects) closeEscrow(s State, why record.Reason) error {
 	job := f.JobAfter
 	switch {

@@ -34,7 +34,8 @@ func (s *simulation) validSuccessor(h *modelHolder, k int) bool {
 	return k != h.rec && (k == h.next || s.unused(k))
 }
 
-// clearPending cancels a pending rotation and unbinds the rotation's key, unless that key equals the stays parameter.
+// clearPending cancels a pending key rotation. It also detaches the new key from the account, unless that key is the
+// one passed as "stays".
 func (s *simulation) clearPending(h *modelHolder, stays int) {
 	if h.next >= 0 && h.next != stays {
 		delete(s.of, h.next)
@@ -293,8 +294,8 @@ func (s *simulation) settle() (bool, error) {
 	})
 }
 
-// sellerOf returns the account that must sign a lease's receipt. That account cannot change during the lease, because
-// a key cannot register a new account while a payment to the key is pending.
+// sellerOf returns the account that must sign a lease's receipt. That account stays the same throughout the lease,
+// because a key with a pending payment cannot register a new account.
 func (s *simulation) sellerOf(l *modelLease) record.NodeID { return l.of }
 
 func (s *simulation) cut() (bool, error) {

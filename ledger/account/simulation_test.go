@@ -189,8 +189,8 @@ func (s *simulation) check() {
 	}
 }
 
-// use marks an external reference as used if the taken parameter says that the entry is accepted. It returns that
-// parameter unchanged.
+// use marks an external reference as used if the entry was accepted. The boolean argument says whether it was, and is
+// returned unchanged.
 func (s *simulation) use(ref string, taken bool) bool {
 	if taken {
 		s.used[ref] = true
@@ -367,7 +367,7 @@ func (s *simulation) reward() (bool, error) {
 	return s.post(by, want, e)
 }
 
-// accuse submits evidence that the forking keeper forked one of eight logs.
+// accuse submits evidence that the dishonest keeper signed conflicting tree heads for one of eight logs.
 func (s *simulation) accuse() (bool, error) {
 	by, log := s.key(), record.Ref{byte(s.n(8))}
 	e := &record.Evidence{Keeper: pub(simKeys[forker]), Mesh: log, Size: 1}

@@ -18,8 +18,8 @@ type State interface {
 	Deposited(external string) (bool, error)
 	// Minted is the sum of the deposits of a day (see Day).
 	Minted(day uint32) (record.Amount, error)
-	// Fact decodes the fact named n into the pointer given as the second argument. It leaves the pointed-to value
-	// unchanged if the fact does not exist.
+	// Fact looks up a fact by name and decodes it into the value that the second argument points to. If the fact does
+	// not exist, that value is left unchanged.
 	Fact(n Name, into any) error
 }
 
@@ -31,12 +31,12 @@ type Job struct {
 	Leases uint32        `cbor:"4,keyasint" json:"leases"`          // total number of leases
 	Done   uint32        `cbor:"5,keyasint" json:"done"`            // tasks with a paid receipt
 	Paid   record.Amount `cbor:"6,keyasint" json:"paid"`            // total paid so far, including fees
-	Why    record.Reason `cbor:"7,keyasint" json:"why"`             // 0 while the escrow is open
+	Why    record.Reason `cbor:"7,keyasint" json:"why"`             // why the escrow was closed; zero while it is open
 	Added  record.Amount `cbor:"8,keyasint,omitempty" json:"added"` // total added to the escrow by top-ups
 	// Cancelled is set once the tenant has cancelled the job.
 	Cancelled bool `cbor:"9,keyasint,omitempty" json:"cancelled"`
-	// Epoch counts how often the job was adopted. Adopter is the gateway that adopted it last, or zero if the
-	// supervisor is the gateway that the tenant named.
+	// Epoch counts how often another gateway has taken over (adopted) the job. Adopter is the gateway that did so
+	// most recently. Adopter is zero while the tenant's original gateway supervises the job.
 	Epoch   uint32        `cbor:"10,keyasint,omitempty" json:"epoch"`
 	Adopter record.NodeID `cbor:"11,keyasint,omitzero" json:"adopter,omitzero"`
 }
@@ -81,8 +81,8 @@ type Lease struct {
 	Reserve  record.Amount `cbor:"7,keyasint" json:"reserve"`
 	State    LeaseState    `cbor:"8,keyasint" json:"state"`
 	Paid     record.Amount `cbor:"9,keyasint" json:"paid"`
-	// Account is the provider's registered account and Payee is its owner's account, both as of the start of the
-	// lease. Each is zero if there was none.
+	// Account is the provider's registered account, and Payee is the account of the provider's owner. Both are
+	// recorded when the lease starts, and are zero if no such account existed.
 	Account record.NodeID `cbor:"10,keyasint,omitzero" json:"account,omitzero"`
 	Payee   record.NodeID `cbor:"11,keyasint,omitzero" json:"payee,omitzero"`
 	// N, Vouched and Work are the sequence number, amount and work of the highest posted voucher. The Vouched amount
@@ -90,8 +90,8 @@ type Lease struct {
 	N       uint32        `cbor:"12,keyasint,omitempty" json:"vouchers"`
 	Vouched record.Amount `cbor:"13,keyasint,omitempty" json:"vouched"`
 	Work    record.Work   `cbor:"14,keyasint,omitempty" json:"vouched_work"`
-	// Under is the gateway whose delegation the lease draws on. It is zero if the tenant or the job's original
-	// gateway signed the lease.
+	// Under identifies the delegated gateway that signed the lease, whose spending limit the lease counts against. It
+	// is zero if the tenant or the job's original gateway signed the lease.
 	Under record.NodeID `cbor:"15,keyasint,omitzero" json:"under,omitzero"`
 	// Contest is the ledger time until which the payout can be challenged. Zero means that it cannot be challenged.
 	Contest record.Millis `cbor:"16,keyasint,omitempty" json:"contest,omitempty"`
@@ -141,8 +141,8 @@ type Effects struct {
 	Legs     []Leg
 	Balances []Changed // one per account, in order of first use
 
-	// Job, Task and Lease identify what the entry concerns. The matching After field holds the new state, or nil if
-	// that state is unchanged.
+	// Job, Task and Lease identify the objects that the entry refers to. Each has a matching field, such as JobAfter,
+	// that holds the object's new state or is nil if the object is unchanged.
 	Job      record.Ref
 	JobAfter *Job
 
@@ -152,7 +152,8 @@ type Effects struct {
 	Lease      record.Ref
 	LeaseAfter *Lease
 
-	// External, Day and Minted are set for a deposit: the reference that it uses, its day, and the day's new total.
+	// External, Day and Minted are set only for a deposit. They hold the deposit's external reference, its day, and
+	// the total deposited on that day.
 	External string
 	Day      uint32
 	Minted   record.Amount

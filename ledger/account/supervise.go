@@ -81,8 +81,8 @@ func delegate(t entryContext, d record.Delegation) (Effects, error) {
 	return f, nil
 }
 
-// adopt makes a gateway that holds a delegation the job's supervisor and starts a new epoch. The job's original
-// gateway may adopt it back without a delegation.
+// adopt lets a gateway take over as a job's supervisor, and starts a new epoch. The gateway needs a delegation from
+// the tenant, unless it is the job's original gateway.
 func adopt(t entryContext, a record.Adopt) (Effects, error) {
 	job, err := activeJob(t, a.Job)
 	if err != nil {
@@ -106,8 +106,8 @@ func adopt(t entryContext, a record.Adopt) (Effects, error) {
 	return Effects{Job: a.Job, JobAfter: &job, Parties: job.parties()}, nil
 }
 
-// useDelegation checks a new lease against the delegation that it is signed under, and charges the lease's reserve to
-// that delegation. A gateway may not use a delegation to pay itself or a node with the same owner.
+// useDelegation checks that a new lease is within the limits of the gateway's delegation, and counts the lease's
+// reserve against those limits. A gateway may not use a delegation to pay itself or a node with the same owner.
 func (f *Effects) useDelegation(t entryContext, signed record.Lease, l Lease) error {
 	if l.Under == (record.NodeID{}) {
 		return nil

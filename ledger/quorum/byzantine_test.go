@@ -22,7 +22,7 @@ func (s *testKeeper) setTamper(tamper func(to record.NodeID, b []byte) []byte) {
 	s.tamper = tamper
 }
 
-// swap returns a tamper function that replaces a with b in outgoing traffic.
+// swap returns a tamper function that replaces one byte sequence with another in outgoing traffic.
 func swap(a, b []byte) func(record.NodeID, []byte) []byte {
 	return func(_ record.NodeID, p []byte) []byte { return bytes.ReplaceAll(p, a, b) }
 }
@@ -139,8 +139,8 @@ func TestWrongClock(t *testing.T) {
 	}
 }
 
-// TestClockBehindLedgerTime checks that a leader whose clock is set back before ledger time returns ErrClock and
-// steps down.
+// TestClockBehindLedgerTime sets the leader's clock to a time before the last ledger entry. The leader must return
+// ErrClock and step down.
 func TestClockBehindLedgerTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3).start()

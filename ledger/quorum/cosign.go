@@ -62,7 +62,8 @@ func (m *Member) HeadAt(ctx context.Context, size uint64) (tree.Head, error) {
 	return head, nil
 }
 
-// awaitSignedHead waits for a quorum-signed head of at least size. On timeout it returns the latest one available.
+// awaitSignedHead waits until a quorum has signed a tree head of at least the given size. On timeout it returns the
+// latest signed head.
 func (m *Member) awaitSignedHead(ctx context.Context, size uint64) tree.Head {
 	ctx, cancel := context.WithTimeout(ctx, signTimeout)
 	defer cancel()
@@ -147,8 +148,8 @@ func (m *Member) sign(ctx context.Context, q signRequest) signReply {
 	return signReply{h.Note}
 }
 
-// collect requests signatures for this keeper's own tree head from the other keepers until a quorum has signed, and
-// reports whether it succeeded.
+// collect asks the other keepers to sign this keeper's tree head. It stops once a quorum has signed, and reports
+// whether that happened.
 func (m *Member) collect(ctx context.Context, own tree.Head) (tree.Head, bool) {
 	ctx, cancel := context.WithTimeout(ctx, signTimeout)
 	defer cancel()

@@ -47,8 +47,8 @@ func (m *ledgerFSM) applyLog(log *raft.Log) ([]ledger.Outcome, error) {
 		return nil, ledger.ErrAlreadyApplied
 	}
 	var cmd command
-	// A majority of keepers stored this batch, so if it does not decode here, those keepers must be running an
-	// incompatible release.
+	// A majority of keepers accepted this batch. If this keeper cannot decode it, the keepers are running
+	// incompatible releases.
 	if err := record.Decode(log.Data, &cmd); err != nil {
 		m.halt(fmt.Errorf("batch %d of the raft log: %w", log.Index, err))
 		return nil, err

@@ -82,9 +82,9 @@ func (m *Member) joinOnce(ctx context.Context, r *raft.Raft) error {
 		}
 		first.Servers = append(first.Servers, raft.Server{ID: n.server(), Address: n.address()})
 	}
-	// All keepers are up and none has a raft log, so the first keeper bootstraps the cluster. Bootstrapping needs all
-	// keepers, not just a majority. Otherwise two keepers that lost their disks could start a new ledger, and so fork
-	// the ledger that the third keeper still has.
+	// All keepers are up and none has a raft log, so the first keeper bootstraps the cluster. A majority would not be
+	// enough here. Two keepers that lost their disks could then start a new ledger while the third keeper still has
+	// the old one.
 	if first.Servers[0].ID != m.name.server() || m.cfg.Ledger.Head().Size > 0 {
 		return nil
 	}
@@ -102,7 +102,7 @@ type joinReply struct {
 	Why    string        `cbor:"2,keyasint,omitempty"`
 }
 
-// requestJoin asks keeper id to add this keeper to the cluster, following at most one redirect to the leader.
+// requestJoin asks another keeper to add this keeper to the cluster. It follows at most one redirect to the leader.
 func (m *Member) requestJoin(ctx context.Context, id record.NodeID) error {
 	for range 2 {
 		rep, err := call[joinRequest, joinReply](ctx, m, id, streamJoin, joinRequest{m.name.String()})
@@ -147,7 +147,8 @@ func (m *Member) admit(from record.NodeID, q joinRequest) joinReply {
 	return joinReply{}
 }
 
-// findServer returns the raft server of keeper id in c, regardless of its incarnation.
+// findServer looks up a keeper in a raft configuration by node ID. It matches any incarnation of the keeper's raft
+// log.
 func findServer(c raft.Configuration, id record.NodeID) (raft.Server, bool) {
 	for _, s := range c.Servers {
 		if n, err := parseName(string(s.ID)); err == nil && n.id == id {
@@ -272,7 +273,7 @@ func (m *Member) Remove(ctx context.Context, id record.NodeID) error {
 	return membershipError(r.RemoveServer(s.ID, 0, changeTimeout).Error())
 }
 
-// checkRemovable returns an error if too few voters would be up after removing keeper id.
+// checkRemovable returns an error if removing the given keeper would leave too few reachable voters.
 func (m *Member) checkRemovable(ctx context.Context, id record.NodeID) error {
 	left, up := 0, 0
 	for _, s := range m.Members(ctx) {
@@ -340,7 +341,7 @@ func (m *Member) Members(ctx context.Context) []Status {
 // probeTimeout is how long a keeper has to answer before it is reported as down.
 const probeTimeout = time.Second
 
-// stateOf returns the status that keeper id reports, which may be this keeper.
+// stateOf asks the given keeper for its status. The ID may be this keeper's own.
 func (m *Member) stateOf(ctx context.Context, id record.NodeID) (peerState, error) {
 	if id == m.id {
 		return m.state(), nil

@@ -93,7 +93,8 @@ func (m *Member) leading() (*raft.Raft, error) {
 	return nil, ErrNoLeader
 }
 
-// A proposal is an in-flight raft command and the destinations for its entries' outcomes.
+// A proposal is a batch that was submitted to raft and is not applied yet. It also says where to store each entry's
+// outcome.
 type proposal struct {
 	future raft.ApplyFuture // nil if the batch had no valid entry
 	good   []*ledger.Outcome
@@ -159,8 +160,9 @@ func (m *Member) await(p proposal) error {
 	return res.err
 }
 
-// stepDown stops all outgoing raft traffic long enough for the followers to elect another leader. Otherwise a leader
-// whose heartbeats arrive but whose batches are rejected would stay leader forever.
+// stepDown makes this keeper give up leadership. It blocks outgoing raft traffic until the followers have had time to
+// elect another leader. Without this, a leader whose batches are all rejected could stay in office forever by sending
+// heartbeats.
 func (m *Member) stepDown(why string) {
 	m.cfg.Log.Warn("quorum: stepping down as leader", "why", why)
 	m.layer.mute(6 * m.cfg.Heartbeat)

@@ -107,7 +107,7 @@ type Member struct {
 
 	mu       sync.Mutex
 	raft     *raft.Raft // nil unless Run is active
-	term     uint64     // last term in which this keeper, as leader, applied all earlier batches
+	term     uint64     // latest term in which this keeper was leader and had applied all batches of earlier terms
 	fatalErr error
 
 	conflicts int // number of conflicting tree heads seen since Open
@@ -149,8 +149,8 @@ func (m *Member) open(dir string) (err error) {
 	return m.checkLogComplete()
 }
 
-// checkLogComplete rejects a raft log that ends before the last batch in the ledger. An empty raft log is allowed,
-// because the keeper then joins raft under a new identity (a new incarnation); see serverName.
+// checkLogComplete returns an error if the raft log is behind the ledger. An empty raft log is allowed, because the
+// keeper then rejoins the cluster under a new identity; see serverName.
 func (m *Member) checkLogComplete() error {
 	last, err := m.logs.LastIndex()
 	if err != nil {

@@ -23,7 +23,7 @@ func (m *Member) Fresh(ctx context.Context) error {
 	return nil
 }
 
-// leaderSize returns a size that the leader's ledger had at some moment during the call.
+// leaderSize returns the number of entries in the leader's ledger, read at some point during the call.
 func (m *Member) leaderSize(ctx context.Context) (uint64, error) {
 	r, err := m.leading()
 	if err == nil {

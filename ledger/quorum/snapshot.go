@@ -52,13 +52,12 @@ func (l snapshotMeta) meta() *raft.SnapshotMeta {
 		Configuration: raft.DecodeConfiguration(l.Config), ConfigurationIndex: l.Since}
 }
 
-// A metaFile is the content of the snapshot metadata file. The Line field is the current snapshot. An incoming
-// snapshot is first written to the Next field, and becomes current only once its copy of the ledger has replaced the
-// local ledger.
+// A metaFile is the content of the snapshot metadata file. metaFile.Line describes the current snapshot.
+// metaFile.Next describes an incoming snapshot, which becomes current once its copy of the ledger has been installed.
 type metaFile struct {
 	Line *snapshotMeta `cbor:"1,keyasint,omitempty"`
 	Next *snapshotMeta `cbor:"2,keyasint,omitempty"`
-	Mark uint64        `cbor:"3,keyasint,omitempty"` // raft index that the ledger has once Next is installed
+	Mark uint64        `cbor:"3,keyasint,omitempty"` // raft index of the incoming copy of the ledger
 }
 
 func openSnapshots(c Config, dir string, head func(context.Context) tree.Head) (*snapshotStore, error) {

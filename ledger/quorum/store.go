@@ -33,8 +33,8 @@ type store struct {
 }
 
 const (
-	prefixLog    = 'l' // index → term, type, time, extensions, data
-	prefixStable = 's' // name → value
+	prefixLog    = 'l' // key prefix of raft log entries, which are keyed by index
+	prefixStable = 's' // key prefix of raft's stable state, such as the current term
 )
 
 func logKey(i uint64) []byte { return binary.BigEndian.AppendUint64([]byte{prefixLog}, i) }
@@ -199,8 +199,8 @@ func (s *store) GetLog(i uint64, l *raft.Log) error {
 	return cmp.Or(decodeLog(v, l), closer.Close())
 }
 
-// lastCommand returns the index of the last batch at or before raft index i. It returns zero if that part of the log
-// was truncated, because truncated batches have already been applied.
+// lastCommand returns the raft index of the last batch at or before index i. It returns zero if that part of the log
+// was truncated. This is safe because truncated batches have already been applied.
 func (s *store) lastCommand(i uint64) (uint64, error) {
 	for ; i > 0; i-- {
 		v, closer, err := s.db.Get(logKey(i))

@@ -56,16 +56,18 @@ func parseName(s string) (n serverName, err error) {
 
 // Stream kinds. The first byte of each stream is one of these.
 const (
-	streamRaft  = 'r' // a hello, then raft's own protocol
-	streamState = 'a' // emptyRequest → peerState
-	streamSign  = 's' // signRequest → signReply
-	streamJoin  = 'j' // joinRequest → joinReply
-	streamRead  = 'f' // emptyRequest → readReply
+	streamRaft  = 'r' // carries a hello message, followed by raft's own protocol
+	streamState = 'a' // asks for a keeper's status; the reply is a peerState
+	streamSign  = 's' // asks a keeper to sign a tree head; the reply is a signReply
+	streamJoin  = 'j' // asks the leader to add the sender to the cluster; the reply is a joinReply
+	streamRead  = 'f' // asks the leader for its log size (raft's ReadIndex); the reply is a readReply
 )
 
 // A hello opens a raft stream and names its intended recipient.
 type hello struct {
-	To string `cbor:"1,keyasint"` // a serverName, so that another incarnation of the keeper does not answer
+	// To is the recipient's serverName. A keeper that has since lost its raft log has a new name, and ignores the
+	// stream.
+	To string `cbor:"1,keyasint"`
 }
 
 const (

@@ -76,8 +76,8 @@ func (g *validatingTransport) validate(rpc raft.RPC) error {
 	return nil
 }
 
-// validateCommand checks a batch's timestamp and signatures and caches the result for the FSM. The timestamp must be
-// recent only if the fresh flag is set, since a batch may be old if it is from an earlier term or already committed.
+// validateCommand checks a batch's timestamp and signatures, and caches the result for the FSM. It requires a recent
+// timestamp only if "fresh" is true. Batches from an earlier term, or already committed, may legitimately be old.
 func (m *Member) validateCommand(data []byte, fresh bool) error {
 	var cmd command
 	if err := record.Decode(data, &cmd); err != nil {

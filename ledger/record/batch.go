@@ -97,8 +97,8 @@ func (l *unverifiedRecord[T]) UnmarshalCBOR(b []byte) (err error) {
 	return err
 }
 
-// signed converts l to a Signed, which must not leave the package until l's signature is verified. The result aliases
-// l's bytes, so they must not be modified.
+// signed converts an unverified record to a Signed. The result must not leave this package until the signature has
+// been verified. It shares the record's bytes, so they must not be modified.
 func signed[T, U Record](l *unverifiedRecord[T], value U) Signed[U] {
 	return Signed[U]{Value: value, Key: l.key, raw: l.raw}
 }
@@ -161,8 +161,8 @@ type verifyQueue struct {
 	recordIndex int // index in the batch of the record whose signatures are being added
 }
 
-// enqueue adds the signature of the unverified record l to q, and returns the value parameter as a Signed record with
-// that signature. The result must not leave the package until q has been verified.
+// enqueue queues a record's signature for batch verification. It returns a Signed that combines this signature with
+// the given decoded value. The result must not leave this package until the queue has been verified.
 func enqueue[T, U Record](q *verifyQueue, l *unverifiedRecord[T], value U) Signed[U] {
 	l.recordIndex = q.recordIndex
 	q.sigs = append(q.sigs, l.signature)
@@ -177,8 +177,8 @@ func enqueueOptional[T Record](q *verifyQueue, l *unverifiedRecord[T]) *Signed[T
 	return new(enqueue(q, l, l.value))
 }
 
-// enqueueEntry adds the entry's own signature and all nested ones to q, and returns the entry with its shadowed
-// fields filled in.
+// enqueueEntry queues the signatures of an entry and of all records nested in it. It returns the complete entry,
+// including those nested records.
 func enqueueEntry(q *verifyQueue, l *unverifiedRecord[unverifiedEntry]) Signed[Entry] {
 	v, e := &l.value, &l.value.Entry
 	for i := range v.Approvals {

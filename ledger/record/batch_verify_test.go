@@ -93,9 +93,8 @@ func TestBatchVerifyEdgeCasePoints(t *testing.T) {
 			}
 		}
 	}
-	// None of the signatures above was made with a private key, so none may verify. In contrast, the mixed-order
-	// signatures tested next must verify under ZIP 215. Their signer has added a small-order point to its public key
-	// or to R.
+	// The signatures above were forged without a private key, so all must be rejected. The next ones are genuine, but
+	// the signer added a small-order point to the public key or to R. ZIP 215 requires accepting them.
 	if taken != 0 {
 		t.Errorf("%d signatures made without a private key were accepted", taken)
 	}

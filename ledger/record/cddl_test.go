@@ -67,7 +67,7 @@ type cddlWriter struct {
 	todo []reflect.Type
 }
 
-// name returns the CDDL name of t and queues t to get a rule if it has none yet.
+// name returns the CDDL name of a Go type. If the type has no CDDL rule yet, it is queued so that one is generated.
 func (w *cddlWriter) name(t reflect.Type) string {
 	n := cddlName(t)
 	if !w.done[n] {

@@ -13,15 +13,16 @@ type Challenge struct {
 type Answer struct {
 	Lease Ref `cbor:"1,keyasint"`
 	// Opening is the hash of a Manifest that contains the task's transcript and is encrypted to the keepers. The
-	// entry's author serves that blob. If the job's Audit is AuditAny, the receipt's own manifest qualifies.
+	// entry's author must make that blob available for download. If the job's audit mode is AuditAny, the manifest
+	// from the receipt can be reused.
 	Opening Ref `cbor:"2,keyasint"`
 }
 
 // Judging is how long the keepers have to decide a dispute after the provider has answered.
 const Judging Millis = 7 * 86_400_000
 
-// A Resolve ends a challenge. A verdict on the merits needs approvals from a quorum of keepers; the default verdict
-// after a missed deadline does not.
+// A Resolve ends a challenge with a verdict. A quorum of keepers must approve the verdict, unless it is the default
+// verdict after a missed deadline.
 type Resolve struct {
 	Lease   Ref     `cbor:"1,keyasint"`
 	Verdict Verdict `cbor:"2,keyasint"`
@@ -65,9 +66,9 @@ type Audit uint8
 
 // Audit modes.
 const (
-	AuditSelf Audit = iota // the tenant and its gateway
-	AuditAny               // also the keepers; required for challenging a payout
-	AuditNone              // only the tenant
+	AuditSelf Audit = iota // the tenant and its gateway may read the data
+	AuditAny               // the keepers may read it too, which allows challenges
+	AuditNone              // only the tenant may read the data
 )
 
 var audits = [...]string{AuditSelf: "self", AuditAny: "any", AuditNone: "none"}

@@ -146,12 +146,12 @@ type Deposit struct {
 type Settle struct {
 	Receipt Signed[Receipt] `cbor:"1,keyasint"`
 	Voucher Signed[Voucher] `cbor:"2,keyasint"`
-	// Last also closes the job's escrow, because no task remains.
+	// Last is true if this was the job's last task. The entry then also closes the job's escrow.
 	Last bool `cbor:"3,keyasint,omitempty"`
 }
 
-// A Cut ends a lease without a receipt, typically because its provider was lost. The part of the reserve that no
-// posted voucher covers returns to the escrow.
+// A Cut ends a lease without a receipt, typically because the provider went offline. The provider is paid for the
+// vouchers already in the ledger, and the rest of the lease's reserve returns to the escrow.
 type Cut struct {
 	Lease Ref `cbor:"1,keyasint"`
 	// Preempted is set if a task of a higher tier preempted this task, which is not the provider's fault.

@@ -73,8 +73,8 @@ type Body struct {
 	Secrets []byte `cbor:"9,keyasint,omitempty"`
 	// Service marks a module that serves requests. Reaching the time limit counts as success for such a module.
 	Service bool `cbor:"10,keyasint,omitempty"`
-	// Overflow is how long tasks wait for the tenant's own nodes before they may run on others. Zero means 30 s; a
-	// negative value means no limit.
+	// Overflow is how long a task waits for one of the tenant's own nodes before it may run on another party's node.
+	// Zero means 30 s, and a negative value means waiting forever.
 	Overflow Millis `cbor:"11,keyasint,omitempty"`
 	// Pool requests gang scheduling: the tasks start together, each on its own node, and can exchange messages.
 	Pool bool `cbor:"12,keyasint,omitempty"`

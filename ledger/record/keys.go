@@ -2,9 +2,9 @@ package record
 
 import "crypto/sha256"
 
-// A Register creates an account for its author's key, with a recovery key that can regain control if the first key is
-// lost or stolen. The account's ID is the hash of both keys and never changes, so a thief cannot substitute another
-// recovery key. The key's existing balances move to the account.
+// A Register creates an account for its author's key, and moves the key's balances to that account. It also names a
+// recovery key, which can regain control if the main key is lost or stolen. The account's ID is the hash of both keys
+// and never changes, so a thief cannot substitute another recovery key.
 type Register struct {
 	Key      PublicKey `cbor:"1,keyasint"` // the author's key
 	Recovery PublicKey `cbor:"2,keyasint"` // recovery key, to be stored separately
@@ -41,8 +41,8 @@ type Revoke struct {
 	Next    *Signed[Successor] `cbor:"2,keyasint,omitempty"`
 }
 
-// An Own makes its author the owner of a node, or releases a node. The owner receives the node's earnings. Bond and
-// holdback remain with the node, so that many nodes cannot share one bond.
+// An Own makes its author the owner of a node, or gives up that ownership. The owner receives the node's earnings.
+// The bond and holdback stay with the node, so each node needs a bond of its own.
 type Own struct {
 	Node *Signed[Owned] `cbor:"1,keyasint,omitempty"`
 	Let  NodeID         `cbor:"2,keyasint,omitzero"` // account of the node to release

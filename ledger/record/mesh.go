@@ -13,9 +13,8 @@ type Mesh struct {
 	Gateways []Member  `cbor:"5,keyasint"`
 	Params   Params    `cbor:"6,keyasint"`
 	Created  Millis    `cbor:"7,keyasint"`
-	// Witnesses lists the parties that may cosign tree heads. The keepers collect cosignatures only from these
-	// parties, so every cosignature that is counted comes from a known party. Witnesses connect to the keepers and
-	// need no address.
+	// Witnesses lists the outside parties that may cosign tree heads. The keepers ignore cosignatures from anyone
+	// else. Witnesses connect to the keepers, so they need no address.
 	Witnesses []Member `cbor:"8,keyasint,omitempty"`
 }
 
@@ -60,13 +59,15 @@ func member(list []Member, id NodeID) (Member, bool) {
 type Params struct {
 	FLOPS     uint64 `cbor:"1,keyasint"` // floating-point operations per second of the reference GPU
 	Bandwidth uint64 `cbor:"2,keyasint"` // memory bandwidth of the reference GPU in bytes per second
-	GuestDiv  uint64 `cbor:"3,keyasint"` // guest CPU milliseconds, or millions of fuel, per work unit
+	// GuestDiv converts guest CPU time to billable work. This many milliseconds of CPU time, or millions of fuel,
+	// count as one millisecond of the reference GPU.
+	GuestDiv uint64 `cbor:"3,keyasint"`
 	// Reserve is the price ceiling per hour of reference-GPU work, regardless of the tenant's offer.
 	Reserve   Amount `cbor:"4,keyasint"`
 	Holdback  uint32 `cbor:"5,keyasint"` // share of each payout that is held back, in ppm
 	Fee       uint32 `cbor:"6,keyasint"` // share of each payout that goes to the mesh, in ppm
 	DailyMint Amount `cbor:"7,keyasint"` // cap on total deposits per day
-	// AllowSimulated lets simulated devices earn.
+	// AllowSimulated is true if work on simulated GPUs is paid.
 	AllowSimulated bool `cbor:"8,keyasint"`
 	// VestDays is the number of days over which one day's holdback vests, starting the next day. Zero means that all
 	// of it is payable the next day.

@@ -9,8 +9,8 @@ type Transfer struct {
 	Earned bool   `cbor:"3,keyasint,omitempty"` // pay from earnings instead of the spendable balance
 }
 
-// A Withdraw asks the mint to pay credits out externally. The credits stay pending until the mint confirms or cancels
-// the withdrawal.
+// A Withdraw asks the mint to pay out credits outside the ledger. The credits are put on hold until the mint confirms
+// or cancels the withdrawal.
 type Withdraw struct {
 	Amount   Amount `cbor:"1,keyasint"`
 	External string `cbor:"2,keyasint"`           // identifies the recipient to the mint; public, at most 128 bytes
@@ -19,7 +19,7 @@ type Withdraw struct {
 
 // A Confirm ends a withdrawal: the mint has either paid it out or returns the credits.
 type Confirm struct {
-	Withdrawal Ref    `cbor:"1,keyasint"` // Entry.Name of the withdraw entry
+	Withdrawal Ref    `cbor:"1,keyasint"` // ID of the Withdraw entry, as returned by Entry.Name
 	Paid       bool   `cbor:"2,keyasint,omitempty"`
 	External   string `cbor:"3,keyasint,omitempty"` // payment reference; single use, at most 128 bytes
 }
@@ -61,7 +61,7 @@ type TopUp struct {
 // An Approval is a keeper's signed consent to an entry's body in one mesh. It is valid for any author and sequence
 // number, because the keeper cannot know in advance who will submit the entry.
 type Approval struct {
-	Matter Ref `cbor:"1,keyasint"` // hash of the mesh and the entry's body, from func Matter
+	Matter Ref `cbor:"1,keyasint"` // hash of the approved entry body and the mesh; see the Matter function
 }
 
 // Type implements Record.
@@ -76,8 +76,8 @@ func Matter(m Mesh, e Entry) (Ref, error) {
 	return sha256.Sum256(b), err
 }
 
-// Name returns an ID for the entry, derived from its author and idempotency key, that is known before the entry is
-// appended. A Confirm uses it to refer to a withdrawal.
+// Name returns an ID for the entry, derived from its author and idempotency key. The ID is therefore known before the
+// entry is appended. A Confirm uses it to refer to a withdrawal.
 func (e Entry) Name(author NodeID) Ref {
 	return sha256.Sum256(append(author[:], e.Idem[:]...))
 }

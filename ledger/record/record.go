@@ -93,8 +93,8 @@ func At(t time.Time) Millis { return Millis(t.UnixMilli()) }
 // Span returns d as Millis, rounded down.
 func Span(d time.Duration) Millis { return Millis(d.Milliseconds()) }
 
-// WholeHour rounds m up to a full hour. The pins that keep blobs in storage expire on full hours. Extending a pin
-// costs an fsync, and the rounding ensures that a blob shared by many jobs is re-pinned at most once an hour.
+// WholeHour rounds a time up to the next full hour. It is used for the expiry of pins, which keep blobs in storage.
+// Extending a pin costs an fsync, and rounding limits that to once an hour for a blob that many jobs share.
 func (m Millis) WholeHour() Millis {
 	const hour = 3_600_000
 	return (m + hour - 1) / hour * hour

@@ -20,7 +20,8 @@ func (Reservation) Type() Type { return "idlemesh/reservation" }
 
 // Objectives holds service-level objectives, either as promised or as measured. A zero field promises nothing.
 type Objectives struct {
-	Availability uint32 `cbor:"1,keyasint" json:"availability_ppm"` // available share of the window, in ppm
+	// Availability is the fraction of the window in which the device is available, in ppm.
+	Availability uint32 `cbor:"1,keyasint" json:"availability_ppm"`
 	// StartWithin is the start latency of a task when the tenant has no other task on the node.
 	StartWithin Millis `cbor:"2,keyasint" json:"start_within_ms"`
 	// P95 is the 95th-percentile latency of calls to the tenant's services on the node.

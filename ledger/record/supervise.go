@@ -1,12 +1,12 @@
 package record
 
-// A Delegation authorises a second gateway to take over a job, and to spend the job's escrow while that gateway
-// supervises the job. The author of a Delegation is the job's tenant.
+// A Delegation is signed by a job's tenant and authorises a second gateway to take over the job. While that gateway
+// supervises the job, it may spend from the job's escrow.
 type Delegation struct {
 	Gateway NodeID `cbor:"1,keyasint"`
 	Job     Ref    `cbor:"2,keyasint"`
-	Amount  Amount `cbor:"3,keyasint"` // total that the gateway's leases may reserve and pay
-	Rate    Amount `cbor:"4,keyasint"` // highest rate of those leases, per hour of reference-GPU work
+	Amount  Amount `cbor:"3,keyasint"` // spending limit across all of the gateway's leases
+	Rate    Amount `cbor:"4,keyasint"` // price limit per hour of reference-GPU work
 	Expires Millis `cbor:"5,keyasint"` // ledger time after which the gateway may start no lease
 }
 

@@ -14,7 +14,8 @@ type Advert struct {
 	// Windows lists upcoming availability in UTC. The provider's recurring schedule is not published.
 	Windows []Window `cbor:"8,keyasint"`
 	Tiers   []Tier   `cbor:"9,keyasint"`
-	Grade   []string `cbor:"10,keyasint,omitempty"` // sandbox layers that are missing
+	// Grade lists the sandbox protections that are unavailable on this node.
+	Grade []string `cbor:"10,keyasint,omitempty"`
 	// Bench is the device's benchmark, signed by the same key as the advert. A real device without a benchmark is
 	// ranked as the slowest possible.
 	Bench *Signed[Bench] `cbor:"11,keyasint,omitempty"`
@@ -42,29 +43,31 @@ func (d Device) Rate(ask Amount) Amount {
 type Bench struct {
 	Model     string `cbor:"1,keyasint" json:"model"`
 	Backend   string `cbor:"2,keyasint" json:"backend"`
-	Hardware  string `cbor:"3,keyasint" json:"hardware"`  // hardware that was measured: chip, count and driver
+	Hardware  string `cbor:"3,keyasint" json:"hardware"`  // benchmarked hardware: chip, count and driver
 	FLOPS     uint64 `cbor:"4,keyasint" json:"flops"`     // float32 operations per second in a large matmul
 	Bandwidth uint64 `cbor:"5,keyasint" json:"bandwidth"` // device memory bandwidth in bytes per second
 	// Tokens is the decode rate in thousandths of a token per second, for a model with 1.1e9 8-bit weights.
 	Tokens uint64 `cbor:"6,keyasint" json:"millitokens"`
 	Write  uint64 `cbor:"7,keyasint" json:"host_to_device"`   // host-to-device bytes per second
 	Read   uint64 `cbor:"8,keyasint" json:"device_to_host"`   // device-to-host bytes per second
-	At     Millis `cbor:"9,keyasint" json:"measured_unix_ms"` // time of the measurement, by the provider's clock
+	At     Millis `cbor:"9,keyasint" json:"measured_unix_ms"` // time of the benchmark, by the provider's clock
 	Took   Millis `cbor:"10,keyasint" json:"took_ms"`
 }
 
 // Type implements Record.
 func (Bench) Type() Type { return "idlemesh/bench" }
 
-// Speed returns the measured speed in thousandths of p's reference GPU, and at least 1. It takes the lower of the
-// compute and bandwidth ratios, so that no mix of kernels runs slower than the result.
+// Speed returns the benchmarked speed in thousandths of the reference GPU's speed, and at least 1. It compares both
+// compute rate and memory bandwidth and uses the lower ratio, so the device reaches this speed for any mix of
+// kernels.
 func (b Bench) Speed(p Params) uint32 {
 	s := min(MulDiv(b.FLOPS, 1000, p.FLOPS), MulDiv(b.Bandwidth, 1000, p.Bandwidth))
 	return uint32(max(1, min(s, math.MaxUint32)))
 }
 
-// Proven returns the highest device speed that the advert may claim, given the key that signed the advert. Simulated
-// devices need no benchmark, because the mesh file decides whether they earn at all.
+// Proven returns the highest device speed that the advert's benchmark supports. The benchmark must be signed by the
+// given key, which is the advert's signer. Simulated devices need no benchmark, because the mesh file decides whether
+// they are paid at all.
 func (a Advert) Proven(by PublicKey, p Params) uint32 {
 	switch b := a.Bench; {
 	case a.Device.Simulated:
@@ -83,7 +86,7 @@ type Bid struct {
 	Ask      Amount `cbor:"3,keyasint"` // price per hour of this device, at most the advertised ask
 	Window   Window `cbor:"4,keyasint"`
 	Expires  Millis `cbor:"5,keyasint"`
-	HandBack Millis `cbor:"6,keyasint"` // time within which the device's owner can reclaim it
+	HandBack Millis `cbor:"6,keyasint"` // how quickly the owner can take the device back from a task
 	Nonce    uint64 `cbor:"7,keyasint"` // distinguishes one node's bids for the same job
 }
 
@@ -125,9 +128,10 @@ func (Voucher) Type() Type { return "idlemesh/voucher" }
 // private label, because every additional private label would add five bytes to each receipt. The issuer is the
 // signing key.
 type Receipt struct {
-	Issued  uint64 `cbor:"6,keyasint,omitempty"` // iat: seconds since 1970, by the provider's clock
-	Lease   Ref    `cbor:"10,keyasint"`          // eat_nonce: the lease's Ref, which prevents reuse of the receipt
-	Ran     string `cbor:"270,keyasint"`         // swname: versions of engine, rewriter and kernels
+	Issued uint64 `cbor:"6,keyasint,omitempty"` // issue time in Unix seconds, by the provider's clock (claim "iat")
+	// Lease is the Ref of the lease, which prevents reuse of the receipt. It is the "eat_nonce" claim.
+	Lease   Ref    `cbor:"10,keyasint"`
+	Ran     string `cbor:"270,keyasint"` // versions of the engine, rewriter and kernels (claim "swname")
 	Outcome `cbor:"-65537,keyasint"`
 
 	legacy bool // decoded from the legacyReceipt format

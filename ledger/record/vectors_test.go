@@ -126,8 +126,8 @@ func (f *filler) fields(v reflect.Value) {
 	}
 }
 
-// sign fills and signs a record whose type is the inner parameter. It stores the record in the first argument, which
-// is a Signed value.
+// sign creates a record of the given type with every field filled in, signs it, and stores the resulting Signed in
+// the first argument.
 func (f *filler) sign(into reflect.Value, inner reflect.Type) {
 	v := reflect.New(inner).Elem()
 	f.fill(v)

@@ -7,10 +7,10 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A Promise is a keeper's commitment for entries that it has acknowledged but that no quorum-signed tree head covers
-// yet. It makes two claims: each entry is at its promised index in every log of at least Size entries, and the log
-// reaches that size by Deadline. If either claim turns out false, the submitter can use the signed promise as
-// evidence against the keeper.
+// A Promise is a keeper's signed guarantee that acknowledged entries will appear in the log. It covers the time until
+// a quorum has signed a tree head that includes them. The keeper guarantees that the log will have Size entries by
+// Deadline, and that each listed entry will be at its promised index. If either is false, the submitter can use the
+// Promise as evidence against the keeper.
 type Promise struct {
 	Mesh     record.Ref    `cbor:"1,keyasint"`
 	Entries  []Promised    `cbor:"2,keyasint"`
@@ -51,9 +51,9 @@ func OpenPromise(raw record.Raw, mesh record.Signed[record.Mesh]) (record.Signed
 	return p, nil
 }
 
-// Breach returns ErrBreach if the proven entry contradicts the promise: either a log of the promised size has a
-// different entry at a promised index, or the log is still too short after the deadline. The promise and the proof
-// together are then evidence against the keeper.
+// Breach checks a promise against a verified inclusion proof. It returns ErrBreach if a log of the promised size has
+// a different entry at a promised index, or if the log is still too short after the deadline. The promise and the
+// proof together are then evidence against the keeper.
 func (p Promise) Breach(x Proven) error {
 	if x.Head.Size < p.Size {
 		if x.Time > p.Deadline {

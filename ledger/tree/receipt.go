@@ -30,11 +30,11 @@ type receipt struct {
 
 type receiptHeader struct {
 	Alg    int    `cbor:"1,keyasint"`
-	Key    []byte `cbor:"4,keyasint"` // kid: the keeper's whole public key
+	Key    []byte `cbor:"4,keyasint"` // the keeper's whole public key, used as the COSE key ID
 	Claims struct {
 		Issuer string `cbor:"1,keyasint"` // Origin of the mesh
 	} `cbor:"15,keyasint"`
-	Structure int `cbor:"395,keyasint"` // 1: RFC9162_SHA256
+	Structure int `cbor:"395,keyasint"` // always 1, which identifies an RFC 9162 tree over SHA-256
 }
 
 type inclusion struct {

@@ -26,6 +26,6 @@ type Accelerator interface {
 	Close() error
 }
 
-// An OpenFunc opens a run's Accelerator, with a quota of vram bytes (zero means all
-// the device has) and metered against ref.
+// An OpenFunc opens a run's Accelerator. Its arguments are the device memory quota in bytes, where zero means the
+// whole device, and the reference GPU that is used to meter kernels.
 type OpenFunc func(vram uint64, ref kernel.Reference) Accelerator

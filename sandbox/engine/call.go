@@ -38,8 +38,8 @@ var errnos = map[esys.Errno]errno{esys.EBADF: errnoBADF, esys.EEXIST: errnoEXIST
 	esys.EISDIR: errnoISDIR,
 	esys.ENOENT: errnoNOENT, esys.ENOTDIR: errnoNOTDIR, esys.ENOTEMPTY: errnoNOTEMPTY, esys.EROFS: errnoROFS}
 
-// toErrno converts the error of a file system operation to the WASI errno that the guest gets. A pending f.errno
-// takes precedence and is cleared.
+// toErrno converts a file system error to the WASI errno that the guest receives. If the operation stored a more
+// specific code in f.errno, toErrno returns that code instead and clears the field.
 func (f *fileSystem) toErrno(e esys.Errno) (n errno) {
 	if n, f.errno = f.errno, 0; n != 0 || e == 0 {
 		return n

@@ -33,9 +33,9 @@ func (e *Engine) compile(ctx context.Context, wasm []byte) (wazero.CompiledModul
 	if !errors.Is(err, fs.ErrPermission) {
 		return code, err
 	}
-	// The cache directory is read-only, so storing the machine code failed. The code is still in wazero's in-memory
-	// cache, where a second CompileModule call finds it. That call takes a second reference to the code, which Close
-	// releases.
+	// CompileModule could not store the machine code, because the cache directory is read-only. The code is still in
+	// wazero's in-memory cache, so calling CompileModule again succeeds. The second call adds an extra reference to
+	// the code, which Close releases.
 	if code, err = e.rt.CompileModule(ctx, wasm); err == nil {
 		err = code.Close(ctx)
 	}

@@ -10,7 +10,8 @@ import (
 type threadClock int32
 
 // thisThread returns the clock of the calling thread. The caller must have called runtime.LockOSThread.
-func thisThread() threadClock { return threadClock(^unix.Gettid()<<3 | 6) } // CPUCLOCK_SCHED of that thread
+// Linux encodes a thread's CPU clock ID from its thread ID.
+func thisThread() threadClock { return threadClock(^unix.Gettid()<<3 | 6) }
 
 func (c threadClock) now() time.Duration {
 	var ts unix.Timespec

@@ -14,8 +14,8 @@ import (
 // decimal formats n in base 10.
 func decimal(n uint64) string { return strconv.FormatUint(n, 10) }
 
-// ordered returns the names of n's children in the order that makes a tree walk yield paths in byte order. A
-// directory sorts as if its name ended with a slash.
+// ordered returns the names of a directory's entries, sorted so that a depth-first walk visits full paths in byte
+// order. To achieve this, a subdirectory sorts as if its name ended with a slash.
 func (n *node) ordered() []string {
 	names := n.names()
 	key := func(name string) string {
@@ -115,8 +115,8 @@ func (o *openNode) Close() esys.Errno {
 	return 0
 }
 
-// offset is an alias for int64. Because go vet compares type names, using the alias keeps vet from demanding
-// io.Seeker's signature for sys.File's Seek method.
+// offset is an alias for int64 that silences a go vet warning. Without it, vet would complain that the Seek methods
+// of sys.File do not match io.Seeker.
 type offset = int64
 
 // An openDir is an open directory. It lists the entries that existed when the listing began.

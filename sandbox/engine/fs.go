@@ -34,9 +34,8 @@ type fileSystem struct {
 	cache  blockCache
 	fds    []*descriptor // indexed by descriptor number; nil entries are free
 	legacy *legacy       // nil unless the run uses wazero's WASI
-	// wazero does not expose its descriptor table, so legacy snapshots use these fields to reach it. The synced field
-	// is the file on which Sync was last called, and the reopen field is the file that the next OpenFile call
-	// returns.
+	// Legacy snapshots use these two fields to access wazero's private descriptor table. fileSystem.synced is the
+	// file on which Sync was last called. fileSystem.reopen is the file that the next OpenFile call will return.
 	synced, reopen esys.File
 	// errno overrides the result of the current call, for errors that wazero's Errno type cannot express.
 	errno uint32
@@ -183,8 +182,8 @@ func (f *fileSystem) unlink(p dirEntry) esys.Errno {
 	return 0
 }
 
-// rename moves a to b after mayRename has allowed it. The caller must call updateLocation to update the descendants
-// of a directory.
+// rename moves a directory entry to a new location. The move must already have passed mayRename. After moving a
+// directory, the caller must call updateLocation to update its descendants.
 func (f *fileSystem) rename(a, b dirEntry) esys.Errno {
 	if a.node.area != b.dir.area && !f.move(a.node, b.dir.area) {
 		return esys.EIO

@@ -83,7 +83,7 @@ func (f *fileSystem) restoreTree(
 	return nodes, byInode, nil
 }
 
-// vacant reports whether name is valid and unused in dir.
+// vacant reports whether a file name is valid and not yet used in the given directory.
 func vacant(dir *node, name string) bool {
 	return dir != nil && dir.isDir() && !dir.unlinked && dir.children[name] == nil && name != "" && name != "." &&
 		name != ".." && len(name) <= maxName &&

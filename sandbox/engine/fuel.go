@@ -83,7 +83,8 @@ func (m *meter) take(n uint64) {
 // empty reports whether the run has exceeded its fuel limit.
 func (m *meter) empty() bool { return m.used() > uint64(m.limit) }
 
-// refill grants the next slice and covers any overdraft. It must not be called when the meter is empty.
+// refill gives the guest its next slice of fuel, plus any amount by which it overran the previous slice. It must not
+// be called once the fuel limit is exceeded.
 func (m *meter) refill() {
 	took := max(time.Since(m.begun), sliceTime/4)
 	m.slice = min(max(m.slice*int64(sliceTime)/int64(min(took, time.Second)), minSlice), maxSlice)
@@ -94,7 +95,7 @@ func (m *meter) refill() {
 	m.begun = time.Now()
 }
 
-// linkMeter instantiates the host module that rewritten modules import refuel from.
+// linkMeter instantiates the host module that provides the refuel function to instrumented guests.
 func linkMeter(ctx context.Context, rt wazero.Runtime) error {
 	_, err := rt.NewHostModuleBuilder(wasmbin.HostModule).NewFunctionBuilder().
 		WithGoModuleFunction(api.GoModuleFunc(refuel), []api.ValueType{api.ValueTypeI32}, nil).

@@ -24,8 +24,8 @@ type legacy struct {
 	rewired bool // the guest has closed or renumbered a preopened descriptor
 }
 
-// adoptVersion switches the run to legacy WASI if the given version string requires it. It reports whether the run's
-// own version string now equals the given one.
+// adoptVersion takes the version string of a transcript or snapshot, and switches the run to legacy WASI if that
+// version needs it. It reports whether the run's version now matches.
 func (r *run) adoptVersion(ran string) bool {
 	if own := r.eng.cfg.Ran; ran != own && ran == sandbox.WithLegacyWASI(own) {
 		r.sys.fs.legacy = &legacy{r: r}

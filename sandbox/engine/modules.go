@@ -28,8 +28,8 @@ type module struct {
 	steps      bool   // the module exports step instead of _start
 	noSnapshot string // why the module cannot be snapshotted; empty if it can
 
-	// The mutex named first serialises instantiations until one has succeeded, because wazero builds internal tables
-	// during the first instantiation and later reads them without a lock.
+	// This mutex serialises instantiations until one has succeeded. It is needed because wazero builds internal
+	// tables during the first instantiation, and later reads them without a lock.
 	first sync.Mutex
 	ready bool
 
@@ -59,8 +59,8 @@ type badModule struct{ err error }
 
 func (b badModule) Error() string { return b.err.Error() }
 
-// get returns the compiled module for name. The caller must release it with put. The error is a badModule unless the
-// Host failed.
+// get returns the compiled form of the Wasm module stored in the given input. The caller must release it with put.
+// The error is a badModule unless the Host failed.
 func (ms *moduleCache) get(ctx context.Context, name sandbox.Input, h sandbox.Host) (*module, error) {
 	if m := ms.lookupName(name); m != nil {
 		return m, nil
@@ -132,7 +132,8 @@ func (ms *moduleCache) useLocked(hash [32]byte) *module {
 	return m
 }
 
-// nameLocked records the hash of name. The map is simply cleared when it is full, because it is cheap to rebuild.
+// nameLocked remembers the content hash of a module input. When the map is full it is simply cleared, because it is
+// cheap to rebuild.
 func (ms *moduleCache) nameLocked(name sandbox.Input, hash [32]byte) {
 	if len(ms.names) >= 1024 {
 		clear(ms.names)

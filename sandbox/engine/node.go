@@ -20,8 +20,9 @@ type node struct {
 	children map[string]*node // directory entries; nil for a file
 	in       *sandbox.Input   // source of a file under /in
 
-	size     int64
-	chunks   [][]byte // contents; missing bytes of a nil or short chunk are zero
+	size int64
+	// chunks holds the file's contents. A chunk may be nil or short, and its missing bytes read as zeros.
+	chunks   [][]byte
 	opens    int
 	prefix   int  // length of a writable directory's path, including a trailing slash
 	unlinked bool // unlinked; freed when its last descriptor is closed

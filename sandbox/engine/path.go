@@ -10,7 +10,7 @@ import (
 	"idlemesh/sandbox"
 )
 
-// entry returns the node called name in directory n, or nil. It handles "." and "..".
+// entry looks up a name in directory n, including "." and "..". It returns nil if there is no such entry.
 func (n *node) entry(name string) *node {
 	switch name {
 	case ".":
@@ -68,8 +68,9 @@ func (c call) wantDir(i int, rights uint64) (*descriptor, errno) {
 	return d, e
 }
 
-// entryAt resolves a path relative to a directory descriptor. The fd and path parameters are positions in the WASI
-// call's arguments: argument fd is the descriptor, and arguments path and path+1 are the path's address and length.
+// entryAt resolves a path relative to a directory descriptor. Its first two parameters are indexes into the WASI
+// call's arguments. The first locates the descriptor. The second locates the path's address, which is followed by the
+// path's length.
 func (c call) entryAt(fd, path int, rights uint64) (dirEntry, errno) {
 	d, e1 := c.wantDir(fd, rights)
 	b, e2 := c.bytes(path, c.u32(path+1))

@@ -14,8 +14,8 @@ const (
 	clockThread
 )
 
-// clock returns the time of clock id in nanoseconds. CPU time is the fuel used, so it does not advance during a
-// sleep.
+// clock returns the current time of a WASI clock, in nanoseconds. The CPU-time clocks report the fuel used, so they
+// do not advance during a sleep.
 func (r *run) clock(id uint32) (uint64, errno) {
 	switch id {
 	case clockRealtime:
@@ -67,7 +67,7 @@ type event struct {
 	kind     byte
 	errno    errno
 	bytes    uint64 // bytes available for reading
-	after    uint64 // nanoseconds until the event is due, or the never constant
+	after    uint64 // nanoseconds until the event is due; set to the constant "never" if it cannot fire
 }
 
 // poll implements poll_oneoff. It sleeps until the first subscription is due and reports all that are due by then.
@@ -126,7 +126,8 @@ func (r *run) until(clock uint32, timeout uint64, flags uint16) (uint64, errno) 
 	return min(timeout, longestWait), 0
 }
 
-// readiness fills in the event for a descriptor. Files are always ready. A stream is ready only in its own direction.
+// readiness fills in the poll event for a descriptor. Files are always ready. Stdin is ready only for reading, and
+// stdout and stderr only for writing.
 func (f *fileSystem) readiness(fd uint32, ev *event) {
 	d, e := f.descriptor(fd, rightPoll)
 	if ev.errno = e; e != 0 {

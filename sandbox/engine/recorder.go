@@ -140,8 +140,8 @@ func (t *recorder) openReplay(own transcript.Header) error {
 	return err
 }
 
-// record writes event e to the transcript. In a replay, it returns the recorded event instead of e. The request is
-// identified by e.Op, nums and data.
+// record writes event e to the transcript. During a replay, it returns the matching recorded event instead. The
+// guest's request is identified by e.Op together with the nums and data arguments.
 func (t *recorder) record(e transcript.Event, data []byte, nums ...uint64) (transcript.Event, error) {
 	e.Fuel = t.r.fuel.used()
 	e.Asked = t.hashRequest(e.Op, data, nums)
@@ -207,7 +207,7 @@ func (t *recorder) nextRecorded(e transcript.Event) (was transcript.Event, err e
 	return was, nil
 }
 
-// verify compares a recorded event (the was parameter) with the recomputed event (the is parameter).
+// verify checks that a recomputed event matches the recorded one. The first argument is the recorded event.
 func (t *recorder) verify(was, is transcript.Event) error {
 	mismatch := ""
 	switch {
@@ -230,7 +230,7 @@ func (t *recorder) verify(was, is transcript.Event) error {
 	return fmt.Errorf("%w: event %d: %s", errDiverged, t.last, mismatch)
 }
 
-// recomputeError wraps the error of a device call that fails here but succeeded in the recording.
+// recomputeError wraps the error of a device call that failed during replay but succeeded during recording.
 func recomputeError(err error) error { return fmt.Errorf("recompute: %w", err) }
 
 func errorText(err error) string {
@@ -302,7 +302,8 @@ func (t *recorder) Read(b kernel.Buffer, off uint64, p []byte) error {
 	return t.copyRecorded(p, e.Data, len(p))
 }
 
-// checkRecompute aborts a recomputing replay if a device call fails that succeeded in the recording.
+// checkRecompute aborts a replay if a device call fails although it succeeded during recording. It applies only to
+// replays that recompute kernels.
 func (t *recorder) checkRecompute(err error) error {
 	if err == nil || !t.recomputes {
 		return err
@@ -310,7 +311,8 @@ func (t *recorder) checkRecompute(err error) error {
 	return t.r.abort(recomputeError(err))
 }
 
-// copyRecorded copies recorded data to p. It aborts the run unless least <= len(data) <= len(p).
+// copyRecorded copies recorded data to p. It aborts the run if the data does not fit in p or is shorter than the
+// given minimum.
 func (t *recorder) copyRecorded(p, data []byte, least int) error {
 	if len(data) < least || len(data) > len(p) {
 		return t.r.abort(fmt.Errorf("%w: event %d has %d bytes, the module asks for %d",

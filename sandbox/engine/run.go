@@ -34,7 +34,7 @@ type run struct {
 	spec     sandbox.Spec
 	host     sandbox.Host
 	control  RunControl   // nil if the run is not supervised
-	rawHost  sandbox.Host // the Host without the recorder around it
+	rawHost  sandbox.Host // the underlying Host, not wrapped by the recorder
 	fuel     meter
 	mem      memory
 	recorder *recorder // nil unless the run is recorded or replayed
@@ -123,8 +123,9 @@ type RunControl interface {
 	Leave() time.Time
 }
 
-// Run executes s with I/O served by h until the run ends or ctx is cancelled. The control parameter may be nil. The
-// Result says whether the guest, a limit or ctx ended the run; an End of NodeLost means that the node failed.
+// Run executes a Spec until the run ends or ctx is cancelled. The Host serves the run's I/O, and the RunControl may
+// be nil. The Result says whether the guest, a limit or ctx ended the run. If the node itself failed, Result.End is
+// NodeLost.
 func (e *Engine) Run(ctx context.Context, s sandbox.Spec, h sandbox.Host, control RunControl) (res sandbox.Result) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -224,7 +225,8 @@ func (r *run) prepare() (m *module, err error) {
 	return m, nil
 }
 
-// call instantiates m and calls its start function, if it has one, and its _start.
+// call instantiates the module. It then calls the module's Wasm start function, if there is one, followed by the
+// _start export.
 func (r *run) call(m *module) error {
 	ctx := experimental.WithMemoryAllocator(context.WithValue(r.life.ctx, runKey{}, r), &r.mem)
 	cfg, err := r.config()
@@ -416,7 +418,7 @@ func (r *run) usage() sandbox.Usage {
 	return u
 }
 
-// sinceResume subtracts the usage from before the snapshot that the run resumed from.
+// sinceResume returns the part of u that was consumed after the run resumed from a snapshot.
 func (r *run) sinceResume(u sandbox.Usage) sandbox.Usage {
 	b := r.task.before
 	u.Fuel, u.Work, u.FLOP, u.Bytes = u.Fuel-b.Fuel, u.Work-b.Work, u.FLOP-b.FLOP, u.Bytes-b.Bytes

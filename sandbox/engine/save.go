@@ -18,7 +18,7 @@ import (
 	"idlemesh/sandbox/wasmbin"
 )
 
-// errLater means that the run cannot be snapshotted now but may be after a later step.
+// errLater means that a snapshot is not possible right now, but may become possible after a later step.
 var errLater = errors.New("cannot take a snapshot at this step")
 
 // takeSnapshot writes a snapshot. If snapshots are impossible for this run, it reports the reason once.
@@ -71,7 +71,8 @@ func (r *run) writeSnapshot(ctx context.Context, m *module, g api.Module) error 
 	return errors.Join(err, out.Close())
 }
 
-// state returns the snapshot State, and the nodes that hold the file contents in the order of State.Files.
+// state returns the run's snapshot State. It also returns the file system nodes that hold the file contents, in the
+// same order as State.Files.
 func (r *run) state(ctx context.Context, m *module, g api.Module) (s snapshot.State, files []*node, err error) {
 	s = snapshot.State{Ran: r.ran(), Module: m.hash, Fuel: r.fuel.used(), Slept: r.sys.slept, Globals: globals(g),
 		Log: r.task.save.log, Full: r.events.log.full,

@@ -19,17 +19,17 @@ const (
 	segment = 10_000_000_000
 	// flopPerByte is the number of FLOP that take as long as moving one byte.
 	flopPerByte = 8
-	// hashCost is the minimum segment length per byte of device memory that is hashed. It is fifty times the effort
-	// of hashing one byte, so that hashing takes at most 2% of the time.
+	// hashCost keeps hashing below 2% of the run time. A segment must be at least hashCost times as long as the
+	// device memory that is hashed after it. Hashing one byte costs about as much as moving five.
 	hashCost = 250
 )
 
 // effort converts kernel usage to a single figure, in bytes.
 func effort(s kernel.Spent) uint64 { return s.Bytes + s.FLOP/flopPerByte }
 
-// crossesSegment reports whether a segment boundary lies between two cumulative efforts. The held parameter is the
-// size in bytes of the run's writable buffers. The result depends only on the arguments, so a resumed run has the
-// same segments.
+// crossesSegment reports whether a run passed a segment boundary while its total effort grew from the first value to
+// the second. The third argument is the size of the run's writable buffers in bytes. The result depends only on the
+// arguments, so a resumed run has the same segments.
 func crossesSegment(before, after, held uint64) bool {
 	every := uint64(segment)
 	for every/hashCost < held {
@@ -38,8 +38,8 @@ func crossesSegment(before, after, held uint64) bool {
 	return before/every != after/every
 }
 
-// recordSegment records a hash of device memory if a segment boundary lies between the given earlier effort and the
-// current effort.
+// recordSegment records a hash of device memory if the run has just passed a segment boundary. The argument is the
+// run's total effort before the latest kernels.
 func (t *recorder) recordSegment(before uint64) error {
 	after := effort(t.acc.Spent())
 	if before/segment == after/segment || !t.r.gpu.info.OnCPU() {

@@ -72,15 +72,15 @@ func (r *run) betweenSteps(ctx context.Context, m *module, g api.Module, took ti
 	return r.abort(errPreempted)
 }
 
-// lastSaveMargin is the safety margin for the final snapshot. That snapshot is taken when the time left until the
-// preemption deadline falls below this margin plus the duration of two steps.
+// lastSaveMargin is the safety margin for the final snapshot before preemption. The snapshot is taken once the
+// remaining time is less than this margin plus the duration of two steps.
 const lastSaveMargin = 5 * time.Second
 
 // errPreempted ends a run that was snapshotted so that another node can continue it.
 var errPreempted = errors.New("the run was preempted after saving a snapshot")
 
-// A saver schedules snapshots and retains the output written so far, which snapshots must include. The methods that a
-// run calls unconditionally do nothing on a nil saver.
+// A saver schedules snapshots. It also keeps a copy of the run's output, because snapshots must include it. A run
+// without snapshots has a nil saver, on which its calls do nothing.
 type saver struct {
 	every    uint64 // busy time between snapshots, in nanoseconds
 	next     uint64

@@ -8,8 +8,8 @@ import (
 	esys "github.com/tetratelabs/wazero/experimental/sys"
 )
 
-// file returns the open file for the descriptor in argument 0. If the descriptor is a stream, it returns the errno
-// given as onStream.
+// file returns the open file for the descriptor in the WASI call's first argument. If the descriptor is a stream,
+// file returns the onStream error code instead.
 func (c call) file(rights uint64, onStream errno) (*openFile, errno) {
 	d, e := c.descriptor(0, rights)
 	if e != 0 {
@@ -28,9 +28,9 @@ func (c call) file(rights uint64, onStream errno) (*openFile, errno) {
 	return nil, errnoBADF
 }
 
-// transfer calls the move callback for each iovec given by arguments 1 and 2. It stores the total byte count at a
-// guest address, and the result parameter is the position of the argument that holds this address. An error after a
-// partial transfer is left for the next call to report.
+// transfer implements a vectored read or write. It calls the move callback for each iovec in the list given by WASI
+// arguments 1 and 2. It then writes the total byte count to the guest's result pointer; the "result" parameter says
+// which WASI argument holds that pointer. An error after a partial transfer is left for the next call to report.
 func (c call) transfer(result int, move func([]byte) (int, esys.Errno)) errno {
 	parts, e1 := c.bytes(1, 8*c.u32(2))
 	count, e2 := c.bytes(result, 4)
@@ -188,8 +188,8 @@ func fdSetTimes(c call) errno {
 	return c.setTimes(d.node, 1)
 }
 
-// setTimes sets n's times from three arguments starting at i: access time, modification time and flags (two bits per
-// time).
+// setTimes sets a file's timestamps from three consecutive WASI arguments, starting at index i. They are the access
+// time, the modification time and the flags, which have two bits per timestamp.
 func (c call) setTimes(n *node, i int) errno {
 	const given, now = 1, 2
 	times := [2]int64{esys.UTIME_OMIT, esys.UTIME_OMIT}

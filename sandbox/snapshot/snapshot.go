@@ -36,8 +36,8 @@ var ErrFull = fmt.Errorf("the snapshot would be larger than %d MiB", Max>>20)
 
 // A State describes a run between two steps. Bulk contents follow it in the snapshot.
 type State struct {
-	Ran     string   `cbor:"1,keyasint"` // versions that results depend on
-	Module  [32]byte `cbor:"2,keyasint"` // SHA-256
+	Ran     string   `cbor:"1,keyasint"` // versions of the software that can affect the run's results
+	Module  [32]byte `cbor:"2,keyasint"` // SHA-256 hash of the Wasm module
 	Fuel    uint64   `cbor:"3,keyasint"` // fuel used so far
 	Slept   int64    `cbor:"4,keyasint"` // total sleep time in nanoseconds
 	Random  []byte   `cbor:"5,keyasint"`
@@ -59,8 +59,8 @@ type State struct {
 	Refusal string       `cbor:"16,keyasint,omitempty"` // last device error, as returned by last_error
 	Short   string       `cbor:"17,keyasint,omitempty"` // message of the limit that the guest hit last
 	Asked   uint64       `cbor:"18,keyasint,omitempty"` // memory size in bytes of the last failed grow
-	// Guest is the size of a checkpoint that the module wrote itself. If it is not zero, those bytes are the only
-	// contents, and the State holds only versions and usage.
+	// Guest is non-zero if the snapshot holds a checkpoint that the module wrote itself, and gives the checkpoint's
+	// size in bytes. Such a snapshot has no other contents, and its State holds only versions and usage.
 	Guest uint64 `cbor:"20,keyasint,omitempty"`
 }
 
@@ -97,7 +97,8 @@ type Open struct {
 	Append   bool   `cbor:"5,keyasint,omitempty"`
 	Reads    bool   `cbor:"6,keyasint,omitempty"`
 	Writes   bool   `cbor:"7,keyasint,omitempty"`
-	Preopen  uint8  `cbor:"8,keyasint,omitempty"`  // 1 to 4: stdin, stdout, stderr, /
+	// Preopen identifies a preopened descriptor: 1 is stdin, 2 is stdout, 3 is stderr and 4 is the root directory.
+	Preopen  uint8  `cbor:"8,keyasint,omitempty"`
 	Flags    uint16 `cbor:"9,keyasint,omitempty"`  // WASI's fdflags
 	Dropped  uint64 `cbor:"10,keyasint,omitempty"` // WASI rights that the guest dropped
 	Withheld uint64 `cbor:"11,keyasint,omitempty"` // inheritable WASI rights that the guest dropped
@@ -229,8 +230,8 @@ var strict = func() cbor.DecMode {
 	return m
 }()
 
-// Read fills p with the data of the next Write call, which must have had the same length. It reports whether any of
-// the data was non-zero.
+// Read fills p with the next block of contents. Each Read corresponds to one Write call on the Writer, and must use
+// the same length. Read reports whether any of the data was non-zero.
 func (r *Reader) Read(p []byte) (nonZero bool, err error) {
 	for len(p) > 0 {
 		empty, err := binary.ReadUvarint(r.r)

@@ -37,10 +37,10 @@ var ErrFull = fmt.Errorf("the transcript would be larger than %d MiB", Max>>20)
 
 // A Header identifies the module, Spec, device and software versions of the run.
 type Header struct {
-	Ran    string   `cbor:"1,keyasint"` // versions that results depend on
-	Module [32]byte `cbor:"2,keyasint"` // SHA-256
-	Spec   []byte   `cbor:"3,keyasint"` // sandbox.Spec, CBOR
-	Device []byte   `cbor:"4,keyasint"` // kernel.Info as the guest sees it, CBOR
+	Ran    string   `cbor:"1,keyasint"` // versions of the software that can affect the run's results
+	Module [32]byte `cbor:"2,keyasint"` // SHA-256 hash of the Wasm module
+	Spec   []byte   `cbor:"3,keyasint"` // CBOR-encoded sandbox.Spec
+	Device []byte   `cbor:"4,keyasint"` // CBOR-encoded kernel.Info, as the guest sees it
 }
 
 // An Op is the kind of request that an Event records.
@@ -61,7 +61,7 @@ const (
 	Notice                // poll for a preemption notice
 	Request               // receive a service request
 	Respond               // answer a service request
-	State                 // Data is a hash of the run's device memory
+	State                 // records a hash of the run's device memory in Event.Data
 )
 
 // String returns the name of the operation.

@@ -182,8 +182,9 @@ func (w *rewriter) beforeCall(out *asm, in instr) {
 	}
 }
 
-// copysign32 and copysign64 emulate copysign with integer instructions, because wazero 1.12 on amd64 treats every
-// sign as negative when the operands are not in registers. The from parameter is a scratch local of the operand type.
+// copysign32 and copysign64 emulate copysign with integer instructions. This works around a bug in wazero 1.12 on
+// amd64, which treats every sign as negative when the operands are not in registers. The second argument is a scratch
+// local of the operand type.
 func copysign32(out *asm, from uint32) {
 	out.set(from)
 	out.op(i32Reinterpret)

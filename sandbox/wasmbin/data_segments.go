@@ -7,9 +7,9 @@ package wasmbin
 // maxZeros is the largest gap in bytes that is filled with zeros to merge two segments.
 const maxZeros = 256
 
-// newDatas returns the data section with adjacent segments merged, provided that the padding overwrites no earlier
-// segment. The section is unchanged if the module can refer to segments by index, or has a segment that is not active
-// at a constant offset.
+// newDatas returns the data section with nearby segments merged. It never merges segments if the zero padding between
+// them would overwrite an earlier segment. It leaves the section unchanged if the module can refer to segments by
+// index, or if any segment is passive or has a non-constant offset.
 func (w *rewriter) newDatas() []byte {
 	p := w.info.sections[11]
 	whole := w.b[p.at:p.end]
@@ -64,8 +64,8 @@ func (j *joiner) add(at uint32, data []byte) {
 	j.note(uint64(at), uint64(at)+uint64(len(data)))
 }
 
-// canPad reports whether the address range [end, at) is small enough to fill with zeros and overlaps no earlier
-// segment.
+// canPad reports whether the gap between two addresses can be filled with zeros. The gap must be small and must not
+// overlap an earlier segment.
 func (j *joiner) canPad(end, at uint64) bool {
 	if at-end > maxZeros || int(at-end) > j.zeros || len(j.runs) > maxRuns {
 		return false

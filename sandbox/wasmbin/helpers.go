@@ -172,9 +172,9 @@ func (w *rewriter) remainder(c *asm, op []byte) {
 	c.op(op...)
 }
 
-// chunked generates a helper that runs the bulk operation op in ascending chunks. If the moves flag is true, the
-// helper's second parameter is a source offset that advances too. The limit parameter is the size of the source in
-// bytes, or negative if the source is linear memory.
+// chunked generates a helper function that performs a bulk memory operation in chunks, from low addresses to high. If
+// "moves" is true, the operation has a source offset, which also advances with each chunk. The limit is the size of
+// the source in bytes, or negative if the source is linear memory.
 func (w *rewriter) chunked(op []byte, moves bool, limit int64) asm {
 	c := asm{0, opBlock, emptyBlock}
 	w.skipChunking(&c, moves, limit)

@@ -22,7 +22,8 @@ const (
 	maxBody       = 1 << 20 // bytes of one function
 )
 
-// A cost is a property of a function that drives compile time or memory, and that a few bytes of code can inflate.
+// A cost is a measure of a function's complexity that drives compile time or memory use. Costs are limited because a
+// few bytes of malicious code can make them huge.
 type cost int
 
 const (
@@ -39,21 +40,29 @@ const (
 )
 
 // budgets holds the limit of each cost per function and per module. At a limit, compiling takes up to 5 s and 700 MB
-// for a function, and up to 40 s for a module. The trailing comments give the largest values seen in real programs,
-// per function and per module.
+// for a function, and up to 40 s for a module. The comments give the largest values seen in real programs.
 var budgets = [costs]struct {
 	what             string
 	function, module int
 }{
-	locals:  {"locals", 50_000, 1 << 22},                                            // 168, 111 thousand
-	depth:   {"levels of nesting, added up over its blocks", 1 << 26, 1 << 29},      // 36 million, 211 million
-	joined:  {"blocks where paths meet, squared", 1 << 28, 1 << 30},                 // 93 million, 577 million
-	fanIn:   {"branches to a label, squared and added up", 3 << 24, 1 << 28},        // 27 million, 114 million
-	loops:   {"loops, squared", 1 << 20, 1 << 26},                                   // 4 thousand, 25 thousand
-	live:    {"values live where paths meet, added up over them", 1 << 19, 1 << 24}, // 59 thousand, 8 million
-	spills:  {"values live at calls, added up over them", 1 << 19, 1 << 25},         // 47 thousand, 3 million
-	targets: {"br_table targets", 1 << 17, 1 << 21},                                 // 25 thousand, 1 million
-	arity:   {"values handed over by calls and blocks", 1 << 16, 1 << 22},           // 11 thousand, 517 thousand
+	// Real programs reach 168 per function and 111 thousand per module.
+	locals: {"locals", 50_000, 1 << 22},
+	// Real programs reach 36 million per function and 211 million per module.
+	depth: {"levels of nesting, added up over its blocks", 1 << 26, 1 << 29},
+	// Real programs reach 93 million per function and 577 million per module.
+	joined: {"blocks where paths meet, squared", 1 << 28, 1 << 30},
+	// Real programs reach 27 million per function and 114 million per module.
+	fanIn: {"branches to a label, squared and added up", 3 << 24, 1 << 28},
+	// Real programs reach 4 thousand per function and 25 thousand per module.
+	loops: {"loops, squared", 1 << 20, 1 << 26},
+	// Real programs reach 59 thousand per function and 8 million per module.
+	live: {"values live where paths meet, added up over them", 1 << 19, 1 << 24},
+	// Real programs reach 47 thousand per function and 3 million per module.
+	spills: {"values live at calls, added up over them", 1 << 19, 1 << 25},
+	// Real programs reach 25 thousand per function and 1 million per module.
+	targets: {"br_table targets", 1 << 17, 1 << 21},
+	// Real programs reach 11 thousand per function and 517 thousand per module.
+	arity: {"values handed over by calls and blocks", 1 << 16, 1 << 22},
 }
 
 // spend adds n to cost c of the current function and of the module, and fails the scan if a budget is exceeded.

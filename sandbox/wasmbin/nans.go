@@ -17,8 +17,9 @@ const (
 	f64x2
 )
 
-// A use describes how an instruction handles floats. The takes field is the shape that it consumes without observing
-// NaN bits. The makes field is the shape of its result, which may be an arbitrary NaN.
+// A use describes how an instruction handles floats. use.takes is the float type of its operands, if the instruction
+// does not expose their NaN bits. use.makes is the float type of its result, if that result may be a NaN with
+// arbitrary bits.
 type use struct{ takes, makes shape }
 
 type useSpan struct {
@@ -97,7 +98,9 @@ type site struct {
 	set    int32 // the local that receives the value, or -1
 	shape  shape // shape of the arithmetic result
 	weight int32 // estimated execution frequency, from the loop depth
-	seen   bool  // the bits may be observed; once decide has run, true if the site needs canonicalisation
+	// During analysis, seen is true if the program may observe the value's bits. After rewriter.decide has run, seen
+	// is true if the value must be canonicalised here.
+	seen bool
 }
 
 // A localUse holds the analysis results for one local.

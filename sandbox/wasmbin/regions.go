@@ -40,10 +40,11 @@ const (
 	checkEntry // checks fuel and call depth on entry to a non-leaf function
 )
 
-// A junction is a point where regions end and others begin. The same amount of fuel is owed on every path into it.
+// A junction is a control-flow point where some metering regions end and others begin. Every path into a junction
+// carries the same amount of deferred fuel.
 type junction int32
 
-// settled stands for every junction at which no fuel is owed.
+// settled is a special junction that represents all points with no deferred fuel.
 const settled junction = 0
 
 type junctionState struct {
@@ -58,8 +59,8 @@ type regionBlock struct {
 	other     junction // start of an if's false path, until the else is reached
 	reached   bool     // a branch targets the end of the block
 	dead      bool     // the block is unreachable
-	unchecked int64    // most unchecked fuel on any path to the end of the block
-	before    int64    // unchecked fuel at the start of the block
+	unchecked int64    // maximum fuel used since the last fuel check, over all paths to the end of the block
+	before    int64    // fuel used since the last fuel check, at the start of the block
 	wraps     uint32   // wrapper blocks added around this block and its ancestors
 }
 

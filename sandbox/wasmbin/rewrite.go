@@ -85,10 +85,10 @@ func newRewriter(s *scan) *rewriter {
 
 // Added function types, as offsets from rewriter.newType.
 const (
-	typeReason = iota // (i32) → ()
-	typeDepth         // (i64) → ()
-	typeBulk          // (i32, i32, i32) → ()
-	typeSize          // (i32) → (i32)
+	typeReason = iota // signature of the refuel import: takes an i32
+	typeDepth         // signature of the function-entry helper: takes an i64
+	typeBulk          // signature of the bulk memory helpers: takes three i32 values
+	typeSize          // signature of the helpers that charge for a size: takes and returns an i32
 	newTypes
 )
 

@@ -21,16 +21,17 @@ import (
 // attacking is the argument that makes the test binary confine itself and then try to escape.
 const attacking = "attack"
 
-// An attack is an operation that confinement must block. An attack counts as successful if its try function returns
-// nil. Harmful calls are given invalid arguments on purpose, so an error about those arguments also counts as
-// success.
+// An attack is an operation that the sandbox must block. The attack has succeeded if its try function returns nil. To
+// be safe, the test passes invalid arguments to harmful system calls. An invalid-argument error shows that the call
+// was not blocked, so it also counts as a successful attack.
 type attack struct {
 	name string
-	file bool // allowed in a worker with a GPU driver
+	file bool // true if a worker with a GPU driver is allowed to do this
 	try  func(a *attacker) error
 }
 
-// Values of attack.file: always blocked, or blocked only in a worker without a GPU driver.
+// These are the values of the attack.file field. An attack is either always blocked, or blocked only in workers
+// without a GPU driver.
 const (
 	always = false
 	byFile = true
@@ -218,8 +219,8 @@ var attacks = []attack{
 	{"an inherited file", always, func(*attacker) error { var st unix.Stat_t; return unix.Fstat(inherited, &st) }},
 }
 
-// inherited is the number of a leaked descriptor. It is high enough that files opened by other attacks cannot reuse
-// it.
+// inherited is a file descriptor number that simulates a descriptor leaked by the parent process. The number is high,
+// so that files opened by other attacks do not reuse it.
 const inherited = 100
 
 // refused reports whether err comes from the confinement, not from an invalid argument.

@@ -13,11 +13,11 @@ const (
 	// maxFiles is a worker's limit on open files. It covers the standard streams, the Go runtime and the compile
 	// cache.
 	maxFiles = 128
-	// driverFiles replaces maxFiles when a GPU driver is loaded, because the driver opens dozens of files per GPU and
-	// context. NVIDIA documents no bound; this is four times the usual default limit.
+	// driverFiles is the open-file limit for a worker with a GPU driver. The driver opens dozens of files per GPU and
+	// context. NVIDIA documents no upper bound, so the value is four times the usual default limit.
 	driverFiles = 4096
-	// driverData is the extra memory in bytes that a GPU driver may allocate after it has started, for a context, its
-	// compiler and cuBLAS.
+	// driverData is the extra memory, in bytes, that a GPU driver may allocate after startup. It covers the CUDA
+	// context, the JIT compiler and cuBLAS.
 	driverData = 4 << 30
 )
 
@@ -50,8 +50,8 @@ func (osConfinement) limit(memory uint64, driver bool) (missing []string, err er
 		limits[unix.RLIMIT_NOFILE], besides = driverFiles, dataSize()+driverData
 	}
 	if memory > 0 {
-		// An rlimit works for any user, without a cgroup. RLIMIT_AS is unsuitable because Go, wazero and drivers
-		// reserve address space that they do not use.
+		// Limit memory with an rlimit, which needs neither privileges nor a cgroup. RLIMIT_AS would not work, because
+		// Go, wazero and GPU drivers reserve address space that they never use.
 		limits[unix.RLIMIT_DATA] = memory + besides
 	}
 	for which, n := range limits {

@@ -2,5 +2,5 @@
 
 package worker
 
-// osConfinement does nothing on this platform. Adverts list all sandbox layers as missing.
+// osConfinement does nothing on this platform. The node therefore advertises that all sandbox layers are missing.
 type osConfinement struct{ noConfinement }

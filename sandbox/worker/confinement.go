@@ -6,22 +6,24 @@ package worker
 type confinement interface {
 	// drop gives up privileges and inherited files.
 	drop() error
-	// limit sets resource limits and returns the missing layers. The memory limit is in bytes and excludes a GPU
-	// driver's memory.
+	// limit sets resource limits, and returns the names of the sandbox layers that it could not enable. The memory
+	// limit is in bytes and excludes a GPU driver's memory.
 	limit(memory uint64, driver bool) (missing []string, err error)
-	// apply blocks file access and system calls on every thread, except for what n allows, and returns the missing
-	// layers.
+	// apply blocks file access and system calls on every thread, except those that the given permissions allow. It
+	// returns the names of the sandbox layers that it could not enable.
 	apply(n permissions) (missing []string, err error)
 }
 
-// Names of the confinement layers. Adverts list the ones that are missing.
+// These are the names of the sandbox layers. A node advertises the layers that it could not enable.
 const (
 	noNewPrivs  = "no-new-privs"
 	noCoreDumps = "no-core-dumps"
 	memoryLimit = "memory-limit"
 	landlocked  = "landlock"
 	seccomp     = "seccomp"
-	narrow      = "narrow-seccomp" // missing if a GPU driver forces a syscall denylist instead of an allowlist
+	// This layer is the strict system call allowlist. A worker with a GPU driver uses a denylist instead, and reports
+	// the layer as missing.
+	narrow = "narrow-seccomp"
 )
 
 // permissions lists what a confined worker may still do.
@@ -31,8 +33,8 @@ type permissions struct {
 	driver bool   // a GPU driver needs to open files and make arbitrary system calls
 }
 
-// hasDriver reports whether a backend has a driver that opens files and makes its own system calls after the device
-// is open.
+// hasDriver reports whether a backend uses a GPU driver. Such a driver keeps opening files and making system calls
+// after the device has been opened.
 func hasDriver(backend string) bool { return backend == "cuda" }
 
 // noConfinement is used on platforms without sandboxing support and for in-process workers.

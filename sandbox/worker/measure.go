@@ -27,7 +27,8 @@ func (w *process) measure(ctx context.Context, f frame.Frame) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	watched := make(chan struct{})
-	go func() { // the agent sends nothing more, so stop measuring when it disconnects
+	// The agent sends no more frames, so the read returns only when the agent disconnects. Cancel the benchmark then.
+	go func() {
 		defer close(watched)
 		_, _ = w.conn.Receive()
 		stop()

@@ -24,9 +24,9 @@ func takeOver() (*stdio, error) {
 	return &stdio{in, out}, unix.Dup2(unix.Stderr, unix.Stdout)
 }
 
-// dupPollable duplicates f and, if f is a pipe, registers the duplicate with Go's network poller. A blocking read
-// would hold one of the GOMAXPROCS scheduler slots until the runtime retakes it, which can take 10 ms. During that
-// time, a goroutine that runs compute kernels could not use the slot and would miss several 1 ms command lists.
+// dupPollable duplicates f. If f is a pipe, it registers the duplicate with Go's network poller so that reads do not
+// block a thread. A blocked read would occupy one of the GOMAXPROCS scheduler slots for up to 10 ms. That would delay
+// the goroutines that run kernels, whose command lists take only about 1 ms.
 func dupPollable(f *os.File) (*os.File, error) {
 	fd, err := unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {

@@ -30,7 +30,7 @@ func Run(t *testing.T, mode string, inputs map[string]string, args ...string) Re
 	return Prepare(t, mode, inputs)(args...)
 }
 
-// Prepare is like Run, but for several consecutive runs in the same worker.
+// Prepare is like Run, but returns a function that runs the module. Repeated calls use the same worker.
 func Prepare(t *testing.T, mode string, inputs map[string]string) func(args ...string) Result {
 	t.Helper()
 	p, s, blobs := prepare(t, ".", mode, inputs)

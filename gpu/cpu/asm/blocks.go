@@ -41,8 +41,8 @@ func blocks() {
 	}))
 }
 
-// A blockDot emits the integer dot product of two blocks as eight partial sums. Its take function loads a block of A,
-// and its sum function multiplies that block by a block of B.
+// A blockDot emits the integer dot product of two blocks as eight partial sums. blockDot.take loads a block of A, and
+// blockDot.sum multiplies that block by a block of B.
 type blockDot struct {
 	take func(a Mem)
 	sum  func(b Mem, to reg.VecVirtual)

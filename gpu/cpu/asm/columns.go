@@ -114,8 +114,8 @@ func (c *columnDecoder) extract(from Op, by, mask int, v reg.VecVirtual) reg.Vec
 	return v
 }
 
-// shifted returns the word that contains the byte at offset, shifted and then masked. The to parameter is the bit
-// position at which that byte starts after the shift.
+// shifted loads the word that contains the byte at the given offset. It shifts the word so that this byte starts at
+// the bit position given by "to", and then applies the mask.
 func (c *columnDecoder) shifted(offset, to, mask int) reg.VecVirtual {
 	from := min(offset&^15, c.Bytes-16) // Never read past the end of the block.
 	return c.extract(c.word(from, 16, offset-from), (offset-from)%4*8-to, mask, c.vector())

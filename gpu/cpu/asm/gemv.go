@@ -110,9 +110,9 @@ const (
 	ahead = 5 * line
 )
 
-// A gemvScan holds the registers of a GEMV over four groups of eight rows, which advances one cache line per row at a
-// time. Each group has a cursor that consists of four offsets: its current and next offsets in B, its offset in x and
-// its offset in the sums buffer.
+// A gemvScan holds the registers of a GEMV kernel that processes four groups of eight rows. The kernel reads one
+// cache line of each row per iteration. Each group has a cursor of four offsets: the current offset in B, the next
+// offset in B, the offset in x and the offset in the sums buffer.
 type gemvScan struct {
 	strides
 	b, x, cursors, gone, left reg.Register // the gone and left registers count bytes

@@ -91,8 +91,8 @@ func (t tile) columns(w int) (b []reg.VecVirtual) {
 	return b
 }
 
-// eachProduct calls add once for every accumulator and each leading word of a group. The words parameter is the
-// number of leading words.
+// eachProduct loops over the first words of a group and calls the add callback for each pair of word and accumulator.
+// The "words" argument says how many words to process.
 func (t tile) eachProduct(words int, add func(sum int, a, b reg.VecVirtual)) {
 	for w := range words {
 		b := t.columns(w)

@@ -158,8 +158,8 @@ func along(op kernel.Op) operator {
 	}
 }
 
-// reduce returns an operator that reduces with f. The before and after parameters are unary functions to apply before
-// and after the reduction; zero means no function.
+// reduce returns an ONNX operator that applies a unary function, the reduction f, and another unary function, in that
+// order. Pass zero to skip either unary function.
 func reduce(before, f, after kernel.Function) operator {
 	return func(x *machine, n node, in []*tensor) ([]*tensor, error) {
 		t := in[0]

@@ -106,15 +106,15 @@ func (e *Engine) step() {
 	e.remove(func(seq *sequence) bool { return seq.ended })
 }
 
-// schedule returns the sequences that have pages for all their tokens. When pages run out, it preempts the newest
-// sequences, which are recomputed later.
+// schedule reserves KV cache pages and returns the sequences that can run in this step. When pages run out, it
+// preempts the newest sequences, which are recomputed later.
 func (e *Engine) schedule() []*sequence {
 	n := 0
 	for ; n < min(len(e.sequences), e.model.Room.Texts); n++ {
 		seq, spare := e.sequences[n], 0
 		if len(seq.pages) == 0 {
-			// A new sequence must leave a free page for each running sequence, or the new one would be preempted at
-			// once.
+			// Admit a new sequence only if one free page remains for each running sequence. Otherwise the new
+			// sequence would be preempted right away.
 			spare = n
 		}
 		for last := len(e.sequences) - 1; !e.cache.reserve(seq, spare); last-- {
@@ -126,8 +126,8 @@ func (e *Engine) schedule() []*sequence {
 	return e.sequences[:n]
 }
 
-// forward runs a forward pass with a budget of token rows divided evenly among the sequences. It samples a token for
-// each sequence whose last token was computed.
+// forward runs one forward pass, dividing the token budget evenly among the sequences. It then samples a new token
+// for each sequence that has no input tokens left to process.
 func (e *Engine) forward(sequences []*sequence, rows int, prefill bool) {
 	if len(sequences) == 0 {
 		return

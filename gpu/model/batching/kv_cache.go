@@ -10,7 +10,8 @@ import (
 	"idlemesh/gpu/model/llm"
 )
 
-// A prefixHash identifies a full prompt page by the request's owner and all tokens up to the end of the page.
+// A prefixHash is the prefix cache key of one full page of a prompt. It hashes the request's owner and all tokens up
+// to the end of that page.
 type prefixHash [sha256.Size]byte
 
 func hashPrefixes(owner string, tokens []int32) (all []prefixHash) {
@@ -87,8 +88,8 @@ func (c *pagedKVCache) reusePrefix(seq *sequence) {
 	}
 }
 
-// reserve allocates pages for all tokens of seq. The spare parameter is the number of pages that must stay free;
-// reserve fails if fewer would.
+// reserve allocates KV cache pages for all tokens of a sequence. It fails if that would leave fewer than the given
+// number of spare pages.
 func (c *pagedKVCache) reserve(seq *sequence, spare int) bool {
 	c.reusePrefix(seq)
 	more := llm.Pages(len(seq.tokens)) - len(seq.pages)

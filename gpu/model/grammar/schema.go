@@ -151,8 +151,9 @@ func (c *compiler) object(s schema, in scope) *rule {
 		(s.Properties == nil || s.AdditionalProperties != nil) {
 		return c.dictionary(c.compile(s.AdditionalProperties, in))
 	}
-	// Two rules are built from the last member backwards. The rule named first matches the remaining members when no
-	// member precedes them. The rule named later matches them after an earlier member, so it expects a comma.
+	// Build two rules, working backwards from the last member. Both match the remaining members of the object. The
+	// rule "first" applies if no member has been written yet. The rule "later" applies otherwise, and expects a
+	// leading comma.
 	first, later := seq(), c.space
 	for _, name := range slices.Backward(names) {
 		quoted, _ := json.Marshal(name) // Encoding a string cannot fail.

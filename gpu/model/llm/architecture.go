@@ -17,8 +17,8 @@ type architecture struct {
 	fusedGateUp bool // one tensor holds the gate and up projections
 	gemma       bool // scaled embeddings, GeGLU, and an RMSNorm after each sublayer
 
-	// One layer in every globalEvery layers attends to all tokens. The other layers use a sliding window, whose size
-	// in tokens is the window field.
+	// These fields configure sliding-window attention. Every Nth layer attends to all tokens, where N is globalEvery.
+	// The other layers attend only to a window of recent tokens, and the second field gives its length.
 	globalEvery, window int
 	windowRoPEBase      float64 // RoPE base of sliding-window layers; zero means Config.Base
 

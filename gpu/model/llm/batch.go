@@ -26,7 +26,7 @@ func Pages(tokens int) int { return (tokens + kernel.PageRows - 1) / kernel.Page
 // After a device error, all results are zero and Err holds the error.
 type Batch struct {
 	*Model
-	// Room holds the limits in effect.
+	// Room holds the batch's actual capacity limits.
 	Room BatchLimits
 	// Reference is the reference GPU by which work is metered.
 	Reference kernel.Reference
@@ -46,7 +46,7 @@ type Chunk struct {
 	Tokens   []int32
 	Position int     // position of the first token
 	Pages    []int32 // page table of the sequence, covering at least these tokens
-	Last     bool    // whether the chunk ends the sequence so far, and needs logits
+	Last     bool    // true if the chunk ends with the sequence's latest token, so logits are needed
 }
 
 // OpenBatch loads a GGUF model for batched inference.

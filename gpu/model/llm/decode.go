@@ -101,9 +101,9 @@ func (m *Model) decodeStep(token int32, params SamplingParams) (int32, error) {
 	return m.readSampled()
 }
 
-// saveDecodeCommands keeps the recorded commands for decodeStep. It splits them into lists by their cost at the last
-// position of the context, where attention costs the most, so that the lists stay within the device's limits at every
-// position.
+// saveDecodeCommands stores the recorded commands so that decodeStep can reuse them. It splits them into lists that
+// fit the device's cost limits. The split assumes the last position of the context, where attention costs the most,
+// so it is valid for every position.
 func (m *Model) saveDecodeCommands() {
 	cmds := slices.Clone(m.ops.Commands)
 	tensor.Reposition(cmds, m.maxTokens-1, tensor.Sampling{})

@@ -6,9 +6,9 @@ import (
 	"idlemesh/gpu/model/tokenizer"
 )
 
-// Generate continues the prompt until the model emits a stop token or the sequence, including the prompt, reaches the
-// length given by the steps parameter. It calls emit with the text of each token and the sequence length so far, and
-// returns the number of generated tokens.
+// Generate continues the prompt and returns the number of generated tokens. It stops at a stop token, or when the
+// prompt and the generated tokens together reach the given length. It calls the emit callback with the text of each
+// token and the sequence length so far.
 func Generate(
 	m *Model, t *tokenizer.Tokenizer, prompt string, steps int, params SamplingParams,
 	emit func(piece string, done int) error,

@@ -25,7 +25,8 @@ func Load(dev kernel.Device, r io.Reader, size int64, steps int) (*Model, error)
 	return m, m.upload(r, l)
 }
 
-// loadLlama2c is Load for a job input. It loads float32 weights directly from the input.
+// loadLlama2c is like Load, but reads the checkpoint from a job input. It copies float32 weights directly from the
+// input to the device.
 func loadLlama2c(dev InputDevice, path string, r *io.SectionReader, steps int) (*Model, error) {
 	m, l, header, err := newLlama2cModel(dev, r, r.Size(), steps)
 	if err != nil {

@@ -117,7 +117,7 @@ func Open(dev InputDevice, path string, open Opener, steps int) (*Model, error) 
 	return loadLlama2c(dev, path, r, steps)
 }
 
-// LoadInput is Open for a model in a single file, which r reads.
+// LoadInput is like Open, but loads a single-file model from the reader r.
 func LoadInput(dev InputDevice, path string, r *io.SectionReader, steps int) (*Model, error) {
 	return Open(dev, path, func(part string) (*io.SectionReader, error) {
 		if part != path {

@@ -17,8 +17,8 @@ import (
 // ErrFormat is wrapped by errors about invalid or unsupported adapters.
 var ErrFormat = errors.New("invalid or unsupported file")
 
-// An Adapter adds Alpha/Rank · B·A to some weights of a model. For a weight with the GGUF name NAME and the shape
-// out×in, it holds A as NAME.lora_a with the shape Rank×in, and B as NAME.lora_b with the shape out×Rank.
+// An Adapter adds Alpha/Rank · B·A to some weights of a model. Each adapted weight has two tensors, named after the
+// weight's GGUF name. For an out×in weight, NAME.lora_a holds A (Rank×in) and NAME.lora_b holds B (out×Rank).
 type Adapter struct {
 	Rank    int
 	Alpha   float64

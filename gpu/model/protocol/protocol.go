@@ -69,11 +69,11 @@ type Kind uint8
 
 // These are the kinds of events. Stopped and all later kinds end the sequence.
 const (
-	Read     Kind = iota // part of the prompt was prefilled
-	Wrote                // a token was generated; sets Token, Text and Odds
+	Read     Kind = iota // Read reports that part of the prompt was prefilled.
+	Wrote                // Wrote reports a generated token. The event's Token, Text and Odds fields are set.
 	Stopped              // the model ended the sequence
 	Cut                  // the sequence reached MaxTokens or the context length
-	Embedded             // sets Vector
+	Embedded             // Embedded reports that an embedding is complete. The event's Vector field holds the result.
 	Invalid              // the request is invalid; Text gives the reason
 	TooLong              // the prompt exceeds the context; Text gives the details
 )

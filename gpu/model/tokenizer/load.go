@@ -160,7 +160,8 @@ func (t *Tokenizer) indexSpecialTokens(f *gguf.File) {
 	}
 	name, _ := f.Values["general.name"].(string)
 	name = strings.ToLower(name)
-	// Phi-3's special tokens strip the whitespace after them, and only the model name in the file reveals this.
+	// Phi-3's special tokens strip the whitespace that follows them. The file has no flag for this, so detect Phi-3
+	// by the model name.
 	t.stripAfterSpecial = strings.Contains(name, "phi-3") || strings.Contains(name, "phi3")
 }
 

@@ -40,7 +40,8 @@ type Tokenizer struct {
 	byteDecoder  map[rune]byte    // inverse of the byte-level encoding
 	words        *regexp.Regexp   // pre-tokenizer; merges never cross its word boundaries
 	ignoreMerges bool             // whether a word in the vocabulary is used without applying merges
-	// splitsDigits keeps a run of whitespace as one word when a digit follows it, instead of when it ends in a newline.
+	// splitsDigits selects when the pre-tokenizer keeps a run of whitespace as one word. If it is true, the run must
+	// be followed by a digit. If it is false, the run must end in a newline.
 	splitsDigits   bool
 	addSpacePrefix bool // whether a space is prepended when encoding and removed when decoding
 }

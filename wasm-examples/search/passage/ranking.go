@@ -16,9 +16,8 @@ func (x *Index) weight(t term) float64 {
 	return idf * n * (saturation + 1) / (n + saturation)
 }
 
-// normalizeLengths sets the scale of each passage's vector by pivoted length normalization. Each vector is divided by
-// the mean of two values, its own norm and the average norm of all passages, which favours neither long nor short
-// passages.
+// normalizeLengths applies pivoted length normalization, so that scores favour neither long nor short passages. It
+// divides each passage's vector by the mean of the vector's own norm and the average norm of all passages.
 func (x *Index) normalizeLengths() {
 	x.scales = make([]float32, len(x.passages))
 	average := 0.0
@@ -83,9 +82,9 @@ const stopWords = "how what why when where which who whose whom does do did is a
 	"should would will may might must has have had an the in of on at to and or not for from by with as it its this that these " +
 	"those there then than if so but about into between me my we you your they them their"
 
-// rank rescores the candidates on their exact terms, free of hash collisions, and returns the best k among those that
-// match at least one term. The score is scaled by the share of the question's words that a passage contains, and test
-// files rank lower.
+// rank rescores the candidates using their exact terms, which removes the effect of hash collisions. It returns the
+// best k candidates that match at least one term. Each score is scaled by the fraction of the question's words that
+// the passage contains. Test files rank lower.
 func (x *Index) rank(q question, candidates []int32, k int) []Hit {
 	const testPenalty = 0.7
 	var hits []Hit

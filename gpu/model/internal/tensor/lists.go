@@ -24,7 +24,8 @@ func Split(cmds []kernel.Command) (lists [][]kernel.Command) {
 	return lists
 }
 
-// Reposition updates the recorded commands of a single token so that they compute the token at pos and sample with s.
+// Reposition lets the commands recorded for one token be reused for another. It updates their token position and
+// sampling parameters.
 func Reposition(cmds []kernel.Command, pos int, s Sampling) {
 	for i := range cmds {
 		switch c := &cmds[i]; c.Op {

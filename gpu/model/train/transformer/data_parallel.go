@@ -16,8 +16,8 @@ type DataParallelGroup struct {
 	total kernel.Operand // gradient accumulated over the rounds so far
 }
 
-// Learn is Network.Learn with the batch sharded over the group, one sequence for each rank in a round. Per-sequence
-// gradients are added in batch order, so the weights are bit-identical for any group size.
+// Learn is like Network.Learn, but shards the batch across the group. In each round, every rank processes one
+// sequence. Gradients are added in batch order, so the weights are bit-identical for any group size.
 func (t *DataParallelGroup) Learn(n *Network, batch []Sequence, r weights.AdamW) (float64, error) {
 	grads, size := n.params.Gradients()
 	count, err := n.load(batch)
