@@ -92,7 +92,7 @@ func TestVerifyFile(t *testing.T) {
 		"valid":           {[]string{good, "--mesh", mesh}, 0, "ok: entry 3 is in the ledger"},
 		"on stdin":        {[]string{"-", "--mesh", mesh}, 0, "ok"},
 		"as JSON":         {[]string{good, "--mesh", mesh, "-o", "json"}, 0, `"ok": true`},
-		"no mesh file":    {[]string{good}, 2, "no mesh file to take the keepers' keys from"},
+		"no mesh file":    {[]string{good}, 2, "a mesh file is required"},
 		"mesh is missing": {[]string{good, "--mesh", filepath.Join(dir, "x")}, 2, "no such file"},
 		"mesh is damaged": {[]string{good, "--mesh", good}, 7, "mesh file"},
 		"another mesh": {

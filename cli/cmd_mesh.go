@@ -27,7 +27,7 @@ func (t commands) meshCommand() *cli.Command {
 				},
 				&cli.StringSliceFlag{
 					Name:  "keeper",
-					Usage: "Add the keeper `KEY@HOST:PORT`; get KEY from 'meshctl key new --node' on that machine (repeatable)",
+					Usage: "Add the keeper `KEY@HOST:PORT`; get KEY by running 'meshctl key new --node' on the keeper (repeatable)",
 				},
 				&cli.UintFlag{
 					Name:  "quorum",
@@ -40,7 +40,7 @@ func (t commands) meshCommand() *cli.Command {
 				},
 				&cli.StringSliceFlag{
 					Name:  "witness",
-					Usage: "Add the witness `KEY`; get it from 'meshctl key new --node' on that machine (repeatable)",
+					Usage: "Add a witness by its public `KEY`; get KEY by running 'meshctl key new --node' on the witness (repeatable)",
 				},
 				&cli.BoolFlag{Name: "simulated", Usage: "Let simulated devices earn credits (for demos)"},
 			},

@@ -29,7 +29,7 @@ func TestDescribeDialError(t *testing.T) {
 	}{
 		"protocol": {
 			t.Context(), &quic.TransportError{ErrorCode: alertNoProtocol, Remote: true},
-			"does not speak idlemesh/1", false,
+			"does not support protocol idlemesh/1", false,
 		},
 		"version": {
 			t.Context(), &quic.VersionNegotiationError{Theirs: []quic.Version{7}}, "other QUIC versions", false,

@@ -91,7 +91,7 @@ func TestOpenErrors(t *testing.T) {
 		proto string
 		want  string
 	}{
-		"other protocol": {gateway.ID(), gateway.Addr(), "idlemesh/9", "does not speak idlemesh/9"},
+		"other protocol": {gateway.ID(), gateway.Addr(), "idlemesh/9", "does not support protocol idlemesh/9"},
 		"other node": {
 			record.NodeID{1}, gateway.Addr(), mesh.Control,
 			"a different node responded at that address: " + gateway.ID().Short(),

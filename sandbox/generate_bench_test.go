@@ -20,8 +20,8 @@ import (
 // BenchmarkGenerate measures end-to-end token generation by a Go guest in a worker process. It excludes startup and
 // upload by subtracting the time of a one-token run. The 15M models have random weights.
 //
-// Each token reads all weights once, and two metrics compare that read rate with a baseline. For "of-memory", the
-// baseline is the memory bandwidth of two threads, measured right after generating. For "of-again", the baseline is
+// Each token reads all weights once, and two metrics compare that read rate with a baseline. For "of-dram-bandwidth", the
+// baseline is the memory bandwidth of two threads, measured right after generating. For "of-cached-bandwidth", the baseline is
 // the rate of rereading a model-sized buffer, which benefits from CPU caches.
 func BenchmarkGenerate(b *testing.B) {
 	wasm := buildGenerate(b)
@@ -96,27 +96,27 @@ func (g generator) run(b *testing.B, texts, steps int) (wrote float64, took time
 	return wrote, took
 }
 
-// generate reports the highest token rate of any iteration, and the medians of the "of-memory" and "of-again"
-// metrics.
+// The generate helper reports the highest token rate of any iteration. It also reports the median rate at which
+// weights were read, as a fraction of the two baselines that BenchmarkGenerate describes.
 func generate(b *testing.B, wasm, model, vocabulary []byte, steps int) {
 	const texts = 10 // enough texts to hide the variance of startup time
 	g := newGenerator(b, wasm, model, vocabulary)
-	memory, again := ones(beyondCaches), ones(len(model))
+	memory, cached := ones(beyondCaches), ones(len(model))
 	fastest := 0.0
-	var ofMemory, ofAgain []float64
+	var ofMemory, ofCached []float64
 	for b.Loop() {
 		_, start := g.run(b, 1, 1)
 		wrote, took := g.run(b, texts, steps)
 		rate := (wrote - 1) / (took - start).Seconds()
 		fastest = max(fastest, rate)
 		ofMemory = append(ofMemory, rate*float64(len(model))/readRate(memory))
-		ofAgain = append(ofAgain, rate*float64(len(model))/readRate(again))
+		ofCached = append(ofCached, rate*float64(len(model))/readRate(cached))
 	}
 	slices.Sort(ofMemory)
-	slices.Sort(ofAgain)
+	slices.Sort(ofCached)
 	b.ReportMetric(fastest, "tokens/s")
-	b.ReportMetric(ofMemory[len(ofMemory)/2], "of-memory")
-	b.ReportMetric(ofAgain[len(ofAgain)/2], "of-again")
+	b.ReportMetric(ofMemory[len(ofMemory)/2], "of-dram-bandwidth")
+	b.ReportMetric(ofCached[len(ofCached)/2], "of-cached-bandwidth")
 	b.ReportMetric(0, "ns/op")
 }
 

@@ -31,8 +31,8 @@ func entryKinds() (names []string) {
 	return names
 }
 
-// searchValue returns the form's value for a ledger query flag, given either as a field of that name or as
-// ?by=FLAG&q=VALUE.
+// searchValue returns the value that the search form gives for a flag of `ledger query`. The form can use either
+// ?FLAG=VALUE or ?by=FLAG&q=VALUE.
 func searchValue(r *http.Request, flag string) string {
 	if r.FormValue("by") == flag {
 		flag = "q"

@@ -118,7 +118,8 @@ func (d *Dashboard) page(name string, parts ...part) http.HandlerFunc {
 	}
 }
 
-// follow streams each part whenever its HTML changes, preceded by a line with its name.
+// The follow method streams page sections to the browser. When a section's HTML changes, it sends the section's name
+// and then the new HTML.
 func (d *Dashboard) follow(w http.ResponseWriter, r *http.Request, parts []part) {
 	type made struct {
 		html template.HTML
@@ -144,7 +145,8 @@ func (d *Dashboard) follow(w http.ResponseWriter, r *http.Request, parts []part)
 	}
 }
 
-// ledgerSize returns the number of ledger entries, as a cheap change signal. It returns zero if no keeper responds.
+// ledgerSize returns the number of ledger entries, which is a cheap way to detect changes. It returns zero if no
+// keeper responds.
 func (d *Dashboard) ledgerSize(ctx context.Context) uint64 {
 	ctx, cancel := context.WithTimeout(ctx, tick)
 	defer cancel()
@@ -195,8 +197,8 @@ func redirect(w http.ResponseWriter, r *http.Request, to string, err error) erro
 	return err
 }
 
-// download marks the response as an attachment. If a browser displays it anyway, it runs no scripts and has no access
-// to our origin.
+// The download helper marks the response as an attachment. If a browser displays the file anyway, the headers prevent
+// the file from running scripts or accessing the dashboard's origin.
 func download(w http.ResponseWriter, name, mediaType string) {
 	w.Header().Set("Content-Type", mediaType)
 	w.Header().Set("Content-Disposition", mime.FormatMediaType("attachment", map[string]string{"filename": name}))

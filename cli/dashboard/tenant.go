@@ -50,7 +50,7 @@ func jobs(r *http.Request, cl *client.Client) (any, error) {
 		j := jobView{JobInfo: info}
 		// The job is waiting, or may have failed without ever running.
 		if j.Waiting > 0 || j.Err != nil && j.Spent == 0 {
-			// The job's own page reports an error from this call.
+			// An error is ignored here, because the job's detail page reports it.
 			if why, err := explain.OfJob(r.Context(), cl, j.Job); err == nil {
 				why.Events, j.Wait = newest(why.Events, 1), &why
 			}

@@ -16,7 +16,7 @@ import (
 // ApprovalFlags returns the flags of commands whose entry needs approval by a quorum of keepers.
 func ApprovalFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.BoolFlag{Name: "approve", Usage: "Approve as the keeper whose node key is in this home"},
+		&cli.BoolFlag{Name: "approve", Usage: "Add this node's approval to the entry; the node must be a keeper"},
 		&cli.StringSliceFlag{Name: "approval", Usage: "Add another keeper's approval from `FILE` (repeatable)"},
 		&cli.StringFlag{
 			Name:  "approval-out",

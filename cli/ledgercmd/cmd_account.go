@@ -88,7 +88,7 @@ func (t Commands) deposit(c *cli.Context, args []string) error {
 }
 
 var (
-	earnedFlag = &cli.BoolFlag{Name: "earned", Usage: "Use earned credits instead of the free balance"}
+	earnedFlag = &cli.BoolFlag{Name: "earned", Usage: "Use earned credits instead of the available balance"}
 	nodeFlag   = &cli.BoolFlag{Name: "node", Usage: "Use the node's account, which holds its earnings"}
 	onceFlag   = &cli.StringFlag{Name: "once", Usage: "Idempotency `KEY`: repeating the command has no further effect"}
 )
@@ -97,7 +97,7 @@ var (
 func (t Commands) moneyCommands() []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "transfer", Usage: "Transfer credits to another account, or move earnings to your free balance",
+			Name: "transfer", Usage: "Transfer credits to another account, or move earnings to your available balance",
 			ArgsUsage: "ACCOUNT CREDITS",
 			Flags:     []cli.Flag{earnedFlag, nodeFlag, onceFlag},
 			Description: "meshctl account transfer $(meshctl key show -o name) 2.5 --earned --node\n" +

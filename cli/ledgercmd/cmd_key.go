@@ -83,7 +83,8 @@ func (t Commands) keyChanges() []*cli.Command {
 	recovery := &cli.StringFlag{Name: "recovery", Usage: "Sign with the recovery key in `FILE`"}
 	return []*cli.Command{
 		{
-			Name: "register", Usage: "Create an account with a replaceable key and move your balance to it",
+			Name:  "register",
+			Usage: "Create an account whose key can be rotated, and move your balance to that account",
 			Flags: []cli.Flag{
 				&cli.StringFlag{
 					Name:  "recovery",

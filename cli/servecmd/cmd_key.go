@@ -21,24 +21,25 @@ import (
 // WithAPIKeys adds the api subcommand to `meshctl key`.
 func (t Commands) WithAPIKeys(key *cli.Command) *cli.Command {
 	key.Subcommands = append(key.Subcommands,
-		&cli.Command{Name: "api", Usage: "Manage API keys for your HTTP server", Subcommands: []*cli.Command{
-			{Name: "new", Usage: "Create an API key and print it once", ArgsUsage: "NAME",
-				Description: "meshctl key api new ada --expires 30d --cap 5 --model llama\n" +
-					"key=$(meshctl key api new ci -o name)",
-				Flags: []cli.Flag{
-					&cli.StringFlag{
-						Name:  "expires",
-						Usage: "Expire the key after `TIME`, such as 30d (default: never)",
-					},
-					&cli.StringFlag{Name: "cap", Usage: "Limit total spending to `CREDITS` (default: no limit)"},
-					&cli.StringSliceFlag{Name: "model", Usage: "Restrict the key to the model `NAME` (repeatable)"},
-				}, Action: withKeys(1, t.newKey)},
-			{Name: "ls", Usage: "List API keys and their spending",
-				Description: "meshctl key api ls\nmeshctl key api ls -o json", Action: withKeys(0, t.listKeys)},
-			{Name: "rm", Usage: "Revoke an API key; a running server also stops accepting it", ArgsUsage: "NAME",
-				Description: "meshctl key api rm ada\nmeshctl key api rm ada -o json",
-				Action:      withKeys(1, t.removeKey)},
-		}})
+		&cli.Command{Name: "api", Usage: "Manage API keys for 'meshctl serve' and the dashboard",
+			Subcommands: []*cli.Command{
+				{Name: "new", Usage: "Create an API key and print it once", ArgsUsage: "NAME",
+					Description: "meshctl key api new ada --expires 30d --cap 5 --model llama\n" +
+						"key=$(meshctl key api new ci -o name)",
+					Flags: []cli.Flag{
+						&cli.StringFlag{
+							Name:  "expires",
+							Usage: "Expire the key after `TIME`, such as 30d (default: never)",
+						},
+						&cli.StringFlag{Name: "cap", Usage: "Limit total spending to `CREDITS` (default: no limit)"},
+						&cli.StringSliceFlag{Name: "model", Usage: "Restrict the key to the model `NAME` (repeatable)"},
+					}, Action: withKeys(1, t.newKey)},
+				{Name: "ls", Usage: "List API keys and their spending",
+					Description: "meshctl key api ls\nmeshctl key api ls -o json", Action: withKeys(0, t.listKeys)},
+				{Name: "rm", Usage: "Revoke an API key; a running server also stops accepting it", ArgsUsage: "NAME",
+					Description: "meshctl key api rm ada\nmeshctl key api rm ada -o json",
+					Action:      withKeys(1, t.removeKey)},
+			}})
 	return key
 }
 

@@ -134,7 +134,11 @@ func CheckReceipt(b []byte, mesh record.Signed[record.Mesh]) (Proven, error) {
 
 // receiptHead computes the root from the receipt's inclusion proof and verifies that a keeper of the mesh signed it.
 func receiptHead(r receipt, h receiptHeader, proof inclusion, mesh record.Signed[record.Mesh]) (Head, error) {
-	if h.Alg != coseEd25519 || h.Structure != rfc9162 || h.Claims.Issuer != Origin(mesh.Ref()) {
+	if h.Alg != coseEd25519 || h.Structure != rfc9162 {
+		return Head{}, fmt.Errorf("%w: the receipt has algorithm %d and tree type %d, want Ed25519 and RFC 9162",
+			ErrHead, h.Alg, h.Structure)
+	}
+	if h.Claims.Issuer != Origin(mesh.Ref()) {
 		return Head{}, fmt.Errorf("%w: receipt issuer is %q, want %q", ErrHead, h.Claims.Issuer, Origin(mesh.Ref()))
 	}
 	if mesh.Value.Quorum > 1 {

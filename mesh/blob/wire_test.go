@@ -25,7 +25,7 @@ func TestReadRequest(t *testing.T) {
 		"get":                  {get(offer{Size: -1}), ""},
 		"put":                  {put(offer{}, offer{Size: 1 << 50}), ""},
 		"another version":      {request{2, opGet, []offer{{}}}, "version 2"},
-		"unknown":              {request{version, 99, []offer{{}}}, "unknown request 99"},
+		"unknown":              {request{version, 99, []offer{{}}}, "unknown request type 99"},
 		"nothing":              {get(), "0 blobs"},
 		"get of two":           {get(offer{}, offer{}), "2 blobs"},
 		"put of too many":      {put(make([]offer, maxOffer+1)...), "the limit is 4096"},

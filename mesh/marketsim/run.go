@@ -158,7 +158,7 @@ func (w *simulation) start(t *task, n *node, rate record.Amount) {
 	}
 }
 
-// advance ends n's task and window if their time has come.
+// The advance method finishes the node's task and closes its availability window, if they are due.
 func (w *simulation) advance(n *node) {
 	closed := w.up(n) && n.windows[0].Until <= w.now
 	if closed {

@@ -90,7 +90,8 @@ func (t Trace) Draw(seed uint64, nodes int, load float64) (Scenario, error) {
 // maxArrivalSpan limits the period over which jobs arrive.
 const maxArrivalSpan = 180 * day
 
-// repeat tiles the availability pattern over the whole simulation, starting at offset into the pattern.
+// The repeat method repeats the availability pattern until the simulation ends. It starts at the given offset into
+// the pattern.
 func (a Availability) repeat(offset record.Millis) (all []record.Window) {
 	for base := Epoch - offset; base < Epoch+maxArrivalSpan+drainTime; base += a.Length {
 		for _, w := range a.Windows {
@@ -112,8 +113,8 @@ func extend(all []record.Window, w record.Window) []record.Window {
 	return append(all, w)
 }
 
-// The offered method returns the work that machine m can do before the given time, in milliseconds on the reference
-// GPU.
+// The offered method returns how much work the machine can do before the given time. Work is measured in milliseconds
+// on the reference GPU.
 func (m machine) offered(until record.Millis) (work float64) {
 	for _, w := range m.windows {
 		work += float64(max(min(w.Until, until)-w.From, 0))

@@ -120,7 +120,8 @@ func (p *Provider) resumeLocked(c wire.Caller, q wire.StartRequest, n journalEnt
 	case !isParty(c.ID, n.Job, n.Lease):
 		return nil, wire.Refuse(wire.Denied, "start: the lease belongs to another gateway")
 	case p.runCtx == nil:
-		return nil, wire.Refuse(wire.Unavailable, "start: the node is starting")
+		return nil, wire.Refuse(wire.Unavailable,
+			"the node is still starting up and cannot resume the run yet; try again")
 	case p.runCtx.Err() != nil || p.closed:
 		return nil, lost(errShuttingDown)
 	case n.Receipt == nil && !n.Left:

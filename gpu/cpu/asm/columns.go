@@ -114,8 +114,8 @@ func (c *columnDecoder) extract(from Op, by, mask int, v reg.VecVirtual) reg.Vec
 	return v
 }
 
-// shifted loads the word that contains the byte at the given offset. It shifts the word so that this byte starts at
-// the bit position given by "to", and then applies the mask.
+// The shifted method loads the word that contains a given byte of the block. It moves that byte to the bit position
+// given by "to", and then applies the mask.
 func (c *columnDecoder) shifted(offset, to, mask int) reg.VecVirtual {
 	from := min(offset&^15, c.Bytes-16) // Never read past the end of the block.
 	return c.extract(c.word(from, 16, offset-from), (offset-from)%4*8-to, mask, c.vector())
@@ -144,7 +144,8 @@ func (c *columnDecoder) half(offset int) Mem {
 	return c.halves[offset]
 }
 
-// times returns (v - less) * s, where s is the float16 at offset.
+// The times method subtracts the "less" argument from v, and multiplies the result by the float16 at the given
+// offset.
 func (c *columnDecoder) times(v reg.VecVirtual, less, offset int) reg.VecVirtual {
 	if less != 0 {
 		VPSUBD(c.constant(all(less)), v, v)

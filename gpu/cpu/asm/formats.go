@@ -48,8 +48,8 @@ func (r *decoder) zero() reg.VecVirtual {
 
 func (r *decoder) at(offset int) Mem { return Mem{Base: r.b, Disp: offset} }
 
-// signed reports whether the weights use all 8 bits. If such weights were treated as unsigned, they would overflow
-// AVX2's 16-bit sums.
+// The signed method reports whether the weights use all 8 bits. Such weights must stay signed, because as unsigned
+// values they would overflow AVX2's 16-bit sums.
 func (r *decoder) signed() bool { return r.Zero == 128 }
 
 // table returns a constant of 16 words in memory. Equal tables are emitted only once.

@@ -32,9 +32,9 @@ func (s strides) row(base reg.Register, i, n int) Mem {
 	return m
 }
 
-// A transposer loads four consecutive elements from each of eight rows and transposes them into four registers. It
-// reuses the same registers each time, because avo treats a register that is filled half by half as live from the
-// start of the function.
+// A transposer loads four consecutive elements from each of eight rows and transposes them into four registers. Every
+// call reuses those registers. With fresh ones avo would run out, because it considers a register that is written in
+// two halves to be live for the whole function.
 type transposer struct {
 	strides
 	in, out [4]reg.VecVirtual
@@ -106,7 +106,8 @@ func pack() {
 const (
 	// line is the size of a cache line in bytes.
 	line = 64
-	// ahead is the prefetch distance in bytes. Hardware prefetchers can follow one row, but not 32 at once.
+	// The ahead constant is the prefetch distance in bytes. Hardware prefetchers can follow one row, but not 32 at
+	// once.
 	ahead = 5 * line
 )
 

@@ -72,7 +72,8 @@ func finish() {
 	RET()
 }
 
-// loop emits a loop over k iterations: unrolled by the given factor while enough remain, then one at a time.
+// The loop helper emits a loop of k iterations. It is unrolled by the given factor, and a second loop handles the
+// remainder.
 func loop(k reg.Register, by int, body func(steps int)) {
 	Label("many")
 	CMPQ(k, Imm(uint64(by)))

@@ -140,7 +140,7 @@ func largest() {
 		VORPS(m, none, none)
 		VMAXPS(x, most, most)
 	}, v)
-	// An all-ones comparison mask is itself a NaN, so ORing it in propagates NaN.
+	// A comparison mask of all ones is also a NaN, so a bitwise OR with the mask propagates NaNs to the maximum.
 	VORPS(none, most, most)
 	VMOVUPS(most, at(Load(Param("most"), GP64()), 0))
 	finish()

@@ -50,8 +50,8 @@ type group struct {
 	a, sums        reg.Register
 }
 
-// block emits code that decodes a block group by group. All groups jump to one shared row loop and return by group
-// number, because a copy of the loop per group would overflow the micro-op cache.
+// The block method emits code that decodes a block one group at a time. Every group jumps to the same row loop, which
+// jumps back according to the group number. A separate loop for each group would overflow the micro-op cache.
 func (c *columnDecoder) block(a, ahead reg.Register) {
 	g := group{decoder: c.decoder, scale: c.vector(), minimum: c.vector(), a: a}
 	for range c.Group / 4 {

@@ -51,8 +51,8 @@ func newLlama2cModel(dev kernel.Device, r io.Reader, size int64, steps int) (*Mo
 	}
 	l := c.layout()
 	if size < header || uint64(size-header) < l.fileSize {
-		return nil, l, 0, fmt.Errorf("model: %w: the header declares %d bytes of weights, but the file has %d bytes",
-			ErrFormat, l.fileSize, size)
+		return nil, l, 0, fmt.Errorf("model: %w: the header declares %d bytes of weights, but only %d bytes follow it",
+			ErrFormat, l.fileSize, max(size-header, 0))
 	}
 	m, err := newModel(dev, c, variant{}, steps, 0)
 	return m, l, header, err

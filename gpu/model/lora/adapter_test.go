@@ -38,7 +38,7 @@ func TestRejectsInvalidFiles(t *testing.T) {
 	_, good := written(t)
 	for name, tc := range map[string]struct{ old, new, want string }{
 		"nothing":          {string(good), "", "has 0 bytes"},
-		"a long header":    {string(good[:8]), "\xff\xff\xff\xff\xff\xff\xff\xff", "a header of 1844"},
+		"a long header":    {string(good[:8]), "\xff\xff\xff\xff\xff\xff\xff\xff", "invalid header of 1844"},
 		"no JSON":          {"{", "[", "header: "},
 		"no rank":          {`"rank":"1"`, `"bank":"1"`, "rank and alpha"},
 		"a rank of 0":      {`"rank":"1"`, `"rank":"0"`, "rank and alpha"},
