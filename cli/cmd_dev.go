@@ -38,7 +38,7 @@ func (t commands) devCommand() *cli.Command {
 		Flags: []cli.Flag{
 			&cli.StringFlag{
 				Name:  "dir",
-				Usage: "Keep the mesh's state in `DIR`, reusing any that is there (default: a new temporary directory)",
+				Usage: "Store the mesh's state in `DIR`; existing state is reused (default: a new temporary directory)",
 			},
 		},
 		Description: "meshctl dev\nmeshctl dev --dir ./dev",

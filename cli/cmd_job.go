@@ -38,7 +38,7 @@ func (t commands) jobCommand() *cli.Command {
 		},
 		t.singleJobCommand("get", "Show a job and its tasks",
 			"meshctl job get j-5wq2k7rn\nmeshctl job get j-5wq -o yaml", t.jobGet),
-		t.singleJobCommand("explain", "Explain which nodes won or lost a job's auction, and where the time went",
+		t.singleJobCommand("explain", "Explain which nodes won or lost a job's auction, and how long each phase took",
 			"meshctl job explain j-5wq2k7rn", t.market().ExplainJob),
 		t.singleJobCommand("wait", "Wait for a job to end and print its output",
 			"meshctl job wait j-5wq2k7rn\nmeshctl job wait j-5wq2k7rn --output-dir out", t.jobWait, outputDir),
@@ -47,7 +47,7 @@ func (t commands) jobCommand() *cli.Command {
 			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "Stream output until the job ends"}),
 		t.singleJobCommand("result", "List or download a job's outputs",
 			"meshctl job result j-5wq2k7rn\nmeshctl job result j-5wq2k7rn --output-dir out", t.jobResult, outputDir),
-		t.singleJobCommand("replay", "Replay a job's tasks from their transcripts and verify receipts and outputs",
+		t.singleJobCommand("replay", "Re-run a job from its recorded transcripts to verify its receipts and outputs",
 			"meshctl submit m.wasm --transcript --detach -o name\nmeshctl job replay j-5wq2k7rn\nmeshctl job replay "+
 				"j-5wq2k7rn --task 3 -o json", t.jobReplay,
 			&cli.Uint64Flag{Name: "task", Usage: "Replay only task `N`"},
@@ -56,7 +56,10 @@ func (t commands) jobCommand() *cli.Command {
 				Usage: "Also download the inputs, recompute the device results and compare them bit for bit",
 			},
 			&cli.StringFlag{Name: "module", Usage: "Read the module from `FILE`, if the gateway no longer has it"},
-			&cli.StringSliceFlag{Name: "secret", Usage: "Supply the job's secret `NAME=PATH` again (repeatable)"}),
+			&cli.StringSliceFlag{
+				Name:  "secret",
+				Usage: "Supply a secret that the job used, as `NAME=PATH` (repeatable)",
+			}),
 		t.singleJobCommand("cancel", "Cancel a job; work already done is still charged",
 			"meshctl job cancel j-5wq2k7rn", t.jobCancel),
 	}}

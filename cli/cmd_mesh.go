@@ -36,7 +36,7 @@ func (t commands) meshCommand() *cli.Command {
 				&cli.UintFlag{
 					Name:  "gateways",
 					Value: 1,
-					Usage: "Make the first `N` keepers gateways, starting with this node",
+					Usage: "Also run a gateway on the first `N` keepers; this node is the first",
 				},
 				&cli.StringSliceFlag{
 					Name:  "witness",

@@ -63,7 +63,8 @@ func (t commands) keeperCommands() []*cli.Command {
 			Action:      term.NoOperands(t.keeperList),
 		},
 		{
-			Name: "add", Usage: "Add a keeper from the mesh file to the Raft group (run on a keeper)",
+			Name:        "add",
+			Usage:       "Add a keeper to the Raft group; it must be listed in the mesh file (run this on a keeper)",
 			ArgsUsage:   "NODE",
 			Description: "meshctl mesh keeper add NODE",
 			Action: func(c *cli.Context) error {
@@ -73,7 +74,7 @@ func (t commands) keeperCommands() []*cli.Command {
 			},
 		},
 		{
-			Name: "remove", Usage: "Remove a keeper from the Raft group (run on a keeper)", ArgsUsage: "NODE",
+			Name: "remove", Usage: "Remove a keeper from the Raft group (run this on a keeper)", ArgsUsage: "NODE",
 			Description: "meshctl mesh keeper remove NODE",
 			Action: func(c *cli.Context) error {
 				return t.changeKeepers(c, 1, func(ids []record.NodeID) []memberChange {

@@ -35,17 +35,23 @@ func (t commands) nodeCommand() *cli.Command {
 					Name:  "auditor",
 					Usage: "Replay tasks to detect overbilling; a gateway replays a random sample, a keeper replays disputed tasks",
 				},
-				&cli.BoolFlag{Name: "gateway", Usage: "Admit and schedule jobs; the mesh file must list this node"},
-				&cli.BoolFlag{Name: "provider", Usage: "Run jobs (the default role)"},
-				&cli.BoolFlag{Name: "keeper", Usage: "Replicate the ledger; the mesh file must list this node"},
+				&cli.BoolFlag{
+					Name:  "gateway",
+					Usage: "Accept and schedule jobs; the mesh file must list this node as a gateway",
+				},
+				&cli.BoolFlag{Name: "provider", Usage: "Run tenants' jobs on this machine (the default role)"},
+				&cli.BoolFlag{
+					Name:  "keeper",
+					Usage: "Replicate the ledger; the mesh file must list this node as a keeper",
+				},
 				&cli.BoolFlag{
 					Name:  "witness",
-					Usage: "Monitor the keepers and cosign their tree heads; the mesh file must list this node",
+					Usage: "Monitor the keepers and cosign their tree heads; the mesh file must list this node as a witness",
 				},
 				&cli.StringFlag{Name: "join", Usage: "Join the mesh at `ADDR#MESHID` before starting"},
 				&cli.StringFlag{
 					Name:  "listen",
-					Usage: "Listen on `HOST:PORT` for UDP and, as a gateway or keeper, also for TCP",
+					Usage: "Listen for UDP on `HOST:PORT`; a gateway or keeper also listens there for TCP",
 				},
 				&cli.StringSliceFlag{
 					Name:  "listen-tcp",
@@ -62,7 +68,7 @@ func (t commands) nodeCommand() *cli.Command {
 					Usage: "Simulate the owner using the device on the schedule `BUSY/PERIOD`; " +
 						"for example, 20s/2m is 20 seconds every 2 minutes",
 				},
-				&cli.StringFlag{Name: "floor", Usage: "Minimum price in `CREDITS` per hour of this device"},
+				&cli.StringFlag{Name: "floor", Usage: "Minimum price for this device, in `CREDITS` per hour"},
 				&cli.StringFlag{Name: "region", Usage: "`REGION` to advertise, such as eu-de"},
 				&cli.StringFlag{
 					Name:  "quota",
@@ -315,9 +321,12 @@ func (t commands) ownerCommands() []*cli.Command {
 		name, usage string
 		wish        policy.OwnerCommand
 	}{
-		{"pause", "Reclaim the device now; running tasks are rescheduled elsewhere and not paid", policy.Pause},
+		{
+			"pause", "Reclaim the device now; running tasks move to other nodes, and you earn nothing for their unsaved work",
+			policy.Pause,
+		},
 		{"drain", "Let running tasks finish and accept no new ones", policy.Drain},
-		{"resume", "Accept tasks again, as the policy allows", policy.Sell},
+		{"resume", "Accept tasks again after a pause or drain", policy.Sell},
 	} {
 		all = append(all, &cli.Command{Name: w.name, Usage: w.usage,
 			Description: fmt.Sprintf("meshctl node %s\nmeshctl node %[1]s -o json", w.name),

@@ -37,10 +37,11 @@ func (t commands) withService(node *cli.Command) *cli.Command {
 	run.Flags, run.Action = append(run.Flags, drain(0)), t.supervise
 	scope := []cli.Flag{
 		&cli.BoolFlag{
-			Name:  "system",
-			Usage: "Use a system service that runs as the home's owner (the default for root and on Windows)",
+			Name: "system",
+			Usage: "Use a system-wide service that runs as the user who owns the --home directory (the default for " +
+				"root and on Windows)",
 		},
-		&cli.BoolFlag{Name: "user", Usage: "Use a per-user service (the default for other users)"},
+		&cli.BoolFlag{Name: "user", Usage: "Use a per-user service (the default for non-root users)"},
 	}
 	node.Subcommands = append(node.Subcommands, &cli.Command{
 		Name: "install", Usage: "Install the node as a service that starts now and at every boot",

@@ -26,7 +26,7 @@ func (t commands) setupCommand() *cli.Command {
 		Name: "setup", Usage: "Set up this machine as a provider, interactively",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "join", Usage: "Join the mesh at `ADDR#MESHID`"},
-			&cli.StringFlag{Name: "floor", Usage: "Minimum price in `CREDITS` per hour of this device"},
+			&cli.StringFlag{Name: "floor", Usage: "Minimum price for this device, in `CREDITS` per hour"},
 			&cli.StringFlag{
 				Name:  "hours",
 				Usage: "`HOURS` when the device is for sale: always, or a schedule such as \"mon-fri 18:00-08:00; sat,sun\"",
@@ -35,8 +35,11 @@ func (t commands) setupCommand() *cli.Command {
 				Name:  "zone",
 				Usage: "Time `ZONE` of --hours, such as Europe/Berlin (default: this machine's)",
 			},
-			&cli.BoolFlag{Name: "service", Usage: "Install and start the service; --service=false skips it"},
-			&cli.BoolFlag{Name: "no-input", Usage: "Do not prompt; settings without a flag stay unchanged"},
+			&cli.BoolFlag{
+				Name:  "service",
+				Usage: "Install and start the node as a system service; use --service=false to skip this",
+			},
+			&cli.BoolFlag{Name: "no-input", Usage: "Do not prompt; change only the settings given as flags"},
 		},
 		Description: "meshctl setup\n" +
 			"meshctl setup --join 192.0.2.7:7117#MESHID --floor 0.12 --hours \"mon-fri 18:00-08:00; sat,sun\" --service",

@@ -21,7 +21,7 @@ func (t commands) submitCommand() *cli.Command {
 	flags := []cli.Flag{
 		&cli.StringFlag{
 			Name:  "job",
-			Usage: "Read options from the YAML `FILE` (- for stdin), keyed by flag name; flags take precedence",
+			Usage: "Read options from the YAML `FILE` (- for stdin); its keys are flag names, and command-line flags override them",
 		},
 		&cli.StringFlag{Name: "output-dir", Usage: "Save outputs, stdout, proof.tlog and job.yaml to `DIR`"},
 		&cli.BoolFlag{Name: "wait", Usage: "Wait for the job to end and print its output (the default)"},

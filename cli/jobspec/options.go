@@ -59,11 +59,13 @@ type Options struct {
 // except for the retry and preemption limits.
 var Known = [...]option{
 	{
-		Name: "input", Usage: "Mount the file or directory `NAME=PATH` at /in/NAME (repeatable)", set: setInput,
-		Many: true, keyed: true,
+		Name:  "input",
+		Usage: "Add the input `NAME=PATH`: the module sees the file or directory PATH as /in/NAME (repeatable)",
+		set:   setInput,
+		Many:  true, keyed: true,
 	},
 	{
-		Name: "arg", Usage: "Pass `ARG` to the module, before the arguments after -- (repeatable)",
+		Name: "arg", Usage: "Pass `ARG` to the module; any arguments that follow '--' are appended (repeatable)",
 		set: setArg, Many: true,
 	},
 	{
@@ -71,9 +73,10 @@ var Known = [...]option{
 		Many: true, keyed: true,
 	},
 	{
-		Name:  "secret",
-		Usage: "Mount the file `NAME=PATH` at /run/secrets/NAME, encrypted for the node that runs the job (repeatable)",
-		set:   setSecret, Many: true, keyed: true,
+		Name: "secret",
+		Usage: "Add the secret `NAME=PATH`: the module sees the file PATH as /run/secrets/NAME, " +
+			"and only the job's node can decrypt it (repeatable)",
+		set: setSecret, Many: true, keyed: true,
 	},
 	{
 		Name: "node", Usage: "Run only on `NODE` (see 'meshctl node status')",
@@ -83,9 +86,13 @@ var Known = [...]option{
 		Name: "label", Usage: "Attach the label `KEY=VALUE` to the job (repeatable)", set: setLabel,
 		Many: true, keyed: true,
 	},
-	{Name: "shards", Usage: "Run `N` independent tasks, numbered by MESH_SHARD_INDEX", set: setShards},
 	{
-		Name: "pool", Usage: "Start `N` communicating tasks together, on separate nodes within --max-rtt of each other",
+		Name:  "shards",
+		Usage: "Run `N` independent tasks; each gets its number in the environment variable MESH_SHARD_INDEX",
+		set:   setShards,
+	},
+	{
+		Name: "pool", Usage: "Start `N` tasks that can exchange messages; they run together, on separate nodes within --max-rtt of each other",
 		set: setPool,
 	},
 	{
@@ -99,7 +106,7 @@ var Known = [...]option{
 	},
 	{
 		Name:  "max-total",
-		Usage: "Maximum total cost in `CREDITS`, held in escrow until the job ends (default: one hour of work per task)",
+		Usage: "Maximum total cost in `CREDITS`; this amount is held in escrow until the job ends (default: one hour of work per task)",
 		set:   amountSetter(func(d *Options) *record.Amount { return &d.MaxTotal }),
 	},
 	{
@@ -117,13 +124,13 @@ var Known = [...]option{
 		}),
 	},
 	{
-		Name: "near", Usage: "Require a node close to the gateway `NODE` (see --max-rtt)",
+		Name: "near", Usage: "Require a node with low network latency to the gateway `NODE` (see --max-rtt)",
 		set: stringSetter(func(d *Options) *string { return &d.near }),
 	},
-	{Name: "max-rtt", Usage: "Maximum round-trip `TIME` from the gateway, such as 50ms", set: setRTT},
+	{Name: "max-rtt", Usage: "Maximum round-trip `TIME` between the gateway and the node, such as 50ms", set: setRTT},
 	{
 		Name:  "min-reliability",
-		Usage: "Require a node that completed at least this `FRACTION` of its tasks, such as 0.9",
+		Usage: "Require a node that finished at least this `FRACTION` of its recent tasks, such as 0.9",
 		set:   setReliability,
 	},
 	{

@@ -16,11 +16,11 @@ import (
 // ApprovalFlags returns the flags of commands whose entry needs approval by a quorum of keepers.
 func ApprovalFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.BoolFlag{Name: "approve", Usage: "Add this node's approval to the entry; the node must be a keeper"},
+		&cli.BoolFlag{Name: "approve", Usage: "Approve this action with this node's keeper key"},
 		&cli.StringSliceFlag{Name: "approval", Usage: "Add another keeper's approval from `FILE` (repeatable)"},
 		&cli.StringFlag{
 			Name:  "approval-out",
-			Usage: "Write this keeper's approval to `FILE` instead of submitting the ledger entry",
+			Usage: "Only write this keeper's approval to `FILE`, for another keeper to submit",
 		},
 	}
 }

@@ -30,7 +30,9 @@ func (t Commands) AccountCommand() *cli.Command {
 				Action:      term.WithOperands(0, 1, t.balance),
 			},
 			{
-				Name: "deposit", Usage: "Credit an account (requires the mint's key)", ArgsUsage: "ACCOUNT CREDITS",
+				Name:      "deposit",
+				Usage:     "Add credits to an account (requires the key of the mint, which issues credits)",
+				ArgsUsage: "ACCOUNT CREDITS",
 				Flags: append([]cli.Flag{
 					&cli.StringFlag{
 						Name:  "external",
@@ -89,8 +91,11 @@ func (t Commands) deposit(c *cli.Context, args []string) error {
 
 var (
 	earnedFlag = &cli.BoolFlag{Name: "earned", Usage: "Use earned credits instead of the available balance"}
-	nodeFlag   = &cli.BoolFlag{Name: "node", Usage: "Use the node's account, which holds its earnings"}
-	onceFlag   = &cli.StringFlag{Name: "once", Usage: "Idempotency `KEY`: repeating the command has no further effect"}
+	nodeFlag   = &cli.BoolFlag{
+		Name:  "node",
+		Usage: "Use this machine's node account, where provider earnings go, instead of your own",
+	}
+	onceFlag = &cli.StringFlag{Name: "once", Usage: "Idempotency `KEY`: repeating the command has no further effect"}
 )
 
 // moneyCommands returns the commands that move an account's own credits.
@@ -123,7 +128,9 @@ func (t Commands) moneyCommands() []*cli.Command {
 			Action:      term.WithOperands(1, 1, t.withdraw),
 		},
 		{
-			Name: "confirm", Usage: "Confirm or cancel a withdrawal (requires the mint's key)", ArgsUsage: "WITHDRAWAL",
+			Name:      "confirm",
+			Usage:     "Confirm or cancel a withdrawal (requires the key of the mint, which issues credits)",
+			ArgsUsage: "WITHDRAWAL",
 			Flags: []cli.Flag{
 				&cli.StringFlag{
 					Name:  "external",
@@ -150,13 +157,15 @@ func (t Commands) moneyCommands() []*cli.Command {
 			Description: "meshctl account unstake 5\nmeshctl account vest", Action: term.WithOperands(1, 1, t.unstake),
 		},
 		{
-			Name: "vest", Usage: "Release held-back earnings and unstaked credits whose waiting period has ended",
+			Name:        "vest",
+			Usage:       "Make withheld earnings and unstaked credits available, once their waiting period has ended",
 			ArgsUsage:   "[ACCOUNT]",
 			Flags:       []cli.Flag{nodeFlag},
 			Description: "meshctl account vest\nmeshctl account vest --node", Action: term.WithOperands(0, 1, t.vest),
 		},
 		{
-			Name: "reward", Usage: "Pay a reward from the mesh's fees (requires approval by a quorum of keepers)",
+			Name:      "reward",
+			Usage:     "Pay a reward out of the fees that the mesh has collected (requires approval by a quorum of keepers)",
 			ArgsUsage: "ACCOUNT CREDITS",
 			Flags: append(ApprovalFlags(), &cli.StringFlag{
 				Name:  "external",

@@ -20,7 +20,7 @@ import (
 func (t Commands) KeyCommand() *cli.Command {
 	return &cli.Command{Name: "key", Usage: "Manage account, node and API keys", Subcommands: append([]*cli.Command{
 		{
-			Name: "new", Usage: "Create your account key (also created on first use)",
+			Name: "new", Usage: "Create your account key; other commands create it automatically if needed",
 			Description: "meshctl key new\nmeshctl key new --node",
 			Flags:       []cli.Flag{nodeKeyFlag},
 			Action:      func(c *cli.Context) error { return t.key(c, true) },
@@ -36,7 +36,7 @@ func (t Commands) KeyCommand() *cli.Command {
 
 var nodeKeyFlag = &cli.BoolFlag{
 	Name:  "node",
-	Usage: "Use the node's key instead of your account key; a mesh file lists nodes by this key",
+	Usage: "Use this machine's node key instead of your account key",
 }
 
 type keyView struct {
@@ -104,13 +104,14 @@ func (t Commands) keyChanges() []*cli.Command {
 			Description: "meshctl key rotate --to next.key", Action: term.NoOperands(t.keyRotate),
 		},
 		{
-			Name: "veto", Usage: "Cancel a pending key rotation with the recovery key", ArgsUsage: "ACCOUNT",
+			Name: "veto", Usage: "Use the recovery key to cancel a pending key rotation", ArgsUsage: "ACCOUNT",
 			Flags:       []cli.Flag{recovery},
 			Description: "meshctl key veto ACCOUNT --recovery /media/safe/key",
 			Action:      term.WithOperands(1, 1, t.keyVeto),
 		},
 		{
-			Name: "revoke", Usage: "Revoke an account's key immediately; the recovery key can also set a new one",
+			Name:      "revoke",
+			Usage:     "Revoke an account's key immediately; with the recovery key, you can also set a replacement",
 			ArgsUsage: "[ACCOUNT]",
 			Flags: []cli.Flag{
 				recovery, &cli.StringFlag{Name: "to", Usage: "`FILE` with the new key, created if missing"}, nodeFlag,
@@ -261,7 +262,7 @@ func (t Commands) ownCommands() []*cli.Command {
 		},
 		{
 			Name:      "disown",
-			Usage:     "Unlink a node from its owner, so that the node keeps its earnings (run as the node or the owner)",
+			Usage:     "Stop paying a node's earnings to its owner; either the node or the owner can run this",
 			ArgsUsage: "NODE", Flags: []cli.Flag{nodeFlag},
 			Description: "meshctl account disown NODE", Action: term.WithOperands(1, 1, t.disown),
 		},

@@ -111,7 +111,10 @@ func queryFlags() []cli.Flag {
 	flags := append(dirFlags(),
 		&cli.StringFlag{Name: "job", Usage: "Only entries about `JOB`"},
 		&cli.BoolFlag{Name: "reverse", Usage: "List the newest first"},
-		&cli.BoolFlag{Name: "follow", Usage: "Keep printing new entries until Ctrl-C; JSON is then one value per line"},
+		&cli.BoolFlag{
+			Name:  "follow",
+			Usage: "Keep printing new entries until Ctrl-C; with -o json, print one JSON value per line",
+		},
 		heightFlag())
 	for _, f := range ledgerview.Filters {
 		flag := &cli.StringFlag{Name: f.Name, Usage: f.Usage}

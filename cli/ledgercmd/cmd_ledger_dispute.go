@@ -22,7 +22,7 @@ func (t Commands) disputeCommands() []*cli.Command {
 	return []*cli.Command{
 		{
 			Name:      "challenge",
-			Usage:     "Dispute a payout for your job; you forfeit a deposit if the challenge is dismissed",
+			Usage:     "Challenge a payout for your job; you lose a deposit if the challenge fails",
 			ArgsUsage: "PAYOUT",
 			Flags: []cli.Flag{
 				&cli.StringFlag{
@@ -129,7 +129,7 @@ func (tr *tracer) disputed(ctx context.Context, lease record.Ref) error {
 
 func (t Commands) accuseCommand() *cli.Command {
 	return &cli.Command{
-		Name: "accuse", Usage: "Submit two conflicting tree heads as evidence against the keepers that signed both",
+		Name: "accuse", Usage: "Report keepers that signed two conflicting tree heads, with the heads as evidence",
 		ArgsUsage:   "HEAD HEAD",
 		Description: "meshctl ledger accuse head.mine head.theirs", Action: term.WithOperands(2, 2, t.accuse),
 	}

@@ -22,7 +22,7 @@ import (
 
 func (t Commands) mirrorCommand() *cli.Command {
 	return &cli.Command{
-		Name: "mirror", Usage: "Copy and fully verify the ledger, resuming an earlier copy", ArgsUsage: "DIR",
+		Name: "mirror", Usage: "Download and verify the whole ledger; an existing copy is updated", ArgsUsage: "DIR",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "follow", Usage: "Keep copying new entries until Ctrl-C"},
 			&cli.DurationFlag{Name: "every", Usage: "`TIME` between checks for new entries", Value: 2 * time.Second},

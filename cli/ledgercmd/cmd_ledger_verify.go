@@ -21,7 +21,7 @@ import (
 
 func (t Commands) verifyCommand() *cli.Command {
 	return &cli.Command{
-		Name: "verify", Usage: "Verify the whole ledger, or a proof offline", ArgsUsage: "[FILE | A B]",
+		Name: "verify", Usage: "Verify the whole ledger, or verify a proof file offline", ArgsUsage: "[FILE | A B]",
 		Flags: append(dirFlags(),
 			&cli.BoolFlag{
 				Name:  "full",
@@ -29,7 +29,7 @@ func (t Commands) verifyCommand() *cli.Command {
 			},
 			&cli.BoolFlag{
 				Name:  "rebuild",
-				Usage: "Rebuild the ledger in --dir from its entries and compare byte for byte",
+				Usage: "Rebuild the ledger in --dir from its entries, and check that the result is identical",
 			},
 			&cli.StringFlag{Name: "out", Usage: "Keep the result of --rebuild in `DIR`"},
 			&cli.BoolFlag{

@@ -60,7 +60,7 @@ func dirFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{
 			Name:  "dir",
-			Usage: "Read the ledger from `DIR`, such as a mirror or backup, instead of a keeper",
+			Usage: "Read a local mirror or backup of the ledger in `DIR` instead of querying a keeper",
 		},
 		meshFlag(),
 	}
@@ -69,7 +69,7 @@ func dirFlags() []cli.Flag {
 func meshFlag() cli.Flag {
 	return &cli.StringFlag{
 		Name:  "mesh",
-		Usage: "Trust the keepers in the mesh `FILE` instead of those of the joined mesh",
+		Usage: "Trust the keepers listed in `FILE`, a mesh file (default: the mesh you joined)",
 	}
 }
 

@@ -20,7 +20,8 @@ func (t Commands) AlertsCommand() *cli.Command {
 		Usage: "Send notifications about your nodes and jobs, as configured in alerts.yaml",
 		Subcommands: []*cli.Command{
 			{
-				Name: "watch", Usage: "Send alerts until Ctrl-C (a running node does this itself)",
+				Name:  "watch",
+				Usage: "Watch for events and send alerts until Ctrl-C; not needed while a node is running",
 				Flags: []cli.Flag{
 					&cli.BoolFlag{Name: "once", Usage: "Send pending alerts and exit, for use from cron"},
 				},
@@ -33,7 +34,7 @@ func (t Commands) AlertsCommand() *cli.Command {
 				Action:      term.NoOperands(t.testAlerts),
 			},
 			{
-				Name: "list", Usage: "List recent alerts and the channels that have not received them",
+				Name: "list", Usage: "List recent alerts and any channels to which delivery is still pending",
 				Description: "meshctl alerts list\nmeshctl alerts list -o json",
 				Action:      term.NoOperands(t.listAlerts),
 			},

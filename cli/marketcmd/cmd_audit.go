@@ -21,7 +21,7 @@ import (
 
 func (t Commands) auditCommand() *cli.Command {
 	return &cli.Command{
-		Name: "audit", Usage: "Recompute any job's auction results from the ledger and the signed bids",
+		Name: "audit", Usage: "Verify a job's auction by recomputing the result from the ledger and the signed bids",
 		ArgsUsage:   "JOB",
 		Description: "meshctl market audit j-5wq2k7rn\nmeshctl market audit j-5wq2k7rn -o json",
 		Action:      term.WithOperands(1, 1, t.audit),

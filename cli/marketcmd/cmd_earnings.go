@@ -30,7 +30,7 @@ func (t Commands) EarningsCommand() *cli.Command {
 		ArgsUsage: "[NODE]",
 		Flags: []cli.Flag{daysFlag(14), &cli.StringFlag{
 			Name:  "as",
-			Usage: "Export the daily figures as `FORMAT`: csv (-o wide adds columns)",
+			Usage: "Export the daily earnings in `FORMAT` (csv); add -o wide for more columns",
 		},
 			&cli.StringFlag{
 				Name:  "policy",

@@ -120,7 +120,7 @@ func (t Commands) ExplainNodeCommand() *cli.Command {
 		Usage:     "Explain why a node is idle and what a lower minimum price would have earned (default: this node)",
 		ArgsUsage: "[NODE]",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "since", Value: "24h", Usage: "Length of `TIME` to look back, at most 30d"},
+			&cli.StringFlag{Name: "since", Value: "24h", Usage: "Cover the past `TIME`, such as 12h or 7d, up to 30d"},
 		},
 		Description: "meshctl node explain\nmeshctl node explain --since 7d -o json",
 		Action:      term.WithOperands(0, 1, t.explainNode),

@@ -73,7 +73,7 @@ func (t Commands) MarketCommand() *cli.Command {
 				Action:      term.NoOperands(t.marketOffers),
 			},
 			{
-				Name: "price", Usage: "Show past prices by device and hour of the week",
+				Name: "price", Usage: "Show past prices, grouped by device and by hour of the week",
 				Flags:       []cli.Flag{daysFlag(28)},
 				Description: "meshctl market price\nmeshctl market price --days 7 -o json",
 				Action:      term.NoOperands(t.marketPrice),
@@ -211,7 +211,7 @@ func daysFlag(days uint) cli.Flag {
 	return &cli.UintFlag{
 		Name:  "days",
 		Value: days,
-		Usage: "Include leases that began in the last `N` days, including today",
+		Usage: "Cover the last `N` days, including today",
 	}
 }
 

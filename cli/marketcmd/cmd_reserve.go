@@ -37,7 +37,7 @@ func (t Commands) reserveCommand() *cli.Command {
 			&cli.StringFlag{Name: "for", Value: "1h", Usage: "Reserve the device for `DURATION`"},
 			&cli.StringFlag{
 				Name:  "max-total",
-				Usage: "Book the cheapest offer for at most `CREDITS`; without this flag, offers are only listed",
+				Usage: "Book the cheapest offer if it costs at most `CREDITS`; without this flag, offers are only listed",
 			}),
 		Description: "meshctl market reserve --from 20:00 --for 4h --gpu 4090\n" +
 			"meshctl market reserve --from 20:00 --for 4h --gpu 4090 --max-total 3",
@@ -215,7 +215,12 @@ func reservationColumns() []term.Column[reservationView] {
 func (t Commands) reservationsCommand() *cli.Command {
 	return &cli.Command{
 		Name: "reservations", Usage: "List your reservations and their outcome",
-		Flags:       []cli.Flag{&cli.BoolFlag{Name: "node", Usage: "List the reservations of this node instead"}},
+		Flags: []cli.Flag{
+			&cli.BoolFlag{
+				Name:  "node",
+				Usage: "List the reservations that tenants made on this node, instead of yours",
+			},
+		},
 		Description: "meshctl market reservations\nmeshctl market reservations --node -o wide",
 		Action: term.NoOperands(func(c *cli.Context) error {
 			return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {

@@ -25,8 +25,9 @@ func (t Commands) simulateCommand() *cli.Command {
 				Usage: "Read jobs from the CSV `FILE`, in the format of Alibaba's GPU trace (default: synthetic)",
 			},
 			&cli.StringFlag{
-				Name:  "windows",
-				Usage: "Read idle windows from `PATH`, a SkyPilot spot trace or a directory of them (default: synthetic)",
+				Name: "windows",
+				Usage: "Read the machines' idle periods from `PATH`: a SkyPilot spot trace, " +
+					"or a directory of traces (default: synthetic)",
 			},
 			&cli.StringFlag{
 				Name:  "load",

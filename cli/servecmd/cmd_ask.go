@@ -17,7 +17,8 @@ import (
 )
 
 func (t Commands) askCommand() *cli.Command {
-	return &cli.Command{Name: "ask", Usage: "Send a prompt to a served model, using the key in IDLEMESH_API_KEY",
+	return &cli.Command{Name: "ask",
+		Usage:     "Send a prompt to 'meshctl serve'; the API key is read from IDLEMESH_API_KEY",
 		ArgsUsage: "NAME QUESTION [ANSWER QUESTION…]",
 		Description: "meshctl models ask llama \"What is a ledger?\"\n" +
 			"meshctl models ask llama --temperature 0 \"What is a ledger?\" -o json",

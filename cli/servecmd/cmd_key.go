@@ -23,7 +23,7 @@ func (t Commands) WithAPIKeys(key *cli.Command) *cli.Command {
 	key.Subcommands = append(key.Subcommands,
 		&cli.Command{Name: "api", Usage: "Manage API keys for 'meshctl serve' and the dashboard",
 			Subcommands: []*cli.Command{
-				{Name: "new", Usage: "Create an API key and print it once", ArgsUsage: "NAME",
+				{Name: "new", Usage: "Create an API key and print it; it cannot be shown again", ArgsUsage: "NAME",
 					Description: "meshctl key api new ada --expires 30d --cap 5 --model llama\n" +
 						"key=$(meshctl key api new ci -o name)",
 					Flags: []cli.Flag{

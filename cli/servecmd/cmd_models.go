@@ -41,7 +41,7 @@ func (t Commands) ModelsCommand() *cli.Command {
 					&cli.IntFlag{
 						Name:  "context",
 						Value: 4096,
-						Usage: "Context length of `N` tokens per request, up to the model's own limit",
+						Usage: "Limit the context to `N` tokens per request; the model's own maximum also applies",
 					},
 					&cli.IntFlag{
 						Name:  "cache",

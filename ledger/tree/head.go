@@ -124,7 +124,7 @@ func parseHead(text, origin string) (Head, error) {
 	}
 	size, err := parseNumber(lines[1])
 	if err != nil {
-		return Head{}, fmt.Errorf("%w: size %w", ErrHead, err)
+		return Head{}, fmt.Errorf("%w: invalid size: %w", ErrHead, err)
 	}
 	root, err := parseHash(lines[2])
 	if err != nil {

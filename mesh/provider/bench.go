@@ -183,7 +183,7 @@ func (p *Provider) loadBench() (b record.Signed[record.Bench], err error) {
 	case b.Value.Model != p.device.Model || b.Value.Backend != p.device.Backend || b.Value.Hardware != p.bench.hardware:
 		return b, errOtherHardware
 	case age > record.Span(benchTTL) || age < -record.Span(time.Hour):
-		return b, errors.New("the stored benchmark is too old")
+		return b, errors.New("the stored benchmark is too old, or is dated in the future")
 	}
 	return b, nil
 }

@@ -27,9 +27,10 @@ var Filters = [...]Filter{
 	{"author", "Only entries signed by `NODE`", func(q *wire.QueryRequest, s string) error {
 		return q.Author.UnmarshalText([]byte(s))
 	}},
-	{"node", "Only leases and benchmarks of the provider `NODE`", func(q *wire.QueryRequest, s string) error {
-		return q.Node.UnmarshalText([]byte(s))
-	}},
+	{"node", "Only entries about the leases and benchmarks of the provider `NODE`",
+		func(q *wire.QueryRequest, s string) error {
+			return q.Node.UnmarshalText([]byte(s))
+		}},
 	{"lease", "Only entries about the lease `REF`", func(q *wire.QueryRequest, s string) error {
 		return q.Lease.UnmarshalText([]byte(s))
 	}},
