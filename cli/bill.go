@@ -91,7 +91,7 @@ func (o outcome) billText() string {
 		}
 		high = max(high, x.Rate)
 		work += r.Usage.Work
-		if r.Before != nil { // This receipt also pays for earlier attempts on other nodes.
+		if r.Before != nil { // the task resumed from a snapshot, so the price includes its earlier attempts
 			work += r.Before.Work
 		}
 		meter[r.Usage.Meter.String()] = true

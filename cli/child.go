@@ -37,8 +37,8 @@ func startChild(name string, args []string, w *sharedWriter) (*child, error) {
 		}}
 	started := make(chan error, 1)
 	go func() {
-		// Linux sends the parent-death signal when the thread that started the child exits, so this goroutine keeps
-		// its thread until the child is gone.
+		// Pin this goroutine to its thread until the child exits. Linux ties the parent-death signal to the thread
+		// that started the child, so the child would be signalled if that thread ended.
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		err := c.cmd.Start()
@@ -116,7 +116,8 @@ func (p *prefixWriter) Write(b []byte) (int, error) {
 			i = len(p.partial) - 1
 		}
 		if line := bytes.TrimSpace(p.partial[:i]); bytes.HasPrefix(line, []byte("try: ")) {
-			p.last = append(append(p.last, "; "...), line...) // A hint belongs to the error on the previous line.
+			// Keep a hint together with the error on the line before it.
+			p.last = append(append(p.last, "; "...), line...)
 		} else {
 			p.last = append(p.last[:0], line...)
 		}

@@ -99,7 +99,7 @@ func (t commands) app() *cli.App {
 	return app
 }
 
-// synonyms maps a command name to the other spelling that is accepted wherever the command appears.
+// This map lists command names that are interchangeable, such as ls and list.
 var synonyms = map[string]string{"ls": "list", "list": "ls", "rm": "remove", "remove": "rm"}
 
 // applyConventions replaces urfave/cli's help and flag errors with ours, and adds the synonyms of each command.

@@ -164,7 +164,8 @@ func freeAddr() (string, error) {
 	return "", err
 }
 
-// ready waits until every node offers its device, funds the tenant and returns the nodes.
+// The ready method waits until every node offers its device. It then deposits credits for the tenant and returns the
+// nodes.
 func (d *devMesh) ready(ctx context.Context) ([]wire.NodeInfo, error) {
 	cl, err := client.Dial(ctx, d.mint, d.mesh, client.Config{})
 	if err != nil {

@@ -383,12 +383,13 @@ func (h *health) clock() finding {
 
 const (
 	setClock = "set this machine's clock and enable NTP: timedatectl set-ntp true on Linux, w32tm /resync on Windows"
-	// maxClockSkew is how far one keeper's clock may differ before the other keepers reject that keeper.
+	// maxClockSkew is the largest clock difference that keepers tolerate. A keeper whose clock is off by more is
+	// rejected by the others.
 	maxClockSkew = 30 * time.Second
 )
 
-// compareClock estimates the local clock's offset from ledger time. The before and after parameters are the local
-// times at which the request was sent and the reply arrived.
+// compareClock estimates how far the local clock is from the ledger's clock. The two local times are taken just
+// before and just after the request that fetched the ledger's time.
 func compareClock(before, after time.Time, ledger record.Millis) finding {
 	if ledger == 0 {
 		return warn("update the keeper", "%s; the keeper does not report ledger time", after.UTC().Format(time.RFC3339))

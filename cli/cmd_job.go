@@ -334,7 +334,8 @@ func (t commands) jobCancel(ctx context.Context, c *cli.Context, cl *client.Clie
 	if err := cl.Cancel(ctx, info.Job); err != nil {
 		return err
 	}
-	// Wait until the tasks are stopped and settled, because a node running in this process exits with this command.
+	// Wait until the tasks have stopped and been paid for. In single-node mode the node may be running inside this
+	// process, and exiting now would interrupt it.
 	waitCtx, cancel := context.WithTimeout(ctx, cancelWait)
 	defer cancel()
 	for e, err := range cl.Watch(waitCtx, info.Job, false) {

@@ -267,8 +267,8 @@ func (in *inputFiles) close() {
 	}
 }
 
-// withPool passes a worker pool to the callback. The workers use the CPU as their device if the compute parameter is
-// true, and no real device otherwise.
+// withPool starts a worker pool and passes it to the callback. If the boolean argument is true, the workers recompute
+// kernels on the CPU. Otherwise they have no real device.
 func withPool(ctx context.Context, compute bool, do func(context.Context, *sandbox.Pool) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	cfg := sandbox.Config{Log: slog.New(slog.DiscardHandler), Device: auditor.Device}

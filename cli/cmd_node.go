@@ -227,8 +227,8 @@ func (t commands) runMember(c *cli.Context, u localnode.User, m localnode.Signed
 	return t.serve(c, r, cfg, 0)
 }
 
-// lockNode takes the node lock. The process that holds the lock may be about to exit, so lockNode waits for it. The
-// idle parameter limits that wait.
+// lockNode takes the lock that allows only one process to run the node. If another process holds the lock, lockNode
+// waits for up to the given duration, because that process may be about to exit.
 func lockNode(ctx context.Context, base string, idle time.Duration) (*localnode.NodeLock, error) {
 	for end := time.Now().Add(idle); ; {
 		s, err := localnode.TakeNodeLock(base)

@@ -19,8 +19,8 @@ import (
 	"idlemesh/mesh/identity"
 )
 
-// serviceDrain is how long a stopping service waits for its tasks. It is below the two minutes that systemd gives a
-// user's services at shutdown.
+// serviceDrain is how long a stopping service waits for its tasks to finish. It must be shorter than two minutes,
+// after which systemd kills a user's services at shutdown.
 const serviceDrain = 90 * time.Second
 
 // withService adds the install and uninstall subcommands to the node command, and wraps `node run` in a supervisor.
@@ -214,8 +214,8 @@ func checkHomeOwner(c *cli.Context, s service.Service) error {
 		term.Prefix(term.CommandName(c)), s.Home, s.Account)
 }
 
-// joinFirst joins a mesh if the "where" parameter names one. Joining before the service is installed shows any error
-// to the user instead of leaving it in the service's log.
+// joinFirst joins the mesh at the given address, if there is one. It runs before the service is installed, so that
+// the user sees any error directly and not only in the service's log.
 func (t commands) joinFirst(c *cli.Context, s service.Service, where string) error {
 	if where == "" {
 		return nil

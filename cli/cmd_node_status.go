@@ -70,7 +70,8 @@ func statusOf(
 	v := nodeView{Nodes: []wire.NodeInfo{}}
 	h, found := localnode.FindHolder(base)
 	if found {
-		// If the node lock is free, the process that wrote the address file must have been killed.
+		// If this process can take the node lock, no node is running, and the address file is left over from a killed
+		// process.
 		if s, err := localnode.TakeNodeLock(base); err == nil {
 			found = false
 			if err := s.Release(); err != nil {

@@ -66,7 +66,7 @@ func checkDrain(c *cli.Context) error {
 }
 
 // chooseDevice picks one device for all workers, so that no worker silently falls back to the CPU. If a GPU is
-// unusable now but may work later, chooseDevice picks the CPU and returns the GPU's error as gpuErr.
+// unusable now but may work later, it returns the CPU together with the GPU's error in gpuErr.
 func (s supervisor) chooseDevice(ctx context.Context) (device string, gpuErr, err error) {
 	c := s.c
 	want := c.String("device")
@@ -102,8 +102,9 @@ func (s supervisor) awaitGPU(ctx context.Context, want string, why error, meanwh
 	return device
 }
 
-// runOn runs the node on the given device until ctx is cancelled. If gpuErr is set, runOn also stops the node as soon
-// as a GPU becomes usable, and returns that GPU.
+// runOn runs the node on the given device until ctx is cancelled. A non-nil gpuErr means that the device is only a
+// fallback for a GPU that failed. In that case, runOn stops the node as soon as a GPU works, and returns that GPU's
+// name.
 func (s supervisor) runOn(ctx context.Context, device string, gpuErr error) (next string, err error) {
 	if err := s.c.Set("device", device); err != nil {
 		return "", err

@@ -123,8 +123,8 @@ func (q prompter) ask(flag, question string, take func(string) error) error {
 	return nil
 }
 
-// readLine reads one answer. A read cannot be interrupted, so after Ctrl-C its goroutine lives until the process
-// exits.
+// readLine reads one answer from the user. Reading from stdin cannot be interrupted, so after Ctrl-C the reading
+// goroutine is left running until the process exits.
 func (q prompter) readLine() (string, error) {
 	lines := make(chan string, 1)
 	go func() {
@@ -157,8 +157,8 @@ func (q prompter) mesh(s service.Service) (name string, err error) {
 	return m.Value.Name, err
 }
 
-// fileErrorParts matches the parts of a policy error that mention the policy file. They are removed because the user
-// typed the value at a prompt.
+// fileErrorParts matches the parts of a policy error that refer to the policy file, such as line numbers. They would
+// confuse a user who typed the value at a prompt, so they are removed.
 var fileErrorParts = regexp.MustCompile(`policy: |line \d+: |, in quotes`)
 
 // policy writes the answers to the policy file at path and returns its time zone.
@@ -199,8 +199,8 @@ func (q prompter) policy(path string) (zone string, err error) {
 	if err != nil {
 		return "", err
 	}
-	// Replace the policy file atomically. A running node that read an empty file would sell its GPU without
-	// restrictions.
+	// Replace the policy file atomically. Otherwise a running node could read a half-written, empty file and sell its
+	// GPU without restrictions.
 	return p.Zone.String(), durable.WriteFile(path, text)
 }
 

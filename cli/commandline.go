@@ -18,7 +18,7 @@ type parsedLine struct {
 	help bool         // whether help was requested
 }
 
-// commands returns the subcommands that may follow.
+// The commands method returns the subcommands that are valid at this point of the command line.
 func (l parsedLine) commands(app *cli.App) []*cli.Command {
 	if l.cmd == nil {
 		return app.Commands
@@ -169,8 +169,8 @@ var destructive = []string{
 	"veto", "withdraw",
 }
 
-// suggest returns the name that was probably meant, or "". It never returns a destructive name, because users run
-// suggestions without reading them closely.
+// The suggest function returns the command or flag name that a mistyped word probably meant, or "". It never suggests
+// a destructive one, because users often run suggestions without reading them closely.
 func suggest(typed string, names []string) string {
 	if name := term.Nearest(typed, names); !slices.Contains(destructive, name) {
 		return name

@@ -87,7 +87,8 @@ func (f *follower) endLine() {
 
 // say prints a status line if stderr is a terminal.
 func (f *follower) say(label, text string) {
-	if f.t.Live() && f.scr.Off { // While progress bars are drawn, the screen never leaves a line unfinished.
+	// End any partial line of module output first. While progress bars are shown, there is no such line.
+	if f.t.Live() && f.scr.Off {
 		f.endLine()
 	}
 	f.scr.Say(label, text)
@@ -125,7 +126,7 @@ func (f *follower) watch(ctx context.Context, cl *client.Client, job record.Ref)
 }
 
 func (f *follower) listen(ctx context.Context, cl *client.Client, job record.Ref) (received bool, err error) {
-	f.ended = 0 // The gateway resends its retained events on every connection.
+	f.ended = 0 // reset the count, because the gateway resends past events on every connection
 	for e, err := range cl.Watch(ctx, job, true) {
 		if err == nil {
 			received, err = true, f.handle(e)

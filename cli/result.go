@@ -243,7 +243,7 @@ func resultOf(ctx context.Context, cl *client.Client, o outcome) (resultView, er
 		v.Tasks = nil
 	}
 	v.Reason, v.Error = o.ending()
-	// Some tasks succeeded, but others never finished.
+	// If the job failed but every finished task exited with zero, report the job's exit status instead.
 	if err := o.failure(); err != nil && v.ExitCode != nil && *v.ExitCode == 0 {
 		v.ExitCode = new(uint32(term.Status(err)))
 	}
@@ -334,8 +334,9 @@ func (x taskOutcome) failureText() string {
 	return x.reason() + ": " + x.manifest.Error
 }
 
-// The ending method returns why a job ended, as a one-word reason and as full text. If a task failed, it returns the
-// first such failure, even though the ledger marks a job as finished once every task has a receipt.
+// The ending method returns why a job ended, as a one-word reason and as full text. If any task failed, it reports
+// the first failure. The ledger's own reason is not enough, because it says "finished" whenever every task has a
+// receipt.
 func (o outcome) ending() (reason, text string) {
 	if o.info.Reason != 0 {
 		reason = o.info.Reason.String()

@@ -160,7 +160,8 @@ func writeIn(root *os.Root, name string, fill func(io.Writer) error) error {
 	if err := root.MkdirAll(path.Dir(name), 0o777); err != nil {
 		return err
 	}
-	// A random name cannot collide with an output or exceed the length limit.
+	// Give the temporary file a random name. A name derived from the output's could collide with another output or be
+	// too long.
 	part := path.Join(path.Dir(name), "."+rand.Text()+".part")
 	f, err := root.OpenFile(part, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o666)
 	if err != nil {
@@ -186,8 +187,8 @@ type fileNames struct {
 	last     map[string]int    // last numeric suffix used, by key
 }
 
-// nameFiles assigns local names to outputs. Outputs that can keep their name go first, so that a renamed output never
-// takes another's name.
+// nameFiles assigns local file names to a task's outputs. Names that are valid as they are get assigned first, so
+// that an output that must be renamed cannot take one of them.
 func nameFiles(system string, outputs []record.Output) fileNames {
 	f := fileNames{
 		system, map[string]string{}, map[string]bool{proofName: true, receiptName: true, jobFileName: true},

@@ -29,8 +29,8 @@ type draft struct {
 	file           []byte
 }
 
-// readDraft applies the form to the saved policy. Only edited fields change, so that unedited time windows are not
-// rounded to whole hours.
+// readDraft applies the submitted form to the saved policy. It changes only the fields that the user edited. The form
+// has a resolution of one hour, so rewriting unedited time windows would round them.
 func (d *Dashboard) readDraft(form url.Values) (v draft, err error) {
 	if v.file, err = term.ReadFileLimit(d.cfg.Policy, localnode.MaxSmall); err == nil ||
 		errors.Is(err, fs.ErrNotExist) {
@@ -74,7 +74,7 @@ type hourView struct {
 
 func (d *Dashboard) calendar(r *http.Request) (any, error) {
 	p, err := d.readDraft(r.Form)
-	if err != nil { // The estimate section reports the form's error.
+	if err != nil { // ignore the error here, because the page's estimate section displays it
 		p, err = d.readDraft(nil)
 	}
 	v := calendarView{Policy: p.changed, Config: d.cfg}

@@ -29,7 +29,7 @@ func scaled(bars []bar) []bar {
 	return bars
 }
 
-// A curve is a polyline in a 100×100 box, with the values at its edges.
+// A curve is a line chart scaled to a 100×100 box, together with the labels for the ends of its axes.
 type curve struct {
 	Name, Points, From, Until string
 	Low, High, Last           float64

@@ -129,7 +129,7 @@ func (h *home) ask(method, target string) (string, time.Duration) {
 	return string(must(io.ReadAll(answer.Body))), first
 }
 
-// settled returns a page once all its background computations have finished.
+// The settled method returns a page's HTML once all of the page's background computations have finished.
 func (h *home) settled(target string) string {
 	for ; ; time.Sleep(200 * time.Millisecond) {
 		if page, _ := h.ask("GET", target); !strings.Contains(page, "Reading the ledger") &&

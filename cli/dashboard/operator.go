@@ -37,7 +37,7 @@ func radius(rtt record.Millis) float64 { return 50 + 40*math.Log10(float64(min(m
 func nodes(r *http.Request, cl *client.Client) (any, error) {
 	list, err := collect(cl.Nodes(r.Context()), math.MaxInt)
 	slices.SortFunc(list, func(a, b wire.NodeInfo) int {
-		// The unsigned conversion sorts unknown round-trip times last.
+		// An unknown round-trip time is negative, so converting to uint64 sorts it last.
 		return cmp.Or(cmp.Compare(uint64(a.RTT), uint64(b.RTT)), bytes.Compare(a.ID[:], b.ID[:]))
 	})
 	v := nodesView{Mesh: cl.Mesh().Value.Name, Count: len(list), Rings: map[record.Millis]int{}}
@@ -46,7 +46,7 @@ func nodes(r *http.Request, cl *client.Client) (any, error) {
 	}
 	for i, n := range list {
 		if v.Busy, v.Slots = v.Busy+n.Offer.Leases, v.Slots+n.Offer.Slots; i < maxNodes {
-			// The golden angle spreads consecutive nodes apart.
+			// Rotate each node by the golden angle, so that consecutive nodes do not overlap on the map.
 			y, x := math.Sincos(float64(i) * 2 * math.Pi / math.Phi)
 			v.Nodes = append(v.Nodes, nodeView{n, int(x * radius(n.RTT)), int(y * radius(n.RTT))})
 		}

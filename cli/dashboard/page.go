@@ -34,8 +34,8 @@ const (
 const (
 	// staleWait is how long a page waits for a fresh total before it shows the previous one.
 	staleWait = 50 * time.Millisecond
-	// refreshBackoff limits the load from open pages. After a computation, the dashboard waits refreshBackoff times
-	// as long as the computation took before repeating it.
+	// refreshBackoff limits the CPU load that open pages cause. A computation is repeated only after a pause of this
+	// many times its own duration.
 	refreshBackoff = 100
 )
 
@@ -95,7 +95,8 @@ func live(r *http.Request) bool { return r.Header.Get("Accept") == "text/event-s
 // page returns a handler that serves the whole page, a single ?part=, or the stream of changes.
 func (d *Dashboard) page(name string, parts ...part) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		// FormValue also parses the form, which must happen before the parts read it concurrently.
+		// Call FormValue before rendering starts. The first call parses the form, which is not safe once the page's
+		// sections read it concurrently.
 		only := r.FormValue("part")
 		if live(r) {
 			d.follow(w, r, parts)

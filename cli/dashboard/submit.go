@@ -39,7 +39,7 @@ func (d *Dashboard) submit(w http.ResponseWriter, r *http.Request, cl *client.Cl
 	}
 	nonce := cmp.Or(r.FormValue("nonce"), rand.Text())
 	send, _ := d.submitted.LoadOrStore(nonce, sync.OnceValues(func() (wire.Admitted, error) {
-		// A second click cancels the first HTTP request. Submission continues anyway, because the job's budget may
+		// Keep submitting even if the HTTP request is cancelled, for example by a double click. The job's budget may
 		// already be in escrow.
 		return localnode.Submit(context.WithoutCancel(r.Context()), cl, job.Request)
 	}))
@@ -50,7 +50,8 @@ func (d *Dashboard) submit(w http.ResponseWriter, r *http.Request, cl *client.Cl
 	return redirect(w, r, "/tenant/jobs/"+a.Job.String(), err)
 }
 
-// readJob parses form fields the way `meshctl submit` parses its flags. No field can name a local file.
+// readJob parses form fields the way `meshctl submit` parses its flags, except that the form cannot refer to files on
+// this machine.
 func readJob(r *http.Request) (*jobspec.Options, error) {
 	settings := []jobspec.Setting{{Option: "module", Text: term.StdinName}}
 	for _, option := range []string{"arg", "label", "shards", "tier", "max-total", "max-price", "min-vram"} {

@@ -48,7 +48,7 @@ func jobs(r *http.Request, cl *client.Client) (any, error) {
 	list, err := collect(cl.Jobs(r.Context(), q), int(q.Limit))
 	for _, info := range list {
 		j := jobView{JobInfo: info}
-		// The job is waiting, or may have failed without ever running.
+		// Explain why the job has not run, if it is still waiting or failed before spending anything.
 		if j.Waiting > 0 || j.Err != nil && j.Spent == 0 {
 			// An error is ignored here, because the job's detail page reports it.
 			if why, err := explain.OfJob(r.Context(), cl, j.Job); err == nil {
@@ -127,5 +127,6 @@ func sendJobs(w http.ResponseWriter, r *http.Request, cl *client.Client) error {
 
 var formula = regexp.MustCompile(`(^|;)([\s"]*[-=+@])`)
 
-// cell escapes text against formula injection, also for spreadsheets that split fields at semicolons.
+// The cell function escapes a CSV value so that a spreadsheet does not run it as a formula. This also covers
+// spreadsheets that split fields at semicolons.
 func cell(text string) string { return formula.ReplaceAllString(term.Clean(text), "$1'$2") }

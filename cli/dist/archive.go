@@ -27,8 +27,8 @@ func (f file) write(dir string) error {
 	return os.WriteFile(name, f.data, f.mode)
 }
 
-// readFiles reads the files in dir that match pattern, and prefixes their paths with the "to" argument. At least one
-// file must match.
+// readFiles reads the files in dir that match the pattern, and adds the given destination prefix to their paths. It
+// fails if no file matches.
 func readFiles(dir, pattern, to string) (all []file, err error) {
 	names, _ := fs.Glob(os.DirFS(dir), pattern)
 	if len(names) == 0 {
@@ -51,8 +51,8 @@ func withPrefix(dir string, files []file) (moved []file) {
 	return moved
 }
 
-// tarball returns an archive without directory entries, so that unpacking it into ~/.local does not change
-// permissions there.
+// The tarball method returns the bundle as a tar.gz file. The archive has no directory entries, so that unpacking it
+// into ~/.local does not change the permissions of existing directories.
 func (b bundle) tarball() ([]byte, error) { return b.tar(nil, withPrefix(b.target.name(), b.files)) }
 
 // tar returns a gzip-compressed tar archive.

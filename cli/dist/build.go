@@ -28,8 +28,9 @@ func (t target) triple() string {
 	return map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[t.arch] + "-conda-linux-gnu"
 }
 
-// compilers returns the directory of the pinned C compilers, or "" if the build does not use them. It installs them
-// on first use, except for a host-only build, which falls back to the machine's gcc.
+// The compilers function returns the directory of the pinned C compilers, installing them if necessary. It returns ""
+// if the build does not use them. A build for only the host platform does not install them, and uses the machine's
+// gcc if they are absent.
 func compilers(chosen []target, hostOnly bool) (string, error) {
 	if !slices.ContainsFunc(chosen, func(t target) bool { return t.os == "linux" }) {
 		return "", nil
@@ -71,7 +72,7 @@ func dropRunPath(dir string) error {
 	specs, err := readFiles(dir, "lib/gcc/*/*/specs", "")
 	for _, f := range specs {
 		f.data = regexp.MustCompile(`%\{!static:-rpath [^}]*\}`).ReplaceAll(f.data, nil)
-		// The file is removed first, because it may be a hard link into conda's cache.
+		// Remove the file before rewriting it. It may be a hard link into conda's cache, which must not be modified.
 		err = errors.Join(err, os.Remove(filepath.Join(dir, f.path)), f.write(dir))
 	}
 	return err
@@ -87,7 +88,7 @@ func (r release) build(t target) (string, error) {
 		path += ".exe"
 	case "linux":
 		env = []string{"CGO_ENABLED=1", "CGO_CFLAGS=-O2 -Wno-deprecated-declarations", "CGO_CPPFLAGS=", "CGO_LDFLAGS="}
-		if r.compilers != "" { // CC is a bare name, because its directory would become part of the build ID.
+		if r.compilers != "" { // set CC without a directory, because a machine-specific path would change the build ID
 			env = append(env, "CC="+t.triple()+"-gcc", "PATH="+filepath.Join(r.compilers, "bin")+":"+os.Getenv("PATH"))
 		}
 	}

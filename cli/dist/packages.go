@@ -47,7 +47,7 @@ func (b bundle) linuxPackage(format nfpm.Packager, content []file, libc, useradd
 		PostInstall: "cli/dist/scripts/postinstall", PreRemove: "cli/dist/scripts/preremove",
 		PostRemove: "cli/dist/scripts/postremove",
 	}
-	// rpm removes only the directories that the package lists.
+	// List these directories explicitly, because rpm would otherwise leave them behind on uninstall.
 	for _, dir := range []string{
 		"/usr/share/meshctl", "/usr/share/meshctl/cluster", "/usr/share/meshctl/cluster/chart",
 		"/usr/share/meshctl/cluster/chart/templates", "/usr/share/doc/idlemesh", "/usr/share/doc/idlemesh/docs",

@@ -69,7 +69,8 @@ func compile(ctx context.Context, t term.Terminal, dir string, env []string, fla
 	cmd.Args, cmd.Env = append(cmd.Args, flags...), append(cmd.Env, env...)
 	cmd.Stdout, cmd.Stderr = t.Err, t.Err
 	if err := cmd.Run(); err != nil {
-		// Ctrl-C also kills the compiler, possibly before the signal has cancelled ctx.
+		// If the compiler was killed by a signal, the cause may be Ctrl-C, which can reach the compiler before it
+		// cancels ctx.
 		if s := cmd.ProcessState; s != nil && !s.Exited() {
 			select {
 			case <-ctx.Done():
@@ -106,7 +107,7 @@ func goBuildCommand(ctx context.Context, dir, out string) (*exec.Cmd, error) {
 	findModule := exec.CommandContext(ctx, "go", "env", "GOMOD")
 	cmd.Dir, findModule.Dir = dir, dir
 	cmd.Env = append(cmd.Environ(), "GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0")
-	// If go env fails, the build reports the same problem.
+	// Ignore errors from go env, because the build will report the same problem.
 	if module, _ := findModule.Output(); strings.TrimSpace(string(module)) != os.DevNull {
 		return cmd, nil
 	}

@@ -54,8 +54,8 @@ func setInput(d *Options, s Setting) error {
 	return nil
 }
 
-// Links warns about symlinks in input directories, which are not uploaded. A symlink in a cloned repository could
-// otherwise expose any of the tenant's files.
+// Links prints a warning about symlinks in input directories. Symlinks are not uploaded, because one in a cloned
+// repository could point to any of the tenant's private files.
 func Links(t term.Terminal, inputs []client.Input) {
 	for _, in := range inputs {
 		if in.Dir == nil {

@@ -35,7 +35,8 @@ type Setting struct {
 	dir    string // base for relative paths
 }
 
-// key returns the KEY of a KEY=VALUE setting, or "". A later setting overrides this one only if their keys are equal.
+// The key method returns the KEY of a KEY=VALUE setting, or "" for other settings. Settings with different keys do
+// not override each other.
 func (s Setting) key(o option) string {
 	if o.keyed {
 		k, _, _ := strings.Cut(s.Text, "=")

@@ -143,7 +143,7 @@ func TestAudit(t *testing.T) {
 // An ID prefix that matches two keepers is rejected.
 func TestAmbiguousMember(t *testing.T) {
 	byPrefix := map[string]record.Member{}
-	for i := byte(0); ; i++ { // IDs start with one of 32 characters, so two soon collide.
+	for i := byte(0); ; i++ { // generate keys until two IDs start with the same character
 		k := record.Member{Key: record.PublicKey{i}}
 		prefix := k.Key.ID().String()[:1]
 		other, found := byPrefix[prefix]

@@ -61,7 +61,7 @@ func (d *Options) ResolveNode(ctx context.Context, cl *client.Client) error {
 	}
 	nodes, err := nodesOf(ctx, cl)
 	if err == nil && len(nodes) == 0 {
-		// A gateway that has just started waits for adverts before it answers a quote.
+		// Request a quote first. If the gateway has just started, this waits until the nodes have advertised.
 		if _, err = cl.Quote(ctx, d.Request); err == nil {
 			nodes, err = nodesOf(ctx, cl)
 		}

@@ -27,8 +27,8 @@ func ApprovalFlags() []cli.Flag {
 
 const maxApproval = 4096
 
-// Approved sends e with the approvals given by the flags. With --approval-out it writes this keeper's approval to a
-// file and sends nothing.
+// Approved appends an entry that needs the approval of several keepers, attaching the approvals given by the flags.
+// With --approval-out, it appends nothing and instead writes this keeper's approval to a file.
 func (t Commands) Approved(c *cli.Context, e record.Entry, ready readyFunc) error {
 	e.V = 1
 	body, err := record.Encode(e)

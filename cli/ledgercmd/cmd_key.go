@@ -139,7 +139,8 @@ func (t Commands) keyRegister(c *cli.Context) error {
 	return err
 }
 
-// nextKey opens the key file named by --to. That key then signs its consent to become the account's new key.
+// nextKey opens the key file given by --to and uses that key to sign a record in which it agrees to become the
+// account's new key.
 func nextKey(c *cli.Context, of record.NodeID) (s record.Signed[record.Successor], err error) {
 	key, err := identity.Open(c.String("to"))
 	if err != nil {
@@ -190,8 +191,8 @@ func (t Commands) keyVeto(c *cli.Context, args []string) error {
 	})
 }
 
-// recoveryKey opens the key in --recovery. A missing file is an error, because a newly created key would not be the
-// registered one.
+// recoveryKey opens the key file given by --recovery. Unlike other key files, it is not created if it is missing,
+// because a new key could not recover the account.
 func recoveryKey(c *cli.Context) (identity.Key, error) {
 	path, name := c.String("recovery"), term.CommandName(c)
 	if path == "" {
@@ -304,7 +305,8 @@ func (t Commands) own(c *cli.Context) error {
 	})
 }
 
-// nodeConsent returns a node's consent to be owned: read from --consent, or else signed by this node.
+// nodeConsent returns the record in which a node agrees to be owned by an account. The record is read from the
+// --consent file if that is given, and is otherwise signed with this node's key.
 func (t Commands) nodeConsent(c *cli.Context, by record.NodeID) (s record.Signed[record.Owned], err error) {
 	if path := c.String("consent"); path != "" {
 		b, err := term.ReadFileLimit(path, maxApproval)

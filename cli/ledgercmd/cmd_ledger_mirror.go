@@ -121,8 +121,8 @@ func openMirror(dir string, mesh record.Signed[record.Mesh]) (*ledgerview.Replay
 	return r, nil
 }
 
-// catchUp fetches and applies the entries that the mirror lacks. The result must match the root that the keepers
-// signed, which detects a ledger that was rewritten since the last call.
+// catchUp fetches and applies the entries that the mirror lacks. It then compares the mirror's Merkle root with the
+// root that the keepers signed. A mismatch means that the ledger's history was rewritten.
 func (t Commands) catchUp(
 	ctx context.Context, src ledgerview.Source, r *ledgerview.Replay,
 ) (fetched uint64, v headView, err error) {

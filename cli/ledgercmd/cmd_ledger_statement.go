@@ -63,8 +63,8 @@ func ownAccount(c *cli.Context) (record.NodeID, error) {
 	return key.ID(), nil
 }
 
-// The accounts function parses the command's arguments as account IDs. The "most" parameter limits their number.
-// Without arguments, it returns the user's own account.
+// The accounts function parses the command's arguments as account IDs, up to the given maximum number. Without
+// arguments, it returns the user's own account.
 func accounts(c *cli.Context, most int) ([]record.NodeID, error) {
 	args, err := term.Operands(c, 0, most)
 	if err != nil {

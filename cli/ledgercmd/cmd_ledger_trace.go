@@ -39,7 +39,8 @@ func (tr *tracer) check(name string, ok bool, format string, args ...any) {
 	tr.view.Checks = append(tr.view.Checks, checkView{name, ok, fmt.Sprintf(format, args...)})
 }
 
-// proven fetches an entry, verifies its inclusion proof and records that as a passed check.
+// The proven method fetches an entry and verifies its inclusion proof. On success, it adds a passed check to the
+// trace.
 func (tr *tracer) proven(ctx context.Context, what string, index uint64) (tree.Proven, ledgerview.EntryView, error) {
 	p, err := tr.src.Prove(ctx, index)
 	if err != nil {
@@ -175,9 +176,8 @@ func (tr *tracer) entry(
 	return tr.proven(ctx, what, at)
 }
 
-// The supervisor method returns the gateway that supervised a job in the given epoch. In epoch 0, this is the gateway
-// that the tenant chose. In later epochs, it is the gateway that took over the job. Only the first "size" ledger
-// entries are searched.
+// The supervisor method returns the gateway that supervised a job in the given epoch, as of the given ledger size. In
+// epoch 0, this is the gateway that the tenant chose. In later epochs, it is the gateway that took over the job.
 func (tr *tracer) supervisor(
 	ctx context.Context, job record.Signed[record.Job], epoch uint32, size uint64,
 ) (record.NodeID, error) {
@@ -200,7 +200,7 @@ func (tr *tracer) supervisor(
 		fmt.Sprintf("the ledger records no gateway taking over job %s in epoch %d", job.Ref().JobID(), epoch))
 }
 
-// The posted method returns the amount of the lease's latest voucher in the ledger at the given size.
+// The posted method returns the amount of the lease's latest voucher, as of the given ledger size.
 func (tr *tracer) posted(ctx context.Context, lease record.Ref, size uint64) (most record.Amount, err error) {
 	for row, err := range tr.src.Query(ctx, wire.QueryRequest{
 		Lease: lease, Kind: record.TypeVoucher, Size: size, Reverse: true, Limit: 1,
@@ -253,9 +253,10 @@ func (tr *tracer) voucher(
 	if r.End.Paid() {
 		due = account.Charge(lease.Value.Rate, r.Usage.Work)
 	}
-	// Amounts already paid by vouchers are not refunded.
+	// The amount due is at least what earlier vouchers have paid, because vouchers are never refunded.
 	due = max(due, posted)
-	// The payment may be capped at the amount reserved for the lease. Top-ups can raise that amount.
+	// A payment below the amount due is valid if the lease ran out of credits. The lease's initial reserve is only a
+	// lower bound on those credits, because of top-ups.
 	capped := v.Value.Amount < due && v.Value.Amount >= lease.Value.Reserve
 	tr.check("voucher's signer", v.By() == job.By() || v.By() == gateway, "%s", v.By().Short())
 	tr.check("voucher is for the receipt", v.Value.Lease == lease.Ref() && v.Value.Receipt == s.Receipt.Ref(),
@@ -288,7 +289,7 @@ func (tr *tracer) legs(ctx context.Context, at uint64, s record.Settle) error {
 		}
 	}
 	paid := s.Voucher.Value.Amount
-	if known || paid == 0 { // Otherwise the payout went to the account that owns the node.
+	if known || paid == 0 { // skip this check if the payout went to the node owner's account instead of the node's
 		tr.check("payout, holdback and fee", earned+fee == paid, "%s to the provider, %s to the mesh", earned, fee)
 	}
 	return nil

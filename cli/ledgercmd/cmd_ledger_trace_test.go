@@ -203,7 +203,8 @@ func (d jobRecords) log(t *testing.T, tamper func(*jobRecords)) *fakeLog {
 	return f
 }
 
-// TestTrace tampers with each step between a job and its payout, and requires that exactly the named checks fail.
+// TestTrace tampers with each record between a job and its payout in turn. Each case lists the checks that must fail,
+// and all others must pass.
 func TestTrace(t *testing.T) {
 	key := func(b byte) ed25519.PrivateKey { return ed25519.NewKeyFromSeed(bytes.Repeat([]byte{b}, 32)) }
 	d := jobRecords{tenant: key(1), gateway: key(2), provider: key(3)}

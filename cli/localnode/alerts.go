@@ -166,8 +166,8 @@ func loadWatcher(home string, w *alert.Watcher) (u User, err error) {
 	return User{Home: home, Key: key}, nil
 }
 
-// checkMesh raises the alerts that depend on the ledger. It never starts an embedded node, because that node would
-// hold the node lock and block the owner's `node run`.
+// checkMesh raises the alerts that depend on the ledger. Unlike other commands, it never starts an embedded node to
+// read the ledger, because that would keep the owner from starting `node run`.
 func (u User) checkMesh(ctx context.Context, m SignedMesh, base string, w *alert.Watcher) (err error) {
 	reached := false
 	look := func(ctx context.Context, cl *client.Client) error {

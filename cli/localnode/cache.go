@@ -13,9 +13,9 @@ import (
 // maxCaches is the maximum number of concurrent commands per home.
 const maxCaches = 256
 
-// openCache locks a blob cache directory for this process and returns it with a closer that releases it. It takes the
-// first free one, so blobs of earlier commands are usually reused. If the home is read-only, it uses a temporary
-// directory.
+// openCache locks one of the home's blob cache directories for this process, and returns its path and a closer that
+// unlocks it. It picks the first unlocked directory, so consecutive commands usually share a cache. If the home is
+// read-only, it uses a temporary directory.
 func openCache(home string) (string, io.Closer, error) {
 	dir, slot, err := homeCache(home)
 	if !errors.Is(err, syscall.EROFS) && !errors.Is(err, fs.ErrPermission) {

@@ -31,8 +31,8 @@ const (
 type User struct {
 	Home string
 	Key  identity.Key
-	// runsJobs makes an embedded node that this process starts also act as a provider. It is false for short
-	// read-only commands, which would otherwise start tasks and then abandon them.
+	// If runsJobs is true, an embedded node started by this process also runs tasks. It is false for short read-only
+	// commands, which would exit before the tasks had finished.
 	runsJobs bool
 	// Patience is the timeout for an unresponsive node. Zero means responseTimeout.
 	Patience time.Duration
@@ -71,7 +71,7 @@ func Connect(c *cli.Context, t term.Terminal, use func(context.Context, *client.
 // needsProvider reports whether a command waits for jobs to be run.
 func needsProvider(c *cli.Context) bool {
 	switch c.Command.Name {
-	case "query", "tail": // With --follow, these two commands follow the ledger and not a job.
+	case "query", "tail": // for these ledger commands, --follow does not mean waiting for a job
 		return false
 	case "serve", "dashboard":
 		return true
@@ -202,8 +202,8 @@ func (u User) hostNode(ctx context.Context, s *NodeLock, use UseFunc) error {
 	return errors.Join(err, r.Stop())
 }
 
-// linger keeps the node running for up to a second while other commands are using it. Requests that take longer are
-// retried against the next node (see client.Retry).
+// The linger method delays the node's shutdown by up to a second while other commands are using the node. A command
+// that needs longer retries its request once another process has restarted the node (see client.Retry).
 func (u User) linger(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -224,9 +224,9 @@ func (u User) linger(ctx context.Context) {
 	}
 }
 
-// useHolder calls the callback with a client of the node in process h, which holds the node lock. If that process
-// exits, this process restarts the node with the same ID and address, so the callback sees only a brief outage. See
-// User.Through for the results.
+// useHolder connects to the node that another process, h, is running, and passes the client to the callback. If that
+// process exits, this process restarts the node with the same ID and address, so the callback sees only a brief
+// outage. The results are those of User.Through.
 func (u User) useHolder(ctx context.Context, h Holder, use UseFunc) (bool, error) {
 	m, err := ReadMesh(EmbeddedFile(u.Home))
 	if err != nil {

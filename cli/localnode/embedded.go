@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	// Welcome is the starting balance that the embedded mesh deposits for its user, once.
+	// Welcome is the starting balance that a user gets, once, in single-node mode.
 	Welcome = 100 * record.Credit
 	// CloseTime is how long a node may take to shut down.
 	CloseTime = 2 * time.Second
@@ -135,7 +135,8 @@ func (u User) embeddedMesh(key, mint identity.Key) (SignedMesh, error) {
 	return m, err
 }
 
-// depositWelcome deposits the starting balance. Its external reference makes the deposit idempotent across restarts.
+// depositWelcome deposits the starting balance. It is safe to call on every start, because the ledger ignores a
+// repeated deposit with the same reference.
 func (u User) depositWelcome(ctx context.Context, r *Running, mint identity.Key) error {
 	cl, err := client.Dial(ctx, mint, r.Mesh, client.Config{Addrs: r.addrs()})
 	if err != nil {
@@ -156,9 +157,9 @@ func (r *Running) addrs() map[record.NodeID]string {
 	return map[record.NodeID]string{r.ID(): r.Addr().String()}
 }
 
-// Stop shuts the node down and releases the node lock. A node that does not stop within CloseTime is abandoned, which
-// is safe because acknowledged entries are durable and the process is about to exit. An abandoned node keeps the lock
-// until it stops, because the next holder needs its port and ledger.
+// Stop shuts the node down and releases the node lock. It waits at most CloseTime. Giving up is safe, because
+// acknowledged entries are already durable and the process is about to exit. In that case the lock stays held until
+// the node does stop, so that no other process tries to use its port and ledger.
 func (r *Running) Stop() error {
 	err := r.shutdown()
 	select {

@@ -83,9 +83,9 @@ func (w *policyWatch) Look() {
 	}
 }
 
-// AdoptPolicy makes the home's policy.yaml the default for --policy, if that file exists. It reports whether it set
-// the flag. A background node started by `meshctl submit` ignores the file, so that it can run its owner's jobs at
-// any hour.
+// AdoptPolicy sets --policy to the home's policy.yaml, if the flag is unset and the file exists. It reports whether
+// it set the flag. It does nothing for a background node started by `meshctl submit`, because the policy's schedule
+// should not restrict the owner's own jobs.
 func AdoptPolicy(c *cli.Context, log *slog.Logger) bool {
 	home, err := Home(c)
 	if err != nil || c.IsSet("policy") || c.IsSet("idle") {

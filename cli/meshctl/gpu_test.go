@@ -13,9 +13,9 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// TestGPUScripts runs nodes against a fake NVIDIA driver that simulates a freshly booted machine. CUDA works only
-// after nvidia-modprobe has run, and the fake nvidia-modprobe fails inside a worker or while the file "broken"
-// exists.
+// TestGPUScripts runs nodes against a fake NVIDIA driver. As on a freshly booted machine, CUDA works only after
+// nvidia-modprobe has run. The fake nvidia-modprobe fails if it is run from a sandboxed worker, or if a file named
+// "broken" exists.
 func TestGPUScripts(t *testing.T) {
 	t.Parallel()
 	if _, err := os.Stat("/dev/nvidia-uvm"); err == nil {

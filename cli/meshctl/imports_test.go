@@ -162,7 +162,8 @@ func TestPackageMap(t *testing.T) {
 	checkGenerated(t, path, before+begin+text.String()+"\n"+end+after)
 }
 
-// loadImportGraph parses the sources itself, so that build tags hide no import and the test cache sees every edit.
+// loadImportGraph builds the import graph by parsing the source files. Compared with running go list, this finds
+// imports under all build tags, and makes the go test cache notice changes to any file.
 func loadImportGraph(t *testing.T) importGraph {
 	graph := importGraph{}
 	err := filepath.WalkDir(repoRoot, func(path string, d fs.DirEntry, err error) error {

@@ -23,14 +23,16 @@ import (
 // TestMain makes the test binary act as meshctl when it is invoked under that name. Test scripts do this, and so do
 // nodes when they start a worker.
 func TestMain(m *testing.M) {
-	// Scripts mostly wait, so run more of them than there are CPUs. The command line overrides this.
+	// Run four scripts at a time, even on fewer CPUs, because scripts mostly wait. A -parallel flag on the command
+	// line overrides this.
 	_ = flag.Set("test.parallel", "4")
 	testscript.Main(m, map[string]func(){"meshctl": main})
 }
 
 func TestScripts(t *testing.T) {
 	t.Parallel()
-	// Scripts have their own HOME. Share the build cache, so that they do not recompile the standard library.
+	// Pass the real Go build cache to the scripts. Each script has its own HOME, so it would otherwise recompile the
+	// standard library.
 	cache, err := exec.Command("go", "env", "GOCACHE").Output()
 	if err != nil {
 		t.Fatal(err)

@@ -66,7 +66,9 @@ func runDashboard(c *cli.Context, t term.Terminal) error {
 		}
 		return pages.Run(ctx, s)
 	}
-	if joined { // Do not connect first: the owner must be able to reclaim the machine while no gateway is reachable.
+	// Start without connecting to the mesh, so that the owner can reclaim the machine even if no gateway is
+	// reachable.
+	if joined {
 		return serve(c.Context, nil)
 	}
 	return localnode.Connect(c, t, serve)

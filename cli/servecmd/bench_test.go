@@ -15,7 +15,8 @@ import (
 
 func median(v []float64) float64 { return slices.Sorted(slices.Values(v))[len(v)/2] }
 
-// BenchmarkStreams alternates between one and eight concurrent streams, on a model with four layers of Llama 3.2 1B.
+// BenchmarkStreams compares the throughput of one stream with that of eight concurrent streams. The model is Llama
+// 3.2 1B, cut down to four layers.
 func BenchmarkStreams(b *testing.B) {
 	for _, typ := range []gguf.Type{gguf.Q4K, gguf.Q8, gguf.F16} {
 		b.Run(typ.String(), func(b *testing.B) {

@@ -94,7 +94,7 @@ func (m *mesh) loseReplicas() {
 				m.Errorf("loss %d: answer %d is %q, want %q", n, i, a.Text, want[i].Text)
 			}
 		}
-		if m.metric("moves_total") > moves { // Otherwise the removed replica had no requests in flight.
+		if m.metric("moves_total") > moves { // count this round only if a request moved to another replica
 			pauses[n%2], n = append(pauses[n%2], paused[:]...), n+1
 		} else if tries > 3**losses+10 {
 			m.Error("no request was migrated to another replica")
@@ -129,8 +129,8 @@ func (m *mesh) changeVersion() {
 	}
 }
 
-// restart checks that a killed server leaves no replica behind, and that the next server charges the API keys roughly
-// the amount on the replica's receipt.
+// The restart method kills the server and starts a new one. No replica of the old server may be left running. The
+// amount that the new server charges to API keys must roughly match its replica's receipt.
 func (m *mesh) restart() {
 	stop(m.server, os.Kill)
 	m.add("m", small(gguf.Q4))

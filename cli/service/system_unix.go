@@ -57,7 +57,8 @@ func (s Service) systemctl(args ...string) error {
 	return err
 }
 
-// grant creates the log file of a launchd daemon, whose account cannot write to the log directory.
+// The grant method creates the log file for a launchd daemon. The daemon cannot create the file itself, because it
+// has no write access to the log directory.
 func (s Service) grant() error {
 	if runtime.GOOS != "darwin" || !s.System {
 		return nil
@@ -92,7 +93,8 @@ func (s Service) Linger() error {
 	return os.WriteFile(s.lingerFile(), nil, 0o600)
 }
 
-// lingerFile returns the path of the marker that records that Linger enabled lingering.
+// lingerFile returns the path of a marker file. The file exists if this package, and not the user, turned on systemd
+// lingering.
 func (s Service) lingerFile() string { return filepath.Join(s.Home, "service.linger") }
 
 // revoke clears systemd's failed state, which would otherwise stay listed after the unit is removed.

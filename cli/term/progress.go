@@ -70,8 +70,8 @@ func (s *Screen) add(name string) *bar {
 	}
 	b := &bar{}
 	style := mpb.BarStyle().Lbound(" ").Rbound(" ").Filler("█").Tip("█").Padding("░")
-	// The bar's total is one step higher than progress can reach, because the mpb library removes a bar once it is
-	// full.
+	// Add one step to the total so that the bar never completes by itself. The mpb library would remove a completed
+	// bar from the screen.
 	b.Bar = s.all.New(barSteps+1, style, mpb.BarRemoveOnComplete(),
 		mpb.PrependDecorators(decor.Name(fmt.Sprintf("%-9s", name))),
 		mpb.AppendDecorators(decor.Any(func(decor.Statistics) string {

@@ -29,8 +29,8 @@ type Terminal struct {
 	Out, Err io.Writer
 }
 
-// Operands returns a command's positional arguments without the `--` separator. It returns a usage error if there are
-// fewer than "least" or more than "most" arguments.
+// Operands returns a command's positional arguments without the `--` separator. It returns a usage error if their
+// number is outside the given range.
 func Operands(c *cli.Context, least, most int) ([]string, error) {
 	var args []string
 	for i, a := range c.Args().Slice() {

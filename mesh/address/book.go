@@ -15,8 +15,9 @@ import (
 // Max is the maximum number of addresses that a node announces for itself.
 const Max = 5
 
-// maxJoined is how many join addresses are kept per node. An endpoint tries eight addresses: these two, five that the
-// node announces, and one from the mesh file.
+// maxJoined is how many addresses used with `mesh join` are remembered per node. An endpoint tries at most eight
+// addresses per node, and the other six are needed for the node's five announced addresses and the one in the mesh
+// file.
 const maxJoined = 2
 
 // A Book is the path of a JSON address book that supplements the addresses in the immutable mesh file. An empty Book

@@ -45,8 +45,8 @@ func (c Config) channels() (all []channel) {
 	return all
 }
 
-// deliver sends one alert. It continues for up to two seconds after ctx is cancelled, because an interrupted send may
-// be delivered twice.
+// The deliver method sends one alert. If ctx is cancelled, the send gets two more seconds to finish, because an
+// interrupted send is retried later and could arrive twice.
 func (c channel) deliver(ctx context.Context, a Alert) error {
 	short, cancel := context.WithTimeout(context.WithoutCancel(ctx), sendTimeout)
 	defer cancel()

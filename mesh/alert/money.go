@@ -67,7 +67,8 @@ func (w *Watcher) checkPayouts(ctx context.Context, m Mesh, node record.NodeID, 
 		if p.Next = row.Index + 1; e.Settle != nil && e.Settle.Receipt.Value.End.Paid() {
 			p.Leases, p.Paid = p.Leases+1, p.Paid+e.Settle.Voucher.Value.Amount
 		}
-		// A payout also resets the idle timer, because a short task may start and end between two history samples.
+		// Treat a payout as activity. A short task can run entirely between two usage samples, and the node would
+		// otherwise appear idle.
 		if node == w.Node && row.Time > w.State.Idle.Since {
 			w.State.Idle = lastingCondition{}
 		}
@@ -95,8 +96,8 @@ func (w *Watcher) checkJobs(ctx context.Context, m Mesh) error {
 		}
 	})
 	for job, j := range s.Jobs {
-		// The account's entries show a job's end only if there was a refund. This job has spent its whole budget, so
-		// query the job itself.
+		// A job that has spent its whole budget gets no refund, so its end does not appear among the account's
+		// entries. Query the job's own entries instead.
 		if err == nil && j.Spent >= j.Budget {
 			err = forEachEntry(ctx, m, wire.QueryRequest{Job: job, Reverse: true, Limit: 1},
 				func(row wire.Row, e record.Entry) { w.ended(job, row.Time, e) })
@@ -177,7 +178,7 @@ func (w *Watcher) spend(at record.Millis, amount record.Amount) {
 		w.State.Month, *s = month, spending{}
 	}
 	if s.Budget, s.Spent = w.Config.Budget, s.Spent+amount; at < w.State.Began {
-		return // A threshold crossed before the watcher began is reported with the next payment.
+		return // do not alert on old entries; a crossed threshold is reported at the next payment
 	}
 	if threshold := s.crossedThreshold(); threshold > 0 {
 		w.raise(Budget, w.Account, at, "you have reached %d %% of the budget for %s: %s of %s cr",

@@ -17,7 +17,7 @@ type Finding struct {
 	Entry    uint64        `json:"entry"`
 	Node     record.NodeID `json:"node"`
 	Bids     int           `json:"bids"`
-	Void     int           `json:"void_bids"` // bids that the gateway declared void; not verifiable
+	Void     int           `json:"void_bids"` // bids that the gateway rejected, which the audit cannot verify
 	Rate     record.Amount `json:"rate_ucr_per_gpu_hour"`
 	Computed record.Amount `json:"computed_ucr_per_gpu_hour"`
 	Fault    string        `json:"fault,omitempty"`
@@ -135,7 +135,8 @@ func (a *Audit) checkBidder(b Bid, at record.Millis) error {
 	return nil
 }
 
-// reputations recomputes node reputations as gateways do, counting only jobs that a gateway admitted.
+// The reputations type recomputes node reputations from the log in the same way as gateways do. It ignores jobs that
+// no gateway admitted.
 type reputations struct {
 	admitted  map[record.Ref]bool
 	leases    map[record.Ref]record.NodeID

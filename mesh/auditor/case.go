@@ -232,7 +232,8 @@ func (c *Case) checkUsage() (string, error) {
 	// The task resumed from a snapshot. The transcript covers the whole task, but Usage covers only this lease.
 	if b := r.Before; b != nil {
 		u.Fuel, u.FLOP, u.Bytes = u.Fuel+b.Fuel, u.FLOP+b.FLOP, u.Bytes+b.Bytes
-		if u.Work += b.Work; u.Work == work-1 { // each of the two parts was rounded down
+		// Allow for rounding: the work before and after the snapshot is rounded down separately.
+		if u.Work += b.Work; u.Work == work-1 {
 			u.Work = work
 		}
 	}

@@ -104,9 +104,9 @@ func checkLimits(ran sandbox.Limits, asked record.Limits) error {
 	return nil
 }
 
-// checkInputs compares the names and blobs of the inputs. For a directory, it checks only that each file comes from
-// one of the directory's packs. It cannot check the offsets, because they are in the file listing, which is a
-// separate blob.
+// checkInputs checks that the recorded run used the job's inputs, by comparing names and blob hashes. The files of a
+// directory are concatenated into blobs called packs. For such a file, checkInputs verifies the pack but not the
+// offset, which is stored in a separate blob.
 func checkInputs(s sandbox.Spec, body record.Body) error {
 	short := func(b record.Blob) string { return b.Ref.String()[:26] }
 	files := 0

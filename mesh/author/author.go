@@ -176,8 +176,8 @@ func (a *Author) call(ctx context.Context, req wire.AppendRequest) (wire.Appende
 	return wire.Ask(ctx, a.keepers, wire.Append, req)
 }
 
-// sign signs the entries in parallel and stores the results in the raws slice. Signing costs as much as the rest of
-// an append.
+// The sign method signs the entries and stores the results in the given slice. It signs in parallel, because signing
+// accounts for half the cost of an append.
 func (a *Author) sign(drafts []*pendingEntry, raws []record.Raw) error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(drafts))
@@ -201,8 +201,8 @@ func (a *Author) deliver(drafts []*pendingEntry, rep wire.Appended) (again []*pe
 	seen := map[record.Ref]bool{}
 	for i, d := range drafts {
 		r, stream := rep.Results[i], d.entry.Stream
-		// Count a retry only against a stream's first entry, because later entries may fail merely because the first
-		// one failed.
+		// Only the first entry of each stream uses up a retry. If its sequence number is wrong, the later entries
+		// fail too, through no fault of their own.
 		if !seen[stream] {
 			d.tries++
 			seen[stream] = true

@@ -69,7 +69,8 @@ func (s *Store) fetchAny(
 			i--
 			holders = slices.Delete(holders, i, i+1) // do not retry a holder that sent corrupt data
 		}
-		// Start over if the partial blob grew, or if it shrank because local data was found corrupt.
+		// If this attempt changed the partial download, start again with the first holder. The download may have
+		// grown, or been truncated because it was corrupt.
 		if s.partialSize(ref) != before {
 			i, failed = 0, failed[:0]
 		}
@@ -120,7 +121,8 @@ func (s *Store) fetchFrom(
 		if err != nil {
 			return err
 		}
-		// Skip the sync: the blob can be fetched again after a crash, and pinning it later syncs it.
+		// Do not sync to disk, because the blob can be fetched again after a crash. If the blob is pinned later, it
+		// is synced then.
 		if err := s.putSmall([]segRecord{{ref: ref, data: b}}, false); err != nil {
 			return wrapDiskFull(err)
 		}

@@ -21,12 +21,12 @@ import (
 // socketWait is how long a Unix socket listens for the peer that requested it.
 const socketWait = 5 * time.Second
 
-// socketOf derives the socket address from the hash of the peer's secret token. Because the address is a hash, it
-// does not reveal the token, and neither side can point the other at an unrelated socket.
+// socketOf returns the Unix socket address for a peer's secret token. The address contains only a hash of the token.
+// This keeps the token secret, and keeps a peer from choosing the address of an unrelated socket.
 func socketOf(token record.Ref) *net.UnixAddr {
 	name := "idlemesh-" + Sum(token[:]).String()[:26]
 	if runtime.GOOS == "linux" {
-		// An abstract socket also works for services that have a private /tmp.
+		// Use an abstract socket, because a socket file would be invisible to a service that has a private /tmp.
 		return &net.UnixAddr{Net: "unix", Name: "@" + name}
 	}
 	return &net.UnixAddr{Net: "unix", Name: filepath.Join(os.TempDir(), name)}

@@ -13,12 +13,12 @@ const maxWorkers = 8
 // A step processes group i of a blob, whose bytes are in b.
 type step func(i int64, b []byte) error
 
-// A pipeline passes each 1 MiB group of a blob through up to three steps. The "first" and "last" steps run
-// sequentially in group order, and the "work" step runs in parallel on all cores.
+// A pipeline processes a blob in 1 MiB groups, in up to three steps. The first and last steps see the groups one at a
+// time and in order. The middle step runs in parallel on all cores.
 type pipeline struct{ first, work, last step }
 
-// runPipeline passes a blob of the given size through pipeline p, one 1 MiB group at a time. The "from" parameter is
-// the index of the first group. If a group fails, p.last has run for all earlier groups and for no others.
+// runPipeline passes a blob of the given size through pipeline p in 1 MiB groups, starting at the given group index.
+// If a group fails, the pipeline's last step has run for exactly the groups before it.
 func (s *Store) runPipeline(p pipeline, size, from int64) error {
 	n := groupsOf(size)
 	var (

@@ -212,8 +212,8 @@ func (j *journal) commitLocked(b *batch) error {
 	return nil
 }
 
-// rollLocked syncs the current segment and starts a new one. The sync is needed because pinning a blob must make it
-// durable, and Pin syncs only the active segment.
+// rollLocked syncs the current segment and starts a new one. The old segment must be synced now: Pin promises that a
+// blob is durable, but syncs only the newest segment.
 func (j *journal) rollLocked() error {
 	if j.active != nil {
 		if err := j.sync(j.active.f); err != nil {

@@ -128,8 +128,9 @@ func (s *Store) loanOf(ref record.Ref) *lazyBlob {
 	return nil
 }
 
-// sendLoan is like send for a blob registered with Lend. It verifies each group before sending it, because encrypting
-// changed content under the same key would expose both versions.
+// sendLoan encrypts and sends a blob that was registered with Lend. It checks each 1 MiB group against its hash
+// before sending it. If the source had changed, two plaintexts would be sent under the same keystream, which would
+// expose both.
 func (s *Store) sendLoan(w io.Writer, l *lazyBlob, from int64, progress func(int64)) error {
 	c, err := l.Open()
 	if err != nil {

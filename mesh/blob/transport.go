@@ -21,8 +21,8 @@ type Network interface {
 	OpenLane(context.Context, record.NodeID) (io.ReadWriteCloser, error)
 }
 
-// stripeRTT is the round-trip time above which striping over several connections pays off, because packet loss costs
-// more than the extra connections.
+// stripeRTT is the round-trip time above which a transfer is striped over several connections. On such paths, packet
+// loss limits a single connection enough to justify the extra ones.
 const stripeRTT = 5 * time.Millisecond
 
 func (s *Store) local(peer record.NodeID) bool {
@@ -120,8 +120,7 @@ func (s *Store) serveLane(l *timeoutConn, name stripeKey) {
 	}
 }
 
-// acceptLane responds to a request to use l as one lane of a striped stream. The "yes" parameter says whether to
-// accept.
+// acceptLane accepts or refuses a peer's request to use connection l as one lane of a striped stream.
 func acceptLane(l *timeoutConn, yes bool) (stripe.Lane, bool) {
 	lane, ok := l.ReadWriteCloser.(stripe.Lane)
 	if !ok || !yes {

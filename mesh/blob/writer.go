@@ -72,7 +72,7 @@ func (d *blobWriter) reserve(n int64) error {
 	return nil
 }
 
-// add hashes b, the next 1 MiB group of the blob that Store.Put is storing, and writes it out.
+// The add method hashes the next 1 MiB of the blob and writes it out. It is used by Store.Put.
 func (d *blobWriter) add(b []byte) error {
 	if d.written+int64(len(b)) > d.s.cfg.MaxBlob {
 		return errTooLarge(d.s.cfg.MaxBlob)
@@ -112,7 +112,7 @@ func (d *blobWriter) readAt(b []byte, off int64) error {
 	return err
 }
 
-// name returns the blob's name: the hash of all data passed to the add method.
+// The name method returns the blob's ID, which is the hash of all data added so far.
 func (d *blobWriter) name() record.Ref {
 	ref, _ := d.tree.sum()
 	return ref

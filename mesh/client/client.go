@@ -212,8 +212,8 @@ func (c *Client) Keepers(ctx context.Context) iter.Seq2[wire.KeeperInfo, error] 
 	return wire.AskStream(ctx, c.keepers, wire.Quorum, wire.QuorumRequest{})
 }
 
-// SeatKeeper adds a keeper to the quorum, or removes it if the remove parameter is true. The keeper must be listed in
-// the mesh file. The request is signed with the "by" key, which must belong to a keeper.
+// SeatKeeper adds a keeper to the quorum or removes one. The keeper must be listed in the mesh file. The request is
+// signed with the given key, which must belong to a keeper.
 func (c *Client) SeatKeeper(ctx context.Context, by crypto.Signer, id record.NodeID, remove bool) error {
 	s, err := record.Sign(by, wire.MembershipChange{
 		Mesh: c.mesh.Ref(), Keeper: id, Remove: remove, At: record.At(c.now()),
@@ -236,7 +236,7 @@ func (c *Client) BalanceAt(ctx context.Context, of record.NodeID, size uint64) (
 	return wire.Ask(ctx, c.keepers, wire.Balance, wire.BalanceRequest{Of: of, At: size})
 }
 
-// Manifest fetches the list of a task's outputs that its receipt refers to.
+// Manifest fetches the list of outputs of the task with receipt r.
 func (c *Client) Manifest(ctx context.Context, r record.Receipt) (record.Manifest, error) {
 	var m record.Manifest
 	if r.Outputs == (record.Ref{}) {
@@ -279,8 +279,8 @@ func (c *Client) Body(ctx context.Context, j record.Job) (record.Body, error) {
 	return body, nil
 }
 
-// Read writes a blob's content to w, starting at the byte offset "from", and verifies the content against its hash.
-// If progress is not nil, it is called with the number of bytes received so far.
+// Read writes a blob's content to w, starting at the given byte offset, and verifies the content against its hash. If
+// the progress callback is not nil, it is called with the number of bytes received so far.
 func (c *Client) Read(ctx context.Context, b record.Blob, from uint64, w io.Writer, progress func(int64)) error {
 	if b.Size == 0 || from >= b.Size {
 		return nil

@@ -46,7 +46,8 @@ func Example() {
 	// hello
 }
 
-// This example checks that the entry that admitted a job is in the ledger, under a tree head signed by the keepers.
+// This example proves that a job is recorded in the ledger. It verifies the job's entry against a tree head signed by
+// the keepers.
 func ExampleClient_Prove() {
 	ctx := context.Background()
 	c, stop := startLocalMesh(ctx)

@@ -21,9 +21,10 @@ type file struct {
 	info fs.FileInfo
 }
 
-// fingerprint returns a string that changes whenever the file's content changes, or "" if that cannot be guaranteed.
-// A file that was just written has no fingerprint, because it may be written again within one clock tick. The inode
-// and ctime are included because files from reproducible archives can share size and mtime.
+// The fingerprint function returns a string that changes whenever the file's content changes, or "" if that cannot be
+// guaranteed. It returns "" for a file that was just written, because another write within the same clock tick would
+// leave the timestamps unchanged. The string includes the inode and ctime, because different files from a
+// reproducible archive can have the same size and mtime.
 func fingerprint(path string, i fs.FileInfo) string {
 	inode, changed := identify(i)
 	tick := 20 * time.Millisecond

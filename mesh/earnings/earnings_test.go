@@ -37,8 +37,8 @@ func TestWeeklyPatternIsForecastAcrossDST(t *testing.T) {
 		*f.Past != (Backtest{Paid: 150_000}) {
 		t.Errorf("%+v, %+v", f, f.Past)
 	}
-	// The backtest must not see the week that it forecasts. It therefore predicts the usual sale even for a week that
-	// had none.
+	// The backtest must forecast the last week from earlier data only. It should therefore predict the usual weekly
+	// sale, although the last week had no sale.
 	if f := Predict(list[:3], since, now, zone); f.Past.Forecast.Week != 150_000 || f.Past.Naive != f.Past.Forecast {
 		t.Errorf("%+v", f.Past)
 	}
@@ -63,7 +63,8 @@ func TestReplay(t *testing.T) {
 		sale(rival, monday.Add(12*time.Hour+time.Minute)),
 	}
 	for text, want := range map[string]record.Amount{
-		// With this floor the seller wins the rival's first sale at the rival's ask, and is busy during the second.
+		// With this minimum price, the seller undercuts its rival and wins the first sale, at the rival's price. It
+		// misses the second sale because it is still busy.
 		`floor: "0.10"`:                         150_000 + 100_000,
 		`floor: "0.25"`:                         150_000,
 		`floor: "0.31"`:                         0,

@@ -39,8 +39,8 @@ type ForecastError struct {
 	Week record.Amount `json:"week_ucr"`
 }
 
-// Predict forecasts a node's earnings for the coming week from its past sales. The "since" parameter is when the node
-// began selling. Predict returns nil with less than a full day of history.
+// Predict forecasts a node's earnings for the coming week from its past sales. The two time arguments are when the
+// node began selling and the current time. Predict returns nil if there is less than a full day of history.
 func Predict(list []sales.Sale, since, now record.Millis, zone *time.Location) *Forecast {
 	past := hourly(list, max(since, now-Lookback), now, zone)
 	if len(past) < 24 {
@@ -95,8 +95,8 @@ func nextWeek(past []float64) []float64 {
 	return fitted[len(past):]
 }
 
-// addPattern adds a seasonal pattern with the given period to the fitted values. It moves each value towards the mean
-// of its hour in the period, scaled by the share of variance that noise does not explain (James–Stein shrinkage).
+// addPattern adds a seasonal pattern with the given period to the fitted values. Each value is moved towards the mean
+// of the same hour in all periods. The noisier the data, the smaller the move (James–Stein shrinkage).
 func addPattern(fitted, past []float64, period int) {
 	n := float64(len(past) / period)
 	if n < 2 {

@@ -38,10 +38,10 @@ func (s Seller) Estimate(mesh []sales.Sale, p record.Params, now time.Time, days
 
 // Replay reruns the auctions behind a mesh's sales and returns the sales that the seller would have won.
 //
-// In each auction the seller competes with the winning bid or, if it was the winner itself, with the price set by the
-// other bids. The model assumes that the seller is as close and as reliable as its competitor, runs one task at a
-// time, and is never reclaimed by its owner during its windows. Jobs that found no provider are not in the ledger's
-// sales and are ignored.
+// In each auction, the seller must beat the original winner's bid. If the seller was the original winner, it must
+// beat the price that it was paid. The model assumes that the seller is as close and as reliable as its competitor,
+// runs one task at a time, and is never interrupted by its owner. Jobs that found no provider left no sale in the
+// ledger, so they are ignored.
 func (s Seller) Replay(mesh []sales.Sale, p record.Params) (won []sales.Sale) {
 	var demand policy.Demand
 	var busyTo record.Millis
@@ -50,8 +50,8 @@ func (s Seller) Replay(mesh []sales.Sale, p record.Params) (won []sales.Sale) {
 		return cmp.Compare(a.From, b.From)
 	}) {
 		s.adjustPrice(&demand, busyTo, sale.From)
-		// Skip sales that start while the seller is busy. The seller's own sales are kept, because they did run
-		// concurrently. Also skip free and reserved work, which had no auction.
+		// Skip other nodes' sales that start while the seller is busy. Do not skip the seller's own sales, because it
+		// really did run those concurrently. Also skip free and reserved work, which had no auction.
 		if sale.From < busyTo && sale.Node != s.Node || sale.Work == 0 || sale.Rate == 0 || sale.Terms == nil ||
 			s.Policy.Admit(sale.Tenant, *sale.Terms, sale.From) != nil {
 			continue
@@ -63,7 +63,8 @@ func (s Seller) Replay(mesh []sales.Sale, p record.Params) (won []sales.Sale) {
 	return won
 }
 
-// adjustPrice simulates dynamic pricing up to the given current time. The node counts as busy until busyTo.
+// adjustPrice advances the seller's simulated dynamic price to the current time. The seller is treated as busy until
+// busyTo and as idle afterwards.
 func (s Seller) adjustPrice(d *policy.Demand, busyTo, now record.Millis) {
 	const step = 10_000 // ms; the longest interval that one Learn call accounts for
 	if d.At = cmp.Or(d.At, now); s.Policy.Price.Ceiling == 0 {
@@ -82,7 +83,8 @@ func (s Seller) adjustPrice(d *policy.Demand, busyTo, now record.Millis) {
 
 func (s Seller) bid(sale sales.Sale, ask record.Amount, p record.Params) (sales.Sale, bool) {
 	now, t := sale.From, market.Task{Job: sale.Job, Terms: *sale.Terms, Work: sale.Work}
-	// The original sale already satisfied the reliability and budget limits, so both are cleared.
+	// Remove the job's reliability and budget limits. The original sale satisfied them, so the seller is assumed to
+	// satisfy them too.
 	t.Terms.Needs.Reliability, t.Terms.MaxTotal = 0, math.MaxUint64
 	me := market.Candidate{ID: s.Node,
 		Advert: record.Advert{Expires: now + 1, Ask: ask, Region: s.Policy.Region, Device: s.Device,

@@ -42,8 +42,8 @@ func Since(now time.Time, days int) record.Millis {
 	return record.At(now) - max(Lookback, record.Millis(days)*24*hour) - 2*hour
 }
 
-// Summarize returns a report for the given number of most recent days. The "now" parameter sets the end of the period
-// and the time zone. The history lines are nil for a remote node, whose history is not available.
+// Summarize returns a report on the given number of days, ending at the given time and using that time's zone. Pass
+// nil history lines for a remote node, whose history is not available.
 func Summarize(list []sales.Sale, lines []history.Line, now time.Time, days int) Report {
 	local := func(at record.Millis) time.Time { return at.Time().In(now.Location()) }
 	dayOf := func(s sales.Sale) string { return local(s.From).Format(time.DateOnly) }
@@ -73,8 +73,7 @@ func Summarize(list []sales.Sale, lines []history.Line, now time.Time, days int)
 	return r
 }
 
-// The earliest function returns the start time of the earliest sale. If there are no sales, it returns its "now"
-// argument.
+// The earliest function returns the start time of the earliest sale, or the given current time if there are no sales.
 func earliest(list []sales.Sale, now record.Millis) record.Millis {
 	for _, s := range list {
 		now = min(now, s.From)
@@ -82,7 +81,8 @@ func earliest(list []sales.Sale, now record.Millis) record.Millis {
 	return now
 }
 
-// class categorises a sale by tier and duration. The workload itself is private to the tenant.
+// The class function groups a sale by tier and duration. It cannot group by workload, because only the tenant knows
+// what the task does.
 func class(s sales.Sale) string {
 	length := "hours"
 	if took := s.Until - s.From; took < hour/60 {

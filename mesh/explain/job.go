@@ -18,7 +18,7 @@ type Job struct {
 	Job      string       `json:"job"`
 	Events   []Event      `json:"events"`
 	Auctions []Auction    `json:"auctions"`
-	Out      []Out        `json:"fell_out"` // nodes excluded in the gateway's latest census
+	Out      []Out        `json:"fell_out"` // nodes that were ineligible when the gateway last checked
 	Relax    []Relaxation `json:"relax"`
 	Time     Time         `json:"time"`
 }
@@ -48,7 +48,7 @@ type Bid struct {
 	Paid        record.Amount `json:"paid_ucr_per_gpu_hour"`
 }
 
-// An Out is an excluded node, one that was not asked to bid, together with the reason.
+// An Out describes a node that was not asked to bid, and the reason why.
 type Out struct {
 	Node   record.NodeID `json:"node"`
 	Device record.Device `json:"device"`
@@ -192,7 +192,7 @@ func (s *timeline) addLease(e entry) {
 	l := e.Lease.Value
 	how := fmt.Sprintf("at %v cr per GPU-hour", l.Rate)
 	if r, known := s.rounds[l.Bid.Ref()]; known {
-		// The lease reaches the log only after the auction, so prefer the auction's time.
+		// Use the time of the auction as the start of the lease, because the ledger entry is written slightly later.
 		e.time = min(e.time, max(r.Time, s.waiting[l.Shard]))
 		switch n := len(r.Round.Bids); {
 		case r.Round.Own:

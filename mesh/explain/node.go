@@ -45,16 +45,17 @@ type Opportunity struct {
 	device record.Device
 }
 
-// A Floor estimates the extra earnings from a lower ask, assuming that the node was free for every auction. Auctions
-// that the node already won would pay the same, because a winner's ask does not set the price.
+// A Floor estimates how much more the node would have earned with a lower minimum price. It assumes that the node was
+// free for every auction. The extra earnings come only from additional wins, because lowering a winning bid does not
+// change what the winner is paid.
 type Floor struct {
 	Floor    record.Amount `json:"floor_ucr"`
 	Auctions int           `json:"more_auctions"`
 	Earned   record.Amount `json:"more_earned_ucr"`
 }
 
-// OfNode explains a node's market results since the given time. The "own" parameter is the offer reported by the node
-// itself, or nil if the node cannot be queried.
+// OfNode explains a node's market results since the given time. The caller passes the node's current offer as
+// reported by the node itself, or nil if the node cannot be queried.
 func OfNode(
 	ctx context.Context, c *client.Client, id record.NodeID, own *wire.Offer, since record.Millis,
 ) (Node, error) {

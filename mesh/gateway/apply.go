@@ -9,8 +9,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// The apply method applies the next ledger entry to the gateway's state, regardless of the entry's author and age. No
-// other code changes the job, task and lease state that comes from the ledger.
+// The apply method updates the gateway's state with the next ledger entry. It handles old and new entries from all
+// authors. No other code changes the job, task and lease state that comes from the ledger.
 func (g *Gateway) apply(e entry) {
 	g.market.apply(e, g.cfg.Mesh.Params)
 	g.bookings.apply(e)
@@ -36,7 +36,7 @@ func (g *Gateway) apply(e entry) {
 	mine := j.logged.supervisor == g.log.self
 	switch {
 	case e.Job != nil && mine && !e.own, e.Adopt != nil && mine:
-		// The error is ignored: startLocked retries the load, and reports a body that is still missing.
+		// The error can be ignored, because startLocked tries to load the body again and reports any failure.
 		_ = g.loadBodyLocked(j)
 	case e.Lease != nil:
 		g.jobs.beginLease(j, e)
@@ -53,7 +53,8 @@ func (g *Gateway) apply(e entry) {
 		}
 	case e.Cut != nil:
 		g.market.observe(g.jobs.endLease(e.Cut.Lease), e)
-	// If this process has not started the job yet, its runs are stopped later, when the gateway reattaches to them.
+	// Skip a job that this process has not started yet. Its tasks are stopped later, when the gateway reconnects to
+	// their providers.
 	case e.Cancel != nil && j.stage != unstarted:
 		for _, l := range j.runningLocked() {
 			g.halt(l)
@@ -65,8 +66,8 @@ func (g *Gateway) apply(e entry) {
 	g.jobs.assign(j, role, now)
 }
 
-// jobOf returns the job that an entry refers to, ignoring the entry's Stream field. A job that no gateway admitted is
-// not tracked, so it takes no memory.
+// jobOf returns the job that a ledger entry refers to. It does not rely on the entry's Stream field. Jobs that no
+// gateway has admitted are not tracked, so that they cannot use up memory.
 func (g *Gateway) jobOf(e entry) *job {
 	switch {
 	case e.Job != nil:
@@ -132,8 +133,8 @@ func (g *Gateway) applyToJobLocked(j *job, e entry, now record.Millis) bool {
 			lost.Kind = wire.Preempted
 		}
 		j.feed.record(now, lost)
-	// Trust the Detail field only in this gateway's own entries. A tenant could otherwise make it refer to another
-	// job's failure cause.
+	// Trust the entry's Detail field only if this gateway wrote the entry. The field refers to a stored error
+	// message, so a tenant could otherwise use it to read the error of another tenant's job.
 	case e.Close != nil && j.failure.cause == nil && e.by == g.log.self:
 		j.failure.cause = g.readCause(e.Close.Detail)
 	}

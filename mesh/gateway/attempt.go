@@ -15,8 +15,8 @@ import (
 
 const (
 	providerTimeout = 10 * time.Second // a provider that is silent for this long is considered lost
-	// reconnectWait is how long a restarted gateway waits for a provider's next advert. The gateway has to wait
-	// because a provider behind NAT cannot be dialled.
+	// reconnectWait is how long a restarted gateway waits for a provider to reconnect with its next advert. The
+	// gateway cannot open the connection itself, because the provider may be behind NAT.
 	reconnectWait = 16 * time.Second
 	// leaseLogDelay is how long a task runs before its lease is written to the ledger. A task that finishes sooner
 	// saves one commit, because its lease is written together with its settlement.
@@ -48,7 +48,8 @@ func (j *job) newAttemptLocked(lease record.Signed[record.Lease], now record.Mil
 
 func (a *attempt) provider() record.NodeID { return a.lease.Value.Bid.By() }
 
-// task returns the ledger's view of the attempt's task, and whether the task is running under this attempt's lease.
+// The task method returns the state of the attempt's task according to the ledger. It also reports whether the task
+// is still running under this attempt's lease.
 func (a *attempt) task() (_ plan.Task, running bool) {
 	a.job.mu.Lock()
 	defer a.job.mu.Unlock()
@@ -60,9 +61,9 @@ func (a *attempt) taskLocked() (_ plan.Task, running bool) {
 	return t, t.Phase == plan.Leased && t.Lease == a.lease.Ref()
 }
 
-// resumeLocked reattaches to a lease that is in the ledger but has no attempt in this process. In two cases, it ends
-// the lease with a Cut entry instead. If another gateway signed the lease, the receipt would not be valid. If the
-// job's body is missing, the receipt could not be verified.
+// resumeLocked resumes supervising a lease that is in the ledger but unknown to this process, for example after a
+// restart. If the lease could never be settled, it is ended with a Cut entry instead. That is the case if another
+// gateway signed the lease, or if the job's body, which is needed to verify the receipt, is missing.
 func (g *Gateway) resumeLocked(j *job, lease record.Signed[record.Lease]) {
 	a := j.newAttemptLocked(lease, g.now())
 	a.resumed, a.begin, a.lastEvent = true, j.state.Tasks[lease.Value.Shard].Since-maxClockSkew,
@@ -75,8 +76,8 @@ func (g *Gateway) resumeLocked(j *job, lease record.Signed[record.Lease]) {
 	g.work.Go(func(ctx context.Context) { g.endAttempt(ctx, a, run(ctx, a)) })
 }
 
-// runAttempt supervises a lease until it is settled or cut. The provider starts work before a new lease is in the
-// ledger, which is safe because both parties have signed it.
+// runAttempt supervises a lease until the lease ends, with or without a receipt. The provider starts work before a
+// new lease is in the ledger. This is safe because both parties have already signed the terms.
 func (g *Gateway) runAttempt(ctx context.Context, a *attempt) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -138,15 +139,15 @@ func (g *Gateway) endAttempt(ctx context.Context, a *attempt, err error) {
 	g.scheduleLocked(j)
 }
 
-// logLease writes a new lease to the ledger. If the ledger rejects it, the job backs off. Otherwise the task would be
-// leased again immediately and waste another provider's work.
+// logLease writes a new lease to the ledger. If the ledger rejects the lease, the job backs off. Without the backoff,
+// the task would be leased again immediately and another provider would do unpaid work.
 func (g *Gateway) logLease(ctx context.Context, a *attempt) error {
 	if a.resumed {
 		return nil
 	}
 	err := g.log.write(ctx, a.leaseEntry())
 	if err != nil && ctx.Err() == nil {
-		g.halt(a.lease) // a run without a logged lease would not be paid
+		g.halt(a.lease) // stop the task, because it will not be paid without a lease in the ledger
 		a.job.mu.Lock()
 		defer a.job.mu.Unlock()
 		g.backOffLocked(a.job, err)
@@ -190,7 +191,7 @@ func (g *Gateway) startRequest(a *attempt) (req wire.StartRequest, err error) {
 	g.storage.grant(a.provider(), retainUntil(a.terms), a.body.Blobs()...)
 	g.storage.allowOutputs(a.provider(), a.terms, g.now())
 	to, body := a.lease.Value.Bid.Key, a.body
-	body.Overflow, body.Pool = 0, false // older providers reject these fields
+	body.Overflow, body.Pool = 0, false // clear fields that providers running an older release would reject
 	if req.Body, err = g.seal(body, wire.SealBody, to); err == nil && a.from != nil {
 		g.storage.grant(a.provider(), g.now()+record.Span(transferAllowance), a.from.Blob)
 		req.Resume, err = g.seal(*a.from, wire.SealSnapshot, to)

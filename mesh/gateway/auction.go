@@ -50,7 +50,8 @@ type round struct {
 	begin  record.Millis
 	bids   map[bidKey]record.Signed[record.Bid]
 	beacon record.Ref
-	// This is the job's own price limit. A task's limit is lower while one of the tenant's nodes could run the task.
+	// This is the maximum price that the tenant set for the job. The round's tasks may have a lower maximum, if a
+	// node that the tenant owns could run them more cheaply.
 	offered record.Amount
 	own     bool // the step comes from a market.Claim on owned or reserved nodes
 	pool    bool // the step comes from Book.Assemble, for a pool job
@@ -167,7 +168,7 @@ func (j *job) needsProviderLocked(t market.Task) bool {
 	return is.Phase == plan.Waiting && is.Attempt+1 == t.Attempt
 }
 
-// giveUp closes a job that no node can run. If the job has already run on some node, it keeps waiting instead,
+// giveUp closes a job because no node can run it. A job that has already run on some node is kept waiting instead,
 // because that node or a similar one is likely to come back.
 func (g *Gateway) giveUp(j *job, s market.Step) {
 	cause := &wire.Error{Code: wire.NoMatch, Text: s.Err.Error()}
@@ -204,7 +205,7 @@ func (g *Gateway) notifyWaitingLocked(j *job, t market.Task) {
 	}
 }
 
-// census summarizes how many nodes match a job and why the others do not.
+// The census function summarizes how many nodes match a job and why the others do not.
 func census(q market.Quote) wire.Auction {
 	a := wire.Auction{Nodes: uint32(q.Nodes), Fit: uint32(q.Fits + q.Busy)}
 	for why, n := range q.Counts {

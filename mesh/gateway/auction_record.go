@@ -67,7 +67,8 @@ func (g *Gateway) waitRecordLocked(j *job, t market.Task) auction.Record {
 	return r
 }
 
-// recordLoss records only the category of a lost attempt, because the error text may reveal the job's inputs.
+// recordLoss adds a lost attempt to the public auction records. It stores only the category of the failure, because
+// the full error text could reveal the job's inputs.
 func (g *Gateway) recordLoss(a *attempt, err error) {
 	why := "it failed"
 	switch {

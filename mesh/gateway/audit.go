@@ -17,7 +17,8 @@ const (
 
 // sample starts a background audit of a settled task, if the task is eligible for one.
 func (g *Gateway) sample(a *attempt, r record.Signed[record.Receipt]) {
-	// A replay needs a transcript, and secrets cannot be shared with an auditor.
+	// Skip tasks that cannot be replayed: those without a transcript, and those that use secrets, which an auditor
+	// must not see.
 	if !a.body.Record || a.body.Secrets != nil {
 		return
 	}
@@ -37,8 +38,8 @@ func (g *Gateway) sample(a *attempt, r record.Signed[record.Receipt]) {
 func (g *Gateway) audit(ctx context.Context, a *attempt, r record.Signed[record.Receipt]) error {
 	ctx, cancel := context.WithTimeout(ctx, auditTimeout)
 	defer cancel()
-	// The settlement is already in the ledger, so the provider cannot change its receipt after seeing the random
-	// draw.
+	// Draw the random value only now that the settlement is in the ledger. The provider can no longer change its
+	// receipt after learning that it will be audited.
 	beacon, err := g.drawBeacon(ctx, r.Ref())
 	if err != nil {
 		return err
@@ -93,8 +94,8 @@ func (g *Gateway) drawBeacon(ctx context.Context, of record.Ref) (record.Ref, er
 	return s.Ref(), nil
 }
 
-// challenge opens a dispute over a false receipt. This node forfeits a deposit to the provider if the keepers find
-// the receipt valid, which deters frivolous challenges.
+// The challenge method opens a dispute over a false receipt. To deter frivolous challenges, the ledger takes a
+// deposit from this node and gives it to the provider if the keepers find the receipt valid.
 func (g *Gateway) challenge(ctx context.Context, r record.Receipt) {
 	_, err := g.log.append(ctx,
 		record.Entry{Kind: record.TypeChallenge, Stream: r.Job, Idem: idem("challenge", r.Lease),

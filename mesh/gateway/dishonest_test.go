@@ -131,7 +131,8 @@ func TestDishonestProviderIsNotPaid(t *testing.T) {
 	}
 }
 
-// A provider that sends heartbeats forever is considered lost an hour after the job's time limit.
+// A provider cannot keep a task forever by sending heartbeats. The gateway gives up on the provider an hour after the
+// job's time limit.
 func TestEndlessRunIsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTestMesh(t)

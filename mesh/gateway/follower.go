@@ -24,8 +24,8 @@ type entry struct {
 	own bool
 }
 
-// A follower passes every ledger entry to its apply callback exactly once, in order and one at a time. Entries that
-// the follower writes itself are applied without being read back.
+// A follower tails the ledger. It passes each entry to a callback exactly once, in order and one at a time. Entries
+// written through the follower are passed on directly, without being read back from the ledger.
 type follower struct {
 	self    record.NodeID
 	keepers *wire.Keepers
@@ -39,11 +39,12 @@ type follower struct {
 }
 
 const (
-	// gapTimeout is how long a writer waits for the entries that precede its own before it fetches them.
+	// gapTimeout applies when a newly written entry cannot be applied because earlier entries have not arrived yet.
+	// The writer waits this long for them and then fetches them itself.
 	gapTimeout = 5 * time.Millisecond
-	// maxEcho limits wasted reads. After reading this many of the gateway's own entries in a row, the follower stops
-	// reading for a second. It still notices entries by other authors, because they leave gaps between the indexes of
-	// the gateway's own writes.
+	// maxEcho keeps a busy gateway from reading back its own writes. After reading this many of its own entries in a
+	// row, the follower stops tailing the ledger for a second. Entries by other authors are still noticed during the
+	// pause, because they leave gaps between the indexes of the gateway's writes.
 	maxEcho = 8
 )
 
@@ -147,9 +148,9 @@ func (f *follower) append(ctx context.Context, list ...record.Entry) (last autho
 	return last, f.await(ctx, last.Index)
 }
 
-// The write method is like the append method, but retries while the keepers are unreachable or out of disk space,
-// because finished work must be paid. If the ledger rejects an entry, the method reads the latest entries, since one
-// of them may have caused the rejection.
+// The write method appends entries that must not be lost, such as payments. It retries while the keepers are
+// unreachable or out of disk space. If the ledger rejects an entry, the gateway's state may be out of date, so the
+// method catches up with the ledger before returning.
 func (f *follower) write(ctx context.Context, list ...record.Entry) error {
 	retryable := func(err error) bool {
 		return isUnavailable(err) || wire.Is(err, wire.Internal) || wire.IsDiskFull(err)
@@ -175,7 +176,8 @@ func (f *follower) query(ctx context.Context, q wire.QueryRequest) iter.Seq2[ent
 	}
 }
 
-// idem returns the idempotency key for a kind of entry that occurs once per job or lease.
+// The idem function derives an idempotency key from an entry kind and a job or lease ID. It is for entries that may
+// be written only once per job or lease.
 func idem(what string, ref record.Ref) record.Ref {
 	return sha256.Sum256(append([]byte(what), ref[:]...))
 }

@@ -12,7 +12,7 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A gateway that replays the ledger sends no Stop for jobs that were cancelled long ago.
+// When a restarted gateway replays the ledger, it must not send Stop RPCs for jobs that were cancelled long ago.
 func TestReplayIgnoresOldCancels(t *testing.T) {
 	c := newTestMesh(t)
 	q := c.request(0)
@@ -82,8 +82,8 @@ func TestFollowerSeesOtherAuthors(t *testing.T) {
 	})
 }
 
-// If the gateway crashed after opening the escrow but before storing the body, the job runs when it is resubmitted
-// and is refunded otherwise.
+// The gateway may crash after writing a job to the ledger but before storing the job's body. If the tenant resubmits
+// the job, it runs. Otherwise the tenant is refunded.
 func TestEscrowWithoutBody(t *testing.T) {
 	for _, again := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {

@@ -34,7 +34,7 @@ type testMesh struct {
 	clockOffset atomic.Int64 // offset added to the gateway's clock, in nanoseconds
 }
 
-// A dialer is a wire.Opener that connects over in-memory pipes, using its id field as the caller's node ID.
+// A dialer is a wire.Opener that connects over in-memory pipes. The server sees the dialer's node ID as the caller.
 type dialer struct {
 	*testMesh
 	id record.NodeID
@@ -107,8 +107,8 @@ func (c *testMesh) append(e record.Entry) {
 	}
 }
 
-// A fakeProvider bids the price in its ask field. Its tamper function modifies otherwise honest receipts. Its
-// optional hook is called before each bid and each run.
+// A fakeProvider is a scripted provider that always bids the same price. A test can set callbacks to tamper with its
+// receipts, or to run code before each bid and each task.
 type fakeProvider struct {
 	*testMesh
 	mux    *wire.Mux
@@ -154,8 +154,8 @@ func (v *fakeProvider) advertise(seq uint64) {
 	}
 }
 
-// An advert whose speed is not backed by the node's own benchmark is rejected, and the previous advert stays in
-// effect.
+// An advert is rejected if it claims a speed that the node's own benchmark does not support. The node's previous
+// advert stays in effect.
 func TestAdvertWithUnprovenSpeedIsRejected(t *testing.T) {
 	v := &fakeProvider{ask: 1000}
 	v.open(newTestMesh(t))
@@ -332,8 +332,8 @@ func TestGatewayReattachesAfterBrokenStream(t *testing.T) {
 	}
 }
 
-// A tenant can close its job by writing to its own ledger stream, without telling the gateway. The gateway must
-// notice and must not keep leasing the job.
+// A tenant can close its job by writing directly to the ledger, without telling the gateway. The gateway must notice
+// this and stop assigning the job's tasks.
 func TestClosedByTenant(t *testing.T) {
 	c := newTestMesh(t)
 	q := c.request(50)
@@ -406,7 +406,7 @@ func (c *testMesh) cancellingProvider(q wire.JobRequest, first func()) *fakeProv
 	return v
 }
 
-// A run whose job is cancelled just as it starts is stopped.
+// If a job is cancelled just as its task starts, the task must still be stopped.
 func TestCancelBeforeStart(t *testing.T) {
 	c := newTestMesh(t)
 	q := c.request(0)
@@ -480,7 +480,8 @@ func TestInvalidJobsAreRejected(t *testing.T) {
 	}
 }
 
-// A tenant's open jobs and tasks are limited, and ended jobs no longer count.
+// The gateway limits the number of open jobs and tasks per tenant. Jobs that have ended do not count towards the
+// limit.
 func TestTenantLoadIsLimited(t *testing.T) {
 	c := newTestMesh(t)
 	q := c.request(0)

@@ -47,10 +47,10 @@ type endedJob struct {
 	since record.Millis
 }
 
-// A load counts a tenant's open jobs and their tasks on this gateway.
+// A load is the number of open jobs and tasks that one tenant has on this gateway.
 type load struct {
 	jobs, tasks int
-	trusted     bool // the ledger accepted the escrow of the tenant's last job
+	trusted     bool // the tenant had enough funds for its last job
 }
 
 func newJobTable() *jobTable {

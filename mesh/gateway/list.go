@@ -15,8 +15,8 @@ func (g *Gateway) list(ctx context.Context, c wire.Caller, q wire.JobsRequest, s
 	if err := g.awaitReady(ctx); err != nil {
 		return err
 	}
-	// Catch up with the ledger, so that a tenant sees its latest entries. If the keepers are down, serve the known
-	// state.
+	// Catch up with the ledger, so that the tenant sees its latest changes. Ignore errors: if the keepers are down, a
+	// slightly stale list is better than none.
 	_ = g.log.sync(ctx)
 	left := cmp.Or(q.Limit, 1000)
 	show := func(ref record.Ref) error {
@@ -58,9 +58,9 @@ func (g *Gateway) list(ctx context.Context, c wire.Caller, q wire.JobsRequest, s
 
 const listPage = 32
 
-// jobEntries reads one page of a tenant's Job entries. The "before" parameter is an exclusive upper bound on their
-// indexes, and zero selects the newest page. The whole page is read before returning, because the caller makes
-// further queries and an unread reply would block the keeper.
+// jobEntries reads one page of a tenant's Job entries. The page ends just before the given log index, or at the
+// newest entry if that index is zero. The entries are returned as a slice instead of being streamed, because the
+// caller makes further queries, which a half-read stream would block.
 func (g *Gateway) jobEntries(ctx context.Context, tenant record.NodeID, before uint64) (page []entry, _ error) {
 	for e, err := range g.log.query(ctx, wire.QueryRequest{
 		Account: tenant, Kind: record.TypeJob, Reverse: true, Size: before, Limit: listPage,

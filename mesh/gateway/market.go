@@ -106,8 +106,8 @@ func (x *exchange) expire(now record.Millis) {
 	maps.DeleteFunc(x.offers, func(_ record.NodeID, o offer) bool { return o.Expires < now })
 }
 
-// updateMarket passes the current mesh parameters to the order book, so that no lease exceeds a newly lowered price
-// ceiling. It also lowers the reputation of providers that have lost a dispute.
+// updateMarket passes the current mesh parameters to the order book, so that new leases respect any change in the
+// price ceiling. It also lowers the reputation of providers that have lost a dispute.
 func (g *Gateway) updateMarket(ctx context.Context) {
 	x := g.market
 	x.mu.Lock()

@@ -15,8 +15,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// The reputation penalty of an upheld challenge is the inverse of the audit rate: with one task in fifty audited, it
-// counts as fifty lost leases.
+// The reputation penalty for losing a dispute must be the inverse of the audit rate. One task in fifty is audited, so
+// the penalty equals fifty lost leases.
 func TestPenaltyIsInverseOfAuditRate(t *testing.T) {
 	bad := market.Reputation{}.After(0, record.Entry{Resolve: &record.Resolve{Verdict: record.Upheld}}).Bad
 	if share := verify.Rate(1 << 20); bad*uint64(share) != 1e12 {
@@ -29,7 +29,7 @@ func TestPenaltyIsInverseOfAuditRate(t *testing.T) {
 func TestVerdictCountsOnce(t *testing.T) {
 	c := newTestMesh(t)
 	key, provider := c.gateway.cfg.Key, newKey(t)
-	// This keeper is a fake. The real keeper is left alone, because the first gateway still needs it.
+	// Use a separate, fake keeper here, because the first gateway still needs the real one.
 	fake := &testMesh{t: t, mesh: c.mesh}
 	cfg := c.gateway.cfg
 	cfg.Open = dialer{fake, key.ID()}
@@ -77,8 +77,8 @@ func TestVerdictCountsOnce(t *testing.T) {
 	}
 }
 
-// A lowered price ceiling applies to the market from its effective date, because the ledger would reject leases above
-// it.
+// When the mesh's price ceiling is lowered, the gateway must apply the new ceiling from its effective date. The
+// ledger would reject any lease with a higher price.
 func TestLoweredCeilingTakesEffect(t *testing.T) {
 	if testing.Short() {
 		t.Skip("simulates a full day of gateway timers")

@@ -107,7 +107,8 @@ func (g *Gateway) quote(ctx context.Context, c wire.Caller, q wire.QuoteRequest)
 	return rep, nil
 }
 
-// maxOffers limits how many matching nodes, and how many non-matching nodes, are listed. A quote counts all nodes.
+// maxOffers is the maximum length of each of the two lists of offers: matching nodes and non-matching nodes. The
+// totals in a quote are not limited.
 const maxOffers = 20
 
 // listOffers lists the nodes that a quote is based on.

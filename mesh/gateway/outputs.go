@@ -27,8 +27,8 @@ const (
 	maxManifest  = 16 << 20         // bytes, sealed
 )
 
-// storeOutputs verifies and pins the outputs that a receipt lists, and lets the tenant fetch them. A full disk on
-// this node is not the provider's fault, so the provider is still paid and the outputs are fetched later.
+// storeOutputs verifies a task's outputs against its receipt, protects them from eviction and lets the tenant
+// download them. If the gateway's disk is full, the provider is still paid and the outputs are fetched later.
 func (g *Gateway) storeOutputs(ctx context.Context, a *attempt, r record.Receipt, sealed []byte) error {
 	if r.Outputs == (record.Ref{}) {
 		return nil
@@ -71,8 +71,9 @@ func (g *Gateway) storeOutputs(ctx context.Context, a *attempt, r record.Receipt
 	return nil
 }
 
-// outputSizes fetches any missing outputs and returns a function that looks up their sizes. If the disk is full, it
-// sets errFull. For outputs that could not be fetched, it then uses the sizes in the manifest.
+// outputSizes downloads any outputs that are not stored locally, and returns a function that looks up an output's
+// size. If the disk is full, outputSizes sets *errFull, and the lookup falls back to the sizes claimed in the
+// manifest.
 func (g *Gateway) outputSizes(
 	ctx context.Context, from record.NodeID, m record.Manifest,
 ) (size func(record.Ref) (int64, bool), errFull error) {
@@ -117,7 +118,8 @@ func (g *Gateway) grantOutputs(d pendingFetch, m record.Manifest) {
 	g.grantToTenant(d.job, d.until, d.manifest, outputs(m))
 }
 
-// restoreOutputs restores access to the outputs of a settlement read from the ledger, if they are still retained.
+// restoreOutputs is called for a settlement that was read from the ledger, for example after a restart. It lets the
+// tenant download the task's outputs again, unless their retention period is over.
 func (g *Gateway) restoreOutputs(j *job, e entry) {
 	r := e.Settle.Receipt
 	d := pendingFetch{j, r.Value.Outputs, r.By(), (e.time + j.signed.Value.Retention).WholeHour()}

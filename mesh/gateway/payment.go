@@ -22,8 +22,8 @@ type paymentState struct {
 	toppingUp atomic.Bool   // a top-up of the lease's reserve is in flight
 }
 
-// pay issues a voucher for the work that a run reports. It pays nothing for unreported work, or for work beyond what
-// the device could have done.
+// The pay method issues a voucher for the work that a running task has reported. The amount is capped at the work
+// that the device could have done in the elapsed time.
 func (g *Gateway) pay(a *attempt, e wire.LeaseEvent) {
 	p, now := &a.payment, g.now()
 	task, running := a.task()
@@ -45,8 +45,9 @@ func (g *Gateway) pay(a *attempt, e wire.LeaseEvent) {
 	g.sendVoucher(a.provider(), signed)
 	a.job.mu.Lock()
 	defer a.job.mu.Unlock()
-	// If the run has a snapshot, do not write its vouchers to the ledger. Should the run be lost, paySaved pays only
-	// for the work in the snapshot. The provider that redoes the later work is paid for that work instead.
+	// Do not write vouchers to the ledger for a run that has a snapshot. A voucher in the ledger is always paid, but
+	// if this run is lost, only the work up to its last snapshot should be paid (see paySaved). The later work is
+	// redone by another provider, and would otherwise be paid twice.
 	if more && now-p.posted >= postEvery && a.snapshotLocked() == nil {
 		p.posted = now
 		// The ledger write fails harmlessly if the run has already ended.
@@ -207,7 +208,8 @@ func (g *Gateway) paySaved(ctx context.Context, a *attempt) error {
 	return g.postVoucher(ctx, a, signed)
 }
 
-// cut ends a failed lease so that its task can be leased again. Vouchers that either party has posted are still paid.
+// The cut method ends a failed lease without a receipt, so that the task can be leased again. Vouchers that are
+// already in the ledger are still paid.
 func (g *Gateway) cut(ctx context.Context, a *attempt) error {
 	ref := a.lease.Ref()
 	return g.log.write(ctx, record.Entry{

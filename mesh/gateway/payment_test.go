@@ -14,8 +14,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A provider gets a voucher for each plausible increase in work. It gets none for unchanged, impossible or unreported
-// work.
+// The gateway issues a voucher each time a provider reports a plausible increase in work. It issues none if the
+// reported work is missing, unchanged or impossibly large.
 func TestPaysForProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v := &fakeProvider{ask: 1000}

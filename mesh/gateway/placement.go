@@ -39,8 +39,8 @@ func (g *Gateway) waitingLocked(j *job, now record.Millis) (tasks []market.Task)
 			Job: j.ref, Terms: j.signed.Value, Tenant: j.signed.By(), Shard: w.Shard, Attempt: w.Attempt,
 			Since: w.Since, Avoid: w.Avoid,
 		}
-		// Use the run history only for first attempts. An earlier attempt may have been interrupted because this task
-		// takes longer than usual.
+		// Use the module's past run times only for a task's first attempt. If this is a retry, the task may have been
+		// interrupted for taking longer than those times predicted.
 		if w.Attempt == 1 && !j.body.Service {
 			t.Past = past
 		}
@@ -60,7 +60,8 @@ func (g *Gateway) placeLocked(j *job, tasks []market.Task, now record.Millis) {
 	defer g.market.wake()
 	refused := func(id record.NodeID) bool { return slices.Contains(j.placement.refused, id) }
 	h := market.Holding{Overflow: j.body.Overflow, Reserved: g.bookings.heldBy(j.signed.By(), now)}
-	// Keep a retried task off nodes whose reservation is ending: it may have just been preempted for that reason.
+	// Do not send a retried task to a node whose reservation is about to end. The task may have just been preempted
+	// from that node for this very reason.
 	if len(tasks) > 0 && tasks[0].Attempt > 1 {
 		h.Reserved = slices.DeleteFunc(h.Reserved, func(id record.NodeID) bool {
 			return g.bookings.heldUntil(id, now)-now <= closingNotice

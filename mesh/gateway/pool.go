@@ -21,8 +21,8 @@ func checkPool(t record.Job, body record.Body) error {
 	return nil
 }
 
-// assembleLocked gang-schedules a pool job, whose tasks must all start together. A pool is placed only once. If one
-// of its tasks needs a new node later, the job is aborted.
+// assembleLocked gang-schedules a pool job, whose tasks must all start together. The tasks cannot be restarted
+// individually, so the job is aborted if one of them later needs a new node.
 func (g *Gateway) assembleLocked(j *job, tasks []market.Task, now record.Millis) {
 	if len(tasks) == 0 {
 		return

@@ -46,7 +46,8 @@ func TestQuota(t *testing.T) {
 	}
 }
 
-// A provider may upload its leases' outputs on top of its own quota. After settlement they count against the tenant.
+// A provider may exceed its own storage quota to upload the outputs of its tasks. After settlement, those outputs
+// count against the tenant's quota.
 func TestOutputsMoveToTenantQuota(t *testing.T) {
 	c := newTestMesh(t)
 	key, terms := newKey(t), c.request(0).Job.Value

@@ -22,9 +22,10 @@ func newEventLimiter() eventLimiter {
 	return eventLimiter{rate.NewLimiter(rate.Every(eventInterval), burst)}
 }
 
-// wait blocks until the next event is allowed. If ctx ends first, it returns context.Cause(ctx).
+// The wait method blocks until the next event is allowed. If ctx ends first, it returns context.Cause(ctx).
 //
-// It avoids rate.Limiter.Wait, which fails early with its own error when the deadline of ctx is nearer than the delay.
+// It does not use rate.Limiter.Wait, which would lose that cause: Wait returns its own error immediately if the
+// context's deadline would pass during the delay.
 func (l eventLimiter) wait(ctx context.Context) error {
 	if d := l.bucket.Reserve().Delay(); d > 0 && !delay.Sleep(ctx, d) {
 		return context.Cause(ctx)

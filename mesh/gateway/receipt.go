@@ -21,17 +21,17 @@ type evidence struct {
 	stop  bool             // the run was stopped on the tenant's behalf
 }
 
-// These constants bound what a receipt may claim.
+// These constants limit the values that a provider may report in a receipt.
 const (
 	// speedTolerance is the factor by which a device may exceed its advertised speed. That speed is measured on large
 	// matmuls, and small ones that fit in cache can be faster.
 	speedTolerance = 8
-	// minSpeed is the lowest speed assumed for any device regardless of its benchmark, in thousandths of the
-	// reference GPU. It corresponds to a large CPU.
+	// minSpeed is a lower bound on the device speed that is assumed when a receipt is checked, even if the device's
+	// benchmark is slower. It is in thousandths of the reference GPU's speed, and corresponds to a large CPU.
 	minSpeed = 1000 / speedTolerance
 	// clockTolerance allows for clock differences and start-up latency, in milliseconds.
 	clockTolerance = 100
-	// grace is how long a run may overshoot its time limit, in milliseconds.
+	// This is how long a run may exceed its time limit, in milliseconds.
 	grace = 10_000
 	// maxNames limits a manifest's files and metrics, and maxError limits its error text in bytes.
 	maxNames = 1 << 17

@@ -63,8 +63,8 @@ func (g *Gateway) vacancies(
 	return nil
 }
 
-// book writes a reservation to the ledger. It first checks that the node still offers the window, because the node
-// may have accepted a long task since it signed the terms.
+// The book method writes a reservation to the ledger. It first checks that the time window is still free, because the
+// node may have accepted a long task since it made its offer.
 func (g *Gateway) book(ctx context.Context, _ wire.Caller, b record.Booking) (wire.Ack, error) {
 	if err := g.awaitReady(ctx); err != nil {
 		return wire.Ack{}, err
@@ -120,8 +120,8 @@ func (g *Gateway) superviseBookings() {
 	}
 }
 
-// advertises reports whether the reserved device has a current advert. During the gateway's startup grace period it
-// always reports true.
+// The advertises method reports whether the reserved device has a valid advert. It always returns true just after the
+// gateway starts, because adverts may not have arrived yet.
 func (g *Gateway) advertises(r *booking) (does bool) {
 	g.market.withBook(func(b *market.Book) { does = b.Advertises(g.now(), r.Node, r.Device) })
 	return does || g.now() < g.market.graceUntil

@@ -12,8 +12,9 @@ import (
 )
 
 const (
-	// maxQueuedTasks is how many tasks of one job are in the market at a time. Without a limit, all of a job's tasks
-	// would be requeued whenever one ends, which delays other tenants.
+	// maxQueuedTasks is the maximum number of one job's tasks that are in the market's queue at a time. The job's
+	// waiting tasks are requeued whenever one task ends, so without a limit a very large job would delay other
+	// tenants.
 	maxQueuedTasks = 256
 	// maxRefused is how many times in a row the ledger may reject a job's entries before the job fails. With backoff,
 	// this takes about 30 seconds.
@@ -21,14 +22,15 @@ const (
 
 	// waitNoticeDelay is how long a task waits before the job's watchers are told the reason, in ms.
 	waitNoticeDelay = 2_000
-	// bodyDelay is how long a job found in the ledger waits for its body, which may still be uploading, in ms.
+	// bodyDelay is how long the gateway waits for the body of a job that it found in the ledger, in ms. The body may
+	// still be uploading.
 	bodyDelay = 30_000
 )
 
 // scheduleAll schedules every supervised job. This picks up expired timers and jobs that were read from the ledger.
 func (g *Gateway) scheduleAll() {
 	jobs := g.jobs.withRole(supervising)
-	// The sort order decides which job gets a tenant's own nodes first.
+	// Schedule the oldest jobs first, so that they get first pick of the nodes that their tenant owns.
 	slices.SortFunc(jobs, func(x, y *job) int { return cmp.Compare(x.seen, y.seen) })
 	for _, j := range jobs {
 		j.mu.Lock()
@@ -47,8 +49,8 @@ func (g *Gateway) scheduleLocked(j *job) {
 		return
 	}
 	for _, l := range j.runningLocked() {
-		// The gateway has no attempt for a lease that began before a restart, or whose final entry the ledger
-		// rejected.
+		// Resume any lease that no goroutine is supervising. This happens after a restart, or if the ledger rejected
+		// the entry that should have ended the lease.
 		if j.attempts[l.Value.Shard] == nil {
 			g.resumeLocked(j, l)
 		}
@@ -194,9 +196,9 @@ const (
 	closingMargin = 2_000 // closingMargin is how long before the end of its window a run must have exited, in ms.
 )
 
-// timeLeft returns the time until a run's availability window closes. It returns a negative value if the run should
-// not get a preemption notice. A run without a snapshot gains nothing from stopping early, so it normally gets no
-// notice. The exception is the end of a reservation, because an overrun would count against the node.
+// timeLeft returns the time until a run's availability window closes, or a negative value if the run should not be
+// preempted. A run without a snapshot is normally not preempted, because stopping early would save none of its work.
+// At the end of a reservation it is preempted anyway, because an overrun would count against the node.
 func (g *Gateway) timeLeft(r market.Run) record.Millis {
 	now := g.now()
 	until := g.bookings.heldUntil(r.Node, now)

@@ -26,8 +26,9 @@ const maxResumes = 3
 // maxSnapshot is the sandbox's limit on the size of a snapshot, in bytes.
 const maxSnapshot = 1 << 30
 
-// saveSnapshot replaces a task's snapshot with one that its provider reports. The blob has already been uploaded and
-// is not pinned: if it is evicted, the task restarts from the beginning.
+// saveSnapshot stores a new snapshot that a provider has reported, replacing the task's previous one. The provider
+// has already uploaded the snapshot data. That data is not protected from eviction, because losing it only means that
+// the task restarts from the beginning.
 func (g *Gateway) saveSnapshot(a *attempt, sealed []byte) {
 	j, l := a.job, a.lease.Value
 	s, err := g.openSnapshot(sealed)

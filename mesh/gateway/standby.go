@@ -17,7 +17,8 @@ const (
 	maxStandby = 10_000           // jobs
 )
 
-// standBy stores the body and blobs of a job for which the tenant has named this gateway as a standby.
+// standBy handles a job for which this gateway is a standby. It stores the job's body and blobs, so that it can take
+// over if the job's gateway fails.
 func (g *Gateway) standBy(ctx context.Context, q wire.JobRequest) (wire.Admitted, error) {
 	a := wire.Admitted{Job: q.Job.Ref(), Known: true}
 	err := g.log.sync(ctx)
@@ -46,9 +47,9 @@ func (g *Gateway) standBy(ctx context.Context, q wire.JobRequest) (wire.Admitted
 	return a, err
 }
 
-// watchGateways checks the health of the gateways that supervise this gateway's standby jobs, until ctx is cancelled.
-// If one is down, this gateway adopts its jobs. A false alarm is safe: the ledger accepts only one adopter per epoch,
-// and the old supervisor learns of the adoption from the ledger.
+// watchGateways pings the primary gateway of each job for which this gateway is a standby, until ctx is cancelled. If
+// a primary is down, this gateway takes over its jobs. A false alarm is safe: the ledger accepts only one takeover
+// per epoch, and the old primary learns of the takeover from the ledger.
 func (g *Gateway) watchGateways(ctx context.Context) {
 	lastSeen := map[record.NodeID]time.Time{}
 	for delay.Sleep(ctx, pingEvery) {
@@ -70,7 +71,7 @@ func (g *Gateway) adoptions() map[record.NodeID][]record.Adopt {
 	by := map[record.NodeID][]record.Adopt{}
 	for _, j := range g.jobs.withRole(standingBy) {
 		j.mu.Lock()
-		// This gateway cannot run a job without its body, so adopting such a job would make it fail.
+		// Take over a job only if its body is stored here, because the job would otherwise fail.
 		_, hasBody := g.cfg.Blobs.Size(j.signed.Value.Body)
 		if from := j.logged.supervisor; hasBody && j.signed.Value.Expires >= g.now() {
 			by[from] = append(by[from], record.Adopt{Job: j.ref, Epoch: j.state.Epoch + 1})

@@ -18,8 +18,8 @@ type storage struct {
 	writers map[record.NodeID]record.Millis
 	quotas  map[record.NodeID]*quota
 	pending map[record.Ref]pendingFetch // keyed by manifest hash
-	// The bodies map records the first tenant that submitted each job body. It is never pruned, and costs 32 bytes
-	// per job.
+	// This map gives, for each job body, the tenant that first submitted it. The map is never pruned, and grows by 32
+	// bytes per job.
 	bodies map[halfHash]halfHash
 }
 
@@ -32,8 +32,8 @@ type grant struct {
 	blob record.Ref
 }
 
-// A quota counts the bytes stored for one account: its uploads and its jobs' inputs and outputs. Each blob counts
-// once. Quotas are needed because a tenant could otherwise fill the disk for free, with jobs that are refunded.
+// A quota tracks the bytes stored for one account: its uploads and its jobs' inputs and outputs. Each blob is counted
+// once. Without quotas, a tenant could fill the disk for free by submitting jobs that end up being refunded.
 type quota struct {
 	bytes int64
 	items map[record.Ref]quotaItem
@@ -125,8 +125,9 @@ func (s *storage) grant(who record.NodeID, until record.Millis, list ...record.B
 	}
 }
 
-// claimBody records the job's tenant as the owner of the job's sealed body, unless the body already has an owner. The
-// first claim is genuine, because only the tenant knows the body's hash before the job is in the ledger.
+// claimBody records the job's tenant as the owner of the job's encrypted body, unless the body already has an owner.
+// The first claimant is always the real owner, because no one else knows the body's hash until the job is in the
+// ledger.
 func (s *storage) claimBody(j record.Signed[record.Job]) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -136,8 +137,9 @@ func (s *storage) claimBody(j record.Signed[record.Job]) {
 	}
 }
 
-// checkBodyOwner rejects a job that references another tenant's body. A sealed body does not identify its owner, so
-// without this check an attacker could have the gateway decrypt it for a provider of the attacker's choice.
+// checkBodyOwner rejects a job that refers to another tenant's encrypted body. Without this check, an attacker could
+// submit a victim's body as its own job, and the gateway would decrypt the body for a provider that the attacker
+// controls.
 func (s *storage) checkBodyOwner(j record.Signed[record.Job]) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -177,8 +179,8 @@ func (s *storage) expire(now record.Millis) {
 	}
 }
 
-// grantToTenant charges blobs to the quota of a job's tenant. It lets the tenant and the job's auditing keepers
-// download the blobs and the sealed document that lists them.
+// grantToTenant charges blobs to the quota of a job's tenant. It also lets the tenant and the job's auditors download
+// those blobs, along with the encrypted list of them.
 func (g *Gateway) grantToTenant(j *job, until record.Millis, list record.Ref, blobs []record.Blob) {
 	if until < g.now() {
 		return

@@ -36,8 +36,8 @@ func (g *Gateway) submit(ctx context.Context, _ wire.Caller, q wire.JobRequest) 
 	return wire.Admitted{Job: ref, Entry: at.Index, Known: at.Known}, err
 }
 
-// The admitted function returns the reply to a resubmitted job; j may be nil. The reply's Known field is set if the
-// job has started or ended.
+// The admitted function builds the reply to a job that was submitted more than once. The job argument may be nil. The
+// reply's Known field is set if the job has already started or ended.
 func admitted(j *job) wire.Admitted {
 	if j == nil {
 		return wire.Admitted{}
@@ -124,8 +124,8 @@ func (g *Gateway) checkBody(body record.Body) error {
 	return nil
 }
 
-// These constants limit a tenant's open jobs and tasks. The tenant's balance is not a sufficient limit, because a
-// refunded job costs nothing.
+// These constants limit a tenant's open jobs and tasks. Requiring funds is not enough to prevent flooding, because a
+// job that is refunded costs the tenant nothing.
 const (
 	maxJobs    = 10_000
 	maxWaiting = 100_000 // tasks
@@ -142,9 +142,9 @@ func (g *Gateway) checkLoad(q wire.JobRequest) error {
 	return nil
 }
 
-// escrow writes the job to the ledger and its body to disk, then starts the job. For a tenant whose last escrow
-// succeeded, the two writes run in parallel. For other tenants the ledger write comes first, so that an account
-// without funds cannot fill the disk.
+// The escrow method writes the job to the ledger and its body to disk, then starts the job. The ledger write normally
+// comes first, so that an account without funds cannot fill the disk. If the tenant had funds for its previous job,
+// the two writes run in parallel to save time.
 func (g *Gateway) escrow(ctx context.Context, q wire.JobRequest, body record.Body) (author.Position, error) {
 	store := sync.OnceValue(func() error { return g.storeJob(q.Job.Value, q.Body, body) })
 	var early sync.WaitGroup

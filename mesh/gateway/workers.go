@@ -46,8 +46,8 @@ func (w *workers) Go(f func(context.Context)) {
 	}
 }
 
-// runWorker runs f, then any further functions it receives, until it has been idle for a second. Goroutines are
-// reused because growing a new stack takes as long as deciding an auction.
+// runWorker runs f, then any further functions that it receives, until it has been idle for a second. Goroutines are
+// reused to avoid the cost of growing a new stack, which is as high as the cost of an auction.
 func runWorker(ctx context.Context, f func(context.Context), next <-chan func(context.Context)) {
 	for {
 		f(ctx)

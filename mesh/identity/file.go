@@ -64,7 +64,8 @@ func checkPermissions(f *os.File) error {
 	if err != nil {
 		return err
 	}
-	// Windows has no Unix permission bits. The user's profile directory restricts access there.
+	// Skip this check on Windows, which has no Unix permission bits. There the key is protected by being inside the
+	// user's profile directory.
 	if i.Mode().Perm()&0o077 != 0 && runtime.GOOS != "windows" {
 		return fmt.Errorf("%w %s (mode %04o): run chmod 600 %[2]s", ErrReadable, f.Name(), i.Mode().Perm())
 	}
@@ -89,9 +90,9 @@ func parse(path string, b []byte) (Key, error) {
 	return keyOf(priv), nil
 }
 
-// create writes a new key to a temporary file and hard-links it into place. Readers never see a partial file, and the
-// first of several racing processes wins. With a rename, the last process would overwrite a key that the others
-// already use.
+// The create function writes a new key to a temporary file and hard-links it into place, so that readers never see a
+// partial file. Unlike a rename, the link fails if the key already exists. A racing process therefore cannot
+// overwrite a key that is in use.
 func create(path string) error {
 	k, err := New()
 	if err != nil {

@@ -53,9 +53,10 @@ const (
 	sessionCacheSize = 1024 // sessions cached by each Sealer and Opener
 )
 
-// A Sealer encrypts documents for sets of recipients. Documents for the same set share a session key, because
-// creating an age header costs about a hundred times as much as encrypting a body. This exposes nothing, since every
-// recipient may read all of those documents. A session expires after an hour or 2^20 documents.
+// A Sealer encrypts documents for sets of recipients. It reuses one session key for all documents with the same
+// recipients, because wrapping a new key with age costs about a hundred times as much as encrypting a document. The
+// reuse is safe, since each recipient may read all of those documents anyway. A session key expires after an hour or
+// 2^20 documents.
 type Sealer struct {
 	mu   sync.Mutex
 	live *simplelru.LRU[string, *session]
@@ -89,7 +90,7 @@ func (s *Sealer) Seal(doc []byte, context string, to ...record.PublicKey) ([]byt
 	return record.Encode(Sealed{Wrap: ses.wrap, Nonce: nonce, Box: box})
 }
 
-// session returns the recipients' session and counts one use.
+// The session method returns the encryption session for a set of recipients, and increments its use count.
 func (s *Sealer) session(to []record.PublicKey) (*session, error) {
 	name, to, err := canonicalRecipients(to)
 	if err != nil {

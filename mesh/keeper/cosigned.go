@@ -24,8 +24,8 @@ type cosignedHead struct {
 	witnesses int // number of witnesses that cosigned the head
 }
 
-// maxCosigned is how many cosigned tree heads are kept. Witnesses poll at different times, up to a second apart, so
-// they sign different heads while the log grows. The limit is large enough to cover that second.
+// maxCosigned is how many cosigned tree heads are kept. Witnesses poll up to a second apart, so they sign different
+// heads while the log grows. Keeping a second's worth of heads lets a late witness add its signature to an older one.
 const maxCosigned = 16
 
 // cosign stores a witness's cosignature, provided that the head matches this keeper's log.
@@ -75,7 +75,8 @@ func (c *cosigned) add(head tree.Head, mesh record.Signed[record.Mesh]) error {
 	return nil
 }
 
-// best returns the head that covers index and has the most cosignatures. Ties go to the newest head.
+// The best method returns the tree head with the most cosignatures, among the heads that include the given log index.
+// Ties go to the newest head.
 func (c *cosigned) best(index uint64) (head tree.Head, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -88,7 +89,8 @@ func (c *cosigned) best(index uint64) (head tree.Head, ok bool) {
 	return head, ok
 }
 
-// proof returns an inclusion proof under a cosigned head if there is one, and otherwise under the latest head.
+// The proof method returns an inclusion proof for a log entry. The proof is against a cosigned tree head if there is
+// one, and otherwise against the latest head.
 func (k *Keeper) proof(ctx context.Context, index uint64) (tree.Proof, error) {
 	if head, ok := k.cosigned.best(index); ok {
 		return k.ledger.ProveUnder(head, index)
@@ -96,12 +98,12 @@ func (k *Keeper) proof(ctx context.Context, index uint64) (tree.Proof, error) {
 	return k.cfg.Quorum.Prove(ctx, index)
 }
 
-// reportFork handles a tree head that conflicts with this keeper's log. It writes evidence to the ledger against the
-// keepers that signed both versions.
+// reportFork handles a tree head that conflicts with this keeper's log. Any keeper that signed both versions of the
+// log has equivocated, so reportFork writes the evidence to the ledger.
 func (k *Keeper) reportFork(ctx context.Context, head tree.Head) error {
 	own, err := k.cfg.Quorum.HeadAt(ctx, head.Size)
 	if err != nil {
-		return err // no quorum signs this keeper's version of the log
+		return err // without a quorum-signed head of our own log, there is no evidence of a fork
 	}
 	all, err := tree.Forks(own.Note, head.Note, k.cfg.Mesh)
 	if err != nil {

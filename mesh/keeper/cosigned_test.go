@@ -14,7 +14,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A pair is a quorum of two in which the other keeper signs any root that it is given.
+// A pair is a fake quorum of two keepers. The second keeper is dishonest: it signs any tree root.
 type pair struct {
 	soloQuorum
 	other ed25519.PrivateKey
@@ -33,8 +33,8 @@ func (p pair) HeadAt(ctx context.Context, size uint64) (tree.Head, error) {
 	return tree.Join(own, too)
 }
 
-// A keeper accepts cosignatures only from the mesh's witnesses and only for its own log. A cosigned head of a
-// conflicting log yields evidence against the keeper that signed both.
+// A keeper accepts a cosignature only if it comes from one of the mesh's witnesses and matches the keeper's own log.
+// If a witness presents the head of a forked log, the keeper reports the peer that signed both forks.
 func TestCosign(t *testing.T) {
 	var keys []ed25519.PrivateKey
 	var members []record.Member

@@ -12,7 +12,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Error codes must let an author distinguish a rejected entry from a storage failure, which it should retry.
+// A rejected entry and a storage failure must have different error codes, because the client should retry only the
+// storage failure.
 func TestToWireError(t *testing.T) {
 	for name, tc := range map[string]struct {
 		err      error

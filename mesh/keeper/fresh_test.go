@@ -9,7 +9,7 @@ import (
 	"idlemesh/ledger"
 )
 
-// An election is a quorum that has no leader until the time in its over field.
+// An election is a fake quorum that simulates a leader election: it has no leader until a preset time.
 type election struct {
 	soloQuorum
 	over time.Time

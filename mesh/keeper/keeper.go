@@ -38,7 +38,7 @@ type Config struct {
 	Quorum Quorum
 }
 
-// New returns a keeper of l.
+// New returns a Keeper that serves the given ledger.
 func New(l *ledger.Ledger, c Config) *Keeper {
 	if c.Quorum == nil {
 		c.Quorum = soloQuorum{l, c.ID}
@@ -66,7 +66,8 @@ func (k *Keeper) Size() uint64 { return k.ledger.UnsignedHead().Size }
 // Time returns the ledger timestamp of the newest entry.
 func (k *Keeper) Time() record.Millis { return k.ledger.Time() }
 
-// maxEntries limits the entries per request, and so the verification work that an untrusted peer can cause.
+// maxEntries is the maximum number of entries in one request. It limits how much verification work an untrusted peer
+// can cause.
 const maxEntries = 1024
 
 func (k *Keeper) append(ctx context.Context, c wire.Caller, q wire.AppendRequest) (wire.Appended, error) {
@@ -81,7 +82,8 @@ func (k *Keeper) append(ctx context.Context, c wire.Caller, q wire.AppendRequest
 	return rep, nil
 }
 
-// commitLocal appends entries on the leader. It signs an inclusion promise unless the request came from this node.
+// commitLocal appends entries to the local ledger, and must be called on the leader. If the request came from another
+// node, the reply includes a signed promise that the entries will appear in the log.
 func (k *Keeper) commitLocal(ctx context.Context, from record.NodeID, q wire.AppendRequest) (wire.Appended, error) {
 	outs, err := k.commit.Append(ctx, q.Entries)
 	if err != nil {
@@ -106,9 +108,8 @@ func (k *Keeper) commitLocal(ctx context.Context, from record.NodeID, q wire.App
 	return rep, err
 }
 
-// toWireError maps a ledger error to a wire error code that callers branch on, using fallback for unrecognized
-// errors. A rule violation must map to Invalid, but a storage failure must not, or the author would treat it as a
-// final rejection of the entry.
+// toWireError maps a ledger error to a wire error code. Unrecognized errors get the fallback code. Callers treat the
+// code Invalid as a final rejection of their entry, so it is used for rule violations but never for storage failures.
 func toWireError(err error, fallback wire.Code) *wire.Error {
 	var (
 		overdraft *account.OverdraftError
@@ -286,7 +287,7 @@ func viewRow(row ledger.Row) wire.Row {
 	return r
 }
 
-// move describes an entry's effect on one account.
+// The move function converts one account's balance change to its wire format.
 func move(m account.Changed) wire.Move {
 	return wire.Move{Account: m.Account.String(), Debit: m.After.DebitsPosted - m.Before.DebitsPosted,
 		Credit: m.After.CreditsPosted - m.Before.CreditsPosted, Balance: m.After.Free()}

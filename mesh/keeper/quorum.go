@@ -51,8 +51,8 @@ const maxMergeDelay = 60_000
 func (k *Keeper) promise(entries []record.Raw, rep wire.Appended) (record.Raw, error) {
 	p := tree.Promise{Mesh: k.cfg.Mesh.Ref(), Size: rep.Size}
 	for i, r := range rep.Results {
-		// Skip duplicates: the original may have been logged with a different sequence number, and so with a
-		// different hash.
+		// Leave duplicates out of the promise. The copy that is already in the log may have a different sequence
+		// number, so its hash may differ from that of the resubmitted entry.
 		if r.Err == nil && !r.Known {
 			p.Entries = append(p.Entries, tree.Promised{Entry: sha256.Sum256(entries[i]), Index: r.Index})
 			p.Deadline = max(p.Deadline, r.Time+maxMergeDelay)
@@ -66,8 +66,8 @@ func (k *Keeper) promise(entries []record.Raw, rep wire.Appended) (record.Raw, e
 }
 
 const (
-	// leaderTimeout is how long an append waits for a leader. It is shorter than the callers' RPC timeout, so that
-	// they receive the error.
+	// leaderTimeout is how long an append waits for a leader to be elected. It is shorter than the callers' RPC
+	// timeout, so that callers see this error instead of their own timeout.
 	leaderTimeout = 4 * time.Second
 	// catchUpTimeout is how long a read waits for this replica to catch up. After that, the read may return stale
 	// data.
@@ -75,8 +75,8 @@ const (
 	retryDelay     = 20 * time.Millisecond
 )
 
-// order appends entries through the leader, which may be this keeper. If the leader fails, it retries with the next
-// leader. Idempotency keys prevent duplicates.
+// The order method appends entries through the leader, which may be this keeper. If the leader fails, the append is
+// retried with the next leader. Idempotency keys keep the retries from creating duplicates.
 func (k *Keeper) order(ctx context.Context, from record.NodeID, q wire.AppendRequest) (rep wire.Appended, err error) {
 	timeout := time.NewTimer(leaderTimeout)
 	defer timeout.Stop()
@@ -124,8 +124,8 @@ func (k *Keeper) forward(ctx context.Context, leader record.NodeID, q wire.Appen
 	return rep, nil
 }
 
-// watchLeader runs the "lost" callback when another keeper becomes the leader, because an RPC to a killed leader
-// hangs instead of failing. It returns when ctx is cancelled.
+// watchLeader calls the given cancel function when another keeper becomes the leader. This aborts the pending RPC to
+// the old leader, which would hang if that leader was killed. watchLeader returns when ctx is cancelled.
 func (k *Keeper) watchLeader(ctx context.Context, leader record.NodeID, lost context.CancelCauseFunc) {
 	for ctx.Err() == nil {
 		if id, ok := k.cfg.Quorum.Leader(); ok && id != leader {

@@ -10,8 +10,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A Bid is a live bid and its bidder. It has no signature, so that the simulator can create bids; the gateway
-// verifies and keeps the signatures itself.
+// A Bid is a provider's bid together with the provider's ID. It has no signature, so that the simulator can create
+// bids without keys. The gateway verifies and stores the signatures separately.
 type Bid struct {
 	By record.NodeID
 	record.Bid
@@ -22,7 +22,7 @@ type Award struct {
 	Task Task
 	Bid  Bid
 	Rate record.Amount // price paid per hour of reference-GPU work
-	Cost record.Amount // the bid's score applied to the task's work, in µcredits
+	Cost record.Amount // cost of the task's work in µcredits, if it were priced at the bid's score
 }
 
 // A Loss tells a bidder why its bid lost.
@@ -34,16 +34,16 @@ type Loss struct {
 	Why    Reason // zero means that the bid was outbid
 }
 
-// A Result is the outcome of one auction. Awards are sorted by score, lowest first, and take the tasks in their given
-// order.
+// A Result is the outcome of one auction. Awards are sorted by score, lowest first. The first award gets the first
+// task, the second award the second task, and so on.
 type Result struct {
 	Awards   []Award
 	Lost     []Loss
 	Unplaced []Task
 }
 
-// ErrTie means that breaking a tie needs a random beacon. Call Decide again with a beacon that was unpredictable
-// until bidding closed.
+// ErrTie means that two bids are tied and Decide was given no random value (beacon) to choose between them. Call
+// Decide again with a beacon that bidders could not have predicted before bidding closed.
 var ErrTie = errors.New("breaking a tie between bids requires a random value generated after bidding closed")
 
 // ErrMixed is returned when the tasks of one auction belong to different jobs or differ in estimated work.
@@ -88,7 +88,7 @@ func Decide(
 	return res, nil
 }
 
-// An auction ranks the bids for k tasks that are equivalent to t.
+// An auction ranks the bids for a group of equivalent tasks. Field t is one of the tasks, and k is their number.
 type auction struct {
 	t         Task
 	limit     record.Amount
@@ -154,7 +154,8 @@ func (a *auction) tieBreak(r *rankedBid) []byte {
 	return r.tieBreak[:]
 }
 
-// order is a total order on bids, except that bids which would produce identical awards compare equal.
+// The order method compares two bids for ranking. It breaks all ties, so that the outcome does not depend on the
+// order in which bids arrived. Two bids compare equal only if they would produce identical awards.
 func (a *auction) order(r, s *rankedBid) int {
 	if c := r.compare(s); c != 0 {
 		return c
@@ -165,7 +166,7 @@ func (a *auction) order(r, s *rankedBid) int {
 		cmp.Compare(r.HandBack, s.HandBack))
 }
 
-// tied reports whether the random tie-break decides which node gets the last task.
+// The tied method reports whether different nodes are tied for the last task, so that a random tie-break is needed.
 func (a *auction) tied() bool {
 	if len(a.ranked) <= a.k {
 		return false
@@ -182,9 +183,11 @@ func (a *auction) tied() bool {
 	return false
 }
 
-// rates returns the VCG payment per hour of work for each of the first n ranked bids. An owner's total payment is
-// split evenly among its winning bids, and the remainder goes to the best-ranked ones. The total is a sum of losing
-// scores, each at least as high as any winning score, so no rate falls below its bid's ask.
+// The rates method returns the VCG price per hour of work for each winner. The winners are the first n ranked bids.
+//
+// An owner's total payment is split evenly among its winning bids, and any remainder goes to the best-ranked ones. No
+// winner is paid less than it asked, because the payment comes from losing scores, which are at least as high as
+// winning scores.
 func (a *auction) rates(n int) []record.Amount {
 	rates := make([]record.Amount, n)
 	mine := map[record.NodeID][]int{}
@@ -203,8 +206,9 @@ func (a *auction) rates(n int) []record.Amount {
 	return rates
 }
 
-// replacementCost sums the m lowest scores among the losing bids of other owners. If there are fewer than m such
-// bids, it uses the price ceiling for the rest.
+// replacementCost returns what it would cost to replace an owner's m winning bids. This is the sum of the m lowest
+// scores among other owners' losing bids. If there are too few such bids, each missing one is valued at the price
+// ceiling.
 func (a *auction) replacementCost(owner record.NodeID, n, m int) (sum record.Amount) {
 	for _, r := range a.ranked[n:] {
 		if m == 0 {
@@ -218,7 +222,7 @@ func (a *auction) replacementCost(owner record.NodeID, n, m int) (sum record.Amo
 	return sum + record.Amount(m)*a.limit
 }
 
-// losses returns a Loss for every bid except the first n ranked ones.
+// The losses method returns a Loss for every bid that did not win. The winners are the first n ranked bids.
 func (a *auction) losses(n int) []Loss {
 	lost := slices.Grow(a.lost, len(a.ranked)-n+len(a.overLimit))
 	for _, b := range a.ranked[n:] {
@@ -236,8 +240,8 @@ func (a *auction) losses(n int) []Loss {
 	return lost
 }
 
-// winsAt returns the highest ask at which bid b would have won, either by beating the last of the n winners or by
-// taking an unplaced task.
+// winsAt returns the highest price that the losing bid b could have asked and still won. If all tasks were placed,
+// the bid must beat the worst of the n winners. Otherwise it only has to stay within the price ceiling.
 func (a *auction) winsAt(b rankedBid, n int) record.Amount {
 	if n < a.k {
 		return highestAsk(b.Device, a.limit, b.penalty)
@@ -250,8 +254,8 @@ func (a *auction) winsAt(b rankedBid, n int) record.Amount {
 	return level
 }
 
-// highestAsk returns the highest price that device d can ask without its score exceeding the "top" parameter. The
-// score includes the penalty q.
+// highestAsk returns the highest price per device-hour that keeps a bid's score within the given limit. The score is
+// the device's rate at that price plus the penalty q.
 func highestAsk(d record.Device, top, q record.Amount) record.Amount {
 	if top < q {
 		return 0

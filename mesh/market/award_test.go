@@ -38,7 +38,8 @@ func tasks(k int) []Task {
 	return ts
 }
 
-// market returns a lookup function for the candidates, and one bid per candidate at its advertised ask.
+// The market helper returns a function that looks up candidates by ID. It also returns one bid per candidate, at the
+// candidate's advertised price.
 func market(cs ...Candidate) (func(record.NodeID) Candidate, []Bid) {
 	known := map[record.NodeID]Candidate{}
 	var bids []Bid
@@ -228,8 +229,8 @@ func randomNodes(r *rand.Rand) (cs []Candidate) {
 	return cs
 }
 
-// profit returns an owner's profit in µcredits per hour of work: the rates paid minus the true costs in the "mine"
-// map.
+// The profit helper returns one owner's profit in µcredits per hour of work: the rates paid to the owner's nodes
+// minus their true costs. The map gives the true cost of each of those nodes.
 func profit(res Result, mine map[record.NodeID]record.Amount) (sum int64) {
 	for _, a := range res.Awards {
 		if cost, ok := mine[a.Bid.By]; ok {
@@ -281,8 +282,8 @@ func TestAuctionIsTruthful(t *testing.T) {
 		if again := decide(t, ts, shuffled, of, beacon); !reflect.DeepEqual(again, res) {
 			t.Fatalf("market %d: another order of bids, another result:\n%+v\n%+v", m, res, again)
 		}
-		// Let the owner misreport its prices and withhold some nodes. Its adverts change too, so that no bid exceeds
-		// its advert.
+		// Let the owner misreport its prices and withhold some nodes. The adverts get the false prices too, because a
+		// bid above the advertised price would be rejected.
 		lied := slices.Clone(cs)
 		var lies []Bid
 		for i, c := range lied {

@@ -14,12 +14,12 @@ import (
 // Limits on the adverts that a Book accepts and the state that it keeps.
 const (
 	maxNodes          = 1 << 16
-	maxTenantsTracked = 1 << 16 // tenants whose last scheduling step is remembered
+	maxTenantsTracked = 1 << 16 // maximum number of tenants in the round-robin history
 	maxWindows        = 64
 	maxText           = 128
-	maxSlots          = 4096   // per node; keeps the sum over untrusted adverts within 32 bits
+	maxSlots          = 4096   // slots per node; limited so that the total over all adverts fits in 32 bits
 	maxAdvertTTL      = 35_000 // ms: 30 s plus an allowance for clock skew
-	// advertRetention is how long a node is still considered after its advert has expired, in ms.
+	// advertRetention is how long a node remains a candidate after its advert has expired, in ms.
 	advertRetention = 300_000
 	slotHoldTimeout = 5_000 // slotHoldTimeout is how long a Step holds its slots while waiting for Decide, in ms.
 	// noBidBackoff is how long a node counts as busy after it fails to answer a bid request, in ms.
@@ -42,7 +42,7 @@ type Book struct {
 	stepSeq     uint64
 	nodes       map[record.NodeID]*node
 	jobs        map[record.Ref]*queue
-	lastServed  map[record.NodeID]uint64          // stepSeq of each tenant's last step
+	lastServed  map[record.NodeID]uint64          // for each tenant, the value of stepSeq when it was last served
 	owned       map[record.NodeID][]record.NodeID // nodes by owner
 	holds       map[taskKey]hold
 	leases      map[record.Ref]lease
@@ -53,11 +53,11 @@ type Book struct {
 type node struct {
 	id             record.NodeID
 	advert         record.Advert
-	since          record.Millis // start of the current uninterrupted run of adverts
+	since          record.Millis // time since which the node has advertised without a gap
 	rtt            record.Millis
 	owner          record.NodeID
-	claimedUntil   record.Millis // until this time, only Claim may use the node
-	poolHeldUntil  record.Millis // until this time, only a pool may use the node
+	claimedUntil   record.Millis // until this time, the node is kept for the tenant that owns or reserved it
+	poolHeldUntil  record.Millis // until this time, the node is kept for a gang-scheduled job (a pool)
 	reputation     Reputation
 	busy           uint32
 	backoffUntil   record.Millis // counts as busy until this time or its next advert
@@ -71,7 +71,8 @@ type taskKey struct {
 	shard uint32
 }
 
-// A hold reserves a node's slot from the call for bids until the lease appears in the ledger.
+// A hold sets aside one slot of a node for a task, so that the slot is not offered twice. It lasts from the request
+// for bids until the lease appears in the ledger.
 type hold struct {
 	node  record.NodeID
 	until record.Millis
@@ -84,9 +85,9 @@ type lease struct {
 
 // NewBook returns an empty book with the parameters p.
 //
-// Adverts take time to arrive, so no job fails for lack of providers during gracePeriod. The grace period starts when
-// the book is first used, and restarts when the process resumes from a suspension. If no node is advertising, each
-// job's grace period starts when the job is enqueued.
+// For the length of gracePeriod, jobs wait for adverts to arrive instead of failing for lack of providers. The grace
+// period starts when the book is first used, and restarts when the process wakes from a suspension. If no node is
+// advertising, each job gets its own grace period, starting when the job is enqueued.
 func NewBook(p record.Params, gracePeriod record.Millis) *Book {
 	return &Book{params: p, gracePeriod: gracePeriod, nodes: map[record.NodeID]*node{}, jobs: map[record.Ref]*queue{},
 		lastServed: map[record.NodeID]uint64{},
@@ -129,8 +130,8 @@ func (b *Book) Advert(now record.Millis, id record.NodeID, a record.Advert) erro
 	return nil
 }
 
-// purge removes idle nodes that have a long-expired advert, no suspension and no reputation. It reports whether it
-// removed any.
+// The purge method frees space by forgetting nodes whose advert expired long ago. It keeps nodes that are busy, are
+// suspended or have a reputation. It reports whether any node was removed.
 func (b *Book) purge(now record.Millis) bool {
 	was := len(b.nodes)
 	for id, n := range b.nodes {
@@ -151,9 +152,9 @@ func (b *Book) SetRTT(id record.NodeID, rtt record.Millis) {
 	}
 }
 
-// Observe applies a ledger entry with its ledger time to the reputations and slot counts. A lease occupies a slot,
-// and its settlement or cut frees the slot. Observing an entry twice has no effect. Call Next afterwards, since
-// waiting tasks may now be placeable.
+// Observe updates the nodes' reputations and slot counts from a ledger entry and its timestamp. A lease entry
+// occupies a slot, and the entry that ends the lease (Settle or Cut) frees the slot. Observing an entry twice has no
+// effect. Call Next afterwards, since waiting tasks may now be placeable.
 func (b *Book) Observe(at record.Millis, e record.Entry) {
 	switch {
 	case e.Kind == record.TypeLease && e.Lease != nil:
@@ -166,14 +167,14 @@ func (b *Book) Observe(at record.Millis, e record.Entry) {
 	}
 }
 
-// Resolved applies the verdict of a dispute to the node's reputation. Observe cannot do this, because the book no
-// longer knows which node held a finished lease.
+// Resolved applies the verdict of a dispute to a node's reputation. It is separate from Observe because the caller
+// must identify the node: the book forgets a lease once it has ended.
 func (b *Book) Resolved(at record.Millis, id record.NodeID, e record.Entry) {
 	b.updateReputation(at, id, e)
 }
 
-// AdvertisedSince sets the time since which the node has advertised continuously. The simulator uses it because it
-// skips periodic adverts.
+// AdvertisedSince overrides the time since which the node has been advertising without a gap. It exists for the
+// simulator, which does not send periodic adverts.
 func (b *Book) AdvertisedSince(id record.NodeID, since record.Millis) { b.node(id).since = since }
 
 // Leased is the simulator's equivalent of calling Observe with a lease entry. It needs no signed records.
@@ -226,7 +227,7 @@ func (b *Book) updateReputation(at record.Millis, id record.NodeID, e record.Ent
 	b.beacon = sha256.Sum256(slices.Concat(b.beacon[:], e.Idem[:]))
 }
 
-// Release frees the slot that an award or step holds for t. Call it if no lease resulted.
+// Release frees the slot that was set aside for task t. Call it if a Step or an Award did not lead to a lease.
 func (b *Book) Release(t Task) { b.release(taskKey{t.Job, t.Shard}) }
 
 func (b *Book) release(p taskKey) {
@@ -242,7 +243,8 @@ func (b *Book) holdSlot(p taskKey, id record.NodeID, until record.Millis) {
 	b.node(id).busy++
 }
 
-// node returns the node for modification, creating it if necessary and marking it for reindexing.
+// The node method returns the state of the given node, creating it if necessary. It also marks the node for
+// reindexing, because the caller may modify it.
 func (b *Book) node(id record.NodeID) *node {
 	n := b.nodes[id]
 	if n == nil {
@@ -284,8 +286,8 @@ func (b *Book) candidates(now record.Millis) []Candidate {
 	return all
 }
 
-// census classifies all candidates by whether they can run t. Nodes that have declined the job are permanently
-// ineligible.
+// The census method classifies all candidates by whether they can run task t. Nodes that have declined the job are
+// permanently ineligible.
 func (b *Book) census(now record.Millis, t Task, all []Candidate, declined map[record.NodeID]bool) *census {
 	n := &census{t: t, now: now, p: b.params, counts: map[Reason]int{}, single: map[Reason][]Candidate{}}
 	n.fits = make([]fit, 0, min(len(all), 32))
@@ -313,8 +315,8 @@ func (b *Book) markStarted(now record.Millis) {
 	}
 }
 
-// detectSuspend records a call of Next and restarts the grace period if the process was suspended. After a suspension
-// all adverts have expired, and new ones take a while to arrive.
+// detectSuspend restarts the grace period after a long gap between calls of Next, which means that the process was
+// suspended. All adverts expire during a suspension, so jobs would otherwise fail before new adverts arrive.
 func (b *Book) detectSuspend(now record.Millis) {
 	b.markStarted(now)
 	if b.lastNext != 0 && now-b.lastNext > suspendThreshold {

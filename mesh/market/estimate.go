@@ -44,9 +44,9 @@ func (b *Book) Estimate(now record.Millis, terms record.Job, lease record.Millis
 	return o
 }
 
-// WithHeld adjusts the estimate for a tenant that owns or has reserved nodes. The argument is the number of those
-// nodes that could start a task now, free of charge. If no other node is eligible, the completion probability is
-// estimated as for a node that has just come online.
+// WithHeld adjusts the estimate for a tenant that owns or has reserved nodes. The argument is how many of those nodes
+// could start a task now. They are free of charge, so the lowest price and the wait become zero. If the estimate has
+// no completion probability yet, WithHeld uses that of a node that has just come online.
 func (o Estimate) WithHeld(nodes int) Estimate {
 	o.Fits, o.Low, o.Wait = max(o.Fits, nodes-o.Busy), 0, 0
 	if o.Chance == 0 {
@@ -61,8 +61,8 @@ func (o *Estimate) lowerWait(wait record.Millis) {
 	}
 }
 
-// tasksAhead counts the tasks that would be served before a new job's first task: all tasks of higher tiers, and one
-// per tenant in the same tier.
+// tasksAhead returns how many tasks would be served before the first task of a new job. These are all tasks in higher
+// tiers, plus one task for each tenant that is waiting in the same tier.
 func (b *Book) tasksAhead(tier record.Tier) (n int) {
 	tenants := map[record.NodeID]bool{}
 	for _, q := range b.jobs {

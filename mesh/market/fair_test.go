@@ -24,7 +24,7 @@ func TestTenantsAreServedRoundRobin(t *testing.T) {
 	for range 10_000 {
 		submit(alice, now-5000, 1)
 	}
-	// serve completes the tasks from one call of Next and counts them by tenant.
+	// The serve function calls Next once, completes the resulting tasks and returns the number of tasks per tenant.
 	serve := func() (by map[record.NodeID]int) {
 		by = map[record.NodeID]int{}
 		for _, s := range w.Next(now) {

@@ -13,8 +13,8 @@ import (
 // A Reason says why a candidate cannot run a task. Zero means that it can.
 type Reason uint8
 
-// These are the reasons for excluding a candidate. The reasons Avoided, Busy and Later are transient, so a task waits
-// for them to clear.
+// These are the reasons for excluding a candidate. The last three are temporary, so a task that meets only those
+// waits instead of failing.
 const (
 	Stale        Reason = iota + 1 // the advert has expired
 	WrongNode                      // not the node in Needs.Node
@@ -88,7 +88,8 @@ func misfits(t *Task, c *Candidate, now record.Millis, p record.Params) reasonSe
 	return s
 }
 
-// assess returns the reasons why c cannot run t, and c's score at its advertised ask.
+// The assess function returns the reasons why the candidate cannot run the task. It also returns the score that the
+// candidate would get if it bid its advertised price.
 func assess(t *Task, c *Candidate, now record.Millis, p record.Params) (s reasonSet, cost record.Amount) {
 	need, a, limit := &t.Terms.Needs, &c.Advert, t.ceiling(p.Reserve)
 	s, cost = unmet(need, t.Terms.Tier, a, c.RTT), score(t, c, a.Ask, limit)
@@ -106,9 +107,9 @@ func assess(t *Task, c *Candidate, now record.Millis, p record.Params) (s reason
 	return s, cost
 }
 
-// The free method returns how many more tasks candidate c can take. The advertised number of free slots may not
-// reflect this gateway's latest leases. It is therefore used only to detect that another gateway or the owner is
-// using the node.
+// The free method returns how many more tasks the candidate can take: its total slots minus the slots that this
+// gateway is using. The free-slot count in the advert may be out of date, so it matters in only one case. If it is
+// zero while this gateway uses no slots, the owner or another gateway must be using the node.
 func (c *Candidate) free() uint32 {
 	if c.Busy >= c.Advert.Slots || c.Busy == 0 && c.Advert.Free == 0 {
 		return 0

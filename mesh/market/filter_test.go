@@ -204,8 +204,8 @@ func TestReliability(t *testing.T) {
 	}
 }
 
-// TestUpheldVerdictLowersReputation checks that an upheld dispute counts as fifty lost leases, and that it decays
-// from its ledger time even if it is applied late.
+// TestUpheldVerdictLowersReputation checks that losing a dispute harms a provider's reputation as much as fifty lost
+// leases. The penalty decays from the verdict's ledger timestamp, even if the verdict is applied later.
 func TestUpheldVerdictLowersReputation(t *testing.T) {
 	at := record.Millis(100 * day)
 	resolve := func(v record.Verdict) record.Entry {
@@ -311,7 +311,7 @@ func TestNoMatch(t *testing.T) {
 			if e.Error() != tc.text || e.Next() != tc.next || e.Nodes != len(tc.nodes) {
 				t.Errorf("%d nodes: %q, next %q\nwant %q, next %q", e.Nodes, e.Error(), e.Next(), tc.text, tc.next)
 			}
-			// Applying the suggested flag must make the promised number of nodes eligible.
+			// Changing the job as the error suggests must make as many nodes eligible as the error promised.
 			if flag, value, ok := strings.Cut(e.Next(), " "); ok {
 				applyFlag(t, &k, flag, value)
 				if q := b.Quote(now, k.Terms, 0); q.Fits != e.Nearest[0].Fits || q.Fits == 0 {

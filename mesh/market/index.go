@@ -12,11 +12,11 @@ import (
 // indexThreshold is the largest number of nodes that a Book scans linearly. With more nodes it uses the index.
 const indexThreshold = 1024
 
-// An index holds the nodes that have a free slot, grouped by device class and sorted by rate. A node's score is never
-// below its rate. A search can therefore stop scanning a class when the rate exceeds the worst score that it has
-// kept.
+// An index speeds up the search for the nodes with the lowest scores. It holds the nodes that have a free slot,
+// grouped by device class and sorted by rate. A node's score is never below its rate, so a search can skip the rest
+// of a class once the rates exceed the worst score in its result.
 type index struct {
-	day     record.Millis // The day field is the day for which the indexed reliabilities were computed.
+	day     record.Millis // date on which the entries' reliabilities were computed
 	buckets map[deviceClass]*bucket
 	dirty   map[*node]bool // nodes changed since they were indexed
 	found   []Candidate    // scratch buffer for search results
@@ -34,7 +34,8 @@ type bucket struct {
 	entries []indexEntry
 }
 
-// An indexEntry copies the inputs of a node's score, so that a search reads memory sequentially.
+// An indexEntry holds a copy of the values needed to score a node, so that a search reads memory sequentially instead
+// of following pointers.
 type indexEntry struct {
 	rate        record.Amount
 	since       record.Millis
@@ -87,7 +88,8 @@ func (b *Book) reindex(now record.Millis) {
 	x.dirty = map[*node]bool{}
 }
 
-// assign sets n's bucket and returns its entry. It returns false if n has no valid advert or no free slot.
+// The assign method picks the bucket for node n and returns the node's index entry. It returns false if the node has
+// no valid advert or no free slot.
 func (x *index) assign(now record.Millis, n *node) (indexEntry, bool) {
 	a := &n.advert
 	if n.bucket = nil; a.Expires <= now || (&Candidate{Advert: *a, Busy: n.busy}).free() == 0 {
@@ -117,7 +119,8 @@ func (s scored) compare(r scored) int {
 		bytes.Compare(s.node.id[:], r.node.id[:]))
 }
 
-// lowest returns the nodes with the lowest scores for t among the matching device classes, in ascending order.
+// The lowest method returns the nodes with the lowest scores for task t, best first. It searches only the device
+// classes that meet the task's requirements.
 func (x *index) lowest(now record.Millis, t *Task, ceiling record.Amount, most int) []scored {
 	need, near, work := t.Terms.Needs, t.near(), t.work()
 	best, top := make([]scored, 0, most+1), ceiling
@@ -139,7 +142,8 @@ func (x *index) lowest(now record.Millis, t *Task, ceiling record.Amount, most i
 			}
 		}
 	}
-	// Scan the two cheapest nodes of every device class first, because they lower the cut-off score most quickly.
+	// Scan the two cheapest nodes of every device class first. Finding good scores early lets the second pass skip
+	// more nodes.
 	rests, model := make([][]indexEntry, 0, 64), normalizeModel(need.Model)
 	for _, k := range x.buckets {
 		if k.vram >= need.VRAM && strings.Contains(k.name, model) && inRegion(k.region, need.Region) {
@@ -154,9 +158,9 @@ func (x *index) lowest(now record.Millis, t *Task, ceiling record.Amount, most i
 	return best
 }
 
-// The cheapest method uses the index to find the eligible nodes with the lowest scores for q. It returns enough nodes
-// for a shortlist of the given size, in the same order as a full scan. It returns nil if too many cheap nodes are
-// ineligible. The next call overwrites the result.
+// The cheapest method uses the index to find the eligible nodes with the lowest scores for a job. It returns enough
+// nodes to fill a shortlist of the given size, in the order that a full scan would give. It gives up and returns nil
+// if too many of the cheap nodes are ineligible. The result is valid only until the next call.
 func (b *Book) cheapest(now record.Millis, q *queue, most int) []Candidate {
 	t := q.tasks[0]
 	b.index.found = slices.Grow(b.index.found, most)
@@ -185,9 +189,9 @@ func (b *Book) cheapest(now record.Millis, q *queue, most int) []Candidate {
 	return nil
 }
 
-// The contenders method returns the nodes that Book.Next considers. For a large book, it returns only each job's
-// cheapest nodes, up to 1.5 times the shortlist size. If a job has no eligible node, it returns all nodes, so that
-// Next can report why each was excluded.
+// The contenders method returns the nodes that Book.Next should consider. In a small book, these are all nodes. In a
+// large book, they are only the cheapest nodes for each job, up to 1.5 times the shortlist size. However, if some job
+// has no eligible node, all nodes are returned, so that Next can report why each one was excluded.
 func (b *Book) contenders(now record.Millis, waiting []*queue) (some []Candidate) {
 	tasks := 0
 	for _, q := range waiting {

@@ -19,8 +19,8 @@ var (
 
 func wideID(i int) record.NodeID { return record.NodeID{byte(i), byte(i >> 8), byte(i >> 16), 1} }
 
-// advertiseRandom posts an advert with a log-normal rate, rounded to a multiple of the step parameter. A third of the
-// adverts have no free slot.
+// advertiseRandom posts a random advert for node i. Its rate is drawn from a log-normal distribution and rounded down
+// to the given granularity. One advert in three has no free slot.
 func advertiseRandom(t testing.TB, b *Book, r *rand.Rand, at record.Millis, i int, step record.Amount) {
 	a, n := good(0).Advert, b.node(wideID(i)) // create the node first, to bypass the maxNodes limit
 	a.Seq, a.Expires, a.Free = n.advert.Seq+1, at+30_000, uint32(min(r.IntN(3), 1))

@@ -39,7 +39,8 @@ type Task struct {
 	Attempt uint32
 	Since   record.Millis // when the task began to wait
 	Work    record.Work   // estimated work; zero means DefaultWork
-	// Avoid lists the nodes on which earlier attempts were lost. They are used only if no other node is eligible.
+	// Avoid lists the nodes on which earlier attempts of this task were lost. Such a node is chosen only if no other
+	// node is eligible.
 	Avoid []record.NodeID
 	Past  RunHistory // earlier runs of the same module
 }
@@ -58,8 +59,8 @@ type Candidate struct {
 
 func (c *Candidate) owner() record.NodeID { return cmp.Or(c.Owner, c.ID) }
 
-// askFor is the inverse of record.Device.Rate: it returns the highest ask per device-hour that does not exceed the
-// given rate.
+// askFor converts a rate (price per hour of reference-GPU work) to a price per device-hour, rounding down. It is the
+// inverse of record.Device.Rate.
 func askFor(rate record.Amount, speed uint32) record.Amount {
 	return record.Amount((record.MulDiv(uint64(rate)+1, uint64(max(speed, 1)), 1) - 1) / 1000)
 }
@@ -103,30 +104,31 @@ func (t *Task) amount(rate record.Amount) record.Amount {
 	return record.Amount(record.MulDiv(uint64(rate), uint64(t.work()), hour))
 }
 
-// The score function returns a bid's rate plus its penalty, per hour of reference-GPU work. All tasks in an auction
-// have equal work, so ranking by score is the same as ranking by total cost. Using rates avoids rounding errors for
-// tasks that cost only a few µcredits.
+// The score function returns the value by which bids are ranked: the bid's rate plus its penalty, per hour of
+// reference-GPU work. All tasks in an auction have equal work, so ranking by total cost would give the same order.
+// Total costs are not used because they lose precision for tasks that cost only a few µcredits.
 func score(t *Task, c *Candidate, ask, ceiling record.Amount) record.Amount {
 	return saturatingAdd(c.Advert.Device.Rate(ask), penalty(t, c, ceiling))
 }
 
-// These are the weights of the score penalty, in ppm of the job's price ceiling. The ceiling stands for the value of
-// the work to the tenant. The maximum penalties add up to less than 100 %, so a node can always qualify by lowering
-// its price.
+// These constants weight the penalty that is added to a bid's score. They are in ppm of the job's price ceiling,
+// which approximates what the work is worth to the tenant. The total penalty is always less than the ceiling, so any
+// node can qualify by lowering its price.
 const (
 	lossWeight = 100_000 // share of the work's value that a failure wastes
 	rttFree    = 2       // ms of round-trip time without penalty
 	rttWeight  = 100     // penalty per ms of round-trip time
 	rttCap     = 50_000
-	nearWeight = 10_000 // penalty per ms for a job with Needs.Near
+	nearWeight = 10_000 // penalty per ms of round-trip time if the job prefers nearby nodes
 	nearCap    = 500_000
 	dataPrice  = 1000 // µcredits per GB of input to transfer
 	dataCap    = 100_000
 	ppm        = 1_000_000
 )
 
-// penalty returns the part of a score that accounts for failure risk, latency and missing input data, per hour of
-// reference-GPU work. It must not depend on the node's ask, or overbidding could be profitable.
+// The penalty function returns the amount added to a bid's rate for failure risk, latency and input data that the
+// node must download. It must not depend on the node's asking price, because a node could then profit from bidding
+// above its true cost.
 func penalty(t *Task, c *Candidate, ceiling record.Amount) record.Amount {
 	share := riskPenalty(c.Standing.Reliability(), c.Age, t.span(c)) + latencyPenalty(t.near(), c.RTT)
 	var data uint64
@@ -154,8 +156,8 @@ func latencyPenalty(near bool, rtt record.Millis) uint64 {
 	return min(min(uint64(max(rtt-rttFree, 0)), most)*weight, most)
 }
 
-// survivalByAge gives the probability, in ppm, that an idle period of a given age lasts another hour. The values were
-// measured on real machines.
+// survivalByAge maps how long a machine has been idle to the probability, in ppm, that it stays idle for another
+// hour. The values were measured on real machines.
 var survivalByAge = [...]struct {
 	age   record.Millis
 	lives uint64

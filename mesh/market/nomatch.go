@@ -13,16 +13,16 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A NoMatchError explains why no provider can run a task and suggests changes to the job. The condition is permanent,
-// unless the error comes from Book.Explain.
+// A NoMatchError explains why no provider can run a task, and suggests changes to the job. It normally means that
+// waiting will not help. The exception is Book.Explain, which also returns it for tasks that are still waiting.
 type NoMatchError struct {
-	Counts  map[Reason]int // number of nodes by their first exclusion reason
+	Counts  map[Reason]int // number of excluded nodes per reason; a node counts only under its first reason
 	Nodes   int            // nodes with a valid or recently expired advert
 	Nearest []Relaxation   // single changes that would help, most effective first
 	text    string
 }
 
-// A Relaxation is one change to a job that makes nodes fit.
+// A Relaxation is one change to a job's requirements that would make more nodes eligible.
 type Relaxation struct {
 	Reason Reason
 	Flags  string        // flags for `meshctl submit`, such as --max-price 0.40
@@ -30,7 +30,7 @@ type Relaxation struct {
 	Price  record.Amount // lowest ask among those nodes, per hour of reference-GPU work
 }
 
-// Error lists how many nodes each reason excludes.
+// Error returns a message that gives the number of excluded nodes for each reason.
 func (e *NoMatchError) Error() string { return e.text }
 
 // Next returns the flags that would make the most nodes eligible, or an empty string.
@@ -47,7 +47,7 @@ type census struct {
 	now     record.Millis
 	p       record.Params
 	fits    []fit // nodes that can start t now, lowest score first
-	avoided []fit // nodes that fit but lost an earlier attempt of t
+	avoided []fit // eligible nodes on which an earlier attempt of the task was lost
 	busy    int   // nodes that fit once a slot or window opens
 	expired int   // nodes that fit except for an expired advert; they may return
 	nodes   int
@@ -107,7 +107,7 @@ func (n *census) noMatch() *NoMatchError {
 	return e
 }
 
-// describeReason says how many nodes r excludes, for example "2 are outside region eu".
+// describeReason returns a phrase with the number of nodes excluded for reason r, such as "2 are outside region eu".
 func (n *census) describeReason(r Reason) string {
 	need, many := n.t.Terms.Needs, n.counts[r]
 	one := func(single, plural string) string {
@@ -168,7 +168,8 @@ func cheapest(cs []Candidate) record.Amount {
 	return best
 }
 
-// relax returns the smallest change to the job that removes exclusion reason r for at least one of the candidates.
+// The relax method is given candidates that were excluded for reason r. It returns the smallest change to the job
+// that would make at least one of them eligible.
 func (n *census) relax(r Reason, cs []Candidate) (Relaxation, bool) {
 	slices.SortFunc(cs, func(a, b Candidate) int {
 		return cmp.Or(cmp.Compare(a.Advert.Device.Rate(a.Advert.Ask), b.Advert.Device.Rate(b.Advert.Ask)),
@@ -268,8 +269,8 @@ func (n *census) relaxPrice(cs []Candidate) (Relaxation, bool) {
 	return n.tryRelaxation(TooExpensive, strings.Join(flags, " "), cs, func(u *Task) { u.Terms = t.Terms })
 }
 
-// minCeiling returns the lowest price ceiling at which c is eligible. Binary search works because the penalty grows
-// more slowly than the ceiling.
+// minCeiling returns the lowest price ceiling at which candidate c is eligible. Raising the ceiling also raises the
+// candidate's penalty, but by less. Eligibility is therefore monotonic, and binary search finds the answer.
 func minCeiling(t Task, c Candidate) record.Amount {
 	ask := c.Advert.Device.Rate(c.Advert.Ask)
 	if ask >= maxRate {

@@ -57,8 +57,8 @@ type Row struct {
 	WinsAt record.Amount // highest ask that would have won; see Loss
 }
 
-// void reports whether the bid is excluded from the step's auction because it is expired, unsolicited or has too
-// short a window.
+// The void method reports whether a bid must be excluded from the auction. That is the case if the bid has expired,
+// if the node was not asked to bid, or if the node is not available long enough for the task.
 func (s Step) void(x *Bid, now record.Millis) bool {
 	return x.Expires <= now || !slices.Contains(s.Ask, x.By) ||
 		!fitsWindow(x.Window, now, s.Tasks[0].requiredWindow(x.Device.Speed))
@@ -88,8 +88,8 @@ func (c *Candidate) advertises(x *Bid) bool {
 	return c.ID == x.By && x.Device == c.Advert.Device && x.Ask <= c.Advert.Ask
 }
 
-// FitsAt returns the highest price per device-hour that the node could ask for task t. At that price, its score
-// exceeds neither the "top" parameter nor the task's price ceiling.
+// FitsAt returns the highest price per device-hour that the node could ask for task t while keeping its score within
+// both the given limit and the task's price ceiling.
 func (b *Book) FitsAt(now record.Millis, t Task, id record.NodeID, top record.Amount) record.Amount {
 	c, limit := b.Candidate(now, id), Ceiling(t, b.params)
 	return highestAsk(c.Advert.Device, min(top, limit), penalty(&t, &c, limit))
@@ -118,8 +118,8 @@ func (r Reason) Explain() string {
 	return explanations[r]
 }
 
-// Away reports whether a node is unavailable although this book has given it no task. That means its owner or another
-// gateway is using the device.
+// Away reports whether a node is unavailable even though this book has assigned no task to it. In that case, the
+// node's owner or another gateway is using the device.
 func (b *Book) Away(id record.NodeID) bool {
 	n := b.nodes[id]
 	return n != nil && n.busy == 0 && (n.advert.Free == 0 || n.backoffUntil != 0)

@@ -9,12 +9,15 @@ import (
 )
 
 const (
-	// DefaultOverflow is how long tasks wait for their tenant's own nodes before they go to auction.
+	// DefaultOverflow is how long a task waits for a node that its tenant owns or has reserved. After that, the task
+	// is auctioned on the open market.
 	DefaultOverflow record.Millis = 30_000
-	claimHold       record.Millis = 1_000 // how long a node is withheld from other jobs after its tenant claims it
+	// claimHold is how long a node is kept from other jobs while its own tenant has tasks waiting for it.
+	claimHold record.Millis = 1_000
 )
 
-// SetOwner records which account owns a node; zero means none. Nodes of one owner do not set each other's price.
+// SetOwner records which account owns a node. A zero owner means none. Auctions need this, because bids from the
+// winner's own owner are ignored when the VCG price is computed.
 func (b *Book) SetOwner(id, owner record.NodeID) {
 	n := b.nodes[id]
 	if n == nil || n.owner == owner {
@@ -29,24 +32,26 @@ func (b *Book) SetOwner(id, owner record.NodeID) {
 // Owned lists the nodes of an account.
 func (b *Book) Owned(owner record.NodeID) []record.NodeID { return slices.Clone(b.owned[owner]) }
 
-// A Holding lists the nodes that a tenant has reserved or owns. They run its tasks at a rate of 0.
+// A Holding lists the nodes that a tenant owns or has reserved. These nodes run the tenant's tasks free of charge.
 type Holding struct {
 	Reserved, Owned []record.NodeID
 	Overflow        record.Millis // how long tasks wait for these nodes; see record.Body
 }
 
-// A Claim is the result of matching a job's tasks against a Holding.
+// A Claim is the result of matching a job's tasks to the nodes that its tenant owns or has reserved.
 type Claim struct {
-	// Steps has one step per node to ask. The slots stay held until Release is called or the lease is observed.
+	// Steps has one Step for each node that should be asked to take tasks. The node's slots stay set aside until the
+	// caller calls Release or the book observes the lease.
 	Steps []Step
-	// Fit lists the nodes of the holding that can run the job, now or once they are free.
+	// Fit lists the tenant's nodes that can run the job, including those that are busy now.
 	Fit []record.NodeID
 }
 
 // Claim is like Enqueue, but for a job whose tenant owns or has reserved nodes. It assigns tasks to reserved nodes
-// first, then to owned nodes. Tasks that have waited for h.Overflow go to auction. If another node is cheaper than an
-// owned node's asking price, the tasks go to auction immediately, because the owned node could earn more by selling
-// its time.
+// first, then to owned nodes. A task that has waited for h.Overflow is auctioned on the open market.
+//
+// Tasks are auctioned immediately if the market has a node that is cheaper than the owned nodes. The tenant then
+// gains by buying the cheaper time and selling the time of its own nodes.
 func (b *Book) Claim(now record.Millis, h Holding, tasks ...Task) (c Claim) {
 	if len(tasks) == 0 {
 		return c
@@ -55,7 +60,8 @@ func (b *Book) Claim(now record.Millis, h Holding, tasks ...Task) (c Claim) {
 	cheap := tasks[0]
 	tasks = b.withdraw(tasks)
 	cheap.Terms.MaxPrice = min(cheap.Terms.MaxPrice, max(cost, 1)-1)
-	// A cheaper node is preferred over the tenant's own nodes only for a short time, because it may never bid.
+	// If the market has nodes that are cheaper than the tenant's own, try those first. Do so only briefly, because
+	// they may never bid.
 	if len(held) > 0 && cost > 0 && h.Overflow >= 0 && now-cheap.Since < claimHold {
 		n := min(len(tasks), b.census(now, cheap, b.candidates(now), nil).freeSlots())
 		for ; n > 0; n, tasks = n-1, tasks[1:] {
@@ -84,7 +90,8 @@ func (b *Book) Claim(now record.Millis, h Holding, tasks ...Task) (c Claim) {
 	return c
 }
 
-// withdraw removes the tasks from their queue and returns those that are not already part of a step.
+// The withdraw method takes the tasks out of their job's queue. It returns the tasks that are still unassigned,
+// leaving out those already offered to a node.
 func (b *Book) withdraw(tasks []Task) []Task {
 	q := b.jobs[tasks[0].Job]
 	if q != nil {
@@ -107,11 +114,13 @@ func (b *Book) held(now record.Millis, h Holding, t Task) (list []Candidate, cos
 		}
 		c := b.Candidate(now, id)
 		if n.backoffUntil <= now {
-			c.Busy = n.busy // ignore claim and pool holds: the node is being held for this tenant
+			// Count only real use; the holds that keep other jobs off this node do not apply to its tenant.
+			c.Busy = n.busy
 		}
 		waived, rate := reasonSet(1<<TooExpensive|1<<WrongTier|1<<Avoided|1<<Busy), c.Advert.Device.Rate(c.Advert.Ask)
 		if i < len(h.Reserved) {
-			waived, rate = waived|1<<NoWindow|1<<Later, 0 // the advert's windows exclude the reserved time
+			// Skip the window checks, because adverts do not list reserved time as available.
+			waived, rate = waived|1<<NoWindow|1<<Later, 0
 		}
 		if misfits(&t, &c, now, b.params)&^waived == 0 {
 			list, cost = append(list, c), min(cost, rate)
@@ -120,7 +129,7 @@ func (b *Book) held(now record.Millis, h Holding, t Task) (list []Candidate, cos
 	return list, cost
 }
 
-// Assign pairs tasks with zero-price bids in order, at a rate of 0 and without an auction.
+// Assign awards the tasks, in order, to the bids that ask a price of zero. There is no auction and no payment.
 func Assign(tasks []Task, bids []Bid) (res Result) {
 	for _, x := range bids {
 		if x.Ask == 0 && len(tasks) > 0 {
@@ -131,8 +140,8 @@ func Assign(tasks []Task, bids []Bid) (res Result) {
 	return res
 }
 
-// Assign completes a step returned by Claim. A node that did not take all of the step's tasks counts as busy for a
-// second.
+// Assign awards the tasks of a Step that Claim returned. If the node did not take all of the tasks, it is treated as
+// busy for the next second.
 func (b *Book) Assign(now record.Millis, s Step, bids []Bid) Result {
 	res := Assign(s.Tasks, bids)
 	for _, t := range res.Unplaced {
@@ -142,14 +151,15 @@ func (b *Book) Assign(now record.Millis, s Step, bids []Bid) Result {
 	return res
 }
 
-// Advertises reports whether the node is not suspended and currently advertises d's model with at least d's memory.
+// Advertises reports whether the node currently offers a device of the same model as d, with at least as much memory.
+// It returns false for a suspended node.
 func (b *Book) Advertises(now record.Millis, id record.NodeID, d record.Device) bool {
 	n := b.nodes[id]
 	return n != nil && n.suspendedUntil <= now && n.advert.Expires > now && n.advert.Device.Model == d.Model &&
 		n.advert.Device.VRAM >= d.VRAM
 }
 
-// HeldOffers returns the nodes of the holding that could start the job now.
+// HeldOffers returns an offer for each of the tenant's owned or reserved nodes that could start the job now.
 func (b *Book) HeldOffers(now record.Millis, h Holding, terms record.Job) (offers []Offer) {
 	held, _ := b.held(now, h, Task{Terms: terms})
 	for _, c := range held {

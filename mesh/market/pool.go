@@ -6,14 +6,15 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// poolHoldCycle controls gang scheduling. Time is divided into periods of length preemptAfter. During one period in
-// every poolHoldCycle, free nodes are held for a waiting pool. Otherwise a pool would never start on a busy mesh.
-// Holding nodes more often would leave them idle and unpaid.
+// poolHoldCycle limits how often idle nodes are kept back for a pool, which is a job whose tasks must all start
+// together. On a busy mesh, a pool can start only if nodes are kept back as they become free, but those nodes earn
+// nothing meanwhile. As a compromise, they are kept back during only one of every poolHoldCycle periods. Each period
+// lasts preemptAfter.
 const poolHoldCycle = 5
 
-// Assemble gang-schedules the tasks of a pool, which must start together on separate nodes. It replaces Enqueue and
-// Next for them. It returns a Step for DecideAll once enough nodes are free, or a Step with Err if there will never
-// be enough.
+// Assemble gang-schedules a pool, which is a job whose tasks must start together on separate nodes. Call it instead
+// of Enqueue and Next for such a job. Once enough nodes are free, it returns a Step to pass to DecideAll. If there
+// will never be enough nodes, it returns a Step with Err set.
 func (b *Book) Assemble(now record.Millis, tasks []Task, refused []record.NodeID) (_ Step, ready bool) {
 	b.markStarted(now)
 	t := tasks[0]
@@ -23,7 +24,7 @@ func (b *Book) Assemble(now record.Millis, tasks []Task, refused []record.NodeID
 	all := b.candidates(now)
 	for i, c := range all {
 		if n := b.nodes[c.ID]; max(n.backoffUntil, n.suspendedUntil, n.claimedUntil) <= now {
-			all[i].Busy = n.busy // nodes held for pools are available here
+			all[i].Busy = n.busy // this job is a pool, so it may use nodes that are being kept for pools
 		}
 	}
 	declined := map[record.NodeID]bool{}

@@ -8,15 +8,15 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// These limits keep preemption rare and bound its cost for the preempted job.
+// These limits keep preemption rare and limit how much it can delay the preempted job.
 const (
 	// preemptAfter is how long a task must wait before it may preempt another task, in ms.
 	preemptAfter = 120_000
 	// minRunTime is how long a run is protected from preemption after it starts, in ms.
 	minRunTime       = 120_000
-	preemptMaxJobAge = 2 * 3_600_000 // job age in ms after which its tasks are no longer preempted
+	preemptMaxJobAge = 2 * 3_600_000 // a job older than this many ms is exempt from preemption
 	maxPreempted     = 2             // preemptions per task
-	bronzeShare      = 4             // At least 1/bronzeShare of the slots stay with bronze tasks.
+	bronzeShare      = 4             // Preemption never reduces bronze-tier tasks to less than a quarter of all slots.
 	maxPreemptors    = 64            // waiting tasks considered for preemption per call
 )
 
@@ -36,7 +36,7 @@ type Run struct {
 	Opened    record.Millis // when the job was admitted
 	Since     record.Millis // when the task started on this provider
 	Preempted uint32        // times that the task has been preempted
-	Most      uint32        // preemptions that the job allows
+	Most      uint32        // maximum number of preemptions that the job permits
 	Saved     bool          // has a recent checkpoint to resume from elsewhere
 	Leaving   bool          // has already been given notice of preemption
 }
@@ -47,9 +47,10 @@ func (r Run) preemptibleBy(to record.Tier, now record.Millis) bool {
 		r.Preempted < min(r.Most, maxPreempted)
 }
 
-// Preempt selects the runs to preempt for the waiting tasks. Each task gets at most one run, including any run that
-// is already being preempted. A task may preempt a lower-tier run if it has waited two minutes and all its eligible
-// providers are full. Preempt picks the lowest tier first, and within a tier the most recently started run.
+// Preempt selects running tasks to stop so that waiting tasks can start. A waiting task may preempt a run of a lower
+// tier once the task has waited two minutes and all its eligible providers are full. Each waiting task displaces at
+// most one run, and none if a suitable run is already being preempted. Victims come from the lowest tier first, and
+// within a tier from the most recently started runs.
 func Preempt(now record.Millis, waiting []Task, runs []Run, all []Candidate, p record.Params) (victims []Run) {
 	var slots, bronze uint32
 	for _, c := range all {
@@ -84,7 +85,7 @@ func Preempt(now record.Millis, waiting []Task, runs []Run, all []Candidate, p r
 				bronze--
 			}
 		}
-		runs = slices.Delete(runs, i, i+1) // this run's slot now belongs to t
+		runs = slices.Delete(runs, i, i+1) // remove the run, so that no other waiting task counts on its slot
 	}
 	return victims
 }

@@ -23,13 +23,13 @@ type queue struct {
 	terms  record.Job
 	tenant record.NodeID
 	tasks  []*Task // sorted by Since, then by shard
-	// The asked map has an entry for each known shard. The value is true if the shard is in a Step, and false if it
-	// is waiting.
+	// This map is keyed by shard number. The value is true while bids are being collected for the shard, and false
+	// while the shard waits in the queue.
 	asked        map[uint32]bool
 	steps        int // steps awaiting Decide
 	declined     map[record.NodeID]bool
 	enqueuedAt   record.Millis
-	lastStep     uint64 // stepSeq of the job's last step; breaks ties in favour of the least recently served
+	lastStep     uint64 // value of stepSeq when the job was last served; the least recently served job wins ties
 	rankInTenant int    // rank among the tenant's jobs in this tier; set by Book.order
 	ratio        uint64 // response ratio; set by Book.order
 }
@@ -104,8 +104,8 @@ func (b *Book) Next(now record.Millis) []Step {
 	var steps []Step
 	var asking []*allocation
 	for _, q := range waiting {
-		// Every job ahead of this one gets at least one slot. If that uses up all slots, this job waits for a later
-		// call.
+		// Each job that was selected earlier in this loop will get at least one slot. If they could use up all free
+		// slots, this job must wait for a later call.
 		full := uint32(len(asking)) >= slots
 		if now <= q.terms.Expires && b.mustWait(now, q, all, full) {
 			continue
@@ -165,16 +165,16 @@ func (b *Book) order(now record.Millis) []*queue {
 	return qs
 }
 
-// responseRatio returns the job's waiting time divided by its waiting work. Under highest response ratio next (HRRN),
-// small jobs overtake large ones until the large ones have waited proportionally longer.
+// responseRatio returns how long the job has waited, divided by the amount of work it has queued. Serving the highest
+// ratio first (HRRN) favours small jobs, but a large job cannot starve, because its ratio grows as it waits.
 func (q *queue) responseRatio(now record.Millis) uint64 {
 	t := q.tasks[0]
 	return record.MulDiv(uint64(max(now-t.Since, 0)), hour*1000/uint64(len(q.tasks)),
 		uint64(cmp.Or(t.Past.work(), t.work())))
 }
 
-// mustWait reports whether job q has eligible nodes, but all of them are unavailable now. It returns as early as
-// possible, because Next calls it for every job.
+// mustWait reports whether the job has eligible nodes but none of them is available now. It is a fast pre-check that
+// stops scanning as soon as the answer is known, because Next calls it for every job.
 func (b *Book) mustWait(now record.Millis, q *queue, all []Candidate, full bool) bool {
 	later := false
 	for i := range all {
@@ -194,7 +194,8 @@ func (b *Book) mustWait(now record.Millis, q *queue, all []Candidate, full bool)
 	return later
 }
 
-// match returns the census for the first task in q, or an error if the job has expired or no node can ever run it.
+// The match method classifies the nodes by whether they can run the job's first task. It returns an error if the job
+// has expired or no node will ever be able to run the task.
 func (b *Book) match(now record.Millis, q *queue, all []Candidate) (*census, error) {
 	if now > q.terms.Expires {
 		return nil, ErrExpired
@@ -264,9 +265,10 @@ func (n *census) freeSlots() (sum int) {
 	return sum
 }
 
-// allocateSlots distributes free slots among the jobs of one tier, round-robin by tenant, and holds those slots.
+// allocateSlots distributes the free slots among the jobs of one tier, round-robin by tenant. Each slot is set aside
+// for its job until the auction ends.
 func (b *Book) allocateSlots(now record.Millis, ws []*allocation) {
-	var tenants [][]*allocation // per tenant, the jobs that may get more slots, next job first
+	var tenants [][]*allocation // for each tenant, the jobs that can use more slots, in the order they will be served
 	of := map[record.NodeID]int{}
 	for _, w := range ws {
 		i, known := of[w.tenant]
@@ -290,7 +292,7 @@ func (b *Book) allocateSlots(now record.Millis, ws []*allocation) {
 	}
 }
 
-// grant holds one more slot for the job and reports whether an eligible slot was free.
+// The grant method sets aside one more slot for the job. It returns false if no eligible node has a free slot.
 func (b *Book) grant(now record.Millis, w *allocation) bool {
 	if w.got == len(w.group) {
 		return false

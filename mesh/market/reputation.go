@@ -17,17 +17,19 @@ type Reputation struct {
 
 const (
 	day = 86_400_000
-	// dailyDecay is the factor per day, in ppm, that gives a half-life of 60 days.
+	// dailyDecay is the factor, in ppm, by which reputations are multiplied each day. It gives a half-life of 60
+	// days.
 	dailyDecay     = 988_514
 	maxLeaseWeight = 1e12 // caps Good and Bad at a million leases each
-	// fraudWeight is the penalty for an upheld dispute, expressed as a number of lost leases. Only one task in 50 is
-	// audited, so each detected false result suggests about 50 in total.
+	// fraudWeight is the penalty for losing a dispute, expressed as an equivalent number of lost leases. Only one
+	// task in 50 is audited, so each false result that is caught suggests about 50 false results in total.
 	fraudWeight = 50
 )
 
-// After returns the reputation updated with a ledger entry about the provider: a lease, a settlement, a cut or a
-// dispute verdict. A lease counts as good if the guest, a resource limit or the tenant ended it, and as bad if it was
-// lost. A preempted lease does not count. An entry applied late is decayed by its age.
+// After returns the reputation updated with one ledger entry about the provider: the start or end of a lease, or a
+// dispute verdict. A lease is a success if the guest exited, hit a resource limit or was stopped by the tenant. A
+// lost lease is a failure, and a preempted lease is neither. If an old entry is applied late, its weight is decayed
+// according to its age.
 func (s Reputation) After(at record.Millis, e record.Entry) Reputation {
 	s = s.decayedTo(at)
 	late := s.Day - int64(at)/day

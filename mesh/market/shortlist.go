@@ -10,15 +10,15 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// shortlistMargin is the score margin, in ppm of the price ceiling, within which candidates count as equal to the
-// best and are sampled at random.
+// shortlistMargin is how far a candidate's score may exceed the best score and still be treated as equally good. It
+// is in ppm of the price ceiling. The shortlist is a random sample of such candidates.
 const shortlistMargin = 50_000
 
 // shortlistSize returns how many nodes are asked to bid for k tasks.
 func shortlistSize(k int) int { return max(20, 3*k) }
 
-// shortlist selects the nodes to ask for bids on k tasks. It samples among nearly equal candidates, because otherwise
-// all gateways would ask the same few cheapest nodes and find them taken.
+// The shortlist method selects the nodes that are asked to bid on k tasks. It picks at random among nearly equal
+// candidates to spread the load. Otherwise all gateways would compete for the same few cheapest nodes.
 func (n *census) shortlist(k int, beacon record.Ref) []record.NodeID {
 	most := shortlistSize(k)
 	if len(n.fits) <= most {
@@ -29,8 +29,8 @@ func (n *census) shortlist(k int, beacon record.Ref) []record.NodeID {
 	if pool < 0 {
 		pool = len(n.fits)
 	}
-	// Widen the pool until it has enough distinct owners. If one owner had all the cheapest nodes, no competing bid
-	// would set the price.
+	// Add more expensive candidates until there are enough different owners. The VCG price comes from other owners'
+	// bids, so a shortlist with only one owner would make the tenant pay the ceiling.
 	least := 0
 	for seats := (ownerQuota{}); least < len(n.fits) && seats.taken < most; least++ {
 		seats.add(n.fits[least].Owner)
@@ -41,7 +41,7 @@ func (n *census) shortlist(k int, beacon record.Ref) []record.NodeID {
 // perOwner is the maximum number of nodes of one owner in a shortlist.
 const perOwner = 2
 
-// An ownerQuota counts the nodes that a shortlist could include under the perOwner limit.
+// An ownerQuota tracks how full a shortlist is, counting at most perOwner nodes from each owner.
 type ownerQuota struct {
 	taken int
 	of    map[record.NodeID]int
@@ -59,8 +59,8 @@ func (s *ownerQuota) add(owner record.NodeID) {
 	}
 }
 
-// sampleOwners picks owners in a random order derived from the beacon and takes up to perOwner nodes from each, until
-// the shortlist is full.
+// sampleOwners fills a shortlist by visiting the owners in random order and taking up to perOwner nodes from each.
+// The beacon is the random seed.
 func sampleOwners(pool []fit, most int, job, beacon record.Ref) []record.NodeID {
 	type ticket struct {
 		lot uint64 // lottery key of the node's owner
@@ -80,8 +80,8 @@ func sampleOwners(pool []fit, most int, job, beacon record.Ref) []record.NodeID 
 	return drawn
 }
 
-// lotteryKey mixes the salt and the owner's ID into a sort key. A non-cryptographic mix is enough, because owners
-// choose their keys before the salt is known.
+// lotteryKey hashes the salt and the owner's ID into a random sort key. The hash need not be cryptographic: an owner
+// cannot pick an ID that sorts first, because IDs are chosen before the salt is known.
 func lotteryKey(salt [32]byte, owner record.NodeID) uint64 {
 	word := func(at int) uint64 { return binary.BigEndian.Uint64(salt[at:]) ^ binary.BigEndian.Uint64(owner[at:]) }
 	return rand.NewPCG(word(0)+word(16), word(8)+word(24)).Uint64()

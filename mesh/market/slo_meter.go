@@ -8,7 +8,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A Meter measures a reservation against its service-level objectives. Unobserved time counts as available.
+// A Meter measures how well a reserved node meets its service-level objectives. The node is assumed to be available
+// during any time that was not observed.
 type Meter struct {
 	Down    record.Millis `cbor:"1,keyasint"`
 	Longest record.Millis `cbor:"2,keyasint"` // longest time that a task waited while the node was idle
@@ -18,8 +19,8 @@ type Meter struct {
 	waited record.Millis
 }
 
-// Pass records one observed interval: its length, whether the device was available, and whether a task was waiting to
-// start. Any time that a task waits beyond startWithin counts as downtime, even if the node reports that it is
+// Pass adds one observed time interval to the meter. The interval is downtime if the device was unavailable. It is
+// also downtime if a task has been waiting to start for longer than startWithin, even if the node claims to be
 // available.
 func (m *Meter) Pass(span record.Millis, available, waiting bool, startWithin record.Millis) {
 	if m.waited += span; !waiting {

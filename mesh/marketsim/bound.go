@@ -18,8 +18,8 @@ type change struct {
 // leastCost returns a lower bound on Outcome.Cost for any schedule that completes the given hours of work by the
 // given time. The bound holds even for a schedule that knows the future and can split and migrate tasks for free.
 //
-// For each k, it computes how much work the k cheapest nodes could do if they never idled while work was waiting. No
-// schedule can be cheaper than one that reaches this maximum for every k.
+// For each k, it computes the most work that the k cheapest nodes could do, assuming that they never idle while work
+// is waiting. The bound is the cost of an ideal schedule that achieves all of these maxima at once.
 func (s Scenario) leastCost(hours float64, until record.Millis) float64 {
 	nodes := slices.SortedFunc(slices.Values(s.nodes), func(x, y machine) int {
 		return cmp.Compare(x.rate(), y.rate())
@@ -45,7 +45,8 @@ func (s Scenario) leastCost(hours float64, until record.Millis) float64 {
 	return cost / hours
 }
 
-// mostWork returns the maximum hours of work that the nodes up to the given rank can complete.
+// mostWork returns the most hours of work that the cheapest nodes can complete. It uses only the nodes whose position
+// in price order is at most the given rank.
 func mostWork(changes []change, rank int) float64 {
 	var waiting, speed, done float64
 	last := Epoch

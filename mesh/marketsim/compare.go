@@ -85,7 +85,7 @@ func (e Experiment) Compare(ctx context.Context, load float64) (rows []Row, _ er
 	return rows, nil
 }
 
-// A ForecastRow is the mean earnings.ForecastError, in credits, over the nodes that earned anything.
+// A ForecastRow holds the mean error of the earnings forecast, in credits. Nodes that earned nothing are left out.
 type ForecastRow struct {
 	Method string   `json:"method"`
 	RMS    Interval `json:"hourly_rms_credits"`

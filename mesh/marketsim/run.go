@@ -39,7 +39,7 @@ type task struct {
 }
 
 type node struct {
-	machine // the embedded machine keeps only the availability windows that have not ended
+	machine // its availability windows are dropped as they end
 	task    *task
 	lease   record.Ref
 	sale    sales.Sale // sale.Until is when the running task will finish

@@ -8,18 +8,18 @@ import (
 	"idlemesh/mesh/market"
 )
 
-// A Scheduler names a placement algorithm. All schedulers see the same adverts and estimates, and apply the same hard
-// filters. If a task fits no free node, all of them let later tasks go first.
+// A Scheduler is the name of a placement algorithm. All schedulers see the same adverts and estimates, and apply the
+// same hard filters. In all of them, a task that fits no free node does not block the tasks behind it.
 type Scheduler string
 
-// The available schedulers. All except Market pay the node's ask.
+// These are the available schedulers. Market pays the auction price, and the others pay the node's asking price.
 const (
 	FirstFit Scheduler = "first-fit" // FirstFit places the oldest task on the first free node.
 	// CheapestFirst places the oldest task on the free node with the lowest rate.
 	CheapestFirst Scheduler = "cheapest-first"
-	// EasyHRRN places the task with the highest response ratio on the first free node. It also satisfies the EASY
-	// backfill rule, which forbids delaying the first task. Every task needs only one device, so a later task only
-	// gets a node that the first task cannot use.
+	// EasyHRRN places the task with the highest response ratio on the first free node. It needs no extra logic for
+	// EASY backfill, which forbids delaying the task at the head of the queue. Each task uses a single device, so
+	// later tasks only ever get nodes that the head task cannot use.
 	EasyHRRN Scheduler = "easy+hrrn"
 	Market   Scheduler = "market" // Market places tasks by auction, using a market.Book as a gateway does.
 )

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// A Guest describes a tiny hand-assembled Wasm module that compiles instantly. In each step it spins, sleeps and
-// reports progress. At the end it prints the text in the Says field.
+// A Guest describes a tiny hand-assembled Wasm module that compiles instantly. In each step, the module runs a busy
+// loop, sleeps and reports progress. After the last step it prints a fixed text.
 type Guest struct {
 	Steps int
 	Pause time.Duration // sleep time per step
@@ -105,10 +105,10 @@ func section(id byte, items ...[]byte) []byte {
 	return append([]byte{id}, sized(append([]byte{byte(len(items))}, slices.Concat(items...)...))...)
 }
 
-// sized returns b prefixed with its length.
+// The sized function returns b prefixed with its length.
 func sized(b []byte) []byte { return append(binary.AppendUvarint(nil, uint64(len(b))), b...) }
 
-// signed encodes n as signed LEB128.
+// The signed function encodes n as signed LEB128.
 func signed(n int64) (b []byte) {
 	for {
 		c := byte(n & 0x7f)

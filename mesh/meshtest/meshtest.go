@@ -27,7 +27,7 @@ import (
 )
 
 // A Mesh is a test mesh with one node that is both gateway and keeper, some providers, and optionally more keepers.
-// The tenant's key is also the mint.
+// The tenant's key is also the key that issues credits (the mint).
 type Mesh struct {
 	File    record.Signed[record.Mesh]
 	Tenant  identity.Key
@@ -117,8 +117,8 @@ func (m *Mesh) sign() {
 	}
 }
 
-// Price is the mesh's ceiling per hour of reference-GPU work: a millisecond of a guest
-// costs up to 277 µcredits.
+// Price is the test mesh's maximum price per hour of reference-GPU work. At this price, one millisecond of guest
+// execution costs up to 277 µcredits.
 const Price = 1000 * record.Credit
 
 // Seller returns the provider with the given ID.
@@ -305,8 +305,9 @@ func (f *fabric) addr() *net.UDPAddr {
 
 func (f *fabric) socket(t *testing.T, a *net.UDPAddr, delay time.Duration) net.PacketConn {
 	t.Helper()
-	n := &simnet.Simnet{Router: f} // one Simnet per socket, because a Simnet starts all its links together
-	f.mu.Lock()                    // no packet may reach the link before it is started
+	// Each socket gets its own Simnet, because links cannot be added to a Simnet that has started.
+	n := &simnet.Simnet{Router: f}
+	f.mu.Lock() // no packet may reach the link before it is started
 	c := n.NewEndpoint(a, simnet.NodeBiDiLinkSettings{Latency: delay})
 	err := n.Start()
 	f.mu.Unlock()

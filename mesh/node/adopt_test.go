@@ -11,8 +11,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// When a job's gateway dies, the standby gateway that the tenant named adopts the job. The old lease's posted
-// vouchers are paid, the task runs again, and the first gateway leaves the job alone after it restarts.
+// When a job's gateway dies, the tenant's standby gateway takes over the job and reruns the task. Vouchers that were
+// already in the ledger are still paid. When the first gateway restarts, it must not resume the job.
 func TestAdopted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.NewGateways(t, 2, seller(10, 0), seller(20, 0))

@@ -30,8 +30,8 @@ func auditResult(t *testing.T, c *client.Client, job record.Ref) string {
 	return ""
 }
 
-// An audit catches a provider that bills a thousand times the fuel its guest used. That provider gets no further task
-// even though it is the cheapest, and the honest provider passes its audit.
+// An audit catches a provider that bills for a thousand times more fuel than its guest used. The cheating provider
+// gets no more tasks, although it is the cheapest. An honest provider passes its audit.
 func TestAuditSuspendsOverbillingProvider(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		liar, honest := seller(10, 0), seller(20, 0)

@@ -31,7 +31,7 @@ func BenchmarkSubmit(b *testing.B) {
 			if _, err := s.Deposit(b.Context(), s.tenant.ID(), 10_000*record.Credit, "bench"); err != nil {
 				b.Fatal(err)
 			}
-			runNoop(b, s.Client) // starts the worker
+			runNoop(b, s.Client) // warm-up job, so that worker start-up is not measured
 			before := processTime()
 			took := measure(b, s.Client, workers)
 			used := processTime() - before
@@ -45,8 +45,8 @@ func BenchmarkSubmit(b *testing.B) {
 	}
 }
 
-// BenchmarkNeighbour measures the submit-to-end latency of a tenant's sequential no-op jobs, both alone and while
-// 10,000 tasks of another tenant wait for the same node.
+// BenchmarkNeighbour measures how much a noisy neighbour slows down a tenant. It times the tenant's no-op jobs from
+// submission to completion, both on an idle node and with 10,000 tasks of another tenant in the queue.
 func BenchmarkNeighbour(b *testing.B) {
 	for name, others := range map[string]uint32{"alone": 0, "beside=10000": 10_000} {
 		b.Run(name, func(b *testing.B) {
@@ -139,8 +139,8 @@ func runNoop(b *testing.B, c *client.Client) {
 	}
 }
 
-// fsync returns the median time to sync one block in dir. It pauses a millisecond between writes, as a job does,
-// because an idle disk and CPU respond more slowly.
+// The fsync helper returns the median time to sync one block in dir. It pauses 1 ms between writes, so that the
+// result includes the wake-up latency of the disk and CPU that a real job sees.
 func fsync(b *testing.B, dir string) time.Duration {
 	f, err := os.Create(filepath.Join(dir, "sync"))
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 	"idlemesh/sandbox"
 )
 
-// A guest in an infinite loop is stopped by killing its worker process, on cancellation or at its time limit. Its
-// work so far is paid, and the next job gets a new worker.
+// When a guest in an infinite loop is cancelled or reaches its time limit, its worker process is killed. The provider
+// is paid for the work so far, and the next job gets a new worker.
 func TestBusyGuest(t *testing.T) {
 	s := newSolo(t)
 	s.mesh.Value.Params.GuestDiv, s.mesh.Value.Params.Reserve = 1, meshtest.Price
@@ -36,7 +36,8 @@ func TestBusyGuest(t *testing.T) {
 		job := submit(t, s.Client, r)
 		until(t, s.Client, job, wire.Leased)
 		if want == record.Cancelled {
-			time.Sleep(1500 * time.Millisecond) // let it work for a while; it emits no event to wait for
+			// Sleep to let the guest do some work, because it emits no event that the test could wait for.
+			time.Sleep(1500 * time.Millisecond)
 			if err := s.Cancel(t.Context(), job); err != nil {
 				t.Fatal(err)
 			}

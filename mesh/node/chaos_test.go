@@ -16,7 +16,8 @@ import (
 )
 
 // TestChaos randomly disconnects, kills and restarts nodes while sharded jobs run. Afterwards every job must have
-// ended, each shard must have been paid once, and all balances must add up. IDLEMESH_STORMS sets the number of seeds.
+// ended, each shard must have been paid once, and all balances must add up. Set IDLEMESH_STORMS to the number of
+// random seeds to try.
 func TestChaos(t *testing.T) {
 	storms, err := strconv.Atoi(os.Getenv("IDLEMESH_STORMS"))
 	if err != nil {
@@ -98,7 +99,7 @@ func awaitEarnings(t *testing.T, c *client.Client, job record.Ref) map[record.No
 	}
 	ended := first(all, wire.Ended)
 	if first(all, wire.Leased).Attempt == 0 && ended.Reason == record.Expired {
-		return nil // no provider was reachable when the gateway restarted
+		return nil // the job expired without running, because the restarted gateway could reach no provider
 	}
 	if ended.Reason != record.Finished || shards[0] != 1 || shards[1] != 1 || shards[2] != 1 {
 		t.Errorf("%s ended with %v, %+v, its shards were paid %v times", job.JobID(), ended.Reason, ended.Err, shards)
@@ -106,8 +107,8 @@ func awaitEarnings(t *testing.T, c *client.Client, job record.Ref) map[record.No
 	return earnings(t, c, job)
 }
 
-// earnings sums a job's payments per provider. Each lease pays its last voucher, whether that was posted during the
-// run or with the receipt.
+// The earnings helper returns how much each provider was paid for a job. Vouchers are cumulative, so only the last
+// voucher of each lease is counted.
 func earnings(t *testing.T, c *client.Client, job record.Ref) map[record.NodeID]record.Amount {
 	t.Helper()
 	nodes, paid, earned := map[record.Ref]record.NodeID{}, map[record.Ref]record.Amount{},

@@ -6,7 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// processTime returns this process's CPU time, which, unlike wall time, does not depend on other processes.
+// processTime returns the CPU time that this process has used. Benchmarks report it because wall time varies with the
+// load on the machine.
 func processTime() time.Duration {
 	var t unix.Timespec
 	if unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &t) != nil {

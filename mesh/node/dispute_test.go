@@ -32,7 +32,8 @@ func awaitVerdict(t *testing.T, c *client.Client, lease record.Ref) (record.Verd
 	return 0, 0
 }
 
-// runAuditable runs a task on the given provider. The named keepers may audit it, or all keepers if none are named.
+// runAuditable runs a task on the given provider and allows the given keepers to audit it. If no keepers are given,
+// any keeper may audit it.
 func runAuditable(t *testing.T, c *client.Client, by *meshtest.Node, auditors ...record.NodeID) record.Receipt {
 	t.Helper()
 	r := steps(2)
@@ -44,7 +45,8 @@ func runAuditable(t *testing.T, c *client.Client, by *meshtest.Node, auditors ..
 	return e.Receipt.Value
 }
 
-// challenge challenges a payout as the tenant, and gives the provider 61 minutes to answer.
+// The challenge helper disputes the payment for a lease on behalf of the tenant. The provider has 61 minutes to
+// answer.
 func challenge(t *testing.T, c *client.Client, lease record.Ref) {
 	t.Helper()
 	_, err := c.Append(t.Context(), record.Entry{Kind: record.TypeChallenge, Idem: lease,
@@ -54,9 +56,9 @@ func challenge(t *testing.T, c *client.Client, lease record.Ref) {
 	}
 }
 
-// A false receipt for an auditable task is handled automatically: the gateway challenges it, the provider answers,
-// two of three keepers replay it, and the tenant is refunded. A challenge to a valid receipt costs the challenger its
-// deposit.
+// A false receipt for an auditable task leads to a refund without any action by the tenant. The gateway challenges
+// the receipt, the provider answers, and two of the three keepers replay the task. Challenging a valid receipt costs
+// the challenger its deposit.
 func TestDispute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		liar, honest := seller(10, 0), seller(20, 0)
@@ -95,8 +97,8 @@ func TestDispute(t *testing.T) {
 	})
 }
 
-// Only the keepers that the tenant names replay and judge a challenged task. Other keepers cannot read the job's
-// body.
+// A tenant can choose which keepers may audit its job. Only those keepers replay and judge a challenged task, and the
+// others cannot read the job's body.
 func TestNamedAuditors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		honest := seller(10, 0)
@@ -118,7 +120,7 @@ func TestNamedAuditors(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, k := range []*meshtest.Node{named, other} {
-				k.Stop() // stop the node, because the client uses its key
+				k.Stop() // stop the keeper, so that the test client can connect with the keeper's key
 				if _, err := m.Client(k.Key).Body(t.Context(), x.Terms); (err == nil) != (k == named) {
 					t.Errorf("reading the body as a keeper (named: %t): %v", k == named, err)
 				}
@@ -128,7 +130,7 @@ func TestNamedAuditors(t *testing.T) {
 	})
 }
 
-// A provider that does not answer a challenge loses the dispute, without any keeper's approval.
+// A provider that does not answer a challenge loses the dispute by default. No keeper has to approve that verdict.
 func TestUnansweredChallengeIsUpheld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		silent := seller(10, 0)
@@ -148,7 +150,7 @@ func TestUnansweredChallengeIsUpheld(t *testing.T) {
 	})
 }
 
-// A challenge is dismissed if the challenger's gateway does not serve the job's body and module to the keepers.
+// A challenge is dismissed if the keepers cannot download the job's body and module from the challenger's gateway.
 func TestChallengeWithoutEvidenceIsDismissed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		honest := seller(10, 0)
@@ -176,8 +178,8 @@ func TestChallengeWithoutEvidenceIsDismissed(t *testing.T) {
 	})
 }
 
-// reliability waits for a provider to advertise at a gateway, and returns the reliability score that the gateway
-// gives it.
+// The reliability helper returns a gateway's reliability score for a provider. It first waits for the provider's
+// advert to reach that gateway.
 func reliability(t *testing.T, m *meshtest.Mesh, gateway, of *meshtest.Node) uint32 {
 	t.Helper()
 	c := m.ClientOf(gateway)
@@ -196,7 +198,8 @@ func reliability(t *testing.T, m *meshtest.Mesh, gateway, of *meshtest.Node) uin
 	return 0
 }
 
-// An upheld challenge lowers the provider's reliability at every gateway, and the lower score survives a restart.
+// When a provider loses a dispute, every gateway lowers the provider's reliability score. The lower score survives a
+// gateway restart.
 func TestReputation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		silent := seller(10, 0)
@@ -205,7 +208,7 @@ func TestReputation(t *testing.T) {
 		c := m.FundedClient()
 		r := runAuditable(t, c, silent)
 		time.Sleep(5 * time.Second) // let the other gateway's keeper replicate all entries
-		other.Stop()                // This gateway replays the ledger entries when it restarts.
+		other.Stop()                // restart, so that this gateway rebuilds its scores from the ledger
 		other.Config.Auditor = true
 		other.Start()
 		before := reliability(t, m, m.Gate, silent)
@@ -215,7 +218,8 @@ func TestReputation(t *testing.T) {
 		silent.Stop()
 		challenge(t, c, r.Lease)
 		all := append([]*meshtest.Node{m.Gate}, m.Keepers...)
-		for _, n := range all { // stop the nodes, because simulating an hour of raft heartbeats takes a minute
+		// Stop the nodes while an hour passes, because simulating an hour of Raft heartbeats would take a minute.
+		for _, n := range all {
 			n.Stop()
 		}
 		time.Sleep(time.Hour)

@@ -23,7 +23,8 @@ import (
 	"idlemesh/sandbox/worker"
 )
 
-// TestMain lets the test binary also run as a worker or as a child process of a cluster.
+// TestMain lets tests re-execute the test binary as a child process, which then acts as a sandbox worker or as a
+// member of a test cluster.
 func TestMain(m *testing.M) {
 	if slices.Equal(os.Args, sandbox.Args) {
 		if err := worker.Main(context.Background()); err != nil {
@@ -39,12 +40,14 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
-	// The parallel tests mostly wait for timeouts after a kill, so they need little CPU.
+	// Run six tests at a time, even on a machine with few cores. The parallel tests spend most of their time waiting
+	// for timeouts.
 	_ = flag.Set("test.parallel", "6")
 	os.Exit(m.Run())
 }
 
-// A solo is a mesh in single-node mode: one node with all roles, and a tenant that is also the mint.
+// A solo is a test mesh in single-node mode. It has one node with all roles, and one tenant whose key can also issue
+// credits.
 type solo struct {
 	dir    string
 	tenant identity.Key
@@ -106,8 +109,8 @@ func newKey(t testing.TB) identity.Key {
 	return k
 }
 
-// TestOneJob runs a job from submission to payout, with QUIC on loopback, one node with all roles, a real module in a
-// worker process and the ledger on disk.
+// TestOneJob runs a job from submission to payment on a single node that has all roles. It uses real components: QUIC
+// over loopback, a Wasm module in a worker process, and a ledger on disk.
 func TestOneJob(t *testing.T) {
 	s := newSolo(t)
 	s.start(t, node.Config{Workers: sandbox.Config{Device: "sim:rtx4090"}})
@@ -149,7 +152,8 @@ func TestOneJob(t *testing.T) {
 	}
 }
 
-// follow watches a job to its end.
+// The follow helper watches a job until it ends. It returns the kinds of the events that it saw, and the settlement
+// event.
 func follow(t testing.TB, c *client.Client, job record.Ref) (kinds []wire.Kind, settled wire.JobEvent) {
 	t.Helper()
 	for e, err := range c.Watch(t.Context(), job, false) {

@@ -21,12 +21,12 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// The slow guest reports progress every 50 ms for three seconds.
+// This test guest runs for three seconds and reports progress every 50 ms.
 var slow = meshtest.Guest{Steps: 60, Pause: 50 * time.Millisecond, Says: "slept\n"}
 
-// TestKilledProvider runs three providers and a gateway as separate processes. It kills the tenant's process after it
-// submits a job, and then the provider that runs the job. The job finishes on another provider and is charged once,
-// and a new client can watch it to the end.
+// TestKilledProvider runs three providers and a gateway as separate processes. After a job is submitted, the test
+// kills both the tenant's process and the provider that is running the job. The job must finish on another provider
+// and be charged only once. A new client must be able to watch the job until it ends.
 func TestKilledProvider(t *testing.T) {
 	t.Parallel()
 	s := newCluster(t)

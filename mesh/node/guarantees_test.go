@@ -17,7 +17,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// entries counts a job's ledger entries by kind.
+// The entries helper returns how many ledger entries of each kind a job has.
 func entries(t *testing.T, c *client.Client, job record.Ref) map[record.EntryType]int {
 	t.Helper()
 	n := map[record.EntryType]int{}
@@ -131,8 +131,8 @@ func TestCancel(t *testing.T) {
 	})
 }
 
-// An acknowledged cancellation survives a gateway crash. The restarted gateway stops the run, pays for its work and
-// refunds the rest.
+// An acknowledged cancellation survives a gateway crash. The restarted gateway stops the task, pays the provider for
+// the work done and refunds the remaining credits to the tenant.
 func TestCancelOutlivesGateway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		one := seller(10, 0)
@@ -176,7 +176,7 @@ func TestCancelOutlivesGateway(t *testing.T) {
 	})
 }
 
-// A job that finds no provider before it expires is refunded. A job that is already running continues.
+// A job that expires before it finds a provider is refunded. Expiry does not stop a job that is already running.
 func TestExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		one := seller(10, 0)
@@ -257,7 +257,7 @@ func TestTaskMovesWhenProviderShutsDown(t *testing.T) {
 	})
 }
 
-// A job that no node matches fails with an error that names the flag to change.
+// If no node meets a job's requirements, the job fails with an error that tells the user which flag to change.
 func TestNoMatchSuggestsFlag(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		one := seller(10, 0)
@@ -287,7 +287,8 @@ func TestNoMatchSuggestsFlag(t *testing.T) {
 	})
 }
 
-// Other tenants, and providers without a lease, cannot watch, cancel or download anything of a job.
+// A job is private. Other tenants cannot watch it, cancel it or download its data, and neither can providers that
+// have no lease for it.
 func TestJobIsPrivateToItsTenant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 0))
@@ -358,7 +359,7 @@ func bytesInput(name string, b []byte) client.Input {
 	}}
 }
 
-// A tenant that exceeds its storage quota gets an error with a remedy, and other tenants are unaffected.
+// A tenant that exceeds its storage quota gets an error that explains what to do. Other tenants are unaffected.
 func TestUploadQuota(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0))
@@ -378,7 +379,7 @@ func TestUploadQuota(t *testing.T) {
 			return r
 		}
 		job := submit(t, c, big(1))
-		submit(t, c, big(1)) // identical content counts only once
+		submit(t, c, big(1)) // uploading the same content again uses no more quota
 		_, err := c.Submit(t.Context(), big(2))
 		var far *wire.Error
 		if !errors.As(err, &far) || far.Code != wire.Funds || !strings.Contains(far.Next, "--retention") {
@@ -389,7 +390,7 @@ func TestUploadQuota(t *testing.T) {
 			t.Errorf("ended %v, %v", e.Reason, e.Err)
 		}
 		m.Gate.Stop()
-		m.Gate.Start() // the gateway rebuilds the quota from the ledger
+		m.Gate.Start() // on restart, the gateway recomputes each tenant's quota usage from the ledger
 		if _, err := m.Client(m.Tenant).Submit(t.Context(), big(2)); !wire.Is(err, wire.Funds) {
 			t.Errorf("after a restart: %v", err)
 		}

@@ -16,8 +16,8 @@ import (
 )
 
 // TestKilledLeader repeatedly kills the leader's process while credits are being deposited. Every acknowledged
-// deposit must appear exactly once, at its acknowledged index, under a head with two signatures. Set
-// IDLEMESH_MINUTES=5 to run for five minutes.
+// deposit must appear in the log exactly once, at the index given in its acknowledgement, and be covered by a tree
+// head that two keepers signed. Set IDLEMESH_MINUTES=5 to run for five minutes.
 func TestKilledLeader(t *testing.T) {
 	kills, pause := 2, time.Second
 	if s := os.Getenv("IDLEMESH_MINUTES"); s != "" {
@@ -32,7 +32,7 @@ func TestKilledLeader(t *testing.T) {
 	s := threeKeepers(t)
 	c := s.keepersClient()
 	ctx, stop := context.WithCancel(t.Context())
-	acked := map[uint64]string{} // index → external reference
+	acked := map[uint64]string{} // maps each acknowledged deposit's log index to its external reference
 	var (
 		mu     sync.Mutex
 		killed time.Time
@@ -145,7 +145,7 @@ func (s *keeperCluster) leader(c *client.Client) *process {
 	return nil
 }
 
-// compare reads the log and compares it with what was acknowledged.
+// The compare method checks the log against the deposits that were acknowledged.
 func (s *keeperCluster) compare(c *client.Client, acked map[uint64]string) {
 	s.t.Helper()
 	seen := map[string]bool{}

@@ -28,7 +28,8 @@ func orFatal[T any](v T, err error) func(*testing.T) T {
 	}
 }
 
-// submitAndPlace submits a job, and returns it with its first Leased event and the time until that event.
+// submitAndPlace submits a job and waits until it gets a provider. It returns the job's ID, the first Leased event
+// and how long the wait took.
 func submitAndPlace(t *testing.T, c *client.Client, r client.Request) (record.Ref, wire.JobEvent, time.Duration) {
 	t.Helper()
 	begin, job := time.Now(), submit(t, c, r)
@@ -99,8 +100,8 @@ func TestOwnNodesFirst(t *testing.T) {
 	})
 }
 
-// A provider that has just lost an auction or finished a task bids again in the next auction, which keeps the price
-// competitive.
+// A provider that has just lost an auction or finished a task must bid in the very next auction. Without its
+// competing bid, the tenant would pay a higher price.
 func TestProvidersBidInConsecutiveAuctions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cheap, expensive := seller(10, 0), seller(20, 0)
@@ -116,7 +117,7 @@ func TestProvidersBidInConsecutiveAuctions(t *testing.T) {
 	})
 }
 
-// reserve books the mesh's first provider at one credit per second.
+// The reserve helper reserves the mesh's first provider for a time window, at a price of one credit per second.
 func reserve(t *testing.T, m *meshtest.Mesh, c *client.Client, in, length time.Duration) record.Window {
 	n := m.Sellers[0]
 	n.Config.Policy.Reservations = policy.Reservations{Price: 3600 * record.Credit, Shortest: 60_000}
@@ -143,8 +144,8 @@ func billOf(t *testing.T, c *client.Client, w record.Window) account.Reservation
 	return account.BillReservation(list[0].Value, list[0].End.Measured, list[0].Ended)
 }
 
-// During a reservation, neither the owner's processes nor another tenant get the device. A task that outlasts the
-// reservation is charged from the moment the reservation ends.
+// While a device is reserved, neither its owner's processes nor other tenants can take it. If a task runs past the
+// end of the reservation, the tenant is charged for the extra time only.
 func TestReservationKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, sensorStub := seller(10, 0), &fakeSensor{}
@@ -184,7 +185,8 @@ func TestReservationKept(t *testing.T) {
 	})
 }
 
-// When a node breaks its reservation, the tenant is compensated automatically, even across a gateway restart.
+// If a node fails to honour a reservation, the tenant is compensated automatically, even if the gateway restarts in
+// between.
 func TestReservationBroken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0))
@@ -211,8 +213,8 @@ func TestReservationBroken(t *testing.T) {
 	})
 }
 
-// Two modules may run in the gap before a reservation: one that is known to be short, and one that supports
-// snapshots. A module with no run history waits until the reservation has ended.
+// A task may be backfilled into the idle time before a reservation if its module is known to finish quickly or
+// supports snapshots. A module that has never run must wait until the reservation has ended.
 func TestBackfillBeforeReservation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := seller(10, 0)
@@ -259,7 +261,8 @@ func TestExplainNoMatch(t *testing.T) {
 		raised := r
 		raised.MaxPrice = orFatal(record.ParseAmount(strings.TrimPrefix(j.Relax[0].Flags, "--max-price ")))(t)
 		n := orFatal(explain.OfNode(t.Context(), c, m.Sellers[0].Key.ID(), nil, 0))(t)
-		// Following the advice given to the tenant gets the job placed. The advice to the provider is checked below.
+		// Either piece of advice must get the job placed. First the tenant raises its maximum price as suggested.
+		// Then the provider lowers its minimum price as suggested, and the original job is submitted again.
 		submitAndPlace(t, c, raised)
 		m.Sellers[0].Sell(policy.Policy{Floor: n.Floors[0].Floor})
 		time.Sleep(5 * time.Second)
@@ -267,7 +270,7 @@ func TestExplainNoMatch(t *testing.T) {
 	})
 }
 
-// The auction audit must detect a gateway that signs a falsified record of a round.
+// Auditing an auction must reveal it if the gateway signed a falsified record of that auction.
 func TestAuditFindsFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 30*time.Millisecond), seller(30, 0))
@@ -302,7 +305,8 @@ func TestAuditFindsFaults(t *testing.T) {
 	})
 }
 
-// A pool waits until enough nodes are free at the same time, and never uses a node beyond its RTT limit.
+// A pool (a gang-scheduled job) waits until enough nodes are free at the same time. It never uses a node whose
+// round-trip time exceeds the job's limit.
 func TestPoolAllOrNone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		busy, far := seller(10, 0), seller(1, 200*time.Millisecond)

@@ -17,7 +17,8 @@ func (n *Node) exportStatus() error {
 	return n.cfg.Network.Metrics.Register(statusMetrics{n})
 }
 
-// statusMetrics exports the values of `node status` to Prometheus, for the roles that the node has.
+// statusMetrics is a Prometheus collector for the values that `meshctl node status` shows. It omits the metrics of
+// roles that the node does not have.
 type statusMetrics struct{ n *Node }
 
 func (statusMetrics) Describe(chan<- *prometheus.Desc) {}

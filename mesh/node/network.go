@@ -21,8 +21,8 @@ import (
 
 // Network holds optional network settings. The zero value is usable.
 type Network struct {
-	// Book is an address book with additional addresses of gateways and keepers. The node shares these with peers,
-	// and adds the addresses that it learns from peers.
+	// Book is an address book with additional addresses of gateways and keepers. The node shares the book's addresses
+	// with its peers, and adds the addresses that the peers share in return.
 	Book address.Book
 	// TCP lists additional addresses to listen on, such as ":443".
 	TCP []string
@@ -90,8 +90,8 @@ func (n *Node) listen() (end *mesh.Endpoint, err error) {
 	return end, err
 }
 
-// listenTCP listens on the configured TCP addresses. A node that has an address in the mesh file also listens for TCP
-// on its UDP port.
+// listenTCP listens on the configured TCP addresses. If the mesh file lists an address for this node, it also listens
+// for TCP on the same port number as for UDP, so that peers on networks that block UDP can connect.
 func (n *Node) listenTCP(udp net.Addr) (list []net.Listener, err error) {
 	for _, addr := range n.cfg.Network.TCP {
 		l, err := net.Listen("tcp", addr)
@@ -116,7 +116,7 @@ func (n *Node) members() []record.Member {
 	return slices.Concat(n.mesh.Value.Gateways, n.mesh.Value.Keepers)
 }
 
-// loadAddresses gives the endpoint the known addresses of gateways and keepers.
+// loadAddresses tells the network endpoint where the gateways and keepers can be reached.
 func (n *Node) loadAddresses() {
 	n.endpoint.LearnMesh(n.mesh.Value, n.cfg.Network.Book.All())
 	for id, addr := range n.cfg.Addrs {
@@ -126,8 +126,8 @@ func (n *Node) loadAddresses() {
 	}
 }
 
-// followAddresses refreshes the address book from peers until ctx is cancelled. It reloads the book into the endpoint
-// whenever the book changes, since CLI commands write to it too.
+// followAddresses periodically asks peers for new addresses and stores them in the address book, until ctx is
+// cancelled. CLI commands can also write to the book, so any change to the book is passed on to the network endpoint.
 func (n *Node) followAddresses(ctx context.Context) error {
 	var asked time.Time
 	for known := n.cfg.Network.Book.All(); ; {

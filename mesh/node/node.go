@@ -37,17 +37,19 @@ type Config struct {
 	// Dir holds the node's files: ledger, blobs, compiled modules. Empty means the
 	// working directory.
 	Dir string
-	// Gateway, Provider, Keeper and Witness are the roles.
+	// These fields enable the node's roles. A node can have several.
 	Gateway, Provider, Keeper, Witness bool
-	// Auditor enables task replays. A gateway then audits a sample of its tasks, and a keeper judges disputes.
+	// Auditor lets the node verify results by replaying tasks. With it, a gateway audits a sample of its tasks, and a
+	// keeper judges disputes.
 	Auditor bool
 	// Policy says what the provider sells, and Sensor monitors its device.
 	Policy policy.Policy
 	Sensor provider.Sensor
-	// Gauge is the approximate duration of the benchmark that runs if the device has no stored result. See
+	// Gauge is roughly how long the device benchmark should take. The benchmark runs only if no result is stored. See
 	// provider.Config.
 	Gauge time.Duration
-	// Operator is a key that may pause, drain and resume the provider. The node's own key always has that right.
+	// Operator identifies an additional key that may pause, drain and resume the provider. The node's own key may
+	// always do so.
 	Operator record.NodeID
 	// Workers configures the pool of worker processes.
 	Workers sandbox.Config
@@ -58,14 +60,15 @@ type Config struct {
 	// Packets is the packet connection that QUIC uses. If it is nil, the node opens a UDP socket on the Listen
 	// address.
 	Packets net.PacketConn
-	// Listen is the UDP address to listen on. Empty means any loopback port. A gateway or keeper that has an address
-	// in the mesh file also accepts TCP there.
+	// Listen is the UDP address to listen on. Empty means a random port on the loopback interface. If the mesh file
+	// lists an address for this node, the node also accepts TCP connections on the Listen address.
 	Listen string
-	// Addrs overrides the mesh file's addresses, host:port.
+	// Addrs maps node IDs to host:port addresses that replace the ones in the mesh file.
 	Addrs map[record.NodeID]string
 	// Network holds optional settings, such as the TCP fallback and extra addresses.
 	Network Network
-	// Patience is how long jobs wait for a first provider after the gateway starts. See gateway.Config.
+	// Patience is how long a newly started gateway waits for providers to advertise before it fails jobs for lack of
+	// a provider. See gateway.Config.
 	Patience time.Duration
 	// Quota limits the bytes that a gateway stores per account. See gateway.Config.
 	Quota int64
@@ -138,10 +141,10 @@ func (n *Node) Addr() net.Addr { return n.endpoint.Addr() }
 // Ready returns a channel that is closed once the node is serving.
 func (n *Node) Ready() <-chan struct{} { return n.ready }
 
-// Run serves until ctx ends, then waits for every role and worker and closes what Open
-// opened.
+// Run serves until ctx is cancelled. It then waits for all roles and workers to stop, and releases the node's
+// resources.
 func (n *Node) Run(ctx context.Context) error {
-	// Roles notify their peers while shutting down, so the socket is closed last.
+	// The socket must stay open until all roles have stopped, because they notify their peers while shutting down.
 	serving, shut := context.WithCancel(context.WithoutCancel(ctx))
 	defer shut()
 	g, ctx := errgroup.WithContext(ctx)
@@ -181,8 +184,8 @@ func (n *Node) touch() {
 	n.lastActive = n.cfg.Now()
 }
 
-// diskReserve is the disk space, in bytes, that the blob store leaves free. It exceeds the ledger's own minimum, so
-// that running jobs can still be settled when blobs fill the disk.
+// diskReserve is the disk space, in bytes, that the blob store must leave free. It is more than the ledger needs to
+// accept writes, so running jobs can still be settled after the blob store has run out of space.
 const diskReserve = 96 << 20
 
 func (n *Node) openBlobs() (err error) {
@@ -213,8 +216,8 @@ func (n *Node) sweep(ctx context.Context) error {
 	}
 }
 
-// authorizeBlob decides whether a peer may upload or download a blob. Only a gateway accepts uploads, while both the
-// gateway and the provider role can allow a download.
+// authorizeBlob reports whether a peer may upload or download a blob. Uploads are accepted only by a gateway. A
+// download is allowed if either the node's gateway role or its provider role permits it.
 func (n *Node) authorizeBlob(peer record.NodeID, ref record.Ref, write bool) bool {
 	if write {
 		return n.gateway != nil && n.gateway.MayWrite(peer)
@@ -222,7 +225,8 @@ func (n *Node) authorizeBlob(peer record.NodeID, ref record.Ref, write bool) boo
 	return n.provider != nil && n.provider.MayRead(peer, ref) || n.gateway != nil && n.gateway.MayRead(peer, ref)
 }
 
-// chargeQuota reports whether an upload fits in the peer's quota, and counts it if so.
+// chargeQuota charges an upload to the peer's storage quota. It returns false and charges nothing if the upload would
+// exceed the quota.
 func (n *Node) chargeQuota(peer record.NodeID, ref record.Ref, size int64) bool {
 	return n.gateway != nil && n.gateway.MayStore(peer, ref, size)
 }

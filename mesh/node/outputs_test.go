@@ -31,7 +31,7 @@ func stdout(t *testing.T, c *client.Client, r record.Receipt) (string, error) {
 	return b.String(), err
 }
 
-// hasBlobs reports whether a stopped node has the blobs.
+// hasBlobs reports whether the given blobs are in a node's store. The node must be stopped.
 func hasBlobs(t *testing.T, n *meshtest.Node, refs ...record.Ref) bool {
 	t.Helper()
 	s, err := blob.Open(filepath.Join(n.Config.Dir, "blobs"), nil, blob.Config{})
@@ -129,7 +129,8 @@ func TestRetention(t *testing.T) {
 		if out, err := stdout(t, m.Client(m.Tenant), receipt); out != says || err != nil {
 			t.Errorf("a minute before the end: %d bytes, %v", len(out), err)
 		}
-		time.Sleep(2 * time.Hour) // job data is retained until the latest time the job could have ended
+		// Wait past the job's latest possible end time, because its data is kept at least that long.
+		time.Sleep(2 * time.Hour)
 		if out, err := stdout(t, m.Client(m.Tenant), receipt); err == nil {
 			t.Errorf("hours after the end: %d bytes", len(out))
 		}
@@ -232,7 +233,7 @@ func readPublicLog(t *testing.T, c *client.Client, into *bytes.Buffer) {
 	t.Errorf("a stranger does not see the whole log")
 }
 
-// checkNoPlaintext checks that b contains neither the test's secret words nor the module.
+// checkNoPlaintext fails the test if b contains any of the secret test strings or the Wasm module.
 func checkNoPlaintext(t *testing.T, where string, b, module []byte) {
 	t.Helper()
 	for _, word := range []string{"zebra", "quagga", "mesh_job_v1"} {
@@ -245,8 +246,8 @@ func checkNoPlaintext(t *testing.T, where string, b, module []byte) {
 	}
 }
 
-// A provider that crashes after finishing a task, before the gateway gets the receipt, delivers the receipt after its
-// restart and is paid once.
+// A provider crashes after finishing a task but before the gateway gets the receipt. After restarting, the provider
+// must deliver the receipt and be paid exactly once.
 func TestReceiptOutlivesProvider(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0))
@@ -257,7 +258,7 @@ func TestReceiptOutlivesProvider(t *testing.T) {
 		until(t, c, job, wire.Progress)
 		m.Gate.Cut(true)
 		m.Gate.Stop()
-		time.Sleep(10 * time.Second) // the run ends meanwhile
+		time.Sleep(10 * time.Second) // let the task finish
 		one.Cut(true)
 		one.Stop()
 		one.Cut(false)

@@ -60,8 +60,8 @@ func TestPaidWhileItRuns(t *testing.T) {
 	})
 }
 
-// Posted vouchers stay paid when their provider dies. The next attempt is paid for its own work, and no provider is
-// paid twice.
+// When a provider dies, it keeps the payment for the vouchers that are already in the ledger. The provider of the
+// next attempt is paid only for its own work, and no provider is paid twice.
 func TestLostAfterVouchers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 0))
@@ -118,7 +118,7 @@ func inflatingWorker(ctx context.Context) (*sandbox.Process, error) {
 	return &sandbox.Process{Conn: agent, Kill: p.Kill, Wait: func() error { <-told; return wait() }}, nil
 }
 
-// inflateFuel returns a frame's body with its fuel multiplied by 1000.
+// inflateFuel returns the body of a worker's frame, with the reported fuel usage multiplied by 1000.
 func inflateFuel(f frame.Frame) []byte {
 	var (
 		u    sandbox.Usage
@@ -167,13 +167,14 @@ func TestTopUpIsListed(t *testing.T) {
 	})
 }
 
-// A task that exhausts its job's credits pauses and reports it. After a top-up it continues. Otherwise it is ended
-// after a while, and its work so far is paid.
+// When a job runs out of credits, its task pauses and the tenant is notified. If the tenant adds credits, the task
+// continues. If not, the task is ended after a timeout and the provider is paid for the work so far.
 func TestOutOfFunds(t *testing.T) {
 	for name, topped := range map[string]bool{"topped up": true, "not topped up": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				const budget = record.Credit / 5 // one minute of work at the highest price that this budget allows
+				// This budget runs out during the task, because the worker inflates its usage.
+				const budget = record.Credit / 5
 				cheap := seller(10, 0)
 				cheap.Config.Workers.Start = inflatingWorker
 				m := meshtest.New(t, cheap, seller(20, 0))

@@ -12,16 +12,16 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// On a full mesh, a bronze task is preempted by a silver task that has waited two minutes. It gets 30 seconds of
-// notice and resumes elsewhere from its snapshot or checkpoint, with the same output and bill as an uninterrupted
-// run.
+// When all nodes are busy, a silver-tier task that has waited two minutes preempts a bronze-tier task. The bronze
+// task gets 30 seconds of notice and resumes on another node from its snapshot or checkpoint. Its output and its bill
+// must equal those of an uninterrupted run.
 func TestPreemption(t *testing.T) {
 	t.Run("steps", func(t *testing.T) { preemption(t, meshtest.Guest{Saves: true}, 140*time.Second) })
 	t.Run("a command", func(t *testing.T) { preemption(t, meshtest.Guest{Keeps: true}, 149*time.Second) })
 }
 
-// preemption runs the preemption scenario with guest g. The "after" parameter is the minimum time from the silver
-// job's submission until the guest exits.
+// The preemption helper runs the test with guest g. The duration argument is the minimum expected time between
+// submitting the silver job and the preemption of the guest.
 func preemption(t *testing.T, g meshtest.Guest, after time.Duration) {
 	synctest.Test(t, func(t *testing.T) {
 		sellers := []*meshtest.Node{seller(10, 0), seller(10, 0)}

@@ -12,8 +12,9 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// With dynamic pricing, a busy node raises its price, keeps that price across a restart and wins an auction at that
-// price. When idle, the node returns to its minimum price. Its sales in the ledger add up to its earnings.
+// With dynamic pricing, a busy node raises its price. The higher price survives a restart and is used in the next
+// auction. Once idle, the node returns to its minimum price. The test also checks that the node's sales in the ledger
+// add up to its earnings.
 func TestAskFollowsDemand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := seller(10, 0)

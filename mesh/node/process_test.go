@@ -22,8 +22,8 @@ import (
 	"idlemesh/sandbox"
 )
 
-// These environment variables make the test binary act as one process of a mesh: a gateway that is also a keeper, a
-// provider, or a tenant that submits a job and waits.
+// These environment variables configure a child process of the test binary. The child acts as a gateway and keeper,
+// as a provider, or as a tenant that submits a job and waits.
 const (
 	roleEnv    = "IDLEMESH_TEST_ROLE"
 	dirEnv     = "IDLEMESH_TEST_DIR"     // directory with the process's key, mesh file and data
@@ -104,7 +104,7 @@ type process struct {
 	key       identity.Key
 	env       []string
 	cmd       *exec.Cmd
-	readyInfo string // the address or job ID that it printed when it became ready
+	readyInfo string // line printed by the process once ready: its address, or a tenant's job ID
 }
 
 // A cluster is a mesh of separate processes. It starts with one node that is both gateway and keeper.
@@ -112,7 +112,7 @@ type cluster struct {
 	t      *testing.T
 	mesh   record.Signed[record.Mesh]
 	dir    string       // the tenant's directory
-	tenant identity.Key // also the mint
+	tenant identity.Key // this key can also issue credits
 	gate   *process
 }
 
@@ -172,7 +172,7 @@ func (s *cluster) start(p *process) {
 	go io.Copy(io.Discard, out)
 }
 
-// end signals the process and waits for it to exit.
+// The end method sends a signal to the process and waits for the process to exit.
 func (p *process) end(sig syscall.Signal) error {
 	if p.cmd.ProcessState != nil {
 		return nil

@@ -13,7 +13,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// openQuorum sets up replication of l with the other keepers in the mesh file.
+// openQuorum sets up Raft replication of the ledger between this node and the other keepers listed in the mesh file.
 func (n *Node) openQuorum(l *ledger.Ledger, c ledger.Config) (err error) {
 	n.quorum, err = quorum.Open(filepath.Join(n.cfg.Dir, "quorum"), quorum.Config{
 		Ledger: l, Key: n.key, Mesh: n.mesh, Heartbeat: n.cfg.Heartbeat, FS: c.FS, MinFree: c.MinFree,
@@ -32,7 +32,7 @@ func (n *Node) openQuorum(l *ledger.Ledger, c ledger.Config) (err error) {
 	return nil
 }
 
-// replicated reports whether this node is one of several keepers.
+// The replicated method reports whether this node is a keeper in a mesh that has more than one keeper.
 func (n *Node) replicated() bool { return n.cfg.Keeper && len(n.mesh.Value.Keepers) > 1 }
 
 func (n *Node) protocols() []string {

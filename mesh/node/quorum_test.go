@@ -30,8 +30,8 @@ func awaitLeader(t *testing.T, m *meshtest.Mesh) *meshtest.Node {
 	return nil
 }
 
-// A running job survives the loss of the leader or of a follower. It is charged once, and every keeper's ledger
-// verifies.
+// A running job survives the failure of one keeper, whether that is the leader or a follower. The job is charged
+// once, and every keeper's copy of the ledger passes verification.
 func TestJobSurvivesKeeperLoss(t *testing.T) {
 	for name, leading := range map[string]bool{"leader": true, "follower": false} {
 		t.Run(name, func(t *testing.T) {
@@ -41,7 +41,8 @@ func TestJobSurvivesKeeperLoss(t *testing.T) {
 				job := submit(t, c, steps(60))
 				until(t, c, job, wire.Progress)
 				lead, lost := awaitLeader(t, m), m.Keepers[0]
-				// Move the Raft leadership away from the gateway's node, which has to stay up.
+				// The test may disconnect the leader, but the gateway must stay up. Force new elections until the
+				// leader is not the gateway's node.
 				for ; lead == m.Gate; lead = awaitLeader(t, m) {
 					m.Gate.Cut(true)
 					time.Sleep(3 * time.Second)

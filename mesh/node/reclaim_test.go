@@ -32,8 +32,8 @@ func (s *fakeSensor) set(x policy.SensorReading, err error) {
 	s.reading, s.err = x, err
 }
 
-// When the owner starts a process on the device, running tasks end within the hand-back time and move elsewhere. The
-// device goes back on sale after a cooldown.
+// When the owner starts a process on the device, running tasks must stop before the deadline for returning the
+// device, and move to another provider. The device goes back on sale after a cooldown.
 func TestOwnerReclaimsDevice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cheap, sensorStub := seller(10, 0), &fakeSensor{}
@@ -74,8 +74,8 @@ func TestOwnerReclaimsDevice(t *testing.T) {
 	})
 }
 
-// Only the operator can pause a provider, and the pause takes effect immediately. A job with no other provider waits
-// until the node resumes.
+// Only the operator can pause a provider, and the pause takes effect immediately. If no other provider is available,
+// a job waits until the paused one resumes.
 func TestPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		owner, one := meshtest.NewKey(t), seller(10, 0)
@@ -137,8 +137,8 @@ func TestTaskMovesWhenWindowEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // the synctest clock starts at midnight
 		cheap := seller(10, 0)
 		every := [7]bool{true, true, true, true, true, true, true}
-		// The window is longer than the market's default estimate of the run, so the cheaper node wins on price.
-		// The actual run is longer than the window.
+		// The cheaper node sells only a three-minute window. The market expects the task to fit in that window and
+		// picks this node, but the task actually runs 30 seconds longer.
 		const windowMinutes = 3
 		cheap.Config.Policy.Windows = []policy.Weekly{{Days: every, From: 0, Until: windowMinutes}}
 		m := meshtest.New(t, cheap, seller(20, 0))

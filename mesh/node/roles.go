@@ -75,7 +75,7 @@ func (n *Node) openAuditor() error {
 	}
 	w := n.cfg.Workers
 	w.Device, w.Dir, w.Slots = auditor.Device, filepath.Join(n.cfg.Dir, "audits"), 1
-	w.Metrics = nil // worker metrics cover only paid work
+	w.Metrics = nil // keep replays out of the worker metrics, which describe paid work
 	if w.Log == nil {
 		w.Log = n.cfg.Log
 	}
@@ -130,7 +130,8 @@ func (n *Node) openProvider() (err error) {
 	return nil
 }
 
-// runProvider runs the provider and its worker pool. The pool stops only after the provider has stopped.
+// runProvider runs the provider and its worker pool. The pool is stopped last, because the provider still needs its
+// workers while it shuts down.
 func (n *Node) runProvider(ctx context.Context) error {
 	working, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
@@ -181,8 +182,8 @@ func (n *Node) status(context.Context, wire.Caller, wire.StatusRequest) (wire.St
 	return s, nil
 }
 
-// Idle reports whether the node has no supervised jobs and no running leases, and when it was last active. Incoming
-// requests also count as activity.
+// Idle reports whether the node is idle, meaning that it supervises no jobs and runs no tasks. It also returns the
+// time of the node's last activity, which includes incoming requests.
 func (n *Node) Idle() (since time.Time, idle bool) {
 	busy := n.gateway != nil && n.gateway.Busy() > 0
 	if n.provider != nil {

@@ -26,9 +26,9 @@ import (
 	"idlemesh/sandbox/transcript"
 )
 
-// TestKilledSteps kills providers at random moments while they run tasks that are being snapshotted. The next lease
-// must resume from the last snapshot and be paid only for its own work. Its outputs, fuel and transcript must equal
-// those of an uninterrupted replay. IDLEMESH_KILLS sets the number of kills.
+// TestKilledSteps kills providers at random moments while their tasks are taking periodic snapshots. The task must
+// resume from its last snapshot, and the new lease must be paid only for the remaining work. The task's outputs, fuel
+// and transcript must equal those of an uninterrupted run. Set IDLEMESH_KILLS to choose the number of kills.
 func TestKilledSteps(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds a guest")
@@ -72,7 +72,8 @@ func TestKilledSteps(t *testing.T) {
 	s.verify()
 }
 
-// killOnce signals a job's provider at a random moment, restarts it, and returns the job's receipt.
+// killOnce sends the given signal to a job's provider at a random moment and restarts the provider. It returns the
+// job's receipt.
 func (s *cluster) killOnce(
 	c *client.Client, job record.Ref, providers []*process, sig syscall.Signal,
 ) (r record.Receipt) {
@@ -110,7 +111,8 @@ func TestKilledWithGateway(t *testing.T) {
 		t.Fatal(err)
 	}
 	g := slow
-	g.Steps, g.Saves, g.Spin = 30, true, 40_000_000 // The work of ten steps must exceed the tolerance of checkPaidOnce.
+	// Make the steps expensive, so that a billing error of ten steps exceeds the tolerance of checkPaidOnce.
+	g.Steps, g.Saves, g.Spin = 30, true, 40_000_000
 	wasm := g.Wasm()
 	in, err := c.Submit(t.Context(), client.Request{Module: wasm, Retries: 10, MaxTotal: record.Credit, Record: true})
 	if err != nil {
@@ -146,7 +148,7 @@ func TestKilledWithGateway(t *testing.T) {
 	s.verify()
 }
 
-// checkPaidOnce checks that the work paid across all of a task's leases equals the work done.
+// checkPaidOnce checks that the task's leases together were paid for exactly the work that was done.
 func checkPaidOnce(t *testing.T, c *client.Client, r record.Receipt) {
 	t.Helper()
 	last := map[record.Ref]record.Work{} // last voucher of each lease; vouchers are cumulative
@@ -169,14 +171,15 @@ func checkPaidOnce(t *testing.T, c *client.Client, r record.Receipt) {
 	for _, w := range last {
 		paid += w
 	}
-	const µcredit = 12e6 // roughly the work that one µcredit buys here; no voucher is posted for less
+	const µcredit = 12e6 // tolerance for rounding: roughly the amount of work that costs one µcredit in this test
 	if done := r.Usage.Work + r.Before.Work; paid > done || paid+µcredit < done {
 		t.Errorf("%v of work was paid, %v was done", paid, done)
 	}
 }
 
-// checkUndisturbed replays a task from its transcript without interruption, and checks that the fuel, transcript and
-// stdout match. Stdout must also end with the given suffix.
+// checkUndisturbed checks that interrupting a task did not change its result. It replays the task from start to
+// finish, and compares the fuel, transcript and stdout with those of the real run. Stdout must also end with the
+// given suffix.
 func checkUndisturbed(t *testing.T, c *client.Client, wasm []byte, r record.Receipt, end string) {
 	t.Helper()
 	m, err := c.Manifest(t.Context(), r)

@@ -71,10 +71,11 @@ func sendAndReadBack(t *testing.T, c *client.Client, r client.Request) []byte {
 func TestInputsThatChange(t *testing.T) {
 	c, dir, want := sender(t), t.TempDir(), noise(3<<20)
 	path := filepath.Join(dir, "file")
-	change := func() { // like cp -p, this keeps the inode, size and mtime
+	change := func() { // change the content but keep the inode, size and mtime, as cp -p does
 		want[len(want)-1]++
 		must(t, errors.Join(os.WriteFile(path, want, 0o600), os.Chtimes(path, time.Time{}, time.Unix(1e9, 1))))
-		time.Sleep(30 * time.Millisecond) // a file's hash is cached only once its ctime is older than a clock tick
+		// Let the ctime age, because the client does not cache the hash of a file that has only just changed.
+		time.Sleep(30 * time.Millisecond)
 	}
 	for _, in := range []client.Input{fileInput(path), {Name: "dir", Dir: os.DirFS(dir)}} {
 		for _, when := range []string{"before", "never", "before", "read"} {
@@ -120,9 +121,9 @@ func TestUploadResumesAfterOutage(t *testing.T) {
 	})
 }
 
-// BenchmarkSend uploads a 1 GB file over loopback until it is on the gateway's disk, first as a new file and then
-// unchanged. For comparison it measures the disk, and the hash and the cipher on one core. A new file is hashed four
-// times, encrypted twice and written once.
+// BenchmarkSend measures the time to upload a 1 GB file over loopback and store it on the gateway's disk. It uploads
+// the file once as new content and once unchanged. Uploading new content involves four hash passes, two encryption
+// passes and one disk write, so those three operations are also measured separately.
 func BenchmarkSend(b *testing.B) {
 	c, data, path := sender(b), noise(1e9), filepath.Join(b.TempDir(), "file")
 	write := func(p []byte) {
@@ -149,8 +150,8 @@ func BenchmarkSend(b *testing.B) {
 		})
 	}
 	write(data)
-	// On a virtual machine, faulting in fresh memory for the page cache can dominate the time. Both write benchmarks
-	// therefore free some recently used pages first.
+	// On a virtual machine, the first use of a memory page is slow enough to dominate a write benchmark. To avoid
+	// this cost, both write benchmarks first delete a file, so that the page cache can reuse its pages.
 	warm := func() { must(b, errors.Join(os.WriteFile(path+".warm", data, 0o600), os.Remove(path+".warm"))) }
 	run("new", func() { write([]byte(time.Now().String())); warm() }, send)
 	run("again", func() {}, send)

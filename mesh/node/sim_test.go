@@ -15,14 +15,15 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// seller returns a provider with a price floor in credits per hour and the given network latency.
+// The seller helper returns a provider node with the given minimum price, in credits per hour, and the given network
+// latency.
 func seller(floor record.Amount, delay time.Duration) *meshtest.Node {
 	return &meshtest.Node{
 		Delay: delay, Config: node.Config{Policy: policy.Policy{Floor: floor * record.Credit, Slots: 2}},
 	}
 }
 
-// steps returns a request for a guest that runs for n seconds and does a little work each second.
+// The steps helper returns a job request for a guest that runs for n seconds and does a little work each second.
 func steps(n int) client.Request {
 	return client.Request{
 		Module:   meshtest.Guest{Steps: n, Pause: time.Second, Spin: 1_000_000, Says: "done\n"}.Wasm(),
@@ -56,7 +57,7 @@ func until(t *testing.T, c *client.Client, job record.Ref, kind wire.Kind) (all 
 	return nil
 }
 
-// first returns the first event of the given kind, or the zero event.
+// The first helper returns the earliest event of the given kind, or the zero event if there is none.
 func first(all []wire.JobEvent, kind wire.Kind) (e wire.JobEvent) {
 	for _, e := range all {
 		if e.Kind == kind {
@@ -81,7 +82,7 @@ func checkBalances(
 	}
 }
 
-// The cheapest provider wins and is paid the second-lowest ask.
+// The cheapest provider wins the auction and is paid the price of the second-cheapest.
 func TestCheapestOfThree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(30, 0), seller(10, 0), seller(20, 0))
@@ -136,8 +137,8 @@ func TestPlacementByRTT(t *testing.T) {
 	})
 }
 
-// A disconnected provider is considered lost after ten seconds. Its task moves elsewhere, and its work while
-// disconnected is not paid.
+// The gateway gives up on a provider that has been disconnected for ten seconds, and moves the task to another node.
+// The provider is not paid for work done while disconnected.
 func TestLeaseEndsWhenProviderIsSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0), seller(20, 0))
@@ -164,7 +165,8 @@ func TestLeaseEndsWhenProviderIsSilent(t *testing.T) {
 	})
 }
 
-// After a graceful restart or a crash, the gateway reattaches to running leases, and each is charged once.
+// After a graceful restart or a crash, the gateway reconnects to the tasks that are still running. The tenant is
+// charged once for each task.
 func TestGatewayReattachesAfterRestart(t *testing.T) {
 	for name, away := range map[string]time.Duration{
 		"at once": 0, "after a while": 20 * time.Second, "when the run is over": 2 * time.Minute,

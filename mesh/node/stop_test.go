@@ -10,8 +10,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A node with all roles is restarted gracefully several times. Its tasks continue under their existing leases,
-// without losing an attempt or backing off, and are charged once.
+// The test gracefully restarts a single-node mesh several times. The tasks must continue under their existing leases
+// and be charged once. A restart must not use up a retry or trigger a backoff.
 func TestGracefulRestartCostsNoAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t)
@@ -22,7 +22,8 @@ func TestGracefulRestartCostsNoAttempt(t *testing.T) {
 		r := steps(20)
 		r.Retries, r.Shards, r.MaxTotal = 0, 2, 100*record.Credit
 		job := submit(t, c, r)
-		// Wait until both tasks are running, because a lease that has not started when its node stops is lost.
+		// Wait until both tasks are running before stopping the node. A task that has a lease but has not started
+		// would lose that lease in the restart.
 		for seen := map[uint32]bool{}; len(seen) < 2; time.Sleep(100 * time.Millisecond) {
 			for _, e := range until(t, c, job, wire.Progress) {
 				if e.Kind == wire.Progress {

@@ -17,8 +17,9 @@ import (
 	"idlemesh/sandbox"
 )
 
-// TestOldHome opens a data directory written by commit d6fc83e. It contains two jobs that copy their input, one ended
-// and one waiting. Its keys were generated for this test.
+// TestOldHome checks backward compatibility by opening a data directory that was written by commit d6fc83e. The
+// directory holds one finished job and one waiting job, each of which copies its input to its output. The private
+// keys in the directory are used only by this test.
 func TestOldHome(t *testing.T) {
 	z, err := zip.OpenReader("testdata/home-d6fc83e.zip")
 	must(t, err)

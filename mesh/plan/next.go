@@ -12,12 +12,13 @@ type Want struct {
 	Shard   uint32
 	Attempt uint32          // number of the next attempt, starting at 1
 	Since   record.Millis   // when the task began to wait
-	Avoid   []record.NodeID // distinct nodes that lost earlier attempts
+	Avoid   []record.NodeID // nodes on which earlier attempts were lost, without duplicates
 }
 
-// Cancel stops scheduling the job's tasks. After the last lease has ended, State.End reports the reason ByTenant. A
-// gateway calls Cancel when it decides locally to cancel a job, and the ledger learns of this only when the job is
-// closed. A cancellation by the tenant arrives as a ledger entry instead.
+// Cancel stops scheduling the job's tasks. Once the last lease has ended, State.End reports the reason ByTenant.
+//
+// Cancel is for cancellations that the gateway itself decides on, which reach the ledger only when the job is closed.
+// A tenant's cancellation is a ledger entry and goes through Apply instead.
 func (s *State) Cancel() { s.cancelled = true }
 
 // Cancelled reports whether the job has been cancelled.
@@ -31,8 +32,8 @@ func (s *State) Begun() bool {
 	return slices.ContainsFunc(s.Tasks, func(t Task) bool { return t.Attempt > 0 })
 }
 
-// Todo yields, in shard order, the tasks that need a provider at the given time and are not backing off. It yields
-// nothing if a task has failed permanently or the job is expired, cancelled or closed.
+// Todo yields the tasks that need a provider, in shard order. It skips tasks that are still in their retry backoff.
+// It yields nothing if a task has failed permanently or the job is expired, cancelled or closed.
 func (s *State) Todo(now record.Millis) iter.Seq[Want] {
 	return func(yield func(Want) bool) {
 		if s.over() || now > s.Job.Value.Expires || s.count[Waiting] == 0 {
@@ -56,18 +57,19 @@ func (s *State) Todo(now record.Millis) iter.Seq[Want] {
 	}
 }
 
-// over reports whether the job is cancelled, closed or permanently failed, so that no new attempt should start.
+// The over method reports whether the job is cancelled, closed or permanently failed. No new attempt may start in
+// those states.
 func (s *State) over() bool { return s.cancelled || s.Closed != 0 || s.count[Failed] > 0 }
 
-// Reserve returns how much of the escrow the next lease may use. This is the free amount divided evenly among the
-// waiting tasks, rounded down. Every task can therefore start, and all leases together never exceed MaxTotal. Credits
-// that a lease does not use become free again.
+// Reserve returns how much of the job's escrow to set aside for the next lease. It divides the unallocated escrow
+// evenly among the waiting tasks, rounding down, so that every task can start and the total never exceeds MaxTotal.
+// Credits that a lease does not spend return to the unallocated escrow.
 func (s *State) Reserve() record.Amount {
 	return s.Free / record.Amount(max(s.count[Waiting], 1))
 }
 
-// Extra returns the additional escrow that a live lease may get after using up its reserve. It gets the same share of
-// the free amount as each waiting task.
+// Extra returns how much more escrow a running lease may get once it has spent its allocation. The lease gets the
+// same share of the unallocated escrow as each waiting task.
 func (s *State) Extra() record.Amount {
 	return s.Free / record.Amount(s.count[Waiting]+1)
 }
@@ -102,7 +104,7 @@ func (s *State) Last(r record.Signed[record.Receipt]) bool {
 	return s.finishes(r) && r.Value.End != record.Cancelled && !s.stopped
 }
 
-// finishes reports whether no task is left after the settlement of r.
+// The finishes method reports whether settling receipt r would complete the job's last remaining task.
 func (s *State) finishes(r record.Signed[record.Receipt]) bool {
 	i := int64(r.Value.Shard)
 	return r.Value.End.Paid() && s.Closed == 0 && s.count[Done] == len(s.Tasks)-1 && i < int64(len(s.Tasks)) &&

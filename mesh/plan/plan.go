@@ -200,7 +200,8 @@ func (s *State) cut(at record.Millis, c record.Cut) error {
 	i, live := s.shard[c.Lease]
 	switch {
 	case s.ID == (record.Ref{}) || !live:
-		// A Cut entry has no job ID, so a duplicate looks the same as an entry of another job.
+		// A Cut entry does not contain the job's ID, so a repeated entry cannot be told apart from another job's
+		// entry.
 		return ErrForeign
 	case s.Closed != 0:
 		return ErrOrder
@@ -208,7 +209,7 @@ func (s *State) cut(at record.Millis, c record.Cut) error {
 	t := &s.Tasks[i]
 	s.cuts[c.Lease] = cutLease{i, t.Vouched}
 	s.releaseReserve(t, t.Vouched)
-	if c.Preempted { // preemption is not a failure: no backoff and no retry used
+	if c.Preempted { // preemption is not a failure, so it causes no backoff and uses no retry
 		t.Preempted, t.NotTill = t.Preempted+1, at
 		s.setPhase(t, Waiting, at)
 		return nil
@@ -250,9 +251,9 @@ func (s *State) releaseReserve(t *Task, pay record.Amount) {
 	t.Reserve, t.Vouched = 0, 0
 }
 
-// The backoff after a lost attempt starts at 250 ms and doubles up to 30 seconds. A task remembers the last eight
-// nodes on which it was lost. Those nodes are avoided but not banned, because a single-node mesh must be able to
-// rerun the task after a restart.
+// The backoff after a lost attempt starts at 250 ms and doubles up to 30 seconds. Retries avoid the last eight nodes
+// on which the task was lost. Those nodes are still used as a last resort, so that a single-node mesh can rerun the
+// task after a restart.
 const (
 	backOff    = 250
 	maxBackOff = 30_000

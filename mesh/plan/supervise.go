@@ -20,9 +20,9 @@ func (s *State) applyUpdate(e record.Entry) error {
 	return ErrForeign
 }
 
-// topUp adds funds to the escrow, or moves free escrow into one lease's reserve. It accepts an escrow top-up even
-// after the job's Close entry. The ledger rejects top-ups for closed jobs, so such a top-up must have been written
-// earlier and delivered out of order.
+// topUp adds funds to the escrow, or moves unallocated escrow to one lease. Added funds are accepted even if the job
+// is already closed. The ledger rejects top-ups for closed jobs, so a late top-up was written before the job closed
+// and merely arrived out of order.
 func (s *State) topUp(key record.Ref, e record.TopUp) error {
 	switch {
 	case s.ID == (record.Ref{}) || e.Job != s.ID:
@@ -55,9 +55,9 @@ func (s *State) topUp(key record.Ref, e record.TopUp) error {
 // Posted returns the highest voucher number in the log for a live lease.
 func (s *State) Posted(lease record.Ref) uint32 { return s.vouchers[lease] }
 
-// applyVoucher records the cumulative amount owed for a running lease. It accepts a voucher even after the lease's
-// Cut entry. The ledger rejects vouchers for ended leases, so such a voucher must have been written earlier and
-// delivered out of order.
+// applyVoucher updates the cumulative amount owed for a lease. A voucher is accepted even if a Cut entry has already
+// ended the lease. The ledger rejects vouchers for ended leases, so a late voucher was written before the Cut and
+// merely arrived out of order.
 func (s *State) applyVoucher(v record.Voucher) error {
 	if c, cut := s.cuts[v.Lease]; cut && v.Amount > c.paid && s.Closed == 0 {
 		more := v.Amount - c.paid
@@ -70,7 +70,8 @@ func (s *State) applyVoucher(v record.Voucher) error {
 	i, live := s.shard[v.Lease]
 	switch {
 	case s.ID == (record.Ref{}) || !live:
-		// A voucher has no job ID, so a voucher for an ended lease looks the same as a voucher of another job.
+		// A voucher does not contain the job's ID, so a voucher for an ended lease cannot be told apart from another
+		// job's voucher.
 		return ErrForeign
 	case s.Closed != 0 || v.Epoch != s.Epoch || v.Epoch != s.Tasks[i].Epoch || v.N <= s.vouchers[v.Lease]:
 		return ErrOrder

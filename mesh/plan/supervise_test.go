@@ -24,8 +24,7 @@ func adopt(job record.Ref, epoch uint32) record.Entry {
 	return record.Entry{Kind: record.TypeAdopt, Adopt: &record.Adopt{Job: job, Epoch: epoch}}
 }
 
-// TestVouchedAmountIsAlwaysSpent checks that the amount in a lease's vouchers is spent regardless of how the lease
-// ends.
+// TestVouchedAmountIsAlwaysSpent checks that the job is charged for a lease's vouchers no matter how the lease ends.
 func TestVouchedAmountIsAlwaysSpent(t *testing.T) {
 	for name, tc := range map[string]struct {
 		end   func(l record.Entry) record.Entry
@@ -78,8 +77,8 @@ func TestTopUp(t *testing.T) {
 	}
 }
 
-// TestAdopted checks that after another gateway adopts a job, earlier leases can only be cut and new leases need the
-// new epoch.
+// TestAdopted checks the rules that apply after another gateway takes over a job. Existing leases can be ended by a
+// Cut entry but not settled, and new leases must carry the new epoch.
 func TestAdopted(t *testing.T) {
 	var s State
 	open := job(t, 1, 1, 100)
@@ -158,8 +157,8 @@ func TestInvalidUpdatesAreRejected(t *testing.T) {
 	}
 }
 
-// TestVoucherAfterCut covers a provider that posts a voucher while the gateway cuts the lease. The free escrow must
-// be the same whichever entry the gateway sees first.
+// TestVoucherAfterCut covers a race: the provider writes a voucher to the ledger while the gateway writes the Cut
+// entry that ends the lease. The remaining escrow must be the same whichever entry the gateway sees first.
 func TestVoucherAfterCut(t *testing.T) {
 	open := job(t, 1, 1, 100)
 	l := lease(t, open.Job.Ref(), 0, 1, 0, 60)

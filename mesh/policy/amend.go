@@ -26,7 +26,7 @@ func Amend(file []byte, c Change) ([]byte, error) {
 		if _, err := Parse(file); err != nil {
 			return nil, err
 		}
-		return Amend([]byte(Template), c) // Template is equivalent to an empty policy
+		return Amend([]byte(Template), c) // start from Template, which has the same effect as an empty file
 	}
 	if c.Floor != "" {
 		put(doc.Content[0], "floor", scalar(c.Floor))
@@ -66,7 +66,8 @@ func put(mapping *yaml.Node, key string, value *yaml.Node) {
 	mapping.Content = append(mapping.Content, &yaml.Node{Kind: yaml.ScalarNode, Value: key}, value)
 }
 
-// parseHours converts an hours specification to YAML windows. Parse validates the days and times later.
+// parseHours converts text in the format of Change.Hours to a YAML list of windows. It does not validate the days and
+// times, because Parse does that later.
 func parseHours(hours string) (*yaml.Node, error) {
 	all := &yaml.Node{Kind: yaml.SequenceNode}
 	if hours = strings.ToLower(hours); hours == "always" {

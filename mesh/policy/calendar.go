@@ -22,7 +22,8 @@ const (
 // means the moment at which the clocks change.
 func (p Policy) Open(from, until record.Millis) []record.Window {
 	until = min(until, from+record.Span(horizon))
-	// Compute windows beyond the end of the range, so that the MinWindow check is not affected by truncation.
+	// Look past the end of the requested range. Otherwise a long window that is cut off at the end could be wrongly
+	// dropped for being shorter than MinWindow.
 	beyond := until + p.MinWindow
 	open := []record.Window{{From: from, Until: beyond}}
 	if len(p.Windows) > 0 {
@@ -75,7 +76,8 @@ func (p Policy) weekly(from, until record.Millis) []record.Window {
 // which the zone's clock shows that time or a later one. The day parameter gives the date as midnight UTC.
 func wallClockInstant(day time.Time, minute int, zone *time.Location) record.Millis {
 	wall := day.Unix() + int64(minute)*60
-	// Start the search 26 hours early. No zone offset is that large, so the local time at t is before the target.
+	// Start the search 26 hours early. That exceeds every time zone's offset, so the search is sure to begin before
+	// the target time.
 	t := time.Unix(wall-26*3600, 0).In(zone)
 	for {
 		_, offset := t.Zone()

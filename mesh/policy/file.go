@@ -113,8 +113,9 @@ type policyFile struct {
 }
 
 type reservations struct {
-	Price        *yamlValue[record.Amount] `yaml:"price"`
-	Availability *yamlValue[record.Amount] `yaml:"availability"` // parsed as an Amount because both are in millionths
+	Price *yamlValue[record.Amount] `yaml:"price"`
+	// Availability is a fraction. It is parsed as an Amount because both have six decimal places.
+	Availability *yamlValue[record.Amount] `yaml:"availability"`
 	StartWithin  *yamlValue[record.Millis] `yaml:"start-within"`
 	P95          *yamlValue[record.Millis] `yaml:"p95"`
 	Shortest     *yamlValue[record.Millis] `yaml:"shortest"`
@@ -220,8 +221,8 @@ func (f policyFile) policy() (Policy, error) {
 	return p, nil
 }
 
-// UnmarshalYAML records the window's line number and rejects unknown keys, which the decoder's KnownFields check
-// misses inside custom unmarshalers.
+// UnmarshalYAML decodes a window and remembers its line number. It checks for unknown keys itself, because the
+// decoder's KnownFields option does not apply inside a custom unmarshaler.
 func (w *windowSpec) UnmarshalYAML(n *yaml.Node) error {
 	if n.Kind == yaml.MappingNode {
 		for i := 0; i < len(n.Content); i += 2 {
@@ -297,7 +298,8 @@ func parseMinute(s string) (int, error) {
 	return t.Hour()*60 + t.Minute(), nil
 }
 
-// parseCount parses a non-negative integer strictly. The YAML decoder would truncate 1.5 to 1.
+// parseCount parses a non-negative integer. It rejects a value such as 1.5, which the YAML decoder would silently
+// truncate to 1.
 func parseCount(s string) (uint32, error) {
 	n, err := strconv.ParseUint(s, 10, 32)
 	if err != nil {

@@ -28,8 +28,8 @@ const (
 
 // Demand is the state of a node's price controller. The zero value starts at the floor.
 type Demand struct {
-	// Levels maps each hour of the week, counted from Sunday, to the last price level in that hour. A level is in
-	// ppm, from 0 (the floor) to 1,000,000 (the ceiling). An hour without an entry uses the Level field.
+	// Levels stores the most recent price level for each hour of the week, counted from Sunday. A level runs from 0
+	// (the minimum price) to 1,000,000 (the maximum price). For an hour that has no entry, the Level field is used.
 	Levels     map[int]int64 `cbor:"1,keyasint,omitempty"`
 	Level      int64         `cbor:"2,keyasint"`
 	At         record.Millis `cbor:"3,keyasint"`

@@ -52,8 +52,8 @@ const Unknown = -1
 // zero.
 type SensorReading struct {
 	At record.Millis
-	// Processes counts the other processes that compute on the device. Processes that only hold memory are not
-	// counted.
+	// Processes is the number of other processes that are computing on the device. It excludes processes that have
+	// only allocated memory.
 	Processes int
 	Load      int // percent of device time used by other processes
 	Celsius   int
@@ -61,8 +61,9 @@ type SensorReading struct {
 	Wish      OwnerCommand
 	DiskFull  bool   // the node has no disk space for inputs and outputs
 	Held      uint64 // bytes of device memory known to be held by other processes
-	// Taken is set when the machine's cluster scheduler wants the device back immediately. Cordoned is set when the
-	// scheduler wants the device drained. Each field holds the reason as text.
+	// These fields come from a cluster scheduler such as Kubernetes, and each holds a reason or is empty. If Taken is
+	// set, the scheduler needs the device immediately. If Cordoned is set, running tasks may finish but no new ones
+	// may start.
 	Taken, Cordoned string
 }
 
@@ -73,7 +74,8 @@ type DeviceState struct {
 	Why   string // human-readable reason; empty when free
 
 	foreignLoadSince record.Millis // when load from other processes began; zero if there is none
-	// lastActivity is the last time a sensor reading required reclaiming the device. The cooldown starts then.
+	// lastActivity is the time of the last sensor reading that required returning the device to its owner. The
+	// cooldown is measured from this time.
 	lastActivity record.Millis
 }
 

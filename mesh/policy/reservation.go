@@ -15,8 +15,8 @@ type Reservations struct {
 	// Promised holds the service-level objectives. Zero fields mean 0.99 availability, at most 10 s to start a task,
 	// and no p95 latency target.
 	Promised record.Objectives
-	// Shortest is the minimum length of a reservation, which keeps short ones from fragmenting the calendar. Zero
-	// means 30 minutes.
+	// Shortest is the minimum length of a reservation. It keeps many short reservations from fragmenting the time
+	// that is for sale. Zero means 30 minutes.
 	Shortest record.Millis
 }
 

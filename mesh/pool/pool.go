@@ -28,8 +28,8 @@ const (
 	allReduce
 )
 
-// Success encodes the reply to a successful call. An empty success reply is also the first message sent to a task,
-// and prompts its first call.
+// Success encodes the reply to a successful call. An empty Success message is also sent to each task at start-up, as
+// the signal to make its first call.
 func Success(data []byte) []byte { return append([]byte{0}, data...) }
 
 // Failure encodes the reply to a failed call.
@@ -71,8 +71,8 @@ func (h *Hub) Call(from int, call []byte) <-chan []byte {
 	return r.reply
 }
 
-// Leave records that a rank has exited. Messages that it already sent can still be received, but calls that depend on
-// it fail.
+// Leave marks a rank as exited. Other ranks can still receive the messages that it has sent, but any call that has to
+// wait for the exited rank fails.
 func (h *Hub) Leave(from int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

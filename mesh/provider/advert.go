@@ -13,8 +13,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// advertTimeout is how long a gateway has to respond. It exceeds the dial timeout, so that a failed dial reports its
-// own, more informative error.
+// advertTimeout is how long a gateway has to respond to an advert. It is longer than the dial timeout, so that a
+// connection failure is reported with its specific cause and not as a generic timeout.
 const advertTimeout = 6 * time.Second
 
 // advert returns the node's current advert, and whether its device is for sale.
@@ -38,8 +38,8 @@ func (p *Provider) advert() (_ record.Advert, open bool) {
 	return a, p.openLocked(now)
 }
 
-// The advertise method sends the current advert to every gateway and reports whether all of them accepted it. It logs
-// a gateway's status only when it differs from the one in lastStatus.
+// The advertise method sends the current advert to every gateway and reports whether all of them accepted it. To
+// avoid repeated log lines, it logs a gateway's status only when the status has changed since the last call.
 func (p *Provider) advertise(ctx context.Context, lastStatus map[record.NodeID]string) bool {
 	a, open := p.advert()
 	s, err := record.Sign(p.cfg.Key, a)

@@ -22,14 +22,15 @@ import (
 const (
 	// benchTTL is how long a benchmark stays valid. Performance drifts as hardware ages and drivers change.
 	benchTTL = 30 * 24 * time.Hour
-	// attestTimeout bounds the ledger write of a benchmark, because the write delays the next advert.
+	// attestTimeout is the timeout for writing a benchmark to the ledger. It is short because the next advert waits
+	// for the write.
 	attestTimeout = time.Second
 	// maxBench limits the size of the benchmark file, in bytes.
 	maxBench = 64 << 10
 )
 
-// Measure benchmarks the device in one of the pool's workers and signs the result. The limit parameter is the
-// approximate duration. Cancelling ctx aborts the benchmark. The report callback is called before each step.
+// Measure benchmarks the device in one of the pool's workers and signs the result. The benchmark takes roughly the
+// given time limit. Cancelling ctx aborts it. The callback is called before each step, to report progress.
 func Measure(
 	ctx context.Context, pool *sandbox.Pool, key crypto.Signer, limit time.Duration, report func(frame.Measured),
 ) (record.Signed[record.Bench], error) {
@@ -81,7 +82,8 @@ func (p *Provider) updateBench(ctx context.Context) {
 	p.attest(ctx)
 }
 
-// attest publishes the advertised benchmark in the ledger. The ledger accepts one per day and ignores duplicates.
+// The attest method writes the current benchmark result to the ledger. The ledger accepts one result per node per day
+// and ignores duplicates.
 func (p *Provider) attest(ctx context.Context) {
 	if p.cfg.Post == nil || p.bench.signed == nil || p.bench.attested == p.bench.signed.Ref() {
 		return
@@ -98,9 +100,9 @@ func (p *Provider) attest(ctx context.Context) {
 	}
 }
 
-// The measure method benchmarks the device if the device is for sale and idle. If not, it returns the "why" argument
-// unchanged, which is the reason that a benchmark is needed. If the owner reclaims the device, the benchmark is
-// aborted and retried later.
+// The measure method benchmarks the device. The error argument explains why a benchmark is needed, and is returned
+// unchanged if the device is busy or not for sale. If the owner reclaims the device, the benchmark is aborted and
+// retried later.
 func (p *Provider) measure(ctx context.Context, why error) (b record.Signed[record.Bench], err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -141,8 +143,9 @@ func (p *Provider) applyBench(b record.Signed[record.Bench]) {
 		"at", b.Value.At.Time().Format(time.RFC3339))
 }
 
-// warnOfFloor logs a warning if the owner's minimum price is too high for any job to use the device. The limit is the
-// mesh's price ceiling, scaled by the device's speed. It warns once for each price.
+// warnOfFloor logs a warning if the owner's minimum price is so high that the device can never win a job. That
+// happens when the price, adjusted for the device's speed, exceeds the mesh's price ceiling. The warning is logged
+// once for each price.
 func (p *Provider) warnOfFloor() {
 	p.mu.Lock()
 	d, floor := p.device, p.cfg.Policy.Least(p.owner.price.demand)

@@ -28,7 +28,8 @@ type slotReservation struct {
 	vram    uint64 // bytes of device memory that the bid promises
 }
 
-// bid responds to a solicitation with one bid per available slot. Each bid is binding for two seconds.
+// The bid method answers a gateway's request for bids with one bid per free slot. Each bid is binding for two
+// seconds.
 func (p *Provider) bid(ctx context.Context, c wire.Caller, q wire.Solicitation) (wire.BidReply, error) {
 	now := p.now()
 	if !p.supervises(ctx, c.ID, q.Job) {
@@ -43,7 +44,7 @@ func (p *Provider) bid(ctx context.Context, c wire.Caller, q wire.Solicitation) 
 	return p.signBids(c.ID, q, forSale)
 }
 
-// An accessKind says on what basis a tenant gets the device.
+// An accessKind says whether a tenant uses the device as a paying customer, as its owner or under a reservation.
 type accessKind uint8
 
 const (
@@ -93,8 +94,9 @@ func (p *Provider) reserve(now record.Millis, q wire.Solicitation, u accessKind)
 	}
 	capacity := p.vramCapacityLocked(q.Job.Value)
 	if u == forBooker && used == 0 {
-		// Always bid during a reservation, even if the device's memory appears to be in use. Otherwise the tenant
-		// could make the node miss its guaranteed start time.
+		// During a reservation, always bid for at least one task, even if the device's memory appears to be in use.
+		// Otherwise a tenant could fill the memory and then claim compensation because its next task did not start on
+		// time.
 		capacity = max(capacity, 1)
 	}
 	if free = min(free, capacity); free == 0 {

@@ -17,8 +17,8 @@ type feed struct {
 	saved       *wire.LeaseEvent // event for the latest snapshot; nil before the first
 }
 
-// publish sends an event to every listener whose queue is not full. Task output that is dropped here is still saved
-// with the task's stored outputs.
+// The publish method sends an event to every listener, skipping listeners whose queue is full. A skipped listener
+// loses only the live view, because the task's output is also stored.
 func (l *lease) publish(e wire.LeaseEvent) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -92,8 +92,8 @@ func (l *lease) relay(ctx context.Context, events chan *wire.LeaseEvent, send fu
 	}
 }
 
-// sendLost tells a listener that the run was lost, and waits for the listener to disconnect. The wait keeps a
-// stopping node from closing its socket before the message arrives.
+// sendLost tells a listener that the run was lost, and waits for the listener to disconnect. Without the wait, a node
+// that is shutting down could close its socket before the message is delivered.
 func (l *lease) sendLost(ctx context.Context, send func(wire.LeaseEvent) error) error {
 	err := send(wire.LeaseEvent{Lost: l.result.err.Error()})
 	if err == nil {

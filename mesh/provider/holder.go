@@ -18,7 +18,7 @@ import (
 type holders struct {
 	bookings  []wire.Booked // open reservations
 	loaded    bool          // bookings have been loaded at least once
-	tendered  record.Millis // The tendered field is when the most recently offered reservation terms expire.
+	tendered  record.Millis // expiry time of the last reservation offer
 	booker    record.NodeID // tenant whose reservation is active now
 	ownerKey  record.NodeID // last key verified to belong to the owner
 	ownerSeen record.Millis
@@ -49,8 +49,8 @@ func (p *Provider) windowsLocked(now record.Millis) []record.Window {
 	return open
 }
 
-// nextStateLocked computes the device's next state from the policy, taking reservations into account. When a
-// reservation starts or ends, it cancels the runs that are no longer entitled to the device.
+// nextStateLocked computes the device's next state from the policy and the reservations. When a reservation starts or
+// ends, it cancels the tasks of tenants that may no longer use the device.
 func (p *Provider) nextStateLocked(was policy.DeviceState, s policy.SensorReading) policy.DeviceState {
 	var booker record.NodeID
 	b := p.owner.held.at(s.At)
@@ -105,8 +105,8 @@ func (p *Provider) checkOwner(ctx context.Context, key record.NodeID) error {
 	if err != nil {
 		return err
 	}
-	// The node has two IDs, its account ID and its key. Try both, because the ownership entry may predate the
-	// account.
+	// The ledger may list this node under its account ID or, if ownership was recorded before the account existed,
+	// under its key. Try both.
 	for _, name := range []record.NodeID{self.Account, p.cfg.Key.ID()} {
 		for row, err := range wire.AskStream(ctx, p.keepers(), wire.Query,
 			wire.QueryRequest{Node: name, Kind: record.TypeOwn, Reverse: true, Limit: 1}) {
@@ -207,7 +207,7 @@ func (p *Provider) attend(ctx context.Context, _ wire.Caller, q wire.AttendReque
 	return wire.Ack{}, nil
 }
 
-// refreshBookings reloads the reservations from the ledger if any may have been made or cancelled.
+// refreshBookings reloads the reservations from the ledger. It skips the query if they cannot have changed.
 func (p *Provider) refreshBookings(ctx context.Context) {
 	p.mu.Lock()
 	h := p.owner.held

@@ -16,8 +16,8 @@ import (
 	"idlemesh/mesh/durable"
 )
 
-// A journalEntry holds the state of a lease that must survive a provider restart. It lets the provider get paid after
-// the restart, and saves the job from using up a retry.
+// A journalEntry holds the state of a lease that must survive a provider restart. With this state, the provider can
+// still be paid after the restart, and the job does not have to use up a retry.
 type journalEntry struct {
 	Lease record.Signed[record.Lease] `cbor:"1,keyasint"`
 	Job   record.Signed[record.Job]   `cbor:"2,keyasint"`
@@ -184,7 +184,7 @@ func (j *journal) commitLocked(b []byte) error {
 
 // rotateLocked replaces the older file with the current one and starts a new file.
 func (j *journal) rotateLocked() error {
-	_ = j.f.Close() // the contents are already synced; some systems cannot rename open files
+	_ = j.f.Close() // the data is already synced; close first because some systems cannot rename an open file
 	if err := os.Rename(j.newer(), j.older()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

@@ -119,7 +119,7 @@ func FuzzNotes(f *testing.F) {
 	})
 }
 
-// fakeKeepers responds to wire.Query with no rows and with the error from its answer callback.
+// fakeKeepers simulates the keepers. Every query returns no rows, together with an error that the test chooses.
 type fakeKeepers struct {
 	answer func() error
 }
@@ -133,8 +133,8 @@ func (k fakeKeepers) Open(ctx context.Context, _ record.NodeID, _ string) (io.Re
 	return here, nil
 }
 
-// A run is abandoned if the keepers report that its lease is not in the ledger. It continues if they are unreachable,
-// and a very short run is never checked.
+// A provider abandons a task if the keepers report that the task's lease is not in the ledger. If the keepers are
+// unreachable, the task continues. The lease of a very short task is never checked.
 func TestRunWithUnloggedLeaseIsAbandoned(t *testing.T) {
 	for name, tc := range map[string]struct {
 		answer error

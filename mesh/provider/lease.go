@@ -22,7 +22,8 @@ type leaseTable struct {
 	all   map[record.Ref]*lease
 	ended []record.Ref // ended leases, oldest first
 	done  uint64       // number of leases ended since the provider started
-	// The recovered map holds leases loaded from the journal after a restart, until a gateway asks for them.
+	// This map holds the leases that were loaded from the journal after a restart. Each stays here until a gateway
+	// asks to resume it.
 	recovered map[record.Ref]journalEntry
 	evidence  map[record.Ref]record.Millis // blobs that keepers may download as dispute evidence, with expiry times
 }
@@ -178,8 +179,8 @@ func (p *Provider) validateLocked(l record.Signed[record.Lease], h slotReservati
 	return nil
 }
 
-// The lost function wraps the error of a run that this node has abandoned. It uses the non-retryable code Internal,
-// because the gateway would retry on Unavailable.
+// The lost function converts the error of an abandoned run to an RPC error. It uses the code Internal instead of
+// Unavailable, so that the gateway does not retry the call.
 func lost(err error) error { return wire.Refuse(wire.Internal, err.Error()) }
 
 // cancelReason returns the error to report to the gateway for a run whose context was cancelled.
@@ -211,7 +212,7 @@ func (p *Provider) runLease(ctx context.Context, l *lease, do func(context.Conte
 	p.mu.Lock()
 	p.leases.done++
 	p.slots.running--
-	if p.slots.advertisedFull { // advertise the free slot now, or gateways would skip this node until the next advert
+	if p.slots.advertisedFull { // gateways believe that this node is full, so advertise the freed slot immediately
 		p.advertiseSoon()
 	}
 	p.slots.vram -= l.vram
@@ -244,7 +245,7 @@ func (p *Provider) execute(
 	if err != nil {
 		res.Error = err.Error()
 	} else if res, err = p.cfg.Pool.Execute(ctx, l.job.By().String(), spec, run); err != nil {
-		run.senders.Wait() // the run may have been preempted while its last snapshot is still uploading
+		run.senders.Wait() // wait for snapshot uploads, because a preempted run may still be sending its last one
 		return wire.LeaseEvent{}, lost(fmt.Errorf("run: %w", err))
 	}
 	if res.End == sandbox.Cancelled && context.Cause(ctx) == errSpent {
@@ -266,8 +267,8 @@ func (p *Provider) execute(
 	return p.deliver(life, l, gateway, r, run.refs(), sealed)
 }
 
-// logEnd logs the end of a lease and the amount that vouchers have paid so far. It omits the receipt's amount, which
-// may never be paid: the task may have moved to another node while this node was disconnected.
+// logEnd logs that a lease has ended, with the amount paid through vouchers so far. It does not log the amount on the
+// receipt, because that may never be paid if the gateway moved the task while this node was disconnected.
 func (l *lease) logEnd(log *slog.Logger, end wire.LeaseEvent, err error) {
 	l.mu.Lock()
 	vouched := l.payment.claims.Paid.Amount

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// leaseCheckDelay is how long a task runs before the provider checks that its lease is in the ledger. Most tasks
-	// finish sooner, and so little work is at risk that a query is not worthwhile.
+	// leaseCheckDelay is how long a task runs before the provider checks that the task's lease is in the ledger. The
+	// delay saves a query for most tasks, which finish sooner, and puts very little unpaid work at risk.
 	leaseCheckDelay = time.Second
 	// leaseTimeout is how long a task may keep running while the keepers report that its lease is not in the ledger.
 	leaseTimeout = 30 * time.Second
@@ -126,8 +126,8 @@ func (p *Provider) queryProven(
 	return nil
 }
 
-// The supervises method reports whether a gateway is in charge of a job. This is true if the tenant named that
-// gateway, or if the ledger proves that it was the last gateway to take over the job.
+// The supervises method reports whether a gateway is in charge of a job. It must be either the gateway that the
+// tenant chose, or the one that most recently took over the job according to the ledger.
 func (p *Provider) supervises(ctx context.Context, id record.NodeID, job record.Signed[record.Job]) bool {
 	if job.Value.Delegate == id {
 		return true

@@ -134,9 +134,8 @@ func (p *Provider) advertiseSoon() {
 	}
 }
 
-// handleCommand applies the owner's sell, drain or pause command. For a pause, it waits until no task is running. The
-// command does not survive a restart, because an owner who had forgotten about a pause would think that the node was
-// broken.
+// handleCommand applies the owner's sell, drain or pause command. For a pause, it waits until no task is running.
+// Commands are deliberately forgotten on restart, so that an old pause cannot make the node look broken.
 func (p *Provider) handleCommand(ctx context.Context, _ wire.Caller, q wire.WishRequest) (wire.Offer, error) {
 	command := policy.OwnerCommand(q.Wish)
 	if command > policy.Pause {

@@ -19,7 +19,8 @@ type payment struct {
 	// The posted field is the sequence number of the highest voucher that this node has posted to the ledger.
 	posted  uint32
 	reserve record.Amount // The reserve field is the amount of credits set aside for the lease, including top-ups.
-	// The short field is set when a voucher exceeds the known reserve, which suggests a new top-up in the ledger.
+	// This flag is set when a voucher is for more than the credits known to be set aside for the lease. The ledger
+	// may then have a top-up that this node has not seen yet.
 	short  bool
 	work   record.Work // work done so far
 	action account.Action
@@ -38,8 +39,8 @@ const (
 var (
 	// errUnpaidWork ends a run whose gateway has stopped paying.
 	errUnpaidWork = errors.New("the gateway did not pay for the task's work")
-	// errSpent ends a run that was paused too long because its credits ran out. As with any other resource limit, the
-	// work is paid and the outputs are delivered.
+	// errSpent ends a run that ran out of credits and then stayed paused for too long. It is treated like any other
+	// resource limit: the provider is paid and the outputs are delivered.
 	errSpent = errors.New("the credits reserved for the task were used up, and the job was not topped up")
 )
 

@@ -34,7 +34,8 @@ type Config struct {
 	Blobs *blob.Store
 	Pool  *sandbox.Pool
 
-	// File is the signed mesh file, whose keys verify that leases are in the ledger. Zero disables that check.
+	// File is the signed mesh file. The provider uses the keepers' keys in it to verify that leases are in the
+	// ledger. The zero value disables that check.
 	File record.Signed[record.Mesh]
 	// Post writes one of this node's entries to the ledger. If it is nil, the provider relies on the gateway to post
 	// vouchers.
@@ -51,8 +52,8 @@ type Config struct {
 	SaveEvery time.Duration
 	// Policy says what the owner sells. The zero value sells the whole device at all times.
 	Policy policy.Policy
-	// Sensor monitors the device. If it is nil, only the policy's windows and the owner's commands reclaim the
-	// device.
+	// Sensor detects when the owner is using the device. If it is nil, the device is taken off the market only by the
+	// policy's schedule or by an owner command.
 	Sensor Sensor
 	// Now returns the current time. Nil means time.Now.
 	Now func() time.Time

@@ -41,7 +41,7 @@ func newTestProvider(t *testing.T, slots uint32) *Provider {
 	return p
 }
 
-// TestOpenBlobsAreBounded reads a chunk at a time from more blobs than a run may hold open.
+// TestOpenBlobsAreBounded checks the limit on open blobs by reading chunks from more blobs than that limit.
 func TestOpenBlobsAreBounded(t *testing.T) {
 	p := newTestProvider(t, 1)
 	r := &run{p: p, stop: func() {}, reads: map[string]record.Blob{}}
@@ -145,7 +145,8 @@ func TestConcurrentBidsRespectSlots(t *testing.T) {
 	}
 }
 
-// An invalid directory listing is reported as errBody, so that it counts against the tenant and not the node.
+// An invalid directory listing is reported as errBody, so that the failure is blamed on the tenant and does not harm
+// the node's reputation.
 func TestInvalidDirectoryInput(t *testing.T) {
 	pack := []sandbox.Input{{Blob: "x", Size: 100}}
 	for name, tc := range map[string]struct {

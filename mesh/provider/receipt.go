@@ -21,8 +21,8 @@ func (r *run) refs() []record.Ref {
 	return refs
 }
 
-// shortRun is the minimum duration, including input downloads, of a run whose receipt is written to the journal. For
-// a shorter run, the fsync costs more than repeating the run after a crash.
+// shortRun is the duration below which a run's receipt is not written to the journal. For such a short run, an fsync
+// would cost more than repeating the run after a crash. The duration includes input downloads.
 const shortRun = 50 // ms
 
 // deliver persists a run's results, uploads them and returns the signed receipt. The journal entry and the outputs
@@ -133,8 +133,8 @@ func (p *Provider) resumeLocked(c wire.Caller, q wire.StartRequest, n journalEnt
 	if n.Receipt == nil {
 		return p.beginLocked(n.Lease, n.Job, p.vramShare(n.Job.Value),
 			func(ctx context.Context, l *lease) (wire.LeaseEvent, error) {
-				// Clear the journal entry's Left flag, which marks the run as restartable, before running it. A run
-				// that crashes the node is then restarted only once.
+				// Mark the journal entry as not restartable before restarting the run. If the run crashes the node,
+				// this prevents a crash loop.
 				if err := p.journal.write(journalEntry{Lease: n.Lease, Job: n.Job, At: p.now()}); err != nil {
 					return wire.LeaseEvent{}, lost(err)
 				}

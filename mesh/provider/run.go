@@ -40,8 +40,8 @@ type run struct {
 	opened []opened // LRU cache of open blobs, most recently used last
 }
 
-// errBody marks an invalid job body. Such a failure must not count against the node, or a tenant could ruin any
-// node's reputation.
+// errBody means that the job's body is invalid. Such a failure is blamed on the tenant. If it lowered the node's
+// reputation, a tenant could ruin any node by sending it invalid jobs.
 var errBody = errors.New("invalid job")
 
 func (p *Provider) openBody(sealed []byte, job record.Signed[record.Job]) (body record.Body, err error) {
@@ -348,8 +348,8 @@ func (p *Provider) receipt(l *lease, r *run, body record.Body, res sandbox.Resul
 		Job: v.Job, Shard: v.Shard, Attempt: v.Attempt, Module: body.Module.Ref, Inputs: body.InputsRef(),
 		Device: v.Bid.Value.Device,
 		Exit:   res.Exit, End: record.End(res.End), Usage: p.usage(res.Usage), Root: r.root, Before: r.before}}
-	// For a run that used the legacy WASI implementation, report the version and exit code as the transcript records
-	// them. Auditors compare the two.
+	// If the run used the legacy WASI implementation, copy the version and exit code from the transcript. An audit
+	// would fail if the receipt and the transcript disagreed.
 	if res.LegacyWASI {
 		x.Ran = sandbox.WithLegacyWASI(x.Ran)
 	} else {

@@ -11,8 +11,8 @@ import (
 	"idlemesh/sandbox"
 )
 
-// snapshotState tracks the upload of a run's snapshots to its gateway. The "gateway" and "before" fields are fixed
-// during staging, and run.mu guards the other fields.
+// snapshotState tracks the upload of a run's snapshots to its gateway. The gateway's ID and the initial usage do not
+// change once the run has started. The other fields are guarded by run.mu.
 type snapshotState struct {
 	gateway record.NodeID
 	before  *record.Usage // usage at the snapshot that the run resumed from; nil for a fresh start

@@ -6,11 +6,11 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// vramShare returns how much device memory a task of job j gets. This is the job's memory limit if it has one, or
-// else the job's minimum memory requirement, or else an equal share per slot. Shares are fixed, so that
-// overcommitment cannot make a running task fail.
+// vramShare returns how much device memory a task of job j gets. It uses the first of these that is set: the job's
+// memory limit, the job's minimum memory requirement, or the device's memory divided by the number of slots. Memory
+// is never overcommitted, so one task cannot make another run out.
 //
-// On a CPU, each tenant's worker has its own memory, so only the job's limit applies. Zero then means unlimited.
+// On a CPU device, tenants do not share memory, so only the job's limit applies. Zero then means unlimited.
 func (p *Provider) vramShare(j record.Job) uint64 {
 	if p.device.Backend == "cpu" {
 		return j.Limits.VRAM

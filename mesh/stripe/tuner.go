@@ -51,9 +51,9 @@ func (t *tuner) next(rate float64) int {
 	return widths[t.step]
 }
 
-// endTrials ends a series of trials with different lane counts, and doubles the pause before the next series. If the
-// "again" parameter is true, the trial is repeated immediately. The first failed trial is repeated in this way,
-// because a new connection starts fast and inflates the baseline.
+// endTrials stops experimenting with the number of lanes, and doubles the pause before the next experiment. If the
+// argument is true, there is no pause. That is used after the first failed experiment, whose baseline is unreliable
+// because a new connection is briefly faster than usual.
 func (t *tuner) endTrials(again bool) {
 	t.trial, t.pause = 0, min(max(2*t.pause, minPause), maxPause)
 	if !again {
@@ -105,8 +105,8 @@ func (s *Stream) tune(rtt time.Duration, open func(context.Context) (Lane, error
 	}
 }
 
-// runExtraLane opens a lane and uses it until the "wanted" context is cancelled. The lane counts as a reader from the
-// start, because the peer may write to it before the open callback returns.
+// runExtraLane opens an additional lane and uses it until the given context is cancelled. The lane is counted as a
+// source of data even before it is open, because the peer may already have sent data on it.
 func (s *Stream) runExtraLane(wanted context.Context, open func(context.Context) (Lane, error)) {
 	s.mu.Lock()
 	s.readers++

@@ -25,9 +25,9 @@ func Rate(audited uint32) uint32 {
 	return sampleRate
 }
 
-// A Draw is a record that a gateway signs to generate a random beacon. The beacon is the hash (Ref) of the signed
-// record. Ed25519 signatures are deterministic but unpredictable without the key, so a keeper cannot bias the result
-// by trying different tree heads. Anyone can verify the beacon afterwards from the signed record.
+// A Draw is a record that a gateway signs to generate a verifiable random value (beacon). The beacon is the hash of
+// the signed record. A keeper cannot bias the beacon by choosing the tree head, because it cannot predict the
+// gateway's signature. Anyone can verify the beacon afterwards from the signed record.
 type Draw struct {
 	Root record.Ref `cbor:"1,keyasint"` // root of a tree head that is newer than the subject of the draw
 	Of   record.Ref `cbor:"2,keyasint"` // subject of the draw: a receipt, or a job with tied bids

@@ -24,8 +24,8 @@ type Keepers struct {
 // the keeper may be waiting for.
 const failoverTimeout = 1500 * time.Millisecond
 
-// KeepersOf returns a client for the keepers of mesh m that connects through o. If the calling node ("me") is itself
-// a keeper, it is tried first.
+// KeepersOf returns a client for the keepers of mesh m that connects through o. The last argument is the caller's own
+// node ID. If that node is a keeper, it is tried first.
 func KeepersOf(m record.Mesh, o Opener, me record.NodeID) *Keepers {
 	k := &Keepers{open: o}
 	for _, x := range m.Keepers {
@@ -67,9 +67,9 @@ func AskStream[Q, R any](ctx context.Context, k *Keepers, v RPC[Q, R], q Q) iter
 
 var errKeeperTimeout = errors.New("the keeper did not respond")
 
-// askOne calls one keeper. It returns settled = true if no other keeper should be tried, and silent = true if the
-// call hit failoverTimeout. The timeout applies only if the "more" parameter is true, meaning that other keepers are
-// left to try.
+// askOne makes a streaming call to one keeper. If other keepers are left to try, it gives up after failoverTimeout.
+// The first result is true if the call is complete and no other keeper should be tried. The second result is true if
+// the call timed out.
 func askOne[Q, R any](
 	ctx context.Context, k *Keepers, at int, more bool, v RPC[Q, R], q Q, yield func(R, error) bool,
 ) (settled, silent bool) {

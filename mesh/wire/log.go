@@ -108,8 +108,8 @@ type QueryRequest struct {
 	// Follow keeps the stream open and delivers new entries until the caller disconnects. The Reverse, Size and Limit
 	// fields are then ignored.
 	Follow bool `cbor:"14,keyasint,omitempty"`
-	// Whole widens an account query. The escrows of the account's jobs are treated as part of the account, and the
-	// results also include balance changes of the mesh's own accounts.
+	// Whole requests everything needed for an account statement. The results then also cover the escrows of the
+	// account's jobs, and include the balance changes of the mesh's own accounts.
 	Whole bool `cbor:"15,keyasint,omitempty"`
 }
 
@@ -156,8 +156,8 @@ type BalanceReply struct {
 	Staked record.Amount `cbor:"5,keyasint" json:"staked_ucr"`
 	// Pending is the amount locked by unfinished withdrawals and disputes.
 	Pending record.Amount `cbor:"6,keyasint" json:"pending_ucr"`
-	// Account is the account that the queried key signs for, now or in the past. If the query named an account,
-	// Account repeats it.
+	// Account is the account that the queried key belongs to or once belonged to. If the query gave an account ID
+	// instead of a key, this is that ID.
 	Account record.NodeID `cbor:"7,keyasint" json:"account"`
 
 	// Accounts lists each of the party's accounts whose balance has ever changed.

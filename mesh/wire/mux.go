@@ -81,8 +81,8 @@ func handle[Q, R any](
 	}
 }
 
-// These limits bound the total memory used by requests. An untrusted peer can open a thousand streams per connection
-// and send large requests slowly.
+// These constants limit the total memory used by requests. Without them, an untrusted peer could exhaust memory by
+// slowly sending large requests on a thousand streams.
 const (
 	largeMessage  = 64 << 10
 	maxLargeBytes = 256 << 20
@@ -90,8 +90,8 @@ const (
 
 const (
 	requestTimeout = 10 * time.Second // time limit for receiving a request
-	// idleTimeout is how long a stream may wait for its next request. Clients discard idle streams much earlier, so
-	// no request races with the timeout.
+	// idleTimeout is how long the server waits for the next request on a stream. Clients stop reusing an idle stream
+	// much sooner, so they never send a request just as the server closes the stream.
 	idleTimeout = 2 * time.Minute
 )
 

@@ -85,8 +85,8 @@ func Stream[Q, R any](ctx context.Context, o Opener, to record.NodeID, v RPC[Q, 
 	}
 }
 
-// releaseStream returns stream s to the idle pool if the "again" parameter is true and s supports reuse. Otherwise it
-// closes s.
+// releaseStream returns stream s to the idle pool if the caller allows reuse and s supports it. Otherwise it closes
+// s.
 func releaseStream(s io.Closer, again bool) {
 	if k, ok := s.(interface{ Keep() }); ok && again {
 		k.Keep()

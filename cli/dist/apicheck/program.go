@@ -40,7 +40,7 @@ func generateProgram(old *apidiff.Module, newPath string) (source string, uses i
 func (g *generator) useObject(obj types.Object) {
 	name := g.qualifier(obj.Pkg()) + "." + obj.Name()
 	params, args := g.typeParams(obj.Type())
-	// The line directive makes compiler errors name the export.
+	// Emit a line directive, so that a compiler error shows the name of the affected export instead of a file name.
 	fmt.Fprintf(&g.body, "\n//line %s.%s:1\nfunc _%s() {\n", obj.Pkg().Path(), obj.Name(), params)
 	switch obj := obj.(type) {
 	case *types.TypeName:

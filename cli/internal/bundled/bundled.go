@@ -85,7 +85,8 @@ func cachePath(name, sourceHash string) string {
 	return filepath.Join(dir, "idlemesh", "modules", name+"-"+sourceHash+".wasm")
 }
 
-// store caches a module and removes its other versions. It ignores errors, which only cost another build.
+// The store function caches a built module and removes its other cached versions. It ignores errors, because at worst
+// the module is built again.
 func store(path, name string, wasm []byte) {
 	dir := filepath.Dir(path)
 	entries, _ := os.ReadDir(dir)

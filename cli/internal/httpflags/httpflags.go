@@ -16,8 +16,8 @@ import (
 	"idlemesh/mesh/serving/web"
 )
 
-// Flags returns the HTTP flags of a command. The "what" parameter names the served content in the help text, and addr
-// is the default address.
+// Flags returns the HTTP flags of a command. The first argument describes the served content for the help text, and
+// the second is the default address.
 func Flags(what, addr string) []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{

@@ -26,8 +26,8 @@ func apiClient(account string) (*http.Client, error) {
 	}, nil
 }
 
-// unschedulable reports whether the Kubernetes node is cordoned, reading from the API server's cache. The token is
-// read on every call because the kubelet rotates it.
+// The unschedulable method asks the API server whether the Kubernetes node is cordoned, and accepts a cached answer.
+// It rereads the service account token on every call, because the kubelet rotates the token.
 func (s *Sensor) unschedulable() (bool, error) {
 	token, errToken := os.ReadFile(filepath.Join(s.cfg.Account, "token"))
 	req, err := http.NewRequest("GET", s.cfg.API+"/api/v1/nodes/"+url.PathEscape(s.cfg.Node)+"?resourceVersion=0", nil)

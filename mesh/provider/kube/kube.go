@@ -71,8 +71,8 @@ func (s *Sensor) Read(ours []int) (reading policy.SensorReading, err error) {
 	return reading, err
 }
 
-// takenReason returns why the device is unavailable, or "" if it is free. The device counts as unavailable while the
-// kubelet is unreachable, because a pod could then get the device unnoticed.
+// takenReason returns why the device is unavailable, or "" if it is free. While the kubelet is unreachable, the
+// device is treated as unavailable, because the provider could not tell if a pod were given the device.
 func (s *Sensor) takenReason() string {
 	pods, err := listPods(s.kubelet)
 	if err == nil {
@@ -82,7 +82,7 @@ func (s *Sensor) takenReason() string {
 	case time.Since(s.kubeletSeen) > kubeletGrace:
 		return fmt.Sprintf("the kubelet does not answer: %v", err)
 	case s.allocated:
-		return "a pod has the device" // the pod is not named, because any peer can read this reason
+		return "a pod has the device" // omit the pod's name, because any peer can read this message
 	}
 	return ""
 }

@@ -30,8 +30,8 @@ func (p Picocredits) Amount() record.Amount { return record.Amount(p / perAmount
 // Credits returns the amount in credits, for display.
 func (p Picocredits) Credits() float64 { return float64(p) / 1e12 }
 
-// A usage records the spending of one key. Reserved is an upper bound on Spent. It is written to disk before the
-// credits are spent, so a crash cannot lose a charge.
+// A usage holds the spending of one API key. To avoid a disk write for every charge, the meter saves a higher amount
+// (Reserved) in advance. A crash can therefore overcharge the key slightly but never lose a charge.
 type usage struct {
 	Spent    Picocredits `json:"spent_pcr"`
 	Reserved Picocredits `json:"reserved_pcr"`
@@ -105,7 +105,8 @@ func (m *Meter) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-tick:
-			_ = m.flush() // Caps do not depend on this flush, and Charge and Close report disk errors.
+			// The error can be ignored: caps are enforced without this flush, and Charge and Close report disk errors.
+			_ = m.flush()
 		}
 	}
 }

@@ -50,7 +50,7 @@ type File struct {
 // Type implements record.Record.
 func (Entry) Type() record.Type { return "idlemesh/model" }
 
-// Same reports whether two entries can share a replica, because their files and batch limits are equal.
+// Same reports whether two entries have the same files and batch limits. If so, one replica can serve both.
 func (e *Entry) Same(o *Entry) bool {
 	return e.Hash == o.Hash && e.Batch == o.Batch && e.Context == o.Context && e.Cache == o.Cache
 }

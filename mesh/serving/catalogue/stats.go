@@ -11,7 +11,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Label is the job label that holds the Hash of the model that a replica serves.
+// Label is the key of the job label that identifies a replica's model. The label's value is Entry.Hash.
 const Label = "model"
 
 // Stats describe a model's performance and placement, based on this account's recent jobs.
@@ -55,7 +55,7 @@ func (e *Entry) Stats(ctx context.Context, cl *client.Client) (Stats, error) {
 			case task.State == "running" && task.Device != nil:
 				s.Warm = append(s.Warm, Placement{task.Node, *task.Device, job.Job.JobID()})
 			case task.Receipt != nil && task.Receipt.Value.End.Paid():
-				// The manifest no longer exists after the job's retention period.
+				// Ignore the error, because the manifest is deleted once the job's retention period is over.
 				m, _ := cl.Manifest(ctx, task.Receipt.Value)
 				if i := slices.IndexFunc(m.Metrics, func(m record.Metric) bool {
 					return m.Name == "tokens" && m.Value >= 1 && m.Value < 1e15
@@ -79,7 +79,7 @@ func (s *Stats) add(task wire.TaskInfo, tokens float64, at record.Millis) {
 	}
 	f := &s.Figures[i]
 	f.Tokens += tokens
-	// Wall time is not used, because it would include the hours that the replica sat idle.
+	// Measure speed by compute time. Wall time would include the hours that the replica sat idle.
 	f.seconds += float64(max(r.Usage.Kernel+r.Usage.Fuel, 1)) / 1e9
 	f.credits += apikey.Price(r.Usage.Work, task.Rate).Credits()
 	f.PerSecond, f.PerMillion = f.Tokens/f.seconds, 1e6*f.credits/f.Tokens

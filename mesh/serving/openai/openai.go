@@ -112,7 +112,8 @@ func (a API) httpError(r *http.Request, err error) (e *web.Error) {
 		}
 	case context.Cause(r.Context()) == http.ErrServerClosed:
 		err = errors.New("the server is shutting down; try again")
-	// The client never sees this status, and metrics must not count it as a server error.
+	// The client has disconnected and will never see the status. Use one that the metrics do not count as a server
+	// error.
 	case r.Context().Err() != nil:
 		return &web.Error{Status: 499, Message: "the client disconnected"}
 	// The error may reveal the operator's paths or balances, so API key holders get a generic message.

@@ -33,7 +33,7 @@ async function* chunks(response) {
   }
 }
 
-// Snippets refer to the key through a variable, so that they are safe to share.
+// Code snippets use a variable in place of the API key, so that they are safe to share.
 const quote = text => `'${text.replaceAll("'", `'\\''`)}'`;
 const snippets = {
   curl: body => [`curl ${quote(`${base}/chat/completions`)}`, ...keyed ? ['-H "Authorization: Bearer $IDLEMESH_API_KEY"'] : [],

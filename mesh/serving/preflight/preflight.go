@@ -1,7 +1,8 @@
 // Package preflight validates a language-model job before its gigabytes are uploaded.
 //
-// It finds whether the GGUF file is supported, which parts belong to it, and how much device memory it needs. It runs
-// the module's own loader on a device that only counts allocations, so the two cannot disagree.
+// It determines whether the GGUF file is supported, which other files are parts of the same model, and how much
+// device memory the model needs. It runs the job's real model loader on a fake device that only counts allocations,
+// so its results match those of the job.
 package preflight
 
 import (

@@ -66,8 +66,8 @@ func (s *service) dequeue(next *stream) {
 	s.waiting = append(others, own...)
 }
 
-// placeFor returns the nearest replica with a free slot, preferring the least loaded. If no replica has a free slot,
-// it may return a replica and the stream to evict from it.
+// placeFor picks a replica for a stream: the nearest one with a free slot, or the least loaded of several equally
+// near ones. If all replicas are full, it may also return a running stream that must be evicted to free a slot.
 func (s *service) placeFor(st *stream, held map[string]int) (best *replica, evicted *stream) {
 	most := held[st.group.owner] + 1
 	for _, r := range s.replicas {
@@ -90,8 +90,8 @@ func (s *service) placeFor(st *stream, held map[string]int) (best *replica, evic
 	return best, nil
 }
 
-// accepts reports whether the replica may run a stream. A stream that has produced tokens must stay on the same model
-// version, and may therefore use a replica that is draining.
+// The accepts method reports whether the replica may run a stream. A stream that has already produced tokens must
+// stay on the same model version. Such a stream is accepted even by a draining replica.
 func (r *replica) accepts(st *stream) bool {
 	if st.version != nil {
 		return r.healthy() && r.model.Same(st.version)

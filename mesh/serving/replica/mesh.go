@@ -71,8 +71,8 @@ func (m Mesh) Launch(ctx context.Context, model *catalogue.Entry, avoid []record
 		Stop:  func() { m.stop(ctx, ref) }}
 	err = client.Retry(ctx, func() error { _, err := m.Client.Send(ctx, signed); return err })
 	if err == nil {
-		// The deadline allows for fetching the model at 1 MB/s. Without a deadline, an unresponsive node would block
-		// every request.
+		// Limit the loading time, because an unresponsive node would otherwise block every request. The limit is long
+		// enough to download the model at 1 MB/s.
 		loading, cancel := context.WithTimeoutCause(ctx, 5*time.Minute+time.Duration(model.Memory>>20)*time.Second,
 			errors.New("the node did not load the model in time"))
 		defer cancel()
@@ -138,9 +138,10 @@ func (m Mesh) place(ctx context.Context, r *client.Request, avoid []record.NodeI
 	return err
 }
 
-// secondPrice returns the price limit for a job that is pinned to one node. Such a node has no competition, so the
-// auction would pay it the job's maximum price. The limit is the lowest ask of any other node. It is at least 1.5
-// times the pinned node's ask, to leave room for the auction's score penalties.
+// secondPrice returns the maximum price for a job that is pinned to one node. A pinned node has no competitors, so
+// the auction always pays it the maximum. To keep the price fair, the maximum is set to the lowest ask of any other
+// node. It is never less than 1.5 times the pinned node's own ask, so that the node stays eligible once the auction
+// adds its penalties.
 func secondPrice(named wire.NodeOffer, offers []wire.NodeOffer) record.Amount {
 	price := record.Amount(math.MaxUint64)
 	for _, o := range offers {

@@ -27,8 +27,8 @@ const (
 )
 
 const (
-	// maxLosses is how many replicas may fail in a row while running one stream that makes no progress. After that,
-	// the request is assumed to cause the failures.
+	// maxLosses is how many replicas in a row may fail while running the same stream, without producing a token for
+	// it. Beyond that, the stream's request is assumed to be crashing the replicas.
 	maxLosses  = 5
 	maxCall    = 10 * time.Minute
 	maxFailing = time.Minute // how long consecutive calls may fail before the replica is given up
@@ -68,7 +68,8 @@ func (p *callTiming) overdue() bool {
 	return !p.began.IsZero() && time.Since(p.began) > timeout
 }
 
-// observe records a call's duration, and adjusts the steps per call so that the device rarely waits for the network.
+// The observe method records how long a call took. It also adjusts the number of steps per call, so that the device
+// spends little time waiting for the network.
 func (p *callTiming) observe(took, roundTrip time.Duration) {
 	slowest := &p.slowestDecode
 	if p.prefilling {

@@ -192,9 +192,9 @@ func (s *service) failedLocked(r *replica, err error) {
 	}
 }
 
-// freeMemoryLocked frees device memory for the model by draining a replica on a node that is large enough. It picks
-// an outdated replica. If streams are starving, it may instead pick an idle replica of another model. It reports
-// whether memory is being freed.
+// freeMemoryLocked makes device memory available for the model by draining another replica, on a node that is large
+// enough for the model. It prefers a replica with an outdated model version. If requests are starving, it may instead
+// drain an idle replica of another model. It reports whether memory is being freed.
 func (s *service) freeMemoryLocked(model *catalogue.Entry) bool {
 	if s.count(func(r *replica) bool { return r.draining }) > 0 {
 		return true

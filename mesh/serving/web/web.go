@@ -58,8 +58,8 @@ type Server struct {
 	addr     *net.TCPAddr
 	mux      http.ServeMux
 	requests *prometheus.CounterVec
-	// The session field is the value of the owner's cookie. Browsers also send the cookie to other ports of the same
-	// host, so the value is made valid only for this process.
+	// This is the value of the owner's session cookie. It is valid only for this process, which limits the damage if
+	// it leaks: browsers also send cookies to other ports of the same host.
 	session string
 }
 
