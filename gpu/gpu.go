@@ -55,9 +55,11 @@ type Device struct {
 	clock   uint64
 }
 
-// Open opens the named device: "cpu", "cuda:N" or "sim:MODEL". "auto" and "" select the first usable GPU and fall
-// back to the CPU. The Replay device validates and meters commands without computing them, for runs whose results are
-// recorded. quota caps the total bytes allocated by all sessions; zero means all device memory.
+// Open opens the named device: "cpu", "cuda:N" or "sim:MODEL". The names "auto" and "" select the first usable GPU
+// and fall back to the CPU. The name "replay" selects a device that validates and meters commands without computing
+// them, for runs whose results are already recorded.
+//
+// The quota limits the total bytes allocated by all sessions. Zero means all device memory.
 func Open(name string, quota uint64) (*Device, error) {
 	kind, which, _ := strings.Cut(name, ":")
 	switch {
@@ -152,8 +154,8 @@ func (d *Device) freeLocked(b kernel.Buffer, charge uint64) {
 	d.used -= charge
 }
 
-// maxLaunch is the default time after which a launch counts as hung. A heavily shared CPU without SIMD can take this
-// long for a command list of the maximum cost.
+// maxLaunch is the default time after which a launch counts as hung. It is generous because the largest allowed
+// command list can take this long on a busy CPU without SIMD.
 const maxLaunch = 5 * time.Minute
 
 // errHung is reported to the OnLost callback when a launch exceeds its time limit.

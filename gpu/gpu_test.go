@@ -140,7 +140,7 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// freeSpy is a backend that calls its freed callback after every Free.
+// freeSpy is a backend that notifies the test through a callback after every Free.
 type freeSpy struct {
 	*cpu.Backend
 	freed func()
@@ -208,8 +208,8 @@ func TestMeter(t *testing.T) {
 		}
 	}
 	got := s.Spent()
-	// Ten commands move 120 bytes each at 7 GB/s, which is 17,142 ps each. The total is truncated to nanoseconds only
-	// once.
+	// Each of the ten commands moves 120 bytes at 7 GB/s, which takes 17,142 ps. Only the sum is rounded down, which
+	// gives 171 ns.
 	if got.FLOP != 100 || got.Bytes != 1200 || got.Work != 171 || got.Busy == 0 {
 		t.Errorf("Spent = %+v, want 100 FLOP, 1200 bytes, 171 ns and a busy time", got)
 	}
@@ -220,7 +220,7 @@ func TestMeter(t *testing.T) {
 	}
 }
 
-// launchSpy is a backend that closes its begun channel when a launch starts.
+// launchSpy is a backend that signals the start of a launch by closing a channel.
 type launchSpy struct {
 	*cpu.Backend
 	begun chan struct{}

@@ -29,7 +29,7 @@ type benchmark struct {
 const (
 	// minRepeats and maxRepeats bound how often a benchmark is repeated.
 	minRepeats, maxRepeats = 3, 2000
-	// initialDivisor makes the first, calibrating run do 1/256 of the operation.
+	// The first run of a benchmark is used for calibration and does only 1/256 of the full workload.
 	initialDivisor = 256
 	// copySize is the number of bytes that the transfer benchmarks copy per call.
 	copySize = 16 << 20

@@ -52,7 +52,8 @@ func (x *bench) setupDecode() error {
 		h2: v.alloc(4 * hidden), scale: v.alloc(4 * dim),
 		ropeFreqs: v.alloc(4 * dim / heads / 2), packed: v.alloc(q8Bytes(hidden)), logits: v.alloc(4 * vocab),
 		choice: v.alloc(4)}
-	// Only this many words are generated and quantized. The rest of the weights are copies of them.
+	// To speed up the setup, only this many words of random weights are generated and quantized. The remaining
+	// weights are copies of them.
 	const piece = 1 << 22
 	if err := x.realloc(w.end, v.end, 4*piece); err != nil {
 		return err

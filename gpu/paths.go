@@ -62,8 +62,8 @@ func firstGPU() Backend {
 	}
 }
 
-// Hardware returns a description of the device, which identifies where a benchmark was run. It includes the chip, the
-// core count and the driver version if the backend reports them.
+// Hardware returns a description of the device, for labelling benchmark results. It includes the chip, the core count
+// and the driver version if the backend reports them.
 func (d *Device) Hardware() string { return hardware(d.b) }
 
 func hardware(b Backend) string {

@@ -6,13 +6,13 @@ import (
 	"time"
 )
 
-// A fairScheduler grants the device to the waiting session that has used the least device time (its virtual time). An
-// idle session accumulates no credit: its virtual time is raised to the scheduler's when it returns.
+// A fairScheduler grants the device to the waiting session that has used the least device time (its virtual time).
+// When an idle session returns, its virtual time is raised to the scheduler's, so that it cannot save up device time.
 //
-// A run submits one list at a time, so it is not queued between two lists. The scheduler is therefore anticipatory:
-// if the run returned promptly last time and is behind all waiters, the device is reserved for it for
-// anticipationWindow. Otherwise scheduling would degrade to round-robin, and a run with long command lists would get
-// most of the device time.
+// Scheduling is anticipatory. A run submits one command list at a time, so it briefly leaves the queue between lists.
+// The device is kept free for that run for anticipationWindow if the run has the lowest virtual time and submitted
+// its previous list promptly. Otherwise scheduling would degrade to round-robin, and a run with long command lists
+// would get most of the device time.
 type fairScheduler struct {
 	mu          sync.Mutex
 	busy        bool          // commands are running, or the device is reserved
@@ -29,8 +29,8 @@ type share struct {
 	turns       uint64
 }
 
-// anticipationWindow is how long the device stays reserved for a session. It covers the guest's own computation
-// between two command lists of one token.
+// anticipationWindow is how long the scheduler keeps the device idle while it waits for a session's next command
+// list. That is long enough for the CPU work that a guest does between two lists while it generates a token.
 const anticipationWindow = 2 * time.Millisecond
 
 type waiter struct {

@@ -13,7 +13,7 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// slowBackend sleeps for each command, for as many milliseconds as the command's N field says.
+// slowBackend simulates device time by sleeping for Command.N milliseconds per command.
 type slowBackend struct{ *cpu.Backend }
 
 func (slowBackend) Launch(stop <-chan struct{}, cmds []kernel.Command) error {
@@ -91,13 +91,14 @@ func TestFairKernelTime(t *testing.T) {
 	}
 }
 
-// TestLongListsAreChunked checks that a short list only waits for one chunk of a maximum-cost list.
+// TestLongListsAreChunked checks that the largest allowed command list is split into chunks, so that another
+// session's short list waits for only one chunk.
 func TestLongListsAreChunked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := gpu.New(slowBackend{cpu.New(16 << 20)}, 0)
 		long, short := d.Session(0, ref), d.Session(0, ref)
 		a, b, c, x := alloc(t, long, 1<<22), alloc(t, long, 1<<22), alloc(t, long, 1<<22), alloc(t, short, 4)
-		// 2^31 FLOP, 1.024 s
+		// This GEMM costs 2^31 FLOP, and the fake backend takes 1.024 s to run it.
 		gemm := kernel.Command{Op: kernel.Gemm, M: 1024, N: 1024, K: 1024, Dst: at(c, 0), A: at(a, 0), B: at(b, 0)}
 		begin := time.Now()
 		var wg sync.WaitGroup
@@ -149,7 +150,7 @@ func TestCloseWhileQueued(t *testing.T) {
 	})
 }
 
-// hanging is a backend whose launches block until its end channel is closed.
+// hanging is a backend whose launches block until the test closes a channel.
 type hanging struct {
 	*cpu.Backend
 	end chan struct{}

@@ -215,8 +215,8 @@ func (s *Session) Submit(cmds []kernel.Command) (kernel.Event, error) {
 	return s.event, nil
 }
 
-// chunksPerList limits one scheduler turn to 1/16 of the maximum cost of a list, so that other sessions do not have
-// to wait for a long list to finish.
+// A long command list is split into chunks that each cost at most 1/16 of the limit for a whole list. Other sessions
+// can use the device between chunks, so they do not wait for the whole list.
 const chunksPerList = 16
 
 // launchLocked runs s.cmds in chunks, one scheduler turn each. The cmds parameter is the same list with the session's

@@ -6,8 +6,9 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// A weights value is a read-only range of an input in device memory. Runs that load the same name share it, and it
-// stays cached after the last run releases it. Fields are guarded by Device.mu unless noted otherwise.
+// A weights value is a cache entry: a part of a job's input file, held read-only in device memory. Runs that load the
+// same name share the entry, which stays cached after the last run releases it. Fields are guarded by Device.mu
+// unless noted otherwise.
 type weights struct {
 	name     string // immutable
 	b        kernel.Buffer
@@ -79,7 +80,7 @@ func (d *Device) acquireWeights(
 		case <-w.ready:
 			if w.err == nil {
 				return w, nil
-			} // The other run's upload failed, possibly for its own reasons, so retry.
+			} // The other run's upload failed, perhaps only because that run was stopped, so retry.
 		case <-stop:
 			d.release(w)
 			return nil, ErrClosed

@@ -143,12 +143,12 @@ func TestUnusedWeightsAreEvictedLRU(t *testing.T) {
 	if frees != 0 {
 		t.Errorf("%d buffers were evicted although there was enough memory", frees)
 	}
-	alloc(t, s, 1<<10) // evicts b
+	alloc(t, s, 1<<10) // evicts the weights named "b"
 	src.chunks = 0
 	if src.load(t, s, "a", 1<<10); src.chunks != 0 || frees != 1 {
 		t.Errorf("want a still cached and 1 eviction, got %d evictions", frees)
 	}
-	if src.load(t, s, "b", 1<<10); src.chunks != 1 || frees != 2 { // This evicts d.
+	if src.load(t, s, "b", 1<<10); src.chunks != 1 || frees != 2 { // This evicts the weights named "d".
 		t.Errorf("reloading b read %d chunks with %d evictions in total, want 1 and 2", src.chunks, frees)
 	}
 	if _, err := s.Alloc(2 << 10); !errors.Is(err, gpu.ErrQuota) || frees != 2 {
@@ -296,7 +296,8 @@ func (b prefixReader) ReadAt(p []byte, off int64) (int, error) {
 	return len(p), nil
 }
 
-// TestLoadBeyond4GiB loads more than a guest's memory can hold, from a sparse file.
+// TestLoadBeyond4GiB checks that Load can upload an input that is larger than a guest's 4 GiB address space. The
+// input is a sparse file.
 func TestLoadBeyond4GiB(t *testing.T) {
 	const size = 4<<30 + 128<<20
 	f, err := os.Create(filepath.Join(t.TempDir(), "weights"))

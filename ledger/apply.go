@@ -24,8 +24,8 @@ const (
 	MaxBatch = 16 << 20
 )
 
-// pipelineChunk is how many entries are verified as one unit. Apply plans one chunk while later chunks are being
-// verified.
+// pipelineChunk is the number of entries whose signatures are verified together. Apply evaluates the rules for one
+// chunk while later chunks are being verified.
 const pipelineChunk = 64
 
 // An Outcome is the result of appending one entry of a batch.
@@ -69,7 +69,7 @@ func (l *Ledger) Order(_ context.Context, batch []record.Raw) ([]Outcome, error)
 	return l.Apply(batch)
 }
 
-// apply takes the write lock, plans the batch and commits the plan.
+// apply takes the write lock, computes the batch's writes in memory (the plan) and commits them.
 func (l *Ledger) apply(batch iter.Seq[verifiedEntry], at stamp) ([]Outcome, error) {
 	if err := l.guard.writable(); err != nil {
 		return nil, err
@@ -84,8 +84,8 @@ func (l *Ledger) apply(batch iter.Seq[verifiedEntry], at stamp) ([]Outcome, erro
 	case <-l.guard.closing:
 		return nil, ErrClosed
 	}
-	// Register as a user of the store only after taking the write lock. The lock's holder may be waiting for all
-	// users to finish, so the opposite order could deadlock.
+	// Take the write lock before acquiring a reference to the store. The lock's holder may be waiting for all
+	// references to be released, so the opposite order could deadlock.
 	release, err := l.acquire()
 	if err != nil {
 		<-l.writeLock
@@ -144,8 +144,8 @@ func (p *plan) add(o verifiedEntry) (Outcome, error) {
 	return p.accept(o, eff)
 }
 
-// duplicateOutcome handles an entry that has the same idempotency key as the existing entry k. If the two bodies
-// match, the outcome holds the existing entry's index. Otherwise it holds ErrConflict.
+// duplicateOutcome handles a new entry that reuses the idempotency key of the existing entry k. If the two bodies
+// match, the outcome contains the existing entry's index. If they differ, the outcome contains ErrConflict.
 func (k *existingEntry) duplicateOutcome(e record.Entry) (Outcome, error) {
 	same, err := sameBody(k.entry, e)
 	if err == nil && !same {
@@ -192,8 +192,8 @@ func (l *Ledger) commit(p *plan) error {
 	return p.batch.Close()
 }
 
-// writeError adds advice to restart to a write error. After a failed write, the ledger cannot know how much data
-// reached the disk.
+// writeError wraps a write error with advice to restart the process. A restart is needed because, after a failed
+// write, the ledger cannot know how much data reached the disk.
 func writeError(err error) error {
 	if errors.Is(err, syscall.ENOSPC) {
 		return fmt.Errorf("%w: free some space and start again: %w", ErrFull, err)

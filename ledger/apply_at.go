@@ -86,8 +86,8 @@ func (l *Ledger) Await(ctx context.Context, size uint64) error {
 	}
 }
 
-// HeadAt returns the signed tree head for a size that the log has reached. That prefix is durable, so the keeper will
-// never sign a different root for it.
+// HeadAt returns a signed tree head over the log's first entries, up to the given size. Those entries are durable, so
+// this keeper will never sign a different root for the same size.
 func (l *Ledger) HeadAt(size uint64) (h tree.Head, err error) {
 	if l.key == nil {
 		return h, ErrReadOnly

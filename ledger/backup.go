@@ -12,8 +12,8 @@ import (
 	"idlemesh/ledger/tree"
 )
 
-// headName is a file that exists only in backups and mirrors. It holds the newest quorum-signed tree head that the
-// copy contains. A keeper signs its own heads and does not need the file.
+// headName is the name of a file that stores the newest quorum-signed tree head in a backup or mirror of the ledger.
+// A keeper's own ledger has no such file, because a keeper signs tree heads itself.
 const headName = "head"
 
 // Backup copies the running ledger to the directory dir, which must not exist yet. The copy can be opened like any
@@ -52,8 +52,8 @@ func (l *Ledger) backup(dir string, head tree.Head) error {
 	return syncDir(files, files.PathDir(dir))
 }
 
-// inspectCopy reads a copy of the store that is not being written, and checks that the copy contains the given tree
-// head.
+// inspectCopy opens a copy of the store read-only and checks that its log matches the given tree head. The copy must
+// not be in use by a writer.
 func (l *Ledger) inspectCopy(head tree.Head) (s storeInfo, err error) {
 	if err := l.openStore(l.cfg.FS.PathJoin(l.dir, storeDir), nil, true); err != nil {
 		return s, corrupted(err)
@@ -67,7 +67,7 @@ func (l *Ledger) inspectCopy(head tree.Head) (s storeInfo, err error) {
 	return s, errors.Join(err, l.guard.run(nil, l.db.Close))
 }
 
-// checkHead verifies that the log has head's root at head's size.
+// checkHead verifies that the given tree head describes a prefix of this log, by comparing root hashes.
 func (l *Ledger) checkHead(head tree.Head) error {
 	v := l.view()
 	have, _, err := readHead(v)
@@ -106,8 +106,8 @@ func (l *Ledger) writeHeadFile(s storeInfo) error {
 	return k.close()
 }
 
-// KeepHead saves a quorum-signed tree head in a mirror or backup, so that the copy can prove entries under it when
-// opened read-only. The head must match the log.
+// KeepHead saves a quorum-signed tree head in a mirror or backup. When the copy is later opened read-only, its
+// inclusion proofs use this head. The head must match the log.
 func (l *Ledger) KeepHead(head tree.Head) error {
 	release, err := l.acquire()
 	if err != nil {

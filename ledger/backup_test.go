@@ -16,8 +16,8 @@ import (
 	"idlemesh/ledger/tree"
 )
 
-// TestBackup backs up a running ledger and checks that the copy verifies, proves entries, answers queries and accepts
-// further appends.
+// TestBackup backs up a running ledger. The copy must pass verification, produce inclusion proofs, answer queries and
+// accept new entries.
 func TestBackup(t *testing.T) {
 	w := newFixture()
 	files := vfs.NewMem()
@@ -103,7 +103,8 @@ func TestBackupRejectsForeignHead(t *testing.T) {
 	}
 }
 
-// TestKeepHead builds a copy entry by entry, as a mirror does, and proves an entry under the saved head.
+// TestKeepHead builds a copy entry by entry, as a mirror does, and checks an inclusion proof against the tree head
+// that KeepHead saved.
 func TestKeepHead(t *testing.T) {
 	w := newFixture()
 	l := w.open(t, vfs.NewMem())

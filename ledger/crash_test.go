@@ -61,8 +61,8 @@ func (w *fixture) appendJobs(fs vfs.FS, n int, h *history) error {
 	return l.Close()
 }
 
-// checkRecovery opens the files left by a crash and checks that the ledger has all acknowledged entries, verifies,
-// and accepts an append.
+// checkRecovery reopens a ledger after a simulated crash. The ledger must contain all acknowledged entries, pass
+// verification and accept a new entry.
 func (w *fixture) checkRecovery(t *testing.T, fs vfs.FS, h *history, what string) {
 	t.Helper()
 	l, err := ledger.Open("mesh", w.mesh, w.keeper, w.config(fs))

@@ -12,8 +12,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// ballastSize is the size of a file that is deleted when the disk fills up, so that Pebble has space to flush what it
-// has acknowledged.
+// ballastSize is the size of the ballast file, which reserves disk space. When the disk fills up, the file is deleted
+// so that Pebble can still flush the writes that it has acknowledged.
 const ballastSize = 8 << 20
 
 // A diskGuard turns Pebble's failure modes into errors. By default Pebble blocks forever on a full disk and exits the
@@ -31,7 +31,7 @@ type diskGuard struct {
 	mu     sync.Mutex
 	broken error         // the permanent failure, if any
 	full   bool          // set until disk space is freed
-	filled chan struct{} // closed when the full field becomes true
+	filled chan struct{} // closed when the disk becomes full
 }
 
 func newDiskGuard(fs vfs.FS, dir string, minFree uint64, log *slog.Logger) *diskGuard {
@@ -177,9 +177,9 @@ func (g *diskGuard) Errorf(format string, args ...any) {
 	g.log.Error("ledger: " + fmt.Sprintf(format, args...))
 }
 
-// Fatalf implements pebble.Logger. Pebble must not continue after a fatal error, but the process must not exit
-// either. The calling goroutine blocks forever with the locks it holds, so nothing more is written or deleted, and
-// later calls to the ledger return the error.
+// Fatalf implements pebble.Logger. After a fatal error, Pebble must stop but the process must keep running. Fatalf
+// therefore blocks forever. Its caller never releases Pebble's locks, so nothing more is written or deleted. Later
+// calls to the ledger return the error.
 func (g *diskGuard) Fatalf(format string, args ...any) {
 	g.park(fmt.Errorf("%w: %s", ErrCorrupt, fmt.Sprintf(format, args...)))
 }

@@ -75,7 +75,7 @@ func TestWALWriteRetriesOnFullDisk(t *testing.T) {
 	}
 	t.Logf("refused after %v", time.Since(begin))
 	full.Store(false)
-	for { // The blocked commit finishes in the background, so the retry is eventually reported as a duplicate.
+	for { // The blocked commit finishes in the background, so retrying the entry eventually reports it as a duplicate.
 		outs, err := l.Apply([]record.Raw{next})
 		if errors.Is(err, ledger.ErrFull) {
 			time.Sleep(time.Millisecond)
@@ -130,7 +130,7 @@ func TestCloseOnFullDisk(t *testing.T) {
 func TestCorruptionWhileOpen(t *testing.T) {
 	w := newFixture()
 	mem := vfs.NewMem()
-	w.fill(t, mem, 500) // This is more than a memtable holds, so SSTables exist.
+	w.fill(t, mem, 500) // These entries overflow the memtable, which forces Pebble to write SSTables.
 	l, err := ledger.Open("mesh", w.mesh, w.keeper, w.config(mem))
 	if err != nil {
 		t.Fatal(err)

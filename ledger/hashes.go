@@ -16,7 +16,7 @@ const (
 	hashGroupSize  = 1 << unstoredLevels
 )
 
-// deriveTree writes the stored hashes that a new leaf completes.
+// deriveTree stores the root hash of each Merkle subtree that is completed by the new leaf.
 func deriveTree(to writer, p positionedEntry, e *tree.CompactRange) {
 	for level, h := range e.Add(p.index, p.leaf) {
 		if level >= unstoredLevels {

@@ -16,13 +16,15 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A headFile stores the latest tree head outside Pebble, to detect a store that comes back shorter than what was
-// acknowledged. Pebble treats a flipped bit in its WAL or MANIFEST as the end of the file and reports no error.
+// A headFile stores the latest tree head outside Pebble, so that the ledger can detect at startup that Pebble has
+// lost acknowledged entries. Pebble treats a flipped bit in its WAL or MANIFEST as the end of the file and reports no
+// error.
 //
-// There are two checksummed slots. One is durable. Each commit overwrites the other before it is acknowledged, and at
-// most headSyncDelay later that slot is synced and the two swap roles. A process crash therefore leaves the newest
-// head, and a power failure or a torn slot leaves at least one valid head. A slot also contains its batch, so a store
-// that is one commit behind is repaired. A store that is further behind has lost data and is rejected.
+// The head is double-buffered in two checksummed slots, of which one is always synced to disk. Each commit overwrites
+// the other slot before the commit is acknowledged. Within headSyncDelay, that slot is synced and the two swap roles.
+// The newest head therefore survives a process crash, and at least one valid head survives a power failure or a torn
+// write. A slot also contains the last batch of entries, so a store that is one commit behind can be repaired. A
+// store that is further behind is rejected.
 //
 // One case goes undetected: a power failure that also loses a synced WAL commit from the last headSyncDelay. Syncing
 // the slot on every commit would close that gap but costs 7 % of throughput for single-entry commits.
@@ -54,8 +56,8 @@ type savedHead struct {
 const (
 	slotMagic      = "idlemesh kept 1\n"
 	slotHeaderSize = len(slotMagic) + sha256.Size + 4
-	// slotInitialSize is preallocated for each slot, so that a typical commit does not change the file's size, which
-	// would cost an extra journal write per sync.
+	// slotInitialSize is the number of bytes preallocated for each slot. A typical commit then does not grow the
+	// file, which saves a file system journal write on each sync.
 	slotInitialSize = 64 << 10
 	slotMaxSize     = 64 << 20
 )

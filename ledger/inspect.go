@@ -19,12 +19,13 @@ const remedy = "nothing was changed; restore the directory from a backup, " +
 
 // A storeInfo is the result of inspecting a store read-only.
 type storeInfo struct {
-	blank       bool // the store is missing or was never initialised
-	mesh        record.Ref
-	head        tree.Head
-	time        record.Millis
-	raftIndex   uint64
-	rootAtSaved record.Ref // the store's root at the head file's size, if the log is that long
+	blank     bool // the store is missing or was never initialised
+	mesh      record.Ref
+	head      tree.Head
+	time      record.Millis
+	raftIndex uint64
+	// the store's root hash at the log size recorded in the head file; unset if the store is shorter
+	rootAtSaved record.Ref
 }
 
 // inspect opens the store read-only and checks it. Opening it for writing first would be unsafe, because Pebble then
@@ -99,9 +100,10 @@ func (l *Ledger) readStoreInfo(saved savedHead) (s storeInfo, err error) {
 	return s, l.checkEntryCount(s.head.Size)
 }
 
-// checkEntryCount counts the entries using the entry-type index, which is the smallest index. This detects data loss
-// that the tree head alone would not reveal. All keys of a commit reach the SSTables in one MANIFEST edit, so if
-// Pebble loses that edit but keeps a newer WAL, the head is current while this index has a gap.
+// checkEntryCount verifies that the store has as many entries as its tree head claims. It counts them in the
+// entry-type index, which is the smallest index. The tree head alone is not enough: if Pebble loses a MANIFEST edit
+// but keeps a newer WAL, the head is current although earlier commits are missing. Such a loss always leaves a gap in
+// this index, because a commit's keys are flushed together.
 func (l *Ledger) checkEntryCount(size uint64) error {
 	it, err := l.db.NewIter(&pebble.IterOptions{LowerBound: []byte(keyKind), UpperBound: prefixEnd(keyKind)})
 	if err != nil {

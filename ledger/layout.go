@@ -23,7 +23,7 @@ const (
 
 	// These keys hold posting lists, one for each bucket of 64 entries; see list.go. Each key ends with the bucket
 	// number. A list identifies an entry by its offset in the bucket.
-	keyHash    = "t/" // stores the Merkle tree hashes that a bucket's entries complete; see hashes.go
+	keyHash    = "t/" // stores Merkle tree hashes, grouped by bucket; see hashes.go
 	keyBalance = "c/" // lists the entries that changed an account, each with the resulting balance
 	keyJob     = "j/" // lists the entries of a job
 	keyLease   = "l/" // lists the entries of a lease
@@ -44,8 +44,8 @@ const (
 	metaMark   = "m/mark"   // raft index of the last batch; see ApplyAt
 )
 
-// format is the version of this key layout. Every version keeps its entries under e/ and its head under m/head,
-// because these are the only keys that the upgrade method reads from an older store.
+// format is the version number of this key layout. In every version, entries must stay under "e/" and the tree head
+// under "m/head", because an upgrade rebuilds the store from only those keys.
 const format = 3
 
 func key(prefix string, parts ...[]byte) []byte {
@@ -56,7 +56,8 @@ func key(prefix string, parts ...[]byte) []byte {
 	return keyIn(make([]byte, 0, n), prefix, parts...)
 }
 
-// keyIn is like the key function, but builds the result in b. Use it for keys that are not retained.
+// keyIn builds a store key in the caller's buffer b, to avoid an allocation. Use it only for keys that are not
+// retained.
 func keyIn(b []byte, prefix string, parts ...[]byte) []byte {
 	b = append(b[:0], prefix...)
 	for _, p := range parts {
@@ -94,12 +95,14 @@ type positionedEntry struct {
 
 // A writer receives the keys and values derived from entries.
 type writer interface {
-	// set writes a key, or appends an entry index to a hash-prefix key.
+	// set stores v under the key k. For a key of a hash-prefix index, v is an entry index and is appended to the
+	// existing value.
 	set(k, v []byte)
 	// state writes a state value. The value v is either encoded bytes or a pointer to a value that is encoded later
 	// and must not be modified.
 	state(k []byte, v any)
-	// list appends an item to the posting list with prefix k in p's bucket.
+	// list appends an item for entry p to a posting list. The list's key is the prefix k followed by the number of
+	// p's bucket.
 	list(k []byte, p positionedEntry, item ...byte)
 }
 

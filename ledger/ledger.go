@@ -73,13 +73,14 @@ var (
 	ErrMesh = errors.New("ledger belongs to another mesh")
 	// ErrClosed is returned after Close.
 	ErrClosed = errors.New("ledger is closed")
-	// ErrReadOnly is returned by Apply and Prove of a ledger opened for reading, which
-	// has no key to sign with.
+	// ErrReadOnly is returned by Apply and Prove if the ledger was opened read-only. Such a ledger has no key with
+	// which to sign tree heads.
 	ErrReadOnly = errors.New("ledger is open for reading only")
 )
 
-// A SequenceError reports an entry whose sequence number is not the next in its stream. It wraps ErrSequence. A
-// rejected entry does not use up its sequence number, so an honest author may sign two entries with the same number.
+// A SequenceError reports an entry whose sequence number is not the next one expected from its author. It wraps
+// ErrSequence. It is not evidence of cheating: a rejected entry does not use up its number, so an honest author may
+// sign two entries with the same number.
 type SequenceError struct{ Have, Want uint64 }
 
 // Error reports the actual and the expected sequence number.
@@ -90,9 +91,10 @@ func (e *SequenceError) Error() string {
 // Unwrap returns ErrSequence.
 func (e *SequenceError) Unwrap() error { return ErrSequence }
 
-// heapBallast makes garbage collection less frequent, which speeds up appends by about a sixth. Go collects when the
-// heap has doubled, and a keeper has a small live heap but allocates megabytes per batch. Raising GOGC instead would
-// also affect worker processes. The pages are never touched, so they use no physical memory.
+// heapBallast is an unused allocation that makes garbage collection less frequent, which speeds up appends by about a
+// sixth. Go collects whenever the heap has doubled, which happens often because a keeper has a small live heap but
+// allocates megabytes per batch. Raising GOGC instead would also affect worker processes. The ballast is never
+// written, so it uses no physical memory.
 var heapBallast = sync.OnceValue(func() []byte { return make([]byte, 32<<20) })
 
 // A Ledger is a Merkle log of entries and its indexes.
@@ -111,9 +113,10 @@ type Ledger struct {
 
 	// writeLock is a semaphore of size one that serialises writers. It is a channel so that waiters can give up with
 	// an error when a commit is stuck in Pebble and never releases the lock.
-	writeLock    chan struct{}
-	recent       recentStates      // guarded by writeLock
-	compactRange tree.CompactRange // compact range of the head, guarded by writeLock; nil before the first batch
+	writeLock chan struct{}
+	recent    recentStates // guarded by writeLock
+	// Merkle subtree roots needed to append the next leaf; guarded by writeLock; nil before the first batch
+	compactRange tree.CompactRange
 
 	users sync.WaitGroup // active users of db; none are added after Close
 
@@ -165,12 +168,14 @@ func (l *Ledger) Time() record.Millis {
 	return l.time
 }
 
-// view returns a view of the store, which may be ahead of the head by one in-flight commit.
+// view returns a reader for the store. The reader may see a commit that is still in progress and not yet included in
+// the tree head.
 func (l *Ledger) view() view {
 	return view{mesh: l.mesh.Value, get: func(k []byte) ([]byte, error) { return getFrom(l.db, k) }}
 }
 
-// acquire registers a user of the store. Close blocks until the returned function is called.
+// acquire takes a reference to the store and returns a function that releases it. Close waits until all references
+// are released.
 func (l *Ledger) acquire() (release func(), err error) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()

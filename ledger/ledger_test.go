@@ -163,7 +163,8 @@ func TestOneJob(t *testing.T) {
 	if outs[3].Index != 3 || l.UnsignedHead().Size != 4 {
 		t.Fatalf("outcomes %+v at size %d", outs, l.UnsignedHead().Size)
 	}
-	// 0.1 s at 0.25 credits per hour is 6.94 µcredits, rounded down to 6. Holdback and fee round down to 0.
+	// The lease did 0.1 s of work at 0.25 credits per hour, which costs 6.94 µcredits, rounded down to 6. The
+	// holdback and the fee both round down to 0.
 	for id, want := range map[account.ID]record.Amount{
 		{Kind: account.Tenant, Owner: public(w.tenant).ID()}:     94,
 		{Kind: account.Escrow, Owner: job}:                       0,

@@ -8,8 +8,8 @@ import (
 	"idlemesh/ledger/account"
 )
 
-// bucketSize is the number of consecutive entries that share a posting list. A posting list has one item for each
-// entry of the bucket that matches its key, in log order.
+// The indexes divide the log into buckets of bucketSize consecutive entries. For each bucket and each indexed value,
+// such as a party or a job, one posting list holds the matching entries in log order.
 //
 // A few parties write most entries, so a batch mostly appends to the same lists, and each list is written once per
 // batch with a Pebble merge. This takes a quarter as many keys as storing a separate key for each entry in each
@@ -20,8 +20,9 @@ func bucketKey(k []byte, index uint64) []byte {
 	return binary.BigEndian.AppendUint64(k, index/bucketSize)
 }
 
-// itemSize returns the size in bytes of an item in the posting list under key k. Each item starts with its entry's
-// offset in the bucket. The result is zero for the e/ prefix, which has one key per entry instead of posting lists.
+// itemSize returns the size in bytes of one item in the posting list under key k. Each item starts with its entry's
+// offset in the bucket. The result is zero for keys that start with "e/", because those hold log entries and not
+// posting lists.
 func itemSize(k []byte) int {
 	switch k[0] {
 	case keyJob[0], keyLease[0], keyKind[0]:
@@ -47,7 +48,8 @@ func items(k, v []byte) (all [][]byte, err error) {
 	return all, nil
 }
 
-// An indexIter iterates over the entry indexes in the posting lists with one prefix, or over all entries under e/.
+// An indexIter iterates over log positions. It yields either the positions in all posting lists that share a key
+// prefix, or every position in the log.
 type indexIter struct {
 	it      *pebble.Iterator
 	prefix  int // length of the key before the bucket or entry number

@@ -9,8 +9,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A bucketCache holds the posting lists that a search has read for one bucket. Consecutive rows usually need the same
-// lists.
+// A bucketCache holds the posting lists that a query has read for the current bucket of 64 log entries. It saves
+// rereading them, because consecutive results usually need the same lists.
 type bucketCache struct {
 	number uint64
 	lists  map[string][][]byte

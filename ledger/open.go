@@ -31,8 +31,9 @@ func Open(dir string, m record.Signed[record.Mesh], key crypto.Signer, c Config)
 	return open(dir, m, key, c.withDefaults())
 }
 
-// OpenReadOnly opens the ledger in dir for queries and verification. It can also prove entries if dir is a copy with
-// a saved signed head. Head returns an unsigned head. Like Open, it locks the directory exclusively.
+// OpenReadOnly opens the ledger in dir for queries and verification, and locks the directory exclusively as Open
+// does. There is no signing key, so the Head method returns an unsigned head. Inclusion proofs are available only if
+// dir is a backup or mirror that contains a signed head.
 func OpenReadOnly(dir string, m record.Signed[record.Mesh], c Config) (*Ledger, error) {
 	return open(dir, m, nil, c.withDefaults())
 }
@@ -154,9 +155,9 @@ type noLockFS struct{ vfs.FS }
 
 func (noLockFS) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }
 
-// initMarkerName returns the path of a marker file that is created before the store and removed once the head file is
-// written. A crash in between leaves an empty store that Pebble may refuse to open. The marker shows that such a
-// store can safely be recreated.
+// initMarkerName returns the path of a marker file that exists only while a new ledger is being initialised. A crash
+// during that time can leave an empty store that Pebble refuses to open. If the marker is present at the next start,
+// the store has no entries and can safely be recreated.
 func initMarkerName(fs vfs.FS, dir string) string { return fs.PathJoin(dir, "unborn") }
 
 func (l *Ledger) createInitMarker(dir string) error {
@@ -203,7 +204,8 @@ func (l *Ledger) start(dir string, s storeInfo, saved savedHead, slot int) (err 
 	}); err != nil {
 		return err
 	}
-	if s.head.Size < saved.Size { // storeInfo.compare has verified that exactly one batch is missing.
+	// Inspection at startup has already verified that the store lacks only the last batch.
+	if s.head.Size < saved.Size {
 		if err := l.replaySavedBatch(saved); err != nil {
 			return err
 		}
@@ -223,8 +225,8 @@ func (l *Ledger) start(dir string, s storeInfo, saved savedHead, slot int) (err 
 	return err
 }
 
-// create initialises an empty store. It flushes before any entry is written, because a Pebble store without an
-// SSTable can silently lose the synced tail of its first WAL.
+// create initialises an empty store. It forces Pebble to write an SSTable before any entry is appended, because a
+// store without one can silently lose synced writes at the end of its first WAL.
 func (l *Ledger) create() error {
 	root, err := tlog.TreeHash(0, nil)
 	if err != nil {

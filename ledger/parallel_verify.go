@@ -13,14 +13,14 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A verifiedEntry is an entry whose signatures were verified, or the error that rejects it.
+// A verifiedEntry is the result of checking an entry's signatures: either the decoded entry or an error.
 type verifiedEntry struct {
 	entry record.Signed[record.Entry]
 	err   error
 }
 
-// verifyBatch decodes and verifies a batch with one chunk per core. Chunks are large because batch verification costs
-// a third as much per signature.
+// verifyBatch decodes a batch and verifies its signatures, with one chunk of entries per core. The chunks are made as
+// large as possible because verifying many signatures together costs a third as much as verifying them one by one.
 func verifyBatch(batch []record.Raw, skipCache bool) []verifiedEntry {
 	parts := min(runtime.GOMAXPROCS(0), len(batch)/4+1)
 	o := startVerifier(batch, (len(batch)+parts-1)/parts, skipCache)
@@ -71,8 +71,8 @@ func (o *parallelVerifier) verifyNext() bool {
 	return true
 }
 
-// entries yields the verified entries in order. While the next chunk is not ready, the caller helps by verifying
-// later chunks.
+// entries yields the verified entries in order. If the next chunk is not ready, the calling goroutine verifies later
+// chunks instead of waiting idly.
 func (o *parallelVerifier) entries() iter.Seq[verifiedEntry] {
 	return func(yield func(verifiedEntry) bool) {
 		for p, done := range o.done {

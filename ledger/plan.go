@@ -26,7 +26,7 @@ type plan struct {
 	prior        record.Millis // ledger time of the previous entry
 	raftIndex    uint64
 	raws         []record.Raw // accepted entries
-	// failed records a store read error, so that it is not mistaken for a rule rejecting the entry.
+	// This field holds any error from reading the store, so that an I/O failure is not reported as a rejected entry.
 	failed error
 }
 
@@ -137,7 +137,7 @@ func (p *plan) finish() error {
 func sortBatch(b *pebble.Batch) error {
 	type write struct {
 		begin    uint64
-		from, to int // byte range of the write in all
+		from, to int // byte range of this write in the batch's buffer
 	}
 	all := b.Repr()
 	writes := make([]write, 0, b.Count())

@@ -9,9 +9,10 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// hashPrefixSize is the number of hash bytes in a key of a hash-prefix index, which maps a hash to log entries.
-// Prefixes can collide, by accident or through about an hour of brute force. The value therefore lists all matching
-// entries as 8-byte indexes, and readers compare the full hash. Values are appended with Pebble merges.
+// hashPrefixSize is the number of leading hash bytes that serve as the key in an index from hashes to log entries.
+// Such short keys can collide, by accident or through about an hour of brute force. Each value therefore lists the
+// 8-byte log positions of all matching entries, and readers compare the full hash. Values are appended with Pebble
+// merges.
 const hashPrefixSize = 8
 
 func refPrefixKey(r record.Ref) []byte { return key(keyRef, r[:hashPrefixSize]) }

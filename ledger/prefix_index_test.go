@@ -13,8 +13,9 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// TestHashPrefixCollisions adds a wrong entry to every hash-prefix key, as a collision would. Lookups by hash and
-// idempotency key must still find only the right entry, and Verify must detect the extra values.
+// TestHashPrefixCollisions simulates collisions by adding an unrelated entry under every key of the hash-prefix
+// indexes. Lookups by hash and by idempotency key must still return only the right entry, and Verify must detect the
+// extra values.
 func TestHashPrefixCollisions(t *testing.T) {
 	w, files := newFixture(), vfs.NewMem()
 	l := w.open(t, files)

@@ -18,7 +18,7 @@ import (
 
 // A Query selects entries. The zero value selects all of them, and an entry must match every field that is set.
 type Query struct {
-	Account record.NodeID // a party whose balances the entry changed; also fills Row.Moves
+	Account record.NodeID // selects entries that changed this party's balances, and reports the changes in Row.Moves
 	Author  record.NodeID // the entry's signer
 	Node    record.NodeID // the provider of the entry's lease
 	Job     record.Ref
@@ -31,8 +31,8 @@ type Query struct {
 	Size    uint64        // query only the first Size entries; zero means the whole log
 	Limit   int           // maximum number of rows; zero means no limit
 	Reverse bool          // newest first
-	// Whole adds more accounts to Row.Moves: the mesh's own accounts, and the escrows of the queried party's jobs.
-	// Other parties' accounts are still omitted.
+	// If Whole is true, Row.Moves also includes changes to the mesh's own accounts and to the escrows of the queried
+	// party's jobs. Other parties' accounts are still omitted.
 	Whole bool
 }
 
@@ -136,7 +136,8 @@ func (l *Ledger) Receipt(index uint64) ([]byte, error) {
 	return tree.SignReceipt(l.key, l.mesh, p)
 }
 
-// ProveUnder returns an inclusion proof under an earlier head of this log, such as one that a quorum has signed.
+// ProveUnder returns an inclusion proof relative to the given tree head. The head may be an earlier one of this log,
+// such as the latest that a quorum has signed.
 func (l *Ledger) ProveUnder(head tree.Head, index uint64) (p tree.Proof, err error) {
 	release, err := l.acquire()
 	if err != nil {
@@ -254,7 +255,7 @@ func (s *search) bounds() (lo, hi uint64, err error) {
 	return lo, hi, nil
 }
 
-// firstIn returns the index of the first entry in t's minute or later.
+// firstIn rounds t down to a whole minute and returns the index of the first entry at or after that time.
 func (s *search) firstIn(t record.Millis) (uint64, error) {
 	it, err := s.r.NewIter(&pebble.IterOptions{
 		LowerBound: key(keyMinute, u64(uint64(t)/60_000)), UpperBound: prefixEnd(keyMinute),
@@ -277,7 +278,7 @@ func (s *search) firstIn(t record.Millis) (uint64, error) {
 func (s *search) row(index uint64, others [][]byte) (row Row, matches bool, err error) {
 	for _, k := range others {
 		if itemSize(k) == 0 {
-			continue // Every entry matches the e/ prefix, so this filter needs no check.
+			continue // This filter selects the whole log, so every entry matches it.
 		}
 		if there, err := s.item(k, index); err != nil || there == nil {
 			return row, false, err
@@ -309,8 +310,9 @@ func (s *search) row(index uint64, others [][]byte) (row Row, matches bool, err 
 	return row, len(row.Moves) > 0, err
 }
 
-// addRelatedMoves adds the entry's changes to the escrow of the account's job. If the row then has any moves, it also
-// adds the changes to the mesh's own accounts.
+// addRelatedMoves implements Query.Whole. If the entry concerns one of the queried party's jobs, the changes to that
+// job's escrow are added to the row. If the row then has any balance changes, the changes to the mesh's own accounts
+// are added too.
 func (s *search) addRelatedMoves(row *Row) error {
 	e, err := record.Open[record.Entry](row.Entry)
 	if err != nil {

@@ -128,7 +128,8 @@ func matches(t *testing.T, row ledger.Row, q ledger.Query) bool {
 		job, owners[v.Job.By()] = v.Job.Ref(), true
 	case record.TypeLease:
 		job, lease, seller = v.Lease.Value.Job, v.Lease.Ref(), v.Lease.Value.Bid.By()
-		owners[seller] = true // The reserve is a pending credit on the provider's account.
+		// A lease changes the provider's account too, because the reserved amount appears there as a pending credit.
+		owners[seller] = true
 	case record.TypeSettle:
 		r := v.Settle.Receipt
 		job, lease, seller = r.Value.Job, r.Value.Lease, r.By()
@@ -142,7 +143,8 @@ func matches(t *testing.T, row ledger.Row, q ledger.Query) bool {
 		(q.Kind == 0 || e.Value.Kind == q.Kind) && row.Time >= q.Since && (q.Until == 0 || row.Time < q.Until)
 }
 
-// TestMoves checks that a party's moves are consecutive and end at its current balance.
+// TestMoves checks the balance changes that a query reports for a party. Each change must start from the balance that
+// the previous one left, and the last must end at the current balance.
 func TestMoves(t *testing.T) {
 	w := newFixture()
 	l := w.open(t, vfs.NewMem())
@@ -212,7 +214,8 @@ func TestWholeMoves(t *testing.T) {
 	}
 }
 
-// TestAccounts checks the balances at each log size against the moves up to that size.
+// TestAccounts checks, for every log size, that Accounts returns the balances that result from the changes up to that
+// point.
 func TestAccounts(t *testing.T) {
 	w := newFixture()
 	l := w.open(t, vfs.NewMem())

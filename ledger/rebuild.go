@@ -11,9 +11,9 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Rebuild creates a new ledger in dir, which must not exist, using only this ledger's entries, and compares the two
-// stores byte for byte. If they differ it returns ErrCorrupt and leaves the correctly indexed ledger in dir. If
-// progress is not nil, it is called after each chunk of entries.
+// Rebuild replays this ledger's entries into a new ledger in dir, which must not exist, and compares the two stores
+// byte for byte. If they differ, it returns ErrCorrupt and keeps the new ledger, whose indexes are correct. The
+// optional progress callback is called after each chunk of entries.
 func (l *Ledger) Rebuild(ctx context.Context, dir string, progress func(done, total uint64)) (Report, error) {
 	if _, err := l.cfg.FS.Stat(dir); !isNotExist(err) {
 		return Report{}, fmt.Errorf("rebuild in %s: %w", dir, errors.Join(err, fs.ErrExist))

@@ -11,7 +11,7 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// withRunningLease opens a ledger with a running lease that reserves 10 µcredits.
+// withRunningLease opens a ledger that has one running lease, with 10 µcredits reserved for that lease.
 func (w *fixture) withRunningLease(t *testing.T) (*ledger.Ledger, record.Signed[record.Lease]) {
 	t.Helper()
 	l, job := w.open(t, vfs.NewMem()), w.job()
@@ -31,8 +31,8 @@ func wantRejected(t *testing.T, l *ledger.Ledger, raw record.Raw, rule error) {
 	}
 }
 
-// TestReplayedVoucher checks that a voucher counts only once, regardless of who posts it or when, so that it cannot
-// pay a provider twice.
+// TestReplayedVoucher checks that resubmitting a voucher cannot pay a provider twice, regardless of who submits it or
+// when.
 func TestReplayedVoucher(t *testing.T) {
 	w := newFixture()
 	l, lease := w.withRunningLease(t)
@@ -43,7 +43,8 @@ func TestReplayedVoucher(t *testing.T) {
 		}))
 		return w.entry(w.provider, record.Entry{Kind: record.TypeVoucher, Idem: w.unique(), Voucher: &v})
 	}
-	// The number helper rewinds the provider's sequence number, because a rejected entry does not use up its number.
+	// A rejected entry does not use up its sequence number, so the test calls this helper after each rejection to
+	// decrement the provider's counter.
 	number := func() { w.seq[public(w.provider).ID()]-- }
 	first, second := post(1, 3), post(2, 5)
 	apply(t, l, first, second)

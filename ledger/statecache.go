@@ -17,7 +17,7 @@ type stateCache struct {
 	load func(k []byte) (state, error)
 }
 
-// A state is a cached value of a key under s/.
+// A state is one cached item of ledger state, such as a job or a balance.
 type state struct {
 	key string
 	// stored is the encoded value. It is nil if the key does not exist, or if the decoded value has changed and is
@@ -122,7 +122,8 @@ func (r *recentStates) get(k []byte) (state, bool) {
 	return *h, true
 }
 
-// keep adds the states that a batch used. Call it only after the batch is durable.
+// keep adds the state items that a batch used to the cache. Call it only after the batch is durable, so that the
+// cache never holds uncommitted values.
 func (r *recentStates) keep(used map[string]*state) {
 	if r.young == nil || len(r.young)+len(used) > maxRecent {
 		r.young, r.old = make(map[string]*state, len(used)), r.young

@@ -24,7 +24,8 @@ func (l *Ledger) Totals() (map[account.Kind]int64, error) {
 	}
 	defer it.Close()
 	sums, name := map[account.Kind]int64{}, len(accountKey(keyBalance, account.ID{}))
-	// Visit only the last bucket of each account.
+	// An account's current balance is in its newest bucket, so iterate backwards and skip the older buckets of each
+	// account.
 	for ok := it.Last(); ok; ok = it.SeekLT(bytes.Clone(it.Key()[:name])) {
 		var b account.Balance
 		all, err := items(it.Key(), it.Value())

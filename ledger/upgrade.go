@@ -18,8 +18,9 @@ var (
 // upgradeDir is the directory in which upgrade builds the new store.
 const upgradeDir = "store.upgrade"
 
-// upgrade rebuilds an older-format store in the current format, using only its entries, and stages the result for
-// finishReplace. If the result lacks entries that the head file records, nothing is changed.
+// upgrade converts a store from an older format by replaying its entries into a new store, which finishReplace later
+// moves into place. If the head file shows that acknowledged entries are missing, upgrade fails and leaves the old
+// store unchanged.
 func (l *Ledger) upgrade(store string, lock *pebble.Lock, saved savedHead, haveSaved bool) error {
 	fs := l.cfg.FS
 	dir := fs.PathJoin(l.dir, upgradeDir)

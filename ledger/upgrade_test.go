@@ -51,8 +51,8 @@ func unpack(t *testing.T, name string, files vfs.FS) *fixture {
 	return w
 }
 
-// TestUpgrade checks that Open upgrades an older store even if it crashes partway, and that OpenReadOnly asks for the
-// keeper to be started instead.
+// TestUpgrade checks that Open upgrades an old-format store, even after a crash partway through. OpenReadOnly cannot
+// upgrade, so it must return an error that tells the user to start the keeper.
 func TestUpgrade(t *testing.T) {
 	for _, name := range []string{"format-1.zip", "format-2.zip"} {
 		t.Run(name, func(t *testing.T) { testUpgrade(t, name) })
@@ -89,8 +89,8 @@ func testUpgrade(t *testing.T, name string) {
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		// The test crashes at only every third write. Repeated runs still cover the other writes, because the order
-		// of writes varies between runs.
+		// To save time, simulate a crash at only every third write. The order of writes varies between runs, so
+		// repeated runs cover the others.
 		if ops++; ops%3 == 0 {
 			opened("stopped at "+op.Path,
 				mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: ops % 4 * 33, RNG: rng}))

@@ -26,9 +26,10 @@ type Report struct {
 // chunk is the number of entries that an audit reads and batch-verifies at a time.
 const chunk = 1024
 
-// Verify recomputes every signature, sequence number, rule, balance, hash and index from the entries, and compares
-// the results byte for byte with the store. It works on a snapshot taken at the start. A mismatch is reported as an
-// ErrCorrupt that names the key. If progress is not nil, it is called after each chunk of entries.
+// Verify audits the ledger. It checks every entry's signatures and sequence number, recomputes all balances, hashes
+// and indexes, and compares the results byte for byte with the store. It works on a snapshot taken at the start. On a
+// mismatch it returns ErrCorrupt, with the affected key in the message. The optional progress callback is called
+// after each chunk of entries.
 func (l *Ledger) Verify(ctx context.Context, progress func(done, total uint64)) (Report, error) {
 	release, err := l.acquire()
 	if err != nil {
@@ -270,8 +271,8 @@ func (a *audit) flushBucket() error {
 	return a.flush(func(h *state) { h.value = nil }) // Keep only the encoded form, which takes less memory.
 }
 
-// set implements writer by comparing the key with the store. If two entries claim the same key, such as an
-// idempotency key, the comparison fails for one of them.
+// set implements writer. Instead of writing, it compares the recomputed key and value with the store. If two entries
+// produce the same key, for example by sharing an idempotency key, the comparison fails for one of them.
 func (a *audit) set(k, v []byte) {
 	a.keys++
 	switch {
@@ -308,7 +309,7 @@ func (a *audit) count(ctx context.Context, t *tally) error {
 	if err != nil {
 		return err
 	}
-	// Skip this key range, because the replay reads all of it.
+	// Skip the log entries, because the replay already reads all of them.
 	log, end := key(keyEntry, u64(0)), key(keyEntry, u64(head.Size))
 	for _, part := range []pebble.IterOptions{
 		{UpperBound: log}, {LowerBound: end, UpperBound: stateRange.LowerBound}, {LowerBound: stateRange.UpperBound},
@@ -374,7 +375,7 @@ func (a *audit) compare(stored tally) (uint64, error) {
 	return keys + uint64(n), nil
 }
 
-// stateRange selects the keys under s/.
+// stateRange limits an iterator to the state keys, which start with "s/".
 var stateRange = pebble.IterOptions{LowerBound: []byte("s"), UpperBound: []byte("t")}
 
 // describeKey returns a human-readable description of a key for error messages.

@@ -41,9 +41,9 @@ func (p *Pool) workerDir() (string, error) {
 	return os.MkdirTemp(all, "")
 }
 
-// ensureCompiled makes sure that the tenant's worker can load the run's module as machine code. Compilation can end
-// the run, for example if the module is invalid or compiles too slowly. ensureCompiled then returns the run's Result
-// and true.
+// ensureCompiled makes the machine code of the run's module available to the tenant's worker, compiling the module if
+// necessary. If compilation ends the run, for example because the module is invalid or takes too long, ensureCompiled
+// returns the run's Result and true.
 func (p *Pool) ensureCompiled(
 	ctx context.Context, tenant string, tw *tenantWorker, s Spec, h Host,
 ) (end Result, ended bool, err error) {
@@ -73,8 +73,8 @@ func (p *Pool) ensureCompiled(
 	return end, false, nil
 }
 
-// entry returns the cache directory of a tenant's module. The key covers the blob name, which identifies the content,
-// and the compiler versions.
+// entry returns the cache directory for a tenant's compiled module. The path depends on the module's
+// content-addressed blob name and on the compiler versions.
 func (c Config) entry(tenant string, m Input, versions string) string {
 	name := sha256.Sum256(fmt.Appendf(nil, "%q %d %d %q", m.Blob, m.Offset, m.Size, versions))
 	who := sha256.Sum256([]byte(tenant))
@@ -114,7 +114,7 @@ func (p *Pool) compile(ctx context.Context, entry string, s Spec, h Host) (Resul
 	return end, nil
 }
 
-// link hard-links every file below entry into dir and marks entry as recently used.
+// link hard-links all files of a cache entry into dir, and marks the entry as recently used.
 func link(entry, dir string) error {
 	now := time.Now()
 	if err := os.Chtimes(entry, now, now); err != nil {

@@ -14,8 +14,8 @@ import (
 	"idlemesh/sandbox"
 )
 
-// printingResultOf returns a guest that runs code, calls the mesh_gpu_v1 function f with a buffer at address 16, and
-// prints that buffer.
+// printingResultOf returns a guest that first executes the given instructions. The guest then calls the GPU host
+// function named f with a result buffer at address 16, and prints that buffer.
 func printingResultOf(f string, code ...[]byte) guest {
 	g := printing(1, "")
 	g.imports = append(g.imports, imp{"mesh_gpu_v1", f, []byte{vi32, vi32}, []byte{vi32}},
@@ -71,8 +71,8 @@ func TestConfined(t *testing.T) {
 		t.Skip("confinement is only implemented on Linux")
 	}
 	t.Setenv("SECRET", "of the agent")
-	// Do not call p.Run yet. It would start a spare worker, and the checks could see that worker before it is
-	// confined.
+	// Delay starting the pool's Run loop. That loop starts a spare worker, which the checks below could inspect
+	// before its sandbox is set up.
 	p := sandbox.NewPool(sandbox.Config{})
 	defer func() {
 		ctx, cancel := context.WithCancel(t.Context())

@@ -10,11 +10,11 @@ import (
 // Transcript is the name of the output to which a recorded run writes its transcript.
 const Transcript = "transcript"
 
-// Snapshot is the name of the output to which a run is saved between two steps of its module. A run may write it many
-// times; a Saved event marks each complete snapshot.
+// Snapshot is the name of the output to which the worker writes snapshots of a run. A run may write many snapshots,
+// and a Saved event follows each complete one.
 const Snapshot = "snapshot"
 
-// An Ending is the outcome of a recorded run, stored as CBOR in the Data of the transcript's End event. Runs of the
+// An Ending is the outcome of a recorded run. It is stored as CBOR in the last event of the transcript. Runs of the
 // same module with the same Spec have the same Ending on every machine.
 type Ending struct {
 	Exit    uint32   `cbor:"1,keyasint"`

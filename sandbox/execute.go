@@ -215,10 +215,12 @@ func (r *runSession) handle(f frame.Frame) error {
 	if err != nil {
 		return err
 	}
-	r.handled(f) // Free the frame's share of the flow-control window before the worker gets the credit and sends more.
+	// Release the frame's bytes from the flow-control window before granting credit. Otherwise the worker's next
+	// frame could appear to exceed the window.
+	r.handled(f)
 
-	// Batch small credits into one frame. The worker does not stall, because most of its flow-control window is still
-	// free.
+	// Send flow-control credit only once a quarter of the window has accumulated, to save frames. The worker does not
+	// stall meanwhile, because the rest of the window is still available.
 	if r.pendingCredit += cost(f); r.pendingCredit < frame.Window/4 {
 		return nil
 	}
@@ -311,8 +313,8 @@ func checkResult(r Result, replay bool) error {
 	return nil
 }
 
-// clampUsage bounds the usage that the worker reports by what the agent observed. A single-threaded guest cannot use
-// more CPU time than wall time.
+// clampUsage limits the usage that the worker reports to values that are plausible given the agent's own
+// measurements. For example, a single-threaded guest cannot use more CPU time than wall time.
 func (r *runSession) clampUsage(u *Usage) {
 	took := time.Since(r.began)
 	u.Wall = uint64(took.Milliseconds()) + 1
@@ -406,13 +408,13 @@ func (r *runSession) disarm() {
 	r.kill.Stop()
 }
 
-// extendForDelivery extends the kill deadline when the first output file arrives, so that a finished run has time to
-// deliver its files.
+// extendForDelivery postpones killing the worker when the run's first output file arrives, so that a run that has
+// finished computing has time to send the rest of its files.
 func (r *runSession) extendForDelivery() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.end == 0 && r.out.files == 1 {
-		const slowest = 4 << 20 // bytes per second
+		const slowest = 4 << 20 // lowest expected transfer rate, in bytes per second
 		r.kill.Reset(r.grace + time.Minute + time.Duration(min(r.limits.Output/slowest, 1<<20))*time.Second)
 	}
 }

@@ -96,8 +96,8 @@ func (g generator) run(b *testing.B, texts, steps int) (wrote float64, took time
 	return wrote, took
 }
 
-// The generate helper reports the highest token rate of any iteration. It also reports the median rate at which
-// weights were read, as a fraction of the two baselines that BenchmarkGenerate describes.
+// This helper runs the benchmark for one model and reports the highest token rate of any iteration. It also reports
+// the median rate at which weights were read, relative to both DRAM bandwidth and cached bandwidth.
 func generate(b *testing.B, wasm, model, vocabulary []byte, steps int) {
 	const texts = 10 // enough texts to hide the variance of startup time
 	g := newGenerator(b, wasm, model, vocabulary)
@@ -145,8 +145,8 @@ func BenchmarkTranscript(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// random15M returns a random model with the shape of stories15M, and a vocabulary for it. Every weight is read for
-// each token, because the embedding table is also the classifier.
+// random15M returns a random model with the shape of stories15M, and a vocabulary for it. The model has tied
+// embeddings, so generating one token reads every weight.
 func random15M(version int) (model, vocabulary []byte) {
 	const dim, hidden, layers, heads, vocab, context, group = 288, 768, 6, 6, 32000, 256, 32
 	r := rand.New(rand.NewPCG(1, 2))
@@ -213,7 +213,7 @@ func readRate(words []uint64) float64 {
 		var wg sync.WaitGroup
 		for half := range 2 {
 			wg.Go(func() {
-				var a, b uint64 // reading two words fetches the whole cache line
+				var a, b uint64 // Reading two words per cache line is enough to make the CPU fetch the whole line.
 				for range rounds {
 					for v := words[half*len(words)/2:][:len(words)/2]; len(v) >= 8; v = v[8:] {
 						a, b = a+v[0], b+v[4]
@@ -245,7 +245,8 @@ func BenchmarkCommand(b *testing.B) {
 		{"mesh_gpu_v1", "submit", []byte{vi32, vi32}, []byte{vi64}},
 	}
 	get, set := []byte{0x20, 0}, []byte{0x21, 0}
-	// The guest counts the rounds down, and traps if submit fails by returning event 0.
+	// The guest submits the command list in a loop, once per round. It traps if a submit call returns 0, which means
+	// failure.
 	body := func(rounds int64) []byte {
 		return do(i64(64), call(0), drop, i64(rounds), set, []byte{0x03, 0x40},
 			i32(base), i32(list), call(1), []byte{0x50, 0x04, 0x40}, unreachable, []byte{0x0b},

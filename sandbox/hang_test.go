@@ -12,7 +12,8 @@ import (
 	"idlemesh/sandbox"
 )
 
-// The hangs constant names a fake device on which a Fill kernel with the value hangValue never returns.
+// These constants define a fake device for testing hung kernels. The first is the device's name. The second is the
+// value that makes a Fill kernel on that device block forever.
 const (
 	hangs     = "hangs"
 	hangValue = 0xdead

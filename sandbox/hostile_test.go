@@ -84,8 +84,8 @@ func TestHostilePointers(t *testing.T) {
 	}
 }
 
-// reporting returns a guest that runs code, with log, metric and progress imported and the text "tokens" at address
-// 0.
+// reporting returns a guest that executes the given instructions. The guest imports the log, metric and progress
+// functions, and has the text "tokens" at address 0.
 func reporting(code []byte) guest {
 	return guest{data: "tokens", code: code, imports: []imp{
 		{"mesh_job_v1", "log", []byte{vi32, vi32, vi32}, nil},
@@ -115,7 +115,8 @@ func TestReports(t *testing.T) {
 	}
 }
 
-// TestEventsAreRateLimited checks that a guest that reports in an endless loop produces a bounded number of events.
+// TestEventsAreRateLimited checks that the number of events stays bounded when a guest sends reports in an endless
+// loop.
 func TestEventsAreRateLimited(t *testing.T) {
 	p := openPool(t, sandbox.Config{})
 	for name, code := range map[string][]byte{

@@ -129,7 +129,8 @@ func TestWarmInputs(t *testing.T) {
 		return h.out("stdout"), res.Usage.Fuel
 	}
 	cold, fuel := run("alice", "secret")
-	warm, again := run("alice", "differ") // different content under the same name reveals whether the blob is reread
+	// Serve different bytes under the same blob name, so that the output shows whether the cached copy was used.
+	warm, again := run("alice", "differ")
 	if cold != "secret" || warm != "secret" || fuel != again {
 		t.Errorf("alice reads %q for %d fuel, then %q for %d", cold, fuel, warm, again)
 	}

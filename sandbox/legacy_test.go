@@ -14,8 +14,8 @@ func seekingGuest() []byte {
 		code: do(i32(0), []byte(load+when), tell, call(1), []byte(end), i32(0), tell, []byte(store), i32(1))}.wasm()
 }
 
-// TestLegacyWASI replays a transcript and resumes a snapshot from before WASI was versioned. The files cannot be
-// regenerated; they represent data that users have stored.
+// TestLegacyWASI checks that a transcript and a snapshot without a WASI version can still be replayed and resumed.
+// The test files must not be regenerated, because they stand for data that users have already stored.
 func TestLegacyWASI(t *testing.T) {
 	const nosys, spipe = 52, 70
 	wasm, e := seekingGuest(), newEngine(t, false)

@@ -9,16 +9,16 @@ import (
 	"idlemesh/sandbox/frame"
 )
 
-// A device benchmark times out after measureSlowdown × the requested duration + measureGrace. The timeout is generous
-// because even the smallest benchmark is slow on a busy machine.
+// The timeout of a device benchmark is the requested duration multiplied by a slowdown factor, plus a fixed grace
+// period. It is generous because even the smallest benchmark is slow on a busy machine.
 const (
 	measureSlowdown = 4
 	measureGrace    = 3 * time.Minute
 )
 
-// Measure benchmarks the device in a dedicated worker for about the given duration. It returns the worker's Hello and
-// the result, a CBOR-encoded kernel.Measured. It calls the report callback before each step. Cancelling ctx stops the
-// benchmark.
+// Measure benchmarks the device in a dedicated worker for about the given duration. It returns the worker's
+// description of the device and the result, a CBOR-encoded kernel.Measured. The callback is invoked before each step.
+// Cancelling ctx stops the benchmark.
 func (p *Pool) Measure(
 	ctx context.Context, limit time.Duration, report func(frame.Measured),
 ) (frame.Hello, []byte, error) {

@@ -46,8 +46,8 @@ func TestMeasure(t *testing.T) {
 	}
 }
 
-// TestHardwareHasOneName checks that the unconfined benchmark worker and a confined worker report the same hardware
-// name. Otherwise the benchmark results would not apply to confined workers.
+// TestHardwareHasOneName checks that a worker reports the same hardware name with and without its OS sandbox.
+// Benchmarks run without the sandbox and are looked up by this name, so a mismatch would make their results unusable.
 func TestHardwareHasOneName(t *testing.T) {
 	p := sandbox.NewPool(sandbox.Config{VRAM: 256 << 20})
 	defer closePool(t, p)
@@ -97,7 +97,8 @@ func TestMeasureRejectsBadWorkers(t *testing.T) {
 	}
 }
 
-// onMeasure starts fake workers that complete the handshake and run the given callback when they get a Measure frame.
+// onMeasure returns a StartFunc for fake workers. Each worker completes the handshake and runs the callback when it
+// receives a Measure frame.
 func onMeasure(say func(c *frame.Conn)) sandbox.StartFunc {
 	return answering(func(c *frame.Conn, f frame.Frame) {
 		switch f.Type {
@@ -109,7 +110,7 @@ func onMeasure(say func(c *frame.Conn)) sandbox.StartFunc {
 	})
 }
 
-// answering starts fake workers that run the given callback for each frame.
+// answering returns a StartFunc for fake workers that pass each received frame to the callback.
 func answering(answer func(c *frame.Conn, f frame.Frame)) sandbox.StartFunc {
 	return func(context.Context) (*sandbox.Process, error) {
 		agent, own := net.Pipe()

@@ -148,7 +148,7 @@ func (m *machine) run(b *testing.B, args ...string) (took time.Duration, fuel in
 }
 
 // matmul returns a module that multiplies two 200×200 f64 matrices with the three nested loops that a C compiler
-// would emit. The Wasm local named a points into a row, and the local named b points into a column.
+// would emit. The inner loop advances two pointers, one along a row and one down a column.
 func matmul() []byte {
 	const n = 200
 	get := func(x byte) []byte { return []byte{0x20, x} }

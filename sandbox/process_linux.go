@@ -20,8 +20,8 @@ func IsWorker(pid int) bool {
 	return err == nil && string(line) == strings.Join(Args, "\x00")+"\x00"
 }
 
-// ensureDeviceFiles creates the NVIDIA device files, which are missing after a boot. The driver would run the same
-// setuid helper itself, but that fails in a worker because of no_new_privs.
+// ensureDeviceFiles runs NVIDIA's setuid helper to create the device files, which are missing after a boot. The
+// driver normally does this on demand, but a worker cannot run setuid programs because it sets no_new_privs.
 func ensureDeviceFiles(ctx context.Context) error {
 	helper, err := exec.LookPath("nvidia-modprobe")
 	if err != nil {

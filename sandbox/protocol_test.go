@@ -15,8 +15,8 @@ import (
 	"idlemesh/sandbox/frame"
 )
 
-// fakeWorker starts workers that complete the handshake and then call tamper for each run. A worker exits when its
-// connection is closed.
+// fakeWorker returns a StartFunc for fake workers. Each worker completes the handshake, invokes the callback for each
+// run, and exits when its connection is closed.
 func fakeWorker(tamper func(c *frame.Conn, run uint32, s sandbox.Spec)) sandbox.StartFunc {
 	return func(context.Context) (*sandbox.Process, error) {
 		agent, own := net.Pipe()
@@ -149,7 +149,7 @@ func TestProtocolViolationsFailTheRun(t *testing.T) {
 func writeForever(name string) func(*frame.Conn, uint32, sandbox.Spec) {
 	return func(c *frame.Conn, run uint32, _ sandbox.Spec) {
 		acks := make(chan struct{})
-		go func() { // drain Credit frames, so that only the output limit stops the writes
+		go func() { // Discard the agent's Credit frames, so that the writes continue until they hit the output limit.
 			defer close(acks)
 			for {
 				if _, err := c.Receive(); err != nil {
@@ -166,7 +166,8 @@ func writeForever(name string) func(*frame.Conn, uint32, sandbox.Spec) {
 	}
 }
 
-// TestReportedUsageIsClamped checks that the agent trusts its own clock and limits over the worker's figures.
+// TestReportedUsageIsClamped checks that the agent caps the usage that a worker reports, using the agent's own clock
+// and the run's limits.
 func TestReportedUsageIsClamped(t *testing.T) {
 	p := openPool(t, sandbox.Config{Start: fakeWorker(func(c *frame.Conn, run uint32, _ sandbox.Spec) {
 		send(c, frame.TypeDone, run, sandbox.Result{End: sandbox.Exited,

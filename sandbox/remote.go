@@ -24,8 +24,8 @@ type worker struct {
 	compiles bool           // the worker only compiles one module into dir
 	linked   map[Input]bool // modules linked into dir; guarded by tenantWorker.compiling
 
-	share  uint64        // device memory share last sent, in bytes; guarded by Pool.sharing
-	shared chan struct{} // receives the worker's acknowledgement of a share
+	share  uint64        // device memory limit last sent to the worker, in bytes; guarded by Pool.sharing
+	shared chan struct{} // signalled when the worker acknowledges a new memory limit
 
 	mu   sync.Mutex
 	runs map[uint32]*runSession

@@ -187,8 +187,8 @@ func replayComputed(t *testing.T, auditor *sandbox.Pool) {
 	}
 }
 
-// replaySegment checks that the transcript has a hash of device memory after each segment, even if the module never
-// reads that memory.
+// replaySegment checks that the transcript contains periodic hashes of device memory, even if the module never reads
+// that memory.
 func replaySegment(t *testing.T, auditor, computes *sandbox.Pool) {
 	wasm, recording, was := record(t, "fill")
 	for _, by := range []*sandbox.Pool{auditor, computes} {
@@ -204,7 +204,7 @@ func replaySegment(t *testing.T, auditor, computes *sandbox.Pool) {
 	}
 }
 
-// forge returns a copy of a transcript in which tamper has modified the first event of kind op.
+// forge returns a copy of a transcript in which the callback has modified the first event of the given kind.
 func forge(t *testing.T, recording []byte, op transcript.Op, tamper func(*transcript.Event)) []byte {
 	t.Helper()
 	from, head, err := transcript.NewReader(bytes.NewReader(recording))

@@ -161,7 +161,8 @@ func TestForgedSnapshot(t *testing.T) {
 	}
 }
 
-// TestSteps runs step modules that end at once, never end, trap or cannot be snapshotted.
+// TestSteps runs modules that export a step function. The cases are modules that finish immediately, never finish,
+// trap, or cannot be snapshotted.
 func TestSteps(t *testing.T) {
 	p := openPool(t, sandbox.Config{})
 	setTable := do(i32(0), []byte{0xd0, 0x70}, []byte{0x26, 0}, i32(1))
@@ -339,7 +340,8 @@ func TestKilledSteps(t *testing.T) {
 			if n >= kills {
 				return
 			}
-			last = savedState{} // finished before enough kills; start over
+			// The run finished before it was killed often enough, so start it again from the beginning.
+			last = savedState{}
 			continue
 		}
 		if !errors.Is(err, sandbox.ErrWorkerLost) {
@@ -407,8 +409,8 @@ func (l *preemptingHost) Event(e sandbox.Event) {
 	}
 }
 
-// TestPreemption checks that on preemption a module that exports step is snapshotted and stopped, whereas an ordinary
-// WASI command sees the notice and keeps running.
+// TestPreemption checks how two kinds of module respond to preemption. A module that exports a step function is
+// snapshotted and stopped. An ordinary WASI command can read the notice and keeps running.
 func TestPreemption(t *testing.T) {
 	p := openPool(t, sandbox.Config{})
 	notice := imp{"mesh_job_v1", "preempt_notice", nil, []byte{vi64}}
@@ -416,7 +418,8 @@ func TestPreemption(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			g := printing(1, "here")
 			g.imports, g.step = append(g.imports, notice), step
-			if g.code = do(g.code, i32(1)); !step { // a command polls until it sees the notice
+			// A module without a step function polls until it sees the preemption notice.
+			if g.code = do(g.code, i32(1)); !step {
 				g.code = do(printing(1, "here").code, []byte{0x03, 0x40}, call(1), i64(0), []byte{0x53, 0x0d, 0, 0x0b})
 			}
 			wasm := g.wasm()

@@ -89,7 +89,8 @@ func counted(t *testing.T, reg *prometheus.Registry, name string) float64 {
 	return 0
 }
 
-// TestFuelIsExact measures a run's fuel, then checks that exactly that limit suffices and any lower one does not.
+// TestFuelIsExact measures how much fuel a run uses. The run must then succeed with exactly that fuel limit and fail
+// with a lower one.
 func TestFuelIsExact(t *testing.T) {
 	p := openPool(t, sandbox.Config{})
 	loop := do([]byte{0x03, 0x40}, []byte{0x20, 0}, i64(1), []byte{0x7c, 0x22, 0}, i64(100_000),
@@ -124,8 +125,8 @@ func TestFuelIsExact(t *testing.T) {
 	}
 }
 
-// TestTwoBusyGuests runs two busy guests in a worker with GOMAXPROCS=2. The worker's other goroutines must keep
-// running, and each guest must end for its own reason.
+// TestTwoBusyGuests runs two CPU-bound guests in a worker with GOMAXPROCS=2. The guests must not starve the worker's
+// other goroutines, and each run must report its own end reason.
 func TestTwoBusyGuests(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
 	p := openPool(t, sandbox.Config{Start: worker.InProcess, Grace: time.Hour})
@@ -220,7 +221,7 @@ func stopCancelled(b *testing.B, p *sandbox.Pool, wasm []byte) time.Duration {
 	return time.Since(<-cancelled)
 }
 
-// stopOutOfFuel times a whole run whose fuel lasts for some tens of microseconds.
+// stopOutOfFuel returns the total duration of a run that runs out of fuel after a few tens of microseconds.
 func stopOutOfFuel(b *testing.B, p *sandbox.Pool, wasm []byte) time.Duration {
 	s := spec(wasm)
 	s.Limits.Fuel = 50_000

@@ -9,12 +9,12 @@ import (
 	"idlemesh/sandbox/frame"
 )
 
-// shareTimeout is how long a worker may take to evict cached buffers after its share shrinks.
+// shareTimeout is how long a worker may take to evict cached buffers after its device memory limit is lowered.
 const shareTimeout = 10 * time.Second
 
-// reserveVRAM reserves device memory for a run in the tenant's worker, and then updates every worker's memory share.
-// It waits until the requested number of bytes is available, unless workers do not share device memory. A request for
-// zero bytes reserves the whole device. The returned function releases the reservation.
+// reserveVRAM reserves device memory for a run in the tenant's worker, and then updates the memory limit of every
+// worker. If the workers share one device's memory, it waits until the requested number of bytes is available. A
+// request for zero bytes reserves the whole device. The returned function releases the reservation.
 func (p *Pool) reserveVRAM(ctx context.Context, tw *tenantWorker, vram uint64) (release func(), err error) {
 	total := tw.w.hello.VRAM
 	if total == 0 {
@@ -60,9 +60,10 @@ func (p *Pool) leasedLocked() (sum uint64) {
 	return sum
 }
 
-// rebalance sends each worker its share of device memory. A share is the memory reserved for the worker's runs, plus
-// an equal part of the unreserved memory for cached buffers. To avoid overcommitting, rebalance first waits for
-// killed workers to exit, then sends the shares that shrink, and only then those that grow.
+// rebalance divides the device memory among the workers and sends each its new limit (share). A worker gets the
+// memory reserved for its runs, plus an equal part of the unreserved memory for cached buffers. To avoid
+// overcommitting the device, rebalance first waits for killed workers to exit, then lowers limits, and raises limits
+// last.
 func (p *Pool) rebalance(ctx context.Context, total uint64) error {
 	select {
 	case p.sharing <- struct{}{}:
@@ -124,7 +125,7 @@ func (p *Pool) shares(total uint64) map[*worker]uint64 {
 	return shares
 }
 
-// setShare sends the worker its share and waits until the worker's usage is within it.
+// setShare sends the worker a new device memory limit and waits until the worker's usage is within that limit.
 func (w *worker) setShare(share uint64) error {
 	if err := w.conn.Send(frame.TypeShare, 0, frame.Share{VRAM: share}); err != nil {
 		return err

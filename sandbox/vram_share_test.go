@@ -29,7 +29,7 @@ func loads(t *testing.T, p *sandbox.Pool, tenant string, n int, vram uint64) boo
 	return h.reads.Load() > 0
 }
 
-// counting counts how often the input is opened.
+// counting is a Host that counts how often its input is opened.
 type counting struct {
 	*testHost
 	reads atomic.Int32
@@ -42,8 +42,8 @@ func (c *counting) Open(name string) (io.ReaderAt, error) {
 	return c.testHost.Open(name)
 }
 
-// TestCachedBuffersYieldToLeases checks that a tenant's cached buffers are evicted for another tenant's lease, but
-// only as far as necessary, and that tenants never share cached buffers.
+// TestCachedBuffersYieldToLeases checks that a tenant's cached buffers are evicted when another tenant's run needs
+// the memory, and that no more is evicted than necessary. It also checks that tenants never share cached buffers.
 func TestCachedBuffersYieldToLeases(t *testing.T) {
 	p := openPool(t, sandbox.Config{Device: "sim:t4", VRAM: 4 << 20, Slots: 4})
 	const meg = 1 << 20
@@ -119,8 +119,9 @@ func start(t *testing.T, p *sandbox.Pool, ctx context.Context, tenant string, wa
 	return r
 }
 
-// TestShareViolationKillsWorker checks that a worker is killed if it does not acknowledge a smaller memory share, or
-// if it acknowledges a share that the agent never sent. The run that needs the memory then proceeds.
+// TestShareViolationKillsWorker checks that a worker is killed if it fails to acknowledge a lower device memory
+// limit, or sends an acknowledgement that was not requested. The run that was waiting for the memory must then
+// proceed.
 func TestShareViolationKillsWorker(t *testing.T) {
 	for name, unasked := range map[string]bool{"silent": false, "unasked": true} {
 		t.Run(name, func(t *testing.T) {

@@ -49,8 +49,8 @@ func wasi(name string, params ...byte) imp {
 	return imp{"wasi_snapshot_preview1", name, params, []byte{vi32}}
 }
 
-// A guest is a module with one function, _start, and a memory. Imports are
-// functions 0, 1, …; _start comes after them.
+// A guest describes a test module with a memory and one function, _start. The imports get the lowest function
+// indices, and _start gets the next one.
 type guest struct {
 	imports []imp
 	pages   uint64

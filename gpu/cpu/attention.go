@@ -2,9 +2,9 @@ package cpu
 
 import "idlemesh/gpu/kernel"
 
-// attention splits the queries into bundles that read the same KV head, and runs the bundles in parallel. The rows of
-// one KV head are so far apart that they cause CPU cache conflicts, so each bundle first copies them into a
-// contiguous buffer.
+// attention groups the queries that read the same KV head into bundles, and runs the bundles in parallel. Each bundle
+// first copies the head's KV cache rows into a contiguous buffer, because their large stride would otherwise cause
+// CPU cache conflicts.
 func (o *call) attention() {
 	const mostQueries, mostScores, fewRows, longestHead = 64, 1 << 20, 64, 512
 	c := o.c
@@ -38,7 +38,8 @@ func (o *call) visible(token int) (first, rows int) {
 	return 0, rows
 }
 
-// cached returns the KV cache's keys, or its values if the values parameter is set, starting at the given row.
+// cached returns the keys in the KV cache, starting at the given row. If the boolean argument is true, it returns the
+// values instead.
 func (o *call) cached(values bool, row int) []float32 {
 	from := o.b
 	if o.c.Op == kernel.AttentionPaged {
@@ -61,8 +62,8 @@ func (o *call) attendBundle(i int) {
 	defer o.scratch.Put(s)
 	// Round the row count up, so that the buffer need not be reallocated when the next token adds a row.
 	s.a, s.sums = grow(s.a, queries*(rows|255)), grow(s.sums, queries+dim)
-	// each calls the do callback for every query that attends to a KV cache row in [from, from+n). It passes the
-	// query's row in A and the query's scores for those cache rows.
+	// This helper invokes the callback for every query that attends to at least one of the n KV cache rows that start
+	// at the given row. It passes the query's row in A and the query's scores for those cache rows.
 	each := func(from, n int, do func(q, row int, e []float32)) {
 		for t := range tokens {
 			_, seen := o.visible(token + t)

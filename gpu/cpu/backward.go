@@ -87,8 +87,8 @@ func (o *call) conv2dBackData(i int) {
 	pixels, taps := w.OutHigh*w.OutWide, w.Kernel[0]*w.Kernel[1]
 	dst := frow(o.dst, i, w.High*w.Wide)
 	clear(dst)
-	// Each filter weight touches an input element at most once, so every element accumulates its terms in the
-	// specified order: by filter, then by weight.
+	// This loop order gives the summation order that the kernel specification requires: by filter, then by weight. It
+	// does so because each filter weight contributes to an input element at most once.
 	for f := group * filters; f < (group+1)*filters; f++ {
 		dy := floats(o.a)[(image*n+f)*pixels:][:pixels]
 		weights := floats(o.b)[(f*channels+channel%channels)*taps:][:taps]

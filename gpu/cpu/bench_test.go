@@ -32,8 +32,8 @@ func BenchmarkGemv(b *testing.B) {
 	}
 }
 
-// BenchmarkRead measures raw memory bandwidth as a baseline for BenchmarkGemv. It reads four words per cache line of
-// a matrix of the same size.
+// BenchmarkRead measures raw memory bandwidth as a baseline for BenchmarkGemv. It scans a matrix of the same size as
+// that benchmark's, reading four words from each cache line.
 func BenchmarkRead(b *testing.B) {
 	const words = 4096 * 4096
 	for _, threads := range []int{1, 2} {

@@ -26,8 +26,8 @@ func (v *commandGroup) count(cmds []kernel.Command) int {
 	most := min(len(cmds), len(v.calls))
 	for n := range most {
 		c := &cmds[n]
-		// Matmul kernels have a single parallel phase (one forBlocks call), so they can join a group. A convolution
-		// has dependent phases, so it cannot.
+		// Only kernels that consist of a single parallel loop can run alongside other commands. Matmuls qualify, but
+		// a convolution has several phases that depend on each other.
 		isMatmul := c.Op <= kernel.GemmGGUF
 		if worth := c.Op == kernel.Sample || isMatmul && uint64(c.N)*uint64(c.K) > grain; !worth ||
 			c.M != 1 || c.L > 1 {
@@ -45,7 +45,7 @@ func (v *commandGroup) count(cmds []kernel.Command) int {
 // writes reports whether command a writes to a buffer that command b uses.
 func writes(a, b *kernel.Command) bool {
 	d := a.Dst.Buffer
-	// Each Sample writes only one word.
+	// A Sample command writes only one word, so two of them with different offsets cannot conflict.
 	disjoint := a.Op == kernel.Sample && b.Op == kernel.Sample && a.Dst.Offset != b.Dst.Offset
 	return d == b.Dst.Buffer && !disjoint || d == b.A.Buffer || d == b.B.Buffer || d == b.C.Buffer
 }

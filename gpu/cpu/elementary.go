@@ -128,7 +128,7 @@ func erf(x float32) float32 {
 
 func sqrt(x float32) float32 { return float32(math.Sqrt(float64(x))) }
 
-// lanes is the number of interleaved partial sums in a lane sum, the summation order that kernel.Table defines.
+// lanes is the number of interleaved partial sums that kernel.Table prescribes for dot products and row sums.
 const lanes = 16
 
 // dot returns the dot product of a and b, accumulated in 16 interleaved partial sums.

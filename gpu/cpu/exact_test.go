@@ -55,7 +55,7 @@ func TestResultIsIndependentOfThreadCount(t *testing.T) {
 	}
 }
 
-// inexact returns random values of mixed magnitude, so that every addition rounds.
+// inexact returns random values of widely varying magnitude, so that additions incur rounding errors.
 func inexact(seed uint64, n int) []float32 {
 	r := rand.New(rand.NewPCG(seed, 9))
 	v := make([]float32, n)
@@ -122,8 +122,8 @@ func TestFreedMemoryIsZero(t *testing.T) {
 	}
 }
 
-// TestGiantWindows runs cheap commands with a huge window or stride. Their run time must follow their metered cost,
-// not the window size.
+// TestGiantWindows runs commands that have a huge window or stride but a low metered cost. They must finish quickly,
+// so that a guest cannot use much more time than it is billed for.
 func TestGiantWindows(t *testing.T) {
 	const most = 1<<16 - 1
 	d := New(0)
@@ -160,7 +160,8 @@ func TestRadixArgsort(t *testing.T) {
 	}
 }
 
-// TestAttentionBundlingIsExact compares bundled attention bit for bit with the per-query definition in kernel.Table.
+// TestAttentionBundlingIsExact checks that computing attention for several queries together gives the same bits as
+// the one-query-at-a-time definition in kernel.Table.
 func TestAttentionBundlingIsExact(t *testing.T) {
 	const m, heads, dim, kv, pos = 30, 6, 20, 2, 750
 	r := rand.New(rand.NewPCG(3, 4))

@@ -141,9 +141,10 @@ func (o *call) rowBlock(i int) {
 	p.computeBlock(o.stop, r0, r1, c0, c1)
 }
 
-// columnsPerTask returns how many of a GEMV's n columns, each of k elements, one thread takes at a time. The least
-// parameter is the minimum work per task. Tasks are large because data prefetched past the end of a task is wasted. A
-// large matrix gets two tasks per thread, in case some threads run slowly.
+// columnsPerTask returns how many columns of a GEMV one thread processes at a time. The matrix has n columns of k
+// elements, and the last argument is the minimum work per task. Tasks are kept large, because data prefetched past
+// the end of a task is wasted. A large matrix gets two tasks per thread, so that fast threads can take over work from
+// slow ones.
 func (o *call) columnsPerTask(n, k, least int) int {
 	const large = 1 << 20
 	if n*k < large {
@@ -186,7 +187,7 @@ func grow(v []float32, n int) []float32 {
 	return v[:n]
 }
 
-// from returns a view of m whose start is advanced by the given number of elements.
+// This method returns a view of m whose start is advanced by the given number of elements.
 func (m matrix) from(at int) matrix {
 	if m.half != nil {
 		m.half = m.half[at:]

@@ -24,7 +24,8 @@ func hasAVX512() bool {
 const (
 	// The GEMM microkernel accumulates a tile of mr rows and nr columns in registers.
 	mr, nr = 6, 16
-	// packedRows is the number of rows of A that stay in the L2 cache while a panel of B is in L1.
+	// packedRows is the number of rows of A that are packed at a time. They fit in the L2 cache, while the current
+	// panel of B stays in L1.
 	packedRows = 32 * mr
 	// A task covers at most taskColumns columns, so that its packed copy of B stays in the last-level cache.
 	taskRows, taskColumns = 8 * packedRows, 1024
@@ -94,8 +95,8 @@ func (p *matmul) noEpilogue() bool {
 	return p.alpha == 1 && p.beta == 0 && len(p.bias) == 0 && p.act == 0
 }
 
-// panels runs the microkernels over the packed panels in s and accumulates into a rows × columns block of the sums
-// matrix. If the parameter named first is true, the sums start from zero.
+// panels runs the microkernels over the packed panels in s, and adds the products to a block of the output matrix. If
+// the boolean argument is true, the block is overwritten instead.
 func (o *call) panels(s *scratch, sums matrix, rows, columns, steps int, first bool) {
 	width := nr
 	for j := 0; j < columns; j += width {
@@ -115,8 +116,8 @@ func (o *call) panels(s *scratch, sums matrix, rows, columns, steps int, first b
 	}
 }
 
-// tilePointers returns the microkernel's output and input pointers for the tile at (i, j). If the parameter named
-// first is true, the input points to zeros.
+// tilePointers returns the microkernel's output and input pointers for the tile at (i, j). If the boolean argument is
+// true, the input pointer refers to zeros, so the tile is overwritten instead of accumulated.
 func (s *scratch) tilePointers(sums matrix, i, j int, first bool) (to, from *float32, stride int) {
 	to = &sums.v[i*sums.rowStride+j]
 	if first {
@@ -195,9 +196,9 @@ func packRows(to []float32, a matrix, r0, r1, k0, steps int) {
 	}
 }
 
-// packEdge packs n lines (rows or columns) into a panel whose width is the size parameter, and zeroes the rest of the
-// panel. In the source, lineStride is the distance between lines and kStride is the distance between the elements of
-// a line.
+// packEdge packs n rows or columns into a panel that has space for more, and fills the rest of the panel with zeros.
+// The size parameter is the panel's width. In the source, lineStride is the distance between those rows or columns,
+// and kStride is the distance between their elements.
 func packEdge(panel, from []float32, size, n, kStride, lineStride int) {
 	for k := range len(panel) / size {
 		q := panel[k*size:][:size]

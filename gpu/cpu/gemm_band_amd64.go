@@ -6,9 +6,9 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// The band kernels multiply a few rows of A by F16 or BF16 weights, for batched decoding. A band is a slice of up to
-// bandRows rows that stays in the L1 cache while bandColumns weight columns stream past. Each row is summed in the
-// same order as in a single-row GEMV.
+// The band kernels multiply a few rows of A by F16 or BF16 weights, for batched decoding. A band is a block of A that
+// is small enough to stay in the L1 cache while it is multiplied by many weight columns. Each row is summed in the
+// same order as in a single-row GEMV, so batching does not change the results.
 const (
 	bandRows, bandColumns = 8, 16
 	bandWords             = 768 // words per row in a band

@@ -78,9 +78,9 @@ func (o *call) weightColumns(i int) {
 	}
 }
 
-// addBlock accumulates the dot product of one weight block and the matching Q8 blocks of A into the partial sums in
-// the lane slice. With a single partial sum, it adds one term per quantization group. Otherwise it adds one term per
-// four elements to successive partial sums, starting at lane[next].
+// addBlock computes the dot product of one weight block and the matching Q8 blocks of A, and adds it to the given
+// partial sums. If there is only one partial sum, it receives one term per quantization group. Otherwise every four
+// elements form a term, and the terms go to successive partial sums, starting at the given index.
 func addBlock(lane []float32, next int, a []uint32, u *kernel.Unpacked, f *kernel.Format) {
 	step := pick(len(lane) == 1, f.Group, 4)
 	for g := range f.Elements / f.Group {

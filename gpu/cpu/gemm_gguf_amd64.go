@@ -72,8 +72,8 @@ func (o *call) gemmWeightsSIMD() bool {
 	return true
 }
 
-// prepare runs n tasks that pack A. If there is only one task, prepare calls it directly, because a command group
-// would otherwise defer the packing until the multiplication runs.
+// prepare runs n tasks that pack matrix A. A single task is called directly. If it were queued, a command group would
+// delay it until the multiplication, which already needs the packed data.
 func (o *call) prepare(n int, do func(o *call, i int)) {
 	if n == 1 {
 		do(o, 0)
@@ -110,7 +110,8 @@ func groupsOf(f kernel.Format, k int) (groups, words int) {
 	return k / f.Group, f.Group/4 + 2
 }
 
-// interleave packs the i-th set of six rows of A group by group. It repeats the last row to fill an incomplete set.
+// interleave packs the i-th set of six rows of A, so that the rows alternate after each quantization group. If fewer
+// than six rows remain, the last row is repeated.
 func (o *call) interleave(i int) {
 	p, f := &o.p, o.c.B.Type.Format()
 	groups, words := groupsOf(f, p.k)
@@ -173,7 +174,8 @@ func (o *call) weightTiles(i int) {
 	p, use, f := &o.p, &kernelsByType[o.c.B.Type], o.c.B.Type.Format()
 	groups, _ := groupsOf(f, p.k)
 	lo, colWords := i*o.grid.width, (p.a.rowStride+3)&^3
-	// Pad the stride, because rows that are whole pages apart cause cache conflicts.
+	// Pad the row stride, because rows that are a multiple of the page size apart would compete for the same cache
+	// sets.
 	n, apart := min(o.grid.width, p.n-lo), colWords+nr
 	s := o.getScratch()
 	defer o.scratch.Put(s)

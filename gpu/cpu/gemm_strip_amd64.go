@@ -85,9 +85,9 @@ func packSignMagnitude(to []uint32, stride int, q []uint32) {
 	}
 }
 
-// weightStrips claims and computes output columns until none are left. It claims only a few columns at a time, so
-// that all threads finish together. It claims the next range one strip early, so that the next weights can be
-// prefetched.
+// weightStrips takes output columns from a shared counter and computes them until none are left. Each thread takes
+// only a few columns at a time, so that all threads finish together. A thread takes its next columns before it
+// finishes the current ones, so that it can prefetch their weights.
 func (o *call) weightStrips(int) {
 	p, use, stride := &o.p, stripKernels[o.c.B.Type], o.c.B.Type.Format().Size(o.p.k)
 	strip, lanes := use.narrow, nr/2

@@ -17,8 +17,8 @@ func (o *call) gemvSIMD(p *matmul, c0, c1 int) bool {
 	return true
 }
 
-// gemvColumnMajor computes a GEMV whose B has contiguous columns. Four cursors each process eight columns at a time,
-// and take every fourth group of eight.
+// gemvColumnMajor computes a GEMV in which each column of B is contiguous in memory. The columns are split into
+// groups of eight, which are assigned round-robin to four read cursors.
 func (o *call) gemvColumnMajor(p *matmul, s *scratch, c0, c1 int) {
 	n, groups := c1-c0, ceilDiv(c1-c0, 32)*4
 	s.sums = grow(s.sums, 8*(groups+5)) // Some cursors run past the end while the others finish.

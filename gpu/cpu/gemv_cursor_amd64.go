@@ -1,7 +1,7 @@
 package cpu
 
-// A gemvScan traverses contiguous columns of B with four cursors. Each cursor processes a group of eight columns at a
-// time, and takes every fourth group.
+// A gemvScan reads a column-major matrix B at four positions (cursors) at once. The columns are split into groups of
+// eight, which are assigned round-robin to the cursors.
 type gemvScan struct {
 	c0, c1, colStride, k int // column range, column stride and column length
 	discard              int // index in the sums buffer for results that are discarded

@@ -113,8 +113,8 @@ func (o *call) pool2d(i int) {
 	}
 }
 
-// taps returns the range of kernel taps that fall inside the image, if tap j is at start + j·step. Clipping the range
-// matters because a kernel can be far larger than the image.
+// taps returns the range of filter positions (taps) that fall inside the image. Tap j is at the image coordinate
+// start + j·step. Callers loop over only this range, because a filter can be far larger than the image.
 func taps(start, step, kernel, image int) (first, end int) {
 	if start < 0 {
 		first = ceilDiv(-start, step)

@@ -20,7 +20,8 @@ func (o *call) rmsnorm(i int) {
 	o.scale(dst, a, b, inv)
 }
 
-// scale sets dst to (by·a)·b elementwise, or to by·a if b is nil.
+// scale multiplies each element of the input by a scalar and stores the result in dst. If b is not nil, each result
+// is also multiplied by the matching element of b.
 func scale(dst, a, b []float32, by float32) {
 	for j, v := range a {
 		v = float32(by * v)

@@ -181,7 +181,7 @@ func (o *call) largest(v []float32) int {
 	return slices.Index(v, m)
 }
 
-// axpy computes v += by·x, where the by parameter is a scalar.
+// axpy multiplies the vector x by a scalar and adds the result to v.
 func (o *call) axpy(v, x []float32, by float32) {
 	n := 0
 	if o.simd && len(v) >= 8 {

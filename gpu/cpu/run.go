@@ -8,8 +8,8 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// A call is one command with its operands resolved to slices: the dst, a, b and d fields start at the command's Dst,
-// A, B and C operands. A call is reused for the next command.
+// A call is one command with its operands resolved to slices. The slices dst, a, b and d hold the operands Dst, A, B
+// and C respectively. The struct is reused from one command to the next.
 type call struct {
 	c            *kernel.Command
 	dst, a, b, d []uint32
@@ -120,8 +120,8 @@ func (o *call) runToken(m, n int) error {
 // grain is the approximate number of operations in one block of parallel work. Smaller kernels run on one thread.
 const grain = 1 << 15
 
-// forRows calls the do callback for each i in [0, n), in parallel if the work is large enough. The cost parameter
-// estimates the operations per call. If the launch is stopped, the remaining calls are skipped.
+// forRows invokes the callback for each i in [0, n), in parallel if the work is large enough. The cost parameter
+// estimates the operations per invocation. If the launch is stopped, the remaining rows are skipped.
 func (o *call) forRows(n, cost int, do func(o *call, i int)) {
 	o.n, o.size, o.each = n, max(1, grain/max(cost, 1)), do
 	o.forBlocks((n+o.size-1)/o.size, func(o *call, b int) {
@@ -131,7 +131,7 @@ func (o *call) forRows(n, cost int, do func(o *call, i int)) {
 	})
 }
 
-// forSpans divides the n elements of an elementwise kernel into ranges and calls the do callback for each range. The
+// forSpans divides the n elements of an elementwise kernel into ranges and invokes the callback for each range. The
 // cost parameter estimates the operations per element.
 func (o *call) forSpans(n, cost int, do func(o *call, lo, hi int)) {
 	o.n, o.size, o.span = n, grain/cost, do
@@ -140,9 +140,9 @@ func (o *call) forSpans(n, cost int, do func(o *call, lo, hi int)) {
 	})
 }
 
-// forBlocks calls the do callback for each block in [0, n), in parallel if there are several, and waits for the calls
-// to finish. If the command group is collecting work, forBlocks only registers the blocks, and the group runs them
-// later.
+// forBlocks invokes the callback for each block in [0, n), in parallel if there are several, and waits until all are
+// done. If the command is being batched with others in a command group, forBlocks only queues the blocks, and the
+// group runs them later.
 func (o *call) forBlocks(n int, do func(o *call, b int)) {
 	if o.group.collecting {
 		o.group.add(n, do)

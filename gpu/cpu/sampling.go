@@ -107,9 +107,9 @@ func (o *call) softmaxWeights(w, a []float32, m, temperature float32) {
 	}
 }
 
-// radixArgsort returns the indices of the input slice, sorted in the order that the rank function defines. The result
-// aliases the spare buffer, whose length must be 4·len(a). It uses radix sort because a comparison sort of the logits
-// would take longer than computing them.
+// radixArgsort returns the indices of the logits, sorted by descending value with NaN last. The result aliases the
+// spare buffer, which must be four times as long as the input. Radix sort is used because a comparison sort of the
+// logits would take longer than computing them.
 func radixArgsort(a []float32, spare []uint32) []int32 {
 	const digit = 1<<11 - 1
 	n := len(a)
@@ -175,7 +175,7 @@ func (o *call) sampleIndex(a, w []float32, spare []uint32, u float64) int {
 	return last
 }
 
-// prefix returns the shortest prefix of the order slice whose total weight in w reaches the given threshold.
+// prefix returns the shortest prefix of the sorted indices whose weights add up to at least the given threshold.
 func prefix(w []float32, order []int32, enough float64) []int32 {
 	run := 0.0
 	for i, id := range order {

@@ -172,8 +172,8 @@ func words(c *kernel.Command) [4]int {
 	return [4]int{most * m * l, most * max(m, k) * l, most * max(n, k) * l, n}
 }
 
-// numbers returns random values with a random range of magnitudes, so that every addition rounds. If special is set,
-// a few are NaN, infinite, zero or subnormal.
+// numbers returns random values of widely varying magnitude, so that additions incur rounding errors. If the boolean
+// argument is true, a few values are NaN, infinite, zero or subnormal.
 func numbers(r *rand.Rand, n int, special bool) []float32 {
 	v, wide := make([]float32, n), 1+r.IntN(12)
 	for i := range v {

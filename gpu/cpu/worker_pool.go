@@ -6,10 +6,10 @@ import (
 	"sync/atomic"
 )
 
-// A workerPool runs the blocks of one command at a time on the launching goroutine and on worker goroutines, at most
-// GOMAXPROCS in total. Workers start at the first command that has several blocks. Commands often follow each other
-// within microseconds, so idle goroutines spin before they sleep. After a launch, workers spin once more in case
-// another launch follows, and then exit.
+// A workerPool runs one command at a time, spreading its blocks of work over at most GOMAXPROCS goroutines, including
+// the caller. Workers are started when a command first has several blocks. Commands often follow each other within
+// microseconds, so idle goroutines spin before they sleep. After a launch, workers spin once more in case another
+// launch follows, and then exit.
 type workerPool struct {
 	o       *call
 	do      func(o *call, block int)
@@ -30,12 +30,13 @@ const (
 	// spinLimit is how many times an idle goroutine polls before it sleeps. That takes about 100 µs, which is longer
 	// than most blocks of a decode step and longer than waking a thread.
 	spinLimit = 50000
-	// yieldInterval is the number of polls after which a spinning worker yields the CPU. The launching goroutine
-	// never yields, because a guest's goroutine is locked to its thread and yielding would force a thread switch.
+	// yieldInterval is the number of polls after which a spinning worker yields the CPU. Only workers yield. The
+	// goroutine that called Launch may be locked to its OS thread, so yielding there would force a costly thread
+	// switch.
 	yieldInterval = 100
 )
 
-// run calls the do callback for each block in [0, n) and waits for all calls to finish.
+// run invokes the callback for each block in [0, n) and waits until all blocks are done.
 func (t *workerPool) run(o *call, n int, do func(o *call, block int)) {
 	t.start()
 	t.o, t.n, t.do = o, n, do

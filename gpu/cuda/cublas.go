@@ -33,7 +33,7 @@ func (b *Backend) probeCuBLASLocked() error {
 // compareLocked reports whether cuBLAS and the built-in kernel agree on transposed, strided, scaled and batched
 // GEMMs.
 func (b *Backend) compareLocked() (bool, error) {
-	const m, n, k, l, ld, words = 33, 17, 50, 2, 70, 1 << 13 // The words constant is the size of each operand.
+	const m, n, k, l, ld, words = 33, 17, 50, 2, 70, 1 << 13 // each operand has 8,192 32-bit words
 	mem, err := b.allocLocked(4 * 4 * words)
 	if err != nil {
 		return false, err

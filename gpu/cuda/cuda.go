@@ -18,8 +18,9 @@ import (
 )
 
 const (
-	// The backend reserves minReserve bytes or 1/reserveDivisor of the GPU's memory, whichever is more. The reserve
-	// is not available for buffers. It covers scratch memory, the display and the CUDA contexts of several workers.
+	// The backend leaves part of the GPU's memory free for scratch space, the display and the CUDA contexts of
+	// several workers. That part is 1 GiB or one twelfth of the memory, whichever is larger, and buffers cannot use
+	// it.
 	minReserve, reserveDivisor = 1 << 30, 12
 	// idleTimeout is how long the CUDA context is kept for the next run after the last buffer is freed.
 	idleTimeout = 10 * time.Second
@@ -29,8 +30,8 @@ const (
 	minCapability = 70
 )
 
-// A Backend drives one NVIDIA GPU. It creates a CUDA context on the first Alloc and destroys it after idleTimeout
-// without buffers.
+// A Backend drives one NVIDIA GPU. It creates a CUDA context on the first Alloc, and destroys the context once no
+// buffer has existed for idleTimeout.
 type Backend struct {
 	gpu         C.gpu
 	model       string
@@ -93,7 +94,7 @@ func (b *Backend) Info() kernel.Info {
 	return kernel.Info{Model: b.model, Backend: "cuda", VRAM: b.vram, Speed: 1}
 }
 
-// Hardware returns a description of the GPU model and driver, which identifies where a benchmark was run.
+// Hardware returns a description of the GPU model and driver. Benchmark results are labelled with this text.
 func (b *Backend) Hardware() string { return b.description }
 
 // MaxLaunch is how long a launch may take before it counts as hung.
@@ -149,7 +150,8 @@ func (b *Backend) createContextLocked() error {
 // compile has the driver JIT-compile the named kernel and caches the result.
 func (b *Backend) compile(name string) (uint64, error) {
 	f, err := b.load(name, b.kernels[name])
-	if err != nil && !errors.Is(err, ErrMemory) { // Future drivers may drop sm_70, so retry with sm_75.
+	// Future drivers may drop support for the sm_70 target, so retry with sm_75.
+	if err != nil && !errors.Is(err, ErrMemory) {
 		f, err = b.load(name, strings.NewReplacer(".version 6.0", ".version 6.3", ".target sm_70",
 			".target sm_75").Replace(b.kernels[name]))
 	}

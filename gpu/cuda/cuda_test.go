@@ -290,8 +290,8 @@ func TestIdleContextIsReleased(t *testing.T) {
 	})
 }
 
-// TestNoDataLeaksBetweenTenants checks that one tenant's worker never reads what another tenant's worker wrote,
-// whether the reader allocates while the writer is running or after the writer has closed.
+// TestNoDataLeaksBetweenTenants checks that GPU memory written by one tenant is never visible to another. The second
+// tenant allocates memory both while the first is running and after the first has closed its backend.
 func TestNoDataLeaksBetweenTenants(t *testing.T) {
 	lib := driver(t)
 	openGPU(t, healthyGPU)
@@ -344,7 +344,7 @@ func TestNoDataLeaksBetweenTenants(t *testing.T) {
 	}
 }
 
-// decodeCommands returns the commands that one layer of a small model runs per token.
+// decodeCommands returns the commands for one decode step of a single layer of a small model.
 func decodeCommands(b *cuda.Backend) ([]kernel.Command, error) {
 	h, err := b.Alloc(1 << 20)
 	at := func(t kernel.DType) kernel.Operand { return kernel.Operand{Buffer: h, Type: t} }

@@ -18,8 +18,8 @@ var _ [C.sizeof_launch]byte = [unsafe.Sizeof(launch{})]byte{}
 // maxGroups is the maximum number of work-groups in one launch.
 const maxGroups = 1<<31 - 1
 
-// Launch runs cmds in order and returns when they have finished. It only checks stop before starting, because command
-// lists are short.
+// Launch runs cmds in order and returns when they have finished. Command lists are short, so the stop channel is
+// checked only once, before the first command.
 func (b *Backend) Launch(stop <-chan struct{}, cmds []kernel.Command) error {
 	b.running.Lock()
 	defer b.running.Unlock()
@@ -55,7 +55,7 @@ func (b *Backend) prepare(cmds []kernel.Command) error {
 	if p.err != nil {
 		return p.err
 	}
-	// Grow scratch memory, or shrink it after an unusually large list.
+	// Reallocate the scratch memory if it is too small, or if an earlier command list made it grow beyond the budget.
 	if p.scratch > b.scratch.size || p.scratch <= scratchBudget && b.scratch.size > scratchBudget {
 		b.releaseLocked(&b.scratch)
 		m, err := b.allocLocked(1 << bits.Len64(max(p.scratch, page)-1))

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// Buffer sizes are rounded up to a multiple of this many bytes, which matches how package gpu charges for
-	// buffers.
+	// Buffer sizes are rounded up to a multiple of this many bytes. Package gpu rounds in the same way when it counts
+	// a buffer against the memory quota.
 	page = 256
 	// maxPooledBytes limits how much freed memory is kept for reuse by allocations of the same size.
 	maxPooledBytes = 64 << 20

@@ -14,7 +14,8 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// kernelArgs is the form in which a kernel receives a command. It mirrors the struct call in kernels/base.cl.
+// kernelArgs is the argument struct that every kernel receives. Its layout must match the C type "call" in
+// kernels/base.cl.
 type kernelArgs struct {
 	Op, Flags    uint32
 	Dst, A, B, C uint32 // element types
@@ -59,7 +60,8 @@ type plan struct {
 	next launch
 }
 
-// add appends the launches of c, whose operands begin at the addresses given.
+// add appends the kernel launches that execute command c. The array holds the device addresses of the command's four
+// operands.
 func (p *plan) add(c *kernel.Command, at [4]uint64) {
 	p.c = *c
 	p.next = launch{addrs: [5]uint64{at[0], at[1], at[2], at[3]}, args: kernelArgs{
@@ -134,7 +136,8 @@ func (p *plan) needScratch(bytes uint64) { p.scratch = max(p.scratch, bytes) }
 // ceilDiv returns n/size, rounded up.
 func ceilDiv(n, size uint64) uint64 { return (n + size - 1) / size }
 
-// groupColumns returns the number of columns that one work-group handles: min(n, most), rounded up to a power of two.
+// groupColumns returns the number of columns that one work-group handles. It is the smaller of the two arguments,
+// rounded up to a power of two.
 func groupColumns(n, most uint32) uint32 { return 1 << bits.Len32(min(n, most)-1) }
 
 // batchSize returns how many of n items fit in the scratch budget if each item takes the given number of bytes. The
@@ -214,7 +217,7 @@ func strides(stride, dilation int) (step, inverse uint32) {
 		common, rest = rest, common%rest
 	}
 	stride, dilation = stride/common, dilation/common
-	// This is the extended Euclidean algorithm, with the invariants a ≡ x·dilation and b ≡ y·dilation.
+	// This is the extended Euclidean algorithm. Modulo the stride, it maintains a ≡ x·dilation and b ≡ y·dilation.
 	a, b, x, y := stride, dilation%stride, 0, 1
 	for b != 0 {
 		a, b, x, y = b, a%b, y, x-a/b*y
@@ -224,8 +227,8 @@ func strides(stride, dilation int) (step, inverse uint32) {
 
 func (p *plan) reduce() {
 	m, n, k, columns := uint64(p.c.M), uint64(p.c.N), uint64(p.c.K), groupColumns(p.c.K, 32)
-	// A product reduction must multiply its elements in order, because a partial product could otherwise underflow or
-	// overflow.
+	// A product reduction is not split among threads, because multiplying in a different order could make a partial
+	// product underflow or overflow.
 	if p.c.Params[0] == kernel.ProductOf {
 		p.run("reduce", m*ceilDiv(k, groupSize), groupSize, 1)
 		return

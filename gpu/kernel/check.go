@@ -11,8 +11,8 @@ type footprint struct {
 	readOnly func(Buffer) bool // reports whether a buffer is read-only; may be nil
 }
 
-// An extent is the size, type and access mode that an operand must have. If the words field is zero, the operand is
-// unused.
+// An extent describes the size, type and access mode that an operand must have. A size of zero means that the operand
+// is unused.
 type extent struct {
 	words  uint64
 	typ    DType
@@ -25,11 +25,11 @@ func writes(words uint64) extent { return extent{words: words, writes: true} }
 // elements returns the number of 4-byte words that n elements of type t occupy, rounded up.
 func elements(n uint64, t DType) uint64 { return add(mul(n, u(uint32(t.bytes()))), 3) / 4 }
 
-// as sets the operand's element type, which defaults to F32.
+// as returns a copy of the extent with element type t. The default type is F32.
 func (n extent) as(t DType) extent { n.typ = t; return n }
 
-// when describes an optional operand. It returns n if the argument is true, and the extent of an unused operand
-// otherwise.
+// when returns the extent unchanged if the argument is true, and an empty extent otherwise. It is used for optional
+// operands.
 func (n extent) when(used bool) extent {
 	if !used {
 		return extent{}
@@ -81,8 +81,8 @@ type Checker struct {
 }
 
 // List validates a command list. It returns the total cost, and the time in picoseconds that the list would take on
-// the reference GPU. Each command counts with its compute time or its memory time, whichever is longer. List rejects
-// a list that is empty or exceeds MaxCommands, MaxFLOP or MaxBytes.
+// the reference GPU. The time of each command is its compute time or its memory time, whichever is longer. List
+// rejects a list that is empty or exceeds MaxCommands, MaxFLOP or MaxBytes.
 func (k *Checker) List(cmds []Command, ref Reference) (total Cost, picos uint64, err error) {
 	if len(cmds) == 0 || len(cmds) > MaxCommands {
 		return Cost{}, 0, fmt.Errorf("%w: a list has 1 to %d commands, not %d", ErrCommand, MaxCommands, len(cmds))

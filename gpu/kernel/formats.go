@@ -23,7 +23,8 @@ const (
 	IQ4XS
 )
 
-// FewRows is the largest M for which GemmGGUF defaults to lane summation (32 interleaved partial sums).
+// FewRows is the largest row count M for which GemmGGUF, by default, accumulates each dot product in 32 interleaved
+// partial sums instead of a single sum.
 const FewRows = 4
 
 // InLanes reports whether a GemmGGUF command accumulates into 32 interleaved partial sums instead of a single one.

@@ -5,12 +5,12 @@ import "math/bits"
 // expFLOP is the number of FLOP charged for one exp, sigmoid, sin or cos.
 const expFLOP = 20
 
-// maxRowLength limits the length of rows for which a backend needs scratch memory.
+// maxRowLength limits the row length for kernels that need scratch memory in proportion to it.
 const maxRowLength = 1 << 20
 
-// Shape functions run after Spec.checkFields, so required sizes are nonzero. Each returns the reason why the command
-// is invalid, or "". It may compute sizes that no buffer can hold, because Check compares them with the buffers
-// afterwards.
+// Each shape function computes the operand sizes and the cost of one kernel. It returns the reason why the command is
+// invalid, or "". Spec.checkFields has already verified that required sizes are nonzero. A shape function need not
+// reject oversized operands, because Check compares them with the buffers afterwards.
 
 func gemm(c *Command, f *footprint) string {
 	m, n, k, l := u(c.M), u(c.N), u(c.K), max(u(c.L), 1)
@@ -110,7 +110,8 @@ func gemmWeights(c *Command, f *footprint) string {
 	return ""
 }
 
-// linear fills in the footprint of a matmul A·Bᵀ that has beta in Params[0].
+// linear computes the operand sizes and the cost of a linear layer: the matmul A·Bᵀ, plus an optional bias and
+// activation. If Params[0] (beta) is nonzero, the cost includes reading the old contents of Dst.
 func (f *footprint) linear(c *Command, a, b extent) {
 	n, k, out := u(c.N), u(c.K), prod(u(c.M), u(c.N))
 	f.ops = [4]extent{writes(out), a, b, reads(n).when(c.C != Operand{})}

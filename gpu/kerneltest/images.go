@@ -21,7 +21,7 @@ func (s shape) params() [10]uint32 {
 		two(s.strideH, s.strideW), two(s.padH, s.padW), two(s.dilation, s.dilation)}
 }
 
-// eachTap calls do for each input pixel that the window at output position (y, x) covers.
+// eachTap invokes the callback for each input pixel in the window of output position (y, x).
 func (s shape) eachTap(y, x int, do func(ky, kx, at int)) {
 	d := max(1, s.dilation)
 	for ky := range s.kernelH {

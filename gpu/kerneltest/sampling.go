@@ -65,8 +65,8 @@ func topk(name string, m, n, k int, a []float64) testCase {
 	return tr
 }
 
-// sample returns a test case that expects the index computed by the float64 reference. The seeds are chosen so that
-// no random value falls within rounding error of a boundary.
+// sample returns a test case for the sampling kernel. The expected index comes from a float64 reference
+// implementation. The seeds are chosen so that rounding differences cannot change which index is sampled.
 func sample(name string, m, n int, a []float64, temperature float64, k int, topp float64) testCase {
 	c := kernel.Command{
 		Op: kernel.Sample, M: uint32(m), N: uint32(n), K: uint32(k), Dst: kernel.Operand{Type: kernel.I32},

@@ -15,8 +15,9 @@ import (
 // A Sensor monitors all NVIDIA GPUs on this machine. It is safe for concurrent use. Its methods block if the driver
 // hangs.
 type Sensor struct {
-	// Worker reports whether pid is an Idlemesh worker of another node or command. Such processes do not count as
-	// foreign. It may be nil. Set it before the first Read.
+	// Worker reports whether pid is an Idlemesh worker started by another node or command on this machine. Such
+	// processes are excluded from Sample.Foreign and Sample.ForeignLoad. The function may be nil. Set it before the
+	// first Read.
 	Worker func(pid int) bool
 
 	mu         sync.Mutex
@@ -76,8 +77,7 @@ func (s *Sensor) Driver() string {
 	return queryString(s, s.lib.SystemGetDriverVersion, "nvmlSystemGetDriverVersion")
 }
 
-// Read samples every GPU, skipping those that are unreachable. The ours parameter lists the PIDs of this node's
-// workers.
+// Read samples every GPU, skipping those that are unreachable. The argument lists the PIDs of this node's workers.
 func (s *Sensor) Read(ours []int) ([]Sample, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -130,8 +130,8 @@ func (s *Sensor) sample(i int, d nvml.Device, ours []int) Sample {
 	return x
 }
 
-// foreignUtilization returns the total GPU utilization, in percent, of the processes whose PIDs are not in the ours
-// list. It uses the newest sample of each process.
+// foreignUtilization returns the total GPU utilization, in percent, of all processes except those with the given
+// PIDs. It uses the newest sample of each process.
 func (s *Sensor) foreignUtilization(i int, d nvml.Device, ours []int) (load int, ok bool) {
 	samples, ok := call(s, func() ([]nvml.ProcessUtilizationSample, nvml.Return) {
 		all, ret := d.GetProcessUtilization(s.lastSample[i])

@@ -13,8 +13,8 @@ import (
 	"idlemesh/gpu/nvml"
 )
 
-// fake compiles the fake NVML library and returns its path. It skips the test only if gcc is missing; a compile error
-// fails it.
+// fake compiles the fake NVML library and returns its path. The test is skipped if gcc is missing, and fails if the
+// library does not compile.
 func fake(t *testing.T, flags ...string) string {
 	t.Helper()
 	cc, err := exec.LookPath("gcc")
@@ -29,8 +29,8 @@ func fake(t *testing.T, flags ...string) string {
 	return lib
 }
 
-// open loads a fake library that reports the GPUs described by the gpus string. Call the returned show function to
-// change them.
+// open returns a Sensor whose fake NVML library reports the GPUs described by the string argument. It also returns a
+// function that replaces this description.
 func open(t *testing.T, lib, gpus string) (s *nvml.Sensor, show func(string)) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "gpus")

@@ -15,8 +15,8 @@ type gpuProcess struct {
 	worker bool   // whether it is an Idlemesh worker
 }
 
-// processes fills in the fields of x that describe other processes on the GPU. If the driver only reports total
-// utilization, all of it counts as foreign when no worker is on the GPU.
+// processes fills in the fields of x that describe other processes on the GPU. Some drivers report only the total
+// utilization. In that case, the total is attributed to other processes if no Idlemesh worker is using the GPU.
 func (s *Sensor) processes(x *Sample, d nvml.Device, ours []int) {
 	running, ok := call(s, d.GetComputeRunningProcesses, "nvmlDeviceGetComputeRunningProcesses_v3",
 		"nvmlDeviceGetComputeRunningProcesses_v2", "nvmlDeviceGetComputeRunningProcesses")

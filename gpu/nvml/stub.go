@@ -6,8 +6,9 @@ import "fmt"
 
 // A Sensor monitors all NVIDIA GPUs on this machine. This build has only a stub.
 type Sensor struct {
-	// Worker reports whether pid is an Idlemesh worker of another node or command. Such processes do not count as
-	// foreign. It may be nil. Set it before the first Read.
+	// Worker reports whether pid is an Idlemesh worker started by another node or command on this machine. Such
+	// processes are excluded from Sample.Foreign and Sample.ForeignLoad. The function may be nil. Set it before the
+	// first Read.
 	Worker func(pid int) bool
 }
 

@@ -9,9 +9,13 @@ import (
 	"idlemesh/gpu/nvml"
 )
 
-// An Owner is a fake sensor that simulates a GPU's owner using the GPU periodically. It has the same Read method as
-// nvml.Sensor. The Since field is the start of the first period, Every is the length of a period, and Works is how
-// long the owner is active at the end of each period. The readings do not include load from the mesh's own tasks.
+// An Owner is a fake sensor that simulates a person who periodically uses their own GPU. It has the same Read method
+// as nvml.Sensor. The readings do not include load from the mesh's own tasks.
+//
+// The fields define the duty cycle:
+//   - Since: the start of the first period
+//   - Every: the length of a period
+//   - Works: how long the GPU is busy at the end of each period
 type Owner struct {
 	Since        time.Time
 	Works, Every time.Duration

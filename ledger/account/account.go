@@ -68,7 +68,8 @@ func (id ID) String() string {
 // MarshalText returns the String form.
 func (id ID) MarshalText() ([]byte, error) { return []byte(id.String()), nil }
 
-// A Balance has debits and credits, pending and posted.
+// A Balance holds an account's total debits and credits, each split into pending (on hold) and posted (final)
+// amounts.
 type Balance struct {
 	DebitsPending  record.Amount `cbor:"1,keyasint" json:"debits_pending"`
 	DebitsPosted   record.Amount `cbor:"2,keyasint" json:"debits_posted"`

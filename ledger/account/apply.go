@@ -9,7 +9,7 @@ import (
 )
 
 var (
-	// ErrEntry is returned for an entry that breaks a rule regardless of balances.
+	// ErrEntry is returned for an entry that is invalid for a reason other than insufficient funds.
 	ErrEntry = errors.New("entry refused")
 	// ErrAuthor is returned when the signer is not authorised for the operation.
 	ErrAuthor = errors.New("the signer is not allowed to submit this entry")
@@ -169,7 +169,8 @@ func applyKeys(t entryContext, e record.Entry) (Effects, error) {
 	}
 }
 
-// check verifies that e has a supported version, an idempotency key and exactly the body that its kind names.
+// check verifies that the entry has a supported version and an idempotency key. It also verifies that exactly one
+// body field is set, and that this field matches the entry's kind.
 func check(e record.Entry) error {
 	switch body := e.CheckBody(); {
 	case e.V != 1:
@@ -197,8 +198,8 @@ func (f *Effects) applyLegs(s State) error {
 	return nil
 }
 
-// addParties adds the author's account to f.Parties, along with the owner of any changed account that is not yet
-// listed.
+// addParties completes the list of parties that the entry involves. It adds the author's account and the owner of
+// every account whose balance changed.
 func (f *Effects) addParties(by, who record.NodeID) {
 	there := func(id record.NodeID) bool {
 		return id == by || slices.ContainsFunc(f.Parties, func(p Party) bool { return p.ID == id })
@@ -216,7 +217,8 @@ func (f *Effects) addParties(by, who record.NodeID) {
 // checkInvariants verifies that total debits equal total credits, both pending and posted, and that no account except
 // the mint is overdrawn. It is a safety net that fails only if a rule has a bug.
 func (f *Effects) checkInvariants() error {
-	var before, after [2]uint64 // debits minus credits modulo 2^64: pending, then posted
+	// total debits minus total credits, modulo 2^64; index 0 is pending and index 1 is posted
+	var before, after [2]uint64
 	for _, c := range f.Balances {
 		before[0] += uint64(c.Before.DebitsPending - c.Before.CreditsPending)
 		before[1] += uint64(c.Before.DebitsPosted - c.Before.CreditsPosted)
@@ -248,7 +250,8 @@ func (f *Effects) applySide(s State, l Leg, id ID, debit bool) error {
 	return nil
 }
 
-// changed returns the element of f.Balances for id, adding it if needed. A later call may invalidate the pointer.
+// changed returns a pointer to the account's element in f.Balances, and appends one if there is none. A later call
+// may invalidate the pointer.
 func (f *Effects) changed(s State, id ID) (*Changed, error) {
 	for i := range f.Balances {
 		if f.Balances[i].Account == id {
@@ -263,7 +266,7 @@ func (f *Effects) changed(s State, id ID) (*Changed, error) {
 	return &f.Balances[len(f.Balances)-1], nil
 }
 
-// move appends a leg unless the amount is zero.
+// move adds a transfer between two accounts to the effects, unless the amount is zero.
 func (f *Effects) move(how Move, from, to ID, amount record.Amount) {
 	if amount > 0 {
 		f.Legs = append(f.Legs, Leg{Debit: from, Credit: to, Amount: amount, Move: how})

@@ -8,8 +8,8 @@ const (
 	maxBenchSkew = 3_600_000      // maximum time in the future, to allow for the node's clock skew
 )
 
-// attest records a node's device benchmark. The entry is free, so three rules prevent spam: the benchmark must be the
-// node's own, it must be recent, and a node may post only one per UTC day.
+// attest stores a node's device benchmark in the ledger. Posting one costs nothing, so three rules prevent spam. A
+// node may post only its own benchmark, the benchmark must be recent, and the limit is one per UTC day.
 func attest(t entryContext, signed record.Signed[record.Bench]) (Effects, error) {
 	b, name, today := signed.Value, Name{FactAttested, t.by}, Day(t.now)
 	var last uint32

@@ -10,7 +10,8 @@ import (
 	"idlemesh/mesh/market"
 )
 
-// randomAuction auctions the tasks of a job among up to six nodes of three owners.
+// randomAuction runs an auction for a job's tasks. The bidders are up to six random nodes, which belong to three
+// owners.
 func randomAuction(
 	r *rand.Rand, job record.Signed[record.Job], p record.Params,
 ) (market.Result, map[record.NodeID]ed25519.PrivateKey, error) {

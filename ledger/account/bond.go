@@ -15,7 +15,7 @@ const (
 	maxUnbonding = 32
 )
 
-// vested returns how much of this day's holdback can be paid out at the given time.
+// vested returns how much of the earnings withheld on this day can be paid out at the given time.
 func (d VestDay) vested(now record.Millis) record.Amount {
 	since, span := now-record.Millis(d.Day+1)*dayMillis, record.Millis(d.Span)*dayMillis
 	switch {
@@ -28,8 +28,8 @@ func (d VestDay) vested(now record.Millis) record.Amount {
 	return d.Left - min(d.Left, rest)
 }
 
-// withhold adds amount to the current day's holdback. Fully vested days are merged into a single item, so the list
-// never has many more items than the vesting period has days.
+// withhold adds the amount to the earnings withheld on the current day. Days that have fully vested are merged into
+// one item, which keeps the list at roughly one item per day of the vesting period.
 func (v Vesting) withhold(now record.Millis, span uint32, amount record.Amount) Vesting {
 	day := VestDay{Day: Day(now), Span: min(span, maxVestDays), Held: amount, Left: amount}
 	out := Vesting{Days: make([]VestDay, 0, len(v.Days)+1)}
@@ -52,8 +52,8 @@ func (v Vesting) withhold(now record.Millis, span uint32, amount record.Amount) 
 	return out
 }
 
-// pay removes the vested amount from the schedule and returns it. The amount is capped by the limit argument, which
-// the caller uses to exclude holdback frozen by a dispute.
+// pay removes the vested earnings from the schedule and returns their amount, up to the given limit. The caller uses
+// the limit to exclude earnings that are frozen by a dispute.
 func (v Vesting) pay(now record.Millis, limit record.Amount) (Vesting, record.Amount) {
 	var sum record.Amount
 	out := Vesting{}
@@ -78,7 +78,7 @@ func (v Vesting) deduct(amount record.Amount) Vesting {
 	return out
 }
 
-// sum returns the total amount that is unbonding.
+// sum returns the total of all pending stake withdrawals.
 func (l Unbonding) sum() (sum record.Amount) {
 	for _, p := range l.Parts {
 		sum += p.Amount // This cannot overflow: the sum is at most the bond.
@@ -100,8 +100,8 @@ func (l Unbonding) cap(bond record.Amount) Unbonding {
 	return out
 }
 
-// pay removes the stake whose unbonding period has ended and returns its amount. The amount is capped by the limit
-// argument, which the caller uses to exclude stake frozen by a dispute.
+// pay removes the stake withdrawals whose waiting period has ended and returns their amount, up to the given limit.
+// The caller uses the limit to exclude stake that is frozen by a dispute.
 func (l Unbonding) pay(now record.Millis, limit record.Amount) (rest Unbonding, back record.Amount) {
 	for _, p := range l.Parts {
 		if p.Ripe <= now {
@@ -125,8 +125,8 @@ func stake(t entryContext, e record.Stake) (Effects, error) {
 	return f, nil
 }
 
-// unstake withdraws part of a bond. It pays immediately if the mesh has no unbonding period; otherwise a Vest entry
-// pays after that period.
+// unstake withdraws part of a bond. If the mesh has no unbonding period, the amount is paid immediately. Otherwise it
+// can be claimed with a Vest entry once that period has passed.
 func unstake(t entryContext, e record.Unstake) (Effects, error) {
 	bond, err := t.Balance(ID{Stake, t.account})
 	if err != nil {
@@ -200,8 +200,8 @@ func vest(t entryContext, e record.Vest) (Effects, error) {
 	return f, nil
 }
 
-// slash moves a fraction of an account's bond plus holdback to the insurance account, taking from the bond first. The
-// fraction is in parts per million. It returns the amount slashed.
+// slash confiscates a fraction, in parts per million, of the sum of an account's bond and withheld earnings
+// (holdback). The amount is taken from the bond first and goes to the insurance account. slash returns that amount.
 func (f *Effects) slash(s State, of record.NodeID, ppm uint32) (record.Amount, error) {
 	bond, err := s.Balance(ID{Stake, of})
 	if err != nil {

@@ -7,24 +7,25 @@ import (
 )
 
 const (
-	// minAnswerTime and maxAnswerTime bound how long a provider has to answer a challenge, in milliseconds.
+	// These are the lower and upper limits on the time that a provider is given to answer a challenge, in
+	// milliseconds.
 	minAnswerTime = 3_600_000
 	maxAnswerTime = 7 * dayMillis
 	// bounty is the challenger's share of a fine, in ppm.
 	bounty = 300_000
 )
 
-// A Dispute is the stored state of a challenged lease. Its amounts stay pending until the dispute ends and are then
-// moved exactly once.
+// A Dispute is the stored state of a challenge to a lease's payout. The disputed credits are frozen until the dispute
+// ends, and are then transferred exactly once.
 type Dispute struct {
 	Challenger record.NodeID `cbor:"1,keyasint"` // the challenger's account
 	Deposit    record.Amount `cbor:"2,keyasint"` // forfeited by the challenger if the challenge is dismissed
 
 	Provider record.NodeID `cbor:"3,keyasint"` // account of the lease's provider
 	Payee    record.NodeID `cbor:"4,keyasint"` // account that received the payout
-	// Held, Earned and Bond are the amounts that are frozen in case the payout must be refunded. They are taken first
-	// from the provider's holdback, then from its earnings and then from its bond, as far as each has funds. The fine
-	// is also frozen in the bond.
+	// The next three fields are the amounts that are frozen so that the payout can be refunded. The payout is covered
+	// first from the provider's holdback (Held), then from its earnings (Earned), and finally from its bond (Bond).
+	// The fine is frozen in the bond in addition to these amounts.
 	Held   record.Amount `cbor:"5,keyasint,omitempty"`
 	Earned record.Amount `cbor:"6,keyasint,omitempty"`
 	Bond   record.Amount `cbor:"7,keyasint,omitempty"`
@@ -97,8 +98,8 @@ func leaseEffects(ref record.Ref, l Lease, job Job) Effects {
 	return Effects{Job: l.Job, Lease: ref, Parties: append(job.parties(), Party{l.Provider, Seller})}
 }
 
-// assess determines how much of the payout can be frozen, and the fine. The fine is capped at the payout, so that a
-// single job cannot cost a provider its whole bond.
+// assess computes the fine, and how much of the disputed payout can be frozen in the provider's accounts. The fine
+// never exceeds the payout, so that a single job cannot cost a provider its whole bond.
 func (d *Dispute) assess(t entryContext, l Lease) (err error) {
 	if d.Provider, err = AccountOf(t, l.account()); err != nil {
 		return err
@@ -141,12 +142,13 @@ func (f *Effects) freeze(how Move, d Dispute) {
 	f.move(how, ID{Tenant, d.Challenger}, insurance, d.Deposit)
 	f.move(how, ID{Holdback, d.Provider}, insurance, d.Held)
 	f.move(how, ID{Provider, d.Payee}, insurance, d.Earned)
-	// The bond covers the fine, and the part of the payout that the holdback and the earnings could not cover.
+	// Two amounts are frozen in the provider's bond: the fine, and any part of the payout that could not be frozen in
+	// the provider's other accounts.
 	f.move(how, ID{Stake, d.Provider}, insurance, d.Bond+d.Fine)
 }
 
-// answer records that the provider has disclosed its evidence to the keepers. The keepers then have a week to reach a
-// verdict.
+// answer applies a provider's response to a challenge, which states that the provider has given its evidence to the
+// keepers. The keepers then have a week to reach a verdict.
 func answer(t entryContext, a record.Answer) (Effects, error) {
 	l, d, err := loadDispute(t, a.Lease)
 	if err != nil {
@@ -189,7 +191,8 @@ func resolve(t entryContext, e record.Entry) (Effects, error) {
 	if err != nil {
 		return Effects{}, err
 	}
-	defaultVerdict := record.Upheld // The default verdict depends on whether the provider or the keepers missed the deadline.
+	// After a missed deadline, the challenge is upheld by default, unless the provider answered in time.
+	defaultVerdict := record.Upheld
 	if d.Answered {
 		defaultVerdict = record.Undecided
 	}

@@ -22,8 +22,8 @@ func resolve(lease record.Ref, v record.Verdict) record.Entry {
 	return record.Entry{Kind: record.TypeResolve, Resolve: &record.Resolve{Lease: lease, Verdict: v}}
 }
 
-// withPayout returns a state in which a lease paid 20: 13 in earnings, 5 in holdback and 2 in fees. The provider has
-// a bond of 100, and the gateway has 50 for a challenge deposit.
+// withPayout returns a state with one settled lease. Its payout of 20 µcredits was split into earnings of 13, a
+// holdback of 5 and fees of 2. The provider has a bond of 100, and the gateway has 50 for a challenge deposit.
 func withPayout(t *testing.T, change func(*record.Job, *record.Receipt)) (*memState, record.Ref) {
 	t.Helper()
 	m := newMemState()
@@ -204,8 +204,8 @@ func TestAuditors(t *testing.T) {
 	}
 }
 
-// TestVerdicts checks where the payout, fine and deposit end up for each verdict. They stay frozen while the dispute
-// is open and then move exactly once.
+// TestVerdicts checks who receives the payout, the fine and the deposit for each verdict. These amounts must stay
+// frozen while the dispute is open and then be transferred exactly once.
 func TestVerdicts(t *testing.T) {
 	type money struct{ tenant, gateway, reward, earned, held, bond, insurance record.Amount }
 	before := money{tenant: 830, gateway: 50, earned: 13, held: 5, bond: 100}

@@ -7,8 +7,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// evidence slashes a keeper that signed two tree heads of the same size with different roots. The keeper loses
-// Params.Slash of its bond and holdback, at most once per log.
+// evidence penalises a keeper that signed two tree heads of the same size with different roots. The keeper loses a
+// fraction (Params.Slash) of its bond and withheld earnings. It is penalised at most once for each log.
 func evidence(t entryContext, e record.Evidence) (Effects, error) {
 	keeper := e.Keeper.ID()
 	if _, known := t.Mesh().Keeper(keeper); !known {

@@ -6,7 +6,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A Name is the key of a fact. Facts are the stored state other than balances, jobs, tasks and leases.
+// A Name is the key under which a fact is stored. A fact is any item of ledger state that is not a balance, job, task
+// or lease.
 type Name struct {
 	Kind FactKind
 	Of   [32]byte // an account, or a hash
@@ -31,7 +32,8 @@ const (
 	// FactParams stores the mesh's parameters, as a Schedule. There is only one such fact, and its key is zero.
 	FactParams
 	FactDispute // FactDispute stores the state of a challenged lease, as a Dispute.
-	// FactAttested stores the day on which a node last posted a benchmark, as a uint32 from the Day function.
+	// FactAttested stores the day on which a node last posted a benchmark, as a uint32 count of days since the Unix
+	// epoch.
 	FactAttested
 	FactBooking  // FactBooking stores the state of one device reservation, as a booking struct.
 	FactCalendar // FactCalendar stores the time windows of a node's open reservations.
@@ -48,7 +50,8 @@ type Vesting struct {
 	Days []VestDay `cbor:"1,keyasint"`
 }
 
-// A VestDay is the holdback from one day's payouts. It vests linearly over the following Span days.
+// A VestDay is the part of one day's payouts that was withheld from a provider. That amount becomes payable (vests)
+// linearly, over the number of days in the Span field.
 type VestDay struct {
 	Day  uint32        `cbor:"1,keyasint" json:"day"`  // days since the Unix epoch
 	Span uint32        `cbor:"2,keyasint" json:"span"` // vesting period in days
@@ -80,8 +83,8 @@ func (f *Effects) setFact(kind FactKind, of [32]byte, value any) {
 	f.Facts = append(f.Facts, Fact{Name{kind, of}, value})
 }
 
-// useReference marks an external reference as used, or fails if it already is. Each entry type has its own namespace
-// of references; deposits are tracked separately by State.Deposited.
+// useReference marks an external reference, such as a payment ID, as used. It fails if an entry of the same type has
+// already used that reference. Deposits are tracked separately, by State.Deposited.
 func (f *Effects) useReference(s State, kind record.EntryType, external string) error {
 	if external == "" || len(external) > maxText {
 		return rejectf(ErrEntry, "external reference of %d bytes: want 1 to %d", len(external), maxText)

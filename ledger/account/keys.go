@@ -5,14 +5,15 @@ import "idlemesh/ledger/record"
 // rotateWait is how long a key rotation can be vetoed, in milliseconds of ledger time.
 const rotateWait = dayMillis
 
-// A KeyState records which account a key belongs to. An unregistered key is its own account.
+// A KeyState maps a signing key to its account. A key that was never registered serves as its own account ID.
 type KeyState struct {
 	Account record.NodeID `cbor:"1,keyasint,omitzero"`
 }
 
-// A Holder records the keys of a registered account.
+// A Holder stores the signing and recovery keys of a registered account.
 type Holder struct {
-	Key      record.NodeID `cbor:"1,keyasint,omitzero"` // zero after a revocation without a successor
+	// the active signing key; zero if it was revoked and not replaced
+	Key      record.NodeID `cbor:"1,keyasint,omitzero"`
 	Recovery record.NodeID `cbor:"2,keyasint"`
 	Next     record.NodeID `cbor:"3,keyasint,omitzero"`  // the key that a pending rotation will install
 	Ripe     record.Millis `cbor:"4,keyasint,omitempty"` // ledger time at which Next replaces Key
@@ -46,9 +47,9 @@ func AccountOf(s State, key record.NodeID) (record.NodeID, error) {
 	return k.Account, nil
 }
 
-// signer returns the account that a key signs for at the given time. It rejects a key that has been replaced or
-// revoked, or is not active yet. Records signed before a revocation are rejected too, because a signature does not
-// prove when it was made.
+// signer returns the account on whose behalf a key may sign at the given time. It fails for a key that has been
+// replaced or revoked, or is not active yet. This also invalidates records that were signed before the revocation,
+// because a signature does not prove when it was made.
 func signer(s State, key record.NodeID, now record.Millis) (record.NodeID, error) {
 	of, err := AccountOf(s, key)
 	if err != nil || of == key {
@@ -66,14 +67,15 @@ func signer(s State, key record.NodeID, now record.Millis) (record.NodeID, error
 	return of, nil
 }
 
-// payee returns the account that receives an account's earnings: its owner if it has one, otherwise the account
-// itself.
+// payee returns the account to which a node's earnings are paid. That is the account of the node's owner, or the
+// node's own account if it has no owner.
 func payee(s State, of record.NodeID) (record.NodeID, error) {
 	var owner record.NodeID
 	if err := s.Fact(Name{FactOwner, of}, &owner); err != nil || owner == (record.NodeID{}) {
 		return of, err
 	}
-	return AccountOf(s, owner) // The owner's key may have registered an account since it became the owner.
+	// The owner is stored as a key, and that key may have registered an account in the meantime.
+	return AccountOf(s, owner)
 }
 
 // partyKinds lists the kinds of account that a party owns. When the party's key registers an account, the balances of
@@ -132,7 +134,7 @@ func register(t entryContext, r record.Register) (Effects, error) {
 	return f, f.moveFacts(t, t.by, to)
 }
 
-// moveFacts moves the vesting, unbonding and owner facts from one account to another.
+// moveFacts transfers an account's vesting schedule, pending stake withdrawals and owner to another account.
 func (f *Effects) moveFacts(s State, from, to record.NodeID) error {
 	var (
 		v     Vesting
@@ -189,8 +191,8 @@ func (f *Effects) bindSuccessor(s State, of record.NodeID, h Holder, next record
 	return nil
 }
 
-// unbindPending detaches the new key of a pending rotation from the account. It does nothing if that key is the one
-// passed as "keep".
+// unbindPending removes the link between the account and the key that a pending rotation would install. The link is
+// left in place if that key equals the second argument.
 func (f *Effects) unbindPending(h Holder, keep record.NodeID) {
 	if h.Next != (record.NodeID{}) && h.Next != keep {
 		f.setFact(FactKey, h.Next, KeyState{})
@@ -257,7 +259,7 @@ func revoke(t entryContext, r record.Revoke) (Effects, error) {
 	return f, nil
 }
 
-// ownNode makes the author the owner of a node, or releases a node.
+// ownNode makes the entry's author the owner of a node, or removes the node's owner.
 func ownNode(t entryContext, o record.Own) (Effects, error) {
 	if o.Node == nil {
 		return releaseNode(t, o.Let)

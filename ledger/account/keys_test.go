@@ -15,7 +15,7 @@ func register(k, rec ed25519.PrivateKey) record.Entry {
 	return record.Entry{Kind: record.TypeRegister, Register: &record.Register{Key: pub(k), Recovery: pub(rec)}}
 }
 
-// accountID returns the ID of the account that registering k with recovery key rec creates.
+// accountID returns the ID of the account that is created when key k is registered with the recovery key rec.
 func accountID(k, rec ed25519.PrivateKey) record.NodeID { return register(k, rec).Register.Account() }
 
 func next(of record.NodeID, k ed25519.PrivateKey) record.Signed[record.Successor] {
@@ -188,8 +188,8 @@ func TestRevoke(t *testing.T) {
 	)
 }
 
-// TestRevokedSigners checks that a record signed before its key was revoked is rejected when another party appends it
-// afterwards. Log order decides, not signing time.
+// TestRevokedSigners checks that a record is rejected if its signing key was revoked before the record reached the
+// log. This holds even if the record was signed before the revocation and another party submits it.
 func TestRevokedSigners(t *testing.T) {
 	job := jobEntry(jobTerms(), tenant)
 	for name, tc := range map[string]struct {
@@ -248,7 +248,8 @@ func settlement(m *memState, job record.Entry) record.Entry {
 	return settle(r, v, false)
 }
 
-// TestRotatedProvider checks that the provider's new key can sign the receipt of a lease that its old key bid for.
+// TestRotatedProvider checks that a provider can bid with one key, rotate that key, and then sign the lease's receipt
+// with the new key.
 func TestRotatedProvider(t *testing.T) {
 	m := newMemState()
 	of := accountID(provider, recovery)

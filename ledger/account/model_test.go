@@ -77,7 +77,7 @@ type modelLease struct {
 	reserve, vouched int64
 	n                uint32
 	work             int64
-	under            int // key index of the gateway whose delegation is used, or -1
+	under            int // key index of the gateway that signed the lease under a delegation, or -1
 	ended            bool
 	paid, contest    int64
 	dispute          *modelDispute
@@ -105,7 +105,7 @@ func newRefModel(start int64) *refModel {
 		}}
 }
 
-// wait advances time and applies the key rotations and parameter changes that fall due.
+// wait advances the model's clock and applies any key rotations and parameter changes that have become due.
 func (p *refModel) wait(ms int64) {
 	p.now += ms
 	for _, h := range p.holders {
@@ -163,7 +163,7 @@ func (p *refModel) leavingOf(a record.NodeID) (sum int64) {
 	return sum
 }
 
-// give adds amount to an account in balances and marks the account as used.
+// give adds the amount to the account's entry in the given map, and notes that the account has had a balance.
 func (p *refModel) give(balances map[record.NodeID]int64, a record.NodeID, amount int64) {
 	if amount != 0 {
 		balances[a] += amount
@@ -205,7 +205,8 @@ func (p *refModel) slash(a record.NodeID, ppm int64) {
 	p.lose(a, first, sum-first)
 }
 
-// lose deducts from a bond and a holdback, reducing the newest unbonding and vesting parts first.
+// lose deducts the given amounts from an account's bond and withheld earnings. The newest pending stake withdrawals
+// and the newest withheld earnings are reduced first.
 func (p *refModel) lose(a record.NodeID, bond, held int64) {
 	p.bond[a] -= bond
 	for over := p.leavingOf(a) - p.bond[a]; over > 0; {

@@ -6,8 +6,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// payingAccount returns the account that a party pays from. This is the party's earnings account if "earned" is true,
-// and its spendable balance otherwise.
+// payingAccount returns the account from which a party's payment is taken. The boolean argument selects the party's
+// earnings account instead of its spendable balance.
 func payingAccount(of record.NodeID, earned bool) ID {
 	if earned {
 		return ID{Provider, of}
@@ -76,7 +76,8 @@ func confirm(t entryContext, c record.Confirm) (Effects, error) {
 	return f, nil
 }
 
-// reward pays from the mesh's fee or insurance account. It needs approvals from a quorum of keepers.
+// reward applies an entry that pays a party from the mesh's fee or insurance account. A quorum of keepers must have
+// approved the entry.
 func reward(t entryContext, e record.Entry) (Effects, error) {
 	r := *e.Reward
 	if r.Amount == 0 || r.To == (record.NodeID{}) {
@@ -158,8 +159,8 @@ func (f *Effects) extendReserve(t entryContext, e record.TopUp) error {
 		return err
 	case l.Job != e.Job:
 		return rejectf(ErrEntry, "the lease belongs to another job")
-	// Only the job's supervising gateway may increase the reserved amount. That gateway signs the payment vouchers,
-	// so it must always know how much it can pay.
+	// Only the gateway that supervises the job may increase a lease's reserved amount. That gateway signs the payment
+	// vouchers, which must not exceed this amount, so it has to know the current value.
 	case t.by != job.supervisor():
 		return rejectf(ErrAuthor, "only the job's supervisor can top up a lease")
 	case l.Reserve > math.MaxUint64-e.Amount:

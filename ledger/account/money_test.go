@@ -81,7 +81,7 @@ func reward(amount record.Amount, insurance bool, external string) record.Entry 
 // errOverdraft matches any OverdraftError in test tables.
 var errOverdraft error = &account.OverdraftError{}
 
-// errMatches reports whether err matches the expected error want.
+// errMatches reports whether err matches the expected error.
 func errMatches(err, want error) bool {
 	var a, b *account.OverdraftError
 	if errors.As(want, &b) {
@@ -184,7 +184,8 @@ func TestWithdrawal(t *testing.T) {
 			Kind: record.TypeConfirm, Confirm: &record.Confirm{Withdrawal: of, Paid: paid, External: external},
 		}
 	}
-	name := record.Entry{Idem: record.Ref{1}}.Name(id(tenant)) // post uses this idempotency key for every entry.
+	// The post helper gives every entry this idempotency key.
+	name := record.Entry{Idem: record.Ref{1}}.Name(id(tenant))
 	for what, tc := range map[string]struct {
 		by   ed25519.PrivateKey
 		e    record.Entry
@@ -363,7 +364,7 @@ func TestVesting(t *testing.T) {
 	m.mesh.Params.VestDays = 10
 	start := record.Millis(account.Day(now)+1) * day // vesting starts the next day
 	r, v := result(first)
-	r.Usage.Work, v.Work, v.Amount = 576e6, 576e6, 40 // 10 held back
+	r.Usage.Work, v.Work, v.Amount = 576e6, 576e6, 40 // 10 of the 40 µcredits are withheld
 	if err := m.post(gateway, now, settle(r, v, false)); err != nil {
 		t.Fatal(err)
 	}
@@ -387,8 +388,9 @@ func TestVesting(t *testing.T) {
 	}
 }
 
-// FuzzVesting compares random payouts and vests with a simple reference. The amount paid must never exceed linear
-// vesting, and nothing may remain after all periods have ended.
+// FuzzVesting applies random payouts and vesting claims, and compares the results with a simple reference model. The
+// total paid must never run ahead of a linear schedule, and everything must be paid once all vesting periods have
+// ended.
 func FuzzVesting(f *testing.F) {
 	f.Add([]byte{1, 200, 3, 90, 7, 4, 255, 0, 0, 9, 9, 9, 30, 100, 2})
 	f.Fuzz(func(t *testing.T, steps []byte) {
@@ -478,7 +480,8 @@ func TestTopUp(t *testing.T) {
 		}
 	}
 	r, v := result(l)
-	r.Usage.Work, v.Work, v.Amount = 1e12, 1e12, 150 // The reserve is the initial 40 plus the top-up of 110.
+	// The lease can pay at most 150: the 40 reserved initially plus the top-up of 110.
+	r.Usage.Work, v.Work, v.Amount = 1e12, 1e12, 150
 	if err := m.post(gateway, now, settle(r, v, false)); err != nil {
 		t.Fatal(err)
 	}

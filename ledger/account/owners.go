@@ -2,11 +2,11 @@ package account
 
 import "idlemesh/ledger/record"
 
-// Owners tracks which account each key acts for and who owns each node by replaying log entries. It is meant for
-// nodes that do not store the ledger. The zero value corresponds to an empty log.
+// Owners replays log entries to track the account of each key and the owner of each node. It is meant for nodes that
+// do not store the ledger. The zero value corresponds to an empty log.
 type Owners struct{ facts keyFacts }
 
-// keyFacts implements the part of State that the key and ownership rules read.
+// keyFacts is a partial implementation of State, with only the data needed to apply key and ownership entries.
 type keyFacts struct {
 	State
 	all map[Name][]byte

@@ -8,8 +8,8 @@ const changeNotice = dayMillis
 // A Schedule holds the mesh's current parameters and their latest scheduled change.
 type Schedule struct {
 	N uint32 `cbor:"1,keyasint"` // number of changes so far
-	// Now holds the parameters that apply before the time in the From field. Nil means the parameters in the mesh
-	// file.
+	// This field holds the parameters in force until the scheduled change takes effect. Nil means the original
+	// parameters from the mesh file.
 	Now  *record.Params `cbor:"2,keyasint,omitempty"`
 	Next record.Params  `cbor:"3,keyasint"`
 	From record.Millis  `cbor:"4,keyasint"`
@@ -82,8 +82,8 @@ func change(t entryContext, e record.Entry) (Effects, error) {
 	return f, nil
 }
 
-// originalMesh returns the mesh with the original parameters from the mesh file. Keepers' approvals are always
-// computed against this original mesh.
+// originalMesh returns the mesh as the mesh file defines it, without later parameter changes. Keepers' approvals are
+// verified against this version, so that they stay valid when the parameters change.
 func (t entryContext) originalMesh() record.Mesh {
 	if r, ok := t.State.(stateWithParams); ok {
 		return r.State.Mesh()

@@ -6,21 +6,22 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// PaymentTerms describes how a running lease is paid with vouchers. The payer and the provider apply the same rules,
-// so each knows when the other will stop. Neither can gain more than one interval of work by cheating.
+// PaymentTerms describes how a running lease is paid for in instalments, using signed vouchers. The payer and the
+// provider apply the same rules, so each can predict when the other will stop paying or working. A party that cheats
+// gains at most the value of one payment interval.
 type PaymentTerms struct {
 	Rate     record.Amount // price per hour of reference-GPU work
 	Reserve  record.Amount // upper limit for voucher amounts
 	Interval record.Millis // time within which reported work must be paid
-	// Credit is how much longer than Interval the provider keeps working unpaid, for example while the payer is
-	// offline. Zero means no grace period.
+	// Credit is a grace period. The provider keeps working for this long after a payment is overdue, for example
+	// while the payer is offline. Zero means no grace period.
 	Credit record.Millis
 }
 
-// Pay returns the voucher that pays for the total work that a provider has reported. It returns false if the report
-// shows no progress since the previous voucher, or exceeds maxWork, the most that the device could have done. A
-// voucher never exceeds the lease's reserve. Vouchers are issued only in response to reports, so payment stops when a
-// run stops reporting.
+// Pay returns a voucher for the cumulative work that a provider has reported. It returns false if the report shows no
+// progress since the previous voucher, or exceeds maxWork, the most that the device could have done. The voucher's
+// amount is capped at the amount reserved for the lease. Vouchers are issued only in response to reports, so payment
+// stops when a run stops reporting.
 func (p PaymentTerms) Pay(claimed, maxWork record.Work, last record.Voucher) (record.Voucher, bool) {
 	amount := p.due(claimed)
 	if claimed <= last.Work || claimed > maxWork || amount < last.Amount || last.N == math.MaxUint32 {
@@ -30,13 +31,14 @@ func (p PaymentTerms) Pay(claimed, maxWork record.Work, last record.Voucher) (re
 	return last, true
 }
 
-// accepts reports whether voucher v validly follows the previous voucher and pays the full price of its stated work.
+// accepts reports whether v is a valid successor to the previous voucher and pays in full for the work that it
+// covers.
 func (p PaymentTerms) accepts(v, last record.Voucher) bool {
 	return v.Lease == last.Lease && v.Epoch == last.Epoch && v.N > last.N && v.Work >= last.Work &&
 		v.Amount >= last.Amount && v.Amount >= p.due(v.Work) && v.Amount <= p.Reserve
 }
 
-// due returns the charge for w, capped at the reserve.
+// due returns the price of the given work, capped at the amount reserved for the lease.
 func (p PaymentTerms) due(w record.Work) record.Amount { return min(Charge(p.Rate, w), p.Reserve) }
 
 // An Action tells a provider whether to continue or pause a run.
@@ -53,7 +55,7 @@ const (
 // Paid.Lease and Paid.Epoch set.
 type PaymentState struct {
 	Paid record.Voucher // the last accepted voucher
-	owed []claim        // claims that Paid does not cover, oldest first
+	owed []claim        // reported work that is not paid for yet, oldest first
 }
 
 // A claim is a run's cumulative work at a point in time.

@@ -86,8 +86,9 @@ func TestAcceptVoucher(t *testing.T) {
 	}
 }
 
-// TestCheatingLossIsBounded simulates runs in 100 ms steps. At a random time the provider stops working, or the payer
-// stops paying or starts underpaying. The other side must lose at most one interval of work plus the grace period.
+// TestCheatingLossIsBounded simulates runs in 100 ms steps. At a random time, one party cheats: the provider stops
+// working, or the payer stops paying in full. The honest party must lose no more than the value of one payment
+// interval plus the grace period.
 func TestCheatingLossIsBounded(t *testing.T) {
 	const seed = 7
 	r := rand.New(rand.NewPCG(seed, 0))

@@ -8,8 +8,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// TestPreemptedCut checks that a task can be preempted as often as its job allows, and gets one extra attempt for
-// each preemption.
+// TestPreemptedCut checks that a task can be preempted up to the limit set by its job, and that a preempted lease
+// does not use up one of the task's attempts.
 func TestPreemptedCut(t *testing.T) {
 	m := newMemState()
 	j := jobTerms()

@@ -41,7 +41,7 @@ type oracleLease struct {
 	ended      bool
 }
 
-// The terms of job k depend only on k, so that each job is signed only once.
+// A job's terms are derived from its number k alone, so that the signed job can be cached and reused.
 func jobShards(k int) int    { return 1 + k%3 }
 func jobRetries(k int) int   { return k % 3 }
 func jobTotal(k int) int64   { return 20 * int64(k%4) }
@@ -140,7 +140,8 @@ func (p *propertyRun) step() bool {
 		if p.n("wait", 8) == 0 {
 			p.oracle.day++
 		}
-		if p.oracle.day > 6 { // Start over with a new mesh, or all jobs would soon be closed.
+		// Start over with a new mesh after a week, because otherwise all jobs would soon be closed.
+		if p.oracle.day > 6 {
 			p.state, p.leases = newMemState(), nil
 			p.oracle = oracle{minted: map[int]int64{}, used: map[int]bool{}}
 		}
@@ -332,7 +333,7 @@ func (p *propertyRun) close() (want bool, err error) {
 	})
 }
 
-// compare checks every balance against the oracle, and that total debits equal total credits.
+// compare checks that every balance matches the oracle, and that total debits equal total credits.
 func (p *propertyRun) compare() {
 	who := pub(provider).ID()
 	is := func(what string, k account.Kind, owner [32]byte, want int64) {

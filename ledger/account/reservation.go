@@ -10,12 +10,12 @@ import (
 const (
 	// BookAhead is how far in the future a reservation may end.
 	BookAhead record.Millis = 30 * dayMillis
-	// Abandoned is the time after which an unsettled reservation counts as abandoned, measured from the end of its
-	// window. Any party may then cancel the reservation.
+	// Abandoned is how long a reservation may remain unsettled after its time window has ended. After that, any party
+	// may cancel the reservation.
 	Abandoned record.Millis = dayMillis
 
 	maxBookings = 32      // open reservations per node
-	missCredit  = 100_000 // discount for each missed objective, in ppm of the price
+	missCredit  = 100_000 // discount for each missed service-level objective, in ppm of the price
 	cancelFee   = 100_000 // charged when the tenant cancels, in ppm of the price
 )
 
@@ -43,7 +43,8 @@ type ReservationBill struct {
 }
 
 // BillReservation returns the bill for a reservation that ends at the given ledger time. The tenant pays for the time
-// in which the device was available, minus 10 % of the price for each missed objective.
+// during which the device was available. Each missed service-level objective reduces the bill by 10 % of the
+// reservation's price.
 func BillReservation(r record.Reservation, measured *record.Objectives, at record.Millis) (b ReservationBill) {
 	if measured == nil {
 		if at < r.Window.From {
@@ -64,9 +65,12 @@ func BillReservation(r record.Reservation, measured *record.Objectives, at recor
 	return b
 }
 
-// book puts the tenant's payment and the node's guarantee on hold for a reservation. The guarantee is taken from the
-// node's own earnings or spendable balance. The owner's credits are not used, because the node's key may not spend
-// them. The bond is not used either, because credits on hold cannot be slashed.
+// book applies a device reservation. It freezes the tenant's payment and the collateral (guarantee) that the node
+// offers.
+//
+// The collateral comes from the node's own earnings or spendable balance. It cannot come from the node's owner,
+// because the node's key may not spend the owner's credits. It does not come from the node's bond either, because
+// freezing part of the bond would shield that part from slashing.
 func book(t entryContext, e record.Booking) (Effects, error) {
 	r := e.Node.Value
 	var was booking
@@ -100,8 +104,8 @@ func book(t entryContext, e record.Booking) (Effects, error) {
 	f := b.effects(Reserve)
 	f.setFact(FactBooking, e.Node.Ref(), b)
 	f.setFact(FactCalendar, r.Node, append(calendar, r.Window))
-	// The tenant's signature can be used only once. Otherwise the node could sign the same terms again and book
-	// twice.
+	// Mark the tenant's signed request as used, so that the node cannot submit it again and charge the tenant for a
+	// second booking.
 	return f, f.useReference(t, record.TypeBooking, e.Tenant.Ref().String())
 }
 
@@ -132,7 +136,8 @@ func validObjectives(o record.Objectives) bool {
 	return o.Availability <= 1e6 && o.StartWithin >= 0 && o.P95 >= 0
 }
 
-// endBooking releases the amounts that a reservation put on hold and pays its bill.
+// endBooking ends a reservation. It unfreezes the tenant's payment and the node's collateral, and then transfers the
+// billed amounts.
 func endBooking(t entryContext, e record.BookingEnd) (Effects, error) {
 	var b booking
 	var calendar []record.Window

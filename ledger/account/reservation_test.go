@@ -124,7 +124,8 @@ type modelBooking struct {
 	earned              bool // the guarantee came from earnings
 }
 
-// hold reserves (sign 1) or releases (sign -1) a booking's price and guarantee in the reference model.
+// hold updates the reference model to freeze (sign = 1) or unfreeze (sign = -1) the tenant's payment and the node's
+// collateral for a booking.
 func (s *simulation) hold(b modelBooking, sign int64) {
 	s.free[b.tenant] -= sign * b.price
 	s.out[b.tenant] += sign * b.price

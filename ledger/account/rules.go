@@ -17,7 +17,7 @@ const (
 	bidGrace record.Millis = 60_000
 )
 
-// deposit credits a party from the mint.
+// deposit applies an entry that issues new credits to a party, debiting the mint account.
 func deposit(t entryContext, e record.Entry) (Effects, error) {
 	day, d := Day(t.now), *e.Deposit
 	switch {
@@ -61,8 +61,8 @@ func minted(t entryContext, day uint32, e record.Entry) (record.Amount, error) {
 	return sum, nil
 }
 
-// openEscrow moves a job's MaxTotal into its escrow. The tenant who signed the job pays, regardless of who posts the
-// entry.
+// openEscrow moves a job's whole budget (MaxTotal) into the job's escrow account. The budget is taken from the tenant
+// who signed the job, even if another party submits the entry.
 func openEscrow(t entryContext, signed record.Signed[record.Job]) (Effects, error) {
 	ref, job := signed.Ref(), signed.Value
 	have, err := t.Job(ref)
@@ -121,7 +121,7 @@ func checkTerms(m record.Mesh, now record.Millis, j record.Job) error {
 	return nil
 }
 
-// lease reserves part of the escrow for one attempt of one task.
+// lease applies a Lease entry, which sets aside part of the job's escrow to pay for one attempt at a task.
 func lease(t entryContext, signed record.Signed[record.Lease]) (Effects, error) {
 	l := signed.Value
 	job, err := activeJob(t, l.Job)
@@ -178,7 +178,8 @@ func lease(t entryContext, signed record.Signed[record.Lease]) (Effects, error) 
 	return f, f.useDelegation(t, l, *f.LeaseAfter)
 }
 
-// checkSpender verifies that key may spend the job's escrow: it must act for the tenant or be the job's supervisor.
+// checkSpender verifies that the key may spend the job's escrow. The key must belong to the tenant or to the gateway
+// that currently supervises the job.
 func checkSpender(t entryContext, job Job, key record.NodeID, what string) error {
 	who, err := signer(t, key, t.now)
 	if err != nil || key == job.supervisor() {
@@ -232,8 +233,9 @@ func checkOffer(p record.Params, job Job, now record.Millis, l record.Lease) err
 	return nil
 }
 
-// settle splits a lease's reserve into payout, holdback and fee, and returns the rest to the escrow. These amounts
-// are computed here rather than stated in the entry, so an author cannot get them wrong.
+// settle pays for a finished lease out of the credits reserved for it. The payment is split into the provider's
+// earnings, the holdback and the mesh's fee, and unused credits return to the escrow. The split is computed here
+// rather than stated in the entry, so the entry's author cannot falsify it.
 func settle(t entryContext, e record.Settle) (Effects, error) {
 	r, v := e.Receipt.Value, e.Voucher.Value
 	l, job, err := runningLease(t, r.Lease)
@@ -288,7 +290,7 @@ func checkReceipt(t entryContext, l Lease, r record.Signed[record.Receipt]) erro
 	return nil
 }
 
-// checkVoucher verifies that the payer signed a voucher for exactly the amount that the receipt implies.
+// checkVoucher verifies that the payer signed a voucher whose amount equals the price of the work in the receipt.
 func checkVoucher(t entryContext, job Job, l Lease, e record.Settle) error {
 	r, v := e.Receipt.Value, e.Voucher.Value
 	due, work := min(Charge(l.Rate, r.Usage.Work), l.Reserve), r.Usage.Work
@@ -312,7 +314,7 @@ func checkVoucher(t entryContext, job Job, l Lease, e record.Settle) error {
 	return nil
 }
 
-// pay appends the legs of a payout.
+// pay adds the transfers that split a lease's payment into earnings, holdback and fee.
 func (f *Effects) pay(t entryContext, l Lease, amount record.Amount) error {
 	p, escrow := t.Mesh().Params, ID{Escrow, l.Job}
 	held := share(amount, p.Holdback)
@@ -340,7 +342,8 @@ func cut(t entryContext, c record.Cut) (Effects, error) {
 	if err != nil {
 		return Effects{}, err
 	}
-	// A tenant must not end a lease without a receipt, because it could then avoid paying for work already done.
+	// Only the supervising gateway may end a lease without a receipt. A tenant could use this to avoid paying for
+	// work already done.
 	if t.by != job.supervisor() {
 		return Effects{}, rejectf(ErrAuthor, "only the job's supervisor can cut a lease")
 	}
@@ -356,7 +359,8 @@ func cut(t entryContext, c record.Cut) (Effects, error) {
 	return f, err
 }
 
-// endLease returns the effects of ending a lease and releasing its reserve, before any payment.
+// endLease returns the effects of ending a lease and unfreezing the credits reserved for it. The caller adds any
+// payment.
 func endLease(s State, ref record.Ref, l Lease, job Job, how LeaseState) (Effects, error) {
 	at := Task{l.Job, l.Shard}
 	task, err := s.Task(at)

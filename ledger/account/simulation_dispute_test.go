@@ -5,7 +5,7 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// payout picks a lease, preferring recent leases for which the fit callback returns true.
+// payout picks a lease, preferring recent leases that satisfy the predicate.
 func (s *simulation) payout(fit func(*modelLease) bool) *modelLease {
 	for i := len(s.leases) - 1; i >= 0 && s.n(10) > 0; i-- {
 		if fit(s.leases[i]) {

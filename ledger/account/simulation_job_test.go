@@ -34,8 +34,8 @@ func (s *simulation) validSuccessor(h *modelHolder, k int) bool {
 	return k != h.rec && (k == h.next || s.unused(k))
 }
 
-// clearPending cancels a pending key rotation. It also detaches the new key from the account, unless that key is the
-// one passed as "stays".
+// clearPending cancels a pending key rotation. It also unlinks the rotation's new key from the account, unless that
+// key's index equals the second argument.
 func (s *simulation) clearPending(h *modelHolder, stays int) {
 	if h.next >= 0 && h.next != stays {
 		delete(s.of, h.next)
@@ -107,8 +107,8 @@ func (s *simulation) own() (bool, error) {
 	if s.n(3) == 0 {
 		_, has := s.owner[n]
 		want := s.acts(by) && has && (who == n || who == s.payee(n))
-		// A release entry must be rejected if the node's earnings already go to the node's own account, because the
-		// node then has no separate owner.
+		// An entry that removes a node's owner must be rejected if the node has no owner. Such a node is its own
+		// payee.
 		if s.payee(n) == n {
 			want = false
 		}
@@ -294,8 +294,8 @@ func (s *simulation) settle() (bool, error) {
 	})
 }
 
-// sellerOf returns the account that must sign a lease's receipt. That account stays the same throughout the lease,
-// because a key with a pending payment cannot register a new account.
+// sellerOf returns the provider account that must sign the lease's receipt. The account cannot change while the lease
+// runs, because a key cannot register a new account while a payment to it is pending.
 func (s *simulation) sellerOf(l *modelLease) record.NodeID { return l.of }
 
 func (s *simulation) cut() (bool, error) {

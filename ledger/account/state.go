@@ -6,8 +6,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// State is the read-only state that the rules evaluate. The ledger implements it with its indexes and tests implement
-// it with maps. A missing item is returned as the zero value, without an error.
+// State gives the accounting rules read-only access to the ledger's state. The ledger implements it with its indexes,
+// and tests implement it with maps. A missing item is returned as the zero value, without an error.
 type State interface {
 	Mesh() record.Mesh
 	Balance(ID) (Balance, error)
@@ -16,7 +16,7 @@ type State interface {
 	Lease(record.Ref) (Lease, error)
 	// Deposited reports whether a deposit has already used this external reference.
 	Deposited(external string) (bool, error)
-	// Minted is the sum of the deposits of a day (see Day).
+	// Minted returns the total amount deposited on the given day, which is numbered from the Unix epoch.
 	Minted(day uint32) (record.Amount, error)
 	// Fact looks up a fact by name and decodes it into the value that the second argument points to. If the fact does
 	// not exist, that value is left unchanged.
@@ -47,14 +47,14 @@ func (j Job) Known() bool { return j.Terms.Shards > 0 }
 // Closed reports whether the escrow has been closed.
 func (j Job) Closed() bool { return j.Why != 0 }
 
-// supervisor is the gateway that acts for the tenant.
+// supervisor returns the gateway that currently manages the job on the tenant's behalf.
 func (j Job) supervisor() record.NodeID { return cmp.Or(j.Adopter, j.Terms.Delegate) }
 
 func (j Job) parties() []Party {
 	return []Party{{j.Tenant, Payer}, {j.supervisor(), Delegate}}
 }
 
-// A Task names one shard of a job.
+// A Task identifies one shard of a job.
 type Task struct {
 	Job   record.Ref
 	Shard uint32
@@ -85,13 +85,14 @@ type Lease struct {
 	// recorded when the lease starts, and are zero if no such account existed.
 	Account record.NodeID `cbor:"10,keyasint,omitzero" json:"account,omitzero"`
 	Payee   record.NodeID `cbor:"11,keyasint,omitzero" json:"payee,omitzero"`
-	// N, Vouched and Work are the sequence number, amount and work of the highest posted voucher. The Vouched amount
-	// is paid regardless of how the lease ends.
+	// The next three fields describe the highest voucher that was posted to the ledger for this lease: its sequence
+	// number, its amount and the work that it covers. That amount is paid regardless of how the lease ends.
 	N       uint32        `cbor:"12,keyasint,omitempty" json:"vouchers"`
 	Vouched record.Amount `cbor:"13,keyasint,omitempty" json:"vouched"`
 	Work    record.Work   `cbor:"14,keyasint,omitempty" json:"vouched_work"`
-	// Under identifies the delegated gateway that signed the lease, whose spending limit the lease counts against. It
-	// is zero if the tenant or the job's original gateway signed the lease.
+	// Under is set if a gateway signed the lease using a delegation from the tenant. It identifies that gateway, so
+	// that the lease can be charged to the delegation's spending limit. It is zero if the tenant or the job's
+	// original gateway signed the lease.
 	Under record.NodeID `cbor:"15,keyasint,omitzero" json:"under,omitzero"`
 	// Contest is the ledger time until which the payout can be challenged. Zero means that it cannot be challenged.
 	Contest record.Millis `cbor:"16,keyasint,omitempty" json:"contest,omitempty"`
@@ -135,8 +136,8 @@ func (s LeaseState) String() string {
 // MarshalText returns the state's name.
 func (s LeaseState) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// Effects describes the result of applying an entry: its legs and all state that it changes. The ledger stores the
-// effects, and an auditor recomputes them.
+// Effects describes the result of applying an entry: the transfers that it makes and all other state that it changes.
+// The ledger stores the effects, and an auditor recomputes them.
 type Effects struct {
 	Legs     []Leg
 	Balances []Changed // one per account, in order of first use
@@ -152,8 +153,8 @@ type Effects struct {
 	Lease      record.Ref
 	LeaseAfter *Lease
 
-	// External, Day and Minted are set only for a deposit. They hold the deposit's external reference, its day, and
-	// the total deposited on that day.
+	// The next three fields are set only for a deposit. They hold the deposit's external reference, its day, and the
+	// total deposited on that day.
 	External string
 	Day      uint32
 	Minted   record.Amount

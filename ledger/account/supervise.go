@@ -36,7 +36,8 @@ func postVoucher(t entryContext, signed record.Signed[record.Voucher]) (Effects,
 	}, nil
 }
 
-// A Mandate is the stored state of a delegation: its limits and how much of it is used.
+// A Mandate is the stored state of a delegation, by which a tenant lets another gateway spend a job's escrow. It
+// holds the spending limits and the amount used so far.
 type Mandate struct {
 	Amount  record.Amount `cbor:"1,keyasint"`
 	Rate    record.Amount `cbor:"2,keyasint"`
@@ -48,8 +49,8 @@ func mandateName(job record.Ref, gateway record.NodeID) Name {
 	return Name{FactDelegation, sha256.Sum256(append(job[:], gateway[:]...))}
 }
 
-// delegate authorises another gateway to adopt a job. A second delegation to the same gateway replaces the limits of
-// the first but keeps the amount already drawn.
+// delegate authorises another gateway to take over a job. If that gateway already has a delegation for the job, the
+// limits are replaced, and the amount already spent counts against the new limits.
 func delegate(t entryContext, d record.Delegation) (Effects, error) {
 	job, err := activeJob(t, d.Job)
 	if err != nil {
@@ -106,8 +107,9 @@ func adopt(t entryContext, a record.Adopt) (Effects, error) {
 	return Effects{Job: a.Job, JobAfter: &job, Parties: job.parties()}, nil
 }
 
-// useDelegation checks that a new lease is within the limits of the gateway's delegation, and counts the lease's
-// reserve against those limits. A gateway may not use a delegation to pay itself or a node with the same owner.
+// useDelegation checks that a new lease is within the spending limits that the tenant delegated to the gateway, and
+// charges the lease's reserved amount to those limits. To prevent self-dealing, the provider must not be the gateway
+// itself or share an owner with it.
 func (f *Effects) useDelegation(t entryContext, signed record.Lease, l Lease) error {
 	if l.Under == (record.NodeID{}) {
 		return nil
@@ -135,7 +137,8 @@ func (f *Effects) useDelegation(t entryContext, signed record.Lease, l Lease) er
 	return f.chargeDelegation(t, l, l.Reserve)
 }
 
-// chargeDelegation deducts amount from the delegation that the lease draws on, if any.
+// chargeDelegation deducts the amount from the gateway's delegated spending limit. It does nothing if the lease was
+// not signed under a delegation.
 func (f *Effects) chargeDelegation(t entryContext, l Lease, amount record.Amount) error {
 	if l.Under == (record.NodeID{}) {
 		return nil
@@ -153,7 +156,8 @@ func (f *Effects) chargeDelegation(t entryContext, l Lease, amount record.Amount
 	return nil
 }
 
-// refundDelegation returns the unspent part of a lease's reserve to its delegation.
+// refundDelegation adds the amount that a lease reserved but did not spend back to the gateway's delegated spending
+// limit.
 func (f *Effects) refundDelegation(t entryContext, l Lease, amount record.Amount) error {
 	if l.Under == (record.NodeID{}) || amount == 0 {
 		return nil

@@ -259,8 +259,8 @@ func TestAdopt(t *testing.T) {
 	}
 }
 
-// TestDelegateCannotLeaseFromOwnGroup checks that an adopting gateway cannot lease from itself or from a node with
-// the same owner.
+// TestDelegateCannotLeaseFromOwnGroup checks that a gateway that has taken over a job cannot award a lease to itself,
+// or to a node that has the same owner as the gateway.
 func TestDelegateCannotLeaseFromOwnGroup(t *testing.T) {
 	m, old := supervised(t)
 	job := old.Value.Job

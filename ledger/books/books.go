@@ -42,10 +42,11 @@ const (
 	Earned    Name = "assets:earned"
 	Held      Name = "assets:held" // earned, but not yet payable
 	Stake     Name = "assets:stake"
-	Bound     Name = "assets:bound" // any other kind of account
+	Bound     Name = "assets:bound" // all other assets of the party
 )
 
-// Counter accounts. Expense and income accounts are named after the entry type, except that settlements use Compute.
+// These accounts take the other side of a posting to the party's own accounts. Expense and income accounts are named
+// after the entry type, except that payments for compute use the name "compute".
 const (
 	Mint    Name = "equity:mint" // source of deposits and destination of withdrawals
 	Fees    Name = "expenses:fees"
@@ -129,7 +130,7 @@ func ownAccount(party record.NodeID, pays bool, job record.Ref, id account.ID) (
 func counterAccount(kind string, gain int64) Name {
 	what := Name(kind)
 	switch kind {
-	// A cut entry pays the posted vouchers of a lease that ended without a receipt, so it is booked as compute too.
+	// A Cut entry pays for the work done by a lease that ended without a receipt, so it is also booked as compute.
 	case record.TypeSettle.String(), record.TypeCut.String(), record.TypeBookingEnd.String():
 		what = Compute
 	}
@@ -152,7 +153,7 @@ func (l *Line) add(to Name, n int64) {
 	l.Postings = append(l.Postings, Posting{to, n})
 }
 
-// maxAmount bounds amounts so that sums of amounts and totals fit in an int64.
+// maxAmount is the largest amount accepted. It leaves enough headroom that sums cannot overflow an int64.
 const maxAmount = math.MaxInt64 / 1024
 
 func net(m Move) (int64, error) {
@@ -210,7 +211,7 @@ func (b Balances) Check(party record.NodeID, accounts []Move) error {
 		}
 	}
 	for _, name := range order {
-		// Escrow accounts belong to jobs, so they are not among the party's accounts.
+		// Skip the escrow, because the ledger lists escrow accounts under their jobs and not under the party.
 		if name != Escrow && b[name] != want[name] {
 			return fmt.Errorf("%w: the entries for %s add up to %d µcredits, but its balance is %d",
 				ErrBooks, name, b[name], want[name])

@@ -12,7 +12,7 @@ import (
 // A Statement lists the changes to a party's accounts during a period.
 type Statement struct {
 	Party        record.NodeID
-	Since, Until record.Millis // Until is exclusive
+	Since, Until record.Millis // start (inclusive) and end (exclusive) of the period
 	Opening      []Posting
 	Lines        []Line
 	Closing      []Posting
@@ -51,8 +51,8 @@ func (s *Statement) begin() {
 	}
 }
 
-// Close computes the closing balances and checks them against the accounts parameter, which holds the ledger's
-// balances for the party at the end of the period.
+// Close computes the closing balances and checks them against the argument, which holds the party's balances
+// according to the ledger at the end of the period.
 func (s *Statement) Close(accounts []Move) error {
 	s.begin()
 	s.Closing = s.balances.Own()

@@ -101,7 +101,7 @@ func (s *Statement) ledgerEntry(w io.Writer, date, title string, postings []Post
 	fmt.Fprintln(w)
 }
 
-// balanced appends the equity posting that balances the opening balances.
+// balanced appends an equity posting that makes the opening balances sum to zero.
 func balanced(own []Posting) []Posting {
 	out, total := append([]Posting{}, own...), int64(0)
 	for _, p := range own {
@@ -110,8 +110,8 @@ func balanced(own []Posting) []Posting {
 	return append(out, Posting{opening, -total})
 }
 
-// WriteBeancount writes a file for beancount. It ends with the closing balances as of
-// the day after the last line, which that program checks.
+// WriteBeancount writes the statement in beancount's format. The file ends with assertions of the closing balances,
+// dated the day after the last transaction, so that beancount verifies them.
 func (s *Statement) WriteBeancount(to io.Writer) error {
 	w := bufio.NewWriter(to)
 	first := s.Since

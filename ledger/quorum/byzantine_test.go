@@ -59,8 +59,9 @@ func TestForgedEntry(t *testing.T) {
 	})
 }
 
-// TestFork has the leader send a different entry to one follower. Only the majority's log may get a quorum of
-// signatures. The deceived follower must save the conflicting heads and fail to produce proofs.
+// TestFork makes the leader send one follower a different entry than the rest of the cluster. Only the majority's log
+// may get a quorum of signatures. The deceived follower must save the conflicting tree heads, and must not be able to
+// produce proofs.
 func TestFork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3).start()
@@ -114,8 +115,9 @@ func TestWrongClock(t *testing.T) {
 				a := c.author()
 				mustAccept(t, c.append(a.next(5)))
 				if off < 0 {
-					// Ledger time never decreases, so a leader with a slow clock stamps its batch with the last
-					// ledger time. Wait until that time is too old for the followers to accept.
+					// A batch is never stamped earlier than the previous one, which hides a slow leader clock while
+					// the previous batch is recent. Wait until that batch's timestamp is too old for the followers to
+					// accept.
 					time.Sleep(2 * time.Minute)
 				}
 				wrong := c.leader()
@@ -185,8 +187,9 @@ func TestOldUncommittedBatchIsAccepted(t *testing.T) {
 	})
 }
 
-// TestServeIgnoresInvalidStreams checks that Serve does not answer non-keepers, streams meant for another
-// incarnation, or oversized or unknown requests.
+// TestServeIgnoresInvalidStreams checks that Serve does not answer invalid streams. These include streams from peers
+// that are not keepers, streams addressed to an earlier raft identity of this keeper, and oversized or unknown
+// requests.
 func TestServeIgnoresInvalidStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3).start()

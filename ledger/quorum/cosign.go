@@ -15,7 +15,7 @@ import (
 type quorumHead struct {
 	mu      sync.Mutex
 	best    tree.Head
-	changed chan struct{} // closed and replaced when the best field changes
+	changed chan struct{} // closed and replaced whenever a newer head is stored
 }
 
 func (h *quorumHead) init(l *ledger.Ledger) {
@@ -133,8 +133,8 @@ type signReply struct {
 	Note string `cbor:"1,keyasint"`
 }
 
-// sign handles a signRequest. It signs only sizes that this keeper has committed and applied; the ledger publishes a
-// head only after it is on disk.
+// sign answers another keeper's request to sign the tree head at a given log size. It signs only if this keeper has
+// already committed that many entries and written them to disk.
 func (m *Member) sign(ctx context.Context, q signRequest) signReply {
 	ctx, cancel := context.WithTimeout(ctx, signTimeout)
 	defer cancel()
@@ -212,7 +212,7 @@ func (m *Member) requestSignature(ctx context.Context, k record.Member, own tree
 	return h
 }
 
-// maxConflicts limits how many conflict files a process writes.
+// maxConflicts limits how many pairs of conflicting tree heads one process saves to disk.
 const maxConflicts = 16
 
 // recordConflict saves two tree heads of the same size with different roots. One of the two keepers that signed them

@@ -1,6 +1,6 @@
 package quorum
 
-// Compact takes a raft snapshot now, which truncates the raft log to its trailing batches.
+// Compact takes a raft snapshot immediately, which truncates the raft log to the last Config.Trailing batches.
 func (m *Member) Compact() error { return m.running().Snapshot().Error() }
 
 // Index returns the raft index of the latest snapshot, or zero if there is none.

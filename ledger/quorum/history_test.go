@@ -16,8 +16,9 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// model is the sequential specification for the linearizability check. Its state is the log size: an append returns
-// the size before it, and a read returns the current size. Only the test's clients write entries.
+// model is the sequential specification for the linearizability check. Its state is the log size. An append returns
+// the index of the new entry, and a read returns the current size. The model assumes that only the test's clients
+// write entries.
 var model = porcupine.Model{
 	Init: func() any { return uint64(8) }, // The log starts with the 8 deposits that fund the clients.
 	Step: func(state, in, out any) (bool, any) {
@@ -47,7 +48,7 @@ type historyRecorder struct {
 	mu              sync.Mutex
 	ops             []porcupine.Operation
 	at              map[uint64]record.Raw // acknowledged entries by index
-	leaderLostAt    time.Time             // when the leader crashed; zero once an append has succeeded since
+	leaderLostAt    time.Time             // time of the last leader crash; reset to zero by the next successful append
 	longestFailover time.Duration         // longest time from a leader crash to the next acknowledged append
 	failovers       int
 }

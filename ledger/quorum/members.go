@@ -82,9 +82,9 @@ func (m *Member) joinOnce(ctx context.Context, r *raft.Raft) error {
 		}
 		first.Servers = append(first.Servers, raft.Server{ID: n.server(), Address: n.address()})
 	}
-	// All keepers are up and none has a raft log, so the first keeper bootstraps the cluster. A majority would not be
-	// enough here. Two keepers that lost their disks could then start a new ledger while the third keeper still has
-	// the old one.
+	// All keepers are up and none has a raft log, so the first keeper bootstraps the cluster. Bootstrapping requires
+	// all keepers and not just a majority. Otherwise two keepers that lost their disks could start a new ledger while
+	// the third still has the old one.
 	if first.Servers[0].ID != m.name.server() || m.cfg.Ledger.Head().Size > 0 {
 		return nil
 	}
@@ -96,7 +96,8 @@ type joinRequest struct {
 	Name string `cbor:"1,keyasint"`
 }
 
-// A joinReply is empty on success. Otherwise it names the leader to ask instead, or gives an error message.
+// A joinReply is the answer to a joinRequest. It is empty on success. Otherwise it contains either an error message
+// or the ID of the leader, to which the request should be sent instead.
 type joinReply struct {
 	Leader record.NodeID `cbor:"1,keyasint,omitzero"`
 	Why    string        `cbor:"2,keyasint,omitempty"`
@@ -147,8 +148,8 @@ func (m *Member) admit(from record.NodeID, q joinRequest) joinReply {
 	return joinReply{}
 }
 
-// findServer looks up a keeper in a raft configuration by node ID. It matches any incarnation of the keeper's raft
-// log.
+// findServer looks up a keeper in a raft configuration by node ID alone. It ignores the part of the server name that
+// changes when a keeper loses its raft log.
 func findServer(c raft.Configuration, id record.NodeID) (raft.Server, bool) {
 	for _, s := range c.Servers {
 		if n, err := parseName(string(s.ID)); err == nil && n.id == id {
@@ -158,8 +159,8 @@ func findServer(c raft.Configuration, id record.NodeID) (raft.Server, bool) {
 	return raft.Server{}, false
 }
 
-// addNonvoter adds n as a non-voter, replacing any earlier incarnation of the same keeper. promoteLoop makes it a
-// voter once it has caught up.
+// addNonvoter adds a keeper to the raft cluster as a non-voter. If the keeper is still listed under an older server
+// name, that entry is replaced. promoteLoop makes the keeper a voter once it has caught up.
 func (m *Member) addNonvoter(r *raft.Raft, n serverName) error {
 	old, there := findServer(members(r), n.id)
 	switch {
@@ -250,8 +251,8 @@ func (m *Member) Add(ctx context.Context, id record.NodeID) error {
 	return m.addNonvoter(r, n)
 }
 
-// Remove removes a keeper from the cluster. It must be called on the leader. Enough voters must remain, and be up, to
-// commit batches and sign tree heads, because a cluster without a quorum could not add the keeper back.
+// Remove removes a keeper from the cluster. It must be called on the leader. It fails if too few reachable voters
+// would remain to commit batches and sign tree heads, because a cluster without a quorum could not undo the removal.
 func (m *Member) Remove(ctx context.Context, id record.NodeID) error {
 	r, err := m.leading()
 	if err != nil {
@@ -291,8 +292,8 @@ func (m *Member) checkRemovable(ctx context.Context, id record.NodeID) error {
 	return nil
 }
 
-// membershipError translates the error of a raft configuration change. If leadership was lost during the change, it
-// may still have been committed.
+// membershipError converts a raft error from a membership change to one of this package's errors. If leadership was
+// lost during the change, the change may have been committed despite the error.
 func membershipError(err error) error {
 	if errors.Is(err, raft.ErrLeadershipLost) || errors.Is(err, raft.ErrNotLeader) {
 		return fmt.Errorf("%w: the leader was lost; the change may or may not have been made", ErrNoLeader)

@@ -160,16 +160,16 @@ func (m *Member) await(p proposal) error {
 	return res.err
 }
 
-// stepDown makes this keeper give up leadership. It blocks outgoing raft traffic until the followers have had time to
-// elect another leader. Without this, a leader whose batches are all rejected could stay in office forever by sending
-// heartbeats.
+// stepDown makes this keeper give up leadership, by blocking its outgoing raft traffic until the followers have had
+// time to elect another leader. Otherwise its heartbeats would prevent an election, even if the followers reject all
+// of its batches.
 func (m *Member) stepDown(why string) {
 	m.cfg.Log.Warn("quorum: stepping down as leader", "why", why)
 	m.layer.mute(6 * m.cfg.Heartbeat)
 }
 
-// A verifiedCache holds batches that were verified and are waiting to be applied. It is bounded; an evicted batch is
-// verified again.
+// A verifiedCache holds batches whose signatures were verified, so that they need not be verified again when they are
+// applied. Its size is limited, and a batch that was evicted is verified a second time.
 type verifiedCache struct {
 	mu    sync.Mutex
 	sets  map[[32]byte]ledger.Checked

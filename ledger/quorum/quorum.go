@@ -28,9 +28,12 @@ import (
 
 // Config configures a Member.
 type Config struct {
-	// Ledger, Key, Mesh and Open are required. Ledger is this keeper's ledger, Key signs its tree heads, and Mesh
-	// lists all keepers. Open opens a stream to another keeper, which must pass its end of the stream to Serve.
-	// Streams should support SetDeadline like a net.Conn.
+	// The first four fields are required:
+	//   - Ledger is this keeper's ledger.
+	//   - Key signs this keeper's tree heads.
+	//   - Mesh lists all keepers.
+	//   - Open opens a stream to another keeper, which must pass its end of the stream to Serve. Streams should
+	//     support SetDeadline like a net.Conn.
 	Ledger *ledger.Ledger
 	Key    crypto.Signer
 	Mesh   record.Signed[record.Mesh]
@@ -149,8 +152,9 @@ func (m *Member) open(dir string) (err error) {
 	return m.checkLogComplete()
 }
 
-// checkLogComplete returns an error if the raft log is behind the ledger. An empty raft log is allowed, because the
-// keeper then rejoins the cluster under a new identity; see serverName.
+// checkLogComplete detects a raft log that has lost data: it returns an error if the log is behind the ledger. A
+// completely empty raft log is allowed, because the keeper then rejoins the cluster under a new identity; see
+// serverName.
 func (m *Member) checkLogComplete() error {
 	last, err := m.logs.LastIndex()
 	if err != nil {

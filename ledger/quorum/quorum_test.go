@@ -93,7 +93,8 @@ func (c *cluster) start() *cluster {
 	return c
 }
 
-// heartbeat is longer than the default, because the test machine may be busy.
+// The tests use a longer heartbeat timeout than the default, so that a busy machine does not trigger spurious
+// elections.
 const heartbeat = 500 * time.Millisecond
 
 func (s *testKeeper) now() time.Time { return time.Now().Add(time.Duration(s.skew.Load())) }
@@ -314,8 +315,8 @@ func mustAccept(t testing.TB, outs []ledger.Outcome) uint64 {
 	return outs[len(outs)-1].Index
 }
 
-// TestThreeKeepersCommitAndProve checks that three keepers form a cluster, commit entries, and prove them under a
-// quorum-signed head.
+// TestThreeKeepersCommitAndProve checks that three keepers form a cluster, commit entries, and produce inclusion
+// proofs whose tree head is signed by a quorum.
 func TestThreeKeepersCommitAndProve(t *testing.T) { synctest.Test(t, testThreeKeepersCommitAndProve) }
 
 func testThreeKeepersCommitAndProve(t *testing.T) {
@@ -477,7 +478,7 @@ func testLostDisk(t *testing.T) {
 	if lost.member.Index() == 0 {
 		t.Error("the keeper caught up from the raft log, want a snapshot")
 	}
-	c.all[0].shutdown() // With this keeper down, a quorum must include the keeper that lost its disk.
+	c.all[0].shutdown() // Stop another keeper, so that the cluster can commit only if the recovered keeper votes.
 	mustAccept(t, c.append(a.next(5)))
 	c.checkConverged(310)
 	if rep, err := lost.ledger.Verify(t.Context(), nil); err != nil || rep.Entries != 310 {

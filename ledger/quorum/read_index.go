@@ -44,8 +44,8 @@ func (m *Member) leaderSize(ctx context.Context) (uint64, error) {
 }
 
 // verifiedSize confirms that this keeper is still the leader and returns the size of its ledger. It first waits until
-// all committed batches are applied locally, because a follower may already have applied them and served them to a
-// reader.
+// all committed batches are applied locally. Otherwise it could report a smaller size than a client has already seen
+// on a faster follower.
 func (m *Member) verifiedSize(ctx context.Context, r *raft.Raft) (uint64, error) {
 	term := r.CurrentTerm()
 	m.mu.Lock()

@@ -52,8 +52,9 @@ func (l snapshotMeta) meta() *raft.SnapshotMeta {
 		Configuration: raft.DecodeConfiguration(l.Config), ConfigurationIndex: l.Since}
 }
 
-// A metaFile is the content of the snapshot metadata file. metaFile.Line describes the current snapshot.
-// metaFile.Next describes an incoming snapshot, which becomes current once its copy of the ledger has been installed.
+// A metaFile is the content of the snapshot metadata file. Its Line field describes the current snapshot. Its Next
+// field describes a snapshot that is being received, and that becomes current once the accompanying copy of the
+// ledger is installed.
 type metaFile struct {
 	Line *snapshotMeta `cbor:"1,keyasint,omitempty"`
 	Next *snapshotMeta `cbor:"2,keyasint,omitempty"`
@@ -220,7 +221,9 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 		return nil, nil, fmt.Errorf("snapshot %s is gone", id)
 	}
 	meta := s.current.meta()
-	if s.installedID == id { // Raft reopens a snapshot to restore it, but Close has already installed this one.
+	// Raft reopens a received snapshot in order to restore it. No data is needed, because snapshotSink.Close has
+	// already installed the ledger.
+	if s.installedID == id {
 		s.installedID = ""
 		return meta, io.NopCloser(strings.NewReader("")), nil
 	}
@@ -327,7 +330,7 @@ type snapshotReceiver struct {
 func receive(s *snapshotStore) *snapshotReceiver {
 	r, w := io.Pipe()
 	in := &snapshotReceiver{s: s, pipe: w, end: make(chan struct{})}
-	go func() { // The done and cancel methods both wait for this goroutine.
+	go func() { // Both snapshotReceiver.done and snapshotReceiver.cancel wait for this goroutine to exit.
 		defer close(in.end)
 		in.err = in.unpack(bufio.NewReader(r))
 		r.CloseWithError(errors.Join(in.err, io.ErrClosedPipe))

@@ -51,8 +51,9 @@ func openStore(fs vfs.FS, dir string, minFree uint64, log *slog.Logger) (*store,
 	return s, nil
 }
 
-// initIncarnation gives a new store a random incarnation ID. It flushes before any batch is written, because a Pebble
-// store without an SSTable can silently lose the synced tail of its first WAL.
+// initIncarnation gives a new store a random ID, which distinguishes it from earlier stores of the same keeper. It
+// also forces Pebble to write an SSTable, because a store without one can silently lose synced writes at the end of
+// its first WAL.
 func (s *store) initIncarnation() error {
 	_, err := s.incarnation()
 	if !errors.Is(err, errNoValue) {
@@ -199,8 +200,9 @@ func (s *store) GetLog(i uint64, l *raft.Log) error {
 	return cmp.Or(decodeLog(v, l), closer.Close())
 }
 
-// lastCommand returns the raft index of the last batch at or before index i. It returns zero if that part of the log
-// was truncated. This is safe because truncated batches have already been applied.
+// lastCommand returns the raft index of the last batch at or before index i, or zero if that part of the log was
+// truncated. Callers use the result to wait until the batch is applied, so zero is safe: truncated batches have been
+// applied already.
 func (s *store) lastCommand(i uint64) (uint64, error) {
 	for ; i > 0; i-- {
 		v, closer, err := s.db.Get(logKey(i))

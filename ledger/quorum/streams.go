@@ -17,8 +17,9 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A serverName identifies a raft server: a keeper's ID plus the incarnation of its raft log. A keeper that loses its
-// disk returns under a new name, because it has forgotten its votes and could otherwise vote twice in one term.
+// A serverName identifies a raft server. It combines a keeper's ID with the random ID (incarnation) of the keeper's
+// raft store. A keeper that loses its disk therefore rejoins as a new server. This is necessary because it has
+// forgotten its votes and could otherwise vote twice in one term.
 type serverName struct {
 	id          record.NodeID
 	incarnation string
@@ -63,10 +64,10 @@ const (
 	streamRead  = 'f' // asks the leader for its log size (raft's ReadIndex); the reply is a readReply
 )
 
-// A hello opens a raft stream and names its intended recipient.
+// A hello is the first message on a raft stream. It identifies the intended recipient.
 type hello struct {
-	// To is the recipient's serverName. A keeper that has since lost its raft log has a new name, and ignores the
-	// stream.
+	// This is the recipient's raft server name. A keeper gets a new name when it loses its raft log, and ignores
+	// streams addressed to its old name.
 	To string `cbor:"1,keyasint"`
 }
 
@@ -102,7 +103,7 @@ type conn struct {
 	local, remote net.Addr
 	gone          chan struct{} // closed by Close
 
-	writing sync.Mutex // keeps Close from running during a Write, which streams do not allow
+	writing sync.Mutex // serialises Write and Close, which streams do not allow to run concurrently
 	mu      sync.Mutex
 	closed  bool
 }

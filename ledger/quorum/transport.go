@@ -54,9 +54,9 @@ func (g *validatingTransport) validate(rpc raft.RPC) error {
 	if !ok {
 		return nil
 	}
-	// Cap the commit index at the last entry that this request proves to match the leader's log (Ongaro, Raft, figure
-	// 3.1). Otherwise the raft library would apply entries up to the end of this follower's log, which may contain
-	// leftovers from an earlier leader.
+	// Cap the commit index at the last log entry that, according to this request, matches the leader's log (Ongaro,
+	// Raft, figure 3.1). Otherwise the raft library could apply later entries in this follower's log, which may be
+	// uncommitted leftovers from an earlier leader.
 	known := req.PrevLogEntry
 	if n := len(req.Entries); n > 0 {
 		known = req.Entries[n-1].Index
@@ -76,8 +76,9 @@ func (g *validatingTransport) validate(rpc raft.RPC) error {
 	return nil
 }
 
-// validateCommand checks a batch's timestamp and signatures, and caches the result for the FSM. It requires a recent
-// timestamp only if "fresh" is true. Batches from an earlier term, or already committed, may legitimately be old.
+// validateCommand checks a batch's timestamp and signatures, and caches the result for the FSM. The boolean argument
+// says whether the timestamp must be recent. It is false for batches that are already committed or come from an
+// earlier term, since those may legitimately be old.
 func (m *Member) validateCommand(data []byte, fresh bool) error {
 	var cmd command
 	if err := record.Decode(data, &cmd); err != nil {

@@ -6,8 +6,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestCommitIndexIsCapped checks that a follower commits only entries that the request shows to match the leader's
-// log, not leftovers from an earlier leader.
+// TestCommitIndexIsCapped checks that a follower does not commit stale log entries left by an earlier leader. It may
+// commit only the entries that an AppendEntries request confirms.
 func TestCommitIndexIsCapped(t *testing.T) {
 	entry := []*raft.Log{{Index: 6, Type: raft.LogNoop}}
 	for name, tc := range map[string]struct {

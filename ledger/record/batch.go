@@ -5,9 +5,10 @@ import (
 	"slices"
 )
 
-// OpenEntries is like calling Open on each entry, but it verifies all signatures, including nested ones, in one
-// cheaper batch. A result is valid if its error is nil. Results alias raws, which the caller must not modify
-// afterwards. If skipCache is set, signatures are verified even if this process has already made or verified them.
+// OpenEntries decodes and verifies many entries. It is equivalent to calling Open on each one, but faster, because it
+// verifies all signatures in one batch. Each result is valid only if the error at the same index is nil. The results
+// alias the input, which the caller must not modify afterwards. If skipCache is set, signatures are verified even if
+// this process has already created or verified them.
 func OpenEntries(raws []Raw, skipCache bool) ([]Signed[Entry], []error) {
 	out, errs := make([]Signed[Entry], len(raws)), make([]error, len(raws))
 	q := verifyQueue{sigs: make([]signature, 0, 3*len(raws))} // Most entries carry at most three signatures.
@@ -22,8 +23,8 @@ func OpenEntries(raws []Raw, skipCache bool) ([]Signed[Entry], []error) {
 	return clearRejected(out, errs), errs
 }
 
-// OpenVouchers is like calling Open on each voucher, but it verifies the signatures in one batch. A result is valid
-// if its error is nil.
+// OpenVouchers decodes many vouchers and verifies their signatures in one batch. Each result is valid only if the
+// error at the same index is nil.
 func OpenVouchers(raws []Raw) ([]Signed[Voucher], []error) {
 	out, errs := make([]Signed[Voucher], len(raws)), make([]error, len(raws))
 	sigs := make([]signature, 0, len(raws))
@@ -80,7 +81,7 @@ type unverifiedRecord[T Record] struct {
 	value T
 	signature
 	raw  Raw    // the whole record
-	item []byte // the CBOR item that embedded the record in another
+	item []byte // the record's encoding as a nested CBOR item, if it is part of another record
 }
 
 // MarshalCBOR returns the CBOR item that the record was decoded from, which is already canonical.
@@ -97,15 +98,16 @@ func (l *unverifiedRecord[T]) UnmarshalCBOR(b []byte) (err error) {
 	return err
 }
 
-// signed converts an unverified record to a Signed. The result must not leave this package until the signature has
-// been verified. It shares the record's bytes, so they must not be modified.
+// signed wraps an unverified record in a Signed without checking the signature. The caller must verify the signature
+// before the result leaves this package. The result aliases the record's bytes, which must not be modified.
 func signed[T, U Record](l *unverifiedRecord[T], value U) Signed[U] {
 	return Signed[U]{Value: value, Key: l.key, raw: l.raw}
 }
 
-// These types decode a record without verifying the signed records nested in it. Each embeds the real record and
-// shadows only the fields that contain signatures, by reusing their CBOR keys. All other fields are decoded directly
-// into the embedded record, so an entry type without nested signatures needs no change here.
+// These types decode a record without verifying the signed records nested in it, so that those signatures can be
+// verified later in one batch. Each type embeds the real record type and overrides the fields that contain
+// signatures, by declaring fields with the same CBOR keys. A new entry type needs a change here only if it has nested
+// signatures.
 type (
 	unverifiedEntry struct {
 		Entry

@@ -80,8 +80,9 @@ func TestOpenEntriesRejectsOnlyCorruptEntry(t *testing.T) {
 	}
 }
 
-// TestUnverifiedTypesShadowSignedFields checks that the unverified types shadow exactly the fields that contain
-// signatures, with the same tags. A missed field would be verified outside the batch and would ignore skipCache.
+// TestUnverifiedTypesShadowSignedFields checks that each type used for deferred verification overrides exactly those
+// fields of the real record that contain signatures, with the same struct tags. The signature in a missed field would
+// be verified on its own during decoding, and could come from the cache even in an audit.
 func TestUnverifiedTypesShadowSignedFields(t *testing.T) {
 	for _, v := range []any{unverifiedEntry{}, unverifiedLease{}, unverifiedSettle{}, unverifiedRotate{},
 		unverifiedRevoke{}, unverifiedOwn{}, unverifiedBooking{}} {
@@ -165,7 +166,8 @@ func TestOpenVouchers(t *testing.T) {
 	}
 }
 
-// BenchmarkVouchers opens one voucher for each of 10,000 leases. One core must manage that within a second.
+// BenchmarkVouchers decodes and verifies 10,000 vouchers, each for a different lease. The target is under one second
+// on one core.
 func BenchmarkVouchers(b *testing.B) {
 	const leases = 10_000
 	raws := make([]Raw, leases)

@@ -153,7 +153,8 @@ func mixedOrderSignatures(t *testing.T) (out []signature) {
 		y := curve.NewCompressedEdwardsY().SetEdwardsPoint(p.Add(&p, &small))
 		return y[:]
 	}
-	// Compute s = r + h·a for known a and r, where h hashes the shifted points.
+	// Sign manually with s = r + h·a, where a is the private scalar and r is the nonce. The hash h is computed after
+	// adding the small-order point to R or A.
 	for _, which := range []int{1, 2, 3} {
 		var a, r, h, s scalar.Scalar
 		a.SetUint64(12345)

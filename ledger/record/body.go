@@ -5,7 +5,8 @@ import (
 	"fmt"
 )
 
-// HasBody reports whether exactly one body field is set and it is the one that e.Kind names.
+// HasBody reports whether exactly one of the entry's body fields is set, and whether that field matches the entry's
+// type.
 func (e Entry) HasBody() bool {
 	bodies := [...]bool{
 		TypeDeposit: e.Deposit != nil, TypeJob: e.Job != nil, TypeLease: e.Lease != nil,

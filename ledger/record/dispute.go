@@ -2,14 +2,15 @@ package record
 
 import "fmt"
 
-// A Challenge claims that a payout was for work that was not done. The payout and a deposit from the challenger are
-// frozen until the dispute ends.
+// A Challenge disputes a payout, alleging that the provider did not do the work. The payout and a deposit from the
+// challenger are frozen until the dispute ends.
 type Challenge struct {
 	Lease    Ref    `cbor:"1,keyasint"`
 	Deadline Millis `cbor:"2,keyasint"` // ledger time by which the provider must answer
 }
 
-// An Answer is the provider's response to a Challenge. It discloses the task to the keepers, who replay it.
+// An Answer is the provider's response to a Challenge. It gives the keepers access to the task's transcript, so that
+// they can replay the task.
 type Answer struct {
 	Lease Ref `cbor:"1,keyasint"`
 	// Opening is the hash of a Manifest that contains the task's transcript and is encrypted to the keepers. The

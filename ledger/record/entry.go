@@ -14,19 +14,19 @@ type EntryType uint16
 const (
 	TypeDeposit EntryType = 1 // Deposit: the mint credits an account
 	TypeJob     EntryType = 2 // Job: opens the job's escrow
-	TypeLease   EntryType = 3 // Lease: reserves part of the escrow
+	TypeLease   EntryType = 3 // Lease: sets aside part of a job's escrow for one task
 	TypeSettle  EntryType = 4 // Settle: ends a lease with a payout, holdback, fee and refund
 	TypeCut     EntryType = 5 // Cut: ends a lease that has no receipt
 	TypeClose   EntryType = 6 // Close: refunds what is left of the escrow
 	// Entries that move money.
 	TypeTransfer EntryType = 7  // Transfer: moves credits to another party, or makes earnings spendable
-	TypeWithdraw EntryType = 8  // Withdraw: reserves credits until the mint pays them out
+	TypeWithdraw EntryType = 8  // Withdraw: freezes credits until the mint pays them out
 	TypeConfirm  EntryType = 9  // Confirm: the mint completes or cancels a withdrawal
 	TypeStake    EntryType = 10 // Stake: adds to a bond
 	TypeUnstake  EntryType = 11 // Unstake: takes back part of a bond
-	TypeVest     EntryType = 12 // Vest: pays out vested holdback and unbonded stake
+	TypeVest     EntryType = 12 // Vest: releases withheld earnings and unstaked credits that have become due
 	TypeReward   EntryType = 13 // Reward: pays from the mesh's fee or insurance account
-	TypeTopUp    EntryType = 14 // TopUp: more escrow for a job, or more reserve for a lease
+	TypeTopUp    EntryType = 14 // TopUp: increases a job's escrow or the amount reserved for a lease
 
 	TypeCancel EntryType = 15 // Cancel: the tenant cancels a job
 	// Entries that manage keys and node ownership.
@@ -42,12 +42,12 @@ const (
 	TypeParams   EntryType = 24 // Change: schedules new mesh parameters
 	// Entries for disputes and attestations.
 	TypeEvidence  EntryType = 25 // Evidence: a keeper forked the log
-	TypeChallenge EntryType = 26 // Challenge: claims that a payout was for work not done
+	TypeChallenge EntryType = 26 // Challenge: disputes a payout, alleging that the work was not done
 	TypeAnswer    EntryType = 27 // Answer: the provider discloses the transcript to the keepers
 	TypeResolve   EntryType = 28 // Resolve: ends a challenge with a verdict
 	TypeAttest    EntryType = 29 // Bench: publishes a node's device benchmark
 	// Entries for reservations.
-	TypeBooking    EntryType = 30 // Booking: holds a reservation's price and guarantee
+	TypeBooking    EntryType = 30 // Booking: freezes the payment and collateral for a device reservation
 	TypeBookingEnd EntryType = 31 // BookingEnd: settles a reservation by its measured service level
 )
 
@@ -83,14 +83,16 @@ func (t EntryType) String() string {
 // MarshalText returns the type's name.
 func (t EntryType) MarshalText() ([]byte, error) { return []byte(t.String()), nil }
 
-// An Entry is one record in the ledger, signed by its author. Exactly one body field is set, the one that Kind names.
+// An Entry is one record in the ledger, signed by its author. It is a tagged union: the Kind field says which one of
+// the body fields is set.
 type Entry struct {
-	V      uint16    `cbor:"1,keyasint"` // format version, always 1
-	Kind   EntryType `cbor:"2,keyasint"`
-	Stream Ref       `cbor:"3,keyasint,omitzero"` // the job's Ref, or zero for the author's account stream
-	Seq    uint64    `cbor:"4,keyasint"`          // sequence number from 0, without gaps per author and stream
-	Idem   Ref       `cbor:"5,keyasint"`          // idempotency key, scoped to the author
-	// Approvals holds keepers' signatures, for bodies that require a quorum.
+	V    uint16    `cbor:"1,keyasint"` // format version, always 1
+	Kind EntryType `cbor:"2,keyasint"`
+	// scope of the sequence number: a job's Ref, or zero for the author's own account
+	Stream Ref    `cbor:"3,keyasint,omitzero"`
+	Seq    uint64 `cbor:"4,keyasint"` // sequence number from 0, without gaps per author and stream
+	Idem   Ref    `cbor:"5,keyasint"` // idempotency key, scoped to the author
+	// Approvals holds the keepers' signatures, for entry types that a quorum of keepers must approve.
 	Approvals []Signed[Approval] `cbor:"9,keyasint,omitempty"`
 
 	Deposit *Deposit       `cbor:"10,keyasint,omitempty"`
@@ -150,8 +152,8 @@ type Settle struct {
 	Last bool `cbor:"3,keyasint,omitempty"`
 }
 
-// A Cut ends a lease without a receipt, typically because the provider went offline. The provider is paid for the
-// vouchers already in the ledger, and the rest of the lease's reserve returns to the escrow.
+// A Cut ends a lease without a receipt, typically because the provider went offline. The provider is paid the amount
+// of its highest voucher in the ledger. The remaining credits reserved for the lease return to the job's escrow.
 type Cut struct {
 	Lease Ref `cbor:"1,keyasint"`
 	// Preempted is set if a task of a higher tier preempted this task, which is not the provider's fault.
@@ -167,8 +169,8 @@ type Close struct {
 	Detail Ref `cbor:"3,keyasint,omitzero"`
 }
 
-// A Cancel is a tenant's request to cancel its job: no new leases are made and running tasks are stopped. The tenant
-// signs the Cancel itself, so any party may post the entry that carries it.
+// A Cancel is a tenant's request to cancel its job: no new leases are made and running tasks are stopped. The request
+// carries the tenant's own signature, so any party may submit it to the ledger.
 type Cancel struct {
 	Job Ref `cbor:"1,keyasint"`
 }

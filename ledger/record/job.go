@@ -5,9 +5,9 @@ import (
 	"fmt"
 )
 
-// A Job holds the public terms under which a tenant asks the mesh to run a module. Its ID is the Ref of the signed
-// bytes, so resubmitting the same signed job has no effect. The module and its inputs are listed in the encrypted
-// Body.
+// A Job holds the public terms under which a tenant asks the mesh to run a module. Its ID is the hash of the signed
+// bytes, so resubmitting the same signed job has no effect. The module and its inputs are private, and are listed in
+// a separate, encrypted Body.
 type Job struct {
 	Body      Ref    `cbor:"1,keyasint"` // hash of the encrypted Body blob
 	Shards    uint32 `cbor:"2,keyasint"` // number of tasks, at least 1
@@ -67,16 +67,17 @@ type Body struct {
 	Env    map[string]string `cbor:"5,keyasint,omitempty"`
 	Labels map[string]string `cbor:"6,keyasint,omitempty"`
 	Seed   []byte            `cbor:"7,keyasint"` // 32 bytes
-	// Record requests transcripts, from which tasks can be replayed.
+	// If Record is true, each task writes a transcript from which it can be replayed.
 	Record bool `cbor:"8,keyasint,omitempty"`
-	// Secrets holds named files for the module. The tenant encrypts them so that only Needs.Node can read them.
+	// Secrets holds confidential files for the module, such as credentials. The tenant encrypts them so that only the
+	// node selected by Needs.Node can read them.
 	Secrets []byte `cbor:"9,keyasint,omitempty"`
 	// Service marks a module that serves requests. Reaching the time limit counts as success for such a module.
 	Service bool `cbor:"10,keyasint,omitempty"`
 	// Overflow is how long a task waits for one of the tenant's own nodes before it may run on another party's node.
 	// Zero means 30 s, and a negative value means waiting forever.
 	Overflow Millis `cbor:"11,keyasint,omitempty"`
-	// Pool requests gang scheduling: the tasks start together, each on its own node, and can exchange messages.
+	// Pool enables gang scheduling: the tasks start together, each on its own node, and can exchange messages.
 	Pool bool `cbor:"12,keyasint,omitempty"`
 }
 
@@ -99,7 +100,8 @@ func (b Body) Blobs() []Blob {
 	return list
 }
 
-// InputsRef returns the digest of all inputs that a Receipt records: the SHA-256 of their Refs in order.
+// InputsRef returns the SHA-256 of the concatenated hashes of the job's inputs. A Receipt uses this digest to
+// identify the inputs.
 func (b Body) InputsRef() Ref {
 	h := sha256.New()
 	for _, x := range b.Blobs()[1:] {
@@ -147,15 +149,15 @@ type Manifest struct {
 	Log     Blob     `cbor:"4,keyasint,omitzero"`  // the guest's log messages, one per line
 	Metrics []Metric `cbor:"5,keyasint,omitempty"` // last reported value of each metric
 	Error   string   `cbor:"6,keyasint,omitempty"` // why the task ended, if it did not exit normally
-	// Transcript records the external inputs that the task received, for replay. The receipt's Root is its BLAKE3
-	// hash.
+	// Transcript is the log of all external data that the task received, which is needed to replay the task. Its
+	// BLAKE3 hash is stored in the Root field of the receipt.
 	Transcript Blob `cbor:"7,keyasint,omitzero"`
 	// Unsaved explains why the task could not be snapshotted. Such a task restarts from scratch if its node is lost.
 	Unsaved string `cbor:"8,keyasint,omitempty"`
 }
 
-// A Snapshot is the saved state from which a task resumes when its node is lost. It is encrypted to the delegate,
-// which re-encrypts it to the next provider.
+// A Snapshot is the saved state from which a task resumes when its node is lost. It is encrypted for the job's
+// gateway, which re-encrypts it for the next provider.
 type Snapshot struct {
 	Blob Blob  `cbor:"1,keyasint"`
 	Used Usage `cbor:"2,keyasint"` // the task's usage up to the snapshot, across all providers

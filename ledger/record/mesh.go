@@ -59,8 +59,8 @@ func member(list []Member, id NodeID) (Member, bool) {
 type Params struct {
 	FLOPS     uint64 `cbor:"1,keyasint"` // floating-point operations per second of the reference GPU
 	Bandwidth uint64 `cbor:"2,keyasint"` // memory bandwidth of the reference GPU in bytes per second
-	// GuestDiv converts guest CPU time to billable work. This many milliseconds of CPU time, or millions of fuel,
-	// count as one millisecond of the reference GPU.
+	// GuestDiv is the divisor that converts a guest's CPU use to billable work. One millisecond of reference-GPU work
+	// equals GuestDiv milliseconds of CPU time, or GuestDiv million units of fuel.
 	GuestDiv uint64 `cbor:"3,keyasint"`
 	// Reserve is the price ceiling per hour of reference-GPU work, regardless of the tenant's offer.
 	Reserve   Amount `cbor:"4,keyasint"`
@@ -69,12 +69,13 @@ type Params struct {
 	DailyMint Amount `cbor:"7,keyasint"` // cap on total deposits per day
 	// AllowSimulated is true if work on simulated GPUs is paid.
 	AllowSimulated bool `cbor:"8,keyasint"`
-	// VestDays is the number of days over which one day's holdback vests, starting the next day. Zero means that all
-	// of it is payable the next day.
+	// VestDays is the number of days over which withheld earnings become payable, starting the day after they were
+	// earned. Zero means that the whole amount is payable the next day.
 	VestDays uint32 `cbor:"9,keyasint,omitempty"`
 	// Unbond is how long unstaked credits remain locked and can still be slashed.
 	Unbond Millis `cbor:"10,keyasint,omitempty"`
-	// Slash is the penalty for proven misbehaviour, in ppm of bond plus holdback.
+	// Slash is the penalty for proven misbehaviour. It is a fraction, in ppm, of the offender's bond and withheld
+	// earnings.
 	Slash uint32 `cbor:"11,keyasint,omitempty"`
 	// Challenge is the minimum deposit for a challenge. The challenger forfeits it if the challenge is dismissed.
 	Challenge Amount `cbor:"12,keyasint,omitempty"`

@@ -30,14 +30,14 @@ type Stake struct {
 	Earned bool   `cbor:"2,keyasint,omitempty"` // pay from earnings instead of the spendable balance
 }
 
-// An Unstake starts unbonding part of the bond. The amount can still be slashed until Params.Unbond has passed; a
-// Vest then pays it out.
+// An Unstake entry starts the withdrawal of part of a bond. The amount can still be slashed during the waiting period
+// set by Params.Unbond. After that, a Vest entry pays it out.
 type Unstake struct {
 	Amount Amount `cbor:"1,keyasint"`
 }
 
-// A Vest pays out an account's vested holdback and the stake that has finished unbonding. Any party may post a Vest
-// entry.
+// A Vest entry pays out those of an account's withheld earnings and unstaked credits whose waiting period has ended.
+// Any party may submit it.
 type Vest struct {
 	Of NodeID `cbor:"1,keyasint"`
 }
@@ -50,8 +50,8 @@ type Reward struct {
 	External  string `cbor:"4,keyasint"`           // reference for the reward; single use, at most 128 bytes
 }
 
-// A TopUp moves credits from the tenant's account to a job's escrow. If Lease is set, it instead increases that
-// lease's reserve within the escrow.
+// A TopUp entry moves credits from the tenant's account to a job's escrow. If the Lease field is set, the entry
+// instead reserves more of the existing escrow for that lease.
 type TopUp struct {
 	Job    Ref    `cbor:"1,keyasint"`
 	Lease  Ref    `cbor:"2,keyasint,omitzero"`

@@ -1,11 +1,12 @@
 package record
 
-// A Reservation gives one tenant a node's device for a time window at a fixed price. The tenant's tasks run on that
-// device at no further charge. A reservation's ID is the Ref of the copy that the node signed.
+// A Reservation books a node's device for one tenant, for a time window and at a fixed price. The tenant's tasks run
+// on that device at no further charge. The tenant and the node each sign a copy, and the hash of the node's copy is
+// the reservation's ID.
 type Reservation struct {
 	Node    NodeID `cbor:"1,keyasint" json:"node"`
 	Tenant  NodeID `cbor:"2,keyasint" json:"tenant"`
-	Gateway NodeID `cbor:"3,keyasint" json:"gateway"` // gateway that measures the objectives
+	Gateway NodeID `cbor:"3,keyasint" json:"gateway"` // gateway that measures the service level
 	Device  Device `cbor:"4,keyasint" json:"device"`
 	Window  Window `cbor:"5,keyasint" json:"window"`
 	Price   Amount `cbor:"6,keyasint" json:"price_ucr"` // price of the whole window
@@ -22,13 +23,14 @@ func (Reservation) Type() Type { return "idlemesh/reservation" }
 type Objectives struct {
 	// Availability is the fraction of the window in which the device is available, in ppm.
 	Availability uint32 `cbor:"1,keyasint" json:"availability_ppm"`
-	// StartWithin is the start latency of a task when the tenant has no other task on the node.
+	// StartWithin is the time that a task takes to start, provided that the tenant has no other task on the node.
 	StartWithin Millis `cbor:"2,keyasint" json:"start_within_ms"`
 	// P95 is the 95th-percentile latency of calls to the tenant's services on the node.
 	P95 Millis `cbor:"3,keyasint" json:"p95_ms"`
 }
 
-// A Booking records a reservation that both sides have signed. It puts the price and the guarantee on hold.
+// A Booking entry contains a reservation that both the tenant and the node have signed. It freezes the tenant's
+// payment and the node's collateral (Guarantee).
 type Booking struct {
 	Node   Signed[Reservation] `cbor:"1,keyasint"`
 	Tenant Signed[Reservation] `cbor:"2,keyasint"`

@@ -12,8 +12,8 @@ import (
 	"github.com/oasisprotocol/curve25519-voi/primitives/ed25519"
 )
 
-// A Type names a kind of record and provides domain separation: the signature covers it, so a Bid can never be
-// mistaken for a Voucher. It is stored in the COSE header "typ" (RFC 9596).
+// A Type is the name of a kind of record. It is included in the signed bytes for domain separation, so that a Bid,
+// for example, can never be mistaken for a Voucher. It is stored in the COSE header "typ" (RFC 9596).
 type Type string
 
 // A Record is a value that can be signed.

@@ -10,8 +10,9 @@ type Delegation struct {
 	Expires Millis `cbor:"5,keyasint"` // ledger time after which the gateway may start no lease
 }
 
-// An Adopt makes its author, a gateway, the supervisor of a job. Only the first Adopt of each epoch is accepted. It
-// fences off the previous supervisor: leases, vouchers and settlements of earlier epochs are rejected.
+// An Adopt entry lets a gateway take over the supervision of a job, and increments the job's epoch. If several
+// gateways compete for the same epoch, only the first succeeds. The epoch is a fencing token: leases, vouchers and
+// settlements from earlier epochs are rejected.
 type Adopt struct {
 	Job   Ref    `cbor:"1,keyasint"`
 	Epoch uint32 `cbor:"2,keyasint"` // the job's current epoch plus one

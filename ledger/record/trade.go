@@ -57,17 +57,17 @@ type Bench struct {
 // Type implements Record.
 func (Bench) Type() Type { return "idlemesh/bench" }
 
-// Speed returns the benchmarked speed in thousandths of the reference GPU's speed, and at least 1. It compares both
-// compute rate and memory bandwidth and uses the lower ratio, so the device reaches this speed for any mix of
+// Speed returns the device's benchmarked speed in thousandths of the reference GPU's speed. The result is at least 1.
+// It is the lower of two ratios, compute rate and memory bandwidth, so that the device achieves it for any mix of
 // kernels.
 func (b Bench) Speed(p Params) uint32 {
 	s := min(MulDiv(b.FLOPS, 1000, p.FLOPS), MulDiv(b.Bandwidth, 1000, p.Bandwidth))
 	return uint32(max(1, min(s, math.MaxUint32)))
 }
 
-// Proven returns the highest device speed that the advert's benchmark supports. The benchmark must be signed by the
-// given key, which is the advert's signer. Simulated devices need no benchmark, because the mesh file decides whether
-// they are paid at all.
+// Proven returns the highest device speed that the provider may claim, based on the benchmark in the advert. The
+// benchmark must be signed by the given key, which is the advert's signer. Simulated devices need no benchmark,
+// because the mesh file decides whether they are paid at all.
 func (a Advert) Proven(by PublicKey, p Params) uint32 {
 	switch b := a.Bench; {
 	case a.Device.Simulated:
@@ -93,24 +93,26 @@ type Bid struct {
 // Type implements Record.
 func (Bid) Type() Type { return "idlemesh/bid" }
 
-// A Lease accepts a bid. The provider signs the embedded Bid and the tenant or its delegate signs the Lease, so both
-// parties are bound without another round trip. The ledger accepts only one lease per job, shard and attempt,
-// regardless of the signer.
+// A Lease is the contract that results from accepting a bid. The provider has signed the embedded Bid, and the tenant
+// or its gateway signs the Lease, so both parties are bound without another round trip. The ledger accepts only one
+// lease per job, shard and attempt, regardless of the signer.
 type Lease struct {
 	Bid     Signed[Bid] `cbor:"1,keyasint"`
 	Job     Ref         `cbor:"2,keyasint"`
 	Shard   uint32      `cbor:"3,keyasint"`
-	Attempt uint32      `cbor:"4,keyasint"`          // attempt number, from 1
-	Epoch   uint32      `cbor:"5,keyasint"`          // supervisor epoch; 0 until a gateway adopts the job
-	Rate    Amount      `cbor:"6,keyasint"`          // price per hour of reference-GPU work, set by the auction
-	Reserve Amount      `cbor:"7,keyasint"`          // part of the escrow that this lease may use
-	Beacon  Ref         `cbor:"8,keyasint,omitzero"` // random value that broke a tie in the auction
+	Attempt uint32      `cbor:"4,keyasint"` // attempt number, from 1
+	// number of times that a gateway has taken over the job; used as a fencing token
+	Epoch   uint32 `cbor:"5,keyasint"`
+	Rate    Amount `cbor:"6,keyasint"`          // price per hour of reference-GPU work, set by the auction
+	Reserve Amount `cbor:"7,keyasint"`          // part of the escrow that this lease may use
+	Beacon  Ref    `cbor:"8,keyasint,omitzero"` // random value that broke a tie in the auction
 }
 
 // Type implements Record.
 func (Lease) Type() Type { return "idlemesh/lease" }
 
-// A Voucher is the payer's promise to pay a cumulative amount for the cumulative work of a lease.
+// A Voucher is the payer's signed promise to pay for a lease's work so far. Its amount and work are running totals,
+// so each voucher replaces the previous one.
 type Voucher struct {
 	Lease   Ref    `cbor:"1,keyasint"`
 	Epoch   uint32 `cbor:"2,keyasint"`
@@ -129,7 +131,8 @@ func (Voucher) Type() Type { return "idlemesh/voucher" }
 // signing key.
 type Receipt struct {
 	Issued uint64 `cbor:"6,keyasint,omitempty"` // issue time in Unix seconds, by the provider's clock (claim "iat")
-	// Lease is the Ref of the lease, which prevents reuse of the receipt. It is the "eat_nonce" claim.
+	// Lease is the hash of the lease. It ties the receipt to that lease, so that the receipt cannot be reused. It is
+	// encoded as the "eat_nonce" claim.
 	Lease   Ref    `cbor:"10,keyasint"`
 	Ran     string `cbor:"270,keyasint"` // versions of the engine, rewriter and kernels (claim "swname")
 	Outcome `cbor:"-65537,keyasint"`
@@ -152,8 +155,8 @@ type Outcome struct {
 	Started Millis `cbor:"12,keyasint"` // start time, by the provider's clock
 	Phases  Phases `cbor:"13,keyasint"`
 	Root    Ref    `cbor:"14,keyasint,omitzero"` // hash of the transcript, if the job requested one
-	// Before is the task's usage at the snapshot from which this lease resumed. That work belongs to earlier leases;
-	// it is not included in Usage and this lease does not pay for it.
+	// Before is set if this lease resumed the task from a snapshot. It holds the task's usage up to that snapshot.
+	// That usage belongs to earlier leases, so it is excluded from the Usage field and from this lease's payment.
 	Before *Usage `cbor:"16,keyasint,omitempty"`
 }
 
@@ -204,8 +207,7 @@ type Phases struct {
 // An End says why a task ended.
 type End uint8
 
-// Ways in which a task ends. Work is paid if the guest, a limit or the tenant ended the task, but not if the node
-// ended it.
+// These are the ways in which a task can end. The provider is paid in every case except NodeLost.
 const (
 	Exited    End = iota + 1 // the module returned or called exit
 	Trapped                  // unreachable, out of bounds, stack overflow

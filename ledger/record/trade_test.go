@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestProven checks that an advert may claim only the speed shown by a benchmark of the same device signed by the
-// same key.
+// TestProven checks that the speed that an advert may claim is limited by its benchmark. The benchmark is valid only
+// if it describes the same device and is signed by the same key as the advert.
 func TestProven(t *testing.T) {
 	p := DefaultParams()
 	for name, tc := range map[string]struct {

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 )
 
-// The verified cache holds the hashes of records that this process has signed or verified. A job and its bid, lease
-// and receipt are decoded by several packages, and signature verification is the most expensive step each time.
+// This cache holds the hashes of records that this process has signed or verified. It saves repeated signature
+// checks, which dominate the cost when several packages decode the same job, bid, lease or receipt.
 //
 // The cache is package state, but it cannot change a result: a hash identifies exactly the bytes that were verified,
 // and those bytes are known to be canonical. The cache is bounded and safe for concurrent use. An audit ignores the

@@ -68,8 +68,8 @@ func (r *Reader) Add(at record.Millis, e record.Entry) {
 	}
 }
 
-// endBooking records a reservation as a gold-tier sale covering its window. A cancelled reservation is recorded with
-// its cancellation fee and no duration.
+// endBooking adds a finished reservation to the sales, as a gold-tier sale that lasts for the reserved time window. A
+// cancelled reservation becomes a sale of zero duration whose amount is the cancellation fee.
 func (r *Reader) endBooking(e record.BookingEnd, at record.Millis) {
 	b, ok := r.booked[e.Reservation]
 	if delete(r.booked, e.Reservation); !ok {

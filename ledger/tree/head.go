@@ -47,8 +47,8 @@ var (
 // cosignatures.
 const maxNote = 64 << 10
 
-// Origin returns the first line of every tree head of a mesh. It is also the signer name that all keepers share;
-// their keys distinguish them.
+// Origin returns the string that identifies a mesh's log in the first line of each signed tree head. All keepers also
+// use this string as their signer name, so their signatures are distinguished only by key.
 func Origin(mesh record.Ref) string { return "idlemesh/" + mesh.String() }
 
 // Sign returns the tree head for size and root, signed by one keeper.

@@ -7,10 +7,10 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A Promise is a keeper's signed guarantee that acknowledged entries will appear in the log. It covers the time until
-// a quorum has signed a tree head that includes them. The keeper guarantees that the log will have Size entries by
-// Deadline, and that each listed entry will be at its promised index. If either is false, the submitter can use the
-// Promise as evidence against the keeper.
+// A Promise is a keeper's signed guarantee that the entries it has acknowledged will appear in the log. It protects
+// the submitter until a quorum has signed a tree head that includes those entries. The keeper guarantees two things:
+// the log will reach the stated size by the deadline, and each listed entry will be at its promised index. If either
+// turns out false, the Promise is evidence against the keeper.
 type Promise struct {
 	Mesh     record.Ref    `cbor:"1,keyasint"`
 	Entries  []Promised    `cbor:"2,keyasint"`

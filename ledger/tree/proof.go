@@ -10,7 +10,7 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A Proof is an inclusion proof for the leaf at Index in the log that Head describes. Its text form is a C2SP
+// A Proof is a Merkle inclusion proof for one log entry, relative to a signed tree head. Its text form is a C2SP
 // tlog-proof with the leaf as extra data, so the file contains the entry itself. A parsed Proof must not be trusted
 // until Check has verified it.
 type Proof struct {
@@ -20,7 +20,7 @@ type Proof struct {
 	Head  Head
 }
 
-// A Proven is the entry and tree head that a verified proof establishes.
+// A Proven is the result of verifying a proof: a log entry and the tree head that includes it.
 type Proven struct {
 	Index uint64
 	Time  record.Millis

@@ -27,8 +27,7 @@ type caller struct {
 
 const (
 	rootFD, fileFD, dirFD, nextFD = 3, 4, 5, 6
-	// These are addresses in the caller's memory. The iovec address holds a single iovec, which points to five bytes
-	// at the data address.
+	// These are addresses in the test guest's memory. There is one iovec, and it points to a five-byte data buffer.
 	result, iovec, data, buffer, texts, outside = 0, 128, 256, 1024, 8192, 1 << 16
 )
 
@@ -256,8 +255,8 @@ func TestCalls(t *testing.T) {
 	}
 }
 
-// TestPathsStayShort checks that a guest cannot create a path that is too long for an output name, which would fail
-// the whole run at delivery.
+// TestPathsStayShort checks that a guest cannot create a file whose path exceeds the length limit for output names.
+// Such a file would make the whole run fail when its outputs are delivered.
 func TestPathsStayShort(t *testing.T) {
 	c, name, path := newCaller(t), strings.Repeat("n", maxName), "out/a"
 	for range 16 {

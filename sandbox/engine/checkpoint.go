@@ -15,8 +15,8 @@ import (
 	"idlemesh/sandbox/transcript"
 )
 
-// checkpointsPerInterval limits how many guest checkpoints are stored per snapshot interval (Spec.Every), because
-// each one is written in full.
+// checkpointsPerInterval is the maximum number of guest checkpoints that are stored during one snapshot interval
+// (Spec.Every). The limit exists because storing a checkpoint writes all of its data, which is expensive.
 const checkpointsPerInterval = 60
 
 // checkpoint implements the checkpoint host call, which stores the guest's own saved state.
@@ -25,7 +25,8 @@ func checkpoint(_ context.Context, r *run, mem api.Memory, s []uint64) {
 	if err != nil || len(b) > maxKept {
 		return
 	}
-	r.sys.moved += uint64(len(b)) // charged even if nothing is stored, so that fuel is deterministic
+	// Charge for the bytes even if the checkpoint is skipped, so that fuel use does not depend on timing.
+	r.sys.moved += uint64(len(b))
 	early := r.preemptDeadline().IsZero() &&
 		time.Since(r.task.checkpointAt) < time.Duration(r.spec.Every/checkpointsPerInterval)
 	if early || len(b) == 0 || r.task.save != nil || r.spec.Every == 0 || r.spec.Replay.Size > 0 ||
@@ -39,7 +40,7 @@ func checkpoint(_ context.Context, r *run, mem api.Memory, s []uint64) {
 }
 
 func (r *run) writeCheckpoint(b []byte) error {
-	r.fuel.used() // This call refreshes the cached fuel count that r.usage reads.
+	r.fuel.used() // Update the cached fuel count, which r.usage reports.
 	used := r.usage()
 	used.Fuel, used.Work = used.Fuel+r.task.earlier.Fuel, used.Work+r.task.earlier.Work
 	used.FLOP, used.Bytes = used.FLOP+r.task.earlier.FLOP, used.Bytes+r.task.earlier.Bytes

@@ -24,8 +24,8 @@ func (r *run) wall() (sec int64, nsec int32) {
 // monotonic returns the virtual time since the start of the run, in nanoseconds.
 func (r *run) monotonic() int64 { return r.sys.slept + int64(r.fuel.used()) }
 
-// sleep advances the virtual clock by ns and waits that long in real time, or until the run is stopped. Without the
-// real wait, a loop of sleeps would be a busy loop.
+// sleep advances the virtual clock by ns nanoseconds. It also waits that long in real time, unless the run is
+// stopped, so that a guest that sleeps in a loop does not spin the CPU.
 func (r *run) sleep(ns int64) {
 	if ns <= 0 {
 		return
@@ -48,7 +48,7 @@ func (r *run) pause(d time.Duration) {
 }
 
 // randomReader supplies the guest's random bytes. It returns at most 64 KiB per call and checks each time whether the
-// run was stopped, because large requests are slow.
+// run was stopped, so that a huge request cannot delay cancellation.
 type randomReader struct{ r *run }
 
 func (c randomReader) Read(p []byte) (int, error) {

@@ -55,8 +55,8 @@ const (
 	allFlags   = 1<<5 - 1
 )
 
-// WASI file types. WASI has no pipe type, and libc treats a character device as a terminal, so streams use "unknown"
-// (0).
+// These are the WASI file types. Stdin, stdout and stderr are reported as "unknown" (0), because WASI has no pipe
+// type and libc would mistake a character device for a terminal.
 const (
 	typePipe = 0
 	typeDir  = 3
@@ -80,8 +80,8 @@ type descriptor struct {
 	node    *node     // nil for a stream
 	open    esys.File // nil for a preopened descriptor
 	flags   uint16
-	// The dropped field holds the rights that the guest gave up for this descriptor. The withheld field holds the
-	// rights that the guest gave up for files opened through this directory.
+	// These are bit sets of the WASI rights that the guest has given up. The first applies to this descriptor. The
+	// second applies to files opened through this descriptor, if it is a directory.
 	dropped, withheld uint64
 	listing           []string // directory entries, captured when reading starts
 }
@@ -103,7 +103,8 @@ func (f *fileSystem) descriptor(fd uint32, rights uint64) (*descriptor, errno) {
 	return f.fds[fd], 0
 }
 
-// descriptor returns the descriptor in argument i. It fails if the descriptor has dropped any of the given rights.
+// descriptor looks up the file descriptor passed as argument i of the WASI call. It fails if the guest has given up
+// any of the required rights on that descriptor.
 func (c call) descriptor(i int, rights uint64) (*descriptor, errno) {
 	return c.fs.descriptor(c.u32(i), rights)
 }

@@ -127,8 +127,8 @@ type openDir struct {
 	begun bool
 }
 
-// Sync implements sys.File. There is nothing to flush, but legacy snapshots call Sync to find out which file a
-// descriptor refers to.
+// Sync implements sys.File. There is nothing to flush, so it only notes which file was synced. The snapshot code for
+// wazero's WASI relies on this to find out which file each descriptor refers to.
 func (d *openDir) Sync() esys.Errno {
 	d.fs.synced = d
 	return 0

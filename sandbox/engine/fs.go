@@ -34,8 +34,8 @@ type fileSystem struct {
 	cache  blockCache
 	fds    []*descriptor // indexed by descriptor number; nil entries are free
 	legacy *legacy       // nil unless the run uses wazero's WASI
-	// Legacy snapshots use these two fields to access wazero's private descriptor table. fileSystem.synced is the
-	// file on which Sync was last called. fileSystem.reopen is the file that the next OpenFile call will return.
+	// These two fields give the snapshot code indirect access to wazero's private descriptor table. The first is the
+	// file on which Sync was last called. The second is the file that the next OpenFile call will return.
 	synced, reopen esys.File
 	// errno overrides the result of the current call, for errors that wazero's Errno type cannot express.
 	errno uint32
@@ -230,7 +230,8 @@ func (n *node) contains(m *node) bool {
 	return false
 }
 
-// move transfers the quota usage of n and its descendants to another area. It reports whether they fit.
+// move charges the storage used by n and its descendants to another quota, such as that of /out instead of /tmp. It
+// returns false if that quota is too small.
 func (f *fileSystem) move(n *node, to *area) bool {
 	if !to.take(n.total()) {
 		return false

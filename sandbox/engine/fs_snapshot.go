@@ -189,8 +189,8 @@ func (b *blockCache) parts() (all []snapshot.Part) {
 	return slices.SortedFunc(maps.Keys(used), func(x, y snapshot.Part) int { return cmp.Compare(used[x], used[y]) })
 }
 
-// refill loads the listed blocks into the cache. It reads directly from the Host without recording, because the
-// transcript already contains these reads.
+// refill reloads the blocks that were cached when a snapshot was taken. These reads bypass the transcript recorder,
+// because the original reads are already in the transcript.
 func (b *blockCache) refill(h sandbox.Host, parts []snapshot.Part) error {
 	if len(parts) > blockCount {
 		return fmt.Errorf("%w: too many cached input blocks (%d)", snapshot.ErrFormat, len(parts))

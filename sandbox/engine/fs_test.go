@@ -100,8 +100,8 @@ func TestInputCannotBeFileAndDirectory(t *testing.T) {
 	}
 }
 
-// TestReadAhead checks that small reads of many files in one pack cause one Host read per block, and that large reads
-// bypass the cache.
+// TestReadAhead checks the block cache. Small reads of many files that are packed into one blob must fetch each block
+// from the Host only once, and large reads must bypass the cache.
 func TestReadAhead(t *testing.T) {
 	pack := make([]byte, 3*blockSize+100)
 	for i := range pack {
@@ -147,7 +147,8 @@ func TestReadAhead(t *testing.T) {
 	}
 }
 
-// step applies the operation encoded by op, a and b to f, and appends any opened file to open.
+// step performs one fuzzed operation on the file system. The three bytes select the operation and its arguments. If
+// the operation opens a file, the file is appended to the given slice.
 func step(f *fileSystem, open *[]esys.File, op, a, b byte) {
 	names := []string{"out/a", "out/b", "out/d", "out/d/x", "out/d/e", "out/d/e/y", "tmp/a", "tmp/d",
 		"tmp/d/x", "in/i", "", "in",

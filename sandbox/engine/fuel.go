@@ -16,9 +16,10 @@ import (
 	"idlemesh/sandbox/wasmbin"
 )
 
-// A meter tracks a run's fuel. The guest gets fuel in slices, so that between slices the run can be stopped and other
-// goroutines can be scheduled. The slice size affects neither the fuel used nor the point where the fuel runs out.
-// Only the run's goroutine may use a meter, except for the seen field.
+// A meter tracks a run's fuel, which is its budget of Wasm instructions. The guest receives fuel in small portions
+// (slices), so that between slices the run can be stopped and other goroutines can be scheduled. The slice size
+// affects neither the fuel used nor the point where the fuel runs out. Only the run's goroutine may use a meter,
+// although any goroutine may read meter.seen.
 type meter struct {
 	left  api.MutableGlobal // the guest's fuel global; nil before instantiation
 	given int64
@@ -28,7 +29,8 @@ type meter struct {
 	seen  atomic.Uint64
 }
 
-// The first slice holds firstSlice fuel. Later slices are resized, within bounds, to last about sliceTime.
+// Fuel is granted to the guest in slices. The first slice has a fixed size, and later ones are resized within these
+// bounds so that each lasts about sliceTime.
 const (
 	firstSlice = 1_000_000
 	minSlice   = 10_000
@@ -56,7 +58,7 @@ func (m *meter) start(g api.Module) error {
 	return nil
 }
 
-// resume continues from the fuel that an earlier run has used.
+// resume sets the meter to the fuel that the task had already used before it was moved or restarted.
 func (m *meter) resume(used uint64) {
 	n := int64(min(used, math.MaxInt64/2))
 	m.given = min(n+m.slice, m.limit)

@@ -16,9 +16,9 @@ import (
 	"idlemesh/sandbox/snapshot"
 )
 
-// legacy runs wazero's WASI implementation on the engine's file system, for transcripts and snapshots that have no
-// WASI version. A guest's fuel depends on the result of every call, so those runs can only be replayed or resumed
-// with the original behaviour. The behaviour of this file must never change.
+// legacy runs wazero's WASI implementation on the engine's file system. It is used only to replay transcripts and
+// resume snapshots that do not specify a WASI version. Those need exactly the call results that wazero gives, because
+// any difference could change the guest's fuel use. The behaviour of this file must therefore never change.
 type legacy struct {
 	r       *run
 	rewired bool // the guest has closed or renumbered a preopened descriptor
@@ -80,7 +80,8 @@ func (l *legacy) descriptors(ctx context.Context, g api.Module) (all []snapshot.
 				FD: fd, Inode: n.ino, Path: o.path, Position: o.pos, Append: o.append, Reads: o.reads, Writes: o.writes,
 			})
 		case *openDir:
-			// An open directory listing cannot be saved, because wazero has buffered some of its entries.
+			// A directory cannot be snapshotted while the guest is listing it, because wazero holds some of its
+			// entries in a private buffer.
 			if n = o.node; o.begun {
 				return nil, nil, errLater
 			}

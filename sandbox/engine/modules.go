@@ -15,8 +15,8 @@ import (
 // maxModule is the maximum module size in bytes. It matches the admission limit.
 const maxModule = 64 << 20
 
-// expansion estimates the bytes of memory that a compiled module takes per byte of Wasm. Machine code was measured at
-// 2 to 4 bytes per byte of Wasm, and other data takes about as much again.
+// expansion is the estimated memory use of a compiled module, as a multiple of its Wasm size. Measured machine code
+// is 2 to 4 times the Wasm size, and other data takes about as much again.
 const expansion = 6
 
 // A module is compiled once and instantiated by many runs.

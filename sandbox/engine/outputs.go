@@ -12,7 +12,7 @@ import (
 
 const (
 	streamBuffer = 32 << 10
-	streamDelay  = 20 * time.Millisecond // how long printed text is buffered at most
+	streamDelay  = 20 * time.Millisecond // longest time that printed text stays buffered
 )
 
 var errStopped = errors.New("the run has been stopped")

@@ -67,7 +67,7 @@ type event struct {
 	kind     byte
 	errno    errno
 	bytes    uint64 // bytes available for reading
-	after    uint64 // nanoseconds until the event is due; set to the constant "never" if it cannot fire
+	after    uint64 // nanoseconds until the event is due, or a sentinel value if it can never fire
 }
 
 // poll implements poll_oneoff. It sleeps until the first subscription is due and reports all that are due by then.

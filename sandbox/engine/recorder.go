@@ -20,10 +20,12 @@ import (
 	"idlemesh/sandbox/transcript"
 )
 
-// A recorder intercepts a run's access to its inputs and its device. When recording, it writes every result to the
-// transcript. When replaying, it returns the recorded results and checks that the run makes the same requests at the
-// same fuel counts. A replay's device normally only counts costs. If the device really computes, its results and the
-// run's inputs must match the transcript. The recorder also hashes the run's outputs.
+// A recorder intercepts a run's access to its inputs and its device, and hashes the run's outputs. When recording, it
+// writes every result to the transcript. When replaying, it returns the recorded results and checks that the run
+// makes the same requests at the same fuel counts.
+//
+// A replay normally uses a no-op device that only meters costs. If it uses a real device, the recorder also checks
+// that the recomputed results and the run's inputs match the transcript.
 //
 // Only the run's goroutine may call its methods, except those that handle outputs.
 type recorder struct {
@@ -84,7 +86,7 @@ func (t *recorder) header(module [32]byte) (h transcript.Header, err error) {
 	h = transcript.Header{Ran: t.r.eng.cfg.Ran, Module: module}
 	if h.Spec, err = canonical.Marshal(s); err == nil {
 		told := t.r.gpu.info
-		told.Speed = 0 // guests cannot see the speed
+		told.Speed = 0 // Omit the device speed, because guests cannot see it and so it cannot affect a replay.
 		h.Device, err = canonical.Marshal(told)
 	}
 	return h, err
@@ -212,7 +214,8 @@ func (t *recorder) verify(was, is transcript.Event) error {
 	mismatch := ""
 	switch {
 	case is.Op == transcript.Alloc, is.Op == transcript.Load, is.Op == transcript.End:
-		// An allocation may fail on just one of the two machines. End events are compared by the finish method.
+		// Skip the comparison for these events. An allocation may legitimately fail on only one of the two machines,
+		// and the final event is compared later by recorder.finish.
 		return nil
 	case is.Err != "" && was.Err == "":
 		return recomputeError(errors.New(is.Err))
@@ -255,8 +258,8 @@ func (t *recorder) Alloc(size uint64) (kernel.Buffer, error) {
 	return kernel.Buffer(e.Value), err
 }
 
-// Load implements Accelerator. The loaded data is not recorded: its name identifies it, and results computed from it
-// are recorded by Read.
+// Load implements Accelerator. The loaded data is left out of the transcript, because the name already identifies the
+// data and any results computed from it are recorded when the guest reads them.
 func (t *recorder) Load(name string, size uint64, fill func(off uint64, p []byte) error) (kernel.Buffer, error) {
 	e := transcript.Event{Op: transcript.Load}
 	if t.replay == nil {
@@ -322,7 +325,8 @@ func (t *recorder) copyRecorded(p, data []byte, least int) error {
 	return nil
 }
 
-// Submit implements Accelerator. The request hash covers the raw command bytes in guest memory.
+// Submit implements Accelerator. The transcript identifies the call by a hash of the raw command bytes in guest
+// memory.
 func (t *recorder) Submit(cmds []kernel.Command) (kernel.Event, error) {
 	e, before := transcript.Event{Op: transcript.Submit}, effort(t.acc.Spent())
 	if t.replay == nil || t.recomputes {

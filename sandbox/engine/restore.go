@@ -48,8 +48,8 @@ func (r *run) restore(ctx context.Context, m *module, g api.Module) error {
 	if err := r.restoreContents(ctx, in, g, s); err != nil {
 		return err
 	}
-	r.sys.moved = 0 // already charged in the earlier run
-	r.fuel.used()   // This call refreshes the cached fuel count that r.usage reads.
+	r.sys.moved = 0 // The bytes restored here were already charged before the snapshot.
+	r.fuel.used()   // Update the cached fuel count, which r.usage reports.
 	r.task.before = r.usage()
 	if r.task.save != nil {
 		r.task.save.next = r.busy() + r.task.save.every

@@ -42,7 +42,9 @@ func readSummed(path string) ([]byte, bool) {
 
 // writeSummed writes b, prefixed with its SHA-256 checksum. The checksum lets readers reject a partial file.
 func writeSummed(path string, b []byte) error {
-	_ = os.Remove(path) // An existing file may be a hard link into the cache that other workers share.
+	// Remove an existing file instead of overwriting it, because it may be a hard link to a cache file that other
+	// workers use.
+	_ = os.Remove(path)
 	sum := sha256.Sum256(b)
 	return os.WriteFile(path, append(sum[:], b...), 0o600)
 }

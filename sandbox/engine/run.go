@@ -182,7 +182,7 @@ func (r *run) do() sandbox.Result {
 	}
 	defer r.eng.mods.put(m)
 	r.times.cpu.Store(int64(r.times.thread.now())) // exclude compile time, so that caching does not change the bill
-	// Check for a stop now, because a short guest might finish without ever checking.
+	// Check for cancellation before starting the guest, because a short guest might finish without ever checking.
 	if !r.life.stopping.Load() {
 		err = r.call(m)
 	}
@@ -358,7 +358,8 @@ func (r *run) aborted() (end sandbox.End, why string) {
 	return r.life.end, r.life.why
 }
 
-// noteLimit records the limit that the guest hit, to report it if the guest then fails.
+// noteLimit remembers which resource limit the guest has hit. If the guest later fails, the result mentions that
+// limit.
 func (r *run) noteLimit(what string) {
 	r.life.mu.Lock()
 	defer r.life.mu.Unlock()

@@ -77,7 +77,9 @@ func (r *run) state(ctx context.Context, m *module, g api.Module) (s snapshot.St
 	s = snapshot.State{Ran: r.ran(), Module: m.hash, Fuel: r.fuel.used(), Slept: r.sys.slept, Globals: globals(g),
 		Log: r.task.save.log, Full: r.events.log.full,
 		Metrics: r.events.metrics, Refusal: r.gpu.lastError, Asked: r.mem.failedSize, Inode: r.sys.fs.next}
-	if r.recorder != nil { // rereading cached blocks would add extra events to the transcript
+	// Save the list of cached input blocks. Without it, the resumed run would reread them and its transcript would
+	// have extra events.
+	if r.recorder != nil {
 		s.Cached = r.sys.fs.cache.parts()
 	}
 	if s.Random, err = r.sys.random.MarshalBinary(); err != nil {

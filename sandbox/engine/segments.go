@@ -9,22 +9,24 @@ import (
 	"idlemesh/sandbox/transcript"
 )
 
-// On the CPU backend, a transcript also records a hash of device memory after each segment of a run. A verifier that
-// recomputes the run gets the same hashes or finds the first segment that differs. This also catches a provider that
-// bills for kernels without running them when the module never reads their results.
+// A run on the CPU backend is divided into segments, each with a fixed amount of kernel work. After each segment, a
+// hash of device memory is added to the transcript. A verifier that recomputes the run can thus find the first
+// segment that differs. The hashes also expose a provider that skips billed kernels whose results the module never
+// reads.
 
 const (
-	// segment is the length of a segment, measured in bytes that kernels read and write. It corresponds to about one
-	// second of CPU work.
+	// segment is the amount of kernel work between two hashes of device memory, measured in bytes read and written.
+	// It corresponds to about one second of CPU time.
 	segment = 10_000_000_000
 	// flopPerByte is the number of FLOP that take as long as moving one byte.
 	flopPerByte = 8
-	// hashCost keeps hashing below 2% of the run time. A segment must be at least hashCost times as long as the
-	// device memory that is hashed after it. Hashing one byte costs about as much as moving five.
+	// hashCost is the minimum ratio of a segment's memory traffic to the size of the device memory that is hashed
+	// after the segment. Hashing one byte costs about as much as moving five, so this ratio keeps hashing below 2% of
+	// the run time.
 	hashCost = 250
 )
 
-// effort converts kernel usage to a single figure, in bytes.
+// effort combines a run's kernel memory traffic and FLOP count into one measure of work, expressed in bytes moved.
 func effort(s kernel.Spent) uint64 { return s.Bytes + s.FLOP/flopPerByte }
 
 // crossesSegment reports whether a run passed a segment boundary while its total effort grew from the first value to

@@ -42,8 +42,9 @@ func (r *run) steps(ctx context.Context, m *module, g api.Module) error {
 	}
 }
 
-// betweenSteps refuels the guest and takes a snapshot if one is due. Refuelling is needed here because a very short
-// step may never check its fuel. The took parameter is the duration of the last step.
+// betweenSteps runs after each call of the guest's step export. It refuels the guest and takes a snapshot if one is
+// due. Refuelling is needed here because a very short step may never check its fuel. The last argument is the
+// duration of the step that just ended.
 func (r *run) betweenSteps(ctx context.Context, m *module, g api.Module, took time.Duration) error {
 	r.fuel.take(sandbox.EachFuel)
 	short := int64(r.fuel.left.Get()) < 0
@@ -79,8 +80,8 @@ const lastSaveMargin = 5 * time.Second
 // errPreempted ends a run that was snapshotted so that another node can continue it.
 var errPreempted = errors.New("the run was preempted after saving a snapshot")
 
-// A saver schedules snapshots. It also keeps a copy of the run's output, because snapshots must include it. A run
-// without snapshots has a nil saver, on which its calls do nothing.
+// A saver decides when to take snapshots. It also keeps a copy of the run's output, because snapshots must include
+// it. If snapshots are off, the run's saver is nil and calls to it do nothing.
 type saver struct {
 	every    uint64 // busy time between snapshots, in nanoseconds
 	next     uint64

@@ -13,8 +13,9 @@ import (
 // maxSubscriptions is the maximum number of subscriptions in one poll_oneoff call.
 const maxSubscriptions = 4096
 
-// linkWASI instantiates WASI preview 1 from this package's calls and wazero's. Each function is wrapped to charge
-// fuel, unwind a stopped run and check the arguments that determine allocation sizes.
+// linkWASI instantiates the WASI preview 1 host module, using this package's implementations of some functions and
+// wazero's for the rest. Each function is wrapped so that it charges fuel, aborts the guest if the run was stopped,
+// and rejects arguments that would cause huge allocations.
 func (e *Engine) linkWASI(ctx context.Context) error {
 	compiled, err := wasi_snapshot_preview1.NewBuilder(e.rt).Compile(ctx)
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	esys "github.com/tetratelabs/wazero/experimental/sys"
 )
 
-// file returns the open file for the descriptor in the WASI call's first argument. If the descriptor is a stream,
-// file returns the onStream error code instead.
+// file returns the open file for the descriptor in the WASI call's first argument. If the descriptor is stdin, stdout
+// or stderr, it fails with the error code that the caller supplies.
 func (c call) file(rights uint64, onStream errno) (*openFile, errno) {
 	d, e := c.descriptor(0, rights)
 	if e != 0 {
@@ -28,9 +28,10 @@ func (c call) file(rights uint64, onStream errno) (*openFile, errno) {
 	return nil, errnoBADF
 }
 
-// transfer implements a vectored read or write. It calls the move callback for each iovec in the list given by WASI
-// arguments 1 and 2. It then writes the total byte count to the guest's result pointer; the "result" parameter says
-// which WASI argument holds that pointer. An error after a partial transfer is left for the next call to report.
+// transfer implements a vectored read or write. It invokes the callback for each iovec in the list given by WASI
+// arguments 1 and 2. It then stores the total byte count in guest memory, at the address in the WASI argument with
+// the given index. If an error occurs after some bytes were transferred, the call succeeds and the guest sees the
+// error on its next call.
 func (c call) transfer(result int, move func([]byte) (int, esys.Errno)) errno {
 	parts, e1 := c.bytes(1, 8*c.u32(2))
 	count, e2 := c.bytes(result, 4)
@@ -206,8 +207,9 @@ func (c call) setTimes(n *node, i int) errno {
 	return c.fs.toErrno(n.utimens(times[0], times[1]))
 }
 
-// fdReaddir fills the whole buffer, truncating the last entry if necessary. A cookie is an index into a saved
-// listing, so cookies stay valid while the guest removes entries that it has already read.
+// fdReaddir implements fd_readdir. It fills the whole buffer, truncating the last entry if necessary. The guest's
+// position (cookie) is an index into a saved copy of the listing, so the position stays valid if the guest removes
+// entries while it iterates.
 func fdReaddir(c call) errno {
 	d, e1 := c.wantDir(0, rightReaddir)
 	buf, e2 := c.bytes(1, c.u32(2))

@@ -50,8 +50,8 @@ func (p *Pool) Barrier() error {
 	return err
 }
 
-// AllReduce sums float32 values element-wise over all ranks, in rank order. The numbers slice holds the values in
-// device byte order and is overwritten with the sums. Every rank must pass a slice of the same length.
+// AllReduce sums float32 values element-wise over all ranks, adding them in rank order. The argument holds the values
+// as little-endian bytes and is overwritten with the sums. Every rank must pass a slice of the same length.
 func (p *Pool) AllReduce(numbers []byte) error {
 	for part := range slices.Chunk(numbers, MaxMessage) {
 		sum, err := p.call(4, 0, part)

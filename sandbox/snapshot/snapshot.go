@@ -52,7 +52,8 @@ type State struct {
 	Files []File `cbor:"11,keyasint,omitempty"`
 	Inode uint64 `cbor:"12,keyasint"` // last inode number assigned
 	Open  []Open `cbor:"13,keyasint,omitempty"`
-	// Cached lists the input blocks in the read cache, which a resumed run must not record again.
+	// Cached lists the input blocks that were in the read cache. A resumed run reloads them without adding the reads
+	// to its transcript a second time.
 	Cached []Part `cbor:"14,keyasint,omitempty"`
 	// Device is nil if the run has not used the device. The contents of writable buffers follow the State.
 	Device  *kernel.Held `cbor:"15,keyasint,omitempty"`
@@ -97,7 +98,8 @@ type Open struct {
 	Append   bool   `cbor:"5,keyasint,omitempty"`
 	Reads    bool   `cbor:"6,keyasint,omitempty"`
 	Writes   bool   `cbor:"7,keyasint,omitempty"`
-	// Preopen identifies a preopened descriptor: 1 is stdin, 2 is stdout, 3 is stderr and 4 is the root directory.
+	// Preopen is nonzero for a descriptor that is open when the guest starts: 1 is stdin, 2 is stdout, 3 is stderr
+	// and 4 is the root directory.
 	Preopen  uint8  `cbor:"8,keyasint,omitempty"`
 	Flags    uint16 `cbor:"9,keyasint,omitempty"`  // WASI's fdflags
 	Dropped  uint64 `cbor:"10,keyasint,omitempty"` // WASI rights that the guest dropped
@@ -146,7 +148,7 @@ func (w *Writer) put(parts ...[]byte) error {
 	return nil
 }
 
-// page is the granularity in bytes at which runs of zeros are omitted.
+// Snapshots omit all-zero memory in blocks of this many bytes.
 const page = 4 << 10
 
 var zeros [page]byte
@@ -181,7 +183,8 @@ func (w *Writer) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// wipe zeroes p. It skips pages that are already zero, so that untouched memory stays uncommitted.
+// wipe zeroes p. It skips pages that are already zero, because writing to an untouched page would make the OS
+// allocate it.
 func wipe(p []byte) {
 	for len(p) > 0 {
 		n := zeroPrefix(p)

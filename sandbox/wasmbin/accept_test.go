@@ -58,8 +58,8 @@ func TestValidModulesRun(t *testing.T) {
 	}
 }
 
-// TestManyJoins checks that 13,000 merges in one function are accepted. Go emits that many for a parser's switch with
-// about 800 rules.
+// TestManyJoins checks that a function with 13,000 control-flow merge points is accepted. The Go compiler emits that
+// many for the switch statement of a parser with about 800 rules.
 func TestManyJoins(t *testing.T) {
 	refused(t, code(cat("\x00", times(13_000, "\x41\x00\x04\x40\x0b"), "\x0b")), "")
 }

@@ -142,8 +142,8 @@ func (w *rewriter) afterCopy(out *asm, in instr, extra *extraLocals) {
 	w.flow(in)
 }
 
-// enterLoop is called before each loop. In a loop without calls, the fuel is cached in a local, as it is in leaf
-// functions.
+// enterLoop is called before each loop is emitted. If the loop contains no calls, it emits code that copies the fuel
+// counter from its global to a local, which is faster to access.
 func (w *rewriter) enterLoop(out *asm, f *function) {
 	if !w.fuelInLocal && f.callFree[w.loop] {
 		w.fuelInLocal, w.callFreeDepth = true, len(w.frames)
@@ -207,7 +207,8 @@ func copysign64(out *asm, from uint32) {
 	out.op(i64And, i64Or, f64Reinterpret)
 }
 
-// wholeInit is the segment size in bytes up to which memory.init is not split into chunks.
+// wholeInit is the largest data segment, in bytes, that memory.init copies in one step. Larger segments are copied in
+// chunks, with a fuel check between chunks.
 const wholeInit = 1 << 20
 
 func (w *rewriter) memoryInit(out *asm, in instr) {

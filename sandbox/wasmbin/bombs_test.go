@@ -72,8 +72,8 @@ func bombs() map[string]bomb {
 	}
 }
 
-// TestManySmallBombs checks the per-module budgets by spreading each cost over many functions that are acceptable
-// alone.
+// TestManySmallBombs checks the per-module limits on compile cost. Each test module has many functions that are
+// within the per-function limit but together exceed the module's limit.
 func TestManySmallBombs(t *testing.T) {
 	load := "\x41\x00\x28\x02\x00"
 	table := cat("\x02\x40\x41\x00\x0e", 100, times(101, "\x00"), "\x0b")

@@ -15,7 +15,7 @@ type frame struct {
 	code            byte
 	params, results uint16
 	branches        int32 // number of branches to the block's label
-	repeats         int32 // repeated br_table targets that name the label
+	repeats         int32 // number of duplicate br_table entries that target this block
 	lastBranch      int   // offset of the last branch to the label
 	base            int32 // stack height below the block's parameters
 }
@@ -163,8 +163,8 @@ func (s *scan) branch(in instr) {
 	}
 }
 
-// Each repeated br_table target is charged as a fraction of a branch, because it costs the compiler less. The
-// fraction is (repeatShare + number of locals) / wholeBranch. For comparison, 65,520 equal targets without locals
+// A br_table entry that repeats an earlier target is cheaper to compile than a separate branch, so it counts as a
+// fraction of one: (16 + number of locals) / 2048. For scale, 65,520 equal targets in a function without locals
 // compile in one second.
 const repeatShare, wholeBranch = 16, 2048
 

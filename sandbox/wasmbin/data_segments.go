@@ -1,8 +1,8 @@
 package wasmbin
 
-// Runtimes evaluate an offset expression per data segment on every instantiation, and compilers emit thousands of
-// segments to skip the zeros between them. Merging segments with small gaps halves the startup time and gives the
-// same memory contents.
+// This file merges data segments that are separated by small gaps, which halves the startup time without changing the
+// initial memory. Compilers emit thousands of segments to avoid storing the zeros between them, and the runtime
+// evaluates each segment's offset expression on every instantiation.
 
 // maxZeros is the largest gap in bytes that is filled with zeros to merge two segments.
 const maxZeros = 256
@@ -47,7 +47,8 @@ type joiner struct {
 // A run is an address range that covers nearby segments and the small gaps between them.
 type run struct{ low, high uint64 }
 
-// maxRuns bounds the number of tracked runs. Later segments are not merged.
+// maxRuns limits how many separate address ranges the merger tracks. Once the limit is reached, further segments are
+// not merged.
 const maxRuns = 16
 
 func (j *joiner) add(at uint32, data []byte) {
@@ -78,7 +79,8 @@ func (j *joiner) canPad(end, at uint64) bool {
 	return true
 }
 
-// note extends the current run to cover the addresses [low, high), or starts a new run.
+// note records that the addresses [low, high) are initialised, by extending the current address range or starting a
+// new one.
 func (j *joiner) note(low, high uint64) {
 	if n := len(j.runs); n > 0 && low >= j.runs[n-1].high && low-j.runs[n-1].high <= maxZeros {
 		j.runs[n-1].high = high

@@ -27,8 +27,8 @@ func FuzzScan(f *testing.F) {
 	})
 }
 
-// FuzzRewrite rewrites any module that the scan accepts. A module that compiled must still compile, and a run must
-// respect its fuel limit.
+// FuzzRewrite rewrites any module that passes validation. If the original module compiles, the rewritten one must
+// compile too, and must respect its fuel limit when it runs.
 func FuzzRewrite(f *testing.F) {
 	f.Add(small())
 	f.Add(floating("\x00\x41\x00" + inf64 + inf64 + "\xa1\x39\x03\x00"))
@@ -46,8 +46,8 @@ func FuzzRewrite(f *testing.F) {
 			return
 		}
 		if n := bytes.Count(wasm, []byte("name")); n > 1 || n == 1 && !m.Names {
-			// Skip a module whose name section Rewrite may have dropped. That section could be a compiler bomb, and
-			// the test also compiles the original module.
+			// Skip this module, because its name section may be malformed. Rewrite drops such a section, but the test
+			// also compiles the original module, where the section could exhaust the compiler's time or memory.
 			return
 		}
 		ctx := context.Background()

@@ -150,8 +150,8 @@ func (g *generator) loop(f int) {
 	g.op(0x20, counter, 0x41, 1, 0x6a, 0x22, counter, 0x41, byte(1+g.IntN(5)), 0x49, 0x0d, 0, 0x0b)
 }
 
-// dispatch appends a loop like those of the Go compiler: it starts with a br_table, and code jumps by setting a
-// target number and branching back.
+// dispatch appends a loop in the style that the Go compiler uses for jumps. The loop starts with a br_table. To jump,
+// the code stores a target number in a local and branches back to the start of the loop.
 func (g *generator) dispatch(f int) {
 	if len(g.labels) > genDepth {
 		return

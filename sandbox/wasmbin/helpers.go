@@ -22,8 +22,8 @@ const (
 	helpCopy                    // memory.copy in chunks
 	helpInit                    // memory.init in chunks
 	helpGrow                    // memory.grow
-	helpBytes                   // charges for a byte count and returns the count
-	helpEntries                 // charges for a table entry count and returns the count
+	helpBytes                   // charges fuel for its argument, a number of bytes, and returns the argument
+	helpEntries                 // charges fuel for its argument, a number of table entries, and returns the argument
 )
 
 var bulkHelpers = map[uint32]helpKind{opMemoryFill: helpFill, opMemoryCopy: helpCopy, opMemoryGrow: helpGrow}
@@ -113,7 +113,8 @@ const (
 	size
 )
 
-// chargeSize emits code that charges the value of local x, shifted right by shift, as fuel.
+// chargeSize emits code that deducts a size-dependent amount of fuel. The amount is the value of local x, shifted
+// right by the given number of bits.
 func (w *rewriter) chargeSize(c *asm, x uint32, shift int64) {
 	c.getGlobal(w.fuel)
 	c.get(x)
@@ -131,8 +132,9 @@ func (w *rewriter) chargeChunk(c *asm) {
 	w.appendCheck(c)
 }
 
-// skipChunking emits a branch out of the enclosing block if the operation is small or out of bounds. Such an
-// operation then runs as a single instruction, so that an out-of-bounds operation traps before it writes anything.
+// skipChunking emits a check that bypasses the chunking loop if a bulk memory operation is small or out of bounds.
+// The original instruction then runs in one piece, so an out-of-bounds operation traps before it writes anything, as
+// Wasm requires.
 func (w *rewriter) skipChunking(c *asm, moves bool, limit int64) {
 	c.get(size)
 	c.i32(bulkChunk)
@@ -172,9 +174,9 @@ func (w *rewriter) remainder(c *asm, op []byte) {
 	c.op(op...)
 }
 
-// chunked generates a helper function that performs a bulk memory operation in chunks, from low addresses to high. If
-// "moves" is true, the operation has a source offset, which also advances with each chunk. The limit is the size of
-// the source in bytes, or negative if the source is linear memory.
+// chunked generates a helper function that performs a bulk memory operation in chunks, from low addresses to high.
+// The boolean argument says whether the operation has a source offset, which then also advances with each chunk. The
+// limit is the size of the source in bytes, or negative if the source is linear memory.
 func (w *rewriter) chunked(op []byte, moves bool, limit int64) asm {
 	c := asm{0, opBlock, emptyBlock}
 	w.skipChunking(&c, moves, limit)
@@ -243,7 +245,8 @@ func (w *rewriter) chunkedCopy() asm {
 	return c
 }
 
-// grow generates the memory.grow helper. The charge is capped at MaxPages pages.
+// grow generates the helper that replaces memory.grow. The helper charges fuel for each requested page, up to
+// MaxPages pages.
 func (w *rewriter) grow() asm {
 	c := asm{0}
 	c.getGlobal(w.fuel)
@@ -263,7 +266,8 @@ func (w *rewriter) grow() asm {
 	return c
 }
 
-// sized generates a helper that charges for the count in its parameter and returns that count.
+// sized generates a helper function that takes a size, charges fuel in proportion to it, and returns the size
+// unchanged.
 func (w *rewriter) sized(shift int64) asm {
 	c := asm{0}
 	w.chargeSize(&c, 0, shift)

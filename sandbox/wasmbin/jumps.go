@@ -9,7 +9,7 @@ package wasmbin
 // registers, every merge point copies them through memory, which is slower than the br_table.
 const maxThreadedLocals = 16
 
-// A dispatch is the br_table at the beginning of a loop.
+// A dispatch describes a loop that begins with a br_table, which is how the Go compiler implements jumps in Wasm.
 type dispatch struct {
 	stage   stage
 	loop    int    // index of the loop in scan.frames
@@ -20,7 +20,7 @@ type dispatch struct {
 	number  uint32 // target number of the pending jump
 }
 
-// A stage is the state of the matcher that recognises a dispatch and the jumps through it.
+// A stage is a state of the pattern matcher that recognises Go's br_table dispatch loops and the jumps that use them.
 type stage uint8
 
 const (
@@ -32,7 +32,7 @@ const (
 	atJump // the target number has been stored in the local
 )
 
-// follow advances the matcher by one instruction. The open parameter is the number of open blocks.
+// follow advances the pattern matcher by one instruction. The second argument is the current block nesting depth.
 func (d *dispatch) follow(in instr, open int) {
 	if d.stage < dispatched {
 		d.find(in, open)
@@ -71,8 +71,8 @@ func (d *dispatch) find(in instr, open int) {
 	}
 }
 
-// directTarget returns the label that a branch would reach through the dispatch, if that label is known and the jump
-// goes forward.
+// directTarget returns the final destination of a branch that goes through the dispatch loop's br_table, so that the
+// branch can jump there directly. It succeeds only for forward jumps whose destination is known.
 func (d *dispatch) directTarget(in instr, open int) (label uint32, ok bool) {
 	if in.code != opBr || d.stage != atJump || open-1-int(in.x) != d.loop {
 		return 0, false

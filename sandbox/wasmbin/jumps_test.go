@@ -13,7 +13,7 @@ func TestJumpThreading(t *testing.T) {
 	const no = -1
 	for what, tc := range map[string]struct {
 		code []byte
-		want []int // new label of each br; the constant no (-1) if it is not threaded
+		want []int // expected label of each br after rewriting, or -1 if the branch is not redirected
 	}{
 		"ahead":               {cat(begin, jump(1, 1), "\x0b\x0b"), []int{0}},
 		"from within a block": {cat(begin, "\x41\x00\x04\x40", jump(1, 2), "\x0b\x0b\x0b"), []int{1}},

@@ -39,8 +39,9 @@ const (
 	costs
 )
 
-// budgets holds the limit of each cost per function and per module. At a limit, compiling takes up to 5 s and 700 MB
-// for a function, and up to 40 s for a module. The comments give the largest values seen in real programs.
+// budgets holds the per-function and per-module limit for each kind of compile cost. Code that is just within a limit
+// takes up to 5 s and 700 MB to compile for one function, and up to 40 s for a module. The comments give the largest
+// values seen in real programs.
 var budgets = [costs]struct {
 	what             string
 	function, module int
@@ -77,5 +78,6 @@ func (s *scan) spend(c cost, n int) {
 	}
 }
 
-// spendSquare charges the increase of a squared count when the count grows from n to n+1.
+// spendSquare accounts for a cost that is the square of a count. When the count grows from n to n+1, the cost grows
+// by 2n+1.
 func (s *scan) spendSquare(c cost, n int) { s.spend(c, 2*n+1) }

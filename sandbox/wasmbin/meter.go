@@ -37,15 +37,16 @@ func (w *rewriter) assemble(out asm, depth uint32) asm {
 //
 // This is safe because a loop without parameters keeps all its state in locals, not on the operand stack.
 
-// loopWraps is the number of blocks added around a wrapped loop.
+// loopWraps is the number of blocks that the rewriter adds around a loop, so that the code can leave the loop to
+// refuel.
 const loopWraps = 3
 
 // maxWrapDepth is the nesting depth beyond which loops are not wrapped, because compile time is superlinear in
 // nesting depth.
 const maxWrapDepth = 256
 
-// wrappable reports whether the given loop instruction can be wrapped. It must be called before the loop's block is
-// opened.
+// wrappable reports whether a loop can be enclosed in the extra blocks that let it refuel outside the loop body. It
+// must be called before the loop's block is opened.
 func (w *rewriter) wrappable(in instr) bool {
 	return !w.dead && len(w.blocks) < maxWrapDepth && (in.block < 0 || w.scan.types[in.block].params == 0)
 }
@@ -115,9 +116,9 @@ func (w *rewriter) appendCheck(out *asm) {
 	out.op(opEnd)
 }
 
-// reload emits code that copies the fuel global into its local cache, which is needed after any call. Functions and
-// loops without calls cache the fuel in a local, and so in a register, because reading a global that was just written
-// takes longer than an iteration of a small loop.
+// reload emits code that copies the fuel counter from its global to the local that caches it. This is needed after
+// any call, because the callee may have used fuel. The cache exists because, in a small loop, reading a global that
+// was just written takes longer than the rest of the iteration.
 
 func (w *rewriter) reload(out *asm) {
 	if w.fuelInLocal {

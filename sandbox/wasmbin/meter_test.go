@@ -132,7 +132,8 @@ func TestEndlessIsStopped(t *testing.T) {
 	}
 }
 
-// TestStopDoesNotDependOnSlices checks that a run stops at the same fuel for every slice size.
+// TestStopDoesNotDependOnSlices checks that a run that exhausts its fuel stops at the same point, no matter how much
+// fuel the host grants at each refill.
 func TestStopDoesNotDependOnSlices(t *testing.T) {
 	b := newHarness(t, false)
 	for what, wasm := range endless() {

@@ -5,7 +5,7 @@ import (
 	"math"
 )
 
-// take pops a value without marking its bits as observed.
+// take pops a value for an instruction that cannot reveal the value's NaN bit pattern.
 func (w *rewriter) take() value {
 	base := 0
 	if len(w.frames) > 0 {
@@ -20,7 +20,8 @@ func (w *rewriter) take() value {
 	return v
 }
 
-// observe pops n values and marks their bits as observable.
+// observe pops n values for an instruction that can reveal their NaN bit patterns, and marks the values for
+// canonicalisation.
 func (w *rewriter) observe(n int) {
 	for range n {
 		w.markObserved(w.take())
@@ -33,8 +34,8 @@ func (w *rewriter) markObserved(v value) {
 	}
 }
 
-// flowOut handles a branch to a block's label. The values that it carries are not tracked further, so they count as
-// observed.
+// flowOut handles a branch to a block's label. The analysis does not follow values across branches, so it
+// conservatively assumes that their NaN bits can be observed.
 func (w *rewriter) flowOut(block int) {
 	f := &w.frames[block]
 	n := int(f.results)
@@ -112,8 +113,8 @@ func (w *rewriter) plain(in instr) {
 	}
 }
 
-// takesAs reports whether arithmetic of shape s can consume v without exposing NaN bits, which requires v to have the
-// same lane shape. For scalars, the type system guarantees that.
+// takesAs reports whether float arithmetic of the given shape can use v without exposing NaN bits. For vectors, v
+// must have been produced with the same lane layout. For scalars, Wasm's type system already guarantees a match.
 func (w *rewriter) takesAs(v value, s shape) bool {
 	if v < 0 || s == f32 || s == f64 {
 		return true
@@ -168,8 +169,8 @@ func resultCount(in instr) int {
 	return 1
 }
 
-// decide chooses which locals are canonicalised lazily (on read). From that choice it derives which sites need
-// canonicalisation.
+// decide chooses, for each local, whether its NaNs are canonicalised when the local is written or when it is read. It
+// then marks the instructions after which canonicalisation code must be inserted.
 func (w *rewriter) decide() {
 	all := w.nans.locals
 	for _, s := range w.sites {
@@ -206,8 +207,8 @@ func (w *rewriter) needsCanonical(at int) (shape, bool) {
 	return s.shape, s.seen
 }
 
-// canonical holds, for each shape, the canonical NaN and the instructions that select it when a value is not equal to
-// itself.
+// canonical holds, for each float type, the canonical NaN and the instructions that substitute it for any other NaN.
+// They detect a NaN by comparing the value with itself.
 var canonical = [...]struct {
 	typ   byte
 	nan   string

@@ -1,10 +1,9 @@
 package wasmbin
 
-// The bit pattern of a NaN result depends on the CPU. A rewritten module therefore canonicalises each result whose
-// bits can be observed, that is, each result that is stored, passed on or reinterpreted. Checking every operation
-// would double the time of a loop. A result is therefore left unchecked while it only feeds other arithmetic, or
-// locals that hold only arithmetic results, and is canonicalised at the point where it escapes. Values from other
-// sources keep their bits, because programs may use NaN boxing.
+// This file makes NaN results deterministic. The bit pattern of a NaN that arithmetic produces depends on the CPU, so
+// the rewritten module replaces it with a canonical NaN. Doing so after every operation would double the time of a
+// loop. A result is therefore canonicalised only where its bits become observable: where it is stored, passed on or
+// reinterpreted. Values that do not come from arithmetic keep their bits, because programs may use NaN boxing.
 
 // A shape is the float type or lane layout that an instruction operates on.
 type shape uint8
@@ -17,9 +16,9 @@ const (
 	f64x2
 )
 
-// A use describes how an instruction handles floats. use.takes is the float type of its operands, if the instruction
-// does not expose their NaN bits. use.makes is the float type of its result, if that result may be a NaN with
-// arbitrary bits.
+// A use describes how an instruction handles floats. The first field is the float type of the operands, and is set
+// only if the instruction cannot expose their NaN bits. The second is the float type of the result, and is set only
+// if the result may be a NaN with CPU-dependent bits.
 type use struct{ takes, makes shape }
 
 type useSpan struct {
@@ -98,8 +97,8 @@ type site struct {
 	set    int32 // the local that receives the value, or -1
 	shape  shape // shape of the arithmetic result
 	weight int32 // estimated execution frequency, from the loop depth
-	// During analysis, seen is true if the program may observe the value's bits. After rewriter.decide has run, seen
-	// is true if the value must be canonicalised here.
+	// During analysis, this flag means that the program may observe the value's bits. After the analysis, it means
+	// that the value must be canonicalised at this instruction.
 	seen bool
 }
 
@@ -155,7 +154,7 @@ func (w *rewriter) floatLocals(f *function, params int) {
 	}
 }
 
-// maxWeight is the weight of code inside six nested loops.
+// maxWeight caps the estimated execution frequency of an instruction. It is reached inside six nested loops.
 const maxWeight = 1 << 18
 
 // openFrame handles the start of a block.

@@ -1,23 +1,25 @@
 package wasmbin
 
-// Fuel is charged per region, a basic block that runs straight through to the next branch or merge. A region's cost
-// is either charged at its start or deferred ("owed") and added to the charge of each successor. Deferring saves
-// work: before an if/else, for example, the cost joins the charge of whichever branch runs, so one charge executes
-// instead of two. In total, a run pays for exactly the instructions that it executed.
+// Fuel is charged once per region, which is a basic block of Wasm code. A region's cost is either deducted at its
+// start, or deferred and added to the cost of each region that can follow it. Deferring saves instructions: the cost
+// of the code before an if/else, for example, is added to both branches, so one deduction executes instead of two. In
+// total, a run pays for exactly the instructions that it executed.
 //
-// No fuel may be owed at points where the fuel is observable or much code may follow: at the start and end of loops
-// and functions, and at calls. A trap inside a region may leave the whole region charged, or the owed amount unpaid.
+// Costs are never deferred past the start or end of a loop or function, or past a call, because the fuel is
+// observable there or much code may follow. A trap inside a region may leave the whole region charged, or a deferred
+// cost unpaid.
 //
 // The remaining fuel is checked at the start of loops and functions, and within long stretches of other code.
 
 // maxUnchecked is the most fuel that code may use between two fuel checks.
 const maxUnchecked = 1 << 13
 
-// trivialWeight is the cost up to which a function without calls or loops skips the fuel check. Its caller checks
-// soon enough.
+// A function without calls or loops omits its fuel check if it costs at most this much fuel. The next check in its
+// caller comes soon enough.
 const trivialWeight = 256
 
-// maxOwed is the most fuel that may be deferred. A higher limit would save no further charges.
+// maxOwed is the largest fuel cost that one basic block may defer to its successors. A higher limit would not
+// eliminate any more fuel deductions.
 const maxOwed = 64
 
 // A charge is the cost of a region and the position where it is deducted.
@@ -40,11 +42,11 @@ const (
 	checkEntry // checks fuel and call depth on entry to a non-leaf function
 )
 
-// A junction is a control-flow point where some metering regions end and others begin. Every path into a junction
-// carries the same amount of deferred fuel.
+// A junction is a control-flow point where some basic blocks end and others begin. A block may defer its fuel cost to
+// its successors, so all paths into one junction must defer the same amount.
 type junction int32
 
-// settled is a special junction that represents all points with no deferred fuel.
+// settled is a special junction that stands for all points at which the fuel cost so far has been deducted in full.
 const settled junction = 0
 
 type junctionState struct {
@@ -97,10 +99,12 @@ func (r *regions) find(p junction) junction {
 	return p
 }
 
-// unite merges two junctions because one region leads to both.
+// unite merges two junctions in the union-find structure. One basic block leads to both, so they must have the same
+// deferred fuel cost.
 func (r *regions) unite(a, b junction) {
 	a, b = r.find(a), r.find(b)
-	r.junctions[max(a, b)].parent = min(a, b) // keeps settled as the root of its set
+	// The lower index becomes the root, so the special junction 0 always remains a root.
+	r.junctions[max(a, b)].parent = min(a, b)
 }
 
 // charge starts a new region at the current position.
@@ -248,8 +252,9 @@ func (w *rewriter) successors(in instr) junction {
 	return settled
 }
 
-// settle computes the amount to deduct at the start of each region. The first region that reaches a junction defers
-// its cost to that junction, unless the cost exceeds maxOwed.
+// settle computes how much fuel to deduct at the start of each region (basic block). To save deductions, the first
+// region that leads to a junction passes its cost on to the regions after that junction, unless the cost exceeds
+// maxOwed.
 func (r *regions) settle() {
 	for i := range r.charges {
 		c := &r.charges[i]

@@ -9,7 +9,7 @@ func TestRegionChargesAreExact(t *testing.T) {
 		work  = "\x41\x01\x45\x1a"             // costs 1
 		next  = "\x20\x00\x41\x01\x6a\x22\x00" // increments and pushes the iteration count
 		third = next + "\x41\x03\x70"          // 0, 1, 2, 0…
-		leave = "\x20\x00\x41\x14\x4b\x0d"     // after twenty iterations, br_if to the label that is appended
+		leave = "\x20\x00\x41\x14\x4b\x0d"     // exits after twenty iterations with a br_if; the test appends the label
 	)
 	b := newHarness(t, false)
 	b.slice = 3
@@ -40,8 +40,8 @@ func TestRegionChargesAreExact(t *testing.T) {
 	}
 }
 
-// TestTrapOwesLittle checks that a trap leaves at most maxOwed fuel unpaid. It traps in the worst case: short code
-// between branches, a thousand calls deep.
+// TestTrapOwesLittle checks that, when a guest traps, at most maxOwed of the fuel that it used is left uncharged. The
+// test uses the worst case: short code between branches, a thousand calls deep.
 func TestTrapOwesLittle(t *testing.T) {
 	const trap = "\x41\x7f\x28\x00\x00\x1a" // an out-of-bounds load
 	b := newHarness(t, false)

@@ -70,8 +70,9 @@ var typed = map[byte]struct {
 
 const liveValues = 24 // live values per type; more than a CPU has registers
 
-// underPressure returns a command that applies an instruction while many values are live. It also passes the operands
-// to a call each time, which forces them into other registers.
+// underPressure returns a module that executes one instruction under high register pressure, with many live values.
+// The module also passes the operands to a function call each time, which forces the compiler to move them to other
+// registers.
 func underPressure(code int, takes, makes string, r *rand.Rand, values []byte) []byte {
 	own := takes[:1]
 	kinds := own + strings.Replace("iIfFv", own, "", 1) // the first operand's type comes first

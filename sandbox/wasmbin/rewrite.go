@@ -12,9 +12,9 @@ const Version = 8
 
 // Names of the imports and exports that Rewrite adds.
 const (
-	// HostModule provides the function HostRefuel, which takes an i32 and returns nothing. Argument 0 means that the
-	// fuel is negative; the host adds fuel or ends the run. Argument 1 means that the call depth is exceeded; the
-	// host must not return.
+	// These are the module and function names of the import that the guest calls when it hits a limit. The function
+	// takes one i32. A value of 0 means that the fuel has run out, and the host must add fuel or end the run. A value
+	// of 1 means that the call depth is exceeded, and the host must not return.
 	HostModule = Reserved + "v1"
 	HostRefuel = "refuel"
 	// Fuel is an exported mutable i64 with the remaining fuel. It starts at zero and drops at most a few thousand
@@ -29,9 +29,9 @@ const (
 	GlobalPrefix = Reserved + "global_"
 )
 
-// MaxDepth bounds the call stack in 8-byte words. It counts words instead of calls because frame sizes differ between
-// compilers. The counted frame sizes are machine-independent estimates, which the real frames rarely reach. For
-// comparison, wazero allows 50 MB of stack.
+// MaxDepth limits the size of the guest's call stack, in 8-byte words. Each function's frame size is a
+// machine-independent estimate, so the limit is reached at the same point with every compiler. Real frames are rarely
+// as large as the estimates. For comparison, wazero allows 50 MB of stack.
 const MaxDepth = 5_000_000
 
 // Rewrite validates b like Scan and returns an equivalent module that also counts fuel, limits the call depth and

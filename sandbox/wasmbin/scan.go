@@ -54,7 +54,8 @@ type section struct {
 	read func(*scan)
 }
 
-// sections is indexed by section ID. The data count and tag sections are not ordered by their IDs, hence the rank.
+// sections describes each kind of section and is indexed by section ID. The required order is stored separately as a
+// rank, because the data count and tag sections do not appear in ID order.
 var sections = [...]section{
 	{"custom", 0, (*scan).customSection},
 	{"type", 1, (*scan).typeSection},

@@ -83,8 +83,9 @@ func (s *scan) dataSection() {
 	s.segments = n
 }
 
-// customSection skips a custom section, except that it validates the name section, because compilers trust the counts
-// in it. A malformed name section does not make a module invalid, so Rewrite just drops it.
+// customSection skips a custom section, unless it is the name section. That section is validated, because compilers
+// trust the counts in it. A malformed name section does not make the module invalid; Rewrite drops the section
+// instead.
 func (s *scan) customSection() {
 	start := s.at
 	if s.customs++; s.customs > maxCustoms {

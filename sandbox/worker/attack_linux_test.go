@@ -21,9 +21,9 @@ import (
 // attacking is the argument that makes the test binary confine itself and then try to escape.
 const attacking = "attack"
 
-// An attack is an operation that the sandbox must block. The attack has succeeded if its try function returns nil. To
-// be safe, the test passes invalid arguments to harmful system calls. An invalid-argument error shows that the call
-// was not blocked, so it also counts as a successful attack.
+// An attack is an operation that the sandbox must block. For safety, harmful system calls are made with invalid
+// arguments. An attack therefore counts as successful if it returns either nil or an invalid-argument error, since
+// both show that the call was not blocked.
 type attack struct {
 	name string
 	file bool // true if a worker with a GPU driver is allowed to do this
@@ -71,7 +71,8 @@ func socket(domain, typ, proto int) error {
 	return err
 }
 
-// forked makes a system call that creates a process, and returns nil if it succeeded. The child exits immediately.
+// forked makes a system call that creates a process, and returns nil if the call succeeded. The child exits
+// immediately.
 func forked(nr uintptr, args ...uintptr) error {
 	var a [6]uintptr
 	copy(a[:], args)

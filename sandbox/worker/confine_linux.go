@@ -70,8 +70,9 @@ func (osConfinement) limit(memory uint64, driver bool) (missing []string, err er
 	return missing, nil
 }
 
-// closeInherited closes descriptors that a library in the agent leaked to child processes. Leaked descriptors are
-// recognised by their lack of FD_CLOEXEC, since Go sets that flag on every file that this process opens.
+// closeInherited closes file descriptors that this process inherited by accident, for example from a C library in the
+// parent. It recognises them by their lack of FD_CLOEXEC, since Go sets that flag on every file that this process
+// opens.
 func closeInherited() error {
 	const standard = 3
 	all, err := os.ReadDir("/proc/self/fd")

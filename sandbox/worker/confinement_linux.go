@@ -51,8 +51,8 @@ func applySeccomp(n permissions) error {
 	return err
 }
 
-// applyLandlock restricts every thread to the files below n.dir. It uses Landlock version 5 because version 6 also
-// blocks signals, which the Landlock library needs in order to reach the other threads. The seccomp filter restricts
+// applyLandlock restricts every thread to the files below n.dir. It uses Landlock ABI version 5, because version 6
+// would also block the signals that the Landlock library sends to the other threads. The seccomp filter restricts
 // signals instead.
 func applyLandlock(n permissions) error {
 	var rules []landlock.Rule
@@ -137,7 +137,8 @@ func filters(n permissions) ([]filter.Policy, error) {
 	refuse("kill", 0, filter.NotEqual, own)
 	refuse("prlimit64", 2, filter.NotEqual, 0) // reading limits is allowed
 	if !n.driver {
-		refuse("mmap", 3, filter.BitsSet, unix.MAP_SHARED) // RLIMIT_DATA does not count shared mappings
+		// Deny shared mappings, because they would bypass the RLIMIT_DATA memory limit.
+		refuse("mmap", 3, filter.BitsSet, unix.MAP_SHARED)
 	}
 	names := slices.Concat(allowedCalls, argumentCalls)
 	switch {
@@ -155,7 +156,8 @@ func filters(n permissions) ([]filter.Policy, error) {
 	names = slices.DeleteFunc(names, func(name string) bool { _, ok := a.SyscallNames[name]; return !ok })
 	return append(all, filter.Policy{DefaultAction: filter.ActionErrno, Syscalls: []filter.SyscallGroup{
 		{Names: names, Action: filter.ActionAllow},
-		// ENOSYS makes libc fall back to clone, whose flags a filter can inspect.
+		// A seccomp filter cannot inspect the flags of clone3. Returning ENOSYS makes libc fall back to clone, whose
+		// flags can be inspected.
 		{Names: []string{"clone3"}, Action: filter.ActionErrno | filter.Action(unix.ENOSYS)},
 	}}), nil
 }

@@ -27,7 +27,8 @@ func (w *process) measure(ctx context.Context, f frame.Frame) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	watched := make(chan struct{})
-	// The agent sends no more frames, so the read returns only when the agent disconnects. Cancel the benchmark then.
+	// Cancel the benchmark if the agent disconnects. The agent sends no more frames, so the read below returns only
+	// in that case.
 	go func() {
 		defer close(watched)
 		_, _ = w.conn.Receive()

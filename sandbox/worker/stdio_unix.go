@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// takeOver reserves stdin and stdout for frames and returns them. Anything else printed to stdout, including by a
-// driver's C code, is redirected to stderr.
+// takeOver reserves the process's original stdin and stdout for the frame protocol and returns them. It redirects all
+// other writes to stdout, including those of a driver's C code, to stderr.
 func takeOver() (*stdio, error) {
 	in, err := dupPollable(os.Stdin)
 	if err != nil {

@@ -20,7 +20,8 @@ import (
 )
 
 func main() {
-	// A vocabulary consists of many small, long-lived objects, so frequent garbage collection would waste time.
+	// Collect garbage less often. The tokenizer's vocabulary consists of many small, long-lived objects, which every
+	// collection has to scan.
 	debug.SetGCPercent(300)
 	debug.SetMemoryLimit(768 << 20) // A job has 1 GiB of memory by default.
 	var limits llm.BatchLimits
@@ -38,7 +39,8 @@ func main() {
 	model, err := llm.OpenBatch(guest.Device{}, "/in/model", open, limits)
 	check(err)
 	model.Reference = reference
-	began := time.Now() // A guest's clock advances with its fuel.
+	// In the sandbox, the clock advances with the instructions executed, so elapsed time measures this module's work.
+	began := time.Now()
 	e := batching.New(model, func() uint64 { return uint64(time.Since(began)) / max(*fuel, 1) })
 	guest.Serve(func(b []byte) []byte {
 		call, err := protocol.Decode[protocol.Call](b)

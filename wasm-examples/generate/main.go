@@ -24,7 +24,8 @@ import (
 )
 
 func main() {
-	// A vocabulary consists of many small, long-lived objects, so frequent garbage collection would waste time.
+	// Collect garbage less often. The tokenizer's vocabulary consists of many small, long-lived objects, which every
+	// collection has to scan.
 	debug.SetGCPercent(300)
 	o, err := llm.ParseOptions(flag.NewFlagSet(llm.Signature, flag.ExitOnError), os.Args[1:])
 	if err != nil {

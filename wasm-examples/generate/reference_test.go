@@ -25,8 +25,8 @@ var (
 	update   = flag.Bool("update", false, "write what llama.cpp answers to "+recorded)
 )
 
-// The recorded file has one line for each model. A line starts with the model's name. For each token that llama.cpp
-// generated, it then lists the token and the two highest logits in thousandths.
+// This file holds llama.cpp's reference output, with one line per model. A line starts with the model's name. For
+// each generated token, it then lists the token and the two highest logits in thousandths.
 const recorded = "testdata/greedy.txt"
 
 type request struct {
@@ -80,8 +80,8 @@ func tokens(n int) (ids []int32) {
 	return ids
 }
 
-// references returns a model for each tensor type, architecture and kind of RoPE scaling. Soft caps and windows are
-// small enough to affect the output.
+// references returns a test model for each tensor type, architecture and kind of RoPE scaling. The logit soft caps
+// and sliding attention windows are made small, so that they affect the output.
 func references() map[string]modeltest.Model {
 	all := map[string]modeltest.Model{}
 	for _, typ := range gguf.Types() {

@@ -59,8 +59,8 @@ func TestSpeed(t *testing.T) {
 				}
 			}
 			token := (slices.Min(decode) - slices.Min(start)) / steps
-			// The baseline run, which was subtracted to remove startup time, also generated one token. Add that
-			// token's time back.
+			// Startup time is removed by subtracting a baseline run. That run also generated one token, so add the
+			// time of one token back.
 			ours := answer{Decode: 1 / token, Prefill: prompt / (slices.Min(prefill) - slices.Min(start) + token)}
 			gb := float64(len(b)) / 1e9
 			t.Logf("%d MB, %d threads; llama.cpp %s, %s", len(b)/1e6, runtime.GOMAXPROCS(0), a.Release, a.System)

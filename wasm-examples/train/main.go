@@ -89,7 +89,9 @@ func (l *session) joinPool() error {
 
 func (l *session) trainStep() error {
 	if err := l.Step(); err != nil {
-		if l.Team.Size > 1 && len(l.Losses) > 0 { // The checkpoint lets a new pool resume after a node is lost.
+		// In distributed training, a step fails when another node is lost. Save a checkpoint so that a new job can
+		// resume from this point.
+		if l.Team.Size > 1 && len(l.Losses) > 0 {
 			err = errors.Join(err, save("/out/checkpoint.gguf", l.WriteCheckpoint))
 		}
 		return err

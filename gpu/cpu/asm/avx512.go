@@ -61,8 +61,9 @@ func gemmWide() {
 	finish()
 }
 
-// storeWide emits code that adds the sums in acc to the input rows and stores the results. It replaces each NaN with
-// the canonical NaN. The "from" argument names the pointer to the input rows, and "nan" is a scratch register.
+// storeWide emits code that adds the accumulators to the input rows and stores the results, replacing each NaN with
+// the canonical NaN. The second argument is the register that points to the input rows. The last argument is a
+// scratch register.
 func storeWide(acc [][2]reg.VecVirtual, from, stride reg.Register, nan reg.VecVirtual) {
 	to, toStride := Load(Param("to"), GP64()), Load(Param("toStride"), GP64())
 	SHLQ(Imm(2), toStride)

@@ -6,11 +6,12 @@ import (
 	"github.com/mmcloughlin/avo/reg"
 )
 
-// A band is a slice of up to 8 rows of A with 3 KiB per row, so that it fits in the L1 cache. The rows' accumulators
-// occupy the upper 16 ZMM registers.
+// A band is a block of matrix A that fits in the L1 cache: up to 8 rows of 3 KiB each. The accumulators for these
+// rows occupy the upper 16 ZMM registers.
 const bandRows, bandWords = 8, 768
 
-// band emits a kernel that computes the same sums as dot for several rows, converting each 16-bit weight only once.
+// band emits a kernel that multiplies several rows of A by 16-bit weights, converting each weight to float32 only
+// once. Its results are identical to those of the single-row kernel.
 func (r *decoder) band() {
 	function(r.name("band", r.Name), "func(rows, n, k int, a *uint32, b *byte, stride int, lanes *float32)")
 	rows, n, stride := Load(Param("rows"), GP64()), Load(Param("n"), GP64()), Load(Param("stride"), GP64())

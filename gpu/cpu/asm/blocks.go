@@ -41,8 +41,8 @@ func blocks() {
 	}))
 }
 
-// A blockDot emits the integer dot product of two blocks as eight partial sums. blockDot.take loads a block of A, and
-// blockDot.sum multiplies that block by a block of B.
+// A blockDot emits code for the integer dot product of two quantized blocks, as eight partial sums. Its first
+// function loads a block of A. Its second multiplies that block by a block of B.
 type blockDot struct {
 	take func(a Mem)
 	sum  func(b Mem, to reg.VecVirtual)
@@ -68,8 +68,9 @@ func widened(load func(b Mem, lo, hi reg.VecVirtual)) func() blockDot {
 }
 
 // vnniDot returns a blockDot that uses VPDPBUSD, which adds four byte products to each sum. The elements are permuted
-// so that each sum gets elements i, i+1, i+16 and i+17. The instruction needs unsigned elements of B, so the load
-// callback adds the excess constant to them, and the sums start from a negative value that cancels this offset.
+// so that each sum gets elements i, i+1, i+16 and i+17. The instruction needs the elements of B to be unsigned, so
+// the callback adds a constant offset when it loads them. The sums are initialised with a negative value that cancels
+// this offset.
 func vnniDot(order, excess Mem, load func(b Mem, turn, v reg.VecVirtual)) func() blockDot {
 	return func() blockDot {
 		turn, x, less, v := YMM(), YMM(), YMM(), YMM()
@@ -110,7 +111,8 @@ func dotBlocks(name string, size int, begin func() blockDot) {
 	MOVQ(U32(4096), x)
 	CMPQ(ahead, x)
 	CMOVQLT(x, ahead)
-	// rows emits a loop over several rows at once, because a single accumulator would be bound by FMA latency.
+	// This helper emits a loop that processes several rows at once, because a single accumulator would be limited by
+	// FMA latency.
 	rows := func(label string, at ...Mem) {
 		acc := acc[:len(at)]
 		for _, r := range acc {

@@ -12,7 +12,7 @@ import (
 // transposes the bytes while they are still packed. Each lane then decodes its block as kernel.Unpacked does.
 type columnDecoder struct {
 	*decoder
-	fours          []reg.Register // block address of every fourth column
+	fours          []reg.Register // registers that point to the current block of every fourth column
 	stride, thrice reg.Register
 	scratch        Mem         // next free vector slot in scratch memory
 	transposed     map[int]Mem // scratch address of transposed words, keyed by their offset in the block
@@ -51,8 +51,8 @@ func (c *columnDecoder) word(offset, bytes, i int) Mem {
 	return c.transposed[offset].Offset(i / 4 * c.size())
 }
 
-// gather loads 16 bytes at offset from every fourth column. If the bytes parameter is 32, the second result holds the
-// next 16 bytes.
+// gather loads 16 or 32 bytes at the given offset from every fourth column. The first result holds the first 16 bytes
+// of each column, and the second result holds the rest, if any.
 func (c *columnDecoder) gather(column, offset, bytes int) (first, rest reg.VecVirtual) {
 	first = c.vector()
 	if c.wide && bytes == 32 {
@@ -93,7 +93,8 @@ func (c *columnDecoder) transpose(q [4]reg.VecVirtual) {
 	}
 }
 
-// extract sets each word of v to (from >> by) & mask. If the shift count is negative, it shifts left instead.
+// extract emits code that shifts each word of the source right by the given count, applies the mask and stores the
+// result in v. A negative count shifts left.
 func (c *columnDecoder) extract(from Op, by, mask int, v reg.VecVirtual) reg.VecVirtual {
 	if !c.wide || by == 0 && mask == -1 {
 		VMOVUPS(from, v)
@@ -114,15 +115,15 @@ func (c *columnDecoder) extract(from Op, by, mask int, v reg.VecVirtual) reg.Vec
 	return v
 }
 
-// The shifted method loads the word that contains a given byte of the block. It moves that byte to the bit position
-// given by "to", and then applies the mask.
+// This method emits code that loads one byte from each column's block, shifts the byte to the given bit position and
+// applies the mask.
 func (c *columnDecoder) shifted(offset, to, mask int) reg.VecVirtual {
 	from := min(offset&^15, c.Bytes-16) // Never read past the end of the block.
 	return c.extract(c.word(from, 16, offset-from), (offset-from)%4*8-to, mask, c.vector())
 }
 
-// bits extracts an n-bit field from the byte at offset. The from and to parameters are the field's bit positions in
-// that byte and in the result.
+// bits extracts an n-bit field from the byte at the given offset. The last two arguments are the field's bit position
+// in that byte and its position in the result.
 func (c *columnDecoder) bits(offset, n, from, to int) reg.VecVirtual {
 	return c.shifted(offset, to-from, (1<<n-1)<<to)
 }
@@ -144,8 +145,8 @@ func (c *columnDecoder) half(offset int) Mem {
 	return c.halves[offset]
 }
 
-// The times method subtracts the "less" argument from v, and multiplies the result by the float16 at the given
-// offset.
+// This method emits code that subtracts a constant from each integer in v, and multiplies the result by the float16
+// scale at the given offset in the block.
 func (c *columnDecoder) times(v reg.VecVirtual, less, offset int) reg.VecVirtual {
 	if less != 0 {
 		VPSUBD(c.constant(all(less)), v, v)

@@ -30,8 +30,7 @@ func (r *decoder) vector() reg.VecVirtual {
 	return YMM()
 }
 
-// op emits one of two equivalent instructions, depending on the vector width: the narrow argument for AVX2, or the
-// wide argument for AVX-512.
+// op emits one of two equivalent instructions: the first for AVX2, or the second for AVX-512.
 func (r *decoder) op(narrow func(a, b, c Op), wide func(...Op), a, b, c Op) {
 	if r.wide {
 		wide(a, b, c)
@@ -73,7 +72,8 @@ func eachByte(b int) func(int) int { return all(b * 0x01010101) }
 
 func constRegister(i int) reg.Register { return reg.Vector.Lookup(reg.Index(31-i), reg.S512) }
 
-// constant returns a table as an operand: a register for AVX-512, which has enough of them, and memory for AVX2.
+// constant returns an operand that holds a constant vector. With AVX-512, which has registers to spare, the operand
+// is a register. With AVX2 it is a memory address.
 func (r *decoder) constant(word func(lane int) int) Op {
 	m := r.table(word)
 	if !r.wide {
@@ -88,7 +88,7 @@ func (r *decoder) constant(word func(lane int) int) Op {
 	return constRegister(len(r.held) - 1)
 }
 
-// loaded is like the constant method, but always returns a register.
+// loaded returns a register that holds a constant vector. Unlike decoder.constant, it never returns a memory operand.
 func (r *decoder) loaded(word func(lane int) int) Op {
 	if r.wide {
 		return r.constant(word)
@@ -108,8 +108,8 @@ func (r *decoder) constants(then string) {
 	JMP(LabelRef(then))
 }
 
-// A field is a bit field in each of 32 bytes. It supplies some of the bits of the 32 quantized integers in a run, and
-// field.to is the position of those bits in each integer.
+// A field describes a bit field that occurs in each of 32 bytes of a weight block. Each occurrence supplies some of
+// the bits of one quantized integer, starting at the bit position stored in field.to.
 type field struct {
 	bits, to int
 	place    func(run int) (offset, shift int)
@@ -117,7 +117,8 @@ type field struct {
 
 func (f field) mask() int { return (1<<f.bits - 1) << f.to * 0x01010101 }
 
-// packed returns a field whose runs are packed into the bytes starting at offset, low bits first.
+// packed describes a bit field that is stored several times per byte, starting at the given byte offset. The lowest
+// bits belong to the first 32 elements, the next bits to the following 32, and so on.
 func packed(offset, bits, to int) field {
 	return field{bits, to, func(run int) (int, int) { return offset + run*bits/8*32, run * bits % 8 }}
 }
@@ -157,8 +158,8 @@ func (r *decoder) field(run int, f field) reg.VecVirtual {
 	return v
 }
 
-// nibbles returns the low nibbles and then the high nibbles of the 16 bytes at offset. The next run's bytes are at
-// offset+apart.
+// nibbles returns the low nibbles and then the high nibbles of the 16 bytes at the given offset. The second argument
+// is the distance in bytes to the data of the next 32 elements, which AVX-512 decodes at the same time.
 func (r *decoder) nibbles(offset, apart int) reg.VecVirtual {
 	v := r.vector()
 	if r.wide {
@@ -276,7 +277,8 @@ func (r *decoder) expandBytes(low, high reg.GPVirtual) reg.VecVirtual {
 	return v
 }
 
-// times returns (v - less) * s for the eight integers in v, where s is the float16 at offset.
+// times emits code that subtracts a constant from the eight integers in v, and multiplies the results by the float16
+// scale at the given offset.
 func (r *decoder) times(v reg.VecVirtual, less, offset int) reg.VecVirtual {
 	if less != 0 {
 		VPSUBD(r.table(all(less)), v.AsY(), v.AsY())
@@ -321,7 +323,8 @@ func (r *decoder) scales(g int) (scale, minimum reg.VecVirtual) {
 	return r.half(0), minimum
 }
 
-// block calls the use callback for each vector of integers in a block, passing the scale and minimum of each lane.
+// block emits code that decodes one weight block. It invokes the callback for each vector of quantized integers,
+// along with the scale and minimum of each lane.
 func (r *decoder) block(use func(run int, ints, scale, minimum reg.VecVirtual)) {
 	var scale, minimum reg.VecVirtual
 	for run := 0; run < r.Elements/32; run += r.size() / 32 {

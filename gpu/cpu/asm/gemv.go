@@ -32,9 +32,9 @@ func (s strides) row(base reg.Register, i, n int) Mem {
 	return m
 }
 
-// A transposer loads four consecutive elements from each of eight rows and transposes them into four registers. Every
-// call reuses those registers. With fresh ones avo would run out, because it considers a register that is written in
-// two halves to be live for the whole function.
+// A transposer emits code that loads four consecutive elements from each of eight rows and transposes them into four
+// registers. It reuses the same registers for every load. Allocating new ones would exhaust avo's register allocator,
+// which treats a register that is written in two halves as live for the whole function.
 type transposer struct {
 	strides
 	in, out [4]reg.VecVirtual
@@ -106,8 +106,8 @@ func pack() {
 const (
 	// line is the size of a cache line in bytes.
 	line = 64
-	// The ahead constant is the prefetch distance in bytes. Hardware prefetchers can follow one row, but not 32 at
-	// once.
+	// This is the software prefetch distance in bytes. The kernel reads 32 rows at once, which is more than the
+	// hardware prefetcher can track.
 	ahead = 5 * line
 )
 
@@ -116,7 +116,7 @@ const (
 // offset in B, the offset in x and the offset in the sums buffer.
 type gemvScan struct {
 	strides
-	b, x, cursors, gone, left reg.Register // the gone and left registers count bytes
+	b, x, cursors, gone, left reg.Register // the last two hold the number of bytes processed and the number remaining
 }
 
 // pointer returns base plus the i-th offset in a group's cursor.
@@ -153,9 +153,9 @@ func (w gemvScan) store(group int, v, chains, sums reg.Register) {
 	VMOVUPS(v, p)
 }
 
-// A gemvEmitter supplies the instruction-set-specific parts of the GEMV kernel as three functions. The begin function
-// loads the partial sums. The step function processes one cache line of each row, or a partial line if its short
-// parameter is set. The end function returns the register that holds a group's partial sums.
+// A gemvEmitter holds the three parts of the GEMV kernel that depend on the instruction set. The first loads the
+// partial sums. The second processes one cache line of each row, or only part of a line if its boolean argument is
+// true. The third returns the register that holds a group's partial sums.
 type gemvEmitter struct {
 	begin func(w gemvScan, chains reg.Register)
 	step  func(w gemvScan, short bool)
@@ -192,9 +192,9 @@ func (do gemvEmitter) function(name string) {
 	finish()
 }
 
-// gemvTransposed emits the AVX2 GEMV for a matrix with contiguous columns, which this file calls rows. Each dot
-// product must be accumulated in order, so each lane holds a different dot product and the matrix is transposed as it
-// is loaded.
+// gemvTransposed emits the AVX2 GEMV kernel for a column-major matrix. This file refers to the contiguous columns as
+// rows. For reproducible rounding, each dot product must be accumulated in order. Each SIMD lane therefore computes a
+// separate dot product, and the matrix is transposed as it is loaded.
 func gemvTransposed() {
 	masks := GLOBL("masks", RODATA|NOPTR)
 	for i := range 32 {

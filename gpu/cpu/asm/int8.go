@@ -12,7 +12,8 @@ func int8Kernels() {
 	dotInts()
 }
 
-// quantize emits quantQ8. It compares magnitudes as integers, so that a NaN counts as the largest.
+// quantize emits the quantQ8 kernel. The kernel finds a block's largest magnitude by comparing float bit patterns as
+// integers, so that a NaN counts as larger than any number.
 func quantize() {
 	magnitude := constant("magnitude", 0x7fffffff)
 	function("quantQ8", "func(n int, v *float32, dst *uint32) int")

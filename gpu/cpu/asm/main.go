@@ -233,7 +233,7 @@ func gemvColumns(regs int) {
 	acc, xs := zeros(regs), YMM()
 	loop(k, unroll, func(steps int) {
 		for u := range steps {
-			// Hardware prefetchers do not follow rows that are pages apart.
+			// Prefetch explicitly, because the hardware prefetcher cannot follow rows that are in different pages.
 			for line := 0; line < regs/2; line++ {
 				PREFETCHT0(Mem{Base: b, Index: stride, Scale: 8, Disp: 64 * line})
 			}

@@ -77,7 +77,8 @@ func each(n reg.Register, body func(), pointers ...reg.Register) {
 	Label("done")
 }
 
-// lanes is like the each helper, but its loop alternates between the lower and the upper half of 16 partial sums.
+// lanes emits a loop that processes eight elements at a time into 16 partial sums. Successive steps alternate between
+// the lower and the upper eight sums.
 func lanes(n reg.Register, body func(half int), pointers ...reg.Register) {
 	Label("loop")
 	for half := range 2 {
@@ -140,7 +141,8 @@ func largest() {
 		VORPS(m, none, none)
 		VMAXPS(x, most, most)
 	}, v)
-	// A comparison mask of all ones is also a NaN, so a bitwise OR with the mask propagates NaNs to the maximum.
+	// Propagate NaNs to the maximum. The comparison mask is all ones for a NaN input, and that bit pattern is itself
+	// a NaN, so a bitwise OR is enough.
 	VORPS(none, most, most)
 	VMOVUPS(most, at(Load(Param("most"), GP64()), 0))
 	finish()

@@ -12,9 +12,9 @@ import (
 // size of the scratch buffer. Both are counted in words.
 const stripColumns, stripScratch = 32, 1024
 
-// strip emits a kernel for any number of rows that reads the weight blocks directly, and computes the same sums as
-// the tile kernel. One group of weights stays in registers while it is multiplied by every row. Weights are
-// prefetched in address order.
+// strip emits a matmul kernel that reads quantized weight blocks directly, without unpacking them first, and handles
+// any number of rows. Its results are identical to those of the tile kernel. Each quantization group stays in
+// registers while it is multiplied by every row. Weights are prefetched in address order.
 func (r *decoder) strip() {
 	function(r.name("strip", r.Name),
 		"func(rows, k int, a *uint32, b *byte, stride, ahead int, sums, scratch *float32)")
@@ -50,8 +50,9 @@ type group struct {
 	a, sums        reg.Register
 }
 
-// The block method emits code that decodes a block one group at a time. Every group jumps to the same row loop, which
-// jumps back according to the group number. A separate loop for each group would overflow the micro-op cache.
+// This method emits code that decodes a weight block one quantization group at a time. All groups share one copy of
+// the loop over rows, which they call like a subroutine, because a separate copy for each group would overflow the
+// micro-op cache.
 func (c *columnDecoder) block(a, ahead reg.Register) {
 	g := group{decoder: c.decoder, scale: c.vector(), minimum: c.vector(), a: a}
 	for range c.Group / 4 {
@@ -80,8 +81,8 @@ func (c *columnDecoder) block(a, ahead reg.Register) {
 	ADDQ(U32(bytes), ahead)
 }
 
-// goToGroup emits a binary search that jumps to the label of the group whose index is in the number register. That
-// index lies between first and last.
+// goToGroup emits a binary search that jumps to the code for one quantization group. The given register holds the
+// group's index, which lies in [first, last].
 func goToGroup(number reg.Register, first, last int) {
 	if first == last {
 		JMP(LabelRef(fmt.Sprint("group", first)))
@@ -126,7 +127,8 @@ func (g group) word(row, w int) Mem {
 	return at(g.a, row*words+w)
 }
 
-// add accumulates several rows with interleaved instructions, because each step depends on the previous one.
+// add emits code that accumulates the products for several rows. It interleaves the rows' instructions to hide
+// latency, because within one row each instruction depends on the previous one.
 func (g group) add(rows int) {
 	d, n := g.products(rows), len(g.ints)
 	each := func(wanted bool, step func(row int, d Op)) {
@@ -150,7 +152,7 @@ func (r *decoder) broadcast(m Mem) reg.VecVirtual {
 	return v
 }
 
-// with emits an instruction whose first operand is the given word, broadcast to all lanes.
+// This method emits an instruction whose first operand is a 32-bit word from memory, broadcast to all lanes.
 func (r *decoder) with(word Mem, narrow, wide func(...Op), b, c Op) {
 	if r.wide {
 		wide(word, b, c)

@@ -91,8 +91,8 @@ func (t tile) columns(w int) (b []reg.VecVirtual) {
 	return b
 }
 
-// eachProduct loops over the first words of a group and calls the add callback for each pair of word and accumulator.
-// The "words" argument says how many words to process.
+// eachProduct emits the multiplications for the given number of words of a quantization group. For each word, it
+// invokes the callback once per accumulator, with the matching vectors of A and B.
 func (t tile) eachProduct(words int, add func(sum int, a, b reg.VecVirtual)) {
 	for w := range words {
 		b := t.columns(w)
@@ -109,8 +109,8 @@ func (t tile) eachProduct(words int, add func(sum int, a, b reg.VecVirtual)) {
 	}
 }
 
-// eachSignedProduct transfers the signs of the weights to the elements of A, and then calls add with the magnitudes
-// of the weights.
+// eachSignedProduct handles signed weights by using the identity a·w = (a·sign(w))·|w|. It applies the signs of the
+// weights to the elements of A, and passes those elements and the weights' magnitudes to the callback.
 func (t tile) eachSignedProduct(w int, columns []reg.VecVirtual, add func(sum int, a, b reg.VecVirtual)) {
 	for j, b := range columns {
 		magnitude := t.vector()

@@ -53,7 +53,7 @@ type model struct {
 
 var errFile = errors.New("not a valid ONNX file")
 
-// fields calls the do callback for each field of a protobuf message. Numeric values are passed in v and
+// fields invokes the callback for each field of a protobuf message. Numeric values are passed in v and
 // length-delimited values in b.
 func fields(p []byte, do func(field int, v uint64, b []byte) error) error {
 	for len(p) > 0 {

@@ -13,7 +13,8 @@ import (
 	"idlemesh/gpu/model/protocol"
 )
 
-// prefillChunk is the number of prompt tokens in one step while other sequences are decoding (chunked prefill).
+// prefillChunk limits how many prompt tokens are processed in one step while other sequences are decoding, so that a
+// long prompt does not stall them (chunked prefill).
 const prefillChunk = 66
 
 // An Engine schedules the sequences of one model.
@@ -33,8 +34,8 @@ type Engine struct {
 	counted   uint64 // work already attributed to sequences
 }
 
-// New returns an engine for the model. guestWork returns the module's own cumulative work, which is charged in
-// addition to the device's.
+// New returns an engine for the model. The callback returns the cumulative CPU work of the Wasm module itself, which
+// is billed in addition to the device's work.
 func New(model *llm.Batch, guestWork func() uint64) *Engine {
 	e := &Engine{
 		model: model, template: chattemplate.New(model.Tokenizer), cache: newPagedKVCache(llm.Pages(model.Room.Cache)),
@@ -51,7 +52,8 @@ func (e *Engine) takeWork() uint64 {
 	return e.counted - before
 }
 
-// Answer executes a call. The reply is valid only if the model's Err is still nil afterwards.
+// Answer handles one call from the server and returns the reply. The caller must then check the model's Err field,
+// because the reply is invalid after a device error.
 func (e *Engine) Answer(c protocol.Call) protocol.Reply {
 	if c.Number <= e.lastCall {
 		return protocol.Reply{}

@@ -31,8 +31,8 @@ func (seq *sequence) sharesNextPage(other *sequence) bool {
 	return i < min(len(seq.prefixes), len(other.prefixes)) && seq.prefixes[i] == other.prefixes[i]
 }
 
-// A pagedKVCache allocates KV cache pages and doubles as a prefix cache: a free prompt page keeps its contents until
-// it is reused.
+// A pagedKVCache allocates KV cache pages. It also acts as a prefix cache: a freed prompt page keeps its contents
+// until it is reallocated, so a later request with the same prefix can use it.
 type pagedKVCache struct {
 	pages    []page
 	free     list.List // free page numbers, in eviction order

@@ -49,7 +49,8 @@ func (e *Engine) accept(seq *sequence, d llm.SampleRequest, token int32) protoco
 	if seq.Embed {
 		return protocol.Event{Kind: protocol.Embedded, Vector: e.model.Hidden(d.Row)}
 	}
-	// Most samples already match the grammar, so the whole vocabulary is masked only after a rejection.
+	// Use rejection sampling for the grammar. Masking the whole vocabulary is expensive and most sampled tokens are
+	// valid, so the mask is built only after an invalid token.
 	if seq.grammar != nil && !e.grammarAllows(seq, token, e.tokenText(token)) {
 		e.model.Bias(d.Row, nil, e.grammarMask(seq))
 		d.Seed = ^d.Seed

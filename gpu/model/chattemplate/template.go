@@ -114,7 +114,7 @@ func decodeOrdered(d *json.Decoder) jinja.Value {
 }
 
 func (t Template) render(values map[string]jinja.Value) (text string, err error) {
-	defer func() { // A panic in one template must not end the other requests of the batch.
+	defer func() { // Recover from panics, so that a faulty template fails only this request and not the whole batch.
 		if p := recover(); p != nil {
 			err = fmt.Errorf("the model's chat template: %v", p)
 		}

@@ -42,8 +42,8 @@ type Tensor struct {
 	Shape []uint64 // innermost dimension first
 	// Offset and Size are in bytes. Offset counts from the start of the file.
 	Offset, Size uint64
-	// Apart is set if the file stores the bytes in another order, so they must be read through the File and cannot be
-	// mapped directly.
+	// Apart is true if the tensor's bytes are stored in a different order than GGUF specifies. Such a tensor must be
+	// read through the File, which reorders the bytes, and cannot be mapped directly.
 	Apart bool
 	// Split is the index of the file that holds the tensor, for a model from ReadSplit.
 	Split int

@@ -80,7 +80,8 @@ func (t Type) blockSize() (blockSize, error) {
 	}
 }
 
-// Device returns the element type that is closest to t among those that Stream can convert to.
+// Device returns the type to which Stream should convert a tensor of type t. It is the closest match among the types
+// that Stream can produce.
 func (t Type) Device() kernel.DType {
 	switch t {
 	case Q4:
@@ -91,8 +92,9 @@ func (t Type) Device() kernel.DType {
 	return kernel.F32
 }
 
-// Stream reads a tensor, converts it to a device type and passes it to emit in chunks. The type is F32, Q8, or Q4 for
-// a Q4 tensor. emit must not retain p.
+// Stream reads a tensor, converts it to the requested type and passes the result to the callback in chunks. The type
+// must be F32, Q8 or Q4, and Q4 is allowed only if the tensor is stored as Q4. The callback must not retain the slice
+// that it receives.
 func (f *File) Stream(t Tensor, as kernel.DType, emit func(off uint64, p []byte) error) error {
 	block, err := t.Type.blockSize()
 	if err != nil {
@@ -139,7 +141,8 @@ func (f *File) Floats(t Tensor) ([]float32, error) {
 	return all, err
 }
 
-// widenScales converts the scale of each block of size bytes from float16 to float32, and copies the rest.
+// widenScales copies quantized blocks of the given size in bytes, converting each block's scale from float16 to
+// float32.
 func widenScales(out, in []byte, size int) []byte {
 	for ; len(in) > 0; in = in[size:] {
 		out = append(appendScale(out, in), in[2:size]...)

@@ -25,7 +25,7 @@ type bounds struct{ MinItems, MaxItems, MinLength, MaxLength int }
 
 const (
 	maxDepth  = 64
-	maxBudget = 4 << 20 // bytes of schema compiled, plus 64 for each repetition
+	maxBudget = 4 << 20 // limit on compile cost, counted as bytes of schema plus 64 per repetition
 )
 
 type compiler struct {
@@ -40,8 +40,9 @@ type scope struct {
 	refs map[string]*rule
 }
 
-// Compile returns the initial state for a JSON Schema. Objects have the schema's properties in the schema's order.
-// Constraints on the values of numbers and strings, such as minimum and pattern, are ignored.
+// Compile returns the initial grammar state for a JSON Schema. The grammar requires an object's properties to appear
+// in the order in which the schema lists them. Constraints on the values of numbers and strings, such as minimum and
+// pattern, are ignored.
 func Compile(jsonSchema []byte) (*State, error) {
 	c := compiler{syntax: newSyntax()}
 	var compact bytes.Buffer

@@ -15,8 +15,8 @@ type permutedReader struct {
 	permuted []permutedTensor // sorted by offset
 }
 
-// A permutedTensor occupies the bytes [from, to). Its size field is the number of bytes per row, and its head field
-// is the number of rows per attention head.
+// A permutedTensor describes a tensor whose rows must be reordered. Its fields are the start and end offsets in the
+// file, the number of bytes per row, and the number of rows per attention head.
 type permutedTensor struct{ from, to, size, head uint64 }
 
 // permute registers x, which has the given number of heads, for reordering.

@@ -87,7 +87,8 @@ func addTokenizer(values map[string]any, text []byte, n int64) error {
 	for i := range scores {
 		scores[i] = -float64(len(t.Model.Merges))
 	}
-	for i := len(t.Model.Merges) - 1; i >= 0; i-- { // The first merge that produces a token determines its score.
+	// Iterate backwards, so that if several merges produce the same token, the earliest one sets the token's score.
+	for i := len(t.Model.Merges) - 1; i >= 0; i-- {
 		id, ok := t.Model.Vocab[string(t.Model.Merges[i])]
 		if !ok {
 			return fmt.Errorf("merge %d produces a token that is not in the vocabulary", i)

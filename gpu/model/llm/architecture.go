@@ -17,14 +17,14 @@ type architecture struct {
 	fusedGateUp bool // one tensor holds the gate and up projections
 	gemma       bool // scaled embeddings, GeGLU, and an RMSNorm after each sublayer
 
-	// These fields configure sliding-window attention. Every Nth layer attends to all tokens, where N is globalEvery.
-	// The other layers attend only to a window of recent tokens, and the second field gives its length.
+	// These fields configure sliding-window attention. The first is a layer interval N: every Nth layer attends to
+	// all tokens. The second is the number of recent tokens to which the other layers attend.
 	globalEvery, window int
 	windowRoPEBase      float64 // RoPE base of sliding-window layers; zero means Config.Base
 
 	attnSoftCap, logitSoftCap float64
-	// layers27B is the layer count that identifies the family's 27B model, which scales attention scores by
-	// 1/sqrt(Dim/Heads).
+	// layers27B is the number of layers in the family's 27B model. It is used to recognise that model, which is a
+	// special case: it scales attention scores by 1/sqrt(Dim/Heads).
 	layers27B int
 }
 
@@ -74,8 +74,8 @@ func (md metadata) float(key string, fallback float64) float64 {
 	return fallback
 }
 
-// ConfigOf returns the hyperparameters of a GGUF model for training. It rejects models that Config and RoPEFactors
-// do not describe completely.
+// ConfigOf returns the hyperparameters of a GGUF model, for use in training. It rejects a model that needs features
+// beyond those that Config and RoPEFactors can express.
 func ConfigOf(f *gguf.File) (Config, error) {
 	c, v, err := readArchitecture(f)
 	if err == nil && (v.gemma || v.fusedGateUp || v.rope.unrotated != 0 || v.rope.scale != 1 ||

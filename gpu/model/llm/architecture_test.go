@@ -28,8 +28,8 @@ func narrow(family string, typ gguf.Type) modeltest.Model {
 	}
 }
 
-// TestPrefillMatchesDecode compares the logits of a prompt in batches and token by token. The last batch has a single
-// token.
+// TestPrefillMatchesDecode checks that processing a prompt in batches gives the same logits as processing it token by
+// token. The prompt length is chosen so that the last batch has a single token.
 func TestPrefillMatchesDecode(t *testing.T) {
 	b, prompt := bytesOf(t, narrow("gemma2", gguf.F32)), make([]int32, 1+2*264+1)
 	for i := range prompt {
@@ -80,8 +80,8 @@ func TestLongCommandListsAreSplit(t *testing.T) {
 	}
 }
 
-// TestConfigOfRejectsUntrainableModels covers models that Config does not describe completely, which would train
-// incorrectly.
+// TestConfigOfRejectsUntrainableModels checks that ConfigOf rejects models with features that Config cannot express,
+// because such models would train incorrectly.
 func TestConfigOfRejectsUntrainableModels(t *testing.T) {
 	scaled := narrow("llama", gguf.Q4)
 	scaled.Values = map[string]any{".rope.scaling.factor": 2.0}

@@ -41,7 +41,7 @@ const maxPrefillTokens = 264
 // Model with its own KV cache.
 func newModel(dev kernel.Device, c Config, v variant, steps, sequences int) (*Model, error) {
 	m := &Model{Config: c, variant: v, dev: dev, maxTokens: c.contextFor(steps)}
-	// The batch is small enough that no single command exceeds the FLOP limit of a command list.
+	// Limit the batch size, so that no single command exceeds the FLOP limit for a command list.
 	flopPerToken := max(3*m.Dim*max(m.Hidden, m.qDim()), m.maxTokens*m.Heads*(4*m.Head+40))
 	m.maxBatch = max(1, sequences, min(maxPrefillTokens, m.maxTokens, kernel.MaxFLOP/flopPerToken))
 
@@ -75,8 +75,8 @@ func (m *Model) uploadConstants(alloc *tensor.Allocator) {
 	if m.windowRoPEBase != 0 {
 		b.windowRoPEFreqs = alloc.Vector(ropeConfig{unrotated: r.unrotated}.frequencies(m.Head, m.windowRoPEBase))
 	}
-	// The attention factor multiplies both queries and keys, which is equivalent to multiplying only the queries by
-	// its square.
+	// RoPE scaling multiplies both queries and keys by an attention factor. Multiplying only the queries by the
+	// square of that factor gives the same scores.
 	if f := float32(r.attnFactor * r.attnFactor); f != 0 && f != 1 {
 		b.queryScale = alloc.Vector(append(repeat(f, m.Head-r.unrotated), repeat(1, r.unrotated)...))
 	}

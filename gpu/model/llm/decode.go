@@ -80,8 +80,8 @@ func (m *Model) prefill(tokens []int32) (x tensor.Tensor, err error) {
 	return x, nil
 }
 
-// decodeStep computes one token by resubmitting the previous token's commands with new positions. For a small model,
-// recording the commands in Wasm takes longer than running them on the device.
+// decodeStep generates one token. It reuses the previous token's command list with updated positions, because for a
+// small model, building the list in Wasm takes longer than running it on the device.
 func (m *Model) decodeStep(token int32, params SamplingParams) (int32, error) {
 	if m.pos == m.maxTokens {
 		return 0, ErrFull

@@ -201,7 +201,8 @@ func TestMatchesReferenceModel(t *testing.T) {
 					t.Fatalf("token %d is %d, want %d", len(p.keys), got, want)
 				}
 				seen[got] = true
-				token = got ^ int32(len(p.keys)) // The perturbation keeps the model from repeating one token.
+				// Vary the next input token, because a random model would otherwise repeat one token.
+				token = got ^ int32(len(p.keys))
 			}
 			if len(seen) < 5 {
 				t.Errorf("only %d distinct tokens were chosen, too few for a meaningful test", len(seen))

@@ -14,8 +14,8 @@ import (
 	"idlemesh/gpu/model/gguf"
 )
 
-// Both returns one small random model in two formats: as a GGUF file, and as Hugging Face files under the input names
-// "model", "config" and "tokenizer".
+// Both builds one small random model and returns it in two formats: as a GGUF file, and as Hugging Face files under
+// the input names "model", "config" and "tokenizer".
 func Both(t testing.TB, typ gguf.Type) (file []byte, inputs map[string]string) {
 	t.Helper()
 	const dim, hidden, heads, kv, layers = 16, 24, 2, 1, 2

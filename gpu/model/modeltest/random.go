@@ -187,7 +187,7 @@ func random(r *rand.ChaCha8, typ gguf.Type, in, out int) []byte {
 	r.Read(data)
 	scale, least := half(size/s.stddev), half(size/s.stddev*s.minimum)
 	for b := data; len(b) > 0; b = b[f.Bytes:] {
-		// The low bits vary too, so that blocks have different scales.
+		// Keep the random sign and low mantissa bits of the scale, so that blocks have different scales.
 		sign := binary.LittleEndian.Uint16(b[s.at:]) & 0x800f
 		binary.LittleEndian.PutUint16(b[s.at:], scale^sign)
 		if s.minimum != 0 {

@@ -6,7 +6,8 @@ package protocol
 
 import "github.com/fxamacker/cbor/v2"
 
-// Signature marks a module that implements this protocol. It must change when the protocol does.
+// Signature is a marker string in a module's binary, which shows that the module implements this protocol. It must
+// change when the protocol does.
 const Signature = "chat, protocol 1 of meshctl serve"
 
 // MaxBytes limits the total size of the requests in a Call and of the events in a Reply, so that a Call or a Reply
@@ -69,11 +70,11 @@ type Kind uint8
 
 // These are the kinds of events. Stopped and all later kinds end the sequence.
 const (
-	Read     Kind = iota // Read reports that part of the prompt was prefilled.
-	Wrote                // Wrote reports a generated token. The event's Token, Text and Odds fields are set.
+	Read     Kind = iota // part of the prompt was prefilled
+	Wrote                // a token was generated; the event's Token, Text and Odds fields are set
 	Stopped              // the model ended the sequence
 	Cut                  // the sequence reached MaxTokens or the context length
-	Embedded             // Embedded reports that an embedding is complete. The event's Vector field holds the result.
+	Embedded             // an embedding is complete; the event's Vector field holds the result
 	Invalid              // the request is invalid; Text gives the reason
 	TooLong              // the prompt exceeds the context; Text gives the details
 )
@@ -87,8 +88,8 @@ type Event struct {
 	Text   []byte    // may end in the middle of a UTF-8 character
 	Odds   []Logprob // log probabilities of the sampled token, then of the most likely tokens
 	Vector []float32
-	// Prompt is the prompt length in tokens, Seen the number prefilled so far, and Cached how many of those came from
-	// the prefix cache.
+	// These fields count prompt tokens: the total, the number prefilled so far, and the number of prefilled tokens
+	// that came from the prefix cache.
 	Prompt, Seen, Cached int
 	// Work is the sequence's share of the work since its last event, in nanoseconds of the reference GPU.
 	// Recomputation is not counted.

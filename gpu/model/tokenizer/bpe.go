@@ -24,8 +24,8 @@ func (p *mergeQueue) Pop() any {
 	return last
 }
 
-// mergeBPE applies BPE merges to s until none is possible, the best-scoring and then leftmost first. It keeps the
-// candidates in a heap because a long text may be a single word.
+// mergeBPE applies BPE merges to s until none is possible. The merge with the highest score goes first, and ties go
+// to the leftmost. Candidates are kept in a heap to avoid quadratic time, since a long text may be a single word.
 func (t *Tokenizer) mergeBPE(s []int32) []int32 {
 	before, after := make([]int, len(s)+1), make([]int, len(s)) // a linked list that skips merged tokens
 	var queue mergeQueue

@@ -112,7 +112,7 @@ func (t *Tokenizer) isSpecial(id int) bool {
 	return id < len(t.tokenTypes) && t.tokenTypes[id] >= unknownKind && t.tokenTypes[id] <= userKind
 }
 
-// stopPieces end a text or a chat turn, even if the file does not mark them as such.
+// stopPieces lists tokens that always end generation, even if the model file does not mark them as stop tokens.
 var stopPieces = []string{
 	"<|eot_id|>", "<|eom_id|>", "<|end_of_text|>", "<|im_end|>", "<|endoftext|>", "<|end|>", "<end_of_turn>",
 }
@@ -230,8 +230,8 @@ func compilePattern(words string) *regexp.Regexp {
 		`[\p{Ll}`+caseless).Replace(`^(?:` + words + `)`))
 }
 
-// loadByteLevelBPE keeps tokens and merges in the file's byte-level encoding, because decoding all of them for each
-// job is too slow.
+// loadByteLevelBPE loads a byte-level BPE vocabulary. Tokens and merges stay in the file's byte-level encoding,
+// because decoding all of them at the start of each job would be too slow.
 func (t *Tokenizer) loadByteLevelBPE(f *gguf.File, pieces []string) error {
 	merges, err := gguf.Get[[]string](f, "tokenizer.ggml.merges")
 	if err != nil {

@@ -21,7 +21,7 @@ type Tokenizer struct {
 	Begin int32
 	// End is the EOS token, or None.
 	End int32
-	// AddsEnd is set if End must follow a text that is embedded.
+	// AddsEnd is true if the EOS token must be appended to a text before computing its embedding.
 	AddsEnd bool
 	// Template is the Jinja chat template, or "" if the file has none.
 	Template string
@@ -119,7 +119,8 @@ func (t *Tokenizer) firstWordLen(text string) int {
 	if n == 0 {
 		return len(text)
 	}
-	// The last space before a word belongs to that word. Go's regular expressions have no lookahead to express this.
+	// Leave the last space of this run of whitespace for the following word. The original pattern does this with a
+	// lookahead, which Go's regular expressions do not support.
 	last, size := utf8.DecodeLastRuneInString(text[:n])
 	together := last == '\n' || last == '\r'
 	if t.splitsDigits {

@@ -185,7 +185,7 @@ func FuzzEncode(f *testing.F) {
 	})
 }
 
-// FuzzOf loads an untrusted tokenizer.
+// FuzzFromGGUF loads an untrusted tokenizer.
 func FuzzFromGGUF(f *testing.F) {
 	for _, values := range []map[string]any{sentencePiece(), byteLevelBPE("qwen2", "h e")} {
 		var b bytes.Buffer

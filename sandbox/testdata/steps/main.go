@@ -39,7 +39,7 @@ func init() {
 	if len(os.Args) > 1 {
 		most = must(strconv.Atoi(os.Args[1]))
 	}
-	if len(os.Args) > 2 { // MB of non-zero memory to allocate
+	if len(os.Args) > 2 { // The optional second argument is the amount of non-zero memory to allocate, in MB.
 		heap = append(heap, bytes.Repeat([]byte("data"), must(strconv.Atoi(os.Args[2]))*250_000))
 	}
 	ok(os.MkdirAll("/out/deep/er", 0o700))

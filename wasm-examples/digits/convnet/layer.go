@@ -75,8 +75,8 @@ func (l *layer) backward(m uint32) []kernel.Command {
 	}
 }
 
-// backwardInput computes the gradient of the input. It must run after the backward method, because it overwrites the
-// im2col matrix.
+// backwardInput computes the gradient of the input. It overwrites the im2col matrix, so it must run after
+// layer.backward, which reads that matrix.
 func (l *layer) backwardInput(to kernel.Operand, m uint32) []kernel.Command {
 	return []kernel.Command{
 		{

@@ -50,8 +50,8 @@ type question struct {
 	asked  map[feature]bool // terms that appear literally in the question
 }
 
-// question parses a question and drops stop words. Adjacent words also count as one compound at half weight, so "time
-// out" matches "timeout".
+// question converts a question to weighted terms and drops stop words. Each pair of adjacent words is also added as a
+// single term at half weight, so that "time out" matches "timeout".
 func (x *Index) question(text string) question {
 	q, asking := question{map[feature]float64{}, map[feature]bool{}}, map[feature]bool{}
 	words([]byte(stopWords), func(f feature) { asking[f] = true })

@@ -29,8 +29,8 @@ func upper(b byte) bool { return b >= 'A' && b <= 'Z' }
 
 func lower(b byte) bool { return b >= 'a' && b <= 'z' }
 
-// identifier splits camel case such as fooBar and HTTPServer, but not IPv4. The caller has already split at
-// underscores.
+// identifier splits a camel-case name into words. For example, it splits fooBar and HTTPServer but leaves IPv4 whole.
+// The caller has already split at underscores.
 func identifier(id []byte, each func(feature)) {
 	const longest = 64 // Longer strings are keys or encoded data, not words.
 	if len(id) > longest || len(id) < 2 {
@@ -57,7 +57,8 @@ func part(id []byte, each func(feature)) {
 	}
 }
 
-// suffixes are stripped as long as four letters remain, so that resolver, resolves and resolving have one stem.
+// The stemmer strips these suffixes repeatedly, as long as at least four letters remain. For example, "resolver",
+// "resolves" and "resolving" get the same stem.
 var suffixes = [...]string{"ing", "ed", "er", "or", "ion", "s", "e", "ly"}
 
 // stem returns the hash of a lower-cased word without its suffixes.

@@ -11,7 +11,8 @@ func Split(cmds []kernel.Command) (lists [][]kernel.Command) {
 	var sum kernel.Cost
 	start := 0
 	for i := range cmds {
-		// The device reports an invalid command when the list is submitted.
+		// Only the cost is needed here. Ignore validation errors, because the device reports them when the list is
+		// submitted.
 		cost, _ := kernel.Check(&cmds[i], func(kernel.Buffer) uint64 { return math.MaxInt64 })
 		sum = sum.Add(cost)
 		if i > start && (sum.FLOP > kernel.MaxFLOP || sum.Bytes > kernel.MaxBytes || i-start == kernel.MaxCommands) {

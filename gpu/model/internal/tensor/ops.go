@@ -105,7 +105,8 @@ func (r *Recorder) MatMul(dst, x, w Tensor, o MatMulOptions) {
 		c.Flags, c.Params[6], beta = kernel.TransB, bits(o.Scale), &c.Params[7]
 	case w.Type == kernel.Q8:
 		c.Op = kernel.GemmQ8
-	case w.Type.Format().Group > 0: // Chain is the fastest order for quantized weights at any batch size.
+	// For quantized weights, accumulating in a single sum (kernel.Chain) is fastest at any batch size.
+	case w.Type.Format().Group > 0:
 		c.Op, c.Flags = kernel.GemmGGUF, kernel.Chain
 	default:
 		c.Op, c.Flags = kernel.GemmGGUF, o.Order

@@ -155,8 +155,8 @@ func complete(t *testing.T, model []byte, a *lora.Adapter, prompt string) string
 	return got.String()
 }
 
-// TestSequence checks that the loss covers only the completion and EOS, starting where the tokens diverge from those
-// of the prompt alone.
+// TestSequence checks that the loss covers only the completion and the EOS token. The completion starts at the first
+// token that differs from the tokenization of the prompt alone.
 func TestSequence(t *testing.T) {
 	var b bytes.Buffer
 	merges := []string{"a b"}

@@ -52,7 +52,8 @@ func New(dev kernel.Device, text []byte, p Plan) (*Trainer, error) {
 			p.Heads, p.Dim, 2*p.Heads)
 	}
 	c := &Trainer{Plan: p}
-	c.Rate = float64(float32(p.Rate)) // Checkpoints store float32.
+	// Round to float32, as a checkpoint does, so that a resumed run uses the same rate.
+	c.Rate = float64(float32(p.Rate))
 	if err := c.splitText(text); err != nil {
 		return nil, err
 	}
@@ -122,7 +123,8 @@ func (c *Trainer) Step() error {
 	if err != nil {
 		return fmt.Errorf("step %d: %w", len(c.Losses)+1, err)
 	}
-	c.Losses = append(c.Losses, float64(float32(loss))) // Checkpoints store float32.
+	// Round to float32, as a checkpoint does, so that a resumed run reports the same losses.
+	c.Losses = append(c.Losses, float64(float32(loss)))
 	return nil
 }
 

@@ -31,7 +31,9 @@ func (t *DataParallelGroup) Learn(n *Network, batch []Sequence, r weights.AdamW)
 	losses := at(n.losses, uint64(4*n.length))
 	zero(losses, uint32(len(batch)))
 	for first := 0; first < len(batch); first += max(t.Size, 1) {
-		if first == 0 || t.Rank > 0 { // Rank 0 carries the sum of the earlier rounds.
+		// Only rank 0 keeps the gradient total from earlier rounds. The other ranks clear their copies, so that the
+		// all-reduce includes that total exactly once.
+		if first == 0 || t.Rank > 0 {
 			zero(t.total, size)
 		}
 		if i := first + t.Rank; i < len(batch) {

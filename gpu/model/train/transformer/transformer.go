@@ -100,7 +100,7 @@ func tensorsOf(c llm.Config) []weights.Tensor {
 	return all
 }
 
-// build allocates the activations and gradients, and binds the weights that the find callback returns.
+// build allocates the activations and gradients. It uses the callback to look up each layer's weights by name.
 func (n *Network) build(find func(name string) weights.Weight) error {
 	var failed error
 	alloc := func(words int) kernel.Operand {

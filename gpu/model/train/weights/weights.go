@@ -16,7 +16,7 @@ import (
 type Tensor struct {
 	Name    string
 	In, Out int
-	Plain   bool // exempt from weight decay, as norms and biases are
+	Plain   bool // exempt from weight decay; set for norms and biases
 	offset  uint64
 }
 
@@ -77,8 +77,9 @@ func (s *Set) Find(name string) Weight {
 	panic("no weight " + name)
 }
 
-// Init draws the weight-decayed parameters from a normal distribution with standard deviation gain/sqrt(In). It sets
-// all other parameters to the value of the plain argument.
+// Init initializes the parameters. Those with weight decay are drawn from a normal distribution with standard
+// deviation gain/sqrt(fan-in). All others, such as norms and biases, are set to the constant given as the last
+// argument.
 func (s *Set) Init(seed uint64, gain, plain float64) error {
 	r := rand.New(rand.NewPCG(seed, 0))
 	for _, t := range s.Tensors {
@@ -132,7 +133,8 @@ const (
 	epsilon      = 1e-8
 )
 
-// Step returns the commands of optimizer step t, counted from 1. They clip, apply and then zero the gradients.
+// Step returns the commands for optimizer step t, where the first step is 1. The commands clip the gradients, update
+// the parameters and then zero the gradients.
 func (s *Set) Step(t int, r AdamW) []kernel.Command {
 	grads, total := kernel.Operand{Buffer: s.grads}, kernel.Operand{Buffer: s.squaredNorm}
 	n := uint32(s.size)
