@@ -246,7 +246,7 @@ func (r *Reader) Read(p []byte) (nonZero bool, err error) {
 			return nonZero, truncated(err)
 		}
 		if left := uint64(len(p)); empty > left || full > left-empty || empty+full == 0 {
-			return nonZero, fmt.Errorf("%w: %d data bytes after %d zero bytes do not fit the remaining %d",
+			return nonZero, fmt.Errorf("%w: invalid run of %d data bytes and %d zero bytes, with %d bytes of memory left",
 				ErrFormat, full, empty, left)
 		}
 		wipe(p[:empty])
