@@ -107,7 +107,7 @@ func (g *Gateway) backOffLocked(j *job, err error) {
 	g.market.drop(j.ref)
 }
 
-// closeLocked writes the job's Close entry in the background, which refunds the rest of the escrow.
+// closeLocked writes the job's Close entry in the background. That entry refunds the rest of the escrow.
 func (g *Gateway) closeLocked(j *job, why record.Reason) {
 	cause := j.causeLocked(why)
 	j.stage, j.failure.cause = closing, cause

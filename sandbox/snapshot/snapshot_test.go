@@ -91,7 +91,7 @@ func TestMalformedSnapshotsAreRejected(t *testing.T) {
 			"invalid state size",
 		},
 		"trailing byte":   {append(bytes.Clone(good), 1), len(memory()), "trailing data"},
-		"a smaller piece": {good, len(memory()) - 1, "do not fit the remaining"},
+		"a smaller piece": {good, len(memory()) - 1, "bytes of memory left"},
 		"malformed state": {append([]byte("idlemesh snapshot 1\n"), 1, 0xff), 0, "state:"},
 	} {
 		if err := read(tc.b, tc.n); !errors.Is(err, snapshot.ErrFormat) || !strings.Contains(err.Error(), tc.want) {
