@@ -46,7 +46,7 @@ func (t commands) printBill(m record.Mesh, o outcome, dir string, hasJobFile boo
 	}
 }
 
-// lastSettled returns the task with the most recent ledger entry.
+// lastSettled returns the finished task whose payment was recorded last in the ledger.
 func (o outcome) lastSettled() (last taskOutcome, ok bool) {
 	for _, x := range o.tasks {
 		if x.Receipt != nil && (!ok || x.Entry > last.Entry) {
@@ -73,7 +73,7 @@ func (o outcome) outputs() (n int, bytes uint64) {
 	return n, bytes
 }
 
-// billText formats the job's price with its work, rate, refund and providers.
+// billText formats a job's bill: total price, GPU time used, hourly rate, refund and the providers that ran the job.
 func (o outcome) billText() string {
 	var (
 		work      record.Work

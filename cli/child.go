@@ -100,7 +100,7 @@ type prefixWriter struct {
 	partial, last []byte
 }
 
-// maxLine limits how much of an unterminated line is buffered.
+// maxLine is the maximum number of bytes to buffer while waiting for a newline in a subprocess's output.
 const maxLine = 4 << 10
 
 func (p *prefixWriter) Write(b []byte) (int, error) {
@@ -116,7 +116,7 @@ func (p *prefixWriter) Write(b []byte) (int, error) {
 			i = len(p.partial) - 1
 		}
 		if line := bytes.TrimSpace(p.partial[:i]); bytes.HasPrefix(line, []byte("try: ")) {
-			// Keep a hint together with the error on the line before it.
+			// Append a "try: ..." hint to the preceding error line, so that lastLine returns both.
 			p.last = append(append(p.last, "; "...), line...)
 		} else {
 			p.last = append(p.last[:0], line...)

@@ -52,7 +52,7 @@ func (t commands) benchCommand() *cli.Command {
 	}
 }
 
-// A benchView is the printed form of a benchmark. Signed is the record that the node's adverts carry.
+// A benchView is the printed form of a benchmark result. Signed is the signed result that the node publishes.
 type benchView struct {
 	Node      record.NodeID `json:"node"`
 	Simulated bool          `json:"simulated,omitempty"`
@@ -103,8 +103,8 @@ func (t commands) bench(c *cli.Context) error {
 	return t.printBench(c, v, params)
 }
 
-// benchDir returns the directory where the node stores its benchmark, and the mesh parameters that define the
-// reference GPU. A home without a mesh gets the default parameters.
+// benchDir returns the directory in which the node stores its benchmark result, and the mesh parameters that define
+// the reference GPU. If the home directory has no mesh file, the parameters are the defaults.
 func benchDir(ctx context.Context, dir string) (string, record.Params, error) {
 	h := health{ctx: ctx, home: dir}
 	m, base, err := h.meshAndDir()

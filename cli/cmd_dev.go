@@ -22,7 +22,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// devNodes are the simulated providers that `dev` starts. The first is also the gateway and keeper.
+// devNodes lists the simulated GPU providers that `meshctl dev` starts. The first node is also the gateway and the
+// keeper (ledger replica).
 var devNodes = [...]struct{ name, device, floor, region string }{
 	{"node-1", "sim:rtx4090", "0.300", "eu-de"},
 	{"node-2", "sim:rtx3060", "0.030", "eu-fr"},
@@ -102,7 +103,7 @@ func (t commands) dev(c *cli.Context) (err error) {
 	return t.devWatch(c.Context, d)
 }
 
-// prepare creates the homes, their keys and the mesh file, unless they already exist.
+// prepare creates the development mesh's home directories, keys and mesh file, unless they already exist.
 func (d *devMesh) prepare() (err error) {
 	var first identity.Key
 	for i, n := range devNodes {
@@ -250,11 +251,11 @@ Press Ctrl-C to stop the mesh.
 `, d.home("tenant"), d.children[2].cmd.Process.Pid)
 }
 
-// devWatch reports each child that exits, until ctx is cancelled or no child is left.
+// devWatch reports each node process that exits, until ctx is cancelled or all node processes have exited.
 func (t commands) devWatch(ctx context.Context, d *devMesh) error {
 	ends := make(chan *child)
 	for _, ch := range d.children {
-		go func() { // This goroutine exits with the child, which d.stop terminates.
+		go func() { // This goroutine ends after the node process exits, which d.stop ensures.
 			<-ch.done
 			select {
 			case ends <- ch:
@@ -278,7 +279,7 @@ func (t commands) devWatch(ctx context.Context, d *devMesh) error {
 	return errors.New("dev: all nodes have exited")
 }
 
-// stop terminates the children. The gateway goes last so that the providers can still report to it.
+// stop terminates the node processes. The gateway stops last, so that the providers can still report to the gateway.
 func (d *devMesh) stop() {
 	for i := len(d.children) - 1; i >= 0; i-- {
 		d.children[i].stop()

@@ -43,10 +43,10 @@ func (t commands) doctorCommand() *cli.Command {
 	}
 }
 
-// A finding is the result of one check, with a suggested fix.
+// A finding is the result of one `meshctl doctor` check, with a suggested fix.
 type finding struct {
 	Check  string `json:"check"`
-	State  string `json:"state"` // ok, warn, fail
+	State  string `json:"state"` // result of the check: "ok", "warn" or "fail"
 	Found  string `json:"found"`
 	Remedy string `json:"remedy,omitempty"`
 }
@@ -76,7 +76,7 @@ func (t commands) doctor(c *cli.Context) error {
 	return checksError(rows)
 }
 
-// runChecks runs every check on a home and its machine.
+// runChecks runs every `meshctl doctor` check on this machine and on the home directory.
 func runChecks(h health) (rows []finding) {
 	for _, check := range []struct {
 		name string
@@ -117,11 +117,11 @@ func checksError(rows []finding) error {
 	return &term.Refusal{Status: 1, Text: fmt.Sprintf("doctor: %d of %d checks failed", bad, len(rows))}
 }
 
-// The health type holds the inputs and cached results that the checks share.
+// The health type holds the inputs and cached results that the `meshctl doctor` checks share.
 type health struct {
 	ctx    context.Context
 	home   string
-	join   string // ADDR#MESHID to test instead of the joined mesh
+	join   string // value of --join (ADDR#MESHID): a mesh to test instead of the one already joined
 	probed bool
 	layers []string // sandbox isolation layers that are unavailable
 	err    error    // error from starting a worker
@@ -286,7 +286,7 @@ func (h *health) ledger() finding {
 	return ok("%d entries; verify them with meshctl ledger verify", l.Head().Size)
 }
 
-// meshAndDir returns the home's mesh and the directory where its node stores files.
+// meshAndDir returns the mesh file stored in the home directory, and the path of the local node's data directory.
 func (h *health) meshAndDir() (localnode.SignedMesh, string, error) {
 	m, joined, err := localnode.JoinedMesh(h.home)
 	if err != nil || joined {
@@ -316,7 +316,7 @@ func udp() finding {
 	return ok("UDP works on loopback")
 }
 
-// worker checks that the process that runs modules can start.
+// worker checks that a sandbox worker, the subprocess that runs Wasm modules, can start.
 func (h *health) worker() finding {
 	if err := h.probe(); err != nil {
 		return fail("run meshctl from a directory that allows execution", "%v", err)
@@ -350,7 +350,7 @@ func (h *health) probe() error {
 	return h.err
 }
 
-// clock compares this machine's clock with ledger time, on which all deadlines are based.
+// clock compares this machine's clock with the ledger's clock, on which all deadlines are based.
 func (h *health) clock() finding {
 	now := time.Now()
 	if now.Year() < 2025 || now.Year() > 2100 {
@@ -383,8 +383,8 @@ func (h *health) clock() finding {
 
 const (
 	setClock = "set this machine's clock and enable NTP: timedatectl set-ntp true on Linux, w32tm /resync on Windows"
-	// maxClockSkew is the largest clock difference that keepers tolerate. A keeper whose clock is off by more is
-	// rejected by the others.
+	// maxClockSkew is the largest clock difference that keepers (ledger replicas) tolerate. The other keepers reject
+	// a keeper whose clock differs by more.
 	maxClockSkew = 30 * time.Second
 )
 
@@ -447,7 +447,7 @@ func pathFinding(who string, p wire.Path, took time.Duration) finding {
 	return ok("%s", found)
 }
 
-// tryJoin connects as `mesh join` would, but saves nothing.
+// tryJoin tests the connection that `meshctl mesh join` would make, but saves nothing.
 func tryJoin(ctx context.Context, where string) finding {
 	addr, id, err := localnode.ParseJoin(where)
 	if err != nil {

@@ -104,7 +104,7 @@ type jobView struct {
 	Spent          record.Amount     `json:"spent_ucr"`
 	MaxTotal       record.Amount     `json:"max_total_ucr"`
 	MaxPrice       record.Amount     `json:"max_price_ucr_per_gpu_hour"`
-	MaxPreemptions uint32            `json:"max_preemptions"` // per task
+	MaxPreemptions uint32            `json:"max_preemptions"` // maximum number of times that each task may be preempted
 	Tier           record.Tier       `json:"tier"`
 	Needs          record.Needs      `json:"needs"`
 	Labels         map[string]string `json:"labels"`
@@ -112,7 +112,7 @@ type jobView struct {
 	Served         *wire.Served      `json:"served,omitempty"`
 }
 
-// taskCounts are a job's tasks by state.
+// taskCounts holds the number of a job's tasks in each state.
 type taskCounts struct {
 	Waiting uint32 `json:"waiting"`
 	Running uint32 `json:"running"`
@@ -181,19 +181,20 @@ type jobDetail struct {
 type liveTask struct {
 	Shard   uint32 `json:"shard"`
 	Attempt uint32 `json:"attempt"`
-	// Preempted counts how often a task of a higher tier preempted this one.
-	Preempted uint32                  `json:"preemptions"`
-	State     string                  `json:"state"`
-	Node      *record.NodeID          `json:"provider"`
-	Device    *record.Device          `json:"device"`
-	Rate      record.Amount           `json:"rate_ucr_per_gpu_hour"`
-	Price     record.Amount           `json:"price_ucr"`
-	Done      uint64                  `json:"done"`
-	Total     uint64                  `json:"total"`
-	Text      string                  `json:"text"`
-	Entry     uint64                  `json:"entry,omitempty"`
-	Audit     string                  `json:"audit,omitempty"` // result of the replay by the gateway's auditor
-	Receipt   *ledgerview.ReceiptView `json:"receipt"`
+	// Preempted is the number of times that a task of a higher priority tier preempted this task.
+	Preempted uint32         `json:"preemptions"`
+	State     string         `json:"state"`
+	Node      *record.NodeID `json:"provider"`
+	Device    *record.Device `json:"device"`
+	Rate      record.Amount  `json:"rate_ucr_per_gpu_hour"`
+	Price     record.Amount  `json:"price_ucr"`
+	Done      uint64         `json:"done"`
+	Total     uint64         `json:"total"`
+	Text      string         `json:"text"`
+	Entry     uint64         `json:"entry,omitempty"`
+	// result of the audit, in which the gateway replays the task to check the provider's receipt
+	Audit   string                  `json:"audit,omitempty"`
+	Receipt *ledgerview.ReceiptView `json:"receipt"`
 }
 
 func viewTask(x wire.TaskInfo) liveTask {

@@ -156,7 +156,7 @@ func (t commands) replayTask(
 	return v, nil
 }
 
-// fetchCase downloads what the replay needs: the job body, the module and the transcript.
+// fetchCase downloads the job description, Wasm module and recorded transcript that are needed to replay a task.
 func fetchCase(
 	ctx context.Context, c *cli.Context, cl *client.Client, scr *term.Screen, task *auditor.Case, recorded record.Blob,
 ) (err error) {
@@ -230,7 +230,7 @@ func compareOutputs(
 type inputFiles struct {
 	ctx context.Context
 	cl  *client.Client
-	dir string // created on first use
+	dir string // temporary directory for the downloaded inputs, created on first use
 	all []*os.File
 	err error // last download error
 }

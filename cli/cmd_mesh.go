@@ -134,7 +134,8 @@ func (t commands) meshInit(c *cli.Context) error {
 	return t.meshShow(c, dir)
 }
 
-// witnessesOf parses --witness. A keeper cannot be a witness, because it would be checking itself.
+// witnessesOf parses the --witness flags. A witness monitors the keepers (ledger replicas), so a keeper cannot also
+// be a witness.
 func witnessesOf(c *cli.Context, keepers []record.Member) (all []record.Member, err error) {
 	for _, s := range c.StringSlice("witness") {
 		var m record.Member
@@ -165,7 +166,7 @@ type meshView struct {
 	Quorum   uint8            `json:"quorum"`
 	Mint     record.PublicKey `json:"mint"`
 	Params   paramsView       `json:"parameters"`
-	// Witnesses cosign the keepers' tree heads.
+	// Witnesses are the nodes that monitor the ledger replicas and cosign the ledger's Merkle tree heads.
 	Witnesses []memberView `json:"witnesses,omitempty"`
 }
 

@@ -83,7 +83,8 @@ func parseOwnAddress(s string) (string, error) {
 	return addr, err
 }
 
-// firstAddresses returns the addresses of a new mesh's gateway: --addr, or else this machine's own.
+// firstAddresses returns the addresses of a new mesh's gateway: the value of --addr if set, or else this machine's
+// network addresses.
 func firstAddresses(c *cli.Context) ([]string, error) {
 	if !c.IsSet("addr") {
 		return address.Local(), nil

@@ -18,10 +18,10 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// maxKeepers limits the Raft group, because larger groups commit more slowly.
+// maxKeepers limits the number of ledger replicas, because larger Raft groups commit more slowly.
 const maxKeepers = 5
 
-// keepersOf returns the keepers of a new mesh: this node and those given by --keeper.
+// keepersOf returns the keepers (ledger replicas) of a new mesh: this node and the nodes named by --keeper flags.
 func keepersOf(c *cli.Context, me record.Member) ([]record.Member, error) {
 	all := []record.Member{me}
 	for _, s := range c.StringSlice("keeper") {
@@ -95,7 +95,7 @@ func (t commands) keeperCommands() []*cli.Command {
 	}
 }
 
-// keeperView is the printed form of a keeper.
+// keeperView is the printed form of a keeper (ledger replica).
 type keeperView struct {
 	wire.KeeperInfo
 	Addr string `json:"addr,omitempty"`
@@ -145,7 +145,8 @@ func keepers(ctx context.Context, cl *client.Client) (all []keeperView, err erro
 	return all, nil
 }
 
-// withKeepers passes a client of the joined mesh to the callback. It works even while the gateways are down.
+// withKeepers calls use with a client that can reach the mesh's keepers (ledger replicas), even while the gateways
+// are down.
 func (t commands) withKeepers(c *cli.Context, u localnode.User, use localnode.UseFunc) error {
 	m, ok, err := localnode.JoinedMesh(u.Home)
 	switch {
@@ -162,13 +163,14 @@ func (t commands) withKeepers(c *cli.Context, u localnode.User, use localnode.Us
 	return errors.Join(use(c.Context, cl), cl.Close())
 }
 
-// A memberChange adds a keeper to the Raft group or removes one.
+// A memberChange adds a keeper (ledger replica) to the Raft group or removes one.
 type memberChange struct {
 	id     record.NodeID
 	remove bool
 }
 
-// changeKeepers applies membership changes. They are signed with this node's key, which must be a keeper's.
+// changeKeepers changes the membership of the ledger's Raft group. The requests are signed with this node's key, so
+// this node must be a keeper (ledger replica).
 func (t commands) changeKeepers(c *cli.Context, n int, plan func([]record.NodeID) []memberChange) error {
 	args, err := term.Operands(c, n, n)
 	if err != nil {

@@ -34,9 +34,9 @@ func (t commands) parametersCommand() *cli.Command {
 
 // A scheduleView is the printed form of the current and scheduled mesh parameters.
 type scheduleView struct {
-	Changes uint32      `json:"changes"` // number of changes so far
+	Changes uint32      `json:"changes"` // number of parameter changes recorded in the ledger
 	Now     paramsView  `json:"now"`
-	Next    *paramsView `json:"next"` // nil if no change is scheduled
+	Next    *paramsView `json:"next"` // parameters after the scheduled change; nil if no change is scheduled
 	From    *term.Stamp `json:"from"`
 }
 
@@ -89,7 +89,7 @@ func scheduleOf(ctx context.Context, cl *client.Client) (s account.Schedule, err
 	return s, nil
 }
 
-// setParams applies KEY=VALUE arguments to p. The keys are those of the mesh file.
+// setParams applies KEY=VALUE arguments to p. The keys are the parameter names that `meshctl mesh parameters` prints.
 func setParams(p *record.Params, args []string) error {
 	v := paramsView(*p)
 	for _, a := range args {

@@ -177,7 +177,8 @@ func checkDevice(name string) error {
 	return nil
 }
 
-// runEmbedded runs the single-node mesh as a process of its own, not inside another command.
+// runEmbedded implements `meshctl node run` when no mesh has been joined. One node acts as gateway, ledger replica
+// and provider.
 func (t commands) runEmbedded(c *cli.Context, u localnode.User, cfg node.Config) error {
 	own := localnode.EmbeddedConfig()
 	cfg.Gateway, cfg.Keeper, cfg.Provider = true, true, true
@@ -314,7 +315,8 @@ func tickFor(idle time.Duration) time.Duration {
 	return max(min(idle/10, 10*time.Second), 10*time.Millisecond)
 }
 
-// ownerCommands returns pause, drain and resume, with which an owner controls the running node.
+// ownerCommands returns the pause, drain and resume commands, with which the machine's owner controls the running
+// node.
 func (t commands) ownerCommands() []*cli.Command {
 	var all []*cli.Command
 	for _, w := range []struct {

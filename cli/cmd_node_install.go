@@ -65,7 +65,7 @@ func (t commands) withService(node *cli.Command) *cli.Command {
 
 type serviceView struct {
 	Name       string `json:"name"`
-	State      string `json:"state"` // installed, removed, absent, planned
+	State      string `json:"state"` // state of the OS service: "installed", "removed", "absent" or "planned"
 	System     bool   `json:"system"`
 	Account    string `json:"account,omitempty"`
 	File       string `json:"file,omitempty"`
@@ -89,7 +89,7 @@ func (t commands) showService(c *cli.Context, v serviceView) error {
 	})
 }
 
-// nodeService returns the service that runs the node of a home.
+// nodeService describes the OS service that runs `meshctl node run` with the given home directory.
 func nodeService(program, home string, drain time.Duration) service.Service {
 	return service.Service{
 		Program: program, Home: home, Drain: drain,
@@ -202,8 +202,8 @@ func (t commands) serviceEnv() (env []string) {
 	return env
 }
 
-// checkHomeOwner stops root from writing files into another user's home, because that user's node could not read
-// them.
+// checkHomeOwner stops root from writing into a meshctl home directory that belongs to another user. A node running
+// as that user could not read root's files.
 func checkHomeOwner(c *cli.Context, s service.Service) error {
 	if os.Geteuid() != 0 || !s.System || s.Account == "root" {
 		return nil

@@ -30,7 +30,8 @@ type nodeView struct {
 	Background bool              `json:"background,omitempty"`
 	Node       *wire.StatusReply `json:"node,omitempty"`
 	Nodes      []wire.NodeInfo   `json:"nodes"`
-	// Paths are the node's connections to the gateways. If no node is running, they are this command's connections.
+	// Paths describes the local node's network connections to the gateways. If no node is running, Paths describes
+	// this command's own connection.
 	Paths []wire.Path `json:"paths,omitempty"`
 }
 

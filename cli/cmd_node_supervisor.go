@@ -180,7 +180,8 @@ func (s supervisor) offer(ctx context.Context) (o *wire.Offer, err error) {
 	return o, err
 }
 
-// asOwner connects to the node with its owner's key, provided that this process runs the node.
+// asOwner calls use with a client of the local node, authenticated with the user's account key. It fails unless the
+// node runs in this process.
 func (s supervisor) asOwner(ctx context.Context, use func(context.Context, *client.Client, record.NodeID) error) error {
 	m, base, err := localnode.OwnMesh(s.home)
 	if err := errors.Join(err, ctx.Err()); err != nil {

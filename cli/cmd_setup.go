@@ -55,8 +55,8 @@ type setupView struct {
 	Service *serviceView `json:"service,omitempty"`
 }
 
-// A prompter takes each setting from its flag, or else prompts for it. Without a terminal it leaves the setting
-// unchanged.
+// A prompter reads each `meshctl setup` setting from a flag, or prompts the user if the flag is unset. Without a
+// terminal, a setting that has no flag stays unchanged.
 type prompter struct {
 	t       commands
 	c       *cli.Context
@@ -161,7 +161,8 @@ func (q prompter) mesh(s service.Service) (name string, err error) {
 // confuse a user who typed the value at a prompt, so they are removed.
 var fileErrorParts = regexp.MustCompile(`policy: |line \d+: |, in quotes`)
 
-// policy writes the answers to the policy file at path and returns its time zone.
+// policy asks for the provider's minimum price and selling hours, and writes them to the policy file at path. It
+// returns the policy's time zone.
 func (q prompter) policy(path string) (zone string, err error) {
 	text, err := term.ReadFileLimit(path, localnode.MaxSmall)
 	if errors.Is(err, fs.ErrNotExist) {

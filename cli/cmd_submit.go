@@ -114,8 +114,8 @@ func (t commands) readSubmission(c *cli.Context) (submission, error) {
 	return s, s.Pipe(t.In)
 }
 
-// submitSettings returns the settings given on the command line. Arguments after `--` go to the module, following
-// those of --arg.
+// submitSettings returns the job settings given on the command line. Arguments after `--` are passed to the Wasm
+// module, after any --arg values.
 func submitSettings(c *cli.Context) ([]jobspec.Setting, error) {
 	args := c.Args().Slice()
 	var rest []string

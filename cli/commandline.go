@@ -12,8 +12,8 @@ import (
 
 // A parsedLine is a command line that has been parsed far enough to know its command.
 type parsedLine struct {
-	args []string     // reordered with flags first, as urfave/cli requires
-	cmd  *cli.Command // nil for meshctl itself
+	args []string     // command-line arguments, reordered with flags first as urfave/cli requires
+	cmd  *cli.Command // selected subcommand; nil if the command line names none
 	name string       // full name of the command
 	help bool         // whether help was requested
 }

@@ -22,7 +22,7 @@ const watchTimeout = time.Minute
 // followOptions selects the job to follow and what to save with its outputs.
 type followOptions struct {
 	job      record.Ref
-	settings []jobspec.Setting // written to job.yaml; nil if unknown
+	settings []jobspec.Setting // job settings to save in job.yaml; nil if they are unknown
 }
 
 // follow streams a job's output until the job ends, then prints the result.
@@ -61,12 +61,13 @@ type follower struct {
 	scr            *term.Screen
 	shards, ended  uint32
 	stdout, stderr *streamPrinter
-	out, err       lineTracker // destinations of stdout and stderr
-	quiet          bool        // suppress the module's stdout, because stdout carries -o data
-	places         map[uint32]string
-	job            record.Ref
-	pausedAttempt  map[uint32]uint32 // last attempt of each task that was reported as paused
-	end            wire.JobEvent
+	out, err       lineTracker // writers that receive the module's stdout and stderr
+	// whether to hide the module's stdout, because --output selects a machine-readable format
+	quiet         bool
+	places        map[uint32]string
+	job           record.Ref
+	pausedAttempt map[uint32]uint32 // last attempt number for which a pause was reported, by task index
+	end           wire.JobEvent
 }
 
 func newFollower(t commands, scr *term.Screen, shards uint32) *follower {
@@ -141,7 +142,7 @@ func (f *follower) listen(ctx context.Context, cl *client.Client, job record.Ref
 	return received, nil
 }
 
-// handle processes one event.
+// handle updates the progress bars or prints output for one job event.
 func (f *follower) handle(e wire.JobEvent) error {
 	name := "task"
 	if f.shards > 1 {
@@ -196,7 +197,7 @@ func (f *follower) paused(name string, e wire.JobEvent) {
 		f.say("paused", text)
 	} else {
 		f.endLine()
-		// This is printed even without a terminal, because a script would otherwise hang with no explanation.
+		// Print the pause notice even without a terminal. Otherwise a script would hang with no explanation.
 		f.t.State("paused", text)
 	}
 }
@@ -209,7 +210,7 @@ func (f *follower) bar(name string, done, total uint64, text string) {
 
 func (f *follower) printOutput(e wire.JobEvent) error {
 	switch {
-	case f.shards > 1: // The output of an array job is printed at the end, in task order.
+	case f.shards > 1: // The output of a job with several tasks is printed at the end, in task order.
 		return nil
 	case e.Stream == wire.Stdout && !f.quiet:
 		return f.stdout.take(e.Offset, e.Data)

@@ -16,22 +16,23 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// maxShownStdout limits the stdout that JSON output includes. --output-dir saves all of it.
+// maxShownStdout is the maximum number of bytes of a task's stdout that JSON output includes. The --output-dir flag
+// saves the complete stdout.
 const maxShownStdout = 64 << 10
 
 // An outcome holds the results of a job and its tasks.
 type outcome struct {
 	info  wire.JobInfo
-	end   wire.JobEvent // zero if the job's final event was not observed
+	end   wire.JobEvent // the job's final event; zero if this process did not receive that event
 	tasks []taskOutcome
 }
 
 type taskOutcome struct {
 	wire.TaskInfo
 	manifest record.Manifest
-	proof    tree.Proof        // verified inclusion proof of the entry that settled the task
-	head     uint64            // tree size that the proof refers to
-	renamed  map[string]string // outputs that were saved under a different name
+	proof    tree.Proof        // verified proof that the ledger includes the payment for this task
+	head     uint64            // number of ledger entries in the Merkle tree that the proof refers to
+	renamed  map[string]string // local file name of each output that was saved under a different name, by original name
 }
 
 // gather collects a job's results and verifies that the ledger includes each receipt. Receipt signatures are verified
@@ -82,7 +83,8 @@ func (x *taskOutcome) check(ctx context.Context, cl *client.Client) (err error) 
 		return wire.Refuse(wire.Unverified,
 			fmt.Sprintf("ledger entry %d is not the payment for this task's receipt", x.Entry))
 	}
-	x.Price = max(x.Price, s.Voucher.Value.Amount) // The voucher also covers attempts that were lost.
+	// The tenant's signed payment voucher also covers earlier attempts on nodes that were lost.
+	x.Price = max(x.Price, s.Voucher.Value.Amount)
 	return nil
 }
 
@@ -104,7 +106,7 @@ func (o outcome) failure() error {
 	switch {
 	case o.end.Err != nil:
 		return fmt.Errorf("%s: %w", id, o.end.Err)
-	case o.info.Err != nil: // The job's final event was not observed.
+	case o.info.Err != nil: // This process missed the job's final event, so use the error from the job's status.
 		return fmt.Errorf("%s: %w", id, o.info.Err)
 	case o.info.Ended == 0 || o.info.Reason == record.Finished:
 		return nil
@@ -194,19 +196,20 @@ type resultView struct {
 	State string     `json:"state"`
 	taskView
 	Refunded record.Amount `json:"refunded_ucr"`
-	Tasks    []taskView    `json:"tasks,omitempty"` // set only for array jobs
+	Tasks    []taskView    `json:"tasks,omitempty"` // result of each task; set only for jobs with several tasks
 }
 
 type taskView struct {
-	Shard     *uint32                 `json:"shard,omitempty"`
-	Reason    string                  `json:"reason,omitempty"`
-	Error     string                  `json:"error,omitempty"` // why the task failed
-	ExitCode  *uint32                 `json:"exit_code"`
-	Provider  *record.NodeID          `json:"provider"`
-	Device    *record.Device          `json:"device,omitempty"`
-	Price     record.Amount           `json:"price_ucr"`
-	Rate      record.Amount           `json:"rate_ucr_per_gpu_hour"`
-	Work      record.Work             `json:"work"` // nanoseconds of the reference GPU
+	Shard    *uint32        `json:"shard,omitempty"`
+	Reason   string         `json:"reason,omitempty"`
+	Error    string         `json:"error,omitempty"` // why the task failed
+	ExitCode *uint32        `json:"exit_code"`
+	Provider *record.NodeID `json:"provider"`
+	Device   *record.Device `json:"device,omitempty"`
+	Price    record.Amount  `json:"price_ucr"`
+	Rate     record.Amount  `json:"rate_ucr_per_gpu_hour"`
+	// metered work, as nanoseconds of run time on the mesh's reference GPU
+	Work      record.Work             `json:"work"`
 	Fuel      *uint64                 `json:"fuel"`
 	Simulated bool                    `json:"simulated"`
 	Outputs   []outputView            `json:"outputs"`
@@ -301,7 +304,7 @@ func (o outcome) spent() (sum record.Amount) {
 	return max(sum, o.info.Spent)
 }
 
-// refund returns the part of the escrow that was returned when the job ended.
+// refund returns the credits that were reserved for the job but not spent, or zero if the job has not ended.
 func (o outcome) refund() record.Amount {
 	held := o.info.Terms.MaxTotal + o.info.Added
 	if o.info.Ended == 0 || o.spent() > held {
@@ -352,8 +355,8 @@ func (o outcome) ending() (reason, text string) {
 	return reason, text
 }
 
-// endingOf is like outcome.ending, for a job whose results have not been fetched. The text is less detailed if the
-// gateway no longer has the tasks or their manifests.
+// endingOf returns why a job ended, as a one-word reason and as full text. It fetches the first failed task from the
+// gateway if necessary. The text is less detailed if the gateway no longer has that task's results.
 func endingOf(ctx context.Context, cl *client.Client, info wire.JobInfo) (reason, text string) {
 	o := outcome{info: info}
 	if info.Reason != record.Finished || info.Err == nil {

@@ -46,7 +46,7 @@ func (t commands) save(
 		}
 	}
 	if settings != nil {
-		// The file is private because the job's environment may hold secrets.
+		// Only the user may read job.yaml, because the job's environment variables may hold secrets.
 		f, err := os.OpenFile(filepath.Join(dir, jobFileName), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 		if err == nil {
 			err = errors.Join(jobspec.WriteJobFile(f, settings), f.Close())
@@ -95,7 +95,7 @@ func saveError(o outcome, errs []error) error {
 	return r
 }
 
-// taskDir returns the directory for a task's outputs: dir itself, or a subdirectory for an array job.
+// taskDir returns the directory for a task's outputs: dir itself, or dir/task-N if the job has several tasks.
 func (o outcome) taskDir(dir string, x taskOutcome) string {
 	if o.info.Terms.Shards == 1 {
 		return dir
@@ -177,18 +177,18 @@ func writeIn(root *os.Root, name string, fill func(io.Writer) error) error {
 	return err
 }
 
-const maxFileName = 255 // bytes
+const maxFileName = 255 // maximum length of a file name in bytes
 
 // fileNames assigns each of a task's files a unique name that is valid on the local file system.
 type fileNames struct {
 	system   string            // a value of runtime.GOOS
 	assigned map[string]string // local names of files and directories, by their path under /out
-	taken    map[string]bool   // names in use, by key
-	last     map[string]int    // last numeric suffix used, by key
+	taken    map[string]bool   // set of file names in use, normalised by the key method
+	last     map[string]int    // last numeric suffix used to make each normalised file name unique
 }
 
-// nameFiles assigns local file names to a task's outputs. Names that are valid as they are get assigned first, so
-// that an output that must be renamed cannot take one of them.
+// nameFiles assigns local file names to a task's outputs. Outputs that can keep their names are handled first, so
+// that a renamed output cannot take another output's name.
 func nameFiles(system string, outputs []record.Output) fileNames {
 	f := fileNames{
 		system, map[string]string{}, map[string]bool{proofName: true, receiptName: true, jobFileName: true},

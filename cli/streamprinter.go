@@ -13,7 +13,7 @@ import (
 // be repeated or missing, and finally as a complete blob.
 type streamPrinter struct {
 	w    io.Writer
-	n    uint64    // bytes printed
+	n    uint64    // number of bytes of the stream printed so far
 	sum  hash.Hash // hash of the bytes printed
 	lost bool      // a chunk was missed, so the rest is printed from the complete blob
 }
@@ -41,8 +41,8 @@ func (s *streamPrinter) print(b []byte) error {
 	return err
 }
 
-// finish prints the rest of the complete blob. It returns false if the blob does not start with what was printed,
-// which happens when a retried task produces different output.
+// finish prints the unprinted part of b, the task's complete stored output. It returns false if b does not start with
+// the bytes already printed, which happens when a retried task produces different output.
 func (s *streamPrinter) finish(
 	ctx context.Context, b record.Blob, read func(context.Context, record.Blob, *tail) error,
 ) (bool, error) {

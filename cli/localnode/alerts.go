@@ -25,10 +25,10 @@ import (
 
 const alertEvery = 15 * time.Second
 
-// AlertsFile returns the path of the home's alert configuration.
+// AlertsFile returns the path of the alert configuration file in the home directory.
 func AlertsFile(home string) string { return filepath.Join(home, "alerts.yaml") }
 
-// ReadHistory reads the device history that the home's node has recorded.
+// ReadHistory reads the device history that the local node has recorded in the home directory.
 func ReadHistory(home string, since record.Millis) ([]history.Line, error) {
 	_, base, err := OwnMesh(home)
 	if err != nil {
@@ -43,7 +43,7 @@ func alertStateFile(home string, m SignedMesh) string {
 	return filepath.Join(home, "alerts-"+m.Ref().String()[:12]+".json")
 }
 
-// ReadAlertConfig reads the home's alerts.yaml.
+// ReadAlertConfig reads alerts.yaml from the home directory.
 func ReadAlertConfig(home string) (alert.Config, error) {
 	text, err := term.ReadFileLimit(AlertsFile(home), MaxSmall)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -59,7 +59,7 @@ func ReadAlertConfig(home string) (alert.Config, error) {
 	return c, nil
 }
 
-// ReadAlerts reads the saved alert state for the home's mesh.
+// ReadAlerts reads the current mesh's saved alert state from the home directory.
 func ReadAlerts(home string) (s alert.State, _ error) {
 	m, err := ReadMesh(CurrentMesh(home))
 	var text []byte
@@ -78,8 +78,8 @@ func ReadAlerts(home string) (s alert.State, _ error) {
 	return s, err
 }
 
-// WatchAlerts periodically raises and sends a home's alerts until ctx is cancelled. It does nothing while the home
-// has no alerts.yaml.
+// WatchAlerts periodically checks for alerts and sends them, until ctx is cancelled. It does nothing while the home
+// directory has no alerts.yaml.
 func WatchAlerts(ctx context.Context, home string, log *slog.Logger) {
 	var w alert.Watcher
 	for lastErr := ""; ; {
@@ -114,7 +114,8 @@ func watchAlerts(ctx context.Context, home string, log *slog.Logger) (stop func(
 	}
 }
 
-// LookForAlerts raises and sends the alerts that are due now. A file lock serialises the processes that share a home.
+// LookForAlerts raises and sends the alerts that are due now. A file lock serialises the processes that share a home
+// directory.
 func LookForAlerts(ctx context.Context, home string, w *alert.Watcher) error {
 	lock, err := TakeNodeLock(filepath.Join(home, "alerts"))
 	for errors.Is(err, ErrTaken) && ctx.Err() == nil {
@@ -166,8 +167,8 @@ func loadWatcher(home string, w *alert.Watcher) (u User, err error) {
 	return User{Home: home, Key: key}, nil
 }
 
-// checkMesh raises the alerts that depend on the ledger. Unlike other commands, it never starts an embedded node to
-// read the ledger, because that would keep the owner from starting `node run`.
+// checkMesh raises the alerts that depend on the ledger. It never starts a node to read the ledger, because that node
+// would hold the lock that `meshctl node run` needs.
 func (u User) checkMesh(ctx context.Context, m SignedMesh, base string, w *alert.Watcher) (err error) {
 	reached := false
 	look := func(ctx context.Context, cl *client.Client) error {

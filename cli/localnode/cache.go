@@ -10,12 +10,13 @@ import (
 	"syscall"
 )
 
-// maxCaches is the maximum number of concurrent commands per home.
+// maxCaches is the maximum number of blob caches in one home directory. Each running meshctl command needs its own
+// cache.
 const maxCaches = 256
 
-// openCache locks one of the home's blob cache directories for this process, and returns its path and a closer that
-// unlocks it. It picks the first unlocked directory, so consecutive commands usually share a cache. If the home is
-// read-only, it uses a temporary directory.
+// openCache locks a blob cache directory for this process, and returns the cache's path and a closer that unlocks the
+// cache. It picks the first unlocked cache in the home directory, so consecutive commands usually share a cache. If
+// the home directory is read-only, the cache is a temporary directory.
 func openCache(home string) (string, io.Closer, error) {
 	dir, slot, err := homeCache(home)
 	if !errors.Is(err, syscall.EROFS) && !errors.Is(err, fs.ErrPermission) {

@@ -27,7 +27,8 @@ func ClusterFlags() []cli.Flag {
 	}
 }
 
-// ReadCluster wraps the node's sensor with one that also watches Kubernetes, if the flags ask for it.
+// ReadCluster applies the --kubelet and --kube-node flags. If either is set, it extends cfg.Sensor, which detects
+// other users of the device, to watch Kubernetes too.
 func ReadCluster(c *cli.Context, cfg *node.Config) error {
 	host := os.Getenv("KUBERNETES_SERVICE_HOST")
 	k := kube.Config{Socket: c.String("kubelet"), Card: cfg.Sensor, Node: c.String("kube-node"),

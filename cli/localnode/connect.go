@@ -23,11 +23,11 @@ const (
 	// responseTimeout is how long to wait for a node to respond. It is longer than the dial timeout, so that the more
 	// specific dial error is reported.
 	responseTimeout = 6 * time.Second
-	// PollInterval is the polling interval for a held node lock and similar waits.
+	// PollInterval is the delay between attempts when polling, for example while waiting for a file lock.
 	PollInterval = 100 * time.Millisecond
 )
 
-// A User is a home directory together with its account key.
+// A User holds the path of a meshctl home directory and the account key stored there.
 type User struct {
 	Home string
 	Key  identity.Key
@@ -43,8 +43,8 @@ func (u User) timeout() time.Duration { return cmp.Or(u.Patience, responseTimeou
 // A UseFunc does work with a mesh client. The client is closed when the function returns.
 type UseFunc = func(context.Context, *client.Client) error
 
-// Connect passes a client of the joined mesh to the callback. If the home has not joined a mesh, Connect uses the
-// embedded single-node mesh and runs its node in this process, unless another process already runs it.
+// Connect calls use with a client of the mesh that the user has joined. If no mesh has been joined, Connect uses a
+// local single-node mesh. That node runs in this process, unless another process already runs the node.
 func Connect(c *cli.Context, t term.Terminal, use func(context.Context, *client.Client) error) error {
 	dir, key, err := HomeAndKey(c)
 	if err != nil {
@@ -169,7 +169,7 @@ func (u User) embedded(ctx context.Context, use UseFunc) error {
 	}
 }
 
-// Silent returns the error for a process that holds the node lock in base but does not respond.
+// Silent returns the error to report when a process holds the lock on the node directory base but does not respond.
 func Silent(base string) error {
 	who, next := "another process", "stop it and try again"
 	if pid := LockPID(base); pid != 0 {
@@ -182,7 +182,7 @@ func Silent(base string) error {
 	}
 }
 
-// hostNode runs the embedded node until the callback returns.
+// hostNode runs a single-node mesh in this process, calls use with a client of the node, and then stops the node.
 func (u User) hostNode(ctx context.Context, s *NodeLock, use UseFunc) error {
 	r, err := u.Start(ctx, s, u.config(), false)
 	if err != nil {
@@ -260,7 +260,8 @@ func (u User) useHolder(ctx context.Context, h Holder, use UseFunc) (bool, error
 	return done, err
 }
 
-// takeOverNode waits for the node lock, then runs the node until ctx is cancelled.
+// takeOverNode waits until the process that runs the local node releases the node's lock. It then runs the node in
+// this process, at the same address, until ctx is cancelled.
 func (u User) takeOverNode(ctx context.Context, h Holder) error {
 	for {
 		select {
@@ -289,13 +290,13 @@ func (u User) takeOverNode(ctx context.Context, h Holder) error {
 	}
 }
 
-// NotRunning returns the error for a command that needs the home's node while none is running.
+// NotRunning returns the error for a command that needs the local node when no node is running.
 func NotRunning() error {
 	return &term.Refusal{Status: 1, Text: "no node is running", Next: "meshctl node run"}
 }
 
-// Own passes the callback a direct connection to the home's node, so that the owner's commands work even when no
-// gateway is reachable.
+// Own calls use with a direct connection to the local node, so that commands such as `meshctl node pause` work even
+// when no gateway is reachable.
 func (u User) Own(
 	ctx context.Context, m SignedMesh, base string, use func(context.Context, *client.Client, record.NodeID) error,
 ) error {
@@ -325,7 +326,8 @@ func HomeAndKey(c *cli.Context) (dir string, key identity.Key, err error) {
 	return dir, key, err
 }
 
-// OwnOffer returns the current offer of the home's node, or nil if it is not running or not responding.
+// OwnOffer returns the device, price and state that the local node advertises. It returns nil if the node is not
+// running or not responding.
 func OwnOffer(ctx context.Context, c *cli.Context, m SignedMesh) (offer *wire.Offer) {
 	dir, key, err := HomeAndKey(c)
 	if err != nil {

@@ -59,7 +59,7 @@ type Running struct {
 	stopAlerts func()
 }
 
-// Run starts a node of mesh m in the directory locked by s, and returns when the node is ready. From then on,
+// Run starts a node of mesh m in the directory locked by s, and returns when the node is ready. After Run returns,
 // cancelling ctx has no effect, and the node runs until Stop is called.
 func Run(ctx context.Context, s *NodeLock, key identity.Key, m SignedMesh, c node.Config) (*Running, error) {
 	c.Dir, c.Version = s.base, Version().Version
@@ -87,7 +87,8 @@ func Run(ctx context.Context, s *NodeLock, key identity.Key, m SignedMesh, c nod
 	return nil, Explain(r.Err, c)
 }
 
-// Start runs the embedded node, deposits the user's starting balance and announces the node's address.
+// Start runs the node of the local single-node mesh and deposits the user's starting balance. It then publishes the
+// node's address to other meshctl processes.
 func (u User) Start(ctx context.Context, s *NodeLock, c node.Config, background bool) (*Running, error) {
 	key, err := identity.Open(NodeKeyFile(u.Home))
 	if err != nil {
@@ -116,7 +117,7 @@ func (u User) Start(ctx context.Context, s *NodeLock, c node.Config, background 
 	return r, nil
 }
 
-// embeddedMesh returns the embedded mesh file, creating it on first use.
+// embeddedMesh returns the mesh file for single-node mode, creating the file on first use.
 func (u User) embeddedMesh(key, mint identity.Key) (SignedMesh, error) {
 	path := EmbeddedFile(u.Home)
 	m, err := ReadMesh(path)
@@ -222,8 +223,8 @@ const (
 
 func backgroundLog(home string) string { return filepath.Join(home, "embedded.log") }
 
-// ensureBackground makes sure that the embedded node has a background process. If a foreground command is running the
-// node, the background process takes over when that command exits.
+// ensureBackground makes sure that a background process runs the local single-node mesh. If a foreground command is
+// running the node, the background process takes over when that command exits.
 func ensureBackground(ctx context.Context, home string) error {
 	base := EmbeddedBase(home)
 	s, err := TakeNodeLock(base)
@@ -262,7 +263,8 @@ func ensureBackground(ctx context.Context, home string) error {
 	}
 }
 
-// spawn starts a background node that outlives this process. The channel is closed if the node exits first.
+// spawn starts a node as a background process that can outlive this process. The ended channel is closed when the
+// background process exits.
 func spawn(home string) (pid int, ended <-chan struct{}, err error) {
 	exe, err := os.Executable()
 	if err != nil {

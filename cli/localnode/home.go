@@ -80,7 +80,8 @@ func NodeKeyFile(home string) string { return filepath.Join(home, "node.key") }
 // MeshFile returns the path of the joined mesh's file, which does not exist in single-node mode.
 func MeshFile(home string) string { return filepath.Join(home, "mesh.cbor") }
 
-// AddressBook returns the home's record of gateway and keeper addresses.
+// AddressBook returns the file in the home directory that lists the addresses of gateways and keepers (ledger
+// replicas).
 func AddressBook(home string) address.Book {
 	return address.Book(filepath.Join(home, "addresses.json"))
 }
@@ -88,17 +89,19 @@ func AddressBook(home string) address.Book {
 // PolicyFile returns the path of the default provider policy.
 func PolicyFile(home string) string { return filepath.Join(home, "policy.yaml") }
 
-// EmbeddedFile returns the path of the embedded mesh's file.
+// EmbeddedFile returns the path of the mesh file that is used in single-node mode.
 func EmbeddedFile(home string) string { return filepath.Join(home, "embedded.cbor") }
 
-// EmbeddedBase returns the embedded node's data directory, which is also the path prefix of its lock files.
+// EmbeddedBase returns the node's data directory in single-node mode. The path is also the prefix of the node's lock
+// and address files.
 func EmbeddedBase(home string) string { return filepath.Join(home, "embedded") }
 
-// NodeBase is like EmbeddedBase, for the node of the joined mesh.
+// NodeBase returns the data directory of a node that has joined a mesh. The path is also the prefix of the node's
+// lock and address files.
 func NodeBase(home string) string { return filepath.Join(home, "node") }
 
-// InitMesh signs m with the default parameters and stores it as the home's mesh. A zero quorum means a majority of
-// the keepers.
+// InitMesh signs m with the default parameters and stores the mesh file in the home directory. A zero m.Quorum means
+// a majority of the keepers (ledger replicas).
 func InitMesh(home string, host identity.Key, m record.Mesh, simulated bool) error {
 	m.Params, m.Created = record.DefaultParams(), record.At(time.Now())
 	m.Params.AllowSimulated = simulated
@@ -130,7 +133,7 @@ func ReadMesh(path string) (SignedMesh, error) {
 	return m, nil
 }
 
-// JoinedMesh returns the mesh that the home has created or joined, and whether there is one.
+// JoinedMesh reads the mesh that the user created or joined from the home directory. ok is false if there is none.
 func JoinedMesh(home string) (m SignedMesh, ok bool, err error) {
 	m, err = ReadMesh(MeshFile(home))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -139,7 +142,7 @@ func JoinedMesh(home string) (m SignedMesh, ok bool, err error) {
 	return m, err == nil, err
 }
 
-// StoreMesh saves m as the home's mesh. It fails if the home already belongs to a different one.
+// StoreMesh saves the mesh file m in the home directory. It fails if the directory already holds a different mesh.
 func StoreMesh(home string, m SignedMesh) error {
 	old, ok, err := JoinedMesh(home)
 	switch {
@@ -154,8 +157,8 @@ func StoreMesh(home string, m SignedMesh) error {
 	return durable.WriteFile(MeshFile(home), m.Raw())
 }
 
-// CurrentMesh returns the path of the mesh file in use. This is the joined mesh's file if there is one, and otherwise
-// the embedded mesh's file.
+// CurrentMesh returns the path of the mesh file in use: the joined mesh's file if there is one, or else the file for
+// single-node mode.
 func CurrentMesh(home string) string {
 	if _, err := os.Lstat(MeshFile(home)); err == nil {
 		return MeshFile(home)
@@ -163,7 +166,7 @@ func CurrentMesh(home string) string {
 	return EmbeddedFile(home)
 }
 
-// OwnMesh returns the mesh of the home's node and the node's data directory.
+// OwnMesh returns the local node's mesh file and data directory, given the home directory dir.
 func OwnMesh(dir string) (m SignedMesh, base string, err error) {
 	m, joined, err := JoinedMesh(dir)
 	if err != nil || joined {

@@ -4,8 +4,8 @@ import (
 	"syscall"
 )
 
-// OwnMemory returns the device memory that the CPU backend gives to the owner's own jobs: half of the machine's RAM,
-// and at least 1 GiB.
+// OwnMemory returns how many bytes of device memory the user's own jobs may allocate when the device is the CPU. The
+// limit is half of the machine's RAM, and at least 1 GiB.
 func OwnMemory() uint64 {
 	var info syscall.Sysinfo_t
 	_ = syscall.Sysinfo(&info) // On failure info stays zero, and the minimum applies.

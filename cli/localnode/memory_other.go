@@ -2,5 +2,5 @@
 
 package localnode
 
-// OwnMemory returns the device memory that the CPU backend gives to the owner's own jobs.
+// OwnMemory returns how many bytes of device memory the user's own jobs may allocate when the device is the CPU.
 func OwnMemory() uint64 { return 8 << 30 }

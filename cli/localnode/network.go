@@ -17,7 +17,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// An AddressView is one address of a gateway or keeper.
+// An AddressView is one network address of a gateway or keeper (ledger replica).
 type AddressView struct {
 	Node record.NodeID `json:"node"`
 	Addr string        `json:"addr"`
@@ -86,8 +86,8 @@ func Loopback(a net.Addr) string {
 	return net.JoinHostPort("localhost", fmt.Sprint(u.Port))
 }
 
-// Join makes the home a member of the mesh at ADDR#MESHID. If the home is already a member, Join succeeds even when
-// the address does not respond, and saves the address for later attempts.
+// Join joins the mesh at ADDR#MESHID and saves the mesh file in the home directory. If the user has already joined
+// that mesh, Join succeeds even when the address does not respond, and saves the address for later attempts.
 func (u User) Join(ctx context.Context, where string) error {
 	addr, id, err := ParseJoin(where)
 	if err != nil {
@@ -125,7 +125,7 @@ func ParseJoin(s string) (addr string, id record.Ref, err error) {
 	return addr, id, nil
 }
 
-// PathText describes the transport to a node and, for a fallback, why it was needed.
+// PathText describes a network connection to a node. If the connection uses a fallback transport, the text says why.
 func PathText(p wire.Path) string {
 	if p.Way == "none" {
 		return "none: " + p.Why

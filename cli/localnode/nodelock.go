@@ -13,8 +13,8 @@ import (
 	"idlemesh/mesh/durable"
 )
 
-// A NodeLock is the exclusive right to run one of a home's nodes. The holder locks NAME.lock and writes its PID
-// there. Once the node is reachable, NAME.addr holds its address.
+// A NodeLock is a file lock that lets only one process run a node from a data directory NAME. The process locks
+// NAME.lock and writes its PID there. Once the node is reachable, NAME.addr holds the node's address.
 type NodeLock struct {
 	base string
 	lock *os.File
@@ -44,7 +44,7 @@ func TakeNodeLock(base string) (*NodeLock, error) {
 		f.Close()
 		return nil, err
 	}
-	// Remove the stale address of a holder that was killed.
+	// Remove any address file left behind by a killed process that held the lock.
 	if err := os.Remove(base + ".addr"); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, errors.Join(err, f.Close())
 	}
@@ -79,8 +79,8 @@ func (s *NodeLock) withdraw() error {
 	return nil
 }
 
-// FindHolder returns the lock holder that has announced an address, if any. An announcement whose PID differs from
-// the lock file's is stale and is ignored.
+// FindHolder reads the node address that the process holding the node lock has published, if any. An address file
+// whose PID differs from the PID in the lock file is stale and is ignored.
 func FindHolder(base string) (Holder, bool) {
 	var h Holder
 	b, err := term.ReadFileLimit(base+".addr", MaxSmall)

@@ -50,7 +50,7 @@ type policyWatch struct {
 	c       *cli.Context
 	log     *slog.Logger
 	apply   func(policy.Policy)
-	last    []byte // contents that were last applied
+	last    []byte // contents of the policy file that were last applied
 	lastErr string // last error logged, if the file is invalid
 }
 
@@ -83,9 +83,9 @@ func (w *policyWatch) Look() {
 	}
 }
 
-// AdoptPolicy sets --policy to the home's policy.yaml, if the flag is unset and the file exists. It reports whether
-// it set the flag. It does nothing for a background node started by `meshctl submit`, because the policy's schedule
-// should not restrict the owner's own jobs.
+// AdoptPolicy sets --policy to policy.yaml in the home directory, if the flag is unset and the file exists. It
+// reports whether it set the flag. It does nothing for a background node started by `meshctl submit`, because the
+// policy's selling hours should not restrict the user's own jobs.
 func AdoptPolicy(c *cli.Context, log *slog.Logger) bool {
 	home, err := Home(c)
 	if err != nil || c.IsSet("policy") || c.IsSet("idle") {

@@ -22,8 +22,8 @@ import (
 	"idlemesh/sandbox/frame"
 )
 
-// SensorOf returns the sensor that detects when the owner needs the device back: NVML for a real GPU, or a simulated
-// owner for a simulated GPU. It returns nil if the device has no sensor.
+// SensorOf returns the sensor that detects when the machine's owner needs the device back. The sensor uses NVML for a
+// real GPU, or follows the --owner schedule for a simulated GPU. SensorOf returns nil if the device has no sensor.
 func SensorOf(device, owner string, log *slog.Logger) (provider.Sensor, error) {
 	kind, _, _ := strings.Cut(device, ":")
 	switch {

@@ -34,32 +34,39 @@ var ErrFormat = errors.New("not a snapshot")
 // ErrFull is returned when a snapshot would exceed Max.
 var ErrFull = fmt.Errorf("the snapshot would be larger than %d MiB", Max>>20)
 
-// A State describes a run between two steps. Bulk contents follow it in the snapshot.
+// A State describes a Wasm run that is paused between two calls of the module's step function. Large data, such as
+// memory and file contents, is stored after the State in the snapshot.
 type State struct {
 	Ran     string   `cbor:"1,keyasint"` // versions of the software that can affect the run's results
 	Module  [32]byte `cbor:"2,keyasint"` // SHA-256 hash of the Wasm module
-	Fuel    uint64   `cbor:"3,keyasint"` // fuel used so far
+	Fuel    uint64   `cbor:"3,keyasint"` // fuel (metered instruction cost) that the run has used so far
 	Slept   int64    `cbor:"4,keyasint"` // total sleep time in nanoseconds
 	Random  []byte   `cbor:"5,keyasint"`
 	Globals []uint64 `cbor:"6,keyasint"` // values of the mutable globals
-	Memory  uint64   `cbor:"7,keyasint"` // linear memory size in bytes; the contents follow the State
+	// size of the linear memory in bytes; the memory contents are stored after the State
+	Memory uint64 `cbor:"7,keyasint"`
 	// Streams lists the outputs written so far, sorted by name. Their contents follow the State.
 	Streams []Stream           `cbor:"8,keyasint,omitempty"`
 	Log     []Line             `cbor:"9,keyasint,omitempty"`
-	Full    bool               `cbor:"19,keyasint,omitempty"` // the log has reached its limit
+	Full    bool               `cbor:"19,keyasint,omitempty"` // whether the run's log has reached its limit
 	Metrics map[string]float64 `cbor:"10,keyasint,omitempty"`
-	// Files lists each directory before its entries. File contents follow the State.
+	// Files lists the guest's writable files and directories, each directory before its entries. The file contents
+	// are stored after the State in the snapshot.
 	Files []File `cbor:"11,keyasint,omitempty"`
 	Inode uint64 `cbor:"12,keyasint"` // last inode number assigned
 	Open  []Open `cbor:"13,keyasint,omitempty"`
-	// Cached lists the input blocks that were in the read cache. A resumed run reloads them without adding the reads
-	// to its transcript a second time.
+	// Cached lists the blocks of input files that were in the read cache. A resumed run reloads these blocks without
+	// recording the reads again in its transcript (the log used for replay).
 	Cached []Part `cbor:"14,keyasint,omitempty"`
-	// Device is nil if the run has not used the device. The contents of writable buffers follow the State.
-	Device  *kernel.Held `cbor:"15,keyasint,omitempty"`
-	Refusal string       `cbor:"16,keyasint,omitempty"` // last device error, as returned by last_error
-	Short   string       `cbor:"17,keyasint,omitempty"` // message of the limit that the guest hit last
-	Asked   uint64       `cbor:"18,keyasint,omitempty"` // memory size in bytes of the last failed grow
+	// Device is the state of the run's compute device, or nil if the run has not used one. The contents of writable
+	// device buffers are stored after the State in the snapshot.
+	Device *kernel.Held `cbor:"15,keyasint,omitempty"`
+	// last compute device error, which the guest reads with last_error
+	Refusal string `cbor:"16,keyasint,omitempty"`
+	// error message for the resource limit that the guest exceeded most recently
+	Short string `cbor:"17,keyasint,omitempty"`
+	// memory size in bytes that the last failed memory.grow requested
+	Asked uint64 `cbor:"18,keyasint,omitempty"`
 	// Guest is non-zero if the snapshot holds a checkpoint that the module wrote itself, and gives the checkpoint's
 	// size in bytes. Such a snapshot has no other contents, and its State holds only versions and usage.
 	Guest uint64 `cbor:"20,keyasint,omitempty"`
@@ -79,21 +86,22 @@ type Line struct {
 
 // A File is a file or directory that the guest may modify.
 type File struct {
-	Inode    uint64 `cbor:"1,keyasint"`
-	Parent   uint64 `cbor:"2,keyasint,omitempty"` // zero for an unlinked file, /out and /tmp
+	Inode uint64 `cbor:"1,keyasint"`
+	// inode number of the parent directory; zero for an unlinked file, /out and /tmp
+	Parent   uint64 `cbor:"2,keyasint,omitempty"`
 	Name     string `cbor:"3,keyasint,omitempty"`
 	Area     uint8  `cbor:"4,keyasint"` // quota that the file counts towards: 0 for /out, 1 for /tmp
 	Dir      bool   `cbor:"5,keyasint,omitempty"`
 	Size     uint64 `cbor:"6,keyasint,omitempty"`
-	Accessed int64  `cbor:"7,keyasint"` // Unix nanoseconds
-	Changed  int64  `cbor:"8,keyasint"` // Unix nanoseconds
+	Accessed int64  `cbor:"7,keyasint"` // last access time, in Unix nanoseconds
+	Changed  int64  `cbor:"8,keyasint"` // last modification time, in Unix nanoseconds
 }
 
 // An Open is an open descriptor of a stream, file or directory.
 type Open struct {
 	FD       uint32 `cbor:"1,keyasint"`
 	Inode    uint64 `cbor:"2,keyasint"`
-	Path     string `cbor:"3,keyasint"` // path that was used to open it
+	Path     string `cbor:"3,keyasint"` // path with which the guest opened the descriptor
 	Position int64  `cbor:"4,keyasint,omitempty"`
 	Append   bool   `cbor:"5,keyasint,omitempty"`
 	Reads    bool   `cbor:"6,keyasint,omitempty"`
@@ -107,7 +115,7 @@ type Open struct {
 	Listing  string `cbor:"12,keyasint,omitempty"` // slash-separated entries of a directory that is being read
 }
 
-// A Part identifies a cached block by its blob and offset.
+// A Part identifies one cached block of an input file, by the file's blob and the block's byte offset.
 type Part struct {
 	Blob string `cbor:"1,keyasint"`
 	At   int64  `cbor:"2,keyasint"`
@@ -116,7 +124,7 @@ type Part struct {
 // A Writer writes one snapshot. It is not safe for concurrent use.
 type Writer struct {
 	w    *bufio.Writer
-	left uint64 // bytes left until Max
+	left uint64 // bytes that may still be written before the snapshot reaches its size limit, Max
 	buf  []byte
 }
 
@@ -213,7 +221,8 @@ func NewReader(r io.Reader) (*Reader, State, error) {
 	if err != nil || n > maxState {
 		return nil, s, fmt.Errorf("%w: invalid state size %d", ErrFormat, n)
 	}
-	b, err := io.ReadAll(io.LimitReader(x.r, int64(n))) // allocates only for data that is present
+	// ReadAll allocates only for data that is present, so a false length wastes no memory.
+	b, err := io.ReadAll(io.LimitReader(x.r, int64(n)))
 	if err != nil || uint64(len(b)) < n {
 		return nil, s, truncated(err)
 	}

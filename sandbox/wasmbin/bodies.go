@@ -67,7 +67,7 @@ func entryCheck(f *function) check {
 	return noCheck
 }
 
-// copy emits one instruction of the module, rewriting it if necessary.
+// The copy method emits one instruction of the original module, and instruments the instruction if necessary.
 func (w *rewriter) copy(f *function, in instr, extra *extraLocals) {
 	w.spendFuel(in.fuel())
 	out := (*asm)(&w.regions.code)
@@ -142,8 +142,8 @@ func (w *rewriter) afterCopy(out *asm, in instr, extra *extraLocals) {
 	w.flow(in)
 }
 
-// enterLoop is called before each loop is emitted. If the loop contains no calls, it emits code that copies the fuel
-// counter from its global to a local, which is faster to access.
+// enterLoop is called before each loop is emitted. For a loop without calls, enterLoop emits code that copies the
+// fuel counter from a Wasm global to a local, which is faster to access.
 func (w *rewriter) enterLoop(out *asm, f *function) {
 	if !w.fuelInLocal && f.callFree[w.loop] {
 		w.fuelInLocal, w.callFreeDepth = true, len(w.frames)

@@ -6,18 +6,18 @@ type body struct {
 	frames  []frame
 	targets []uint32
 	height  int // operand stack height
-	joined  int // blocks that end in a control-flow merge
+	joined  int // number of blocks so far that end in a control-flow merge
 	loops   int
 }
 
-// A frame is an open block.
+// A frame is a Wasm block, loop or if whose end instruction has not been read yet.
 type frame struct {
 	code            byte
 	params, results uint16
 	branches        int32 // number of branches to the block's label
 	repeats         int32 // number of duplicate br_table entries that target this block
-	lastBranch      int   // offset of the last branch to the label
-	base            int32 // stack height below the block's parameters
+	lastBranch      int   // byte offset of the last branch to the block's label
+	base            int32 // operand stack height below the block's parameters
 }
 
 func (s *scan) codeSection() {
@@ -64,8 +64,8 @@ func (s *scan) localGroups(params int) {
 	}
 }
 
-// step updates the scan state for one instruction. Operand types are not checked. In unreachable code the stack
-// height is only an estimate, which is acceptable because it is used only for costs.
+// step updates the scan state for one instruction, without checking operand types. In unreachable code the operand
+// stack height is only an estimate. That is acceptable, because the height is used only to estimate costs.
 func (s *scan) step(in instr) {
 	s.info.instr(in, len(s.mod.Imports), s.height)
 	s.height = max(s.height+in.stackEffect, 0)

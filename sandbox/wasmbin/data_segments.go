@@ -40,8 +40,8 @@ type joiner struct {
 	at   uint32 // memory offset of the segment being built
 	data []byte
 
-	runs  []run // address ranges written so far; the last is still growing
-	zeros int   // remaining budget of padding bytes
+	runs  []run // memory address ranges initialised so far; the last range is still growing
+	zeros int   // number of zero bytes that may still be added as padding
 }
 
 // A run is an address range that covers nearby segments and the small gaps between them.

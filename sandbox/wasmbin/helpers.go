@@ -1,6 +1,6 @@
 package wasmbin
 
-// helpers lists the functions that the rewriter adds to a module. Each is added on first use.
+// helpers lists the Wasm functions that the rewriter adds to a module. Each helper function is added on first use.
 
 type helpers struct {
 	first uint32 // function index of the first helper
@@ -17,13 +17,15 @@ type helper struct {
 type helpKind int
 
 const (
-	helpEnter   helpKind = iota // handles a failed fuel or depth check at function entry
-	helpFill                    // memory.fill in chunks
-	helpCopy                    // memory.copy in chunks
-	helpInit                    // memory.init in chunks
-	helpGrow                    // memory.grow
-	helpBytes                   // charges fuel for its argument, a number of bytes, and returns the argument
-	helpEntries                 // charges fuel for its argument, a number of table entries, and returns the argument
+	helpEnter helpKind = iota // handles a failed fuel or depth check at function entry
+	helpFill                  // helper function that performs memory.fill in chunks
+	helpCopy                  // helper function that performs memory.copy in chunks
+	helpInit                  // helper function that performs memory.init in chunks
+	helpGrow                  // helper function that charges fuel and then performs memory.grow
+	// helper function that takes a byte count, charges fuel for the bytes and returns the count
+	helpBytes
+	// helper function that takes a table entry count, charges fuel for the entries and returns the count
+	helpEntries
 )
 
 var bulkHelpers = map[uint32]helpKind{opMemoryFill: helpFill, opMemoryCopy: helpCopy, opMemoryGrow: helpGrow}
@@ -164,7 +166,7 @@ func (w *rewriter) skipChunking(c *asm, moves bool, limit int64) {
 	}
 }
 
-// remainder emits the bulk operation for the remaining bytes.
+// remainder emits the final step of a chunked bulk memory operation, which handles the bytes left after the chunks.
 func (w *rewriter) remainder(c *asm, op []byte) {
 	w.chargeSize(c, size, bytesShift)
 	w.appendCheck(c)
@@ -207,7 +209,7 @@ func (w *rewriter) upwards(c *asm, op []byte, moves bool) {
 	repeatWhileLarge(c)
 }
 
-// repeatWhileLarge closes a loop that repeats while more than one chunk remains.
+// repeatWhileLarge emits the end of a Wasm loop that repeats while more than bulkChunk bytes remain to be processed.
 func repeatWhileLarge(c *asm) {
 	c.get(size)
 	c.i32(bulkChunk)

@@ -5,11 +5,13 @@ package wasmbin
 type instr struct {
 	code        uint32 // opcode, or prefix<<8 | opcode for prefixed instructions
 	imm         imm
-	stackEffect int // net stack effect, excluding call and branch operands
+	stackEffect int // values pushed minus values popped, excluding the operands of calls and branches
 	at          int
-	x, y        uint32   // index immediates in binary order; x also holds a label depth or an i32 constant
-	block       int64    // type index of a block, or noType, or oneType
-	targets     []uint32 // br_table targets, default last; valid until the next read
+	// x and y are the instruction's index operands, in encoding order. x may instead hold a branch depth or an i32
+	// constant.
+	x, y    uint32
+	block   int64    // type index of a block's signature, or noType (no result), or oneType (one result)
+	targets []uint32 // br_table labels, with the default label last; valid until the next instruction is read
 }
 
 // Block types that are not a type index: no result, or a single result.
@@ -126,7 +128,7 @@ func (s *scan) constant(in *instr, lanes uint8) {
 	}
 }
 
-// blockType returns the type's index, noType or oneType.
+// blockType reads a block's signature. It returns a type index, noType (no result) or oneType (one result).
 func (s *scan) blockType() int64 {
 	start := s.at
 	if s.left() > 0 {

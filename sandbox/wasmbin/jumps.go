@@ -12,12 +12,12 @@ const maxThreadedLocals = 16
 // A dispatch describes a loop that begins with a br_table, which is how the Go compiler implements jumps in Wasm.
 type dispatch struct {
 	stage   stage
-	loop    int    // index of the loop in scan.frames
-	local   uint32 // local that selects the next target
+	loop    int    // index of the dispatch loop in the stack of open blocks (scan.frames)
+	local   uint32 // index of the Wasm local whose value selects the br_table target
 	targets []int  // block index of each br_table target
-	open    int    // blocks below this index have stayed open since the br_table
-	fuel    int64  // fuel from the loop header to a target
-	number  uint32 // target number of the pending jump
+	open    int    // number of outermost blocks that have stayed open since the br_table
+	fuel    int64  // fuel cost of the instructions from the loop header through the br_table
+	number  uint32 // br_table entry that the jump being matched will select
 }
 
 // A stage is a state of the pattern matcher that recognises Go's br_table dispatch loops and the jumps that use them.
@@ -25,11 +25,11 @@ type stage uint8
 
 const (
 	noDispatch stage = iota
-	atLoop           // only block instructions have followed the loop
+	atLoop           // the matcher has seen a loop instruction, followed only by block instructions
 	atLocal
 	dispatched
 	atNumber
-	atJump // the target number has been stored in the local
+	atJump // the matcher has seen a jump store a constant in the local that the br_table reads
 )
 
 // follow advances the pattern matcher by one instruction. The second argument is the current block nesting depth.

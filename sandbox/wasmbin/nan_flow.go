@@ -5,14 +5,14 @@ import (
 	"math"
 )
 
-// take pops a value for an instruction that cannot reveal the value's NaN bit pattern.
+// take pops a value from the simulated operand stack, without marking the value's NaN bit pattern as observable.
 func (w *rewriter) take() value {
 	base := 0
 	if len(w.frames) > 0 {
 		base = int(w.top().base)
 	}
 	last := len(w.stack) - 1
-	if last < base { // only happens in unreachable code
+	if last < base { // The operand stack underflows only in unreachable code.
 		return opaque
 	}
 	v := w.stack[last]
@@ -47,7 +47,7 @@ func (w *rewriter) flowOut(block int) {
 	}
 }
 
-// resetStack replaces the operand stack of block f with n opaque values.
+// resetStack replaces the operands of block f with n values that need no NaN canonicalisation.
 func (w *rewriter) resetStack(f *frame, n uint16) {
 	w.stack = w.stack[:min(int(f.base), len(w.stack))]
 	for range n {
@@ -92,7 +92,7 @@ func (w *rewriter) setLocal(in instr) {
 	}
 }
 
-// plain handles an instruction that pops some values and pushes at most one.
+// plain updates the NaN analysis for an ordinary instruction, which pops its operands and pushes at most one result.
 func (w *rewriter) plain(in instr) {
 	u := floatUse(in.code)
 	made := resultCount(in)
@@ -121,7 +121,7 @@ func (w *rewriter) takesAs(v value, s shape) bool {
 	}
 	if read := w.sites[v].read; read >= 0 {
 		l := &w.nans.locals[read]
-		if l.shape == noFloat { // The local has no shape yet if its first write comes later in the code.
+		if l.shape == noFloat { // The local's float type is still unknown if the first write comes later in the code.
 			l.shape = s
 		}
 		return l.shape == s
@@ -159,7 +159,8 @@ func noNaN(v []byte) bool {
 // instructions.
 func resultCount(in instr) int {
 	switch c := in.code; {
-	case c == opUnreachable, c == 0x01, c == 0x24, c == 0x26, c >= 0x36 && c <= 0x3e: // stores and sets
+	// unreachable, nop, global.set, table.set and memory stores
+	case c == opUnreachable, c == 0x01, c == 0x24, c == 0x26, c >= 0x36 && c <= 0x3e:
 		return 0
 	case c >= opMemoryInit && c <= opTableCopy, c == opTableFill:
 		return 0

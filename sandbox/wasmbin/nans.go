@@ -39,9 +39,9 @@ var (
 	plainUses = uses([]useSpan{
 		{0x5b, 0x60, use{f32, noFloat}}, // comparisons
 		{0x61, 0x66, use{f64, noFloat}},
-		{0x8d, 0x97, use{f32, f32}}, // ceil to max, without abs, neg and copysign
+		{0x8d, 0x97, use{f32, f32}}, // float arithmetic from ceil to max, excluding abs, neg and copysign
 		{0x9b, 0xa5, use{f64, f64}},
-		{0xa8, 0xa9, use{f32, noFloat}}, // truncations
+		{0xa8, 0xa9, use{f32, noFloat}}, // float-to-integer truncations
 		{0xaa, 0xab, use{f64, noFloat}},
 		{0xae, 0xaf, use{f32, noFloat}},
 		{0xb0, 0xb1, use{f64, noFloat}},
@@ -59,11 +59,11 @@ var (
 		{0x47, 0x4c, use{f64x2, noFloat}},
 		{0x5e, 0x5e, use{f64x2, f32x4}}, // demote
 		{0x5f, 0x5f, use{f32x4, f64x2}}, // promote
-		{0x67, 0x6a, use{f32x4, f32x4}}, // ceil to nearest
+		{0x67, 0x6a, use{f32x4, f32x4}}, // f32x4 rounding: ceil, floor, trunc and nearest
 		{0x74, 0x75, use{f64x2, f64x2}},
 		{0x7a, 0x7a, use{f64x2, f64x2}},
 		{0x94, 0x94, use{f64x2, f64x2}},
-		{0xe3, 0xe9, use{f32x4, f32x4}}, // sqrt to max, without pmin and pmax
+		{0xe3, 0xe9, use{f32x4, f32x4}}, // f32x4 arithmetic from sqrt to max, excluding pmin and pmax
 		{0xef, 0xf5, use{f64x2, f64x2}},
 		{0xf8, 0xf9, use{f32x4, noFloat}},
 		{0xfc, 0xfd, use{f64x2, noFloat}},
@@ -82,34 +82,35 @@ func floatUse(code uint32) use {
 
 func floatResult(code uint32) shape { return floatUse(code).makes }
 
-// A value on the abstract operand stack is the index of the site that produced it, or one of the constants below.
+// A value is an entry on the NaN analysis's simulated operand stack. A non-negative value identifies the producing
+// instruction, as an index into nans.sites. The negative values are the constants below.
 type value int32
 
 const (
-	opaque value = -1 // its bits must be preserved
-	nonNaN value = -2 // not a NaN
+	opaque value = -1 // a value whose bits must be preserved, even if it is a NaN
+	nonNaN value = -2 // a float that is known not to be a NaN
 )
 
 // A site is an instruction whose result may need NaN canonicalisation: float arithmetic, or a read of a local.
 type site struct {
-	at     int   // offset in the original code
-	read   int32 // the local that is read, or -1
-	set    int32 // the local that receives the value, or -1
-	shape  shape // shape of the arithmetic result
+	at     int   // byte offset of the instruction in the original module
+	read   int32 // index of the Wasm local that the instruction reads, or -1
+	set    int32 // index of the Wasm local that stores the instruction's result, or -1
+	shape  shape // float type or vector lane layout of the instruction's result
 	weight int32 // estimated execution frequency, from the loop depth
 	// During analysis, this flag means that the program may observe the value's bits. After the analysis, it means
 	// that the value must be canonicalised at this instruction.
 	seen bool
 }
 
-// A localUse holds the analysis results for one local.
+// A localUse holds the results of the NaN analysis for one local variable of a Wasm function.
 type localUse struct {
-	float bool  // holds floats or vectors and is not a parameter
-	mixed bool  // also holds values other than arithmetic results of one shape
-	shape shape // shape of the arithmetic results that it holds
-	sets  int32 // weighted count of writes
-	seen  int32 // weighted count of reads that may observe the bits
-	lazy  bool  // canonicalised when read instead of when written
+	float bool  // whether the local has a float or vector type and is not a parameter
+	mixed bool  // whether the local also receives values other than arithmetic results of one float type
+	shape shape // float type or vector lane layout of the arithmetic results stored in the local
+	sets  int32 // number of writes to the local, weighted by loop depth
+	seen  int32 // number of reads that may expose a NaN's bits, weighted by loop depth
+	lazy  bool  // whether NaNs are canonicalised when the local is read, not when it is written
 }
 
 // nans is the NaN analysis state of one function.
@@ -118,11 +119,11 @@ type nans struct {
 	sites  []site
 	locals []localUse
 	weight []int32 // execution frequency estimate of each open block
-	next   int     // index of the next site that the rewriter will reach
+	next   int     // index in sites of the next instruction that the rewriter will reach
 }
 
-// analyse runs the NaN analysis in one pass over a function's code and then rewinds the reader. The locals must have
-// just been read.
+// analyse finds the instructions in function f whose NaN results must be canonicalised. The reader must be positioned
+// just after the declarations of f's locals, and is returned to that position.
 func (w *rewriter) analyse(f *function, sig signature) {
 	w.stack, w.sites, w.next = w.stack[:0], w.sites[:0], 0
 	if !f.floats {
@@ -157,7 +158,7 @@ func (w *rewriter) floatLocals(f *function, params int) {
 // maxWeight caps the estimated execution frequency of an instruction. It is reached inside six nested loops.
 const maxWeight = 1 << 18
 
-// openFrame handles the start of a block.
+// openFrame starts a Wasm block in the NaN analysis. A loop is assumed to run 8 times as often as its parent block.
 func (w *rewriter) openFrame(f frame) {
 	weight := int32(1)
 	if n := len(w.weight); n > 0 {

@@ -6,20 +6,20 @@ type imm uint8
 const (
 	unknown imm = iota
 	none
-	block // block type
+	block // the operand is a block type
 	label
-	labels // br_table
+	labels // the operand is a br_table's list of labels
 	callee
-	indirect // type, table
+	indirect // the operands are a type index and a table index
 	local
 	global
 	table
-	elemTable // element segment, table
-	tables    // table, table
+	elemTable // the operands are an element segment index and a table index
+	tables    // the operands are two table indices
 	elem
 	memarg
 	memargLane
-	memory // the zero byte of a memory index
+	memory // the operand is a memory index, which must be a zero byte
 	memories
 	dataMemory
 	data
@@ -29,18 +29,18 @@ const (
 	skip8
 	skip16
 	lane
-	types // select with types
-	heap  // ref.null
+	types // the operand is the type list of a typed select instruction
+	heap  // the operand is the reference type of a ref.null instruction
 )
 
 // An op describes an instruction's encoding and its effect on the operand stack.
 type op struct {
 	imm         imm
 	stackEffect int8  // values pushed minus values popped
-	align       uint8 // natural alignment of a memarg, or the number of lanes
+	align       uint8 // log2 of a memory access's size in bytes, or the lane count of a SIMD lane instruction
 }
 
-// A span assigns one op to a range of opcodes.
+// A span gives the encoding and stack effect shared by an inclusive range of opcodes.
 type span struct {
 	from, to byte
 	op
@@ -173,8 +173,8 @@ var miscOps = fill([]span{
 	{0x11, 0x11, op{table, -3, 0}},
 })
 
-// vectorOps describes the SIMD instructions. Later spans override earlier ones: the first sets the default of two
-// operands, and the unassigned opcodes come last.
+// vectorOps describes the SIMD instructions. Later opcode ranges override earlier ones. The first range makes two
+// operands the default, and the last ranges mark the unassigned opcodes.
 var vectorOps = fill([]span{
 	{0x0e, 0xff, op{none, -1, 0}},
 	{0x00, 0x00, op{memarg, 0, 4}},

@@ -113,7 +113,7 @@ func (r *reader) index(what string, n int) uint32 {
 	return x
 }
 
-// open limits r to its next n bytes. It returns the previous end, which the caller passes to close.
+// open limits the reader to the next n bytes. It returns the previous end offset, which the close method restores.
 func (r *reader) open(n uint32, what string) (end int) {
 	if int64(n) > int64(r.left()) {
 		r.fail(r.at, "%s of %d bytes, but %d are left; the file may be truncated", what, n, r.left())

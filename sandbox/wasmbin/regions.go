@@ -22,9 +22,9 @@ const trivialWeight = 256
 // eliminate any more fuel deductions.
 const maxOwed = 64
 
-// A charge is the cost of a region and the position where it is deducted.
+// A charge is the fuel cost of one basic block, with the code position at which the fuel is deducted.
 type charge struct {
-	at          int // offset in the rewritten code
+	at          int // byte offset of the fuel deduction in the rewritten function
 	fuel        int64
 	check       check
 	fuelInLocal bool
@@ -32,13 +32,13 @@ type charge struct {
 	from, to    junction
 }
 
-// A check is the kind of limit check that accompanies a charge.
+// A check says which limits (fuel, call depth) the generated code tests at the start of a basic block.
 type check uint8
 
 const (
 	noCheck check = iota
 	checkFuel
-	checkLoop  // checks before the charge; exits the loop to refuel and re-enters it
+	checkLoop  // tests the fuel at a loop header; if none is left, exits the loop, refuels and re-enters
 	checkEntry // checks fuel and call depth on entry to a non-leaf function
 )
 
@@ -55,15 +55,15 @@ type junctionState struct {
 	owed   int64
 }
 
-// A regionBlock is the metering state of an open block.
+// A regionBlock is the fuel metering state of a Wasm block whose end has not been reached yet.
 type regionBlock struct {
-	label     junction // target of branches to the block
-	other     junction // start of an if's false path, until the else is reached
-	reached   bool     // a branch targets the end of the block
+	label     junction // control-flow point that branches to this block jump to
+	other     junction // control-flow point where an if's false path starts; cleared at the else instruction
+	reached   bool     // whether any branch targets the end of the block
 	dead      bool     // the block is unreachable
 	unchecked int64    // maximum fuel used since the last fuel check, over all paths to the end of the block
 	before    int64    // fuel used since the last fuel check, at the start of the block
-	wraps     uint32   // wrapper blocks added around this block and its ancestors
+	wraps     uint32   // number of extra blocks that the rewriter added around this block and its enclosing blocks
 }
 
 // regions is the metering state of the function being rewritten.
@@ -71,7 +71,7 @@ type regions struct {
 	code        []byte
 	charges     []charge
 	junctions   []junctionState
-	blocks      []regionBlock // parallel to scan.frames
+	blocks      []regionBlock // fuel metering state of each open Wasm block, outermost first
 	unchecked   int64
 	dead        bool
 	fuelInLocal bool // the remaining fuel is cached in a local
@@ -107,7 +107,7 @@ func (r *regions) unite(a, b junction) {
 	r.junctions[max(a, b)].parent = min(a, b)
 }
 
-// charge starts a new region at the current position.
+// charge starts a new basic block, with its own fuel cost, at the current end of the rewritten code.
 func (r *regions) charge(from junction, c check) {
 	r.charges = append(r.charges, charge{at: len(r.code), check: c, fuelInLocal: r.fuelInLocal, from: from})
 	if c != noCheck {
@@ -117,7 +117,7 @@ func (r *regions) charge(from junction, c check) {
 
 func (r *regions) current() *charge { return &r.charges[len(r.charges)-1] }
 
-// leave ends the current region, which leads to the given junction.
+// leave ends the current basic block and records the control-flow point that follows the block.
 func (r *regions) leave(to junction) {
 	if r.dead {
 		return
@@ -153,7 +153,7 @@ func (r *regions) label(x uint32) uint32 {
 	return x + r.blocks[top].wraps - r.blocks[top-int(x)].wraps
 }
 
-// branchTarget records a branch to label x and returns the junction that it leads to.
+// branchTarget records a branch to label x and returns the control-flow point that the branch jumps to.
 func (r *regions) branchTarget(x uint32) junction {
 	b := &r.blocks[len(r.blocks)-1-int(x)]
 	if !r.dead && b.label != settled {
@@ -198,8 +198,8 @@ func (r *regions) branchPoint(from junction, c check) {
 	}
 }
 
-// flow updates the regions for an instruction. It is called after the instruction has been emitted, so scan.frames
-// already includes any block that it opened.
+// flow updates the basic blocks used for fuel metering after an instruction has been emitted. At that point,
+// scan.frames already includes any Wasm block that the instruction opened.
 func (w *rewriter) flow(in instr) {
 	switch in.code {
 	case opBlock:
@@ -237,7 +237,7 @@ func (w *rewriter) flow(in instr) {
 	}
 }
 
-// successors returns the junction that an unconditional branch, return or trap leads to.
+// successors returns the control-flow point that follows an unconditional branch, return or trap.
 func (w *rewriter) successors(in instr) junction {
 	switch in.code {
 	case opBr:
@@ -252,9 +252,8 @@ func (w *rewriter) successors(in instr) junction {
 	return settled
 }
 
-// settle computes how much fuel to deduct at the start of each region (basic block). To save deductions, the first
-// region that leads to a junction passes its cost on to the regions after that junction, unless the cost exceeds
-// maxOwed.
+// settle computes how much fuel to deduct at the start of each basic block. To save deductions, the first block that
+// leads to a control-flow point defers its cost to the blocks after that point. A cost above maxOwed is not deferred.
 func (r *regions) settle() {
 	for i := range r.charges {
 		c := &r.charges[i]

@@ -45,7 +45,7 @@ func Rewrite(b []byte, r Rules) ([]byte, Module, error) {
 	}
 	w := newRewriter(&s)
 	out := w.module(w.newCode())
-	if s.err != nil { // the second pass failed on something that the scan accepted
+	if s.err != nil { // The rewriting pass failed on a module that the validation pass accepted.
 		return nil, Module{}, s.err
 	}
 	return out, s.mod, nil
@@ -57,17 +57,18 @@ func Rewrite(b []byte, r Rules) ([]byte, Module, error) {
 type rewriter struct {
 	*scan
 	imports uint32 // number of imports in the original module
-	refuel  uint32 // function index of the refuel import
-	newType uint32 // index of the first added type
-	fuel    uint32 // index of the fuel global
-	depth   uint32 // index of the depth global
+	refuel  uint32 // function index of the imported host function that supplies more fuel
+	newType uint32 // index of the first function type that the rewriter adds
+	fuel    uint32 // index of the Wasm global that holds the remaining fuel
+	depth   uint32 // index of the Wasm global that holds the remaining stack budget
 	helpers helpers
 
-	fn            int    // the function that is being rewritten
-	depthLocal    uint32 // local that holds the function's remaining depth
-	fuelLocal     uint32
-	loop          int // number of loops seen so far in the function
-	callFreeDepth int // block depth outside the enclosing call-free loop, or 0
+	fn         int    // index of the function being rewritten, not counting imported functions
+	depthLocal uint32 // index of the Wasm local that holds the remaining stack budget
+	fuelLocal  uint32
+	loop       int // number of loops seen so far in the function
+	// number of blocks open around the outermost enclosing loop that has no calls; 0 outside such a loop
+	callFreeDepth int
 	jumps         dispatch
 	regions
 	nans
@@ -83,7 +84,7 @@ func newRewriter(s *scan) *rewriter {
 	return w
 }
 
-// Added function types, as offsets from rewriter.newType.
+// These constants number the function types that the rewriter adds to a module, relative to rewriter.newType.
 const (
 	typeReason = iota // signature of the refuel import: takes an i32
 	typeDepth         // signature of the function-entry helper: takes an i64
@@ -287,8 +288,9 @@ func (w *rewriter) newCustoms(out []byte) []byte {
 	for _, p := range w.info.customs {
 		w.section, w.at, w.end = "custom", p.at, p.end
 		switch name := string(w.bytes(w.u32(), "name")); {
-		case strings.HasPrefix(name, ".debug_"): // dropped: its code offsets are no longer valid
-		case w.left() == 0: // dropped: wazero mistakes a trailing empty section for a truncated file
+		// Drop DWARF sections, because rewriting invalidates their code offsets.
+		case strings.HasPrefix(name, ".debug_"):
+		case w.left() == 0: // Drop empty custom sections; wazero mistakes a trailing one for a truncated file.
 		case name == "name":
 			out = appendSection(out, 0, w.newNames(appendName(nil, name)))
 		default:

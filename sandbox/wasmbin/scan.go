@@ -12,8 +12,8 @@ type scan struct {
 	mod   Module
 
 	types      []signature
-	typeValues int      // parameters and results of all types
-	funcs      []uint32 // type of each function, imports first
+	typeValues int      // total number of parameters and results in all function types
+	funcs      []uint32 // type index of each function, with imported functions first
 	tables     []limits
 	memory     bool
 	sectionCounts
@@ -21,19 +21,19 @@ type scan struct {
 	entry entry
 	total [costs]int
 	body
-	info *scanInfo // collected for the rewriter; nil for a plain Scan
+	info *scanInfo // facts about the module that Rewrite needs; nil when only validating
 }
 
 // sectionCounts holds the number of items that the sections have declared.
 type sectionCounts struct {
 	globals    int
-	elems      int  // element segments
-	entries    int  // entries of all element segments
+	elems      int  // number of element segments
+	entries    int  // total number of entries in all element segments
 	counted    bool // the module has a data count section
-	datas      int  // value of the data count section
+	datas      int  // number of data segments that the data count section announces
 	bodies     int
-	segments   int // segments in the data section
-	customs    int // custom sections
+	segments   int // number of segments found in the data section
+	customs    int // number of custom sections
 	localNames int
 }
 
@@ -50,7 +50,7 @@ type limits struct {
 
 type section struct {
 	name string
-	rank int // required position in the file; 0 means anywhere
+	rank int // position in the required order of sections; 0 if the section may appear anywhere
 	read func(*scan)
 }
 
@@ -201,7 +201,7 @@ func wat(params, results []byte) string {
 	return list(params) + " → " + list(results)
 }
 
-// name reads a string that error messages may quote.
+// name reads a UTF-8 name and limits its length, because error messages may quote the name.
 func (s *scan) name(what string) string {
 	start := s.at
 	n := s.u32()

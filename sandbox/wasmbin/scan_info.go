@@ -1,16 +1,17 @@
 package wasmbin
 
-// scanInfo is what a scan collects for the rewriter. The methods that the scan calls do nothing on a nil receiver.
+// scanInfo holds the facts that validating a module collects for the rewriter. The collecting methods do nothing on a
+// nil receiver.
 type scanInfo struct {
-	sections  [14]byteRange // indexed by section ID
+	sections  [14]byteRange // byte range of each section in the binary, indexed by section ID
 	customs   []byteRange
 	functions []function
 	mutable   []bool   // whether each global is mutable
 	datas     []uint32 // size in bytes of each data segment
-	start     int64    // the start function, or -1
+	start     int64    // index of the module's start function, or -1 if there is none
 	vectors   bool     // the module uses 16-byte vector values
 	blocks    []bool   // for each open block of the current function, whether it is a loop
-	loops     []int    // open loops, as indices into function.callFree
+	loops     []int    // loops that enclose the current instruction, as indices into function.callFree
 }
 
 // A byteRange is the range b[at:end] of the binary.
@@ -18,13 +19,13 @@ type byteRange struct{ at, end int }
 
 // A function holds what the scan learned about one function, for the rewriter's second pass.
 type function struct {
-	byteRange       // the body, starting at the local declarations
+	byteRange       // location of the function body in the binary, including the declarations of locals
 	slots     int64 // estimated stack frame size in 8-byte words
 	height    int   // maximum operand stack height
-	weight    int64 // total fuel of its instructions
-	calls     bool  // may call functions defined in the module
+	weight    int64 // total fuel cost of the function's instructions
+	calls     bool  // whether the function may call other functions defined in the module
 	loops     bool
-	floats    bool   // has instructions that may produce a NaN
+	floats    bool   // whether the function has instructions that may produce a NaN
 	callFree  []bool // for each loop in order, whether it contains no calls
 }
 
@@ -123,7 +124,7 @@ func (n *scanInfo) markLoopCalls(f *function) {
 	}
 }
 
-// frameSlots is the fixed overhead of a stack frame, in words.
+// frameSlots is the fixed overhead of a stack frame, in 8-byte words.
 const frameSlots = 16
 
 // endFunction estimates the function's stack frame size. Each value that is live across a call or a merge gets its

@@ -16,7 +16,8 @@ func weigh(spans []weight) (t [256]uint8) {
 	return t
 }
 
-// The cost table. Any change to what a module is charged requires a new Version. Later spans override earlier ones.
+// These tables give the fuel cost of each opcode. Later opcode ranges override earlier ones. Any change to a cost
+// requires incrementing Version.
 var (
 	plainFuel = weigh([]weight{
 		{0x00, 0xff, 1},
@@ -60,19 +61,19 @@ var (
 	})
 )
 
-// Size-dependent costs, charged in addition to an instruction's weight.
+// These constants set the size-dependent fuel costs, which are charged in addition to an instruction's fixed cost.
 const (
-	bytesShift   = 4    // memory.fill, memory.copy, memory.init: one unit per 16 bytes
-	entriesShift = 1    // table.fill, table.copy, table.init, table.grow: one unit per 2 entries
-	growWeight   = 500  // memory.grow
-	pageWeight   = 4096 // per page requested, even if the grow fails
+	bytesShift   = 4    // memory.fill, memory.copy and memory.init cost one unit of fuel per 16 bytes
+	entriesShift = 1    // table.fill, table.copy, table.init and table.grow cost one unit of fuel per 2 entries
+	growWeight   = 500  // fuel charged for each memory.grow instruction
+	pageWeight   = 4096 // fuel charged per page that memory.grow requests, even if the request fails
 )
 
 // fuel returns the fixed cost of the instruction, excluding size-dependent costs.
 func (in *instr) fuel() int64 {
 	switch {
 	case in.code == opMemoryGrow:
-		return 0 // charged by the helper function
+		return 0 // The helper function that replaces memory.grow charges the fuel.
 	case in.code>>8 == opMisc:
 		return int64(miscFuel[in.code&0xff])
 	case in.code>>8 == opVector:
