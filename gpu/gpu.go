@@ -42,8 +42,8 @@ var (
 // A Device wraps a Backend with a memory quota, a weight cache and a fair scheduler.
 type Device struct {
 	b         Backend
-	maxQuota  uint64        // upper bound for quota, in bytes
-	scheduler fairScheduler // runs one batch of commands at a time
+	maxQuota  uint64        // largest value that Resize can give quota, in bytes
+	scheduler fairScheduler // lets one session at a time run commands
 	onLost    func(error)   // called when the device fails for good; may be nil
 
 	mu      sync.Mutex
@@ -118,8 +118,8 @@ func (d *Device) Resize(most uint64) {
 // Close frees all device memory. Calls on sessions that are still open fail afterwards.
 func (d *Device) Close() error { return d.b.Close() }
 
-// alloc allocates size bytes. The charge parameter is the number of bytes to count against the quota that all
-// sessions share.
+// alloc allocates size bytes of device memory and counts charge bytes (size, rounded up) against the device's quota.
+// It evicts unused cached model weights if memory is short.
 func (d *Device) alloc(size, charge uint64) (kernel.Buffer, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -154,8 +154,8 @@ func (d *Device) freeLocked(b kernel.Buffer, charge uint64) {
 	d.used -= charge
 }
 
-// maxLaunch is the default time after which a launch counts as hung. It is generous because the largest allowed
-// command list can take this long on a busy CPU without SIMD.
+// maxLaunch is the default time that one batch of kernel commands may run before the device counts as hung. It is
+// generous because the largest allowed batch can take this long on a busy CPU without SIMD.
 const maxLaunch = 5 * time.Minute
 
 // errHung is reported to the OnLost callback when a launch exceeds its time limit.
@@ -173,8 +173,8 @@ func (d *Device) OnLost(f func(error)) {
 	}
 }
 
-// launch waits for the session's turn on the device, runs the commands and returns how long the device was busy. Its
-// boolean result is false if the stop channel was closed before the commands started.
+// launch waits until the scheduler grants the device to the session that owns s, then runs cmds. It returns how long
+// the device was busy. The result begun is false if stop was closed before the commands started.
 func (d *Device) launch(
 	s *share, stop <-chan struct{}, cmds []kernel.Command,
 ) (busy time.Duration, begun bool, err error) {

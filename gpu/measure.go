@@ -11,19 +11,19 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// A Step reports the progress of Measure.
+// A Step tells the progress callback of Device.Measure how many benchmarks are done and which one is next.
 type Step struct {
 	Done, Total int
 	Name        string // benchmark that is about to run
 }
 
-// A benchmark times one operation. Its runOnce function runs the operation and returns the amount of work done. The
-// argument of runOnce is a divisor that shrinks the workload, so that slow devices finish in time.
+// A benchmark times one device operation. Its runOnce function performs 1/part of the full workload, so that slow
+// devices can finish in time. It returns the work done, in bytes, FLOP or thousandths of a token.
 type benchmark struct {
 	name    string
 	setup   func() error
 	runOnce func(part uint32) (uint64, error)
-	result  *uint64 // receives the measured rate per second
+	result  *uint64 // receives the median work done per second
 }
 
 const (
@@ -74,7 +74,7 @@ func (x *bench) benchmarks(m *kernel.Measured) []benchmark {
 	}
 }
 
-// run repeats a benchmark for the given duration and returns its median rate.
+// run repeats benchmark t for about the duration limit and returns the median work done per second.
 func (x *bench) run(ctx context.Context, t benchmark, limit time.Duration) (uint64, error) {
 	end := time.Now().Add(limit)
 	if t.setup != nil {
@@ -98,8 +98,8 @@ func (x *bench) run(ctx context.Context, t benchmark, limit time.Duration) (uint
 	return uint64(rates[len(rates)/2]), nil
 }
 
-// calibrate finds how much the workload must shrink for one run to fit the time limit, and returns that divisor. It
-// discards the first run as a warm-up, because the device may have to compile kernels.
+// calibrate sizes benchmark t so that one run takes about limit or less. It returns the number by which to divide the
+// full workload. The first run is an untimed warm-up, because the device may have to compile kernels.
 func (x *bench) calibrate(ctx context.Context, t benchmark, limit time.Duration) (uint32, error) {
 	if _, _, err := t.rate(ctx, initialDivisor); err != nil {
 		return 0, err
@@ -162,7 +162,8 @@ func (x *bench) read(part uint32) (uint64, error) {
 // columns is the row length of the matrix used to measure memory bandwidth.
 const columns = 4096
 
-// rows returns the row count of the bandwidth matrix, which is far larger than any cache.
+// rows returns the row count of the matrix that the memory bandwidth benchmark reads. The matrix takes 256 MiB, to
+// exceed the hardware caches, but at most a quarter of the device's memory quota.
 func (x *bench) rows() uint32 { return uint32(min(x.vram/4, 256<<20) / (4 * columns)) }
 
 func (x *bench) setupGEMV() error {
@@ -208,7 +209,7 @@ func operand(b kernel.Buffer, off uint64) kernel.Operand {
 	return kernel.Operand{Buffer: b, Offset: off}
 }
 
-// randomFill returns a command that fills the first n words of b with normally distributed values.
+// randomFill returns a command that fills buffer b with n normally distributed float32 values.
 func randomFill(b kernel.Buffer, n uint32) kernel.Command {
 	return kernel.Command{
 		Op: kernel.Random, M: 1, N: n, Dst: operand(b, 0), Params: [10]uint32{1, 2, 0, 0, kernel.Normal},

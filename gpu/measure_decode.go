@@ -6,15 +6,15 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// The decode benchmark uses a model shaped like TinyLlama, with 1.1e9 weights in Q8. To save memory, the layers
-// alternate between just two sets of weights. The output projection keeps its full size. The model then fits on any
-// device, but is still too large for any cache.
+// These are the dimensions of the LLM in the token generation benchmark. It is shaped like TinyLlama, with 1.1
+// billion 8-bit weights. To fit on small devices, its 22 layers alternate between just two sets of weights. The
+// output projection keeps its full size, and the weights remain too large for hardware caches.
 const (
 	dim, hidden, vocab     = 2048, 5632, 32000
 	heads, kvHeads         = 32, 4
 	layers, distinctLayers = 22, 2
 	kvDim                  = dim / heads * kvHeads // elements per row of the KV cache
-	position, cacheRows    = 256, 512              // token position, and rows in the KV cache
+	position, cacheRows    = 256, 512              // position of the decoded token; KV cache capacity in tokens
 )
 
 // A layout assigns 64-byte aligned offsets within a buffer, like a bump allocator.
@@ -28,7 +28,7 @@ func (l *layout) alloc(bytes uint64) uint64 {
 
 func q8Bytes(words uint64) uint64 { return words / kernel.Block * uint64(4*kernel.Q8.BlockWords()) }
 
-// A matrix is the offset and shape of a weight matrix.
+// A matrix locates a weight matrix in a device buffer. It holds the byte offset and the output and input dimensions.
 type matrix struct {
 	off     uint64
 	out, in uint32
@@ -38,7 +38,7 @@ type matrix struct {
 func (x *bench) setupDecode() error {
 	var w, v layout
 	put := func(out, in uint32) matrix { return matrix{w.alloc(q8Bytes(uint64(out) * uint64(in))), out, in} }
-	var layerWeights [distinctLayers][7]matrix // q, k, v, o, w1, w3, w2
+	var layerWeights [distinctLayers][7]matrix // attention Q, K, V, output; feed-forward gate, up, down
 	for i := range layerWeights {
 		layerWeights[i] = [7]matrix{
 			put(dim, dim), put(kvDim, dim), put(kvDim, dim), put(dim, dim), put(hidden, dim),
@@ -52,13 +52,13 @@ func (x *bench) setupDecode() error {
 		h2: v.alloc(4 * hidden), scale: v.alloc(4 * dim),
 		ropeFreqs: v.alloc(4 * dim / heads / 2), packed: v.alloc(q8Bytes(hidden)), logits: v.alloc(4 * vocab),
 		choice: v.alloc(4)}
-	// To speed up the setup, only this many words of random weights are generated and quantized. The remaining
-	// weights are copies of them.
+	// piece is the number of random weights that are generated and quantized. The rest of the model is filled with
+	// copies of them, which speeds up the setup.
 	const piece = 1 << 22
 	if err := x.realloc(w.end, v.end, 4*piece); err != nil {
 		return err
 	}
-	const line = 16 // words per 64 bytes, the alignment of every tensor
+	const line = 16 // 32-bit words in 64 bytes, the alignment of every tensor
 	first := q8Bytes(piece)
 	fill := []kernel.Command{randomFill(x.b, uint32(v.end/4)), randomFill(x.c, piece),
 		{Op: kernel.Quantize, M: 1, N: piece, Dst: q8Operand(x.a, 0), A: operand(x.c, 0)}}
@@ -74,8 +74,8 @@ func q8Operand(b kernel.Buffer, off uint64) kernel.Operand {
 	return kernel.Operand{Buffer: b, Type: kernel.Q8, Offset: off}
 }
 
-// decode runs one decode step and returns the work done, in thousandths of a token. The argument is a divisor: a
-// value of 2 runs only half of the layers.
+// decode runs the benchmark model's forward pass for one token and returns the work done, in thousandths of a token.
+// If part is greater than 1, it runs only 1/part of the transformer layers.
 func (x *bench) decode(part uint32) (uint64, error) {
 	if part == 1 {
 		return 1000, x.submit(x.token...)
@@ -85,7 +85,8 @@ func (x *bench) decode(part uint32) (uint64, error) {
 	return uint64(1000 * n * layer / all), x.submit(x.token[:n*x.cmdsPerLayer]...)
 }
 
-// A decodeStep holds the commands that decode one token and the offsets of their activations.
+// A decodeStep builds the kernel commands for one token's forward pass through the benchmark model. Its uint64 fields
+// are the byte offsets of tensors in the activation buffer.
 type decodeStep struct {
 	x                                                                              *bench
 	cmds                                                                           []kernel.Command
@@ -136,7 +137,7 @@ func (t *decodeStep) attend(s [7]matrix) {
 	t.linear(t.x0, s[3], true)
 }
 
-// norm applies RMSNorm to the residual stream and quantizes the result as input for linear.
+// norm appends commands that apply RMSNorm to the residual stream and quantize the result for the next matmul.
 func (t *decodeStep) norm() {
 	t.add(kernel.Command{
 		Op: kernel.RMSNorm, M: 1, N: dim, Dst: t.at(t.xb), A: t.at(t.x0), B: t.at(t.scale),
@@ -149,8 +150,8 @@ func (t *decodeStep) quantize(src uint64, n uint32) {
 	t.add(kernel.Command{Op: kernel.Quantize, M: 1, N: n, Dst: q8Operand(t.x.b, t.packed), A: t.at(src)})
 }
 
-// linear multiplies the most recently quantized vector by m. It adds the result to dst if accumulate is set, and
-// overwrites dst otherwise.
+// linear appends a command that multiplies the most recently quantized activation vector by weight matrix m. The
+// result is added to the tensor at byte offset dst if accumulate is set, and overwrites it otherwise.
 func (t *decodeStep) linear(dst uint64, m matrix, accumulate bool) {
 	c := kernel.Command{
 		Op: kernel.GemmQ8, M: 1, N: m.out, K: m.in, Dst: t.at(dst), A: q8Operand(t.x.b, t.packed),

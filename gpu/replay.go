@@ -7,7 +7,8 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// Replay is the name of the no-op device that is used to replay transcripts.
+// Replay is the device name that makes Open return a device that computes nothing. It is used to replay a recorded
+// run, whose device results come from the recording.
 const Replay = kernel.Absent
 
 // A noopBackend accepts every call and computes nothing.

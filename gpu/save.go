@@ -8,8 +8,8 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// Save returns the session's state for a snapshot, except for buffer contents, which the caller gets with Read. All
-// submitted commands have finished by the time it returns.
+// Save returns the session's buffer handles, buffer sizes and usage counters, for a snapshot of the run. It omits
+// buffer contents, which the caller gets with Read. All submitted commands have finished by the time it returns.
 func (s *Session) Save() kernel.Held {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -25,8 +25,9 @@ func (s *Session) Save() kernel.Held {
 	return h
 }
 
-// Restore recreates a saved state in a new session, with the same handles and subject to the new session's quota.
-// Writable buffers start zeroed. The fill callback supplies the contents of read-only buffers, as in Load.
+// Restore recreates the buffers and usage counters that Save returned. The session must be new. Buffers keep their
+// handles and count against this session's memory quota. Writable buffers start zeroed. The fill callback supplies
+// the contents of read-only buffers, chunk by chunk.
 func (s *Session) Restore(h kernel.Held, fill func(name string, off uint64, p []byte) error) error {
 	for _, b := range h.Buffers {
 		s.mu.Lock()

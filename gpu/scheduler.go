@@ -6,31 +6,34 @@ import (
 	"time"
 )
 
-// A fairScheduler grants the device to the waiting session that has used the least device time (its virtual time).
-// When an idle session returns, its virtual time is raised to the scheduler's, so that it cannot save up device time.
+// A fairScheduler shares a device between sessions by fair queueing. It grants the device to the waiting session with
+// the lowest virtual time, which is the device time that the session has used. A session that was idle has its
+// virtual time raised to the scheduler's, so that it cannot save up device time.
 //
-// Scheduling is anticipatory. A run submits one command list at a time, so it briefly leaves the queue between lists.
-// The device is kept free for that run for anticipationWindow if the run has the lowest virtual time and submitted
-// its previous list promptly. Otherwise scheduling would degrade to round-robin, and a run with long command lists
+// Scheduling is anticipatory. A session submits one command list at a time, so it briefly leaves the queue between
+// lists. If it has the lowest virtual time and submitted its previous list promptly, the device stays reserved for it
+// for anticipationWindow. Otherwise scheduling would degrade to round-robin, and a session with long command lists
 // would get most of the device time.
 type fairScheduler struct {
 	mu          sync.Mutex
 	busy        bool          // commands are running, or the device is reserved
 	reservedFor *share        // session that the idle device is reserved for, if any
-	virtualTime time.Duration // highest virtual time at which a turn has started
-	queue       []*waiter     // in arrival order
+	virtualTime time.Duration // highest virtual time of any session when it was granted the device
+	queue       []*waiter     // sessions waiting for the device, in arrival order
 }
 
 // A share is one session's scheduling state. Its fields are guarded by fairScheduler.mu.
 type share struct {
 	virtualTime time.Duration
-	lastRelease time.Time // when the session's last turn ended
-	prompt      bool      // whether the session last returned within anticipationWindow
-	turns       uint64
+	lastRelease time.Time // when the session last released the device
+	// prompt is true if the session's latest request for the device came within anticipationWindow of its last
+	// release.
+	prompt bool
+	turns  uint64
 }
 
 // anticipationWindow is how long the scheduler keeps the device idle while it waits for a session's next command
-// list. That is long enough for the CPU work that a guest does between two lists while it generates a token.
+// list. That covers the CPU work that an LLM program does between two lists while it generates a token.
 const anticipationWindow = 2 * time.Millisecond
 
 type waiter struct {
@@ -38,7 +41,8 @@ type waiter struct {
 	granted chan struct{} // closed when the waiter is granted the device
 }
 
-// acquire blocks until s is granted the device. It returns false if stop is closed first.
+// acquire blocks until the session that owns s has exclusive use of the device. It returns false if stop is closed
+// first.
 func (t *fairScheduler) acquire(s *share, stop <-chan struct{}) bool {
 	t.mu.Lock()
 	s.prompt = time.Since(s.lastRelease) <= anticipationWindow
@@ -69,7 +73,8 @@ func (t *fairScheduler) acquire(s *share, stop <-chan struct{}) bool {
 	return false
 }
 
-// release ends the turn of s and adds the turn's duration to the virtual time of s.
+// release gives up the device and charges the duration took to the session that owns s. The device goes to the next
+// waiting session, unless this session has used less device time and is expected to submit again at once.
 func (t *fairScheduler) release(s *share, took time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -85,7 +90,8 @@ func (t *fairScheduler) release(s *share, took time.Duration) {
 	t.nextLocked()
 }
 
-// expire cancels a reservation that s did not use in time, and grants the device to the next waiter.
+// expire runs when the device has been kept idle for session s for anticipationWindow. If s has not used it since,
+// expire cancels the reservation and grants the device to the next waiting session.
 func (t *fairScheduler) expire(s *share, turn uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -106,7 +112,8 @@ func (t *fairScheduler) nextLocked() {
 	close(k.granted)
 }
 
-// minVirtualTime returns the index of the first waiter with the lowest virtual time.
+// minVirtualTime returns the index of the waiting session that has been charged the least device time. Ties go to the
+// earliest arrival.
 func minVirtualTime(queue []*waiter) int {
 	best := 0
 	for i, k := range queue {

@@ -15,21 +15,23 @@ var (
 	ErrQuota = errors.New("device memory quota reached")
 	// ErrBuffer is returned for a handle that the session does not own, and for an out-of-bounds access.
 	ErrBuffer = errors.New("no such place in device memory")
-	// ErrReadOnly is returned for a write to a buffer that was created by Load.
+	// ErrReadOnly is returned for a write to a buffer from Session.Load, because other sessions may share that
+	// buffer.
 	ErrReadOnly = errors.New("an input on the device is read only")
 	// ErrClosed is returned by a session that was closed.
 	ErrClosed = errors.New("device session closed")
 )
 
 const (
-	// Allocations are charged in multiples of this many bytes, so that even a tiny buffer uses up quota.
+	// page is the granularity of memory accounting, in bytes. Buffer sizes are rounded up to it, so that even a tiny
+	// buffer uses up quota.
 	page = 256
 	// maxBuffers is the maximum number of live buffers per session.
 	maxBuffers = 1 << 16
 )
 
-// A Session is one run's view of a device, with its own handles, quota and usage counters. It is safe for concurrent
-// use. Calls are serialized, except that Close interrupts a running command list.
+// A Session is one program run's access to a shared device. It has its own buffer handles, memory quota and usage
+// counters. It is safe for concurrent use. Calls are serialized, except that Close interrupts running commands.
 type Session struct {
 	d     *Device
 	quota uint64
@@ -44,7 +46,7 @@ type Session struct {
 	last  kernel.Buffer
 	used  uint64
 	event kernel.Event
-	cmds  []kernel.Command // the list being submitted, translated to backend handles
+	cmds  []kernel.Command // copy of the submitted commands, using the backend's buffer handles
 	check kernel.Checker
 	picos uint64
 	spent kernel.Spent
@@ -61,8 +63,9 @@ type buffer struct {
 	w    *weights // shared read-only weights; nil for a writable buffer
 }
 
-// Session opens a session with the given device memory limit in bytes, capped at the device's quota. Zero means the
-// whole quota. The session meters work as the time that the given reference GPU would need.
+// Session opens a session that may allocate up to vram bytes of device memory, capped at the device's quota. Zero
+// means the whole quota. Work is metered as the time that the reference GPU ref would need for it, whatever the
+// actual hardware.
 func (d *Device) Session(vram uint64, ref kernel.Reference) *Session {
 	if vram == 0 || vram > d.maxQuota {
 		vram = d.maxQuota
@@ -181,8 +184,9 @@ func (s *Session) checkRangeLocked(b kernel.Buffer, off uint64, n int) (buffer, 
 }
 
 // Submit validates every command and then runs them in order. If any command is invalid, none runs. Submit blocks
-// until the commands finish, including any time spent waiting for other sessions, unless Close interrupts it. A list
-// that has started is metered in full. Events count up from 1.
+// until the commands finish, including any time spent waiting for other sessions, unless Close interrupts it. Once
+// the first command starts, all of them are billed. The returned event numbers the session's successful submissions,
+// starting at 1.
 func (s *Session) Submit(cmds []kernel.Command) (kernel.Event, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -203,7 +207,7 @@ func (s *Session) Submit(cmds []kernel.Command) (kernel.Event, error) {
 		}
 	}
 	begun, err := s.launchLocked(cmds, cost)
-	if begun { // A list that started is billed even if it failed.
+	if begun { // Once the commands have started, all of them are billed even if one failed.
 		s.picos += picos
 		s.spent.FLOP += cost.FLOP
 		s.spent.Bytes += cost.Bytes
@@ -215,12 +219,16 @@ func (s *Session) Submit(cmds []kernel.Command) (kernel.Event, error) {
 	return s.event, nil
 }
 
-// A long command list is split into chunks that each cost at most 1/16 of the limit for a whole list. Other sessions
-// can use the device between chunks, so they do not wait for the whole list.
+// chunksPerList sets how finely a long list of kernel commands is split, so that other sessions can use the device
+// between the chunks. A chunk may cost 1/16 of the FLOP and memory traffic that one Submit call is allowed.
 const chunksPerList = 16
 
-// launchLocked runs s.cmds in chunks, one scheduler turn each. The cmds parameter is the same list with the session's
-// handles instead of the backend's, and the cost parameter is the list's total cost.
+// launchLocked runs the submitted commands in chunks and releases the device to other sessions between chunks. The
+// result begun reports whether any chunk started.
+//
+// The cmds parameter holds the commands as the caller of Submit wrote them, and cost is their total cost. Both serve
+// only to choose the chunk boundaries. The device executes s.cmds, a copy in which Submit has replaced each buffer
+// handle with the one that the backend allocated.
 func (s *Session) launchLocked(cmds []kernel.Command, cost kernel.Cost) (begun bool, err error) {
 	for from := 0; from < len(cmds); {
 		to := len(cmds)
@@ -238,7 +246,8 @@ func (s *Session) launchLocked(cmds []kernel.Command, cost kernel.Cost) (begun b
 	return true, nil
 }
 
-// chunkEndLocked returns the end index of the chunk that starts at the given index. A chunk has at least one command.
+// chunkEndLocked returns the largest index end for which cmds[from:end] is cheap enough to run without yielding the
+// device to other sessions. That range always has at least one command.
 func (s *Session) chunkEndLocked(cmds []kernel.Command, from int) int {
 	var sum kernel.Cost
 	for i := from; i < len(cmds); i++ {
@@ -251,7 +260,8 @@ func (s *Session) chunkEndLocked(cmds []kernel.Command, from int) int {
 	return len(cmds)
 }
 
-// Wait checks that ev was submitted. It never has to wait, because Submit is synchronous.
+// Wait returns an error unless ev came from a Submit call on this session. It never has to wait for commands, because
+// Submit is synchronous.
 func (s *Session) Wait(_ context.Context, ev kernel.Event) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -261,7 +271,7 @@ func (s *Session) Wait(_ context.Context, ev kernel.Event) error {
 	return nil
 }
 
-// Spent returns what the session has used so far.
+// Spent returns the session's usage so far: FLOP, bytes of memory traffic, device time and metered work.
 func (s *Session) Spent() kernel.Spent {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -290,7 +300,8 @@ func (s *Session) closed() bool {
 	}
 }
 
-// charged rounds size up to whole pages, saturating at math.MaxUint64.
+// charged returns the bytes of quota that a buffer of the given size uses. It rounds size up to a multiple of 256,
+// saturating at math.MaxUint64.
 func charged(size uint64) uint64 {
 	if size > math.MaxUint64-page {
 		return math.MaxUint64

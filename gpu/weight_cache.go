@@ -6,16 +6,16 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// A weights value is a cache entry: a part of a job's input file, held read-only in device memory. Runs that load the
-// same name share the entry, which stays cached after the last run releases it. Fields are guarded by Device.mu
-// unless noted otherwise.
+// A weights value is an entry in the device's cache of model weights. It holds part of a job's input file, read-only,
+// in device memory. Sessions that load the same name share the entry, which stays cached after the last one releases
+// it. Fields are guarded by Device.mu unless noted otherwise.
 type weights struct {
 	name     string // immutable
 	b        kernel.Buffer
 	size     uint64 // immutable
 	refs     int
 	lastUsed uint64        // Device.clock at the last release, for LRU eviction
-	ready    chan struct{} // closed once b and err are final
+	ready    chan struct{} // closed when the upload has ended and b and err are set
 	err      error
 }
 
@@ -54,8 +54,8 @@ func (s *Session) Load(name string, size uint64, fill func(off uint64, p []byte)
 	return s.addLocked(buffer{b: w.b, size: size, w: w}), nil
 }
 
-// acquireWeights returns the named weights and increments their reference count. The first caller uploads them, and
-// concurrent callers wait for that upload.
+// acquireWeights returns the cache entry for the named model weights and increments its reference count. On a cache
+// miss, the first caller uploads the weights to the device, and concurrent callers wait for that upload.
 func (d *Device) acquireWeights(
 	stop <-chan struct{}, name string, size uint64, fill func(uint64, []byte) error,
 ) (*weights, error) {
@@ -124,7 +124,8 @@ func (d *Device) copyIn(stop <-chan struct{}, b kernel.Buffer, size uint64, fill
 	return nil
 }
 
-// release drops a reference to w. Unreferenced weights stay cached as long as they fit within the limits.
+// release drops a reference to the cached weights w. Weights that no session uses stay on the device while they fit
+// within the KeepWarm limit and the device's memory quota.
 func (d *Device) release(w *weights) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -161,7 +162,8 @@ func (d *Device) evictLocked() bool {
 	return true
 }
 
-// KeepWarm limits how many bytes of inputs stay cached on the device while no run uses them.
+// KeepWarm limits how many bytes of loaded data, such as model weights, stay cached in device memory while no session
+// uses them. It evicts the least recently used data to meet the limit.
 func (d *Device) KeepWarm(most uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

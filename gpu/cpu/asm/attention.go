@@ -6,8 +6,8 @@ import (
 	"github.com/mmcloughlin/avo/reg"
 )
 
-// scores emits the dot products of one query with many keys. It processes four keys at a time, so that they share the
-// loads of the query.
+// scores emits the kernel for attention scores: the scaled dot products of one query vector with many key vectors.
+// The kernel processes four keys at a time, so that one load of the query serves all four.
 func scores() {
 	function("scores8", "func(n, dim int, q, keys *float32, width int, scale float32, out *float32)")
 	Doc("scores8 sets out[i] to scale times the dot product of q and key i, for n keys that are",

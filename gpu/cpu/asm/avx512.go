@@ -6,8 +6,8 @@ import (
 	"github.com/mmcloughlin/avo/reg"
 )
 
-// gemmWide emits the AVX-512 GEMM microkernel. It reads two of gemm6x16's panels per operand, so that both kernels
-// can use the same packed data.
+// gemmWide emits the AVX-512 GEMM microkernel, which computes a 12×32 output tile. It reads two packed panels of each
+// input matrix. The panels have the layout of the 6×16 AVX2 microkernel, so both kernels share the packing code.
 func gemmWide() {
 	const rows, panel = 12, 6
 	function("gemm12x32", "func(k int, a, b, from *float32, fromStride int, to *float32, toStride int)")
@@ -61,9 +61,9 @@ func gemmWide() {
 	finish()
 }
 
-// storeWide emits code that adds the accumulators to the input rows and stores the results, replacing each NaN with
-// the canonical NaN. The second argument is the register that points to the input rows. The last argument is a
-// scratch register.
+// storeWide emits the end of the AVX-512 GEMM microkernel, which stores output = input + acc for one tile. Register
+// from points to the input tile, whose rows are stride bytes apart. Every NaN result is replaced by one fixed NaN bit
+// pattern, which is loaded into register nan.
 func storeWide(acc [][2]reg.VecVirtual, from, stride reg.Register, nan reg.VecVirtual) {
 	to, toStride := Load(Param("to"), GP64()), Load(Param("toStride"), GP64())
 	SHLQ(Imm(2), toStride)
@@ -87,7 +87,8 @@ func quarters(order uint64) shuffleOp {
 	return func(ops ...Op) { VSHUFF32X4(append([]Op{Imm(order)}, ops...)...) }
 }
 
-// shuffled replaces v[i] and v[j] with the results of applying lo and hi to that pair.
+// shuffled emits two shuffle instructions, lo and hi, that both read the registers v[i] and v[j]. In the returned
+// array, entry i holds the result of lo and entry j the result of hi.
 func shuffled(v [16]reg.VecVirtual, i, j int, lo, hi shuffleOp) [16]reg.VecVirtual {
 	t := ZMM()
 	lo(v[j], v[i], t)
@@ -111,7 +112,7 @@ func transpose16(v [16]reg.VecVirtual) (columns [16]reg.VecVirtual) {
 	for i := range 8 {
 		v = shuffled(v, i, i+8, quarters(0x88), quarters(0xdd))
 	}
-	for i := range columns { // Undo the permutation that the shuffles left.
+	for i := range columns { // The shuffles leave the matrix columns out of order, so reorder the registers.
 		columns[i] = v[[4]int{0, 8, 4, 12}[i/4]+[4]int{0, 2, 1, 3}[i%4]]
 	}
 	return columns

@@ -6,12 +6,12 @@ import (
 	"github.com/mmcloughlin/avo/reg"
 )
 
-// A band is a block of matrix A that fits in the L1 cache: up to 8 rows of 3 KiB each. The accumulators for these
-// rows occupy the upper 16 ZMM registers.
+// A band is a piece of the activation matrix A that fits in the L1 cache: up to 8 rows of 768 float32 values. The
+// matmul kernel keeps the partial sums for these rows in the upper 16 ZMM registers, two per row.
 const bandRows, bandWords = 8, 768
 
-// band emits a kernel that multiplies several rows of A by 16-bit weights, converting each weight to float32 only
-// once. Its results are identical to those of the single-row kernel.
+// band emits a matmul kernel that multiplies up to eight rows of activations by F16 or BF16 weights. Each weight is
+// converted to float32 once for all rows. The results are bit-identical to those of the single-row GEMV kernel.
 func (r *decoder) band() {
 	function(r.name("band", r.Name), "func(rows, n, k int, a *uint32, b *byte, stride int, lanes *float32)")
 	rows, n, stride := Load(Param("rows"), GP64()), Load(Param("n"), GP64()), Load(Param("stride"), GP64())

@@ -6,7 +6,8 @@ import (
 	"github.com/mmcloughlin/avo/reg"
 )
 
-// blocks emits the kernels that multiply one Q8 row of A by Q8 or Q4 rows of B, without packing.
+// blocks emits the GEMV kernels that multiply one row of 8-bit quantized activations (Q8) by rows of 8-bit or 4-bit
+// quantized weights (Q8 or Q4). The kernels read the weights in place, without repacking them.
 func blocks() {
 	dotBlocks("dotQ8", 36, widened(func(b Mem, lo, hi reg.VecVirtual) {
 		VPMOVSXBW(b, lo)
@@ -41,14 +42,15 @@ func blocks() {
 	}))
 }
 
-// A blockDot emits code for the integer dot product of two quantized blocks, as eight partial sums. Its first
-// function loads a block of A. Its second multiplies that block by a block of B.
+// A blockDot emits code for the integer dot product of two blocks of 32 quantized values. The take function loads the
+// block of activations. The sum function multiplies it by a block of weights, giving eight int32 partial sums.
 type blockDot struct {
 	take func(a Mem)
 	sum  func(b Mem, to reg.VecVirtual)
 }
 
-// widened returns a blockDot that sign-extends the elements to 16 bits before multiplying.
+// widened returns a dot product emitter for CPUs without VNNI. The emitted code widens the quantized integers to 16
+// bits before it multiplies them.
 func widened(load func(b Mem, lo, hi reg.VecVirtual)) func() blockDot {
 	return func() blockDot {
 		alo, ahi, hi := YMM(), YMM(), YMM()
@@ -67,10 +69,11 @@ func widened(load func(b Mem, lo, hi reg.VecVirtual)) func() blockDot {
 	}
 }
 
-// vnniDot returns a blockDot that uses VPDPBUSD, which adds four byte products to each sum. The elements are permuted
-// so that each sum gets elements i, i+1, i+16 and i+17. The instruction needs the elements of B to be unsigned, so
-// the callback adds a constant offset when it loads them. The sums are initialised with a negative value that cancels
-// this offset.
+// vnniDot returns a dot product emitter that uses the VNNI instruction VPDPBUSD, which adds four byte products to
+// each int32 sum. The 32 input bytes are permuted so that each sum gets elements i, i+1, i+16 and i+17.
+//
+// VPDPBUSD needs unsigned weights, so load must return each weight plus the constant in excess. The sums start at a
+// negative value that cancels this constant.
 func vnniDot(order, excess Mem, load func(b Mem, turn, v reg.VecVirtual)) func() blockDot {
 	return func() blockDot {
 		turn, x, less, v := YMM(), YMM(), YMM(), YMM()
@@ -105,14 +108,14 @@ func dotBlocks(name string, size int, begin func() blockDot) {
 	IMUL3Q(Imm(uint64(size)), blocks, stride)
 	stride3 := GP64()
 	LEAQ(Mem{Base: stride, Index: stride, Scale: 2}, stride3)
-	// Prefetch four rows ahead, or one page if that is more.
+	// Set the prefetch distance to four rows of the weight matrix, but at least 4096 bytes.
 	MOVQ(stride, ahead)
 	SHLQ(Imm(2), ahead)
 	MOVQ(U32(4096), x)
 	CMPQ(ahead, x)
 	CMOVQLT(x, ahead)
-	// This helper emits a loop that processes several rows at once, because a single accumulator would be limited by
-	// FMA latency.
+	// rows emits a loop that computes one dot product for each weight row whose address is given. Processing several
+	// rows at once hides the latency of the fused multiply-add (FMA) instruction.
 	rows := func(label string, at ...Mem) {
 		acc := acc[:len(at)]
 		for _, r := range acc {
@@ -155,7 +158,8 @@ func dotBlocks(name string, size int, begin func() blockDot) {
 	})
 }
 
-// fold8x4 applies fold8 to four vectors at once and leaves the sums in the first four lanes of v[0].
+// fold8x4 emits code that sums the eight float32 values in each of the four registers v[0] to v[3]. The four totals
+// end up in the first four SIMD lanes of v[0]. Register t is scratch.
 func fold8x4(v []reg.VecVirtual, t reg.Register) {
 	for _, r := range v {
 		VEXTRACTF128(Imm(1), r, t)

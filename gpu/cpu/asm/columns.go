@@ -8,15 +8,19 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// A columnDecoder emits code that decodes one block from each of several columns, one column per SIMD lane. It
-// transposes the bytes while they are still packed. Each lane then decodes its block as kernel.Unpacked does.
+// A columnDecoder emits code that decodes quantized weights from 8 (AVX2) or 16 (AVX-512) matrix columns at once, one
+// column per SIMD lane. The code transposes one still-encoded block of weights from each column. It then decodes
+// those blocks in parallel, with the same results as the reference decoder kernel.Unpacked.
 type columnDecoder struct {
 	*decoder
-	fours          []reg.Register // registers that point to the current block of every fourth column
+	// fours[i] is a register that points to the current block of quantized weights in matrix column 4*i.
+	fours          []reg.Register
 	stride, thrice reg.Register
-	scratch        Mem         // next free vector slot in scratch memory
-	transposed     map[int]Mem // scratch address of transposed words, keyed by their offset in the block
-	halves         map[int]Mem
+	scratch        Mem // next free address in the kernel's scratch buffer
+	// transposed maps a byte offset in a weight block to the scratch address of the data already transposed from
+	// there.
+	transposed map[int]Mem
+	halves     map[int]Mem
 }
 
 func (c *columnDecoder) at(column, offset int) Mem {
@@ -25,7 +29,7 @@ func (c *columnDecoder) at(column, offset int) Mem {
 	return m
 }
 
-// spill stores v in the next scratch slot and returns that slot's address.
+// spill emits a store of vector register v to the kernel's scratch buffer and returns the address that it used.
 func (c *columnDecoder) spill(v Op) Mem {
 	m := c.scratch
 	if m.Disp >= 4*stripScratch {
@@ -36,7 +40,9 @@ func (c *columnDecoder) spill(v Op) Mem {
 	return m
 }
 
-// word returns the transposed word that contains byte i of the 16 or 32 bytes at offset.
+// word returns the address of a vector that holds one 32-bit word from each matrix column's weight block: the word
+// that contains byte offset+i. The first call for an offset emits code that transposes the 16 or 32 bytes that start
+// there into the scratch buffer.
 func (c *columnDecoder) word(offset, bytes, i int) Mem {
 	if _, ok := c.transposed[offset]; !ok {
 		c.transposed[offset] = c.scratch
@@ -51,8 +57,9 @@ func (c *columnDecoder) word(offset, bytes, i int) Mem {
 	return c.transposed[offset].Offset(i / 4 * c.size())
 }
 
-// gather loads 16 or 32 bytes at the given offset from every fourth column. The first result holds the first 16 bytes
-// of each column, and the second result holds the rest, if any.
+// gather emits code that loads 16 or 32 bytes from the weight blocks of matrix columns column, column+4 and so on,
+// starting at byte offset. Each column fills one 128-bit lane of the results: first gets its first 16 bytes, and rest
+// gets the other 16, if any.
 func (c *columnDecoder) gather(column, offset, bytes int) (first, rest reg.VecVirtual) {
 	first = c.vector()
 	if c.wide && bytes == 32 {
@@ -80,7 +87,8 @@ func (c *columnDecoder) gather(column, offset, bytes int) (first, rest reg.VecVi
 	return first, rest
 }
 
-// transpose does a 4×4 word transpose within each 128-bit lane of q and spills the four results.
+// transpose emits a 4×4 transpose of 32-bit words across the four registers in q, separately for each 128-bit lane.
+// The four resulting vectors are stored in the kernel's scratch buffer.
 func (c *columnDecoder) transpose(q [4]reg.VecVirtual) {
 	for _, mix := range []func(...Op){VPUNPCKLDQ, VPUNPCKHDQ} {
 		x, y, v := c.vector(), c.vector(), c.vector()
@@ -93,8 +101,8 @@ func (c *columnDecoder) transpose(q [4]reg.VecVirtual) {
 	}
 }
 
-// extract emits code that shifts each word of the source right by the given count, applies the mask and stores the
-// result in v. A negative count shifts left.
+// extract emits code that computes v = (from >> by) & mask in each 32-bit SIMD lane. A negative shift count shifts
+// left.
 func (c *columnDecoder) extract(from Op, by, mask int, v reg.VecVirtual) reg.VecVirtual {
 	if !c.wide || by == 0 && mask == -1 {
 		VMOVUPS(from, v)
@@ -115,20 +123,21 @@ func (c *columnDecoder) extract(from Op, by, mask int, v reg.VecVirtual) reg.Vec
 	return v
 }
 
-// This method emits code that loads one byte from each column's block, shifts the byte to the given bit position and
-// applies the mask.
+// shifted emits code that reads the byte at offset from each matrix column's weight block, one column per SIMD lane.
+// The byte is moved so that it starts at bit position to, and the lane is then ANDed with mask.
 func (c *columnDecoder) shifted(offset, to, mask int) reg.VecVirtual {
-	from := min(offset&^15, c.Bytes-16) // Never read past the end of the block.
+	from := min(offset&^15, c.Bytes-16) // Keep the 16-byte load inside the weight block.
 	return c.extract(c.word(from, 16, offset-from), (offset-from)%4*8-to, mask, c.vector())
 }
 
-// bits extracts an n-bit field from the byte at the given offset. The last two arguments are the field's bit position
-// in that byte and its position in the result.
+// bits emits code that extracts an n-bit field from each matrix column's weight block, one column per SIMD lane. The
+// field starts at bit position from of the byte at offset. In the result it starts at bit position to.
 func (c *columnDecoder) bits(offset, n, from, to int) reg.VecVirtual {
 	return c.shifted(offset, to-from, (1<<n-1)<<to)
 }
 
-// half converts each column's float16 at offset to float32 and returns the scratch slot with the result.
+// half emits code that converts the float16 at byte offset of each matrix column's weight block to float32. It
+// returns the scratch address of the resulting vector. Repeated calls for an offset reuse that vector.
 func (c *columnDecoder) half(offset int) Mem {
 	if _, ok := c.halves[offset]; !ok {
 		v := c.bits(offset, 16, 0, 0)
@@ -145,8 +154,8 @@ func (c *columnDecoder) half(offset int) Mem {
 	return c.halves[offset]
 }
 
-// This method emits code that subtracts a constant from each integer in v, and multiplies the result by the float16
-// scale at the given offset in the block.
+// times emits code that computes float32(v - less) * d in each SIMD lane. Here d is the float16 scale factor at byte
+// offset of the weight block that the lane is decoding.
 func (c *columnDecoder) times(v reg.VecVirtual, less, offset int) reg.VecVirtual {
 	if less != 0 {
 		VPSUBD(c.constant(all(less)), v, v)
@@ -156,7 +165,9 @@ func (c *columnDecoder) times(v reg.VecVirtual, less, offset int) reg.VecVirtual
 	return v
 }
 
-// scales returns the scale of group g, and its minimum if the format has one.
+// scales emits code that decodes the dequantization parameters of quantization group g (16 or 32 weights) of a weight
+// block, one matrix column per SIMD lane. A weight equals scale*integer - minimum. The minimum is nil for formats
+// that use a fixed zero point instead.
 func (c *columnDecoder) scales(g int) (scale, minimum Op) {
 	switch c.t {
 	case kernel.Q2K:
@@ -182,7 +193,8 @@ func (c *columnDecoder) scales(g int) (scale, minimum Op) {
 	return c.half(0), minimum
 }
 
-// integers loads the quantized integers of elements e to e+3 into v, in the same encoding as decoder.integers.
+// integers emits code that loads quantized weights e to e+3 of each matrix column's current block into v. Each 32-bit
+// SIMD lane gets one column's four weights, one per byte. The bytes are unsigned, except for Q8_0 without VNNI.
 func (c *columnDecoder) integers(e int, v reg.VecVirtual) {
 	take := func(f field, v reg.VecVirtual) reg.VecVirtual {
 		offset, shift := f.place(e / 32)
@@ -205,7 +217,8 @@ func (c *columnDecoder) integers(e int, v reg.VecVirtual) {
 		c.levels(v)
 	case kernel.Q50, kernel.Q51:
 		fifth := c.bits(c.Bytes-20+e/8, 4, e%8, 4)
-		VPMULLD(c.constant(all(1|1<<7|1<<14|1<<21)), fifth, fifth) // spread the four bits over four bytes
+		// Move the fifth bit of each of the four weights into that weight's byte.
+		VPMULLD(c.constant(all(1|1<<7|1<<14|1<<21)), fifth, fifth)
 		c.or(v, c.extract(fifth, 0, 0x10101010, fifth))
 	}
 }

@@ -45,12 +45,12 @@ func activations(e exponential) {
 	}
 	for _, f := range []struct {
 		name, doc string
-		body      func(x, v reg.VecVirtual) // v is a copy of x
+		body      func(x, v reg.VecVirtual) // emits x = activation(x); register v holds a copy of the input
 	}{
 		{"relu8", "v > 0 ? v : 0", func(x, v reg.VecVirtual) {
 			zero := YMM()
 			VXORPS(zero, zero, zero)
-			VMAXPS(v, zero, x) // VMAXPS returns v if it is NaN
+			VMAXPS(v, zero, x) // a NaN input passes through unchanged
 		}},
 		{"silu8", "v·sigmoid(v)", func(x, v reg.VecVirtual) {
 			sigmoid(x)

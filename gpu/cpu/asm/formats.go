@@ -11,16 +11,17 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// A decoder emits the instructions that decode blocks of one weight type, as kernel.Unpacked does. It works in runs
-// of 32 elements: an AVX2 vector holds one run and an AVX-512 (wide) vector holds two.
+// A decoder emits the SIMD instructions that decode one GGUF weight format, with the same results as the reference
+// decoder kernel.Unpacked. Quantized weights are decoded in runs of 32 consecutive weights, one byte each. An AVX2
+// vector holds one run, and an AVX-512 (wide) vector holds two.
 type decoder struct {
 	kernel.Format
 	t      kernel.DType
 	wide   bool
 	vnni   bool // use the VNNI int8 dot product instructions
 	b      reg.Register
-	tables map[[16]uint32]Mem // constant tables, shared by the whole output file
-	held   []Mem              // tables kept in registers, allocated downwards from Z31
+	tables map[[16]uint32]Mem // constant vectors already emitted, keyed by content
+	held   []Mem              // addresses of constants that stay in registers Z31, Z30, ...
 }
 
 func (r *decoder) vector() reg.VecVirtual {
@@ -47,11 +48,12 @@ func (r *decoder) zero() reg.VecVirtual {
 
 func (r *decoder) at(offset int) Mem { return Mem{Base: r.b, Disp: offset} }
 
-// The signed method reports whether the weights use all 8 bits. Such weights must stay signed, because as unsigned
-// values they would overflow AVX2's 16-bit sums.
+// signed reports whether the format's quantized weights use all 8 bits. AVX2 code must keep such weights signed,
+// because as unsigned bytes they would overflow the 16-bit sums of VPMADDUBSW.
 func (r *decoder) signed() bool { return r.Zero == 128 }
 
-// table returns a constant of 16 words in memory. Equal tables are emitted only once.
+// table emits a read-only vector constant of sixteen 32-bit words and returns its address. The word callback gives
+// the value of each SIMD lane. Equal constants are emitted only once.
 func (r *decoder) table(word func(lane int) int) Mem {
 	var words [16]uint32
 	for i := range words {
@@ -98,8 +100,9 @@ func (r *decoder) loaded(word func(lane int) int) Op {
 	return v
 }
 
-// constants emits code that loads the constant registers and then jumps to the given label. The constants are only
-// known once a function's body has been emitted, so each function starts by jumping to this code.
+// constants emits a kernel's prologue, which loads its vector constants into registers and jumps to the label then.
+// The set of constants is known only after the kernel's body has been generated. The prologue is therefore placed
+// last, and the kernel starts by jumping to it.
 func (r *decoder) constants(then string) {
 	Label("constants")
 	for i, m := range r.held {
@@ -108,8 +111,9 @@ func (r *decoder) constants(then string) {
 	JMP(LabelRef(then))
 }
 
-// A field describes a bit field that occurs in each of 32 bytes of a weight block. Each occurrence supplies some of
-// the bits of one quantized integer, starting at the bit position stored in field.to.
+// A field describes where a quantization format stores some bits of each weight. It supplies field.bits bits of the
+// weight's integer, starting at bit field.to. For a run of 32 consecutive weights, these bits lie in 32 consecutive
+// bytes; place returns the offset of the first byte and the bit position within each byte.
 type field struct {
 	bits, to int
 	place    func(run int) (offset, shift int)
@@ -117,8 +121,9 @@ type field struct {
 
 func (f field) mask() int { return (1<<f.bits - 1) << f.to * 0x01010101 }
 
-// packed describes a bit field that is stored several times per byte, starting at the given byte offset. The lowest
-// bits belong to the first 32 elements, the next bits to the following 32, and so on.
+// packed describes a bit field of quantized weights where several weights share a byte. The data starts at byte
+// offset of the weight block. The lowest bits of 32 consecutive bytes belong to weights 0-31, the next bits to
+// weights 32-63, and so on.
 func packed(offset, bits, to int) field {
 	return field{bits, to, func(run int) (int, int) { return offset + run*bits/8*32, run * bits % 8 }}
 }
@@ -131,12 +136,13 @@ var fieldsOf = map[kernel.DType][]field{
 	kernel.Q6K: {{4, 0, func(i int) (int, int) { return i/4*64 + i%2*32, i / 2 % 2 * 4 }}, packed(128, 2, 4)},
 }
 
-// or returns the bitwise OR of two vectors. The first vector may be nil.
+// or emits a bitwise OR of two vector registers and returns the result. If low is nil, it just returns high.
 func (r *decoder) or(low, high reg.VecVirtual) reg.VecVirtual {
 	return join(func(v ...Op) { r.op(VPOR, VPORD, v[0], v[1], v[2]) }, low, high)
 }
 
-// field extracts bit field f for the given run.
+// field emits code that extracts bit field f of 32 consecutive quantized weights (64 with AVX-512), one weight per
+// byte. The first weight has index 32*run in its block.
 func (r *decoder) field(run int, f field) reg.VecVirtual {
 	v, to := r.vector(), f.to
 	offset, shift := f.place(run)
@@ -158,8 +164,8 @@ func (r *decoder) field(run int, f field) reg.VecVirtual {
 	return v
 }
 
-// nibbles returns the low nibbles and then the high nibbles of the 16 bytes at the given offset. The second argument
-// is the distance in bytes to the data of the next 32 elements, which AVX-512 decodes at the same time.
+// nibbles emits code that expands the 16 bytes at offset into 32 four-bit weights, one per byte: first the low
+// nibbles, then the high nibbles. With AVX-512 it also expands the next 32 weights, which are stored at offset+apart.
 func (r *decoder) nibbles(offset, apart int) reg.VecVirtual {
 	v := r.vector()
 	if r.wide {
@@ -173,7 +179,8 @@ func (r *decoder) nibbles(offset, apart int) reg.VecVirtual {
 	return v
 }
 
-// fifth adds the fifth bit of Q5 weights to v, from the 32-bit mask at offset.
+// fifth emits code that completes 5-bit quantized weights (Q5_0 and Q5_1). Each byte of v holds a weight's low four
+// bits. The fifth bits come from the 32-bit word at byte offset of the weight block, one bit per weight.
 func (r *decoder) fifth(offset int, v reg.VecVirtual) {
 	if r.wide {
 		low, high := GP64(), GP64()
@@ -194,7 +201,8 @@ func (r *decoder) fifth(offset int, v reg.VecVirtual) {
 	VPOR(t, v, v)
 }
 
-// levels maps the 4-bit IQ4 codes in v to their integer values.
+// levels emits a table lookup for the non-linear IQ4 formats. It replaces the 4-bit index in each byte of v with the
+// 8-bit weight value that the index stands for.
 func (r *decoder) levels(v reg.VecVirtual) reg.VecVirtual {
 	VPSHUFB(v, r.loaded(func(lane int) (word int) {
 		for i := range 4 {
@@ -208,8 +216,9 @@ func (r *decoder) levels(v reg.VecVirtual) reg.VecVirtual {
 	return v
 }
 
-// integers returns the quantized integers of a run of 32 elements, made unsigned by adding the format's zero point.
-// Without VNNI, 8-bit integers stay signed instead.
+// integers emits code that decodes 32 quantized weights (64 with AVX-512) to one byte each, starting at weight 32*run
+// of the current block. The bytes include the format's zero point, so they are unsigned. The exception is 8-bit
+// weights without VNNI, which stay signed.
 func (r *decoder) integers(run int) (v reg.VecVirtual) {
 	for _, f := range fieldsOf[r.t] {
 		v = r.or(v, r.field(run, f))
@@ -238,8 +247,9 @@ func (r *decoder) integers(run int) (v reg.VecVirtual) {
 	return v
 }
 
-// half broadcasts the float16 at offset to eight float32 lanes. With AVX-512 and 32-element blocks, the upper eight
-// lanes get the next block's value.
+// half emits code that converts the float16 at byte offset of the current weight block to float32 and copies it to
+// eight SIMD lanes. If a block has only 32 weights, AVX-512 decodes two blocks at once, so the upper eight lanes get
+// the value from the second block.
 func (r *decoder) half(offset int) reg.VecVirtual {
 	v := r.vector()
 	VPBROADCASTW(r.at(offset), v.AsY())
@@ -252,7 +262,8 @@ func (r *decoder) half(offset int) reg.VecVirtual {
 	return v
 }
 
-// bits rotates the word at offset right by shift and applies mask to each of its bytes.
+// bits emits code that loads the 32-bit word at byte offset of the current weight block into a general-purpose
+// register. The word is rotated right by shift bits, and each of its bytes is ANDed with mask.
 func (r *decoder) bits(offset, shift, mask int) reg.GPVirtual {
 	w := GP64()
 	MOVL(r.at(offset), w.As32())
@@ -268,7 +279,8 @@ func orWords(a, b reg.GPVirtual) reg.GPVirtual {
 	return a
 }
 
-// expandBytes zero-extends the eight bytes of two words into one lane each.
+// expandBytes emits code that zero-extends eight bytes into eight 32-bit SIMD lanes. Registers low and high supply
+// four bytes each.
 func (r *decoder) expandBytes(low, high reg.GPVirtual) reg.VecVirtual {
 	v := r.vector()
 	SHLQ(U8(32), high)
@@ -277,8 +289,8 @@ func (r *decoder) expandBytes(low, high reg.GPVirtual) reg.VecVirtual {
 	return v
 }
 
-// times emits code that subtracts a constant from the eight integers in v, and multiplies the results by the float16
-// scale at the given offset.
+// times emits code that computes float32(v - less) * d for the eight integers in v. Here d is the float16 scale
+// factor at byte offset of the current weight block.
 func (r *decoder) times(v reg.VecVirtual, less, offset int) reg.VecVirtual {
 	if less != 0 {
 		VPSUBD(r.table(all(less)), v.AsY(), v.AsY())
@@ -288,8 +300,12 @@ func (r *decoder) times(v reg.VecVirtual, less, offset int) reg.VecVirtual {
 	return v
 }
 
-// scales returns the scales of the eight groups starting at g, and their minimums if the format has any. A 32-element
-// block has one scale, which is broadcast to all its lanes.
+// scales emits code that loads the dequantization parameters of the current weight block. A weight equals
+// scale*integer - minimum; minimum is nil for formats that use a fixed zero point instead.
+//
+// A 256-weight block is divided into quantization groups of 16 or 32 weights, each with its own parameters. SIMD lane
+// i then gets the parameters of group g+i, for i from 0 to 7. A 32-weight block has only one scale and minimum, which
+// are copied to all eight lanes.
 func (r *decoder) scales(g int) (scale, minimum reg.VecVirtual) {
 	switch r.t {
 	case kernel.Q2K:
@@ -323,8 +339,9 @@ func (r *decoder) scales(g int) (scale, minimum reg.VecVirtual) {
 	return r.half(0), minimum
 }
 
-// block emits code that decodes one weight block. It invokes the callback for each vector of quantized integers,
-// along with the scale and minimum of each lane.
+// block emits code that decodes one block of quantized weights, one vector register at a time. For each vector it
+// calls use, which emits the code that consumes it. The vector ints holds one weight per byte, starting at weight
+// 32*run. Each 32-bit lane of scale and minimum dequantizes the four weights in the same lane of ints.
 func (r *decoder) block(use func(run int, ints, scale, minimum reg.VecVirtual)) {
 	var scale, minimum reg.VecVirtual
 	for run := 0; run < r.Elements/32; run += r.size() / 32 {

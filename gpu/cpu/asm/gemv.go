@@ -6,7 +6,8 @@ import (
 	"github.com/mmcloughlin/avo/reg"
 )
 
-// strides holds 1, 3, 5 and 7 times the row stride, so that one base pointer can address eight rows.
+// strides holds registers with 1, 3, 5 and 7 times a matrix's row stride in bytes. With x86 scaled indexing, they let
+// one base pointer address eight consecutive rows.
 type strides [4]reg.Register
 
 func loadStrides() strides {
@@ -18,7 +19,7 @@ func loadStrides() strides {
 	return s
 }
 
-// row returns the address of element n in the i-th row after base.
+// row returns the address of float32 element n of matrix row i (0 to 7), where base points to row 0.
 func (s strides) row(base reg.Register, i, n int) Mem {
 	m := at(base, n)
 	if i > 0 {
@@ -32,9 +33,9 @@ func (s strides) row(base reg.Register, i, n int) Mem {
 	return m
 }
 
-// A transposer emits code that loads four consecutive elements from each of eight rows and transposes them into four
-// registers. It reuses the same registers for every load. Allocating new ones would exhaust avo's register allocator,
-// which treats a register that is written in two halves as live for the whole function.
+// A transposer emits code that loads four consecutive float32 values from each of eight matrix rows and transposes
+// them into four vector registers. It reuses the same registers for every load. New ones would exhaust the register
+// allocator of avo, the assembly generator, which never frees a register that is written in two halves.
 type transposer struct {
 	strides
 	in, out [4]reg.VecVirtual
@@ -49,8 +50,8 @@ func newTransposer(s strides) transposer {
 	return t
 }
 
-// columns returns elements n to n+3 of the eight rows at base, one register per element index. If mask is not nil,
-// masked-out elements are zero.
+// columns emits code that loads an 8×4 piece of the matrix at base, transposed. Result j holds element n+j of each of
+// the eight rows. If mask is not nil, the elements that it excludes are not read and become zero.
 func (t transposer) columns(base reg.Register, n int, mask reg.VecVirtual) [4]reg.VecVirtual {
 	in, out, even, odd := t.in, t.out, t.pair[0], t.pair[1]
 	for i := range in {
@@ -78,7 +79,8 @@ func (t transposer) columns(base reg.Register, n int, mask reg.VecVirtual) [4]re
 	return out
 }
 
-// pack emits pack16, which transposes 16 rows into a packed panel.
+// pack emits pack16, which transposes 16 matrix rows into the contiguous layout (packed panel) that the GEMM
+// microkernel reads.
 func pack() {
 	function("pack16", "func(k int, b *float32, stride int, panel *float32)")
 	Doc("pack16 transposes 16 rows, stride elements apart, into a panel with 16 elements per k.",
@@ -106,20 +108,24 @@ func pack() {
 const (
 	// line is the size of a cache line in bytes.
 	line = 64
-	// This is the software prefetch distance in bytes. The kernel reads 32 rows at once, which is more than the
-	// hardware prefetcher can track.
+	// ahead is the software prefetch distance in bytes. The GEMV kernel reads 32 matrix rows at once, which is more
+	// streams than the hardware prefetcher can track.
 	ahead = 5 * line
 )
 
-// A gemvScan holds the registers of a GEMV kernel that processes four groups of eight rows. The kernel reads one
-// cache line of each row per iteration. Each group has a cursor of four offsets: the current offset in B, the next
-// offset in B, the offset in x and the offset in the sums buffer.
+// A gemvScan holds the registers of a GEMV kernel that multiplies 32 rows of matrix B by vector x. The kernel reads
+// one cache line of each row per iteration.
+//
+// The rows form four groups of eight. Each row group has a cursor of four offsets, counted in float32 elements: to
+// its rows in B, to the rows that a later call will read, into x, and into the output sums.
 type gemvScan struct {
 	strides
-	b, x, cursors, gone, left reg.Register // the last two hold the number of bytes processed and the number remaining
+	// gone and left count the bytes of each matrix row that are already processed and that remain.
+	b, x, cursors, gone, left reg.Register
 }
 
-// pointer returns base plus the i-th offset in a group's cursor.
+// pointer emits code that computes base + 4*offset into a new register. The offset is entry i of the kernel's cursors
+// argument for the given group of eight matrix rows, and counts float32 elements.
 func (w gemvScan) pointer(group, i int, base reg.Register) reg.Register {
 	p := GP64()
 	MOVQ(Mem{Base: w.cursors, Disp: 32*group + 8*i}, p)
@@ -127,7 +133,9 @@ func (w gemvScan) pointer(group, i int, base reg.Register) reg.Register {
 	return p
 }
 
-// rows returns a group's current address and the base address for prefetching.
+// rows emits code that computes two pointers into matrix B for a group of eight rows. The kernel reads from now and
+// prefetches at a fixed distance after soon. The two are equal until the rows are nearly finished; then soon
+// redirects the prefetches to the rows that will be processed next.
 func (w gemvScan) rows(group int) (now, soon reg.Register) {
 	now, soon = w.pointer(group, 0, w.b), w.pointer(group, 1, w.b)
 	ADDQ(w.gone, now)
@@ -145,7 +153,8 @@ func (w gemvScan) xPointer(group int) reg.Register {
 	return x
 }
 
-// store saves a group's partial sums and adds them to its totals.
+// store emits code that writes out v, the dot products of a group of eight matrix rows. It saves them in the buffer
+// chains, so that a later call can continue them, and adds them to the output buffer sums.
 func (w gemvScan) store(group int, v, chains, sums reg.Register) {
 	VMOVUPS(v, at(chains, 8*group))
 	p := Mem{Base: w.pointer(group, 3, sums)}
@@ -153,9 +162,10 @@ func (w gemvScan) store(group int, v, chains, sums reg.Register) {
 	VMOVUPS(v, p)
 }
 
-// A gemvEmitter holds the three parts of the GEMV kernel that depend on the instruction set. The first loads the
-// partial sums. The second processes one cache line of each row, or only part of a line if its boolean argument is
-// true. The third returns the register that holds a group's partial sums.
+// A gemvEmitter generates a GEMV kernel from three callbacks that differ between AVX2 and AVX-512:
+//   - begin loads the partial dot products of 32 matrix rows into registers.
+//   - step accumulates one cache line of each row, or a final partial line if short is true.
+//   - end returns the register with the dot products of one group of eight rows.
 type gemvEmitter struct {
 	begin func(w gemvScan, chains reg.Register)
 	step  func(w gemvScan, short bool)
@@ -192,9 +202,10 @@ func (do gemvEmitter) function(name string) {
 	finish()
 }
 
-// gemvTransposed emits the AVX2 GEMV kernel for a column-major matrix. This file refers to the contiguous columns as
-// rows. For reproducible rounding, each dot product must be accumulated in order. Each SIMD lane therefore computes a
-// separate dot product, and the matrix is transposed as it is loaded.
+// gemvTransposed emits the AVX2 GEMV kernel for a matrix that is stored transposed, so that each output is the dot
+// product of the input vector with one contiguous row. For reproducible rounding, each dot product must be
+// accumulated in element order. Each SIMD lane therefore handles a separate row, and the kernel transposes rows as it
+// loads them.
 func gemvTransposed() {
 	masks := GLOBL("masks", RODATA|NOPTR)
 	for i := range 32 {
@@ -242,7 +253,9 @@ func gemvTransposed() {
 // gemvTransposedAVX512 emits the AVX-512 version of gemvTransposed.
 func gemvTransposedAVX512() {
 	var v [16]reg.VecVirtual
-	var sums [4]reg.VecVirtual // even groups use the lower half of their register, odd groups the upper half
+	// sums[i] holds the dot products of matrix rows 8*i to 8*i+7: in its lower half if i is even, else in its upper
+	// half.
+	var sums [4]reg.VecVirtual
 	gemvEmitter{
 		begin: func(w gemvScan, chains reg.Register) {
 			for i := range v {
@@ -263,7 +276,8 @@ func gemvTransposedAVX512() {
 				BZHIQ(n, bits, bits)
 				KMOVW(bits.As32(), mask)
 			}
-			for i := 0; i < 4; i += 2 { // Two groups share a register, but each has its own elements of x.
+			// Transpose two groups of eight matrix rows at once. Each group has its own position in the input vector.
+			for i := 0; i < 4; i += 2 {
 				a, soonA := w.rows(i)
 				b, soonB := w.rows(i + 1)
 				for j := range v {

@@ -12,8 +12,9 @@ func int8Kernels() {
 	dotInts()
 }
 
-// quantize emits the quantQ8 kernel. The kernel finds a block's largest magnitude by comparing float bit patterns as
-// integers, so that a NaN counts as larger than any number.
+// quantize emits quantQ8, which quantizes blocks of 32 float32 values to int8 with one scale per block. The scale
+// comes from the block's largest magnitude. Magnitudes are compared as integer bit patterns, so that a NaN counts as
+// larger than any number.
 func quantize() {
 	magnitude := constant("magnitude", 0x7fffffff)
 	function("quantQ8", "func(n int, v *float32, dst *uint32) int")
@@ -26,7 +27,7 @@ func quantize() {
 	}
 	m, t, order := YMM(), YMM(), YMM()
 	bits, limit := GP32(), XMM()
-	MOVL(U32(0x42fe0000), bits) // 127
+	MOVL(U32(0x42fe0000), bits) // 127.0 as a float32, the largest quantized value
 	VMOVD(bits, limit)
 	turn := GLOBL("turn", RODATA|NOPTR)
 	for i, w := range []uint32{0, 4, 1, 5, 2, 6, 3, 7} {
@@ -128,7 +129,8 @@ func dotInts() {
 	})
 }
 
-// byFours emits the loops and return of a function that writes n sums to out, four at a time and then one at a time.
+// byFours emits the outer loops and the return of a kernel that writes n 32-bit results to out. The callback four
+// emits code that computes four results at once. The callback one emits code for a single leftover result.
 func byFours(n, out reg.Register, four, one func()) {
 	Label("four")
 	CMPQ(n, Imm(4))

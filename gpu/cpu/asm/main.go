@@ -72,8 +72,8 @@ func finish() {
 	RET()
 }
 
-// The loop helper emits a loop of k iterations. It is unrolled by the given factor, and a second loop handles the
-// remainder.
+// loop emits a loop that performs as many steps as register k holds. body(n) must emit the code for n steps. The main
+// loop runs body(by), and a second loop runs body(1) for the remaining steps.
 func loop(k reg.Register, by int, body func(steps int)) {
 	Label("many")
 	CMPQ(k, Imm(uint64(by)))
@@ -90,7 +90,8 @@ func loop(k reg.Register, by int, body func(steps int)) {
 	Label("done")
 }
 
-// gemm emits the AVX2 GEMM microkernel. Its 6×16 tile takes twelve registers, and A and B take the other four.
+// gemm emits the AVX2 GEMM microkernel, which computes a 6×16 tile of the output matrix. The tile takes twelve of the
+// sixteen vector registers, and values of the input matrices A and B take the other four.
 func gemm() {
 	const rows, wide = 6, 2
 	function("gemm6x16", "func(k int, a, b, from *float32, fromStride int, to *float32, toStride int)")
@@ -146,7 +147,8 @@ func gemm() {
 	finish()
 }
 
-// packSix emits pack6x4, which transposes six rows into a packed panel.
+// packSix emits pack6x4, which transposes six rows of matrix A into the contiguous layout (packed panel) that the
+// GEMM microkernel reads.
 func packSix() {
 	function("pack6x4", "func(k int, a *float32, stride int, panel *float32)")
 	Doc("pack6x4 transposes 6 rows, stride elements apart, into a panel with 6 elements per k.",
@@ -173,7 +175,8 @@ func packSix() {
 		VUNPCKLPS(in[2*i+1], in[2*i], t[2*i])
 		VUNPCKHPS(in[2*i+1], in[2*i], t[2*i+1])
 	}
-	// For each pair of rows, one register of t holds elements 0 and 1, and the next holds elements 2 and 3.
+	// Matrix rows 2*i and 2*i+1 are now interleaved: t[2*i] holds their columns 0 and 1, and t[2*i+1] their columns 2
+	// and 3. Store them column by column.
 	for half := range 2 {
 		for i := range 3 {
 			VMOVLPS(t[2*i+half], Mem{Base: panel, Disp: 48*half + 8*i})
@@ -189,7 +192,8 @@ func packSix() {
 	finish()
 }
 
-// copyPanel emits copyPanel16, which packs a matrix whose rows are already contiguous.
+// copyPanel emits copyPanel16, which copies 16 columns of a row-major matrix into the contiguous layout (packed
+// panel) that the GEMM microkernel reads.
 func copyPanel() {
 	function("copyPanel16", "func(k int, b *float32, stride int, panel *float32)")
 	Doc("copyPanel16 copies 16 elements from each of k rows, stride elements apart, to a panel.")
@@ -221,7 +225,8 @@ func addTo(sums reg.Register, acc []reg.VecVirtual) {
 	}
 }
 
-// gemvColumns emits a GEMV kernel for 8·regs columns of a matrix with contiguous rows.
+// gemvColumns emits a GEMV kernel that multiplies a vector by 8*regs columns of a row-major matrix. The sums stay in
+// regs vector registers of eight float32 values each.
 func gemvColumns(regs int) {
 	name := fmt.Sprint("gemvCols", 8*regs)
 	function(name, "func(k int, x, b *float32, stride int, sums *float32)")
@@ -249,7 +254,8 @@ func gemvColumns(regs int) {
 	finish()
 }
 
-// axpyRows emits a GEMV kernel that reads eight rows sequentially, which is the fastest access pattern.
+// axpyRows emits a GEMV kernel that adds eight matrix rows, each scaled by one element of the input vector, to the
+// output. It reads each row in address order, which is the fastest memory access pattern.
 func axpyRows() {
 	const high = 8
 	function("axpyRows8", "func(n int, x, b *float32, stride int, sums *float32)")
@@ -294,7 +300,8 @@ func axpyRows() {
 	finish()
 }
 
-// canonNaN replaces every NaN in v with the canonical NaN.
+// canonNaN emits code that replaces every NaN in v with the fixed bit pattern in register nan, so that results are
+// bit-identical on all hardware.
 func canonNaN(nan, v reg.VecVirtual) {
 	m := YMM()
 	VCMPPS(Imm(3), v, v, m)

@@ -8,7 +8,7 @@ import (
 	"github.com/mmcloughlin/avo/reg"
 )
 
-// constant emits a vector constant that repeats the given bit pattern in all eight lanes.
+// constant emits a read-only vector of eight 32-bit words that all equal bits, and returns its address.
 func constant(name string, bits uint32) Mem {
 	m := GLOBL(name, RODATA|NOPTR)
 	for i := range 8 {
@@ -19,7 +19,8 @@ func constant(name string, bits uint32) Mem {
 
 func number(name string, v float32) Mem { return constant(name, math.Float32bits(v)) }
 
-// An exponential holds the constants of the exp function that kernel.Table defines.
+// An exponential holds the addresses of the constants for a polynomial approximation of exp(x). The kernel
+// specification (kernel.Table) defines the approximation, so that all backends compute the same bits.
 type exponential struct {
 	log2, high, low, one, minimum, most, inf, bias Mem
 	p                                              []Mem
@@ -63,7 +64,8 @@ func (e exponential) apply(x reg.VecVirtual) {
 	VBLENDVPS(over, e.inf, p, x)
 }
 
-// each emits a loop that runs body for every eight elements and advances the pointers.
+// each emits a loop over n float32 elements, where n is a multiple of 8. Each iteration runs the code that body emits
+// and then advances every pointer by eight elements.
 func each(n reg.Register, body func(), pointers ...reg.Register) {
 	Label("loop")
 	TESTQ(n, n)
@@ -77,8 +79,8 @@ func each(n reg.Register, body func(), pointers ...reg.Register) {
 	Label("done")
 }
 
-// lanes emits a loop that processes eight elements at a time into 16 partial sums. Successive steps alternate between
-// the lower and the upper eight sums.
+// lanes emits a reduction loop over n float32 elements, eight per step. The reduction keeps 16 partial sums in two
+// vector registers. Steps alternate between the two, and body receives the index (0 or 1) of the one to update.
 func lanes(n reg.Register, body func(half int), pointers ...reg.Register) {
 	Label("loop")
 	for half := range 2 {
@@ -94,7 +96,8 @@ func lanes(n reg.Register, body func(half int), pointers ...reg.Register) {
 	Label("done")
 }
 
-// fold8 emits a horizontal sum of v's eight lanes, in the order that kernel.Table defines. The result is in lane 0.
+// fold8 emits code that sums the eight float32 values in v into its lowest SIMD lane, using t as scratch. The order
+// of the additions is fixed by the kernel specification (kernel.Table), because it affects rounding.
 func fold8(v, t reg.VecVirtual) {
 	VEXTRACTF128(Imm(1), v, t.AsX())
 	VADDPS(t.AsX(), v.AsX(), v.AsX())
@@ -141,8 +144,8 @@ func largest() {
 		VORPS(m, none, none)
 		VMAXPS(x, most, most)
 	}, v)
-	// Propagate NaNs to the maximum. The comparison mask is all ones for a NaN input, and that bit pattern is itself
-	// a NaN, so a bitwise OR is enough.
+	// Make the maximum NaN in every SIMD lane that saw a NaN input. Register none is all ones in those lanes. That
+	// bit pattern is itself a NaN, so a bitwise OR is enough.
 	VORPS(none, most, most)
 	VMOVUPS(most, at(Load(Param("most"), GP64()), 0))
 	finish()

@@ -8,13 +8,14 @@ import (
 	"github.com/mmcloughlin/avo/reg"
 )
 
-// These constants must match those in package cpu. stripColumns is the row stride of the sums and stripScratch is the
-// size of the scratch buffer. Both are counted in words.
+// stripColumns is the row stride of the quantized matmul kernel's output buffer, and stripScratch is the size of its
+// scratch buffer. Both count 32-bit words and must match the constants in package cpu.
 const stripColumns, stripScratch = 32, 1024
 
-// strip emits a matmul kernel that reads quantized weight blocks directly, without unpacking them first, and handles
-// any number of rows. Its results are identical to those of the tile kernel. Each quantization group stays in
-// registers while it is multiplied by every row. Weights are prefetched in address order.
+// strip emits a matmul kernel that multiplies any number of activation rows by quantized weights, reading the weights
+// in their stored format. It decodes 16 or 32 weights per matrix column into registers and multiplies them by every
+// row before it decodes more. Weights are prefetched in address order. The results are bit-identical to those of the
+// tile kernel, which needs the weights unpacked first.
 func (r *decoder) strip() {
 	function(r.name("strip", r.Name),
 		"func(rows, k int, a *uint32, b *byte, stride, ahead int, sums, scratch *float32)")
@@ -42,7 +43,8 @@ func (r *decoder) strip() {
 	r.constants("block")
 }
 
-// A group is one quantization group of every column, decoded into registers.
+// A group holds the registers for one decoded quantization group: 16 or 32 weights that share a scale. Each SIMD lane
+// holds the weights of a different matrix column.
 type group struct {
 	*decoder
 	ints           []reg.VecVirtual
@@ -50,9 +52,9 @@ type group struct {
 	a, sums        reg.Register
 }
 
-// This method emits code that decodes a weight block one quantization group at a time. All groups share one copy of
-// the loop over rows, which they call like a subroutine, because a separate copy for each group would overflow the
-// micro-op cache.
+// block emits code that multiplies one block of quantized weights per matrix column by all activation rows. It
+// decodes one quantization group (16 or 32 weights with one scale) at a time, then jumps to a shared loop over the
+// rows. A separate copy of that loop for each group would overflow the CPU's micro-op cache.
 func (c *columnDecoder) block(a, ahead reg.Register) {
 	g := group{decoder: c.decoder, scale: c.vector(), minimum: c.vector(), a: a}
 	for range c.Group / 4 {
@@ -81,8 +83,8 @@ func (c *columnDecoder) block(a, ahead reg.Register) {
 	ADDQ(U32(bytes), ahead)
 }
 
-// goToGroup emits a binary search that jumps to the code for one quantization group. The given register holds the
-// group's index, which lies in [first, last].
+// goToGroup emits a jump to the label "group<N>", which decodes quantization group N of a weight block. N is the
+// run-time value of register number and lies in [first, last]. The emitted code finds the label by binary search.
 func goToGroup(number reg.Register, first, last int) {
 	if first == last {
 		JMP(LabelRef(fmt.Sprint("group", first)))
@@ -100,7 +102,8 @@ func goToGroup(number reg.Register, first, last int) {
 	goToGroup(number, middle+1, last)
 }
 
-// rows emits the loop that adds the group's products to each row's sums and advances the pointer into A.
+// rows emits a loop over all rows of the activation matrix. For each row, it multiplies the decoded weights in g by
+// the matching activations and adds the products to that row's output sums.
 func (g group) rows() {
 	g.sums = Load(Param("sums"), GP64())
 	rows := Load(Param("rows"), GP64())
@@ -117,8 +120,9 @@ func (g group) rows() {
 	}
 }
 
-// word returns the address of word w of a row's packed group. The layout is integers, scale, bias and, in
-// sign-magnitude form, signs.
+// word returns the address of 32-bit word w of the activations that the given row contributes to the current
+// quantization group. They are stored as int8 values (four per word), a scale word and a bias word. For 8-bit weights
+// without VNNI, the values are magnitudes, and their signs follow the bias.
 func (g group) word(row, w int) Mem {
 	words := len(g.ints) + 2
 	if g.signed() && !g.vnni {
@@ -127,8 +131,9 @@ func (g group) word(row, w int) Mem {
 	return at(g.a, row*words+w)
 }
 
-// add emits code that accumulates the products for several rows. It interleaves the rows' instructions to hide
-// latency, because within one row each instruction depends on the previous one.
+// add emits code that multiplies the decoded weights in g by the given number of activation rows and adds the results
+// to the output sums. Within one row each instruction depends on the previous one, so the rows' instructions are
+// interleaved to hide latency.
 func (g group) add(rows int) {
 	d, n := g.products(rows), len(g.ints)
 	each := func(wanted bool, step func(row int, d Op)) {
@@ -152,7 +157,9 @@ func (r *decoder) broadcast(m Mem) reg.VecVirtual {
 	return v
 }
 
-// This method emits an instruction whose first operand is a 32-bit word from memory, broadcast to all lanes.
+// with emits an instruction whose first operand is a 32-bit word from memory, copied to all SIMD lanes. AVX-512 uses
+// the instruction wide, which broadcasts by itself. AVX2 uses a separate broadcast followed by the instruction
+// narrow.
 func (r *decoder) with(word Mem, narrow, wide func(...Op), b, c Op) {
 	if r.wide {
 		wide(word, b, c)
@@ -161,7 +168,8 @@ func (r *decoder) with(word Mem, narrow, wide func(...Op), b, c Op) {
 	}
 }
 
-// products returns the integer dot products of the group with the given number of rows.
+// products emits the integer dot products of the decoded weights in g with the given number of activation rows. It
+// returns one register per row, with one int32 sum per weight column.
 func (g group) products(rows int) []reg.VecVirtual {
 	d, short := make([]reg.VecVirtual, rows), make([]reg.VecVirtual, rows)
 	for i, w := range g.ints {
@@ -182,7 +190,8 @@ func (g group) products(rows int) []reg.VecVirtual {
 	return d
 }
 
-// pair multiplies a row's i-th word by the weights and returns 16-bit sums of adjacent products.
+// pair emits code that multiplies four int8 activations (word i of the given row) by the four matching weights of
+// each matrix column. Adjacent products are added, so the result has two 16-bit sums per column.
 func (g group) pair(row, i int) reg.VecVirtual {
 	v := g.broadcast(g.word(row, i))
 	if !g.signed() {
@@ -195,8 +204,9 @@ func (g group) pair(row, i int) reg.VecVirtual {
 	return v
 }
 
-// pairs returns how many pairs of products a 16-bit sum can hold without overflow. It derives the width of the
-// quantized integers from the format's bits per weight, which include at most one bit of overhead for scales.
+// pairs returns how many results of VPMADDUBSW (each the sum of two weight×activation products) can be added in 16
+// bits without overflow. This depends on the bit width of a quantized weight. The width is derived from the format's
+// storage per weight, of which scales take at most one bit.
 func (r *decoder) pairs() int {
 	if r.signed() {
 		return 1
@@ -204,7 +214,8 @@ func (r *decoder) pairs() int {
 	return 128 >> ((8*r.Bytes - 1) / r.Elements)
 }
 
-// join adds v to sum, or returns v if sum is nil.
+// join emits the instruction add to accumulate register v into register sum, and returns sum. If sum is nil, it emits
+// nothing and returns v as the first term.
 func join(add func(...Op), sum, v reg.VecVirtual) reg.VecVirtual {
 	if sum == nil {
 		return v

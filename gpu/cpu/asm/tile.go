@@ -8,10 +8,12 @@ import (
 	"github.com/mmcloughlin/avo/reg"
 )
 
-// short reports whether the dot product of a whole group fits in 16-bit sums.
+// short reports whether a kernel without VNNI can accumulate the integer products of a whole quantization group (16
+// or 32 weights) in 16-bit sums without overflow.
 func (r *decoder) short() bool { return !r.vnni && r.pairs() >= r.Group/4 }
 
-// tileName returns the name of the tile kernel. Types with the same unpacked layout share one kernel.
+// tileName returns the name of the matmul microkernel for this weight format. Formats whose weights have the same
+// layout after unpacking get the same name, and so share one microkernel.
 func (r *decoder) tileName() string {
 	of := fmt.Sprint(r.Group)
 	switch {
@@ -30,13 +32,13 @@ func (r *decoder) tileName() string {
 
 const tileRows = 6
 
-// A tile emits a microkernel for six rows of A, with one column of B per lane. It covers 8 columns with AVX2, or two
-// panels of 16 with AVX-512.
+// A tile emits a matmul microkernel that multiplies six rows of activations (A) by unpacked weights (B). Each SIMD
+// lane computes one output column. The microkernel covers 8 columns with AVX2 and 32 with AVX-512.
 type tile struct {
 	*decoder
 	a      reg.Register
 	panels []Mem
-	words  int // words per group
+	words  int // 32-bit words per quantization group, including scale and bias
 }
 
 func (r *decoder) tile() {
@@ -77,12 +79,14 @@ func (t tile) zeros() (v []reg.VecVirtual) {
 	return v
 }
 
-// word broadcasts word w of a row's group to all lanes.
+// word emits code that copies one 32-bit word of activations to all SIMD lanes. It reads word w of the given matrix
+// row's current quantization group.
 func (t tile) word(row, w int) reg.VecVirtual {
 	return t.broadcast(at(t.a, row*t.words+w))
 }
 
-// columns loads word w of every column's group, one vector per panel.
+// columns emits code that loads 32-bit word w of the current quantization group of weights, one matrix column per
+// SIMD lane. It returns one register with AVX2 and two with AVX-512.
 func (t tile) columns(w int) (b []reg.VecVirtual) {
 	for j, p := range t.panels {
 		b = append(b, t.vector())
@@ -91,8 +95,9 @@ func (t tile) columns(w int) (b []reg.VecVirtual) {
 	return b
 }
 
-// eachProduct emits the multiplications for the given number of words of a quantization group. For each word, it
-// invokes the callback once per accumulator, with the matching vectors of A and B.
+// eachProduct emits the inner loop of the matmul microkernel, unrolled over the given number of 32-bit words per row.
+// It loads activations a and weights b, and calls add to emit the multiply-add of each pair into the accumulator with
+// index sum.
 func (t tile) eachProduct(words int, add func(sum int, a, b reg.VecVirtual)) {
 	for w := range words {
 		b := t.columns(w)
@@ -109,8 +114,9 @@ func (t tile) eachProduct(words int, add func(sum int, a, b reg.VecVirtual)) {
 	}
 }
 
-// eachSignedProduct handles signed weights by using the identity a·w = (a·sign(w))·|w|. It applies the signs of the
-// weights to the elements of A, and passes those elements and the weights' magnitudes to the callback.
+// eachSignedProduct emits the multiplications for signed 8-bit weights. VPMADDUBSW needs one unsigned operand, so the
+// code uses the identity a·w = (a·sign(w))·|w| for an activation a and a weight w. The add callback receives the
+// sign-adjusted activations and the weights' magnitudes.
 func (t tile) eachSignedProduct(w int, columns []reg.VecVirtual, add func(sum int, a, b reg.VecVirtual)) {
 	for j, b := range columns {
 		magnitude := t.vector()
@@ -131,7 +137,8 @@ func (t tile) eachSignedProduct(w int, columns []reg.VecVirtual, add func(sum in
 	}
 }
 
-// sums returns the integer dot products of one group.
+// sums emits the int32 dot products of activations and weights over one quantization group (16 or 32 weights that
+// share a scale). The returned registers hold one dot product for each element of the output tile.
 func (t tile) sums() (d []reg.VecVirtual) {
 	biased := t.Zero != 0 && (t.vnni || !t.signed())
 	bias := func(sum int) reg.VecVirtual { return t.word(sum/len(t.panels), t.words-1) }
@@ -163,13 +170,15 @@ func (t tile) sums() (d []reg.VecVirtual) {
 	return d
 }
 
-// widened adds adjacent 16-bit sums into 32-bit sums.
+// widened emits code that adds each pair of adjacent 16-bit integers in v into one 32-bit integer, in place.
 func (r *decoder) widened(v reg.VecVirtual) reg.VecVirtual {
 	VPMADDWD(r.constant(all(0x10001)), v, v)
 	return v
 }
 
-// scale converts a group's integer sums to float32, applies the scales and minimums, and adds the results to acc.
+// scale emits code that dequantizes the integer dot products d of one quantization group and adds them to the float32
+// accumulators acc. It applies the weights' scale, the weights' minimum if the format has one, and the activations'
+// scale.
 func (t tile) scale(d, acc []reg.VecVirtual) {
 	n, scales := len(t.panels), t.columns(t.words-2)
 	for i, v := range d {

@@ -13,7 +13,7 @@ import (
 // fetchAhead is the prefetch distance for weights, in bytes.
 const fetchAhead = 6144
 
-// weights emits the gemm_gguf kernels.
+// weights emits the matmul and unpacking kernels for every supported GGUF weight format.
 func weights() {
 	tables, tiles := map[[16]uint32]Mem{}, map[string]bool{}
 	(&decoder{tables: tables}).spread()
@@ -83,7 +83,8 @@ func (r *decoder) spread() {
 	finish()
 }
 
-// dot emits a GEMV kernel that reads the weights sequentially, row by row, which is the fastest access pattern.
+// dot emits a GEMV kernel that multiplies one row of activations by n rows of weights. It reads the weights in
+// address order, which is the fastest memory access pattern.
 func (r *decoder) dot() {
 	name := r.name("dot", r.Name)
 	function(name, "func(n, k int, a *uint32, b *byte, sums *float32)")
@@ -92,7 +93,8 @@ func (r *decoder) dot() {
 	r.b = Load(Param("b"), GP64())
 	if r.wide {
 		MOVL(U32(0xff00), left.As32())
-		KMOVW(left.As32(), reg.K1) // mask for the lanes of the second 32-element run
+		// K1 selects the upper 8 of 16 vector elements, where a second set of 32 weights is decoded.
+		KMOVW(left.As32(), reg.K1)
 	}
 	JMP(LabelRef("constants"))
 	Label("row")
@@ -123,7 +125,8 @@ func (r *decoder) dot() {
 	r.constants("row")
 }
 
-// step emits code that accumulates the products of the given number of elements and advances the pointer into A.
+// step emits one step of a dot product. The code multiplies the next elements weights by the activations at pointer
+// a, adds the products to the accumulator registers and advances a.
 func (r *decoder) step(a, k reg.Register, elements int, lanes func(vector int) reg.VecVirtual, acc []reg.VecVirtual) {
 	if r.Group == 0 {
 		for i := range 4 * elements / r.size() {
@@ -145,7 +148,9 @@ func (r *decoder) step(a, k reg.Register, elements int, lanes func(vector int) r
 	ADDQ(U32(elements), a)
 }
 
-// products returns, in each lane, the sum of four integer products.
+// products emits code that multiplies the quantized weights in ints by the int8 activations at address a. Each 32-bit
+// SIMD lane of the result holds the sum of four adjacent products. The values at bias cancel the weights' zero point,
+// where that is needed.
 func (r *decoder) products(ints reg.VecVirtual, a, bias Mem) reg.VecVirtual {
 	d := r.vector()
 	switch {
@@ -172,7 +177,8 @@ func (r *decoder) products(ints reg.VecVirtual, a, bias Mem) reg.VecVirtual {
 	return d
 }
 
-// fold reduces 32 partial sums to one.
+// fold emits code that adds up the 32 float32 partial sums in the registers acc. The total is in the lowest SIMD lane
+// of the returned register.
 func (r *decoder) fold(acc []reg.VecVirtual) reg.VecVirtual {
 	for w := len(acc) / 2; w > 0; w /= 2 {
 		for i := range w {
@@ -189,7 +195,9 @@ func (r *decoder) fold(acc []reg.VecVirtual) reg.VecVirtual {
 	return v
 }
 
-// unpack emits a kernel that writes each group's integers (offset by Zero), scale and minimum.
+// unpack emits a kernel that converts k stored weights to the layout that matmul microkernels read. F16 and BF16
+// weights become float32. Each quantization group (16 or 32 weights) becomes one unsigned byte per weight, including
+// the zero point, followed by a word for its scale and a word for its minimum.
 func (r *decoder) unpack() {
 	function(r.name("unpack", r.Name), "func(k int, b *byte, to *float32)")
 	k, to := Load(Param("k"), GP64()), Load(Param("to"), GP64())
