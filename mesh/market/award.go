@@ -22,7 +22,8 @@ type Award struct {
 	Task Task
 	Bid  Bid
 	Rate record.Amount // price paid per hour of reference-GPU work
-	Cost record.Amount // cost of the task's work in µcredits, if it were priced at the bid's score
+	// Cost is the task's work times the bid's score (its rate plus penalties), in µcredits. It is not what is paid.
+	Cost record.Amount
 }
 
 // A Loss tells a bidder why its bid lost.

@@ -75,7 +75,7 @@ func (p *Provider) uploadAndSign(
 	} else {
 		sealed = nil
 	}
-	if gateway != p.cfg.Key.ID() { // a gateway on this node shares the blob store
+	if gateway != p.cfg.Key.ID() { // Only a remote gateway needs the outputs pushed to it.
 		err := p.push(ctx, send, gateway)
 		if isOutOfSpace(err) { // the gateway still pays, and fetches the outputs once it has space
 			p.cfg.Log.Warn("gateway is out of space; keeping the outputs on this node",

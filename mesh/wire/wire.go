@@ -129,7 +129,7 @@ func readReply[R any](ctx context.Context, s io.Reader, rpc string) (r R, last b
 		return r, rep.End, errEndOfStream
 	}
 	if err := record.Decode(rep.Body, &r); err != nil {
-		return r, false, &Error{Code: Internal, Text: fmt.Sprintf("%s: answer: %v", rpc, err)}
+		return r, false, &Error{Code: Internal, Text: fmt.Sprintf("%s: cannot decode the reply: %v", rpc, err)}
 	}
 	return r, rep.End, nil
 }

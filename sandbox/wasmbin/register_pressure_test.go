@@ -71,7 +71,7 @@ var typed = map[byte]struct {
 const liveValues = 24 // live values per type; more than a CPU has registers
 
 // underPressure returns a module that executes one instruction under high register pressure, with many live values.
-// The module also passes the operands to a function call each time, which forces the compiler to move them to other
+// The module also passes the operands to a function call, which forces the compiler to move them to other
 // registers.
 func underPressure(code int, takes, makes string, r *rand.Rand, values []byte) []byte {
 	own := takes[:1]

@@ -28,7 +28,8 @@ type sequence struct {
 	ended     bool
 }
 
-// pending returns how many tokens to compute next: the rest of the prompt, or else the rest of the generated tokens.
+// pending returns how many tokens to add to the KV cache next. During prefill, this is the rest of the prompt.
+// Afterwards, it is the generated tokens that are not in the cache yet.
 func (seq *sequence) pending() int {
 	if seq.computed < seq.promptLen {
 		return seq.promptLen - seq.computed

@@ -58,7 +58,8 @@ func readConfig(b []byte) (c config, err error) {
 		return c, fmt.Errorf("model_type is %q, want llama", c.Family)
 	case c.Heads <= 0 || c.Heads > maxDimension || c.KVHeads <= 0 || c.KVHeads > maxDimension || c.Vocab <= 0 ||
 		c.Vocab > maxDimension:
-		return c, fmt.Errorf("invalid sizes: %d heads, %d KV heads, %d tokens", c.Heads, c.KVHeads, c.Vocab)
+		return c, fmt.Errorf("%d heads, %d KV heads and a vocabulary size of %d: each must be between 1 and %d",
+			c.Heads, c.KVHeads, c.Vocab, maxDimension)
 	case scaling != "default":
 		return c, fmt.Errorf("RoPE scaling %.80q is not supported here; convert the model to GGUF", scaling)
 	}

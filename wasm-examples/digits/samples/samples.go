@@ -113,9 +113,14 @@ func Read(images, digits io.Reader) (Set, error) {
 	if s.Pixels, err = read(images, int(head[1])*s.Height*s.Width); err != nil {
 		return Set{}, fmt.Errorf("images: %w: %v", ErrFormat, err)
 	}
-	if err := binary.Read(digits, binary.BigEndian, head[2:]); err != nil || head[2] != 0x801 || head[3] != head[1] {
-		return Set{}, fmt.Errorf("digits: %w: magic number %x, %d labels for %d images, read error %v",
-			ErrFormat, head[2], head[3], head[1], err)
+	if err := binary.Read(digits, binary.BigEndian, head[2:]); err != nil {
+		return Set{}, fmt.Errorf("digits: %w: read the header: %v", ErrFormat, err)
+	}
+	if head[2] != 0x801 {
+		return Set{}, fmt.Errorf("digits: %w: magic number %x, want 801", ErrFormat, head[2])
+	}
+	if head[3] != head[1] {
+		return Set{}, fmt.Errorf("digits: %w: %d labels for %d images", ErrFormat, head[3], head[1])
 	}
 	if s.Digits, err = read(digits, int(head[1])); err != nil {
 		return Set{}, fmt.Errorf("digits: %w: %v", ErrFormat, err)
