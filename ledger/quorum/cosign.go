@@ -3,6 +3,7 @@ package quorum
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -60,6 +61,27 @@ func (m *Member) HeadAt(ctx context.Context, size uint64) (tree.Head, error) {
 			ErrNoLeader, size)
 	}
 	return head, nil
+}
+
+// snapshotHead returns the quorum-signed tree head against which a follower verifies a copy of the ledger. A leader
+// that has just restarted has no such head, and cannot get one for its whole log if the quorum needs the follower that
+// is waiting for the copy. The keepers then sign the longest prefix that a quorum of them has.
+func (m *Member) snapshotHead(ctx context.Context) (tree.Head, error) {
+	if head, err := tree.Open(m.Head(ctx).Note, m.cfg.Mesh); err == nil {
+		return head, nil
+	}
+	var sizes []uint64
+	for _, s := range m.Members(ctx) {
+		if s.Up {
+			sizes = append(sizes, s.Size)
+		}
+	}
+	need := max(1, int(m.cfg.Mesh.Value.Quorum))
+	if len(sizes) < need {
+		return tree.Head{}, fmt.Errorf("%d keepers are up, but a tree head needs %d signatures", len(sizes), need)
+	}
+	slices.Sort(sizes)
+	return m.HeadAt(ctx, min(sizes[len(sizes)-need], m.cfg.Ledger.Head().Size))
 }
 
 // awaitSignedHead waits until a quorum has signed a tree head of at least the given size. On timeout it returns the

@@ -1,7 +1,12 @@
 package quorum
 
+import "github.com/hashicorp/raft"
+
 // Compact takes a raft snapshot immediately, which truncates the raft log to the last Config.Trailing batches.
 func (m *Member) Compact() error { return m.running().Snapshot().Error() }
 
 // Index returns the raft index of the latest snapshot, or zero if there is none.
 func (m *Member) Index() uint64 { return m.snaps.index() }
+
+// Snapshots returns the snapshot store that raft uses.
+func (m *Member) Snapshots() raft.SnapshotStore { return m.snaps }

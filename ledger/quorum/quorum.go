@@ -146,7 +146,7 @@ func (m *Member) open(dir string) (err error) {
 	m.layer = newStreamLayer(m.name, m.cfg)
 	m.fsm = newLedgerFSM(m.cfg, m.halt)
 	m.heads.init(m.cfg.Ledger)
-	if m.snaps, err = openSnapshots(m.cfg, dir, m.Head); err != nil {
+	if m.snaps, err = openSnapshots(m.cfg, dir, m.snapshotHead); err != nil {
 		return err
 	}
 	return m.checkLogComplete()
