@@ -152,19 +152,26 @@ func (m *Member) open(dir string) (err error) {
 	return m.checkLogComplete()
 }
 
-// checkLogComplete detects a raft log that has lost data: it returns an error if the log is behind the ledger. A
-// completely empty raft log is allowed, because the keeper then rejoins the cluster under a new identity; see
-// serverName.
+// checkLogComplete detects a raft log that has lost data: it returns an error if the ledger has applied a batch from
+// the log that the log no longer reaches. Batches that arrived in a copy of the ledger do not count. A completely
+// empty raft log is allowed, because the keeper then rejoins the cluster under a new identity; see serverName. Its
+// ledger is then treated like such a copy.
 func (m *Member) checkLogComplete() error {
 	last, err := m.logs.LastIndex()
 	if err != nil {
 		return err
 	}
-	if last = max(last, m.snaps.index()); last > 0 && last < m.cfg.Ledger.RaftIndex() {
-		return fmt.Errorf("%w: the raft log ends at %d but the ledger is at %d; move the directory away so that this keeper rejoins",
-			ledger.ErrCorrupt, last, m.cfg.Ledger.RaftIndex())
+	last = max(last, m.snaps.index())
+	_, adopted := m.snaps.state()
+	switch applied := m.cfg.Ledger.RaftIndex(); {
+	case applied <= max(last, adopted):
+		return nil
+	case last == 0:
+		return m.snaps.adoptLedger()
+	default:
+		return fmt.Errorf("%w: the raft log ends at %d but the ledger is at %d; "+
+			"move the directory away so that this keeper rejoins", ledger.ErrCorrupt, last, applied)
 	}
-	return nil
 }
 
 // Close closes the files. Run must have returned.

@@ -23,7 +23,8 @@ import (
 //
 // A keeper that has fallen too far behind receives a Pebble checkpoint of the ledger taken at send time. That copy
 // may be ahead of the snapshot's index, which is safe because the ledger skips batches that it has already applied.
-// The receiver verifies the whole copy before replacing its own store.
+// The receiver verifies the whole copy before replacing its own store, and records how far the copy reaches, because
+// its raft log stays behind its ledger until the leader has sent the batches in between.
 type snapshotStore struct {
 	fs     vfs.FS
 	dir    string
@@ -32,8 +33,12 @@ type snapshotStore struct {
 	head   signedHeadFunc
 	sent   atomic.Uint64 // number of outgoing copies made since the store was opened
 
+	// Raft may finish a local and a received snapshot concurrently. This lock lets one commit at a time.
+	committing sync.Mutex
+
 	mu          sync.Mutex
 	current     *snapshotMeta
+	adopted     uint64 // raft index up to which the ledger's batches did not come from this keeper's raft log
 	installedID string // ID of a received snapshot that was just installed
 }
 
@@ -61,7 +66,9 @@ func (l snapshotMeta) meta() *raft.SnapshotMeta {
 type metaFile struct {
 	Line *snapshotMeta `cbor:"1,keyasint,omitempty"`
 	Next *snapshotMeta `cbor:"2,keyasint,omitempty"`
-	Mark uint64        `cbor:"3,keyasint,omitempty"` // raft index of the incoming copy of the ledger
+	// If Next is set, Mark is a lower bound for the raft index of the incoming copy. Otherwise it is
+	// snapshotStore.adopted.
+	Mark uint64 `cbor:"3,keyasint,omitempty"`
 }
 
 func openSnapshots(c Config, dir string, head signedHeadFunc) (*snapshotStore, error) {
@@ -80,10 +87,37 @@ func openSnapshots(c Config, dir string, head signedHeadFunc) (*snapshotStore, e
 	if err := record.Decode(b, &l); err != nil {
 		return nil, fmt.Errorf("%w: %s: %w", ledger.ErrCorrupt, s.path("snapshot"), err)
 	}
-	if s.current = l.Line; l.Next != nil && s.ledger.RaftIndex() >= l.Mark {
+	if l.Next == nil {
+		s.current, s.adopted = l.Line, l.Mark
+		return s, nil
+	}
+	// An installation was interrupted, so the ledger is either the new copy or possibly an earlier one.
+	if s.current = l.Line; s.ledger.RaftIndex() >= l.Mark {
 		s.current = l.Next
 	}
-	return s, nil
+	return s, s.adoptLedger()
+}
+
+// adoptLedger durably records that the raft log need not contain the batches that the ledger has now. It must be
+// called before raft starts.
+func (s *snapshotStore) adoptLedger() error { return s.commit(s.current, s.ledger.RaftIndex()) }
+
+// commit makes the given snapshot current, first on disk and then in memory.
+func (s *snapshotStore) commit(current *snapshotMeta, adopted uint64) error {
+	if err := s.write(metaFile{Line: current, Mark: adopted}); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.current, s.adopted = current, adopted
+	return nil
+}
+
+// state returns the current snapshot, which may be nil, and the adopted raft index.
+func (s *snapshotStore) state() (current *snapshotMeta, adopted uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.current, s.adopted
 }
 
 func (s *snapshotStore) path(name string) string { return s.fs.PathJoin(s.dir, name) }
@@ -169,32 +203,40 @@ func (k *snapshotSink) Cancel() error {
 // Close implements raft.SnapshotSink. It installs the received ledger, if any, and commits the snapshot.
 func (k *snapshotSink) Close() (err error) {
 	defer func() { err = errors.Join(err, k.Cancel()) }() // Raft does not call Cancel after a failed Close.
-	k.s.mu.Lock()
-	prior := k.s.current
-	k.s.mu.Unlock()
+	k.s.committing.Lock()
+	defer k.s.committing.Unlock()
 	if k.in != nil {
-		head, mark, err := k.in.done()
-		if err != nil {
+		return k.install()
+	}
+	prior, adopted := k.s.state()
+	if prior != nil && prior.Index >= k.meta.Index { // A received snapshot has overtaken this local one.
+		return nil
+	}
+	return k.s.commit(&k.meta, adopted)
+}
+
+// install commits a received snapshot. It replaces the ledger only if the copy is ahead of it.
+func (k *snapshotSink) install() error {
+	head, mark, err := k.in.done()
+	if err != nil {
+		return fmt.Errorf("copy of the ledger: %w", err)
+	}
+	prior, adopted := k.s.state()
+	if mark > k.s.ledger.RaftIndex() {
+		if err := k.s.write(metaFile{Line: prior, Next: &k.meta, Mark: mark}); err != nil {
+			return err
+		}
+		if err := k.s.ledger.Replace(k.s.path(incomingDir), head); err != nil {
 			return fmt.Errorf("copy of the ledger: %w", err)
 		}
-		if mark > k.s.ledger.RaftIndex() { // Install the copy only if it is ahead of the local ledger.
-			if err := k.s.write(metaFile{Line: prior, Next: &k.meta, Mark: mark}); err != nil {
-				return err
-			}
-			if err := k.s.ledger.Replace(k.s.path(incomingDir), head); err != nil {
-				return fmt.Errorf("copy of the ledger: %w", err)
-			}
-		}
+		adopted = k.s.ledger.RaftIndex() // The manifest's mark is only a lower bound.
 	}
-	if err := k.s.write(metaFile{Line: &k.meta}); err != nil {
+	if err := k.s.commit(&k.meta, adopted); err != nil {
 		return err
 	}
 	k.s.mu.Lock()
 	defer k.s.mu.Unlock()
-	k.s.current = &k.meta
-	if k.in != nil {
-		k.s.installedID = k.meta.id()
-	}
+	k.s.installedID = k.meta.id()
 	return nil
 }
 

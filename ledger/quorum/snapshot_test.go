@@ -205,3 +205,21 @@ func TestRejectedSnapshotLeavesNoFiles(t *testing.T) {
 		}
 	})
 }
+
+// Raft takes local snapshots in the background, so one that began before a newer snapshot arrived can finish after it.
+func TestLateLocalSnapshotKeepsReceivedSnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _, leader, follower := lagging(t)
+		c.partition(follower, true)
+		follower.start()
+		m, r := leader.openSnapshot()
+		local := must(follower.member.Snapshots().Create(m.Version, 3, m.Term, m.Configuration, 1, nil))
+		follower.install(m, r)
+		if err := local.Close(); err != nil {
+			t.Fatal(err)
+		}
+		if got := follower.member.Index(); got != m.Index {
+			t.Errorf("the latest snapshot has index %d, want %d", got, m.Index)
+		}
+	})
+}

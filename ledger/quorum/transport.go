@@ -2,6 +2,7 @@ package quorum
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -11,7 +12,7 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A validatingTransport checks incoming AppendEntries requests before raft sees them. A follower never stores an
+// A validatingTransport checks incoming batches and snapshots before raft sees them. A follower never stores an
 // invalid batch, so a dishonest leader cannot get forged entries onto a majority.
 type validatingTransport struct {
 	*raft.NetworkTransport
@@ -50,6 +51,10 @@ func (g *validatingTransport) run(ctx context.Context) {
 }
 
 func (g *validatingTransport) validate(rpc raft.RPC) error {
+	// The snapshot store would take a snapshot without data for a local one, and skip batches that the ledger lacks.
+	if snap, ok := rpc.Command.(*raft.InstallSnapshotRequest); ok && snap.Size == 0 {
+		return errors.New("the snapshot has no copy of the ledger")
+	}
 	req, ok := rpc.Command.(*raft.AppendEntriesRequest)
 	if !ok {
 		return nil

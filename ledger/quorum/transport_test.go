@@ -31,3 +31,13 @@ func TestCommitIndexIsCapped(t *testing.T) {
 		})
 	}
 }
+
+// Without data, a snapshot would advance the follower's raft index and leave its ledger behind.
+func TestEmptySnapshotIsRejected(t *testing.T) {
+	for size, valid := range map[int64]bool{0: false, 1: true} {
+		err := (&validatingTransport{}).validate(raft.RPC{Command: &raft.InstallSnapshotRequest{Size: size}})
+		if (err == nil) != valid {
+			t.Errorf("snapshot of %d bytes: validate = %v", size, err)
+		}
+	}
+}
