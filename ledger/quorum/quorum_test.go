@@ -1,6 +1,7 @@
 package quorum_test
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/sha256"
@@ -47,6 +48,11 @@ type cluster struct {
 	mint ed25519.PrivateKey
 	mesh record.Signed[record.Mesh]
 	all  []*testKeeper
+
+	// These optional fields must be set before the keepers start.
+	log     *slog.Logger
+	timeout time.Duration // replaces heartbeat
+	rtt     time.Duration // delay of opening a stream, and of each reply
 
 	mu          sync.Mutex
 	partitioned map[*testKeeper]bool // keepers that are partitioned from all others
@@ -116,14 +122,14 @@ func logTo() *slog.Logger {
 }
 
 func (s *testKeeper) tryStart() error {
-	log := logTo().With("keeper", s.id.Short()[:4])
+	log := cmp.Or(s.club.log, logTo()).With("keeper", s.id.Short()[:4])
 	l, err := ledger.Open(s.dir+"/ledger", s.club.mesh, s.key,
 		ledger.Config{FS: s.fs, Now: s.now, Log: log, MinFree: 1})
 	if err != nil {
 		return err
 	}
 	m, err := quorum.Open(s.dir+"/quorum", quorum.Config{Ledger: l, Key: s.key, Mesh: s.club.mesh, Open: s.open,
-		FS: s.fs, Heartbeat: heartbeat, Trailing: 16, MinFree: 1, Now: s.now, Log: log})
+		FS: s.fs, Heartbeat: cmp.Or(s.club.timeout, heartbeat), Trailing: 16, MinFree: 1, Now: s.now, Log: log})
 	if err != nil {
 		return errors.Join(err, l.Close())
 	}
@@ -179,6 +185,7 @@ func (c *cluster) reach(from, to record.NodeID) (*testKeeper, bool) {
 
 // open opens an in-memory stream to another keeper.
 func (s *testKeeper) open(ctx context.Context, to record.NodeID) (io.ReadWriteCloser, error) {
+	time.Sleep(s.club.rtt)
 	dest, ok := s.club.reach(s.id, to)
 	if !ok {
 		return nil, errors.New("no path to peer")
@@ -210,6 +217,7 @@ func (l *link) Write(p []byte) (int, error) {
 
 func (l *link) Read(p []byte) (int, error) {
 	n, err := l.Conn.Read(p)
+	time.Sleep(l.from.club.rtt)
 	if _, ok := l.from.club.reach(l.from.id, l.to); !ok {
 		return 0, errors.New("cut off")
 	}
