@@ -75,6 +75,11 @@ func (t commands) nodeCommand() *cli.Command {
 					Usage: "As a gateway, store at most `SIZE` of inputs and outputs per account (default: 5GiB)",
 				},
 				&cli.StringFlag{
+					Name: "raft-timeout",
+					Usage: "As a keeper, elect a new leader after `DURATION` without contact; " +
+						"use 2s for keepers on different continents (default: 300ms)",
+				},
+				&cli.StringFlag{
 					Name:  "cpu-memory",
 					Usage: "`SIZE` of device memory per tenant when the device is the CPU (default: 1GiB)",
 				},
@@ -150,6 +155,9 @@ func (t commands) nodeConfig(c *cli.Context) (node.Config, error) {
 		}
 		cfg.Quota = int64(n)
 	}
+	if cfg.Heartbeat, err = raftTimeout(c); err != nil {
+		return cfg, err
+	}
 	if c.IsSet("cpu-memory") {
 		n, err := jobspec.ParseSize(c.String("cpu-memory"))
 		if err != nil || n < 1<<20 || n > 1<<50 {
@@ -166,6 +174,26 @@ func (t commands) nodeConfig(c *cli.Context) (node.Config, error) {
 		err = localnode.ReadCluster(c, &cfg)
 	}
 	return cfg, err
+}
+
+// Below minRaftTimeout, scheduling delays alone cause elections. Above maxRaftTimeout, the loss of a leader stops the
+// ledger for half a minute or more.
+const (
+	minRaftTimeout = 100 * time.Millisecond
+	maxRaftTimeout = 10 * time.Second
+)
+
+// raftTimeout returns the value of --raft-timeout, or zero for the default.
+func raftTimeout(c *cli.Context) (time.Duration, error) {
+	if !c.IsSet("raft-timeout") {
+		return 0, nil
+	}
+	d, err := time.ParseDuration(c.String("raft-timeout"))
+	if err != nil || d < minRaftTimeout || d > maxRaftTimeout {
+		return 0, term.Usage("", "node run: --raft-timeout: %q: expected a duration from %v to %v, such as 2s",
+			c.String("raft-timeout"), minRaftTimeout, maxRaftTimeout)
+	}
+	return d, nil
 }
 
 func checkDevice(name string) error {

@@ -319,7 +319,7 @@ func (m *Member) Members(ctx context.Context) []Status {
 		conf = members(r)
 	}
 	leader, _ := m.Leader()
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, m.probeTimeout())
 	defer cancel()
 	all := make([]Status, len(m.cfg.Mesh.Value.Keepers))
 	var wg sync.WaitGroup
@@ -340,7 +340,7 @@ func (m *Member) Members(ctx context.Context) []Status {
 }
 
 // probeTimeout is how long a keeper has to answer before it is reported as down.
-const probeTimeout = time.Second
+func (m *Member) probeTimeout() time.Duration { return max(time.Second, m.cfg.Heartbeat) }
 
 // stateOf asks the given keeper for its status. The ID may be this keeper's own.
 func (m *Member) stateOf(ctx context.Context, id record.NodeID) (peerState, error) {

@@ -41,10 +41,13 @@ type Config struct {
 
 	// FS is the file system. Nil means the operating system's.
 	FS vfs.FS
-	// Heartbeat is how long a leader may be silent before another is elected. Zero
-	// means 300 ms; keepers that are far apart need more.
+	// Heartbeat is the raft timeout, from which raft's heartbeat, election and leader lease timeouts are derived. A
+	// follower starts an election after the leader has been silent for this long, and a leader steps down after a
+	// majority has. It should be the same on all keepers, and at least five times their longest round trip. Zero means
+	// 300 ms, which suits a LAN. The minimum is 5 ms.
 	Heartbeat time.Duration
-	// Stall is how long a leader that cannot commit waits before it steps down. Zero means 5 s.
+	// Stall is how long a leader that cannot commit waits before it steps down. Zero means 5 s or three times
+	// Heartbeat, whichever is longer.
 	Stall time.Duration
 	// Trailing is how many batches the raft log retains for lagging keepers. A keeper that is further behind receives
 	// a copy of the ledger. Zero means 2048.
@@ -58,6 +61,9 @@ type Config struct {
 	Log *slog.Logger
 }
 
+// minHeartbeat is the shortest timeout that hashicorp/raft accepts.
+const minHeartbeat = 5 * time.Millisecond
+
 func (c Config) withDefaults() Config {
 	if c.FS == nil {
 		c.FS = vfs.Default
@@ -66,7 +72,7 @@ func (c Config) withDefaults() Config {
 		c.Now = time.Now
 	}
 	c.Heartbeat = cmp.Or(c.Heartbeat, 300*time.Millisecond)
-	c.Stall = cmp.Or(c.Stall, 5*time.Second)
+	c.Stall = cmp.Or(c.Stall, max(5*time.Second, 3*c.Heartbeat))
 	c.Trailing = cmp.Or(c.Trailing, 2048)
 	c.MinFree = cmp.Or(c.MinFree, 64<<20)
 	c.Log = cmp.Or(c.Log, slog.Default())
@@ -127,6 +133,9 @@ func Open(dir string, c Config) (*Member, error) {
 }
 
 func (m *Member) open(dir string) (err error) {
+	if m.cfg.Heartbeat < minHeartbeat {
+		return fmt.Errorf("raft timeout %v is too short: use at least %v", m.cfg.Heartbeat, minHeartbeat)
+	}
 	id, err := keeperOf(m.cfg.Mesh.Value, m.cfg.Key)
 	if err != nil {
 		return err
@@ -215,6 +224,7 @@ func (m *Member) Run(ctx context.Context) error {
 func (m *Member) raftConfig() *raft.Config {
 	c := raft.DefaultConfig()
 	c.LocalID = m.name.server()
+	// Raft requires lease <= heartbeat <= election. Equal values give the fastest failover for a given lease.
 	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = m.cfg.Heartbeat, m.cfg.Heartbeat, m.cfg.Heartbeat
 	c.CommitTimeout = 20 * time.Millisecond
 	c.MaxAppendEntries, c.BatchApplyCh = maxAppend, true

@@ -55,7 +55,8 @@ type Config struct {
 	Workers sandbox.Config
 	// Ledger configures the keeper's ledger.
 	Ledger ledger.Config
-	// Heartbeat is the raft heartbeat timeout. See quorum.Config.
+	// Heartbeat is the raft timeout, which sets the heartbeat, election and leader lease timeouts. Zero means 300 ms.
+	// See quorum.Config.
 	Heartbeat time.Duration
 	// Packets is the packet connection that QUIC uses. If it is nil, the node opens a UDP socket on the Listen
 	// address.
