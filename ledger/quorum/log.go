@@ -118,7 +118,7 @@ func logLevel(from hclog.Level, topic logTopic, err error) slog.Level {
 		errors.Is(err, raft.ErrPipelineShutdown), errors.Is(err, raft.ErrRaftShutdown):
 		return trace // This keeper closed the connection itself, in order to stop or step down.
 	case errors.Is(err, raft.ErrLogNotFound), startsWith("no known peers", "heartbeat timeout reached", "rejecting ",
-		"duplicate requestVote", "appendEntries rejected"):
+		"duplicate requestVote", "appendEntries rejected", "skipping application of old log"):
 		return slog.LevelInfo // These messages are part of a normal start, election or catch-up.
 	case from == hclog.Warn, topic.peer != "", startsWith("failed to decode incoming", "failed to flush response"):
 		return slog.LevelWarn
