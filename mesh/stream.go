@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"time"
 
 	"github.com/quic-go/quic-go"
@@ -18,6 +19,15 @@ func (s stream) Close() error {
 	s.CancelRead(0)
 	return s.Stream.Close()
 }
+
+// The incoming type is a stream that the peer opened.
+type incoming struct {
+	stream
+	conn *quic.Conn
+}
+
+// RemoteAddr returns the address that the stream's connection comes from.
+func (s incoming) RemoteAddr() net.Addr { return s.conn.RemoteAddr() }
 
 // The outgoing type is a stream that this side opened.
 type outgoing struct {

@@ -40,7 +40,8 @@ func (e *Endpoint) retryUDPLocked(p peer) {
 	e.routes[p.id] = r
 	var tunnelled []peer
 	for _, proto := range e.cfg.Protocols {
-		if conn := e.liveLocked(peer{p.id, proto}); proto != Lane && conn != nil && tunnelOf(conn) != nil {
+		if conn := e.liveLocked(peer{p.id, proto}); proto != Lane && proto != Direct &&
+			conn != nil && tunnelOf(conn) != nil {
 			tunnelled = append(tunnelled, peer{p.id, proto})
 		}
 	}
@@ -104,7 +105,8 @@ func (e *Endpoint) dialTunnel(ctx context.Context, p peer, conf *tls.Config, add
 
 func tunnelConfig() *quic.Config {
 	c := quicConfig()
-	c.InitialPacketSize, c.DisablePathMTUDiscovery = maxPacket, true
+	// quic-go's pacer assumes packets of 1280 bytes, and spins while it waits for the budget of a larger one.
+	c.InitialPacketSize, c.DisablePathMTUDiscovery = 1280, true
 	return c
 }
 

@@ -21,21 +21,30 @@ import (
 
 const (
 	tunnelProtocol     = "idlemesh-packets/1" // ALPN of the outer TLS connection
-	maxPacket          = 1452                 // largest QUIC packet in a tunnel, in bytes
+	maxPacket          = 1452                 // largest QUIC packet that a tunnel accepts, in bytes
 	maxTunnels         = 4096                 // tunnels per endpoint
 	tunnelQueue        = 64                   // queued packets per tunnel; small to limit queueing delay
+	tunnelBuffer       = 16 << 10             // bytes buffered per tunnel and direction
 	tunnelWriteTimeout = 200 * time.Millisecond
 )
 
 var (
-	errTunnelFull = errors.New("too many connections over TCP")
-	errNoTunnel   = errors.New("the address does not belong to a TCP tunnel")
+	errTunnelFull  = errors.New("too many connections over TCP")
+	errLargePacket = errors.New("a tunnelled packet is too large")
+	errNoTunnel    = errors.New("the address does not belong to a TCP tunnel")
 )
 
-// A tunnel is a TLS-over-TCP connection that carries the packets of one QUIC connection. It also serves as the
-// net.Addr of the remote end.
+// A tunnelConn is the byte stream under a tunnel: a TLS-over-TCP connection, or a stream to a relay.
+type tunnelConn interface {
+	io.ReadWriteCloser
+	SetReadDeadline(time.Time) error
+	SetWriteDeadline(time.Time) error
+}
+
+// A tunnel carries the packets of one QUIC connection. It also serves as the net.Addr of the remote end.
 type tunnel struct {
-	conn           net.Conn
+	conn           tunnelConn
+	relay          *Relay // nil for a tunnel over TCP
 	to             string // remote host:port
 	proxy          string // proxy in use, or empty
 	out            chan []byte
@@ -57,7 +66,7 @@ func (t *tunnel) bindLifetime(conn *quic.Conn) {
 	case <-conn.Context().Done():
 		t.end()
 	case <-t.done:
-		_ = conn.CloseWithError(0, "the TCP connection broke")
+		_ = conn.CloseWithError(0, "the tunnel broke")
 	}
 }
 
@@ -89,7 +98,7 @@ func newTunnels(local net.Addr) *tunnels {
 
 // add starts a tunnel over conn. The tunnel runs until conn fails or stays idle for longer than the QUIC idle
 // timeout.
-func (s *tunnels) add(conn net.Conn, t tunnel) (*tunnel, error) {
+func (s *tunnels) add(conn tunnelConn, t tunnel) (*tunnel, error) {
 	t.conn, t.out, t.done = conn, make(chan []byte, tunnelQueue), make(chan struct{})
 	t.end = sync.OnceFunc(func() {
 		close(t.done)
@@ -114,26 +123,33 @@ func (s *tunnels) add(conn net.Conn, t tunnel) (*tunnel, error) {
 
 func (s *tunnels) read(t *tunnel) {
 	defer t.end()
-	r := bufio.NewReaderSize(t.conn, 16<<10)
+	r := bufio.NewReaderSize(t.conn, tunnelBuffer)
 	for t.conn.SetReadDeadline(time.Now().Add(2*idleTimeout)) == nil {
-		var head [2]byte
-		if _, err := io.ReadFull(r, head[:]); err != nil {
-			return
-		}
-		n := binary.BigEndian.Uint16(head[:])
-		if n > maxPacket {
-			return
-		}
-		p := tunnelPacket{t, make([]byte, n)}
-		if _, err := io.ReadFull(r, p.data); err != nil {
+		p, err := readPacket(r)
+		if err != nil {
 			return
 		}
 		select {
-		case s.in <- p:
+		case s.in <- tunnelPacket{t, p[2:]}:
 		case <-t.done:
 			return
 		}
 	}
+}
+
+// readPacket returns the next packet of a tunnel, including its length prefix.
+func readPacket(r *bufio.Reader) ([]byte, error) {
+	head, err := r.Peek(2)
+	if err != nil {
+		return nil, err
+	}
+	n := binary.BigEndian.Uint16(head)
+	if n > maxPacket {
+		return nil, errLargePacket
+	}
+	p := make([]byte, 2+n)
+	_, err = io.ReadFull(r, p)
+	return p, err
 }
 
 // write sends queued packets. When the tunnel ends it drains the queue, because the last packet tells the peer that
@@ -142,7 +158,7 @@ func (t *tunnel) write() {
 	defer t.conn.Close()
 	defer t.handshakeTimer.Stop()
 	defer t.end()
-	w := bufio.NewWriterSize(t.conn, 16<<10)
+	w := bufio.NewWriterSize(t.conn, tunnelBuffer)
 	for {
 		select {
 		case p := <-t.out:
