@@ -57,6 +57,7 @@ type Client struct {
 	sealer   *identity.Sealer
 	opener   *identity.Opener
 	now      func() time.Time
+	services serviceTable
 
 	mu   sync.Mutex
 	sent map[record.Ref]time.Time // upload time of blobs recently sent to the gateway
@@ -123,6 +124,7 @@ func connect(key identity.Key, m record.Mesh, c Config) (*mesh.Endpoint, error) 
 
 // Close closes all connections. Submitted jobs keep running.
 func (c *Client) Close() error {
+	c.services.close()
 	err := c.endpoint.Close()
 	if e := c.blobs.Close(); err == nil {
 		err = e
@@ -167,6 +169,9 @@ func (c *Client) Cancel(ctx context.Context, job record.Ref) error {
 
 // Call sends a request to a service job and returns the response.
 func (c *Client) Call(ctx context.Context, job record.Ref, data []byte) ([]byte, error) {
+	if response, done, err := c.callDirect(ctx, job, data); done {
+		return response, err
+	}
 	r, err := wire.Call(ctx, c.endpoint, c.Gateway(), wire.Request, wire.ServiceRequest{Job: job, Data: data})
 	return r.Data, err
 }

@@ -275,13 +275,14 @@ type fabric struct {
 	mu   sync.RWMutex // read-locked while a packet is being routed
 	last byte
 	cut  map[string]bool
+	pass func(Packet) bool // see Mesh.Filter
 }
 
 // SendPacket implements simnet.Router. Packets to unknown addresses are silently dropped.
 func (f *fabric) SendPacket(p simnet.Packet) error {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	if !f.cut[p.From.String()] && !f.cut[p.To.String()] {
+	if !f.cut[p.From.String()] && !f.cut[p.To.String()] && f.passes(p) {
 		_ = f.PerfectRouter.SendPacket(p)
 	}
 	return nil

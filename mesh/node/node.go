@@ -119,7 +119,7 @@ func Open(key identity.Key, m record.Signed[record.Mesh], c Config) (*Node, erro
 	n := &Node{cfg: c, key: key, mesh: m, since: record.At(c.Now()), lastActive: c.Now(), ready: make(chan struct{})}
 	for _, step := range []func() error{
 		n.connect, n.openBlobs, n.openKeeper, n.openGateway, n.openAuditor, n.openProvider,
-		n.openWitness, n.exportStatus,
+		n.openWitness, n.openPaths, n.exportStatus,
 	} {
 		if err := step(); err != nil {
 			n.close()

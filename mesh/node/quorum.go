@@ -36,7 +36,7 @@ func (n *Node) openQuorum(l *ledger.Ledger, c ledger.Config) (err error) {
 func (n *Node) replicated() bool { return n.cfg.Keeper && len(n.mesh.Value.Keepers) > 1 }
 
 func (n *Node) protocols() []string {
-	all := []string{mesh.Control, mesh.Blob, mesh.Lane}
+	all := []string{mesh.Control, mesh.Blob, mesh.Lane, mesh.Direct}
 	if n.replicated() {
 		all = append(all, mesh.Raft)
 	}
@@ -45,6 +45,7 @@ func (n *Node) protocols() []string {
 
 func (n *Node) handlers() map[string]mesh.Handler {
 	all := map[string]mesh.Handler{mesh.Control: n.mux.Serve, mesh.Blob: n.blobs.Serve, mesh.Lane: n.blobs.Serve}
+	all[mesh.Direct] = n.mux.Serve
 	if n.quorum != nil {
 		all[mesh.Raft] = n.quorum.Serve
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"sync/atomic"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 type Caller struct {
 	ID    record.NodeID
 	Roles Role
+	Addr  net.Addr // source of the request's connection; nil if unknown
 }
 
 // A Mux authorises requests and dispatches them to the handler of their RPC. It is safe for concurrent use once all
@@ -35,7 +37,8 @@ type Mux struct {
 	Refused func(peer record.NodeID, why error)
 
 	handlers   map[string]handler
-	largeBytes atomic.Int64 // total size of the large requests in progress
+	upgrades   map[string]func(io.ReadWriteCloser) handler // handlers that take over their stream
+	largeBytes atomic.Int64                                // total size of the large requests in progress
 }
 
 type handler func(ctx context.Context, c Caller, body cbor.RawMessage, send func(r any, last bool) error) error
@@ -68,7 +71,14 @@ func handle[Q, R any](
 	if m.handlers == nil {
 		m.handlers = map[string]handler{}
 	}
-	m.handlers[v.name] = func(ctx context.Context, c Caller, body cbor.RawMessage, send func(any, bool) error) error {
+	m.handlers[v.name] = authorize(m, v, f)
+}
+
+// authorize returns a handler that decodes the request and calls f if the caller has a role that v allows.
+func authorize[Q, R any](
+	m *Mux, v RPC[Q, R], f func(ctx context.Context, c Caller, q Q, send func(any, bool) error) error,
+) handler {
+	return func(ctx context.Context, c Caller, body cbor.RawMessage, send func(any, bool) error) error {
 		var q Q
 		if err := record.Decode(body, &q); err != nil {
 			return &Error{Code: Invalid, Text: v.name + ": " + err.Error()}
@@ -109,7 +119,7 @@ func (m *Mux) Serve(ctx context.Context, from record.NodeID, s io.ReadWriteClose
 // serveRequest reads and answers one request, whose first byte is already in the head buffer. It reports whether
 // another request follows, in which case the buffer holds that request's first byte.
 func (m *Mux) serveRequest(
-	ctx context.Context, from record.NodeID, s io.ReadWriter, head []byte, timeout *time.Timer,
+	ctx context.Context, from record.NodeID, s io.ReadWriteCloser, head []byte, timeout *time.Timer,
 ) (more bool) {
 	if head[0] != version {
 		frames.Write(s, nil,
@@ -137,6 +147,10 @@ func (m *Mux) serveRequest(
 	if !timeout.Stop() || err != nil {
 		return false
 	}
+	if upgrade := m.upgrades[req.Verb]; upgrade != nil {
+		m.reply(ctx, from, req, upgrade(s), s)
+		return false
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	next := make(chan int, 1)
@@ -147,18 +161,17 @@ func (m *Mux) serveRequest(
 		cancel()
 		next <- n
 	}()
-	m.reply(ctx, from, req, s)
+	m.reply(ctx, from, req, m.handlers[req.Verb], s)
 	timeout.Reset(idleTimeout)
 	return <-next == 1
 }
 
-func (m *Mux) reply(ctx context.Context, from record.NodeID, req request, s io.Writer) {
+func (m *Mux) reply(ctx context.Context, from record.NodeID, req request, h handler, s io.Writer) {
 	if m.Asked != nil && (from != m.Self || m.Self == record.NodeID{}) {
 		m.Asked()
 		defer m.Asked()
 	}
-	h, ok := m.handlers[req.Verb]
-	if !ok {
+	if h == nil {
 		frames.Write(s, nil, reply{
 			Err: &Error{Code: Invalid, Text: fmt.Sprintf("this node does not serve the RPC %.40q", req.Verb)},
 			End: true,
@@ -174,7 +187,11 @@ func (m *Mux) reply(ctx context.Context, from record.NodeID, req request, s io.W
 		over = last && err == nil
 		return err
 	}
-	err := h(ctx, Caller{from, m.Roles(from)}, req.Body, send)
+	c := Caller{ID: from, Roles: m.Roles(from)}
+	if remote, ok := s.(interface{ RemoteAddr() net.Addr }); ok {
+		c.Addr = remote.RemoteAddr()
+	}
+	err := h(ctx, c, req.Body, send)
 	if m.Refused != nil && Is(err, Denied) {
 		m.Refused(from, err)
 	}

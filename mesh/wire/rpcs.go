@@ -37,6 +37,17 @@ var (
 	Serve   = RPC[TaskRequest, ServiceReply]{"serve", Gateway}
 	Pay     = RPC[PayRequest, Ack]{"pay", Gateway} // each voucher's signature identifies the payer
 
+	// Gateway RPCs that connect a tenant to the providers of its service. Relay takes over its stream.
+	Routes    = RPC[RoutesRequest, RoutesReply]{"routes", Owner}
+	Introduce = RPC[IntroduceRequest, Candidates]{"introduce", Owner}
+	Relay     = RPC[RelayRequest, Relayed]{"relay", Owner}
+	Forward   = RPC[InvokeRequest, InvokeReply]{"forward", Owner}
+
+	// Provider RPCs for these paths. AcceptRelay takes over its stream.
+	Punch       = RPC[PunchRequest, Candidates]{"punch", Gateway}
+	AcceptRelay = RPC[Relayed, Ack]{"accept-relay", Gateway}
+	Invoke      = RPC[InvokeRequest, InvokeReply]{"invoke", Anyone} // the provider admits only the parties to the lease
+
 	// Auditor RPC, called by gateways.
 	Audit = RPC[AuditRequest, AuditReply]{"audit", Gateway}
 
@@ -67,6 +78,7 @@ var (
 	MeshFile  = RPC[MeshRequest, MeshReply]{"mesh", Anyone}
 	Addresses = RPC[AddressesRequest, AddressesReply]{"addresses", Anyone}
 	Paths     = RPC[PathsRequest, PathsReply]{"paths", Operator}
+	Peers     = RPC[PeersRequest, Peer]{"peers", Operator}
 )
 
 // An Ack is an empty reply that indicates success.

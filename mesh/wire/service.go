@@ -22,9 +22,10 @@ type ServiceReply struct {
 	Data []byte `cbor:"1,keyasint"`
 }
 
-// Served holds a service's call count and latency, as measured by its gateway.
+// Served holds a service's call count and latency. The gateway measures the calls that it forwards, and the tenant
+// reports those that took a direct or relayed path.
 type Served struct {
 	Calls uint64 `cbor:"1,keyasint" json:"calls"`
-	P50   uint64 `cbor:"2,keyasint" json:"p50_us"` // median over the last 1,000 calls, in microseconds
+	P50   uint64 `cbor:"2,keyasint" json:"p50_us"` // median over the last 1,000 samples, in microseconds
 	P99   uint64 `cbor:"3,keyasint" json:"p99_us"`
 }
