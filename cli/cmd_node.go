@@ -96,7 +96,7 @@ func (t commands) nodeCommand() *cli.Command {
 			Description: "meshctl node status\nmeshctl node status -o json",
 			Action:      term.NoOperands(t.nodeStatus),
 		},
-		t.market().EarningsCommand(), t.market().ExplainNodeCommand(),
+		t.peersCommand(), t.market().EarningsCommand(), t.market().ExplainNodeCommand(),
 	}, t.ownerCommands()...)}
 }
 
