@@ -18,8 +18,8 @@ type Line struct {
 	At record.Millis `json:"at_ms"`
 	Use
 	HandBack *HandBack `json:"hand_back,omitempty"`
-	// Overdue is nonzero if the node has missed the deadline for returning the device to its owner. Its value is the
-	// time that was allowed. It is set only in the first line after the deadline.
+	// Overdue holds the time limit for returning the device to its owner, if the node has exceeded that limit. Only the
+	// first Line recorded after the limit has passed sets this field.
 	Overdue record.Millis `json:"overdue_ms,omitempty"`
 	// Hot is the temperature in °C. It is set only in the line in which the device starts to overheat.
 	Hot int `json:"hot_celsius,omitempty"`

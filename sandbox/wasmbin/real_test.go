@@ -54,7 +54,8 @@ func TestGoProgram(t *testing.T) {
 	}
 }
 
-// TestBigPrograms scans the modules in the directory IDLEMESH_BIGWASM, which should be as large as cmd/compile.
+// TestBigPrograms scans the modules in the directory IDLEMESH_BIGWASM. Each module should be about as large as the Go
+// compiler.
 func TestBigPrograms(t *testing.T) {
 	dir := os.Getenv("IDLEMESH_BIGWASM")
 	if dir == "" {

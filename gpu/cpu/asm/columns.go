@@ -40,9 +40,9 @@ func (c *columnDecoder) spill(v Op) Mem {
 	return m
 }
 
-// word returns the address of a vector that holds one 32-bit word from each matrix column's weight block: the word
-// that contains byte offset+i. The first call for an offset emits code that transposes the 16 or 32 bytes that start
-// there into the scratch buffer.
+// word returns the address of a vector with one lane per matrix column. Each lane holds the 32-bit word at byte
+// position (offset + i) of that column's weight block. The first call for an offset emits code that transposes the 16
+// or 32 bytes at that offset into the scratch buffer.
 func (c *columnDecoder) word(offset, bytes, i int) Mem {
 	if _, ok := c.transposed[offset]; !ok {
 		c.transposed[offset] = c.scratch

@@ -168,7 +168,7 @@ func q4ToQ8(out, in []byte) []byte {
 	return out
 }
 
-// encode appends values in a device type, F32 or Q8. Q8 blocks are rounded as the quantize kernel rounds them.
+// encode appends the values to out as F32 or Q8. It rounds Q8 blocks in the same way as the quantize kernel.
 func encode(out []byte, values []float32, as kernel.DType) []byte {
 	if as == kernel.F32 {
 		for _, v := range values {
