@@ -316,7 +316,7 @@ func (s *search) row(index uint64, others [][]byte) (row Row, matches bool, err 
 func (s *search) addRelatedMoves(row *Row) error {
 	e, err := record.Open[record.Entry](row.Entry)
 	if err != nil {
-		return fmt.Errorf("%w: entry %d: %w", ErrCorrupt, row.Index, err)
+		return entryError(row.Index, err)
 	}
 	if row.Job, err = s.jobOf(e.Value); err != nil {
 		return err

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"runtime"
 	"slices"
@@ -162,7 +163,7 @@ func (a *audit) replayAll(ctx context.Context, rep *Report, progress func(done, 
 		}
 		for _, at := range p.entries {
 			if err := a.replayEntry(at); err != nil {
-				return fmt.Errorf("%w: entry %d: %w", ErrCorrupt, at.index, err)
+				return entryError(at.index, err)
 			}
 		}
 		rep.Entries += uint64(len(p.entries))
@@ -171,6 +172,15 @@ func (a *audit) replayAll(ctx context.Context, rep *Report, progress func(done, 
 		}
 	}
 	return nil
+}
+
+// entryError reports a stored entry that cannot be opened or applied. The ledger is corrupt, unless a newer release
+// wrote the entry.
+func entryError(index uint64, err error) error {
+	if errors.Is(err, record.ErrNewer) {
+		return fmt.Errorf("entry %d: %w", index, record.ErrNewer)
+	}
+	return fmt.Errorf("%w: entry %d: %w", ErrCorrupt, index, err)
 }
 
 // A verifiedChunk is a consecutive range of log entries whose signatures were verified.
@@ -187,7 +197,7 @@ func (a *audit) readChunk(from, n uint64) verifiedChunk {
 	entries, errs := openEntries(raws, true)
 	for i, err := range errs {
 		if err != nil {
-			return verifiedChunk{err: fmt.Errorf("%w: entry %d: %w", ErrCorrupt, placed[i].index, err)}
+			return verifiedChunk{err: entryError(placed[i].index, err)}
 		}
 		placed[i].entry = &entries[i]
 	}

@@ -102,6 +102,8 @@ func effects(t entryContext, e record.Entry) (Effects, error) {
 		return book(t, *e.Booking)
 	case record.TypeBookingEnd:
 		return endBooking(t, *e.BookingEnd)
+	case record.TypeUpgrade:
+		return upgrade(t, *e.Upgrade)
 	default:
 		return applyMoney(t, e)
 	}

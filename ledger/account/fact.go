@@ -37,6 +37,8 @@ const (
 	FactAttested
 	FactBooking  // FactBooking stores the state of one device reservation, as a booking struct.
 	FactCalendar // FactCalendar stores the time windows of a node's open reservations.
+	// FactLevel stores the mesh's feature level after an upgrade, as a record.Level. Its key is zero.
+	FactLevel
 )
 
 // A Fact is a key-value pair that an entry writes to the state. The value must be encodable with record.Encode.

@@ -28,6 +28,7 @@ type refModel struct {
 	outs            []*modelWithdrawal
 	jobs            []*modelJob
 
+	upgraded     bool // the mesh is at LevelFailover
 	params, next modelParams
 	changes      uint32
 	from         int64 // time at which the next parameters take effect
@@ -58,12 +59,14 @@ type modelJob struct {
 	shards, retries          int
 	expires                  int64
 	closed, cancelled        bool
+	replicated               bool // the job names the other gateway as its standby
+	cancelledAt              int64
 	left, bound              int64
 	attempts                 [2]int
 	done                     [2]bool
 	runs                     [2]*modelLease
 	epoch                    uint32
-	mandates                 map[int]*modelMandate // delegations by the gateway's key index
+	mandates                 map[int]*modelMandate // The key is the index in simKeys of the gateway that holds the mandate.
 }
 
 type modelMandate struct{ amount, rate, expires, drawn int64 }

@@ -72,7 +72,7 @@ func openEscrow(t entryContext, signed record.Signed[record.Job]) (Effects, erro
 	if have.Known() {
 		return Effects{}, rejectf(ErrDuplicate, "%s already has an escrow", ref.JobID())
 	}
-	if err := checkTerms(t.Mesh(), t.now, job); err != nil {
+	if err := cmp.Or(checkTerms(t.Mesh(), t.now, job), checkStandbys(t, job)); err != nil {
 		return Effects{}, err
 	}
 	tenant := signed.By()
@@ -158,9 +158,9 @@ func lease(t entryContext, signed record.Signed[record.Lease]) (Effects, error) 
 		return Effects{}, err
 	}
 	job.Open, job.Leases = job.Open+1, job.Leases+1
-	under := zeroIfDefault(job.supervisor(), job.Terms.Delegate)
-	if signed.By() != under {
-		under = record.NodeID{} // The tenant or the job's original gateway signed, so no delegation is used.
+	under := job.supervisor()
+	if signed.By() != under || job.Terms.HasGateway(under) {
+		under = record.NodeID{} // The tenant or a gateway that the job names signed, so no delegation is used.
 	}
 	f := Effects{
 		Job: l.Job, JobAfter: &job,
@@ -242,7 +242,7 @@ func settle(t entryContext, e record.Settle) (Effects, error) {
 	if err != nil {
 		return Effects{}, err
 	}
-	if l.Epoch != job.Epoch {
+	if !job.payable(l) {
 		return Effects{}, rejectf(ErrClosed, "the job was adopted: a lease of epoch %d can only be cut", l.Epoch)
 	}
 	if err := checkReceipt(t, l, e.Receipt); err != nil {
@@ -342,10 +342,8 @@ func cut(t entryContext, c record.Cut) (Effects, error) {
 	if err != nil {
 		return Effects{}, err
 	}
-	// Only the supervising gateway may end a lease without a receipt. A tenant could use this to avoid paying for
-	// work already done.
-	if t.by != job.supervisor() {
-		return Effects{}, rejectf(ErrAuthor, "only the job's supervisor can cut a lease")
+	if err := checkCutter(t, job); err != nil {
+		return Effects{}, err
 	}
 	f, err := endLease(t, c.Lease, l, job, Cut)
 	if err == nil && c.Preempted {
@@ -401,7 +399,11 @@ func cancel(t entryContext, c record.Signed[record.Cancel]) (Effects, error) {
 		return Effects{}, rejectf(ErrDuplicate, "%s is already cancelled", c.Value.Job.JobID())
 	}
 	job.Cancelled = true
-	return Effects{Job: c.Value.Job, JobAfter: &job, Parties: job.parties()}, nil
+	level, err := levelOf(t)
+	if level >= record.LevelFailover { // Keepers that run an older release must store the same state.
+		job.CancelledAt = t.now
+	}
+	return Effects{Job: c.Value.Job, JobAfter: &job, Parties: job.parties()}, err
 }
 
 // closeJob ends a job and refunds the rest of its escrow.

@@ -137,9 +137,13 @@ func (s *simulation) open() (bool, error) {
 		t.Audit = record.AuditAny
 	}
 	t.Delegate, t.Body = id(simKeys[j.gateway]), record.Ref{byte(s.op), byte(s.op >> 8), 1}
+	if j.replicated = s.n(5) == 0 || s.upgraded && s.n(2) == 0; j.replicated {
+		t.Standbys = []record.NodeID{id(simKeys[gatewayA+gatewayB-j.gateway])}
+	}
 	j.signed = sign(simKeys[k], t)
 	from := s.acct(k)
-	want := s.acts(by) && s.acts(k) && total > 0 && j.expires > s.now && s.free[from] >= total
+	want := s.acts(by) && s.acts(k) && total > 0 && j.expires > s.now && s.free[from] >= total &&
+		(s.upgraded || !j.replicated)
 	if want {
 		s.free[from] -= total
 		j.left = total
@@ -193,7 +197,7 @@ func (s *simulation) lease() (bool, error) {
 		shard < j.shards && epoch == j.epoch &&
 		attempt == j.attempts[shard]+1 && attempt <= j.retries+1 && j.runs[shard] == nil && !j.done[shard] &&
 		reserve > 0 && reserve <= j.left-j.bound
-	if j.adopter >= 0 && signer == j.adopter {
+	if j.adopter >= 0 && signer == j.adopter && !j.replicated {
 		m, g := j.mandates[signer], s.acct(signer)
 		x.under = signer
 		want = want && s.now <= m.expires && int64(simRate) <= m.rate && reserve <= m.amount-m.drawn &&
@@ -219,6 +223,8 @@ func (s *simulation) pick() *modelLease {
 	return s.leases[max(0, len(s.leases)-1-s.n(3))]
 }
 
+func (l *modelLease) payable() bool { return l.job.replicated || l.signed.Value.Epoch == l.job.epoch }
+
 func (s *simulation) vouch() (bool, error) {
 	l := s.pick()
 	if l == nil {
@@ -234,7 +240,7 @@ func (s *simulation) vouch() (bool, error) {
 		Lease: l.signed.Ref(), Epoch: l.signed.Value.Epoch, N: n, Amount: record.Amount(amount),
 		Work: record.Work(work) * workUnit,
 	}
-	want := s.acts(by) && s.spends(l.job, signer) && !l.ended && l.signed.Value.Epoch == l.job.epoch && n > l.n &&
+	want := s.acts(by) && s.spends(l.job, signer) && !l.ended && l.payable() && n > l.n &&
 		amount >= l.vouched && work >= l.work && amount <= l.reserve && amount <= work
 	if want {
 		l.n, l.vouched, l.work = n, amount, work
@@ -277,7 +283,7 @@ func (s *simulation) settle() (bool, error) {
 		finished = finished && (j.done[k] || k == l.shard && done)
 	}
 	want := s.acts(by) && s.acts(p) && s.acct(p) == s.sellerOf(l) && s.spends(j, signer) && !l.ended &&
-		l.signed.Value.Epoch == j.epoch && pays == due && (!last || finished)
+		l.payable() && pays == due && (!last || finished)
 	if want {
 		s.pay(l, due, done)
 		if l.paid = due; due > 0 && done && r.Root != (record.Ref{}) && j.signed.Value.Audit == record.AuditAny {
@@ -304,7 +310,9 @@ func (s *simulation) cut() (bool, error) {
 		return false, account.ErrUnknown
 	}
 	by := s.spender(l.job)
-	want := s.acts(by) && by == l.job.supervisor() && !l.ended
+	j := l.job
+	abandoned := s.upgraded && j.cancelled && s.now >= j.cancelledAt+30_000 && s.acct(by) == s.acct(j.tenant)
+	want := s.acts(by) && (by == j.supervisor() || abandoned) && !l.ended
 	if want {
 		s.pay(l, l.vouched, false)
 	}
@@ -337,7 +345,9 @@ func (s *simulation) cancel() (bool, error) {
 	c := sign(simKeys[signer], record.Cancel{Job: j.signed.Ref()})
 	want := s.acts(by) && s.acts(signer) && s.acct(signer) == s.acct(j.tenant) && !j.closed && !j.cancelled
 	if want {
-		j.cancelled = true
+		if j.cancelled = true; s.upgraded {
+			j.cancelledAt = s.now
+		}
 	}
 	return s.post(by, want, record.Entry{Kind: record.TypeCancel, Cancel: &c})
 }
@@ -394,7 +404,7 @@ func (s *simulation) delegate() (bool, error) {
 		Rate: simRate - 1 + record.Amount(s.n(8)), Expires: record.Millis(s.now + int64(s.n(3))*int64(day)),
 	}
 	want := s.acts(by) && s.acct(by) == s.acct(j.tenant) && !j.closed && (to == gatewayA || to == gatewayB) &&
-		to != j.gateway && int64(d.Expires) > s.now
+		to != j.gateway && !j.replicated && int64(d.Expires) > s.now
 	if want {
 		m := j.mandates[to]
 		if m == nil {
@@ -417,7 +427,7 @@ func (s *simulation) adopt() (bool, error) {
 	}
 	m := j.mandates[by]
 	want := s.acts(by) && !j.closed && epoch == j.epoch+1 && by != j.supervisor() &&
-		(by == j.gateway || m != nil && m.expires >= s.now)
+		(by == j.gateway || j.replicated && (by == gatewayA || by == gatewayB) || m != nil && m.expires >= s.now)
 	if want {
 		j.epoch, j.adopter = epoch, -1
 		if by != j.gateway {
@@ -427,4 +437,14 @@ func (s *simulation) adopt() (bool, error) {
 	return s.post(by, want, record.Entry{
 		Kind: record.TypeAdopt, Adopt: &record.Adopt{Job: j.signed.Ref(), Epoch: epoch},
 	})
+}
+
+func (s *simulation) upgrade() (bool, error) {
+	by, level := mintKey, record.LevelFailover
+	if s.n(3) == 0 {
+		by, level = s.key(), record.Level(s.n(3))
+	}
+	want := s.acts(by) && (by == mintKey || by == forker) && level == record.LevelFailover && !s.upgraded
+	s.upgraded = s.upgraded || want
+	return s.post(by, want, upgradeTo(level))
 }

@@ -132,7 +132,7 @@ func (s *simulation) step() {
 		s.challenge, s.answer, s.resolveDispute, s.resolveDispute}
 	seldom := []func() (bool, error){
 		s.register, s.rotate, s.rotate, s.veto, s.veto, s.revoke, s.own, s.change, s.cancel, s.close, s.accuse,
-		s.attest, s.book, s.book, s.endBooking,
+		s.attest, s.book, s.book, s.endBooking, s.upgrade,
 	}
 	all := often
 	if s.n(8) == 0 {

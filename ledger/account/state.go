@@ -39,6 +39,8 @@ type Job struct {
 	// most recently. Adopter is zero while the tenant's original gateway supervises the job.
 	Epoch   uint32        `cbor:"10,keyasint,omitempty" json:"epoch"`
 	Adopter record.NodeID `cbor:"11,keyasint,omitzero" json:"adopter,omitzero"`
+	// CancelledAt is the ledger time of the cancellation. It is zero if the job was cancelled below LevelFailover.
+	CancelledAt record.Millis `cbor:"12,keyasint,omitempty" json:"cancelled_at,omitempty"`
 }
 
 // Known reports whether the job has ever had an escrow.
@@ -49,6 +51,9 @@ func (j Job) Closed() bool { return j.Why != 0 }
 
 // supervisor returns the gateway that currently manages the job on the tenant's behalf.
 func (j Job) supervisor() record.NodeID { return cmp.Or(j.Adopter, j.Terms.Delegate) }
+
+// payable reports whether lease l can still be paid. An adoption ends that for a job without standbys.
+func (j Job) payable(l Lease) bool { return l.Epoch == j.Epoch || j.Terms.Replicated() }
 
 func (j Job) parties() []Party {
 	return []Party{{j.Tenant, Payer}, {j.supervisor(), Delegate}}

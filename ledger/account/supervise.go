@@ -2,6 +2,7 @@ package account
 
 import (
 	"crypto/sha256"
+	"slices"
 
 	"idlemesh/ledger/record"
 )
@@ -18,7 +19,7 @@ func postVoucher(t entryContext, signed record.Signed[record.Voucher]) (Effects,
 		return Effects{}, err
 	}
 	switch {
-	case v.Epoch != l.Epoch || v.Epoch != job.Epoch:
+	case v.Epoch != l.Epoch || !job.payable(l):
 		return Effects{}, rejectf(ErrEntry, "epoch mismatch: voucher has %d, lease has %d, job has %d",
 			v.Epoch, l.Epoch, job.Epoch)
 	case v.N <= l.N:
@@ -66,7 +67,7 @@ func delegate(t entryContext, d record.Delegation) (Effects, error) {
 		return Effects{}, rejectf(ErrAuthor, "only the tenant can delegate a job")
 	case !known:
 		return Effects{}, rejectf(ErrEntry, "delegate %s is not a gateway of this mesh", d.Gateway.Short())
-	case d.Gateway == job.Terms.Delegate:
+	case job.Terms.HasGateway(d.Gateway):
 		return Effects{}, rejectf(ErrEntry, "the job names that gateway already")
 	case d.Expires <= t.now:
 		return Effects{}, rejectf(ErrClosed, "the delegation has already expired")
@@ -82,8 +83,49 @@ func delegate(t entryContext, d record.Delegation) (Effects, error) {
 	return f, nil
 }
 
+// checkStandbys validates the standby gateways of a new job.
+func checkStandbys(s State, j record.Job) error {
+	if !j.Replicated() {
+		return nil
+	}
+	if len(j.Standbys) > record.MaxStandbys {
+		return rejectf(ErrEntry, "%d standby gateways: want at most %d", len(j.Standbys), record.MaxStandbys)
+	}
+	for i, id := range j.Standbys {
+		if _, ok := s.Mesh().Gateway(id); !ok {
+			return rejectf(ErrEntry, "standby %s is not a gateway of this mesh", id.Short())
+		}
+		if id == j.Delegate || slices.Contains(j.Standbys[:i], id) {
+			return rejectf(ErrEntry, "the job names gateway %s twice", id.Short())
+		}
+	}
+	return requireLevel(s, record.LevelFailover, "a job with standby gateways")
+}
+
+// CancelGrace is how long after a cancellation the tenant must wait before it may cut the job's leases itself. The
+// delay lets the gateway settle them, or their providers post their vouchers.
+const CancelGrace record.Millis = 30_000
+
+// checkCutter verifies that the author may end a lease without a receipt. The supervising gateway always may. The
+// tenant may after CancelGrace, so that it can recover its escrow when all of the job's gateways are lost.
+func checkCutter(t entryContext, job Job) error {
+	if t.by == job.supervisor() {
+		return nil
+	}
+	tenant, err := AccountOf(t, job.Tenant)
+	switch {
+	case err != nil:
+		return err
+	case t.account != tenant || !job.Cancelled:
+		return rejectf(ErrAuthor, "only the job's supervisor can cut a lease, or its tenant after cancelling the job")
+	case t.now < job.CancelledAt+CancelGrace:
+		return rejectf(ErrAuthor, "the tenant can cut a lease %v after cancelling the job", CancelGrace.Duration())
+	}
+	return requireLevel(t, record.LevelFailover, "a lease cut by the tenant")
+}
+
 // adopt lets a gateway take over as a job's supervisor, and starts a new epoch. The gateway needs a delegation from
-// the tenant, unless it is the job's original gateway.
+// the tenant, unless the job names it as its delegate or as a standby.
 func adopt(t entryContext, a record.Adopt) (Effects, error) {
 	job, err := activeJob(t, a.Job)
 	if err != nil {
@@ -94,7 +136,7 @@ func adopt(t entryContext, a record.Adopt) (Effects, error) {
 		return Effects{}, err
 	}
 	switch {
-	case t.by != job.Terms.Delegate && (m.Expires == 0 || m.Expires < t.now):
+	case !job.Terms.HasGateway(t.by) && (m.Expires == 0 || m.Expires < t.now):
 		return Effects{}, rejectf(ErrAuthor, "the tenant has not delegated the job to %s", t.by.Short())
 	case t.by == job.supervisor():
 		return Effects{}, rejectf(ErrDuplicate, "the job is already supervised by %s", t.by.Short())

@@ -20,7 +20,7 @@ func (e Entry) HasBody() bool {
 		TypeParams: e.Change != nil, TypeEvidence: e.Evidence != nil,
 		TypeChallenge: e.Challenge != nil, TypeAnswer: e.Answer != nil, TypeResolve: e.Resolve != nil,
 		TypeAttest:  e.Attest != nil,
-		TypeBooking: e.Booking != nil, TypeBookingEnd: e.BookingEnd != nil,
+		TypeBooking: e.Booking != nil, TypeBookingEnd: e.BookingEnd != nil, TypeUpgrade: e.Upgrade != nil,
 	}
 	set := 0
 	for _, there := range bodies {

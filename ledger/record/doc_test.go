@@ -54,7 +54,7 @@ func recordsDocument(t *testing.T) []byte {
 	set := token.NewFileSet()
 	for _, name := range []string{
 		"entry.go", "money.go", "keys.go", "supervise.go", "evidence.go", "dispute.go", "reservation.go", "job.go",
-		"trade.go", "mesh.go", "record.go",
+		"trade.go", "mesh.go", "level.go", "record.go",
 	} {
 		f, err := parser.ParseFile(set, name, nil, parser.ParseComments)
 		if err != nil {
@@ -115,7 +115,7 @@ func row(b *bytes.Buffer, i int, f *ast.Field) {
 // enumeration lists the constants of a group that starts with iota or a number.
 func enumeration(b *bytes.Buffer, g *ast.GenDecl) {
 	first := g.Specs[0].(*ast.ValueSpec)
-	if first.Type == nil || len(g.Specs) < 2 {
+	if first.Type == nil || len(g.Specs) < 2 || types.ExprString(first.Values[0]) == "1 << iota" {
 		return
 	}
 	from := 1

@@ -49,6 +49,8 @@ const (
 	// Entries for reservations.
 	TypeBooking    EntryType = 30 // Booking: freezes the payment and collateral for a device reservation
 	TypeBookingEnd EntryType = 31 // BookingEnd: settles a reservation by its measured service level
+
+	TypeUpgrade EntryType = 32 // Upgrade: raises the mesh's feature level
 )
 
 var entryTypes = [...]string{TypeDeposit: "deposit", TypeJob: "job", TypeLease: "lease", TypeSettle: "settle",
@@ -60,7 +62,7 @@ var entryTypes = [...]string{TypeDeposit: "deposit", TypeJob: "job", TypeLease: 
 	TypeVoucher: "voucher", TypeDelegate: "delegate", TypeAdopt: "adopt", TypeParams: "parameters",
 	TypeEvidence:  "evidence",
 	TypeChallenge: "challenge", TypeAnswer: "answer", TypeResolve: "resolve", TypeAttest: "attestation",
-	TypeBooking: "booking", TypeBookingEnd: "booking-end"}
+	TypeBooking: "booking", TypeBookingEnd: "booking-end", TypeUpgrade: "upgrade"}
 
 // ParseEntryType reads a type's name.
 func ParseEntryType(s string) (EntryType, error) {
@@ -132,6 +134,8 @@ type Entry struct {
 
 	Booking    *Booking    `cbor:"39,keyasint,omitempty"`
 	BookingEnd *BookingEnd `cbor:"40,keyasint,omitempty"`
+
+	Upgrade *Upgrade `cbor:"41,keyasint,omitempty"`
 }
 
 // Type implements Record.

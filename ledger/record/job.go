@@ -3,6 +3,7 @@ package record
 import (
 	"crypto/sha256"
 	"fmt"
+	"slices"
 )
 
 // A Job holds the public terms under which a tenant asks the mesh to run a module. Its ID is the hash of the signed
@@ -30,6 +31,30 @@ type Job struct {
 	Audit Audit `cbor:"14,keyasint,omitempty"`
 	// Auditors restricts auditing to the listed keepers, who must be at least a quorum. Empty means all keepers.
 	Auditors []NodeID `cbor:"15,keyasint,omitempty"`
+	// Standbys lists the gateways that store a copy of the job's data and may take over the job, in order of
+	// preference. They have the authority of Delegate, and running leases continue under them. The field requires
+	// LevelFailover.
+	Standbys []NodeID `cbor:"16,keyasint,omitempty"`
+}
+
+// MaxStandbys is the maximum number of standby gateways of a job.
+const MaxStandbys = 8
+
+// Gateways returns the job's delegate followed by its standbys.
+func (j Job) Gateways() []NodeID { return append([]NodeID{j.Delegate}, j.Standbys...) }
+
+// HasGateway reports whether id is the job's delegate or one of its standbys.
+func (j Job) HasGateway(id NodeID) bool { return id == j.Delegate || slices.Contains(j.Standbys, id) }
+
+// Replicated reports whether the job has standbys. The leases of a replicated job survive an adoption.
+func (j Job) Replicated() bool { return len(j.Standbys) > 0 }
+
+// Requires returns the features that a provider needs to run the job.
+func (j Job) Requires() Features {
+	if j.Replicated() {
+		return FeatureStandbys
+	}
+	return 0
 }
 
 // Type implements Record.

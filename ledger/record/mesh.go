@@ -16,6 +16,8 @@ type Mesh struct {
 	// Witnesses lists the outside parties that may cosign tree heads. The keepers ignore cosignatures from anyone
 	// else. Witnesses connect to the keepers, so they need no address.
 	Witnesses []Member `cbor:"8,keyasint,omitempty"`
+	// Level is the feature level at which the mesh starts. Zero means LevelBase, and an Upgrade entry raises it.
+	Level Level `cbor:"9,keyasint,omitempty"`
 }
 
 // Witness returns the witness with the given ID.
@@ -32,6 +34,16 @@ type Member struct {
 
 // Gateway returns the gateway with the given ID.
 func (m Mesh) Gateway(id NodeID) (Member, bool) { return member(m.Gateways, id) }
+
+// GatewayKeys returns the public keys of the given gateways. It omits IDs that are not gateways of the mesh.
+func (m Mesh) GatewayKeys(ids []NodeID) (keys []PublicKey) {
+	for _, id := range ids {
+		if g, ok := m.Gateway(id); ok {
+			keys = append(keys, g.Key)
+		}
+	}
+	return keys
+}
 
 // Keeper returns the keeper with the given ID.
 func (m Mesh) Keeper(id NodeID) (Member, bool) { return member(m.Keepers, id) }

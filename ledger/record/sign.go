@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/fxamacker/cbor/v2"
 	"github.com/oasisprotocol/curve25519-voi/primitives/ed25519"
 )
 
@@ -89,11 +90,16 @@ func decodeUnverified[T Record](raw Raw) (l unverifiedRecord[T], err error) {
 	if l.cached = verified.has(raw); l.cached {
 		decode = decMode.Unmarshal
 	}
-	if err := decode(e.Payload, &l.value); err != nil {
-		return l, err
-	}
 	l.key, l.envelope, l.raw = PublicKey(key), e, raw
-	return l, nil
+	err = decode(e.Payload, &l.value)
+	// An unknown field indicates a newer release only under a valid signature. Otherwise the record is corrupt.
+	if unknown := (*cbor.UnknownFieldError)(nil); errors.As(err, &unknown) && !errors.Is(err, ErrNewer) {
+		if !l.verifies() {
+			return l, ErrSignature
+		}
+		err = fmt.Errorf("%w (%w)", ErrNewer, unknown)
+	}
+	return l, err
 }
 
 // By returns the ID of the signer.

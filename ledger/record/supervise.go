@@ -11,8 +11,9 @@ type Delegation struct {
 }
 
 // An Adopt entry lets a gateway take over the supervision of a job, and increments the job's epoch. If several
-// gateways compete for the same epoch, only the first succeeds. The epoch is a fencing token: leases, vouchers and
-// settlements from earlier epochs are rejected.
+// gateways compete for the same epoch, only the first succeeds. The epoch is a fencing token: the previous gateway
+// can no longer sign leases or vouchers. Leases from earlier epochs continue if the job has standbys, and can only be
+// cut otherwise.
 type Adopt struct {
 	Job   Ref    `cbor:"1,keyasint"`
 	Epoch uint32 `cbor:"2,keyasint"` // the job's current epoch plus one

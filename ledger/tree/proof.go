@@ -2,6 +2,7 @@ package tree
 
 import (
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -115,6 +116,9 @@ func openLeaf(index uint64, raw []byte, head Head) (Proven, error) {
 		return Proven{}, fmt.Errorf("%w: leaf: %w", ErrProof, err)
 	}
 	entry, err := record.OpenEntry(leaf.Entry)
+	if errors.Is(err, record.ErrNewer) {
+		return Proven{}, fmt.Errorf("entry %d: %w", index, record.ErrNewer)
+	}
 	if err != nil {
 		return Proven{}, fmt.Errorf("%w: entry: %w", ErrProof, err)
 	}

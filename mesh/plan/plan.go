@@ -169,7 +169,7 @@ func (s *State) settle(at record.Millis, e record.Settle) error {
 		return ErrOrder
 	}
 	i, live := s.shard[r.Lease]
-	if !live || i != r.Shard || s.Tasks[i].Attempt != r.Attempt || s.Tasks[i].Epoch != s.Epoch {
+	if !live || i != r.Shard || s.Tasks[i].Attempt != r.Attempt || !s.Payable(s.Tasks[i].Epoch) {
 		return ErrOrder
 	}
 	t, pay := &s.Tasks[i], s.Tasks[i].Vouched

@@ -73,7 +73,7 @@ func (s *State) applyVoucher(v record.Voucher) error {
 		// A voucher does not contain the job's ID, so a voucher for an ended lease cannot be told apart from another
 		// job's voucher.
 		return ErrForeign
-	case s.Closed != 0 || v.Epoch != s.Epoch || v.Epoch != s.Tasks[i].Epoch || v.N <= s.vouchers[v.Lease]:
+	case s.Closed != 0 || !s.Payable(v.Epoch) || v.Epoch != s.Tasks[i].Epoch || v.N <= s.vouchers[v.Lease]:
 		return ErrOrder
 	}
 	t := &s.Tasks[i]
@@ -85,8 +85,11 @@ func (s *State) applyVoucher(v record.Voucher) error {
 	return nil
 }
 
-// The adopt method starts a new epoch when another gateway takes over the job. Leases from earlier epochs can no
-// longer be settled; they can only be ended by a Cut entry.
+// Payable reports whether a lease of the given epoch can be paid and settled. After an adoption, that holds only for a
+// job with standbys. Any other job's earlier leases can only be ended by a Cut entry.
+func (s *State) Payable(epoch uint32) bool { return epoch == s.Epoch || s.Job.Value.Replicated() }
+
+// The adopt method starts a new epoch when another gateway takes over the job.
 func (s *State) adopt(a record.Adopt) error {
 	switch {
 	case s.ID == (record.Ref{}) || a.Job != s.ID:

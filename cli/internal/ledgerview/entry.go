@@ -173,6 +173,8 @@ func (v *EntryView) fillSupervision(e record.Entry) bool {
 		v.Job, v.Reason = &e.Adopt.Job, fmt.Sprintf("epoch %d", e.Adopt.Epoch)
 	case e.Change != nil:
 		v.Reason = fmt.Sprintf("change %d from %s on", e.Change.N, term.Stamp(e.Change.From))
+	case e.Upgrade != nil:
+		v.Reason = fmt.Sprintf("feature level %d", e.Upgrade.Level)
 	default:
 		return false
 	}

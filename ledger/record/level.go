@@ -1,0 +1,52 @@
+package record
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+)
+
+// A Level is a mesh's feature level, like the cluster version of etcd. It says which entries and rules the ledger
+// accepts, so that a mesh can run mixed releases until its operator raises the level.
+type Level uint16
+
+// Feature levels. The numbers are stored in the log and must never change.
+const (
+	LevelBase     Level = iota + 1 // the rules of a mesh file that names no level
+	LevelFailover                  // jobs name standby gateways, and a tenant can end a cancelled job's leases
+)
+
+// LatestLevel is the highest feature level that this release supports.
+const LatestLevel = LevelFailover
+
+// FeatureLevel returns m's level, which is LevelBase if m names none.
+func (m Mesh) FeatureLevel() Level { return cmp.Or(m.Level, LevelBase) }
+
+// CheckLevel returns ErrNewer if this release does not support m's level.
+func (m Mesh) CheckLevel() error {
+	if m.Level > LatestLevel {
+		return fmt.Errorf("mesh file at feature level %d: %w", m.Level, ErrNewer)
+	}
+	return nil
+}
+
+// An Upgrade raises the mesh's feature level. Its author is the mint or a keeper, and it cannot be undone.
+type Upgrade struct {
+	Level Level `cbor:"1,keyasint"`
+}
+
+// ErrNewer is returned for a correctly signed record that has a field or a feature level unknown to this release.
+var ErrNewer = errors.New("written by a newer release; upgrade meshctl")
+
+// Features is a bit set of a provider's capabilities. Work that requires a feature goes only to providers that
+// advertise it.
+type Features uint64
+
+// Provider features. The bits are sent between nodes and must never change.
+const (
+	FeatureStandbys  Features = 1 << iota // lets a standby gateway take over a running lease
+	FeatureSnapshots                      // resumes tasks from the current snapshot format
+)
+
+// AllFeatures holds every provider feature of this release.
+const AllFeatures = FeatureStandbys | FeatureSnapshots
