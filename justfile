@@ -30,6 +30,10 @@ installs:
 bench:
     go test -run '^$' -bench BenchmarkSubmit ./mesh/node
 
+# Call a service across every pair of open, NAT, symmetric NAT and UDP-blocked networks; needs root
+networks: build
+    .ci/networks bin/meshctl pairs
+
 # Compare logits, tokens and speed with llama.cpp; needs Node.js
 compare:
     wasm-examples/generate/compare.sh
