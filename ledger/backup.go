@@ -114,7 +114,7 @@ func (l *Ledger) KeepHead(head tree.Head) error {
 		return err
 	}
 	defer release()
-	signed, err := tree.Open(head.Note, l.mesh)
+	signed, err := tree.Open(head.Note, l.Mesh())
 	if err == nil && (signed.Size != head.Size || signed.Root != head.Root) {
 		err = tree.ErrHead
 	}
@@ -149,7 +149,7 @@ func (l *Ledger) readSigned(dir string) error {
 	if err != nil {
 		return err
 	}
-	head, err := tree.Open(string(b), l.mesh)
+	head, err := tree.Open(string(b), l.Mesh())
 	if err == nil {
 		err = l.guard.run(nil, func() error { return l.checkHead(head) })
 	}

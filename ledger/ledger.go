@@ -14,6 +14,7 @@ import (
 	"io"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -101,15 +102,16 @@ var heapBallast = sync.OnceValue(func() []byte { return make([]byte, 32<<20) })
 type Ledger struct {
 	cfg      Config
 	dir      string
-	mesh     record.Signed[record.Mesh]
-	key      crypto.Signer // nil if read-only
+	mesh     record.Signed[record.Mesh] // the mesh file, without membership changes
+	key      crypto.Signer              // nil if read-only
 	db       *pebble.DB
 	lock     io.Closer
 	headFile *headFile // nil if read-only
 	guard    *diskGuard
 	metrics  metrics
 
-	signed tree.Head // quorum-signed head saved with a read-only copy
+	members atomic.Pointer[record.Signed[record.Mesh]] // the last result of Mesh
+	signed  tree.Head                                  // quorum-signed head saved with a read-only copy
 
 	// writeLock is a semaphore of size one that serialises writers. It is a channel so that waiters can give up with
 	// an error when a commit is stuck in Pebble and never releases the lock.

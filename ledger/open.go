@@ -47,6 +47,8 @@ func open(dir string, m record.Signed[record.Mesh], key crypto.Signer, c Config)
 		cfg: c, dir: dir, mesh: m, key: key, metrics: count, guard: newDiskGuard(c.FS, dir, c.MinFree, c.Log),
 		writeLock: make(chan struct{}, 1), grown: make(chan struct{}),
 	}
+	l.mesh.Value = m.Value.File()
+	l.members.Store(&m)
 	if err := l.open(dir); err != nil {
 		close(l.guard.closing)
 		return nil, fmt.Errorf("open ledger %s: %w", dir, cmp.Or(err, l.closeFiles()))

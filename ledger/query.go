@@ -133,7 +133,7 @@ func (l *Ledger) Receipt(index uint64) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return tree.SignReceipt(l.key, l.mesh, p)
+	return tree.SignReceipt(l.key, l.Mesh(), p)
 }
 
 // ProveUnder returns an inclusion proof relative to the given tree head. The head may be an earlier one of this log,

@@ -45,8 +45,11 @@ func Apply(s State, by record.NodeID, now record.Millis, e record.Entry) (Effect
 	if err := check(e); err != nil {
 		return Effects{}, err
 	}
-	s, err := withCurrentParams(s, now)
+	s, err := withCurrentMembers(s)
 	if err != nil {
+		return Effects{}, err
+	}
+	if s, err = withCurrentParams(s, now); err != nil {
 		return Effects{}, err
 	}
 	who, err := signer(s, by, now)
@@ -104,6 +107,8 @@ func effects(t entryContext, e record.Entry) (Effects, error) {
 		return endBooking(t, *e.BookingEnd)
 	case record.TypeUpgrade:
 		return upgrade(t, *e.Upgrade)
+	case record.TypeMembership:
+		return changeMembers(t, e)
 	default:
 		return applyMoney(t, e)
 	}
@@ -181,7 +186,8 @@ func check(e record.Entry) error {
 		return rejectf(ErrEntry, "%v", body)
 	case e.Idem == record.Ref{}:
 		return rejectf(ErrEntry, "no idempotency key")
-	case len(e.Approvals) > 0 && e.Deposit == nil && e.Reward == nil && e.Change == nil && e.Resolve == nil:
+	case len(e.Approvals) > 0 && e.Deposit == nil && e.Reward == nil && e.Change == nil && e.Resolve == nil &&
+		e.Membership == nil:
 		return rejectf(ErrEntry, "a %v entry must not carry approvals", e.Kind)
 	}
 	return nil

@@ -8,10 +8,13 @@ import (
 )
 
 // evidence penalises a keeper that signed two tree heads of the same size with different roots. The keeper loses a
-// fraction (Params.Slash) of its bond and withheld earnings. It is penalised at most once for each log.
+// fraction (Params.Slash) of its bond and withheld earnings. It is penalised at most once for each log, also
+// after it was removed.
 func evidence(t entryContext, e record.Evidence) (Effects, error) {
 	keeper := e.Keeper.ID()
-	if _, known := t.Mesh().Keeper(keeper); !known {
+	if known, err := everKeeper(t, keeper); err != nil {
+		return Effects{}, err
+	} else if !known {
 		return Effects{}, rejectf(ErrEntry, "%s is not a keeper of this mesh", keeper.Short())
 	}
 	if bytes.Compare(e.A.Root[:], e.B.Root[:]) >= 0 {

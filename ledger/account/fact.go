@@ -39,6 +39,9 @@ const (
 	FactCalendar // FactCalendar stores the time windows of a node's open reservations.
 	// FactLevel stores the mesh's feature level after an upgrade, as a record.Level. Its key is zero.
 	FactLevel
+	// FactMembers stores the last membership change, as a record.Membership. Its key is zero.
+	FactMembers
+	FactFormerKeeper // FactFormerKeeper marks a node that was removed from the keepers, as a bool.
 )
 
 // A Fact is a key-value pair that an entry writes to the state. The value must be encodable with record.Encode.

@@ -28,7 +28,10 @@ type refModel struct {
 	outs            []*modelWithdrawal
 	jobs            []*modelJob
 
-	upgraded     bool // the mesh is at LevelFailover
+	members      uint32 // number of membership changes
+	mint         int    // the mint's key index
+	removed      int    // key index of the gateway that is not a member, or -1
+	upgraded     bool   // the mesh is at LevelFailover
 	params, next modelParams
 	changes      uint32
 	from         int64 // time at which the next parameters take effect
@@ -96,7 +99,8 @@ type modelDispute struct {
 }
 
 func newRefModel(start int64) *refModel {
-	return &refModel{now: start, start: start, of: map[int]record.NodeID{}, holders: map[record.NodeID]*modelHolder{},
+	return &refModel{now: start, start: start, mint: mintKey, removed: -1,
+		of: map[int]record.NodeID{}, holders: map[record.NodeID]*modelHolder{},
 		owner: map[record.NodeID]record.NodeID{},
 		free:  map[record.NodeID]int64{}, earned: map[record.NodeID]int64{}, bond: map[record.NodeID]int64{},
 		out: map[record.NodeID]int64{},
@@ -261,7 +265,7 @@ func (p *refModel) pay(l *modelLease, amount int64, done bool) {
 
 // spends reports whether a key may spend a job's escrow.
 func (p *refModel) spends(j *modelJob, k int) bool {
-	return p.acts(k) && (k == j.supervisor() || p.acct(k) == p.acct(j.tenant))
+	return p.acts(k) && (p.supervises(j, k) || p.acct(k) == p.acct(j.tenant))
 }
 
 func (j *modelJob) supervisor() int {

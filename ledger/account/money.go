@@ -1,6 +1,7 @@
 package account
 
 import (
+	"errors"
 	"math"
 
 	"idlemesh/ledger/record"
@@ -101,24 +102,16 @@ func reward(t entryContext, e record.Entry) (Effects, error) {
 
 // checkApprovals verifies that a quorum of the mesh's keepers approved the body of e.
 func checkApprovals(m record.Mesh, e record.Entry) error {
-	matter, err := record.Matter(m, e)
-	if err != nil {
-		return err
-	}
-	have := map[record.NodeID]bool{}
-	for _, a := range e.Approvals {
-		switch _, keeper := m.Keeper(a.By()); {
-		case a.Value.Matter != matter:
-			return rejectf(ErrEntry, "an approval is for a different entry")
-		case !keeper:
-			return rejectf(ErrAuthor, "approver %s is not a keeper", a.By().Short())
-		case have[a.By()]:
-			return rejectf(ErrEntry, "duplicate approval by keeper %s", a.By().Short())
-		}
-		have[a.By()] = true
-	}
-	if need := int(max(m.Quorum, 1)); len(have) < need {
-		return rejectf(ErrAuthor, "approved by %d keepers, need %d", len(have), need)
+	return approvalError(m.CheckApprovals(e))
+}
+
+// approvalError converts the result of checking an entry that needs approvals to one of this package's errors.
+func approvalError(err error) error {
+	switch {
+	case errors.Is(err, record.ErrQuorum):
+		return rejectf(ErrAuthor, "%v", err)
+	case err != nil:
+		return rejectf(ErrEntry, "%v", err)
 	}
 	return nil
 }
@@ -161,7 +154,7 @@ func (f *Effects) extendReserve(t entryContext, e record.TopUp) error {
 		return rejectf(ErrEntry, "the lease belongs to another job")
 	// Only the gateway that supervises the job may increase a lease's reserved amount. That gateway signs the payment
 	// vouchers, which must not exceed this amount, so it has to know the current value.
-	case t.by != job.supervisor():
+	case !supervises(t, job, t.by):
 		return rejectf(ErrAuthor, "only the job's supervisor can top up a lease")
 	case l.Reserve > math.MaxUint64-e.Amount:
 		return rejectf(ErrEntry, "%v", errOverflow)

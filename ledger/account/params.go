@@ -82,7 +82,7 @@ func change(t entryContext, e record.Entry) (Effects, error) {
 	return f, nil
 }
 
-// originalMesh returns the mesh as the mesh file defines it, without later parameter changes. Keepers' approvals are
+// originalMesh returns the members in force with the parameters of the mesh file. Keepers' approvals are
 // verified against this version, so that they stay valid when the parameters change.
 func (t entryContext) originalMesh() record.Mesh {
 	if r, ok := t.State.(stateWithParams); ok {

@@ -170,7 +170,7 @@ func (b booking) mayEnd(t entryContext, measured *record.Objectives) error {
 		return nil
 	case measured == nil:
 		return rejectf(ErrAuthor, "only the tenant can cancel a reservation, and only before its window")
-	case t.by != b.Terms.Gateway:
+	case t.by != b.Terms.Gateway || !isGateway(t, t.by):
 		return rejectf(ErrAuthor, "only the reservation's gateway can submit its measurement")
 	case t.now < w.Until || !validObjectives(*measured):
 		return rejectf(ErrEntry, "a measurement must be valid and cover the reservation's whole window")

@@ -147,7 +147,7 @@ func (s *simulation) book() (bool, error) {
 	e := &record.Booking{Node: sign(simKeys[node], r), Tenant: sign(simKeys[by], r)}
 	b.ref, b.earned = e.Node.Ref(), s.earned[b.node] >= b.guarantee
 	want := s.acts(gatewayA) && s.acts(by) && s.acts(node) && b.tenant != b.node && b.price > 0 &&
-		s.free[b.tenant] >= b.price &&
+		s.free[b.tenant] >= b.price && s.removed != gatewayA &&
 		s.balances(b.earned)[b.node] >= b.guarantee && !slices.ContainsFunc(s.booked, func(x modelBooking) bool {
 		return x.key == node && x.until > s.now
 	})
@@ -164,7 +164,7 @@ func (s *simulation) endBooking() (bool, error) {
 	}
 	b, tenths := s.booked[0], int64(7+s.n(4))
 	e := &record.BookingEnd{Reservation: b.ref, Measured: &record.Objectives{Availability: uint32(tenths * 100_000)}}
-	want := s.acts(gatewayA) && s.now >= b.until
+	want := s.acts(gatewayA) && s.now >= b.until && s.removed != gatewayA
 	if want {
 		s.hold(b, -1)
 		if s.booked = s.booked[1:]; tenths < 9 {

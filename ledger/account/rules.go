@@ -182,7 +182,7 @@ func lease(t entryContext, signed record.Signed[record.Lease]) (Effects, error) 
 // that currently supervises the job.
 func checkSpender(t entryContext, job Job, key record.NodeID, what string) error {
 	who, err := signer(t, key, t.now)
-	if err != nil || key == job.supervisor() {
+	if err != nil || supervises(t, job, key) {
 		return err
 	}
 	if tenant, err := AccountOf(t, job.Tenant); err != nil || who == tenant {

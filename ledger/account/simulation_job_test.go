@@ -143,7 +143,7 @@ func (s *simulation) open() (bool, error) {
 	j.signed = sign(simKeys[k], t)
 	from := s.acct(k)
 	want := s.acts(by) && s.acts(k) && total > 0 && j.expires > s.now && s.free[from] >= total &&
-		(s.upgraded || !j.replicated)
+		(s.upgraded && s.removed < 0 || !j.replicated) && j.gateway != s.removed
 	if want {
 		s.free[from] -= total
 		j.left = total
@@ -312,7 +312,7 @@ func (s *simulation) cut() (bool, error) {
 	by := s.spender(l.job)
 	j := l.job
 	abandoned := s.upgraded && j.cancelled && s.now >= j.cancelledAt+30_000 && s.acct(by) == s.acct(j.tenant)
-	want := s.acts(by) && (by == j.supervisor() || abandoned) && !l.ended
+	want := s.acts(by) && (s.supervises(j, by) || abandoned) && !l.ended
 	if want {
 		s.pay(l, l.vouched, false)
 	}
@@ -372,7 +372,7 @@ func (s *simulation) topUp() (bool, error) {
 	}
 	j = l.job
 	by := s.spender(j)
-	want := s.acts(by) && by == j.supervisor() && !l.ended && !j.closed && amount > 0 && amount <= j.left-j.bound
+	want := s.acts(by) && s.supervises(j, by) && !l.ended && !j.closed && amount > 0 && amount <= j.left-j.bound
 	if m := j.mandates[l.under]; m != nil && want {
 		if want = amount <= m.amount-m.drawn; want {
 			m.drawn += amount
@@ -404,7 +404,7 @@ func (s *simulation) delegate() (bool, error) {
 		Rate: simRate - 1 + record.Amount(s.n(8)), Expires: record.Millis(s.now + int64(s.n(3))*int64(day)),
 	}
 	want := s.acts(by) && s.acct(by) == s.acct(j.tenant) && !j.closed && (to == gatewayA || to == gatewayB) &&
-		to != j.gateway && !j.replicated && int64(d.Expires) > s.now
+		to != j.gateway && to != s.removed && !j.replicated && int64(d.Expires) > s.now
 	if want {
 		m := j.mandates[to]
 		if m == nil {
@@ -426,7 +426,7 @@ func (s *simulation) adopt() (bool, error) {
 		by, epoch = s.key(), uint32(s.n(3))
 	}
 	m := j.mandates[by]
-	want := s.acts(by) && !j.closed && epoch == j.epoch+1 && by != j.supervisor() &&
+	want := s.acts(by) && !j.closed && epoch == j.epoch+1 && by != j.supervisor() && by != s.removed &&
 		(by == j.gateway || j.replicated && (by == gatewayA || by == gatewayB) || m != nil && m.expires >= s.now)
 	if want {
 		j.epoch, j.adopter = epoch, -1
@@ -440,11 +440,11 @@ func (s *simulation) adopt() (bool, error) {
 }
 
 func (s *simulation) upgrade() (bool, error) {
-	by, level := mintKey, record.LevelFailover
+	by, level := s.mint, record.LevelFailover
 	if s.n(3) == 0 {
 		by, level = s.key(), record.Level(s.n(3))
 	}
-	want := s.acts(by) && (by == mintKey || by == forker) && level == record.LevelFailover && !s.upgraded
+	want := s.acts(by) && (by == s.mint || by == forker) && level == record.LevelFailover && !s.upgraded
 	s.upgraded = s.upgraded || want
 	return s.post(by, want, upgradeTo(level))
 }

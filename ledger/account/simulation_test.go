@@ -132,7 +132,7 @@ func (s *simulation) step() {
 		s.challenge, s.answer, s.resolveDispute, s.resolveDispute}
 	seldom := []func() (bool, error){
 		s.register, s.rotate, s.rotate, s.veto, s.veto, s.revoke, s.own, s.change, s.cancel, s.close, s.accuse,
-		s.attest, s.book, s.book, s.endBooking, s.upgrade,
+		s.attest, s.book, s.book, s.endBooking, s.upgrade, s.changeMembers,
 	}
 	all := often
 	if s.n(8) == 0 {
@@ -199,7 +199,7 @@ func (s *simulation) use(ref string, taken bool) bool {
 }
 
 func (s *simulation) deposit() (bool, error) {
-	by, to, amount, ref := mintKey, s.key(), int64(s.n(200)), fmt.Sprint("d", s.n(500))
+	by, to, amount, ref := s.mint, s.key(), int64(s.n(200)), fmt.Sprint("d", s.n(500))
 	if s.n(20) == 0 {
 		by = s.key()
 	}
@@ -209,7 +209,7 @@ func (s *simulation) deposit() (bool, error) {
 		},
 	}
 	d := s.now / int64(day)
-	want := s.acts(by) && by == mintKey && amount > 0 && !s.used[ref]
+	want := s.acts(by) && by == s.mint && amount > 0 && !s.used[ref]
 	if s.n(8) == 0 {
 		e = approve(s.m, e, keeper)
 	} else if want = want && s.minted[d]+amount <= s.params.cap; want {
@@ -260,11 +260,11 @@ func (s *simulation) confirm() (bool, error) {
 	if len(s.outs) == 0 {
 		return false, account.ErrUnknown
 	}
-	o, by, paid, ref := s.outs[max(0, len(s.outs)-1-s.n(4))], mintKey, s.n(2) == 0, fmt.Sprint("c", s.n(300))
+	o, by, paid, ref := s.outs[max(0, len(s.outs)-1-s.n(4))], s.mint, s.n(2) == 0, fmt.Sprint("c", s.n(300))
 	if s.n(8) == 0 {
 		by = s.key()
 	}
-	want := s.acts(by) && by == mintKey && !o.ended && (!paid || !s.used[ref])
+	want := s.acts(by) && by == s.mint && !o.ended && (!paid || !s.used[ref])
 	c := &record.Confirm{Withdrawal: o.name, Paid: paid}
 	if paid {
 		c.External = ref

@@ -109,7 +109,7 @@ const CancelGrace record.Millis = 30_000
 // checkCutter verifies that the author may end a lease without a receipt. The supervising gateway always may. The
 // tenant may after CancelGrace, so that it can recover its escrow when all of the job's gateways are lost.
 func checkCutter(t entryContext, job Job) error {
-	if t.by == job.supervisor() {
+	if supervises(t, job, t.by) {
 		return nil
 	}
 	tenant, err := AccountOf(t, job.Tenant)
@@ -136,6 +136,8 @@ func adopt(t entryContext, a record.Adopt) (Effects, error) {
 		return Effects{}, err
 	}
 	switch {
+	case !isGateway(t, t.by):
+		return Effects{}, rejectf(ErrAuthor, "%s is not a gateway of this mesh", t.by.Short())
 	case !job.Terms.HasGateway(t.by) && (m.Expires == 0 || m.Expires < t.now):
 		return Effects{}, rejectf(ErrAuthor, "the tenant has not delegated the job to %s", t.by.Short())
 	case t.by == job.supervisor():

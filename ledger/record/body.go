@@ -21,6 +21,7 @@ func (e Entry) HasBody() bool {
 		TypeChallenge: e.Challenge != nil, TypeAnswer: e.Answer != nil, TypeResolve: e.Resolve != nil,
 		TypeAttest:  e.Attest != nil,
 		TypeBooking: e.Booking != nil, TypeBookingEnd: e.BookingEnd != nil, TypeUpgrade: e.Upgrade != nil,
+		TypeMembership: e.Membership != nil,
 	}
 	set := 0
 	for _, there := range bodies {

@@ -50,7 +50,8 @@ const (
 	TypeBooking    EntryType = 30 // Booking: freezes the payment and collateral for a device reservation
 	TypeBookingEnd EntryType = 31 // BookingEnd: settles a reservation by its measured service level
 
-	TypeUpgrade EntryType = 32 // Upgrade: raises the mesh's feature level
+	TypeUpgrade    EntryType = 32 // Upgrade: raises the mesh's feature level
+	TypeMembership EntryType = 33 // Membership: replaces the keepers, the mint or the gateways
 )
 
 var entryTypes = [...]string{TypeDeposit: "deposit", TypeJob: "job", TypeLease: "lease", TypeSettle: "settle",
@@ -62,7 +63,7 @@ var entryTypes = [...]string{TypeDeposit: "deposit", TypeJob: "job", TypeLease: 
 	TypeVoucher: "voucher", TypeDelegate: "delegate", TypeAdopt: "adopt", TypeParams: "parameters",
 	TypeEvidence:  "evidence",
 	TypeChallenge: "challenge", TypeAnswer: "answer", TypeResolve: "resolve", TypeAttest: "attestation",
-	TypeBooking: "booking", TypeBookingEnd: "booking-end", TypeUpgrade: "upgrade"}
+	TypeBooking: "booking", TypeBookingEnd: "booking-end", TypeUpgrade: "upgrade", TypeMembership: "membership"}
 
 // ParseEntryType reads a type's name.
 func ParseEntryType(s string) (EntryType, error) {
@@ -135,7 +136,8 @@ type Entry struct {
 	Booking    *Booking    `cbor:"39,keyasint,omitempty"`
 	BookingEnd *BookingEnd `cbor:"40,keyasint,omitempty"`
 
-	Upgrade *Upgrade `cbor:"41,keyasint,omitempty"`
+	Upgrade    *Upgrade    `cbor:"41,keyasint,omitempty"`
+	Membership *Membership `cbor:"42,keyasint,omitempty"`
 }
 
 // Type implements Record.

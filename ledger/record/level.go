@@ -13,7 +13,7 @@ type Level uint16
 // Feature levels. The numbers are stored in the log and must never change.
 const (
 	LevelBase     Level = iota + 1 // the rules of a mesh file that names no level
-	LevelFailover                  // jobs name standby gateways, and a tenant can end a cancelled job's leases
+	LevelFailover                  // standby gateways, membership changes, and leases that a tenant can end
 )
 
 // LatestLevel is the highest feature level that this release supports.

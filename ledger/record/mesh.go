@@ -18,6 +18,8 @@ type Mesh struct {
 	Witnesses []Member `cbor:"8,keyasint,omitempty"`
 	// Level is the feature level at which the mesh starts. Zero means LevelBase, and an Upgrade entry raises it.
 	Level Level `cbor:"9,keyasint,omitempty"`
+
+	history *memberHistory // set by WithMembers, and never encoded
 }
 
 // Witness returns the witness with the given ID.

@@ -67,12 +67,12 @@ type Approval struct {
 // Type implements Record.
 func (Approval) Type() Type { return "idlemesh/approval" }
 
-// Matter returns the hash that keepers approve. The hash covers the mesh and the entry, but omits the entry's
+// Matter returns the hash that keepers approve. The hash covers the mesh file and the entry, but omits the entry's
 // sequence number, stream, idempotency key and approvals. It therefore does not depend on who submits the entry or
 // when.
 func Matter(m Mesh, e Entry) (Ref, error) {
 	e.Seq, e.Stream, e.Idem, e.Approvals = 0, Ref{}, Ref{}, nil
-	b, err := Encode([]any{m, e})
+	b, err := Encode([]any{m.File(), e})
 	return sha256.Sum256(b), err
 }
 

@@ -155,7 +155,7 @@ var bodyName = map[EntryType]string{
 	TypeVoucher: "Voucher", TypeDelegate: "Delegate", TypeAdopt: "Adopt", TypeParams: "Change",
 	TypeEvidence:  "Evidence",
 	TypeChallenge: "Challenge", TypeAnswer: "Answer", TypeResolve: "Resolve", TypeAttest: "Attest",
-	TypeBooking: "Booking", TypeBookingEnd: "BookingEnd", TypeUpgrade: "Upgrade",
+	TypeBooking: "Booking", TypeBookingEnd: "BookingEnd", TypeUpgrade: "Upgrade", TypeMembership: "Membership",
 }
 
 func readVectors(t testing.TB) (out []vector) {

@@ -54,7 +54,7 @@ func Witnesses(h Head, mesh record.Mesh) (out []record.NodeID) {
 // of the mesh that signed any of the notes. Other signatures are dropped.
 func Gather(mesh record.Signed[record.Mesh], notes ...string) (Head, error) {
 	var known []note.Verifier
-	for _, k := range mesh.Value.Keepers {
+	for _, k := range mesh.Value.AllKeepers() {
 		known = append(known, keeperVerifier{Origin(mesh.Ref()), k.Key})
 	}
 	for _, w := range mesh.Value.Witnesses {

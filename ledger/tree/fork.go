@@ -28,7 +28,7 @@ func Forks(a, b string, mesh record.Signed[record.Mesh]) ([]record.Evidence, err
 		first, second = second, first
 	}
 	var out []record.Evidence
-	for _, k := range mesh.Value.Keepers {
+	for _, k := range mesh.Value.AllKeepers() {
 		one, ok := signedBy(first, mesh, k.Key)
 		two, both := signedBy(second, mesh, k.Key)
 		if ok && both {

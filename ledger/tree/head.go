@@ -87,29 +87,39 @@ func Join(heads ...Head) (Head, error) {
 	return all, nil
 }
 
-// Open parses a signed head strictly and verifies that a quorum of mesh's keepers
-// signed it. Signatures of others, such as witnesses, are ignored.
+// Open parses a signed head strictly and verifies that a quorum of mesh's keepers signed it. These are the keepers in
+// force at the head's size, or later ones. Signatures of others, such as witnesses, are ignored.
 func Open(text string, mesh record.Signed[record.Mesh]) (Head, error) {
 	h, err := parseHead(text, Origin(mesh.Ref()))
 	if err != nil {
 		return Head{}, err
 	}
+	for _, version := range mesh.Value.Since(h.Size) {
+		if err = checkQuorum(text, Origin(mesh.Ref()), version); err == nil {
+			return h, nil
+		}
+	}
+	return Head{}, err
+}
+
+// checkQuorum verifies that a quorum of m's keepers signed a note.
+func checkQuorum(text, origin string, m record.Mesh) error {
 	var known []note.Verifier
-	for _, k := range mesh.Value.Keepers {
-		known = append(known, keeperVerifier{Origin(mesh.Ref()), k.Key})
+	for _, k := range m.Keepers {
+		known = append(known, keeperVerifier{origin, k.Key})
 	}
 	n, err := note.Open([]byte(text), note.VerifierList(known...))
 	if err != nil {
-		return Head{}, fmt.Errorf("%w: %w", ErrHead, err)
+		return fmt.Errorf("%w: %w", ErrHead, err)
 	}
 	signed := map[uint32]bool{}
 	for _, s := range n.Sigs {
 		signed[s.Hash] = true
 	}
-	if quorum := max(int(mesh.Value.Quorum), 1); len(signed) < quorum {
-		return Head{}, fmt.Errorf("%w: signed by %d of the mesh's keepers, need %d", ErrHead, len(signed), quorum)
+	if quorum := max(int(m.Quorum), 1); len(signed) < quorum {
+		return fmt.Errorf("%w: signed by %d of the mesh's keepers, need %d", ErrHead, len(signed), quorum)
 	}
-	return h, nil
+	return nil
 }
 
 // parseHead parses the three body lines of a signed note. An empty origin accepts any Idlemesh origin.

@@ -3,6 +3,7 @@ package tree
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"idlemesh/ledger/record"
 )
@@ -34,13 +35,14 @@ var (
 	ErrBreach = errors.New("a keeper did not include an entry that it promised to include")
 )
 
-// OpenPromise verifies a promise of one of mesh's keepers.
+// OpenPromise verifies a promise of one of mesh's keepers, which may have been removed since.
 func OpenPromise(raw record.Raw, mesh record.Signed[record.Mesh]) (record.Signed[Promise], error) {
 	p, err := record.Open[Promise](raw)
 	if err != nil {
 		return p, fmt.Errorf("%w: %w", ErrPromise, err)
 	}
-	if _, ok := mesh.Value.Keeper(p.By()); !ok || p.Value.Mesh != mesh.Ref() {
+	signer := func(k record.Member) bool { return k.Key == p.Key }
+	if !slices.ContainsFunc(mesh.Value.AllKeepers(), signer) || p.Value.Mesh != mesh.Ref() {
 		return p, fmt.Errorf("%w: not signed by a keeper of this mesh", ErrPromise)
 	}
 	for _, e := range p.Value.Entries {

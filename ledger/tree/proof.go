@@ -98,10 +98,15 @@ func Check(p Proof, mesh record.Signed[record.Mesh]) (Proven, error) {
 	if err != nil {
 		return Proven{}, err
 	}
+	return checkInclusion(p, head)
+}
+
+// checkInclusion verifies p's leaf and path against the given head, but not the head's signatures.
+func checkInclusion(p Proof, head Head) (Proven, error) {
 	if p.Index >= head.Size {
 		return Proven{}, fmt.Errorf("%w: index %d is out of range for log size %d", ErrProof, p.Index, head.Size)
 	}
-	err = tlog.CheckRecord(hashes(p.Path), int64(head.Size), tlog.Hash(head.Root), int64(p.Index),
+	err := tlog.CheckRecord(hashes(p.Path), int64(head.Size), tlog.Hash(head.Root), int64(p.Index),
 		tlog.RecordHash(p.Leaf))
 	if err != nil {
 		return Proven{}, fmt.Errorf("%w: the inclusion proof does not produce the tree head's root hash", ErrProof)

@@ -7,6 +7,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"slices"
 
 	"golang.org/x/mod/sumdb/tlog"
 
@@ -141,7 +142,8 @@ func receiptHead(r receipt, h receiptHeader, proof inclusion, mesh record.Signed
 	if h.Claims.Issuer != Origin(mesh.Ref()) {
 		return Head{}, fmt.Errorf("%w: receipt issuer is %q, want %q", ErrHead, h.Claims.Issuer, Origin(mesh.Ref()))
 	}
-	if mesh.Value.Quorum > 1 {
+	versions := slices.DeleteFunc(mesh.Value.Since(proof.Size), func(m record.Mesh) bool { return m.Quorum > 1 })
+	if len(versions) == 0 {
 		return Head{}, fmt.Errorf("%w: %w: %d", ErrHead, ErrNeedsQuorum, mesh.Value.Quorum)
 	}
 	root, ok := rootFromPath(proof, r.Unprotected.Leaf)
@@ -155,9 +157,11 @@ func receiptHead(r receipt, h receiptHeader, proof inclusion, mesh record.Signed
 	if err != nil {
 		return Head{}, err
 	}
-	for _, k := range mesh.Value.Keepers {
-		if bytes.Equal(k.Key[:], h.Key) && k.Key.Verify(msg, r.Signature) {
-			return Head{Size: proof.Size, Root: root}, nil
+	for _, m := range versions {
+		for _, k := range m.Keepers {
+			if bytes.Equal(k.Key[:], h.Key) && k.Key.Verify(msg, r.Signature) {
+				return Head{Size: proof.Size, Root: root}, nil
+			}
 		}
 	}
 	return Head{}, fmt.Errorf("%w: no keeper of the mesh has signed the root hash computed from the receipt", ErrHead)

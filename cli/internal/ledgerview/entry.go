@@ -175,6 +175,10 @@ func (v *EntryView) fillSupervision(e record.Entry) bool {
 		v.Reason = fmt.Sprintf("change %d from %s on", e.Change.N, term.Stamp(e.Change.From))
 	case e.Upgrade != nil:
 		v.Reason = fmt.Sprintf("feature level %d", e.Upgrade.Level)
+	case e.Membership != nil:
+		m := e.Membership
+		v.Reason = fmt.Sprintf("change %d: gateways %d, keepers %d, quorum %d, mint %s",
+			m.N, len(m.Gateways), len(m.Keepers), m.Quorum, m.Mint.ID().Short())
 	default:
 		return false
 	}
