@@ -50,6 +50,8 @@ func (g *Gateway) RegisterPaths(m *wire.Mux, e *mesh.Endpoint) {
 	wire.Handle(m, wire.Forward, g.forwardCall)
 	wire.Handle(m, wire.Introduce, r.introduce)
 	wire.HandleUpgrade(m, wire.Relay, r.relay)
+	wire.Handle(m, wire.IntroduceRank, r.introduceRank)
+	wire.Handle(m, wire.ForwardToRank, g.forwardToRank)
 }
 
 // routes lists the leases that a tenant may call itself, and adds its report to the job's call statistics. The report
@@ -184,9 +186,17 @@ func (r *rendezvous) introduce(ctx context.Context, c wire.Caller, q wire.Introd
 	}
 	ctx, cancel := context.WithTimeout(ctx, pathTimeout)
 	defer cancel()
-	tenant, provider := candidate.PeerAt(c.Addr), candidate.PeerAt(r.endpoint.RemoteAddr(id))
+	return r.exchange(ctx, c, id, q, nil)
+}
+
+// exchange passes candidate addresses between the caller and the provider id. See wire.PunchRequest for hub.
+func (r *rendezvous) exchange(
+	ctx context.Context, c wire.Caller, id record.NodeID, q wire.IntroduceRequest, hub *record.NodeID,
+) (wire.Candidates, error) {
+	caller, provider := candidate.PeerAt(c.Addr), candidate.PeerAt(r.endpoint.RemoteAddr(id))
 	claims, err := wire.Call(ctx, r.g.cfg.Open, id, wire.Punch, wire.PunchRequest{
-		Lease: q.Lease, Token: q.Token, Observed: tenant.Observed(provider), Claimed: tenant.Claimed(q.Addrs, provider),
+		Lease: q.Lease, Token: q.Token, Hub: hub,
+		Observed: caller.Observed(provider), Claimed: caller.Claimed(q.Addrs, provider),
 	})
-	return wire.Candidates{Addrs: append(provider.Observed(tenant), provider.Claimed(claims.Addrs, tenant)...)}, err
+	return wire.Candidates{Addrs: append(provider.Observed(caller), provider.Claimed(claims.Addrs, caller)...)}, err
 }

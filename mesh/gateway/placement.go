@@ -16,6 +16,7 @@ type placementState struct {
 	refused      []record.NodeID // nodes that refused a claim or a place in the job's pool
 	recordedWait bool            // a wait record has been written since the last award
 	hub          *pool.Hub       // message hub of a pool job, once it has started
+	host         *poolHost       // set once a pool has been offered to a provider's hub
 }
 
 func (j *job) refusedBy(id record.NodeID) {

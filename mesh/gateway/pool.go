@@ -52,7 +52,7 @@ func (g *Gateway) linkRank(ctx context.Context, a *attempt) {
 		}
 		return call, err
 	}
-	if hub != nil && !a.resumed {
+	if hub != nil && !a.resumed && !g.hostedByProvider(ctx, a) {
 		for call, err := roundTrip(pool.Success(nil)); err == nil; {
 			select {
 			case reply := <-hub.Call(rank, call.Data):
@@ -64,6 +64,6 @@ func (g *Gateway) linkRank(ctx context.Context, a *attempt) {
 		hub.Leave(rank)
 	}
 	for delay.Sleep(ctx, 100*time.Millisecond) {
-		_, _ = roundTrip(pool.Failure("the link to its gateway broke"))
+		_, _ = roundTrip(pool.Failure("the link to the pool's hub broke"))
 	}
 }

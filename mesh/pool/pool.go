@@ -1,7 +1,8 @@
 // Package pool implements MPI-style communication between the tasks of a pool: send, receive, barrier and all-reduce.
 //
-// A Hub runs on the job's gateway, handles one call per rank at a time, and is safe for concurrent use. Calls and
-// replies use the request channel of services, so they are size-limited and recorded in the transcript.
+// A Hub runs on the job's gateway or on the provider of rank 0. It handles one call per rank at a time, and is safe
+// for concurrent use. Calls and replies use the request channel of services, so they are size-limited and recorded in
+// the transcript.
 // docs/reference/market.md describes the encoding, and sandbox/guest has the client side.
 package pool
 

@@ -46,6 +46,13 @@ type leasePaths struct {
 	claimed       atomic.Int64 // number of unverified addresses so far
 	relays        atomic.Int32
 	replies       replyCache
+	hub           atomic.Pointer[record.NodeID] // the provider that runs the hub of the lease's pool, if any
+	hosting       atomic.Bool                   // This node has been offered the hub of the lease's pool.
+}
+
+func (l *leasePaths) mayCall(peer record.NodeID) bool {
+	hub := l.hub.Load()
+	return isParty(peer, l.lease.job, l.lease.signed) || hub != nil && *hub == peer
 }
 
 // RegisterPaths registers the RPCs with which tenants call their services over direct and relayed paths. The endpoint
@@ -55,6 +62,7 @@ func (p *Provider) RegisterPaths(m *wire.Mux, e *mesh.Endpoint) {
 	wire.Handle(m, wire.Punch, t.punch)
 	wire.HandleUpgrade(m, wire.AcceptRelay, t.acceptRelay)
 	wire.Handle(m, wire.Invoke, t.invoke)
+	wire.HandleUpgrade(m, wire.HostPool, t.hostPool)
 }
 
 // introduce opens a running lease to its tenant at the request of a gateway.
@@ -109,6 +117,7 @@ func (t *pathTable) punch(_ context.Context, c wire.Caller, q wire.PunchRequest)
 	if err != nil {
 		return wire.Candidates{}, err
 	}
+	paths.hub.CompareAndSwap(nil, q.Hub)
 	targets := paths.targets(q, candidate.PeerAt(c.Addr).Seen.Addr().IsLoopback())
 	t.p.background(func(ctx context.Context) { t.endpoint.Punch(ctx, q.Token, targets) })
 	return wire.Candidates{Addrs: t.endpoint.Candidates()}, nil

@@ -66,7 +66,7 @@ func (r *replyCache) evictLocked() {
 	r.evicted = true
 }
 
-// invoke runs a service call at most once. It serves only leases that a gateway has introduced, which excludes pools.
+// invoke runs a service call at most once. It serves only leases that a gateway has introduced.
 func (t *pathTable) invoke(ctx context.Context, c wire.Caller, q wire.InvokeRequest) (wire.InvokeReply, error) {
 	t.mu.Lock()
 	paths := t.leases[q.Lease]
@@ -76,7 +76,7 @@ func (t *pathTable) invoke(ctx context.Context, c wire.Caller, q wire.InvokeRequ
 		return wire.InvokeReply{Outcome: wire.CallUnknown}, nil
 	case paths == nil:
 		return wire.InvokeReply{Outcome: wire.CallNotRun}, nil
-	case !isParty(c.ID, paths.lease.job, paths.lease.signed):
+	case !paths.mayCall(c.ID):
 		return wire.InvokeReply{}, wire.Refuse(wire.Denied, "call: the lease belongs to another tenant")
 	case len(q.Data) > sandbox.MaxRequest:
 		return wire.InvokeReply{}, wire.Refuse(wire.Invalid,

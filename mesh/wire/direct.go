@@ -51,6 +51,8 @@ type PunchRequest struct {
 	Observed []string `cbor:"3,keyasint,omitempty"`
 	// Claimed holds addresses that nobody has verified.
 	Claimed []string `cbor:"4,keyasint,omitempty"`
+	// Hub is set if the peer is not the tenant but the provider that runs the hub of the lease's pool.
+	Hub *record.NodeID `cbor:"5,keyasint,omitempty"`
 }
 
 // Candidates lists the addresses at which a provider may be reachable, as ip:port.

@@ -46,7 +46,12 @@ var (
 	// Provider RPCs for these paths. AcceptRelay takes over its stream.
 	Punch       = RPC[PunchRequest, Candidates]{"punch", Gateway}
 	AcceptRelay = RPC[Relayed, Ack]{"accept-relay", Gateway}
-	Invoke      = RPC[InvokeRequest, InvokeReply]{"invoke", Anyone} // the provider admits only the parties to the lease
+	Invoke      = RPC[InvokeRequest, InvokeReply]{"invoke", Anyone} // the provider admits the lease's parties and its pool's hub
+
+	// RPCs with which the provider of rank 0 runs a pool's hub. The gateway admits only that provider.
+	HostPool      = RPC[HostPoolRequest, Ack]{"host-pool", Gateway} // takes over its stream
+	IntroduceRank = RPC[IntroduceRequest, Candidates]{"introduce-rank", Anyone}
+	ForwardToRank = RPC[InvokeRequest, InvokeReply]{"forward-to-rank", Anyone}
 
 	// Auditor RPC, called by gateways.
 	Audit = RPC[AuditRequest, AuditReply]{"audit", Gateway}

@@ -1,0 +1,155 @@
+package node_test
+
+import (
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/wire"
+)
+
+// A runningPool runs AllReduces on every provider of its mesh, and counts the bytes on the network.
+type runningPool struct {
+	t            *testing.T
+	m            *meshtest.Mesh
+	c            *client.Client
+	job          record.Ref
+	all, gateway atomic.Int64
+	partitioned  atomic.Bool // Only packets from and to the gateway pass.
+}
+
+// newPool starts a mesh whose gateway is 50 ms away, with providers that are the given time away.
+func newPool(t *testing.T, ranks int, delay time.Duration) *runningPool {
+	var sellers []*meshtest.Node
+	for range ranks {
+		sellers = append(sellers, seller(10, delay))
+	}
+	p := &runningPool{t: t, m: meshtest.New(t, sellers...)}
+	p.m.Gate.Stop()
+	p.m.Gate.Delay = 50 * time.Millisecond
+	p.m.Gate.Start()
+	time.Sleep(time.Minute)
+	p.c = p.m.FundedClient()
+	p.m.Filter(func(packet meshtest.Packet) bool {
+		viaGateway := touches(packet, p.m.Gate)
+		if p.all.Add(int64(len(packet.Data))); viaGateway {
+			p.gateway.Add(int64(len(packet.Data)))
+		}
+		return viaGateway || !p.partitioned.Load()
+	})
+	return p
+}
+
+func (p *runningPool) submit(rounds int) {
+	ranks := len(p.m.Sellers)
+	p.job = submit(p.t, p.c, client.Request{
+		Module: meshtest.AllReduces(ranks, rounds, 100*time.Millisecond), MaxPrice: meshtest.Price,
+		MaxTotal: meshtest.Price, Pool: true, Shards: uint32(ranks),
+	})
+}
+
+// finish waits for the job, and returns the number of ranks that got the right sum in every round.
+func (p *runningPool) finish() (correct int) {
+	for _, e := range until(p.t, p.c, p.job, wire.Ended) {
+		if e.Kind == wire.Settled && e.Receipt.Value.ExitCode() == 0 {
+			correct++
+		}
+	}
+	return correct
+}
+
+func (p *runningPool) gatewayPercent() int64 { return 100 * p.gateway.Load() / p.all.Load() }
+
+func TestPoolChoosesItsHub(t *testing.T) {
+	for name, tc := range map[string]struct {
+		ranks, rounds       int
+		delay               time.Duration
+		partitioned, direct bool
+	}{
+		"near each other": {3, 100, 0, false, true},
+		"no direct path":  {3, 5, 0, true, false},
+		"too many ranks":  {wire.MaxHostedRanks + 1, 5, 0, false, false},
+		"nearer gateway":  {3, 5, 80 * time.Millisecond, false, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p := newPool(t, tc.ranks, tc.delay)
+				p.partitioned.Store(tc.partitioned)
+				p.submit(tc.rounds)
+				correct := p.finish()
+				share := p.gatewayPercent()
+				if correct != tc.ranks || tc.direct && share >= 2 || !tc.direct && share < 90 {
+					t.Errorf("%d ranks succeeded, and the gateway saw %d %% of the bytes", correct, share)
+				}
+			})
+		})
+	}
+}
+
+func TestPoolSurvivesTheLossOfItsLinks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPool(t, 3, 0)
+		p.submit(200)
+		time.Sleep(5 * time.Second)
+		p.partitioned.Store(true)
+		time.Sleep(10 * time.Second)
+		p.partitioned.Store(false)
+		time.Sleep(25 * time.Second)
+		p.all.Store(0)
+		p.gateway.Store(0)
+		if correct := p.finish(); correct != 3 || p.gatewayPercent() > 10 {
+			t.Errorf("%d ranks succeeded; the gateway saw %d %% of the later bytes", correct, p.gatewayPercent())
+		}
+	})
+}
+
+// The other ranks must get an error and end by themselves, whether or not the lost node ran the hub.
+func TestPoolLearnsOfALostNode(t *testing.T) {
+	for rank := range uint32(2) {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPool(t, 3, 0)
+			p.submit(1_000_000)
+			time.Sleep(5 * time.Second)
+			for task, err := range p.c.Tasks(t.Context(), p.job) {
+				if must(t, err); task.Shard == rank {
+					p.m.Seller(task.Node).Cut(true)
+				}
+			}
+			notified := 0
+			for _, e := range until(t, p.c, p.job, wire.Ended) {
+				if e.Kind == wire.Settled && e.Receipt.Value.ExitCode() == meshtest.ExitCallFailed {
+					notified++
+				}
+			}
+			if notified != 2 {
+				t.Errorf("%d ranks were told of the loss of rank %d", notified, rank)
+			}
+		})
+	}
+}
+
+func TestOnlyTheHubReachesTheRanks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, ctx := newPool(t, 3, 0), t.Context()
+		p.submit(100)
+		time.Sleep(3 * time.Second)
+		var ranks []wire.Route
+		for task, err := range p.c.Tasks(ctx, p.job) {
+			must(t, err)
+			ranks = append(ranks, wire.Route{Lease: task.Lease, Node: task.Node})
+		}
+		call := wire.InvokeRequest{Job: p.job, Lease: ranks[1].Lease, Seq: 1}
+		// The provider of rank 2 is a member of the pool, but does not run its hub.
+		e, gate := p.m.Endpoint(p.m.Seller(ranks[2].Node).Key), p.m.Gate.Key.ID()
+		denied(t, "invokes", callError(ctx, e, ranks[1].Node, wire.Invoke, call))
+		denied(t, "forwards", callError(ctx, e, gate, wire.ForwardToRank, call))
+		denied(t, "is introduced",
+			callError(ctx, e, gate, wire.IntroduceRank, wire.IntroduceRequest{Job: p.job, Lease: ranks[1].Lease}))
+		denied(t, "offers a hub",
+			upgradeError(ctx, e, ranks[0].Node, wire.HostPool, wire.HostPoolRequest{Job: p.job, Ranks: ranks}))
+	})
+}
