@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -20,9 +19,6 @@ import (
 	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/wire"
 )
-
-// cancelWait is how long `job cancel` waits for the job to end before it prints the job's current state.
-const cancelWait = 15 * time.Second
 
 func (t commands) jobCommand() *cli.Command {
 	outputDir := &cli.StringFlag{Name: "output-dir", Usage: "Save outputs, stdout and proof.tlog to `DIR`"}
@@ -60,8 +56,7 @@ func (t commands) jobCommand() *cli.Command {
 				Name:  "secret",
 				Usage: "Supply a secret that the job used, as `NAME=PATH` (repeatable)",
 			}),
-		t.singleJobCommand("cancel", "Cancel a job; work already done is still charged",
-			"meshctl job cancel j-5wq2k7rn", t.jobCancel),
+		t.jobCancelCommand(),
 	}}
 }
 
@@ -329,26 +324,6 @@ func (t commands) jobResult(ctx context.Context, c *cli.Context, cl *client.Clie
 type savedOutput struct {
 	shard uint32
 	record.Output
-}
-
-func (t commands) jobCancel(ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo) error {
-	if err := cl.Cancel(ctx, info.Job); err != nil {
-		return err
-	}
-	// Wait until the tasks have stopped and been paid for. In single-node mode the node may be running inside this
-	// process, and exiting now would interrupt it.
-	waitCtx, cancel := context.WithTimeout(ctx, cancelWait)
-	defer cancel()
-	for e, err := range cl.Watch(waitCtx, info.Job, false) {
-		if err != nil || e.Kind == wire.Ended {
-			break
-		}
-	}
-	info, err := jobOf(ctx, cl, info.Job)
-	if err != nil {
-		return err
-	}
-	return term.Show(t.Terminal, c, viewJob(ctx, cl, info), jobColumns[:])
 }
 
 // jobLogs prints the output of finished tasks. With --follow it also streams the output of running tasks.

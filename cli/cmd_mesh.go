@@ -43,6 +43,8 @@ func (t commands) meshCommand() *cli.Command {
 					Usage: "Add a witness by its public `KEY`; get KEY by running 'meshctl key new --node' on the witness (repeatable)",
 				},
 				&cli.BoolFlag{Name: "simulated", Usage: "Let simulated devices earn credits (for demos)"},
+				&cli.UintFlag{Name: "level", Value: uint(record.LatestLevel),
+					Usage: "Start at feature level `N`; a lower level admits members that run an older release"},
 			},
 			Description: "meshctl mesh init --name home --addr 192.0.2.7:7117\n" +
 				"meshctl node run --gateway --keeper --provider",
@@ -53,6 +55,7 @@ func (t commands) meshCommand() *cli.Command {
 		},
 		t.addressCommand(),
 		t.parametersCommand(),
+		t.upgradeCommand(),
 		{
 			Name: "join", Usage: "Join a mesh, given a node's address and the mesh ID", ArgsUsage: "ADDR#MESHID",
 			Description: "meshctl mesh join 192.0.2.7:7117#MESHID",
@@ -85,6 +88,10 @@ func (t commands) meshInit(c *cli.Context) error {
 	name := c.String("name")
 	if name == "" || len(name) > 64 || term.Clean(name) != name {
 		return term.Usage("", "mesh init: --name: must be 1 to 64 characters")
+	}
+	level := c.Uint("level")
+	if level < uint(record.LevelBase) || level > uint(record.LatestLevel) {
+		return term.Usage("", "mesh init: --level: must be between %d and %d", record.LevelBase, record.LatestLevel)
 	}
 	addrs, err := firstAddresses(c)
 	if err != nil {
@@ -122,7 +129,7 @@ func (t commands) meshInit(c *cli.Context) error {
 	}
 	m := record.Mesh{
 		Name: name, Keepers: keepers, Quorum: uint8(c.Uint("quorum")), Gateways: keepers[:gateways],
-		Witnesses: witnesses, Mint: key.PublicKey(),
+		Witnesses: witnesses, Mint: key.PublicKey(), Level: record.Level(level),
 	}
 	if err := localnode.InitMesh(dir, host, m, c.Bool("simulated")); err != nil {
 		return err

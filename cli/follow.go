@@ -19,6 +19,9 @@ import (
 // watchTimeout is how long to keep watching a job while its gateway sends no events.
 const watchTimeout = time.Minute
 
+// rewatchDelay is the pause before a broken watch is repeated, for example at another gateway.
+const rewatchDelay = 250 * time.Millisecond
+
 // followOptions selects the job to follow and what to save with its outputs.
 type followOptions struct {
 	job      record.Ref
@@ -67,11 +70,18 @@ type follower struct {
 	places        map[uint32]string
 	job           record.Ref
 	pausedAttempt map[uint32]uint32 // last attempt number for which a pause was reported, by task index
+	reported      map[eventKey]bool // events already handled, which the gateway sends again after a reconnection
 	end           wire.JobEvent
 }
 
+type eventKey struct {
+	kind           wire.Kind
+	shard, attempt uint32
+}
+
 func newFollower(t commands, scr *term.Screen, shards uint32) *follower {
-	f := &follower{t: t, scr: scr, shards: shards, places: map[uint32]string{}, pausedAttempt: map[uint32]uint32{}}
+	f := &follower{t: t, scr: scr, shards: shards, places: map[uint32]string{}, pausedAttempt: map[uint32]uint32{},
+		reported: map[eventKey]bool{}}
 	f.out.w, f.err.w = scr.Words(t.Out), scr.Words(t.Err)
 	f.stdout, f.stderr = newStreamPrinter(&f.out), newStreamPrinter(&f.err)
 	return f
@@ -121,13 +131,12 @@ func (f *follower) watch(ctx context.Context, cl *client.Client, job record.Ref)
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(time.Second):
+		case <-time.After(rewatchDelay):
 		}
 	}
 }
 
 func (f *follower) listen(ctx context.Context, cl *client.Client, job record.Ref) (received bool, err error) {
-	f.ended = 0 // reset the count, because the gateway resends past events on every connection
 	for e, err := range cl.Watch(ctx, job, true) {
 		if err == nil {
 			received, err = true, f.handle(e)
@@ -144,6 +153,13 @@ func (f *follower) listen(ctx context.Context, cl *client.Client, job record.Ref
 
 // handle updates the progress bars or prints output for one job event.
 func (f *follower) handle(e wire.JobEvent) error {
+	if e.Kind != wire.Progress && e.Kind != wire.Said && e.Kind != wire.Paused {
+		key := eventKey{e.Kind, e.Shard, e.Attempt}
+		if f.reported[key] {
+			return nil
+		}
+		f.reported[key] = true
+	}
 	name := "task"
 	if f.shards > 1 {
 		name = fmt.Sprintf("task %d", e.Shard)

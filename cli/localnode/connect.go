@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -34,6 +35,8 @@ type User struct {
 	// If runsJobs is true, an embedded node started by this process also runs tasks. It is false for short read-only
 	// commands, which would exit before the tasks had finished.
 	runsJobs bool
+	// If ledgerOnly is true, the command works through the keepers when no gateway responds.
+	ledgerOnly bool
 	// Patience is the timeout for an unresponsive node. Zero means responseTimeout.
 	Patience time.Duration
 }
@@ -50,7 +53,7 @@ func Connect(c *cli.Context, t term.Terminal, use func(context.Context, *client.
 	if err != nil {
 		return err
 	}
-	u := User{Home: dir, Key: key, runsJobs: needsProvider(c)}
+	u := User{Home: dir, Key: key, runsJobs: needsProvider(c), ledgerOnly: needsOnlyLedger(c)}
 	m, ok, err := JoinedMesh(dir)
 	switch {
 	case err != nil:
@@ -79,6 +82,13 @@ func needsProvider(c *cli.Context) bool {
 	return c.Command.Name == "submit" || c.Command.Name == "wait" || c.Bool("follow")
 }
 
+// needsOnlyLedger reports whether a command can do its work without a gateway.
+func needsOnlyLedger(c *cli.Context) bool {
+	name := strings.TrimPrefix(term.CommandName(c), "meshctl ")
+	group, _, _ := strings.Cut(name, " ")
+	return name == "job cancel" || group == "account" || group == "ledger" || group == "mesh"
+}
+
 // ClientConfig returns the client configuration for the joined mesh.
 func (u User) ClientConfig() client.Config {
 	cfg := client.Config{Book: AddressBook(u.Home), Proxy: http.ProxyFromEnvironment}
@@ -88,25 +98,23 @@ func (u User) ClientConfig() client.Config {
 	return cfg
 }
 
-// Joined passes the callback a client of the first gateway in mesh m that responds.
+// Joined passes the callback a client of mesh m, connected to the nearest gateway that responds.
 func (u User) Joined(ctx context.Context, m SignedMesh, use UseFunc) error {
-	cfg := u.ClientConfig()
-	var why []string
-	for _, g := range m.Value.Gateways {
-		cfg.Gateway = g.Key.ID()
-		done, err := u.Through(ctx, m, cfg, use)
-		if done || ctx.Err() != nil {
-			return err
-		}
-		why = append(why, fmt.Sprintf("%s at %s: %v", cfg.Gateway.Short(), g.Addr, err))
+	done, err := u.Through(ctx, m, u.ClientConfig(), use)
+	if done || ctx.Err() != nil {
+		return err
+	}
+	why := err.Error()
+	if g := m.Value.Gateways; len(g) == 1 {
+		why = fmt.Sprintf("%s at %s: %v", g[0].Key.ID().Short(), g[0].Addr, err)
 	}
 	return &term.Refusal{Status: 1,
-		Text: fmt.Sprintf("cannot reach any gateway of mesh %s: %s", m.Value.Name, strings.Join(why, "; ")),
+		Text: fmt.Sprintf("cannot reach any gateway of mesh %s: %s", m.Value.Name, why),
 		Next: "meshctl doctor; if the gateway has moved: meshctl mesh join NEWADDR#" + m.Ref().String()}
 }
 
-// Through passes a client of one gateway to the callback. The done result is false only if the gateway was
-// unavailable, in which case the caller may try another gateway.
+// Through passes a client with the given configuration to the callback. The done result is false only if no gateway
+// was available, so that the callback did not run.
 func (u User) Through(ctx context.Context, m SignedMesh, cfg client.Config, use UseFunc) (done bool, err error) {
 	dir, slot, err := openCache(u.Home)
 	if err != nil {
@@ -119,13 +127,29 @@ func (u User) Through(ctx context.Context, m SignedMesh, cfg client.Config, use 
 		return true, err
 	}
 	defer cl.Close()
-	if err := u.ping(ctx, cl); err != nil {
+	if err := u.ping(ctx, cl); err != nil && !u.keepersSuffice(ctx, cl) {
 		return !wire.Is(err, wire.Unavailable), err
 	}
 	return true, use(ctx, cl)
 }
 
-// ping waits until the gateway responds.
+// keepersSuffice reports whether the command can go on without a gateway, because it needs only the ledger and the
+// keepers have a quorum.
+func (u User) keepersSuffice(ctx context.Context, cl *client.Client) bool {
+	m := cl.Mesh().Value
+	if !u.ledgerOnly || !slices.ContainsFunc(m.Keepers, func(k record.Member) bool {
+		_, gateway := m.Gateway(k.Key.ID())
+		return !gateway
+	}) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, u.timeout())
+	defer cancel()
+	_, err := cl.Head(ctx)
+	return err == nil
+}
+
+// ping waits until a gateway responds.
 func (u User) ping(ctx context.Context, cl *client.Client) error {
 	short, cancel := context.WithTimeout(ctx, u.timeout())
 	defer cancel()

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,8 +39,11 @@ func (c Config) Join(
 			Next: "check the address, that a node of the mesh is running there, " +
 				"and that its firewall allows the port for UDP and TCP; behind a proxy, set HTTPS_PROXY"}
 	}
-	rep, err := wire.Call(ctx, end, who, wire.MeshFile, wire.MeshRequest{})
-	if err != nil {
+	rep, err := wire.Call(ctx, end, who, wire.MeshFile2, wire.MeshRequest{})
+	if wire.IsUnknownRPC(err) {
+		rep, err = wire.Call(ctx, end, who, wire.MeshFile, wire.MeshRequest{})
+	}
+	if err = cmp.Or(err, rep.File.Value.CheckLevel()); err != nil {
 		return m, p, fmt.Errorf("join: %w", err)
 	}
 	if got := rep.File.Ref(); got != id {
@@ -53,9 +57,17 @@ func (c Config) Join(
 	return rep.File, wire.Path(end.Path(who)), nil
 }
 
-// Connect waits for the gateway to respond, and records the node addresses that it reports in Config.Book. Calling it
-// is optional, since other calls connect on demand.
+// Connect chooses the nearest gateway that is up, and records the node addresses that it reports in Config.Book.
+// Calling it is optional. Other calls connect on demand, starting with the mesh's first gateway.
 func (c *Client) Connect(ctx context.Context) error {
+	if len(c.allGateways()) > 1 && !c.choice.pinned {
+		if err := c.chooseGateway(ctx); err != nil {
+			return err
+		}
+		return c.picker.Try(ctx, c.gateways(), func(ctx context.Context, id record.NodeID) error {
+			return askAddresses(ctx, c.endpoint, id, c.Mesh().Value, c.book)
+		})
+	}
 	err := askAddresses(ctx, c.endpoint, c.Gateway(), c.mesh.Value, c.book)
 	if p := c.Path(); wire.Is(err, wire.Unavailable) && p.Way == "none" {
 		return wire.Refuse(wire.Unavailable, p.Why)

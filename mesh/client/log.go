@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 
@@ -31,7 +32,7 @@ func (c *Client) Prove(ctx context.Context, index uint64) (tree.Proof, error) {
 		err = fmt.Errorf("the keeper returned a proof for the wrong entry (%d)", p.Index)
 	}
 	if err != nil {
-		return p, wire.Refuse(wire.Unverified, fmt.Sprintf("prove entry %d: %v", index, err))
+		return p, unproven(index, err)
 	}
 	return p, nil
 }
@@ -47,9 +48,17 @@ func (c *Client) Receipt(ctx context.Context, index uint64) ([]byte, tree.Proven
 		err = fmt.Errorf("the keeper returned a proof for the wrong entry (%d)", got.Index)
 	}
 	if err != nil {
-		return nil, got, wire.Refuse(wire.Unverified, fmt.Sprintf("prove entry %d: %v", index, err))
+		return nil, got, unproven(index, err)
 	}
 	return rep.Receipt, got, nil
+}
+
+// unproven returns the error for a proof that could not be checked.
+func unproven(index uint64, err error) error {
+	if errors.Is(err, record.ErrNewer) {
+		return fmt.Errorf("prove: %w", err)
+	}
+	return wire.Refuse(wire.Unverified, fmt.Sprintf("prove entry %d: %v", index, err))
 }
 
 // HeadAt returns the ledger's tree head at an earlier size. Zero means the latest.

@@ -10,14 +10,12 @@ import (
 
 // Offers lists the nodes that a Quote is based on, best first. The list is empty if the gateway lacks the RPC.
 func (c *Client) Offers(ctx context.Context, r Request) ([]wire.NodeOffer, error) {
-	return collect(wire.Stream(ctx, c.endpoint, c.Gateway(), wire.Offers,
-		wire.QuoteRequest{Terms: c.terms(r, record.Ref{})}))
+	return collect(wire.StreamAny(ctx, c.picker, c.gatewaysFor(r.Needs), wire.Offers, c.quoteRequest(r)))
 }
 
 // Outlook estimates the price, the waiting time and the probability of success in each tier.
 func (c *Client) Outlook(ctx context.Context, r Request) ([]wire.TierOutlook, error) {
-	return collect(wire.Stream(ctx, c.endpoint, c.Gateway(), wire.Outlook,
-		wire.QuoteRequest{Terms: c.terms(r, record.Ref{})}))
+	return collect(wire.StreamAny(ctx, c.picker, c.gatewaysFor(r.Needs), wire.Outlook, c.quoteRequest(r)))
 }
 
 // collect gathers all replies of a stream. It returns an empty list if the peer does not implement the RPC.
@@ -44,11 +42,12 @@ func (c *Client) Auctions(
 
 // Vacancies returns the reservation terms that matching nodes offer for the window w.
 func (c *Client) Vacancies(ctx context.Context, needs record.Needs, w record.Window) ([]wire.Vacancy, error) {
-	list, err := collect(wire.Stream(ctx, c.endpoint, c.Gateway(), wire.Vacancies,
+	gateway := c.Gateway()
+	list, err := collect(wire.Stream(ctx, c.endpoint, gateway, wire.Vacancies,
 		wire.VacancyRequest{Needs: needs, Window: w}))
 	for i, v := range list {
 		if t := v.Terms; t != nil && (t.Value.Window != w || t.Value.Tenant != c.ID() ||
-			t.Value.Gateway != c.Gateway() || t.Value.Node != v.Node || t.By() != v.Node) {
+			t.Value.Gateway != gateway || t.Value.Node != v.Node || t.By() != v.Node) {
 			list[i] = wire.Vacancy{Node: v.Node, Why: "offered terms that do not match the request"}
 		}
 	}

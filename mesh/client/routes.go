@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io"
 	"slices"
 	"time"
 
@@ -70,7 +71,7 @@ func (c *Client) askRoutes(ctx context.Context, s *service, timeout time.Duratio
 	c.services.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return wire.Call(ctx, c.endpoint, c.Gateway(), wire.Routes, q)
+	return callJobGateway(ctx, c, wire.Routes, q)
 }
 
 // setRoutesLocked starts to connect to the leases that are new in rep, and disconnects from those that it omits.
@@ -139,7 +140,7 @@ func (c *Client) dialDirect(ctx context.Context, job record.Ref, r wire.Route) (
 	defer cancel()
 	return c.endpoint.DialDirect(ctx, r.Node,
 		func(ctx context.Context, token mesh.PunchToken, own []string) ([]string, error) {
-			rep, err := wire.Call(ctx, c.endpoint, c.Gateway(), wire.Introduce,
+			rep, err := callJobGateway(ctx, c, wire.Introduce,
 				wire.IntroduceRequest{Job: job, Lease: r.Lease, Token: token, Addrs: own})
 			return rep.Addrs, err
 		})
@@ -148,8 +149,16 @@ func (c *Client) dialDirect(ctx context.Context, job record.Ref, r wire.Route) (
 func (c *Client) dialRelay(ctx context.Context, job record.Ref, r wire.Route) (*mesh.Link, error) {
 	ctx, cancel := context.WithTimeout(ctx, linkTimeout)
 	defer cancel()
-	via := c.Gateway()
-	rep, s, err := wire.Upgrade(ctx, c.endpoint, via, wire.Relay, wire.RelayRequest{Job: job, Lease: r.Lease})
+	var (
+		via record.NodeID
+		rep wire.Relayed
+		s   io.ReadWriteCloser
+	)
+	err := c.withJobGateway(ctx, func(ctx context.Context, id record.NodeID) (err error) {
+		via = id
+		rep, s, err = wire.Upgrade(ctx, c.endpoint, id, wire.Relay, wire.RelayRequest{Job: job, Lease: r.Lease})
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}

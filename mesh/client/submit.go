@@ -9,7 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"maps"
-	"strings"
+	"slices"
 	"time"
 
 	"idlemesh/ledger/record"
@@ -55,7 +55,8 @@ type Request struct {
 	// Auditors lists the keepers that may audit the job. It must include at least a quorum. With AuditAny, nil means
 	// all keepers.
 	Auditors []record.NodeID
-	// Delegates lists standby gateways that may take over the job, on the same terms, if its gateway fails.
+	// Delegates lists the standby gateways, which store a copy of the job's data and take over if its gateway fails.
+	// Nil means up to two other gateways, or none in a mesh below record.LevelFailover.
 	Delegates []record.NodeID
 	// Secrets maps file names to the contents that the module sees under /run/secrets. They are encrypted with the
 	// public key in Holder, which must belong to the node in Needs.Node. Only that node can read them. The node must
@@ -81,7 +82,9 @@ type Signed struct {
 	Job  record.Signed[record.Job]
 	Body []byte // sealed
 
-	delegates []record.Member
+	delegates []record.NodeID
+	// The upload function sends the job's module and inputs to another gateway.
+	upload func(ctx context.Context, to record.NodeID) error
 }
 
 // Submit uploads the job's module and inputs, submits the job, and returns once its funds are in escrow.
@@ -93,96 +96,84 @@ func (c *Client) Submit(ctx context.Context, r Request) (wire.Admitted, error) {
 	return c.Send(ctx, s)
 }
 
-// Send submits a prepared job to the gateway. It is idempotent.
-func (c *Client) Send(ctx context.Context, s Signed) (wire.Admitted, error) {
-	q := wire.JobRequest{Job: s.Job, Body: s.Body}
-	a, err := wire.Call(ctx, c.endpoint, c.Gateway(), wire.Submit, q)
-	if wire.Is(err, wire.Invalid) && strings.Contains(err.Error(), "unknown field") {
-		err = &wire.Error{
-			Code: wire.Invalid, Text: "submit: the gateway's version does not support an option of this job",
-			Next: "leave out --overflow or --pool, or have the gateway updated",
-		}
-	}
-	for _, d := range s.delegates {
-		if err == nil {
-			err = c.delegate(ctx, q, d.Key.ID())
-		}
-	}
-	return a, err
-}
-
-// delegate authorizes a standby gateway to take over a job, and sends it the job.
-func (c *Client) delegate(ctx context.Context, q wire.JobRequest, to record.NodeID) error {
-	t, ref := q.Job.Value, q.Job.Ref()
-	d := record.Delegation{Gateway: to, Job: ref, Amount: t.MaxTotal, Rate: t.MaxPrice, Expires: t.Expires}
-	_, err := c.author.Append(ctx, record.Entry{
-		Kind: record.TypeDelegate, Stream: ref, Idem: blob.Sum(append(ref[:], to[:]...)), Delegate: &d,
-	})
-	if err == nil {
-		_, err = wire.Call(ctx, c.endpoint, to, wire.Submit, q)
-	}
-	if err != nil {
-		return fmt.Errorf("delegate %s: %w", to.Short(), err)
-	}
-	return nil
-}
-
 // Quote asks which nodes could run the request and at what price. Nothing is uploaded or charged.
 func (c *Client) Quote(ctx context.Context, r Request) (wire.QuoteReply, error) {
-	return wire.Call(ctx, c.endpoint, c.Gateway(), wire.Quote, wire.QuoteRequest{Terms: c.terms(r, record.Ref{})})
+	return wire.CallAny(ctx, c.picker, c.gatewaysFor(r.Needs), wire.Quote, c.quoteRequest(r))
 }
 
-// Prepare uploads the job's module and inputs, seals its body and signs its terms.
-func (c *Client) Prepare(ctx context.Context, r Request) (Signed, error) {
-	s, err := c.prepare(r, c.uploader(ctx, r.Progress))
-	if errors.Is(err, blob.ErrChanged) {
-		up := c.uploader(ctx, r.Progress)
-		up.forceCopy = true
-		return c.prepare(r, up)
+// quoteRequest returns the terms that a job would have, without its body. It names a standby if the job would have one,
+// so that providers without that feature are not counted.
+func (c *Client) quoteRequest(r Request) wire.QuoteRequest {
+	ids := c.gatewaysFrom(c.gatewaysFor(r.Needs)[0])
+	terms := c.terms(r, ids[0])
+	c.choice.mu.Lock()
+	defer c.choice.mu.Unlock()
+	if len(ids) > 1 && c.choice.level >= record.LevelFailover {
+		terms.Standbys = ids[1:2]
+	}
+	return wire.QuoteRequest{Terms: terms}
+}
+
+// Prepare uploads the job's module and inputs, seals its body and signs its terms. If the upload's gateway fails,
+// Prepare continues with another one.
+func (c *Client) Prepare(ctx context.Context, r Request) (s Signed, err error) {
+	err = c.withBlobs(ctx, r, func(up *uploader, body record.Body) (err error) {
+		s, err = c.prepare(r, up, body)
+		return err
+	})
+	s.upload = func(ctx context.Context, to record.NodeID) error {
+		return c.withBlobs(ctx, r, func(up *uploader, _ record.Body) error { return up.push(ctx, to, nil) })
 	}
 	return s, err
 }
 
-func (c *Client) prepare(r Request, up *uploader) (Signed, error) {
-	defer func() { c.blobs.Return(up.lent...) }()
-	body := r.body()
-	var err error
-	if body.Module, err = up.bytes(r.Module); err != nil {
-		return Signed{}, fmt.Errorf("module: %w", err)
-	}
-	for _, in := range r.Inputs {
-		put := up.directory
-		if in.Dir == nil {
-			put = up.single
+// withBlobs encrypts the request's module and inputs, and calls send while they are available for upload. If a file
+// changes in the meantime, it starts again with a copy.
+func (c *Client) withBlobs(ctx context.Context, r Request, send func(*uploader, record.Body) error) (err error) {
+	for _, forceCopy := range []bool{false, true} {
+		up := c.uploader(ctx, r.Progress)
+		up.forceCopy = forceCopy
+		var body record.Body
+		if body, err = up.collect(r); err == nil {
+			err = send(up, body)
 		}
-		x, err := put(in)
-		if err != nil {
-			return Signed{}, fmt.Errorf("input %s: %w", in.Name, err)
+		if c.blobs.Return(up.lent...); !errors.Is(err, blob.ErrChanged) {
+			break
 		}
-		body.Inputs = append(body.Inputs, x)
 	}
-	if err := up.finish(); err != nil {
+	return err
+}
+
+func (c *Client) prepare(r Request, up *uploader, body record.Body) (Signed, error) {
+	delegate, err := up.finish(c.gatewaysFor(r.Needs))
+	if err != nil {
 		return Signed{}, err
 	}
 	if err := c.sealSecrets(&body, r); err != nil {
 		return Signed{}, fmt.Errorf("secrets: %w", err)
 	}
-	delegates, readers, err := c.delegates(r)
-	if err == nil {
-		err = up.copyTo(delegates)
-	}
-	if err != nil {
+	terms, m := c.terms(r, delegate), c.Mesh().Value
+	var delegates []record.NodeID
+	if terms.Standbys, delegates, err = c.backups(up.ctx, r, delegate); err != nil {
 		return Signed{}, err
+	}
+	for _, id := range delegates {
+		if err := up.push(up.ctx, id, nil); err != nil {
+			return Signed{}, blobError("upload to "+id.Short(), err)
+		}
 	}
 	plain, err := record.Encode(body)
 	if err != nil {
 		return Signed{}, err
 	}
+	readers := slices.Concat([]record.PublicKey{c.key.PublicKey()}, m.GatewayKeys(terms.Gateways()),
+		m.GatewayKeys(delegates), m.Judges(terms))
 	sealed, err := c.sealer.Seal(plain, wire.SealBody, readers...)
 	if err != nil {
 		return Signed{}, err
 	}
-	job, err := record.Sign(c.key, c.terms(r, blob.Sum(sealed)))
+	terms.Body = blob.Sum(sealed)
+	job, err := record.Sign(c.key, terms)
 	return Signed{Job: job, Body: sealed, delegates: delegates}, err
 }
 
@@ -199,21 +190,6 @@ func (r Request) body() record.Body {
 		maps.Copy(b.Env, r.Env)
 	}
 	return b
-}
-
-// delegates returns the request's standby gateways, and the keys of all parties that may read the job's body.
-func (c *Client) delegates(r Request) (list []record.Member, readers []record.PublicKey, err error) {
-	readers = []record.PublicKey{c.key.PublicKey(), c.gateway.Key}
-	for _, id := range r.Delegates {
-		m, ok := c.mesh.Value.Gateway(id)
-		if !ok || id == c.Gateway() {
-			return nil, nil, wire.Refuse(wire.Invalid,
-				fmt.Sprintf("delegate %s: must be a gateway of this mesh other than %s",
-					id.Short(), c.Gateway().Short()))
-		}
-		list, readers = append(list, m), append(readers, m.Key)
-	}
-	return list, append(readers, c.mesh.Value.Judges(c.terms(r, record.Ref{}))...), nil
 }
 
 // sealSecrets encrypts the request's secrets for the single node that may read them.
@@ -234,21 +210,21 @@ func (c *Client) sealSecrets(body *record.Body, r Request) error {
 	return err
 }
 
-// terms returns the job's terms with defaults applied.
-func (c *Client) terms(r Request, body record.Ref) record.Job {
+// terms returns the job's terms with defaults applied, without its body and standbys.
+func (c *Client) terms(r Request, delegate record.NodeID) record.Job {
 	if r.Pool { // The gateway relays messages between a pool's tasks, so their nodes should be near the gateway.
-		r.Retries, r.Preemptions, r.Needs.Near = 0, 0, c.Gateway()
+		r.Retries, r.Preemptions, r.Needs.Near = 0, 0, delegate
 	}
 	shards := max(r.Shards, 1)
 	price := cmp.Or(r.MaxPrice, record.Credit/2)
 	return record.Job{
-		Body: body, Shards: shards, Tier: cmp.Or(r.Tier, record.Bronze), MaxPrice: price,
+		Shards: shards, Tier: cmp.Or(r.Tier, record.Bronze), MaxPrice: price,
 		MaxTotal: cmp.Or(r.MaxTotal, min(price, c.mesh.Value.Params.Reserve)*record.Amount(shards)),
 		Needs:    r.Needs,
 		Limits: record.Limits{Memory: cmp.Or(r.Limits.Memory, 1<<30), Wall: cmp.Or(r.Limits.Wall, 3_600_000),
 			Output: cmp.Or(r.Limits.Output, 1<<30), VRAM: r.Limits.VRAM, Fuel: r.Limits.Fuel},
 		Retries: r.Retries, Preemptions: r.Preemptions, Retention: record.Span(cmp.Or(r.Retention, 7*24*time.Hour)),
-		Expires: record.At(c.now().Add(cmp.Or(r.Expires, time.Hour))), Nonce: random(16), Delegate: c.Gateway(),
+		Expires: record.At(c.now().Add(cmp.Or(r.Expires, time.Hour))), Nonce: random(16), Delegate: delegate,
 		Audit: r.Audit, Auditors: r.Auditors,
 	}
 }

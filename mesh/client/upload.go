@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"time"
 	"unicode/utf8"
 
@@ -199,69 +200,116 @@ func (u *uploader) pack(dir fs.FS, files []file) (b record.Blob, sizes []uint64,
 	return b, sizes, err
 }
 
-// finish uploads the blobs that the gateway does not have yet.
-func (u *uploader) finish() error {
-	var total int64
-	var refs []record.Ref
-	for _, b := range u.blobs {
-		if !u.c.recentlySent(b.Ref) {
-			refs = append(refs, b.Ref)
-			total += int64(b.Size)
+// collect encrypts a request's module and inputs, and returns the body that refers to them.
+func (u *uploader) collect(r Request) (body record.Body, err error) {
+	body = r.body()
+	if body.Module, err = u.bytes(r.Module); err != nil {
+		return body, fmt.Errorf("module: %w", err)
+	}
+	for _, in := range r.Inputs {
+		put := u.directory
+		if in.Dir == nil {
+			put = u.single
 		}
+		x, err := put(in)
+		if err != nil {
+			return body, fmt.Errorf("input %s: %w", in.Name, err)
+		}
+		body.Inputs = append(body.Inputs, x)
 	}
-	if len(refs) == 0 {
-		return nil
+	return body, nil
+}
+
+// finish uploads the blobs to the first of the gateways that is up, and returns that gateway.
+func (u *uploader) finish(gateways []record.NodeID) (to record.NodeID, err error) {
+	var total int64
+	for _, b := range u.blobs {
+		total += int64(b.Size)
 	}
-	err := resume(u.ctx, func(n int64) { u.progress("upload", n, total) }, func(progress func(int64)) error {
-		return u.c.blobs.PushAll(u.ctx, refs, u.c.Gateway(), progress)
+	err = resume(u.ctx, func(n int64) { u.progress("upload", n, total) }, func(progress func(int64)) error {
+		return u.c.picker.Try(u.ctx, gateways, func(ctx context.Context, id record.NodeID) error {
+			to = id
+			return u.explain(ctx, u.push(ctx, id, progress))
+		})
 	})
 	if errors.Is(err, blob.ErrDenied) {
-		return &wire.Error{
+		return to, &wire.Error{
 			Code: wire.Funds, Text: "upload: the gateway accepts uploads only from accounts that have credits",
 			Next: "meshctl account show",
 		}
 	}
 	if err != nil {
-		return blobError("upload", err)
+		return to, blobError("upload", err)
 	}
-	u.c.markSent(refs)
-	return nil
+	return to, nil
 }
 
-// copyTo uploads all blobs to the given standby gateways.
-func (u *uploader) copyTo(list []record.Member) error {
-	var refs []record.Ref
-	for _, b := range u.blobs {
-		refs = append(refs, b.Ref)
+// explain turns an upload error into Unavailable if another gateway or a later attempt could succeed. A gateway also
+// denies an upload when it cannot read the account's balance, so a denial is checked against the ledger.
+func (u *uploader) explain(ctx context.Context, err error) error {
+	if err == nil || ctx.Err() != nil {
+		return err
 	}
-	for _, m := range list {
-		if err := u.c.blobs.PushAll(u.ctx, refs, m.Key.ID(), nil); err != nil {
-			return blobError("upload to "+m.Key.ID().Short(), err)
+	if errors.Is(err, blob.ErrDenied) {
+		if b, errBalance := u.c.Balance(ctx, u.c.ID()); errBalance != nil || b.Free > 0 {
+			return &wire.Error{Code: wire.Unavailable, Text: "the gateway could not check the account's balance",
+				Next: "meshctl mesh keeper list"}
 		}
 	}
-	return nil
+	if isConnectionError(err) {
+		return wire.Refuse(wire.Unavailable, err.Error())
+	}
+	return err
+}
+
+// push uploads the blobs that a gateway does not have yet. If progress is not nil, it receives the number of bytes
+// that the gateway has.
+func (u *uploader) push(ctx context.Context, to record.NodeID, progress func(int64)) error {
+	var skipped int64
+	var refs []record.Ref
+	for _, b := range u.blobs {
+		if u.c.recentlySent(sentBlob{to, b.Ref}) {
+			skipped += int64(b.Size)
+		} else {
+			refs = append(refs, b.Ref)
+		}
+	}
+	if len(refs) == 0 {
+		return nil
+	}
+	err := u.c.blobs.PushAll(ctx, refs, to, func(n int64) {
+		if progress != nil {
+			progress(skipped + n)
+		}
+	})
+	if err == nil {
+		u.c.markSent(to, refs)
+	}
+	return err
+}
+
+// A sentBlob identifies an upload.
+type sentBlob struct {
+	to  record.NodeID
+	ref record.Ref
 }
 
 // uploadCacheTTL is how long the client assumes that the gateway still has an uploaded blob. The gateway keeps every
 // upload for longer than this.
 const uploadCacheTTL = time.Minute
 
-func (c *Client) recentlySent(ref record.Ref) bool {
+func (c *Client) recentlySent(b sentBlob) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.now().Sub(c.sent[ref]) < uploadCacheTTL
+	return c.now().Sub(c.sent[b]) < uploadCacheTTL
 }
 
-func (c *Client) markSent(refs []record.Ref) {
+func (c *Client) markSent(to record.NodeID, refs []record.Ref) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := c.now()
-	for ref, at := range c.sent {
-		if now.Sub(at) >= uploadCacheTTL {
-			delete(c.sent, ref)
-		}
-	}
+	maps.DeleteFunc(c.sent, func(_ sentBlob, at time.Time) bool { return now.Sub(at) >= uploadCacheTTL })
 	for _, ref := range refs {
-		c.sent[ref] = now
+		c.sent[sentBlob{to, ref}] = now
 	}
 }

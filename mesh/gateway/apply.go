@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"context"
 	"slices"
 
 	"idlemesh/ledger/record"
@@ -16,6 +15,9 @@ func (g *Gateway) apply(e entry) {
 	g.bookings.apply(e)
 	if e.Job != nil {
 		g.storage.claimBody(*e.Job)
+	}
+	if e.Upgrade != nil {
+		g.upgradedTo.Store(uint32(e.Upgrade.Level))
 	}
 	j := g.jobOf(e)
 	if j == nil {
@@ -33,26 +35,43 @@ func (g *Gateway) apply(e entry) {
 		return
 	}
 	role := j.roleLocked(g.log.self)
-	mine := j.logged.supervisor == g.log.self
+	g.reactLocked(j, e)
+	if role != supervising || j.state.Cancelled() {
+		g.market.drop(j.ref)
+	}
+	g.jobs.assign(j, role, now)
+}
+
+// reactLocked updates the state outside a job after an entry has changed the job.
+func (g *Gateway) reactLocked(j *job, e entry) {
+	terms := j.signed.Value
+	mine, holder := j.logged.supervisor == g.log.self, terms.HasGateway(g.log.self)
 	switch {
-	case e.Job != nil && mine && !e.own, e.Adopt != nil && mine:
-		// The error can be ignored, because startLocked tries to load the body again and reports any failure.
-		_ = g.loadBodyLocked(j)
+	case e.Job != nil && holder && !e.own:
+		g.restoreInputsLocked(j)
+	case e.Delegate != nil && !e.own:
+		_ = g.loadBodyLocked(j) // After a restart the body is here. Otherwise the tenant is about to send it.
+	case e.Adopt != nil:
+		g.handOverLocked(j)
 	case e.Lease != nil:
 		g.jobs.beginLease(j, e)
 		if mine {
-			g.storage.allowOutputs(e.Lease.Value.Bid.By(), j.signed.Value, g.now())
+			g.storage.allowOutputs(e.Lease.Value.Bid.By(), terms, g.now())
 			g.market.observe(e)
 		}
 	case e.Settle != nil:
 		begin := g.jobs.endLease(e.Settle.Receipt.Value.Lease)
 		g.market.observe(begin, e)
 		g.market.recordRun(j.signed.By(), e.time-begin.time, e.Settle.Receipt.Value)
-		if e.by == g.log.self && !e.own { // this gateway verified the receipt, for example before a restart
+		// The outputs belong here if this gateway verified the receipt before a restart, or if one of the job's other
+		// gateways did.
+		if !e.own && (e.by == g.log.self || holder && terms.Replicated() && terms.HasGateway(e.by)) {
 			g.restoreOutputs(j, e)
 		}
 	case e.Cut != nil:
 		g.market.observe(g.jobs.endLease(e.Cut.Lease), e)
+	case e.Close != nil && holder && terms.HasGateway(e.by):
+		g.restoreCauseLocked(j, e)
 	// Skip a job that this process has not started yet. Its tasks are stopped later, when the gateway reconnects to
 	// their providers.
 	case e.Cancel != nil && j.stage != unstarted:
@@ -60,10 +79,6 @@ func (g *Gateway) apply(e entry) {
 			g.halt(l)
 		}
 	}
-	if role != supervising || j.state.Cancelled() {
-		g.market.drop(j.ref)
-	}
-	g.jobs.assign(j, role, now)
 }
 
 // jobOf returns the job that a ledger entry refers to. It does not rely on the entry's Stream field. Jobs that no
@@ -110,7 +125,7 @@ func (g *Gateway) applyToJobLocked(j *job, e entry, now record.Millis) bool {
 		j.logged.index, j.logged.created, j.logged.supervisor = e.index, e.time, e.Job.Value.Delegate
 		j.feed.record(now, wire.JobEvent{Kind: wire.Opened, Price: e.Job.Value.MaxTotal, Entry: e.index})
 	case e.Adopt != nil:
-		j.logged.supervisor, j.stage = e.by, unstarted
+		j.logged.supervisor, j.logged.adopted, j.stage = e.by, e.time, unstarted
 	case e.Lease != nil:
 		l := e.Lease.Value
 		j.tasks[l.Shard], j.failure.refusals = task{snapshot: j.tasks[l.Shard].snapshot}, 0
@@ -133,9 +148,9 @@ func (g *Gateway) applyToJobLocked(j *job, e entry, now record.Millis) bool {
 			lost.Kind = wire.Preempted
 		}
 		j.feed.record(now, lost)
-	// Trust the entry's Detail field only if this gateway wrote the entry. The field refers to a stored error
+	// Trust the entry's Detail field only if a gateway wrote the entry. The field refers to a stored error
 	// message, so a tenant could otherwise use it to read the error of another tenant's job.
-	case e.Close != nil && j.failure.cause == nil && e.by == g.log.self:
+	case e.Close != nil && j.failure.cause == nil && (e.by == g.log.self || j.signed.Value.HasGateway(e.by)):
 		j.failure.cause = g.readCause(e.Close.Detail)
 	}
 	if j.endedLocked() {
@@ -144,51 +159,6 @@ func (g *Gateway) applyToJobLocked(j *job, e entry, now record.Millis) bool {
 			Kind: wire.Ended, Reason: j.state.Closed, Price: j.state.Spent, Err: j.failure.cause,
 		})
 	}
-	j.logged.ours = j.logged.ours || j.logged.supervisor == g.log.self
+	j.logged.ours = j.logged.ours || j.usesLocked(g.log.self)
 	return true
-}
-
-func errNoJob() error { return wire.Refuse(wire.NotFound, "no such job") }
-
-// find returns a job that this gateway supervises or once supervised. A job that is no longer in memory is reloaded
-// from the ledger.
-func (g *Gateway) find(ctx context.Context, ref record.Ref) (j *job, err error) {
-	if err := g.awaitReady(ctx); err != nil {
-		return nil, err
-	}
-	if j = g.jobs.get(ref); j == nil {
-		if j, err = g.loadJob(ctx, ref); err != nil {
-			return nil, err
-		}
-	}
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if !j.logged.ours {
-		return nil, errNoJob()
-	}
-	return j, nil
-}
-
-// loadJob rebuilds a job by replaying its ledger entries. An ended job is cached for a while, because clients tend to
-// ask about it repeatedly.
-func (g *Gateway) loadJob(ctx context.Context, ref record.Ref) (j *job, _ error) {
-	for e, err := range g.log.query(ctx, wire.QueryRequest{Job: ref}) {
-		if err != nil {
-			return nil, err
-		}
-		if j == nil && e.Job != nil {
-			j = newJob(*e.Job, e.time)
-			j.body, _ = g.readBody(j) // best effort: supplies the name and labels while the body is retained
-		}
-		if j != nil {
-			g.applyToJobLocked(j, e, e.time) // no lock is needed because j is not shared yet
-		}
-	}
-	if j == nil {
-		return nil, errNoJob()
-	}
-	if j.roleLocked(g.log.self) == caching {
-		g.jobs.cacheEnded(j, g.now())
-	}
-	return j, nil
 }

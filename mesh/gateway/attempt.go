@@ -28,11 +28,15 @@ const (
 // An attempt is a lease that this process is supervising. Its goroutine owns all fields except the atomic ones.
 type attempt struct {
 	evidence
-	job             *job
-	begin           record.Millis // when the lease was created, by this node's clock
-	resumed         bool          // the lease was recovered from the ledger, not created by this process
-	unlogged        bool          // the run ended before its lease was written to the ledger
-	lastEvent       time.Time     // time of the provider's last event
+	job   *job
+	begin record.Millis // when the lease was created, by this node's clock
+	epoch uint32        // the job's epoch when this process began to supervise the lease
+	// The abandoned context is cancelled by calling abandon, when the job has moved to a later epoch.
+	abandoned       context.Context
+	abandon         context.CancelFunc
+	resumed         bool      // the lease was recovered from the ledger, not created by this process
+	unlogged        bool      // the run ended before its lease was written to the ledger
+	lastEvent       time.Time // time of the provider's last event
 	limiter         eventLimiter
 	payment         paymentState
 	preemptDeadline atomic.Int64 // preemption deadline as record.Millis; zero if the run is not being preempted
@@ -42,6 +46,8 @@ func (j *job) newAttemptLocked(lease record.Signed[record.Lease], now record.Mil
 	a := &attempt{evidence: evidence{lease: lease, terms: j.signed.Value, body: j.body}, job: j, begin: now,
 		lastEvent: time.Now(), limiter: newEventLimiter(),
 		payment: paymentState{last: record.Voucher{Lease: lease.Ref(), Epoch: lease.Value.Epoch}, posted: now}}
+	a.epoch = j.state.Epoch
+	a.abandoned, a.abandon = context.WithCancel(context.Background())
 	j.attempts[lease.Value.Shard] = a
 	return a
 }
@@ -62,14 +68,14 @@ func (a *attempt) taskLocked() (_ plan.Task, running bool) {
 }
 
 // resumeLocked resumes supervising a lease that is in the ledger but unknown to this process, for example after a
-// restart. If the lease could never be settled, it is ended with a Cut entry instead. That is the case if another
-// gateway signed the lease, or if the job's body, which is needed to verify the receipt, is missing.
+// restart. If the lease could never be settled, it is ended with a Cut entry instead. That is the case if the
+// adoption of a job without standbys has fenced the lease, or if the job's body, which is needed to verify the receipt, is missing.
 func (g *Gateway) resumeLocked(j *job, lease record.Signed[record.Lease]) {
 	a := j.newAttemptLocked(lease, g.now())
 	a.resumed, a.begin, a.lastEvent = true, j.state.Tasks[lease.Value.Shard].Since-maxClockSkew,
 		time.Now().Add(reconnectWait-providerTimeout)
 	run := g.runAttempt
-	if lease.Value.Epoch != j.state.Epoch || j.body.Module.Ref == (record.Ref{}) {
+	if !j.state.Payable(lease.Value.Epoch) || j.body.Module.Ref == (record.Ref{}) {
 		g.halt(lease)
 		run = g.cut
 	}
@@ -81,6 +87,7 @@ func (g *Gateway) resumeLocked(j *job, lease record.Signed[record.Lease]) {
 func (g *Gateway) runAttempt(ctx context.Context, a *attempt) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+	defer context.AfterFunc(a.abandoned, func() { cancel(nil) })()
 	logged := make(chan error, 1)
 	delay := time.AfterFunc(leaseLogDelay, func() {
 		err := g.logLease(ctx, a)
@@ -128,7 +135,7 @@ func (g *Gateway) endAttempt(ctx context.Context, a *attempt, err error) {
 	if delete(j.attempts, shard); ctx.Err() != nil {
 		return
 	}
-	if err != nil {
+	if err != nil && a.abandoned.Err() == nil {
 		g.cfg.Log.Warn("task", "job", j.ref.JobID(), "shard", shard, "node", a.provider().Short(), "err", err)
 		j.failure.lastLoss = fmt.Sprintf("%.*s", maxText, err)
 		if j.state.Tasks[shard].Phase == plan.Leased {
@@ -188,6 +195,9 @@ func (g *Gateway) startRequest(a *attempt) (req wire.StartRequest, err error) {
 	a.job.mu.Lock()
 	req = wire.StartRequest{Lease: a.lease, Time: a.job.logged.created}
 	a.job.mu.Unlock()
+	if a.terms.Replicated() {
+		req.Epoch = a.epoch
+	}
 	g.storage.grant(a.provider(), retainUntil(a.terms), a.body.Blobs()...)
 	g.storage.allowOutputs(a.provider(), a.terms, g.now())
 	to, body := a.lease.Value.Bid.Key, a.body
@@ -218,7 +228,7 @@ func (g *Gateway) streamEvents(ctx context.Context, a *attempt, req wire.StartRe
 		a.lastEvent = time.Now()
 		watch.Reset(providerTimeout)
 		if len(e.Saved) > 0 {
-			g.saveSnapshot(a, e.Saved)
+			g.saveSnapshot(a, e.Saved, e.Before)
 		}
 		if e.Lost != "" {
 			return e, wire.Refuse(wire.Internal, "the provider: "+e.Lost)

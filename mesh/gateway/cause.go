@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 
 	"idlemesh/ledger/record"
@@ -46,11 +47,12 @@ func (j *job) causeLocked(why record.Reason) *wire.Error {
 // storeCause seals and stores the cause of a job's failure, and returns its hash for the Close entry. If storing
 // fails, it returns zero and the job closes with only its reason code.
 func (g *Gateway) storeCause(j *job, e *wire.Error) record.Ref {
-	until := max(retainUntil(j.signed.Value), (g.now() + j.signed.Value.Retention).WholeHour())
+	until := causeRetention(j.signed.Value, g.now())
 	if e == nil {
 		return record.Ref{}
 	}
-	sealed, err := g.seal(*e, wire.SealCause, j.signed.Key, g.cfg.Key.PublicKey())
+	sealed, err := g.seal(*e, wire.SealCause,
+		append(g.cfg.Mesh.GatewayKeys(j.signed.Value.Gateways()), j.signed.Key, g.cfg.Key.PublicKey())...)
 	var refs []record.Ref
 	if err == nil {
 		refs, err = g.cfg.Blobs.PutAll(until, sealed)
@@ -59,7 +61,34 @@ func (g *Gateway) storeCause(j *job, e *wire.Error) record.Ref {
 		g.cfg.Log.Warn("cannot store the cause of a job's failure", "job", j.ref.JobID(), "err", err)
 		return record.Ref{}
 	}
+	g.grantToGateways(j, until, record.Blob{Ref: refs[0]})
 	return refs[0]
+}
+
+// causeRetention returns the time until which the cause of a job's failure is kept.
+func causeRetention(t record.Job, ended record.Millis) record.Millis {
+	return max(retainUntil(t), (ended + t.Retention).WholeHour())
+}
+
+// restoreCauseLocked is called for a Close entry by one of the job's gateways. It shares the cause of the failure with
+// the job's other gateways, or copies the cause from them.
+func (g *Gateway) restoreCauseLocked(j *job, e entry) {
+	cause, until := record.Blob{Ref: e.Close.Detail}, causeRetention(j.signed.Value, e.time)
+	if cause.Ref == (record.Ref{}) || !j.signed.Value.Replicated() || until < g.now() {
+		return
+	}
+	if g.grantToGateways(j, until, cause); j.failure.cause != nil {
+		return
+	}
+	g.copyLater(j, cause.Ref, until, func(ctx context.Context) error {
+		if err := g.copyBlob(ctx, j.signed.Value.Gateways(), cause); err != nil {
+			return err
+		}
+		j.mu.Lock()
+		j.failure.cause = g.readCause(cause.Ref)
+		j.mu.Unlock()
+		return g.cfg.Blobs.PinAll(until, cause.Ref)
+	})
 }
 
 // taskFailure returns the error of a finished task, or nil if it succeeded. For a service, reaching the time limit

@@ -71,7 +71,7 @@ func (g *Gateway) routes(ctx context.Context, _ wire.Caller, q wire.RoutesReques
 	}
 	j.served.calls += uint64(q.Calls) - uint64(len(q.Samples))
 	j.mu.Unlock()
-	leases, err := serviceLeases(j)
+	leases, err := g.serviceLeases(j)
 	if rep.Why = g.whyNoRoutes(leases); rep.Why == "" {
 		rep.Routes = leases
 	}
@@ -79,12 +79,14 @@ func (g *Gateway) routes(ctx context.Context, _ wire.Caller, q wire.RoutesReques
 }
 
 // serviceLeases returns the running leases of a job, which must be an open service.
-func serviceLeases(j *job) (list []wire.Route, _ error) {
+func (g *Gateway) serviceLeases(j *job) (list []wire.Route, _ error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	switch {
 	case j.endedLocked():
 		return nil, wire.Refuse(wire.NotFound, "call: the service has ended")
+	case !j.usesLocked(g.log.self):
+		return nil, wire.Refuse(wire.Unavailable, wire.NotTheJobsGateway)
 	case j.body.Module.Ref == record.Ref{}: // The gateway has just restarted or adopted the job.
 		return nil, &wire.Error{Code: wire.Unavailable, Text: "call: the job is not loaded yet", Next: "try again"}
 	case !j.body.Service:
@@ -120,7 +122,7 @@ func (g *Gateway) providerOf(ctx context.Context, job, lease record.Ref) (id rec
 	if err != nil {
 		return id, false, err
 	}
-	leases, err := serviceLeases(j)
+	leases, err := g.serviceLeases(j)
 	if i := slices.IndexFunc(leases, func(l wire.Route) bool { return l.Lease == lease }); i >= 0 {
 		return leases[i].Node, true, nil
 	}

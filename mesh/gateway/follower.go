@@ -36,6 +36,7 @@ type follower struct {
 	next       uint64           // index of the next entry to apply
 	outOfOrder map[uint64]entry // entries received out of order, waiting for their predecessors
 	advanced   chan struct{}    // closed and replaced each time an entry is applied
+	syncedAt   time.Time        // when the last successful sync ended
 }
 
 const (
@@ -111,7 +112,17 @@ func (f *follower) sync(ctx context.Context) error {
 		f.receive(e)
 		silent.Reset(providerTimeout)
 	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.syncedAt = time.Now()
 	return nil
+}
+
+// sinceSync returns how long ago the follower last had every acknowledged entry.
+func (f *follower) sinceSync() time.Duration {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return time.Since(f.syncedAt)
 }
 
 // await returns once the entry at index has been applied.

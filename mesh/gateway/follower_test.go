@@ -116,10 +116,13 @@ func TestCancelRefundsUnadmittedJob(t *testing.T) {
 func TestAdoptsOnlyWithTheBody(t *testing.T) {
 	c := newTestMesh(t)
 	q := c.request(0)
-	c.gateway.jobs.assign(newJob(q.Job, 0), standingBy, 0)
-	without := len(c.gateway.adoptions())
+	j := newJob(q.Job, 0)
+	_, without := c.gateway.adoptionDelayLocked(j)
 	c.blobs.PutBytes(q.Body)
-	if with := len(c.gateway.adoptions()); without != 0 || with != 1 {
-		t.Errorf("it would adopt %d jobs without the body and %d with it", without, with)
+	if err := c.gateway.loadBodyLocked(j); err != nil {
+		t.Fatal(err)
+	}
+	if _, with := c.gateway.adoptionDelayLocked(j); without || !with {
+		t.Errorf("adoption is allowed without the body: %v, and with it: %v", without, with)
 	}
 }

@@ -4,6 +4,9 @@
 // ledger/account what each party is paid. The gateway is event-sourced: the state of jobs, tasks and leases is
 // derived from ledger entries (see apply), so recovery after a restart uses the same code as normal operation.
 //
+// A job names standby gateways, which copy its data (see replicate.go) and take over if its supervisor fails (see
+// standby.go). Any gateway can answer a tenant's questions about any job.
+//
 // A job passes through submit, scheduleLocked, auction, runAttempt and settle. A Gateway is safe for concurrent use.
 // The lock order is follower, then job, then any other.
 package gateway
@@ -14,6 +17,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 
 	"idlemesh/ledger/record"
@@ -80,11 +84,16 @@ type Gateway struct {
 	opener *identity.Opener
 	ready  chan struct{} // closed once the gateway has caught up with the ledger
 	work   workers
+	picker *wire.Picker
+	peers  peerHealth
+	// The upgradedTo field holds the feature level of the last Upgrade entry, or zero if there is none.
+	upgradedTo atomic.Uint32
 
 	log      *follower
 	jobs     *jobTable
 	market   *exchange
 	storage  *storage
+	copies   *copyQueue
 	vouchers pendingVouchers
 	journal  *auction.Journal
 	bookings bookingTable
@@ -101,12 +110,15 @@ func New(c Config) (*Gateway, error) {
 	c.Patience = cmp.Or(c.Patience, 15*time.Second)
 	c.Quota = cmp.Or(c.Quota, 5<<30)
 	c.Log = cmp.Or(c.Log, slog.Default())
+	picker := wire.PickerOf(c.Open)
+	c.Open = picker
 	opener, err := identity.NewOpener(c.Key)
 	if err != nil {
 		return nil, fmt.Errorf("gateway: %w", err)
 	}
 	g := &Gateway{cfg: c, sealer: identity.NewSealer(), opener: opener, ready: make(chan struct{}),
-		jobs: newJobTable(), market: newExchange(c), storage: newStorage(),
+		jobs: newJobTable(), market: newExchange(c), storage: newStorage(), copies: newCopyQueue(),
+		picker: picker, peers: peerHealth{downSince: map[record.NodeID]time.Time{}},
 		vouchers: pendingVouchers{to: map[record.NodeID][]record.Raw{}}}
 	g.journal = &auction.Journal{Dir: c.path("auctions")}
 	g.log = newFollower(c, g.apply)
@@ -123,6 +135,8 @@ func (g *Gateway) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Request, g.request)
 	wire.Handle(m, wire.Quote, g.quote)
 	wire.Handle(m, wire.Advertise, g.advertise)
+	wire.Handle(m, wire.AdvertiseFeatures, g.advertiseFeatures)
+	wire.HandleStream(m, wire.Releases, g.releases)
 	wire.HandleStream(m, wire.Offers, g.listOffers)
 	wire.HandleStream(m, wire.Nodes, g.nodes)
 	wire.HandleStream(m, wire.Auctions, g.listAuctions)
@@ -149,13 +163,25 @@ func (g *Gateway) Owner(ctx context.Context, ref record.Ref) (record.NodeID, err
 	return record.NodeID{}, errNoJob()
 }
 
-// awaitReady blocks until the gateway has caught up with the ledger.
+// awaitReady blocks until the gateway has caught up with the ledger. If that takes long and another gateway is ready,
+// it returns Unavailable, so that the caller fails over.
 func (g *Gateway) awaitReady(ctx context.Context) error {
-	select {
-	case <-g.ready:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
+	for {
+		select {
+		case <-g.ready:
+			return nil
+		default:
+		}
+		select {
+		case <-g.ready:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(time.Second):
+			if up, _ := g.peers.list(); len(up) > 0 {
+				return &wire.Error{Code: wire.Unavailable, Text: "the gateway is still reading the ledger",
+					Next: "try again"}
+			}
+		}
 	}
 }
 
@@ -164,6 +190,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 	defer g.journal.Close()
 	g.work.open(ctx)
 	defer g.work.close()
+	g.monitorPeers()
 	if err := retry(ctx, isUnavailable, func() error { return g.log.sync(ctx) }); ctx.Err() != nil {
 		return nil
 	} else if err != nil {
@@ -175,9 +202,10 @@ func (g *Gateway) Run(ctx context.Context) error {
 	g.work.every(250*time.Millisecond, func(context.Context) { g.scheduleAll() })
 	g.work.every(time.Second, func(context.Context) { g.preempt(); g.superviseBookings() })
 	g.work.every(time.Minute, func(ctx context.Context) { g.sweep(g.now()); g.updateMarket(ctx) })
-	g.work.every(time.Minute, g.fetchPending)
-	if len(g.cfg.Mesh.Gateways) > 1 {
-		g.work.Go(g.watchGateways)
+	if g.hasPeers() {
+		// A failed sync needs no handling here, because it shows in upToDate.
+		g.work.every(syncEvery, func(ctx context.Context) { _ = g.log.sync(ctx) })
+		g.work.Go(g.adoptOrphans)
 	}
 	for g.scheduleAll(); ; {
 		select {

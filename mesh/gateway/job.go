@@ -34,9 +34,10 @@ type job struct {
 type ledgerInfo struct {
 	index          uint64        // index of the entry that admitted the job
 	created, ended record.Millis // ledger time
+	adopted        record.Millis // ledger time of the last takeover
 	supervisor     record.NodeID
-	ours           bool   // this gateway is or was the supervisor
-	delegation     uint64 // index of the ledger entry that made this gateway the job's standby; zero if there is none
+	ours           bool   // the job names this gateway, or this gateway has supervised it
+	delegation     uint64 // index of the Delegate entry that names this gateway; zero if there is none
 }
 
 type stage uint8
@@ -78,6 +79,11 @@ func summary(b record.Body) record.Body {
 }
 
 func (j *job) endedLocked() bool { return j.state.Closed != 0 }
+
+// usesLocked reports whether the job names a gateway or is supervised by it.
+func (j *job) usesLocked(gateway record.NodeID) bool {
+	return j.signed.Value.HasGateway(gateway) || j.logged.supervisor == gateway
+}
 
 func (j *job) roleLocked(gateway record.NodeID) role {
 	switch {

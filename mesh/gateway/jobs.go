@@ -31,8 +31,7 @@ type jobTable struct {
 	roles      map[*job]role // roles for open jobs only
 	leases     map[record.Ref]runningLease
 	loads      map[record.NodeID]load
-	adopted    map[record.Ref]bool // all jobs ever adopted from other gateways
-	ended      []endedJob          // cache of ended jobs, in eviction order
+	ended      []endedJob // cache of ended jobs, in eviction order
 	endedTasks int
 }
 
@@ -56,7 +55,7 @@ type load struct {
 func newJobTable() *jobTable {
 	return &jobTable{
 		all: map[record.Ref]*job{}, roles: map[*job]role{}, leases: map[record.Ref]runningLease{},
-		loads: map[record.NodeID]load{}, adopted: map[record.Ref]bool{},
+		loads: map[record.NodeID]load{},
 	}
 }
 
@@ -87,9 +86,6 @@ func (t *jobTable) assign(j *job, r role, now record.Millis) {
 		return
 	case r == supervising:
 		t.countLocked(j, 1)
-		if was != none {
-			t.adopted[j.ref] = true
-		}
 	case was == supervising:
 		t.countLocked(j, -1)
 	}
@@ -102,12 +98,6 @@ func (t *jobTable) assign(j *job, r role, now record.Millis) {
 	default:
 		t.all[j.ref], t.roles[j] = j, r
 	}
-}
-
-func (t *jobTable) wasAdopted(ref record.Ref) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.adopted[ref]
 }
 
 // countLocked updates the tenant's load for a job that starts (sign 1) or ends (sign -1).
@@ -153,6 +143,13 @@ func (t *jobTable) endLease(lease record.Ref) entry {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	defer delete(t.leases, lease)
+	return t.leases[lease].entry
+}
+
+// leaseEntry returns the entry that started a running lease.
+func (t *jobTable) leaseEntry(lease record.Ref) entry {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	return t.leases[lease].entry
 }
 

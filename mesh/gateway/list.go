@@ -15,19 +15,21 @@ func (g *Gateway) list(ctx context.Context, c wire.Caller, q wire.JobsRequest, s
 	if err := g.awaitReady(ctx); err != nil {
 		return err
 	}
-	// Catch up with the ledger, so that the tenant sees its latest changes. Ignore errors: if the keepers are down, a
-	// slightly stale list is better than none.
-	_ = g.log.sync(ctx)
-	left := cmp.Or(q.Limit, 1000)
+	// Catch up with the ledger, so that the tenant sees its latest changes. The only gateway of a mesh supervises every
+	// job, so its state is current even if the keepers are down.
+	if err := g.log.sync(ctx); err != nil && g.hasPeers() {
+		return err
+	}
+	left := cmp.Or(q.Limit, wire.DefaultJobsLimit)
 	show := func(ref record.Ref) error {
-		j, err := g.find(ctx, ref)
+		j, err := g.lookUp(ctx, ref)
 		if wire.Is(err, wire.NotFound) {
 			return nil
 		}
 		if err != nil {
 			return err
 		}
-		if i := j.info(); j.signed.By() == c.ID && hasLabels(i.Labels, q.Labels) {
+		if i := j.info(); j.signed.By() == c.ID && i.HasLabels(q.Labels) {
 			left--
 			return send(i)
 		}
@@ -43,8 +45,7 @@ func (g *Gateway) list(ctx context.Context, c wire.Caller, q wire.JobsRequest, s
 		}
 		for _, e := range page {
 			before = e.index
-			if ref := e.Job.Ref(); e.Job.By() == c.ID && (e.Job.Value.Delegate == g.log.self ||
-				g.jobs.wasAdopted(ref)) && strings.HasPrefix(ref.String(), q.Prefix) {
+			if ref := e.Job.Ref(); e.Job.By() == c.ID && strings.HasPrefix(ref.String(), q.Prefix) {
 				if err := show(ref); err != nil || left == 0 {
 					return err
 				}
@@ -71,15 +72,6 @@ func (g *Gateway) jobEntries(ctx context.Context, tenant record.NodeID, before u
 		page = append(page, e)
 	}
 	return page, nil
-}
-
-func hasLabels(labels, want map[string]string) bool {
-	for k, v := range want {
-		if labels[k] != v {
-			return false
-		}
-	}
-	return true
 }
 
 func (j *job) info() wire.JobInfo {
@@ -115,11 +107,21 @@ func (j *job) info() wire.JobInfo {
 	return i
 }
 
-// tasks sends a job's tasks by shard.
-func (g *Gateway) tasks(ctx context.Context, _ wire.Caller, q wire.JobQuery, send func(wire.TaskInfo) error) error {
-	j, err := g.find(ctx, q.Job)
+// tasks sends a job's tasks by shard. Only the supervisor knows their progress, so it is asked first.
+func (g *Gateway) tasks(ctx context.Context, c wire.Caller, q wire.JobQuery, send func(wire.TaskInfo) error) error {
+	j, err := g.findCurrent(ctx, q.Job)
 	if err != nil {
 		return err
+	}
+	if to, remote := g.supervisorOf(j); remote {
+		begun := false
+		err := forward(ctx, g, c, to, wire.Tasks, q, func(t wire.TaskInfo) error {
+			begun = true
+			return send(t)
+		})
+		if begun {
+			return err
+		}
 	}
 	j.mu.Lock()
 	infos := make([]wire.TaskInfo, len(j.tasks))

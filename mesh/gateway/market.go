@@ -34,7 +34,15 @@ type exchange struct {
 // An offer is a provider's newest advert.
 type offer struct {
 	record.Advert
-	key record.PublicKey
+	key      record.PublicKey
+	features record.Features
+	supports record.Level // highest feature level of the provider's release
+}
+
+func (x *exchange) featuresOf(id record.NodeID) record.Features {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.offers[id].features
 }
 
 func newExchange(c Config) *exchange {

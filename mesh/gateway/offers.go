@@ -3,6 +3,7 @@ package gateway
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -14,8 +15,13 @@ import (
 // maxAdvert limits the size of an advert in bytes, because a gateway stores thousands from untrusted nodes.
 const maxAdvert = 8 << 10
 
-// advertise stores a provider's latest advert and its current round-trip time.
-func (g *Gateway) advertise(_ context.Context, c wire.Caller, q wire.AdvertRequest) (wire.Ack, error) {
+// advertise stores the advert of a provider whose release has no features to advertise.
+func (g *Gateway) advertise(ctx context.Context, c wire.Caller, q wire.AdvertRequest) (wire.Ack, error) {
+	return g.advertiseFeatures(ctx, c, wire.FeatureAdvert{Advert: q.Advert, Supports: record.LevelBase})
+}
+
+// advertiseFeatures stores a provider's latest advert, its features and its current round-trip time.
+func (g *Gateway) advertiseFeatures(_ context.Context, c wire.Caller, q wire.FeatureAdvert) (wire.Ack, error) {
 	if q.Advert.By() != c.ID {
 		return wire.Ack{}, wire.Refuse(wire.Denied, "advertise: the advert is signed by another node")
 	}
@@ -31,7 +37,8 @@ func (g *Gateway) advertise(_ context.Context, c wire.Caller, q wire.AdvertReque
 	g.market.mu.Lock()
 	err := g.market.book.Advert(g.now(), c.ID, q.Advert.Value)
 	if err == nil {
-		g.market.offers[c.ID] = offer{q.Advert.Value, q.Advert.Key}
+		g.market.offers[c.ID] = offer{q.Advert.Value, q.Advert.Key, q.Features, q.Supports}
+		g.market.book.SetFeatures(c.ID, q.Features)
 		g.market.firstOffer.Do(func() { close(g.market.offered) })
 		g.market.book.SetOwner(c.ID, g.market.owners.Of(c.ID))
 		g.market.book.SetRTT(c.ID, g.rtt(c.ID))
@@ -72,6 +79,22 @@ func (g *Gateway) nodes(_ context.Context, _ wire.Caller, _ wire.NodesRequest, s
 	g.market.mu.Unlock()
 	for _, n := range list {
 		if err := send(n); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// releases lists the feature level that each connected provider supports.
+func (g *Gateway) releases(
+	_ context.Context, _ wire.Caller, _ wire.ReleasesRequest, send func(wire.NodeRelease) error,
+) error {
+	g.market.expire(g.now())
+	g.market.mu.Lock()
+	offers := maps.Clone(g.market.offers)
+	g.market.mu.Unlock()
+	for id, o := range offers {
+		if err := send(wire.NodeRelease{Node: id, Supports: o.supports}); err != nil {
 			return err
 		}
 	}

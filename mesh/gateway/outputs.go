@@ -4,16 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"time"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/wire"
 )
 
-// A pendingFetch refers to outputs that were paid for but did not fit on this node's disk. The provider keeps them
-// for the job's retention period.
+// A pendingFetch refers to a task's outputs, which its provider keeps for the job's retention period.
 type pendingFetch struct {
 	job      *job
 	manifest record.Ref
@@ -21,11 +18,7 @@ type pendingFetch struct {
 	until    record.Millis
 }
 
-const (
-	maxPending   = 10_000
-	fetchTimeout = 10 * time.Minute // timeout for fetching one task's outputs
-	maxManifest  = 16 << 20         // bytes, sealed
-)
+const maxManifest = 16 << 20 // bytes, sealed
 
 // storeOutputs verifies a task's outputs against its receipt, protects them from eviction and lets the tenant
 // download them. If the gateway's disk is full, the provider is still paid and the outputs are fetched later.
@@ -37,7 +30,7 @@ func (g *Gateway) storeOutputs(ctx context.Context, a *attempt, r record.Receipt
 	if len(sealed) == 0 { // a large manifest is uploaded as a blob instead of inline
 		err := g.fetch(ctx, d.from, record.Blob{Ref: r.Outputs})
 		if errors.Is(err, blob.ErrFull) {
-			g.fetchLater(d, err)
+			g.deferOutputs(d, err)
 			return nil
 		}
 		if err == nil {
@@ -66,7 +59,7 @@ func (g *Gateway) storeOutputs(ctx context.Context, a *attempt, r record.Receipt
 	}
 	g.grantOutputs(d, m)
 	if errStore != nil {
-		g.fetchLater(d, errStore)
+		g.deferOutputs(d, errStore)
 	}
 	return nil
 }
@@ -98,7 +91,7 @@ func (g *Gateway) outputSizes(
 	}, errFull
 }
 
-// fetch downloads a blob from its provider, unless the provider has already pushed it.
+// fetch downloads a blob from one node, unless it is stored here already.
 func (g *Gateway) fetch(ctx context.Context, from record.NodeID, b record.Blob) error {
 	if _, here := g.cfg.Blobs.Size(b.Ref); here {
 		return nil
@@ -118,65 +111,44 @@ func (g *Gateway) grantOutputs(d pendingFetch, m record.Manifest) {
 	g.grantToTenant(d.job, d.until, d.manifest, outputs(m))
 }
 
-// restoreOutputs is called for a settlement that was read from the ledger, for example after a restart. It lets the
-// tenant download the task's outputs again, unless their retention period is over.
+// restoreOutputs is called for a settlement that was read from the ledger. It lets the tenant download the task's
+// outputs, unless their retention period is over, and copies those that are missing here.
 func (g *Gateway) restoreOutputs(j *job, e entry) {
 	r := e.Settle.Receipt
 	d := pendingFetch{j, r.Value.Outputs, r.By(), (e.time + j.signed.Value.Retention).WholeHour()}
 	if d.manifest == (record.Ref{}) || d.until < g.now() {
 		return
 	}
-	if m, err := g.readManifest(d.manifest); err != nil {
-		g.fetchLater(d, err)
-	} else {
+	if m, err := g.readManifest(d.manifest); err == nil && g.hasBlobs(outputs(m)) {
 		g.grantOutputs(d, m)
+		return
 	}
+	g.copyOutputsLater(d)
 }
 
-func (g *Gateway) fetchLater(d pendingFetch, why error) {
+// deferOutputs leaves outputs that do not fit on this node's disk with their provider until there is space.
+func (g *Gateway) deferOutputs(d pendingFetch, why error) {
 	g.cfg.Log.Warn("cannot fetch outputs from the provider; will retry", "job", d.job.ref.JobID(),
 		"node", d.from.Short(), "err", why)
-	g.storage.mu.Lock()
-	defer g.storage.mu.Unlock()
-	if len(g.storage.pending) < maxPending {
-		g.storage.pending[d.manifest] = d
-	}
+	g.copyOutputsLater(d)
 }
 
-// fetchPending retries fetching the outputs that are still on their providers.
-func (g *Gateway) fetchPending(ctx context.Context) {
-	s := g.storage
-	s.mu.Lock()
-	pending := maps.Clone(s.pending)
-	s.mu.Unlock()
-	for _, d := range pending {
-		switch err := g.fetchOutputs(ctx, d); {
-		case err == nil:
-			s.mu.Lock()
-			delete(s.pending, d.manifest)
-			s.mu.Unlock()
-		case errors.Is(err, blob.ErrFull), ctx.Err() != nil: // the remaining fetches would fail the same way
-			return
-		default:
-			g.fetchLater(d, err)
-		}
-	}
+func (g *Gateway) copyOutputsLater(d pendingFetch) {
+	g.copyLater(d.job, d.manifest, d.until, func(ctx context.Context) error { return g.copyOutputs(ctx, d) })
 }
 
-func (g *Gateway) fetchOutputs(ctx context.Context, d pendingFetch) error {
-	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
-	defer cancel()
-	if err := g.fetch(ctx, d.from, record.Blob{Ref: d.manifest}); err != nil {
+// copyOutputs fetches a task's outputs from the job's other gateways or from the task's provider.
+func (g *Gateway) copyOutputs(ctx context.Context, d pendingFetch) error {
+	holders := append(d.job.signed.Value.Gateways(), d.from)
+	if err := g.copyBlob(ctx, holders, record.Blob{Ref: d.manifest}); err != nil {
 		return err
 	}
 	m, err := g.readManifest(d.manifest)
 	if err != nil {
 		return err
 	}
-	for _, b := range outputs(m) {
-		if err := g.fetch(ctx, d.from, b); err != nil {
-			return err
-		}
+	if err := g.copyBlobs(ctx, holders, outputs(m)...); err != nil {
+		return err
 	}
 	if err := g.cfg.Blobs.PinAll(d.until, append(refsOf(outputs(m)), d.manifest)...); err != nil {
 		return err

@@ -54,7 +54,10 @@ func (s *fillableStore) Fetch(_ context.Context, ref record.Ref, _ int64, _ func
 
 // If the gateway's disk is full when a run ends, the provider is still paid, and the outputs are fetched once there
 // is space.
-func TestFullDiskAtSettlement(t *testing.T) {
+func TestFullDiskAtSettlement(t *testing.T) { synctest.Test(t, testFullDiskAtSettlement) }
+
+func testFullDiskAtSettlement(t *testing.T) {
+	time.Sleep(time.Second) // Retention ends on the next full hour, and virtual time starts on one.
 	c := newTestMesh(t)
 	s := &fillableStore{Store: c.blobs, refused: map[record.Ref][]byte{}}
 	c.gateway.cfg.Blobs = s
@@ -75,10 +78,10 @@ func TestFullDiskAtSettlement(t *testing.T) {
 	}
 	collect := func(full bool) (pending int) {
 		s.fill(full)
-		c.gateway.fetchPending(t.Context())
-		c.gateway.storage.mu.Lock()
-		defer c.gateway.storage.mu.Unlock()
-		return len(c.gateway.storage.pending)
+		time.Sleep(2 * maxCopyDelay)
+		c.gateway.copies.mu.Lock()
+		defer c.gateway.copies.mu.Unlock()
+		return len(c.gateway.copies.pending)
 	}
 	if n := collect(true); n != 1 || c.blobs.Has(outputs) {
 		t.Errorf("%d pending fetches while the disk is full, want 1", n)

@@ -40,6 +40,9 @@ func (g *Gateway) waitingLocked(j *job, now record.Millis) (tasks []market.Task)
 			Job: j.ref, Terms: j.signed.Value, Tenant: j.signed.By(), Shard: w.Shard, Attempt: w.Attempt,
 			Since: w.Since, Avoid: w.Avoid,
 		}
+		if s := j.tasks[w.Shard].snapshot; s != nil {
+			t.Requires = s.requires
+		}
 		// Use the module's past run times only for a task's first attempt. If this is a retry, the task may have been
 		// interrupted for taking longer than those times predicted.
 		if w.Attempt == 1 && !j.body.Service {

@@ -129,13 +129,15 @@ func (g *Gateway) closeLocked(j *job, why record.Reason) {
 // are dropped. The cancellation is written to the ledger first, so that the job does not resume after a restart.
 func (g *Gateway) cancel(ctx context.Context, _ wire.Caller, q wire.CancelRequest) (wire.Ack, error) {
 	ref := q.Cancel.Value.Job
-	j, err := g.find(ctx, ref)
-	switch {
-	case err != nil:
+	j, err := g.findCurrent(ctx, ref)
+	if err != nil {
 		return wire.Ack{}, err
+	}
+	switch _, remote := g.supervisorOf(j); {
 	case q.Cancel.By() != j.signed.By():
 		return wire.Ack{}, wire.Refuse(wire.Denied, "cancel: not signed by the job's tenant")
-	case g.jobs.get(ref) == nil && j.info().Ended == 0: // no gateway admitted the job, so none would close it
+	// No gateway admitted the job, so none would close it.
+	case g.jobs.get(ref) == nil && !remote && j.info().Ended == 0:
 		return wire.Ack{}, g.log.write(ctx, record.Entry{
 			Kind: record.TypeClose, Stream: ref, Idem: idem("close", ref),
 			Close: &record.Close{Job: ref, Why: record.ByTenant},

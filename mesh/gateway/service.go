@@ -35,7 +35,8 @@ func (s *serviceStats) sum() *wire.Served {
 	return &wire.Served{Calls: s.calls, P50: all[len(all)/2], P99: all[len(all)*99/100]}
 }
 
-// request forwards a request to one of a service's tasks, chosen round-robin.
+// request forwards a request to one of a service's tasks, chosen round-robin. A standby forwards it like the
+// supervisor, so calls continue before any takeover.
 func (g *Gateway) request(ctx context.Context, _ wire.Caller, q wire.ServiceRequest) (wire.ServiceReply, error) {
 	j, err := g.find(ctx, q.Job)
 	if err != nil {
@@ -43,6 +44,7 @@ func (g *Gateway) request(ctx context.Context, _ wire.Caller, q wire.ServiceRequ
 	}
 	j.mu.Lock()
 	leases, ended, pool := j.runningLocked(), j.endedLocked(), j.body.Pool
+	party := j.usesLocked(g.log.self)
 	turn := j.served.calls
 	j.mu.Unlock()
 	switch {
@@ -50,6 +52,8 @@ func (g *Gateway) request(ctx context.Context, _ wire.Caller, q wire.ServiceRequ
 		return wire.ServiceReply{}, wire.Refuse(wire.Invalid, "call: the job is a pool, not a service")
 	case ended:
 		return wire.ServiceReply{}, wire.Refuse(wire.NotFound, "call: the service has ended")
+	case !party:
+		return wire.ServiceReply{}, wire.Refuse(wire.Unavailable, wire.NotTheJobsGateway)
 	case len(leases) == 0:
 		return wire.ServiceReply{}, &wire.Error{
 			Code: wire.Unavailable, Text: "call: the service has no node yet", Next: "try again",

@@ -17,6 +17,8 @@ type snapshot struct {
 	lease     record.Ref  // lease whose run produced the snapshot
 	leaseWork record.Work // work in the snapshot that was done under that lease
 	resumes   int         // number of leases that have resumed from the snapshot
+	// The requires field holds the features that a provider needs to resume from the snapshot.
+	requires record.Features
 }
 
 // maxResumes is how many leases may resume from one snapshot. If they all fail before saving a newer one, the
@@ -29,14 +31,14 @@ const maxSnapshot = 1 << 30
 // saveSnapshot stores a new snapshot that a provider has reported, replacing the task's previous one. The provider
 // has already uploaded the snapshot data. That data is not protected from eviction, because losing it only means that
 // the task restarts from the beginning.
-func (g *Gateway) saveSnapshot(a *attempt, sealed []byte) {
+func (g *Gateway) saveSnapshot(a *attempt, sealed []byte, before record.Work) {
 	j, l := a.job, a.lease.Value
 	s, err := g.openSnapshot(sealed)
 	if err != nil {
 		g.cfg.Log.Warn("snapshot", "job", j.ref.JobID(), "node", l.Bid.By().Short(), "err", err)
 		return
 	}
-	own, fresh := g.acceptSnapshot(a, s)
+	own, fresh := g.acceptSnapshot(a, s, before)
 	if !fresh {
 		return
 	}
@@ -49,8 +51,9 @@ func (g *Gateway) saveSnapshot(a *attempt, sealed []byte) {
 }
 
 // acceptSnapshot makes s the task's latest snapshot, unless it is a duplicate or older. It returns the part of the
-// snapshot's work that was done under this lease.
-func (g *Gateway) acceptSnapshot(a *attempt, s record.Snapshot) (own record.Work, fresh bool) {
+// snapshot's work that was done under this lease. The last argument is the rest of that work as the provider reports
+// it, which is needed only after a takeover.
+func (g *Gateway) acceptSnapshot(a *attempt, s record.Snapshot, before record.Work) (own record.Work, fresh bool) {
 	j, l := a.job, a.lease.Value
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -71,8 +74,15 @@ func (g *Gateway) acceptSnapshot(a *attempt, s record.Snapshot) (own record.Work
 		if was.lease == a.lease.Ref() {
 			own += was.leaseWork
 		}
+	default:
+		own -= min(own, before)
 	}
-	j.tasks[l.Shard].snapshot = &snapshot{Snapshot: s, lease: a.lease.Ref(), leaseWork: own}
+	saved := &snapshot{Snapshot: s, lease: a.lease.Ref(), leaseWork: own}
+	// Below LevelFailover, a provider that advertises no features may still support the snapshot's format.
+	if g.level() >= record.LevelFailover {
+		saved.requires = g.market.featuresOf(a.provider()) & record.FeatureSnapshots
+	}
+	j.tasks[l.Shard].snapshot = saved
 	return own, true
 }
 

@@ -3,7 +3,7 @@ package gateway
 import (
 	"context"
 	"fmt"
-	"maps"
+	"sync"
 	"time"
 
 	"idlemesh/ledger/record"
@@ -12,28 +12,61 @@ import (
 )
 
 const (
-	pingEvery  = 5 * time.Second  // interval between health checks of supervising gateways
-	adoptAfter = 30 * time.Second // a supervisor's jobs are adopted after it has been unreachable this long
-	maxStandby = 10_000           // jobs
+	// failoverAfter is how long a supervisor must be down before a standby takes over. A false alarm costs one ledger
+	// entry, because running leases continue.
+	failoverAfter = time.Second
+	// failoverStep is added for each live gateway that precedes this one in the job's list, so that standbys do not
+	// compete.
+	failoverStep = 3 * time.Second
+	// lastResortAfter applies where a takeover loses work or fails the job, which at least refunds its escrow.
+	lastResortAfter = 30 * time.Second
+	maxStandby      = 10_000 // jobs
 )
 
-// standBy handles a job for which this gateway is a standby. It stores the job's body and blobs, so that it can take
-// over if the job's gateway fails.
-func (g *Gateway) standBy(ctx context.Context, q wire.JobRequest) (wire.Admitted, error) {
-	a := wire.Admitted{Job: q.Job.Ref(), Known: true}
-	err := g.log.sync(ctx)
-	j := g.jobs.get(a.Job)
-	if j == nil && err == nil { // the job may have ended already
-		j, err = g.loadJob(ctx, a.Job)
+// submitAsStandby handles a job that names another gateway as its delegate. It returns once this gateway has a durable
+// copy of the job's body and inputs.
+func (g *Gateway) submitAsStandby(ctx context.Context, q wire.JobRequest) (wire.Admitted, error) {
+	find := g.find
+	if !q.Job.Value.HasGateway(g.log.self) { // The Delegate entry follows the Job entry, and may not be here yet.
+		find = g.findCurrent
 	}
+	j, err := find(ctx, q.Job.Ref())
+	switch {
+	case err != nil && !wire.Is(err, wire.NotFound):
+		return wire.Admitted{}, err
+	case !q.Job.Value.HasGateway(g.log.self):
+		return g.submitAsDelegated(j, q)
+	case admitted(j).Known:
+		return admitted(j), nil
+	}
+	body, err := g.openRequest(q)
+	if err != nil {
+		return wire.Admitted{}, err
+	}
+	if j != nil { // The job is funded. If the copy fails, checkBlobs tells the tenant to upload what is missing.
+		_ = g.copyBlobs(ctx, q.Job.Value.Gateways(), body.Blobs()...)
+	}
+	if err := g.checkBlobs(body); err != nil {
+		return wire.Admitted{}, err
+	}
+	if j == nil { // The tenant could not reach its delegate.
+		return g.admit(ctx, q, body)
+	}
+	a := admitted(j)
+	a.Known = true
+	return a, g.keepInputs(j, q.Body, body)
+}
+
+// submitAsDelegated stores a job that the tenant delegated to this gateway with a Delegate entry. The job is nil if it
+// is not in the ledger.
+func (g *Gateway) submitAsDelegated(j *job, q wire.JobRequest) (wire.Admitted, error) {
+	a := wire.Admitted{Job: q.Job.Ref(), Known: true}
 	if j != nil {
 		j.mu.Lock()
 		a.Entry = j.logged.delegation
 		j.mu.Unlock()
 	}
 	switch {
-	case err != nil && !wire.Is(err, wire.NotFound):
-		return a, err
 	case a.Entry == 0:
 		return a, wire.Refuse(wire.Denied, "submit: the job is delegated to another gateway")
 	case len(g.jobs.withRole(standingBy)) > maxStandby:
@@ -42,61 +75,95 @@ func (g *Gateway) standBy(ctx context.Context, q wire.JobRequest) (wire.Admitted
 	}
 	body, err := g.check(q)
 	if err == nil {
-		err = g.storeJob(q.Job.Value, q.Body, body)
+		err = g.keepInputs(j, q.Body, body)
 	}
 	return a, err
 }
 
-// watchGateways pings the primary gateway of each job for which this gateway is a standby, until ctx is cancelled. If
-// a primary is down, this gateway takes over its jobs. A false alarm is safe: the ledger accepts only one takeover
-// per epoch, and the old primary learns of the takeover from the ledger.
-func (g *Gateway) watchGateways(ctx context.Context) {
-	lastSeen := map[record.NodeID]time.Time{}
-	for delay.Sleep(ctx, pingEvery) {
-		adoptions := g.adoptions()
-		maps.DeleteFunc(lastSeen, func(id record.NodeID, _ time.Time) bool { return adoptions[id] == nil })
-		for from, list := range adoptions {
-			if _, asked := lastSeen[from]; !asked || g.ping(ctx, from) {
-				lastSeen[from] = time.Now()
+// adoptOrphans takes over the jobs of failed gateways until ctx is cancelled. The ledger accepts one takeover per
+// epoch, and the previous supervisor learns of it from the ledger.
+func (g *Gateway) adoptOrphans(ctx context.Context) {
+	for behindAt := time.Now(); delay.Sleep(ctx, probeEvery/2); {
+		// While the keepers have no quorum, every gateway is down. The others get time to recover as this one did.
+		if !g.upToDate() {
+			behindAt = time.Now()
+		}
+		if _, down := g.peers.list(); len(down) == 0 {
+			continue
+		}
+		var adoptions sync.WaitGroup
+		for _, j := range g.jobs.withRole(standingBy) {
+			if a, from, due := g.adoption(j, time.Since(behindAt)-syncEvery); due {
+				adoptions.Go(func() { g.adopt(ctx, from, a) })
 			}
-			if time.Since(lastSeen[from]) >= adoptAfter {
-				g.adopt(ctx, from, list)
-			}
 		}
+		adoptions.Wait()
 	}
 }
 
-// adoptions returns an Adopt record for each standby job that has not expired, grouped by supervisor.
-func (g *Gateway) adoptions() map[record.NodeID][]record.Adopt {
-	by := map[record.NodeID][]record.Adopt{}
-	for _, j := range g.jobs.withRole(standingBy) {
-		j.mu.Lock()
-		// Take over a job only if its body is stored here, because the job would otherwise fail.
-		_, hasBody := g.cfg.Blobs.Size(j.signed.Value.Body)
-		if from := j.logged.supervisor; hasBody && j.signed.Value.Expires >= g.now() {
-			by[from] = append(by[from], record.Adopt{Job: j.ref, Epoch: j.state.Epoch + 1})
-		}
-		j.mu.Unlock()
+// adoption reports whether this gateway should take over a job now, given how long it has been up to date.
+func (g *Gateway) adoption(j *job, upToDateFor time.Duration) (_ record.Adopt, from record.NodeID, due bool) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	from = j.logged.supervisor
+	a := record.Adopt{Job: j.ref, Epoch: j.state.Epoch + 1}
+	downFor, down := g.peers.downFor(from)
+	if !down || j.endedLocked() {
+		return a, from, false
 	}
-	return by
+	wait, allowed := g.adoptionDelayLocked(j)
+	// Two gateways that cannot reach each other would trade the job back and forth, so each takeover waits longer.
+	heldUntil := j.logged.adopted + min(record.Millis(1000)<<min(j.state.Epoch, 8), record.Span(lastResortAfter))
+	return a, from, allowed && min(downFor, upToDateFor) >= wait && g.now() >= heldUntil
 }
 
-func (g *Gateway) adopt(ctx context.Context, from record.NodeID, list []record.Adopt) {
-	for _, a := range list {
-		err := g.log.write(ctx, record.Entry{
-			Kind: record.TypeAdopt, Stream: a.Job, Idem: idem(fmt.Sprint("adopt", a.Epoch), a.Job), Adopt: &a,
-		})
-		if err == nil {
-			g.cfg.Log.Info("adopted job", "job", a.Job.JobID(), "from", from.Short())
-		} else if ctx.Err() == nil { // another gateway adopted the job first, or the job has ended
-			g.cfg.Log.Warn("adopt", "job", a.Job.JobID(), "from", from.Short(), "err", err)
+// adoptionDelayLocked returns how long the job's supervisor must be down before this gateway takes over.
+func (g *Gateway) adoptionDelayLocked(j *job) (wait time.Duration, allowed bool) {
+	terms := j.signed.Value
+	if !terms.Replicated() {
+		return lastResortAfter, g.hasInputsLocked(j) && terms.Expires >= g.now()
+	}
+	wait = failoverAfter
+	// A pool's message hub is in its supervisor's memory, so a takeover fails the job.
+	if j.body.Pool || !g.hasInputsLocked(j) && !j.state.Cancelled() {
+		wait = lastResortAfter
+	}
+	for _, id := range terms.Gateways() {
+		if id == g.log.self {
+			break
 		}
+		if !g.peers.isDown(id) {
+			wait += failoverStep
+		}
+	}
+	return wait, true
+}
+
+func (g *Gateway) adopt(ctx context.Context, from record.NodeID, a record.Adopt) {
+	_, err := g.log.append(ctx, record.Entry{
+		Kind: record.TypeAdopt, Stream: a.Job, Idem: idem(fmt.Sprint("adopt", a.Epoch), a.Job), Adopt: &a,
+	})
+	if err == nil {
+		g.cfg.Log.Info("adopted job", "job", a.Job.JobID(), "from", from.Short())
+	} else if ctx.Err() == nil { // Another gateway adopted the job first, or the job has ended.
+		g.cfg.Log.Warn("cannot adopt job", "job", a.Job.JobID(), "from", from.Short(), "err", err)
 	}
 }
 
-func (g *Gateway) ping(ctx context.Context, id record.NodeID) bool {
-	ctx, cancel := context.WithTimeout(ctx, pingEvery)
-	defer cancel()
-	_, err := wire.Call(ctx, g.cfg.Open, id, wire.Status, wire.StatusRequest{})
-	return err == nil
+// handOverLocked reacts to an Adopt entry. The new supervisor starts counting the job's running leases against their
+// providers' slots. Any other gateway stops supervising them without stopping their tasks.
+func (g *Gateway) handOverLocked(j *job) {
+	j.failure.retryAt, j.failure.refusals = 0, 0
+	j.feed.wake()
+	for _, a := range j.attempts {
+		a.abandon()
+	}
+	if j.logged.supervisor != g.log.self {
+		return
+	}
+	// The error can be ignored, because startLocked tries to load the body again and reports any failure.
+	_ = g.loadBodyLocked(j)
+	for _, l := range j.runningLocked() {
+		g.market.observe(g.jobs.leaseEntry(l.Ref()))
+	}
 }

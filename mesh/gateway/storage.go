@@ -17,7 +17,6 @@ type storage struct {
 	readers map[grant]record.Millis // read grants and their expiry times
 	writers map[record.NodeID]record.Millis
 	quotas  map[record.NodeID]*quota
-	pending map[record.Ref]pendingFetch // keyed by manifest hash
 	// This map gives, for each job body, the tenant that first submitted it. The map is never pruned, and grows by 32
 	// bytes per job.
 	bodies map[halfHash]halfHash
@@ -49,14 +48,13 @@ const (
 	uploadTTL = 3_600_000
 	// balanceCacheTTL is how long the gateway remembers that an account has credits, in ms.
 	balanceCacheTTL = 60_000
-	balanceTimeout  = time.Second      // timeout of a balance check
+	balanceTimeout  = 4 * time.Second  // timeout of a balance check, which may have to try several keepers
 	readyTimeout    = 20 * time.Second // how long a peer waits for a starting gateway to catch up with the ledger
 )
 
 func newStorage() *storage {
 	return &storage{readers: map[grant]record.Millis{}, writers: map[record.NodeID]record.Millis{},
-		quotas: map[record.NodeID]*quota{}, pending: map[record.Ref]pendingFetch{},
-		bodies: map[halfHash]halfHash{}}
+		quotas: map[record.NodeID]*quota{}, bodies: map[halfHash]halfHash{}}
 }
 
 func (q *quota) put(ref record.Ref, size int64, until record.Millis) {
@@ -166,7 +164,6 @@ func (s *storage) expire(now record.Millis) {
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.readers, func(_ grant, until record.Millis) bool { return until < now })
 	maps.DeleteFunc(s.writers, func(_ record.NodeID, until record.Millis) bool { return until < now })
-	maps.DeleteFunc(s.pending, func(_ record.Ref, p pendingFetch) bool { return p.until < now })
 	for who, q := range s.quotas {
 		for ref, item := range q.items {
 			if item.until < now {
@@ -179,8 +176,8 @@ func (s *storage) expire(now record.Millis) {
 	}
 }
 
-// grantToTenant charges blobs to the quota of a job's tenant. It also lets the tenant and the job's auditors download
-// those blobs, along with the encrypted list of them.
+// grantToTenant charges blobs to the quota of a job's tenant. It also lets the tenant and the job's auditors and
+// gateways download those blobs, along with the encrypted list of them.
 func (g *Gateway) grantToTenant(j *job, until record.Millis, list record.Ref, blobs []record.Blob) {
 	if until < g.now() {
 		return
@@ -189,6 +186,16 @@ func (g *Gateway) grantToTenant(j *job, until record.Millis, list record.Ref, bl
 	blobs = append(blobs, record.Blob{Ref: list})
 	for _, k := range append(g.cfg.Mesh.Judges(j.signed.Value), j.signed.Key) {
 		g.storage.grant(k.ID(), until, blobs...)
+	}
+	g.grantToGateways(j, until, blobs...)
+}
+
+// grantToGateways lets a job's other gateways copy the blobs.
+func (g *Gateway) grantToGateways(j *job, until record.Millis, blobs ...record.Blob) {
+	for _, id := range j.signed.Value.Gateways() {
+		if id != g.log.self && j.signed.Value.Replicated() {
+			g.storage.grant(id, until, blobs...)
+		}
 	}
 }
 

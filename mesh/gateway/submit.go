@@ -23,7 +23,7 @@ func (g *Gateway) submit(ctx context.Context, _ wire.Caller, q wire.JobRequest) 
 		return a, nil
 	}
 	if q.Job.Value.Delegate != g.log.self {
-		return g.standBy(ctx, q)
+		return g.submitAsStandby(ctx, q)
 	}
 	body, err := g.check(q)
 	if err != nil { // this may be a resubmission of a job that ended long ago
@@ -32,8 +32,19 @@ func (g *Gateway) submit(ctx context.Context, _ wire.Caller, q wire.JobRequest) 
 		}
 		return wire.Admitted{}, err
 	}
+	return g.admit(ctx, q, body)
+}
+
+// admit opens a checked job's escrow. It also succeeds if another of the job's gateways has just opened it, which
+// happens when the tenant fails over during a submission.
+func (g *Gateway) admit(ctx context.Context, q wire.JobRequest, body record.Body) (wire.Admitted, error) {
 	at, err := g.escrow(ctx, q, body)
-	return wire.Admitted{Job: ref, Entry: at.Index, Known: at.Known}, err
+	if wire.Is(err, wire.Invalid) && q.Job.Value.Replicated() {
+		if j, _ := g.find(ctx, q.Job.Ref()); j != nil {
+			return wire.Admitted{Job: j.ref, Entry: admitted(j).Entry, Known: true}, g.keepInputs(j, q.Body, body)
+		}
+	}
+	return wire.Admitted{Job: q.Job.Ref(), Entry: at.Index, Known: at.Known}, err
 }
 
 // The admitted function builds the reply to a job that was submitted more than once. The job argument may be nil. The
@@ -59,8 +70,17 @@ const (
 	maxRetention = 366 * day // maximum retention, in ms
 )
 
-// check validates a job request and returns its decrypted body.
-func (g *Gateway) check(q wire.JobRequest) (body record.Body, err error) {
+// check validates a job request whose blobs must be stored here, and returns its decrypted body.
+func (g *Gateway) check(q wire.JobRequest) (record.Body, error) {
+	body, err := g.openRequest(q)
+	if err == nil {
+		err = g.checkBlobs(body)
+	}
+	return body, err
+}
+
+// openRequest validates a job request and returns its decrypted body.
+func (g *Gateway) openRequest(q wire.JobRequest) (body record.Body, err error) {
 	t, now := q.Job.Value, g.now()
 	switch {
 	case t.Shards == 0 || t.Shards > maxTasks:
@@ -88,13 +108,13 @@ func (g *Gateway) check(q wire.JobRequest) (body record.Body, err error) {
 	if err := g.unseal(q.Body, wire.SealBody, &body); err != nil {
 		return body, wire.Refuse(wire.Invalid, "submit: body: "+err.Error())
 	}
-	if err := cmp.Or(checkPool(t, body), g.checkBody(body)); err != nil {
+	if err := cmp.Or(checkPool(t, body), checkLabels(body)); err != nil {
 		return body, err
 	}
 	return body, g.storage.checkQuota(q.Job.By(), body.Blobs(), g.cfg.Quota)
 }
 
-func (g *Gateway) checkBody(body record.Body) error {
+func checkLabels(body record.Body) error {
 	long := len(body.Name) > maxLabel || len(body.Labels) > maxLabels
 	for k, v := range body.Labels {
 		long = long || len(k) > maxLabel || len(v) > maxLabel
@@ -104,6 +124,10 @@ func (g *Gateway) checkBody(body record.Body) error {
 			fmt.Sprintf("submit: names and labels are limited to %d bytes, and a job to %d labels",
 				maxLabel, maxLabels))
 	}
+	return nil
+}
+
+func (g *Gateway) checkBlobs(body record.Body) error {
 	for _, b := range body.Blobs() {
 		if b.Size == 0 {
 			continue
@@ -114,7 +138,7 @@ func (g *Gateway) checkBody(body record.Body) error {
 			return &wire.Error{
 				Code: wire.Invalid, Text: fmt.Sprintf("submit: blob %s has not been uploaded to this gateway",
 					b.Ref.String()[:12]),
-				Next: "upload it first",
+				Next: wire.UploadFirst,
 			}
 		case uint64(n) != b.Size:
 			return wire.Refuse(wire.Invalid,
@@ -164,8 +188,8 @@ func (g *Gateway) escrow(ctx context.Context, q wire.JobRequest, body record.Bod
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
+	g.setBodyLocked(j, body)
 	if j.stage == unstarted && j.roleLocked(g.log.self) == supervising {
-		g.setBodyLocked(j, body)
 		if j.stage = started; err != nil { // storing failed after the escrow was opened, so close the job to refund it
 			j.abortLocked(wire.Refuse(wire.Internal, err.Error()))
 		}
@@ -213,6 +237,8 @@ func (g *Gateway) loadBodyLocked(j *job) error {
 
 // setBodyLocked sets a job's body and lets the tenant download the blobs that it references.
 func (g *Gateway) setBodyLocked(j *job, body record.Body) {
-	j.body = body
+	if j.body = body; j.endedLocked() {
+		j.body = summary(body)
+	}
 	g.grantToTenant(j, retainUntil(j.signed.Value), j.signed.Value.Body, body.Blobs())
 }

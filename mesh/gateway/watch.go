@@ -3,6 +3,7 @@ package gateway
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/wire"
@@ -45,6 +46,11 @@ func (e *subscriber) put(x *wire.JobEvent) {
 func (f *feed) record(now record.Millis, e wire.JobEvent) {
 	e.Time = now
 	f.events = append(f.events, e)
+	f.wake()
+}
+
+// wake makes the watchers check the job's state.
+func (f *feed) wake() {
 	close(f.grown)
 	f.grown = make(chan struct{})
 }
@@ -58,46 +64,58 @@ func (f *feed) broadcast(now record.Millis, e wire.JobEvent) {
 }
 
 // subscribe registers a watcher of a job. The caller must call the returned function to unsubscribe.
-func (g *Gateway) subscribe(ctx context.Context, ref record.Ref) (j *job, x *subscriber, leave func(), err error) {
-	if j, err = g.find(ctx, ref); err != nil {
-		return nil, nil, nil, err
-	}
+func (g *Gateway) subscribe(j *job) (x *subscriber, leave func(), err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	// Reject an open job that this gateway does not supervise, because the watcher would never receive any events.
-	if !j.endedLocked() && (g.jobs.get(ref) != j || j.logged.supervisor != g.log.self) {
-		return nil, nil, nil, wire.Refuse(wire.Unavailable,
-			"the job is still being admitted, or is managed by another gateway; try again")
+	// Reject an open job that no gateway has admitted, because the watcher would never receive any events.
+	if !j.endedLocked() && g.jobs.get(j.ref) != j {
+		return nil, nil, wire.Refuse(wire.Unavailable, "the job is still being admitted; try again")
 	}
 	x = &subscriber{queue: make(chan *wire.JobEvent, maxQueued)}
 	j.feed.subscribers[x] = true
-	return j, x, func() {
+	return x, func() {
 		j.mu.Lock()
 		delete(j.feed.subscribers, x)
 		j.mu.Unlock()
 	}, nil
 }
 
-// watch streams a job's past and future events until the job ends.
-func (g *Gateway) watch(ctx context.Context, _ wire.Caller, q wire.WatchRequest, send func(wire.JobEvent) error) error {
-	j, x, leave, err := g.subscribe(ctx, q.Job)
+// watch streams a job's past and future events until the job ends. It returns Unavailable when the job moves to another
+// gateway, and the tenant then watches again.
+func (g *Gateway) watch(ctx context.Context, c wire.Caller, q wire.WatchRequest, send func(wire.JobEvent) error) error {
+	j, err := g.findCurrent(ctx, q.Job)
+	if err != nil {
+		return err
+	}
+	if to, remote := g.supervisorOf(j); remote {
+		return forward(ctx, g, c, to, wire.Watch, q, send)
+	}
+	x, leave, err := g.subscribe(j)
 	if err != nil {
 		return err
 	}
 	defer leave()
-	forward := func(e *wire.JobEvent) error {
-		x.bytes.Add(-int64(len(e.Data)))
+	return g.streamFeed(ctx, j, x, func(e wire.JobEvent) error {
 		if e.Kind == wire.Said && !q.Output {
 			return nil
 		}
+		return send(e)
+	})
+}
+
+func (g *Gateway) streamFeed(ctx context.Context, j *job, x *subscriber, send func(wire.JobEvent) error) error {
+	sendQueued := func(e *wire.JobEvent) error {
+		x.bytes.Add(-int64(len(e.Data)))
 		return send(*e)
 	}
+	check := time.NewTicker(syncEvery)
+	defer check.Stop()
 	for i := 0; ; {
 		j.mu.Lock()
 		fresh, grown := j.feed.events[i:], j.feed.grown
 		j.mu.Unlock()
 		for len(fresh) > 0 && len(x.queue) > 0 { // send queued output first, so that it precedes later lifecycle events
-			if err := forward(<-x.queue); err != nil {
+			if err := sendQueued(<-x.queue); err != nil {
 				return err
 			}
 		}
@@ -107,12 +125,19 @@ func (g *Gateway) watch(ctx context.Context, _ wire.Caller, q wire.WatchRequest,
 				return err
 			}
 		}
+		if _, remote := g.supervisorOf(j); remote {
+			return errMoving()
+		}
 		select {
 		case e := <-x.queue:
-			if err := forward(e); err != nil {
+			if err := sendQueued(e); err != nil {
 				return err
 			}
 		case <-grown:
+		case <-check.C:
+			if !g.upToDate() { // Another gateway may have taken over without this one's knowledge.
+				return errMoving()
+			}
 		case <-ctx.Done():
 			return ctx.Err()
 		}

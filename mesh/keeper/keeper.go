@@ -147,7 +147,9 @@ func toWireError(err error, fallback wire.Code) *wire.Error {
 }
 
 func (k *Keeper) head(ctx context.Context, _ wire.Caller, q wire.HeadRequest) (wire.HeadReply, error) {
-	k.catchUp(ctx)
+	if err := k.catchUpTo(ctx, q.Size); err != nil {
+		return wire.HeadReply{}, err
+	}
 	if q.Size > 0 {
 		h, err := k.cfg.Quorum.HeadAt(ctx, q.Size)
 		if err != nil {
@@ -160,8 +162,11 @@ func (k *Keeper) head(ctx context.Context, _ wire.Caller, q wire.HeadRequest) (w
 }
 
 func (k *Keeper) consistency(
-	_ context.Context, _ wire.Caller, q wire.ConsistencyRequest,
+	ctx context.Context, _ wire.Caller, q wire.ConsistencyRequest,
 ) (wire.ConsistencyReply, error) {
+	if err := k.catchUpTo(ctx, q.Newer); err != nil {
+		return wire.ConsistencyReply{}, err
+	}
 	path, err := k.ledger.Consistency(q.Older, q.Newer)
 	if err != nil {
 		return wire.ConsistencyReply{}, toWireError(err, wire.Internal)
@@ -201,7 +206,9 @@ func (k *Keeper) backup(ctx context.Context, _ wire.Caller, q wire.BackupRequest
 }
 
 func (k *Keeper) prove(ctx context.Context, _ wire.Caller, q wire.ProveRequest) (wire.ProveReply, error) {
-	k.catchUp(ctx)
+	if err := k.catchUpTo(ctx, q.Index+1); err != nil {
+		return wire.ProveReply{}, err
+	}
 	if q.COSE {
 		return k.receipt(q.Index)
 	}
@@ -228,7 +235,9 @@ func (k *Keeper) receipt(index uint64) (wire.ProveReply, error) {
 }
 
 func (k *Keeper) balance(ctx context.Context, _ wire.Caller, q wire.BalanceRequest) (wire.BalanceReply, error) {
-	k.catchUp(ctx)
+	if err := k.catchUpTo(ctx, q.At); err != nil {
+		return wire.BalanceReply{}, err
+	}
 	of, err := k.ledger.AccountOf(q.Of)
 	if err != nil {
 		return wire.BalanceReply{}, toWireError(err, wire.Internal)
@@ -263,7 +272,9 @@ func (k *Keeper) query(ctx context.Context, _ wire.Caller, q wire.QueryRequest, 
 		Hash: q.Hash, Kind: q.Kind,
 		Since: q.Since, Until: q.Until, From: q.From, Limit: int(q.Limit), Reverse: q.Reverse,
 		Size: q.Size, Whole: q.Whole}
-	k.catchUp(ctx)
+	if err := k.catchUpTo(ctx, q.Size); err != nil {
+		return err
+	}
 	rows := k.ledger.Query(ctx, sel)
 	if q.Follow {
 		rows = k.ledger.Follow(ctx, sel)

@@ -10,6 +10,7 @@ import (
 	"idlemesh/ledger"
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/tree"
+	"idlemesh/mesh/delay"
 	"idlemesh/mesh/wire"
 )
 
@@ -69,8 +70,7 @@ const (
 	// leaderTimeout is how long an append waits for a leader to be elected. It is shorter than the callers' RPC
 	// timeout, so that callers see this error instead of their own timeout.
 	leaderTimeout = 4 * time.Second
-	// catchUpTimeout is how long a read waits for this replica to catch up. After that, the read may return stale
-	// data.
+	// catchUpTimeout is how long a read waits for this replica to catch up.
 	catchUpTimeout = time.Second
 	retryDelay     = 20 * time.Millisecond
 )
@@ -139,16 +139,29 @@ func (k *Keeper) watchLeader(ctx context.Context, leader record.NodeID, lost con
 	}
 }
 
-// catchUp waits until the local replica is up to date, retrying across a leader election. If no leader emerges in
-// time, the read proceeds on the local log, which is a valid but possibly stale prefix.
-func (k *Keeper) catchUp(ctx context.Context) {
+// catchUp waits until the local replica has every acknowledged entry, retrying across a leader election. It returns
+// Unavailable if no leader confirms that in time. A stale replica must not answer, because a reader would see the log
+// shrink, or mistake a missing entry for one that was never written.
+func (k *Keeper) catchUp(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
-	for errors.Is(k.cfg.Quorum.Fresh(ctx), ledger.ErrUnordered) {
-		select {
-		case <-time.After(retryDelay):
-		case <-ctx.Done():
-			return
+	for {
+		err := k.cfg.Quorum.Fresh(ctx)
+		if err == nil {
+			return nil
+		}
+		if !errors.Is(err, ledger.ErrUnordered) || !delay.Sleep(ctx, retryDelay) {
+			return &wire.Error{Code: wire.Unavailable, Next: "meshctl mesh keeper list",
+				Text: "cannot read the ledger: the keeper is behind the others or cannot reach a quorum"}
 		}
 	}
+}
+
+// catchUpTo is like catchUp for a read of the log's first size entries, where zero means all of them. That prefix never
+// changes, so a replica that has it can answer without a quorum.
+func (k *Keeper) catchUpTo(ctx context.Context, size uint64) error {
+	if size > 0 && size <= k.Size() {
+		return nil
+	}
+	return k.catchUp(ctx)
 }

@@ -55,6 +55,7 @@ type node struct {
 	advert         record.Advert
 	since          record.Millis // time since which the node has advertised without a gap
 	rtt            record.Millis
+	lacks          record.Features
 	owner          record.NodeID
 	claimedUntil   record.Millis // until this time, the node is kept for the tenant that owns or reserved it
 	poolHeldUntil  record.Millis // until this time, the node is kept for a gang-scheduled job (a pool)
@@ -149,6 +150,13 @@ func (b *Book) SetRTT(id record.NodeID, rtt record.Millis) {
 	if n := b.nodes[id]; n != nil {
 		n.rtt = rtt
 		b.index.markDirty(n)
+	}
+}
+
+// SetFeatures records the features that the node advertises. Until then, the node counts as having all of them.
+func (b *Book) SetFeatures(id record.NodeID, has record.Features) {
+	if n := b.nodes[id]; n != nil {
+		n.lacks = ^has
 	}
 }
 
@@ -267,7 +275,7 @@ func (b *Book) Candidate(now record.Millis, id record.NodeID) Candidate {
 func (n *node) candidate(now record.Millis) Candidate {
 	c := Candidate{
 		ID: n.id, Owner: n.owner, Advert: n.advert, Standing: n.reputation.decayedTo(now), Age: now - n.since,
-		RTT: n.rtt, Busy: n.busy,
+		RTT: n.rtt, Busy: n.busy, Lacks: n.lacks,
 	}
 	if max(n.backoffUntil, n.suspendedUntil, n.claimedUntil, n.poolHeldUntil) > now {
 		c.Busy = max(c.Busy, c.Advert.Slots)

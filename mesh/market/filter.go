@@ -13,8 +13,8 @@ import (
 // A Reason says why a candidate cannot run a task. Zero means that it can.
 type Reason uint8
 
-// These are the reasons for excluding a candidate. The last three are temporary, so a task that meets only those
-// waits instead of failing.
+// These are the reasons for excluding a candidate. Avoided, Busy and Later are temporary, so a task that meets only
+// those waits instead of failing.
 const (
 	Stale        Reason = iota + 1 // the advert has expired
 	WrongNode                      // not the node in Needs.Node
@@ -32,13 +32,14 @@ const (
 	Avoided                        // An earlier attempt of this task was lost on this node.
 	Busy                           // no slot is free
 	Later                          // The node has a long enough window, but it opens later (before the job expires).
+	Outdated                       // The node's release lacks a feature that the task requires.
 )
 
 var reasons = [...]string{Stale: "stale-advert", WrongNode: "node", WrongRegion: "region", WrongTier: "tier",
 	WrongModel: "gpu", TooSmall: "vram",
 	Simulated: "simulated", NoWindow: "window", TooFar: "rtt", Unreliable: "reliability", TooExpensive: "price",
 	Declined:   "declined",
-	OtherOffer: "other-offer", Avoided: "avoided", Busy: "busy", Later: "later"}
+	OtherOffer: "other-offer", Avoided: "avoided", Busy: "busy", Later: "later", Outdated: "outdated"}
 
 // String returns the reason's name.
 func (r Reason) String() string {
@@ -94,6 +95,7 @@ func assess(t *Task, c *Candidate, now record.Millis, p record.Params) (s reason
 	need, a, limit := &t.Terms.Needs, &c.Advert, t.ceiling(p.Reserve)
 	s, cost = unmet(need, t.Terms.Tier, a, c.RTT), score(t, c, a.Ask, limit)
 	s.add(Unreliable, need.Reliability > 0 && c.Standing.Reliability() < need.Reliability)
+	s.add(Outdated, t.requires()&c.Lacks != 0)
 	s.add(Stale, a.Expires <= now)
 	only := need.Node != record.NodeID{}
 	s.add(WrongNode, only && c.ID != need.Node)

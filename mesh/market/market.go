@@ -43,7 +43,11 @@ type Task struct {
 	// node is eligible.
 	Avoid []record.NodeID
 	Past  RunHistory // earlier runs of the same module
+	// Requires holds the provider features that this attempt needs in addition to those of Terms.
+	Requires record.Features
 }
+
+func (t *Task) requires() record.Features { return t.Requires | t.Terms.Requires() }
 
 // A Candidate is a provider as one gateway sees it.
 type Candidate struct {
@@ -51,10 +55,11 @@ type Candidate struct {
 	Owner    record.NodeID // owning account; zero means that the node owns itself
 	Advert   record.Advert
 	Standing Reputation
-	Age      record.Millis // how long the node has advertised without interruption
-	RTT      record.Millis // measured by this gateway; negative if unknown
-	Busy     uint32        // slots taken by leases and holds known to this gateway
-	Missing  uint64        // Missing is the number of input bytes that the node would have to download.
+	Age      record.Millis   // how long the node has advertised without interruption
+	RTT      record.Millis   // measured by this gateway; negative if unknown
+	Busy     uint32          // slots taken by leases and holds known to this gateway
+	Missing  uint64          // Missing is the number of input bytes that the node would have to download.
+	Lacks    record.Features // features that the node does not advertise
 }
 
 func (c *Candidate) owner() record.NodeID { return cmp.Or(c.Owner, c.ID) }

@@ -146,6 +146,8 @@ func (n *census) describeReason(r Reason) string {
 		return one("asks", "ask") + " more than " + formatCredits(most) + " cr/GPU-h" + whose + n.nearestAsk()
 	case Later:
 		return one("has", "have") + " a window long enough later"
+	case Outdated:
+		return "must upgrade meshctl to run this job"
 	case Declined:
 		return one("declines", "decline") + " this job"
 	}

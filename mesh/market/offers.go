@@ -108,7 +108,7 @@ var explanations = [...]string{Stale: "no longer answers", WrongNode: "is not th
 	TooExpensive: "costs more than --max-price, --max-total or the mesh allows",
 	Declined:     "declines this job", OtherOffer: "bids other than it advertises", Avoided: "lost this task before",
 	Busy:  "is busy now",
-	Later: "has a window that is long enough later"}
+	Later: "has a window that is long enough later", Outdated: "must upgrade meshctl to run this job"}
 
 // Explain describes the reason as a phrase about a node, such as "is busy now".
 func (r Reason) Explain() string {

@@ -33,7 +33,7 @@ type Mesh struct {
 	Tenant  identity.Key
 	Gate    *Node
 	Sellers []*Node
-	Keepers []*Node // keepers other than Gate
+	Keepers []*Node // keepers and gateways other than Gate
 
 	t   *testing.T
 	net fabric
@@ -63,31 +63,45 @@ func New(t *testing.T, sellers ...*Node) *Mesh {
 // NewQuorum starts a mesh with the given number of keepers, one of which is also the gateway.
 func NewQuorum(t *testing.T, keepers int, sellers ...*Node) *Mesh {
 	t.Helper()
-	return newMesh(t, keepers, 1, sellers)
+	return NewLayout(t, Layout{Keepers: keepers, Gateways: 1}, sellers...)
 }
 
 // NewGateways starts a mesh with three keepers. The gateways parameter says how many of them are also gateways.
 func NewGateways(t *testing.T, gateways int, sellers ...*Node) *Mesh {
 	t.Helper()
-	return newMesh(t, 3, gateways, sellers)
+	return NewLayout(t, Layout{Keepers: 3, Gateways: gateways}, sellers...)
 }
 
-func newMesh(t *testing.T, keepers, gateways int, sellers []*Node) *Mesh {
+// A Layout says which nodes a mesh has besides its providers.
+type Layout struct {
+	Keepers, Gateways int
+	// Separate gives each gateway its own node. Otherwise the first keepers are also gateways.
+	Separate bool
+	Level    record.Level // zero means the latest
+}
+
+// NewLayout starts a mesh with the given layout.
+func NewLayout(t *testing.T, l Layout, sellers ...*Node) *Mesh {
 	t.Helper()
-	m := &Mesh{t: t, Tenant: NewKey(t), Sellers: sellers, Gate: &Node{Key: NewKey(t)}}
-	m.Gate.Config.Gateway = true
-	for i := range keepers - 1 {
-		k := &Node{Key: NewKey(t)}
-		k.Config.Gateway = i+1 < gateways
-		m.Keepers = append(m.Keepers, k)
+	m := &Mesh{t: t, Tenant: NewKey(t), Sellers: sellers}
+	firstKeeper := 0
+	if l.Separate {
+		firstKeeper = l.Gateways
 	}
-	m.sign()
-	for _, k := range append([]*Node{m.Gate}, m.Keepers...) {
-		k.Config.Keeper, k.Config.Ledger.FS = true, vfs.NewMem()
-		m.prepare(k)
+	var nodes []*Node
+	for i := range max(firstKeeper+l.Keepers, l.Gateways) {
+		n := &Node{Key: NewKey(t)}
+		n.Config.Gateway, n.Config.Keeper = i < l.Gateways, i >= firstKeeper && i < firstKeeper+l.Keepers
+		n.Config.Ledger.FS = vfs.NewMem()
+		nodes = append(nodes, n)
 	}
-	for _, k := range append([]*Node{m.Gate}, m.Keepers...) {
-		m.begin(k)
+	m.Gate, m.Keepers = nodes[0], nodes[1:]
+	m.sign(cmp.Or(l.Level, record.LatestLevel))
+	for _, n := range nodes {
+		m.prepare(n)
+	}
+	for _, n := range nodes {
+		m.begin(n)
 	}
 	for _, s := range sellers {
 		s.Key, s.Config.Provider = NewKey(t), true
@@ -98,17 +112,20 @@ func newMesh(t *testing.T, keepers, gateways int, sellers []*Node) *Mesh {
 
 // The sign method creates the mesh file. It sets a high price for guest work, so that even a short task has a
 // measurable cost.
-func (m *Mesh) sign() {
+func (m *Mesh) sign(level record.Level) {
 	m.t.Helper()
 	f, err := node.Solo(m.Gate.Key, m.Tenant.PublicKey(), time.Now())
 	if err != nil {
 		m.t.Fatal(err)
 	}
 	f.Value.Params.GuestDiv, f.Value.Params.Reserve = 1, Price
-	for _, k := range m.Keepers {
-		f.Value.Keepers = append(f.Value.Keepers, record.Member{Key: k.Key.PublicKey()})
-		if k.Config.Gateway {
-			f.Value.Gateways = append(f.Value.Gateways, record.Member{Key: k.Key.PublicKey()})
+	f.Value.Keepers, f.Value.Gateways, f.Value.Level = nil, nil, level
+	for _, n := range m.Members() {
+		if n.Config.Keeper {
+			f.Value.Keepers = append(f.Value.Keepers, record.Member{Key: n.Key.PublicKey()})
+		}
+		if n.Config.Gateway {
+			f.Value.Gateways = append(f.Value.Gateways, record.Member{Key: n.Key.PublicKey()})
 		}
 	}
 	f.Value.Quorum = uint8(len(f.Value.Keepers)/2 + 1)
@@ -116,6 +133,9 @@ func (m *Mesh) sign() {
 		m.t.Fatal(err)
 	}
 }
+
+// Members returns the mesh's gateways and keepers, gateways first.
+func (m *Mesh) Members() []*Node { return append([]*Node{m.Gate}, m.Keepers...) }
 
 // Price is the test mesh's maximum price per hour of reference-GPU work. At this price, one millisecond of guest
 // execution costs up to 277 µcredits.
@@ -197,6 +217,18 @@ func (n *Node) Start() {
 // Stop stops the node and waits for it. To simulate a crash, call Cut first, so that peers get no shutdown messages.
 func (n *Node) Stop() { n.stop() }
 
+// Crash stops the node without telling its peers.
+func (n *Node) Crash() {
+	n.Cut(true)
+	n.Stop()
+}
+
+// Restart starts a node that has crashed.
+func (n *Node) Restart() {
+	n.Cut(false)
+	n.Start()
+}
+
 // Cut takes the node off the network, or puts it back.
 func (n *Node) Cut(cut bool) { n.mesh.net.cutOff(n.addr, cut) }
 
@@ -223,9 +255,10 @@ func (m *Mesh) FundedClient() *client.Client {
 // Verify stops every keeper and verifies its ledger by replaying the entries.
 func (m *Mesh) Verify() {
 	m.t.Helper()
-	for _, k := range append([]*Node{m.Gate}, m.Keepers...) {
-		k.Stop()
-		m.verify(k.Config)
+	for _, k := range m.Members() {
+		if k.Stop(); k.Config.Keeper {
+			m.verify(k.Config)
+		}
 	}
 }
 

@@ -11,11 +11,12 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// When a job's gateway dies, the tenant's standby gateway takes over the job and reruns the task. Vouchers that were
+// Below LevelFailover, a delegated gateway takes over a dead gateway's job and reruns the task. Vouchers that were
 // already in the ledger are still paid. When the first gateway restarts, it must not resume the job.
-func TestAdopted(t *testing.T) {
+func TestDelegatedGatewayRerunsTheTask(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := meshtest.NewGateways(t, 2, seller(10, 0), seller(20, 0))
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 3, Gateways: 2, Level: record.LevelBase},
+			seller(10, 0), seller(20, 0))
 		c := m.FundedClient()
 		r := steps(120)
 		r.Delegates = []record.NodeID{m.Keepers[0].Key.ID()}

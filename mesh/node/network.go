@@ -42,6 +42,7 @@ func (n *Node) connect() (err error) {
 		return err
 	}
 	n.closers = append(n.closers, n.endpoint.Close)
+	n.picker = wire.PickerOf(n.endpoint)
 	n.loadAddresses()
 	m := n.mesh.Value
 	n.mux.Roles = func(id record.NodeID) wire.Role {
@@ -51,7 +52,7 @@ func (n *Node) connect() (err error) {
 		return wire.RolesIn(m, id)
 	}
 	n.mux.Asked, n.mux.Self, n.mux.Refused = n.touch, n.ID(), n.cfg.Network.Refused
-	n.author = author.New(n.key, n.endpoint, m)
+	n.author = author.New(n.key, n.picker, m)
 	wire.Handle(&n.mux, wire.Paths, n.paths)
 	wire.Handle(&n.mux, wire.Addresses,
 		func(context.Context, wire.Caller, wire.AddressesRequest) (wire.AddressesReply, error) {

@@ -92,6 +92,7 @@ type Node struct {
 	key      identity.Key
 	mesh     record.Signed[record.Mesh]
 	endpoint *mesh.Endpoint
+	picker   *wire.Picker // shares the health of keepers and gateways among the roles
 	blobs    *blob.Store
 	author   *author.Author
 	pool     *sandbox.Pool
@@ -112,6 +113,9 @@ type Node struct {
 // Open assembles a node of mesh m with the given key. The caller must call Run, which also releases the node's
 // resources. Errors from the ledger, the blob store and the socket are wrapped, so errors.Is works on them.
 func Open(key identity.Key, m record.Signed[record.Mesh], c Config) (*Node, error) {
+	if err := m.Value.CheckLevel(); err != nil {
+		return nil, fmt.Errorf("open node: %w", err)
+	}
 	if c.Now == nil {
 		c.Now = time.Now
 	}
@@ -127,9 +131,9 @@ func Open(key identity.Key, m record.Signed[record.Mesh], c Config) (*Node, erro
 		}
 	}
 	wire.Handle(&n.mux, wire.Status, n.status)
-	wire.Handle(&n.mux, wire.MeshFile, func(context.Context, wire.Caller, wire.MeshRequest) (wire.MeshReply, error) {
-		return wire.MeshReply{File: n.mesh}, nil
-	})
+	wire.Handle(&n.mux, wire.Hello, n.hello)
+	wire.Handle(&n.mux, wire.MeshFile, n.baseMeshFile)
+	wire.Handle(&n.mux, wire.MeshFile2, n.meshFile)
 	return n, nil
 }
 

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 	"path/filepath"
 	"time"
 
@@ -57,7 +58,7 @@ func (n *Node) openGateway() (err error) {
 		by = n.key.PublicKey()
 	}
 	n.gateway, err = gateway.New(gateway.Config{Dir: filepath.Join(n.cfg.Dir, "saved"), Auditor: by, Key: n.key,
-		Mesh: n.mesh.Value, Open: n.endpoint, Author: n.author, Blobs: n.blobs,
+		Mesh: n.mesh.Value, Open: n.picker, Author: n.author, Blobs: n.blobs,
 		RTT: n.endpoint.RTT, Patience: n.cfg.Patience, Quota: n.cfg.Quota, Now: n.cfg.Now, Log: n.cfg.Log})
 	if err != nil {
 		return err
@@ -90,7 +91,7 @@ func (n *Node) openAuditor() error {
 		return nil
 	}
 	j, err := auditor.NewJudge(auditor.JudgeConfig{
-		Key: n.key, Mesh: n.mesh.Value, Open: n.endpoint, Author: n.author, Blobs: n.blobs, Pool: pool,
+		Key: n.key, Mesh: n.mesh.Value, Open: n.picker, Author: n.author, Blobs: n.blobs, Pool: pool,
 		Now: n.cfg.Now, Log: n.cfg.Log,
 	})
 	if err != nil {
@@ -118,7 +119,7 @@ func (n *Node) openProvider() (err error) {
 		return err
 	}
 	n.provider, err = provider.New(provider.Config{Key: n.key, Mesh: n.mesh.Value, File: n.mesh, Post: post,
-		Dir: filepath.Join(n.cfg.Dir, "leases"), Open: n.endpoint, Blobs: n.blobs, Pool: n.pool,
+		Dir: filepath.Join(n.cfg.Dir, "leases"), Open: n.picker, Blobs: n.blobs, Pool: n.pool,
 		Bench: filepath.Join(n.cfg.Dir, BenchFile), Gauge: n.cfg.Gauge, SaveEvery: n.cfg.SaveEvery,
 		Policy: n.cfg.Policy, Sensor: n.cfg.Sensor, Now: n.cfg.Now, Log: n.cfg.Log})
 	if err != nil {
@@ -146,7 +147,7 @@ func (n *Node) openWitness() error {
 	if !n.cfg.Witness {
 		return nil
 	}
-	w, err := auditor.OpenWitness(auditor.WitnessConfig{Key: n.key, Mesh: n.mesh, Open: n.endpoint, Author: n.author,
+	w, err := auditor.OpenWitness(auditor.WitnessConfig{Key: n.key, Mesh: n.mesh, Open: n.picker, Author: n.author,
 		File: filepath.Join(n.cfg.Dir, "witness.head"), Now: n.cfg.Now, Log: n.cfg.Log})
 	if err == nil {
 		n.runs = append(n.runs, w.Run)
@@ -182,6 +183,27 @@ func (n *Node) status(context.Context, wire.Caller, wire.StatusRequest) (wire.St
 	return s, nil
 }
 
+func (n *Node) hello(context.Context, wire.Caller, wire.HelloRequest) (rep wire.HelloReply, _ error) {
+	if n.gateway != nil {
+		rep = n.gateway.Hello()
+	}
+	rep.Version, rep.Supports = n.cfg.Version, record.LatestLevel
+	return rep, nil
+}
+
+func (n *Node) meshFile(context.Context, wire.Caller, wire.MeshRequest) (wire.MeshReply, error) {
+	return wire.MeshReply{File: n.mesh}, nil
+}
+
+// baseMeshFile answers a release that predates feature levels, and so cannot decode a mesh file that names one.
+func (n *Node) baseMeshFile(ctx context.Context, c wire.Caller, q wire.MeshRequest) (wire.MeshReply, error) {
+	if level := n.mesh.Value.Level; level != 0 {
+		return wire.MeshReply{}, &wire.Error{Code: wire.Invalid, Next: "upgrade meshctl",
+			Text: fmt.Sprintf("this mesh is at feature level %d, which needs a newer release", level)}
+	}
+	return n.meshFile(ctx, c, q)
+}
+
 // Idle reports whether the node is idle, meaning that it supervises no jobs and runs no tasks. It also returns the
 // time of the node's last activity, which includes incoming requests.
 func (n *Node) Idle() (since time.Time, idle bool) {
@@ -205,5 +227,6 @@ func Solo(key identity.Key, mint record.PublicKey, now time.Time) (record.Signed
 	p.AllowSimulated = true
 	return record.Sign(key, record.Mesh{
 		Name: "embedded", Keepers: me, Quorum: 1, Mint: mint, Gateways: me, Params: p, Created: record.At(now),
+		Level: record.LatestLevel,
 	})
 }

@@ -1,7 +1,6 @@
 package provider
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +8,7 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/delay"
 	"idlemesh/mesh/policy"
 	"idlemesh/mesh/wire"
 )
@@ -17,8 +17,8 @@ import (
 // connection failure is reported with its specific cause and not as a generic timeout.
 const advertTimeout = 6 * time.Second
 
-// advert returns the node's current advert, and whether its device is for sale.
-func (p *Provider) advert() (_ record.Advert, open bool) {
+// advert returns the node's current advert for a gateway, and whether its device is for sale.
+func (p *Provider) advert(gateway record.NodeID) (_ record.Advert, open bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := p.now()
@@ -33,46 +33,79 @@ func (p *Provider) advert() (_ record.Advert, open bool) {
 	if p.owner.device.State == policy.Free {
 		a.Free = a.Slots - min(a.Slots, p.slots.running)
 	}
-	p.slots.advertisedFull = a.Free == 0
-	p.owner.price.advertised = min(cmp.Or(p.owner.price.advertised, a.Ask), a.Ask)
+	p.slots.advertisedFull = p.slots.advertisedFull || a.Free == 0
+	p.owner.price.offer(gateway, a.Ask)
 	return a, p.openLocked(now)
 }
 
-// The advertise method sends the current advert to every gateway and reports whether all of them accepted it. To
-// avoid repeated log lines, it logs a gateway's status only when the status has changed since the last call.
-func (p *Provider) advertise(ctx context.Context, lastStatus map[record.NodeID]string) bool {
-	a, open := p.advert()
-	s, err := record.Sign(p.cfg.Key, a)
-	if err != nil {
-		p.cfg.Log.Error("advertise", "err", err)
-		return false
+// A gatewayLink sends adverts to one gateway. Each gateway has its own, so that a dead one delays no other.
+type gatewayLink struct {
+	gateway record.NodeID
+	due     chan struct{}
+	status  string // outcome of the last advert, which is logged only when it changes
+}
+
+func (g *gatewayLink) renew() {
+	select {
+	case g.due <- struct{}{}:
+	default:
 	}
-	short, cancel := context.WithTimeoutCause(ctx, advertTimeout, errors.New("the gateway is not responding"))
-	defer cancel()
-	errs := make([]error, len(p.cfg.Mesh.Gateways))
-	var wg sync.WaitGroup
-	for i, g := range p.cfg.Mesh.Gateways {
+}
+
+// connectGateways starts a goroutine for each gateway, which advertises on request and retries until it succeeds.
+func (p *Provider) connectGateways(ctx context.Context, wg *sync.WaitGroup) (links []*gatewayLink) {
+	for _, m := range p.cfg.Mesh.Gateways {
+		g := &gatewayLink{gateway: m.Key.ID(), due: make(chan struct{}, 1)}
+		links = append(links, g)
 		wg.Go(func() {
-			_, errs[i] = wire.Call(short, p.cfg.Open, g.Key.ID(), wire.Advertise, wire.AdvertRequest{Advert: s})
+			for {
+				select {
+				case <-ctx.Done():
+					return
+				case <-g.due:
+				}
+				if !p.advertise(ctx, g) && delay.Sleep(ctx, advertRetry) {
+					g.renew()
+				}
+			}
 		})
 	}
-	wg.Wait()
+	return links
+}
+
+// The advertise method sends the current advert to a gateway and reports whether the gateway accepted it.
+func (p *Provider) advertise(ctx context.Context, g *gatewayLink) bool {
+	a, open := p.advert(g.gateway)
+	err := p.sendAdvert(ctx, g.gateway, a)
 	p.mu.Lock()
-	p.owner.price.advertised = a.Ask
+	p.owner.price.confirm(g.gateway, a.Ask)
 	p.mu.Unlock()
-	for i, g := range p.cfg.Mesh.Gateways {
-		id, status := g.Key.ID(), fmt.Sprint(errs[i], open)
-		switch {
-		case lastStatus[id] == status, errs[i] != nil && ctx.Err() != nil:
-		case errs[i] != nil:
-			p.cfg.Log.Warn("cannot advertise to gateway; retrying", "gateway", id.Short(), "err", errs[i])
-		case open:
-			p.cfg.Log.Debug("for sale", "device", a.Device.Model, "simulated", a.Device.Simulated, "ask", a.Ask,
-				"slots", a.Slots, "gateway", id.Short())
-		default:
-			p.cfg.Log.Debug("connected, with nothing to sell now", "gateway", id.Short())
-		}
-		lastStatus[id] = status
+	status := fmt.Sprint(err, open)
+	switch {
+	case g.status == status, err != nil && ctx.Err() != nil:
+	case err != nil:
+		p.cfg.Log.Warn("cannot advertise to gateway; retrying", "gateway", g.gateway.Short(), "err", err)
+	case open:
+		p.cfg.Log.Debug("for sale", "device", a.Device.Model, "simulated", a.Device.Simulated, "ask", a.Ask,
+			"slots", a.Slots, "gateway", g.gateway.Short())
+	default:
+		p.cfg.Log.Debug("connected, with nothing to sell now", "gateway", g.gateway.Short())
 	}
-	return errors.Join(errs...) == nil
+	g.status = status
+	return err == nil
+}
+
+func (p *Provider) sendAdvert(ctx context.Context, gateway record.NodeID, a record.Advert) error {
+	signed, err := record.Sign(p.cfg.Key, a)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, advertTimeout, errors.New("the gateway is not responding"))
+	defer cancel()
+	_, err = wire.Call(ctx, p.cfg.Open, gateway, wire.AdvertiseFeatures,
+		wire.FeatureAdvert{Advert: signed, Features: record.AllFeatures, Supports: record.LatestLevel})
+	if wire.IsUnknownRPC(err) {
+		_, err = wire.Call(ctx, p.cfg.Open, gateway, wire.Advertise, wire.AdvertRequest{Advert: signed})
+	}
+	return err
 }

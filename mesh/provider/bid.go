@@ -17,7 +17,7 @@ type slots struct {
 	running        uint32
 	vram           uint64 // bytes of device memory held by leases and by bids that are being signed
 	advert, nonce  uint64 // sequence numbers of the last advert and the last bid
-	advertisedFull bool   // the last advert reported no free slots
+	advertisedFull bool   // the last advert or a refused bid reported no free slots
 }
 
 // A slotReservation keeps a slot for a bid until the bid expires.
@@ -32,7 +32,7 @@ type slotReservation struct {
 // seconds.
 func (p *Provider) bid(ctx context.Context, c wire.Caller, q wire.Solicitation) (wire.BidReply, error) {
 	now := p.now()
-	if !p.supervises(ctx, c.ID, q.Job) {
+	if !p.mayHire(ctx, c.ID, q.Job) {
 		return wire.BidReply{}, wire.Refuse(wire.Denied, "bid: the job's tenant chose another gateway")
 	}
 	p.mu.Lock()
@@ -90,6 +90,7 @@ func (p *Provider) reserve(now record.Millis, q wire.Solicitation, u accessKind)
 	used := p.slots.running + p.reservedLocked(now) + p.slots.bidding
 	free := min(p.cfg.Policy.Slots-min(p.cfg.Policy.Slots, used), max(q.N, 1))
 	if free == 0 {
+		p.slots.advertisedFull = true // The gateway waits for the next advert before it asks again.
 		return nil, 0, wire.Refuse(wire.Unavailable, "bid: every slot is in use")
 	}
 	capacity := p.vramCapacityLocked(q.Job.Value)

@@ -76,7 +76,7 @@ func (p *Provider) nextStateLocked(was policy.DeviceState, s policy.SensorReadin
 // The claim method handles a bid request for a tenant that owns or has reserved the node. It works like the bid
 // method, but bids a price of zero.
 func (p *Provider) claim(ctx context.Context, c wire.Caller, q wire.Solicitation) (wire.BidReply, error) {
-	if !p.supervises(ctx, c.ID, q.Job) {
+	if !p.mayHire(ctx, c.ID, q.Job) {
 		return wire.BidReply{}, wire.Refuse(wire.Denied, "claim: the job's tenant chose another gateway")
 	}
 	p.mu.Lock()
@@ -95,20 +95,16 @@ func (p *Provider) claim(ctx context.Context, c wire.Caller, q wire.Solicitation
 	return p.signBids(c.ID, q, forOwner)
 }
 
-func (p *Provider) keepers() *wire.Keepers {
-	return wire.KeepersOf(p.cfg.Mesh, p.cfg.Open, p.cfg.Key.ID())
-}
-
 // checkOwner asks the keepers whether key belongs to the account that owns this node.
 func (p *Provider) checkOwner(ctx context.Context, key record.NodeID) error {
-	self, err := wire.Ask(ctx, p.keepers(), wire.Balance, wire.BalanceRequest{Of: p.cfg.Key.ID()})
+	self, err := wire.Ask(ctx, p.keepers, wire.Balance, wire.BalanceRequest{Of: p.cfg.Key.ID()})
 	if err != nil {
 		return err
 	}
 	// The ledger may list this node under its account ID or, if ownership was recorded before the account existed,
 	// under its key. Try both.
 	for _, name := range []record.NodeID{self.Account, p.cfg.Key.ID()} {
-		for row, err := range wire.AskStream(ctx, p.keepers(), wire.Query,
+		for row, err := range wire.AskStream(ctx, p.keepers, wire.Query,
 			wire.QueryRequest{Node: name, Kind: record.TypeOwn, Reverse: true, Limit: 1}) {
 			if err != nil {
 				return err
@@ -126,8 +122,8 @@ func (p *Provider) checkOwner(ctx context.Context, key record.NodeID) error {
 var errNotOwner = errors.New("the tenant does not own this node and has no current reservation for it")
 
 func (p *Provider) checkAccount(ctx context.Context, key, owner record.NodeID) error {
-	of, errKey := wire.Ask(ctx, p.keepers(), wire.Balance, wire.BalanceRequest{Of: key})
-	want, errOwner := wire.Ask(ctx, p.keepers(), wire.Balance, wire.BalanceRequest{Of: owner})
+	of, errKey := wire.Ask(ctx, p.keepers, wire.Balance, wire.BalanceRequest{Of: key})
+	want, errOwner := wire.Ask(ctx, p.keepers, wire.Balance, wire.BalanceRequest{Of: owner})
 	if err := errors.Join(errKey, errOwner); err != nil || of.Account != want.Account {
 		return errors.Join(err, errNotOwner)
 	}
@@ -143,7 +139,7 @@ func (p *Provider) tender(ctx context.Context, c wire.Caller, q wire.TenderReque
 	if err != nil {
 		return wire.Vacancy{Why: err.Error()}, nil
 	}
-	funds, err := wire.Ask(ctx, p.keepers(), wire.Balance, wire.BalanceRequest{Of: r.Node})
+	funds, err := wire.Ask(ctx, p.keepers, wire.Balance, wire.BalanceRequest{Of: r.Node})
 	if err != nil || max(funds.Earned, funds.Free) < r.Guarantee {
 		return wire.Vacancy{Why: fmt.Sprintf("cannot fund its guarantee of %v cr", r.Guarantee)}, err
 	}
@@ -224,7 +220,7 @@ func (p *Provider) refreshBookings(ctx context.Context) {
 func (p *Provider) readBookings(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, advertTimeout)
 	defer cancel()
-	list, err := wire.Bookings(ctx, p.keepers(), wire.QueryRequest{
+	list, err := wire.Bookings(ctx, p.keepers, wire.QueryRequest{
 		Node: p.cfg.Key.ID(), Since: p.now() - account.BookAhead,
 	})
 	if err != nil {

@@ -153,6 +153,7 @@ func TestRunWithUnloggedLeaseIsAbandoned(t *testing.T) {
 				member := []record.Member{{}}
 				p.cfg.File = signed(t, record.Mesh{Name: "x", Keepers: member, Gateways: member})
 				p.cfg.Mesh = p.cfg.File.Value
+				p.keepers = wire.KeepersOf(p.cfg.Mesh, p.cfg.Open, p.cfg.Key.ID())
 				ctx, cancel := context.WithCancelCause(t.Context())
 				defer cancel(nil)
 				l := &lease{signed: entryFor(t, 1).Lease, cancel: cancel}

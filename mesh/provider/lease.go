@@ -40,10 +40,11 @@ type lease struct {
 	waiting    atomic.Int32         // number of unanswered requests
 	finish     chan struct{}        // closed when the lease ends
 
-	mu      sync.Mutex
-	feed    feed
-	payment payment
-	result  result
+	mu         sync.Mutex
+	supervisor supervisor
+	feed       feed
+	payment    payment
+	result     result
 }
 
 // A result records how a lease ended, and whether the gateway has received the final event and the outputs.
@@ -114,10 +115,7 @@ func (p *Provider) lease(c wire.Caller, q wire.StartRequest) (*lease, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if l := p.leases.all[ref]; l != nil {
-		if !isParty(c.ID, l.job, l.signed) {
-			return nil, wire.Refuse(wire.Denied, "start: the lease belongs to another gateway")
-		}
-		return l, nil
+		return l, l.attach(c.ID, q.Epoch)
 	}
 	if n, known := p.leases.recovered[ref]; known {
 		return p.resumeLocked(c, q, n)
@@ -128,19 +126,18 @@ func (p *Provider) lease(c wire.Caller, q wire.StartRequest) (*lease, error) {
 		return nil, err
 	}
 	delete(p.slots.reserved, bid)
-	return p.beginLocked(q.Lease, h.job, h.vram, func(ctx context.Context, l *lease) (wire.LeaseEvent, error) {
-		return p.execute(ctx, l, q, c.ID)
-	}), nil
+	return p.beginLocked(q.Lease, h.job, newSupervisor(c.ID, q.Epoch), h.vram,
+		func(ctx context.Context, l *lease) (wire.LeaseEvent, error) { return p.execute(ctx, l, q) }), nil
 }
 
 // beginLocked registers a lease and its share of device memory. It then runs the callback in a new goroutine.
 func (p *Provider) beginLocked(
-	signed record.Signed[record.Lease], job record.Signed[record.Job], vram uint64, do func(context.Context,
-		*lease) (wire.LeaseEvent, error),
+	signed record.Signed[record.Lease], job record.Signed[record.Job], gateway supervisor, vram uint64,
+	do func(context.Context, *lease) (wire.LeaseEvent, error),
 ) *lease {
 	ctx, cancel := context.WithCancelCause(p.runCtx)
 	l := &lease{
-		signed: signed, job: job, cancel: cancel, vram: vram, payment: newPayment(signed),
+		signed: signed, job: job, cancel: cancel, vram: vram, payment: newPayment(signed), supervisor: gateway,
 		preemption: make(chan time.Duration, 1), requests: make(chan sandbox.Request),
 		feed: feed{subscribers: map[chan *wire.LeaseEvent]bool{}}, finish: make(chan struct{}),
 	}
@@ -186,7 +183,7 @@ func lost(err error) error { return wire.Refuse(wire.Internal, err.Error()) }
 // cancelReason returns the error to report to the gateway for a run whose context was cancelled.
 func cancelReason(ctx context.Context) error {
 	if err := context.Cause(ctx); errors.Is(err, errReclaimed) || errors.Is(err, errLeaseNotLogged) ||
-		errors.Is(err, errUnpaidWork) || err == errPreempted || err == errReserved {
+		errors.Is(err, errUnpaidWork) || err == errLeaseCut || err == errPreempted || err == errReserved {
 		return err
 	}
 	return errShuttingDown
@@ -212,7 +209,7 @@ func (p *Provider) runLease(ctx context.Context, l *lease, do func(context.Conte
 	p.mu.Lock()
 	p.leases.done++
 	p.slots.running--
-	if p.slots.advertisedFull { // gateways believe that this node is full, so advertise the freed slot immediately
+	if p.slots.advertisedFull { // A gateway believes that this node is full, so advertise the freed slot immediately
 		p.advertiseSoon()
 	}
 	p.slots.vram -= l.vram
@@ -224,9 +221,7 @@ func (p *Provider) runLease(ctx context.Context, l *lease, do func(context.Conte
 	p.mu.Unlock()
 }
 
-func (p *Provider) execute(
-	ctx context.Context, l *lease, q wire.StartRequest, gateway record.NodeID,
-) (wire.LeaseEvent, error) {
+func (p *Provider) execute(ctx context.Context, l *lease, q wire.StartRequest) (wire.LeaseEvent, error) {
 	begin := p.now()
 	p.mu.Lock()
 	life := p.runCtx
@@ -235,7 +230,7 @@ func (p *Provider) execute(
 	if err != nil {
 		return wire.LeaseEvent{}, err
 	}
-	run, spec, err := p.stage(ctx, l, body, q, gateway)
+	run, spec, err := p.stage(ctx, l, body, q)
 	defer run.close()
 	if err != nil && !errors.Is(err, errBody) {
 		return wire.LeaseEvent{}, lost(fmt.Errorf("stage: %w", err))
@@ -255,7 +250,7 @@ func (p *Provider) execute(
 		return wire.LeaseEvent{}, lost(cancelReason(ctx))
 	}
 	ran := p.now()
-	sealed, err := p.manifest(run, l, gateway, res)
+	sealed, err := p.manifest(run, l, res)
 	if err != nil {
 		return wire.LeaseEvent{}, lost(fmt.Errorf("manifest: %w", err))
 	}
@@ -264,7 +259,7 @@ func (p *Provider) execute(
 	r.Started, r.Phases = begin, record.Phases{Stage: staged - begin, Run: ran - staged}
 	// Deliver under the provider's context, not the run's, so that results are uploaded even if the tenant stopped
 	// the run.
-	return p.deliver(life, l, gateway, r, run.refs(), sealed)
+	return p.deliver(life, l, r, run.refs(), sealed)
 }
 
 // logEnd logs that a lease has ended, with the amount paid through vouchers so far. It does not log the amount on the
@@ -300,12 +295,15 @@ func (p *Provider) stop(ctx context.Context, c wire.Caller, q wire.StopRequest) 
 	if l == nil {
 		return wire.Ack{}, wire.Refuse(wire.NotFound, "stop: this node has no such lease")
 	}
-	if l.signed.By() != c.ID && !p.supervises(ctx, c.ID, l.job) {
+	if !p.mayStop(ctx, c.ID, l) {
 		return wire.Ack{}, wire.Refuse(wire.Denied, "stop: the lease belongs to another gateway")
 	}
 	if q.Notice > 0 {
 		l.preempt(min(q.Notice.Duration(), maxNotice))
 	} else {
+		l.mu.Lock()
+		l.payment.stopped = true
+		l.mu.Unlock()
 		l.cancel(errStopped)
 	}
 	return wire.Ack{}, nil
@@ -364,9 +362,4 @@ func (p *Provider) MayRead(peer record.NodeID, ref record.Ref) bool {
 		}
 	}
 	return false
-}
-
-// isParty reports whether peer is a party to a lease: the job's tenant, the job's gateway or the lease's signer.
-func isParty(peer record.NodeID, job record.Signed[record.Job], lease record.Signed[record.Lease]) bool {
-	return peer == job.By() || peer == job.Value.Delegate || peer == lease.By()
 }

@@ -28,7 +28,8 @@ var errLeaseNotLogged = errors.New("the task's lease is not in the ledger, so th
 func (p *Provider) runChecked(
 	ctx context.Context, l *lease, do func(context.Context, *lease) (wire.LeaseEvent, error),
 ) (wire.LeaseEvent, error) {
-	look, end := context.WithCancel(ctx)
+	// The checks outlast a cancellation, because a cancelled run is still owed its payment while it uploads outputs.
+	look, end := context.WithCancel(context.WithoutCancel(ctx))
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer end()
@@ -59,12 +60,12 @@ func (p *Provider) awaitLease(ctx context.Context, l *lease) bool {
 			return err == nil
 		case !wire.Is(err, wire.NotFound) && !wire.Is(err, wire.Unverified):
 			p.cfg.Log.Debug("cannot look up lease", "err", err)
-		case since.IsZero():
-			since = time.Now()
-		case time.Since(since) >= leaseTimeout:
+		case !since.IsZero() && time.Since(since) >= leaseTimeout, p.fenced(ctx, l.signed):
 			p.cfg.Log.Warn("abandoning run", "job", l.signed.Value.Job.JobID(), "why", errLeaseNotLogged, "err", err)
 			l.cancel(errLeaseNotLogged)
 			return false
+		case since.IsZero():
+			since = time.Now()
 		}
 	}
 }
@@ -84,14 +85,20 @@ func (p *Provider) verifyLogged(ctx context.Context, lease record.Signed[record.
 	})
 }
 
-// tryKeepers runs the callback for each keeper in turn until one call succeeds.
-func (p *Provider) tryKeepers(ctx context.Context, do func(context.Context, record.NodeID) error) (err error) {
+// tryKeepers runs the callback against one keeper after another, until one gives an answer that verifies.
+func (p *Provider) tryKeepers(ctx context.Context, do func(context.Context, record.NodeID) error) error {
 	ctx, cancel := context.WithTimeout(ctx, advertEvery)
 	defer cancel()
-	for _, k := range p.cfg.Mesh.Keepers {
-		if err = do(ctx, k.Key.ID()); err == nil {
-			break
+	var unverified error
+	err := p.keepers.Try(ctx, func(ctx context.Context, keeper record.NodeID) error {
+		err := do(ctx, keeper)
+		if wire.Is(err, wire.Unverified) {
+			unverified, err = err, wire.Refuse(wire.Unavailable, err.Error())
 		}
+		return err
+	})
+	if err != nil && unverified != nil {
+		return unverified
 	}
 	return err
 }
@@ -126,16 +133,26 @@ func (p *Provider) queryProven(
 	return nil
 }
 
-// The supervises method reports whether a gateway is in charge of a job. It must be either the gateway that the
-// tenant chose, or the one that most recently took over the job according to the ledger.
-func (p *Provider) supervises(ctx context.Context, id record.NodeID, job record.Signed[record.Job]) bool {
-	if job.Value.Delegate == id {
-		return true
-	}
-	var by record.NodeID
-	err := p.tryKeepers(ctx, func(ctx context.Context, keeper record.NodeID) error {
-		return p.queryProven(ctx, keeper, wire.QueryRequest{Job: job.Ref(), Kind: record.TypeAdopt},
-			func(e record.Signed[record.Entry]) { by = e.By() })
+// errLeaseCut ends a run whose lease the gateway gave up, for example while this machine was asleep.
+var errLeaseCut = errors.New("the task's lease has ended in the ledger, so further work would not be paid")
+
+// dropIfCut cancels a run and frees its slot if the ledger shows that its lease was cut.
+func (p *Provider) dropIfCut(ctx context.Context, l *lease) error {
+	lease := l.signed.Ref()
+	return p.tryKeepers(ctx, func(ctx context.Context, keeper record.NodeID) error {
+		return p.queryProven(ctx, keeper, wire.QueryRequest{Lease: lease, Kind: record.TypeCut, Limit: 1},
+			func(e record.Signed[record.Entry]) {
+				if c := e.Value.Cut; c != nil && c.Lease == lease {
+					l.cancel(errLeaseCut)
+				}
+			})
 	})
-	return err == nil && by == id
+}
+
+// fenced reports whether the job has moved to a later epoch than the lease's. Such a lease can no longer be added to
+// the ledger.
+func (p *Provider) fenced(ctx context.Context, lease record.Signed[record.Lease]) bool {
+	a, err := p.lastAdoption(ctx, lease.Value.Job)
+	// The lease is looked up again, because it may have been written just before the adoption.
+	return err == nil && a.epoch > lease.Value.Epoch && wire.Is(p.verifyLogged(ctx, lease), wire.NotFound)
 }

@@ -25,6 +25,8 @@ type payment struct {
 	work   record.Work // work done so far
 	action account.Action
 	since  record.Millis // when the action field last changed
+	// The stopped flag is set once the tenant has cancelled the run. The tenant may then cut the lease itself.
+	stopped bool
 }
 
 const (
@@ -117,7 +119,7 @@ func (p *Provider) accept(v record.Signed[record.Voucher]) error {
 	if l == nil {
 		return errors.New("voucher for an unknown lease")
 	}
-	if by := v.By(); by != l.signed.By() && by != l.job.By() {
+	if by := v.By(); !isParty(by, l.job, l.signed) {
 		return errors.New("the voucher is signed by neither the tenant nor the tenant's gateway")
 	}
 	l.mu.Lock()
@@ -133,7 +135,8 @@ func (p *Provider) accept(v record.Signed[record.Voucher]) error {
 }
 
 // watchPayment monitors a run's payment until ctx is cancelled. When the lease's credits run out, it checks the
-// ledger for top-ups. When the gateway disconnects or stops paying, it writes the highest voucher to the ledger.
+// ledger for top-ups. When the gateway disconnects or stops paying, it writes the highest voucher to the ledger,
+// and checks that the lease has not been cut.
 func (p *Provider) watchPayment(ctx context.Context, l *lease) {
 	tick := time.NewTicker(paymentEvery)
 	defer tick.Stop()
@@ -149,8 +152,12 @@ func (p *Provider) watchPayment(ctx context.Context, l *lease) {
 		if t.action == account.Spent || t.short {
 			p.logPaymentError(l, p.refreshReserve(ctx, l))
 		}
-		if (away || t.action == account.Unpaid) && t.claims.Paid.N > t.posted {
+		unattended := away || t.action == account.Unpaid
+		if (unattended || t.stopped) && t.claims.Paid.N > t.posted {
 			p.logPaymentError(l, p.post(ctx, l, t.voucher))
+		}
+		if unattended {
+			p.logPaymentError(l, p.dropIfCut(ctx, l))
 		}
 	}
 }

@@ -12,8 +12,21 @@ import (
 // priceState holds the inputs of dynamic pricing.
 type priceState struct {
 	demand     policy.Demand
-	advertised record.Amount // lowest ask that any gateway may currently have on record for this node
-	savedAt    record.Millis // when demand was last saved; used only by Run
+	advertised map[record.NodeID]record.Amount // lowest ask that each gateway may currently have on record
+	savedAt    record.Millis                   // when demand was last saved; used only by Run
+}
+
+// offer records that an ask is on its way to a gateway, which may therefore hold either that ask or the previous one.
+func (s *priceState) offer(gateway record.NodeID, ask record.Amount) {
+	s.confirm(gateway, min(cmp.Or(s.advertised[gateway], ask), ask))
+}
+
+// confirm records the ask that a gateway holds.
+func (s *priceState) confirm(gateway record.NodeID, ask record.Amount) {
+	if s.advertised == nil {
+		s.advertised = map[record.NodeID]record.Amount{}
+	}
+	s.advertised[gateway] = ask
 }
 
 // saveDemandEvery is the interval, in milliseconds, at which the demand estimate is saved. A crash loses at most one
@@ -24,7 +37,11 @@ const saveDemandEvery = 10 * 60_000
 // effect only after it has been advertised.
 func (p *Provider) askLocked(now record.Millis) record.Amount {
 	price := &p.owner.price
-	return max(p.cfg.Policy.Floor, min(p.cfg.Policy.Ask(price.demand, now), price.advertised))
+	ask := p.cfg.Policy.Ask(price.demand, now)
+	for _, advertised := range price.advertised {
+		ask = min(ask, advertised)
+	}
+	return max(p.cfg.Policy.Floor, ask)
 }
 
 func (p *Provider) demandFile() string { return filepath.Join(p.cfg.Dir, "demand.cbor") }

@@ -66,6 +66,7 @@ type Provider struct {
 	cfg         Config
 	sealer      *identity.Sealer
 	opener      *identity.Opener
+	keepers     *wire.Keepers
 	runs        sync.WaitGroup
 	journal     *journal
 	readvertise chan struct{} // requests an early advert after a state change or a gateway disconnect
@@ -105,8 +106,8 @@ func New(c Config) (*Provider, error) {
 		return nil, fmt.Errorf("provider: open the lease journal: %w", err)
 	}
 	p := &Provider{cfg: c, journal: j, sealer: identity.NewSealer(), opener: opener,
-		readvertise: make(chan struct{}, 1),
-		owner:       ownerState{reading: unknownReading}, slots: slots{reserved: map[record.Ref]slotReservation{}},
+		readvertise: make(chan struct{}, 1), keepers: wire.KeepersOf(c.Mesh, c.Open, c.Key.ID()),
+		owner: ownerState{reading: unknownReading}, slots: slots{reserved: map[record.Ref]slotReservation{}},
 		leases: leaseTable{all: map[record.Ref]*lease{}, recovered: notes, evidence: map[record.Ref]record.Millis{}}}
 	p.loadDemand()
 	return p, nil
@@ -179,14 +180,17 @@ func (p *Provider) Run(ctx context.Context) error {
 	watch.Go(func() { p.monitor(ctx) })
 	watch.Go(func() { p.answerChallenges(ctx) })
 	defer watch.Wait()
-	lastStatus := map[record.NodeID]string{}
+	links := p.connectGateways(ctx, &watch)
 	for {
 		p.updateBench(ctx)
 		p.warnOfFloor()
 		p.refreshBookings(ctx)
 		next := time.After(advertEvery)
-		if !p.advertise(ctx, lastStatus) {
-			next = time.After(advertRetry)
+		p.mu.Lock()
+		p.slots.advertisedFull = false
+		p.mu.Unlock()
+		for _, link := range links {
+			link.renew()
 		}
 		p.pruneLeases()
 		p.saveDemand(saveDemandEvery)

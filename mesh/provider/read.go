@@ -56,6 +56,7 @@ func (r *run) reader(ref record.Ref) (*blob.Reader, error) {
 // close stops snapshot uploads and closes the run's open blobs.
 func (r *run) close() {
 	r.stop()
+	r.resender.Wait()
 	r.senders.Wait()
 	for _, o := range r.opened {
 		o.Close()

@@ -29,7 +29,7 @@ const shortRun = 50 // ms
 // are synced in parallel before the receipt is sent, so a crash cannot lose a reported receipt. Runs shorter than
 // shortRun are the exception.
 func (p *Provider) deliver(
-	ctx context.Context, l *lease, gateway record.NodeID, r record.Receipt, outputs []record.Ref, sealed []byte,
+	ctx context.Context, l *lease, r record.Receipt, outputs []record.Ref, sealed []byte,
 ) (wire.LeaseEvent, error) {
 	ran, until := p.now(), (p.now() + l.job.Value.Retention).WholeHour()
 	useJournal := r.Phases.Stage+r.Phases.Run >= shortRun
@@ -58,12 +58,12 @@ func (p *Provider) deliver(
 	if err := errors.Join(errPut, errPin); err != nil {
 		return wire.LeaseEvent{}, lost(fmt.Errorf("store the outputs: %w", err))
 	}
-	return p.uploadAndSign(ctx, l, gateway, r, outputs, sealed)
+	return p.uploadAndSign(ctx, l, r, outputs, sealed)
 }
 
 // uploadAndSign uploads the outputs to the gateway before it signs the receipt, so that they exist on two nodes.
 func (p *Provider) uploadAndSign(
-	ctx context.Context, l *lease, gateway record.NodeID, r record.Receipt, outputs []record.Ref, sealed []byte,
+	ctx context.Context, l *lease, r record.Receipt, outputs []record.Ref, sealed []byte,
 ) (wire.LeaseEvent, error) {
 	begin := p.now()
 	l.mu.Lock()
@@ -75,17 +75,17 @@ func (p *Provider) uploadAndSign(
 	} else {
 		sealed = nil
 	}
-	if gateway != p.cfg.Key.ID() { // Only a remote gateway needs the outputs pushed to it.
-		err := p.push(ctx, send, gateway)
-		if isOutOfSpace(err) { // the gateway still pays, and fetches the outputs once it has space
-			p.cfg.Log.Warn("gateway is out of space; keeping the outputs on this node",
-				"gateway", gateway.Short(), "err", err)
-			l.mu.Lock()
-			l.result.unsent = true
-			l.mu.Unlock()
-		} else if err != nil {
-			return wire.LeaseEvent{}, lost(err)
-		}
+	err := l.withGateway(ctx, func(ctx context.Context, gateway record.NodeID) error {
+		return p.push(ctx, send, gateway)
+	})
+	if isOutOfSpace(err) { // the gateway still pays, and fetches the outputs once it has space
+		p.cfg.Log.Warn("gateway is out of space; keeping the outputs on this node",
+			"gateway", l.currentSupervisor().id.Short(), "err", err)
+		l.mu.Lock()
+		l.result.unsent = true
+		l.mu.Unlock()
+	} else if err != nil {
+		return wire.LeaseEvent{}, lost(err)
 	}
 	r.Phases.Return = p.now() - begin
 	r.Issued = uint64(p.now() / 1000)
@@ -130,23 +130,24 @@ func (p *Provider) resumeLocked(c wire.Caller, q wire.StartRequest, n journalEnt
 		return nil, lost(fmt.Errorf("%w: %s", errReclaimed, p.owner.device.Why))
 	}
 	delete(p.leases.recovered, n.Lease.Ref())
+	gateway := newSupervisor(c.ID, q.Epoch)
 	if n.Receipt == nil {
-		return p.beginLocked(n.Lease, n.Job, p.vramShare(n.Job.Value),
+		return p.beginLocked(n.Lease, n.Job, gateway, p.vramShare(n.Job.Value),
 			func(ctx context.Context, l *lease) (wire.LeaseEvent, error) {
 				// Mark the journal entry as not restartable before restarting the run. If the run crashes the node,
 				// this prevents a crash loop.
 				if err := p.journal.write(journalEntry{Lease: n.Lease, Job: n.Job, At: p.now()}); err != nil {
 					return wire.LeaseEvent{}, lost(err)
 				}
-				return p.execute(ctx, l, q, c.ID)
+				return p.execute(ctx, l, q)
 			}), nil
 	}
-	return p.beginLocked(n.Lease, n.Job, 0, func(ctx context.Context, l *lease) (wire.LeaseEvent, error) {
+	return p.beginLocked(n.Lease, n.Job, gateway, 0, func(ctx context.Context, l *lease) (wire.LeaseEvent, error) {
 		sealed, err := p.cfg.Blobs.Bytes(n.Receipt.Outputs, maxManifest)
 		if err != nil {
 			return wire.LeaseEvent{}, lost(fmt.Errorf("the run was lost with the node: %w", err))
 		}
-		return p.uploadAndSign(ctx, l, c.ID, *n.Receipt, n.Outputs, sealed)
+		return p.uploadAndSign(ctx, l, *n.Receipt, n.Outputs, sealed)
 	}), nil
 }
 

@@ -50,11 +50,11 @@ func TestFullGateway(t *testing.T) {
 			me := newKey(t).ID()
 			n := entryFor(t, 1)
 			n.Job = signed(t, record.Job{Delegate: me})
-			l := &lease{signed: n.Lease, job: n.Job}
+			l := &lease{signed: n.Lease, job: n.Job, supervisor: newSupervisor(me, 0)}
 			sealed := []byte("sealed")
 			r := *n.Receipt
 			r.Outputs = blob.Sum(sealed)
-			e, err := p.deliver(t.Context(), l, me, r, []record.Ref{out}, sealed)
+			e, err := p.deliver(t.Context(), l, r, []record.Ref{out}, sealed)
 			if err != nil || e.Receipt == nil || e.Receipt.Value.Outputs != r.Outputs || gateway.Has(out) {
 				t.Fatalf("deliver returned %+v, %v", e, err)
 			}
@@ -83,7 +83,7 @@ func TestNonFiniteMetricsAreOmitted(t *testing.T) {
 			{Name: "a", Value: math.NaN()}, {Name: "b", Value: 2}, {Name: "c", Value: math.Inf(1)},
 		},
 	}
-	sealed, err := p.manifest(&run{}, &lease{job: job}, record.NodeID{}, res)
+	sealed, err := p.manifest(&run{}, &lease{job: job}, res)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -57,12 +57,11 @@ func (p *Provider) openBody(sealed []byte, job record.Signed[record.Job]) (body 
 
 // stage downloads the job's module, inputs and snapshot, and builds its sandbox.Spec.
 func (p *Provider) stage(
-	ctx context.Context, l *lease, body record.Body, q wire.StartRequest, gateway record.NodeID,
+	ctx context.Context, l *lease, body record.Body, q wire.StartRequest,
 ) (*run, sandbox.Spec, error) {
 	ctx, stop := context.WithCancel(ctx)
 	r := &run{
 		p: p, l: l, ctx: ctx, stop: stop, reads: map[string]record.Blob{}, outputs: map[string]record.Blob{},
-		snapshotState: snapshotState{gateway: gateway},
 	}
 	s := sandbox.Spec{Inputs: map[string]sandbox.Input{}, Args: body.Args, Env: map[string]string{},
 		Record: body.Record,
@@ -80,7 +79,7 @@ func (p *Provider) stage(
 	s.Env["MESH_JOB"] = v.Job.JobID()
 	s.Env["MESH_SHARD_INDEX"], s.Env["MESH_SHARD_COUNT"] = strconv.Itoa(int(v.Shard)),
 		strconv.Itoa(int(l.job.Value.Shards))
-	if err := r.fetch(gateway, body.Blobs()...); err != nil {
+	if err := r.fetch(body.Blobs()...); err != nil {
 		return r, s, err
 	}
 	if len(q.Resume) > 0 {
@@ -117,12 +116,15 @@ func (p *Provider) openSecrets(s *sandbox.Spec, tenant record.NodeID, sealed []b
 }
 
 // fetch downloads blobs from the gateway.
-func (r *run) fetch(gateway record.NodeID, blobs ...record.Blob) error {
+func (r *run) fetch(blobs ...record.Blob) error {
 	for _, b := range blobs {
 		if b.Size == 0 {
 			continue
 		}
-		if err := r.p.cfg.Blobs.Fetch(r.ctx, b.Ref, int64(b.Size), nil, gateway); err != nil {
+		err := r.l.withGateway(r.ctx, func(ctx context.Context, gateway record.NodeID) error {
+			return r.p.cfg.Blobs.Fetch(ctx, b.Ref, int64(b.Size), nil, gateway)
+		})
+		if err != nil {
 			return err
 		}
 	}
@@ -285,9 +287,9 @@ func (r *run) Event(e sandbox.Event) {
 	r.l.publish(ev)
 }
 
-// The manifest method builds the list of the task's outputs. It encrypts the list for the tenant, the gateway and any
-// keepers that audit the job.
-func (p *Provider) manifest(r *run, l *lease, gateway record.NodeID, res sandbox.Result) ([]byte, error) {
+// The manifest method builds the list of the task's outputs. It encrypts the list for the tenant, the job's gateways
+// and any keepers that audit the job.
+func (p *Provider) manifest(r *run, l *lease, res sandbox.Result) ([]byte, error) {
 	m := record.Manifest{Stdout: r.outputs["stdout"], Stderr: r.outputs["stderr"],
 		Log: r.outputs["log"], Error: res.Error,
 		Transcript: r.outputs[sandbox.Transcript], Unsaved: r.unsaved}
@@ -307,10 +309,11 @@ func (p *Provider) manifest(r *run, l *lease, gateway record.NodeID, res sandbox
 	if err != nil {
 		return nil, err
 	}
-	to := []record.PublicKey{l.job.Key}
-	if g, ok := p.cfg.Mesh.Gateway(gateway); ok {
-		to = append(to, g.Key)
+	gateways := []record.NodeID{l.currentSupervisor().id}
+	if l.job.Value.Replicated() {
+		gateways = l.job.Value.Gateways()
 	}
+	to := append([]record.PublicKey{l.job.Key}, p.cfg.Mesh.GatewayKeys(gateways)...)
 	// In a dispute, both this node and the judging keepers must be able to read the manifest.
 	if judges := p.cfg.Mesh.Judges(l.job.Value); len(judges) > 0 {
 		to = append(append(to, p.cfg.Key.PublicKey()), judges...)
@@ -321,6 +324,9 @@ func (p *Provider) manifest(r *run, l *lease, gateway record.NodeID, res sandbox
 // push uploads blobs to the gateway. It retries through a gateway restart, because the finished work would otherwise
 // go unpaid.
 func (p *Provider) push(ctx context.Context, refs []record.Ref, gateway record.NodeID) error {
+	if gateway == p.cfg.Key.ID() { // A gateway on this node shares the blob store.
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, pushTimeout)
 	defer cancel()
 	for wait := 100 * time.Millisecond; ; wait = min(2*wait, 4*time.Second) {
@@ -328,7 +334,7 @@ func (p *Provider) push(ctx context.Context, refs []record.Ref, gateway record.N
 		if err == nil {
 			return nil
 		}
-		if isOutOfSpace(err) || errors.Is(err, blob.ErrDenied) || errors.Is(err, blob.ErrMissing) {
+		if isRefusal(err) {
 			return fmt.Errorf("upload to gateway: %w", err)
 		}
 		select {

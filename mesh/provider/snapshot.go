@@ -1,6 +1,7 @@
 package provider
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"sync"
@@ -11,17 +12,20 @@ import (
 	"idlemesh/sandbox"
 )
 
-// snapshotState tracks the upload of a run's snapshots to its gateway. The gateway's ID and the initial usage do not
+// snapshotState tracks the upload of a run's snapshots to its gateway. The initial usage does not
 // change once the run has started. The other fields are guarded by run.mu.
 type snapshotState struct {
-	gateway record.NodeID
 	before  *record.Usage // usage at the snapshot that the run resumed from; nil for a fresh start
 	unsaved string        // why the task could not be snapshotted
 
 	written record.Blob      // last snapshot blob that the worker wrote, possibly incomplete
-	next    *record.Snapshot // snapshot waiting for the current upload to finish
+	latest  *record.Snapshot // newest complete snapshot
+	unsent  bool             // the latest snapshot is waiting for the current upload to finish
 	sending bool
 	senders sync.WaitGroup
+
+	uploading sync.Mutex // keeps an older snapshot from being announced after a newer one
+	resender  sync.WaitGroup
 }
 
 // resume downloads a snapshot from the gateway and configures the run to resume from it.
@@ -32,7 +36,7 @@ func (r *run) resume(sealed []byte, into *sandbox.Spec) error {
 		err = record.Decode(plain, &s)
 	}
 	if err == nil {
-		err = r.fetch(r.gateway, s.Blob)
+		err = r.fetch(s.Blob)
 	}
 	into.Resume, r.before = r.register(s.Blob), &s.Used
 	return err
@@ -47,7 +51,11 @@ func (r *run) save(e sandbox.Event) {
 		r.unsaved = e.Text
 		return
 	}
-	r.next = &record.Snapshot{Blob: r.written, Used: r.p.usage(*e.Used)}
+	if r.latest == nil && r.l.job.Value.Replicated() {
+		gateway := r.l.currentSupervisor()
+		r.resender.Go(func() { r.resendAfterTakeover(gateway) })
+	}
+	r.latest, r.unsent = &record.Snapshot{Blob: r.written, Used: r.p.usage(*e.Used)}, true
 	if !r.sending {
 		r.sending = true
 		r.senders.Go(r.send)
@@ -57,26 +65,51 @@ func (r *run) save(e sandbox.Event) {
 func (r *run) send() {
 	for {
 		r.mu.Lock()
-		s := r.next
-		r.next, r.sending = nil, s != nil
+		due := r.unsent
+		r.unsent, r.sending = false, due
 		r.mu.Unlock()
-		if s == nil {
+		if !due {
 			return
 		}
-		if err := r.uploadSnapshot(*s); err != nil && r.ctx.Err() == nil {
-			r.p.cfg.Log.Warn("cannot upload snapshot", "job", r.l.signed.Value.Job.JobID(), "err", err)
+		r.uploadLatest()
+	}
+}
+
+// resendAfterTakeover uploads the latest snapshot to each standby that takes over the lease, until the run ends.
+func (r *run) resendAfterTakeover(gateway supervisor) {
+	for {
+		select {
+		case <-r.ctx.Done():
+			return
+		case <-gateway.replaced.Done():
+			gateway = r.l.currentSupervisor()
+			r.uploadLatest()
 		}
 	}
 }
 
-// uploadSnapshot uploads a snapshot to the gateway and then announces it.
-func (r *run) uploadSnapshot(s record.Snapshot) error {
-	g, ok := r.p.cfg.Mesh.Gateway(r.gateway)
+func (r *run) uploadLatest() {
+	r.uploading.Lock()
+	defer r.uploading.Unlock()
+	r.mu.Lock()
+	s := *r.latest
+	r.mu.Unlock()
+	err := r.l.withGateway(r.ctx, func(ctx context.Context, gateway record.NodeID) error {
+		return r.uploadSnapshot(ctx, gateway, s)
+	})
+	if err != nil && r.ctx.Err() == nil {
+		r.p.cfg.Log.Warn("cannot upload snapshot", "job", r.l.signed.Value.Job.JobID(), "err", err)
+	}
+}
+
+// uploadSnapshot uploads a snapshot to a gateway and then announces it.
+func (r *run) uploadSnapshot(ctx context.Context, gateway record.NodeID, s record.Snapshot) error {
+	g, ok := r.p.cfg.Mesh.Gateway(gateway)
 	if !ok {
 		return errors.New("the gateway is not in the mesh file")
 	}
-	if r.gateway != r.p.cfg.Key.ID() { // a gateway on this node shares the blob store
-		if err := r.p.cfg.Blobs.PushAll(r.ctx, []record.Ref{s.Blob.Ref}, r.gateway, nil); err != nil {
+	if gateway != r.p.cfg.Key.ID() { // a gateway on this node shares the blob store
+		if err := r.p.cfg.Blobs.PushAll(ctx, []record.Ref{s.Blob.Ref}, gateway, nil); err != nil {
 			return fmt.Errorf("upload to gateway: %w", err)
 		}
 	}
@@ -84,21 +117,24 @@ func (r *run) uploadSnapshot(s record.Snapshot) error {
 	if err != nil {
 		return err
 	}
-	sealed, err := r.p.sealer.Seal(plain, wire.SealSnapshot, g.Key)
-	if err == nil {
-		r.l.publishSnapshot(sealed)
+	e := wire.LeaseEvent{Beat: true}
+	if r.before != nil && r.l.job.Value.Replicated() {
+		e.Before = r.before.Work
+	}
+	if e.Saved, err = r.p.sealer.Seal(plain, wire.SealSnapshot, g.Key); err == nil {
+		r.l.publishSnapshot(&e)
 	}
 	return err
 }
 
 // publishSnapshot announces a snapshot to the listeners. A slow listener gets it with the next heartbeat.
-func (l *lease) publishSnapshot(sealed []byte) {
+func (l *lease) publishSnapshot(e *wire.LeaseEvent) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.feed.saved = &wire.LeaseEvent{Beat: true, Saved: sealed}
+	l.feed.saved = e
 	for c := range l.feed.subscribers {
 		select {
-		case c <- l.feed.saved:
+		case c <- e:
 		default:
 		}
 	}
@@ -128,7 +164,7 @@ func (p *Provider) snapshotAll() {
 	var leaving []*lease
 	for _, l := range p.leases.all {
 		l.mu.Lock()
-		if l.feed.saved != nil && !l.ended() && l.job.Value.Delegate != p.cfg.Key.ID() {
+		if l.feed.saved != nil && !l.ended() && l.supervisor.id != p.cfg.Key.ID() {
 			leaving = append(leaving, l)
 		}
 		l.mu.Unlock()

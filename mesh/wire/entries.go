@@ -2,6 +2,7 @@ package wire
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"iter"
 
@@ -19,6 +20,8 @@ func (r Row) accept(
 	kind record.EntryType, e record.Signed[record.Entry], err error,
 ) (record.Signed[record.Entry], error) {
 	switch err = cmp.Or(err, e.Value.CheckBody()); {
+	case errors.Is(err, record.ErrNewer):
+		return record.Signed[record.Entry]{}, fmt.Errorf("entry %d: %w", r.Index, record.ErrNewer)
 	case err != nil:
 	case kind != 0 && e.Value.Kind != kind:
 		err = fmt.Errorf("the entry has type %v, want %v", e.Value.Kind, kind)

@@ -26,6 +26,17 @@ type Error struct {
 	Code Code   `cbor:"1,keyasint"`
 	Text string `cbor:"2,keyasint"`
 	Next string `cbor:"3,keyasint,omitempty"` // suggested command or change
+
+	// The noReply field is set if the node could not be reached, as opposed to having replied with Unavailable.
+	noReply bool
+}
+
+func unreachable(text string) *Error { return &Error{Code: Unavailable, Text: text, noReply: true} }
+
+// IsUnreachable reports whether a call failed without any reply from the node.
+func IsUnreachable(err error) bool {
+	var e *Error
+	return errors.As(err, &e) && e.noReply
 }
 
 func (e *Error) Error() string { return e.Text }

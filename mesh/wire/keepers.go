@@ -12,27 +12,38 @@ import (
 )
 
 // Keepers is a failover client for a mesh's keepers (ledger replicas). Any keeper can handle a request. Each request
-// goes first to the keeper that responded most recently, and then to the next keeper if there is no response. Keepers
-// is safe for concurrent use.
+// goes first to the keeper that responded most recently, and then to the others in the order that a Picker chooses.
+// Keepers is safe for concurrent use.
 type Keepers struct {
-	open Opener
-	ids  []record.NodeID
-	last atomic.Int32 // index of the keeper that responded last
+	picker *Picker
+	ids    []record.NodeID
+	last   atomic.Int32 // index of the keeper that responded last
 }
 
-// failoverTimeout is how long to wait for a keeper before trying another. It is longer than a leader election, which
-// the keeper may be waiting for.
-const failoverTimeout = 1500 * time.Millisecond
+// stallTimeout is how long to wait for the first reply of a keeper that still answers probes, for example because only
+// its disk hangs. It is longer than a leader election, which the keeper may be waiting for.
+const stallTimeout = 2 * time.Second
 
 // KeepersOf returns a client for the keepers of mesh m that connects through o. The last argument is the caller's own
 // node ID. If that node is a keeper, it is tried first.
 func KeepersOf(m record.Mesh, o Opener, me record.NodeID) *Keepers {
-	k := &Keepers{open: o}
+	k := &Keepers{picker: PickerOf(o)}
 	for _, x := range m.Keepers {
 		k.ids = append(k.ids, x.Key.ID())
 	}
 	k.last.Store(int32(max(0, slices.Index(k.ids, me))))
 	return k
+}
+
+// preferred returns the keepers, starting with the one that responded last.
+func (k *Keepers) preferred() []record.NodeID {
+	last := k.last.Load()
+	return slices.Concat(k.ids[last:], k.ids[:last])
+}
+
+// Try runs f against the keepers like Picker.Try, for a caller that needs several replies from the same keeper.
+func (k *Keepers) Try(ctx context.Context, f func(context.Context, record.NodeID) error) error {
+	return k.picker.Try(ctx, k.preferred(), f)
 }
 
 // Ask calls the RPC v on the keepers and returns the first response that is not Unavailable.
@@ -45,55 +56,63 @@ func Ask[Q, R any](ctx context.Context, k *Keepers, v RPC[Q, R], q Q) (R, error)
 }
 
 // AskStream calls the streaming RPC v on a keeper and yields its replies. It fails over only before the first reply.
-// If all other keepers fail, it retries the first one that timed out, with no limit other than ctx.
+// If all other keepers fail, it retries the first one that stalled, with no limit other than ctx.
 func AskStream[Q, R any](ctx context.Context, k *Keepers, v RPC[Q, R], q Q) iter.Seq2[R, error] {
 	return func(yield func(R, error) bool) {
-		first, slow := int(k.last.Load()), -1
-		for n := range k.ids {
-			at, more := (first+n)%len(k.ids), n+1 < len(k.ids) || slow >= 0
-			settled, silent := askOne(ctx, k, at, more, v, q, yield)
-			if settled {
+		var stalled []record.NodeID
+		ask := func(ctx context.Context, id record.NodeID) iter.Seq2[R, error] {
+			return askOne(ctx, k, id, v, q, func() { stalled = append(stalled, id) })
+		}
+		begun := false
+		for r, err := range streamAny(ctx, k.picker, k.preferred(), ask) {
+			if !begun && len(stalled) > 0 && Is(err, Unavailable) && ctx.Err() == nil {
+				Stream(ctx, k.picker.Opener, stalled[0], v, q)(yield)
 				return
 			}
-			if silent && slow < 0 {
-				slow = at
+			if begun = true; !yield(r, err) {
+				return
 			}
-		}
-		if slow >= 0 {
-			askOne(ctx, k, slow, false, v, q, yield)
 		}
 	}
 }
 
-var errKeeperTimeout = errors.New("the keeper did not respond")
-
-// askOne makes a streaming call to one keeper. If other keepers are left to try, it gives up after failoverTimeout.
-// The first result is true if the call is complete and no other keeper should be tried. The second result is true if
-// the call timed out.
+// askOne makes a streaming call to one keeper. If the mesh has other keepers and the first reply takes longer than
+// stallTimeout, it calls onStall and yields an Unavailable error.
 func askOne[Q, R any](
-	ctx context.Context, k *Keepers, at int, more bool, v RPC[Q, R], q Q, yield func(R, error) bool,
-) (settled, silent bool) {
-	one, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	if more {
-		late := time.AfterFunc(failoverTimeout, func() { cancel(errKeeperTimeout) })
-		defer late.Stop()
-		whole := yield
-		yield = func(r R, err error) bool { late.Stop(); return whole(r, err) }
+	ctx context.Context, k *Keepers, id record.NodeID, v RPC[Q, R], q Q, onStall func(),
+) iter.Seq2[R, error] {
+	return func(yield func(R, error) bool) {
+		ctx, cancel := context.WithCancelCause(ctx)
+		defer cancel(nil)
+		stall := Refuse(Unavailable, "the keeper did not respond")
+		timer := time.AfterFunc(stallTimeout, func() { cancel(stall) })
+		defer timer.Stop()
+		if len(k.ids) == 1 || follows(q) {
+			timer.Stop()
+		}
+		for r, err := range Stream(ctx, k.picker.Opener, id, v, q) {
+			if timer.Stop(); err == nil {
+				k.last.Store(int32(slices.Index(k.ids, id)))
+			} else if errors.Is(context.Cause(ctx), stall) {
+				err = stall
+				onStall()
+			}
+			if !yield(r, err) {
+				return
+			}
+		}
 	}
-	for r, err := range Stream(one, k.open, k.ids[at], v, q) {
-		silent = errors.Is(context.Cause(one), errKeeperTimeout)
-		if err != nil && more && !settled && ctx.Err() == nil && (silent || Is(err, Unavailable)) {
-			return false, silent
-		}
-		if settled = true; err == nil {
-			k.last.Store(int32(at))
-		}
-		if !yield(r, err) || err != nil {
-			return true, false
-		}
+}
+
+// follows reports whether a request waits for future entries, so that its first reply may take any time.
+func follows(q any) bool {
+	switch q := q.(type) {
+	case QueryRequest:
+		return q.Follow
+	case FollowRequest:
+		return true
 	}
-	return true, false // the stream ended normally
+	return false
 }
 
 // A QuorumRequest asks a keeper for the status of all keepers in the mesh file.

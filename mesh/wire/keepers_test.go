@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,19 +16,28 @@ import (
 
 // The keepers type is a fake set of keepers, each with its own handler for the Head RPC.
 type keepers struct {
+	mu    sync.Mutex
 	asked []record.NodeID
 	heads map[record.NodeID]func(context.Context) (wire.HeadReply, error)
 }
 
 func (k *keepers) Open(ctx context.Context, to record.NodeID, _ string) (io.ReadWriteCloser, error) {
-	k.asked = append(k.asked, to)
+	ask := func() {
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		k.asked = append(k.asked, to)
+	}
 	f, ok := k.heads[to]
 	if !ok {
+		ask()
 		return nil, errors.New("no path to peer")
 	}
 	m := &wire.Mux{Roles: func(record.NodeID) wire.Role { return wire.Anyone }}
 	wire.Handle(m, wire.Head,
-		func(ctx context.Context, _ wire.Caller, _ wire.HeadRequest) (wire.HeadReply, error) { return f(ctx) })
+		func(ctx context.Context, _ wire.Caller, _ wire.HeadRequest) (wire.HeadReply, error) {
+			ask()
+			return f(ctx)
+		})
 	here, there := net.Pipe()
 	go m.Serve(context.WithoutCancel(ctx), record.NodeID{}, there)
 	return here, nil

@@ -26,6 +26,9 @@ type StartRequest struct {
 	Time  record.Millis               `cbor:"3,keyasint"` // the job's ledger time, at which the guest's clock starts
 	// Resume is a sealed record.Snapshot from which the task resumes. Nil starts the task from the beginning.
 	Resume []byte `cbor:"4,keyasint,omitempty"`
+	// Epoch is the job's epoch, and is set only for a job with standbys. It is a fencing token: a gateway takes over a
+	// running lease by presenting a higher epoch than the lease's current gateway did.
+	Epoch uint32 `cbor:"5,keyasint,omitempty"`
 }
 
 // A LeaseEvent is an update from a running task. The final event carries the receipt.
@@ -52,6 +55,9 @@ type LeaseEvent struct {
 	// Saved is a sealed record.Snapshot of the task, whose blob has been uploaded to the gateway. It replaces any
 	// earlier snapshot.
 	Saved []byte `cbor:"14,keyasint,omitempty"`
+	// Before accompanies Saved for a job with standbys. It is the part of the snapshot's work that earlier leases did,
+	// which a gateway that has taken over the lease cannot know.
+	Before record.Work `cbor:"15,keyasint,omitempty"`
 }
 
 // Reasons that a provider gives, in an error or in LeaseEvent.Lost, for ending a run. Peers match on the exact text.

@@ -83,8 +83,11 @@ func authorize[Q, R any](
 		if err := record.Decode(body, &q); err != nil {
 			return &Error{Code: Invalid, Text: v.name + ": " + err.Error()}
 		}
-		c.Roles |= m.owns(ctx, c.ID, q)
-		if !allowed(v.allowed, c.Roles) {
+		owner, err := m.owns(ctx, c.ID, q)
+		if c.Roles |= owner; !allowed(v.allowed, c.Roles) {
+			if err != nil {
+				return err
+			}
 			return &Error{Code: Denied, Text: fmt.Sprintf("%s: permission denied for %s", v.name, c.ID.Short())}
 		}
 		return f(ctx, c, q, send)
@@ -173,7 +176,7 @@ func (m *Mux) reply(ctx context.Context, from record.NodeID, req request, h hand
 	}
 	if h == nil {
 		frames.Write(s, nil, reply{
-			Err: &Error{Code: Invalid, Text: fmt.Sprintf("this node does not serve the RPC %.40q", req.Verb)},
+			Err: &Error{Code: Invalid, Text: fmt.Sprintf(unknownRPC+"serve the RPC %.40q", req.Verb)},
 			End: true,
 		})
 		return
@@ -204,13 +207,18 @@ func (m *Mux) reply(ctx context.Context, from record.NodeID, req request, h hand
 	}
 }
 
-func (m *Mux) owns(ctx context.Context, from record.NodeID, q any) Role {
+// owns returns the Owner role if the caller owns the object that q names. It returns an error only if the owner could
+// not be checked, so that a temporary failure is not reported as a denial.
+func (m *Mux) owns(ctx context.Context, from record.NodeID, q any) (Role, error) {
 	o, ok := q.(Owned)
 	if !ok || m.Owner == nil {
-		return 0
+		return 0, nil
 	}
-	if id, err := m.Owner(ctx, o.Object()); err != nil || id != from {
-		return 0
+	switch id, err := m.Owner(ctx, o.Object()); {
+	case Is(err, Unavailable):
+		return 0, err
+	case err != nil || id != from:
+		return 0, nil
 	}
-	return Owner
+	return Owner, nil
 }

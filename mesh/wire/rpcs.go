@@ -18,6 +18,10 @@ var (
 	Advertise = RPC[AdvertRequest, Ack]{"advertise", Anyone} // the advert's signature identifies the provider
 	Nodes     = RPC[NodesRequest, NodeInfo]{"nodes", Anyone}
 
+	// Gateway RPCs for version gates.
+	AdvertiseFeatures = RPC[FeatureAdvert, Ack]{"advertise/2", Anyone}
+	Releases          = RPC[ReleasesRequest, NodeRelease]{"releases", Anyone}
+
 	// Gateway RPCs for market information and reservations.
 	Auctions  = RPC[AuctionsRequest, AuctionRecord]{"auctions", Anyone}
 	Outlook   = RPC[QuoteRequest, TierOutlook]{"outlook", Anyone}
@@ -80,7 +84,9 @@ var (
 
 	// RPCs that every node serves.
 	Status    = RPC[StatusRequest, StatusReply]{"status", Anyone}
+	Hello     = RPC[HelloRequest, HelloReply]{"hello", Anyone}
 	MeshFile  = RPC[MeshRequest, MeshReply]{"mesh", Anyone}
+	MeshFile2 = RPC[MeshRequest, MeshReply]{"mesh/2", Anyone} // The caller can read a mesh file with a feature level.
 	Addresses = RPC[AddressesRequest, AddressesReply]{"addresses", Anyone}
 	Paths     = RPC[PathsRequest, PathsReply]{"paths", Operator}
 	Peers     = RPC[PeersRequest, Peer]{"peers", Operator}

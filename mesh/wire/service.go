@@ -29,3 +29,7 @@ type Served struct {
 	P50   uint64 `cbor:"2,keyasint" json:"p50_us"` // median over the last 1,000 samples, in microseconds
 	P99   uint64 `cbor:"3,keyasint" json:"p99_us"`
 }
+
+// NotTheJobsGateway is the error text with which a gateway refuses a call or a path to a service that does not name it.
+// The request has not reached the service, so the caller can safely send it to another gateway.
+const NotTheJobsGateway = "call: the job does not use this gateway"

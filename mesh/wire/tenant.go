@@ -1,6 +1,9 @@
 package wire
 
-import "idlemesh/ledger/record"
+import (
+	"errors"
+	"idlemesh/ledger/record"
+)
 
 // A JobRequest carries a tenant's signed job and its sealed body.
 type JobRequest struct {
@@ -13,6 +16,15 @@ type Admitted struct {
 	Job   record.Ref `cbor:"1,keyasint"`
 	Entry uint64     `cbor:"2,keyasint"`
 	Known bool       `cbor:"3,keyasint,omitempty"` // the job had already been admitted
+}
+
+// UploadFirst is the next step in the error with which a gateway refuses a job whose blobs it lacks.
+const UploadFirst = "upload it first"
+
+// IsNotUploaded reports whether a gateway refused a job because it lacks one of the job's blobs.
+func IsNotUploaded(err error) bool {
+	var e *Error
+	return errors.As(err, &e) && e.Code == Invalid && e.Next == UploadFirst
 }
 
 // A JobQuery names a job.
@@ -106,10 +118,13 @@ type Count struct {
 type JobsRequest struct {
 	// Prefix selects the jobs whose Ref, in text form, starts with this string. Empty selects all jobs.
 	Prefix string `cbor:"1,keyasint,omitempty"`
-	Limit  uint32 `cbor:"2,keyasint"` // zero means 1,000
+	Limit  uint32 `cbor:"2,keyasint"` // zero means DefaultJobsLimit
 	// Labels selects jobs that have all of these labels.
 	Labels map[string]string `cbor:"3,keyasint,omitempty"`
 }
+
+// DefaultJobsLimit is the number of jobs listed for a JobsRequest without a limit.
+const DefaultJobsLimit = 1000
 
 // A JobInfo is a snapshot of a job's status.
 type JobInfo struct {
@@ -129,6 +144,16 @@ type JobInfo struct {
 	Err     *Error            `cbor:"14,keyasint,omitempty"` // why the job failed
 	Served  *Served           `cbor:"15,keyasint,omitempty"` // call statistics, if the job is a service that was called
 	Added   record.Amount     `cbor:"16,keyasint,omitempty"` // top-ups in addition to Terms.MaxTotal
+}
+
+// HasLabels reports whether the job has all of the given labels.
+func (i JobInfo) HasLabels(want map[string]string) bool {
+	for k, v := range want {
+		if i.Labels[k] != v {
+			return false
+		}
+	}
+	return true
 }
 
 // A TaskInfo is a snapshot of a task's status.

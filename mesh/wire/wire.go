@@ -2,8 +2,8 @@
 // the roles that may call it.
 //
 // A peer is identified by its TLS key. RPCs that change state carry a signed record that the ledger can store;
-// read-only RPCs carry no signature. Mux rejects unauthorised calls before a handler sees them. Mux and Keepers are
-// safe for concurrent use.
+// read-only RPCs carry no signature. Mux rejects unauthorised calls before a handler sees them. Mux, Picker and
+// Keepers are safe for concurrent use.
 package wire
 
 import (
@@ -63,7 +63,7 @@ func Stream[Q, R any](ctx context.Context, o Opener, to record.NodeID, v RPC[Q, 
 		s, err := o.Open(ctx, to, Protocol)
 		if err != nil {
 			if ctx.Err() == nil {
-				err = &Error{Code: Unavailable, Text: fmt.Sprintf("%s: %v", v.name, err)}
+				err = unreachable(fmt.Sprintf("%s: %v", v.name, err))
 			}
 			yield(none, err)
 			return
@@ -143,5 +143,5 @@ func streamError(ctx context.Context, rpc string, err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		err = errors.New("the peer closed the stream")
 	}
-	return &Error{Code: Unavailable, Text: fmt.Sprintf("%s: %v", rpc, err)}
+	return unreachable(fmt.Sprintf("%s: %v", rpc, err))
 }

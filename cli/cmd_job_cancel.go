@@ -1,0 +1,88 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"idlemesh/cli/jobspec"
+	"idlemesh/cli/localnode"
+	"idlemesh/cli/term"
+	"idlemesh/ledger/account"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/delay"
+	"idlemesh/mesh/wire"
+)
+
+// cancelWait is how long `job cancel` waits for the job to end before it prints the job's current state.
+const cancelWait = 15 * time.Second
+
+func (t commands) jobCancelCommand() *cli.Command {
+	return &cli.Command{Name: "cancel", Usage: "Cancel a job; work already done is still charged", ArgsUsage: "JOB",
+		Description: "meshctl job cancel j-5wq2k7rn",
+		Action: term.WithOperands(1, 1, func(c *cli.Context, args []string) error {
+			prefix, err := jobspec.JobPrefix(args[0])
+			if err != nil {
+				return err
+			}
+			return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
+				info, err := cancelThroughGateway(ctx, cl, prefix)
+				if wire.Is(err, wire.Unavailable) && len(cl.Mesh().Value.Keepers)+len(cl.Mesh().Value.Gateways) > 2 {
+					info, err = t.reclaim(ctx, cl, prefix)
+				}
+				if err != nil {
+					return err
+				}
+				return term.Show(t.Terminal, c, viewJob(ctx, cl, info), jobColumns[:])
+			})
+		})}
+}
+
+// cancelThroughGateway cancels a job and waits until its tasks have stopped and been paid for. In single-node mode the
+// node may be running inside this process, and exiting sooner would interrupt it. It returns Unavailable if no gateway
+// supervises the job at the end of the wait.
+func cancelThroughGateway(ctx context.Context, cl *client.Client, prefix string) (wire.JobInfo, error) {
+	info, err := jobspec.FindJob(ctx, cl, prefix)
+	if err != nil {
+		return info, err
+	}
+	if err := cl.Cancel(ctx, info.Job); err != nil {
+		return info, err
+	}
+	wait, cancel := context.WithTimeout(ctx, cancelWait)
+	defer cancel()
+	var orphaned error
+	for again := true; again; again = orphaned != nil && delay.Sleep(wait, rewatchDelay) {
+		for _, err := range cl.Watch(wait, info.Job, false) {
+			if wait.Err() != nil {
+				break
+			}
+			if orphaned = nil; wire.Is(err, wire.Unavailable) {
+				orphaned = err
+			}
+		}
+	}
+	if orphaned != nil {
+		return info, orphaned
+	}
+	return jobOf(ctx, cl, info.Job)
+}
+
+// reclaim cancels a job and refunds its escrow without a gateway.
+func (t commands) reclaim(ctx context.Context, cl *client.Client, prefix string) (wire.JobInfo, error) {
+	job, err := jobspec.FindJobIn(cl.Query(ctx, wire.QueryRequest{Account: cl.ID(), Kind: record.TypeJob}), prefix)
+	if err != nil {
+		return wire.JobInfo{}, err
+	}
+	t.State("cancel", "the job's gateways do not respond; recovering its escrow through the keepers")
+	scr := &term.Screen{T: t.Terminal}
+	defer scr.Close()
+	grace := account.CancelGrace.Duration()
+	return cl.Reclaim(ctx, job, func(left time.Duration) {
+		scr.At("cancel", uint64((grace - min(left, grace)).Seconds()), uint64(grace.Seconds()),
+			fmt.Sprintf("providers have %v to claim their pay", left.Round(time.Second)))
+	})
+}

@@ -1,0 +1,139 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/blob"
+	"idlemesh/mesh/wire"
+	"io"
+	"net"
+)
+
+// Manifest fetches the list of outputs of the task with receipt r.
+func (c *Client) Manifest(ctx context.Context, r record.Receipt) (record.Manifest, error) {
+	var m record.Manifest
+	if r.Outputs == (record.Ref{}) {
+		return m, nil
+	}
+	if err := c.fetch(ctx, r.Outputs, -1, nil); err != nil {
+		return m, blobError("manifest", err)
+	}
+	sealed, err := c.blobs.Bytes(r.Outputs, maxManifest)
+	if err != nil {
+		return m, blobError("manifest", err)
+	}
+	plain, err := c.opener.Open(sealed, wire.SealManifest)
+	if err == nil {
+		err = record.Decode(plain, &m)
+	}
+	if err != nil {
+		return m, wire.Refuse(wire.Unverified, "manifest: "+err.Error())
+	}
+	return m, nil
+}
+
+// Body fetches and decrypts the body (module, arguments and inputs) of one of this tenant's jobs.
+func (c *Client) Body(ctx context.Context, j record.Job) (record.Body, error) {
+	var body record.Body
+	if err := c.fetch(ctx, j.Body, -1, nil); err != nil {
+		return body, blobError("body", err)
+	}
+	sealed, err := c.blobs.Bytes(j.Body, maxManifest)
+	if err != nil {
+		return body, blobError("body", err)
+	}
+	plain, err := c.opener.Open(sealed, wire.SealBody)
+	if err == nil {
+		err = record.Decode(plain, &body)
+	}
+	if err != nil {
+		return body, wire.Refuse(wire.Unverified, "body: "+err.Error())
+	}
+	return body, nil
+}
+
+// Read writes a blob's content to w, starting at the given byte offset, and verifies the content against its hash. If
+// the progress callback is not nil, it is called with the number of bytes received so far.
+func (c *Client) Read(ctx context.Context, b record.Blob, from uint64, w io.Writer, progress func(int64)) error {
+	if b.Size == 0 || from >= b.Size {
+		return nil
+	}
+	err := resume(ctx, progress, func(progress func(int64)) error {
+		return c.fetch(ctx, b.Ref, int64(b.Size), progress)
+	})
+	if err != nil {
+		return blobError("read blob", err)
+	}
+	r, err := c.blobs.Get(b.Ref)
+	if err != nil {
+		return blobError("read blob", err)
+	}
+	defer r.Close()
+	var at io.ReaderAt = r
+	if b.Key != nil {
+		if len(b.Key) != 32 {
+			return wire.Refuse(wire.Unverified, "read blob: invalid key length")
+		}
+		at = blob.Decrypt(r, [32]byte(b.Key))
+	}
+	_, err = io.Copy(w, io.NewSectionReader(at, int64(from), int64(b.Size-from)))
+	return err
+}
+
+// fetch downloads a blob from the first gateway that has it. It reports the blob as missing only if every gateway
+// said so. If some did and others are down, it retries for a while, because a standby may still be copying the blob.
+func (c *Client) fetch(ctx context.Context, ref record.Ref, size int64, progress func(int64)) error {
+	ids := c.gateways()
+	if len(ids) == 1 {
+		return c.blobs.Fetch(ctx, ref, size, progress, ids[0])
+	}
+	return Retry(ctx, func() error {
+		var refused, unreachable error
+		for _, id := range c.picker.Order(ids) {
+			err := errors.New("no response")
+			if refused == nil || !c.picker.Down(id) {
+				err = c.picker.Call(ctx, id, func(ctx context.Context, id record.NodeID) error {
+					return c.blobs.Fetch(ctx, ref, size, progress, id)
+				})
+			}
+			switch {
+			case errors.Is(err, blob.ErrDenied), errors.Is(err, blob.ErrMissing):
+				refused = cmp.Or(refused, err)
+			case err == nil || ctx.Err() != nil || !isConnectionError(err):
+				return err
+			default:
+				unreachable = &wire.Error{Code: wire.Unavailable, Next: "try again when that gateway is back",
+					Text: fmt.Sprintf("no reachable gateway has the data; gateway %s: %v", id.Short(), err)}
+			}
+		}
+		return cmp.Or(unreachable, refused)
+	})
+}
+
+const maxManifest = 16 << 20 // maximum size of a sealed manifest in bytes
+
+// blobError converts an error from package blob to a wire.Error with a code that callers can branch on.
+func blobError(what string, err error) error {
+	switch {
+	case errors.Is(err, blob.ErrMissing):
+		return &wire.Error{
+			Code: wire.NotFound, Text: what + ": " + err.Error(), Next: "outputs are kept for the job's --retention",
+		}
+	case errors.Is(err, blob.ErrDenied):
+		return wire.Refuse(wire.Denied, what+": "+err.Error())
+	case errors.Is(err, blob.ErrQuota):
+		return &wire.Error{Code: wire.Funds, Text: what + ": " + err.Error() + ": its quota is used up",
+			Next: "use smaller inputs, or wait until the --retention of earlier jobs is over"}
+	case errors.Is(err, blob.ErrFull):
+		return &wire.Error{
+			Code: wire.Funds, Text: what + ": " + err.Error(),
+			Next: "free up space on that disk and run the command again",
+		}
+	case errors.Is(err, net.ErrClosed): // broken connections also report net.ErrClosed
+		return wire.Refuse(wire.Unavailable, what+": "+err.Error())
+	}
+	return fmt.Errorf("%s: %w", what, err)
+}

@@ -1,0 +1,337 @@
+package node_test
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"idlemesh/ledger/account"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/wire"
+)
+
+// watchToEnd watches a job to its end as the CLI does, through any number of gateway failures.
+func watchToEnd(t *testing.T, c *client.Client, job record.Ref) (all []wire.JobEvent) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
+	defer cancel()
+	for ; ctx.Err() == nil; time.Sleep(250 * time.Millisecond) {
+		all = nil
+		for e, err := range c.Watch(ctx, job, false) {
+			if err != nil && !wire.Is(err, wire.Unavailable) {
+				t.Errorf("watch %s: %v, after %+v", job.JobID(), err, all)
+				return all
+			}
+			if all = append(all, e); e.Kind == wire.Ended {
+				return all
+			}
+		}
+	}
+	t.Errorf("%s did not end: %+v", job.JobID(), all)
+	return all
+}
+
+func entriesOf(t *testing.T, c *client.Client, job record.Ref) (kinds []record.EntryType) {
+	t.Helper()
+	for e, err := range c.Entries(t.Context(), wire.QueryRequest{Job: job}) {
+		must(t, err)
+		if e.Value.Kind != record.TypeVoucher {
+			kinds = append(kinds, e.Value.Kind)
+		}
+	}
+	return kinds
+}
+
+func stdoutOf(t *testing.T, c *client.Client, receipt *record.Signed[record.Receipt]) string {
+	t.Helper()
+	if receipt == nil {
+		t.Error("the task has no receipt")
+		return ""
+	}
+	var out bytes.Buffer
+	m, err := c.Manifest(t.Context(), receipt.Value)
+	if err == nil {
+		err = c.Read(t.Context(), m.Stdout, 0, &out, nil)
+	}
+	if err != nil {
+		t.Errorf("read the output: %v", err)
+	}
+	return out.String()
+}
+
+func withInput(r client.Request, size int) client.Request {
+	r.Inputs = []client.Input{{Name: "data", Open: func() (io.ReadCloser, error) {
+		return io.NopCloser(strings.NewReader(strings.Repeat("x", size))), nil
+	}}}
+	return r
+}
+
+func TestLeaseContinuesWhenItsGatewayFails(t *testing.T) {
+	for name, fail := range map[string]func(*meshtest.Node){
+		"crash":    (*meshtest.Node).Crash,
+		"shutdown": (*meshtest.Node).Stop,
+		// The gateway still believes that it supervises the lease when it comes back.
+		"partition": func(n *meshtest.Node) {
+			n.Cut(true)
+			time.AfterFunc(12*time.Second, func() { n.Cut(false) })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				m := meshtest.NewGateways(t, 3, seller(10, 0), seller(20, 0))
+				c := m.FundedClient()
+				job := submit(t, c, steps(40))
+				until(t, c, job, wire.Progress)
+				time.Sleep(5 * time.Second)
+				fail(m.Gate)
+				all := watchToEnd(t, c, job)
+				want := []record.EntryType{record.TypeJob, record.TypeLease, record.TypeAdopt, record.TypeSettle}
+				if got := entriesOf(t, c, job); !slices.Equal(got, want) {
+					t.Fatalf("the job's entries are %v, want %v", got, want)
+				}
+				settled := first(all, wire.Settled)
+				if out := stdoutOf(t, c, settled.Receipt); out != "done\n" {
+					t.Errorf("the output is %q", out)
+				}
+				paid := account.Charge(20*record.Credit, settled.Receipt.Value.Usage.Work)
+				checkBalances(t, m, c, paid, map[*meshtest.Node]record.Amount{m.Sellers[0]: paid})
+				m.Verify()
+			})
+		})
+	}
+}
+
+func TestJobOutlivesTwoGateways(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cheapest := seller(10, 0)
+		cheapest.Config.SaveEvery = 10 * time.Millisecond
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 3, Separate: true}, cheapest, seller(20, 0))
+		c, r := m.FundedClient(), withInput(steps(0), 3<<20)
+		r.Module = meshtest.Guest{Steps: 200, Pause: time.Second, Spin: 100_000, Says: "done\n", Saves: true}.Wasm()
+		job := submit(t, c, r)
+		time.Sleep(70 * time.Second)
+		m.Members()[0].Crash()
+		time.Sleep(10 * time.Second)
+		m.Members()[1].Crash()
+		time.Sleep(10 * time.Second)
+		// The next provider needs the input and the snapshot from the third gateway.
+		m.Sellers[0].Crash()
+		settled := first(watchToEnd(t, c, job), wire.Settled)
+		if out := stdoutOf(t, c, settled.Receipt); out != "done\n" || settled.Receipt.Value.Before == nil {
+			t.Errorf("the output is %q, and the task resumed from %+v", out, settled.Receipt.Value.Before)
+		}
+		m.Verify()
+	})
+}
+
+func TestEveryGatewayServesAFinishedJob(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		// With five gateways, the last two hold no copy of the job.
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 5, Separate: true}, seller(10, 0))
+		c, r := m.FundedClient(), steps(1)
+		r.Name, r.Labels = "named", map[string]string{"team": "a"}
+		job := submit(t, c, r)
+		watchToEnd(t, c, job)
+		watchToEnd(t, c, submit(t, c, steps(1)))
+		time.Sleep(time.Second)
+		m.Gate.Crash()
+		m.Sellers[0].Crash()
+		for _, g := range m.Members()[1:5] {
+			c := m.ClientOf(g)
+			var names []string
+			for info, err := range c.Jobs(t.Context(), wire.JobsRequest{Labels: r.Labels}) {
+				must(t, err)
+				names = append(names, info.Name)
+			}
+			if !slices.Equal(names, []string{"named"}) {
+				t.Errorf("the jobs with the label are %q", names)
+			}
+			for task, err := range c.Tasks(t.Context(), job) {
+				if must(t, err); stdoutOf(t, c, task.Receipt) != "done\n" {
+					t.Error("wrong output")
+				}
+			}
+			for _, err := range m.Client(meshtest.NewKey(t)).Tasks(t.Context(), job) {
+				if !wire.Is(err, wire.Denied) {
+					t.Errorf("a stranger listed the tasks: %v", err)
+				}
+			}
+		}
+	})
+}
+
+func TestEveryGatewayWatchesAndCancelsARunningJob(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 4, Separate: true}, seller(10, 0))
+		c := m.FundedClient()
+		for _, g := range m.Members()[1:4] {
+			job, other := submit(t, c, steps(600)), m.ClientOf(g)
+			until(t, other, job, wire.Progress)
+			must(t, other.Cancel(t.Context(), job))
+			if end := first(watchToEnd(t, other, job), wire.Ended); end.Reason != record.ByTenant {
+				t.Errorf("the job ended with %+v", end)
+			}
+		}
+	})
+}
+
+func TestSubmissionFailsOver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewGateways(t, 2, seller(10, 0))
+		c := m.FundedClient()
+		prepared := orFatal(c.Prepare(t.Context(), withInput(steps(1), 2<<20)))(t)
+		m.Gate.Crash()
+		// The first job's input exists only on the dead gateway, and the second job never reaches that gateway.
+		late := orFatal(c.Send(t.Context(), prepared))(t)
+		for _, job := range []record.Ref{late.Job, submit(t, m.Client(m.Tenant), withInput(steps(1), 100))} {
+			if end := first(watchToEnd(t, c, job), wire.Ended); end.Reason != record.Finished {
+				t.Errorf("the job ended with %+v", end)
+			}
+		}
+		// The gateway copies what it missed, and serves it alone.
+		m.Gate.Restart()
+		time.Sleep(10 * time.Second)
+		m.Keepers[0].Crash()
+		m.Sellers[0].Crash()
+		c = m.Client(m.Tenant)
+		if out := stdoutOf(t, c, first(watchToEnd(t, c, late.Job), wire.Settled).Receipt); out != "done\n" {
+			t.Errorf("the output is %q", out)
+		}
+	})
+}
+
+func TestConnectChoosesTheNearestLiveGateway(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 3, Separate: true})
+		for i, delay := range []time.Duration{120 * time.Millisecond, 60 * time.Millisecond, time.Millisecond} {
+			g := m.Members()[i]
+			g.Stop()
+			g.Delay = delay
+			g.Start()
+		}
+		time.Sleep(5 * time.Second)
+		for _, g := range slices.Backward(m.Members()[:3]) {
+			c := m.Client(m.Tenant)
+			if must(t, c.Connect(t.Context())); c.Gateway() != g.Key.ID() {
+				t.Errorf("connected to %s, want %s", c.Gateway().Short(), g.Key.ID().Short())
+			}
+			g.Crash()
+		}
+		if err := m.Client(m.Tenant).Connect(t.Context()); !wire.Is(err, wire.Unavailable) {
+			t.Errorf("with every gateway down: %v", err)
+		}
+	})
+}
+
+func TestNearMeasuresFromTheNamedGateway(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 2, Separate: true}, seller(10, 0))
+		far := m.Keepers[0]
+		far.Stop()
+		far.Delay = 50 * time.Millisecond
+		far.Start()
+		c, r := m.FundedClient(), steps(1)
+		time.Sleep(15 * time.Second)
+		r.Needs.Near = far.Key.ID()
+		if leased := first(watchToEnd(t, c, submit(t, c, r)), wire.Leased); leased.RTT < 55 {
+			t.Errorf("the round trip to the provider is %d ms, but the named gateway is 55 ms away", leased.RTT)
+		}
+	})
+}
+
+func TestTenantReclaimsEscrowWithoutGateways(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 2, Separate: true}, seller(10, 0))
+		c := m.FundedClient()
+		job := submit(t, c, steps(600))
+		time.Sleep(10 * time.Second)
+		m.Members()[0].Crash()
+		m.Members()[1].Crash()
+		if _, err := m.Client(meshtest.NewKey(t)).Reclaim(t.Context(), job, nil); !wire.Is(err, wire.NotFound) {
+			t.Errorf("a stranger reclaimed the job: %v", err)
+		}
+		info := orFatal(c.Reclaim(t.Context(), job, nil))(t)
+		if info.Reason != record.ByTenant || info.Spent == 0 {
+			t.Errorf("the job is %+v, want it cancelled and its vouchers paid", info)
+		}
+		checkBalances(t, m, c, info.Spent, map[*meshtest.Node]record.Amount{m.Sellers[0]: info.Spent})
+		time.Sleep(10 * time.Second)
+		if n := leasesOf(t, m, m.Sellers[0]); n != 0 {
+			t.Errorf("the provider still runs %d leases", n)
+		}
+	})
+}
+
+func leasesOf(t *testing.T, m *meshtest.Mesh, provider *meshtest.Node) uint32 {
+	t.Helper()
+	return orFatal(m.Client(m.Tenant, provider).Status(t.Context(), provider.Key.ID()))(t).Offer.Leases
+}
+
+// An idle service asks for no payment, so only the ledger can tell its provider that the lease is over.
+func TestProviderDropsALeaseThatWasCutWhileItWasAway(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.New(t, seller(10, 0))
+		c := m.FundedClient()
+		job := submit(t, c, client.Request{Module: meshtest.CountingService(0), Service: true, MaxPrice: meshtest.Price})
+		until(t, c, job, wire.Leased)
+		time.Sleep(5 * time.Second)
+		m.Sellers[0].Cut(true)
+		time.Sleep(70 * time.Second)
+		m.Sellers[0].Cut(false)
+		time.Sleep(15 * time.Second)
+		if n := leasesOf(t, m, m.Sellers[0]); n != 0 {
+			t.Errorf("the provider still runs %d leases", n)
+		}
+	})
+}
+
+// Without a quorum, nothing can be checked. That must not read as an empty account or a missing job.
+func TestLostQuorumIsReportedAsUnavailable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewGateways(t, 1, seller(10, 0))
+		c := m.FundedClient()
+		m.Keepers[0].Crash()
+		m.Keepers[1].Crash()
+		time.Sleep(5 * time.Second)
+		_, errBalance := c.Balance(t.Context(), c.ID())
+		_, errProof := c.Prove(t.Context(), 1000)
+		_, errSubmit := c.Submit(t.Context(), steps(1))
+		for what, err := range map[string]error{"balance": errBalance, "proof": errProof, "submit": errSubmit,
+			"cancel": c.Cancel(t.Context(), record.Ref{1})} {
+			if !wire.Is(err, wire.Unavailable) {
+				t.Errorf("%s: %v, want an Unavailable error", what, err)
+			}
+		}
+	})
+}
+
+func TestUpgradeTurnsOnStandbys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 3, Gateways: 2, Level: record.LevelBase}, seller(10, 0))
+		c := m.FundedClient()
+		replicated := func() bool {
+			s := orFatal(c.Prepare(t.Context(), steps(1)))(t)
+			watchToEnd(t, c, orFatal(c.Send(t.Context(), s))(t).Job)
+			return s.Job.Value.Replicated()
+		}
+		before, releases := replicated(), c.Releases(t.Context())
+		orFatal(c.Upgrade(t.Context(), record.LevelFailover))(t)
+		time.Sleep(15 * time.Second)
+		if after := replicated(); before || !after {
+			t.Errorf("jobs had standbys before the upgrade: %v, and after it: %v", before, after)
+		}
+		if len(releases) != 4 || slices.ContainsFunc(releases, func(r client.MemberRelease) bool {
+			return r.Supports != record.LatestLevel
+		}) {
+			t.Errorf("the releases are %+v", releases)
+		}
+		m.Verify()
+	})
+}

@@ -1,0 +1,122 @@
+package provider
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/blob"
+	"idlemesh/mesh/wire"
+)
+
+// A supervisor is the gateway that currently pays for a lease, supplies its inputs and receives its outputs.
+type supervisor struct {
+	id    record.NodeID
+	epoch uint32
+	// The replaced context is cancelled by calling replace, when a standby takes over the lease.
+	replaced context.Context
+	replace  context.CancelFunc
+}
+
+func newSupervisor(id record.NodeID, epoch uint32) supervisor {
+	replaced, replace := context.WithCancel(context.Background())
+	return supervisor{id, epoch, replaced, replace}
+}
+
+func (l *lease) currentSupervisor() supervisor {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.supervisor
+}
+
+// attach authorises a Start request for a lease that already exists. A standby with a higher epoch becomes the lease's
+// supervisor. A gateway with an older epoch is refused, because it has been replaced without knowing it.
+func (l *lease) attach(id record.NodeID, epoch uint32) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch current := l.supervisor; {
+	case !isParty(id, l.job, l.signed), l.job.Value.Replicated() && id != current.id && epoch <= current.epoch:
+		return wire.Refuse(wire.Denied, "start: the lease belongs to another gateway")
+	case l.job.Value.Replicated() && epoch > current.epoch:
+		// The announced snapshot is sealed to the previous gateway, so the run uploads it again.
+		l.supervisor, l.feed.saved = newSupervisor(id, epoch), nil
+		current.replace()
+	}
+	return nil
+}
+
+// takeoverTimeout is how long a failed transfer waits for a standby to take over the lease.
+const takeoverTimeout = 10 * time.Second
+
+// withGateway runs a transfer with the lease's gateway. If a standby takes over, the transfer is repeated with the
+// standby.
+func (l *lease) withGateway(ctx context.Context, transfer func(context.Context, record.NodeID) error) error {
+	for {
+		s := l.currentSupervisor()
+		one, cancel := context.WithCancel(ctx)
+		stop := context.AfterFunc(s.replaced, cancel)
+		err := transfer(one, s.id)
+		if err != nil && l.job.Value.Replicated() && !isRefusal(err) {
+			select {
+			case <-one.Done():
+			case <-time.After(takeoverTimeout):
+			}
+		}
+		stop()
+		cancel()
+		if err == nil || ctx.Err() != nil || s.replaced.Err() == nil {
+			return err
+		}
+	}
+}
+
+// isRefusal reports whether a gateway answered a transfer and refused it.
+func isRefusal(err error) bool {
+	return isOutOfSpace(err) || errors.Is(err, blob.ErrDenied) || errors.Is(err, blob.ErrMissing)
+}
+
+// mayStop reports whether a gateway may stop a lease. Of a replicated job's gateways, only the supervisor may.
+func (p *Provider) mayStop(ctx context.Context, id record.NodeID, l *lease) bool {
+	if !l.job.Value.Replicated() {
+		return id == l.signed.By() || p.mayHire(ctx, id, l.job)
+	}
+	if id == l.currentSupervisor().id {
+		return true
+	}
+	a, err := p.lastAdoption(ctx, l.job.Ref())
+	return err == nil && a.by == id
+}
+
+// mayHire reports whether a gateway may lease this node for a job. The job must name the gateway, or the ledger must
+// show that the gateway has adopted the job.
+func (p *Provider) mayHire(ctx context.Context, id record.NodeID, job record.Signed[record.Job]) bool {
+	if job.Value.HasGateway(id) {
+		return true
+	}
+	a, err := p.lastAdoption(ctx, job.Ref())
+	return err == nil && a.by == id
+}
+
+// An adoption is the takeover of a job by a gateway. The zero value means that the job has not been adopted.
+type adoption struct {
+	by    record.NodeID
+	epoch uint32
+}
+
+func (p *Provider) lastAdoption(ctx context.Context, job record.Ref) (last adoption, err error) {
+	err = p.tryKeepers(ctx, func(ctx context.Context, keeper record.NodeID) error {
+		return p.queryProven(ctx, keeper, wire.QueryRequest{Job: job, Kind: record.TypeAdopt},
+			func(e record.Signed[record.Entry]) {
+				if a := e.Value.Adopt; a != nil && a.Job == job {
+					last = adoption{e.By(), a.Epoch}
+				}
+			})
+	})
+	return last, err
+}
+
+// isParty reports whether peer is a party to a lease: the job's tenant, one of its gateways or the lease's signer.
+func isParty(peer record.NodeID, job record.Signed[record.Job], lease record.Signed[record.Lease]) bool {
+	return peer == job.By() || job.Value.HasGateway(peer) || peer == lease.By()
+}

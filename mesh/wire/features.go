@@ -1,0 +1,59 @@
+package wire
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"idlemesh/ledger/record"
+)
+
+// A HelloRequest asks a node which feature level it supports and, if it is a gateway, whether it can serve jobs.
+type HelloRequest struct{}
+
+// A HelloReply describes a node's release. Only a gateway sets the fields after Supports.
+type HelloReply struct {
+	Version  string       `cbor:"1,keyasint"`
+	Supports record.Level `cbor:"2,keyasint"` // highest feature level of the node's release
+	// Level is the mesh's feature level according to the ledger.
+	Level record.Level `cbor:"3,keyasint,omitempty"`
+	// Ready is true if the gateway is up to date with the ledger.
+	Ready bool `cbor:"4,keyasint,omitempty"`
+	// Down lists the gateways that this gateway finds unable to serve.
+	Down []record.NodeID `cbor:"5,keyasint,omitempty"`
+}
+
+// Greet calls Hello on a node. For a release without that RPC, it returns the reply of a ready node at LevelBase.
+func Greet(ctx context.Context, o Opener, id record.NodeID) (HelloReply, error) {
+	rep, err := Call(ctx, o, id, Hello, HelloRequest{})
+	if IsUnknownRPC(err) {
+		return HelloReply{Supports: record.LevelBase, Level: record.LevelBase, Ready: true}, nil
+	}
+	return rep, err
+}
+
+// unknownRPC starts the error text for an RPC that a node does not serve. Every release uses this prefix.
+const unknownRPC = "this node does not "
+
+// IsUnknownRPC reports whether a call failed because the node has no handler for the RPC.
+func IsUnknownRPC(err error) bool {
+	var e *Error
+	return errors.As(err, &e) && e.Code == Invalid && strings.HasPrefix(e.Text, unknownRPC)
+}
+
+// A FeatureAdvert renews a provider's advert and states the provider's features. The features are not part of the
+// signed advert, because gateways of older releases reject unknown fields.
+type FeatureAdvert struct {
+	Advert   record.Signed[record.Advert] `cbor:"1,keyasint"`
+	Features record.Features              `cbor:"2,keyasint"`
+	Supports record.Level                 `cbor:"3,keyasint"` // highest feature level of the provider's release
+}
+
+// A ReleasesRequest asks a gateway which feature level each of its providers supports.
+type ReleasesRequest struct{}
+
+// A NodeRelease is the highest feature level that a node's release supports.
+type NodeRelease struct {
+	Node     record.NodeID `cbor:"1,keyasint"`
+	Supports record.Level  `cbor:"2,keyasint"`
+}
