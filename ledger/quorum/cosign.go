@@ -67,7 +67,7 @@ func (m *Member) HeadAt(ctx context.Context, size uint64) (tree.Head, error) {
 // that has just restarted has no such head, and cannot get one for its whole log if the quorum needs the follower that
 // is waiting for the copy. The keepers then sign the longest prefix that a quorum of them has.
 func (m *Member) snapshotHead(ctx context.Context) (tree.Head, error) {
-	if head, err := tree.Open(m.Head(ctx).Note, m.cfg.Mesh); err == nil {
+	if head, err := tree.Open(m.Head(ctx).Note, m.cfg.current()); err == nil {
 		return head, nil
 	}
 	var sizes []uint64
@@ -76,7 +76,7 @@ func (m *Member) snapshotHead(ctx context.Context) (tree.Head, error) {
 			sizes = append(sizes, s.Size)
 		}
 	}
-	need := max(1, int(m.cfg.Mesh.Value.Quorum))
+	need := max(1, int(m.cfg.current().Value.Quorum))
 	if len(sizes) < need {
 		return tree.Head{}, fmt.Errorf("%d keepers are up, but a tree head needs %d signatures", len(sizes), need)
 	}
@@ -179,8 +179,8 @@ func (m *Member) collect(ctx context.Context, own tree.Head) (tree.Head, bool) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	others := 0
-	for _, k := range m.cfg.Mesh.Value.Keepers {
+	mesh, others := m.cfg.current(), 0
+	for _, k := range mesh.Value.Keepers {
 		if k.Key.ID() == m.id {
 			continue
 		}
@@ -195,7 +195,7 @@ func (m *Member) collect(ctx context.Context, own tree.Head) (tree.Head, bool) {
 	}
 	all := own
 	for range others {
-		if head, err := tree.Open(all.Note, m.cfg.Mesh); err == nil {
+		if head, err := tree.Open(all.Note, mesh); err == nil {
 			return head, true
 		}
 		select {
@@ -213,7 +213,7 @@ func (m *Member) collect(ctx context.Context, own tree.Head) (tree.Head, bool) {
 			return all, false
 		}
 	}
-	head, err := tree.Open(all.Note, m.cfg.Mesh)
+	head, err := tree.Open(all.Note, mesh)
 	return head, err == nil
 }
 
@@ -225,7 +225,7 @@ func (m *Member) requestSignature(ctx context.Context, k record.Member, own tree
 		return tree.Head{}
 	}
 	only := m.cfg.Mesh
-	only.Value.Keepers, only.Value.Quorum = []record.Member{k}, 1
+	only.Value = record.Mesh{Keepers: []record.Member{k}, Quorum: 1}
 	h, err := tree.Open(rep.Note, only)
 	if err != nil || h.Size != own.Size {
 		m.cfg.Log.Warn("quorum: a keeper's signature does not verify", "keeper", k.Key.ID().Short(), "err", err)

@@ -66,12 +66,15 @@ func (m *Member) join(ctx context.Context) {
 }
 
 func (m *Member) joinOnce(ctx context.Context, r *raft.Raft) error {
-	first := raft.Configuration{}
-	for _, k := range m.cfg.Mesh.Value.Keepers {
+	var first raft.Configuration
+	var missing error
+	mesh := m.cfg.current().Value
+	for _, k := range mesh.Keepers {
 		id := k.Key.ID()
 		s, err := m.stateOf(ctx, id)
 		if err != nil {
-			return fmt.Errorf("keeper %s: %w", id.Short(), err)
+			missing = cmp.Or(missing, fmt.Errorf("keeper %s: %w", id.Short(), err))
+			continue
 		}
 		n, err := parseName(s.Name)
 		if err != nil || n.id != id {
@@ -81,6 +84,9 @@ func (m *Member) joinOnce(ctx context.Context, r *raft.Raft) error {
 			return m.requestJoin(ctx, id)
 		}
 		first.Servers = append(first.Servers, raft.Server{ID: n.server(), Address: n.address()})
+	}
+	if missing != nil || mesh.MemberChanges() > 0 { // A membership change proves that a ledger exists elsewhere.
+		return missing
 	}
 	// All keepers are up and none has a raft log, so the first keeper bootstraps the cluster. Bootstrapping requires
 	// all keepers and not just a majority. Otherwise two keepers that lost their disks could start a new ledger while
@@ -125,8 +131,9 @@ func errorOf(why string) error {
 	return errors.New(why)
 }
 
-// admit handles a joinRequest. It readmits a keeper that is already a member but has lost its raft log.
-func (m *Member) admit(from record.NodeID, q joinRequest) joinReply {
+// admit handles a joinRequest. It readmits a keeper that is already a member but has lost its raft log, and
+// admits one that a membership change has added.
+func (m *Member) admit(ctx context.Context, from record.NodeID, q joinRequest) joinReply {
 	n, err := parseName(q.Name)
 	if err != nil || n.id != from {
 		return joinReply{Why: "the name belongs to another keeper"}
@@ -139,7 +146,10 @@ func (m *Member) admit(from record.NodeID, q joinRequest) joinReply {
 	case err != nil:
 		return joinReply{Why: err.Error()}
 	}
-	if _, ok := findServer(members(r), n.id); !ok {
+	if _, ok := m.cfg.current().Value.Keeper(from); !ok {
+		return joinReply{Why: "this key was removed from the mesh's keepers"}
+	}
+	if _, ok := findServer(members(r), n.id); !ok && !m.isNewKeeper(ctx, from) {
 		return joinReply{Why: "not a member; add it with: meshctl mesh keeper add " + n.id.String()}
 	}
 	if err := m.addNonvoter(r, n); err != nil {
@@ -188,8 +198,8 @@ func voters(c raft.Configuration) (out []raft.Server) {
 	return out
 }
 
-// promoteLoop promotes non-voters that have caught up, whenever this keeper is the leader. It also logs leader
-// changes.
+// promoteLoop promotes non-voters that have caught up and evicts removed keepers, whenever this keeper is the leader.
+// It also logs leader changes.
 func (m *Member) promoteLoop(ctx context.Context) {
 	var before record.NodeID
 	for ctx.Err() == nil {
@@ -199,7 +209,9 @@ func (m *Member) promoteLoop(ctx context.Context) {
 		}
 		if r, err := m.leading(); err == nil {
 			for _, s := range members(r).Servers {
-				if s.Suffrage != raft.Voter {
+				if id, removed := m.isRemoved(s); removed {
+					m.evict(ctx, id)
+				} else if s.Suffrage != raft.Voter {
 					m.promote(ctx, r, s)
 				}
 			}
@@ -231,13 +243,13 @@ func (m *Member) promote(ctx context.Context, r *raft.Raft, s raft.Server) {
 	m.cfg.Log.Info("quorum: keeper has caught up and is now a voter", "keeper", n.id.Short())
 }
 
-// Add adds a keeper listed in the mesh file to the cluster. It must be called on the leader.
+// Add adds one of the mesh's keepers to the cluster. It must be called on the leader.
 func (m *Member) Add(ctx context.Context, id record.NodeID) error {
 	r, err := m.leading()
 	if err != nil {
 		return err
 	}
-	if _, ok := m.cfg.Mesh.Value.Keeper(id); !ok {
+	if _, ok := m.cfg.current().Value.Keeper(id); !ok {
 		return fmt.Errorf("%w: the mesh file does not name %s as a keeper", ErrMember, id.Short())
 	}
 	st, err := call[emptyRequest, peerState](ctx, m, id, streamState, emptyRequest{})
@@ -262,9 +274,10 @@ func (m *Member) Remove(ctx context.Context, id record.NodeID) error {
 	if !ok {
 		return fmt.Errorf("%w: %s is not a member", ErrMember, id.Short())
 	}
-	if left := len(voters(members(r))) - 1; s.Suffrage == raft.Voter && left < max(1, int(m.cfg.Mesh.Value.Quorum)) {
+	quorum := m.cfg.current().Value.Quorum
+	if left := len(voters(members(r))) - 1; s.Suffrage == raft.Voter && left < max(1, int(quorum)) {
 		return fmt.Errorf("%w: removing %s would leave %d voters, but a tree head needs %d signatures; add another keeper first",
-			ErrMember, id.Short(), left, m.cfg.Mesh.Value.Quorum)
+			ErrMember, id.Short(), left, quorum)
 	}
 	if s.Suffrage == raft.Voter {
 		if err := m.checkRemovable(ctx, id); err != nil {
@@ -285,7 +298,7 @@ func (m *Member) checkRemovable(ctx context.Context, id record.NodeID) error {
 			}
 		}
 	}
-	if need := max(left/2+1, int(m.cfg.Mesh.Value.Quorum)); up < need {
+	if need := max(left/2+1, int(m.cfg.current().Value.Quorum)); up < need {
 		return fmt.Errorf("%w: removing %s would leave %d of %d keepers up, but %d are needed; start another keeper first",
 			ErrMember, id.Short(), up, left, need)
 	}
@@ -301,7 +314,7 @@ func membershipError(err error) error {
 	return err
 }
 
-// A Status describes one keeper of the mesh file.
+// A Status describes one keeper of the mesh.
 type Status struct {
 	ID     record.NodeID
 	Member bool          // part of the raft configuration
@@ -312,7 +325,7 @@ type Status struct {
 	Ahead  time.Duration // offset of its clock from this keeper's, if Up
 }
 
-// Members returns the status of every keeper in the mesh file, as seen from this keeper.
+// Members returns the status of every keeper of the mesh, as seen from this keeper.
 func (m *Member) Members(ctx context.Context) []Status {
 	var conf raft.Configuration
 	if r := m.running(); r != nil {
@@ -321,9 +334,10 @@ func (m *Member) Members(ctx context.Context) []Status {
 	leader, _ := m.Leader()
 	ctx, cancel := context.WithTimeout(ctx, m.probeTimeout())
 	defer cancel()
-	all := make([]Status, len(m.cfg.Mesh.Value.Keepers))
+	keepers := m.cfg.current().Value.Keepers
+	all := make([]Status, len(keepers))
 	var wg sync.WaitGroup
-	for i, k := range m.cfg.Mesh.Value.Keepers {
+	for i, k := range keepers {
 		s := &all[i]
 		s.ID = k.Key.ID()
 		server, ok := findServer(conf, s.ID)

@@ -39,6 +39,9 @@ type Config struct {
 	Mesh   record.Signed[record.Mesh]
 	Open   func(ctx context.Context, to record.NodeID) (io.ReadWriteCloser, error)
 
+	// Members returns the mesh with the membership changes that this keeper has verified from other sources. With it,
+	// a keeper that was down during a change accepts a new leader. Nil means that only the ledger is used.
+	Members func() record.Signed[record.Mesh]
 	// FS is the file system. Nil means the operating system's.
 	FS vfs.FS
 	// Heartbeat is the raft timeout, from which raft's heartbeat, election and leader lease timeouts are derived. A
@@ -77,6 +80,21 @@ func (c Config) withDefaults() Config {
 	c.MinFree = cmp.Or(c.MinFree, 64<<20)
 	c.Log = cmp.Or(c.Log, slog.Default())
 	return c
+}
+
+// current returns the mesh with the newest membership changes that this keeper knows.
+func (c Config) current() record.Signed[record.Mesh] {
+	newest := c.Ledger.Mesh()
+	others := []record.Signed[record.Mesh]{c.Mesh}
+	if c.Members != nil {
+		others = append(others, c.Members())
+	}
+	for _, m := range others {
+		if m.Value.MemberChanges() > newest.Value.MemberChanges() {
+			newest = m
+		}
+	}
+	return newest
 }
 
 // Errors that callers branch on.
@@ -136,7 +154,7 @@ func (m *Member) open(dir string) (err error) {
 	if m.cfg.Heartbeat < minHeartbeat {
 		return fmt.Errorf("raft timeout %v is too short: use at least %v", m.cfg.Heartbeat, minHeartbeat)
 	}
-	id, err := keeperOf(m.cfg.Mesh.Value, m.cfg.Key)
+	id, err := keeperOf(m.cfg.current().Value, m.cfg.Key)
 	if err != nil {
 		return err
 	}
@@ -283,5 +301,5 @@ func keeperOf(m record.Mesh, key crypto.Signer) (record.NodeID, error) {
 			return k.Key.ID(), nil
 		}
 	}
-	return record.NodeID{}, fmt.Errorf("%w: this key is not a keeper in the mesh file", ErrMember)
+	return record.NodeID{}, fmt.Errorf("%w: this key is not a keeper of the mesh", ErrMember)
 }

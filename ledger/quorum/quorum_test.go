@@ -76,7 +76,7 @@ type testKeeper struct {
 func newCluster(t testing.TB, n int) *cluster {
 	c := &cluster{t: t, mint: newKey(100), partitioned: map[*testKeeper]bool{}}
 	m := record.Mesh{Name: "test", Quorum: uint8(n/2 + 1), Mint: public(c.mint), Params: record.DefaultParams()}
-	m.Params.DailyMint = 1e9 * record.Credit
+	m.Params.DailyMint, m.Level = 1e9*record.Credit, record.LatestLevel
 	for i := range n {
 		key := newKey(byte(i + 1))
 		m.Keepers = append(m.Keepers, record.Member{Key: public(key)})

@@ -29,7 +29,7 @@ type snapshotStore struct {
 	fs     vfs.FS
 	dir    string
 	ledger *ledger.Ledger
-	mesh   record.Signed[record.Mesh]
+	mesh   func() record.Signed[record.Mesh]
 	head   signedHeadFunc
 	sent   atomic.Uint64 // number of outgoing copies made since the store was opened
 
@@ -72,7 +72,7 @@ type metaFile struct {
 }
 
 func openSnapshots(c Config, dir string, head signedHeadFunc) (*snapshotStore, error) {
-	s := &snapshotStore{fs: c.FS, dir: dir, ledger: c.Ledger, mesh: c.Mesh, head: head}
+	s := &snapshotStore{fs: c.FS, dir: dir, ledger: c.Ledger, mesh: c.current, head: head}
 	if err := s.removeTransfers(); err != nil {
 		return nil, err
 	}

@@ -171,7 +171,7 @@ func (in *snapshotReceiver) done() (head tree.Head, mark uint64, err error) {
 	if in.err != nil {
 		return head, 0, in.err
 	}
-	head, err = tree.Open(in.man.Head, in.s.mesh)
+	head, err = tree.Open(in.man.Head, in.s.mesh())
 	return head, in.man.Mark, err
 }
 

@@ -306,7 +306,7 @@ func (l *streamLayer) serve(ctx context.Context, c *conn) {
 func (m *Member) Serve(ctx context.Context, from record.NodeID, s io.ReadWriteCloser) {
 	c := newConn(s, m.name, serverName{id: from})
 	defer c.Close()
-	if _, ok := m.cfg.Mesh.Value.Keeper(from); !ok || m.running() == nil {
+	if r := m.running(); r == nil || !m.isPeer(r, from) {
 		return
 	}
 	c.deadline(time.Now().Add(replyTimeout))
@@ -323,7 +323,7 @@ func (m *Member) Serve(ctx context.Context, from record.NodeID, s io.ReadWriteCl
 	case streamSign:
 		serveRPC(c, func(q signRequest) signReply { return m.sign(ctx, q) })
 	case streamJoin:
-		serveRPC(c, func(q joinRequest) joinReply { return m.admit(from, q) })
+		serveRPC(c, func(q joinRequest) joinReply { return m.admit(ctx, from, q) })
 	case streamRead:
 		serveRPC(c, func(emptyRequest) readReply { return m.handleRead(ctx) })
 	}
