@@ -50,7 +50,7 @@ func (l *Ledger) memberChanges() (uint32, error) {
 }
 
 // MemberChain returns the membership changes under a quorum-signed head of this log, in the form that tree.OpenChain
-// verifies.
+// verifies. The result is nil if the head covers no change.
 func (l *Ledger) MemberChain(ctx context.Context, head tree.Head) ([]byte, error) {
 	var proofs []tree.Proof
 	for row, err := range l.Query(ctx, Query{Kind: record.TypeMembership, Size: head.Size}) {
@@ -62,6 +62,9 @@ func (l *Ledger) MemberChain(ctx context.Context, head tree.Head) ([]byte, error
 			return nil, fmt.Errorf("membership chain: %w", err)
 		}
 		proofs = append(proofs, p)
+	}
+	if len(proofs) == 0 || head.Size == 0 { // A query with a size of zero covers the whole log.
+		return nil, nil
 	}
 	return tree.EncodeChain(proofs)
 }

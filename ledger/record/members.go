@@ -102,9 +102,14 @@ func (m Mesh) Since(size uint64) []Mesh {
 }
 
 // AllKeepers returns the current keepers, followed by those that were removed.
-func (m Mesh) AllKeepers() (all []Member) {
+func (m Mesh) AllKeepers() []Member { return m.union(func(m Mesh) []Member { return m.Keepers }) }
+
+// AllGateways returns the current gateways, followed by those that were removed.
+func (m Mesh) AllGateways() []Member { return m.union(func(m Mesh) []Member { return m.Gateways }) }
+
+func (m Mesh) union(role func(Mesh) []Member) (all []Member) {
 	for _, version := range m.Since(0) {
-		for _, k := range version.Keepers {
+		for _, k := range role(version) {
 			if !slices.ContainsFunc(all, func(x Member) bool { return x.Key == k.Key }) {
 				all = append(all, k)
 			}

@@ -52,7 +52,7 @@ func NewAudit(m record.Mesh, job record.Ref, records []record.Signed[Record]) *A
 	slices.SortStableFunc(due, func(x, y record.Signed[Record]) int {
 		return cmp.Compare(x.Value.Round.Entries, y.Value.Round.Entries)
 	})
-	return &Audit{mesh: m, job: job, pending: due, rounds: map[wonBid]Finding{}, history: reputations{
+	return &Audit{mesh: m.File(), job: job, pending: due, rounds: map[wonBid]Finding{}, history: reputations{
 		admitted: map[record.Ref]bool{}, leases: map[record.Ref]record.NodeID{},
 		byNode: map[record.NodeID]market.Reputation{}, convicted: map[record.NodeID]record.Millis{}}}
 }
@@ -63,6 +63,9 @@ func (a *Audit) Add(index uint64, at record.Millis, signed record.Signed[record.
 		a.replayRound(a.pending[0])
 	}
 	e := signed.Value
+	if e.Membership != nil {
+		a.mesh = a.mesh.WithMembers(*e.Membership, index)
+	}
 	_, byGateway := a.mesh.Gateway(signed.By())
 	a.owners.Apply(signed.By(), at, e)
 	a.history.add(at, e, byGateway)

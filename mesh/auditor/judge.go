@@ -213,7 +213,7 @@ func (j *Judge) judge(ctx context.Context, d dispute) error {
 		j.mu.Unlock()
 	}
 	all := j.collectApprovals(ctx, d.lease, mine)
-	if len(all) >= int(max(j.cfg.Mesh.Quorum, 1)) {
+	if len(all) >= int(max(j.mesh().Quorum, 1)) {
 		return j.resolve(ctx, d.lease, mine.Verdict, all)
 	}
 	if expired {
@@ -243,9 +243,9 @@ func (j *Judge) collectApprovals(
 	ctx context.Context, lease record.Ref, mine wire.JudgeReply,
 ) []record.Signed[record.Approval] {
 	all := []record.Signed[record.Approval]{mine.Consent}
-	for _, k := range j.cfg.Mesh.Keepers {
+	for _, k := range j.mesh().Keepers {
 		id := k.Key.ID()
-		if id == j.cfg.Key.ID() || len(all) >= int(j.cfg.Mesh.Quorum) {
+		if id == j.cfg.Key.ID() || len(all) >= int(j.mesh().Quorum) {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(ctx, keeperTimeout)
@@ -297,7 +297,7 @@ func (j *Judge) evaluate(ctx context.Context, d dispute) (record.Verdict, error)
 	if err != nil {
 		return 0, err
 	}
-	if !slices.Contains(j.cfg.Mesh.Judges(x.Terms), j.cfg.Key.PublicKey()) {
+	if !slices.Contains(j.mesh().Judges(x.Terms), j.cfg.Key.PublicKey()) {
 		return 0, errNotAuditor
 	}
 	if err := j.fetchModule(ctx, x, gateway); err != nil {
@@ -384,3 +384,6 @@ const maxSealed = 16 << 20 // bytes
 func (j *Judge) read(ctx context.Context, b record.Blob, limit uint64, from ...record.NodeID) ([]byte, error) {
 	return readBlob(ctx, j.cfg.Blobs, j.cfg.Key.ID(), b, limit, from...)
 }
+
+// mesh returns the mesh with the members now in force.
+func (j *Judge) mesh() record.Mesh { return wire.Current(j.cfg.Open, j.cfg.Mesh) }

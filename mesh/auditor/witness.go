@@ -84,7 +84,7 @@ func OpenWitness(c WitnessConfig) (*Witness, error) {
 		return w, nil // trust on first use: the first head is accepted without a consistency proof
 	}
 	if err == nil {
-		w.last, err = tree.Open(string(b), c.Mesh)
+		w.last, err = tree.Open(string(b), w.mesh())
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open witness: %s: %w", c.File, err)
@@ -92,12 +92,19 @@ func OpenWitness(c WitnessConfig) (*Witness, error) {
 	return w, nil
 }
 
+// mesh returns the mesh with the members now in force.
+func (w *Witness) mesh() record.Signed[record.Mesh] {
+	m := w.cfg.Mesh
+	m.Value = wire.Current(w.cfg.Open, m.Value)
+	return m
+}
+
 // Run polls every keeper until ctx is cancelled.
 func (w *Witness) Run(ctx context.Context) error {
 	tick := time.NewTicker(w.cfg.Every)
 	defer tick.Stop()
 	for {
-		for _, k := range w.cfg.Mesh.Value.Keepers {
+		for _, k := range w.mesh().Value.Keepers {
 			v, err := w.Check(ctx, k.Key.ID())
 			w.logChange(k.Key.ID(), v, err)
 		}
@@ -165,7 +172,7 @@ func (w *Witness) head(ctx context.Context, keeper record.NodeID, size uint64) (
 	if err != nil {
 		return tree.Head{}, err
 	}
-	head, err := tree.Open(rep.Note, w.cfg.Mesh)
+	head, err := tree.Open(rep.Note, w.mesh())
 	if err == nil && size > 0 && head.Size != size {
 		err = fmt.Errorf("%w: got size %d, want %d", tree.ErrHead, head.Size, size)
 	}
@@ -186,7 +193,7 @@ func (w *Witness) cosign(ctx context.Context, head tree.Head) (Verdict, error) {
 		return 0, err
 	}
 	var errs []error
-	for _, k := range w.cfg.Mesh.Value.Keepers {
+	for _, k := range w.mesh().Value.Keepers {
 		_, err := wire.Call(ctx, w.cfg.Open, k.Key.ID(), wire.Cosign, wire.CosignRequest{Note: signed.Note})
 		errs = append(errs, err)
 	}
@@ -195,7 +202,7 @@ func (w *Witness) cosign(ctx context.Context, head tree.Head) (Verdict, error) {
 
 // reportFork writes fork evidence against the keepers that signed both the given tree head and the last cosigned one.
 func (w *Witness) reportFork(ctx context.Context, head tree.Head) (Verdict, error) {
-	all, err := tree.Forks(w.last.Note, head.Note, w.cfg.Mesh)
+	all, err := tree.Forks(w.last.Note, head.Note, w.mesh())
 	if err != nil {
 		return Refused, err // the heads are consistent, or no keeper signed both
 	}

@@ -17,6 +17,6 @@ func (c *Client) Append(ctx context.Context, e record.Entry) (uint64, error) {
 
 // AppendAs is like Append but signs with another of the user's keys, such as a node key.
 func (c *Client) AppendAs(ctx context.Context, key crypto.Signer, e record.Entry) (uint64, error) {
-	at, err := author.New(key, c.endpoint, c.mesh.Value).Append(ctx, e)
+	at, err := author.New(key, c.picker, c.Mesh().Value).Append(ctx, e)
 	return at.Index, err
 }

@@ -38,6 +38,8 @@ type Config struct {
 	Addrs map[record.NodeID]string
 	// Book supplies addresses in addition to the mesh file's, and stores those that the client learns.
 	Book address.Book
+	// Members is the file that stores the mesh's membership chain. Empty means that changes are not stored.
+	Members string
 	// Proxy selects the proxy for the TCP fallback, which is used when UDP gets no response. It has the signature of
 	// http.ProxyFromEnvironment. Nil means no proxy.
 	Proxy func(*http.Request) (*url.URL, error)
@@ -48,7 +50,6 @@ type Config struct {
 // A Client accesses one mesh with one key.
 type Client struct {
 	key      identity.Key
-	mesh     record.Signed[record.Mesh]
 	choice   gatewayChoice
 	picker   *wire.Picker
 	endpoint *mesh.Endpoint
@@ -61,6 +62,7 @@ type Client struct {
 	now      func() time.Time
 	services serviceTable
 
+	membersAt     atomic.Int64  // when the client last asked for membership changes, in Unix milliseconds
 	brokenWatches atomic.Uint32 // watches that failed since the last one that saw its job end
 
 	mu   sync.Mutex
@@ -76,6 +78,12 @@ func Dial(ctx context.Context, key identity.Key, m record.Signed[record.Mesh], c
 	if err := m.Value.CheckLevel(); err != nil {
 		return nil, fmt.Errorf("dial: %w", err)
 	}
+	var end *mesh.Endpoint
+	view, err := wire.NewView(m, c.Members, func(m record.Mesh) { c.learnAddresses(end, m) })
+	if err != nil {
+		return nil, fmt.Errorf("dial: %w", err)
+	}
+	m = view.Mesh()
 	gateway := cmp.Or(c.Gateway, m.Value.Gateways[0].Key.ID())
 	if _, ok := m.Value.Gateway(gateway); !ok {
 		return nil, wire.Refuse(wire.Invalid, fmt.Sprintf("dial: %s is not a gateway of this mesh", gateway.Short()))
@@ -83,8 +91,7 @@ func Dial(ctx context.Context, key identity.Key, m record.Signed[record.Mesh], c
 	if c.Now == nil {
 		c.Now = time.Now
 	}
-	end, err := connect(key, m.Value, c)
-	if err != nil {
+	if end, err = connect(key, m.Value, c); err != nil {
 		return nil, fmt.Errorf("dial: %w", err)
 	}
 	blobs, err := blob.Open(c.Dir, end, blob.Config{})
@@ -98,11 +105,14 @@ func Dial(ctx context.Context, key identity.Key, m record.Signed[record.Mesh], c
 		return nil, fmt.Errorf("dial: %w", err)
 	}
 	picker := wire.PickerOf(end)
-	return &Client{key: key, mesh: m, endpoint: end, picker: picker, book: c.Book, blobs: blobs,
+	picker.View = view
+	cl := &Client{key: key, endpoint: end, picker: picker, book: c.Book, blobs: blobs,
 		choice:  gatewayChoice{pinned: gateway == c.Gateway, current: gateway, level: m.Value.FeatureLevel()},
 		author:  author.New(key, picker, m.Value),
 		keepers: wire.KeepersOf(m.Value, picker, key.ID()), sealer: identity.NewSealer(), opener: opener, now: c.Now,
-		sent: map[sentBlob]time.Time{}}, nil
+		sent: map[sentBlob]time.Time{}}
+	cl.membersAt.Store(time.Now().UnixMilli())
+	return cl, nil
 }
 
 func connect(key identity.Key, m record.Mesh, c Config) (*mesh.Endpoint, error) {
@@ -120,11 +130,15 @@ func connect(key identity.Key, m record.Mesh, c Config) (*mesh.Endpoint, error) 
 		c.Packets.Close()
 		return nil, err
 	}
+	c.learnAddresses(end, m)
+	return end, nil
+}
+
+func (c Config) learnAddresses(end *mesh.Endpoint, m record.Mesh) {
 	end.LearnMesh(m, c.Book.All())
 	for id, addr := range c.Addrs {
 		end.Move(id, mesh.Host(addr))
 	}
-	return end, nil
 }
 
 // Close closes all connections. Submitted jobs keep running.
@@ -140,8 +154,8 @@ func (c *Client) Close() error {
 // ID returns the client's node ID, which also identifies its account.
 func (c *Client) ID() record.NodeID { return c.key.ID() }
 
-// Mesh returns the mesh file.
-func (c *Client) Mesh() record.Signed[record.Mesh] { return c.mesh }
+// Mesh returns the mesh file with the membership changes that the client has verified.
+func (c *Client) Mesh() record.Signed[record.Mesh] { return c.picker.View.Mesh() }
 
 // Nodes yields the providers that the gateway knows.
 func (c *Client) Nodes(ctx context.Context) iter.Seq2[wire.NodeInfo, error] {
@@ -188,7 +202,7 @@ func (c *Client) Keepers(ctx context.Context) iter.Seq2[wire.KeeperInfo, error] 
 // signed with the given key, which must belong to a keeper.
 func (c *Client) SeatKeeper(ctx context.Context, by crypto.Signer, id record.NodeID, remove bool) error {
 	s, err := record.Sign(by, wire.MembershipChange{
-		Mesh: c.mesh.Ref(), Keeper: id, Remove: remove, At: record.At(c.now()),
+		Mesh: c.Mesh().Ref(), Keeper: id, Remove: remove, At: record.At(c.now()),
 	})
 	if err != nil {
 		return err

@@ -29,7 +29,7 @@ func (c *Client) Gateway() record.NodeID {
 	g := &c.choice
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if !g.pinned && c.picker.Down(g.current) {
+	if _, member := c.Mesh().Value.Gateway(g.current); !g.pinned && (!member || c.picker.Down(g.current)) {
 		g.current = c.picker.Order(c.gatewaysFrom(g.current))[0]
 	}
 	return g.current

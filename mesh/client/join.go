@@ -14,7 +14,7 @@ import (
 )
 
 // Join fetches a mesh file from the node at addr (host:port). The node need not be trusted, because Join checks that
-// the file's hash equals the given mesh ID.
+// the file's hash equals the given mesh ID, and verifies the membership changes that it applies to the result.
 func Join(ctx context.Context, key identity.Key, addr string, id record.Ref) (record.Signed[record.Mesh], error) {
 	m, _, err := Config{}.Join(ctx, key, addr, id)
 	return m, err
@@ -51,24 +51,28 @@ func (c Config) Join(
 			Text: fmt.Sprintf("join: the node at %s belongs to another mesh: %s", addr, got),
 			Next: "ask the mesh's operator for its ADDR#MESHID"}
 	}
-	if err := errors.Join(c.Book.Joined(who, addr), askAddresses(ctx, end, who, rep.File.Value, c.Book)); err != nil {
+	view, err := wire.NewView(rep.File, c.Members, func(record.Mesh) {})
+	if err == nil {
+		err = view.Fetch(ctx, end, who)
+	}
+	if err == nil {
+		err = errors.Join(c.Book.Joined(who, addr), askAddresses(ctx, end, who, view.Mesh().Value, c.Book))
+	}
+	if err != nil {
 		return m, p, fmt.Errorf("join: %w", err)
 	}
-	return rep.File, wire.Path(end.Path(who)), nil
+	return view.Mesh(), wire.Path(end.Path(who)), nil
 }
 
-// Connect chooses the nearest gateway that is up, and records the node addresses that it reports in Config.Book.
-// Calling it is optional. Other calls connect on demand, starting with the mesh's first gateway.
-func (c *Client) Connect(ctx context.Context) error {
+// connectGateway connects to the best of the known gateways.
+func (c *Client) connectGateway(ctx context.Context) error {
 	if len(c.allGateways()) > 1 && !c.choice.pinned {
 		if err := c.chooseGateway(ctx); err != nil {
 			return err
 		}
-		return c.picker.Try(ctx, c.gateways(), func(ctx context.Context, id record.NodeID) error {
-			return askAddresses(ctx, c.endpoint, id, c.Mesh().Value, c.book)
-		})
+		return c.picker.Try(ctx, c.gateways(), c.askMesh)
 	}
-	err := askAddresses(ctx, c.endpoint, c.Gateway(), c.mesh.Value, c.book)
+	err := c.askMesh(ctx, c.Gateway())
 	if p := c.Path(); wire.Is(err, wire.Unavailable) && p.Way == "none" {
 		return wire.Refuse(wire.Unavailable, p.Why)
 	}

@@ -26,7 +26,7 @@ func (c *Client) Prove(ctx context.Context, index uint64) (tree.Proof, error) {
 	var p tree.Proof
 	err = p.UnmarshalText([]byte(rep.Proof))
 	if err == nil {
-		_, err = tree.Check(p, c.mesh)
+		err = c.verified(ctx, func(m record.Signed[record.Mesh]) error { _, err := tree.Check(p, m); return err })
 	}
 	if err == nil && p.Index != index {
 		err = fmt.Errorf("the keeper returned a proof for the wrong entry (%d)", p.Index)
@@ -43,7 +43,7 @@ func (c *Client) Receipt(ctx context.Context, index uint64) ([]byte, tree.Proven
 	if err != nil {
 		return nil, tree.Proven{}, err
 	}
-	got, err := tree.CheckReceipt(rep.Receipt, c.mesh)
+	got, err := tree.CheckReceipt(rep.Receipt, c.Mesh())
 	if err == nil && got.Index != index {
 		err = fmt.Errorf("the keeper returned a proof for the wrong entry (%d)", got.Index)
 	}
@@ -63,7 +63,11 @@ func unproven(index uint64, err error) error {
 
 // HeadAt returns the ledger's tree head at an earlier size. Zero means the latest.
 func (c *Client) HeadAt(ctx context.Context, size uint64) (wire.HeadReply, error) {
-	return wire.Ask(ctx, c.keepers, wire.Head, wire.HeadRequest{Size: size})
+	rep, err := wire.Ask(ctx, c.keepers, wire.Head, wire.HeadRequest{Size: size})
+	if err == nil && rep.Note != "" { // The caller verifies the head against Mesh, which must know its signers.
+		_ = c.verified(ctx, func(m record.Signed[record.Mesh]) error { _, err := tree.Open(rep.Note, m); return err })
+	}
+	return rep, err
 }
 
 // Consistency returns a Merkle consistency proof between two ledger sizes. Verify it with tree.CheckConsistency.
@@ -93,7 +97,7 @@ func (c *Client) ReadLog(
 	if err != nil {
 		return tree.Head{}, err
 	}
-	head, err := tree.Open(rep.Note, c.mesh)
+	head, err := tree.Open(rep.Note, c.Mesh())
 	if err != nil {
 		return head, wire.Refuse(wire.Unverified, err.Error())
 	}

@@ -93,7 +93,11 @@ func (c *Client) Submit(ctx context.Context, r Request) (wire.Admitted, error) {
 	if err != nil {
 		return wire.Admitted{}, fmt.Errorf("submit: %w", err)
 	}
-	return c.Send(ctx, s)
+	a, err := c.Send(ctx, s)
+	if c.NamesRemovedGateway(ctx, s, err) {
+		return c.Submit(ctx, r)
+	}
+	return a, err
 }
 
 // Quote asks which nodes could run the request and at what price. Nothing is uploaded or charged.
@@ -117,6 +121,7 @@ func (c *Client) quoteRequest(r Request) wire.QuoteRequest {
 // Prepare uploads the job's module and inputs, seals its body and signs its terms. If the upload's gateway fails,
 // Prepare continues with another one.
 func (c *Client) Prepare(ctx context.Context, r Request) (s Signed, err error) {
+	c.refreshIfDue(ctx)
 	err = c.withBlobs(ctx, r, func(up *uploader, body record.Body) (err error) {
 		s, err = c.prepare(r, up, body)
 		return err
@@ -219,7 +224,7 @@ func (c *Client) terms(r Request, delegate record.NodeID) record.Job {
 	price := cmp.Or(r.MaxPrice, record.Credit/2)
 	return record.Job{
 		Shards: shards, Tier: cmp.Or(r.Tier, record.Bronze), MaxPrice: price,
-		MaxTotal: cmp.Or(r.MaxTotal, min(price, c.mesh.Value.Params.Reserve)*record.Amount(shards)),
+		MaxTotal: cmp.Or(r.MaxTotal, min(price, c.Mesh().Value.Params.Reserve)*record.Amount(shards)),
 		Needs:    r.Needs,
 		Limits: record.Limits{Memory: cmp.Or(r.Limits.Memory, 1<<30), Wall: cmp.Or(r.Limits.Wall, 3_600_000),
 			Output: cmp.Or(r.Limits.Output, 1<<30), VRAM: r.Limits.VRAM, Fuel: r.Limits.Fuel},

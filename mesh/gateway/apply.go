@@ -19,6 +19,11 @@ func (g *Gateway) apply(e entry) {
 	if e.Upgrade != nil {
 		g.upgradedTo.Store(uint32(e.Upgrade.Level))
 	}
+	if e.Membership != nil {
+		for _, x := range e.Membership.Gateways {
+			g.listed.Store(x.Key.ID(), true)
+		}
+	}
 	j := g.jobOf(e)
 	if j == nil {
 		return
@@ -86,7 +91,7 @@ func (g *Gateway) reactLocked(j *job, e entry) {
 func (g *Gateway) jobOf(e entry) *job {
 	switch {
 	case e.Job != nil:
-		if _, admitted := g.cfg.Mesh.Gateway(e.by); admitted {
+		if g.everGateway(e.by) {
 			return newJob(*e.Job, g.now())
 		}
 	case e.Lease != nil:

@@ -52,7 +52,7 @@ func (g *Gateway) storeCause(j *job, e *wire.Error) record.Ref {
 		return record.Ref{}
 	}
 	sealed, err := g.seal(*e, wire.SealCause,
-		append(g.cfg.Mesh.GatewayKeys(j.signed.Value.Gateways()), j.signed.Key, g.cfg.Key.PublicKey())...)
+		append(g.mesh().GatewayKeys(j.signed.Value.Gateways()), j.signed.Key, g.cfg.Key.PublicKey())...)
 	var refs []record.Ref
 	if err == nil {
 		refs, err = g.cfg.Blobs.PutAll(until, sealed)

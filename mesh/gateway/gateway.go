@@ -17,6 +17,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -88,6 +89,8 @@ type Gateway struct {
 	peers  peerHealth
 	// The upgradedTo field holds the feature level of the last Upgrade entry, or zero if there is none.
 	upgradedTo atomic.Uint32
+	// The listed map holds the IDs of the gateways in the membership entries applied so far.
+	listed sync.Map
 
 	log      *follower
 	jobs     *jobTable
@@ -190,7 +193,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 	defer g.journal.Close()
 	g.work.open(ctx)
 	defer g.work.close()
-	g.monitorPeers()
+	g.work.Go(g.monitorPeers)
 	if err := retry(ctx, isUnavailable, func() error { return g.log.sync(ctx) }); ctx.Err() != nil {
 		return nil
 	} else if err != nil {
@@ -202,11 +205,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 	g.work.every(250*time.Millisecond, func(context.Context) { g.scheduleAll() })
 	g.work.every(time.Second, func(context.Context) { g.preempt(); g.superviseBookings() })
 	g.work.every(time.Minute, func(ctx context.Context) { g.sweep(g.now()); g.updateMarket(ctx) })
-	if g.hasPeers() {
-		// A failed sync needs no handling here, because it shows in upToDate.
-		g.work.every(syncEvery, func(ctx context.Context) { _ = g.log.sync(ctx) })
-		g.work.Go(g.adoptOrphans)
-	}
+	g.work.Go(g.standBy)
 	for g.scheduleAll(); ; {
 		select {
 		case <-ctx.Done():

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -62,20 +63,66 @@ func (p *peerHealth) list() (up, down []record.NodeID) {
 	return up, down
 }
 
-// hasPeers reports whether the mesh has another gateway.
-func (g *Gateway) hasPeers() bool { return len(g.cfg.Mesh.Gateways) > 1 }
+// mesh returns the mesh with the members now in force.
+func (g *Gateway) mesh() record.Mesh { return wire.Current(g.cfg.Open, g.cfg.Mesh) }
 
-// monitorPeers starts the health checks of the other gateways.
-func (g *Gateway) monitorPeers() {
-	for _, m := range g.cfg.Mesh.Gateways {
-		if id := m.Key.ID(); id != g.log.self {
-			g.work.Go(func(ctx context.Context) {
-				for on := true; on; on = delay.Sleep(ctx, probeEvery) {
-					g.checkPeer(ctx, id)
-				}
-			})
+// isMember reports whether a node is one of the mesh's current gateways.
+func (g *Gateway) isMember(id record.NodeID) bool {
+	_, ok := g.mesh().Gateway(id)
+	return ok
+}
+
+// everGateway reports whether a node is a gateway or was one. The log can be ahead of the view of the members.
+func (g *Gateway) everGateway(id record.NodeID) bool {
+	_, listed := g.listed.Load(id)
+	return listed || slices.Contains(wire.IDs(g.mesh().AllGateways()), id)
+}
+
+// hasPeers reports whether the mesh has another gateway, or had one whose jobs may remain.
+func (g *Gateway) hasPeers() bool { return len(g.mesh().AllGateways()) > 1 }
+
+// monitorPeers runs the health checks of the other gateways, including those that are added later. A removed gateway
+// counts as down, so that the standbys of its jobs adopt them.
+func (g *Gateway) monitorPeers(ctx context.Context) {
+	monitored := map[record.NodeID]bool{g.log.self: true}
+	for {
+		changed := wire.MembersChanged(g.cfg.Open)
+		for _, id := range wire.IDs(g.mesh().AllGateways()) {
+			if !monitored[id] {
+				monitored[id] = true
+				g.work.Go(func(ctx context.Context) { g.monitorPeer(ctx, id) })
+			}
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
 		}
 	}
+}
+
+func (g *Gateway) monitorPeer(ctx context.Context, id record.NodeID) {
+	for on := true; on; on = delay.Sleep(ctx, probeEvery) {
+		if g.isMember(id) {
+			g.checkPeer(ctx, id)
+		} else {
+			g.peers.report(id, false)
+		}
+	}
+}
+
+// standBy waits until the mesh has another gateway, and then adopts the jobs of gateways that fail.
+func (g *Gateway) standBy(ctx context.Context) {
+	for changed := wire.MembersChanged(g.cfg.Open); !g.hasPeers(); changed = wire.MembersChanged(g.cfg.Open) {
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+	// A failed sync needs no handling here, because it shows in upToDate.
+	g.work.every(syncEvery, func(ctx context.Context) { _ = g.log.sync(ctx) })
+	g.adoptOrphans(ctx)
 }
 
 // checkPeer checks one gateway. A gateway that replies but has lost the ledger counts as down, because it can neither
@@ -91,11 +138,11 @@ func (g *Gateway) checkPeer(ctx context.Context, id record.NodeID) {
 	g.peers.report(id, err == nil && rep.Ready)
 }
 
-// upToDate reports whether the gateway has caught up with the ledger and is still following it.
+// upToDate reports whether the gateway is a member, has caught up with the ledger and is still following it.
 func (g *Gateway) upToDate() bool {
 	select {
 	case <-g.ready:
-		return !g.hasPeers() || g.log.sinceSync() < syncTimeout
+		return g.isMember(g.log.self) && (!g.hasPeers() || g.log.sinceSync() < syncTimeout)
 	default:
 		return false
 	}
@@ -104,6 +151,7 @@ func (g *Gateway) upToDate() bool {
 // Hello returns the gateway's part of the reply to wire.Hello.
 func (g *Gateway) Hello() wire.HelloReply {
 	_, down := g.peers.list()
+	down = slices.DeleteFunc(down, func(id record.NodeID) bool { return !g.isMember(id) })
 	return wire.HelloReply{Level: g.level(), Ready: g.upToDate(), Down: down}
 }
 

@@ -57,7 +57,7 @@ func (q *copyQueue) remove(key record.Ref) {
 // copyLater runs a copy of one of the job's blobs in the background. It retries with exponential backoff until the copy
 // succeeds or the blob's retention ends.
 func (g *Gateway) copyLater(j *job, key record.Ref, until record.Millis, run func(context.Context) error) {
-	if until < g.now() {
+	if until < g.now() || !g.isMember(g.log.self) {
 		return
 	}
 	added, err := g.copies.add(key)

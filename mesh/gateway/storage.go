@@ -184,7 +184,7 @@ func (g *Gateway) grantToTenant(j *job, until record.Millis, list record.Ref, bl
 	}
 	g.storage.count(j.signed.By(), until, blobs...)
 	blobs = append(blobs, record.Blob{Ref: list})
-	for _, k := range append(g.cfg.Mesh.Judges(j.signed.Value), j.signed.Key) {
+	for _, k := range append(g.mesh().Judges(j.signed.Value), j.signed.Key) {
 		g.storage.grant(k.ID(), until, blobs...)
 	}
 	g.grantToGateways(j, until, blobs...)

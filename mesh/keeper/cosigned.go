@@ -30,7 +30,7 @@ const maxCosigned = 16
 
 // cosign stores a witness's cosignature, provided that the head matches this keeper's log.
 func (k *Keeper) cosign(ctx context.Context, _ wire.Caller, q wire.CosignRequest) (ok wire.Ack, err error) {
-	mesh := k.cfg.Mesh
+	mesh := k.ledger.Mesh()
 	head, err := tree.Open(q.Note, mesh)
 	if err != nil {
 		return ok, wire.Refuse(wire.Unverified, err.Error())
@@ -105,7 +105,7 @@ func (k *Keeper) reportFork(ctx context.Context, head tree.Head) error {
 	if err != nil {
 		return err // without a quorum-signed head of our own log, there is no evidence of a fork
 	}
-	all, err := tree.Forks(own.Note, head.Note, k.cfg.Mesh)
+	all, err := tree.Forks(own.Note, head.Note, k.ledger.Mesh())
 	if err != nil {
 		return err
 	}

@@ -38,21 +38,26 @@ type Network struct {
 const addressesEvery = 10 * time.Minute
 
 func (n *Node) connect() (err error) {
+	if n.view, err = wire.NewView(n.mesh, n.cfg.Members, n.onMembers); err != nil {
+		return err
+	}
 	if n.endpoint, err = n.listen(); err != nil {
 		return err
 	}
 	n.closers = append(n.closers, n.endpoint.Close)
 	n.picker = wire.PickerOf(n.endpoint)
-	n.loadAddresses()
-	m := n.mesh.Value
+	n.picker.View = n.view
+	n.learnAddresses(n.current())
+	n.runs = append(n.runs, n.pollMembers)
 	n.mux.Roles = func(id record.NodeID) wire.Role {
+		m := n.current()
 		if id == n.ID() || id == n.cfg.Operator {
 			return wire.RolesIn(m, id) | wire.Operator
 		}
 		return wire.RolesIn(m, id)
 	}
 	n.mux.Asked, n.mux.Self, n.mux.Refused = n.touch, n.ID(), n.cfg.Network.Refused
-	n.author = author.New(n.key, n.picker, m)
+	n.author = author.New(n.key, n.picker, n.mesh.Value)
 	wire.Handle(&n.mux, wire.Paths, n.paths)
 	wire.Handle(&n.mux, wire.Addresses,
 		func(context.Context, wire.Caller, wire.AddressesRequest) (wire.AddressesReply, error) {
@@ -114,12 +119,13 @@ func (n *Node) listenTCP(udp net.Addr) (list []net.Listener, err error) {
 }
 
 func (n *Node) members() []record.Member {
-	return slices.Concat(n.mesh.Value.Gateways, n.mesh.Value.Keepers)
+	m := n.current()
+	return slices.Concat(m.Gateways, m.Keepers)
 }
 
-// loadAddresses tells the network endpoint where the gateways and keepers can be reached.
-func (n *Node) loadAddresses() {
-	n.endpoint.LearnMesh(n.mesh.Value, n.cfg.Network.Book.All())
+// learnAddresses tells the network endpoint where the gateways and keepers of m can be reached.
+func (n *Node) learnAddresses(m record.Mesh) {
+	n.endpoint.LearnMesh(m, n.cfg.Network.Book.All())
 	for id, addr := range n.cfg.Addrs {
 		if addr != "" && id != n.ID() {
 			n.endpoint.Move(id, mesh.Host(addr))
@@ -138,7 +144,7 @@ func (n *Node) followAddresses(ctx context.Context) error {
 		}
 		if now := n.cfg.Network.Book.All(); !reflect.DeepEqual(now, known) {
 			known = now
-			n.loadAddresses()
+			n.learnAddresses(n.current())
 		}
 		select {
 		case <-ctx.Done():
@@ -160,14 +166,14 @@ func (n *Node) askAddresses(ctx context.Context) {
 		if err != nil {
 			continue // the peer is down, or runs an older release without this RPC
 		}
-		if err := n.cfg.Network.Book.Merge(n.mesh.Value, id, rep.Of); err != nil {
+		if err := n.cfg.Network.Book.Merge(n.current(), id, rep.Of); err != nil {
 			n.cfg.Log.Warn("cannot store new addresses", "err", err)
 		}
 	}
 }
 
 func (n *Node) paths(context.Context, wire.Caller, wire.PathsRequest) (rep wire.PathsReply, _ error) {
-	for _, g := range n.mesh.Value.Gateways {
+	for _, g := range n.current().Gateways {
 		if id := g.Key.ID(); id != n.ID() {
 			rep.Paths = append(rep.Paths, wire.Path(n.endpoint.Path(id)))
 		}

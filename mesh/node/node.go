@@ -66,6 +66,8 @@ type Config struct {
 	Listen string
 	// Addrs maps node IDs to host:port addresses that replace the ones in the mesh file.
 	Addrs map[record.NodeID]string
+	// Members is the file that stores the mesh's membership chain. Empty means that it is fetched after each start.
+	Members string
 	// Network holds optional settings, such as the TCP fallback and extra addresses.
 	Network Network
 	// Patience is how long a newly started gateway waits for providers to advertise before it fails jobs for lack of
@@ -91,6 +93,7 @@ type Node struct {
 	cfg      Config
 	key      identity.Key
 	mesh     record.Signed[record.Mesh]
+	view     *wire.View // the mesh with the members in force
 	endpoint *mesh.Endpoint
 	picker   *wire.Picker // shares the health of keepers and gateways among the roles
 	blobs    *blob.Store
@@ -100,6 +103,7 @@ type Node struct {
 	gateway  *gateway.Gateway
 	provider *provider.Provider
 	keeper   *keeper.Keeper
+	ledger   *ledger.Ledger // nil unless this node is a keeper
 	quorum   *quorum.Member // nil unless this node is one of several keepers
 	runs     []func(context.Context) error
 	closers  []func() error
@@ -134,6 +138,7 @@ func Open(key identity.Key, m record.Signed[record.Mesh], c Config) (*Node, erro
 	wire.Handle(&n.mux, wire.Hello, n.hello)
 	wire.Handle(&n.mux, wire.MeshFile, n.baseMeshFile)
 	wire.Handle(&n.mux, wire.MeshFile2, n.meshFile)
+	wire.Handle(&n.mux, wire.Members, n.memberChain)
 	return n, nil
 }
 

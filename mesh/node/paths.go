@@ -28,7 +28,7 @@ func (n *Node) peers(_ context.Context, c wire.Caller, _ wire.PeersRequest, send
 				wire.Peer{Node: p.ID, Path: p.Path, Addr: p.Addr, RTT: uint64(p.RTT.Microseconds()), Why: p.Why})
 		}
 	}
-	for _, g := range n.mesh.Value.Gateways {
+	for _, g := range n.current().Gateways {
 		if p := n.endpoint.Path(g.Key.ID()); p.Way == "none" && p.Node != n.ID() {
 			list = append(list, wire.Peer{Node: p.Node, Path: p.Way, Why: p.Why})
 		}

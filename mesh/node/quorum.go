@@ -13,11 +13,11 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// openQuorum sets up Raft replication of the ledger between this node and the other keepers listed in the mesh file.
+// openQuorum sets up Raft replication of the ledger between this node and the other keepers.
 func (n *Node) openQuorum(l *ledger.Ledger, c ledger.Config) (err error) {
 	n.quorum, err = quorum.Open(filepath.Join(n.cfg.Dir, "quorum"), quorum.Config{
-		Ledger: l, Key: n.key, Mesh: n.mesh, Heartbeat: n.cfg.Heartbeat, FS: c.FS, MinFree: c.MinFree,
-		Now: c.Now, Log: c.Log,
+		Ledger: l, Key: n.key, Mesh: n.mesh, Members: n.view.Mesh, Heartbeat: n.cfg.Heartbeat,
+		FS: c.FS, MinFree: c.MinFree, Now: c.Now, Log: c.Log,
 		Open: func(ctx context.Context, to record.NodeID) (io.ReadWriteCloser, error) {
 			return n.endpoint.Open(ctx, to, mesh.Raft)
 		},
@@ -32,8 +32,8 @@ func (n *Node) openQuorum(l *ledger.Ledger, c ledger.Config) (err error) {
 	return nil
 }
 
-// The replicated method reports whether this node is a keeper in a mesh that has more than one keeper.
-func (n *Node) replicated() bool { return n.cfg.Keeper && len(n.mesh.Value.Keepers) > 1 }
+// The replicated method reports whether this node is a keeper in a mesh that was created with several keepers.
+func (n *Node) replicated() bool { return n.cfg.Keeper && len(n.mesh.Value.File().Keepers) > 1 }
 
 func (n *Node) protocols() []string {
 	all := []string{mesh.Control, mesh.Blob, mesh.Lane, mesh.Direct}
@@ -69,7 +69,7 @@ func (n *Node) keepers(
 
 // changeMembership adds or removes a quorum member. A follower forwards the request to the leader.
 func (n *Node) changeMembership(ctx context.Context, _ wire.Caller, q wire.SeatRequest) (ok wire.Ack, err error) {
-	if err := q.Check(n.mesh, record.At(n.cfg.Now())); err != nil {
+	if err := q.Check(n.view.Mesh(), record.At(n.cfg.Now())); err != nil {
 		return ok, err
 	}
 	if s := q.Seating.Value; s.Remove {

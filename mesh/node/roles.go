@@ -37,8 +37,9 @@ func (n *Node) openKeeper() error {
 		return err
 	}
 	n.closers = append(n.closers, l.Close)
+	n.ledger, n.runs = l, append(n.runs, n.followMembers)
 	k := keeper.Config{ID: n.ID(), Open: n.endpoint, Key: n.key, Mesh: n.mesh}
-	if len(n.mesh.Value.Keepers) > 1 {
+	if n.replicated() {
 		if err := n.openQuorum(l, c); err != nil {
 			return err
 		}

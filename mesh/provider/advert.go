@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -42,6 +43,7 @@ func (p *Provider) advert(gateway record.NodeID) (_ record.Advert, open bool) {
 type gatewayLink struct {
 	gateway record.NodeID
 	due     chan struct{}
+	stop    context.CancelFunc
 	status  string // outcome of the last advert, which is logged only when it changes
 }
 
@@ -53,11 +55,25 @@ func (g *gatewayLink) renew() {
 }
 
 // connectGateways starts a goroutine for each gateway, which advertises on request and retries until it succeeds.
-func (p *Provider) connectGateways(ctx context.Context, wg *sync.WaitGroup) (links []*gatewayLink) {
-	for _, m := range p.cfg.Mesh.Gateways {
-		g := &gatewayLink{gateway: m.Key.ID(), due: make(chan struct{}, 1)}
+// It keeps the given links whose gateways are still members, and stops the others.
+func (p *Provider) connectGateways(ctx context.Context, wg *sync.WaitGroup, links []*gatewayLink) []*gatewayLink {
+	ids := wire.IDs(p.mesh().Gateways)
+	links = slices.DeleteFunc(links, func(g *gatewayLink) bool {
+		removed := !slices.Contains(ids, g.gateway)
+		if removed {
+			g.stop()
+		}
+		return removed
+	})
+	for _, id := range ids {
+		if slices.ContainsFunc(links, func(g *gatewayLink) bool { return g.gateway == id }) {
+			continue
+		}
+		ctx, stop := context.WithCancel(ctx)
+		g := &gatewayLink{gateway: id, due: make(chan struct{}, 1), stop: stop}
 		links = append(links, g)
 		wg.Go(func() {
+			defer p.forgetAsk(id)
 			for {
 				select {
 				case <-ctx.Done():
@@ -71,6 +87,13 @@ func (p *Provider) connectGateways(ctx context.Context, wg *sync.WaitGroup) (lin
 		})
 	}
 	return links
+}
+
+// forgetAsk drops the ask that a gateway holds, so that a removed gateway does not cap the provider's bids.
+func (p *Provider) forgetAsk(gateway record.NodeID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.owner.price.advertised, gateway)
 }
 
 // The advertise method sends the current advert to a gateway and reports whether the gateway accepted it.

@@ -96,6 +96,6 @@ func (p *Provider) answer(ctx context.Context, lease record.Ref) error {
 
 // isEvidenceForLocked reports whether peer is a keeper that may download the blob as evidence in a dispute.
 func (p *Provider) isEvidenceForLocked(peer record.NodeID, ref record.Ref) bool {
-	_, keeper := p.cfg.Mesh.Keeper(peer)
+	_, keeper := p.mesh().Keeper(peer)
 	return keeper && p.leases.evidence[ref] >= p.now()
 }

@@ -119,7 +119,9 @@ func (p *Provider) queryProven(
 		var proof tree.Proof
 		var proven tree.Proven
 		if err = proof.UnmarshalText([]byte(rep.Proof)); err == nil {
-			proven, err = tree.Check(proof, p.cfg.File)
+			file := p.cfg.File
+			file.Value = wire.Current(p.cfg.Open, file.Value)
+			proven, err = tree.Check(proof, file)
 		}
 		if err == nil && proven.Index < next {
 			err = errors.New("duplicate entry")

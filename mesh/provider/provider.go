@@ -180,8 +180,10 @@ func (p *Provider) Run(ctx context.Context) error {
 	watch.Go(func() { p.monitor(ctx) })
 	watch.Go(func() { p.answerChallenges(ctx) })
 	defer watch.Wait()
-	links := p.connectGateways(ctx, &watch)
+	var links []*gatewayLink
 	for {
+		membersChanged := wire.MembersChanged(p.cfg.Open)
+		links = p.connectGateways(ctx, &watch, links)
 		p.updateBench(ctx)
 		p.warnOfFloor()
 		p.refreshBookings(ctx)
@@ -198,6 +200,7 @@ func (p *Provider) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-next:
+		case <-membersChanged:
 		case <-p.readvertise:
 			select { // give a restarting gateway time to come back
 			case <-ctx.Done():
@@ -219,6 +222,9 @@ func (p *Provider) shutdown(end context.CancelFunc) {
 	p.runs.Wait()
 	p.awaitListeners()
 }
+
+// mesh returns the mesh with the members now in force.
+func (p *Provider) mesh() record.Mesh { return wire.Current(p.cfg.Open, p.cfg.Mesh) }
 
 func (p *Provider) now() record.Millis { return record.At(p.cfg.Now()) }
 

@@ -313,9 +313,9 @@ func (p *Provider) manifest(r *run, l *lease, res sandbox.Result) ([]byte, error
 	if l.job.Value.Replicated() {
 		gateways = l.job.Value.Gateways()
 	}
-	to := append([]record.PublicKey{l.job.Key}, p.cfg.Mesh.GatewayKeys(gateways)...)
+	to := append([]record.PublicKey{l.job.Key}, p.mesh().GatewayKeys(gateways)...)
 	// In a dispute, both this node and the judging keepers must be able to read the manifest.
-	if judges := p.cfg.Mesh.Judges(l.job.Value); len(judges) > 0 {
+	if judges := p.mesh().Judges(l.job.Value); len(judges) > 0 {
 		to = append(append(to, p.cfg.Key.PublicKey()), judges...)
 	}
 	return p.sealer.Seal(plain, wire.SealManifest, to...)

@@ -104,7 +104,7 @@ func (r *run) uploadLatest() {
 
 // uploadSnapshot uploads a snapshot to a gateway and then announces it.
 func (r *run) uploadSnapshot(ctx context.Context, gateway record.NodeID, s record.Snapshot) error {
-	g, ok := r.p.cfg.Mesh.Gateway(gateway)
+	g, ok := r.p.mesh().Gateway(gateway)
 	if !ok {
 		return errors.New("the gateway is not in the mesh file")
 	}

@@ -16,8 +16,8 @@ import (
 // Keepers is safe for concurrent use.
 type Keepers struct {
 	picker *Picker
-	ids    []record.NodeID
-	last   atomic.Int32 // index of the keeper that responded last
+	mesh   record.Mesh
+	last   atomic.Pointer[record.NodeID] // the keeper that responded last
 }
 
 // stallTimeout is how long to wait for the first reply of a keeper that still answers probes, for example because only
@@ -25,20 +25,20 @@ type Keepers struct {
 const stallTimeout = 2 * time.Second
 
 // KeepersOf returns a client for the keepers of mesh m that connects through o. The last argument is the caller's own
-// node ID. If that node is a keeper, it is tried first.
+// node ID. If that node is a keeper, it is tried first. The client follows membership changes; see Current.
 func KeepersOf(m record.Mesh, o Opener, me record.NodeID) *Keepers {
-	k := &Keepers{picker: PickerOf(o)}
-	for _, x := range m.Keepers {
-		k.ids = append(k.ids, x.Key.ID())
-	}
-	k.last.Store(int32(max(0, slices.Index(k.ids, me))))
+	k := &Keepers{picker: PickerOf(o), mesh: m}
+	k.last.Store(&me)
 	return k
 }
 
+func (k *Keepers) current() []record.Member { return Current(k.picker, k.mesh).Keepers }
+
 // preferred returns the keepers, starting with the one that responded last.
 func (k *Keepers) preferred() []record.NodeID {
-	last := k.last.Load()
-	return slices.Concat(k.ids[last:], k.ids[:last])
+	ids := IDs(k.current())
+	last := max(0, slices.Index(ids, *k.last.Load()))
+	return slices.Concat(ids[last:], ids[:last])
 }
 
 // Try runs f against the keepers like Picker.Try, for a caller that needs several replies from the same keeper.
@@ -87,12 +87,12 @@ func askOne[Q, R any](
 		stall := Refuse(Unavailable, "the keeper did not respond")
 		timer := time.AfterFunc(stallTimeout, func() { cancel(stall) })
 		defer timer.Stop()
-		if len(k.ids) == 1 || follows(q) {
+		if len(k.current()) == 1 || follows(q) {
 			timer.Stop()
 		}
 		for r, err := range Stream(ctx, k.picker.Opener, id, v, q) {
 			if timer.Stop(); err == nil {
-				k.last.Store(int32(slices.Index(k.ids, id)))
+				k.last.Store(&id)
 			} else if errors.Is(context.Cause(ctx), stall) {
 				err = stall
 				onStall()

@@ -22,6 +22,8 @@ import (
 // is never abandoned. A Picker is safe for concurrent use.
 type Picker struct {
 	Opener
+	// View, if set before first use, gives all users of the Picker the current members. See Current.
+	View *View
 
 	mu    sync.Mutex
 	nodes map[record.NodeID]*health

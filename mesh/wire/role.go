@@ -8,8 +8,8 @@ type Role uint16
 // Roles used for authorisation.
 const (
 	Anyone   Role = 1 << iota // any key that completed the handshake
-	Gateway                   // listed as a gateway in the mesh file
-	Keeper                    // listed as a keeper in the mesh file
+	Gateway                   // one of the mesh's current gateways
+	Keeper                    // one of the mesh's current keepers
 	Owner                     // owns the object that the request names
 	Operator                  // operates the node that receives the request
 )

@@ -1,0 +1,113 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"idlemesh/ledger/record"
+	"idlemesh/ledger/tree"
+	"idlemesh/mesh/wire"
+)
+
+// membersTTL is how long a client submits jobs without asking for membership changes.
+const membersTTL = 5 * time.Second
+
+// RefreshMembers asks the keepers for membership changes, and updates the result of Mesh. A client also does so by
+// itself when it connects, when it prepares a job, and when a tree head does not verify.
+func (c *Client) RefreshMembers(ctx context.Context) error {
+	return c.keepers.Try(ctx, c.fetchMembers)
+}
+
+func (c *Client) fetchMembers(ctx context.Context, from record.NodeID) error {
+	c.membersAt.Store(time.Now().UnixMilli())
+	return c.picker.View.Fetch(ctx, c.endpoint, from)
+}
+
+// membersChanged runs a refresh and reports whether it found a change. A failed refresh leaves the known members.
+func (c *Client) membersChanged(ctx context.Context, refresh func(context.Context) error) bool {
+	before := c.Mesh().Value.MemberChanges()
+	_ = refresh(ctx)
+	return c.Mesh().Value.MemberChanges() > before
+}
+
+// refreshIfDue lets a long-lived client find gateways that were added or removed.
+func (c *Client) refreshIfDue(ctx context.Context) {
+	if time.Since(time.UnixMilli(c.membersAt.Load())) < membersTTL {
+		return
+	}
+	sources := c.gateways()
+	for _, id := range wire.IDs(c.Mesh().Value.Keepers) {
+		if !slices.Contains(sources, id) {
+			sources = append(sources, id)
+		}
+	}
+	_ = c.picker.Try(ctx, sources, c.fetchMembers) // The request that follows reports an unreachable mesh.
+}
+
+// askMesh asks a gateway for addresses and membership changes, in one round trip.
+func (c *Client) askMesh(ctx context.Context, id record.NodeID) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { _ = c.fetchMembers(ctx, id) })
+	return askAddresses(ctx, c.endpoint, id, c.Mesh().Value, c.book)
+}
+
+// keeperHedge is how long Connect waits for a gateway before it asks the keepers whether the gateways have changed.
+const keeperHedge = time.Second
+
+// Connect chooses the nearest gateway that is up, applies the membership changes that it reports, and records the
+// node addresses that it reports in Config.Book. Calling it is optional. Other calls connect on demand, starting with
+// the mesh's first gateway.
+func (c *Client) Connect(ctx context.Context) error {
+	for {
+		before := c.Mesh().Value.Gateways
+		err := c.connectHedged(ctx)
+		if ctx.Err() != nil || slices.Equal(before, c.Mesh().Value.Gateways) {
+			return err
+		}
+	}
+}
+
+// connectHedged connects to a known gateway, and gives up early if the keepers report other members.
+func (c *Client) connectHedged(ctx context.Context) error {
+	attempt, cancel := context.WithCancel(ctx)
+	done, before := make(chan struct{}), c.Mesh().Value.Gateways
+	hedge := time.AfterFunc(keeperHedge, func() {
+		defer close(done)
+		if c.RefreshMembers(attempt) == nil && !slices.Equal(before, c.Mesh().Value.Gateways) {
+			cancel()
+		}
+	})
+	err := c.connectGateway(attempt)
+	if cancel(); !hedge.Stop() {
+		<-done
+	} else if err != nil {
+		_ = c.RefreshMembers(ctx) // The gateways failed quickly, and their error is the one to report.
+	}
+	return err
+}
+
+// verified runs a check of the keepers' signatures. If they do not verify, the keepers may have changed, so it
+// refreshes the members and checks again.
+func (c *Client) verified(ctx context.Context, check func(record.Signed[record.Mesh]) error) error {
+	err := check(c.Mesh())
+	if errors.Is(err, tree.ErrHead) && c.membersChanged(ctx, c.RefreshMembers) {
+		return check(c.Mesh())
+	}
+	return err
+}
+
+// NamesRemovedGateway reports whether Send failed because the job names a gateway that has left the mesh. Such a job
+// was not funded, so the caller can safely prepare and send the request again.
+func (c *Client) NamesRemovedGateway(ctx context.Context, s Signed, sendErr error) bool {
+	if !wire.Is(sendErr, wire.Invalid) || !strings.Contains(sendErr.Error(), "is not a gateway of this mesh") {
+		return false
+	}
+	_ = c.RefreshMembers(ctx) // Without the change, the result is false and the caller reports sendErr.
+	named := s.Job.Value.Gateways()
+	return len(c.Mesh().Value.GatewayKeys(named)) < len(named)
+}
