@@ -53,6 +53,8 @@ func (t commands) meshCommand() *cli.Command {
 		{
 			Name: "keeper", Usage: "Manage the keepers that replicate the ledger", Subcommands: t.keeperCommands(),
 		},
+		t.gatewayCommand(),
+		t.mintCommand(),
 		t.addressCommand(),
 		t.parametersCommand(),
 		t.upgradeCommand(),
@@ -77,6 +79,9 @@ func (t commands) meshCommand() *cli.Command {
 				dir, err := localnode.Home(c)
 				if err != nil {
 					return err
+				}
+				if c.String("output") != "name" {
+					refreshMembers(c.Context, dir)
 				}
 				return t.meshShow(c, dir)
 			}),
@@ -178,9 +183,10 @@ type meshView struct {
 }
 
 type memberView struct {
-	Node record.NodeID    `json:"node"`
-	Key  record.PublicKey `json:"key"`
-	Addr string           `json:"addr,omitempty"`
+	Node   record.NodeID    `json:"node"`
+	Key    record.PublicKey `json:"key"`
+	Addr   string           `json:"addr,omitempty"`
+	Region string           `json:"region,omitempty"` // set only for gateways
 }
 
 type paramsView struct {
@@ -202,7 +208,7 @@ func viewMesh(m localnode.SignedMesh) meshView {
 	members := func(list []record.Member) []memberView {
 		out := []memberView{}
 		for _, x := range list {
-			out = append(out, memberView{x.Key.ID(), x.Key, x.Addr})
+			out = append(out, memberView{Node: x.Key.ID(), Key: x.Key, Addr: x.Addr})
 		}
 		return out
 	}
@@ -210,13 +216,17 @@ func viewMesh(m localnode.SignedMesh) meshView {
 		Gateways: members(m.Value.Gateways),
 		Keepers:  members(m.Value.Keepers), Quorum: m.Value.Quorum, Mint: m.Value.Mint,
 		Params: paramsView(m.Value.Params)}
+	for i, g := range v.Gateways {
+		v.Gateways[i].Region = m.Value.Region(g.Node)
+	}
 	if len(m.Value.Witnesses) > 0 {
 		v.Witnesses = members(m.Value.Witnesses)
 	}
 	return v
 }
 
-// meshShow prints the mesh file. The table formats print YAML, because a mesh file does not fit a table.
+// meshShow prints the mesh with the members that the home knows. The table formats print YAML, because a mesh does not
+// fit a table.
 func (t commands) meshShow(c *cli.Context, dir string) error {
 	m, err := localnode.ReadMesh(localnode.CurrentMesh(dir))
 	if errors.Is(err, fs.ErrNotExist) {

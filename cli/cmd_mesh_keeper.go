@@ -63,34 +63,47 @@ func (t commands) keeperCommands() []*cli.Command {
 			Action:      term.NoOperands(t.keeperList),
 		},
 		{
-			Name:        "add",
-			Usage:       "Add a keeper to the Raft group; it must be listed in the mesh file (run this on a keeper)",
-			ArgsUsage:   "NODE",
-			Description: "meshctl mesh keeper add NODE",
-			Action: func(c *cli.Context) error {
-				return t.changeKeepers(c, 1, func(ids []record.NodeID) []memberChange {
+			Name: "add", ArgsUsage: "KEY@HOST:PORT | NODE", Flags: keeperKeyFlags(),
+			Usage: "Add a new keeper by quorum, or return the keeper NODE to the Raft group (run this on a keeper)",
+			Description: "meshctl mesh keeper add KEY@192.0.2.8:7117 --approve --approval FILE\n" +
+				"meshctl mesh keeper add NODE",
+			Action: term.WithOperands(1, 1, func(c *cli.Context, args []string) error {
+				if strings.Contains(args[0], "@") {
+					return t.changeKeeperKeys(c, nil, &args[0])
+				}
+				return t.changeKeepers(c, args, func(ids []record.NodeID) []memberChange {
 					return []memberChange{{ids[0], false}}
 				})
-			},
+			}),
 		},
 		{
 			Name: "remove", Usage: "Remove a keeper from the Raft group (run this on a keeper)", ArgsUsage: "NODE",
-			Description: "meshctl mesh keeper remove NODE",
-			Action: func(c *cli.Context) error {
-				return t.changeKeepers(c, 1, func(ids []record.NodeID) []memberChange {
+			Flags: append(keeperKeyFlags(), &cli.BoolFlag{Name: "revoke",
+				Usage: "Also remove its key from the mesh, by quorum, so that it can no longer sign or approve"}),
+			Description: "meshctl mesh keeper remove NODE\n" +
+				"meshctl mesh keeper remove NODE --revoke --approve --approval FILE",
+			Action: term.WithOperands(1, 1, func(c *cli.Context, args []string) error {
+				if c.Bool("revoke") {
+					return t.changeKeeperKeys(c, &args[0], nil)
+				}
+				return t.changeKeepers(c, args, func(ids []record.NodeID) []memberChange {
 					return []memberChange{{ids[0], true}}
 				})
-			},
+			}),
 		},
 		{
-			Name: "replace", Usage: "Add a keeper, wait until it has caught up, then remove another",
-			ArgsUsage:   "OLD NEW",
-			Description: "meshctl mesh keeper replace OLD NEW",
-			Action: func(c *cli.Context) error {
-				return t.changeKeepers(c, 2, func(ids []record.NodeID) []memberChange {
+			Name: "replace", ArgsUsage: "OLD KEY@HOST:PORT | OLD NODE", Flags: keeperKeyFlags(),
+			Usage: "Replace a keeper's key by quorum, or swap two of the mesh's keepers in the Raft group",
+			Description: "meshctl mesh keeper replace OLD KEY@192.0.2.8:7117 --approve --approval FILE\n" +
+				"meshctl mesh keeper replace OLD NODE",
+			Action: term.WithOperands(2, 2, func(c *cli.Context, args []string) error {
+				if strings.Contains(args[1], "@") {
+					return t.changeKeeperKeys(c, &args[0], &args[1])
+				}
+				return t.changeKeepers(c, args, func(ids []record.NodeID) []memberChange {
 					return []memberChange{{ids[1], false}, {ids[0], true}}
 				})
-			},
+			}),
 		},
 	}
 }
@@ -119,6 +132,9 @@ func (t commands) keeperList(c *cli.Context) error {
 		return err
 	}
 	return t.withKeepers(c, localnode.User{Home: dir, Key: key}, func(ctx context.Context, cl *client.Client) error {
+		if err := cl.RefreshMembers(ctx); err != nil {
+			return err
+		}
 		all, err := keepers(ctx, cl)
 		if err != nil {
 			return err
@@ -152,7 +168,7 @@ func (t commands) withKeepers(c *cli.Context, u localnode.User, use localnode.Us
 	switch {
 	case err != nil:
 		return err
-	case !ok || len(m.Value.Keepers) == 1:
+	case !ok || len(m.Value.File().Keepers) == 1:
 		return term.Usage("meshctl mesh init --keeper KEY@HOST:PORT",
 			"mesh keeper: this mesh has a single keeper, so its ledger is not replicated")
 	}
@@ -171,10 +187,11 @@ type memberChange struct {
 
 // changeKeepers changes the membership of the ledger's Raft group. The requests are signed with this node's key, so
 // this node must be a keeper (ledger replica).
-func (t commands) changeKeepers(c *cli.Context, n int, plan func([]record.NodeID) []memberChange) error {
-	args, err := term.Operands(c, n, n)
-	if err != nil {
-		return err
+func (t commands) changeKeepers(c *cli.Context, args []string, plan func([]record.NodeID) []memberChange) error {
+	for _, f := range keeperKeyFlags() {
+		if name := f.Names()[0]; c.IsSet(name) {
+			return usageOf(c, "", "--%s applies only to a change of keys: give KEY@HOST:PORT or --revoke", name)
+		}
 	}
 	var ids []record.NodeID
 	for _, s := range args {

@@ -234,6 +234,9 @@ func (t commands) runMember(c *cli.Context, u localnode.User, m localnode.Signed
 	if err != nil {
 		return err
 	}
+	if resolveRoles(&cfg, key.ID(), m.Value) != nil { // The node may have been added since this home last connected.
+		m = u.Refreshed(c.Context, m)
+	}
 	if err := resolveRoles(&cfg, key.ID(), m.Value); err != nil {
 		return err
 	}
@@ -241,6 +244,7 @@ func (t commands) runMember(c *cli.Context, u localnode.User, m localnode.Signed
 		cfg.Listen = localnode.Listen(u.Home, key.ID(), m.Value)
 	}
 	cfg.Network.Book, cfg.Network.Proxy = localnode.AddressBook(u.Home), http.ProxyFromEnvironment
+	cfg.Members = localnode.MembersFile(localnode.MeshFile(u.Home))
 	s, err := lockNode(c.Context, localnode.NodeBase(u.Home), 0)
 	if err != nil {
 		return err

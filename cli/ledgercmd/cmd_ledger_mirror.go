@@ -163,7 +163,7 @@ func (t Commands) catchUp(
 				"but the keepers signed %v at size %d: the ledger has been altered",
 				got.Size, got.Root, head.Root, head.Size)}
 	}
-	if err := r.Ledger.KeepHead(head); err != nil {
+	if err := r.KeepHead(ctx, head); err != nil {
 		return 0, v, err
 	}
 	return head.Size - before, headView{head.Size, head.Root}, nil

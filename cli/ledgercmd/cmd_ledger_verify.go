@@ -232,7 +232,7 @@ func signedHead(
 	b, err := term.ReadFileLimit(name, maxProofFile)
 	switch {
 	case err == nil:
-		return headOf(name, b, mesh)
+		return headOf(name, b, ledgerview.Newest(src, mesh))
 	case !errors.Is(err, fs.ErrNotExist):
 		return tree.Head{}, term.Usage("", "ledger verify: %v", term.PlainError(err))
 	}
@@ -247,7 +247,7 @@ func signedHead(
 	if err != nil {
 		return tree.Head{}, err
 	}
-	head, err := tree.Open(rep.Note, mesh)
+	head, err := tree.Open(rep.Note, ledgerview.Newest(src, mesh))
 	if err == nil && size > 0 && head.Size != size {
 		err = fmt.Errorf("%w: its size is %d, not %d", tree.ErrHead, head.Size, size)
 	}

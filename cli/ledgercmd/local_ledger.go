@@ -131,7 +131,7 @@ func (f *localLedger) Open(ctx context.Context, to record.NodeID, _ string) (io.
 	return here, nil
 }
 
-func (f *localLedger) Mesh() record.Signed[record.Mesh] { return f.mesh }
+func (f *localLedger) Mesh() record.Signed[record.Mesh] { return f.ledger.Mesh() }
 
 func (f *localLedger) Head(ctx context.Context) (wire.HeadReply, error) {
 	return wire.Call(ctx, f, record.NodeID{}, wire.Head, wire.HeadRequest{})
@@ -174,7 +174,7 @@ func (f *localLedger) Tile(ctx context.Context, q wire.TileRequest) ([]byte, err
 }
 
 // trustedMesh returns the mesh file that supplies the keys for verifying a proof. It uses the file given by --mesh,
-// or else the home's mesh file. Keys are never taken from the proof itself.
+// or else the home's mesh file, and the membership chain beside it. Keys are never taken from the proof itself.
 func trustedMesh(c *cli.Context) (record.Signed[record.Mesh], error) {
 	var none record.Signed[record.Mesh]
 	path := c.String("mesh")
@@ -200,5 +200,5 @@ func trustedMesh(c *cli.Context) (record.Signed[record.Mesh], error) {
 			Status: 7, Text: fmt.Sprintf("%smesh file %s: %v", term.Prefix(term.CommandName(c)), path, err),
 		}
 	}
-	return m, nil
+	return localnode.WithMembers(m, path)
 }

@@ -91,7 +91,8 @@ func needsOnlyLedger(c *cli.Context) bool {
 
 // ClientConfig returns the client configuration for the joined mesh.
 func (u User) ClientConfig() client.Config {
-	cfg := client.Config{Book: AddressBook(u.Home), Proxy: http.ProxyFromEnvironment}
+	cfg := client.Config{Book: AddressBook(u.Home), Members: MembersFile(MeshFile(u.Home)),
+		Proxy: http.ProxyFromEnvironment}
 	if h, ok := FindHolder(NodeBase(u.Home)); ok {
 		cfg.Addrs = map[record.NodeID]string{h.Node: h.Addr}
 	}
@@ -384,5 +385,8 @@ func Submit(ctx context.Context, cl *client.Client, r client.Request) (a wire.Ad
 		a, err = cl.Send(ctx, job)
 		return err
 	})
+	if cl.NamesRemovedGateway(ctx, job, err) {
+		return Submit(ctx, cl, r)
+	}
 	return a, err
 }

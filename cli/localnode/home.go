@@ -12,6 +12,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -21,6 +22,7 @@ import (
 	"idlemesh/mesh/address"
 	"idlemesh/mesh/durable"
 	"idlemesh/mesh/identity"
+	"idlemesh/mesh/wire"
 )
 
 // Home returns the directory that holds everything meshctl writes. If it does not exist, Home creates it with mode
@@ -58,6 +60,7 @@ func Home(c *cli.Context) (string, error) {
 //	policy.yaml     the provider policy, unless --policy names another file
 //	alerts.yaml     the alert configuration; alerts-MESH.json holds the alert state
 //	mesh.cbor       the mesh that was created or joined; without it, the embedded mesh is used
+//	mesh.members    the membership chain, once the mesh's members have changed
 //	addresses.json  gateway and keeper addresses in addition to those in mesh.cbor
 //	embedded.cbor   the mesh file of the embedded, single-node mesh
 //	embedded.lock   locked by the process that runs the embedded node (see NodeLock)
@@ -79,6 +82,9 @@ func NodeKeyFile(home string) string { return filepath.Join(home, "node.key") }
 
 // MeshFile returns the path of the joined mesh's file, which does not exist in single-node mode.
 func MeshFile(home string) string { return filepath.Join(home, "mesh.cbor") }
+
+// MembersFile returns the path of the membership chain that belongs to the mesh file at the given path.
+func MembersFile(meshFile string) string { return strings.TrimSuffix(meshFile, ".cbor") + ".members" }
 
 // AddressBook returns the file in the home directory that lists the addresses of gateways and keepers (ledger
 // replicas).
@@ -120,8 +126,8 @@ func InitMesh(home string, host identity.Key, m record.Mesh, simulated bool) err
 // A SignedMesh is a signed mesh file.
 type SignedMesh = record.Signed[record.Mesh]
 
-// ReadMesh reads a mesh file. It verifies the signature even of a local file, because a modified mesh file could
-// redirect all jobs.
+// ReadMesh reads a mesh file and applies its membership chain. It verifies the signatures even of local files, because
+// a modified mesh file could redirect all jobs.
 func ReadMesh(path string) (SignedMesh, error) {
 	b, err := term.ReadFileLimit(path, MaxMeshFile)
 	if err != nil {
@@ -133,6 +139,16 @@ func ReadMesh(path string) (SignedMesh, error) {
 			Status: 7, Text: fmt.Sprintf("mesh file %s: %v", path, err),
 			Next: "move it away and join the mesh again: meshctl mesh join ADDR#MESHID",
 		}
+	}
+	return WithMembers(m, path)
+}
+
+// WithMembers applies the membership chain that is stored beside the mesh file at path. A damaged chain is an error,
+// because ignoring it would restore the trust in removed keepers.
+func WithMembers(m SignedMesh, path string) (SignedMesh, error) {
+	m, _, err := wire.ReadChain(MembersFile(path), m)
+	if err != nil {
+		return m, &term.Refusal{Status: 7, Text: err.Error(), Next: "move that file away; it is fetched again"}
 	}
 	return m, nil
 }
@@ -157,6 +173,10 @@ func StoreMesh(home string, m SignedMesh) error {
 	case ok:
 		return term.Usage("", "this home already belongs to mesh %s (%s); use another --home, or move %s away",
 			old.Value.Name, old.Ref(), MeshFile(home))
+	}
+	// A chain that is left from a mesh file that was moved away does not belong to m.
+	if err := os.Remove(MembersFile(MeshFile(home))); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
 	}
 	return durable.WriteFile(MeshFile(home), m.Raw())
 }

@@ -13,6 +13,7 @@ import (
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/address"
+	"idlemesh/mesh/client"
 	"idlemesh/mesh/node"
 	"idlemesh/mesh/wire"
 )
@@ -102,14 +103,36 @@ func (u User) Join(ctx context.Context, where string) error {
 	if member && slices.ContainsFunc(known, func(v AddressView) bool { return v.Addr == addr }) {
 		return nil
 	}
-	m, _, err := u.ClientConfig().Join(ctx, u.Key, addr, id)
+	cfg := u.ClientConfig()
+	if !member {
+		cfg.Members = "" // The stored chain belongs to another mesh, and must survive a join that is refused.
+	}
+	m, _, err := cfg.Join(ctx, u.Key, addr, id)
 	if member && len(known) > 0 && wire.Is(err, wire.Unavailable) {
 		return AddressBook(u.Home).Joined(known[0].Node, addr)
 	}
 	if err != nil {
 		return err
 	}
-	return StoreMesh(u.Home, m)
+	if err := StoreMesh(u.Home, m); err != nil || member || m.Value.MemberChanges() == 0 {
+		return err
+	}
+	_, _, err = u.ClientConfig().Join(ctx, u.Key, addr, id) // This call stores the chain.
+	return err
+}
+
+// Refreshed returns the joined mesh m with the membership changes that its keepers report. If they do not respond, it
+// returns m.
+func (u User) Refreshed(ctx context.Context, m SignedMesh) SignedMesh {
+	cl, err := client.Dial(ctx, u.Key, m, u.ClientConfig())
+	if err != nil {
+		return m
+	}
+	defer cl.Close()
+	ctx, cancel := context.WithTimeout(ctx, u.timeout())
+	defer cancel()
+	_ = cl.RefreshMembers(ctx)
+	return cl.Mesh()
 }
 
 // ParseJoin splits ADDR#MESHID.

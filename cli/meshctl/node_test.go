@@ -42,7 +42,7 @@ func runNodeScripts(t *testing.T, dir string, examples ...string) {
 			e.Setenv("IDLEMESH_HOME", filepath.Join(e.WorkDir, "home"))
 			// Stay below the ephemeral port range, so that the OS does not give these ports to other processes.
 			port := 20_000 + rand.IntN(10_000)
-			for i, name := range []string{"ADDR", "ADDR2", "ADDR3"} {
+			for i, name := range []string{"ADDR", "ADDR2", "ADDR3", "ADDR4"} {
 				e.Setenv(name, fmt.Sprintf("127.0.0.1:%d", port+i))
 			}
 			err := addModules(e)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"time"
 
 	"idlemesh/cli/term"
@@ -13,6 +14,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/tree"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/durable"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/wire"
 )
@@ -43,7 +45,7 @@ func ReplayLog(
 	if err != nil {
 		return err
 	}
-	head, err := tree.Open(rep.Note, mesh)
+	head, err := tree.Open(rep.Note, Newest(cl, mesh))
 	if err != nil {
 		return &term.Refusal{Status: 7, Text: fmt.Sprintf("ledger verify: %v", err)}
 	}
@@ -118,6 +120,19 @@ func OpenReplay(command, dir string, mesh record.Signed[record.Mesh]) (*Replay, 
 
 // Next returns the index of the entry that Add expects.
 func (r *Replay) Next() uint64 { return r.next }
+
+// KeepHead stores a signed head of the replayed log. If the members have changed, it also stores the membership chain
+// beside the directory's mesh file, so that the directory is enough to verify proofs.
+func (r *Replay) KeepHead(ctx context.Context, head tree.Head) error {
+	if err := r.Ledger.KeepHead(head); err != nil || r.Ledger.Mesh().Value.MemberChanges() == 0 {
+		return err
+	}
+	chain, err := r.Ledger.MemberChain(ctx, head)
+	if err != nil || chain == nil {
+		return err
+	}
+	return durable.WriteFile(filepath.Join(r.dir, "mesh.members"), chain)
+}
 
 // Close closes the ledger and removes its directory.
 func (r *Replay) Close() {

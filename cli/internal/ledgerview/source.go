@@ -25,6 +25,14 @@ type Source interface {
 	Tile(context.Context, wire.TileRequest) ([]byte, error)
 }
 
+// Newest returns the trusted mesh with any further membership changes that the source has verified for it.
+func Newest(src Source, trusted record.Signed[record.Mesh]) record.Signed[record.Mesh] {
+	if m := src.Mesh(); m.Ref() == trusted.Ref() && m.Value.Extends(trusted.Value) {
+		return m
+	}
+	return trusted
+}
+
 // pageRows is the number of rows requested at a time, so that a slow reader does not tie up the keeper.
 const pageRows = 1000
 
