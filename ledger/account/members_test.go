@@ -101,7 +101,7 @@ func TestRulesUseKeepersAndMintInForce(t *testing.T) {
 		step{"deposit approved by the new keeper", now, newMint, approve(m, deposit(1, "b"), next), nil},
 		step{"change by the old keeper", now, mint, approve(m, membershipEntry(second), old), account.ErrAuthor},
 		step{"change by the new keeper", now, mint, approve(m, membershipEntry(second), next), nil},
-		step{"evidence against the old keeper", now, mint, record.Entry{Kind: record.TypeEvidence, Evidence: fork}, nil},
+		step{"fork by the old keeper", now, mint, record.Entry{Kind: record.TypeEvidence, Evidence: fork}, nil},
 	)
 }
 

@@ -86,8 +86,8 @@ var (
 	Status    = RPC[StatusRequest, StatusReply]{"status", Anyone}
 	Hello     = RPC[HelloRequest, HelloReply]{"hello", Anyone}
 	MeshFile  = RPC[MeshRequest, MeshReply]{"mesh", Anyone}
-	MeshFile2 = RPC[MeshRequest, MeshReply]{"mesh/2", Anyone}        // The caller can read a mesh file with a feature level.
-	Members   = RPC[MembersRequest, MembersReply]{"members", Anyone} // The chain verifies itself.
+	MeshFile2 = RPC[MeshRequest, MeshReply]{"mesh/2", Anyone} // The caller can read a mesh file with a feature level.
+	Members   = RPC[MembersRequest, MembersReply]{"members", Anyone}
 	Addresses = RPC[AddressesRequest, AddressesReply]{"addresses", Anyone}
 	Paths     = RPC[PathsRequest, PathsReply]{"paths", Operator}
 	Peers     = RPC[PeersRequest, Peer]{"peers", Operator}
