@@ -28,6 +28,8 @@ func (s *Store) serve(ctx context.Context, from record.NodeID, c io.ReadWriteClo
 		s.serveGet(from, l, q.Offers[0])
 	case q.Op == opPut:
 		s.servePut(ctx, from, l, q.Offers)
+	case q.Op == opChunks:
+		s.serveOrigin(ctx, from, l, q.Offers[0].Ref)
 	case !plain:
 		refuse(l, "want a get or a put")
 	case q.Op == opStripe:

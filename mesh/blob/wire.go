@@ -34,6 +34,7 @@ const (
 	opLane     = 4 // opLane adds this stream as a lane to the striped transfer that the token identifies.
 	opSocket   = 5 // opSocket moves the transfer to the Unix socket that the token identifies.
 	opStoreDir = 6 // opStoreDir asks for the path of the store's directory, which is returned in response.Text.
+	opChunks   = 7 // opChunks starts a chunk session; see chunkRequest.
 )
 
 type request struct {
@@ -113,7 +114,7 @@ func readRequest(r io.Reader) (request, error) {
 	switch {
 	case q.Version != version:
 		return q, fmt.Errorf("unsupported blob protocol version %d; this node supports version %d", q.Version, version)
-	case q.Op < opGet || q.Op > opStoreDir:
+	case q.Op < opGet || q.Op > opChunks:
 		return q, fmt.Errorf("unknown request type %d", q.Op)
 	case len(q.Offers) == 0, q.Op != opPut && len(q.Offers) > 1, len(q.Offers) > maxOffer:
 		return q, fmt.Errorf("request has %d blobs, the limit is %d", len(q.Offers), maxOffer)
