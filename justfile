@@ -30,6 +30,10 @@ installs:
 bench:
     go test -run '^$' -bench BenchmarkSubmit ./mesh/node
 
+# Count the copies that a gateway sends of a 200 MB input to 8 providers
+swarm:
+    IDLEMESH_INPUT_MB=200 go test -count=1 -v -run TestGatewaySendsAnInputOnce ./mesh/node
+
 # Call a service across every pair of open, NAT, symmetric NAT and UDP-blocked networks; needs root
 networks: build
     .ci/networks bin/meshctl pairs

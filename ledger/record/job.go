@@ -166,6 +166,9 @@ type Blob struct {
 	Key []byte `cbor:"3,keyasint,omitempty"`
 }
 
+// Public reports whether the blob is unencrypted, so that its name is the same for every tenant.
+func (b Blob) Public() bool { return b.Key == nil }
+
 // A Manifest lists the results of a task. It is encrypted to the tenant and the delegate.
 type Manifest struct {
 	Outputs []Output `cbor:"1,keyasint,omitempty"` // sorted by name

@@ -46,7 +46,8 @@ type Features uint64
 const (
 	FeatureStandbys  Features = 1 << iota // lets a standby gateway take over a running lease
 	FeatureSnapshots                      // resumes tasks from the current snapshot format
+	FeatureSharing                        // serves the inputs of its leases to other providers
 )
 
 // AllFeatures holds every provider feature of this release.
-const AllFeatures = FeatureStandbys | FeatureSnapshots
+const AllFeatures = FeatureStandbys | FeatureSnapshots | FeatureSharing

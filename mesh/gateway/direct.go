@@ -52,6 +52,8 @@ func (g *Gateway) RegisterPaths(m *wire.Mux, e *mesh.Endpoint) {
 	wire.HandleUpgrade(m, wire.Relay, r.relay)
 	wire.Handle(m, wire.IntroduceRank, r.introduceRank)
 	wire.Handle(m, wire.ForwardToRank, g.forwardToRank)
+	wire.Handle(m, wire.Holders, r.holders)
+	wire.Handle(m, wire.IntroduceHolder, r.introduceHolder)
 }
 
 // routes lists the leases that a tenant may call itself, and adds its report to the job's call statistics. The report

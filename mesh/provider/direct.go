@@ -34,6 +34,7 @@ const (
 type pathTable struct {
 	p        *Provider
 	endpoint *mesh.Endpoint
+	shares   shareTable
 
 	mu     sync.Mutex
 	leases map[record.Ref]*leasePaths // An entry is removed when its lease ends.
@@ -63,6 +64,9 @@ func (p *Provider) RegisterPaths(m *wire.Mux, e *mesh.Endpoint) {
 	wire.HandleUpgrade(m, wire.AcceptRelay, t.acceptRelay)
 	wire.Handle(m, wire.Invoke, t.invoke)
 	wire.HandleUpgrade(m, wire.HostPool, t.hostPool)
+	wire.Handle(m, wire.Share, t.share)
+	wire.HandleUpgrade(m, wire.Chunks, t.chunks)
+	p.endpoint = e
 }
 
 // introduce opens a running lease to its tenant at the request of a gateway.

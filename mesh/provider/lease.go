@@ -39,6 +39,9 @@ type lease struct {
 	requests   chan sandbox.Request // requests for a service task
 	waiting    atomic.Int32         // number of unanswered requests
 	finish     chan struct{}        // closed when the lease ends
+	peerJoined chan struct{}        // signals that another provider wants the same inputs
+	// The inputs field holds the sizes of the blobs that peers may be granted. It is nil until the body is open.
+	inputs atomic.Pointer[map[record.Ref]int64]
 
 	mu         sync.Mutex
 	supervisor supervisor
@@ -138,7 +141,7 @@ func (p *Provider) beginLocked(
 	ctx, cancel := context.WithCancelCause(p.runCtx)
 	l := &lease{
 		signed: signed, job: job, cancel: cancel, vram: vram, payment: newPayment(signed), supervisor: gateway,
-		preemption: make(chan time.Duration, 1), requests: make(chan sandbox.Request),
+		preemption: make(chan time.Duration, 1), requests: make(chan sandbox.Request), peerJoined: make(chan struct{}, 1),
 		feed: feed{subscribers: map[chan *wire.LeaseEvent]bool{}}, finish: make(chan struct{}),
 	}
 	p.leases.all[signed.Ref()] = l

@@ -18,6 +18,7 @@ import (
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/policy"
@@ -69,7 +70,8 @@ type Provider struct {
 	keepers     *wire.Keepers
 	runs        sync.WaitGroup
 	journal     *journal
-	readvertise chan struct{} // requests an early advert after a state change or a gateway disconnect
+	endpoint    *mesh.Endpoint // set by RegisterPaths; nil means that all inputs come from the gateway
+	readvertise chan struct{}  // requests an early advert after a state change or a gateway disconnect
 
 	mu     sync.Mutex      // guards all fields below, because a bid depends on all of them at once
 	runCtx context.Context // parent context of all runs; nil until Run starts

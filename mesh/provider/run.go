@@ -79,7 +79,7 @@ func (p *Provider) stage(
 	s.Env["MESH_JOB"] = v.Job.JobID()
 	s.Env["MESH_SHARD_INDEX"], s.Env["MESH_SHARD_COUNT"] = strconv.Itoa(int(v.Shard)),
 		strconv.Itoa(int(l.job.Value.Shards))
-	if err := r.fetch(body.Blobs()...); err != nil {
+	if err := r.fetchInputs(body.Blobs()); err != nil {
 		return r, s, err
 	}
 	if len(q.Resume) > 0 {

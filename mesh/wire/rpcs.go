@@ -57,6 +57,13 @@ var (
 	IntroduceRank = RPC[IntroduceRequest, Candidates]{"introduce-rank", Anyone}
 	ForwardToRank = RPC[InvokeRequest, InvokeReply]{"forward-to-rank", Anyone}
 
+	// RPCs with which providers download inputs from each other. The gateway admits only the provider of a running
+	// lease, and a provider admits only the peers that a gateway has named with Share.
+	Holders         = RPC[HoldersRequest, HoldersReply]{"holders", Anyone}
+	IntroduceHolder = RPC[IntroduceHolderRequest, Candidates]{"introduce-holder", Anyone}
+	Share           = RPC[ShareRequest, Candidates]{"share", Gateway}
+	Chunks          = RPC[ChunksRequest, Ack]{"chunks", Anyone} // takes over its stream
+
 	// Auditor RPC, called by gateways.
 	Audit = RPC[AuditRequest, AuditReply]{"audit", Gateway}
 
