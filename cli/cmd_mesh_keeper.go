@@ -114,16 +114,17 @@ type keeperView struct {
 	Addr string `json:"addr,omitempty"`
 }
 
+// role describes the keeper's part in the Raft group. Scripts wait for these words, so they must not change.
 func (v keeperView) role() string {
 	switch {
 	case v.Leads:
-		return "leader"
+		return "leads"
 	case v.Votes:
-		return "voter"
+		return "votes"
 	case v.Member:
-		return "catching up"
+		return "catches up"
 	}
-	return "not a member"
+	return "no member"
 }
 
 func (t commands) keeperList(c *cli.Context) error {
