@@ -75,7 +75,8 @@ func (s *service) placeFor(st *stream, held map[string]int) (best *replica, evic
 			continue
 		}
 		if len(r.streams) < r.model.Batch && (best == nil ||
-			cmp.Or(int((r.job.RoundTrip-best.job.RoundTrip)/rttTolerance), len(r.streams)-len(best.streams)) < 0) {
+			cmp.Or(int((r.job.currentRoundTrip()-best.job.currentRoundTrip())/rttTolerance),
+				len(r.streams)-len(best.streams)) < 0) {
 			best = r
 		}
 		for _, other := range slices.Backward(r.streams) {

@@ -68,7 +68,7 @@ func (m Mesh) Launch(ctx context.Context, model *catalogue.Entry, avoid []record
 		Renew: time.Now().Add(lifetime * 3 / 4),
 		Call:  func(ctx context.Context, b []byte) ([]byte, error) { return m.Client.Call(ctx, ref, b) },
 		Wait:  func(ctx context.Context) error { _, err := m.await(ctx, ref, 0); return err },
-		Stop:  func() { m.stop(ctx, ref) }}
+		Stop:  func() { m.stop(ctx, ref) }, pathRTT: func() time.Duration { return m.pathRTT(ref) }}
 	err = client.Retry(ctx, func() error { _, err := m.Client.Send(ctx, signed); return err })
 	if err == nil {
 		// Limit the loading time, because an unresponsive node would otherwise block every request. The limit is long
@@ -82,6 +82,13 @@ func (m Mesh) Launch(ctx context.Context, model *catalogue.Entry, avoid []record
 		job.Stop()
 	}
 	return job, err
+}
+
+func (m Mesh) pathRTT(job record.Ref) time.Duration {
+	if p := m.Client.ServicePaths(job)[0]; p.Path != "gateway" {
+		return time.Duration(p.RTT) * time.Microsecond
+	}
+	return 0
 }
 
 func (m Mesh) request(

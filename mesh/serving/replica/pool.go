@@ -43,6 +43,18 @@ type Job struct {
 	// Wait blocks until the job ends or the context is cancelled, and returns the cause.
 	Wait func(context.Context) error
 	Stop func()
+
+	// The pathRTT function, if not nil, returns the round trip of the direct or relayed path that calls take now, or
+	// zero while they go through a gateway.
+	pathRTT func() time.Duration
+}
+
+// currentRoundTrip returns the round trip of the next call.
+func (j Job) currentRoundTrip() time.Duration {
+	if j.pathRTT == nil {
+		return j.RoundTrip
+	}
+	return cmp.Or(j.pathRTT(), j.RoundTrip)
 }
 
 // Config configures a Pool. The zero value is usable.

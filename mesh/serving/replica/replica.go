@@ -225,7 +225,7 @@ func (r *replica) handleReply(reply protocol.Reply, asked map[uint64]*stream, er
 		return
 	}
 	if len(asked) > 0 {
-		r.observe(took, r.job.RoundTrip)
+		r.observe(took, r.job.currentRoundTrip())
 	}
 	for _, ev := range reply.Events {
 		cost := apikey.Price(record.Work(ev.Work), r.job.Rate)
