@@ -23,13 +23,14 @@ type gatewayChoice struct {
 	askedAt time.Time // when a gateway last reported the level
 }
 
-// Gateway returns the ID of the gateway that this client submits jobs to. Unless Config.Gateway names one, it changes
-// when that gateway fails.
+// Gateway returns the ID of the gateway that this client submits jobs to. At record.LevelFailover, it changes
+// when that gateway fails, unless Config.Gateway names it.
 func (c *Client) Gateway() record.NodeID {
 	g := &c.choice
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if _, member := c.Mesh().Value.Gateway(g.current); !g.pinned && (!member || c.picker.Down(g.current)) {
+	_, member := c.Mesh().Value.Gateway(g.current)
+	if !g.pinned && (!member || g.level >= record.LevelFailover && c.picker.Down(g.current)) {
 		g.current = c.picker.Order(c.gatewaysFrom(g.current))[0]
 	}
 	return g.current
@@ -44,8 +45,21 @@ func (c *Client) prefer(id record.NodeID) {
 	}
 }
 
-// gateways returns the mesh's gateways, starting with the current one.
-func (c *Client) gateways() []record.NodeID { return c.gatewaysFrom(c.Gateway()) }
+// failsOver reports whether the mesh is known to be at LevelFailover. Below that level a gateway may run a release that
+// knows only its own jobs, and would report any other job as not found.
+func (c *Client) failsOver() bool {
+	c.choice.mu.Lock()
+	defer c.choice.mu.Unlock()
+	return c.choice.level >= record.LevelFailover
+}
+
+// gateways returns the gateways that can serve the client's requests, starting with the current one.
+func (c *Client) gateways() []record.NodeID {
+	if !c.failsOver() {
+		return []record.NodeID{c.Gateway()}
+	}
+	return c.gatewaysFrom(c.Gateway())
+}
 
 // gatewaysFrom returns the mesh's gateways in the mesh's order, rotated so that the given one comes first.
 func (c *Client) gatewaysFrom(first record.NodeID) []record.NodeID {
@@ -64,11 +78,11 @@ func (c *Client) allGateways() (ids []record.NodeID) {
 // gatewaysFor returns the gateways that may admit a job with these needs, best first. A gateway measures round trips
 // from itself, so a job that must run near a gateway goes to that gateway while it is up.
 func (c *Client) gatewaysFor(needs record.Needs) []record.NodeID {
-	if _, ok := c.Mesh().Value.Gateway(needs.Near); ok && !c.choice.pinned && !c.picker.Down(needs.Near) {
-		return []record.NodeID{needs.Near}
-	}
-	if c.choice.pinned {
+	if c.choice.pinned || !c.failsOver() {
 		return []record.NodeID{c.Gateway()}
+	}
+	if _, ok := c.Mesh().Value.Gateway(needs.Near); ok && !c.picker.Down(needs.Near) {
+		return []record.NodeID{needs.Near}
 	}
 	return c.gateways()
 }
@@ -85,7 +99,7 @@ func (c *Client) Level(ctx context.Context) (record.Level, error) {
 	if fresh || level >= record.LatestLevel {
 		return level, nil
 	}
-	err := c.picker.Try(ctx, c.gateways(), func(ctx context.Context, id record.NodeID) error {
+	err := c.picker.Try(ctx, c.gatewaysFrom(c.Gateway()), func(ctx context.Context, id record.NodeID) error {
 		rep, err := wire.Greet(ctx, c.endpoint, id)
 		if err == nil {
 			level = c.learn(rep)

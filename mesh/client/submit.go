@@ -110,9 +110,7 @@ func (c *Client) Quote(ctx context.Context, r Request) (wire.QuoteReply, error) 
 func (c *Client) quoteRequest(r Request) wire.QuoteRequest {
 	ids := c.gatewaysFrom(c.gatewaysFor(r.Needs)[0])
 	terms := c.terms(r, ids[0])
-	c.choice.mu.Lock()
-	defer c.choice.mu.Unlock()
-	if len(ids) > 1 && c.choice.level >= record.LevelFailover {
+	if len(ids) > 1 && c.failsOver() {
 		terms.Standbys = ids[1:2]
 	}
 	return wire.QuoteRequest{Terms: terms}
