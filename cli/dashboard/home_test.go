@@ -18,8 +18,10 @@ import (
 	"idlemesh/cli/localnode"
 	"idlemesh/ledger"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/serving/web"
+	"idlemesh/mesh/wire"
 )
 
 func must[T any](v T, err error) T {
@@ -39,23 +41,32 @@ type home struct {
 // openHome fills a home directory's ledger with the given number of entries and serves its dashboard. There is one
 // paid job in every perJob entries. Each job takes three entries.
 func openHome(t testing.TB, dir string, entries uint64, perJob int) *home {
-	h := &home{User: localnode.User{Home: dir, Key: must(identity.Open(localnode.KeyFile(dir)))}}
-	cfg, refused := localnode.EmbeddedConfig(), new(Refusals)
-	cfg.Provider, cfg.Network.Refused = false, refused.Add
-	start := func() {
-		h.node = must(h.Start(t.Context(), must(localnode.TakeNodeLock(localnode.EmbeddedBase(dir))), cfg, false))
-	}
-	stop := func() { h.node.Stop(); <-h.node.Done }
-	start()
-	stop()
+	h, refused := newHome(dir), new(Refusals)
+	h.start(t, refused.Add)
+	h.stop()
 	h.grow(entries, perJob)
-	start()
+	h.start(t, refused.Add)
 	s := must(web.Listen("0", web.Config{Token: "owner"}))
 	var wg sync.WaitGroup
 	wg.Go(func() { New(h.User, Config{Refused: refused}).Run(t.Context(), s) })
-	t.Cleanup(func() { wg.Wait(); stop() })
+	t.Cleanup(func() { wg.Wait(); h.stop() })
 	h.url = s.URL()
 	return h
+}
+
+func newHome(dir string) *home {
+	return &home{User: localnode.User{Home: dir, Key: must(identity.Open(localnode.KeyFile(dir)))}}
+}
+
+func (h *home) start(t testing.TB, refused func(record.NodeID, error)) {
+	cfg := localnode.EmbeddedConfig()
+	cfg.Provider, cfg.Network.Refused = false, refused
+	h.node = must(h.Start(t.Context(), must(localnode.TakeNodeLock(localnode.EmbeddedBase(h.Home))), cfg, false))
+}
+
+func (h *home) stop() {
+	h.node.Stop()
+	<-h.node.Done
 }
 
 func (h *home) grow(entries uint64, perJob int) {
@@ -163,4 +174,32 @@ func BenchmarkPages(b *testing.B) {
 			b.ReportMetric(sums.Seconds(), "cold-sums-s")
 		})
 	}
+}
+
+// BenchmarkGatewayStart measures how long a gateway and keeper takes from its start to its first answer. It uses the
+// ledger of BenchmarkPages. The first start replays the whole log, and the others begin from a checkpoint.
+func BenchmarkGatewayStart(b *testing.B) {
+	entries := must(strconv.ParseUint(cmp.Or(os.Getenv("IDLEMESH_ENTRIES"), "30000"), 10, 64))
+	h := newHome(cmp.Or(os.Getenv("IDLEMESH_BENCH_HOME"), b.TempDir()))
+	h.start(b, nil)
+	h.stop()
+	h.grow(entries, int(max(entries/10_000, 3)))
+	firstAnswer := func() time.Duration {
+		begin := time.Now()
+		h.start(b, nil)
+		defer h.stop()
+		cl := must(client.Dial(b.Context(), h.Key, h.node.Mesh,
+			client.Config{Addrs: map[record.NodeID]string{h.node.ID(): h.node.Addr().String()}}))
+		defer cl.Close()
+		for _, err := range cl.Jobs(b.Context(), wire.JobsRequest{Limit: 1}) {
+			must(0, err)
+		}
+		return time.Since(begin)
+	}
+	first, slowest := firstAnswer(), time.Duration(0)
+	for b.Loop() {
+		slowest = max(slowest, firstAnswer())
+	}
+	b.ReportMetric(first.Seconds(), "first-start-s")
+	b.ReportMetric(slowest.Seconds(), "slowest-restart-s")
 }

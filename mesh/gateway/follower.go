@@ -33,6 +33,7 @@ type follower struct {
 	apply   func(entry)
 
 	mu         sync.Mutex
+	last       entry            // the entry before next
 	next       uint64           // index of the next entry to apply
 	outOfOrder map[uint64]entry // entries received out of order, waiting for their predecessors
 	advanced   chan struct{}    // closed and replaced each time an entry is applied
@@ -61,6 +62,23 @@ func (f *follower) position() (next uint64, advanced <-chan struct{}) {
 	return f.next, f.advanced
 }
 
+// paused calls do while no entry is being applied, with the number of entries so far and the last of them.
+func (f *follower) paused(do func(next uint64, last entry)) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	do(f.next, f.last)
+}
+
+// skipTo applies only the given entries of the log's first next entries. It must be called before any other is applied.
+func (f *follower) skipTo(next uint64, replay []entry) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, e := range replay {
+		f.apply(e)
+	}
+	f.next = next
+}
+
 func (f *follower) receive(e entry) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -73,7 +91,7 @@ func (f *follower) receive(e entry) {
 	for more := true; more; e, more = f.outOfOrder[f.next] {
 		delete(f.outOfOrder, f.next)
 		f.apply(e)
-		f.next++
+		f.last, f.next = e, f.next+1
 	}
 	close(f.advanced)
 	f.advanced = make(chan struct{})

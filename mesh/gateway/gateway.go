@@ -51,8 +51,8 @@ type Config struct {
 	Author *author.Author
 	Blobs  Blobs
 
-	// Dir is the gateway's private directory for task snapshot records, auction records and reservation measurements.
-	// Empty means that none of these survive a restart.
+	// Dir is the gateway's private directory for its checkpoint, task snapshot records, auction records and
+	// reservation measurements. Empty means that none of these survive a restart.
 	Dir string
 	// Auditor is the key of the node that replays tasks with transcripts. Zero disables audits.
 	Auditor record.PublicKey
@@ -194,7 +194,8 @@ func (g *Gateway) Run(ctx context.Context) error {
 	g.work.open(ctx)
 	defer g.work.close()
 	g.work.Go(g.monitorPeers)
-	if err := retry(ctx, isUnavailable, func() error { return g.log.sync(ctx) }); ctx.Err() != nil {
+	covered, err := g.catchUp(ctx)
+	if ctx.Err() != nil {
 		return nil
 	} else if err != nil {
 		return fmt.Errorf("gateway: read the log: %w", err)
@@ -202,6 +203,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 	g.updateMarket(ctx)
 	close(g.ready)
 	g.work.Go(g.log.follow)
+	g.work.Go(func(ctx context.Context) { g.keepCheckpoints(ctx, covered) })
 	g.work.every(250*time.Millisecond, func(context.Context) { g.scheduleAll() })
 	g.work.every(time.Second, func(context.Context) { g.preempt(); g.superviseBookings() })
 	g.work.every(time.Minute, func(ctx context.Context) { g.sweep(g.now()); g.updateMarket(ctx) })
@@ -216,6 +218,18 @@ func (g *Gateway) Run(ctx context.Context) error {
 			g.work.Go(func(ctx context.Context) { g.auction(ctx, round{Step: s}) })
 		}
 	}
+}
+
+// catchUp applies the log from the checkpoint on, and returns the number of entries that the checkpoint covers.
+func (g *Gateway) catchUp(ctx context.Context) (covered uint64, err error) {
+	err = retry(ctx, isUnavailable, func() (err error) {
+		covered, err = g.restore(ctx)
+		return err
+	})
+	if err != nil {
+		return 0, err
+	}
+	return covered, retry(ctx, isUnavailable, func() error { return g.log.sync(ctx) })
 }
 
 // sweep removes expired state.

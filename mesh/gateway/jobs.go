@@ -77,6 +77,16 @@ func (t *jobTable) withRole(r role) (list []*job) {
 	return list
 }
 
+// openJobs lists the jobs that have not ended.
+func (t *jobTable) openJobs() (list []record.Ref) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for j := range t.roles {
+		list = append(list, j.ref)
+	}
+	return list
+}
+
 // assign sets the gateway's role for a job.
 func (t *jobTable) assign(j *job, r role, now record.Millis) {
 	t.mu.Lock()

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -27,25 +29,31 @@ type copyQueue struct {
 	slots chan struct{} // semaphore for running copies
 
 	mu      sync.Mutex
-	pending map[record.Ref]bool
+	pending map[record.Ref]record.Ref // the job of each copy
 }
 
 func newCopyQueue() *copyQueue {
-	return &copyQueue{slots: make(chan struct{}, maxParallelCopies), pending: map[record.Ref]bool{}}
+	return &copyQueue{slots: make(chan struct{}, maxParallelCopies), pending: map[record.Ref]record.Ref{}}
 }
 
 // add reports whether the key was added. It returns an error if the queue is full.
-func (q *copyQueue) add(key record.Ref) (bool, error) {
+func (q *copyQueue) add(key, job record.Ref) (bool, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.pending[key] {
+	if _, known := q.pending[key]; known {
 		return false, nil
 	}
 	if len(q.pending) >= maxPendingCopies {
 		return false, fmt.Errorf("%d copies are already pending", len(q.pending))
 	}
-	q.pending[key] = true
+	q.pending[key] = job
 	return true, nil
+}
+
+func (q *copyQueue) jobs() []record.Ref {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return slices.Collect(maps.Values(q.pending))
 }
 
 func (q *copyQueue) remove(key record.Ref) {
@@ -60,7 +68,7 @@ func (g *Gateway) copyLater(j *job, key record.Ref, until record.Millis, run fun
 	if until < g.now() || !g.isMember(g.log.self) {
 		return
 	}
-	added, err := g.copies.add(key)
+	added, err := g.copies.add(key, j.ref)
 	if err != nil {
 		g.cfg.Log.Warn("cannot copy a job's data to this gateway", "job", j.ref.JobID(), "err", err)
 	}
@@ -68,7 +76,11 @@ func (g *Gateway) copyLater(j *job, key record.Ref, until record.Millis, run fun
 		return
 	}
 	g.work.Go(func(ctx context.Context) {
-		defer g.copies.remove(key)
+		defer func() {
+			if ctx.Err() == nil { // The checkpoint that a stopping gateway writes must still list the copy.
+				g.copies.remove(key)
+			}
+		}()
 		for wait := firstCopyDelay; delay.Sleep(ctx, wait) && g.now() <= until; wait = min(2*wait, maxCopyDelay) {
 			g.copies.slots <- struct{}{}
 			err := run(ctx)

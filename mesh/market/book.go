@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 
 	"idlemesh/ledger/record"
@@ -180,6 +181,20 @@ func (b *Book) Observe(at record.Millis, e record.Entry) {
 func (b *Book) Resolved(at record.Millis, id record.NodeID, e record.Entry) {
 	b.updateReputation(at, id, e)
 }
+
+// Reputations yields the reputation of every node that has one.
+func (b *Book) Reputations() iter.Seq2[record.NodeID, Reputation] {
+	return func(yield func(record.NodeID, Reputation) bool) {
+		for id, n := range b.nodes {
+			if n.reputation != (Reputation{}) && !yield(id, n.reputation) {
+				return
+			}
+		}
+	}
+}
+
+// SetReputation replaces a node's reputation with one that Reputations returned earlier.
+func (b *Book) SetReputation(id record.NodeID, r Reputation) { b.node(id).reputation = r }
 
 // AdvertisedSince overrides the time since which the node has been advertising without a gap. It exists for the
 // simulator, which does not send periodic adverts.
