@@ -38,6 +38,10 @@ swarm:
 networks: build
     .ci/networks bin/meshctl pairs
 
+# Kill, freeze, partition and remove each role of a mesh of processes while 2,000 jobs run; needs root
+chaos:
+    .ci/chaos 2000
+
 # Compare logits, tokens and speed with llama.cpp; needs Node.js
 compare:
     wasm-examples/generate/compare.sh
