@@ -53,6 +53,7 @@ type Options struct {
 	node             string   // ID prefix of --node
 	delegatePrefixes []string // ID prefixes of the --delegate gateways
 	auditorPrefixes  []string // ID prefixes of the --audit keepers
+	public           bool     // whether all inputs are public
 	stdin            bool     // whether stdin is already in use
 }
 
@@ -64,6 +65,10 @@ var Known = [...]option{
 		Usage: "Add the input `NAME=PATH`: the module sees the file or directory PATH as /in/NAME (repeatable)",
 		set:   setInput,
 		Many:  true, keyed: true,
+	},
+	{
+		Name: "public", Usage: "Store all inputs unencrypted, once for all tenants; anyone may then read them",
+		set: boolSetter(func(d *Options) *bool { return &d.public }), Alone: true,
 	},
 	{
 		Name: "arg", Usage: "Pass `ARG` to the module; any arguments that follow '--' are appended (repeatable)",
@@ -161,7 +166,7 @@ var Known = [...]option{
 	},
 	{
 		Name: "transcript", Usage: "Record inputs and device results for 'meshctl job replay'",
-		set: setTranscript, Alone: true,
+		set: boolSetter(func(d *Options) *bool { return &d.Record }), Alone: true,
 	},
 	{
 		Name: "audit",
@@ -212,6 +217,9 @@ func Read(settings []Setting) (*Options, error) {
 		if err := o.set(d, s); err != nil {
 			return nil, term.Usage("meshctl submit --help", "%s: %v", s.Where, err)
 		}
+	}
+	for i := range d.Inputs {
+		d.Inputs[i].Public = d.public
 	}
 	if d.Pool && d.Overflow != 0 {
 		return nil, term.Usage("meshctl submit --help",
@@ -301,11 +309,13 @@ func setShards(d *Options, s Setting) error {
 	return err
 }
 
-func setTranscript(d *Options, s Setting) (err error) {
-	if d.Record, err = strconv.ParseBool(s.Text); err != nil {
-		return fmt.Errorf("%q: expected true or false", s.Text)
+func boolSetter(field func(*Options) *bool) func(*Options, Setting) error {
+	return func(d *Options, s Setting) (err error) {
+		if *field(d), err = strconv.ParseBool(s.Text); err != nil {
+			return fmt.Errorf("%q: expected true or false", s.Text)
+		}
+		return nil
 	}
-	return nil
 }
 
 func setAudit(d *Options, s Setting) (err error) {

@@ -48,6 +48,7 @@ func (t Commands) ModelsCommand() *cli.Command {
 						Usage: "KV cache size of `N` tokens per replica (default: twice the context)",
 					},
 					&cli.IntFlag{Name: "batch", Value: 16, Usage: "Decode up to `N` requests at once per replica"},
+					&cli.BoolFlag{Name: "public", Usage: "Store the model unencrypted, once for all tenants"},
 				}, Action: term.WithOperands(1, 1, t.addModel)},
 			{Name: "rm", Usage: "Remove a model from the catalogue; its file is kept", ArgsUsage: "NAME",
 				Description: "meshctl models rm llama\nmeshctl models rm llama -o json", Action: term.WithOperands(1,
@@ -87,6 +88,7 @@ func (t Commands) addModel(c *cli.Context, args []string) error {
 	if err := catalogue.CheckName(e.Name); err != nil {
 		return term.Usage("--name NAME", "models add: %v", err)
 	}
+	e.Public = c.Bool("public")
 	if err := cat.Put(e); err != nil {
 		return fmt.Errorf("models add: %w", err)
 	}

@@ -2,7 +2,7 @@
 // and the audit that recomputes each award from the ledger and the signed bids. A Journal is safe for concurrent use;
 // an Audit is not.
 //
-// Records are public, like adverts and the ledger. They reveal nothing about what a job runs.
+// Records are public, like adverts and the ledger. They reveal nothing about a job's module or private inputs.
 package auction
 
 import (
@@ -53,6 +53,9 @@ type Bid struct {
 	Age      record.Millis             `cbor:"4,keyasint"`
 	RTT      record.Millis             `cbor:"5,keyasint"`
 	Result   market.Row                `cbor:"6,keyasint"`
+	// Missing is how many more bytes of public inputs the node had to download than the best-placed bidder. Private
+	// inputs never count.
+	Missing uint64 `cbor:"7,keyasint,omitempty"`
 }
 
 // A Census lists the nodes that could not start a task, and the changes to the job that would make more nodes

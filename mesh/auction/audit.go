@@ -24,8 +24,8 @@ type Finding struct {
 }
 
 // An Audit reads the whole log in order and checks each lease of one job against the auction round that the gateway
-// signed. Each bidder's owner and reliability must match the log. Round-trip times, advert ages and the completeness
-// of the bid list cannot be verified and are taken on trust from the gateway.
+// signed. Each bidder's owner and reliability must match the log. Round-trip times, advert ages, cached inputs and
+// the completeness of the bid list cannot be verified and are taken on trust from the gateway.
 type Audit struct {
 	Findings []Finding
 
@@ -101,7 +101,8 @@ func (a *Audit) replayRound(signed record.Signed[Record]) {
 			f.Fault = fmt.Sprintf("node %s: %v", x.By.Short(), err)
 		}
 		nodes[x.By] = market.Candidate{ID: x.By, Owner: b.Owner, Standing: b.Standing, Age: b.Age, RTT: b.RTT,
-			Advert: record.Advert{Device: x.Device, Ask: max(x.Ask, nodes[x.By].Advert.Ask)}}
+			Missing: b.Missing,
+			Advert:  record.Advert{Device: x.Device, Ask: max(x.Ask, nodes[x.By].Advert.Ask)}}
 		bids, refs[x] = append(bids, x), b.Signed.Ref()
 	}
 	tasks := make([]market.Task, len(r.Tasks))

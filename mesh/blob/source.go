@@ -33,7 +33,7 @@ var ErrChanged = errors.New("the file changed while it was being read")
 // A lazyBlob is a blob that is not stored, but is encrypted from its source each time it is pushed.
 type lazyBlob struct {
 	Source
-	key      [32]byte
+	key      []byte // nil if the blob is not encrypted
 	leaves   []leaf
 	cacheKey record.Ref // name of the hashCache file
 }
@@ -42,10 +42,23 @@ type lazyBlob struct {
 // that describes src encrypted with its ContentKey. If the progress callback is not nil, it receives byte counts up
 // to src.Size while src is hashed.
 func (s *Store) Lend(ctx context.Context, secret []byte, src Source, progress func(int64)) (record.Blob, error) {
+	return s.lend(ctx, append([]byte{}, secret...), src, progress)
+}
+
+// LendPlain is like Lend, but does not encrypt. The blob's name is then the same for everyone who has the content.
+func (s *Store) LendPlain(ctx context.Context, src Source, progress func(int64)) (record.Blob, error) {
+	return s.lend(ctx, nil, src, progress)
+}
+
+// The lend method encrypts unless the secret is nil.
+func (s *Store) lend(ctx context.Context, secret []byte, src Source, progress func(int64)) (record.Blob, error) {
 	if progress == nil {
 		progress = noProgress
 	}
 	l := &lazyBlob{Source: src, cacheKey: Sum(fmt.Appendf(nil, "%x %d %s", secret, src.Size, src.Stamp))}
+	if secret == nil {
+		l.cacheKey = Sum(fmt.Appendf(nil, "plain %d %s", src.Size, src.Stamp))
+	}
 	m, known := s.loadHashes(l)
 	if !known {
 		var err error
@@ -54,15 +67,18 @@ func (s *Store) Lend(ctx context.Context, secret []byte, src Source, progress fu
 		}
 		s.saveHashes(l, m)
 	}
-	l.key, l.leaves = ContentKey(secret, m.Plain), m.Leaves
+	if l.leaves = m.Leaves; secret != nil {
+		key := ContentKey(secret, m.Plain)
+		l.key = key[:]
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.loans[m.Ref] = append(s.loans[m.Ref], l)
-	return record.Blob{Ref: m.Ref, Size: uint64(src.Size), Key: l.key[:]}, nil
+	return record.Blob{Ref: m.Ref, Size: uint64(src.Size), Key: l.key}, nil
 }
 
 // hashSource reads the source twice: once to hash the plaintext, which determines the key, and once to hash the
-// ciphertext, which gives the blob's name.
+// ciphertext, which gives the blob's name. With a nil secret there is no ciphertext.
 func (s *Store) hashSource(
 	ctx context.Context, secret []byte, src Source, progress func(int64),
 ) (m hashCache, err error) {
@@ -88,7 +104,11 @@ func (s *Store) hashSource(
 	if err := hash(c, 0); err != nil {
 		return m, err
 	}
-	m.Plain = root(m.Leaves)
+	if m.Plain = root(m.Leaves); secret == nil {
+		m.Ref = m.Plain
+		progress(src.Size)
+		return m, nil
+	}
 	// Decrypt is used to encrypt here, because encryption and decryption are the same operation in CTR mode.
 	err = hash(Decrypt(c, ContentKey(secret, m.Plain)), src.Size)
 	m.Ref = root(m.Leaves)
@@ -140,7 +160,10 @@ func (s *Store) sendLoan(w io.Writer, l *lazyBlob, from int64, progress func(int
 	if err := sendLeaves(w, l.leaves); err != nil {
 		return err
 	}
-	r := Decrypt(c, l.key)
+	var r io.ReaderAt = c
+	if l.key != nil {
+		r = Decrypt(c, [32]byte(l.key))
+	}
 	return s.runPipeline(pipeline{
 		work: func(i int64, b []byte) error {
 			err := readSource(r, i, b)

@@ -75,6 +75,9 @@ type Input struct {
 	Open func() (io.ReadCloser, error)
 	// Dir makes the input a directory instead of a file. Only regular files are uploaded.
 	Dir fs.FS
+	// Public stores the input unencrypted, once for all tenants. Anyone who knows its hash can then read it, and
+	// providers that have it cached are preferred.
+	Public bool
 }
 
 // Signed is a prepared job. It can safely be sent more than once.

@@ -31,6 +31,7 @@ type uploader struct {
 	progress     func(what string, done, total int64)
 	blobs        []record.Blob
 	lent         []record.Ref
+	public       bool  // the current input is stored unencrypted
 	forceCopy    bool  // copy all content to the cache first, because files changed while being read
 	read, listed int64 // input bytes read and input bytes discovered so far
 }
@@ -45,10 +46,10 @@ func (c *Client) uploader(ctx context.Context, progress func(string, int64, int6
 
 // bytes encrypts b and stores it in the local cache.
 func (u *uploader) bytes(b []byte) (record.Blob, error) {
-	key := blob.ContentKey(u.secret, blob.Sum(b))
+	key := u.keyFor(blob.Sum(b))
 	var enc bytes.Buffer
 	enc.Grow(len(b))
-	if _, err := blob.Encrypt(key, &enc).Write(b); err != nil {
+	if _, err := encrypt(key, &enc).Write(b); err != nil {
 		return record.Blob{}, err
 	}
 	ref, err := u.c.blobs.PutBytes(enc.Bytes())
@@ -58,17 +59,38 @@ func (u *uploader) bytes(b []byte) (record.Blob, error) {
 	return u.stored(ref, int64(len(b)), key), nil
 }
 
-func (u *uploader) stored(ref record.Ref, size int64, key [32]byte) record.Blob {
-	b := record.Blob{Ref: ref, Size: uint64(size), Key: key[:]}
+// keyFor returns the key for content with the given hash, or nil if the content is public.
+func (u *uploader) keyFor(plain record.Ref) []byte {
+	if u.public {
+		return nil
+	}
+	key := blob.ContentKey(u.secret, plain)
+	return key[:]
+}
+
+func encrypt(key []byte, w io.Writer) io.Writer {
+	if key == nil {
+		return w
+	}
+	return blob.Encrypt([32]byte(key), w)
+}
+
+func (u *uploader) stored(ref record.Ref, size int64, key []byte) record.Blob {
+	b := record.Blob{Ref: ref, Size: uint64(size), Key: key}
 	u.blobs = append(u.blobs, b)
 	return b
 }
 
 func (u *uploader) lends(src blob.Source) bool { return !u.forceCopy && src.Size >= lendSize }
 
-func (u *uploader) lend(src blob.Source) (record.Blob, error) {
+func (u *uploader) lend(src blob.Source) (b record.Blob, err error) {
 	u.listed = max(u.listed, u.read+src.Size)
-	b, err := u.c.blobs.Lend(u.ctx, u.secret, src, func(n int64) { u.progress("read", u.read+n, u.listed) })
+	progress := func(n int64) { u.progress("read", u.read+n, u.listed) }
+	if u.public {
+		b, err = u.c.blobs.LendPlain(u.ctx, src, progress)
+	} else {
+		b, err = u.c.blobs.Lend(u.ctx, u.secret, src, progress)
+	}
 	u.blobs, u.lent, u.read = append(u.blobs, b), append(u.lent, b.Ref), u.read+src.Size
 	return b, err
 }
@@ -82,7 +104,7 @@ func (u *uploader) file(open func() (io.ReadCloser, error)) (record.Blob, error)
 	if err != nil {
 		return record.Blob{}, err
 	}
-	key := blob.ContentKey(u.secret, sum)
+	key := u.keyFor(sum)
 	r, err := open()
 	if err != nil {
 		return record.Blob{}, err
@@ -92,7 +114,7 @@ func (u *uploader) file(open func() (io.ReadCloser, error)) (record.Blob, error)
 	read := make(chan struct{})
 	go func() {
 		defer close(read)
-		_, err := io.Copy(blob.Encrypt(key, out), r)
+		_, err := io.Copy(encrypt(key, out), r)
 		out.CloseWithError(err)
 	}()
 	ref, n, err := u.c.blobs.Put(u.ctx, in)
@@ -211,6 +233,7 @@ func (u *uploader) collect(r Request) (body record.Body, err error) {
 		if in.Dir == nil {
 			put = u.single
 		}
+		u.public = in.Public
 		x, err := put(in)
 		if err != nil {
 			return body, fmt.Errorf("input %s: %w", in.Name, err)

@@ -36,6 +36,7 @@ type attempt struct {
 	abandon         context.CancelFunc
 	resumed         bool      // the lease was recovered from the ledger, not created by this process
 	unlogged        bool      // the run ended before its lease was written to the ledger
+	staged          bool      // the provider has downloaded the inputs
 	lastEvent       time.Time // time of the provider's last event
 	limiter         eventLimiter
 	payment         paymentState
@@ -232,6 +233,10 @@ func (g *Gateway) streamEvents(ctx context.Context, a *attempt, req wire.StartRe
 		}
 		if e.Lost != "" {
 			return e, wire.Refuse(wire.Internal, "the provider: "+e.Lost)
+		}
+		if !a.staged && (e.Work > 0 || e.Receipt != nil) {
+			a.staged = true
+			g.warm.add(a.provider(), a.body, g.now())
 		}
 		if e.Receipt != nil {
 			return e, nil

@@ -107,6 +107,9 @@ func (g *Gateway) solicit(ctx context.Context, j *job, s round) map[bidKey]recor
 func (g *Gateway) award(j *job, r round) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+	if !r.own {
+		r.Missing = missingBytes(g.warmBytesLocked(j), r.bids)
+	}
 	res, rec, err := g.market.decide(g.now(), r, !j.feed.auctionReported || r.Tasks[0].Attempt > 1)
 	if err != nil {
 		return err

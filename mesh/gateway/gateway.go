@@ -97,6 +97,7 @@ type Gateway struct {
 	market   *exchange
 	storage  *storage
 	copies   *copyQueue
+	warm     warmTable
 	vouchers pendingVouchers
 	journal  *auction.Journal
 	bookings bookingTable
@@ -235,6 +236,7 @@ func (g *Gateway) catchUp(ctx context.Context) (covered uint64, err error) {
 // sweep removes expired state.
 func (g *Gateway) sweep(now record.Millis) {
 	g.storage.expire(now)
+	g.warm.expire(now)
 	g.jobs.expire(now)
 	g.market.expire(now)
 	g.dropSavedStates()

@@ -29,6 +29,7 @@ func (j *job) refusedBy(id record.NodeID) {
 // placed.
 func (g *Gateway) waitingLocked(j *job, now record.Millis) (tasks []market.Task) {
 	past := g.market.historyOf(program{j.signed.By(), j.body.Module.Ref})
+	var warm map[record.NodeID]uint64
 	for w := range j.state.Todo(now) {
 		if len(tasks) == maxQueuedTasks {
 			break
@@ -36,9 +37,12 @@ func (g *Gateway) waitingLocked(j *job, now record.Millis) (tasks []market.Task)
 		if j.attempts[w.Shard] != nil {
 			continue
 		}
+		if len(tasks) == 0 {
+			warm = g.warmBytesLocked(j)
+		}
 		t := market.Task{
 			Job: j.ref, Terms: j.signed.Value, Tenant: j.signed.By(), Shard: w.Shard, Attempt: w.Attempt,
-			Since: w.Since, Avoid: w.Avoid,
+			Since: w.Since, Avoid: w.Avoid, Warm: warm,
 		}
 		if s := j.tasks[w.Shard].snapshot; s != nil {
 			t.Requires = s.requires

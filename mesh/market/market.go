@@ -45,6 +45,8 @@ type Task struct {
 	Past  RunHistory // earlier runs of the same module
 	// Requires holds the provider features that this attempt needs in addition to those of Terms.
 	Requires record.Features
+	// Warm holds the bytes of public inputs that nodes have cached. Some of these nodes are always asked to bid.
+	Warm map[record.NodeID]uint64
 }
 
 func (t *Task) requires() record.Features { return t.Requires | t.Terms.Requires() }

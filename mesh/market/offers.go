@@ -75,7 +75,7 @@ func (b *Book) Rows(now record.Millis, s Step, bids []Bid, res Result) []Row {
 	}
 	rows, t := make([]Row, len(bids)), s.Tasks[0]
 	for i, x := range bids {
-		c, r := b.Candidate(now, x.By), &rows[i]
+		c, r := b.bidder(now, s, x.By), &rows[i]
 		r.Score = score(&t, &c, x.Ask, Ceiling(t, b.params))
 		if r.Rate, r.Won = won[x]; !r.Won {
 			r.Void, r.WinsAt = s.void(&x, now) || !c.advertises(&x), winsAt[x.By]

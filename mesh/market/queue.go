@@ -15,6 +15,15 @@ type Step struct {
 	Ask   []record.NodeID
 	// Err is why the tasks cannot be placed: a *NoMatchError or ErrExpired. The Book has already removed them.
 	Err error
+	// Missing holds the Candidate.Missing of each bidder. The caller may set it before it calls Decide.
+	Missing map[record.NodeID]uint64
+}
+
+// bidder returns a node as the auction of a step sees it.
+func (b *Book) bidder(now record.Millis, s Step, id record.NodeID) Candidate {
+	c := b.Candidate(now, id)
+	c.Missing = s.Missing[id]
+	return c
 }
 
 // A queue holds the waiting tasks of one job.
@@ -309,7 +318,7 @@ func (b *Book) grant(now record.Millis, w *allocation) bool {
 }
 
 func (b *Book) step(w *allocation) Step {
-	s := Step{Tasks: w.group[:w.got], Ask: w.shortlist(w.got, b.beacon)}
+	s := Step{Tasks: w.group[:w.got], Ask: w.withWarm(w.shortlist(w.got, b.beacon), w.got)}
 	for _, t := range s.Tasks {
 		w.asked[t.Shard] = true
 	}
@@ -332,7 +341,7 @@ func (b *Book) Decide(now record.Millis, s Step, bids []Bid, beacon record.Ref) 
 	if len(s.Tasks) == 0 {
 		return Result{}, nil
 	}
-	of := func(id record.NodeID) Candidate { return b.Candidate(now, id) }
+	of := func(id record.NodeID) Candidate { return b.bidder(now, s, id) }
 	live, bid := bids, make(map[record.NodeID]bool, len(bids))
 	var late []Loss
 	for _, x := range bids {

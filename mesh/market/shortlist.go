@@ -38,6 +38,19 @@ func (n *census) shortlist(k int, beacon record.Ref) []record.NodeID {
 	return sampleOwners(n.fits[:max(pool, least)], most, n.t.Job, beacon)
 }
 
+// withWarm extends a shortlist for k tasks by the cheapest nodes that have cached some of the inputs. It adds up to one
+// more than k, because the best losing bid sets the price.
+func (n *census) withWarm(ask []record.NodeID, k int) []record.NodeID {
+	for i := 0; i < len(n.fits) && k >= 0 && len(n.t.Warm) > 0; i++ {
+		if id := n.fits[i].ID; n.t.Warm[id] > 0 {
+			if k--; !slices.Contains(ask, id) {
+				ask = append(ask, id)
+			}
+		}
+	}
+	return ask
+}
+
 // perOwner is the maximum number of nodes of one owner in a shortlist.
 const perOwner = 2
 

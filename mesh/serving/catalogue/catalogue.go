@@ -37,6 +37,8 @@ type Entry struct {
 	preflight.Facts
 	Files []File        `json:"files"`
 	Added record.Millis `json:"added_unix_ms"`
+	// Public makes the model's files public inputs; see client.Input.
+	Public bool `json:"public,omitempty"`
 }
 
 // A File is one file of a model, as it was when the model was added.
@@ -134,7 +136,7 @@ func (e *Entry) Inputs(ctx context.Context) (inputs []client.Input, err error) {
 		}
 		inputs = append(inputs, client.Input{Name: llm.PartPath("model", i), Open: func() (io.ReadCloser, error) {
 			return os.Open(f.Path)
-		}})
+		}, Public: e.Public})
 	}
 	return inputs, nil
 }

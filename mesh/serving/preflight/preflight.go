@@ -98,6 +98,7 @@ func (in *inputs) part(name string) (*io.SectionReader, error) {
 		path := fmt.Sprintf("%s%05d%s", m[1], 1+in.extraParts, m[2])
 		in.Inputs = append(in.Inputs, client.Input{
 			Name: name, Open: func() (io.ReadCloser, error) { return os.Open(path) },
+			Public: in.Inputs[in.find(input)].Public,
 		})
 	}
 	return in.open(name)
