@@ -152,6 +152,7 @@ func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client,
 	if err := s.Resolve(cl.Mesh().Value); err != nil {
 		return err
 	}
+	s.WarnOfRegion(t.Terminal, cl.Mesh().Value)
 	if err := s.ResolveNode(ctx, cl); err != nil {
 		return err
 	}

@@ -118,6 +118,7 @@ func (t Commands) serve(c *cli.Context) (err error) {
 	host, _ := os.Hostname() // Without a host name, the home's path alone identifies the server.
 	name := s.catalogue.Key.Secret("server " + host + base)
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
+		job.WarnOfRegion(t.Terminal, cl.Mesh().Value)
 		s.mesh = replica.Mesh{Client: cl, Terms: job.Request, Server: fmt.Sprintf("%x", name[:8]), Log: log}
 		return s.run(ctx)
 	})

@@ -65,8 +65,9 @@ type Client struct {
 	membersAt     atomic.Int64  // when the client last asked for membership changes, in Unix milliseconds
 	brokenWatches atomic.Uint32 // watches that failed since the last one that saw its job end
 
-	mu   sync.Mutex
-	sent map[sentBlob]time.Time // time of recent uploads
+	mu      sync.Mutex
+	sent    map[sentBlob]time.Time // time of recent uploads
+	regions map[record.Ref]string  // region of each job that the client has sent or called
 }
 
 // Dial returns a client of mesh m that authenticates with key. The caller must close it. The client connects lazily,

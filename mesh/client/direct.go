@@ -97,7 +97,7 @@ func (c *Client) callDirect(ctx context.Context, job record.Ref, data []byte) (r
 func (c *Client) repeatCall(ctx context.Context, q wire.InvokeRequest) (wire.InvokeReply, error) {
 	q.Repeat = true
 	for end := time.Now().Add(repeatTimeout); ; {
-		rep, err := callJobGateway(ctx, c, wire.Forward, q)
+		rep, err := callJobGateway(ctx, c, q.Job, wire.Forward, q)
 		if !wire.Is(err, wire.Unavailable) || time.Now().After(end) {
 			return rep, err
 		}

@@ -77,14 +77,18 @@ func (c *Client) allGateways() (ids []record.NodeID) {
 
 // gatewaysFor returns the gateways that may admit a job with these needs, best first. A gateway measures round trips
 // from itself, so a job that must run near a gateway goes to that gateway while it is up.
-func (c *Client) gatewaysFor(needs record.Needs) []record.NodeID {
-	if c.choice.pinned || !c.failsOver() {
-		return []record.NodeID{c.Gateway()}
+func (c *Client) gatewaysFor(needs record.Needs) ([]record.NodeID, error) {
+	ids := []record.NodeID{c.Gateway()}
+	if !c.choice.pinned {
+		ids = c.gateways()
 	}
-	if _, ok := c.Mesh().Value.Gateway(needs.Near); ok && !c.picker.Down(needs.Near) {
-		return []record.NodeID{needs.Near}
+	switch ids = c.inRegion(ids, needs.Region); {
+	case len(ids) == 0:
+		return nil, errNoGatewayIn(needs.Region)
+	case slices.Contains(ids, needs.Near) && !c.picker.Down(needs.Near):
+		return []record.NodeID{needs.Near}, nil
 	}
-	return c.gateways()
+	return ids, nil
 }
 
 // levelTTL is how long a client relies on a feature level that the operator could raise.

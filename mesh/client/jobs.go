@@ -102,13 +102,15 @@ func (c *Client) Call(ctx context.Context, job record.Ref, data []byte) ([]byte,
 	if response, done, err := c.callDirect(ctx, job, data); done {
 		return response, err
 	}
-	r, err := callJobGateway(ctx, c, wire.Request, wire.ServiceRequest{Job: job, Data: data})
+	r, err := callJobGateway(ctx, c, job, wire.Request, wire.ServiceRequest{Job: job, Data: data})
 	return r.Data, err
 }
 
 // callJobGateway invokes an RPC through withJobGateway.
-func callJobGateway[Q, R any](ctx context.Context, c *Client, v wire.RPC[Q, R], q Q) (r R, err error) {
-	err = c.withJobGateway(ctx, func(ctx context.Context, id record.NodeID) (err error) {
+func callJobGateway[Q, R any](
+	ctx context.Context, c *Client, job record.Ref, v wire.RPC[Q, R], q Q,
+) (r R, err error) {
+	err = c.withJobGateway(ctx, job, func(ctx context.Context, id record.NodeID) (err error) {
 		r, err = wire.Call(ctx, c.endpoint, id, v, q)
 		return err
 	})
@@ -117,8 +119,13 @@ func callJobGateway[Q, R any](ctx context.Context, c *Client, v wire.RPC[Q, R], 
 
 // withJobGateway runs a request that only a job's own gateways can pass on to its provider. It moves to another gateway
 // only when the request is known not to have reached the provider.
-func (c *Client) withJobGateway(ctx context.Context, f func(context.Context, record.NodeID) error) (err error) {
-	ids := c.gateways()
+func (c *Client) withJobGateway(
+	ctx context.Context, job record.Ref, f func(context.Context, record.NodeID) error,
+) error {
+	ids, err := c.gatewaysOf(ctx, job)
+	if err != nil {
+		return err
+	}
 	if len(ids) == 1 {
 		return f(ctx, ids[0])
 	}

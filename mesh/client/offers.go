@@ -10,12 +10,20 @@ import (
 
 // Offers lists the nodes that a Quote is based on, best first. The list is empty if the gateway lacks the RPC.
 func (c *Client) Offers(ctx context.Context, r Request) ([]wire.NodeOffer, error) {
-	return collect(wire.StreamAny(ctx, c.picker, c.gatewaysFor(r.Needs), wire.Offers, c.quoteRequest(r)))
+	return collectQuote(ctx, c, wire.Offers, r)
 }
 
 // Outlook estimates the price, the waiting time and the probability of success in each tier.
 func (c *Client) Outlook(ctx context.Context, r Request) ([]wire.TierOutlook, error) {
-	return collect(wire.StreamAny(ctx, c.picker, c.gatewaysFor(r.Needs), wire.Outlook, c.quoteRequest(r)))
+	return collectQuote(ctx, c, wire.Outlook, r)
+}
+
+func collectQuote[R any](ctx context.Context, c *Client, v wire.RPC[wire.QuoteRequest, R], r Request) ([]R, error) {
+	ids, q, err := c.quoteRequest(r)
+	if err != nil {
+		return nil, err
+	}
+	return collect(wire.StreamAny(ctx, c.picker, ids, v, q))
 }
 
 // collect gathers all replies of a stream. It returns an empty list if the peer does not implement the RPC.

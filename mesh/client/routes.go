@@ -71,7 +71,7 @@ func (c *Client) askRoutes(ctx context.Context, s *service, timeout time.Duratio
 	c.services.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return callJobGateway(ctx, c, wire.Routes, q)
+	return callJobGateway(ctx, c, q.Job, wire.Routes, q)
 }
 
 // setRoutesLocked starts to connect to the leases that are new in rep, and disconnects from those that it omits.
@@ -140,7 +140,7 @@ func (c *Client) dialDirect(ctx context.Context, job record.Ref, r wire.Route) (
 	defer cancel()
 	return c.endpoint.DialDirect(ctx, r.Node,
 		func(ctx context.Context, token mesh.PunchToken, own []string) ([]string, error) {
-			rep, err := callJobGateway(ctx, c, wire.Introduce,
+			rep, err := callJobGateway(ctx, c, job, wire.Introduce,
 				wire.IntroduceRequest{Job: job, Lease: r.Lease, Token: token, Addrs: own})
 			return rep.Addrs, err
 		})
@@ -154,7 +154,7 @@ func (c *Client) dialRelay(ctx context.Context, job record.Ref, r wire.Route) (*
 		rep wire.Relayed
 		s   io.ReadWriteCloser
 	)
-	err := c.withJobGateway(ctx, func(ctx context.Context, id record.NodeID) (err error) {
+	err := c.withJobGateway(ctx, job, func(ctx context.Context, id record.NodeID) (err error) {
 		via = id
 		rep, s, err = wire.Upgrade(ctx, c.endpoint, id, wire.Relay, wire.RelayRequest{Job: job, Lease: r.Lease})
 		return err

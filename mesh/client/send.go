@@ -15,6 +15,9 @@ import (
 // gateways have stored the job and its inputs, if two are reachable.
 func (c *Client) Send(ctx context.Context, s Signed) (a wire.Admitted, err error) {
 	terms := s.Job.Value
+	if terms.Needs.Region != "" {
+		c.rememberRegion(s.Job.Ref(), terms.Needs.Region)
+	}
 	if !terms.Replicated() {
 		return c.sendUnreplicated(ctx, s)
 	}
@@ -120,6 +123,6 @@ func (c *Client) backups(
 	case len(named) > 0:
 		return named, nil, nil
 	}
-	others := c.picker.Order(all[1:])
+	others := c.picker.Order(c.inRegion(all[1:], r.Needs.Region))
 	return others[:min(len(others), defaultStandbys)], nil, nil
 }

@@ -105,18 +105,24 @@ func (c *Client) Submit(ctx context.Context, r Request) (wire.Admitted, error) {
 
 // Quote asks which nodes could run the request and at what price. Nothing is uploaded or charged.
 func (c *Client) Quote(ctx context.Context, r Request) (wire.QuoteReply, error) {
-	return wire.CallAny(ctx, c.picker, c.gatewaysFor(r.Needs), wire.Quote, c.quoteRequest(r))
+	ids, q, err := c.quoteRequest(r)
+	if err != nil {
+		return wire.QuoteReply{}, err
+	}
+	return wire.CallAny(ctx, c.picker, ids, wire.Quote, q)
 }
 
-// quoteRequest returns the terms that a job would have, without its body. It names a standby if the job would have one,
-// so that providers without that feature are not counted.
-func (c *Client) quoteRequest(r Request) wire.QuoteRequest {
-	ids := c.gatewaysFrom(c.gatewaysFor(r.Needs)[0])
-	terms := c.terms(r, ids[0])
-	if len(ids) > 1 && c.failsOver() {
-		terms.Standbys = ids[1:2]
+// quoteRequest returns the gateways that could admit a job, and the job's terms without its body. The terms name a
+// standby if the job would have one, so that providers without that feature are not counted.
+func (c *Client) quoteRequest(r Request) (ids []record.NodeID, q wire.QuoteRequest, err error) {
+	if ids, err = c.gatewaysFor(r.Needs); err != nil {
+		return nil, q, err
 	}
-	return wire.QuoteRequest{Terms: terms}
+	q.Terms = c.terms(r, ids[0])
+	if all := c.inRegion(c.gatewaysFrom(ids[0]), r.Needs.Region); len(all) > 1 && c.failsOver() {
+		q.Terms.Standbys = all[1:2]
+	}
+	return ids, q, nil
 }
 
 // Prepare uploads the job's module and inputs, seals its body and signs its terms. If the upload's gateway fails,
@@ -151,7 +157,16 @@ func (c *Client) withBlobs(ctx context.Context, r Request, send func(*uploader, 
 }
 
 func (c *Client) prepare(r Request, up *uploader, body record.Body) (Signed, error) {
-	delegate, err := up.finish(c.gatewaysFor(r.Needs))
+	gateways, err := c.gatewaysFor(r.Needs)
+	if err != nil {
+		return Signed{}, err
+	}
+	named := c.terms(r, gateways[0])
+	named.Standbys = r.Delegates
+	if id, outside := c.Mesh().Value.OutsideRegion(named); outside {
+		return Signed{}, wire.RefuseRegion(id, r.Needs.Region)
+	}
+	delegate, err := up.finish(gateways)
 	if err != nil {
 		return Signed{}, err
 	}

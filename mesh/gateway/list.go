@@ -113,7 +113,7 @@ func (g *Gateway) tasks(ctx context.Context, c wire.Caller, q wire.JobQuery, sen
 	if err != nil {
 		return err
 	}
-	if to, remote := g.supervisorOf(j); remote {
+	if to, remote := g.supervisorOf(j); remote && g.mesh().MayHold(g.log.self, j.signed.Value.Needs.Region) {
 		begun := false
 		err := forward(ctx, g, c, to, wire.Tasks, q, func(t wire.TaskInfo) error {
 			begun = true

@@ -102,6 +102,9 @@ func (g *Gateway) openRequest(q wire.JobRequest) (body record.Body, err error) {
 		return body, wire.Refuse(wire.Invalid,
 			"submit: outputs are kept for 366 days at most; give a shorter --retention")
 	}
+	if id, outside := g.mesh().OutsideRegion(t); outside {
+		return body, wire.RefuseRegion(id, t.Needs.Region)
+	}
 	if err := cmp.Or(g.checkLoad(q), g.storage.checkBodyOwner(q.Job)); err != nil {
 		return body, err
 	}

@@ -88,6 +88,9 @@ func (g *Gateway) watch(ctx context.Context, c wire.Caller, q wire.WatchRequest,
 		return err
 	}
 	if to, remote := g.supervisorOf(j); remote {
+		if !g.mesh().MayHold(g.log.self, j.signed.Value.Needs.Region) {
+			return errMoving() // The task's output must not pass through this gateway.
+		}
 		return forward(ctx, g, c, to, wire.Watch, q, send)
 	}
 	x, leave, err := g.subscribe(j)

@@ -75,7 +75,7 @@ func Meets(need record.Needs, tier record.Tier, a record.Advert, rtt record.Mill
 }
 
 func unmet(need *record.Needs, tier record.Tier, a *record.Advert, rtt record.Millis) (s reasonSet) {
-	s.add(WrongRegion, !inRegion(a.Region, need.Region))
+	s.add(WrongRegion, !record.InRegion(a.Region, need.Region))
 	s.add(WrongTier, !slices.Contains(a.Tiers, tier))
 	s.add(WrongModel, !isModel(a.Device.Model, need.Model))
 	s.add(TooSmall, a.Device.VRAM < need.VRAM)
@@ -123,15 +123,6 @@ func (c *Candidate) free() uint32 {
 // 10 % plus 5 seconds for estimation error, because a run is interrupted when its window ends.
 func fitsWindow(w record.Window, now, span record.Millis) bool {
 	return w.From <= now && now+span+span/10+5000 <= w.Until
-}
-
-// inRegion reports whether a region is the wanted region or a subregion of it. For example, eu-west is in eu.
-func inRegion(region, want string) bool {
-	if want == "" {
-		return true
-	}
-	part, ok := strings.CutPrefix(strings.ToLower(region), strings.ToLower(want))
-	return ok && (part == "" || part[0] == '-')
 }
 
 // isModel reports whether the GPU model name contains the wanted text, ignoring case and punctuation.

@@ -146,7 +146,7 @@ func (x *index) lowest(now record.Millis, t *Task, ceiling record.Amount, most i
 	// more nodes.
 	rests, model := make([][]indexEntry, 0, 64), normalizeModel(need.Model)
 	for _, k := range x.buckets {
-		if k.vram >= need.VRAM && strings.Contains(k.name, model) && inRegion(k.region, need.Region) {
+		if k.vram >= need.VRAM && strings.Contains(k.name, model) && record.InRegion(k.region, need.Region) {
 			cut := max(len(k.entries)-2, 0)
 			scan(k.entries[cut:])
 			rests = append(rests, k.entries[:cut])

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"errors"
+	"fmt"
 	"idlemesh/ledger/record"
 )
 
@@ -25,6 +26,12 @@ const UploadFirst = "upload it first"
 func IsNotUploaded(err error) bool {
 	var e *Error
 	return errors.As(err, &e) && e.Code == Invalid && e.Next == UploadFirst
+}
+
+// RefuseRegion returns the error for a job that names a gateway or an auditor outside its region.
+func RefuseRegion(node record.NodeID, region string) error {
+	return &Error{Code: Invalid, Next: "name only gateways and auditors in that region; see meshctl mesh gateway list",
+		Text: fmt.Sprintf("node %s would read the job's data, but it is not in region %s", node.Short(), region)}
 }
 
 // A JobQuery names a job.
