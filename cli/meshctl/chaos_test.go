@@ -310,10 +310,27 @@ func (c *chaos) disrupt(victim, kind string) (heal func()) {
 	return func() { c.replaceMember(victim) }
 }
 
-// replaceMember replaces a keeper and gateway that is gone for good.
+// replaceMember replaces a keeper and gateway that is gone for good with a node that has a new key.
 func (c *chaos) replaceMember(victim string) {
-	c.check(os.RemoveAll(filepath.Join(c.dir, victim, "node")))
-	c.startNode(victim)
+	old, name := c.run(victim, "key", "show", "--node", "-o", "name"), c.spare("k")
+	next := c.nodeKey(name) + "@" + c.addr(2+c.spares)
+	var keepers []string
+	for name, p := range c.parties {
+		if p.node != nil && slices.Contains(p.args, "--keeper") {
+			keepers = append(keepers, name)
+		}
+	}
+	for i, change := range [][]string{
+		{"mesh", "gateway", "add", next}, {"mesh", "gateway", "remove", old}, {"mesh", "keeper", "replace", old, next},
+	} {
+		approval := fmt.Sprint(name, "-approval", i)
+		c.run(keepers[0], append(change, "--approval-out", approval)...)
+		c.run(keepers[1], append(change, "--approve", "--approval", approval)...)
+	}
+	var shown struct{ Join string }
+	c.decode(&shown, keepers[1], "mesh", "show")
+	c.join = shown.Join
+	c.startNode(name, "--keeper", "--gateway", "--join", c.join)
 }
 
 // measureFailover times submits that start just after a gateway was killed, and the takeover of its jobs.

@@ -87,6 +87,9 @@ func forward[Q, R any](
 	}
 	return g.picker.Call(ctx, to, func(ctx context.Context, to record.NodeID) error {
 		for r, err := range wire.Stream(ctx, g.cfg.Open, to, v, q) {
+			if wire.Is(err, wire.Denied) { // This gateway has been removed from the mesh, or was only just added.
+				return errMoving()
+			}
 			if err == nil {
 				err = send(r)
 			}
