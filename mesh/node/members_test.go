@@ -1,0 +1,86 @@
+package node_test
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/wire"
+)
+
+// setGateways makes the given nodes the mesh's gateways, with the approval of all keepers.
+func setGateways(t *testing.T, m *meshtest.Mesh, gateways ...*meshtest.Node) {
+	t.Helper()
+	c := m.Client(meshtest.NewKey(t))
+	must(t, c.RefreshMembers(t.Context()))
+	next := c.Mesh().Value.NextMembership()
+	next.Gateways = nil
+	for _, g := range gateways {
+		next.Gateways = append(next.Gateways, record.Gateway{Key: g.Key.PublicKey()})
+	}
+	e := record.Entry{V: 1, Kind: record.TypeMembership, Idem: record.Ref{1}, Membership: &next}
+	matter, err := record.Matter(m.File.Value, e)
+	must(t, err)
+	for _, n := range m.Members() {
+		if n.Config.Keeper {
+			a, err := record.Sign(n.Key, record.Approval{Matter: matter})
+			must(t, err)
+			e.Approvals = append(e.Approvals, a)
+		}
+	}
+	_, err = c.Append(t.Context(), e)
+	must(t, err)
+}
+
+// checkRanOnce waits for a job and checks that it finished with one lease and one settlement.
+func checkRanOnce(t *testing.T, c *client.Client, job record.Ref) {
+	t.Helper()
+	if end := first(watchToEnd(t, c, job), wire.Ended); end.Reason != record.Finished {
+		t.Errorf("the job ended with %+v", end)
+	}
+	kinds := slices.DeleteFunc(entriesOf(t, c, job), func(k record.EntryType) bool {
+		return k != record.TypeLease && k != record.TypeSettle
+	})
+	if !slices.Equal(kinds, []record.EntryType{record.TypeLease, record.TypeSettle}) {
+		t.Errorf("the job's leases and settlements are %v", kinds)
+	}
+}
+
+// The removed gateway keeps running, and the tenant submits another job before it has heard of the change.
+func TestJobsOutliveTheRemovalOfTheirGateway(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 3, Gateways: 2, Separate: true},
+			seller(10, 0), seller(20, 0))
+		c := m.FundedClient()
+		running := submit(t, c, steps(40))
+		until(t, c, running, wire.Leased)
+		setGateways(t, m, m.Keepers[0])
+		late := submit(t, c, steps(2))
+		checkRanOnce(t, c, running)
+		checkRanOnce(t, c, late)
+		checkAudit(t, c, late)
+		m.Verify()
+	})
+}
+
+func TestClientFindsGatewayAddedAfterItsOwnDied(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 2, Separate: true}, seller(10, 0))
+		connecting, submitting, added := m.FundedClient(), m.Client(m.Tenant), m.Keepers[0]
+		setGateways(t, m, m.Gate)
+		must(t, connecting.RefreshMembers(t.Context()))
+		must(t, submitting.RefreshMembers(t.Context()))
+		checkRanOnce(t, submitting, submit(t, submitting, steps(20)))
+		m.Gate.Crash()
+		setGateways(t, m, added)
+		added.Stop() // An added gateway starts after the change, and then waits for the providers' adverts.
+		added.Start()
+		if err := connecting.Connect(t.Context()); err != nil || connecting.Gateway() != added.ID() {
+			t.Errorf("connected to %s, want %s: %v", connecting.Gateway().Short(), added.ID().Short(), err)
+		}
+		checkRanOnce(t, submitting, submit(t, submitting, steps(2)))
+	})
+}
