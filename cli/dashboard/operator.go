@@ -3,6 +3,7 @@ package dashboard
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"fmt"
 	"math"
 	"net/http"
@@ -61,9 +62,13 @@ type gatewayView struct {
 }
 
 func gateways(r *http.Request, cl *client.Client) (any, error) {
-	list := make([]gatewayView, len(cl.Mesh().Value.Gateways))
+	ctx, cancel := context.WithTimeout(r.Context(), tick)
+	defer cancel()
+	_ = cl.RefreshMembers(ctx) // If the keepers are down, the page lists the known gateways.
+	members := cl.Mesh().Value.Gateways
+	list := make([]gatewayView, len(members))
 	var wg sync.WaitGroup
-	for i, g := range cl.Mesh().Value.Gateways {
+	for i, g := range members {
 		wg.Go(func() {
 			s, err := status(r.Context(), cl, g.Key.ID(), tick)
 			list[i] = gatewayView{g, s, err}

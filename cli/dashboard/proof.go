@@ -19,6 +19,7 @@ type proofView struct {
 	Entry      ledgerview.EntryView
 	Fields     string
 	Text, Mesh []byte
+	Members    []byte // the membership chain
 	Leaf       tlog.Hash
 	Steps      []step
 	Head       tree.Head
@@ -48,6 +49,9 @@ func prove(ctx context.Context, cl *client.Client, index string) (p tree.Proof, 
 }
 
 func proof(r *http.Request, cl *client.Client) (any, error) {
+	if err := cl.RefreshMembers(r.Context()); err != nil {
+		return nil, err
+	}
 	p, e, err := prove(r.Context(), cl, r.PathValue("index"))
 	if err != nil {
 		return nil, err
@@ -57,7 +61,9 @@ func proof(r *http.Request, cl *client.Client) (any, error) {
 		return nil, err
 	}
 	text, err := p.MarshalText()
-	return proofView{e, string(fields), text, cl.Mesh().Raw(), tlog.RecordHash(p.Leaf), steps(p), p.Head}, err
+	return proofView{
+		e, string(fields), text, cl.Mesh().Raw(), cl.MemberChain(), tlog.RecordHash(p.Leaf), steps(p), p.Head,
+	}, err
 }
 
 // steps lists the steps of a verified proof, from the leaf to the root.

@@ -13,13 +13,20 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// membersTTL is how long a client submits jobs without asking for membership changes.
+// membersTTL is how long a client relies on the members without asking for membership changes.
 const membersTTL = 5 * time.Second
 
 // RefreshMembers asks the keepers for membership changes, and updates the result of Mesh. A client also does so by
-// itself when it connects, when it prepares a job, and when a tree head does not verify.
+// itself when it connects, and before it prepares a job or verifies a tree head.
 func (c *Client) RefreshMembers(ctx context.Context) error {
 	return c.keepers.Try(ctx, c.fetchMembers)
+}
+
+// MemberChain returns the chain from which the client verified the members of Mesh, for tree.OpenChain. It is nil if
+// the client has seen none.
+func (c *Client) MemberChain() []byte {
+	chain, _ := c.picker.View.Chain()
+	return chain
 }
 
 func (c *Client) fetchMembers(ctx context.Context, from record.NodeID) error {
@@ -34,9 +41,13 @@ func (c *Client) membersChanged(ctx context.Context, refresh func(context.Contex
 	return c.Mesh().Value.MemberChanges() > before
 }
 
+func (c *Client) membersDue() bool {
+	return time.Since(time.UnixMilli(c.membersAt.Load())) >= membersTTL
+}
+
 // refreshIfDue lets a long-lived client find gateways that were added or removed.
 func (c *Client) refreshIfDue(ctx context.Context) {
-	if time.Since(time.UnixMilli(c.membersAt.Load())) < membersTTL {
+	if !c.membersDue() {
 		return
 	}
 	sources := c.gateways()
@@ -94,6 +105,9 @@ func (c *Client) connectHedged(ctx context.Context) error {
 // verified runs a check of the keepers' signatures. If they do not verify, the keepers may have changed, so it
 // refreshes the members and checks again.
 func (c *Client) verified(ctx context.Context, check func(record.Signed[record.Mesh]) error) error {
+	if c.membersDue() { // A long-lived client must stop trusting removed keepers, even while all heads verify.
+		_ = c.RefreshMembers(ctx)
+	}
 	err := check(c.Mesh())
 	if errors.Is(err, tree.ErrHead) && c.membersChanged(ctx, c.RefreshMembers) {
 		return check(c.Mesh())

@@ -180,6 +180,27 @@ for (const [id, text, verdict] of [
   await sees('#verify [role=status]', verdict);
 }
 await inspect('entry');
+
+// These steps verify an entry of a mesh whose members have changed twice.
+const changed = ['--home', home + '/changed'], inChanged = (...args) =>
+  JSON.parse(execFileSync(program, [...changed, ...args, '-o', 'json'], { stdio: 'pipe' }));
+const { id: changedID } = inChanged('mesh', 'init', '--addr', `127.0.0.1:${20_000 + process.pid % 10_000}`);
+const keeper = await start(...changed, 'node', 'run', '--gateway', '--keeper');
+await until(() => keeper.said.includes('started'));
+for (const whose of [['--node'], []]) inChanged('mesh', 'mint', 'replace', inChanged('key', 'show', ...whose).public_key);
+await page.goto(execFileSync(program, [...changed, 'dashboard', '--link', keeper.url]).toString().trim());
+await page.goto(new URL('/auditor/entries/1', keeper.url).href);
+const chain = await page.locator('#verify').getAttribute('data-members');
+const mintKey = /(?<=\x04\x58\x20)[^](?=[^]{31}\x05\x81)/;
+for (const [text, verdict] of [
+  [btoa(atob(chain).replace(mintKey, c => c === 'A' ? 'B' : 'A')), 'too few keepers approved'],
+  [chain, /membership change.*Verified\./],
+]) {
+  await page.locator('#verify').evaluate((form, text) => form.dataset.members = text, text);
+  await page.getByLabel('Mesh ID').fill(changedID);
+  await press('Verify');
+  await sees('#verify [role=status]', verdict);
+}
 await page.close();
 
 // These steps test access control.
