@@ -109,7 +109,7 @@ func TestChaos(t *testing.T) {
 	c.addTenant("t2", 2000)
 	c.ledger = c.observer()
 	stopServing := c.serve("t1")
-	c.load = c.startLoad(map[string]int{"t1": 1, "t2": 1})
+	c.load = c.startLoad(map[string]int{"t1": 2, "t2": 2})
 	faults := strings.Fields(os.Getenv("IDLEMESH_FAULTS"))
 	for _, kind := range []string{"kill", "freeze", "partition", "remove"} {
 		for _, role := range []string{"provider", "tenant", "keeper", "gateway"} {

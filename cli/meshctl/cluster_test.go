@@ -184,7 +184,7 @@ func (c *cluster) stopAll() {
 }
 
 func (c *cluster) addProvider(name string) {
-	c.startNode(name, "--provider", "--join", c.join, "--device", "sim:rtx4090", "--floor", "0.7", "--slots", "4")
+	c.startNode(name, "--provider", "--join", c.join, "--device", "sim:rtx4090", "--floor", "0.4", "--slots", "4")
 }
 
 func (c *cluster) addTenant(name string, credits int) {
