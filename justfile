@@ -42,6 +42,14 @@ networks: build
 chaos:
     .ci/chaos 2000
 
+# Run the seeded simulation of faults with many seeds
+simulate seeds="2000":
+    IDLEMESH_SEEDS={{seeds}} go test -count=1 -timeout 0 -run 'TestSimulation$' ./mesh/node
+
+# Check that the simulation finds a planted bug for each of its invariants
+mutants:
+    .ci/mutants
+
 # Compare logits, tokens and speed with llama.cpp; needs Node.js
 compare:
     wasm-examples/generate/compare.sh

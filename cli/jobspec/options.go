@@ -125,7 +125,7 @@ var Known = [...]option{
 		}),
 	},
 	{
-		Name: "region", Usage: "Require a node in `REGION`", set: stringSetter(func(d *Options) *string {
+		Name: "region", Usage: "Require a node in `REGION`, and keep the job's data on gateways there", set: stringSetter(func(d *Options) *string {
 			return &d.Needs.Region
 		}),
 	},
@@ -146,7 +146,7 @@ var Known = [...]option{
 	},
 	{
 		Name:  "delegate",
-		Usage: "Let the standby gateway `NODE` take over the job if the original gateway fails (repeatable)",
+		Usage: "Use the gateway `NODE` as a standby, instead of up to two that are chosen for you (repeatable)",
 		set:   setDelegate, Many: true,
 	},
 	{
