@@ -13,6 +13,7 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/wire"
 )
 
@@ -84,6 +85,9 @@ func (u *uploader) stored(ref record.Ref, size int64, key []byte) record.Blob {
 func (u *uploader) lends(src blob.Source) bool { return !u.forceCopy && src.Size >= lendSize }
 
 func (u *uploader) lend(src blob.Source) (b record.Blob, err error) {
+	if err := u.checkQuota(src.Size); err != nil {
+		return b, err
+	}
 	u.listed = max(u.listed, u.read+src.Size)
 	progress := func(n int64) { u.progress("read", u.read+n, u.listed) }
 	if u.public {
@@ -93,6 +97,28 @@ func (u *uploader) lend(src blob.Source) (b record.Blob, err error) {
 	}
 	u.blobs, u.lent, u.read = append(u.blobs, b), append(u.lent, b.Ref), u.read+src.Size
 	return b, err
+}
+
+// slowToHash is the size of a file that takes long enough to hash that the quota is worth asking for first.
+const slowToHash = 64 << 20
+
+// checkQuota refuses a large file that could never fit in the account's quota. If the gateway does not state its quota,
+// the upload is refused later instead.
+func (u *uploader) checkQuota(size int64) error {
+	if size < slowToHash {
+		return nil
+	}
+	var rep wire.HelloReply
+	_ = u.c.picker.Call(u.ctx, u.c.Gateway(), func(ctx context.Context, id record.NodeID) (err error) {
+		rep, err = wire.Greet(ctx, u.c.endpoint, id)
+		return err
+	})
+	if rep.Quota == 0 || size <= rep.Quota {
+		return nil
+	}
+	return &wire.Error{Code: wire.Funds, Next: "use a smaller input, or ask the operator to raise node run --quota",
+		Text: fmt.Sprintf("a file of %s exceeds the gateway's quota of %s per account",
+			humanize.Size(uint64(size)), humanize.Size(uint64(rep.Quota)))}
 }
 
 // The file method adds the content from the open callback as a blob, without loading it into memory.

@@ -152,7 +152,7 @@ func (g *Gateway) upToDate() bool {
 func (g *Gateway) Hello() wire.HelloReply {
 	_, down := g.peers.list()
 	down = slices.DeleteFunc(down, func(id record.NodeID) bool { return !g.isMember(id) })
-	return wire.HelloReply{Level: g.level(), Ready: g.upToDate(), Down: down}
+	return wire.HelloReply{Level: g.level(), Ready: g.upToDate(), Down: down, Quota: g.cfg.Quota}
 }
 
 // level returns the mesh's feature level according to the entries applied so far.

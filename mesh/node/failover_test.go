@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -333,5 +335,20 @@ func TestUpgradeTurnsOnStandbys(t *testing.T) {
 			t.Errorf("the releases are %+v", releases)
 		}
 		m.Verify()
+	})
+}
+
+func TestInputOverTheQuotaIsRefusedUnread(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		path := filepath.Join(t.TempDir(), "huge")
+		must(t, os.WriteFile(path, nil, 0o600))
+		must(t, os.Truncate(path, 6<<30))
+		r := steps(1)
+		r.Inputs = []client.Input{{Name: "huge", Open: func() (io.ReadCloser, error) { return os.Open(path) }}}
+		r.Progress = func(what string, done, _ int64) { t.Fatalf("%s: %d bytes", what, done) }
+		_, err := meshtest.New(t).FundedClient().Submit(t.Context(), r)
+		if !wire.Is(err, wire.Funds) || !strings.Contains(err.Error(), "quota") {
+			t.Errorf("got %v, want a refusal that names the quota", err)
+		}
 	})
 }

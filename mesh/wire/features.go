@@ -21,6 +21,8 @@ type HelloReply struct {
 	Ready bool `cbor:"4,keyasint,omitempty"`
 	// Down lists the gateways that this gateway finds unable to serve.
 	Down []record.NodeID `cbor:"5,keyasint,omitempty"`
+	// Quota is the number of bytes that the gateway stores per account.
+	Quota int64 `cbor:"6,keyasint,omitempty"`
 }
 
 // Greet calls Hello on a node. For a release without that RPC, it returns the reply of a ready node at LevelBase.
