@@ -63,7 +63,7 @@ func TestSecondGatewayTakesJobs(t *testing.T) {
 // nameOf returns the party that runs a node.
 func (c *cluster) nameOf(id record.NodeID) string {
 	for name, p := range c.parties {
-		if p.node != nil && c.run(name, "key", "show", "--node", "-o", "name") == id.String() {
+		if p.node != nil && p.args != nil && c.run(name, "key", "show", "--node", "-o", "name") == id.String() {
 			return name
 		}
 	}
