@@ -238,7 +238,9 @@ func (c *chaos) chooseVictim(role string, from uint64, startLong func()) string 
 			if slices.ContainsFunc(c.runningLeases(from), onReplica) {
 				return true
 			}
-			startLong()
+			for range 6 { // The replica's provider is busy and therefore more expensive, so the others must fill up first.
+				startLong()
+			}
 			time.Sleep(1500 * time.Millisecond)
 			return false
 		})

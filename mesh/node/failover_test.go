@@ -352,3 +352,17 @@ func TestInputOverTheQuotaIsRefusedUnread(t *testing.T) {
 		}
 	})
 }
+
+// The provider's blob connection is dead after the gateway's restart, which it learns only from the next transfer.
+func TestTransferIsRepeatedAfterAGatewayRestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 2, Separate: true}, seller(10, 0))
+		watchToEnd(t, m.FundedClient(), submit(t, m.Client(m.Tenant), withInput(steps(1), 100)))
+		m.Gate.Crash()
+		m.Gate.Restart()
+		c := m.ClientOf(m.Gate)
+		if settled := first(watchToEnd(t, c, submit(t, c, withInput(steps(1), 200))), wire.Settled); settled.Attempt != 1 {
+			t.Errorf("the task needed %d attempts", settled.Attempt)
+		}
+	})
+}

@@ -1,12 +1,14 @@
 package provider
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
+	"idlemesh/mesh/delay"
 	"idlemesh/mesh/wire"
 )
 
@@ -46,26 +48,32 @@ func (l *lease) attach(id record.NodeID, epoch uint32) error {
 	return nil
 }
 
-// takeoverTimeout is how long a failed transfer waits for a standby to take over the lease.
-const takeoverTimeout = 10 * time.Second
+const (
+	// transferRetryTime is how long a failed transfer is repeated. It is longer than a takeover by a standby.
+	transferRetryTime  = 10 * time.Second
+	transferRetryPause = 100 * time.Millisecond
+)
 
 // withGateway runs a transfer with the lease's gateway. If a standby takes over, the transfer is repeated with the
-// standby.
+// standby. A replicated job's transfer is also repeated after a connection error, because the gateway may be about to
+// be replaced, or may have restarted since the connection was last used.
 func (l *lease) withGateway(ctx context.Context, transfer func(context.Context, record.NodeID) error) error {
+	var failing time.Time
 	for {
 		s := l.currentSupervisor()
 		one, cancel := context.WithCancel(ctx)
 		stop := context.AfterFunc(s.replaced, cancel)
 		err := transfer(one, s.id)
-		if err != nil && l.job.Value.Replicated() && !isRefusal(err) {
-			select {
-			case <-one.Done():
-			case <-time.After(takeoverTimeout):
-			}
-		}
 		stop()
 		cancel()
-		if err == nil || ctx.Err() != nil || s.replaced.Err() == nil {
+		failing = cmp.Or(failing, time.Now())
+		switch {
+		case err == nil || ctx.Err() != nil:
+			return err
+		case s.replaced.Err() != nil:
+			failing = time.Time{}
+		case !l.job.Value.Replicated() || isRefusal(err) || time.Since(failing) > transferRetryTime,
+			!delay.Sleep(ctx, transferRetryPause):
 			return err
 		}
 	}

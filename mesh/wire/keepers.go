@@ -56,7 +56,7 @@ func Ask[Q, R any](ctx context.Context, k *Keepers, v RPC[Q, R], q Q) (R, error)
 }
 
 // AskStream calls the streaming RPC v on a keeper and yields its replies. It fails over only before the first reply.
-// If all other keepers fail, it retries the first one that stalled, with no limit other than ctx.
+// If all other keepers fail, it retries the first one that stalled, for as long as that keeper answers probes.
 func AskStream[Q, R any](ctx context.Context, k *Keepers, v RPC[Q, R], q Q) iter.Seq2[R, error] {
 	return func(yield func(R, error) bool) {
 		var stalled []record.NodeID
@@ -66,7 +66,7 @@ func AskStream[Q, R any](ctx context.Context, k *Keepers, v RPC[Q, R], q Q) iter
 		begun := false
 		for r, err := range streamAny(ctx, k.picker, k.preferred(), ask) {
 			if !begun && len(stalled) > 0 && Is(err, Unavailable) && ctx.Err() == nil {
-				Stream(ctx, k.picker.Opener, stalled[0], v, q)(yield)
+				streamGuarded(ctx, k.picker, stalled[0], v, q)(yield)
 				return
 			}
 			if begun = true; !yield(r, err) {

@@ -232,6 +232,15 @@ func StreamAny[Q, R any](ctx context.Context, p *Picker, ids []record.NodeID, v 
 	})
 }
 
+// streamGuarded is like Stream, but yields an Unavailable error if the node stops responding.
+func streamGuarded[Q, R any](ctx context.Context, p *Picker, id record.NodeID, v RPC[Q, R], q Q) iter.Seq2[R, error] {
+	return func(yield func(R, error) bool) {
+		ctx, release := p.guard(ctx, id, 0)
+		defer release()
+		Stream(ctx, p.Opener, id, v, q)(yield)
+	}
+}
+
 // errInterrupted keeps Picker.Try from failing over when a stream breaks after its first reply.
 var errInterrupted = errors.New("the stream was interrupted")
 
