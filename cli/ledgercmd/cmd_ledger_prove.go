@@ -127,7 +127,7 @@ func (t Commands) verifyFile(c *cli.Context, path string) error {
 	}
 	proven, err := checkProof(text, mesh)
 	if err != nil {
-		return &term.Refusal{Status: 7, Text: fmt.Sprintf("ledger verify: %s: %v", path, err)}
+		return term.Unverified("ledger verify: "+path, err)
 	}
 	witnesses := tree.Witnesses(proven.Head, mesh.Value)
 	if n := c.Uint("witnesses"); uint(len(witnesses)) < n {

@@ -196,9 +196,7 @@ func trustedMesh(c *cli.Context) (record.Signed[record.Mesh], error) {
 	}
 	m, err := record.Open[record.Mesh](b)
 	if err != nil {
-		return none, &term.Refusal{
-			Status: 7, Text: fmt.Sprintf("%smesh file %s: %v", term.Prefix(term.CommandName(c)), path, err),
-		}
+		return none, term.Unverified(term.Prefix(term.CommandName(c))+"mesh file "+path, err)
 	}
 	return localnode.WithMembers(m, path)
 }

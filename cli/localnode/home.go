@@ -134,6 +134,9 @@ func ReadMesh(path string) (SignedMesh, error) {
 		return SignedMesh{}, err
 	}
 	m, err := record.Open[record.Mesh](b)
+	if errors.Is(err, record.ErrNewer) {
+		return m, term.Unverified("mesh file "+path, err)
+	}
 	if err != nil {
 		return m, &term.Refusal{
 			Status: 7, Text: fmt.Sprintf("mesh file %s: %v", path, err),

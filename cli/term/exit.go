@@ -69,6 +69,15 @@ func Status(err error) int {
 	return 1
 }
 
+// Unverified returns the error for a record that could not be verified, which has exit status 7. A record of a newer
+// release is not known to be wrong, so it gets status 1 and a request to upgrade instead.
+func Unverified(what string, err error) *Refusal {
+	if errors.Is(err, record.ErrNewer) {
+		return &Refusal{Status: 1, Text: what + ": " + record.ErrNewer.Error()}
+	}
+	return &Refusal{Status: 7, Text: fmt.Sprintf("%s: %v", what, err)}
+}
+
 // Codes maps wire error codes to exit statuses.
 var Codes = [...]int{wire.Internal: 1, wire.Unavailable: 1, wire.Invalid: 2, wire.NoMatch: 3, wire.Denied: 4,
 	wire.NotFound: 5, wire.Funds: 6, wire.Unverified: 7}

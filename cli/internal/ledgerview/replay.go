@@ -177,7 +177,7 @@ func (r *Replay) Flush() error {
 		at := first + uint64(i)
 		switch {
 		case o.Err != nil:
-			return &term.Refusal{Status: 7, Text: fmt.Sprintf("%s: entry %d: %v", r.name, at, o.Err)}
+			return term.Unverified(fmt.Sprintf("%s: entry %d", r.name, at), o.Err)
 		case o.Known || o.Index != at:
 			return &term.Refusal{
 				Status: 7, Text: fmt.Sprintf("%s: entry %d is a duplicate of entry %d", r.name, at, o.Index),
