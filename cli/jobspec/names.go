@@ -12,8 +12,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// WarnOfRegion tells the user if --region cannot bind the mesh's gateways. It says nothing in single-node mode, where the
-// gateway has no address because it runs on the user's machine.
+// WarnOfRegion tells the user if --region cannot bind the mesh's gateways. It says nothing in single-node mode, where
+// the gateway has no address because it runs on the user's machine.
 func (d *Options) WarnOfRegion(t term.Terminal, m record.Mesh) {
 	if d.Needs.Region != "" && !m.HasRegions() && m.Gateways[0].Addr != "" {
 		t.State("warning", "--region binds only providers, because this mesh's gateways declare no region; "+

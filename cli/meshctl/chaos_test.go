@@ -125,7 +125,7 @@ func TestChaos(t *testing.T) {
 	stopServing()
 	billed := c.checkLedger(c.ledger, "t1")
 	t.Logf("%d submits, %d failed, %d jobs with a bill", done, len(failed), billed)
-	t.Logf("after a gateway was killed, p95: a new submit exits after %v (of %d), a running job goes on after %v (of %d)",
+	t.Logf("p95 after a gateway was killed: a new submit takes %v (of %d), a running job is adopted in %v (of %d)",
 		p95(c.submits), len(c.submits), p95(c.pauses), len(c.pauses))
 	for _, err := range failed[:min(len(failed), 20)] {
 		t.Log(err)
@@ -238,7 +238,8 @@ func (c *chaos) chooseVictim(role string, from uint64, startLong func()) string 
 			if slices.ContainsFunc(c.runningLeases(from), onReplica) {
 				return true
 			}
-			for range 6 { // The replica's provider is busy and therefore more expensive, so the others must fill up first.
+			// The replica's provider is busy and therefore more expensive, so the others must fill up first.
+			for range 6 {
 				startLong()
 			}
 			time.Sleep(1500 * time.Millisecond)

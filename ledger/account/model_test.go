@@ -69,7 +69,7 @@ type modelJob struct {
 	done                     [2]bool
 	runs                     [2]*modelLease
 	epoch                    uint32
-	mandates                 map[int]*modelMandate // The key is the index in simKeys of the gateway that holds the mandate.
+	mandates                 map[int]*modelMandate // The key is a gateway's index in simKeys.
 }
 
 type modelMandate struct{ amount, rate, expires, drawn int64 }

@@ -69,8 +69,8 @@ func (a *attempt) taskLocked() (_ plan.Task, running bool) {
 }
 
 // resumeLocked resumes supervising a lease that is in the ledger but unknown to this process, for example after a
-// restart. If the lease could never be settled, it is ended with a Cut entry instead. That is the case if the
-// adoption of a job without standbys has fenced the lease, or if the job's body, which is needed to verify the receipt, is missing.
+// restart or a takeover. If the lease could never be settled, it is ended with a Cut entry instead. That is the case if
+// the job has no standbys and was adopted, or if the job's body, which is needed to verify the receipt, is missing.
 func (g *Gateway) resumeLocked(j *job, lease record.Signed[record.Lease]) {
 	a := j.newAttemptLocked(lease, g.now())
 	a.resumed, a.begin, a.lastEvent = true, j.state.Tasks[lease.Value.Shard].Since-maxClockSkew,

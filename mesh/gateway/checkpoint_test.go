@@ -85,7 +85,8 @@ func TestCheckpointEqualsReplay(t *testing.T) {
 			g, covered, log := c.startedFrom(file)
 			for what, got := range stateOf(g) {
 				if covered == 0 || !reflect.DeepEqual(got, want[what]) {
-					t.Errorf("checkpoint %d of %d entries: %s = %+v, want %+v; %s", i, covered, what, got, want[what], log)
+					t.Errorf("checkpoint %d of %d entries: %s = %+v, want %+v; %s",
+						i, covered, what, got, want[what], log)
 				}
 			}
 		}
@@ -111,7 +112,8 @@ func TestUnusableCheckpointIsIgnored(t *testing.T) {
 }
 
 func FuzzCheckpoint(f *testing.F) {
-	seed := checkpoint{next: 1, jobs: []record.Ref{{1}}, grants: make([]byte, grantRow), quotas: make([]byte, 88)}.encode()
+	seed := checkpoint{next: 1, jobs: []record.Ref{{1}},
+		grants: make([]byte, grantRow), quotas: make([]byte, 88)}.encode()
 	f.Add(seed[:len(seed)-crc32.Size])
 	f.Fuzz(func(t *testing.T, b []byte) {
 		c, err := decodeCheckpoint(binary.BigEndian.AppendUint32(bytes.Clone(b), crc32.Checksum(b, castagnoli)))

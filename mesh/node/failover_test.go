@@ -361,7 +361,8 @@ func TestTransferIsRepeatedAfterAGatewayRestart(t *testing.T) {
 		m.Gate.Crash()
 		m.Gate.Restart()
 		c := m.ClientOf(m.Gate)
-		if settled := first(watchToEnd(t, c, submit(t, c, withInput(steps(1), 200))), wire.Settled); settled.Attempt != 1 {
+		job := submit(t, c, withInput(steps(1), 200))
+		if settled := first(watchToEnd(t, c, job), wire.Settled); settled.Attempt != 1 {
 			t.Errorf("the task needed %d attempts", settled.Attempt)
 		}
 	})

@@ -20,7 +20,8 @@ func changeMembers(t *testing.T, m *meshtest.Mesh, c *client.Client, change func
 	}
 	next := c.Mesh().Value.NextMembership()
 	change(&next)
-	e := record.Entry{V: 1, Kind: record.TypeMembership, Idem: blob.Sum(orFatal(record.Encode(next))(t)), Membership: &next}
+	e := record.Entry{V: 1, Kind: record.TypeMembership, Membership: &next}
+	e.Idem = blob.Sum(orFatal(record.Encode(next))(t))
 	matter := orFatal(record.Matter(m.File.Value, e))(t)
 	for _, n := range m.Members() {
 		if n.Config.Keeper {

@@ -146,7 +146,9 @@ func (p *Picker) ReportRTT(id record.NodeID, took time.Duration) {
 
 // guard returns a context that is cancelled when the node stops answering probes. A zero timeout means Timeout(id).
 // The caller must call release, which waits for the probing goroutine.
-func (p *Picker) guard(ctx context.Context, id record.NodeID, timeout time.Duration) (_ context.Context, release func()) {
+func (p *Picker) guard(
+	ctx context.Context, id record.NodeID, timeout time.Duration,
+) (_ context.Context, release func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	done := make(chan struct{})
 	timer := time.AfterFunc(probeDelay, func() {
