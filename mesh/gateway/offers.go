@@ -51,15 +51,6 @@ func (g *Gateway) advertiseFeatures(_ context.Context, c wire.Caller, q wire.Fea
 	return wire.Ack{}, nil
 }
 
-// rtt returns the round-trip time to a peer in milliseconds, rounded up, or -1 if it is unknown.
-func (g *Gateway) rtt(id record.NodeID) record.Millis {
-	d, ok := g.cfg.RTT(id)
-	if !ok {
-		return -1
-	}
-	return record.Millis((d + time.Millisecond - 1) / time.Millisecond)
-}
-
 // nodes lists the providers that have an unexpired advert.
 func (g *Gateway) nodes(_ context.Context, _ wire.Caller, _ wire.NodesRequest, send func(wire.NodeInfo) error) error {
 	now := g.now()
