@@ -43,6 +43,15 @@ func (k *keepers) Open(ctx context.Context, to record.NodeID, _ string) (io.Read
 	return here, nil
 }
 
+// takeAsked returns the number of keepers that were asked since the previous call.
+func (k *keepers) takeAsked() int {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	n := len(k.asked)
+	k.asked = nil
+	return n
+}
+
 func silent(ctx context.Context) (wire.HeadReply, error) {
 	<-ctx.Done()
 	return wire.HeadReply{}, ctx.Err()
@@ -101,17 +110,17 @@ func TestKeeperFailover(t *testing.T) {
 				defer cancel()
 				all, from := wire.KeepersOf(m, k, me), time.Now()
 				rep, err := wire.Ask(ctx, all, wire.Head, wire.HeadRequest{})
-				if rep.Size != tc.want || (err == nil) != (tc.want > 0) || err != nil && !wire.Is(err, tc.code) ||
-					len(k.asked) != tc.asked {
-					t.Errorf("%+v, %v after asking %d", rep, err, len(k.asked))
+				if asked := k.takeAsked(); rep.Size != tc.want || (err == nil) != (tc.want > 0) ||
+					err != nil && !wire.Is(err, tc.code) || asked != tc.asked {
+					t.Errorf("%+v, %v after asking %d", rep, err, asked)
 				}
 				if d := time.Since(from); d > tc.wait {
 					t.Errorf("it took %v", d)
 				}
 				if tc.want > 0 && tc.asked < 4 {
-					k.asked = nil
-					if _, err := wire.Ask(ctx, all, wire.Head, wire.HeadRequest{}); err != nil || len(k.asked) != 1 {
-						t.Errorf("the second call tried %d keepers (%v), want 1", len(k.asked), err)
+					_, err := wire.Ask(ctx, all, wire.Head, wire.HeadRequest{})
+					if asked := k.takeAsked(); err != nil || asked != 1 {
+						t.Errorf("the second call tried %d keepers (%v), want 1", asked, err)
 					}
 				}
 			})
