@@ -73,6 +73,9 @@ func (s *Store) forgetPartLocked(ref record.Ref, p *partialBlob) {
 func (s *Store) insertLocked(e *entry) {
 	if old := s.blobs[e.ref]; old != nil {
 		s.forgetLocked(old)
+		if old.seg != nil {
+			e.duplicates = append(old.duplicates, recordAt{old.seg, old.off})
+		}
 	}
 	if e.seg != nil {
 		e.seg.live += e.cost()

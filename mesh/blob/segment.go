@@ -100,7 +100,7 @@ func scan(f io.Reader, size int64, each func(r segRecord, off, n int64)) (salt [
 		r, n, ok := parseHeader(salt, b)
 		step := recHeaderSize + n
 		if ok = ok && pos+int64(step) <= size; !ok {
-			step = 1
+			step = max(1, len(b)-len(bytes.TrimLeft(b, "\x00"))) // Erased records leave long runs of zeros.
 		}
 		if _, err := br.Discard(step); err != nil {
 			return salt, end, nil

@@ -16,11 +16,13 @@ const partialTTL = 24 * time.Hour
 // the space of deleted small blobs. Blobs that were never pinned stay until they are evicted. Call Sweep about once a
 // minute.
 func (s *Store) Sweep(now record.Millis) error {
-	s.expire(now)
+	s.compacting.Lock()
+	defer s.compacting.Unlock()
+	expired := s.expire(now)
 	if s.log == nil {
 		return nil
 	}
-	var errs []error
+	errs := []error{s.overwrite(expired)} // A quiet node may not compact their segment for months.
 	for _, seg := range s.log.sealed() {
 		s.mu.Lock()
 		spare := seg.live <= (seg.size-int64(segHeaderSize))/2
@@ -35,7 +37,8 @@ func (s *Store) Sweep(now record.Millis) error {
 	return nil
 }
 
-func (s *Store) expire(now record.Millis) {
+// The expire method returns the entries of the blobs that it has deleted.
+func (s *Store) expire(now record.Millis) (expired []*entry) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for ref, p := range s.pins {
@@ -48,6 +51,7 @@ func (s *Store) expire(now record.Millis) {
 		}
 		if e := s.blobs[ref]; e != nil {
 			s.dropLocked(e)
+			expired = append(expired, e)
 		}
 	}
 	for ref, p := range s.parts {
@@ -55,6 +59,7 @@ func (s *Store) expire(now record.Millis) {
 			s.forgetPartLocked(ref, p)
 		}
 	}
+	return expired
 }
 
 // sealed returns the segments that are no longer written to and are fully indexed.
