@@ -77,8 +77,33 @@ func (p *Pool) ensureCompiled(
 // content-addressed blob name and on the compiler versions.
 func (c Config) entry(tenant string, m Input, versions string) string {
 	name := sha256.Sum256(fmt.Appendf(nil, "%q %d %d %q", m.Blob, m.Offset, m.Size, versions))
+	return filepath.Join(c.tenantDir(tenant), fmt.Sprintf("%x", name[:16]))
+}
+
+func (c Config) tenantDir(tenant string) string {
 	who := sha256.Sum256([]byte(tenant))
-	return filepath.Join(c.Dir, fmt.Sprintf("%x", who[:16]), fmt.Sprintf("%x", name[:16]))
+	return filepath.Join(c.Dir, fmt.Sprintf("%x", who[:16]))
+}
+
+// Erase stops a tenant's worker, waits for it to exit, and deletes the tenant's compiled modules. The worker must exit
+// because it holds the modules in memory and through hard links. Erase fails while the tenant has an active run.
+func (p *Pool) Erase(tenant string) error {
+	p.mu.Lock()
+	tw := p.tenants[tenant]
+	if tw != nil && tw.users > 0 {
+		p.mu.Unlock()
+		return errors.New("erase the worker: a run is still active")
+	}
+	delete(p.tenants, tenant)
+	p.mu.Unlock()
+	if tw != nil && tw.w != nil {
+		tw.w.end(errIdle)
+		<-tw.w.gone
+	}
+	if p.cfg.Dir == "" {
+		return nil
+	}
+	return os.RemoveAll(p.cfg.tenantDir(tenant))
 }
 
 // compile compiles a module in a separate process, within the run's time limit, and moves the output into the cache

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"io"
+	"io/fs"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -89,5 +91,30 @@ func TestClosedWhileCompiling(t *testing.T) {
 	close(h.goOn)
 	if err := <-done; !errors.Is(err, sandbox.ErrWorkerLost) {
 		t.Errorf("Execute = %v, want a lost worker", err)
+	}
+}
+
+func TestEraseDeletesCompiledModulesAndTheirLinks(t *testing.T) {
+	dir, wasm := t.TempDir(), large()
+	p := sandbox.NewPool(sandbox.Config{Dir: dir})
+	files := func() (n int) {
+		_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
+			if err == nil && !d.IsDir() {
+				n++
+			}
+			return nil
+		})
+		return n
+	}
+	if _, err := p.Execute(t.Context(), "alice", spec(wasm), newHost(wasm)); err != nil || files() < 2 {
+		t.Errorf("Execute = %v and left %d files, want a compiled module and its link", err, files())
+	}
+	if err := p.Erase("alice"); err != nil || files() > 0 || len(p.Processes()) > 0 {
+		t.Errorf("Erase = %v and left %d files and %d workers", err, files(), len(p.Processes()))
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := p.Run(ctx); err != nil {
+		t.Error(err)
 	}
 }
