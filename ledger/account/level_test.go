@@ -82,3 +82,16 @@ func TestTenantRecoversEscrow(t *testing.T) {
 		t.Errorf("the tenant got back %v of 100 µcredits, want 90", refund)
 	}
 }
+
+func TestUpgradeGatesNoRetention(t *testing.T) {
+	terms := jobTerms()
+	terms.NoRetention = true
+	audited := terms
+	audited.Audit = record.AuditAny
+	runSteps(t, funded(t),
+		step{"before the upgrade", now, gateway, jobEntry(terms, tenant), account.ErrEntry},
+		step{"upgrade", now, mint, upgradeTo(record.LevelFailover), nil},
+		step{"audited by the keepers", now, gateway, jobEntry(audited, tenant), account.ErrEntry},
+		step{"after the upgrade", now, gateway, jobEntry(terms, tenant), nil},
+	)
+}

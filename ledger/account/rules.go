@@ -72,7 +72,7 @@ func openEscrow(t entryContext, signed record.Signed[record.Job]) (Effects, erro
 	if have.Known() {
 		return Effects{}, rejectf(ErrDuplicate, "%s already has an escrow", ref.JobID())
 	}
-	if err := cmp.Or(checkTerms(t.Mesh(), t.now, job), checkStandbys(t, job)); err != nil {
+	if err := cmp.Or(checkTerms(t.Mesh(), t.now, job), checkStandbys(t, job), checkNoRetention(t, job)); err != nil {
 		return Effects{}, err
 	}
 	tenant := signed.By()

@@ -102,6 +102,18 @@ func checkStandbys(s State, j record.Job) error {
 	return requireLevel(s, record.LevelFailover, "a job with standby gateways")
 }
 
+// checkNoRetention rejects an erasable job that the keepers audit. Its tenant could erase the transcripts and then win
+// a challenge that the provider can no longer answer.
+func checkNoRetention(s State, j record.Job) error {
+	if !j.NoRetention {
+		return nil
+	}
+	if j.Audit == record.AuditAny {
+		return rejectf(ErrEntry, "a job without retention cannot be audited by the keepers")
+	}
+	return requireLevel(s, record.LevelFailover, "a job without retention")
+}
+
 // CancelGrace is how long after a cancellation the tenant must wait before it may cut the job's leases itself. The
 // delay lets the gateway settle them, or their providers post their vouchers.
 const CancelGrace record.Millis = 30_000

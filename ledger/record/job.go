@@ -35,6 +35,9 @@ type Job struct {
 	// preference. They have the authority of Delegate, and running leases continue under them. The field requires
 	// LevelFailover.
 	Standbys []NodeID `cbor:"16,keyasint,omitempty"`
+	// NoRetention makes providers erase their copies of the job's data when the tenant erases the job, or at the latest
+	// when Retention ends. The field requires LevelFailover.
+	NoRetention bool `cbor:"17,keyasint,omitempty"`
 }
 
 // MaxStandbys is the maximum number of standby gateways of a job.
@@ -50,11 +53,14 @@ func (j Job) HasGateway(id NodeID) bool { return id == j.Delegate || slices.Cont
 func (j Job) Replicated() bool { return len(j.Standbys) > 0 }
 
 // Requires returns the features that a provider needs to run the job.
-func (j Job) Requires() Features {
+func (j Job) Requires() (f Features) {
 	if j.Replicated() {
-		return FeatureStandbys
+		f |= FeatureStandbys
 	}
-	return 0
+	if j.NoRetention {
+		f |= FeatureErasure
+	}
+	return f
 }
 
 // Type implements Record.

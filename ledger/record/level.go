@@ -47,7 +47,8 @@ const (
 	FeatureStandbys  Features = 1 << iota // lets a standby gateway take over a running lease
 	FeatureSnapshots                      // resumes tasks from the current snapshot format
 	FeatureSharing                        // serves the inputs of its leases to other providers
+	FeatureErasure                        // erases the data of a job without retention
 )
 
 // AllFeatures holds every provider feature of this release.
-const AllFeatures = FeatureStandbys | FeatureSnapshots | FeatureSharing
+const AllFeatures = FeatureStandbys | FeatureSnapshots | FeatureSharing | FeatureErasure
