@@ -180,7 +180,7 @@ func (c *Case) replay(ctx context.Context, pool *sandbox.Pool) (string, error) {
 	for name := range s.Secrets {
 		s.Secrets[name] = c.Secrets[name]
 	}
-	res, err := pool.Execute(ctx, "replay", s, c.host)
+	res, err := c.execute(ctx, pool, s)
 	switch {
 	case err != nil:
 		return "", fmt.Errorf("%w: %v", errLocal, err)
@@ -251,4 +251,14 @@ func (c *Case) checkUsage() (string, error) {
 		}
 	}
 	return fmt.Sprintf("%d fuel and %d FLOP account for the %v ms of work billed", e.Fuel, e.FLOP, work), nil
+}
+
+// The execute method runs the replay. A job without retention gets a worker of its own, which is erased afterwards.
+func (c *Case) execute(ctx context.Context, pool *sandbox.Pool, s sandbox.Spec) (sandbox.Result, error) {
+	if !c.Terms.NoRetention {
+		return pool.Execute(ctx, "replay", s, c.host)
+	}
+	name := "replay/" + c.Receipt.Ref().String()
+	res, err := pool.Execute(ctx, name, s, c.host)
+	return res, errors.Join(err, pool.Erase(name))
 }

@@ -43,6 +43,9 @@ type Request struct {
 	Expires     time.Duration // time allowed to find a provider; default 1 hour
 	Record      bool          // record transcripts so that tasks can be replayed
 	Service     bool          // the module serves requests; reaching its time limit counts as success
+	// NoRetention stores the job's data under keys of its own, so that Erase can delete every copy, including those
+	// of providers. Retention then defaults to one day, and applies only if Erase is not called.
+	NoRetention bool
 	// Pool gang-schedules the shards: they start together, one per node, and communicate by rank. Retries and
 	// Preemptions are ignored.
 	Pool bool
@@ -66,6 +69,8 @@ type Request struct {
 	Holder  record.PublicKey
 	// Progress, if not nil, is called with byte counts, first for the "read" phase and then for the "upload" phase.
 	Progress func(what string, done, total int64)
+
+	secret []byte // replaces the tenant's secret for a job without retention
 }
 
 // An Input is a file or directory that the module sees at /in/Name.
@@ -129,6 +134,12 @@ func (c *Client) quoteRequest(r Request) (ids []record.NodeID, q wire.QuoteReque
 // Prepare continues with another one.
 func (c *Client) Prepare(ctx context.Context, r Request) (s Signed, err error) {
 	c.refreshIfDue(ctx)
+	if err := c.checkNoRetention(ctx, r); err != nil {
+		return s, err
+	}
+	if r.NoRetention {
+		r.secret, r.Retention = random(32), cmp.Or(r.Retention, 24*time.Hour)
+	}
 	err = c.withBlobs(ctx, r, func(up *uploader, body record.Body) (err error) {
 		s, err = c.prepare(r, up, body)
 		return err
@@ -144,7 +155,9 @@ func (c *Client) Prepare(ctx context.Context, r Request) (s Signed, err error) {
 func (c *Client) withBlobs(ctx context.Context, r Request, send func(*uploader, record.Body) error) (err error) {
 	for _, forceCopy := range []bool{false, true} {
 		up := c.uploader(ctx, r.Progress)
-		up.forceCopy = forceCopy
+		if up.forceCopy = forceCopy; r.secret != nil {
+			up.secret = r.secret
+		}
 		var body record.Body
 		if body, err = up.collect(r); err == nil {
 			err = send(up, body)
@@ -246,7 +259,7 @@ func (c *Client) terms(r Request, delegate record.NodeID) record.Job {
 			Output: cmp.Or(r.Limits.Output, 1<<30), VRAM: r.Limits.VRAM, Fuel: r.Limits.Fuel},
 		Retries: r.Retries, Preemptions: r.Preemptions, Retention: record.Span(cmp.Or(r.Retention, 7*24*time.Hour)),
 		Expires: record.At(c.now().Add(cmp.Or(r.Expires, time.Hour))), Nonce: random(16), Delegate: delegate,
-		Audit: r.Audit, Auditors: r.Auditors,
+		Audit: r.Audit, Auditors: r.Auditors, NoRetention: r.NoRetention,
 	}
 }
 

@@ -26,7 +26,12 @@ func (g *Gateway) sample(a *attempt, r record.Signed[record.Receipt]) {
 		a.terms.Audit == record.AuditNone {
 		return
 	}
+	done, ok := g.claims.use(a.job.ref)
+	if !ok {
+		return
+	}
 	g.work.Go(func(ctx context.Context) {
+		defer done()
 		if err := g.audit(ctx, a, r); err != nil && ctx.Err() == nil {
 			g.cfg.Log.Warn("audit", "job", a.job.ref.JobID(), "shard", r.Value.Shard, "err", err)
 		}

@@ -28,11 +28,12 @@ type checkpoint struct {
 	// The remaining fields are tables that the exchange and the storage pack and unpack.
 	reputations, runHistory []byte
 	bodies, grants, quotas  []byte
+	claims                  []byte
 }
 
 const (
 	checkpointFile  = "checkpoint"
-	checkpointMagic = "idlemesh gateway checkpoint 1\n"
+	checkpointMagic = "idlemesh gateway checkpoint 2\n"
 	// checkpointAfter is the number of new entries that justifies a checkpoint. Replaying them takes about 0.2 s.
 	checkpointAfter = 2000
 	checkpointEvery = 10 * time.Second
@@ -73,6 +74,7 @@ func (g *Gateway) takeCheckpoint() (c checkpoint, ok bool) {
 	})
 	// Later grants may be included, because applying an entry again grants nothing new.
 	c.bodies, c.grants, c.quotas = g.storage.pack()
+	c.claims = g.claims.pack()
 	return c, ok
 }
 
@@ -94,6 +96,7 @@ func (g *Gateway) restore(ctx context.Context) (uint64, error) {
 		return 0, nil
 	}
 	g.storage.unpack(c.bodies, c.grants, c.quotas)
+	g.claims.unpack(c.claims)
 	g.log.skipTo(c.next, replay)
 	// The replayed leases are already counted in the saved reputations, which therefore replace the current ones.
 	g.market.unpack(c.reputations, c.runHistory, c.next)
@@ -136,7 +139,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // sections returns the checkpoint's tables, in the order in which the file stores them.
 func (c *checkpoint) sections() []*[]byte {
-	return []*[]byte{&c.reputations, &c.runHistory, &c.bodies, &c.grants, &c.quotas}
+	return []*[]byte{&c.reputations, &c.runHistory, &c.bodies, &c.grants, &c.quotas, &c.claims}
 }
 
 // encode returns the file's contents: the magic line, the position, the length-prefixed tables and a CRC-32C.

@@ -48,6 +48,7 @@ func stateOf(g *Gateway) map[string]any {
 	next, _ := g.log.position()
 	return map[string]any{"position": next, "jobs": jobs, "leases": len(g.jobs.leases), "bodies": g.storage.bodies,
 		"grants": g.storage.readers, "quotas": g.storage.quotas, "history": g.market.runHistory,
+		"claims":      g.claims.count,
 		"reputations": maps.Collect(g.market.book.Reputations()), "lease time": g.market.leaseTime, "level": g.level()}
 }
 
@@ -122,6 +123,7 @@ func FuzzCheckpoint(f *testing.F) {
 		}
 		s := newStorage()
 		s.unpack(c.bodies, c.grants, c.quotas)
+		newClaimTable().unpack(c.claims)
 		newExchange(Config{Now: time.Now}).unpack(c.reputations, c.runHistory, c.next)
 		if len(s.readers) > len(b) {
 			t.Errorf("%d bytes held %d grants", len(b), len(s.readers))

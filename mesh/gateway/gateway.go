@@ -97,6 +97,7 @@ type Gateway struct {
 	market   *exchange
 	storage  *storage
 	copies   *copyQueue
+	claims   *claimTable
 	warm     warmTable
 	vouchers pendingVouchers
 	journal  *auction.Journal
@@ -122,10 +123,11 @@ func New(c Config) (*Gateway, error) {
 	}
 	g := &Gateway{cfg: c, sealer: identity.NewSealer(), opener: opener, ready: make(chan struct{}),
 		jobs: newJobTable(), market: newExchange(c), storage: newStorage(), copies: newCopyQueue(),
-		picker: picker, peers: peerHealth{downSince: map[record.NodeID]time.Time{}},
+		claims: newClaimTable(), picker: picker, peers: peerHealth{downSince: map[record.NodeID]time.Time{}},
 		vouchers: pendingVouchers{to: map[record.NodeID][]record.Raw{}}}
 	g.journal = &auction.Journal{Dir: c.path("auctions")}
 	g.log = newFollower(c, g.apply)
+	g.loadTombstones()
 	return g, nil
 }
 
@@ -136,6 +138,7 @@ func (g *Gateway) Register(m *wire.Mux) {
 	wire.HandleStream(m, wire.Jobs, g.list)
 	wire.HandleStream(m, wire.Tasks, g.tasks)
 	wire.Handle(m, wire.Cancel, g.cancel)
+	wire.Handle(m, wire.Erase, g.erase)
 	wire.Handle(m, wire.Request, g.request)
 	wire.Handle(m, wire.Quote, g.quote)
 	wire.Handle(m, wire.Advertise, g.advertise)
@@ -237,6 +240,8 @@ func (g *Gateway) catchUp(ctx context.Context) (covered uint64, err error) {
 func (g *Gateway) sweep(now record.Millis) {
 	g.storage.expire(now)
 	g.warm.expire(now)
+	g.claims.expire(now)
+	g.loadTombstones()
 	g.jobs.expire(now)
 	g.market.expire(now)
 	g.dropSavedStates()

@@ -147,6 +147,7 @@ func (g *Gateway) copyOutputs(ctx context.Context, d pendingFetch) error {
 	if err != nil {
 		return err
 	}
+	g.claims.add(d.job.ref, d.until, append(refsOf(outputs(m)), d.manifest)...)
 	if err := g.copyBlobs(ctx, holders, outputs(m)...); err != nil {
 		return err
 	}

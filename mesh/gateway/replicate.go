@@ -83,7 +83,7 @@ func (g *Gateway) copyLater(j *job, key record.Ref, until record.Millis, run fun
 		}()
 		for wait := firstCopyDelay; delay.Sleep(ctx, wait) && g.now() <= until; wait = min(2*wait, maxCopyDelay) {
 			g.copies.slots <- struct{}{}
-			err := run(ctx)
+			err := g.unlessErased(ctx, j, run)
 			<-g.copies.slots
 			if err == nil {
 				return
@@ -153,6 +153,7 @@ func (g *Gateway) restoreInputsLocked(j *job) {
 // copyInputs fetches a job's body and inputs from its other gateways.
 func (g *Gateway) copyInputs(ctx context.Context, j *job) error {
 	terms := j.signed.Value
+	g.claims.add(j.ref, retainUntil(terms), terms.Body) // An erasure must also find a copy that was interrupted.
 	if err := g.copyBlob(ctx, terms.Gateways(), record.Blob{Ref: terms.Body}); err != nil {
 		return err
 	}
@@ -163,6 +164,7 @@ func (g *Gateway) copyInputs(ctx context.Context, j *job) error {
 	if err := g.storage.checkQuota(j.signed.By(), body.Blobs(), g.cfg.Quota); err != nil {
 		return err
 	}
+	g.claims.add(j.ref, retainUntil(terms), refsOf(body.Blobs())...)
 	if err := g.copyBlobs(ctx, terms.Gateways(), body.Blobs()...); err != nil {
 		return err
 	}

@@ -38,6 +38,7 @@ func (g *Gateway) saveSnapshot(a *attempt, sealed []byte, before record.Work) {
 		g.cfg.Log.Warn("snapshot", "job", j.ref.JobID(), "node", l.Bid.By().Short(), "err", err)
 		return
 	}
+	g.claims.add(j.ref, retainUntil(a.terms), s.Blob.Ref)
 	own, fresh := g.acceptSnapshot(a, s, before)
 	if !fresh {
 		return

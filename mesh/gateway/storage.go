@@ -115,6 +115,13 @@ func (s *storage) uncount(who record.NodeID, list ...record.Blob) {
 	}
 }
 
+func (s *storage) isCounted(who record.NodeID, ref record.Ref) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	_, counted := s.quotaLocked(who).items[ref]
+	return counted
+}
+
 func (s *storage) grant(who record.NodeID, until record.Millis, list ...record.Blob) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -182,6 +189,7 @@ func (g *Gateway) grantToTenant(j *job, until record.Millis, list record.Ref, bl
 	if until < g.now() {
 		return
 	}
+	g.claims.add(j.ref, until, append(refsOf(blobs), list)...)
 	g.storage.count(j.signed.By(), until, blobs...)
 	blobs = append(blobs, record.Blob{Ref: list})
 	for _, k := range append(g.mesh().Judges(j.signed.Value), j.signed.Key) {

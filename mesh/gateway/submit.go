@@ -224,6 +224,9 @@ func (g *Gateway) storeJob(t record.Job, sealed []byte, body record.Body) error 
 }
 
 func (g *Gateway) readBody(j *job) (body record.Body, err error) {
+	if g.claims.isErased(j.ref) {
+		return body, wire.Refuse(wire.NotFound, "the job's data has been erased")
+	}
 	if err = g.storage.checkBodyOwner(j.signed); err == nil {
 		err = g.unsealBlob(j.signed.Value.Body, maxBody, wire.SealBody, &body)
 	}

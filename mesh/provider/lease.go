@@ -242,7 +242,7 @@ func (p *Provider) execute(ctx context.Context, l *lease, q wire.StartRequest) (
 	res := sandbox.Result{End: sandbox.BadModule}
 	if err != nil {
 		res.Error = err.Error()
-	} else if res, err = p.cfg.Pool.Execute(ctx, l.job.By().String(), spec, run); err != nil {
+	} else if res, err = p.cfg.Pool.Execute(ctx, workerName(l.job), spec, run); err != nil {
 		run.senders.Wait() // wait for snapshot uploads, because a preempted run may still be sending its last one
 		return wire.LeaseEvent{}, lost(fmt.Errorf("run: %w", err))
 	}
@@ -256,6 +256,9 @@ func (p *Provider) execute(ctx context.Context, l *lease, q wire.StartRequest) (
 	sealed, err := p.manifest(run, l, res)
 	if err != nil {
 		return wire.LeaseEvent{}, lost(fmt.Errorf("manifest: %w", err))
+	}
+	if err := p.trackOutput(l, blob.Sum(sealed)); err != nil {
+		return wire.LeaseEvent{}, lost(err)
 	}
 	r := p.receipt(l, run, body, res)
 	r.Outputs = blob.Sum(sealed)

@@ -8,6 +8,7 @@ package provider
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"runtime"
@@ -70,6 +71,7 @@ type Provider struct {
 	keepers     *wire.Keepers
 	runs        sync.WaitGroup
 	journal     *journal
+	erasures    erasures
 	endpoint    *mesh.Endpoint // set by RegisterPaths; nil means that all inputs come from the gateway
 	readvertise chan struct{}  // requests an early advert after a state change or a gateway disconnect
 
@@ -111,6 +113,9 @@ func New(c Config) (*Provider, error) {
 		readvertise: make(chan struct{}, 1), keepers: wire.KeepersOf(c.Mesh, c.Open, c.Key.ID()),
 		owner: ownerState{reading: unknownReading}, slots: slots{reserved: map[record.Ref]slotReservation{}},
 		leases: leaseTable{all: map[record.Ref]*lease{}, recovered: notes, evidence: map[record.Ref]record.Millis{}}}
+	if err := p.loadErasures(); err != nil {
+		return nil, errors.Join(fmt.Errorf("provider: %w", err), j.close())
+	}
 	p.loadDemand()
 	return p, nil
 }
@@ -146,6 +151,7 @@ func (p *Provider) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Attend, p.attend)
 	wire.HandleStream(m, wire.Start, p.start)
 	wire.Handle(m, wire.Stop, p.stop)
+	wire.Handle(m, wire.Forget, p.forget)
 	wire.Handle(m, wire.Serve, p.serve)
 	wire.Handle(m, wire.Pay, p.handleVouchers)
 	wire.Handle(m, wire.Wish, p.handleCommand)
@@ -197,6 +203,7 @@ func (p *Provider) Run(ctx context.Context) error {
 			link.renew()
 		}
 		p.pruneLeases()
+		p.eraseExpired()
 		p.saveDemand(saveDemandEvery)
 		select {
 		case <-ctx.Done():

@@ -84,7 +84,7 @@ func TestOpenBlobsAreBounded(t *testing.T) {
 func TestOutputOfStoppedRun(t *testing.T) {
 	p := newTestProvider(t, 1)
 	ctx, cancel := context.WithCancel(t.Context())
-	r := &run{p: p, ctx: ctx, outputs: map[string]record.Blob{}}
+	r := &run{l: &lease{}, p: p, ctx: ctx, outputs: map[string]record.Blob{}}
 	w, err := r.Create("stdout")
 	if err != nil {
 		t.Fatal(err)

@@ -246,6 +246,9 @@ func (o *output) Write(b []byte) (int, error) { return o.plain.Write(b) }
 func (o *output) Close() error {
 	o.pipe.Close()
 	s := <-o.done
+	if s.err == nil && s.size > 0 {
+		s.err = o.p.trackOutput(o.l, s.ref)
+	}
 	if s.err == nil {
 		o.mu.Lock()
 		b := record.Blob{Ref: s.ref, Size: uint64(s.size), Key: o.key[:]}

@@ -36,6 +36,9 @@ func (r *run) resume(sealed []byte, into *sandbox.Spec) error {
 		err = record.Decode(plain, &s)
 	}
 	if err == nil {
+		err = r.p.trackDownloads(r.l, []record.Blob{s.Blob})
+	}
+	if err == nil {
 		err = r.fetch(s.Blob)
 	}
 	into.Resume, r.before = r.register(s.Blob), &s.Used

@@ -35,6 +35,9 @@ type peerSet struct {
 
 // fetchInputs downloads a job's module and inputs. Large ones come from other providers where possible.
 func (r *run) fetchInputs(blobs []record.Blob) error {
+	if err := r.p.trackDownloads(r.l, blobs); err != nil {
+		return err
+	}
 	r.l.setInputs(blobs)
 	large := slices.DeleteFunc(slices.Clone(blobs), func(b record.Blob) bool {
 		return isSmall(b) || r.p.cfg.Blobs.Has(b.Ref)

@@ -64,6 +64,10 @@ var (
 	Share           = RPC[ShareRequest, Candidates]{"share", Gateway}
 	Chunks          = RPC[ChunksRequest, Ack]{"chunks", Anyone} // takes over its stream
 
+	// RPCs that erase an ended job's data, on a gateway and on a provider.
+	Erase  = RPC[JobQuery, EraseReply]{"erase", Owner}
+	Forget = RPC[ForgetRequest, ForgetReply]{"forget", Gateway}
+
 	// Auditor RPC, called by gateways.
 	Audit = RPC[AuditRequest, AuditReply]{"audit", Gateway}
 
