@@ -85,7 +85,8 @@ func (t commands) app() *cli.App {
 			},
 		},
 		Commands: []*cli.Command{
-			t.submitCommand(), t.callCommand(), t.jobCommand(), t.market().MarketCommand(), t.ledger().LedgerCommand(),
+			t.submitCommand(), t.callCommand(), t.jobCommand(), t.dataCommand(),
+			t.market().MarketCommand(), t.ledger().LedgerCommand(),
 			t.ledger().AccountCommand(),
 			t.newCommand(), t.setupCommand(), t.devCommand(), t.withService(t.nodeCommand()), t.meshCommand(),
 			t.serving().WithAPIKeys(t.ledger().KeyCommand()),

@@ -57,6 +57,8 @@ func (t commands) jobCommand() *cli.Command {
 				Usage: "Supply a secret that the job used, as `NAME=PATH` (repeatable)",
 			}),
 		t.jobCancelCommand(),
+		t.singleJobCommand("erase", "Delete an ended job's module, inputs and outputs from its gateways",
+			"meshctl job erase j-5wq2k7rn", t.jobErase),
 	}}
 }
 
@@ -284,7 +286,7 @@ func (t commands) jobWait(ctx context.Context, c *cli.Context, cl *client.Client
 	return t.follow(ctx, c, cl, scr, followOptions{job: info.Job})
 }
 
-func (t commands) jobResult(ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo) error {
+func (t commands) jobResult(ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo) (err error) {
 	if info.Ended == 0 {
 		return &term.Refusal{
 			Status: 1, Text: info.Job.JobID() + " has not ended", Next: "meshctl job wait " + info.Job.JobID(),
@@ -303,6 +305,9 @@ func (t commands) jobResult(ctx context.Context, c *cli.Context, cl *client.Clie
 	v, err := resultOf(ctx, cl, o)
 	if err != nil {
 		return err
+	}
+	if dir != "" {
+		defer func() { err = errors.Join(err, t.eraseDelivered(ctx, c, cl, o, dir)) }()
 	}
 	if done, err := t.Encode(c, v); done {
 		return err

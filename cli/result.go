@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/urfave/cli/v2"
@@ -187,7 +188,10 @@ func (t commands) conclude(ctx context.Context, c *cli.Context, cl *client.Clien
 		fmt.Fprintln(t.Out, v.Job)
 	}
 	t.printBill(cl.Mesh().Value, o, dir, w.settings != nil)
-	return cmp.Or(unsaved, o.failure())
+	if unsaved != nil {
+		return unsaved
+	}
+	return errors.Join(o.failure(), t.eraseDelivered(ctx, c, cl, o, dir))
 }
 
 type resultView struct {

@@ -174,6 +174,12 @@ var Known = [...]option{
 			"who can reverse fraudulent payouts), a list of keeper IDs, or none", set: setAudit,
 	},
 	{Name: "retention", Usage: "`TIME` to keep outputs and logs after the job ends (default: 168h)", set: setRetention},
+	{
+		Name: "no-retention",
+		Usage: "Erase every copy of the job's data once its outputs are delivered, " +
+			"or else after --retention (default: 24h)",
+		set: boolSetter(func(d *Options) *bool { return &d.NoRetention }), Alone: true,
+	},
 }
 
 func optionNamed(name string) (option, bool) {
@@ -220,6 +226,10 @@ func Read(settings []Setting) (*Options, error) {
 	}
 	for i := range d.Inputs {
 		d.Inputs[i].Public = d.public
+	}
+	if d.NoRetention && (d.public || d.Audit == record.AuditAny) {
+		return nil, term.Usage("meshctl submit --help",
+			"--no-retention cannot be used with --public or with keepers in --audit, which need the data to be kept")
 	}
 	if d.Pool && d.Overflow != 0 {
 		return nil, term.Usage("meshctl submit --help",

@@ -71,13 +71,15 @@ func Connect(c *cli.Context, t term.Terminal, use func(context.Context, *client.
 	return u.embedded(c.Context, use)
 }
 
-// needsProvider reports whether a command waits for jobs to be run.
+// needsProvider reports whether a command waits for jobs to be run, or calls the provider.
 func needsProvider(c *cli.Context) bool {
 	switch c.Command.Name {
 	case "query", "tail": // for these ledger commands, --follow does not mean waiting for a job
 		return false
-	case "serve", "dashboard":
+	case "serve", "dashboard", "warm", "erase":
 		return true
+	case "result": // Saving the outputs of a job without retention erases the provider's copies.
+		return c.IsSet("output-dir")
 	}
 	return c.Command.Name == "submit" || c.Command.Name == "wait" || c.Bool("follow")
 }
