@@ -11,7 +11,7 @@ import (
 )
 
 // Serve is the mesh.Handler for blob streams and lanes. A peer may read and write only what Config.May allows, and
-// learns whether a blob exists only if it may read that blob.
+// learns whether a blob exists only if it may read that blob, or if Config.Knows allows it.
 func (s *Store) Serve(ctx context.Context, from record.NodeID, c io.ReadWriteCloser) {
 	s.serve(ctx, from, c, true)
 }
@@ -77,7 +77,7 @@ func (s *Store) serveGet(from record.NodeID, l *timeoutConn, o offer) {
 // servePut receives the offered blobs that the store lacks. Only one transfer of a blob runs at a time; a second
 // sender waits up to Config.Stall for the first.
 func (s *Store) servePut(ctx context.Context, from record.NodeID, l *timeoutConn, offers []offer) {
-	p := upload{s: s, l: l}
+	p := upload{s: s, l: l, from: from}
 	defer p.end()
 	a := response{Fates: make([]offerReply, len(offers))}
 	for i, o := range offers {
@@ -110,6 +110,7 @@ func publicErrorText(err error) string {
 type upload struct {
 	s    *Store
 	l    *timeoutConn
+	from record.NodeID
 	want []offer
 	ends map[record.Ref]func()
 	recs []segRecord // small blobs not yet written
@@ -130,7 +131,7 @@ func (p *upload) admit(ctx context.Context, from record.NodeID, o offer) (offerR
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Stall)
 	defer cancel()
 	for {
-		if s.hasIntact(o.Ref) {
+		if s.cfg.Knows(from, o.Ref) && s.hasIntact(o.Ref) {
 			return offerReply{}, nil
 		}
 		if o.Size <= maxSmallBlob {
@@ -172,6 +173,7 @@ func (p *upload) receiveAll() error {
 			if err := p.receiveLarge(o); err != nil {
 				return err
 			}
+			p.s.cfg.Received(p.from, o.Ref)
 			continue
 		}
 		b, err := receiveSmall(p.l, o.Ref, o.Size)
@@ -190,6 +192,13 @@ func (p *upload) receiveAll() error {
 
 func (p *upload) flush() error {
 	err := p.s.putSmall(p.recs, true)
+	if err == nil && len(p.recs) > 0 {
+		refs := make([]record.Ref, len(p.recs))
+		for i, r := range p.recs {
+			refs[i] = r.ref
+		}
+		p.s.cfg.Received(p.from, refs...)
+	}
 	p.recs, p.n = nil, 0
 	return err
 }

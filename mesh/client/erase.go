@@ -22,9 +22,7 @@ type Erasure struct {
 // NoRetention, it deletes the providers' copies too. Erase is idempotent, and fails if no gateway has erased anything.
 // A gateway does not erase while it audits one of the job's tasks.
 func (c *Client) Erase(ctx context.Context, job record.Ref, terms record.Job) (Erasure, error) {
-	c.mu.Lock()
-	clear(c.sent) // A later job must upload the erased blobs again.
-	c.mu.Unlock()
+	c.forgetUploads()
 	result, confirmed := Erasure{Pending: []record.NodeID{}}, 0
 	var providers []record.NodeID
 	var failed error

@@ -62,7 +62,7 @@ func (c *Client) sendUnreplicated(ctx context.Context, s Signed) (wire.Admitted,
 	if c.choice.pinned {
 		to = c.Gateway()
 	}
-	a, err := wire.Call(ctx, c.endpoint, to, wire.Submit, q)
+	a, err := c.sendTo(ctx, to, s)
 	if wire.Is(err, wire.Invalid) && strings.Contains(err.Error(), "unknown field") {
 		err = &wire.Error{
 			Code: wire.Invalid, Text: "submit: the gateway's version does not support an option of this job",

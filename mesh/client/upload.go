@@ -362,3 +362,10 @@ func (c *Client) markSent(to record.NodeID, refs []record.Ref) {
 		c.sent[sentBlob{to, ref}] = now
 	}
 }
+
+// forgetUploads makes the next upload offer every blob again, because a gateway may no longer have some of them.
+func (c *Client) forgetUploads() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	clear(c.sent)
+}

@@ -54,7 +54,7 @@ func (g *Gateway) reactLocked(j *job, e entry) {
 	switch {
 	case e.Job != nil && holder && !e.own:
 		g.restoreInputsLocked(j)
-	case e.Delegate != nil && !e.own:
+	case e.Delegate != nil && !e.own && j.vouched:
 		_ = g.loadBodyLocked(j) // After a restart the body is here. Otherwise the tenant is about to send it.
 	case e.Adopt != nil:
 		g.handOverLocked(j)
@@ -92,7 +92,9 @@ func (g *Gateway) jobOf(e entry) *job {
 	switch {
 	case e.Job != nil:
 		if g.everGateway(e.by) {
-			return newJob(*e.Job, g.now())
+			j := newJob(*e.Job, g.now())
+			j.vouched = true
+			return j
 		}
 	case e.Lease != nil:
 		return g.jobs.get(e.Lease.Value.Job)

@@ -104,6 +104,17 @@ func (t *claimTable) isClaimed(ref record.Ref) bool {
 	return t.count[ref] > 0
 }
 
+// onlyOthersClaim reports whether a blob is claimed, but not by the given job.
+func (t *claimTable) onlyOthersClaim(job, ref record.Ref) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	own := false
+	if c := t.jobs[job]; c != nil {
+		_, own = c.blobs[ref]
+	}
+	return t.count[ref] > 0 && !own
+}
+
 func (t *claimTable) isErased(job record.Ref) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -98,6 +98,7 @@ type Gateway struct {
 	storage  *storage
 	copies   *copyQueue
 	claims   *claimTable
+	uploads  *uploadLog
 	warm     warmTable
 	vouchers pendingVouchers
 	journal  *auction.Journal
@@ -127,6 +128,7 @@ func New(c Config) (*Gateway, error) {
 		vouchers: pendingVouchers{to: map[record.NodeID][]record.Raw{}}}
 	g.journal = &auction.Journal{Dir: c.path("auctions")}
 	g.log = newFollower(c, g.apply)
+	g.uploads = openUploadLog(c.path(uploadsDir))
 	g.loadTombstones()
 	return g, nil
 }
@@ -241,6 +243,7 @@ func (g *Gateway) sweep(now record.Millis) {
 	g.storage.expire(now)
 	g.warm.expire(now)
 	g.claims.expire(now)
+	g.uploads.expire(now)
 	g.loadTombstones()
 	g.jobs.expire(now)
 	g.market.expire(now)

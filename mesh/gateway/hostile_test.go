@@ -115,6 +115,7 @@ type fakeProvider struct {
 	key    identity.Key
 	ask    record.Amount
 	tamper func(*record.Receipt)
+	stdout record.Blob
 	hook   func(rpc string, n int64) error
 	bids   atomic.Int64
 	starts atomic.Int64
@@ -203,7 +204,8 @@ func (v *fakeProvider) start(
 	if err := v.hook("start", v.starts.Add(1)); err != nil {
 		return err
 	}
-	sealed, err := identity.NewSealer().Seal([]byte{0xa0}, wire.SealManifest, v.gateway.cfg.Key.PublicKey())
+	manifest, _ := record.Encode(record.Manifest{Stdout: v.stdout})
+	sealed, err := identity.NewSealer().Seal(manifest, wire.SealManifest, v.gateway.cfg.Key.PublicKey())
 	if err != nil {
 		return err
 	}
@@ -228,6 +230,7 @@ func (c *testMesh) request(retries uint32) wire.JobRequest {
 	if _, err := c.blobs.PutBytes([]byte("module")); err != nil {
 		c.t.Fatal(err)
 	}
+	c.gateway.Uploaded(c.tenant.ID(), module.Ref)
 	plain, err := record.Encode(record.Body{Module: module, Seed: make([]byte, 32)})
 	if err != nil {
 		c.t.Fatal(err)

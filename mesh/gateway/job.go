@@ -13,6 +13,8 @@ type job struct {
 	ref    record.Ref
 	signed record.Signed[record.Job]
 	seen   record.Millis // when this process first saw the job
+	// The vouched field is true if a gateway wrote the Job entry, and so has checked that the tenant may use the blobs.
+	vouched bool
 
 	mu sync.Mutex
 	// These fields are derived from the ledger.

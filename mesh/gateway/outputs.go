@@ -28,6 +28,9 @@ func (g *Gateway) storeOutputs(ctx context.Context, a *attempt, r record.Receipt
 	}
 	d := pendingFetch{a.job, r.Outputs, a.provider(), (g.now() + a.terms.Retention).WholeHour()}
 	if len(sealed) == 0 { // a large manifest is uploaded as a blob instead of inline
+		if g.isForeign(a, r.Outputs) {
+			return invalidReceipt("the manifest was not uploaded")
+		}
 		err := g.fetch(ctx, d.from, record.Blob{Ref: r.Outputs})
 		if errors.Is(err, blob.ErrFull) {
 			g.deferOutputs(d, err)
@@ -48,7 +51,11 @@ func (g *Gateway) storeOutputs(ctx context.Context, a *attempt, r record.Receipt
 		return fmt.Errorf("manifest: %w", err)
 	}
 	size, errStore := g.outputSizes(ctx, d.from, m)
-	if err := a.checkManifest(m, size); err != nil {
+	ownSize := func(ref record.Ref) (int64, bool) {
+		n, here := size(ref)
+		return n, here && !g.isForeign(a, ref)
+	}
+	if err := a.checkManifest(m, ownSize); err != nil {
 		return err
 	}
 	if errStore == nil {

@@ -34,6 +34,9 @@ const maxSnapshot = 1 << 30
 func (g *Gateway) saveSnapshot(a *attempt, sealed []byte, before record.Work) {
 	j, l := a.job, a.lease.Value
 	s, err := g.openSnapshot(sealed)
+	if err == nil && g.isForeign(a, s.Blob.Ref) {
+		err = fmt.Errorf("the snapshot's blob of %d bytes belongs to another job", s.Blob.Size)
+	}
 	if err != nil {
 		g.cfg.Log.Warn("snapshot", "job", j.ref.JobID(), "node", l.Bid.By().Short(), "err", err)
 		return

@@ -43,10 +43,11 @@ func (g *Gateway) submitAsStandby(ctx context.Context, q wire.JobRequest) (wire.
 	if err != nil {
 		return wire.Admitted{}, err
 	}
-	if j != nil { // The job is funded. If the copy fails, checkBlobs tells the tenant to upload what is missing.
+	vouched := j != nil && j.vouched
+	if vouched { // The job is funded. If the copy fails, checkBlobs tells the tenant to upload what is missing.
 		_ = g.copyBlobs(ctx, q.Job.Value.Gateways(), body.Blobs()...)
 	}
-	if err := g.checkBlobs(body); err != nil {
+	if err := g.checkBlobs(q.Job.By(), body, vouched); err != nil {
 		return wire.Admitted{}, err
 	}
 	if j == nil { // The tenant could not reach its delegate.

@@ -130,6 +130,12 @@ func (s *storage) grant(who record.NodeID, until record.Millis, list ...record.B
 	}
 }
 
+func (s *storage) mayRead(who record.NodeID, ref record.Ref, now record.Millis) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.readers[grant{who, ref}] >= now
+}
+
 // claimBody records the job's tenant as the owner of the job's encrypted body, unless the body already has an owner.
 // The first claimant is always the real owner, because no one else knows the body's hash until the job is in the
 // ledger.
@@ -253,12 +259,7 @@ func (g *Gateway) MayWrite(peer record.NodeID) bool {
 
 // MayRead reports whether a peer may fetch a blob from this gateway.
 func (g *Gateway) MayRead(peer record.NodeID, ref record.Ref) bool {
-	if !g.isReady() {
-		return false
-	}
-	g.storage.mu.Lock()
-	defer g.storage.mu.Unlock()
-	return g.storage.readers[grant{peer, ref}] >= g.now()
+	return g.isReady() && g.storage.mayRead(peer, ref, g.now())
 }
 
 // MayStore reports whether a blob fits in the peer's quota, and charges it to the quota if so. A provider gets an

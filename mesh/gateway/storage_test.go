@@ -13,6 +13,7 @@ func TestUnfundedJobIsNotStored(t *testing.T) {
 	q := c.request(0)
 	j := q.Job.Value
 	q.Job = sign(t, newKey(t), j)
+	c.gateway.Uploaded(q.Job.By(), module.Ref)
 	if _, err := c.submit(q); !wire.Is(err, wire.Funds) {
 		t.Errorf("unfunded job: got %v, want a Funds error", err)
 	}
@@ -76,5 +77,38 @@ func TestStolenBodyIsRejected(t *testing.T) {
 	c.append(jobEntry(q.Job))
 	if j, err := g.find(t.Context(), q.Job.Ref()); err != nil || j.info().Name != "" {
 		t.Errorf("a job written directly to the ledger reveals the body's name, or the lookup failed: %v", err)
+	}
+}
+
+// A provider cannot hand its tenant another tenant's blob by listing it as an output.
+func TestAnotherJobsBlobIsNoOutput(t *testing.T) {
+	c := newTestMesh(t)
+	ref, err := c.blobs.PutBytes([]byte("secret"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.gateway.claims.add(record.Ref{7}, c.gateway.now()+day, ref)
+	v := &fakeProvider{ask: 1000, stdout: record.Blob{Ref: ref, Size: 6}}
+	v.open(c)
+	q := c.request(0)
+	if _, err := c.submit(q); err != nil {
+		t.Fatal(err)
+	}
+	if _, last := c.end(q); last.Reason == record.Finished || c.gateway.MayRead(c.tenant.ID(), ref) {
+		t.Errorf("the job ended with %v, or its tenant may read the blob", last.Reason)
+	}
+}
+
+func TestUploadLogSurvivesRestartAndExpires(t *testing.T) {
+	dir, who := t.TempDir(), record.NodeID{1}
+	if err := openUploadLog(dir).add(who, 1, []record.Ref{{2}, {3}}); err != nil {
+		t.Fatal(err)
+	}
+	l := openUploadLog(dir)
+	if !l.has(who, record.Ref{3}) || l.has(who, record.Ref{4}) || l.has(record.NodeID{2}, record.Ref{3}) {
+		t.Error("the log does not hold exactly the peer's uploads")
+	}
+	if l.expire(2 * day); l.has(who, record.Ref{3}) || openUploadLog(dir).has(who, record.Ref{3}) {
+		t.Error("an upload did not expire")
 	}
 }

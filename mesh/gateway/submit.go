@@ -74,7 +74,7 @@ const (
 func (g *Gateway) check(q wire.JobRequest) (record.Body, error) {
 	body, err := g.openRequest(q)
 	if err == nil {
-		err = g.checkBlobs(body)
+		err = g.checkBlobs(q.Job.By(), body, false)
 	}
 	return body, err
 }
@@ -130,14 +130,16 @@ func checkLabels(body record.Body) error {
 	return nil
 }
 
-func (g *Gateway) checkBlobs(body record.Body) error {
+// checkBlobs requires a job's blobs to be stored here. A blob that the tenant may not use counts as missing, unless
+// another gateway has vouched for the job by admitting it.
+func (g *Gateway) checkBlobs(tenant record.NodeID, body record.Body, vouched bool) error {
 	for _, b := range body.Blobs() {
 		if b.Size == 0 {
 			continue
 		}
 		n, here := g.cfg.Blobs.Size(b.Ref)
 		switch {
-		case !here:
+		case !here || !vouched && !g.MayUse(tenant, b.Ref):
 			return &wire.Error{
 				Code: wire.Invalid, Text: fmt.Sprintf("submit: blob %s has not been uploaded to this gateway",
 					b.Ref.String()[:12]),
@@ -247,4 +249,5 @@ func (g *Gateway) setBodyLocked(j *job, body record.Body) {
 		j.body = summary(body)
 	}
 	g.grantToTenant(j, retainUntil(j.signed.Value), j.signed.Value.Body, body.Blobs())
+	g.publish(j, body)
 }

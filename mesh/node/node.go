@@ -201,7 +201,10 @@ const diskReserve = 96 << 20
 func (n *Node) openBlobs() (err error) {
 	n.blobs, err = blob.Open(filepath.Join(n.cfg.Dir, "blobs"), n.endpoint, blob.Config{
 		Size: max(10<<30, n.cfg.Quota+5<<30), Reserve: diskReserve, May: n.authorizeBlob, Room: n.chargeQuota,
-		Now: n.cfg.Now, Log: n.cfg.Log})
+		// The store calls these two only for a peer that may write, which implies a gateway.
+		Knows:    func(peer record.NodeID, ref record.Ref) bool { return n.gateway.MayUse(peer, ref) },
+		Received: func(peer record.NodeID, refs ...record.Ref) { n.gateway.Uploaded(peer, refs...) },
+		Now:      n.cfg.Now, Log: n.cfg.Log})
 	if err != nil {
 		return err
 	}
