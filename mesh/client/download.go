@@ -5,11 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net"
+
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/wire"
-	"io"
-	"net"
 )
 
 // Manifest fetches the list of outputs of the task with receipt r.
@@ -86,7 +87,7 @@ func (c *Client) Read(ctx context.Context, b record.Blob, from uint64, w io.Writ
 // fetch downloads a blob from the first gateway that has it. It reports the blob as missing only if every gateway
 // said so. If some did and others are down, it retries for a while, because a standby may still be copying the blob.
 func (c *Client) fetch(ctx context.Context, ref record.Ref, size int64, progress func(int64)) error {
-	ids := c.gateways()
+	ids := c.gatewaysFrom(c.Gateway())
 	if len(ids) == 1 {
 		return c.blobs.Fetch(ctx, ref, size, progress, ids[0])
 	}

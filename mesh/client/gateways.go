@@ -194,10 +194,11 @@ func (c *Client) decided(ids []record.NodeID, got []*greeting) bool {
 
 func isReady(g *greeting) bool { return g != nil && g.reply.Ready }
 
-// choose prefers the first ready gateway, or else the first that replied. If none replied, it returns the reasons.
+// choose prefers the first ready gateway, or else the first that replied. Below LevelFailover it waits for a starting
+// gateway, which may be the only one that knows the tenant's jobs. If none replied, it returns the reasons.
 func (c *Client) choose(ids []record.NodeID, got []*greeting) error {
 	i := slices.IndexFunc(got, isReady)
-	if i < 0 {
+	if i < 0 || !c.failsOver() {
 		i = slices.IndexFunc(got, func(g *greeting) bool { return g != nil && g.err == nil })
 	}
 	if i >= 0 {

@@ -146,7 +146,9 @@ func (c *Client) Prepare(ctx context.Context, r Request) (s Signed, err error) {
 	})
 	s.upload = func(ctx context.Context, to record.NodeID) error {
 		c.forgetUploads()
-		return c.withBlobs(ctx, r, func(up *uploader, _ record.Body) error { return up.push(ctx, to, nil) })
+		return c.withBlobs(ctx, r, func(up *uploader, _ record.Body) error {
+			return up.explain(ctx, up.push(ctx, to, nil))
+		})
 	}
 	return s, err
 }

@@ -50,10 +50,9 @@ func (g *Gateway) apply(e entry) {
 // reactLocked updates the state outside a job after an entry has changed the job.
 func (g *Gateway) reactLocked(j *job, e entry) {
 	terms := j.signed.Value
-	mine, holder := j.logged.supervisor == g.log.self, terms.HasGateway(g.log.self)
+	mine := j.logged.supervisor == g.log.self
+	g.restoreDataLocked(j, e)
 	switch {
-	case e.Job != nil && holder && !e.own:
-		g.restoreInputsLocked(j)
 	case e.Delegate != nil && !e.own && j.vouched:
 		_ = g.loadBodyLocked(j) // After a restart the body is here. Otherwise the tenant is about to send it.
 	case e.Adopt != nil:
@@ -68,15 +67,8 @@ func (g *Gateway) reactLocked(j *job, e entry) {
 		begin := g.jobs.endLease(e.Settle.Receipt.Value.Lease)
 		g.market.observe(begin, e)
 		g.market.recordRun(j.signed.By(), e.time-begin.time, e.Settle.Receipt.Value)
-		// The outputs belong here if this gateway verified the receipt before a restart, or if one of the job's other
-		// gateways did.
-		if !e.own && (e.by == g.log.self || holder && terms.Replicated() && terms.HasGateway(e.by)) {
-			g.restoreOutputs(j, e)
-		}
 	case e.Cut != nil:
 		g.market.observe(g.jobs.endLease(e.Cut.Lease), e)
-	case e.Close != nil && holder && terms.HasGateway(e.by):
-		g.restoreCauseLocked(j, e)
 	// Skip a job that this process has not started yet. Its tasks are stopped later, when the gateway reconnects to
 	// their providers.
 	case e.Cancel != nil && j.stage != unstarted:

@@ -107,6 +107,7 @@ func (x *exchange) unpack(reputations, runHistory row, entries uint64) {
 			Good: r.uint(), Bad: r.uint(), Day: int64(r.uint()), Filled: record.Millis(r.uint()),
 		})
 	}
+	x.verdicts = nil // The reputations already include the verdicts that were replayed.
 	x.leaseTime, x.entries = record.Millis(runHistory.uint()), entries
 	for r := &runHistory; len(*r) > 0; {
 		p := program{tenant: r.id(), module: r.id()}

@@ -173,7 +173,7 @@ func (g *Gateway) Owner(ctx context.Context, ref record.Ref) (record.NodeID, err
 }
 
 // awaitReady blocks until the gateway has caught up with the ledger. If that takes long and another gateway is ready,
-// it returns Unavailable, so that the caller fails over.
+// it returns Unavailable, so that the caller fails over. Below LevelFailover, callers cannot do that.
 func (g *Gateway) awaitReady(ctx context.Context) error {
 	for {
 		select {
@@ -186,7 +186,7 @@ func (g *Gateway) awaitReady(ctx context.Context) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-time.After(time.Second):
-			if up, _ := g.peers.list(); len(up) > 0 {
+			if up, _ := g.peers.list(); len(up) > 0 && g.level() >= record.LevelFailover {
 				return &wire.Error{Code: wire.Unavailable, Text: "the gateway is still reading the ledger",
 					Next: "try again"}
 			}
@@ -213,6 +213,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 	g.work.every(250*time.Millisecond, func(context.Context) { g.scheduleAll() })
 	g.work.every(time.Second, func(context.Context) { g.preempt(); g.superviseBookings() })
 	g.work.every(time.Minute, func(ctx context.Context) { g.sweep(g.now()); g.updateMarket(ctx) })
+	g.work.every(time.Second, g.resumeDeferredCopies)
 	g.work.Go(g.standBy)
 	for g.scheduleAll(); ; {
 		select {

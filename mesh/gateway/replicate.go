@@ -3,97 +3,11 @@ package gateway
 import (
 	"context"
 	"errors"
-	"fmt"
-	"maps"
-	"slices"
-	"sync"
-	"time"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
-	"idlemesh/mesh/delay"
 	"idlemesh/mesh/wire"
 )
-
-const (
-	maxPendingCopies  = 10_000
-	maxParallelCopies = 8
-	// firstCopyDelay lets the tenant send a new job to its standby first, which makes the copy unnecessary.
-	firstCopyDelay = 50 * time.Millisecond
-	maxCopyDelay   = time.Minute
-)
-
-// A copyQueue tracks the data that this gateway should hold but has yet to fetch. The ledger names all such data, so
-// the queue needs no persistence, and a gateway that was down repairs its copies when it replays the log.
-type copyQueue struct {
-	slots chan struct{} // semaphore for running copies
-
-	mu      sync.Mutex
-	pending map[record.Ref]record.Ref // the job of each copy
-}
-
-func newCopyQueue() *copyQueue {
-	return &copyQueue{slots: make(chan struct{}, maxParallelCopies), pending: map[record.Ref]record.Ref{}}
-}
-
-// add reports whether the key was added. It returns an error if the queue is full.
-func (q *copyQueue) add(key, job record.Ref) (bool, error) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if _, known := q.pending[key]; known {
-		return false, nil
-	}
-	if len(q.pending) >= maxPendingCopies {
-		return false, fmt.Errorf("%d copies are already pending", len(q.pending))
-	}
-	q.pending[key] = job
-	return true, nil
-}
-
-func (q *copyQueue) jobs() []record.Ref {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return slices.Collect(maps.Values(q.pending))
-}
-
-func (q *copyQueue) remove(key record.Ref) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	delete(q.pending, key)
-}
-
-// copyLater runs a copy of one of the job's blobs in the background. It retries with exponential backoff until the copy
-// succeeds or the blob's retention ends.
-func (g *Gateway) copyLater(j *job, key record.Ref, until record.Millis, run func(context.Context) error) {
-	if until < g.now() || !g.isMember(g.log.self) {
-		return
-	}
-	added, err := g.copies.add(key, j.ref)
-	if err != nil {
-		g.cfg.Log.Warn("cannot copy a job's data to this gateway", "job", j.ref.JobID(), "err", err)
-	}
-	if !added {
-		return
-	}
-	g.work.Go(func(ctx context.Context) {
-		defer func() {
-			if ctx.Err() == nil { // The checkpoint that a stopping gateway writes must still list the copy.
-				g.copies.remove(key)
-			}
-		}()
-		for wait := firstCopyDelay; delay.Sleep(ctx, wait) && g.now() <= until; wait = min(2*wait, maxCopyDelay) {
-			g.copies.slots <- struct{}{}
-			err := g.unlessErased(ctx, j, run)
-			<-g.copies.slots
-			if err == nil {
-				return
-			}
-			if wait < maxCopyDelay && 2*wait >= maxCopyDelay {
-				g.cfg.Log.Warn("cannot copy a job's data to this gateway; will retry", "job", j.ref.JobID(), "err", err)
-			}
-		}
-	})
-}
 
 // copyBlobs downloads the blobs that are not stored locally, each from the first holder that has it.
 func (g *Gateway) copyBlobs(ctx context.Context, holders []record.NodeID, list ...record.Blob) error {
@@ -140,6 +54,22 @@ func (g *Gateway) hasInputsLocked(j *job) bool {
 	return j.body.Module.Ref != (record.Ref{}) && g.hasBlobs(j.body.Blobs())
 }
 
+// restoreDataLocked loads or copies the data that an entry names, if that data belongs on this gateway.
+func (g *Gateway) restoreDataLocked(j *job, e entry) {
+	terms := j.signed.Value
+	holder := terms.HasGateway(g.log.self)
+	switch {
+	case e.Job != nil && holder && !e.own:
+		g.restoreInputsLocked(j)
+	// Outputs belong here if this gateway verified the receipt before a restart, or if one of the job's other gateways
+	// did.
+	case e.Settle != nil && !e.own && (e.by == g.log.self || holder && terms.Replicated() && terms.HasGateway(e.by)):
+		g.restoreOutputs(j, e)
+	case e.Close != nil && holder && terms.HasGateway(e.by):
+		g.restoreCauseLocked(j, e)
+	}
+}
+
 // restoreInputsLocked is called for a Job entry that names this gateway and was read from the ledger. It loads the
 // job's body, and copies whatever is missing from the job's other gateways.
 func (g *Gateway) restoreInputsLocked(j *job) {
@@ -177,6 +107,9 @@ func (g *Gateway) copyInputs(ctx context.Context, j *job) error {
 
 // keepInputs stores the body of a job that is already in the ledger, and pins the job's inputs.
 func (g *Gateway) keepInputs(j *job, sealed []byte, body record.Body) error {
+	if err := g.storage.checkBodyOwner(j.signed); err != nil {
+		return err
+	}
 	if err := g.storeJob(j.signed.Value, sealed, body); err != nil {
 		return err
 	}

@@ -72,8 +72,9 @@ func (g *Gateway) acceptSnapshot(a *attempt, s record.Snapshot, before record.Wo
 	switch {
 	case a.from != nil:
 		own -= min(own, a.from.Used.Work)
-	// The gateway has restarted. The previous snapshot is one that this lease either produced or resumed from.
-	case a.resumed && was != nil:
+	// The gateway has restarted. The previous snapshot is one that this lease either produced or resumed from, unless
+	// another gateway supervised the job in between.
+	case a.resumed && was != nil && !a.terms.Replicated():
 		own -= was.Used.Work
 		if was.lease == a.lease.Ref() {
 			own += was.leaseWork

@@ -45,6 +45,7 @@ func (g *Gateway) submitAsStandby(ctx context.Context, q wire.JobRequest) (wire.
 	}
 	vouched := j != nil && j.vouched
 	if vouched { // The job is funded. If the copy fails, checkBlobs tells the tenant to upload what is missing.
+		g.storage.allowUploads(q.Job.By(), g.now()+balanceCacheTTL) // All of its credits may be in the escrow.
 		_ = g.copyBlobs(ctx, q.Job.Value.Gateways(), body.Blobs()...)
 	}
 	if err := g.checkBlobs(q.Job.By(), body, vouched); err != nil {

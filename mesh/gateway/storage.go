@@ -230,9 +230,12 @@ func refsOf(list []record.Blob) []record.Ref {
 
 // isReady waits up to readyTimeout for the gateway to catch up with the ledger, and reports whether it has.
 func (g *Gateway) isReady() bool {
-	ctx, cancel := context.WithTimeout(context.Background(), readyTimeout)
-	defer cancel()
-	return g.awaitReady(ctx) == nil
+	select {
+	case <-g.ready:
+		return true
+	case <-time.After(readyTimeout):
+		return false
+	}
 }
 
 // MayWrite reports whether a peer may upload blobs. To protect the disk, uploads are limited to tenants that have

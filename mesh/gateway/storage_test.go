@@ -112,3 +112,27 @@ func TestUploadLogSurvivesRestartAndExpires(t *testing.T) {
 		t.Error("an upload did not expire")
 	}
 }
+
+// A gateway that is behind the ledger passes the first check, and learns of the victim's job only when it appends.
+func TestStolenBodyIsRejectedAfterTheAppend(t *testing.T) {
+	c, thief := newTestMesh(t), newKey(t)
+	c.append(record.Entry{
+		Kind: record.TypeDeposit, Idem: record.Ref{2},
+		Deposit: &record.Deposit{To: thief.ID(), Amount: record.Credit, External: "y"},
+	})
+	victim := c.request(0)
+	stolen := wire.JobRequest{Job: sign(t, thief, victim.Job.Value), Body: victim.Body}
+	body, err := c.gateway.check(stolen)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.submit(victim); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.gateway.admit(t.Context(), stolen, body); !wire.Is(err, wire.Denied) {
+		t.Errorf("admit: %v", err)
+	}
+	if c.gateway.MayRead(thief.ID(), body.Module.Ref) {
+		t.Error("the thief may read the victim's module")
+	}
+}

@@ -40,8 +40,11 @@ func (g *Gateway) submit(ctx context.Context, _ wire.Caller, q wire.JobRequest) 
 func (g *Gateway) admit(ctx context.Context, q wire.JobRequest, body record.Body) (wire.Admitted, error) {
 	at, err := g.escrow(ctx, q, body)
 	if wire.Is(err, wire.Invalid) && q.Job.Value.Replicated() {
-		if j, _ := g.find(ctx, q.Job.Ref()); j != nil {
+		switch j, errFind := g.find(ctx, q.Job.Ref()); {
+		case j != nil:
 			return wire.Admitted{Job: j.ref, Entry: admitted(j).Entry, Known: true}, g.keepInputs(j, q.Body, body)
+		case isUnavailable(errFind): // The job may be running, so the refusal must not reach the tenant.
+			err = errFind
 		}
 	}
 	return wire.Admitted{Job: q.Job.Ref(), Entry: at.Index, Known: at.Known}, err
@@ -186,14 +189,19 @@ func (g *Gateway) escrow(ctx context.Context, q wire.JobRequest, body record.Bod
 		g.jobs.distrust(q.Job.By())
 		return at, err
 	}
-	err = store()
+	// The first check may have missed another tenant's job, if this gateway was behind the ledger.
+	if err = g.storage.checkBodyOwner(q.Job); err == nil {
+		err = store()
+	}
 	j := g.jobs.get(q.Job.Ref())
 	if j == nil { // a resubmitted job that ended long ago
 		return at, err
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	g.setBodyLocked(j, body)
+	if !wire.Is(err, wire.Denied) {
+		g.setBodyLocked(j, body)
+	}
 	if j.stage == unstarted && j.roleLocked(g.log.self) == supervising {
 		if j.stage = started; err != nil { // storing failed after the escrow was opened, so close the job to refund it
 			j.abortLocked(wire.Refuse(wire.Internal, err.Error()))

@@ -1,0 +1,138 @@
+package gateway
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/delay"
+	"idlemesh/mesh/wire"
+)
+
+const (
+	maxPendingCopies  = 10_000
+	maxParallelCopies = 8
+	// firstCopyDelay lets the tenant send a new job to its standby first, which makes the copy unnecessary.
+	firstCopyDelay = 50 * time.Millisecond
+	maxCopyDelay   = time.Minute
+)
+
+// A copyQueue tracks the data that this gateway should hold but has yet to fetch. The ledger names all such data, so
+// the queue needs no persistence, and a gateway that was down repairs its copies when it replays the log.
+type copyQueue struct {
+	slots chan struct{} // semaphore for running copies
+
+	mu      sync.Mutex
+	limit   int                       // maximum number of pending copies
+	pending map[record.Ref]record.Ref // the job of each copy
+	// The deferred map holds the jobs with a copy that could not be queued. The value is false while the job's copies
+	// are being queued again.
+	deferred map[record.Ref]bool
+}
+
+func newCopyQueue() *copyQueue {
+	return &copyQueue{slots: make(chan struct{}, maxParallelCopies), limit: maxPendingCopies,
+		pending: map[record.Ref]record.Ref{}, deferred: map[record.Ref]bool{}}
+}
+
+// add reports whether the key was added. It defers the job if the queue is full or the copy cannot run now.
+func (q *copyQueue) add(key, job record.Ref, runnable bool) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if _, known := q.pending[key]; known {
+		return false
+	}
+	if !runnable || len(q.pending) >= q.limit {
+		q.deferred[job] = true
+		return false
+	}
+	q.pending[key] = job
+	return true
+}
+
+// jobs returns the jobs that have a pending or deferred copy.
+func (q *copyQueue) jobs() []record.Ref {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return slices.AppendSeq(slices.Collect(maps.Values(q.pending)), maps.Keys(q.deferred))
+}
+
+func (q *copyQueue) remove(key record.Ref) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	delete(q.pending, key)
+}
+
+// takeDeferred returns a deferred job if the queue has space. The caller must then call finishDeferred.
+func (q *copyQueue) takeDeferred() (job record.Ref, ok bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.pending) <= q.limit/2 {
+		for job := range q.deferred {
+			q.deferred[job] = false
+			return job, true
+		}
+	}
+	return job, false
+}
+
+// finishDeferred forgets a job from takeDeferred, unless one of its copies has been deferred again.
+func (q *copyQueue) finishDeferred(job record.Ref) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if !q.deferred[job] {
+		delete(q.deferred, job)
+	}
+}
+
+// resumeDeferredCopies queues the copies of deferred jobs from their ledger entries, for as long as there is space.
+func (g *Gateway) resumeDeferredCopies(ctx context.Context) {
+	for g.isMember(g.log.self) {
+		ref, ok := g.copies.takeDeferred()
+		if !ok {
+			return
+		}
+		j, err := g.lookUp(ctx, ref)
+		if err != nil {
+			return // The job stays deferred.
+		}
+		for e, err := range g.log.query(ctx, wire.QueryRequest{Job: ref}) {
+			if err != nil {
+				return
+			}
+			j.mu.Lock()
+			g.restoreDataLocked(j, e)
+			j.mu.Unlock()
+		}
+		g.copies.finishDeferred(ref)
+	}
+}
+
+// copyLater runs a copy of one of the job's blobs in the background. It retries with exponential backoff until the copy
+// succeeds or the blob's retention ends.
+func (g *Gateway) copyLater(j *job, key record.Ref, until record.Millis, run func(context.Context) error) {
+	if until < g.now() || !g.copies.add(key, j.ref, g.isMember(g.log.self)) {
+		return
+	}
+	g.work.Go(func(ctx context.Context) {
+		defer func() {
+			if ctx.Err() == nil { // The checkpoint that a stopping gateway writes must still list the copy.
+				g.copies.remove(key)
+			}
+		}()
+		for wait := firstCopyDelay; delay.Sleep(ctx, wait) && g.now() <= until; wait = min(2*wait, maxCopyDelay) {
+			g.copies.slots <- struct{}{}
+			err := g.unlessErased(ctx, j, run)
+			<-g.copies.slots
+			if err == nil {
+				return
+			}
+			if wait < maxCopyDelay && 2*wait >= maxCopyDelay {
+				g.cfg.Log.Warn("cannot copy a job's data to this gateway; will retry", "job", j.ref.JobID(), "err", err)
+			}
+		}
+	})
+}

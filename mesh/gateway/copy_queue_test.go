@@ -1,0 +1,45 @@
+package gateway
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"idlemesh/ledger/record"
+)
+
+func TestCopyIsDeferredWhileTheQueueIsFull(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Second) // Retention ends on the next full hour, and virtual time starts on one.
+		c := newTestMesh(t)
+		s := &fillableStore{Store: c.blobs, refused: map[record.Ref][]byte{}}
+		c.gateway.cfg.Blobs = s
+		queue, other := c.gateway.copies, record.Ref{1}
+		queue.mu.Lock()
+		queue.limit, queue.pending[other] = 1, other
+		queue.mu.Unlock()
+		var outputs record.Ref
+		v := &fakeProvider{ask: 1000, tamper: func(r *record.Receipt) { outputs = r.Outputs },
+			hook: func(rpc string, _ int64) error {
+				s.fill(rpc == "start")
+				return nil
+			}}
+		v.open(c)
+		q := c.request(0)
+		if _, err := c.submit(q); err != nil {
+			t.Fatal(err)
+		}
+		c.end(q)
+		s.fill(false)
+		time.Sleep(time.Minute)
+		if saved, _ := c.gateway.takeCheckpoint(); c.blobs.Has(outputs) || !slices.Contains(saved.jobs, q.Job.Ref()) {
+			t.Fatalf("copied: %v; the checkpoint lists %v", c.blobs.Has(outputs), saved.jobs)
+		}
+		queue.remove(other)
+		time.Sleep(time.Minute)
+		if !c.gateway.MayRead(c.tenant.ID(), outputs) || len(queue.jobs()) != 0 {
+			t.Errorf("copied: %v; jobs left in the queue: %v", c.blobs.Has(outputs), queue.jobs())
+		}
+	})
+}
