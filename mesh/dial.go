@@ -20,6 +20,8 @@ type pendingDial struct {
 	done chan struct{}
 	conn *quic.Conn
 	err  error
+	// The accepted channel receives the first connection that is added during the dial.
+	accepted chan *quic.Conn
 }
 
 // attemptDelay is how long one address is tried before the next is dialled in parallel (Happy Eyeballs, RFC 8305).
@@ -39,11 +41,15 @@ func (e *Endpoint) conn(ctx context.Context, p peer) (*quic.Conn, error) {
 		}
 		d := e.dials[p]
 		if d == nil {
-			d = &pendingDial{done: make(chan struct{})}
+			d = &pendingDial{done: make(chan struct{}), accepted: make(chan *quic.Conn, 1)}
 			e.dials[p] = d
-			addrs := e.routes[p.id].addrs
+			addrs, summon := e.routes[p.id].addrs, e.summon
 			e.mu.Unlock()
-			d.conn, d.err = e.dial(ctx, p, addrs)
+			if len(addrs) == 0 && summon != nil {
+				d.conn, d.err = awaitDialBack(ctx, p, summon, d)
+			} else {
+				d.conn, d.err = e.dial(ctx, p, addrs)
+			}
 			e.mu.Lock()
 			delete(e.dials, p)
 			e.mu.Unlock()

@@ -46,6 +46,8 @@ type pathUsage struct {
 // one that serves m.
 func (g *Gateway) RegisterPaths(m *wire.Mux, e *mesh.Endpoint) {
 	r := &rendezvous{g: g, endpoint: e, tenants: map[record.NodeID]*pathUsage{}}
+	e.SetSummoner(g.summon)
+	wire.Handle(m, wire.Summon, r.relaySummons)
 	wire.Handle(m, wire.Routes, g.routes)
 	wire.Handle(m, wire.Forward, g.forwardCall)
 	wire.Handle(m, wire.Introduce, r.introduce)

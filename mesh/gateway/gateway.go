@@ -25,6 +25,7 @@ import (
 	"idlemesh/mesh/auction"
 	"idlemesh/mesh/author"
 	"idlemesh/mesh/identity"
+	"idlemesh/mesh/internal/gossip"
 	"idlemesh/mesh/wire"
 )
 
@@ -87,6 +88,8 @@ type Gateway struct {
 	work   workers
 	picker *wire.Picker
 	peers  peerHealth
+	gossip *gossip.Detector // set by Register
+	feeds  advertFeeds
 	// The upgradedTo field holds the feature level of the last Upgrade entry, or zero if there is none.
 	upgradedTo atomic.Uint32
 	// The listed map holds the IDs of the gateways in the membership entries applied so far.
@@ -125,6 +128,7 @@ func New(c Config) (*Gateway, error) {
 	g := &Gateway{cfg: c, sealer: identity.NewSealer(), opener: opener, ready: make(chan struct{}),
 		jobs: newJobTable(), market: newExchange(c), storage: newStorage(), copies: newCopyQueue(),
 		claims: newClaimTable(), picker: picker, peers: peerHealth{downSince: map[record.NodeID]time.Time{}},
+		feeds:    advertFeeds{all: map[record.NodeID]*advertFeed{}},
 		vouchers: pendingVouchers{to: map[record.NodeID][]record.Raw{}}}
 	g.journal = &auction.Journal{Dir: c.path("auctions")}
 	g.log = newFollower(c, g.apply)
@@ -152,6 +156,9 @@ func (g *Gateway) Register(m *wire.Mux) {
 	wire.HandleStream(m, wire.Outlook, g.outlook)
 	wire.HandleStream(m, wire.Vacancies, g.vacancies)
 	wire.Handle(m, wire.Book, g.book)
+	wire.HandleStream(m, wire.Adverts, g.serveAdverts)
+	g.gossip = gossip.New(gossip.Config{Self: g.log.self, Picker: g.picker, Ready: g.upToDate, Report: g.peers.report,
+		Members: func() []record.NodeID { return wire.IDs(g.mesh().Gateways) }, Log: g.cfg.Log}, m)
 }
 
 // Owner returns the tenant of a job, for use as wire.Mux.Owner. Any peer can trigger this lookup, so it must be

@@ -37,6 +37,9 @@ type offer struct {
 	key      record.PublicKey
 	features record.Features
 	supports record.Level // highest feature level of the provider's release
+	uplinks  []record.NodeID
+	// The forwarded field holds the advert as it was received, if this gateway forwards it to others.
+	forwarded *wire.FeatureAdvert
 }
 
 func (x *exchange) featuresOf(id record.NodeID) record.Features {

@@ -25,30 +25,47 @@ func (g *Gateway) advertiseFeatures(_ context.Context, c wire.Caller, q wire.Fea
 	if q.Advert.By() != c.ID {
 		return wire.Ack{}, wire.Refuse(wire.Denied, "advertise: the advert is signed by another node")
 	}
+	return wire.Ack{}, g.acceptAdvert(q, len(q.Uplinks) > 0 && q.Uplinks[0] == g.log.self)
+}
+
+// acceptAdvert adds an advert to the order book, and forwards it to the other gateways if asked to.
+func (g *Gateway) acceptAdvert(q wire.FeatureAdvert, forward bool) error {
+	if len(q.Uplinks) > wire.MaxUplinks {
+		return wire.Refuse(wire.Invalid,
+			fmt.Sprintf("advertise: the advert lists %d uplinks, the limit is %d", len(q.Uplinks), wire.MaxUplinks))
+	}
 	if n := len(q.Advert.Raw()); n > maxAdvert {
-		return wire.Ack{}, wire.Refuse(wire.Invalid,
+		return wire.Refuse(wire.Invalid,
 			fmt.Sprintf("advertise: the advert has %d bytes, the limit is %d", n, maxAdvert))
 	}
 	if a := q.Advert.Value; a.Device.Speed > a.Proven(q.Advert.Key, g.cfg.Mesh.Params) {
-		return wire.Ack{}, wire.Refuse(wire.Invalid,
+		return wire.Refuse(wire.Invalid,
 			fmt.Sprintf("advertise: the advertised speed (%d ‰ of the reference GPU) is not supported by the node's benchmark result",
 				a.Device.Speed))
 	}
+	id := q.Advert.By()
+	o := offer{Advert: q.Advert.Value, key: q.Advert.Key, features: q.Features, supports: q.Supports, uplinks: q.Uplinks}
+	if forward {
+		o.forwarded = new(q)
+	}
 	g.market.mu.Lock()
-	err := g.market.book.Advert(g.now(), c.ID, q.Advert.Value)
+	err := g.market.book.Advert(g.now(), id, q.Advert.Value)
 	if err == nil {
-		g.market.offers[c.ID] = offer{q.Advert.Value, q.Advert.Key, q.Features, q.Supports}
-		g.market.book.SetFeatures(c.ID, q.Features)
+		g.market.offers[id] = o
+		g.market.book.SetFeatures(id, q.Features)
 		g.market.firstOffer.Do(func() { close(g.market.offered) })
-		g.market.book.SetOwner(c.ID, g.market.owners.Of(c.ID))
-		g.market.book.SetRTT(c.ID, g.rtt(c.ID))
+		g.market.book.SetOwner(id, g.market.owners.Of(id))
+		g.market.book.SetRTT(id, g.rtt(id))
 	}
 	g.market.mu.Unlock()
 	if err != nil {
-		return wire.Ack{}, wire.Refuse(wire.Invalid, "advertise: "+err.Error())
+		return wire.Refuse(wire.Invalid, "advertise: "+err.Error())
+	}
+	if forward {
+		g.feeds.publish(q)
 	}
 	g.market.wake()
-	return wire.Ack{}, nil
+	return nil
 }
 
 // nodes lists the providers that have an unexpired advert.

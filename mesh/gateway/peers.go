@@ -7,19 +7,18 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/delay"
 	"idlemesh/mesh/wire"
 )
 
 const (
-	probeEvery = 500 * time.Millisecond // interval between health checks of another gateway
-	syncEvery  = time.Second            // interval at which a gateway confirms that it has the whole ledger
+	syncEvery = time.Second // interval at which a gateway confirms that it has the whole ledger
 	// syncTimeout is how long a gateway may go without that confirmation before it reports that it is not ready. It
 	// is longer than a leader election.
 	syncTimeout = 5 * time.Second
 )
 
-// peerHealth is the failure detector for the other gateways.
+// peerHealth holds the failure detector's verdicts on the other gateways. A gateway that is alive but has lost the
+// ledger counts as down, because it can neither start nor settle a lease.
 type peerHealth struct {
 	mu sync.Mutex
 	// The downSince map holds the time of each gateway's first failed check, or zero if its last check passed.
@@ -81,17 +80,24 @@ func (g *Gateway) everGateway(id record.NodeID) bool {
 // hasPeers reports whether the mesh has another gateway, or had one whose jobs may remain.
 func (g *Gateway) hasPeers() bool { return len(g.mesh().AllGateways()) > 1 }
 
-// monitorPeers runs the health checks of the other gateways, including those that are added later. A removed gateway
-// counts as down, so that the standbys of its jobs adopt them.
+// monitorPeers starts the failure detector once the mesh has another gateway, and follows the adverts of each one. A
+// removed gateway counts as down, so that the standbys of its jobs adopt them.
 func (g *Gateway) monitorPeers(ctx context.Context) {
-	monitored := map[record.NodeID]bool{g.log.self: true}
+	known, detecting := map[record.NodeID]bool{g.log.self: true}, false
 	for {
 		changed := wire.MembersChanged(g.cfg.Open)
 		for _, id := range wire.IDs(g.mesh().AllGateways()) {
-			if !monitored[id] {
-				monitored[id] = true
-				g.work.Go(func(ctx context.Context) { g.monitorPeer(ctx, id) })
+			if !known[id] {
+				known[id] = true
+				g.work.Go(func(ctx context.Context) { g.followAdverts(ctx, id) })
 			}
+			if id != g.log.self && !g.isMember(id) {
+				g.peers.report(id, false)
+			}
+		}
+		if !detecting && len(known) > 1 && g.gossip != nil {
+			detecting = true
+			g.work.Go(g.detectFailures)
 		}
 		select {
 		case <-changed:
@@ -101,13 +107,9 @@ func (g *Gateway) monitorPeers(ctx context.Context) {
 	}
 }
 
-func (g *Gateway) monitorPeer(ctx context.Context, id record.NodeID) {
-	for on := true; on; on = delay.Sleep(ctx, probeEvery) {
-		if g.isMember(id) {
-			g.checkPeer(ctx, id)
-		} else {
-			g.peers.report(id, false)
-		}
+func (g *Gateway) detectFailures(ctx context.Context) {
+	if err := g.gossip.Run(ctx); err != nil {
+		g.cfg.Log.Error("cannot detect failed gateways; this gateway will adopt no jobs", "err", err)
 	}
 }
 
@@ -123,19 +125,6 @@ func (g *Gateway) standBy(ctx context.Context) {
 	// A failed sync needs no handling here, because it shows in upToDate.
 	g.work.every(syncEvery, func(ctx context.Context) { _ = g.log.sync(ctx) })
 	g.adoptOrphans(ctx)
-}
-
-// checkPeer checks one gateway. A gateway that replies but has lost the ledger counts as down, because it can neither
-// start nor settle a lease.
-func (g *Gateway) checkPeer(ctx context.Context, id record.NodeID) {
-	ctx, cancel := context.WithTimeout(ctx, g.picker.Timeout(id))
-	defer cancel()
-	begin := time.Now()
-	rep, err := wire.Greet(ctx, g.cfg.Open, id)
-	if g.picker.Report(id, err == nil); err == nil {
-		g.picker.ReportRTT(id, time.Since(begin))
-	}
-	g.peers.report(id, err == nil && rep.Ready)
 }
 
 // upToDate reports whether the gateway is a member, has caught up with the ledger and is still following it.

@@ -12,9 +12,10 @@ import (
 )
 
 const (
-	// failoverAfter is how long a supervisor must be down before a standby takes over. A false alarm costs one ledger
-	// entry, because running leases continue.
-	failoverAfter = time.Second
+	adoptEvery = 250 * time.Millisecond // interval at which a standby looks for jobs to take over
+	// failoverAfter is how long a supervisor must count as down before a standby takes over. A false alarm costs one
+	// ledger entry, because running leases continue.
+	failoverAfter = 500 * time.Millisecond
 	// failoverStep is added for each live gateway that precedes this one in the job's list, so that standbys do not
 	// compete.
 	failoverStep = 3 * time.Second
@@ -85,7 +86,7 @@ func (g *Gateway) submitAsDelegated(j *job, q wire.JobRequest) (wire.Admitted, e
 // adoptOrphans takes over the jobs of failed gateways until ctx is cancelled. The ledger accepts one takeover per
 // epoch, and the previous supervisor learns of it from the ledger.
 func (g *Gateway) adoptOrphans(ctx context.Context) {
-	for behindAt := time.Now(); delay.Sleep(ctx, probeEvery/2); {
+	for behindAt := time.Now(); delay.Sleep(ctx, adoptEvery); {
 		// While the keepers have no quorum, every gateway is down. The others get time to recover as this one did.
 		if !g.upToDate() {
 			behindAt = time.Now()

@@ -22,6 +22,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/identity"
+	"idlemesh/mesh/internal/gossip"
 	"idlemesh/mesh/node"
 	"idlemesh/sandbox/worker"
 )
@@ -84,6 +85,8 @@ type Layout struct {
 func NewLayout(t *testing.T, l Layout, sellers ...*Node) *Mesh {
 	t.Helper()
 	m := &Mesh{t: t, Tenant: NewKey(t), Sellers: sellers}
+	// Virtual time stops when the test ends, so every goroutine must have returned by then.
+	t.Cleanup(func() { time.Sleep(gossip.ShutdownLag) })
 	firstKeeper := 0
 	if l.Separate {
 		firstKeeper = l.Gateways

@@ -50,12 +50,11 @@ func (n *Node) pollMembers(ctx context.Context) error {
 // memberSources returns the nodes to ask for membership changes, and how often to ask. The order rotates with the
 // round, so that one outdated node cannot hide a change.
 func (n *Node) memberSources(round int) (sources []record.NodeID, every time.Duration) {
-	m, groups, every := n.current(), [][]record.Member{}, memberPoll
+	m, groups, every := n.current(), [][]record.NodeID{}, memberPoll
 	if !n.cfg.Gateway && !n.cfg.Keeper {
-		groups, every = append(groups, m.Gateways), providerPoll
+		groups, every = append(groups, n.gateways()), providerPoll
 	}
-	for _, group := range append(groups, m.Keepers) {
-		ids := wire.IDs(group)
+	for _, ids := range append(groups, wire.IDs(m.Keepers)) {
 		for i := range ids {
 			if id := ids[(round+i)%len(ids)]; id != n.ID() && !slices.Contains(sources, id) {
 				sources = append(sources, id)

@@ -123,6 +123,23 @@ func (n *Node) members() []record.Member {
 	return slices.Concat(m.Gateways, m.Keepers)
 }
 
+// uplinks returns the gateways that a node with no role but the provider's stays connected to. It returns nil if the
+// node connects to every gateway.
+func (n *Node) uplinks() []record.NodeID {
+	if n.provider == nil || n.hasOtherRoles() {
+		return nil
+	}
+	return n.provider.Uplinks()
+}
+
+// gateways returns the gateways that the node should be connected to.
+func (n *Node) gateways() []record.NodeID {
+	if ids := n.uplinks(); ids != nil {
+		return ids
+	}
+	return wire.IDs(n.current().Gateways)
+}
+
 // learnAddresses tells the network endpoint where the gateways and keepers of m can be reached.
 func (n *Node) learnAddresses(m record.Mesh) {
 	n.endpoint.LearnMesh(m, n.cfg.Network.Book.All())
@@ -156,8 +173,11 @@ func (n *Node) followAddresses(ctx context.Context) error {
 
 func (n *Node) askAddresses(ctx context.Context) {
 	asked := map[record.NodeID]bool{n.ID(): true}
-	for _, x := range n.members() {
-		id := x.Key.ID()
+	sources := n.uplinks()
+	if sources == nil {
+		sources = wire.IDs(n.members())
+	}
+	for _, id := range sources {
 		if asked[id] {
 			continue
 		}
@@ -173,8 +193,8 @@ func (n *Node) askAddresses(ctx context.Context) {
 }
 
 func (n *Node) paths(context.Context, wire.Caller, wire.PathsRequest) (rep wire.PathsReply, _ error) {
-	for _, g := range n.current().Gateways {
-		if id := g.Key.ID(); id != n.ID() {
+	for _, id := range n.gateways() {
+		if id != n.ID() {
 			rep.Paths = append(rep.Paths, wire.Path(n.endpoint.Path(id)))
 		}
 	}

@@ -19,7 +19,7 @@ func (n *Node) openPaths() error {
 }
 
 // peers lists the node's connections, except those to itself and to the caller's own command, and then the gateways
-// that are not connected.
+// that should be connected but are not.
 func (n *Node) peers(_ context.Context, c wire.Caller, _ wire.PeersRequest, send func(wire.Peer) error) error {
 	var list []wire.Peer
 	for _, p := range n.endpoint.Peers() {
@@ -28,8 +28,8 @@ func (n *Node) peers(_ context.Context, c wire.Caller, _ wire.PeersRequest, send
 				wire.Peer{Node: p.ID, Path: p.Path, Addr: p.Addr, RTT: uint64(p.RTT.Microseconds()), Why: p.Why})
 		}
 	}
-	for _, g := range n.current().Gateways {
-		if p := n.endpoint.Path(g.Key.ID()); p.Way == "none" && p.Node != n.ID() {
+	for _, id := range n.gateways() {
+		if p := n.endpoint.Path(id); p.Way == "none" && p.Node != n.ID() {
 			list = append(list, wire.Peer{Node: p.Node, Path: p.Way, Why: p.Why})
 		}
 	}

@@ -122,7 +122,7 @@ func (n *Node) openProvider() (err error) {
 	n.provider, err = provider.New(provider.Config{Key: n.key, Mesh: n.mesh.Value, File: n.mesh, Post: post,
 		Dir: filepath.Join(n.cfg.Dir, "leases"), Open: n.picker, Blobs: n.blobs, Pool: n.pool,
 		Bench: filepath.Join(n.cfg.Dir, BenchFile), Gauge: n.cfg.Gauge, SaveEvery: n.cfg.SaveEvery,
-		Policy: n.cfg.Policy, Sensor: n.cfg.Sensor, Now: n.cfg.Now, Log: n.cfg.Log})
+		Policy: n.cfg.Policy, Sensor: n.cfg.Sensor, SharedNode: n.hasOtherRoles(), Now: n.cfg.Now, Log: n.cfg.Log})
 	if err != nil {
 		return err
 	}
@@ -130,6 +130,11 @@ func (n *Node) openProvider() (err error) {
 	n.provider.Register(&n.mux)
 	n.runs = append(n.runs, n.runProvider)
 	return nil
+}
+
+// hasOtherRoles reports whether the node has a role besides the provider's.
+func (n *Node) hasOtherRoles() bool {
+	return n.cfg.Gateway || n.cfg.Keeper || n.cfg.Witness || n.cfg.Auditor
 }
 
 // runProvider runs the provider and its worker pool. The pool is stopped last, because the provider still needs its

@@ -21,9 +21,9 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// TestSimulation runs jobs on three gateways and keepers, in virtual time, under random packet loss, partitions,
-// crashes, clock jumps and membership changes. It then checks the invariants below. IDLEMESH_SEEDS is the number of
-// seeds, and IDLEMESH_SEED the first. A seed fixes the faults, but not the keys or the goroutine schedule.
+// TestSimulation runs jobs on three keepers and three or five gateways, in virtual time, under random packet loss,
+// partitions, crashes, clock jumps and membership changes. It then checks the invariants below. IDLEMESH_SEEDS is the
+// number of seeds, and IDLEMESH_SEED the first. A seed fixes the faults, but not the keys or the schedule.
 func TestSimulation(t *testing.T) {
 	seeds, _ := strconv.Atoi(cmp.Or(os.Getenv("IDLEMESH_SEEDS"), "3"))
 	from, _ := strconv.Atoi(os.Getenv("IDLEMESH_SEED"))
@@ -51,7 +51,11 @@ type simulation struct {
 func newSimulation(t *testing.T, seed uint64) *simulation {
 	s := &simulation{T: t, rng: rand.New(rand.NewPCG(seed, 2)), offsets: map[*meshtest.Node]*atomic.Int64{},
 		saver: record.NodeID{1}}
-	s.m = meshtest.NewGateways(t, 3, seller(10, 0), seller(20, 20*time.Millisecond), seller(30, 0))
+	gateways := 3
+	if seed%8 == 2 { // With more than three gateways, some of them reach a provider only through its uplinks.
+		gateways = 5
+	}
+	s.m = meshtest.NewGateways(t, gateways, seller(10, 0), seller(20, 20*time.Millisecond), seller(30, 0))
 	for _, n := range s.nodes() {
 		offset := new(atomic.Int64)
 		n.Stop()

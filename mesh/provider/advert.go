@@ -54,10 +54,10 @@ func (g *gatewayLink) renew() {
 	}
 }
 
-// connectGateways starts a goroutine for each gateway, which advertises on request and retries until it succeeds.
-// It keeps the given links whose gateways are still members, and stops the others.
+// connectGateways starts a goroutine for each uplink, which advertises on request and retries until it succeeds.
+// It keeps the given links whose gateways are still uplinks, and stops the others.
 func (p *Provider) connectGateways(ctx context.Context, wg *sync.WaitGroup, links []*gatewayLink) []*gatewayLink {
-	ids := wire.IDs(p.mesh().Gateways)
+	ids := p.chooseUplinks(ctx)
 	links = slices.DeleteFunc(links, func(g *gatewayLink) bool {
 		removed := !slices.Contains(ids, g.gateway)
 		if removed {
@@ -102,6 +102,9 @@ func (p *Provider) advertise(ctx context.Context, g *gatewayLink) bool {
 	err := p.sendAdvert(ctx, g.gateway, a)
 	p.mu.Lock()
 	p.owner.price.confirm(g.gateway, a.Ask)
+	if ctx.Err() == nil {
+		p.reportAdvertLocked(g.gateway, err == nil)
+	}
 	p.mu.Unlock()
 	status := fmt.Sprint(err, open)
 	switch {
@@ -125,8 +128,9 @@ func (p *Provider) sendAdvert(ctx context.Context, gateway record.NodeID, a reco
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, advertTimeout, errors.New("the gateway is not responding"))
 	defer cancel()
-	_, err = wire.Call(ctx, p.cfg.Open, gateway, wire.AdvertiseFeatures,
-		wire.FeatureAdvert{Advert: signed, Features: record.AllFeatures, Supports: record.LatestLevel})
+	_, err = wire.Call(ctx, p.cfg.Open, gateway, wire.AdvertiseFeatures, wire.FeatureAdvert{
+		Advert: signed, Features: record.AllFeatures, Supports: record.LatestLevel, Uplinks: p.Uplinks(),
+	})
 	if wire.IsUnknownRPC(err) {
 		_, err = wire.Call(ctx, p.cfg.Open, gateway, wire.Advertise, wire.AdvertRequest{Advert: signed})
 	}

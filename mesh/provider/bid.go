@@ -54,6 +54,7 @@ const (
 )
 
 func (p *Provider) signBids(gateway record.NodeID, q wire.Solicitation, u accessKind) (wire.BidReply, error) {
+	p.markUsed(gateway)
 	bids, each, err := p.reserve(p.now(), q, u)
 	if err != nil {
 		return wire.BidReply{}, err

@@ -57,6 +57,8 @@ type Config struct {
 	// Sensor detects when the owner is using the device. If it is nil, the device is taken off the market only by the
 	// policy's schedule or by an owner command.
 	Sensor Sensor
+	// SharedNode says that other roles use the node's connections, so the provider must not close idle ones.
+	SharedNode bool
 	// Now returns the current time. Nil means time.Now.
 	Now func() time.Time
 	// Log receives events. Nil means slog.Default().
@@ -75,14 +77,15 @@ type Provider struct {
 	endpoint    *mesh.Endpoint // set by RegisterPaths; nil means that all inputs come from the gateway
 	readvertise chan struct{}  // requests an early advert after a state change or a gateway disconnect
 
-	mu     sync.Mutex      // guards all fields below, because a bid depends on all of them at once
-	runCtx context.Context // parent context of all runs; nil until Run starts
-	closed bool            // shutting down, so no new leases start
-	device record.Device
-	bench  benchState
-	owner  ownerState
-	slots  slots
-	leases leaseTable
+	mu      sync.Mutex      // guards all fields below, because a bid depends on all of them at once
+	runCtx  context.Context // parent context of all runs; nil until Run starts
+	closed  bool            // shutting down, so no new leases start
+	device  record.Device
+	bench   benchState
+	owner   ownerState
+	slots   slots
+	leases  leaseTable
+	uplinks uplinkState
 }
 
 const (
@@ -112,7 +115,8 @@ func New(c Config) (*Provider, error) {
 	p := &Provider{cfg: c, journal: j, sealer: identity.NewSealer(), opener: opener,
 		readvertise: make(chan struct{}, 1), keepers: wire.KeepersOf(c.Mesh, c.Open, c.Key.ID()),
 		owner: ownerState{reading: unknownReading}, slots: slots{reserved: map[record.Ref]slotReservation{}},
-		leases: leaseTable{all: map[record.Ref]*lease{}, recovered: notes, evidence: map[record.Ref]record.Millis{}}}
+		uplinks: newUplinkState(),
+		leases:  leaseTable{all: map[record.Ref]*lease{}, recovered: notes, evidence: map[record.Ref]record.Millis{}}}
 	if err := p.loadErasures(); err != nil {
 		return nil, errors.Join(fmt.Errorf("provider: %w", err), j.close())
 	}
@@ -204,6 +208,7 @@ func (p *Provider) Run(ctx context.Context) error {
 		}
 		p.pruneLeases()
 		p.eraseExpired()
+		p.closeIdleConnections()
 		p.saveDemand(saveDemandEvery)
 		select {
 		case <-ctx.Done():

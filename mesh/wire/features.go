@@ -49,6 +49,9 @@ type FeatureAdvert struct {
 	Advert   record.Signed[record.Advert] `cbor:"1,keyasint"`
 	Features record.Features              `cbor:"2,keyasint"`
 	Supports record.Level                 `cbor:"3,keyasint"` // highest feature level of the provider's release
+	// Uplinks lists the gateways that the provider is connected to, unless it connects to all. The first of them
+	// forwards the advert to the gateways that are not listed.
+	Uplinks []record.NodeID `cbor:"4,keyasint,omitempty"`
 }
 
 // A ReleasesRequest asks a gateway which feature level each of its providers supports.

@@ -22,6 +22,15 @@ var (
 	AdvertiseFeatures = RPC[FeatureAdvert, Ack]{"advertise/2", Anyone}
 	Releases          = RPC[ReleasesRequest, NodeRelease]{"releases", Anyone}
 
+	// RPCs between gateways. GossipStream takes over its stream.
+	Gossip       = RPC[GossipPacket, Ack]{"gossip", Gateway}
+	GossipStream = RPC[Ack, Ack]{"gossip-stream", Gateway}
+	Adverts      = RPC[AdvertsRequest, AdvertBatch]{"adverts", Gateway}
+	Summon       = RPC[SummonRequest, Ack]{"summon", Gateway}
+
+	// Provider RPC with which an uplink passes a summons on.
+	DialBack = RPC[DialBackRequest, Ack]{"dial-back", Gateway}
+
 	// Gateway RPCs for market information and reservations.
 	Auctions  = RPC[AuctionsRequest, AuctionRecord]{"auctions", Anyone}
 	Outlook   = RPC[QuoteRequest, TierOutlook]{"outlook", Anyone}

@@ -1,0 +1,163 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/delay"
+	"idlemesh/mesh/wire"
+)
+
+// A provider advertises only to its uplinks. The first of them forwards the advert to the remaining gateways, so that
+// every order book holds every provider. A gateway that wants to reach a provider then has an uplink summon it.
+
+const (
+	forwardEvery  = 100 * time.Millisecond // Adverts are batched for this long.
+	feedHeartbeat = 5 * time.Second
+	feedTimeout   = 2 * feedHeartbeat
+	feedRetry     = time.Second
+	maxBatch      = 64 // adverts per message
+)
+
+// advertFeeds holds the adverts that each subscribed gateway has yet to receive.
+type advertFeeds struct {
+	mu  sync.Mutex
+	all map[record.NodeID]*advertFeed
+}
+
+// An advertFeed keeps only the newest advert of each provider, so a slow subscriber costs bounded memory.
+type advertFeed struct {
+	pending map[record.NodeID]wire.FeatureAdvert
+	added   chan struct{}
+}
+
+// subscribe replaces a gateway's feed with an empty one.
+func (f *advertFeeds) subscribe(gateway record.NodeID) (_ *advertFeed, cancel func()) {
+	feed := &advertFeed{pending: map[record.NodeID]wire.FeatureAdvert{}, added: make(chan struct{}, 1)}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.all[gateway] = feed
+	return feed, func() {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		if f.all[gateway] == feed {
+			delete(f.all, gateway)
+		}
+	}
+}
+
+// publish queues an advert for the subscribers that are not among the provider's uplinks.
+func (f *advertFeeds) publish(a wire.FeatureAdvert) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for gateway, feed := range f.all {
+		if !slices.Contains(a.Uplinks, gateway) {
+			feed.pending[a.Advert.By()] = a
+			select {
+			case feed.added <- struct{}{}:
+			default:
+			}
+		}
+	}
+}
+
+func (f *advertFeeds) take(feed *advertFeed) []wire.FeatureAdvert {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	defer clear(feed.pending)
+	return slices.Collect(maps.Values(feed.pending))
+}
+
+// serveAdverts sends another gateway the adverts that this gateway forwards: first the current ones, then new ones.
+func (g *Gateway) serveAdverts(
+	ctx context.Context, c wire.Caller, _ wire.AdvertsRequest, send func(wire.AdvertBatch) error,
+) error {
+	feed, cancel := g.feeds.subscribe(c.ID)
+	defer cancel()
+	for list := g.market.forwardedTo(c.ID, g.now()); g.isMember(c.ID); list = g.feeds.take(feed) {
+		for first := true; first || len(list) > 0; first = false {
+			n := min(len(list), maxBatch)
+			if err := send(wire.AdvertBatch{Adverts: list[:n]}); err != nil {
+				return err
+			}
+			list = list[n:]
+		}
+		if !delay.Sleep(ctx, forwardEvery) {
+			break
+		}
+		select {
+		case <-feed.added:
+		case <-time.After(feedHeartbeat):
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err()
+}
+
+// forwardedTo returns the unexpired adverts that this gateway forwards to another.
+func (x *exchange) forwardedTo(gateway record.NodeID, now record.Millis) (list []wire.FeatureAdvert) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for _, o := range x.offers {
+		if o.forwarded != nil && o.Expires > now && !slices.Contains(o.uplinks, gateway) {
+			list = append(list, *o.forwarded)
+		}
+	}
+	return list
+}
+
+// followAdverts adds the adverts that another gateway forwards to the order book, until ctx is cancelled.
+func (g *Gateway) followAdverts(ctx context.Context, from record.NodeID) {
+	for on := true; on; on = delay.Sleep(ctx, feedRetry) {
+		if len(g.mesh().Gateways) > wire.MaxUplinks && g.isMember(from) {
+			g.cfg.Log.Debug("advert feed ended", "gateway", from.Short(), "err", g.readAdverts(ctx, from))
+		}
+	}
+}
+
+func (g *Gateway) readAdverts(ctx context.Context, from record.NodeID) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	watchdog := time.AfterFunc(feedTimeout, func() { cancel(errors.New("the gateway is silent")) })
+	defer watchdog.Stop()
+	for batch, err := range wire.Stream(ctx, g.cfg.Open, from, wire.Adverts, wire.AdvertsRequest{}) {
+		if err != nil {
+			return err
+		}
+		for _, a := range batch.Adverts {
+			_ = g.acceptAdvert(a, false) // The order book may already hold a newer one.
+		}
+		watchdog.Reset(feedTimeout)
+	}
+	return nil
+}
+
+var errNoUplink = errors.New("the peer is not connected and has no known address")
+
+// summon has one of a provider's uplinks ask the provider to connect to this gateway. It is a mesh.Summoner.
+func (g *Gateway) summon(ctx context.Context, provider record.NodeID, proto string) error {
+	g.market.mu.Lock()
+	uplinks := slices.Clone(g.market.offers[provider].uplinks)
+	g.market.mu.Unlock()
+	uplinks = slices.DeleteFunc(uplinks, func(id record.NodeID) bool { return id == g.log.self || !g.isMember(id) })
+	if len(uplinks) == 0 {
+		return errNoUplink
+	}
+	_, err := wire.CallAny(ctx, g.picker, uplinks, wire.Summon, wire.SummonRequest{Provider: provider, Protocol: proto})
+	return err
+}
+
+// relaySummons passes another gateway's summons on to a connected provider. It never summons the provider itself, which
+// could loop.
+func (r *rendezvous) relaySummons(ctx context.Context, c wire.Caller, q wire.SummonRequest) (wire.Ack, error) {
+	if r.endpoint.RemoteAddr(q.Provider) == nil {
+		return wire.Ack{}, wire.Refuse(wire.Unavailable, "summon: the provider is not connected to this gateway")
+	}
+	return wire.Call(ctx, r.g.cfg.Open, q.Provider, wire.DialBack,
+		wire.DialBackRequest{Gateway: c.ID, Protocol: q.Protocol})
+}
