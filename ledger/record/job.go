@@ -110,6 +110,8 @@ type Body struct {
 	Overflow Millis `cbor:"11,keyasint,omitempty"`
 	// Pool enables gang scheduling: the tasks start together, each on its own node, and can exchange messages.
 	Pool bool `cbor:"12,keyasint,omitempty"`
+	// Nearby places the tasks by the tenant's round trips instead of the gateway's. The field requires LevelFailover.
+	Nearby *Nearby `cbor:"14,keyasint,omitempty"`
 }
 
 // TaskSeed returns the seed for all randomness in a task. It differs between shards and is the same for every attempt

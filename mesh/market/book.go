@@ -362,14 +362,18 @@ type Quote struct {
 // Quote simulates an auction for a job with these terms, in which every node bids its advertised ask. The work
 // parameter is the estimate per task; zero means DefaultWork. Quote does not modify the book.
 func (b *Book) Quote(now record.Millis, terms record.Job, work record.Work) Quote {
-	t := Task{Terms: terms, Work: work}
+	return b.QuoteFor(now, Task{Terms: terms, Work: work})
+}
+
+// QuoteFor is like Quote for a job whose tasks are like t.
+func (b *Book) QuoteFor(now record.Millis, t Task) Quote {
 	n := b.census(now, t, b.candidates(now), nil)
 	q := Quote{Nodes: n.nodes, Fits: len(n.fits), Busy: n.busy, Counts: n.counts, Ceiling: Ceiling(t, b.params)}
 	if n.neverFits() {
 		q.NoMatch = n.noMatch()
 		return q
 	}
-	k := min(max(terms.Shards, 1), 1000)
+	k := min(max(t.Terms.Shards, 1), 1000)
 	var bids []Bid
 	for _, f := range n.fits {
 		for i := range min(f.free(), k) {

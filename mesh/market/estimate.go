@@ -13,7 +13,12 @@ type Estimate struct {
 // windows. The lease parameter is the typical duration of recent leases, or zero if that is unknown. If all eligible
 // nodes are busy, the price range runs from the best node's ask to the ceiling.
 func (b *Book) Estimate(now record.Millis, terms record.Job, lease record.Millis) Estimate {
-	t, o := Task{Terms: terms}, Estimate{Quote: b.Quote(now, terms, 0), Wait: -1}
+	return b.EstimateFor(now, Task{Terms: terms}, lease)
+}
+
+// EstimateFor is like Estimate for a job whose tasks are like t.
+func (b *Book) EstimateFor(now record.Millis, t Task, lease record.Millis) Estimate {
+	o := Estimate{Quote: b.QuoteFor(now, t), Wait: -1}
 	var best fit
 	var slots record.Millis
 	for _, c := range b.candidates(now) {
@@ -37,7 +42,7 @@ func (b *Book) Estimate(now record.Millis, terms record.Job, lease record.Millis
 		o.Low, o.High = best.Advert.Device.Rate(best.Advert.Ask), o.Ceiling
 	}
 	if slots > 0 && lease > 0 {
-		o.lowerWait(record.Millis(b.tasksAhead(terms.Tier)+1) * lease / slots)
+		o.lowerWait(record.Millis(b.tasksAhead(t.Terms.Tier)+1) * lease / slots)
 	}
 	s := best.Standing
 	o.Chance = uint32(record.MulDiv(survival(best.Age, t.span(best.Candidate)), s.Good+ppm, s.Good+s.Bad+ppm))

@@ -24,7 +24,7 @@ const (
 	TooSmall                       // less memory than Needs.VRAM
 	Simulated                      // a simulated device, which this mesh does not allow
 	NoWindow                       // The node has no availability window long enough for the task plus a safety margin.
-	TooFar                         // the RTT is unknown or above Needs.MaxRTT
+	TooFar                         // the RTT is unknown or above Needs.MaxRTT or Nearby.Max
 	Unreliable                     // The node's reliability is below Needs.Reliability.
 	TooExpensive                   // the score exceeds the job's price ceiling
 	Declined                       // the owner's policy rejects this job
@@ -94,6 +94,7 @@ func misfits(t *Task, c *Candidate, now record.Millis, p record.Params) reasonSe
 func assess(t *Task, c *Candidate, now record.Millis, p record.Params) (s reasonSet, cost record.Amount) {
 	need, a, limit := &t.Terms.Needs, &c.Advert, t.ceiling(p.Reserve)
 	s, cost = unmet(need, t.Terms.Tier, a, c.RTT), score(t, c, a.Ask, limit)
+	s.add(TooFar, !t.Nearby.Allows(c.ID))
 	s.add(Unreliable, need.Reliability > 0 && c.Standing.Reliability() < need.Reliability)
 	s.add(Outdated, t.requires()&c.Lacks != 0)
 	s.add(Stale, a.Expires <= now)

@@ -163,6 +163,9 @@ func (x *index) lowest(now record.Millis, t *Task, ceiling record.Amount, most i
 // if too many of the cheap nodes are ineligible. The result is valid only until the next call.
 func (b *Book) cheapest(now record.Millis, q *queue, most int) []Candidate {
 	t := q.tasks[0]
+	if t.Nearby != nil { // The index holds only the gateway's round trips.
+		return nil
+	}
 	b.index.found = slices.Grow(b.index.found, most)
 	for look := most; look <= 4*indexThreshold; look *= 4 {
 		low := []scored{{node: b.nodes[t.Terms.Needs.Node]}}

@@ -47,6 +47,8 @@ type Task struct {
 	Requires record.Features
 	// Warm holds the bytes of public inputs that nodes have cached. Some of these nodes are always asked to bid.
 	Warm map[record.NodeID]uint64
+	// Nearby, if not nil, holds the tenant's round trips, which replace Candidate.RTT. See Task.Distance.
+	Nearby *record.Nearby
 }
 
 func (t *Task) requires() record.Features { return t.Requires | t.Terms.Requires() }
@@ -137,7 +139,7 @@ const (
 // node must download. It must not depend on the node's asking price, because a node could then profit from bidding
 // above its true cost.
 func penalty(t *Task, c *Candidate, ceiling record.Amount) record.Amount {
-	share := riskPenalty(c.Standing.Reliability(), c.Age, t.span(c)) + latencyPenalty(t.near(), c.RTT)
+	share := riskPenalty(c.Standing.Reliability(), c.Age, t.span(c)) + latencyPenalty(t.near(), t.Distance(c))
 	var data uint64
 	if c.Missing > 0 {
 		data = record.MulDiv(record.MulDiv(c.Missing, dataPrice, 1e9), hour, uint64(t.work()))

@@ -134,6 +134,9 @@ func (n *census) describeReason(r Reason) string {
 	case NoWindow:
 		return one("has", "have") + " no window long enough"
 	case TooFar:
+		if near := n.t.Nearby; near != nil {
+			return one("was", "were") + fmt.Sprintf(" not measured within %d ms of you", near.Max)
+		}
 		return one("is", "are") + fmt.Sprintf(" farther than %d ms", need.MaxRTT)
 	case Unreliable:
 		return one("is", "are") + fmt.Sprintf(" less reliable than %s", formatPPM(need.Reliability))
@@ -223,7 +226,7 @@ func (n *census) relaxRTT(cs []Candidate) (Relaxation, bool) {
 			least = c.RTT
 		}
 	}
-	if least < 0 {
+	if least < 0 || n.t.Nearby != nil { // Relaxations are public, and the tenant's round trips are not.
 		return Relaxation{}, false
 	}
 	return n.tryRelaxation(TooFar, fmt.Sprintf("--max-rtt %dms", least), cs, func(t *Task) {

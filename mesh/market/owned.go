@@ -160,8 +160,13 @@ func (b *Book) Advertises(now record.Millis, id record.NodeID, d record.Device) 
 }
 
 // HeldOffers returns an offer for each of the tenant's owned or reserved nodes that could start the job now.
-func (b *Book) HeldOffers(now record.Millis, h Holding, terms record.Job) (offers []Offer) {
-	held, _ := b.held(now, h, Task{Terms: terms})
+func (b *Book) HeldOffers(now record.Millis, h Holding, terms record.Job) []Offer {
+	return b.HeldOffersFor(now, h, Task{Terms: terms})
+}
+
+// HeldOffersFor is like HeldOffers for a job whose tasks are like t.
+func (b *Book) HeldOffersFor(now record.Millis, h Holding, t Task) (offers []Offer) {
+	held, _ := b.held(now, h, t)
 	for _, c := range held {
 		if c.free() > 0 {
 			offers = append(offers, Offer{Node: c.ID, Device: c.Advert.Device, Time: Span(Task{}, c)})
