@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -15,6 +16,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
+	"idlemesh/mesh/wire"
 )
 
 func (t commands) submitCommand() *cli.Command {
@@ -159,8 +161,12 @@ func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client,
 	if err := jobspec.FitModel(ctx, cl, &s.Request); err != nil {
 		return err
 	}
-	if c.Bool("dry-run") {
-		return t.market().DryRun(ctx, c, cl, s.Request)
+	survey, err := s.MeasureNear(ctx, t.Terminal, cl)
+	if c.Bool("dry-run") && (err == nil || wire.Is(err, wire.NoMatch)) {
+		shown := t.market().DryRunNear(ctx, c, cl, s.Request, survey)
+		return cmp.Or(err, shown)
+	} else if err != nil {
+		return err
 	}
 	if dir := c.String("output-dir"); dir != "" {
 		if err := makeDir(dir); err != nil {

@@ -24,7 +24,7 @@ func (d *Options) WarnOfRegion(t term.Terminal, m record.Mesh) {
 // Resolve expands ID prefixes into full IDs. The prefixes in --near and --delegate must match gateways, and those in
 // --audit must match keepers.
 func (d *Options) Resolve(m record.Mesh) (err error) {
-	if d.near != "" {
+	if d.near != "" && d.near != nearMe {
 		if d.Needs.Near, err = gatewayNamed(m, "near", d.near); err != nil {
 			return err
 		}

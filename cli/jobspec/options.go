@@ -49,7 +49,7 @@ func (s Setting) key(o option) string {
 type Options struct {
 	client.Request
 	Source           Setting  // where the module comes from
-	near             string   // ID prefix of the --near gateway
+	near             string   // ID prefix of the --near gateway, or nearMe
 	node             string   // ID prefix of --node
 	delegatePrefixes []string // ID prefixes of the --delegate gateways
 	auditorPrefixes  []string // ID prefixes of the --audit keepers
@@ -130,8 +130,9 @@ var Known = [...]option{
 		}),
 	},
 	{
-		Name: "near", Usage: "Require a node with low network latency to the gateway `NODE` (see --max-rtt)",
-		set: stringSetter(func(d *Options) *string { return &d.near }),
+		Name:  "near",
+		Usage: "Prefer nodes near the gateway `NODE`, or near you with 'me'; --max-rtt then counts from there",
+		set:   stringSetter(func(d *Options) *string { return &d.near }),
 	},
 	{Name: "max-rtt", Usage: "Maximum round-trip `TIME` between the gateway and the node, such as 50ms", set: setRTT},
 	{

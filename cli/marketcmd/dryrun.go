@@ -26,11 +26,19 @@ type quoteView struct {
 	Most   record.Amount      `json:"max_total_ucr,omitempty"`
 	Offers []wire.NodeOffer   `json:"offers"`
 	Tiers  []wire.TierOutlook `json:"tiers"`
+	Near   []distanceView     `json:"near,omitempty"`
 }
 
 // DryRun prints the nodes that could run a job and their prices. If no node can run it, DryRun returns the same error
 // as a real submission.
 func (t Commands) DryRun(ctx context.Context, c *cli.Context, cl *client.Client, r client.Request) error {
+	return t.DryRunNear(ctx, c, cl, r, client.Survey{})
+}
+
+// DryRunNear is like DryRun, and also prints the round trips of a survey.
+func (t Commands) DryRunNear(
+	ctx context.Context, c *cli.Context, cl *client.Client, r client.Request, s client.Survey,
+) error {
 	q, err := cl.Quote(ctx, r)
 	if err != nil {
 		return err
@@ -45,7 +53,7 @@ func (t Commands) DryRun(ctx context.Context, c *cli.Context, cl *client.Client,
 	}
 	v := quoteView{
 		q.Auction.Nodes, q.Auction.Fit, append([]wire.Count{}, q.Auction.Others...), q.Low, q.High,
-		r.MaxTotal, offers, tiers,
+		r.MaxTotal, offers, tiers, distanceViews(s),
 	}
 	err = term.Show(t.Terminal, c, v, []term.Column[quoteView]{
 		{Head: "fit", Cell: func(v quoteView) string { return term.Fit(q.Auction) }},
@@ -64,8 +72,11 @@ func (t Commands) DryRun(ctx context.Context, c *cli.Context, cl *client.Client,
 	})
 	if err == nil && len(offers) > 0 && term.ForPeople(c) {
 		fmt.Fprintln(t.Out)
-		err = cmp.Or(term.List(t.Terminal, c, offers, offerColumns[:]), section(t, c,
-			"estimates for a task of one GPU-minute, or of --timeout if that is shorter", tiers, tierColumns[:]))
+		err = cmp.Or(term.List(t.Terminal, c, offers, offerColumns[:]),
+			section(t, c, "round trips from you, nearest first", v.Near[:min(len(v.Near), maxTableRows)],
+				distanceColumns[:]),
+			section(t, c, "estimates for a task of one GPU-minute, or of --timeout if that is shorter", tiers,
+				tierColumns[:]))
 	}
 	switch {
 	case err != nil:

@@ -38,6 +38,7 @@ var libraryOwners = map[string]string{
 	"github.com/tetratelabs/wazero":       "sandbox/engine",
 	"github.com/quic-go/quic-go":          "mesh mesh/meshtest",
 	"github.com/cockroachdb/pebble/v2":    "ledger ledger/quorum mesh/meshtest",
+	"github.com/hashicorp/serf":           "mesh/internal/latency",
 	"github.com/hashicorp/raft":           "ledger/quorum",
 	"github.com/NVIDIA/go-nvml":           "gpu/nvml",
 	"github.com/landlock-lsm/go-landlock": "sandbox/worker",

@@ -35,6 +35,9 @@ type Request struct {
 	MaxTotal record.Amount
 	Needs    record.Needs
 	Limits   record.Limits // defaults: 1 GiB of memory, 1 hour, 1 GiB of output
+	// Nearby places the tasks by the tenant's own round trips, and overrides Needs.Near and Needs.MaxRTT.
+	// Client.NearMe sets it.
+	Nearby *record.Nearby
 	// Retries is how many times a task is run again after its node is lost.
 	Retries uint32
 	// Preemptions is how many times a task may be preempted by a task of a higher tier.
@@ -123,7 +126,7 @@ func (c *Client) quoteRequest(r Request) (ids []record.NodeID, q wire.QuoteReque
 	if ids, err = c.gatewaysFor(r.Needs); err != nil {
 		return nil, q, err
 	}
-	q.Terms = c.terms(r, ids[0])
+	q.Terms, q.Nearby = c.terms(r, ids[0]), r.Nearby
 	if all := c.inRegion(c.gatewaysFrom(ids[0]), r.Needs.Region); len(all) > 1 && c.failsOver() {
 		q.Terms.Standbys = all[1:2]
 	}
@@ -219,6 +222,7 @@ func (r Request) body() record.Body {
 	b := record.Body{Name: r.Name, Args: r.Args, Env: r.Env, Labels: r.Labels, Seed: random(32), Record: r.Record ||
 		r.Audit == record.AuditAny,
 		Service: r.Service, Overflow: record.Span(r.Overflow), Pool: r.Pool}
+	b.Nearby = r.Nearby
 	if r.Overflow < 0 {
 		b.Overflow = -1
 	}
@@ -251,6 +255,9 @@ func (c *Client) sealSecrets(body *record.Body, r Request) error {
 func (c *Client) terms(r Request, delegate record.NodeID) record.Job {
 	if r.Pool { // The gateway relays messages between a pool's tasks, so their nodes should be near the gateway.
 		r.Retries, r.Preemptions, r.Needs.Near = 0, 0, delegate
+	}
+	if r.Nearby != nil { // Needs.Near selects the auction's weight for distance, which an audit must know.
+		r.Needs.Near, r.Needs.MaxRTT = delegate, 0
 	}
 	shards := max(r.Shards, 1)
 	price := cmp.Or(r.MaxPrice, record.Credit/2)

@@ -130,7 +130,7 @@ func (g *Gateway) applyToJobLocked(j *job, e entry, now record.Millis) bool {
 		j.tasks[l.Shard], j.failure.refusals = task{snapshot: j.tasks[l.Shard].snapshot}, 0
 		j.feed.record(now, wire.JobEvent{Kind: wire.Leased, Shard: l.Shard, Attempt: l.Attempt, Node: l.Bid.By(),
 			Device: &l.Bid.Value.Device,
-			Rate:   l.Rate, RTT: g.rtt(l.Bid.By())})
+			Rate:   l.Rate, RTT: g.rttForLocked(j, l.Bid.By())})
 	case e.Settle != nil:
 		r := &e.Settle.Receipt
 		t := &j.tasks[r.Value.Shard]

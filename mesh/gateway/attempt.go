@@ -203,6 +203,7 @@ func (g *Gateway) startRequest(a *attempt) (req wire.StartRequest, err error) {
 	g.storage.allowOutputs(a.provider(), a.terms, g.now())
 	to, body := a.lease.Value.Bid.Key, a.body
 	body.Overflow, body.Pool = 0, false // clear fields that providers running an older release would reject
+	body.Nearby = nil                   // The tenant's round trips would tell the provider where the tenant is.
 	if req.Body, err = g.seal(body, wire.SealBody, to); err == nil && a.from != nil {
 		g.storage.grant(a.provider(), g.now()+record.Span(transferAllowance), a.from.Blob)
 		req.Resume, err = g.seal(*a.from, wire.SealSnapshot, to)

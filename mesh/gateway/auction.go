@@ -143,7 +143,7 @@ func (g *Gateway) award(j *job, r round) error {
 	if won == 0 {
 		g.notifyWaitingLocked(j, r.Tasks[0])
 	} else if !j.feed.auctionReported {
-		a := census(g.market.quote(g.now(), j.signed.Value))
+		a := census(g.market.quote(g.now(), market.Task{Terms: j.signed.Value, Nearby: j.body.Nearby}))
 		a.Fit, a.Bids, a.Won, a.Took = max(a.Fit, uint32(len(r.Ask))), uint32(len(r.bids)), uint32(won), g.now()-r.begin
 		j.feed.auctionReported = true
 		j.feed.record(g.now(), wire.JobEvent{Kind: wire.Auctioned, Auction: &a})
@@ -202,7 +202,7 @@ func (g *Gateway) notifyWaitingLocked(j *job, t market.Task) {
 		g.record(g.waitRecordLocked(j, t))
 	}
 	if !j.feed.waitingReported {
-		a := census(g.market.quote(g.now(), j.signed.Value))
+		a := census(g.market.quote(g.now(), market.Task{Terms: j.signed.Value, Nearby: j.body.Nearby}))
 		j.feed.waitingReported = true
 		j.feed.record(g.now(), wire.JobEvent{Kind: wire.Waiting, Auction: &a})
 	}

@@ -41,7 +41,7 @@ func (x *exchange) decide(now record.Millis, r round, census bool) (res market.R
 		c := x.book.Candidate(now, bids[i].By)
 		held.Bids = append(held.Bids, auction.Bid{
 			Signed: r.bids[bidKey{bids[i].By, bids[i].Nonce}], Owner: c.Owner, Standing: c.Standing, Age: c.Age,
-			RTT: c.RTT, Result: row, Missing: r.Missing[bids[i].By],
+			RTT: first.Distance(&c), Result: row, Missing: r.Missing[bids[i].By],
 		})
 	}
 	rec := auction.Record{Job: first.Job, Time: now, Round: held}

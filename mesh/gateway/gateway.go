@@ -103,6 +103,7 @@ type Gateway struct {
 	claims   *claimTable
 	uploads  *uploadLog
 	warm     warmTable
+	latency  *latencyTable
 	vouchers pendingVouchers
 	journal  *auction.Journal
 	bookings bookingTable
@@ -130,6 +131,7 @@ func New(c Config) (*Gateway, error) {
 		claims: newClaimTable(), picker: picker, peers: peerHealth{downSince: map[record.NodeID]time.Time{}},
 		feeds:    advertFeeds{all: map[record.NodeID]*advertFeed{}},
 		vouchers: pendingVouchers{to: map[record.NodeID][]record.Raw{}}}
+	g.latency = newLatencyTable()
 	g.journal = &auction.Journal{Dir: c.path("auctions")}
 	g.log = newFollower(c, g.apply)
 	g.uploads = openUploadLog(c.path(uploadsDir))

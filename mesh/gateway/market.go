@@ -74,8 +74,8 @@ func (x *exchange) next(now record.Millis) (steps []market.Step) {
 	return steps
 }
 
-func (x *exchange) quote(now record.Millis, terms record.Job) (q market.Quote) {
-	x.withBook(func(b *market.Book) { q = b.Quote(now, terms, 0) })
+func (x *exchange) quote(now record.Millis, t market.Task) (q market.Quote) {
+	x.withBook(func(b *market.Book) { q = b.QuoteFor(now, t) })
 	return q
 }
 

@@ -127,10 +127,14 @@ func (g *Gateway) awaitOffers(ctx context.Context) {
 
 // quote reports how many nodes match a job and at what price, without opening an escrow.
 func (g *Gateway) quote(ctx context.Context, c wire.Caller, q wire.QuoteRequest) (wire.QuoteReply, error) {
+	t, err := g.quotedTask(q)
+	if err != nil {
+		return wire.QuoteReply{}, err
+	}
 	g.awaitOffers(ctx)
-	got := g.market.quote(g.now(), q.Terms)
+	got := g.market.quote(g.now(), t)
 	rep := wire.QuoteReply{Auction: census(got), Low: got.Low, High: got.High}
-	if held := g.heldOffers(c.ID, q.Terms); len(held) > 0 {
+	if held := g.heldOffers(c.ID, t); len(held) > 0 {
 		rep.Low, rep.Auction.Fit = 0, max(rep.Auction.Fit, uint32(len(held)))
 	} else if got.NoMatch != nil {
 		rep.Err = &wire.Error{Code: wire.NoMatch, Text: got.NoMatch.Error(), Next: got.NoMatch.Next()}
@@ -146,10 +150,14 @@ const maxOffers = 20
 func (g *Gateway) listOffers(
 	_ context.Context, c wire.Caller, q wire.QuoteRequest, send func(wire.NodeOffer) error,
 ) error {
+	t, err := g.quotedTask(q)
+	if err != nil {
+		return err
+	}
 	g.market.mu.Lock()
-	offers := g.market.book.Offers(g.now(), q.Terms)
+	offers := g.market.book.OffersFor(g.now(), t)
 	g.market.mu.Unlock()
-	held := g.heldOffers(c.ID, q.Terms)
+	held := g.heldOffers(c.ID, t)
 	offers = slices.Concat(held, slices.DeleteFunc(offers, func(o market.Offer) bool {
 		return slices.ContainsFunc(held, func(h market.Offer) bool { return h.Node == o.Node })
 	}))
@@ -174,14 +182,18 @@ func (g *Gateway) listOffers(
 func (g *Gateway) outlook(
 	_ context.Context, c wire.Caller, q wire.QuoteRequest, send func(wire.TierOutlook) error,
 ) error {
-	for q.Terms.Tier = record.Bronze; q.Terms.Tier <= record.Gold; q.Terms.Tier++ {
+	t, err := g.quotedTask(q)
+	if err != nil {
+		return err
+	}
+	for t.Terms.Tier = record.Bronze; t.Terms.Tier <= record.Gold; t.Terms.Tier++ {
 		var o market.Estimate
-		g.market.withBook(func(b *market.Book) { o = b.Estimate(g.now(), q.Terms, g.market.leaseTime) })
-		if held := g.heldOffers(c.ID, q.Terms); len(held) > 0 {
+		g.market.withBook(func(b *market.Book) { o = b.EstimateFor(g.now(), t, g.market.leaseTime) })
+		if held := g.heldOffers(c.ID, t); len(held) > 0 {
 			o = o.WithHeld(len(held))
 		}
 		if err := send(wire.TierOutlook{
-			Tier: q.Terms.Tier, Fit: uint32(o.Fits + o.Busy), Low: o.Low, High: o.High, Wait: o.Wait, Chance: o.Chance,
+			Tier: t.Terms.Tier, Fit: uint32(o.Fits + o.Busy), Low: o.Low, High: o.High, Wait: o.Wait, Chance: o.Chance,
 		}); err != nil {
 			return err
 		}

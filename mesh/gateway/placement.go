@@ -42,7 +42,7 @@ func (g *Gateway) waitingLocked(j *job, now record.Millis) (tasks []market.Task)
 		}
 		t := market.Task{
 			Job: j.ref, Terms: j.signed.Value, Tenant: j.signed.By(), Shard: w.Shard, Attempt: w.Attempt,
-			Since: w.Since, Avoid: w.Avoid, Warm: warm,
+			Since: w.Since, Avoid: w.Avoid, Warm: warm, Nearby: j.body.Nearby,
 		}
 		if s := j.tasks[w.Shard].snapshot; s != nil {
 			t.Requires = s.requires
@@ -92,12 +92,12 @@ func (g *Gateway) placeLocked(j *job, tasks []market.Task, now record.Millis) {
 }
 
 // heldOffers returns the tenant's owned or reserved nodes that could start the job now, free of charge.
-func (g *Gateway) heldOffers(tenant record.NodeID, terms record.Job) (offers []market.Offer) {
+func (g *Gateway) heldOffers(tenant record.NodeID, t market.Task) (offers []market.Offer) {
 	reserved := g.bookings.heldBy(tenant, g.now())
 	g.market.withBook(func(b *market.Book) {
-		offers = b.HeldOffers(g.now(), market.Holding{
+		offers = b.HeldOffersFor(g.now(), market.Holding{
 			Reserved: reserved, Owned: b.Owned(g.market.owners.Account(tenant)),
-		}, terms)
+		}, t)
 	})
 	return offers
 }

@@ -114,7 +114,7 @@ func (g *Gateway) openRequest(q wire.JobRequest) (body record.Body, err error) {
 	if err := g.unseal(q.Body, wire.SealBody, &body); err != nil {
 		return body, wire.Refuse(wire.Invalid, "submit: body: "+err.Error())
 	}
-	if err := cmp.Or(checkPool(t, body), checkLabels(body)); err != nil {
+	if err := cmp.Or(checkPool(t, body), checkLabels(body), g.checkNearby(body.Nearby)); err != nil {
 		return body, err
 	}
 	return body, g.storage.checkQuota(q.Job.By(), body.Blobs(), g.cfg.Quota)

@@ -31,7 +31,8 @@ func TestTenantsRoundTripsDecide(t *testing.T) {
 			t.Errorf("%s: the best offer is %+v", name, best)
 		}
 		b.Enqueue(now, x)
-		if steps := b.Next(now); len(steps) != 1 || len(steps[0].Ask) != tc.asked || !slices.Contains(steps[0].Ask, near) {
+		steps := b.Next(now)
+		if len(steps) != 1 || len(steps[0].Ask) != tc.asked || !slices.Contains(steps[0].Ask, near) {
 			t.Errorf("%s: the steps are %+v", name, steps)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"net"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -311,7 +312,8 @@ type fabric struct {
 	mu   sync.RWMutex // read-locked while a packet is being routed
 	last byte
 	cut  map[string]bool
-	pass func(Packet) bool // see Mesh.Filter
+	pass func(Packet) bool                          // see Mesh.Filter
+	lag  atomic.Pointer[func(Packet) time.Duration] // see Mesh.Latency
 }
 
 // SendPacket implements simnet.Router. Packets to unknown addresses are silently dropped.
@@ -345,7 +347,7 @@ func (f *fabric) socket(t *testing.T, a *net.UDPAddr, delay time.Duration) net.P
 	// Each socket gets its own Simnet, because links cannot be added to a Simnet that has started.
 	n := &simnet.Simnet{Router: f}
 	f.mu.Lock() // no packet may reach the link before it is started
-	c := n.NewEndpoint(a, simnet.NodeBiDiLinkSettings{Latency: delay})
+	c := n.NewEndpoint(a, simnet.NodeBiDiLinkSettings{LatencyFunc: f.latency(delay)})
 	err := n.Start()
 	f.mu.Unlock()
 	if err != nil {

@@ -29,6 +29,19 @@ func (f *fabric) passes(p simnet.Packet) bool {
 	return f.pass == nil || f.pass(Packet{p.From, p.To, p.Data})
 }
 
+// Latency makes each packet take as long as delay says, instead of the Delay of its destination. The function must be
+// safe for concurrent use. A connection remembers its lowest round trip, so call Latency before the nodes connect.
+func (m *Mesh) Latency(delay func(Packet) time.Duration) { m.net.lag.Store(&delay) }
+
+func (f *fabric) latency(fallback time.Duration) func(simnet.Packet) time.Duration {
+	return func(p simnet.Packet) time.Duration {
+		if delay := f.lag.Load(); delay != nil {
+			return (*delay)(Packet{p.From, p.To, p.Data})
+		}
+		return fallback
+	}
+}
+
 // Endpoint returns a bare endpoint for key that knows the address of every node, for tests that send RPCs themselves.
 // It is closed when the test ends.
 func (m *Mesh) Endpoint(key identity.Key) *mesh.Endpoint {

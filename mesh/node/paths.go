@@ -10,9 +10,11 @@ import (
 func (n *Node) openPaths() error {
 	if n.gateway != nil {
 		n.gateway.RegisterPaths(&n.mux, n.endpoint)
+		n.gateway.RegisterPings(&n.mux, n.endpoint)
 	}
 	if n.provider != nil {
 		n.provider.RegisterPaths(&n.mux, n.endpoint)
+		n.provider.RegisterPings(&n.mux, n.endpoint)
 	}
 	wire.HandleStream(&n.mux, wire.Peers, n.peers)
 	return nil

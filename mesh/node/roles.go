@@ -189,8 +189,9 @@ func (n *Node) status(context.Context, wire.Caller, wire.StatusRequest) (wire.St
 	return s, nil
 }
 
-func (n *Node) hello(context.Context, wire.Caller, wire.HelloRequest) (rep wire.HelloReply, _ error) {
+func (n *Node) hello(_ context.Context, c wire.Caller, _ wire.HelloRequest) (rep wire.HelloReply, _ error) {
 	if n.gateway != nil {
+		n.gateway.Greeted(c)
 		rep = n.gateway.Hello()
 	}
 	rep.Version, rep.Supports = n.cfg.Version, record.LatestLevel

@@ -128,18 +128,23 @@ func (t *pathTable) punch(_ context.Context, c wire.Caller, q wire.PunchRequest)
 	return wire.Candidates{Addrs: t.endpoint.Candidates()}, nil
 }
 
-// targets returns the addresses to punch, and charges the unverified ones to the lease. Only a gateway on this
-// machine can have observed a loopback address.
+// targets returns the addresses to punch, and charges the unverified ones to the lease.
 func (l *leasePaths) targets(q wire.PunchRequest, localGateway bool) []netip.AddrPort {
-	list := slices.DeleteFunc(candidate.Parse(q.Observed[:min(len(q.Observed), 1)]), func(a netip.AddrPort) bool {
-		return a.Addr().IsLoopback() && !localGateway
-	})
+	list := observedTarget(q.Observed, localGateway)
 	for _, a := range candidate.Parse(q.Claimed) {
 		if !a.Addr().IsLoopback() && l.claimed.Add(1) <= maxClaimed {
 			list = append(list, a)
 		}
 	}
 	return list
+}
+
+// observedTarget returns the address at which a gateway saw a peer, if it may be punched. Only a gateway on this
+// machine can have observed a loopback address.
+func observedTarget(observed []string, localGateway bool) []netip.AddrPort {
+	return slices.DeleteFunc(candidate.Parse(observed[:min(len(observed), 1)]), func(a netip.AddrPort) bool {
+		return a.Addr().IsLoopback() && !localGateway
+	})
 }
 
 // acceptRelay serves a connection that a gateway relays from a lease's tenant. The gateway closes the relay when the

@@ -187,6 +187,8 @@ type TaskInfo struct {
 // A QuoteRequest asks which providers and prices a job with these terms would get, without submitting it.
 type QuoteRequest struct {
 	Terms record.Job `cbor:"1,keyasint"`
+	// Nearby is the field of the job's body. It requires record.LevelFailover, at which every gateway can decode it.
+	Nearby *record.Nearby `cbor:"2,keyasint,omitempty"`
 }
 
 // A QuoteReply says how many nodes are eligible and gives the expected price range.

@@ -120,8 +120,8 @@ func (m Mesh) request(
 	return r, err
 }
 
-// place checks that some node can run request r. If there are nodes to avoid, it pins the request to the best
-// remaining node; otherwise the auction chooses.
+// place checks that some node can run request r. It pins the request to the best node if there are nodes to
+// avoid, or if this server's round trips favour another node than the gateway does. Otherwise the auction chooses.
 func (m Mesh) place(ctx context.Context, r *client.Request, avoid []record.NodeID) error {
 	offers, err := m.Client.Offers(ctx, *r)
 	if err != nil {
@@ -139,10 +139,18 @@ func (m Mesh) place(ctx context.Context, r *client.Request, avoid []record.NodeI
 			ErrNoNode, r.Needs.VRAM>>20, offers[0].Device.VRAM>>20)
 	case len(offers[0].Why) > 0:
 		err = fmt.Errorf("%w: the best node %s", ErrNoNode, strings.Join(offers[0].Why, " and "))
-	case len(avoid) > 0:
-		r.Needs.Node, r.MaxPrice = offers[0].Node, min(secondPrice(offers[0], all), r.MaxPrice)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	best, nearer := m.nearer(ctx, *r, offers, avoid)
+	if !nearer {
+		best = offers[0]
+	}
+	if nearer || len(avoid) > 0 {
+		r.Needs.Node, r.MaxPrice = best.Node, min(secondPrice(best, all), r.MaxPrice)
+	}
+	return nil
 }
 
 // secondPrice returns the maximum price for a job that is pinned to one node. A pinned node has no competitors, so
