@@ -166,11 +166,15 @@ func keepers(ctx context.Context, cl *client.Client) (all []keeperView, err erro
 // are down.
 func (t commands) withKeepers(c *cli.Context, u localnode.User, use localnode.UseFunc) error {
 	m, ok, err := localnode.JoinedMesh(u.Home)
+	if ok && !m.Value.Replicated() { // The mesh may have grown since this home last asked.
+		refreshMembers(c.Context, u.Home)
+		m, ok, err = localnode.JoinedMesh(u.Home)
+	}
 	switch {
 	case err != nil:
 		return err
-	case !ok || len(m.Value.File().Keepers) == 1:
-		return term.Usage("meshctl mesh init --keeper KEY@HOST:PORT",
+	case !ok || !m.Value.Replicated():
+		return term.Usage("meshctl mesh keeper add KEY@HOST:PORT",
 			"mesh keeper: this mesh has a single keeper, so its ledger is not replicated")
 	}
 	cl, err := client.Dial(c.Context, u.Key, m, u.ClientConfig())

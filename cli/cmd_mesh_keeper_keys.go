@@ -32,10 +32,6 @@ func (t commands) changeKeeperKeys(c *cli.Context, old, added *string) (err erro
 	}
 	return t.changeMembers(c, role, func(ctx context.Context, cl *client.Client, next *record.Membership) error {
 		m := cl.Mesh().Value
-		if len(m.File().Keepers) == 1 {
-			return usageOf(c, "meshctl mesh init --keeper KEY@HOST:PORT",
-				"this mesh has a single keeper and runs no Raft group, so its keepers cannot change")
-		}
 		if old != nil {
 			i, err := findMember(c, m.Keepers, "keeper", *old)
 			if err != nil {
@@ -55,14 +51,21 @@ func (t commands) changeKeeperKeys(c *cli.Context, old, added *string) (err erro
 		if err := next.Check(m); err != nil {
 			return usageOf(c, "meshctl mesh keeper list", "%v", err)
 		}
-		return checkQuorumRemains(ctx, c, cl, *next)
+		if err := checkQuorumRemains(ctx, c, cl, *next); err != nil {
+			return err
+		}
+		if len(next.Keepers) == 2 && next.Quorum == 1 {
+			t.State("warning", "add a third keeper once the second is up and votes; "+
+				"until then the ledger needs both, and either key can sign alone")
+		}
+		return nil
 	})
 }
 
-// nextQuorum returns the default quorum for n keepers. It is a majority, unless the mesh has chosen a larger quorum.
+// nextQuorum returns the default quorum for n keepers. It is the minimum, unless the mesh has chosen a larger quorum.
 func nextQuorum(m record.Mesh, n int) uint8 {
 	if int(m.Quorum) <= len(m.Keepers)/2+1 {
-		return uint8(n/2 + 1)
+		return uint8(m.MinQuorum(n))
 	}
 	return uint8(min(max(int(m.Quorum), n/2+1), n))
 }
@@ -70,7 +73,11 @@ func nextQuorum(m record.Mesh, n int) uint8 {
 // checkQuorumRemains refuses a change unless voters that are up form the new quorum. A new keeper cannot count,
 // because it starts only after it has verified a tree head that the new quorum signed.
 func checkQuorumRemains(ctx context.Context, c *cli.Context, cl *client.Client, next record.Membership) error {
-	if len(next.Keepers) < 2 {
+	switch m := cl.Mesh().Value; {
+	case len(m.Keepers) == 1 && !slices.Contains(next.Keepers, m.Keepers[0]):
+		return usageOf(c, "meshctl mesh keeper add KEY@HOST:PORT",
+			"the only keeper must stay until another has its ledger")
+	case len(next.Keepers) < 2 && m.Quorum > 1: // A mesh that has not reached three keepers may go back to one.
 		return usageOf(c, "meshctl mesh keeper replace OLD KEY@HOST:PORT", "at least two keepers must remain")
 	}
 	all, err := keepers(ctx, cl)

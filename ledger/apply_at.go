@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/cockroachdb/pebble/v2"
 	"golang.org/x/mod/sumdb/tlog"
 
 	"idlemesh/ledger/record"
@@ -57,6 +58,34 @@ func (l *Ledger) RaftIndex() uint64 {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.raftIndex
+}
+
+// FirstRaftIndex is the raft index that BeginReplication gives to a ledger's existing entries.
+const FirstRaftIndex = 1
+
+// BeginReplication durably sets the raft index of a ledger that has none to FirstRaftIndex. Keepers compare raft
+// indexes to see that a copy is ahead of their own ledger. No append may be in progress.
+func (l *Ledger) BeginReplication() error {
+	if l.key == nil {
+		return ErrReadOnly
+	}
+	release, err := l.acquire()
+	if err != nil {
+		return err
+	}
+	if l.RaftIndex() > 0 {
+		release()
+		return nil
+	}
+	err = l.guard.run(l.guard.whenFull(), func() error {
+		defer release()
+		return l.db.Set([]byte(metaMark), u64(FirstRaftIndex), pebble.Sync)
+	})
+	if err != nil {
+		return fmt.Errorf("begin replication: %w", err)
+	}
+	l.skipBatch(stamp{raftIndex: FirstRaftIndex})
+	return nil
 }
 
 // Grown returns a channel that is closed when the log grows or the ledger is closed.

@@ -1,4 +1,4 @@
-// Package quorum replicates one ledger across three or five keepers. It orders batches of entries with hashicorp/raft
+// Package quorum replicates one ledger across several keepers. It orders batches of entries with hashicorp/raft
 // over caller-supplied streams, which are QUIC in production.
 //
 // Raft decides only the order. Each keeper verifies every entry before storing it, applies the batches to its own
@@ -174,6 +174,9 @@ func (m *Member) open(dir string) (err error) {
 	m.fsm = newLedgerFSM(m.cfg, m.halt)
 	m.heads.init(m.cfg.Ledger)
 	if m.snaps, err = openSnapshots(m.cfg, dir, m.snapshotHead); err != nil {
+		return err
+	}
+	if err := m.foundCluster(); err != nil {
 		return err
 	}
 	return m.checkLogComplete()

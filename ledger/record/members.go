@@ -12,7 +12,7 @@ import (
 type Membership struct {
 	N        uint32    `cbor:"1,keyasint"` // sequence number of the change, from 1
 	Keepers  []Member  `cbor:"2,keyasint"`
-	Quorum   uint8     `cbor:"3,keyasint"` // number of keepers that must sign a tree head; at least a majority
+	Quorum   uint8     `cbor:"3,keyasint"` // number of keepers that must sign a tree head; see Mesh.MinQuorum
 	Mint     PublicKey `cbor:"4,keyasint"`
 	Gateways []Gateway `cbor:"5,keyasint"`
 }
@@ -175,6 +175,19 @@ func (m Mesh) CheckApprovals(e Entry) error {
 	return nil
 }
 
+// MinQuorum returns the smallest quorum that m's next membership change may set for the given number of keepers. It is
+// a majority, except that a mesh with a quorum of one may keep it for two keepers. The second keeper could otherwise
+// never start, because it needs a signed tree head both to learn that it is a keeper and to verify its copy of the log.
+func (m Mesh) MinQuorum(keepers int) int {
+	if keepers == 2 && len(m.Keepers) <= 2 && m.Quorum <= 1 {
+		return 1
+	}
+	return keepers/2 + 1
+}
+
+// Replicated reports whether the mesh has ever had more than one keeper. Its keepers then run Raft.
+func (m Mesh) Replicated() bool { return len(m.AllKeepers()) > 1 }
+
 // Check verifies that c is well formed and is the next membership change of m.
 func (c Membership) Check(m Mesh) error {
 	keepers, quorum := len(c.Keepers), int(c.Quorum)
@@ -191,7 +204,7 @@ func (c Membership) Check(m Mesh) error {
 		return errors.New("the mint needs a key")
 	case !sameKeepers && (keepers == 0 || keepers > MaxKeepers):
 		return fmt.Errorf("%d keepers: want 1 to %d", keepers, MaxKeepers)
-	case !sameKeepers && (quorum <= keepers/2 || quorum > keepers):
+	case !sameKeepers && (quorum < m.MinQuorum(keepers) || quorum > keepers):
 		return fmt.Errorf("a quorum of %d is not a majority of %d keepers", quorum, keepers)
 	}
 	for _, g := range c.Gateways {

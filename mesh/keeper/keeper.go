@@ -22,6 +22,7 @@ type Keeper struct {
 	cfg    Config
 	ledger *ledger.Ledger
 	commit *ledger.Committer
+	quorum *replaceableQuorum // the same value as cfg.Quorum
 
 	cosigned cosigned
 }
@@ -43,7 +44,10 @@ func New(l *ledger.Ledger, c Config) *Keeper {
 	if c.Quorum == nil {
 		c.Quorum = soloQuorum{l, c.ID}
 	}
-	return &Keeper{cfg: c, ledger: l, commit: ledger.NewCommitter(c.Quorum, 0)}
+	first, q := c.Quorum, new(replaceableQuorum)
+	q.current.Store(&first)
+	c.Quorum = q
+	return &Keeper{cfg: c, ledger: l, commit: ledger.NewCommitter(q, 0), quorum: q}
 }
 
 // Register registers the keeper's RPC handlers on m.

@@ -30,7 +30,10 @@ func (n *Node) pollMembers(ctx context.Context) error {
 	for round := 0; ; round++ {
 		sources, every := n.memberSources(round)
 		if len(sources) == 0 { // The only keeper has every change in its own ledger.
-			return nil
+			if !delay.Sleep(ctx, every) {
+				return nil
+			}
+			continue
 		}
 		short, cancel := context.WithTimeout(ctx, membersTimeout)
 		err := n.picker.Try(short, sources, func(ctx context.Context, id record.NodeID) error {
@@ -98,8 +101,8 @@ func (n *Node) proveMembers(ctx context.Context) error {
 		return nil
 	}
 	head := n.ledger.Head()
-	if n.quorum != nil {
-		head = n.quorum.Head(ctx)
+	if q := n.quorum.Load(); q != nil {
+		head = q.Head(ctx)
 	}
 	chain, err := n.ledger.MemberChain(ctx, head)
 	if chain != nil {

@@ -13,6 +13,7 @@ import (
 	"net"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -103,8 +104,8 @@ type Node struct {
 	gateway  *gateway.Gateway
 	provider *provider.Provider
 	keeper   *keeper.Keeper
-	ledger   *ledger.Ledger // nil unless this node is a keeper
-	quorum   *quorum.Member // nil unless this node is one of several keepers
+	ledger   *ledger.Ledger                // nil unless this node is a keeper
+	quorum   atomic.Pointer[quorum.Member] // nil unless this node is a keeper that runs Raft
 	runs     []func(context.Context) error
 	closers  []func() error
 	since    record.Millis

@@ -10,34 +10,77 @@ import (
 	"idlemesh/ledger/quorum"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh"
+	"idlemesh/mesh/delay"
+	"idlemesh/mesh/keeper"
 	"idlemesh/mesh/wire"
 )
 
 // openQuorum sets up Raft replication of the ledger between this node and the other keepers.
-func (n *Node) openQuorum(l *ledger.Ledger, c ledger.Config) (err error) {
-	n.quorum, err = quorum.Open(filepath.Join(n.cfg.Dir, "quorum"), quorum.Config{
-		Ledger: l, Key: n.key, Mesh: n.mesh, Members: n.view.Mesh, Heartbeat: n.cfg.Heartbeat,
+func (n *Node) openQuorum(c ledger.Config) (keeper.Quorum, error) {
+	q, err := quorum.Open(filepath.Join(n.cfg.Dir, "quorum"), quorum.Config{
+		Ledger: n.ledger, Key: n.key, Mesh: n.mesh, Members: n.view.Mesh, Heartbeat: n.cfg.Heartbeat,
 		FS: c.FS, MinFree: c.MinFree, Now: c.Now, Log: c.Log,
 		Open: func(ctx context.Context, to record.NodeID) (io.ReadWriteCloser, error) {
 			return n.endpoint.Open(ctx, to, mesh.Raft)
 		},
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	n.closers = append(n.closers, n.quorum.Close)
-	n.runs = append(n.runs, n.quorum.Run)
+	n.quorum.Store(q)
+	return q, nil
+}
+
+// setUpReplication makes the keeper run Raft, now if the mesh has had several keepers, and otherwise once it adds one.
+func (n *Node) setUpReplication(c ledger.Config) error {
+	start := func() error {
+		return n.keeper.Replicate(func() (keeper.Quorum, error) { return n.openQuorum(c) })
+	}
+	if n.view.Mesh().Value.Replicated() || n.ledger.Mesh().Value.Replicated() {
+		if err := start(); err != nil {
+			return err
+		}
+	}
+	n.closers = append(n.closers, func() error {
+		if q := n.quorum.Load(); q != nil {
+			return q.Close()
+		}
+		return nil
+	})
+	n.runs = append(n.runs, func(ctx context.Context) error {
+		if n.quorum.Load() == nil {
+			if !n.awaitSecondKeeper(ctx) {
+				return nil
+			}
+			if err := start(); err != nil {
+				return err
+			}
+		}
+		return n.quorum.Load().Run(ctx)
+	})
 	wire.HandleStream(&n.mux, wire.Quorum, n.keepers)
 	wire.Handle(&n.mux, wire.Seat, n.changeMembership)
 	return nil
 }
 
-// The replicated method reports whether this node is a keeper in a mesh that was created with several keepers.
-func (n *Node) replicated() bool { return n.cfg.Keeper && len(n.mesh.Value.File().Keepers) > 1 }
+// awaitSecondKeeper waits until the ledger has added a keeper. It returns false if ctx is cancelled first.
+func (n *Node) awaitSecondKeeper(ctx context.Context) bool {
+	for on := true; on; on = delay.Sleep(ctx, memberPoll) {
+		for _, err := range n.ledger.Follow(ctx, ledger.Query{Kind: record.TypeMembership}) {
+			if err != nil {
+				break
+			}
+			if n.ledger.Mesh().Value.Replicated() {
+				return true
+			}
+		}
+	}
+	return false
+}
 
 func (n *Node) protocols() []string {
 	all := []string{mesh.Control, mesh.Blob, mesh.Lane, mesh.Direct}
-	if n.replicated() {
+	if n.cfg.Keeper {
 		all = append(all, mesh.Raft)
 	}
 	return all
@@ -46,16 +89,30 @@ func (n *Node) protocols() []string {
 func (n *Node) handlers() map[string]mesh.Handler {
 	all := map[string]mesh.Handler{mesh.Control: n.mux.Serve, mesh.Blob: n.blobs.Serve, mesh.Lane: n.blobs.Serve}
 	all[mesh.Direct] = n.mux.Serve
-	if n.quorum != nil {
-		all[mesh.Raft] = n.quorum.Serve
+	if n.cfg.Keeper {
+		all[mesh.Raft] = n.serveRaft
 	}
 	return all
+}
+
+func (n *Node) serveRaft(ctx context.Context, from record.NodeID, s io.ReadWriteCloser) {
+	if q := n.quorum.Load(); q != nil {
+		q.Serve(ctx, from, s)
+	} else {
+		s.Close()
+	}
 }
 
 func (n *Node) keepers(
 	ctx context.Context, _ wire.Caller, _ wire.QuorumRequest, send func(wire.KeeperInfo) error,
 ) error {
-	for _, s := range n.quorum.Members(ctx) {
+	q := n.quorum.Load()
+	if q == nil {
+		return send(wire.KeeperInfo{
+			ID: n.ID(), Member: true, Votes: true, Leads: true, Up: true, Size: n.keeper.Size(),
+		})
+	}
+	for _, s := range q.Members(ctx) {
 		err := send(wire.KeeperInfo{
 			ID: s.ID, Member: s.Member, Votes: s.Votes, Leads: s.Leads, Up: s.Up, Size: s.Size,
 			Ahead: record.Span(s.Ahead),
@@ -72,10 +129,13 @@ func (n *Node) changeMembership(ctx context.Context, _ wire.Caller, q wire.SeatR
 	if err := q.Check(n.view.Mesh(), record.At(n.cfg.Now())); err != nil {
 		return ok, err
 	}
-	if s := q.Seating.Value; s.Remove {
-		err = n.quorum.Remove(ctx, s.Keeper)
-	} else {
-		err = n.quorum.Add(ctx, s.Keeper)
+	switch s, group := q.Seating.Value, n.quorum.Load(); {
+	case group == nil:
+		return ok, wire.Refuse(wire.Invalid, "this mesh has a single keeper and runs no Raft group")
+	case s.Remove:
+		err = group.Remove(ctx, s.Keeper)
+	default:
+		err = group.Add(ctx, s.Keeper)
 	}
 	var follows *quorum.NotLeaderError
 	switch {

@@ -38,16 +38,9 @@ func (n *Node) openKeeper() error {
 	}
 	n.closers = append(n.closers, l.Close)
 	n.ledger, n.runs = l, append(n.runs, n.followMembers)
-	k := keeper.Config{ID: n.ID(), Open: n.endpoint, Key: n.key, Mesh: n.mesh}
-	if n.replicated() {
-		if err := n.openQuorum(l, c); err != nil {
-			return err
-		}
-		k.Quorum = n.quorum
-	}
-	n.keeper = keeper.New(l, k)
+	n.keeper = keeper.New(l, keeper.Config{ID: n.ID(), Open: n.endpoint, Key: n.key, Mesh: n.mesh})
 	n.keeper.Register(&n.mux)
-	return nil
+	return n.setUpReplication(c)
 }
 
 func (n *Node) openGateway() (err error) {
