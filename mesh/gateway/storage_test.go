@@ -122,7 +122,7 @@ func TestStolenBodyIsRejectedAfterTheAppend(t *testing.T) {
 	})
 	victim := c.request(0)
 	stolen := wire.JobRequest{Job: sign(t, thief, victim.Job.Value), Body: victim.Body}
-	body, err := c.gateway.check(stolen)
+	body, err := c.gateway.openRequest(stolen)
 	if err != nil {
 		t.Fatal(err)
 	}
