@@ -32,7 +32,7 @@ type lineMesh struct {
 	c *client.Client
 }
 
-// newLineMesh starts gateways at 0, 20 and 40, and a provider at each position. Providers nearer the user ask more.
+// newLineMesh starts gateways at 0, 20, 40 and so on, and a provider at each position. Asks rise with the position.
 func newLineMesh(t *testing.T, l meshtest.Layout, positions ...int) lineMesh {
 	m := meshtest.NewLayout(t, l)
 	var placed sync.Map
@@ -146,6 +146,27 @@ func TestStandbyRetriesWithinMaxRTT(t *testing.T) {
 		if got := leasedNodes(all); len(got) != 2 || got[1] != m.Sellers[1].Key.ID() ||
 			first(all, wire.Settled).Receipt == nil {
 			t.Errorf("the events are %+v", all)
+		}
+	})
+}
+
+func TestNearMeReachesProvidersOfOtherGateways(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newLineMesh(t, meshtest.Layout{Keepers: 1, Gateways: 5}, 5, 95)
+		m.c = m.ClientOf(m.Gate)
+		time.Sleep(time.Minute) // The second provider disconnects from the first gateway, which is not an uplink.
+		nearest := m.Sellers[1].Key.ID()
+		for n, err := range m.c.Nodes(t.Context()) {
+			if must(t, err); n.ID == nearest && n.RTT != 97 {
+				t.Errorf("the gateway's round trip is %d ms, want that of the provider's greeting", n.RTT)
+			}
+		}
+		r, s := m.nearMe(t, steps(1), 10)
+		if d := s.Nodes[0]; d.Node != nearest || d.Path != "direct" || d.Estimate == 0 || d.Estimate > 2*d.Measured {
+			t.Errorf("the survey found %+v", s.Nodes)
+		}
+		if e := first(watchToEnd(t, m.c, submit(t, m.c, r)), wire.Leased); e.Node != nearest {
+			t.Errorf("the job got %+v", e)
 		}
 	})
 }
