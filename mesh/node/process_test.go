@@ -54,7 +54,10 @@ func runRole(role string) error {
 	if role == "tenant" {
 		return runTenant(ctx, key, m, addrs)
 	}
-	c := node.Config{Dir: dir, Listen: os.Getenv(listenEnv), Addrs: addrs, Gateway: role == "gateway",
+	if role == "fleet" {
+		return runFleet(ctx, dir, m)
+	}
+	c := node.Config{Dir: dir, Listen: os.Getenv(listenEnv), Addrs: addrs, Gateway: strings.HasPrefix(role, "gateway"),
 		Keeper:   role == "gateway" || role == "keeper",
 		Provider: role == "provider", Workers: sandbox.Config{Device: "sim:t4"}}
 	if c.Policy.Floor, err = record.ParseAmount(os.Getenv(floorEnv)); err != nil && c.Provider {
@@ -109,7 +112,7 @@ type process struct {
 
 // A cluster is a mesh of separate processes. It starts with one node that is both gateway and keeper.
 type cluster struct {
-	t      *testing.T
+	t      testing.TB
 	mesh   record.Signed[record.Mesh]
 	dir    string       // the tenant's directory
 	tenant identity.Key // this key can also issue credits
