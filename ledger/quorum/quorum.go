@@ -49,6 +49,8 @@ type Config struct {
 	// majority has. It should be the same on all keepers, and at least five times their longest round trip. Zero means
 	// 300 ms, which suits a LAN. The minimum is 5 ms.
 	Heartbeat time.Duration
+	// CommitTimeout is the interval at which an idle leader tells its followers the commit index. Zero means 20 ms.
+	CommitTimeout time.Duration
 	// Stall is how long a leader that cannot commit waits before it steps down. Zero means 5 s or three times
 	// Heartbeat, whichever is longer.
 	Stall time.Duration
@@ -247,7 +249,7 @@ func (m *Member) raftConfig() *raft.Config {
 	c.LocalID = m.name.server()
 	// Raft requires lease <= heartbeat <= election. Equal values give the fastest failover for a given lease.
 	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = m.cfg.Heartbeat, m.cfg.Heartbeat, m.cfg.Heartbeat
-	c.CommitTimeout = 20 * time.Millisecond
+	c.CommitTimeout = cmp.Or(m.cfg.CommitTimeout, 20*time.Millisecond)
 	c.MaxAppendEntries, c.BatchApplyCh = maxAppend, true
 	c.TrailingLogs, c.SnapshotThreshold, c.SnapshotInterval = m.cfg.Trailing, 2*m.cfg.Trailing, time.Minute
 	c.NoSnapshotRestoreOnStart = true // The ledger is already durable, so there is nothing to restore.

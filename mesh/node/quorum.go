@@ -19,7 +19,8 @@ import (
 func (n *Node) openQuorum(c ledger.Config) (keeper.Quorum, error) {
 	q, err := quorum.Open(filepath.Join(n.cfg.Dir, "quorum"), quorum.Config{
 		Ledger: n.ledger, Key: n.key, Mesh: n.mesh, Members: n.view.Mesh, Heartbeat: n.cfg.Heartbeat,
-		FS: c.FS, MinFree: c.MinFree, Now: c.Now, Log: c.Log,
+		CommitTimeout: n.cfg.CommitTimeout,
+		FS:            c.FS, MinFree: c.MinFree, Now: c.Now, Log: c.Log,
 		Open: func(ctx context.Context, to record.NodeID) (io.ReadWriteCloser, error) {
 			return n.endpoint.Open(ctx, to, mesh.Raft)
 		},

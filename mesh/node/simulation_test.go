@@ -59,6 +59,9 @@ func newSimulation(t *testing.T, seed uint64) *simulation {
 	for _, n := range s.nodes() {
 		offset := new(atomic.Int64)
 		n.Stop()
+		if seed%4 != 0 { // Slower timers widen the races between keepers, and need far fewer packets.
+			n.Config.Heartbeat, n.Config.CommitTimeout = time.Second, 200*time.Millisecond
+		}
 		s.offsets[n], n.Config.Now = offset, func() time.Time { return time.Now().Add(time.Duration(offset.Load())) }
 		n.Start()
 	}
