@@ -14,7 +14,7 @@ import (
 )
 
 // A provider advertises only to its uplinks. The first of them forwards the advert to the remaining gateways, so that
-// every order book holds every provider. A gateway that wants to reach a provider then has an uplink summon it.
+// every order book holds every provider. See proxy.go for how a gateway then reaches one.
 
 const (
 	forwardEvery  = 100 * time.Millisecond // Adverts are batched for this long.
@@ -135,29 +135,4 @@ func (g *Gateway) readAdverts(ctx context.Context, from record.NodeID) error {
 		watchdog.Reset(feedTimeout)
 	}
 	return nil
-}
-
-var errNoUplink = errors.New("the peer is not connected and has no known address")
-
-// summon has one of a provider's uplinks ask the provider to connect to this gateway. It is a mesh.Summoner.
-func (g *Gateway) summon(ctx context.Context, provider record.NodeID, proto string) error {
-	g.market.mu.Lock()
-	uplinks := slices.Clone(g.market.offers[provider].uplinks)
-	g.market.mu.Unlock()
-	uplinks = slices.DeleteFunc(uplinks, func(id record.NodeID) bool { return id == g.log.self || !g.isMember(id) })
-	if len(uplinks) == 0 {
-		return errNoUplink
-	}
-	_, err := wire.CallAny(ctx, g.picker, uplinks, wire.Summon, wire.SummonRequest{Provider: provider, Protocol: proto})
-	return err
-}
-
-// relaySummons passes another gateway's summons on to a connected provider. It never summons the provider itself, which
-// could loop.
-func (r *rendezvous) relaySummons(ctx context.Context, c wire.Caller, q wire.SummonRequest) (wire.Ack, error) {
-	if r.endpoint.RemoteAddr(q.Provider) == nil {
-		return wire.Ack{}, wire.Refuse(wire.Unavailable, "summon: the provider is not connected to this gateway")
-	}
-	return wire.Call(ctx, r.g.cfg.Open, q.Provider, wire.DialBack,
-		wire.DialBackRequest{Gateway: c.ID, Protocol: q.Protocol})
 }

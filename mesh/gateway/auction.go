@@ -71,15 +71,17 @@ func (g *Gateway) solicit(ctx context.Context, j *job, s round) map[bidKey]recor
 		mu   sync.Mutex
 		bids = map[bidKey]record.Signed[record.Bid]{}
 	)
-	rpc, perNode := wire.Solicit, len(s.Tasks)
+	ask, perNode := g.requestBids, len(s.Tasks)
 	if s.own {
-		rpc = wire.Claim
+		ask = func(ctx context.Context, id record.NodeID, q wire.Solicitation) (wire.BidReply, error) {
+			return wire.Call(ctx, g.cfg.Open, id, wire.Claim, q)
+		}
 	} else if s.pool {
 		perNode = 1
 	}
 	for _, id := range s.Ask {
 		wg.Go(func() {
-			r, err := wire.Call(ctx, g.cfg.Open, id, rpc, wire.Solicitation{Job: j.signed, N: uint32(perNode)})
+			r, err := ask(ctx, id, wire.Solicitation{Job: j.signed, N: uint32(perNode)})
 			mu.Lock()
 			defer mu.Unlock()
 			// An older node that lacks the Claim RPC replies with wire.Invalid.
@@ -156,7 +158,7 @@ func (g *Gateway) award(j *job, r round) error {
 func (g *Gateway) releaseBids(ctx context.Context, id record.NodeID, bids []record.Ref) {
 	ctx, cancel := context.WithTimeout(ctx, bidTimeout)
 	defer cancel()
-	if _, err := wire.Call(ctx, g.cfg.Open, id, wire.Release, wire.ReleaseRequest{Bids: bids}); err == nil {
+	if g.requestRelease(ctx, id, wire.ReleaseRequest{Bids: bids}) == nil {
 		g.market.withBook(func(b *market.Book) { b.Freed(id) })
 		g.market.wake()
 	}

@@ -47,7 +47,7 @@ type pathUsage struct {
 func (g *Gateway) RegisterPaths(m *wire.Mux, e *mesh.Endpoint) {
 	r := &rendezvous{g: g, endpoint: e, tenants: map[record.NodeID]*pathUsage{}}
 	e.SetSummoner(g.summon)
-	wire.Handle(m, wire.Summon, r.relaySummons)
+	wire.Handle(m, wire.Proxy, g.proxy)
 	wire.Handle(m, wire.Routes, g.routes)
 	wire.Handle(m, wire.Forward, g.forwardCall)
 	wire.Handle(m, wire.Introduce, r.introduce)

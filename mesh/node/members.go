@@ -18,6 +18,7 @@ const (
 	// gateways, and less often.
 	memberPoll     = time.Second
 	providerPoll   = 3 * time.Second
+	largeMeshPoll  = 10 * time.Second // replaces providerPoll where a provider has uplinks
 	membersTimeout = 10 * time.Second
 )
 
@@ -56,6 +57,9 @@ func (n *Node) memberSources(round int) (sources []record.NodeID, every time.Dur
 	m, groups, every := n.current(), [][]record.NodeID{}, memberPoll
 	if !n.cfg.Gateway && !n.cfg.Keeper {
 		groups, every = append(groups, n.gateways()), providerPoll
+	}
+	if n.uplinks() != nil {
+		every = largeMeshPoll
 	}
 	for _, ids := range append(groups, wire.IDs(m.Keepers)) {
 		for i := range ids {

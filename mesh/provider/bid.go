@@ -31,8 +31,15 @@ type slotReservation struct {
 // The bid method answers a gateway's request for bids with one bid per free slot. Each bid is binding for two
 // seconds.
 func (p *Provider) bid(ctx context.Context, c wire.Caller, q wire.Solicitation) (wire.BidReply, error) {
+	return p.bidFor(ctx, c.ID, q, bidTTL)
+}
+
+// bidFor answers a gateway with bids that are binding for the given time.
+func (p *Provider) bidFor(
+	ctx context.Context, gateway record.NodeID, q wire.Solicitation, ttl record.Millis,
+) (wire.BidReply, error) {
 	now := p.now()
-	if !p.mayHire(ctx, c.ID, q.Job) {
+	if !p.mayHire(ctx, gateway, q.Job) {
 		return wire.BidReply{}, wire.Refuse(wire.Denied, "bid: the job's tenant chose another gateway")
 	}
 	p.mu.Lock()
@@ -41,7 +48,7 @@ func (p *Provider) bid(ctx context.Context, c wire.Caller, q wire.Solicitation) 
 	if err := current.Admit(q.Job.By(), q.Job.Value, now); err != nil {
 		return wire.BidReply{}, wire.Refuse(wire.Denied, err.Error())
 	}
-	return p.signBids(c.ID, q, forSale)
+	return p.signBids(gateway, q, forSale, ttl)
 }
 
 // An accessKind says whether a tenant uses the device as a paying customer, as its owner or under a reservation.
@@ -53,7 +60,9 @@ const (
 	forBooker            // The tenant has an active reservation and pays nothing extra.
 )
 
-func (p *Provider) signBids(gateway record.NodeID, q wire.Solicitation, u accessKind) (wire.BidReply, error) {
+func (p *Provider) signBids(
+	gateway record.NodeID, q wire.Solicitation, u accessKind, ttl record.Millis,
+) (wire.BidReply, error) {
 	p.markUsed(gateway)
 	bids, each, err := p.reserve(p.now(), q, u)
 	if err != nil {
@@ -61,6 +70,7 @@ func (p *Provider) signBids(gateway record.NodeID, q wire.Solicitation, u access
 	}
 	var rep wire.BidReply
 	for _, b := range bids {
+		b.Expires = p.now() + ttl
 		s, e := record.Sign(p.cfg.Key, b)
 		p.mu.Lock()
 		p.slots.bidding--
@@ -111,8 +121,8 @@ func (p *Provider) reserve(now record.Millis, q wire.Solicitation, u accessKind)
 	for i := range bids {
 		p.slots.nonce++
 		bids[i] = record.Bid{Job: q.Job.Ref(), Device: p.device, Ask: ask, Window: window,
-			Expires: now + bidTTL, HandBack: cmp.Or(p.cfg.Policy.HandBack, policy.HandBack),
-			Nonce: uint64(now)<<20 | p.slots.nonce&(1<<20-1)}
+			HandBack: cmp.Or(p.cfg.Policy.HandBack, policy.HandBack),
+			Nonce:    uint64(now)<<20 | p.slots.nonce&(1<<20-1)}
 	}
 	return bids, each, nil
 }

@@ -60,7 +60,7 @@ func (l *leasePaths) mayCall(peer record.NodeID) bool {
 // must be the one that serves m.
 func (p *Provider) RegisterPaths(m *wire.Mux, e *mesh.Endpoint) {
 	t := &pathTable{p: p, endpoint: e, leases: map[record.Ref]*leasePaths{}}
-	wire.Handle(m, wire.DialBack, p.dialBack)
+	wire.Handle(m, wire.Proxied, p.proxied)
 	wire.Handle(m, wire.Punch, t.punch)
 	wire.HandleUpgrade(m, wire.AcceptRelay, t.acceptRelay)
 	wire.Handle(m, wire.Invoke, t.invoke)

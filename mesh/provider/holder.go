@@ -83,7 +83,7 @@ func (p *Provider) claim(ctx context.Context, c wire.Caller, q wire.Solicitation
 	h := p.owner.held
 	p.mu.Unlock()
 	if h.booker == q.Job.By() {
-		return p.signBids(c.ID, q, forBooker)
+		return p.signBids(c.ID, q, forBooker, bidTTL)
 	}
 	if h.ownerKey != q.Job.By() || p.now() > h.ownerSeen+ownerCacheTTL {
 		// A failed ownership check is reported as Unavailable (retryable), because the gateway's view of the ledger
@@ -92,7 +92,7 @@ func (p *Provider) claim(ctx context.Context, c wire.Caller, q wire.Solicitation
 			return wire.BidReply{}, wire.Refuse(wire.Unavailable, "claim: "+err.Error())
 		}
 	}
-	return p.signBids(c.ID, q, forOwner)
+	return p.signBids(c.ID, q, forOwner, bidTTL)
 }
 
 // checkOwner asks the keepers whether key belongs to the account that owns this node.

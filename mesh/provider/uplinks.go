@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/wire"
 )
 
@@ -149,18 +148,6 @@ func (p *Provider) reportAdvertLocked(gateway record.NodeID, accepted bool) {
 		u.failed[gateway] = time.Now()
 		p.advertiseSoon()
 	}
-}
-
-// dialBack connects to a gateway at the request of another.
-func (p *Provider) dialBack(ctx context.Context, _ wire.Caller, q wire.DialBackRequest) (wire.Ack, error) {
-	if _, ok := p.mesh().Gateway(q.Gateway); !ok || q.Protocol != mesh.Control && q.Protocol != mesh.Blob {
-		return wire.Ack{}, wire.Refuse(wire.Unavailable, "dial back: unknown gateway or protocol")
-	}
-	p.markUsed(q.Gateway)
-	if err := p.endpoint.DialBack(ctx, q.Gateway, q.Protocol); err != nil {
-		return wire.Ack{}, wire.Refuse(wire.Unavailable, "dial back: "+err.Error())
-	}
-	return wire.Ack{}, nil
 }
 
 // markUsed keeps the connection to a gateway open for a while.

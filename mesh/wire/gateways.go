@@ -18,14 +18,21 @@ type AdvertBatch struct {
 	Adverts []FeatureAdvert `cbor:"1,keyasint,omitempty"`
 }
 
-// A SummonRequest asks one of a provider's uplinks to have the provider connect to the caller.
-type SummonRequest struct {
-	Provider record.NodeID `cbor:"1,keyasint"`
-	Protocol string        `cbor:"2,keyasint"` // ALPN name
+// A ProxyRequest passes from a gateway through one of a provider's uplinks to the provider. One of the fields after
+// Peer is set.
+type ProxyRequest struct {
+	// Peer is the provider on the way to the uplink, and the requesting gateway from there on.
+	Peer    record.NodeID   `cbor:"1,keyasint"`
+	Solicit *Solicitation   `cbor:"2,keyasint,omitempty"`
+	Release *ReleaseRequest `cbor:"3,keyasint,omitempty"`
+	// DialBack asks the provider to connect to the gateway with this ALPN protocol. The gateway cannot dial a provider
+	// that is behind a NAT.
+	DialBack string `cbor:"4,keyasint,omitempty"`
 }
 
-// A DialBackRequest asks a provider to connect to a gateway, which cannot dial a provider behind a NAT.
-type DialBackRequest struct {
-	Gateway  record.NodeID `cbor:"1,keyasint"`
-	Protocol string        `cbor:"2,keyasint"` // ALPN name
+// A ProxyReply holds the provider's answer. A refusal is part of the reply, so that the gateway does not try another
+// uplink.
+type ProxyReply struct {
+	BidReply BidReply `cbor:"1,keyasint"`
+	Refusal  *Error   `cbor:"2,keyasint,omitempty"`
 }

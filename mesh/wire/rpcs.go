@@ -26,10 +26,10 @@ var (
 	Gossip       = RPC[GossipPacket, Ack]{"gossip", Gateway}
 	GossipStream = RPC[Ack, Ack]{"gossip-stream", Gateway}
 	Adverts      = RPC[AdvertsRequest, AdvertBatch]{"adverts", Gateway}
-	Summon       = RPC[SummonRequest, Ack]{"summon", Gateway}
+	Proxy        = RPC[ProxyRequest, ProxyReply]{"proxy", Gateway}
 
-	// Provider RPC with which an uplink passes a summons on.
-	DialBack = RPC[DialBackRequest, Ack]{"dial-back", Gateway}
+	// Provider RPC with which an uplink passes a ProxyRequest on.
+	Proxied = RPC[ProxyRequest, ProxyReply]{"proxied", Gateway}
 
 	// Gateway RPCs for market information and reservations.
 	Auctions  = RPC[AuctionsRequest, AuctionRecord]{"auctions", Anyone}
