@@ -159,18 +159,22 @@ func (d *Detector) greet(ctx context.Context, list *memberlist.Memberlist, id re
 	d.peers[id].greeting = false
 }
 
-// observe records a change in memberlist's view of a node.
+// observe records a change in memberlist's view of a node. It does so for a removed gateway too, which may be added
+// again.
 func (d *Detector) observe(n *memberlist.Node, alive bool) {
-	id, ok := d.transport.memberAt(n.Address())
-	if !ok || id == d.cfg.Self {
+	id, err := record.ParseNodeID(n.Name)
+	if err != nil || id == d.cfg.Self {
 		return
 	}
+	member := slices.Contains(d.cfg.Members(), id)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	p := d.peerLocked(id)
 	p.joined, p.ready = alive, alive && len(n.Meta) > 0 && n.Meta[0]&readyBit != 0
-	d.cfg.Picker.Report(id, alive)
-	d.cfg.Report(id, p.ready)
+	if member {
+		d.cfg.Picker.Report(id, alive)
+		d.cfg.Report(id, p.ready)
+	}
 }
 
 // readyBit is set in the first byte of a gateway's metadata while it can serve jobs.
