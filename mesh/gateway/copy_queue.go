@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -9,6 +10,7 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/delay"
+	"idlemesh/mesh/identity"
 	"idlemesh/mesh/wire"
 )
 
@@ -127,7 +129,8 @@ func (g *Gateway) copyLater(j *job, key record.Ref, until record.Millis, run fun
 			g.copies.slots <- struct{}{}
 			err := g.unlessErased(ctx, j, run)
 			<-g.copies.slots
-			if err == nil {
+			// Nothing is encrypted for a gateway while it is not a member, so it cannot hold the data of that time.
+			if err == nil || errors.Is(err, identity.ErrSealed) {
 				return
 			}
 			if wait < maxCopyDelay && 2*wait >= maxCopyDelay {

@@ -44,8 +44,10 @@ type simulation struct {
 	loss     atomic.Int64                     // percentage of packets that are dropped
 	severed  atomic.Pointer[[2]string]        // two addresses that cannot reach each other
 	ended    sync.Map                         // events of each acknowledged job, once it has ended
+	gateways sync.Map                         // gateways of each job
 	deposits atomic.Int64                     // acknowledged deposits of one µcredit to the account below
 	saver    record.NodeID
+	removed  []record.NodeID // gateways that have been out of the mesh
 }
 
 func newSimulation(t *testing.T, seed uint64) *simulation {
@@ -130,6 +132,7 @@ func (s *simulation) injectFault() (repair func()) {
 		return func() { s.offsets[n].Store(0) }
 	}
 	removed := record.Gateway{Key: nodes[s.rng.IntN(3)].Key.PublicKey()}
+	s.removed = append(s.removed, removed.Key.ID())
 	s.setGateway(removed, false)
 	return func() { s.setGateway(removed, true) }
 }
@@ -170,6 +173,7 @@ func (s *simulation) submit(r client.Request) (job record.Ref, ok bool) {
 				return err
 			}
 			signed, job = &prepared, prepared.Job.Ref()
+			s.gateways.Store(job, prepared.Job.Value.Gateways())
 		}
 		_, err := s.tenant.Send(s.Context(), *signed)
 		if err != nil && s.tenant.NamesRemovedGateway(s.Context(), *signed, err) {
@@ -187,6 +191,7 @@ func (s *simulation) runJob(r client.Request) {
 		if s.ended.Store(job, all); first(all, wire.Ended).Reason != record.Finished {
 			end := first(all, wire.Ended)
 			s.Errorf("invariant finishes: %s ended as %v: %v", job.JobID(), end.Reason, end.Err)
+			s.logEntries(s.tenant, job)
 		}
 	}
 }
@@ -266,17 +271,39 @@ func (s *simulation) checkPayments() {
 	}
 }
 
-// checkOutputsOutliveAGateway reads the output of every task that has standbys, after all providers and one gateway
-// have crashed.
+// checkOutputsOutliveAGateway reads the output of every task, after all providers and one gateway have crashed. It
+// skips a job whose other gateways have all been out of the mesh, because those may not read what happened meanwhile.
 func (s *simulation) checkOutputsOutliveAGateway() {
-	for _, n := range append(slices.Clone(s.m.Sellers), s.m.Members()[s.rng.IntN(3)]) {
+	crashed := s.m.Members()[s.rng.IntN(3)]
+	for _, n := range append(slices.Clone(s.m.Sellers), crashed) {
 		n.Crash()
 	}
+	holds := func(id record.NodeID) bool { return id != crashed.Key.ID() && !slices.Contains(s.removed, id) }
 	c := s.m.Client(s.m.Tenant)
-	for _, events := range s.ended.Range {
+	for job, events := range s.ended.Range {
+		gateways, _ := s.gateways.Load(job)
 		for _, e := range events.([]wire.JobEvent) {
-			if e.Kind == wire.Settled && e.Receipt.Value.End == record.Exited && stdoutOf(s.T, c, e.Receipt) != "done\n" {
+			if e.Kind == wire.Settled && e.Receipt.Value.End == record.Exited &&
+				slices.ContainsFunc(gateways.([]record.NodeID), holds) && stdoutOf(s.T, c, e.Receipt) != "done\n" {
 				s.Errorf("invariant durable: the output of %s is lost", e.Receipt.Value.Job.JobID())
+				s.logEntries(c, e.Receipt.Value.Job)
+			}
+		}
+	}
+}
+
+// logEntries logs a job's history, to explain a failure.
+func (s *simulation) logEntries(c *client.Client, job record.Ref) {
+	for row, err := range c.Query(s.Context(), wire.QueryRequest{Job: job}) {
+		e, errOpen := record.Open[record.Entry](row.Entry)
+		if err = cmp.Or(err, errOpen); err != nil {
+			s.Log(err)
+			return
+		}
+		s.Log(row.Time.Time().Format(time.TimeOnly), e.Value.Kind, "by", e.By().Short())
+		if e.Value.Job != nil {
+			for _, id := range e.Value.Job.Value.Gateways() {
+				s.Log("  gateway", id.Short())
 			}
 		}
 	}
