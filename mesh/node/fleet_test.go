@@ -41,7 +41,7 @@ func runFleet(ctx context.Context, dir string, m record.Signed[record.Mesh]) err
 			return err
 		}
 		running.Go(func() error { return n.Run(ctx) })
-		time.Sleep(40 * time.Millisecond)
+		time.Sleep(50 * time.Millisecond)
 	}
 	fmt.Println("ready", size)
 	return running.Wait()

@@ -18,8 +18,8 @@ import (
 
 const (
 	scaleGateways = 10
-	fleetSize     = 250 // providers per process
-	scaleWindow   = 30 * time.Second
+	fleetSize     = 1000 // providers per process
+	scaleWindow   = time.Minute
 )
 
 // BenchmarkScale measures an idle mesh of real providers on ten gateways and one keeper, and then times a job through
@@ -42,7 +42,7 @@ func BenchmarkScale(b *testing.B) {
 		defer c.Close()
 		clients = append(clients, c)
 	}
-	time.Sleep(scaleWindow) // The providers close the connections of their first survey.
+	time.Sleep(75 * time.Second) // The providers close the connections of their first survey and their first poll.
 	groups := map[string][]*process{"gateway": gateways, "keeper": {keeper}, "providers": fleets}
 	before := map[string]time.Duration{}
 	for name, list := range groups {

@@ -49,7 +49,7 @@ func TestProviderIsHiredThroughAnyGateway(t *testing.T) {
 		m.FundedClient()
 		for _, i := range []int{2, 0} {
 			time.Sleep(45 * time.Second)
-			// The poll for challenges connects to a keeper once a minute, for up to one advert interval.
+			// The poll for challenges connects to a keeper now and then, for up to one advert interval.
 			got := connectedGateways(t, m, p)
 			if len(got) > 3 {
 				time.Sleep(11 * time.Second)

@@ -7,12 +7,16 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/delay"
 	"idlemesh/mesh/wire"
 )
 
 const (
 	// challengesEvery is how often a provider polls the ledger for challenges to its payouts.
 	challengesEvery = time.Minute
+	// largeMeshChallengesEvery applies to a provider with uplinks, which connects to a keeper for each poll. A challenge
+	// leaves at least an hour for the answer.
+	largeMeshChallengesEvery = 5 * time.Minute
 	// maxDisputeAge is the longest that a dispute can last, in ms. The answer and the verdict may each take a week.
 	maxDisputeAge = 15 * 24 * 3_600_000
 )
@@ -22,14 +26,10 @@ func (p *Provider) answerChallenges(ctx context.Context) {
 	if p.cfg.Post == nil || len(p.cfg.File.Raw()) == 0 {
 		return
 	}
-	tick := time.NewTicker(challengesEvery)
-	defer tick.Stop()
 	answered := map[record.Ref]bool{}
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
+	for wait := challengesEvery; delay.Sleep(ctx, wait); {
+		if wait = challengesEvery; p.Uplinks() != nil {
+			wait = largeMeshChallengesEvery
 		}
 		var open []record.Ref
 		err := p.tryKeepers(ctx, func(ctx context.Context, keeper record.NodeID) error {
