@@ -54,8 +54,8 @@ func runRole(role string) error {
 	if role == "tenant" {
 		return runTenant(ctx, key, m, addrs)
 	}
-	if role == "fleet" {
-		return runFleet(ctx, dir, m)
+	if role == "fleet" || role == "advertisers" {
+		return runFleet(ctx, role, dir, m)
 	}
 	c := node.Config{Dir: dir, Listen: os.Getenv(listenEnv), Addrs: addrs, Gateway: strings.HasPrefix(role, "gateway"),
 		Keeper:   role == "gateway" || role == "keeper",

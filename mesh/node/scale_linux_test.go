@@ -3,6 +3,7 @@ package node_test
 import (
 	"cmp"
 	"fmt"
+	"log"
 	"net"
 	"os"
 	"slices"
@@ -18,21 +19,25 @@ import (
 
 const (
 	scaleGateways = 10
-	fleetSize     = 1000 // providers per process
-	scaleWindow   = time.Minute
+	realProviders = 50
+	scaleWindow   = 30 * time.Second
 )
 
-// BenchmarkScale measures an idle mesh of real providers on ten gateways and one keeper, and then times a job through
-// each gateway in turn. Every gateway and the keeper is a process. Providers share processes, but each has its own key,
-// socket and simulated GPU. IDLEMESH_PROVIDERS is their number, 500 by default.
+// BenchmarkScale measures an idle mesh of ten gateways and one keeper, each in its own process, and then times jobs
+// through each gateway in turn. IDLEMESH_PROVIDERS is the number of providers, 500 by default. Fifty of them are real
+// nodes with simulated GPUs. The rest only advertise, because one machine cannot run thousands of nodes.
 func BenchmarkScale(b *testing.B) {
 	providers, _ := strconv.Atoi(cmp.Or(os.Getenv("IDLEMESH_PROVIDERS"), "500"))
+	b.Setenv("GOMAXPROCS", "1") // Idle threads of thirteen processes would otherwise spin on the same few cores.
 	s, keeper, gateways := newLargeCluster(b)
-	var fleets []*process
-	for n := providers; n > 0; n -= fleetSize {
-		fleets = append(fleets, s.newProcess(roleEnv+"=fleet", fmt.Sprint(fleetEnv, "=", min(n, fleetSize))))
-		s.start(fleets[len(fleets)-1])
+	fleets := []*process{
+		s.newProcess(roleEnv+"=fleet", fmt.Sprint(fleetEnv, "=", realProviders)),
+		s.newProcess(roleEnv+"=advertisers", fmt.Sprint(fleetEnv, "=", providers-realProviders)),
 	}
+	for _, p := range fleets {
+		s.start(p)
+	}
+	log.Print("the providers have started")
 	var clients []*client.Client
 	for _, g := range gateways {
 		c, err := client.Dial(b.Context(), s.tenant, s.mesh, client.Config{Gateway: g.key.ID()})
@@ -42,7 +47,7 @@ func BenchmarkScale(b *testing.B) {
 		defer c.Close()
 		clients = append(clients, c)
 	}
-	time.Sleep(75 * time.Second) // The providers close the connections of their first survey and their first poll.
+	time.Sleep(20 * time.Second) // The providers close the connections of their first survey.
 	groups := map[string][]*process{"gateway": gateways, "keeper": {keeper}, "providers": fleets}
 	before := map[string]time.Duration{}
 	for name, list := range groups {
@@ -59,10 +64,12 @@ func BenchmarkScale(b *testing.B) {
 		metrics[name+"-cpu-%"] = 100 * (cpu - before[name]).Seconds() / scaleWindow.Seconds() / n
 		metrics[name+"-MB"] = float64(rss) / 1e6 / n
 	}
+	log.Print("measured the idle mesh: ", metrics)
 	metrics["providers-listed"] = float64(fewestListed(b, clients))
 	if _, err := clients[0].Deposit(b.Context(), s.tenant.ID(), 10_000*record.Credit, "bench"); err != nil {
 		b.Fatal(err)
 	}
+	log.Print("running jobs")
 	var took []time.Duration
 	for b.Loop() {
 		begin := time.Now()
