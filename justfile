@@ -34,6 +34,10 @@ bench:
 swarm:
     IDLEMESH_INPUT_MB=200 go test -count=1 -v -run TestGatewaySendsAnInputOnce ./mesh/node
 
+# Measure ten gateways with many providers
+scale providers="5000":
+    IDLEMESH_PROVIDERS={{providers}} go test -run '^$' -bench Scale -benchtime 20x ./mesh/node
+
 # Call a service across every pair of open, NAT, symmetric NAT and UDP-blocked networks; needs root
 networks: build
     .ci/networks bin/meshctl pairs
