@@ -13,8 +13,7 @@ func TestCopyIsDeferredWhileTheQueueIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Second) // Retention ends on the next full hour, and virtual time starts on one.
 		c := newTestMesh(t)
-		s := &fillableStore{Store: c.blobs, refused: map[record.Ref][]byte{}}
-		c.gateway.cfg.Blobs = s
+		s := c.disk
 		queue, other := c.gateway.copies, record.Ref{1}
 		queue.mu.Lock()
 		queue.limit, queue.pending[other] = 1, other

@@ -29,7 +29,8 @@ type testMesh struct {
 	tenant      identity.Key
 	gateway     *Gateway
 	blobs       *blob.Store
-	muxes       sync.Map // NodeID to *wire.Mux
+	disk        *fillableStore // the view of blobs that the gateway has
+	muxes       sync.Map       // NodeID to *wire.Mux
 	busy        sync.WaitGroup
 	clockOffset atomic.Int64 // offset added to the gateway's clock, in nanoseconds
 }
@@ -65,8 +66,9 @@ func newTestMesh(t *testing.T) *testMesh {
 		t.Fatal(err)
 	}
 	me0 := dialer{c, key.ID()}
+	c.disk = &fillableStore{Store: c.blobs, refused: map[record.Ref][]byte{}}
 	c.gateway, err = New(Config{Key: key, Mesh: c.mesh, Open: me0, Author: author.New(key, me0, c.mesh),
-		Blobs: c.blobs, Log: quiet,
+		Blobs: c.disk, Log: quiet,
 		Now: func() time.Time { return time.Now().Add(time.Duration(c.clockOffset.Load())) }})
 	if err != nil {
 		t.Fatal(err)

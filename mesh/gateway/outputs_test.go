@@ -39,17 +39,21 @@ func (s *fillableStore) PutAll(until record.Millis, blobs ...[]byte) ([]record.R
 	return s.Store.PutAll(until, blobs...)
 }
 
-func (s *fillableStore) Fetch(_ context.Context, ref record.Ref, _ int64, _ func(int64), _ ...record.NodeID) error {
+func (s *fillableStore) Fetch(
+	ctx context.Context, ref record.Ref, size int64, progress func(int64), holders ...record.NodeID,
+) error {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.full {
+	b, refused := s.refused[ref]
+	full := s.full
+	s.mu.Unlock()
+	if full {
 		return fmt.Errorf("fetch: %w", blob.ErrFull)
 	}
-	if b, ok := s.refused[ref]; ok {
+	if refused {
 		_, err := s.Store.PutBytes(b)
 		return err
 	}
-	return blob.ErrMissing
+	return s.Store.Fetch(ctx, ref, size, progress, holders...)
 }
 
 // If the gateway's disk is full when a run ends, the provider is still paid, and the outputs are fetched once there
@@ -59,8 +63,7 @@ func TestFullDiskAtSettlement(t *testing.T) { synctest.Test(t, testFullDiskAtSet
 func testFullDiskAtSettlement(t *testing.T) {
 	time.Sleep(time.Second) // Retention ends on the next full hour, and virtual time starts on one.
 	c := newTestMesh(t)
-	s := &fillableStore{Store: c.blobs, refused: map[record.Ref][]byte{}}
-	c.gateway.cfg.Blobs = s
+	s := c.disk
 	var outputs record.Ref
 	v := &fakeProvider{ask: 1000, tamper: func(r *record.Receipt) { outputs = r.Outputs },
 		hook: func(rpc string, _ int64) error {
