@@ -132,3 +132,23 @@ func TestOneBrokenLinkCausesNoTakeover(t *testing.T) {
 		}
 	})
 }
+
+func TestFailureOfAReaddedGatewayIsDetected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewGateways(t, 3, seller(10, 0))
+		c, g := m.FundedClient(), m.Members()[2]
+		var all []record.Gateway
+		must(t, changeMembers(t, m, c, func(next *record.Membership) {
+			all = slices.Clone(next.Gateways)
+			next.Gateways = slices.DeleteFunc(next.Gateways, func(x record.Gateway) bool { return x.Key.ID() == g.ID() })
+		}))
+		time.Sleep(15 * time.Second)
+		g.Crash()
+		must(t, changeMembers(t, m, c, func(next *record.Membership) { next.Gateways = all }))
+		time.Sleep(10 * time.Second)
+		rep := orFatal(wire.Greet(t.Context(), m.Endpoint(meshtest.NewKey(t)), m.Gate.ID()))(t)
+		if !slices.Equal(rep.Down, []record.NodeID{g.ID()}) {
+			t.Errorf("the gateways that count as down are %v, want the one that crashed", rep.Down)
+		}
+	})
+}

@@ -59,7 +59,7 @@ var (
 	// Provider RPCs for these paths. AcceptRelay takes over its stream.
 	Punch       = RPC[PunchRequest, Candidates]{"punch", Gateway}
 	AcceptRelay = RPC[Relayed, Ack]{"accept-relay", Gateway}
-	Invoke      = RPC[InvokeRequest, InvokeReply]{"invoke", Anyone} // the provider admits the lease's parties and its pool's hub
+	Invoke      = RPC[InvokeRequest, InvokeReply]{"invoke", Anyone} // open to the lease's parties and pool hub
 
 	// RPCs with which the provider of rank 0 runs a pool's hub. The gateway admits only that provider.
 	HostPool      = RPC[HostPoolRequest, Ack]{"host-pool", Gateway} // takes over its stream

@@ -81,7 +81,7 @@ func (d *Detector) Run(ctx context.Context) error {
 	defer list.Shutdown()
 	for on := true; on; on = delay.Sleep(ctx, probeInterval/2) {
 		if ready := d.cfg.Ready(); d.ready.Swap(ready) != ready {
-			_ = list.UpdateNode(time.Nanosecond) // The update is queued. The error only says that it has not been sent yet.
+			_ = list.UpdateNode(time.Nanosecond) // The error only says that the queued update is not sent yet.
 		}
 		for _, id := range d.refresh() {
 			checks.Go(func() { d.greet(ctx, list, id) })

@@ -117,8 +117,9 @@ func (t *transport) receive(_ context.Context, c wire.Caller, q wire.GossipPacke
 		return wire.Ack{}, wire.Refuse(wire.Invalid,
 			fmt.Sprintf("gossip: the packet has %d bytes, the limit is %d", len(q.Data), maxPacket))
 	}
+	from := net.UDPAddrFromAddrPort(addrOf(c.ID))
 	select {
-	case t.packets <- &memberlist.Packet{Buf: q.Data, From: net.UDPAddrFromAddrPort(addrOf(c.ID)), Timestamp: time.Now()}:
+	case t.packets <- &memberlist.Packet{Buf: q.Data, From: from, Timestamp: time.Now()}:
 	default:
 	}
 	return wire.Ack{}, nil
