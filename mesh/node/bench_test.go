@@ -127,7 +127,11 @@ func measure(b *testing.B, c *client.Client, workers int) (took []time.Duration)
 }
 
 func runNoop(b *testing.B, c *client.Client) {
-	in, err := c.Submit(b.Context(), client.Request{Module: noop, MaxTotal: 1000})
+	runJob(b, c, client.Request{Module: noop, MaxTotal: 1000})
+}
+
+func runJob(b *testing.B, c *client.Client, r client.Request) {
+	in, err := c.Submit(b.Context(), r)
 	if err != nil {
 		b.Error(err)
 		return

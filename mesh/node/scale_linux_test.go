@@ -64,8 +64,8 @@ func BenchmarkScale(b *testing.B) {
 		metrics[name+"-cpu-%"] = 100 * (cpu - before[name]).Seconds() / scaleWindow.Seconds() / n
 		metrics[name+"-MB"] = float64(rss) / 1e6 / n
 	}
-	log.Print("measured the idle mesh: ", metrics)
 	metrics["providers-listed"] = float64(fewestListed(b, clients))
+	log.Print("measured the idle mesh: ", metrics)
 	if _, err := clients[0].Deposit(b.Context(), s.tenant.ID(), 10_000*record.Credit, "bench"); err != nil {
 		b.Fatal(err)
 	}
@@ -73,7 +73,7 @@ func BenchmarkScale(b *testing.B) {
 	var took []time.Duration
 	for b.Loop() {
 		begin := time.Now()
-		runNoop(b, clients[len(took)%len(clients)])
+		runJob(b, clients[len(took)%len(clients)], client.Request{Module: noop, MaxTotal: 1000, Retries: 3})
 		took = append(took, time.Since(begin))
 	}
 	slices.Sort(took)
