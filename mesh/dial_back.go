@@ -36,8 +36,8 @@ func awaitDialBack(ctx context.Context, p peer, summon Summoner, d *pendingDial)
 	}
 }
 
-// DialBack makes a new connection to a peer that has asked for one. An existing connection is of no use, because the
-// peer has lost its end.
+// DialBack makes a new connection to a peer that has asked for one. It never reuses a connection, because the
+// request means that the peer has none.
 func (e *Endpoint) DialBack(ctx context.Context, to record.NodeID, proto string) error {
 	e.mu.Lock()
 	addrs := e.routes[to].addrs

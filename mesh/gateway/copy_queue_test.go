@@ -18,21 +18,10 @@ func TestCopyIsDeferredWhileTheQueueIsFull(t *testing.T) {
 		queue.mu.Lock()
 		queue.limit, queue.pending[other] = 1, other
 		queue.mu.Unlock()
-		var outputs record.Ref
-		v := &fakeProvider{ask: 1000, tamper: func(r *record.Receipt) { outputs = r.Outputs },
-			hook: func(rpc string, _ int64) error {
-				s.fill(rpc == "start")
-				return nil
-			}}
-		v.open(c)
-		q := c.request(0)
-		if _, err := c.submit(q); err != nil {
-			t.Fatal(err)
-		}
-		c.end(q)
+		job, outputs := settleOnFullDisk(t, c)
 		s.fill(false)
 		time.Sleep(time.Minute)
-		if saved, _ := c.gateway.takeCheckpoint(); c.blobs.Has(outputs) || !slices.Contains(saved.jobs, q.Job.Ref()) {
+		if saved, _ := c.gateway.takeCheckpoint(); c.blobs.Has(outputs) || !slices.Contains(saved.jobs, job) {
 			t.Fatalf("copied: %v; the checkpoint lists %v", c.blobs.Has(outputs), saved.jobs)
 		}
 		queue.remove(other)

@@ -126,8 +126,8 @@ func (g *Gateway) listSamples(
 }
 
 // refreshCoordinates recomputes the coordinates in the background if they are older than maxAge. It returns a channel
-// that is closed when the refresh ends, or nil if none is running. A mesh in which nobody needs coordinates therefore
-// exchanges no samples.
+// that is closed when the refresh ends, or nil if none is running. Gateways exchange samples only here, so they
+// exchange none while the coordinates are unused.
 func (g *Gateway) refreshCoordinates(maxAge time.Duration) <-chan struct{} {
 	select {
 	case <-g.ready:

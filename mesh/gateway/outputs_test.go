@@ -56,18 +56,12 @@ func (s *fillableStore) Fetch(
 	return s.Store.Fetch(ctx, ref, size, progress, holders...)
 }
 
-// If the gateway's disk is full when a run ends, the provider is still paid, and the outputs are fetched once there
-// is space.
-func TestFullDiskAtSettlement(t *testing.T) { synctest.Test(t, testFullDiskAtSettlement) }
-
-func testFullDiskAtSettlement(t *testing.T) {
-	time.Sleep(time.Second) // Retention ends on the next full hour, and virtual time starts on one.
-	c := newTestMesh(t)
-	s := c.disk
-	var outputs record.Ref
+// settleOnFullDisk runs a job during which the gateway's disk fills up, and checks that the provider is paid.
+func settleOnFullDisk(t *testing.T, c *testMesh) (job, outputs record.Ref) {
+	t.Helper()
 	v := &fakeProvider{ask: 1000, tamper: func(r *record.Receipt) { outputs = r.Outputs },
 		hook: func(rpc string, _ int64) error {
-			s.fill(rpc == "start")
+			c.disk.fill(rpc == "start")
 			return nil
 		}}
 	v.open(c)
@@ -79,6 +73,18 @@ func testFullDiskAtSettlement(t *testing.T) {
 		t.Fatalf("ended with %v, %v after %v; the provider earned %v",
 			last.Reason, last.Err, kinds, c.earned(v.key.ID()))
 	}
+	return q.Job.Ref(), outputs
+}
+
+// If the gateway's disk is full when a run ends, the provider is still paid, and the outputs are fetched once there
+// is space.
+func TestFullDiskAtSettlement(t *testing.T) { synctest.Test(t, testFullDiskAtSettlement) }
+
+func testFullDiskAtSettlement(t *testing.T) {
+	time.Sleep(time.Second) // Retention ends on the next full hour, and virtual time starts on one.
+	c := newTestMesh(t)
+	s := c.disk
+	_, outputs := settleOnFullDisk(t, c)
 	collect := func(full bool) (pending int) {
 		s.fill(full)
 		time.Sleep(2 * maxCopyDelay)

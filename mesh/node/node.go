@@ -59,7 +59,7 @@ type Config struct {
 	// Heartbeat is the raft timeout, which sets the heartbeat, election and leader lease timeouts. Zero means 300 ms.
 	// See quorum.Config.
 	Heartbeat time.Duration
-	// CommitTimeout is quorum.Config.CommitTimeout.
+	// CommitTimeout is the interval at which an idle raft leader sends its commit index. Zero means 20 ms.
 	CommitTimeout time.Duration
 	// Packets is the packet connection that QUIC uses. If it is nil, the node opens a UDP socket on the Listen
 	// address.

@@ -47,7 +47,7 @@ func BenchmarkScale(b *testing.B) {
 		defer c.Close()
 		clients = append(clients, c)
 	}
-	time.Sleep(20 * time.Second) // The providers close the connections of their first survey.
+	time.Sleep(20 * time.Second) // Providers disconnect from the gateways that are not their uplinks.
 	groups := map[string][]*process{"gateway": gateways, "keeper": {keeper}, "providers": fleets}
 	before := map[string]time.Duration{}
 	for name, list := range groups {

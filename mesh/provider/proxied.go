@@ -13,13 +13,13 @@ import (
 // it can start the lease. It is in milliseconds.
 const dialBackAllowance = 2_000
 
-// proxied handles a request that an uplink passes on for another gateway. The uplink's word for that gateway is enough,
-// because a bid only holds a slot for a few seconds, and a lease starts over an authenticated connection.
+// proxied handles a request that an uplink passes on for another gateway. The provider trusts the uplink to name that
+// gateway, because a bid holds a slot only for a few seconds, and a lease starts over an authenticated connection.
 func (p *Provider) proxied(ctx context.Context, _ wire.Caller, q wire.ProxyRequest) (rep wire.ProxyReply, err error) {
 	gateway := wire.Caller{ID: q.Peer, Roles: wire.Gateway}
 	switch _, member := p.mesh().Gateway(q.Peer); {
 	case !member:
-		err = wire.Refuse(wire.Unavailable, "the provider has not heard of the gateway yet")
+		err = wire.Refuse(wire.Unavailable, "the gateway is not in the provider's member list yet")
 	case q.Solicit != nil:
 		rep.BidReply, err = p.bidFor(ctx, q.Peer, *q.Solicit, bidTTL+dialBackAllowance)
 	case q.Release != nil:

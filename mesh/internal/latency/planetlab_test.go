@@ -137,7 +137,7 @@ func TestPlanetLab(t *testing.T) {
 			name string
 			lie  lie
 		}{
-			{"nobody lies", nil},
+			{"no liars", nil},
 			{"liars seem beside every gateway", func(time.Duration) time.Duration { return time.Microsecond }},
 			{"liars seem beside the user", func(user time.Duration) time.Duration { return user }},
 		} {
