@@ -89,6 +89,7 @@ type chaos struct {
 	answer          string // the completion of an undisturbed mesh
 	submits, pauses []time.Duration
 	spares          int
+	tiny            int // number of jobs that were too small for a bill
 }
 
 // TestChaos kills, freezes, partitions and removes each role of a mesh of real processes, while two tenants submit jobs
@@ -110,6 +111,7 @@ func TestChaos(t *testing.T) {
 	c.ledger = c.observer()
 	stopServing := c.serve("t1")
 	c.load = c.startLoad(map[string]int{"t1": 2, "t2": 2})
+	c.Logf("without a fault, submits took %v", c.timeSubmits())
 	faults := strings.Fields(os.Getenv("IDLEMESH_FAULTS"))
 	for _, kind := range []string{"kill", "freeze", "partition", "remove"} {
 		for _, role := range []string{"provider", "tenant", "keeper", "gateway"} {
@@ -118,7 +120,7 @@ func TestChaos(t *testing.T) {
 			}
 		}
 	}
-	for c.load.count() < jobs+jobs/100 {
+	for c.load.count() < jobs+jobs/100+c.tiny {
 		time.Sleep(time.Second)
 	}
 	done, failed := c.load.stop()
@@ -336,19 +338,28 @@ func (c *chaos) replaceMember(victim string) {
 	c.startNode(name, "--keeper", "--gateway", "--join", c.join)
 }
 
-// measureFailover times submits that start just after a gateway was killed, and the takeover of its jobs.
-func (c *chaos) measureFailover(killed time.Time, from uint64) {
+// timeSubmits starts a submit every 300 ms and returns how long each took. Its jobs are tiny, because ten more of the
+// load's jobs would measure the queue for this machine's cores.
+func (c *chaos) timeSubmits() []time.Duration {
+	tiny := c.module("tiny", meshtest.Guest{Spin: 20_000_000, Says: "done\n"}.Wasm())
 	var wg sync.WaitGroup
 	took := make([]time.Duration, 10)
 	for i := range took {
 		wg.Go(func() {
 			begin := time.Now()
-			c.load.submit("t2", c.load.short)
-			took[i] = time.Since(begin)
+			c.load.submit("t2", tiny)
+			took[i] = time.Since(begin).Round(10 * time.Millisecond)
 		})
 		time.Sleep(300 * time.Millisecond)
 	}
 	wg.Wait()
+	c.tiny += len(took)
+	return took
+}
+
+// measureFailover times submits that start just after a gateway was killed, and the takeover of its jobs.
+func (c *chaos) measureFailover(killed time.Time, from uint64) {
+	took := c.timeSubmits()
 	c.Logf("submits that began every 300 ms after the kill took %v", took)
 	c.submits = append(c.submits, took...)
 	time.Sleep(12*time.Second - time.Since(killed))

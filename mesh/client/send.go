@@ -31,12 +31,13 @@ func (c *Client) Send(ctx context.Context, s Signed) (a wire.Admitted, err error
 		return a, err
 	}
 	// The job is running, so a failure here is not an error. Every standby also copies the job from the ledger.
-	for _, id := range c.picker.Order(terms.Gateways()) {
+	others := slices.DeleteFunc(terms.Gateways(), func(id record.NodeID) bool { return id == first })
+	for _, id := range c.picker.Race(ctx, others) {
 		second := func(ctx context.Context, id record.NodeID) error {
 			_, err := c.sendTo(ctx, id, s)
 			return err
 		}
-		if id != first && !c.picker.Down(id) && c.picker.Call(ctx, id, second) == nil {
+		if !c.picker.Down(id) && c.picker.Call(ctx, id, second) == nil {
 			break
 		}
 	}

@@ -136,6 +136,25 @@ func (p *Picker) probe(ctx context.Context, id record.NodeID, timeout time.Durat
 	return up
 }
 
+// Race returns the nodes in Order, after probing them in parallel until one replies. A caller that needs any one of
+// them then avoids a dead node's timeout. Race sends no probe if one of the nodes is already known to be up.
+func (p *Picker) Race(ctx context.Context, ids []record.NodeID) []record.NodeID {
+	if len(ids) > 1 && !slices.ContainsFunc(ids, func(id record.NodeID) bool { return p.rank(id) == rankUp }) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		var probes sync.WaitGroup
+		for _, id := range ids {
+			probes.Go(func() {
+				if !p.Down(id) && p.probe(ctx, id, p.Timeout(id)) {
+					cancel()
+				}
+			})
+		}
+		probes.Wait()
+	}
+	return p.Order(ids)
+}
+
 // ReportRTT records how long a node took to answer a request that needs no work.
 func (p *Picker) ReportRTT(id record.NodeID, took time.Duration) {
 	p.mu.Lock()
