@@ -232,13 +232,19 @@ func (m *Member) Run(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		if r.State() == raft.Leader {
-			_ = r.LeadershipTransfer().Error() // If the transfer fails, the others hold an election.
+			// A leader that is cut off would wait for raft's network timeouts. If the transfer fails or is
+			// interrupted, the others hold an election.
+			giveUp := time.AfterFunc(4*m.cfg.Heartbeat, trans.disconnect)
+			_ = r.LeadershipTransfer().Error()
+			giveUp.Stop()
 		}
 	case <-m.halted:
 	}
 	m.setRaft(nil)
 	m.fsm.stop()
-	err = r.Shutdown().Error()
+	shutdown := r.Shutdown()
+	trans.disconnect()
+	err = shutdown.Error()
 	done()
 	_ = g.Wait() // The goroutines always return nil.
 	return errors.Join(m.fatalError(), err, trans.close())

@@ -120,3 +120,6 @@ func (g *validatingTransport) close() error {
 	g.CloseStreams()
 	return g.NetworkTransport.Close()
 }
+
+// disconnect fails all outgoing RPCs, pending and future, so that a keeper that is stopping waits for no peer.
+func (g *validatingTransport) disconnect() { g.m.layer.mute(time.Hour) }

@@ -140,8 +140,9 @@ func TestStandbyRetriesWithinMaxRTT(t *testing.T) {
 			t.Fatalf("the first lease is %+v", e)
 		}
 		time.Sleep(2 * time.Second)
-		m.Gate.Crash()
+		m.Gate.Cut(true) // Both fail at once, however long the first takes to stop.
 		m.Sellers[2].Crash()
+		m.Gate.Crash()
 		all := watchToEnd(t, m.c, job)
 		if got := leasedNodes(all); len(got) != 2 || got[1] != m.Sellers[1].Key.ID() ||
 			first(all, wire.Settled).Receipt == nil {
