@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -91,7 +92,7 @@ func (s *simulation) run() {
 		}
 		time.Sleep(time.Duration(s.rng.IntN(3000)) * time.Millisecond)
 		repair := s.injectFault()
-		time.Sleep(time.Duration(s.rng.IntN(14_000)) * time.Millisecond)
+		time.Sleep(time.Duration(s.rng.IntN(18_000)) * time.Millisecond)
 		repair()
 	}
 	jobs.Wait()
@@ -104,11 +105,19 @@ func (s *simulation) run() {
 	s.m.Verify()
 }
 
+// chooseVictim returns a random node. It favours those on which jobs depend: the tenant's gateway and the cheapest
+// provider.
+func (s *simulation) chooseVictim() *meshtest.Node {
+	nodes := s.nodes()
+	gateway := slices.IndexFunc(nodes, func(n *meshtest.Node) bool { return n.Key.ID() == s.tenant.Gateway() })
+	return []*meshtest.Node{nodes[gateway], s.m.Sellers[0], nodes[s.rng.IntN(len(nodes))]}[s.rng.IntN(3)]
+}
+
 // injectFault applies one random fault and returns the function that repairs it.
 func (s *simulation) injectFault() (repair func()) {
 	nodes := s.nodes()
-	n, other := nodes[s.rng.IntN(len(nodes))], nodes[s.rng.IntN(len(nodes))]
-	kind := s.rng.IntN(7)
+	n, other := s.chooseVictim(), s.chooseVictim()
+	kind := []int{0, 0, 1, 2, 2, 3, 4, 5, 6}[s.rng.IntN(9)]
 	s.Logf("%v: fault %d on node %d (%s), other node %d", time.Now().Format(time.TimeOnly), kind,
 		slices.Index(nodes, n), n.Key.ID().Short(), slices.Index(nodes, other))
 	switch kind {
@@ -140,12 +149,17 @@ func (s *simulation) injectFault() (repair func()) {
 // setGateway adds a gateway to the mesh or removes it.
 func (s *simulation) setGateway(g record.Gateway, member bool) {
 	s.retry("change the members", func() error {
-		return changeMembers(s.T, s.m, s.tenant, func(next *record.Membership) {
+		err := changeMembers(s.T, s.m, s.tenant, func(next *record.Membership) {
 			next.Gateways = slices.DeleteFunc(next.Gateways, func(x record.Gateway) bool { return x.Key == g.Key })
 			if member {
 				next.Gateways = append(next.Gateways, g)
 			}
 		})
+		if err != nil && strings.Contains(err.Error(), account.ErrDuplicate.Error()) {
+			// The members were read from a node that lags, so the change has the number of the previous one.
+			return wire.Refuse(wire.Unavailable, err.Error())
+		}
+		return err
 	})
 }
 
