@@ -17,9 +17,9 @@ import (
 // every order book holds every provider. See proxy.go for how a gateway then reaches one.
 
 const (
-	forwardEvery  = 100 * time.Millisecond // Adverts are batched for this long.
-	feedHeartbeat = 5 * time.Second
-	feedTimeout   = 2 * feedHeartbeat
+	forwardEvery  = 100 * time.Millisecond // Changed adverts are batched for this long.
+	feedHeartbeat = 2 * time.Second        // Renewals wait for the next heartbeat, which saves most of the packets.
+	feedTimeout   = 10 * time.Second
 	feedRetry     = time.Second
 	maxBatch      = 64 // adverts per message
 )
@@ -51,19 +51,28 @@ func (f *advertFeeds) subscribe(gateway record.NodeID) (_ *advertFeed, cancel fu
 	}
 }
 
-// publish queues an advert for the subscribers that are not among the provider's uplinks.
-func (f *advertFeeds) publish(a wire.FeatureAdvert) {
+// publish queues an advert for the subscribers that are not among the provider's uplinks. Only an urgent advert is
+// sent before the next heartbeat.
+func (f *advertFeeds) publish(a wire.FeatureAdvert, urgent bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for gateway, feed := range f.all {
-		if !slices.Contains(a.Uplinks, gateway) {
-			feed.pending[a.Advert.By()] = a
+		if slices.Contains(a.Uplinks, gateway) {
+			continue
+		}
+		if feed.pending[a.Advert.By()] = a; urgent {
 			select {
 			case feed.added <- struct{}{}:
 			default:
 			}
 		}
 	}
+}
+
+// renews reports whether an offer only extends the previous one, which stays valid until after the next heartbeat.
+func (o offer) renews(previous offer, now record.Millis) bool {
+	return previous.Expires > now+record.Span(2*feedHeartbeat) && slices.Equal(o.uplinks, previous.uplinks) &&
+		o.Free == previous.Free && o.Ask == previous.Ask && o.Device == previous.Device && o.open(now) == previous.open(now)
 }
 
 func (f *advertFeeds) take(feed *advertFeed) []wire.FeatureAdvert {

@@ -38,6 +38,7 @@ type offer struct {
 	features record.Features
 	supports record.Level // highest feature level of the provider's release
 	uplinks  []record.NodeID
+	received record.Millis
 	// The forwarded field holds the advert as it was received, if this gateway forwards it to others.
 	forwarded *wire.FeatureAdvert
 }

@@ -17,15 +17,25 @@ const maxAdvert = 8 << 10
 
 // advertise stores the advert of a provider whose release has no features to advertise.
 func (g *Gateway) advertise(ctx context.Context, c wire.Caller, q wire.AdvertRequest) (wire.Ack, error) {
-	return g.advertiseFeatures(ctx, c, wire.FeatureAdvert{Advert: q.Advert, Supports: record.LevelBase})
+	_, err := g.advertiseFeatures(ctx, c, wire.FeatureAdvert{Advert: q.Advert, Supports: record.LevelBase})
+	return wire.Ack{}, err
 }
 
 // advertiseFeatures stores a provider's latest advert, its features and its current round-trip time.
-func (g *Gateway) advertiseFeatures(_ context.Context, c wire.Caller, q wire.FeatureAdvert) (wire.Ack, error) {
+func (g *Gateway) advertiseFeatures(_ context.Context, c wire.Caller, q wire.FeatureAdvert) (wire.AdvertReply, error) {
 	if q.Advert.By() != c.ID {
-		return wire.Ack{}, wire.Refuse(wire.Denied, "advertise: the advert is signed by another node")
+		return wire.AdvertReply{}, wire.Refuse(wire.Denied, "advertise: the advert is signed by another node")
 	}
-	return wire.Ack{}, g.acceptAdvert(q, len(q.Uplinks) > 0 && q.Uplinks[0] == g.log.self)
+	err := g.acceptAdvert(q, len(q.Uplinks) > 0 && q.Uplinks[0] == g.log.self)
+	g.market.mu.Lock()
+	defer g.market.mu.Unlock()
+	return wire.AdvertReply{Interval: advertInterval(len(g.market.offers))}, err
+}
+
+// advertInterval returns the interval at which the given number of providers renew at most 150 adverts a second. It
+// is a multiple of the shortest interval, because providers check at that period whether a renewal is due.
+func advertInterval(providers int) record.Millis {
+	return min(record.Millis(1+(providers-1)/1500)*wire.MinAdvertInterval, wire.MaxAdvertInterval)
 }
 
 // acceptAdvert adds an advert to the order book, and forwards it to the other gateways if asked to.
@@ -44,11 +54,13 @@ func (g *Gateway) acceptAdvert(q wire.FeatureAdvert, forward bool) error {
 				a.Device.Speed))
 	}
 	id := q.Advert.By()
-	o := offer{Advert: q.Advert.Value, key: q.Advert.Key, features: q.Features, supports: q.Supports, uplinks: q.Uplinks}
+	o := offer{Advert: q.Advert.Value, key: q.Advert.Key, features: q.Features, supports: q.Supports,
+		uplinks: q.Uplinks, received: g.now()}
 	if forward {
 		o.forwarded = new(q)
 	}
 	g.market.mu.Lock()
+	urgent := !o.renews(g.market.offers[id], g.now())
 	err := g.market.book.Advert(g.now(), id, q.Advert.Value)
 	if err == nil {
 		g.market.offers[id] = o
@@ -62,10 +74,15 @@ func (g *Gateway) acceptAdvert(q wire.FeatureAdvert, forward bool) error {
 		return wire.Refuse(wire.Invalid, "advertise: "+err.Error())
 	}
 	if forward {
-		g.feeds.publish(q)
+		g.feeds.publish(q, urgent)
 	}
 	g.market.wake()
 	return nil
+}
+
+// open reports whether the provider is selling now.
+func (o offer) open(now record.Millis) bool {
+	return len(o.Windows) > 0 && o.Windows[0].From <= now && now < o.Windows[0].Until
 }
 
 // nodes lists the providers that have an unexpired advert.
@@ -76,12 +93,11 @@ func (g *Gateway) nodes(_ context.Context, _ wire.Caller, _ wire.NodesRequest, s
 	g.market.mu.Lock()
 	for id, a := range g.market.offers {
 		c := g.market.book.Candidate(now, id)
-		open := len(a.Windows) > 0 && a.Windows[0].From <= now && now < a.Windows[0].Until
 		list = append(list,
-			wire.NodeInfo{ID: id, Key: a.key, RTT: c.RTT, Q: c.Standing.Reliability(), Seen: a.Expires - 30_000,
+			wire.NodeInfo{ID: id, Key: a.key, RTT: c.RTT, Q: c.Standing.Reliability(), Seen: a.received,
 				Offer: wire.Offer{
 					Device: a.Device, Ask: a.Ask, Region: a.Region, Tiers: a.Tiers, Slots: a.Slots, Leases: c.Busy,
-					Open: open, Windows: a.Windows, Grade: a.Grade, Measured: benchTime(a.Bench),
+					Open: a.open(now), Windows: a.Windows, Grade: a.Grade, Measured: benchTime(a.Bench),
 				}})
 	}
 	g.market.mu.Unlock()

@@ -19,7 +19,7 @@ const (
 	maxWindows        = 64
 	maxText           = 128
 	maxSlots          = 4096   // slots per node; limited so that the total over all adverts fits in 32 bits
-	maxAdvertTTL      = 35_000 // ms: 30 s plus an allowance for clock skew
+	maxAdvertTTL      = 85_000 // ms: 80 s plus an allowance for clock skew
 	// advertRetention is how long a node remains a candidate after its advert has expired, in ms.
 	advertRetention = 300_000
 	slotHoldTimeout = 5_000 // slotHoldTimeout is how long a Step holds its slots while waiting for Decide, in ms.
@@ -110,7 +110,7 @@ func (b *Book) Advert(now record.Millis, id record.NodeID, a record.Advert) erro
 	b.markStarted(now)
 	switch n := b.nodes[id]; {
 	case a.Expires <= now || a.Expires > now+maxAdvertTTL:
-		return fmt.Errorf("%w: it expires in %d ms, but the limit is 30 s", ErrAdvert, a.Expires-now)
+		return fmt.Errorf("%w: it expires in %d ms, but the limit is 80 s", ErrAdvert, a.Expires-now)
 	case a.Slots == 0 || a.Slots > maxSlots || a.Free > a.Slots || len(a.Windows) > maxWindows:
 		return fmt.Errorf("%w: it offers %d of %d slots (limit %d) and %d time windows (limit %d)",
 			ErrAdvert, a.Free, a.Slots, maxSlots, len(a.Windows), maxWindows)

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -26,22 +27,28 @@ import (
 // fleetEnv is the number of providers in a child process with the role "fleet" or "advertisers".
 const fleetEnv = "IDLEMESH_TEST_FLEET"
 
-// runFleet runs many providers in this process. They start one after another, to spread their timers.
+// runFleet runs many providers in this process. Each starts once the previous one has connected, which spreads their
+// timers and keeps the handshakes from overloading the machine.
 func runFleet(ctx context.Context, role, dir string, m record.Signed[record.Mesh]) error {
 	size, err := strconv.Atoi(os.Getenv(fleetEnv))
 	if err != nil {
 		return err
 	}
 	var running errgroup.Group
-	begin := time.Now()
 	for i := range size {
 		key, err := identity.New()
 		if err != nil {
 			return err
 		}
-		time.Sleep(time.Until(begin.Add(time.Duration(i) * 25 * time.Millisecond)))
 		if role == "advertisers" {
-			running.Go(func() error { return advertiseOnly(ctx, key, m.Value) })
+			connected := make(chan struct{})
+			running.Go(func() error {
+				done := sync.OnceFunc(func() { close(connected) })
+				defer done()
+				return advertiseOnly(ctx, key, m.Value, done)
+			})
+			<-connected
+			time.Sleep(20 * time.Millisecond)
 			continue
 		}
 		c := node.Config{Dir: filepath.Join(dir, strconv.Itoa(i)), Provider: true, Log: slog.New(slog.DiscardHandler),
@@ -59,8 +66,9 @@ func runFleet(ctx context.Context, role, dir string, m record.Signed[record.Mesh
 }
 
 // advertiseOnly is a fake provider that sends three random gateways what an idle provider sends its uplinks: an advert
-// to each and a poll for membership changes, every ten seconds. Its ask is too high to be shortlisted.
-func advertiseOnly(ctx context.Context, key identity.Key, m record.Mesh) error {
+// to each at the interval that they ask for, and a poll for membership changes every 30 seconds. Its ask is too high to
+// be shortlisted.
+func advertiseOnly(ctx context.Context, key identity.Key, m record.Mesh, advertised func()) error {
 	cert, err := key.Certificate()
 	if err != nil {
 		return err
@@ -78,11 +86,21 @@ func advertiseOnly(ctx context.Context, key identity.Key, m record.Mesh) error {
 	uplinks := wire.IDs(m.Gateways)
 	rand.Shuffle(len(uplinks), func(i, j int) { uplinks[i], uplinks[j] = uplinks[j], uplinks[i] })
 	uplinks = uplinks[:wire.MaxUplinks]
-	for on := true; on; on = delay.Sleep(ctx, 10*time.Second) {
+	var polls sync.WaitGroup
+	defer polls.Wait()
+	polls.Go(func() {
+		for delay.Sleep(ctx, 30*time.Second) {
+			_, _ = wire.Call(ctx, e, uplinks[0], wire.Members, wire.MembersRequest{})
+		}
+	})
+	var interval record.Millis
+	for next := wire.MinAdvertInterval; delay.Sleep(ctx, interval.Duration()); {
+		interval, next = next, wire.MaxAdvertInterval
 		for _, id := range uplinks {
 			now := record.At(time.Now())
 			advert, err := record.Sign(key, record.Advert{
-				Seq: uint64(time.Now().UnixMicro()), Expires: now + 30_000, Ask: record.Credit / 4, Slots: 1, Free: 1,
+				Seq: uint64(time.Now().UnixMicro()), Expires: now + interval + wire.AdvertGrace,
+				Ask: record.Credit / 4, Slots: 1, Free: 1,
 				Device:  record.Device{Model: "fake", Backend: "sim", VRAM: 16 << 30, Speed: 1000, Simulated: true},
 				Windows: []record.Window{{From: now, Until: now + 24*3_600_000}}, Tiers: []record.Tier{record.Bronze},
 			})
@@ -90,11 +108,12 @@ func advertiseOnly(ctx context.Context, key identity.Key, m record.Mesh) error {
 				return err
 			}
 			// A failed call shows in the number of providers that the gateways list.
-			_, _ = wire.Call(ctx, e, id, wire.AdvertiseFeatures, wire.FeatureAdvert{
+			reply, _ := wire.Call(ctx, e, id, wire.AdvertiseFeatures, wire.FeatureAdvert{
 				Advert: advert, Features: record.AllFeatures, Supports: record.LatestLevel, Uplinks: uplinks,
 			})
+			next = min(next, max(reply.Interval, wire.MinAdvertInterval))
 		}
-		_, _ = wire.Call(ctx, e, uplinks[0], wire.Members, wire.MembersRequest{})
+		advertised()
 	}
 	return nil
 }

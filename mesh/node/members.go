@@ -18,7 +18,7 @@ const (
 	// gateways, and less often.
 	memberPoll     = time.Second
 	providerPoll   = 3 * time.Second
-	largeMeshPoll  = 10 * time.Second // replaces providerPoll where a provider has uplinks
+	largeMeshPoll  = 30 * time.Second // replaces providerPoll where a provider has uplinks
 	membersTimeout = 10 * time.Second
 )
 

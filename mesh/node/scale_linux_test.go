@@ -18,9 +18,10 @@ import (
 )
 
 const (
-	scaleGateways = 10
-	realProviders = 50
-	scaleWindow   = 30 * time.Second
+	scaleGateways   = 10
+	realProviders   = 50
+	fakesPerProcess = 500
+	scaleWindow     = time.Minute
 )
 
 // BenchmarkScale measures an idle mesh of ten gateways and one keeper, each in its own process, and then times jobs
@@ -28,11 +29,12 @@ const (
 // nodes with simulated GPUs. The rest only advertise, because one machine cannot run thousands of nodes.
 func BenchmarkScale(b *testing.B) {
 	providers, _ := strconv.Atoi(cmp.Or(os.Getenv("IDLEMESH_PROVIDERS"), "500"))
-	b.Setenv("GOMAXPROCS", "1") // Idle threads of thirteen processes would otherwise spin on the same few cores.
+	b.Setenv("GOMAXPROCS", "1") // Idle threads of so many processes would otherwise spin on the same few cores.
 	s, keeper, gateways := newLargeCluster(b)
-	fleets := []*process{
-		s.newProcess(roleEnv+"=fleet", fmt.Sprint(fleetEnv, "=", realProviders)),
-		s.newProcess(roleEnv+"=advertisers", fmt.Sprint(fleetEnv, "=", providers-realProviders)),
+	fleets := []*process{s.newProcess(roleEnv+"=fleet", fmt.Sprint(fleetEnv, "=", realProviders))}
+	// One process with all the connections would stall for seconds in its garbage collector.
+	for left := providers - realProviders; left > 0; left -= fakesPerProcess {
+		fleets = append(fleets, s.newProcess(roleEnv+"=advertisers", fmt.Sprint(fleetEnv, "=", min(left, fakesPerProcess))))
 	}
 	for _, p := range fleets {
 		s.start(p)
@@ -47,7 +49,7 @@ func BenchmarkScale(b *testing.B) {
 		defer c.Close()
 		clients = append(clients, c)
 	}
-	time.Sleep(20 * time.Second) // Providers disconnect from the gateways that are not their uplinks.
+	time.Sleep(30 * time.Second) // Providers disconnect from the gateways that are not their uplinks.
 	groups := map[string][]*process{"gateway": gateways, "keeper": {keeper}, "providers": fleets}
 	before := map[string]time.Duration{}
 	for name, list := range groups {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"idlemesh/ledger/record"
@@ -26,8 +27,8 @@ func (p *Provider) advert(gateway record.NodeID) (_ record.Advert, open bool) {
 	// The sequence number is based on the clock, so that it keeps increasing across restarts.
 	p.slots.advert = max(p.slots.advert+1, uint64(now))
 	a := record.Advert{
-		Seq: p.slots.advert, Expires: now + advertTTL, Ask: p.cfg.Policy.Ask(p.owner.price.demand, now),
-		Region: p.cfg.Policy.Region, Device: p.device,
+		Seq: p.slots.advert, Expires: now + max(p.slots.advertInterval, wire.MinAdvertInterval) + wire.AdvertGrace,
+		Ask: p.cfg.Policy.Ask(p.owner.price.demand, now), Region: p.cfg.Policy.Region, Device: p.device,
 		Slots: p.cfg.Policy.Slots, Windows: p.windowsLocked(now), Tiers: p.cfg.Policy.Sells(), Grade: p.bench.missing,
 		Bench: p.bench.signed,
 	}
@@ -45,6 +46,26 @@ type gatewayLink struct {
 	due     chan struct{}
 	stop    context.CancelFunc
 	status  string // outcome of the last advert, which is logged only when it changes
+	// The interval is the gateway's AdvertReply.Interval, or zero if the gateway has not accepted the last advert.
+	interval atomic.Int64
+}
+
+func (g *gatewayLink) needsAdvert() bool { return g.interval.Load() == 0 }
+
+// renewAdverts has every link send an advert. It returns the time until the next renewal, which is the shortest that
+// any of the gateways asks for.
+func (p *Provider) renewAdverts(links []*gatewayLink) record.Millis {
+	interval := wire.MaxAdvertInterval
+	for _, link := range links {
+		interval = min(interval, max(record.Millis(link.interval.Load()), wire.MinAdvertInterval))
+	}
+	p.mu.Lock()
+	p.slots.advertInterval, p.slots.advertisedFull = interval, false
+	p.mu.Unlock()
+	for _, link := range links {
+		link.renew()
+	}
+	return interval
 }
 
 func (g *gatewayLink) renew() {
@@ -99,7 +120,8 @@ func (p *Provider) forgetAsk(gateway record.NodeID) {
 // The advertise method sends the current advert to a gateway and reports whether the gateway accepted it.
 func (p *Provider) advertise(ctx context.Context, g *gatewayLink) bool {
 	a, open := p.advert(g.gateway)
-	err := p.sendAdvert(ctx, g.gateway, a)
+	reply, err := p.sendAdvert(ctx, g.gateway, a)
+	g.interval.Store(int64(reply.Interval))
 	p.mu.Lock()
 	p.owner.price.confirm(g.gateway, a.Ask)
 	if ctx.Err() == nil {
@@ -121,18 +143,18 @@ func (p *Provider) advertise(ctx context.Context, g *gatewayLink) bool {
 	return err == nil
 }
 
-func (p *Provider) sendAdvert(ctx context.Context, gateway record.NodeID, a record.Advert) error {
+func (p *Provider) sendAdvert(ctx context.Context, gateway record.NodeID, a record.Advert) (wire.AdvertReply, error) {
 	signed, err := record.Sign(p.cfg.Key, a)
 	if err != nil {
-		return err
+		return wire.AdvertReply{}, err
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, advertTimeout, errors.New("the gateway is not responding"))
 	defer cancel()
-	_, err = wire.Call(ctx, p.cfg.Open, gateway, wire.AdvertiseFeatures, wire.FeatureAdvert{
+	reply, err := wire.Call(ctx, p.cfg.Open, gateway, wire.AdvertiseFeatures, wire.FeatureAdvert{
 		Advert: signed, Features: record.AllFeatures, Supports: record.LatestLevel, Uplinks: p.Uplinks(),
 	})
 	if wire.IsUnknownRPC(err) {
 		_, err = wire.Call(ctx, p.cfg.Open, gateway, wire.Advertise, wire.AdvertRequest{Advert: signed})
 	}
-	return err
+	return reply, err
 }

@@ -15,9 +15,10 @@ type slots struct {
 	reserved       map[record.Ref]slotReservation // keyed by bid hash
 	bidding        uint32                         // slots held by bids that are being signed
 	running        uint32
-	vram           uint64 // bytes of device memory held by leases and by bids that are being signed
-	advert, nonce  uint64 // sequence numbers of the last advert and the last bid
-	advertisedFull bool   // the last advert or a refused bid reported no free slots
+	vram           uint64        // bytes of device memory held by leases and by bids that are being signed
+	advert, nonce  uint64        // sequence numbers of the last advert and the last bid
+	advertInterval record.Millis // time between the last renewal of the adverts and the next
+	advertisedFull bool          // the last advert or a refused bid reported no free slots
 }
 
 // A slotReservation keeps a slot for a bid until the bid expires.

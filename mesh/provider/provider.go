@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"log/slog"
 	"runtime"
+	"slices"
 	"sync"
 	"time"
 
@@ -89,9 +90,8 @@ type Provider struct {
 }
 
 const (
-	advertEvery   = 10 * time.Second
+	advertEvery   = time.Duration(wire.MinAdvertInterval) * time.Millisecond
 	advertRetry   = time.Second // retry delay after a failed advert
-	advertTTL     = 30_000      // milliseconds
 	bidTTL        = 2_000       // milliseconds
 	advertHorizon = 24 * 3_600_000
 )
@@ -193,6 +193,7 @@ func (p *Provider) Run(ctx context.Context) error {
 	watch.Go(func() { p.answerChallenges(ctx) })
 	defer watch.Wait()
 	var links []*gatewayLink
+	var advertsDue time.Time
 	for {
 		membersChanged := wire.MembersChanged(p.cfg.Open)
 		links = p.connectGateways(ctx, &watch, links)
@@ -200,11 +201,8 @@ func (p *Provider) Run(ctx context.Context) error {
 		p.warnOfFloor()
 		p.refreshBookings(ctx)
 		next := time.After(advertEvery)
-		p.mu.Lock()
-		p.slots.advertisedFull = false
-		p.mu.Unlock()
-		for _, link := range links {
-			link.renew()
+		if time.Until(advertsDue) < advertEvery/2 || slices.ContainsFunc(links, (*gatewayLink).needsAdvert) {
+			advertsDue = time.Now().Add(p.renewAdverts(links).Duration())
 		}
 		p.pruneLeases()
 		p.eraseExpired()
@@ -215,7 +213,9 @@ func (p *Provider) Run(ctx context.Context) error {
 			return nil
 		case <-next:
 		case <-membersChanged:
+			advertsDue = time.Time{}
 		case <-p.readvertise:
+			advertsDue = time.Time{}
 			select { // give a restarting gateway time to come back
 			case <-ctx.Done():
 				return nil

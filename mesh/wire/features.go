@@ -54,6 +54,20 @@ type FeatureAdvert struct {
 	Uplinks []record.NodeID `cbor:"4,keyasint,omitempty"`
 }
 
+// An AdvertReply acknowledges a FeatureAdvert.
+type AdvertReply struct {
+	// Interval is how long the provider may wait before it renews an unchanged advert. As with Nomad's heartbeats, it
+	// grows with the number of providers, which bounds the gateway's load.
+	Interval record.Millis `cbor:"1,keyasint,omitempty"`
+}
+
+// An advert is renewed at an interval within these bounds, and expires AdvertGrace after its renewal is due.
+const (
+	MinAdvertInterval record.Millis = 10_000
+	MaxAdvertInterval record.Millis = 60_000
+	AdvertGrace       record.Millis = 20_000
+)
+
 // A ReleasesRequest asks a gateway which feature level each of its providers supports.
 type ReleasesRequest struct{}
 

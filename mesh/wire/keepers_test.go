@@ -127,3 +127,30 @@ func TestKeeperFailover(t *testing.T) {
 		})
 	}
 }
+
+// A frozenNode accepts no stream for one node, and passes the others on.
+type frozenNode struct {
+	wire.Opener
+	id record.NodeID
+}
+
+func (f frozenNode) Open(ctx context.Context, to record.NodeID, protocol string) (io.ReadWriteCloser, error) {
+	if to == f.id {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	return f.Opener.Open(ctx, to, protocol)
+}
+
+func TestRacePutsALiveNodeFirstWithoutWaiting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		frozen, live := record.NodeID{1}, record.NodeID{2}
+		nodes := &keepers{heads: map[record.NodeID]func(context.Context) (wire.HeadReply, error){live: fine}}
+		p, begin := wire.PickerOf(frozenNode{nodes, frozen}), time.Now()
+		order := p.Race(t.Context(), []record.NodeID{frozen, live})
+		if order[0] != live || time.Since(begin) != 0 || p.Down(frozen) {
+			t.Errorf("after %v the order is %v; the slower node must come second, and not count as down",
+				time.Since(begin), order)
+		}
+	})
+}

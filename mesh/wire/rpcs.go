@@ -19,7 +19,7 @@ var (
 	Nodes     = RPC[NodesRequest, NodeInfo]{"nodes", Anyone}
 
 	// Gateway RPCs for version gates.
-	AdvertiseFeatures = RPC[FeatureAdvert, Ack]{"advertise/2", Anyone}
+	AdvertiseFeatures = RPC[FeatureAdvert, AdvertReply]{"advertise/2", Anyone}
 	Releases          = RPC[ReleasesRequest, NodeRelease]{"releases", Anyone}
 
 	// RPCs between gateways. GossipStream takes over its stream.
