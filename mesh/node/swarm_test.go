@@ -46,7 +46,7 @@ func inputJob(shards, seconds int, in client.Input) client.Request {
 // succeed waits for a job, all of whose tasks must succeed at the first attempt.
 func succeed(t *testing.T, c *client.Client, job record.Ref, shards int) {
 	t.Helper()
-	for _, e := range until(t, c, job, wire.Ended) {
+	for _, e := range watchToEnd(t, c, job) {
 		if e.Kind == wire.Settled && e.Receipt.Value.ExitCode() == 0 && e.Attempt == 1 {
 			shards--
 		}
