@@ -9,7 +9,7 @@ import (
 func (o *call) unary(lo, hi int) {
 	dst, a := floats(o.dst)[lo:hi], floats(o.a)[lo:hi]
 	f, p, q := o.c.Params[0], o.param(1), o.param(2)
-	n := o.unarySIMD(f, dst, a)
+	n := o.unarySIMD(f, dst, a, p, q)
 	for i, v := range a[n:] {
 		dst[n+i] = canon(apply(f, v, p, q))
 	}
@@ -119,24 +119,23 @@ func smaller(x, y float32) float32 {
 	return x
 }
 
-// binary computes the i-th output row, which runs along the last axis.
-func (o *call) binary(i int) {
+// binary computes the output elements from lo to hi, one run along the last axis at a time.
+func (o *call) binary(lo, hi int) {
 	c := o.c
 	p := &c.Params
 	k, n, l := int(c.K), int(c.N), int(c.L)
-	at := func(s int) int { return i/k/n*int(p[s]) + i/k%n*int(p[s+1]) + i%k*int(p[s+2]) }
-	dst, a, b := frow(o.dst, i, l), floats(o.a)[at(1):], floats(o.b)[at(5):]
-	sa, sb := int(p[4]), int(p[8])
-	if sa == 1 && sb == 1 && p[0] == kernel.Plus {
-		o.add(dst, a[:l], b)
-		return
+	for i, j := lo/l, lo%l; lo < hi; i, j = i+1, 0 {
+		at := func(s int) int { return i/k/n*int(p[s]) + i/k%n*int(p[s+1]) + i%k*int(p[s+2]) + j*int(p[s+3]) }
+		dst := floats(o.dst)[lo:min(hi, lo+l-j)]
+		o.combine(p[0], dst, floats(o.a)[at(1):], floats(o.b)[at(5):], int(p[4]), int(p[8]))
+		lo += len(dst)
 	}
-	if sa == 1 && sb == 1 && p[0] == kernel.Times {
-		o.mul(dst, a[:l], b)
-		return
-	}
+}
+
+// combineStrided applies a function of the binary kernel to elements of a and b that are sa and sb apart.
+func combineStrided(f kernel.Function, dst, a, b []float32, sa, sb int) {
 	for j := range dst {
-		dst[j] = canon(combine(p[0], a[j*sa], b[j*sb]))
+		dst[j] = canon(combine(f, a[j*sa], b[j*sb]))
 	}
 }
 
@@ -165,6 +164,10 @@ func combine(f kernel.Function, x, y float32) float32 {
 func (o *call) reduce(i int) {
 	n, k := int(o.c.N), int(o.c.K)
 	a := floats(o.a)[i/k*n*k+i%k:]
+	if k == 1 && o.c.Params[0] == kernel.SumOf {
+		floats(o.dst)[i] = canon(o.laneSum(a[:n]))
+		return
+	}
 	var s [lanes]float32
 	r := a[0]
 	product := float32(1)

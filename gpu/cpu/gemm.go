@@ -65,6 +65,10 @@ type matmul struct {
 	bias        []float32
 	alpha, beta float32
 	act         uint16
+
+	// The remaining fields describe a convolution.
+	rowBias []float32      // one element for each row, added before the activation
+	image   *kernel.Window // if not nil, b holds an image, and B is its im2col matrix
 }
 
 func (o *call) gemm() {
@@ -199,6 +203,14 @@ func (m matrix) from(at int) matrix {
 
 // batch returns the i-th matmul of a batched GEMM.
 func (p matmul) batch(c *kernel.Command, i int) matmul {
+	if c.Op == kernel.Conv2D { // The batch runs over the groups of each image.
+		groups := int(max(c.L, 1))
+		p.a, p.dst = p.a.from(i%groups*p.m*p.k), p.dst.from(i*p.m*p.n)
+		if p.b = p.b.from(i * int(c.K) / groups * p.b.rowStride); len(p.rowBias) > 0 {
+			p.rowBias = p.rowBias[i%groups*p.m:]
+		}
+		return p
+	}
 	p.a = p.a.from(i * int(c.Params[3]))
 	p.b = p.b.from(i * int(c.Params[4]))
 	p.dst = p.dst.from(i * int(c.BatchStride()))

@@ -66,12 +66,16 @@ func (o *call) task(i int) {
 		s.sums = grow(s.sums, (r1-r0)*(c1-c0))
 		sums = matrix{v: s.sums, rowStride: c1 - c0, colStride: 1}
 	}
+	if !o.avx512 && p.a.colStride == 1 {
+		o.directTask(&p, s, sums, r0, r1, c0, c1)
+		return
+	}
 	steps := min(p.k, blockK)
 	s.a = grow(s.a, ceilDiv(min(r1-r0, packedRows), mr)*mr*steps)
 	s.b = grow(s.b, ceilDiv(c1-c0, nr)*nr*steps)
 	for k0 := 0; k0 < p.k; k0 += blockK {
 		steps = min(blockK, p.k-k0)
-		packColumns(s.b, p.b, k0, steps, c0, c1)
+		p.packB(s, k0, steps, c0, c1)
 		for r := r0; r < r1; r += packedRows {
 			if stopped(o.stop) {
 				return
@@ -82,11 +86,18 @@ func (o *call) task(i int) {
 				c1-c0, steps, k0 == 0)
 		}
 	}
-	if p.noEpilogue() {
-		return
-	}
 	for i := range r1 - r0 {
-		p.storeSIMD(r0+i, c0, sums.v[i*sums.rowStride:][:c1-c0])
+		p.finishRow(r0+i, c0, sums.v[i*sums.rowStride:][:c1-c0])
+	}
+}
+
+// finishRow applies the epilogue to sums that a task has accumulated for row i, starting at column j.
+func (p *matmul) finishRow(i, j int, sums []float32) {
+	if len(p.rowBias) > 0 {
+		combineSIMD(kernel.Plus, sums, sums, p.rowBias[i:], 1, 0)
+	}
+	if !p.noEpilogue() {
+		p.storeSIMD(i, j, sums)
 	}
 }
 
@@ -223,7 +234,9 @@ func (p *matmul) storeSIMD(i, j int, sums []float32) {
 		if len(p.bias) != 0 {
 			add8(n, &sums[0], &sums[0], &p.bias[j])
 		}
-		activations(p.act)(n, &dst[0], &sums[0])
+		if canonical := len(p.bias) != 0 && &dst[0] == &sums[0]; p.act != 0 || !canonical {
+			activations(p.act)(n, &dst[0], &sums[0])
+		}
 	}
 	if n < len(sums) {
 		p.store(i, j+n, sums[n:])

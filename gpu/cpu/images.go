@@ -9,8 +9,11 @@ import (
 // maxIm2colElements limits the size of the im2col buffer.
 const maxIm2colElements = 1 << 20
 
-// conv2d computes a convolution as im2col followed by a GEMM, for each image and channel group.
+// conv2d computes a convolution. Without SIMD kernels it runs im2col and a GEMM for each image and channel group.
 func (o *call) conv2d() {
+	if o.conv2dSIMD() {
+		return
+	}
 	c := o.c
 	w, groups := c.Window(), int(max(c.L, 1))
 	channels, filters := int(c.K)/groups, int(c.N)/groups
@@ -52,17 +55,53 @@ type convolution struct {
 // im2colRow fills row i of the im2col matrix with the input values that filter weight i is multiplied by.
 func (o *call) im2colRow(i int) {
 	v := &o.conv
-	kh, kw := v.Kernel[0], v.Kernel[1]
-	channel, dy, dx := i/(kh*kw), i/kw%kh*v.Dilation[0]-v.Pad[0], i%kw*v.Dilation[1]-v.Pad[1]
-	plane := floats(o.a)[v.from+channel*v.High*v.Wide:][:v.High*v.Wide]
 	n := len(v.columns) / v.depth
-	row := v.columns[i*n:][:n]
-	for j := range row {
-		p := v.firstPixel + j
-		y, x := p/v.OutWide*v.Stride[0]+dy, p%v.OutWide*v.Stride[1]+dx
-		row[j] = 0
-		if y >= 0 && y < v.High && x >= 0 && x < v.Wide {
-			row[j] = plane[y*v.Wide+x]
+	unfold(v.columns[i*n:][:n], floats(o.a)[v.from:], &v.Window, i, v.firstPixel, subsample)
+}
+
+// unfold fills a part of row i of an image's im2col matrix, beginning at the given output pixel.
+func unfold(row, image []float32, w *kernel.Window, i, pixel int, sample sampler) {
+	kh, kw, step := w.Kernel[0], w.Kernel[1], w.Stride[1]
+	channel, dy, dx := i/(kh*kw), i/kw%kh*w.Dilation[0]-w.Pad[0], i%kw*w.Dilation[1]-w.Pad[1]
+	plane := image[channel*w.High*w.Wide:][:w.High*w.Wide]
+	if w.Stride == [2]int{1, 1} && w.OutWide == w.Wide {
+		shift(row, plane, w.Wide, pixel, dy, dx)
+		return
+	}
+	first, end := taps(dx, step, w.OutWide, w.Wide) // These output columns read inside the image.
+	clear(row)
+	y := pixel/w.OutWide*w.Stride[0] + dy
+	// The variable at is the position in row of each output line's column 0.
+	for at := -(pixel % w.OutWide); at < len(row); y, at = y+w.Stride[0], at+w.OutWide {
+		if from, to := max(at+first, 0), min(at+end, len(row)); y >= 0 && y < w.High && from < to {
+			sample(row[from:to], plane[y*w.Wide+(from-at)*step+dx:], step)
+		}
+	}
+}
+
+// A sampler fills dst with the elements of src that are step apart.
+type sampler func(dst, src []float32, step int)
+
+func subsample(dst, src []float32, step int) {
+	for x := range dst {
+		dst[x] = src[x*step]
+	}
+}
+
+// shift is unfold for an output that is as wide as the image, with a stride of 1. The row is then one run of the
+// image, except for the columns that wrap around to a neighbouring line.
+func shift(row, plane []float32, width, pixel, dy, dx int) {
+	start := pixel + dy*width + dx
+	from := min(max(-start, 0), len(row))
+	clear(row[:from])
+	clear(row[from+copy(row[from:], plane[min(max(start, 0), len(plane)):]):])
+	left, right := 0, min(-dx, width) // These columns lie outside the image.
+	if dx > 0 {
+		left, right = max(width-dx, 0), width
+	}
+	for at := -(pixel % width); at < len(row) && left < right; at += width {
+		for x := max(at+left, 0); x < min(at+right, len(row)); x++ {
+			row[x] = 0
 		}
 	}
 }
@@ -87,6 +126,9 @@ func (o *call) convEpilogue(i int) {
 // pool2d computes output row i, counting rows across all images.
 func (o *call) pool2d(i int) {
 	w, f := o.c.Window(), o.c.Params[8]
+	if f == kernel.MaxOf && o.maxPoolSIMD(&w, i) {
+		return
+	}
 	image := frow(o.a, i/w.OutHigh, w.High*w.Wide)
 	dst := frow(o.dst, i, w.OutWide)
 	top := i%w.OutHigh*w.Stride[0] - w.Pad[0]

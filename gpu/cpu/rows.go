@@ -35,14 +35,12 @@ func scale(dst, a, b []float32, by float32) {
 func (o *call) layernorm(i int) {
 	n := int(o.c.N)
 	dst, a := frow(o.dst, i, n), frow(o.a, i, n)
-	mean := laneSum(a) / float32(n)
-	for j, v := range a {
-		dst[j] = v - mean
-	}
+	mean := [1]float32{o.laneSum(a) / float32(n)}
+	o.combine(kernel.Minus, dst, a, mean[:], 1, 0)
 	inv := 1 / sqrt(o.dot(dst, dst)/float32(n)+o.param(0))
 	b, c := floats(o.b), floats(o.d)
-	for j, v := range dst {
-		v = float32(inv * v)
+	for j := o.affineSIMD(dst, b, c, inv); j < n; j++ {
+		v := float32(inv * dst[j])
 		switch {
 		case o.b != nil && o.d != nil:
 			v = fma(v, b[j], c[j])

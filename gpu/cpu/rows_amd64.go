@@ -1,6 +1,7 @@
 package cpu
 
 import (
+	"math"
 	"slices"
 
 	"idlemesh/gpu/kernel"
@@ -145,7 +146,7 @@ func (o *call) scores(e, q, keys []float32, width int, scale float32) {
 }
 
 // unarySIMD applies f to a prefix of a if there is a SIMD kernel for f. It returns the length of that prefix.
-func (o *call) unarySIMD(f kernel.Function, dst, a []float32) int {
+func (o *call) unarySIMD(f kernel.Function, dst, a []float32, p, q float32) int {
 	n := len(a) &^ 7
 	if !o.simd || n == 0 {
 		return 0
@@ -161,10 +162,78 @@ func (o *call) unarySIMD(f kernel.Function, dst, a []float32) int {
 		silu8(n, &dst[0], &a[0])
 	case kernel.GELUOf:
 		gelu8(n, &dst[0], &a[0])
+	case kernel.Erf:
+		erf8(n, &dst[0], &a[0])
+	case kernel.HardSigmoid:
+		clamp8(n, &dst[0], &a[0], p, q, 0, 1)
+	case kernel.Clip:
+		if !(p <= q) {
+			return 0
+		}
+		clamp8(n, &dst[0], &a[0], 1, math.Float32frombits(1<<31), p, q) // Adding -0 changes no number.
 	default:
 		return 0
 	}
 	return n
+}
+
+func (o *call) laneSum(a []float32) float32 {
+	n := len(a) &^ 7
+	if !o.simd || n == 0 {
+		return laneSum(a)
+	}
+	var s [lanes]float32
+	sum16(n, &a[0], &s[0])
+	for j := n; j < len(a); j++ {
+		s[j%lanes] += a[j]
+	}
+	return fold(&s)
+}
+
+// affineSIMD applies the last step of layernorm to a prefix of v, and returns the length of that prefix.
+func (o *call) affineSIMD(v, weight, bias []float32, by float32) int {
+	n := len(v) &^ 7
+	if !o.simd || n == 0 || len(weight) == 0 || len(bias) == 0 {
+		return 0
+	}
+	affine8(n, &v[0], &weight[0], &bias[0], by)
+	return n
+}
+
+func (o *call) combine(f kernel.Function, dst, a, b []float32, sa, sb int) {
+	if o.simd && f != kernel.PReLU && max(sa, sb) <= 1 {
+		combineSIMD(f, dst, a, b, sa, sb)
+	} else {
+		combineStrided(f, dst, a, b, sa, sb)
+	}
+}
+
+// combineSIMD is combineStrided for strides of 0 and 1, and for every function but PReLU.
+func combineSIMD(f kernel.Function, dst, a, b []float32, sa, sb int) {
+	n := len(dst) &^ 7
+	var repeated [2][8]float32
+	x, y := &a[0], &b[0]
+	if v := *x; sa == 0 {
+		repeated[0], x = [8]float32{v, v, v, v, v, v, v, v}, &repeated[0][0]
+	}
+	if v := *y; sb == 0 {
+		repeated[1], y = [8]float32{v, v, v, v, v, v, v, v}, &repeated[1][0]
+	}
+	switch f { // A table of functions would move the arrays to the heap.
+	case kernel.Plus:
+		binaryPlus8(n, &dst[0], x, y, 32*sa, 32*sb)
+	case kernel.Minus:
+		binaryMinus8(n, &dst[0], x, y, 32*sa, 32*sb)
+	case kernel.Times:
+		binaryTimes8(n, &dst[0], x, y, 32*sa, 32*sb)
+	case kernel.Over:
+		binaryOver8(n, &dst[0], x, y, 32*sa, 32*sb)
+	case kernel.Least:
+		binaryLeast8(n, &dst[0], x, y, 32*sa, 32*sb)
+	case kernel.Most:
+		binaryMost8(n, &dst[0], x, y, 32*sa, 32*sb)
+	}
+	combineStrided(f, dst[n:], a[n*sa:], b[n*sb:], sa, sb)
 }
 
 func (o *call) largest(v []float32) int {

@@ -63,7 +63,7 @@ func (o *call) run() error {
 	case kernel.Unary:
 		o.forSpans(m*n, 20, (*call).unary)
 	case kernel.Binary:
-		o.forRows(m*n*int(o.c.K), 2*int(o.c.L), (*call).binary)
+		o.forSpans(m*n*int(o.c.K)*int(o.c.L), 2, (*call).binary)
 	case kernel.Reduce:
 		o.forRows(m*int(o.c.K), n, (*call).reduce)
 	case kernel.Transpose:

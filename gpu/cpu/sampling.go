@@ -102,7 +102,7 @@ func (o *call) softmaxWeights(w, a []float32, m, temperature float32) {
 			w[j] = float32(math.Inf(-1))
 		}
 	}
-	for j := o.unarySIMD(kernel.Exp, w, w); j < len(w); j++ {
+	for j := o.unarySIMD(kernel.Exp, w, w, 0, 0); j < len(w); j++ {
 		w[j] = exp(w[j])
 	}
 }

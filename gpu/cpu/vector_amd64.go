@@ -189,6 +189,11 @@ func sigmoid8(n int, dst *float32, a *float32)
 //go:noescape
 func expo8(n int, dst *float32, a *float32)
 
+// erf8 sets n elements, a multiple of 8, to erf(v), where v is the element of a.
+//
+//go:noescape
+func erf8(n int, dst *float32, a *float32)
+
 // exp8 replaces n elements, a multiple of 8, with exp(v - most), which is exactly 1 where
 // v equals most. It adds the results to 16 partial sums.
 //
@@ -209,3 +214,90 @@ func scaled8(n int, dst *float32, a *float32, b *float32, by float32)
 //
 //go:noescape
 func swiglu8(n int, dst *float32, a *float32, b *float32)
+
+// direct1x16 is like gemm6x16, but reads rows of A that are aStride elements apart. For every four
+// steps of k it prefetches one address, starting at ahead and advancing by aheadStride elements.
+//
+//go:noescape
+func direct1x16(k int, a *float32, aStride int, b *float32, from *float32, fromStride int, to *float32, toStride int, ahead *float32, aheadStride int)
+
+// direct2x16 is like gemm6x16, but reads rows of A that are aStride elements apart. For every four
+// steps of k it prefetches one address, starting at ahead and advancing by aheadStride elements.
+//
+//go:noescape
+func direct2x16(k int, a *float32, aStride int, b *float32, from *float32, fromStride int, to *float32, toStride int, ahead *float32, aheadStride int)
+
+// direct3x16 is like gemm6x16, but reads rows of A that are aStride elements apart. For every four
+// steps of k it prefetches one address, starting at ahead and advancing by aheadStride elements.
+//
+//go:noescape
+func direct3x16(k int, a *float32, aStride int, b *float32, from *float32, fromStride int, to *float32, toStride int, ahead *float32, aheadStride int)
+
+// direct4x16 is like gemm6x16, but reads rows of A that are aStride elements apart. For every four
+// steps of k it prefetches one address, starting at ahead and advancing by aheadStride elements.
+//
+//go:noescape
+func direct4x16(k int, a *float32, aStride int, b *float32, from *float32, fromStride int, to *float32, toStride int, ahead *float32, aheadStride int)
+
+// direct5x16 is like gemm6x16, but reads rows of A that are aStride elements apart. For every four
+// steps of k it prefetches one address, starting at ahead and advancing by aheadStride elements.
+//
+//go:noescape
+func direct5x16(k int, a *float32, aStride int, b *float32, from *float32, fromStride int, to *float32, toStride int, ahead *float32, aheadStride int)
+
+// direct6x16 is like gemm6x16, but reads rows of A that are aStride elements apart. For every four
+// steps of k it prefetches one address, starting at ahead and advancing by aheadStride elements.
+//
+//go:noescape
+func direct6x16(k int, a *float32, aStride int, b *float32, from *float32, fromStride int, to *float32, toStride int, ahead *float32, aheadStride int)
+
+// evens8 sets n elements, a multiple of 8, to every other one of 2·n elements.
+//
+//go:noescape
+func evens8(n int, dst *float32, src *float32)
+
+// binaryPlus8 sets n elements, a multiple of 8, to a + b. The steps are bytes per 8 elements.
+//
+//go:noescape
+func binaryPlus8(n int, dst *float32, a *float32, b *float32, aStep int, bStep int)
+
+// binaryMinus8 sets n elements, a multiple of 8, to a - b. The steps are bytes per 8 elements.
+//
+//go:noescape
+func binaryMinus8(n int, dst *float32, a *float32, b *float32, aStep int, bStep int)
+
+// binaryTimes8 sets n elements, a multiple of 8, to a·b. The steps are bytes per 8 elements.
+//
+//go:noescape
+func binaryTimes8(n int, dst *float32, a *float32, b *float32, aStep int, bStep int)
+
+// binaryOver8 sets n elements, a multiple of 8, to a/b. The steps are bytes per 8 elements.
+//
+//go:noescape
+func binaryOver8(n int, dst *float32, a *float32, b *float32, aStep int, bStep int)
+
+// binaryLeast8 sets n elements, a multiple of 8, to min(a, b). The steps are bytes per 8 elements.
+//
+//go:noescape
+func binaryLeast8(n int, dst *float32, a *float32, b *float32, aStep int, bStep int)
+
+// binaryMost8 sets n elements, a multiple of 8, to max(a, b). The steps are bytes per 8 elements.
+//
+//go:noescape
+func binaryMost8(n int, dst *float32, a *float32, b *float32, aStep int, bStep int)
+
+// clamp8 sets n elements, a multiple of 8, to scale·a + shift, rounded twice and clamped to
+// [low, high]. low must not be above high.
+//
+//go:noescape
+func clamp8(n int, dst *float32, a *float32, scale float32, shift float32, low float32, high float32)
+
+// sum16 adds n elements, a multiple of 8, to 16 partial sums.
+//
+//go:noescape
+func sum16(n int, a *float32, lanes *float32)
+
+// affine8 replaces n elements, a multiple of 8, with fma(by·v, weight, bias).
+//
+//go:noescape
+func affine8(n int, v *float32, weight *float32, bias *float32, by float32)

@@ -4294,6 +4294,86 @@ DATA gelu1<>+24(SB)/4, $0x3fcc422a
 DATA gelu1<>+28(SB)/4, $0x3fcc422a
 GLOBL gelu1<>(SB), RODATA|NOPTR, $32
 
+DATA erfSign<>+0(SB)/4, $0x80000000
+DATA erfSign<>+4(SB)/4, $0x80000000
+DATA erfSign<>+8(SB)/4, $0x80000000
+DATA erfSign<>+12(SB)/4, $0x80000000
+DATA erfSign<>+16(SB)/4, $0x80000000
+DATA erfSign<>+20(SB)/4, $0x80000000
+DATA erfSign<>+24(SB)/4, $0x80000000
+DATA erfSign<>+28(SB)/4, $0x80000000
+GLOBL erfSign<>(SB), RODATA|NOPTR, $32
+
+DATA erfSlope<>+0(SB)/4, $0x3ea7ba05
+DATA erfSlope<>+4(SB)/4, $0x3ea7ba05
+DATA erfSlope<>+8(SB)/4, $0x3ea7ba05
+DATA erfSlope<>+12(SB)/4, $0x3ea7ba05
+DATA erfSlope<>+16(SB)/4, $0x3ea7ba05
+DATA erfSlope<>+20(SB)/4, $0x3ea7ba05
+DATA erfSlope<>+24(SB)/4, $0x3ea7ba05
+DATA erfSlope<>+28(SB)/4, $0x3ea7ba05
+GLOBL erfSlope<>(SB), RODATA|NOPTR, $32
+
+DATA erfMagnitude<>+0(SB)/4, $0x7fffffff
+DATA erfMagnitude<>+4(SB)/4, $0x7fffffff
+DATA erfMagnitude<>+8(SB)/4, $0x7fffffff
+DATA erfMagnitude<>+12(SB)/4, $0x7fffffff
+DATA erfMagnitude<>+16(SB)/4, $0x7fffffff
+DATA erfMagnitude<>+20(SB)/4, $0x7fffffff
+DATA erfMagnitude<>+24(SB)/4, $0x7fffffff
+DATA erfMagnitude<>+28(SB)/4, $0x7fffffff
+GLOBL erfMagnitude<>(SB), RODATA|NOPTR, $32
+
+DATA erf0<>+0(SB)/4, $0x3f87dc22
+DATA erf0<>+4(SB)/4, $0x3f87dc22
+DATA erf0<>+8(SB)/4, $0x3f87dc22
+DATA erf0<>+12(SB)/4, $0x3f87dc22
+DATA erf0<>+16(SB)/4, $0x3f87dc22
+DATA erf0<>+20(SB)/4, $0x3f87dc22
+DATA erf0<>+24(SB)/4, $0x3f87dc22
+DATA erf0<>+28(SB)/4, $0x3f87dc22
+GLOBL erf0<>(SB), RODATA|NOPTR, $32
+
+DATA erf1<>+0(SB)/4, $0xbfba00e3
+DATA erf1<>+4(SB)/4, $0xbfba00e3
+DATA erf1<>+8(SB)/4, $0xbfba00e3
+DATA erf1<>+12(SB)/4, $0xbfba00e3
+DATA erf1<>+16(SB)/4, $0xbfba00e3
+DATA erf1<>+20(SB)/4, $0xbfba00e3
+DATA erf1<>+24(SB)/4, $0xbfba00e3
+DATA erf1<>+28(SB)/4, $0xbfba00e3
+GLOBL erf1<>(SB), RODATA|NOPTR, $32
+
+DATA erf2<>+0(SB)/4, $0x3fb5f0e3
+DATA erf2<>+4(SB)/4, $0x3fb5f0e3
+DATA erf2<>+8(SB)/4, $0x3fb5f0e3
+DATA erf2<>+12(SB)/4, $0x3fb5f0e3
+DATA erf2<>+16(SB)/4, $0x3fb5f0e3
+DATA erf2<>+20(SB)/4, $0x3fb5f0e3
+DATA erf2<>+24(SB)/4, $0x3fb5f0e3
+DATA erf2<>+28(SB)/4, $0x3fb5f0e3
+GLOBL erf2<>(SB), RODATA|NOPTR, $32
+
+DATA erf3<>+0(SB)/4, $0xbe91a98e
+DATA erf3<>+4(SB)/4, $0xbe91a98e
+DATA erf3<>+8(SB)/4, $0xbe91a98e
+DATA erf3<>+12(SB)/4, $0xbe91a98e
+DATA erf3<>+16(SB)/4, $0xbe91a98e
+DATA erf3<>+20(SB)/4, $0xbe91a98e
+DATA erf3<>+24(SB)/4, $0xbe91a98e
+DATA erf3<>+28(SB)/4, $0xbe91a98e
+GLOBL erf3<>(SB), RODATA|NOPTR, $32
+
+DATA erf4<>+0(SB)/4, $0x3e827906
+DATA erf4<>+4(SB)/4, $0x3e827906
+DATA erf4<>+8(SB)/4, $0x3e827906
+DATA erf4<>+12(SB)/4, $0x3e827906
+DATA erf4<>+16(SB)/4, $0x3e827906
+DATA erf4<>+20(SB)/4, $0x3e827906
+DATA erf4<>+24(SB)/4, $0x3e827906
+DATA erf4<>+28(SB)/4, $0x3e827906
+GLOBL erf4<>(SB), RODATA|NOPTR, $32
+
 // func relu8(n int, dst *float32, a *float32)
 // Requires: AVX
 TEXT ·relu8(SB), NOSPLIT, $0-24
@@ -4550,6 +4630,75 @@ done:
 DATA nan_expo8<>+0(SB)/4, $0x7fc00000
 GLOBL nan_expo8<>(SB), RODATA|NOPTR, $4
 
+// func erf8(n int, dst *float32, a *float32)
+// Requires: AVX, AVX2, FMA3
+TEXT ·erf8(SB), NOSPLIT, $0-24
+	MOVQ         n+0(FP), AX
+	MOVQ         dst+8(FP), CX
+	MOVQ         a+16(FP), DX
+	VBROADCASTSS nan_erf8<>+0(SB), Y0
+
+loop:
+	TESTQ       AX, AX
+	JZ          done
+	VMOVUPS     (DX), Y2
+	VMOVUPS     Y2, Y1
+	VMOVUPS     one<>+0(SB), Y3
+	VANDPS      erfMagnitude<>+0(SB), Y2, Y4
+	VFMADD132PS erfSlope<>+0(SB), Y3, Y4
+	VDIVPS      Y4, Y3, Y4
+	VMOVUPS     erf0<>+0(SB), Y5
+	VFMADD213PS erf1<>+0(SB), Y4, Y5
+	VFMADD213PS erf2<>+0(SB), Y4, Y5
+	VFMADD213PS erf3<>+0(SB), Y4, Y5
+	VFMADD213PS erf4<>+0(SB), Y4, Y5
+	VMULPS      Y4, Y5, Y5
+	VMULPS      Y1, Y1, Y1
+	VXORPS      erfSign<>+0(SB), Y1, Y1
+	VCMPPS      $0x01, least<>+0(SB), Y1, Y7
+	VCMPPS      $0x0e, most<>+0(SB), Y1, Y8
+	VMULPS      log2<>+0(SB), Y1, Y4
+	VROUNDPS    $0x00, Y4, Y4
+	VFMADD231PS high<>+0(SB), Y4, Y1
+	VFMADD231PS low<>+0(SB), Y4, Y1
+	VMOVUPS     p0<>+0(SB), Y6
+	VFMADD213PS p1<>+0(SB), Y1, Y6
+	VFMADD213PS p2<>+0(SB), Y1, Y6
+	VFMADD213PS p3<>+0(SB), Y1, Y6
+	VFMADD213PS p4<>+0(SB), Y1, Y6
+	VFMADD213PS one<>+0(SB), Y1, Y6
+	VFMADD213PS one<>+0(SB), Y1, Y6
+	VCVTPS2DQ   Y4, Y1
+	VPSRAD      $0x01, Y1, Y4
+	VPSUBD      Y4, Y1, Y1
+	VPADDD      bias<>+0(SB), Y4, Y4
+	VPSLLD      $0x17, Y4, Y4
+	VMULPS      Y4, Y6, Y6
+	VPADDD      bias<>+0(SB), Y1, Y1
+	VPSLLD      $0x17, Y1, Y1
+	VMULPS      Y1, Y6, Y6
+	VANDNPS     Y6, Y7, Y6
+	VBLENDVPS   Y8, inf<>+0(SB), Y6, Y1
+	VMULPS      Y5, Y1, Y1
+	VSUBPS      Y1, Y3, Y1
+	VANDPS      erfMagnitude<>+0(SB), Y1, Y1
+	VANDPS      erfSign<>+0(SB), Y2, Y4
+	VORPS       Y4, Y1, Y1
+	VCMPPS      $0x03, Y1, Y1, Y2
+	VBLENDVPS   Y2, Y0, Y1, Y1
+	VMOVUPS     Y1, (CX)
+	ADDQ        $0x20, CX
+	ADDQ        $0x20, DX
+	SUBQ        $0x08, AX
+	JMP         loop
+
+done:
+	VZEROUPPER
+	RET
+
+DATA nan_erf8<>+0(SB)/4, $0x7fc00000
+GLOBL nan_erf8<>(SB), RODATA|NOPTR, $4
+
 // func exp8(n int, v *float32, most float32, lanes *float32)
 // Requires: AVX, AVX2, FMA3
 TEXT ·exp8(SB), NOSPLIT, $0-32
@@ -4765,3 +4914,1309 @@ done:
 
 DATA nan3<>+0(SB)/4, $0x7fc00000
 GLOBL nan3<>(SB), RODATA|NOPTR, $4
+
+// func direct1x16(k int, a *float32, aStride int, b *float32, from *float32, fromStride int, to *float32, toStride int, ahead *float32, aheadStride int)
+// Requires: AVX, FMA3, MMX+
+TEXT ·direct1x16(SB), NOSPLIT, $0-80
+	MOVQ       k+0(FP), AX
+	MOVQ       a+8(FP), CX
+	MOVQ       aStride+16(FP), DX
+	SHLQ       $0x02, DX
+	MOVQ       b+24(FP), BX
+	MOVQ       ahead+64(FP), SI
+	MOVQ       aheadStride+72(FP), DI
+	SHLQ       $0x02, DI
+	MOVQ       to+48(FP), R8
+	MOVQ       toStride+56(FP), R9
+	SHLQ       $0x02, R9
+	PREFETCHT0 (R8)
+	PREFETCHT0 60(R8)
+	ADDQ       R9, R8
+	LEAQ       (CX)(DX*2), R8
+	ADDQ       DX, R8
+	VXORPS     Y0, Y0, Y0
+	VXORPS     Y1, Y1, Y1
+
+many:
+	CMPQ         AX, $0x04
+	JL           few
+	PREFETCHT1   (SI)
+	ADDQ         DI, SI
+	VMOVUPS      (BX), Y2
+	VMOVUPS      32(BX), Y3
+	VBROADCASTSS (CX), Y4
+	VFMADD231PS  Y4, Y2, Y0
+	VFMADD231PS  Y4, Y3, Y1
+	VMOVUPS      64(BX), Y2
+	VMOVUPS      96(BX), Y3
+	VBROADCASTSS 4(CX), Y4
+	VFMADD231PS  Y4, Y2, Y0
+	VFMADD231PS  Y4, Y3, Y1
+	VMOVUPS      128(BX), Y2
+	VMOVUPS      160(BX), Y3
+	VBROADCASTSS 8(CX), Y4
+	VFMADD231PS  Y4, Y2, Y0
+	VFMADD231PS  Y4, Y3, Y1
+	VMOVUPS      192(BX), Y2
+	VMOVUPS      224(BX), Y3
+	VBROADCASTSS 12(CX), Y4
+	VFMADD231PS  Y4, Y2, Y0
+	VFMADD231PS  Y4, Y3, Y1
+	ADDQ         $0x00000010, CX
+	ADDQ         $0x00000010, R8
+	ADDQ         $0x00000100, BX
+	SUBQ         $0x04, AX
+	JMP          many
+
+few:
+	TESTQ        AX, AX
+	JZ           done
+	VMOVUPS      (BX), Y2
+	VMOVUPS      32(BX), Y3
+	VBROADCASTSS (CX), Y4
+	VFMADD231PS  Y4, Y2, Y0
+	VFMADD231PS  Y4, Y3, Y1
+	ADDQ         $0x00000004, CX
+	ADDQ         $0x00000004, R8
+	ADDQ         $0x00000040, BX
+	DECQ         AX
+	JMP          few
+
+done:
+	MOVQ         from+32(FP), AX
+	MOVQ         fromStride+40(FP), CX
+	SHLQ         $0x02, CX
+	MOVQ         to+48(FP), DX
+	VBROADCASTSS nan_direct1x16<>+0(SB), Y2
+	VADDPS       (AX), Y0, Y0
+	VCMPPS       $0x03, Y0, Y0, Y3
+	VBLENDVPS    Y3, Y2, Y0, Y0
+	VMOVUPS      Y0, (DX)
+	VADDPS       32(AX), Y1, Y1
+	VCMPPS       $0x03, Y1, Y1, Y0
+	VBLENDVPS    Y0, Y2, Y1, Y1
+	VMOVUPS      Y1, 32(DX)
+	ADDQ         CX, AX
+	ADDQ         R9, DX
+	VZEROUPPER
+	RET
+
+DATA nan_direct1x16<>+0(SB)/4, $0x7fc00000
+GLOBL nan_direct1x16<>(SB), RODATA|NOPTR, $4
+
+// func direct2x16(k int, a *float32, aStride int, b *float32, from *float32, fromStride int, to *float32, toStride int, ahead *float32, aheadStride int)
+// Requires: AVX, FMA3, MMX+
+TEXT ·direct2x16(SB), NOSPLIT, $0-80
+	MOVQ       k+0(FP), AX
+	MOVQ       a+8(FP), CX
+	MOVQ       aStride+16(FP), DX
+	SHLQ       $0x02, DX
+	MOVQ       b+24(FP), BX
+	MOVQ       ahead+64(FP), SI
+	MOVQ       aheadStride+72(FP), DI
+	SHLQ       $0x02, DI
+	MOVQ       to+48(FP), R8
+	MOVQ       toStride+56(FP), R9
+	SHLQ       $0x02, R9
+	PREFETCHT0 (R8)
+	PREFETCHT0 60(R8)
+	ADDQ       R9, R8
+	PREFETCHT0 (R8)
+	PREFETCHT0 60(R8)
+	ADDQ       R9, R8
+	LEAQ       (CX)(DX*2), R8
+	ADDQ       DX, R8
+	VXORPS     Y0, Y0, Y0
+	VXORPS     Y1, Y1, Y1
+	VXORPS     Y2, Y2, Y2
+	VXORPS     Y3, Y3, Y3
+
+many:
+	CMPQ         AX, $0x04
+	JL           few
+	PREFETCHT1   (SI)
+	ADDQ         DI, SI
+	VMOVUPS      (BX), Y4
+	VMOVUPS      32(BX), Y5
+	VBROADCASTSS (CX), Y6
+	VFMADD231PS  Y6, Y4, Y0
+	VFMADD231PS  Y6, Y5, Y1
+	VBROADCASTSS (CX)(DX*1), Y6
+	VFMADD231PS  Y6, Y4, Y2
+	VFMADD231PS  Y6, Y5, Y3
+	VMOVUPS      64(BX), Y4
+	VMOVUPS      96(BX), Y5
+	VBROADCASTSS 4(CX), Y6
+	VFMADD231PS  Y6, Y4, Y0
+	VFMADD231PS  Y6, Y5, Y1
+	VBROADCASTSS 4(CX)(DX*1), Y6
+	VFMADD231PS  Y6, Y4, Y2
+	VFMADD231PS  Y6, Y5, Y3
+	VMOVUPS      128(BX), Y4
+	VMOVUPS      160(BX), Y5
+	VBROADCASTSS 8(CX), Y6
+	VFMADD231PS  Y6, Y4, Y0
+	VFMADD231PS  Y6, Y5, Y1
+	VBROADCASTSS 8(CX)(DX*1), Y6
+	VFMADD231PS  Y6, Y4, Y2
+	VFMADD231PS  Y6, Y5, Y3
+	VMOVUPS      192(BX), Y4
+	VMOVUPS      224(BX), Y5
+	VBROADCASTSS 12(CX), Y6
+	VFMADD231PS  Y6, Y4, Y0
+	VFMADD231PS  Y6, Y5, Y1
+	VBROADCASTSS 12(CX)(DX*1), Y6
+	VFMADD231PS  Y6, Y4, Y2
+	VFMADD231PS  Y6, Y5, Y3
+	ADDQ         $0x00000010, CX
+	ADDQ         $0x00000010, R8
+	ADDQ         $0x00000100, BX
+	SUBQ         $0x04, AX
+	JMP          many
+
+few:
+	TESTQ        AX, AX
+	JZ           done
+	VMOVUPS      (BX), Y4
+	VMOVUPS      32(BX), Y5
+	VBROADCASTSS (CX), Y6
+	VFMADD231PS  Y6, Y4, Y0
+	VFMADD231PS  Y6, Y5, Y1
+	VBROADCASTSS (CX)(DX*1), Y6
+	VFMADD231PS  Y6, Y4, Y2
+	VFMADD231PS  Y6, Y5, Y3
+	ADDQ         $0x00000004, CX
+	ADDQ         $0x00000004, R8
+	ADDQ         $0x00000040, BX
+	DECQ         AX
+	JMP          few
+
+done:
+	MOVQ         from+32(FP), AX
+	MOVQ         fromStride+40(FP), CX
+	SHLQ         $0x02, CX
+	MOVQ         to+48(FP), DX
+	VBROADCASTSS nan_direct2x16<>+0(SB), Y4
+	VADDPS       (AX), Y0, Y0
+	VCMPPS       $0x03, Y0, Y0, Y5
+	VBLENDVPS    Y5, Y4, Y0, Y0
+	VMOVUPS      Y0, (DX)
+	VADDPS       32(AX), Y1, Y1
+	VCMPPS       $0x03, Y1, Y1, Y0
+	VBLENDVPS    Y0, Y4, Y1, Y1
+	VMOVUPS      Y1, 32(DX)
+	ADDQ         CX, AX
+	ADDQ         R9, DX
+	VADDPS       (AX), Y2, Y2
+	VCMPPS       $0x03, Y2, Y2, Y0
+	VBLENDVPS    Y0, Y4, Y2, Y2
+	VMOVUPS      Y2, (DX)
+	VADDPS       32(AX), Y3, Y3
+	VCMPPS       $0x03, Y3, Y3, Y0
+	VBLENDVPS    Y0, Y4, Y3, Y3
+	VMOVUPS      Y3, 32(DX)
+	ADDQ         CX, AX
+	ADDQ         R9, DX
+	VZEROUPPER
+	RET
+
+DATA nan_direct2x16<>+0(SB)/4, $0x7fc00000
+GLOBL nan_direct2x16<>(SB), RODATA|NOPTR, $4
+
+// func direct3x16(k int, a *float32, aStride int, b *float32, from *float32, fromStride int, to *float32, toStride int, ahead *float32, aheadStride int)
+// Requires: AVX, FMA3, MMX+
+TEXT ·direct3x16(SB), NOSPLIT, $0-80
+	MOVQ       k+0(FP), AX
+	MOVQ       a+8(FP), CX
+	MOVQ       aStride+16(FP), DX
+	SHLQ       $0x02, DX
+	MOVQ       b+24(FP), BX
+	MOVQ       ahead+64(FP), SI
+	MOVQ       aheadStride+72(FP), DI
+	SHLQ       $0x02, DI
+	MOVQ       to+48(FP), R8
+	MOVQ       toStride+56(FP), R9
+	SHLQ       $0x02, R9
+	PREFETCHT0 (R8)
+	PREFETCHT0 60(R8)
+	ADDQ       R9, R8
+	PREFETCHT0 (R8)
+	PREFETCHT0 60(R8)
+	ADDQ       R9, R8
+	PREFETCHT0 (R8)
+	PREFETCHT0 60(R8)
+	ADDQ       R9, R8
+	LEAQ       (CX)(DX*2), R8
+	ADDQ       DX, R8
+	VXORPS     Y0, Y0, Y0
+	VXORPS     Y1, Y1, Y1
+	VXORPS     Y2, Y2, Y2
+	VXORPS     Y3, Y3, Y3
+	VXORPS     Y4, Y4, Y4
+	VXORPS     Y5, Y5, Y5
+
+many:
+	CMPQ         AX, $0x04
+	JL           few
+	PREFETCHT1   (SI)
+	ADDQ         DI, SI
+	VMOVUPS      (BX), Y6
+	VMOVUPS      32(BX), Y7
+	VBROADCASTSS (CX), Y8
+	VFMADD231PS  Y8, Y6, Y0
+	VFMADD231PS  Y8, Y7, Y1
+	VBROADCASTSS (CX)(DX*1), Y8
+	VFMADD231PS  Y8, Y6, Y2
+	VFMADD231PS  Y8, Y7, Y3
+	VBROADCASTSS (CX)(DX*2), Y8
+	VFMADD231PS  Y8, Y6, Y4
+	VFMADD231PS  Y8, Y7, Y5
+	VMOVUPS      64(BX), Y6
+	VMOVUPS      96(BX), Y7
+	VBROADCASTSS 4(CX), Y8
+	VFMADD231PS  Y8, Y6, Y0
+	VFMADD231PS  Y8, Y7, Y1
+	VBROADCASTSS 4(CX)(DX*1), Y8
+	VFMADD231PS  Y8, Y6, Y2
+	VFMADD231PS  Y8, Y7, Y3
+	VBROADCASTSS 4(CX)(DX*2), Y8
+	VFMADD231PS  Y8, Y6, Y4
+	VFMADD231PS  Y8, Y7, Y5
+	VMOVUPS      128(BX), Y6
+	VMOVUPS      160(BX), Y7
+	VBROADCASTSS 8(CX), Y8
+	VFMADD231PS  Y8, Y6, Y0
+	VFMADD231PS  Y8, Y7, Y1
+	VBROADCASTSS 8(CX)(DX*1), Y8
+	VFMADD231PS  Y8, Y6, Y2
+	VFMADD231PS  Y8, Y7, Y3
+	VBROADCASTSS 8(CX)(DX*2), Y8
+	VFMADD231PS  Y8, Y6, Y4
+	VFMADD231PS  Y8, Y7, Y5
+	VMOVUPS      192(BX), Y6
+	VMOVUPS      224(BX), Y7
+	VBROADCASTSS 12(CX), Y8
+	VFMADD231PS  Y8, Y6, Y0
+	VFMADD231PS  Y8, Y7, Y1
+	VBROADCASTSS 12(CX)(DX*1), Y8
+	VFMADD231PS  Y8, Y6, Y2
+	VFMADD231PS  Y8, Y7, Y3
+	VBROADCASTSS 12(CX)(DX*2), Y8
+	VFMADD231PS  Y8, Y6, Y4
+	VFMADD231PS  Y8, Y7, Y5
+	ADDQ         $0x00000010, CX
+	ADDQ         $0x00000010, R8
+	ADDQ         $0x00000100, BX
+	SUBQ         $0x04, AX
+	JMP          many
+
+few:
+	TESTQ        AX, AX
+	JZ           done
+	VMOVUPS      (BX), Y6
+	VMOVUPS      32(BX), Y7
+	VBROADCASTSS (CX), Y8
+	VFMADD231PS  Y8, Y6, Y0
+	VFMADD231PS  Y8, Y7, Y1
+	VBROADCASTSS (CX)(DX*1), Y8
+	VFMADD231PS  Y8, Y6, Y2
+	VFMADD231PS  Y8, Y7, Y3
+	VBROADCASTSS (CX)(DX*2), Y8
+	VFMADD231PS  Y8, Y6, Y4
+	VFMADD231PS  Y8, Y7, Y5
+	ADDQ         $0x00000004, CX
+	ADDQ         $0x00000004, R8
+	ADDQ         $0x00000040, BX
+	DECQ         AX
+	JMP          few
+
+done:
+	MOVQ         from+32(FP), AX
+	MOVQ         fromStride+40(FP), CX
+	SHLQ         $0x02, CX
+	MOVQ         to+48(FP), DX
+	VBROADCASTSS nan_direct3x16<>+0(SB), Y6
+	VADDPS       (AX), Y0, Y0
+	VCMPPS       $0x03, Y0, Y0, Y7
+	VBLENDVPS    Y7, Y6, Y0, Y0
+	VMOVUPS      Y0, (DX)
+	VADDPS       32(AX), Y1, Y1
+	VCMPPS       $0x03, Y1, Y1, Y0
+	VBLENDVPS    Y0, Y6, Y1, Y1
+	VMOVUPS      Y1, 32(DX)
+	ADDQ         CX, AX
+	ADDQ         R9, DX
+	VADDPS       (AX), Y2, Y2
+	VCMPPS       $0x03, Y2, Y2, Y0
+	VBLENDVPS    Y0, Y6, Y2, Y2
+	VMOVUPS      Y2, (DX)
+	VADDPS       32(AX), Y3, Y3
+	VCMPPS       $0x03, Y3, Y3, Y0
+	VBLENDVPS    Y0, Y6, Y3, Y3
+	VMOVUPS      Y3, 32(DX)
+	ADDQ         CX, AX
+	ADDQ         R9, DX
+	VADDPS       (AX), Y4, Y4
+	VCMPPS       $0x03, Y4, Y4, Y0
+	VBLENDVPS    Y0, Y6, Y4, Y4
+	VMOVUPS      Y4, (DX)
+	VADDPS       32(AX), Y5, Y5
+	VCMPPS       $0x03, Y5, Y5, Y0
+	VBLENDVPS    Y0, Y6, Y5, Y5
+	VMOVUPS      Y5, 32(DX)
+	ADDQ         CX, AX
+	ADDQ         R9, DX
+	VZEROUPPER
+	RET
+
+DATA nan_direct3x16<>+0(SB)/4, $0x7fc00000
+GLOBL nan_direct3x16<>(SB), RODATA|NOPTR, $4
+
+// func direct4x16(k int, a *float32, aStride int, b *float32, from *float32, fromStride int, to *float32, toStride int, ahead *float32, aheadStride int)
+// Requires: AVX, FMA3, MMX+
+TEXT ·direct4x16(SB), NOSPLIT, $0-80
+	MOVQ       k+0(FP), AX
+	MOVQ       a+8(FP), CX
+	MOVQ       aStride+16(FP), DX
+	SHLQ       $0x02, DX
+	MOVQ       b+24(FP), BX
+	MOVQ       ahead+64(FP), SI
+	MOVQ       aheadStride+72(FP), DI
+	SHLQ       $0x02, DI
+	MOVQ       to+48(FP), R8
+	MOVQ       toStride+56(FP), R9
+	SHLQ       $0x02, R9
+	PREFETCHT0 (R8)
+	PREFETCHT0 60(R8)
+	ADDQ       R9, R8
+	PREFETCHT0 (R8)
+	PREFETCHT0 60(R8)
+	ADDQ       R9, R8
+	PREFETCHT0 (R8)
+	PREFETCHT0 60(R8)
+	ADDQ       R9, R8
+	PREFETCHT0 (R8)
+	PREFETCHT0 60(R8)
+	ADDQ       R9, R8
+	LEAQ       (CX)(DX*2), R8
+	ADDQ       DX, R8
+	VXORPS     Y0, Y0, Y0
+	VXORPS     Y1, Y1, Y1
+	VXORPS     Y2, Y2, Y2
+	VXORPS     Y3, Y3, Y3
+	VXORPS     Y4, Y4, Y4
+	VXORPS     Y5, Y5, Y5
+	VXORPS     Y6, Y6, Y6
+	VXORPS     Y7, Y7, Y7
+
+many:
+	CMPQ         AX, $0x04
+	JL           few
+	PREFETCHT1   (SI)
+	ADDQ         DI, SI
+	VMOVUPS      (BX), Y8
+	VMOVUPS      32(BX), Y9
+	VBROADCASTSS (CX), Y10
+	VFMADD231PS  Y10, Y8, Y0
+	VFMADD231PS  Y10, Y9, Y1
+	VBROADCASTSS (CX)(DX*1), Y10
+	VFMADD231PS  Y10, Y8, Y2
+	VFMADD231PS  Y10, Y9, Y3
+	VBROADCASTSS (CX)(DX*2), Y10
+	VFMADD231PS  Y10, Y8, Y4
+	VFMADD231PS  Y10, Y9, Y5
+	VBROADCASTSS (R8), Y10
+	VFMADD231PS  Y10, Y8, Y6
+	VFMADD231PS  Y10, Y9, Y7
+	VMOVUPS      64(BX), Y8
+	VMOVUPS      96(BX), Y9
+	VBROADCASTSS 4(CX), Y10
+	VFMADD231PS  Y10, Y8, Y0
+	VFMADD231PS  Y10, Y9, Y1
+	VBROADCASTSS 4(CX)(DX*1), Y10
+	VFMADD231PS  Y10, Y8, Y2
+	VFMADD231PS  Y10, Y9, Y3
+	VBROADCASTSS 4(CX)(DX*2), Y10
+	VFMADD231PS  Y10, Y8, Y4
+	VFMADD231PS  Y10, Y9, Y5
+	VBROADCASTSS 4(R8), Y10
+	VFMADD231PS  Y10, Y8, Y6
+	VFMADD231PS  Y10, Y9, Y7
+	VMOVUPS      128(BX), Y8
+	VMOVUPS      160(BX), Y9
+	VBROADCASTSS 8(CX), Y10
+	VFMADD231PS  Y10, Y8, Y0
+	VFMADD231PS  Y10, Y9, Y1
+	VBROADCASTSS 8(CX)(DX*1), Y10
+	VFMADD231PS  Y10, Y8, Y2
+	VFMADD231PS  Y10, Y9, Y3
+	VBROADCASTSS 8(CX)(DX*2), Y10
+	VFMADD231PS  Y10, Y8, Y4
+	VFMADD231PS  Y10, Y9, Y5
+	VBROADCASTSS 8(R8), Y10
+	VFMADD231PS  Y10, Y8, Y6
+	VFMADD231PS  Y10, Y9, Y7
+	VMOVUPS      192(BX), Y8
+	VMOVUPS      224(BX), Y9
+	VBROADCASTSS 12(CX), Y10
+	VFMADD231PS  Y10, Y8, Y0
+	VFMADD231PS  Y10, Y9, Y1
+	VBROADCASTSS 12(CX)(DX*1), Y10
+	VFMADD231PS  Y10, Y8, Y2
+	VFMADD231PS  Y10, Y9, Y3
+	VBROADCASTSS 12(CX)(DX*2), Y10
+	VFMADD231PS  Y10, Y8, Y4
+	VFMADD231PS  Y10, Y9, Y5
+	VBROADCASTSS 12(R8), Y10
+	VFMADD231PS  Y10, Y8, Y6
+	VFMADD231PS  Y10, Y9, Y7
+	ADDQ         $0x00000010, CX
+	ADDQ         $0x00000010, R8
+	ADDQ         $0x00000100, BX
+	SUBQ         $0x04, AX
+	JMP          many
+
+few:
+	TESTQ        AX, AX
+	JZ           done
+	VMOVUPS      (BX), Y8
+	VMOVUPS      32(BX), Y9
+	VBROADCASTSS (CX), Y10
+	VFMADD231PS  Y10, Y8, Y0
+	VFMADD231PS  Y10, Y9, Y1
+	VBROADCASTSS (CX)(DX*1), Y10
+	VFMADD231PS  Y10, Y8, Y2
+	VFMADD231PS  Y10, Y9, Y3
+	VBROADCASTSS (CX)(DX*2), Y10
+	VFMADD231PS  Y10, Y8, Y4
+	VFMADD231PS  Y10, Y9, Y5
+	VBROADCASTSS (R8), Y10
+	VFMADD231PS  Y10, Y8, Y6
+	VFMADD231PS  Y10, Y9, Y7
+	ADDQ         $0x00000004, CX
+	ADDQ         $0x00000004, R8
+	ADDQ         $0x00000040, BX
+	DECQ         AX
+	JMP          few
+
+done:
+	MOVQ         from+32(FP), AX
+	MOVQ         fromStride+40(FP), CX
+	SHLQ         $0x02, CX
+	MOVQ         to+48(FP), DX
+	VBROADCASTSS nan_direct4x16<>+0(SB), Y8
+	VADDPS       (AX), Y0, Y0
+	VCMPPS       $0x03, Y0, Y0, Y9
+	VBLENDVPS    Y9, Y8, Y0, Y0
+	VMOVUPS      Y0, (DX)
+	VADDPS       32(AX), Y1, Y1
+	VCMPPS       $0x03, Y1, Y1, Y0
+	VBLENDVPS    Y0, Y8, Y1, Y1
+	VMOVUPS      Y1, 32(DX)
+	ADDQ         CX, AX
+	ADDQ         R9, DX
+	VADDPS       (AX), Y2, Y2
+	VCMPPS       $0x03, Y2, Y2, Y0
+	VBLENDVPS    Y0, Y8, Y2, Y2
+	VMOVUPS      Y2, (DX)
+	VADDPS       32(AX), Y3, Y3
+	VCMPPS       $0x03, Y3, Y3, Y0
+	VBLENDVPS    Y0, Y8, Y3, Y3
+	VMOVUPS      Y3, 32(DX)
+	ADDQ         CX, AX
+	ADDQ         R9, DX
+	VADDPS       (AX), Y4, Y4
+	VCMPPS       $0x03, Y4, Y4, Y0
+	VBLENDVPS    Y0, Y8, Y4, Y4
+	VMOVUPS      Y4, (DX)
+	VADDPS       32(AX), Y5, Y5
+	VCMPPS       $0x03, Y5, Y5, Y0
+	VBLENDVPS    Y0, Y8, Y5, Y5
+	VMOVUPS      Y5, 32(DX)
+	ADDQ         CX, AX
+	ADDQ         R9, DX
+	VADDPS       (AX), Y6, Y6
+	VCMPPS       $0x03, Y6, Y6, Y0
+	VBLENDVPS    Y0, Y8, Y6, Y6
+	VMOVUPS      Y6, (DX)
+	VADDPS       32(AX), Y7, Y7
+	VCMPPS       $0x03, Y7, Y7, Y0
+	VBLENDVPS    Y0, Y8, Y7, Y7
+	VMOVUPS      Y7, 32(DX)
+	ADDQ         CX, AX
+	ADDQ         R9, DX
+	VZEROUPPER
+	RET
+
+DATA nan_direct4x16<>+0(SB)/4, $0x7fc00000
+GLOBL nan_direct4x16<>(SB), RODATA|NOPTR, $4
+
+// func direct5x16(k int, a *float32, aStride int, b *float32, from *float32, fromStride int, to *float32, toStride int, ahead *float32, aheadStride int)
+// Requires: AVX, FMA3, MMX+
+TEXT ·direct5x16(SB), NOSPLIT, $0-80
+	MOVQ       k+0(FP), AX
+	MOVQ       a+8(FP), CX
+	MOVQ       aStride+16(FP), DX
+	SHLQ       $0x02, DX
+	MOVQ       b+24(FP), BX
+	MOVQ       ahead+64(FP), SI
+	MOVQ       aheadStride+72(FP), DI
+	SHLQ       $0x02, DI
+	MOVQ       to+48(FP), R8
+	MOVQ       toStride+56(FP), R9
+	SHLQ       $0x02, R9
+	PREFETCHT0 (R8)
+	PREFETCHT0 60(R8)
+	ADDQ       R9, R8
+	PREFETCHT0 (R8)
+	PREFETCHT0 60(R8)
+	ADDQ       R9, R8
+	PREFETCHT0 (R8)
+	PREFETCHT0 60(R8)
+	ADDQ       R9, R8
+	PREFETCHT0 (R8)
+	PREFETCHT0 60(R8)
+	ADDQ       R9, R8
+	PREFETCHT0 (R8)
+	PREFETCHT0 60(R8)
+	ADDQ       R9, R8
+	LEAQ       (CX)(DX*2), R8
+	ADDQ       DX, R8
+	VXORPS     Y0, Y0, Y0
+	VXORPS     Y1, Y1, Y1
+	VXORPS     Y2, Y2, Y2
+	VXORPS     Y3, Y3, Y3
+	VXORPS     Y4, Y4, Y4
+	VXORPS     Y5, Y5, Y5
+	VXORPS     Y6, Y6, Y6
+	VXORPS     Y7, Y7, Y7
+	VXORPS     Y8, Y8, Y8
+	VXORPS     Y9, Y9, Y9
+
+many:
+	CMPQ         AX, $0x04
+	JL           few
+	PREFETCHT1   (SI)
+	ADDQ         DI, SI
+	VMOVUPS      (BX), Y10
+	VMOVUPS      32(BX), Y11
+	VBROADCASTSS (CX), Y12
+	VFMADD231PS  Y12, Y10, Y0
+	VFMADD231PS  Y12, Y11, Y1
+	VBROADCASTSS (CX)(DX*1), Y12
+	VFMADD231PS  Y12, Y10, Y2
+	VFMADD231PS  Y12, Y11, Y3
+	VBROADCASTSS (CX)(DX*2), Y12
+	VFMADD231PS  Y12, Y10, Y4
+	VFMADD231PS  Y12, Y11, Y5
+	VBROADCASTSS (R8), Y12
+	VFMADD231PS  Y12, Y10, Y6
+	VFMADD231PS  Y12, Y11, Y7
+	VBROADCASTSS (R8)(DX*1), Y12
+	VFMADD231PS  Y12, Y10, Y8
+	VFMADD231PS  Y12, Y11, Y9
+	VMOVUPS      64(BX), Y10
+	VMOVUPS      96(BX), Y11
+	VBROADCASTSS 4(CX), Y12
+	VFMADD231PS  Y12, Y10, Y0
+	VFMADD231PS  Y12, Y11, Y1
+	VBROADCASTSS 4(CX)(DX*1), Y12
+	VFMADD231PS  Y12, Y10, Y2
+	VFMADD231PS  Y12, Y11, Y3
+	VBROADCASTSS 4(CX)(DX*2), Y12
+	VFMADD231PS  Y12, Y10, Y4
+	VFMADD231PS  Y12, Y11, Y5
+	VBROADCASTSS 4(R8), Y12
+	VFMADD231PS  Y12, Y10, Y6
+	VFMADD231PS  Y12, Y11, Y7
+	VBROADCASTSS 4(R8)(DX*1), Y12
+	VFMADD231PS  Y12, Y10, Y8
+	VFMADD231PS  Y12, Y11, Y9
+	VMOVUPS      128(BX), Y10
+	VMOVUPS      160(BX), Y11
+	VBROADCASTSS 8(CX), Y12
+	VFMADD231PS  Y12, Y10, Y0
+	VFMADD231PS  Y12, Y11, Y1
+	VBROADCASTSS 8(CX)(DX*1), Y12
+	VFMADD231PS  Y12, Y10, Y2
+	VFMADD231PS  Y12, Y11, Y3
+	VBROADCASTSS 8(CX)(DX*2), Y12
+	VFMADD231PS  Y12, Y10, Y4
+	VFMADD231PS  Y12, Y11, Y5
+	VBROADCASTSS 8(R8), Y12
+	VFMADD231PS  Y12, Y10, Y6
+	VFMADD231PS  Y12, Y11, Y7
+	VBROADCASTSS 8(R8)(DX*1), Y12
+	VFMADD231PS  Y12, Y10, Y8
+	VFMADD231PS  Y12, Y11, Y9
+	VMOVUPS      192(BX), Y10
+	VMOVUPS      224(BX), Y11
+	VBROADCASTSS 12(CX), Y12
+	VFMADD231PS  Y12, Y10, Y0
+	VFMADD231PS  Y12, Y11, Y1
+	VBROADCASTSS 12(CX)(DX*1), Y12
+	VFMADD231PS  Y12, Y10, Y2
+	VFMADD231PS  Y12, Y11, Y3
+	VBROADCASTSS 12(CX)(DX*2), Y12
+	VFMADD231PS  Y12, Y10, Y4
+	VFMADD231PS  Y12, Y11, Y5
+	VBROADCASTSS 12(R8), Y12
+	VFMADD231PS  Y12, Y10, Y6
+	VFMADD231PS  Y12, Y11, Y7
+	VBROADCASTSS 12(R8)(DX*1), Y12
+	VFMADD231PS  Y12, Y10, Y8
+	VFMADD231PS  Y12, Y11, Y9
+	ADDQ         $0x00000010, CX
+	ADDQ         $0x00000010, R8
+	ADDQ         $0x00000100, BX
+	SUBQ         $0x04, AX
+	JMP          many
+
+few:
+	TESTQ        AX, AX
+	JZ           done
+	VMOVUPS      (BX), Y10
+	VMOVUPS      32(BX), Y11
+	VBROADCASTSS (CX), Y12
+	VFMADD231PS  Y12, Y10, Y0
+	VFMADD231PS  Y12, Y11, Y1
+	VBROADCASTSS (CX)(DX*1), Y12
+	VFMADD231PS  Y12, Y10, Y2
+	VFMADD231PS  Y12, Y11, Y3
+	VBROADCASTSS (CX)(DX*2), Y12
+	VFMADD231PS  Y12, Y10, Y4
+	VFMADD231PS  Y12, Y11, Y5
+	VBROADCASTSS (R8), Y12
+	VFMADD231PS  Y12, Y10, Y6
+	VFMADD231PS  Y12, Y11, Y7
+	VBROADCASTSS (R8)(DX*1), Y12
+	VFMADD231PS  Y12, Y10, Y8
+	VFMADD231PS  Y12, Y11, Y9
+	ADDQ         $0x00000004, CX
+	ADDQ         $0x00000004, R8
+	ADDQ         $0x00000040, BX
+	DECQ         AX
+	JMP          few
+
+done:
+	MOVQ         from+32(FP), AX
+	MOVQ         fromStride+40(FP), CX
+	SHLQ         $0x02, CX
+	MOVQ         to+48(FP), DX
+	VBROADCASTSS nan_direct5x16<>+0(SB), Y10
+	VADDPS       (AX), Y0, Y0
+	VCMPPS       $0x03, Y0, Y0, Y11
+	VBLENDVPS    Y11, Y10, Y0, Y0
+	VMOVUPS      Y0, (DX)
+	VADDPS       32(AX), Y1, Y1
+	VCMPPS       $0x03, Y1, Y1, Y0
+	VBLENDVPS    Y0, Y10, Y1, Y1
+	VMOVUPS      Y1, 32(DX)
+	ADDQ         CX, AX
+	ADDQ         R9, DX
+	VADDPS       (AX), Y2, Y2
+	VCMPPS       $0x03, Y2, Y2, Y0
+	VBLENDVPS    Y0, Y10, Y2, Y2
+	VMOVUPS      Y2, (DX)
+	VADDPS       32(AX), Y3, Y3
+	VCMPPS       $0x03, Y3, Y3, Y0
+	VBLENDVPS    Y0, Y10, Y3, Y3
+	VMOVUPS      Y3, 32(DX)
+	ADDQ         CX, AX
+	ADDQ         R9, DX
+	VADDPS       (AX), Y4, Y4
+	VCMPPS       $0x03, Y4, Y4, Y0
+	VBLENDVPS    Y0, Y10, Y4, Y4
+	VMOVUPS      Y4, (DX)
+	VADDPS       32(AX), Y5, Y5
+	VCMPPS       $0x03, Y5, Y5, Y0
+	VBLENDVPS    Y0, Y10, Y5, Y5
+	VMOVUPS      Y5, 32(DX)
+	ADDQ         CX, AX
+	ADDQ         R9, DX
+	VADDPS       (AX), Y6, Y6
+	VCMPPS       $0x03, Y6, Y6, Y0
+	VBLENDVPS    Y0, Y10, Y6, Y6
+	VMOVUPS      Y6, (DX)
+	VADDPS       32(AX), Y7, Y7
+	VCMPPS       $0x03, Y7, Y7, Y0
+	VBLENDVPS    Y0, Y10, Y7, Y7
+	VMOVUPS      Y7, 32(DX)
+	ADDQ         CX, AX
+	ADDQ         R9, DX
+	VADDPS       (AX), Y8, Y8
+	VCMPPS       $0x03, Y8, Y8, Y0
+	VBLENDVPS    Y0, Y10, Y8, Y8
+	VMOVUPS      Y8, (DX)
+	VADDPS       32(AX), Y9, Y9
+	VCMPPS       $0x03, Y9, Y9, Y0
+	VBLENDVPS    Y0, Y10, Y9, Y9
+	VMOVUPS      Y9, 32(DX)
+	ADDQ         CX, AX
+	ADDQ         R9, DX
+	VZEROUPPER
+	RET
+
+DATA nan_direct5x16<>+0(SB)/4, $0x7fc00000
+GLOBL nan_direct5x16<>(SB), RODATA|NOPTR, $4
+
+// func direct6x16(k int, a *float32, aStride int, b *float32, from *float32, fromStride int, to *float32, toStride int, ahead *float32, aheadStride int)
+// Requires: AVX, FMA3, MMX+
+TEXT ·direct6x16(SB), NOSPLIT, $0-80
+	MOVQ       k+0(FP), AX
+	MOVQ       a+8(FP), CX
+	MOVQ       aStride+16(FP), DX
+	SHLQ       $0x02, DX
+	MOVQ       b+24(FP), BX
+	MOVQ       ahead+64(FP), SI
+	MOVQ       aheadStride+72(FP), DI
+	SHLQ       $0x02, DI
+	MOVQ       to+48(FP), R8
+	MOVQ       toStride+56(FP), R9
+	SHLQ       $0x02, R9
+	PREFETCHT0 (R8)
+	PREFETCHT0 60(R8)
+	ADDQ       R9, R8
+	PREFETCHT0 (R8)
+	PREFETCHT0 60(R8)
+	ADDQ       R9, R8
+	PREFETCHT0 (R8)
+	PREFETCHT0 60(R8)
+	ADDQ       R9, R8
+	PREFETCHT0 (R8)
+	PREFETCHT0 60(R8)
+	ADDQ       R9, R8
+	PREFETCHT0 (R8)
+	PREFETCHT0 60(R8)
+	ADDQ       R9, R8
+	PREFETCHT0 (R8)
+	PREFETCHT0 60(R8)
+	ADDQ       R9, R8
+	LEAQ       (CX)(DX*2), R8
+	ADDQ       DX, R8
+	VXORPS     Y0, Y0, Y0
+	VXORPS     Y1, Y1, Y1
+	VXORPS     Y2, Y2, Y2
+	VXORPS     Y3, Y3, Y3
+	VXORPS     Y4, Y4, Y4
+	VXORPS     Y5, Y5, Y5
+	VXORPS     Y6, Y6, Y6
+	VXORPS     Y7, Y7, Y7
+	VXORPS     Y8, Y8, Y8
+	VXORPS     Y9, Y9, Y9
+	VXORPS     Y10, Y10, Y10
+	VXORPS     Y11, Y11, Y11
+
+many:
+	CMPQ         AX, $0x04
+	JL           few
+	PREFETCHT1   (SI)
+	ADDQ         DI, SI
+	VMOVUPS      (BX), Y12
+	VMOVUPS      32(BX), Y13
+	VBROADCASTSS (CX), Y14
+	VFMADD231PS  Y14, Y12, Y0
+	VFMADD231PS  Y14, Y13, Y1
+	VBROADCASTSS (CX)(DX*1), Y14
+	VFMADD231PS  Y14, Y12, Y2
+	VFMADD231PS  Y14, Y13, Y3
+	VBROADCASTSS (CX)(DX*2), Y14
+	VFMADD231PS  Y14, Y12, Y4
+	VFMADD231PS  Y14, Y13, Y5
+	VBROADCASTSS (R8), Y14
+	VFMADD231PS  Y14, Y12, Y6
+	VFMADD231PS  Y14, Y13, Y7
+	VBROADCASTSS (R8)(DX*1), Y14
+	VFMADD231PS  Y14, Y12, Y8
+	VFMADD231PS  Y14, Y13, Y9
+	VBROADCASTSS (R8)(DX*2), Y14
+	VFMADD231PS  Y14, Y12, Y10
+	VFMADD231PS  Y14, Y13, Y11
+	VMOVUPS      64(BX), Y12
+	VMOVUPS      96(BX), Y13
+	VBROADCASTSS 4(CX), Y14
+	VFMADD231PS  Y14, Y12, Y0
+	VFMADD231PS  Y14, Y13, Y1
+	VBROADCASTSS 4(CX)(DX*1), Y14
+	VFMADD231PS  Y14, Y12, Y2
+	VFMADD231PS  Y14, Y13, Y3
+	VBROADCASTSS 4(CX)(DX*2), Y14
+	VFMADD231PS  Y14, Y12, Y4
+	VFMADD231PS  Y14, Y13, Y5
+	VBROADCASTSS 4(R8), Y14
+	VFMADD231PS  Y14, Y12, Y6
+	VFMADD231PS  Y14, Y13, Y7
+	VBROADCASTSS 4(R8)(DX*1), Y14
+	VFMADD231PS  Y14, Y12, Y8
+	VFMADD231PS  Y14, Y13, Y9
+	VBROADCASTSS 4(R8)(DX*2), Y14
+	VFMADD231PS  Y14, Y12, Y10
+	VFMADD231PS  Y14, Y13, Y11
+	VMOVUPS      128(BX), Y12
+	VMOVUPS      160(BX), Y13
+	VBROADCASTSS 8(CX), Y14
+	VFMADD231PS  Y14, Y12, Y0
+	VFMADD231PS  Y14, Y13, Y1
+	VBROADCASTSS 8(CX)(DX*1), Y14
+	VFMADD231PS  Y14, Y12, Y2
+	VFMADD231PS  Y14, Y13, Y3
+	VBROADCASTSS 8(CX)(DX*2), Y14
+	VFMADD231PS  Y14, Y12, Y4
+	VFMADD231PS  Y14, Y13, Y5
+	VBROADCASTSS 8(R8), Y14
+	VFMADD231PS  Y14, Y12, Y6
+	VFMADD231PS  Y14, Y13, Y7
+	VBROADCASTSS 8(R8)(DX*1), Y14
+	VFMADD231PS  Y14, Y12, Y8
+	VFMADD231PS  Y14, Y13, Y9
+	VBROADCASTSS 8(R8)(DX*2), Y14
+	VFMADD231PS  Y14, Y12, Y10
+	VFMADD231PS  Y14, Y13, Y11
+	VMOVUPS      192(BX), Y12
+	VMOVUPS      224(BX), Y13
+	VBROADCASTSS 12(CX), Y14
+	VFMADD231PS  Y14, Y12, Y0
+	VFMADD231PS  Y14, Y13, Y1
+	VBROADCASTSS 12(CX)(DX*1), Y14
+	VFMADD231PS  Y14, Y12, Y2
+	VFMADD231PS  Y14, Y13, Y3
+	VBROADCASTSS 12(CX)(DX*2), Y14
+	VFMADD231PS  Y14, Y12, Y4
+	VFMADD231PS  Y14, Y13, Y5
+	VBROADCASTSS 12(R8), Y14
+	VFMADD231PS  Y14, Y12, Y6
+	VFMADD231PS  Y14, Y13, Y7
+	VBROADCASTSS 12(R8)(DX*1), Y14
+	VFMADD231PS  Y14, Y12, Y8
+	VFMADD231PS  Y14, Y13, Y9
+	VBROADCASTSS 12(R8)(DX*2), Y14
+	VFMADD231PS  Y14, Y12, Y10
+	VFMADD231PS  Y14, Y13, Y11
+	ADDQ         $0x00000010, CX
+	ADDQ         $0x00000010, R8
+	ADDQ         $0x00000100, BX
+	SUBQ         $0x04, AX
+	JMP          many
+
+few:
+	TESTQ        AX, AX
+	JZ           done
+	VMOVUPS      (BX), Y12
+	VMOVUPS      32(BX), Y13
+	VBROADCASTSS (CX), Y14
+	VFMADD231PS  Y14, Y12, Y0
+	VFMADD231PS  Y14, Y13, Y1
+	VBROADCASTSS (CX)(DX*1), Y14
+	VFMADD231PS  Y14, Y12, Y2
+	VFMADD231PS  Y14, Y13, Y3
+	VBROADCASTSS (CX)(DX*2), Y14
+	VFMADD231PS  Y14, Y12, Y4
+	VFMADD231PS  Y14, Y13, Y5
+	VBROADCASTSS (R8), Y14
+	VFMADD231PS  Y14, Y12, Y6
+	VFMADD231PS  Y14, Y13, Y7
+	VBROADCASTSS (R8)(DX*1), Y14
+	VFMADD231PS  Y14, Y12, Y8
+	VFMADD231PS  Y14, Y13, Y9
+	VBROADCASTSS (R8)(DX*2), Y14
+	VFMADD231PS  Y14, Y12, Y10
+	VFMADD231PS  Y14, Y13, Y11
+	ADDQ         $0x00000004, CX
+	ADDQ         $0x00000004, R8
+	ADDQ         $0x00000040, BX
+	DECQ         AX
+	JMP          few
+
+done:
+	MOVQ         from+32(FP), AX
+	MOVQ         fromStride+40(FP), CX
+	SHLQ         $0x02, CX
+	MOVQ         to+48(FP), DX
+	VBROADCASTSS nan_direct6x16<>+0(SB), Y12
+	VADDPS       (AX), Y0, Y0
+	VCMPPS       $0x03, Y0, Y0, Y13
+	VBLENDVPS    Y13, Y12, Y0, Y0
+	VMOVUPS      Y0, (DX)
+	VADDPS       32(AX), Y1, Y1
+	VCMPPS       $0x03, Y1, Y1, Y0
+	VBLENDVPS    Y0, Y12, Y1, Y1
+	VMOVUPS      Y1, 32(DX)
+	ADDQ         CX, AX
+	ADDQ         R9, DX
+	VADDPS       (AX), Y2, Y2
+	VCMPPS       $0x03, Y2, Y2, Y0
+	VBLENDVPS    Y0, Y12, Y2, Y2
+	VMOVUPS      Y2, (DX)
+	VADDPS       32(AX), Y3, Y3
+	VCMPPS       $0x03, Y3, Y3, Y0
+	VBLENDVPS    Y0, Y12, Y3, Y3
+	VMOVUPS      Y3, 32(DX)
+	ADDQ         CX, AX
+	ADDQ         R9, DX
+	VADDPS       (AX), Y4, Y4
+	VCMPPS       $0x03, Y4, Y4, Y0
+	VBLENDVPS    Y0, Y12, Y4, Y4
+	VMOVUPS      Y4, (DX)
+	VADDPS       32(AX), Y5, Y5
+	VCMPPS       $0x03, Y5, Y5, Y0
+	VBLENDVPS    Y0, Y12, Y5, Y5
+	VMOVUPS      Y5, 32(DX)
+	ADDQ         CX, AX
+	ADDQ         R9, DX
+	VADDPS       (AX), Y6, Y6
+	VCMPPS       $0x03, Y6, Y6, Y0
+	VBLENDVPS    Y0, Y12, Y6, Y6
+	VMOVUPS      Y6, (DX)
+	VADDPS       32(AX), Y7, Y7
+	VCMPPS       $0x03, Y7, Y7, Y0
+	VBLENDVPS    Y0, Y12, Y7, Y7
+	VMOVUPS      Y7, 32(DX)
+	ADDQ         CX, AX
+	ADDQ         R9, DX
+	VADDPS       (AX), Y8, Y8
+	VCMPPS       $0x03, Y8, Y8, Y0
+	VBLENDVPS    Y0, Y12, Y8, Y8
+	VMOVUPS      Y8, (DX)
+	VADDPS       32(AX), Y9, Y9
+	VCMPPS       $0x03, Y9, Y9, Y0
+	VBLENDVPS    Y0, Y12, Y9, Y9
+	VMOVUPS      Y9, 32(DX)
+	ADDQ         CX, AX
+	ADDQ         R9, DX
+	VADDPS       (AX), Y10, Y10
+	VCMPPS       $0x03, Y10, Y10, Y0
+	VBLENDVPS    Y0, Y12, Y10, Y10
+	VMOVUPS      Y10, (DX)
+	VADDPS       32(AX), Y11, Y11
+	VCMPPS       $0x03, Y11, Y11, Y0
+	VBLENDVPS    Y0, Y12, Y11, Y11
+	VMOVUPS      Y11, 32(DX)
+	ADDQ         CX, AX
+	ADDQ         R9, DX
+	VZEROUPPER
+	RET
+
+DATA nan_direct6x16<>+0(SB)/4, $0x7fc00000
+GLOBL nan_direct6x16<>(SB), RODATA|NOPTR, $4
+
+// func evens8(n int, dst *float32, src *float32)
+// Requires: AVX, AVX2
+TEXT ·evens8(SB), NOSPLIT, $0-24
+	MOVQ n+0(FP), AX
+	MOVQ dst+8(FP), CX
+	MOVQ src+16(FP), DX
+
+loop:
+	TESTQ   AX, AX
+	JZ      done
+	VMOVUPS (DX), Y0
+	VSHUFPS $0x88, 32(DX), Y0, Y0
+	VPERMPD $0xd8, Y0, Y0
+	VMOVUPS Y0, (CX)
+	ADDQ    $0x20, CX
+	ADDQ    $0x20, DX
+	ADDQ    $0x20, DX
+	SUBQ    $0x08, AX
+	JMP     loop
+
+done:
+	VZEROUPPER
+	RET
+
+// func binaryPlus8(n int, dst *float32, a *float32, b *float32, aStep int, bStep int)
+// Requires: AVX
+TEXT ·binaryPlus8(SB), NOSPLIT, $0-48
+	MOVQ         n+0(FP), AX
+	MOVQ         dst+8(FP), CX
+	MOVQ         a+16(FP), DX
+	MOVQ         b+24(FP), BX
+	MOVQ         aStep+32(FP), SI
+	MOVQ         bStep+40(FP), DI
+	VBROADCASTSS nan_binaryPlus8<>+0(SB), Y0
+
+loop:
+	TESTQ     AX, AX
+	JZ        done
+	VMOVUPS   (DX), Y1
+	VMOVUPS   (BX), Y2
+	VADDPS    Y2, Y1, Y1
+	VCMPPS    $0x03, Y1, Y1, Y2
+	VBLENDVPS Y2, Y0, Y1, Y1
+	VMOVUPS   Y1, (CX)
+	ADDQ      SI, DX
+	ADDQ      DI, BX
+	ADDQ      $0x20, CX
+	SUBQ      $0x08, AX
+	JMP       loop
+
+done:
+	VZEROUPPER
+	RET
+
+DATA nan_binaryPlus8<>+0(SB)/4, $0x7fc00000
+GLOBL nan_binaryPlus8<>(SB), RODATA|NOPTR, $4
+
+// func binaryMinus8(n int, dst *float32, a *float32, b *float32, aStep int, bStep int)
+// Requires: AVX
+TEXT ·binaryMinus8(SB), NOSPLIT, $0-48
+	MOVQ         n+0(FP), AX
+	MOVQ         dst+8(FP), CX
+	MOVQ         a+16(FP), DX
+	MOVQ         b+24(FP), BX
+	MOVQ         aStep+32(FP), SI
+	MOVQ         bStep+40(FP), DI
+	VBROADCASTSS nan_binaryMinus8<>+0(SB), Y0
+
+loop:
+	TESTQ     AX, AX
+	JZ        done
+	VMOVUPS   (DX), Y1
+	VMOVUPS   (BX), Y2
+	VSUBPS    Y2, Y1, Y1
+	VCMPPS    $0x03, Y1, Y1, Y2
+	VBLENDVPS Y2, Y0, Y1, Y1
+	VMOVUPS   Y1, (CX)
+	ADDQ      SI, DX
+	ADDQ      DI, BX
+	ADDQ      $0x20, CX
+	SUBQ      $0x08, AX
+	JMP       loop
+
+done:
+	VZEROUPPER
+	RET
+
+DATA nan_binaryMinus8<>+0(SB)/4, $0x7fc00000
+GLOBL nan_binaryMinus8<>(SB), RODATA|NOPTR, $4
+
+// func binaryTimes8(n int, dst *float32, a *float32, b *float32, aStep int, bStep int)
+// Requires: AVX
+TEXT ·binaryTimes8(SB), NOSPLIT, $0-48
+	MOVQ         n+0(FP), AX
+	MOVQ         dst+8(FP), CX
+	MOVQ         a+16(FP), DX
+	MOVQ         b+24(FP), BX
+	MOVQ         aStep+32(FP), SI
+	MOVQ         bStep+40(FP), DI
+	VBROADCASTSS nan_binaryTimes8<>+0(SB), Y0
+
+loop:
+	TESTQ     AX, AX
+	JZ        done
+	VMOVUPS   (DX), Y1
+	VMOVUPS   (BX), Y2
+	VMULPS    Y2, Y1, Y1
+	VCMPPS    $0x03, Y1, Y1, Y2
+	VBLENDVPS Y2, Y0, Y1, Y1
+	VMOVUPS   Y1, (CX)
+	ADDQ      SI, DX
+	ADDQ      DI, BX
+	ADDQ      $0x20, CX
+	SUBQ      $0x08, AX
+	JMP       loop
+
+done:
+	VZEROUPPER
+	RET
+
+DATA nan_binaryTimes8<>+0(SB)/4, $0x7fc00000
+GLOBL nan_binaryTimes8<>(SB), RODATA|NOPTR, $4
+
+// func binaryOver8(n int, dst *float32, a *float32, b *float32, aStep int, bStep int)
+// Requires: AVX
+TEXT ·binaryOver8(SB), NOSPLIT, $0-48
+	MOVQ         n+0(FP), AX
+	MOVQ         dst+8(FP), CX
+	MOVQ         a+16(FP), DX
+	MOVQ         b+24(FP), BX
+	MOVQ         aStep+32(FP), SI
+	MOVQ         bStep+40(FP), DI
+	VBROADCASTSS nan_binaryOver8<>+0(SB), Y0
+
+loop:
+	TESTQ     AX, AX
+	JZ        done
+	VMOVUPS   (DX), Y1
+	VMOVUPS   (BX), Y2
+	VDIVPS    Y2, Y1, Y1
+	VCMPPS    $0x03, Y1, Y1, Y2
+	VBLENDVPS Y2, Y0, Y1, Y1
+	VMOVUPS   Y1, (CX)
+	ADDQ      SI, DX
+	ADDQ      DI, BX
+	ADDQ      $0x20, CX
+	SUBQ      $0x08, AX
+	JMP       loop
+
+done:
+	VZEROUPPER
+	RET
+
+DATA nan_binaryOver8<>+0(SB)/4, $0x7fc00000
+GLOBL nan_binaryOver8<>(SB), RODATA|NOPTR, $4
+
+// func binaryLeast8(n int, dst *float32, a *float32, b *float32, aStep int, bStep int)
+// Requires: AVX
+TEXT ·binaryLeast8(SB), NOSPLIT, $0-48
+	MOVQ         n+0(FP), AX
+	MOVQ         dst+8(FP), CX
+	MOVQ         a+16(FP), DX
+	MOVQ         b+24(FP), BX
+	MOVQ         aStep+32(FP), SI
+	MOVQ         bStep+40(FP), DI
+	VBROADCASTSS nan_binaryLeast8<>+0(SB), Y0
+
+loop:
+	TESTQ     AX, AX
+	JZ        done
+	VMOVUPS   (DX), Y1
+	VMOVUPS   (BX), Y2
+	VMINPS    Y1, Y2, Y1
+	VCMPPS    $0x03, Y2, Y2, Y2
+	VORPS     Y2, Y1, Y1
+	VCMPPS    $0x03, Y1, Y1, Y2
+	VBLENDVPS Y2, Y0, Y1, Y1
+	VMOVUPS   Y1, (CX)
+	ADDQ      SI, DX
+	ADDQ      DI, BX
+	ADDQ      $0x20, CX
+	SUBQ      $0x08, AX
+	JMP       loop
+
+done:
+	VZEROUPPER
+	RET
+
+DATA nan_binaryLeast8<>+0(SB)/4, $0x7fc00000
+GLOBL nan_binaryLeast8<>(SB), RODATA|NOPTR, $4
+
+// func binaryMost8(n int, dst *float32, a *float32, b *float32, aStep int, bStep int)
+// Requires: AVX
+TEXT ·binaryMost8(SB), NOSPLIT, $0-48
+	MOVQ         n+0(FP), AX
+	MOVQ         dst+8(FP), CX
+	MOVQ         a+16(FP), DX
+	MOVQ         b+24(FP), BX
+	MOVQ         aStep+32(FP), SI
+	MOVQ         bStep+40(FP), DI
+	VBROADCASTSS nan_binaryMost8<>+0(SB), Y0
+
+loop:
+	TESTQ     AX, AX
+	JZ        done
+	VMOVUPS   (DX), Y1
+	VMOVUPS   (BX), Y2
+	VMAXPS    Y1, Y2, Y1
+	VCMPPS    $0x03, Y2, Y2, Y2
+	VORPS     Y2, Y1, Y1
+	VCMPPS    $0x03, Y1, Y1, Y2
+	VBLENDVPS Y2, Y0, Y1, Y1
+	VMOVUPS   Y1, (CX)
+	ADDQ      SI, DX
+	ADDQ      DI, BX
+	ADDQ      $0x20, CX
+	SUBQ      $0x08, AX
+	JMP       loop
+
+done:
+	VZEROUPPER
+	RET
+
+DATA nan_binaryMost8<>+0(SB)/4, $0x7fc00000
+GLOBL nan_binaryMost8<>(SB), RODATA|NOPTR, $4
+
+// func clamp8(n int, dst *float32, a *float32, scale float32, shift float32, low float32, high float32)
+// Requires: AVX
+TEXT ·clamp8(SB), NOSPLIT, $0-40
+	MOVQ         n+0(FP), AX
+	MOVQ         dst+8(FP), CX
+	MOVQ         a+16(FP), DX
+	VBROADCASTSS scale+24(FP), Y0
+	VBROADCASTSS shift+28(FP), Y1
+	VBROADCASTSS low+32(FP), Y2
+	VBROADCASTSS high+36(FP), Y3
+	VBROADCASTSS nan_clamp8<>+0(SB), Y4
+
+loop:
+	TESTQ     AX, AX
+	JZ        done
+	VMULPS    (DX), Y0, Y5
+	VADDPS    Y1, Y5, Y5
+	VMAXPS    Y5, Y2, Y5
+	VMINPS    Y5, Y3, Y5
+	VCMPPS    $0x03, Y5, Y5, Y6
+	VBLENDVPS Y6, Y4, Y5, Y5
+	VMOVUPS   Y5, (CX)
+	ADDQ      $0x20, CX
+	ADDQ      $0x20, DX
+	SUBQ      $0x08, AX
+	JMP       loop
+
+done:
+	VZEROUPPER
+	RET
+
+DATA nan_clamp8<>+0(SB)/4, $0x7fc00000
+GLOBL nan_clamp8<>(SB), RODATA|NOPTR, $4
+
+// func sum16(n int, a *float32, lanes *float32)
+// Requires: AVX
+TEXT ·sum16(SB), NOSPLIT, $0-24
+	MOVQ   n+0(FP), AX
+	MOVQ   a+8(FP), CX
+	VXORPS Y0, Y0, Y0
+	VXORPS Y1, Y1, Y1
+
+loop:
+	TESTQ  AX, AX
+	JZ     done
+	VADDPS (CX), Y0, Y0
+	ADDQ   $0x20, CX
+	SUBQ   $0x08, AX
+	TESTQ  AX, AX
+	JZ     done
+	VADDPS (CX), Y1, Y1
+	ADDQ   $0x20, CX
+	SUBQ   $0x08, AX
+	JMP    loop
+
+done:
+	MOVQ    lanes+16(FP), AX
+	VADDPS  (AX), Y0, Y0
+	VMOVUPS Y0, (AX)
+	VADDPS  32(AX), Y1, Y1
+	VMOVUPS Y1, 32(AX)
+	VZEROUPPER
+	RET
+
+// func affine8(n int, v *float32, weight *float32, bias *float32, by float32)
+// Requires: AVX, FMA3
+TEXT ·affine8(SB), NOSPLIT, $0-36
+	MOVQ         n+0(FP), AX
+	MOVQ         v+8(FP), CX
+	MOVQ         weight+16(FP), DX
+	MOVQ         bias+24(FP), BX
+	VBROADCASTSS by+32(FP), Y0
+	VBROADCASTSS nan_affine8<>+0(SB), Y1
+
+loop:
+	TESTQ       AX, AX
+	JZ          done
+	VMULPS      (CX), Y0, Y2
+	VMOVUPS     (BX), Y3
+	VFMADD231PS (DX), Y2, Y3
+	VCMPPS      $0x03, Y3, Y3, Y2
+	VBLENDVPS   Y2, Y1, Y3, Y3
+	VMOVUPS     Y3, (CX)
+	ADDQ        $0x20, CX
+	ADDQ        $0x20, DX
+	ADDQ        $0x20, BX
+	SUBQ        $0x08, AX
+	JMP         loop
+
+done:
+	VZEROUPPER
+	RET
+
+DATA nan_affine8<>+0(SB)/4, $0x7fc00000
+GLOBL nan_affine8<>(SB), RODATA|NOPTR, $4

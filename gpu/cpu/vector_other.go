@@ -23,7 +23,19 @@ func (o *call) quantizeSIMD(int, int) int { return 0 }
 
 func (o *call) largest(v []float32) int { return largest(v) }
 
-func (o *call) unarySIMD(kernel.Function, []float32, []float32) int { return 0 }
+func (o *call) unarySIMD(_ kernel.Function, _, _ []float32, _, _ float32) int { return 0 }
+
+func (o *call) laneSum(a []float32) float32 { return laneSum(a) }
+
+func (o *call) affineSIMD(_, _, _ []float32, _ float32) int { return 0 }
+
+func (o *call) combine(f kernel.Function, dst, a, b []float32, sa, sb int) {
+	combineStrided(f, dst, a, b, sa, sb)
+}
+
+func (o *call) conv2dSIMD() bool { return false }
+
+func (o *call) maxPoolSIMD(*kernel.Window, int) bool { return false }
 
 func (o *call) blockRow(sums []float32, a, b []uint32, t kernel.DType) { blockRow(sums, a, b, t) }
 

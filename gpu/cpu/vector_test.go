@@ -21,7 +21,7 @@ func TestVectorsMakeTheSameBits(t *testing.T) {
 	for name, draw := range map[string]func(r *rand.Rand) kernel.Command{
 		"gemm": func(r *rand.Rand) kernel.Command { return randomGemm(r, 70) },
 		"gemv": func(r *rand.Rand) kernel.Command { return randomGemm(r, 1) },
-		"rows": randomRows,
+		"rows": randomRows, "binary": randomBinary, "unary": randomUnary, "images": randomImages,
 		"training": func(r *rand.Rand) kernel.Command {
 			if r.IntN(2) == 0 {
 				c := kernel.Command{Op: kernel.AdamW, M: 1 + r.Uint32N(3), N: 1 + r.Uint32N(100)}
@@ -134,8 +134,55 @@ func randomRows(r *rand.Rand) kernel.Command {
 	if r.IntN(4) == 0 {
 		c.N = 1 + r.Uint32N(70)
 	}
+	if c.Op == kernel.LayerNorm {
+		c.C.Buffer = kernel.Buffer(r.IntN(4))
+	}
 	if c.Op == kernel.Unary {
 		c.Params[0] = []uint32{kernel.Exp, kernel.Sigmoid, kernel.Rectify, kernel.SwishOf, kernel.GELUOf}[r.IntN(5)]
+	}
+	return c
+}
+
+func randomBinary(r *rand.Rand) kernel.Command {
+	c := kernel.Command{Op: kernel.Binary, M: 2, N: 1 + r.Uint32N(3), K: 1 + r.Uint32N(40), L: 1 + r.Uint32N(200)}
+	c.Params[0] = kernel.Plus + r.Uint32N(kernel.PReLU)
+	for i := 1; i <= 8; i++ {
+		c.Params[i] = r.Uint32N(uint32(pick(i%4 == 0, 2, 300)))
+	}
+	return c
+}
+
+func randomUnary(r *rand.Rand) kernel.Command {
+	c := kernel.Command{Op: kernel.Unary, M: 10, N: 1 + r.Uint32N(600)}
+	c.Params[0] = []uint32{kernel.Erf, kernel.HardSigmoid, kernel.Clip}[r.IntN(3)]
+	for i := range 2 {
+		c.Params[1+i] = math.Float32bits([]float32{-1.5, 0, 0.5, 6}[r.IntN(4)])
+	}
+	return c
+}
+
+// randomImages returns a convolution or a max pooling.
+func randomImages(r *rand.Rand) kernel.Command {
+	groups := 1 + r.Uint32N(2)
+	c := kernel.Command{Op: kernel.Conv2D, Flags: uint16(r.IntN(4)) * kernel.ReLU, M: 1 + r.Uint32N(2),
+		N: groups * (1 + r.Uint32N(14)), K: groups * (1 + r.Uint32N(60)), L: groups}
+	c.C.Buffer = kernel.Buffer(r.IntN(2))
+	pointwise := r.IntN(5) == 0
+	for axis := range 2 {
+		size, stride, dilation := 1+r.Uint32N(4), 1+r.Uint32N(2), 1+r.Uint32N(2)
+		if pointwise {
+			size, stride = 1, 1
+		}
+		span := (size-1)*dilation + 1
+		in, pad := span+r.Uint32N(20), r.Uint32N(span)
+		c.Params[axis], c.Params[2+axis] = in, (in+2*pad-span)/stride+1
+		for i, v := range []uint32{size, stride, pad, dilation} {
+			c.Params[4+i] |= v << (16 * axis)
+		}
+	}
+	if r.IntN(3) == 0 {
+		c = kernel.Command{Op: kernel.Pool2D, M: c.K, Params: c.Params}
+		c.Params[8] = kernel.MaxOf
 	}
 	return c
 }
@@ -149,6 +196,14 @@ func words(c *kernel.Command) [4]int {
 		return [4]int{m * n * k, m * n * k, rows * l * k, rows * l * k}
 	}
 	switch c.Op {
+	case kernel.Binary:
+		return [4]int{m * n * k * l, 300*(m+n+k) + l, 300*(m+n+k) + l, 0}
+	case kernel.Conv2D, kernel.Pool2D:
+		w := c.Window()
+		return [4]int{m * max(n, 1) * w.OutHigh * w.OutWide, m * max(k, 1) * w.High * w.Wide,
+			n*k*w.Kernel[0]*w.Kernel[1] + 1, n}
+	case kernel.LayerNorm:
+		return [4]int{m * n, m * n, n, n}
 	case kernel.RoPE:
 		return [4]int{m * n * k, m * n * k, k / 2, 0}
 	case kernel.AdamW:

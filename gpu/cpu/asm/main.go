@@ -45,6 +45,13 @@ func main() {
 	quotient()
 	scaled()
 	swiglu(e)
+	for rows := 1; rows <= 6; rows++ {
+		gemmDirect(rows)
+	}
+	evens()
+	broadcastKernels()
+	clampKernel()
+	layerNormKernels()
 	Generate()
 }
 
