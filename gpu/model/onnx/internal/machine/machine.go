@@ -1,0 +1,147 @@
+// Package machine traces and replays tensor expressions.
+//
+// Large floating-point tensors stay on the device, and their operations become kernel commands. Integers and small
+// tensors are computed in the module's own memory, which this package calls the host. The first run with certain input
+// shapes is traced: shape arithmetic is evaluated once, and only commands and host steps that depend on the inputs'
+// elements are recorded. Later runs replay the trace, as long as its guards hold.
+//
+// Functions report errors through package abort. A Machine is not safe for concurrent use.
+package machine
+
+import (
+	"errors"
+	"math"
+
+	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/onnx/internal/abort"
+	"idlemesh/gpu/model/onnx/internal/array"
+)
+
+// A Device runs kernels and can release their buffers.
+type Device interface {
+	kernel.Device
+	Free(kernel.Buffer)
+}
+
+// ErrNotFixed ends a dry run that needs the result of a kernel, or loops for too long.
+var ErrNotFixed = errors.New("the work is not known before the run")
+
+// A Machine owns the device memory of one session.
+type Machine struct {
+	// Dry says that the device computes nothing, so that only the outputs of a run may be read from it.
+	Dry bool
+
+	device  Device
+	arena   arena
+	buffers []kernel.Buffer // of constants
+	folding bool            // results are constants
+	unused  []*storage      // storages that had no references when they were added
+
+	hostBytes     int
+	one, invSqrt2 *Value
+
+	checker kernel.Checker
+	pending []kernel.Command
+	cost    kernel.Cost // of pending
+
+	plan  *plan   // being traced; nil outside a run, or if the trace has grown too large
+	plans []*plan // most recently used first
+}
+
+// New returns a machine that has allocated nothing yet.
+func New(d Device) *Machine {
+	m := &Machine{device: d, arena: arena{device: d}}
+	m.checker.Size = func(kernel.Buffer) uint64 { return math.MaxUint64 } // The device checks the bounds.
+	m.one = m.Constant(&array.Array{Type: array.Float32, F: []float32{1}})
+	m.invSqrt2 = m.Constant(&array.Array{Type: array.Float32, F: []float32{1 / math.Sqrt2}})
+	return m
+}
+
+// Close frees all device memory.
+func (m *Machine) Close() {
+	m.forgetPlans()
+	for _, b := range m.buffers {
+		m.device.Free(b)
+	}
+	m.buffers = nil
+}
+
+// Fold calls do, and makes everything that it computes a constant. A constant lives until its last Release.
+func (m *Machine) Fold(do func()) {
+	m.folding = true
+	do()
+	m.flush()
+	m.folding = false
+}
+
+// Retain adds a reference to v, which may be nil.
+func (m *Machine) Retain(v *Value) { m.count(v, 1) }
+
+// Release drops a reference to v, which may be nil. The value stays usable until a Collect that covers this call.
+func (m *Machine) Release(v *Value) { m.count(v, -1) }
+
+func (m *Machine) count(v *Value, delta int) {
+	if v == nil {
+		return
+	}
+	for _, item := range v.Items {
+		m.count(item, delta)
+	}
+	if s := v.store; s != nil && (m.folding || !s.constant) {
+		if s.refs += delta; s.refs == 0 {
+			m.unused = append(m.unused, s)
+		}
+	}
+}
+
+// Mark starts a scope that ends with Collect. Scopes nest.
+func (m *Machine) Mark() int { return len(m.unused) }
+
+// Collect frees the device memory of the values without references that were created or released since the mark.
+func (m *Machine) Collect(mark int) {
+	for _, s := range m.unused[mark:] {
+		if s.refs > 0 {
+			continue
+		}
+		if m.hostBytes, s.hostBytes = m.hostBytes-s.hostBytes, 0; s.block.buffer == 0 {
+			continue
+		}
+		if s.constant {
+			m.freeBuffer(s.block.buffer)
+		} else {
+			m.arena.free(s.block)
+		}
+		s.block = block{}
+	}
+	clear(m.unused[mark:])
+	m.unused = m.unused[:mark]
+}
+
+func (m *Machine) newStorage(s storage) *storage {
+	s.constant = m.folding
+	m.unused = append(m.unused, &s)
+	return &s
+}
+
+// emit queues a command. It splits the queue where a list would exceed the device's limits.
+func (m *Machine) emit(c kernel.Command) {
+	cost, _, err := m.checker.List([]kernel.Command{c}, kernel.Reference{})
+	abort.On(err)
+	total := m.cost.Add(cost)
+	if len(m.pending) == kernel.MaxCommands || total.FLOP > kernel.MaxFLOP || total.Bytes > kernel.MaxBytes {
+		m.flush()
+	}
+	m.pending, m.cost = append(m.pending, c), m.cost.Add(cost)
+}
+
+func (m *Machine) flush() {
+	if list := m.pending; len(list) > 0 {
+		m.pending, m.cost = nil, kernel.Cost{}
+		m.step(len(list)*kernel.Size, func() { m.submit(list...) })
+	}
+}
+
+func (m *Machine) submit(list ...kernel.Command) {
+	_, err := m.device.Submit(list)
+	abort.On(err)
+}

@@ -1,0 +1,111 @@
+package machine
+
+import (
+	"math"
+	"slices"
+
+	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/onnx/internal/abort"
+	"idlemesh/gpu/model/onnx/internal/array"
+)
+
+// maxCommandFLOP leaves room for an activation within the limit of a command list.
+const maxCommandFLOP = kernel.MaxFLOP / 16
+
+// An Epilogue turns a matrix product p into activation(alpha·p + bias). The zero value changes nothing.
+type Epilogue struct {
+	Alpha      float32 // zero means 1
+	Bias       *Value  // one element for each column, or nil
+	Activation uint16  // kernel flag
+}
+
+// MatMul multiplies the matrices in the last two axes, and broadcasts over the others.
+func (m *Machine) MatMul(a, b *Value, e Epilogue) *Value {
+	if a.Dim(-1) != b.Dim(-2) {
+		abort.Errorf("cannot multiply shapes %v and %v", a.Shape, b.Shape)
+	}
+	shape := append(array.Broadcast(a.Shape[:a.Rank()-2], b.Shape[:b.Rank()-2]), a.Dim(-2), b.Dim(-1))
+	if a.Dim(-1) == 0 { // An empty sum is zero, and kernels reject empty operands.
+		zero := m.Scalar(a.Type, 0)
+		return m.MatMul(zero.Expand(append(slices.Clone(shape[:len(shape)-1]), 1)), zero.Expand([]int{1, b.Dim(-1)}), e)
+	}
+	if b.Rank() == 2 && a.Rank() > 2 { // One tall matrix makes the best use of the weights.
+		return m.Reshape(m.MatMul(m.Reshape(a, array.Count(a.Shape[:a.Rank()-1]), a.Dim(-1)), b, e), shape...)
+	}
+	out := m.Empty(a.Type, shape...)
+	m.MatMulInto(out, a, b, e)
+	return out
+}
+
+// Matrix returns v, or a copy, with a layout that the gemm kernel can read.
+func (m *Machine) Matrix(v *Value) *Value {
+	if _, _, ok := v.leadingDimension(); ok {
+		return v
+	}
+	return m.Dense(v)
+}
+
+// leadingDimension describes the last two axes of v as a row-major or a transposed matrix.
+func (v *Value) leadingDimension() (ld int, transposed, ok bool) {
+	r := v.Rank()
+	rows, columns, down, right := v.Shape[r-2], v.Shape[r-1], v.strides[r-2], v.strides[r-1]
+	switch {
+	case (right == 1 || columns == 1) && rows == 1:
+		return columns, false, true
+	case (right == 1 || columns == 1) && down >= columns:
+		return down, false, true
+	case (down == 1 || rows == 1) && right >= rows:
+		return right, true, true
+	}
+	return 0, false, false
+}
+
+// MatMulInto is like MatMul, but writes to dst, which is a slice of a tensor from Empty.
+func (m *Machine) MatMulInto(dst, a, b *Value, e Epilogue) {
+	if dst.Len() == 0 {
+		return
+	}
+	r := dst.Rank() - 2
+	expand := func(v *Value) *Value {
+		return m.Matrix(v).Expand(slices.Concat(dst.Shape[:r], v.Shape[v.Rank()-2:]))
+	}
+	a, b = expand(a), expand(b)
+	rows, columns, depth := dst.Dim(-2), dst.Dim(-1), a.Dim(-1)
+	if most := maxCommandFLOP / (2 * columns * depth); rows > max(most, 1) {
+		for _, half := range [...][2]int{{0, rows / 2}, {rows / 2, rows - rows/2}} {
+			m.MatMulInto(dst.Slice(-2, half[0], half[1], 1), a.Slice(-2, half[0], half[1], 1), b, e)
+		}
+		return
+	}
+	c := m.gemm(dst, a, b, e)
+	// The kernel takes one batch axis, so the others become a loop.
+	batch, strides := array.Coalesce(dst.Shape[:r], a.strides, b.strides, dst.strides)
+	last, most := len(batch)-1, max(1, maxCommandFLOP/(2*rows*columns*depth))
+	for _, outer := range array.Indices(batch[:last]) {
+		for at := 0; at < batch[last]; at += most {
+			index := append(slices.Clip(outer), at)
+			c.L = uint32(min(most, batch[last]-at))
+			for i, v := range [...]*Value{a, b, dst} {
+				*[...]*kernel.Operand{&c.A, &c.B, &c.Dst}[i] = m.element(v, index, strides[i])
+				c.Params[3+i] = uint32(strides[i][last]) * min(c.L-1, 1)
+			}
+			m.emit(c)
+		}
+	}
+}
+
+// gemm returns the command for one product, without the addresses of its matrices.
+func (m *Machine) gemm(dst, a, b *Value, e Epilogue) kernel.Command {
+	c := kernel.Command{Op: kernel.Gemm, Flags: e.Activation,
+		M: uint32(dst.Dim(-2)), N: uint32(dst.Dim(-1)), K: uint32(a.Dim(-1))}
+	for i, v := range [...]*Value{a, b, dst} {
+		ld, transposed, _ := v.leadingDimension()
+		if c.Params[i] = uint32(ld); transposed {
+			c.Flags |= [...]uint16{kernel.TransA, kernel.TransB}[i]
+		}
+	}
+	if c.Params[6] = math.Float32bits(e.Alpha); e.Bias != nil {
+		c.C = m.operand(m.Dense(e.Bias))
+	}
+	return c
+}

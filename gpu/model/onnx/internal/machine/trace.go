@@ -1,0 +1,130 @@
+package machine
+
+import (
+	"slices"
+
+	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/onnx/internal/array"
+)
+
+const (
+	maxPlans     = 16
+	maxPlanBytes = 16 << 20 // of commands and static tensors that one plan keeps in the module's memory
+	stepBytes    = 256      // allowance for a step's closure and views
+)
+
+// A plan is the trace of one run.
+type plan struct {
+	inputs    []*Value
+	steps     []func()
+	variables []*storage // their host copies are dropped after each run
+	results   []*array.Array
+	bytes     int
+	diverged  bool // a guard has failed, so runs with these shapes are no longer replayed
+}
+
+// step calls do, and records it for replays. The bytes estimate the memory that do keeps alive.
+func (m *Machine) step(bytes int, do func()) {
+	do()
+	m.record(bytes, do)
+}
+
+func (m *Machine) record(bytes int, do func()) {
+	if p := m.plan; p != nil {
+		if p.steps, p.bytes = append(p.steps, do), p.bytes+bytes+stepBytes; p.bytes > maxPlanBytes {
+			m.plan = nil
+		}
+	}
+}
+
+// guard records a check that must hold in a replay for the rest of the trace to be valid.
+func (m *Machine) guard(bytes int, holds func() bool) {
+	p := m.plan
+	m.record(bytes, func() { p.diverged = !holds() })
+}
+
+// setVariable gives s its host copy for the current run.
+func (m *Machine) setVariable(s *storage, a *array.Array) {
+	s.host = a
+	if m.plan != nil {
+		m.plan.variables = append(m.plan.variables, s)
+		m.plan.bytes += 8 * s.len // The trace keeps every host copy alive until the run ends.
+	}
+}
+
+// Run returns the outputs of a computation. It calls trace unless it can replay an earlier call, so trace must be a
+// pure function, and the same one every time. The outputs share no memory with the machine or the inputs.
+func (m *Machine) Run(inputs []*array.Array, trace func(inputs []*Value) []*Value) []*array.Array {
+	p := &plan{}
+	m.plan = p
+	if i := slices.IndexFunc(m.plans, func(p *plan) bool { return p.accepts(inputs) }); i >= 0 {
+		old := m.plans[i]
+		m.plans = slices.Insert(slices.Delete(m.plans, i, i+1), 0, old)
+		m.plan = nil // If the replay fails, another trace would risk paying for part of every later run twice.
+		if results, ok := old.replay(inputs); ok {
+			return results
+		}
+	}
+	if m.arena.isWasteful() {
+		m.forgetPlans()
+	}
+	defer func(constants int) { m.hostBytes = constants }(m.hostBytes)
+	m.arena.reset() // An earlier run may have aborted.
+	m.pending, m.cost, m.unused = nil, kernel.Cost{}, nil
+	for _, a := range inputs {
+		s := m.newStorage(storage{host: a, variable: true, heavy: a.Type.IsFloat()})
+		p.inputs, p.variables = append(p.inputs, newValue(a.Type, slices.Clone(a.Shape), s)), append(p.variables, s)
+	}
+	for _, v := range trace(p.inputs) {
+		read := m.exporter(v)
+		m.step(staticBytes(v), func() { p.results = append(p.results, read()) })
+	}
+	if m.flush(); m.plan != nil {
+		m.plans = slices.Insert(m.plans[:min(len(m.plans), maxPlans-1)], 0, p)
+	}
+	m.plan, m.unused = nil, nil
+	return p.finish()
+}
+
+func (p *plan) accepts(inputs []*array.Array) bool {
+	return slices.EqualFunc(p.inputs, inputs, func(v *Value, a *array.Array) bool {
+		return v.Type == a.Type && slices.Equal(v.Shape, a.Shape)
+	})
+}
+
+// replay returns the outputs, unless a guard fails now or has failed before.
+func (p *plan) replay(inputs []*array.Array) (results []*array.Array, ok bool) {
+	defer p.finish()
+	for i, a := range inputs {
+		p.inputs[i].store.host = a
+	}
+	for _, step := range p.steps {
+		if step(); p.diverged {
+			p.steps = nil
+			break
+		}
+	}
+	return p.results, !p.diverged
+}
+
+func (p *plan) finish() (results []*array.Array) {
+	for _, s := range p.variables {
+		s.host = nil
+	}
+	results, p.results = p.results, nil
+	return results
+}
+
+// forgetPlans drops the plans together with the arena that their commands refer to.
+func (m *Machine) forgetPlans() {
+	m.plans = nil
+	m.arena.release()
+}
+
+// staticBytes returns the host memory that a plan keeps alive by referring to v.
+func staticBytes(v *Value) int {
+	if v == nil || v.store.variable || v.store.constant {
+		return 0
+	}
+	return 8 * v.store.len
+}

@@ -1,0 +1,197 @@
+// Package job maps job files to tensors.
+//
+// The bundled onnx module follows this layout, and meshctl checks it before uploading:
+//
+//	/in/model.onnx             the model; model.onnx.1 and so on hold its external data
+//	/in/INPUT                  a .npy file that every sample shares
+//	/in/INPUT/SAMPLE.npy       or one file for each sample
+//	/out/OUTPUT.npy            the result if no input is a directory
+//	/out/OUTPUT/SAMPLE.npy     the results otherwise
+package job
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"idlemesh/gpu/model/onnx"
+)
+
+// ModelFile is the name of the job input that holds the model.
+const ModelFile = "model.onnx"
+
+// DataFile returns the name of the job input that holds the i-th file of external data, counting from 1 in the order
+// of onnx.Load.
+func DataFile(i int) string { return ModelFile + "." + strconv.Itoa(i) }
+
+// FileName returns the name of a model's input or output as a single path element. It percent-encodes the characters
+// that would break a path or a NAME=FILE argument.
+func FileName(name string) string {
+	reserved := name == "." || name == ".." || strings.HasPrefix(name, ModelFile)
+	var b strings.Builder
+	for i, c := range []byte(name) {
+		if reserved && i == 0 || c < ' ' || strings.IndexByte(`%/\=`, c) >= 0 {
+			fmt.Fprintf(&b, "%%%02X", c)
+		} else {
+			b.WriteByte(c)
+		}
+	}
+	return b.String()
+}
+
+// An Opener opens the file at a path under /in. Its second result closes the file.
+type Opener func(path string) (file onnx.File, done func(), err error)
+
+// A Job is a model with its samples.
+type Job struct {
+	Model *onnx.Model
+	// Samples lists the sorted paths of the .npy files in the input directories. If no input is a directory, there is
+	// one sample with an empty name.
+	Samples []string
+
+	open    Opener
+	inputs  []input
+	closers []func()
+}
+
+// An input is an entry of /in.
+type input struct {
+	name    string
+	samples []string // nil for a file
+}
+
+// Open loads the model of a job, given the paths of all files under /in. The caller must close the job.
+func Open(paths []string, open Opener) (*Job, error) {
+	j := &Job{open: open}
+	err := j.load()
+	if err == nil {
+		err = j.list(slices.Sorted(slices.Values(paths)))
+	}
+	if err != nil {
+		j.Close()
+		return nil, err
+	}
+	return j, nil
+}
+
+// Close closes the model's files.
+func (j *Job) Close() {
+	for _, done := range j.closers {
+		done()
+	}
+	j.closers = nil
+}
+
+func (j *Job) load() error {
+	keep := func(path string) (onnx.File, error) {
+		f, done, err := j.open(path)
+		if err == nil {
+			j.closers = append(j.closers, done)
+		}
+		return f, err
+	}
+	f, err := keep(ModelFile)
+	if err != nil {
+		return err
+	}
+	j.Model, err = onnx.Load(f, func(string) (onnx.File, error) { return keep(DataFile(len(j.closers))) })
+	return err
+}
+
+func (j *Job) list(paths []string) error {
+	for _, path := range paths {
+		name, sample, inDirectory := strings.Cut(path, "/")
+		if strings.HasPrefix(name, ModelFile) {
+			continue
+		}
+		if len(j.inputs) == 0 || j.inputs[len(j.inputs)-1].name != name {
+			j.inputs = append(j.inputs, input{name: name})
+		}
+		if in := &j.inputs[len(j.inputs)-1]; inDirectory && strings.HasSuffix(sample, ".npy") {
+			in.samples, j.Samples = append(in.samples, sample), append(j.Samples, sample)
+		} else if inDirectory && in.samples == nil {
+			in.samples = []string{}
+		}
+	}
+	for _, in := range j.inputs {
+		if in.samples != nil && len(in.samples) == 0 {
+			return fmt.Errorf("the directory of input %q has no .npy files", in.name)
+		}
+	}
+	slices.Sort(j.Samples)
+	if j.Samples = slices.Compact(j.Samples); j.Samples == nil {
+		j.Samples = []string{""}
+	}
+	return nil
+}
+
+// Shard returns the samples of one of count tasks. Samples are dealt in turn, which balances sorted sizes.
+func (j *Job) Shard(index, count int) (samples []string) {
+	for i := index; i < len(j.Samples); i += count {
+		samples = append(samples, j.Samples[i])
+	}
+	return samples
+}
+
+// Read returns the inputs of a sample.
+func (j *Job) Read(sample string) ([]onnx.Tensor, error) { return j.read(sample, onnx.ReadNPY) }
+
+// Stat is like Read, but returns the tensors without their data. If some files are invalid, it returns the other
+// tensors together with the error.
+func (j *Job) Stat(sample string) ([]onnx.Tensor, error) { return j.read(sample, onnx.StatNPY) }
+
+func (j *Job) read(sample string, decode func(*io.SectionReader) (onnx.Tensor, error)) ([]onnx.Tensor, error) {
+	var tensors []onnx.Tensor
+	var errs []error
+	for _, in := range j.inputs {
+		path := in.name
+		if in.samples != nil {
+			if _, found := slices.BinarySearch(in.samples, sample); !found {
+				continue // The model reports the input as missing.
+			}
+			path += "/" + sample
+		}
+		var t onnx.Tensor
+		f, done, err := j.open(path)
+		if err == nil {
+			t, err = decode(f.SectionReader)
+			done()
+		}
+		if err != nil {
+			errs = append(errs, fmt.Errorf("input %q: %w", in.name, err))
+			continue
+		}
+		t.Name = j.inputName(in.name)
+		tensors = append(tensors, t)
+	}
+	return tensors, errors.Join(errs...)
+}
+
+// inputName undoes FileName.
+func (j *Job) inputName(file string) string {
+	for _, in := range j.Model.Inputs {
+		if FileName(in.Name) == file {
+			return in.Name
+		}
+	}
+	return file
+}
+
+// OutputPath returns the path under /out of one output of a sample.
+func OutputPath(output, sample string) string {
+	if sample == "" {
+		return FileName(output) + ".npy"
+	}
+	return FileName(output) + "/" + sample
+}
+
+// InSample adds the name of a sample, if it has one, to an error.
+func InSample(sample string, err error) error {
+	if sample == "" {
+		return err
+	}
+	return fmt.Errorf("%s: %w", sample, err)
+}

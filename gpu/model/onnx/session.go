@@ -1,0 +1,71 @@
+package onnx
+
+import (
+	"errors"
+	"slices"
+
+	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/onnx/internal/abort"
+	"idlemesh/gpu/model/onnx/internal/machine"
+	"idlemesh/gpu/model/onnx/internal/ops"
+)
+
+// A Device runs kernels. If it also has the FromInput method of guest.Device, large weights bypass the module's memory
+// and stay cached on the device for the tenant's next job.
+type Device interface {
+	kernel.Device
+	Free(kernel.Buffer)
+}
+
+// A Session is a model that is ready to run on one device.
+type Session struct {
+	model   *Model
+	machine *machine.Machine
+	program *ops.Program
+}
+
+// NewSession optimises the model for a device. Weights are loaded by the first run that needs them.
+func (m *Model) NewSession(d Device) (*Session, error) { return m.newSession(machine.New(d)) }
+
+func (m *Model) newSession(on *machine.Machine) (*Session, error) {
+	if err := m.checkOperators(); err != nil {
+		return nil, err
+	}
+	s := &Session{model: m, machine: on}
+	if err := abort.Catch(func() { s.program = ops.Compile(on, m.source) }); err != nil {
+		on.Close()
+		return nil, err
+	}
+	return s, nil
+}
+
+// Run returns all outputs in the order of Model.Outputs. It does not retain the inputs, and the session stays usable
+// after an error. A run is fastest if a recent one had inputs of the same shapes, because it then replays its commands.
+func (s *Session) Run(inputs ...Tensor) ([]Tensor, error) {
+	if s.program == nil {
+		return nil, errors.New("the session is closed")
+	}
+	if err := s.model.Check(inputs...); err != nil {
+		return nil, err
+	}
+	var outputs []Tensor
+	err := abort.Catch(func() {
+		for i, a := range s.machine.Run(s.model.decode(inputs), s.program.Run) {
+			want := s.model.Outputs[i]
+			if want.Type.IsFloat() && a.Type.IsFloat() { // Fusion drops casts between floating-point types.
+				a = a.Cast(want.Type)
+			}
+			outputs = append(outputs, Tensor{want.Name, a.Type, slices.Clone(a.Shape), a.Bytes()})
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	return outputs, nil
+}
+
+// Close frees the session's device memory.
+func (s *Session) Close() {
+	s.machine.Close()
+	s.program = nil
+}

@@ -1,0 +1,202 @@
+package onnx_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/onnx"
+	"idlemesh/gpu/model/onnx/internal/array"
+	"idlemesh/gpu/model/onnx/onnxtest"
+)
+
+func vector(elements ...float32) onnx.Tensor {
+	return onnx.FromFloat32("x", []int{len(elements)}, elements)
+}
+
+func TestRunsWithEqualShapesFollowTheirData(t *testing.T) {
+	branch := func(op string) onnxtest.Graph {
+		return onnxtest.Graph{Outputs: onnxtest.Values(onnx.Float32, "r"), Code: "r = " + op + " twice"}
+	}
+	subgraphs := map[string]onnxtest.Graph{"negate": branch("Neg"), "keep": branch("Identity"), "double": {
+		Inputs: onnxtest.Values(0, "i", "go", "a"), Outputs: onnxtest.Values(0, "go", "b"), Code: "b = Add a a"}}
+	inputs := [][]float32{{1, 2, 0}, {1, 0, 4}, {3, 2, 1}, {1, 2, 0}}
+	for code, want := range map[string]string{
+		"d = Add x x; i = Cast d to=7; m = Mod i 3; y = Gather x m":   "[0 2 1] [4 1 4] [3 2 1] [0 2 1]",
+		"d = Add x x; n = NonZero d; f = Cast n to=1; y = Squeeze f":  "[0 1] [0 2] [0 1 2] [0 1]",
+		"h = Slice x [0] [1]; n = Cast h to=7; y = Expand h n":        "[1] [1] [3 3 3] [1]",
+		"h = Gather x 0; n = Cast h to=7; y = Loop n _ x body=double": "[2 4 0] [2 0 8] [24 16 8] [2 4 0]",
+		"twice = Add x x; s = ReduceSum x; c = Less s 5.5; y = If c then_branch=negate else_branch=keep": "" +
+			"[-2 -4 -0] [-2 -0 -8] [6 4 2] [-2 -4 -0]",
+	} {
+		g := floatGraph(code)
+		g.Subgraphs = subgraphs
+		s, _ := open(t, g)
+		var have []string
+		for _, x := range inputs {
+			have = append(have, fmt.Sprint(floats(t, run(t, s, vector(x...))[0])))
+		}
+		if strings.Join(have, " ") != want {
+			t.Errorf("%s\ngave %v, want %s", code, have, want)
+		}
+	}
+}
+
+func TestReplaySkipsTheGraph(t *testing.T) {
+	code := "v0 = Identity x;"
+	for i := range 100 {
+		code += fmt.Sprintf("s%d = Shape v%[1]d; r%[1]d = Reshape v%[1]d s%[1]d; v%d = Tanh r%[1]d;", i, i+1)
+	}
+	s, _ := open(t, floatGraph(code+"y = Identity v100"))
+	x := random("x", 4, 4)
+	if allocations := testing.AllocsPerRun(5, func() { run(t, s, x) }); allocations > 100 {
+		t.Errorf("a run of 300 nodes made %v allocations", allocations)
+	}
+}
+
+func TestOutputsAreTheCallers(t *testing.T) {
+	g := floatGraph("y = Identity x; z = Identity w", random("w", 3))
+	g.Outputs = onnxtest.Values(onnx.Float32, "y", "z")
+	s, _ := open(t, g)
+	x := vector(1, 2)
+	for _, output := range run(t, s, x) {
+		clear(output.Data)
+	}
+	if have := run(t, s, x); !slices.Equal(floats(t, have[0]), []float32{1, 2}) ||
+		!slices.Equal(have[1].Data, g.Weights[0].Data) {
+		t.Errorf("after the first outputs were cleared, Run = %v", have)
+	}
+}
+
+func TestSessionSurvivesErrors(t *testing.T) {
+	s, d := open(t, floatGraph("e = Abs x; i = Cast e to=7; y = Gather e i"))
+	for _, bad := range []onnx.Tensor{vector(0, 7), vector(0, 7), {Name: "x", Type: onnx.Float32, Shape: []int{2}}} {
+		if _, err := s.Run(bad); err == nil {
+			t.Errorf("Run(%v) succeeded", bad)
+		}
+		if have := floats(t, run(t, s, vector(1, 0))[0]); !slices.Equal(have, []float32{0, 1}) {
+			t.Errorf("Run after an error = %v", have)
+		}
+	}
+	s.Close()
+	if _, err := s.Run(vector(1, 0)); err == nil || d.live != 0 {
+		t.Errorf("after Close, Run returned %v and %d buffers are left", err, d.live)
+	}
+}
+
+func TestBuffersAreReused(t *testing.T) {
+	code := "v0 = Identity x;"
+	for i := range 20 {
+		code += fmt.Sprintf("n%d = Neg v%[1]d; v%d = Sub v%[1]d n%[1]d;", i, i+1)
+	}
+	s, d := open(t, floatGraph(code+"y = Identity v20"))
+	const step = 1 << 16
+	// Growing shapes, as in a KV cache, must not pile up the buffers of smaller ones.
+	for n := 16 * step; n <= 24*step; n += step {
+		run(t, s, onnx.FromFloat32("x", []int{n}, make([]float32, n)))
+	}
+	if tensor := uint64(4 * 24 * step); d.peak > 12*tensor {
+		t.Errorf("9 runs with 40 tensors of up to %d bytes took %d bytes", tensor, d.peak)
+	}
+}
+
+// An inputDevice loads weights by itself, as guest.Device does.
+type inputDevice struct {
+	*device
+	file   []byte
+	loaded int
+}
+
+func (d *inputDevice) FromInput(_ string, offset, size uint64) (kernel.Buffer, error) {
+	d.loaded++
+	return d.Load(fmt.Sprint(offset), size, func(at uint64, p []byte) error {
+		copy(p, d.file[offset+at:])
+		return nil
+	})
+}
+
+func TestWeightTypesAndExternalData(t *testing.T) {
+	const n = 40_007 // The elements after the last block of 32 take another path.
+	for _, typ := range []onnx.DataType{
+		onnx.Float32, onnx.Float16, onnx.BFloat16, onnx.Float64, onnx.Int8, onnx.Uint8, onnx.Int32,
+	} {
+		w := array.New(typ, n)
+		for i := range n {
+			w.Set(i, float64(i%256))
+		}
+		want := w.Cast(onnx.Float32).F
+		for _, external := range []string{"", "weights.bin"} {
+			odd := onnx.Tensor{Name: "odd", Type: onnx.Int8, Data: []byte{1}} // It misaligns w in the file.
+			g := floatGraph("f = Cast w to=1; y = Add f x", odd,
+				onnx.Tensor{Name: "w", Type: typ, Shape: w.Shape, Data: w.Bytes()})
+			direct := &inputDevice{device: newDevice(t), file: g.Model()}
+			if g.External = external; external != "" {
+				direct.file = g.ExternalData()
+			}
+			for _, d := range []onnx.Device{newDevice(t), direct} {
+				s, err := load(t, g).NewSession(d)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if !slices.Equal(floats(t, run(t, s, vector(0))[0]), want) {
+					t.Errorf("%v weights in %q on %T have changed", typ, external, d)
+				}
+			}
+			if converted := typ == onnx.Float64 || typ == onnx.Int32; direct.loaded != 1 && !converted {
+				t.Errorf("%v weights passed through the module's memory", typ)
+			}
+		}
+	}
+}
+
+// randomCode returns a graph of views, copies and elementwise operators over tensors of shape [4,4,4], whose values
+// have several readers.
+func randomCode(r *rand.Rand) string {
+	code := "v0 = Identity x;"
+	for i := 1; i <= 12; i++ {
+		a, b, axis := fmt.Sprint("v", r.IntN(i)), fmt.Sprint("v", i-1), r.IntN(3)
+		perm := strings.ReplaceAll(fmt.Sprint(r.Perm(3)), " ", ",")
+		forms := []string{
+			"Y = Add A B", "Y = Sub B A", "Y = Max A B", "Y = Neg B", "Y = Abs A", "Y = Transpose B perm=" + perm,
+			"T = Sign A; Y = Mul B T",
+			"T = Sign A; U = Sign B; Y = MatMul T U",
+			"T = Slice B [1] [2] [AXIS]; Y = Add A T",
+			"T = Slice B [2] [3] [AXIS]; Y = Expand T [4,4,4]",
+			"T = Concat A B axis=AXIS; Y = Slice T [1] [9] [AXIS] [2]",
+			"Y = Slice B [-1] [-9] [AXIS] [-1]",
+			"Y = Gather B [3,0,0,1] axis=AXIS",
+			"T = ReduceMax A [AXIS]; Y = Sub B T",
+			"T = Reshape B [2,8,4]; U = Transpose T perm=" + perm + "; Y = Reshape U [4,4,4]",
+			"T = Less A B; Y = Where T A B",
+		}
+		code += strings.NewReplacer("AXIS", fmt.Sprint(axis), " A ", " "+a+" ", " A;", " "+a+";", " B", " "+b,
+			" T ", fmt.Sprintf(" t%d ", i), " T;", fmt.Sprintf(" t%d;", i), " U", fmt.Sprint(" u", i),
+			" Y", fmt.Sprint(" v", i)).Replace(" " + strings.ReplaceAll(forms[r.IntN(len(forms))], " ", "  ") + ";")
+	}
+	return code + "y = Add v12 v6"
+}
+
+// Floats run on the device, where buffers are overwritten and reused. Integers run in plain Go, and must agree.
+func TestRandomGraphsAgreeOnDeviceAndHost(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	for range 300 {
+		g := floatGraph(randomCode(r))
+		onDevice, _ := open(t, g)
+		g.Inputs, g.Outputs = onnxtest.Values(onnx.Int64, "x"), onnxtest.Values(onnx.Int64, "y")
+		onHost, _ := open(t, g)
+		for range 2 {
+			elements := make([]int64, 64)
+			for i := range elements {
+				elements[i] = r.Int64N(19) - 9
+			}
+			x := onnx.FromInt64("x", []int{4, 4, 4}, elements)
+			have, want := run(t, onDevice, onnx.FromFloat32("x", x.Shape, floats(t, x))), run(t, onHost, x)
+			if !slices.Equal(floats(t, have[0]), floats(t, want[0])) {
+				t.Fatalf("%s\ngave %v, want %v", g.Code, floats(t, have[0]), floats(t, want[0]))
+			}
+		}
+	}
+}
