@@ -12,6 +12,7 @@ import (
 
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/localnode"
+	"idlemesh/cli/marketcmd"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
@@ -34,7 +35,7 @@ func (t commands) submitCommand() *cli.Command {
 		},
 		&cli.BoolFlag{
 			Name:  "dry-run",
-			Usage: "Show which nodes would run the job and at what price, without submitting it",
+			Usage: "Show the nodes and prices for the job, and the work of an ONNX model, without submitting it",
 		},
 	}
 	for _, o := range jobspec.Known {
@@ -51,6 +52,7 @@ func (t commands) submitCommand() *cli.Command {
 		Name: "submit", Usage: "Run a WebAssembly module on the mesh", ArgsUsage: "MODULE [-- ARG…]", Flags: flags,
 		Description: "# MODULE is " + jobspec.ModuleForms() + ".\n" + `meshctl submit hello
 meshctl submit module.wasm
+meshctl submit model.onnx --input x=x.npy --output-dir out
 meshctl submit https://example.org/hello.wasm#sha256=HASH
 meshctl submit search --input corpus=./docs -- how are jobs paid
 meshctl submit train.wasm --input data=d.bin --shards 8 --min-vram 16GiB --max-price 0.40 --output-dir out
@@ -113,7 +115,10 @@ func (t commands) readSubmission(c *cli.Context) (submission, error) {
 	if err := jobspec.LoadModule(c.Context, t.Terminal, s.Options); err != nil {
 		return s, err
 	}
-	return s, s.Pipe(t.In)
+	if err := s.Pipe(t.In); err != nil {
+		return s, err
+	}
+	return s, s.CheckONNX(t.Terminal)
 }
 
 // submitSettings returns the job settings given on the command line. Arguments after `--` are passed to the Wasm
@@ -158,13 +163,12 @@ func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client,
 	if err := s.ResolveNode(ctx, cl); err != nil {
 		return err
 	}
-	if err := jobspec.FitModel(ctx, cl, &s.Request); err != nil {
+	if err := s.Fit(ctx, cl); err != nil {
 		return err
 	}
 	survey, err := s.MeasureNear(ctx, t.Terminal, cl)
 	if c.Bool("dry-run") && (err == nil || wire.Is(err, wire.NoMatch)) {
-		shown := t.market().DryRunNear(ctx, c, cl, s.Request, survey)
-		return cmp.Or(err, shown)
+		return cmp.Or(err, t.dryRun(ctx, c, cl, s, survey))
 	} else if err != nil {
 		return err
 	}
@@ -192,6 +196,18 @@ func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client,
 	}
 	scr.Say("job", a.Job.JobID()+" · Ctrl-C leaves it running · reattach with: meshctl job wait "+a.Job.JobID())
 	return t.follow(ctx, c, cl, scr, followOptions{job: a.Job, settings: s.settings})
+}
+
+func (t commands) dryRun(
+	ctx context.Context, c *cli.Context, cl *client.Client, s submission, survey client.Survey,
+) (err error) {
+	var work *marketcmd.Work
+	if s.Fixed {
+		if work, err = measureWork(ctx, s.Options, cl.Mesh().Value.Params); err != nil {
+			return err
+		}
+	}
+	return t.market().DryRunWork(ctx, c, cl, s.Request, survey, work)
 }
 
 type admittedView struct {

@@ -23,8 +23,9 @@ import (
 // maxModule limits how much is read into memory. The admission scan applies the real size limit.
 const maxModule = 256 << 20
 
-// LoadModule sets d.Name and d.Module from d.Source: a file, stdin, a URL, a directory with a Go main package, or
-// the name of a bundled module. It rejects a module that a node's admission scan would reject.
+// LoadModule sets d.Name and d.Module from d.Source: a file, stdin, a URL, a directory with a Go main package, the
+// name of a bundled module, or an ONNX model, which becomes an input of the bundled runner. It rejects a module that a
+// node's admission scan would reject.
 func LoadModule(ctx context.Context, t term.Terminal, d *Options) error {
 	path := d.Source.Text
 	name, b, err := "stdin", []byte(nil), error(nil)
@@ -36,8 +37,13 @@ func LoadModule(ctx context.Context, t term.Terminal, d *Options) error {
 	} else if fetch.IsURL(path) {
 		name, b, err = fetchModule(ctx, t, path)
 	} else if d.Source.isBundled() {
-		name = path + ".wasm"
+		name, d.isONNX = path+".wasm", path == onnxModule
 		b, err = LoadBundled(ctx, t, path)
+	} else if isONNX(path) {
+		name, d.isONNX = filepath.Base(path), true
+		if err = d.addModel(t, resolvePath(d.Source.dir, path)); err == nil {
+			b, err = LoadBundled(ctx, t, onnxModule)
+		}
 	} else {
 		path = resolvePath(d.Source.dir, path)
 		name, b, err = readModule(ctx, t, path)
@@ -54,8 +60,8 @@ func LoadModule(ctx context.Context, t term.Terminal, d *Options) error {
 
 // ModuleForms lists the ways to specify a module, for help and error messages.
 func ModuleForms() string {
-	return "a .wasm file, a URL, a directory with a Go main package, - for stdin, or a bundled module (" +
-		strings.Join(bundled.Names(), ", ") + ")"
+	return "a .wasm file, an .onnx model, a URL, a directory with a Go main package, - for stdin, " +
+		"or a bundled module (" + strings.Join(bundled.Names(), ", ") + ")"
 }
 
 // isBundled reports whether the setting names a bundled module. A file or directory of that name takes precedence.
@@ -127,6 +133,19 @@ func FitModel(ctx context.Context, cl *client.Client, r *client.Request) error {
 		return term.Usage("use a complete model file of a family and type listed in docs/reference/models.md",
 			"submit: %s", term.Clean(err.Error()))
 	}
+	return fit(ctx, cl, r, need, "the model and its KV cache", "fewer -steps, a smaller quantisation")
+}
+
+// Fit is like FitModel, and also covers an ONNX job that CheckONNX has accepted.
+func (d *Options) Fit(ctx context.Context, cl *client.Client) error {
+	if d.isONNX {
+		return fit(ctx, cl, &d.Request, d.modelMemory, "the model and its activations", "smaller batches")
+	}
+	return FitModel(ctx, cl, &d.Request)
+}
+
+// fit raises the job's minimum device memory to need, and fails if no node has that much.
+func fit(ctx context.Context, cl *client.Client, r *client.Request, need uint64, what, remedy string) error {
 	if need <= r.Needs.VRAM {
 		return nil
 	}
@@ -148,8 +167,7 @@ func FitModel(ctx context.Context, cl *client.Client, r *client.Request) error {
 		return nil
 	}
 	return &term.Refusal{Status: term.Codes[wire.NoMatch],
-		Text: fmt.Sprintf("submit: the model and its KV cache need %s of device memory, but the largest node has %s; nothing was uploaded",
-			humanize.Size(need), humanize.Size(most)),
-		Next: fmt.Sprintf("fewer -steps, a smaller quantisation, or --min-vram %dMiB to wait for a larger node",
-			need>>20)}
+		Text: fmt.Sprintf("submit: %s need %s of device memory, but the largest node has %s; nothing was uploaded",
+			what, humanize.Size(need), humanize.Size(most)),
+		Next: fmt.Sprintf("%s, or --min-vram %dMiB to wait for a larger node", remedy, need>>20)}
 }

@@ -49,6 +49,9 @@ func (s Setting) key(o option) string {
 type Options struct {
 	client.Request
 	Source           Setting  // where the module comes from
+	Fixed            bool     // whether the job is an ONNX graph whose work is known before it runs
+	isONNX           bool     // whether the module is the bundled ONNX runner
+	modelMemory      uint64   // device memory that an ONNX job needs; zero if it is unknown
 	near             string   // ID prefix of the --near gateway, or nearMe
 	node             string   // ID prefix of --node
 	delegatePrefixes []string // ID prefixes of the --delegate gateways

@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/term"
+	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
@@ -27,6 +28,27 @@ type quoteView struct {
 	Offers []wire.NodeOffer   `json:"offers"`
 	Tiers  []wire.TierOutlook `json:"tiers"`
 	Near   []distanceView     `json:"near,omitempty"`
+	Work   *Work              `json:"work,omitempty"`
+}
+
+// A Work is the metered usage of all tasks of a job, measured before it is submitted.
+type Work struct {
+	Total   record.Work `json:"total"`   // what the bill will show: the kernels plus the converted fuel
+	Kernels record.Work `json:"kernels"` // time of the kernels on the reference GPU
+	FLOP    uint64      `json:"flop"`
+	Fuel    uint64      `json:"fuel"`
+}
+
+// text formats the work and its cost at the given rates. It returns "" for nil.
+func (w *Work) text(low, high record.Amount) string {
+	if w == nil {
+		return ""
+	}
+	s := fmt.Sprintf("%.3f GPU-ms (%d FLOP, %d fuel)", float64(w.Total)/1e6, w.FLOP, w.Fuel)
+	if high == 0 {
+		return s
+	}
+	return s + " · " + priceRange(account.Charge(low, w.Total), account.Charge(high, w.Total)) + " cr"
 }
 
 // DryRun prints the nodes that could run a job and their prices. If no node can run it, DryRun returns the same error
@@ -38,6 +60,13 @@ func (t Commands) DryRun(ctx context.Context, c *cli.Context, cl *client.Client,
 // DryRunNear is like DryRun, and also prints the round trips of a survey.
 func (t Commands) DryRunNear(
 	ctx context.Context, c *cli.Context, cl *client.Client, r client.Request, s client.Survey,
+) error {
+	return t.DryRunWork(ctx, c, cl, r, s, nil)
+}
+
+// DryRunWork is like DryRunNear, and also prints the job's work unless that is nil.
+func (t Commands) DryRunWork(
+	ctx context.Context, c *cli.Context, cl *client.Client, r client.Request, s client.Survey, work *Work,
 ) error {
 	q, err := cl.Quote(ctx, r)
 	if err != nil {
@@ -53,7 +82,7 @@ func (t Commands) DryRunNear(
 	}
 	v := quoteView{
 		q.Auction.Nodes, q.Auction.Fit, append([]wire.Count{}, q.Auction.Others...), q.Low, q.High,
-		r.MaxTotal, offers, tiers, distanceViews(s),
+		r.MaxTotal, offers, tiers, distanceViews(s), work,
 	}
 	err = term.Show(t.Terminal, c, v, []term.Column[quoteView]{
 		{Head: "fit", Cell: func(v quoteView) string { return term.Fit(q.Auction) }},
@@ -63,6 +92,7 @@ func (t Commands) DryRunNear(
 			}
 			return priceRange(v.Low, v.High) + " cr per GPU-hour of work"
 		}},
+		{Head: "work", Cell: func(v quoteView) string { return v.Work.text(v.Low, v.High) }},
 		{Head: "max total", Cell: func(v quoteView) string {
 			if v.Most == 0 {
 				return ""

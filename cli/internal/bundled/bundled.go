@@ -15,7 +15,9 @@ import (
 
 // Names returns the names of the bundled modules. Each is a main package in wasm-examples.
 func Names() []string {
-	return []string{"chat", "digits", "echo", "finetune", "generate", "hello", "primes", "search", "sweep", "train"}
+	return []string{
+		"chat", "digits", "echo", "finetune", "generate", "hello", "onnx", "primes", "search", "sweep", "train",
+	}
 }
 
 // Has reports whether a bundled module has the given name.

@@ -1,0 +1,88 @@
+package cli
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"strconv"
+	"strings"
+	"time"
+
+	"idlemesh/cli/jobspec"
+	"idlemesh/cli/marketcmd"
+	"idlemesh/cli/term"
+	"idlemesh/ledger/record"
+	"idlemesh/sandbox"
+)
+
+// measureWork returns the work of a job whose kernels' results do not affect what it does next. It runs every task in a
+// local sandbox, which counts fuel and meters the kernels without computing them.
+func measureWork(ctx context.Context, o *jobspec.Options, p record.Params) (*marketcmd.Work, error) {
+	files, err := jobspec.Files(o.Inputs)
+	if err != nil {
+		return nil, fmt.Errorf("submit: %w", term.PlainError(err))
+	}
+	host := &dryHost{module: o.Module, files: files}
+	spec := sandbox.Spec{
+		Module: sandbox.Input{Blob: moduleBlob, Size: int64(len(o.Module))}, Inputs: map[string]sandbox.Input{},
+		Args: o.Args, Env: map[string]string{}, Limits: o.Limits, Seed: make([]byte, 32),
+		Time: time.Now().UnixMilli(), FLOPS: p.FLOPS, Bandwidth: p.Bandwidth,
+	}
+	spec.Limits.Memory = cmp.Or(spec.Limits.Memory, 1<<30) // A submission has the same default.
+	for _, f := range files {
+		spec.Inputs[f.Path] = sandbox.Input{Blob: f.Path, Size: f.Size()}
+	}
+	maps.Copy(spec.Env, o.Env)
+	work, shards := &marketcmd.Work{}, int(max(o.Shards, 1))
+	spec.Env["MESH_JOB"], spec.Env["MESH_SHARD_COUNT"] = record.Ref{}.JobID(), strconv.Itoa(shards)
+	return work, withPool(ctx, false, func(ctx context.Context, pool *sandbox.Pool) error {
+		for shard := range shards {
+			spec.Env["MESH_SHARD_INDEX"] = strconv.Itoa(shard)
+			r, err := pool.Execute(ctx, "dry run", spec, host)
+			if err != nil {
+				return fmt.Errorf("submit: --dry-run: %w", err)
+			}
+			if r.End != sandbox.Exited || r.Exit != 0 {
+				return term.Usage("", "submit: task %d would fail: %s", shard,
+					term.Clean(cmp.Or(r.Error, host.stderr.String())))
+			}
+			work.Kernels += record.Work(r.Usage.Work)
+			work.Total += record.Work(r.Usage.Work) + p.GuestWork(r.Usage.Fuel)
+			work.FLOP, work.Fuel = work.FLOP+r.Usage.FLOP, work.Fuel+r.Usage.Fuel
+		}
+		return nil
+	})
+}
+
+// moduleBlob cannot be the path of an input, because those are relative.
+const moduleBlob = "/module"
+
+// A dryHost serves a job's files from the tenant's disk, and discards the outputs.
+type dryHost struct {
+	module []byte
+	files  []jobspec.File
+	stderr strings.Builder
+}
+
+func (h *dryHost) Open(blob string) (io.ReaderAt, error) {
+	if blob == moduleBlob {
+		return bytes.NewReader(h.module), nil
+	}
+	return jobspec.FindFile(h.files, blob)
+}
+
+func (*dryHost) Create(string) (io.WriteCloser, error) { return discarded{io.Discard}, nil }
+
+func (h *dryHost) Event(e sandbox.Event) {
+	const enough = 1024
+	if e.Kind == sandbox.Stderr && h.stderr.Len() < enough {
+		h.stderr.WriteString(e.Text)
+	}
+}
+
+type discarded struct{ io.Writer }
+
+func (discarded) Close() error { return nil }

@@ -1,0 +1,84 @@
+package jobspec
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"io"
+	"io/fs"
+	"slices"
+
+	"idlemesh/mesh/client"
+)
+
+// A File is a file that a job sees under /in.
+type File struct {
+	Path string // relative to /in
+	*io.SectionReader
+}
+
+// reopener is an io.ReaderAt that opens its file for each read, so that a large directory needs no descriptors.
+type reopener func() (io.ReadCloser, error)
+
+func (open reopener) ReadAt(p []byte, offset int64) (int, error) {
+	f, err := open()
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close()
+	r, ok := f.(io.ReaderAt)
+	if !ok {
+		return 0, errors.ErrUnsupported
+	}
+	return r.ReadAt(p, offset)
+}
+
+// Files lists the files that an upload of the inputs would contain, sorted by path.
+func Files(inputs []client.Input) (files []File, err error) {
+	for _, in := range inputs {
+		if in.Dir == nil {
+			r, err := sectionOf(in.Open)
+			if err != nil {
+				return nil, err
+			}
+			files = append(files, File{in.Name, r})
+			continue
+		}
+		err := fs.WalkDir(in.Dir, ".", func(path string, d fs.DirEntry, err error) error {
+			if err != nil || !d.Type().IsRegular() {
+				return err
+			}
+			r, err := sectionOf(func() (io.ReadCloser, error) { return in.Dir.Open(path) })
+			files = append(files, File{in.Name + "/" + path, r})
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	slices.SortFunc(files, func(a, b File) int { return cmp.Compare(a.Path, b.Path) })
+	return files, nil
+}
+
+// FindFile returns the file with the given path in a list from Files.
+func FindFile(files []File, path string) (*io.SectionReader, error) {
+	i, ok := slices.BinarySearchFunc(files, path, func(f File, path string) int { return cmp.Compare(f.Path, path) })
+	if !ok {
+		return nil, &fs.PathError{Op: "input", Path: path, Err: fs.ErrNotExist}
+	}
+	return files[i].SectionReader, nil
+}
+
+func sectionOf(open reopener) (*io.SectionReader, error) {
+	f, err := open()
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	if s, ok := f.(io.Seeker); ok {
+		size, err := s.Seek(0, io.SeekEnd)
+		return io.NewSectionReader(open, 0, size), err
+	}
+	piped, err := io.ReadAll(f)
+	return io.NewSectionReader(bytes.NewReader(piped), 0, int64(len(piped))), err
+}

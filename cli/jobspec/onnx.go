@@ -1,0 +1,198 @@
+package jobspec
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"idlemesh/cli/term"
+	"idlemesh/gpu/model/onnx"
+	"idlemesh/gpu/model/onnx/job"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/humanize"
+)
+
+const (
+	onnxModule  = "onnx"
+	maxProblems = 20 // that are printed
+)
+
+func isONNX(path string) bool { return strings.EqualFold(filepath.Ext(path), ".onnx") }
+
+// addModel adds an ONNX file and its external data to the inputs.
+func (d *Options) addModel(t term.Terminal, path string) error {
+	count := 0
+	add := func(name, path string) (onnx.File, error) {
+		if slices.ContainsFunc(d.Inputs, func(in client.Input) bool { return in.Name == name }) {
+			return onnx.File{}, fmt.Errorf("the input name %q is reserved for the model", name)
+		}
+		if info, err := os.Stat(path); err != nil {
+			return onnx.File{}, term.PlainError(err)
+		} else if !info.Mode().IsRegular() {
+			return onnx.File{}, errors.New("not a regular file")
+		}
+		in := client.Input{Name: name, Open: func() (io.ReadCloser, error) { return os.Open(path) }, Public: d.public}
+		d.Inputs, count = append(d.Inputs, in), count+1
+		r, err := sectionOf(in.Open)
+		return onnx.File{SectionReader: r}, err
+	}
+	var external []string
+	file, err := add(job.ModelFile, path)
+	if err == nil {
+		_, err = onnx.Load(file, func(location string) (onnx.File, error) {
+			target, err := externalPath(path, location)
+			if err != nil {
+				return onnx.File{}, err
+			}
+			external = append(external, location)
+			return add(job.DataFile(count), target)
+		})
+	}
+	if err != nil {
+		return term.Usage("", "submit: %s: %s", filepath.Base(path), term.Clean(err.Error()))
+	}
+	if n := len(external); n > 0 {
+		t.State("model", term.Clean(fmt.Sprintf("%d %s of external data: %s", n, humanize.Plural(n, "file"),
+			strings.Join(external[:min(n, maxProblems)], ", "))))
+	}
+	return nil
+}
+
+// externalPath resolves the location of external data. A downloaded model could name any of the tenant's private files,
+// so hidden files are refused, and so are symlinks that lead away from the model. The model may itself be a symlink, as
+// in the Hugging Face cache.
+func externalPath(model, location string) (string, error) {
+	if strings.Contains("/"+location, "/.") {
+		return "", errors.New("hidden files are not uploaded")
+	}
+	dir, errDir := filepath.EvalSymlinks(filepath.Dir(model))
+	resolved, errModel := filepath.EvalSymlinks(model)
+	path := filepath.Join(dir, filepath.FromSlash(location))
+	target, err := filepath.EvalSymlinks(path)
+	if err := errors.Join(errDir, errModel, err); err != nil {
+		return "", term.PlainError(err)
+	}
+	beside := filepath.Dir(target) == filepath.Dir(resolved) && !strings.HasPrefix(filepath.Base(target), ".")
+	if target != path && !beside {
+		return "", errors.New("it is a link to another directory; copy the file next to the model")
+	}
+	return target, nil
+}
+
+// CheckONNX checks the operators and the inputs of an ONNX job, and lists every problem. It then traces one sample of
+// each shape, which sets Fixed and the device memory that the job needs. It does nothing for other jobs.
+func (d *Options) CheckONNX(t term.Terminal) error {
+	if !d.isONNX {
+		return nil
+	}
+	files, err := Files(d.Inputs)
+	if err != nil {
+		return fmt.Errorf("submit: %w", term.PlainError(err))
+	}
+	var paths []string
+	for _, f := range files {
+		paths = append(paths, f.Path)
+	}
+	j, err := job.Open(paths, func(path string) (onnx.File, func(), error) {
+		r, err := FindFile(files, path)
+		return onnx.File{SectionReader: r}, func() {}, err
+	})
+	if err != nil {
+		return term.Usage("meshctl submit MODEL.onnx --input NAME=FILE.npy", "submit: %s", term.Clean(err.Error()))
+	}
+	defer j.Close()
+	var problems problemList
+	distinct := problems.checkSamples(j)
+	if n := len(j.Samples); int(d.Shards) > n {
+		problems.add("", fmt.Errorf("%d shards cannot share %d %s; pass directories of .npy files as inputs",
+			d.Shards, n, humanize.Plural(n, "sample")))
+	}
+	if len(problems) == 0 {
+		d.estimate(j, distinct, &problems)
+	}
+	return problems.report(t, d.Name, j)
+}
+
+func (d *Options) estimate(j *job.Job, samples []string, problems *problemList) {
+	d.Fixed = true
+	var most uint64
+	for _, sample := range samples {
+		var e onnx.Estimate
+		inputs, err := j.Read(sample)
+		if err == nil {
+			e, err = j.Model.Estimate(inputs...)
+		}
+		problems.add(sample, err)
+		d.Fixed, most = d.Fixed && e.Fixed, max(most, e.Memory)
+	}
+	// On a GPU this figure becomes the job's quota, so it is set only if it is certain to be enough. Buffers that were
+	// sized for one shape can be useless for the next.
+	if d.Fixed && len(samples) == 1 {
+		const step = 16 << 20
+		d.modelMemory = (most/step + 1) * step
+	}
+}
+
+// A problemList collects the reasons why a job cannot run. It merges equal problems of different samples.
+type problemList []problem
+
+type problem struct {
+	text, sample string
+	others       int // further samples with the same problem
+}
+
+func (l *problemList) add(sample string, err error) {
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		for _, err := range joined.Unwrap() {
+			l.add(sample, err)
+		}
+	} else if err != nil {
+		i := slices.IndexFunc(*l, func(p problem) bool { return p.text == err.Error() })
+		if i < 0 {
+			*l = append(*l, problem{text: err.Error(), sample: sample})
+		} else {
+			(*l)[i].others++
+		}
+	}
+}
+
+// checkSamples checks the headers of all samples, and returns the first sample of each combination of shapes.
+func (l *problemList) checkSamples(j *job.Job) (distinct []string) {
+	seen := map[string]bool{}
+	for _, sample := range j.Samples {
+		inputs, err := j.Stat(sample)
+		l.add(sample, err)
+		l.add(sample, j.Model.Check(inputs...))
+		if shapes := fmt.Sprint(inputs); !seen[shapes] {
+			seen[shapes], distinct = true, append(distinct, sample)
+		}
+	}
+	return distinct
+}
+
+// report prints the problems of a job, and returns an error if there are any.
+func (l problemList) report(t term.Terminal, name string, j *job.Job) error {
+	if len(l) == 0 {
+		return nil
+	}
+	for _, p := range l[:min(len(l), maxProblems)] {
+		switch {
+		case p.sample == "" || p.others+1 == len(j.Samples):
+		case p.others > 0:
+			p.text += fmt.Sprintf(" (%s and %d more)", p.sample, p.others)
+		default:
+			p.text += " (" + p.sample + ")"
+		}
+		t.State("problem", term.Clean(p.text))
+	}
+	usage := "meshctl submit " + name
+	for _, in := range j.Model.Inputs[:min(len(j.Model.Inputs), maxProblems)] {
+		usage += " --input " + job.FileName(in.Name) + "=FILE.npy"
+	}
+	return term.Usage(term.Clean(usage), "submit: %s: %d %s; nothing was uploaded",
+		name, len(l), humanize.Plural(len(l), "problem"))
+}
