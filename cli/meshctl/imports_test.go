@@ -49,7 +49,7 @@ var libraryOwners = map[string]string{
 	"github.com/urfave/cli/v2": "cli cli/internal/httpflags cli/ledgercmd cli/localnode cli/marketcmd cli/nodeweb " +
 		"cli/servecmd cli/term",
 	"C":       "gpu/cuda",
-	"testing": "gpu/kerneltest gpu/model/modeltest mesh/meshtest wasm-examples/trial",
+	"testing": "gpu/kerneltest gpu/kerneltest/onnx gpu/model/modeltest mesh/meshtest wasm-examples/trial",
 	"os/exec": "sandbox mesh/alert cli cli/jobspec cli/localnode cli/service wasm-examples/trial",
 }
 
