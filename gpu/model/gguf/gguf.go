@@ -1,4 +1,4 @@
-// Package gguf reads and writes GGUF model files.
+// Package gguf reads, writes and quantises GGUF model files.
 //
 // The reader bounds every count and size in a header, so it is safe on untrusted files. A File is not safe for
 // concurrent use.
@@ -52,6 +52,28 @@ type Tensor struct {
 // New returns a File with the given metadata and tensors, whose data is read from r.
 func New(r io.ReaderAt, values map[string]any, tensors map[string]Tensor) *File {
 	return &File{Values: values, Tensors: tensors, r: []io.ReaderAt{r}}
+}
+
+// Elements returns the number of elements of the tensor.
+func (t Tensor) Elements() uint64 {
+	n := uint64(1)
+	for _, d := range t.Shape {
+		n *= d
+	}
+	return n
+}
+
+// AddApart adds a tensor whose data is all that r holds, instead of a range of one of the model's files.
+func (f *File) AddApart(name string, typ Type, shape []uint64, r io.ReaderAt) {
+	t := Tensor{Type: typ, Shape: shape, Apart: true, Split: len(f.r)}
+	t.Size = typ.size(t.Elements())
+	f.Tensors[name], f.r = t, append(f.r, r)
+}
+
+// AddSplit adds another file, and returns the Split index of its tensors.
+func (f *File) AddSplit(r io.ReaderAt) int {
+	f.r = append(f.r, r)
+	return len(f.r) - 1
 }
 
 // Get returns the metadata value with the given key, or an error if it is missing or not a T.

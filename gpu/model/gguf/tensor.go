@@ -80,6 +80,12 @@ func (t Type) blockSize() (blockSize, error) {
 	}
 }
 
+// size returns the bytes that n elements of a supported type occupy.
+func (t Type) size(n uint64) uint64 {
+	block, _ := t.blockSize()
+	return n / block.elements * block.bytes
+}
+
 // Device returns the type to which Stream should convert a tensor of type t. It is the closest match among the types
 // that Stream can produce.
 func (t Type) Device() kernel.DType {
@@ -104,16 +110,10 @@ func (f *File) Stream(t Tensor, as kernel.DType, emit func(off uint64, p []byte)
 		return fmt.Errorf("%w: cannot convert a %v tensor with rows of %d elements to device type %d",
 			ErrFormat, t.Type, t.Shape[0], as)
 	}
-	r := io.NewSectionReader(f.r[t.Split], int64(t.Offset), int64(t.Size))
-	in := make([]byte, min(t.Size, 256/block.elements*block.bytes<<8)) // up to 65,536 elements
 	var out []byte
 	var values []float32
 	off := uint64(0)
-	for left := t.Size; left > 0; left -= uint64(len(in)) {
-		in = in[:min(left, uint64(len(in)))]
-		if _, err := io.ReadFull(r, in); err != nil {
-			return err
-		}
+	return f.Chunks(t, t.Type.size(1<<16), func(_ uint64, in []byte) error {
 		switch {
 		case as == t.Type.Device() && (t.Type == Q4 || t.Type == Q8):
 			out = widenScales(out[:0], in, int(block.bytes))
@@ -123,10 +123,23 @@ func (f *File) Stream(t Tensor, as kernel.DType, emit func(off uint64, p []byte)
 			values = t.Type.floats(values[:0], in)
 			out = encode(out[:0], values, as)
 		}
-		if err := emit(off, out); err != nil {
+		off += uint64(len(out))
+		return emit(off-uint64(len(out)), out)
+	})
+}
+
+// Chunks reads a tensor without converting it, and passes it to the callback in chunks of up to size bytes. The
+// callback must not retain the slice that it receives.
+func (f *File) Chunks(t Tensor, size uint64, emit func(off uint64, p []byte) error) error {
+	r, p := io.NewSectionReader(f.r[t.Split], int64(t.Offset), int64(t.Size)), make([]byte, min(t.Size, size))
+	for off := uint64(0); off < t.Size; off += size {
+		p = p[:min(t.Size-off, size)]
+		if _, err := io.ReadFull(r, p); err != nil {
 			return err
 		}
-		off += uint64(len(out))
+		if err := emit(off, p); err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -20,9 +20,26 @@ type Part struct {
 // Write writes a GGUF file deterministically. Metadata values have the types of File.Values; integers and floats are
 // stored in 32 bits, as other readers expect.
 func Write(w io.Writer, values map[string]any, parts []Part) error {
+	names, tensors := make([]string, len(parts)), make([]Tensor, len(parts))
+	for i, p := range parts {
+		names[i], tensors[i] = p.Name, Tensor{Type: p.Type, Shape: p.Shape, Size: uint64(len(p.Data))}
+	}
+	if err := writeHeader(w, values, names, tensors); err != nil {
+		return err
+	}
+	for _, p := range parts {
+		if err := writePadded(w, p.Data); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writeHeader writes everything before the data of the tensors, which must follow in the same order.
+func writeHeader(w io.Writer, values map[string]any, names []string, tensors []Tensor) error {
 	le := binary.LittleEndian
 	b := le.AppendUint32([]byte(magic), 3)
-	b = le.AppendUint64(b, uint64(len(parts)))
+	b = le.AppendUint64(b, uint64(len(tensors)))
 	b = le.AppendUint64(b, uint64(len(values)))
 	var err error
 	for _, name := range slices.Sorted(maps.Keys(values)) {
@@ -31,23 +48,28 @@ func Write(w io.Writer, values map[string]any, parts []Part) error {
 		}
 	}
 	off := uint64(0)
-	for _, p := range parts {
-		b = le.AppendUint32(appendString(b, p.Name), uint32(len(p.Shape)))
-		for _, d := range p.Shape {
+	for i, t := range tensors {
+		b = le.AppendUint32(appendString(b, names[i]), uint32(len(t.Shape)))
+		for _, d := range t.Shape {
 			b = le.AppendUint64(b, d)
 		}
-		b = le.AppendUint64(le.AppendUint32(b, uint32(p.Type)), off)
-		off += uint64(len(p.Data)+31) &^ 31
+		b = le.AppendUint64(le.AppendUint32(b, uint32(t.Type)), off)
+		off += (t.Size + 31) &^ 31
 	}
-	for _, p := range append([]Part{{Data: b}}, parts...) {
-		if _, err := w.Write(p.Data); err != nil {
-			return err
-		}
-		if _, err := w.Write(make([]byte, -len(p.Data)&31)); err != nil {
-			return err
-		}
+	return writePadded(w, b)
+}
+
+func writePadded(w io.Writer, b []byte) error {
+	if _, err := w.Write(b); err != nil {
+		return err
 	}
-	return nil
+	return pad(w, uint64(len(b)))
+}
+
+// pad writes the zeros that follow size bytes up to the default alignment of 32.
+func pad(w io.Writer, size uint64) error {
+	_, err := w.Write(make([]byte, -size&31))
+	return err
 }
 
 func appendString(b []byte, s string) []byte {
@@ -62,11 +84,9 @@ func appendValue(b []byte, v any) ([]byte, error) {
 	case float64:
 		return le.AppendUint32(le.AppendUint32(b, float32Kind), math.Float32bits(float32(v))), nil
 	case bool:
-		b = le.AppendUint32(b, boolKind)
-		if v {
-			return append(b, 1), nil
-		}
-		return append(b, 0), nil
+		return binary.Append(le.AppendUint32(b, boolKind), le, v)
+	case []bool:
+		return binary.Append(appendArrayHeader(b, boolKind, len(v)), le, v)
 	case string:
 		return appendString(le.AppendUint32(b, stringKind), v), nil
 	case []string:
