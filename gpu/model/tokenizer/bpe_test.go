@@ -4,9 +4,11 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"idlemesh/gpu/model/internal/subword"
 )
 
-// TestMergeMatchesNaiveBPE compares mergeBPE with the quadratic algorithm, which rescans the text after every merge.
+// TestMergeMatchesNaiveBPE compares MergeBPE with the quadratic algorithm, which rescans the text after every merge.
 func TestMergeMatchesNaiveBPE(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 300 {
@@ -38,7 +40,7 @@ func TestMergeMatchesNaiveBPE(t *testing.T) {
 			want[at] = into
 			want = slices.Delete(want, at+1, at+2)
 		}
-		if got := tok.mergeBPE(slices.Clone(text)); !slices.Equal(got, want) {
+		if got := subword.MergeBPE(slices.Clone(text), tok.lookupMerge); !slices.Equal(got, want) {
 			t.Fatalf("%v of %v is %v, want %v", text, tok.pieces, got, want)
 		}
 	}
@@ -46,12 +48,8 @@ func TestMergeMatchesNaiveBPE(t *testing.T) {
 
 // TestPreTokenizerMatchesQwen checks the emulation of the lookahead in Qwen's pattern.
 func TestPreTokenizerMatchesQwen(t *testing.T) {
-	tok := &Tokenizer{words: compilePattern(qwenWords)}
-	text, got := "Hello world's 12345 test!!\n\n  x", []string(nil)
-	for text != "" {
-		n := tok.firstWordLen(text)
-		got, text = append(got, text[:n]), text[n:]
-	}
+	qwen := subword.MustCompile(subword.PreTokenizers["qwen2"].Patterns[0])
+	got := preTokenize("Hello world's 12345 test!!\n\n  x", []*subword.Pattern{qwen})
 	if want := []string{
 		"Hello", " world", "'s", " ", "1", "2", "3", "4", "5", " test", "!!\n\n", " ", " x",
 	}; !slices.Equal(got, want) {

@@ -6,13 +6,12 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-	"unicode/utf8"
 
 	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/internal/subword"
 )
 
 // Read reads a llama2.c tokenizer file with n tokens.
@@ -151,11 +150,11 @@ func (t *Tokenizer) readBoundaryTokens(f *gguf.File, kind string) error {
 	return nil
 }
 
-// indexSpecialTokens indexes the special tokens by their first byte.
+// indexSpecialTokens collects the tokens that match text literally.
 func (t *Tokenizer) indexSpecialTokens(f *gguf.File) {
 	for id, p := range t.pieces {
-		if t.isSpecial(id) && p != "" {
-			t.special[p[0]] = append(t.special[p[0]], p)
+		if t.isSpecial(id) {
+			t.special.Add(p)
 		}
 	}
 	name, _ := f.Values["general.name"].(string)
@@ -195,41 +194,6 @@ func (t *Tokenizer) loadSentencePiece(f *gguf.File, pieces []string) error {
 	return nil
 }
 
-// These are the pre-tokenizer patterns of byte-level BPE. S stands for whitespace, and U and W for letters that count
-// as upper and lower case.
-const (
-	contractions = `(?i:'s|'t|'re|'ve|'m|'ll|'d)`
-	lead         = `[^\r\n\p{L}\p{N}]?`
-	spaces       = `|[S]*[\r\n]+|[S]+`
-	punctuation  = `| ?[^S\p{L}\p{N}]+[\r\n]*` + spaces
-	slashes      = `| ?[^S\p{L}\p{N}]+[\r\n/]*` + spaces
-	cased        = `(?:` + lead + `U*W+|` + lead + `U+W*)`
-
-	qwenWords  = contractions + `|` + lead + `\p{L}+|\p{N}` + punctuation
-	smolWords  = `'s|'t|'re|'ve|'m|'ll|'d| ?\p{L}+|\p{N}| ?[^S\p{L}\p{N}]+|[S]+`
-	llamaWords = contractions + `|` + lead + `\p{L}+|\p{N}{1,3}` + punctuation
-)
-
-// preTokenizers maps the GGUF name of each pre-tokenizer to its pattern.
-var preTokenizers = map[string]struct {
-	words        string
-	ignoreMerges bool // whether a word in the vocabulary is used without applying merges
-}{
-	"qwen2": {qwenWords, false}, "deepseek-r1-qwen": {qwenWords, false},
-	"llama-bpe": {llamaWords, true}, "llama3": {llamaWords, true}, "llama-v3": {llamaWords, true},
-	"dbrx": {llamaWords, false}, "smaug-bpe": {llamaWords, false},
-	"smollm": {smolWords, false}, "starcoder": {smolWords, false}, "refact": {smolWords, false},
-	"tekken": {cased + `|\p{N}` + slashes, true},
-	"gpt-4o": {cased + contractions + `?|\p{N}{1,3}` + slashes, false},
-}
-
-// compilePattern returns a regular expression that matches the first word of a text.
-func compilePattern(words string) *regexp.Regexp {
-	const caseless = `\p{Lm}\p{Lo}\p{M}]`
-	return regexp.MustCompile(strings.NewReplacer("S", `\s\v\x{85}\p{Z}`, "U", `[\p{Lu}\p{Lt}`+caseless, "W",
-		`[\p{Ll}`+caseless).Replace(`^(?:` + words + `)`))
-}
-
 // loadByteLevelBPE loads a byte-level BPE vocabulary. Tokens and merges stay in the file's byte-level encoding,
 // because decoding all of them at the start of each job would be too slow.
 func (t *Tokenizer) loadByteLevelBPE(f *gguf.File, pieces []string) error {
@@ -238,24 +202,24 @@ func (t *Tokenizer) loadByteLevelBPE(f *gguf.File, pieces []string) error {
 		return err
 	}
 	name, _ := f.Values["tokenizer.ggml.pre"].(string)
-	pre, ok := preTokenizers[name]
+	pre, ok := subword.PreTokenizers[name]
 	if !ok {
 		return fmt.Errorf("tokenizer: %w: its pre-tokenizer is %q, want one of %v",
-			gguf.ErrFormat, name, slices.Sorted(maps.Keys(preTokenizers)))
+			gguf.ErrFormat, name, slices.Sorted(maps.Keys(subword.PreTokenizers)))
 	}
-	t.words, t.ignoreMerges, t.pieces, t.byteDecoder = compilePattern(pre.words), pre.ignoreMerges,
-		pieces, map[rune]byte{}
-	t.splitsDigits = pre.words == smolWords
+	t.ignoreMerges, t.pieces, t.byteDecoder = pre.IgnoreMerges, pieces, subword.NewByteDecoder()
+	for _, pattern := range pre.Patterns {
+		t.words = append(t.words, subword.MustCompile(pattern))
+	}
 	for id := len(pieces) - 1; id >= 0; id-- {
 		t.ids[pieces[id]] = int32(id)
 	}
-	for b, name := range Bytes() {
+	for _, name := range Bytes() {
 		id, ok := t.ids[name]
 		if !ok {
 			id = None
 		}
-		r, _ := utf8.DecodeRuneInString(name)
-		t.bytes, t.byteDecoder[r] = append(t.bytes, id), byte(b)
+		t.bytes = append(t.bytes, id)
 	}
 	t.ranks = make(map[string]int32, len(merges))
 	for i := len(merges) - 1; i >= 0; i-- {
@@ -266,28 +230,4 @@ func (t *Tokenizer) loadByteLevelBPE(f *gguf.File, pieces []string) error {
 
 // Bytes returns GPT-2's byte-level encoding of the 256 byte values: printable bytes stand for themselves, and the
 // others map to code points from 256 on.
-func Bytes() []string {
-	var names []string
-	next := rune(256)
-	for b := range rune(256) {
-		if b >= '!' && b <= '~' || b >= '¡' && b <= '¬' || b >= '®' && b <= 'ÿ' {
-			names = append(names, string(b))
-			continue
-		}
-		names = append(names, string(next))
-		next++
-	}
-	return names
-}
-
-func decodeByteLevel(spelled map[rune]byte, piece string) string {
-	var b []byte
-	for _, r := range piece {
-		if c, ok := spelled[r]; ok {
-			b = append(b, c)
-		} else {
-			b = append(b, string(r)...)
-		}
-	}
-	return string(b)
-}
+func Bytes() []string { return subword.ByteAlphabet() }

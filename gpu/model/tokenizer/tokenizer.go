@@ -5,11 +5,11 @@
 package tokenizer
 
 import (
-	"regexp"
 	"slices"
 	"strings"
-	"unicode"
 	"unicode/utf8"
+
+	"idlemesh/gpu/model/internal/subword"
 )
 
 // None is the ID of an absent token.
@@ -28,22 +28,19 @@ type Tokenizer struct {
 
 	pieces            []string
 	ids               map[string]int32
-	stopTokens        []int32       // tokens that end generation
-	bytes             []int32       // token of each single byte
-	special           [256][]string // special tokens by their first byte; they match literally and are never merged
-	tokenTypes        []int64       // GGUF token types, if the file has them
-	bosText           string        // text of the BOS token, even if it is not added
-	stripAfterSpecial bool          // whether whitespace after a special token is dropped
+	stopTokens        []int32          // tokens that end generation
+	bytes             []int32          // token of each single byte
+	special           subword.Literals // special tokens, which are never merged
+	tokenTypes        []int64          // GGUF token types, if the file has them
+	bosText           string           // text of the BOS token, even if it is not added
+	stripAfterSpecial bool             // whether whitespace after a special token is dropped
 
-	scores       []float32        // SentencePiece merge priority of each token
-	ranks        map[string]int32 // byte-level BPE merge ranks; nil for SentencePiece
-	byteDecoder  map[rune]byte    // inverse of the byte-level encoding
-	words        *regexp.Regexp   // pre-tokenizer; merges never cross its word boundaries
-	ignoreMerges bool             // whether a word in the vocabulary is used without applying merges
-	// splitsDigits selects when the pre-tokenizer keeps a run of whitespace as one word. If it is true, the run must
-	// be followed by a digit. If it is false, the run must end in a newline.
-	splitsDigits   bool
-	addSpacePrefix bool // whether a space is prepended when encoding and removed when decoding
+	scores         []float32           // SentencePiece merge priority of each token
+	ranks          map[string]int32    // byte-level BPE merge ranks; nil for SentencePiece
+	byteDecoder    subword.ByteDecoder // inverse of the byte-level encoding
+	words          []*subword.Pattern  // pre-tokenizer; merges never cross its word boundaries
+	ignoreMerges   bool                // whether a word in the vocabulary is used without applying merges
+	addSpacePrefix bool                // whether a space is prepended when encoding and removed when decoding
 }
 
 // Ends reports whether token ends generation.
@@ -56,7 +53,7 @@ func (t *Tokenizer) SpecialText() (begin, end string) { return t.bosText, t.Deco
 func (t *Tokenizer) Encode(text string) []int32 {
 	var tokens []int32
 	for len(text) > 0 {
-		end, special := t.findSpecial(text)
+		end, special := t.special.Find(text)
 		plain := text[:end]
 		if t.ranks == nil { // SentencePiece treats its space marker as a space.
 			plain = strings.ReplaceAll(plain, "▁", " ")
@@ -64,10 +61,8 @@ func (t *Tokenizer) Encode(text string) []int32 {
 		if t.addSpacePrefix && plain != "" {
 			plain = " " + plain
 		}
-		for len(plain) > 0 {
-			n := t.firstWordLen(plain)
-			tokens = append(tokens, t.encodeWord(plain[:n])...)
-			plain = plain[n:]
+		for _, word := range preTokenize(plain, t.words) {
+			tokens = append(tokens, t.encodeWord(word)...)
 		}
 		if special != "" {
 			tokens = append(tokens, t.ids[special])
@@ -91,46 +86,22 @@ func (t *Tokenizer) encodeWord(word string) []int32 {
 			return []int32{id}
 		}
 	}
-	return t.mergeBPE(tokens)
+	return subword.MergeBPE(tokens, t.lookupMerge)
 }
 
-// findSpecial returns the position and text of the leftmost, longest special token in text.
-func (t *Tokenizer) findSpecial(text string) (int, string) {
-	for at := range len(text) {
-		special := ""
-		for _, m := range t.special[text[at]] {
-			if len(m) > len(special) && strings.HasPrefix(text[at:], m) {
-				special = m
+// preTokenize divides text into words with each pattern in turn.
+func preTokenize(text string, patterns []*subword.Pattern) []string {
+	words := []string{text}
+	for _, p := range patterns {
+		var next []string
+		for _, w := range words {
+			for segment := range p.Segments(w) {
+				next = append(next, segment)
 			}
 		}
-		if special != "" {
-			return at, special
-		}
+		words = next
 	}
-	return len(text), ""
-}
-
-// firstWordLen returns the length of the first pre-tokenizer word in text.
-func (t *Tokenizer) firstWordLen(text string) int {
-	if t.words == nil {
-		return len(text)
-	}
-	n := len(t.words.FindString(text))
-	if n == 0 {
-		return len(text)
-	}
-	// Leave the last space of this run of whitespace for the following word. The original pattern does this with a
-	// lookahead, which Go's regular expressions do not support.
-	last, size := utf8.DecodeLastRuneInString(text[:n])
-	together := last == '\n' || last == '\r'
-	if t.splitsDigits {
-		next, _ := utf8.DecodeRuneInString(text[n:])
-		together = unicode.IsNumber(next)
-	}
-	if n < len(text) && n > size && !together && strings.TrimSpace(text[:n]) == "" {
-		return n - size
-	}
-	return n
+	return words
 }
 
 // initialTokens returns the token of each character, falling back to byte tokens.
@@ -175,7 +146,7 @@ func (t *Tokenizer) Decode(before, token int32) string {
 	}
 	piece := t.pieces[token]
 	if t.byteDecoder != nil && !t.isSpecial(int(token)) {
-		piece = decodeByteLevel(t.byteDecoder, piece)
+		piece = t.byteDecoder.Decode(piece)
 	}
 	if t.addSpacePrefix && before == t.Begin {
 		piece = strings.TrimPrefix(piece, " ")

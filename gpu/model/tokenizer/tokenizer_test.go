@@ -146,7 +146,7 @@ func TestRejectsInvalidMetadata(t *testing.T) {
 		"fewer scores":          {sentencePiece(), "scores", []float64{1}, "1 scores"},
 		"no scores":             {sentencePiece(), "scores", int64(1), "scores"},
 		"BOS token too large":   {sentencePiece(), "bos_token_id", int64(11), "token 11 is outside the vocabulary of 10"},
-		"unknown pre-tokenizer": {byteLevelBPE("gpt-2"), "model", "gpt2", `"gpt-2"`},
+		"unknown pre-tokenizer": {byteLevelBPE("falcon"), "model", "gpt2", `"falcon"`},
 		"no merges":             {byteLevelBPE("qwen2"), "merges", int64(1), "merges"},
 	} {
 		t.Run(name, func(t *testing.T) {

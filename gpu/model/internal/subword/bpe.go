@@ -1,6 +1,9 @@
-package tokenizer
+package subword
 
-import "container/heap"
+import (
+	"container/heap"
+	"slices"
+)
 
 // A mergeCandidate is a pair of adjacent tokens that can be merged into one.
 type mergeCandidate struct {
@@ -24,9 +27,13 @@ func (p *mergeQueue) Pop() any {
 	return last
 }
 
-// mergeBPE applies BPE merges to s until none is possible. The merge with the highest score goes first, and ties go
-// to the leftmost. Candidates are kept in a heap to avoid quadratic time, since a long text may be a single word.
-func (t *Tokenizer) mergeBPE(s []int32) []int32 {
+// consumed marks the place of a token that was merged into its left neighbour.
+const consumed = -1
+
+// MergeBPE applies BPE merges to s in place until none is possible. The lookup function returns the token that two
+// tokens merge into, and the score of that merge. The merge with the highest score goes first, and ties go to the
+// leftmost. Candidates are kept in a heap to avoid quadratic time, since a long text may be a single word.
+func MergeBPE(s []int32, lookup func(left, right int32) (into int32, score float32, ok bool)) []int32 {
 	before, after := make([]int, len(s)+1), make([]int, len(s)) // a linked list that skips merged tokens
 	var queue mergeQueue
 	consider := func(i int) {
@@ -34,7 +41,7 @@ func (t *Tokenizer) mergeBPE(s []int32) []int32 {
 			return
 		}
 		left, right := s[i], s[after[i]]
-		if id, score, ok := t.lookupMerge(left, right); ok {
+		if id, score, ok := lookup(left, right); ok {
 			heap.Push(&queue, mergeCandidate{i, left, right, id, score})
 		}
 	}
@@ -50,17 +57,11 @@ func (t *Tokenizer) mergeBPE(s []int32) []int32 {
 		if s[p.at] != p.left || next == len(s) || s[next] != p.right {
 			continue // An earlier merge consumed one of the two tokens.
 		}
-		s[p.at], s[next] = p.into, None
+		s[p.at], s[next] = p.into, consumed
 		after[p.at] = after[next]
 		before[after[next]] = p.at
 		consider(before[p.at])
 		consider(p.at)
 	}
-	var left []int32
-	for _, id := range s {
-		if id != None {
-			left = append(left, id)
-		}
-	}
-	return left
+	return slices.DeleteFunc(s, func(id int32) bool { return id == consumed })
 }
