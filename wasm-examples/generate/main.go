@@ -18,7 +18,6 @@ import (
 
 	"idlemesh/gpu/model/chattemplate"
 	"idlemesh/gpu/model/llm"
-	"idlemesh/gpu/model/lora"
 	"idlemesh/gpu/model/tokenizer"
 	"idlemesh/sandbox/guest"
 )
@@ -52,7 +51,7 @@ func run(o llm.Options) error {
 	if err != nil {
 		return err
 	}
-	if err := applyAdapter(m, "/in/adapter"); err != nil {
+	if err := m.AdaptFile("/in/adapter"); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	tok := m.Tokenizer
@@ -142,23 +141,6 @@ func loadModel(path string, steps int) (*llm.Model, error) {
 		size, err := f.Seek(0, io.SeekEnd)
 		return io.NewSectionReader(f, 0, size), err
 	}, steps)
-}
-
-// applyAdapter applies the LoRA adapter at path, if the file exists.
-func applyAdapter(m *llm.Model, path string) error {
-	f, err := os.Open(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	a, err := lora.Read(f)
-	if err != nil {
-		return err
-	}
-	return m.Adapt(a)
 }
 
 func loadTokenizer(path string, pieces int) (*tokenizer.Tokenizer, error) {

@@ -90,9 +90,11 @@ func references() map[string]modeltest.Model {
 	type values = map[string]any
 	factors := map[string]int{"rope_factors_long.weight": 24, "rope_factors_short.weight": 24}
 	for name, more := range map[string]modeltest.Model{
-		"llama-3": {Values: values{".rope.freq_base": 5e5}, Vectors: map[string]int{"rope_freqs.weight": 32}},
-		"qwen2":   {},
-		"qwen3":   {},
+		"llama-3":       {Values: values{".rope.freq_base": 5e5}, Vectors: map[string]int{"rope_freqs.weight": 32}},
+		"qwen2":         {},
+		"qwen3":         {},
+		"llama-mixtral": {Experts: 8},
+		"qwen3moe":      {Experts: 16},
 		"qwen3-yarn": {
 			Values: values{
 				".rope.scaling.type": "yarn", ".rope.scaling.factor": 4.0, ".rope.scaling.original_context_length": 256,
@@ -117,6 +119,7 @@ func references() map[string]modeltest.Model {
 		family, _, _ := strings.Cut(name, "-")
 		m := modeltest.Small(family, gguf.F32)
 		m.Layers, m.Shared, m.Values, m.Vectors = m.Layers+more.Layers, more.Shared, more.Values, more.Vectors
+		m.Experts = more.Experts
 		all[name] = m
 	}
 	return all

@@ -77,10 +77,13 @@ func finish(t testing.TB, e *Engine, atOnce int, starts ...protocol.Start) []res
 
 func TestOutputIsBatchInvariant(t *testing.T) {
 	for family, typ := range map[string]gguf.Type{
-		"llama": gguf.Q4K, "qwen3": gguf.Q8, "gemma2": gguf.F16, "phi3": gguf.F32,
+		"llama": gguf.Q4K, "qwen3": gguf.Q8, "gemma2": gguf.F16, "phi3": gguf.F32, "qwen3moe": gguf.BF16,
 	} {
 		m := modeltest.Small(family, typ)
 		m.Values = map[string]any{".attention.sliding_window": 24}
+		if family == "qwen3moe" {
+			m.Experts = 4
+		}
 		var alone []result
 		var whole, resumed []protocol.Start
 		e := engineOf(t, m, 1024)

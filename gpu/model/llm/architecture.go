@@ -29,10 +29,11 @@ type architecture struct {
 }
 
 var architectures = map[string]architecture{
-	"llama": {},
-	"qwen2": {neoxRoPE: true},
-	"qwen3": {neoxRoPE: true},
-	"phi3":  {neoxRoPE: true, fusedGateUp: true},
+	"llama":    {},
+	"qwen2":    {neoxRoPE: true},
+	"qwen3":    {neoxRoPE: true},
+	"qwen3moe": {neoxRoPE: true},
+	"phi3":     {neoxRoPE: true, fusedGateUp: true},
 	"gemma2": {
 		neoxRoPE: true, gemma: true, globalEvery: 2, window: 4096, attnSoftCap: 50, logitSoftCap: 30, layers27B: 46,
 	},
@@ -44,6 +45,8 @@ type variant struct {
 	architecture
 	attnScale float64 // zero means 1/sqrt(Head)
 	rope      ropeConfig
+	// A mixture of experts routes each token to activeExperts of its experts. Config.Hidden is the width of one.
+	experts, activeExperts int
 }
 
 // slidingWindow returns the attention window of a layer in tokens, or zero for global attention.
@@ -79,9 +82,10 @@ func (md metadata) float(key string, fallback float64) float64 {
 func ConfigOf(f *gguf.File) (Config, error) {
 	c, v, err := readArchitecture(f)
 	if err == nil && (v.gemma || v.fusedGateUp || v.rope.unrotated != 0 || v.rope.scale != 1 ||
-		v.rope.attnFactor != 1) {
+		v.rope.attnFactor != 1 || v.experts > 0) {
 		err = fmt.Errorf("model: %w: this %s model supports inference only; "+
-			"train a llama, qwen2 or qwen3 model without RoPE scaling", ErrFormat, f.Values["general.architecture"])
+			"train a dense llama, qwen2 or qwen3 model without YaRN or linear RoPE scaling",
+			ErrFormat, f.Values["general.architecture"])
 	}
 	return c, err
 }
@@ -95,11 +99,13 @@ func readArchitecture(f *gguf.File) (c Config, v variant, err error) {
 		return c, v, fmt.Errorf("model: %w: its architecture is %q, want one of %s",
 			ErrFormat, md.arch, strings.Join(slices.Sorted(maps.Keys(architectures)), ", "))
 	}
-	if n := md.int("expert_count", 0); n > 0 {
-		return c, v, fmt.Errorf("model: %w: it is a mixture of %d experts, want a dense model", ErrFormat, n)
-	}
 	if c, err = md.config(); err != nil {
 		return c, v, err
+	}
+	v.experts, v.activeExperts = md.int("expert_count", 0), md.int("expert_used_count", 0)
+	if v.experts > maxExperts || v.experts > 0 && (v.activeExperts == 0 || v.activeExperts > v.experts || v.gemma) {
+		return c, v, fmt.Errorf("model: %w: invalid %s mixture of %d experts with %d active", ErrFormat, md.arch,
+			v.experts, v.activeExperts)
 	}
 	c.Halves = v.neoxRoPE
 	if v.gemma {
@@ -127,9 +133,12 @@ func (md metadata) config() (c Config, err error) {
 	c.Epsilon, err = gguf.Get[float64](md.f, md.arch+".attention.layer_norm_rms_epsilon")
 	c.Dim, c.Hidden, c.Layers = required("embedding_length"), required("feed_forward_length"), required("block_count")
 	c.Heads, c.Context = required("attention.head_count"), required("context_length")
+	c.Hidden = md.int("expert_feed_forward_length", c.Hidden)
 	c.Base = md.float("rope.freq_base", 10000)
 	c.KVHeads = md.int("attention.head_count_kv", c.Heads)
 	c.Head = md.int("attention.key_length", c.Dim/max(c.Heads, 1))
+	tokens, _ := md.f.Values["tokenizer.ggml.tokens"].([]string)
+	c.Vocab = len(tokens) // The first file of a split model may not have the embedding.
 	if t := md.f.Tensors["token_embd.weight"]; len(t.Shape) == 2 {
 		c.Vocab = int(min(t.Shape[1], math.MaxInt32))
 	}

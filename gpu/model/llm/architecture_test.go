@@ -85,7 +85,9 @@ func TestLongCommandListsAreSplit(t *testing.T) {
 func TestConfigOfRejectsUntrainableModels(t *testing.T) {
 	scaled := narrow("llama", gguf.Q4)
 	scaled.Values = map[string]any{".rope.scaling.factor": 2.0}
-	for _, m := range []modeltest.Model{scaled, narrow("gemma3", gguf.Q4), narrow("phi3", gguf.Q4)} {
+	mixture := narrow("llama", gguf.Q4)
+	mixture.Experts = 2
+	for _, m := range []modeltest.Model{scaled, mixture, narrow("gemma3", gguf.Q4), narrow("phi3", gguf.Q4)} {
 		b := bytesOf(t, m)
 		f, err := gguf.Read(bytes.NewReader(b), int64(len(b)))
 		if err != nil {
@@ -100,8 +102,12 @@ func TestConfigOfRejectsUntrainableModels(t *testing.T) {
 // FuzzFamilies corrupts valid files, which must then run or be rejected without a panic.
 func FuzzFamilies(f *testing.F) {
 	var files [][]byte
-	for i, family := range []string{"llama", "gemma2", "gemma3", "phi3", "qwen2"} {
-		files = append(files, bytesOf(f, narrow(family, gguf.Q50)))
+	for i, family := range []string{"llama", "gemma2", "gemma3", "phi3", "qwen2", "qwen3moe"} {
+		m := narrow(family, gguf.Q50)
+		if family == "qwen3moe" {
+			m.Experts = 3
+		}
+		files = append(files, bytesOf(f, m))
 		f.Add(uint8(i), uint16(100*i), []byte{1})
 	}
 	f.Fuzz(func(t *testing.T, file uint8, at uint16, patch []byte) {

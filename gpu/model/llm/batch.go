@@ -95,9 +95,13 @@ func (b *Batch) Forward(chunks []Chunk, prefill bool) {
 	b.keepError(tensor.Write(b.dev, b.pageTables, pageTables))
 	x, err := b.embed(tokens)
 	b.keepError(err)
+	flush := func() error {
+		b.flush()
+		return b.Err
+	}
 	for l := range b.layers {
 		q, k, v := b.projectQKV(l, x, chunks...)
-		b.finishLayer(l, x, b.pagedAttention(l, q, k, v, chunks))
+		b.keepError(b.finishLayer(l, x, b.pagedAttention(l, q, k, v, chunks), flush))
 	}
 	end, outputs := 0, 0
 	for _, c := range chunks {

@@ -21,6 +21,8 @@ type buffers struct {
 	gate, up tensor.Tensor
 	logits   tensor.Tensor
 
+	routing routingBuffers // allocated only for a mixture of experts
+
 	quantized kernel.Buffer // matmul input in Q8, for quantized llama2.c weights
 	lowRank   tensor.Tensor // intermediate result of a LoRA adapter
 
@@ -59,6 +61,9 @@ func newModel(dev kernel.Device, c Config, v variant, steps, sequences int) (*Mo
 	b.keys, b.values = alloc.New(cacheRows, m.kvDim()), alloc.New(cacheRows, m.kvDim())
 	if m.Group > 0 {
 		b.quantized = alloc.New(n*max(m.Dim, m.Hidden, m.qDim())/kernel.Block, kernel.Q8.BlockWords()).Buffer
+	}
+	if m.experts > 0 {
+		b.routing = m.newRoutingBuffers(alloc)
 	}
 	m.uploadConstants(alloc)
 	if alloc.Err != nil {

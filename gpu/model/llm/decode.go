@@ -41,7 +41,7 @@ func (m *Model) Next(tokens []int32, params SamplingParams) (int32, error) {
 	}
 	logits := m.computeLogits(m.rmsNorm(x, m.outputNorm))
 	m.ops.Sample(m.buf.tokens.Row(0), logits, params.at(m.pos))
-	if len(tokens) == 1 {
+	if len(tokens) == 1 && m.experts == 0 { // With experts, the commands depend on the token.
 		m.saveDecodeCommands()
 	}
 	if err := m.submit(); err != nil {
@@ -74,7 +74,9 @@ func (m *Model) prefill(tokens []int32) (x tensor.Tensor, err error) {
 		}
 		attended := m.buf.attended.Slice(0, x.Rows)
 		m.ops.Attention(attended, q, keys, values, pos, m.attentionOptions(l))
-		m.finishLayer(l, x, attended)
+		if err := m.finishLayer(l, x, attended, m.submit); err != nil {
+			return x, err
+		}
 	}
 	m.pos += len(tokens)
 	return x, nil

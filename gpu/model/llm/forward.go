@@ -39,14 +39,20 @@ func (m *Model) projectQKV(l int, x tensor.Tensor, chunks ...Chunk) (q, k, v ten
 }
 
 // finishLayer adds the projected attention output of layer l to x, and then the output of its feed-forward network.
-func (m *Model) finishLayer(l int, x, attended tensor.Tensor) {
+// A mixture of experts calls flush to run the recorded commands, because it must read the router's choice.
+func (m *Model) finishLayer(l int, x, attended tensor.Tensor, flush func() error) error {
 	w := &m.layers[l]
 	m.addResidual(x, attended, &w.out, w.postAttnNorm)
-	m.addResidual(x, m.gatedActivation(m.rmsNorm(x, w.ffnNorm), w), &w.down, w.postFFNNorm)
+	h := m.rmsNorm(x, w.ffnNorm)
+	if m.experts > 0 {
+		return m.addExperts(x, h, w, flush)
+	}
+	m.addResidual(x, m.gatedActivation(h, &w.feedForward), &w.down, w.postFFNNorm)
+	return nil
 }
 
 // gatedActivation computes the hidden layer of the feed-forward network: GeGLU for Gemma, and SwiGLU otherwise.
-func (m *Model) gatedActivation(h tensor.Tensor, w *layer) tensor.Tensor {
+func (m *Model) gatedActivation(h tensor.Tensor, w *feedForward) tensor.Tensor {
 	gate, up := m.buf.gate.Slice(0, h.Rows), m.buf.up.Slice(0, h.Rows)
 	h = m.matmulInput(h)
 	m.project(gate, h, &w.gate)

@@ -202,9 +202,11 @@ func (m *Model) bindWeights(b kernel.Buffer, l layout) {
 			v:        matrix(l.v, i, m.kvDim(), m.Dim),
 			out:      matrix(l.out, i, m.Dim, m.Dim),
 			ffnNorm:  norm(l.ffnNorm, i),
-			gate:     matrix(l.gate, i, m.Hidden, m.Dim),
-			up:       matrix(l.up, i, m.Hidden, m.Dim),
-			down:     matrix(l.down, i, m.Dim, m.Hidden),
+			feedForward: feedForward{
+				gate: matrix(l.gate, i, m.Hidden, m.Dim),
+				up:   matrix(l.up, i, m.Hidden, m.Dim),
+				down: matrix(l.down, i, m.Dim, m.Hidden),
+			},
 		})
 	}
 }

@@ -2,6 +2,7 @@ package llm
 
 import (
 	"fmt"
+	"os"
 
 	"idlemesh/gpu/model/internal/tensor"
 	"idlemesh/gpu/model/lora"
@@ -34,6 +35,20 @@ func (m *Model) Adapt(a *lora.Adapter) error {
 	m.decodeLists = nil
 	m.buf.lowRank = alloc.New(m.maxBatch, a.Rank)
 	return alloc.Err
+}
+
+// AdaptFile is like Adapt for the adapter in a file.
+func (m *Model) AdaptFile(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	a, err := lora.Read(f)
+	if err != nil {
+		return err
+	}
+	return m.Adapt(a)
 }
 
 // attachLoRA uploads the adapter's tensors prefix+"a" and prefix+"b", if it has them, and returns how many it used.

@@ -1,8 +1,8 @@
 // Package llm runs decoder-only language models on a device.
 //
-// It loads GGUF files of the llama, gemma2, gemma3, phi3, qwen2 and qwen3 architectures, and llama2.c checkpoints of
-// versions 0 to 2. Weights and the KV cache stay on the device. A Model generates one sequence, and a Batch generates
-// many over a paged KV cache. Neither is safe for concurrent use.
+// It loads GGUF files of the llama, gemma2, gemma3, phi3, qwen2, qwen3 and qwen3moe architectures, and llama2.c
+// checkpoints of versions 0 to 2. Weights and the KV cache stay on the device. A Model generates one sequence, and a
+// Batch generates many over a paged KV cache. Neither is safe for concurrent use.
 package llm
 
 import (

@@ -17,10 +17,16 @@ type layer struct {
 	qNorm, kNorm tensor.Tensor // optional RMSNorm of each query and key head
 	postAttnNorm tensor.Tensor // optional RMSNorm of the attention output
 
-	ffnNorm        tensor.Tensor
-	gate, up, down linear
-	postFFNNorm    tensor.Tensor // optional RMSNorm of the feed-forward output
+	ffnNorm     tensor.Tensor
+	feedForward               // absent in a mixture of experts
+	postFFNNorm tensor.Tensor // optional RMSNorm of the feed-forward output
+
+	router  linear      // scores the experts, if the model has any
+	experts feedForward // each weight holds the rows of all experts, one after another
 }
+
+// A feedForward is a gated feed-forward network.
+type feedForward struct{ gate, up, down linear }
 
 // A linear is a projection y = x·weightᵀ + bias, with one row of weight for each output.
 type linear struct {

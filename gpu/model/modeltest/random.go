@@ -21,6 +21,8 @@ type Model struct {
 	Mixed bool
 	// Shared ties the LM head to the embedding.
 	Shared bool
+	// Experts makes the model a mixture of that many experts, two of which are active for each token.
+	Experts int
 	// Values are added to the metadata. A key that starts with a dot is prefixed with the architecture.
 	Values map[string]any
 	// Vectors maps the names of additional one-dimensional tensors to their lengths.
@@ -65,6 +67,9 @@ func (m Model) values() map[string]any {
 		".context_length":       4096,
 		".attention.head_count": m.Heads, ".attention.head_count_kv": m.KVHeads, ".attention.key_length": m.Head,
 		".attention.value_length": m.Head}
+	if m.Experts > 0 {
+		short[".expert_count"], short[".expert_used_count"], short[".expert_feed_forward_length"] = m.Experts, 2, m.Hidden
+	}
 	maps.Copy(short, m.Values)
 	values := map[string]any{}
 	for name, v := range short {
@@ -90,10 +95,7 @@ func (m Model) tensors() (parts []gguf.Part) {
 		if fine && m.Mixed {
 			typ = gguf.Q6K
 		}
-		parts = append(parts, gguf.Part{
-			Name: name + ".weight", Type: typ, Shape: []uint64{uint64(in), uint64(out)},
-			Data: random(sourceOf(name), typ, in, out),
-		})
+		parts = append(parts, m.matrix(name, typ, in, out))
 	}
 	matrix("token_embd", m.Dim, m.Vocab, m.Shared)
 	vector("output_norm.weight", m.Dim)
@@ -120,12 +122,15 @@ func (m Model) tensors() (parts []gguf.Part) {
 		}
 		matrix(l+"attn_output", q, m.Dim, false)
 		matrix(l+"ffn_down", m.Hidden, m.Dim, i%2 == 0)
+		if m.Experts > 0 {
+			parts = append(parts, m.matrix(l+"ffn_gate_inp", gguf.F32, m.Dim, m.Experts))
+		}
 		if m.Family == "qwen2" {
 			vector(l+"attn_q.bias", q)
 			vector(l+"attn_k.bias", kv)
 			vector(l+"attn_v.bias", kv)
 		}
-		if m.Family == "qwen3" || m.Family == "gemma3" {
+		if strings.HasPrefix(m.Family, "qwen3") || m.Family == "gemma3" {
 			vector(l+"attn_q_norm.weight", m.Head)
 			vector(l+"attn_k_norm.weight", m.Head)
 		}
@@ -135,6 +140,15 @@ func (m Model) tensors() (parts []gguf.Part) {
 		}
 	}
 	return parts
+}
+
+// matrix returns a random weight. In a mixture of experts, a feed-forward weight has a matrix for each expert.
+func (m Model) matrix(name string, typ gguf.Type, in, out int) gguf.Part {
+	shape := []uint64{uint64(in), uint64(out)}
+	if m.Experts > 0 && strings.Contains(name, ".ffn_") && !strings.HasSuffix(name, "_inp") {
+		name, shape, out = name+"_exps", append(shape, uint64(m.Experts)), out*m.Experts
+	}
+	return gguf.Part{Name: name + ".weight", Type: typ, Shape: shape, Data: random(sourceOf(name), typ, in, out)}
 }
 
 // randomVector returns values near 1, with two exceptions: the output norm gets random signs, and value biases are

@@ -43,6 +43,15 @@ func (r *Recorder) AddRow(x, row Tensor) { r.record(kernel.Add, x, x, row).Flags
 // MulRow multiplies every row of x by the vector row, element by element.
 func (r *Recorder) MulRow(x, row Tensor) { r.record(kernel.Mul, x, x, row).Flags = kernel.ByRow }
 
+// ScaleRows computes dst[i] = x[i] * factors[i] for each row of x. The tensors must not overlap.
+func (r *Recorder) ScaleRows(dst, x, factors Tensor) {
+	c := r.record(kernel.Binary, dst, x, factors)
+	c.K, c.L, c.Params = 1, 1, [10]uint32{0: kernel.Times, 1: uint32(x.Cols), 2: 1, 5: 1}
+}
+
+// Softmax replaces each row of x with its softmax.
+func (r *Recorder) Softmax(x Tensor) { r.record(kernel.Softmax, x, x, Tensor{}) }
+
 // GELU computes x = gelu(x).
 func (r *Recorder) GELU(x Tensor) { r.record(kernel.Unary, x, x, Tensor{}).Params[0] = kernel.GELUOf }
 

@@ -1,0 +1,81 @@
+package llm
+
+import (
+	"cmp"
+
+	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/internal/tensor"
+)
+
+const maxExperts = 1 << 10
+
+// routingBuffers holds the state of a mixture of experts within one layer.
+type routingBuffers struct {
+	scores       tensor.Tensor // router logits of each token
+	top, chosen  tensor.Tensor // weights and numbers of each token's active experts
+	rows, shares tensor.Tensor // token rows and their weights, grouped by expert
+	inputs       tensor.Tensor // hidden states of one expert's tokens
+}
+
+func (m *Model) newRoutingBuffers(alloc *tensor.Allocator) routingBuffers {
+	n, k := m.maxBatch, m.activeExperts
+	return routingBuffers{
+		scores: alloc.New(n, m.experts), top: alloc.New(n, k), chosen: alloc.New(n, k).As(kernel.I32),
+		rows: alloc.New(n*k, 1).As(kernel.I32), shares: alloc.New(n*k, 1), inputs: alloc.New(n, m.Dim),
+	}
+}
+
+// addExperts adds to each row of x the weighted outputs of the experts that the router picks for that row of h. Each
+// expert runs once, on all of its tokens, so only active experts are computed and billed. The outputs are added in
+// the order of the experts, which keeps a token's result independent of the other tokens in the batch.
+func (m *Model) addExperts(x, h tensor.Tensor, w *layer, flush func() error) error {
+	counts, err := m.route(h, w, flush)
+	b, first := &m.buf.routing, 0
+	for e, n := range counts {
+		if n == 0 {
+			continue
+		}
+		expert := feedForward{
+			gate: w.experts.gate.slice(e*m.Hidden, m.Hidden), up: w.experts.up.slice(e*m.Hidden, m.Hidden),
+			down: w.experts.down.slice(e*m.Dim, m.Dim),
+		}
+		rows, in, out := b.rows.Slice(first, n), b.inputs.Slice(0, n), m.buf.branch.Slice(0, n)
+		m.ops.Gather(in, h, rows)
+		m.project(out, m.gatedActivation(in, &expert), &expert.down)
+		m.ops.ScaleRows(in, out, b.shares.Slice(first, n))
+		m.ops.ScatterAdd(x, in, rows)
+		first += n
+	}
+	return err
+}
+
+// route picks the top experts for each row of h, with a softmax over their scores as weights. It fills the rows and
+// shares of the routing buffers, and returns the number of tokens of each expert.
+func (m *Model) route(h tensor.Tensor, w *layer, flush func() error) (counts []int, err error) {
+	b := &m.buf.routing
+	scores, top, chosen := b.scores.Slice(0, h.Rows), b.top.Slice(0, h.Rows), b.chosen.Slice(0, h.Rows)
+	m.project(scores, h, &w.router)
+	m.ops.TopK(top, chosen, scores)
+	m.ops.Softmax(top)
+	if err := flush(); err != nil {
+		return nil, err
+	}
+	experts, errExperts := tensor.Read[int32](m.dev, chosen)
+	weights, errWeights := tensor.Read[float32](m.dev, top)
+	if err := cmp.Or(errExperts, errWeights); err != nil {
+		return nil, err
+	}
+	slots := make([][]int, m.experts)
+	for slot, e := range experts {
+		slots[e] = append(slots[e], slot)
+	}
+	var rows []int32
+	var shares []float32
+	for _, own := range slots {
+		counts = append(counts, len(own))
+		for _, slot := range own {
+			rows, shares = append(rows, int32(slot/m.activeExperts)), append(shares, weights[slot])
+		}
+	}
+	return counts, cmp.Or(tensor.Write(m.dev, b.rows, rows), tensor.Write(m.dev, b.shares, shares))
+}
