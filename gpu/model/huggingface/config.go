@@ -3,35 +3,65 @@ package huggingface
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
 	"strings"
+
+	"idlemesh/gpu/model/gguf"
 )
+
+// architectures maps each supported model_type to its GGUF architecture.
+var architectures = map[string]string{
+	"llama": "llama", "mistral": "llama", "mixtral": "llama", "qwen2": "qwen2", "qwen3": "qwen3",
+	"qwen3_moe": "qwen3moe", "gemma2": "gemma2", "gemma3_text": "gemma3", "phi3": "phi3",
+}
 
 // config holds the fields of config.json that are used.
 type config struct {
-	Family  string   `json:"model_type"`
-	Dim     int64    `json:"hidden_size"`
-	Hidden  int64    `json:"intermediate_size"`
-	Layers  int64    `json:"num_hidden_layers"`
-	Heads   int64    `json:"num_attention_heads"`
-	KVHeads int64    `json:"num_key_value_heads"`
-	Head    int64    `json:"head_dim"`
-	Vocab   int64    `json:"vocab_size"`
-	Context int64    `json:"max_position_embeddings"`
-	Epsilon float64  `json:"rms_norm_eps"`
-	Base    float64  `json:"rope_theta"`
-	Scaling rope     `json:"rope_scaling"`
-	Rope    rope     `json:"rope_parameters"` // newer files store the base and scaling here
-	Shared  bool     `json:"tie_word_embeddings"`
-	Begin   *int64   `json:"bos_token_id"`
-	Ends    tokenIDs `json:"eos_token_id"`
+	Family     string   `json:"model_type"`
+	Classes    []string `json:"architectures"`
+	Dim        int64    `json:"hidden_size"`
+	Hidden     int64    `json:"intermediate_size"`
+	Layers     int64    `json:"num_hidden_layers"`
+	Heads      int64    `json:"num_attention_heads"`
+	KVHeads    int64    `json:"num_key_value_heads"`
+	Head       int64    `json:"head_dim"`
+	Vocab      int64    `json:"vocab_size"`
+	Context    int64    `json:"max_position_embeddings"`
+	Epsilon    float64  `json:"rms_norm_eps"`
+	Activation string   `json:"hidden_act"`
+	Shared     bool     `json:"tie_word_embeddings"`
+	Begin      *int64   `json:"bos_token_id"`
+	Ends       tokenIDs `json:"eos_token_id"`
+
+	Quantization *struct {
+		Method string `json:"quant_method"`
+	} `json:"quantization_config"`
+
+	ropeSettings
+	experts
+
+	Window       int64    `json:"sliding_window"`
+	UsesWindow   bool     `json:"use_sliding_window"` // Qwen states a window even if it uses none
+	GlobalEvery  int64    `json:"sliding_window_pattern"`
+	LayerTypes   []string `json:"layer_types"`
+	QueryScalar  float64  `json:"query_pre_attn_scalar"`
+	AttnSoftCap  float64  `json:"attn_logit_softcapping"`
+	LogitSoftCap float64  `json:"final_logit_softcapping"`
 }
 
-// rope holds the RoPE settings of config.json.
-type rope struct {
-	Base float64 `json:"rope_theta"`
-	Type string  `json:"rope_type"`
-	Old  string  `json:"type"`
+// experts holds the fields of a mixture of experts. Mixtral and Qwen name their number differently.
+type experts struct {
+	Experts      int64   `json:"num_experts"`
+	LocalExperts int64   `json:"num_local_experts"`
+	Active       int64   `json:"num_experts_per_tok"`
+	ExpertHidden int64   `json:"moe_intermediate_size"`
+	Normalized   bool    `json:"norm_topk_prob"`
+	SparseEvery  int64   `json:"decoder_sparse_step"`
+	DenseLayers  []int64 `json:"mlp_only_layers"`
 }
 
 // tokenIDs decodes either one token ID or a list.
@@ -47,58 +77,109 @@ func (t *tokenIDs) UnmarshalJSON(b []byte) error {
 
 const maxDimension = 1 << 20 // upper bound on every dimension
 
-func readConfig(b []byte) (c config, err error) {
-	if err := json.Unmarshal(b, &c); err != nil {
+func (c *config) arch() string { return architectures[c.Family] }
+
+func (c *config) gemma() bool { return strings.HasPrefix(c.Family, "gemma") }
+
+func readConfig(read ReadFunc) (c config, err error) {
+	b, err := read.limited("config.json", maxConfigSize)
+	if errors.Is(err, fs.ErrNotExist) {
+		return c, fmt.Errorf("%w: the model has no config.json", gguf.ErrFormat)
+	} else if err != nil {
 		return c, err
 	}
-	c.KVHeads, c.Base = cmp.Or(c.KVHeads, c.Heads), cmp.Or(c.Base, c.Rope.Base, 10000)
-	scaling := cmp.Or(c.Scaling.Type, c.Scaling.Old, c.Rope.Type, "default")
-	switch {
-	case c.Family != "llama":
-		return c, fmt.Errorf("model_type is %q, want llama", c.Family)
-	case c.Heads <= 0 || c.Heads > maxDimension || c.KVHeads <= 0 || c.KVHeads > maxDimension || c.Vocab <= 0 ||
-		c.Vocab > maxDimension:
-		return c, fmt.Errorf("%d heads, %d KV heads and a vocabulary size of %d: each must be between 1 and %d",
-			c.Heads, c.KVHeads, c.Vocab, maxDimension)
-	case scaling != "default":
-		return c, fmt.Errorf("RoPE scaling %.80q is not supported here; convert the model to GGUF", scaling)
+	// Another architecture may use the same field names with other types, so its name takes priority over that error.
+	if err = json.Unmarshal(b, &c); err == nil || c.Family != "" {
+		err = cmp.Or(c.checkFamily(), err)
+	}
+	if err == nil {
+		c.fillDefaults()
+		err = cmp.Or(c.checkSizes(), c.checkFeatures(), c.checkRoPE())
+	}
+	if err != nil {
+		return c, fmt.Errorf("config.json: %w: %v", gguf.ErrFormat, err)
 	}
 	return c, nil
 }
 
-// values returns the configuration as GGUF metadata.
-func (c config) values() map[string]any {
-	short := func(x float64) float64 { return float64(float32(x)) } // GGUF stores float32.
-	v := map[string]any{
-		"general.architecture": "llama", "llama.attention.layer_norm_rms_epsilon": short(c.Epsilon),
-		"llama.rope.freq_base": short(c.Base),
+func (c *config) checkFamily() error {
+	switch {
+	case c.arch() == "":
+		return fmt.Errorf("model_type is %.80q, want one of %s", c.Family,
+			strings.Join(slices.Sorted(maps.Keys(architectures)), ", "))
+	case len(c.Classes) > 0 && !strings.HasSuffix(c.Classes[0], "ForCausalLM"):
+		return fmt.Errorf("the architecture is %.80q, want a causal language model", c.Classes[0])
+	case c.Quantization != nil:
+		return fmt.Errorf("the weights are quantised with %.80q, want F32, F16 or BF16", c.Quantization.Method)
 	}
-	for name, n := range map[string]int64{
-		"embedding_length": c.Dim, "feed_forward_length": c.Hidden, "block_count": c.Layers,
-		"context_length":       c.Context,
-		"attention.head_count": c.Heads, "attention.head_count_kv": c.KVHeads,
-		"attention.key_length": cmp.Or(c.Head, c.Dim/c.Heads),
-	} {
-		v["llama."+name] = n
-	}
-	if c.Begin != nil {
-		v["tokenizer.ggml.bos_token_id"] = *c.Begin
-	}
-	for i, name := range []string{"eos", "eot", "eom"} {
-		if i < len(c.Ends) {
-			v["tokenizer.ggml."+name+"_token_id"] = c.Ends[i]
-		}
-	}
-	return v
+	return nil
 }
 
-// ropeHeads returns the number of heads of a query or key projection, and zero for any other tensor.
-func (c config) ropeHeads(name string) uint64 {
-	switch {
-	case strings.Contains(name, ".attn_q."):
-		return uint64(c.Heads)
-	case strings.Contains(name, ".attn_k."):
-		return uint64(c.KVHeads)
+func (c *config) fillDefaults() {
+	c.KVHeads, c.Head = cmp.Or(c.KVHeads, c.Heads), cmp.Or(c.Head, c.Dim/max(c.Heads, 1))
+	c.Epsilon, c.Experts = cmp.Or(c.Epsilon, 1e-6), cmp.Or(c.Experts, c.LocalExperts)
+	c.GlobalEvery = cmp.Or(c.GlobalEvery, int64(slices.Index(c.LayerTypes, "full_attention")+1))
+	c.fillRoPE()
+	// GGUF's llama architecture has no sliding window. Within the window, full attention gives the same results.
+	if c.arch() == "llama" && c.Window > 0 {
+		c.Context = min(c.Context, c.Window)
 	}
-	return 0
+}
+
+func (c *config) checkSizes() error {
+	if c.Heads <= 0 || c.Heads > maxDimension {
+		return fmt.Errorf("%d heads, want 1 to %d", c.Heads, maxDimension)
+	}
+	for _, n := range []int64{c.Dim, c.Hidden, c.Layers, c.KVHeads, c.Head, c.Vocab, c.Context} {
+		if n <= 0 || n > maxDimension {
+			return fmt.Errorf("a size is missing or out of range: %d, want 1 to %d", n, maxDimension)
+		}
+	}
+	return nil
+}
+
+// checkFeatures rejects settings that GGUF cannot express, with which the model would run but compute something else.
+func (c *config) checkFeatures() error {
+	queryScalar := c.Head
+	if c.Family == "gemma2" && c.Layers == 46 || c.Family == "gemma3_text" && c.Layers == 62 { // the 27B models
+		queryScalar = c.Dim / c.Heads
+	}
+	switch {
+	case !c.gemma() && cmp.Or(c.Activation, "silu") != "silu":
+		return fmt.Errorf("hidden_act is %.80q, want silu", c.Activation)
+	case c.UsesWindow:
+		return errors.New("use_sliding_window is not supported")
+	case c.QueryScalar != 0 && c.QueryScalar != float64(queryScalar):
+		return fmt.Errorf("query_pre_attn_scalar is %v, want %d", c.QueryScalar, queryScalar)
+	case c.Family == "qwen3_moe" && (!c.Normalized || c.SparseEvery > 1 || len(c.DenseLayers) > 0):
+		return errors.New("a mixture of experts needs norm_topk_prob, and experts in every layer")
+	}
+	return nil
+}
+
+// values returns the configuration as GGUF metadata.
+func (c *config) values() map[string]any {
+	own := map[string]any{
+		"embedding_length": c.Dim, "feed_forward_length": c.Hidden, "block_count": c.Layers, "vocab_size": c.Vocab,
+		"context_length": c.Context, "attention.head_count": c.Heads, "attention.head_count_kv": c.KVHeads,
+		"attention.key_length": c.Head, "attention.value_length": c.Head,
+		"attention.layer_norm_rms_epsilon": c.Epsilon,
+		"expert_count":                     c.Experts, "expert_used_count": c.Active,
+		"expert_feed_forward_length": c.ExpertHidden,
+	}
+	if c.gemma() {
+		own["attention.sliding_window"], own["attention.sliding_window_pattern"] = c.Window, c.GlobalEvery
+		own["attn_logit_softcapping"], own["final_logit_softcapping"] = c.AttnSoftCap, c.LogitSoftCap
+	}
+	c.addRoPE(own)
+	values := map[string]any{"general.architecture": c.arch()}
+	for name, v := range own {
+		if x, ok := v.(float64); ok {
+			v = float64(float32(x)) // GGUF stores float32.
+		}
+		if v != int64(0) && v != 0.0 {
+			values[c.arch()+"."+name] = v
+		}
+	}
+	return values
 }

@@ -1,113 +1,146 @@
-// Package huggingface presents a Hugging Face Llama model as the equivalent GGUF file.
+// Package huggingface presents a Hugging Face language model as the equivalent GGUF file.
 //
-// The model is one safetensors file with its config.json and tokenizer.json. Translating it lets one loader serve
-// both formats.
+// The model is a set of safetensors shards with their config.json and tokenizer.json. Translating it lets one loader
+// serve both formats, and lets gguf.File.Convert write it out. Tensors are read on demand, and all files may be
+// untrusted.
 package huggingface
 
 import (
+	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
-	"regexp"
+	"io/fs"
+	"maps"
 	"slices"
 	"strings"
 
 	"idlemesh/gpu/model/gguf"
-	"idlemesh/gpu/model/internal/safetensors"
+	"idlemesh/gpu/model/internal/tokenizerjson"
 )
 
-var ggufTypes = map[string]gguf.Type{"F32": gguf.F32, "F16": gguf.F16, "BF16": gguf.BF16}
+// MaxFileSize is the largest size in bytes of a model's files other than its weights.
+const MaxFileSize = tokenizerjson.MaxSize
 
-// Read parses the header of the safetensors file r, of size bytes, which must hold a whole Llama model. The File
-// keeps r to read tensor data later.
-func Read(r io.ReaderAt, size int64, config, tokenizer []byte) (*gguf.File, error) {
-	c, err := readConfig(config)
-	if err != nil {
-		return nil, fmt.Errorf("config: %w: %v", gguf.ErrFormat, err)
+const (
+	maxConfigSize = 4 << 20 // tokenizer_config.json lists every added token, which takes 1.2 MB for Gemma 3
+	maxIndexSize  = 16 << 20
+	maxShards     = 1 << 9
+
+	singleShard = "model.safetensors"
+	shardIndex  = singleShard + ".index.json"
+)
+
+// A ReadFunc returns a file of a repository, or an error that wraps fs.ErrNotExist. It may truncate a file that is
+// larger than MaxFileSize to one byte more than that.
+type ReadFunc func(name string) ([]byte, error)
+
+// limited reads a file and checks its size.
+func (read ReadFunc) limited(name string, limit int) ([]byte, error) {
+	b, err := read(name)
+	if err == nil && len(b) > limit {
+		err = fmt.Errorf("%s: %w: it exceeds the limit of %d MiB", name, gguf.ErrFormat, limit>>20)
 	}
-	values := c.values()
-	if err := addTokenizer(values, tokenizer, c.Vocab); err != nil {
-		return nil, fmt.Errorf("tokenizer: %w: %v", gguf.ErrFormat, err)
-	}
-	data := &permutedReader{r: r}
-	tensors, err := readTensors(data, uint64(max(size, 0)), c)
-	if err != nil {
-		return nil, fmt.Errorf("model: %w: %v", gguf.ErrFormat, err)
-	}
-	return gguf.New(data, values, tensors), nil
+	return b, err
 }
 
-// readTensors returns the tensors by their GGUF names. Tensors whose rows need reordering are registered with the
-// permutedReader.
-func readTensors(data *permutedReader, size uint64, c config) (map[string]gguf.Tensor, error) {
-	header, err := safetensors.ReadHeader(data.r, size)
+// decode reads a JSON file into v, and reports whether the file exists.
+func (read ReadFunc) decode(name string, limit int, v any) (found bool, err error) {
+	b, err := read.limited(name, limit)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	} else if err != nil {
+		return false, err
+	}
+	if err := json.Unmarshal(b, v); err != nil {
+		return false, fmt.Errorf("%s: %w: %v", name, gguf.ErrFormat, err)
+	}
+	return true, nil
+}
+
+// A Model is a supported model whose weights have not been read yet.
+type Model struct {
+	// Shards lists the names of the safetensors files. None of them has a directory.
+	Shards []string
+
+	config config
+	values map[string]any // GGUF metadata
+}
+
+// Inspect reads the small files of a repository, and fails if the model is not supported. It reads config.json first,
+// so that an unsupported architecture is refused before anything else is fetched.
+func Inspect(read ReadFunc) (*Model, error) {
+	c, err := readConfig(read)
 	if err != nil {
 		return nil, err
 	}
-	tensors := map[string]gguf.Tensor{}
-	for _, original := range header.Names() {
-		if strings.HasSuffix(original, ".rotary_emb.inv_freq") { // The frequencies are computed from the config.
-			continue
+	m := &Model{config: c, values: c.values()}
+	if m.Shards, err = readShardNames(read); err != nil {
+		return nil, err
+	}
+	return m, addTokenizer(m.values, read, c)
+}
+
+func readShardNames(read ReadFunc) ([]string, error) {
+	var index struct {
+		Shards map[string]string `json:"weight_map"`
+	}
+	if found, err := read.decode(shardIndex, maxIndexSize, &index); !found {
+		return []string{singleShard}, err
+	}
+	names := slices.Compact(slices.Sorted(maps.Values(index.Shards)))
+	if len(names) == 0 || len(names) > maxShards {
+		return nil, fmt.Errorf("%s: %w: it lists %d shards, want 1 to %d", shardIndex, gguf.ErrFormat, len(names),
+			maxShards)
+	}
+	for _, name := range names {
+		if strings.ContainsAny(name, `/\:`) || !strings.HasSuffix(name, ".safetensors") {
+			return nil, fmt.Errorf("%s: %w: %.80q is not a safetensors file in the same directory", shardIndex,
+				gguf.ErrFormat, name)
 		}
-		name, err := ggufName(original)
+	}
+	return names, nil
+}
+
+// Open parses the headers of the shards, which the callback opens by name. The File keeps the readers to read tensor
+// data later. A tensor that is not Apart lies in the shard whose index in Shards is its Split.
+func (m *Model) Open(open func(name string) (*io.SectionReader, error)) (*gguf.File, error) {
+	var t translator
+	for i, name := range m.Shards {
+		r, err := open(name)
 		if err != nil {
 			return nil, err
 		}
-		t, err := ggufTensor(header, original)
-		if heads := c.ropeHeads(name); err == nil && heads > 0 {
-			t.Apart, err = true, data.permute(t, heads)
+		if i == 0 {
+			t = newTranslator(m.config, gguf.New(r, maps.Clone(m.values), map[string]gguf.Tensor{}))
+		} else {
+			t.file.AddSplit(r)
 		}
-		if err != nil {
-			return nil, fmt.Errorf("tensor %s: %v", original, err)
+		if err := t.readShard(r, i); err != nil {
+			return nil, fmt.Errorf("%s: %w: %v", name, gguf.ErrFormat, err)
 		}
-		tensors[name] = t
 	}
-	if c.Shared {
-		delete(tensors, "output.weight")
+	if err := t.finish(); err != nil {
+		return nil, fmt.Errorf("model: %w: %v", gguf.ErrFormat, err)
 	}
-	return tensors, nil
+	return t.file, nil
 }
 
-func ggufTensor(header *safetensors.Header, name string) (gguf.Tensor, error) {
-	t, err := header.Tensor(name)
+// Files returns a ReadFunc for files in memory. A nil file does not exist.
+func Files(files map[string][]byte) ReadFunc {
+	return func(name string) ([]byte, error) {
+		if files[name] == nil {
+			return nil, fs.ErrNotExist
+		}
+		return files[name], nil
+	}
+}
+
+// Read is like Inspect and Open for a model in the single safetensors file r, of size bytes.
+func Read(r io.ReaderAt, size int64, config, tokenizer []byte) (*gguf.File, error) {
+	m, err := Inspect(Files(map[string][]byte{"config.json": config, "tokenizer.json": tokenizer}))
 	if err != nil {
-		return gguf.Tensor{}, err
+		return nil, err
 	}
-	if len(t.Shape) == 0 || len(t.Shape) > 2 {
-		return gguf.Tensor{}, fmt.Errorf("shape %d is neither a vector nor a matrix", t.Shape)
-	}
-	slices.Reverse(t.Shape)
-	start, end := t.Offsets[0], t.Offsets[1]
-	return gguf.Tensor{
-		Type: ggufTypes[t.DType], Shape: t.Shape, Offset: header.DataStart + start, Size: end - start,
-	}, nil
-}
-
-// ggufNames maps Hugging Face module names to GGUF names, both without the layer prefix.
-var ggufNames = map[string]string{
-	"model.embed_tokens":       "token_embd",
-	"model.norm":               "output_norm",
-	"lm_head":                  "output",
-	"input_layernorm":          "attn_norm",
-	"post_attention_layernorm": "ffn_norm",
-	"self_attn.q_proj":         "attn_q",
-	"self_attn.k_proj":         "attn_k",
-	"self_attn.v_proj":         "attn_v",
-	"self_attn.o_proj":         "attn_output",
-	"mlp.gate_proj":            "ffn_gate",
-	"mlp.up_proj":              "ffn_up",
-	"mlp.down_proj":            "ffn_down",
-}
-
-var tensorName = regexp.MustCompile(`^(?:model\.layers\.(\d{1,5})\.)?(.+)\.(weight|bias)$`)
-
-func ggufName(original string) (string, error) {
-	m := tensorName.FindStringSubmatch(original)
-	if m == nil || ggufNames[m[2]] == "" {
-		return "", fmt.Errorf("tensor %.80q is not part of a Llama model", original)
-	}
-	name := ggufNames[m[2]] + "." + m[3]
-	if m[1] != "" {
-		name = "blk." + m[1] + "." + name
-	}
-	return name, nil
+	return m.Open(func(string) (*io.SectionReader, error) { return io.NewSectionReader(r, 0, max(size, 0)), nil })
 }

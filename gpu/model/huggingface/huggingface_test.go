@@ -69,7 +69,7 @@ func TestReadMatchesGGUF(t *testing.T) {
 
 func TestRejectsInvalidFiles(t *testing.T) {
 	for name, tc := range map[string]struct{ of, old, new, want string }{
-		"another family": {"config", `"llama"`, `"mamba"`, `"mamba", want llama`},
+		"another family": {"config", `"llama"`, `"mamba"`, `"mamba", want one of`},
 		"scaled positions": {
 			"config", `"rope_scaling":null`, `"rope_scaling":{"rope_type":"llama3"}`, `RoPE scaling "llama3"`,
 		},

@@ -5,8 +5,10 @@ package safetensors
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -16,6 +18,7 @@ import (
 const (
 	maxHeaderSize = 1 << 26
 	maxTensors    = 1 << 16
+	maxEntrySize  = 1 << 10
 	maxTensorSize = 1 << 40
 	metadataKey   = "__metadata__"
 )
@@ -54,15 +57,36 @@ func ReadHeader(r io.ReaderAt, size uint64) (*Header, error) {
 			n, size)
 	}
 	h := &Header{DataStart: 8 + n, dataSize: size - 8 - n}
-	if err := json.NewDecoder(io.NewSectionReader(r, 8, int64(n))).Decode(&h.entries); err != nil {
+	var err error
+	if h.entries, err = readEntries(json.NewDecoder(io.NewSectionReader(r, 8, int64(n)))); err != nil {
 		return nil, fmt.Errorf("header: %v", err)
-	}
-	if len(h.entries) > maxTensors {
-		return nil, fmt.Errorf("%d tensors exceed the limit of %d", len(h.entries), maxTensors)
 	}
 	h.Metadata = h.entries[metadataKey]
 	delete(h.entries, metadataKey)
 	return h, nil
+}
+
+// readEntries reads a JSON object one entry at a time, so that it stops at the limit before using much memory.
+func readEntries(d *json.Decoder) (map[string]json.RawMessage, error) {
+	if open, err := d.Token(); open != json.Delim('{') {
+		return nil, cmp.Or(err, errors.New("it is not a JSON object"))
+	}
+	entries := map[string]json.RawMessage{}
+	for d.More() {
+		key, err := d.Token()
+		name, _ := key.(string) // The decoder accepts only a string here.
+		var value json.RawMessage
+		if err := cmp.Or(err, d.Decode(&value)); err != nil {
+			return nil, err
+		}
+		if len(entries) == maxTensors || len(value) > maxEntrySize && name != metadataKey {
+			return nil, fmt.Errorf("it exceeds the limit of %d tensors, each described in %d bytes", maxTensors,
+				maxEntrySize)
+		}
+		entries[name] = value
+	}
+	_, err := d.Token()
+	return entries, err
 }
 
 // Names returns the names of the tensors, sorted.
@@ -83,9 +107,12 @@ func (h *Header) Tensor(name string) (t Tensor, err error) {
 		}
 		size *= d
 	}
-	if start, end := t.Offsets[0], t.Offsets[1]; start > end || end > h.dataSize || end-start != size {
-		return t, fmt.Errorf("%s tensor of shape %d does not match its data offsets %d within %d bytes of data",
-			t.DType, t.Shape, t.Offsets, h.dataSize)
+	if t.Offsets[1] > h.dataSize {
+		return t, fmt.Errorf("its data offsets %d exceed the %d bytes of data; the file may be truncated",
+			t.Offsets, h.dataSize)
+	}
+	if start, end := t.Offsets[0], t.Offsets[1]; start > end || end-start != size {
+		return t, fmt.Errorf("%s tensor of shape %d does not match its data offsets %d", t.DType, t.Shape, t.Offsets)
 	}
 	return t, nil
 }

@@ -1,0 +1,87 @@
+"""Writes tiny random models of each supported architecture, with the logits that transformers computes for them.
+
+Usage: repositories.py OUT.zip
+"""
+
+import json
+import string
+import sys
+import tempfile
+import zipfile
+from pathlib import Path
+
+import torch
+from tokenizers import Regex, Tokenizer, decoders, models, processors
+from tokenizers import pre_tokenizers as p
+from transformers import AutoConfig, AutoModelForCausalLM, PreTrainedTokenizerFast
+
+SIZES = {
+    "hidden_size": 32, "intermediate_size": 32, "num_hidden_layers": 2, "num_attention_heads": 2,
+    "num_key_value_heads": 1, "vocab_size": 40, "max_position_embeddings": 128,
+    "bos_token_id": 0, "eos_token_id": 1, "pad_token_id": 1,
+}
+GEMMA = {"head_dim": 16, "query_pre_attn_scalar": 16, "sliding_window": 5}
+LLAMA3 = {
+    "rope_type": "llama3", "factor": 8.0, "low_freq_factor": 1.0, "high_freq_factor": 4.0,
+    "original_max_position_embeddings": 64,
+}
+LONGROPE = {"type": "longrope", "short_factor": [1.0] * 6, "long_factor": [1.0, 1.5, 2.0, 3.0, 4.0, 5.0]}
+MODELS = {
+    "llama": {"rope_scaling": LLAMA3, "tie_word_embeddings": True},
+    "mistral": {"sliding_window": 64, "head_dim": 32},
+    "mixtral": {"num_local_experts": 3, "num_experts_per_tok": 2},
+    "qwen2": {},
+    "qwen3": {"head_dim": 32},
+    "qwen3_moe": {
+        "num_experts": 4, "num_experts_per_tok": 2, "moe_intermediate_size": 16, "norm_topk_prob": True,
+        "rope_scaling": {"rope_type": "yarn", "factor": 4.0, "original_max_position_embeddings": 32},
+    },
+    "gemma2": GEMMA | {"attn_logit_softcapping": 2.0, "final_logit_softcapping": 5.0},
+    "gemma3_text": GEMMA | {"sliding_window_pattern": 2, "rope_scaling": {"rope_type": "linear", "factor": 8.0}},
+    "phi3": {"rope_scaling": LONGROPE, "original_max_position_embeddings": 16, "partial_rotary_factor": 0.75},
+}
+WORDS = (
+    r"(?i:'s|'t|'re|'ve|'m|'ll|'d)|[^\r\n\p{L}\p{N}]?\p{L}+|\p{N}%s| ?[^\s\p{L}\p{N}]+[\r\n]*|\s*[\r\n]+|\s+(?!\S)|\s+"
+)
+TEMPLATE = (
+    "{% for m in messages %}{{ m.role + '\n' + m.content + eos_token + '\n' }}{% endfor %}"
+    "{% if add_generation_prompt %}{{ 'assistant\n' }}{% endif %}"
+)
+TEXT = "the tenant pays the provider\n"
+
+
+def make_tokenizer(family):
+    """Returns a tiny tokenizer in the style of Llama 3 for that family, and in the style of Qwen for the others."""
+    llama = family == "llama"
+    tokens = ["<s>", "</s>", "Ġ", "Ċ", *string.ascii_lowercase, "th", "the", "Ġp"]
+    merges = [("t", "h"), ("th", "e"), ("Ġ", "p")]
+    t = Tokenizer(models.BPE({token: i for i, token in enumerate(tokens)}, merges, ignore_merges=llama))
+    words = Regex(WORDS % ("{1,3}" if llama else ""))
+    t.pre_tokenizer = p.Sequence([p.Split(words, "isolated"), p.ByteLevel(False, use_regex=False)])
+    t.decoder = decoders.ByteLevel()
+    if llama:
+        t.post_processor = processors.TemplateProcessing("<s> $A", special_tokens=[("<s>", 0)])
+    return PreTrainedTokenizerFast(tokenizer_object=t, bos_token="<s>", eos_token="</s>", chat_template=TEMPLATE)
+
+
+def save(family, directory):
+    torch.manual_seed(1)
+    config = AutoConfig.for_model(family, **SIZES | MODELS[family])
+    model = AutoModelForCausalLM.from_config(config, attn_implementation="eager")
+    for name, weight in model.named_parameters():
+        # A few levels are exact in BF16, and compress well.
+        weight.data = torch.randint_like(weight, -2, 3) / 8 + ("norm" in name and "gemma" not in family)
+    tokenizer = make_tokenizer(family)
+    ids = tokenizer(TEXT).input_ids
+    logits = [round(x, 5) for x in model(torch.tensor([ids])).logits[0, -1].tolist()]
+    model.to(torch.bfloat16).save_pretrained(directory, max_shard_size="30KB")
+    tokenizer.save_pretrained(directory)
+    (directory / "expected.json").write_text(json.dumps({"text": TEXT, "ids": ids, "logits": logits}))
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory() as work, zipfile.ZipFile(sys.argv[1], "w") as out:
+        for family in MODELS:
+            save(family, Path(work, family))
+        for path in sorted(Path(work).glob("*/*")):
+            out.writestr(zipfile.ZipInfo(str(path.relative_to(work))), path.read_bytes(), zipfile.ZIP_DEFLATED, 9)
