@@ -1,151 +1,149 @@
-// Finetune trains a LoRA adapter for a language model, which the generate module can apply.
+// Finetune trains a LoRA adapter for a language model, which the generate module and meshctl serve can apply.
 //
 // The job input "model" is a GGUF file, or a safetensors file that is accompanied by the inputs "config" and
-// "tokenizer". The input "data" has one {"prompt": "…", "completion": "…"} on each line. The output is
-// adapter.safetensors.
+// "tokenizer". The input "data", and the optional input "validation", have one {"messages": […]} or one
+// {"prompt": "…", "completion": "…"} on each line. The outputs are adapter.safetensors, the same adapter in the two
+// files that peft loads, and losses.csv.
 package main
 
 import (
-	"cmp"
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"os"
+	"path/filepath"
 
-	"idlemesh/gpu/model/gguf"
-	"idlemesh/gpu/model/huggingface"
-	"idlemesh/gpu/model/tokenizer"
-	"idlemesh/gpu/model/train/dataset"
-	"idlemesh/gpu/model/train/transformer"
-	"idlemesh/gpu/model/train/weights"
+	"idlemesh/gpu/model/train/finetune"
 	"idlemesh/sandbox/guest"
 )
 
-// options holds the command-line flags.
-type options struct {
-	steps, batch, length int
-	rate                 float64
-	lora                 transformer.LoRAConfig
+// A session holds the state that persists between steps.
+type session struct {
+	*finetune.Run
+	steps int // steps requested
 }
 
+var current *session
+
+// main runs all steps when the program is built as a command.
 func main() {
-	var p options
-	flag.IntVar(&p.steps, "steps", 100, "training steps")
-	flag.IntVar(&p.batch, "batch", 4, "examples in each step")
-	flag.IntVar(&p.length, "length", 256, "maximum tokens in an example; longer ones are truncated")
-	flag.Float64Var(&p.rate, "rate", 0.001, "learning rate")
-	flag.IntVar(&p.lora.Rank, "rank", 8, "LoRA rank")
-	flag.Float64Var(&p.lora.Alpha, "alpha", 16, "LoRA alpha; the adapter is scaled by alpha/rank")
-	flag.Uint64Var(&p.lora.Seed, "seed", 1, "random seed")
-	flag.Parse()
-	if flag.NArg() > 0 || p.steps <= 0 || p.batch <= 0 || p.length <= 1 {
-		fmt.Fprintln(os.Stderr,
-			"finetune: only flags are accepted; -steps and -batch must be at least 1, and -length at least 2")
-		flag.Usage()
-		os.Exit(2)
+	for step() {
 	}
-	if err := run(p); err != nil {
+}
+
+// step is called by the node when the program is built as a library. The node can snapshot the program between calls.
+//
+//go:wasmexport step
+func step() bool {
+	var err error
+	switch {
+	case current == nil:
+		current, err = start()
+	case len(current.Steps) < current.steps:
+		err = current.train()
+	default:
+		check(current.finish())
+		return false
+	}
+	check(err)
+	current.Release(guest.Device{}.Free)
+	return true
+}
+
+func check(err error) {
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "finetune:", err)
 		os.Exit(1)
 	}
 }
 
-func run(p options) error {
-	all, err := readExamples()
+func start() (*session, error) {
+	o, err := finetune.ParseOptions(flag.NewFlagSet(finetune.Signature, flag.ExitOnError), os.Args[1:])
 	if err != nil {
-		return err
+		fmt.Fprintf(os.Stderr, "finetune: %v; use -h to list the flags\n", err)
+		os.Exit(2)
 	}
 	guest.Progress(0, 0, "loading the model")
-	f, err := os.Open("/in/model")
-	if err != nil {
-		return fmt.Errorf("%w: submit it with --input model=FILE", err)
-	}
-	defer f.Close()
-	file, err := readModel(f)
-	if err != nil {
-		return err
-	}
-	n, err := transformer.Adapt(transformer.Base{Device: guest.Device{}, Path: "/in/model", File: file},
-		p.length, p.batch, p.lora)
-	if err != nil {
-		return err
-	}
-	tok, err := tokenizer.FromGGUF(file, n.Vocab)
-	if err != nil {
-		return err
-	}
-	if err := train(n, tok, all, p); err != nil {
-		return err
-	}
-	return save(n, "/out/adapter.safetensors")
-}
-
-func readModel(f *os.File) (*gguf.File, error) {
-	st, err := f.Stat()
+	var files []*os.File
+	defer func() {
+		for _, f := range files {
+			f.Close()
+		}
+	}()
+	r, err := finetune.Load(guest.Device{}, func(path string) (*io.SectionReader, error) {
+		f, err := os.Open(path)
+		if err != nil {
+			return nil, fmt.Errorf("%w: submit it with --input %s=FILE", err, filepath.Base(path))
+		}
+		files = append(files, f)
+		size, err := f.Seek(0, io.SeekEnd)
+		return io.NewSectionReader(f, 0, size), err
+	}, o)
 	if err != nil {
 		return nil, err
 	}
-	var begin [4]byte
-	if _, err := f.ReadAt(begin[:], 0); err != nil || gguf.Is(begin[:]) {
-		return gguf.Read(f, st.Size())
-	}
-	config, err := os.ReadFile("/in/config")
-	tokenizer, missing := os.ReadFile("/in/tokenizer")
-	if err := cmp.Or(err, missing); err != nil {
-		return nil, fmt.Errorf("%w: a model that is not GGUF needs --input config=config.json and --input tokenizer=tokenizer.json",
-			err)
-	}
-	return huggingface.Read(f, st.Size(), config, tokenizer)
-}
-
-func readExamples() ([]dataset.Example, error) {
-	f, err := os.Open("/in/data")
+	warnings, err := r.Tokenize()
 	if err != nil {
-		return nil, fmt.Errorf("%w: submit it with --input data=FILE", err)
+		return nil, err
 	}
-	defer f.Close()
-	return dataset.Read(f)
+	for _, w := range warnings {
+		guest.Log(guest.Warn, w)
+	}
+	return &session{r, o.Steps}, r.Validate()
 }
 
-func train(n *transformer.Network, tok *tokenizer.Tokenizer, all []dataset.Example, p options) error {
-	var sequences []transformer.Sequence
-	for _, l := range all {
-		sequences = append(sequences, l.Sequence(tok, p.length))
+// train takes one step. It logs ten times in a run and validates five times.
+func (s *session) train() error {
+	result, err := s.Step()
+	done := len(s.Steps)
+	if err == nil && (done%max(1, s.steps/5) == 0 || done == s.steps) {
+		err = s.Validate()
 	}
-	first, last, tokens := 0.0, 0.0, 0
-	for step := range p.steps {
-		batch := dataset.Batch(sequences, p.batch, step, p.lora.Seed)
-		loss, err := n.Learn(batch, weights.AdamW{Rate: p.rate * min(1, float64(step+1)/10), Decay: 0.01, Clip: 1})
-		if err != nil {
-			return err
-		}
-		if step == 0 {
-			first = loss
-		}
-		last = loss
-		for _, s := range batch {
-			tokens += len(s.Tokens)
-		}
-		if (step+1)%max(1, p.steps/10) == 0 {
-			guest.Log(guest.Info, fmt.Sprintf("step %d: loss %.3f", step+1, loss))
-		}
-		guest.Progress(uint64(step+1), uint64(p.steps), "steps")
-	}
-	guest.Metric("steps", float64(p.steps))
-	guest.Metric("tokens", float64(tokens))
-	guest.Metric("loss", last)
-	fmt.Printf("the loss went from %.3f to %.3f nats per token in %d steps\n", first, last, p.steps)
-	return nil
-}
-
-func save(n *transformer.Network, path string) error {
-	a, err := n.Adapter()
 	if err != nil {
 		return err
 	}
+	text := fmt.Sprintf("step %d: loss %.3f", done, result.Loss)
+	loss, validated := s.Validations[done]
+	if validated {
+		text += fmt.Sprintf(", validation loss %.3f", loss)
+	}
+	if validated || done%max(1, s.steps/10) == 0 {
+		guest.Log(guest.Info, text)
+	}
+	guest.Progress(uint64(done), uint64(s.steps), "steps")
+	return nil
+}
+
+// finish reports the results and writes the outputs.
+func (s *session) finish() error {
+	var tokens, flop float64
+	for _, step := range s.Steps {
+		tokens, flop = tokens+float64(step.Tokens), flop+float64(step.FLOP)
+	}
+	guest.Metric("steps", float64(s.steps))
+	guest.Metric("tokens", tokens)
+	if n := float64(s.steps); n > 0 {
+		last := s.Steps[s.steps-1].Loss
+		guest.Metric("loss", last)
+		fmt.Printf("the loss went from %.3f to %.3f nats per token in %d steps\n", s.Steps[0].Loss, last, s.steps)
+		fmt.Printf("a step took %.0f tokens and %.3g GFLOP on average\n", tokens/n, flop/n/1e9)
+	}
+	if loss, ok := s.Validations[s.steps]; ok {
+		guest.Metric("validation_loss", loss)
+		fmt.Printf("the validation loss went from %.3f to %.3f\n", s.Validations[0], loss)
+	}
+	outputs, err := s.Outputs()
+	for _, o := range outputs {
+		err = errors.Join(err, save("/out/"+o.Name, o.Write))
+	}
+	return err
+}
+
+func save(path string, write func(io.Writer) error) error {
 	f, err := os.Create(path)
 	if err != nil {
 		return err
 	}
-	return errors.Join(a.Write(f), f.Close())
+	return errors.Join(write(f), f.Close())
 }

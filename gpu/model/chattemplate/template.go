@@ -27,7 +27,7 @@ func Prompt(t *tokenizer.Tokenizer, system, question string) (string, error) {
 		messages = append(messages, map[string]any{"role": "system", "content": system})
 	}
 	messages = append(messages, map[string]any{"role": "user", "content": question})
-	text, err := New(t).render(map[string]jinja.Value{"messages": jinja.FromGoValue(messages)})
+	text, err := New(t).render(map[string]jinja.Value{"messages": jinja.FromGoValue(messages)}, true)
 	if err != nil {
 		return "", fmt.Errorf("%w; omit -system, or format the prompt yourself without -chat", err)
 	}
@@ -64,6 +64,15 @@ func New(t *tokenizer.Tokenizer) Template {
 
 // Prompt renders messages and tools, both JSON, as a generation prompt. tools may be empty.
 func (t Template) Prompt(messages, tools []byte, now time.Time) (string, error) {
+	return t.renderJSON(messages, tools, now, true)
+}
+
+// Conversation is like Prompt, but ends with the last message instead of the start of a reply.
+func (t Template) Conversation(messages, tools []byte, now time.Time) (string, error) {
+	return t.renderJSON(messages, tools, now, false)
+}
+
+func (t Template) renderJSON(messages, tools []byte, now time.Time, generationPrompt bool) (string, error) {
 	values := map[string]jinja.Value{"tools": jinja.None(), "strftime_now": fixedClock(now)}
 	for name, text := range map[string][]byte{"messages": messages, "tools": tools} {
 		if len(text) == 0 {
@@ -76,7 +85,7 @@ func (t Template) Prompt(messages, tools []byte, now time.Time) (string, error) 
 		d.UseNumber()
 		values[name] = decodeOrdered(d)
 	}
-	return t.render(values)
+	return t.render(values, generationPrompt)
 }
 
 var dateLayout = strings.NewReplacer("%d", "02", "%m", "01", "%b", "Jan", "%B", "January", "%Y", "2006", "%A",
@@ -113,15 +122,15 @@ func decodeOrdered(d *json.Decoder) jinja.Value {
 	return dict
 }
 
-func (t Template) render(values map[string]jinja.Value) (text string, err error) {
+func (t Template) render(values map[string]jinja.Value, generationPrompt bool) (text string, err error) {
 	defer func() { // Recover from panics, so that a faulty template fails only this request and not the whole batch.
 		if p := recover(); p != nil {
 			err = fmt.Errorf("the model's chat template: %v", p)
 		}
 	}()
 	begin, end := t.tokenizer.SpecialText()
-	values["add_generation_prompt"], values["bos_token"], values["eos_token"] = jinja.NewBool(true),
-		jinja.NewString(begin), jinja.NewString(end)
+	values["add_generation_prompt"] = jinja.NewBool(generationPrompt)
+	values["bos_token"], values["eos_token"] = jinja.NewString(begin), jinja.NewString(end)
 	values["indent_json"] = jinja.NewCallable("indent_json", indentJSON)
 	if err = t.err; err == nil {
 		text, err = t.compiled.RenderValues(values)

@@ -38,21 +38,25 @@ const (
 
 // Write encodes the adapter deterministically.
 func (a *Adapter) Write(w io.Writer) error {
-	names, tensors, offset := slices.Sorted(maps.Keys(a.Tensors)), map[string]safetensors.Tensor{}, uint64(0)
+	metadata := map[string]string{"alpha": strconv.FormatFloat(a.Alpha, 'g', -1, 64), "rank": strconv.Itoa(a.Rank)}
+	return writeTensors(w, metadata, a.Tensors)
+}
+
+func writeTensors(w io.Writer, metadata map[string]string, all map[string]Tensor) error {
+	names, tensors, offset := slices.Sorted(maps.Keys(all)), map[string]safetensors.Tensor{}, uint64(0)
 	for _, name := range names {
-		t := a.Tensors[name]
+		t := all[name]
 		end := offset + uint64(len(t.Data))
 		tensors[name] = safetensors.Tensor{
 			DType: "F32", Shape: []uint64{uint64(t.Rows), uint64(t.Columns)}, Offsets: [2]uint64{offset, end},
 		}
 		offset = end
 	}
-	metadata := map[string]string{"alpha": strconv.FormatFloat(a.Alpha, 'g', -1, 64), "rank": strconv.Itoa(a.Rank)}
 	if err := safetensors.WriteHeader(w, metadata, tensors); err != nil {
 		return err
 	}
 	for _, name := range names {
-		if _, err := w.Write(a.Tensors[name].Data); err != nil {
+		if _, err := w.Write(all[name].Data); err != nil {
 			return err
 		}
 	}
@@ -89,7 +93,7 @@ func decode(b []byte) (*Adapter, error) {
 		a.Alpha, err = strconv.ParseFloat(metadata.Alpha, 64)
 	}
 	if err != nil || a.Rank <= 0 || a.Rank > maxDimension {
-		return nil, errors.New("the metadata must have rank and alpha, as the finetune module writes them")
+		return nil, errors.New("the metadata must have rank and alpha, as in the adapter.safetensors of finetune")
 	}
 	for _, name := range header.Names() {
 		t, err := header.Tensor(name)

@@ -11,23 +11,29 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"regexp"
 	"slices"
+	"strings"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/llm"
+	"idlemesh/gpu/model/train/finetune"
 	"idlemesh/mesh/client"
 )
 
 const input = "model"
 
 // Prepare adds the remaining parts of a split model to the inputs of r, and returns the device memory that the job
-// needs, in bytes. It returns zero for other modules and for models that are not GGUF files.
+// needs, in bytes. It returns zero for modules other than generate and finetune, and for inputs that it cannot read.
 func Prepare(r *client.Request) (uint64, error) {
 	set := flag.NewFlagSet("", flag.ContinueOnError)
 	set.SetOutput(io.Discard)
+	if bytes.Contains(r.Module, []byte(finetune.Signature)) {
+		return prepareFinetune(r, set)
+	}
 	options, err := llm.ParseOptions(set, r.Args)
 	if err != nil || !bytes.Contains(r.Module, []byte(llm.Signature)) {
 		return 0, nil // The module itself reports invalid arguments.
@@ -54,6 +60,37 @@ func Prepare(r *client.Request) (uint64, error) {
 		dev.bytes += uint64(adapter.Size())
 	}
 	return dev.rounded(), nil
+}
+
+// prepareFinetune also checks the dataset.
+func prepareFinetune(r *client.Request, set *flag.FlagSet) (uint64, error) {
+	options, err := finetune.ParseOptions(set, r.Args)
+	if err != nil {
+		return 0, nil // The module itself reports invalid arguments.
+	}
+	in := inputs{Request: r}
+	defer in.close()
+	if _, err := in.open(input); err != nil {
+		return 0, nil
+	}
+	var dev countingDevice
+	unreadable := false
+	_, err = finetune.Load(&dev, func(path string) (f *io.SectionReader, err error) {
+		name := strings.TrimPrefix(path, finetune.InputDir)
+		if strings.HasPrefix(name, input) {
+			return in.part(name)
+		}
+		if in.find(name) < 0 {
+			return nil, fmt.Errorf("%w: add it with --input %s=FILE", fs.ErrNotExist, name)
+		}
+		f, err = in.open(name)
+		unreadable = unreadable || err != nil // The input may be the output of another job.
+		return f, err
+	}, options)
+	if unreadable {
+		return 0, nil
+	}
+	return dev.rounded(), err
 }
 
 // The inputs type opens the input files of a request and tracks the open files. The first of them is the model.

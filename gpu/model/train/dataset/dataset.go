@@ -1,4 +1,4 @@
-// Package dataset reads fine-tuning data: prompts and completions in JSON Lines format.
+// Package dataset reads fine-tuning data in JSON Lines format: conversations, or prompts with completions.
 package dataset
 
 import (
@@ -6,7 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
+	"slices"
+	"strings"
 
 	"idlemesh/gpu/model/lines"
 	"idlemesh/gpu/model/tokenizer"
@@ -16,10 +19,13 @@ import (
 // ErrFormat is wrapped by errors about invalid lines.
 var ErrFormat = errors.New("no valid example")
 
-// An Example is one line of a dataset: the Completion that should follow Prompt. Prompt may be empty.
+// An Example is one line of a dataset. It is either a conversation, or the Completion that should follow Prompt.
+// Prompt may be empty.
 type Example struct {
 	Prompt     string `json:"prompt"`
 	Completion string `json:"completion"`
+
+	chat *conversation
 }
 
 const (
@@ -31,12 +37,14 @@ const (
 func Read(r io.Reader) ([]Example, error) {
 	var all []Example
 	err := lines.Each(r, maxLineBytes, func(line string) error {
-		var l Example
-		if err := json.Unmarshal([]byte(line), &l); err != nil || l.Completion == "" || len(all) == maxExamples {
-			return fmt.Errorf(`%w: want {"prompt": "…", "completion": "…"}, at most %d of them: %v`,
-				ErrFormat, maxExamples, err)
+		if len(all) == maxExamples {
+			return fmt.Errorf("more than %d examples", maxExamples)
 		}
-		all = append(all, l)
+		e, err := parse([]byte(line))
+		if err != nil {
+			return fmt.Errorf("%w: %v", ErrFormat, err)
+		}
+		all = append(all, e)
 		return nil
 	})
 	if err != nil {
@@ -48,29 +56,82 @@ func Read(r io.Reader) ([]Example, error) {
 	return all, nil
 }
 
-// Sequence tokenizes the example and truncates it to the given length in tokens. The loss covers only the completion
-// and the EOS token.
-func (l Example) Sequence(t *tokenizer.Tokenizer, length int) transformer.Sequence {
-	tokens, given := t.Encode(l.Prompt+l.Completion), t.Encode(l.Prompt)
-	same := 0
-	for same < len(given) && same < len(tokens) && given[same] == tokens[same] {
-		same++ // The last prompt token may merge with the start of the completion.
+const formats = `want {"messages": […]} or {"prompt": "…", "completion": "…"}`
+
+func parse(line []byte) (e Example, err error) {
+	var fields map[string]json.RawMessage
+	if err := json.Unmarshal(line, &fields); err != nil {
+		if _, wrongType := errors.AsType[*json.UnmarshalTypeError](err); wrongType {
+			return e, errors.New("not a JSON object; " + formats + " on each line")
+		}
+		return e, fmt.Errorf("%v; %s on each line", err, formats)
 	}
-	if t.Begin != tokenizer.None {
-		tokens = append([]int32{t.Begin}, tokens...)
-		same++
+	// Tools that export tables write null for the columns of other rows.
+	maps.DeleteFunc(fields, func(_ string, v json.RawMessage) bool { return string(v) == "null" })
+	if fields["messages"] != nil {
+		e.chat, err = parseConversation(fields["messages"], fields["tools"])
+		return e, err
 	}
-	if t.End != tokenizer.None {
-		tokens = append(tokens, t.End)
+	if json.Unmarshal(line, &e) != nil {
+		return e, errors.New(`"prompt" and "completion" must be strings`)
 	}
-	n := min(length, len(tokens)-1)
-	s := transformer.Sequence{Tokens: tokens[:n], Next: make([]int32, n)}
-	for i := range s.Next {
-		if s.Next[i] = tokens[i+1]; i+1 < same {
-			s.Next[i] = -1
+	keys := slices.Sorted(maps.Keys(fields))
+	if e.Completion == "" {
+		return e, fmt.Errorf("no completion among the keys %.40q; %s", keys[:min(len(keys), 8)], formats)
+	}
+	for _, key := range keys {
+		// Text under another key is probably the prompt, and training without it would succeed silently.
+		if v := fields[key]; e.Prompt == "" && fields["prompt"] == nil && v[0] == '"' &&
+			!strings.EqualFold(key, "completion") {
+			return e, fmt.Errorf(`unknown key %.40q; rename it to "prompt", or add "prompt": ""`, key)
 		}
 	}
+	return e, nil
+}
+
+// Sequence tokenizes a prompt and its completion, and truncates them to the given length in tokens. The loss covers
+// only the completion and the EOS token. Use Sequences for data that may hold conversations.
+func (l Example) Sequence(t *tokenizer.Tokenizer, length int) transformer.Sequence {
+	s := newSample(t, l.Prompt, l.Prompt+l.Completion)
+	s.appendEOS(t)
+	return s.sequence(length)
+}
+
+// A sample holds tokens, and for each whether the model is trained to predict it.
+type sample struct {
+	tokens []int32
+	scored []bool
+}
+
+// newSample tokenizes a text that continues a prompt. The last token of the prompt may merge with what follows, so
+// scoring starts at the first token that differs from those of the prompt alone.
+func newSample(t *tokenizer.Tokenizer, prompt, text string) (s sample) {
+	if t.Begin != tokenizer.None {
+		s = sample{[]int32{t.Begin}, []bool{false}}
+	}
+	given, scored := t.Encode(prompt), false
+	for i, token := range t.Encode(text) {
+		scored = scored || i == len(given) || given[i] != token
+		s.tokens, s.scored = append(s.tokens, token), append(s.scored, scored)
+	}
 	return s
+}
+
+func (s *sample) appendEOS(t *tokenizer.Tokenizer) {
+	if t.End != tokenizer.None {
+		s.tokens, s.scored = append(s.tokens, t.End), append(s.scored, true)
+	}
+}
+
+func (s sample) sequence(length int) transformer.Sequence {
+	n := max(0, min(length, len(s.tokens)-1))
+	q := transformer.Sequence{Tokens: slices.Clone(s.tokens[:n]), Next: make([]int32, n)}
+	for i := range q.Next {
+		if q.Next[i] = s.tokens[i+1]; !s.scored[i+1] {
+			q.Next[i] = -1
+		}
+	}
+	return q
 }
 
 // Batch returns the minibatch for a step. Each epoch uses a new permutation of the sequences, derived from seed.

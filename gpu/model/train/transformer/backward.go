@@ -2,18 +2,23 @@ package transformer
 
 import (
 	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/internal/tensor"
 	"idlemesh/gpu/model/train/weights"
 )
 
 // backward backpropagates through sequence i, which has t tokens, and accumulates the parameter gradients. It must be
 // called directly after the forward method. The loss of each token is weighted by lossScale.
 func (n *Network) backward(i, t int, lossScale float64) {
-	m, b := uint32(t), &n.grad
+	m, b, first := uint32(t), &n.grad, n.firstTarget[i]
+	scored := uint32(t - first)
 	n.record(kernel.Command{
-		Op: kernel.CrossEntropyBack, M: m, N: uint32(n.Vocab), Dst: n.logits, A: n.logits, B: n.targets(i),
+		Op: kernel.CrossEntropyBack, M: scored, N: uint32(n.Vocab), Dst: n.logits, A: n.logits, B: n.targets(i),
 		Params: [10]uint32{bits(lossScale)},
 	})
-	n.linearBackward(b.normed, n.logits, n.final, &n.lmHead, m, false)
+	if first > 0 {
+		n.record(kernel.Command{Op: kernel.Fill, M: uint32(first), N: uint32(n.Dim), Dst: b.normed})
+	}
+	n.linearBackward(row(b.normed, first, n.Dim), n.logits, row(n.final, first, n.Dim), &n.lmHead, scored, false)
 	n.record(kernel.Command{Op: kernel.Fill, M: m, N: uint32(n.Dim), Dst: b.x})
 	n.rmsNormBackward(n.last, n.norm, m)
 	for l := len(n.layers) - 1; l >= 0; l-- {
@@ -94,8 +99,10 @@ func (n *Network) linearBackward(dst, grad, x kernel.Operand, w *matrix, m uint3
 	if accumulate {
 		c.Params[7] = bits(1)
 	}
-	n.record(c)
-	if w.Slope != (kernel.Operand{}) {
+	if w.Slope == (kernel.Operand{}) {
+		n.frozenBackward(c, w)
+	} else {
+		n.record(c)
 		n.record(kernel.Command{
 			Op: kernel.Gemm, Flags: kernel.TransA, M: w.out, N: w.in, K: m, Dst: w.Slope, A: grad,
 			B: x, Params: [10]uint32{7: bits(1)},
@@ -105,6 +112,28 @@ func (n *Network) linearBackward(dst, grad, x kernel.Operand, w *matrix, m uint3
 		n.loraBackward(dst, grad, x, w, m)
 	}
 }
+
+// frozenBackward records the matmul c, whose B is a frozen weight, in tiles of that weight's rows. No kernel multiplies
+// by a quantised matrix in this direction, so each tile is dequantised into one small buffer just before its use.
+func (n *Network) frozenBackward(c kernel.Command, w *matrix) {
+	whole := tensor.Tensor{Operand: w.Value, Rows: int(w.out), Cols: int(w.in)}
+	grad, rows := c.A, tileRows(whole.Cols)
+	for first := 0; first < whole.Rows; first += rows {
+		tile := whole.Slice(first, min(rows, whole.Rows-first))
+		c.K, c.A, c.B, c.Params[0] = uint32(tile.Rows), row(grad, first, 1), tile.Operand, w.out
+		if tile.Type != kernel.F32 && tile.Type != kernel.BF16 {
+			n.record(kernel.Command{Op: kernel.GetRows, M: c.K, N: w.in, K: c.K, Dst: n.dequantized, A: c.B, B: n.rowNumbers})
+			c.B = n.dequantized
+		}
+		n.record(c)
+		c.Params[7] = bits(1)
+	}
+}
+
+const maxTileRows = 1024
+
+// tileRows returns the number of rows in a tile of about a million weights. A multiple of 16 keeps tiles aligned.
+func tileRows(columns int) int { return min(max(16, (1<<20)/columns&^15), maxTileRows) }
 
 // loraBackward adds the adapter's contribution to dst, and accumulates the gradients of its weights.
 func (n *Network) loraBackward(dst, grad, x kernel.Operand, w *matrix, m uint32) {

@@ -76,5 +76,5 @@ func Resume(dev kernel.Device, f *gguf.File, length, batch, steps int) (*Network
 		return nil, err
 	}
 	n := &Network{Config: c, Steps: steps, dev: dev, params: set, length: length, batch: batch}
-	return n, n.build(set.Find)
+	return n, n.buildTrainable()
 }

@@ -13,9 +13,14 @@ func (n *Network) tokens(i int) kernel.Operand {
 	return kernel.Operand{Buffer: n.ids, Type: kernel.I32, Offset: uint64(8 * i * n.length)}
 }
 
+// targets returns the targets of sequence i, from the first that counts towards the loss.
 func (n *Network) targets(i int) kernel.Operand {
-	o := n.tokens(i)
-	o.Offset += uint64(4 * n.length)
+	return row(n.tokens(i), n.length+n.firstTarget[i], 1)
+}
+
+// row returns the location of row i in a matrix of 4-byte elements.
+func row(o kernel.Operand, i, columns int) kernel.Operand {
+	o.Offset += 4 * uint64(i) * uint64(columns)
 	return o
 }
 
@@ -38,7 +43,8 @@ func (n *Network) forward(i, t int) {
 		n.feedForward(&n.layers[l], m, out)
 	}
 	n.rmsNorm(n.final, n.last, n.norm, m)
-	n.linear(n.logits, n.final, &n.lmHead, m)
+	m -= uint32(n.firstTarget[i]) // The tokens of the prompt need no logits.
+	n.linear(n.logits, row(n.final, n.firstTarget[i], n.Dim), &n.lmHead, m)
 	n.record(kernel.Command{
 		Op: kernel.CrossEntropy, M: m, N: uint32(n.Vocab), Dst: at(n.losses, 0), A: n.logits, B: n.targets(i),
 	})
@@ -121,9 +127,16 @@ func (n *Network) applyRoPE(x kernel.Operand, m uint32, heads int, back uint16) 
 
 // linear computes dst = x·wᵀ for m rows, including the LoRA adapter if there is one.
 func (n *Network) linear(dst, x kernel.Operand, w *matrix, m uint32) {
-	n.record(kernel.Command{
-		Op: kernel.Gemm, Flags: kernel.TransB, M: m, N: w.out, K: w.in, Dst: dst, A: x, B: w.Value, C: w.bias,
-	})
+	c := kernel.Command{Op: kernel.Gemm, Flags: kernel.TransB, N: w.out, K: w.in, B: w.Value, C: w.bias}
+	if w.Value.Type != kernel.F32 {
+		c.Op, c.Flags = kernel.GemmGGUF, kernel.Chain
+	}
+	// With a large vocabulary, the LM head for a whole sequence would exceed the FLOP limit of a command list.
+	rows := int(max(1, min(kernel.MaxFLOP/(2*uint64(w.in)*uint64(w.out)), uint64(m))))
+	for first := 0; first < int(m); first += rows {
+		c.M, c.Dst, c.A = uint32(min(rows, int(m)-first)), row(dst, first, int(w.out)), row(x, first, int(w.in))
+		n.record(c)
+	}
 	if w.lowRank != (kernel.Operand{}) {
 		rank, scale := uint32(n.lora.Rank), bits(n.lora.scale())
 		n.record(kernel.Command{

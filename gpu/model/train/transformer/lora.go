@@ -1,13 +1,14 @@
 package transformer
 
 import (
-	"errors"
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/internal/tensor"
 	"idlemesh/gpu/model/llm"
 	"idlemesh/gpu/model/lora"
 	"idlemesh/gpu/model/train/weights"
@@ -25,12 +26,12 @@ func (t LoRAConfig) scale() float64 { return t.Alpha / float64(t.Rank) }
 // A Base is the pretrained model in a job input.
 type Base struct {
 	Device llm.InputDevice
-	Path   string
+	Path   string // for a split model, the path of its first part
 	File   *gguf.File
 }
 
-// Adapt returns a network that trains a LoRA adapter on every projection of a frozen base model. The base weights are
-// held on the device as float32.
+// Adapt returns a network that trains a LoRA adapter on every projection of a frozen base model. The base weights stay
+// in their stored types on the device.
 func Adapt(b Base, length, batch int, lora LoRAConfig) (*Network, error) {
 	c, err := llm.ConfigOf(b.File)
 	if err != nil {
@@ -43,35 +44,42 @@ func Adapt(b Base, length, batch int, lora LoRAConfig) (*Network, error) {
 	if n.ropeFactors, err = llm.RoPEFactors(b.File, c); err != nil {
 		return nil, err
 	}
-	var failed error
-	if err := n.build(func(name string) weights.Weight {
-		o, err := b.load(name)
-		failed = errors.Join(failed, err)
-		return weights.Weight{Value: o}
-	}); err != nil || failed != nil {
-		return nil, errors.Join(failed, err)
+	ld := b.loader()
+	err = n.build(func(name string, shape ...int) weights.Weight {
+		return weights.Weight{Value: ld.Load(name, shape...).Operand}
+	})
+	n.loadOptional(ld)
+	if err = cmp.Or(ld.Err, err); err != nil {
+		return nil, fmt.Errorf("model: %w", err)
 	}
-	return n, n.attachLoRA(b)
+	if err := n.attachLoRA(); err != nil {
+		return nil, err
+	}
+	return n, n.allocateScratch()
 }
 
-// load puts a tensor on the device as float32.
-func (b Base) load(name string) (o kernel.Operand, err error) {
-	t, ok := b.File.Tensors[name]
-	if !ok {
-		return o, fmt.Errorf("model: %w: missing tensor %s", gguf.ErrFormat, name)
+// loader returns a loader that maps each part of the model up to the end of its last tensor.
+func (b Base) loader() *tensor.Loader {
+	ld := &tensor.Loader{Device: b.Device, File: b.File}
+	for _, t := range b.File.Tensors {
+		if t.Apart {
+			continue
+		}
+		for len(ld.Parts) <= t.Split {
+			ld.Parts = append(ld.Parts, tensor.Part{Path: llm.PartPath(b.Path, len(ld.Parts))})
+		}
+		ld.Parts[t.Split].Size = max(ld.Parts[t.Split].Size, t.Offset+t.Size)
 	}
-	if t.Type == gguf.F32 && !t.Apart {
-		o.Buffer, err = b.Device.FromInput(b.Path, t.Offset, t.Size)
-		return o, err
+	return ld
+}
+
+// loadOptional loads the biases and QK norms, which only some models have.
+func (n *Network) loadOptional(ld *tensor.Loader) {
+	n.eachMatrix(func(name string, w *matrix) { w.bias = ld.Optional(name+".bias", int(w.out)).Operand })
+	for i := range n.layers {
+		n.layers[i].normQ.Value = ld.Optional(fmt.Sprintf("blk.%d.attn_q_norm.weight", i), n.Head).Operand
+		n.layers[i].normK.Value = ld.Optional(fmt.Sprintf("blk.%d.attn_k_norm.weight", i), n.Head).Operand
 	}
-	size := uint64(4)
-	for _, d := range t.Shape {
-		size *= d
-	}
-	if o.Buffer, err = b.Device.Alloc(size); err != nil {
-		return o, err
-	}
-	return o, b.File.Stream(t, kernel.F32, func(off uint64, p []byte) error { return b.Device.Write(o.Buffer, off, p) })
 }
 
 // matrices returns the projections of a layer by their GGUF names.
@@ -80,8 +88,8 @@ func (l *layer) matrices() map[string]*matrix {
 		"ffn_gate": &l.gate, "ffn_up": &l.up, "ffn_down": &l.down}
 }
 
-// attachLoRA creates the trainable adapter weights, and loads the optional biases and QK norms of the base model.
-func (n *Network) attachLoRA(b Base) error {
+// attachLoRA creates the trainable adapter weights.
+func (n *Network) attachLoRA() error {
 	var all []weights.Tensor
 	n.eachMatrix(func(name string, w *matrix) {
 		all = append(all, weights.Tensor{Name: name + ".weight.lora_a", In: int(w.in), Out: n.lora.Rank},
@@ -96,33 +104,19 @@ func (n *Network) attachLoRA(b Base) error {
 		return err
 	}
 	n.params = set
-	var failed error
-	alloc := func(words int) kernel.Operand {
-		buf, err := n.dev.Alloc(4 * uint64(words))
-		failed = errors.Join(failed, err)
-		return kernel.Operand{Buffer: buf}
-	}
-	optional := func(name string) kernel.Operand {
-		if _, ok := b.File.Tensors[name]; !ok {
-			return kernel.Operand{}
-		}
-		o, err := b.load(name)
-		failed = errors.Join(failed, err)
-		return o
-	}
 	n.eachMatrix(func(name string, w *matrix) {
 		w.loraA, w.loraB = set.Find(name+".weight.lora_a"), set.Find(name+".weight.lora_b")
-		w.lowRank, w.bias = alloc(n.length*n.lora.Rank), optional(name+".bias")
 	})
-	for i := range n.layers {
-		l := &n.layers[i]
-		l.normQ.Value, l.normK.Value = optional(fmt.Sprintf("blk.%d.attn_q_norm.weight", i)),
-			optional(fmt.Sprintf("blk.%d.attn_k_norm.weight", i))
-		l.rawQ, l.rawK = alloc(n.length*n.Heads*n.Head), alloc(n.length*n.KVHeads*n.Head)
+	numbers := make([]int32, maxTileRows)
+	for i := range numbers {
+		numbers[i] = int32(i)
 	}
-	n.grad.rawQ, n.grad.rawK = alloc((n.length*n.Heads+1)*n.Head), alloc((n.length*n.KVHeads+1)*n.Head)
-	n.grad.lowRank = alloc(n.length * n.lora.Rank)
-	return failed
+	alloc := tensor.Allocator{Device: n.dev}
+	rows := alloc.New(maxTileRows, 1).As(kernel.I32)
+	if n.rowNumbers = rows.Operand; alloc.Err != nil {
+		return alloc.Err
+	}
+	return tensor.Write(n.dev, rows, numbers)
 }
 
 // eachMatrix visits the projections of all layers in a fixed order.

@@ -6,11 +6,12 @@ package transformer
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/internal/tensor"
 	"idlemesh/gpu/model/llm"
 	"idlemesh/gpu/model/train/weights"
 )
@@ -20,19 +21,24 @@ type Network struct {
 	llm.Config
 	// Steps counts the optimizer steps so far.
 	Steps int
+	// Work is the total cost of the commands submitted so far.
+	Work kernel.Cost
 
-	dev                    kernel.Device
-	length, batch          int
-	params                 *weights.Set
-	embedding, norm        weights.Weight
-	lmHead                 matrix
-	layers                 []layer
-	ids, losses, ropeFreqs kernel.Buffer
-	last, final, logits    kernel.Operand // final hidden state, its norm and the logits of the current sequence
-	grad                   gradients
-	lora                   LoRAConfig // zero unless an adapter is being trained
-	ropeFactors            []float32  // optional divisors of the RoPE frequencies
-	cmds                   []kernel.Command
+	dev                     kernel.Device
+	length, batch           int
+	params                  *weights.Set
+	embedding, norm         weights.Weight
+	lmHead                  matrix
+	layers                  []layer
+	ids, losses, ropeFreqs  kernel.Buffer
+	last, final, logits     kernel.Operand // final hidden state, its norm and the logits of the current sequence
+	grad                    gradients
+	lora                    LoRAConfig      // zero unless an adapter is being trained
+	ropeFactors             []float32       // optional divisors of the RoPE frequencies
+	dequantized, rowNumbers kernel.Operand  // one tile of a frozen weight in float32, and the numbers of its rows
+	scratch                 []kernel.Buffer // buffers that hold nothing between steps; empty after Release
+	firstTarget             []int           // position of the first target in each sequence of the batch
+	cmds                    []kernel.Command
 }
 
 // A layer holds the weights of a transformer block and its activations for the current sequence.
@@ -75,7 +81,15 @@ func New(dev kernel.Device, c llm.Config, length, batch int, seed uint64) (*Netw
 		return nil, err
 	}
 	n := &Network{Config: c, dev: dev, params: set, length: length, batch: batch}
-	return n, n.build(set.Find)
+	return n, n.buildTrainable()
+}
+
+// buildTrainable builds a network whose weights are all in n.params.
+func (n *Network) buildTrainable() error {
+	if err := n.build(func(name string, _ ...int) weights.Weight { return n.params.Find(name) }); err != nil {
+		return err
+	}
+	return n.allocateScratch()
 }
 
 // tensorsOf lists the trainable tensors of a model under their GGUF names.
@@ -100,63 +114,50 @@ func tensorsOf(c llm.Config) []weights.Tensor {
 	return all
 }
 
-// build allocates the activations and gradients. It uses the callback to look up each layer's weights by name.
-func (n *Network) build(find func(name string) weights.Weight) error {
-	var failed error
-	alloc := func(words int) kernel.Operand {
-		b, err := n.dev.Alloc(4 * uint64(words))
-		failed = errors.Join(failed, err)
-		return kernel.Operand{Buffer: b}
+// build looks up each layer's weights by name and GGUF shape with the callback, and allocates everything else.
+func (n *Network) build(find func(name string, shape ...int) weights.Weight) error {
+	dim, heads, kvDim := n.Dim, n.Heads*n.Head, n.KVHeads*n.Head
+	take := func(name string, in, out int) matrix {
+		return matrix{Weight: find(name+".weight", in, out), out: uint32(out), in: uint32(in)}
 	}
-	t, dim, heads, kvDim := n.length, n.Dim, n.Heads*n.Head, n.KVHeads*n.Head
 	for l := range n.Layers {
-		name := func(s string) string { return fmt.Sprintf("blk.%d.%s.weight", l, s) }
-		take := func(s string, in, out int) matrix {
-			return matrix{Weight: find(name(s)), out: uint32(out), in: uint32(in)}
-		}
+		p := fmt.Sprintf("blk.%d.", l)
 		n.layers = append(n.layers, layer{
-			normAtt: find(name("attn_norm")), normFFN: find(name("ffn_norm")),
-			q: take("attn_q", dim, heads), k: take("attn_k", dim, kvDim), v: take("attn_v", dim, kvDim),
-			o:    take("attn_output", heads, dim),
-			gate: take("ffn_gate", dim, n.Hidden), up: take("ffn_up", dim, n.Hidden),
-			down: take("ffn_down", n.Hidden, dim),
-			activations: activations{
-				in: alloc(t * dim), normed: alloc(t * dim), qkv: alloc(t * (heads + 2*kvDim)),
-				attended:  alloc(t * heads),
-				afterAttn: alloc(t * dim), ffnNormed: alloc(t * dim), g: alloc(t * n.Hidden), u: alloc(t * n.Hidden),
-				product: alloc(t * n.Hidden),
-			},
+			normAtt: find(p+"attn_norm.weight", dim), normFFN: find(p+"ffn_norm.weight", dim),
+			q: take(p+"attn_q", dim, heads), k: take(p+"attn_k", dim, kvDim), v: take(p+"attn_v", dim, kvDim),
+			o:    take(p+"attn_output", heads, dim),
+			gate: take(p+"ffn_gate", dim, n.Hidden), up: take(p+"ffn_up", dim, n.Hidden),
+			down: take(p+"ffn_down", n.Hidden, dim),
 		})
 	}
-	n.embedding, n.norm = find("token_embd.weight"), find("output_norm.weight")
-	n.lmHead = matrix{Weight: n.embedding, out: uint32(n.Vocab), in: uint32(dim)}
-	if !n.Shared {
-		n.lmHead.Weight = find("output.weight")
+	n.lmHead, n.norm = take("token_embd", dim, n.Vocab), find("output_norm.weight", dim)
+	if n.embedding = n.lmHead.Weight; !n.Shared {
+		n.lmHead = take("output", dim, n.Vocab)
 	}
-	n.last, n.final, n.logits = alloc(t*dim), alloc(t*dim), alloc(t*n.Vocab)
-	n.grad = gradients{x: alloc(t * dim), normed: alloc(t * dim), norm: alloc((t + 1) * dim),
-		qkv:      alloc(t * (heads + 2*kvDim)),
-		attended: alloc(t * heads), product: alloc(t * n.Hidden), gates: alloc(2 * t * n.Hidden)}
-	n.ids, n.losses, n.ropeFreqs = alloc(2*t*n.batch).Buffer, alloc(t+n.batch).Buffer, alloc(n.Head/2).Buffer
-	if failed != nil {
-		return fmt.Errorf("allocate training buffers: %w", failed)
-	}
-	v := make([]float32, n.Head/2)
-	for i := range v {
-		v[i] = float32(math.Pow(n.Base, -2*float64(i)/float64(n.Head)))
+	freqs := make([]float32, n.Head/2)
+	for i := range freqs {
+		freqs[i] = float32(math.Pow(n.Base, -2*float64(i)/float64(n.Head)))
 		if n.ropeFactors != nil {
-			v[i] /= n.ropeFactors[i]
+			freqs[i] /= n.ropeFactors[i]
 		}
 	}
-	p, err := binary.Append(nil, binary.LittleEndian, v)
-	if err != nil {
-		return err
-	}
-	return n.dev.Write(n.ropeFreqs, 0, p)
+	alloc := tensor.Allocator{Device: n.dev}
+	n.ropeFreqs = alloc.Vector(freqs).Buffer
+	return alloc.Err
 }
 
 // A Sequence holds input tokens and the target of each. A target of -1 is excluded from the loss.
 type Sequence struct{ Tokens, Next []int32 }
+
+// Targets returns the number of tokens that count towards the loss.
+func (s Sequence) Targets() (count int) {
+	for _, id := range s.Next {
+		if id >= 0 {
+			count++
+		}
+	}
+	return count
+}
 
 // Learn takes one optimizer step on a batch. It returns the mean loss before the step, in nats per token.
 func (n *Network) Learn(batch []Sequence, r weights.AdamW) (float64, error) {
@@ -204,7 +205,11 @@ func (n *Network) load(batch []Sequence) (count int, err error) {
 	if len(batch) == 0 || len(batch) > n.batch {
 		return 0, fmt.Errorf("the batch has %d sequences, want 1 to %d", len(batch), n.batch)
 	}
+	if err := n.allocateScratch(); err != nil {
+		return 0, err
+	}
 	ids := make([]int32, 2*n.length*len(batch))
+	n.firstTarget = n.firstTarget[:0]
 	for i, s := range batch {
 		if len(s.Tokens) == 0 || len(s.Tokens) > n.length || len(s.Next) != len(s.Tokens) {
 			return 0, fmt.Errorf("a sequence has %d tokens and %d targets, want 1 to %d of each",
@@ -212,11 +217,8 @@ func (n *Network) load(batch []Sequence) (count int, err error) {
 		}
 		copy(ids[2*i*n.length:], s.Tokens)
 		copy(ids[(2*i+1)*n.length:], s.Next)
-		for _, id := range s.Next {
-			if id >= 0 {
-				count++
-			}
-		}
+		n.firstTarget = append(n.firstTarget, max(0, slices.IndexFunc(s.Next, func(id int32) bool { return id >= 0 })))
+		count += s.Targets()
 	}
 	p, err := binary.Append(nil, binary.LittleEndian, ids)
 	if err != nil {
@@ -242,11 +244,16 @@ func at(b kernel.Buffer, off uint64) kernel.Operand { return kernel.Operand{Buff
 
 func bits(v float64) uint32 { return math.Float32bits(float32(v)) }
 
+// submit runs the recorded commands, in as many lists as the device's limits require.
 func (n *Network) submit() error {
-	if len(n.cmds) == 0 {
-		return nil
-	}
-	_, err := n.dev.Submit(n.cmds)
+	cmds := n.cmds
 	n.cmds = n.cmds[:0]
-	return err
+	lists, cost := tensor.SplitWithCost(cmds)
+	n.Work = n.Work.Add(cost)
+	for _, list := range lists {
+		if _, err := n.dev.Submit(list); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -1,0 +1,62 @@
+package lora
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// peftModules maps the GGUF name of each projection to its module in transformers.
+var peftModules = map[string]string{
+	"attn_q": "self_attn.q_proj", "attn_k": "self_attn.k_proj", "attn_v": "self_attn.v_proj",
+	"attn_output": "self_attn.o_proj",
+	"ffn_gate":    "mlp.gate_proj", "ffn_up": "mlp.up_proj", "ffn_down": "mlp.down_proj",
+}
+
+var tensorName = regexp.MustCompile(`^blk\.(\d+)\.(\w+)\.weight\.lora_([ab])$`)
+
+// WritePEFT writes the adapter_model.safetensors that Hugging Face's peft library loads. If the base model's RoPE
+// pairs adjacent elements, as GGUF's llama architecture does, interleavedHead must be the size of an attention head.
+// Otherwise it must be zero.
+func (a *Adapter) WritePEFT(w io.Writer, interleavedHead int) error {
+	tensors := map[string]Tensor{}
+	for name, t := range a.Tensors {
+		m := tensorName.FindStringSubmatch(name)
+		if m == nil || peftModules[m[2]] == "" {
+			return fmt.Errorf("adapter: %w: tensor %.80q adapts no known projection", ErrFormat, name)
+		}
+		if interleavedHead > 0 && m[3] == "b" && (m[2] == "attn_q" || m[2] == "attn_k") {
+			t.Data = deinterleave(t, interleavedHead)
+		}
+		module := "base_model.model.model.layers." + m[1] + "." + peftModules[m[2]]
+		tensors[module+".lora_"+strings.ToUpper(m[3])+".weight"] = t
+	}
+	return writeTensors(w, map[string]string{"format": "pt"}, tensors)
+}
+
+// deinterleave returns the data of t with the even rows of each head before its odd rows.
+func deinterleave(t Tensor, head int) (data []byte) {
+	rows := slices.Collect(slices.Chunk(t.Data, 4*t.Columns))
+	for one := range slices.Chunk(rows, head) {
+		for parity := range 2 {
+			for i := parity; i < len(one); i += 2 {
+				data = append(data, one[i]...)
+			}
+		}
+	}
+	return data
+}
+
+// WritePEFTConfig writes the adapter_config.json of an adapter that covers every projection.
+func (a *Adapter) WritePEFTConfig(w io.Writer) error {
+	e := json.NewEncoder(w)
+	e.SetIndent("", "  ")
+	return e.Encode(map[string]any{
+		"peft_type": "LORA", "task_type": "CAUSAL_LM", "r": a.Rank, "lora_alpha": a.Alpha,
+		"target_modules": slices.Sorted(maps.Values(peftModules)),
+	})
+}

@@ -1,0 +1,160 @@
+// Package finetune trains a LoRA adapter for a pretrained language model on a dataset.
+//
+// A run depends only on its inputs and options, so on CPUs it always produces the same adapter. A Run is not safe for
+// concurrent use.
+package finetune
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+
+	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/tokenizer"
+	"idlemesh/gpu/model/train/dataset"
+	"idlemesh/gpu/model/train/transformer"
+	"idlemesh/gpu/model/train/weights"
+)
+
+// A Run holds the model, the data and the history of a fine-tuning job.
+type Run struct {
+	// Steps holds the result of each training step so far.
+	Steps []Step
+	// Validations holds the validation loss by the number of steps before it was measured.
+	Validations map[int]float64
+
+	options           Options
+	net               *transformer.Network
+	tokenizer         *tokenizer.Tokenizer
+	train, validation split
+}
+
+// A split is the training or the validation data, before and after Tokenize.
+type split struct {
+	examples  []dataset.Example
+	sequences []transformer.Sequence
+}
+
+// A Step describes one optimizer step.
+type Step struct {
+	Loss   float64 // before the update, in nats per token
+	Tokens int
+	FLOP   uint64
+}
+
+const warmupSteps = 10
+
+// Tokenize encodes the examples, and must be called once before training. It returns warnings about them.
+func (r *Run) Tokenize() (warnings []string, err error) {
+	encoder, total, skipped := dataset.NewEncoder(r.tokenizer, r.options.Length), 0, 0
+	conversations := false
+	for _, s := range []*split{&r.train, &r.validation} {
+		for _, e := range s.examples {
+			sequences, err := encoder.Sequences(e)
+			if err != nil {
+				return nil, err
+			}
+			if total++; sequences == nil {
+				skipped++
+			}
+			s.sequences, conversations = append(s.sequences, sequences...), conversations || e.Completion == ""
+		}
+		s.examples = nil
+	}
+	if r.train.sequences == nil {
+		return nil, fmt.Errorf("no example has a reply within its first %d tokens; raise -length", r.options.Length)
+	}
+	if encoder.Truncated > 0 {
+		warnings = append(warnings, fmt.Sprintf("%d of %d examples exceed -length %d: %d truncated and %d skipped",
+			encoder.Truncated, total, r.options.Length, encoder.Truncated-skipped, skipped))
+	}
+	if conversations && r.tokenizer.Template == "" {
+		warnings = append(warnings, "the model has no chat template, so messages are joined as plain text")
+	}
+	r.Validations = map[int]float64{}
+	return warnings, nil
+}
+
+// Step trains on the next batch.
+func (r *Run) Step() (s Step, err error) {
+	o, number, before := r.options, len(r.Steps)+1, r.net.Work.FLOP
+	batch := dataset.Batch(r.train.sequences, o.Batch, number-1, o.LoRA.Seed)
+	s.Loss, err = r.net.Learn(batch, weights.AdamW{
+		Rate: o.Rate * min(1, float64(number)/warmupSteps), Decay: 0.01, Clip: 1,
+	})
+	if err == nil && (math.IsNaN(s.Loss) || math.IsInf(s.Loss, 0)) {
+		err = errors.New("the loss is not finite; lower -rate")
+	}
+	if err != nil {
+		return s, fmt.Errorf("step %d: %w", number, err)
+	}
+	for _, q := range batch {
+		s.Tokens += len(q.Tokens)
+	}
+	s.FLOP = r.net.Work.FLOP - before
+	r.Steps = append(r.Steps, s)
+	return s, nil
+}
+
+// Validate adds the mean loss per token of the validation data to Validations, if there is such data.
+func (r *Run) Validate() error {
+	sum, count := 0.0, 0
+	for q := range slices.Chunk(r.validation.sequences, 1) {
+		loss, err := r.net.Loss(q)
+		if err != nil {
+			return fmt.Errorf("validation: %w", err)
+		}
+		sum, count = sum+loss*float64(q[0].Targets()), count+q[0].Targets()
+	}
+	if count > 0 {
+		r.Validations[len(r.Steps)] = sum / float64(count)
+	}
+	return nil
+}
+
+// Release passes the device buffers that hold nothing between steps to free, which keeps a snapshot small.
+func (r *Run) Release(free func(kernel.Buffer)) { r.net.Release(free) }
+
+// An Output is a file that a run produces.
+type Output struct {
+	Name  string
+	Write func(io.Writer) error
+}
+
+// Outputs returns the adapter for Idlemesh, the same adapter for peft, and the history of the run.
+func (r *Run) Outputs() ([]Output, error) {
+	a, err := r.net.Adapter()
+	if err != nil {
+		return nil, err
+	}
+	interleavedHead := r.net.Head
+	if r.net.Halves {
+		interleavedHead = 0
+	}
+	return []Output{
+		{"adapter.safetensors", a.Write},
+		{"adapter_model.safetensors", func(w io.Writer) error { return a.WritePEFT(w, interleavedHead) }},
+		{"adapter_config.json", a.WritePEFTConfig},
+		{"losses.csv", r.writeLosses},
+	}, nil
+}
+
+func (r *Run) writeLosses(w io.Writer) error {
+	text := []byte("step,loss,tokens,flop,validation_loss\n")
+	for number := range len(r.Steps) + 1 {
+		if number == 0 {
+			text = append(text, "0,,,,"...)
+		} else {
+			s := r.Steps[number-1]
+			text = fmt.Appendf(text, "%d,%.6f,%d,%d,", number, s.Loss, s.Tokens, s.FLOP)
+		}
+		if loss, ok := r.Validations[number]; ok {
+			text = fmt.Appendf(text, "%.6f", loss)
+		}
+		text = append(text, '\n')
+	}
+	_, err := w.Write(text)
+	return err
+}

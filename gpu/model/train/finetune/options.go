@@ -1,0 +1,47 @@
+package finetune
+
+import (
+	"errors"
+	"flag"
+	"math"
+
+	"idlemesh/gpu/model/train/transformer"
+)
+
+// Signature is a marker string that meshctl looks for in a module's binary. It identifies a module that parses
+// Options and passes its inputs to Load, so meshctl can validate both before uploading the model. The string must
+// change whenever Options or Load changes what it accepts.
+const Signature = "finetune, reader 1 of models and datasets"
+
+// Options are the command-line arguments of the finetune module.
+type Options struct {
+	Steps, Batch, Length int
+	Rate                 float64
+	Holdout              float64 // fraction of the examples for validation
+	LoRA                 transformer.LoRAConfig
+}
+
+// ParseOptions defines the flags of the finetune module in the given flag set, and parses args.
+func ParseOptions(set *flag.FlagSet, args []string) (o Options, err error) {
+	set.IntVar(&o.Steps, "steps", 100, "training steps; 0 only measures the validation loss")
+	set.IntVar(&o.Batch, "batch", 4, "examples in each step")
+	set.IntVar(&o.Length, "length", 256, "maximum tokens in an example; longer ones are truncated")
+	set.Float64Var(&o.Rate, "rate", 0.001, "learning rate")
+	set.Float64Var(&o.Holdout, "holdout", 0.05,
+		"fraction of the examples, at most 64, to validate on if there is no validation input")
+	set.IntVar(&o.LoRA.Rank, "rank", 8, "LoRA rank")
+	set.Float64Var(&o.LoRA.Alpha, "alpha", 16, "LoRA alpha; the adapter is scaled by alpha/rank")
+	set.Uint64Var(&o.LoRA.Seed, "seed", 1, "random seed")
+	switch err = set.Parse(args); {
+	case err != nil:
+	case set.NArg() > 0:
+		err = errors.New("only flags are accepted")
+	case o.Steps < 0 || o.Batch < 1 || o.Batch > 1<<16 || o.Length < 2 || o.Length > 1<<16:
+		err = errors.New("-steps must be at least 0, -batch between 1 and 65536, and -length between 2 and 65536")
+	case !(o.Holdout >= 0 && o.Holdout < 1):
+		err = errors.New("-holdout must be at least 0 and below 1")
+	case !(o.Rate >= 0 && o.LoRA.Alpha > 0) || math.IsInf(o.Rate+o.LoRA.Alpha, 0):
+		err = errors.New("-rate must be at least 0, and -alpha above 0")
+	}
+	return o, err
+}
