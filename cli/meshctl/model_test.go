@@ -24,6 +24,23 @@ func TestModelScripts(t *testing.T) {
 	})
 }
 
+// TestHuggingFaceScripts runs scripts that have a tiny Llama 3 in safetensors format in the directory tiny.
+func TestHuggingFaceScripts(t *testing.T) {
+	files := modeltest.Repository(t, "llama")
+	testscript.Run(t, testscript.Params{
+		Dir:  "testdata/huggingface",
+		Cmds: map[string]func(*testscript.TestScript, bool, []string){"status": status},
+		Setup: func(e *testscript.Env) error {
+			e.Setenv("IDLEMESH_HOME", filepath.Join(e.WorkDir, "home"))
+			err := errors.Join(addExample(e, "finetune"), os.Mkdir(filepath.Join(e.WorkDir, "tiny"), 0o700))
+			for name, b := range files {
+				err = errors.Join(err, os.WriteFile(filepath.Join(e.WorkDir, "tiny", name), b, 0o600))
+			}
+			return err
+		},
+	})
+}
+
 func writeModels(dir string) error {
 	var whole, first, second, mamba, tiny, long bytes.Buffer
 	chat := modeltest.Small("qwen3", gguf.Q4K)

@@ -5,14 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
-	"idlemesh/gpu/model/llm"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/serving/catalogue"
@@ -27,29 +25,7 @@ func (t Commands) ModelsCommand() *cli.Command {
 			{Name: "show", Usage: "Show a model and its performance on each kind of device", ArgsUsage: "NAME",
 				Description: "meshctl models show llama\nmeshctl models show llama -o json",
 				Action:      term.WithOperands(1, 1, t.showModel)},
-			{Name: "add", Usage: "Add a GGUF model, or replace one of the same name",
-				ArgsUsage: "FILE|hf:OWNER/REPOSITORY[:QUANTISATION]",
-				Description: "meshctl models add Llama-3.2-1B-Instruct-Q4_K_M.gguf --name llama\n" +
-					"meshctl models add hf:Qwen/Qwen3-0.6B-GGUF:Q8_0",
-				Flags: []cli.Flag{
-					&cli.StringFlag{Name: "name", Usage: "`NAME` of the model (default: from the file name)"},
-					&cli.StringFlag{
-						Name:    "licence",
-						Aliases: []string{"license"},
-						Usage:   "`NAME` of the model's licence (default: from the file's metadata)",
-					},
-					&cli.IntFlag{
-						Name:  "context",
-						Value: 4096,
-						Usage: "Limit the context to `N` tokens per request; the model's own maximum also applies",
-					},
-					&cli.IntFlag{
-						Name:  "cache",
-						Usage: "KV cache size of `N` tokens per replica (default: twice the context)",
-					},
-					&cli.IntFlag{Name: "batch", Value: 16, Usage: "Decode up to `N` requests at once per replica"},
-					&cli.BoolFlag{Name: "public", Usage: "Store the model unencrypted, once for all tenants"},
-				}, Action: term.WithOperands(1, 1, t.addModel)},
+			t.addCommand(),
 			{Name: "rm", Usage: "Remove a model from the catalogue; its file is kept", ArgsUsage: "NAME",
 				Description: "meshctl models rm llama\nmeshctl models rm llama -o json", Action: term.WithOperands(1,
 					1, t.removeModel)},
@@ -60,71 +36,6 @@ func (t Commands) ModelsCommand() *cli.Command {
 func catalogueOf(c *cli.Context) (catalogue.Catalogue, error) {
 	home, key, err := localnode.HomeAndKey(c)
 	return catalogue.Catalogue{Home: home, Key: key}, err
-}
-
-func (t Commands) addModel(c *cli.Context, args []string) error {
-	limits := llm.BatchLimits{
-		Texts: c.Int("batch"), Context: c.Int("context"), Cache: cmp.Or(c.Int("cache"), 2*c.Int("context")),
-	}
-	if limits.Texts < 1 || limits.Texts > 64 || limits.Context < 2 || limits.Cache < limits.Context ||
-		limits.Cache > 1<<22 {
-		return term.Usage("",
-			"models add: --batch must be between 1 and 64, --context at least 2, and --cache between --context and %d",
-			1<<22)
-	}
-	if err := catalogue.CheckName(c.String("name")); err != nil && c.IsSet("name") {
-		return term.Usage("", "models add: --%v", err)
-	}
-	cat, err := catalogueOf(c)
-	if err != nil {
-		return err
-	}
-	e, err := t.describe(c.Context, cat, args[0], limits)
-	if err != nil {
-		return cmp.Or(c.Context.Err(), err)
-	}
-	e.Name, e.Licence = cmp.Or(c.String("name"), catalogue.NameOf(e.Files[0].Path)),
-		cmp.Or(c.String("licence"), e.Licence)
-	if err := catalogue.CheckName(e.Name); err != nil {
-		return term.Usage("--name NAME", "models add: %v", err)
-	}
-	e.Public = c.Bool("public")
-	if err := cat.Put(e); err != nil {
-		return fmt.Errorf("models add: %w", err)
-	}
-	defer t.Hint("next", "meshctl serve")
-	return term.Show(t.Terminal, c, viewOf(cat, e), entryColumns())
-}
-
-// describe builds the catalogue entry for a model file, downloading it first if source is an hf: reference.
-func (t Commands) describe(
-	ctx context.Context, cat catalogue.Catalogue, source string, limits llm.BatchLimits,
-) (e catalogue.Entry, err error) {
-	scr := term.NewScreen(t.Terminal)
-	defer scr.Close()
-	path, licence := source, ""
-	if catalogue.OnHub(source) {
-		hub := catalogue.Hub{
-			URL: cmp.Or(os.Getenv("HF_ENDPOINT"), "https://huggingface.co"), Token: os.Getenv("HF_TOKEN"),
-			Dir: cat.Downloads(), Progress: scr.Moved,
-		}
-		if path, licence, err = hub.Fetch(ctx, source); errors.Is(err, catalogue.ErrNotFound) {
-			return e, &term.Refusal{Status: 5, Text: fmt.Sprintf("models add: %s: %v", source, err)}
-		} else if err != nil {
-			return e, &term.Refusal{Status: term.Status(err), Text: fmt.Sprintf("models add: %s: %v", source, err),
-				Next: "run the command again to resume, or download the file another way and add that"}
-		}
-	}
-	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
-		return e, term.Usage("pass a .gguf file, or hf:OWNER/REPOSITORY for Hugging Face",
-			"models add: %s is not a file", path)
-	}
-	if e, err = catalogue.Describe(ctx, path, limits, scr.Moved); err != nil {
-		return e, term.Usage("use a complete GGUF file of a family and type listed in docs/reference/models.md",
-			"models add: %s: %v", path, err)
-	}
-	e.Licence = cmp.Or(e.Licence, licence)
-	return e, nil
 }
 
 func notFoundError(c *cli.Context, name string, err error) error {
@@ -233,6 +144,9 @@ func (v modelView) paths() string {
 	var all []string
 	for _, f := range v.Files {
 		all = append(all, f.Path)
+	}
+	if v.Adapter != nil {
+		all = append(all, v.Adapter.Path)
 	}
 	return strings.Join(all, ", ")
 }

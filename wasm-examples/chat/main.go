@@ -34,10 +34,14 @@ func main() {
 	set.Uint64Var(&reference.Bandwidth, "bandwidth", 0,
 		"memory bandwidth of the reference GPU in bytes/s, for metering")
 	fuel := set.Uint64("fuel", 50, "fuel units that count as one nanosecond of work")
+	adapted := set.Bool("adapter", false, "apply the LoRA adapter in the job input named adapter")
 	_ = set.Parse(os.Args[1:]) // Parse exits on an error.
 
 	model, err := llm.OpenBatch(guest.Device{}, "/in/model", open, limits)
 	check(err)
+	if *adapted {
+		check(model.AdaptFile("/in/adapter"))
+	}
 	model.Reference = reference
 	// In the sandbox, the clock advances with the instructions executed, so elapsed time measures this module's work.
 	began := time.Now()

@@ -1,10 +1,12 @@
 // Package catalogue stores the list of models that meshctl serve offers.
 //
-// Entries are signed and identify their files by hash. The package also downloads models from Hugging Face and
-// reports how they have performed on the mesh. Several processes may use a Catalogue at once.
+// Entries are signed and identify their files by hash. The package also downloads models from Hugging Face,
+// converts them to GGUF, and reports how they have performed on the mesh. Several processes may use a Catalogue at
+// once.
 package catalogue
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -32,13 +34,16 @@ var ErrNotFound = errors.New("no such model")
 // An Entry describes one model. Its JSON field names are also its stored format.
 type Entry struct {
 	Name string `json:"name"`
-	// Hash is the SHA-256 of the model file. For a split model, it is the SHA-256 of the hashes of all parts.
+	// Hash is the SHA-256 of the model file. For a split model, it is the SHA-256 of the hashes of all parts. With an
+	// adapter, it is the SHA-256 of the base model's Hash followed by the adapter's.
 	Hash string `json:"sha256"`
 	preflight.Facts
 	Files []File        `json:"files"`
 	Added record.Millis `json:"added_unix_ms"`
 	// Public makes the model's files public inputs; see client.Input.
 	Public bool `json:"public,omitempty"`
+	// Adapter is a LoRA adapter that is applied to the model, or nil. It is never public.
+	Adapter *File `json:"adapter,omitempty"`
 }
 
 // A File is one file of a model, as it was when the model was added.
@@ -70,10 +75,17 @@ type Progress func(what string, done, total int64)
 
 // Describe inspects and hashes a GGUF file, and returns its entry without a name.
 func Describe(ctx context.Context, path string, limits llm.BatchLimits, progress Progress) (e Entry, err error) {
+	return DescribeAdapted(ctx, path, "", limits, progress)
+}
+
+// DescribeAdapted is like Describe for a model with the LoRA adapter in the given file, unless that is empty.
+func DescribeAdapted(
+	ctx context.Context, path, adapter string, limits llm.BatchLimits, progress Progress,
+) (e Entry, err error) {
 	if path, err = filepath.Abs(path); err != nil {
 		return e, err
 	}
-	facts, paths, err := preflight.Inspect(path, limits)
+	facts, paths, err := preflight.InspectAdapted(path, adapter, limits)
 	if err != nil {
 		return e, err
 	}
@@ -88,7 +100,15 @@ func Describe(ctx context.Context, path string, limits llm.BatchLimits, progress
 	if len(paths) > 1 {
 		e.Hash = fmt.Sprintf("%x", sha256.Sum256([]byte(e.Hash)))
 	}
-	return e, nil
+	if adapter == "" {
+		return e, nil
+	}
+	if adapter, err = filepath.Abs(adapter); err != nil {
+		return e, err
+	}
+	f, err := hashFile(ctx, adapter, func(string, int64, int64) {})
+	e.Adapter, e.Hash = &f, fmt.Sprintf("%x", sha256.Sum256([]byte(e.Hash+f.Hash)))
+	return e, err
 }
 
 func hashFile(ctx context.Context, path string, progress Progress) (File, error) {
@@ -123,22 +143,31 @@ func copyWithProgress(ctx context.Context, w io.Writer, r io.Reader, report func
 // Inputs returns the model's files as job inputs. It fails if a file has changed since it was added.
 func (e *Entry) Inputs(ctx context.Context) (inputs []client.Input, err error) {
 	for i, f := range e.Files {
-		now := f
-		if info, failed := os.Stat(f.Path); failed != nil || info.Size() != f.Size ||
-			info.ModTime().UnixNano() != f.Modified {
-			now, err = hashFile(ctx, f.Path, func(string, int64, int64) {})
-		}
-		if err == nil && now.Hash != f.Hash {
-			err = fmt.Errorf("%s has changed since it was added", f.Path)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("%w; run meshctl models add FILE --name %s", err, e.Name)
-		}
-		inputs = append(inputs, client.Input{Name: llm.PartPath("model", i), Open: func() (io.ReadCloser, error) {
-			return os.Open(f.Path)
-		}, Public: e.Public})
+		inputs = append(inputs, client.Input{Name: llm.PartPath("model", i), Open: f.open, Public: e.Public})
+		err = cmp.Or(err, f.checkUnchanged(ctx))
+	}
+	if e.Adapter != nil {
+		inputs = append(inputs, client.Input{Name: "adapter", Open: e.Adapter.open})
+		err = cmp.Or(err, e.Adapter.checkUnchanged(ctx))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w; run meshctl models add FILE --name %s", err, e.Name)
 	}
 	return inputs, nil
+}
+
+func (f File) open() (io.ReadCloser, error) { return os.Open(f.Path) }
+
+// checkUnchanged hashes the file again only if its size or modification time has changed.
+func (f File) checkUnchanged(ctx context.Context) error {
+	if info, err := os.Stat(f.Path); err == nil && info.Size() == f.Size && info.ModTime().UnixNano() == f.Modified {
+		return nil
+	}
+	now, err := hashFile(ctx, f.Path, func(string, int64, int64) {})
+	if err == nil && now.Hash != f.Hash {
+		err = fmt.Errorf("%s has changed since it was added", f.Path)
+	}
+	return err
 }
 
 var (

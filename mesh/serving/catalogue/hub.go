@@ -16,6 +16,10 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/huggingface"
+	"idlemesh/gpu/model/llm"
 )
 
 // A Hub downloads models from Hugging Face or a mirror.
@@ -24,64 +28,200 @@ type Hub struct {
 	Token    string // access token for gated models; may be empty
 	Dir      string // download directory
 	Progress Progress
+	// Mix is the quantisation that the caller will convert to. If it is set, Fetch prefers safetensors to GGUF.
+	Mix gguf.Mix
+	// RetryDelay is the wait before the first retry, which doubles for each further one. Zero means one second.
+	RetryDelay time.Duration
+	// Retrying is called before each such wait. It may be nil.
+	Retrying func(cause error, wait time.Duration)
 }
-
-// stallTimeout is how long a download may receive nothing.
-const stallTimeout = time.Minute
 
 var (
 	hubName   = regexp.MustCompile(`^(?:hf:|hf\.co/)(\w[\w.-]*/\w[\w.-]*)(?:[:/](.+))?$`)
 	partCount = regexp.MustCompile(`(-\d{5}-of-\d{5})?\.gguf$`)
 	hexDigits = regexp.MustCompile(`^[0-9a-f]{40,64}$`)
+	nextPage  = regexp.MustCompile(`<([^>]*)>; *rel="next"`)
 )
 
 // OnHub reports whether text has the form hf:OWNER/REPOSITORY, optionally followed by :QUANTISATION or /FILE.
 func OnHub(text string) bool { return hubName.MatchString(text) }
 
 type hubFile struct {
-	Name string `json:"rfilename"`
-	LFS  struct {
-		SHA256 string
-		Size   int64
+	Name   string `json:"path"`
+	Size   int64
+	BlobID string `json:"oid"` // Git's hash, which is the only checksum of a small file
+	LFS    struct {
+		SHA256 string `json:"oid"`
 	}
 }
 
-// Fetch downloads all parts of a model whose name satisfies OnHub, resuming an earlier download, and verifies their
-// hashes. It returns the path of the first part and the repository's licence.
+// A repository is one commit on the hub.
+type repository struct {
+	Hub
+	name, commit, licence string
+	files                 []hubFile
+}
+
+// Fetch downloads all files of a model whose name satisfies OnHub, resuming an earlier download, and verifies their
+// hashes. It returns the repository's licence, and the path of either the first GGUF file or a directory of
+// safetensors. An unsupported model is refused with gguf.ErrFormat before its weights are downloaded.
 func (h Hub) Fetch(ctx context.Context, name string) (path, licence string, err error) {
 	m := hubName.FindStringSubmatch(name)
-	var repo struct {
+	r := &repository{Hub: h, name: m[1]}
+	if err := r.list(ctx); err != nil {
+		return "", "", err
+	}
+	files, unselected := selectModel(r.files, cmp.Or(m[2], string(h.Mix)))
+	switch {
+	case m[2] == "" && r.has(".safetensors") && r.has("config.json") && (h.Mix != "" || unselected != nil):
+		path, err = r.fetchSafetensors(ctx)
+	case r.has(".gguf"):
+		if err = unselected; err == nil {
+			path, err = r.fetchGGUF(ctx, files)
+		}
+	case r.has(".safetensors") && m[2] != "":
+		err = fmt.Errorf("%w: the repository has no GGUF files; omit %q, and use --quantize", ErrNotFound, m[2])
+	case r.has(".onnx"):
+		err = fmt.Errorf("%w: the repository holds an ONNX model, want safetensors or GGUF", gguf.ErrFormat)
+	default:
+		err = fmt.Errorf("%w: the repository has neither GGUF files nor safetensors with a config.json", gguf.ErrFormat)
+	}
+	return path, r.licence, err
+}
+
+func (r *repository) has(suffix string) bool {
+	return slices.ContainsFunc(r.files, func(f hubFile) bool { return strings.HasSuffix(f.Name, suffix) })
+}
+
+// maxPages bounds a repository's file list, which the hub returns in pages of 1,000 entries.
+const maxPages = 20
+
+// list finds the repository's latest commit and its files.
+func (r *repository) list(ctx context.Context) error {
+	var info struct {
 		SHA      string
-		Siblings []hubFile
 		CardData struct{ License any }
 	}
-	short, cancel := context.WithTimeout(ctx, stallTimeout)
-	defer cancel()
-	r, err := h.get(short, "/api/models/"+m[1]+"?blobs=true", 0)
-	if err != nil {
-		return "", "", err
+	if _, err := r.getJSON(ctx, "/api/models/"+r.name, &info); err != nil {
+		return err
 	}
-	defer r.Body.Close()
-	if err := json.NewDecoder(io.LimitReader(r.Body, 16<<20)).Decode(&repo); err != nil ||
-		!hexDigits.MatchString(repo.SHA) {
-		return "", "", errors.New("the hub returned an invalid file list")
+	if !hexDigits.MatchString(info.SHA) {
+		return errors.New("the hub returned an invalid commit")
 	}
-	files, err := selectModel(repo.Siblings, m[2])
-	if err != nil {
-		return "", "", err
-	}
-	for _, f := range slices.Backward(files) {
-		if !hexDigits.MatchString(files[0].LFS.SHA256) || !filepath.IsLocal(f.Name) {
-			return "", "", fmt.Errorf("the hub lists %q with no checksum or with an unsafe path", f.Name)
+	r.commit = info.SHA
+	r.licence, _ = info.CardData.License.(string)
+	query := "recursive=true"
+	for range maxPages {
+		var page []hubFile
+		header, err := r.getJSON(ctx, "/api/models/"+r.name+"/tree/"+r.commit+"?"+query, &page)
+		if err != nil {
+			return err
 		}
-		path = filepath.Join(h.Dir, files[0].LFS.SHA256[:16], filepath.Base(f.Name))
-		from := url.URL{Path: "/" + m[1] + "/resolve/" + repo.SHA + "/" + f.Name}
-		if err := h.download(ctx, from.EscapedPath(), path, f); err != nil {
-			return "", "", fmt.Errorf("%s: %w", f.Name, err)
+		r.files = append(r.files, page...)
+		next := nextPage.FindStringSubmatch(header.Get("Link"))
+		if next == nil {
+			return nil
 		}
+		_, query, _ = strings.Cut(next[1], "?") // Only the query is used, so that the token goes to no other host.
 	}
-	licence, _ = repo.CardData.License.(string)
-	return path, licence, nil
+	return fmt.Errorf("the repository's file list exceeds %d pages", maxPages)
+}
+
+func (h Hub) getJSON(ctx context.Context, path string, v any) (header http.Header, err error) {
+	err = h.retry(ctx, func() error {
+		return h.get(ctx, path, "", func(r *http.Response) error {
+			b, err := io.ReadAll(io.LimitReader(r.Body, 4<<20))
+			if header = r.Header; err == nil && json.Unmarshal(b, v) != nil {
+				return errors.New("the hub returned an invalid file list")
+			}
+			return err
+		})
+	})
+	return header, err
+}
+
+func (r *repository) urlPath(f hubFile) string {
+	return (&url.URL{Path: "/" + r.name + "/resolve/" + r.commit + "/" + f.Name}).EscapedPath()
+}
+
+// fetchSafetensors downloads the small files first, and the shards only if those describe a supported model.
+func (r *repository) fetchSafetensors(ctx context.Context) (dir string, err error) {
+	dir = filepath.Join(r.Dir, r.commit[:16], filepath.Base(r.name))
+	fetch := func(name string, limit int64) error {
+		i := slices.IndexFunc(r.files, func(f hubFile) bool { return f.Name == name })
+		switch {
+		case i < 0:
+			return fmt.Errorf("%w: the repository has no %s: %w", gguf.ErrFormat, name, fs.ErrNotExist)
+		case r.files[i].Size > limit:
+			return fmt.Errorf("%s: %w: it exceeds the limit of %d MiB", name, gguf.ErrFormat, limit>>20)
+		}
+		return r.download(ctx, r.files[i], filepath.Join(dir, name))
+	}
+	model, err := huggingface.Inspect(func(name string) ([]byte, error) {
+		if err := fetch(name, huggingface.MaxFileSize); err != nil {
+			return nil, err
+		}
+		return os.ReadFile(filepath.Join(dir, name))
+	})
+	for i := 0; err == nil && i < len(model.Shards); i++ {
+		err = fetch(model.Shards[i], 1<<40)
+	}
+	return dir, err
+}
+
+// fetchGGUF downloads the parts of a model, if the header of the first describes a supported one.
+func (r *repository) fetchGGUF(ctx context.Context, parts []hubFile) (path string, err error) {
+	first := parts[0]
+	if strings.Contains(first.LFS.SHA256, "*") {
+		return "", errGated // The hub masks the checksums of a gated repository.
+	}
+	if !hexDigits.MatchString(first.LFS.SHA256) || !filepath.IsLocal(first.Name) {
+		return "", fmt.Errorf("the hub lists %q with no checksum or with an unsafe path", first.Name)
+	}
+	dir := filepath.Join(r.Dir, first.LFS.SHA256[:16])
+	path = filepath.Join(dir, filepath.Base(first.Name))
+	if _, missing := os.Stat(path); missing != nil {
+		err = r.checkHeader(ctx, first)
+	}
+	for i := 0; err == nil && i < len(parts); i++ {
+		err = r.download(ctx, parts[i], filepath.Join(dir, filepath.Base(parts[i].Name)))
+	}
+	return path, err
+}
+
+// checkHeader reads only the header of a GGUF file, and fails if the model is not supported.
+func (r *repository) checkHeader(ctx context.Context, f hubFile) error {
+	var head memoryFile
+	var failed error
+	header, err := gguf.Read(readerAtFunc(func(p []byte, off int64) (int, error) {
+		// The size of the header is unknown, so each request fetches a little more than the parser needs.
+		if end := off + int64(len(p)); end > int64(len(head)) {
+			have := int64(len(head))
+			if failed = r.copyRange(ctx, f, &head, have, min(end+2*have, f.Size), func(int64) {}); failed != nil {
+				return 0, failed
+			}
+		}
+		return copy(p, head[off:]), nil
+	}), f.Size)
+	if err == nil {
+		err = llm.Supported(header)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", f.Name, cmp.Or(failed, err))
+	}
+	return nil
+}
+
+type readerAtFunc func(p []byte, off int64) (int, error)
+
+func (f readerAtFunc) ReadAt(p []byte, off int64) (int, error) { return f(p, off) }
+
+// A memoryFile holds a prefix of a file. A write must start within that prefix or at its end.
+type memoryFile []byte
+
+func (m *memoryFile) WriteAt(p []byte, off int64) (int, error) {
+	*m = append((*m)[:off], p...)
+	return len(p), nil
 }
 
 // selectModel returns the parts of the single model whose file name ends in the wanted suffix.
@@ -113,87 +253,4 @@ func selectModel(files []hubFile, want string) ([]hubFile, error) {
 			ErrNotFound, len(all), strings.Join(all, ", "))
 	}
 	return models[fit[0]], nil
-}
-
-func (h Hub) get(ctx context.Context, path string, from int64) (*http.Response, error) {
-	q, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimSuffix(h.URL, "/")+path, nil)
-	if err != nil {
-		return nil, err
-	}
-	if h.Token != "" {
-		q.Header.Set("Authorization", "Bearer "+h.Token) // net/http drops this header on a redirect to another domain.
-	}
-	if from > 0 {
-		q.Header.Set("Range", fmt.Sprintf("bytes=%d-", from))
-	}
-	r, err := http.DefaultClient.Do(q)
-	if err != nil {
-		return nil, fmt.Errorf("%s cannot be reached: %w", q.URL.Host, errors.Unwrap(err))
-	}
-	switch r.StatusCode {
-	case http.StatusOK, http.StatusPartialContent:
-		return r, nil
-	case http.StatusUnauthorized, http.StatusForbidden:
-		err = fmt.Errorf("%w: check the name; for a gated model, accept its terms and set HF_TOKEN", fs.ErrPermission)
-	case http.StatusNotFound:
-		err = ErrNotFound
-	default:
-		err = fmt.Errorf("the hub returned %s", r.Status)
-	}
-	return nil, errors.Join(err, r.Body.Close())
-}
-
-func (h Hub) download(ctx context.Context, from, path string, want hubFile) error {
-	if have, err := hashFile(ctx, path, h.Progress); err == nil && have.Hash == want.LFS.SHA256 {
-		return nil
-	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return err
-	}
-	f, err := os.OpenFile(path+".part", os.O_WRONLY|os.O_CREATE, 0o600)
-	if err != nil {
-		return err
-	}
-	for before := int64(-1); ; { // The download is retried as long as each attempt makes progress.
-		have, failed := f.Seek(0, io.SeekEnd)
-		if failed != nil || have >= want.LFS.Size {
-			err = failed
-			break
-		}
-		if have <= before {
-			err = cmp.Or(err, io.ErrUnexpectedEOF)
-			break
-		}
-		before, err = have, h.resume(ctx, from, f, have, want.LFS.Size)
-	}
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	got, err := hashFile(ctx, f.Name(), h.Progress)
-	if err != nil {
-		return err
-	}
-	if got.Hash != want.LFS.SHA256 {
-		return errors.Join(errors.New("checksum mismatch; the download was removed"), os.Remove(f.Name()))
-	}
-	return os.Rename(f.Name(), path)
-}
-
-func (h Hub) resume(ctx context.Context, from string, f *os.File, have, size int64) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	stalled := time.AfterFunc(stallTimeout, func() { cancel(errors.New("the download has stalled")) })
-	defer stalled.Stop()
-	r, err := h.get(ctx, from, have)
-	if err != nil {
-		return err
-	}
-	defer r.Body.Close()
-	if r.StatusCode == http.StatusOK {
-		have = 0
-	}
-	return copyWithProgress(ctx, io.NewOffsetWriter(f, have), io.LimitReader(r.Body, size-have), func(done int64) {
-		stalled.Reset(stallTimeout)
-		h.Progress("fetch", have+done, size)
-	})
 }

@@ -31,6 +31,11 @@ func (f Facts) HasTools() bool { return strings.Contains(f.Template, "tools") }
 
 // Inspect loads a model as the chat module would, and returns its facts and the paths of all its parts.
 func Inspect(path string, limits llm.BatchLimits) (facts Facts, paths []string, err error) {
+	return InspectAdapted(path, "", limits)
+}
+
+// InspectAdapted is like Inspect, and also applies the LoRA adapter in the given file, unless that is empty.
+func InspectAdapted(path, adapter string, limits llm.BatchLimits) (facts Facts, paths []string, err error) {
 	in := inputs{
 		Request: &client.Request{
 			Inputs: []client.Input{{Name: input, Open: func() (io.ReadCloser, error) { return os.Open(path) }}},
@@ -42,6 +47,9 @@ func Inspect(path string, limits llm.BatchLimits) (facts Facts, paths []string, 
 	}
 	var dev countingDevice
 	b, err := llm.OpenBatch(&dev, input, in.part, limits)
+	if err == nil && adapter != "" {
+		err = b.AdaptFile(adapter)
+	}
 	if err != nil {
 		return facts, nil, err
 	}
@@ -60,12 +68,8 @@ func Inspect(path string, limits llm.BatchLimits) (facts Facts, paths []string, 
 	facts.Licence, _ = f.Values["general.license"].(string)
 	weights := map[gguf.Type]uint64{}
 	for _, t := range f.Tensors {
-		n := uint64(1)
-		for _, d := range t.Shape {
-			n *= d
-		}
-		weights[t.Type] += n
-		facts.Weights += n
+		weights[t.Type] += t.Elements()
+		facts.Weights += t.Elements()
 	}
 	facts.Quantisation = slices.MaxFunc(slices.Sorted(maps.Keys(weights)), func(a, b gguf.Type) int {
 		return cmp.Compare(weights[a], weights[b])

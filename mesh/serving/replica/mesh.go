@@ -104,6 +104,9 @@ func (m Mesh) request(
 	r.Retries, r.Preemptions, r.Needs.VRAM, r.Limits.Wall = 0, 1, model.Memory, uint64(lifetime.Milliseconds())
 	r.Args = strings.Fields(fmt.Sprintf("-batch %d -context %d -cache %d -flops %d -bandwidth %d -fuel %d",
 		model.Batch, model.Context, model.Cache, p.FLOPS, p.Bandwidth, p.GuestDiv))
+	if model.Adapter != nil {
+		r.Args = append(r.Args, "-adapter")
+	}
 	var mu sync.Mutex
 	lastLog := time.Now()
 	r.Progress = func(what string, done, total int64) {

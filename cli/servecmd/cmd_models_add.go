@@ -1,0 +1,163 @@
+package servecmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"idlemesh/cli/term"
+	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/llm"
+	"idlemesh/gpu/model/lora"
+	"idlemesh/mesh/serving/catalogue"
+)
+
+func (t Commands) addCommand() *cli.Command {
+	return &cli.Command{
+		Name: "add", Usage: "Add a GGUF or Hugging Face model, or replace one of the same name",
+		ArgsUsage: "FILE|DIRECTORY|hf:OWNER/REPOSITORY[:QUANTISATION]",
+		Description: "meshctl models add Llama-3.2-1B-Instruct-Q4_K_M.gguf --name llama\n" +
+			"meshctl models add hf:Qwen/Qwen3-0.6B-GGUF:Q8_0\n" +
+			"meshctl models add hf:HuggingFaceTB/SmolLM2-135M-Instruct --quantize q8_0",
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "name", Usage: "`NAME` of the model (default: from the file name)"},
+			&cli.StringFlag{
+				Name: "licence", Aliases: []string{"license"},
+				Usage: "`NAME` of the model's licence (default: from the file's metadata)",
+			},
+			&cli.StringFlag{
+				Name: "quantize", Aliases: []string{"quantise"},
+				Usage: "Convert the weights to `TYPE`: q8_0, q4_k_m or f16 (default: keep their type)",
+			},
+			&cli.StringFlag{Name: "adapter", Usage: "Apply the LoRA adapter in `FILE`, as written by finetune"},
+			&cli.IntFlag{
+				Name: "context", Value: 4096,
+				Usage: "Limit the context to `N` tokens per request; the model's own maximum also applies",
+			},
+			&cli.IntFlag{Name: "cache", Usage: "KV cache size of `N` tokens per replica (default: twice the context)"},
+			&cli.IntFlag{Name: "batch", Value: 16, Usage: "Decode up to `N` requests at once per replica"},
+			&cli.BoolFlag{Name: "public", Usage: "Store the model unencrypted, once for all tenants"},
+		},
+		Action: term.WithOperands(1, 1, t.addModel),
+	}
+}
+
+// addOptions holds the flags of `meshctl models add` that determine how a model is loaded.
+type addOptions struct {
+	limits  llm.BatchLimits
+	mix     gguf.Mix
+	adapter string
+}
+
+// readAddOptions checks every flag, so that a mistake is reported before a long download.
+func readAddOptions(c *cli.Context) (o addOptions, err error) {
+	const maxCache = 1 << 22
+	l := llm.BatchLimits{
+		Texts: c.Int("batch"), Context: c.Int("context"), Cache: cmp.Or(c.Int("cache"), 2*c.Int("context")),
+	}
+	if l.Texts < 1 || l.Texts > 64 || l.Context < 2 || l.Cache < l.Context || l.Cache > maxCache {
+		return o, term.Usage("",
+			"models add: --batch must be between 1 and 64, --context at least 2, and --cache between --context and %d",
+			maxCache)
+	}
+	if err := catalogue.CheckName(c.String("name")); err != nil && c.IsSet("name") {
+		return o, term.Usage("", "models add: --%v", err)
+	}
+	o.limits, o.adapter = l, c.String("adapter")
+	if o.mix, err = gguf.ParseMix(c.String("quantize")); err != nil {
+		return o, term.Usage("", "models add: %v", err)
+	}
+	if info, err := os.Stat(o.adapter); c.IsSet("adapter") && (err != nil || !info.Mode().IsRegular()) {
+		return o, term.Usage(adapterHint, "models add: --adapter %s is not a file", o.adapter)
+	}
+	return o, nil
+}
+
+const (
+	adapterHint = "pass the adapter.safetensors that finetune wrote for this model"
+	formatHint  = "use a complete model of a family and type listed in docs/reference/models.md"
+)
+
+func (t Commands) addModel(c *cli.Context, args []string) error {
+	o, err := readAddOptions(c)
+	if err != nil {
+		return err
+	}
+	cat, err := catalogueOf(c)
+	if err != nil {
+		return err
+	}
+	e, err := t.describe(c, cat, args[0], o)
+	if err != nil {
+		return cmp.Or(c.Context.Err(), err)
+	}
+	e.Name, e.Licence = cmp.Or(c.String("name"), catalogue.NameOf(e.Files[0].Path)),
+		cmp.Or(c.String("licence"), e.Licence)
+	if err := catalogue.CheckName(e.Name); err != nil {
+		return term.Usage("--name NAME", "models add: %v", err)
+	}
+	e.Public = c.Bool("public")
+	if err := cat.Put(e); err != nil {
+		return fmt.Errorf("models add: %w", err)
+	}
+	defer t.Hint("next", "meshctl serve")
+	return term.Show(t.Terminal, c, viewOf(cat, e), entryColumns())
+}
+
+// describe builds the catalogue entry for a model, after downloading and converting it as needed.
+func (t Commands) describe(
+	c *cli.Context, cat catalogue.Catalogue, source string, o addOptions,
+) (e catalogue.Entry, err error) {
+	scr := term.NewScreen(t.Terminal)
+	defer scr.Close()
+	path, licence := source, ""
+	if catalogue.OnHub(source) {
+		hub := catalogue.Hub{
+			URL: cmp.Or(os.Getenv("HF_ENDPOINT"), "https://huggingface.co"), Token: os.Getenv("HF_TOKEN"),
+			Dir: cat.Downloads(), Progress: scr.Moved, Mix: o.mix,
+			Retrying: func(cause error, wait time.Duration) {
+				scr.Say("warning", fmt.Sprintf("%v; retrying in %v", cause, wait.Round(time.Second)))
+			},
+		}
+		if path, licence, err = hub.Fetch(c.Context, source); err != nil {
+			return e, fetchError(source, err)
+		}
+	}
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() && !info.IsDir() {
+		return e, term.Usage("pass a .gguf file, a directory with config.json, or hf:OWNER/REPOSITORY for Hugging Face",
+			"models add: %s is not a file", path)
+	}
+	path, err = cat.Convert(c.Context, path, o.mix, scr.Moved)
+	if err != nil && !errors.Is(err, gguf.ErrFormat) && !errors.Is(err, fs.ErrNotExist) {
+		return e, fmt.Errorf("models add: %s: %w", source, err)
+	}
+	if err == nil {
+		e, err = catalogue.DescribeAdapted(c.Context, path, o.adapter, o.limits, scr.Moved)
+	}
+	if errors.Is(err, lora.ErrFormat) {
+		return e, term.Usage(adapterHint, "models add: %s: %v", o.adapter, err)
+	} else if err != nil {
+		return e, term.Usage(formatHint, "models add: %s: %v", source, err)
+	}
+	e.Licence = cmp.Or(e.Licence, licence)
+	return e, nil
+}
+
+func fetchError(source string, err error) error {
+	text := fmt.Sprintf("models add: %s: %v", source, err)
+	switch {
+	case errors.Is(err, catalogue.ErrNotFound):
+		return &term.Refusal{Status: 5, Text: text}
+	case errors.Is(err, gguf.ErrFormat):
+		return term.Usage(formatHint, "%s", text)
+	}
+	return &term.Refusal{
+		Status: term.Status(err), Text: text,
+		Next: "run the command again to resume, or download the model another way and add that",
+	}
+}
