@@ -2,6 +2,7 @@
 package dataset
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -60,19 +61,20 @@ const formats = `want {"messages": […]} or {"prompt": "…", "completion": "�
 
 func parse(line []byte) (e Example, err error) {
 	var fields map[string]json.RawMessage
-	if err := json.Unmarshal(line, &fields); err != nil {
-		if _, wrongType := errors.AsType[*json.UnmarshalTypeError](err); wrongType {
-			return e, errors.New("not a JSON object; " + formats + " on each line")
-		}
-		return e, fmt.Errorf("%v; %s on each line", err, formats)
+	if bytes.HasPrefix(bytes.TrimSpace(line), []byte("[")) {
+		return e, errors.New("this is a JSON array; write one object on each line, as jq -c '.[]' does")
 	}
-	// Tools that export tables write null for the columns of other rows.
+	if err := json.Unmarshal(line, &fields); err != nil {
+		return e, fmt.Errorf("not a JSON object (%v); %s on each line", err, formats)
+	}
+	// Tools that export tables write null for the columns of other rows, and for missing values.
+	nullPrompt := string(fields["prompt"]) == "null"
 	maps.DeleteFunc(fields, func(_ string, v json.RawMessage) bool { return string(v) == "null" })
 	if fields["messages"] != nil {
 		e.chat, err = parseConversation(fields["messages"], fields["tools"])
 		return e, err
 	}
-	if json.Unmarshal(line, &e) != nil {
+	if json.Unmarshal(line, &e) != nil || nullPrompt {
 		return e, errors.New(`"prompt" and "completion" must be strings`)
 	}
 	keys := slices.Sorted(maps.Keys(fields))
