@@ -82,7 +82,7 @@ func TestReadRejectsInvalidFiles(t *testing.T) {
 		"unexpected end":       `{"model":{"vocab":{"a"`,
 		"no vocabulary":        `{}`,
 		"64 MiB":               strings.Repeat(" ", 64<<20+1),
-		"4194304 values":       `{"added_tokens":[` + strings.Repeat("{},", 1<<22+1),
+		"2097152 values":       `{"added_tokens":[` + strings.Repeat("{},", 1<<21+1),
 		"1024 values":          with(`"normalizer":` + repeatStep("{}", 2000)),
 		"33 steps":             with(`"normalizer":` + repeatStep(`{"type":"NFC"}`, 33)),
 		"ID 2000000":           with(`"added_tokens":[{"id":2000000,"content":"x"}]`),

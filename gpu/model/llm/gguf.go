@@ -69,6 +69,19 @@ func Supported(f *gguf.File) error {
 	return err
 }
 
+// Complete is like Supported for a whole model, and also checks that it has every weight in the right shape.
+func Complete(f *gguf.File) error {
+	c, v, err := readArchitecture(f)
+	if err != nil {
+		return err
+	}
+	ld := ggufLoader{tensor.Loader{File: f}}
+	if ld.weights(c, v); ld.Err != nil {
+		return fmt.Errorf("model: %w", ld.Err)
+	}
+	return Supported(f)
+}
+
 // A ggufLoader loads the weights of a model by their GGUF names.
 type ggufLoader struct{ tensor.Loader }
 

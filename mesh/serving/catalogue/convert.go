@@ -37,7 +37,7 @@ func (c Catalogue) Convert(ctx context.Context, source string, mix gguf.Mix, pro
 	}
 	model, err := read(source)
 	if err == nil {
-		err = llm.Supported(model)
+		err = llm.Complete(model)
 	}
 	if err != nil || mix != "" && model.Has(mix) {
 		return source, err

@@ -151,6 +151,20 @@ func TestFetchAndConvertShardedRepository(t *testing.T) {
 	}
 }
 
+func TestConvertChecksShapesBeforeWriting(t *testing.T) {
+	c, dir := Catalogue{Home: t.TempDir()}, t.TempDir()
+	for name, b := range modeltest.Repository(t, "llama") {
+		b = bytes.Replace(b, []byte(`"num_hidden_layers": 2`), []byte(`"num_hidden_layers": 3`), 1)
+		if err := os.WriteFile(filepath.Join(dir, name), b, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	_, err := c.Convert(t.Context(), dir, "", quiet)
+	if written, _ := os.ReadDir(c.Downloads()); err == nil || !strings.Contains(err.Error(), "blk.2.") || written != nil {
+		t.Errorf("Convert = %v, and wrote %v", err, written)
+	}
+}
+
 func TestFetchRetriesAndResumes(t *testing.T) {
 	const name = "model.safetensors"
 	h := newFakeHub(t, modeltest.Repository(t, "llama"))

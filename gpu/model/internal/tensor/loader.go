@@ -17,7 +17,7 @@ type InputDevice interface {
 // A Loader puts the tensors of a model file on a device, in their stored types. After the first error it loads
 // nothing more, so callers check Err once.
 type Loader struct {
-	Device InputDevice
+	Device InputDevice // nil means that tensors are only checked
 	File   *gguf.File
 	// Parts lists the job inputs that hold the file, indexed by gguf.Tensor.Split.
 	Parts []Part
@@ -52,6 +52,7 @@ func (ld *Loader) Load(name string, shape ...int) Tensor {
 		ld.Err = fmt.Errorf("%w: tensor %s has shape %d, want %d", gguf.ErrFormat, name, t.Shape, shape)
 	case err != nil:
 		ld.Err = fmt.Errorf("tensor %s: %w", name, err)
+	case ld.Device == nil:
 	case dtype != kernel.F32 && (len(shape) == 1 || shape[0]%kernel.Block != 0):
 		if x.Buffer, ld.Err = ld.Device.Alloc(4 * t.Elements()); ld.Err == nil {
 			ld.Err = ld.File.Stream(t, kernel.F32, ld.writer(x.Buffer))

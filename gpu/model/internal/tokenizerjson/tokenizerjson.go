@@ -15,7 +15,7 @@ import (
 const (
 	MaxSize        = 64 << 20
 	MaxTokens      = 1 << 20
-	maxValues      = 1 << 22
+	maxValues      = 1 << 21
 	maxStageSize   = 1 << 20
 	maxStageValues = 1 << 10
 	maxSteps       = 32
