@@ -88,38 +88,43 @@ func start() (*session, error) {
 		return nil, err
 	}
 	for _, w := range warnings {
-		guest.Log(guest.Warn, w)
+		fmt.Fprintln(os.Stderr, "finetune: warning:", w)
 	}
-	return &session{r, o.Steps}, r.Validate()
+	s := &session{r, o.Steps}
+	return s, s.validate()
 }
 
-// train takes one step. It logs ten times in a run and validates five times.
+// train takes one step. It logs the loss ten times in a run, and validates five times.
 func (s *session) train() error {
 	result, err := s.Step()
-	done := len(s.Steps)
-	if err == nil && (done%max(1, s.steps/5) == 0 || done == s.steps) {
-		err = s.Validate()
-	}
 	if err != nil {
 		return err
 	}
-	text := fmt.Sprintf("step %d: loss %.3f", done, result.Loss)
-	loss, validated := s.Validations[done]
-	if validated {
-		text += fmt.Sprintf(", validation loss %.3f", loss)
-	}
-	if validated || done%max(1, s.steps/10) == 0 {
-		guest.Log(guest.Info, text)
+	done := len(s.Steps)
+	if done%max(1, s.steps/10) == 0 {
+		guest.Log(guest.Info, fmt.Sprintf("step %d: loss %.3f", done, result.Loss))
 	}
 	guest.Progress(uint64(done), uint64(s.steps), "steps")
+	if done%max(1, s.steps/5) == 0 || done == s.steps {
+		return s.validate()
+	}
 	return nil
+}
+
+// validate prints to standard error, which the tenant sees while the job runs.
+func (s *session) validate() error {
+	err := s.Validate()
+	if loss, ok := s.Validations[len(s.Steps)]; ok {
+		fmt.Fprintf(os.Stderr, "step %d: validation loss %.3f\n", len(s.Steps), loss)
+	}
+	return err
 }
 
 // finish reports the results and writes the outputs.
 func (s *session) finish() error {
-	var tokens, flop float64
+	var tokens, flop, bytes float64
 	for _, step := range s.Steps {
-		tokens, flop = tokens+float64(step.Tokens), flop+float64(step.FLOP)
+		tokens, flop, bytes = tokens+float64(step.Tokens), flop+float64(step.FLOP), bytes+float64(step.Bytes)
 	}
 	guest.Metric("steps", float64(s.steps))
 	guest.Metric("tokens", tokens)
@@ -127,7 +132,8 @@ func (s *session) finish() error {
 		last := s.Steps[s.steps-1].Loss
 		guest.Metric("loss", last)
 		fmt.Printf("the loss went from %.3f to %.3f nats per token in %d steps\n", s.Steps[0].Loss, last, s.steps)
-		fmt.Printf("a step took %.0f tokens and %.3g GFLOP on average\n", tokens/n, flop/n/1e9)
+		fmt.Printf("an average step had %.0f tokens, and cost %.1f GFLOP and %.1f GB of memory traffic\n",
+			tokens/n, flop/n/1e9, bytes/n/1e9)
 	}
 	if loss, ok := s.Validations[s.steps]; ok {
 		guest.Metric("validation_loss", loss)

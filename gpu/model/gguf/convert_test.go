@@ -72,7 +72,8 @@ func TestConvertTypesAndErrors(t *testing.T) {
 		for i := 256; i < len(weights); i++ { // The first super-block is all zeros.
 			weights[i] = float32(r.NormFloat64())
 		}
-		source := oneTensor(t, tc.experts, gguf.Part{Name: name, Shape: tc.shape, Data: modeltest.Pack(gguf.F32, weights)})
+		source := oneTensor(t, tc.experts,
+			gguf.Part{Name: name, Shape: tc.shape, Data: modeltest.Pack(gguf.F32, weights)})
 		var b bytes.Buffer
 		f := parse(t, &b, source.Convert(&b, tc.mix, noProgress))
 		got, err := f.Floats(f.Tensors[name])

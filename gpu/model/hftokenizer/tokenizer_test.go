@@ -59,7 +59,8 @@ func TestMatchesTokenizersLibrary(t *testing.T) {
 				e, err := tok.Encode(c.Text, 0)
 				check(c.Text, e.IDs, c.IDs, slices.Equal(e.IDs, c.IDs), err)
 				e, err = tok.EncodePair(c.Text, c.Second, c.Limit)
-				check(c.Text, e, c.Pair, slices.Equal(e.IDs, c.Pair.IDs) && slices.Equal(e.TypeIDs, c.Pair.TypeIDs), err)
+				check(c.Text, e, c.Pair,
+					slices.Equal(e.IDs, c.Pair.IDs) && slices.Equal(e.TypeIDs, c.Pair.TypeIDs), err)
 				text, err := tok.Decode(c.IDs, true)
 				check(c.Text, text, c.Decoded, text == c.Decoded, err)
 				text, err = tok.Decode(c.Pair.IDs, false)
@@ -107,9 +108,10 @@ func TestReadRejectsInvalidFiles(t *testing.T) {
 func TestEncodeErrors(t *testing.T) {
 	doubling := repeatStep(`{"type":"Replace","pattern":{"String":"c"},"content":"cccc"}`, 32)
 	for want, file := range map[string]string{
-		"expands a text":   `{"normalizer":` + doubling + "," + tinyModel + "}",
-		`neither "c"`:      `{"model":{"vocab":[["a",0]]}}`,
-		"2 special tokens": `{"post_processor":{"type":"BertProcessing","cls":["a",0],"sep":["a",0]},` + tinyModel + "}",
+		"expands a text": `{"normalizer":` + doubling + "," + tinyModel + "}",
+		`neither "c"`:    `{"model":{"vocab":[["a",0]]}}`,
+		"2 special tokens": `{"post_processor":{"type":"BertProcessing","cls":["a",0],"sep":["a",0]},` +
+			tinyModel + "}",
 	} {
 		tok, err := hftokenizer.Read(strings.NewReader(file))
 		if err == nil {

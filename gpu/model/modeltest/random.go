@@ -68,7 +68,8 @@ func (m Model) values() map[string]any {
 		".attention.head_count": m.Heads, ".attention.head_count_kv": m.KVHeads, ".attention.key_length": m.Head,
 		".attention.value_length": m.Head}
 	if m.Experts > 0 {
-		short[".expert_count"], short[".expert_used_count"], short[".expert_feed_forward_length"] = m.Experts, 2, m.Hidden
+		short[".expert_count"], short[".expert_used_count"] = m.Experts, 2
+		short[".expert_feed_forward_length"] = m.Hidden
 	}
 	maps.Copy(short, m.Values)
 	values := map[string]any{}

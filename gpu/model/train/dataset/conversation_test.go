@@ -78,8 +78,8 @@ func TestLossCoversOnlyReplies(t *testing.T) {
 		// Like Mistral's, this template adds text to the last message only if that is the user's.
 		moving = `{% for m in messages %}{% if m.role == 'user' %}[{% if loop.last %}sys{% endif %}{{ m.content }}]` +
 			`{% else %} {{ m.content }}${% endif %}{% endfor %}`
-		calling = `{{ tools[0].name }}{% for m in messages %}{% if m.tool_calls %}{{ m.tool_calls[0].name }}{% endif %}` +
-			`{{ m.content }}{% endfor %}`
+		calling = `{{ tools[0].name }}{% for m in messages %}{% if m.tool_calls %}{{ m.tool_calls[0].name }}` +
+			`{% endif %}{{ m.content }}{% endfor %}`
 		chat = `{"messages": [{"role": "user", "content": "a"}, {"role": "assistant", "content": "BC"},` +
 			`{"role": "user", "content": "d"}, {"role": "assistant", "content": [{"type": "text", "text": "E"}]}]}`
 		call = `{"tools": [{"name": "f"}], "prompt": null, "messages": [{"role": "user", "content": "a"},` +

@@ -42,7 +42,8 @@ func TestRead(t *testing.T) {
 
 func FuzzRead(f *testing.F) {
 	f.Add([]byte(`{"prompt": "a", "completion": "b"}`))
-	f.Add([]byte(`{"messages": [{"role": "user", "content": [{"text": "a"}]}, {"role": "assistant", "tool_calls": []}]}`))
+	f.Add([]byte(`{"messages": [{"role": "user", "content": [{"text": "a"}]},` +
+		`{"role": "assistant", "tool_calls": []}]}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		all, err := dataset.Read(bytes.NewReader(b))
 		if (err == nil) != (len(all) > 0) {

@@ -41,7 +41,8 @@ type split struct {
 type Step struct {
 	Loss   float64 // before the update, in nats per token
 	Tokens int
-	FLOP   uint64
+	// Cost holds the FLOP and the bytes of memory traffic, which determine the metered work.
+	kernel.Cost
 }
 
 const warmupSteps = 10
@@ -79,7 +80,7 @@ func (r *Run) Tokenize() (warnings []string, err error) {
 
 // Step trains on the next batch.
 func (r *Run) Step() (s Step, err error) {
-	o, number, before := r.options, len(r.Steps)+1, r.net.Work.FLOP
+	o, number, before := r.options, len(r.Steps)+1, r.net.Work
 	batch := dataset.Batch(r.train.sequences, o.Batch, number-1, o.LoRA.Seed)
 	s.Loss, err = r.net.Learn(batch, weights.AdamW{
 		Rate: o.Rate * min(1, float64(number)/warmupSteps), Decay: 0.01, Clip: 1,
@@ -93,7 +94,7 @@ func (r *Run) Step() (s Step, err error) {
 	for _, q := range batch {
 		s.Tokens += len(q.Tokens)
 	}
-	s.FLOP = r.net.Work.FLOP - before
+	s.FLOP, s.Bytes = r.net.Work.FLOP-before.FLOP, r.net.Work.Bytes-before.Bytes
 	r.Steps = append(r.Steps, s)
 	return s, nil
 }
@@ -142,13 +143,13 @@ func (r *Run) Outputs() ([]Output, error) {
 }
 
 func (r *Run) writeLosses(w io.Writer) error {
-	text := []byte("step,loss,tokens,flop,validation_loss\n")
+	text := []byte("step,loss,tokens,flop,bytes,validation_loss\n")
 	for number := range len(r.Steps) + 1 {
 		if number == 0 {
-			text = append(text, "0,,,,"...)
+			text = append(text, "0,,,,,"...)
 		} else {
 			s := r.Steps[number-1]
-			text = fmt.Appendf(text, "%d,%.6f,%d,%d,", number, s.Loss, s.Tokens, s.FLOP)
+			text = fmt.Appendf(text, "%d,%.6f,%d,%d,%d,", number, s.Loss, s.Tokens, s.FLOP, s.Bytes)
 		}
 		if loss, ok := r.Validations[number]; ok {
 			text = fmt.Appendf(text, "%.6f", loss)

@@ -15,7 +15,8 @@ import (
 	"idlemesh/gpu/model/train/finetune"
 )
 
-const chat = `{"messages": [{"role": "user", "content": "who pays"}, {"role": "assistant", "content": "the tenant"}]}` + "\n"
+const chat = `{"messages": [{"role": "user", "content": "who pays"},` +
+	`{"role": "assistant", "content": "the tenant"}]}` + "\n"
 
 // start loads and tokenizes a run on a tiny Llama 3 in safetensors format.
 func start(t *testing.T, more map[string]string, args ...string) (*finetune.Run, modeltest.Device, []string, error) {
@@ -90,7 +91,8 @@ func TestValidationLossFallsAndReleaseChangesNothing(t *testing.T) {
 func TestValidationDataIsNotTrainedOn(t *testing.T) {
 	alone, want := train(t, map[string]string{"data": chat}, false)
 	r, got := train(t, map[string]string{"data": chat, "validation": `{"prompt": "a", "completion": "b"}`}, false)
-	if len(alone.Validations) != 0 || len(r.Validations) != 2 || got["adapter.safetensors"] != want["adapter.safetensors"] {
+	if len(alone.Validations) != 0 || len(r.Validations) != 2 ||
+		got["adapter.safetensors"] != want["adapter.safetensors"] {
 		t.Errorf("validation losses %v and %v, or the adapters differ", alone.Validations, r.Validations)
 	}
 }
@@ -101,7 +103,8 @@ func TestWarningsAndErrors(t *testing.T) {
 		inputs     map[string]string
 		args, want string
 	}{
-		{map[string]string{"data": chat + short}, "-length 8", "1 of 2 examples exceed -length 8: 0 truncated and 1 skipped"},
+		{map[string]string{"data": chat + short}, "-length 8",
+			"1 of 2 examples exceed -length 8: 0 truncated and 1 skipped"},
 		{map[string]string{"data": chat}, "-length 8", "raise -length"},
 		{map[string]string{"data": chat, "chat_template": ""}, "", "no chat template"},
 		{map[string]string{"data": chat, "config": ""}, "", "--input config=config.json"},

@@ -93,7 +93,8 @@ func readModel(open llm.Opener) (*gguf.File, error) {
 		}
 		r, err := open(InputDir + huggingFaceInputs[name])
 		if errors.Is(err, fs.ErrNotExist) && (name == "config.json" || name == "tokenizer.json") {
-			err = errors.New("a model that is not GGUF needs --input config=config.json and --input tokenizer=tokenizer.json")
+			err = errors.New("a model that is not GGUF needs --input config=config.json " +
+				"and --input tokenizer=tokenizer.json")
 		}
 		if err != nil {
 			return nil, err

@@ -122,7 +122,9 @@ func (n *Network) frozenBackward(c kernel.Command, w *matrix) {
 		tile := whole.Slice(first, min(rows, whole.Rows-first))
 		c.K, c.A, c.B, c.Params[0] = uint32(tile.Rows), row(grad, first, 1), tile.Operand, w.out
 		if tile.Type != kernel.F32 && tile.Type != kernel.BF16 {
-			n.record(kernel.Command{Op: kernel.GetRows, M: c.K, N: w.in, K: c.K, Dst: n.dequantized, A: c.B, B: n.rowNumbers})
+			n.record(kernel.Command{
+				Op: kernel.GetRows, M: c.K, N: w.in, K: c.K, Dst: n.dequantized, A: c.B, B: n.rowNumbers,
+			})
 			c.B = n.dequantized
 		}
 		n.record(c)

@@ -55,7 +55,7 @@ func Adapt(b Base, length, batch int, lora LoRAConfig) (*Network, error) {
 	if err := n.attachLoRA(); err != nil {
 		return nil, err
 	}
-	return n, n.allocateScratch()
+	return n, n.allocateScratch(length)
 }
 
 // loader returns a loader that maps each part of the model up to the end of its last tensor.

@@ -33,11 +33,11 @@ type Network struct {
 	ids, losses, ropeFreqs  kernel.Buffer
 	last, final, logits     kernel.Operand // final hidden state, its norm and the logits of the current sequence
 	grad                    gradients
-	lora                    LoRAConfig      // zero unless an adapter is being trained
-	ropeFactors             []float32       // optional divisors of the RoPE frequencies
-	dequantized, rowNumbers kernel.Operand  // one tile of a frozen weight in float32, and the numbers of its rows
-	scratch                 []kernel.Buffer // buffers that hold nothing between steps; empty after Release
-	firstTarget             []int           // position of the first target in each sequence of the batch
+	lora                    LoRAConfig     // zero unless an adapter is being trained
+	ropeFactors             []float32      // optional divisors of the RoPE frequencies
+	dequantized, rowNumbers kernel.Operand // one tile of a frozen weight in float32, and the numbers of its rows
+	scratch                 scratch
+	firstTarget             []int // position of the first target in each sequence of the batch
 	cmds                    []kernel.Command
 }
 
@@ -89,7 +89,7 @@ func (n *Network) buildTrainable() error {
 	if err := n.build(func(name string, _ ...int) weights.Weight { return n.params.Find(name) }); err != nil {
 		return err
 	}
-	return n.allocateScratch()
+	return n.allocateScratch(n.length)
 }
 
 // tensorsOf lists the trainable tensors of a model under their GGUF names.
@@ -205,10 +205,7 @@ func (n *Network) load(batch []Sequence) (count int, err error) {
 	if len(batch) == 0 || len(batch) > n.batch {
 		return 0, fmt.Errorf("the batch has %d sequences, want 1 to %d", len(batch), n.batch)
 	}
-	if err := n.allocateScratch(); err != nil {
-		return 0, err
-	}
-	ids := make([]int32, 2*n.length*len(batch))
+	ids, longest := make([]int32, 2*n.length*len(batch)), 0
 	n.firstTarget = n.firstTarget[:0]
 	for i, s := range batch {
 		if len(s.Tokens) == 0 || len(s.Tokens) > n.length || len(s.Next) != len(s.Tokens) {
@@ -218,7 +215,10 @@ func (n *Network) load(batch []Sequence) (count int, err error) {
 		copy(ids[2*i*n.length:], s.Tokens)
 		copy(ids[(2*i+1)*n.length:], s.Next)
 		n.firstTarget = append(n.firstTarget, max(0, slices.IndexFunc(s.Next, func(id int32) bool { return id >= 0 })))
-		count += s.Targets()
+		count, longest = count+s.Targets(), max(longest, len(s.Tokens))
+	}
+	if err := n.allocateScratch(longest); err != nil {
+		return 0, err
 	}
 	p, err := binary.Append(nil, binary.LittleEndian, ids)
 	if err != nil {
