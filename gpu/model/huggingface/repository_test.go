@@ -76,7 +76,8 @@ func TestConvertedModelsMatchTransformers(t *testing.T) {
 				ids = slices.Insert(ids, 0, m.Tokenizer.Begin)
 			}
 			if !slices.Equal(ids, want.IDs) || m.Tokenizer.End != 1 || m.Tokenizer.Template == "" {
-				t.Fatalf("tokens %v, want %v; EOS %d, template %q", ids, want.IDs, m.Tokenizer.End, m.Tokenizer.Template)
+				t.Fatalf("tokens %v, want %v; EOS %d, template %q",
+					ids, want.IDs, m.Tokenizer.End, m.Tokenizer.Template)
 			}
 			_, err := m.Next(ids, llm.SamplingParams{})
 			got, unread := m.Logits()
@@ -165,7 +166,8 @@ func TestRefusesTruncatedAndOversizedShards(t *testing.T) {
 // FuzzRepository replaces one file of a valid repository, which must then be rejected or convert to valid GGUF.
 func FuzzRepository(f *testing.F) {
 	names := []string{
-		"config.json", "tokenizer_config.json", "generation_config.json", "model.safetensors.index.json", "tokenizer.json",
+		"config.json", "tokenizer_config.json", "generation_config.json", "model.safetensors.index.json",
+		"tokenizer.json",
 	}
 	for i, family := range families {
 		files := modeltest.Repository(f, family)

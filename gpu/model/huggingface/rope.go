@@ -46,7 +46,8 @@ func (c *config) fillRoPE() {
 	}
 	r := *cmp.Or(c.Scaling, c.RoPE.Global, &c.RoPE)
 	r.Type, r.Base = cmp.Or(r.Type, r.OldType, "default"), cmp.Or(r.Base, c.Base, c.RoPE.Base, 10000)
-	r.Rotated, r.OriginalContext = cmp.Or(r.Rotated, c.Rotated, 1), cmp.Or(r.OriginalContext, c.OriginalContext, c.Context)
+	r.Rotated = cmp.Or(r.Rotated, c.Rotated, 1)
+	r.OriginalContext = cmp.Or(r.OriginalContext, c.OriginalContext, c.Context)
 	c.RoPE = r
 }
 

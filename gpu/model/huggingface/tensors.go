@@ -49,7 +49,8 @@ var ggufNames = map[string]string{
 	"block_sparse_moe.experts.w2": "ffn_down_exps",
 }
 
-var tensorName = regexp.MustCompile(`^(?:model\.layers\.(\d{1,5})\.)?(?:(.+\.experts\.)(\d{1,4})\.)?(.+)\.(weight|bias)$`)
+var tensorName = regexp.MustCompile(
+	`^(?:model\.layers\.(\d{1,5})\.)?(?:(.+\.experts\.)(\d{1,4})\.)?(.+)\.(weight|bias)$`)
 
 // ggufName returns the GGUF name of a tensor, and the number of its expert or zero.
 func (c *config) ggufName(original string) (name string, expert int, err error) {

@@ -130,13 +130,10 @@ func (r *repository) copyRange(
 	for have < end && err == nil {
 		err = r.retry(ctx, func() error {
 			before := have
-			err := r.get(ctx, r.urlPath(f), fmt.Sprint(have, "-", min(have+rangeSize, end)-1), func(a *http.Response) error {
-				if a.StatusCode == http.StatusOK { // The server ignored the range, and sends the file from its start.
-					if _, err := io.CopyN(io.Discard, a.Body, before); err != nil {
-						return err
-					}
-				} else if got := a.Header.Get("Content-Range"); !strings.HasPrefix(got, fmt.Sprint("bytes ", have, "-")) {
-					return fmt.Errorf("the hub returned the range %.80q, want one from byte %d", got, have)
+			byteRange := fmt.Sprint(have, "-", min(have+rangeSize, end)-1)
+			err := r.get(ctx, r.urlPath(f), byteRange, func(a *http.Response) error {
+				if err := skipTo(a, before); err != nil {
+					return err
 				}
 				return copyWithProgress(ctx, io.NewOffsetWriter(w, before), io.LimitReader(a.Body, end-before),
 					func(done int64) {
@@ -154,6 +151,18 @@ func (r *repository) copyRange(
 		})
 	}
 	return err
+}
+
+// skipTo makes sure that the next byte of a response is the one at the given offset of the file.
+func skipTo(r *http.Response, offset int64) error {
+	if r.StatusCode == http.StatusOK { // The server ignored the range, and sends the file from its start.
+		_, err := io.CopyN(io.Discard, r.Body, offset)
+		return err
+	}
+	if got := r.Header.Get("Content-Range"); !strings.HasPrefix(got, fmt.Sprint("bytes ", offset, "-")) {
+		return fmt.Errorf("the hub returned the range %.80q, want one from byte %d", got, offset)
+	}
+	return nil
 }
 
 // download saves a file under path, unless it is there already. An incomplete download is kept next to it.

@@ -146,7 +146,8 @@ func TestFetchAndConvertShardedRepository(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	_, err = c.Convert(ctx, dir, "", func(string, int64, int64) { cancel() })
-	if left, _ := filepath.Glob(filepath.Join(c.Downloads(), "*.part")); !errors.Is(err, context.Canceled) || left != nil {
+	left, _ := filepath.Glob(filepath.Join(c.Downloads(), "*.part"))
+	if !errors.Is(err, context.Canceled) || left != nil {
 		t.Errorf("a cancelled conversion leaves %q, %v", left, err)
 	}
 }
@@ -160,7 +161,8 @@ func TestConvertChecksShapesBeforeWriting(t *testing.T) {
 		}
 	}
 	_, err := c.Convert(t.Context(), dir, "", quiet)
-	if written, _ := os.ReadDir(c.Downloads()); err == nil || !strings.Contains(err.Error(), "blk.2.") || written != nil {
+	if written, _ := os.ReadDir(c.Downloads()); err == nil || !strings.Contains(err.Error(), "blk.2.") ||
+		written != nil {
 		t.Errorf("Convert = %v, and wrote %v", err, written)
 	}
 }
