@@ -54,9 +54,17 @@ simulate seeds="2000":
 mutants:
     .ci/mutants
 
-# Compare logits, tokens and speed with llama.cpp; needs Node.js
-compare:
+# Run the comparisons below, and compare logits, tokens and speed with llama.cpp; needs Node.js
+compare: compare-onnx compare-models
     wasm-examples/generate/compare.sh
+
+# Compare the ONNX runner's results and speed with onnxruntime; installs PyTorch
+compare-onnx:
+    wasm-examples/onnx/compare.sh
+
+# Compare a trained model's perplexity and fine-tuning with transformers, llama.cpp and peft; installs PyTorch
+compare-models:
+    .ci/models compare
 
 # Run the linters
 lint:

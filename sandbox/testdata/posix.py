@@ -1,5 +1,10 @@
 """Exercises the system calls that ordinary Python programs use."""
-import os, select, shutil, subprocess, tempfile, time
+import os
+import select
+import shutil
+import subprocess
+import tempfile
+import time
 
 os.set_blocking(0, False)
 print("blocking", os.get_blocking(0), os.get_blocking(1))
@@ -10,7 +15,7 @@ time.sleep(0.2)
 print("slept", round(time.monotonic() - began, 1))
 
 try:
-    subprocess.run(["ls"])
+    subprocess.run(["ls"], check=False)
 except OSError as e:
     print("subprocess", e)
 
@@ -24,4 +29,5 @@ with tempfile.TemporaryDirectory() as d:
     with open(d + "/a/b/c", "w") as f:
         f.write("moved")
     shutil.move(d + "/a", "/out/a")
-print("move", open("/out/a/b/c").read(), os.listdir("/tmp"))
+with open("/out/a/b/c") as f:
+    print("move", f.read(), os.listdir("/tmp"))

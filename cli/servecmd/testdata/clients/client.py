@@ -7,7 +7,7 @@ import pydantic
 
 client = openai.OpenAI()
 chat = client.chat.completions
-q = dict(model="m", seed=1, max_completion_tokens=200, messages=[{"role": "user", "content": "Hello"}])
+q = {"model": "m", "seed": 1, "max_completion_tokens": 200, "messages": [{"role": "user", "content": "Hello"}]}
 
 assert [m.id for m in client.models.list()] == ["m", "other"]
 whole = chat.create(**q)
