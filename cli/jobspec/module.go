@@ -130,7 +130,7 @@ func readModule(ctx context.Context, t term.Terminal, path string) (string, []by
 func FitModel(ctx context.Context, cl *client.Client, r *client.Request) error {
 	need, err := preflight.Prepare(r)
 	if err != nil {
-		return term.Usage("use a complete model file of a family and type listed in docs/reference/models.md",
+		return term.Usage("use complete files in the formats that docs/reference/models.md lists",
 			"submit: %s", term.Clean(err.Error()))
 	}
 	return fit(ctx, cl, r, need, "the model and its KV cache", "fewer -steps, a smaller quantisation")
