@@ -213,14 +213,15 @@ func (l *Ledger) start(dir string, s storeInfo, saved savedHead, slot int) (err 
 		}
 	}
 	// Write the current head so that both slots are valid from here on.
+	current := l.UnsignedHead() // During a Replace, Head may store a signature at any time.
 	now := savedHead{
-		Mesh: l.mesh.Ref(), Before: l.head.Size, Prior: l.head.Root, Size: l.head.Size, Root: l.head.Root,
+		Mesh: l.mesh.Ref(), Before: current.Size, Prior: current.Root, Size: current.Size, Root: current.Root,
 		Time: l.time, Mark: l.raftIndex,
 	}
 	if err := cmp.Or(l.headFile.write(now), l.headFile.sync()); err != nil {
 		return err
 	}
-	head, err := tree.Sign(l.key, l.mesh.Ref(), l.head.Size, l.head.Root)
+	head, err := tree.Sign(l.key, l.mesh.Ref(), current.Size, current.Root)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.head = head
