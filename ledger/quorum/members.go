@@ -202,7 +202,7 @@ func voters(c raft.Configuration) (out []raft.Server) {
 // It also logs leader changes.
 func (m *Member) promoteLoop(ctx context.Context) {
 	var before record.NodeID
-	for ctx.Err() == nil {
+	for size := m.cfg.Ledger.Head().Size; ctx.Err() == nil; {
 		if id, ok := m.Leader(); ok && id != before {
 			before = id
 			m.cfg.Log.Info("quorum: new leader", "keeper", id.Short(), "here", id == m.id)
@@ -212,10 +212,11 @@ func (m *Member) promoteLoop(ctx context.Context) {
 				if id, removed := m.isRemoved(s); removed {
 					m.evict(ctx, id)
 				} else if s.Suffrage != raft.Voter {
-					m.promote(ctx, r, s)
+					m.promote(ctx, r, s, size)
 				}
 			}
 		}
+		size = m.cfg.Ledger.Head().Size
 		select {
 		case <-time.After(m.pollInterval()):
 		case <-ctx.Done():
@@ -226,14 +227,15 @@ func (m *Member) promoteLoop(ctx context.Context) {
 // maxVoterLag is how many batches a keeper may lag behind and still be promoted to voter.
 const maxVoterLag = 64
 
-func (m *Member) promote(ctx context.Context, r *raft.Raft, s raft.Server) {
+// promote makes a keeper a voter once its ledger has the given size, which the leader's had one poll earlier. A keeper
+// receives the raft log long before it has applied it, and cannot sign tree heads or answer reads until then.
+func (m *Member) promote(ctx context.Context, r *raft.Raft, s raft.Server, size uint64) {
 	n, err := parseName(string(s.ID))
 	if err != nil {
 		return
 	}
 	st, err := call[emptyRequest, peerState](ctx, m, n.id, streamState, emptyRequest{})
-	if err != nil || st.Name != n.String() || st.Last+maxVoterLag < r.CommitIndex() ||
-		st.Size == 0 && m.cfg.Ledger.Head().Size > 0 {
+	if err != nil || st.Name != n.String() || st.Last+maxVoterLag < r.CommitIndex() || st.Size < size {
 		return
 	}
 	if err := r.AddVoter(s.ID, s.Address, 0, changeTimeout).Error(); err != nil {

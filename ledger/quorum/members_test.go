@@ -1,9 +1,16 @@
 package quorum_test
 
 import (
+	"context"
 	"errors"
+	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"idlemesh/ledger/quorum"
 )
@@ -32,4 +39,30 @@ func testRemove(t *testing.T) {
 		t.Errorf("remove the one that is down: %v", err)
 	}
 	c.append(a.next(1))
+}
+
+// Operators take the next keeper down once a new one votes, so a voter must be able to sign tree heads.
+func TestKeeperVotesOnlyAfterApplyingTheLog(t *testing.T) {
+	c := newCluster(t, 3).start()
+	a, ctx := c.author(), context.Background()
+	var size uint64
+	for range 60 {
+		size = mustAccept(t, c.append(a.next(1))) + 1
+	}
+	slow := c.all[(slices.Index(c.all, c.leader())+1)%3]
+	slow.shutdown()
+	slow.fs = errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpFileSyncData && strings.Contains(op.Path, "/ledger/") {
+			time.Sleep(30 * time.Millisecond)
+		}
+		return nil
+	}))
+	slow.start()
+	c.waitFor("the keeper to rejoin", func() bool { return slow.ledger.Head().Size > 0 })
+	c.waitFor("the keeper to vote again", func() bool {
+		return !slices.ContainsFunc(c.leader().member.Members(ctx), func(x quorum.Status) bool { return !x.Votes })
+	})
+	if got := slow.ledger.Head().Size; got != size {
+		t.Errorf("the keeper votes with %d of %d entries", got, size)
+	}
 }
