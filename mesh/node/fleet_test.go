@@ -3,6 +3,7 @@ package node_test
 import (
 	"context"
 	"fmt"
+	"log"
 	"log/slog"
 	"math/rand/v2"
 	"net"
@@ -107,10 +108,12 @@ func advertiseOnly(ctx context.Context, key identity.Key, m record.Mesh, adverti
 			if err != nil {
 				return err
 			}
-			// A failed call shows in the number of providers that the gateways list.
-			reply, _ := wire.Call(ctx, e, id, wire.AdvertiseFeatures, wire.FeatureAdvert{
+			reply, err := wire.Call(ctx, e, id, wire.AdvertiseFeatures, wire.FeatureAdvert{
 				Advert: advert, Features: record.AllFeatures, Supports: record.LatestLevel, Uplinks: uplinks,
 			})
+			if err != nil && ctx.Err() == nil {
+				log.Print("fake provider: ", err)
+			}
 			next = min(next, max(reply.Interval, wire.MinAdvertInterval))
 		}
 		advertised()

@@ -129,6 +129,7 @@ func fewestListed(b *testing.B, clients []*client.Client) int {
 		}
 		counts = append(counts, n)
 	}
+	log.Print("the gateways list ", counts)
 	return slices.Min(counts)
 }
 
