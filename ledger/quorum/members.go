@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -202,21 +203,26 @@ func voters(c raft.Configuration) (out []raft.Server) {
 // It also logs leader changes.
 func (m *Member) promoteLoop(ctx context.Context) {
 	var before record.NodeID
-	for size := m.cfg.Ledger.Head().Size; ctx.Err() == nil; {
+	var learners []raft.Server // the non-voters at the previous poll
+	var size uint64            // the ledger's size at that poll
+	for ctx.Err() == nil {
 		if id, ok := m.Leader(); ok && id != before {
 			before = id
 			m.cfg.Log.Info("quorum: new leader", "keeper", id.Short(), "here", id == m.id)
 		}
+		known, target := learners, size
+		learners, size = nil, m.cfg.Ledger.Head().Size
 		if r, err := m.leading(); err == nil {
 			for _, s := range members(r).Servers {
 				if id, removed := m.isRemoved(s); removed {
 					m.evict(ctx, id)
 				} else if s.Suffrage != raft.Voter {
-					m.promote(ctx, r, s, size)
+					if learners = append(learners, s); slices.Contains(known, s) {
+						m.promote(ctx, r, s, target)
+					}
 				}
 			}
 		}
-		size = m.cfg.Ledger.Head().Size
 		select {
 		case <-time.After(m.pollInterval()):
 		case <-ctx.Done():
