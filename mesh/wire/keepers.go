@@ -12,13 +12,20 @@ import (
 )
 
 // Keepers is a failover client for a mesh's keepers (ledger replicas). Any keeper can handle a request. Each request
-// goes first to the keeper that responded most recently, and then to the others in the order that a Picker chooses.
-// Keepers is safe for concurrent use.
+// goes first to the caller's own keeper or to the one that responded most recently, and then to the others in the
+// order that a Picker chooses. Keepers is safe for concurrent use.
 type Keepers struct {
 	picker *Picker
 	mesh   record.Mesh
-	last   atomic.Pointer[record.NodeID] // the keeper that responded last
+	self   record.NodeID
+
+	last       atomic.Pointer[record.NodeID] // the keeper that responded last
+	selfFailed atomic.Pointer[time.Time]     // when the caller's own keeper was last unavailable
 }
+
+// selfRetry is how long a node avoids its own keeper after a failure. A keeper is unavailable while it catches up after
+// a start, and its node must not depend on a remote keeper from then on.
+const selfRetry = 15 * time.Second
 
 // stallTimeout is how long to wait for the first reply of a keeper that still answers probes, for example because only
 // its disk hangs. It is longer than a leader election, which the keeper may be waiting for.
@@ -27,18 +34,22 @@ const stallTimeout = 2 * time.Second
 // KeepersOf returns a client for the keepers of mesh m that connects through o. The last argument is the caller's own
 // node ID. If that node is a keeper, it is tried first. The client follows membership changes; see Current.
 func KeepersOf(m record.Mesh, o Opener, me record.NodeID) *Keepers {
-	k := &Keepers{picker: PickerOf(o), mesh: m}
+	k := &Keepers{picker: PickerOf(o), mesh: m, self: me}
 	k.last.Store(&me)
+	k.selfFailed.Store(new(time.Time))
 	return k
 }
 
 func (k *Keepers) current() []record.Member { return Current(k.picker, k.mesh).Keepers }
 
-// preferred returns the keepers, starting with the one that responded last.
+// preferred returns the keepers, starting with the one to try first.
 func (k *Keepers) preferred() []record.NodeID {
 	ids := IDs(k.current())
-	last := max(0, slices.Index(ids, *k.last.Load()))
-	return slices.Concat(ids[last:], ids[:last])
+	first := slices.Index(ids, k.self)
+	if first < 0 || time.Since(*k.selfFailed.Load()) < selfRetry {
+		first = max(0, slices.Index(ids, *k.last.Load()))
+	}
+	return slices.Concat(ids[first:], ids[:first])
 }
 
 // Try runs f against the keepers like Picker.Try, for a caller that needs several replies from the same keeper.
@@ -96,6 +107,10 @@ func askOne[Q, R any](
 			} else if errors.Is(context.Cause(ctx), stall) {
 				err = stall
 				onStall()
+			}
+			if id == k.self && Is(err, Unavailable) {
+				k.selfFailed.Store(new(time.Now()))
+				k.picker.Report(id, true) // The Picker would otherwise keep ranking it behind keepers that replied.
 			}
 			if !yield(r, err) {
 				return

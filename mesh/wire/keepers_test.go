@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -126,6 +127,28 @@ func TestKeeperFailover(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestNodeReturnsToItsOwnKeeper(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		own, other := record.PublicKey{1}, record.PublicKey{2}
+		k := &keepers{heads: map[record.NodeID]func(context.Context) (wire.HeadReply, error){
+			own.ID(): busy, other.ID(): fine,
+		}}
+		all := wire.KeepersOf(record.Mesh{Keepers: []record.Member{{Key: own}, {Key: other}}}, k, own.ID())
+		check := func(when string, want ...record.NodeID) {
+			k.takeAsked()
+			_, err := wire.Ask(t.Context(), all, wire.Head, wire.HeadRequest{})
+			if err != nil || !slices.Equal(k.asked, want) {
+				t.Errorf("%s, the node asked %v (%v), want %v", when, k.asked, err, want)
+			}
+		}
+		check("while its keeper catches up", own.ID(), other.ID())
+		k.heads[own.ID()] = fine
+		check("just after that failure", other.ID())
+		time.Sleep(time.Minute)
+		check("a minute later", own.ID())
+	})
 }
 
 // A frozenNode accepts no stream for one node, and passes the others on.
