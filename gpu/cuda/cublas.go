@@ -10,6 +10,7 @@ import (
 	"math"
 	"unsafe"
 
+	"idlemesh/gpu/internal/simt"
 	"idlemesh/gpu/kernel"
 )
 
@@ -23,7 +24,7 @@ func (b *Backend) probeCuBLASLocked() error {
 		C.free(unsafe.Pointer(path))
 		if why == nil {
 			agrees, err := b.compareLocked()
-			b.plan.cuBLAS = agrees
+			b.plan.CuBLAS = agrees
 			return err
 		}
 	}
@@ -40,26 +41,26 @@ func (b *Backend) compareLocked() (bool, error) {
 	}
 	defer b.releaseLocked(&mem)
 	at := func(i uint64) uint64 { return mem.addr + 4*words*i }
-	test := plan{compile: b.compile, functions: b.plan.functions}
+	test := simt.Plan{GroupSize: simt.LargeGroup, Function: b.compile}
 	noise := kernel.Command{Op: kernel.Random, M: 1, N: words, Params: [10]uint32{4: kernel.Normal}}
 	for i := range uint64(4) {
 		noise.Params[0] = uint32(min(i, 2)) // both outputs start with the same values
-		test.add(&noise, [4]uint64{at(i)})
+		test.Add(&noise, [4]uint64{at(i)})
 	}
 	c := kernel.Command{Op: kernel.Gemm, M: m, N: n, K: k, L: l,
 		Params: [10]uint32{ld, ld, ld, words / 2, words / 2, words / 2, math.Float32bits(0.5), math.Float32bits(2)}}
 	for _, c.Flags = range []uint16{0, kernel.TransA, kernel.TransB | kernel.ReLU} {
 		for i, other := range []bool{false, true} {
-			test.cuBLAS = other
-			test.add(&c, [4]uint64{at(2 + uint64(i)), at(0), at(1)})
+			test.CuBLAS = other
+			test.Add(&c, [4]uint64{at(2 + uint64(i)), at(0), at(1)})
 		}
 	}
-	if test.err != nil {
-		return false, test.err
+	if test.Err != nil {
+		return false, test.Err
 	}
 	got := make([]byte, 2*4*words)
 	if err := b.check("test cuBLAS",
-		C.run(&b.gpu, (*C.launch)(unsafe.Pointer(&test.launches[0])), C.size_t(len(test.launches)))); err != nil {
+		C.run(&b.gpu, (*C.launch)(unsafe.Pointer(&test.Launches[0])), C.size_t(len(test.Launches)))); err != nil {
 		return false, err
 	}
 	if err := b.check("test cuBLAS",

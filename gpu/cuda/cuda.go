@@ -14,14 +14,11 @@ import (
 	"time"
 	"unsafe"
 
+	"idlemesh/gpu/internal/simt"
 	"idlemesh/gpu/kernel"
 )
 
 const (
-	// The backend leaves part of the GPU's memory free for scratch space, the display and the CUDA contexts of
-	// several workers. That part is 1 GiB or one twelfth of the memory, whichever is larger, and buffers cannot use
-	// it.
-	minReserve, reserveDivisor = 1 << 30, 12
 	// idleTimeout is how long the CUDA context is kept for the next run after the last buffer is freed.
 	idleTimeout = 10 * time.Second
 	// maxLaunch is the time after which a launch counts as hung. A launch normally takes a fraction of a second.
@@ -42,10 +39,11 @@ type Backend struct {
 	kernels map[string]string // PTX module of each kernel, keyed by name
 
 	running sync.Mutex // held for the duration of a launch
-	plan    plan
+	plan    simt.Plan
 
 	mu           sync.Mutex // guards all other use of the GPU
 	hasContext   bool
+	functions    map[string]uint64 // handles of the kernels compiled so far
 	idle         *time.Timer
 	bufs         []buffer // indexed by handle; index 0 is unused
 	free         []kernel.Buffer
@@ -67,6 +65,7 @@ func Open(number int) (*Backend, error) {
 
 func open(library string, number int, cuBLAS ...string) (*Backend, error) {
 	b := &Backend{bufs: make([]buffer, 1), pool: map[uint64][]uint64{}, cuBLAS: cuBLAS}
+	b.plan = simt.Plan{GroupSize: simt.LargeGroup, Function: b.compile}
 	path := C.CString(library)
 	defer C.free(unsafe.Pointer(path))
 	if why := C.open_library(&b.gpu.f, path); why != nil {
@@ -78,8 +77,7 @@ func open(library string, number int, cuBLAS ...string) (*Backend, error) {
 	if r := C.describe(&b.gpu.f, C.int(number), &b.gpu.device, &name[0], &memory, &version[0]); r != 0 {
 		return nil, fmt.Errorf("%w: device %d: %s", ErrNoGPU, number, b.errorString(r))
 	}
-	b.model, b.vram = C.GoString(&name[0]), uint64(memory)-min(uint64(memory)/2,
-		max(minReserve, uint64(memory)/reserveDivisor))
+	b.model, b.vram = C.GoString(&name[0]), simt.UsableMemory(uint64(memory))
 	b.description = fmt.Sprintf("%s, compute capability %d.%d, driver for CUDA %d.%d",
 		b.model, version[1], version[2], version[0]/1000, version[0]%1000/10)
 	if version[1]*10+version[2] < minCapability {
@@ -143,12 +141,15 @@ func (b *Backend) createContextLocked() error {
 		C.end(&b.gpu)
 		return err
 	}
-	b.hasContext, b.plan.compile, b.plan.functions = true, b.compile, map[string]uint64{}
+	b.hasContext, b.functions = true, map[string]uint64{}
 	return nil
 }
 
 // compile has the driver JIT-compile the named kernel and caches the result.
 func (b *Backend) compile(name string) (uint64, error) {
+	if f, ok := b.functions[name]; ok {
+		return f, nil
+	}
 	f, err := b.load(name, b.kernels[name])
 	// Future drivers may drop support for the sm_70 target, so retry with sm_75.
 	if err != nil && !errors.Is(err, ErrMemory) {
@@ -156,7 +157,7 @@ func (b *Backend) compile(name string) (uint64, error) {
 			".target sm_75").Replace(b.kernels[name]))
 	}
 	if err == nil {
-		b.plan.functions[name] = f
+		b.functions[name] = f
 	}
 	return f, err
 }
@@ -199,7 +200,7 @@ func (b *Backend) destroyContextLocked() {
 	b.trimLocked()
 	b.releaseLocked(&b.scratch)
 	C.end(&b.gpu)
-	b.hasContext, b.plan.cuBLAS, b.cuBLASProbed = false, false, false
+	b.hasContext, b.plan.CuBLAS, b.cuBLASProbed = false, false, false
 }
 
 // closeIfIdle destroys the CUDA context if no buffers are allocated.

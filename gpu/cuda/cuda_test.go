@@ -32,7 +32,7 @@ const (
 // driver compiles the fake CUDA driver in testdata, which runs kernels on the CPU through OpenCL.
 func driver(t testing.TB) string {
 	t.Helper()
-	kernels, err := filepath.Abs("kernels")
+	kernels, err := filepath.Abs("../internal/simt/kernels")
 	if err != nil {
 		t.Fatal(err)
 	}

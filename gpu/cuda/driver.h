@@ -78,7 +78,7 @@ typedef struct {
   char *stage; // double buffer: one half is filled while the other is transferred
 } gpu;
 
-// A launch mirrors the type of the same name in plan.go.
+// A launch mirrors simt.Launch.
 typedef struct {
   uint64_t function, groups;
   address at[5];

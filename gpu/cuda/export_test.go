@@ -15,10 +15,10 @@ func (b *Backend) HasContext() bool {
 }
 
 // UsesCuBLAS reports whether b uses cuBLAS for GEMMs.
-func (b *Backend) UsesCuBLAS() bool { return b.plan.cuBLAS }
+func (b *Backend) UsesCuBLAS() bool { return b.plan.CuBLAS }
 
 // Launches plans cmds, reusing b's plan, and returns the number of kernel launches.
 func (b *Backend) Launches(cmds []kernel.Command) int {
 	_ = b.prepare(cmds)
-	return len(b.plan.launches)
+	return len(b.plan.Launches)
 }

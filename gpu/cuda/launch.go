@@ -7,13 +7,13 @@ import "C"
 
 import (
 	"fmt"
-	"math/bits"
 	"unsafe"
 
+	"idlemesh/gpu/internal/simt"
 	"idlemesh/gpu/kernel"
 )
 
-var _ [C.sizeof_launch]byte = [unsafe.Sizeof(launch{})]byte{}
+var _ [C.sizeof_launch]byte = [unsafe.Sizeof(simt.Launch{})]byte{}
 
 // maxGroups is the maximum number of work-groups in one launch.
 const maxGroups = 1<<31 - 1
@@ -32,7 +32,7 @@ func (b *Backend) Launch(stop <-chan struct{}, cmds []kernel.Command) error {
 		return err
 	}
 	return b.check("launch",
-		C.run(&b.gpu, (*C.launch)(unsafe.Pointer(&b.plan.launches[0])), C.size_t(len(b.plan.launches))))
+		C.run(&b.gpu, (*C.launch)(unsafe.Pointer(&b.plan.Launches[0])), C.size_t(len(b.plan.Launches))))
 }
 
 // prepare plans the kernel launches for cmds and allocates the scratch memory that they need.
@@ -40,33 +40,32 @@ func (b *Backend) prepare(cmds []kernel.Command) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p := &b.plan
-	p.launches, p.scratch, p.err = p.launches[:0], 0, nil
+	p.Reset()
 	for i := range cmds {
 		c := &cmds[i]
-		if !b.cuBLASProbed && suitsCuBLAS(c) {
+		if !b.cuBLASProbed && simt.SuitsCuBLAS(c) {
 			if err := b.probeCuBLASLocked(); err != nil {
 				return err
 			}
 		}
-		p.add(c, [4]uint64{
+		p.Add(c, [4]uint64{
 			b.addressLocked(&c.Dst), b.addressLocked(&c.A), b.addressLocked(&c.B), b.addressLocked(&c.C),
 		})
 	}
-	if p.err != nil {
-		return p.err
+	if p.Err != nil {
+		return p.Err
 	}
-	// Reallocate the scratch memory if it is too small, or if an earlier command list made it grow beyond the budget.
-	if p.scratch > b.scratch.size || p.scratch <= scratchBudget && b.scratch.size > scratchBudget {
+	if size := p.ScratchSize(b.scratch.size); size != b.scratch.size {
 		b.releaseLocked(&b.scratch)
-		m, err := b.allocLocked(1 << bits.Len64(max(p.scratch, page)-1))
+		m, err := b.allocLocked(size)
 		if err != nil {
 			return fmt.Errorf("memory for kernels: %w", err)
 		}
 		b.scratch = m
 	}
-	for i := range p.launches {
-		l := &p.launches[i]
-		if l.addrs[4] = b.scratch.addr; l.groups > maxGroups {
+	for i := range p.Launches {
+		l := &p.Launches[i]
+		if l.Addrs[4] = b.scratch.addr; l.Groups > maxGroups {
 			return fmt.Errorf("%w: a command for more than %d groups of threads", ErrMemory, maxGroups)
 		}
 	}

@@ -1,3 +1,8 @@
+// Package cuda runs kernels on NVIDIA GPUs using only the CUDA driver API. The driver is loaded at run time, so
+// building needs no CUDA toolkit and the same binary runs without a GPU, where Open returns an error.
+//
+// The kernels of package simt are embedded as PTX, which the driver JIT-compiles. Like cpu.Backend, a Backend trusts
+// its caller to validate commands. It is safe for concurrent use, but launches that share buffers must not overlap.
 package cuda
 
 import (
@@ -14,7 +19,7 @@ import (
 // The kernels are compiled to PTX for the oldest supported GPU, and the driver JIT-compiles that for newer ones.
 // gzip -n omits the timestamp, so that the output is reproducible.
 //
-//go:generate sh -c "clang-19 -x cl -cl-std=CL1.2 --target=nvptx64-nvidia-cuda -march=sm_70 -O3 -Xclang -finclude-default-header -Xclang -mlink-builtin-bitcode -Xclang /usr/lib/clc/nvptx64--nvidiacl.bc -Wno-linker-warnings -cl-fp32-correctly-rounded-divide-sqrt -S -o kernels.ptx kernels/all.cl && gzip -9nf kernels.ptx"
+//go:generate sh -c "clang-19 -x cl -cl-std=CL1.2 --target=nvptx64-nvidia-cuda -march=sm_70 -O3 -Xclang -finclude-default-header -Xclang -mlink-builtin-bitcode -Xclang /usr/lib/clc/nvptx64--nvidiacl.bc -Wno-linker-warnings -cl-fp32-correctly-rounded-divide-sqrt -S -o kernels.ptx ../internal/simt/kernels/all.cl && gzip -9nf kernels.ptx"
 
 //go:embed kernels.ptx.gz
 var compressedPTX []byte

@@ -85,8 +85,8 @@ static float derivative(uint f, float v, float p) {
   case 5: return -1 / (v * v);
   case 6: return exp_(v);
   case 7: return 1 / v;
-  case 8: sincos_(v, &cosine); return cosine;
-  case 9: return -sincos_(v, &cosine);
+  case 8: sincos_(f64_of_float(v), &cosine); return cosine;
+  case 9: return -sincos_(f64_of_float(v), &cosine);
   case 10: t = tanh_(v); return 1 - t * t;
   case 11: return t * (1 - t);
   case 12: return 0x1.20dd76p+0f * exp_(-(v * v));

@@ -59,7 +59,7 @@ KERNEL(sort_near) {
   s[t + SIZE] = keys[t + SIZE];
   barrier(CLK_LOCAL_MEM_FENCE);
   for (uint run = x.q[3]; run <= x.q[4]; run++)
-    for (uint apart = run > 9 ? SIZE : 1u << (run - 1); apart > 0; apart /= 2) {
+    for (uint apart = min((uint)SIZE, 1u << (run - 1)); apart > 0; apart /= 2) {
       uint i = 2 * t - (t & (apart - 1));
       ulong v = s[i], w = s[i + apart];
       exchange(&v, &w, (from + i) & ((1ul << x.q[2]) - 1), 1ul << run);
@@ -79,31 +79,34 @@ KERNEL(topk) {
   ((global uint *)c)[x.q[0] * (size_t)x.k + i] = id;
 }
 
-static double candidate_weight(ulong candidate) { return as_float((uint)(candidate >> 32)); }
+static f64 candidate_weight(ulong candidate) { return f64_of_float(as_float((uint)(candidate >> 32))); }
+
+// reaches compares two weights. They are not negative, so their bits have the same order as their values.
+static bool reaches(f64 weight, f64 goal, bool pass) { return !f64_is_nan(goal) && (pass ? weight > goal : weight >= goal); }
 
 // search_cdf returns the first of n candidates at which the cumulative weight reaches a threshold. The part parameter
 // gives the threshold as a fraction of the total weight. If the pass flag is set, the weight must exceed the
 // threshold. Every thread of the work-group must call it, with SIZE + 1 elements of local memory in s.
-static size_t search_cdf(global const ulong *candidates, size_t n, double part, bool pass, local double *s) {
+static size_t search_cdf(global const ulong *candidates, size_t n, float part, bool pass, local f64 *s) {
   size_t t = get_local_id(0), piece = (n + SIZE - 1) / SIZE, from = min(t * piece, n), end = min(from + piece, n);
-  double run = 0;
-  for (size_t i = from; i < end; i++) run += candidate_weight(candidates[i]);
+  f64 run = 0;
+  for (size_t i = from; i < end; i++) run = f64_add(run, candidate_weight(candidates[i]));
   s[t] = run;
   barrier(CLK_LOCAL_MEM_FENCE);
   if (t == 0) {
     s[SIZE] = 0;
-    for (uint i = 1; i < SIZE; i++) s[i] += s[i - 1];
+    for (uint i = 1; i < SIZE; i++) s[i] = f64_add(s[i], s[i - 1]);
   }
   barrier(CLK_LOCAL_MEM_FENCE);
-  double goal = part * s[SIZE - 1], before = t ? s[t - 1] : 0, after = s[t];
-  if ((pass ? before <= goal : before < goal) && (pass ? after > goal : after >= goal)) {
+  f64 goal = f64_mul(f64_of_float(part), s[SIZE - 1]), before = t ? s[t - 1] : 0, after = s[t];
+  if (!reaches(before, goal, pass) && reaches(after, goal, pass)) {
     size_t last = from;
     run = before;
     for (size_t i = from; i < end; i++) {
-      double w = candidate_weight(candidates[i]);
+      f64 w = candidate_weight(candidates[i]);
       if (w > 0) last = i;
-      run += w;
-      if (pass ? run > goal : run >= goal) break;
+      run = f64_add(run, w);
+      if (reaches(run, goal, pass)) break;
     }
     s[SIZE] = last;
   }
@@ -116,7 +119,7 @@ static size_t search_cdf(global const ulong *candidates, size_t n, double part, 
 // sample samples one row per work-group. It turns the row's sort keys into candidates in place, by replacing
 // each key's value with its softmax weight.
 KERNEL(sample) {
-  local double s[SIZE + 1];
+  local f64 s[SIZE + 1];
   local float f[SIZE];
   size_t row = x.q[0] + get_group_id(0), n = x.k ? x.k : x.n;
   global ulong *candidates = (global ulong *)scratch + (get_group_id(0) << x.q[2]);
@@ -133,6 +136,6 @@ KERNEL(sample) {
   uint word = philox(((ulong)x.p[3] << 32 | x.p[2]) + row, (uint2)(x.p[0], x.p[1])).x;
   bool cut = param(&x, 5) > 0 && param(&x, 5) < 1;
   for (int drawn = !cut; drawn < 2; drawn++) // pass 0 finds the top-p cutoff, and pass 1 samples
-    n = search_cdf(candidates, n, drawn ? (double)(word >> 8) * 0x1p-24 : param(&x, 5), drawn, s) + !drawn;
+    n = search_cdf(candidates, n, drawn ? (float)(word >> 8) * 0x1p-24f : param(&x, 5), drawn, s) + !drawn;
   if (get_local_id(0) == 0) ((global uint *)dst)[row] = ~(uint)candidates[n];
 }

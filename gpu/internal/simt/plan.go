@@ -1,11 +1,8 @@
-// Package cuda runs kernels on NVIDIA GPUs using only the CUDA driver API. The driver is loaded at run time, so
-// building needs no CUDA toolkit and the same binary runs without a GPU, where Open returns an error.
+// Package simt holds the kernels that the CUDA and OpenCL backends share, and plans their launches.
 //
-// The kernels are written in OpenCL C in the kernels directory and embedded as PTX, which the driver JIT-compiles.
-// They follow the arithmetic in kernel.Table, except that long sums are split among the threads of a work-group. Like
-// cpu.Backend, a Backend trusts its caller to validate commands. It is safe for concurrent use, but launches that
-// share buffers must not overlap.
-package cuda
+// The kernels are written in OpenCL C 1.2, without double precision. They follow the arithmetic in kernel.Table,
+// except that long sums are split among the threads of a work-group. A Plan is not safe for concurrent use.
+package simt
 
 import (
 	"math"
@@ -14,9 +11,8 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// kernelArgs is the argument struct that every kernel receives. Its layout must match the C type "call" in
-// kernels/base.cl.
-type kernelArgs struct {
+// Args is the argument struct that every kernel receives. Its layout must match the C type "call" in kernels/base.cl.
+type Args struct {
 	Op, Flags    uint32
 	Dst, A, B, C uint32 // element types
 	M, N, K, L   uint32
@@ -24,21 +20,23 @@ type kernelArgs struct {
 	Q            [6]uint32 // extra arguments, documented at each kernel
 }
 
-// A launch is one kernel launch, or a cuBLAS call if function is 0. It mirrors the struct in driver.h. Each
-// work-group has groupSize threads.
-type launch struct {
-	function uint64
-	groups   uint64
-	addrs    [5]uint64 // device addresses of Dst, A, B, C and scratch memory
-	args     kernelArgs
+// A Launch is one kernel launch, or a cuBLAS call if Function is 0. The CUDA backend's driver.h mirrors it.
+type Launch struct {
+	Function uint64
+	Groups   uint64
+	Addrs    [5]uint64 // locations of Dst, A, B and C as given to Plan.Add, and a slot for that of the scratch memory
+	Args     Args
 }
 
+// The kernels can be compiled for work-groups of either size. Results differ in their order of summation.
 const (
-	groupSize = 256 // threads per work-group
-	// scratchBudget is the target size in bytes of the scratch memory for intermediate results between launches.
-	// Larger work is split into batches, although a single item may exceed the budget.
-	scratchBudget = 64 << 20
+	LargeGroup = 256
+	SmallGroup = 64
 )
+
+// scratchBudget is the target size in bytes of the scratch memory for intermediate results between launches. Larger
+// work is split into batches, although a single item may exceed the budget.
+const scratchBudget = 64 << 20
 
 // entryPoints maps an Op to its kernel function if that function's name differs from the name in kernel.Table.
 var entryPoints = map[kernel.Op]string{
@@ -47,27 +45,39 @@ var entryPoints = map[kernel.Op]string{
 	kernel.LayerNormBack: "norm_back",
 }
 
-// A plan is the sequence of launches that executes a command list.
-type plan struct {
-	compile   func(name string) (uint64, error)
-	functions map[string]uint64 // handles of the kernels compiled so far
-	cuBLAS    bool              // whether to use cuBLAS for eligible GEMMs
-	launches  []launch
-	scratch   uint64 // largest scratch size of any launch, in bytes
-	err       error  // first error from compile
+// A Plan is the sequence of launches that executes a command list.
+type Plan struct {
+	GroupSize uint32 // LargeGroup or SmallGroup
+	// Function returns the backend's non-zero handle of a kernel.
+	Function func(name string) (uint64, error)
+	CuBLAS   bool // whether to use cuBLAS for eligible GEMMs
 
-	c    kernel.Command
-	next launch
+	Launches []Launch
+	Err      error // first error from Function
+
+	scratch uint64 // largest scratch size of any launch, in bytes
+	c       kernel.Command
+	next    Launch
 }
 
-// add appends the kernel launches that execute command c. The array holds the device addresses of the command's four
-// operands.
-func (p *plan) add(c *kernel.Command, at [4]uint64) {
+// Reset empties the plan and keeps its memory.
+func (p *Plan) Reset() { p.Launches, p.scratch, p.Err = p.Launches[:0], 0, nil }
+
+// ScratchSize returns the size in bytes that the scratch memory should have, given its current size. The size changes
+// only if it is too small for this plan, or if an earlier plan made it grow beyond the budget.
+func (p *Plan) ScratchSize(current uint64) uint64 {
+	if p.scratch > current || p.scratch <= scratchBudget && current > scratchBudget {
+		return 1 << bits.Len64(max(p.scratch, 256)-1)
+	}
+	return current
+}
+
+// Add appends the kernel launches that execute command c. The array holds the locations of the command's four operands.
+func (p *Plan) Add(c *kernel.Command, at [4]uint64) {
 	p.c = *c
-	p.next = launch{addrs: [5]uint64{at[0], at[1], at[2], at[3]}, args: kernelArgs{
+	p.next = Launch{Addrs: [5]uint64{at[0], at[1], at[2], at[3]}, Args: Args{
 		Op: uint32(c.Op), Flags: uint32(c.Flags), Dst: uint32(c.Dst.Type), A: uint32(c.A.Type), B: uint32(c.B.Type),
-		C: uint32(c.C.Type),
-		M: c.M, N: c.N, K: c.K, L: c.L, Params: c.Params}}
+		C: uint32(c.C.Type), M: c.M, N: c.N, K: c.K, L: c.L, Params: c.Params}}
 	name := entryPoints[c.Op]
 	if name == "" {
 		name = kernel.Find(c.Op).Name
@@ -116,22 +126,30 @@ func (p *plan) add(c *kernel.Command, at [4]uint64) {
 }
 
 // run appends a launch of the named kernel with the given number of work-groups and extra arguments q.
-func (p *plan) run(name string, groups uint64, q ...uint32) {
-	f, ok := p.functions[name]
-	if !ok && p.err == nil {
-		f, p.err = p.compile(name)
+func (p *Plan) run(name string, groups uint64, q ...uint32) {
+	var f uint64
+	if p.Err == nil {
+		f, p.Err = p.Function(name)
 	}
-	p.next.function, p.next.groups = f, groups
-	p.next.args.Q = [6]uint32{}
-	copy(p.next.args.Q[:], q)
-	p.launches = append(p.launches, p.next)
+	p.next.Function, p.next.Groups = f, groups
+	p.next.Args.Q = [6]uint32{}
+	copy(p.next.Args.Q[:], q)
+	p.Launches = append(p.Launches, p.next)
 }
 
 // threads is like run, but launches enough work-groups for n threads.
-func (p *plan) threads(name string, n uint64, q ...uint32) { p.run(name, ceilDiv(n, groupSize), q...) }
+func (p *Plan) threads(name string, n uint64, q ...uint32) {
+	p.run(name, ceilDiv(n, uint64(p.GroupSize)), q...)
+}
+
+// tiles returns the number of square tiles that cover a matrix, where each thread of a work-group has 4 × 4 elements.
+func (p *Plan) tiles(rows, columns uint64) uint64 {
+	side := uint64(4) << (bits.TrailingZeros32(p.GroupSize) / 2)
+	return ceilDiv(rows, side) * ceilDiv(columns, side)
+}
 
 // needScratch records that the current command needs the given number of bytes of scratch memory.
-func (p *plan) needScratch(bytes uint64) { p.scratch = max(p.scratch, bytes) }
+func (p *Plan) needScratch(bytes uint64) { p.scratch = max(p.scratch, bytes) }
 
 // ceilDiv returns n/size, rounded up.
 func ceilDiv(n, size uint64) uint64 { return (n + size - 1) / size }
@@ -144,24 +162,24 @@ func groupColumns(n, most uint32) uint32 { return 1 << bits.Len32(min(n, most)-1
 // result is at least 1.
 func batchSize(n, bytes uint64) uint64 { return max(1, min(n, scratchBudget/bytes)) }
 
-// suitsCuBLAS reports whether c is a float32 GEMM with more than 8 rows and dimensions that cuBLAS accepts.
-func suitsCuBLAS(c *kernel.Command) bool {
+// SuitsCuBLAS reports whether c is a float32 GEMM with more than 8 rows and dimensions that cuBLAS accepts.
+func SuitsCuBLAS(c *kernel.Command) bool {
 	const most = math.MaxInt32
 	return c.Op == kernel.Gemm && c.A.Type == kernel.F32 && c.B.Type == kernel.F32 && c.M > 8 &&
 		max(c.M, c.N, c.K, c.L, c.Params[0], c.Params[1], c.Params[2]) <= most
 }
 
-func (p *plan) gemm() {
+func (p *Plan) gemm() {
 	m, n, l := uint64(p.c.M), uint64(p.c.N), max(1, uint64(p.c.L))
-	if p.cuBLAS && suitsCuBLAS(&p.c) {
+	if p.CuBLAS && SuitsCuBLAS(&p.c) {
 		stride := p.c.BatchStride()
-		p.next.function, p.next.args.Q = 0, [6]uint32{uint32(stride), uint32(stride >> 32)}
-		p.launches = append(p.launches, p.next)
+		p.next.Function, p.next.Args.Q = 0, [6]uint32{uint32(stride), uint32(stride >> 32)}
+		p.Launches = append(p.Launches, p.next)
 		p.threads("gemm_end", m*n*l)
 		return
 	}
 	if p.c.M > 8 && (m*n*l > 4096 || p.c.K < 4096) {
-		p.run("gemm", l*ceilDiv(m, 64)*ceilDiv(n, 64))
+		p.run("gemm", l*p.tiles(m, n))
 		return
 	}
 	columns := groupColumns(p.c.N, 32)
@@ -172,7 +190,7 @@ func (p *plan) gemm() {
 	p.run("gemm_few", l*m*ceilDiv(n, uint64(columns)), columns)
 }
 
-func (p *plan) gemmWeights() {
+func (p *Plan) gemmWeights() {
 	m, blocks, f := uint64(p.c.M), uint64(p.c.K/kernel.Block), p.c.B.Type.Format()
 	row := 4 * blocks * uint64(kernel.Q8.BlockWords())
 	batch := batchSize(m, row)
@@ -182,18 +200,19 @@ func (p *plan) gemmWeights() {
 			p.needScratch(rows * row)
 			p.threads("gemm_gguf_rows", rows*blocks, uint32(from), uint32(rows))
 		}
-		p.run("gemm_gguf", ceilDiv(rows, 8)*ceilDiv(uint64(p.c.N), 8), uint32(from), uint32(rows), uint32(f.Bytes))
+		groups := ceilDiv(rows, 8) * ceilDiv(uint64(p.c.N), uint64(p.GroupSize/32))
+		p.run("gemm_gguf", groups, uint32(from), uint32(rows), uint32(f.Bytes))
 	}
 }
 
-func (p *plan) images(name string) {
+func (p *Plan) images(name string) {
 	c, w := &p.c, p.c.Window()
 	m, n, k, pixels := uint64(c.M), uint64(c.N), uint64(c.K), uint64(w.OutHigh)*uint64(w.OutWide)
 	switch c.Op {
 	case kernel.Conv2D:
 		groups := uint64(max(c.L, 1))
 		if filters := n / groups; filters >= 16 { // With fewer filters, the tiles would be mostly empty.
-			p.run("conv2d_wide", groups*ceilDiv(filters, 64)*ceilDiv(m*pixels, 64))
+			p.run("conv2d_wide", groups*p.tiles(filters, m*pixels))
 			return
 		}
 		p.threads(name, m*n*pixels)
@@ -225,12 +244,12 @@ func strides(stride, dilation int) (step, inverse uint32) {
 	return uint32(stride), uint32((x%stride + stride) % stride)
 }
 
-func (p *plan) reduce() {
+func (p *Plan) reduce() {
 	m, n, k, columns := uint64(p.c.M), uint64(p.c.N), uint64(p.c.K), groupColumns(p.c.K, 32)
 	// A product reduction is not split among threads, because multiplying in a different order could make a partial
 	// product underflow or overflow.
 	if p.c.Params[0] == kernel.ProductOf {
-		p.run("reduce", m*ceilDiv(k, groupSize), groupSize, 1)
+		p.run("reduce", m*ceilDiv(k, uint64(p.GroupSize)), p.GroupSize, 1)
 		return
 	}
 	groups, pieces := m*ceilDiv(k, uint64(columns)), uint64(1)
@@ -244,7 +263,7 @@ func (p *plan) reduce() {
 	}
 }
 
-func (p *plan) normBack() {
+func (p *Plan) normBack() {
 	m, columns := uint64(p.c.M), groupColumns(p.c.N, 32)
 	batch := batchSize(m, 8)
 	for from := uint64(0); from < m; from += batch {
@@ -255,26 +274,26 @@ func (p *plan) normBack() {
 	p.needScratch(8 * batch)
 }
 
-func (p *plan) attention() {
+func (p *Plan) attention() {
 	rows, heads := uint64(p.c.Params[1]), uint64(p.c.M)*uint64(p.c.N)
 	groups := batchSize(heads, 4*rows)
 	p.needScratch(4 * rows * groups)
-	p.run("attention", groups, groupColumns(p.c.K, groupSize))
+	p.run("attention", groups, groupColumns(p.c.K, p.GroupSize))
 }
 
-func (p *plan) attentionBack() {
+func (p *Plan) attentionBack() {
 	rows, pairs := uint64(p.c.Params[1]), uint64(p.c.M)*uint64(p.c.N)
 	batch := batchSize(pairs, 8*rows)
 	p.needScratch(8 * rows * batch)
 	for from := uint64(0); from < pairs; from += batch {
 		n := min(batch, pairs-from)
-		q := []uint32{uint32(from), uint32(n), groupColumns(p.c.K, groupSize)}
+		q := []uint32{uint32(from), uint32(n), groupColumns(p.c.K, p.GroupSize)}
 		p.run("attention_back", n, q...)
 		p.run("attention_back_cache", rows*uint64(p.c.L), q...)
 	}
 }
 
-func (p *plan) sample() {
+func (p *Plan) sample() {
 	temperature, topP := math.Float32frombits(p.c.Params[4]), math.Float32frombits(p.c.Params[5])
 	if !(temperature > 0) {
 		p.run("argmax", uint64(p.c.M))
@@ -283,19 +302,19 @@ func (p *plan) sample() {
 	p.withSortKeys(p.c.K > 0 || topP > 0 && topP < 1, func(rows uint64, q [5]uint32) { p.run("sample", rows, q[:]...) })
 }
 
-// logLocalSort is log2 of the number of keys that one work-group sorts in local memory.
-const logLocalSort = 9
+// logLocalSort returns log2 of the number of keys that one work-group sorts in local memory.
+func (p *Plan) logLocalSort() uint32 { return uint32(bits.Len32(p.GroupSize)) }
 
 // withSortKeys splits the rows into batches that fit in scratch memory. For each batch, it appends launches that
 // build the sort keys and optionally sort them. It then passes the batch's row count and kernel arguments to the
 // callback.
-func (p *plan) withSortKeys(sorted bool, use func(rows uint64, q [5]uint32)) {
-	logLen := uint32(max(logLocalSort, bits.Len32(p.c.N-1)))
+func (p *Plan) withSortKeys(sorted bool, use func(rows uint64, q [5]uint32)) {
+	logLen := max(p.logLocalSort(), uint32(bits.Len32(p.c.N-1)))
 	m, batch := uint64(p.c.M), batchSize(uint64(p.c.M), uint64(8)<<logLen)
 	p.needScratch(batch * 8 << logLen)
 	for from := uint64(0); from < m; from += batch {
 		rows := min(batch, m-from)
-		q := [5]uint32{uint32(from), uint32(rows), logLen, 1, logLocalSort}
+		q := [5]uint32{uint32(from), uint32(rows), logLen, 1, p.logLocalSort()}
 		p.threads("ranks", rows<<logLen, q[:]...)
 		if sorted {
 			p.sort(rows, q)
@@ -304,11 +323,11 @@ func (p *plan) withSortKeys(sorted bool, use func(rows uint64, q [5]uint32)) {
 	}
 }
 
-func (p *plan) sort(rows uint64, q [5]uint32) {
-	logLen := q[2]
+func (p *Plan) sort(rows uint64, q [5]uint32) {
+	logLen, logLocalSort := q[2], p.logLocalSort()
 	groups := rows << (logLen - logLocalSort)
 	p.run("sort_near", groups, q[:]...)
-	for run := uint32(logLocalSort + 1); run <= logLen; run++ {
+	for run := logLocalSort + 1; run <= logLen; run++ {
 		q[3] = run
 		for q[4] = run - 1; q[4] >= logLocalSort; q[4]-- {
 			p.threads("sort_far", rows<<(logLen-1), q[:]...)

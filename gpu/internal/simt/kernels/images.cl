@@ -45,7 +45,7 @@ KERNEL(conv2d_wide) {
   uint groups = max(x.l, 1u), channels = x.k / groups, filters = x.n / groups, taps = v.taps * h.taps, depth = channels * taps;
   size_t places = v.out * h.out, columns = x.m * places, across = (columns + TILE - 1) / TILE, down = (filters + TILE - 1) / TILE;
   size_t c0 = get_group_id(0) % across * TILE, r0 = get_group_id(0) / across % down * TILE, group = get_group_id(0) / across / down;
-  uint t = get_local_id(0), ty = t / 16 * 4, tx = t % 16 * 4;
+  uint t = get_local_id(0), ty = t / SIDE * 4, tx = t % SIDE * 4;
   size_t own = min(c0 + t % TILE, columns - 1), place = own % places; // the column that this thread loads
   long top = place / h.out * v.stride - v.pad, left = place % h.out * h.stride - h.pad;
   a += (own / places * x.k + group * channels) * v.in * h.in;

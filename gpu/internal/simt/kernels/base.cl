@@ -1,9 +1,8 @@
 // This file has the calling convention of all kernels and the arithmetic that kernel.Table defines step by step.
 // The compiler must not fuse or reorder that arithmetic.
-#pragma OPENCL EXTENSION cl_khr_fp64 : enable
 #pragma OPENCL FP_CONTRACT OFF
 
-// A call is a validated command. It mirrors kernelArgs in plan.go.
+// A call is a validated command. It mirrors Args in plan.go.
 typedef struct {
   uint op, flags;
   uint dst, a, b, c; // element types of the operands
@@ -12,13 +11,21 @@ typedef struct {
   uint q[6];  // extra arguments that plan.go computes for this kernel
 } call;
 
-enum { SIZE = 256 }; // threads per work-group, for every kernel
+// GROUP_SIZE is the number of threads per work-group, for every kernel. It is 256, or 64 for a device with a lower limit.
+#ifndef GROUP_SIZE
+#define GROUP_SIZE 256
+#endif
+enum { SIZE = GROUP_SIZE };
 
 // Each pointer is the start of an operand, or null if the command does not use that operand.
+// A backend can define EXTRA_ARGS to add parameters.
+#ifndef EXTRA_ARGS
+#define EXTRA_ARGS
+#endif
 #define KERNEL(name)                                                                     \
   kernel __attribute__((reqd_work_group_size(SIZE, 1, 1))) void name(                    \
       global float *dst, global const float *a, global const float *b, global float *c, \
-      global float *scratch, const call x)
+      global float *scratch, const call x EXTRA_ARGS)
 
 // These constants must match package kernel.
 enum { F32, BF16, I8, Q8, Q4, I32 };
@@ -62,10 +69,15 @@ static float gelu(float x) {
 }
 
 // sincos_ returns the sine of the angle a and stores the cosine in *cos.
-static float sincos_(double a, float *cos) {
-  if (!(fabs(a) <= 1 << 20)) return *cos = NAN;
-  double q = rint(a * 0.6366197723675814);
-  float r = (float)((a - q * 0x1.921fb544p+0) - q * 0x1.0b4611a626331p-34);
+static float sincos_(f64 a, float *cos) {
+  const f64 limit = 0x4130000000000000ul;       // 2^20
+  const f64 two_over_pi = 0x3fe45f306dc9c883ul; // 0.6366197723675814
+  const f64 high = 0x3ff921fb54400000ul;        // 0x1.921fb544p+0, the leading bits of π/2
+  const f64 low = 0x3dd0b4611a626331ul;         // 0x1.0b4611a626331p-34, the rest of π/2
+  const f64 shift = 0x4338000000000000ul;       // 1.5·2^52; a sum with it is rounded to an integer, which is in its low bits
+  if ((a & ~F64_SIGN) > limit) return *cos = NAN;
+  f64 quadrant = f64_add(f64_mul(a, two_over_pi), shift), q = f64_sub(quadrant, shift) | (a & F64_SIGN);
+  float r = f64_to_float(f64_sub(f64_sub(a, f64_mul(q, high)), f64_mul(q, low)));
   float s = r * r;
   float p = 0x1.80ap-19f;
   p = fma(p, s, -0x1.a0690cp-13f);
@@ -77,7 +89,7 @@ static float sincos_(double a, float *cos) {
   c = fma(c, s, 0x1.55555p-5f);
   c = fma(c, s, -0.5f);
   c = fma(c, s, 1.0f);
-  switch ((int)q & 3) {
+  switch ((uint)quadrant & 3) {
   case 1: *cos = -sin; return c;
   case 2: *cos = -c; return -sin;
   case 3: *cos = sin; return -c;

@@ -14,8 +14,8 @@ static float apply(uint f, float v, float p, float q) {
   case 5: return 1 / v;
   case 6: return exp_(v);
   case 7: return log_(v);
-  case 8: return sincos_(v, &cosine);
-  case 9: sincos_(v, &cosine); return cosine;
+  case 8: return sincos_(f64_of_float(v), &cosine);
+  case 9: sincos_(f64_of_float(v), &cosine); return cosine;
   case 10: return tanh_(v);
   case 11: return sigmoid(v);
   case 12: return erf_(v);
@@ -101,8 +101,8 @@ KERNEL(transpose) {
   ((global uint *)dst)[i] = ((global const uint *)a)[at];
 }
 
-// get returns element i as a double, which represents every element type exactly.
-static double get(global const float *a, uint type, size_t i) {
+// get returns element i as a float, which rounds a large I32.
+static float get(global const float *a, uint type, size_t i) {
   switch (type) {
   case BF16: return as_float((uint)((global const ushort *)a)[i] << 16);
   case I8: return ((global const char *)a)[i];
@@ -111,23 +111,24 @@ static double get(global const float *a, uint type, size_t i) {
   return a[i];
 }
 
-static double whole(double v, double lo, double hi) { return v != v ? 0 : v < lo ? lo : v > hi ? hi : v; }
+// truncate converts v to an integer, and saturates.
+static int truncate(float v) { return v != v ? 0 : v >= 0x1p31f ? INT_MAX : v <= -0x1p31f ? INT_MIN : (int)v; }
 
 KERNEL(cast) {
   size_t i = get_global_id(0);
   if (i >= area(&x)) return;
-  double v = get(a, x.a, i);
+  float v = get(a, x.a, i);
   uint w;
   switch (x.dst) {
   case BF16:
-    w = as_uint(canon((float)v));
+    w = as_uint(canon(v));
     if (v == v) w += 0x7fff + (w >> 16 & 1);
     ((global ushort *)dst)[i] = w >> 16;
     return;
-  case I8: ((global char *)dst)[i] = (char)whole(v, -128, 127); return;
-  case I32: ((global int *)dst)[i] = (int)whole(v, INT_MIN, INT_MAX); return;
+  case I8: ((global char *)dst)[i] = clamp(truncate(v), -128, 127); return;
+  case I32: ((global int *)dst)[i] = x.a == I32 ? ((global const int *)a)[i] : truncate(v); return;
   }
-  dst[i] = canon((float)v);
+  dst[i] = canon(v);
 }
 
 // random generates four words per thread.
@@ -139,7 +140,8 @@ KERNEL(random) {
   for (int j = 0; x.p[4] == 2 && j < 4; j++) w[j] = as_uint((float)(w[j] >> 8) * 0x1p-24f);
   for (int j = 0; x.p[4] == 3 && j < 4; j += 2) {
     float r = sqrt(-2 * log_((float)((w[j] >> 8) + 1) * 0x1p-24f)), cosine;
-    float sine = sincos_((double)(w[j + 1] >> 8) * (6.283185307179586 * 0x1p-24), &cosine);
+    const f64 step = 0x3e9921fb54442d18ul; // 2π·2^-24
+    float sine = sincos_(f64_mul(f64_of_uint(w[j + 1] >> 8), step), &cosine);
     w[j] = as_uint(r * cosine);
     w[j + 1] = as_uint(r * sine);
   }

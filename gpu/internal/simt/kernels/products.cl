@@ -1,6 +1,7 @@
 // This file has the matrix multiplication kernels.
 
-enum { TILE = 64, DEEP = 16, DEPTH = 384 };
+// The threads of a work-group form a square of SIDE × SIDE.
+enum { SIDE = SIZE == 256 ? 16 : 8, TILE = 4 * SIDE, DEEP = 16, DEPTH = 384 };
 
 // A view is a strided matrix.
 typedef struct {
@@ -64,7 +65,7 @@ KERNEL(gemm) {
   local float ta[DEEP][TILE + 4], tb[DEEP][TILE + 4];
   size_t across = (x.n + (size_t)TILE - 1) / TILE, row_stride = (x.m + (size_t)TILE - 1) / TILE, g = get_group_id(0);
   size_t c0 = g % across * TILE, r0 = g / across % row_stride * TILE, batch = g / across / row_stride;
-  uint t = get_local_id(0), ty = t / 16 * 4, tx = t % 16 * 4;
+  uint t = get_local_id(0), ty = t / SIDE * 4, tx = t % SIDE * 4;
   view va = left(a, &x, batch), vb = col_stride(b, &x, batch);
   float part[16] = {0}, all[16] = {0};
   for (size_t k0 = 0; k0 < x.k; k0 += DEEP) {

@@ -42,7 +42,7 @@ KERNEL(rope) {
     return;
   }
   size_t p = x.flags & HALVES ? pair : 2 * pair, q = x.flags & HALVES ? pair + turned / 2 : p + 1;
-  float cosine, sine = sincos_((double)(x.p[0] + token) * (double)b[pair], &cosine), v = a[p], w = a[q];
+  float cosine, sine = sincos_(f64_mul(f64_round(0, x.p[0] + token, 0), f64_of_float(b[pair])), &cosine), v = a[p], w = a[q];
   if (x.flags & BACK) sine = -sine;
   dst[p] = canon(fma(v, cosine, -(w * sine)));
   dst[q] = canon(fma(v, sine, w * cosine));

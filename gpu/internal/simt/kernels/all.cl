@@ -1,4 +1,5 @@
 // This file includes every kernel, so that they compile as one module.
+#include "float64.cl"
 #include "base.cl"
 #include "products.cl"
 #include "weights.cl"

@@ -82,7 +82,7 @@ INLINE float weight_of(bytes b, uint type, uint size, size_t i) {
 
 INLINE int dot16(uint4 v, uint4 w) { return dot4(v.x, w.x, dot4(v.y, w.y, dot4(v.z, w.z, dot4(v.w, w.w, 0)))); }
 
-enum { WARP = 32, ROWS = 8 };
+enum { WARP = 32, WARPS = SIZE / WARP, ROWS = 8 };
 
 // gemm_gguf_rows quantizes q[1] rows of A, starting at row q[0], to Q8 in scratch.
 KERNEL(gemm_gguf_rows) {
@@ -93,9 +93,9 @@ KERNEL(gemm_gguf_rows) {
 // gemm_gguf multiplies the rows that gemm_gguf_rows has quantized by weight blocks of q[2] bytes. Each warp reads one
 // row of weights in its stored format and decodes it once for ROWS rows of A.
 KERNEL(gemm_gguf) {
-  local float s[ROWS][COLUMNS][WARP + 1];
+  local float s[ROWS][WARPS][WARP + 1];
   uint t = get_local_id(0), down = (x.q[1] + ROWS - 1) / ROWS, first = get_group_id(0) % down * ROWS, rows = min((uint)ROWS, x.q[1] - first);
-  size_t column = get_group_id(0) / down * COLUMNS + t / WARP;
+  size_t column = get_group_id(0) / down * WARPS + t / WARP;
   float v[ROWS] = {0};
   for (uint i = t % WARP; x.b <= F16 && column < x.n && i < x.k; i += WARP) {
     float w = number_of((bytes)b, x.b, column * x.k + i);
