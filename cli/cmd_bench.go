@@ -37,7 +37,7 @@ func (t commands) benchCommand() *cli.Command {
 		Flags: []cli.Flag{
 			&cli.StringFlag{
 				Name:  "device",
-				Usage: "`DEVICE` to benchmark: auto, cpu, cuda:N or sim:MODEL",
+				Usage: "`DEVICE` to benchmark: auto, cpu, cuda:N, opencl:N or sim:MODEL",
 				Value: "auto",
 			},
 			&cli.DurationFlag{

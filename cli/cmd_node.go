@@ -60,7 +60,7 @@ func (t commands) nodeCommand() *cli.Command {
 				&cli.StringFlag{Name: "policy", Usage: "Read the provider policy from `FILE`"},
 				&cli.StringFlag{
 					Name:  "device",
-					Usage: "`DEVICE` to sell: auto, cpu, cuda:N, or the simulated sim:MODEL",
+					Usage: "`DEVICE` to sell: auto, cpu, cuda:N, opencl:N, or the simulated sim:MODEL",
 					Value: "auto",
 				},
 				&cli.StringFlag{
@@ -199,8 +199,10 @@ func raftTimeout(c *cli.Context) (time.Duration, error) {
 func checkDevice(name string) error {
 	kind, which, _ := strings.Cut(name, ":")
 	_, err := strconv.ParseUint(which, 10, 16)
-	if name != "auto" && name != "cpu" && (kind != "sim" || which == "") && (kind != "cuda" || err != nil) {
-		return term.Usage("meshctl doctor", "--device: invalid device %q: use auto, cpu, cuda:N or sim:MODEL", name)
+	indexed := (kind == "cuda" || kind == "opencl") && err == nil
+	if name != "auto" && name != "cpu" && (kind != "sim" || which == "") && !indexed {
+		return term.Usage("meshctl doctor", "--device: invalid device %q: use auto, cpu, cuda:N, opencl:N or sim:MODEL",
+			name)
 	}
 	return nil
 }

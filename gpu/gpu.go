@@ -18,11 +18,12 @@ import (
 
 	"idlemesh/gpu/cpu"
 	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/opencl"
 	"idlemesh/gpu/simgpu"
 )
 
-// A Backend executes validated commands. Packages cpu, cuda and simgpu each provide one that passes kerneltest.
-// Callers only pass handles that the backend returned, and ranges within those buffers.
+// A Backend executes validated commands. Packages cpu, cuda, opencl and simgpu each provide one that passes
+// kerneltest. Callers only pass handles that the backend returned, and ranges within those buffers.
 type Backend interface {
 	Info() kernel.Info
 	Alloc(size uint64) (kernel.Buffer, error) // returns zeroed memory
@@ -36,6 +37,7 @@ type Backend interface {
 
 var (
 	_ Backend = (*cpu.Backend)(nil)
+	_ Backend = (*opencl.Backend)(nil)
 	_ Backend = (*simgpu.Backend)(nil)
 )
 
@@ -55,9 +57,9 @@ type Device struct {
 	clock   uint64
 }
 
-// Open opens the named device: "cpu", "cuda:N" or "sim:MODEL". The names "auto" and "" select the first usable GPU
-// and fall back to the CPU. The name "replay" selects a device that validates and meters commands without computing
-// them, for runs whose results are already recorded.
+// Open opens the named device: "cpu", "cuda:N", "opencl:N" or "sim:MODEL". The names "auto" and "" select the first
+// usable CUDA GPU and fall back to the CPU. The name "replay" selects a device that validates and meters commands
+// without computing them, for runs whose results are already recorded.
 //
 // The quota limits the total bytes allocated by all sessions. Zero means all device memory.
 func Open(name string, quota uint64) (*Device, error) {
@@ -72,12 +74,16 @@ func Open(name string, quota uint64) (*Device, error) {
 		return New(cpu.New(quota), quota), nil
 	case name == Replay:
 		return New(&noopBackend{}, quota), nil
-	case kind == "cuda":
+	case kind == "cuda", kind == "opencl":
 		n, err := strconv.ParseUint(which, 10, 16)
 		if err != nil {
-			return nil, fmt.Errorf("open device %q: want cuda:N, where N is a GPU index starting at 0", name)
+			return nil, fmt.Errorf("open device %q: want %s:N, where N is a GPU index starting at 0", name, kind)
 		}
-		b, err := openCUDA(int(n))
+		open := openCUDA
+		if kind == "opencl" {
+			open = func(n int) (Backend, error) { return opencl.Open(n) }
+		}
+		b, err := open(int(n))
 		if err != nil {
 			return nil, fmt.Errorf("open device %s: %w", name, err)
 		}
@@ -89,7 +95,7 @@ func Open(name string, quota uint64) (*Device, error) {
 		}
 		return New(b, quota), nil
 	}
-	return nil, fmt.Errorf("open device %q: want auto, cpu, cuda:N or sim:MODEL", name)
+	return nil, fmt.Errorf("open device %q: want auto, cpu, cuda:N, opencl:N or sim:MODEL", name)
 }
 
 // New returns a Device that adds validation and a memory quota to b. The Device takes ownership of b.

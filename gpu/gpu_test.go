@@ -42,7 +42,7 @@ func TestOpen(t *testing.T) {
 		}
 		d.Close()
 	}
-	for _, name := range []string{"cuda:99", "cuda", "cuda:-1", "sim:", "sim:none", "cpu:1"} {
+	for _, name := range []string{"cuda:99", "cuda", "cuda:-1", "opencl:99", "opencl", "sim:", "sim:none", "cpu:1"} {
 		if _, err := gpu.Open(name, 0); err == nil || !strings.Contains(err.Error(), name[:3]) {
 			t.Errorf("Open(%q) = %v, want an error that names the device", name, err)
 		}

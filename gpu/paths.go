@@ -3,25 +3,51 @@ package gpu
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"idlemesh/gpu/cpu"
 	"idlemesh/gpu/cuda"
 	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/opencl"
 )
 
 // A Path describes one device on this machine and whether it can run kernels.
 type Path struct {
 	Device string // device name, as accepted by Open
-	Opens  bool
-	Why    string // hardware description, or the reason the device failed to open
+	Opens  bool   // the device works, and the name "auto" can select it
+	Why    string // hardware description, or the reason that Opens is false
 }
 
 // Paths lists the devices on this machine, best first. It opens each device to probe it, which loads the driver, so
 // call it only from a short-lived process.
-func Paths() []Path { return append(probeGPUs(), Path{Device: "cpu", Opens: true, Why: cpu.How()}) }
+func Paths() []Path {
+	all := probeGPUs()
+	// A broken OpenCL driver can crash the process, which must not hide a working CUDA GPU.
+	if !slices.ContainsFunc(all, func(p Path) bool { return p.Opens }) {
+		all = append(all, listOpenCL()...)
+	}
+	return append(all, Path{Device: "cpu", Opens: true, Why: cpu.How()})
+}
 
-// probeGPUs returns a Path for every GPU, or a single Path that explains why there is none.
+// listOpenCL returns a Path for every OpenCL device. None is selected automatically, because it may be an integrated
+// GPU that is slower than the CPU, and because a node cannot detect when its owner needs it.
+func listOpenCL() (all []Path) {
+	devices, _ := opencl.Devices() // Most machines have no driver, which is not worth reporting.
+	for n, d := range devices {
+		name := fmt.Sprint("opencl:", n)
+		why := "sell it with --device " + name
+		if d.Unsupported != "" {
+			why = d.Unsupported
+		} else if !d.GPU {
+			why = "it is not a GPU"
+		}
+		all = append(all, Path{Device: name, Why: d.Description + ": " + why})
+	}
+	return all
+}
+
+// probeGPUs returns a Path for every CUDA GPU, or a single Path that explains why there is none.
 func probeGPUs() (all []Path) {
 	for n := 0; ; n++ {
 		b, err := openCUDA(n)

@@ -36,6 +36,9 @@ func SensorOf(device, owner string, log *slog.Logger) (provider.Sensor, error) {
 		}
 		log.Warn("the owner of this device is simulated", "works", o.Works, "every", o.Every)
 		return provider.GPUSensor{Sensors: o}, nil
+	case kind == "opencl":
+		log.Warn("OpenCL has no sensors, so your own work will not reclaim the GPU; use meshctl node pause")
+		return nil, nil
 	}
 	n, isGPU := GPUIndex(device)
 	if !isGPU {
@@ -66,7 +69,8 @@ func FindGPU(ctx context.Context, want string) (string, error) {
 	}
 	var why error
 	for _, p := range paths {
-		switch matches := p.Device == "cuda" || p.Device == want || want == "auto" && p.Device != "cpu"; {
+		_, isCUDA := GPUIndex(p.Device)
+		switch matches := p.Device == "cuda" || p.Device == want || isCUDA && want == "auto"; {
 		case matches && p.Opens:
 			return p.Device, nil
 		case matches && (why == nil || TooOld(why)):

@@ -28,7 +28,7 @@ var layers = []string{examples, "cli", "mesh", "sandbox", "gpu", "ledger"}
 // forbidden lists the packages that a package must not depend on, even indirectly.
 var forbidden = map[string][]string{
 	// The node process never runs a guest or opens a device; its workers do.
-	"mesh/node":   {"gpu", "gpu/cuda", "sandbox/engine", "sandbox/worker"},
+	"mesh/node":   {"gpu", "gpu/cuda", "gpu/opencl", "sandbox/engine", "sandbox/worker"},
 	"mesh/client": {"ledger", "sandbox", "mesh/node"},
 	"mesh/market": {"mesh/wire", "mesh", "ledger"},
 }
@@ -40,6 +40,7 @@ var libraryOwners = map[string]string{
 	"github.com/cockroachdb/pebble/v2":    "ledger ledger/quorum mesh/meshtest",
 	"github.com/hashicorp/serf":           "mesh/internal/latency",
 	"github.com/hashicorp/raft":           "ledger/quorum",
+	"github.com/ebitengine/purego":        "gpu/opencl",
 	"github.com/NVIDIA/go-nvml":           "gpu/nvml",
 	"github.com/landlock-lsm/go-landlock": "sandbox/worker",
 	"github.com/elastic/go-seccomp-bpf":   "sandbox/worker",

@@ -12,6 +12,7 @@ import (
 	"github.com/fxamacker/cbor/v2"
 	"lukechampine.com/blake3"
 
+	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
@@ -91,7 +92,7 @@ func (c *Case) MissingSecret() string {
 
 // GPUModel returns the model of the GPU that ran the task, or "" if it ran on a CPU.
 func (c *Case) GPUModel() string {
-	if d := c.Receipt.Value.Device; d.Backend != "cpu" && !d.Simulated {
+	if d := c.Receipt.Value.Device; !(kernel.Info{Backend: d.Backend, Simulated: d.Simulated}).OnCPU() {
 		return d.Model
 	}
 	return ""

@@ -35,7 +35,7 @@ type permissions struct {
 
 // hasDriver reports whether a backend uses a GPU driver. Such a driver keeps opening files and making system calls
 // after the device has been opened.
-func hasDriver(backend string) bool { return backend == "cuda" }
+func hasDriver(backend string) bool { return backend == "cuda" || backend == "opencl" }
 
 // noConfinement is used on platforms without sandboxing support and for in-process workers.
 type noConfinement struct{}

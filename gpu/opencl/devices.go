@@ -1,0 +1,89 @@
+package opencl
+
+import (
+	"fmt"
+	"regexp"
+	"unsafe"
+
+	"idlemesh/gpu/internal/simt"
+)
+
+// A Device describes an OpenCL device.
+type Device struct {
+	Name        string
+	Description string // name, platform and driver version
+	GPU         bool   // false for a CPU or an emulator
+	// VRAM is the memory that buffers may use, in bytes. It never exceeds the device's limit for one buffer, so that a
+	// task can use its quota in any way.
+	VRAM uint64
+	// Unsupported says why the kernels cannot run on the device. It is empty if they can.
+	Unsupported string
+
+	platform, id uintptr
+	maxGroup     uint64 // threads per work-group
+	exactDivide  bool   // the compiler can round division and square roots correctly
+}
+
+// Devices lists the devices of all installed drivers. The list is not empty unless there is an error.
+func Devices() ([]Device, error) {
+	cl, err := loadDriver(libraries()...)
+	if err != nil {
+		return nil, err
+	}
+	return cl.devices()
+}
+
+func (cl *driver) devices() (all []Device, err error) {
+	var platforms, ids [64]uintptr
+	var n uint32
+	if call(cl.getPlatformIDs, uintptr(len(platforms)), uintptr(unsafe.Pointer(&platforms)),
+		uintptr(unsafe.Pointer(&n))) != success {
+		return nil, fmt.Errorf("%w: no driver is installed", ErrNoDevice)
+	}
+	for _, platform := range platforms[:min(int(n), len(platforms))] {
+		if call(cl.getDeviceIDs, platform, typeAll, uintptr(len(ids)), uintptr(unsafe.Pointer(&ids)),
+			uintptr(unsafe.Pointer(&n))) != success {
+			continue // A driver reports an error if it finds no hardware.
+		}
+		for _, id := range ids[:min(int(n), len(ids))] {
+			d := describe(text(query(cl.getPlatformInfo, platform, platformName)),
+				func(property uintptr) []byte { return query(cl.getDeviceInfo, id, property) })
+			d.platform, d.id = platform, id
+			all = append(all, d)
+		}
+	}
+	if len(all) == 0 {
+		return nil, fmt.Errorf("%w: the installed drivers found none", ErrNoDevice)
+	}
+	return all, nil
+}
+
+// softwareRenderer matches the names of CPU implementations of graphics APIs, which an OpenCL layer may call GPUs.
+var softwareRenderer = regexp.MustCompile(`(?i)llvmpipe|softpipe|swiftshader|basic render driver`)
+
+// describe interprets a device's properties.
+func describe(platform string, get func(property uintptr) []byte) Device {
+	d := Device{Name: text(get(deviceName))}
+	version, fp := text(get(deviceVersion)), number(get(deviceSingleFPConfig))
+	d.Description = fmt.Sprintf("%s, %s, driver %s", d.Name, platform, text(get(driverVersion)))
+	d.GPU = number(get(deviceType))&(typeCPU|typeGPU) == typeGPU && !softwareRenderer.MatchString(d.Name)
+	d.VRAM = min(simt.UsableMemory(number(get(deviceGlobalMemSize))), number(get(deviceMaxMemAllocSize)))
+	d.maxGroup = min(number(get(deviceMaxWorkGroupSize)), number(get(deviceMaxWorkItemSizes)))
+	d.exactDivide = fp&fpCorrectDivideAndSqrt != 0
+	var major, minor int
+	_, _ = fmt.Sscanf(version, "OpenCL %d.%d", &major, &minor) // A malformed version counts as too old.
+	switch {
+	case number(get(deviceAvailable)) == 0 || number(get(deviceCompilerAvailable)) == 0:
+		d.Unsupported = "the device or its compiler is unavailable"
+	case major*10+minor < 12:
+		d.Unsupported = fmt.Sprintf("it has %s, and the kernels need OpenCL 1.2", version)
+	case number(get(deviceAddressBits)) != 64 || number(get(deviceEndianLittle)) == 0:
+		d.Unsupported = "the kernels need 64-bit addresses and little-endian memory"
+	case fp&fpInfNaN == 0 || fp&fpRoundToNearest == 0:
+		d.Unsupported = "the kernels need IEEE 754 rounding, infinities and NaN"
+	case d.maxGroup < simt.SmallGroup:
+		d.Unsupported = fmt.Sprintf("its work-groups have %d threads, and the kernels need %d",
+			d.maxGroup, simt.SmallGroup)
+	}
+	return d
+}
