@@ -66,6 +66,10 @@ compare-onnx:
 compare-models:
     .ci/models compare
 
+# Test the OpenCL backend with a published model and with small work-groups
+opencl:
+    .ci/opencl full
+
 # Run the linters
 lint:
     .ci/lint
