@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/NVIDIA/go-nvml/pkg/dl"
 	"github.com/NVIDIA/go-nvml/pkg/nvml"
@@ -130,9 +131,15 @@ func (s *Sensor) sample(i int, d nvml.Device, ours []int) Sample {
 	return x
 }
 
+// maxPID is PID_MAX_LIMIT of 64-bit Linux.
+const maxPID = 1 << 22
+
 // foreignUtilization returns the total GPU utilization, in percent, of all processes except those with the given
 // PIDs. It uses the newest sample of each process.
 func (s *Sensor) foreignUtilization(i int, d nvml.Device, ours []int) (load int, ok bool) {
+	// The cursor must not be ahead of the clock, or the driver would report no samples until the clock reaches it.
+	now := uint64(time.Now().UnixMicro())
+	s.lastSample[i] = min(s.lastSample[i], now)
 	samples, ok := call(s, func() ([]nvml.ProcessUtilizationSample, nvml.Return) {
 		all, ret := d.GetProcessUtilization(s.lastSample[i])
 		if ret == nvml.ERROR_INSUFFICIENT_SIZE && len(all) == 0 || ret == nvml.ERROR_NOT_FOUND {
@@ -142,6 +149,10 @@ func (s *Sensor) foreignUtilization(i int, d nvml.Device, ours []int) (load int,
 	}, "nvmlDeviceGetProcessUtilization")
 	newest := map[uint32]nvml.ProcessUtilizationSample{}
 	for _, x := range samples {
+		// Some drivers return uninitialised samples.
+		if x.Pid == 0 || x.Pid > maxPID || x.SmUtil > 100 || x.TimeStamp > now+uint64(time.Minute/time.Microsecond) {
+			continue
+		}
 		s.lastSample[i] = max(s.lastSample[i], x.TimeStamp)
 		if x.TimeStamp >= newest[x.Pid].TimeStamp {
 			newest[x.Pid] = x

@@ -149,3 +149,21 @@ func TestDriverDies(t *testing.T) {
 		t.Errorf("read %+v", x)
 	}
 }
+
+func TestGarbageSamplesAreIgnored(t *testing.T) {
+	t.Setenv("FAKE_NVML_GARBAGE", "1")
+	s, _ := open(t, fake(t), "1 60 55 120000 100 40 2 0 0\n")
+	for i := range 2 {
+		if x := read(t, s)[0]; x.ForeignLoad != 40 {
+			t.Errorf("read %d: ForeignLoad = %d, want 40", i, x.ForeignLoad)
+		}
+	}
+}
+
+func TestGraphicsMemoryIsHeld(t *testing.T) {
+	t.Setenv("FAKE_NVML_DESKTOP", "1")
+	s, _ := open(t, fake(t), "1 60 55 120000 100 40 2 0 0\n")
+	if x := read(t, s, 4242)[0]; x.Held != 3<<30 || x.Foreign != 1 {
+		t.Errorf("%d bytes are held and %d processes compute, want 3 GiB and 1", x.Held, x.Foreign)
+	}
+}

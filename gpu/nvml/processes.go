@@ -50,6 +50,7 @@ func (s *Sensor) processes(x *Sample, d nvml.Device, ours []int) {
 		}
 	}
 	s.procs[x.Index] = now
+	x.Held += s.graphicsMemory(d, now)
 	switch load, ok := s.foreignUtilization(x.Index, d, workers); {
 	case ok:
 		x.ForeignLoad, x.Settled = load, settled
@@ -58,4 +59,17 @@ func (s *Sensor) processes(x *Sample, d nvml.Device, ours []int) {
 	default:
 		x.ForeignLoad = x.Load
 	}
+}
+
+// graphicsMemory returns the known memory use of the display server, games and other graphics processes. A process that
+// also computes is in both of the driver's lists, and is left out here.
+func (s *Sensor) graphicsMemory(d nvml.Device, computing map[int]gpuProcess) (bytes uint64) {
+	running, _ := call(s, d.GetGraphicsRunningProcesses, "nvmlDeviceGetGraphicsRunningProcesses_v3",
+		"nvmlDeviceGetGraphicsRunningProcesses_v2", "nvmlDeviceGetGraphicsRunningProcesses")
+	for _, p := range running {
+		if _, counted := computing[int(p.Pid)]; !counted && p.UsedGpuMemory != math.MaxUint64 {
+			bytes += p.UsedGpuMemory
+		}
+	}
+	return bytes
 }

@@ -87,9 +87,32 @@ int nvmlDeviceGetComputeRunningProcesses_v3(struct gpu *d, unsigned *n, struct {
   if (have) memset(p, 0, 2 * sizeof *p), p[0].pid = d->pid, p[1].pid = 4242;
   return 0;
 }
+// With FAKE_NVML_DESKTOP, a game has 3 GiB, and the compute process with the configured PID also draws.
+int nvmlDeviceGetGraphicsRunningProcesses_v3(struct gpu *d, unsigned *n, struct { unsigned pid; unsigned long long used; unsigned gi, ci; } *p) {
+  if (!getenv("FAKE_NVML_DESKTOP")) return *n = 0, 0;
+  unsigned capacity = *n;
+  if (*n = 3, capacity < 3) return 7;
+  memset(p, 0, 3 * sizeof *p);
+  p[0].pid = 500, p[0].used = 3ull << 30;
+  p[1].pid = d->pid, p[1].used = 1ull << 30;
+  p[2].pid = 501, p[2].used = -1; // NVML_VALUE_NOT_AVAILABLE
+  return 0;
+}
 int nvmlDeviceGetProcessUtilization(struct gpu *d, struct { unsigned pid; unsigned long long time; unsigned sm, mem, enc, dec; } *p, unsigned *n,
                                     unsigned long long since) {
   if (d->pid_load < 0) return 3;
+  if (getenv("FAKE_NVML_GARBAGE")) {
+    // One real sample, newer than the previous one, comes with three that each have an impossible field.
+    if (since >= 1ull << 62) return 6;
+    if (!p || *n < 4) return *n = 4, 7;
+    *n = 4;
+    memset(p, 0, 4 * sizeof *p);
+    p[0].pid = d->pid, p[0].time = since + 1, p[0].sm = d->pid_load;
+    p[1].pid = 7, p[1].time = 1ull << 62, p[1].sm = 1;
+    p[2].pid = 8, p[2].time = since + 1, p[2].sm = 4000;
+    p[3].pid = 0xdeadbeef, p[3].time = since + 1, p[3].sm = 2;
+    return 0;
+  }
   if (since >= 2000) return 6; // NVML_ERROR_NOT_FOUND: no new samples
   if (!p || *n < 3) {
     *n = 3;
