@@ -180,8 +180,13 @@ func (h *health) gpu() finding {
 	case len(found) == 0:
 		return ok("%s; the NVIDIA driver reports no GPUs", used)
 	default:
-		return ok("%s; GPUs found: %s", used, strings.Join(found, "; "))
+		used += "; GPUs found: " + strings.Join(found, "; ")
 	}
+	if blind := localnode.UnwatchedGPUs(); len(blind) > 0 {
+		return warn("set windows in the policy, or run meshctl node pause before your own work",
+			"%s; your own work will not reclaim %s", used, strings.Join(blind, ", or "))
+	}
+	return ok("%s", used)
 }
 
 // speed reports the benchmark result that the node will advertise.

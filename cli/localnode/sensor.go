@@ -108,15 +108,31 @@ func Paths(ctx context.Context) ([]frame.Path, error) {
 
 // DescribeGPUs returns a one-line description of each NVIDIA GPU in this machine.
 func DescribeGPUs() (found []string, err error) {
+	all, err := sampleGPUs()
+	for _, x := range all {
+		found = append(found, describeGPU(x))
+	}
+	return found, err
+}
+
+// UnwatchedGPUs describes the NVIDIA GPUs on which a node cannot detect its owner's work.
+func UnwatchedGPUs() (found []string) {
+	all, _ := sampleGPUs() // DescribeGPUs reports the error.
+	for _, x := range all {
+		if why := x.OwnerUndetectable(); why != "" {
+			found = append(found, fmt.Sprintf("cuda:%d, because %s", x.Index, why))
+		}
+	}
+	return found
+}
+
+func sampleGPUs() ([]nvml.Sample, error) {
 	s, err := nvml.Open("")
 	if err != nil {
 		return nil, err
 	}
 	all, err := s.Read(nil)
-	for _, x := range all {
-		found = append(found, describeGPU(x))
-	}
-	return found, errors.Join(err, s.Close())
+	return all, errors.Join(err, s.Close())
 }
 
 // describeGPU formats one GPU's sample, omitting values that the driver does not report.

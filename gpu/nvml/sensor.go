@@ -40,7 +40,7 @@ type Sample struct {
 	// ForeignLoad shows whether they are active. Settled is zero if the driver does not report per-process
 	// utilization.
 	Settled int
-	// Held is the known GPU memory use, in bytes, of compute processes other than this node's workers.
+	// Held is the known GPU memory use, in bytes, of all processes other than this node's workers.
 	Held uint64
 }
 
@@ -60,4 +60,15 @@ func throttled(bits uint64) (why []string) {
 		}
 	}
 	return why
+}
+
+// OwnerUndetectable returns why the sample cannot tell the owner's work from that of workers, or "" if it can.
+func (x Sample) OwnerUndetectable() string {
+	switch {
+	case x.MIG == 1:
+		return "it is in MIG mode, which has no load per process"
+	case x.Foreign == Unknown:
+		return "the driver does not list its processes, as under WSL2"
+	}
+	return ""
 }

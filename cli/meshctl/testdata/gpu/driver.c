@@ -4,6 +4,7 @@
 //   uvm            simulates /dev/nvidia-uvm; cuInit fails without it
 //   processes/PID  "GIB LOAD" of each process that has a context
 //   reads          grows by one byte each time NVML lists the processes
+//   wsl            if it exists, NVML cannot list processes
 //   watched        if it exists, creating a context blocks until NVML has listed the processes three times
 #include <dirent.h>
 #include <fcntl.h>
@@ -77,6 +78,7 @@ static int list(void *to, unsigned *n, void *from, size_t each) {
 }
 
 int nvmlDeviceGetComputeRunningProcesses_v3(void *d, unsigned *n, void *to) {
+  if (!access(STATE "/wsl", F_OK)) return 3; // not supported
   DIR *dir = opendir(STATE "/processes");
   count = 0;
   for (struct dirent *e; count < 16 && (e = readdir(dir));) {
