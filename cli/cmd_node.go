@@ -83,7 +83,7 @@ func (t commands) nodeCommand() *cli.Command {
 					Name:  "cpu-memory",
 					Usage: "`SIZE` of device memory per tenant when the device is the CPU (default: 1GiB)",
 				},
-				&cli.UintFlag{Name: "slots", Usage: "Run up to `N` tasks at once (default: one per CPU)"},
+				&cli.UintFlag{Name: "slots", Usage: "Run up to `N` tasks at once (default: one per CPU or 4 GiB of GPU)"},
 				&cli.DurationFlag{Name: "idle", Hidden: true},
 			}, slices.Concat(nodeweb.Flags(), localnode.ClusterFlags())...),
 			Description: "meshctl node run\n" +

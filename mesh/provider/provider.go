@@ -11,7 +11,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -78,15 +77,16 @@ type Provider struct {
 	endpoint    *mesh.Endpoint // set by RegisterPaths; nil means that all inputs come from the gateway
 	readvertise chan struct{}  // requests an early advert after a state change or a gateway disconnect
 
-	mu      sync.Mutex      // guards all fields below, because a bid depends on all of them at once
-	runCtx  context.Context // parent context of all runs; nil until Run starts
-	closed  bool            // shutting down, so no new leases start
-	device  record.Device
-	bench   benchState
-	owner   ownerState
-	slots   slots
-	leases  leaseTable
-	uplinks uplinkState
+	mu       sync.Mutex      // guards all fields below, because a bid depends on all of them at once
+	runCtx   context.Context // parent context of all runs; nil until Run starts
+	closed   bool            // shutting down, so no new leases start
+	device   record.Device
+	bench    benchState
+	owner    ownerState
+	slots    slots
+	slotsSet uint32 // the policy's Slots before its default was filled in
+	leases   leaseTable
+	uplinks  uplinkState
 }
 
 const (
@@ -103,7 +103,8 @@ func New(c Config) (*Provider, error) {
 	}
 	c.Log = cmp.Or(c.Log, slog.Default())
 	c.SaveEvery = cmp.Or(c.SaveEvery, time.Minute)
-	c.Policy = withDefaults(c.Policy)
+	slotsSet := c.Policy.Slots
+	c.Policy.Slots = cmp.Or(slotsSet, defaultSlots(record.Device{}))
 	opener, err := identity.NewOpener(c.Key)
 	if err != nil {
 		return nil, fmt.Errorf("provider: %w", err)
@@ -115,8 +116,8 @@ func New(c Config) (*Provider, error) {
 	p := &Provider{cfg: c, journal: j, sealer: identity.NewSealer(), opener: opener,
 		readvertise: make(chan struct{}, 1), keepers: wire.KeepersOf(c.Mesh, c.Open, c.Key.ID()),
 		owner: ownerState{reading: unknownReading}, slots: slots{reserved: map[record.Ref]slotReservation{}},
-		uplinks: newUplinkState(),
-		leases:  leaseTable{all: map[record.Ref]*lease{}, recovered: notes, evidence: map[record.Ref]record.Millis{}}}
+		uplinks: newUplinkState(), slotsSet: slotsSet,
+		leases: leaseTable{all: map[record.Ref]*lease{}, recovered: notes, evidence: map[record.Ref]record.Millis{}}}
 	if err := p.loadErasures(); err != nil {
 		return nil, errors.Join(fmt.Errorf("provider: %w", err), j.close())
 	}
@@ -127,17 +128,12 @@ func New(c Config) (*Provider, error) {
 // Close closes the provider's files. No other method may be running.
 func (p *Provider) Close() error { return p.journal.close() }
 
-// withDefaults fills in the policy's unset fields.
-func withDefaults(p policy.Policy) policy.Policy {
-	p.Slots = cmp.Or(p.Slots, uint32(runtime.NumCPU()))
-	return p
-}
-
 // Sell replaces the policy. Bids and adverts change immediately. Running tasks continue unless the new policy
 // reclaims the device.
 func (p *Provider) Sell(s policy.Policy) {
 	p.mu.Lock()
-	p.cfg.Policy = withDefaults(s)
+	p.slotsSet, s.Slots = s.Slots, cmp.Or(s.Slots, defaultSlots(p.device))
+	p.cfg.Policy = s
 	begun := p.runCtx != nil
 	p.mu.Unlock()
 	if begun {
@@ -184,6 +180,7 @@ func (p *Provider) Run(ctx context.Context) error {
 		p.device.Speed = info.Speed
 	}
 	p.bench.hardware = hello.Hardware
+	p.cfg.Policy.Slots = cmp.Or(p.slotsSet, defaultSlots(p.device))
 	p.mu.Unlock()
 	defer p.saveDemand(0)
 	defer p.shutdown(end)

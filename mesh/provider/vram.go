@@ -2,9 +2,23 @@ package provider
 
 import (
 	"cmp"
+	"runtime"
 
 	"idlemesh/ledger/record"
 )
+
+// minDefaultShare is the GPU memory that the default number of slots leaves for each task.
+const minDefaultShare = 4 << 30
+
+// defaultSlots returns the number of slots if the policy sets none. Every task needs a CPU thread, and on a GPU it also
+// needs a useful share of the memory.
+func defaultSlots(d record.Device) uint32 {
+	threads := uint64(runtime.NumCPU())
+	if d.Backend == "" || d.Backend == "cpu" || d.Simulated {
+		return uint32(threads)
+	}
+	return uint32(min(threads, max(d.VRAM/minDefaultShare, 1)))
+}
 
 // vramShare returns how much device memory a task of job j gets. It uses the first of these that is set: the job's
 // memory limit, the job's minimum memory requirement, or the device's memory divided by the number of slots. Memory
