@@ -75,13 +75,14 @@ func Inspect(read ReadFunc) (*Model, error) {
 		return nil, err
 	}
 	m := &Model{config: c, values: c.values()}
-	if m.Shards, err = readShardNames(read); err != nil {
+	if m.Shards, err = ShardNames(read); err != nil {
 		return nil, err
 	}
 	return m, addTokenizer(m.values, read, c)
 }
 
-func readShardNames(read ReadFunc) ([]string, error) {
+// ShardNames returns the names of the safetensors files of a repository. None of them has a directory.
+func ShardNames(read ReadFunc) ([]string, error) {
 	var index struct {
 		Shards map[string]string `json:"weight_map"`
 	}

@@ -16,7 +16,13 @@ var repositories []byte
 // expected.json holds a text, its token IDs, and the logits that transformers computes after them.
 func Repository(t testing.TB, family string) map[string][]byte {
 	t.Helper()
-	archive, err := zip.NewReader(bytes.NewReader(repositories), int64(len(repositories)))
+	return unzip(t, repositories, family)
+}
+
+// unzip returns the files in one directory of an archive.
+func unzip(t testing.TB, zipped []byte, family string) map[string][]byte {
+	t.Helper()
+	archive, err := zip.NewReader(bytes.NewReader(zipped), int64(len(zipped)))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-// Package protocol defines the CBOR messages between meshctl serve and the chat module.
+// Package protocol defines the CBOR messages between meshctl serve and its modules, chat and infer.
 //
 // The server sends a Call and the module returns a Reply. The module computes only during a call, so a replica that
 // has lost its server costs nothing.
