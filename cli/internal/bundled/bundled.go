@@ -16,7 +16,8 @@ import (
 // Names returns the names of the bundled modules. Each is a main package in wasm-examples.
 func Names() []string {
 	return []string{
-		"chat", "digits", "echo", "finetune", "generate", "hello", "onnx", "primes", "search", "sweep", "train",
+		"chat", "digits", "echo", "finetune", "generate", "hello", "infer", "onnx", "primes", "search", "sweep",
+		"train",
 	}
 }
 
