@@ -1,8 +1,8 @@
 // Package catalogue stores the list of models that meshctl serve offers.
 //
 // Entries are signed and identify their files by hash. The package also downloads models from Hugging Face,
-// converts them to GGUF, and reports how they have performed on the mesh. Several processes may use a Catalogue at
-// once.
+// converts language models to GGUF, and reports how models have performed on the mesh. Several processes may use a
+// Catalogue at once.
 package catalogue
 
 import (
@@ -35,7 +35,8 @@ var ErrNotFound = errors.New("no such model")
 type Entry struct {
 	Name string `json:"name"`
 	// Hash is the SHA-256 of the model file. For a split model, it is the SHA-256 of the hashes of all parts. With an
-	// adapter, it is the SHA-256 of the base model's Hash followed by the adapter's.
+	// adapter, it is the SHA-256 of the base model's Hash followed by the adapter's. With a Pipeline, it is the SHA-256
+	// of what sha256sum prints for the names of the Files.
 	Hash string `json:"sha256"`
 	preflight.Facts
 	Files []File        `json:"files"`
@@ -44,6 +45,8 @@ type Entry struct {
 	Public bool `json:"public,omitempty"`
 	// Adapter is a LoRA adapter that is applied to the model, or nil. It is never public.
 	Adapter *File `json:"adapter,omitempty"`
+	// Pipeline is nil for a language model.
+	Pipeline *Pipeline `json:"pipeline,omitempty"`
 }
 
 // A File is one file of a model, as it was when the model was added.
@@ -52,6 +55,8 @@ type File struct {
 	Hash     string `json:"sha256"`
 	Size     int64  `json:"size"`
 	Modified int64  `json:"modified_unix_ns"`
+	// Name is the file's path in its repository. It is set only in an entry with a Pipeline.
+	Name string `json:"name,omitempty"`
 }
 
 // Type implements record.Record.
@@ -59,7 +64,8 @@ func (Entry) Type() record.Type { return "idlemesh/model" }
 
 // Same reports whether two entries have the same files and batch limits. If so, one replica can serve both.
 func (e *Entry) Same(o *Entry) bool {
-	return e.Hash == o.Hash && e.Batch == o.Batch && e.Context == o.Context && e.Cache == o.Cache
+	return e.Hash == o.Hash && e.Batch == o.Batch && e.Context == o.Context && e.Cache == o.Cache &&
+		e.options() == o.options() && (e.Pipeline == nil || e.Memory == o.Memory)
 }
 
 // Size returns the total size of the model's files in bytes.
@@ -123,7 +129,9 @@ func hashFile(ctx context.Context, path string, progress Progress) (File, error)
 	}
 	h := sha256.New()
 	err = copyWithProgress(ctx, h, f, func(done int64) { progress("hash", done, info.Size()) })
-	return File{path, fmt.Sprintf("%x", h.Sum(nil)), info.Size(), info.ModTime().UnixNano()}, err
+	return File{
+		Path: path, Hash: fmt.Sprintf("%x", h.Sum(nil)), Size: info.Size(), Modified: info.ModTime().UnixNano(),
+	}, err
 }
 
 // copyWithProgress copies r to w until EOF or until ctx is cancelled, and reports the bytes copied so far.

@@ -195,9 +195,14 @@ func (r *repository) download(ctx context.Context, f hubFile, path string) error
 
 // report shows the progress of weights, with a line for each shard. Other files are too small to need one.
 func (r *repository) report(verb string, f hubFile, done int64) {
-	if ext := filepath.Ext(f.Name); ext == ".gguf" || ext == ".safetensors" {
+	if isWeights(f.Name) {
 		r.Progress(strings.TrimSpace(verb+" "+shardNumber(f.Name)), done, f.Size)
 	}
+}
+
+func isWeights(name string) bool {
+	ext := filepath.Ext(name)
+	return ext == ".gguf" || ext == ".safetensors" || strings.Contains(filepath.Base(name), ".onnx")
 }
 
 // shardNumber returns "2/3" for a name such as model-00002-of-00003.safetensors, and "" for any other name.

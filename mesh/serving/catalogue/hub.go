@@ -63,13 +63,16 @@ type repository struct {
 }
 
 // Fetch downloads all files of a model whose name satisfies OnHub, resuming an earlier download, and verifies their
-// hashes. It returns the repository's licence, and the path of either the first GGUF file or a directory of
+// hashes. It returns the repository's licence, and the path of the first GGUF file, an ONNX file or a directory of
 // safetensors. An unsupported model is refused with gguf.ErrFormat before its weights are downloaded.
 func (h Hub) Fetch(ctx context.Context, name string) (path, licence string, err error) {
 	m := hubName.FindStringSubmatch(name)
 	r := &repository{Hub: h, name: m[1]}
 	if err := r.list(ctx); err != nil {
 		return "", "", err
+	}
+	if path, err = r.fetchPipeline(ctx, m[2]); path != "" || err != nil {
+		return path, r.licence, err
 	}
 	files, unselected := selectModel(r.files, cmp.Or(m[2], string(h.Mix)))
 	switch {
@@ -82,15 +85,24 @@ func (h Hub) Fetch(ctx context.Context, name string) (path, licence string, err 
 	case r.has(".safetensors") && m[2] != "":
 		err = fmt.Errorf("%w: the repository has no GGUF files; omit %q, and use --quantize", ErrNotFound, m[2])
 	case r.has(".onnx"):
-		err = fmt.Errorf("%w: the repository holds an ONNX model, want safetensors or GGUF", gguf.ErrFormat)
+		_, err = selectGraph(r.names(), m[2])
+		err = cmp.Or(err, ErrNotFound)
 	default:
-		err = fmt.Errorf("%w: the repository has neither GGUF files nor safetensors with a config.json", gguf.ErrFormat)
+		err = fmt.Errorf("%w: the repository has neither GGUF files, ONNX files nor safetensors with a config.json",
+			gguf.ErrFormat)
 	}
 	return path, r.licence, err
 }
 
 func (r *repository) has(suffix string) bool {
 	return slices.ContainsFunc(r.files, func(f hubFile) bool { return strings.HasSuffix(f.Name, suffix) })
+}
+
+func (r *repository) names() (all []string) {
+	for _, f := range r.files {
+		all = append(all, f.Name)
+	}
+	return all
 }
 
 // maxPages bounds a repository's file list, which the hub returns in pages of 1,000 entries.
@@ -144,27 +156,38 @@ func (r *repository) urlPath(f hubFile) string {
 	return (&url.URL{Path: "/" + r.name + "/resolve/" + r.commit + "/" + f.Name}).EscapedPath()
 }
 
+// directory returns where the repository's files are stored, except for GGUF files.
+func (r *repository) directory() string {
+	return filepath.Join(r.Dir, r.commit[:16], filepath.Base(r.name))
+}
+
+// fetchFile downloads a file to the repository's directory. It refuses a JSON file that no parser would read.
+func (r *repository) fetchFile(ctx context.Context, name string) error {
+	limit := int64(1 << 40)
+	if ext := filepath.Ext(name); ext == ".json" || ext == ".jinja" {
+		limit = huggingface.MaxFileSize
+	}
+	i := slices.IndexFunc(r.files, func(f hubFile) bool { return f.Name == name })
+	switch {
+	case i < 0 || !filepath.IsLocal(name):
+		return fmt.Errorf("%w: the repository has no %.200s: %w", gguf.ErrFormat, name, fs.ErrNotExist)
+	case r.files[i].Size > limit:
+		return fmt.Errorf("%s: %w: it exceeds the limit of %d MiB", name, gguf.ErrFormat, limit>>20)
+	}
+	return r.download(ctx, r.files[i], filepath.Join(r.directory(), name))
+}
+
 // fetchSafetensors downloads the small files first, and the shards only if those describe a supported model.
 func (r *repository) fetchSafetensors(ctx context.Context) (dir string, err error) {
-	dir = filepath.Join(r.Dir, r.commit[:16], filepath.Base(r.name))
-	fetch := func(name string, limit int64) error {
-		i := slices.IndexFunc(r.files, func(f hubFile) bool { return f.Name == name })
-		switch {
-		case i < 0:
-			return fmt.Errorf("%w: the repository has no %s: %w", gguf.ErrFormat, name, fs.ErrNotExist)
-		case r.files[i].Size > limit:
-			return fmt.Errorf("%s: %w: it exceeds the limit of %d MiB", name, gguf.ErrFormat, limit>>20)
-		}
-		return r.download(ctx, r.files[i], filepath.Join(dir, name))
-	}
+	dir = r.directory()
 	model, err := huggingface.Inspect(func(name string) ([]byte, error) {
-		if err := fetch(name, huggingface.MaxFileSize); err != nil {
+		if err := r.fetchFile(ctx, name); err != nil {
 			return nil, err
 		}
 		return os.ReadFile(filepath.Join(dir, name))
 	})
 	for i := 0; err == nil && i < len(model.Shards); i++ {
-		err = fetch(model.Shards[i], 1<<40)
+		err = r.fetchFile(ctx, model.Shards[i])
 	}
 	return dir, err
 }

@@ -252,8 +252,11 @@ func TestFetchRefusesBeforeDownloadingWeights(t *testing.T) {
 	for want, files := range map[string]map[string][]byte{
 		`model_type is "gpt2"`:    {"config.json": []byte(`{"model_type": "gpt2"}`), "model.safetensors": mamba},
 		`architecture is "mamba"`: {"model.gguf": mamba},
-		"ONNX":                    {"config.json": []byte("{}"), "onnx/model.onnx": mamba},
-		"neither GGUF":            {"config.json": []byte("{}"), "pytorch_model.bin": mamba},
+		"BertForQuestionAnswering": {
+			"config.json":       []byte(`{"model_type": "bert", "architectures": ["BertForQuestionAnswering"]}`),
+			"model.safetensors": mamba,
+		},
+		"neither GGUF": {"config.json": []byte("{}"), "pytorch_model.bin": mamba},
 	} {
 		h := newFakeHub(t, files)
 		if _, _, err := h.Fetch(t.Context(), "hf:o/r"); !errors.Is(err, gguf.ErrFormat) ||

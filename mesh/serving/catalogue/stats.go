@@ -86,10 +86,15 @@ func (s *Stats) add(task wire.TaskInfo, tokens float64, at record.Millis) {
 }
 
 // Estimate returns the approximate price in credits of a million tokens for a single unbatched request. It assumes
-// that each token reads all weights and uses some fuel (metered guest CPU work).
+// that each token reads all weights and uses some fuel (metered guest CPU work). For an embedding model or a reranker,
+// it counts the kernels of full batches. It is zero for a model that takes no text.
 func (e *Entry) Estimate(p record.Params, rate record.Amount) float64 {
 	const fuel = 350_000
-	picos := kernel.Reference{FLOPS: p.FLOPS,
-		Bandwidth: p.Bandwidth}.Picoseconds(kernel.Cost{FLOP: 2 * e.Weights, Bytes: e.Size()})
+	reference := kernel.Reference{FLOPS: p.FLOPS, Bandwidth: p.Bandwidth}
+	if e.Pipeline != nil {
+		nanosPerMillion := reference.Picoseconds(kernel.Cost{FLOP: e.Pipeline.FLOP, Bytes: e.Pipeline.Bytes})
+		return apikey.Price(record.Work(nanosPerMillion), min(rate, p.Reserve)).Credits()
+	}
+	picos := reference.Picoseconds(kernel.Cost{FLOP: 2 * e.Weights, Bytes: e.Size()})
 	return apikey.Price(1e6*(record.Work(picos/1000)+p.GuestWork(fuel)), min(rate, p.Reserve)).Credits()
 }
