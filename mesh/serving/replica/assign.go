@@ -97,5 +97,5 @@ func (r *replica) accepts(st *stream) bool {
 	if st.version != nil {
 		return r.healthy() && r.model.Same(st.version)
 	}
-	return r.healthy() && !r.draining
+	return r.healthy() && !r.draining && r.model.Task() == st.group.task
 }

@@ -102,11 +102,7 @@ func (m Mesh) request(
 	// Compute the budget now, because Mesh.place may lower MaxPrice later.
 	r.MaxTotal = cmp.Or(r.MaxTotal, min(r.MaxPrice, p.Reserve))
 	r.Retries, r.Preemptions, r.Needs.VRAM, r.Limits.Wall = 0, 1, model.Memory, uint64(lifetime.Milliseconds())
-	r.Args = strings.Fields(fmt.Sprintf("-batch %d -context %d -cache %d -flops %d -bandwidth %d -fuel %d",
-		model.Batch, model.Context, model.Cache, p.FLOPS, p.Bandwidth, p.GuestDiv))
-	if model.Adapter != nil {
-		r.Args = append(r.Args, "-adapter")
-	}
+	r.Args = moduleArgs(model, p)
 	var mu sync.Mutex
 	lastLog := time.Now()
 	r.Progress = func(what string, done, total int64) {
@@ -121,6 +117,24 @@ func (m Mesh) request(
 		r.Inputs, err = model.Inputs(ctx)
 	}
 	return r, err
+}
+
+// moduleArgs returns the arguments of the chat module, or of the infer module.
+func moduleArgs(model *catalogue.Entry, p record.Params) []string {
+	args := strings.Fields(fmt.Sprintf("-context %d -flops %d -bandwidth %d -fuel %d",
+		model.Context, p.FLOPS, p.Bandwidth, p.GuestDiv))
+	if spec := model.Pipeline; spec != nil {
+		args = append(args, "-graph="+spec.Graph, "-pooling="+spec.Pooling, "--")
+		for _, f := range model.Files {
+			args = append(args, f.Name)
+		}
+		return args
+	}
+	args = append(args, "-batch", fmt.Sprint(model.Batch), "-cache", fmt.Sprint(model.Cache))
+	if model.Adapter != nil {
+		args = append(args, "-adapter")
+	}
+	return args
 }
 
 // place checks that some node can run request r. It pins the request to the best node if there are nodes to
@@ -138,7 +152,8 @@ func (m Mesh) place(ctx context.Context, r *client.Request, avoid []record.NodeI
 	case len(offers) == 0:
 		err = fmt.Errorf("%w: every node already has a replica or has just failed to start one", ErrNoNode)
 	case offers[0].Device.VRAM < r.Needs.VRAM:
-		err = fmt.Errorf("%w: the model needs %d MiB of device memory and the best node has %d; add it with a smaller --context or --cache",
+		err = fmt.Errorf("%w: the model needs %d MiB of device memory and the best node has %d; "+
+			"add it with a smaller --context or --cache, or --memory for an ONNX model",
 			ErrNoNode, r.Needs.VRAM>>20, offers[0].Device.VRAM>>20)
 	case len(offers[0].Why) > 0:
 		err = fmt.Errorf("%w: the best node %s", ErrNoNode, strings.Join(offers[0].Why, " and "))

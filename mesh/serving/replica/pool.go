@@ -1,7 +1,7 @@
 // Package replica keeps models loaded on the mesh and routes requests to their replicas.
 //
-// A replica is an ordinary service job that runs the chat module. The pool holds each request and its generated
-// tokens, so any replica of the same model version can resume it. A Pool is safe for concurrent use.
+// A replica is an ordinary service job that runs the chat or the infer module. The pool holds each request and its
+// generated tokens, so any replica of the same model version can resume it. A Pool is safe for concurrent use.
 package replica
 
 import (
@@ -153,6 +153,7 @@ func (p *Pool) reload() {
 			s.lastStartError = startError{}
 		}
 		s.model, s.removed = &e, false
+		s.failReplacedLocked()
 	}
 }
 

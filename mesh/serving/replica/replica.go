@@ -35,6 +35,8 @@ const (
 	retryPause = 200 * time.Millisecond
 )
 
+var errInvalidReply = errors.New("the replica sent an invalid reply")
+
 // A replica is a running job and the streams assigned to it. The pool's lock guards it.
 type replica struct {
 	service  *service
@@ -56,6 +58,7 @@ type callTiming struct {
 	slowestPrefill, slowestDecode time.Duration // slowest recent call of each kind
 	began                         time.Time     // start of the call in progress
 	prefilling                    bool          // whether the call in progress includes prefill
+	runsTasks                     bool          // whether calls run whole tasks, which count as prefill
 }
 
 // The overdue method reports whether the current call is taking too long. Its timeout is much shorter than the mesh's
@@ -64,6 +67,9 @@ func (p *callTiming) overdue() bool {
 	timeout := 500*time.Millisecond + 3*p.slowestDecode
 	if p.prefilling {
 		timeout = 2*time.Second + 3*max(p.slowestPrefill, 16*p.slowestDecode)
+	}
+	if p.runsTasks { // Past calls say little here, because one task may be a word and the next a batch of images.
+		timeout += 8 * time.Second
 	}
 	return !p.began.IsZero() && time.Since(p.began) > timeout
 }
@@ -186,7 +192,11 @@ func (r *replica) nextCall(c protocol.Call) (protocol.Call, map[uint64]*stream) 
 	c.Steps, c.Cancel, r.cancel, r.began, r.prefilling = r.steps, r.cancel, nil, time.Now(), false
 	asked, size := map[uint64]*stream{}, 0
 	for _, st := range r.streams {
-		if st.sent = st.sent && !c.Reset; !st.sent && size+st.Size() <= protocol.MaxBytes {
+		if st.sent = st.sent && !c.Reset; st.transfer != nil {
+			if part, ok := st.nextPart(protocol.MaxBytes - size); ok {
+				c.Start, size = append(c.Start, part), size+part.Size()
+			}
+		} else if !st.sent && size+st.Size() <= protocol.MaxBytes {
 			c.Start, size, st.sent, st.decoding = append(c.Start, st.Start), size+st.Size(), true, false
 		}
 		asked[st.ID], r.prefilling = st, r.prefilling || !st.decoding
@@ -203,9 +213,10 @@ func (r *replica) call(ctx context.Context, c protocol.Call) (protocol.Reply, er
 	}
 	reply, err := protocol.Decode[protocol.Reply](b)
 	for _, ev := range reply.Events {
-		if ev.Kind > protocol.TooLong || len(ev.Text) > 4<<10 || ev.Cached < 0 || ev.Seen > r.model.Context ||
-			apikey.Price(record.Work(ev.Work), r.job.Rate).Amount() > r.job.Escrow {
-			return reply, errors.New("the replica sent an invalid reply")
+		isResult := r.runsTasks && (ev.Kind == protocol.Read || ev.Kind == protocol.Stopped)
+		if ev.Kind > protocol.TooLong || len(ev.Text) > 4<<10 && !isResult || ev.Cached < 0 ||
+			ev.Seen > r.model.Context || apikey.Price(record.Work(ev.Work), r.job.Rate).Amount() > r.job.Escrow {
+			return reply, errInvalidReply
 		}
 	}
 	return reply, err

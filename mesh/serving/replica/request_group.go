@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"idlemesh/gpu/model/pipeline"
 	"idlemesh/gpu/model/protocol"
 	"idlemesh/mesh/serving/apikey"
 	"idlemesh/mesh/serving/catalogue"
@@ -13,6 +14,7 @@ import (
 // A RequestGroup is a set of requests from one owner that are admitted together and fail together.
 type RequestGroup struct {
 	service *service
+	task    pipeline.Task // of the model when the group was admitted
 	owner   string
 	charge  func(apikey.Picocredits) error
 	began   time.Time
@@ -47,6 +49,9 @@ type stream struct {
 	queued  time.Time
 	losses  int // replicas lost since the last token
 	ended   bool
+
+	transfer *transfer          // nil unless Request is a protocol.Task
+	charged  apikey.Picocredits // for that task so far
 }
 
 // Submit queues requests, or rejects them immediately. The charge callback is called for each piece of work before
@@ -55,22 +60,37 @@ type stream struct {
 func (p *Pool) Submit(
 	model, owner string, requests []protocol.Request, charge func(apikey.Picocredits) error,
 ) (*RequestGroup, error) {
-	o := &RequestGroup{owner: owner, charge: charge, began: time.Now(), notify: make(chan struct{}, 1)}
-	for i, r := range requests {
-		r.Owner = owner
-		st := &stream{Start: protocol.Start{Request: protocol.Encode(r)}, group: o, index: i, queued: o.began}
-		if o.streams = append(o.streams, st); st.Size() > MaxRequest {
+	o := newRequestGroup(owner, charge)
+	for _, r := range requests {
+		if r.Owner = owner; o.add(protocol.Encode(r)).Size() > MaxRequest {
 			return nil, ErrTooLarge
 		}
 	}
+	return p.admit(model, o)
+}
+
+func newRequestGroup(owner string, charge func(apikey.Picocredits) error) *RequestGroup {
+	return &RequestGroup{owner: owner, charge: charge, began: time.Now(), notify: make(chan struct{}, 1)}
+}
+
+func (o *RequestGroup) add(request []byte) *stream {
+	st := &stream{Start: protocol.Start{Request: request}, group: o, index: len(o.streams), queued: o.began}
+	o.streams = append(o.streams, st)
+	return st
+}
+
+func (p *Pool) admit(model string, o *RequestGroup) (*RequestGroup, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s, waiting := p.services[model], 0
 	if s == nil || s.removed {
 		return nil, catalogue.ErrNotFound
 	}
+	if o.task = s.model.Task(); len(o.streams) > 0 && (o.streams[0].transfer == nil) != (s.model.Pipeline == nil) {
+		return nil, errReplaced
+	}
 	for _, st := range s.waiting {
-		if st.group.owner == owner {
+		if st.group.owner == o.owner {
 			waiting++
 		}
 	}
@@ -163,6 +183,10 @@ func (st *stream) requeueLocked() {
 // deliverLocked charges for an event and passes it to the stream's group.
 func (st *stream) deliverLocked(ev Event) {
 	o := st.group
+	if st.transfer != nil {
+		st.receiveLocked(ev)
+		return
+	}
 	if ev.Kind == protocol.Read && ev.Seen <= st.seen { // Another replica has already prefilled these tokens.
 		return
 	}

@@ -75,6 +75,7 @@ func (s *service) reconcileLocked() *replica {
 		return nil
 	}
 	r := &replica{service: s, model: model, wake: make(chan struct{}, 1), callTiming: callTiming{steps: 1}}
+	r.runsTasks = model.Pipeline != nil
 	s.replicas = append(s.replicas, r)
 	return r
 }
