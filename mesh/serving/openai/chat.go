@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"idlemesh/gpu/model/protocol"
+	"idlemesh/mesh/serving/catalogue"
 )
 
 type chatRequest struct {
@@ -40,7 +41,7 @@ func (a API) chat(w http.ResponseWriter, r *http.Request) error {
 	if err := read(w, r, &q); err != nil {
 		return err
 	}
-	model, err := a.model(r, q.Model)
+	model, err := a.modelFor(r, q.Model, catalogue.Generation)
 	if err != nil {
 		return err
 	}

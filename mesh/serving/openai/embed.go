@@ -6,16 +6,21 @@ import (
 	"math"
 	"net/http"
 
+	"idlemesh/gpu/model/pipeline"
 	"idlemesh/gpu/model/protocol"
-	"idlemesh/mesh/serving/apikey"
+	"idlemesh/mesh/serving/catalogue"
 	"idlemesh/mesh/serving/web"
 )
+
+// maxTexts limits the texts in a request for embeddings or for a ranking.
+const maxTexts = 2048
 
 type embedRequest struct {
 	Model      string            `json:"model"`
 	Input      oneOrMany[prompt] `json:"input"`
 	Format     string            `json:"encoding_format"`
 	Dimensions *int              `json:"dimensions"`
+	Truncate   bool              `json:"truncate"`
 }
 
 func (a API) embed(w http.ResponseWriter, r *http.Request) error {
@@ -23,53 +28,73 @@ func (a API) embed(w http.ResponseWriter, r *http.Request) error {
 	if err := read(w, r, &q); err != nil {
 		return err
 	}
-	if _, err := a.model(r, q.Model); err != nil {
+	model, err := a.modelFor(r, q.Model, catalogue.Generation, pipeline.Embedding)
+	if err != nil {
 		return err
 	}
 	requests, err := q.requests()
 	if err != nil {
 		return err
 	}
-	group, err := a.submit(r, q.Model, requests)
+	var vectors [][]float32
+	var used taskUsage
+	if model.Pipeline == nil {
+		vectors, used, err = a.lastHiddenStates(r, q.Model, requests)
+	} else {
+		texts := protocol.Texts{Truncate: q.Truncate}
+		for _, p := range q.Input {
+			texts.Texts = append(texts.Texts, protocol.Text{String: p.text, Tokens: p.tokens})
+		}
+		vectors, used, err = a.encodeTexts(r, q.Model, texts)
+	}
 	if err != nil {
 		return err
 	}
-	defer group.Close()
-	data, tokens, cost := make([]object, len(requests)), 0, apikey.Picocredits(0)
-	for left := len(data); left > 0; {
-		events, err := group.Next(r.Context(), nil)
+	data := make([]object, len(vectors))
+	for i, vector := range vectors {
+		v, err := q.embedding(vector, model.Pipeline == nil || model.Pipeline.Normalize)
 		if err != nil {
 			return err
 		}
+		data[i] = object{"object": "embedding", "index": i, "embedding": v}
+	}
+	web.JSON(w, 200, object{"object": "list", "model": q.Model, "data": data, "usage": used.body()})
+	return nil
+}
+
+// lastHiddenStates returns a language model's embeddings.
+func (a API) lastHiddenStates(
+	r *http.Request, model string, requests []protocol.Request,
+) (vectors [][]float32, used taskUsage, err error) {
+	group, err := a.submit(r, model, requests)
+	if err != nil {
+		return nil, used, err
+	}
+	defer group.Close()
+	vectors = make([][]float32, len(requests))
+	for left := len(vectors); left > 0; {
+		events, err := group.Next(r.Context(), nil)
+		if err != nil {
+			return nil, used, err
+		}
 		for _, ev := range events {
 			if err := eventError(ev); err != nil {
-				return err
+				return nil, used, err
 			}
-			if cost += ev.Cost; ev.Kind == protocol.Read {
-				continue
+			if used.cost += ev.Cost; ev.Kind != protocol.Read {
+				vectors[ev.Index], used.tokens, left = ev.Vector, used.tokens+ev.Prompt, left-1
 			}
-			v, err := q.embedding(ev.Vector)
-			if err != nil {
-				return err
-			}
-			data[ev.Index], tokens, left = object{
-				"object": "embedding", "index": ev.Index, "embedding": v,
-			}, tokens+ev.Prompt, left-1
 		}
 	}
-	web.JSON(w, 200, object{
-		"object": "list", "model": q.Model, "data": data,
-		"usage": object{"prompt_tokens": tokens, "total_tokens": tokens, "cost": cost.Credits()},
-	})
-	return nil
+	return vectors, used, nil
 }
 
 func (q embedRequest) requests() (all []protocol.Request, err error) {
 	if q.Format != "" && q.Format != "float" && q.Format != "base64" {
 		return nil, invalid("encoding_format", "must be float or base64")
 	}
-	if len(q.Input) == 0 || len(q.Input) > 2048 {
-		return nil, invalid("input", "must have between 1 and 2048 texts")
+	if len(q.Input) == 0 || len(q.Input) > maxTexts {
+		return nil, invalid("input", "must have between 1 and %d texts", maxTexts)
 	}
 	for i, p := range q.Input {
 		if p.text == "" && len(p.tokens) == 0 {
@@ -80,8 +105,8 @@ func (q embedRequest) requests() (all []protocol.Request, err error) {
 	return all, nil
 }
 
-// embedding truncates v to the requested dimensions and normalizes it to unit length.
-func (q embedRequest) embedding(v []float32) (any, error) {
+// embedding truncates v to the requested dimensions and scales it to unit length if normalize is set.
+func (q embedRequest) embedding(v []float32, normalize bool) (any, error) {
 	if q.Dimensions != nil {
 		if err := checkRange("dimensions", *q.Dimensions, 1, len(v)); err != nil {
 			return nil, err
@@ -95,8 +120,8 @@ func (q embedRequest) embedding(v []float32) (any, error) {
 	if !(length > 0) || math.IsInf(length, 0) {
 		return nil, errors.New("the model returned an embedding that is zero or NaN")
 	}
-	for i, x := range v {
-		v[i] = float32(float64(x) / length)
+	for i := 0; normalize && i < len(v); i++ {
+		v[i] = float32(float64(v[i]) / length)
 	}
 	if q.Format == "base64" {
 		return binary.Append(nil, binary.LittleEndian, v)

@@ -1,6 +1,7 @@
 // Package openai implements the OpenAI-compatible HTTP API and its playground.
 //
-// openapi.yaml describes the routes. An API is safe for concurrent use.
+// openapi.yaml describes the routes under /v1. Those under /v2 follow the Open Inference Protocol. An API is safe for
+// concurrent use.
 package openai
 
 import (
@@ -41,26 +42,30 @@ type handler func(http.ResponseWriter, *http.Request) error
 
 func (a API) routes() map[string]handler {
 	return map[string]handler{
-		"GET /v1/models":            a.models,
-		"GET /v1/models/{model}":    a.models,
-		"POST /v1/chat/completions": a.chat,
-		"POST /v1/completions":      a.complete,
-		"POST /v1/embeddings":       a.embed,
+		"GET /v1/models":                a.models,
+		"GET /v1/models/{model}":        a.models,
+		"POST /v1/chat/completions":     a.chat,
+		"POST /v1/completions":          a.complete,
+		"POST /v1/embeddings":           a.embed,
+		"POST /v1/rerank":               a.rerank,
+		"POST /v1/audio/transcriptions": a.transcribe,
+		"POST /v1/audio/translations":   a.translate,
 	}
 }
 
 // Mount registers the API and the playground on a server.
 func (a API) Mount(s *web.Server) {
 	for pattern, h := range a.routes() {
-		s.Handle(pattern, web.Keyed, a.withErrors(h))
+		s.Handle(pattern, web.Keyed, a.withErrors(h, web.Refuse))
 	}
+	a.mountInference(s)
 	s.Handle("/", web.Public, a.withErrors(func(_ http.ResponseWriter, r *http.Request) error {
 		return &web.Error{
 			Status: 404, Code: "unknown_url",
 			Message: fmt.Sprintf("no route for %.10s %.80s; the base URL must end in /v1, and /openapi.yaml lists the routes",
 				r.Method, r.URL.Path),
 		}
-	}))
+	}, web.Refuse))
 	html := page
 	if s.NeedsKeys() {
 		html = strings.Replace(page, `id="login" hidden`, `id="login"`, 1)
@@ -70,7 +75,7 @@ func (a API) Mount(s *web.Server) {
 	s.Handle("GET /openapi.yaml", web.Public, web.File("application/yaml", description))
 }
 
-func (a API) withErrors(h handler) http.HandlerFunc {
+func (a API) withErrors(h handler, refuse func(http.ResponseWriter, *http.Request, *web.Error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		err := h(w, r)
 		if err == nil {
@@ -82,7 +87,7 @@ func (a API) withErrors(h handler) http.HandlerFunc {
 		} else if e.Status == 429 || e.Status == 503 {
 			w.Header().Set("Retry-After", "1")
 		}
-		web.Refuse(w, r, e)
+		refuse(w, r, e)
 	}
 }
 
@@ -171,15 +176,23 @@ func (a API) submit(r *http.Request, model string, requests []protocol.Request) 
 
 type object = map[string]any
 
+func (a API) describe(m replica.Status) object {
+	o := object{
+		"id": m.Name, "object": "model", "created": int64(m.Added) / 1000, "owned_by": "idlemesh", "task": m.Task(),
+		"sha256": m.Hash, "family": m.Family, "quantisation": m.Quantisation, "licence": m.Licence,
+		"replicas": m.Replicas,
+	}
+	if m.Pipeline == nil || m.Pipeline.MaxTokens > 0 {
+		o["context_length"], o["credits_per_million_tokens"] = m.Context, a.Price(m)
+	}
+	return o
+}
+
 func (a API) models(w http.ResponseWriter, r *http.Request) error {
 	name, list := r.PathValue("model"), []object{}
 	for _, m := range a.Pool.Models() {
 		if web.KeyOf(r).Allows(m.Name) && (name == "" || name == m.Name) {
-			list = append(list,
-				object{"id": m.Name, "object": "model", "created": int64(m.Added) / 1000, "owned_by": "idlemesh",
-					"sha256": m.Hash, "family": m.Family, "quantisation": m.Quantisation, "licence": m.Licence,
-					"context_length": m.Context,
-					"replicas":       m.Replicas, "credits_per_million_tokens": a.Price(m)})
+			list = append(list, a.describe(m))
 		}
 	}
 	switch {

@@ -234,7 +234,7 @@ func TestOpenAPINamesRoutesAndFields(t *testing.T) {
 	}
 	for name, v := range (object{
 		"Options": options{}, "ChatRequest": chatRequest{}, "TextRequest": textRequest{},
-		"EmbedRequest": embedRequest{},
+		"EmbedRequest": embedRequest{}, "RerankRequest": rerankRequest{},
 	}) {
 		var read []string
 		for _, f := range reflect.VisibleFields(reflect.TypeOf(v)) {

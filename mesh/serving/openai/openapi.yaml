@@ -2,7 +2,7 @@ openapi: 3.1.0
 info:
   title: meshctl serve
   version: "1"
-  description: The subset of OpenAI's API that Idlemesh implements. Request fields that are not listed here are ignored, and null selects the default.
+  description: The subset of OpenAI's API that Idlemesh implements. Request fields that are not listed here are ignored, and null selects the default. The routes under /v2 follow the Open Inference Protocol and are not listed.
 security: [{key: []}, {}]
 paths:
   /v1/models:
@@ -34,10 +34,31 @@ paths:
         default: {$ref: "#/components/responses/Error"}
   /v1/embeddings:
     post:
-      summary: Create embeddings from the normalized hidden state of each text's last token
+      summary: Create embeddings with an encoder's own pooling, or from a language model's normalized last hidden state
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/EmbedRequest"}}}}
       responses:
         "200": {description: In the order of the input, content: {application/json: {schema: {$ref: "#/components/schemas/Embeddings"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/rerank:
+    post:
+      summary: Sort documents by their relevance to a query
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/RerankRequest"}}}}
+      responses:
+        "200": {description: The most relevant first, content: {application/json: {schema: {$ref: "#/components/schemas/Ranking"}}}}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/audio/transcriptions:
+    post:
+      summary: Transcribe speech
+      requestBody: {required: true, content: {multipart/form-data: {schema: {$ref: "#/components/schemas/SpeechRequest"}}}}
+      responses:
+        "200": {$ref: "#/components/responses/Transcript"}
+        default: {$ref: "#/components/responses/Error"}
+  /v1/audio/translations:
+    post:
+      summary: Translate speech into English text
+      requestBody: {required: true, content: {multipart/form-data: {schema: {$ref: "#/components/schemas/SpeechRequest"}}}}
+      responses:
+        "200": {$ref: "#/components/responses/Transcript"}
         default: {$ref: "#/components/responses/Error"}
 components:
   securitySchemes:
@@ -48,6 +69,12 @@ components:
       content:
         application/json: {schema: {$ref: "#/components/schemas/Completion"}}
         text/event-stream: {schema: {$ref: "#/components/schemas/Completion"}}
+    Transcript:
+      description: In the response_format of the request
+      content:
+        application/json: {schema: {$ref: "#/components/schemas/Transcript"}}
+        text/plain: {schema: {type: string}}
+        text/vtt: {schema: {type: string}}
     Error:
       description: 400, 401, 403, 404, 413, 429, 500 or 503
       headers: {Retry-After: {description: Seconds to wait before retrying, schema: {type: integer}}}
@@ -112,6 +139,54 @@ components:
         input: {$ref: "#/components/schemas/Texts"}
         encoding_format: {enum: [float, base64]}
         dimensions: {type: integer, minimum: 1}
+        truncate: {type: boolean, description: "Shorten a text that exceeds an encoder's context, instead of refusing it"}
+    RerankRequest:
+      required: [model, query, documents]
+      properties:
+        model: {type: string}
+        query: {type: string}
+        documents: {type: array, minItems: 1, maxItems: 2048, items: {type: [string, object], required: [text]}}
+        top_n: {type: integer, minimum: 1}
+        return_documents: {type: boolean}
+        raw_scores: {type: boolean, description: Return logits instead of their sigmoid}
+        truncate: {type: boolean, description: "Shorten a query and document that exceed the context, the longer first"}
+    Ranking:
+      additionalProperties: false
+      required: [model, results, usage]
+      properties:
+        model: {type: string}
+        usage: {$ref: "#/components/schemas/Usage"}
+        results:
+          type: array
+          items:
+            additionalProperties: false
+            required: [index, relevance_score]
+            properties: {index: {type: integer}, relevance_score: {type: number}, document: {required: [text]}}
+    SpeechRequest:
+      required: [model, file]
+      properties:
+        model: {type: string}
+        file: {type: string, format: binary, description: "WAV, MP3 or FLAC of up to 2 GiB"}
+        language: {type: string, description: An ISO 639-1 code. Defaults to the detected language}
+        prompt: {type: string, description: "Text that precedes every window, such as names to spell right"}
+        response_format: {enum: [json, text, verbose_json, srt, vtt], default: json}
+        temperature: {type: number, minimum: 0, maximum: 1, default: 0}
+        timestamp_granularities[]: {type: array, items: {const: segment}}
+        stream: {const: false}
+    Transcript:
+      additionalProperties: false
+      required: [text, usage]
+      properties:
+        text: {type: string}
+        usage:
+          required: [type, seconds, cost]
+          properties: {type: {const: duration}, seconds: {type: integer}, cost: {type: number, description: Credits}}
+        task: {enum: [transcribe, translate]}
+        language: {type: string, description: An ISO 639-1 code}
+        duration: {type: number}
+        segments:
+          type: array
+          items: {required: [id, seek, start, end, text, tokens, temperature, avg_logprob, compression_ratio, no_speech_prob]}
     Texts:
       description: A string, a list of token IDs, or a list of either
       type: [string, array]
@@ -200,13 +275,14 @@ components:
         object: {const: model}
         created: {type: integer}
         owned_by: {type: string}
+        task: {enum: [generation, embedding, rerank, transcription, tensors]}
         sha256: {type: string}
         family: {type: string}
         quantisation: {type: string}
         licence: {type: string}
         context_length: {type: integer}
         replicas: {type: integer}
-        credits_per_million_tokens: {type: number, description: Estimated price for a short request that is not batched with others}
+        credits_per_million_tokens: {type: number, description: Estimated price for a short request that is not batched with others. For an encoder it assumes full batches}
     Error:
       required: [error]
       properties:

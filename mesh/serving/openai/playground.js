@@ -159,8 +159,8 @@ const panes = [new Pane('First model'), new Pane('Second model')];
 async function load() {
   let notice = '';
   try {
-    models = (await (await call('/models')).json()).data;
-    if (!models.length) notice = 'There is no model yet. Add one with: meshctl models add FILE.gguf';
+    models = (await (await call('/models')).json()).data.filter(m => m.task === 'generation');
+    if (!models.length) notice = 'There is no language model yet. Add one with: meshctl models add FILE.gguf';
     $('#login').hidden = true;
   } catch (error) {
     notice = error.message;

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"idlemesh/gpu/model/protocol"
+	"idlemesh/mesh/serving/catalogue"
 )
 
 type textRequest struct {
@@ -22,7 +23,7 @@ func (a API) complete(w http.ResponseWriter, r *http.Request) error {
 	if err := read(w, r, &q); err != nil {
 		return err
 	}
-	switch _, err := a.model(r, q.Model); {
+	switch _, err := a.modelFor(r, q.Model, catalogue.Generation); {
 	case err != nil:
 		return err
 	case len(q.Prompt) == 0 || len(q.Prompt) > maxChoices:

@@ -1,0 +1,95 @@
+package openai
+
+import (
+	"bytes"
+	"mime/multipart"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"idlemesh/gpu/model/pipeline"
+	"idlemesh/gpu/model/protocol"
+)
+
+// silence returns a WAV file with 8-bit samples at 16 kHz, and without a size.
+func silence(seconds int) string {
+	return "RIFF\x00\x00\x00\x00WAVEfmt \x10\x00\x00\x00\x01\x00\x01\x00\x80\x3e\x00\x00\x80\x3e\x00\x00\x01\x00\x08\x00" +
+		"data\x00\x00\x00\x00" + strings.Repeat("\x80", seconds*pipeline.SampleRate)
+}
+
+// upload sends a form whose fields are given as names and values in turn.
+func (s *taskServer) upload(route string, fields ...string) *httptest.ResponseRecorder {
+	var body bytes.Buffer
+	form := multipart.NewWriter(&body)
+	for i := 0; i < len(fields); i += 2 {
+		form.WriteField(fields[i], fields[i+1])
+	}
+	form.WriteField("model", "whisper")
+	form.Close()
+	return s.do("POST /v1/audio/"+route, &body, "Content-Type", form.FormDataContentType())
+}
+
+// dictate replaces the model's transcripts with the given ones, in a cycle.
+func (s *taskServer) dictate(windows ...protocol.Transcript) {
+	next := 0
+	tamper := func(r *protocol.Reply) error {
+		for i := range r.Events {
+			r.Events[i].Text, next = protocol.EncodeResult(protocol.Result{Transcript: windows[next%len(windows)]}), next+1
+		}
+		return nil
+	}
+	s.tamper.Store(&tamper)
+}
+
+func TestLongAudioInEveryFormat(t *testing.T) {
+	const second = pipeline.SampleRate
+	s := newTaskServer(t)
+	got := s.conforms(t, "Transcript",
+		s.upload("translations", "file", silence(1), "response_format", "verbose_json").Body.String())
+	if at(got, "duration") != 1.0 || at(got, "task") != "translate" || at(got, "usage cost") == 0.0 {
+		t.Errorf("got %v", got)
+	}
+	s.dictate(
+		protocol.Transcript{Samples: 28 * second, Segments: []protocol.Segment{{End: 28 * second, Text: " One."}}},
+		protocol.Transcript{Samples: 7 * second, Segments: []protocol.Segment{
+			{Start: second / 2, End: 6 * second, Text: " 1\n\n< 2"},
+		}})
+	for format, want := range map[string]string{
+		"text": "One. 1\n\n< 2\n",
+		"json": `"seconds":35`,
+		"srt":  "1\n00:00:00,000 --> 00:00:28,000\nOne.\n\n2\n00:00:28,500 --> 00:00:34,000\n1 < 2\n\n",
+		"vtt":  "WEBVTT\n\n00:00:00.000 --> 00:00:28.000\nOne.\n\n00:00:28.500 --> 00:00:34.000\n1 &lt; 2\n\n",
+
+		"verbose_json": `{"id":1,"seek":2800,"start":28.5,"end":34,`,
+	} {
+		w := s.upload("transcriptions", "file", silence(35), "response_format", format)
+		if !strings.Contains(w.Body.String(), want) {
+			t.Errorf("got %q, want %q", w.Body, want)
+		}
+	}
+	s.dictate(protocol.Transcript{Samples: 0})
+	if w := s.upload("transcriptions", "file", silence(1)); w.Code != 503 {
+		t.Errorf("got %d %s from a replica that makes no progress", w.Code, w.Body)
+	}
+}
+
+func TestInvalidUploads(t *testing.T) {
+	s := newTaskServer(t)
+	for want, fields := range map[string][]string{
+		"an audio file is required": {},
+		"only one file":             {"file", "", "file", ""},
+		"not WAV, MP3 or FLAC":      {"file", "text"},
+		"contains no audio":         {"file", silence(0)},
+		"temperature: must be":      {"file", "", "temperature", "NaN"},
+		"response_format: must be":  {"file", "", "response_format", "xml"},
+		"only segment":              {"file", "", "timestamp_granularities[]", "word"},
+		"stream: is not supported":  {"file", "", "stream", "true"},
+		"no language":               {"file", silence(1), "language", "xx"},
+		"exceeds 16 KiB":            {"prompt", strings.Repeat("a", maxFieldSize+1)},
+		"fewer than 64 fields":      strings.Fields(strings.Repeat("a b ", maxFields)),
+	} {
+		if w := s.upload("transcriptions", fields...); w.Code != 400 || !strings.Contains(w.Body.String(), want) {
+			t.Errorf("got %d %s, want %s", w.Code, w.Body, want)
+		}
+	}
+}
