@@ -5,12 +5,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
+	"idlemesh/gpu/model/onnx"
+	"idlemesh/gpu/model/pipeline"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/serving/catalogue"
@@ -18,7 +22,7 @@ import (
 
 // ModelsCommand returns `meshctl models`.
 func (t Commands) ModelsCommand() *cli.Command {
-	return &cli.Command{Name: "models", Usage: "Manage the catalogue of language models to serve",
+	return &cli.Command{Name: "models", Usage: "Manage the catalogue of models to serve",
 		Subcommands: []*cli.Command{
 			{Name: "ls", Usage: "List models with their speed, price and loaded replicas",
 				Description: "meshctl models ls\nmeshctl models ls -o json", Action: term.NoOperands(t.listModels)},
@@ -71,7 +75,7 @@ func (t Commands) listModels(c *cli.Context) error {
 	if len(entries) == 0 {
 		t.Hint("models", "none yet · meshctl models add FILE.gguf")
 	}
-	columns := entryColumns()[:5]
+	columns := append(entryColumns()[:5], taskColumn())
 	for _, f := range figureColumns()[:4] {
 		columns = append(columns, term.Column[modelView]{Head: f.Head, Cell: func(v modelView) string {
 			if len(v.Figures) == 0 {
@@ -95,7 +99,7 @@ func (t Commands) showModel(c *cli.Context, args []string) error {
 	}
 	v := t.withStats(c, cat, e)[0]
 	err = term.Show(t.Terminal, c, v,
-		append(entryColumns(), term.Column[modelView]{Head: "warm", Cell: modelView.warm}))
+		append(v.columns(), term.Column[modelView]{Head: "warm", Cell: modelView.warm}))
 	if f := c.String("output"); err != nil || f != "table" && f != "wide" {
 		return err
 	}
@@ -141,6 +145,10 @@ func viewOf(cat catalogue.Catalogue, e catalogue.Entry) modelView {
 }
 
 func (v modelView) paths() string {
+	if v.Pipeline != nil && len(v.Files) > 1 {
+		first := v.Files[0]
+		return fmt.Sprintf("%d files in %s", len(v.Files), filepath.Clean(first.Path[:len(first.Path)-len(first.Name)]))
+	}
 	var all []string
 	for _, f := range v.Files {
 		all = append(all, f.Path)
@@ -193,6 +201,43 @@ func entryColumns() []term.Column[modelView] {
 			return fmt.Sprintf("%s by %.12s", term.Stamp(v.Added), v.SignedBy)
 		}},
 	}
+}
+
+func taskColumn() term.Column[modelView] {
+	return term.Column[modelView]{Head: "task", Cell: func(v modelView) string { return string(v.Task()) }}
+}
+
+// columns returns the rows that describe one model. Those about generation give way to others for a pipeline.
+func (v modelView) columns() []term.Column[modelView] {
+	all, spec := entryColumns(), v.Pipeline
+	if spec == nil {
+		return all
+	}
+	own := []term.Column[modelView]{taskColumn()}
+	add := func(head, text string) {
+		own = append(own, term.Column[modelView]{Head: head, Cell: func(modelView) string { return text }})
+	}
+	if spec.MaxTokens > 0 {
+		add("context", fmt.Sprintf("%d tokens", spec.MaxTokens))
+	}
+	if spec.Normalize {
+		add("pooling", spec.Pooling+", normalised")
+	} else if spec.Pooling != "" {
+		add("pooling", spec.Pooling)
+	}
+	if len(spec.Outputs) > 0 {
+		add("inputs", tensorList(spec.Inputs))
+		add("outputs", tensorList(spec.Outputs))
+	}
+	return slices.Concat(all[:5], own, all[7:])
+}
+
+func tensorList(tensors []pipeline.TensorInfo) string {
+	var all []string
+	for _, t := range tensors {
+		all = append(all, t.Name+" "+onnx.Info{Type: t.Type, Shape: t.Shape}.String())
+	}
+	return term.Clean(strings.Join(all, ", "))
 }
 
 func figureColumns() []term.Column[catalogue.DeviceStats] {

@@ -19,11 +19,13 @@ import (
 
 func (t Commands) addCommand() *cli.Command {
 	return &cli.Command{
-		Name: "add", Usage: "Add a GGUF or Hugging Face model, or replace one of the same name",
-		ArgsUsage: "FILE|DIRECTORY|hf:OWNER/REPOSITORY[:QUANTISATION]",
+		Name: "add", Usage: "Add a GGUF, ONNX or Hugging Face model, or replace one of the same name",
+		ArgsUsage: "FILE|DIRECTORY|hf:OWNER/REPOSITORY[:QUANTISATION|/FILE]",
 		Description: "meshctl models add Llama-3.2-1B-Instruct-Q4_K_M.gguf --name llama\n" +
 			"meshctl models add hf:Qwen/Qwen3-0.6B-GGUF:Q8_0\n" +
-			"meshctl models add hf:HuggingFaceTB/SmolLM2-135M-Instruct --quantize q8_0",
+			"meshctl models add hf:HuggingFaceTB/SmolLM2-135M-Instruct --quantize q8_0\n" +
+			"meshctl models add hf:sentence-transformers/all-MiniLM-L6-v2\n" +
+			"meshctl models add resnet/model.onnx --memory 1GiB",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "name", Usage: "`NAME` of the model (default: from the file name)"},
 			&cli.StringFlag{
@@ -40,7 +42,18 @@ func (t Commands) addCommand() *cli.Command {
 				Usage: "Limit the context to `N` tokens per request; the model's own maximum also applies",
 			},
 			&cli.IntFlag{Name: "cache", Usage: "KV cache size of `N` tokens per replica (default: twice the context)"},
-			&cli.IntFlag{Name: "batch", Value: 16, Usage: "Decode up to `N` requests at once per replica"},
+			&cli.IntFlag{
+				Name: "batch", Value: 16,
+				Usage: "Decode up to `N` requests at once per replica; other models than language models queue 4",
+			},
+			&cli.StringFlag{
+				Name:  "pooling",
+				Usage: "Pool an encoder's hidden states by `MODE`, such as mean or cls (default: the model's own)",
+			},
+			&cli.StringFlag{
+				Name:  "memory",
+				Usage: "Reserve `SIZE` of device memory for an ONNX model, encoder or Whisper (default: an estimate)",
+			},
 			&cli.BoolFlag{Name: "public", Usage: "Store the model unencrypted, once for all tenants"},
 		},
 		Action: term.WithOperands(1, 1, t.addModel),
@@ -52,6 +65,8 @@ type addOptions struct {
 	limits  llm.BatchLimits
 	mix     gguf.Mix
 	adapter string
+	pooling string
+	memory  uint64
 }
 
 // readAddOptions checks every flag, so that a mistake is reported before a long download.
@@ -75,12 +90,12 @@ func readAddOptions(c *cli.Context) (o addOptions, err error) {
 	if info, err := os.Stat(o.adapter); c.IsSet("adapter") && (err != nil || !info.Mode().IsRegular()) {
 		return o, term.Usage(adapterHint, "models add: --adapter %s is not a file", o.adapter)
 	}
-	return o, nil
+	return o, o.readPipelineFlags(c)
 }
 
 const (
 	adapterHint = "pass the adapter.safetensors that finetune wrote for this model"
-	formatHint  = "use a complete model of a family and type listed in docs/reference/models.md"
+	formatHint  = "use a complete model of a family and type listed in docs/reference/models.md or inference.md"
 )
 
 func (t Commands) addModel(c *cli.Context, args []string) error {
@@ -96,7 +111,7 @@ func (t Commands) addModel(c *cli.Context, args []string) error {
 	if err != nil {
 		return cmp.Or(c.Context.Err(), err)
 	}
-	e.Name, e.Licence = cmp.Or(c.String("name"), catalogue.NameOf(e.Files[0].Path)),
+	e.Name, e.Licence = cmp.Or(c.String("name"), e.Name, catalogue.NameOf(e.Files[0].Path)),
 		cmp.Or(c.String("licence"), e.Licence)
 	if err := catalogue.CheckName(e.Name); err != nil {
 		return term.Usage("--name NAME", "models add: %v", err)
@@ -106,7 +121,8 @@ func (t Commands) addModel(c *cli.Context, args []string) error {
 		return fmt.Errorf("models add: %w", err)
 	}
 	defer t.Hint("next", "meshctl serve")
-	return term.Show(t.Terminal, c, viewOf(cat, e), entryColumns())
+	v := viewOf(cat, e)
+	return term.Show(t.Terminal, c, v, v.columns())
 }
 
 // describe builds the catalogue entry for a model, after downloading and converting it as needed.
@@ -129,22 +145,42 @@ func (t Commands) describe(
 		}
 	}
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() && !info.IsDir() {
-		return e, term.Usage("pass a .gguf file, a directory with config.json, or hf:OWNER/REPOSITORY for Hugging Face",
+		return e, term.Usage(
+			"pass a .gguf or .onnx file, a directory with config.json, or hf:OWNER/REPOSITORY for Hugging Face",
 			"models add: %s is not a file", path)
 	}
-	path, err = cat.Convert(c.Context, path, o.mix, scr.Moved)
+	switch root, graph, isPipeline, failed := catalogue.LocatePipeline(path); {
+	case errors.Is(failed, catalogue.ErrNotFound):
+		err = fetchError(source, failed)
+	case failed != nil:
+		err = term.Usage(formatHint, "models add: %s: %v", source, failed)
+	case isPipeline:
+		e, err = o.describePipeline(c, source, root, graph, scr.Moved)
+	default:
+		e, err = o.describeLanguageModel(c, cat, source, path, scr.Moved)
+	}
+	e.Licence = cmp.Or(e.Licence, licence)
+	return e, err
+}
+
+func (o addOptions) describeLanguageModel(
+	c *cli.Context, cat catalogue.Catalogue, source, path string, progress catalogue.Progress,
+) (e catalogue.Entry, err error) {
+	if o.pooling != "" || o.memory != 0 {
+		return e, term.Usage("", "models add: --pooling and --memory do not apply to a language model")
+	}
+	path, err = cat.Convert(c.Context, path, o.mix, progress)
 	if err != nil && !errors.Is(err, gguf.ErrFormat) && !errors.Is(err, fs.ErrNotExist) {
 		return e, fmt.Errorf("models add: %s: %w", source, err)
 	}
 	if err == nil {
-		e, err = catalogue.DescribeAdapted(c.Context, path, o.adapter, o.limits, scr.Moved)
+		e, err = catalogue.DescribeAdapted(c.Context, path, o.adapter, o.limits, progress)
 	}
 	if errors.Is(err, lora.ErrFormat) {
 		return e, term.Usage(adapterHint, "models add: %s: %v", o.adapter, err)
 	} else if err != nil {
 		return e, term.Usage(formatHint, "models add: %s: %v", source, err)
 	}
-	e.Licence = cmp.Or(e.Licence, licence)
 	return e, nil
 }
 

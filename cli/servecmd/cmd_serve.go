@@ -72,6 +72,7 @@ type server struct {
 	cfg         replica.Config
 	http        *web.Server
 	mesh        replica.Mesh
+	infer       inferModule
 	pool        *replica.Pool
 	lastListErr string // last catalogue error that was logged
 }
@@ -84,6 +85,7 @@ func (t Commands) serve(c *cli.Context) (err error) {
 			Metrics: metrics, Log: log,
 		},
 	}
+	defer quietFLAC()()
 	job, err := s.readFlags()
 	if err != nil {
 		return err
@@ -112,7 +114,7 @@ func (t Commands) serve(c *cli.Context) (err error) {
 		return cmp.Or(err, term.Usage("meshctl key api new NAME",
 			"serve: this server is reachable from other machines, so it requires API keys, but none exist"))
 	}
-	if err := t.loadModule(c, job); err != nil {
+	if err := s.loadModules(job); err != nil {
 		return err
 	}
 	host, _ := os.Hostname() // Without a host name, the home's path alone identifies the server.
@@ -147,7 +149,7 @@ func (s *server) run(ctx context.Context) error {
 	if err := s.mesh.Sweep(ctx); err != nil {
 		return err
 	}
-	s.pool = replica.New(s.models, s.mesh.Launch, s.cfg)
+	s.pool = replica.New(s.models, s.launch, s.cfg)
 	meter := apikey.NewMeter(apikey.In(s.catalogue.Home))
 	openai.API{Pool: s.pool, Meter: meter, Price: s.price, Log: s.cfg.Log}.Mount(s.http)
 	if err := s.printURLs(); err != nil {

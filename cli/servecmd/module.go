@@ -2,15 +2,64 @@ package servecmd
 
 import (
 	"bytes"
+	"context"
+	"slices"
+	"sync"
 
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/term"
 	"idlemesh/gpu/model/protocol"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/serving/catalogue"
+	"idlemesh/mesh/serving/replica"
 )
 
-// loadModule loads the module that replicas run: the bundled chat module, or the one named by --module. Unlike
+// loadModules loads the chat module, and the infer module if a model needs it already.
+func (s *server) loadModules(job *jobspec.Options) error {
+	err := s.loadModule(s.c, job)
+	if err == nil && slices.ContainsFunc(s.models(), func(e catalogue.Entry) bool { return e.Pipeline != nil }) {
+		_, err = s.infer.load(s.c.Context, s.Terminal)
+	}
+	return err
+}
+
+// An inferModule loads the bundled infer module at its first use, because that may mean compiling it.
+type inferModule struct {
+	mu   sync.Mutex
+	wasm []byte
+}
+
+func (m *inferModule) load(ctx context.Context, t term.Terminal) ([]byte, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.wasm != nil {
+		return m.wasm, nil
+	}
+	wasm, err := jobspec.LoadBundled(ctx, t, "infer")
+	if err != nil {
+		return nil, err
+	}
+	if !bytes.Contains(wasm, []byte(protocol.InferSignature)) {
+		return nil, term.Usage("reinstall meshctl", "serve: infer.wasm is not the module of this version of meshctl")
+	}
+	m.wasm = wasm
+	return wasm, nil
+}
+
+// launch starts a replica with the module that its model needs.
+func (s *server) launch(ctx context.Context, model *catalogue.Entry, avoid []record.NodeID) (_ replica.Job, err error) {
+	mesh := s.mesh
+	if model.Pipeline != nil {
+		if mesh.Terms.Module, err = s.infer.load(ctx, s.Terminal); err != nil {
+			return replica.Job{}, err
+		}
+	}
+	return mesh.Launch(ctx, model, avoid)
+}
+
+// loadModule loads the module of language models: the bundled chat module, or the one named by --module. Unlike
 // `meshctl submit`, it ignores a file named "chat" in the working directory.
 func (t Commands) loadModule(c *cli.Context, job *jobspec.Options) (err error) {
 	if c.IsSet("module") {
