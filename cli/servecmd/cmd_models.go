@@ -217,6 +217,9 @@ func (v modelView) columns() []term.Column[modelView] {
 	add := func(head, text string) {
 		own = append(own, term.Column[modelView]{Head: head, Cell: func(modelView) string { return text }})
 	}
+	if spec.NoTexts != "" {
+		add("takes no texts", term.Clean(spec.NoTexts))
+	}
 	if spec.MaxTokens > 0 {
 		add("context", fmt.Sprintf("%d tokens", spec.MaxTokens))
 	}

@@ -95,7 +95,8 @@ func readAddOptions(c *cli.Context) (o addOptions, err error) {
 
 const (
 	adapterHint = "pass the adapter.safetensors that finetune wrote for this model"
-	formatHint  = "use a complete model of a family and type listed in docs/reference/models.md or inference.md"
+	formatHint  = "use a complete model of a family and type listed in docs/reference/models.md, " +
+		"or an encoder, Whisper or an ONNX export as in docs/reference/inference.md"
 )
 
 func (t Commands) addModel(c *cli.Context, args []string) error {

@@ -46,7 +46,8 @@ func (o addOptions) describePipeline(
 		batch = o.limits.Texts
 	}
 	if batch > maxPipelineBatch {
-		return e, term.Usage("", "models add: --batch must be at most %d, except for a language model", maxPipelineBatch)
+		return e, term.Usage("", "models add: --batch must be at most %d, except for a language model",
+			maxPipelineBatch)
 	}
 	options := pipeline.Options{Graph: graph, Pooling: o.pooling, MaxTokens: o.limits.Context}
 	e, err = catalogue.DescribePipeline(c.Context, root, options, progress)

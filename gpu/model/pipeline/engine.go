@@ -100,7 +100,7 @@ func (e *Engine) receive(s protocol.Start) {
 			&request{id: s.ID, task: make([]byte, 0, min(size, protocol.MaxTask))})
 	}
 	if r := e.requests[i]; r.final == nil && len(r.task)+len(s.Request) > protocol.MaxTask {
-		r.task, r.final = nil, &protocol.Event{ID: r.id, Kind: protocol.Invalid, Text: []byte("the request is too large")}
+		r.task, r.final = nil, &protocol.Event{ID: r.id, Kind: protocol.Invalid, Text: []byte("the task is too large")}
 	} else if r.final == nil {
 		r.task = append(r.task, s.Request...)
 	}

@@ -59,6 +59,8 @@ type Spec struct {
 	Task Task `json:"task"`
 	// Options holds the settings in effect, with which Open gives the same model again.
 	Options
+	// NoTexts says why an exported encoder takes only tensors, if its tokenizer or pooling is not supported.
+	NoTexts string `json:"no_texts,omitempty"`
 	// Normalize reports whether embeddings have unit length.
 	Normalize bool         `json:"normalize,omitempty"`
 	Inputs    []TensorInfo `json:"inputs,omitempty"`
@@ -159,7 +161,7 @@ func (c Config) hasClass(suffix string) bool {
 // A Model is a supported model that is not on a device yet.
 type Model struct {
 	Spec
-	// Family is the model_type of config.json, or "onnx" without one.
+	// Family is the model_type of config.json, or "onnx" for an ONNX file that is not a text encoder.
 	Family string
 	// Format is the element type of the safetensors, or "onnx".
 	Format string
@@ -174,22 +176,12 @@ type Model struct {
 // Open checks a model and builds its graph. It opens the weights last, so an Opener that downloads files on demand
 // fetches none for an unsupported architecture.
 func Open(open Opener, o Options) (*Model, error) {
-	c, err := ReadConfig(open)
-	if err != nil {
-		return nil, err
+	m := &Model{Spec: Spec{Task: Tensors, Options: o}, Family: "onnx", Format: "onnx"}
+	load := m.openSafetensors
+	if o.Graph != "" {
+		load = m.openONNX
 	}
-	m := &Model{Spec: Spec{Task: Tensors, Options: o}, Family: cmp.Or(c.Family, "onnx"), Format: "onnx"}
-	switch {
-	case o.Graph != "":
-		err = m.openONNX(open, c)
-	case c.Family == "whisper":
-		err = m.openWhisper(open)
-	case c.Supported():
-		err = m.openBERT(open, c)
-	default:
-		err = fmt.Errorf("model_type is %.80q, want one of %s", c.Family, strings.Join(Families(), ", "))
-	}
-	if err != nil {
+	if err := load(open); err != nil {
 		return nil, err
 	}
 	if o.Pooling != "" && m.Task != Embedding {
@@ -209,6 +201,19 @@ func infos(values []onnx.Info) (list []TensorInfo) {
 		list = append(list, TensorInfo{v.Name, v.Type, v.Shape})
 	}
 	return list
+}
+
+func (m *Model) openSafetensors(open Opener) error {
+	c, err := ReadConfig(open)
+	switch m.Family = c.Family; {
+	case err != nil:
+		return err
+	case c.Family == "whisper":
+		return m.openWhisper(open)
+	case c.Supported():
+		return m.openBERT(open, c)
+	}
+	return fmt.Errorf("model_type is %.80q, want one of %s", c.Family, strings.Join(Families(), ", "))
 }
 
 func (m *Model) openWhisper(open Opener) error {
@@ -262,8 +267,9 @@ func (m *Model) openBERT(open Opener, common Config) error {
 	return err
 }
 
-// openONNX loads a graph. If it is a text encoder with its tokenizer beside it, the model also takes texts.
-func (m *Model) openONNX(open Opener, c Config) error {
+// openONNX loads a graph. If it is a text encoder with its tokenizer beside it, the model also takes texts. Only
+// then are other files opened, because an unrelated config.json would be uploaded with the model.
+func (m *Model) openONNX(open Opener) error {
 	f, err := open(m.Graph)
 	if err != nil {
 		return err
@@ -278,11 +284,24 @@ func (m *Model) openONNX(open Opener, c Config) error {
 		return fmt.Errorf("unsupported operators: %.1000s", strings.Join(m.graph.Missing, ", "))
 	case slices.ContainsFunc(slices.Concat(m.graph.Inputs, m.graph.Outputs), isNotTensor):
 		return errors.New("an input or output is not a tensor of numbers or booleans")
-	case !takesTokens(m.graph) || c.Generates():
+	case !takesTokens(m.graph):
 		return nil
 	}
 	if _, err := open("tokenizer.json"); errors.Is(err, fs.ErrNotExist) {
 		return nil
+	}
+	plain := *m
+	if err := m.openExportedText(open); err != nil {
+		*m = plain
+		m.NoTexts = fmt.Sprintf("%.500v", err)
+	}
+	return nil
+}
+
+func (m *Model) openExportedText(open Opener) error {
+	c, err := ReadConfig(open)
+	if m.Family = cmp.Or(c.Family, m.Family); err != nil || c.Generates() {
+		return err
 	}
 	s, err := readSentenceConfig(open, c)
 	if err != nil || textOutput(m.graph, s.task) < 0 {

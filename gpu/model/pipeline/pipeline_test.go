@@ -136,6 +136,10 @@ func TestExportedEncoderTakesTexts(t *testing.T) {
 	if m := must(Open(with(files, map[string]string{"tokenizer.json": ""}).Open, o)); m.Task != Tensors {
 		t.Errorf("without a tokenizer, the task is %s", m.Task)
 	}
+	dense := with(files, map[string]string{"modules.json": `[{"type": "Dense"}]`})
+	if m := must(Open(dense.Open, o)); m.Task != Tensors || !strings.Contains(m.NoTexts, "Dense") {
+		t.Errorf("with an unsupported module, got %+v", m.Spec)
+	}
 }
 
 func TestUnsupportedModelsAreRefusedBeforeTheirWeights(t *testing.T) {

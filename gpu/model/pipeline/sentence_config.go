@@ -70,7 +70,7 @@ func (s *sentenceConfig) readModules(open Opener) error {
 				return fmt.Errorf("%s: %w", name, err)
 			}
 		default:
-			return fmt.Errorf("modules.json: the module %.80q is not supported, only Transformer, Pooling and Normalize",
+			return fmt.Errorf("modules.json: it has the module %.80q, want Transformer, Pooling or Normalize",
 				m.Type)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -20,8 +21,10 @@ import (
 // shift returns a graph that adds weights from a file of external data.
 func shift(external string) onnxtest.Graph {
 	return onnxtest.Graph{
-		Inputs: []onnx.Info{{Name: "x", Type: onnx.Float32, Shape: []int{-1, 2}}}, Outputs: onnxtest.Values(onnx.Float32, "y"),
-		Weights: []onnx.Tensor{onnx.FromFloat32("w", []int{2}, []float32{1, 2})}, Code: "y = Add x w", External: external,
+		Inputs:  []onnx.Info{{Name: "x", Type: onnx.Float32, Shape: []int{-1, 2}}},
+		Outputs: onnxtest.Values(onnx.Float32, "y"),
+		Weights: []onnx.Tensor{onnx.FromFloat32("w", []int{2}, []float32{1, 2})},
+		Code:    "y = Add x w", External: external,
 	}
 }
 
@@ -36,7 +39,8 @@ func describe(t *testing.T, source string) (Entry, error) {
 
 func TestFetchTakesOnlyTheFilesThatAModelOpens(t *testing.T) {
 	files, g := modeltest.Pipeline(t, "bert"), shift("weights.bin")
-	files["onnx/model.onnx"], files["onnx/model_int8.onnx"], files["onnx/weights.bin"] = g.Model(), g.Model(), g.ExternalData()
+	files["onnx/model.onnx"], files["onnx/model_int8.onnx"] = g.Model(), g.Model()
+	files["onnx/weights.bin"] = g.ExternalData()
 	exported := maps.Clone(files)
 	delete(exported, "model.safetensors")
 	for _, c := range []struct {
@@ -45,8 +49,8 @@ func TestFetchTakesOnlyTheFilesThatAModelOpens(t *testing.T) {
 		task               pipeline.Task
 	}{
 		{files, "hf:o/r", "r", "config.json tokenizer.json model.safetensors", pipeline.Embedding},
-		{files, "hf:o/r/model_int8.onnx", "r_int8", "config.json onnx/model_int8.onnx onnx/weights.bin", pipeline.Tensors},
-		{exported, "hf:o/r", "r", "config.json onnx/model.onnx onnx/weights.bin", pipeline.Tensors},
+		{files, "hf:o/r/model_int8.onnx", "r_int8", "onnx/model_int8.onnx onnx/weights.bin", pipeline.Tensors},
+		{exported, "hf:o/r", "r", "onnx/model.onnx onnx/weights.bin", pipeline.Tensors},
 		{modeltest.Pipeline(t, "whisper"), "hf:o/r", "r",
 			"config.json generation_config.json tokenizer.json model.safetensors", pipeline.Transcription},
 	} {
@@ -60,7 +64,9 @@ func TestFetchTakesOnlyTheFilesThatAModelOpens(t *testing.T) {
 		for _, f := range e.Files {
 			used = append(used, f.Name)
 		}
-		if fetched := h.requested(""); err != nil || strings.Join(used, " ") != c.used || len(fetched) != len(used) ||
+		// Choosing the model takes config.json, even if the model does not use it.
+		fetched := slices.DeleteFunc(h.requested(""), func(r string) bool { return strings.HasPrefix(r, "config") })
+		if err != nil || strings.Join(used, " ") != c.used || len(fetched) > len(used) ||
 			e.Name != c.name || e.Task() != c.task || e.Memory == 0 {
 			t.Errorf("%s: fetched %q for %+v, %v", c.source, fetched, e, err)
 		}
@@ -82,7 +88,8 @@ func TestFetchAsksForAChoiceOfGraphs(t *testing.T) {
 		}
 	}
 	h.Mix = "Q8_0"
-	if _, _, err := h.Fetch(t.Context(), "hf:o/r/encoder.onnx"); !errors.Is(err, gguf.ErrFormat) || len(h.requested("")) > 0 {
+	if _, _, err := h.Fetch(t.Context(), "hf:o/r/encoder.onnx"); !errors.Is(err, gguf.ErrFormat) ||
+		len(h.requested("")) > 0 {
 		t.Errorf("got %v, want a refusal to quantise before the download", err)
 	}
 }
@@ -98,7 +105,8 @@ func TestModelCannotNameAPrivateFile(t *testing.T) {
 	for _, name := range []string{"secret", "blobs/0123", "snapshots/commit/.hidden"} {
 		write(filepath.Join(cache, name), shift("").ExternalData())
 	}
-	for link, target := range map[string]string{"away": "../../secret", "cached": "../../blobs/0123", "shown": ".hidden"} {
+	links := map[string]string{"away": "../../secret", "cached": "../../blobs/0123", "shown": ".hidden"}
+	for link, target := range links {
 		if err := os.Symlink(target, filepath.Join(dir, link)); err != nil {
 			t.Fatal(err)
 		}
@@ -107,7 +115,8 @@ func TestModelCannotNameAPrivateFile(t *testing.T) {
 		"../../secret": "outside", ".hidden": "hidden", "away": "is a link", "shown": "is a link", "cached": "",
 	} {
 		write(filepath.Join(dir, "model.onnx"), shift(location).Model())
-		if _, err := describe(t, dir); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if _, err := describe(t, dir); (err == nil) != (want == "") ||
+			err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", location, err, want)
 		}
 	}

@@ -61,7 +61,8 @@ func newTaskServer(t *testing.T) *taskServer {
 		files, o := pipelineFiles(t, name)
 		spec := must(pipeline.Open(files.Open, o)).Spec
 		entries = append(entries, catalogue.Entry{
-			Name: name, Facts: preflight.Facts{Batch: 4, Context: spec.MaxTokens}, Pipeline: &catalogue.Pipeline{Spec: spec},
+			Name: name, Facts: preflight.Facts{Batch: 4, Context: spec.MaxTokens},
+			Pipeline: &catalogue.Pipeline{Spec: spec},
 		})
 	}
 	log := slog.New(slog.DiscardHandler)
@@ -93,8 +94,9 @@ func (s *taskServer) launcher(t *testing.T) replica.Launcher {
 			}
 			return answer, err
 		}
-		return replica.Job{Rate: record.Credit, Escrow: 99 * record.Credit, Renew: time.Now().Add(time.Hour), Call: call,
-			Wait: func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }, Stop: func() {}}, nil
+		return replica.Job{Rate: record.Credit, Escrow: 99 * record.Credit, Renew: time.Now().Add(time.Hour),
+			Call: call, Stop: func() {},
+			Wait: func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }}, nil
 	}
 }
 
@@ -195,7 +197,8 @@ func TestTaskRefusals(t *testing.T) {
 		{"POST /v2/models/double/infer", `{}`, 400, `{"error":"input \"x\" is missing`},
 		{"POST /v2/models/double/infer", strings.Repeat(" ", oip.MaxBody+1), 413, "exceeds 64 MiB"},
 	} {
-		if w := s.do(c.route, strings.NewReader(c.body)); w.Code != c.status || !strings.Contains(w.Body.String(), c.want) {
+		w := s.do(c.route, strings.NewReader(c.body))
+		if w.Code != c.status || !strings.Contains(w.Body.String(), c.want) {
 			t.Errorf("%s %.60s: got %d %s, want %d %s", c.route, c.body, w.Code, w.Body, c.status, c.want)
 		}
 	}

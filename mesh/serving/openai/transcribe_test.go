@@ -13,7 +13,8 @@ import (
 
 // silence returns a WAV file with 8-bit samples at 16 kHz, and without a size.
 func silence(seconds int) string {
-	return "RIFF\x00\x00\x00\x00WAVEfmt \x10\x00\x00\x00\x01\x00\x01\x00\x80\x3e\x00\x00\x80\x3e\x00\x00\x01\x00\x08\x00" +
+	return "RIFF\x00\x00\x00\x00WAVE" +
+		"fmt \x10\x00\x00\x00\x01\x00\x01\x00\x80\x3e\x00\x00\x80\x3e\x00\x00\x01\x00\x08\x00" +
 		"data\x00\x00\x00\x00" + strings.Repeat("\x80", seconds*pipeline.SampleRate)
 }
 
@@ -34,7 +35,8 @@ func (s *taskServer) dictate(windows ...protocol.Transcript) {
 	next := 0
 	tamper := func(r *protocol.Reply) error {
 		for i := range r.Events {
-			r.Events[i].Text, next = protocol.EncodeResult(protocol.Result{Transcript: windows[next%len(windows)]}), next+1
+			r.Events[i].Text = protocol.EncodeResult(protocol.Result{Transcript: windows[next%len(windows)]})
+			next++
 		}
 		return nil
 	}

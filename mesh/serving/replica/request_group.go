@@ -50,8 +50,9 @@ type stream struct {
 	losses  int // replicas lost since the last token
 	ended   bool
 
-	transfer *transfer          // nil unless Request is a protocol.Task
-	charged  apikey.Picocredits // for that task so far
+	transfer  *transfer          // nil unless Request is a protocol.Task
+	maxResult int                // bytes that the task's result may have
+	charged   apikey.Picocredits // for that task so far
 }
 
 // Submit queues requests, or rejects them immediately. The charge callback is called for each piece of work before

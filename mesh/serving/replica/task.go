@@ -26,11 +26,20 @@ func (p *Pool) SubmitTasks(
 	o := newRequestGroup(owner, charge)
 	for _, t := range tasks {
 		st := o.add(protocol.EncodeTask(t))
-		if st.transfer = new(transfer); len(st.Request) > protocol.MaxTask {
+		if st.transfer, st.maxResult = new(transfer), maxResult(t); len(st.Request) > protocol.MaxTask {
 			return nil, ErrTooLarge
 		}
 	}
 	return p.admit(model, o)
+}
+
+// maxResult bounds what a replica can make the server hold, since a group may have thousands of tasks for texts.
+func maxResult(t protocol.Task) int {
+	const perText, overhead = 64 << 10, 4 << 10
+	if t.Texts != nil {
+		return len(t.Texts.Texts)*perText + overhead
+	}
+	return protocol.MaxTask
 }
 
 // nextPart returns the part of a task that the replica needs next, if some of it fits in size bytes.
@@ -65,7 +74,7 @@ func (st *stream) receiveLocked(ev Event) {
 	}
 	st.transfer.result = append(st.transfer.result, ev.Text...)
 	switch {
-	case len(st.transfer.result) > protocol.MaxTask:
+	case len(st.transfer.result) > st.maxResult:
 		o.failLocked(errInvalidReply)
 	case ev.Kind != protocol.Read:
 		ev.Index, ev.Cost, ev.Text, st.sent = st.index, st.charged, st.transfer.result, false

@@ -83,7 +83,8 @@ func (c Config) check() error {
 func (c Config) class() string { return strings.Join(c.Classes[:min(len(c.Classes), 1)], "") }
 
 func (c Config) hasClass(suffixes ...string) bool {
-	return c.class() == "" || slices.ContainsFunc(suffixes, func(s string) bool { return strings.HasSuffix(c.class(), s) })
+	ends := func(suffix string) bool { return strings.HasSuffix(c.class(), suffix) }
+	return c.class() == "" || slices.ContainsFunc(suffixes, ends)
 }
 
 // countsFromPadding reports whether positions start after the padding token's ID, as in fairseq.

@@ -12,8 +12,8 @@ func (r *Recorder) LayerNorm(dst, x, weight, bias Tensor, epsilon float64) {
 	c.C, c.Params[0] = bias.Operand, bits(epsilon)
 }
 
-// ExactGELU computes x = x·Φ(x) with the error function, where GELU uses the tanh approximation. It overwrites scratch,
-// which has the shape of x.
+// ExactGELU computes x = x·Φ(x) with the error function, where GELU uses the tanh approximation. It overwrites
+// scratch, which has the shape of x.
 func (r *Recorder) ExactGELU(x, scratch Tensor) {
 	unary := func(from Tensor, f kernel.Function, p, q float64) {
 		r.record(kernel.Unary, scratch, from, Tensor{}).Params = [10]uint32{f, bits(p), bits(q)}

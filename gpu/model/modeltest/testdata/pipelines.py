@@ -63,7 +63,8 @@ def whisper(directory):
     pcm = (numpy.arange(40_000) ** 2 // 7 % 20_000 - 10_000).astype("float32") / 32768
     features = tf.WhisperFeatureExtractor()(pcm, sampling_rate=16_000, return_tensors="pt").input_features
     tokens = [start, 58, 61, 70, 5, 9]
-    return {"tokens": tokens, "logits": model(features, decoder_input_ids=torch.tensor([tokens])).logits[0, -1].tolist()}
+    logits = model(features, decoder_input_ids=torch.tensor([tokens])).logits
+    return {"tokens": tokens, "logits": logits[0, -1].tolist()}
 
 
 def main():

@@ -44,10 +44,11 @@ const binaryInput = `"inputs":[{"name":"x","datatype":"FP16","shape":[2],"parame
 
 func TestBinaryTensors(t *testing.T) {
 	const infinities = "\x00\x7c\x00\xfc"
+	const all, one = `"parameters":{"binary_data_output":true}`, `"outputs":[{"name":"x","parameters":{"binary_data":`
 	for options, want := range map[string]string{
-		`"parameters":{"binary_data_output":true}`:                                                             `"binary_data_size":4`,
-		`"outputs":[{"name":"x","parameters":{"binary_data":true}}]`:                                           `"binary_data_size":4`,
-		`"parameters":{"binary_data_output":true},"outputs":[{"name":"x","parameters":{"binary_data":false}}]`: "JSON cannot",
+		all:                          `"binary_data_size":4`,
+		one + "true}}]":              `"binary_data_size":4`,
+		all + "," + one + "false}}]": "JSON cannot",
 	} {
 		header := "{" + binaryInput + "," + options + "}"
 		q, err := ParseRequest([]byte(header+infinities), strconv.Itoa(len(header)), identity(onnx.Float16, -1))
