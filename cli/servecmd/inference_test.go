@@ -1,0 +1,100 @@
+//go:build models
+
+package servecmd
+
+import (
+	"bytes"
+	"encoding/json"
+	"flag"
+	"mime/multipart"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"sync"
+	"testing"
+	"time"
+
+	"idlemesh/mesh/serving/catalogue"
+)
+
+var audioDirectory = flag.String("audio", "", "`directory` with the contents of Debian's pocketsphinx-testdata")
+
+// TestInference downloads an embedding model, its ONNX export, a reranker and Whisper, and serves them on a mesh of
+// processes. .ci/inference runs it.
+func TestInference(t *testing.T) {
+	m := newMesh(t, 1)
+	m.run(gateway, "models", "add", "hf:openai/whisper-tiny", "--name", "m")
+	m.serve("1") // The provider compiles the module once for this model, and reuses it for the others.
+	others := map[string]string{
+		"embedder": "sentence-transformers/all-MiniLM-L6-v2", "exported": "Xenova/all-MiniLM-L6-v2",
+		"reranker": "cross-encoder/ms-marco-MiniLM-L6-v2",
+	}
+	for name, repository := range others {
+		m.run(gateway, "models", "add", "hf:"+repository, "--name", name)
+	}
+	m.providers = append(m.providers, nil)
+	m.startProvider(1)
+	long := filepath.Join(m.dir, "long.flac")
+	client := exec.Command("python3", "-B", "testdata/inference/client.py", *audioDirectory, long)
+	client.Env = append(os.Environ(), "OPENAI_BASE_URL="+m.URL, "OPENAI_API_KEY="+m.Key)
+	out, err := client.CombinedOutput()
+	t.Logf("\n%s", out)
+	m.check(err)
+	for name := range others {
+		m.run(gateway, "models", "rm", name)
+	}
+	m.reclaimDuringTranscription(long)
+	m.run(gateway, "ledger", "verify")
+}
+
+type transcription struct {
+	Text  string
+	Usage struct{ Cost float64 }
+}
+
+func (m *mesh) transcribe(path string) (t transcription) {
+	audio, _ := os.ReadFile(path) // The server refuses an empty file.
+	var body bytes.Buffer
+	form := multipart.NewWriter(&body)
+	form.WriteField("model", "m")
+	form.WriteField("file", string(audio))
+	form.Close()
+	q, _ := http.NewRequest("POST", m.URL+"/audio/transcriptions", &body)
+	q.Header = http.Header{"Authorization": {"Bearer " + m.Key}, "Content-Type": {form.FormDataContentType()}}
+	r, err := http.DefaultClient.Do(q)
+	if err == nil {
+		defer r.Body.Close()
+		err = json.NewDecoder(r.Body).Decode(&t)
+	}
+	if err != nil || t.Text == "" {
+		m.Errorf("no transcript: %v, %v", r, err)
+	}
+	return t
+}
+
+// reclaimDuringTranscription takes the only replica's node away in the first window of a recording. It then compares
+// what the key was charged with the receipt of the replica that took over.
+func (m *mesh) reclaimDuringTranscription(path string) {
+	want := m.transcribe(path)
+	var got transcription
+	var request sync.WaitGroup
+	request.Go(func() { got = m.transcribe(path) })
+	time.Sleep(200 * time.Millisecond)
+	m.run(0, "node", "pause")
+	request.Wait()
+	ratio := got.Usage.Cost / want.Usage.Cost
+	m.Logf("%.0f windows moved; the transcript cost %.2f times as much", m.metric("moves_total"), ratio)
+	if got.Text != want.Text || m.metric("moves_total") == 0 {
+		m.Errorf("got %q, want %q from another replica", got.Text, want.Text)
+	}
+	m.check(stop(m.server, os.Interrupt))
+	var s catalogue.Stats
+	if m.read(&s, "models", "show", "m"); len(s.Figures) != 1 {
+		m.Fatalf("got model statistics %+v, want one figure", s)
+	}
+	share := got.Usage.Cost / (s.Figures[0].PerMillion * s.Figures[0].Tokens / 1e6)
+	if m.Logf("keys were charged %.3f of the receipt", share); share < 0.5 || share > 1 {
+		m.Error("want keys to be charged for everything except loading the model")
+	}
+}
