@@ -37,7 +37,7 @@ def transcribe(name, files):
         samples, rate = soundfile.read(io.BytesIO(data), always_2d=True)
         length = len(samples) * 16_000 // rate
         samples = numpy.fft.irfft(numpy.fft.rfft(samples.mean(1)), length) * length / len(samples)
-        options = dict(truncation=False, padding="longest") if length > 480_000 else {}
+        options = {"truncation": False, "padding": "longest"} if length > 480_000 else {}
         inputs = processor(samples, sampling_rate=16_000, return_tensors="pt", return_attention_mask=True, **options)
         tokens = model.generate(**inputs, return_timestamps=True)
         texts[file] = processor.decode(tokens[0], skip_special_tokens=True).strip()

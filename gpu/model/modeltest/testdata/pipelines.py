@@ -16,8 +16,8 @@ import transformers as tf
 
 TEXTS = ["a cat", "the quick brown fox jumps over a dog", "b"]
 QUERY = "fox"
-SIZES = dict(vocab_size=60, hidden_size=8, num_hidden_layers=2, num_attention_heads=2, intermediate_size=12,
-             max_position_embeddings=50)
+SIZES = {"vocab_size": 60, "hidden_size": 8, "num_hidden_layers": 2, "num_attention_heads": 2, "intermediate_size": 12,
+             "max_position_embeddings": 50}
 
 
 def save_tokenizer(directory):
@@ -50,7 +50,7 @@ def encoder(directory, config, classifier, dtype=torch.float32):
 
 def whisper(directory):
     end, start, no_timestamps = 56, 57, 64
-    ids = dict(eos_token_id=end, bos_token_id=end, pad_token_id=end, decoder_start_token_id=start)
+    ids = {"eos_token_id": end, "bos_token_id": end, "pad_token_id": end, "decoder_start_token_id": start}
     config = tf.WhisperConfig(vocab_size=no_timestamps + 1502, d_model=8, encoder_layers=1, decoder_layers=2,
                               encoder_attention_heads=2, decoder_attention_heads=2, encoder_ffn_dim=16,
                               decoder_ffn_dim=32, max_target_positions=24, begin_suppress_tokens=None, **ids)
@@ -70,7 +70,7 @@ def whisper(directory):
 def main():
     torch.manual_seed(0)
     torch.set_grad_enabled(False)
-    distil = dict(vocab_size=60, dim=8, n_layers=2, n_heads=2, hidden_dim=12, max_position_embeddings=50)
+    distil = {"vocab_size": 60, "dim": 8, "n_layers": 2, "n_heads": 2, "hidden_dim": 12, "max_position_embeddings": 50}
     makers = {
         "bert": lambda d: encoder(d, tf.BertConfig(**SIZES), False),
         "bert-reranker": lambda d: encoder(d, tf.BertConfig(num_labels=1, hidden_act="relu", **SIZES), True),

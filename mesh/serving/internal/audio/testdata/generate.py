@@ -4,15 +4,15 @@ import numpy
 import soundfile
 
 for name, rate, channels, options in [
-    ("u8.wav", 8_000, 1, dict(subtype="PCM_U8")),
-    ("alaw.wav", 8_000, 1, dict(subtype="ALAW")),
-    ("ulaw.wav", 8_000, 1, dict(subtype="ULAW")),
-    ("s16.wav", 16_000, 2, dict(format="RF64")),
-    ("s24.wav", 11_025, 3, dict(format="WAVEX", subtype="PCM_24")),
-    ("f32.wav", 22_050, 1, dict(subtype="FLOAT")),
-    ("f64.wav", 8_000, 1, dict(subtype="DOUBLE")),
+    ("u8.wav", 8_000, 1, {"subtype": "PCM_U8"}),
+    ("alaw.wav", 8_000, 1, {"subtype": "ALAW"}),
+    ("ulaw.wav", 8_000, 1, {"subtype": "ULAW"}),
+    ("s16.wav", 16_000, 2, {"format": "RF64"}),
+    ("s24.wav", 11_025, 3, {"format": "WAVEX", "subtype": "PCM_24"}),
+    ("f32.wav", 22_050, 1, {"subtype": "FLOAT"}),
+    ("f64.wav", 8_000, 1, {"subtype": "DOUBLE"}),
     ("s16.flac", 44_100, 2, {}),
-    ("s24.flac", 96_000, 1, dict(subtype="PCM_24")),
+    ("s24.flac", 96_000, 1, {"subtype": "PCM_24"}),
     ("mpeg1.mp3", 44_100, 2, {}),
     ("mpeg2.mp3", 16_000, 1, {}),
     ("mpeg2.5.mp3", 8_000, 1, {}),
